@@ -2,12 +2,12 @@ package main
 
 import (
 	"fmt"
-	"os"
 
 	"github.com/nats-io/jwt/v2"
 	"github.com/nats-io/nkeys"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/smallfile"
 )
 
 // A signing says who signs a user.
@@ -29,7 +29,7 @@ func credentialsFor(cfg fabric.Config, s fabric.Scope, by signing) (string, erro
 	if err != nil {
 		return "", err
 	}
-	text, err := os.ReadFile(by.seedFile)
+	text, err := smallfile.Read(by.seedFile)
 	if err != nil {
 		return "", fmt.Errorf("signing key: %w", err)
 	}

@@ -1,0 +1,49 @@
+// Package smallfile reads files that a user names and that are small by nature: keys, certificates and settings. A
+// wrong path may name a device or a pipe that never ends.
+package smallfile
+
+import (
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+)
+
+// Max is the size of the largest file that Read takes. The certificates of all public authorities need a tenth of it.
+const Max = 4 << 20
+
+// ErrTooLarge says that a file has more than Max bytes.
+var ErrTooLarge = fmt.Errorf("the file has more than %d MiB: check its path", Max>>20)
+
+// Read is [os.ReadFile] with a limit. It stops with [ErrTooLarge] as soon as it has read more than Max bytes.
+func Read(path string) ([]byte, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	text, err := io.ReadAll(io.LimitReader(f, Max+1))
+	if len(text) > Max {
+		return nil, &fs.PathError{Op: "read", Path: path, Err: ErrTooLarge}
+	}
+	return text, err
+}
+
+// Check is for a file that another library will read whole. It returns [ErrTooLarge] if the file is too large, or is a
+// device that does not end. Check does not read a pipe or a terminal, because their bytes come only once. It leaves all
+// other errors to the reader.
+func Check(path string) error {
+	info, err := os.Stat(path)
+	if err != nil || info.Mode()&fs.ModeDevice == 0 && info.Size() <= Max {
+		return nil
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return nil
+	}
+	defer f.Close()
+	if n, _ := f.ReadAt(make([]byte, 1), Max); n > 0 {
+		return &fs.PathError{Op: "read", Path: path, Err: ErrTooLarge}
+	}
+	return nil
+}
