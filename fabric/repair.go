@@ -6,14 +6,15 @@ import (
 	"fmt"
 
 	"github.com/natsfabric/natsfabric/internal/conn"
+	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/mail"
 	"github.com/natsfabric/natsfabric/internal/token"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// A BucketChange is one setting that Repair changes. Field names a setting of the bucket. For a
-// stream of durable messages, Field is followed by the name of that stream.
+// A BucketChange is one setting that Repair changes. Field names a setting of the bucket. For
+// another stream, Field is followed by the name of that stream.
 type BucketChange struct {
 	Field     string
 	Want, Got any
@@ -99,8 +100,8 @@ func RemoveMailboxes(ctx context.Context, cfg Config, pids ...PID) error {
 
 // Repair gives the bucket the settings that a fabric needs. It also sets the number of copies of the
 // bucket and of the streams of durable messages to replicas; 0 leaves their number as it is. A mail
-// stream of an older version gets room for more than 1000 mailboxes. Members may be running: they
-// keep all that they hold.
+// stream of an older version gets room for more than 1000 mailboxes, and its history is no longer
+// compressed. Members may be running: they keep all that they hold.
 //
 // Repair returns the changes that it made when all copies are complete. If ctx ends before, it returns
 // the changes so far and an error that wraps that of ctx. With dry, it only returns what it would
@@ -125,6 +126,11 @@ func Repair(ctx context.Context, cfg Config, replicas int, dry bool) ([]BucketCh
 	subj := wire.NewSubjects(cfg.Cluster, cfg.Env, string(cfg.PID))
 	bucket := bucketOf(cn, cfg, subj, nil, 0)
 	found, err := bucket.Repair(ctx, replicas, dry)
+	if err == nil {
+		var more []*kv.ConfigError
+		more, err = bucket.RepairRecorder(ctx, dry)
+		found = append(found, more...)
+	}
 	var changes []BucketChange
 	for _, c := range found {
 		changes = append(changes, BucketChange{c.Field, c.Want, c.Got})

@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -11,50 +12,86 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// Sizes of a bucket in an account that requires a size limit for each stream.
+// Sizes of a stream in an account that requires a size limit for each stream.
 const (
 	wantBytes  = 64 << 20
 	leastBytes = 1 << 20
 )
 
-// copies is how many servers keep a bucket if there are enough servers.
+// copies is how many servers keep a stream if there are enough servers.
 const copies = 3
 
-// create makes the bucket. Only JetStream knows how many servers can keep the bucket, and whether the
-// account requires a size limit. So create asks for the best settings first, and then for less.
+// CreateStream makes a stream by calling create, which sends one request to JetStream. It returns the settings
+// of the last request. Only JetStream knows how many servers can keep the stream, and how much room they have. So
+// CreateStream asks for the best settings first, and then for less:
+//
+//   - If cfg.Replicas is 0, the stream gets three copies, or one if the servers or the account allow no more.
+//   - If least is not 0, cfg.MaxBytes is halved while there is no room, but not below least. A stream without
+//     a size gets one if the account requires it.
+//
+// If waiting cannot help, the error is a [*RefusedError] that names the limit, and wraps the error of create.
+func CreateStream(cfg jetstream.StreamConfig, least int64, create func(jetstream.StreamConfig) error) (jetstream.StreamConfig, error) {
+	want := cfg
+	cfg.Replicas = cmp.Or(cfg.Replicas, copies)
+	for {
+		err := create(cfg)
+		e := refusalOf(err)
+		switch {
+		case e == nil:
+			return cfg, err
+		case least > 0 && e.ErrCode == codeBytesRequired && cfg.MaxBytes <= 0:
+			cfg.MaxBytes = wantBytes
+		case least > 0 && (e.refusesRoom() || e.ErrCode == codeStreamTooLarge) && cfg.MaxBytes/2 >= least:
+			cfg.MaxBytes /= 2
+		case want.Replicas == 0 && cfg.Replicas > 1 && e.refusesCopies():
+			cfg.Replicas, cfg.MaxBytes = 1, want.MaxBytes // one copy has the room of three
+		case e.limit(cfg) != "":
+			return cfg, &RefusedError{Limit: e.limit(cfg), err: err}
+		default:
+			return cfg, err
+		}
+	}
+}
+
+// refusalOf returns JetStream's answer in an error of this package or of nats.go, or nil.
+func refusalOf(err error) *apiError {
+	if e, ok := errors.AsType[*jetstream.APIError](err); ok {
+		return &apiError{Code: e.Code, ErrCode: int(e.ErrorCode), Description: e.Description}
+	}
+	e, _ := errors.AsType[*apiError](err)
+	return e
+}
+
+// create makes the bucket. If there is no room for it, the recorder gives up its own first.
 func (b *Bucket) create(ctx context.Context) (*jetstream.StreamInfo, error) {
-	cfg := b.config(b.cfg.Replicas, time.Now())
-	if b.cfg.Replicas == 0 {
-		cfg.Replicas = copies
-	}
+	cfg, least := b.config(b.cfg.Replicas, time.Now()), int64(leastBytes)
 	if b.cfg.Bytes > 0 {
-		cfg.MaxBytes = b.cfg.Bytes
+		cfg.MaxBytes, least = b.cfg.Bytes, 0
 	}
-	for asked := false; ; {
-		req, err := json.Marshal(cfg)
-		if err != nil {
-			return nil, err
+	b.mu.Lock()
+	b.first = cfg.FirstSeq
+	b.mu.Unlock()
+	info := new(jetstream.StreamInfo)
+	cfg, err := CreateStream(cfg, least, func(cfg jetstream.StreamConfig) error {
+		err := b.configure(ctx, verbCreate, cfg, info)
+		if e := refusalOf(err); e != nil && e.refusesRoom() && b.makeRoom(ctx) {
+			err = b.configure(ctx, verbCreate, cfg, info)
 		}
-		b.mu.Lock()
-		b.first = cfg.FirstSeq
-		b.mu.Unlock()
-		info := new(jetstream.StreamInfo)
-		if err = b.call(ctx, verbCreate+b.stream(), string(req), info); err == nil {
-			return info, nil
-		}
-		if e, ok := errors.AsType[*apiError](err); ok {
-			if e.refusesRoom() && !asked {
-				if asked = true; b.makeRoom(ctx) {
-					continue
-				}
-			}
-			if b.less(&cfg, e) {
-				continue
-			}
-			err = refused(cfg, e)
-		}
+		return err
+	})
+	if err != nil {
 		return nil, fmt.Errorf("create bucket %s with %d replicas: %w", b.cfg.Name, cfg.Replicas, err)
 	}
+	return info, nil
+}
+
+// configure makes or changes a stream, and reads the answer into info.
+func (b *Bucket) configure(ctx context.Context, verb string, cfg jetstream.StreamConfig, info *jetstream.StreamInfo) error {
+	req, err := json.Marshal(cfg)
+	if err != nil {
+		return err
+	}
+	return b.call(ctx, verb+cfg.Name, string(req), info)
 }
 
 // isNew reports whether this process has made the bucket, once for each bucket. The server may have answered
@@ -71,26 +108,6 @@ func (b *Bucket) isNew(info *jetstream.StreamInfo) bool {
 		b.made()
 	}
 	return made
-}
-
-// less changes cfg to ask for less, after JetStream refused cfg with e. It returns false if there is
-// nothing to reduce, or if the caller has set the value that would have to change.
-func (b *Bucket) less(cfg *jetstream.StreamConfig, e *apiError) bool {
-	room := e.refusesRoom() || e.ErrCode == codeStreamTooLarge
-	switch {
-	case b.cfg.Bytes == 0 && e.ErrCode == codeBytesRequired && cfg.MaxBytes <= 0:
-		cfg.MaxBytes = wantBytes
-	case b.cfg.Bytes == 0 && room && cfg.MaxBytes/2 >= leastBytes:
-		cfg.MaxBytes /= 2
-	case b.cfg.Replicas == 0 && cfg.Replicas > 1 && e.refusesCopies():
-		cfg.Replicas = 1
-		if b.cfg.Bytes == 0 && cfg.MaxBytes > 0 {
-			cfg.MaxBytes = wantBytes // one copy has the room of three
-		}
-	default:
-		return false
-	}
-	return true
 }
 
 // refusesRoom reports whether there is too little storage left, because other streams use or reserve it.
@@ -116,29 +133,25 @@ func (e *apiError) saysNoStorage() bool {
 	return e.ErrCode == codeNoPeers && strings.Contains(e.Description, "insufficient storage")
 }
 
-// refused returns a [RefusedError] that says which limit to raise. If waiting may help, it returns e.
-func refused(cfg jetstream.StreamConfig, e *apiError) error {
-	limit := ""
+// limit says which limit keeps JetStream from making a stream with cfg. It returns "" if waiting may help.
+func (e *apiError) limit(cfg jetstream.StreamConfig) string {
 	switch e.ErrCode {
 	case codeNoStorage:
-		limit = "the server or the account has too little storage on disk (max_file)"
+		return "the server or the account has too little storage on disk (max_file)"
 	case codeStreamTooLarge:
-		limit = "the account takes no stream of that size (max_stream_bytes)"
+		return "the account takes no stream of that size (max_stream_bytes)"
 	case codeBytesRequired:
-		limit = "the account wants the size of each stream (max_bytes_required)"
+		return "the account wants the size of each stream (max_bytes_required)"
 	case codeNoLimits:
-		limit = fmt.Sprintf("the account may have no streams with %d replicas (its tiers)", cfg.Replicas)
+		return fmt.Sprintf("the account may have no streams with %d replicas (its tiers)", cfg.Replicas)
 	case codeMaxStreams:
-		limit = "the account may have no more streams (max_streams)"
+		return "the account may have no more streams (max_streams)"
 	case codeReplicasAlone:
-		limit = "the server belongs to no cluster"
+		return "the server belongs to no cluster"
 	case codeNoPeers:
 		if !e.saysOffline() {
-			limit = "the cluster has not as many servers with room for the bucket"
+			return "the cluster has not as many servers with room for the stream"
 		}
 	}
-	if limit == "" {
-		return e
-	}
-	return &RefusedError{Limit: limit, err: e}
+	return ""
 }

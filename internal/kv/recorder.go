@@ -2,7 +2,6 @@ package kv
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
@@ -22,8 +21,6 @@ const (
 	// spareBytes is the storage that the recorder leaves free for the bucket and the streams of durable
 	// messages.
 	spareBytes = 448 << 20
-	// spareStreams is how many more streams the account must allow, for durable messages.
-	spareStreams = 2
 )
 
 // recorded are the keys that the recorder keeps: the record that opens the bucket, claims, views with their
@@ -37,6 +34,9 @@ func recorderOf(bucket string) string { return bucket + "_history" }
 // recorderConfig returns the settings of the recorder. The recorder has a source and is not a mirror. A
 // mirror would use the bucket's revisions as its sequence numbers. When the bucket is made anew, these have
 // a gap of millions, and a cluster writes one entry for each missing number.
+//
+// The recorder is not compressed. After a kill, nats-server 2.15.3 can append plain records to a compressed file.
+// Then it cannot read the file, and reports itself as unhealthy for good.
 func (b *Bucket) recorderConfig(replicas int, size int64) jetstream.StreamConfig {
 	source := &jetstream.StreamSource{Name: b.stream()}
 	for _, key := range recorded {
@@ -47,7 +47,6 @@ func (b *Bucket) recorderConfig(replicas int, size int64) jetstream.StreamConfig
 		Description:       "natsfabric: what happened in one fabric; it can be deleted at any time",
 		Sources:           []*jetstream.StreamSource{source},
 		Storage:           jetstream.FileStorage,
-		Compression:       jetstream.S2Compression,
 		Replicas:          replicas,
 		MaxAge:            RecordAge,
 		MaxMsgs:           -1,
@@ -73,84 +72,111 @@ func (b *Bucket) Recorder(ctx context.Context) (*jetstream.StreamInfo, error) {
 }
 
 // errCrowded: the account's limit leaves too few streams for a recorder.
-var errCrowded = errors.New("the account may have too few streams (max_streams) for a recorder")
+var errCrowded = errors.New("the account allows too few streams for a recorder beside those of durable messages: raise max_streams")
 
-// Record makes the recorder if there is none, and sets its size. If size is 0, the recorder gets up to
-// RecordBytes, as long as enough room stays free for other streams. Otherwise it gets size, at least 1 MiB,
-// and Record fails if there is no room for that.
+// Record makes the recorder if there is none, and sets its size. If size is 0, a new recorder gets RecordBytes
+// if enough room stays free for other streams, and otherwise 1 MiB. If size is not 0, the recorder gets that
+// size, at least 1 MiB, and Record fails if there is no room for it.
 func (b *Bucket) Record(ctx context.Context, size int64) error {
-	info, err := b.info(ctx)
+	have, err := b.Recorder(ctx)
+	if errors.Is(err, ErrNoBucket) {
+		have, err = b.beginRecorder(ctx)
+	}
 	if err != nil {
 		return err
 	}
-	cfg := b.recorderConfig(info.Config.Replicas, leastRecord)
-	have, err := b.Recorder(ctx)
 	switch {
-	case errors.Is(err, ErrNoBucket):
-		if err := b.beginRecorder(ctx, cfg, size == 0); err != nil {
-			return err
-		}
-	case err != nil:
-		return err
-	case size == 0 && len(have.Config.Sources) > 0 && have.Config.MaxBytes > leastRecord:
-		return nil
+	case size != 0:
+	case len(have.Config.Sources) > 0 && have.Config.MaxBytes > leastRecord:
+		size = have.Config.MaxBytes
 	default:
-		cfg.Replicas = have.Config.Replicas
+		size = b.roomFor(ctx, have.Config.Replicas)
 	}
-	if size == 0 {
-		size = b.roomFor(ctx, cfg)
-	}
-	cfg.MaxBytes = max(size, leastRecord)
+	cfg := b.recorderConfig(have.Config.Replicas, max(size, leastRecord))
 	for n := 0; ; n++ { // try again without an answer: roomFor may have reserved more than cfg.MaxBytes
 		err := b.setRecorder(ctx, verbUpdate, cfg)
-		if _, refused := errors.AsType[*apiError](err); err == nil || refused || Pause(ctx, n) != nil {
+		if err == nil || refusalOf(err) != nil || Pause(ctx, n) != nil {
 			return err
 		}
 	}
 }
 
-// beginRecorder makes a small recorder without a source, because the server would set up the source again
-// after each change of the size. If modest is true, it makes none unless spareStreams more streams stay free.
-func (b *Bucket) beginRecorder(ctx context.Context, cfg jetstream.StreamConfig, modest bool) error {
-	account, err := b.Account(ctx)
-	if err != nil {
-		return err
-	}
-	if most := account.Limits.MaxStreams; modest && most > 0 && account.Streams+1+spareStreams > most {
-		return errCrowded
-	}
+// idleRecorder returns the settings of a recorder without its source. The server would set up a source again
+// after each change of the size.
+func (b *Bucket) idleRecorder(replicas int, size int64) jetstream.StreamConfig {
+	cfg := b.recorderConfig(replicas, size)
 	cfg.Sources, cfg.Subjects = nil, []string{b.cfg.Feed + "._"} // a stream needs one of them; nobody uses this
-	err = b.setRecorder(ctx, verbCreate, cfg)
-	if e, ok := errors.AsType[*apiError](err); ok && e.ErrCode == codeNameInUse {
-		return nil // another process has made it
-	}
-	return err
+	return cfg
 }
 
-// roomFor returns how large the recorder may be. Only JetStream knows how much room there is. So roomFor
-// tries to reserve spareBytes more than the recorder needs.
-func (b *Bucket) roomFor(ctx context.Context, cfg jetstream.StreamConfig) int64 {
-	cfg.Sources, cfg.Subjects = nil, []string{b.cfg.Feed + "._"}
-	for size := int64(RecordBytes); size > leastRecord; size /= 4 {
-		cfg.MaxBytes = size + spareBytes
-		if b.setRecorder(ctx, verbUpdate, cfg) == nil {
-			return size
+// beginRecorder makes a small, idle recorder, unless durable messages need the streams that the account still allows.
+func (b *Bucket) beginRecorder(ctx context.Context) (*jetstream.StreamInfo, error) {
+	bucket, err := b.info(ctx)
+	if err != nil {
+		return nil, err
+	}
+	needed := 1
+	for _, stream := range mailStreams(b.cfg.Name) { // before the account: one that is made meanwhile counts twice
+		if b.call(ctx, verbInfo+stream, "", new(jetstream.StreamInfo)) != nil {
+			needed++
 		}
 	}
-	return leastRecord
+	account, err := b.Account(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if LimitsOf(account, bucket.Config.Replicas).Streams < needed {
+		return nil, errCrowded
+	}
+	cfg, err := CreateStream(b.idleRecorder(bucket.Config.Replicas, leastRecord), 0, func(cfg jetstream.StreamConfig) error {
+		return b.setRecorder(ctx, verbCreate, cfg)
+	})
+	if e := refusalOf(err); e != nil && e.ErrCode == codeNameInUse {
+		return b.Recorder(ctx) // another process has made it
+	}
+	return &jetstream.StreamInfo{Config: cfg}, err
+}
+
+// roomFor returns how large the recorder may be. The account states its limits, but the servers do not. So
+// roomFor tries to reserve spareBytes more than the recorder needs.
+func (b *Bucket) roomFor(ctx context.Context, replicas int) int64 {
+	account, err := b.Account(ctx)
+	if err != nil {
+		return leastRecord
+	}
+	limits := LimitsOf(account, replicas)
+	if limits.Bytes < RecordBytes+spareBytes ||
+		b.setRecorder(ctx, verbUpdate, b.idleRecorder(replicas, min(RecordBytes+spareBytes, limits.StreamBytes))) != nil {
+		return leastRecord
+	}
+	return min(RecordBytes, limits.StreamBytes)
 }
 
 // setRecorder makes or changes the recorder.
 func (b *Bucket) setRecorder(ctx context.Context, verb string, cfg jetstream.StreamConfig) error {
-	req, err := json.Marshal(cfg)
-	if err != nil {
-		return err
-	}
-	var answer struct{}
-	if err := b.call(ctx, verb+cfg.Name, string(req), &answer); err != nil {
+	if err := b.configure(ctx, verb, cfg, new(jetstream.StreamInfo)); err != nil {
 		return fmt.Errorf("recorder %s of %d MiB: %w", cfg.Name, cfg.MaxBytes>>20, err)
 	}
 	return nil
+}
+
+// RepairRecorder turns off the compression of a recorder that an older release has made, and returns that
+// difference. A server takes the new setting when it starts again. If dry is true, RepairRecorder changes nothing.
+// It does nothing if there is no recorder, or if the user's permissions are older than recorders.
+func (b *Bucket) RepairRecorder(ctx context.Context, dry bool) ([]*ConfigError, error) {
+	info, err := b.Recorder(ctx)
+	switch {
+	case errors.Is(err, ErrNoBucket), errors.Is(err, ErrPermission):
+		return nil, nil
+	case err != nil || info.Config.Compression == jetstream.NoCompression:
+		return nil, err
+	}
+	found := []*ConfigError{{b.cfg.Name, "compression of " + info.Config.Name, "none", "s2"}}
+	if dry {
+		return found, nil
+	}
+	info.Config.Compression = jetstream.NoCompression
+	return found, b.setRecorder(ctx, verbUpdate, info.Config)
 }
 
 // makeRoom shrinks the recorder to leastRecord, so that there is room to make the bucket. It reports whether

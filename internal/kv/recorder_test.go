@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -23,7 +24,7 @@ func TestRecorder(t *testing.T) {
 			t.Fatal(err)
 		}
 		info, err := b.Recorder(t.Context())
-		if err != nil || info.Config.MaxBytes != kv.RecordBytes {
+		if err != nil || info.Config.MaxBytes != kv.RecordBytes || info.Config.Compression != jetstream.NoCompression {
 			t.Errorf("the recorder is %+v, %v", info, err)
 		}
 		if months := 6 * 30 * 24 * time.Hour; info.Config.MaxAge < months {
@@ -80,7 +81,7 @@ func last(revs []uint64) uint64 {
 
 // TestRecorderLeavesRoom: the bucket, and durable messages, have room whatever the recorder has.
 func TestRecorderLeavesRoom(t *testing.T) {
-	for _, c := range []struct{ store, want int64 }{{1 << 30, kv.RecordBytes}, {460 << 20, 4 << 20}, {100 << 20, 1 << 20}} {
+	for _, c := range []struct{ store, want int64 }{{1 << 30, kv.RecordBytes}, {460 << 20, 1 << 20}} {
 		s := natstest.Start(t, func(o *server.Options) { o.JetStreamMaxStore = c.store })
 		b, nc, _ := opened(t, s)
 		if err := b.Record(t.Context(), 0); err != nil {

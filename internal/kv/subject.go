@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/natsfabric/natsfabric/internal/token"
@@ -34,8 +35,11 @@ func SpaceOf(stream string) (cluster, env string, ok bool) {
 
 // Streams returns the names of all streams that a fabric may have. The bucket's stream is the last.
 func Streams(bucket string) []string {
-	return []string{recorderOf(bucket), bucket + "_mail", bucket + "_dead", StreamOf(bucket)}
+	return slices.Concat([]string{recorderOf(bucket)}, mailStreams(bucket), []string{StreamOf(bucket)})
 }
+
+// mailStreams returns the names of the streams of durable messages and of dead letters.
+func mailStreams(bucket string) []string { return []string{bucket + "_mail", bucket + "_dead"} }
 
 // StreamOf returns the name of a bucket's stream.
 func StreamOf(bucket string) string { return "KV_" + bucket }

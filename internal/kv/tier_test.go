@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/jwt/v2"
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 	"github.com/nats-io/nkeys"
 
 	"github.com/natsfabric/natsfabric/internal/kv"
@@ -115,5 +116,34 @@ func TestCreateInTiers(t *testing.T) {
 				t.Errorf("%d copies, want %d, %v", info.Config.Replicas, tt.want, err)
 			}
 		})
+	}
+}
+
+// The recorder leaves two streams to durable messages, and takes the size that the tier allows.
+func TestRecorderInTiers(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		streams int64
+		mail    bool  // its streams exist
+		want    int64 // bytes; 0: no recorder
+	}{{3, false, 0}, {4, false, 8 << 20}, {4, true, 8 << 20}} {
+		at, user := hosted(t, 1, jwt.JetStreamTieredLimits{"R1": {DiskStorage: 1 << 30, DiskMaxStreamBytes: 8 << 20, Streams: tt.streams, Consumer: -1}})
+		nc := natstest.Dial(t, at, user)
+		b := handle(t, nc, byItself)
+		if err := b.Open(within(t, 30*time.Second)); err != nil {
+			t.Fatal(err)
+		}
+		if tt.mail {
+			for _, name := range kv.Streams(strings.TrimPrefix(stream, "KV_"))[1:3] {
+				api(t, nc, "STREAM.CREATE."+name, jetstream.StreamConfig{Name: name})
+			}
+		}
+		err, got := b.Record(t.Context(), 0), int64(0)
+		if info, err := b.Recorder(t.Context()); err == nil {
+			got = info.Config.MaxBytes
+		}
+		if got != tt.want || (err != nil) != (tt.want == 0) {
+			t.Errorf("%+v: the recorder has %d bytes, %v", tt, got, err)
+		}
 	}
 }

@@ -1,0 +1,51 @@
+package kv
+
+import (
+	"fmt"
+	"math"
+
+	"github.com/nats-io/nats.go/jetstream"
+)
+
+// Limits say what an account still allows to streams and consumers with a certain number of copies. Where the
+// account has no limit, a field has the largest value of its type. The servers have limits of their own, which
+// they tell nobody.
+type Limits struct {
+	Allowed     bool  // false: the account has tiers, and none for this number of copies
+	Streams     int   // how many more streams it allows
+	Consumers   int   // how many more consumers it allows; without tiers, this limit is for each stream
+	Unused      int64 // the storage on disk, for one copy, that holds no messages
+	Bytes       int64 // the part of it that no stream has reserved
+	StreamBytes int64 // the size of the largest stream
+}
+
+// LimitsOf returns the limits of an account for a number of copies. An account has either one set of limits, or a
+// tier for each number of copies that it allows. JWT accounts and hosted NATS often have tiers.
+func LimitsOf(account *jetstream.AccountInfo, copies int) Limits {
+	copies = max(copies, 1)
+	n, tier := int64(copies), account.Tier
+	tier.Consumers = 0
+	storage := tier.Limits.MaxStore / n // without tiers, each copy counts
+	if len(account.Tiers) > 0 {
+		tier = account.Tiers[fmt.Sprint("R", copies)]
+		if tier.Limits == (jetstream.AccountLimits{}) {
+			return Limits{}
+		}
+		storage = tier.Limits.MaxStore
+	}
+	l := Limits{true, math.MaxInt, math.MaxInt, math.MaxInt64, math.MaxInt64, math.MaxInt64}
+	if most := tier.Limits.MaxStreams; most > 0 {
+		l.Streams = max(most-tier.Streams, 0)
+	}
+	if most := tier.Limits.MaxConsumers; most > 0 {
+		l.Consumers = max(most-tier.Consumers, 0)
+	}
+	if tier.Limits.MaxStore >= 0 {
+		l.Unused = max(storage-int64(tier.Store)/n, 0)
+		l.Bytes = min(max(storage-int64(tier.ReservedStore), 0), l.Unused)
+	}
+	if most := tier.Limits.StoreMaxStreamBytes; most > 0 {
+		l.StreamBytes = most
+	}
+	return l
+}
