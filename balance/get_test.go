@@ -81,3 +81,33 @@ func TestPutRefusedByADeposedServer(t *testing.T) {
 		withdraw(t, g)
 	})
 }
+
+// Keys follow the rules for PIDs, so they may have dots.
+func TestKeys(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		g := in(t, s, "a", Config{Mode: StrictIndex})
+		legal := []string{"example.com", "example", "example-com", "ext"}
+		for _, key := range legal {
+			if err := g.Put(limit(t, time.Minute), 0, key, []byte(key)); err != nil {
+				t.Errorf("Put %s: %v", key, err)
+			}
+		}
+		for _, key := range legal {
+			if got, err := g.Get(limit(t, time.Minute), key); err != nil || string(got) != key {
+				t.Errorf("Get %s = %q, %v", key, got, err)
+			}
+		}
+		if kept, err := g.member.host.Session.Bucket().List(t.Context(), valueKey("g", "*")); err != nil || len(kept) != len(legal) {
+			t.Errorf("%d values are found under the group's name, want %d: %v", len(kept), len(legal), err)
+		}
+		for _, key := range []string{"", ".a", "a.", "a..b", "a=b", "a.*", "a b"} {
+			_, getErr := g.Get(t.Context(), key)
+			for _, err := range []error{getErr, g.Put(t.Context(), 0, key, nil)} {
+				if e, ok := errors.AsType[*NameError](err); !ok || e.Field != "key" {
+					t.Errorf("key %q: %v, want a *NameError about the key", key, err)
+				}
+			}
+		}
+		withdraw(t, g)
+	})
+}

@@ -3,6 +3,8 @@ package balance
 import (
 	"context"
 	"slices"
+
+	"github.com/natsfabric/natsfabric/internal/inside"
 )
 
 // A cursor records how far one reader of a group's states has come. There are two kinds of
@@ -65,7 +67,8 @@ func (g *Group) notify(st *state) {
 	g.show(share, st, true)
 	go func() {
 		defer close(g.done)
-		callAs(g.number, func() { g.follow(c) })
+		g.caller.Store(inside.Goroutine())
+		g.follow(c)
 	}()
 }
 

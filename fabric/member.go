@@ -16,8 +16,7 @@ type Member struct {
 	// Since is when the process joined, by its own clock. A node that rejoins keeps it.
 	Since time.Time
 	Meta  map[string]string
-	// Level is the highest level that the process speaks, see [LevelError]. It may be 1 for a while if a process
-	// of level 1 coordinates the members.
+	// Level is the highest level that the process speaks, see [LevelError].
 	Level int
 }
 

@@ -10,12 +10,11 @@ import (
 	"sync"
 
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/level"
 )
 
-// From level 2 on, the record of a view has its members and departures in one compressed field. This field
+// The record of a view has its members and departures in one compressed field. This field
 // is the announcement that leads from an empty view to this one. A member needs a sixth of its size in
-// JSON, or less.
+// JSON, or less. Release 0.1.0 stored them as JSON, which ParseView reads, too.
 
 // maxRatio limits the unpacked size of the members and departures: it may be maxRatio times the size of a
 // record. A reader never allocates more, whatever the record says.
@@ -33,11 +32,8 @@ var presses = sync.Pool{New: func() any {
 	return &press{w: w, r: flate.NewReader(bytes.NewReader(nil))}
 }}
 
-// record returns the view as it is stored in the bucket of a fabric that speaks level lvl.
-func (v *View) record(lvl int) ([]byte, error) {
-	if lvl == level.First {
-		return json.Marshal(v)
-	}
+// record returns the view as it is stored in the bucket.
+func (v *View) record() ([]byte, error) {
 	r := *v
 	r.Members, r.Gone = nil, nil
 	r.Packed = compress(announcement{PID: v.PID, Set: v.Members, Gone: v.Gone}.encode())
@@ -82,34 +78,27 @@ func expand(packed []byte) ([]byte, error) {
 	return bytes.Clone(p.out.Bytes()), err
 }
 
-// room returns how many bytes the members take in a record, on a fabric that speaks level lvl.
-func room(members []*Member, lvl int) (total int) {
-	if lvl == level.First {
-		for _, m := range members {
-			total += m.size()
-		}
-		return total
-	}
+// room returns how many bytes the members take in a record.
+func room(members []*Member) int {
 	data := announcement{Set: members}.encode()
 	return max(base64.StdEncoding.EncodedLen(len(compress(data))), len(data)/maxRatio) // either size can be too large
 }
 
 // fitting returns the members that fit into a record, counted from the first, and their size in it.
-func fitting(members []*Member, lvl int) ([]*Member, int) {
-	total := room(members, lvl)
+func fitting(members []*Member) ([]*Member, int) {
+	total := room(members)
 	if total <= maxMembers {
 		return members, total
 	}
-	n := sort.Search(len(members), func(i int) bool { return room(members[:i+1], lvl) > maxMembers })
+	n := sort.Search(len(members), func(i int) bool { return room(members[:i+1]) > maxMembers })
 	return members[:n], maxMembers
 }
 
-// Full reports whether a view has no room for another member as large as the largest, on a fabric that
-// speaks level lvl.
-func (v *View) Full(lvl int) bool {
+// Full reports whether a view has no room for another member as large as the largest.
+func (v *View) Full() bool {
 	largest := 0
 	for _, m := range v.Members {
 		largest = max(largest, m.size())
 	}
-	return room(v.Members, lvl)+largest > maxMembers
+	return room(v.Members)+largest > maxMembers
 }

@@ -38,7 +38,7 @@ func (a announcement) encode() []byte {
 		for k, v := range m.Meta {
 			b = appendString(appendString(b, k), v)
 		}
-		b = append(b, flag(m.NoInbox, 1)|byte(min(max(m.Level-1, 0), 63))<<1|flag(m.OwnOnly, 128)) // level 1 looks only at the lowest bit
+		b = append(b, flag(m.NoInbox, 1)|byte(min(max(m.Level-1, 0), 63))<<1|flag(m.OwnOnly, 128))
 		b = appendAsk(b, m.Ask)
 		b = appendGiven(b, m.Given)
 	}
@@ -61,8 +61,7 @@ func (a announcement) encode() []byte {
 	return b
 }
 
-// more reports whether a has fields that level 1 does not understand. Members of level 1 refuse bytes after
-// the suspects, and read the view instead.
+// more reports whether a member has fields of a later level. Otherwise the announcement ends after the suspects.
 func (a announcement) more() bool {
 	return slices.ContainsFunc(a.Set, func(m *Member) bool { return len(m.More) > 0 })
 }

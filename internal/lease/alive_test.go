@@ -44,3 +44,31 @@ func TestBehind(t *testing.T) {
 		is("a lease later", "", false)
 	})
 }
+
+// A process that was killed is named for its lease at most, although nobody is there to end its incarnation.
+func TestDeadIsNamedForItsLease(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a, b := start(t, s, "a"), start(t, s, "b")
+		key := lease.KeyElection("x")
+		if _, err := a.Claim(key).Acquire(t.Context(), 0); err != nil {
+			t.Fatal(err)
+		}
+		if err := a.Confirm(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		a.crash()
+		named := func(after time.Duration, holder string, alive int) {
+			t.Helper()
+			time.Sleep(after)
+			if h, err := b.Holder(t.Context(), key); err != nil || h.PID != holder {
+				t.Errorf("the holder is %q, %v, want %q", h.PID, err, holder)
+			}
+			if all, err := lease.Speakers(t.Context(), b.Bucket()); err != nil || len(all) != alive {
+				t.Errorf("%d processes are alive, %v, want %d", len(all), err, alive)
+			}
+		}
+		named(ttl-100*time.Millisecond, "a", 2)
+		named(100*time.Millisecond, "", 1)
+		b.leave(t)
+	})
+}
