@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/wake"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -128,15 +129,16 @@ func TestFullInboxTold(t *testing.T) {
 
 // TestNoticesAreBounded: notices keep no data of messages, and those that find the queue full are counted.
 func TestNoticesAreBounded(t *testing.T) {
-	q := notices{wake: make(chan struct{}, 1)}
+	q := notices{queue: wake.NewQueue[notice]()}
 	for range maxNotices + 3 {
 		q.add(notice{m: Message{ID: 1, Header: nats.Header{"A": {"b"}}, Data: []byte("x")}, refused: true})
 	}
-	if m := q.queue[0].m; m.ID != 1 || m.Data != nil || m.Header != nil {
+	queued := q.queue.Take()
+	if m := queued[0].m; m.ID != 1 || m.Data != nil || m.Header != nil {
 		t.Errorf("the queue has %+v, want the ID only", m)
 	}
-	if len(q.queue) != maxNotices || q.lost != 3 {
-		t.Errorf("%d notices wait and %d are lost, want %d and 3", len(q.queue), q.lost, maxNotices)
+	if len(queued) != maxNotices || q.lost.Load() != 3 {
+		t.Errorf("%d notices wait and %d are lost, want %d and 3", len(queued), q.lost.Load(), maxNotices)
 	}
 }
 

@@ -328,7 +328,7 @@ func (c *courier) depart(ctx context.Context) {
 			c.notices.add(notice{m: m, refused: true})
 		}
 	}
-	_ = c.poll(ctx, c.notices.idle) // if this fails, the senders wait until their deadlines
+	_ = c.poll(ctx, c.notices.queue.Idle) // if this fails, the senders wait until their deadlines
 }
 
 // unhandled returns how many messages wait to be received or are being handled, plus how many streams to this

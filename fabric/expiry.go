@@ -9,9 +9,6 @@ import (
 // before it is done: otherwise it never catches up, or answers nobody while the load lasts. So a request says for
 // how long its sender waits, and is dropped if too little of that is left when somebody could handle it.
 
-// levelOfWaits is the first level at which messages say for how long their senders wait.
-const levelOfWaits = 2
-
 // An expiry says how long the sender of a message waits. It is zero if that is not known.
 type expiry struct {
 	until time.Time

@@ -4,9 +4,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/natsfabric/natsfabric/internal/level"
-	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
 // TestPace: a message is dropped if its sender stops waiting before a handler can be done, but only if the
@@ -51,35 +48,4 @@ func TestPace(t *testing.T) {
 			t.Error("a message is late that nobody waits for")
 		}
 	})
-}
-
-// TestOldMemberStays: a member of release 0.1.0 that loses its lease is asked in its own words for some more minutes,
-// however long the view before was the newest.
-func TestOldMemberStays(t *testing.T) {
-	view := func(levels ...int) *roster.View {
-		v := new(roster.View)
-		for _, l := range levels {
-			v.Members = append(v.Members, &roster.Member{Level: l})
-		}
-		return v
-	}
-	var found *levelOfView
-	now := time.Now()
-	for i, c := range []struct {
-		view *roster.View
-		low  int
-		old  bool // a member that is not in the view may still serve
-	}{
-		{view(), level.First, false}, // no view yet
-		{view(level.Build), level.Build, false},
-		{view(level.Build, level.First), level.First, false},
-		{view(level.Build), level.Build, true},
-		{view(level.Build, level.Build), level.Build, false},
-	} {
-		found = found.next(c.view, now)
-		if found.level != c.low || found.until.After(now) != c.old {
-			t.Errorf("view %d: level %d, an old member may serve %v; want %d, %v", i, found.level, found.until.After(now), c.low, c.old)
-		}
-		now = now.Add(time.Hour)
-	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/call"
+	"github.com/natsfabric/natsfabric/internal/wake"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -93,16 +94,13 @@ type clerk struct {
 
 	count atomic.Uint64 // of undeliverable messages
 	told  atomic.Uint64 // how many of these a Flush has reported
-	wake  chan struct{} // capacity 1: a token means the queue is not empty
+	queue *wake.Queue[entry]
 
-	mu    sync.Mutex // guards the fields below
-	queue []entry
-	more  tally                 // undeliverable messages that found the queue full
-	due   map[string]dueDenials // by subject
+	mu       sync.Mutex            // guards the fields below
+	unlisted tally                 // undeliverable messages for which the queue or kept had no room
+	due      map[string]dueDenials // by subject
 
-	// Only run uses the fields below. They are what the next Flush reports.
-	kept     []error
-	unlisted tally // the messages for which kept had no room
+	kept []error // what the next Flush reports; only run uses it
 }
 
 // categories are the reasons why messages are undeliverable. A message counts for the first one that
@@ -144,58 +142,40 @@ const (
 
 // add queues e for run. It does not block.
 func (k *clerk) add(e entry) {
-	if e.flush == nil {
-		k.count.Add(1)
-	}
-	k.mu.Lock()
-	if e.flush == nil && len(k.queue) >= maxQueue {
-		k.more.add(e.err)
-		k.mu.Unlock()
+	if e.flush != nil {
+		k.queue.Add(e)
 		return
 	}
-	k.queue = append(k.queue, e)
-	k.mu.Unlock()
-	select {
-	case k.wake <- struct{}{}:
-	default:
+	k.count.Add(1)
+	if !k.queue.Offer(e, maxQueue) {
+		k.omit(e.err)
 	}
+}
+
+// omit counts a message that the next Flush does not list.
+func (k *clerk) omit(err error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.unlisted.add(err)
 }
 
 // run finds out why the queued messages had no receiver, and reports them, until the node closes.
 func (k *clerk) run() {
-	for {
-		select {
-		case <-k.wake:
-		case <-k.work.Done:
-			return
-		}
-		k.mu.Lock()
-		batch, more := k.queue, k.more
-		k.queue, k.more = nil, tally{}
-		k.mu.Unlock()
-		for i, n := range more {
-			k.unlisted[i] += n
-		}
-		// One read of a PID's claim gives the reason for all messages to that PID in batch.
-		reasons := make(map[PID]error)
+	k.queue.Run(k.work.Done, func(batch []entry) {
+		reasons := make(map[PID]error) // one read of a PID's claim serves all messages to that PID
 		for _, e := range batch {
-			if k.work.Stopped() {
+			switch {
+			case k.work.Stopped():
 				return
-			}
-			if e.flush != nil {
+			case e.flush != nil:
 				k.report(*e.flush)
 				continue
+			case e.err == nil && reasons[e.to] == nil:
+				reasons[e.to] = k.verdict(k.work.Ctx, e.to)
 			}
-			if e.err == nil {
-				e.err = reasons[e.to]
-			}
-			if e.err == nil {
-				e.err = k.verdict(k.work.Ctx, e.to)
-				reasons[e.to] = e.err
-			}
-			k.keep(Undeliverable{To: e.to, ID: e.id, Err: e.err})
+			k.keep(Undeliverable{To: e.to, ID: e.id, Err: cmp.Or(e.err, reasons[e.to])})
 		}
-	}
+	})
 }
 
 // keep remembers u for the next Flush and tells the user of it.
@@ -203,7 +183,7 @@ func (k *clerk) keep(u Undeliverable) {
 	if len(k.kept) < maxKept {
 		k.kept = append(k.kept, u)
 	} else {
-		k.unlisted.add(u.Err)
+		k.omit(u.Err)
 	}
 	k.log.Debug("message undeliverable", "pid", k.cfg.pid, "to", u.To, "id", u.ID, "err", u.Err)
 	if f := k.cfg.onUndeliverable; f != nil {
@@ -218,16 +198,20 @@ func (k *clerk) report(marker wire.Tag) {
 	if w == nil {
 		return
 	}
+	k.mu.Lock()
+	unlisted := k.unlisted
+	k.unlisted = tally{}
+	k.mu.Unlock()
 	messages := len(k.kept)
 	for i, category := range categories {
-		if n := k.unlisted[i]; n > 0 {
+		if n := unlisted[i]; n > 0 {
 			messages += int(n)
 			k.kept = append(k.kept, fmt.Errorf("%d more messages: %w", n, category))
 		}
 	}
 	k.told.Add(uint64(messages))
 	w.Answer <- call.Answer{Err: errors.Join(k.kept...), Messages: messages}
-	k.kept, k.unlisted = nil, tally{}
+	k.kept = nil
 }
 
 // goneTimeout bounds one read of a PID's claim, made to tell ErrNoPeer from

@@ -136,16 +136,11 @@ func (ls *links) expire(now time.Time) {
 // tellAll tells the senders the states of their links. It has a goroutine of its own because publishing
 // blocks while the server does not read. All changes of a link during that time are told as one state.
 func (ls *links) tellAll() {
-	for {
-		select {
-		case <-ls.intake.Told():
-		case <-ls.work.Done:
-			return
-		}
-		for _, l := range ls.intake.Tells() {
+	ls.intake.Tells.Run(ls.work.Done, func(due []*intake.Link) {
+		for _, l := range due {
 			ls.tell(l)
 		}
-	}
+	})
 }
 
 func (ls *links) tell(l *intake.Link) {

@@ -4,12 +4,12 @@ import (
 	"encoding/binary"
 	"errors"
 	"slices"
-	"sync"
 	"sync/atomic"
 
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/internal/publish"
+	"github.com/natsfabric/natsfabric/internal/wake"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -69,11 +69,8 @@ type notices struct {
 	clerk  *clerk
 	vitals func() wire.Vitals // says how the node is
 
-	wake  chan struct{} // capacity 1: a token means that the queue is not empty
-	mu    sync.Mutex    // guards the fields below
-	queue []notice
-	lost  int  // how many notices found the queue full since the last one was taken
-	busy  bool // run has taken notices from queue, and has not sent all of them yet
+	queue *wake.Queue[notice]
+	lost  atomic.Int64 // how many notices found the queue full since that was last logged
 }
 
 // maxNotices bounds the queue. When it is full, further notices are dropped. A sender that waits for
@@ -82,51 +79,20 @@ const maxNotices = 65_536
 
 func (q *notices) add(n notice) {
 	n.m.Data, n.m.Header = nil, nil // a notice does not need them, and the inbox does not count them any more
-	q.mu.Lock()
-	if len(q.queue) < maxNotices {
-		q.queue = append(q.queue, n)
-	} else {
-		q.lost++
+	if !q.queue.Offer(n, maxNotices) {
+		q.lost.Add(1)
 	}
-	q.mu.Unlock()
-	select {
-	case q.wake <- struct{}{}:
-	default:
-	}
-}
-
-// idle reports whether all notices were sent.
-func (q *notices) idle() bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return len(q.queue) == 0 && !q.busy
 }
 
 // run sends what is queued, until the node closes.
-func (q *notices) run() {
-	for {
-		select {
-		case <-q.wake:
-		case <-q.work.Done:
-			return
-		}
-		q.mu.Lock()
-		batch, lost := q.queue, q.lost
-		q.queue, q.lost, q.busy = nil, 0, true
-		q.mu.Unlock()
-		if lost > 0 {
-			q.log.Warn("too many senders to tell what became of their messages: some are not told", "pid", q.cfg.pid, "messages", lost)
-		}
-		q.tell(batch)
-		q.mu.Lock()
-		q.busy = false
-		q.mu.Unlock()
-	}
-}
+func (q *notices) run() { q.queue.Run(q.work.Done, q.tell) }
 
 // tell sends the notices in batch. If messages that await nothing were refused, one publish tells
 // their sender about many of them.
 func (q *notices) tell(batch []notice) {
+	if lost := q.lost.Swap(0); lost > 0 {
+		q.log.Warn("too many senders to tell what became of their messages: some are not told", "pid", q.cfg.pid, "messages", lost)
+	}
 	type peer struct {
 		pid   PID
 		nonce string

@@ -15,6 +15,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/internal/call"
 	"github.com/natsfabric/natsfabric/internal/publish"
+	"github.com/natsfabric/natsfabric/internal/wake"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -77,7 +78,7 @@ func (n *Node) Gather(ctx context.Context, q Query, data []byte) iter.Seq2[*Mess
 type query struct {
 	id              uint64
 	secret, subject string
-	wake            chan struct{} // capacity 1: a token means that there is something new
+	wake            wake.Signal // there is something new
 
 	mu      *sync.Mutex // that of queries; guards the fields below
 	known   map[PID]bool
@@ -103,7 +104,7 @@ type queries struct {
 }
 
 func (s *queries) open(id uint64, subject string) *query {
-	w := &query{mu: &s.mu, id: id, secret: wire.Random(wire.SecretLen), subject: subject, wake: make(chan struct{}, 1), known: make(map[PID]bool), last: time.Now()}
+	w := &query{mu: &s.mu, id: id, secret: wire.Random(wire.SecretLen), subject: subject, wake: wake.NewSignal(), known: make(map[PID]bool), last: time.Now()}
 	s.mu.Lock()
 	s.m[w.secret] = w
 	s.mu.Unlock()
@@ -178,7 +179,7 @@ func (s *queries) add(w *query, a call.Answer) {
 	w.known[PID(a.From)] = true
 	w.queue = append(w.queue, a)
 	w.last = time.Now()
-	w.rouse()
+	w.wake.Set()
 }
 
 // quiet returns how much time has passed since the last result.
@@ -200,16 +201,8 @@ func (w *query) ended(err error) (first bool) {
 	if first = w.err == nil; first {
 		w.err = err
 	}
-	w.rouse()
+	w.wake.Set()
 	return first
-}
-
-// rouse wakes the goroutine that ranges over the answers.
-func (w *query) rouse() {
-	select {
-	case w.wake <- struct{}{}:
-	default:
-	}
 }
 
 // next removes and returns the oldest result. If there is none, err is why the query ends, or nil.
@@ -268,7 +261,7 @@ func (s *outbound) inquire(ctx context.Context, q Query, data []byte, yield func
 	}
 	g.w = s.queries.open(s.ids.Add(1), d.Subject)
 	defer s.queries.close(g.w)
-	o := publish.Outgoing{Kind: wire.KindRequest, ID: g.w.id, Secret: g.w.secret, Wait: s.waits(ctx, d, wire.KindRequest), Type: q.Type, Header: q.Header, Data: data}
+	o := publish.Outgoing{Kind: wire.KindRequest, ID: g.w.id, Secret: g.w.secret, Wait: waits(ctx, wire.KindRequest), Type: q.Type, Header: q.Header, Data: data}
 	if err := s.ask(ctx, d, &o); err != nil {
 		return err
 	}

@@ -11,7 +11,6 @@ import (
 
 	"github.com/natsfabric/natsfabric/internal/call"
 	"github.com/natsfabric/natsfabric/internal/conn"
-	"github.com/natsfabric/natsfabric/internal/level"
 	"github.com/natsfabric/natsfabric/internal/publish"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
@@ -71,7 +70,7 @@ func (s *outbound) exchange(ctx context.Context, d *publish.Dest, m *Message) (*
 		id = s.ids.Add(1)
 	}
 	w := s.calls.Open(id, d.PID, d.Service)
-	o := publish.Outgoing{Kind: wire.KindRequest, ID: id, Secret: w.Secret, Wait: s.waits(ctx, d, wire.KindRequest), Type: m.Type, Header: m.Header, Data: m.Data}
+	o := publish.Outgoing{Kind: wire.KindRequest, ID: id, Secret: w.Secret, Wait: waits(ctx, wire.KindRequest), Type: m.Type, Header: m.Header, Data: m.Data}
 	if err := s.ask(ctx, d, &o); err != nil {
 		s.calls.Take(w)
 		return nil, err
@@ -108,12 +107,10 @@ func (s *outbound) ask(ctx context.Context, d *publish.Dest, o *publish.Outgoing
 	return s.post(d, o)
 }
 
-// waits returns for how many milliseconds the sender of a message to d waits for the answer. It returns 0
-// if a receiver may speak level 1 only, at which senders do not say how long they wait. It also returns 0 for a
-// message that the receiver need only accept: after the acknowledgement, the receiver must handle the
-// message, however late.
-func (s *outbound) waits(ctx context.Context, d *publish.Dest, kind wire.Kind) uint64 {
-	if kind == wire.KindAccept || s.speaks(d) < levelOfWaits {
+// waits returns for how many milliseconds the sender of a message waits for the answer. It returns 0 for a message
+// that the receiver need only accept: after the acknowledgement, the receiver must handle the message, however late.
+func waits(ctx context.Context, kind wire.Kind) uint64 {
+	if kind == wire.KindAccept {
 		return 0
 	}
 	wait := DefaultRequestTimeout
@@ -121,17 +118,6 @@ func (s *outbound) waits(ctx context.Context, d *publish.Dest, kind wire.Kind) u
 		wait = time.Until(deadline)
 	}
 	return uint64(max(1, (wait + time.Millisecond - 1).Milliseconds()))
-}
-
-// speaks returns the protocol level of requests from this node to d. For one process it is the lower of
-// both levels. For many it is the lowest level of the members. A process of the
-// release before may have joined some milliseconds ago, and not be in this node's view yet. It does not understand such
-// a request to many.
-func (s *outbound) speaks(d *publish.Dest) int {
-	if d.One() {
-		return min(level.Build, s.cfg.peers.levelOf(PID(d.PID)))
-	}
-	return s.cfg.peers.least()
 }
 
 // A replier sends the answers and acknowledgements that the senders of messages wait for.

@@ -315,7 +315,7 @@ type ackWait struct {
 func (s *outbound) openAck(ctx context.Context, d *publish.Dest, o *publish.Outgoing) *ackWait {
 	w := &ackWait{began: time.Now(), call: s.calls.Open(o.ID, d.PID, "")}
 	sent := *o
-	sent.Secret, sent.Wait = w.call.Secret, s.waits(ctx, d, o.Kind)
+	sent.Secret, sent.Wait = w.call.Secret, waits(ctx, o.Kind)
 	if w.err = s.ask(ctx, d, &sent); w.err != nil {
 		s.calls.Take(w.call)
 	}
@@ -338,10 +338,6 @@ func (s *outbound) awaitAck(ctx context.Context, w *ackWait) error {
 	return s.refusal(ctx, PID(w.call.From), a)
 }
 
-// levelOfMailFrames is the first level of a fabric in which durable messages may share a record. The level of the
-// receiver does not count: a process of the release before may take its place, and gets what is stored.
-const levelOfMailFrames = 2
-
 // postMail returns when the mail stream has stored o. If d is everyone, it stores one message for each
 // other process that is a member or has a mailbox. chosen says that the caller chose the message's ID.
 func (s *outbound) postMail(ctx context.Context, d *publish.Dest, chosen bool, o *publish.Outgoing) error {
@@ -350,7 +346,7 @@ func (s *outbound) postMail(ctx context.Context, d *publish.Dest, chosen bool, o
 	}
 	m := &mail.Message{
 		ID: o.ID, Chosen: chosen, Type: o.Type, Header: o.Header, Data: o.Data,
-		Frames: s.cfg.peers.level() >= levelOfMailFrames,
+		Frames: true,
 	}
 	if err := s.mail.Ready(ctx, m); err != nil {
 		return err

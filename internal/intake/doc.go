@@ -6,7 +6,7 @@
 //	dispatcher  -- publish on a link --> Link.Read --> Arrival.Next: a message, an answer, a refusal
 //	program     -- took a message -----> Link.Consumed, Link.Free
 //	program     -- reads a stream -----> Stream.Read, Stream.Finish
-//	tellAll     <-- Told, Tells -------- Link.Word: the state that its sender is told
+//	tellAll     <-- Links.Tells -------- Link.Word: the state that its sender is told
 //	keep        -- every 5 s ----------> Links.Expire
 //
 // Package fabric calls this package, and nothing here calls back: a caller gets what came, one item after the

@@ -82,7 +82,7 @@ type word struct {
 // tell queues the link, so that its sender is soon told the state. The caller holds l.mu.
 func (l *Link) tell() {
 	if l.note() {
-		l.links.tell(l)
+		l.links.Tells.Add(l)
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/wake"
 	"github.com/natsfabric/natsfabric/internal/window"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
@@ -19,6 +20,9 @@ type Config struct {
 
 // Links are the links to one node.
 type Links struct {
+	// Tells has the links whose senders are to be told something: see Link.Word.
+	Tells *wake.Queue[*Link]
+
 	cfg    Config
 	memory memory
 	pool   *pool
@@ -29,9 +33,7 @@ type Links struct {
 	expired time.Time    // when Expire last looked
 	streams chan *Stream // streams that wait to be accepted; when it is full, more are refused
 
-	tellMu sync.Mutex    // guards the field below, Link.word and memory
-	tells  []*Link       // links whose senders are to be told something
-	told   chan struct{} // capacity 1: a token means that tells is not empty
+	tellMu sync.Mutex // guards Link.word
 }
 
 // Limits of what a node keeps for others.
@@ -51,12 +53,10 @@ const ExpireEvery = 5 * time.Second
 
 // New returns the links of a node that has none yet.
 func New(cfg Config) *Links {
-	s := &Links{
+	return &Links{
 		cfg: cfg, memory: memory{limit: cfg.Bytes}, pool: newPool(cfg.Bytes), links: make(map[string]*Link),
-		streams: make(chan *Stream, MaxStreams), told: make(chan struct{}, 1),
+		streams: make(chan *Stream, MaxStreams), Tells: wake.NewQueue[*Link](),
 	}
-	s.memory.mu = &s.tellMu
-	return s
 }
 
 // Find returns the link for messages that t names. It returns nil if the process named from has no link of
@@ -105,7 +105,7 @@ func (s *Links) Probe(from string, t wire.Tag, life uint64, now time.Time) {
 func (s *Links) begin(from string, t wire.Tag, life uint64) *Link {
 	l := newLink(s, from, t)
 	if t.ID != 1 || !s.admit(from, false) {
-		s.tell(l) // it has no window: there is no such link
+		s.Tells.Add(l) // it has no window: there is no such link
 		return nil
 	}
 	l.win, l.life = window.NewReceiver(s.grant(l)), life
@@ -192,25 +192,3 @@ func (s *Links) Len() int {
 // Reserved returns how many bytes are reserved for messages in parts: for those that are still coming,
 // and for those that the program has not taken.
 func (s *Links) Reserved() int64 { return s.memory.reserved() }
-
-// Told returns a channel with a token when Tells has something to return.
-func (s *Links) Told() <-chan struct{} { return s.told }
-
-// Tells removes and returns the links whose senders are to be told something: see Link.Word.
-func (s *Links) Tells() []*Link {
-	s.tellMu.Lock()
-	defer s.tellMu.Unlock()
-	tells := s.tells
-	s.tells = nil
-	return tells
-}
-
-func (s *Links) tell(l *Link) {
-	s.tellMu.Lock()
-	s.tells = append(s.tells, l)
-	s.tellMu.Unlock()
-	select {
-	case s.told <- struct{}{}:
-	default:
-	}
-}

@@ -132,7 +132,7 @@ func (p *partial) join(part []byte) {
 type memory struct {
 	limit int64
 
-	mu      *sync.Mutex // Links.tellMu; guards the fields below
+	mu      sync.Mutex // guards the fields below
 	used    int64
 	waiting []*Link // links that were refused memory
 }
@@ -165,6 +165,6 @@ func (q *memory) free(n int64) {
 	q.mu.Unlock()
 	for _, l := range waiting {
 		l.resume.Store(true)
-		l.links.tell(l)
+		l.links.Tells.Add(l)
 	}
 }

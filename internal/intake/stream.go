@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/fault"
+	"github.com/natsfabric/natsfabric/internal/wake"
 	"github.com/natsfabric/natsfabric/internal/window"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
@@ -17,7 +18,7 @@ type Stream struct {
 	Name string
 	Size int64 // how many bytes were announced, -1 if that was not said
 
-	more chan struct{} // capacity 1: a token means that Read should look again
+	more wake.Signal // Read should look again
 
 	// Link.mu guards the fields below.
 	read  int64    // bytes
@@ -47,14 +48,14 @@ func (s *Links) FindStream(from string, t wire.Tag, greeting []byte, open bool) 
 	l.isStream = true
 	size, n := binary.Uvarint(greeting)
 	if t.ID != 1 || n <= 0 || len(greeting)-n > wire.MaxStreamName || !open || !s.admit(from, true) {
-		s.tell(l) // it has no window: there is no such link
+		s.Tells.Add(l) // it has no window: there is no such link
 		return nil, false
 	}
-	l.stream = &Stream{Link: l, Name: string(greeting[n:]), Size: int64(size) - 1, more: make(chan struct{}, 1)}
+	l.stream = &Stream{Link: l, Name: string(greeting[n:]), Size: int64(size) - 1, more: wake.NewSignal()}
 	select {
 	case s.streams <- l.stream:
 	default:
-		s.tell(l)
+		s.Tells.Add(l)
 		return nil, false
 	}
 	l.win = window.NewReceiver(s.grant(l))
@@ -100,7 +101,7 @@ func (l *Link) judgeStream(a *Arrival) (on bool) {
 		return false // as if the part had not come: it comes again
 	}
 	s.crc = crc
-	defer s.wake()
+	defer s.more.Set()
 	if !it.More && it.HasCRC && (s.err == nil || s.err == io.EOF) {
 		s.err = io.EOF
 		l.win.Refuse() // the writer waits until the reader closes the stream
@@ -117,20 +118,12 @@ func (l *Link) judgeStream(a *Arrival) (on bool) {
 	return true
 }
 
-// wake makes Read look again.
-func (s *Stream) wake() {
-	select {
-	case s.more <- struct{}{}:
-	default:
-	}
-}
-
 // fail ends the stream with err. It returns true if the writer had ended it before. The caller holds Link.mu.
 func (s *Stream) fail(err error) (ended bool) {
 	if ended = s.err != nil; !ended {
 		s.err = err
 	}
-	s.wake()
+	s.more.Set()
 	return ended
 }
 

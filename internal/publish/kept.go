@@ -96,7 +96,7 @@ func (l *Link) bounced(k wire.Kind) {
 	if k == wire.KindProbe {
 		l.refused++
 	}
-	l.b.links.rouse()
+	l.b.links.wake.Set()
 }
 
 // reached reports whether the receiver may have received a message. If no probe reached it, no message did.

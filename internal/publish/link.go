@@ -184,7 +184,7 @@ func (l *Link) idle() bool {
 // listen notes that the link waits for its receiver from now on. The caller holds l.mu.
 func (l *Link) listen() {
 	l.quiet = listen(time.Now())
-	l.b.links.rouse()
+	l.b.links.wake.Set()
 }
 
 // probe asks the receiver for its state. The probe follows everything that was sent. The caller holds l.mu.

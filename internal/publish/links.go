@@ -7,13 +7,14 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/fault"
+	"github.com/natsfabric/natsfabric/internal/wake"
 	"github.com/natsfabric/natsfabric/internal/window"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
 // links are the sending ends of a node's links.
 type links struct {
-	wake chan struct{} // capacity 1: a token means that a link may have to be attended to soon
+	wake wake.Signal // a link may have to be attended to soon
 
 	mu     sync.Mutex       // guards the fields below
 	out    map[string]*Link // for messages, by the subject of their destination
@@ -21,15 +22,8 @@ type links struct {
 }
 
 func (s *links) init() {
-	s.wake = make(chan struct{}, 1)
+	s.wake = wake.NewSignal()
 	s.out, s.byName = make(map[string]*Link), make(map[string]*Link)
-}
-
-func (s *links) rouse() {
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
 }
 
 // detach makes the next message to the receiver of l go on another link.
@@ -211,7 +205,7 @@ func (b *Publisher) Reconnected() {
 	for _, l := range b.Links() {
 		l.hurry(time.Now())
 	}
-	b.links.rouse()
+	b.links.wake.Set()
 }
 
 // Settled waits until the receivers of all messages on links have acknowledged them, or ctx ends. It does not

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+
 	"github.com/natsfabric/natsfabric/internal/conn"
 	"github.com/natsfabric/natsfabric/internal/fault"
 )
@@ -12,7 +13,7 @@ import (
 func (b *Publisher) shelve(p *parcel) bool {
 	kept := b.shelf.put(p, time.Now())
 	if kept {
-		b.links.rouse() // so that package fabric calls Lapse in time
+		b.links.wake.Set() // so that package fabric calls Lapse in time
 	}
 	return kept
 }

@@ -116,7 +116,7 @@ func (b *Publisher) publishLinked(p *parcel) {
 	err := b.emit(p.d, &o)
 	if errors.Is(err, fault.ErrTooLarge) {
 		p.link.unfit.Store(true)
-		b.links.rouse()
+		b.links.wake.Set()
 	}
 	if err != nil {
 		p.link.unheard.Add(-1)

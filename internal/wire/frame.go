@@ -20,7 +20,7 @@ import (
 //	header = uvarint with the number of values, then key and value of each; only with flag header
 //	total  = uvarint, the size of the whole message; only in the first part of several, which has
 //	         the flag more
-//	wait   = uvarint, as in a tag; only with flag wait, and to receivers of level 2 or higher
+//	wait   = uvarint, as in a tag; only with flag wait
 //	data   = uvarint with its length, 4 bytes of CRC-32C if flagged, then the bytes
 //
 // A message in parts begins with an item that has the flag more. Each part that follows has kind

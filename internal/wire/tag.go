@@ -26,7 +26,7 @@ type Tag struct {
 	ID     uint64
 	Secret string // empty unless Kind.HasSecret
 	Seq    uint64 // 0 unless Kind.HasSeq
-	Wait   uint64 // for how many ms the sender waits; 0: unknown. Only if Kind.Expires, and from level 2 on
+	Wait   uint64 // for how many ms the sender waits; 0: unknown. Only if Kind.Expires
 	Steps  string // empty unless KindMulti
 }
 
@@ -115,8 +115,7 @@ func CheckType(typ string) error {
 const (
 	// CodeTooLarge: the receiver will never have memory for the message.
 	CodeTooLarge = "TooLarge"
-	// CodeUnknown: the receiver does not know the kind of the message. Nodes of level 1 never send this
-	// code, and if they receive it, they treat it like a full inbox. The code begins with fab so that it
+	// CodeUnknown: the receiver does not know the kind of the message. The code begins with fab so that it
 	// differs from the codes of programs.
 	CodeUnknown = "fabNotUnderstood"
 )
