@@ -190,8 +190,45 @@ func unknown(err error) error {
 	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, nats.ErrTimeout) {
 		err = errors.New("no answer in time")
 	}
-	if errors.Is(err, nats.ErrReconnectBufExceeded) { // people would look for a full buffer
-		err = fmt.Errorf("disconnected: %w", err)
+	if errors.Is(err, nats.ErrReconnectBufExceeded) {
+		return awayError{err}
 	}
 	return fmt.Errorf("%w: %w", ErrUnknown, err)
+}
+
+// An awayError is the error of a round trip without a connection. Its text leaves out that of nats.go, with
+// which people would look for a full buffer.
+type awayError struct{ err error }
+
+func (e awayError) Error() string   { return "the server is away" }
+func (e awayError) Unwrap() []error { return []error{ErrUnknown, e.err} }
+
+// A Trouble is why the writes of a process fail. Its values are stored and sent.
+type Trouble uint8
+
+const (
+	NoTrouble  Trouble = iota // no write has failed
+	Away                      // the process has no connection
+	Unanswered                // the process is connected, and writes get no answer: nats-server does so on a full disk
+	NoRoom                    // a limit of JetStream is reached
+	Denied                    // the server does not permit the write
+	Unserved                  // no server has the bucket, or none leads it
+)
+
+// TroubleOf returns the trouble that err stands for. err is the error of a write that has just failed, or nil.
+func (b *Bucket) TroubleOf(err error) Trouble {
+	_, refused := errors.AsType[*apiError](err)
+	switch {
+	case !b.nc.IsConnected(), errors.Is(err, nats.ErrReconnectBufExceeded):
+		return Away
+	case errors.Is(err, ErrPermission):
+		return Denied
+	case errors.Is(err, ErrNoRoom):
+		return NoRoom
+	case err == nil, errors.Is(err, ErrRefused):
+		return NoTrouble
+	case refused, errors.Is(err, nats.ErrNoResponders):
+		return Unserved
+	}
+	return Unanswered
 }
