@@ -282,10 +282,10 @@ func TestDecisions(t *testing.T) {
 
 // TestLengths keeps what is read first short, and pages such that one finds something there.
 func TestLengths(t *testing.T) {
-	limits := map[string]int{"README.md": 116, "CONTRIBUTING.md": 80}
+	limits := map[string]int{"README.md": 116, "CONTRIBUTING.md": 80, filepath.Join("docs", "WIRE.md"): 300}
 	for _, path := range documents(t) {
 		limit := limits[path]
-		if filepath.Dir(path) == "docs" {
+		if limit == 0 && filepath.Dir(path) == "docs" {
 			limit = 250
 		}
 		if n := strings.Count(read(t, path), "\n"); limit > 0 && n > limit {

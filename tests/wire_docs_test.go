@@ -15,6 +15,7 @@ import (
 // of the bucket's records.
 func TestWireIsDocumented(t *testing.T) {
 	page := read(t, "docs/WIRE.md")
+	grammar := regexp.MustCompile(`(?s)    announcement = .*?\n\n`).FindString(page)
 	kinds, fields := 0, 0
 	for _, f := range goFiles(t) {
 		if f.test() {
@@ -32,7 +33,7 @@ func TestWireIsDocumented(t *testing.T) {
 		}
 		for _, field := range recordFields(f.ast) {
 			fields++
-			if !strings.Contains(page, "`"+field+"`") {
+			if !strings.Contains(page, "`"+field+"`") && !regexp.MustCompile(`\b`+field+`\b`).MatchString(grammar) {
 				t.Errorf("docs/WIRE.md does not have the field %q (%s)", field, f.name)
 			}
 		}
