@@ -1,4 +1,4 @@
-# Release archives of the command: goreleaser release, on a tag such as v0.2.0.
+# The archives of a release. .ci/release makes them, and checks that they have every file that their pages link to.
 version: 2
 project_name: fabric-node
 before:
@@ -18,12 +18,13 @@ archives:
     format_overrides:
       - goos: windows
         formats: [zip]
+    wrap_in_directory: true
     files:
       - LICENSE
-      - README.md
-      - CHANGELOG.md
-      - docs/*.md
-      - deploy/**/*
+      - "*.md"
+      - docs
+      - deploy
+      - examples
       - src: build/man1/*
         dst: man/man1
       - src: build/completion/*

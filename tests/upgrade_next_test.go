@@ -5,6 +5,7 @@ package tests
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,14 +14,24 @@ import (
 	"testing"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/level"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
+
+// needsNewLevel skips a test of two levels while this build speaks the level of the release before.
+func needsNewLevel(t *testing.T) {
+	t.Helper()
+	natstest.Slow(t)
+	if level.Build == baselineLevel {
+		t.Skip("runs once internal/level has a higher level than the release before")
+	}
+}
 
 // nextFabricNode builds the program as the release after this one will be: one level higher,
 // and otherwise the same.
 func nextFabricNode(t *testing.T) string {
 	t.Helper()
-	const now, next = "Build = 3\n", "Build = 4\n"
+	now, next := fmt.Sprintf("Build = %d\n", level.Build), fmt.Sprintf("Build = %d\n", level.Build+1)
 	file, err := filepath.Abs(filepath.Join(root, "internal/level/level.go"))
 	if err != nil {
 		t.Fatal(err)
@@ -30,7 +41,7 @@ func nextFabricNode(t *testing.T) string {
 		t.Fatal(err)
 	}
 	if strings.Count(string(text), now) != 1 {
-		t.Fatalf("%s has no %q: this test is to go on with the new level", file, now)
+		t.Fatalf("%s has no %q", file, now)
 	}
 	dir := t.TempDir()
 	changed, overlay, program := filepath.Join(dir, "level.go"), filepath.Join(dir, "overlay.json"), filepath.Join(dir, "fabric-node")
@@ -48,7 +59,7 @@ func nextFabricNode(t *testing.T) string {
 // TestNextRelease updates a fabric from the release before this one to this one and to the
 // next. The level follows by itself, nobody loses a lease, and two releases cannot be skipped.
 func TestNextRelease(t *testing.T) {
-	natstest.Slow(t)
+	needsNewLevel(t)
 	t.Parallel()
 	old, now, next := oldFabricNode(t), fabricNode(t), nextFabricNode(t)
 	url := natstest.Start(t).URL()
@@ -67,7 +78,7 @@ func TestNextRelease(t *testing.T) {
 		}
 		return string(text), cmd.ProcessState.ExitCode()
 	}
-	level := func() int {
+	spoken := func() int {
 		out, code := once(now, "members", "-o", "json")
 		var fabric struct{ Level int }
 		if err := json.Unmarshal([]byte(out), &fabric); err != nil || code != 0 {
@@ -77,21 +88,21 @@ func TestNextRelease(t *testing.T) {
 	}
 
 	first, stays := member(old, "first"), member(now, "stays")
-	if got := level(); got != 2 {
-		t.Errorf("with a member of the release before, the fabric speaks level %d, want 2", got)
+	if got := spoken(); got != baselineLevel {
+		t.Errorf("with a member of the release before, the fabric speaks level %d, want %d", got, baselineLevel)
 	}
 	if out, code := once(next, "run", "-i", "third"); code != exitConnect || !strings.Contains(out, "first") {
 		t.Errorf("the release after next ended with %d, want %d and the name of who is behind: %s", code, exitConnect, out)
 	}
-	if out, code := once(now, "repair", "--level", "3"); code != exitConnect || !strings.Contains(out, "first") {
-		t.Errorf("repair --level 3 ended with %d, want %d and the name of who is behind: %s", code, exitConnect, out)
+	if out, code := once(now, "repair", "--level", fmt.Sprint(level.Build)); code != exitConnect || !strings.Contains(out, "first") {
+		t.Errorf("repair --level ended with %d, want %d and the name of who is behind: %s", code, exitConnect, out)
 	}
 
 	first.signal(syscall.SIGTERM)
 	second := member(now, "second")
 	third := member(next, "third")
-	if got := level(); got != 3 {
-		t.Errorf("with a member of the next release, the fabric speaks level %d, want 3", got)
+	if got := spoken(); got != level.Build {
+		t.Errorf("with a member of the next release, the fabric speaks level %d, want %d", got, level.Build)
 	}
 	began := time.Now()
 	if out, code := once(old, "run", "-i", "first"); code == 0 || time.Since(began) > 15*time.Second {

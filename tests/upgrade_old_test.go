@@ -21,7 +21,7 @@ import (
 )
 
 // baseline is the release that today's code must live with, on one fabric and with what is
-// stored. The next release changes these two lines, and makes the store in testdata anew.
+// stored. .ci/release changes these two lines, and adds the store to testdata.
 const (
 	baseline      = "1111c5f3dc22d94b173a1ed2d5818ea71309e3c5"
 	baselineLevel = 2
