@@ -1,7 +1,197 @@
 package tests
 
-import "golang.org/x/sys/unix"
+import (
+	"bytes"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
 
-func mountTmpfs(dir, options string) error { return unix.Mount("tmpfs", dir, "tmpfs", 0, options) }
+	"golang.org/x/sys/unix"
+)
 
-func unmount(dir string) error { return unix.Unmount(dir, unix.MNT_DETACH) }
+var diskFaults = []fault{
+	{kind: "disk-full", elects: true, begin: (*nemesis).fillDisk, needs: func(nm *nemesis) string {
+		if nm.disks.small == "" {
+			return "cannot mount a tmpfs"
+		}
+		return ""
+	}},
+	{kind: "power-cut", named: true, elects: true, begin: (*nemesis).cutPower, needs: func(nm *nemesis) string {
+		if len(nm.disks.powered) == 0 {
+			return "needs root"
+		}
+		return ""
+	}},
+	{kind: "flip-bit", named: true, elects: true, begin: func(nm *nemesis) func() { return nm.flip(nm.anyBit) }},
+	{kind: "flip-claim", named: true, elects: true, begin: func(nm *nemesis) func() { return nm.flip(nm.bitOfAClaim) }},
+}
+
+// nemesisDisks are the disks of the three servers.
+type nemesisDisks struct {
+	stores  [3]string      // the directories of JetStream
+	small   string         // the directory of the first server, if it has a small disk of its own
+	powered []*poweredDisk // one for each server, if the power is to be cut
+}
+
+// rotten is the server whose bits flip. It is always the same one, so that the damage stays on a minority.
+const rotten = 2
+
+// disk gives a server the disk that the faults need, if this machine allows it.
+func (nm *nemesis) disk(server int, dir string) {
+	nm.disks.stores[server] = filepath.Join(dir, "jetstream")
+	switch {
+	case named("power-cut") && os.Getuid() == 0:
+		nm.disks.powered = append(nm.disks.powered, newPoweredDisk(nm.t, nm.disks.stores[server]))
+	case server == 0 && *nemesisFor > 0:
+		if unix.Mount("tmpfs", dir, "tmpfs", 0, "size=64m") != nil {
+			return // the fault is reported as not done
+		}
+		nm.disks.small = dir
+		nm.t.Cleanup(func() {
+			if err := unix.Unmount(dir, unix.MNT_DETACH); err != nil {
+				nm.t.Errorf("unmount %s: %v", dir, err)
+			}
+		})
+	}
+}
+
+// fillDisk leaves no room on a server's disk.
+func (nm *nemesis) fillDisk() func() {
+	path := filepath.Join(nm.disks.small, "filler")
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o600)
+	if err != nil {
+		nm.t.Fatal(err)
+	}
+	defer f.Close()
+	for block := make([]byte, 64<<10); err == nil; {
+		_, err = f.Write(block)
+	}
+	if !errors.Is(err, syscall.ENOSPC) {
+		nm.t.Fatalf("the disk is not full: %v", err)
+	}
+	return func() {
+		if err := os.Remove(path); err != nil {
+			nm.t.Fatal(err)
+		}
+		nm.c.Kill(0) // JetStream is off until the server starts again
+		nm.c.Start(0)
+		nm.c.WaitReady()
+	}
+}
+
+// cutPower ends all servers at one moment, and their disks lose what was not synced. The members go on.
+func (nm *nemesis) cutPower() func() {
+	for i := range 3 {
+		nm.c.Pause(i) // no server may see that its disk fails
+	}
+	for i, d := range nm.disks.powered {
+		d.cut()
+		nm.c.Kill(i)
+		d.restore()
+	}
+	return func() {
+		for i := range 3 {
+			nm.c.Start(i)
+		}
+		nm.c.WaitReady()
+	}
+}
+
+// flip kills the rotten server, and flips the bit that choose returns. The server starts again and becomes the
+// leader of the bucket, so that the members see its copy.
+func (nm *nemesis) flip(choose func() (path string, at int)) func() {
+	nm.c.Kill(rotten)
+	path, at := choose()
+	data, err := os.ReadFile(path)
+	if err == nil {
+		data[at] ^= 1 << nm.rng.IntN(8)
+		err = os.WriteFile(path, data, 0o600)
+	}
+	if err != nil {
+		nm.t.Fatal(err)
+	}
+	nm.t.Logf("    a bit of byte %d of %d in %s", at, len(data), strings.TrimPrefix(path, nm.disks.stores[rotten]))
+	return func() {
+		nm.restartOrEmpty(rotten)
+		for range 10 {
+			if nm.c.LeaderOf(bucket) == rotten {
+				break
+			}
+			nm.c.StepDown(bucket)
+		}
+	}
+}
+
+// restartOrEmpty starts a server. If the server refuses its store or stays unhealthy, it starts again with an empty
+// store, as an operator would have it do.
+func (nm *nemesis) restartOrEmpty(server int) {
+	ctx := within(nm.t, 20*time.Second)
+	started := nm.c.TryStart(server) == nil
+	for started && ctx.Err() == nil && !nm.c.Healthy(server) {
+		pauseFor(ctx, 100*time.Millisecond)
+	}
+	if !started || ctx.Err() != nil {
+		nm.t.Logf("    the server does not come back: it gets an empty store")
+		nm.c.Kill(server)
+		entries, err := os.ReadDir(nm.disks.stores[server])
+		for _, e := range entries {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(nm.disks.stores[server], e.Name())))
+		}
+		if err != nil {
+			nm.t.Fatal(err)
+		}
+		nm.c.Start(server)
+	}
+	nm.c.WaitReady()
+}
+
+// anyBit chooses any byte of any file of the rotten server: of streams, of Raft's logs and of their snapshots.
+func (nm *nemesis) anyBit() (path string, at int) {
+	var paths []string
+	var sizes []int
+	err := filepath.WalkDir(nm.disks.stores[rotten], func(path string, e fs.DirEntry, err error) error {
+		if err != nil || e.IsDir() {
+			return err
+		}
+		info, err := e.Info()
+		if err == nil && info.Size() > 0 {
+			paths, sizes = append(paths, path), append(sizes, int(info.Size()))
+		}
+		return err
+	})
+	if err != nil || len(paths) == 0 {
+		nm.t.Fatalf("the store has %d files: %v", len(paths), err)
+	}
+	i := nm.rng.IntN(len(paths))
+	return paths[i], nm.rng.IntN(sizes[i])
+}
+
+// bitOfAClaim chooses a byte of the newest record that says who holds something. Most bytes of a store belong to
+// records that were replaced, so chance alone seldom hits one.
+func (nm *nemesis) bitOfAClaim() (path string, at int) {
+	keys := []string{"c.e.x", "c.p." + string(nm.someone().pid), "c.r.members", "v.g." + nemesisGroup, "o." + nemesisGroup + ".0", "b"}
+	mark := []byte(`{"key":"` + keys[nm.rng.IntN(len(keys))] + `"`)
+	paths, err := filepath.Glob(filepath.Join(nm.disks.stores[rotten], "*", "streams", bucket, "msgs", "*.blk"))
+	if err != nil {
+		nm.t.Fatal(err)
+	}
+	for _, p := range paths {
+		data, err := os.ReadFile(p)
+		if err != nil {
+			nm.t.Fatal(err)
+		}
+		later := len(p) > len(path) || len(p) == len(path) && p > path // the names are numbers
+		if i := bytes.LastIndex(data, mark); i >= 0 && later {
+			path, at = p, i+nm.rng.IntN(len(mark)+20)
+		}
+	}
+	if path == "" { // an earlier flip has cost the server this record
+		return nm.anyBit()
+	}
+	nm.t.Logf("    in the record %s", mark)
+	return path, at
+}

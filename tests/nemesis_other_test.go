@@ -2,8 +2,9 @@
 
 package tests
 
-import "errors"
+// Only Linux has faults of disks.
+var diskFaults []fault
 
-func mountTmpfs(string, string) error { return errors.ErrUnsupported }
+type nemesisDisks struct{}
 
-func unmount(string) error { return errors.ErrUnsupported }
+func (*nemesis) disk(int, string) {}

@@ -198,10 +198,13 @@ func (c *Cluster) Stop(i int) { c.end(i, host.stop) }
 // accepts connections; [Cluster.WaitReady] tells when it is part of the cluster.
 func (c *Cluster) Start(i int) {
 	c.t.Helper()
-	if err := c.startNode(c.nodes[i]); err != nil {
+	if err := c.TryStart(i); err != nil {
 		c.t.Fatalf("natstest: start member %d: %v", i, err)
 	}
 }
+
+// TryStart is like Start, for a server that may refuse its store.
+func (c *Cluster) TryStart(i int) error { return c.startNode(c.nodes[i]) }
 
 func (c *Cluster) startNode(nd *node) error {
 	c.mu.Lock()
@@ -304,6 +307,13 @@ func (c *Cluster) StepDown(stream string) {
 	c.retry("leader of stream "+stream+" does not step down", func(ctx context.Context) error {
 		return c.api(ctx, "STREAM.LEADER.STEPDOWN."+stream, nil)
 	})
+}
+
+// Healthy reports whether member i runs, and says that it is healthy.
+func (c *Cluster) Healthy(i int) bool {
+	ctx, cancel := context.WithTimeout(c.t.Context(), apiTimeout)
+	defer cancel()
+	return c.nodes[i].healthy(ctx) == nil
 }
 
 // retry calls f until it succeeds, each time with a context of its own.
