@@ -301,5 +301,9 @@ func (g *Grant) giveBack(to string, ttl time.Duration) error {
 		}
 		l.rev, l.rewrite = rev, nil
 	}
-	return g.c.release(ctx, l.rev, g.record, to, ttl)
+	r := g.record
+	if report := g.report.Load(); report != nil {
+		r.Job = report
+	}
+	return g.c.release(ctx, l.rev, r, to, ttl)
 }
