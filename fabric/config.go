@@ -152,6 +152,11 @@ type Config struct {
 	// A passive node does not claim its PID, creates no bucket and needs none.
 	Passive bool
 
+	// Guest joins for a job. A guest has a PID and a lease, and may lead. But it is not in the list of members and
+	// never writes that list, so its coming and going costs the members and the history next to nothing. Its Lease
+	// may be longer than the fabric admits: see "Jobs" in package election. A guest cannot join a balance group.
+	Guest bool
+
 	// Role limits what the node does, so that the permissions of the role are enough for it: see
 	// [Config.Permissions]. A node of [RoleMember] cannot lead ([ErrNotCandidate]) or coordinate a roster. A
 	// node of [RoleCandidate] can do both, but waits for another node to create the bucket. A node of

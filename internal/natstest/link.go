@@ -33,6 +33,7 @@ type Link struct {
 	down   bool       // bytes to the client flow
 	closed bool
 	delay  time.Duration
+	rate   int
 	pipes  map[*pipe]struct{}
 }
 
@@ -56,7 +57,7 @@ func (l *Link) InProcessConn() (net.Conn, error) {
 	}
 	client, end := net.Pipe()
 	p := &pipe{client: end, server: srv, up: newQueue(), down: newQueue()}
-	p.down.delay = l.delay
+	p.down.delay, p.down.rate, p.up.rate = l.delay, l.rate, l.rate
 	l.pipes[p] = struct{}{}
 	l.wg.Go(func() {
 		p.run()
@@ -82,6 +83,14 @@ func (l *Link) Delay(d time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.delay = d
+}
+
+// Rate makes new connections narrow: each direction passes on so many bytes a second. The other bytes wait in the
+// link, however many they are.
+func (l *Link) Rate(bytes int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.rate = bytes
 }
 
 // Kill closes all connections, and discards the bytes on their way. New connections are accepted unless the
@@ -151,6 +160,7 @@ var greeted = []byte("PONG\r\n")
 // A queue has the bytes of one direction of a pipe.
 type queue struct {
 	delay time.Duration
+	rate  int // bytes a second; 0: no limit
 
 	mu    sync.Mutex // guards the fields below
 	cond  *sync.Cond // signalled when any of them changes
@@ -194,6 +204,9 @@ func (q *queue) drain(to net.Conn) {
 		if b == nil {
 			return
 		}
+		if q.rate > 0 {
+			time.Sleep(time.Duration(len(b)) * time.Second / time.Duration(q.rate))
+		}
 		if _, err := to.Write(b); err != nil {
 			q.kill()
 			return
@@ -217,6 +230,9 @@ func (q *queue) take() []byte {
 	}
 	b := q.buf
 	q.buf = nil
+	if most := max(q.rate/100, 1); q.rate > 0 && len(b) > most {
+		b, q.buf = b[:most], b[most:]
+	}
 	if !q.begun {
 		q.head = append(q.head, b...)
 		if q.begun = bytes.Contains(q.head, greeted); q.begun {
