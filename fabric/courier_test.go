@@ -15,7 +15,6 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
-	"github.com/natsfabric/natsfabric/internal/level"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
@@ -123,9 +122,6 @@ func (p testPeers) refused(ctx context.Context, subject string) error {
 	return p.denies(ctx, subject)
 }
 
-func (testPeers) levelOf(PID) int                                 { return level.Build }
-func (testPeers) level() int                                      { return level.Build }
-func (testPeers) least() int                                      { return level.Build }
 func (testPeers) deaf(PID) bool                                   { return false }
 func (testPeers) unheard(PID)                                     {}
 func (testPeers) lapsed(context.Context, PID, time.Duration) bool { return false }

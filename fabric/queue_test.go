@@ -1,6 +1,7 @@
 package fabric
 
 import (
+	"context"
 	"testing"
 )
 
@@ -90,27 +91,26 @@ func TestReceiveAllocatesNothing(t *testing.T) {
 	}
 }
 
-// TestReceiveAllocatesSeldom: if the compiler cannot put messages on the stack, several share an allocation.
-func TestReceiveAllocatesSeldom(t *testing.T) {
+// TestReceiveInto: one Message serves for all, without an allocation, and keeps nothing of the message before.
+func TestReceiveInto(t *testing.T) {
 	n := &Node{courier: newTestCourier()}
-	q := n.courier.inbound.inbox
-	receive := n.Receive // is not inlined
-	const burst = 10 * maxBatch
-	allocs := testing.AllocsPerRun(10, func() {
-		for range burst / maxBatch {
-			var b batch
-			for i := range maxBatch {
-				b.add().ID = uint64(i + 1)
-			}
-			q.put(&b)
+	receive := n.ReceiveInto // is not inlined
+	var b batch
+	m, id := &Message{Type: "old"}, uint64(0)
+	allocs := testing.AllocsPerRun(1000, func() {
+		id++
+		b.add().ID = id
+		n.courier.inbound.inbox.put(&b)
+		if err := receive(t.Context(), m); err != nil || m.ID != id || m.Type != "" {
+			t.Fatalf("ReceiveInto = %v, message %d of type %q, want %d without a type", err, m.ID, m.Type, id)
 		}
-		for i := range burst {
-			if m, err := receive(t.Context()); err != nil || m.ID != uint64(i%maxBatch+1) {
-				t.Fatal("message ", i, ": ", err)
-			}
-		}
-	}) / burst
-	if allocs > 0.5 {
+	})
+	if allocs != 0 {
 		t.Errorf("%v allocations for each", allocs)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := receive(ctx, m); err == nil || m.ID != 0 {
+		t.Errorf("ReceiveInto after the end of ctx = %v, message %d, want an error and no message", err, m.ID)
 	}
 }

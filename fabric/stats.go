@@ -88,9 +88,13 @@ func (c *courier) vitals() wire.Vitals {
 	if c.cfg.left != nil {
 		left = c.cfg.left()
 	}
-	return wire.Vitals{
+	v := wire.Vitals{
 		Waiting: uint64(s.Waiting), Limit: uint64(box.maxMsgs), Bytes: uint64(max(box.used(), 0)), LimitBytes: uint64(box.maxBytes),
 		Sent: s.Sent, Received: s.Received, Rejected: s.Rejected, Dropped: s.Dropped, Expired: s.Expired, Undeliverable: s.Undeliverable,
 		Links: uint64(len(c.out.Links())), Lease: uint64(c.cfg.lease.Milliseconds()), Left: uint64(left.Milliseconds()), Version: release(),
 	}
+	if c.cfg.trouble != nil {
+		v.Trouble = uint8(c.cfg.trouble())
+	}
+	return v
 }

@@ -48,8 +48,9 @@ func Explain(err error) error {
 	switch {
 	case errors.Is(err, nats.ErrMaxPayload):
 		return fmt.Errorf("%w: %w", fault.ErrTooLarge, err)
-	case errors.Is(err, nats.ErrReconnectBufExceeded), errors.Is(err, nats.ErrConnectionReconnecting),
-		errors.Is(err, nats.ErrDisconnected), errors.Is(err, io.ErrClosedPipe):
+	case errors.Is(err, nats.ErrReconnectBufExceeded):
+		return fmt.Errorf("%w: %w", fault.ErrDisconnected, awayError{err})
+	case errors.Is(err, nats.ErrConnectionReconnecting), errors.Is(err, nats.ErrDisconnected), errors.Is(err, io.ErrClosedPipe):
 		return fmt.Errorf("%w: %w", fault.ErrDisconnected, err)
 	case errors.Is(err, nats.ErrConnectionClosed), errors.Is(err, nats.ErrConnectionDraining),
 		errors.Is(err, nats.ErrInvalidConnection):
@@ -57,6 +58,12 @@ func Explain(err error) error {
 	}
 	return err
 }
+
+// An awayError has a better text for an error of nats.go that speaks of a buffer. A node has no such buffer.
+type awayError struct{ err error }
+
+func (awayError) Error() string   { return "the server is away" }
+func (e awayError) Unwrap() error { return e.err }
 
 // Unpublished is [Explain] for a message of size bytes that could not be published on nc. limit is the
 // largest size that the server takes. If the server refuses this process, the error says why.

@@ -11,6 +11,8 @@ type Vitals struct {
 	Links                                                     uint64
 	Lease, Left                                               uint64
 	Version                                                   string
+	// Trouble is why the node's renewals fail: a kv.Trouble. It follows the version, unless it is 0.
+	Trouble uint8
 }
 
 func (v *Vitals) numbers() [13]*uint64 {
@@ -20,12 +22,16 @@ func (v *Vitals) numbers() [13]*uint64 {
 	}
 }
 
-// Append appends v: its numbers as uvarints, then the length of the version, then the version.
+// Append appends v: its numbers as uvarints, then the length of the version, the version and the trouble.
 func (v Vitals) Append(b []byte) []byte {
 	for _, n := range v.numbers() {
 		b = binary.AppendUvarint(b, *n)
 	}
-	return append(binary.AppendUvarint(b, uint64(len(v.Version))), v.Version...)
+	b = append(binary.AppendUvarint(b, uint64(len(v.Version))), v.Version...)
+	if v.Trouble != 0 {
+		b = append(b, v.Trouble)
+	}
+	return b
 }
 
 // ParseVitals reads what Append has written. A later level may have appended more.
@@ -42,5 +48,8 @@ func ParseVitals(data []byte) (v Vitals, ok bool) {
 		return Vitals{}, false
 	}
 	v.Version = string(data[size : size+int(length)])
+	if rest := data[size+int(length):]; len(rest) > 0 {
+		v.Trouble = rest[0]
+	}
 	return v, true
 }
