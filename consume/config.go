@@ -47,6 +47,16 @@ type Config struct {
 	// handled. Use it to keep the message elsewhere. Several goroutines may call it at the same time.
 	OnSkip func(m *Message, err error)
 
+	// DeadLetter names a stream that gets each skipped message, before the group goes on. If the stream's first
+	// subject is dead.>, a message of orders.ada.new is stored as dead.orders.ada.new. The headers Fabric-Stream,
+	// Fabric-Group, Fabric-Sequence, Fabric-Subject, Fabric-Attempts and Fabric-Failure say what happened.
+	// Default: none.
+	DeadLetter string
+
+	// Start says where a new group begins. A group that has stored progress ignores it. Default: at the first
+	// message of the stream.
+	Start Start
+
 	// SaveEvery is how often the group's progress is stored. After a crash of a member, the messages that
 	// it has handled since the last time are handled again. Default [DefaultSaveEvery].
 	SaveEvery time.Duration
@@ -66,6 +76,29 @@ type Config struct {
 	Logger *slog.Logger
 }
 
+// A Start says where in the stream a new group begins. The zero value is the first message.
+type Start struct {
+	New bool      // after the last message that the stream has when the first member joins
+	At  time.Time // at the first message that was stored at this time or later
+}
+
+// ParseStart reads a Start as people write it: "start", "new", a time as in RFC 3339, a date (2026-12-24, local time), or
+// how long ago (90m).
+func ParseStart(text string) (Start, error) {
+	if text == "" || text == "start" || text == "new" {
+		return Start{New: text == "new"}, nil
+	}
+	if ago, err := time.ParseDuration(text); err == nil && ago > 0 {
+		return Start{At: time.Now().Add(-ago)}, nil
+	}
+	for _, layout := range []string{time.RFC3339, time.DateTime, "2006-01-02T15:04:05", time.DateOnly} {
+		if at, err := time.ParseInLocation(layout, text, time.Local); err == nil {
+			return Start{At: at}, nil
+		}
+	}
+	return Start{}, &ConfigError{"Start", fmt.Sprintf("%q is none of: start, new, 90m, 2026-12-24, 2026-12-24T18:00:00Z", text)}
+}
+
 func (c Config) complete() (Config, error) {
 	if err := token.Check("group", c.Group); err != nil {
 		return c, err
@@ -83,6 +116,12 @@ func (c Config) complete() (Config, error) {
 	}
 	if (c.Output.Stream == "") != (c.Output.Progress == "") {
 		return c, &ConfigError{"Output", "it needs both Stream and Progress"}
+	}
+	if c.Start.New && !c.Start.At.IsZero() {
+		return c, &ConfigError{"Start", "it has both New and At"}
+	}
+	if c.DeadLetter == c.Stream {
+		return c, &ConfigError{"DeadLetter", "it is the stream that the group reads: name another one"}
 	}
 	c.Workers = cmp.Or(c.Workers, DefaultWorkers)
 	c.SaveEvery = cmp.Or(c.SaveEvery, DefaultSaveEvery)

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nats.go/jetstream"
 )
 
 // overhead is about how much memory a message needs beside its content, in bytes.
@@ -30,9 +29,9 @@ type Message struct {
 	outputs []*nats.Msg // what the handler has published in this attempt
 }
 
-func newMessage(m jetstream.Msg, meta *jetstream.MsgMetadata, keyToken int) *Message {
+func newMessage(m *nats.Msg, meta *nats.MsgMetadata, keyToken int) *Message {
 	return &Message{
-		Subject: m.Subject(), Key: keyOf(m.Subject(), keyToken), Data: m.Data(), Header: m.Headers(),
+		Subject: m.Subject, Key: keyOf(m.Subject, keyToken), Data: m.Data, Header: m.Header,
 		Sequence: meta.Sequence.Stream, Time: meta.Timestamp,
 	}
 }

@@ -101,7 +101,7 @@ func TestKept(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, js := range []jetstream.JetStream{b.js, prefixed} {
-			c := &Consumer{js: js, cfg: Config{Stream: "ORDERS"}}
+			in := source{js: js, name: "ORDERS"}
 			for _, tt := range []struct {
 				n    newest
 				want uint64
@@ -115,7 +115,7 @@ func TestKept(t *testing.T) {
 				{newest{20, at(8)}, 8},
 				{newest{20, at(10)}, math.MaxUint64},
 			} {
-				if got, err := c.kept(t.Context(), tt.n); got != tt.want || err != nil {
+				if got, err := in.kept(t.Context(), tt.n); got != tt.want || err != nil {
 					t.Errorf("kept(%d, second %v) = %d, %v, want %d", tt.n.Last, tt.n.LastAt.Sub(began), got, err, tt.want)
 				}
 			}

@@ -1,0 +1,221 @@
+package consume
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+	"github.com/nats-io/nuid"
+
+	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/wire"
+)
+
+const (
+	// pullMessages and pullBytes limit what one request asks the server for.
+	pullMessages = 2000
+	pullBytes    = 8 << 20
+	// heartbeat is how often the server says that a consumer is alive. On a cluster, the first request of a consumer
+	// can get lost.
+	heartbeat = 500 * time.Millisecond
+	// forget is how long the server keeps a consumer whose process has gone.
+	forget = time.Minute
+)
+
+// These are reasons to begin anew with another consumer.
+var (
+	errGap     = errors.New("messages got lost on the way")
+	errOffline = errors.New("the connection broke")
+	errSilent  = errors.New("the server sends nothing")
+)
+
+// JetStream's codes for settings of a consumer that the stream or the account does not allow.
+const (
+	codeInactive = 10153 // InactiveThreshold is too long
+	codeNoLimits = 10120 // the account has no tier for that many copies
+)
+
+// A tap is a JetStream consumer that delivers the stream in order, once.
+type tap struct {
+	source
+	info    *jetstream.ConsumerInfo
+	release func() // frees the consumer's name
+}
+
+// open makes a consumer that reads the stream after pos. The caller must close it. A counter may belong to a process
+// that does not hold its PID.
+func (s source) open(ctx context.Context, pos uint64, cfg jetstream.ConsumerConfig, counter bool) (*tap, error) {
+	names := wire.ConsumersOf(s.node.Cluster(), s.node.Env(), string(s.node.PID()))
+	cfg.OptStartSeq, cfg.AckPolicy, cfg.DeliverPolicy = pos+1, jetstream.AckNonePolicy, jetstream.DeliverByStartSequencePolicy
+	cfg.InactiveThreshold, cfg.MemoryStorage, cfg.Replicas = cmp.Or(cfg.InactiveThreshold, forget), true, 1
+	cfg.Description = fmt.Sprintf("natsfabric: %s (%s)", cfg.Description, nuid.Next()) // no existing consumer passes for this one
+	for n := 0; ; n++ {
+		if cfg.Name = names.Reader(n); counter {
+			cfg.Name = names.Counter(n)
+		}
+		release, ok := inside.Host(s.node).Session.Reserve(s.name + "." + cfg.Name)
+		if !ok {
+			continue
+		}
+		info, err := s.create(ctx, cfg)
+		if errors.Is(err, jetstream.ErrConsumerExists) && !counter { // an earlier process of this PID has left it
+			s.remove(ctx, cfg.Name, askFor)
+			info, err = s.create(ctx, cfg)
+		}
+		if err == nil {
+			return &tap{s, info, release}, nil
+		}
+		if release(); !counter || !errors.Is(err, jetstream.ErrConsumerExists) {
+			return nil, s.explain(err)
+		}
+	}
+}
+
+// create makes a consumer. It gives up settings that the stream or the account does not allow.
+func (s source) create(ctx context.Context, cfg jetstream.ConsumerConfig) (*jetstream.ConsumerInfo, error) {
+	ctx, cancel := context.WithTimeout(ctx, askFor)
+	defer cancel()
+	for {
+		cons, err := s.js.CreateConsumer(ctx, s.name, cfg)
+		switch e, ok := errors.AsType[*jetstream.APIError](err); {
+		case err == nil:
+			return cons.CachedInfo(), nil
+		case ok && e.ErrorCode == codeInactive && cfg.InactiveThreshold != 0:
+			cfg.InactiveThreshold = 0 // as long as the stream allows
+		case ok && e.ErrorCode == codeNoLimits && cfg.Replicas != 0:
+			cfg.Replicas = 0 // as many as the stream has
+		default:
+			return nil, err
+		}
+	}
+}
+
+// remove deletes a consumer, even if ctx has ended. If that fails, the server deletes it after a while.
+func (s source) remove(ctx context.Context, name string, within time.Duration) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), within)
+	defer cancel()
+	_ = s.js.DeleteConsumer(ctx, s.name, name)
+}
+
+func (t *tap) close(ctx context.Context) {
+	t.remove(ctx, t.info.Name, heartbeat)
+	t.release()
+}
+
+// pull calls f with each message, and with how many the server has after it. It returns nil when f returns false.
+//
+// The client of nats.go asks again whenever heartbeats are missing. On a narrow link they are missing because messages are
+// on their way, and further requests would only overfill it.
+func (t *tap) pull(ctx context.Context, keyToken int, f func(m *Message, left uint64) bool) error {
+	nc := t.js.Conn()
+	changes := nc.StatusChanged(nats.RECONNECTING, nats.CLOSED)
+	defer nc.RemoveStatusListener(changes)
+	msgs := make(chan *nats.Msg, 2*pullMessages) // if it is full, nats.go drops messages, and pull returns errGap
+	sub, err := nc.ChanSubscribe(nc.NewInbox(), msgs)
+	if err != nil {
+		return err
+	}
+	defer sub.Unsubscribe()
+	look := time.NewTicker(2 * heartbeat)
+	defer look.Stop()
+	d := newDemand(t.info.Config.MaxRequestBatch, int(nc.MaxPayload()))
+	for next, heard := uint64(1), false; err == nil && ctx.Err() == nil; {
+		if request := d.request(); request != nil {
+			if err := nc.PublishRequest(t.api("CONSUMER.MSG.NEXT")+"."+t.info.Name, sub.Subject, request); err != nil {
+				return err
+			}
+		}
+		select {
+		case m := <-msgs:
+			if heard = true; m.Reply == "" {
+				err = d.status(m.Header)
+				continue
+			}
+			meta, err := m.Metadata()
+			if err != nil || meta.Sequence.Consumer != next {
+				return cmp.Or(err, errGap)
+			}
+			if next, d.open = next+1, d.open-1; !f(newMessage(m, meta, keyToken), meta.NumPending) {
+				return nil
+			}
+		case <-look.C:
+			if !heard && len(msgs) == 0 {
+				if err = t.drain(ctx); err == nil && len(msgs) == 0 {
+					err = t.explain(errSilent)
+				}
+			}
+			heard = false
+		case <-changes:
+			err = errOffline
+		case <-ctx.Done():
+		}
+	}
+	return cmp.Or(context.Cause(ctx), err)
+}
+
+// A demand decides when to ask the server for messages, and for how many.
+type demand struct {
+	batch int // the most messages that may be asked for
+	open  int // how many are asked for, and have not come
+	// window limits the bytes of one request. It begins at least, and grows while the link carries it in a second.
+	window, least int
+	asked         time.Time
+}
+
+func newDemand(maxBatch, maxPayload int) *demand {
+	least := maxPayload + 64<<10 // the server counts the subjects, too
+	return &demand{batch: min(cmp.Or(maxBatch, pullMessages), pullMessages), window: least, least: least}
+}
+
+// request returns the request to send now, or nil.
+func (d *demand) request() []byte {
+	if d.open > d.batch/2 {
+		return nil
+	}
+	n := d.batch - max(d.open, 0)
+	d.open, d.asked = d.batch, time.Now()
+	return fmt.Appendf(nil, `{"batch":%d,"max_bytes":%d,"expires":%d,"idle_heartbeat":%d}`, n, d.window, 10*heartbeat, heartbeat)
+}
+
+// status takes what the server says instead of a message. It returns an error if the consumer is of no more use.
+func (d *demand) status(h nats.Header) error {
+	code, text := h.Get("Status"), h.Get("Description")
+	switch full := strings.Contains(text, "Exceeds MaxBytes"); {
+	case full && time.Since(d.asked) < time.Second:
+		d.window = max(min(2*d.window, pullBytes), 2*d.least)
+	case full:
+		d.window = max(d.window/2, d.least)
+	case code != "100" && code != "408" && text != "Batch Completed":
+		return fmt.Errorf("the server says %s %s", code, text)
+	}
+	unsent, _ := strconv.Atoi(h.Get("Nats-Pending-Messages"))
+	d.open -= unsent
+	return nil
+}
+
+// headers calls f with the messages after pos, without their data, until f returns false or the stream ends.
+func (s source) headers(ctx context.Context, pos uint64, keyToken int, counter bool, f func(m *Message, left uint64) bool) error {
+	t, err := s.open(ctx, pos, jetstream.ConsumerConfig{Description: "looks for messages", HeadersOnly: true, InactiveThreshold: 2 * askFor}, counter)
+	if err != nil {
+		return err
+	}
+	defer t.close(ctx)
+	if t.info.NumPending == 0 {
+		return nil
+	}
+	// If the last messages are deleted meanwhile, only heartbeats come.
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	idle := time.AfterFunc(askFor, func() { cancel(errSilent) })
+	defer idle.Stop()
+	return t.pull(ctx, keyToken, func(m *Message, left uint64) bool {
+		idle.Reset(askFor)
+		return f(m, left) && left > 0
+	})
+}

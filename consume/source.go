@@ -1,0 +1,154 @@
+package consume
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/conn"
+	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/kv"
+)
+
+// askFor limits how long JetStream may take to answer.
+const askFor = 5 * time.Second
+
+// A source is a stream, and the client with which a node reads it.
+type source struct {
+	node *fabric.Node
+	js   jetstream.JetStream
+	name string
+}
+
+// clientOf returns the client of JetStream that cfg asks for. The caller must call done when it does not need it any more.
+func clientOf(ctx context.Context, node *fabric.Node, cfg Config) (js jetstream.JetStream, done func(), err error) {
+	if cfg.JetStream != nil {
+		return cfg.JetStream, func() {}, nil
+	}
+	js, err = node.JetStream(ctx)
+	if e, ok := errors.AsType[*fabric.ConfigError](err); ok && e.Field == "Conn" { // the node has only the program's connection
+		host := inside.Host(node)
+		if js, err = jetstream.New(host.Control); host.Domain != "" {
+			js, err = jetstream.NewWithDomain(host.Control, host.Domain)
+		}
+		return js, func() {}, err
+	}
+	return js, func() { js.Conn().Close() }, err
+}
+
+// api returns the subject of a request about the stream.
+func (s source) api(verb string) string {
+	o := s.js.Options()
+	if o.APIPrefix != "" {
+		return strings.TrimSuffix(o.APIPrefix, ".") + "." + verb + "." + s.name
+	}
+	return kv.API(o.Domain) + verb + "." + s.name
+}
+
+// explain adds the reason to an error if the server has refused a request about the stream. The server does not answer
+// such a request.
+func (s source) explain(err error) error {
+	last := s.js.Conn().LastError()
+	if err == nil || !errors.Is(last, nats.ErrPermissionViolation) {
+		return err
+	}
+	if _, subject := conn.Violation(last); strings.Contains(subject+".", "."+s.name+".") {
+		return fmt.Errorf("%w: the user may not publish to %s; see: fabric-node permissions -i %s --role candidate --stream %s",
+			err, subject, s.node.PID(), s.name)
+	}
+	return err
+}
+
+// info reads the settings and the state of the stream.
+func (s source) info(ctx context.Context) (*jetstream.StreamInfo, error) {
+	ctx, cancel := context.WithTimeout(ctx, askFor)
+	defer cancel()
+	stream, err := s.js.Stream(ctx, s.name)
+	if errors.Is(err, jetstream.ErrStreamNotFound) {
+		return nil, fmt.Errorf("%w: %s", ErrNoStream, s.name)
+	}
+	if err != nil {
+		return nil, s.explain(err)
+	}
+	return stream.CachedInfo(), nil
+}
+
+// A stored is a message as the stream's leader returns it. It is zero if there is no such message.
+type stored struct {
+	Seq     uint64    `json:"seq"`
+	Time    time.Time `json:"time"`
+	Subject string    `json:"subject"`
+	Header  []byte    `json:"hdrs"`
+	Data    []byte    `json:"data"`
+}
+
+// get asks the stream's leader for a message. The client of nats.go would ask any server that has the stream, and that
+// one may be behind.
+func (s source) get(ctx context.Context, which map[string]any) (stored, error) {
+	question, err := json.Marshal(which)
+	if err != nil {
+		return stored{}, err
+	}
+	m, err := s.request(ctx, s.api("STREAM.MSG.GET"), question)
+	if err != nil {
+		return stored{}, s.explain(err)
+	}
+	var answer struct {
+		Message stored              `json:"message"`
+		Error   *jetstream.APIError `json:"error"`
+	}
+	if err := json.Unmarshal(m.Data, &answer); err != nil {
+		return stored{}, err
+	}
+	if e := answer.Error; e != nil && e.ErrorCode != jetstream.JSErrCodeMessageNotFound {
+		return stored{}, e
+	}
+	return answer.Message, nil
+}
+
+// request sends a request whose answer may be large. If the answer is late, request waits until everything has arrived that
+// the server has sent so far.
+func (s source) request(ctx context.Context, subject string, data []byte) (*nats.Msg, error) {
+	limited, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	late := time.AfterFunc(askFor, func() {
+		_ = s.drain(limited)
+		cancel(nats.ErrTimeout)
+	})
+	defer late.Stop()
+	m, err := s.js.Conn().RequestWithContext(limited, subject, data)
+	if err != nil && limited.Err() != nil {
+		err = context.Cause(limited)
+	}
+	return m, err
+}
+
+// drain waits until everything has arrived that the server has sent so far. On a narrow link, one message can take seconds.
+func (s source) drain(ctx context.Context) error {
+	if !s.js.Conn().IsConnected() {
+		return errOffline
+	}
+	ctx, cancel := context.WithTimeout(ctx, forget)
+	defer cancel()
+	return s.js.Conn().FlushWithContext(ctx)
+}
+
+// message returns the message with a sequence, or nil if the stream does not have it.
+func (s source) message(ctx context.Context, seq uint64, keyToken int) (*Message, error) {
+	got, err := s.get(ctx, map[string]any{"seq": seq})
+	if err != nil || got.Seq == 0 {
+		return nil, err
+	}
+	m := &Message{Subject: got.Subject, Key: keyOf(got.Subject, keyToken), Data: got.Data, Sequence: got.Seq, Time: got.Time.Local()}
+	if len(got.Header) > 0 {
+		m.Header, _ = nats.DecodeHeadersMsg(got.Header) // a reader, too, gets a message with bad headers without them
+	}
+	return m, nil
+}

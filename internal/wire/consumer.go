@@ -1,0 +1,85 @@
+package wire
+
+import (
+	"fmt"
+	"hash/fnv"
+	"strconv"
+	"time"
+
+	"github.com/natsfabric/natsfabric/internal/token"
+)
+
+// Consumers names the JetStream consumers with which one PID reads streams in package consume. The names are fixed, so
+// that permissions can allow these consumers and no others.
+type Consumers struct{ prefix string }
+
+// Permissions allow this many names for each stream. A member of a group needs one reader most of the time, and five
+// at most.
+const (
+	allowedReaders  = 10
+	allowedCounters = 2
+)
+
+// ConsumersOf returns the names for a PID. They contain a hash of the fabric's name, which may be too long for them.
+func ConsumersOf(cluster, env, pid string) Consumers {
+	h := fnv.New32a()
+	h.Write([]byte(token.WriteSpace(cluster, env)))
+	return Consumers{fmt.Sprintf("fab-%08x-%s-", h.Sum32(), token.WritePID(pid))}
+}
+
+// Reader returns name n, from 0, of the consumers of a member.
+func (c Consumers) Reader(n int) string { return c.prefix + "r" + strconv.Itoa(n) }
+
+// Counter returns name n, from 0, of the consumers that count how far a group is behind. A process that counts need not
+// hold its PID.
+func (c Consumers) Counter(n int) string { return c.prefix + "c" + strconv.Itoa(n) }
+
+// Needs returns the subjects that the PID publishes to in order to use a stream. api is the prefix of JetStream's API.
+// count suffices to see how far a group is behind. A member of a group also needs read.
+func (c Consumers) Needs(api, stream string) (count, read []string) {
+	verbs := func(name string) []string {
+		name = stream + "." + name
+		return []string{api + "CONSUMER.CREATE." + name, api + "CONSUMER.MSG.NEXT." + name, api + "CONSUMER.DELETE." + name}
+	}
+	count, read = []string{api + "STREAM.INFO." + stream}, []string{api + "STREAM.MSG.GET." + stream}
+	for n := range allowedCounters {
+		count = append(count, verbs(c.Counter(n))...)
+	}
+	for n := range allowedReaders {
+		read = append(read, verbs(c.Reader(n))...)
+	}
+	return count, read
+}
+
+// KeyReport returns the bucket's key of the [Report] of a member of a group. It accepts wildcards.
+func KeyReport(pid, group string) string { return "n." + token.WritePID(pid) + ".consume." + group }
+
+// A Report is what a member of a group of package consume says about its partitions. Package status shows it. No
+// decision depends on it.
+type Report struct {
+	PID     string    `json:"pid"`
+	Inc     uint64    `json:"inc"`
+	Group   string    `json:"group"`
+	Stream  string    `json:"stream"`
+	Behind  uint64    `json:"behind,omitempty"`     // about how many messages are not handled
+	Oldest  time.Time `json:"oldest,omitzero"`      // when the stream stored the oldest of them
+	Keys    int       `json:"stuck_keys,omitempty"` // how many keys are stuck
+	Stuck   []Stuck   `json:"stuck,omitempty"`      // the first of them
+	Blocked int       `json:"blocked,omitempty"`    // how many partitions wait as a whole for stuck keys
+	InOrder bool      `json:"in_order,omitempty"`   // they do so because of the fabric's level
+
+	Skips      uint64 `json:"skips,omitempty"`
+	Skip       *Stuck `json:"skip,omitempty"` // the last skipped message; Since is when it was skipped
+	DeadLetter string `json:"dead_letter,omitempty"`
+}
+
+// A Stuck is a key whose first message fails, takes long, or was at a handler when a process crashed.
+type Stuck struct {
+	Key      string    `json:"key"`
+	Sequence uint64    `json:"seq"`
+	Attempts int       `json:"attempts"`
+	Crashes  int       `json:"crashes,omitempty"`
+	Since    time.Time `json:"since,omitzero"`
+	Failure  string    `json:"failure,omitempty"`
+	Waiting  uint64    `json:"waiting,omitempty"`
+}
