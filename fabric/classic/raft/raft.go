@@ -37,11 +37,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/fabric/classic/internal/channel"
+	"github.com/natsfabric/natsfabric/internal/smallfile"
 )
 
 // BROADCAST as the SendTo of an Envelope addresses all peers.
@@ -141,7 +141,7 @@ func Open(ctx context.Context, f fabric.Config, cfg Config) (*Member, error) {
 
 // Pids reads the pids from a config.json of vibhor1403/Raft, or of vibhor1403/Leader.
 func Pids(path string) ([]int, error) {
-	text, err := os.ReadFile(path)
+	text, err := smallfile.Read(path)
 	if err != nil {
 		return nil, err
 	}
