@@ -52,7 +52,7 @@ func (c *courier) openMail() {
 	c.mail = mail.NewSender(c.work.Ctx, mail.Home{
 		Office: cfg.mail, PID: string(cfg.pid), Subjects: c.subj, Nonce: c.nonce,
 		Create: !cfg.passive && !cfg.fixedMail, Logger: c.log,
-		Limit: DefaultRequestTimeout, MaxPayload: c.mailPayload, Go: c.work.Go, Explain: explain,
+		Limit: DefaultRequestTimeout, Backlog: cfg.lease / 5, MaxPayload: c.mailPayload, Go: c.work.Go, Explain: explain,
 	})
 	if cfg.mailbox.On && !cfg.passive && cfg.mail != nil {
 		box := cfg.mailbox.withDefaults()

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -15,7 +16,6 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/conn"
-	"github.com/natsfabric/natsfabric/internal/level"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -29,14 +29,7 @@ type mailBench struct {
 	next int // number of the next raw message
 
 	testPeers
-	apart bool // the fabric speaks level 1, so that each message is a record of its own
-}
-
-func (l *mailBench) level() int {
-	if l.apart {
-		return level.First
-	}
-	return level.Build
+	chosen atomic.Uint64 // the last id that a caller chose; 0: the node chooses
 }
 
 const mailWindow = 256
@@ -132,7 +125,11 @@ func (l *mailBench) durable(b *testing.B, callers, n int, data []byte) {
 	for range callers {
 		wg.Go(func() {
 			for range n / callers {
-				if err := l.a.SendMsg(b.Context(), &Message{To: "b", Mode: Durable, Data: data}); err != nil {
+				m := &Message{To: "b", Mode: Durable, Data: data}
+				if l.chosen.Load() > 0 {
+					m.ID = l.chosen.Add(1)
+				}
+				if err := l.a.SendMsg(b.Context(), m); err != nil {
 					b.Error(err)
 					return
 				}
@@ -172,38 +169,48 @@ func BenchmarkDurable(b *testing.B) {
 	}
 }
 
-// BenchmarkDurableCallers shows what it gives to few callers and to many that messages share records: x-apart is how
-// many times as many messages are handled as when each is a record of its own, the median of rounds that alternate.
+// BenchmarkDurableCallers compares few callers and many with as many goroutines that call Publish of nats.go. x-raw is
+// the median of rounds that alternate. Messages whose ids the caller chose share no records.
 func BenchmarkDurableCallers(b *testing.B) {
 	l := newMailBench(b, mailWindow)
 	data := make([]byte, 128)
-	for _, callers := range []int{1, 2, 4, 8, 16, 64} {
-		b.Run(fmt.Sprint(callers), func(b *testing.B) {
-			var times []float64
-			for b.Loop() {
-				var took [2]time.Duration
-				for i, apart := range []bool{true, false} {
-					l.apart = apart
-					began := time.Now()
-					l.durable(b, callers, 256*min(callers, 16), data)
-					took[i] = time.Since(began)
+	for _, ids := range []string{"node", "chosen"} {
+		if ids == "chosen" {
+			l.chosen.Store(1)
+		}
+		for _, callers := range []int{1, 2, 16, 256} {
+			b.Run(fmt.Sprint(ids, "/", callers), func(b *testing.B) {
+				n := max(256, 32*callers)
+				var times, cpu []float64
+				for b.Loop() {
+					raw := measure(func() { l.rawCallers(b, callers, n, data) })
+					node := measure(func() { l.durable(b, callers, n, data) })
+					times = append(times, float64(raw.wall)/float64(node.wall))
+					cpu = append(cpu, float64(raw.cpu)/float64(node.cpu))
 				}
-				times = append(times, float64(took[0])/float64(took[1]))
-			}
-			b.ReportMetric(median(times), "x-apart")
-		})
+				b.ReportMetric(median(times), "x-raw")
+				b.ReportMetric(median(cpu), "x-raw-cpu")
+			})
+		}
 	}
 }
 
-// BenchmarkDurableAlone shows what strict order costs: one message in flight.
-func BenchmarkDurableAlone(b *testing.B) {
-	l := newMailBench(b, mailWindow)
-	data := make([]byte, 128)
-	for b.Loop() {
-		l.left = 1
-		if err := l.a.SendMsg(b.Context(), &Message{To: "b", Mode: Durable, Data: data}); err != nil {
-			b.Fatal(err)
-		}
-		<-l.done
+// rawCallers is raw for callers that each wait for their acknowledgement.
+func (l *mailBench) rawCallers(b *testing.B, callers, n int, data []byte) {
+	l.left = n
+	var wg sync.WaitGroup
+	for range callers {
+		first := l.next
+		l.next += n / callers
+		wg.Go(func() {
+			for i := range n / callers {
+				id := jetstream.WithMsgID("a.NNNNNNNN." + strconv.Itoa(first+1+i))
+				if _, err := l.js.Publish(b.Context(), "raw.c1.test.d.b.a", data, id); err != nil {
+					b.Error(err)
+				}
+			}
+		})
 	}
+	wg.Wait()
+	<-l.done
 }

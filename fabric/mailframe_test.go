@@ -16,7 +16,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// A fabric whose first process has a PID with a dot speaks level 2. Only there, messages share a record.
+// writer has a dot, which subjects and ids must escape.
 const writer = "a.1"
 
 // apart is how many messages may be under way to one mailbox before others gather.

@@ -25,7 +25,7 @@ func startSender(t *testing.T, srv *natstest.Server, pid string) *Sender {
 			Logger: slog.New(slog.DiscardHandler),
 		}),
 		PID: pid, Subjects: subj, Nonce: wire.Random(wire.NonceLen), Create: true, Logger: slog.New(slog.DiscardHandler),
-		Limit: 10 * time.Second, MaxPayload: nc.MaxPayload,
+		Limit: 10 * time.Second, Backlog: time.Second, MaxPayload: nc.MaxPayload,
 		Go:      func(f func()) bool { wg.Go(f); return true },
 		Explain: func(err error) error { return err },
 	})
@@ -40,23 +40,13 @@ func startSender(t *testing.T, srv *natstest.Server, pid string) *Sender {
 	return s
 }
 
-// send sends a message whose id is the sender's choice.
+// send sends a message.
 func (s *Sender) send(ctx context.Context, to string, header nats.Header, data []byte) error {
-	m := &Message{ID: 1, Header: header, Data: data}
+	m := &Message{ID: s.ids.Add(1), Header: header, Data: data}
 	if err := s.Ready(ctx, m); err != nil {
 		return err
 	}
 	return s.Post(ctx, to, m)
-}
-
-// awaitCalls waits until exactly so many messages wait to be acknowledged.
-func (s *Sender) awaitCalls(t *testing.T, count int) {
-	t.Helper()
-	for ctx := deadline(t); s.calls.Len() != count; time.Sleep(time.Millisecond) {
-		if ctx.Err() != nil {
-			t.Fatalf("%d messages wait to be acknowledged, want %d", s.calls.Len(), count)
-		}
-	}
 }
 
 func deadline(t *testing.T) context.Context {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"runtime"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -16,74 +17,98 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// The first messages leave alone. Those that come while they are under way share frames, in their order and within the
-// bounds of a frame. When all is stored, the lane is free again.
-func TestLane(t *testing.T) {
-	l := new(lanes).to("b")
-	small := func(id int) *Message { return &Message{ID: uint64(id), Data: []byte(fmt.Sprint(id))} }
-	for i := range maxApart {
-		if f := l.enter(small(i), time.Time{}, nil); f != nil {
-			t.Fatalf("message %d waits, and %d are under way", i, i)
+// With few messages, each batch leaves at once. Further messages gather, in their order and within the bounds of a
+// batch. When all is stored, the queue is free again.
+func TestQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := new(Sender).queueTo("b")
+		var left []*outBatch
+		add := func(m *Message, until time.Time) *outBatch {
+			b, isNew := q.add(m, until, new(sync.Pool))
+			if isNew && q.start(b, nil) {
+				left = append(left, b)
+			}
+			return b
 		}
-	}
-	first := l.enter(small(1), time.Unix(2, 0), nil)
-	for i := 2; i <= maxItems; i++ {
-		if f := l.enter(small(i), time.Unix(1, 0), nil); f != first {
-			t.Fatalf("message %d is in another frame", i)
+		small := func(id int) *Message { return &Message{ID: uint64(id), Data: fmt.Append(nil, id)} }
+		for i := range few {
+			if add(small(i), time.Time{}); len(left) != i+1 {
+				t.Fatalf("message %d waits, and %d are under way", i, i)
+			}
 		}
-	}
-	second := l.enter(small(maxItems+1), time.Time{}, nil)
-	if second == first || first.count != maxItems || !first.until.Equal(time.Unix(2, 0)) || first.first != 1 {
-		t.Errorf("the first frame is %+v", first)
-	}
-	large := &Message{ID: 100, Data: make([]byte, maxItem)}
-	for l.enter(large, time.Time{}, nil) == second {
-	}
-	if n := len(second.data); n < maxFrame || n > maxFrame+maxItem+wire.MaxHead {
-		t.Errorf("the second frame has %d bytes", n)
-	}
+		first := add(small(1), time.Unix(2, 0))
+		for i := 2; i <= maxItems; i++ {
+			if add(small(i), time.Unix(1, 0)) != first {
+				t.Fatalf("message %d is in another batch", i)
+			}
+		}
+		second := add(small(maxItems+1), time.Unix(1, 0))
+		if second == first || first.count != maxItems || !first.until.Equal(time.Unix(2, 0)) || first.first != 1 {
+			t.Errorf("the first batch is %+v", first)
+		}
+		for add(&Message{ID: 100, Data: make([]byte, maxItem)}, time.Unix(1, 0)) == second {
+		}
+		if n := len(*second.data); n < maxBatch || n > maxBatch+maxItem+wire.MaxHead {
+			t.Errorf("the second batch has %d bytes", n)
+		}
+		want := 1
+		reader, it := wire.NewFrameReader(*first.data), wire.Item{}
+		for ; reader.Next(&it); want++ {
+			if it.ID != uint64(want) || string(it.Data) != fmt.Sprint(want) {
+				t.Errorf("message %d is %+v", want, it)
+			}
+		}
+		if want != maxItems+1 || reader.Bad {
+			t.Errorf("the first batch has %d messages, bad %v", want-1, reader.Bad)
+		}
+		for i := 0; i < len(left); i++ {
+			if next := q.stored(left[i]); next != nil {
+				if left = append(left, next); i < few-maxRecords {
+					t.Errorf("a batch leaves when %d records are stored", i+1)
+				}
+			}
+		}
+		if len(left) != few+3 || left[few] != first || left[few+1] != second || q.records != 0 || q.messages != 0 {
+			t.Errorf("%d batches have left; %d records with %d messages are still under way", len(left), q.records, q.messages)
+		}
+	})
+}
 
-	want := 1
-	reader, it := wire.NewFrameReader(first.data), wire.Item{}
-	for ; reader.Next(&it); want++ {
-		if it.ID != uint64(want) || string(it.Data) != fmt.Sprint(want) {
-			t.Errorf("message %d is %+v", want, it)
-		}
+// The queues to many processes take no more and more memory.
+func TestQueuesAreFew(t *testing.T) {
+	var s Sender
+	for i := range 10 * maxQueues {
+		s.queueTo(fmt.Sprint(i))
 	}
-	if want != maxItems+1 || reader.Bad {
-		t.Errorf("the first frame has %d messages, bad %v", want-1, reader.Bad)
+	if n := len(s.queues); n > maxQueues {
+		t.Errorf("%d queues are kept", n)
 	}
-
-	for i := range maxApart + 1 - maxUnderWay {
-		if f := l.leave(1); (f != nil) != (i == maxApart-maxUnderWay) || f != nil && f != first {
-			t.Errorf("%+v leaves when %d are stored", f, i+1)
-		}
-	}
-	if f := l.leave(first.count); f != second {
-		t.Error("frames are not stored in their order")
-	}
-	for f := l.leave(second.count); f != nil; f = l.leave(f.count) {
-	}
-	for range maxUnderWay - 1 {
-		l.leave(1)
-	}
-	if l.underWay != 0 || l.messages != 0 {
-		t.Errorf("%d records with %d messages are still under way", l.underWay, l.messages)
+	if first := s.queueTo("x"); s.queueTo("x") != first {
+		t.Error("there are two queues to one process")
 	}
 }
 
-// The lanes to many processes take no more and more memory.
-func TestLanesAreFew(t *testing.T) {
-	var s lanes
-	for i := range 10 * maxLanes {
-		s.to(fmt.Sprint(i))
-	}
-	if n := len(s.all); n > maxLanes {
-		t.Errorf("%d lanes are kept", n)
-	}
-	if first := s.to("x"); s.to("x") != first {
-		t.Error("there are two lanes to one process")
-	}
+// Two callers share records.
+func TestTwoCallersShareRecords(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // so that the scheduler of the system has no say
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		p := startSender(t, s, "a")
+		const each = 30
+		var wg sync.WaitGroup
+		for range 2 {
+			wg.Go(func() {
+				for range each {
+					if err := p.send(t.Context(), "b", nil, nil); err != nil {
+						t.Error(err)
+					}
+				}
+			})
+		}
+		wg.Wait()
+		if records, _, err := p.Office.Quota(t.Context(), p.Subjects.Mail("b")); err != nil || records >= 2*each {
+			t.Errorf("%d messages take %d records: %v", 2*each, records, err)
+		}
+	})
 }
 
 // frameOf returns a frame with a message for each text.
@@ -165,12 +190,10 @@ func FuzzOpenFrame(f *testing.F) {
 // TestLevelFrame holds a record with several messages, and its id.
 func TestLevelFrame(t *testing.T) {
 	g := natstest.OpenGolden(t, "level2/mail.txt")
-	l := new(lanes).to("b")
-	l.messages, l.underWay = maxApart, 1
-	for _, m := range []*Message{{ID: 7, Type: "T", Data: []byte("seven")}, {ID: 300, Header: nats.Header{"K": {"v"}}}} {
-		l.enter(m, time.Time{}, nil)
-	}
-	old := g.Bytes("frame", l.leave(1).data)
+	q := new(Sender).queueTo("b")
+	q.add(&Message{ID: 7, Type: "T", Data: []byte("seven")}, time.Time{}, new(sync.Pool))
+	b, _ := q.add(&Message{ID: 300, Header: nats.Header{"K": {"v"}}}, time.Time{}, new(sync.Pool))
+	old := g.Bytes("frame", *b.data)
 	if e := new(Receiver).openFrame("s", &source{}, wire.Tag{}, old); e == nil || e.left != 2 {
 		t.Errorf("the frame of level 2 is refused: %+v", e)
 	}
@@ -192,21 +215,19 @@ func TestFrameWithoutDeadline(t *testing.T) {
 		if err := p.send(t.Context(), "b", nil, nil); err != nil {
 			t.Fatal(err)
 		}
-		if !p.hasRoom(p.lanes.to("b")) {
-			t.Fatal("there is no room for a frame")
-		}
+		p.count(p.queueTo("b"), make(chan struct{}))
 		s.Leaderless("fab_c1_test_mail", p.Subjects.MailAll())
 		patient, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		var wg sync.WaitGroup
-		for i := range maxApart + 20 {
+		for i := range few + 20 {
 			ctx := t.Context()
 			if i%2 == 1 {
 				ctx = patient
 			}
 			wg.Go(func() {
 				began := time.Now()
-				err := p.Post(ctx, "b", &Message{ID: uint64(i + 2), Frames: true})
+				err := p.Post(ctx, "b", &Message{ID: uint64(i + 2)})
 				if took := time.Since(began); ctx != patient && (err == nil || took > p.Limit+2*time.Second) {
 					t.Errorf("message %d: %v after %v", i, err, took)
 				}

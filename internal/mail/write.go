@@ -1,0 +1,267 @@
+package mail
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/natsfabric/natsfabric/internal/call"
+	"github.com/natsfabric/natsfabric/internal/conn"
+	"github.com/natsfabric/natsfabric/internal/fault"
+	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/wire"
+)
+
+// An attempt is repeated after repeatAfter, then every repeatEvery, until repeatUntil. Until then the server
+// still knows the id if one of the attempts was stored. A stream without a leader does not answer. When it
+// has a leader again, it does not answer the earlier attempts either, so they must be repeated. On a narrow link, an
+// attempt is repeated no sooner than storeTime after it has reached the server.
+const (
+	repeatAfter = time.Second
+	repeatEvery = 2 * time.Second
+	repeatUntil = MinWindow * 3 / 4
+	storeTime   = repeatAfter / 2
+)
+
+// repeatCost is by how much each record that waits delays the repetitions of all records. So a stream that
+// is slow because of many callers gets at most 5000 repetitions a second.
+const repeatCost = time.Second / 5000
+
+// A write is a record on its way into a stream. All its attempts have the same id, so the server stores it once. They
+// are acknowledged at the same address, which no other write has.
+type write struct {
+	nats.Msg
+	stream   string
+	to       string // the PID that the address of the acknowledgement names
+	id       uint64
+	messages int // 0 for a dead letter
+
+	call    *call.Call   // ends with the next answer
+	answer  *call.Answer // that wait has got, and judge has not seen yet
+	began   time.Time    // of the first attempt
+	until   time.Time    // when a caller without a deadline gives up; otherwise zero
+	tries   int
+	open    int   // attempts without an answer: they may have been stored
+	refused bool  // an attempt was refused while another was open
+	err     error // of the last attempt
+}
+
+// newWrite returns the write of a record with so many messages for the process named to.
+func (s *Sender) newWrite(to string, id wire.Tag, messages int, header nats.Header, data []byte) *write {
+	full := make(nats.Header, len(header)+1)
+	maps.Copy(full, header)
+	var buf [128]byte
+	full[wire.HeaderID] = []string{string(id.Append(append(append(buf[:0], token.WritePID(s.PID)...), '.')))}
+	return &write{
+		Msg:    nats.Msg{Subject: s.Subjects.Mail(to), Header: full, Data: data},
+		stream: s.stream, to: to, id: id.ID, messages: messages,
+	}
+}
+
+// store returns nil when w is stored. It repeats w until then, until ctx ends or, if ctx has no deadline, until
+// limitFor has passed. An error wraps fault.ErrUnknownOutcome, or says that the record was not stored.
+func (s *Sender) store(ctx context.Context, w *write) error {
+	w.call = s.calls.Open(w.id, w.to, "")
+	defer s.calls.Take(w.call)
+	var buf [160]byte
+	tag := wire.Tag{Kind: wire.KindMail, Nonce: s.Nonce, ID: w.id, Secret: w.call.Secret}
+	w.Reply = string(tag.Append(append(buf[:0], s.awaitedAt(w.to)...)))
+	for {
+		end := s.attempt(ctx, w)
+		if w.answer != nil {
+			if final, err := w.judge(); final {
+				return err
+			}
+			s.calls.Add(w.call)
+			end = s.prepare(ctx, w)
+		}
+		if end != nil {
+			return w.givenUp(end)
+		}
+	}
+}
+
+// attempt publishes w, and waits for an answer until the next attempt is due. It returns an error if there is to be no
+// further attempt.
+func (s *Sender) attempt(ctx context.Context, w *write) error {
+	if s.ctx.Err() != nil { // Close may not have seen the call
+		return fault.ErrClosed
+	}
+	leave, err := s.enter(ctx, len(w.Data))
+	if err != nil {
+		return err
+	}
+	if w.open > 0 && time.Since(w.began) >= repeatUntil { // it would be stored twice
+		leave(false)
+		if w.err != nil && !errors.Is(w.err, fault.ErrDisconnected) {
+			return fmt.Errorf("too late to repeat it: %v", w.err)
+		}
+		return w.wait(ctx, nil, nil)
+	}
+	pause := repeatAfter
+	if w.tries++; w.tries == 1 {
+		w.began = time.Now()
+		if _, bounded := ctx.Deadline(); !bounded {
+			w.until = w.began.Add(s.limitFor(len(w.Data)))
+		}
+	} else {
+		pause = max(repeatEvery, time.Duration(s.calls.Len())*repeatCost)
+	}
+	if w.err = s.publish(w); w.err != nil && w.tries == 1 {
+		leave(false)
+		err, w.err = w.err, nil
+		return err
+	}
+	if err = w.wait(ctx, time.After(pause-storeTime), nil); err == nil && w.answer == nil {
+		err = s.awaitArrival(ctx, w)
+	}
+	leave(err == nil && w.err == nil)
+	if err == nil && w.answer == nil {
+		err = w.wait(ctx, time.After(storeTime), nil)
+	}
+	return err
+}
+
+// publish hands w to the connection.
+func (s *Sender) publish(w *write) error {
+	if err := conn.Online(s.nc); err != nil {
+		return err // otherwise the buffer of a borrowed connection would take it
+	}
+	if err := s.nc.PublishMsg(&w.Msg); err != nil {
+		return conn.Unpublished(s.nc, err, len(w.Data), s.MaxPayload())
+	}
+	if w.open++; w.tries == 1 {
+		s.sent.Add(uint64(w.messages))
+	}
+	return nil
+}
+
+// awaitArrival is wait, until the server has read the last attempt or the connection has broken. The server answers a
+// ping only after it has read all that came before.
+func (s *Sender) awaitArrival(ctx context.Context, w *write) error {
+	if conn.Online(s.nc) != nil {
+		return nil
+	}
+	ping, done := context.WithTimeout(s.ctx, s.limitFor(len(w.Data))+repeatUntil)
+	defer done()
+	s.Go(func() { // a writer that waits for the server may hold the lock of nats.go
+		defer done()
+		_ = s.nc.FlushWithContext(ping)
+	})
+	return w.wait(ctx, nil, ping.Done())
+}
+
+// wait returns nil when w is answered, or when due or event is ready. It returns an error if the caller gives up before.
+func (w *write) wait(ctx context.Context, due <-chan time.Time, event <-chan struct{}) (err error) {
+	var late <-chan time.Time
+	if !w.until.IsZero() && (w.tries > 1 || due == nil) { // the first pause is shorter than any limit
+		late = time.After(time.Until(w.until))
+	}
+	select {
+	case a := <-w.call.Answer:
+		w.answer = &a
+		return nil
+	case <-due:
+	case <-event:
+	case <-late:
+		err = context.DeadlineExceeded
+	case <-ctx.Done():
+		err = context.Cause(ctx)
+	}
+	if len(w.call.Answer) > 0 { // it came at the same moment
+		w.answer = new(<-w.call.Answer)
+		return nil
+	}
+	return err
+}
+
+// judge says what the answer to w means. If it is final, w is stored, or err says why not.
+func (w *write) judge() (final bool, err error) {
+	a := w.answer
+	w.answer = nil
+	switch a.Err {
+	case fault.ErrClosed:
+		return true, w.givenUp(a.Err)
+	case call.ErrBounced: // no stream takes this subject
+		w.err = fault.ErrNoMail
+	case nil:
+		w.err = readAck(w.stream, a.Data)
+	default: // a permission is missing
+		w.err = a.Err
+	}
+	if errors.Is(w.err, ErrForeign) { // our stream's own answer is still to come
+		return false, nil
+	}
+	w.open = max(w.open-1, 0)
+	switch {
+	case w.err == nil:
+		return true, nil
+	case errors.Is(w.err, ErrBusy), w.err == fault.ErrNoMail:
+		return false, nil
+	case errors.Is(w.err, ErrFull):
+		w.err = fmt.Errorf("%w: %w", fault.ErrMailboxFull, w.err)
+	case errors.Is(w.err, ErrTooLarge):
+		w.err = fmt.Errorf("%w: %w", fault.ErrTooLarge, w.err)
+	}
+	switch {
+	case w.open == 0:
+		return true, w.err
+	case a.Err != nil:
+		return true, fmt.Errorf("%w: message %d: an attempt was not answered, another: %w", fault.ErrUnknownOutcome, w.id, w.err)
+	case !w.refused: // the open attempt may be stored, and then the next one is acknowledged
+		w.refused = true
+		return false, nil
+	}
+	// The error must not match one that says that nothing was stored.
+	return true, fmt.Errorf("%w: message %d: an attempt was not answered, another: %v", fault.ErrUnknownOutcome, w.id, w.err)
+}
+
+// prepare waits before the next attempt. If there was no stream, it then opens the streams again.
+func (s *Sender) prepare(ctx context.Context, w *write) error {
+	if !w.until.IsZero() {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, w.until)
+		defer cancel()
+	}
+	if err := kv.Pause(ctx, w.tries); err != nil {
+		return err
+	}
+	if w.err != fault.ErrNoMail {
+		return nil
+	}
+	return s.lookAfter(ctx, s.open)
+}
+
+// lookAfter calls open after a stream or a mailbox was not found, because it may have to be made. A stream
+// without a leader does not answer, and does not answer later either, when it has one. Then lookAfter returns
+// nil after the time between two attempts, and the next attempt finds out.
+func (s *Sender) lookAfter(ctx context.Context, open func(context.Context) error) error {
+	s.opened.Store(false)
+	soon, cancel := context.WithTimeout(ctx, repeatEvery)
+	defer cancel()
+	err := open(soon)
+	switch {
+	case errors.Is(err, kv.ErrPermission): // a missing permission shows by silence, too
+	case err != nil && soon.Err() != nil && ctx.Err() == nil:
+		s.opened.Store(true) // the streams were there before, and probably still are
+		return nil
+	}
+	return err
+}
+
+// givenUp returns the error of a write that was given up because of end.
+func (w *write) givenUp(end error) error {
+	waited := time.Since(w.began).Round(time.Millisecond)
+	switch {
+	case w.open > 0:
+		return fmt.Errorf("%w: message %d was not acknowledged as stored within %v: %w", fault.ErrUnknownOutcome, w.id, waited, end)
+	case w.err != nil && !errors.Is(end, fault.ErrNoMail):
+		return fmt.Errorf("message %d was not stored within %v: %w: %w", w.id, waited, w.err, end)
+	}
+	return end
+}
