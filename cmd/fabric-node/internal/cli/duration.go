@@ -1,0 +1,74 @@
+package cli
+
+import (
+	"errors"
+	"math"
+	"regexp"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+var (
+	days        = regexp.MustCompile(`^([-+]?)([\d.]+)d([\d.].*)?$`)
+	errDuration = errors.New(`not a duration; write it as "5s", "1m30s" or "7d"`)
+)
+
+// ParseDuration is [time.ParseDuration], and also takes days of 24 hours: "7d", "1d12h".
+func ParseDuration(text string) (time.Duration, error) {
+	m := days.FindStringSubmatch(text)
+	if m == nil {
+		m = []string{text, "", "0", text}
+	}
+	hours, err := time.ParseDuration(m[2] + "h")
+	var rest time.Duration
+	if err == nil && (m[3] != "" || text == "") {
+		rest, err = time.ParseDuration(m[3])
+	}
+	if err != nil || hours > (math.MaxInt64-max(rest, 0))/24 {
+		return 0, errDuration
+	}
+	if m[1] == "-" {
+		return -24*hours - rest, nil
+	}
+	return 24*hours + rest, nil
+}
+
+// withDays is the value of a duration flag that takes days.
+type withDays struct{ pflag.Value }
+
+func (v withDays) Set(text string) error {
+	d, err := ParseDuration(text)
+	if err != nil {
+		return err
+	}
+	return v.Value.Set(d.String())
+}
+
+// TakeDays makes every duration flag of root and its commands take what [ParseDuration] takes.
+func TakeDays(root *cobra.Command) {
+	takeDays(root)
+	help := root.HelpFunc()
+	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
+		cmd.Flags().VisitAll(func(f *pflag.Flag) {
+			if f.DefValue == "0s" { // pflag shows this default, unless the value is of its own type
+				f.DefValue = "0"
+			}
+		})
+		help(cmd, args)
+	})
+}
+
+func takeDays(cmd *cobra.Command) {
+	for _, fs := range []*pflag.FlagSet{cmd.Flags(), cmd.PersistentFlags()} {
+		fs.VisitAll(func(f *pflag.Flag) {
+			if _, done := f.Value.(withDays); !done && f.Value.Type() == "duration" {
+				f.Value = withDays{f.Value}
+			}
+		})
+	}
+	for _, sub := range cmd.Commands() {
+		takeDays(sub)
+	}
+}
