@@ -25,10 +25,10 @@ const (
 	updateWithin = 7 * 24 * time.Hour
 )
 
-// caller returns what is known of the caller with one of the names, or nil.
-func (d *diary) caller(names ...string) *caller {
+// caller returns what is known of the caller with this name, or nil.
+func (d *diary) caller(name string) *caller {
 	for i := range d.Callers {
-		if slices.Contains(names, d.Callers[i].Name) {
+		if d.Callers[i].Name == name {
 			return &d.Callers[i]
 		}
 	}
@@ -50,28 +50,31 @@ func (d *diary) meet(name, command string, now time.Time) {
 }
 
 // rival reports whether the last run was probably another job with the same name. Its command was another one, and no
-// update explains that: an update changes the command of a job on one host after the other.
-func (d *diary) rival(name, command string, now time.Time) bool {
-	if len(d.Runs) == 0 {
-		return false
-	}
-	last, me := d.Runs[len(d.Runs)-1], d.caller(name)
-	if command == "" || last.Command == "" || command == last.Command {
+// update explains that: an update changes the command of a job on one host after the other. A process that follows a
+// schedule was started at since, perhaps by an update. So it judges only later runs.
+func (d *diary) rival(name, command string, now, since time.Time) bool {
+	last, me := d.last(), d.caller(name)
+	if last == nil || last.Manual || last.Began.Before(since) || command == "" || last.Command == "" || command == last.Command {
 		return false
 	}
 	changes := me != nil && me.Command != command
 	if changes && me.Before != "" && me.Before != command {
 		return false // the command has a date in it, and is another one each time
 	}
-	if name == string(last.PID) || name == last.Host {
+	if name == last.By {
 		return true // one host has both
 	}
 	lately := func(c *caller) bool { return now.Sub(c.Changed) < updateWithin }
 	if changes || me != nil && lately(me) {
 		return false
 	}
-	doer := d.caller(string(last.PID), last.Host)
+	doer := d.caller(last.By)
 	return doer == nil || doer.Before != command || !lately(doer)
+}
+
+// newRival reports whether a leader has to write down that command is a rival.
+func (d *diary) newRival(command string) bool {
+	return len(d.Rivals) < keepRivals && !slices.Contains(d.Rivals, command)
 }
 
 // unknown reports whether a leader has to write down that the caller comes with command.

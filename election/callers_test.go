@@ -44,8 +44,8 @@ func TestRival(t *testing.T) {
 			for j, c := range night {
 				now = now.Add(time.Second)
 				if j == 0 {
-					d.Runs = append(d.Runs, Run{Host: c.name, Command: c.command, Began: now, Ended: now})
-				} else if got := d.rival(c.name, c.command, now); got != c.rival {
+					d.Runs = append(d.Runs, Run{By: c.name, Command: c.command, Began: now, Ended: now})
+				} else if got := d.rival(c.name, c.command, now, time.Time{}); got != c.rival {
 					t.Errorf("%s, night %d: %s with %q meets a rival: %t, want %t", tt.about, i+1, c.name, c.command, got, c.rival)
 				}
 				d.meet(c.name, c.command, now)

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
 
@@ -36,6 +37,23 @@ type diary struct {
 	Was *Job `json:"was,omitempty"`
 
 	changed bool // it is to be stored, even if nothing is due
+	news    bool // the last run was found to be missed or given up
+}
+
+// last returns the last run, or nil.
+func (j *Job) last() *Run {
+	if len(j.Runs) == 0 {
+		return nil
+	}
+	return &j.Runs[len(j.Runs)-1]
+}
+
+// abandoned returns the last run if it was the last attempt, and no leader has noted yet that the job was given up.
+func (d *diary) abandoned() *Run {
+	if last := d.last(); last != nil && last.spent() && last.Failure == "" {
+		return last
+	}
+	return nil
 }
 
 // correct puts now in the place of each time that is far in the future, and reports whether there were any.
@@ -65,17 +83,26 @@ func (j *Job) times() []*time.Time {
 	times := []*time.Time{&j.Since, &j.Success}
 	for i := range j.Runs {
 		r := &j.Runs[i]
-		times = append(times, &r.Due, &r.Began, &r.Ended, &r.Interrupted)
+		times = append(times, &r.Due, &r.Continues, &r.Began, &r.Ended, &r.Interrupted)
 	}
 	return times
 }
 
-func (t *Term) diary(ctx context.Context) (d diary, err error) {
+// diary reads the newest diary, and the server's clock. It tries until ctx ends.
+func (t *Term) diary(ctx context.Context) (d diary, now time.Time, err error) {
 	value, err := t.Get(ctx, lease.Runs)
-	if err != nil {
-		return d, err
+	if err == nil {
+		d, err = t.e.parseDiary(value)
 	}
-	return t.e.parseDiary(value)
+	for n := 0; err == nil; n++ {
+		if now, err = t.e.host.Session.Bucket().Clock(ctx); err == nil {
+			break
+		}
+		if err = fmt.Errorf("election %s: read the server's clock: %w", t.e.cfg.Name, err); kv.Pause(ctx, n) == nil {
+			err = nil
+		}
+	}
+	return d, now, err
 }
 
 func (e *Election) parseDiary(value []byte) (d diary, err error) {

@@ -90,9 +90,21 @@ func (e *Election) acquire(ctx context.Context, p lease.Policy) (*Term, error) {
 	}
 	s, leave := o.stand(ctx, e)
 	defer leave()
-	g, err := e.claim.AcquireBy(ctx, s.policy(p, e.cfg))
-	if err != nil {
-		return nil, e.explain(err)
+	if e.cfg.Command != "" && p.Job == nil {
+		p.Job = e.jobPolicy(nil).Job
+	}
+	var g *lease.Grant
+	for {
+		if g, err = e.claim.AcquireBy(ctx, s.policy(p, e.cfg)); err != nil {
+			return nil, e.explain(err)
+		}
+		if e.outlastGuests(ctx, g) == nil {
+			break
+		}
+		_ = g.Release(ctx) // goes on in the background
+		if ctx.Err() != nil {
+			return nil, e.explain(context.Cause(ctx))
+		}
 	}
 	t := newTerm(e, o, g)
 	e.cfg.Logger.Info("elected", "election", e.cfg.Name, "pid", e.node.PID(), "term", t.Number(), "rev", t.Token())
@@ -131,6 +143,7 @@ func (e *Election) leadBy(ctx context.Context, p lease.Policy, f func(context.Co
 func (e *Election) lead(ctx context.Context, t *Term, f func(context.Context, *Term) error) (done bool, err error) {
 	term, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(t.Context(), func() { cancel(context.Cause(t.Context())) })
+	t.caller = ctx
 	err = t.do(term, f)
 	stop()
 	// Valid reads the clock, which may have ended the term before any timer did.

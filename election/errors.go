@@ -46,8 +46,10 @@ var (
 	ErrNotBegun = errors.New("election: job not begun")
 	// ErrNameTaken: another job has the same name, and was done instead. See Config.Command.
 	ErrNameTaken = errors.New("election: another job has this name")
-	// ErrPeriodOver: another process has been doing the job for the whole period. See [Election.Once].
+	// ErrPeriodOver: a call has waited for its whole period. See [Election.Once].
 	ErrPeriodOver = errors.New("election: the period is over")
+	// ErrStep: the result or the note of a [Step] cannot be stored or read, or the step is used wrongly.
+	ErrStep = errors.New("election: step")
 	// ErrForeign: the election's key in the bucket holds a record that the fabric did not write. The
 	// fabric does not overwrite it: remove it by hand. If somebody leads, the removal ends that term.
 	// The next term begins after the longest lease of the fabric.

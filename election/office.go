@@ -36,6 +36,7 @@ type memo struct {
 	Inc      uint64 `json:"inc,omitempty"` // of the candidate
 	Priority int    `json:"priority,omitempty"`
 	Preempt  bool   `json:"preempt,omitempty"`
+	Guest    bool   `json:"guest,omitempty"` // the candidate is not in the view of the members
 	Rank     int    `json:"rank,omitempty"`
 	Of       int    `json:"of,omitempty"`
 	To       string `json:"to,omitempty"`

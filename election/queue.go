@@ -34,6 +34,7 @@ type standing struct {
 	pid      string
 	inc      uint64 // the incarnation under which it stands
 	priority int
+	guest    bool // it is never in the view
 	heard    time.Time
 	missed   time.Time // since when it is not in the members' view; zero: it is
 	told     int       // the rank it was told; -1: none yet
@@ -53,7 +54,7 @@ func (c *chair) enter(pid string, m memo) {
 		c.queue[pid] = s
 	}
 	s.inc, s.priority, s.told = m.Inc, m.Priority, -1 // -1: it wants an answer
-	s.heard, s.missed = time.Now(), time.Time{}
+	s.heard, s.missed, s.guest = time.Now(), time.Time{}, m.Guest
 	c.rank()
 	stands := c.queue[pid] != nil
 	c.mu.Unlock()
@@ -96,7 +97,7 @@ func (c *chair) prune() {
 	v, _ := c.o.host.Members.View()
 	for pid, s := range c.queue {
 		switch m, ok := v.Find(pid); {
-		case ok && m.Inc == s.inc:
+		case ok && m.Inc == s.inc, s.guest:
 			s.missed = time.Time{}
 		case m.Inc > s.inc, !s.missed.IsZero() && time.Since(s.missed) > missedFor:
 			delete(c.queue, pid)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // A Run is one attempt of an election's leader to do a job. Its times are those of the server's
@@ -31,12 +32,19 @@ type Run struct {
 	// often or not in time, Failure says so.
 	Failure string `json:"failure,omitempty"`
 	// Attempt is 1, or higher if the processes of earlier attempts ended in the middle. A run that was
-	// interrupted does not count as an attempt. Attempt is 0 if no process began the job in time.
+	// interrupted does not count as an attempt. Attempts count from the last finished [Step]. Attempt is 0 if no process
+	// began the job in time.
 	Attempt int `json:"attempt"`
 	// Command is [Config].Command, or the name of the function that did the job.
 	Command string `json:"command,omitempty"`
-	// Due is the time of the schedule that the run is for, if there is a schedule.
+	// By names the process for people: by its PID if somebody chose that, or else by its host.
+	By string `json:"by,omitempty"`
+	// Due is the time of the schedule that the run is for. Without a schedule, it is the time of the call that began the job.
 	Due time.Time `json:"due,omitzero"`
+	// Continues is zero, or the beginning of the run whose job this one goes on with: see [Run.First].
+	Continues time.Time `json:"continues,omitzero"`
+	// Manual: a person has asked for the run. See [Election.RunNow].
+	Manual bool `json:"manual,omitempty"`
 
 	wait time.Duration // until the next time of the schedule, if nothing is due
 }
@@ -48,9 +56,11 @@ const (
 	MaxAttempts = 3
 	// keepRuns is how many are kept.
 	keepRuns = 10
-	// concludeFor is how long the end of a job may take to store. Three servers that have lost their leader
+	// concludeFor is the least time for storing the end of a job. Three servers that have lost their leader
 	// store nothing for up to 8 s.
 	concludeFor = 15 * time.Second
+	// concludeMost is the longest time for that.
+	concludeMost = time.Hour
 	// interruptFor is how long it may take to store that a job was interrupted. Meanwhile nobody else leads.
 	interruptFor = 2 * time.Second
 	// maxFailure bounds the text of an error in a run, in bytes.
@@ -60,89 +70,77 @@ const (
 	maxAhead = 24 * time.Hour
 )
 
-// Once does a job once in every period. If several processes call it, one of them does the job. Once
-// is for processes that begin at the same time on several hosts, from the same crontab. It waits until
-// this node leads, or until another process has done the job. It calls f if no run has begun within the last
-// period, or if the process of the last run ended in the middle. It returns the run of that period, whichever
-// process did it, and f's error if this process did it.
-//
-// The period counts from the beginning of a run, by the server's clock: choose half the time between two calls. If
-// that clock is set back by more than a day, a run that seems to have begun in the future counts as begun now. If
-// another process does the job for longer than the period, the error wraps [ErrPeriodOver], and the job is left to
-// later calls.
-//
-// A job whose f returns nil is done, even if its context has ended meanwhile. A job that returns an error before its
-// context ends counts as done, too, and is not repeated, unless the error wraps [ErrNotBegun]. f must stop when its
-// context ends, and return an error if it has not done its work: then another process begins the job anew. See
-// [Election.Lead]. If the server is away when f returns, Once tries for 15 s to store that the job is done, even if ctx
-// ends.
-func (e *Election) Once(
-	ctx context.Context, period time.Duration, f func(context.Context, *Term) error,
-) (run Run, err error) {
-	var mine *Run    // the run in which f has returned, if that is stored
-	var result error // of f in that run
-	life, end := context.WithCancelCause(ctx)
-	defer end(nil)
-	over := time.AfterFunc(period, func() { end(errPeriodOver) })
-	defer over.Stop()
-	ifDue := lease.Policy{Delay: func() time.Duration { // nobody leads at the moment
-		last, done := e.done(life, period)
-		if !done {
-			return 0
-		}
-		run = last
-		end(errIdle)
-		return lookAgain
-	}}
-	err = e.leadBy(life, ifDue, func(ctx context.Context, t *Term) error {
-		over.Stop()
-		defer over.Reset(period) // if the term is lost, Once waits again
-		var due bool
-		var err error
-		if run, due, err = t.begin(ctx, nameOf(f), byPeriod(period)); err != nil || !due {
-			return err
-		}
-		failed := f(ctx, t)
-		if ctx.Err() != nil && failed != nil {
-			t.interrupted(ctx, run)
-			return failed // the next leader begins it anew
-		}
-		if run, err = t.conclude(ctx, run, failed); err == nil {
-			done := run
-			mine, result = &done, failed
-		}
-		return errors.Join(failed, err)
-	})
-	switch {
-	case mine != nil && run.same(*mine):
-		return run, result // Lead has discarded it if the term has ended meanwhile
-	case errors.Is(err, errIdle):
-		return run, nil
-	case errors.Is(err, errPeriodOver):
-		return run, fmt.Errorf("election %s: %w: another process has been doing the job for %v", e.cfg.Name, ErrPeriodOver, period)
+// First returns when the first attempt of the run's job began. That time identifies the job over all its attempts.
+func (r Run) First() time.Time { return firstSet(r.Continues, r.Began) }
+
+// dueAt returns the time from which the period of r's job counts. Release 0.2.0 stored no Due without a schedule.
+func (r Run) dueAt() time.Time {
+	if r.Manual {
+		return r.Due
 	}
-	return run, err
+	return firstSet(r.Due, r.Began)
 }
 
-// errPeriodOver ends the wait of Once.
-var errPeriodOver = errors.New("election: waited for the whole period")
-
-// nameOf returns the name of a function.
-func nameOf(f any) string { return runtime.FuncForPC(reflect.ValueOf(f).Pointer()).Name() }
+func firstSet(a, b time.Time) time.Time {
+	if a.IsZero() {
+		return b
+	}
+	return a
+}
 
 func (r Run) same(o Run) bool { return r.PID == o.PID && r.Began.Equal(o.Began) }
 
-// done returns the run of this period if it has ended, and if this process has nothing to write down. This node need
-// not lead. So what done reads may be old, but a run that has ended stays ended.
-func (e *Election) done(ctx context.Context, period time.Duration) (Run, bool) {
-	d, now, err := e.look(ctx)
-	if err != nil || d.changed {
-		return Run{}, false
+// again returns the run that goes on at now with the job of r, which has not ended.
+func (r Run) again(now time.Time) Run {
+	run := Run{Began: now, Due: r.dueAt(), Continues: r.First(), Manual: r.Manual, Attempt: r.Attempt}
+	if r.Interrupted.IsZero() {
+		run.Attempt++
 	}
-	run, due, err := next(d.Runs, now, period)
-	name, command := e.callerName(), e.cfg.Command
-	return run, !due && err == nil && !d.unknown(name, command) && !d.rival(name, command, now)
+	return run
 }
+
+// spent reports whether r was the last attempt, and its process ended in the middle.
+func (r Run) spent() bool {
+	return r.Ended.IsZero() && r.Interrupted.IsZero() && r.Attempt >= MaxAttempts
+}
+
+func (r Run) givenUp() error {
+	return fmt.Errorf("%w after %d attempts: %s on %s began the last one at %s",
+		ErrGivenUp, r.Attempt, r.PID, r.Host, r.Began.Format(time.RFC3339))
+}
+
+// Result says in a word or two how r went: "ok", "failed", "interrupted", "missed" or "given up". If r has not ended,
+// the result is "crashed", or "given up" in the last attempt: that holds only if its process no longer leads.
+func (r Run) Result() string {
+	switch {
+	case r.spent():
+		return "given up"
+	case !r.Interrupted.IsZero() && r.Ended.IsZero():
+		return "interrupted"
+	case r.Ended.IsZero():
+		return "crashed"
+	case r.Attempt == 0:
+		return "missed"
+	case r.Failure != "":
+		return "failed"
+	}
+	return "ok"
+}
+
+// Run returns the run that this term has begun last, or the zero Run if it does no job.
+func (t *Term) Run() Run {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.run
+}
+
+// jobPolicy returns how to campaign for a job. delay is called whenever nobody leads; it may be nil.
+func (e *Election) jobPolicy(delay func() time.Duration) lease.Policy {
+	return lease.Policy{Delay: delay, Job: &lease.JobReport{By: e.callerName()}}
+}
+
+// nameOf returns the name of a function.
+func nameOf(f any) string { return runtime.FuncForPC(reflect.ValueOf(f).Pointer()).Name() }
 
 // look reads the diary and the server's clock. This node need not lead, so the diary may be old.
 func (e *Election) look(ctx context.Context) (d diary, now time.Time, err error) {
@@ -159,113 +157,98 @@ func (e *Election) look(ctx context.Context) (d diary, now time.Time, err error)
 	return d, now, err
 }
 
-// Begin is for a job that is to be done once in every period, as [Election.Once] does it. If due is
-// true, this leader must do the job now. Begin has stored that, and the caller passes run to
-// [Term.End] afterwards. If due is false, run is the one that has been done. The error wraps
-// [ErrGivenUp] if the job has been begun too often, [ErrNameTaken] if another job has the name, and
-// [ErrFenced] if another leads.
-func (t *Term) Begin(ctx context.Context, period time.Duration) (run Run, due bool, err error) {
-	return t.begin(ctx, "", byPeriod(period))
+// A call is a process that wants a job to be done.
+type call struct {
+	// decide returns the run that is due at now. It may change the diary.
+	decide   func(d *diary, now time.Time) (run Run, due bool, err error)
+	function string    // does the job, if there is no Config.Command
+	since    time.Time // when the process began to follow the schedule, on this host's clock; zero without a schedule
+	visitor  bool      // the process is not one of the hosts that do the job
 }
 
-func byPeriod(period time.Duration) func(*diary, time.Time) (Run, bool, error) {
-	return func(d *diary, now time.Time) (Run, bool, error) {
-		run, due, err := next(d.Runs, now, period)
-		if due {
-			d.Period, d.Since, d.Next = period, time.Time{}, time.Time{}
-		}
-		return run, due, err
-	}
-}
-
-// begin stores the run that decide finds due, and the other changes that decide makes to the diary. function does the
-// job, if there is no Config.Command.
-func (t *Term) begin(
-	ctx context.Context, function string, decide func(d *diary, now time.Time) (Run, bool, error),
-) (run Run, due bool, err error) {
-	d, err := t.diary(ctx)
+// begin stores the run that c finds due, and the other changes that c makes to the diary.
+func (t *Term) begin(ctx context.Context, c call) (run Run, due bool, err error) {
+	d, now, err := t.diary(ctx)
 	if err != nil {
 		return run, false, err
 	}
-	now, err := t.e.host.Session.Bucket().Clock(ctx)
-	if err != nil {
-		return run, false, fmt.Errorf("election %s: read the server's clock: %w", t.e.cfg.Name, err)
-	}
+	log := t.e.cfg.Logger.With("election", t.e.cfg.Name, "pid", t.e.node.PID())
 	if d.correct(now) {
-		t.e.cfg.Logger.Warn("the server's clock was set back: runs from later than now count as begun now",
-			"election", t.e.cfg.Name, "pid", t.e.node.PID(), "now", now)
+		log.Warn("the server's clock was set back: runs from later than now count as begun now", "now", now)
 	}
-	run, due, refused := decide(&d, now)
+	if last := d.abandoned(); last != nil {
+		last.Failure, d.changed, d.news = fmt.Sprintf("given up after %d attempts", last.Attempt), true, true
+		log.Warn("job skipped until its next time", "err", last.givenUp())
+	}
+	run, due, refused := c.decide(&d, now)
 	name, command := t.e.callerName(), t.e.cfg.Command
-	taken := !due && refused == nil && d.rival(name, command, now)
-	d.meet(name, command, now)
-	if taken {
-		refused = d.Runs[len(d.Runs)-1].taken()
-		if !slices.Contains(d.Rivals, command) && len(d.Rivals) < keepRivals {
+	if !due && refused == nil && d.rival(name, command, now, onServer(c.since, now)) {
+		refused = d.last().taken()
+		if d.newRival(command) {
 			d.Rivals, d.changed = append(d.Rivals, command), true
 		}
 	}
+	if !c.visitor {
+		d.meet(name, command, now)
+	}
 	if due {
-		run.PID, run.Command = t.e.node.PID(), cmp.Or(command, function)
-		if run.Host, err = os.Hostname(); err != nil {
-			run.Host = ""
-		}
+		run.PID, run.By, run.Command = t.e.node.PID(), name, cmp.Or(command, c.function)
+		run.Host, _ = os.Hostname() // empty if it is unknown
 		d.Runs, d.Rivals, d.Was = append(d.Runs, run), nil, nil
 	}
 	if due || d.changed {
 		err = t.keep(ctx, d)
 	}
-	if refused != nil {
-		err = refused
+	if err == nil && due {
+		t.walk = nil
+		t.report(run)
+	} else if err == nil && d.news {
+		t.grant.Report(reportOf(*d.last()))
 	}
-	return run, due && err == nil, err
+	return run, due && err == nil, cmp.Or(refused, err)
 }
 
-// next decides whether a job is due at now, after the runs so far. It is pure.
-func next(runs []Run, now time.Time, period time.Duration) (run Run, due bool, err error) {
-	run = Run{Began: now, Attempt: 1}
-	if len(runs) == 0 {
-		return run, true, nil
+// onServer returns a time of this host on the server's clock, which shows now. The zero time stays.
+func onServer(at, now time.Time) time.Time {
+	if at.IsZero() {
+		return at
 	}
-	last := runs[len(runs)-1]
-	switch {
-	case now.Sub(last.Began) >= period:
-		return run, true, nil
-	case !last.Ended.IsZero():
-		return last, false, nil
-	case last.spent():
-		return last, false, last.givenUp()
-	}
-	run.Attempt = last.another()
-	return run, true, nil
+	return now.Add(-time.Since(at))
 }
 
-// another returns the number of the next attempt, if r has not ended.
-func (r Run) another() int {
-	if r.Interrupted.IsZero() {
-		return r.Attempt + 1
+// report remembers run as the term's own, and has the history tell of it when the term ends.
+func (t *Term) report(run Run) {
+	t.mu.Lock()
+	t.run = run
+	t.mu.Unlock()
+	if run.spent() { // only the next leader gives the job up
+		run.Attempt = 1
 	}
-	return r.Attempt
+	t.grant.Report(reportOf(run))
 }
 
-// spent reports whether r was the last attempt, and its process ended in the middle.
-func (r Run) spent() bool { return r.Ended.IsZero() && r.another() > MaxAttempts }
-
-func (r Run) givenUp() error {
-	return fmt.Errorf("%w after %d attempts: %s on %s began the last one at %s",
-		ErrGivenUp, r.Attempt, r.PID, r.Host, r.Began.Format(time.RFC3339))
+func reportOf(r Run) lease.JobReport {
+	report := lease.JobReport{By: cmp.Or(r.By, r.Host), Result: r.Result()}
+	if r.Attempt > 0 && !r.spent() {
+		report.Failure = r.Failure
+	}
+	if !r.Ended.IsZero() {
+		report.TookMS = r.Ended.Sub(r.Began).Milliseconds()
+	}
+	return report
 }
 
 // End stores that run has ended, and with which error. run is the one that Begin returned. Call End
 // before the term is given up. Otherwise the next leader begins the job anew. If the error wraps [ErrNotBegun], the next
 // leader does so, too.
 func (t *Term) End(ctx context.Context, run Run, result error) (Run, error) {
-	return t.note(ctx, run, func(d *diary, run *Run, now time.Time) {
+	return t.update(ctx, run, func(d *diary, run *Run, now time.Time) {
 		if result != nil {
-			text := result.Error()
-			run.Failure = strings.ToValidUTF8(text[:min(len(text), maxFailure)], "")
+			text := cmp.Or(result.Error(), "an error without a text")
+			run.Failure = strings.ToValidUTF8(text[:min(len(text), maxFailure)], "?")
 		} else {
 			d.Success = now
+			t.tellSkipped()
 		}
 		if errors.Is(result, ErrNotBegun) {
 			run.Interrupted = now
@@ -279,44 +262,72 @@ func (t *Term) End(ctx context.Context, run Run, result error) (Run, error) {
 // leader begins the job anew, and run does not count as an attempt. run is the one that Begin returned. Call
 // Interrupt before the term is given up.
 func (t *Term) Interrupt(ctx context.Context, run Run) (Run, error) {
-	return t.note(ctx, run, func(_ *diary, run *Run, now time.Time) { run.Interrupted = now })
+	return t.update(ctx, run, func(_ *diary, run *Run, now time.Time) { run.Interrupted = now })
 }
 
-// interrupted is Interrupt for a job whose ctx has ended, unless the term was lost.
-func (t *Term) interrupted(ctx context.Context, run Run) {
-	if errors.Is(context.Cause(t.ctx), ErrLost) {
-		return
-	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), interruptFor)
-	defer cancel()
-	if _, err := t.Interrupt(ctx, run); err != nil {
-		t.e.cfg.Logger.Warn("a job that was interrupted counts as an attempt", "election", t.e.cfg.Name, "pid", t.e.node.PID(), "err", err)
-	}
-}
-
-// note has change write how run went, at the server's time, and stores run.
-func (t *Term) note(ctx context.Context, run Run, change func(d *diary, run *Run, now time.Time)) (Run, error) {
-	d, err := t.diary(ctx)
+// update has change write how run went, at the server's time, and stores run.
+func (t *Term) update(ctx context.Context, run Run, change func(d *diary, run *Run, now time.Time)) (Run, error) {
+	d, now, err := t.diary(ctx)
 	if err != nil {
 		return run, err
 	}
-	now, err := t.e.host.Session.Bucket().Clock(ctx)
-	if err != nil {
-		return run, fmt.Errorf("election %s: read the server's clock: %w", t.e.cfg.Name, err)
+	if own := t.Run(); own.same(run) {
+		run.Attempt = own.Attempt // a step may have been finished since
 	}
 	change(&d, &run, now)
-	d.Runs = slices.DeleteFunc(d.Runs, run.same)
-	d.Runs = append(d.Runs, run)
-	return run, t.keep(ctx, d)
+	d.Runs = append(slices.DeleteFunc(d.Runs, run.same), run)
+	if err = t.keep(ctx, d); err == nil {
+		t.report(run)
+	}
+	return run, err
 }
 
-// conclude is End for a job that has returned before ctx ended. If the server is away at that moment,
-// the lease may run out, and ctx with it. conclude goes on for a while, because without a record of
-// its end the job would be done again.
-func (t *Term) conclude(ctx context.Context, run Run, result error) (Run, error) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), concludeFor)
-	defer cancel()
-	return t.End(ctx, run, result)
+// errBrokenOff: a job was stopped before it was done, and the next leader goes on with it.
+var errBrokenOff = errors.New("election: job broken off")
+
+// finish stores how the term's run went. Its function has returned result under ctx.
+func (t *Term) finish(ctx context.Context, result error) (Run, error) {
+	run := t.Run()
+	if result == nil || t.stopped(ctx) == nil {
+		ctx, cancel := t.concluding(ctx)
+		defer cancel()
+		return t.End(ctx, run, result)
+	}
+	if t.grant.Valid() || !t.grant.Released() && errors.Is(context.Cause(t.ctx), ErrResigned) { // a term that is lost is an attempt
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), interruptFor)
+		defer cancel()
+		var err error
+		if run, err = t.Interrupt(ctx, run); err != nil {
+			t.e.cfg.Logger.Warn("a job that was interrupted counts as an attempt", "election", t.e.cfg.Name, "pid", t.e.node.PID(), "err", err)
+		}
+	}
+	return run, errBrokenOff
+}
+
+// stopped returns why the work under ctx must stop, or nil. It reads the clock, because the process may have been paused.
+func (t *Term) stopped(ctx context.Context) error {
+	if !t.e.cfg.HoldOnSuspend && !t.Valid() {
+		<-t.ctx.Done()
+	}
+	return cmp.Or(context.Cause(ctx), context.Cause(t.ctx))
+}
+
+// concluding returns the context for storing that work is done. If the server is away at that moment, the lease may run
+// out, and ctx with it. But without the record, the work would be done again. So the returned context lasts for a lease,
+// and then for as long as the caller of Once or Each waits.
+func (t *Term) concluding(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), concludeMost)
+	go func() {
+		if pause.For(ctx, max(concludeFor, t.e.node.Lease())) == nil && t.caller != nil {
+			select {
+			case <-t.caller.Done():
+			case <-t.e.host.Session.Leaving().Done():
+			case <-ctx.Done():
+			}
+		}
+		cancel()
+	}()
+	return ctx, cancel
 }
 
 // Job returns what the leaders of this election have written down about the job that they do. It works on a passive

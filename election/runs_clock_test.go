@@ -33,7 +33,7 @@ func TestClockIsBehindForAMoment(t *testing.T) {
 			{at(6), false}, {at(26), false}, {at(27), true},
 		} {
 			d.correct(tt.now)
-			if _, due, err := next(d.Runs, tt.now, 24*time.Hour); due != tt.due || err != nil {
+			if _, due, err := (&diary{Job: d.Job}).periodic(tt.now, tt.now, 24*time.Hour); due != tt.due || err != nil {
 				t.Errorf("%v ago: at %v a period has passed: %t, %v; want %t", ago, tt.now, due, err, tt.due)
 			}
 			if _, due, err := d.scheduled(tt.now, plan{Schedule: daily{}, late: DefaultMaxLate}); due != tt.due || err != nil {

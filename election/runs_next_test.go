@@ -30,10 +30,13 @@ func TestNextRun(t *testing.T) {
 		{"broken off too often", []Run{last}, at(5), false, MaxAttempts, true},
 		{"told to end in the last attempt", []Run{told}, at(5), true, MaxAttempts, false},
 		{"broken off too often in the one before", []Run{last}, at(23), true, 1, false},
+		{"began late in the one before", []Run{{Due: at(3), Began: at(8), Ended: at(9), Attempt: 1}}, at(23), true, 1, false},
+		{"repeated by hand in the one before", []Run{{Due: at(3), Began: at(22), Ended: at(22), Attempt: 1, Manual: true}}, at(23), true, 1, false},
+		{"only tried by hand", []Run{{Began: at(22), Ended: at(22), Attempt: 1, Manual: true}}, at(23), true, 1, false},
 	} {
-		run, due, err := next(tt.runs, tt.now, 20*time.Hour)
+		run, due, err := (&diary{Job: Job{Runs: tt.runs}}).periodic(tt.now, tt.now, 20*time.Hour)
 		if due != tt.due || run.Attempt != tt.attempt || errors.Is(err, ErrGivenUp) != tt.given || due && !run.Began.Equal(tt.now) {
-			t.Errorf("%s: next() = %+v, %t, %v; want attempt %d, %t", tt.name, run, due, err, tt.attempt, tt.due)
+			t.Errorf("%s: periodic() = %+v, %t, %v; want attempt %d, %t", tt.name, run, due, err, tt.attempt, tt.due)
 		}
 	}
 }

@@ -25,7 +25,7 @@ type Schedule interface {
 // Each does a job at each time of a schedule, until ctx or the node ends. If several processes call
 // it, one of them does the job. If that process ends between two times, another does the job at the next time.
 // If it ends in the middle of the job, the next leader begins the job again at once: see
-// [MaxAttempts]. The job never runs twice at the same time. Once it is done for a time of the
+// [MaxAttempts] and [Step]. The job never runs twice at the same time. Once it is done for a time of the
 // schedule, it is not repeated for that time. If several times pass while the job runs, it is done once for all of
 // them. If they pass while there is no process, the same holds for those within the last Config.MaxLate. Earlier ones
 // are missed, and a run says so.
@@ -42,10 +42,15 @@ type Schedule interface {
 // lead, the error of Each wraps [fabric.ErrPassive], [fabric.ErrNotCandidate] or
 // [fabric.ErrPermission]. After other errors, Each logs a warning and tries again each second.
 func (e *Election) Each(ctx context.Context, s Schedule, f func(ctx context.Context, t *Term, due time.Time) error) error {
-	began := time.Now()
-	for led := false; ; { // this node has led, or need not: so its schedule is known, and its permissions were right
-		plan := plan{Schedule: s, first: !led, late: max(e.cfg.MaxLate, time.Since(began))}
-		next, err := e.follow(ctx, plan, f, &led)
+	asks, stop, err := e.asks()
+	if err != nil {
+		return e.explain(err)
+	}
+	defer stop()
+	p := plan{Schedule: s, first: true, since: time.Now()}
+	for led := false; ; { // this node has led, so its permissions were right
+		p.late = max(e.cfg.MaxLate, time.Since(p.since))
+		next, err := e.follow(ctx, &p, f, &led)
 		is := func(target error) bool { return errors.Is(err, target) }
 		switch {
 		case ctx.Err() != nil:
@@ -56,14 +61,14 @@ func (e *Election) Each(ctx context.Context, s Schedule, f func(ctx context.Cont
 			e.cfg.Logger.Warn("schedule not followed: trying again", "election", e.cfg.Name, "pid", e.node.PID(), "err", err)
 			next = time.Now().Add(time.Second)
 		}
-		timer := time.NewTimer(time.Until(next))
 		select {
-		case <-timer.C:
+		case <-time.After(time.Until(next)):
+			p.asked = nil
+		case after := <-asks:
+			p.asked = &after
 		case <-ctx.Done():
-			timer.Stop()
 			return context.Cause(ctx)
 		case <-e.node.Context().Done():
-			timer.Stop()
 			return context.Cause(e.node.Context())
 		}
 	}
@@ -71,33 +76,32 @@ func (e *Election) Each(ctx context.Context, s Schedule, f func(ctx context.Cont
 
 // follow does the job if it is due, and returns when to look again.
 func (e *Election) follow(
-	ctx context.Context, p plan, f func(ctx context.Context, t *Term, due time.Time) error, led *bool,
+	ctx context.Context, p *plan, f func(ctx context.Context, t *Term, due time.Time) error, led *bool,
 ) (next time.Time, err error) {
 	campaign, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	ifDue := lease.Policy{Delay: func() time.Duration { // nobody leads at the moment
-		wait, err := e.idle(campaign, p)
+	ifDue := e.jobPolicy(func() time.Duration {
+		wait, err := e.idle(campaign, *p)
 		if wait == 0 && err == nil {
 			return 0
 		}
-		next = time.Now().Add(wait)
+		next, p.first = time.Now().Add(wait), p.first && err != nil
 		stop(cmp.Or(err, errIdle))
 		return lookAgain
-	}}
+	})
 	err = e.leadBy(campaign, ifDue, func(ctx context.Context, t *Term) error {
 		*led = true
-		run, due, err := t.beginNext(ctx, nameOf(f), p)
+		run, due, err := t.beginNext(ctx, nameOf(f), *p)
 		next = time.Now().Add(run.wait) // there may be several terms: the last one counts
 		if errors.Is(err, ErrNameTaken) {
 			e.cfg.Logger.Error("this job is not done: give it a name of its own", "election", e.cfg.Name, "pid", e.node.PID(), "err", err)
-			return nil
+			err = nil
 		}
-		if !due || err != nil {
+		if p.first = p.first && err != nil; !due || err != nil {
 			return err
 		}
-		result := f(ctx, t, run.Due)
-		if ctx.Err() != nil && result != nil {
-			t.interrupted(ctx, run)                          // the next leader begins it anew
+		result := f(ctx, t, firstSet(run.Due, run.Began))
+		if _, err = t.finish(ctx, result); err == errBrokenOff {
 			return fmt.Errorf("job interrupted: %v", result) // only the text: f's errors do not end the schedule
 		}
 		if result != nil {
@@ -106,7 +110,6 @@ func (e *Election) follow(
 		if errors.Is(result, ErrNotBegun) {
 			next = time.Now().Add(leaveToOthers)
 		}
-		_, err = t.conclude(ctx, run, result)
 		return err
 	})
 	return next, err
@@ -131,6 +134,8 @@ type plan struct {
 	Schedule
 	first bool          // the process has just come, and may have another schedule than those before it
 	late  time.Duration // how long after its time a job may begin
+	since time.Time     // when the process came, on its own clock
+	asked *time.Time    // the beginning of the run after which AskRun wants another one; nil if nobody asks
 }
 
 // BeginNext is [Term.Begin] for a job with a schedule, as [Election.Each] does it. If due is false,
@@ -140,13 +145,9 @@ func (t *Term) BeginNext(ctx context.Context, s Schedule) (run Run, due bool, er
 }
 
 func (t *Term) beginNext(ctx context.Context, function string, p plan) (run Run, due bool, err error) {
-	return t.begin(ctx, function, func(d *diary, now time.Time) (Run, bool, error) {
-		if last := d.abandoned(); last != nil {
-			last.Failure, d.changed = fmt.Sprintf("given up after %d attempts", last.Attempt), true
-			t.e.cfg.Logger.Warn("job skipped until its next time", "election", t.e.cfg.Name, "pid", t.e.node.PID(), "err", last.givenUp())
-		}
+	return t.begin(ctx, call{function: function, since: firstSet(p.since, time.Now()), decide: func(d *diary, now time.Time) (Run, bool, error) {
 		return d.scheduled(now, p)
-	})
+	}})
 }
 
 // idle returns how long nothing will be due, or 0 if a leader has to look. This node need not lead. So a run may be
@@ -163,7 +164,7 @@ func (e *Election) idle(ctx context.Context, p plan) (time.Duration, error) {
 		return 0, nil
 	}
 	name, command := e.callerName(), e.cfg.Command
-	if d.unknown(name, command) || d.rival(name, command, now) && len(d.Rivals) < keepRivals && !slices.Contains(d.Rivals, command) {
+	if d.unknown(name, command) || d.rival(name, command, now, onServer(p.since, now)) && d.newRival(command) {
 		return 0, nil
 	}
 	run, due, err := d.scheduled(now, p)
@@ -171,14 +172,6 @@ func (e *Election) idle(ctx context.Context, p plan) (time.Duration, error) {
 		return 0, nil
 	}
 	return run.wait, err
-}
-
-// abandoned returns the last run if it was the last attempt, and no leader has noted yet that the job was given up.
-func (d *diary) abandoned() *Run {
-	if n := len(d.Runs); n > 0 && d.Runs[n-1].spent() && d.Runs[n-1].Failure == "" {
-		return &d.Runs[n-1]
-	}
-	return nil
 }
 
 // Wait returns how long to wait before the next call of BeginNext, if nothing was due.
@@ -191,16 +184,16 @@ func (d *diary) scheduled(now time.Time, p plan) (run Run, due bool, err error) 
 	}
 	intime := now.Add(-p.late) // what was due before is missed
 	free := time.Time{}        // when the last run has ended
-	if len(d.Runs) > 0 {
-		last := &d.Runs[len(d.Runs)-1]
-		free = last.Ended
+	var began time.Time        // when it began
+	if last := d.last(); last != nil {
+		free, began = last.Ended, last.Began
 		if last.Ended.IsZero() && !last.spent() {
 			seen := newest(last.Due, last.Began, last.Interrupted)
 			if next := p.Next(seen.UTC()); !seen.Before(intime) || next.IsZero() || next.After(now) {
 				d.Next = p.Next(now.UTC())
-				return Run{Began: now, Due: last.Due, Attempt: last.another()}, true, nil
+				return last.again(now), true, nil
 			}
-			last.Ended, last.Failure, d.changed = now, "its process ended in the middle, and none came in time to go on", true
+			last.Ended, last.Failure, d.changed, d.news = now, "its process ended in the middle, and none came in time to go on", true, true
 		}
 	}
 	next, err := d.next(p)
@@ -217,12 +210,16 @@ func (d *diary) scheduled(now time.Time, p plan) (run Run, due bool, err error) 
 	if missed := next; next.Before(intime) && free.Before(intime) {
 		if next = p.Next(intime.UTC()); next.IsZero() || next.After(now) {
 			d.Runs = append(d.Runs, Run{Due: missed, Began: now, Ended: now, Failure: "missed: no process was there in time"})
-			d.changed = true
+			d.changed, d.news = true, true
 			if next, err = d.next(p); err != nil {
 				return run, false, err
 			}
 			d.Next = next
 		}
+	}
+	if next.After(now) && p.asked != nil && p.asked.Equal(began) {
+		d.Next = p.Next(now.UTC())
+		return d.manual(now), true, nil
 	}
 	if next.After(now) {
 		return Run{wait: min(next.Sub(now), lookAgain)}, false, nil
@@ -234,8 +231,7 @@ func (d *diary) scheduled(now time.Time, p plan) (run Run, due bool, err error) 
 // next returns the first time of the schedule that no run stands for. A run stands for all times before it began.
 func (d *diary) next(s Schedule) (time.Time, error) {
 	after := d.Since
-	if len(d.Runs) > 0 {
-		last := d.Runs[len(d.Runs)-1]
+	if last := d.last(); last != nil {
 		after = newest(after, last.Due, last.Began)
 	}
 	next := s.Next(after.UTC())

@@ -82,7 +82,7 @@ func (o *office) stand(ctx context.Context, e *Election) (s *stand, leave func()
 func (s *stand) memo() memo {
 	cfg := s.cfg.Get()
 	st, _ := s.o.host.Session.State()
-	return memo{Op: opStand, Name: s.name, Inc: incarnation(st), Priority: cfg.Priority, Preempt: cfg.Preempt}
+	return memo{Op: opStand, Name: s.name, Inc: incarnation(st), Priority: cfg.Priority, Preempt: cfg.Preempt, Guest: s.o.host.Session.Guest()}
 }
 
 // incarnation returns the incarnation that the session holds, or 0.
@@ -181,6 +181,9 @@ func (p place) turn() time.Duration {
 // they leave that to the standbys and to the coordinator of the members.
 func (s *stand) near() (bool, <-chan struct{}) {
 	at, changed := s.place.Load()
+	if s.o.host.Session.Guest() { // there may be no coordinator
+		return true, changed
+	}
 	if at.token == 0 {
 		return len(s.members()) <= crowd, changed
 	}

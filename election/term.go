@@ -17,10 +17,14 @@ type Term struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 	chair  *chair
+	caller context.Context // of the call of Lead that has the term, or nil
 
 	mu    sync.Mutex // guards the fields below
 	asked bool       // another process wants the term to end
 	to    string     // the process to hand over to; empty: any
+	run   Run        // of the job that the term does
+
+	walk *walk // through the steps of that run; only the job's goroutine uses it
 }
 
 func newTerm(e *Election, o *office, g *lease.Grant) *Term {

@@ -1,6 +1,7 @@
 package status
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"regexp"
@@ -16,7 +17,7 @@ import (
 )
 
 // A Job is work that one process of the fabric does at a time, again and again: with Once or Each, or with
-// fabric-node lead --once or cron. Except for Name, Next, Overdue and Success, it describes the last run.
+// fabric-node lead --once or cron. Except for Name, Next, Overdue, Success and LastTook, it describes the last run.
 type Job struct {
 	Name string `json:"name"` // of its election
 	// Result says how the last run went.
@@ -26,15 +27,19 @@ type Job struct {
 	Command string     `json:"command,omitempty"` // the program or function that did the job; do not trust it as markup
 	PID     fabric.PID `json:"pid,omitempty"`
 	Host    string     `json:"host,omitempty"`
-	Began   time.Time  `json:"began"`
+	// By names the process for people: by its PID if somebody chose that, or else by its host.
+	By    string    `json:"by,omitempty"`
+	Began time.Time `json:"began"`
 	// Ended is when the last run ended or was interrupted. It is zero if the job runs, or if its process crashed.
 	Ended   time.Time `json:"ended,omitzero"`
 	Attempt int       `json:"attempt"`       // 2 or more if processes have crashed while they did the job
-	Due     time.Time `json:"due,omitzero"`  // the time of the schedule that the last run was for
+	Due     time.Time `json:"due,omitzero"`  // when the job of the last run was due
 	Next    time.Time `json:"next,omitzero"` // when the job is due next; without a schedule, as the last runs suggest
 	// Overdue: the job should have begun again by now.
 	Overdue bool      `json:"overdue,omitempty"`
 	Success time.Time `json:"success,omitzero"` // when the job last ended without an error
+	// LastTook is how long the last run that has ended took.
+	LastTook time.Duration `json:"last_took,omitempty"`
 	// Rivals are the commands of other jobs that have the same name by mistake. They are not done.
 	Rivals []string `json:"rivals,omitempty"`
 }
@@ -52,6 +57,20 @@ const (
 	Missed      Result = "missed"      // no process was there when the job was due
 )
 
+// Bad reports whether the job was not done, and will not be before its next time.
+func (r Result) Bad() bool { return r == JobFailed || r == GivenUp || r == Missed }
+
+// Outcome says how the last run went, and why: "failed: exit code 4". Do not trust it as markup.
+func (j *Job) Outcome() string {
+	switch {
+	case j.Result == JobFailed:
+		return "failed: " + j.Failure
+	case j.Result == Interrupted && j.Failure != "":
+		return "not begun: " + strings.TrimPrefix(j.Failure, election.ErrNotBegun.Error()+": ")
+	}
+	return string(j.Result)
+}
+
 // Took returns how long the last run took, or 0 if that is not known.
 func (j *Job) Took() time.Duration {
 	if j.Ended.IsZero() {
@@ -60,8 +79,8 @@ func (j *Job) Took() time.Duration {
 	return j.Ended.Sub(j.Began)
 }
 
-// patience is how late a job may begin or be begun anew before it is a problem. A host that has died is replaced sooner.
-const patience = 5 * time.Minute
+// jobPatience is how late a job may begin or be begun anew before it is a problem. A host that has died is replaced sooner.
+const jobPatience = 5 * time.Minute
 
 // readJobs reads the runs of all jobs. If there was no job, it asks the server only if there is an election without a
 // leader that is new, or that somebody has led since.
@@ -109,41 +128,59 @@ func (s *snapshot) addJobs(f *Fabric) {
 func jobOf(name string, stored *election.Job, leader fabric.PID, now time.Time) Job {
 	last := stored.Runs[len(stored.Runs)-1]
 	j := Job{
-		Name: name, Failure: last.Failure, Command: last.Command, PID: last.PID, Host: last.Host, Began: last.Began, Ended: last.Ended,
+		Name: name, Result: Result(last.Result()), Failure: last.Failure, Command: last.Command,
+		PID: last.PID, Host: last.Host, By: cmp.Or(last.By, last.Host), Began: last.Began, Ended: newest(last.Ended, last.Interrupted),
 		Attempt: last.Attempt, Due: last.Due, Next: stored.Next, Success: stored.Success, Rivals: stored.Rivals,
 	}
-	switch {
-	case !last.Ended.IsZero() && last.Attempt == 0:
-		j.Result = Missed
-	case !last.Ended.IsZero() && last.Failure != "":
-		j.Result = JobFailed
-	case !last.Ended.IsZero():
-		j.Result = Succeeded
-	case !last.Interrupted.IsZero():
-		j.Result, j.Ended = Interrupted, last.Interrupted
-	case leader == last.PID:
+	if j.Ended.IsZero() && j.Failure == "" && leader == last.PID {
 		j.Result = Running
-	case last.Attempt >= election.MaxAttempts:
-		j.Result = GivenUp
-	default:
-		j.Result = Crashed
 	}
-	if stored.Since.IsZero() { // a crontab has the schedule
-		var gap, longest time.Duration
-		for i := 1; i < len(stored.Runs); i++ {
-			if r := stored.Runs[i]; r.Attempt == 1 {
-				gap = r.Began.Sub(stored.Runs[i-1].Began)
-				longest = max(longest, gap)
-			}
+	for _, r := range stored.Runs {
+		if !r.Ended.IsZero() && r.Attempt > 0 {
+			j.LastTook = r.Ended.Sub(r.Began)
 		}
-		if next := last.Began.Add(gap); gap > 0 && next.After(now) {
-			j.Next = next
+		if Result(r.Result()) == Succeeded { // release 0.2.0 stores no Success
+			j.Success = newest(j.Success, r.Ended)
 		}
-		j.Overdue = longest > 0 && now.Sub(last.Began) > longest+max(stored.Period, patience)
+	}
+	if stored.Since.IsZero() {
+		j.Next, j.Overdue = guessNext(stored, now)
 	} else {
-		j.Overdue = !j.Next.IsZero() && now.Sub(j.Next) > patience
+		j.Overdue = !j.Next.IsZero() && now.Sub(j.Next) > jobPatience
 	}
 	return j
+}
+
+// guessNext returns when a crontab will call a job again, as its last calls suggest, and whether it should have by now.
+func guessNext(stored *election.Job, now time.Time) (next time.Time, overdue bool) {
+	var calls []time.Time
+	for i, r := range stored.Runs {
+		// Release 0.2.0 stores neither Due nor Continues.
+		again := !r.Continues.IsZero() || r.Due.IsZero() && i > 0 && (r.Attempt > 1 || !stored.Runs[i-1].Interrupted.IsZero())
+		switch {
+		case r.Manual || again:
+		case r.Due.IsZero():
+			calls = append(calls, r.Began)
+		default:
+			calls = append(calls, r.Due)
+		}
+	}
+	if len(calls) < 2 {
+		return time.Time{}, false
+	}
+	var gaps []time.Duration
+	for i, at := range calls[1:] {
+		gaps = append(gaps, at.Sub(calls[i]))
+	}
+	slices.Sort(gaps)
+	last := calls[len(calls)-1]
+	usual, longest := gaps[(len(gaps)-1)/2], gaps[len(gaps)-1]
+	// The margin has room for the night in which clocks are put back.
+	overdue = now.Sub(last) > longest+max(jobPatience, usual/16)
+	if next = last.Add(usual).Round(time.Second); next.Before(now) && !overdue {
+		next = last.Add(longest).Round(time.Second)
+	}
+	return next, overdue
 }
 
 // plainFailure matches failures that are safe to print.
@@ -159,12 +196,12 @@ func (f *Fabric) judgeJobs() {
 		f.judgeRun(j)
 		p, look := Problem{Severity: Warning, Election: j.Name}, "fabric-node cron "+j.Name
 		if j.Overdue && j.Result == Running {
-			f.add(p, look, "%s has been running%s for %s, and is due again", j.Name, on(j.Host), ago(f.Time.Sub(j.Began)))
+			f.add(p, look, "%s has been running%s for %s, and is due again", j.Name, on(j.By), ago(f.Time.Sub(j.Began)))
 		} else if j.Overdue && j.Result != Crashed && j.Result != Interrupted {
 			f.add(p, look, "%s is overdue: it last began %s ago", j.Name, ago(f.Time.Sub(j.Began)))
 		}
 		if len(j.Rivals) > 0 {
-			f.add(p, look, "another job also has the name %s, and is never done: give it a name of its own", j.Name)
+			f.add(p, look, "another job also has the name %s, so one of them is skipped: give it a name of its own", j.Name)
 		}
 	}
 }
@@ -175,17 +212,17 @@ func (f *Fabric) judgeRun(j *Job) {
 	since := func(t time.Time) string { return ago(f.Time.Sub(t)) }
 	switch {
 	case j.Result == JobFailed && plainFailure.MatchString(j.Failure):
-		f.add(p, look, "%s failed%s %s ago with %s", j.Name, on(j.Host), since(j.Ended), j.Failure)
+		f.add(p, look, "%s failed%s %s ago with %s", j.Name, on(j.By), since(j.Ended), j.Failure)
 	case j.Result == JobFailed:
-		f.add(p, look, "%s failed%s %s ago", j.Name, on(j.Host), since(j.Ended))
+		f.add(p, look, "%s failed%s %s ago", j.Name, on(j.By), since(j.Ended))
 	case j.Result == GivenUp:
-		f.add(p, look, "%s was given up: %d processes ended while they did it, the last%s", j.Name, j.Attempt, on(j.Host))
+		f.add(p, look, "%s was given up: %d processes ended while they did it, the last%s", j.Name, j.Attempt, on(j.By))
 	case j.Result == Missed:
 		f.add(p, look, "%s was missed %s ago: no process was there in time", j.Name, since(j.Due))
 	case j.Result == Interrupted && j.Failure != "":
-		f.add(p, look, "%s could not be begun%s %s ago, and nobody else has done it", j.Name, on(j.Host), since(j.Ended))
-	case (j.Result == Interrupted || j.Result == Crashed) && f.Time.Sub(newest(j.Began, j.Ended)) > patience:
-		f.add(p, look, "%s was broken off%s, and nobody goes on with it", j.Name, on(j.Host))
+		f.add(p, look, "%s could not be begun%s %s ago, and nobody else has done it", j.Name, on(j.By), since(j.Ended))
+	case (j.Result == Interrupted || j.Result == Crashed) && f.Time.Sub(newest(j.Began, j.Ended)) > jobPatience:
+		f.add(p, look, "%s was broken off%s, and nobody goes on with it", j.Name, on(j.By))
 	}
 }
 

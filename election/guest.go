@@ -1,0 +1,47 @@
+package election
+
+import (
+	"context"
+	"time"
+
+	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/pause"
+)
+
+// JobLease is a lease for the node of a job, with fabric.Config.Guest. A renewal may be three eighths of a lease old
+// when the server goes away. So a job needs this lease to outlast an outage of a minute.
+const JobLease = 2 * time.Minute
+
+// outlastGuests waits until no guest can still trust a term from before the bucket was opened. A bucket that was lost,
+// or went back in time, stays closed for the longest lease that it admits. A guest may have a longer one. The members
+// do not wait for that: the guests do it themselves.
+func (e *Election) outlastGuests(ctx context.Context, g *lease.Grant) error {
+	b := e.host.Session.Bucket()
+	if e.node.Lease() <= b.Longest() {
+		return nil
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(g.Context(), func() { cancel(context.Cause(g.Context())) })()
+	for n := 0; ; n++ {
+		open, err := b.Get(ctx, kv.KeyOpen)
+		var now time.Time
+		if err == nil {
+			now, err = b.Clock(ctx)
+		}
+		if err != nil {
+			if err := kv.Pause(ctx, n); err != nil {
+				return err
+			}
+			continue
+		}
+		created, _ := time.Parse(time.RFC3339Nano, kv.CreatedOf(open))
+		wait := min(e.node.Lease(), e.node.Lease()-now.Sub(open.Stored))
+		if open.Stored.Sub(created) < b.Longest() || wait <= 0 { // it was opened at once if nobody was there before
+			return nil
+		}
+		e.cfg.Logger.Warn("the bucket was opened anew: waiting until no earlier job can be running", "election", e.cfg.Name, "for", wait.Round(time.Second))
+		return pause.For(ctx, wait)
+	}
+}

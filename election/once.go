@@ -1,0 +1,152 @@
+package election
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/pause"
+)
+
+// Once does a job once in every period. If several processes call it, one of them does the job. Once
+// is for processes that begin at the same time on several hosts, from the same crontab. It waits until
+// this node leads, or until another process has done the job. It calls f if the job was not due within the last
+// period, or if the process of the last run ended in the middle. It returns the run of that period, whichever
+// process did it, and f's error if this process did it.
+//
+// The period counts from the call that began the job, by the server's clock: choose half the time between two calls. If
+// that clock is set back by more than a day, a run that seems to have begun in the future counts as begun now. If
+// another process does the job for longer than the period, or the server is away for so long, the error wraps
+// [ErrPeriodOver], and the job is left to later calls.
+//
+// A job whose f returns nil is done, even if its context has ended meanwhile. A job that returns an error before its
+// context ends counts as done, too, and is not repeated, unless the error wraps [ErrNotBegun]. f must stop when its
+// context ends, and return an error if it has not done its work: then another process goes on with the job. See
+// [Election.Lead] and [Step]. If the server is away when f returns, Once tries for up to an hour to store that
+// the job is done. Even if ctx ends, it tries for one lease, and at least for 15 s.
+func (e *Election) Once(ctx context.Context, period time.Duration, f func(context.Context, *Term) error) (Run, error) {
+	return e.OnceAt(ctx, time.Now(), period, f)
+}
+
+// OnceAt is [Election.Once] for a call that was due at an earlier time, on this host's clock. It is for a program that
+// had to wait for its server: the period counts from due, so that a late run does not cost the next one.
+func (e *Election) OnceAt(ctx context.Context, due time.Time, period time.Duration, f func(context.Context, *Term) error) (Run, error) {
+	decide := func(d *diary, now time.Time) (Run, bool, error) {
+		return d.periodic(now, now.Add(-max(time.Since(due), 0)), period)
+	}
+	wait, end := context.WithCancelCause(ctx)
+	defer end(nil)
+	stop := e.limitWait(wait, period, due, end)
+	defer func() { stop() }()
+	var run Run
+	var mine *Run    // the run in which f has returned, if that is stored
+	var result error // of f in that run
+	ifDue := e.jobPolicy(func() time.Duration {
+		d, now, err := e.look(wait)
+		if err != nil {
+			return 0
+		}
+		last, due, err := decide(&d, now)
+		name, command := e.callerName(), e.cfg.Command
+		if due || err != nil || d.changed || d.unknown(name, command) || d.rival(name, command, now, time.Time{}) {
+			return 0 // a leader has to write something
+		}
+		run = last // what was read may be old, but a run that has ended stays ended
+		end(errIdle)
+		return lookAgain
+	})
+	err := e.leadBy(wait, ifDue, func(ctx context.Context, t *Term) (err error) {
+		stop()
+		defer func() { stop = e.limitWait(wait, period, time.Now(), end) }() // if the term is lost, Once waits again
+		var due bool
+		if run, due, err = t.begin(ctx, call{function: nameOf(f), decide: decide}); err != nil || !due {
+			return err
+		}
+		failed := f(ctx, t)
+		if run, err = t.finish(ctx, failed); err == nil {
+			mine, result = new(run), failed
+		}
+		if err == errBrokenOff {
+			return failed
+		}
+		return errors.Join(failed, err)
+	})
+	switch {
+	case mine != nil && run.same(*mine):
+		return run, result // Lead has discarded it if the term has ended meanwhile
+	case errors.Is(err, errIdle):
+		return run, nil
+	}
+	return run, err
+}
+
+// limitWait ends the wait of a call when its period is over, until stop is called. The call waits on while the leader
+// seems to be dead: otherwise no call with a short period would ever outlive that leader's lease.
+func (e *Election) limitWait(ctx context.Context, period time.Duration, since time.Time, end context.CancelCauseFunc) (stop func()) {
+	if period <= 0 {
+		return func() {}
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		for wait := period - time.Since(since); pause.For(ctx, max(wait, time.Second)) == nil; wait = 0 {
+			pid, err := e.livingLeader(ctx)
+			switch {
+			case ctx.Err() != nil:
+			case err != nil:
+				end(fmt.Errorf("election %s: %w after %v: %w", e.cfg.Name, ErrPeriodOver, period, err))
+			case pid != "":
+				end(fmt.Errorf("election %s: %w after %v: %s is still doing the job", e.cfg.Name, ErrPeriodOver, period, pid))
+			}
+		}
+	}()
+	return func() { cancel(); <-done }
+}
+
+// livingLeader returns the PID of another process that leads and has renewed its lease in time, or "".
+func (e *Election) livingLeader(ctx context.Context) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, concludeFor)
+	defer cancel()
+	s := e.host.Session
+	h, err := s.Holder(ctx, e.key)
+	if err != nil || h.PID == "" || h.PID == s.PID() && e.claim.Phase() != lease.PhaseHeld {
+		return "", err
+	}
+	entry, err := s.Bucket().Get(ctx, lease.KeySession(h.PID))
+	if err != nil {
+		return "", err
+	}
+	now, err := s.Bucket().Clock(ctx)
+	if r, bad := lease.ParseSession(entry); err != nil || bad != nil || r.Inc != h.Inc || now.Sub(entry.Stored) > r.Lease()/2 {
+		return "", err
+	}
+	return h.PID, nil
+}
+
+// Begin is for a job that is to be done once in every period, as [Election.Once] does it. If due is
+// true, this leader must do the job now. Begin has stored that, and the caller passes run to
+// [Term.End] afterwards. If due is false, run is the one that has been done. The error wraps
+// [ErrGivenUp] if the job has been begun too often, [ErrNameTaken] if another job has the name, and
+// [ErrFenced] if another leads.
+func (t *Term) Begin(ctx context.Context, period time.Duration) (run Run, due bool, err error) {
+	return t.begin(ctx, call{decide: func(d *diary, now time.Time) (Run, bool, error) { return d.periodic(now, now, period) }})
+}
+
+// periodic decides at now whether a job is due for a call at the time called. It does no I/O.
+func (d *diary) periodic(now, called time.Time, period time.Duration) (run Run, due bool, err error) {
+	switch last := d.last(); {
+	case last == nil || called.Sub(last.dueAt()) >= period || period <= 0:
+		run = Run{Began: now, Due: called, Attempt: 1}
+	case !last.Ended.IsZero():
+		return *last, false, nil
+	case last.spent():
+		return *last, false, last.givenUp()
+	default:
+		run = last.again(now)
+	}
+	d.Period, d.Since, d.Next = period, time.Time{}, time.Time{}
+	return run, true, nil
+}

@@ -1,0 +1,183 @@
+package election
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"runtime/debug"
+	"slices"
+	"time"
+)
+
+// keySteps is the key, among the values of an election, of the progress of its job.
+const keySteps = "fabric_steps"
+
+// A progress says how far a job has come, over all its attempts. It is one value of [Term.Put].
+type progress struct {
+	Job   time.Time       `json:"job"` // see Run.First
+	Steps map[string]step `json:"steps,omitempty"`
+	// Notes has the last note of each step that is not finished. The note outside all steps has the empty name.
+	Notes map[string]json.RawMessage `json:"notes,omitempty"`
+}
+
+// A step is a finished step.
+type step struct {
+	Result json.RawMessage `json:"result"`
+	Build  string          `json:"build,omitempty"`
+}
+
+// A walk is one run's way through the steps of its job.
+type walk struct {
+	progress
+	passed map[string]bool // the finished steps that this run has done or skipped
+	inHand string          // the name of the step that is running
+}
+
+// Step calls f, unless an earlier attempt of the same job has finished the step with this name. Then it returns the
+// result of that time. So a job whose process ends in the middle goes on where it stopped. Call Step in the function
+// of [Election.Once] or [Election.Each], from one goroutine at a time.
+//
+// A step is finished when f has returned no error and its result is stored as JSON. All results and notes of a job may
+// have [MaxState] bytes together. A finished step never runs again for the same job, and the job's attempts count from
+// it. The step in hand may run again: send its name and [Run.First] along with its effects, as a key of idempotency.
+//
+// If the program has changed between two attempts, names decide. A step with a new name runs, and finished steps that
+// nobody asks for are logged. The error wraps [ErrStep] if a stored result does not fit T, or if a run has two steps
+// with one name.
+func Step[T any](ctx context.Context, t *Term, name string, f func(context.Context) (T, error)) (v T, err error) {
+	w, err := t.walking(ctx)
+	if err != nil {
+		return v, err
+	}
+	if name == "" || w.passed[name] {
+		return v, fmt.Errorf("%w %q: each step needs a name of its own", ErrStep, name)
+	}
+	if s, ok := w.Steps[name]; ok {
+		w.passed[name] = true
+		if err := json.Unmarshal(s.Result, &v); err != nil {
+			return v, fmt.Errorf("%w %q: the result that build %q stored does not fit: %w", ErrStep, name, s.Build, err)
+		}
+		return v, nil
+	}
+	if err := t.stopped(ctx); err != nil {
+		return v, err
+	}
+	outer := w.inHand
+	w.inHand = name
+	v, err = f(ctx)
+	if w.inHand = outer; err != nil {
+		return v, err
+	}
+	result, err := json.Marshal(v)
+	if err != nil {
+		return v, fmt.Errorf("%w %q: %w", ErrStep, name, err)
+	}
+	err = t.advance(ctx, func(p *progress) {
+		p.Steps[name] = step{result, build()}
+		delete(p.Notes, name)
+	})
+	w.passed[name] = err == nil
+	return v, err
+}
+
+// Note stores v as JSON, for [Term.Last] in the next attempt of the same job. It says how far a long step has come, or
+// the job itself outside all steps. As after a finished [Step], the attempts of the job count from a new note. Note
+// tries to store v even if ctx has ended.
+func (t *Term) Note(ctx context.Context, v any) error {
+	w, err := t.walking(ctx)
+	if err != nil {
+		return err
+	}
+	note, err := json.Marshal(v)
+	if err != nil {
+		return fmt.Errorf("%w %q: note: %w", ErrStep, w.inHand, err)
+	}
+	if bytes.Equal(note, w.Notes[w.inHand]) {
+		return nil
+	}
+	return t.advance(ctx, func(p *progress) { p.Notes[w.inHand] = note })
+}
+
+// Last reads into v what [Term.Note] has last stored in the step in hand, or outside all steps. If there is no note, it
+// leaves v as it is.
+func (t *Term) Last(ctx context.Context, v any) error {
+	w, err := t.walking(ctx)
+	if err != nil || w.Notes[w.inHand] == nil {
+		return err
+	}
+	if err := json.Unmarshal(w.Notes[w.inHand], v); err != nil {
+		return fmt.Errorf("%w %q: the stored note does not fit: %w", ErrStep, w.inHand, err)
+	}
+	return nil
+}
+
+// walking returns the walk of the term's run. The first call reads what earlier attempts have stored.
+func (t *Term) walking(ctx context.Context) (*walk, error) {
+	if t.walk != nil {
+		return t.walk, nil
+	}
+	run := t.Run()
+	if run.Began.IsZero() {
+		return nil, fmt.Errorf("%w: the term does no job: use Once or Each", ErrStep)
+	}
+	w := &walk{passed: map[string]bool{}}
+	if !run.Continues.IsZero() {
+		value, err := t.Get(ctx, keySteps)
+		if err != nil {
+			return nil, err
+		}
+		if value != nil && json.Unmarshal(value, &w.progress) != nil {
+			return nil, fmt.Errorf("election %s: %w: value %s holds no steps", t.e.cfg.Name, ErrForeign, keySteps)
+		}
+	}
+	if !w.Job.Equal(run.First()) {
+		w.progress = progress{Job: run.First()}
+	}
+	t.walk = w
+	return w, nil
+}
+
+// advance stores the progress that change makes. The work is done by then, so advance goes on when ctx ends.
+func (t *Term) advance(ctx context.Context, change func(*progress)) error {
+	ctx, cancel := t.concluding(ctx)
+	defer cancel()
+	p := progress{t.walk.Job, map[string]step{}, map[string]json.RawMessage{}}
+	maps.Copy(p.Steps, t.walk.Steps)
+	maps.Copy(p.Notes, t.walk.Notes)
+	change(&p)
+	value, err := json.Marshal(p)
+	// The attempt is written first: a crash between the two writes must not use one up.
+	if run := t.Run(); err == nil && run.Attempt > 1 && len(value) <= MaxState {
+		_, err = t.update(ctx, run, func(_ *diary, run *Run, _ time.Time) { run.Attempt = 1 })
+	}
+	if err == nil {
+		err = t.Put(ctx, keySteps, value)
+	}
+	if err == nil {
+		t.walk.progress = p
+	}
+	return err
+}
+
+// tellSkipped logs the finished steps that a run has not asked for, although it has succeeded.
+func (t *Term) tellSkipped() {
+	if t.walk == nil {
+		return
+	}
+	for _, name := range slices.Sorted(maps.Keys(t.walk.Steps)) {
+		if s := t.walk.Steps[name]; !t.walk.passed[name] {
+			t.e.cfg.Logger.Warn("an earlier attempt has finished a step that this one did not ask for",
+				"election", t.e.cfg.Name, "step", name, "by", s.Build, "build", build())
+		}
+	}
+}
+
+// build names the version of this program, if it is known.
+func build() string {
+	if info, ok := debug.ReadBuildInfo(); ok {
+		return info.Main.Version
+	}
+	return ""
+}

@@ -1,0 +1,64 @@
+package status
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/lease"
+)
+
+// JobRan is the kind of an event that says how a run of a job went. Its Reason is the [Result].
+const JobRan EventKind = "job"
+
+// jobEvent returns what happened to the job name between two records of its claim. isJob is false if now is the record
+// of a leader that does no job. There are no events for a process that only looked, or that has just begun.
+func jobEvent(name string, before, now lease.ClaimRecord) (events []Event, isJob bool) {
+	add := func(r lease.ClaimRecord, report lease.JobReport) {
+		events = append(events, Event{
+			Type: JobRan, Name: name, PID: fabric.PID(r.PID), Incarnation: r.Inc, Term: r.Term, Host: report.By,
+			Reason: report.Result, Text: jobText(name, report),
+		})
+	}
+	if before.Job != nil && before.Held() && now.Term == before.Term+1 { // the claim was never given back
+		add(before, lease.JobReport{By: before.Job.By, Result: string(Crashed)})
+	}
+	if now.Job != nil && !now.Held() && now.Job.Result != "" {
+		add(now, *now.Job)
+	}
+	return events, now.Job != nil
+}
+
+// jobText says in a sentence how a run went. It has the text of the job's error: do not trust it as markup.
+func jobText(name string, r lease.JobReport) string {
+	switch result := Result(r.Result); {
+	case result == Succeeded:
+		return fmt.Sprintf("%s did %s in %s", r.By, name, span(time.Duration(r.TookMS)*time.Millisecond))
+	case result == JobFailed && plainFailure.MatchString(r.Failure):
+		return fmt.Sprintf("%s failed on %s with %s", name, r.By, r.Failure)
+	case result == JobFailed:
+		return fmt.Sprintf("%s failed on %s: %s", name, r.By, r.Failure)
+	case result == Interrupted && r.Failure != "":
+		return fmt.Sprintf("%s could not begin on %s: %s", name, r.By, strings.TrimPrefix(r.Failure, election.ErrNotBegun.Error()+": "))
+	case result == Interrupted:
+		return fmt.Sprintf("%s was interrupted on %s, which was told to end", name, r.By)
+	case result == GivenUp:
+		return fmt.Sprintf("%s was given up after %d attempts, the last on %s", name, election.MaxAttempts, r.By)
+	case result == Missed:
+		return fmt.Sprintf("%s was missed: no process was there in time", name)
+	}
+	return fmt.Sprintf("%s was broken off on %s, which died or lost its lease", name, r.By)
+}
+
+// span returns how long a job took, for people: "40 s", "12 min", "2 h 5 min".
+func span(d time.Duration) string {
+	if d = d.Round(time.Second); d < time.Minute {
+		return fmt.Sprintf("%d s", d/time.Second)
+	}
+	if d = d.Round(time.Minute); d < time.Hour {
+		return fmt.Sprintf("%d min", d/time.Minute)
+	}
+	return fmt.Sprintf("%d h %d min", d/time.Hour, d%time.Hour/time.Minute)
+}

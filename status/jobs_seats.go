@@ -1,0 +1,62 @@
+package status
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/seat"
+)
+
+// A Limit is a name under which only so many commands run at a time: see fabric-node lead --at-most.
+type Limit struct {
+	Name string `json:"name"`
+	// AtMost is the number of seats. If the processes disagree on it, it is the largest.
+	AtMost  int          `json:"at_most"`
+	Seats   []Seat       `json:"seats"`   // those that are taken, in the order of their numbers
+	Waiting []fabric.PID `json:"waiting"` // the one that came first is the first
+}
+
+// A Seat is one of the places of a [Limit], with the process that has it.
+type Seat struct {
+	Number int        `json:"number"` // from 1
+	PID    fabric.PID `json:"pid"`
+	Host   string     `json:"host"`
+	Since  time.Time  `json:"since"`
+}
+
+// limitsOf returns the limits that members have or wait for, in the order of their names.
+func limitsOf(f *Fabric) []Limit {
+	limits := []Limit{}
+	members := slices.SortedFunc(slices.Values(f.Members), func(a, b Member) int { return cmp.Compare(a.Incarnation, b.Incarnation) })
+	for _, m := range members {
+		name, atMost, ok := seat.Wanted(m.Meta)
+		if !ok {
+			continue
+		}
+		i, found := slices.BinarySearchFunc(limits, name, func(l Limit, name string) int { return cmp.Compare(l.Name, name) })
+		if !found {
+			limits = slices.Insert(limits, i, Limit{Name: name, Seats: []Seat{}, Waiting: []fabric.PID{}})
+		}
+		l := &limits[i]
+		l.AtMost = max(l.AtMost, atMost)
+		seated := false
+		for _, e := range f.Elections {
+			if of, number, ok := seat.Parse(e.Name); ok && of == name && e.PID == m.PID {
+				l.Seats, seated = append(l.Seats, Seat{number, m.PID, m.Host, e.Since}), true
+			}
+		}
+		if !seated {
+			l.Waiting = append(l.Waiting, m.PID)
+		}
+		slices.SortFunc(l.Seats, func(a, b Seat) int { return cmp.Compare(a.Number, b.Number) })
+	}
+	return limits
+}
+
+// isSeat reports whether an election is a seat of a limit.
+func isSeat(election string) bool {
+	_, _, ok := seat.Parse(election)
+	return ok
+}
