@@ -24,7 +24,8 @@ const (
 	DefaultLease         = 5 * time.Second
 	DefaultInboxMessages = 524_288
 	DefaultInboxBytes    = 64 << 20
-	// DefaultRequestTimeout bounds a Request whose context has no deadline.
+	// DefaultRequestTimeout bounds a Request whose context has no deadline. It begins anew with each part of a
+	// large request or of its answer that arrives.
 	DefaultRequestTimeout = 5 * time.Second
 )
 

@@ -33,8 +33,8 @@ import (
 // it. Messages that were on their way may then be lost, except those of mode Reliable. Only one
 // Flush reports this.
 //
-// If ctx ends first, or [DefaultRequestTimeout] has passed for a ctx without a deadline, the
-// error wraps the cause. The next Flush then reports the undeliverable messages.
+// If ctx ends first, the error wraps the cause. If ctx has no deadline, Flush gives up when it has seen no progress for
+// [DefaultRequestTimeout]. The next Flush then reports the undeliverable messages.
 func (n *Node) Flush(ctx context.Context) error {
 	found, err := n.courier.outcomes.processed(ctx)
 	return both(err, found.Err)
@@ -57,8 +57,6 @@ func (o *outcomes) processed(ctx context.Context) (found call.Answer, err error)
 	if o.work.Stopped() {
 		return found, fmt.Errorf("flush: %w", ErrClosed)
 	}
-	ctx, cancel := limit(ctx)
-	defer cancel()
 	if err := o.out.Settled(ctx); err != nil {
 		return found, fmt.Errorf("flush: %w", err)
 	}

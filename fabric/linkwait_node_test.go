@@ -235,8 +235,8 @@ func TestFlushIsBounded(t *testing.T) {
 	})
 }
 
-// TestFlushIsBoundedAsAWhole: the limit of a Flush without a deadline holds for receivers and server together.
-func TestFlushIsBoundedAsAWhole(t *testing.T) {
+// TestFlushIsBoundedAfterProgress: the limit of a Flush without a deadline begins anew when a receiver acknowledges.
+func TestFlushIsBoundedAfterProgress(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		busy := make(chan struct{})
 		long := func(c *fabric.Config) { c.Lease = time.Minute } // so that b keeps its connection
@@ -252,8 +252,8 @@ func TestFlushIsBoundedAsAWhole(t *testing.T) {
 		time.AfterFunc(2*time.Second, link.Heal)
 		began := time.Now()
 		err := a.Flush(t.Context())
-		if took := time.Since(began); took != fabric.DefaultRequestTimeout || !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("Flush returned %v after %v, want DeadlineExceeded after %v", err, took, fabric.DefaultRequestTimeout)
+		if took := time.Since(began); took != 2*time.Second+fabric.DefaultRequestTimeout || !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("Flush returned %v after %v, want DeadlineExceeded %v after the acknowledgement", err, took, fabric.DefaultRequestTimeout)
 		}
 	})
 }

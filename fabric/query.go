@@ -59,7 +59,8 @@ type Query struct {
 // Any other error ends the iteration. It is one of the errors of [Node.Send];
 // [ErrNoReceiver] if the server knows nobody who has joined the topic; a [PermissionError];
 // or an error that wraps the cause of ctx's end. If ctx has no deadline, the query ends
-// after [DefaultRequestTimeout], with an error that wraps [context.DeadlineExceeded].
+// after [DefaultRequestTimeout], with an error that wraps [context.DeadlineExceeded]. That time begins anew
+// with each part of a large answer.
 //
 // Only the first answer of a node counts. Gather also ignores the answer of a node that was
 // found to have failed, and answers that come after the end. A node that joined after the
@@ -85,7 +86,8 @@ type query struct {
 	queue   []call.Answer
 	waiting int       // answers from the network that are in queue
 	bytes   int64     // size of their data
-	last    time.Time // when the last result came, or the query began
+	last    time.Time // when the last result or part came, or the query began
+	part    time.Time // when the last part of a large answer came, or the query began
 	err     error     // why the query ends, if not because of ctx
 }
 
@@ -105,6 +107,7 @@ type queries struct {
 
 func (s *queries) open(id uint64, subject string) *query {
 	w := &query{mu: &s.mu, id: id, secret: wire.Random(wire.SecretLen), subject: subject, wake: wake.NewSignal(), known: make(map[PID]bool), last: time.Now()}
+	w.part = w.last
 	s.mu.Lock()
 	s.m[w.secret] = w
 	s.mu.Unlock()
@@ -131,6 +134,16 @@ func (s *queries) match(t wire.Tag) *query {
 func (s *queries) heard(t wire.Tag, a call.Answer) {
 	if w := s.match(t); w != nil && a.From != wire.External {
 		s.add(w, a)
+	}
+}
+
+// extend notes that a part of an answer has come for the query with a secret.
+func (s *queries) extend(secret string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if w := s.m[secret]; w != nil {
+		w.part = time.Now()
+		w.last = w.part
 	}
 }
 
@@ -182,11 +195,11 @@ func (s *queries) add(w *query, a call.Answer) {
 	w.wake.Set()
 }
 
-// quiet returns how much time has passed since the last result.
-func (w *query) quiet() time.Duration {
+// quiet returns how much time has passed since the last result or part, and since the last part.
+func (w *query) quiet() (all, parts time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return time.Since(w.last)
+	return time.Since(w.last), time.Since(w.part)
 }
 
 func (w *query) end(err error) {
@@ -270,13 +283,10 @@ func (s *outbound) inquire(ctx context.Context, q Query, data []byte, yield func
 
 // run passes on the results as they come. It returns what inquire returns.
 func (g *inquiry) run(ctx context.Context, changed <-chan struct{}) error {
-	timeout := make(<-chan time.Time)
+	var timeout, silence <-chan time.Time
 	if _, ok := ctx.Deadline(); !ok {
-		t := time.NewTimer(DefaultRequestTimeout)
-		defer t.Stop()
-		timeout = t.C
+		timeout = time.After(DefaultRequestTimeout)
 	}
-	var silence <-chan time.Time
 	if g.q.Silence > 0 {
 		silence = time.After(g.q.Silence)
 	}
@@ -290,8 +300,8 @@ func (g *inquiry) run(ctx context.Context, changed <-chan struct{}) error {
 		case <-changed:
 			changed = g.look()
 		case <-silence:
-			if rest := g.q.Silence - g.w.quiet(); rest > 0 { // a result came, perhaps while the caller was busy
-				silence = time.After(rest)
+			if quiet, _ := g.w.quiet(); quiet < g.q.Silence { // a result came, perhaps while the caller was busy
+				silence = time.After(g.q.Silence - quiet)
 				continue
 			}
 			_, err := g.read(ctx) // results that came at the same moment
@@ -299,6 +309,10 @@ func (g *inquiry) run(ctx context.Context, changed <-chan struct{}) error {
 		case <-ctx.Done():
 			end = context.Cause(ctx)
 		case <-timeout:
+			if _, quiet := g.w.quiet(); quiet < DefaultRequestTimeout {
+				timeout = time.After(DefaultRequestTimeout - quiet)
+				continue
+			}
 			end = context.DeadlineExceeded
 		case <-g.s.work.Done:
 			end = ErrClosed

@@ -346,7 +346,6 @@ func (s *outbound) postMail(ctx context.Context, d *publish.Dest, chosen bool, o
 	}
 	m := &mail.Message{
 		ID: o.ID, Chosen: chosen, Type: o.Type, Header: o.Header, Data: o.Data,
-		Frames: true,
 	}
 	if err := s.mail.Ready(ctx, m); err != nil {
 		return err

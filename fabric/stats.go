@@ -57,6 +57,13 @@ type Stats struct {
 // Stats returns the counts so far. They stay readable when the node has closed.
 func (n *Node) Stats() Stats { return n.courier.stats() }
 
+// Transferred shows the progress of what takes long on a narrow link. sent is how many bytes the receivers have
+// acknowledged of this node's streams, messages in parts and messages of mode [Reliable]. answers is about how many bytes
+// have come of large answers to this node. Both count since the node joined.
+func (n *Node) Transferred() (sent, answers int64) {
+	return n.courier.out.Acknowledged(), n.courier.inbound.answered.Load()
+}
+
 func (c *courier) stats() Stats {
 	s := Stats{
 		Sent:          c.outbound.sent.Load(),

@@ -108,7 +108,8 @@ type gatedConn struct {
 	gate    *Gate
 	once    sync.Once
 	closed  chan struct{}
-	bounded atomic.Bool // nats.go or TLS has set a deadline for reads
+	bounded atomic.Bool  // nats.go or TLS has set a deadline for reads
+	unheard atomic.Int64 // bytes that were written since the last read or ping
 	start   time.Time
 	due     atomic.Int64 // the gate's deadline for reads, in ns since start; 0: there is none
 }
@@ -136,6 +137,7 @@ func (c *gatedConn) Read(p []byte) (int, error) {
 		n, err := c.Conn.Read(p)
 		switch silent := n == 0 && !c.bounded.Load() && errors.Is(err, os.ErrDeadlineExceeded); {
 		case !silent:
+			c.unheard.Store(0)
 			return n, err
 		case c.due.Swap(0) < int64(began+limit): // the deadline of an earlier read
 		case limit == c.gate.Ping:
@@ -148,6 +150,19 @@ func (c *gatedConn) Read(p []byte) (int, error) {
 			began, limit = time.Since(c.start), c.gate.Ping
 		}
 	}
+}
+
+// pingBytes is how much may be written without a ping, while nothing is read.
+const pingBytes = 1 << 20
+
+// Write puts a ping between long runs of bytes. On a narrow link, the system may hold the bytes of many seconds, and a
+// single ping would wait behind all of them. The answers to these pings show that the bytes are moving.
+func (c *gatedConn) Write(p []byte) (int, error) {
+	if c.gate.Ping > 0 && c.unheard.Add(int64(len(p))) >= pingBytes {
+		c.unheard.Store(0)
+		c.gate.ask()
+	}
+	return c.Conn.Write(p)
 }
 
 // giveUp closes the socket. nats.go could not do this, because a writer that waits for the server may hold

@@ -46,6 +46,16 @@ func (l *Link) Waiting() uint64 {
 	return l.win.Waiting()
 }
 
+// Coming returns the secret of the message of which some parts have come. It is empty if there is none.
+func (l *Link) Coming() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.partial == nil {
+		return ""
+	}
+	return l.partial.item.Secret
+}
+
 // probed takes in a probe: the sender asks for the state.
 func (l *Link) probed(number uint64, now time.Time) {
 	l.mu.Lock()

@@ -31,12 +31,15 @@ func (l *Link) heardState(st window.State, now time.Time) {
 	l.heard = true
 	l.unheard.Store(0)
 	l.quiet.heard(now, progress || !l.win.Idle() && !st.Hold)
-	n := 0
+	n, bytes := 0, uint64(0)
 	for n < len(l.kept) && l.kept[n].last <= l.win.Acked() {
+		bytes += l.kept[n].size
 		l.kept[n].release()
 		l.kept[n] = nil
 		n++
 	}
+	l.flight.Heard(bytes, now)
+	l.b.acked.Add(int64(bytes))
 	if l.kept = l.kept[n:]; len(l.kept) == 0 {
 		l.kept = nil
 	}
@@ -48,6 +51,7 @@ func (l *Link) heardState(st window.State, now time.Time) {
 		l.space = make(chan struct{})
 	}
 	if again {
+		l.flight.Lost()
 		l.again()
 	}
 }
@@ -117,17 +121,10 @@ func (l *Link) Unacknowledged() (n int) {
 	return n
 }
 
-// Acknowledged returns how many bytes of a stream the receiver has accepted. The acknowledgement of further
-// bytes may still be on its way.
+// Acknowledged returns how many bytes the receiver has accepted. The acknowledgement of further bytes may still be on
+// its way.
 func (l *Link) Acknowledged() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	n := int64(l.win.Sent())
-	for _, p := range l.kept {
-		r := wire.NewFrameReader(p.buf)
-		for it := (wire.Item{}); r.Next(&it); {
-			n -= int64(len(it.Data))
-		}
-	}
-	return max(n, 0)
+	return int64(l.flight.Acked())
 }

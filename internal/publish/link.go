@@ -37,6 +37,7 @@ type Link struct {
 	mu      sync.Mutex // guards the fields below
 	life    uint64     // the receiver's incarnation; 0 until the receiver was in the view
 	win     *window.Sender
+	flight  window.Flight
 	kept    []*parcel     // not acknowledged, in order
 	larges  []underway    // messages in parts that are not acknowledged, in order
 	space   chan struct{} // closed, and made anew, when something was acknowledged or granted
@@ -60,20 +61,19 @@ func (l *Link) To() string { return l.d.PID }
 func (l *Link) Stream() bool { return l.greeting != nil }
 
 // Write sends a part of a stream. It waits while the window is full.
-func (l *Link) Write(ctx context.Context, it *wire.Item) error { return l.send(ctx, it, nil) }
+func (l *Link) Write(ctx context.Context, it *wire.Item) error { return l.send(ctx, it, nil, 0) }
 
 // send waits until the window has room, and sends an item. If it returns ErrRenewed, the item was not sent.
-// Until loan ends, the data of a part may be read from the sender's memory.
-func (l *Link) send(ctx context.Context, it *wire.Item, loan *loan) error {
+// Until loan ends, the data of a part may be read from the sender's memory. patience is that of await.
+func (l *Link) send(ctx context.Context, it *wire.Item, loan *loan, patience time.Duration) error {
 	size := it.Size()
 	l.mu.Lock()
-	for l.err == nil && !l.win.Room(size) {
-		if err := l.await(ctx); err != nil {
-			l.mu.Unlock()
-			return err
+	defer l.mu.Unlock()
+	for l.err == nil && !l.room(size) {
+		if err := l.await(ctx, patience); err != nil {
+			return fmt.Errorf("the window of %s is full: %w", l.d.PID, err)
 		}
 	}
-	defer l.mu.Unlock()
 	switch {
 	case l.renew:
 		return ErrRenewed
@@ -86,6 +86,7 @@ func (l *Link) send(ctx context.Context, it *wire.Item, loan *loan) error {
 		l.probe()
 	}
 	seq := l.win.Take(size)
+	l.flight.Sent(size, time.Now)
 	if !l.busy.Load() {
 		l.busy.Store(true)
 	}
@@ -110,7 +111,7 @@ func (l *Link) publish(seq uint64, it *wire.Item, loan *loan) {
 	queued := b.mustQueue(!b.cfg.NoBatch)
 	if p := l.open; p != nil && queued && b.queue.grows(p, len(it.Data)+int(wire.HeaderLen(it.Header))) {
 		p.add(it, l.usual)
-		p.last = seq
+		p.last, p.size = seq, p.size+it.Size()
 		b.queue.bytes += len(it.Data)
 		return
 	}
@@ -132,7 +133,7 @@ func (l *Link) publish(seq uint64, it *wire.Item, loan *loan) {
 
 // newLinked makes a parcel of one message of a link.
 func newLinked(l *Link, seq uint64, it *wire.Item, loan *loan) *parcel {
-	p := &parcel{d: l.d, n: 1, link: l, last: seq}
+	p := &parcel{d: l.d, n: 1, link: l, last: seq, size: it.Size()}
 	p.users.Store(1)
 	if loan.lend(p, it) {
 		p.o = Outgoing{Kind: wire.KindPart, ID: seq, seq: 1 + uint64(it.CRC), Secret: l.name}
@@ -155,8 +156,9 @@ func (l *Link) shut() {
 	}
 }
 
-// await waits until the window may have room. The caller holds l.mu, and await releases it while it waits.
-func (l *Link) await(ctx context.Context) error {
+// await waits until the receiver has acknowledged or granted something, or the link has failed. If patience is not 0,
+// it waits for so long at most. The caller holds l.mu, and await releases it while it waits.
+func (l *Link) await(ctx context.Context, patience time.Duration) error {
 	idle, space := l.idle(), l.space
 	l.waiting++
 	if idle {
@@ -166,14 +168,32 @@ func (l *Link) await(ctx context.Context) error {
 	var err error
 	select {
 	case <-space:
+	case <-after(patience):
+		err = context.DeadlineExceeded
 	case <-ctx.Done():
-		err = fmt.Errorf("the window of %s is full: %w", l.d.PID, context.Cause(ctx))
+		err = context.Cause(ctx)
 	case <-l.b.ctx.Done():
 		err = fault.ErrClosed
 	}
 	l.mu.Lock()
 	l.waiting--
 	return err
+}
+
+// after is time.After, but a patience of 0 has no end.
+func after(patience time.Duration) <-chan time.Time {
+	if patience == 0 {
+		return nil
+	}
+	return time.After(patience)
+}
+
+// patience returns how long a call with ctx waits for a sign of progress, or 0 if the deadline of ctx bounds it.
+func (b *Publisher) patience(ctx context.Context) time.Duration {
+	if _, ok := ctx.Deadline(); ok {
+		return 0
+	}
+	return b.cfg.Limit
 }
 
 // idle reports whether the link waits for nothing from its receiver. The caller holds l.mu.
@@ -206,5 +226,8 @@ func (l *Link) probe() {
 func (l *Link) Room(size uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.win.Room(size)
+	return l.room(size)
 }
+
+// room is Room for a caller that holds l.mu. The end of a stream or a message has no bytes, and need not wait for others.
+func (l *Link) room(size uint64) bool { return l.win.Room(size) && (size == 0 || l.flight.Room()) }

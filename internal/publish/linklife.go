@@ -115,22 +115,17 @@ func (l *Link) Err() error {
 }
 
 // Settled waits until everything that was sent before the call is acknowledged, or until the link has failed.
-func (l *Link) Settled(ctx context.Context) error {
+func (l *Link) Settled(ctx context.Context) error { return l.settled(ctx, 0) }
+
+// settled is Settled with the patience of await.
+func (l *Link) settled(ctx context.Context, patience time.Duration) error {
 	l.mu.Lock()
-	last := l.win.Next() - 1
-	for l.err == nil && l.win.Acked() < last {
-		space := l.space
-		l.mu.Unlock()
-		select {
-		case <-space:
-		case <-ctx.Done():
-			return fmt.Errorf("%s has not acknowledged everything: %w", l.d.PID, context.Cause(ctx))
-		case <-l.b.ctx.Done():
-			return fault.ErrClosed
+	defer l.mu.Unlock()
+	for last := l.win.Next() - 1; l.err == nil && l.win.Acked() < last; {
+		if err := l.await(ctx, patience); err != nil {
+			return fmt.Errorf("%s has not acknowledged everything: %w", l.d.PID, err)
 		}
-		l.mu.Lock()
 	}
-	l.mu.Unlock()
 	return nil // Config.Failed was told of each message that failed
 }
 
@@ -148,7 +143,7 @@ func (l *Link) Abandon() {
 		defer l.Fail(fault.ErrStreamAborted)
 		ctx, cancel := context.WithTimeout(l.b.ctx, wire.LinkStall)
 		defer cancel()
-		if l.send(ctx, &wire.Item{Kind: wire.KindPart}, nil) == nil {
+		if l.send(ctx, &wire.Item{Kind: wire.KindPart}, nil, 0) == nil {
 			_ = l.Settled(ctx) // nobody is there to be told
 		}
 	}) {

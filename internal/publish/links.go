@@ -208,14 +208,15 @@ func (b *Publisher) Reconnected() {
 	b.links.wake.Set()
 }
 
-// Settled waits until the receivers of all messages on links have acknowledged them, or ctx ends. It does not
-// wait for streams: closing a stream waits for its reader, for as long as the reader takes.
+// Settled waits until the receivers of all messages on links have acknowledged them, or ctx ends. If ctx has no
+// deadline, it gives up after Config.Limit without progress. It does not wait for streams: closing a stream waits for
+// its reader, for as long as the reader takes.
 func (b *Publisher) Settled(ctx context.Context) error {
 	for _, l := range b.Links() {
 		if l.Stream() {
 			continue
 		}
-		if err := l.Settled(ctx); err != nil {
+		if err := l.settled(ctx, b.patience(ctx)); err != nil {
 			return err
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"hash/crc32"
+	"time"
 
 	"github.com/natsfabric/natsfabric/internal/fault"
 	"github.com/natsfabric/natsfabric/internal/wire"
@@ -24,24 +25,18 @@ func (l *Link) Send(ctx context.Context, o *Outgoing) error {
 	if !l.b.Fits(head + len(o.Data)) {
 		return l.sendParts(ctx, &it)
 	}
-	return l.send(ctx, &it, nil)
+	return l.send(ctx, &it, nil, 0)
 }
 
 // sendParts sends an item in parts. It returns when the last part is under way. If the item is a request and
-// ctx has no deadline, each single wait ends after Config.Limit.
-func (l *Link) sendParts(ctx context.Context, it *wire.Item) (err error) {
-	limit := func() (context.Context, context.CancelFunc) { return ctx, func() {} }
-	if _, ok := ctx.Deadline(); it.Kind.Awaits() && !ok {
-		limit = func() (context.Context, context.CancelFunc) { return context.WithTimeout(ctx, l.b.cfg.Limit) }
+// ctx has no deadline, it gives up after Config.Limit without progress.
+func (l *Link) sendParts(ctx context.Context, it *wire.Item) error {
+	var patience time.Duration
+	if it.Kind.Awaits() {
+		patience = l.b.patience(ctx)
 	}
-	wait, cancel := limit()
-	defer cancel()
-	select {
-	case l.large <- struct{}{}: // one message at a time: a part does not say to which message it belongs
-	case <-wait.Done():
-		return context.Cause(wait)
-	case <-l.b.ctx.Done():
-		return fault.ErrClosed
+	if err := l.turn(ctx, patience); err != nil {
+		return err
 	}
 	defer func() { <-l.large }()
 	size, rest := l.b.Part(), it.Data
@@ -54,10 +49,7 @@ func (l *Link) sendParts(ctx context.Context, it *wire.Item) (err error) {
 		rest = rest[len(part.Data):]
 		part.More, part.HasCRC = len(rest) > 0, true
 		part.CRC = crc32.Update(part.CRC, wire.Castagnoli, part.Data)
-		wait, cancel := limit()
-		err := l.send(wait, &part, &loan)
-		cancel()
-		if err != nil {
+		if err := l.send(ctx, &part, &loan, patience); err != nil {
 			if !first {
 				return l.giveUp(err)
 			}
@@ -67,6 +59,26 @@ func (l *Link) sendParts(ctx context.Context, it *wire.Item) (err error) {
 			return nil
 		}
 		part = wire.Item{Kind: wire.KindPart, CRC: part.CRC}
+	}
+}
+
+// turn waits until no other message in parts is under way, because a part does not say to which message it belongs. If
+// it returns nil, the caller must take the token out of l.large when it is done. patience is that of await.
+func (l *Link) turn(ctx context.Context, patience time.Duration) error {
+	for {
+		before := l.Acknowledged()
+		select {
+		case l.large <- struct{}{}:
+			return nil
+		case <-after(patience):
+			if l.Acknowledged() == before {
+				return context.DeadlineExceeded
+			}
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-l.b.ctx.Done():
+			return fault.ErrClosed
+		}
 	}
 }
 
@@ -89,10 +101,8 @@ func (l *Link) giveUp(err error) error {
 // endParts tells the receiver that no more parts of the message come, as soon as the window has room. The
 // next message in parts also tells it, and may be faster.
 func (l *Link) endParts() {
-	select {
-	case l.large <- struct{}{}:
-		_ = l.send(l.b.ctx, &wire.Item{Kind: wire.KindPart}, nil) // if the link has failed, there is nothing to end
+	if l.turn(l.b.ctx, 0) == nil {
+		_ = l.send(l.b.ctx, &wire.Item{Kind: wire.KindPart}, nil, 0) // if the link has failed, there is nothing to end
 		<-l.large
-	case <-l.b.ctx.Done():
 	}
 }

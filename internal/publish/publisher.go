@@ -45,6 +45,7 @@ type Publisher struct {
 	// failing is set while publishing fails. Senders then publish by themselves, to get the error at once.
 	failing atomic.Bool
 	payload atomic.Int64 // see MaxPayload
+	acked   atomic.Int64 // see Acknowledged
 	start   time.Time
 
 	peers, answers, topics, services book
@@ -85,6 +86,9 @@ func (b *Publisher) Marked(id uint64) (broken bool) { return b.unflushed.answere
 
 // Unflushed reports whether messages that await nothing were sent behind the last answered marker.
 func (b *Publisher) Unflushed() bool { return b.unflushed.open() }
+
+// Acknowledged returns how many bytes the receivers of all links have acknowledged.
+func (b *Publisher) Acknowledged() int64 { return b.acked.Load() }
 
 // Idle reports whether nothing is queued.
 func (b *Publisher) Idle() bool {

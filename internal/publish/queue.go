@@ -109,6 +109,7 @@ type parcel struct {
 	// These fields are for parcels of a link:
 	link  *Link
 	last  uint64       // number of the last message; guarded by the link
+	size  uint64       // of its messages, as the window counts them; guarded by the link
 	users atomic.Int32 // who may still read buf: the link, and each place in the queue
 	loan  *loan        // the loan from which data is read, or was read before it was copied; nil if there was none
 }

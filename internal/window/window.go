@@ -1,6 +1,6 @@
 // Package window is the bookkeeping of one link, which carries numbered messages from one process to
 // another. The path between the processes may lose and repeat messages, and reorder them when a connection
-// is replaced. The package does no I/O and has no clock.
+// is replaced. The package does no I/O and reads no clock.
 //
 //	Sender                                      Receiver
 //	Take: number it, if the grant allows        Accept: take it in, in order, once
@@ -16,7 +16,7 @@
 // Grants are absolute: they state the highest number and the sum of the sizes that may be sent in the life
 // of the link. So a State does no harm if it is late or repeated.
 //
-// Neither type is safe for concurrent use.
+// No type is safe for concurrent use.
 package window
 
 // A Grant bounds what may be sent in the life of a link.
@@ -183,9 +183,6 @@ func (r *Receiver) Resume() {
 
 // Probed notes that a probe came. The next State answers it.
 func (r *Receiver) Probed(number uint64) { r.probe = max(r.probe, number) }
-
-// SetLimit changes the limit of [NewReceiver]. What was granted stays granted.
-func (r *Receiver) SetLimit(limit Grant) { r.limit = limit }
 
 // tellBytes is the size of a part of a large message. The sender is told of so much room at once, even if
 // that is less than a quarter of the window. Otherwise it would stand still for too long.

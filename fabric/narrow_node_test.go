@@ -1,0 +1,225 @@
+package fabric_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// over makes a node connect over a link that shape has changed.
+func over(s *natstest.Server, shape func(*natstest.Link)) func(*fabric.Config) {
+	return func(c *fabric.Config) {
+		l := s.Link()
+		shape(l)
+		c.NATS, c.Logger = options(l), nil
+	}
+}
+
+func narrowTo(rate int) func(*natstest.Link) { return func(l *natstest.Link) { l.Rate(rate) } }
+
+// leastLease returns a function that says how little was left of the lease of n since the call.
+func leastLease(n *fabric.Node) func() time.Duration {
+	end, result := make(chan struct{}), make(chan time.Duration)
+	go func() {
+		for least := n.LeaseLeft(); ; least = min(least, n.LeaseLeft()) {
+			select {
+			case <-end:
+				result <- least
+				return
+			case <-time.After(50 * time.Millisecond):
+			}
+		}
+	}()
+	return sync.OnceValue(func() time.Duration { close(end); return <-result })
+}
+
+// pour sends size bytes to the node named to as a stream.
+func pour(ctx context.Context, n *fabric.Node, to fabric.PID, data []byte) error {
+	w, err := n.OpenStream(ctx, to, "file", int64(len(data)))
+	if err != nil {
+		return err
+	}
+	_, err = w.Write(data)
+	return errors.Join(err, w.Close())
+}
+
+// swallow reads all streams to n, until the test ends.
+func swallow(t *testing.T, n *fabric.Node) {
+	for {
+		r, err := n.AcceptStream(t.Context())
+		if err != nil {
+			return
+		}
+		go func() {
+			defer r.Close()
+			if got, err := io.Copy(io.Discard, r); err != nil || got != r.Size {
+				t.Errorf("read %d of %d bytes: %v", got, r.Size, err)
+			}
+		}()
+	}
+}
+
+// TestNarrowKeepsLease: a member that receives files over a narrow link renews its lease in time, and the link is
+// still full.
+func TestNarrowKeepsLease(t *testing.T) {
+	for _, c := range []struct{ rate, senders, size int }{
+		{2e6, 1, 40e6}, {2e6, 6, 4e6}, {500e3, 1, 6e6},
+	} {
+		t.Run(fmt.Sprintf("%d senders at %d", c.senders, c.rate), func(t *testing.T) {
+			if c.senders > 1 {
+				natstest.Slow(t)
+			}
+			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+				var senders []*fabric.Node
+				for i := range c.senders {
+					senders = append(senders, join(t, s, fmt.Sprint("hub", i)))
+				}
+				site := join(t, s, "site", over(s, narrowTo(c.rate)))
+				go swallow(t, site)
+				least, began, data := leastLease(site), time.Now(), make([]byte, c.size)
+				var wg sync.WaitGroup
+				for _, n := range senders {
+					wg.Go(func() {
+						if err := pour(t.Context(), n, "site", data); err != nil {
+							t.Error(err)
+						}
+					})
+				}
+				wg.Wait()
+				took, ideal := time.Since(began), time.Duration(c.senders*c.size)*time.Second/time.Duration(c.rate)
+				t.Logf("took %v, at least %v of the lease were left", took, least())
+				if least() < fabric.DefaultLease/4 || took > ideal*21/20 {
+					t.Errorf("took %v, and only %v of the lease were left; want %v, and a quarter of the lease", took, least(), ideal)
+				}
+			})
+		})
+	}
+}
+
+// TestSlowLinks tries every way of sending with a sender or a receiver behind a link that is narrow or long. No
+// context has a deadline, and large messages take longer than DefaultRequestTimeout on the narrow link.
+func TestSlowLinks(t *testing.T) {
+	shapes := map[string]func(*natstest.Link){
+		"2 MB a second": narrowTo(2e6),
+		"300 ms":        func(l *natstest.Link) { l.Delay(300 * time.Millisecond) },
+	}
+	for name, shape := range shapes {
+		for _, slow := range []string{"a", "b"} {
+			t.Run(name+" at "+slow, func(t *testing.T) {
+				if slow == "a" || name == "300 ms" {
+					natstest.Slow(t)
+				}
+				natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+					tune := func(c *fabric.Config) {
+						if c.Mailbox.On = c.PID == "b"; string(c.PID) == slow {
+							over(s, shape)(c)
+						}
+					}
+					a, b := join(t, s, "a", tune), join(t, s, "b", tune)
+					await(t, a, "a", "b")
+					leastA, leastB := leastLease(a), leastLease(b)
+					tryAll(t, a, b)
+					if least := min(leastA(), leastB()); least < fabric.DefaultLease/4 {
+						t.Errorf("only %v of a lease were left", least)
+					}
+				})
+			})
+		}
+	}
+}
+
+// tryAll sends from a to b in every way.
+func tryAll(t *testing.T, a, b *fabric.Node) {
+	ctx, large := t.Context(), bytes.Repeat([]byte("0123456789"), 1_200_000)
+	got := make(chan []byte, 1000) // has room for all messages
+	handle := func(_ context.Context, m *fabric.Message) ([]byte, error) {
+		if string(m.Data) == "much" {
+			return large, nil
+		}
+		got <- m.Data
+		return nil, nil
+	}
+	go func() { _ = b.Handle(ctx, 1, handle) }()
+	go func() { _ = b.Serve(ctx, "store", 1, handle) }()
+	go swallow(t, b)
+	arrives := func(how string, n int, data []byte, send func() error) {
+		t.Helper()
+		for range n {
+			if err := send(); err != nil {
+				t.Errorf("%s of %d bytes: %v", how, len(data), err)
+				return
+			}
+		}
+		if err := a.Flush(ctx); err != nil {
+			t.Errorf("Flush after %s of %d bytes: %v", how, len(data), err)
+		}
+		for range n {
+			select {
+			case m := <-got:
+				if !bytes.Equal(m, data) {
+					t.Errorf("%s of %d bytes: something else arrived", how, len(data))
+				}
+			case <-time.After(time.Minute):
+				t.Fatalf("%s of %d bytes did not arrive", how, len(data))
+			}
+		}
+	}
+	for _, c := range []struct {
+		mode    fabric.Mode
+		n, size int
+	}{
+		{fabric.Fast, 500, 1000}, {fabric.Fast, 1, len(large)}, {fabric.Acked, 5, 200_000}, {fabric.Acked, 1, len(large)},
+		{fabric.Reliable, 600, 10_000}, {fabric.Reliable, 1, len(large)}, {fabric.Durable, 3, 900_000},
+	} {
+		m := &fabric.Message{To: "b", Mode: c.mode, Data: large[:c.size]}
+		arrives(c.mode.String(), c.n, m.Data, func() error { return a.SendMsg(ctx, m) })
+	}
+	arrives("anycast", 1, large[:900_000], func() error { _, err := a.Anycast(ctx, "store", large[:900_000]); return err })
+	arrives("two requests at once", 1, large, func() error {
+		other := make(chan error)
+		go func() { _, err := a.Request(ctx, "b", large); other <- err }()
+		_, err := a.Request(ctx, "b", large)
+		if err = errors.Join(err, <-other); err == nil {
+			<-got
+		}
+		return err
+	})
+	if m, err := a.Request(ctx, "b", []byte("much")); err != nil || !bytes.Equal(m.Data, large) {
+		t.Errorf("request with a large answer: %v", err)
+	}
+	for m, err := range a.Gather(ctx, fabric.Query{}, []byte("much")) {
+		if err != nil || !bytes.Equal(m.Data, large) {
+			t.Errorf("Gather with a large answer: %v", err)
+		}
+	}
+	if err := pour(ctx, a, "b", large[:5e6]); err != nil {
+		t.Error(err)
+	}
+}
+
+// TestNarrowIsNotSilent: a connection on which nothing comes is not given up while its bytes still leave.
+func TestNarrowIsNotSilent(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b := join(t, s, "b", func(c *fabric.Config) { c.Lease = time.Minute }) // so its renewals are no sign of life
+		a := join(t, s, "a", over(s, narrowTo(1e6)), func(c *fabric.Config) { c.Passive = true })
+		const count = 80
+		for range count {
+			if err := a.Send(t.Context(), "b", make([]byte, 100_000)); err != nil {
+				t.Fatal(err)
+			}
+			synctest.Wait()
+		}
+		if err := a.Flush(within(t, time.Minute)); err != nil {
+			t.Errorf("Flush = %v, and %d of %d messages have arrived", err, b.Stats().Received, count)
+		}
+	})
+}

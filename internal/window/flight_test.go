@@ -1,0 +1,43 @@
+package window
+
+import (
+	"testing"
+	"time"
+)
+
+// TestFlight sends as much as a Flight allows over a path with a rate and a round trip. The path must be full, and its
+// queue short.
+func TestFlight(t *testing.T) {
+	const size = 32 << 10
+	for _, c := range []struct {
+		rate       float64 // bytes a second
+		trip, most time.Duration
+	}{
+		{500e3, time.Millisecond, 600 * time.Millisecond},
+		{2e6, time.Millisecond, 300 * time.Millisecond},
+		{2e6, 300 * time.Millisecond, 900 * time.Millisecond},
+		{10e6, 600 * time.Millisecond, flightTime},
+		{1e9, 100 * time.Microsecond, queueTime},
+	} {
+		var f Flight
+		var now, free time.Time // free: when the path has carried all that was sent
+		var acks []time.Time
+		var longest time.Duration
+		each := time.Duration(size / c.rate * 1e9)
+		const messages = 20_000
+		for range messages {
+			for f.Room() {
+				f.Sent(size, func() time.Time { return now })
+				free = free.Add(max(now.Sub(free), 0) + each)
+				acks = append(acks, free.Add(c.trip))
+				longest = max(longest, free.Add(c.trip).Sub(now))
+			}
+			now, acks = acks[0], acks[1:]
+			f.Heard(size, now)
+		}
+		if took := now.Sub(time.Time{}); longest > c.most || took > messages*each*11/10 {
+			t.Errorf("%.0f bytes a second, round trip %v: a message took %v and all %v, want %v and %v",
+				c.rate, c.trip, longest, took, c.most, messages*each)
+		}
+	}
+}
