@@ -15,7 +15,7 @@ import (
 
 // newOffice returns a handle to the fabric's mail. If this node creates the mail streams, cfg sets their
 // limits.
-func newOffice(cfg Config, cn *conn.Conn, s wire.Subjects) *mail.Office {
+func newOffice(cfg Config, cn *conn.Conn, s wire.Subjects) *mail.Store {
 	return mail.New(cn.NC, mail.Config{
 		Name: kv.Name(cfg.Cluster, cfg.Env), Mail: s.MailAll(), Dead: s.DeadAll(),
 		Domain: cfg.Domain, Replicas: cfg.Replicas,
@@ -50,13 +50,13 @@ func boxOf(s wire.Subjects, cfg Mailbox, lease time.Duration) mail.Box {
 func (c *courier) openMail() {
 	cfg := &c.cfg
 	c.mail = mail.NewSender(c.work.Ctx, mail.Home{
-		Office: cfg.mail, PID: string(cfg.pid), Subjects: c.subj, Nonce: c.nonce,
+		Store: cfg.mail, PID: string(cfg.pid), Subjects: c.subj, Nonce: c.nonce,
 		Create: !cfg.passive && !cfg.fixedMail, Logger: c.log,
 		Limit: DefaultRequestTimeout, Backlog: cfg.lease / 5, MaxPayload: c.mailPayload, Go: c.work.Go, Explain: explain,
 	})
 	if cfg.mailbox.On && !cfg.passive && cfg.mail != nil {
 		box := cfg.mailbox.withDefaults()
-		c.mailbox = mail.NewReceiver(c.mail, mail.Terms{
+		c.mailbox = mail.NewReceiver(c.mail, mail.Options{
 			Box: boxOf(c.subj, box, cfg.lease), Attempts: box.Attempts, Backoff: box.Backoff, Deliver: c.inbound.deliverMail,
 			Bucket: cfg.bucket, SparedKey: lease.KeySpared(string(cfg.pid)),
 		})

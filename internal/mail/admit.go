@@ -2,7 +2,6 @@ package mail
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -20,10 +19,10 @@ func (r *Receiver) deliver(m jetstream.Msg) {
 	}
 }
 
-// admit makes a letter of a message from the stream, and returns what is to be handed out, if anything is.
+// admit takes a record from the stream, and returns what is to be handed out, if anything is.
 func (r *Receiver) admit(m jetstream.Msg) (d Delivery, ok bool) {
 	meta, err := m.Metadata()
-	if err != nil || !r.Office.Delivered(meta, r.Box) {
+	if err != nil || !r.Store.Delivered(meta, r.Box) {
 		r.invalid.Add(1) // it is not from the stream
 		r.Logger.Debug("invalid mail dropped", "pid", r.PID, "subject", m.Subject()[:min(len(m.Subject()), 256)])
 		return d, false
@@ -33,80 +32,84 @@ func (r *Receiver) admit(m jetstream.Msg) (d Delivery, ok bool) {
 		id = fmt.Sprintf("#%d.%d", meta.Sequence.Stream, meta.Timestamp.UnixNano())
 	}
 	var s spared
-	if meta.NumDelivered > 1 && !r.has(meta.Sequence.Stream) {
+	if meta.NumDelivered > 1 && !r.knows(meta.Sequence.Stream) {
 		s = r.sparedOf(meta)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	l := r.letterOf(m, meta, id, d.env, s)
-	if l == nil || r.ctx.Err() != nil { // close gives l back
+	rec := r.recordOf(m, meta, id, d.batch, s)
+	if rec == nil || r.ctx.Err() != nil { // close gives rec back
 		return d, false
 	}
-	if d.Letter = l; l.env != nil {
+	if rec.batch != nil {
 		return d, true
 	}
-	if reason != "" || r.attempts().last(l.tries()) {
-		l.dead = newDeadLetter(r.Subjects, m, l.tries(), reason)
+	only := &rec.only
+	if reason != "" || r.attempts().last(only.tries()) {
+		only.dead = newDeadLetter(r.Subjects, m, only.tries(), reason)
 	}
-	if reason == "" && r.attempts().spent(l.tries()) {
-		reason = fmt.Sprintf("the process ended during attempt %d", l.tries()-1)
-		l.dead.attempts--
+	if reason == "" && r.attempts().spent(only.tries()) {
+		reason = fmt.Sprintf("the process ended during attempt %d", only.tries()-1)
+		only.dead.attempts--
 	}
 	if reason != "" {
-		r.parkLocked(l, reason)
+		r.parkLocked(only, reason)
 		return d, false
 	}
-	d.Attempt = l.attempt
+	d.Letter, d.Attempt = only, only.attempt
 	return d, true
 }
 
-// has reports whether the message at a place in the stream was delivered to this process and is not settled.
-func (r *Receiver) has(seq uint64) bool {
+// knows reports whether the record at a place in the stream was delivered to this process and is not settled.
+func (r *Receiver) knows(seq uint64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.letters[seq] != nil
+	return r.records[seq] != nil
 }
 
-// letterOf returns the letter of m, and notes that this process holds it. It returns nil if m is not to be handed out,
-// because this process has the message already, is done with it, or is ending. letterOf then tells the server so, if the
-// server has to know. env is the envelope of m if m is a frame. s is what the process before has stored about m. The
-// caller holds r.mu.
-func (r *Receiver) letterOf(m jetstream.Msg, meta *jetstream.MsgMetadata, key string, env *envelope, s spared) *Letter {
+// recordOf returns the record of m, and notes that this process holds it. It returns nil if m is not to be handed out,
+// because this process has the record already, is done with it, or is ending. recordOf then tells the server so, if the
+// server has to know. batch is nil unless m is one. s is what the process before has stored about m. The caller holds
+// r.mu.
+func (r *Receiver) recordOf(m jetstream.Msg, meta *jetstream.MsgMetadata, key string, batch *inBatch, s spared) *record {
 	if r.closed {
 		r.ack(m.Reply(), ackAgain(handOver))
 		return nil
 	}
 	seq, delivered := meta.Sequence.Stream, int(meta.NumDelivered)
-	l := r.letters[seq]
-	if l != nil && !l.stored.Equal(meta.Timestamp) {
-		r.forget(l) // the stream was lost, and the new one has come to the same number
-		l = nil
+	rec := r.records[seq]
+	if rec != nil && !rec.stored.Equal(meta.Timestamp) {
+		r.forget(rec) // the stream was lost, and the new one has come to the same number
+		rec = nil
 	}
 	switch {
-	case l == nil && !r.seen.add(key) && !r.sentAgain(key, seq):
+	case rec == nil && !r.seen.add(key) && !r.sentAgain(key, seq):
 		r.repeated.Add(1)
 		r.ack(m.Reply(), ackDone)
 		return nil
-	case l == nil:
-		l = &Letter{r: r, seq: seq, key: key, attempt: delivered, delivered: delivered, spared: s.N, stored: meta.Timestamp}
-		r.letters[seq] = l
-		if env != nil {
-			env.admit(l, s)
+	case rec == nil:
+		rec = &record{seq: seq, key: key, delivered: delivered, stored: meta.Timestamp}
+		r.records[seq] = rec
+		if batch != nil {
+			batch.admit(rec, s)
+		} else {
+			rec.only = Received{r: r, rec: rec, state: held, attempt: delivered, spared: s.N}
 		}
-	case l.state != failed: // the server delivers it again although this process still has it
-		l.ack, l.delivered = m.Reply(), delivered
+	case !rec.returned(): // the server delivers it again although this process still has it
+		rec.ack, rec.delivered = m.Reply(), delivered
 		return nil
-	case time.Until(l.due) > handOver: // it was delivered before it failed, or the server missed Done's answer
-		l.delivered = delivered
-		r.ack(m.Reply(), ackAgain(time.Until(l.due)))
+	case time.Until(rec.only.due) > handOver: // it was delivered before it failed, or the server missed Done's answer
+		rec.delivered = delivered
+		r.ack(m.Reply(), ackAgain(time.Until(rec.only.due)))
 		return nil
 	default:
 		r.seen.add(key)
-		l.attempt++
+		rec.only.attempt++
+		rec.only.state = held
 	}
-	l.ack, l.state, l.delivered = m.Reply(), held, delivered
-	r.held++
-	return l
+	rec.ack, rec.delivered = m.Reply(), delivered
+	r.setBusy(rec, true)
+	return rec
 }
 
 // sentAgain reports whether the message at a place in the stream became a dead letter earlier, and was
@@ -134,7 +137,7 @@ func (r *Receiver) decode(m jetstream.Msg) (d Delivery, id, reason string) {
 		if !ok {
 			return d, "", "the sender in the subject is no PID"
 		}
-		w = &source{subject: m.Subject(), from: from, written: token.WritePID(from)}
+		w = &origin{subject: m.Subject(), from: from, written: token.WritePID(from)}
 		r.last.Store(w)
 	}
 	h := m.Headers()
@@ -152,7 +155,7 @@ func (r *Receiver) decode(m jetstream.Msg) (d Delivery, id, reason string) {
 	rest, ok := strings.CutPrefix(ids[0], w.written+".")
 	t, tagged := wire.ParseTag(rest)
 	if ok && tagged && t.Kind == wire.KindFrame {
-		if d.env = r.openFrame(m.Subject(), w, t, m.Data()); d.env == nil {
+		if d.batch = r.openBatch(w, t, m.Data()); d.batch == nil {
 			return d, "", "its frame is damaged"
 		}
 		return d, ids[0], ""
@@ -164,8 +167,8 @@ func (r *Receiver) decode(m jetstream.Msg) (d Delivery, id, reason string) {
 	return d, ids[0], ""
 }
 
-// A source is the sender that a subject names, and its PID as it is written.
-type source struct{ subject, from, written string }
+// An origin is the sender that a subject names, and its PID as it is written.
+type origin struct{ subject, from, written string }
 
 // muteTrace is the name that servers before 2.15 give to the header "traceparent" when they store a message
 // that they trace themselves.
@@ -190,45 +193,4 @@ func userHeader(h nats.Header) nats.Header {
 		out[key] = values
 	}
 	return out
-}
-
-// openFrame makes an envelope of a frame. It returns nil if the frame is damaged.
-func (r *Receiver) openFrame(subject string, from *source, t wire.Tag, data []byte) *envelope {
-	reader := wire.NewFrameReader(data)
-	e := &envelope{r: r, subject: subject, from: from, tag: t, reader: reader}
-	var it wire.Item
-	for reader.Next(&it) {
-		if it.Kind != wire.KindSend || it.More || it.HasCRC || it.Wait != 0 {
-			return nil
-		}
-		e.left++
-	}
-	if reader.Bad || e.left == 0 {
-		return nil
-	}
-	return e
-}
-
-// admit makes the letters. s is what the process before has stored about the frame. The caller holds r.mu.
-func (e *envelope) admit(cover *Letter, s spared) {
-	e.cover, cover.env = cover, e
-	var used bool
-	if e.sheet, used = e.r.sheets.Get().(*sheet); !used {
-		e.sheet = new(sheet)
-	}
-	e.data = append(e.data[:0], e.reader.Rest()...)
-	e.letters = slices.Grow(e.letters[:0], e.left)[:e.left]
-	e.suspect = cover.delivered-s.N > 1
-	for i := range e.letters {
-		l := &e.letters[i]
-		tried, done := s.tried(i)
-		tries := tried + cover.delivered - s.N
-		attempt := max(cover.delivered, tries)
-		*l = Letter{r: e.r, in: e, state: unread, attempt: attempt, spared: attempt - tries}
-		if done {
-			l.state = finished
-			e.left--
-		}
-	}
-	e.r.envelopes++
 }

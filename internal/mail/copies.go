@@ -11,7 +11,7 @@ import (
 
 // Copy sets the number of copies of each stream that exists to replicas, and returns when all copies are
 // current. It returns the differences that it found. If dry is true, it changes nothing.
-func (o *Office) Copy(ctx context.Context, replicas int, dry bool) (found []*ConfigError, err error) {
+func (o *Store) Copy(ctx context.Context, replicas int, dry bool) (found []*ConfigError, err error) {
 	for _, name := range []string{o.mailName(), o.deadName()} {
 		had := replicas
 		err := o.until(ctx, func(ctx context.Context) error {
@@ -42,7 +42,7 @@ func (o *Office) Copy(ctx context.Context, replicas int, dry bool) (found []*Con
 
 // Widen makes the mail stream take [MaxBoxes] mailboxes if the stream states no number. It returns the
 // difference that it found. If dry is true, it changes nothing.
-func (o *Office) Widen(ctx context.Context, dry bool) (found []*ConfigError, err error) {
+func (o *Store) Widen(ctx context.Context, dry bool) (found []*ConfigError, err error) {
 	name := o.mailName()
 	err = o.until(ctx, func(ctx context.Context) error {
 		_, _, config, err := o.copies(ctx, name)
@@ -59,7 +59,7 @@ func (o *Office) Widen(ctx context.Context, dry bool) (found []*ConfigError, err
 		if !dry {
 			config["max_consumers"] = fmt.Append(nil, MaxBoxes)
 			err = o.update(ctx, name, config)
-			if e, ok := errors.AsType[*jetstream.APIError](err); ok && (e.ErrorCode == codeInvalidConfig || e.ErrorCode == codeTooManyConsumers) {
+			if refusedWith(err, codeInvalidConfig, codeTooManyConsumers) {
 				return nil // an old server, which has no limit of its own, or the account states a number
 			}
 		}
@@ -75,7 +75,7 @@ func (o *Office) Widen(ctx context.Context, dry bool) (found []*ConfigError, err
 }
 
 // Streams returns the state of the two streams. It leaves out a stream that does not exist.
-func (o *Office) Streams(ctx context.Context) (found []*jetstream.StreamInfo, err error) {
+func (o *Store) Streams(ctx context.Context) (found []*jetstream.StreamInfo, err error) {
 	for _, name := range []string{o.mailName(), o.deadName()} {
 		err := o.until(ctx, func(ctx context.Context) error {
 			st, err := o.js.Stream(ctx, name)
@@ -96,7 +96,7 @@ func (o *Office) Streams(ctx context.Context) (found []*jetstream.StreamInfo, er
 
 // copies returns how many copies a stream is to have, how many of them are current, and the stream's
 // settings. The settings are JSON text, so that an update keeps those that this version does not know.
-func (o *Office) copies(ctx context.Context, name string) (have, current int, config map[string]json.RawMessage, err error) {
+func (o *Store) copies(ctx context.Context, name string) (have, current int, config map[string]json.RawMessage, err error) {
 	var info struct {
 		Config  map[string]json.RawMessage `json:"config"`
 		Cluster *jetstream.ClusterInfo     `json:"cluster"`
@@ -115,12 +115,12 @@ func (o *Office) copies(ctx context.Context, name string) (have, current int, co
 	return have, current, info.Config, json.Unmarshal(info.Config["num_replicas"], &have)
 }
 
-func (o *Office) setCopies(ctx context.Context, name string, replicas int, config map[string]json.RawMessage) error {
+func (o *Store) setCopies(ctx context.Context, name string, replicas int, config map[string]json.RawMessage) error {
 	config["num_replicas"] = fmt.Append(nil, replicas)
 	return o.update(ctx, name, config)
 }
 
-func (o *Office) update(ctx context.Context, name string, config map[string]json.RawMessage) error {
+func (o *Store) update(ctx context.Context, name string, config map[string]json.RawMessage) error {
 	req, err := json.Marshal(config)
 	if err != nil {
 		return err
@@ -129,7 +129,7 @@ func (o *Office) update(ctx context.Context, name string, config map[string]json
 }
 
 // call asks JetStream's API and reads the answer into resp.
-func (o *Office) call(ctx context.Context, verb string, req []byte, resp any) error {
+func (o *Store) call(ctx context.Context, verb string, req []byte, resp any) error {
 	m, err := o.nc.RequestWithContext(ctx, o.api+verb, req)
 	if err != nil {
 		return o.denied(verb, err)

@@ -2,11 +2,11 @@ package mail
 
 import (
 	"context"
-	"errors"
-	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/internal/kv"
 )
 
 // firstSpan bounds the number at which a new stream begins.
@@ -28,24 +28,25 @@ const MaxBoxes = 100_000
 // create makes a stream. If the server or the account has less storage left than cfg asks for,
 // the stream gets up to half of what there is: the bucket, which has no size of its own, needs
 // the rest.
-func (o *Office) create(ctx context.Context, cfg jetstream.StreamConfig) (jetstream.Stream, error) {
+func (o *Store) create(ctx context.Context, cfg jetstream.StreamConfig) (jetstream.Stream, error) {
 	want := cfg.MaxBytes
 	if cfg.Name == o.mailName() {
 		cfg.MaxConsumers = MaxBoxes
 	}
-	st, err := o.js.CreateStream(ctx, cfg)
-	if e, ok := errors.AsType[*jetstream.APIError](err); ok && e.ErrorCode == codeTooManyConsumers {
-		cfg.MaxConsumers = -1 // the account states a smaller number
+	var st jetstream.Stream
+	_, err := kv.CreateStream(cfg, leastBytes, func(next jetstream.StreamConfig) (err error) {
+		cfg.Replicas, cfg.MaxBytes = next.Replicas, next.MaxBytes
 		st, err = o.js.CreateStream(ctx, cfg)
-	}
-	if e, ok := errors.AsType[*jetstream.APIError](err); ok && e.ErrorCode == codeInvalidConfig && cfg.Duplicates > MinWindow {
-		cfg.Duplicates = MinWindow // the server limits it
-		st, err = o.js.CreateStream(ctx, cfg)
-	}
-	for noRoom(err) && cfg.MaxBytes/2 >= leastBytes {
-		cfg.MaxBytes /= 2
-		st, err = o.js.CreateStream(ctx, cfg)
-	}
+		if refusedWith(err, codeTooManyConsumers) {
+			cfg.MaxConsumers = -1 // the account states a smaller number
+			st, err = o.js.CreateStream(ctx, cfg)
+		}
+		if refusedWith(err, codeInvalidConfig) && cfg.Duplicates > MinWindow {
+			cfg.Duplicates = MinWindow // the server limits it
+			st, err = o.js.CreateStream(ctx, cfg)
+		}
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -59,14 +60,4 @@ func (o *Office) create(ctx context.Context, cfg jetstream.StreamConfig) (jetstr
 	}
 	o.cfg.Logger.Info("stream created", "stream", cfg.Name, "replicas", cfg.Replicas)
 	return st, nil
-}
-
-// noRoom reports whether a stream was refused because of its size.
-func noRoom(err error) bool {
-	e, ok := errors.AsType[*jetstream.APIError](err)
-	if !ok {
-		return false
-	}
-	return e.ErrorCode == codeNoStorage || e.ErrorCode == codeStreamTooLarge ||
-		e.ErrorCode == codeNoPeers && strings.Contains(e.Description, "insufficient storage")
 }

@@ -18,7 +18,7 @@ func testConfig() Config {
 	return Config{Name: "fab_c_e", Mail: "m.*.*", Dead: "x.*.*", Replicas: 1, Bytes: 64 << 20, Quota: 10, Age: Window, Logger: slog.New(slog.DiscardHandler)}
 }
 
-func opened(t *testing.T, s *natstest.Server) (*Office, map[string]*jetstream.StreamInfo) {
+func opened(t *testing.T, s *natstest.Server) (*Store, map[string]*jetstream.StreamInfo) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()

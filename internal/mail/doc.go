@@ -5,7 +5,7 @@
 //	fab_<cluster>_<env>_dead   what no receiver could handle, for a person to look at
 //	mb-<pid>                   one process's mailbox: a consumer of the mail stream
 //
-// An [Office] is the streams and the mailboxes. Package fabric hands a [Message] to a [Sender],
+// A [Store] is the streams and the mailboxes. Package fabric hands a [Message] to a [Sender],
 // and gets a [Delivery] from a [Receiver]. The package knows neither members nor inboxes, and a PID is a
 // string here. The package makes and removes JetStream streams and consumers, and keeps one record of its own
 // in the bucket (spared.go). For all of that it uses the connection that carries the bucket.
@@ -25,6 +25,6 @@
 //
 // # Concurrency
 //
-// Office, Sender and Receiver are safe for concurrent use. A caller of Receiver.Deliver holds no lock. The order
+// Store, Sender and Receiver are safe for concurrent use. A caller of Receiver.Deliver holds no lock. The order
 // of locks stands at courier in fabric/courier.go.
 package mail

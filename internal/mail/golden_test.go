@@ -13,7 +13,7 @@ import (
 // TestLevelStreams holds the settings of the mail streams and of a mailbox.
 func TestLevelStreams(t *testing.T) {
 	g := natstest.OpenGolden(t, "level1/mail.txt")
-	o := &Office{cfg: Config{
+	o := &Store{cfg: Config{
 		Name: "fab_c1_test", Mail: "fab.c1.test.d.*.*", Dead: "fab.c1.test.dead.*.*", Quota: 1000, Bytes: 1 << 30, Age: 24 * time.Hour,
 	}}
 	for name, now := range map[string]jetstream.StreamConfig{"mail": o.mailConfig(), "dead-letters": o.deadConfig()} {

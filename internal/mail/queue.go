@@ -23,6 +23,7 @@ type queue struct {
 	mu       sync.Mutex    // guards the fields below, and the batches that gather
 	messages int           // that are not stored
 	records  int           // that have left, and are not stored
+	alone    int           // how many of the last messages in a row found no other under way
 	batches  []*outBatch   // that gather
 	room     int           // how many messages may be in batches before the mailbox is counted again
 	counting chan struct{} // closed when the count that is under way has ended; nil if there is none
@@ -48,6 +49,7 @@ type outBatch struct {
 	data  *[]byte // a frame of package wire, from Sender.buffers
 	first uint64  // the id of the first message
 	count int
+	began time.Time
 	until time.Time     // when the last caller gives up; zero: no caller has a deadline
 	late  *time.Timer   // set if the batch waits for other records: it ends the waiting
 	done  chan struct{} // closed when err is set
@@ -79,9 +81,17 @@ func (s *Sender) queueTo(pid string) *queue {
 }
 
 // add adds m to a batch, for a caller that waits until the given time. If the batch is new, the caller must call start.
+// If there seems to be only one caller, add returns nil: the caller must store m by itself, and call stored.
 func (q *queue) add(m *Message, until time.Time, buffers *sync.Pool) (b *outBatch, isNew bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	q.messages++
+	if q.alone++; q.messages > 1 {
+		q.alone = 0
+	} else if q.alone > 1 {
+		q.records++
+		return nil, false
+	}
 	for _, open := range slices.Backward(q.batches) {
 		if open.until.IsZero() == until.IsZero() { // a caller without a deadline would wait too long among the others
 			b = open
@@ -89,7 +99,7 @@ func (q *queue) add(m *Message, until time.Time, buffers *sync.Pool) (b *outBatc
 		}
 	}
 	if isNew = b == nil || b.count == maxItems || len(*b.data) >= maxBatch; isNew {
-		b = &outBatch{first: m.ID, done: make(chan struct{})}
+		b = &outBatch{first: m.ID, began: time.Now(), done: make(chan struct{})}
 		if b.data, _ = buffers.Get().(*[]byte); b.data == nil {
 			b.data = new([]byte)
 		}
@@ -98,7 +108,6 @@ func (q *queue) add(m *Message, until time.Time, buffers *sync.Pool) (b *outBatc
 	}
 	*b.data = wire.AppendItem(*b.data, &wire.Item{Kind: wire.KindSend, Type: m.Type, ID: m.ID, Header: m.Header, Data: m.Data})
 	b.count++
-	q.messages++
 	if until.After(b.until) {
 		b.until = until
 	}
@@ -137,11 +146,12 @@ func (q *queue) take(b *outBatch) bool {
 	return i >= 0
 }
 
-// stored notes that b is no longer under way. If it returns a batch, the caller must store that, and call stored again.
-func (q *queue) stored(b *outBatch) *outBatch {
+// stored notes that a record with so many messages is no longer under way. If it returns a batch, the caller must store
+// that, and call stored again.
+func (q *queue) stored(messages int) *outBatch {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.messages -= b.count
+	q.messages -= messages
 	q.records--
 	for _, next := range q.batches {
 		if next.late != nil && q.mayLeave() {
@@ -158,21 +168,22 @@ var errApart = errors.New("the batch was not stored")
 
 // postInBatch is Post for a message that may be in a batch.
 func (s *Sender) postInBatch(ctx context.Context, q *queue, m *Message) error {
-	began := time.Now()
 	until, bounded := ctx.Deadline()
 	b, isNew := q.add(m, until, &s.buffers)
 	if isNew {
 		runtime.Gosched() // callers that were woken together with this one add their messages first
-		leaves := q.start(b, s.carry)
-		if leaves && b.count == 1 {
+		switch leaves := q.start(b, s.carry); {
+		case leaves && b.count == 1:
 			s.buffers.Put(b.data)
-			err := s.postAlone(ctx, q.to, m)
-			s.carry(q, q.stored(b))
-			return err
-		}
-		if leaves {
+			b = nil
+		case leaves:
 			s.carry(q, b)
 		}
+	}
+	if b == nil {
+		err := s.postAlone(ctx, q.to, m)
+		s.carry(q, q.stored(1))
+		return err
 	}
 	select {
 	case <-b.done:
@@ -183,7 +194,7 @@ func (s *Sender) postInBatch(ctx context.Context, q *queue, m *Message) error {
 	case nil, fault.ErrClosed:
 		return b.err
 	case errApart:
-		if waited := time.Since(began); !bounded && waited >= repeatAfter { // the batch has taken a part of the time
+		if waited := time.Since(b.began); !bounded && waited >= repeatAfter { // the batch has taken a part of the time
 			var cancel context.CancelFunc
 			ctx, cancel = context.WithTimeout(ctx, max(s.Limit-waited, repeatAfter))
 			defer cancel()
@@ -193,17 +204,20 @@ func (s *Sender) postInBatch(ctx context.Context, q *queue, m *Message) error {
 	return fmt.Errorf("message %d, stored with others: %w", m.ID, b.err)
 }
 
-// carry has b stored, unless it is nil, and then the batches that wait for it. It does not wait.
-func (s *Sender) carry(q *queue, b *outBatch) {
+// carry has first stored, unless it is nil, and then the batches that wait for it. It does not wait.
+func (s *Sender) carry(q *queue, first *outBatch) {
+	if first == nil {
+		return
+	}
 	all := func() {
-		for ; b != nil; b = q.stored(b) {
+		for b := first; b != nil; b = q.stored(b.count) {
 			b.err = s.storeBatch(q, b)
 			close(b.done)
 			s.buffers.Put(b.data)
 			runtime.Gosched() // the callers that were just woken add their next messages to the batch that waits
 		}
 	}
-	if b != nil && !s.Go(all) {
+	if !s.Go(all) {
 		all() // the node has closed, so each batch fails at once
 	}
 }
@@ -263,7 +277,7 @@ func (s *Sender) count(q *queue, counted chan<- struct{}) {
 	defer close(counted)
 	ctx, cancel := context.WithTimeout(s.ctx, requestTime)
 	defer cancel()
-	records, limit, err := s.Office.Quota(ctx, s.Subjects.Mail(q.to))
+	records, limit, err := s.Store.Quota(ctx, s.Subjects.Mail(q.to))
 	if err != nil {
 		s.Logger.Debug("messages are stored one by one", "pid", q.to, "err", err)
 	}

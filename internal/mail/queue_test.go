@@ -62,7 +62,7 @@ func TestQueue(t *testing.T) {
 			t.Errorf("the first batch has %d messages, bad %v", want-1, reader.Bad)
 		}
 		for i := 0; i < len(left); i++ {
-			if next := q.stored(left[i]); next != nil {
+			if next := q.stored(left[i].count); next != nil {
 				if left = append(left, next); i < few-maxRecords {
 					t.Errorf("a batch leaves when %d records are stored", i+1)
 				}
@@ -105,7 +105,7 @@ func TestTwoCallersShareRecords(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		if records, _, err := p.Office.Quota(t.Context(), p.Subjects.Mail("b")); err != nil || records >= 2*each {
+		if records, _, err := p.Store.Quota(t.Context(), p.Subjects.Mail("b")); err != nil || records >= 2*each {
 			t.Errorf("%d messages take %d records: %v", 2*each, records, err)
 		}
 	})
@@ -121,30 +121,30 @@ func frameOf(texts ...string) (b []byte) {
 
 // The next process continues with what the one before has stored about a frame: done messages do not come again, and
 // failed attempts count. What was held had an attempt only if the process did not give it back.
-func TestSparedOfFrame(t *testing.T) {
-	states := []letterState{finished, held, failed, parked, unread, unread}
+func TestSparedOfBatch(t *testing.T) {
+	states := []state{finished, held, failed, parked, unread, unread}
 	for _, givenBack := range []bool{true, false} {
-		r := &Receiver{Terms: Terms{Attempts: 3}}
-		e := r.openFrame("s", &source{}, wire.Tag{}, frameOf("1", "2", "3", "4", "5", "6"))
-		e.admit(&Letter{r: r, delivered: 1}, spared{})
+		r := &Receiver{Options: Options{Attempts: 3}}
+		e := r.openBatch(&origin{}, wire.Tag{}, frameOf("1", "2", "3", "4", "5", "6"))
+		e.admit(&record{delivered: 1}, spared{})
 		if e.suspect {
 			t.Error("a frame is suspect when it comes first")
 		}
 		for i, s := range states {
-			e.letters[i].state = s
+			e.messages[i].state = s
 		}
-		e.letters[2].attempt = 2
-		e.letters[3].attempt = 3
+		e.messages[2].attempt = 2
+		e.messages[3].attempt = 3
 		s := e.spared(givenBack)
 
-		next := r.openFrame("s", &source{}, wire.Tag{}, frameOf("1", "2", "3", "4", "5", "6"))
-		next.admit(&Letter{r: r, delivered: 2}, s)
+		next := r.openBatch(&origin{}, wire.Tag{}, frameOf("1", "2", "3", "4", "5", "6"))
+		next.admit(&record{delivered: 2}, s)
 		if next.left != 5 || next.suspect {
 			t.Errorf("%q: %d messages are left, suspect %v", s.Tried, next.left, next.suspect)
 		}
 		tries := []int{0, 1 + btoi(!givenBack), 3, 4, 1, 1}
-		for i := range next.letters {
-			l := &next.letters[i]
+		for i := range next.messages {
+			l := &next.messages[i]
 			if want := i == 0; (l.state == finished) != want {
 				t.Errorf("%q: message %d has the state %d", s.Tried, i, l.state)
 			}
@@ -153,10 +153,10 @@ func TestSparedOfFrame(t *testing.T) {
 			}
 		}
 
-		again := r.openFrame("s", &source{}, wire.Tag{}, frameOf("1", "2", "3", "4", "5", "6"))
-		again.admit(&Letter{r: r, delivered: 3}, s) // the process in between ended without a word
-		if !again.suspect || again.letters[5].tries() != 2 {
-			t.Errorf("after a crash: suspect %v, try %d", again.suspect, again.letters[5].tries())
+		again := r.openBatch(&origin{}, wire.Tag{}, frameOf("1", "2", "3", "4", "5", "6"))
+		again.admit(&record{delivered: 3}, s) // the process in between ended without a word
+		if !again.suspect || again.messages[5].tries() != 2 {
+			t.Errorf("after a crash: suspect %v, try %d", again.suspect, again.messages[5].tries())
 		}
 	}
 }
@@ -169,20 +169,20 @@ func btoi(b bool) int {
 }
 
 // A frame that is damaged, or has what no sender puts into one, is refused as a whole.
-func FuzzOpenFrame(f *testing.F) {
+func FuzzOpenBatch(f *testing.F) {
 	f.Add(frameOf("a", "", "c"))
 	f.Add([]byte{})
 	f.Add(wire.AppendItem(frameOf("a"), &wire.Item{Kind: wire.KindRequest, ID: 1, Secret: "sEcReT0123"}))
 	f.Add(wire.AppendItem(nil, &wire.Item{Kind: wire.KindSend, ID: 1, More: true, Total: 9}))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		r := &Receiver{}
-		e := r.openFrame("s", &source{}, wire.Tag{}, data)
+		e := r.openBatch(&origin{}, wire.Tag{}, data)
 		reader, it, n, sends := wire.NewFrameReader(data), wire.Item{}, 0, true
 		for ; reader.Next(&it); n++ {
 			sends = sends && it.Kind == wire.KindSend && !it.More && !it.HasCRC && it.Wait == 0
 		}
 		if whole := n > 0 && sends && !reader.Bad; whole != (e != nil) || whole && e.left != n {
-			t.Errorf("openFrame(%q) = %+v, and it has %d messages", data, e, n)
+			t.Errorf("openBatch(%q) = %+v, and it has %d messages", data, e, n)
 		}
 	})
 }
@@ -194,7 +194,7 @@ func TestLevelFrame(t *testing.T) {
 	q.add(&Message{ID: 7, Type: "T", Data: []byte("seven")}, time.Time{}, new(sync.Pool))
 	b, _ := q.add(&Message{ID: 300, Header: nats.Header{"K": {"v"}}}, time.Time{}, new(sync.Pool))
 	old := g.Bytes("frame", *b.data)
-	if e := new(Receiver).openFrame("s", &source{}, wire.Tag{}, old); e == nil || e.left != 2 {
+	if e := new(Receiver).openBatch(&origin{}, wire.Tag{}, old); e == nil || e.left != 2 {
 		t.Errorf("the frame of level 2 is refused: %+v", e)
 	}
 	id := wire.Tag{Kind: wire.KindFrame, Nonce: "n0NcE5", ID: 7, Secret: "sEcReT0123"}
@@ -209,7 +209,7 @@ func TestLevelFrame(t *testing.T) {
 }
 
 // A call without a deadline ends after Limit, also if callers with a later deadline send at the same time.
-func TestFrameWithoutDeadline(t *testing.T) {
+func TestBatchWithoutDeadline(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		p := startSender(t, s, "a")
 		if err := p.send(t.Context(), "b", nil, nil); err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,10 +15,11 @@ import (
 	"github.com/natsfabric/natsfabric/internal/fault"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/pause"
+	"github.com/natsfabric/natsfabric/internal/wake"
 )
 
-// Terms say how a Receiver hands out messages.
-type Terms struct {
+// Options say how a Receiver hands out messages.
+type Options struct {
 	Box      Box
 	Attempts int           // how often a message is handed out before it becomes a dead letter
 	Backoff  time.Duration // after the first attempt
@@ -49,52 +51,50 @@ type Terms struct {
 // attempts.
 type Receiver struct {
 	Home
-	Terms
+	Options
 	ctx  context.Context // ends with the node
 	s    *Sender
 	cons jetstream.Consumer // for the next serve; only run uses it
 	tick *time.Ticker       // three times within the server's AckWait
 
-	fetching context.Context        // ends when nothing more is to be handed out; set before stop
-	stop     context.CancelFunc     // ends the fetching; nil before it begins
-	stopped  chan struct{}          // closed when nothing is fetched any more
-	idle     chan struct{}          // capacity 1: a token means that a message was settled
-	parking  chan struct{}          // capacity 1: a token means that there is something to park
-	retrying chan struct{}          // capacity 1: a token means that a letter was added to retries
-	lined    chan struct{}          // capacity 1: a token means that something was added to line
-	last     atomic.Pointer[source] // of the last message
+	fetching context.Context    // ends when nothing more is to be handed out; set before stop
+	stop     context.CancelFunc // ends the fetching; nil before it begins
+	stopped  chan struct{}      // closed when nothing is fetched any more
+	fetched  *wake.Queue[Delivery]
+	toPark   *wake.Queue[*deadLetter]
+	retrying wake.Signal            // a message was added to retries
+	last     atomic.Pointer[origin] // of the last message
 
 	parked, repeated, invalid atomic.Uint64
-	storing                   sync.Mutex // held while the record is read and written
-	sheets                    sync.Pool  // of settled envelopes, to be used again
+	storing                   sync.Mutex // held while the record of spared attempts is read and written
+	memories                  sync.Pool  // of settled batches, to be used again
 
-	mu        sync.Mutex         // guards the fields below
-	ackWait   time.Duration      // the server's, which the creator of the mailbox chose
-	letters   map[uint64]*Letter // delivered and not settled, by their place in the stream
-	held      int                // how many of them are held
-	inFlight  int                // how many messages may be handed out and not be done
-	settled   uint64             // when the mailbox was opened, all its messages up to this place were done
-	envelopes int                // how many of letters are covers
-	framed    int                // letters in envelopes that were handed out and are not settled
-	retries   []*Letter          // letters in envelopes that failed
-	line      line
-	room      chan struct{} // closed when one of the fields above has changed; nil: nobody waits for that
-	toPark    []*deadLetter
-	seen      seen
-	deadAt    map[string]uint64 // by id, the places of messages in seen that became dead letters
-	closed    bool
-	unheard   time.Time // until then, accuse stores nothing
-	warned    map[string]time.Time
+	mu       sync.Mutex         // guards the fields below
+	ackWait  time.Duration      // the server's, which the creator of the mailbox chose
+	inFlight int                // how many messages may be handed out and not be done
+	settled  uint64             // when the mailbox was opened, all its messages up to this place were done
+	records  map[uint64]*record // delivered and not settled, by their place in the stream
+	busy     int                // how many of them are busy
+	batches  int                // how many of them are batches
+	batched  int                // messages of batches that were handed out and are not finished
+	retries  []*Received        // messages of batches that failed
+	waiting  waiting
+	changed  chan struct{} // closed when one of the fields above has changed; nil: nobody waits for that
+	seen     seen
+	deadAt   map[string]uint64 // by id, the places of messages in seen that became dead letters
+	closed   bool
+	unheard  time.Time // until then, storeAttempt stores nothing
+	warned   map[string]time.Time
 }
 
-func (t *Terms) attempts() attempts { return attempts{most: t.Attempts, backoff: t.Backoff} }
+func (o *Options) attempts() attempts { return attempts{most: o.Attempts, backoff: o.Backoff} }
 
 // NewReceiver returns a receiver for the node of s. It does no I/O.
-func NewReceiver(s *Sender, t Terms) *Receiver {
+func NewReceiver(s *Sender, o Options) *Receiver {
 	return &Receiver{
-		Home: s.Home, Terms: t, ctx: s.ctx, s: s,
-		stopped: make(chan struct{}), idle: make(chan struct{}, 1), parking: make(chan struct{}, 1), retrying: make(chan struct{}, 1), lined: make(chan struct{}, 1),
-		letters: make(map[uint64]*Letter), deadAt: make(map[string]uint64), warned: make(map[string]time.Time),
+		Home: s.Home, Options: o, ctx: s.ctx, s: s, stopped: make(chan struct{}),
+		fetched: wake.NewQueue[Delivery](), toPark: wake.NewQueue[*deadLetter](), retrying: wake.NewSignal(),
+		records: make(map[uint64]*record), deadAt: make(map[string]uint64), warned: make(map[string]time.Time),
 	}
 }
 
@@ -108,7 +108,11 @@ func (r *Receiver) Begin(ctx context.Context) error {
 	}
 	fetching, stop := context.WithCancel(r.ctx)
 	r.fetching, r.stop = fetching, stop
-	for _, f := range []func(){func() { r.run(fetching) }, r.handOut, r.keep, r.park, r.retry} {
+	for _, f := range []func(){
+		func() { r.run(fetching) }, r.keep, r.retry,
+		func() { r.fetched.Run(r.ctx.Done(), r.handOut) },
+		func() { r.toPark.Run(r.ctx.Done(), r.park) },
+	} {
 		if !r.Go(f) {
 			stop()
 			return fault.ErrClosed
@@ -119,7 +123,7 @@ func (r *Receiver) Begin(ctx context.Context) error {
 
 // open makes the mailbox, or finds it, and learns its AckWait.
 func (r *Receiver) open(ctx context.Context) error {
-	cons, err := r.Office.Mailbox(ctx, r.Box, r.Create)
+	cons, err := r.Store.Mailbox(ctx, r.Box, r.Create)
 	if err != nil {
 		return err
 	}
@@ -156,10 +160,10 @@ func (r *Receiver) Stop(ctx context.Context) error {
 func (r *Receiver) InHand() (n int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, l := range r.letters {
-		if l.env != nil {
-			n += l.env.inHand()
-		} else if l.state != failed {
+	for _, rec := range r.records {
+		if rec.batch != nil {
+			n += rec.batch.inHand()
+		} else if !rec.returned() {
 			n++
 		}
 	}
@@ -185,19 +189,19 @@ func (r *Receiver) run(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), time.Second)
 	defer cancel()
-	if err := r.Office.End(ctx, r.Box); err != nil { // the server removes it after Box.Idle
+	if err := r.Store.End(ctx, r.Box); err != nil { // the server removes it after Box.Idle
 		r.Logger.Debug("mailbox not removed yet", "pid", r.PID, "err", err)
 	}
 }
 
 // fetch receives until ctx ends. When the mailbox was lost, it opens the mailbox again.
 func (r *Receiver) fetch(ctx context.Context) {
-	e := estate{r: r, last: r.cons.CachedInfo().Delivered.Stream}
-	defer e.hand()
+	t := takeover{r: r, last: r.cons.CachedInfo().Delivered.Stream}
+	defer t.hand()
 	var err error
 	for try := 0; ctx.Err() == nil; {
-		if err == nil && !e.settled {
-			err = e.inherit(ctx)
+		if err == nil && !t.done {
+			err = t.run(ctx)
 		}
 		if err == nil {
 			try = 0
@@ -247,8 +251,9 @@ func (r *Receiver) serve(ctx context.Context) error {
 		jetstream.PullMaxMessagesWithBytesLimit(r.batch(), fetchBytes+int(r.s.nc.MaxPayload())),
 		jetstream.PullExpiry(30*time.Second), jetstream.PullHeartbeat(pullHeartbeat),
 		jetstream.ConsumeErrHandler(func(_ jetstream.ConsumeContext, err error) {
-			// nats.go recovers from all other errors by itself.
-			if errors.Is(err, nats.ErrNoResponders) || errors.Is(err, jetstream.ErrConsumerDeleted) ||
+			// nats.go recovers from all other errors by itself. It would repeat a request that exceeds a new limit of
+			// the server for ever, and has no error value for that.
+			if strings.Contains(err.Error(), "Exceeded MaxRequest") || errors.Is(err, nats.ErrNoResponders) || errors.Is(err, jetstream.ErrConsumerDeleted) ||
 				errors.Is(err, jetstream.ErrConsumerNotFound) || errors.Is(err, jetstream.ErrBadRequest) {
 				select {
 				case lost <- err:
@@ -274,44 +279,39 @@ func (r *Receiver) serve(ctx context.Context) error {
 	return err
 }
 
-// await calls ok, with r.mu held, until ok returns true. It returns false if the fetching ended before. The
-// caller holds r.mu, and await releases it while it waits.
-func (r *Receiver) await(ok func() bool) bool {
-	for !ok() {
-		changed := r.changed()
+// await is awaitWithin for as long as the receiver fetches.
+func (r *Receiver) await(ok func() bool) bool { return r.awaitWithin(r.fetching, ok) }
+
+// awaitWithin calls ok, with r.mu held, until ok returns true. It returns false if ctx has ended. The caller holds r.mu,
+// and awaitWithin releases it while it waits.
+func (r *Receiver) awaitWithin(ctx context.Context, ok func() bool) bool {
+	for ctx.Err() == nil && !ok() {
+		if r.changed == nil {
+			r.changed = make(chan struct{})
+		}
+		changed := r.changed
 		r.mu.Unlock()
 		select {
 		case <-changed:
-		case <-r.fetching.Done():
+		case <-ctx.Done():
 		}
 		r.mu.Lock()
-		if r.fetching.Err() != nil {
-			return false
-		}
 	}
-	return r.fetching.Err() == nil
+	return ctx.Err() == nil
 }
 
-// changed returns a channel that wake closes. The caller holds r.mu.
-func (r *Receiver) changed() <-chan struct{} {
-	if r.room == nil {
-		r.room = make(chan struct{})
-	}
-	return r.room
-}
-
-// wake has await look again. The caller holds r.mu.
+// wake has awaitWithin look again. The caller holds r.mu.
 func (r *Receiver) wake() {
-	if r.room != nil {
-		close(r.room)
-		r.room = nil
+	if r.changed != nil {
+		close(r.changed)
+		r.changed = nil
 	}
 }
 
 // Denied handles a subject to which the server's permissions forbid to publish. It returns true if the
 // receiver needs that subject. Then it logs the problem, because no call waits for an answer and could fail.
 func (r *Receiver) Denied(subject string) bool {
-	if _, to, dead := r.Subjects.ParseDead(subject); (!dead || to != r.PID) && !r.Office.Uses(subject, r.Box) {
+	if _, to, dead := r.Subjects.ParseDead(subject); (!dead || to != r.PID) && !r.Store.Uses(subject, r.Box) {
 		return false
 	}
 	r.warn("mailbox lacks a permission", &kv.PermissionError{Op: "publish", Subject: subject})
@@ -339,9 +339,9 @@ func (r *Receiver) close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.closed = true
-	for _, l := range r.letters {
-		if l.state != failed {
-			r.ack(l.ack, ackAgain(handOver))
+	for _, rec := range r.records {
+		if !rec.returned() {
+			r.ack(rec.ack, ackAgain(handOver))
 		}
 	}
 }

@@ -57,7 +57,7 @@ func (e *WaitingError) Error() string {
 //
 // If all messages that wait are for processes that are up, the mail stream takes no new messages until they
 // have handled those, for drainFor at most at a time. Meanwhile senders are told that the mailbox is full.
-func (o *Office) Renew(ctx context.Context, dry bool, up func(context.Context) (map[string]bool, error), provide func(context.Context) error) (renewed []*ConfigError, err error) {
+func (o *Store) Renew(ctx context.Context, dry bool, up func(context.Context) (map[string]bool, error), provide func(context.Context) error) (renewed []*ConfigError, err error) {
 	found, err := o.Streams(ctx)
 	if err != nil {
 		return nil, err
@@ -99,7 +99,7 @@ func (o *Office) Renew(ctx context.Context, dry bool, up func(context.Context) (
 
 // renew replaces a stream by one that begins at first, as soon as the stream is empty. If ctx ends before, it
 // returns what is left in the stream.
-func (o *Office) renew(ctx context.Context, name string, first uint64, up func(context.Context) (map[string]bool, error)) (*Left, error) {
+func (o *Store) renew(ctx context.Context, name string, first uint64, up func(context.Context) (map[string]bool, error)) (*Left, error) {
 	var left *Left
 	var drained time.Time
 	for n := 0; ; n++ {
@@ -139,7 +139,7 @@ func (o *Office) renew(ctx context.Context, name string, first uint64, up func(c
 }
 
 // contents returns the state of a stream, with the subjects of its messages.
-func (o *Office) contents(ctx context.Context, name string) (*jetstream.StreamInfo, error) {
+func (o *Store) contents(ctx context.Context, name string) (*jetstream.StreamInfo, error) {
 	st, err := o.js.Stream(ctx, name)
 	if err == nil {
 		var info *jetstream.StreamInfo
@@ -152,7 +152,7 @@ func (o *Office) contents(ctx context.Context, name string) (*jetstream.StreamIn
 
 // absent returns the receivers of messages in the mail stream who are not alive. It leaves out wire.Nobody: a
 // doctor tests the stream with messages to nobody, which expire after a second.
-func (o *Office) absent(subjects map[string]uint64, alive map[string]bool) (pids []string) {
+func (o *Store) absent(subjects map[string]uint64, alive map[string]bool) (pids []string) {
 	for subject := range subjects {
 		to, _, _ := strings.Cut(strings.TrimPrefix(subject, strings.TrimSuffix(o.cfg.Mail, "*.*")), ".")
 		if pid := token.ShowPID(to); pid != wire.Nobody && !alive[pid] && !slices.Contains(pids, pid) {
@@ -176,7 +176,7 @@ const closedBytes = 1
 // replace makes a stream take no new messages, and waits until it is empty, for drainFor at most. Then it
 // removes the stream and makes it anew. If the stream did not become empty, replace opens it again and
 // returns false.
-func (o *Office) replace(ctx context.Context, cfg jetstream.StreamConfig, first uint64) (done bool, err error) {
+func (o *Store) replace(ctx context.Context, cfg jetstream.StreamConfig, first uint64) (done bool, err error) {
 	closed := cfg
 	closed.MaxBytes = closedBytes
 	if _, err := o.js.UpdateStream(ctx, closed); err != nil {

@@ -20,7 +20,7 @@ func startSender(t *testing.T, srv *natstest.Server, pid string) *Sender {
 	ctx, stop := context.WithCancel(context.WithoutCancel(t.Context()))
 	var wg sync.WaitGroup
 	s := NewSender(ctx, Home{
-		Office: New(nc, Config{
+		Store: New(nc, Config{
 			Name: "fab_c1_test", Mail: subj.MailAll(), Dead: subj.DeadAll(), Quota: 10_000, Bytes: 256 << 20, Age: time.Hour,
 			Logger: slog.New(slog.DiscardHandler),
 		}),

@@ -18,8 +18,7 @@ import (
 // The server counts how often it delivers a message. A process that ends in order gives back what it has not
 // finished, and that delivery must use up no attempt: jobs that take longer than the time between two updates
 // would become dead letters. So the process stores which deliveries were no attempts, in a record of its own,
-// before it gives the messages back. The next process reads the record when it gets such a message. A process
-// of release 0.1.0 does not know the record, and counts deliveries.
+// before it gives the messages back. The next process reads the record when it gets such a message.
 type sparedRecord struct {
 	Key    string            `json:"key"`
 	Spared map[uint64]spared `json:"spared"` // by place in the stream
@@ -30,7 +29,7 @@ type sparedRecord struct {
 type spared struct {
 	N  int   `json:"n"`
 	At int64 `json:"at"` // in nanoseconds
-	// Tried says for each message of a frame how many attempts there were until then: a digit to the base 62, or
+	// Tried says for each message of a batch how many attempts there were until then: a digit to the base 62, or
 	// "-" if the message is done.
 	Tried string `json:"tried,omitempty"`
 }
@@ -38,7 +37,7 @@ type spared struct {
 // wasDone stands in spared.Tried for a message that is done.
 const wasDone = '-'
 
-// tried returns how many attempts there were for the message i of a frame, or that it is done.
+// tried returns how many attempts there were for the message i of a batch, or that it is done.
 func (s spared) tried(i int) (n int, done bool) {
 	if i >= len(s.Tried) {
 		return 0, false
@@ -46,22 +45,22 @@ func (s spared) tried(i int) (n int, done bool) {
 	return max(strings.IndexByte(wire.Base62, s.Tried[i]), 0), s.Tried[i] == wasDone
 }
 
-// spared returns what the next process needs to know of e. The letters that are held had an attempt, unless the
+// spared returns what the next process needs to know of b. The messages that are held had an attempt, unless the
 // program gives them back. The caller holds r.mu.
-func (e *envelope) spared(givenBack bool) spared {
-	tried := make([]byte, len(e.letters))
-	for i := range e.letters {
-		l := &e.letters[i]
-		n := l.tries()
-		if l.state == unread || l.state == held && givenBack {
+func (b *inBatch) spared(givenBack bool) spared {
+	tried := make([]byte, len(b.messages))
+	for i := range b.messages {
+		m := &b.messages[i]
+		n := m.tries()
+		if m.state == unread || m.state == held && givenBack {
 			n--
 		}
 		tried[i] = wire.Base62[min(max(n, 0), len(wire.Base62)-1)]
-		if l.state == finished {
+		if m.state == finished {
 			tried[i] = wasDone
 		}
 	}
-	return spared{N: e.cover.delivered, At: e.cover.stored.UnixNano(), Tried: strings.TrimRight(string(tried), "0")}
+	return spared{N: b.rec.delivered, At: b.rec.stored.UnixNano(), Tried: strings.TrimRight(string(tried), "0")}
 }
 
 const (
@@ -123,35 +122,35 @@ func (r *Receiver) insist(f func(context.Context) error) error {
 	}
 }
 
-// spare stores which deliveries of the letters that are not settled were no attempts.
+// spare stores which deliveries of the records that are not settled were no attempts.
 func (r *Receiver) spare() {
 	now := map[uint64]spared{}
 	r.mu.Lock()
-	for seq, l := range r.letters {
-		if l.env != nil {
-			now[seq] = l.env.spared(true)
+	for seq, rec := range r.records {
+		if rec.batch != nil {
+			now[seq] = rec.batch.spared(true)
 			continue
 		}
-		n := l.delivered - l.tries()
-		if l.state == held {
+		n := rec.delivered - rec.only.tries()
+		if rec.only.state == held {
 			n++ // the attempt that is running now does not count
 		}
 		if n > 0 {
-			now[seq] = spared{N: n, At: l.stored.UnixNano()}
+			now[seq] = spared{N: n, At: rec.stored.UnixNano()}
 		}
 	}
 	r.mu.Unlock()
 	r.store(now)
 }
 
-// accuseAgain is how long accuse does not try again after it could not store anything, so that the mailbox does not
+// storeAgain is how long storeAttempt does not try again after it could not store anything, so that the mailbox does not
 // stand still while the bucket is away.
-const accuseAgain = 10 * time.Second
+const storeAgain = 10 * time.Second
 
-// accuse stores that the letters of e that are held have an attempt now, and that the others have none.
-func (r *Receiver) accuse(e *envelope) {
+// storeAttempt stores that the messages of b that are held have an attempt now, and that the others have none.
+func (r *Receiver) storeAttempt(b *inBatch) {
 	r.mu.Lock()
-	now := map[uint64]spared{e.cover.seq: e.spared(false)}
+	now := map[uint64]spared{b.rec.seq: b.spared(false)}
 	unheard := time.Now().Before(r.unheard)
 	r.mu.Unlock()
 	if unheard || r.store(now) {
@@ -159,7 +158,7 @@ func (r *Receiver) accuse(e *envelope) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.unheard = time.Now().Add(accuseAgain)
+	r.unheard = time.Now().Add(storeAgain)
 }
 
 // store adds to the record. It returns false if that fails.
@@ -197,23 +196,4 @@ func (r *Receiver) store(now map[uint64]spared) bool {
 		r.Logger.Debug("what is given back counts as tried", "pid", r.PID, "err", err)
 	}
 	return err == nil
-}
-
-// GiveBack has the letter delivered again, because the program was told to end before it had handled the letter.
-// Giving a letter back uses up no attempt.
-func (l *Letter) GiveBack() {
-	r := l.r
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.closed || r.ctx.Err() != nil || l.in == nil && r.letters[l.seq] != l {
-		return // close does it
-	}
-	if l.in != nil {
-		l.spared++
-		l.in.again(l, handOver)
-		return
-	}
-	l.spared++
-	l.dead = nil
-	r.again(l, handOver)
 }

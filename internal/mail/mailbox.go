@@ -47,8 +47,7 @@ func (b Box) config() jetstream.ConsumerConfig {
 func fit(cfg jetstream.ConsumerConfig, create func(jetstream.ConsumerConfig) error) error {
 	for {
 		err := create(cfg)
-		e, ok := errors.AsType[*jetstream.APIError](err)
-		if !ok || e.ErrorCode != codeTooManyPending || cfg.MaxAckPending <= 1 {
+		if !refusedWith(err, codeTooManyPending) || cfg.MaxAckPending <= 1 {
 			return err
 		}
 		cfg.MaxAckPending /= 2
@@ -57,7 +56,7 @@ func fit(cfg jetstream.ConsumerConfig, create func(jetstream.ConsumerConfig) err
 
 // Provide makes the mailbox b. It does not change a mailbox that exists: the process may be up, and relies on
 // the AckWait that it found.
-func (o *Office) Provide(ctx context.Context, b Box) error {
+func (o *Store) Provide(ctx context.Context, b Box) error {
 	err := o.until(ctx, func(ctx context.Context) error {
 		err := fit(b.config(), func(cfg jetstream.ConsumerConfig) error {
 			_, err := o.js.CreateConsumer(ctx, o.mailName(), cfg)
@@ -77,7 +76,7 @@ func (o *Office) Provide(ctx context.Context, b Box) error {
 // Mailbox makes the process's mailbox, or finds the one it had, and returns it with its state. The server
 // does not limit the deliveries: the receiver counts them. If create is false and there is no mailbox, the
 // error wraps [ErrNoStream].
-func (o *Office) Mailbox(ctx context.Context, b Box, create bool) (jetstream.Consumer, error) {
+func (o *Store) Mailbox(ctx context.Context, b Box, create bool) (jetstream.Consumer, error) {
 	cfg := b.config()
 	var cons jetstream.Consumer
 	err := o.until(ctx, func(ctx context.Context) (err error) {
@@ -107,7 +106,7 @@ func (o *Office) Mailbox(ctx context.Context, b Box, create bool) (jetstream.Con
 var ErrInUse = errors.New("its process is up")
 
 // Remove removes a mailbox, if there is one, and the messages that wait for its process.
-func (o *Office) Remove(ctx context.Context, b Box) error {
+func (o *Store) Remove(ctx context.Context, b Box) error {
 	err := o.until(ctx, func(ctx context.Context) error {
 		cons, err := o.js.Consumer(ctx, o.mailName(), b.Name())
 		switch {
@@ -133,7 +132,7 @@ func (o *Office) Remove(ctx context.Context, b Box) error {
 }
 
 // End removes a mailbox, if there is one. The messages that wait for its process stay.
-func (o *Office) End(ctx context.Context, b Box) error {
+func (o *Store) End(ctx context.Context, b Box) error {
 	err := o.js.DeleteConsumer(ctx, o.mailName(), b.Name())
 	if errors.Is(err, jetstream.ErrConsumerNotFound) {
 		return nil
@@ -143,7 +142,7 @@ func (o *Office) End(ctx context.Context, b Box) error {
 
 // checkBox returns an error if an existing mailbox has a setting with which the package cannot keep its
 // guarantees.
-func (o *Office) checkBox(want, got jetstream.ConsumerConfig) error {
+func (o *Store) checkBox(want, got jetstream.ConsumerConfig) error {
 	for _, c := range []struct {
 		field     string
 		want, got any
@@ -163,18 +162,18 @@ func (o *Office) checkBox(want, got jetstream.ConsumerConfig) error {
 
 // Delivered reports whether a message that a consumer delivered is from the box b in
 // the mail stream, as its address for acknowledgements says.
-func (o *Office) Delivered(m *jetstream.MsgMetadata, b Box) bool {
+func (o *Store) Delivered(m *jetstream.MsgMetadata, b Box) bool {
 	return m.Stream == o.mailName() && m.Consumer == b.Name()
 }
 
 // Uses reports whether subject is one at which JetStream is asked for messages of the box b, or at which they
 // are acknowledged.
-func (o *Office) Uses(subject string, b Box) bool {
+func (o *Store) Uses(subject string, b Box) bool {
 	return strings.Contains(subject+".", "."+o.mailName()+"."+b.Name()+".")
 }
 
 // Owners returns the PIDs that have a mailbox, whether their processes are up or not.
-func (o *Office) Owners(ctx context.Context) ([]string, error) {
+func (o *Store) Owners(ctx context.Context) ([]string, error) {
 	mail, _, err := o.streams()
 	if err != nil {
 		return nil, err
@@ -193,7 +192,7 @@ func (o *Office) Owners(ctx context.Context) ([]string, error) {
 }
 
 // Waiting returns how many messages lie in the mail stream, by subject.
-func (o *Office) Waiting(ctx context.Context) (map[string]uint64, error) {
+func (o *Store) Waiting(ctx context.Context) (map[string]uint64, error) {
 	mail, _, err := o.streams()
 	if err != nil {
 		return nil, err
@@ -206,7 +205,7 @@ func (o *Office) Waiting(ctx context.Context) (map[string]uint64, error) {
 }
 
 // Quota returns how many records lie in the mail stream under subject, and how many there may be.
-func (o *Office) Quota(ctx context.Context, subject string) (records, limit int, err error) {
+func (o *Store) Quota(ctx context.Context, subject string) (records, limit int, err error) {
 	mail, _, err := o.streams()
 	if err != nil {
 		return 0, 0, err
@@ -219,7 +218,7 @@ func (o *Office) Quota(ctx context.Context, subject string) (records, limit int,
 }
 
 // Dead returns the first dead letter with at least the sequence seq, or nil if there is none.
-func (o *Office) Dead(ctx context.Context, seq uint64) (*jetstream.RawStreamMsg, error) {
+func (o *Store) Dead(ctx context.Context, seq uint64) (*jetstream.RawStreamMsg, error) {
 	_, dead, err := o.streams()
 	if err != nil {
 		return nil, err

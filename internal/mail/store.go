@@ -47,8 +47,8 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// An Office is a handle to a fabric's mail; it may exist before the streams do.
-type Office struct {
+// A Store is a handle to a fabric's mail; it may exist before the streams do.
+type Store struct {
 	nc  *nats.Conn
 	js  jetstream.JetStream
 	cfg Config
@@ -61,8 +61,8 @@ type Office struct {
 type streams struct{ mail, dead jetstream.Stream }
 
 // New returns a handle. It does no I/O.
-func New(nc *nats.Conn, cfg Config) *Office {
-	o := &Office{nc: nc, cfg: cfg, api: kv.API(cfg.Domain)}
+func New(nc *nats.Conn, cfg Config) *Store {
+	o := &Store{nc: nc, cfg: cfg, api: kv.API(cfg.Domain)}
 	var err error
 	if cfg.Domain == "" {
 		o.js, err = jetstream.New(nc)
@@ -76,14 +76,14 @@ func New(nc *nats.Conn, cfg Config) *Office {
 }
 
 // Conn is the connection that the handle uses.
-func (o *Office) Conn() *nats.Conn { return o.nc }
+func (o *Store) Conn() *nats.Conn { return o.nc }
 
-func (o *Office) mailName() string { return o.cfg.Name + "_mail" }
-func (o *Office) deadName() string { return o.cfg.Name + "_dead" }
+func (o *Store) mailName() string { return o.cfg.Name + "_mail" }
+func (o *Store) deadName() string { return o.cfg.Name + "_dead" }
 
 // Open returns when both streams are there and as they must be. If create is false,
 // a stream that is missing is an error that wraps [ErrNoStream].
-func (o *Office) Open(ctx context.Context, create bool) error {
+func (o *Store) Open(ctx context.Context, create bool) error {
 	return o.until(ctx, func(ctx context.Context) error {
 		mail, err := o.open(ctx, o.mailConfig(), create)
 		if err != nil {
@@ -99,7 +99,7 @@ func (o *Office) Open(ctx context.Context, create bool) error {
 }
 
 // streams returns the handles, or an error if Open has not succeeded.
-func (o *Office) streams() (mail, dead jetstream.Stream, err error) {
+func (o *Store) streams() (mail, dead jetstream.Stream, err error) {
 	if found := o.found.Load(); found != nil {
 		return found.mail, found.dead, nil
 	}
@@ -113,7 +113,7 @@ const (
 )
 
 // until calls f until it succeeds, ctx ends, or trying again cannot help.
-func (o *Office) until(ctx context.Context, f func(context.Context) error) error {
+func (o *Store) until(ctx context.Context, f func(context.Context) error) error {
 	for n := 0; ; n++ {
 		try, cancel := context.WithTimeout(ctx, min(requestTime<<min(n, 2), maxRequestTime))
 		err := category(f(try))
@@ -130,7 +130,7 @@ func (o *Office) until(ctx context.Context, f func(context.Context) error) error
 
 // denied returns the violation that explains why a call to an API subject failed, or
 // err.
-func (o *Office) denied(verb string, err error) error {
+func (o *Store) denied(verb string, err error) error {
 	if err != nil && o.cfg.Denied != nil {
 		if d := o.cfg.Denied(o.api + verb); d != nil {
 			return d
@@ -142,7 +142,7 @@ func (o *Office) denied(verb string, err error) error {
 // errUnseen: another process has just made the stream, and the server that was asked does not know it yet.
 var errUnseen = errors.New("it is there and not found yet")
 
-func (o *Office) open(ctx context.Context, cfg jetstream.StreamConfig, create bool) (jetstream.Stream, error) {
+func (o *Store) open(ctx context.Context, cfg jetstream.StreamConfig, create bool) (jetstream.Stream, error) {
 	st, err := o.js.Stream(ctx, cfg.Name)
 	if errors.Is(err, jetstream.ErrStreamNotFound) && create {
 		cfg.Replicas = o.replicas(ctx)
@@ -162,26 +162,21 @@ func (o *Office) open(ctx context.Context, cfg jetstream.StreamConfig, create bo
 }
 
 // replicas returns how many replicas a new stream gets: as many as the fabric's bucket has, if that can be
-// read.
-func (o *Office) replicas(ctx context.Context) int {
+// read. 0 leaves the choice to kv.CreateStream.
+func (o *Store) replicas(ctx context.Context) int {
 	ctx, cancel := context.WithTimeout(ctx, requestTime/2) // a missing permission shows by silence
 	defer cancel()
 	bucket, err := o.js.Stream(ctx, kv.StreamOf(o.cfg.Name))
-	switch {
-	case err == nil:
-		return bucket.CachedInfo().Config.Replicas
-	case o.cfg.Replicas != 0:
+	if err != nil {
 		return o.cfg.Replicas
-	case o.nc.ConnectedClusterName() != "":
-		return 3
 	}
-	return 1
+	return bucket.CachedInfo().Config.Replicas
 }
 
 // mailConfig is how the mail stream is set up. Retention is WorkQueue because with Interest, a message to a
 // process without a mailbox would be acknowledged and dropped. Discard is DiscardNew, for each subject as
 // well, so that the sender is told when there is no room, and no sender takes another's room.
-func (o *Office) mailConfig() jetstream.StreamConfig {
+func (o *Store) mailConfig() jetstream.StreamConfig {
 	return jetstream.StreamConfig{
 		Name:                 o.mailName(),
 		Description:          "natsfabric: messages of Mode Durable that wait for their receivers",
@@ -202,9 +197,9 @@ func (o *Office) mailConfig() jetstream.StreamConfig {
 	}
 }
 
-// deadConfig is how the stream of dead letters is set up. When it is full, a letter
+// deadConfig is how the stream of dead letters is set up. When it is full, a message
 // stays in its mailbox.
-func (o *Office) deadConfig() jetstream.StreamConfig {
+func (o *Store) deadConfig() jetstream.StreamConfig {
 	return jetstream.StreamConfig{
 		Name:              o.deadName(),
 		Description:       "natsfabric: messages of Mode Durable that no receiver could handle",
@@ -267,3 +262,6 @@ func check(want, got jetstream.StreamConfig) error {
 	}
 	return nil
 }
+
+// Office is the old name of Store.
+type Office = Store
