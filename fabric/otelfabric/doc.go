@@ -14,10 +14,14 @@
 // handler passes on its context.
 //
 // The context of the trace is in the headers "traceparent" and "tracestate". They are written in lower
-// case, as W3C Trace Context demands, and read in any case. A message has them only if the trace is
-// sampled, because a header doubles the cost of a small message. So the receiver does not know of a trace
-// that is not sampled, and may begin a trace of its own. If the account has msg_trace set, the NATS server
-// also traces the way of messages with a sampled traceparent.
+// case, as W3C Trace Context demands, and read in any case. A trace that is not sampled has them, too, so that
+// the receiver can follow the sender's decision. A header doubles the cost of a small message: do not wrap senders whose
+// messages are never traced. If the account has msg_trace set, the NATS server also traces the way of messages with a
+// sampled traceparent.
+//
+// Spans have the attributes of OpenTelemetry's conventions for messaging: messaging.system, messaging.operation.name and
+// .type, messaging.destination.name (the topic, or else the PID), messaging.message.body.size and .id, and after a
+// failure error.type. They also have fabric.from, fabric.topic and fabric.type.
 //
 // # Metrics
 //

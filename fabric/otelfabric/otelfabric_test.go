@@ -5,12 +5,14 @@ import (
 	"errors"
 	"log/slog"
 	"reflect"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/nats-io/nats.go"
+	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
 	sdkmetric "go.opentelemetry.io/otel/sdk/metric"
 	"go.opentelemetry.io/otel/sdk/metric/metricdata"
@@ -103,6 +105,7 @@ func TestTraceGoesOn(t *testing.T) {
 		want := map[string]string{
 			"messaging.system": "nats", "messaging.operation.type": "process", "messaging.destination.name": "c",
 			"messaging.message.body.size": "0", "messaging.message.id": "5", "fabric.from": "b", "fabric.type": "x",
+			"messaging.operation.name": "handle", "error.type": "_OTHER",
 		}
 		if !reflect.DeepEqual(attributes, want) {
 			t.Errorf("attributes are %v, want %v", attributes, want)
@@ -142,8 +145,28 @@ func TestTraceToAService(t *testing.T) {
 	})
 }
 
-// What is not sampled has no header, and what is has its own and not the caller's.
-func TestInjectedOnlyWhenSampled(t *testing.T) {
+// A receiver with the default sampler follows a sender that samples nothing. The spans of a topic name it.
+func TestReceiverFollowsSampling(t *testing.T) {
+	for sampler, want := range map[sdktrace.Sampler]int{sdktrace.NeverSample(): 0, sdktrace.AlwaysSample(): 1} {
+		sender, _ := provider(sampler)
+		receiver, received := provider(sdktrace.ParentBased(sdktrace.AlwaysSample()))
+		handle := receiver.Handler(func(context.Context, *fabric.Message) ([]byte, error) { return nil, nil })
+		_, err := sender.Sender(func(_ context.Context, m *fabric.Message, _ bool) (*fabric.Message, error) {
+			_, err := handle(t.Context(), m)
+			return nil, err
+		})(t.Context(), &fabric.Message{Topic: "prices"}, false)
+		spans := received.Ended()
+		if err != nil || len(spans) != want {
+			t.Fatalf("%s: the receiver records %d spans, want %d: %v", sampler.Description(), len(spans), want, err)
+		}
+		if want > 0 && !slices.Contains(spans[0].Attributes(), attribute.String("messaging.destination.name", "prices")) {
+			t.Errorf("the attributes are %v", spans[0].Attributes())
+		}
+	}
+}
+
+// A message has the header of its own trace, and not that of the caller.
+func TestInjected(t *testing.T) {
 	var sent *fabric.Message
 	next := func(_ context.Context, m *fabric.Message, _ bool) (*fabric.Message, error) {
 		sent = m
@@ -152,14 +175,14 @@ func TestInjectedOnlyWhenSampled(t *testing.T) {
 	never, _ := provider(sdktrace.NeverSample())
 	always, _ := provider(sdktrace.AlwaysSample())
 	m := &fabric.Message{To: "b"}
-	if _, err := never.Sender(next)(t.Context(), m, false); err != nil || sent != m || sent.Header != nil {
+	if _, err := never.Sender(next)(t.Context(), m, false); err != nil || !strings.HasSuffix(sent.Header.Get("traceparent"), "-00") {
 		t.Errorf("not sampled: sent %+v, %v", sent, err)
 	}
 	if _, err := (Trace{}).Sender(next)(t.Context(), m, false); err != nil || sent != m {
 		t.Errorf("no provider: sent %+v, %v", sent, err)
 	}
 	m.Header = nats.Header{"Traceparent": {"stale"}, "TraceState": {"stale"}, "k": {"v"}}
-	if _, err := never.Sender(next)(t.Context(), m, false); err != nil || len(sent.Header) != 1 || sent.Header["k"][0] != "v" {
+	if _, err := never.Sender(next)(t.Context(), m, false); err != nil || len(sent.Header) != 2 || sent.Header["k"][0] != "v" {
 		t.Errorf("not sampled, and with the header of another trace: sent the header %v, %v", sent.Header, err)
 	}
 	if _, err := (Trace{}).Sender(next)(t.Context(), m, false); err != nil || sent != m {

@@ -1,9 +1,10 @@
 package otelfabric
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"maps"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -58,15 +59,13 @@ func (t Trace) Handler(next middleware.Handler) middleware.Handler {
 		if m.IsRequest() {
 			kind = trace.SpanKindServer
 		}
-		ctx, span := tracer.Start(ctx, "fabric handle", trace.WithSpanKind(kind))
+		ctx, span := tracer.Start(ctx, "fabric handle", trace.WithSpanKind(kind), trace.WithAttributes(describe(m, "process", "handle")...))
 		defer span.End()
-		if span.IsRecording() {
-			span.SetAttributes(describe(m, "process", m.ID)...)
-		}
 		returned := false
 		defer func() {
 			if !returned { // End records the panic's value
 				span.SetStatus(codes.Error, "panic")
+				span.SetAttributes(attribute.String("error.type", "panic"))
 			}
 		}()
 		data, err := next(ctx, m)
@@ -76,36 +75,32 @@ func (t Trace) Handler(next middleware.Handler) middleware.Handler {
 	}
 }
 
-// Sender makes a span for each message that next sends. If the trace is sampled, it adds the headers to the
-// message.
+// Sender makes a span for each message that next sends, and adds the context of the trace to the message. It does so
+// for a trace that is not sampled, too, so that receivers can follow that decision.
 func (t Trace) Sender(next middleware.Sender) middleware.Sender {
 	tracer, propagator := t.withDefaults()
 	return func(ctx context.Context, m *fabric.Message, request bool) (*fabric.Message, error) {
-		name, kind := "fabric send", trace.SpanKindProducer
+		name, kind := "send", trace.SpanKindProducer
 		switch {
 		case request:
-			name, kind = "fabric request", trace.SpanKindClient
+			name, kind = "request", trace.SpanKindClient
 		case m.Topic != "":
-			name = "fabric publish"
+			name = "publish"
 		case m.To == fabric.Everyone:
-			name = "fabric broadcast"
+			name = "broadcast"
 		}
-		ctx, span := tracer.Start(ctx, name, trace.WithSpanKind(kind))
+		// Samplers see only the attributes with which a span starts.
+		ctx, span := tracer.Start(ctx, "fabric "+name, trace.WithSpanKind(kind), trace.WithAttributes(describe(m, "send", name)...))
 		defer span.End()
-		if span.IsRecording() {
-			span.SetAttributes(describe(m, "send", m.ID)...)
-		}
-		own := span.SpanContext()
-		if own.IsSampled() || own.IsValid() && carrier(m.Header).hasAny(propagator.Fields()) {
+		own := carrier{}
+		if propagator.Inject(ctx, own); len(own) > 0 {
 			traced := *m
-			traced.Header = make(nats.Header, len(m.Header)+1)
+			traced.Header = make(nats.Header, len(m.Header)+len(own))
 			maps.Copy(traced.Header, m.Header)
 			for _, key := range propagator.Fields() {
 				carrier(traced.Header).remove(key) // this header belongs to another trace
 			}
-			if own.IsSampled() {
-				propagator.Inject(ctx, carrier(traced.Header))
-			}
+			maps.Copy(traced.Header, own)
 			m = &traced
 		}
 		answer, err := next(ctx, m, request)
@@ -116,15 +111,16 @@ func (t Trace) Sender(next middleware.Sender) middleware.Sender {
 
 // describe returns the attributes of a message's span. They have the names of OpenTelemetry's conventions
 // for messaging, where these have a name.
-func describe(m *fabric.Message, operation string, id uint64) []attribute.KeyValue {
+func describe(m *fabric.Message, operation, name string) []attribute.KeyValue {
 	kvs := []attribute.KeyValue{
 		attribute.String("messaging.system", "nats"),
 		attribute.String("messaging.operation.type", operation),
-		attribute.String("messaging.destination.name", string(m.To)),
+		attribute.String("messaging.operation.name", name),
+		attribute.String("messaging.destination.name", cmp.Or(m.Topic, string(m.To))),
 		attribute.Int("messaging.message.body.size", len(m.Data)),
 	}
-	if id != 0 { // a message that is being sent has an ID only if the caller has given it one
-		kvs = append(kvs, attribute.String("messaging.message.id", strconv.FormatUint(id, 10)))
+	if m.ID != 0 { // a message that is being sent has an ID only if the caller has given it one
+		kvs = append(kvs, attribute.String("messaging.message.id", strconv.FormatUint(m.ID, 10)))
 	}
 	if m.Topic != "" {
 		kvs = append(kvs, attribute.String("fabric.topic", m.Topic))
@@ -142,20 +138,33 @@ func failed(span trace.Span, err error) {
 	if err != nil {
 		span.RecordError(err)
 		span.SetStatus(codes.Error, err.Error())
+		span.SetAttributes(attribute.String("error.type", errorType(err)))
 	}
+}
+
+// errorType returns one of a few words for err, so that failures can be counted by their kind.
+func errorType(err error) string {
+	for _, known := range []struct {
+		err  error
+		name string
+	}{
+		{fabric.ErrUnknownOutcome, "unknown_outcome"}, {fabric.ErrNoPeer, "no_peer"}, {fabric.ErrMailboxFull, "mailbox_full"},
+		{fabric.ErrTooLarge, "too_large"}, {fabric.ErrDisconnected, "disconnected"}, {fabric.ErrClosed, "closed"},
+		{context.DeadlineExceeded, "timeout"}, {context.Canceled, "canceled"},
+	} {
+		if errors.Is(err, known.err) {
+			return known.name
+		}
+	}
+	return "_OTHER" // OpenTelemetry's word
 }
 
 // A carrier gives a propagator access to a header. It writes keys in lower case, and reads them in any
 // case.
 type carrier nats.Header
 
-// Get returns the first value of key.
-func (c carrier) Get(key string) string {
-	if v := c.Values(key); len(v) > 0 {
-		return v[0]
-	}
-	return ""
-}
+// Get returns the values of key as one. W3C Trace Context allows to split "tracestate" into several headers.
+func (c carrier) Get(key string) string { return strings.Join(c.Values(key), ",") }
 
 // Values returns all values of key. It prefers the key in exactly this case.
 func (c carrier) Values(key string) []string {
@@ -168,10 +177,6 @@ func (c carrier) Values(key string) []string {
 		}
 	}
 	return nil
-}
-
-func (c carrier) hasAny(keys []string) bool {
-	return len(c) > 0 && slices.ContainsFunc(keys, func(key string) bool { return len(c.Values(key)) > 0 })
 }
 
 // Set replaces all values of key, in whatever case the key is.
