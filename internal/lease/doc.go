@@ -31,6 +31,8 @@
 // still absent. It does the same if the server has forgotten c.p.<pid>, which has a TTL in its last state, and
 // if a person has removed it: the holder cannot renew its lease then, but trusts it until it has run out.
 //
+// The claim of a roster is the one exception: it may be taken on evidence. See [Policy].Depose.
+//
 // # States of a session
 //
 //	          taken, first renewal acknowledged

@@ -22,12 +22,17 @@ func (s *Session) Employ(group string, duty func() Duty) (done func()) {
 		s.duties = map[string]func() Duty{}
 	}
 	s.duties[group] = duty
+	s.employed.Store(len(s.duties))
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		delete(s.duties, group)
+		s.employed.Store(len(s.duties))
 	}
 }
+
+// Groups returns in how many balance groups the process is, and a channel that is closed when that changes.
+func (s *Session) Groups() (int, <-chan struct{}) { return s.employed.Load() }
 
 // Duties returns what the session has in each of its balance groups, in any order.
 func (s *Session) Duties() (all []Duty) {

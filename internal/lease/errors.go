@@ -9,6 +9,8 @@ import (
 var (
 	// ErrLost: the lease ended before it was renewed, or the incarnation was ended.
 	ErrLost = errors.New("lease lost")
+	// ErrDeposed: another process has taken the claim on evidence that this one had ended.
+	ErrDeposed = errors.New("replaced by a process that found no receiver under this PID")
 	// ErrReleased: the holder gave the claim up.
 	ErrReleased = errors.New("released")
 	// ErrLeft: the session has left, or is leaving.

@@ -13,7 +13,8 @@
 //
 // Views have consecutive epochs. Each view is written under the revision of the view before, and has the
 // token of its coordinator's claim. It never follows a view with a higher token, so a coordinator that was
-// replaced cannot write another view. All who have seen an epoch have seen the same members in it.
+// replaced cannot write once its successor has. So views form one chain even while two members coordinate, and a
+// coordinator may be replaced on evidence: see depose.go. All who have seen an epoch have seen the same members in it.
 // Followers may be behind. Without a coordinator, they keep the last view that they have.
 //
 // # Timing
