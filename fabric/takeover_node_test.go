@@ -165,3 +165,24 @@ func TestJoinSaysWhatItWaitsFor(t *testing.T) {
 		}
 	})
 }
+
+// After a restart of the server, the members connect again one by one. The first of them replaces nobody.
+func TestNoTakeoverAfterAReconnect(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		_, la := joinLink(t, s, "a")
+		b, lb := joinLink(t, s, "b")
+		time.Sleep(time.Second)
+		changes := changesOf(t, b, "a")
+		la.Cut()
+		la.Kill()
+		lb.Kill()
+		time.Sleep(500 * time.Millisecond)
+		if err := b.Send(t.Context(), "a", nil); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(500 * time.Millisecond)
+		la.Heal()
+		time.Sleep(ttl)
+		sees(t, "the coordinator", changes())
+	})
+}

@@ -43,7 +43,7 @@ func TestSimulation(t *testing.T) {
 	}
 	t.Logf("%+v", all)
 	per := func(n, every int) bool { return n >= all.faults/every }
-	if !per(all.terms, 40) || !per(all.joins, 500) || !per(all.lost, 400) || !per(all.observed, 40) || all.buried == 0 {
+	if !per(all.terms, 40) || !per(all.joins, 500) || !per(all.lost, 400) || !per(all.observed, 40) || all.buried == 0 || !per(all.ends["deposed"], 1000) {
 		t.Errorf("too little happened for the test to mean anything: %+v", all)
 	}
 }
@@ -97,7 +97,11 @@ func simulate(t *testing.T, seed uint64, faults int) (result simResult) {
 		wg.Wait()
 		leave()
 		for name, history := range w.history {
-			for _, wrong := range append(natstest.CheckBeliefs(history), natstest.Leaderless(history, healed, leaderBound)...) {
+			wrongs := natstest.Leaderless(history, healed, leaderBound)
+			if name != simRoster {
+				wrongs = append(wrongs, natstest.CheckBeliefs(history)...)
+			}
+			for _, wrong := range wrongs {
 				t.Errorf("seed %d: %s: %s", seed, name, wrong)
 			}
 			result.terms += len(history)

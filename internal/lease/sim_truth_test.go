@@ -66,7 +66,7 @@ func (t *truth) commit(b *simBucket, key string, seq uint64, value []byte) {
 		t.session(b, entry)
 	case strings.HasPrefix(key, "c.p."):
 		t.pid(b, entry)
-	case strings.HasPrefix(key, "c.e."):
+	case strings.HasPrefix(key, "c."):
 		t.claim(b, entry)
 	case strings.HasPrefix(key, "e."):
 		var r lease.EntryRecord
@@ -116,7 +116,7 @@ func (t *truth) pid(b *simBucket, e kv.Entry) {
 }
 
 // claim: a claim is taken from nobody whose incarnation is not over, given back by its
-// holder only, and counts its terms.
+// holder only, and counts its terms. That of a roster may be taken from a holder that the record names.
 func (t *truth) claim(b *simBucket, e kv.Entry) {
 	r, err := lease.ParseClaim(e)
 	if err != nil {
@@ -136,7 +136,11 @@ func (t *truth) claim(b *simBucket, e kv.Entry) {
 		if r.Term != before.Term+1 {
 			t.wrongf("%s: term %d after %d", e.Key, r.Term, before.Term)
 		}
-		if held && !same && b.read(lease.KeyPID(before.PID)).seq <= before.Inc {
+		deposed := held && e.Key == lease.KeyRoster(simRoster) && r.Deposed == before.PID && r.DeposedInc == before.Inc
+		if r.Deposed != "" && !deposed {
+			t.wrongf("%s says that %s was deposed, over %+v", e.Key, r.Deposed, before)
+		}
+		if held && !same && !deposed && b.read(lease.KeyPID(before.PID)).seq <= before.Inc {
 			t.wrongf("%s is taken by %s from %s, whose incarnation %d is not over", e.Key, r.PID, before.PID, before.Inc)
 		}
 		t.terms[e.Rev] = r.Inc

@@ -19,6 +19,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 const (
@@ -29,6 +30,9 @@ const (
 )
 
 var simClaims = []string{"x", "y"}
+
+// simRoster is a claim that its candidates take on evidence, which is mostly wrong. So two may believe that they hold it.
+const simRoster = "z"
 
 // A simWorld is the processes of a simulation and what they believed.
 type simWorld struct {
@@ -151,7 +155,7 @@ func (w *simWorld) life(p *simProc, r *rand.Rand) {
 		w.t.Error(err)
 	}
 	var wg sync.WaitGroup
-	for _, name := range simClaims {
+	for _, name := range append([]string{simRoster}, simClaims...) {
 		own := rand.New(rand.NewPCG(r.Uint64(), 0))
 		wg.Go(func() { w.campaign(p, session, name, own) })
 	}
@@ -189,7 +193,13 @@ func (w *simWorld) campaign(p *simProc, s *lease.Session, name string, r *rand.R
 			Grace: time.Duration(r.IntN(3)) * 300 * time.Millisecond, Lasting: r.IntN(3) == 0, Free: r.IntN(6) == 0,
 			Priority: r.IntN(3),
 		}
-		g, err := s.Claim(lease.KeyElection(name)).AcquireBy(ctx, policy)
+		key := lease.KeyElection(name)
+		if name == simRoster {
+			after := time.Duration(r.ExpFloat64() * float64(8*time.Second))
+			key, policy = lease.KeyRoster(name), lease.Policy{Free: policy.Free}
+			policy.Depose = func(ctx context.Context, _ lease.Holder) error { return pause.For(ctx, after) }
+		}
+		g, err := s.Claim(key).AcquireBy(ctx, policy)
 		cancel()
 		if err != nil {
 			kv.Pause(p.ctx, n)
@@ -254,6 +264,8 @@ func (w *simWorld) lead(p *simProc, g *lease.Grant, name string, policy lease.Po
 	switch {
 	case p.ctx.Err() != nil:
 		cause = "crashed"
+	case errors.Is(context.Cause(g.Context()), lease.ErrDeposed):
+		cause = "deposed"
 	case g.Context().Err() != nil:
 		cause = "lost"
 	}

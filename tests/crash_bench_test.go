@@ -1,0 +1,99 @@
+//go:build unix
+
+package tests
+
+import (
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/natsfabric/natsfabric/fabric"
+)
+
+// BenchmarkAfterCrash measures how long the next process takes to join after members were killed, and how long the
+// others take to have the coordinator's share. It takes about 10 minutes, because two rows wait until the server has
+// forgotten the session.
+//
+//	go test ./tests -run '^$' -bench AfterCrash -benchtime 3x -timeout 20m
+func BenchmarkAfterCrash(b *testing.B) {
+	const forgotten = 65 * time.Second
+	for _, row := range []struct {
+		name          string
+		first, killed int // how many join first, and how many of the oldest are killed
+		again         bool
+		pause         time.Duration
+		next          int // its PID
+	}{
+		{name: "coordinator", first: 3, killed: 1, next: 9},
+		{name: "next-one-too", first: 3, killed: 1, again: true, next: 9},
+		{name: "with-first-in-line", first: 3, killed: 2, next: 9},
+		{name: "only-member", first: 1, killed: 1, next: 9},
+		{name: "only-member-later", first: 1, killed: 1, pause: forgotten, next: 9},
+		{name: "same-pid", first: 1, killed: 1},
+		{name: "same-pid-later", first: 1, killed: 1, pause: forgotten},
+	} {
+		b.Run(row.name, func(b *testing.B) {
+			measure(b, func(url string) time.Duration {
+				member := func(i int) *actor {
+					a := enact(b, part{Role: "see-all", URL: url, PID: number(i), Count: 1})
+					a.await("seen", atLeast(1))
+					return a
+				}
+				var all []*actor
+				for i := range row.first {
+					all = append(all, member(i))
+					defer all[i].kill()
+				}
+				for _, a := range all[:row.killed] {
+					a.kill()
+				}
+				if row.again {
+					member(8).kill()
+				}
+				<-time.After(row.pause)
+				return timeJoin(b, url, number(row.next))
+			})
+		})
+	}
+	b.Run("same-pid-elsewhere", func(b *testing.B) { // the process does not end, so nothing proves its end
+		measure(b, func(url string) time.Duration {
+			nc, err := nats.Connect(url)
+			if err != nil {
+				b.Fatal(err)
+			}
+			if _, err := fabric.Join(b.Context(), fabric.Config{Cluster: "t", PID: number(0), Conn: nc}); err != nil {
+				b.Fatal(err)
+			}
+			nc.Close()
+			return timeJoin(b, url, number(0))
+		})
+	})
+	b.Run("shares", func(b *testing.B) { measure(b, func(url string) time.Duration { return timeShares(b, url) }) })
+}
+
+// timeJoin returns how long Join takes.
+func timeJoin(b *testing.B, url string, pid fabric.PID) time.Duration {
+	began := time.Now()
+	n, err := fabric.Join(within(b, patience), fabric.Config{Cluster: "t", PID: pid, URL: url})
+	if err != nil {
+		b.Fatal(err)
+	}
+	defer leave(b, n)
+	return time.Since(began)
+}
+
+// timeShares kills the coordinator of a fabric and its group. It returns how long the two other members take to have their
+// new shares. They send nothing, and have no system connection.
+func timeShares(b *testing.B, url string) time.Duration {
+	victim := startVictim(b, url, "crash", string(number(2)))
+	tr := enlist(b, url, "crash", 2, nil, 0, 1)
+	defer tr.dismiss()
+	tr.await(3, 2)
+	<-time.After(time.Second + rand.N(time.Second))
+	began := time.Now()
+	victim.kill()
+	tr.await(2, 2)
+	return time.Since(began)
+}
