@@ -78,7 +78,7 @@ func TestLevelNames(t *testing.T) {
 		reflect.TypeFor[TypeError](),
 	} {
 		name := GoName(typ)
-		g.Bytes(path.Base(typ.PkgPath())+"."+typ.Name(), []byte(name+" "+label(JSON{}, name)))
+		g.Bytes(path.Base(typ.PkgPath())+"."+typ.Name(), []byte(name+" "+Label(JSON{}, name)))
 	}
 	for _, typ := range []reflect.Type{
 		reflect.TypeFor[string](), reflect.TypeFor[[]byte](), reflect.TypeFor[map[string][2]*int](), reflect.TypeFor[struct {
@@ -86,6 +86,6 @@ func TestLevelNames(t *testing.T) {
 		}](),
 	} {
 		name := GoName(typ)
-		g.Bytes(typ.Kind().String(), []byte(name+" "+label(Gob{}, name)))
+		g.Bytes(typ.Kind().String(), []byte(name+" "+Label(Gob{}, name)))
 	}
 }

@@ -1,9 +1,11 @@
 package typed
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -41,8 +43,9 @@ type Mux struct {
 	cfg    Config
 	codecs []Codec
 
-	mu     sync.RWMutex // guards routes
+	mu     sync.RWMutex // guards the fields below
 	routes map[string]route
+	names  []string // of the types that have handlers
 
 	handled, unknownType, unknownCodec, undecodable, unencodable atomic.Uint64
 }
@@ -106,10 +109,13 @@ func HandleCall[Req, Resp any](x *Mux, f func(context.Context, *Message[Req]) (R
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	routes := make(map[string]route)
+	routes, shown := make(map[string]route), ""
 	for _, c := range x.codecs {
 		if name, ok := c.TypeName(t); ok {
-			routes[label(c, name)] = route{c, serve}
+			routes[Label(c, name)] = route{c, serve}
+			if shown == "" || c.ID() == (JSON{}).ID() { // people who have to type a message write JSON
+				shown = name
+			}
 		}
 	}
 	if len(routes) == 0 {
@@ -124,6 +130,7 @@ func HandleCall[Req, Resp any](x *Mux, f func(context.Context, *Message[Req]) (R
 		}
 	}
 	maps.Copy(x.routes, routes)
+	x.names = append(x.names, shown)
 	return nil
 }
 
@@ -131,6 +138,7 @@ func HandleCall[Req, Resp any](x *Mux, f func(context.Context, *Message[Req]) (R
 func (x *Mux) Serve(ctx context.Context, m *fabric.Message) ([]byte, error) {
 	x.mu.RLock()
 	r, ok := x.routes[m.Type]
+	names := x.names
 	x.mu.RUnlock()
 	if ok {
 		return r.serve(ctx, m, r.codec)
@@ -139,8 +147,12 @@ func (x *Mux) Serve(ctx context.Context, m *fabric.Message) ([]byte, error) {
 		return x.cfg.Fallback(ctx, m)
 	}
 	_, err := find(m.Type, x.codecs...)
-	if err == nil {
-		err = refuse(ErrUnknownType, "no handler for type %s", m.Type)
+	if !errors.Is(err, ErrUnknownCodec) {
+		what := "type " + m.Type
+		if m.Type == "" {
+			what = "a message without a type"
+		}
+		err = refuse(ErrUnknownType, "no handler for %s; the handlers take %s", what, cmp.Or(strings.Join(names, ", "), "nothing"))
 	}
 	return nil, x.refused(m, err)
 }

@@ -55,9 +55,9 @@ const (
 	labelLen = 1 + hashLen
 )
 
-// label returns the Type of a message: the ID of the codec, and the FNV-1a hash of the type's name in base
-// 62.
-func label(c Codec, name string) string {
+// Label returns the Type of a message whose value has the type with a name, for senders that do not have that type. It
+// is the ID of the codec, and the FNV-1a hash of the name in base 62.
+func Label(c Codec, name string) string {
 	h := uint64(14695981039346656037)
 	for i := range len(name) {
 		h = (h ^ uint64(name[i])) * 1099511628211

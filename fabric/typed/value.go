@@ -43,7 +43,7 @@ func encode[T any](c Codec, strict bool, v T) (typ string, data []byte, err erro
 	if data, err = marshal(chosen, p); err != nil {
 		return "", nil, refuse(ErrEncode, "%v", err)
 	}
-	return label(chosen, name), data, nil
+	return Label(chosen, name), data, nil
 }
 
 // decode returns the value that c reads from data.
@@ -87,7 +87,7 @@ func Decode[T any](m *fabric.Message, codecs ...Codec) (T, error) {
 		return zero, err
 	}
 	t, _ := base[T]()
-	if name, ok := c.TypeName(t); !ok || label(c, name) != m.Type {
+	if name, ok := c.TypeName(t); !ok || Label(c, name) != m.Type {
 		return zero, refuse(ErrUnknownType, "type %s is not %v", m.Type, t)
 	}
 	return decode[T](c, m.Data)
