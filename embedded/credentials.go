@@ -15,6 +15,8 @@ import (
 	"sync/atomic"
 
 	"github.com/nats-io/nats-server/v2/server"
+
+	"github.com/natsfabric/natsfabric/internal/smallfile"
 )
 
 const (
@@ -70,7 +72,7 @@ func readCredentials(path string) (*credentials, error) {
 	case st.Mode().Perm()&0o077 != 0 && runtime.GOOS != "windows":
 		return nil, fmt.Errorf("%s has mode %04o: others may read it; set 0600", path, st.Mode().Perm())
 	}
-	text, err := os.ReadFile(path)
+	text, err := smallfile.ReadText(path)
 	if err != nil {
 		return nil, err
 	}

@@ -1,7 +1,6 @@
 package login
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -12,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/smallfile"
 )
 
 // readContext reads a NATS context.
@@ -74,12 +74,12 @@ func Contexts() (names []string) {
 
 // readFields reads the fields of a context file.
 func readFields(path string) (map[string]json.RawMessage, error) {
-	text, err := os.ReadFile(path)
+	text, err := smallfile.ReadText(path)
 	if err != nil {
 		return nil, err
 	}
 	fields := map[string]json.RawMessage{}
-	if err := json.Unmarshal(bytes.TrimPrefix(text, []byte("\uFEFF")), &fields); err != nil { // some editors mark UTF-8 in this way
+	if err := json.Unmarshal(text, &fields); err != nil {
 		return nil, fmt.Errorf("%s is no JSON: %w", path, err)
 	}
 	return fields, nil

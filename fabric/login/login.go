@@ -3,7 +3,6 @@ package login
 import (
 	"cmp"
 	"fmt"
-	"os"
 	"slices"
 
 	"github.com/nats-io/nats.go"
@@ -49,17 +48,17 @@ func (e *Error) Unwrap() []error { return []error{fabric.ErrConfig, e.Err} }
 func (s Source) Find(cfg fabric.Config) (fabric.Config, error) {
 	server := cfg.URL
 	if server == "" && s.Context == "" {
-		server = os.Getenv("FABRIC_SERVER")
+		server = getenv("FABRIC_SERVER")
 	}
 	var own settings
-	name := cmp.Or(s.Context, os.Getenv("NATS_CONTEXT"))
+	name := cmp.Or(s.Context, getenv("NATS_CONTEXT"))
 	if name != "" {
 		var err error
 		if own, err = readContext(name); err != nil {
 			return cfg, err
 		}
 	}
-	list, err := address.Parse(cmp.Or(server, own.URL, os.Getenv("NATS_URL"), fabric.DefaultURL))
+	list, err := address.Parse(cmp.Or(server, own.URL, getenv("NATS_URL"), fabric.DefaultURL))
 	if err != nil {
 		return cfg, &Error{"server", err}
 	}
@@ -70,7 +69,8 @@ func (s Source) Find(cfg fabric.Config) (fabric.Config, error) {
 	if s.Creds != "" {
 		given.identity = identity{Creds: reference{from: "credentials", text: s.Creds}}
 	}
-	if path := ownLogin(list); path != "" && name == "" && given == (settings{}) {
+	nameless := name == "" && given == (settings{})
+	if path := ownLogin(list); path != "" && nameless {
 		if own, err = readFile(path); err != nil {
 			return cfg, err
 		}
@@ -91,9 +91,29 @@ func (s Source) Find(cfg fabric.Config) (fabric.Config, error) {
 			return cfg, err
 		}
 	}
+	if nameless && own == (settings{}) { // the server may start later, and write its login then
+		options = append(options, func(o *nats.Options) error { return ownLater(list, o) })
+	}
 	cfg.URL, cfg.Domain = list, cmp.Or(cfg.Domain, own.Domain)
 	cfg.NATS = slices.Concat(options, cfg.NATS, []nats.Option{preferGiven})
 	return cfg, nil
+}
+
+// ownLater applies the login that Save has written for the servers in list, if there is one by now.
+func ownLater(list string, o *nats.Options) error {
+	path := ownLogin(list)
+	if path == "" {
+		return nil
+	}
+	own, err := readFile(path)
+	if err != nil {
+		return err
+	}
+	options, err := own.options()
+	for _, option := range options {
+		err = cmp.Or(err, option(o))
+	}
+	return err
 }
 
 // preferGiven drops the handler for the context's user if the program has set another user.

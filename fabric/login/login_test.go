@@ -417,3 +417,39 @@ func TestSave(t *testing.T) {
 		t.Error("a file that others can read was believed")
 	}
 }
+
+// Variables and files work as Windows saves them: with a line break at the end, a byte-order mark, or in UTF-16.
+func TestSavedByWindows(t *testing.T) {
+	user, err := nkeys.CreateUser()
+	if err != nil {
+		t.Fatal(err)
+	}
+	seed, _ := user.Seed()
+	creds := "-----BEGIN NATS USER JWT-----\r\na.b.c\r\n------END NATS USER JWT------\r\n" + string(seed) + "\r\n"
+	utf16 := func(text string) string { return "\xff\xfe" + strings.Join(strings.Split(text, ""), "\x00") + "\x00" }
+	file := func(text string) string { return write(t, filepath.Join(t.TempDir(), "f"), text) }
+	for _, tt := range []struct {
+		name, value string
+		want        who
+	}{
+		{"NATS_PASSWORD", "secret\r", who{user: "u", password: "secret"}},
+		{"NATS_PASSWORD", "file://" + file("\uFEFFsecret\r\n"), who{user: "u", password: "secret"}},
+		{"NATS_PASSWORD", "file://" + file(utf16("secret\r\n")), who{user: "u", password: "secret"}},
+		{"NATS_TOKEN", "secret\n", who{token: "secret"}},
+		{"NATS_CREDS", file(utf16(creds)) + "\r", who{jwt: "a.b.c"}},
+		{"NATS_NKEY", file("\uFEFF" + string(seed) + "\r\n"), who{nkey: true}},
+	} {
+		alone(t)
+		t.Setenv("NATS_URL", "nats://h:1\r")
+		t.Setenv(tt.name, tt.value)
+		if tt.want.url = "nats://h:1"; tt.want.user != "" {
+			t.Setenv("NATS_USER", "u\r")
+		}
+		cfg, err := Find(fabric.Config{})
+		if err != nil {
+			t.Errorf("%s=%q: %v", tt.name, tt.value, err)
+		} else if got := connects(t, cfg); got != tt.want {
+			t.Errorf("%s=%q: connects as %+v, want %+v", tt.name, tt.value, got, tt.want)
+		}
+	}
+}

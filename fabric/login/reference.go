@@ -12,6 +12,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/natsfabric/natsfabric/internal/smallfile"
 )
 
 // A reference is a value, or says where to find it: file://, env://, data:, nsc:// or op://.
@@ -20,6 +22,7 @@ type reference struct {
 	text string
 	in   string // the context file that has the field; it is read again for each connection
 	key  string // the name of the field in that file
+	path bool   // a text without a scheme is the path of a file with the value
 }
 
 // scheme returns the scheme that says where the value is, or "".
@@ -32,12 +35,9 @@ func (r reference) scheme() string {
 	return ""
 }
 
-// isFile reports whether a reference, in a field for files, is the path of a file.
-func (r reference) isFile() bool { return r.scheme() == "" || r.scheme() == "file" }
-
 // file returns the path of the file, and an error if there is no such file.
 func (r reference) file() (string, error) {
-	if !r.isFile() {
+	if r.scheme() != "" && r.scheme() != "file" {
 		return "", &Error{r.from, fmt.Errorf("%s: is not supported here, only the path of a file is", r.scheme())}
 	}
 	path := r.text
@@ -63,7 +63,11 @@ func (r reference) value() (string, error) {
 	}
 	var text []byte
 	var err error
-	switch r.scheme() {
+	scheme := r.scheme()
+	if r.path && scheme == "" {
+		scheme = "file"
+	}
+	switch scheme {
 	default:
 		return r.text, nil
 	case "file":
@@ -71,7 +75,7 @@ func (r reference) value() (string, error) {
 		if path, err = r.file(); err != nil {
 			return "", err
 		}
-		text, err = os.ReadFile(path)
+		text, err = smallfile.ReadText(path)
 	case "env":
 		name := r.text[len("env://"):]
 		if text = []byte(os.Getenv(name)); len(text) == 0 {
@@ -88,7 +92,7 @@ func (r reference) value() (string, error) {
 	case "nsc":
 		var p profile
 		if p, err = askNSC(r.text); err == nil {
-			text, err = os.ReadFile(p.Creds)
+			text, err = smallfile.ReadText(p.Creds)
 		}
 	case "op":
 		text, err = output("op", "read", r.text)
@@ -98,6 +102,15 @@ func (r reference) value() (string, error) {
 	}
 	return strings.TrimRight(string(text), "\r\n"), nil
 }
+
+// inFile returns r for a field whose text is a path, unless it has a scheme.
+func (r reference) inFile() reference {
+	r.path = true
+	return r
+}
+
+// getenv returns a variable without the line break that echo, or a file of Windows, has left at its end.
+func getenv(name string) string { return strings.TrimRight(os.Getenv(name), "\r\n") }
 
 // find expands ~ and variables in a path. It looks for a relative path in the working directory, as the
 // nats command does, and then in dir.

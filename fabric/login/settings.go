@@ -1,10 +1,11 @@
 package login
 
 import (
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net/url"
-	"os"
 	"strings"
 	"sync"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"golang.org/x/net/proxy"
 
 	"github.com/natsfabric/natsfabric/internal/address"
+	"github.com/natsfabric/natsfabric/internal/smallfile"
 )
 
 // settings are what a context, or the environment, says about a connection.
@@ -60,7 +62,7 @@ func controlName(name string) string {
 // before they are read.
 func environment(rename func(string) string) (settings, error) {
 	get := func(name string) reference {
-		if text := os.Getenv(rename(name)); text != "" {
+		if text := getenv(rename(name)); text != "" {
 			return reference{from: rename(name), text: text}
 		}
 		return reference{}
@@ -97,14 +99,16 @@ func (s settings) options() ([]nats.Option, error) {
 		if err != nil {
 			return nil, err
 		}
-		opts = append(opts, nats.ClientCert(cert, key))
+		read := func() (tls.Certificate, error) { return smallfile.KeyPair(cert, key) }
+		opts = append(opts, func(o *nats.Options) error { return nats.ClientTLSConfig(read, o.RootCAsCB)(o) })
 	}
 	if s.CA.text != "" {
 		ca, err := s.CA.file()
 		if err != nil {
 			return nil, err
 		}
-		opts = append(opts, nats.RootCAs(ca))
+		read := func() (*x509.CertPool, error) { return smallfile.Authorities(ca) }
+		opts = append(opts, func(o *nats.Options) error { return nats.ClientTLSConfig(o.TLSCertCB, read)(o) })
 	}
 	if s.TLSFirst {
 		opts = append(opts, nats.TLSHandshakeFirst())
@@ -135,9 +139,9 @@ func (id identity) options() ([]nats.Option, error) {
 		}
 		return []nats.Option{nats.UserInfoHandler(func() (string, string) { return name(), password() })}, nil
 	case id.Creds.text != "":
-		return id.Creds.credentials()
+		return id.Creds.inFile().credentials()
 	case id.NKey.text != "":
-		return id.NKey.nkey()
+		return id.NKey.inFile().nkey()
 	case id.JWT.text != "":
 		jwt, err := id.JWT.newest(askAgain)
 		if err != nil {
@@ -198,9 +202,9 @@ func (r reference) newest(again time.Duration) (func() string, error) {
 	}, nil
 }
 
-// signed signs the server's nonce with a seed.
+// signed signs the server's nonce with a seed, which may stand in the text of a credentials file.
 func signed(seed string, nonce []byte) ([]byte, error) {
-	pair, err := nkeys.FromSeed([]byte(seed))
+	pair, err := nkeys.ParseDecoratedNKey([]byte(seed))
 	if err != nil {
 		return nil, err
 	}
@@ -208,39 +212,22 @@ func signed(seed string, nonce []byte) ([]byte, error) {
 	return pair.Sign(nonce)
 }
 
-// credentials returns the option for a file with a JWT and a seed.
+// credentials returns the option for a JWT and a seed. Each connection reads them anew.
 func (r reference) credentials() ([]nats.Option, error) {
-	if r.isFile() {
-		path, err := r.file()
-		if err != nil {
-			return nil, err
-		}
-		return []nats.Option{nats.UserCredentials(path)}, nil // nats.go reads the file again for each connection
-	}
-	text, err := r.value()
+	text, err := r.newest(askAgain)
 	if err != nil {
 		return nil, err
 	}
-	if _, err := nkeys.ParseDecoratedNKey([]byte(text)); err != nil {
+	if _, err := nkeys.ParseDecoratedNKey([]byte(text())); err != nil {
 		return nil, &Error{r.from, errors.New("it holds no credentials")}
 	}
-	return []nats.Option{nats.UserCredentialBytes([]byte(text))}, nil
+	jwt := func() (string, error) { return nkeys.ParseDecoratedJWT([]byte(text())) }
+	return []nats.Option{nats.UserJWT(jwt, func(nonce []byte) ([]byte, error) { return signed(text(), nonce) })}, nil
 }
 
 // nkey returns the option for the seed of a key.
 func (r reference) nkey() ([]nats.Option, error) {
 	bad := &Error{r.from, errors.New("it holds no seed of a user")}
-	if r.isFile() {
-		path, err := r.file()
-		if err != nil {
-			return nil, err
-		}
-		opt, err := nats.NkeyOptionFromSeed(path)
-		if err != nil {
-			return nil, bad
-		}
-		return []nats.Option{opt}, nil
-	}
 	text, err := r.value()
 	if err != nil {
 		return nil, err
@@ -250,7 +237,7 @@ func (r reference) nkey() ([]nats.Option, error) {
 		return nil, bad
 	}
 	public, err := pair.PublicKey()
-	if err != nil {
+	if err != nil || !nkeys.IsValidPublicUserKey(public) {
 		return nil, bad
 	}
 	return []nats.Option{nats.Nkey(public, pair.Sign)}, nil
