@@ -64,10 +64,8 @@ type Scope struct {
 	Services []string
 
 	// Streams are JetStream streams that the process may read, for package consume. They are in the
-	// account that has the bucket. By default there are none. The process may create consumers on them,
-	// and the creator of a consumer chooses where it delivers. So the process could have messages of the
-	// stream stored as records of the fabric. If the fabric's messages are in the same account, it
-	// could also have them delivered as messages of other processes.
+	// account that has the bucket. By default there are none. The process may use only consumers whose
+	// names have its PID. An observer gets only those that count how far a group is behind.
 	Streams []string
 	// Subjects are further subjects that the process may publish to in that account, for example those
 	// of streams that it fills.
@@ -261,7 +259,10 @@ func (s Scope) control(c Config, of wire.Subjects) (p Subjects) {
 	mail := kv.MailNeedsOf(kv.Name(c.Cluster, c.Env), c.Domain, pid)
 	p.Publish = append(append(p.Publish, of.Mail("*")), mail.Send...)
 	for _, name := range s.Streams {
-		p.Publish = append(p.Publish, kv.StreamNeeds(name, c.Domain)...)
+		count, read := wire.ConsumersOf(c.Cluster, c.Env, pid).Needs(kv.API(c.Domain), name)
+		if p.Publish = append(p.Publish, count...); s.Role >= RoleMember {
+			p.Publish = append(p.Publish, read...)
+		}
 	}
 	p.Publish = append(p.Publish, s.Subjects...)
 	if s.Role >= RoleMember {

@@ -31,6 +31,8 @@ func (d *doctor) recorder(ctx context.Context) {
 	if info.Config.Compression != jetstream.NoCompression {
 		d.Found.add("history", Warning, "as an admin: fabric-node repair "+d.where(),
 			"%s is compressed: a server that is killed may lose its copy, and then reports itself as unhealthy for good", name)
+	} else if found, _ := d.bucket.RepairRecorder(ctx, true); len(found) > 0 {
+		d.Found.add("history", Warning, "as an admin: fabric-node repair "+d.where(), "%s does not record when members had no lease", name)
 	}
 	if info.Cluster != nil {
 		for _, r := range info.Cluster.Replicas {

@@ -1,0 +1,139 @@
+package tests
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/permission"
+	"github.com/natsfabric/natsfabric/internal/wire"
+)
+
+// ordersRealm returns a realm in the layout shared with the stream ORDERS, and a client of the stream's owner. mallory
+// and o1 may use the stream.
+func ordersRealm(t *testing.T) (*realm, jetstream.JetStream) {
+	r := &realm{t: t, layout: permission.Shared, space: fabric.Config{Cluster: "t"}, roles: cast, secret: "secret"}
+	var users []permission.User
+	for pid, role := range cast {
+		u := permission.User{Config: r.config(pid), Scope: fabric.Scope{Role: role}, Credential: `"secret"`}
+		if pid == "mallory" || pid == "o1" {
+			u.Scope.Streams, u.Scope.Subjects = []string{"ORDERS"}, []string{"orders.>"}
+		}
+		users = append(users, u)
+	}
+	conf, err := permission.Accounts(r.layout, users)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.server = natstest.Start(t, func(o *server.Options) {
+		if err := o.ProcessConfigString(strings.Replace(conf, "users: [", "users: [ { user: owner, password: secret }", 1)); err != nil {
+			t.Fatal(err)
+		}
+	})
+	js, err := jetstream.New(r.server.Connect(nats.UserInfo("owner", "secret")))
+	if err == nil {
+		_, err = js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}, AllowDirect: true})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.found()
+	return r, js
+}
+
+// TestStreamPermissions: who may read a stream has no direct reads of it, and no way to another's consumers.
+func TestStreamPermissions(t *testing.T) {
+	t.Parallel()
+	r, js := ordersRealm(t)
+	if _, err := js.CreateConsumer(t.Context(), "ORDERS", jetstream.ConsumerConfig{Durable: "invoicing"}); err != nil {
+		t.Fatal(err)
+	}
+	for _, pid := range []fabric.PID{"mallory", "o1"} {
+		a, own := r.attacker(pid), wire.ConsumersOf("t", "production", string(pid)).Counter(0)
+		refused := []string{"DIRECT.GET.ORDERS", "DIRECT.GET.ORDERS.orders.a", "CONSUMER.CREATE.ORDERS"}
+		for _, verb := range []string{"CREATE", "DELETE", "MSG.NEXT"} {
+			for _, name := range []string{"invoicing", wire.ConsumersOf("t", "production", "m1").Reader(0)} {
+				refused = append(refused, "CONSUMER."+verb+".ORDERS."+name)
+			}
+		}
+		for _, subject := range refused {
+			if a.mayPublish(a.ctl, nats.NewMsg("$JS.API."+subject)) {
+				t.Errorf("%s may publish to %s", pid, subject)
+			}
+		}
+		// The name in the request cannot differ from that in its subject.
+		for _, field := range []string{"name", "durable_name"} {
+			var answer struct{ Name string }
+			a.ask("API.CONSUMER.CREATE.ORDERS."+own, fmt.Sprintf(`{"stream_name":"ORDERS","config":{%q:"invoicing","ack_policy":"explicit","description":"mine"}}`, field), &answer)
+			if c, err := js.Consumer(t.Context(), "ORDERS", "invoicing"); err != nil || c.CachedInfo().Config.Description != "" {
+				t.Errorf("%s has changed another's consumer by %s: %v", pid, field, err)
+			}
+		}
+	}
+}
+
+// TestCopiesAreForeign: JetStream can be made to store a copy of a message as the record of an election. The copy says
+// that the election is free. Nobody believes it.
+func TestCopiesAreForeign(t *testing.T) {
+	t.Parallel()
+	const record = "$KV.fab_t_production.c.e.billing"
+	r, js := ordersRealm(t)
+	c1, mallory, eye := r.join("c1"), r.attacker("mallory"), r.attacker("o1")
+	term, err := ballot(t, c1).Campaign(within(t, patience))
+	if err == nil {
+		err = term.Resign(t.Context())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	released := r.records()["c.e.billing"]
+	stored := func(name, subject string) *jetstream.RawStreamMsg { // waits until the subject has the copy
+		t.Helper()
+		stream, err := js.Stream(t.Context(), name)
+		for ctx := within(t, patience); err == nil && ctx.Err() == nil; time.Sleep(5 * time.Millisecond) {
+			if m, err := stream.GetLastMsgForSubject(ctx, subject); err == nil && string(m.Data) == released {
+				return m
+			}
+		}
+		t.Fatalf("%s has no copy at %s: %v", name, subject, err)
+		return nil
+	}
+	stored("fab_t_production_history", record)
+	order := &nats.Msg{Subject: "orders.a", Data: []byte(released), Header: nats.Header{"Fab-Guard": {"0 x"}}}
+	if _, err := mallory.ctl.RequestMsg(order, patience); err != nil {
+		t.Fatal(err)
+	}
+	bucket, err := js.KeyValue(t.Context(), "fab_t_production")
+	if err != nil {
+		t.Fatal(err)
+	}
+	reader := "ORDERS." + wire.ConsumersOf("t", "production", "mallory").Reader(0)
+	mallory.ask("API.CONSUMER.CREATE."+reader, `{"stream_name":"ORDERS","config":{"ack_policy":"none"}}`, new(any))
+	for _, way := range []struct {
+		by            *nats.Conn
+		subject, body string
+		storedAs      string
+	}{
+		// 		{eye.ctl, "DIRECT.GET.fab_t_production_history", fmt.Sprintf(`{"seq":%d,"no_hdr":true}`, past.Sequence), record},
+		{js.Conn(), "DIRECT.GET.ORDERS.orders.a", "", record}, // the permissions of 0.2.0 allow it
+		// 		{js.Conn(), "DIRECT.GET.ORDERS.orders.a", `{"no_hdr":true}`, record},
+		{mallory.ctl, "CONSUMER.MSG.NEXT." + reader, "1", "orders.a"}, // what a consumer delivers keeps its subject
+	} {
+		if err := errors.Join(bucket.Delete(t.Context(), "c.e.billing"), way.by.PublishRequest("$JS.API."+way.subject, record, []byte(way.body))); err != nil {
+			t.Fatal(err)
+		}
+		stored("KV_fab_t_production", way.storedAs)
+		if leader, err := ballot(t, c1).Leader(t.Context()); way.storedAs == record && !errors.Is(err, election.ErrForeign) {
+			t.Errorf("%s %s: Leader = %v, %v, want ErrForeign", way.subject, way.body, leader, err)
+		}
+	}
+}
