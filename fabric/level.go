@@ -11,7 +11,6 @@ import (
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/level"
-	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
 // ErrLevel: the releases of this process and of the fabric are too far apart to understand each
@@ -48,36 +47,19 @@ func (e *LevelError) Unwrap() error { return ErrLevel }
 // fabric. With dry, it only looks once, and changes nothing. Raise connects as Join would with
 // cfg. The user needs the permissions of [RoleAdmin].
 func Raise(ctx context.Context, cfg Config, to int, dry bool) error {
-	cfg, err := cfg.complete()
-	if err != nil {
-		return err
-	}
 	if to < level.First || to > level.Build {
 		return &ConfigError{"Level", fmt.Sprintf("%d is not within %d and %d, this build's", to, level.First, level.Build)}
 	}
 	cfg.Lease = MinLease // Raise holds no lease, and every fabric admits the shortest one
-	cn, err := reach(ctx, cfg)
-	if err != nil {
-		return err
-	}
-	defer cn.Close()
-	bucket := bucketOf(cn, cfg, wire.NewSubjects(cfg.Cluster, cfg.Env, string(cfg.PID)), func(ctx context.Context) (bool, error) {
-		return alone(ctx, cn.NC, wire.NewSubjects(cfg.Cluster, cfg.Env, string(cfg.PID)))
-	}, 0)
-	if err := raise(ctx, bucket, to, dry); err != nil {
-		return fmt.Errorf("raise %s/%s: %w", cfg.Cluster, cfg.Env, explain(err))
-	}
-	return nil
-}
-
-func raise(ctx context.Context, bucket *kv.Bucket, to int, dry bool) error {
-	if err := bucket.Probe(ctx); err != nil || bucket.Level() >= to { // it creates nothing
-		return err
-	}
-	if err := awaitLevel(ctx, bucket, to, dry); err != nil || dry {
-		return err
-	}
-	return bucket.Raise(ctx, to)
+	return administer(ctx, cfg, "raise", nil, func(a admin) error {
+		if err := a.bucket.Probe(ctx); err != nil || a.bucket.Level() >= to { // it creates nothing
+			return err
+		}
+		if err := awaitLevel(ctx, a.bucket, to, dry); err != nil || dry {
+			return err
+		}
+		return a.bucket.Raise(ctx, to)
+	})
 }
 
 // awaitLevel returns nil when no process of a level below to was seen for one longest lease. With
@@ -125,39 +107,20 @@ func release() string {
 // stay members. If a process later disappears without a trace, the others wait that long before
 // they take its place. The longest lease never becomes shorter.
 //
-// A member of release 0.1.0 would lose its lease after the change. If there is one, the error is a
-// [*LevelError] that names it. Before the change, Lengthen looks out for such members for as long
-// as the longest lease of the fabric. With dry, it only looks once, and changes nothing. Lengthen
-// connects as Join would with cfg. The user needs the permissions of [RoleAdmin].
+// With dry, Lengthen only checks that it reaches the fabric. It connects as Join would with cfg. The user needs
+// the permissions of [RoleAdmin].
 func Lengthen(ctx context.Context, cfg Config, lease time.Duration, dry bool) error {
-	cfg.Lease = MinLease // the fabric may not admit a longer one yet
-	cfg, err := cfg.complete()
-	if err != nil {
-		return err
-	}
 	if lease < MinLease || lease > MaxLease {
 		return &ConfigError{"Lease", fmt.Sprintf("%v is not within %v and %v", lease, MinLease, MaxLease)}
 	}
-	cn, err := reach(ctx, cfg)
-	if err != nil {
-		return err
-	}
-	defer cn.Close()
-	s := wire.NewSubjects(cfg.Cluster, cfg.Env, string(cfg.PID))
-	bucket := bucketOf(cn, cfg, s, func(ctx context.Context) (bool, error) { return alone(ctx, cn.NC, s) }, 0)
-	open := bucket.Open
-	if dry {
-		open = bucket.Probe // creates nothing
-	}
-	err = open(ctx)
-	if err == nil && bucket.Longest() < lease {
-		const second = 2 // the first level whose members look at the record again
-		if err = awaitLevel(ctx, bucket, second, dry); err == nil && !dry {
-			err = bucket.Lengthen(ctx, lease)
+	cfg.Lease = MinLease // the fabric may not admit a longer one yet
+	return administer(ctx, cfg, "lengthen the leases of", nil, func(a admin) error {
+		if dry {
+			return a.bucket.Probe(ctx) // creates nothing
 		}
-	}
-	if err != nil {
-		return fmt.Errorf("lengthen the leases of %s/%s: %w", cfg.Cluster, cfg.Env, explain(err))
-	}
-	return nil
+		if err := a.bucket.Open(ctx); err != nil {
+			return err
+		}
+		return a.bucket.Lengthen(ctx, lease)
+	})
 }

@@ -1,9 +1,11 @@
 package fabric
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/natsfabric/natsfabric/internal/conn"
 	"github.com/natsfabric/natsfabric/internal/kv"
@@ -22,30 +24,63 @@ type BucketChange struct {
 
 func (c BucketChange) String() string { return fmt.Sprintf("%s: %v -> %v", c.Field, c.Got, c.Want) }
 
-// reach connects to the bucket, without a connection for messages.
-func reach(ctx context.Context, cfg Config) (*conn.Conn, error) {
-	if cfg.Control != nil {
-		cfg.NATS, cfg.Control = cfg.Control, nil
-	}
-	return dialNode(ctx, cfg)
+// An admin is a connection to the streams of a fabric, for the functions that work on them without joining.
+type admin struct {
+	cfg    Config // with its defaults
+	conn   *conn.Conn
+	bucket *kv.Bucket
+	office *mail.Office
 }
 
-// reachMail connects to the mail of a fabric, for work on the mailboxes of pids. It also returns cfg with its defaults.
-// The caller must call done.
-func reachMail(ctx context.Context, cfg Config, pids []PID) (_ Config, office *mail.Office, done func(), err error) {
-	if cfg, err = cfg.complete(); err != nil {
-		return cfg, nil, nil, err
-	}
+// administer connects as Join would with cfg, calls work, and returns its error with the word what before it.
+// pids are the processes that work is about. If the connection is lost during work, administer calls work again when
+// it is back.
+func administer(ctx context.Context, cfg Config, what string, pids []PID, work func(admin) error) error {
+	cfg, err := cfg.complete()
 	for _, pid := range pids {
-		if err := token.CheckPID(string(pid)); err != nil {
-			return cfg, nil, nil, err
+		err = cmp.Or(err, token.CheckPID(string(pid)))
+	}
+	if err != nil {
+		return err
+	}
+	if cfg.Control != nil { // no connection for messages is needed
+		cfg.NATS, cfg.Control = cfg.Control, nil
+	}
+	cn, err := dialNode(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	defer cn.Close()
+	s := wire.NewSubjects(cfg.Cluster, cfg.Env, string(cfg.PID))
+	a := admin{cfg, cn, newBucket(cn, cfg, s, func(ctx context.Context) (bool, error) { return alone(ctx, cn.NC, s) }), newOffice(cfg, cn, s)}
+	for {
+		reconnects := cn.NC.Stats().Reconnects
+		if err = work(a); err == nil {
+			return nil
+		}
+		if ctx.Err() == nil && (cn.NC.IsReconnecting() || cn.NC.Stats().Reconnects != reconnects) {
+			if err = a.reconnected(ctx); err == nil {
+				continue
+			}
+		}
+		return fmt.Errorf("%s %s/%s: %w", what, cfg.Cluster, cfg.Env, explain(err))
+	}
+}
+
+// reconnected waits until a connection that was lost is back, or closed.
+func (a admin) reconnected(ctx context.Context) error {
+	a.cfg.Logger.Warn("the connection to the server was lost: trying again when it is back")
+	for n := 0; a.conn.NC.IsReconnecting(); n++ {
+		if err := kv.Pause(ctx, n); err != nil {
+			return fmt.Errorf("%w: the connection was lost, and has not come back: %w", ErrConnect, err)
 		}
 	}
-	cn, err := reach(ctx, cfg)
-	if err != nil {
-		return cfg, nil, nil, err
-	}
-	return cfg, newOffice(cfg, cn, wire.NewSubjects(cfg.Cluster, cfg.Env, string(cfg.PID))), cn.Close, nil
+	return nil
+}
+
+// box returns the mailbox of pid.
+func (a admin) box(pid string) mail.Box {
+	return boxOf(wire.NewSubjects(a.cfg.Cluster, a.cfg.Env, pid), a.cfg.Mailbox, a.cfg.Lease)
 }
 
 // CreateMailboxes creates the mail streams and the mailboxes of pids, if they do not exist yet. It
@@ -57,20 +92,13 @@ func reachMail(ctx context.Context, cfg Config, pids []PID) (_ Config, office *m
 // fields of cfg.Mailbox but On, Attempts and Backoff. If it returns an error, some mailboxes may
 // have been created. Calling it again does no harm.
 func CreateMailboxes(ctx context.Context, cfg Config, pids ...PID) error {
-	cfg, office, done, err := reachMail(ctx, cfg, pids)
-	if err != nil {
+	return administer(ctx, cfg, "mailboxes of", pids, func(a admin) error {
+		err := a.office.Open(ctx, true)
+		for i := 0; i < len(pids) && err == nil; i++ {
+			err = a.office.Provide(ctx, a.box(string(pids[i])))
+		}
 		return err
-	}
-	defer done()
-	err = office.Open(ctx, true)
-	for i := 0; i < len(pids) && err == nil; i++ {
-		box := boxOf(wire.NewSubjects(cfg.Cluster, cfg.Env, string(pids[i])), cfg.Mailbox, cfg.Lease)
-		err = office.Provide(ctx, box)
-	}
-	if err != nil {
-		return fmt.Errorf("mailboxes of %s/%s: %w", cfg.Cluster, cfg.Env, explain(err))
-	}
-	return nil
+	})
 }
 
 // RemoveMailboxes removes the mailboxes of pids, and the messages that wait in them. It is for PIDs that
@@ -81,21 +109,18 @@ func CreateMailboxes(ctx context.Context, cfg Config, pids ...PID) error {
 // [RoleAdmin], and must be allowed to publish to $JS.API.STREAM.PURGE.fab_CLUSTER_ENV_mail, which no
 // printed permission allows.
 func RemoveMailboxes(ctx context.Context, cfg Config, pids ...PID) error {
-	cfg, office, done, err := reachMail(ctx, cfg, pids)
-	if err != nil {
-		return err
-	}
-	defer done()
-	for _, pid := range pids {
-		err := office.Remove(ctx, boxOf(wire.NewSubjects(cfg.Cluster, cfg.Env, string(pid)), cfg.Mailbox, cfg.Lease))
-		if errors.Is(err, mail.ErrInUse) {
-			return fmt.Errorf("remove the mailbox of %s: %w: %w", pid, ErrPIDInUse, err)
+	return administer(ctx, cfg, "mailboxes of", pids, func(a admin) error {
+		for _, pid := range pids {
+			err := a.office.Remove(ctx, a.box(string(pid)))
+			if errors.Is(err, mail.ErrInUse) {
+				err = fmt.Errorf("%w: %w", ErrPIDInUse, err)
+			}
+			if err != nil && !errors.Is(err, mail.ErrNoStream) {
+				return fmt.Errorf("remove the mailbox of %s: %w", pid, err)
+			}
 		}
-		if err != nil && !errors.Is(err, mail.ErrNoStream) {
-			return fmt.Errorf("remove the mailbox of %s: %w", pid, explain(err))
-		}
-	}
-	return nil
+		return nil
+	})
 }
 
 // Repair gives the bucket the settings that a fabric needs. It also sets the number of copies of the
@@ -110,45 +135,42 @@ func RemoveMailboxes(ctx context.Context, cfg Config, pids ...PID) error {
 //
 // Repair connects as Join would with cfg. The user needs the permission to update the streams, which members
 // do not have.
-func Repair(ctx context.Context, cfg Config, replicas int, dry bool) ([]BucketChange, error) {
-	cfg, err := cfg.complete()
-	if err != nil {
-		return nil, err
-	}
+func Repair(ctx context.Context, cfg Config, replicas int, dry bool) (changes []BucketChange, err error) {
 	if replicas < 0 || replicas > 5 {
 		return nil, &ConfigError{"Replicas", fmt.Sprintf("%d is not within 1 and 5", replicas)}
 	}
-	cn, err := reach(ctx, cfg)
-	if err != nil {
-		return nil, err
-	}
-	defer cn.Close()
-	subj := wire.NewSubjects(cfg.Cluster, cfg.Env, string(cfg.PID))
-	bucket := bucketOf(cn, cfg, subj, nil, 0)
-	found, err := bucket.Repair(ctx, replicas, dry)
+	err = administer(ctx, cfg, "repair", nil, func(a admin) error {
+		found, err := a.repair(ctx, replicas, dry)
+		for _, c := range found { // an earlier try may have found it, too
+			if !slices.ContainsFunc(changes, func(other BucketChange) bool { return other.Field == c.Field }) {
+				changes = append(changes, c)
+			}
+		}
+		return err
+	})
+	return changes, err
+}
+
+// repair corrects the bucket, its history and the streams of durable messages, until one of them fails.
+func (a admin) repair(ctx context.Context, replicas int, dry bool) (changes []BucketChange, err error) {
+	found, err := a.bucket.Repair(ctx, replicas, dry)
 	if err == nil {
 		var more []*kv.ConfigError
-		more, err = bucket.RepairRecorder(ctx, dry)
+		more, err = a.bucket.RepairRecorder(ctx, dry)
 		found = append(found, more...)
 	}
-	var changes []BucketChange
 	for _, c := range found {
 		changes = append(changes, BucketChange{c.Field, c.Want, c.Got})
 	}
-	if err == nil {
-		var found []*mail.ConfigError
-		found, err = newOffice(cfg, cn, subj).Widen(ctx, dry)
-		changes = append(changes, mailChanges(found)...)
-	}
-	if err == nil && replicas != 0 {
-		var found []*mail.ConfigError
-		found, err = newOffice(cfg, cn, subj).Copy(ctx, replicas, dry)
-		changes = append(changes, mailChanges(found)...)
-	}
 	if err != nil {
-		return changes, fmt.Errorf("repair %s/%s: %w", cfg.Cluster, cfg.Env, explain(err))
+		return changes, err
 	}
-	return changes, nil
+	wider, err := a.office.Widen(ctx, dry)
+	if changes = append(changes, mailChanges(wider)...); err != nil || replicas == 0 {
+		return changes, err
+	}
+	copied, err := a.office.Copy(ctx, replicas, dry)
+	return append(changes, mailChanges(copied)...), err
 }
 
 // mailChanges returns the changes of streams of durable messages as users see them.
@@ -169,53 +191,52 @@ func mailChanges(found []*mail.ConfigError) (changes []BucketChange) {
 //
 // RenewMail connects as Join would with cfg. It also uses cfg.Lease and cfg.Mailbox. The user needs the
 // permission to delete the two streams, which [RoleAdmin] has.
-func RenewMail(ctx context.Context, cfg Config, dry bool) ([]BucketChange, error) {
-	cfg, err := cfg.complete()
-	if err != nil {
-		return nil, err
-	}
-	cn, err := reach(ctx, cfg)
-	if err != nil {
-		return nil, err
-	}
-	defer cn.Close()
-	subj := wire.NewSubjects(cfg.Cluster, cfg.Env, string(cfg.PID))
-	office, bucket := newOffice(cfg, cn, subj), bucketOf(cn, cfg, subj, nil, 0)
-	up := func(ctx context.Context) (map[string]bool, error) {
-		sessions, err := lease.Speakers(ctx, bucket)
-		pids := map[string]bool{}
-		for _, s := range sessions {
-			pids[s.PID] = true
+func RenewMail(ctx context.Context, cfg Config, dry bool) (changes []BucketChange, err error) {
+	var owners []string // of all tries: a try may end after it has deleted the mailboxes
+	err = administer(ctx, cfg, "renew the mail of", nil, func(a admin) error {
+		err := a.office.Open(ctx, len(owners) > 0 && !dry)
+		if errors.Is(err, mail.ErrNoStream) {
+			return nil // nobody has used durable messages
 		}
-		return pids, err
-	}
-	var owners []string
-	if err = office.Open(ctx, false); err == nil {
-		owners, err = office.Owners(ctx)
-	}
-	if errors.Is(err, mail.ErrNoStream) {
-		return nil, nil // nobody has used durable messages
-	}
-	var found []*mail.ConfigError
-	if err == nil {
-		found, err = office.Renew(ctx, dry, up, func(ctx context.Context) error {
-			for _, pid := range owners {
-				box := boxOf(wire.NewSubjects(cfg.Cluster, cfg.Env, pid), cfg.Mailbox, cfg.Lease)
-				if err := office.Provide(ctx, box); err != nil {
-					return err
-				}
+		if err != nil {
+			return err
+		}
+		more, err := a.office.Owners(ctx)
+		if err != nil {
+			return err
+		}
+		provide := func(ctx context.Context) (err error) {
+			for i := 0; i < len(owners) && err == nil; i++ {
+				err = a.office.Provide(ctx, a.box(owners[i]))
 			}
-			return nil
-		})
+			return err
+		}
+		if !dry {
+			if err := provide(ctx); err != nil {
+				return err
+			}
+		}
+		owners = append(owners, more...)
+		found, err := a.office.Renew(ctx, dry, a.up, provide)
+		if len(found) > 0 {
+			changes = mailChanges(found)
+		}
+		if waiting, ok := errors.AsType[*mail.WaitingError](err); ok {
+			return fmt.Errorf("%w: %w", ErrMailWaiting, waiting)
+		}
+		return err
+	})
+	return changes, err
+}
+
+// up returns the PIDs of the processes that are up.
+func (a admin) up(ctx context.Context) (map[string]bool, error) {
+	sessions, err := lease.Speakers(ctx, a.bucket)
+	pids := map[string]bool{}
+	for _, s := range sessions {
+		pids[s.PID] = true
 	}
-	changes := mailChanges(found)
-	if waiting, ok := errors.AsType[*mail.WaitingError](err); ok {
-		return changes, fmt.Errorf("renew the mail of %s/%s: %w: %w", cfg.Cluster, cfg.Env, ErrMailWaiting, waiting)
-	}
-	if err != nil {
-		return changes, fmt.Errorf("renew the mail of %s/%s: %w", cfg.Cluster, cfg.Env, explain(err))
-	}
-	return changes, nil
+	return pids, err
 }
 
 // Record makes a stream record what happens in the fabric, for package status and fabric-node history. A new
@@ -225,18 +246,5 @@ func RenewMail(ctx context.Context, cfg Config, dry bool) ([]BucketChange, error
 //
 // Record connects as Join would with cfg. The user needs the permissions of [RoleAdmin].
 func Record(ctx context.Context, cfg Config, bytes int64) error {
-	cfg, err := cfg.complete()
-	if err != nil {
-		return err
-	}
-	cn, err := reach(ctx, cfg)
-	if err != nil {
-		return err
-	}
-	defer cn.Close()
-	bucket := bucketOf(cn, cfg, wire.NewSubjects(cfg.Cluster, cfg.Env, string(cfg.PID)), nil, 0)
-	if err := bucket.Record(ctx, bytes); err != nil {
-		return fmt.Errorf("record %s/%s: %w", cfg.Cluster, cfg.Env, explain(err))
-	}
-	return nil
+	return administer(ctx, cfg, "record", nil, func(a admin) error { return a.bucket.Record(ctx, bytes) })
 }

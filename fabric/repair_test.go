@@ -95,3 +95,16 @@ func TestLoginOfAdmins(t *testing.T) {
 		}
 	})
 }
+
+// An admin's connection is lost for a while. Raise goes on when it is back.
+func TestRaiseWaitsForTheConnection(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		join(t, s, "a")
+		link := s.Link()
+		time.AfterFunc(time.Second, func() { link.Cut(); link.Kill() })
+		time.AfterFunc(20*time.Second, link.Heal)
+		if err := fabric.Raise(within(t, time.Minute), fabric.Config{Cluster: "c", NATS: options(link)}, 3, false); err != nil {
+			t.Error(err)
+		}
+	})
+}

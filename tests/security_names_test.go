@@ -73,8 +73,8 @@ func TestNames(t *testing.T) {
 	}
 	// Where a * stands for all, or everyone, and is taken to be that.
 	all := map[string]bool{"only group": true, "send": true}
-	// A PID may be a host's name; in Join, if the fabric speaks level 2.
-	hosts := map[string]bool{"permissions": true, "send": true, "request": true}
+	// A PID may be a host's name.
+	hosts := map[string]bool{"pid": true, "permissions": true, "send": true, "request": true}
 	for entry, enter := range entries {
 		for _, name := range tricky {
 			if name == "*" && all[entry] || name == "a.b" && hosts[entry] {

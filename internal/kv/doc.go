@@ -18,8 +18,10 @@
 // still be applied later. A read that does not show it proves nothing. [Bucket.Settle]
 // goes on until it sees its own record or a newer one.
 //
-// From level 2 on, a long record is stored in pages, which readers join: see pages.go. If the pages of a record
+// A long record is stored in pages, which readers join: see pages.go. If the pages of a record
 // are lost, the record counts as deleted.
+//
+// A record that was stored in another way than this package writes is foreign, whatever it says: see foreign.go.
 //
 // # Opening
 //

@@ -30,12 +30,12 @@ func TestLevelBucket(t *testing.T) {
 		t.Errorf("a bucket with the settings of level 1 is refused: %v", err)
 	}
 
-	record, err := b.openRecord(created)
-	if err != nil {
-		t.Fatal(err)
-	}
-	r, ok := parseOpen(Entry{Key: KeyOpen, Value: g.JSON("open", record)})
+	r, ok := parseOpen(Entry{Key: KeyOpen, Value: g.Sample("open", nil)})
 	if !ok || !r.Created.Equal(created) || r.lease() != 5*time.Second || r.level() != 1 {
 		t.Errorf("the record of level 1 is read as %+v, %v", r, ok)
+	}
+	record, err := b.openRecord(created)
+	if want := `{"key":"b","created":"2026-12-21T10:30:00.123456789Z","lease_ms":0,"level":2,"lease":5000}`; err != nil || string(record) != want {
+		t.Errorf("the record is %s, %v; release 0.2.0 writes %s", record, err, want)
 	}
 }

@@ -69,8 +69,7 @@ func (b *Bucket) Raise(ctx context.Context, lvl int) error {
 	return b.amend(ctx, func(r *openRecord) { r.state(r.lease(), max(r.level(), lvl)) })
 }
 
-// Lengthen makes the fabric admit leases as long as lease. The caller must know that no process of level 1 is
-// a member: such a process would lose its lease at its next reconnect.
+// Lengthen makes the fabric admit leases as long as lease.
 func (b *Bucket) Lengthen(ctx context.Context, lease time.Duration) error {
 	return b.amend(ctx, func(r *openRecord) { r.state(max(r.lease(), lease), r.level()) })
 }

@@ -55,9 +55,6 @@ func (b *Bucket) probe(ctx context.Context) error {
 	if lvl := b.Level(); lvl > b.build() {
 		return &LevelError{Fabric: lvl, Build: b.build()}
 	}
-	if ours && r.level() < b.cfg.Need {
-		return &NeedError{Fabric: r.level(), Need: b.cfg.Need}
-	}
 	return nil
 }
 
@@ -108,9 +105,8 @@ func final(err error) bool {
 	_, config := errors.AsType[*ConfigError](err)
 	_, lease := errors.AsType[*LeaseError](err)
 	_, level := errors.AsType[*LevelError](err)
-	_, need := errors.AsType[*NeedError](err)
 	_, foreign := errors.AsType[*ForeignError](err)
-	return refused || permission || config || lease || level || need || foreign
+	return refused || permission || config || lease || level || foreign
 }
 
 func (b *Bucket) open(ctx context.Context) error {
@@ -132,6 +128,7 @@ func (b *Bucket) open(ctx context.Context) error {
 	if err := b.check(info.Config); err != nil {
 		return err
 	}
+	b.silence.Store(info)
 	b.mu.Lock()
 	rolled := b.rolled && b.created.Equal(info.Created)
 	b.mu.Unlock()
@@ -188,93 +185,82 @@ func (b *Bucket) info(ctx context.Context) (*jetstream.StreamInfo, error) {
 // a question that somebody hears takes a second, because nobody answers it.
 const patient = 3
 
+// A closure is the wait of this process for one bucket that is closed.
+type closure struct {
+	created  time.Time // of the bucket
+	made     bool      // this process has made the bucket
+	newcomer bool      // this process has never opened a bucket of the fabric
+	askAt    int       // the try at which this process asks who is there; -1: never
+	since    time.Time
+	wait     time.Duration // the longest lease that is known; 0 if no other process is there
+}
+
 // unlock waits until the bucket that was created at created is open. It opens the bucket
 // itself as soon as that is safe, unless Config.NoOpen is set.
 func (b *Bucket) unlock(ctx context.Context, created time.Time, made, rolled bool) error {
-	wait := b.Longest()
-	b.mu.Lock()
-	newcomer := b.created.IsZero()
-	b.mu.Unlock()
-	ask := made || newcomer
-	ask = ask || rolled
-	since, first := time.Now(), b.connects()
+	c := closure{created: created, made: made, newcomer: b.createdAt().IsZero(), askAt: -1, since: time.Now(), wait: b.Longest()}
+	switch {
+	case made, rolled:
+		c.askAt = 0
+	case c.newcomer:
+		c.askAt = patient
+	}
+	first := b.connects()
 	for n := 0; ; n++ {
 		connects := b.connects()
 		e, err := b.Get(ctx, KeyOpen)
-		if b.passes(err, first) && Pause(ctx, n) == nil {
-			continue
-		}
-		if err != nil {
-			return err
-		}
-		r, ours := parseOpen(e)
-		if e.Value != nil && !ours {
+		switch r, ours := parseOpen(e); {
+		case err != nil:
+		case e.Value != nil && !ours:
 			return &ForeignError{Key: KeyOpen}
-		}
-		if r.level() > b.build() {
+		case r.level() > b.build():
 			return &LevelError{Fabric: r.level(), Build: b.build()}
-		}
-		if ours && r.Created.Equal(created) {
-			if r.level() >= level.Least(b.build()) {
-				return b.opened(e, r, connects)
-			}
+		case !ours || !r.Created.Equal(created):
+			err = b.whileClosed(ctx, &c, n, e.Rev, r)
+		case r.level() < level.Least(b.build()):
 			if err := b.follow(ctx, r.level()); err != nil {
 				return err
 			}
-			continue
+		default:
+			return b.opened(e, r, connects)
 		}
-		if ask && (made || rolled || n >= patient) {
-			// A newcomer that did not make the bucket asks, too, if the bucket stays closed. The question makes the
-			// connected nodes notice that the bucket is new, and stop. They may have longer leases than this process
-			// knows of.
-			ask = false
-			if alone, err := b.cfg.Alone(ctx); err == nil && alone && made {
-				wait = 0
-				b.begin()
-			}
-		}
-		if !newcomer && (r.lease() < wait || r.level() < b.Level()) && !b.cfg.NoOpen {
-			// Tell newcomers that wait, too: they may know only a shorter lease, and not the level.
-			if err := b.writeOpen(ctx, e.Rev, time.Time{}); err != nil {
-				return err
-			}
-			continue
-		}
-		wait = max(wait, b.heard(r))
-		if time.Since(since) >= wait && !b.cfg.NoOpen {
-			lost, err := b.replaced(ctx, created) // e may be the next bucket's
-			if lost {
-				return ErrReplaced
-			}
-			if err == nil {
-				err = b.writeOpen(ctx, e.Rev, created)
-			}
-			if err == nil {
-				continue
-			}
-			if !b.passes(err, first) {
-				return err
-			}
-		}
-		if err := PauseUpTo(ctx, 3, 5*time.Millisecond<<min(n, 6)); err != nil {
-			return fmt.Errorf("the bucket is new and closed for %v: %w", wait, err)
+		if err != nil && (!b.passes(err, first) || Pause(ctx, n) != nil) {
+			return err
 		}
 	}
+}
+
+// whileClosed takes step n towards opening a closed bucket, whose record [KeyOpen] is r with the revision rev.
+func (b *Bucket) whileClosed(ctx context.Context, c *closure, n int, rev uint64, r openRecord) error {
+	if c.askAt >= 0 && n >= c.askAt {
+		// The question makes the connected nodes notice that the bucket is new, and stop. They may have longer
+		// leases than this process knows of.
+		c.askAt = -1
+		if alone, err := b.cfg.Alone(ctx); err == nil && alone && c.made {
+			c.wait = 0
+		}
+	}
+	if !c.newcomer && c.wait > 0 && (r.lease() < c.wait || r.level() < b.Level()) && !b.cfg.NoOpen {
+		// Tell newcomers that wait, too: they may know only a shorter lease, and not the level.
+		return b.writeOpen(ctx, rev, time.Time{})
+	}
+	c.wait = max(c.wait, b.heard(r))
+	if time.Since(c.since) < c.wait || b.cfg.NoOpen {
+		if err := PauseUpTo(ctx, 3, 5*time.Millisecond<<min(n, 6)); err != nil {
+			return fmt.Errorf("the bucket is new and closed for %v: %w", c.wait, err)
+		}
+		return nil
+	}
+	if err := b.same(ctx, c.created); err != nil { // r may be the next bucket's
+		return err
+	}
+	return b.writeOpen(ctx, rev, c.created)
 }
 
 // passes reports whether unlock may go on waiting after err, which a slow server can cause. If the connection is not
 // the one with which the wait began, the server may have started again and forgotten something.
 func (b *Bucket) passes(err error, connects uint64) bool {
-	return err != nil && !final(err) && !errors.Is(err, ErrNoBucket) && b.connects() == connects
-}
-
-// begin sets the level of a new fabric, whose first process is this one, to at least Config.Need.
-func (b *Bucket) begin() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.cfg.Need > level.Least(b.build()) {
-		b.level = max(b.level, b.cfg.Need)
-	}
+	return !final(err) && !errors.Is(err, ErrNoBucket) && !errors.Is(err, ErrReplaced) && b.connects() == connects
 }
 
 // heard notes the lease and the level that r states, and returns the lease. The process that opens the bucket
@@ -283,7 +269,9 @@ func (b *Bucket) heard(r openRecord) time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.longest = max(b.longest, r.lease())
-	b.level = max(b.level, r.level())
+	if r.Key != "" { // an absent record states no level
+		b.level = max(b.level, r.level())
+	}
 	return r.lease()
 }
 
@@ -303,15 +291,12 @@ func (b *Bucket) writeOpen(ctx context.Context, rev uint64, created time.Time) e
 // openRecord returns the record for the bucket that was created at created, with the longest
 // lease and the highest level that this process knows.
 func (b *Bucket) openRecord(created time.Time) ([]byte, error) {
-	return json.Marshal(newOpenRecord(created, b.Longest(), b.Level()))
+	return json.Marshal(newOpenRecord(created, b.Longest(), max(b.Level(), level.Least(b.build()))))
 }
 
 func (b *Bucket) opened(e Entry, r openRecord, connects uint64) error {
 	if b.cfg.Lease > r.lease() {
 		return &LeaseError{Lease: b.cfg.Lease, Longest: r.lease()}
-	}
-	if r.level() < b.cfg.Need {
-		return &NeedError{Fabric: r.level(), Need: b.cfg.Need}
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -17,14 +17,12 @@ import (
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
-// A record that the server would store in more than 4096 bytes is stored in pages, from level 2 on: with a
+// A record that the server would store in more than 4096 bytes is stored in pages: with a
 // full disk, a longer message can cost a server all its memory. The record itself, the head, has the first part
 // of the value and a line that names its pages. It is written last, under the guard of the write. So a write in
 // pages has the same outcomes as any other.
 
 const (
-	// PagesLevel is the first level at which records may have pages.
-	PagesLevel = 2
 	// maxStored is how many bytes a record or a page may take in the server's file. The server adds a header of
 	// up to 256 bytes if the process reaches the bucket through an import of its account.
 	maxStored = 4096 - 256
@@ -83,9 +81,9 @@ func sheafOf(key, line string) (*sheaf, bool) {
 }
 
 // cut divides the value of w into pages. It returns nil if w is stored as one record: because it is short,
-// because processes of level 1 must read it, or because the server's permissions allow this process no pages.
+// or because the server's permissions allow this process no pages.
 func (b *Bucket) cut(ctx context.Context, w Write) *sheaf {
-	if room(b.message(w, nil)) >= 0 || b.cfg.PID == "" || b.Level() < PagesLevel || len(w.Value) > MaxRecord || !b.mayPage(ctx) {
+	if room(b.message(w, nil)) >= 0 || b.cfg.PID == "" || len(w.Value) > MaxRecord || !b.mayPage(ctx) {
 		return nil
 	}
 	s := &sheaf{
@@ -152,7 +150,7 @@ func (b *Bucket) writePages(ctx context.Context, s *sheaf) error {
 		var ack struct {
 			Seq uint64 `json:"seq"`
 		}
-		err := b.roundTrip(ctx, b.pageMessage(s, i+1, s.parts[i+1]), &ack)
+		err := b.roundTrip(ctx, b.pageMessage(s, i+1, s.parts[i+1]), &ack, b.limit())
 		b.saw(ack.Seq)
 		return err
 	})

@@ -23,7 +23,7 @@ func TestPagesReplicated(t *testing.T) {
 	open := func(pid string) *Bucket {
 		nc := natstest.Dial(t, c.URL(), nats.ReconnectBufSize(-1))
 		b := New(nc, Config{
-			Name: "fab_test_production", Feed: "fab.test.production.kv", Lease: time.Second, PID: pid, Need: 2,
+			Name: "fab_test_production", Feed: "fab.test.production.kv", Lease: time.Second, PID: pid,
 			Alone: func(context.Context) (bool, error) { return true, nil }, Logger: slog.New(slog.DiscardHandler),
 		})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

@@ -16,11 +16,11 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// paged returns the bucket of a fabric of level 2, for the process pid.
+// paged returns the bucket for the process pid.
 func paged(t *testing.T, s *natstest.Server, pid string, tune ...func(*Config)) *Bucket {
 	t.Helper()
 	cfg := Config{
-		Name: "fab_test_production", Feed: "fab.test.production.kv", Replicas: 1, Lease: 5 * time.Second, PID: pid, Need: 2,
+		Name: "fab_test_production", Feed: "fab.test.production.kv", Replicas: 1, Lease: 5 * time.Second, PID: pid,
 		Alone:  func(context.Context) (bool, error) { return true, nil },
 		Logger: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})),
 	}
@@ -161,17 +161,6 @@ func TestLevelPages(t *testing.T) {
 			t.Errorf("the line %q is read as %+v", line, got)
 		}
 	}
-}
-
-// TestPagesOfLevel1: processes of level 1 read no pages.
-func TestPagesOfLevel1(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := paged(t, s, "a", func(c *Config) { c.Build, c.Need = 2, 0 })
-		mustPut(t, b, Write{Key: "v.x", Value: long("x", 10_000)})
-		if left := pages(t, b); len(left) > 0 || sizes(t, b)["v.x"] < 10_000 {
-			t.Errorf("at level 1 there are pages: %v", left)
-		}
-	})
 }
 
 // TestPagesDenied: permissions of release 0.1.0 allow no pages. Then records are stored whole, at once.

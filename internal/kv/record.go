@@ -15,8 +15,8 @@ const KeyOpen = "b"
 // late write must not open the next bucket. If Created is zero, the record closes the bucket.
 // In both cases it states the longest known lease, and the level of the fabric.
 //
-// From level 2 on, lease_ms is 0 and the lease is in another field. Release 0.1.0 cannot
-// check a level, but it refuses such a record at once, because it takes it for a foreign one.
+// Only records that release 0.1.0 has stored have the lease in lease_ms. That release cannot
+// check a level, but it refuses a record whose lease_ms is 0, because it takes it for a foreign one.
 type openRecord struct {
 	Key     string    `json:"key"`
 	Created time.Time `json:"created"`
@@ -47,10 +47,6 @@ func newOpenRecord(created time.Time, lease time.Duration, lvl int) openRecord {
 // state sets the lease and the level of r.
 func (r *openRecord) state(lease time.Duration, lvl int) {
 	ms := max(1, (lease + time.Millisecond - 1).Milliseconds())
-	if lvl = level.Of(lvl); lvl == level.First {
-		r.OldMS, r.LeaseMS, r.Level = ms, 0, 0
-		return
-	}
 	r.OldMS, r.LeaseMS, r.Level = 0, ms, lvl
 }
 

@@ -24,9 +24,9 @@ const (
 )
 
 // recorded are the keys that the recorder keeps: the record that opens the bucket, claims, views with their
-// pages, and evictions. It does not keep renewals and wishes, which are many and tell nothing, nor the data of
-// users.
-var recorded = []string{KeyOpen, "c.>", "v.>", "x.>", prefixPages + "*.*.*.v.>"}
+// pages, evictions, and the times in which members had no lease. It does not keep renewals and wishes, which are many
+// and tell nothing, nor the data of users.
+var recorded = []string{KeyOpen, "c.>", "v.>", "x.>", "n.*.lapse", prefixPages + "*.*.*.v.>"}
 
 // recorderOf returns the name of the recorder of a bucket.
 func recorderOf(bucket string) string { return bucket + "_history" }
@@ -85,11 +85,10 @@ func (b *Bucket) Record(ctx context.Context, size int64) error {
 	if err != nil {
 		return err
 	}
-	switch {
-	case size != 0:
-	case len(have.Config.Sources) > 0 && have.Config.MaxBytes > leastRecord:
-		size = have.Config.MaxBytes
-	default:
+	if size == 0 && len(have.Config.Sources) > 0 && have.Config.MaxBytes > leastRecord {
+		return nil
+	}
+	if size == 0 {
 		size = b.roomFor(ctx, have.Config.Replicas)
 	}
 	cfg := b.recorderConfig(have.Config.Replicas, max(size, leastRecord))
@@ -160,23 +159,37 @@ func (b *Bucket) setRecorder(ctx context.Context, verb string, cfg jetstream.Str
 	return nil
 }
 
-// RepairRecorder turns off the compression of a recorder that an older release has made, and returns that
-// difference. A server takes the new setting when it starts again. If dry is true, RepairRecorder changes nothing.
-// It does nothing if there is no recorder, or if the user's permissions are older than recorders.
+// RepairRecorder corrects a recorder that an older release has made, and returns the differences. It turns the
+// compression off, which a server follows from its next start on, and adds the keys that are recorded today. If dry is
+// true, it changes nothing. It does nothing if there is no recorder, or if the user's permissions are older than recorders.
 func (b *Bucket) RepairRecorder(ctx context.Context, dry bool) ([]*ConfigError, error) {
 	info, err := b.Recorder(ctx)
-	switch {
-	case errors.Is(err, ErrNoBucket), errors.Is(err, ErrPermission):
+	if errors.Is(err, ErrNoBucket) || errors.Is(err, ErrPermission) {
 		return nil, nil
-	case err != nil || info.Config.Compression == jetstream.NoCompression:
+	}
+	if err != nil {
 		return nil, err
 	}
-	found := []*ConfigError{{b.cfg.Name, "compression of " + info.Config.Name, "none", "s2"}}
-	if dry {
+	var found []*ConfigError
+	cfg, keys := info.Config, 0
+	if cfg.Compression != jetstream.NoCompression {
+		found = append(found, &ConfigError{b.cfg.Name, "compression of " + cfg.Name, "none", "s2"})
+		cfg.Compression = jetstream.NoCompression
+	}
+	for _, source := range cfg.Sources {
+		keys += len(source.SubjectTransforms)
+	}
+	if keys < len(recorded) {
+		found = append(found, &ConfigError{b.cfg.Name, "kinds of records in " + cfg.Name, len(recorded), keys})
+		cfg.Sources, cfg.Subjects = b.recorderConfig(0, 0).Sources, nil
+		if bucket, err := b.info(ctx); err == nil && keys > 0 { // the server would copy the present records once more
+			cfg.Sources[0].OptStartSeq = bucket.State.LastSeq + 1
+		}
+	}
+	if dry || len(found) == 0 {
 		return found, nil
 	}
-	info.Config.Compression = jetstream.NoCompression
-	return found, b.setRecorder(ctx, verbUpdate, info.Config)
+	return found, b.setRecorder(ctx, verbUpdate, cfg)
 }
 
 // makeRoom shrinks the recorder to leastRecord, so that there is room to make the bucket. It reports whether

@@ -3,6 +3,7 @@ package kv_test
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -131,4 +132,42 @@ func TestRecorderOfMany(t *testing.T) {
 			t.Errorf("an hour before: %v", err)
 		}
 	})
+}
+
+// A recorder of the release before gets the keys of today, and has each record once. The test runs in real time,
+// because the server compares the age of records with the real clock when a stream changes.
+func TestRepairRecorder(t *testing.T) {
+	b, nc, _ := opened(t, natstest.Start(t))
+	if err := b.Record(t.Context(), 0); err != nil {
+		t.Fatal(err)
+	}
+	info, err := b.Recorder(t.Context())
+	old := must(t, info, err).Config
+	api(t, nc, "STREAM.DELETE."+old.Name, nil)
+	old.Compression = jetstream.S2Compression
+	old.Sources[0].SubjectTransforms = slices.Delete(old.Sources[0].SubjectTransforms, 4, 5)
+	api(t, nc, "STREAM.CREATE."+old.Name, old)
+	record := func(key string) (keys []string) {
+		ctx := within(t, time.Minute)
+		if _, err := b.Put(ctx, kv.Write{Key: key, Value: []byte("x")}); err != nil {
+			t.Fatal(err)
+		}
+		for n := 0; !slices.Contains(keys, key) && kv.Pause(ctx, n) == nil; n++ {
+			all, _ := b.After(ctx, 1, time.Time{})
+			keys = nil
+			for _, p := range all {
+				keys = append(keys, p.Key)
+			}
+		}
+		return keys
+	}
+	record("v.x")
+	for _, want := range []int{2, 0} {
+		if found, err := b.RepairRecorder(t.Context(), false); err != nil || len(found) != want {
+			t.Fatalf("RepairRecorder = %v, %v, want %d differences", found, err, want)
+		}
+	}
+	if got, want := record("n.a.lapse"), []string{"b", "v.x", "n.a.lapse"}; !slices.Equal(got, want) {
+		t.Errorf("recorded: %v, want %v", got, want)
+	}
 }

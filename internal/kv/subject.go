@@ -93,17 +93,6 @@ func NeedsOf(bucket, domain string) Needs {
 // result matches the subjects of all its keys.
 func (n Needs) Write(key string) string { return n.prefix + key }
 
-// StreamNeeds returns the subjects that a process publishes to in order to consume a stream that does not
-// belong to a fabric (package consume). These permissions let the process make consumers, and so choose the
-// subjects that JetStream delivers to.
-func StreamNeeds(stream, domain string) []string {
-	api := API(domain)
-	return []string{
-		api + verbInfo + stream, api + verbGet + stream, api + "DIRECT.GET." + stream + ".>",
-		api + "CONSUMER.CREATE." + stream + ".>", api + verbNext + stream + ".>", api + "CONSUMER.DELETE." + stream + ".>",
-	}
-}
-
 // ManyAnswers reports whether a request to subject can get more than one message as its answer.
 func ManyAnswers(subject string) bool { return strings.Contains(subject, "."+verbNext) }
 

@@ -144,7 +144,7 @@ func (b *Bucket) confirm(ctx context.Context, key string, rev uint64) error {
 
 // Sweep removes the pages of all processes that belong to no record and never will.
 func (b *Bucket) Sweep(ctx context.Context) error {
-	if b.cfg.PID == "" || b.Level() < PagesLevel || !b.mayPage(ctx) {
+	if b.cfg.PID == "" || !b.mayPage(ctx) {
 		return nil
 	}
 	l, err := b.keys(ctx, KeyPages("*"))

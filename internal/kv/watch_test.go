@@ -208,6 +208,7 @@ func repairsForged(t *testing.T, after time.Duration) {
 		for _, key := range []string{"s.a", "s.b"} {
 			msg := nats.NewMsg(feed + "." + key)
 			msg.Data = []byte("forged")
+			msg.Header.Set("Fab-Guard", "0")
 			msg.Header.Set("Nats-Sequence", strconv.FormatUint(1<<62, 10))
 			if err := nc.PublishMsg(msg); err != nil {
 				t.Fatal(err)
@@ -231,6 +232,7 @@ func TestWatchIgnoresWhatIsOldOrNoChange(t *testing.T) {
 		for _, sequence := range []string{"", "x", "-1", strconv.FormatUint(rev, 10), strconv.FormatUint(rev-1, 10)} {
 			msg := nats.NewMsg(feed + ".s.a")
 			msg.Data = []byte("old")
+			msg.Header.Set("Fab-Guard", "0")
 			msg.Header.Set("Nats-Sequence", sequence)
 			if err := nc.PublishMsg(msg); err != nil {
 				t.Fatal(err)
@@ -239,6 +241,7 @@ func TestWatchIgnoresWhatIsOldOrNoChange(t *testing.T) {
 		// The server appends its own value to one that the writer put there.
 		msg := nats.NewMsg("$KV.fab_test_production.s.b")
 		msg.Data = []byte("b")
+		msg.Header.Set("Fab-Guard", "0")
 		msg.Header.Set("Nats-Sequence", strconv.FormatUint(1<<62, 10))
 		if _, err := nc.RequestMsg(msg, time.Second); err != nil {
 			t.Fatal(err)
@@ -297,6 +300,7 @@ func tell(t *testing.T, nc *nats.Conn, subject, value string, rev uint64) {
 	t.Helper()
 	msg := nats.NewMsg(subject)
 	msg.Data = []byte(value)
+	msg.Header.Set("Fab-Guard", "0")
 	msg.Header.Set("Nats-Sequence", strconv.FormatUint(rev, 10))
 	if err := nc.PublishMsg(msg); err != nil {
 		t.Fatal(err)
