@@ -87,7 +87,7 @@ func TestCopiesAreForeign(t *testing.T) {
 	t.Parallel()
 	const record = "$KV.fab_t_production.c.e.billing"
 	r, js := ordersRealm(t)
-	c1, mallory, eye := r.join("c1"), r.attacker("mallory"), r.attacker("o1")
+	c1, mallory := r.join("c1"), r.attacker("mallory")
 	term, err := ballot(t, c1).Campaign(within(t, patience))
 	if err == nil {
 		err = term.Resign(t.Context())
