@@ -122,6 +122,7 @@ func (p testPeers) refused(ctx context.Context, subject string) error {
 	return p.denies(ctx, subject)
 }
 
+func (testPeers) stranger(PID) bool                               { return false }
 func (testPeers) deaf(PID) bool                                   { return false }
 func (testPeers) unheard(PID)                                     {}
 func (testPeers) lapsed(context.Context, PID, time.Duration) bool { return false }

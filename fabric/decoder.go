@@ -87,9 +87,12 @@ func (d *decoder) decode(m *nats.Msg) {
 		}
 		d.last = s
 	}
-	if wire.MadeByServer(m.Header) {
-		d.in.drop(m)
-		return
+	if m.Header != nil {
+		if wire.MadeByServer(m.Header) {
+			d.in.drop(m)
+			return
+		}
+		m.Header = wire.UserHeader(m.Header)
 	}
 	id, plain := strings.CutPrefix(m.Reply, s.plain)
 	if !plain || s.plain == "" {

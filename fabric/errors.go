@@ -21,8 +21,8 @@ var (
 	// ErrUnreachable: the PID is held, but nobody receives for it at the moment
 	// (it reconnects, has just joined, or takes no messages).
 	ErrUnreachable = errors.New("fabric: peer unreachable")
-	// ErrNoReceiver: at the moment, the server knows no process that serves that service, or
-	// that has joined that topic.
+	// ErrNoReceiver: at the moment, the server knows no process that serves that service, that
+	// has joined that topic, or that subscribes to that plain subject.
 	ErrNoReceiver = errors.New("fabric: no receiver")
 	// ErrInboxFull: the receiver's inbox is full and refused the message.
 	ErrInboxFull = errors.New("fabric: inbox full")

@@ -106,7 +106,7 @@ type clerk struct {
 // also wrap the reason why it was given up. ErrUnreachable is last: it also counts the messages whose
 // reason is not known, because it is the likeliest one.
 var categories = [...]error{
-	ErrUnknownOutcome, ErrNoPeer, ErrInboxFull, ErrDisconnected, ErrTooLarge, ErrNotUnderstood, ErrPermission, ErrUnreachable,
+	ErrUnknownOutcome, ErrNoPeer, ErrNoReceiver, ErrInboxFull, ErrDisconnected, ErrTooLarge, ErrNotUnderstood, ErrPermission, ErrUnreachable,
 }
 
 // A tally counts messages by category.

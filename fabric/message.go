@@ -21,7 +21,10 @@ type PID string
 const (
 	// Everyone, as a Message's To, addresses all members but the sender.
 	Everyone PID = "*"
-	// External is the From of a message that a plain NATS client published.
+	// External is the From of a message that a plain NATS client published. As the To of a message or a request, it
+	// addresses the plain NATS clients that subscribe to the subject in Topic, such as "orders.lookup". Such a message
+	// has the mode Fast, is published by itself, and must fit the server's max_payload. If nobody subscribes, the error
+	// is [ErrNoReceiver]. The subject must not begin with "fab.", "$" or "_". A client answers in its usual way.
 	External PID = "ext"
 )
 
@@ -39,7 +42,7 @@ type Message struct {
 	// is sent to each receiver separately, and has To that receiver.
 	To PID
 	// Topic, if not empty, addresses the members that joined this topic. To is then empty
-	// or Everyone. See [Node.Publish].
+	// or Everyone. See [Node.Publish]. If To is [External], Topic is a plain NATS subject.
 	Topic string
 	// ID tells the messages of one sender apart. If it is zero in a message to be sent, the
 	// node chooses the next one: 1, 2, 3 and so on, in the order of the calls. The node counts
@@ -48,8 +51,8 @@ type Message struct {
 	ID uint64
 	// Header is optional. A message with a header costs about twice the CPU. Keys are
 	// visible ASCII without ':'. The keys "Status" and "Description", and keys that begin with
-	// "Nats-" or "Fab-", are refused, in upper and lower case. Line breaks in values arrive
-	// as blanks.
+	// "Nats-" or "Fab-", are refused, in upper and lower case. A received message has no such keys, even if
+	// a server or a plain client has set them, so its Header can be passed on. Line breaks in values arrive as blanks.
 	Header nats.Header
 	// Type optionally tells the receiver what Data is. The fabric does not look at it. It has
 	// at most [MaxType] ASCII letters and digits, and costs nothing.
@@ -234,7 +237,10 @@ func (m *Message) giveBack() {
 
 // target names the receiver or the topic of m.
 func (m *Message) target() string {
-	if m.Topic != "" {
+	switch {
+	case m.Topic != "" && m.To == External:
+		return "subject " + m.Topic
+	case m.Topic != "":
 		return "topic " + m.Topic
 	}
 	return string(m.To)
@@ -280,7 +286,7 @@ type Undeliverable struct {
 	To PID
 	// ID is the ID of the message, or 0 if only the receiver is known.
 	ID uint64
-	// Err is a [PermissionError], or wraps [ErrNoPeer], [ErrUnreachable], [ErrInboxFull],
+	// Err is a [PermissionError], or wraps [ErrNoPeer], [ErrNoReceiver], [ErrUnreachable], [ErrInboxFull],
 	// [ErrTooLarge], [ErrNotUnderstood] or [ErrDisconnected] (the message waited too long in
 	// the Offline buffer). If the message was sent in mode Reliable and may have arrived, Err
 	// also wraps [ErrUnknownOutcome]. In an Undeliverable that SendMsg or Gather returns, Err

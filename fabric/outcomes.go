@@ -161,7 +161,7 @@ func (o *outcomes) denied(op, subject string) {
 		return
 	}
 	told += o.calls.Fail(to, service, err) + o.queries.fail(subject, err)
-	if !o.clerk.explained(subject, told, time.Now()) && service == "" {
+	if !o.clerk.explained(subject, told, time.Now()) && to != wire.Nobody {
 		o.clerk.add(entry{to: PID(to), err: err})
 	}
 }

@@ -29,6 +29,9 @@ import (
 //     deadline has waited [DefaultRequestTimeout]. The receiver may or may not have got the
 //     request. A request also ends this way if the connection breaks and the answer is lost.
 //   - [*PermissionError]: the server does not let this node send to the process.
+//
+// The process may be a plain NATS client that subscribes to the subject of a PID that no member has. It answers in its
+// usual way, and an error of a NATS service becomes a RemoteError. [External] reaches any other subject.
 func (n *Node) Request(ctx context.Context, to PID, data []byte) (*Message, error) {
 	return n.courier.outbound.request(ctx, &Message{To: to, Data: data})
 }
@@ -65,30 +68,65 @@ func (s *outbound) exchange(ctx context.Context, d *publish.Dest, m *Message) (*
 	if err := cmp.Or(wire.CheckHeader(m.Header), wire.CheckType(m.Type)); err != nil {
 		return nil, err
 	}
-	id := m.ID
-	if id == 0 {
-		id = s.ids.Add(1)
+	o := publish.Outgoing{Kind: wire.KindRequest, ID: m.ID, Type: m.Type, Header: m.Header, Data: m.Data}
+	if o.ID == 0 {
+		o.ID = s.ids.Add(1)
 	}
-	w := s.calls.Open(id, d.PID, d.Service)
-	o := publish.Outgoing{Kind: wire.KindRequest, ID: id, Secret: w.Secret, Wait: waits(ctx, wire.KindRequest), Type: m.Type, Header: m.Header, Data: m.Data}
-	if err := s.ask(ctx, d, &o); err != nil {
-		s.calls.Take(w)
-		return nil, err
+	a, err := s.attempt(ctx, d, &o, began)
+	if a.Kind == wire.KindFull && d.Service != "" {
+		a, err = s.passOn(ctx, d, &o, began, a)
 	}
-	a, err := s.calls.Await(ctx, w, DefaultRequestTimeout)
 	switch {
-	case err == ErrClosed:
-		return nil, err
 	case err != nil:
-		return nil, fmt.Errorf("no answer to message %d within %v: %w", id, time.Since(began).Round(time.Millisecond), err)
+		return nil, err
 	case a.Kind == wire.KindAnswer:
-		s.calls.Reuse(w)
-		return &Message{From: PID(a.From), To: s.cfg.pid, ID: id, Type: a.Type, Data: a.Data}, nil
-	}
-	if d.Service != "" && a.Err == call.ErrBounced {
+		return &Message{From: PID(a.From), To: s.cfg.pid, ID: o.ID, Type: a.Type, Data: a.Data}, nil
+	case a.Err == call.ErrBounced && d.Service != "":
 		return nil, ErrNoReceiver
 	}
 	return nil, s.refusal(ctx, cmp.Or(PID(a.From), PID(d.PID)), a)
+}
+
+// attempt sends the request o once, and waits for what ends the call.
+func (s *outbound) attempt(ctx context.Context, d *publish.Dest, o *publish.Outgoing, began time.Time) (call.Answer, error) {
+	w := s.calls.Open(o.ID, d.PID, d.Service)
+	o.Secret, o.Wait = w.Secret, waits(ctx, o.Kind)
+	if err := s.ask(ctx, d, o); err != nil {
+		s.calls.Take(w)
+		return call.Answer{}, err
+	}
+	a, err := s.calls.Await(ctx, w, DefaultRequestTimeout)
+	if err == nil {
+		s.calls.Reuse(w)
+	} else if err != ErrClosed {
+		err = fmt.Errorf("no answer to message %d within %v: %w", o.ID, time.Since(began).Round(time.Millisecond), err)
+	}
+	return a, err
+}
+
+// passOn sends o to the service again, after a replica has refused it with a. No handler has begun a refused request.
+// passOn stops when a replica refuses for the second time, because it is then likely that all are full. It also stops
+// when half of the time has passed, because replicas refuse requests that have waited for so long.
+func (s *outbound) passOn(ctx context.Context, d *publish.Dest, o *publish.Outgoing, began time.Time, a call.Answer) (call.Answer, error) {
+	deadline, ok := ctx.Deadline()
+	if !ok {
+		var cancel context.CancelFunc
+		deadline = began.Add(DefaultRequestTimeout)
+		ctx, cancel = context.WithDeadline(ctx, deadline)
+		defer cancel()
+	}
+	for refused := map[string]bool{}; a.Kind == wire.KindFull && !refused[a.From] && time.Since(began) < time.Until(deadline); {
+		refused[a.From] = true
+		next, err := s.attempt(ctx, d, o, began)
+		if next.Err == call.ErrBounced { // it was the last replica
+			break
+		}
+		if err != nil {
+			return next, err
+		}
+		a = next
+	}
+	return a, nil
 }
 
 // ask sends o, which its receiver must answer or acknowledge.
@@ -164,7 +202,7 @@ func (r *replier) answerExternal(m *Message, k wire.Kind, data []byte) error {
 			text = ErrInboxFull.Error()
 		}
 		out.Data = nil
-		out.Header = nats.Header{"Nats-Service-Error": {text}, "Nats-Service-Error-Code": {"500"}}
+		out.Header = nats.Header{wire.HeaderError: {text}, wire.HeaderErrorCode: {"500"}}
 	}
 	err := nats.ErrMaxPayload
 	if int64(len(out.Data)) <= r.out.MaxPayload() {

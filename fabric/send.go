@@ -47,7 +47,8 @@ func (n *Node) Broadcast(ctx context.Context, data []byte) error {
 // that is not allowed, or if m.Type is not legal. An ID that the caller chose does not
 // change the IDs that the node chooses later.
 //
-// If m.Topic is set, SendMsg is like [Node.Publish], and only Mode Fast is allowed.
+// If m.Topic is set, SendMsg is like [Node.Publish], and only Mode Fast is allowed. With To [External], it publishes
+// to a plain NATS subject.
 //
 // Each [Mode] says what a nil error means. In a mode other than Fast, and if the message is
 // sent in parts, a message to Everyone is sent to each of the other members of the view
@@ -89,11 +90,14 @@ func (s *outbound) readyFor(ctx context.Context, m *Message) (*publish.Dest, err
 	if m.Topic == "" {
 		return s.ready(ctx, m.To)
 	}
-	if m.To != "" && m.To != Everyone {
+	if m.To != "" && m.To != Everyone && m.To != External {
 		return nil, &NameError{Field: "pid", Name: string(m.To), Reason: "a message to a topic goes to who has joined it"}
 	}
 	if err := s.draining.sendable(ctx); err != nil {
 		return nil, err
+	}
+	if m.To == External {
+		return s.out.ToSubject(m.Topic)
 	}
 	return s.out.ToTopic(m.Topic)
 }

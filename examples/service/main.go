@@ -1,5 +1,5 @@
 // Command service answers requests until it gets INT or TERM. Then it finishes the requests that it has
-// begun. Start as many processes as you like: each request goes to one of them.
+// got. Start as many processes as you like: each request goes to one of them.
 //
 //	go run ./examples/service &
 //	fabric-node anycast -k shop greet Ada
@@ -27,23 +27,26 @@ func main() {
 	}
 }
 
-// serve answers requests with handle. It returns when ctx has ended, and all requests that had begun are
-// answered.
+// serve answers requests with handle. When ctx ends, it answers the requests that have come, and returns.
 func serve(ctx context.Context, cfg fabric.Config, handle func(context.Context, *fabric.Message) ([]byte, error)) error {
 	node, err := fabric.Join(ctx, cfg)
 	if err != nil {
 		return err
 	}
 	log.Printf("%s serves greet", node.PID())
-	err = node.Serve(ctx, "greet", 8, handle)
-	if ctx.Err() != nil {
-		err = nil // Serve has ended because ctx has
+	lasting := context.WithoutCancel(ctx) // the handlers go on while the node drains
+	served := make(chan error, 1)
+	go func() { served <- node.Serve(lasting, "greet", 8, handle) }()
+	select {
+	case err = <-served:
+	case <-ctx.Done():
 	}
-	return errors.Join(err, node.Drain(ctx)) // Drain returns an error if messages were lost
+	limited, cancel := context.WithTimeout(lasting, 20*time.Second)
+	defer cancel()
+	return errors.Join(err, node.Drain(limited)) // Drain takes no new requests, waits for the others, and ends Serve
 }
 
-// greet handles one request. Its context ends when the service is asked to stop. Work that must be finished
-// then should not use it.
+// greet handles one request.
 func greet(_ context.Context, m *fabric.Message) ([]byte, error) {
 	time.Sleep(100 * time.Millisecond) // the work
 	return fmt.Appendf(nil, "hello %s", m.Data), nil

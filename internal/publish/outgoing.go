@@ -27,9 +27,9 @@ type Outgoing struct {
 }
 
 // framed reports whether o may be one of several messages in a frame to d. A request without a known receiver
-// may not: each such request gets a receiver of its own.
+// may not: each such request gets a receiver of its own. Plain NATS clients read no frames.
 func (o *Outgoing) framed(d *Dest) bool {
-	return len(o.Header) == 0 && (!o.Kind.HasSecret() || o.Kind.Awaits() && d.One() || o.Kind.Answers())
+	return len(o.Header) == 0 && d.PID != wire.External && (!o.Kind.HasSecret() || o.Kind.Awaits() && d.One() || o.Kind.Answers())
 }
 
 // ordered reports whether o must be published after the messages that were sent before it.

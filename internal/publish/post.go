@@ -42,7 +42,7 @@ func (b *Publisher) Post(d *Dest, o *Outgoing) error {
 	}
 	p := newParcel(d, o)
 	d.shut()
-	if framed {
+	if framed && !(d.One() && b.cfg.Stranger(d.PID)) {
 		d.open = p
 	}
 	b.queue.push(p)

@@ -29,6 +29,9 @@ type Config struct {
 	Logger   *slog.Logger
 	// Go runs f in a goroutine that the node waits for. It returns false if the node has closed.
 	Go func(f func()) bool
+	// Stranger reports whether a PID is no member. It may be a plain NATS client, which reads no frames. Stranger is
+	// called with locks held, and must not wait.
+	Stranger func(pid string) bool
 	// Failed is told of each message that was accepted and failed later. It is called with locks held, and
 	// must neither wait nor call the Publisher.
 	Failed func(Failure)
@@ -48,7 +51,7 @@ type Publisher struct {
 	acked   atomic.Int64 // see Acknowledged
 	start   time.Time
 
-	peers, answers, topics, services book
+	peers, answers, topics, services, subjects book
 
 	everyone *Dest
 	marks    *Dest // this node, for flush markers

@@ -1,6 +1,8 @@
 package wire
 
 import (
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/natsfabric/natsfabric/internal/token"
@@ -150,7 +152,7 @@ func (s Subjects) peerOf(subject string) (to string, ok bool) {
 }
 
 // Target returns the receiver of the messages that this node publishes to subject: one process; Everyone
-// for broadcasts and topics; or Nobody and a service. ok is false for any other subject.
+// for broadcasts and topics; Nobody and a service; or External and a plain subject. ok is false for any other subject.
 func (s Subjects) Target(subject string) (to, service string, ok bool) {
 	if to, ok = s.peerOf(subject); ok {
 		return to, "", true
@@ -160,6 +162,9 @@ func (s Subjects) Target(subject string) (to, service string, ok bool) {
 	}
 	if _, from, ok := s.ParseTopic(subject); ok && from == s.Me {
 		return Everyone, "", true
+	}
+	if CheckPlain(subject) == nil {
+		return External, subject, true
 	}
 	service, from, ok := s.ParseService(subject)
 	return Nobody, service, ok && from == s.Me
@@ -234,6 +239,23 @@ func IsInboxAddress(reply string) bool {
 		}
 	}
 	return true
+}
+
+// CheckPlain returns an error unless a program may have its node publish to subject, which is one of the program's own.
+// The subjects of fabrics, of the server and of answers are not.
+func CheckPlain(subject string) error {
+	reason := ""
+	switch tokens := strings.Split(subject, "."); {
+	case len(subject) > maxInboxAddress:
+		subject, reason = subject[:16]+"...", "it is longer than "+strconv.Itoa(maxInboxAddress)+" bytes"
+	case slices.Contains(tokens, "") || strings.ContainsFunc(subject, func(r rune) bool { return r <= ' ' || r >= 0x7f || r == '*' || r == '>' }):
+		reason = "allowed are words of visible ASCII without '*' and '>', with dots between them"
+	case tokens[0] == "fab" || subject[0] == '$' || subject[0] == '_':
+		reason = "subjects that begin with the word fab, with '$' or with '_' are reserved"
+	default:
+		return nil
+	}
+	return &token.Error{Field: "subject", Name: subject, Reason: reason}
 }
 
 // maxInboxAddress bounds the memory that a plain client's reply address can take.

@@ -1,6 +1,8 @@
 package wire
 
 import (
+	"bytes"
+	"maps"
 	"strconv"
 	"strings"
 
@@ -63,6 +65,19 @@ func MadeByServer(h nats.Header) bool {
 	return false
 }
 
+// NATS services send their errors in these headers.
+const (
+	HeaderError     = "Nats-Service-Error"
+	HeaderErrorCode = "Nats-Service-Error-Code"
+)
+
+// IsStreamAck reports whether data is JetStream's acknowledgement of a message that a stream has stored, or its
+// refusal. It has no header that would show who made it.
+func IsStreamAck(data []byte) bool {
+	return (bytes.HasPrefix(data, []byte(`{"stream":"`)) || bytes.HasPrefix(data, []byte(`{"error":{"code":`))) &&
+		bytes.Contains(data, []byte(`"stream":"`)) && bytes.Contains(data, []byte(`"seq":`))
+}
+
 // IsNoResponders reports whether m is the server's 503, which says that nobody received a message.
 func IsNoResponders(m *nats.Msg) bool {
 	return len(m.Data) == 0 && len(m.Header) != 0 && m.Header.Get(headerStatus) == "503"
@@ -78,6 +93,16 @@ func CheckHeader(h nats.Header) error {
 		}
 	}
 	return nil
+}
+
+// UserHeader removes the keys from h that CheckHeader refuses, and returns h, or nil if no key is left. A server may
+// add such keys on the way, for example for its traces.
+func UserHeader(h nats.Header) nats.Header {
+	maps.DeleteFunc(h, func(key string, _ []string) bool { return BadKey(key) != "" })
+	if len(h) == 0 {
+		return nil
+	}
+	return h
 }
 
 // BadKey returns why a message may not have a key, or the empty string.
