@@ -69,7 +69,8 @@ type Config struct {
 
 	// Settle is how long the group must be quiet before a change of its members becomes a view,
 	// so that many joins at once become one view. [MaxSettle] bounds the wait if the group does
-	// not become quiet. For the first change after a calm, a tenth of Settle is enough. If
+	// not become quiet. For the first change after a calm, a tenth of Settle is enough, and so
+	// it is for the first view of a node's second and further groups. If
 	// nobody is gone, the group must be quiet for twice as long after 16 members have come, and
 	// for three times as long after 32. Nodes that came into the fabric in the last second may
 	// be about to join the group, so they count as having come. If there are at least 16 such

@@ -24,7 +24,8 @@
 // hurts, set [Config.Partitions]: the group then has a fixed number of partitions, each with
 // one owner, and a change moves no more of them than an even division needs
 // ([Group.Partitions]). The layout [Sticky] does the same for indices. [Config.PerZone]
-// gives each partition an owner in every zone.
+// gives each partition an owner in every zone. [Group.Request] asks the owner of a key,
+// wherever that is.
 //
 // [Group.Members] lists the members and how each stands. [Group.Changes] reports which
 // members join, leave, fail or are suspected.

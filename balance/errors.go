@@ -20,6 +20,8 @@ var (
 	ErrMismatch = errors.New("balance: the group divides its work in another way")
 	// ErrNotHeld: the member does not have the index, or no longer has it.
 	ErrNotHeld = errors.New("balance: index not held")
+	// ErrNoOwner: no member has taken a request for a key, so it was not handled.
+	ErrNoOwner = errors.New("balance: no owner has taken the request")
 	// ErrNoMember: the group has no member with that PID.
 	ErrNoMember = errors.New("balance: no such member of the group")
 	// ErrNotStrict: the group is not in a strict mode, so the call cannot give its guarantee.

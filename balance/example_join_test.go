@@ -78,3 +78,47 @@ func until(ctx context.Context, g *balance.Group, total int) {
 		}
 	}
 }
+
+// Each customer has a counter in the memory of one member. Every member finds it.
+func ExampleGroup_Request() {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	srv, err := embedded.Start(ctx, embedded.Config{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer srv.Shutdown(ctx)
+	join := func(pid fabric.PID, cfg balance.Config) (*fabric.Node, *balance.Group) {
+		node, err := fabric.Join(ctx, fabric.Config{Cluster: "shop", PID: pid, URL: srv.ClientURL()})
+		if err != nil {
+			log.Fatal(err)
+		}
+		g, err := balance.Join(ctx, node, cfg)
+		if err != nil {
+			log.Fatal(err)
+		}
+		return node, g
+	}
+
+	node, owner := join("store", balance.Config{Group: "visits", Partitions: 64})
+	defer node.Leave(ctx)
+	visits := map[string]int{}
+	go node.Handle(ctx, 1, owner.Handler(func(_ context.Context, customer string, _ *fabric.Message) ([]byte, error) {
+		visits[customer]++
+		return fmt.Appendf(nil, "visit %d of %s", visits[customer], customer), nil
+	}, nil))
+
+	front, asker := join("front", balance.Config{Group: "visits", Passive: true})
+	defer front.Leave(ctx)
+	for _, customer := range []string{"ada", "bob", "ada"} {
+		answer, err := asker.Request(ctx, customer, nil)
+		if err != nil {
+			log.Fatal(err)
+		}
+		fmt.Println(string(answer.Data))
+	}
+	// Output:
+	// visit 1 of ada
+	// visit 1 of bob
+	// visit 2 of ada
+}

@@ -107,3 +107,24 @@ func TestInflux(t *testing.T) {
 		t.Errorf("kept: %v", x.came)
 	}
 }
+
+// A process joins its further groups without a wait for more members.
+func TestManyGroupsOneAfterTheOther(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		node, err := fabric.Join(t.Context(), fabric.Config{Cluster: "c", NATS: []nats.Option{nats.InProcessServer(s.Link())}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer node.Leave(t.Context())
+		const groups = 20
+		began := time.Now()
+		for i := range groups {
+			if _, err := Join(t.Context(), node, Config{Group: fmt.Sprint("g", i)}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if took, most := time.Since(began), DefaultSettle+groups*DefaultSettle/10; took > most {
+			t.Errorf("%d groups took %v, want at most %v", groups, took, most)
+		}
+	})
+}

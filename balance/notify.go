@@ -86,6 +86,7 @@ func (g *Group) follow(c cursor) {
 		case st.ended != nil:
 			return
 		default:
+			g.requests.revoke(st, st.units()) // keys go even so if the partitions were doubled
 			g.shown.Store(st.number)
 			<-st.newer
 		}
@@ -104,6 +105,8 @@ func (g *Group) show(share Share, st *state, changed bool) {
 	if share != st.share { // share is an earlier loss; st already has a newer share
 		units = ""
 	}
+	g.requests.revoke(st, units)
+	defer g.requests.assign(st, units)
 	lost, got := g.tell(units, false)
 	if lost != "" && g.cfg.OnRevoke != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(g.ctx), g.cfg.RevokeTimeout)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"strings"
 	"testing"
 	"time"
@@ -99,13 +100,17 @@ func TestTooManyMembers(t *testing.T) {
 		a, b := join(t, s, "a"), join(t, s, "b")
 		await(t, a, "a", "b")
 		nc := s.Connect()
-		large := strings.Repeat("\x01", fabric.MaxMeta-1) // six bytes each, in JSON
-		for i := range 180 {
-			stuff(t, nc, fmt.Sprintf("x%d", i), large)
+		random := rand.New(rand.NewPCG(1, 2))
+		for i := range 400 {
+			large := make([]byte, 3*fabric.MaxMeta-1) // the most that is read; it hardly compresses
+			for j := range large {
+				large[j] = byte(' ' + random.IntN(95))
+			}
+			stuff(t, nc, fmt.Sprintf("x%d", i), string(large))
 		}
 		time.Sleep(10 * time.Second)
 		v := a.View()
-		if n := len(v.Members); n < 100 || n > 200 || v.Members[0].PID != "a" || v.Members[1].PID != "b" {
+		if n := len(v.Members); n < 200 || n > 300 || v.Members[0].PID != "a" || v.Members[1].PID != "b" {
 			t.Errorf("the view has %d members, from %s", n, v.Members[0].PID)
 		}
 		if bv := b.View(); bv.Epoch != v.Epoch || len(bv.Members) != len(v.Members) {

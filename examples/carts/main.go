@@ -19,7 +19,6 @@ import (
 	"strings"
 	"sync"
 	"syscall"
-	"time"
 
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/fabric"
@@ -75,7 +74,7 @@ func open(ctx context.Context, cfg fabric.Config) (*shop, error) {
 	if err != nil {
 		return nil, errors.Join(err, s.node.Leave(ctx))
 	}
-	go s.node.Handle(s.node.Context(), 1, s.handle)
+	go s.node.Handle(s.node.Context(), 1, s.group.Handler(s.handle, nil))
 	return s, nil
 }
 
@@ -120,46 +119,23 @@ func (s *shop) load(ctx context.Context, partitions []int) {
 	}
 }
 
-type order struct{ Customer, Item string }
-
-// handle puts something into a cart, if this process has it.
-func (s *shop) handle(_ context.Context, m *fabric.Message) ([]byte, error) {
-	var o order
-	if err := json.Unmarshal(m.Data, &o); err != nil {
-		return nil, err
-	}
+// handle puts an item into a customer's cart. The group calls it only between load and save.
+func (s *shop) handle(_ context.Context, customer string, m *fabric.Message) ([]byte, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	carts := s.carts[s.group.Partitions().Of(o.Customer)]
+	carts := s.carts[s.group.Partitions().Of(customer)]
 	if carts == nil {
-		return nil, errors.New("the cart is on its way to another process")
+		return nil, errors.New("the cart could not be read")
 	}
-	carts[o.Customer] = append(carts[o.Customer], o.Item)
-	return json.Marshal(carts[o.Customer])
+	carts[customer] = append(carts[customer], string(m.Data))
+	return json.Marshal(carts[customer])
 }
 
-// add asks the process with the customer's cart to put something into it, and returns the cart. It asks
-// again while the cart moves from one process to another.
+// add asks the process with the customer's cart to put an item into it, and returns the cart.
 func (s *shop) add(ctx context.Context, customer, item string) (cart []string, err error) {
-	data, err := json.Marshal(order{customer, item})
-	if err != nil {
-		return nil, err
+	answer, err := s.group.Request(ctx, customer, []byte(item))
+	if err == nil {
+		err = json.Unmarshal(answer.Data, &cart)
 	}
-	for {
-		if owner := s.group.Partitions().Owner(customer); owner != "" {
-			answer, err := s.node.Request(ctx, owner, data)
-			if err == nil {
-				return cart, json.Unmarshal(answer.Data, &cart)
-			}
-			_, refused := errors.AsType[*fabric.RemoteError](err)
-			if !refused && !errors.Is(err, fabric.ErrNoPeer) && !errors.Is(err, fabric.ErrUnreachable) {
-				return nil, err // the request may have been carried out
-			}
-		}
-		select {
-		case <-ctx.Done():
-			return nil, context.Cause(ctx)
-		case <-time.After(20 * time.Millisecond):
-		}
-	}
+	return cart, err
 }
