@@ -17,6 +17,7 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cmdtest"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -132,16 +133,4 @@ func TestWorkersNeverOverlap(t *testing.T) {
 	t.Logf("%d members, %d faults, %d workers started", len(members), *workerFaults, bytes.Count(starts, []byte("\n")))
 }
 
-// alive reports whether the process runs, and is not only waiting to be waited for.
-func alive(pid string) bool {
-	status, err := os.ReadFile("/proc/" + pid + "/status")
-	if os.IsNotExist(err) {
-		return exec.Command("kill", "-0", pid).Run() == nil && !exists("/proc/self/status")
-	}
-	return err == nil && !bytes.Contains(status, []byte("State:\tZ"))
-}
-
-func exists(path string) bool {
-	_, err := os.Stat(path)
-	return err == nil
-}
+var alive, exists = cmdtest.Alive, cmdtest.Exists

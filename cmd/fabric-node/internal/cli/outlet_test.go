@@ -1,0 +1,52 @@
+package cli
+
+import (
+	"bytes"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// A gate is a writer that writes nothing while it is shut.
+type gate struct {
+	open chan struct{}
+	bytes.Buffer
+}
+
+func (g *gate) Write(p []byte) (int, error) {
+	<-g.open
+	return g.Buffer.Write(p)
+}
+
+// An Outlet to stderr drops what has no room, says so, and holds up the end of the process only for a while.
+func TestOutletDrops(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := &gate{open: make(chan struct{})}
+		o := stderrOutlet(g)
+		fmt.Fprintln(o, "first")
+		synctest.Wait() // it is being written
+		line := strings.Repeat("x", 1023) + "\n"
+		for range OutletRoom/len(line) + 2 {
+			fmt.Fprint(o, line)
+		}
+		close(g.open)
+		want := "first\n" + strings.Repeat(line, OutletRoom/len(line)) + "fabric-node: 2 lines dropped: stderr was not read\n"
+		if err := o.Close(FlushTime); err != nil || g.String() != want {
+			t.Errorf("got %d bytes, %v; want %d", g.Len(), err, len(want))
+		}
+		if _, err := fmt.Fprintln(o, "late"); err != nil {
+			t.Errorf("a line after Close: %v", err)
+		}
+
+		g = &gate{open: make(chan struct{})}
+		defer close(g.open)
+		o = stderrOutlet(g)
+		fmt.Fprintln(o, "never read")
+		began := time.Now()
+		if err := o.Close(FlushTime); err == nil || time.Since(began) != FlushTime {
+			t.Errorf("Close = %v after %v, want an error after %v", err, time.Since(began), FlushTime)
+		}
+	})
+}

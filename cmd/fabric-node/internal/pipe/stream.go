@@ -1,0 +1,122 @@
+package pipe
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/events"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/process"
+	"github.com/natsfabric/natsfabric/consume"
+)
+
+// consumeConfig returns what a line asks of package consume.
+func (p *piper) consumeConfig(o *order) (cfg consume.Config, err error) {
+	cfg = consume.Config{
+		Stream: o.Stream, Group: cmp.Or(o.Group, o.Stream), KeyToken: o.KeyToken, Workers: p.atOnce,
+		Attempts: o.Attempts, DeadLetter: o.DeadLetter, Logger: p.app.Log,
+	}
+	if o.Workers != nil {
+		if cfg.Workers = *o.Workers; cfg.Workers < 1 {
+			return cfg, exit.Usagef("\"workers\": %d: it must be at least 1", cfg.Workers)
+		}
+	}
+	if o.KeyToken < 0 || o.Attempts < 0 {
+		return cfg, exit.Usagef("\"key_token\": %d, \"attempts\": %d: neither can be negative", o.KeyToken, o.Attempts)
+	}
+	if cfg.Start, err = consume.ParseStart(cmp.Or(o.From, "start")); err != nil {
+		return cfg, exit.Usagef("\"from\": %w", err)
+	}
+	return cfg, nil
+}
+
+// consume makes the program a member of a group that handles a stream, until the program leaves it.
+func (p *piper) consume(o *order) {
+	cfg, err := p.consumeConfig(o)
+	if err != nil {
+		p.conclude(o, Result{}, err)
+		return
+	}
+	p.later(o.role().lane(), o, p.app.Opts.Timeout+3*p.app.Opts.TTL, func(ctx context.Context) (Result, error) {
+		return Result{}, p.act(ctx, o.role(), func(work context.Context, t *part) error {
+			t.stream = cfg.Stream
+			c, err := consume.Join(ctx, p.node, cfg)
+			if errors.Is(err, consume.ErrNoStream) {
+				return &exit.Error{Code: exit.NotFound, Err: err, Hint: "see: nats stream ls"}
+			}
+			if err != nil {
+				return err
+			}
+			close(t.begun)
+			return c.Handle(work, func(ctx context.Context, m *consume.Message) error { return p.handle(ctx, t, m) })
+		})
+	})
+}
+
+// handle passes a message of a stream on to the program, and returns the program's answer. Nobody else gets the
+// message's key before handle has returned. So it waits for the answer even if ctx ends.
+func (p *piper) handle(ctx context.Context, t *part, m *consume.Message) error {
+	d := &debt{answer: opDone, settled: make(chan struct{})}
+	hold := p.hold()
+	p.record(func(l *ledger) {
+		if !t.resigned && hold != nil && hold.Left() > 0 && ctx.Err() == nil {
+			l.lend(t.role, d, hold)
+		}
+	})
+	if d.re != 0 {
+		p.emit(StreamEvent{
+			Type: "message", Re: d.re, Stream: t.stream, Group: t.name, Subject: m.Subject, Key: m.Key, Sequence: m.Sequence,
+			Time: m.Time.UTC(), Attempt: m.Attempt, Token: m.Token, Header: m.Header, Payload: events.NewPayload(m.Data),
+		})
+		p.awaitDone(ctx, t, d)
+		if d.done {
+			return d.failure
+		}
+	}
+	// The program has ended or left, or the lease is lost. That is no failure of the message, and ctx ends soon.
+	<-ctx.Done()
+	return context.Cause(ctx)
+}
+
+// awaitDone returns when d is settled. If the program should give the message up before, awaitDone tells it so.
+func (p *piper) awaitDone(ctx context.Context, t *part, d *debt) {
+	select {
+	case <-d.settled:
+		return
+	case <-ctx.Done():
+	}
+	ev := CancelEvent{Type: "cancel", Re: d.re, Reason: "leaving"}
+	if errors.Is(context.Cause(ctx), consume.ErrLost) {
+		p.mu.Lock()
+		left, _ := p.book.left(t.role)
+		p.mu.Unlock()
+		ev.Reason, ev.WithinMS = "lost", new(max(left-process.KillTime, 0).Milliseconds())
+	}
+	p.emit(ev)
+	defer time.AfterFunc(process.FirstReminder, func() {
+		p.app.Log.Warn("waiting for the program to answer a message with done", "stream", t.stream, "re", d.re)
+	}).Stop()
+	<-d.settled
+}
+
+// done handles the program's verdict on a message of a stream, or on a durable message.
+func (p *piper) done(o *order) {
+	d, err := p.owed(o)
+	if err != nil || d.message != nil {
+		p.reply(o)
+		return
+	}
+	// This happens before the next line is read, because the program may end right after this one.
+	p.record(func(l *ledger) {
+		if l.owed[o.Re] != d {
+			return
+		}
+		if d.done = true; o.Error != "" {
+			d.failure = errors.New(o.Error)
+		}
+		l.settle(o.Re)
+	})
+	p.conclude(o, Result{}, nil)
+}

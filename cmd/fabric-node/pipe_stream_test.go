@@ -1,0 +1,149 @@
+//go:build unix
+
+package main
+
+import (
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// ordersAt makes the stream ORDERS, with a message for each "CUSTOMER DATA".
+func ordersAt(t *testing.T, s *natstest.Server, orders ...string) jetstream.JetStream {
+	t.Helper()
+	js, err := jetstream.New(s.Connect())
+	if err == nil {
+		_, err = js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}})
+	}
+	for _, order := range orders {
+		if customer, data, _ := strings.Cut(order, " "); err == nil {
+			_, err = js.Publish(t.Context(), "orders."+customer+".new", []byte(data))
+		}
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return js
+}
+
+// A program gets the messages of a key one after the other, and again if they fail. While it has one, nobody else gets
+// the key, even after a signal.
+func TestPipeConsumes(t *testing.T) {
+	t.Parallel()
+	s := natstest.Start(t)
+	ordersAt(t, s, "ada apple", "ada bad", "ada plum", "ada fig")
+	a := startPipe(t, s.URL(), "-i", "a", "--ttl", "1m")
+	for line, code := range map[string]int{
+		`"stream":"NONE","key_token":2`:                  exit.NotFound,
+		`"stream":"ORDERS"`:                              exit.Usage,
+		`"stream":"ORDERS","key_token":-1`:               exit.Usage,
+		`"stream":"ORDERS","key_token":2,"workers":0`:    exit.Usage,
+		`"stream":"ORDERS","key_token":2,"from":"later"`: exit.Usage,
+		`"stream":"ORDERS","key_token":2,"group":"a b"`:  exit.Usage,
+	} {
+		a.says(`{"op":"consume",%s}`, line)
+		if got, _ := a.gets(fields{"type": "result"})["error"].(map[string]any); !has(got, fields{"code": code}) {
+			t.Errorf("%s fails with %v, want code %d", line, got, code)
+		}
+	}
+	const join = `{"op":"consume","id":1,"stream":"ORDERS","key_token":2,"group":"bills","attempts":2}`
+	a.says(join)
+	a.gets(fields{"type": "result", "id": 1, "error": nil})
+	first := a.gets(fields{"type": "message"})
+	want := fields{"stream": "ORDERS", "group": "bills", "subject": "orders.ada.new", "key": "ada", "seq": 1, "attempt": 1, "data": "apple"}
+	if !has(first, want) {
+		t.Errorf("got %v, want %v", first, want)
+	}
+	a.says(`{"op":"done","re":%v}`, first["re"])
+	for attempt := 1; attempt <= 2; attempt++ {
+		a.says(`{"op":"done","re":%d,"error":"no"}`, a.re(fields{"type": "message", "data": "bad", "attempt": attempt}))
+	}
+	plum := a.re(fields{"type": "message", "data": "plum"})
+
+	b := startPipe(t, s.URL(), "-i", "b", "--ttl", "1m")
+	b.says(join)
+	a.cmd.Process.Signal(syscall.SIGTERM)
+	a.gets(fields{"type": "cancel", "re": plum, "reason": "leaving"})
+	b.silent(time.Second, "message")
+	a.says(`{"op":"done","re":%d}`, plum)
+	a.gets(fields{"type": "left"})
+	next := b.gets(fields{"type": "message"})
+	if !has(next, fields{"data": "fig"}) || next["token"].(float64) <= first["token"].(float64) {
+		t.Errorf("after %v the next process gets %v, want fig with a higher token", first, next)
+	}
+	b.says(`{"op":"leave","id":2,"stream":"ORDERS","group":"bills"}`)
+	b.gets(fields{"type": "result", "id": 2, "error": nil})
+	b.says(strings.Replace(join, `"id":1,`, "", 1))
+	b.gets(fields{"type": "message", "data": "fig"}) // it was not done
+}
+
+// A program that still has a message when the lease runs out is killed.
+func TestPipeConsumerLosesLease(t *testing.T) {
+	natstest.Slow(t)
+	t.Parallel()
+	s := natstest.Start(t)
+	ordersAt(t, s, "ada apple")
+	cmd, said := pipeWith(t, s, "--ttl", "6s", "--", "sh", "-c", `echo '{"op":"consume","stream":"ORDERS","key_token":2}'; cat >&2`)
+	awaitText(t, said, `"data":"apple"`)
+	s.Stop()
+	cmd.Wait()
+	if code := cmd.ProcessState.ExitCode(); code != exit.Lost || !strings.Contains(said.String(), `"reason":"lost","within_ms":`) {
+		t.Errorf("the exit code is %d, want %d after a cancel:\n%s", code, exit.Lost, said)
+	}
+}
+
+// The consumers of examples/pipe handle each customer's orders in order, and go on after one that they cannot read.
+func TestPipeConsumerExamples(t *testing.T) {
+	t.Parallel()
+	for tool, file := range map[string]string{"python3": "consumer.py", "node": "consumer.js"} {
+		t.Run(tool, func(t *testing.T) {
+			t.Parallel()
+			if _, err := exec.LookPath(tool); err != nil {
+				t.Skipf("%s is not installed: %v", tool, err)
+			}
+			s := natstest.Start(t)
+			ordersAt(t, s, `ada {"item":"1"}`, `bob {"item":"pear"}`, "ada no JSON", `ada {"item":"2"}`)
+			cmd, said := pipeWith(t, s, "--ttl", "1m", "--grace", "15s", "--", tool, filepath.Join("..", "..", "examples", "pipe", file))
+			awaitText(t, said, "billed bob pear")
+			awaitText(t, said, "billed ada 2")
+			cmd.Process.Signal(syscall.SIGTERM)
+			err := cmd.Wait()
+			if before, _, _ := strings.Cut(said.String(), "billed ada 2"); err != nil || strings.Count(before, "billed ada 1") != 1 {
+				t.Errorf("it ends with %v, and has said:\n%s", err, said)
+			}
+		})
+	}
+}
+
+// pipeWith starts fabric-node pipe, and returns its stderr.
+func pipeWith(t *testing.T, s *natstest.Server, args ...string) (*exec.Cmd, *output) {
+	t.Helper()
+	cmd, said := exec.Command("fabric-node", append([]string{"pipe", "-s", s.URL(), "-k", "shop"}, args...)...), &output{}
+	cmd.Stderr = said
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		cmd.Process.Kill()
+		cmd.Wait()
+	})
+	return cmd, said
+}
+
+func awaitText(t *testing.T, said fmt.Stringer, text string) {
+	t.Helper()
+	for limit := time.Now().Add(patience); !strings.Contains(said.String(), text); time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(limit) {
+			t.Fatalf("%q is not in:\n%s", text, said)
+		}
+	}
+}
