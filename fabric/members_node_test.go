@@ -39,7 +39,7 @@ func crash(n *fabric.Node, l *natstest.Link) {
 // write stores what a person, or another program, might.
 func write(t *testing.T, nc *nats.Conn, key, value string) {
 	t.Helper()
-	if _, err := nc.Request("$KV.fab_c_production."+key, []byte(value), time.Second); err != nil {
+	if _, err := nc.RequestMsg(&nats.Msg{Subject: "$KV.fab_c_production." + key, Data: []byte(value), Header: nats.Header{"Fab-Guard": {"0"}}}, time.Second); err != nil {
 		t.Fatal(err)
 	}
 }

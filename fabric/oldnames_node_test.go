@@ -43,6 +43,7 @@ func TestOldNamesAreNotRead(t *testing.T) {
 			name, end := fmt.Sprint("job-", i+3), ends[i%2]
 			m := nats.NewMsg(subject + name)
 			m.Data = []byte(strings.ReplaceAll(string(end.Data), fmt.Sprint("job-", i%2), name))
+			m.Header.Set("Fab-Guard", "0")
 			m.Header.Set("Nats-TTL", end.Header.Get("Nats-TTL"))
 			if _, err := js.PublishMsg(t.Context(), m); err != nil {
 				t.Fatal(err)
