@@ -38,9 +38,8 @@ type Config struct {
 	// [DefaultWorkers].
 	Workers int
 
-	// Attempts is how often the handler may fail for a message before the message is skipped and passed to
-	// OnSkip. Until then the messages behind it wait, and with them some messages of other keys. Default 0:
-	// no message is skipped.
+	// Attempts is how often the handler may fail for a message, or its process crash, before the message is
+	// skipped. Until then the later messages of its key wait. Default 0: no message is skipped.
 	Attempts int
 
 	// OnSkip is called with each skipped message and the last error, before the messages behind it are
@@ -119,6 +118,9 @@ func (c Config) complete() (Config, error) {
 	}
 	if c.Start.New && !c.Start.At.IsZero() {
 		return c, &ConfigError{"Start", "it has both New and At"}
+	}
+	if time.Until(c.Start.At) > time.Minute {
+		return c, &ConfigError{"Start", "its time has not come yet"}
 	}
 	if c.DeadLetter == c.Stream {
 		return c, &ConfigError{"DeadLetter", "it is the stream that the group reads: name another one"}

@@ -182,7 +182,7 @@ func TestConsume(t *testing.T) {
 		b.publish(200, 30)
 		b.await(400)
 		for _, key := range []string{"", "a", "12", "Größe", "orders.5.new"} {
-			if got, want := partOf(key), c.group.Partitions().Of(key); got != want {
+			if got, want := partOf(key, manyPartitions), c.group.Partitions().Of(key); got != want {
 				t.Errorf("partOf(%q) = %d, want %d as in package balance", key, got, want)
 			}
 		}

@@ -23,6 +23,16 @@ var (
 	// ErrLost is the cause when a handler's context ends because this member has not renewed its lease in
 	// time. Another member may have the partition.
 	ErrLost = errors.New("consume: partition lost")
+	// ErrCrashed is why a message is skipped that has ended the processes which handled it. A handler that lets another
+	// process do the work returns it, wrapped or not, if that process has died. This counts as a crash: the message is not
+	// skipped unless it ran alone.
+	ErrCrashed = errors.New("consume: the process ended while it handled the message")
+	// ErrSkipped is why a message is skipped after [SkipMessage], and the cause when its handler's context ends.
+	ErrSkipped = errors.New("consume: skipped on request")
+	// ErrNoMessage: there is no such message to skip or to retry.
+	ErrNoMessage = errors.New("consume: no such message")
+	// ErrPending: the request to skip or to retry a message is stored, and no member has done it yet.
+	ErrPending = errors.New("consume: the request waits for the group")
 	// ErrHandled: Handle was called before.
 	ErrHandled = errors.New("consume: Handle can be called once")
 )

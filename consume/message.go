@@ -19,8 +19,8 @@ type Message struct {
 	Sequence uint64      // the message's number in the stream
 	Time     time.Time   // when the stream stored it
 
-	// Attempt is 1 at first. It grows by one each time that the handler of this member fails for the
-	// message.
+	// Attempt is 1 at first. It grows by one each time that a handler fails for the message, and when a
+	// process is known to have crashed with it, whichever member that was.
 	Attempt int
 	// Token grows with each member that gets the key. Pass it to the system that the handler writes to, and
 	// let that system refuse lower tokens: see docs/FENCING.md.
@@ -58,11 +58,11 @@ func keyOf(subject string, n int) string {
 // partOf returns the partition of a key. It equals [balance.Partitions.Of] for a group with that many
 // partitions. It does not ask the group: if somebody gives the group more partitions, the members end, and
 // until then none of them may use other partitions than the others.
-func partOf(key string) int {
+func partOf(key string, partitions int) int {
 	const offset, prime = 14695981039346656037, 1099511628211 // FNV-1a
 	h := uint64(offset)
 	for i := range len(key) {
 		h = (h ^ uint64(key[i])) * prime
 	}
-	return int(h % partitions)
+	return int(h % uint64(partitions))
 }

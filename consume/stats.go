@@ -4,7 +4,7 @@ package consume
 type Stats struct {
 	Handled  uint64 // messages that are done: the handler returned nil, or they were skipped
 	Failures uint64 // errors that handlers returned
-	Skipped  uint64 // messages that were given up after Config.Attempts
+	Skipped  uint64 // messages that were given up
 	// Lost counts sequences that were missing from the stream when this member came to them. The stream's
 	// limits or a person had deleted them, or newer messages had replaced them.
 	Lost uint64

@@ -1,0 +1,114 @@
+package consume
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/pause"
+)
+
+// maxRequests is how many requests may wait in a group.
+const maxRequests = 100
+
+// A request asks the owner of a key to skip a message, or to try it. The owner removes the request.
+type request struct {
+	Seq   uint64    `json:"seq"`
+	Key   string    `json:"key"`
+	Time  time.Time `json:"time"` // of the message: another one can get its sequence
+	Retry bool      `json:"retry,omitempty"`
+}
+
+func requestsKey(group string) string { return lease.KeyValue(group, "requests") }
+
+// SkipMessage lets a group give up the message with a sequence, as if it had used up Config.Attempts. If its handler runs, the
+// handler's context ends with [ErrSkipped]. SkipMessage returns when the group has gone past the message. If ctx ends
+// first, the error wraps [ErrPending], and the request stays until the group comes to the message.
+//
+// node may be passive. Only the fields Group and JetStream of cfg are used. The error wraps [ErrNoMessage] if the stream
+// does not have the message, or if the group is past it already.
+func SkipMessage(ctx context.Context, node *fabric.Node, cfg Config, seq uint64) error {
+	if err := ask(ctx, node, cfg, request{Seq: seq}); err != nil {
+		return fmt.Errorf("consume: skip %d in %s: %w", seq, cfg.Group, err)
+	}
+	return nil
+}
+
+// RetryMessage lets a group try the message with a sequence. If the message is stuck, its next attempt begins at once. If the
+// group is past the message, it gets one more attempt, between the later messages of its key: so it is out of order. If
+// that attempt fails, the message is skipped again. RetryMessage returns when the owner of the key has taken the request.
+// The rest is as for [SkipMessage].
+func RetryMessage(ctx context.Context, node *fabric.Node, cfg Config, seq uint64) error {
+	if err := ask(ctx, node, cfg, request{Seq: seq, Retry: true}); err != nil {
+		return fmt.Errorf("consume: retry %d in %s: %w", seq, cfg.Group, err)
+	}
+	return nil
+}
+
+// ask stores a request, and waits until it is gone.
+func ask(ctx context.Context, node *fabric.Node, cfg Config, r request) error {
+	p, done, err := readProgress(ctx, node, cfg)
+	if err != nil {
+		return err
+	}
+	defer done()
+	var m *Message
+	if r.Seq > 0 {
+		m, err = p.message(ctx, r.Seq, p.keyToken)
+	}
+	switch {
+	case err != nil:
+		return err
+	case m == nil:
+		return fmt.Errorf("%w: stream %s does not have it", ErrNoMessage, p.name)
+	case !r.Retry && p.cursors[partOf(m.Key, len(p.cursors))].covers(m.Key, r.Seq):
+		return fmt.Errorf("%w: the group is past it", ErrNoMessage)
+	}
+	r.Key, r.Time = m.Key, m.Time.UTC()
+	b := inside.Host(node).Session.Bucket()
+	err = editRequests(ctx, b, cfg.Group, func(list []request) ([]request, error) {
+		if list = slices.DeleteFunc(list, func(o request) bool { return o.Seq == r.Seq }); len(list) >= maxRequests {
+			return nil, fmt.Errorf("%d requests wait already: start a member of the group", len(list))
+		}
+		return append(list, r), nil
+	})
+	for waits := true; err == nil && waits; {
+		pause.For(ctx, lookEvery)
+		err = editRequests(ctx, b, cfg.Group, func(list []request) ([]request, error) {
+			waits = slices.Contains(list, r)
+			return list, nil
+		})
+		if err != nil && ctx.Err() != nil {
+			return fmt.Errorf("%w: %w", ErrPending, context.Cause(ctx))
+		}
+	}
+	return err
+}
+
+// remove removes a request, and reports whether it was still there.
+func (r request) remove(ctx context.Context, b *kv.Bucket, group string) (removed bool, err error) {
+	err = editRequests(ctx, b, group, func(list []request) ([]request, error) {
+		removed = removed || slices.Contains(list, r)
+		return slices.DeleteFunc(list, func(o request) bool { return o == r }), nil
+	})
+	return removed && err == nil, err
+}
+
+// editRequests replaces the requests of a group by what f makes of them.
+func editRequests(ctx context.Context, b *kv.Bucket, group string, f func([]request) ([]request, error)) error {
+	return update(ctx, b, requestsKey(group), 0, func(old []byte) ([]byte, error) {
+		var list []request
+		_ = json.Unmarshal(old, &list) // without a record there are none
+		list, err := f(list)
+		if err != nil || len(list) == 0 {
+			return nil, err
+		}
+		return json.Marshal(list)
+	})
+}

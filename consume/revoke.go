@@ -1,0 +1,248 @@
+package consume
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/natsfabric/natsfabric/balance"
+)
+
+// slack is how far the stored cursor of a partition without messages may be behind. After a crash the
+// next owner reads that many messages in vain.
+const slack = 1000
+
+// revoke is the group's OnRevoke. It stops the handlers of the partitions, and stores their progress.
+func (c *Consumer) revoke(ctx context.Context, parts []int) {
+	parts = slices.DeleteFunc(slices.Clone(parts), func(part int) bool { return part >= len(c.lanes.all) }) // see assign
+	var going []*lane
+	var lent []*strand
+	stop := func(running, lend bool) {
+		list := c.quit(parts, running)
+		c.await(func() bool {
+			if lend {
+				lent = append(lent, c.lend()...)
+			}
+			return !slices.ContainsFunc(list, func(l *lane) bool { return l.running > 0 })
+		})
+		going = append(going, list...)
+	}
+	lend := c.mayLend()
+	if !lend {
+		c.linger(parts)
+		stop(true, false) // the other partitions go on meanwhile
+	}
+	stop(false, lend)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), balance.DefaultRevokeTimeout) // ctx may have ended
+	defer cancel()
+	// The next owner of a lost partition repeats the messages whose progress was not stored.
+	if err := c.store(ctx, slices.DeleteFunc(slices.Clone(going), c.lost)); err != nil {
+		c.cfg.Logger.Warn("progress not stored: the next owners handle some messages again", "stream", c.cfg.Stream, "err", err)
+		c.await(func() bool { // they do not know of the loans
+			return !slices.ContainsFunc(lent, func(s *strand) bool { return s.cancel != nil })
+		})
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, l := range going {
+		l.ended = true
+		c.discard(l) // it was not possible to store these
+	}
+}
+
+// linger waits for the handlers that run in partitions which cannot move before these have returned. The other keys go on.
+// For a member of release 0.2.0, it also waits a moment for keys that are behind the others.
+func (c *Consumer) linger(parts []int) {
+	c.adapt()
+	var list []*strand
+	c.mu.Lock()
+	for s := range c.busy {
+		if s.last = s.last || slices.Contains(parts, s.l.part); s.last {
+			list = append(list, s)
+		}
+	}
+	c.mu.Unlock()
+	began := time.Now()
+	c.await(func() bool {
+		if c.lanes.most == 1 && c.ctx.Err() == nil && time.Since(began) < askFor && slices.ContainsFunc(parts, c.hasHole) {
+			return false
+		}
+		return !slices.ContainsFunc(list, func(s *strand) bool { return s.last })
+	})
+}
+
+// hasHole reports whether a partition has a key that is behind the others, and is catching up. The caller holds c.mu.
+func (c *Consumer) hasHole(part int) bool {
+	l := c.lanes.all[part]
+	return l != nil && !c.lost(l) && slices.ContainsFunc(l.open(l.top), func(s *strand) bool {
+		return s.first() < l.top && s.tries == 0 && !s.resting
+	})
+}
+
+// await waits until done, which is called with c.mu held, returns true. Meanwhile it ends the contexts of handlers if the
+// lease is lost.
+func (c *Consumer) await(done func() bool) {
+	for wait := time.Millisecond; ; wait = min(2*wait, slowAfter/10) {
+		c.mu.Lock()
+		ok := done()
+		c.mu.Unlock()
+		if ok {
+			return
+		}
+		c.look()
+		<-time.After(wait)
+	}
+}
+
+// windDown prevents that more handlers begin. It waits for those that run, unless their partitions can move without them.
+func (c *Consumer) windDown(ctx context.Context) {
+	began, told := time.Now(), false
+	c.await(func() bool {
+		c.lanes.workers = 0
+		others := len(c.group.Members()) > 1
+		if others && !told && !c.mayLend() && time.Since(began) > time.Second {
+			told = true
+			c.cfg.Logger.Warn("all keys of this member wait for a slow handler; they move without it "+raiseHint, "stream", c.cfg.Stream)
+		}
+		return c.lanes.running == 0 || others && c.mayLend()
+	})
+	c.mu.Lock()
+	has := slices.ContainsFunc(c.lanes.all, func(l *lane) bool { return l != nil })
+	c.mu.Unlock()
+	if has {
+		ctx, cancel := context.WithTimeout(ctx, heartbeat)
+		defer cancel()
+		c.report(ctx)
+	}
+}
+
+// quit removes the lanes of partitions, and returns them. running: only those that a worker has.
+func (c *Consumer) quit(parts []int, running bool) (going []*lane) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, part := range parts {
+		l, o := c.lanes.all[part], c.loading[part]
+		if o != nil {
+			l = o.former
+		}
+		if running && (l == nil || l.running == 0) {
+			continue
+		}
+		c.drop(part)
+		delete(c.loading, part)
+		if l != nil {
+			going = append(going, l)
+		}
+	}
+	c.place()
+	return going
+}
+
+// store stores the outputs and the progress of lanes that were given up.
+func (c *Consumer) store(ctx context.Context, list []*lane) error {
+	return errors.Join(c.commitAll(ctx, list), c.save(ctx, list))
+}
+
+// checkpoint stores one batch of outputs and the progress of lanes that go on.
+func (c *Consumer) checkpoint(ctx context.Context, list []*lane) error {
+	if c.output != nil {
+		if _, err := c.commit(ctx, list); err != nil {
+			return err
+		}
+	}
+	return c.save(ctx, list)
+}
+
+// save stores the cursors of lanes, and returns one of the errors.
+func (c *Consumer) save(ctx context.Context, list []*lane) (failed error) {
+	var once sync.Once
+	each(list, func(l *lane) {
+		if err := c.saveLane(ctx, l); err != nil {
+			once.Do(func() { failed = err })
+		}
+	})
+	return failed
+}
+
+// saveLane stores the cursor of a lane. It is no error if the partition belongs to another member.
+func (c *Consumer) saveLane(ctx context.Context, l *lane) error {
+	l.ink <- struct{}{} // an older cursor must not be stored after a newer one
+	defer func() { <-l.ink }()
+	c.mu.Lock()
+	r := c.progress(l)
+	done := l.written != nil && r.same(*l.written) || l.replaced || l.ended || !r.Created.Equal(c.created)
+	l.touched = len(l.results) > 0 || l.running > 0
+	c.mu.Unlock()
+	if done {
+		return nil
+	}
+	err := c.write(ctx, l.part, r)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if err == nil {
+		l.saved, l.written = r.upto(), &r
+		return nil
+	}
+	if l.written, l.touched = nil, true; errors.Is(err, balance.ErrNotHeld) {
+		return nil
+	}
+	return err
+}
+
+// housekeep stores cursors and reports, and ends the contexts of handlers whose partition is lost. It returns when the
+// consumer ends.
+func (c *Consumer) housekeep() {
+	c.wg.Go(func() { c.every(lookEvery, c.look) })
+	c.wg.Go(func() {
+		c.every(reportEvery, func() {
+			c.adapt()
+			c.report(c.ctx)
+		})
+	})
+	c.every(c.cfg.SaveEvery, func() {
+		c.mu.Lock()
+		list := c.lanes.unsaved(slack)
+		c.mu.Unlock()
+		if err := c.checkpoint(c.ctx, list); err != nil {
+			c.warn("progress not stored", err)
+		}
+	})
+}
+
+// every calls f again and again, until the consumer ends.
+func (c *Consumer) every(d time.Duration, f func()) {
+	tick := time.NewTicker(d)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+			f()
+		case <-c.ctx.Done():
+			return
+		}
+	}
+}
+
+// look ends the contexts of handlers if another member may soon have their keys.
+func (c *Consumer) look() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for s := range c.busy {
+		lost := false
+		if s.lent != nil {
+			lost = c.node.LeaseLeft() < c.node.Lease()/5 || c.node.Incarnation() != s.loan.Inc
+		} else if c.lost(s.l) {
+			lost, s.l.lost = true, true
+		}
+		if lost && s.cancel != nil {
+			s.cancel(ErrLost)
+		}
+	}
+}
+
+func (c *Consumer) lost(l *lane) bool {
+	_, err := c.group.Token(l.part)
+	return errors.Is(err, balance.ErrNotHeld)
+}

@@ -1,0 +1,122 @@
+package consume
+
+import (
+	"context"
+
+	"github.com/natsfabric/natsfabric/internal/pause"
+)
+
+const (
+	// maxScan is how many messages one scan looks at. Then the key that has waited longest begins the next one.
+	maxScan = 50_000
+	// If a message of a key had to be read by its sequence, and has at most small bytes, the next few are read together.
+	small     = 16 << 10
+	readAhead = 32
+)
+
+// fetch reads the message of a job from the stream. It returns nil if the stream does not have it.
+func (c *Consumer) fetch(j job) (*Message, error) {
+	m, err := c.in.message(c.ctx, j.seq, c.cfg.KeyToken)
+	if err != nil || m != nil && m.Key != j.s.key {
+		return nil, err
+	}
+	var next []uint64
+	c.mu.Lock()
+	if m == nil {
+		c.lanes.lost++
+	} else if j.s.tries < rereadAfter {
+		c.lanes.fill(j.s, m)
+	}
+	if m != nil && j.s.tries == 0 && !j.again && m.size() <= small && c.lanes.fits(readAhead*m.size()) {
+		for _, e := range j.s.queue[1:min(len(j.s.queue), readAhead)] {
+			if e.m == nil {
+				next = append(next, e.seq)
+			}
+		}
+	}
+	stuck := j.s.tries > 0
+	c.mu.Unlock()
+	if m == nil && stuck {
+		c.cfg.Logger.Warn("message was deleted: its key goes on", "stream", c.cfg.Stream, "seq", j.seq, "key", j.s.key)
+	}
+	each(next, func(seq uint64) {
+		if m, _ := c.in.message(c.ctx, seq, c.cfg.KeyToken); m != nil && m.Key == j.s.key { // otherwise its own job finds out why
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.lanes.fill(j.s, m)
+		}
+	})
+	return m, nil
+}
+
+// A search is what a scan looks for and has found, for one key.
+type search struct {
+	gap
+	seqs []uint64
+	full bool // seqs has as many as the strand may keep
+}
+
+// scan finds the sequences of messages that strands have left in the stream, until the consumer ends. To ask the server for
+// the next message of a key takes long in a stream with many subjects. So one consumer reads the subjects for all keys.
+func (c *Consumer) scan() {
+	for {
+		select {
+		case <-c.blind:
+		case <-c.ctx.Done():
+			return
+		}
+		c.mu.Lock()
+		list, most, searches := c.lanes.sought(), c.lanes.known(), map[string]*search{}
+		for _, s := range list {
+			searches[s.key] = &search{gap: s.gap}
+		}
+		c.mu.Unlock()
+		if len(list) == 0 {
+			continue
+		}
+		lead := searches[list[0].key]
+		to, err := c.search(c.ctx, lead, searches, max(minKnown, min(most, maxScan/len(list))))
+		if err != nil {
+			c.warn("messages not found: trying again", err)
+			pause.For(c.ctx, loadAgain)
+		}
+		c.mu.Lock()
+		for _, s := range append(list[1:], list[0]) { // the first one waits longest now
+			f, end := searches[s.key], to
+			if f.full {
+				end = f.seqs[len(f.seqs)-1]
+			}
+			c.lanes.found(s, lead.after, end, f.seqs)
+		}
+		c.hire()
+		c.place()
+		c.mu.Unlock()
+	}
+}
+
+// search reads the gap of lead, and gives each search at most most messages. It returns how far it has come.
+func (c *Consumer) search(ctx context.Context, lead *search, searches map[string]*search, most int) (to uint64, err error) {
+	to, n, ended := lead.after, 0, true
+	err = c.in.headers(ctx, lead.after, c.cfg.KeyToken, false, func(m *Message, _ uint64) bool {
+		if f := searches[m.Key]; f != nil && !f.full && f.after < m.Sequence && m.Sequence <= f.upto {
+			f.seqs = append(f.seqs, m.Sequence)
+			f.full = len(f.seqs) == most
+		}
+		to, n = m.Sequence, n+1
+		ended = to < lead.upto && n < maxScan && !lead.full
+		return ended
+	})
+	if err != nil || !ended {
+		return to, err
+	}
+	// The consumer has no more messages. They were deleted, or its server is behind the leader.
+	next, err := c.in.get(ctx, map[string]any{"seq": to + 1, "next_by_subj": ">"})
+	switch {
+	case err != nil:
+		return to, err
+	case next.Seq > 0:
+		pause.For(ctx, firstWait)
+		return next.Seq - 1, nil
+	}
+	return max(to, lead.upto), nil
+}

@@ -1,0 +1,168 @@
+package consume
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/roster"
+)
+
+// A group has one of these numbers of partitions for good: if it doubled them, the new ones would begin while other members
+// still handle messages of the same keys. Release 0.2.0 knows only manyPartitions.
+const (
+	manyPartitions = 1024
+	fewPartitions  = 64
+)
+
+// levelOpen is the level from which all members know open keys, loans and fewPartitions.
+const levelOpen = 3
+
+// raiseHint says how a fabric gets there.
+const raiseHint = "when no process of release 0.2.0 is left: fabric-node repair --level 3"
+
+// A start is the record that the first member of a group writes.
+type start struct {
+	Partitions int `json:"partitions"`
+	// A partition without a cursor begins after Seq, in the stream that was created then.
+	Created time.Time `json:"created"`
+	Seq     uint64    `json:"seq,omitempty"`
+}
+
+func (c *Consumer) level() int { return c.bucket.Level() }
+
+// found returns the start of the group, and writes it if there is none.
+func (c *Consumer) found(ctx context.Context, info *jetstream.StreamInfo) (s start, err error) {
+	key := lease.KeyValue(c.cfg.Group, "start")
+	err = update(ctx, c.bucket, key, 0, func(old []byte) ([]byte, error) {
+		if old != nil {
+			if json.Unmarshal(old, &s) != nil || s.Partitions != manyPartitions && s.Partitions != fewPartitions {
+				return nil, fmt.Errorf("%w: record %s is not its start", ErrMismatch, key)
+			}
+			return old, nil
+		}
+		if s, err = c.propose(ctx, info); err != nil {
+			return nil, err
+		}
+		return json.Marshal(s)
+	})
+	return s, err
+}
+
+// propose returns the start for a group that has none. The group may be from release 0.2.0, or have outlived the bucket.
+func (c *Consumer) propose(ctx context.Context, info *jetstream.StreamInfo) (start, error) {
+	s := start{Partitions: manyPartitions, Created: info.Created}
+	if r, ok, err := c.anyCursor(ctx); err != nil || ok {
+		if r.Partitions == fewPartitions {
+			s.Partitions = fewPartitions
+		}
+		return s, err
+	}
+	e, err := c.bucket.Get(ctx, lease.KeyView(lease.RosterGroup(c.cfg.Group)))
+	if err != nil {
+		return s, err
+	}
+	units := 0
+	if v, err := roster.ParseView(e); err == nil && e.Value != nil {
+		units = v.Units
+	}
+	if units == fewPartitions || units == 0 && c.level() >= levelOpen {
+		s.Partitions = fewPartitions
+	}
+	if c.cfg.Start != (Start{}) {
+		s.Seq = info.State.LastSeq
+	}
+	if at := c.cfg.Start.At; !at.IsZero() {
+		m, err := c.in.get(ctx, map[string]any{"start_time": at})
+		if m.Seq > 0 {
+			s.Seq = m.Seq - 1
+		}
+		return s, err
+	}
+	return s, nil
+}
+
+// anyCursor returns one record of the group's progress, if there is any.
+func (c *Consumer) anyCursor(ctx context.Context) (r cursor, ok bool, err error) {
+	if c.output != nil {
+		m, err := c.out.get(ctx, map[string]any{"last_by_subj": c.cfg.Output.Progress + ".*"})
+		if r, ok = parseCursor(m.Data); ok || err != nil {
+			return r, ok, err
+		}
+	}
+	keys, err := c.bucket.Keys(ctx, lease.KeyValue(c.cfg.Group, "*"))
+	for _, key := range keys {
+		if strings.HasPrefix(key, lease.KeyValue(c.cfg.Group, "cursor-")) {
+			e, err := c.bucket.Get(ctx, key)
+			if r, ok = parseCursor(e.Value); ok || err != nil {
+				return r, ok, err
+			}
+		}
+	}
+	return r, false, err
+}
+
+// update replaces a record by what f makes of it, until no other write comes between. nil is no record. If f returns what
+// is there, nothing is written.
+func update(ctx context.Context, b *kv.Bucket, key string, ttl time.Duration, f func(old []byte) ([]byte, error)) error {
+	for n := 0; ; n++ {
+		e, err := b.Get(ctx, key)
+		if err != nil {
+			return err
+		}
+		value, err := f(e.Value)
+		if err != nil || slices.Equal(value, e.Value) && (ttl == 0 || value == nil) {
+			return err
+		}
+		_, err = b.Put(ctx, kv.Write{Key: key, Value: value, Absent: value == nil, GuardRev: e.Rev, TTL: ttl})
+		if !errors.Is(err, kv.ErrRefused) && !errors.Is(err, kv.ErrBusy) && !errors.Is(err, kv.ErrUnknown) || kv.Pause(ctx, n) != nil {
+			return err
+		}
+	}
+}
+
+// mostOpen returns how many keys of a partition may be open. With 1, its keys wait for each other.
+//
+// A member of release 0.2.0 would repeat the messages after the first open one. So there are none while it is in the group.
+// With an output there are none while it could join, because it would store their outputs again.
+func (c *Consumer) mostOpen() int {
+	switch {
+	case c.level() < levelOpen && (c.output != nil || c.hasOld()):
+		return 1
+	case c.output != nil && c.output.CachedInfo().Config.MaxMsgSize > 0:
+		return max(1, min(maxOpen, int(c.output.CachedInfo().Config.MaxMsgSize)/openSize-3))
+	}
+	return maxOpen
+}
+
+// hasOld reports whether the group has a member of release 0.2.0.
+func (c *Consumer) hasOld() bool {
+	members, _ := inside.Host(c.node).Members.View()
+	for _, p := range c.group.Members() {
+		if m, ok := members.Find(string(p.PID)); ok && m.Level < levelOpen {
+			return true
+		}
+	}
+	return false
+}
+
+// adapt follows the fabric's level and the releases in the group.
+func (c *Consumer) adapt() {
+	most := c.mostOpen()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if most != c.lanes.most {
+		c.lanes.allow(most)
+		c.hire()
+		c.place()
+	}
+}
