@@ -13,9 +13,11 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// newOffice returns a handle to the fabric's mail. If this node creates the mail streams, cfg sets their
+var newOffice = newMailStore
+
+// newMailStore returns a handle to the fabric's mail. If this node creates the mail streams, cfg sets their
 // limits.
-func newOffice(cfg Config, cn *conn.Conn, s wire.Subjects) *mail.Store {
+func newMailStore(cfg Config, cn *conn.Conn, s wire.Subjects) *mail.Store {
 	return mail.New(cn.NC, mail.Config{
 		Name: kv.Name(cfg.Cluster, cfg.Env), Mail: s.MailAll(), Dead: s.DeadAll(),
 		Domain: cfg.Domain, Replicas: cfg.Replicas,

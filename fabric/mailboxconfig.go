@@ -23,9 +23,9 @@ const (
 //
 // A message comes again if Done says that it failed, or if the process ends before Done. In the second
 // case the next process that holds the PID gets it, at most one Lease later. After Done with a nil error, the
-// same process does not get the message again. The next process may, if the server had not learned of Done. In
-// a fabric of level 2, up to 128 messages are stored together, and the server learns that they are done when
-// all of them are. So if the process crashes before that, the next process gets all of them again.
+// same process does not get the message again. The next process may, if the server had not learned of Done.
+// Up to 128 small messages that goroutines send at the same time are stored together, and the server learns that they
+// are done when all of them are. So if the process crashes before that, the next process gets all of them again.
 //
 // Messages of one sender come in the order in which they were stored, except for those that come again.
 // With InFlight 1, those keep the order, too: each message waits until the one before it is done.
@@ -66,7 +66,7 @@ type Mailbox struct {
 
 	// Quota bounds the number of waiting messages from one sender to one receiver. Bytes bounds the size of
 	// all waiting messages together. Further messages are refused with [ErrMailboxFull]. Default
-	// [DefaultMailQuota] and [DefaultMailBytes]. In a fabric of level 2, up to one and a half times as many messages
+	// [DefaultMailQuota] and [DefaultMailBytes]. Up to one and a half times as many messages
 	// may wait if several goroutines send at the same time.
 	//
 	// The server reserves Bytes for the messages, and as much again for dead letters, but for those at most

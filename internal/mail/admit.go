@@ -56,7 +56,7 @@ func (r *Receiver) admit(m jetstream.Msg) (d Delivery, ok bool) {
 		r.parkLocked(only, reason)
 		return d, false
 	}
-	d.Letter, d.Attempt = only, only.attempt
+	d.Received, d.Letter, d.Attempt = only, only, only.attempt
 	return d, true
 }
 

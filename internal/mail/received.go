@@ -11,8 +11,8 @@ import (
 
 // A Delivery is a durable message as it is handed out. If it fails, another Delivery follows.
 type Delivery struct {
-	Letter  *Received
-	Attempt int // 1 for the first
+	Received, Letter *Received
+	Attempt          int // 1 for the first
 
 	From   string // a PID, or wire.External
 	Nonce  string // the sender's; empty for a plain NATS client
