@@ -223,7 +223,7 @@ func oldNames(b *testing.B, names int) {
 		for i := range names {
 			another := strings.Replace(key, ".x", fmt.Sprint(".order-", i), 1)
 			data := strings.Replace(string(m.Data), key, another, 1)
-			if _, err := js.PublishAsync("$KV.fab_c_production."+another, []byte(data)); err != nil {
+			if _, err := js.PublishMsgAsync(&nats.Msg{Subject: "$KV.fab_c_production." + another, Data: []byte(data), Header: nats.Header{"Fab-Guard": {"0"}}}); err != nil {
 				b.Fatal(err)
 			}
 		}

@@ -1,0 +1,84 @@
+package job
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/internal/pause"
+)
+
+const (
+	// noteEvery is how often the file of FABRIC_NOTE is read.
+	noteEvery = 50 * time.Millisecond
+	// maxNote is the size of the largest note that is stored.
+	maxNote = 16 << 10
+)
+
+// openNote makes the file of FABRIC_NOTE, with the last note of the job that term continues. Until stop is called, it
+// stores what the command writes there. stop stores the last note, and removes the file.
+func (w *wrapper) openNote(term *election.Term) (path string, stop func(), err error) {
+	ctx := term.Context()
+	var note []byte
+	if err := term.Last(ctx, &note); err != nil {
+		return "", nil, fmt.Errorf("read the job's note: %w", err)
+	}
+	if path, err = writeTemp(note); err != nil && note == nil { // most jobs need no note
+		w.a.Log.Debug("the job can keep no note: set TMPDIR", "err", err)
+		return os.DevNull, func() {}, nil
+	} else if err != nil {
+		return "", nil, fmt.Errorf("write the job's note: %w; set TMPDIR", err)
+	}
+	store := func() {
+		now := readNote(path)
+		if len(now) == 0 || bytes.Equal(now, note) { // a shell empties the file before it writes
+			return
+		}
+		if note = now; len(note) > maxNote {
+			w.a.Log.Error("the note is not stored: keep FABRIC_NOTE below 16 KiB", "election", w.name)
+		} else if err := term.Note(ctx, note); err != nil {
+			w.a.Log.Warn("the note is not stored: the next attempt gets the one before", "election", w.name, "err", err)
+		}
+	}
+	ticking, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for pause.For(ticking, noteEvery) == nil {
+			store()
+		}
+	})
+	return path, func() { cancel(); wg.Wait(); store(); os.Remove(path) }, nil
+}
+
+// writeTemp returns the path of a new file with data, which only this user can read.
+func writeTemp(data []byte) (string, error) {
+	file, err := os.CreateTemp("", "fabric-note-")
+	if err != nil {
+		return "", err
+	}
+	_, err = file.Write(data)
+	if err = cmp.Or(err, file.Close()); err != nil {
+		os.Remove(file.Name())
+	}
+	return file.Name(), err
+}
+
+// readNote returns the beginning of a file: one byte more than a note may have. It returns nil if there is no such file.
+func readNote(path string) []byte {
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
+		return nil
+	}
+	file, err := os.Open(path)
+	if err != nil {
+		return nil
+	}
+	defer file.Close()
+	data, _ := io.ReadAll(io.LimitReader(file, maxNote+1))
+	return data
+}

@@ -1,0 +1,145 @@
+package job
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
+	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/fabric"
+)
+
+// runNow does a job now: with argv, or by a process that follows its schedule, or with the command that was remembered.
+func runNow(ctx context.Context, a *cli.App, f flags, fs *pflag.FlagSet, name string, argv []string) error {
+	if len(argv) == 0 {
+		err := observeJob(ctx, a, name, func(e *election.Election, job election.Job) (err error) {
+			if job.Since.IsZero() {
+				argv, err = recall(a, name, job)
+				return err
+			}
+			return askRun(ctx, a, e, name)
+		})
+		if len(argv) == 0 || err != nil {
+			return exit.Interrupted(ctx, err)
+		}
+	}
+	w := newWrapper(a, f, name, argv)
+	w.asJob(election.JobLease, 0)
+	return w.run(ctx, fs, w.now)
+}
+
+// now runs the command as a job, whether it is due or not.
+func (w *wrapper) now(ctx context.Context) error {
+	led := w.a.IfSlow("waiting until no other process does %s", w.name)
+	defer led()
+	_, err := w.elections[0].RunNow(w.m.Ctx, func(_ context.Context, term *election.Term) error {
+		led()
+		w.a.Note("running %s as %s", w.argv[0], w.name)
+		run := term.Run()
+		if run.Due.IsZero() {
+			run.Due = run.Began
+		}
+		return w.attempt(ctx, term, "FABRIC_CRON_DUE="+run.Due.Format(time.RFC3339))
+	})
+	return plain(err)
+}
+
+// observeJob reads the record of the job name as a passive node, and calls f.
+func observeJob(ctx context.Context, a *cli.App, name string, f func(*election.Election, election.Job) error) error {
+	if err := cli.Legal("election", name); err != nil {
+		return err
+	}
+	return a.Observe(ctx, func(node *fabric.Node) error {
+		e, err := election.New(node, election.Config{Name: name})
+		if err != nil {
+			return err
+		}
+		ctx, cancel := context.WithTimeout(ctx, a.Opts.Timeout)
+		defer cancel()
+		job, err := e.Job(ctx)
+		if err != nil {
+			return err
+		}
+		return f(e, job)
+	})
+}
+
+// askRun has a process that follows the schedule do the job, and waits for its end.
+func askRun(ctx context.Context, a *cli.App, e *election.Election, name string) error {
+	a.Note("asking the hosts of %s to run it, and waiting for its end; its output stays there", name)
+	run, err := e.AskRun(ctx)
+	see := "see: fabric-node cron " + name + " " + a.Where()
+	switch {
+	case errors.Is(err, election.ErrNoCandidate):
+		return &exit.Error{Code: exit.NotFound, Err: fmt.Errorf("no process of this release follows the schedule of %s", name), Hint: "start one, or " + runHere(a, name)}
+	case errors.Is(err, election.ErrTaken):
+		return &exit.Error{Code: exit.Failed, Err: fmt.Errorf("%s is running on %s already", name, run.By), Hint: see}
+	case err != nil:
+		return err
+	case run.Result() != "ok":
+		return &exit.Error{Code: exit.Failed, Err: fmt.Errorf("%s did not succeed on %s: %s", name, run.By, cmp.Or(run.Failure, run.Result())), Hint: see}
+	case !a.Table():
+		return a.Object(runsObject{Name: name, Runs: []election.Run{run}})
+	}
+	a.Note("%s did %s in %v", run.By, name, run.Ended.Sub(run.Began).Round(time.Second))
+	return nil
+}
+
+func runHere(a *cli.App, name string) string {
+	return "run it here: fabric-node cron " + name + " " + a.Where() + " --run -- COMMAND"
+}
+
+// A line is a command as this user last gave it to lead --once on this host. The fabric does not store commands: whoever
+// may write to the bucket could then run anything on the machine of the person who types --run.
+type line struct {
+	Dir  string   `json:"dir"`
+	Argv []string `json:"argv"`
+}
+
+// linePath returns the file for the line of the job name.
+func linePath(a *cli.App, name string) (string, error) {
+	cache, err := os.UserCacheDir()
+	return filepath.Join(cache, "natsfabric", "jobs", a.Opts.Cluster+"."+a.Opts.Env+"."+name), err
+}
+
+// remember stores the command for --run, if it can. Only this user can read it.
+func (w *wrapper) remember() {
+	path, err := linePath(w.a, w.name)
+	dir, dirErr := os.Getwd()
+	data, _ := json.Marshal(line{dir, w.argv})
+	if err = cmp.Or(err, dirErr); err == nil {
+		if old, _ := os.ReadFile(path); slices.Equal(old, data) {
+			return
+		}
+		err = cmp.Or(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, data, 0o600))
+	}
+	if err != nil {
+		w.a.Log.Debug("cron --run will need the command", "err", err)
+	}
+}
+
+// recall returns the command that remember has stored, if it is the one of job. It changes to the command's directory.
+func recall(a *cli.App, name string, job election.Job) ([]string, error) {
+	if len(job.Runs) == 0 {
+		return nil, &exit.Error{Code: exit.NotFound, Err: fmt.Errorf("nobody has run %s yet", name), Hint: "see all jobs: fabric-node cron " + a.Where()}
+	}
+	var l line
+	path, err := linePath(a, name)
+	data, _ := os.ReadFile(path)
+	if err != nil || json.Unmarshal(data, &l) != nil || len(l.Argv) == 0 ||
+		!slices.ContainsFunc(job.Runs, func(r election.Run) bool { return r.Command == commandOf(l.Argv) }) {
+		return nil, &exit.Error{Code: exit.NotFound, Err: fmt.Errorf("a crontab calls %s, and its command is not known to this user on this host", name),
+			Hint: "type the same as the crontab's user on " + cmp.Or(job.Runs[len(job.Runs)-1].Host, "one of its hosts") + ", or " + runHere(a, name)}
+	}
+	return l.Argv, os.Chdir(l.Dir)
+}

@@ -1,0 +1,115 @@
+package job
+
+import (
+	"regexp"
+	"strings"
+	"time"
+	_ "time/tzdata" // for systems without time zones: containers, Windows
+
+	"github.com/netresearch/go-cron"
+
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
+	"github.com/natsfabric/natsfabric/election"
+)
+
+// A crontab is a schedule in a time zone.
+type crontab struct {
+	spec   cron.Schedule
+	zone   *time.Location
+	hourly bool // it comes in every hour: a time that comes twice counts twice
+}
+
+var (
+	// longNames matches the whole names of days and months. The parser knows only their first three letters.
+	longNames = regexp.MustCompile(`(?i)\b(monday|tuesday|wednesday|thursday|friday|saturday|sunday|january|february|march|april|june|july|august|september|october|november|december)\b`)
+	// hashed matches the H of Jenkins.
+	hashed = regexp.MustCompile(`(?i)(^|[\s,])H($|[\s,/(])`)
+	// lastWeekday matches the 5L of Quartz.
+	lastWeekday = regexp.MustCompile(`(?i)^(\d|[a-z]{3})L$`)
+)
+
+func parseSchedule(expression, zone string) (election.Schedule, error) {
+	location, err := time.LoadLocation(zone)
+	switch {
+	case zone == "Local":
+		return nil, exit.Usagef("--timezone Local may differ between the hosts: name the zone, as Europe/Berlin")
+	case err != nil:
+		return nil, exit.Usagef("--timezone %q is unknown: take a name as Europe/Berlin", zone)
+	}
+	text := strings.Trim(expression, ` "'`) // where no shell removes the quotes
+	fields := strings.Fields(longNames.ReplaceAllStringFunc(text, func(name string) string { return name[:3] }))
+	if err := refuse(expression, fields); err != nil {
+		return nil, err
+	}
+	if len(fields) == 5 {
+		fields[4] = lastWeekday.ReplaceAllString(fields[4], "$1#L")
+	}
+	spec, err := cron.NewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Descriptor | cron.Extended).Parse(strings.Join(fields, " "))
+	if err != nil {
+		return nil, exit.Usagef("%q is no schedule: %w", expression, err)
+	}
+	hourly := fields[0] == "@hourly" || strings.HasPrefix(fields[0], "@every")
+	if len(fields) == 5 {
+		hourly = fields[1] == "*" || fields[1] == "*/1" || fields[1] == "?" || fields[1] == "0-23"
+	}
+	c := crontab{spec, location, hourly}
+	if c.Next(time.Now()).IsZero() {
+		return nil, exit.Usagef("%q never comes", expression)
+	}
+	return c, nil
+}
+
+// refuse names what other crons take in the fields of an expression, and this one does not.
+func refuse(expression string, fields []string) error {
+	free := func(field string) bool { return field == "*" || field == "?" || strings.HasPrefix(field, "*/") }
+	switch {
+	case strings.Contains(expression, "TZ="):
+		return exit.Usagef("%q: give the time zone as --timezone", expression)
+	case len(fields) == 1 && fields[0] == "@reboot":
+		return exit.Usagef("@reboot is no time that hosts have in common: start the command with fabric-node lead")
+	case len(fields) > 0 && fields[0][0] == '@':
+		return nil
+	case len(fields) != 5:
+		return exit.Usagef("%q is no schedule: it has %d fields, and needs 5: minute, hour, day, month, weekday; for seconds, write @every 30s", expression, len(fields))
+	case hashed.MatchString(strings.Join(fields, " ")):
+		return exit.Usagef("%q: H, the time that Jenkins chooses, is not taken: write a number", expression)
+	case !free(fields[2]) && !free(fields[4]):
+		return exit.Usagef("%q names days of the month and of the week: crontabs disagree on what that means; use one of them, or MON#1 for the first Monday", expression)
+	}
+	return nil
+}
+
+// Next returns the next time after t. If the clocks are put back, a time that comes twice counts once,
+// unless c is hourly.
+func (c crontab) Next(t time.Time) time.Time {
+	next := c.spec.Next(t.In(c.zone))
+	for !c.hourly && !next.IsZero() && repeated(next.In(c.zone)) {
+		next = c.spec.Next(next)
+	}
+	return next
+}
+
+// repeated reports whether the clocks show t for the second time, because they were put back.
+func repeated(t time.Time) bool {
+	change, _ := t.ZoneBounds()
+	_, before := change.Add(-time.Second).Zone()
+	_, after := t.Zone()
+	return !change.IsZero() && t.Sub(change) < time.Duration(before-after)*time.Second
+}
+
+// An announced schedule prints each of its times once, before the command runs for it. It does not ask the clock of this
+// host, which may be wrong.
+type announced struct {
+	election.Schedule
+	note func(next time.Time)
+	told time.Time
+}
+
+func (s *announced) Next(t time.Time) time.Time {
+	next := s.Schedule.Next(t)
+	if next.After(s.told) {
+		s.told = next
+		s.note(next)
+	}
+	return next
+}

@@ -1,0 +1,54 @@
+package process
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
+)
+
+// checkInterpreter returns an error if path is a script whose interpreter is missing. The system would say that the script
+// is not found. With "#!/usr/bin/env", the script would even seem to have run and failed.
+func checkInterpreter(name, path string) error {
+	words := interpreter(path)
+	if len(words) > 1 && filepath.Base(words[0]) == "env" && !strings.HasPrefix(words[1], "-") && !strings.Contains(words[1], "=") {
+		words = words[1:]
+	} else if len(words) == 0 || !filepath.IsAbs(words[0]) {
+		return nil
+	}
+	program, windows := strings.CutSuffix(words[0], "\r")
+	if windows {
+		return &exit.Error{Code: exit.NoCommand, Err: fmt.Errorf("command %q cannot begin: it has Windows line ends (CRLF), so its interpreter %s is not found", name, program),
+			Hint: "remove them: sed -i 's/\\r$//' " + name}
+	}
+	if _, err := exec.LookPath(program); err != nil {
+		return &exit.Error{Code: exit.NoCommand, Err: fmt.Errorf("command %q cannot begin: its interpreter %q is not found", name, program),
+			Hint: "install it, or change the first line of " + name}
+	}
+	return nil
+}
+
+// interpreter returns the words after "#!" in the first line of a file, or nil.
+func interpreter(path string) []string {
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() || runtime.GOOS == "windows" {
+		return nil
+	}
+	file, err := os.Open(path)
+	if err != nil {
+		return nil
+	}
+	defer file.Close()
+	head := make([]byte, 256) // Linux reads no more
+	n, _ := file.Read(head)
+	first, _, whole := bytes.Cut(head[:n], []byte("\n"))
+	line, script := strings.CutPrefix(string(first), "#!")
+	if !script || !whole {
+		return nil
+	}
+	return strings.FieldsFunc(line, func(r rune) bool { return r == ' ' || r == '\t' })
+}

@@ -1,0 +1,192 @@
+package election_test
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+func guest(c *fabric.Config) { c.Guest, c.Lease = true, election.JobLease }
+
+// sleeps returns a job that takes d, and counts how often it begins.
+func sleeps(d time.Duration, begun *int) func(context.Context, *election.Term) error {
+	return func(ctx context.Context, _ *election.Term) error {
+		*begun++
+		select {
+		case <-time.After(d):
+			return nil
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// The server is away for a minute, again and again, and so at each point between two renewals. The job is not ended, and
+// the host that waits does not begin it. The fabric admits only short leases, and its member never sees the guests.
+func TestJobOutlastsAnOutage(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		member := join(t, s, "member")
+		var wg sync.WaitGroup
+		begun := 0
+		var links []*natstest.Link
+		for _, pid := range []string{"a", "b"} {
+			n, link := joinLink(t, s, pid, guest)
+			links = append(links, link)
+			wg.Go(func() {
+				if run, err := of(t, n, 1100*time.Millisecond).Once(t.Context(), time.Hour, sleeps(12*time.Minute, &begun)); err != nil || run.Attempt != 1 {
+					t.Errorf("%s: Once = %+v, %v, want the first attempt", pid, run, err)
+				}
+			})
+		}
+		time.Sleep(5 * time.Second)
+		if members := member.View().Members; len(members) != 1 {
+			t.Errorf("the members are %v, want no guest", members)
+		}
+		leave(t, member)
+		for i := range 7 {
+			time.Sleep(time.Duration(i+1) * 7 * time.Second)
+			for _, link := range links {
+				link.Cut()
+				link.Kill()
+				time.AfterFunc(time.Minute, link.Heal)
+			}
+			time.Sleep(time.Minute)
+		}
+		if wg.Wait(); begun != 1 {
+			t.Errorf("the job was begun %d times", begun)
+		}
+	})
+}
+
+// The job ends well at the beginning of an outage that is longer than the lease. It is not done again.
+func TestJobEndsInALongOutage(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		n, link := joinLink(t, s, "a")
+		jobs := 0
+		run, err := of(t, n, 0).Once(t.Context(), time.Hour, func(context.Context, *election.Term) error {
+			if jobs++; jobs == 1 {
+				link.Cut()
+				time.AfterFunc(time.Minute, link.Heal)
+			}
+			return nil
+		})
+		if err != nil || jobs != 1 {
+			t.Errorf("Once = %+v, %v after %d jobs, want one", run, err, jobs)
+		}
+	})
+}
+
+// A host dies, and its lease is longer than the period. Calls do not give up on it for ever.
+func TestCallOutlivesADeadLeader(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		n, link := joinLink(t, s, "a", guest)
+		campaign(t, of(t, n, 0))
+		crash(n, link)
+		e, begun := of(t, join(t, s, "b", guest), 0), 0
+		for calls := 0; begun == 0; calls++ {
+			if _, err := e.Once(t.Context(), 20*time.Second, sleeps(0, &begun)); calls > 5 || err != nil && !errors.Is(err, election.ErrPeriodOver) {
+				t.Fatalf("call %d: Once = %v", calls, err)
+			}
+		}
+	})
+}
+
+// The bucket is lost while a job's host is cut off. The members go on after their own lease, and the next job waits for
+// that of the guest.
+func TestGuestAfterALostBucket(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		member := join(t, s, "member")
+		n, link := joinLink(t, s, "a", guest)
+		old := campaign(t, of(t, n, 0))
+		link.Cut()
+		lost := time.Now()
+		js, err := jetstream.New(s.Connect())
+		if err == nil {
+			err = js.DeleteStream(t.Context(), "KV_fab_c_production")
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(3 * ttl)
+		other, err := election.New(member, election.Config{Name: "other"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if campaign(t, other); time.Since(lost) > 5*ttl {
+			t.Errorf("a member leads only %v after the loss", time.Since(lost))
+		}
+		if campaign(t, of(t, join(t, s, "b", guest), 0)); old.Valid() {
+			t.Errorf("two guests lead %v after the loss", time.Since(lost))
+		}
+	})
+}
+
+// A call had to wait five hours for its server. The next night has its run all the same.
+func TestLateCall(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		e, begun := jobOf(t, s, "a", election.Config{}), 0
+		_, err := e.OnceAt(t.Context(), time.Now().Add(-5*time.Minute), 20*time.Minute, sleeps(0, &begun)) // a minute for an hour
+		time.Sleep(19 * time.Minute)
+		if _, next := e.Once(t.Context(), 20*time.Minute, sleeps(0, &begun)); err != nil || next != nil || begun != 2 {
+			t.Errorf("Once = %v and %v, and the job was done in %d nights of two", err, next, begun)
+		}
+	})
+}
+
+// Hosts follow a schedule. An update gives each a new command, and a person asks for a run. Nothing of that is a clash of
+// names, but a second team's command is.
+func TestScheduleWithUpdatesAndAsks(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		follow := func(n *fabric.Node, command string) (*election.Election, context.CancelFunc) {
+			e, err := election.New(n, election.Config{Name: "x", Command: command})
+			if err != nil {
+				t.Fatal(err)
+			}
+			ctx, cancel := context.WithCancel(t.Context())
+			wg.Go(func() {
+				_ = e.Each(ctx, every(time.Minute), func(context.Context, *election.Term, time.Time) error { time.Sleep(time.Second); return nil })
+			})
+			return e, cancel
+		}
+		person := of(t, join(t, s, "person", func(c *fabric.Config) { c.Passive = true }), 0)
+		a := join(t, s, "a", guest)
+		_, stop := follow(a, "v1")
+		time.Sleep(70 * time.Second)
+		stop()
+		e, stop := follow(a, "v2")
+		defer stop()
+		_, stopB := follow(join(t, s, "new-pod", guest), "v2")
+		time.Sleep(5 * time.Second)
+		if job, err := e.Job(t.Context()); err != nil || len(job.Rivals) > 0 {
+			t.Errorf("after an update Job = %+v, %v, want no rival", job, err)
+		}
+		if run, err := person.AskRun(t.Context()); err != nil || !run.Manual || run.Result() != "ok" {
+			t.Errorf("AskRun = %+v, %v", run, err)
+		}
+		time.Sleep(5 * time.Second)
+		if runs, err := e.Runs(t.Context()); err != nil || len(runs) != 2 {
+			t.Errorf("Runs = %+v, %v, want one of the schedule and one by hand", runs, err)
+		}
+		stopB()
+		_, stopC := follow(join(t, s, "db", guest), "tables")
+		time.Sleep(50 * time.Second)
+		if job, err := e.Job(t.Context()); err != nil || len(job.Rivals) != 1 && job.Runs[len(job.Runs)-1].Command != "tables" {
+			t.Errorf("with two teams Job = %+v, %v, want a rival", job, err)
+		}
+		stopC()
+		stop()
+		if _, err := person.AskRun(t.Context()); !errors.Is(err, election.ErrNoCandidate) {
+			t.Errorf("without hosts AskRun = %v, want ErrNoCandidate", err)
+		}
+	})
+}
