@@ -390,7 +390,7 @@ func TestClusterCutWhileRepeatingAWish(t *testing.T) {
 		nc := s.Connect()
 		// The wish with one worker is the record again: a late write.
 		wish := fmt.Sprintf(`{"key":"g.g.a","pid":"a","inc":%d,"workers":2}`, n.Incarnation())
-		if _, err := nc.Request("$KV.fab_c_production.g.g.a", []byte(wish), time.Second); err != nil {
+		if _, err := nc.RequestMsg(&nats.Msg{Subject: "$KV.fab_c_production.g.g.a", Data: []byte(wish), Header: nats.Header{"Fab-Guard": {"0"}}}, time.Second); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(2 * ttl)

@@ -28,7 +28,7 @@ func (p Policy) check(key string) error {
 }
 
 // awaitEvidence calls evidence in the background, until stop is called. found is closed when there is evidence.
-func (w *waiter) awaitEvidence(ctx context.Context, e kv.Entry, r ClaimRecord) (found <-chan struct{}, stop func()) {
+func (w *candidate) awaitEvidence(ctx context.Context, e kv.Entry, r ClaimRecord) (found <-chan struct{}, stop func()) {
 	if w.p.Depose == nil {
 		return nil, func() {}
 	}
@@ -51,7 +51,7 @@ func (w *waiter) awaitEvidence(ctx context.Context, e kv.Entry, r ClaimRecord) (
 // Evidence can be wrong again and again, for example if two servers lose each other and both reach a third. Two processes
 // would then take the claim from each other for ever. So wrong evidence counts once: if the holder has itself deposed a
 // process that has renewed its session since, the holder must also miss a renewal.
-func (w *waiter) evidence(ctx context.Context, e kv.Entry, r ClaimRecord) error {
+func (w *candidate) evidence(ctx context.Context, e kv.Entry, r ClaimRecord) error {
 	if w.p.Depose == nil {
 		return ErrTaken
 	}

@@ -20,7 +20,7 @@ func TestForgedLeaseDoesNotEndItsHolder(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := start(t, s, "a"), start(t, s, "b")
 		inc := stateOf(a).Incarnation
-		w := b.Watcher("a", inc)
+		w := b.Challenger("a", inc)
 		e, err := b.Bucket().Get(t.Context(), lease.KeySession("a"))
 		if err != nil {
 			t.Fatal(err)

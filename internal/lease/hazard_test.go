@@ -28,6 +28,7 @@ func forge(t *testing.T, nc *nats.Conn, key string, rev uint64, record any) {
 	}
 	m := nats.NewMsg("fab.test.production.kv." + key)
 	m.Data = data
+	m.Header.Set("Fab-Guard", "0")
 	m.Header.Set("Nats-Sequence", strconv.FormatUint(rev, 10))
 	if err := nc.PublishMsg(m); err != nil {
 		t.Fatal(err)
@@ -226,7 +227,7 @@ func TestYoungIncarnationIsNotEndedByAnOldSession(t *testing.T) {
 			t.Fatalf("the session of a = %v, %v, want the old record", e, err)
 		}
 		time.Sleep(20 * time.Second)
-		w := b.Watcher("a", e.Rev+1000)
+		w := b.Challenger("a", e.Rev+1000)
 		w.See(e) // learned long ago
 		over, wait := w.Challenge(t.Context())
 		if over || wait < ttl/2 {

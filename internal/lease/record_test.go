@@ -48,7 +48,7 @@ func FuzzRecords(f *testing.F) {
 		if errClaim == nil && claim.Key != key {
 			t.Errorf("%q is read as %+v", value, claim)
 		}
-		var v Vigil // what a challenger makes of it
+		var v Silence // what a challenger makes of it
 		v.See(e.Rev, session.Lease(), now)
 		if _, due := v.Due(); errSession == nil && due.Before(now) {
 			t.Errorf("a session with a lease of %v may be ended before it began", session.Lease())

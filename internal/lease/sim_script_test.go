@@ -191,7 +191,7 @@ func TestResumesSoonAfterAnElection(t *testing.T) {
 func TestChallengeAsksNothingInAnOutage(t *testing.T) {
 	scripted(t, func(t *testing.T, w *simWorld) {
 		a := w.join(t, "a", simShortest)
-		watcher := a.Watcher("b", 7)
+		watcher := a.Challenger("b", 7)
 		watcher.See(kv.Entry{Key: "s.b", Rev: 9, Value: []byte(`{"key":"s.b","pid":"b","inc":7,"lease_ms":3000}`), Seen: time.Now()}) // from the feed
 		w.s.mu.Lock()
 		w.s.script = func(m message) bool { return true }
@@ -200,6 +200,28 @@ func TestChallengeAsksNothingInAnOutage(t *testing.T) {
 		began := time.Now()
 		if over, _ := watcher.Challenge(t.Context()); over || time.Since(began) > 0 {
 			t.Errorf("Challenge = %v after %v, want false at once", over, time.Since(began))
+		}
+		a.Fail(nats.ErrConnectionClosed)
+		if err := a.Leave(t.Context()); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// On a narrow link, each round trip takes longer than the session waits before it writes again. It keeps its lease.
+func TestLateAnswersCount(t *testing.T) {
+	scripted(t, func(t *testing.T, w *simWorld) {
+		const trip = 2200 * time.Millisecond
+		s, a := w.s, w.join(t, "a", simLongest)
+		s.mu.Lock()
+		s.script = func(m message) bool {
+			s.after(trip, func() { s.serve(m) })
+			return true
+		}
+		s.mu.Unlock()
+		time.Sleep(time.Minute)
+		if a.Losses() != 0 || a.Trip() < trip {
+			t.Errorf("the lease was lost %d times, and a renewal takes %v; want no loss with %v", a.Losses(), a.Trip(), trip)
 		}
 		a.Fail(nats.ErrConnectionClosed)
 		if err := a.Leave(t.Context()); err != nil {

@@ -357,7 +357,7 @@ func (s *simServer) get(m message) []byte {
 		return apiFailure(404, 10037, "no message found")
 	}
 	data, err := json.Marshal(map[string]any{"message": map[string]any{
-		"subject": req.Last, "seq": r.seq, "data": r.value, "time": r.stored.UTC(),
+		"subject": req.Last, "seq": r.seq, "data": r.value, "hdrs": []byte("NATS/1.0\r\nFab-Guard: 0\r\n\r\n"), "time": r.stored.UTC(),
 	}})
 	if err != nil {
 		panic(err)
@@ -381,6 +381,6 @@ func (b *simBucket) stale(key string, r simRecord) simRecord {
 
 // publish repeats a change on the feed.
 func (s *simServer) publish(key string, seq uint64, value []byte) {
-	header := fmt.Appendf(nil, "NATS/1.0\r\nNats-Stream: %s\r\nNats-Subject: %s\r\nNats-Sequence: %d\r\n\r\n", simStream, simKV+key, seq)
+	header := fmt.Appendf(nil, "NATS/1.0\r\nFab-Guard: 0\r\nNats-Stream: %s\r\nNats-Subject: %s\r\nNats-Sequence: %d\r\n\r\n", simStream, simKV+key, seq)
 	s.feed(func() { s.route(simFeed+key, header, value) })
 }

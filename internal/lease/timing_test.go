@@ -44,7 +44,7 @@ func TestTimes(t *testing.T) {
 	}
 }
 
-func TestVigil(t *testing.T) {
+func TestSilence(t *testing.T) {
 	at := func(d time.Duration) time.Time { return time.Unix(1000, 0).Add(d) }
 	const l = 10 * time.Second
 	after := patience(l)
@@ -72,7 +72,7 @@ func TestVigil(t *testing.T) {
 		{"postponed", []step{{rev: 5, lease: l, at: 0}, {at: 4 * time.Second, postpone: true}}, 5, 4*time.Second + after},
 		{"not postponed by what was before", []step{{rev: 5, lease: l, at: 5 * time.Second}, {at: 4 * time.Second, postpone: true}}, 5, 5*time.Second + after},
 	} {
-		var v Vigil
+		var v Silence
 		for _, s := range c.steps {
 			if s.postpone {
 				v.Postpone(at(s.at))

@@ -7,16 +7,16 @@ import (
 	"github.com/natsfabric/natsfabric/internal/kv"
 )
 
-// A waiter waits for a claim, for one acquisition. Only one goroutine may use a waiter.
-type waiter struct {
+// A candidate waits for a claim, for one acquisition. Only one goroutine may use a candidate.
+type candidate struct {
 	c       *Claim
 	p       Policy
 	claim   *kv.Watch // nil until there is something to wait for
-	proof   *proof    // nil if the waiter searches for none
+	proof   *proof    // nil if the candidate searches for none
 	deposed Holder    // the holder in the newest record, if vacant has returned because of evidence against it
 }
 
-func (w *waiter) close() {
+func (w *candidate) close() {
 	w.unprove()
 	if w.claim != nil {
 		w.claim.Close()
@@ -25,7 +25,7 @@ func (w *waiter) close() {
 
 // vacant waits until this session may take the claim. It returns the revision that must guard the write, and
 // the number of the last term. If the policy does not allow it to wait for a holder, the error is [ErrTaken].
-func (w *waiter) vacant(ctx context.Context, hold *Hold) (rev, term uint64, err error) {
+func (w *candidate) vacant(ctx context.Context, hold *Hold) (rev, term uint64, err error) {
 	c, p := w.c, w.p
 	defer w.close()
 	c.vacancy.Store(true)
@@ -58,7 +58,7 @@ func (w *waiter) vacant(ctx context.Context, hold *Hold) (rev, term uint64, err 
 	return 0, 0, err
 }
 
-// A proof is the search for a proof that one holder's process has ended. The waiter keeps the search while it
+// A proof is the search for a proof that one holder's process has ended. The candidate keeps the search while it
 // waits for that holder: a search that begins later may find the process dead, which proves nothing.
 type proof struct {
 	pid    string
@@ -77,9 +77,9 @@ func (p *proof) open() bool {
 	}
 }
 
-// prove makes sure that the waiter searches for a proof that the holder in r has ended, and for no other
+// prove makes sure that the candidate searches for a proof that the holder in r has ended, and for no other
 // proof. r may name no holder; then prove returns nil.
-func (w *waiter) prove(r ClaimRecord) *errand {
+func (w *candidate) prove(r ClaimRecord) *errand {
 	if p := w.proof; p != nil && p.pid == r.PID && p.inc == r.Inc && p.open() {
 		return p.search
 	}
@@ -101,15 +101,15 @@ func (w *waiter) prove(r ClaimRecord) *errand {
 }
 
 // unprove ends the search for a proof.
-func (w *waiter) unprove() {
+func (w *candidate) unprove() {
 	if w.proof != nil {
 		w.proof.leave()
 		w.proof = nil
 	}
 }
 
-// watch makes sure that the waiter watches the claim.
-func (w *waiter) watch(ctx context.Context) (err error) {
+// watch makes sure that the candidate watches the claim.
+func (w *candidate) watch(ctx context.Context) (err error) {
 	if w.claim == nil {
 		w.claim, err = w.c.s.b.WatchRecord(ctx, w.c.key)
 	}
@@ -117,7 +117,7 @@ func (w *waiter) watch(ctx context.Context) (err error) {
 }
 
 // newer returns the claim's record and true if it is newer than e.
-func (w *waiter) newer(e kv.Entry) (kv.Entry, bool) {
+func (w *candidate) newer(e kv.Entry) (kv.Entry, bool) {
 	entries, _ := w.claim.Take()
 	for _, n := range entries {
 		if n.Rev > e.Rev {
@@ -130,7 +130,7 @@ func (w *waiter) newer(e kv.Entry) (kv.Entry, bool) {
 // outlive waits until the incarnation that r names is over, or until there is a newer record of the claim than
 // e. It returns that newer record. If this process is one of those that watch the holder, outlive also ends the
 // holder's incarnation when its lease has run out. With Policy.Depose, evidence counts as the end.
-func (w *waiter) outlive(ctx context.Context, e kv.Entry, r ClaimRecord) (over bool, _ kv.Entry, err error) {
+func (w *candidate) outlive(ctx context.Context, e kv.Entry, r ClaimRecord) (over bool, _ kv.Entry, err error) {
 	s := w.c.s
 	if w.p.Free {
 		pid, err := s.b.Get(ctx, KeyPID(r.PID))
@@ -151,7 +151,7 @@ func (w *waiter) outlive(ctx context.Context, e kv.Entry, r ClaimRecord) (over b
 }
 
 // await is the part of outlive that waits.
-func (w *waiter) await(ctx context.Context, e kv.Entry, r ClaimRecord) (over bool, _ kv.Entry, err error) {
+func (w *candidate) await(ctx context.Context, e kv.Entry, r ClaimRecord) (over bool, _ kv.Entry, err error) {
 	if err := w.watch(ctx); err != nil {
 		return false, e, err
 	}
@@ -199,7 +199,7 @@ func (w *waiter) await(ctx context.Context, e kv.Entry, r ClaimRecord) (over boo
 // handed to, and then to the candidates that come before this one. If there is a newer record than e, giveWay
 // returns it, and changed is true. A record does not say how long it has been there. So the process that a
 // claim was handed to always gets its whole time.
-func (w *waiter) giveWay(ctx context.Context, e kv.Entry, r ClaimRecord) (changed bool, _ kv.Entry, err error) {
+func (w *candidate) giveWay(ctx context.Context, e kv.Entry, r ClaimRecord) (changed bool, _ kv.Entry, err error) {
 	var wait time.Duration
 	given := r.State == stateHandover && r.To != w.c.s.cfg.PID
 	if given {

@@ -14,28 +14,28 @@ import (
 // retryChallenge is how long a challenger waits after a challenge that failed.
 const retryChallenge = 50 * time.Millisecond
 
-// A Watcher watches one incarnation of one PID, and ends the incarnation when its lease has run out. Only one
-// goroutine may use a Watcher.
-type Watcher struct {
+// A Challenger watches one incarnation of one PID, and ends the incarnation when its lease has run out. Only one
+// goroutine may use a Challenger.
+type Challenger struct {
 	s   *Session
 	pid string
 	inc uint64
-	// born is when the Watcher began. A record that was learned of before may belong to an earlier
+	// born is when the Challenger began. A record that was learned of before may belong to an earlier
 	// incarnation, so its time counts from born.
 	born time.Time
-	v    Vigil
+	v    Silence
 	// trouble is why the last attempt to end the incarnation failed.
 	trouble error
 }
 
-// Watcher returns a watcher of incarnation inc of pid. The caller has seen that this incarnation holds the PID.
-func (s *Session) Watcher(pid string, inc uint64) *Watcher {
-	return &Watcher{s: s, pid: pid, inc: inc, born: time.Now()}
+// Challenger returns a challenger of incarnation inc of pid. The caller has seen that this incarnation holds the PID.
+func (s *Session) Challenger(pid string, inc uint64) *Challenger {
+	return &Challenger{s: s, pid: pid, inc: inc, born: time.Now()}
 }
 
 // See takes an entry of the PID's session. An entry without a value means that there is no session. See reports
 // whether the entry is a sign of life.
-func (w *Watcher) See(e kv.Entry) (renewed bool) {
+func (w *Challenger) See(e kv.Entry) (renewed bool) {
 	if e.Seen.Before(w.born) {
 		e.Seen = w.born
 	}
@@ -54,14 +54,14 @@ func (w *Watcher) See(e kv.Entry) (renewed bool) {
 }
 
 // left returns how much longer the incarnation may live without another renewal.
-func (w *Watcher) left() time.Duration {
+func (w *Challenger) left() time.Duration {
 	_, due := w.v.Due()
 	return time.Until(due)
 }
 
 // Challenge ends the incarnation if its lease has run out. It reports whether the incarnation is over. If not,
 // the caller calls Challenge again after wait.
-func (w *Watcher) Challenge(ctx context.Context) (over bool, wait time.Duration) {
+func (w *Challenger) Challenge(ctx context.Context) (over bool, wait time.Duration) {
 	if w.v.since.IsZero() {
 		return false, renewEvery(w.s.cfg.Lease) // nothing read yet
 	}
@@ -101,13 +101,16 @@ func (w *Watcher) Challenge(ctx context.Context) (over bool, wait time.Duration)
 }
 
 // markDead marks incarnation inc of pid as dead, if guard is still the newest record of its key. last is the session, as
-// it was read. The caller must have watched it for as long as a [Vigil] demands, or must know that the process has ended.
+// it was read. The caller must have watched it for as long as a [Silence] demands, or must know that the process has ended.
 func (s *Session) markDead(ctx context.Context, pid string, inc uint64, last, guard kv.Entry) error {
 	r := PIDRecord{
 		Key: KeyPID(pid), State: stateDead, PID: pid, Inc: inc,
 		Host: s.cfg.Host, Since: time.Now().UTC(), Proc: s.proc, Nonce: nuid.Next(),
 	}
 	r.Until, r.Quiet = s.until(last, inc)
+	if dead, err := ParseSession(last); err == nil && dead.Inc == inc {
+		r.Host = dead.Host
+	}
 	_, err := s.b.Put(ctx, kv.Write{Key: r.Key, Value: encode(r), GuardKey: guard.Key, GuardRev: guard.Rev, TTL: keepDead})
 	if err == nil {
 		s.cfg.Logger.Info("ended a session", "pid", pid, "rev", inc)
@@ -129,7 +132,7 @@ func (s *Session) outlive(ctx context.Context, pid string, inc uint64, alive fun
 		return err
 	}
 	defer session.Close()
-	w := s.Watcher(pid, inc)
+	w := s.Challenger(pid, inc)
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
