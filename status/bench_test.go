@@ -2,15 +2,41 @@ package status_test
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/status"
 )
+
+// BenchmarkElections reads a fabric with 10,000 elections, half of which have a leader.
+func BenchmarkElections(b *testing.B) {
+	const elections = 10_000
+	s := natstest.Start(b)
+	node, err := fabric.Join(b.Context(), fabric.Config{Cluster: "c", PID: "a", URL: s.URL(), Lease: time.Minute})
+	if err != nil {
+		b.Fatal(err)
+	}
+	defer node.Leave(context.Background())
+	nc := s.Connect()
+	for i := range elections {
+		r := lease.ClaimRecord{Key: lease.KeyElection(fmt.Sprint("e", i)), State: []string{"held", "released"}[i%2], PID: "a", Inc: node.Incarnation(), Term: 1}
+		data, _ := json.Marshal(r)
+		if _, err := nc.Request("$KV.fab_c_production."+r.Key, data, time.Minute); err != nil {
+			b.Fatal(err)
+		}
+	}
+	for b.Loop() {
+		if f, err := status.Read(b.Context(), status.Config{Conn: nc, Cluster: "c"}); err != nil || len(f.Elections) != elections {
+			b.Fatal(err)
+		}
+	}
+}
 
 // BenchmarkStatus reads a fabric with and without the members' vitals, and as it was in the past.
 func BenchmarkStatus(b *testing.B) {

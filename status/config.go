@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -37,7 +38,8 @@ type Config struct {
 	Domain  string     // the domain of JetStream
 
 	// If Ask is set, the members are asked for their [Vitals], and Ask is how long to wait for their
-	// answers. By default they are not asked.
+	// answers. Round trips to the server, of this process and of a member that is far away, are added. By
+	// default the members are asked only if one that has failed is still connected.
 	Ask time.Duration
 
 	// If Follow is set, [History] does not end with the present, but goes on with what happens next.
@@ -46,14 +48,15 @@ type Config struct {
 
 // A reader reads one fabric.
 type reader struct {
-	cfg      Config
-	messages *nats.Conn
-	control  *conn.Conn
-	subjects wire.Subjects
-	bucket   *kv.Bucket
-	office   *mail.Office
-	jobs     bool              // there are jobs; see readJobs
-	asked    map[string]uint64 // the revisions of all claims when jobs were looked for
+	cfg       Config
+	messages  *nats.Conn
+	control   *conn.Conn
+	subjects  wire.Subjects
+	bucket    *kv.Bucket
+	mailStore *mail.Store
+	trip      atomic.Int64      // how long the last round trip to the bucket took, as a time.Duration
+	jobs      bool              // there are jobs; see readJobs
+	asked     map[string]uint64 // the revisions of all claims when jobs were looked for
 }
 
 func (c Config) reader() (*reader, error) {
@@ -80,7 +83,7 @@ func (c Config) reader() (*reader, error) {
 	r.bucket = kv.New(r.control.NC, kv.Config{
 		Name: kv.Name(c.Cluster, c.Env), Feed: r.subjects.Feed(), Domain: c.Domain, Denied: r.control.Refused, Logger: silent,
 	})
-	r.office = mail.New(r.control.NC, mail.Config{
+	r.mailStore = mail.New(r.control.NC, mail.Config{
 		Name: kv.Name(c.Cluster, c.Env), Mail: r.subjects.MailAll(), Dead: r.subjects.DeadAll(), Domain: c.Domain,
 		Denied: r.control.Refused, Logger: silent,
 	})

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/kv"
 )
 
 // A Fabric is one fabric at one moment. Lists are never nil, so that they are [] in JSON. The JSON
@@ -19,16 +20,22 @@ type Fabric struct {
 	// Level is the level that the fabric speaks, see docs/UPGRADES.md. It is 0 if there is no bucket.
 	Level int `json:"level,omitempty"`
 
+	// Stalled: the server takes no writes, or was away at that time. So leases run out, although the processes live.
+	Stalled bool `json:"stalled,omitempty"`
+
 	Coordinator Coordinator `json:"coordinator"`
 	Members     []Member    `json:"members"`   // in the order of the PIDs
 	Gone        []Departure `json:"gone"`      // the newest first; a member that has come back is not listed
 	Elections   []Election  `json:"elections"` // in the order of their names
 	Jobs        []Job       `json:"jobs"`      // in the order of their names
+	Limits      []Limit     `json:"limits"`    // in the order of their names
+	Streams     []Stream    `json:"streams"`   // in the order of their groups
 	Groups      []Group     `json:"groups"`    // in the order of their names
 	Mail        []Mail      `json:"mail"`      // in the order of the PIDs; empty if nobody uses mode Durable
 	// DeadLetters is how many durable messages were given up because no receiver could handle them.
 	DeadLetters int `json:"dead_letters"`
-	// Problems are what a person should look at, the worst first.
+	// Problems are what a person should look at. The worst cause is first, and what follows from a cause stands
+	// right behind it.
 	Problems []Problem `json:"problems"`
 	// Unread names the parts that could not be read. Their fields are empty, which says nothing about them.
 	Unread []Unread `json:"unread,omitempty"`
@@ -54,7 +61,14 @@ type Coordinator struct {
 	// without a new list. Members is still right about who has gone, because each member's own lease is
 	// checked then.
 	Current bool `json:"current"`
+	// Lease is the length of the coordinator's lease in milliseconds, if it is Current.
+	Lease int64 `json:"lease_ms,omitempty"`
+
+	ends time.Time // when that lease ends unless it is renewed
 }
+
+// NoWorker is a key of [Member].Meta. A member that has it holds indices, and nobody works for them.
+const NoWorker = "no-worker"
 
 // Up is the State of every [Member]: whoever is not up is in [Fabric].Gone.
 const Up = "up"
@@ -81,8 +95,8 @@ type Member struct {
 	Holds []Holding `json:"holds"` // one for each group in which it has something
 	// Mail is how many durable messages wait for the member.
 	Mail int `json:"mail"`
-	// Vitals are what only the member itself knows. They are nil if it was not asked ([Config].Ask), did
-	// not answer in time, or is of level 1, which cannot answer.
+	// Vitals are what only the member itself knows. They are nil if it was not asked ([Config].Ask), or did
+	// not answer in time.
 	Vitals *Vitals `json:"vitals,omitempty"`
 	// Silent: the member was asked for its Vitals, and did not answer in time. It has just ended, hangs, or is
 	// very busy.
@@ -118,6 +132,8 @@ type Vitals struct {
 	// milliseconds. A member that renews in time has at least 0.57 of its lease left.
 	Lease int64 `json:"lease_ms"`
 	Left  int64 `json:"left_ms"`
+
+	trouble kv.Trouble // why its renewals fail
 }
 
 // Fill returns how full the inbox is, between 0 and 1: by messages or by bytes, whichever is more.
@@ -139,10 +155,16 @@ type Departure struct {
 	Failed      bool       `json:"failed"` // false if it left by itself
 	// Reason says, for people, what showed that the member had failed. It is empty if the member left.
 	Reason string `json:"reason,omitempty"`
-	// Time is when the others noted the end of the member, on the server's clock. The member may have ended
-	// up to a lease earlier.
+	// Time is when the member left or its lease ran out, on the server's clock. A member that failed may have
+	// ended up to a lease earlier.
 	Time time.Time `json:"time,omitzero"`
 	Mail int       `json:"mail,omitempty"` // durable messages that wait for it
+	// Connected: a process is still connected under the PID of the member that failed. It hangs, cannot write, or
+	// is about to join again.
+	Connected bool `json:"connected,omitempty"`
+
+	noInbox bool       // the process is known not to answer
+	trouble kv.Trouble // why it cannot renew its lease, as it says itself
 }
 
 // An Election is an election that has had a leader. PID, Token and Since are empty while nobody leads.
@@ -158,8 +180,12 @@ type Election struct {
 	Foreign bool `json:"foreign,omitempty"`
 	// Job: the leaders do a job with Once or Each, or with lead --once or cron. So nobody leads between its runs.
 	Job bool `json:"job,omitempty"`
+	// Seat: the election is one of the seats of a [Limit].
+	Seat bool `json:"seat,omitempty"`
 	// Lost is the last leader if it has gone without resigning, and nobody has led since.
 	Lost fabric.PID `json:"lost,omitempty"`
+	// Ended is since when nobody leads, on the server's clock, if that is known.
+	Ended time.Time `json:"ended,omitzero"`
 }
 
 // Idle reports whether nobody leads because a job is not due.
@@ -178,6 +204,8 @@ type Group struct {
 	Held       int  `json:"held"`               // how many of them have a holder; with PerZone, a holder in every zone
 	// Members are the members of the group, in the order of the PIDs.
 	Members []Holder `json:"members"`
+
+	lost fabric.PID // a member that failed, if all members have gone
 }
 
 // A Holder is a member of a balance group.
@@ -215,8 +243,12 @@ type Problem struct {
 	// Text is a sentence without a full stop: "mail-1 refuses messages: its inbox is full". The names in it
 	// are legal names of the fabric, so they are safe to print.
 	Text string `json:"text"`
-	// Next is the command to run, or empty.
+	// Fix says what mends the problem, or is empty. It may end with a command.
+	Fix string `json:"fix,omitempty"`
+	// Next is the command that tells more, or empty.
 	Next string `json:"next,omitempty"`
+	// Follows: the problem is a consequence. Its cause is the nearest problem before it that is none.
+	Follows bool `json:"follows,omitempty"`
 	// PID, Election and Group name what the problem is about. Those that do not apply are empty.
 	PID      fabric.PID `json:"pid,omitempty"`
 	Election string     `json:"election,omitempty"`
@@ -224,7 +256,9 @@ type Problem struct {
 	// Also names the other members, elections or groups of which the same is true, if they are many.
 	Also []string `json:"also,omitempty"`
 
-	kind string // equal for problems that say the same
+	kind  string     // equal for problems that say the same
+	end   bool       // the problem is the end of the member PID
+	after fabric.PID // the member whose end is the cause, if there is one
 }
 
 // An Unread names a part of a [Fabric] that could not be read, as "mail", and says why.

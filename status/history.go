@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -13,6 +15,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/pause"
+	"github.com/natsfabric/natsfabric/internal/token"
 )
 
 // ErrNoHistory: the fabric has no recorder, or its recorder began later.
@@ -25,6 +28,7 @@ const (
 	Joined   EventKind = "join"
 	Left     EventKind = "leave"
 	Failed   EventKind = "fail"
+	Lapsed   EventKind = "lapse"    // members had no lease for a while, and so held nothing
 	Leader   EventKind = "leader"   // an election has another leader, or none
 	Balanced EventKind = "balanced" // a group divides its work anew
 	Lost     EventKind = "lost"     // the bucket was lost, and made anew
@@ -35,12 +39,17 @@ const (
 // An Event is something that happened in a fabric.
 type Event struct {
 	Type EventKind `json:"type"`
-	// Time is when the event was recorded, on the server's clock.
-	Time time.Time  `json:"time"`
-	PID  fabric.PID `json:"pid,omitempty"` // the process that joined, went or leads; empty in a Leader event if nobody leads
+	// Time is when the event happened, on the server's clock. For a member that failed, that is when its lease ran out,
+	// or when the others had other proof.
+	Time time.Time `json:"time"`
+	// Until is when the last member of a Lapsed event had a lease again. It is zero if none has yet.
+	Until time.Time  `json:"until,omitzero"`
+	PID   fabric.PID `json:"pid,omitempty"` // the process that joined, went or leads; empty in a Leader event if nobody leads
+
+	Also []fabric.PID `json:"also,omitempty"` // the other members of a Lapsed event
 
 	Incarnation uint64 `json:"incarnation,omitempty"`
-	// Reason says, for people, what showed that a member had failed.
+	// Reason says, for people, what showed that a member had failed, or why it had no lease.
 	Reason string `json:"reason,omitempty"`
 	Host   string `json:"host,omitempty"`
 
@@ -53,13 +62,19 @@ type Event struct {
 	Group *Group `json:"group,omitempty"`
 	// Text is the event as a sentence, without its time.
 	Text string `json:"text"`
+	// Unsettled: no record tells of the event yet, only the present. A later reading may tell it otherwise.
+	Unsettled bool `json:"unsettled,omitempty"`
 
-	led string // the elections that a member led when it went: see ledBy
+	led   string // the elections that a member led when it went: see ledBy
+	given uint64 // the incarnation that gave a term back, if that is the event
 }
 
 // History yields what happened since a moment, the oldest event first, and ends with the present. With
 // [Config].Follow it goes on until ctx ends, and looks for new events once a second. If the fabric has no
 // recorder, the error is [ErrNoHistory].
+//
+// An outage is recorded when it is over. So its events may be older than since, and with Follow older than events
+// that came before. With Follow, no event is Unsettled.
 func History(ctx context.Context, since time.Time, cfg Config) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
 		r, err := cfg.reader()
@@ -84,17 +99,48 @@ func (r *reader) explainPast(err error) error {
 // pastKeys are the keys of the records that say what a fabric was like.
 var pastKeys = []string{kv.KeyOpen, lease.KeyView(">"), lease.Elections}
 
+// heldBack is how many events a later record can still correct, or come before.
+const heldBack = 4096
+
+// recall returns a tale that knows what the fabric was like at a moment, and the records of that moment.
+func (r *reader) recall(ctx context.Context, moment time.Time) (*tale, []kv.Past, error) {
+	t := newTale()
+	past, err := r.bucket.Last(ctx, moment, pastKeys...)
+	if err != nil {
+		return t, nil, err
+	}
+	for _, p := range past {
+		t.take(p)
+	}
+	// The last processes to go are in no list of members.
+	keys := map[string]bool{}
+	for _, m := range t.members.Members {
+		keys[lease.KeyPID(m.PID)] = true
+	}
+	for _, l := range t.terms {
+		if l.ended.IsZero() && token.CheckPID(l.claim.PID) == nil {
+			keys[lease.KeyPID(l.claim.PID)] = true
+		}
+	}
+	for some := range slices.Chunk(slices.Collect(maps.Keys(keys)), 1000) {
+		claims, err := r.bucket.Last(ctx, moment, some...)
+		if err != nil && !errors.Is(err, kv.ErrNotRecorded) {
+			return t, nil, err
+		}
+		for _, p := range claims {
+			t.take(p)
+		}
+	}
+	t.known, t.events = true, nil
+	return t, past, nil
+}
+
 // history returns nil when the caller's loop has ended, or when it has come to the present.
 func (r *reader) history(ctx context.Context, since time.Time, yield func(Event) bool) error {
-	before, err := r.bucket.Last(ctx, since, pastKeys...)
+	t, _, err := r.recall(ctx, since)
 	if err != nil && !errors.Is(err, kv.ErrNotRecorded) {
 		return err
 	}
-	t := newTale()
-	for _, p := range before {
-		t.take(p)
-	}
-	t.known = len(before) > 0
 	for seq := uint64(0); ; {
 		some, err := r.bucket.After(ctx, seq, since)
 		if err != nil && (!r.cfg.Follow || ctx.Err() != nil || errors.Is(err, kv.ErrNoRecorder)) {
@@ -102,40 +148,103 @@ func (r *reader) history(ctx context.Context, since time.Time, yield func(Event)
 		}
 		for _, p := range some {
 			seq = p.Seq + 1
-			for _, e := range t.take(p) {
-				if !yield(e) {
-					return nil
-				}
+			t.take(p)
+		}
+		ready := max(len(t.events)-heldBack, 0)
+		if len(some) == 0 {
+			if !r.cfg.Follow {
+				r.present(ctx, t)
+				t.retract(func(e Event) bool { return e.Unsettled && e.Time.Before(since) })
+			}
+			ready = len(t.events)
+		}
+		for _, e := range t.events[:ready] {
+			if !yield(e) {
+				return nil
 			}
 		}
-		if len(some) > 0 {
-			continue
-		}
-		if !r.cfg.Follow {
+		t.events = t.events[ready:]
+		switch {
+		case len(some) > 0:
+		case !r.cfg.Follow:
 			return nil
-		}
-		if err := pause.For(ctx, paced); err != nil {
-			return err
+		default:
+			if err := pause.For(ctx, paced); err != nil {
+				return err
+			}
 		}
 	}
 }
 
-// At returns what the fabric was like at a moment: its members, elections and groups. The other fields are
-// empty: departures, jobs, mail, vitals and problems are not recorded. If the fabric has no recorder, or the
-// recorder began later, the error is [ErrNoHistory].
+// present tells t what only the bucket knows. If the bucket cannot be read, the tale ends with the records.
+func (r *reader) present(ctx context.Context, t *tale) {
+	var s snapshot
+	if r.records(ctx, &s, r.rosters) != nil {
+		return
+	}
+	f := s.fabric(r.cfg)
+	if r.examine(ctx, f) == nil {
+		f.judgeStall()
+	}
+	t.unrecorded(f)
+}
+
+// hindsight tells t what was recorded about a moment after it. An outage leaves no records, so those that tell of
+// it are the first ones after the moment.
+func (r *reader) hindsight(ctx context.Context, t *tale, moment time.Time) error {
+	var all []kv.Past
+	var horizon time.Time
+	more := false // there are records beyond the horizon
+	for _, pattern := range []string{lease.Lapses, "c.>"} {
+		for seq, first := uint64(0), true; ; {
+			some, err := r.bucket.AfterOf(ctx, pattern, seq, moment)
+			if err != nil {
+				return err
+			}
+			if len(some) == 0 {
+				break
+			}
+			if first {
+				horizon, first = some[0].Stored.Add(aftermath+kv.MaxLease), false
+			}
+			all, seq = append(all, some...), some[len(some)-1].Seq+1
+			if some[len(some)-1].Stored.After(horizon) {
+				more = true
+				break
+			}
+		}
+	}
+	slices.SortFunc(all, func(a, b kv.Past) int { return cmp.Compare(a.Seq, b.Seq) })
+	for _, p := range all {
+		t.take(p)
+		t.events = t.events[max(len(t.events)-heldBack, 0):]
+	}
+	if !more {
+		r.present(ctx, t)
+	}
+	return nil
+}
+
+// At returns what the fabric was like at a moment: its members, elections and groups. Members that had no lease then
+// are in Gone, and Problems says what followed from that. Jobs, streams, mail and vitals are not recorded. If the
+// fabric has no recorder, or the recorder began later, the error is [ErrNoHistory].
 func At(ctx context.Context, moment time.Time, cfg Config) (*Fabric, error) {
 	r, err := cfg.reader()
 	if err != nil {
 		return nil, err
 	}
-	past, err := r.bucket.Last(ctx, moment, pastKeys...)
+	t, past, err := r.recall(ctx, moment)
 	if errors.Is(err, kv.ErrNotRecorded) {
 		return nil, fmt.Errorf("%w at %s: %w", ErrNoHistory, moment.Format(time.DateTime), err)
+	}
+	t.ends = map[termID]time.Time{}
+	if err == nil {
+		err = r.hindsight(ctx, t, moment)
 	}
 	if err != nil {
 		return nil, r.explainPast(err)
 	}
-	s := snapshot{now: moment, current: true, past: true}
+	s := snapshot{now: moment, past: true, sift: true, tale: t}
 	for _, p := range past {
 		switch {
 		case p.Key == kv.KeyOpen:
@@ -149,5 +258,9 @@ func At(ctx context.Context, moment time.Time, cfg Config) (*Fabric, error) {
 	if err := cmp.Or(s.parse(), r.readJobs(ctx, &s)); err != nil {
 		return nil, r.explainPast(err)
 	}
-	return s.fabric(r.cfg), nil
+	keeper, listed := s.members.Find(s.members.PID)
+	s.current = listed && s.alive(keeper.PID, keeper.Inc)
+	f := s.fabric(r.cfg)
+	f.judgePast()
+	return f, nil
 }

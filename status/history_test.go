@@ -6,8 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go"
-
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/status"
@@ -54,7 +52,8 @@ func TestHistory(t *testing.T) {
 		host := c.read(cfg).Member("a").Host
 		want := []string{
 			"a joined on " + host + " (zone=a)", "crawl: a 0-1 of 2", "b joined on " + host + " (zone=a)", "crawl: a 0-1, b 2-3 of 4",
-			"b leads billing, term 1", "b failed: it did not renew its lease", "crawl: a 0-1 of 2", "a leads billing, term 2, after b",
+			"b leads billing, term 1", "b failed: it did not renew its lease", "nobody leads billing: b failed", "crawl: a 0-1 of 2",
+			"a leads billing, term 2, after b",
 		}
 		if !slices.Equal(all, want) {
 			t.Errorf("history is %q\nwant %q", all, want)
@@ -62,7 +61,7 @@ func TestHistory(t *testing.T) {
 		if late := read(led); !slices.Equal(late, want[5:]) {
 			t.Errorf("since the election: %q", late)
 		}
-		if want := []string{want[5], want[7]}; !slices.Equal(billing, want) { // the end of the leader, too
+		if want := []string{want[5], want[6], want[8]}; !slices.Equal(billing, want) { // the end of the leader, too
 			t.Errorf("about billing, since the election: %q, want %q", billing, want)
 		}
 		f, err := status.At(t.Context(), led, cfg)
@@ -101,38 +100,6 @@ func TestHistoryOfALostBucket(t *testing.T) {
 		}
 		if !slices.Contains(kinds, status.Lost) || !slices.Contains(kinds, status.Left) || slices.Contains(kinds, status.Failed) {
 			t.Errorf("the bucket was lost and b left, and the history has %q", kinds)
-		}
-		c.leave("a")
-	})
-}
-
-// A leader that has lost its lease gives the election back when it has a connection again. The history does not say
-// that the leader has resigned.
-func TestHistoryOfALostLease(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		link := s.Link()
-		node, err := fabric.Join(t.Context(), fabric.Config{Cluster: "shop", PID: "a", NATS: []nats.Option{nats.InProcessServer(link)}})
-		if err != nil {
-			t.Fatal(err)
-		}
-		c := newCrew(t, s)
-		c.members["a"] = node
-		c.lead("a", "billing")
-		link.Cut()
-		time.Sleep(10 * time.Second)
-		link.Heal()
-		time.Sleep(time.Minute)
-		last := ""
-		for e, err := range status.History(t.Context(), time.Now().Add(-time.Hour), status.Config{Conn: s.Connect(), Cluster: "shop"}) {
-			if err != nil {
-				t.Fatal(err)
-			}
-			if e.Name == "billing" {
-				last = e.Text
-			}
-		}
-		if want := "nobody leads billing: a gave it back"; last != want {
-			t.Errorf("the history ends with %q, want %q", last, want)
 		}
 		c.leave("a")
 	})

@@ -3,19 +3,16 @@ package status
 import (
 	"cmp"
 	"fmt"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
 const (
 	// missed is for how long a failed member is reported. After that it has probably gone for good.
 	missed = time.Hour
-	// few is how many problems that say the same are listed one by one.
-	few = 3
 	// recent is for how long the newest dead letter is reported.
 	recent = 24 * time.Hour
 	// leastLease is the part of its lease that a member must have left. One that renews in time always has
@@ -38,17 +35,18 @@ func (f *Fabric) where() string {
 
 // judge finds what a person should look at.
 func (f *Fabric) judge() {
-	f.judgeRosters()
-	for _, m := range f.Members {
-		if m.Vitals != nil {
-			f.judgeMember(m.PID, m.Vitals)
-		}
+	stalled := f.judgeStall()
+	f.judgeGone(stalled)
+	f.judgeRosters(stalled)
+	for i := range f.Members {
+		f.judgeMember(&f.Members[i])
 	}
-	f.judgeGone()
 	f.judgeJobs()
+	f.judgeStreams(f.Streams)
 	for _, m := range f.Mail {
 		if m.Waiting > 0 && f.Member(m.PID) == nil {
-			f.add(Problem{Severity: Warning, PID: m.PID}, "fabric-node mail", "durable messages wait for %s, which is not here: %d", m.PID, m.Waiting)
+			f.add(Problem{Severity: Warning, PID: m.PID, Fix: "start " + string(m.PID) + " with its mailbox", after: m.PID},
+				"fabric-node mail", "durable messages wait for %s, which is not here: %d", m.PID, m.Waiting)
 		}
 	}
 	if since := f.Time.Sub(f.died); f.DeadLetters > 0 && since < recent {
@@ -57,42 +55,54 @@ func (f *Fabric) judge() {
 	if f.full > brimming {
 		f.add(Problem{Severity: Warning}, "fabric-node mail", "dead letters take %.0f %% of their room: when it is full, messages that fail stay in their mailboxes, and may stop them", 100*f.full)
 	}
-	slices.SortStableFunc(f.Problems, func(a, b Problem) int { return strings.Compare(string(a.Severity), string(b.Severity)) })
-	f.merge()
+	f.arrange()
 }
 
-// judgeGone looks at the members that failed lately.
-func (f *Fabric) judgeGone() {
-	lost := 0
-	for _, d := range f.Gone {
-		if since := f.Time.Sub(d.Time); d.Failed && since < missed {
-			f.add(Problem{Severity: Warning, PID: d.PID}, "fabric-node history "+string(d.PID),
-				"%s failed%s %s ago and has not come back", d.PID, on(d.Host), ago(since))
-			lost++
-		}
-	}
-	if lost > 0 && len(f.Members) == 0 {
-		f.add(Problem{Severity: Critical}, "fabric-node history", "no member is left")
-	}
-}
-
-// merge makes one problem of those that say the same about more than a few members, elections or groups.
-func (f *Fabric) merge() {
-	about := map[string][]string{}
-	for _, p := range f.Problems {
-		about[p.kind] = append(about[p.kind], cmp.Or(string(p.PID), p.Election, p.Group))
-	}
-	told := map[string]bool{}
-	f.Problems = slices.DeleteFunc(f.Problems, func(p Problem) bool {
-		again := told[p.kind]
-		told[p.kind] = true
-		return again && len(about[p.kind]) > few
-	})
+// judgePast finds what was wrong at a moment of the past. Nobody is to mend that now.
+func (f *Fabric) judgePast() {
+	stalled := f.judgeStall()
+	f.judgeGone(stalled)
+	f.judgeRosters(true)
+	f.arrange()
 	for i := range f.Problems {
-		if p := &f.Problems[i]; len(about[p.kind]) > few {
-			p.Also = about[p.kind][1:]
-			p.Text += fmt.Sprintf("; the same holds for %d others", len(p.Also))
+		f.Problems[i].Fix, f.Problems[i].Next = "", ""
+	}
+}
+
+// judgeGone looks at the members that failed lately. If the fabric is stalled, it leaves out those that only wait
+// for the server.
+func (f *Fabric) judgeGone(stalled bool) {
+	lost, connected := 0, 0
+	for _, d := range f.Gone {
+		since := f.Time.Sub(d.Time)
+		if !d.Failed || since >= missed || stalled && d.trouble != kv.NoTrouble {
+			continue
 		}
+		p, look := Problem{Severity: Warning, PID: d.PID, end: true, after: d.PID}, "fabric-node history "+string(d.PID)
+		switch {
+		case d.trouble == kv.Denied:
+			p.Fix = "give it its permissions again: fabric-node permissions -i " + string(d.PID) + " " + f.where()
+			f.add(p, look, "%s%s has had no lease for %s: the server does not permit its writes", d.PID, on(d.Host), ago(since))
+		case d.Connected:
+			p.Fix = "see whether " + string(d.PID) + " is stopped, hangs or is cut off, and start it again"
+			f.add(p, look, "%s failed%s %s ago: it is still connected, but does not renew its lease", d.PID, on(d.Host), ago(since))
+			connected++
+		default:
+			p.Fix = "start " + string(d.PID) + " again" + on(d.Host)
+			f.add(p, look, "%s failed%s %s ago and has not come back", d.PID, on(d.Host), ago(since))
+		}
+		lost++
+	}
+	switch {
+	case stalled || lost < 2 || len(f.Members) > 0:
+	case connected == lost:
+		f.add(Problem{Severity: Critical, PID: everybody, Fix: "see whether the server's disk is full; if it is not, see whether the members hang"},
+			"fabric-node doctor", "no member renews its lease, though they are connected: the server may take no writes")
+	default:
+		f.add(Problem{Severity: Critical, PID: everybody, Fix: "start the members again"}, "fabric-node history", "no member is left")
+	}
+	if !stalled && lost == 1 && len(f.Members) == 0 {
+		f.add(Problem{Severity: Critical, after: f.Problems[len(f.Problems)-1].PID}, "fabric-node history", "no member is left")
 	}
 }
 
@@ -112,36 +122,57 @@ func (f *Fabric) add(p Problem, next, format string, args ...any) {
 }
 
 // judgeRosters looks at the coordinator, the elections and the groups.
-func (f *Fabric) judgeRosters() {
-	if len(f.Members) > 0 && !f.Coordinator.Current {
-		f.add(Problem{Severity: Critical}, "fabric-node doctor", "members may come and go unnoticed: no process that may write the list of members is heard")
+func (f *Fabric) judgeRosters(stalled bool) {
+	if len(f.Members) > 0 && !f.Coordinator.Current && !stalled {
+		f.add(Problem{Severity: Critical, Fix: "start a member of the role candidate or admin", after: f.Coordinator.PID},
+			"fabric-node doctor", "members may come and go unnoticed: no process that may write the list of members is heard")
 	}
 	for _, e := range f.Elections {
+		p, look := Problem{Severity: Critical, Election: e.Name, after: e.Lost}, "fabric-node history "+e.Name
 		switch {
 		case e.Foreign:
-			f.add(Problem{Severity: Critical, Election: e.Name}, "fabric-node doctor", "the record of election %s is not the fabric's", e.Name)
-		case e.Lost != "":
-			f.add(Problem{Severity: Critical, Election: e.Name}, "fabric-node history "+e.Name, "nobody leads %s since %s has gone", e.Name, e.Lost)
+			f.add(p, "fabric-node doctor", "the record of election %s is not the fabric's", e.Name)
+		case e.Lost == "" || e.Job || e.Seat: // a job that was broken off has a problem of its own, and a seat may be free
+		case stalled:
+			f.add(p, look, "nobody leads %s", e.Name)
+		default:
+			p.Fix = "start a candidate, as: fabric-node lead " + e.Name + " " + f.where() + " -- COMMAND"
+			f.add(p, look, "nobody leads %s since %s has gone", e.Name, e.Lost)
 		}
 	}
 	for _, g := range f.Groups {
 		if g.Held < g.Total {
-			f.add(Problem{Severity: Critical, Group: g.Name}, "fabric-node balance --watch -p "+g.Name,
-				"%d of the %d %s of %s are held by nobody", g.Total-g.Held, g.Total, g.unit(), g.Name)
+			p := Problem{Severity: Critical, Group: g.Name, after: g.lost}
+			if len(g.Members) == 0 {
+				p.Fix = "start a member of the group " + g.Name
+			}
+			f.add(p, "fabric-node balance --watch -p "+g.Name, "%d of the %d %s of %s are held by nobody", g.Total-g.Held, g.Total, g.unit(), g.Name)
 		}
 	}
 }
 
 // judgeMember looks at what a member says of itself.
-func (f *Fabric) judgeMember(pid fabric.PID, v *Vitals) {
+func (f *Fabric) judgeMember(m *Member) {
+	p := Problem{Severity: Warning, PID: m.PID}
+	if _, idle := m.Meta[NoWorker]; idle && len(m.Holds) > 0 {
+		p, h := p, m.Holds[0]
+		p.Group, p.Fix = h.Group, "stop that fabric-node balance"+on(m.Host)+", or give it a command; with --watch it only looks"
+		f.add(p, "fabric-node balance --watch -p "+h.Group, "%s holds %s of %s, and has no worker", m.PID, plural(h.Count, "index", "indices"), h.Group)
+	}
+	v := m.Vitals
+	if v == nil {
+		return
+	}
+	p.Fix = "have it handle its messages sooner, or send it fewer"
 	switch {
 	case v.Fill() >= 1:
-		f.add(Problem{Severity: Warning, PID: pid}, "fabric-node tap --class u", "%s refuses messages: its inbox is full", pid)
+		f.add(p, "fabric-node tap --class u", "%s refuses messages: its inbox is full", m.PID)
 	case v.Fill() >= crowded:
-		f.add(Problem{Severity: Warning, PID: pid}, "fabric-node tap --class u", "the inbox of %s is nearly full", pid)
+		f.add(p, "fabric-node tap --class u", "the inbox of %s is nearly full", m.PID)
 	}
 	if float64(v.Left) < leastLease*float64(v.Lease) {
-		f.add(Problem{Severity: Warning, PID: pid}, "fabric-node doctor", "%s renews its lease late", pid)
+		p.Fix, p.after = cmp.Or(stalls[v.trouble].fix, "give it a longer lease (--ttl), or a server that is nearer"), everybody
+		f.add(p, "fabric-node doctor", "%s renews its lease late", m.PID)
 	}
 }
 

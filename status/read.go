@@ -49,7 +49,7 @@ func (r *reader) read(ctx context.Context, rosters func(context.Context, *snapsh
 	}
 	f := s.fabric(r.cfg)
 	letter.add(f)
-	if err := vitals(ctx, f); err != nil {
+	if err := cmp.Or(vitals(ctx, f), r.examine(ctx, f)); err != nil {
 		f.Unread = append(f.Unread, Unread{"vitals", err.Error()})
 	}
 	f.judge()
@@ -83,13 +83,14 @@ func (r *reader) rosters(ctx context.Context, s *snapshot) error {
 // records reads the records of the bucket that a snapshot needs.
 func (r *reader) records(ctx context.Context, s *snapshot, rosters func(context.Context, *snapshot) error) error {
 	var (
-		errs [4]error
+		errs [5]error
 		wg   sync.WaitGroup // all of these take one round trip; lives takes another
 	)
-	wg.Go(func() { s.now, errs[0] = r.bucket.Clock(ctx) })
+	wg.Go(func() { errs[0] = r.clock(ctx, s) })
 	wg.Go(func() { s.open, errs[1] = r.bucket.Get(ctx, kv.KeyOpen) })
 	wg.Go(func() { s.keeper, errs[2] = r.bucket.Get(ctx, lease.KeyRoster(lease.RosterMembers)) })
 	wg.Go(func() { errs[3] = rosters(ctx, s) })
+	wg.Go(func() { s.reports, errs[4] = readReports(ctx, r.bucket) })
 	wg.Wait()
 	if err := cmp.Or(errs[:]...); err != nil {
 		if errors.Is(err, kv.ErrNoBucket) {
@@ -99,6 +100,17 @@ func (r *reader) records(ctx context.Context, s *snapshot, rosters func(context.
 		return err
 	}
 	return cmp.Or(r.lives(ctx, s), r.readJobs(ctx, s))
+}
+
+// clock reads the server's clock, and when the bucket took its last write.
+func (r *reader) clock(ctx context.Context, s *snapshot) error {
+	sent := time.Now()
+	info, _, err := r.bucket.Inspect(ctx)
+	if err == nil {
+		s.now, s.written = info.TimeStamp, info.State.LastTime
+		r.trip.Store(int64(time.Since(sent)))
+	}
+	return err
 }
 
 // lives reads the claims and sessions of the processes that the other records name. They tell who is alive,
@@ -120,14 +132,20 @@ func (r *reader) lives(ctx context.Context, s *snapshot) (err error) {
 		}
 		return err
 	}
+	fresh := false
 	if keeper, err := lease.ParseClaim(s.keeper); err == nil && keeper.Held() {
-		if err := take(r.bucket.GetAll(ctx, []string{lease.KeySession(keeper.PID)})); err != nil {
+		if err := take(r.bucket.GetAll(ctx, []string{lease.KeyPID(keeper.PID), lease.KeySession(keeper.PID)})); err != nil {
 			return err
 		}
-		s.current = lease.Fresh(s.sessions[keeper.PID], keeper.Inc, s.now)
+		session, alive := lease.Alive(s.claims[keeper.PID], s.sessions[keeper.PID], s.now)
+		if s.current = alive && session.Inc == keeper.Inc; s.current {
+			s.lease, s.ends = session.Lease(), session.Ends(s.sessions[keeper.PID])
+			// A new coordinator has not yet removed the members that died with the one before.
+			fresh = keeper.Term > 1 && s.now.Sub(s.keeper.Stored) < s.lease*11/10
+		}
 	}
 	keys := s.coordinators()
-	if !s.current && len(s.members.Members) > 0 { // the list may be old, so everybody's records are read
+	if (!s.current || fresh) && len(s.members.Members) > 0 { // the list may be old, so everybody's records are read
 		s.sift = true
 		if err := take(r.bucket.List(ctx, lease.PIDs)); err != nil {
 			return err
@@ -176,7 +194,7 @@ type letters struct {
 
 // letters counts the durable messages. Most fabrics have none.
 func (r *reader) letters(ctx context.Context) (l letters) {
-	streams, err := r.office.Streams(ctx)
+	streams, err := r.mailStore.Streams(ctx)
 	if err != nil || len(streams) == 0 {
 		l.err = err
 		return l
@@ -184,16 +202,16 @@ func (r *reader) letters(ctx context.Context) (l letters) {
 	if len(streams) > 1 {
 		l.dead, l.latest, l.full = int(streams[1].State.Msgs), streams[1].State.LastTime, mail.Full(streams[1])
 	}
-	if l.err = r.office.Open(ctx, false); l.err != nil {
+	if l.err = r.mailStore.Open(ctx, false); l.err != nil {
 		if errors.Is(l.err, mail.ErrNoStream) {
 			l.err = nil
 		}
 		return l
 	}
-	if l.owners, l.err = r.office.Owners(ctx); l.err != nil {
+	if l.owners, l.err = r.mailStore.Owners(ctx); l.err != nil {
 		return l
 	}
-	subjects, err := r.office.Waiting(ctx)
+	subjects, err := r.mailStore.Waiting(ctx)
 	l.waiting, l.err = map[string]int{}, err
 	for subject, n := range subjects {
 		if to, _, ok := r.subjects.ParseMail(subject); ok {

@@ -151,7 +151,7 @@ func TestRead(t *testing.T) {
 		if e := f.Elections[0]; e.Name != "billing" || e.PID != "" || e.Lost != "b" || f.Elections[1].PID != "c" {
 			t.Errorf("elections are %s", text(t, f.Elections))
 		}
-		if len(f.Problems) != 2 || f.Problems[0].Severity != status.Critical || f.Problems[0].Election != "billing" || f.Problems[1].PID != "b" {
+		if len(f.Problems) != 2 || f.Problems[0].Severity != status.Critical || f.Problems[0].PID != "b" || f.Problems[1].Election != "billing" || !f.Problems[1].Follows {
 			t.Errorf("problems are %s", text(t, f.Problems))
 		}
 

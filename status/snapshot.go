@@ -20,10 +20,12 @@ import (
 // A snapshot is what was read of the bucket. Its parts are from one moment, or nearly so.
 type snapshot struct {
 	now       time.Time // by the server's clock
+	written   time.Time // when the bucket took its last write
 	open      kv.Entry
 	views     []kv.Entry
 	elections []kv.Entry
 	jobs      []kv.Entry // the runs of the elections that are jobs
+	reports   []kv.Entry // what the members of the groups of package consume say
 	keeper    kv.Entry   // the claim of the members' coordinator
 	// claims and sessions are those of the PIDs that matter; if sift is set, of all PIDs.
 	claims, sessions map[string]kv.Entry
@@ -32,18 +34,31 @@ type snapshot struct {
 
 	// The fields below follow from those above.
 	members *roster.View
-	groups  []*roster.View // the views of the balance groups
-	current bool           // the coordinator renews its lease
-	sift    bool           // members may have gone without a new list, so each one's lease is checked
-	past    bool           // the snapshot is of the past, for which claims and sessions are not recorded
+	groups  []*roster.View  // the views of the balance groups
+	votes   []vote          // the elections, in the order of their names
+	current bool            // the coordinator renews its lease
+	lease   time.Duration   // of the coordinator, if it is current
+	ends    time.Time       // when that lease ends
+	lives   map[uint64]bool // what alive has found out, by incarnation
+	sift    bool            // members may have gone without a new list, so each one's lease is checked
+	past    bool            // the snapshot is of the past, for which sessions are not recorded
+	tale    *tale           // what was recorded about that time; nil for the present
+}
+
+// A vote is the record of an election.
+type vote struct {
+	name    string
+	entry   *kv.Entry
+	claim   lease.ClaimRecord
+	foreign bool
 }
 
 // groupViews begins the keys of the views of balance groups.
 var groupViews = lease.KeyView(lease.RosterGroup(""))
 
-// parse finds the view of the members, and those of the groups.
+// parse finds the view of the members and those of the groups, and reads the elections.
 func (s *snapshot) parse() (err error) {
-	s.members = &roster.View{}
+	s.members, s.lives = &roster.View{}, map[uint64]bool{}
 	for _, e := range s.views {
 		switch {
 		case e.Key == lease.KeyView(lease.RosterMembers):
@@ -52,6 +67,11 @@ func (s *snapshot) parse() (err error) {
 			s.groups = append(s.groups, viewOf(e))
 		}
 	}
+	for i, e := range s.elections {
+		claim, foreign := lease.ParseClaim(e)
+		s.votes = append(s.votes, vote{strings.TrimPrefix(e.Key, lease.KeyElection("")), &s.elections[i], claim, foreign != nil})
+	}
+	slices.SortFunc(s.votes, func(a, b vote) int { return strings.Compare(a.name, b.name) })
 	return err
 }
 
@@ -97,9 +117,9 @@ func (s *snapshot) strangers() (keys []string) {
 			pids[d.PID] = false
 		}
 	}
-	for _, e := range s.elections {
-		r, err := lease.ParseClaim(e)
-		if m, here := s.members.Find(r.PID); err == nil && r.Held() && token.CheckPID(r.PID) == nil && !(here && m.Inc == r.Inc) {
+	for _, v := range s.votes {
+		r := v.claim
+		if m, here := s.members.Find(r.PID); !v.foreign && r.Held() && token.CheckPID(r.PID) == nil && !(here && m.Inc == r.Inc) {
 			pids[r.PID] = true
 		}
 	}
@@ -120,21 +140,30 @@ func (s *snapshot) strangers() (keys []string) {
 
 // alive reports whether an incarnation of a PID is a member, or about to be one.
 func (s *snapshot) alive(pid string, inc uint64) bool {
-	if m, here := s.members.Find(pid); here && m.Inc == inc && !s.sift {
+	m, here := s.members.Find(pid)
+	listed := here && m.Inc == inc
+	if s.past { // a leader need not be on the list: it may be a guest, or have joined just then
+		_, without := s.tale.gapAt(inc, s.now)
+		return !without && (listed || !slices.ContainsFunc(s.members.Gone, func(d roster.Departure) bool { return d.PID == pid && d.Inc == inc }))
+	}
+	if listed && !s.sift {
 		return true
 	}
-	if s.past { // this holds for a leader that joined after the list was made
-		gone := slices.ContainsFunc(s.members.Gone, func(d roster.Departure) bool { return d.PID == pid && d.Inc == inc })
-		return !gone && inc > s.members.Token
+	alive, known := s.lives[inc]
+	if !known { // one process may lead thousands of elections
+		session, lives := lease.Alive(s.claims[pid], s.sessions[pid], s.now)
+		alive = lives && session.Inc == inc
+		s.lives[inc] = alive
 	}
-	return s.claims[pid].Rev == inc && lease.Fresh(s.sessions[pid], inc, s.now)
+	return alive
 }
 
 // fabric makes a Fabric of what was read.
 func (s *snapshot) fabric(cfg Config) *Fabric {
 	f := &Fabric{
 		Cluster: cfg.Cluster, Env: cfg.Env, Time: s.now.UTC(),
-		Members: []Member{}, Gone: []Departure{}, Elections: []Election{}, Jobs: []Job{}, Groups: []Group{}, Mail: []Mail{}, Problems: []Problem{},
+		Members: []Member{}, Gone: []Departure{}, Elections: []Election{}, Jobs: []Job{},
+		Limits: []Limit{}, Streams: []Stream{}, Groups: []Group{}, Mail: []Mail{}, Problems: []Problem{},
 	}
 	if s.members == nil { // no bucket
 		return f
@@ -143,13 +172,16 @@ func (s *snapshot) fabric(cfg Config) *Fabric {
 		f.Level = kv.LevelOf(s.open)
 	}
 	f.Epoch = s.members.Epoch
-	f.Coordinator = Coordinator{PID: fabric.PID(s.members.PID), Current: s.current}
+	f.Coordinator = Coordinator{PID: fabric.PID(s.members.PID), Current: s.current, Lease: s.lease.Milliseconds(), ends: s.ends}
 	if r, err := lease.ParseClaim(s.keeper); err == nil && s.current {
 		f.Coordinator.PID = fabric.PID(r.PID)
 	}
 	for _, m := range s.members.Members {
 		if s.sift && !s.alive(m.PID, m.Inc) {
-			f.Gone = append(f.Gone, s.departure(m.PID, m.Inc, 0, m.Host))
+			d := s.departure(m.PID, m.Inc, 0, m.Host)
+			if d.noInbox = m.NoInbox; !d.Time.IsZero() { // else the server has forgotten the PID long ago
+				f.Gone = append(f.Gone, d)
+			}
 			continue
 		}
 		f.Members = append(f.Members, memberOf(m))
@@ -158,6 +190,7 @@ func (s *snapshot) fabric(cfg Config) *Fabric {
 	s.leaders(f)
 	s.addJobs(f)
 	s.divisions(f)
+	f.Limits, f.Streams = limitsOf(f), f.streamsOf(s.reports)
 	return f
 }
 
@@ -208,44 +241,74 @@ var reasons = map[roster.Sign]string{
 func (s *snapshot) departure(pid string, inc uint64, by roster.Sign, host string) Departure {
 	d := Departure{PID: fabric.PID(pid), Incarnation: inc, Host: host, Failed: true, Reason: cmp.Or(reasons[by], reasons[0])}
 	e := s.claims[pid]
-	if r, err := lease.ParsePID(e); err == nil && !r.Held() {
-		d.Time, d.Host = e.Stored.UTC(), cmp.Or(host, r.Host)
-		if r.Left() {
-			d.Failed, d.Reason = false, ""
+	r, foreign := lease.ParsePID(e)
+	session, dropped := lease.ParseSession(s.sessions[pid])
+	switch {
+	case s.past:
+		g, _ := s.tale.gapAt(inc, s.now)
+		d.Time, d.Failed, d.trouble = g.from, !g.left, g.why
+	case foreign != nil:
+	case !r.Held():
+		d.Time, d.Failed = earliest(r.Until, e.Stored), !r.Left()
+		if r.Left() || !r.Until.IsZero() && !r.Quiet { // other records name the host of the process that noted the end
+			d.Host = cmp.Or(host, r.Host)
 		}
-	} else if e, ok := s.sessions[pid]; ok { // nobody has noted the end yet, so its last renewal counts
-		d.Time = e.Stored.UTC()
+	case dropped == nil && session.Inc == inc: // nobody has noted the end yet
+		d.Time, d.Host = earliest(session.Ends(s.sessions[pid]), s.now), session.Host
+	case e.Rev == inc: // the server drops a session a minute after its last renewal
+		d.Time, d.Host = earliest(s.written.Add(fabric.DefaultLease), s.now.Add(fabric.DefaultLease-time.Minute)), r.Host
+	}
+	if d.Time = d.Time.UTC(); !d.Failed {
+		d.Reason = ""
 	}
 	return d
 }
 
+// earliest returns the earlier of two times. If a is zero, it returns b.
+func earliest(a, b time.Time) time.Time {
+	if a.IsZero() || b.Before(a) {
+		return b
+	}
+	return a
+}
+
 // leaders adds the elections.
 func (s *snapshot) leaders(f *Fabric) {
-	for _, e := range s.elections {
-		one := Election{Name: strings.TrimPrefix(e.Key, lease.KeyElection(""))}
-		r, err := lease.ParseClaim(e)
-		h := r.Holder(e.Rev)
-		one.Term, one.Successor = r.Term, fabric.PID(h.To)
+	jobs, members, gone := map[string]bool{}, map[fabric.PID]*Member{}, map[uint64]Departure{}
+	for _, j := range s.jobs {
+		jobs[j.Key] = true
+	}
+	for i := range f.Members {
+		members[f.Members[i].PID] = &f.Members[i]
+	}
+	for _, v := range s.votes {
+		h := v.claim.Holder(v.entry.Rev)
+		one := Election{Name: v.name, Term: v.claim.Term, Successor: fabric.PID(h.To), Seat: isSeat(v.name)}
+		one.Job = v.claim.Job != nil || len(jobs) > 0 && jobs[lease.KeyEntry(v.name, lease.Runs)]
+		ended, over := s.tale.endOf(v.name, v.claim.Term, s.now)
 		switch {
-		case err != nil:
+		case v.foreign:
 			one = Election{Name: one.Name, Foreign: true}
 		case h.PID == "":
-		case s.alive(h.PID, h.Inc):
+			one.Ended = v.entry.Stored.UTC()
+		case !s.alive(h.PID, h.Inc):
+			d, known := gone[h.Inc]
+			if !known {
+				d = s.departure(h.PID, h.Inc, 0, "")
+				gone[h.Inc] = d
+			}
+			if one.Ended = d.Time; d.Failed {
+				one.Lost = d.PID
+			}
+		case over:
+			one.Ended = ended
+		default:
 			one.PID, one.Token, one.Since, one.Priority = fabric.PID(h.PID), h.Token, h.Since.UTC(), h.Priority
-			if m := f.Member(one.PID); m != nil {
+			if m := members[one.PID]; m != nil {
 				m.Leads = append(m.Leads, one.Name)
 			}
-		default:
-			if p, err := lease.ParsePID(s.claims[h.PID]); err != nil || !p.Left() {
-				one.Lost = fabric.PID(h.PID)
-			}
 		}
-		one.Job = slices.ContainsFunc(s.jobs, func(j kv.Entry) bool { return j.Key == lease.KeyEntry(one.Name, lease.Runs) })
 		f.Elections = append(f.Elections, one)
-	}
-	slices.SortFunc(f.Elections, func(a, b Election) int { return strings.Compare(a.Name, b.Name) })
-	for _, m := range f.Members {
-		slices.Sort(m.Leads)
 	}
 }
 
@@ -282,7 +345,9 @@ func (s *snapshot) divisions(f *Fabric) {
 func (s *snapshot) deserted(name string, v *roster.View) Group {
 	g := groupOf(name, inside.DivisionOf(v))
 	g.Held, g.Members = 0, []Holder{}
-	if !slices.ContainsFunc(v.Members, s.failed) {
+	if i := slices.IndexFunc(v.Members, s.failed); i >= 0 {
+		g.lost = fabric.PID(v.Members[i].PID)
+	} else {
 		g.Total = 0
 	}
 	return g
@@ -293,6 +358,10 @@ func (s *snapshot) deserted(name string, v *roster.View) Group {
 func (s *snapshot) failed(m *roster.Member) bool {
 	if s.alive(m.PID, m.Inc) { // it has left the group only
 		return false
+	}
+	if s.past {
+		g, known := s.tale.gapAt(m.Inc, s.now)
+		return known && !g.left
 	}
 	e := s.claims[m.PID]
 	r, err := lease.ParsePID(e)

@@ -1,9 +1,11 @@
 package status
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
@@ -17,34 +19,89 @@ type tale struct {
 	known   bool // the tale has read what was there before the first event; false if the recorder began later
 	opened  string
 	members *roster.View
-	back    map[string]bool  // the members at the time when the bucket was lost, until they are in the next bucket
-	leaders map[string]Event // the last event of each election
+	back    map[string]bool            // the members at the time when the bucket was lost, until they are in the next bucket
+	terms   map[string]*term           // the last term of each election
+	led     map[uint64]map[string]bool // the elections whose last term is that of an incarnation
 	groups  map[string]Group
+
+	gaps      map[uint64][]gap     // by incarnation
+	outage    outage               // the last one
+	ends      map[termID]time.Time // when terms ended; nil if nobody asks
+	unsettled bool                 // the records have ended, and the tale goes on with what the bucket shows
+
+	// events have not been handed out yet, because a later record may still correct them. The oldest is first.
+	events []Event
+}
+
+// A term is the last record of an election that named a leader.
+type term struct {
+	name         string
+	claim        lease.ClaimRecord
+	token        uint64
+	began, ended time.Time         // on the server's clock; ended is zero while the term lasts
+	back         time.Time         // when its leader had a lease again, if it had lost it during the term
+	failed       bool              // the leader has gone, and had not given the term back
+	last         lease.ClaimRecord // the newest record of the election
+}
+
+type termID struct {
+	name   string
+	number uint64
 }
 
 func newTale() *tale {
-	return &tale{members: &roster.View{}, leaders: map[string]Event{}, groups: map[string]Group{}}
+	return &tale{
+		members: &roster.View{}, terms: map[string]*term{}, led: map[uint64]map[string]bool{}, groups: map[string]Group{}, gaps: map[uint64][]gap{},
+	}
 }
 
-// take returns what happened when a record was written: nothing if the record is not the fabric's.
-func (t *tale) take(p kv.Past) (events []Event) {
-	group, isGroup := strings.CutPrefix(p.Key, lease.KeyView(lease.RosterGroup("")))
+// take reads a record, and adds what happened to t.events: nothing if the record is not the fabric's.
+func (t *tale) take(p kv.Past) {
+	p.Stored = p.Stored.UTC()
+	group, isGroup := strings.CutPrefix(p.Key, groupViews)
 	election, isElection := strings.CutPrefix(p.Key, lease.KeyElection(""))
+	var events []Event
 	switch {
 	case p.Value == nil:
 	case p.Key == kv.KeyOpen:
 		events = t.open(p)
 	case p.Key == lease.KeyView(lease.RosterMembers):
-		events = t.view(p)
+		t.view(p)
 	case isGroup:
 		events = t.divide(group, p)
 	case isElection:
-		events = t.lead(election, p)
+		t.lead(election, p)
+	case strings.HasPrefix(p.Key, strings.TrimSuffix(lease.PIDs, "*")):
+		t.died(p)
+	default:
+		t.lapsed(p)
 	}
-	for i := range events {
-		events[i].Time = p.Stored.UTC()
+	for _, e := range events {
+		e.Time = p.Stored
+		t.tell(e)
 	}
-	return events
+}
+
+// tell adds an event behind those that are not later.
+func (t *tale) tell(e Event) {
+	i := len(t.events)
+	for i > 0 && t.events[i-1].Time.After(e.Time) {
+		i--
+	}
+	e.Unsettled = t.unsettled
+	t.events = slices.Insert(t.events, i, e)
+}
+
+// retract removes the events that match from those that have not been handed out, and returns them.
+func (t *tale) retract(match func(Event) bool) (removed []Event) {
+	t.events = slices.DeleteFunc(t.events, func(e Event) bool {
+		if match(e) {
+			removed = append(removed, e)
+			return true
+		}
+		return false
+	})
+	return removed
 }
 
 // open notices that the records are of another bucket than before.
@@ -67,51 +124,43 @@ func (t *tale) open(p kv.Past) []Event {
 }
 
 // view compares two lists of members.
-func (t *tale) view(p kv.Past) (events []Event) {
+func (t *tale) view(p kv.Past) {
 	v, err := roster.ParseView(p.Entry)
 	if err != nil {
-		return nil
+		return
 	}
 	before := t.members
-	if t.members = v; before.Epoch == 0 && v.Epoch > 1 && !t.known && t.back == nil {
-		return []Event{{Type: Began, Text: fmt.Sprintf("the recorder began; members: %s", pids(v.Members))}}
+	defer func() { t.members = v }()
+	if before.Epoch == 0 && v.Epoch > 1 && !t.known && t.back == nil {
+		t.tell(Event{Type: Began, Time: p.Stored, Text: fmt.Sprintf("the recorder began; members: %s", pids(v.Members))})
+		return
 	}
 	if before.Epoch != 0 && before.Token <= v.Token && v.Epoch > before.Epoch+1 {
-		events = append(events, Event{Type: Missing, Text: fmt.Sprintf("lists of members that were not recorded: %d", v.Epoch-before.Epoch-1)})
+		t.tell(Event{Type: Missing, Time: p.Stored, Text: fmt.Sprintf("lists of members that were not recorded: %d", v.Epoch-before.Epoch-1)})
 	}
 	for s := range roster.Steps(before, v, func(_, _ *roster.Member) bool { return false }) {
-		e := Event{PID: fabric.PID(s.Member.PID), Incarnation: s.Member.Inc, Host: s.Member.Host}
-		switch {
-		case s.Kind == roster.Joined && t.back[s.Member.PID]: // the member was here all the time: only the bucket is new
-			delete(t.back, s.Member.PID)
-			continue
+		switch m := s.Member; {
+		case s.Kind == roster.Joined && t.back[m.PID]: // the member was here all the time: only the bucket is new
+			delete(t.back, m.PID)
 		case s.Kind == roster.Joined:
-			e.Type, e.Text = Joined, fmt.Sprintf("%s joined on %s%s", e.PID, e.Host, metaText(s.Member.Meta))
-		case s.Kind == roster.Departed && s.Departure.Failed:
-			e.Type, e.Reason = Failed, reasons[s.Departure.By]
-			e.Text = fmt.Sprintf("%s failed: %s", e.PID, e.Reason)
+			t.tell(Event{
+				Type: Joined, Time: p.Stored, PID: fabric.PID(m.PID), Incarnation: m.Inc, Host: m.Host,
+				Text: fmt.Sprintf("%s joined on %s%s", m.PID, m.Host, metaText(m.Meta)),
+			})
 		case s.Kind == roster.Departed:
-			e.Type, e.Text = Left, fmt.Sprintf("%s left", e.PID)
-		default:
-			continue
+			t.depart(m.PID, m.Inc, gap{from: p.Stored, left: !s.Departure.Failed}, cmp.Or(reasons[s.Departure.By], reasons[0]))
 		}
-		if s.Kind == roster.Departed {
-			e.led = t.ledBy(e.PID, e.Incarnation)
-		}
-		events = append(events, e)
 	}
-	return events
 }
 
-// ledBy returns the names of the elections that a process leads, each with a space before and after it.
-func (t *tale) ledBy(pid fabric.PID, inc uint64) string {
-	names := " "
-	for name, l := range t.leaders {
-		if l.PID == pid && l.Incarnation == inc {
-			names += name + " "
-		}
+// ledBy returns the names of the elections whose last term is that of an incarnation, each with a space before and
+// after it.
+func (t *tale) ledBy(inc uint64) string {
+	var names strings.Builder
+	for name := range t.led[inc] {
+		names.WriteString(" " + name)
 	}
-	return names
+	return names.String() + " "
 }
 
 func pids(members []*roster.Member) string {
@@ -138,32 +187,94 @@ func metaText(meta map[string]string) string {
 }
 
 // lead compares two claims of an election.
-func (t *tale) lead(name string, p kv.Past) []Event {
+func (t *tale) lead(name string, p kv.Past) {
 	r, err := lease.ParseClaim(p.Entry)
 	if err != nil {
-		return nil
+		return
 	}
-	h, before := r.Holder(p.Rev), t.leaders[name]
-	e := Event{Type: Leader, Name: name, PID: fabric.PID(h.PID), Incarnation: h.Inc, Term: r.Term, Token: h.Token, Before: before.PID}
-	if e.PID == before.PID && e.Term == before.Term {
-		return nil
+	before := cmp.Or(t.terms[name], &term{name: name, ended: p.Stored})
+	events, isJob := jobEvent(name, before.last, r)
+	for _, e := range events {
+		e.Time = p.Stored
+		t.tell(e)
 	}
-	switch {
-	case e.PID == "" && h.To != "":
-		e.Text = fmt.Sprintf("%s gave %s to %s", before.PID, name, h.To)
-	case e.PID == "" && before.PID == "":
-		e.Text = fmt.Sprintf("nobody leads %s", name)
-	case e.PID == "":
-		// The leader has resigned, or had lost its lease: the record is the same.
-		e.Text = fmt.Sprintf("nobody leads %s: %s gave it back", name, before.PID)
-	default:
-		e.Text = fmt.Sprintf("%s leads %s, term %d", e.PID, name, e.Term)
-		if before.PID != "" && before.PID != e.PID {
-			e.Text += ", after " + string(before.PID)
+	before.last, t.terms[name] = r, before
+	switch h := r.Holder(p.Rev); {
+	case !r.Held():
+		t.release(before, r, p.Stored)
+		t.forget(before)
+	case h.Token != before.token:
+		t.forget(before)
+		l := &term{name: name, claim: r, last: r, token: h.Token, began: p.Stored}
+		if t.terms[name] = l; t.led[r.Inc] == nil {
+			t.led[r.Inc] = map[string]bool{}
+		}
+		if t.led[r.Inc][name] = true; !isJob {
+			t.begin(before, l)
 		}
 	}
-	t.leaders[name] = e
-	return []Event{e}
+}
+
+// forget notes that a term is no longer the last record of its election.
+func (t *tale) forget(l *term) {
+	if delete(t.led[l.claim.Inc], l.name); len(t.led[l.claim.Inc]) == 0 {
+		delete(t.led, l.claim.Inc)
+	}
+}
+
+// begin tells of a new term.
+func (t *tale) begin(before, l *term) {
+	e := l.event(l.began)
+	if before.failed || before.ended.IsZero() {
+		e.Before = fabric.PID(before.claim.PID)
+	}
+	if e.Before != "" && e.Before != e.PID {
+		e.Text += ", after " + string(e.Before)
+	}
+	if before.failed && l.began.Sub(before.ended) < instant { // an ordinary takeover is one line
+		t.retract(func(o Event) bool {
+			return o.Type == Leader && o.Name == l.name && o.PID == "" && o.Time.Equal(before.ended)
+		})
+	}
+	t.tell(e)
+}
+
+// event returns the event that the leader of a term leads from a moment on.
+func (l *term) event(at time.Time) Event {
+	return Event{
+		Type: Leader, Time: at, Name: l.name, PID: fabric.PID(l.claim.PID), Incarnation: l.claim.Inc, Term: l.claim.Term, Token: l.token,
+		Text: fmt.Sprintf("%s leads %s, term %d", l.claim.PID, l.name, l.claim.Term),
+	}
+}
+
+// release tells that a leader gave its term back with the record r. It may have had to wait for the server. Then the
+// two records of the term tell how long it lasted, on the leader's clock.
+func (t *tale) release(l *term, r lease.ClaimRecord, stored time.Time) {
+	if !l.ended.IsZero() {
+		return
+	}
+	at := l.began.Add(r.Since.Sub(l.claim.Since))
+	if at.Before(l.began) || stored.Sub(at) < instant {
+		at = stored
+	}
+	l.ended = at
+	if t.ends != nil {
+		t.ends[termID{l.name, l.claim.Term}] = at
+	}
+	if at.Before(l.back.Add(instant)) { // the term did not outlast the lapse, and the tale has told of its end
+		if len(t.retract(func(e Event) bool { return e.Token == l.token && e.Time.Equal(l.back) })) > 0 {
+			return
+		}
+		at = stored
+	}
+	if l.claim.Job != nil {
+		return
+	}
+	e := l.vacancy(at, l.claim.PID+" gave it back")
+	if e.given = l.claim.Inc; r.To != "" {
+		e.Text = fmt.Sprintf("%s gave %s to %s", l.claim.PID, l.name, r.To)
+	}
+	t.tell(e)
 }
 
 // divide compares how a group divided its work.
@@ -215,5 +326,5 @@ func (e Event) About(name string) bool {
 	if e.Group != nil {
 		return slices.ContainsFunc(e.Group.Members, func(h Holder) bool { return string(h.PID) == name })
 	}
-	return string(e.PID) == name || string(e.Before) == name
+	return string(e.PID) == name || slices.Contains(e.Also, fabric.PID(name)) || string(e.Before) == name
 }

@@ -83,7 +83,7 @@ func (w *watch) run(ctx context.Context, yield func(*Fabric, error) bool) error 
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	var last *Fabric // the last snapshot that was yielded; nil if the next one must be yielded in any case
-	away := false
+	away, asked := false, time.Now()
 	var paid time.Time // when the next snapshot would be due if they had come every paced
 	for {
 		viewsRead, electionsRead := take(views, w.views), take(elections, w.elections)
@@ -110,7 +110,7 @@ func (w *watch) run(ctx context.Context, yield func(*Fabric, error) bool) error 
 			if err := pause.For(ctx, max(prompt, time.Until(paid))); err != nil {
 				return err
 			}
-			timer.Reset(again + time.Duration(len(w.asked(f)))*askEach)
+			timer.Reset(w.patience(f))
 		}
 		select {
 		case <-ctx.Done():
@@ -118,7 +118,10 @@ func (w *watch) run(ctx context.Context, yield func(*Fabric, error) bool) error 
 		case <-views.Changed():
 		case <-elections.Changed():
 		case <-timer.C:
-			w.poll.ask(ctx, last)
+			if time.Since(asked) >= again+time.Duration(len(w.asked(last)))*askEach {
+				asked = time.Now()
+				w.poll.ask(ctx, last)
+			}
 		case a := <-w.poll.answers:
 			w.poll.take(a)
 		case status, ok := <-changes:
@@ -128,6 +131,15 @@ func (w *watch) run(ctx context.Context, yield func(*Fabric, error) bool) error 
 			w.bucket.Nudge()
 		}
 	}
+}
+
+// patience returns how long the watch waits for a change before it looks again. No record tells that the lease of
+// the coordinator has run out, so the watch looks at that moment. f may be nil.
+func (w *watch) patience(f *Fabric) time.Duration {
+	if f != nil && f.Coordinator.Current {
+		return min(again, max(f.Coordinator.ends.Sub(f.Time), paced))
+	}
+	return again
 }
 
 // asked returns the members that each look asks for their vitals.
@@ -168,6 +180,6 @@ func (f *Fabric) same(o *Fabric) bool {
 		return false
 	}
 	now := *f
-	now.Time = o.Time
+	now.Time, now.Coordinator.ends = o.Time, o.Coordinator.ends
 	return reflect.DeepEqual(&now, o)
 }

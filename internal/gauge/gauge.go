@@ -1,10 +1,11 @@
-// Package gauge measures one process of a fabric. Prometheus, OpenTelemetry and the probes all use its
+// Package gauge measures a process, and its fabric. Prometheus, OpenTelemetry and the probes all use its
 // values.
 package gauge
 
 import (
 	"errors"
 	"sync"
+	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
@@ -45,12 +46,6 @@ var Process = []*Family{
 	Inbox, InboxLimit,
 }
 
-// These families are about the whole fabric. Only a process that watches the fabric knows their values.
-var (
-	MailWaiting = &Family{Name: "mail_waiting_messages", Help: "Durable messages that wait for their receivers."}
-	DeadLetters = &Family{Name: "dead_letters", Help: "Durable messages that no receiver could handle."}
-)
-
 // A Sample is a value of a family.
 type Sample struct {
 	*Family
@@ -64,10 +59,14 @@ type Source struct {
 
 	mu      sync.Mutex // guards changes
 	changes changes
+
+	reading chan struct{} // capacity 1: full while ReadFabric uses the fields below
+	whole   []Sample
+	readAt  time.Time
 }
 
 // New returns the source of node's values. It starts nothing.
-func New(node *fabric.Node) *Source { return &Source{node: node} }
+func New(node *fabric.Node) *Source { return &Source{node: node, reading: make(chan struct{}, 1)} }
 
 // Fabric returns the value of the label fabric for this process.
 func (s *Source) Fabric() string { return Label(s.node.Cluster(), s.node.Env()) }

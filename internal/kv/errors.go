@@ -93,13 +93,6 @@ func (e *LevelError) Error() string {
 	return fmt.Sprintf("the fabric speaks level %d, this build at most %d", e.Fabric, e.Build)
 }
 
-// A NeedError refuses a process that needs a higher level than the fabric speaks.
-type NeedError struct{ Fabric, Need int }
-
-func (e *NeedError) Error() string {
-	return fmt.Sprintf("the fabric speaks level %d, and level %d is needed", e.Fabric, e.Need)
-}
-
 // A RefusedError says which limit keeps JetStream from making the bucket. Waiting does not help.
 type RefusedError struct {
 	Limit string

@@ -45,6 +45,10 @@ func (b *Bucket) Last(ctx context.Context, at time.Time, keys ...string) ([]Past
 	if errors.Is(err, errCrowd) {
 		var names []string
 		for _, key := range keys {
+			if !strings.ContainsAny(key, "*>") {
+				names = append(names, key)
+				continue
+			}
 			l, err := b.keys(ctx, key)
 			if err != nil {
 				return nil, err
@@ -79,17 +83,27 @@ func (b *Bucket) lastOf(ctx context.Context, at time.Time, keys []string) ([]Pas
 		req.Last = append(req.Last, "$KV."+b.cfg.Name+"."+key)
 	}
 	all, _, err := b.past(ctx, req)
+	// For a time before the first record, nats-server 2.11.0 to 2.11.3 answer with the newest records.
+	if slices.ContainsFunc(all, func(p Past) bool { return p.Stored.After(at) }) {
+		return nil, ErrNotRecorded
+	}
 	return all, err
 }
 
 // After reads the next records, beginning with the number seq, or at the time since if seq is 0. If it
 // returns no records, there are no more.
 func (b *Bucket) After(ctx context.Context, seq uint64, since time.Time) ([]Past, error) {
+	return b.AfterOf(ctx, ">", seq, since)
+}
+
+// AfterOf is After for the keys that match pattern.
+func (b *Bucket) AfterOf(ctx context.Context, pattern string, seq uint64, since time.Time) ([]Past, error) {
 	req := struct {
 		Batch int        `json:"batch"`
+		Match string     `json:"next_by_subj"`
 		Seq   uint64     `json:"seq,omitempty"`
 		Start *time.Time `json:"start_time,omitempty"`
-	}{Batch: recordBatch, Seq: seq}
+	}{Batch: recordBatch, Match: "$KV." + b.cfg.Name + "." + pattern, Seq: seq}
 	if seq == 0 {
 		req.Start = new(since.UTC())
 	}
@@ -107,6 +121,15 @@ func (b *Bucket) After(ctx context.Context, seq uint64, since time.Time) ([]Past
 			return all, b.joinPast(ctx, all)
 		}
 	}
+}
+
+// Silence returns since when the bucket had taken no write when this process opened it, and when that was. Both
+// times are on the server's clock. They are zero if the bucket was not opened.
+func (b *Bucket) Silence() (from, to time.Time) {
+	if info := b.silence.Load(); info != nil {
+		return info.State.LastTime, info.TimeStamp
+	}
+	return from, to
 }
 
 // joinPast completes the records that have pages. If the recorder does not have all pages of a record, the record
@@ -203,6 +226,9 @@ func (b *Bucket) pastOf(m *nats.Msg) (p Past) {
 	}
 	if !removal(m.Header) {
 		p.Value, p.line = m.Data, m.Header.Get(headerPages)
+	}
+	if len(m.Header["Nats-Stream"]) > 1 { // somebody had aimed the answer to a direct read at the bucket
+		p.Value, p.line = []byte{}, ""
 	}
 	return p
 }

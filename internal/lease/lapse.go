@@ -101,5 +101,11 @@ func (s *Session) until(last kv.Entry, inc uint64) (at time.Time, quiet bool) {
 	if r, err := ParseSession(last); err == nil && r.Inc == inc && !last.Stored.IsZero() {
 		return last.Stored.Add(r.Lease()).UTC(), false
 	}
-	return time.Time{}, false
+	from, to := s.b.Silence()
+	at = from.Add(s.b.Longest()).UTC()
+	// The last renewal came before this process did if the server has dropped it since.
+	if last.Value != nil || !at.Before(to) || time.Since(s.since) > keepFor(0) {
+		return time.Time{}, false
+	}
+	return at, true
 }

@@ -154,18 +154,3 @@ func TestAway(t *testing.T) {
 		}
 	})
 }
-
-// If a leader has gone, it no longer leads, whether another process follows it or not.
-func TestChairs(t *testing.T) {
-	c := chairs{"billing": "a", "reports": "b"}
-	var got []string
-	for _, ev := range []status.Event{
-		{Type: status.Failed, PID: "a", Text: "a failed"}, {Type: status.Leader, Name: "billing", PID: "b", Text: "b leads billing"},
-		{Type: status.Joined, PID: "a", Text: "a joined"}, {Type: status.Left, PID: "b", Text: "b left"},
-	} {
-		got = append(got, texts(Past{Events: c.follow(ev)}))
-	}
-	if want := "a failed; nobody leads billing; b leads billing; a joined; b left; nobody leads billing; nobody leads reports"; strings.Join(got, "; ") != want {
-		t.Errorf("got  %q\nwant %q", got, want)
-	}
-}

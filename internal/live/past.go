@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
-	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/status"
 )
@@ -62,11 +60,7 @@ func (h Past) Reach(end time.Time) time.Duration {
 // remember reads the past from the recorder, and then follows it, until ctx ends.
 func (w *Watcher) remember(ctx context.Context) {
 	for ctx.Err() == nil {
-		since := time.Now().Add(-Hour)
-		if h := w.past.Get(); h.Recorded && len(h.Events) > 0 && h.Events[len(h.Events)-1].Time.After(since) {
-			since = h.Events[len(h.Events)-1].Time.Add(time.Nanosecond)
-		}
-		err := w.recall(ctx, since)
+		err := w.recall(ctx, time.Now().Add(-Hour))
 		if errors.Is(err, status.ErrNoHistory) {
 			w.missing++
 			if !w.past.Get().Recorded || w.missing > awaitRecorder {
@@ -80,18 +74,18 @@ func (w *Watcher) remember(ctx context.Context) {
 	}
 }
 
-// recall reads what has happened since a moment, and then follows what happens.
+// recall reads what has happened since a moment, and then follows what happens. It returns nil when it has learned
+// of an outage: that may change what came before, so the caller reads all anew.
 func (w *Watcher) recall(ctx context.Context, since time.Time) error {
 	cfg, from := w.cfg.Fabric, since
-	led := chairs{}
-	before, err := status.At(ctx, since, cfg)
+	_, err := status.At(ctx, since, cfg)
 	known := err == nil
-	if known {
-		for _, e := range before.Elections {
-			led[e.Name] = e.PID
-		}
-	}
 	var events []status.Event
+	type key struct {
+		time time.Time
+		text string
+	}
+	have := map[key]bool{}
 	for ev, err := range status.History(ctx, since, cfg) {
 		if err != nil {
 			return err
@@ -99,48 +93,32 @@ func (w *Watcher) recall(ctx context.Context, since time.Time) error {
 		if !known { // the recorder began with this event
 			from, known = ev.Time, true
 		}
-		events, since = append(events, led.follow(ev)...), ev.Time.Add(time.Nanosecond)
+		if !ev.Unsettled {
+			events, have[key{ev.Time, ev.Text}] = append(events, ev), true
+		}
 	}
 	if !known {
 		from = time.Now()
 	}
 	w.missing = 0
-	w.past.Update(func(h Past) (Past, bool) {
-		if !h.Recorded { // the recorder knows more than the watcher has seen, so its events replace the others
-			h = h.anew()
-			h.From, h.Recorded = from, true
-		}
+	w.past.Update(func(h Past) (Past, bool) { // the recorder knows more than the watcher has seen
+		h = h.anew()
+		h.From, h.Recorded = from, true
 		return h.add(events...), true
 	})
 	cfg.Follow = true
 	for ev, err := range status.History(ctx, since, cfg) {
-		if err != nil {
+		switch {
+		case err != nil:
 			return err
+		case have[key{ev.Time, ev.Text}]:
+		case ev.Type == status.Lapsed:
+			return nil
+		default:
+			w.past.Update(func(h Past) (Past, bool) { return h.add(ev), true })
 		}
-		w.past.Update(func(h Past) (Past, bool) { return h.add(led.follow(ev)...), true })
 	}
 	return nil
-}
-
-// chairs has the leader of each election.
-type chairs map[string]fabric.PID
-
-// follow returns an event. If a leader has gone, follow adds the event that nobody leads its elections: the
-// recorder has no record of that.
-func (c chairs) follow(ev status.Event) []status.Event {
-	events := []status.Event{ev}
-	switch ev.Type {
-	case status.Leader:
-		c[ev.Name] = ev.PID
-	case status.Failed, status.Left:
-		for _, name := range slices.Sorted(maps.Keys(c)) {
-			if c[name] == ev.PID {
-				c[name] = ""
-				events = append(events, status.Event{Type: status.Leader, Time: ev.Time, Name: name, Before: ev.PID, Text: "nobody leads " + name})
-			}
-		}
-	}
-	return events
 }
 
 // witness keeps now as a part of the past, if the fabric has no recorder. before is the last snapshot, or
@@ -248,6 +226,7 @@ func between(before, now *status.Fabric) (events []status.Event) {
 		}
 		event := status.Event{PID: e.PID, Name: e.Name, Term: e.Term, Token: e.Token, Before: old.PID}
 		switch {
+		case e.Job || e.Seat:
 		case e.PID == "":
 			add(status.Leader, event, "nobody leads %s", e.Name)
 		case old.PID != "" && old.PID != e.PID:

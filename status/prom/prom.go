@@ -1,7 +1,9 @@
 package prom
 
 import (
+	"context"
 	"net/http"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
@@ -12,13 +14,28 @@ import (
 	"github.com/natsfabric/natsfabric/status"
 )
 
-// Handler serves the metrics of node ([Collector]), those of more, and those of the Go runtime and of the
-// operating system's process.
+// Handler serves the metrics of node ([Collector]) and of its fabric ([Fabric]), those of more, and those of the Go
+// runtime and of the operating system's process.
 func Handler(node *fabric.Node, more ...prometheus.Collector) http.Handler {
 	r := prometheus.NewRegistry()
 	r.MustRegister(Collector(node), collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	r.MustRegister(more...)
+	if r.Register(Fabric(node)) != nil { // more has Mail, or Fabric itself
+		r.Register(whole(node, gauge.Whole))
+	}
 	return promhttp.HandlerFor(r, promhttp.HandlerOpts{})
+}
+
+// Fabric collects what [status.Read] says of the node's whole fabric: problems, elections, groups, jobs, streams and
+// durable messages. So an alert fires even if the processes that it is about are gone. Fabric asks NATS when
+// Prometheus asks, for 3 s at most. In a fabric of more than 32 members, only the coordinator and passive nodes do that.
+func Fabric(node *fabric.Node) prometheus.Collector {
+	return whole(node, slices.Concat(gauge.Whole, gauge.Mail))
+}
+
+func whole(node *fabric.Node, families []*gauge.Family) prometheus.Collector {
+	source, ctx := gauge.New(node), context.WithoutCancel(node.Context())
+	return newCollector(families, prometheus.Labels{"fabric": source.Fabric()}, func() (string, []gauge.Sample) { return "", source.ReadFabric(ctx) })
 }
 
 // Collector collects the metrics of node: its connection, its lease, its terms and shares, its messages,
@@ -29,21 +46,14 @@ func Collector(node *fabric.Node) prometheus.Collector {
 	return newCollector(gauge.Process, prometheus.Labels{"fabric": source.Fabric()}, func() (string, []gauge.Sample) { return "", source.Read() })
 }
 
-// Mail collects the durable messages of the whole fabric. last returns the newest snapshot, or nil:
-// web.Page.Latest is such a function. One process of a fabric is enough to collect them.
+// Mail collects the durable messages of the whole fabric from snapshots. last returns the newest one, or nil:
+// web.Page.Latest is such a function. [Fabric] has the same metrics, and needs no snapshots.
 func Mail(last func() *status.Fabric) prometheus.Collector {
-	return newCollector([]*gauge.Family{gauge.MailWaiting, gauge.DeadLetters}, nil, func() (string, []gauge.Sample) {
-		f := last()
-		if f == nil {
-			return "", nil
+	return newCollector(gauge.Mail, nil, func() (string, []gauge.Sample) {
+		if f := last(); f != nil {
+			return gauge.Label(f.Cluster, f.Env), gauge.Of(f)
 		}
-		waiting := 0
-		for _, m := range f.Mail {
-			waiting += m.Waiting
-		}
-		return gauge.Label(f.Cluster, f.Env), []gauge.Sample{
-			{Family: gauge.MailWaiting, Value: float64(waiting)}, {Family: gauge.DeadLetters, Value: float64(f.DeadLetters)},
-		}
+		return "", nil
 	})
 }
 
@@ -90,6 +100,9 @@ func (c *collector) Describe(descs chan<- *prometheus.Desc) {
 func (c *collector) Collect(metrics chan<- prometheus.Metric) {
 	fabric, samples := c.read()
 	for _, s := range samples {
+		if c.descs[s.Family] == nil {
+			continue
+		}
 		kind, labels := prometheus.GaugeValue, []string(nil)
 		if s.Counter {
 			kind = prometheus.CounterValue

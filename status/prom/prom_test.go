@@ -19,7 +19,9 @@ import (
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/wire"
 	"github.com/natsfabric/natsfabric/status"
 	"github.com/natsfabric/natsfabric/status/prom"
 )
@@ -60,7 +62,7 @@ func mail() *status.Fabric {
 	return &status.Fabric{Cluster: "shop", Env: "production", DeadLetters: 3, Mail: []status.Mail{{PID: "a", Waiting: 2}, {PID: "b", Waiting: 5}}}
 }
 
-// The values are those of the process, and the names pass Prometheus' own linter.
+// The values are those of the process.
 func TestMetrics(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		node := worker(t, s)
@@ -84,15 +86,6 @@ func TestMetrics(t *testing.T) {
 		}
 		if t.Failed() {
 			t.Log(text)
-		}
-		problems, err := promlint.New(strings.NewReader(text)).Lint()
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, p := range problems {
-			if strings.HasPrefix(p.Metric, "natsfabric_") {
-				t.Errorf("%s: %s", p.Metric, p.Text)
-			}
 		}
 	})
 }
@@ -142,12 +135,56 @@ func TestMemberChanges(t *testing.T) {
 	})
 }
 
+// The only candidate of an election is killed. A member that has nothing to do with it exports that nobody leads.
+func TestMetricsOutliveTheCandidates(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		other, err := fabric.Join(t.Context(), fabric.Config{Cluster: "shop", PID: "other", Conn: s.Connect()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer other.Leave(t.Context())
+		inside.Host(worker(t, s)).Messages.Close()
+		time.Sleep(7 * time.Second)
+		text := exposition(t, other)
+		for _, want := range []string{
+			`natsfabric_election_led{election="billing",fabric="shop/production"} 0`,
+			`natsfabric_unheld_indices{fabric="shop/production",group="crawl"} 2`,
+			`natsfabric_problems{fabric="shop/production",severity="critical"} 1`,
+		} {
+			if !strings.Contains(text, want+"\n") {
+				t.Errorf("missing: %s", want)
+			}
+		}
+	})
+}
+
 var metric = regexp.MustCompile(`natsfabric_[a-z_]+`)
 
-// Each metric that the alerts and the dashboard name is one that a process has.
+// Each metric that the alerts and the dashboard name is one that a process has, and the names pass Prometheus' own linter.
 func TestMonitoringNamesExist(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		text := exposition(t, worker(t, s), prom.Mail(mail))
+		node := worker(t, s)
+		e, err := election.New(node, election.Config{Name: "nightly"})
+		if err == nil {
+			_, err = e.Once(t.Context(), time.Hour, func(context.Context, *election.Term) error { return nil })
+		}
+		report, _ := json.Marshal(wire.Report{PID: "web-1", Group: "crawl", Stream: "ORDERS"})
+		if err == nil {
+			_, err = s.Connect().Request("$KV.fab_shop_production."+wire.KeyReport("web-1", "crawl"), report, time.Second)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		text := exposition(t, node)
+		problems, err := promlint.New(strings.NewReader(text)).Lint()
+		for _, p := range problems {
+			if strings.HasPrefix(p.Metric, "natsfabric_") {
+				t.Errorf("%s: %s", p.Metric, p.Text)
+			}
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
 		for _, name := range []string{"alerts.yml", "dashboard.json"} {
 			file, err := os.ReadFile(filepath.Join("..", "..", "deploy", "monitoring", name))
 			if err != nil {

@@ -108,13 +108,22 @@ func (v *viewer) show(s live.Scene) error {
 	if s.Away == nil {
 		return nil
 	}
-	return v.send("away", encoded(away{s.Away.Since.UTC(), reasonOf(s.Away.Err)}))
+	return v.send("away", encoded(away{s.Away.Since.UTC(), reasonOf(s.Away.Err), v.page.pid()}))
 }
 
 // away tells viewers since when the fabric cannot be read, and why.
 type away struct {
-	Since  time.Time `json:"since"`
-	Reason string    `json:"reason"`
+	Since  time.Time  `json:"since"`
+	Reason string     `json:"reason"`
+	PID    fabric.PID `json:"pid,omitempty"` // of the process that serves the page
+}
+
+// pid returns the PID of the process that serves the page, if it has a node.
+func (p *Page) pid() fabric.PID {
+	if node := p.cfg.Fabric.Node; node != nil {
+		return node.PID()
+	}
+	return ""
 }
 
 // reasonOf says why the fabric cannot be read. It does not name servers or their addresses.
@@ -212,11 +221,25 @@ func (p *Page) text(w http.ResponseWriter, r *http.Request) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	defer t.Flush()
 	fmt.Fprintf(t, "%s/%s at %s; members: %d\n\n", f.Cluster, f.Env, f.Time.Format(time.DateTime), len(f.Members))
-	for _, problem := range f.Problems {
-		fmt.Fprintf(t, "%s: %s; see: %s\n", problem.Severity, plain(problem.Text), plain(problem.Next))
+	for cause, below := range f.Causes() {
+		fmt.Fprintf(t, "%s: %s; see: %s\n", cause.Severity, plain(cause.Text), plain(cause.Next))
+		for _, so := range below {
+			fmt.Fprintf(t, "  so: %s\n", plain(so.Text))
+		}
+		if cause.Fix != "" {
+			fmt.Fprintf(t, "  fix: %s\n", plain(cause.Fix))
+		}
 	}
 	for _, e := range f.Elections {
-		fmt.Fprintf(t, "%s\t%s\n", e.Name, cmp.Or(string(e.PID), "nobody leads"))
+		if !e.Job && !e.Seat {
+			fmt.Fprintf(t, "%s\t%s\n", e.Name, cmp.Or(string(e.PID), "nobody leads"))
+		}
+	}
+	for _, j := range f.Jobs {
+		fmt.Fprintf(t, "%s\t%s\n", j.Name, plain(j.Outcome()))
+	}
+	for _, s := range f.Streams {
+		fmt.Fprintf(t, "%s\t%d behind in %s, %d stuck\n", s.Group, s.Behind, plain(s.Name), s.StuckKeys)
 	}
 	for _, g := range f.Groups {
 		fmt.Fprintf(t, "%s\t%d of %d held\n", g.Name, g.Held, g.Total)

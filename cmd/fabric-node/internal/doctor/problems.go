@@ -1,0 +1,87 @@
+package doctor
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"slices"
+	"strings"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/address"
+	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/status"
+)
+
+// problems adds the problems that status shows, before all other findings. A cause and what follows from it are one
+// finding.
+func (d *doctor) problems(ctx context.Context) {
+	// Without the records, the other checks have said why.
+	if !slices.ContainsFunc(d.Found, func(f Finding) bool { return f.Check == "records" && f.Severity != Unknown }) {
+		return
+	}
+	d.twins(ctx)
+	var f *status.Fabric
+	err := d.App.GlanceAs(ctx, d.pid, false, func(cfg status.Config) (err error) {
+		f, err = d.App.Look(ctx, cfg)
+		return err
+	})
+	var found findings
+	if err != nil {
+		found.add("fabric", Unknown, "try again", "%v", err)
+		d.Found = append(found, d.Found...)
+		return
+	}
+	for p, below := range f.Causes() {
+		severity, text := Warning, p.Text
+		if p.Severity == status.Critical {
+			severity = Critical
+		}
+		var so []string
+		for _, b := range below {
+			so = append(so, b.Text)
+		}
+		if len(so) > 0 {
+			text += "; so " + strings.Join(so, ", ")
+		}
+		found.add("fabric", severity, cmp.Or(d.App.Here(p.Fix), "see: "+p.Next+d.App.Elsewhere()), "%s", text)
+	}
+	if len(found) == 0 {
+		found.add("fabric", healthy, "", "status shows no problem")
+		d.Found = append(d.Found, found...)
+		return
+	}
+	d.Found = append(found, d.Found...)
+}
+
+// twins adds a finding if the servers that the user has named have different buckets. Then they are no cluster, and a
+// process is in the fabric of the server that it happens to reach.
+func (d *doctor) twins(ctx context.Context) {
+	urls := strings.Split(d.ep.URL, ",")
+	if len(urls) < 2 {
+		return
+	}
+	o := d.App.Opts
+	firsts := make([]uint64, len(urls)) // each bucket begins with a revision of its own
+	kv.Each(ctx, len(urls), func(ctx context.Context, i int) error {
+		ep := d.ep.ForBucket()
+		ep.URL = urls[i]
+		nc, err := ep.Connect("doctor", o.Timeout, nats.NoReconnect(), nats.CustomInboxPrefix(fabric.InboxPrefix(o.Cluster, o.Env, d.pid)))
+		if err != nil {
+			return nil // a server may be down
+		}
+		defer nc.Close()
+		bucket := kv.New(nc, kv.Config{Name: kv.Name(o.Cluster, o.Env), Domain: ep.Domain, Logger: slog.New(slog.DiscardHandler)})
+		if info, _, err := bucket.Inspect(ctx); err == nil {
+			firsts[i] = info.Config.FirstSeq
+		}
+		return nil
+	})
+	one := slices.IndexFunc(firsts, func(first uint64) bool { return first != 0 })
+	if other := slices.IndexFunc(firsts, func(first uint64) bool { return first != 0 && first != firsts[one] }); other >= 0 {
+		d.Found.add("cluster", Critical, "give all processes one of these servers only, or make one cluster of them",
+			"there are two fabrics of this name, each with leaders of its own: on %s and on %s", address.Hide(urls[one]), address.Hide(urls[other]))
+	}
+}

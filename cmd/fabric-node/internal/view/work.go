@@ -1,0 +1,114 @@
+package view
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/screen"
+	"github.com/natsfabric/natsfabric/status"
+)
+
+// fewJobs is how many jobs are listed, unless all are asked for.
+const fewJobs = 20
+
+// troubled reports whether a job needs a person.
+func troubled(j status.Job) bool { return j.Result.Bad() || j.Overdue }
+
+// troubledFirst returns the jobs, first those that need a person.
+func troubledFirst(jobs []status.Job) []status.Job {
+	well := slices.DeleteFunc(slices.Clone(jobs), troubled)
+	return append(slices.DeleteFunc(slices.Clone(jobs), func(j status.Job) bool { return !troubled(j) }), well...)
+}
+
+func jobsOf(f *status.Fabric, all bool) *screen.Table {
+	t := screen.NewTable("JOB", "LAST", "BY", ">AGO", ">TOOK", "NEXT")
+	for i, j := range troubledFirst(f.Jobs) {
+		if i == fewJobs && !all {
+			t.Add(fmt.Sprintf("%d more", len(f.Jobs)-i))
+			break
+		}
+		took := ""
+		if !j.Ended.IsZero() {
+			took = screen.Age(j.Took())
+		}
+		t.Add(j.Name, j.Outcome(), j.By, screen.Age(f.Time.Sub(j.Began)), took, nextOf(f, j))
+	}
+	return t
+}
+
+// nextOf says when a job is due.
+func nextOf(f *status.Fabric, j status.Job) string {
+	switch {
+	case j.Overdue:
+		return "overdue"
+	case j.Next.IsZero():
+		return ""
+	}
+	return "in " + screen.Age(j.Next.Sub(f.Time))
+}
+
+func seatsOf(f *status.Fabric) *screen.Table {
+	t := screen.NewTable("LIMIT", ">SEATS", "TAKEN BY", ">WAITING")
+	for _, l := range f.Limits {
+		var pids []string
+		for _, s := range l.Seats {
+			pids = append(pids, string(s.PID))
+		}
+		t.Add(l.Name, fmt.Sprintf("%d/%d", len(l.Seats), l.AtMost), strings.Join(pids, " "), len(l.Waiting))
+	}
+	return t
+}
+
+func streamsOf(f *status.Fabric) *screen.Table {
+	t := screen.NewTable("STREAM", "GROUP", ">MEMBERS", ">BEHIND", ">OLDEST", ">STUCK", ">SKIPPED")
+	for _, s := range f.Streams {
+		oldest := ""
+		if !s.Oldest.IsZero() {
+			oldest = screen.Age(f.Time.Sub(s.Oldest))
+		}
+		t.Add(s.Name, s.Group, s.Members, s.Behind, oldest, s.StuckKeys, s.Skipped)
+	}
+	return t
+}
+
+// fewStuck is how many stuck keys of a group are listed, unless all are asked for.
+const fewStuck = 3
+
+func stuckOf(f *status.Fabric, all bool) (t *screen.Table, rows int) {
+	t = screen.NewTable("STUCK", "GROUP", ">MESSAGE", ">ATTEMPTS", "LAST ERROR")
+	for _, s := range f.Streams {
+		for i, k := range s.Stuck {
+			if i < fewStuck || all {
+				t.Add(k.Key, s.Group, k.Sequence, k.Attempts, k.Failure)
+				rows++
+			}
+		}
+	}
+	return t, rows
+}
+
+// services returns the elections that somebody should lead all the time.
+func services(f *status.Fabric) []status.Election {
+	return slices.DeleteFunc(slices.Clone(f.Elections), func(e status.Election) bool { return e.Job || e.Seat })
+}
+
+// duties returns at most most lines for top: one for each stream, limit and job.
+func duties(f *status.Fabric, width, most int) (lines []string) {
+	add := func(name, format string, args ...any) {
+		lines = append(lines, pad(name, 16)+" "+strings.TrimRight(pad(fmt.Sprintf(format, args...), width-17), " "))
+	}
+	for _, s := range f.Streams {
+		add(s.Group, "%d behind in %s, %s", s.Behind, s.Name, screen.Plural(s.StuckKeys, "stuck key"))
+	}
+	for _, l := range f.Limits {
+		add(l.Name, "%d of %d seats taken, %d waiting", len(l.Seats), l.AtMost, len(l.Waiting))
+	}
+	for _, j := range troubledFirst(f.Jobs) {
+		add(j.Name, "%s, %s ago by %s  %s", j.Outcome(), short(f.Time.Sub(j.Began)), j.By, nextOf(f, j))
+	}
+	if len(lines) > most && most > 0 {
+		return append(lines[:most-1], styled(faintly, fmt.Sprintf("and %d more: fabric-node status", len(lines)-most+1)))
+	}
+	return lines[:min(len(lines), most)]
+}

@@ -1,0 +1,342 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/status"
+)
+
+// A trouble is something that befalls a fabric in which web-1 leads billing, and web-1 and web-2 share the group default.
+type trouble struct {
+	name  string
+	often bool // CI runs it, and not only the night
+	setup func(n *night, o *server.Options)
+	begin func(n *night) (mend func()) // mend may be nil
+
+	problems string // matches all problems of status and of the page, as problemLine has them; "away" if nothing can be read
+	doctor   int    // its exit code
+	finding  string // matches its output; default: the first cause
+	alerts   string // those that fire after ten minutes, without their prefix, in the order of their names
+	history  string // matches the history from the beginning of the trouble on, when it is mended
+	leader   string // who led billing while it lasted
+}
+
+const orphaned = ` > nobody leads billing since web-1 has gone$`
+
+var troubles = []trouble{{
+	name: "nothing", begin: func(*night) func() { return nil }, problems: `^$`, leader: "web-1", finding: "no problem",
+}, {
+	name: "killed leader", often: true,
+	begin:    func(n *night) func() { n.signal("web-1", syscall.SIGKILL); return nil },
+	problems: `^web-1 failed on \S+ \w+ ago and has not come back` + orphaned, doctor: 2, alerts: "NobodyLeads",
+	history: `web-1 failed: .*\nnobody leads billing: web-1 failed`,
+}, {
+	name: "killed leader with a successor",
+	begin: func(n *night) func() {
+		n.member("web-3", n.url("u"), "--elect", "billing")
+		n.signal("web-1", syscall.SIGKILL)
+		return nil
+	},
+	problems: `^web-1 failed on \S+ \w+ ago and has not come back$`, doctor: 1, history: `web-3 leads billing, term 2, after web-1`, leader: "web-3",
+}, {
+	name:     "leader that leaves",
+	begin:    func(n *night) func() { n.signal("web-1", syscall.SIGTERM); return nil },
+	problems: `^$`, finding: "no problem", history: `nobody leads billing: web-1 (gave it back|left)`,
+}, {
+	name: "stopped leader",
+	begin: func(n *night) func() {
+		n.signal("web-1", syscall.SIGSTOP)
+		return func() { n.signal("web-1", syscall.SIGCONT) }
+	},
+	problems: `^web-1 failed on \S+ \w+ ago: it is still connected, but does not renew its lease` + orphaned, doctor: 2, alerts: "NobodyLeads",
+	history: `(?s)web-1 had no lease for .*nobody leads billing.*web-1 leads billing, term 2`,
+}, {
+	name:     "leader that is cut off",
+	begin:    func(n *night) func() { n.way.Cut(); return n.way.Heal },
+	problems: `^web-1 failed [^>]*` + orphaned, doctor: 2, alerts: "NobodyLeads NotConnected",
+	history: `(?s)web-1 had no lease for \d+ \w+: no connection to the server.*nobody leads billing.*web-1 leads billing, term 2`,
+}, {
+	name: "all killed",
+	begin: func(n *night) func() {
+		n.page = n.start("web", "web", "-s", n.url("u"))
+		n.signal("web-1", syscall.SIGKILL)
+		n.signal("web-2", syscall.SIGKILL)
+		return nil
+	},
+	problems: `^no member is left > nobody leads billing .* > 4 of the 4 indices .* > web-\d failed .* > web-\d failed `, doctor: 2,
+	alerts: "IndexNotHeld NobodyLeads", history: `nobody leads billing: web-1 failed`,
+}, {
+	name: "server away", often: true,
+	begin:    func(n *night) func() { n.s.Stop(); return n.s.Start },
+	problems: "away", doctor: 2, finding: `critical +connection`, alerts: "NotConnected",
+	history: `(?s)2 members had no lease for \d+ \w+: the server was away\nnobody leads billing: the lease of web-1 ran out.*web-1 leads billing, term 2`,
+}, {
+	name: "full disk", often: true,
+	setup: func(n *night, o *server.Options) {
+		if err := syscall.Mount("tmpfs", o.StoreDir, "tmpfs", 0, "size=64m"); err != nil {
+			n.t.Skip("cannot mount a small disk: run as root:", err)
+		}
+		dir := o.StoreDir
+		n.t.Cleanup(func() { syscall.Unmount(dir, syscall.MNT_DETACH) })
+	},
+	begin: func(n *night) func() {
+		filler := filepath.Join(n.s.StoreDir(), "filler")
+		if err := os.WriteFile(filler, make([]byte, 64<<20), 0o600); !errors.Is(err, syscall.ENOSPC) {
+			n.t.Fatalf("the disk is not full: %v", err)
+		}
+		return func() { os.Remove(filler); n.s.Restart() }
+	},
+	problems: `^the server takes no writes: its disk is full, or broken > 2 members have had no lease for \w+ > nobody leads billing > 4 of the 4 indices`,
+	doctor:   2, alerts: "TakesNoWrites", history: `(?s)2 members had no lease for .*full disk\nnobody leads billing: the lease of web-1 ran out`,
+}, {
+	name:  "storage limit",
+	setup: func(_ *night, o *server.Options) { o.JetStreamMaxStore = 8 << 20 },
+	begin: func(n *night) func() {
+		js := n.stream("other")
+		for _, size := range []int{500_000, 5000, 50} {
+			for err := error(nil); err == nil; {
+				_, err = js.Publish(n.t.Context(), "other.x", make([]byte, size))
+			}
+		}
+		return func() { js.DeleteStream(n.t.Context(), "other") }
+	},
+	problems: `^the server takes no writes: JetStream has reached a limit of its storage > 2 members`, doctor: 2, alerts: "TakesNoWrites",
+	history: `2 members had no lease for .*limit of its storage\nnobody leads billing`,
+}, {
+	name: "no permission",
+	begin: func(n *night) func() {
+		deny := func(subjects ...string) {
+			n.s.Tune(func(o *server.Options) {
+				o.Users = []*server.User{{Username: "u", Password: "p"},
+					{Username: "w", Password: "p", Permissions: &server.Permissions{Publish: &server.SubjectPermission{Deny: subjects}}}}
+			})
+			n.s.Restart()
+		}
+		deny("$KV.>")
+		return func() { deny() }
+	},
+	problems: `^web-1 on \S+ has had no lease for \w+: the server does not permit its writes` + orphaned, doctor: 2, alerts: "NobodyLeads RenewalsLate",
+	history: `(?s)web-1 failed.*nobody leads billing.*web-1 leads billing, term \d`,
+}, {
+	name: "two fabrics of one name",
+	begin: func(n *night) func() {
+		other := natstest.Start(n.t).URL()
+		n.member("web-3", other, "--elect", "billing")
+		n.also = "," + other
+		return nil
+	},
+	problems: `^$`, doctor: 2, finding: `two fabrics`, alerts: "TwoLeaders", leader: "web-1",
+}, {
+	name: "lost bucket",
+	begin: func(n *night) func() {
+		if err := n.jetStream().DeleteStream(n.t.Context(), "KV_fab_shop_production"); err != nil {
+			n.t.Fatal(err)
+		}
+		n.until("history", `(?s)the bucket was lost.*web-1 leads billing`, n.history)
+		return nil
+	},
+	problems: `^$`, finding: "no problem", history: `(?s)the bucket was lost.*web-1 leads billing`, leader: "web-1",
+}, {
+	name: "slow link",
+	begin: func(n *night) func() {
+		far := natstest.NewProxy(n.t, n.host, 1)
+		far.Delay(300 * time.Millisecond)
+		n.member("far", "nats://u:p@"+far.Addr(), "--ttl", "5s", "--timeout", "1m")
+		n.until("status", `(?m)^far +0% `, func() string { _, out, _ := runCLI(n.t, n.args("status")...); return out })
+		return nil
+	},
+	problems: `^(far renews its lease late)?$`, doctor: -1, alerts: "*", history: "far joined", leader: "web-1",
+}, {
+	name: "foreign record",
+	begin: func(n *night) func() {
+		if _, err := n.jetStream().Publish(n.t.Context(), "$KV.fab_shop_production.c.e.reports", []byte("mine")); err != nil {
+			n.t.Fatal(err)
+		}
+		return nil
+	},
+	problems: `^the record of election reports is not the fabric's$`, doctor: 2, alerts: "NobodyLeads", leader: "web-1",
+}, {
+	name: "index without a worker",
+	begin: func(n *night) func() {
+		n.start("look", "balance", "-i", "look", "-s", n.url("u"))
+		n.until("balance", `(?s)nobody works.*to look only: fabric-node balance --watch -p default`, n.procs["look"].log.String)
+		return nil
+	},
+	problems: `^look holds 1 index of default, and has no worker$`, doctor: 1, history: `look joined`, leader: "web-1",
+}, {
+	name: "dead letter",
+	begin: func(n *night) func() {
+		node := joinShop(n.t, n.url("u"), "picky", func(c *fabric.Config) { c.Mailbox = fabric.Mailbox{On: true, Attempts: 1} })
+		go node.Handle(n.t.Context(), 1, func(context.Context, *fabric.Message) ([]byte, error) { return nil, errors.New("no") })
+		n.do(0, "send", "picky", "--mode", "durable", "x")
+		return nil
+	},
+	problems: `^dead letters, .*: 1, `, doctor: 1, alerts: "DeadLetters", leader: "web-1",
+}, {
+	name: "mail for nobody",
+	begin: func(n *night) func() {
+		n.member("web-3", n.url("u"), "--mailbox")
+		n.do(0, "send", "absent", "--mode", "durable", "x")
+		return nil
+	},
+	problems: `^durable messages wait for absent, which is not here: 1$`, doctor: 1, leader: "web-1",
+}, {
+	name: "stuck key",
+	begin: func(n *night) func() {
+		if _, err := n.stream("ORDERS").Publish(n.t.Context(), "ORDERS.ann", nil); err != nil {
+			n.t.Fatal(err)
+		}
+		n.start("bills", "consume", "ORDERS", "-i", "bills", "--key-token", "2", "-s", n.url("u"), "--", "sh", "-c", "exit 3")
+		return nil
+	},
+	problems: `^ORDERS is stuck at message 1 of ORDERS: key ann, \d+ attempts in \w+, the last with exit code 3$`, doctor: 1, alerts: "KeysStuck", leader: "web-1",
+}, {
+	name: "failed job", often: true,
+	begin: func(n *night) func() {
+		n.do(4, "lead", "nightly", "-i", "host-a", "--once", "1h", "--", "sh", "-c", "exit 4")
+		return nil
+	},
+	problems: `^nightly failed on \S+ \w+ ago with exit code 4$`, doctor: 1, alerts: "JobFailed", history: `^nightly failed on host-a with exit code 4$`, leader: "web-1",
+}}
+
+// TestTroubles compares what status, the page, doctor, the alerts and the history say with what was done.
+func TestTroubles(t *testing.T) {
+	natstest.Slow(t)
+	type kept struct {
+		store  string
+		moment time.Time
+	}
+	stores := make([]kept, len(troubles))
+	dir := t.TempDir()
+	t.Run("now", func(t *testing.T) {
+		turns := make(chan struct{}, 4) // leases run out if more share two cores
+		for i, tr := range troubles {
+			t.Run(tr.name, func(t *testing.T) {
+				if !tr.often {
+					natstest.Campaign(t)
+				}
+				t.Parallel()
+				turns <- struct{}{}
+				defer func() { <-turns }()
+				n := newNight(t, tr.setup)
+				moment := n.suffer(tr)
+				n.end()
+				store := filepath.Join(dir, fmt.Sprint(i))
+				if err := os.CopyFS(store, os.DirFS(n.s.StoreDir())); err != nil {
+					t.Fatal(err)
+				}
+				stores[i] = kept{store, moment}
+			})
+		}
+	})
+	for i, k := range stores {
+		if k.store == "" {
+			continue
+		}
+		t.Run("a week later/"+troubles[i].name, func(t *testing.T) {
+			natstest.BubbleAt(t, k.moment.AddDate(0, 0, 7), k.store, func(t *testing.T, s *natstest.Server) {
+				f, err := status.At(t.Context(), k.moment, status.Config{Conn: s.Connect(), Cluster: "shop"})
+				if err != nil || leaderOfBilling(f) != troubles[i].leader {
+					t.Errorf("the fabric was %+v, %v; want the leader %q", f, err, troubles[i].leader)
+				}
+			})
+		})
+	}
+}
+
+// suffer begins a trouble, asks all tools, mends it, and returns a moment in which it lasted.
+func (n *night) suffer(tr trouble) (moment time.Time) {
+	n.since = time.Now()
+	mend := tr.begin(n)
+	began := time.Now()
+	n.until("status", tr.problems, n.status)
+	n.t.Logf("status says so after %v, with a lease of %v", time.Since(began).Round(100*time.Millisecond), troubleLease)
+	n.until("the page", tr.problems, n.pageData)
+	if tr.problems == "away" {
+		time.Sleep(troubleLease) // nothing can be asked whether the leases have run out
+	} else {
+		n.until("leader", "^"+tr.leader+`\n?$`, func() string { _, out, _ := runCLI(n.t, n.args("leader", "billing")...); return out })
+	}
+	moment = time.Now()
+	if cause, _, _ := strings.Cut(strings.Trim(tr.problems, "^$"), " > "); tr.doctor >= 0 {
+		if tr.finding == "" {
+			tr.finding = `(?m)^(critical|warning) +fabric +` + cause
+		}
+		n.until("doctor", fmt.Sprintf(`^exit code %d\n(?s:.*)%s`, tr.doctor, tr.finding), func() string {
+			code, out, _ := runCLI(n.t, "doctor", "-k", "shop", "-s", "nats://"+n.host+n.also, "--context", n.login)
+			return fmt.Sprintf("exit code %d\n%s", code, out)
+		})
+	}
+	n.alerts(tr.alerts)
+	if mend != nil {
+		mend()
+	}
+	n.until("history", tr.history, n.history)
+	n.until("history --at", "^"+tr.leader+"$", func() string {
+		var f status.Fabric
+		_, out, errs := runCLI(n.t, n.args("history", "--at", moment.Format(time.RFC3339Nano), "-o", "json")...)
+		if json.Unmarshal([]byte(out), &f) != nil {
+			return errs
+		}
+		return leaderOfBilling(&f)
+	})
+	return moment
+}
+
+func leaderOfBilling(f *status.Fabric) string {
+	if i := slices.IndexFunc(f.Elections, func(e status.Election) bool { return e.Name == "billing" }); i >= 0 {
+		return string(f.Elections[i].PID)
+	}
+	return "no such election"
+}
+
+func (n *night) jetStream() jetstream.JetStream {
+	js, err := jetstream.New(natstest.Dial(n.t, n.url("u")))
+	if err != nil {
+		n.t.Fatal(err)
+	}
+	return js
+}
+
+func (n *night) stream(name string) jetstream.JetStream {
+	js := n.jetStream()
+	if _, err := js.CreateStream(n.t.Context(), jetstream.StreamConfig{Name: name, Subjects: []string{name + ".>"}}); err != nil {
+		n.t.Fatal(err)
+	}
+	return js
+}
+
+// A name that is nearly that of an election is answered with the right one.
+func TestDidYouMean(t *testing.T) {
+	t.Parallel()
+	url := natstest.Start(t).URL()
+	if code, _, errs := runCLI(t, "lead", "billing", "-k", "shop", "-s", url, "--", "true"); code != 0 {
+		t.Fatal(errs)
+	}
+	for args, want := range map[string]string{
+		"leader biling": `did you mean billing\?`, "leader billing": "to lead it", "leader reports": "to lead it", "history biling": `did you mean billing\?`,
+	} {
+		var errs string
+		for deadline := time.Now().Add(patience); !regexp.MustCompile(want).MatchString(errs); time.Sleep(10 * time.Millisecond) { // the recorder may be behind
+			if _, _, errs = runCLI(t, append(strings.Fields(args), "-k", "shop", "-s", url)...); time.Now().After(deadline) {
+				t.Fatalf("%s says %q, want %q", args, errs, want)
+			}
+		}
+	}
+}

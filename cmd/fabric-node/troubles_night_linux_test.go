@@ -1,0 +1,221 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/status"
+)
+
+const troubleLease = 4 * time.Second
+
+// A night is a server with the fabric "shop", its processes, and the tools that an operator asks.
+type night struct {
+	t     *testing.T
+	s     *natstest.Server
+	host  string          // the server's address
+	way   *natstest.Proxy // of web-1 to the server
+	procs map[string]*nightProcess
+	page  string    // the address of the page
+	login string    // a context with the admin's password
+	also  string    // other servers that doctor is given, each behind a comma
+	since time.Time // when the trouble began
+}
+
+type nightProcess struct {
+	*exec.Cmd
+	log  output
+	http string // empty while it cannot answer
+	at   string
+}
+
+func newNight(t *testing.T, setup func(*night, *server.Options)) *night {
+	n := &night{t: t, procs: map[string]*nightProcess{}, login: filepath.Join(t.TempDir(), "admin.json")}
+	o := server.Options{StoreDir: t.TempDir(), JetStreamMaxStore: 1 << 30}
+	if setup != nil {
+		setup(n, &o)
+	}
+	n.s = natstest.Start(t, func(to *server.Options) {
+		to.StoreDir, to.JetStreamMaxStore = o.StoreDir, o.JetStreamMaxStore
+		to.Users = []*server.User{{Username: "u", Password: "p"}, {Username: "w", Password: "p"}}
+	})
+	n.host = strings.TrimPrefix(n.s.URL(), "nats://")
+	if err := os.WriteFile(n.login, []byte(`{"user":"u","password":"p"}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(n.end)
+	n.way = natstest.NewProxy(t, n.host, 1)
+	n.page = n.member("web-2", n.url("u"), "-n", "2")
+	n.member("web-1", "nats://w:p@"+n.way.Addr(), "-n", "2", "--elect", "billing")
+	n.until("history", `web-1 leads billing`, n.history)
+	return n
+}
+
+func (n *night) url(user string) string { return "nats://" + user + ":p@" + n.host }
+
+// args returns a command line of the admin.
+func (n *night) args(command string, rest ...string) []string {
+	return append([]string{command, "-k", "shop", "-s", n.url("u")}, rest...)
+}
+
+func (n *night) do(want int, command string, rest ...string) {
+	n.t.Helper()
+	cmd := exec.Command("fabric-node", n.args(command, rest...)...)
+	if out, _ := cmd.CombinedOutput(); cmd.ProcessState.ExitCode() != want {
+		n.t.Fatalf("%s %q: %v, want exit code %d\n%s", command, rest, cmd.ProcessState, want, out)
+	}
+}
+
+// start starts a process, and returns the address of its page.
+func (n *night) start(name, command string, rest ...string) string {
+	n.t.Helper()
+	p := &nightProcess{Cmd: exec.Command("fabric-node", append([]string{command, "-k", "shop", "--http", "127.0.0.1:0", "--ttl", troubleLease.String()}, rest...)...)}
+	p.Stdout, p.Stderr, p.WaitDelay = &p.log, &p.log, time.Second
+	if err := p.Start(); err != nil {
+		n.t.Fatal(err)
+	}
+	n.procs[name] = p
+	p.at = served.FindStringSubmatch(n.until(name, served.String()+`\n`, p.log.String))[1]
+	p.http = p.at
+	return p.at
+}
+
+func (n *night) member(pid, url string, rest ...string) string {
+	n.t.Helper()
+	at := n.start(pid, "run", append([]string{"-i", pid, "-s", url}, rest...)...)
+	becomes(n.t, at+"/readyz", 200)
+	return at
+}
+
+func (n *night) signal(name string, sig syscall.Signal) {
+	p := n.procs[name]
+	if p.http = ""; sig == syscall.SIGCONT {
+		p.http = p.at
+	}
+	p.Process.Signal(sig)
+}
+
+// end kills the processes, and stops the server.
+func (n *night) end() {
+	for name, p := range n.procs {
+		p.Process.Kill()
+		p.Wait()
+		if delete(n.procs, name); n.t.Failed() {
+			n.t.Logf("%s:\n%s", name, p.log.String())
+		}
+	}
+	n.s.Stop()
+}
+
+// until waits until what a tool says matches a pattern, and returns it.
+func (n *night) until(tool, pattern string, says func() string) string {
+	n.t.Helper()
+	for deadline := time.Now().Add(patience); ; time.Sleep(200 * time.Millisecond) {
+		text := says()
+		if regexp.MustCompile(pattern).MatchString(text) {
+			return text
+		}
+		if time.Now().After(deadline) {
+			n.t.Fatalf("%s says:\n%s\nwant: %s", tool, text, pattern)
+		}
+	}
+}
+
+// problemLine returns the problems of a snapshot in JSON: causes are parted by " | ", and " > " is before a consequence.
+func problemLine(data string) string {
+	var f status.Fabric
+	if err := json.Unmarshal([]byte(data), &f); err != nil {
+		return "no JSON: " + data
+	}
+	var causes []string
+	for p, below := range f.Causes() {
+		for _, so := range below {
+			p.Text += " > " + so.Text
+		}
+		causes = append(causes, p.Text)
+	}
+	return strings.Join(causes, " | ")
+}
+
+func (n *night) status() string {
+	code, out, _ := runCLI(n.t, n.args("status", "-o", "json")...)
+	if code == 3 {
+		return "away"
+	}
+	return problemLine(out)
+}
+
+func (n *night) pageData() string {
+	_, text := get(n.t, n.page+"/status.json")
+	if strings.Contains(text, "the connection to NATS is lost") {
+		return "away"
+	}
+	return problemLine(text)
+}
+
+// history returns the texts of the events since the trouble began, without those about groups.
+func (n *night) history() string {
+	_, out, _ := runCLI(n.t, n.args("history", "-o", "ndjson")...)
+	var texts []string
+	for line := range strings.Lines(out) {
+		var e status.Event
+		if json.Unmarshal([]byte(line), &e) == nil && e.Type != status.Balanced && !e.Time.Before(n.since) {
+			texts = append(texts, e.Text)
+		}
+	}
+	return strings.Join(texts, "\n")
+}
+
+var sample = regexp.MustCompile(`(?m)^(natsfabric_\w+\{.*)\} (\S+)$`)
+
+// alerts waits until promtool says that just these alerts fire if the metrics of all living processes stay as they are for
+// ten minutes. With "*", it does not matter which do.
+func (n *night) alerts(names string) {
+	n.t.Helper()
+	promtool, err := exec.LookPath("promtool")
+	if err != nil || names == "*" {
+		n.t.Run("alerts", func(t *testing.T) {
+			t.Skip("evaluates the alerts with promtool, if the trouble decides them: install prometheus")
+		})
+		return
+	}
+	rules, err := filepath.Abs(filepath.Join("..", "..", "deploy", "monitoring", "alerts.yml"))
+	if err != nil {
+		n.t.Fatal(err)
+	}
+	path := filepath.Join(n.t.TempDir(), "test.yml")
+	n.until("promtool", "SUCCESS", func() string {
+		test := fmt.Sprintf("rule_files: [%q]\ntests:\n- interval: 1m\n  input_series:\n", rules)
+		for name, p := range n.procs {
+			if p.http == "" {
+				continue
+			}
+			_, text := get(n.t, p.http+"/metrics")
+			for _, m := range sample.FindAllStringSubmatch(text, -1) {
+				var value float64
+				fmt.Sscan(m[2], &value)
+				test += fmt.Sprintf("  - {series: '%s,instance=%q}', values: '%f+0x10'}\n", m[1], name, value)
+			}
+		}
+		test += "  promql_expr_test:\n  - expr: group by (alertname) (ALERTS{alertstate=\"firing\"})\n    eval_time: 10m\n    exp_samples:\n"
+		for name := range strings.FieldsSeq(names) {
+			test += fmt.Sprintf("    - {labels: '{alertname=\"Natsfabric%s\"}', value: 1}\n", name)
+		}
+		if err := os.WriteFile(path, []byte(test), 0o600); err != nil {
+			n.t.Fatal(err)
+		}
+		out, _ := exec.Command(promtool, "test", "rules", path).CombinedOutput()
+		return string(out)
+	})
+}

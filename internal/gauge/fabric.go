@@ -1,0 +1,122 @@
+package gauge
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/status"
+)
+
+// These families are about the whole fabric, so they outlive the processes that they are about.
+var (
+	Readable    = &Family{Name: "status_readable", Help: "1 if this process could read the state of the whole fabric, else 0."}
+	Problems    = &Family{Name: "problems", Help: "Problems that fabric-node status shows, without those that follow from another.", Label: "severity"}
+	Stalled     = &Family{Name: "stalled", Help: "1 while the server takes no writes, so that no member has a lease."}
+	Led         = &Family{Name: "election_led", Help: "1 if somebody leads the election, 0 if its leader has failed and nobody has taken over.", Label: "election"}
+	Unheld      = &Family{Name: "unheld_indices", Help: "Indices, or partitions, that nobody holds.", Label: "group"}
+	MailWaiting = &Family{Name: "mail_waiting_messages", Help: "Durable messages that wait for their receivers."}
+	DeadLetters = &Family{Name: "dead_letters", Help: "Durable messages that no receiver could handle."}
+
+	// Prometheus has a label job of its own.
+	JobSuccess  = &Family{Name: "job_last_success_timestamp", Unit: "seconds", Help: "When the job last ended well, in Unix time.", Label: "job_name"}
+	JobDuration = &Family{Name: "job_last_duration", Unit: "seconds", Help: "How long the last run of the job took that has ended.", Label: "job_name"}
+	JobFailed   = &Family{Name: "job_failed", Help: "1 if the last run of the job failed, was given up or was missed.", Label: "job_name"}
+	JobOverdue  = &Family{Name: "job_overdue", Help: "1 if the job should have begun again by now.", Label: "job_name"}
+
+	Behind    = &Family{Name: "stream_behind_messages", Help: "About how many messages of its stream the group has not handled.", Label: "group"}
+	Oldest    = &Family{Name: "stream_oldest", Unit: "seconds", Help: "The age of the oldest of these messages, or 0.", Label: "group"}
+	StuckKeys = &Family{Name: "stream_stuck_keys", Help: "Keys whose first message fails or hangs.", Label: "group"}
+	Skipped   = &Family{Name: "stream_skipped_messages", Help: "Messages that the present members of the group have given up.", Label: "group"}
+)
+
+// Mail are the families about durable messages, and Whole are all others about the whole fabric.
+var (
+	Mail  = []*Family{MailWaiting, DeadLetters}
+	Whole = []*Family{Readable, Problems, Stalled, Led, Unheld, JobSuccess, JobDuration, JobFailed, JobOverdue, Behind, Oldest, StuckKeys, Skipped}
+)
+
+const (
+	// manyMembers is up to how many members each of them reads the whole fabric. In a larger fabric, that would keep
+	// the server busy.
+	manyMembers = 32
+	// manyElections is how many elections that have a leader get a sample. Programs may use ever new names.
+	manyElections = 1000
+	// readWithin bounds the reading of the fabric, and fresh is for how long its result is used.
+	readWithin = 3 * time.Second
+	fresh      = time.Second
+)
+
+// ReadFabric measures the whole fabric, with the families of Mail and Whole. It asks the server. In a fabric with many
+// members, it returns nothing unless the process is the coordinator or only observes.
+func (s *Source) ReadFabric(ctx context.Context) []Sample {
+	host := inside.Host(s.node)
+	view, _ := host.Members.View()
+	if _, member := view.Find(string(s.node.PID())); member && len(view.Members) > manyMembers && view.PID != string(s.node.PID()) {
+		return nil
+	}
+	select {
+	case s.reading <- struct{}{}:
+		defer func() { <-s.reading }()
+	case <-ctx.Done():
+		return nil
+	}
+	if time.Since(s.readAt) >= fresh {
+		ctx, cancel := context.WithTimeout(ctx, readWithin)
+		defer cancel()
+		s.whole = []Sample{{Readable, "", 0}}
+		if host.Control.IsConnected() {
+			if f, err := status.Read(ctx, status.Config{Node: s.node}); err == nil {
+				s.whole = Of(f)
+			}
+		}
+		s.readAt = time.Now()
+	}
+	return s.whole
+}
+
+// Of returns the samples of a snapshot.
+func Of(f *status.Fabric) (all []Sample) {
+	add := func(f *Family, of string, v float64) { all = append(all, Sample{f, of, v}) }
+	add(Readable, "", 1)
+	add(Stalled, "", one(f.Stalled))
+	causes := map[status.Severity]float64{}
+	for _, p := range f.Problems {
+		causes[p.Severity] += one(!p.Follows)
+	}
+	add(Problems, string(status.Critical), causes[status.Critical])
+	add(Problems, string(status.Warning), causes[status.Warning])
+	for i, e := range f.Elections {
+		if !e.Job && !e.Seat && (e.Lost != "" || e.Foreign || e.PID != "" && i < manyElections) {
+			add(Led, e.Name, one(e.PID != ""))
+		}
+	}
+	for _, g := range f.Groups {
+		add(Unheld, g.Name, float64(g.Total-g.Held))
+	}
+	waiting := 0
+	for _, m := range f.Mail {
+		waiting += m.Waiting
+	}
+	if !slices.ContainsFunc(f.Unread, func(u status.Unread) bool { return u.Part == "mail" }) {
+		add(MailWaiting, "", float64(waiting))
+		add(DeadLetters, "", float64(f.DeadLetters))
+	}
+	for _, j := range f.Jobs {
+		if !j.Success.IsZero() {
+			add(JobSuccess, j.Name, float64(j.Success.UnixMilli())/1000)
+		}
+		add(JobDuration, j.Name, j.LastTook.Seconds())
+		add(JobFailed, j.Name, one(j.Result.Bad()))
+		add(JobOverdue, j.Name, one(j.Overdue))
+	}
+	for _, s := range f.Streams {
+		add(Behind, s.Group, float64(s.Behind))
+		add(Oldest, s.Group, max(f.Time.Sub(cmp.Or(s.Oldest, f.Time)).Seconds(), 0))
+		add(StuckKeys, s.Group, float64(s.StuckKeys))
+		add(Skipped, s.Group, float64(s.Skipped))
+	}
+	return all
+}

@@ -1,0 +1,151 @@
+package status
+
+import (
+	"cmp"
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/kv"
+)
+
+// few is how many problems that say the same are listed one by one.
+const few = 3
+
+// everybody is the PID of a problem that is the cause of whatever follows from the end of any member.
+const everybody fabric.PID = "*"
+
+// A stall is a reason why no member can renew its lease.
+type stall struct{ text, fix string }
+
+var stalls = map[kv.Trouble]stall{
+	kv.Away: {"the server is away", "start the server, or mend the way to it"},
+	kv.Unanswered: {"the server takes no writes: its disk is full, or broken",
+		"make room on the server's disk, then start the server again; its log says what it could not write"},
+	kv.NoRoom: {"the server takes no writes: JetStream has reached a limit of its storage",
+		"give JetStream more room (max_file, of the server or the account), or remove streams that nobody needs"},
+	kv.Denied: {"the server takes no writes: it does not permit them",
+		"give the members their permissions again: fabric-node permissions --help"},
+	kv.Unserved: {"the server takes no writes: no server leads the bucket",
+		"start the servers that are down: a majority is needed"},
+}
+
+// judgeStall finds out whether the server is why members have no lease. That is so if no coordinator renews its
+// lease, and a process that has none says that the server takes no writes. In the past, no member is asked: then all
+// of them must have had the same trouble.
+func (f *Fabric) judgeStall() bool {
+	i := slices.IndexFunc(f.Gone, func(d Departure) bool { return stalls[d.trouble].text != "" })
+	if i < 0 || f.Coordinator.Current {
+		return false
+	}
+	why := f.Gone[i].trouble
+	if why == kv.Away && (f.Gone[i].Connected || len(f.Members) > 0) { // only some connections are broken
+		return false
+	}
+	f.add(Problem{Severity: Critical, Fix: stalls[why].fix, PID: everybody}, "fabric-node doctor", "%s", stalls[why].text)
+	f.Stalled = true
+	without, since := 0, f.Time
+	for i := range f.Gone {
+		if d := &f.Gone[i]; d.Failed && f.Time.Sub(d.Time) < missed && (d.Connected || d.trouble != kv.NoTrouble || i >= fewLate) {
+			d.Reason, d.trouble = "it cannot renew its lease", why
+			without, since = without+1, earliest(d.Time, since)
+		}
+	}
+	f.add(Problem{Severity: Critical, after: everybody}, "fabric-node history", "%s had no lease for %s",
+		plural(without, "member has", "members have"), ago(f.Time.Sub(since)))
+	return true
+}
+
+// plural returns a number with the words that fit it.
+func plural(n int, one, many string) string {
+	if n == 1 {
+		return "1 " + one
+	}
+	return fmt.Sprintf("%d %s", n, many)
+}
+
+// arrange puts the problems in their order. Each cause is as bad as the worst that follows from it.
+func (f *Fabric) arrange() {
+	ends := map[fabric.PID]bool{}
+	for _, p := range f.Problems {
+		ends[p.PID] = ends[p.PID] || p.end || p.PID == everybody
+	}
+	var causes []Problem
+	follow := map[fabric.PID][]Problem{}
+	for _, p := range f.Problems {
+		switch {
+		case p.after != "" && ends[everybody]:
+			follow[everybody] = append(follow[everybody], p)
+		case p.after != "" && !p.end && ends[p.after]:
+			follow[p.after] = append(follow[p.after], p)
+		default:
+			causes = append(causes, p)
+		}
+	}
+	var chains [][]Problem
+	for _, p := range merge(causes) {
+		var below []Problem
+		if p.end || p.PID == everybody {
+			below = follow[p.PID]
+			for _, pid := range p.Also {
+				below = append(below, follow[fabric.PID(pid)]...)
+			}
+		}
+		slices.SortStableFunc(below, worse)
+		below = merge(below)
+		for i := range below {
+			below[i].Follows = true
+			p.Severity = min(p.Severity, below[i].Severity)
+		}
+		if p.PID == everybody {
+			p.PID = ""
+			chains = slices.Insert(chains, 0, append([]Problem{p}, below...))
+		} else {
+			chains = append(chains, append([]Problem{p}, below...))
+		}
+	}
+	slices.SortStableFunc(chains, func(a, b []Problem) int { return worse(a[0], b[0]) })
+	f.Problems = append([]Problem{}, slices.Concat(chains...)...)
+}
+
+// Causes yields the problems that follow from no other, each with those that follow from it.
+func (f *Fabric) Causes() iter.Seq2[Problem, []Problem] {
+	return func(yield func(Problem, []Problem) bool) {
+		for rest := f.Problems; len(rest) > 0; {
+			n := 1
+			for n < len(rest) && rest[n].Follows {
+				n++
+			}
+			if !yield(rest[0], rest[1:n]) {
+				return
+			}
+			rest = rest[n:]
+		}
+	}
+}
+
+// worse orders problems by their severity, the worst first.
+func worse(a, b Problem) int { return strings.Compare(string(a.Severity), string(b.Severity)) }
+
+// merge makes one problem of those that say the same about more than a few members, elections or groups.
+func merge(problems []Problem) []Problem {
+	about := map[string][]string{}
+	for _, p := range problems {
+		about[p.kind] = append(about[p.kind], cmp.Or(string(p.PID), p.Election, p.Group))
+	}
+	told := map[string]bool{}
+	problems = slices.DeleteFunc(problems, func(p Problem) bool {
+		again := told[p.kind]
+		told[p.kind] = true
+		return again && len(about[p.kind]) > few
+	})
+	for i := range problems {
+		if p := &problems[i]; len(about[p.kind]) > few {
+			p.Also = about[p.kind][1:]
+			p.Text += fmt.Sprintf("; the same holds for %d others", len(p.Also))
+		}
+	}
+	return problems
+}

@@ -1,0 +1,233 @@
+package status_test
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/pause"
+	"github.com/natsfabric/natsfabric/status"
+)
+
+// serve joins a member with a connection of its own, over link. It stands for an election until it leaves.
+func (c *crew) serve(pid fabric.PID, link *natstest.Link, name string) {
+	c.t.Helper()
+	node, err := fabric.Join(c.t.Context(), fabric.Config{Cluster: "shop", PID: pid, NATS: []nats.Option{nats.InProcessServer(link)}})
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	e, err := election.New(node, election.Config{Name: name})
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	c.members[pid] = node
+	go func() {
+		for node.Context().Err() == nil {
+			e.Lead(node.Context(), func(ctx context.Context, _ *election.Term) error { <-ctx.Done(); return nil })
+			pause.For(node.Context(), 10*time.Millisecond)
+		}
+	}()
+	time.Sleep(5 * time.Second) // the recorder is made in the background
+}
+
+// story returns the texts of the events since a moment, each behind its second.
+func (c *crew) story(since time.Time) string {
+	c.t.Helper()
+	var lines []string
+	for e, err := range status.History(c.t.Context(), since, status.Config{Conn: c.s.Connect(), Cluster: "shop"}) {
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		if e.Type != status.Balanced {
+			lines = append(lines, fmt.Sprintf("%.0f %s", e.Time.Sub(since).Seconds(), e.Text))
+		}
+	}
+	return strings.Join(lines, "\n")
+}
+
+func (c *crew) at(moment time.Time) *status.Fabric {
+	c.t.Helper()
+	f, err := status.At(c.t.Context(), moment, status.Config{Conn: c.s.Connect(), Cluster: "shop"})
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return f
+}
+
+// wrong returns the problems in one line.
+func wrong(f *status.Fabric) string {
+	var causes []string
+	for p, below := range f.Causes() {
+		for _, so := range below {
+			p.Text += " > " + so.Text
+		}
+		causes = append(causes, p.Text)
+	}
+	return strings.Join(causes, " | ")
+}
+
+func leaders(f *status.Fabric) string {
+	var pids []string
+	for _, e := range f.Elections {
+		pids = append(pids, string(e.PID))
+	}
+	return strings.Join(pids, ",")
+}
+
+// Nobody leads while the server is away or takes no writes. The history knows that afterwards, and names one cause.
+func TestOutages(t *testing.T) {
+	for name, tt := range map[string]struct {
+		begin     func(s *natstest.Server, way *natstest.Link) (end func())
+		now, past string
+	}{
+		"away": {func(_ *natstest.Server, way *natstest.Link) func() { way.Cut(); way.Kill(); return way.Heal }, "the server is away", "the server was away"},
+		"full disk": {
+			func(s *natstest.Server, _ *natstest.Link) func() {
+				return s.Intercept("$KV.fab_shop_production.>", func([]byte) []byte { return nil })
+			},
+			"the server takes no writes: its disk is full, or broken", "the server took no writes, as with a full disk",
+		},
+		"limit": {
+			func(s *natstest.Server, _ *natstest.Link) func() {
+				return s.Intercept("$KV.fab_shop_production.>", func([]byte) []byte {
+					return []byte(`{"error":{"code":503,"err_code":10023,"description":"insufficient resources"}}`)
+				})
+			},
+			"the server takes no writes: JetStream has reached a limit of its storage", "JetStream had reached a limit of its storage",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+				c, way := newCrew(t, s), s.Link()
+				c.serve("a", way, "billing")
+				c.serve("b", way, "reports")
+				began := time.Now()
+				end := tt.begin(s, way)
+				want := `^` + tt.now + ` > 2 members have had no lease for \d+s > nobody leads billing > nobody leads reports$`
+				check := func(what string, f *status.Fabric) {
+					t.Helper()
+					if !matches(want, wrong(f)) || leaders(f) != "," || len(f.Members) != 0 || !f.Stalled {
+						t.Errorf("%s: leaders are %q, problems %q, want %q", what, leaders(f), wrong(f), want)
+					}
+				}
+				time.Sleep(7 * time.Second)
+				if name != "away" {
+					check("a lease and 2 s later", c.read(status.Config{Conn: s.Connect(), Cluster: "shop"}))
+					check("that moment, while it lasts", c.at(time.Now()))
+				}
+				time.Sleep(80 * time.Second) // the server drops the sessions
+				end()
+				time.Sleep(time.Minute)
+				story := c.story(began)
+				if want := `^[3-5] 2 members had no lease for 1 min: ` + tt.past + `
+[3-5] nobody leads \w+: the lease of \w ran out
+[3-5] nobody leads \w+: the lease of \w ran out
+(8[7-9]|9\d) \w leads \w+, term 2
+(8[7-9]|9\d) \w leads \w+, term 2$`; !matches(want, story) {
+					t.Errorf("the history is\n%s\nwant\n%s", story, want)
+				}
+				c.leave("a", "b")
+				time.Sleep(61 * time.Minute) // the bucket has forgotten them
+				check("afterwards", c.at(began.Add(20*time.Second)))
+				for _, after := range []time.Duration{time.Second, 2 * time.Minute} {
+					if f := c.at(began.Add(after)); leaders(f) != "a,b" || len(f.Problems) != 0 {
+						t.Errorf("%v after it began: leaders are %q, problems %q", after, leaders(f), wrong(f))
+					}
+				}
+				if f := c.at(began.Add(time.Hour)); leaders(f) != "," || len(f.Members) != 0 || len(f.Problems) != 0 {
+					t.Errorf("when all have left: %s", text(t, f))
+				}
+			})
+		})
+	}
+}
+
+// The only member is killed, and nobody is there to note that for a long time. The history knows when its lease ran out.
+func TestUnnotedEnd(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		c := newCrew(t, s, "a")
+		c.lead("a", "billing")
+		time.Sleep(time.Minute)
+		killed := time.Now()
+		c.kill("a")
+		check := func(when string) {
+			t.Helper()
+			if story := c.story(killed); !matches(`^[3-5] a failed: it did not renew its lease\n[3-5] nobody leads billing: a failed`, story) {
+				t.Errorf("%s, the history is\n%s", when, story)
+			}
+			if before, after := leaders(c.at(killed)), c.at(killed.Add(6*time.Second)); before != "a" || leaders(after) != "" || !strings.HasPrefix(wrong(after), "a failed") {
+				t.Errorf("%s: %q led at the kill; %q a lease later, with the problems %q", when, before, leaders(after), wrong(after))
+			}
+		}
+		for _, wait := range []time.Duration{7 * time.Second, 10 * time.Minute} {
+			time.Sleep(wait)
+			check("after " + wait.String())
+			want := `^a failed on \S+ \w+ ago and has not come back > no member is left > nobody leads billing since a has gone > 2 of the 2 indices of crawl are held by nobody$`
+			if f := c.read(status.Config{Conn: s.Connect(), Cluster: "shop"}); !matches(want, wrong(f)) || f.Problems[0].Severity != status.Critical || !strings.HasPrefix(f.Problems[0].Fix, "start a again") {
+				t.Errorf("after %v: %s", wait, text(t, f.Problems))
+			}
+		}
+		time.Sleep(10 * time.Minute)
+		c.join("b")
+		time.Sleep(time.Minute)
+		check("when another has come")
+		c.leave("b")
+	})
+}
+
+// A leader is cut off, and another takes over. That is no fault of the server.
+func TestCutOffLeader(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		c, link := newCrew(t, s), s.Link()
+		c.serve("a", link, "billing")
+		c.serve("b", s.Link(), "billing")
+		cut := time.Now()
+		link.Cut()
+		time.Sleep(20 * time.Second)
+		link.Heal()
+		time.Sleep(time.Minute)
+		want := `^[3-5] a had no lease for \d+ s: no connection to the server
+[3-6] a failed: .*
+[3-6] b leads billing, term 2, after a
+2\d a joined`
+		if story := c.story(cut); !matches(want, story) {
+			t.Errorf("the history is\n%s\nwant\n%s", story, want)
+		}
+		if f := c.at(cut.Add(10 * time.Second)); leaders(f) != "b" || f.Stalled {
+			t.Errorf("meanwhile: %s", text(t, f))
+		}
+		c.leave("a", "b")
+	})
+}
+
+// A read waits for a member that is far away, and not for one that was killed.
+func TestAnswersFollowTheRoundTrip(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		c, link := newCrew(t, s, "near", "killed"), s.Link()
+		link.Delay(600 * time.Millisecond)
+		c.serve("far", link, "billing")
+		time.Sleep(5 * time.Second)
+		cfg := status.Config{Conn: s.Connect(), Cluster: "shop", Ask: 500 * time.Millisecond}
+		if m := c.read(cfg).Member("far"); m.Silent || m.Vitals == nil {
+			t.Errorf("the member that is far away is %s", text(t, m))
+		}
+		c.leave("far")
+		time.Sleep(time.Second)
+		c.kill("killed")
+		began := time.Now()
+		if m := c.read(cfg).Member("killed"); m != nil && !m.Silent || time.Since(began) > 100*time.Millisecond {
+			t.Errorf("after %v, the killed member is %s", time.Since(began), text(t, m))
+		}
+		c.leave("near")
+	})
+}
+
+func matches(pattern, s string) bool { return regexp.MustCompile(pattern).MatchString(s) }
