@@ -2,15 +2,23 @@ package tests
 
 import (
 	"bytes"
+	"cmp"
+	"context"
 	"errors"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
+	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 var diskFaults = []fault{
@@ -101,27 +109,41 @@ func (nm *nemesis) cutPower() func() {
 	}
 }
 
-// flip kills the rotten server, and flips the bit that choose returns. The server starts again and becomes the
+// flip ends the rotten server, and flips the bit that choose returns. The server starts again and becomes the
 // leader of the bucket, so that the members see its copy.
 func (nm *nemesis) flip(choose func() (path string, at int)) func() {
-	nm.c.Kill(rotten)
+	if nm.rng.IntN(3) == 0 {
+		nm.c.Kill(rotten)
+	} else {
+		nm.c.Stop(rotten) // it shortens its Raft log, so that it cannot mend the stream from there
+	}
 	path, at := choose()
+	flipBit(nm.t, path, at, nm.rng.IntN(8))
+	nm.t.Logf("    a bit of byte %d in %s", at, strings.TrimPrefix(path, nm.disks.stores[rotten]))
+	return func() {
+		nm.restartOrEmpty(rotten)
+		makeLeader(nm.t, nm.c, rotten)
+	}
+}
+
+func flipBit(t *testing.T, path string, at, bit int) {
+	t.Helper()
 	data, err := os.ReadFile(path)
 	if err == nil {
-		data[at] ^= 1 << nm.rng.IntN(8)
+		data[at] ^= 1 << bit
 		err = os.WriteFile(path, data, 0o600)
 	}
 	if err != nil {
-		nm.t.Fatal(err)
+		t.Fatal(err)
 	}
-	nm.t.Logf("    a bit of byte %d of %d in %s", at, len(data), strings.TrimPrefix(path, nm.disks.stores[rotten]))
-	return func() {
-		nm.restartOrEmpty(rotten)
-		for range 10 {
-			if nm.c.LeaderOf(bucket) == rotten {
-				break
-			}
-			nm.c.StepDown(bucket)
+}
+
+// makeLeader has the leaders of the bucket step down until server leads it.
+func makeLeader(t *testing.T, c *natstest.Cluster, server int) {
+	t.Helper()
+	for ctx := within(t, patience); c.LeaderOf(bucket) != server; c.StepDown(bucket) {
+		if ctx.Err() != nil {
+			t.Fatalf("server %d does not become the leader of the bucket", server)
 		}
 	}
 }
@@ -174,24 +196,78 @@ func (nm *nemesis) anyBit() (path string, at int) {
 // records that were replaced, so chance alone seldom hits one.
 func (nm *nemesis) bitOfAClaim() (path string, at int) {
 	keys := []string{"c.e.x", "c.p." + string(nm.someone().pid), "c.r.members", "v.g." + nemesisGroup, "o." + nemesisGroup + ".0", "b"}
-	mark := []byte(`{"key":"` + keys[nm.rng.IntN(len(keys))] + `"`)
-	paths, err := filepath.Glob(filepath.Join(nm.disks.stores[rotten], "*", "streams", bucket, "msgs", "*.blk"))
-	if err != nil {
-		nm.t.Fatal(err)
-	}
-	for _, p := range paths {
-		data, err := os.ReadFile(p)
-		if err != nil {
-			nm.t.Fatal(err)
-		}
-		later := len(p) > len(path) || len(p) == len(path) && p > path // the names are numbers
-		if i := bytes.LastIndex(data, mark); i >= 0 && later {
-			path, at = p, i+nm.rng.IntN(len(mark)+20)
-		}
-	}
-	if path == "" { // an earlier flip has cost the server this record
+	key := keys[nm.rng.IntN(len(keys))]
+	if path, at = newestRecord(nm.t, nm.disks.stores[rotten], key); path == "" { // an earlier flip has cost the server this record
 		return nm.anyBit()
 	}
-	nm.t.Logf("    in the record %s", mark)
-	return path, at
+	nm.t.Logf("    in the record %s", key)
+	return path, at + nm.rng.IntN(30)
+}
+
+// newestRecord returns where the newest record of a key begins in the store of a server. path is empty if there is none.
+func newestRecord(t *testing.T, store, key string) (path string, at int) {
+	t.Helper()
+	paths, err := filepath.Glob(filepath.Join(store, "*", "streams", bucket, "msgs", "*.blk"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	slices.SortFunc(paths, func(a, b string) int { return cmp.Or(len(b)-len(a), strings.Compare(b, a)) }) // the highest number first
+	for _, path := range paths {
+		data, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if at := bytes.LastIndex(data, []byte(`{"key":"`+key+`"`)); at >= 0 {
+			return path, at
+		}
+	}
+	return "", 0
+}
+
+// TestFlippedClaim aims at the worst case, which the nemesis seldom meets: one bit of the claim of a leader flips on one
+// of three servers. That server drops the record, and later leads the bucket. Then a new candidate comes.
+func TestFlippedClaim(t *testing.T) {
+	natstest.Campaign(t)
+	var store string
+	c := natstest.StartSetup(t, 3, natstest.Setup{SyncAlways: true, Disk: func(server int, dir string) {
+		if server == rotten {
+			store = filepath.Join(dir, "jetstream")
+		}
+	}})
+	lead := func(pid fabric.PID) *election.Term {
+		n := join(t, strings.Join(c.URLs()[:rotten], ","), pid, func(cfg *fabric.Config) { cfg.Lease = 20 * time.Second })
+		e, err := election.New(n, election.Config{Name: "x"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		term, err := e.Campaign(within(t, 2*patience))
+		if err != nil {
+			t.Fatalf("%s does not lead: %v", pid, err)
+		}
+		return term
+	}
+	first := lead("a")
+	pauseFor(t.Context(), 10*time.Second) // a renewal follows the claim
+	c.WaitReady()
+	c.Stop(rotten)
+	path, at := newestRecord(t, store, "c.e.x")
+	flipBit(t, path, at, 0)
+	c.Start(rotten)
+	c.WaitReady()
+	if !first.Valid() {
+		t.Fatalf("the term has ended before the damaged copy was used: %v", context.Cause(first.Context()))
+	}
+	makeLeader(t, c, rotten)
+
+	second := lead("b")
+	began := time.Now()
+	select {
+	case <-first.Context().Done():
+	case <-within(t, patience).Done():
+		t.Fatalf("two still lead after %v", patience)
+	}
+	t.Logf("two led for %v; the first stopped: %v", time.Since(began).Round(time.Millisecond), context.Cause(first.Context()))
+	if second.Token() <= first.Token() {
+		t.Errorf("token %d follows token %d", second.Token(), first.Token())
+	}
 }
