@@ -14,6 +14,7 @@ FROM gcr.io/distroless/static-debian12:nonroot
 COPY --from=build /fabric-node /usr/local/bin/fabric-node
 USER 65532:65532
 EXPOSE 8223
-HEALTHCHECK --interval=10s --timeout=3s --start-period=30s CMD ["/usr/local/bin/fabric-node", "probe", "127.0.0.1:8223"]
+# A command with --http 127.0.0.1:8223 must answer. Any other counts as healthy while it runs.
+HEALTHCHECK --interval=10s --timeout=3s --start-period=30s CMD ["/usr/local/bin/fabric-node", "probe", "--optional", "127.0.0.1:8223"]
 ENTRYPOINT ["/usr/local/bin/fabric-node"]
 CMD ["run", "--http", "127.0.0.1:8223"]

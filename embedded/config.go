@@ -3,6 +3,7 @@ package embedded
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"crypto/tls"
 	"fmt"
 	"log/slog"
@@ -11,6 +12,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
+
+	"github.com/natsfabric/natsfabric/internal/address"
 )
 
 // None is the address of a server without a listener: it accepts only connections inside the
@@ -126,6 +129,9 @@ func (cfg Config) options() (*server.Options, error) {
 
 		LameDuckGracePeriod: lameDuckGrace,
 		LameDuckDuration:    lameDuckDuration,
+	}
+	if cfg.Name == "" && len(cfg.Routes) == 0 && len(cfg.Hub) == 0 {
+		o.ServerName = address.OwnServer + rand.Text()
 	}
 	switch cfg.Addr {
 	case None:

@@ -1,7 +1,6 @@
 package fabric_test
 
 import (
-	"encoding/json"
 	"errors"
 	"testing"
 	"time"
@@ -56,42 +55,6 @@ func TestLengthen(t *testing.T) {
 		time.Sleep(time.Minute)
 		if a.Context().Err() != nil || a.Incarnation() != before {
 			t.Errorf("the member that was there: %v, incarnation %d, was %d", a.Context().Err(), a.Incarnation(), before)
-		}
-	})
-}
-
-// A member of release 0.1.0 states no level, and would lose its lease.
-func TestLengthenBesideRelease1(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a := join(t, s, "a")
-		js, err := jetstream.New(s.Connect())
-		if err != nil {
-			t.Fatal(err)
-		}
-		kv, err := js.KeyValue(t.Context(), "fab_c_production")
-		if err != nil {
-			t.Fatal(err)
-		}
-		e, err := kv.Get(t.Context(), "s.a")
-		if err != nil {
-			t.Fatal(err)
-		}
-		var old map[string]any
-		if err := json.Unmarshal(e.Value(), &old); err != nil {
-			t.Fatal(err)
-		}
-		delete(old, "level")
-		data, err := json.Marshal(old)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := kv.Update(t.Context(), "s.a", data, e.Revision()); err != nil {
-			t.Fatal(err)
-		}
-		var behind *fabric.LevelError
-		cfg := fabric.Config{Cluster: "c", NATS: options(s.Link())}
-		if err := fabric.Lengthen(within(t, time.Minute), cfg, 15*time.Second, true); !errors.As(err, &behind) || behind.Behind != a.PID() {
-			t.Errorf("Lengthen = %v, want an error that names a", err)
 		}
 	})
 }

@@ -29,7 +29,7 @@ type admin struct {
 	cfg    Config // with its defaults
 	conn   *conn.Conn
 	bucket *kv.Bucket
-	office *mail.Office
+	store  *mail.Store
 }
 
 // administer connects as Join would with cfg, calls work, and returns its error with the word what before it.
@@ -52,7 +52,7 @@ func administer(ctx context.Context, cfg Config, what string, pids []PID, work f
 	}
 	defer cn.Close()
 	s := wire.NewSubjects(cfg.Cluster, cfg.Env, string(cfg.PID))
-	a := admin{cfg, cn, newBucket(cn, cfg, s, func(ctx context.Context) (bool, error) { return alone(ctx, cn.NC, s) }), newOffice(cfg, cn, s)}
+	a := admin{cfg, cn, newBucket(cn, cfg, s, func(ctx context.Context) (bool, error) { return alone(ctx, cn.NC, s) }), newMailStore(cfg, cn, s)}
 	for {
 		reconnects := cn.NC.Stats().Reconnects
 		if err = work(a); err == nil {
@@ -93,9 +93,9 @@ func (a admin) box(pid string) mail.Box {
 // have been created. Calling it again does no harm.
 func CreateMailboxes(ctx context.Context, cfg Config, pids ...PID) error {
 	return administer(ctx, cfg, "mailboxes of", pids, func(a admin) error {
-		err := a.office.Open(ctx, true)
+		err := a.store.Open(ctx, true)
 		for i := 0; i < len(pids) && err == nil; i++ {
-			err = a.office.Provide(ctx, a.box(string(pids[i])))
+			err = a.store.Provide(ctx, a.box(string(pids[i])))
 		}
 		return err
 	})
@@ -111,7 +111,7 @@ func CreateMailboxes(ctx context.Context, cfg Config, pids ...PID) error {
 func RemoveMailboxes(ctx context.Context, cfg Config, pids ...PID) error {
 	return administer(ctx, cfg, "mailboxes of", pids, func(a admin) error {
 		for _, pid := range pids {
-			err := a.office.Remove(ctx, a.box(string(pid)))
+			err := a.store.Remove(ctx, a.box(string(pid)))
 			if errors.Is(err, mail.ErrInUse) {
 				err = fmt.Errorf("%w: %w", ErrPIDInUse, err)
 			}
@@ -165,11 +165,11 @@ func (a admin) repair(ctx context.Context, replicas int, dry bool) (changes []Bu
 	if err != nil {
 		return changes, err
 	}
-	wider, err := a.office.Widen(ctx, dry)
+	wider, err := a.store.Widen(ctx, dry)
 	if changes = append(changes, mailChanges(wider)...); err != nil || replicas == 0 {
 		return changes, err
 	}
-	copied, err := a.office.Copy(ctx, replicas, dry)
+	copied, err := a.store.Copy(ctx, replicas, dry)
 	return append(changes, mailChanges(copied)...), err
 }
 
@@ -194,20 +194,20 @@ func mailChanges(found []*mail.ConfigError) (changes []BucketChange) {
 func RenewMail(ctx context.Context, cfg Config, dry bool) (changes []BucketChange, err error) {
 	var owners []string // of all tries: a try may end after it has deleted the mailboxes
 	err = administer(ctx, cfg, "renew the mail of", nil, func(a admin) error {
-		err := a.office.Open(ctx, len(owners) > 0 && !dry)
+		err := a.store.Open(ctx, len(owners) > 0 && !dry)
 		if errors.Is(err, mail.ErrNoStream) {
 			return nil // nobody has used durable messages
 		}
 		if err != nil {
 			return err
 		}
-		more, err := a.office.Owners(ctx)
+		more, err := a.store.Owners(ctx)
 		if err != nil {
 			return err
 		}
 		provide := func(ctx context.Context) (err error) {
 			for i := 0; i < len(owners) && err == nil; i++ {
-				err = a.office.Provide(ctx, a.box(owners[i]))
+				err = a.store.Provide(ctx, a.box(owners[i]))
 			}
 			return err
 		}
@@ -217,7 +217,7 @@ func RenewMail(ctx context.Context, cfg Config, dry bool) (changes []BucketChang
 			}
 		}
 		owners = append(owners, more...)
-		found, err := a.office.Renew(ctx, dry, a.up, provide)
+		found, err := a.store.Renew(ctx, dry, a.up, provide)
 		if len(found) > 0 {
 			changes = mailChanges(found)
 		}
