@@ -13,7 +13,7 @@ import (
 )
 
 // A decoder turns what arrives in the classes u, b, g and q into messages, and delivers them
-// in batches. It remembers the senders, so that it parses and checks their subjects and the
+// in batches. It remembers their origins, so that it parses and checks their subjects and the
 // beginnings of their reply subjects only once.
 type decoder struct {
 	in *inbound
@@ -21,8 +21,8 @@ type decoder struct {
 	// reports whether the decoder should let a waiting receiver run before it goes on.
 	deliver func(*batch) (yield bool)
 	batch
-	last    *sender
-	senders map[string]*sender // by subject
+	last    *origin
+	origins map[string]*origin // by subject
 }
 
 // room delivers the batch if it is full, so that there is room for a message. The caller must hold
@@ -40,8 +40,8 @@ func (d *decoder) flush() {
 	}
 }
 
-// A sender is what the messages on one subject have in common.
-type sender struct {
+// An origin is what the messages on one subject have in common.
+type origin struct {
 	subject  string
 	class    string
 	from, to PID
@@ -57,7 +57,7 @@ type sender struct {
 }
 
 // at returns the receiver that the reply subjects of s name.
-func (s *sender) at() PID {
+func (s *origin) at() PID {
 	if s.class == wire.ClassPeer {
 		return s.to
 	}
@@ -73,15 +73,15 @@ func sourceOf(nonce string, last *source) *source {
 	return &source{nonce: nonce}
 }
 
-// maxSenders bounds how many senders a decoder remembers. At that number, it forgets all of them and starts
+// maxOrigins bounds how many origins a decoder remembers. At that number, it forgets all of them and starts
 // anew.
-const maxSenders = 16_384
+const maxOrigins = 16_384
 
 // decode takes in m, or drops it.
 func (d *decoder) decode(m *nats.Msg) {
 	s := d.last
 	if s == nil || s.subject != m.Subject {
-		if s = d.senderOf(m); s == nil {
+		if s = d.originOf(m); s == nil {
 			d.in.drop(m)
 			return
 		}
@@ -112,7 +112,7 @@ func (d *decoder) decode(m *nats.Msg) {
 }
 
 // tagged takes in m, whose reply subject does not begin with s.plain.
-func (d *decoder) tagged(m *nats.Msg, s *sender) {
+func (d *decoder) tagged(m *nats.Msg, s *origin) {
 	var t wire.Tag
 	if s.from != External {
 		var ok bool
@@ -155,7 +155,7 @@ func (d *decoder) tagged(m *nats.Msg, s *sender) {
 }
 
 // unpack takes in the messages in m, which is a frame.
-func (d *decoder) unpack(m *nats.Msg, s *sender, t wire.Tag) {
+func (d *decoder) unpack(m *nats.Msg, s *origin, t wire.Tag) {
 	if s.own {
 		return
 	}
@@ -205,10 +205,10 @@ func (m *Message) fill(it *wire.Item) {
 	}
 }
 
-// senderOf returns the sender that the subject of m names. It returns nil if the subject has no
+// originOf returns the origin that the subject of m names. It returns nil if the subject has no
 // place in the fabric, or if the sender is External and the inbox is MembersOnly.
-func (d *decoder) senderOf(m *nats.Msg) *sender {
-	if s := d.senders[m.Subject]; s != nil {
+func (d *decoder) originOf(m *nats.Msg) *origin {
+	if s := d.origins[m.Subject]; s != nil {
 		return s
 	}
 	s := d.parse(m.Subject)
@@ -218,22 +218,22 @@ func (d *decoder) senderOf(m *nats.Msg) *sender {
 	if s.from == External && d.in.cfg.inbox.MembersOnly {
 		return nil
 	}
-	if d.senders == nil || len(d.senders) >= maxSenders {
-		d.senders = make(map[string]*sender)
+	if d.origins == nil || len(d.origins) >= maxOrigins {
+		d.origins = make(map[string]*origin)
 	}
-	d.senders[m.Subject] = s
+	d.origins[m.Subject] = s
 	return s
 }
 
 // parse returns what the messages on a subject have in common, or nil if the subject has no
 // place in the fabric.
-func (d *decoder) parse(subject string) *sender {
+func (d *decoder) parse(subject string) *origin {
 	in := d.in
 	if from, ok := in.subj.ParsePeer(subject); ok {
-		return &sender{subject: subject, class: wire.ClassPeer, from: PID(from), to: in.cfg.pid}
+		return &origin{subject: subject, class: wire.ClassPeer, from: PID(from), to: in.cfg.pid}
 	}
 	if _, from, ok := in.subj.ParseService(subject); ok {
-		return &sender{subject: subject, class: wire.ClassQueue, from: PID(from), to: in.cfg.pid}
+		return &origin{subject: subject, class: wire.ClassQueue, from: PID(from), to: in.cfg.pid}
 	}
 	class, topic := wire.ClassCast, ""
 	from, ok := in.subj.ParseCast(subject)
@@ -244,11 +244,11 @@ func (d *decoder) parse(subject string) *sender {
 	if !ok || PID(from) == External { // a plain client speaks to one process at a time
 		return nil
 	}
-	return &sender{subject: subject, class: class, from: PID(from), to: Everyone, topic: topic, own: PID(from) == in.cfg.pid}
+	return &origin{subject: subject, class: class, from: PID(from), to: Everyone, topic: topic, own: PID(from) == in.cfg.pid}
 }
 
 // linked takes in a message of class u that came on a link.
-func (d *decoder) linked(m *nats.Msg, s *sender, t wire.Tag) {
+func (d *decoder) linked(m *nats.Msg, s *origin, t wire.Tag) {
 	in := d.in
 	if t.Kind == wire.KindProbe {
 		in.intake.Probe(string(s.from), t, in.cfg.peers.lifeOf(s.from), time.Now())
@@ -286,7 +286,7 @@ func (d *decoder) linked(m *nats.Msg, s *sender, t wire.Tag) {
 }
 
 // fillLinked makes a message of an item that came on a link from s. m is zero.
-func (m *Message) fillLinked(in *inbound, s *sender, it *wire.Item) {
+func (m *Message) fillLinked(in *inbound, s *origin, it *wire.Item) {
 	m.fill(it)
 	m.From, m.To, m.Mode, m.source = s.from, in.cfg.pid, Reliable, s.framed
 	if it.Kind.Awaits() {
@@ -296,7 +296,7 @@ func (m *Message) fillLinked(in *inbound, s *sender, it *wire.Item) {
 }
 
 // hold notes in m that m came on the link l. When the program takes m, Message.taken tells l.
-func (m *Message) hold(l *intake.Link, s *sender) {
+func (m *Message) hold(l *intake.Link, s *origin) {
 	if a := m.asked(); a != nil {
 		a.link = l
 		return

@@ -169,7 +169,7 @@ func TestLinksExpire(t *testing.T) {
 func TestTaken(t *testing.T) {
 	for _, k := range []wire.Kind{wire.KindSend, wire.KindAccept, wire.KindRequest} {
 		c := newTestCourier()
-		d, from := newTestDecoder(c), &sender{from: "a"}
+		d, from := newTestDecoder(c), &origin{from: "a"}
 		link := wire.Tag{Kind: wire.KindProbe, Nonce: "012345", ID: 1, Secret: "0123456789", Seq: 1}
 		d.linked(&nats.Msg{}, from, link)
 		link.Kind = wire.KindLink

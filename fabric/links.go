@@ -11,8 +11,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// links looks after both ends of the links of a node.
-type links struct {
+// A linkKeeper looks after both ends of the links of a node.
+type linkKeeper struct {
 	*home
 	out    *publish.Publisher // has the sending ends
 	intake *intake.Links      // the receiving ends
@@ -21,7 +21,7 @@ type links struct {
 }
 
 // post sends o on the link to d, in parts if it is large. It waits while the window is full.
-func (ls *links) post(ctx context.Context, d *publish.Dest, o *publish.Outgoing) error {
+func (ls *linkKeeper) post(ctx context.Context, d *publish.Dest, o *publish.Outgoing) error {
 	err := publish.ErrRenewed
 	for err == publish.ErrRenewed {
 		l, linkErr := ls.to(d)
@@ -34,7 +34,7 @@ func (ls *links) post(ctx context.Context, d *publish.Dest, o *publish.Outgoing)
 }
 
 // to returns the link to d. It makes a new one if there is none.
-func (ls *links) to(d *publish.Dest) (*publish.Link, error) {
+func (ls *linkKeeper) to(d *publish.Dest) (*publish.Link, error) {
 	if l := ls.out.BusyLink(d); l != nil {
 		return l, nil
 	}
@@ -53,7 +53,7 @@ func (ls *links) to(d *publish.Dest) (*publish.Link, error) {
 const keepEvery = 50 * time.Millisecond
 
 // keep looks after both ends of this node's links, and after messages that wait for the connection.
-func (ls *links) keep() {
+func (ls *linkKeeper) keep() {
 	timer := time.NewTimer(intake.ExpireEvery)
 	defer timer.Stop()
 	for {
@@ -79,7 +79,7 @@ func (ls *links) keep() {
 
 // attend does what is due for l, and reports whether l waits for its receiver. If the receiver is in doubt, another
 // goroutine examines it, because other links must not wait until the bucket answers.
-func (ls *links) attend(l *publish.Link) (waiting bool) {
+func (ls *linkKeeper) attend(l *publish.Link) (waiting bool) {
 	waiting, doubtful, doubt := l.Attend(time.Now(), ls.cfg.peers.lifeOf(PID(l.To())))
 	if !doubtful || !doubt.Bounced && ls.cfg.peers.known(PID(l.To())) { // a known receiver may only be slow
 		return waiting
@@ -95,7 +95,7 @@ func (ls *links) attend(l *publish.Link) (waiting bool) {
 }
 
 // examine finds out what became of the receiver of l. It ends l if the receiver is gone.
-func (ls *links) examine(l *publish.Link, doubt publish.Doubt) {
+func (ls *linkKeeper) examine(l *publish.Link, doubt publish.Doubt) {
 	to := PID(l.To())
 	if err := ls.verdict(ls.work.Ctx, to); err == ErrNoPeer || doubt.Silent && (!doubt.Heard || ls.lapsed(to, doubt.For)) {
 		if doubt.Reached {
@@ -107,7 +107,7 @@ func (ls *links) examine(l *publish.Link, doubt publish.Doubt) {
 
 // lapsed reports whether the process named to has ended, and no member was left to record that.
 // The process has answered before, and has been silent for the given time.
-func (ls *links) lapsed(to PID, silent time.Duration) bool {
+func (ls *linkKeeper) lapsed(to PID, silent time.Duration) bool {
 	if ls.cfg.peers.known(to) {
 		return false
 	}
@@ -117,7 +117,7 @@ func (ls *links) lapsed(to PID, silent time.Duration) bool {
 }
 
 // expire ends links to this node whose senders are gone or no longer use them.
-func (ls *links) expire(now time.Time) {
+func (ls *linkKeeper) expire(now time.Time) {
 	if !ls.intake.Due(now) {
 		return
 	}
@@ -135,7 +135,7 @@ func (ls *links) expire(now time.Time) {
 
 // tellAll tells the senders the states of their links. It has a goroutine of its own because publishing
 // blocks while the server does not read. All changes of a link during that time are told as one state.
-func (ls *links) tellAll() {
+func (ls *linkKeeper) tellAll() {
 	ls.intake.Tells.Run(ls.work.Done, func(due []*intake.Link) {
 		for _, l := range due {
 			ls.tell(l)
@@ -143,7 +143,7 @@ func (ls *links) tellAll() {
 	})
 }
 
-func (ls *links) tell(l *intake.Link) {
+func (ls *linkKeeper) tell(l *intake.Link) {
 	k, data := l.Word()
 	t := wire.Tag{Kind: k, Nonce: l.Nonce, ID: 1, Secret: l.Name}
 	subject := string(t.Append([]byte(ls.subj.Reply(l.From, string(ls.cfg.pid)))))

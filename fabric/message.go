@@ -93,12 +93,12 @@ type asked struct {
 	id     uint64
 	secret string
 	expiry
-	after   time.Duration // from the arrival until the program got the message from Receive; 0 for other messages
-	inbox   string        // the address of the answer if the request is From External
-	replied atomic.Bool
-	refused atomic.Bool  // the inbox refused the message, so it must not be acknowledged as accepted
-	letter  *mail.Letter // of wire.KindMail
-	attempt int          // of letter, when this message was handed out
+	after    time.Duration // from the arrival until the program got the message from Receive; 0 for other messages
+	inbox    string        // the address of the answer if the request is From External
+	replied  atomic.Bool
+	refused  atomic.Bool    // the inbox refused the message, so it must not be acknowledged as accepted
+	received *mail.Received // of wire.KindMail
+	attempt  int            // of received, when this message was handed out
 }
 
 // ask notes in m that its sender awaits an answer or an acknowledgement, which a describes.
@@ -221,7 +221,7 @@ func (m *Message) settle(ctx context.Context, err error) error {
 	if !a.replied.CompareAndSwap(false, true) {
 		return ErrReplied
 	}
-	if err := a.letter.Done(err); err != nil {
+	if err := a.received.Done(err); err != nil {
 		return fmt.Errorf("done with mail from %s: %w", m.From, err)
 	}
 	return nil
@@ -231,7 +231,7 @@ func (m *Message) settle(ctx context.Context, err error) error {
 // an attempt.
 func (m *Message) giveBack() {
 	if a := m.asked(); a.replied.CompareAndSwap(false, true) {
-		a.letter.GiveBack()
+		a.received.GiveBack()
 	}
 }
 

@@ -158,7 +158,7 @@ func refusalOf(code string) error {
 // refuse drops a message that does not follow the wire protocol. If the sender's release has a later level
 // of the protocol, refuse tells the sender. The sender believes that this node speaks that level, too, and
 // would otherwise not notice that the message is lost.
-func (in *inbound) refuse(m *nats.Msg, s *sender) {
+func (in *inbound) refuse(m *nats.Msg, s *origin) {
 	in.drop(m)
 	t, ok := in.subj.LaterTag(m.Reply, string(s.from), string(s.at()))
 	if !ok || s.own {

@@ -162,7 +162,7 @@ func waits(ctx context.Context, kind wire.Kind) uint64 {
 type replier struct {
 	*home
 	out      *publish.Publisher
-	links    *links
+	links    *linkKeeper
 	outcomes *outcomes // gets the answers to what the node has sent to itself
 	draining *draining
 	pace     *pace // of the program, for messages that it takes with Receive

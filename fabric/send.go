@@ -66,7 +66,7 @@ func (n *Node) SendMsg(ctx context.Context, m *Message) error {
 type outbound struct {
 	*home
 	out      *publish.Publisher
-	links    *links
+	links    *linkKeeper
 	mail     *mail.Sender
 	inbound  *inbound    // gets what the node sends to itself
 	calls    *call.Table // requests and messages to be acknowledged

@@ -34,7 +34,7 @@ type InStream struct {
 	// Size is the number of bytes that the writer announced, -1 if it announced none.
 	Size int64
 
-	links *links
+	links *linkKeeper
 	in    *intake.Stream
 }
 

@@ -1,9 +1,7 @@
 package conn
 
 import (
-	"errors"
 	"net"
-	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -18,11 +16,7 @@ import (
 // most, so a pause is short. Meanwhile the server's queue holds the messages that arrive. Bursts are no faster
 // with a longer channel, and each node would need more memory. The zero Gate is open until Watch is called.
 //
-// A Gate also detects a dead connection, because nothing arrives on it. nats.go detects one by a ping whose
-// answer is late. But an answer may also be late because it waits in the server, behind messages that the
-// node has yet to read: for seconds on a busy machine. The gate pings the server only if nothing arrived for
-// longer than the time between two renewals of a lease. If a thousand processes pinged each second, this
-// would cost a server more than their leases.
+// A Gate also puts a watchedConn on each socket.
 type Gate struct {
 	Ping   time.Duration // how long the gate waits for the answer to its ping; 0: it never pings
 	nc     atomic.Pointer[nats.Conn]
@@ -102,26 +96,23 @@ func (g *Gate) Remove() {
 	g.open()
 }
 
-// A gatedConn is a socket that is read only while the gate is open.
-type gatedConn struct {
-	net.Conn
-	gate    *Gate
-	once    sync.Once
-	closed  chan struct{}
-	bounded atomic.Bool  // nats.go or TLS has set a deadline for reads
-	unheard atomic.Int64 // bytes that were written since the last read or ping
-	start   time.Time
-	due     atomic.Int64 // the gate's deadline for reads, in ns since start; 0: there is none
-}
-
+// wrap returns conn behind the gate.
 func (g *Gate) wrap(conn net.Conn, err error) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &gatedConn{Conn: conn, gate: g, closed: make(chan struct{}), start: time.Now()}, nil
+	return &brakedConn{Conn: &watchedConn{Conn: conn, gate: g, start: time.Now()}, gate: g, closed: make(chan struct{})}, nil
 }
 
-func (c *gatedConn) Read(p []byte) (int, error) {
+// A brakedConn is a socket that is read only while the gate is open.
+type brakedConn struct {
+	net.Conn
+	gate   *Gate
+	once   sync.Once
+	closed chan struct{}
+}
+
+func (c *brakedConn) Read(p []byte) (int, error) {
 	for wait := c.gate.full(); wait != nil; wait = c.gate.full() {
 		select {
 		case <-wait:
@@ -129,89 +120,10 @@ func (c *gatedConn) Read(p []byte) (int, error) {
 			return 0, net.ErrClosed
 		}
 	}
-	began, limit := time.Since(c.start), c.gate.Ping*7/4
-	for {
-		if err := c.expect(began, limit); err != nil {
-			return 0, err
-		}
-		n, err := c.Conn.Read(p)
-		switch silent := n == 0 && !c.bounded.Load() && errors.Is(err, os.ErrDeadlineExceeded); {
-		case !silent:
-			c.unheard.Store(0)
-			return n, err
-		case c.due.Swap(0) < int64(began+limit): // the deadline of an earlier read
-		case limit == c.gate.Ping:
-			c.giveUp()
-			return n, err
-		default:
-			// One silent read does not prove that the connection is dead: perhaps there were no messages, or this
-			// process stood still.
-			c.gate.ask()
-			began, limit = time.Since(c.start), c.gate.Ping
-		}
-	}
+	return c.Conn.Read(p)
 }
 
-// pingBytes is how much may be written without a ping, while nothing is read.
-const pingBytes = 1 << 20
-
-// Write puts a ping between long runs of bytes. On a narrow link, the system may hold the bytes of many seconds, and a
-// single ping would wait behind all of them. The answers to these pings show that the bytes are moving.
-func (c *gatedConn) Write(p []byte) (int, error) {
-	if c.gate.Ping > 0 && c.unheard.Add(int64(len(p))) >= pingBytes {
-		c.unheard.Store(0)
-		c.gate.ask()
-	}
-	return c.Conn.Write(p)
-}
-
-// giveUp closes the socket. nats.go could not do this, because a writer that waits for the server may hold
-// the lock of nats.go. giveUp drops the bytes that the system could not send yet. Otherwise the system would
-// try for minutes, and if it succeeded, messages would arrive late, after those of the next connection.
-func (c *gatedConn) giveUp() {
-	if tcp, ok := c.Conn.(*net.TCPConn); ok {
-		_ = tcp.SetLinger(0)
-	}
-	_ = c.Conn.Close()
-}
-
-// expect sets a deadline for a read that began at a time and may be silent for limit, unless nats.go or TLS
-// has set one. Setting a deadline takes long. So expect keeps the deadline of an earlier read, unless that
-// deadline is near. When the earlier deadline passes, Read sets a new one and goes on.
-func (c *gatedConn) expect(began, limit time.Duration) error {
-	if c.gate.Ping <= 0 || c.bounded.Load() || c.due.Load() > int64(began+limit/2) {
-		return nil
-	}
-	c.due.Store(int64(began + limit))
-	return c.Conn.SetReadDeadline(c.start.Add(began + limit))
-}
-
-// ask pings the server. It does not wait for the answer, because a writer may hold nats.go's lock.
-func (g *Gate) ask() {
-	nc := g.nc.Load()
-	if nc == nil {
-		return
-	}
-	go func() {
-		if nc.IsConnected() {
-			_ = nc.FlushTimeout(g.Ping) // the next read shows whether the server answers in time
-		}
-	}()
-}
-
-func (c *gatedConn) SetDeadline(t time.Time) error {
-	c.bounded.Store(!t.IsZero())
-	c.due.Store(0)
-	return c.Conn.SetDeadline(t)
-}
-
-func (c *gatedConn) SetReadDeadline(t time.Time) error {
-	c.bounded.Store(!t.IsZero())
-	c.due.Store(0)
-	return c.Conn.SetReadDeadline(t)
-}
-
-func (c *gatedConn) Close() error {
+func (c *brakedConn) Close() error {
 	c.once.Do(func() { close(c.closed) })
 	return c.Conn.Close()
 }
@@ -254,11 +166,7 @@ type gatedServer struct {
 }
 
 func (s gatedServer) InProcessConn() (net.Conn, error) {
-	conn, err := s.InProcessConnProvider.InProcessConn()
-	if err == nil && conn.LocalAddr().Network() == "pipe" { // a program's own provider may return any connection
-		conn = &pipe{Conn: conn}
-	}
-	return s.gate.wrap(conn, err)
+	return s.gate.wrap(s.InProcessConnProvider.InProcessConn())
 }
 
 type gatedDialer struct {

@@ -184,22 +184,20 @@ func (s *Stream) Finish(abort bool) (tell bool) {
 	defer l.links.mu.Unlock()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	win := l.win
-	if l.links.links[l.Name] == l {
-		l.links.retire(l, io.ErrClosedPipe)
-	}
 	if s.done {
 		return false
 	}
 	s.done = true
 	switch {
-	case s.err == io.ErrClosedPipe && s.read == s.Size && !abort:
-		l.win, l.whole = win, true // only the end of the stream is missing
-	case s.err != io.EOF || l.win == nil:
-	case abort || len(s.parts) > 0:
-		s.err, l.win = io.ErrClosedPipe, nil
-	default:
-		l.win.Accepted(0)
+	case s.err == io.EOF && !abort && len(s.parts) == 0:
+		l.win.Accepted(0) // the end, for which the writer waits
+	case s.err == nil && !abort && s.read == s.Size:
+		s.err, l.whole = io.ErrClosedPipe, true // only the end is missing: judgeStream accepts it when it comes
+	case s.err == nil, s.err == io.EOF:
+		s.err, l.win = io.ErrClosedPipe, nil // the writer is told that there is no such link
+	}
+	if l.links.links[l.Name] == l {
+		l.links.retire(l, s.err) // this keeps the window, because the stream has ended
 	}
 	s.parts = nil
 	l.note()

@@ -136,7 +136,7 @@ func newLinked(l *Link, seq uint64, it *wire.Item, loan *loan) *parcel {
 	p := &parcel{d: l.d, n: 1, link: l, last: seq, size: it.Size()}
 	p.users.Store(1)
 	if loan.lend(p, it) {
-		p.o = Outgoing{Kind: wire.KindPart, ID: seq, seq: 1 + uint64(it.CRC), Secret: l.name}
+		p.o = Outgoing{Kind: wire.KindPart, ID: seq, crc: it.CRC, Secret: l.name}
 		return p
 	}
 	p.buf = newFrame(it)

@@ -12,8 +12,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// links are the sending ends of a node's links.
-type links struct {
+// outLinks are the sending ends of a node's links.
+type outLinks struct {
 	wake wake.Signal // a link may have to be attended to soon
 
 	mu     sync.Mutex       // guards the fields below
@@ -21,13 +21,13 @@ type links struct {
 	byName map[string]*Link // those of streams as well
 }
 
-func (s *links) init() {
+func (s *outLinks) init() {
 	s.wake = wake.NewSignal()
 	s.out, s.byName = make(map[string]*Link), make(map[string]*Link)
 }
 
 // detach makes the next message to the receiver of l go on another link.
-func (s *links) detach(l *Link) {
+func (s *outLinks) detach(l *Link) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.out[l.d.Subject] == l {
@@ -37,7 +37,7 @@ func (s *links) detach(l *Link) {
 }
 
 // forget removes l.
-func (s *links) forget(l *Link) {
+func (s *outLinks) forget(l *Link) {
 	s.detach(l)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -45,7 +45,7 @@ func (s *links) forget(l *Link) {
 }
 
 // named returns the link with a name to a process, or nil.
-func (s *links) named(name, to string) *Link {
+func (s *outLinks) named(name, to string) *Link {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if l := s.byName[name]; l != nil && l.d.PID == to {

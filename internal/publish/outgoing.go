@@ -22,7 +22,8 @@ type Outgoing struct {
 	Data   []byte
 	TTL    time.Duration // how long the message may wait for the connection; if not positive, it does not wait
 
-	seq   uint64 // on a link: the number or, for wire.KindPart, 1 + the checksum
+	seq   uint64 // on a link: the number of the message, or of the probe
+	crc   uint32 // for wire.KindPart: the checksum of the message so far
 	steps string // the steps between the ids, for wire.KindMulti
 }
 

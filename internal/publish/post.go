@@ -21,32 +21,36 @@ func (b *Publisher) Post(d *Dest, o *Outgoing) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	framed := o.framed(d)
-	switch queued := b.mustQueue(framed && !b.cfg.NoBatch); {
-	case queued:
-	case b.shelf.empty():
-		err := b.emit(d, o)
-		if o.TTL > 0 && errors.Is(err, fault.ErrDisconnected) && b.shelve(newParcel(d, o)) {
+	if b.mustQueue(framed && !b.cfg.NoBatch) || b.resume() {
+		b.enqueue(d, o, framed)
+		return nil
+	}
+	if !b.shelf.empty() { // o must not overtake the messages that wait for the connection
+		if b.shelve(newParcel(d, o)) {
 			return nil
 		}
-		return err
-	case b.resume(): // behind those that wait already
-	case b.shelve(newParcel(d, o)):
-		return nil
-	default:
 		return b.away()
 	}
+	err := b.emit(d, o)
+	if o.TTL > 0 && errors.Is(err, fault.ErrDisconnected) && b.shelve(newParcel(d, o)) {
+		return nil
+	}
+	return err
+}
+
+// enqueue queues o for Run. If framed is true, o may share a frame. The caller holds b.mu.
+func (b *Publisher) enqueue(d *Dest, o *Outgoing, framed bool) {
 	if p := d.open; p != nil && framed && p.goesWith(o) && b.queue.grows(p, len(o.Data)) && b.join(p, o) {
 		p.add(o.item(), d.usual)
 		b.queue.bytes += len(o.Data)
-		return nil
+		return
 	}
 	p := newParcel(d, o)
 	d.shut()
-	if framed && !(d.One() && b.cfg.Stranger(d.PID)) {
+	if framed && !(d.One() && b.cfg.Stranger != nil && b.cfg.Stranger(d.PID)) {
 		d.open = p
 	}
 	b.queue.push(p)
-	return nil
 }
 
 // join notes that o is in p as well, so that the sender of o also learns what became of the publish. It returns false

@@ -30,7 +30,7 @@ type Config struct {
 	// Go runs f in a goroutine that the node waits for. It returns false if the node has closed.
 	Go func(f func()) bool
 	// Stranger reports whether a PID is no member. It may be a plain NATS client, which reads no frames. Stranger is
-	// called with locks held, and must not wait.
+	// called with locks held, and must not wait. It may be nil.
 	Stranger func(pid string) bool
 	// Failed is told of each message that was accepted and failed later. It is called with locks held, and
 	// must neither wait nor call the Publisher.
@@ -60,11 +60,11 @@ type Publisher struct {
 	room   *sync.Cond // signals that queue.bytes became smaller
 	closed bool
 	busy   bool // Run publishes, or is about to: everybody else queues
-	queue  queue
+	queue  backlog
 	shelf  shelf
 
 	unflushed unflushed
-	links     links
+	links     outLinks
 }
 
 // New returns a publisher that works until ctx ends. The caller calls Run in a goroutine, and Close before it

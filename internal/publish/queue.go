@@ -9,7 +9,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// A queue is what waits to be published, in order. It decides whether a message waits because another came just
+// A backlog is the queue of what waits to be published, in order. It decides whether a message waits because another came just
 // before, and which messages share a frame:
 //
 //   - One sender's messages keep the order of its calls, whether they are sends, broadcasts or requests. So a
@@ -18,7 +18,7 @@ import (
 //     to tell the senders that the publish failed.
 //
 // It does no I/O, has no lock and reads no clock. The caller holds Publisher.mu.
-type queue struct {
+type backlog struct {
 	parcels []*parcel
 	spare   []*parcel // the memory of the round before
 	bytes   int       // of the parcels
@@ -33,7 +33,7 @@ type queue struct {
 const queueWithin = 10 * time.Microsecond
 
 // soon notes that a message comes now, and reports whether it follows another within queueWithin.
-func (q *queue) soon(now time.Duration) bool {
+func (q *backlog) soon(now time.Duration) bool {
 	soon := now-q.last <= queueWithin
 	q.last = now
 	return soon
@@ -44,7 +44,7 @@ func (q *queue) soon(now time.Duration) bool {
 const maxFrame = 12 << 10
 
 // push queues p.
-func (q *queue) push(p *parcel) {
+func (q *backlog) push(p *parcel) {
 	if p.d.Plain == wire.KindBroadcast {
 		q.casts++
 	}
@@ -54,7 +54,7 @@ func (q *queue) push(p *parcel) {
 }
 
 // grows reports whether p, which is queued, may take n more bytes.
-func (q *queue) grows(p *parcel, n int) bool {
+func (q *backlog) grows(p *parcel, n int) bool {
 	if p.n >= wire.MaxFrameItems || len(p.buf)+wire.MaxHead+n > maxFrame {
 		return false
 	}
@@ -66,7 +66,7 @@ func (q *queue) grows(p *parcel, n int) bool {
 
 // again queues a parcel of a link that was published before. It does nothing if push has queued the parcel
 // in this round.
-func (q *queue) again(p *parcel) {
+func (q *backlog) again(p *parcel) {
 	if p.round != q.round {
 		p.users.Add(1)
 		q.parcels = append(q.parcels, p)
@@ -76,7 +76,7 @@ func (q *queue) again(p *parcel) {
 
 // next removes and returns everything. None of it grows any more. The caller gives the memory back with
 // reuse.
-func (q *queue) next() []*parcel {
+func (q *backlog) next() []*parcel {
 	batch := q.parcels
 	q.parcels, q.spare = q.spare[:0], nil
 	q.round++
@@ -84,10 +84,10 @@ func (q *queue) next() []*parcel {
 	return batch
 }
 
-func (q *queue) reuse(batch []*parcel) { q.spare = batch[:0] }
+func (q *backlog) reuse(batch []*parcel) { q.spare = batch[:0] }
 
 // messages returns how many messages wait.
-func (q *queue) messages() (n int) {
+func (q *backlog) messages() (n int) {
 	for _, p := range q.parcels {
 		n += p.n
 	}

@@ -44,7 +44,7 @@ func TestQueue(t *testing.T) {
 
 // TestSoon: a message follows another soon if both come within queueWithin.
 func TestSoon(t *testing.T) {
-	q := queue{last: -time.Hour}
+	q := backlog{last: -time.Hour}
 	for i, after := range []time.Duration{0, queueWithin, queueWithin + 1, 1} { // since the message before
 		if got, want := q.soon(q.last+after), after <= queueWithin; got != want {
 			t.Errorf("message %d, %v after the one before: soon %v, want %v", i+1, after, got, want)

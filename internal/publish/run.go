@@ -26,52 +26,65 @@ func (b *Publisher) Run() {
 	}
 }
 
-// publishQueued publishes until nothing is queued. Messages that waited for the connection go first. While some of
-// them still wait, newer messages wait behind them.
+// publishQueued publishes until nothing is queued.
 func (b *Publisher) publishQueued() {
-	behind := false
-	for {
-		b.mu.Lock()
-		var late []*parcel
-		if !b.shelf.empty() {
-			late = b.shelf.late(time.Now())
-		}
-		batch := b.queue.next()
-		if waits := !b.shelf.empty(); waits && b.nc.IsConnected() && (len(batch) > 0 || !behind) {
-			batch, behind = append(b.shelf.removeAll(), batch...), false
-		} else {
-			behind = waits
-		}
-		b.room.Broadcast()
-		for _, p := range batch {
-			p.shut()
-		}
+	var batch, late []*parcel
+	for behind := false; ; {
+		batch, late, behind = b.take(batch, behind)
+		b.expired(late)
 		if len(batch) == 0 {
-			b.busy = false
-			b.queue.reuse(batch)
-			b.queue.last = time.Since(b.start)
-			b.shelf.waits.Store(!b.shelf.empty())
-			b.mu.Unlock()
-			b.expired(late)
 			return
 		}
-		b.mu.Unlock()
-		b.expired(late)
-		for i, p := range batch {
-			batch[i] = nil
-			if done := b.publish(p, behind); !done {
-				behind = true
-			} else if p.link == nil {
-				parcels.Put(p)
-			} else {
-				p.release()
-			}
-		}
-		b.mu.Lock()
-		b.queue.reuse(batch)
-		b.mu.Unlock()
+		behind = b.send(batch, behind)
 		runtime.Gosched() // let senders run first: the messages that they add are then published together
 	}
+}
+
+// take removes what is to be published next, and what has waited too long for the connection. If the connection is
+// back, the messages that waited for it come first. Otherwise behind is true. If batch is empty, Run rests.
+//
+// used is the batch before, whose memory is used again. failed says that some of it had to wait for the connection.
+// Only a new message causes another try then, so that Run does not spin.
+func (b *Publisher) take(used []*parcel, failed bool) (batch, late []*parcel, behind bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !b.shelf.empty() {
+		late = b.shelf.late(time.Now())
+	}
+	if used != nil {
+		b.queue.reuse(used)
+	}
+	batch, behind = b.queue.next(), !b.shelf.empty()
+	if behind && b.nc.IsConnected() && (len(batch) > 0 || !failed) {
+		batch, behind = append(b.shelf.removeAll(), batch...), false
+	}
+	b.room.Broadcast()
+	for _, p := range batch {
+		p.shut()
+	}
+	if len(batch) == 0 {
+		b.busy = false
+		b.queue.reuse(batch)
+		b.queue.last = time.Since(b.start)
+		b.shelf.waits.Store(behind)
+	}
+	return batch, late, behind
+}
+
+// send publishes a batch. behind says that earlier messages wait for the connection. send reports whether any do now.
+func (b *Publisher) send(batch []*parcel, behind bool) bool {
+	for i, p := range batch {
+		batch[i] = nil
+		switch done := b.publish(p, behind); {
+		case !done:
+			behind = true
+		case p.link == nil:
+			parcels.Put(p)
+		default:
+			p.release()
+		}
+	}
+	return behind
 }
 
 // publish publishes p. It returns false if p waits for the connection now. If behind is true, earlier
@@ -132,6 +145,9 @@ func (b *Publisher) emit(d *Dest, o *Outgoing) error {
 		address = wire.AppendID(append(address, d.head...), o.ID)
 	} else {
 		t := wire.Tag{Kind: o.Kind, Nonce: cmp.Or(o.Nonce, b.cfg.Nonce), Type: o.Type, ID: o.ID, Secret: o.Secret, Seq: o.seq, Wait: o.Wait, Steps: o.steps}
+		if o.Kind == wire.KindPart {
+			t.Seq = 1 + uint64(o.crc) // the numbers of a tag begin at 1
+		}
 		at := d.reply
 		if o.Kind.Silent() {
 			at = d.back

@@ -7,7 +7,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
-// Version is the version of the wire that doc.go describes.
+// Version is the version of the wire that docs/WIRE.md describes.
 const Version = "1"
 
 // Nonces and secrets are short on purpose. Each byte of a reply subject is parsed four times and copied four
