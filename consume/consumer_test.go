@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -29,20 +30,21 @@ func logTo(t testing.TB, pid string) *slog.Logger {
 
 // A bench is a server with the stream ORDERS, and what the members of group g did.
 type bench struct {
-	t  *testing.T
-	s  *natstest.Server
-	js jetstream.JetStream
+	t     *testing.T
+	s     *natstest.Server
+	js    jetstream.JetStream
+	level int // of the fabric, as soon as a node joins
 
-	mu      sync.Mutex // guards the fields below
-	sent    int
+	sent int
+
+	mu      sync.Mutex          // guards the fields below
 	handled map[string][]string // payloads by key, in order
-	by      map[string]string   // who handles a key at this moment
 	again   int
 }
 
 func newBench(t *testing.T, s *natstest.Server) *bench {
 	t.Helper()
-	b := &bench{t: t, s: s, handled: map[string][]string{}, by: map[string]string{}}
+	b := &bench{t: t, s: s, level: levelOpen, handled: map[string][]string{}}
 	js, err := jetstream.New(s.Connect())
 	if err != nil {
 		t.Fatal(err)
@@ -63,17 +65,22 @@ func (b *bench) create() {
 func (b *bench) publish(n, keys int) {
 	b.t.Helper()
 	for range n {
-		b.mu.Lock()
-		i := b.sent
-		b.sent++
-		b.mu.Unlock()
-		if _, err := b.js.Publish(limit(b.t, time.Minute), fmt.Sprintf("orders.%d.new", i%keys), fmt.Append(nil, i)); err != nil {
-			b.t.Fatal(err)
-		}
+		b.send(fmt.Sprint(b.sent % keys))
 	}
 }
 
-// note is a handler that checks that nobody else handles the key.
+// send stores one message for each key.
+func (b *bench) send(keys ...string) {
+	b.t.Helper()
+	for _, key := range keys {
+		if _, err := b.js.Publish(limit(b.t, time.Minute), "orders."+key+".new", fmt.Append(nil, b.sent)); err != nil {
+			b.t.Fatal(err)
+		}
+		b.sent++
+	}
+}
+
+// note notes that a message is handled.
 func (b *bench) note(pid string, m *Message) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -138,6 +145,11 @@ func (b *bench) nodeOn(l *natstest.Link, pid string) *fabric.Node {
 		b.t.Fatal(err)
 	}
 	b.t.Cleanup(func() { n.Leave(limit(b.t, time.Minute)) })
+	if bucket := inside.Host(n).Session.Bucket(); bucket.Level() < b.level {
+		if err := bucket.Raise(limit(b.t, time.Minute), b.level); err != nil {
+			b.t.Fatal(err)
+		}
+	}
 	return n
 }
 
@@ -182,7 +194,7 @@ func TestConsume(t *testing.T) {
 		b.publish(200, 30)
 		b.await(400)
 		for _, key := range []string{"", "a", "12", "Größe", "orders.5.new"} {
-			if got, want := partOf(key, manyPartitions), c.group.Partitions().Of(key); got != want {
+			if got, want := partOf(key, fewPartitions), c.group.Partitions().Of(key); got != want {
 				t.Errorf("partOf(%q) = %d, want %d as in package balance", key, got, want)
 			}
 		}

@@ -31,7 +31,7 @@ func requestsKey(group string) string { return lease.KeyValue(group, "requests")
 // handler's context ends with [ErrSkipped]. SkipMessage returns when the group has gone past the message. If ctx ends
 // first, the error wraps [ErrPending], and the request stays until the group comes to the message.
 //
-// node may be passive. Only the fields Group and JetStream of cfg are used. The error wraps [ErrNoMessage] if the stream
+// node may be passive. Only the fields Group, Stream (optional) and JetStream of cfg are used. The error wraps [ErrNoMessage] if the stream
 // does not have the message, or if the group is past it already.
 func SkipMessage(ctx context.Context, node *fabric.Node, cfg Config, seq uint64) error {
 	if err := ask(ctx, node, cfg, request{Seq: seq}); err != nil {
@@ -58,6 +58,9 @@ func ask(ctx context.Context, node *fabric.Node, cfg Config, r request) error {
 		return err
 	}
 	defer done()
+	if cfg.Stream != "" && cfg.Stream != p.name {
+		return fmt.Errorf("%w: it reads stream %s", ErrMismatch, p.name)
+	}
 	var m *Message
 	if r.Seq > 0 {
 		m, err = p.message(ctx, r.Seq, p.keyToken)

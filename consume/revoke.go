@@ -108,14 +108,17 @@ func (c *Consumer) windDown(ctx context.Context) {
 		}
 		return c.lanes.running == 0 || others && c.mayLend()
 	})
-	c.mu.Lock()
-	has := slices.ContainsFunc(c.lanes.all, func(l *lane) bool { return l != nil })
-	c.mu.Unlock()
-	if has {
+	if c.hasLanes() {
 		ctx, cancel := context.WithTimeout(ctx, heartbeat)
 		defer cancel()
 		c.report(ctx)
 	}
+}
+
+func (c *Consumer) hasLanes() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.ContainsFunc(c.lanes.all, func(l *lane) bool { return l != nil })
 }
 
 // quit removes the lanes of partitions, and returns them. running: only those that a worker has.
@@ -196,7 +199,13 @@ func (c *Consumer) saveLane(ctx context.Context, l *lane) error {
 func (c *Consumer) housekeep() {
 	c.wg.Go(func() { c.every(lookEvery, c.look) })
 	c.wg.Go(func() {
+		idle := 0
 		c.every(reportEvery, func() {
+			if idle++; c.hasLanes() || len(c.group.Members()) > c.start.Partitions {
+				idle = 0
+			} else if idle%idleAgain == idleFirst {
+				c.tellIdle()
+			}
 			c.adapt()
 			c.report(c.ctx)
 		})

@@ -1,0 +1,113 @@
+package consume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// mortal runs a member until ctx ends, or until it comes to a message for which kills returns true. Then nobody hears of the
+// member any more. Each handler takes 50 ms.
+func (b *bench) mortal(ctx context.Context, pid string, cfg Config, kills func(*Message) bool) {
+	link := b.s.Link()
+	n := b.nodeOn(link, pid)
+	cfg.Stream, cfg.Group, cfg.KeyToken, cfg.Logger = "ORDERS", "g", 2, logTo(b.t, pid)
+	c, err := Join(limit(b.t, time.Minute), n, cfg)
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	ctx, die := context.WithCancel(ctx)
+	defer die()
+	c.Handle(ctx, func(ctx context.Context, m *Message) error {
+		if time.Sleep(20 * time.Millisecond); ctx.Err() == nil && kills(m) {
+			link.Cut()
+			link.Kill()
+			die()
+		}
+		if time.Sleep(30 * time.Millisecond); ctx.Err() == nil {
+			b.note(pid, m)
+		}
+		return ctx.Err()
+	})
+	n.Leave(limit(b.t, time.Second))
+}
+
+// A message ends each process that gets it, while 63 others are at handlers. It is skipped after three processes, although the
+// first one had no time to say anything. No other message is skipped.
+func TestPoison(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b := newBench(t, s)
+		b.publish(5*64, 64)
+		const poison = 2*64 + 9
+		var mu sync.Mutex // guards the variables below
+		var attempts []int
+		var skipped []string
+		cfg := Config{Attempts: 3, OnSkip: func(m *Message, err error) {
+			mu.Lock()
+			defer mu.Unlock()
+			skipped = append(skipped, fmt.Sprint(m.Sequence, m.Attempt, errors.Is(err, ErrCrashed)))
+		}}
+		ctx, stop := context.WithTimeout(t.Context(), 5*time.Minute)
+		defer stop()
+		go func() {
+			for ctx.Err() == nil && b.count() < b.sent-1 {
+				time.Sleep(100 * time.Millisecond)
+			}
+			stop()
+		}()
+		for i := 0; ctx.Err() == nil; i++ {
+			b.mortal(ctx, fmt.Sprint("m", i), cfg, func(m *Message) bool {
+				mu.Lock()
+				defer mu.Unlock()
+				if m.Sequence == poison {
+					attempts = append(attempts, m.Attempt)
+				}
+				return m.Sequence == poison
+			})
+		}
+		b.await(b.sent - 1)
+		if want := fmt.Sprint(poison, 3, true); len(attempts) != 3 || attempts[2] != 3 || !slices.Equal(skipped, []string{want}) {
+			t.Errorf("the poison had the attempts %v, want three; skipped are %q, want %q", attempts, skipped, want)
+		}
+	})
+}
+
+// A handler says that the process which does its work has crashed. That happens to all messages which are there at the time.
+// Only the one that crashes alone is skipped.
+func TestCrashedHelper(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b := newBench(t, s)
+		b.publish(10, 10)
+		var mu sync.Mutex // guards crashes
+		crashes := 0
+		a := b.join("a", Config{Attempts: 2}, func(_ context.Context, m *Message) error {
+			count := func(add bool) int {
+				mu.Lock()
+				defer mu.Unlock()
+				if add {
+					crashes++
+				}
+				return crashes
+			}
+			before := count(false)
+			time.Sleep(10 * time.Millisecond)
+			count(m.Sequence == 4)
+			if time.Sleep(10 * time.Millisecond); count(false) != before {
+				return fmt.Errorf("helper: %w", ErrCrashed)
+			}
+			b.note("a", m)
+			return nil
+		})
+		b.await(9)
+		if time.Sleep(time.Second); a.Stats().Skipped != 1 || crashes != 2 {
+			t.Errorf("%+v after %d crashes, want one skipped message after two", a.Stats(), crashes)
+		}
+		a.stop()
+	})
+}

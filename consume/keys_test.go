@@ -1,0 +1,316 @@
+package consume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// neighbours returns n keys of one partition, however many the group has.
+func neighbours(n int) (keys []string) {
+	for i := 0; len(keys) < n; i++ {
+		if key := fmt.Sprint("k", i); partOf(key, manyPartitions) == 7 {
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
+
+// count returns how many messages are handled.
+func (b *bench) count() (n int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, list := range b.handled {
+		n += len(list)
+	}
+	return n
+}
+
+func (b *bench) noRepeats() {
+	b.t.Helper()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.again > 0 {
+		b.t.Errorf("%d messages were handled again", b.again)
+	}
+}
+
+func (b *bench) lag(w *worker) Lag {
+	b.t.Helper()
+	lag, err := ReadLag(limit(b.t, time.Minute), w.node, Config{Group: "g"})
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	return lag
+}
+
+// failing returns h, except that it fails for the keys while down is true.
+func failing(h Handler, down *atomic.Bool, keys ...string) Handler {
+	down.Store(true)
+	return func(ctx context.Context, m *Message) error {
+		if down.Load() && strings.Contains(" "+strings.Join(keys, " ")+" ", " "+m.Key+" ") {
+			return errors.New("503")
+		}
+		return h(ctx, m)
+	}
+}
+
+// A key fails while its partition moves and its owner is cut off. Its neighbours go on, in little memory. In the end its
+// messages come in order, and none of the others comes again.
+func TestFailingKey(t *testing.T) {
+	for _, tt := range []struct {
+		form  string
+		level int
+	}{{"atomic", 3}, {"without output", 3}, {"one by one", 3}, {"without output", 2}} {
+		t.Run(fmt.Sprint(tt.form, " at level ", tt.level), func(t *testing.T) {
+			if tt.form != "atomic" {
+				natstest.Slow(t)
+			}
+			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) { failKey(t, s, tt.form, tt.level) })
+		})
+	}
+}
+
+func failKey(t *testing.T, s *natstest.Server, form string, level int) {
+	b, keys := newBench(t, s), neighbours(3)
+	cfg, bill := b.billing(form)
+	b.level, cfg.Buffer = level, 10*overhead
+	var down atomic.Bool
+	h := failing(bill, &down, keys[0])
+	round := func() {
+		for range 20 {
+			b.send(keys...)
+		}
+		b.await(b.sent * 2 / 3)
+	}
+	a := b.join("a", cfg, h)
+	round()
+	c := b.join("b", cfg, h)
+	a.stop()
+	round()
+	time.Sleep(3 * time.Second)
+	lag := b.lag(c)
+	if k := lag.Stuck; lag.Behind != 40 || len(k) != 1 || k[0].Key != keys[0] || k[0].Sequence != 1 || k[0].Attempts < 4 || k[0].Failure != "503" || k[0].Waiting != 40 {
+		t.Errorf("ReadLag = %+v, want 40 messages of %s behind message 1", lag, keys[0])
+	}
+	c.link.Cut()
+	d := b.join("c", cfg, h)
+	round()
+	down.Store(false)
+	if b.await(b.sent); form != "without output" {
+		b.checkBills(b.sent)
+	}
+	b.noRepeats()
+	c.link.Heal()
+	d.stop()
+}
+
+// At level 2 a member of release 0.2.0 could take a partition, and would store outputs again that are ahead of a stuck key.
+// So neighbours wait until the level is raised. The group keeps its partitions.
+func TestOutputWaitsAtLevel2(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b, keys := newBench(t, s), neighbours(2)
+		b.level = 2
+		cfg, bill := b.billing("atomic")
+		var down atomic.Bool
+		a := b.join("a", cfg, failing(bill, &down, keys[0]))
+		b.send(keys[1], keys[0], keys[1], "other")
+		time.Sleep(3 * time.Second)
+		if lag := b.lag(a); b.count() != 2 || lag.Blocked != 1 {
+			t.Errorf("%d messages are handled, want 2; ReadLag = %+v", b.count(), lag)
+		}
+		if err := a.bucket.Raise(t.Context(), levelOpen); err != nil {
+			t.Fatal(err)
+		}
+		b.checkBills(3)
+		if err := update(t.Context(), a.bucket, lease.KeyValue("g", "start"), 0, func([]byte) ([]byte, error) { return nil, nil }); err != nil {
+			t.Fatal(err) // a group of release 0.2.0 has no such record
+		}
+		if s, err := a.found(t.Context(), &jetstream.StreamInfo{}); s.Partitions != manyPartitions || err != nil {
+			t.Errorf("the group starts with %+v, %v", s, err)
+		}
+		a.stop()
+	})
+}
+
+// If more keys of a partition fail than a record may name, the partition waits. It goes on when they recover.
+func TestManyFailingKeys(t *testing.T) {
+	natstest.Slow(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b, keys := newBench(t, s), neighbours(maxOpen+51)
+		well, keys := keys[0], keys[1:]
+		var down atomic.Bool
+		a := b.join("a", Config{Buffer: 50 * overhead}, failing(func(_ context.Context, m *Message) error { b.note("", m); return nil }, &down, keys...))
+		b.send(keys[:101]...)
+		b.send(well)
+		b.await(1)
+		b.send(keys[101:]...)
+		b.send(keys...)
+		b.send(well, "other")
+		b.await(2)
+		time.Sleep(2 * time.Second)
+		e, err := a.bucket.Get(t.Context(), lease.KeyValue("g", cursorKey(7)))
+		if r, _ := parseCursor(e.Value); err != nil || len(r.Open) != maxOpen || len(e.Value) > 64<<10 || b.count() != 2 {
+			t.Errorf("%d messages are handled, and the record has %d keys in %d bytes, %v", b.count(), len(r.Open), len(e.Value), err)
+		}
+		down.Store(false)
+		b.await(b.sent)
+		b.noRepeats()
+		a.stop()
+	})
+}
+
+// The server stores only a few messages at once, so each batch has a part of a partition's results. The member is cut off
+// between two batches. No output is lost or stored twice.
+func TestPartialBatches(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b, keys := newBench(t, s), neighbours(5)
+		cfg := Config{Output: b.bills(nil)}
+		for range 10 {
+			b.send(keys...)
+		}
+		bill := func(_ context.Context, m *Message) error {
+			time.Sleep(time.Duration(len(keys)-int(m.Sequence-1)%len(keys)) * time.Millisecond) // later keys overtake
+			m.Publish("bills.of."+m.Key, m.Data)
+			return nil
+		}
+		a := b.join("a", cfg, bill)
+		a.pen <- struct{}{}
+		for a.Stats().Handled < 50 {
+			time.Sleep(time.Millisecond)
+		}
+		a.mu.Lock()
+		a.most = 8
+		part, err := a.gather([]*lane{a.lanes.all[7]})
+		a.mu.Unlock()
+		if err != nil || len(part.shares[0].r.Open) == 0 {
+			t.Fatalf("the batch has %+v, %v, want open keys", part.shares, err)
+		}
+		if err := a.settle(t.Context(), part); err != nil {
+			t.Error(err)
+		}
+		a.link.Cut()
+		c := b.join("b", cfg, bill)
+		time.Sleep(7 * time.Second)
+		<-a.pen
+		a.link.Heal()
+		b.checkBills(50)
+		c.stop()
+	})
+}
+
+// A handler hangs while another member joins, and while its own member ends. The neighbours of its key go on. Nobody else
+// gets the key until the handler has returned, and its message does not come again.
+func TestHangingKeyMoves(t *testing.T) {
+	for _, tt := range []struct {
+		form  string
+		level int
+	}{{"atomic", 3}, {"without output", 3}, {"without output", 2}} {
+		t.Run(fmt.Sprint(tt.form, " at level ", tt.level), func(t *testing.T) {
+			if tt.form != "atomic" {
+				natstest.Slow(t)
+			}
+			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) { hangKey(t, s, tt.form, tt.level) })
+		})
+	}
+}
+
+func hangKey(t *testing.T, s *natstest.Server, form string, level int) {
+	b := newBench(t, s)
+	cfg, bill := b.billing(form)
+	b.level = level
+	free := make(chan struct{})
+	release := sync.OnceFunc(func() { close(free) })
+	h := func(ctx context.Context, m *Message) error {
+		if m.Sequence <= 6 { // some of these keys move when b joins
+			<-free
+		}
+		return bill(ctx, m)
+	}
+	a := b.join("a", cfg, h)
+	t.Cleanup(release)
+	round := func(what string) {
+		t.Helper()
+		time.Sleep(700 * time.Millisecond)
+		b.publish(150, 150)
+		if time.Sleep(300 * time.Millisecond); b.count() != b.sent/150*144 {
+			t.Errorf("%s: %d of %d messages are handled, want all but those of 6 keys", what, b.count(), b.sent)
+		}
+	}
+	round("alone")
+	c := b.join("b", cfg, h)
+	round("after a join")
+	ended := make(chan struct{})
+	go func() { a.stop(); close(ended) }()
+	if level >= levelOpen {
+		round("while a ends")
+	}
+	select {
+	case <-ended:
+		t.Error("Handle has returned before its handlers")
+	case <-time.After(15 * time.Second):
+	}
+	release()
+	<-ended
+	if b.await(b.sent); form != "without output" {
+		b.checkBills(b.sent)
+	}
+	b.noRepeats()
+	c.stop()
+}
+
+// A member has given a partition up, and is cut off while it still handles a message of it. The handler's context ends
+// before the next owner handles the message.
+func TestLoanLost(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b := newBench(t, s)
+		var running atomic.Int32
+		a := b.join("a", Config{}, func(ctx context.Context, m *Message) error {
+			running.Add(1)
+			defer running.Add(-1)
+			<-ctx.Done()
+			return ctx.Err()
+		})
+		b.publish(20, 10)
+		time.Sleep(time.Second)
+		c := b.join("b", Config{}, func(_ context.Context, m *Message) error {
+			if n := running.Load(); n > 0 {
+				t.Errorf("message %d begins while %d handlers of a run", m.Sequence, n)
+			}
+			b.note("b", m)
+			return nil
+		})
+		if time.Sleep(2 * time.Second); !c.hasLanes() {
+			t.Error("no partition has moved")
+		}
+		a.link.Cut()
+		b.await(20)
+		a.link.Heal()
+		c.stop()
+	})
+}
+
+// Records of the releases before are read as they were meant.
+func TestOldRecords(t *testing.T) {
+	for _, text := range []string{
+		`{"stream":"ORDERS","created":"2026-01-01T00:00:00Z","key_token":2,"seq":111,"pid":"a"}`,
+		`{"stream":"ORDERS","created":"2026-01-01T00:00:00Z","key_token":2,"seq":111,"pid":"a","last":120,"last_at":"2026-01-02T00:00:00Z","skips":1,"skip":{"seq":5,"subject":"orders.a","failure":"no"}}`,
+	} {
+		if r, ok := parseCursor([]byte(text)); !ok || !r.covers("a", 111) || r.covers("a", 112) || r.partitions() != 1024 || r.Busy {
+			t.Errorf("parseCursor(%s) = %+v, %v", text, r, ok)
+		}
+	}
+	if _, ok := parseCursor([]byte(`{"stream":"ORDERS","seq":1,"upto":9,"open":[{"key":"a","seqs":[]}]}`)); ok {
+		t.Error("an open key without messages is accepted")
+	}
+}

@@ -1,0 +1,191 @@
+package consume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/status"
+)
+
+func (b *bench) stream(name, subject string) jetstream.Stream {
+	b.t.Helper()
+	s, err := b.js.CreateOrUpdateStream(limit(b.t, time.Minute), jetstream.StreamConfig{Name: name, Subjects: []string{subject}})
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	return s
+}
+
+// Messages 1 and 2 fail, and 3 hangs. Status shows them. One is deleted, and the others are skipped and become dead letters.
+// Their keys go on. A skipped message comes back on request.
+func TestWaysPast(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b := newBench(t, s)
+		dead := b.stream("DEAD", "dead.>")
+		var mended, back atomic.Bool
+		a := b.join("a", Config{DeadLetter: "DEAD", Output: b.bills(nil)}, func(ctx context.Context, m *Message) error {
+			switch {
+			case mended.Load():
+				back.Store(m.Sequence == 2)
+				m.Publish("bills.back", nil)
+				return nil
+			case m.Sequence <= 2:
+				return errors.New("no\r\nway")
+			case m.Sequence == 3:
+				<-ctx.Done()
+				return context.Cause(ctx)
+			}
+			m.Publish("bills.of."+m.Key, m.Data)
+			return nil
+		})
+		b.publish(8, 4)
+		time.Sleep(13 * time.Second)
+		b.checkStatus(func(st status.Stream) bool {
+			return st.Members == 1 && st.Behind == 6 && st.StuckKeys == 3 && st.Stuck[1].Sequence == 2 && st.Stuck[1].Attempts > 5 && st.Stuck[2].Failure == ""
+		})
+		if err := b.stream("ORDERS", "orders.>").DeleteMsg(t.Context(), 1); err != nil {
+			t.Fatal(err)
+		}
+		g := Config{Group: "g"}
+		for seq, want := range []error{ErrNoMessage, ErrNoMessage, nil, nil, ErrNoMessage} {
+			if err := SkipMessage(limit(t, 2*time.Second), a.node, g, uint64(seq)); !errors.Is(err, want) {
+				t.Errorf("SkipMessage(%d) = %v, want %v", seq, err, want)
+			}
+		}
+		m, err := dead.GetLastMsgForSubject(t.Context(), "dead.orders.1.new")
+		if err != nil || string(m.Data) != "1" || m.Header.Get("Fabric-Sequence") != "2" || m.Header.Get("Fabric-Failure") != "consume: skipped on request: no  way" {
+			t.Errorf("the dead letter is %+v, %v", m, err)
+		}
+		b.checkBills(5)
+		mended.Store(true)
+		if err := RetryMessage(limit(t, 2*time.Second), a.node, g, 2); err != nil {
+			t.Error(err)
+		}
+		time.Sleep(3 * time.Second)
+		if got := a.Stats(); !back.Load() || got.Handled != 8 || got.Lost != 1 || b.lag(a).Behind != 0 {
+			t.Errorf("message 2 has come back: %v; %+v, %+v", back.Load(), got, b.lag(a))
+		}
+		b.checkStatus(func(st status.Stream) bool {
+			return st.Behind == 0 && st.StuckKeys == 0 && st.Skipped == 2 && st.LastSkip.Sequence == 3
+		})
+		a.stop()
+	})
+}
+
+func (b *bench) checkStatus(ok func(status.Stream) bool) {
+	b.t.Helper()
+	f, err := status.Read(limit(b.t, time.Minute), status.Config{Cluster: "c", Conn: b.js.Conn()})
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	if len(f.Streams) != 1 || !ok(f.Streams[0]) || !slices.ContainsFunc(f.Problems, func(p status.Problem) bool { return p.Group == "g" }) {
+		b.t.Errorf("status has %+v, with the problems %+v", f.Streams, f.Problems)
+	}
+}
+
+// A message is not skipped while its dead letter cannot be stored. A request waits for a member.
+func TestDeadLetterFirst(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b := newBench(t, s)
+		b.stream("DEAD", "dead.*")
+		cfg := Config{DeadLetter: "DEAD", Attempts: 1}
+		var calls atomic.Int32
+		h := func(_ context.Context, m *Message) error {
+			if calls.Add(1); m.Sequence == 1 {
+				return errors.New("no")
+			}
+			b.note("", m)
+			return nil
+		}
+		a := b.join("a", cfg, h)
+		b.stream("DEAD", "elsewhere")
+		b.publish(3, 1)
+		if time.Sleep(5 * time.Second); calls.Load() != 1 || b.lag(a).Behind != 3 {
+			t.Errorf("%d calls and %+v while dead letters are refused", calls.Load(), b.lag(a))
+		}
+		a.stop()
+		if err := SkipMessage(limit(t, time.Second), b.node("x"), Config{Group: "g"}, 2); !errors.Is(err, ErrPending) {
+			t.Errorf("SkipMessage without a member = %v, want ErrPending", err)
+		}
+		dead := b.stream("DEAD", "dead.*")
+		a = b.join("a", cfg, h)
+		b.await(1)
+		if m, err := dead.GetMsg(t.Context(), 2); err != nil || m.Subject != "dead.g" || calls.Load() != 2 {
+			t.Errorf("after %d calls the second dead letter is %+v, %v", calls.Load(), m, err)
+		}
+		a.stop()
+	})
+}
+
+// A new group begins where Start says, and within 0.2 s. Later members begin where the group is. The node has only the
+// program's connection, as in a unit test.
+func TestStart(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b := newBench(t, s)
+		b.node("raises")
+		n, err := fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: "a", Conn: s.Connect()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer n.Leave(limit(t, time.Hour))
+		b.publish(3, 1)
+		time.Sleep(2 * time.Second)
+		middle := time.Now()
+		b.publish(2, 1)
+		first := func(group string, start Start, then func()) (seq uint64) {
+			c, err := Join(t.Context(), n, Config{Stream: "ORDERS", Group: group, Start: start})
+			if err != nil {
+				t.Fatal(err)
+			}
+			then()
+			ctx, stop := context.WithTimeout(t.Context(), 200*time.Millisecond)
+			defer stop()
+			c.Handle(ctx, func(_ context.Context, m *Message) error { seq = m.Sequence; stop(); return nil })
+			return seq
+		}
+		nothing := func() {}
+		var got []uint64
+		got = append(got, first("new", Start{New: true}, func() {
+			got = append(got, first("all", Start{}, nothing), first("since", Start{At: middle}, nothing))
+			b.publish(1, 1)
+		}), first("all", Start{New: true}, nothing))
+		if fmt.Sprint(got) != "[1 4 6 2]" {
+			t.Errorf("the groups begin at %v, want [1 4 6 2]", got)
+		}
+	})
+}
+
+// Messages that take seconds to arrive are handled, and the server sends each of them once.
+func TestNarrowLink(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b := newBench(t, s)
+		for i := range 4 {
+			if _, err := b.js.Publish(t.Context(), fmt.Sprint("orders.", i), make([]byte, 900_000)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		link := s.Link()
+		link.Rate(300_000)
+		nc, err := nats.Connect("", nats.InProcessServer(link))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer nc.Close()
+		js, _ := jetstream.New(nc)
+		a := b.join("a", Config{JetStream: js}, func(context.Context, *Message) error { return nil })
+		if time.Sleep(15 * time.Second); a.Stats().Handled != 4 || nc.Stats().InBytes > 4_000_000 {
+			t.Errorf("%+v after %d bytes, want 4 messages", a.Stats(), nc.Stats().InBytes)
+		}
+		a.stop()
+	})
+}
