@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -73,12 +74,9 @@ func BenchmarkConsume(b *testing.B) {
 		use.Stop()
 	})
 	round := 0
-	run("group", func(b *testing.B, handled func()) {
+	group := func(b *testing.B, level int, handled func()) {
 		round++
-		node, err := fabric.Join(b.Context(), fabric.Config{Cluster: "c", URL: s.URL()})
-		if err != nil {
-			b.Fatal(err)
-		}
+		node := benchNode(b, s, fmt.Sprint("c", level), level)
 		defer node.Leave(context.Background())
 		c, err := Join(b.Context(), node, Config{Stream: "ORDERS", Group: fmt.Sprint("g", round), KeyToken: 2})
 		if err != nil {
@@ -93,7 +91,53 @@ func BenchmarkConsume(b *testing.B) {
 			}
 			return nil
 		})
-	})
+	}
+	run("group", func(b *testing.B, handled func()) { group(b, 3, handled) })
+	run("group-at-level-2", func(b *testing.B, handled func()) { group(b, 2, handled) })
+}
+
+// benchNode joins a fabric of a level.
+func benchNode(b *testing.B, s *natstest.Server, cluster string, level int) *fabric.Node {
+	node, err := fabric.Join(b.Context(), fabric.Config{Cluster: cluster, URL: s.URL()})
+	if err == nil && level >= levelOpen {
+		err = inside.Host(node).Session.Bucket().Raise(b.Context(), level)
+	}
+	if err != nil {
+		b.Fatal(err)
+	}
+	return node
+}
+
+// BenchmarkFirstMessage measures from Join to the first handler of a new group.
+func BenchmarkFirstMessage(b *testing.B) {
+	for _, level := range []int{2, 3} {
+		b.Run(fmt.Sprint("level", level), func(b *testing.B) {
+			s := natstest.Start(b)
+			js, _ := jetstream.New(s.Connect())
+			if _, err := js.CreateStream(b.Context(), jetstream.StreamConfig{Name: "ORDERS"}); err != nil {
+				b.Fatal(err)
+			}
+			if _, err := js.Publish(b.Context(), "ORDERS", nil); err != nil {
+				b.Fatal(err)
+			}
+			var joining, total time.Duration
+			for i := 0; b.Loop(); i++ {
+				node := benchNode(b, s, fmt.Sprint("c", i), level)
+				began := time.Now()
+				c, err := Join(b.Context(), node, Config{Stream: "ORDERS", Group: "g"})
+				if err != nil {
+					b.Fatal(err)
+				}
+				joining += time.Since(began)
+				ctx, stop := context.WithCancel(b.Context())
+				c.Handle(ctx, func(context.Context, *Message) error { total += time.Since(began); stop(); return nil })
+				stop()
+				node.Leave(b.Context())
+			}
+			b.ReportMetric(joining.Seconds()*1000/float64(b.N), "ms-join")
+			b.ReportMetric(total.Seconds()*1000/float64(b.N), "ms-first")
+		})
+	}
 }
 
 // BenchmarkOutput compares two ways to publish. A group of one member publishes one message for each that
@@ -138,10 +182,7 @@ func BenchmarkOutput(b *testing.B) {
 			round++
 			name := fmt.Sprint("B", round)
 			stream(name, name+".>")
-			node, err := fabric.Join(b.Context(), fabric.Config{Cluster: "c", URL: s.URL()})
-			if err != nil {
-				b.Fatal(err)
-			}
+			node := benchNode(b, s, "c", levelOpen)
 			c, err := Join(b.Context(), node, Config{
 				Stream: "ORDERS", Group: name, KeyToken: 2, Output: Output{Stream: name, Progress: name + ".progress"},
 			})

@@ -150,7 +150,14 @@ func TestStart(t *testing.T) {
 			then()
 			ctx, stop := context.WithTimeout(t.Context(), 200*time.Millisecond)
 			defer stop()
-			c.Handle(ctx, func(_ context.Context, m *Message) error { seq = m.Sequence; stop(); return nil })
+			c.Handle(ctx, func(ctx context.Context, m *Message) error {
+				if stop(); seq == 0 {
+					seq = m.Sequence
+					return nil
+				}
+				<-ctx.Done()
+				return ctx.Err()
+			})
 			return seq
 		}
 		nothing := func() {}
