@@ -225,7 +225,8 @@ func newestRecord(t *testing.T, store, key string) (path string, at int) {
 }
 
 // TestFlippedClaim aims at the worst case, which the nemesis seldom meets: one bit of the claim of a leader flips on one
-// of three servers. That server drops the record, and later leads the bucket. Then a new candidate comes.
+// of three servers. That server drops the record after a crash, and later leads the bucket. A new candidate then leads
+// at once, as if somebody had removed the claim. The first leader must stop when it hears of that, and tokens must rise.
 func TestFlippedClaim(t *testing.T) {
 	natstest.Campaign(t)
 	var store string
@@ -240,16 +241,19 @@ func TestFlippedClaim(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		term, err := e.Campaign(within(t, 2*patience))
+		term, err := e.Campaign(within(t, patience))
 		if err != nil {
 			t.Fatalf("%s does not lead: %v", pid, err)
 		}
 		return term
 	}
 	first := lead("a")
-	pauseFor(t.Context(), 10*time.Second) // a renewal follows the claim
 	c.WaitReady()
-	c.Stop(rotten)
+	c.Stop(rotten) // the claim leaves its Raft log
+	c.Start(rotten)
+	c.WaitReady()
+	pauseFor(t.Context(), 9*time.Second) // a renewal follows
+	c.Kill(rotten)
 	path, at := newestRecord(t, store, "c.e.x")
 	flipBit(t, path, at, 0)
 	c.Start(rotten)
@@ -260,13 +264,13 @@ func TestFlippedClaim(t *testing.T) {
 	makeLeader(t, c, rotten)
 
 	second := lead("b")
-	began := time.Now()
+	began, both := time.Now(), first.Valid()
 	select {
 	case <-first.Context().Done():
-	case <-within(t, patience).Done():
-		t.Fatalf("two still lead after %v", patience)
+	case <-within(t, 10*time.Second).Done():
+		t.Fatal("two still lead after 10 s")
 	}
-	t.Logf("two led for %v; the first stopped: %v", time.Since(began).Round(time.Millisecond), context.Cause(first.Context()))
+	t.Logf("two led: %t; the first stopped after %v: %v", both, time.Since(began), context.Cause(first.Context()))
 	if second.Token() <= first.Token() {
 		t.Errorf("token %d follows token %d", second.Token(), first.Token())
 	}
