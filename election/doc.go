@@ -26,6 +26,17 @@
 // Package fence is a gate for anything else. If a resource can compare tokens, send it
 // [Term.Token].
 //
+// # Jobs
+//
+// A job is work that one process does once in a period ([Election.Once]) or at each time of a schedule
+// ([Election.Each]). Its leaders store each [Run]. With [Step] and [Term.Note], a job whose process has died goes on where
+// it stopped. Package status lists all jobs.
+//
+// Join with fabric.Config.Guest and a Lease of [JobLease]. Then a job outlasts a minute without a server, and a call costs
+// the history one line. The fabric need not admit a guest's lease, so its members never wait for it. In a bucket that was
+// lost and made anew, a guest waits for its own lease before it leads. So give all candidates of a job the same lease. If
+// a guest is cut off while somebody removes its records by hand, its term may overlap with the next one.
+//
 // # Who comes next
 //
 // Each candidate tells the leader that it stands for election. The leader ranks the candidates by

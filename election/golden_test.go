@@ -12,8 +12,8 @@ import (
 func TestLevelElections(t *testing.T) {
 	g := natstest.OpenGolden(t, "level1/election.txt")
 	const token = 1<<50 + 7
-	g.Bytes("signal", []byte(officeKind("a")))
-	for _, m := range []memo{
+	g.Bytes("signal", []byte(postKind("a")))
+	for _, m := range []message{
 		{Op: opStand, Name: "boss", Token: token, Inc: 1 << 50, Priority: 2, Preempt: true},
 		{Op: opWithdraw, Name: "boss", Inc: 1 << 50},
 		{Op: opRank, Name: "boss", Token: token, Inc: 1 << 50, Rank: 1, Of: 3},

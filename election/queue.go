@@ -20,17 +20,17 @@ const (
 	missedFor = time.Hour
 )
 
-// A chair is the queue of an election's candidates. The leader keeps it.
-type chair struct {
-	o    *office
+// A queue has the candidates of an election. The leader keeps it.
+type queue struct {
+	o    *post
 	term *Term
 
-	mu    sync.Mutex // guards queue
-	queue map[string]*standing
+	mu         sync.Mutex // guards candidates
+	candidates map[string]*candidate
 }
 
-// A standing is one candidate's place in a queue.
-type standing struct {
+// A candidate is a node in a queue.
+type candidate struct {
 	pid      string
 	inc      uint64 // the incarnation under which it stands
 	priority int
@@ -41,50 +41,50 @@ type standing struct {
 }
 
 // counts reports whether the candidate can take over now.
-func (s *standing) counts() bool { return s.missed.IsZero() || time.Since(s.heard) <= unknownFor }
+func (s *candidate) counts() bool { return s.missed.IsZero() || time.Since(s.heard) <= unknownFor }
 
 // enter adds a candidate to the queue, and tells every candidate whose rank changes. If the
 // candidate wants to preempt and has a higher priority than the leader, the leader hands over to
 // it.
-func (c *chair) enter(pid string, m memo) {
-	c.mu.Lock()
-	s := c.queue[pid]
+func (q *queue) enter(pid string, m message) {
+	q.mu.Lock()
+	s := q.candidates[pid]
 	if s == nil {
-		s = &standing{pid: pid}
-		c.queue[pid] = s
+		s = &candidate{pid: pid}
+		q.candidates[pid] = s
 	}
 	s.inc, s.priority, s.told = m.Inc, m.Priority, -1 // -1: it wants an answer
 	s.heard, s.missed, s.guest = time.Now(), time.Time{}, m.Guest
-	c.rank()
-	stands := c.queue[pid] != nil
-	c.mu.Unlock()
-	if stands && m.Preempt && m.Priority > c.term.e.cfg.Priority {
-		c.term.ask(pid)
+	q.rank()
+	stands := q.candidates[pid] != nil
+	q.mu.Unlock()
+	if stands && m.Preempt && m.Priority > q.term.e.cfg.Priority {
+		q.term.ask(pid)
 	}
 }
 
-func (c *chair) remove(pid string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	delete(c.queue, pid)
-	c.rank()
+func (q *queue) remove(pid string) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	delete(q.candidates, pid)
+	q.rank()
 }
 
 // has reports whether pid stands.
-func (c *chair) has(pid string) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.prune()
-	s := c.queue[pid]
+func (q *queue) has(pid string) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.prune()
+	s := q.candidates[pid]
 	return s != nil && s.counts()
 }
 
 // first returns the candidate that comes next.
-func (c *chair) first() (pid string, ok bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.prune()
-	order := c.order()
+func (q *queue) first() (pid string, ok bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.prune()
+	order := q.order()
 	if len(order) == 0 {
 		return "", false
 	}
@@ -92,15 +92,15 @@ func (c *chair) first() (pid string, ok bool) {
 }
 
 // prune notes which candidates are members, and removes those that have another incarnation by now, or
-// have been missed for long. The caller holds c.mu.
-func (c *chair) prune() {
-	v, _ := c.o.host.Members.View()
-	for pid, s := range c.queue {
+// have been missed for long. The caller holds q.mu.
+func (q *queue) prune() {
+	v, _ := q.o.host.Members.View()
+	for pid, s := range q.candidates {
 		switch m, ok := v.Find(pid); {
 		case ok && m.Inc == s.inc, s.guest:
 			s.missed = time.Time{}
 		case m.Inc > s.inc, !s.missed.IsZero() && time.Since(s.missed) > missedFor:
-			delete(c.queue, pid)
+			delete(q.candidates, pid)
 		case s.missed.IsZero():
 			s.missed = time.Now()
 		}
@@ -109,29 +109,29 @@ func (c *chair) prune() {
 
 // order returns the candidates that can take over now: a higher priority comes first, and then a longer
 // time in the fabric.
-func (c *chair) order() []*standing {
-	order := make([]*standing, 0, len(c.queue))
-	for _, s := range c.queue {
+func (q *queue) order() []*candidate {
+	order := make([]*candidate, 0, len(q.candidates))
+	for _, s := range q.candidates {
 		if s.counts() {
 			order = append(order, s)
 		}
 	}
-	slices.SortFunc(order, func(a, b *standing) int {
+	slices.SortFunc(order, func(a, b *candidate) int {
 		return cmp.Or(cmp.Compare(b.priority, a.priority), cmp.Compare(a.inc, b.inc), cmp.Compare(a.pid, b.pid))
 	})
 	return order
 }
 
-// rank tells every candidate whose rank has changed. The caller holds c.mu.
-func (c *chair) rank() {
-	c.prune()
-	order := c.order()
+// rank tells every candidate whose rank has changed. The caller holds q.mu.
+func (q *queue) rank() {
+	q.prune()
+	order := q.order()
 	for i, s := range order {
 		rank := min(i, standbys)
 		if s.told == rank {
 			continue
 		}
 		s.told = rank
-		c.o.tell(s.pid, memo{Op: opRank, Name: c.term.e.cfg.Name, Token: c.term.Token(), Inc: s.inc, Rank: rank, Of: len(order)})
+		q.o.tell(s.pid, message{Op: opRank, Name: q.term.e.cfg.Name, Token: q.term.Token(), Inc: s.inc, Rank: rank, Of: len(order)})
 	}
 }

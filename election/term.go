@@ -16,7 +16,7 @@ type Term struct {
 	grant  *lease.Grant
 	ctx    context.Context
 	cancel context.CancelCauseFunc
-	chair  *chair
+	queue  *queue
 	caller context.Context // of the call of Lead that has the term, or nil
 
 	mu    sync.Mutex // guards the fields below
@@ -27,7 +27,7 @@ type Term struct {
 	walk *walk // through the steps of that run; only the job's goroutine uses it
 }
 
-func newTerm(e *Election, o *office, g *lease.Grant) *Term {
+func newTerm(e *Election, o *post, g *lease.Grant) *Term {
 	t := &Term{e: e, grant: g}
 	t.ctx, t.cancel = context.WithCancelCause(context.WithoutCancel(g.Context()))
 	ended := e.host.Session.Enter() // for Leave, which returns when all contexts have ended
@@ -42,8 +42,8 @@ func newTerm(e *Election, o *office, g *lease.Grant) *Term {
 		ended() // a Logger may take its time
 		e.cfg.Logger.Warn("term lost", "election", e.cfg.Name, "pid", e.node.PID(), "term", g.Term, "err", cause)
 	})
-	t.chair = o.preside(t)
-	context.AfterFunc(g.Context(), func() { o.adjourn(t.chair) })
+	t.queue = o.openQueue(t)
+	context.AfterFunc(g.Context(), func() { o.closeQueue(t.queue) })
 	return t
 }
 

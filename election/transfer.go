@@ -39,7 +39,7 @@ func (t *Term) Transfer(ctx context.Context, to fabric.PID) (Leader, error) {
 }
 
 func (t *Term) transfer(ctx context.Context, to string) (Leader, error) {
-	next, err := t.chair.call(ctx, to)
+	next, err := t.queue.call(ctx, to)
 	if err != nil {
 		return Leader{}, err
 	}
@@ -67,7 +67,7 @@ func (t *Term) transfer(ctx context.Context, to string) (Leader, error) {
 
 // call returns the candidate to hand over to. If to is not in the queue, call asks that process
 // whether it stands.
-func (c *chair) call(ctx context.Context, to string) (string, error) {
+func (c *queue) call(ctx context.Context, to string) (string, error) {
 	if to == "" {
 		if first, ok := c.first(); ok {
 			return first, nil
@@ -79,7 +79,7 @@ func (c *chair) call(ctx context.Context, to string) (string, error) {
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
 	if !c.has(to) {
-		c.o.tell(to, memo{Op: opCall, Name: c.term.e.cfg.Name})
+		c.o.tell(to, message{Op: opCall, Name: c.term.e.cfg.Name})
 	}
 	for !c.has(to) {
 		select {
@@ -120,7 +120,7 @@ func (e *Election) AskTransfer(ctx context.Context, to fabric.PID) (Leader, erro
 	if err != nil || now.PID == to {
 		return now, err
 	}
-	l, err := e.demand(ctx, now, memo{Op: opHandOver, To: string(to)}, func(l Leader) bool { return l.Token > now.Token })
+	l, err := e.demand(ctx, now, message{Op: opHandOver, To: string(to)}, func(l Leader) bool { return l.Token > now.Token })
 	if err == nil && to != "" && l.PID != to {
 		err = fmt.Errorf("%w: %s leads", ErrNotTaken, l.PID)
 	}
@@ -140,7 +140,7 @@ func (e *Election) AskResign(ctx context.Context) (Leader, error) {
 	if err != nil {
 		return now, err
 	}
-	_, err = e.demand(ctx, now, memo{Op: opResign}, now.over)
+	_, err = e.demand(ctx, now, message{Op: opResign}, now.over)
 	if err != nil {
 		return now, fmt.Errorf("election %s: ask the leader to resign: %w", e.cfg.Name, err)
 	}
@@ -154,11 +154,11 @@ func (l Leader) over(next Leader) bool { return next.PID == "" || next.Token > l
 // demand sends m to the leader, again and again, until done accepts the reported leader, or until
 // the leader has refused for callFor. A leader that has handed over refuses with [ErrNoLeader]
 // until the next leader is known, so demand accepts that refusal only after comeFor.
-func (e *Election) demand(ctx context.Context, now Leader, m memo, done func(Leader) bool) (Leader, error) {
+func (e *Election) demand(ctx context.Context, now Leader, m message, done func(Leader) bool) (Leader, error) {
 	if e.host.Session.OwnOnly() { // its permissions do not reach the candidates
 		return Leader{}, fabric.ErrNotCandidate
 	}
-	o, err := officeOf(e.node, e.host)
+	o, err := postOf(e.node, e.host)
 	if err != nil {
 		return Leader{}, e.explain(err)
 	}

@@ -196,12 +196,15 @@ func (f *Fabric) judgeJobs() {
 		f.judgeRun(j)
 		p, look := Problem{Severity: Warning, Election: j.Name}, "fabric-node cron "+j.Name
 		if j.Overdue && j.Result == Running {
+			p.Fix = "if it hangs, end it: fabric-node resign " + j.Name + " " + f.where()
 			f.add(p, look, "%s has been running%s for %s, and is due again", j.Name, on(j.By), ago(f.Time.Sub(j.Began)))
 		} else if j.Overdue && j.Result != Crashed && j.Result != Interrupted {
+			p.Fix = "see whether its hosts are up and still call it; if the job is gone for good, see --forget in fabric-node repair --help"
 			f.add(p, look, "%s is overdue: it last began %s ago", j.Name, ago(f.Time.Sub(j.Began)))
 		}
 		if len(j.Rivals) > 0 {
-			f.add(p, look, "another job also has the name %s, so one of them is skipped: give it a name of its own", j.Name)
+			p.Fix = "give each job a name of its own"
+			f.add(p, look, "another job also has the name %s, so one of them is skipped", j.Name)
 		}
 	}
 }
@@ -209,6 +212,7 @@ func (f *Fabric) judgeJobs() {
 // judgeRun looks at how the last run of a job went.
 func (f *Fabric) judgeRun(j *Job) {
 	p, look := Problem{Severity: Warning, Election: j.Name}, "fabric-node cron "+j.Name
+	p.Fix = "mend the cause, and do the job: " + look + " --run " + f.where()
 	since := func(t time.Time) string { return ago(f.Time.Sub(t)) }
 	switch {
 	case j.Result == JobFailed && plainFailure.MatchString(j.Failure):

@@ -59,7 +59,7 @@ func TestJobs(t *testing.T) {
 		},
 		{
 			"two teams", election.Job{Runs: ended, Rivals: []string{"other"}}, "", at(2, 9), Succeeded,
-			"another job also has the name x, so one of them is skipped: give it a name of its own",
+			"another job also has the name x, so one of them is skipped",
 		},
 		{"a crontab without hosts", election.Job{Period: 12 * time.Hour, Runs: ended}, "", at(3, 16), Succeeded, "x is overdue: it last began 1d ago"},
 		{"a crontab", election.Job{Period: 12 * time.Hour, Runs: ended}, "", at(3, 4), Succeeded, ""},

@@ -2,7 +2,7 @@
 //
 //	0 3 * * * nightly
 //
-// If that host dies during the job, the next one does the job again.
+// If that host dies during the job, the next one goes on after the last finished step.
 package main
 
 import (
@@ -28,6 +28,8 @@ func main() {
 
 // run returns when the job of this night has been done, here or elsewhere.
 func run(ctx context.Context, cfg fabric.Config, job func(context.Context, *election.Term) error) error {
+	called := time.Now()
+	cfg.Guest, cfg.Lease = true, election.JobLease // the job outlasts a minute without a server
 	node, err := fabric.Join(ctx, cfg)
 	if err != nil {
 		return err
@@ -37,7 +39,7 @@ func run(ctx context.Context, cfg fabric.Config, job func(context.Context, *elec
 	if err != nil {
 		return err
 	}
-	done, err := e.Once(ctx, 20*time.Hour, job) // shorter than the time between two nights
+	done, err := e.OnceAt(ctx, called, 12*time.Hour, job) // half the time between two nights
 	if err != nil {
 		return err
 	}
@@ -47,9 +49,19 @@ func run(ctx context.Context, cfg fabric.Config, job func(context.Context, *elec
 
 // backup stops when ctx ends: then another host may begin.
 func backup(ctx context.Context, term *election.Term) error {
-	log.Printf("backup begins, token %d", term.Token())
+	file, err := election.Step(ctx, term, "dump", func(ctx context.Context) (string, error) {
+		return "dump-" + term.Run().First().Format(time.DateOnly), work(ctx)
+	})
+	if err != nil {
+		return err
+	}
+	log.Printf("uploading %s, token %d", file, term.Token())
+	return work(ctx)
+}
+
+func work(ctx context.Context) error {
 	select {
-	case <-time.After(time.Second): // the work
+	case <-time.After(time.Second):
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)

@@ -42,7 +42,7 @@ func (w *wrapper) attempt(ctx context.Context, term *election.Term, more ...stri
 	if run.Attempt > 1 {
 		w.a.Note("attempt %d: the process that did %s before has ended in the middle", run.Attempt, w.name)
 	}
-	path, closeNote, err := w.openNote(term)
+	path, closeNote, err := openNote(term, w.a.Log.With("election", w.name))
 	if err != nil {
 		return notBegun{err}
 	}
@@ -113,7 +113,7 @@ func (w *wrapper) runCommand(ctx context.Context, term *election.Term, name stri
 		stdin = w.a.Stdin
 	}
 	env := append(os.Environ(), // if a name occurs twice, the last value counts
-		"FABRIC_PID="+string(w.m.Node.PID()),
+		"FABRIC_PID="+string(w.m.Member().PID()),
 		"FABRIC_LEADER_NAME="+name,
 		fmt.Sprintf("FABRIC_LEADER_TERM=%d", term.Number()),
 		fmt.Sprintf("FABRIC_LEADER_TOKEN=%d", term.Token()))

@@ -131,7 +131,7 @@ func tellJob(a *cli.App, j *status.Job, problems []status.Problem) {
 		a.Note("skipped, because it has the same name: %s", rival)
 	}
 	for _, p := range problems {
-		a.Note("%s", p.Text)
+		a.Note("%s; %s", p.Text, p.Fix)
 	}
 }
 

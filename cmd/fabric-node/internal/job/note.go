@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"sync"
 	"time"
@@ -23,14 +24,14 @@ const (
 
 // openNote makes the file of FABRIC_NOTE, with the last note of the job that term continues. Until stop is called, it
 // stores what the command writes there. stop stores the last note, and removes the file.
-func (w *wrapper) openNote(term *election.Term) (path string, stop func(), err error) {
+func openNote(term *election.Term, log *slog.Logger) (path string, stop func(), err error) {
 	ctx := term.Context()
 	var note []byte
 	if err := term.Last(ctx, &note); err != nil {
 		return "", nil, fmt.Errorf("read the job's note: %w", err)
 	}
 	if path, err = writeTemp(note); err != nil && note == nil { // most jobs need no note
-		w.a.Log.Debug("the job can keep no note: set TMPDIR", "err", err)
+		log.Debug("the job can keep no note: set TMPDIR", "err", err)
 		return os.DevNull, func() {}, nil
 	} else if err != nil {
 		return "", nil, fmt.Errorf("write the job's note: %w; set TMPDIR", err)
@@ -41,9 +42,9 @@ func (w *wrapper) openNote(term *election.Term) (path string, stop func(), err e
 			return
 		}
 		if note = now; len(note) > maxNote {
-			w.a.Log.Error("the note is not stored: keep FABRIC_NOTE below 16 KiB", "election", w.name)
+			log.Error("the note is not stored: keep FABRIC_NOTE below 16 KiB")
 		} else if err := term.Note(ctx, note); err != nil {
-			w.a.Log.Warn("the note is not stored: the next attempt gets the one before", "election", w.name, "err", err)
+			log.Warn("the note is not stored: the next attempt gets the one before", "err", err)
 		}
 	}
 	ticking, cancel := context.WithCancel(ctx)

@@ -42,7 +42,7 @@ func runNow(ctx context.Context, a *cli.App, f flags, fs *pflag.FlagSet, name st
 func (w *wrapper) now(ctx context.Context) error {
 	led := w.a.IfSlow("waiting until no other process does %s", w.name)
 	defer led()
-	_, err := w.elections[0].RunNow(w.m.Ctx, func(_ context.Context, term *election.Term) error {
+	_, err := w.elections[0].RunNow(w.m.Context(), func(_ context.Context, term *election.Term) error {
 		led()
 		w.a.Note("running %s as %s", w.argv[0], w.name)
 		run := term.Run()

@@ -6,8 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"os"
+	"sync"
 	"syscall"
 	"time"
 
@@ -126,7 +126,14 @@ func (w *wrapper) run(ctx context.Context, fs *pflag.FlagSet, work func(context.
 			return exit.Usagef("--events: %w", err)
 		}
 		defer file.Close()
-		out = &sideWriter{w: file, log: w.a.Log}
+		lost := sync.OnceFunc(func() { w.a.Log.Error("events are lost: --events is not read, or cannot be written") })
+		lines := cli.NewOutlet(file, func(int, error) { lost() })
+		defer func() {
+			if lines.Close(cli.FlushTime) != nil {
+				lost()
+			}
+		}()
+		out = lines
 	}
 	ep, stopServer, err := server.For(ctx, w.a, &w.master, fs)
 	if err != nil {
@@ -151,13 +158,13 @@ func (w *wrapper) joined(ctx context.Context, ep cli.Endpoint, out *events.Strea
 	}
 	defer w.a.TellOutages(ctx, node)()
 	w.m = events.NewMember(ctx, w.a, node, out)
-	w.m.Out.Emit(w.m.Joined(node.Incarnation()))
+	w.m.Emit(w.m.Joined(node.Incarnation()))
 	w.m.WatchNode()
 	result := w.stand()
 	if result == nil {
 		result = work(ctx)
 	}
-	w.m.Cancel(events.ErrDone)
+	w.m.End(events.ErrDone)
 	if err := w.m.Wait(ctx); err != nil && result == nil {
 		// The work is done and its outcome is known. The lease expires by itself.
 		w.a.Log.Warn("left in disorder", "err", err)
@@ -175,7 +182,7 @@ func (w *wrapper) stand() error {
 		cfg.Command = commandOf(w.argv)
 	}
 	for _, cfg.Name = range w.names() {
-		e, err := election.New(w.m.Node, cfg)
+		e, err := election.New(w.m.Member(), cfg)
 		if err != nil {
 			return err
 		}
@@ -193,23 +200,4 @@ func (w *wrapper) notLeading(err error) error {
 		hint = "see who has the seats: fabric-node status " + w.a.Where()
 	}
 	return &exit.Error{Code: exit.Timeout, Err: fmt.Errorf("not leading %s within %v: %w", w.name, w.wait, err), Hint: hint}
-}
-
-// A sideWriter writes events that the command does not depend on. After the first failed write it logs the
-// error and drops everything else. A pipe that stays full for FlushTime is such a failure.
-type sideWriter struct {
-	w      *os.File
-	log    *slog.Logger
-	failed bool
-}
-
-func (s *sideWriter) Write(p []byte) (int, error) {
-	if !s.failed {
-		_ = s.w.SetWriteDeadline(time.Now().Add(cli.FlushTime)) // a file has no deadline, and needs none
-		if _, err := s.w.Write(p); err != nil {
-			s.failed = true
-			s.log.Error("events are lost from here on", "err", err)
-		}
-	}
-	return len(p), nil
 }

@@ -43,7 +43,7 @@ func TestStandBehindTheTimes(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		o, err := officeOf(elections["b"].node, elections["b"].host)
+		o, err := postOf(elections["b"].node, elections["b"].host)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -70,17 +70,17 @@ func TestStandBehindTheTimes(t *testing.T) {
 
 // TestForgedRank: anybody can send a candidate a rank. A false one does no harm.
 func TestForgedRank(t *testing.T) {
-	s := &stand{name: "x", o: &office{stands: map[string]*stand{}, chairs: map[string]*chair{}}}
-	s.o.stands[s.name] = s
-	for _, memo := range []string{
+	s := &candidacy{name: "x", o: &post{candidacies: map[string]*candidacy{}, queues: map[string]*queue{}}}
+	s.o.candidacies[s.name] = s
+	for _, message := range []string{
 		`{"op":"rank","name":"x","token":18446744073709551615,"rank":9}`,
 		`{"op":"rank","name":"x","token":18446744073709551615,"rank":9,"of":-1}`,
 		`{"op":"rank","name":"x","token":18446744073709551615,"rank":9,"of":9223372036854775807}`,
 		`{"op":"rank","name":"x","token":18446744073709551615,"rank":-9223372036854775808,"of":1}`,
 	} {
-		s.o.hear("b", []byte(memo))
+		s.o.hear("b", []byte(message))
 		if d := s.place.Get().turn(); d < 0 || d > time.Minute {
-			t.Errorf("%s: it waits %v", memo, d)
+			t.Errorf("%s: it waits %v", message, d)
 		}
 	}
 }
@@ -103,13 +103,13 @@ func TestPreemptionOfOneThatIsOver(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)
-		m := memo{Op: opStand, Name: "x", Inc: nodes[1].Incarnation() - 1, Priority: 1, Preempt: true}
-		term.chair.enter("b", m)
-		if !term.Valid() || term.chair.has("b") {
-			t.Errorf("an incarnation that is over stands: %t, valid %t", term.chair.has("b"), term.Valid())
+		m := message{Op: opStand, Name: "x", Inc: nodes[1].Incarnation() - 1, Priority: 1, Preempt: true}
+		term.queue.enter("b", m)
+		if !term.Valid() || term.queue.has("b") {
+			t.Errorf("an incarnation that is over stands: %t, valid %t", term.queue.has("b"), term.Valid())
 		}
 		m.Inc++
-		term.chair.enter("b", m)
+		term.queue.enter("b", m)
 		if term.Valid() {
 			t.Error("the term holds against a candidate that preempts")
 		}
@@ -132,14 +132,14 @@ func TestCandidateThatReturnsAfterAnHourStands(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer term.Resign(t.Context())
-		o, err := officeOf(n, e.host)
+		o, err := postOf(n, e.host)
 		if err != nil {
 			t.Fatal(err)
 		}
-		c := o.chairs["x"]
-		c.enter("b", memo{Op: opStand, Name: "x", Inc: 1})
+		c := o.queues["x"]
+		c.enter("b", message{Op: opStand, Name: "x", Inc: 1})
 		time.Sleep(missedFor + time.Minute)
-		c.enter("b", memo{Op: opStand, Name: "x", Inc: 2})
+		c.enter("b", message{Op: opStand, Name: "x", Inc: 2})
 		if !c.has("b") {
 			t.Error("b does not stand")
 		}

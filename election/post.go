@@ -9,8 +9,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// An office exchanges messages about elections with the offices of other nodes. A node has one
-// office, with one subscription, for all its elections. The messages do not decide who leads: the
+// A post exchanges messages about elections with the posts of other nodes. A node has one
+// post, with one subscription, for all its elections. The messages do not decide who leads: the
 // bucket does. They only settle who comes next, and there are none while no candidate comes or
 // goes.
 //
@@ -18,18 +18,18 @@ import (
 // tells the first [standbys] of them their rank, and tells the others that they have none. So when
 // the leader is gone, a few candidates compete for the claim one after the other, and not all at
 // once.
-type office struct {
+type post struct {
 	host *roster.Host
 	me   string
 
-	mu     sync.Mutex // guards the fields below
-	chairs map[string]*chair
-	stands map[string]*stand
-	asked  map[string]chan<- error // where refusals of this node's requests go, by id
+	mu          sync.Mutex // guards the fields below
+	queues      map[string]*queue
+	candidacies map[string]*candidacy
+	asked       map[string]chan<- error // where refusals of this node's requests go, by id
 }
 
-// A memo is a message from one office to another.
-type memo struct {
+// A message goes from one post to another.
+type message struct {
 	Op       string `json:"op"`
 	Name     string `json:"name"` // of the election
 	Token    uint64 `json:"token,omitempty"`
@@ -54,46 +54,46 @@ const (
 	opRefuse   = "refuse"   // leader to the one that asked: no, for this Reason
 )
 
-// officeOf returns the node's office.
-func officeOf(node *fabric.Node, host *roster.Host) (*office, error) {
+// postOf returns the node's post.
+func postOf(node *fabric.Node, host *roster.Host) (*post, error) {
 	v, err := host.Session.Shared("election", func() (any, error) {
-		o := &office{
+		o := &post{
 			host: host, me: string(node.PID()),
-			chairs: map[string]*chair{}, stands: map[string]*stand{}, asked: map[string]chan<- error{},
+			queues: map[string]*queue{}, candidacies: map[string]*candidacy{}, asked: map[string]chan<- error{},
 		}
-		_, err := host.Signals.OnSignal(officeKind(o.me), o.hear) // until the node ends
+		_, err := host.Signals.OnSignal(postKind(o.me), o.hear) // until the node ends
 		return o, err
 	})
 	if err != nil {
 		return nil, err
 	}
-	return v.(*office), nil
+	return v.(*post), nil
 }
 
-// officeKind returns the kind of signal that the office of pid listens to.
-func officeKind(pid string) string { return "elect-" + pid }
+// postKind returns the kind of signal that the post of pid listens to.
+func postKind(pid string) string { return "elect-" + pid }
 
-// tell sends m to the office of pid. The message may get lost.
-func (o *office) tell(pid string, m memo) {
+// tell sends m to the post of pid. The message may get lost.
+func (o *post) tell(pid string, m message) {
 	data, err := json.Marshal(m)
 	if err == nil {
-		err = o.host.Signals.Signal(officeKind(pid), data)
+		err = o.host.Signals.Signal(postKind(pid), data)
 	}
 	if err != nil {
-		o.host.Logger.Debug("memo not sent", "to", pid, "op", m.Op, "election", m.Name, "err", err)
+		o.host.Logger.Debug("message not sent", "to", pid, "op", m.Op, "election", m.Name, "err", err)
 	}
 }
 
-// hear handles a memo. It must not block.
-func (o *office) hear(from string, data []byte) {
-	var m memo
+// hear handles a message. It must not block.
+func (o *post) hear(from string, data []byte) {
+	var m message
 	if err := json.Unmarshal(data, &m); err != nil {
-		o.host.Logger.Debug("memo not understood", "from", from, "err", err)
+		o.host.Logger.Debug("message not understood", "from", from, "err", err)
 		return
 	}
 	o.mu.Lock()
-	c, s, refused := o.chairs[m.Name], o.stands[m.Name], o.asked[m.ID]
-	if m.Op == opStand && c == nil && s != nil {
+	q, s, refused := o.queues[m.Name], o.candidacies[m.Name], o.asked[m.ID]
+	if m.Op == opStand && q == nil && s != nil {
 		s.early[from] = m // the bucket already has this node as the leader, and its term is about to begin
 	}
 	if m.Op == opWithdraw && s != nil {
@@ -102,12 +102,12 @@ func (o *office) hear(from string, data []byte) {
 	o.mu.Unlock()
 	switch m.Op {
 	case opStand:
-		if c != nil {
-			c.enter(from, m)
+		if q != nil {
+			q.enter(from, m)
 		}
 	case opWithdraw:
-		if c != nil {
-			c.remove(from)
+		if q != nil {
+			q.remove(from)
 		}
 	case opRank:
 		if s != nil {
@@ -115,11 +115,11 @@ func (o *office) hear(from string, data []byte) {
 		}
 	case opCall:
 		if s != nil && s.cfg.Get().Name != "" { // a node that only tries does not stand
-			o.tell(from, s.memo())
+			o.tell(from, s.message())
 		}
 	case opHandOver, opResign:
 		if err := o.obey(m); err != nil {
-			o.tell(from, memo{Op: opRefuse, Name: m.Name, ID: m.ID, Reason: err.Error()})
+			o.tell(from, message{Op: opRefuse, Name: m.Name, ID: m.ID, Reason: err.Error()})
 		}
 	case opRefuse:
 		if refused != nil {
@@ -132,47 +132,47 @@ func (o *office) hear(from string, data []byte) {
 }
 
 // obey asks this node's term that m names to end. If it cannot, it returns the reason.
-func (o *office) obey(m memo) error {
+func (o *post) obey(m message) error {
 	o.mu.Lock()
-	c := o.chairs[m.Name]
+	q := o.queues[m.Name]
 	o.mu.Unlock()
 	switch {
-	case c == nil || c.term.Token() != m.Token:
+	case q == nil || q.term.Token() != m.Token:
 		return ErrNoLeader // there is another term by now
 	case m.Op == opResign:
-		c.term.ask("")
+		q.term.ask("")
 		return nil
 	case m.To == "":
-		to, ok := c.first()
+		to, ok := q.first()
 		if !ok {
 			return ErrNoCandidate
 		}
-		c.term.ask(to)
+		q.term.ask(to)
 		return nil
-	case !c.has(m.To):
-		o.tell(m.To, memo{Op: opCall, Name: m.Name}) // the process that asked will ask again
+	case !q.has(m.To):
+		o.tell(m.To, message{Op: opCall, Name: m.Name}) // the process that asked will ask again
 		return ErrNoCandidate
 	}
-	c.term.ask(m.To)
+	q.term.ask(m.To)
 	return nil
 }
 
 // request sends m to the leader. If this node is the leader, it handles m itself, because a signal
 // does not come back to its sender.
-func (o *office) request(pid string, m memo) {
+func (o *post) request(pid string, m message) {
 	if pid != o.me {
 		o.tell(pid, m)
 		return
 	}
 	if err := o.obey(m); err != nil {
-		data, _ := json.Marshal(memo{Op: opRefuse, Name: m.Name, ID: m.ID, Reason: err.Error()})
+		data, _ := json.Marshal(message{Op: opRefuse, Name: m.Name, ID: m.ID, Reason: err.Error()})
 		o.hear(o.me, data)
 	}
 }
 
 // await returns a channel for the refusal of the request id. The channel works until forget is
 // called.
-func (o *office) await(id string) (refused <-chan error, forget func()) {
+func (o *post) await(id string) (refused <-chan error, forget func()) {
 	c := make(chan error, 1) // capacity 1: a second refusal says nothing new
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -184,7 +184,7 @@ func (o *office) await(id string) (refused <-chan error, forget func()) {
 	}
 }
 
-// refusal returns the error for the reason that another office sent.
+// refusal returns the error for the reason that another post sent.
 func refusal(reason string) error {
 	for _, err := range []error{ErrNoCandidate, ErrNoLeader} {
 		if reason == err.Error() {
@@ -194,27 +194,27 @@ func refusal(reason string) error {
 	return errors.New("election: refused: " + reason)
 }
 
-// preside opens the queue of t, whose other fields are complete.
-func (o *office) preside(t *Term) *chair {
-	c := &chair{o: o, term: t, queue: map[string]*standing{}}
+// openQueue opens the queue of t, whose other fields are complete.
+func (o *post) openQueue(t *Term) *queue {
+	q := &queue{o: o, term: t, candidates: map[string]*candidate{}}
 	o.mu.Lock()
-	o.chairs[t.e.cfg.Name] = c
-	var early map[string]memo
-	if s := o.stands[t.e.cfg.Name]; s != nil {
-		early, s.early = s.early, map[string]memo{}
+	o.queues[t.e.cfg.Name] = q
+	var early map[string]message
+	if s := o.candidacies[t.e.cfg.Name]; s != nil {
+		early, s.early = s.early, map[string]message{}
 	}
 	o.mu.Unlock()
 	for pid, m := range early {
-		c.enter(pid, m)
+		q.enter(pid, m)
 	}
-	return c
+	return q
 }
 
-// adjourn closes the queue c.
-func (o *office) adjourn(c *chair) {
+// closeQueue closes the queue q.
+func (o *post) closeQueue(q *queue) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.chairs[c.term.e.cfg.Name] == c {
-		delete(o.chairs, c.term.e.cfg.Name)
+	if o.queues[q.term.e.cfg.Name] == q {
+		delete(o.queues, q.term.e.cfg.Name)
 	}
 }

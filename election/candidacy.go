@@ -35,13 +35,13 @@ type place struct {
 	of    int
 }
 
-// A stand is one node's candidacy in one election, while it campaigns or tries.
-type stand struct {
-	o    *office
+// A candidacy is one node's part in one election, while it campaigns or tries.
+type candidacy struct {
+	o    *post
 	name string
 
-	count int             // campaigns and tries; o.mu guards count and early
-	early map[string]memo // opStand memos that came before this node's term began
+	count int                // campaigns and tries; o.mu guards count and early
+	early map[string]message // opStand messages that came before this node's term began
 
 	cfg    latest.Value[Config] // of the newest campaign; the zero Config: none yet
 	holder latest.Value[lease.Holder]
@@ -52,14 +52,14 @@ type stand struct {
 
 // stand begins a candidacy, or joins the one that exists. The candidacy lasts until leave is
 // called.
-func (o *office) stand(ctx context.Context, e *Election) (s *stand, leave func()) {
+func (o *post) stand(ctx context.Context, e *Election) (s *candidacy, leave func()) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	s = o.stands[e.cfg.Name]
+	s = o.candidacies[e.cfg.Name]
 	if s == nil {
-		s = &stand{o: o, name: e.cfg.Name, early: map[string]memo{}}
+		s = &candidacy{o: o, name: e.cfg.Name, early: map[string]message{}}
 		ctx, s.cancel = context.WithCancel(context.WithoutCancel(ctx))
-		o.stands[s.name] = s
+		o.candidacies[s.name] = s
 		s.wg.Go(func() { s.run(ctx) })
 	}
 	s.count++
@@ -68,7 +68,7 @@ func (o *office) stand(ctx context.Context, e *Election) (s *stand, leave func()
 		s.count--
 		last := s.count == 0
 		if last {
-			delete(o.stands, s.name)
+			delete(o.candidacies, s.name)
 		}
 		o.mu.Unlock()
 		if last {
@@ -78,11 +78,11 @@ func (o *office) stand(ctx context.Context, e *Election) (s *stand, leave func()
 	}
 }
 
-// memo returns the message that this node stands.
-func (s *stand) memo() memo {
+// message returns the message that this node stands.
+func (s *candidacy) message() message {
 	cfg := s.cfg.Get()
 	st, _ := s.o.host.Session.State()
-	return memo{Op: opStand, Name: s.name, Inc: incarnation(st), Priority: cfg.Priority, Preempt: cfg.Preempt, Guest: s.o.host.Session.Guest()}
+	return message{Op: opStand, Name: s.name, Inc: incarnation(st), Priority: cfg.Priority, Preempt: cfg.Preempt, Guest: s.o.host.Session.Guest()}
 }
 
 // incarnation returns the incarnation that the session holds, or 0.
@@ -97,7 +97,7 @@ func incarnation(st lease.State) uint64 {
 // answer counts even if it comes from a later term than the one known here. run also tells the
 // leader again when this node has a new incarnation, because a leader forgets the candidates whose
 // incarnation is over. At the end run tells the last leader that this node no longer stands.
-func (s *stand) run(ctx context.Context) {
+func (s *candidacy) run(ctx context.Context) {
 	var h lease.Holder
 	var inc uint64 // the incarnation that the leader h was told
 	var again <-chan time.Time
@@ -113,7 +113,7 @@ func (s *stand) run(ctx context.Context) {
 		case h.PID == "" || h.PID == s.o.me || at.token >= h.Token && at.inc == inc:
 			again = nil
 		case due:
-			s.o.tell(h.PID, s.memo())
+			s.o.tell(h.PID, s.message())
 			again = time.After(wait)
 			wait = min(2*wait, askSeldom)
 		}
@@ -121,7 +121,7 @@ func (s *stand) run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			if h.PID != "" && h.PID != s.o.me {
-				s.o.tell(h.PID, memo{Op: opWithdraw, Name: s.name})
+				s.o.tell(h.PID, message{Op: opWithdraw, Name: s.name})
 			}
 			return
 		case <-changed:
@@ -134,13 +134,13 @@ func (s *stand) run(ctx context.Context) {
 }
 
 // ranked stores the rank in m, unless one from a later leader is known.
-func (s *stand) ranked(m memo) {
+func (s *candidacy) ranked(m message) {
 	s.place.Update(func(p place) (place, bool) { return place{m.Token, m.Inc, m.Rank, m.Of}, m.Token >= p.token })
 }
 
 // policy completes p for a campaign of this candidacy under cfg, or for a try. A try does not wait
 // for a leader, so it tells no leader that this node stands.
-func (s *stand) policy(p lease.Policy, cfg Config) lease.Policy {
+func (s *candidacy) policy(p lease.Policy, cfg Config) lease.Policy {
 	p.Near = s.near
 	if own := p.Delay; own != nil {
 		p.Delay = func() time.Duration { return max(own(), s.delay()) }
@@ -155,7 +155,7 @@ func (s *stand) policy(p lease.Policy, cfg Config) lease.Policy {
 }
 
 // delay returns how long this candidate leaves a free claim to the candidates before it.
-func (s *stand) delay() time.Duration {
+func (s *candidacy) delay() time.Duration {
 	members := len(s.members())
 	switch at := s.place.Get(); {
 	case at.token == 0 && members > crowd:
@@ -179,7 +179,7 @@ func (p place) turn() time.Duration {
 
 // near reports whether this candidate watches the leader itself. The other candidates may be many:
 // they leave that to the standbys and to the coordinator of the members.
-func (s *stand) near() (bool, <-chan struct{}) {
+func (s *candidacy) near() (bool, <-chan struct{}) {
 	at, changed := s.place.Load()
 	if s.o.host.Session.Guest() { // there may be no coordinator
 		return true, changed
@@ -190,7 +190,7 @@ func (s *stand) near() (bool, <-chan struct{}) {
 	return at.rank < standbys, changed
 }
 
-func (s *stand) members() (pids []string) {
+func (s *candidacy) members() (pids []string) {
 	v, _ := s.o.host.Members.View()
 	for _, m := range v.Members {
 		pids = append(pids, m.PID)
