@@ -75,8 +75,7 @@ func deadLetter(d mail.Dead) *DeadLetter {
 type MailCount struct {
 	PID     PID
 	Mailbox bool // the PID has a mailbox, whether its process is up or not
-	// Waiting is how many messages are stored and not done. Messages that were stored together, in a fabric of
-	// level 2, count as one.
+	// Waiting is how many messages are stored and not done. Messages that were stored together count as one.
 	Waiting int
 }
 

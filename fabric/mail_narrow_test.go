@@ -43,3 +43,38 @@ func TestMailOnNarrowLink(t *testing.T) {
 		}
 	})
 }
+
+// A mailbox behind such a link gets each message once, and its process keeps its lease. That holds for the messages that
+// it takes over from the process before, too.
+func TestMailboxOnNarrowLink(t *testing.T) {
+	const count, size, rate = 10, 900_000, 500_000
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a, first := join(t, s, "a"), join(t, s, "b", mailbox)
+		mustPost(t, a, "b", string(make([]byte, size)))
+		next(t, first)
+		leave(t, first)
+		for range count - 1 {
+			mustPost(t, a, "b", string(make([]byte, size)))
+		}
+		time.Sleep(time.Second)
+		link := s.Link()
+		link.Rate(rate)
+		b := join(t, s, "b", mailbox, func(c *fabric.Config) { c.NATS = options(link) })
+		before, _ := inside.Host(b).Session.State()
+		began := time.Now()
+		for i := range count {
+			m := next(t, b)
+			if m.Attempt() > 1 && i > 0 || m.Attempt() > 2 {
+				t.Errorf("message %d has attempt %d", i, m.Attempt())
+			}
+			done(t, m, nil)
+		}
+		if took, once := time.Since(began), count*size*time.Second/rate; took > once+time.Second {
+			t.Errorf("it took %v, want little more than %v", took, once)
+		}
+		quiet(t, b, 10*time.Second)
+		if before.Hold.Left() <= 0 || b.Stats().Repeated > 0 {
+			t.Errorf("the lease has %v left, and %d messages came twice", before.Hold.Left(), b.Stats().Repeated)
+		}
+	})
+}

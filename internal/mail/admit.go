@@ -6,25 +6,24 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/token"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
 // deliver takes a message from the stream, and has it handed out. It waits while too many bytes wait for that.
-func (r *Receiver) deliver(m jetstream.Msg) {
+func (r *Receiver) deliver(m *nats.Msg) {
 	if d, ok := r.admit(m); ok {
 		r.add(d)
 	}
 }
 
 // admit takes a record from the stream, and returns what is to be handed out, if anything is.
-func (r *Receiver) admit(m jetstream.Msg) (d Delivery, ok bool) {
+func (r *Receiver) admit(m *nats.Msg) (d Delivery, ok bool) {
 	meta, err := m.Metadata()
 	if err != nil || !r.Store.Delivered(meta, r.Box) {
 		r.invalid.Add(1) // it is not from the stream
-		r.Logger.Debug("invalid mail dropped", "pid", r.PID, "subject", m.Subject()[:min(len(m.Subject()), 256)])
+		r.Logger.Debug("invalid mail dropped", "pid", r.PID, "subject", m.Subject[:min(len(m.Subject), 256)])
 		return d, false
 	}
 	d, id, reason := r.decode(m)
@@ -71,9 +70,9 @@ func (r *Receiver) knows(seq uint64) bool {
 // because this process has the record already, is done with it, or is ending. recordOf then tells the server so, if the
 // server has to know. batch is nil unless m is one. s is what the process before has stored about m. The caller holds
 // r.mu.
-func (r *Receiver) recordOf(m jetstream.Msg, meta *jetstream.MsgMetadata, key string, batch *inBatch, s spared) *record {
+func (r *Receiver) recordOf(m *nats.Msg, meta *nats.MsgMetadata, key string, batch *inBatch, s spared) *record {
 	if r.closed {
-		r.ack(m.Reply(), ackAgain(handOver))
+		r.ack(m.Reply, ackAgain(handOver))
 		return nil
 	}
 	seq, delivered := meta.Sequence.Stream, int(meta.NumDelivered)
@@ -85,7 +84,7 @@ func (r *Receiver) recordOf(m jetstream.Msg, meta *jetstream.MsgMetadata, key st
 	switch {
 	case rec == nil && !r.seen.add(key) && !r.sentAgain(key, seq):
 		r.repeated.Add(1)
-		r.ack(m.Reply(), ackDone)
+		r.ack(m.Reply, ackDone)
 		return nil
 	case rec == nil:
 		rec = &record{seq: seq, key: key, delivered: delivered, stored: meta.Timestamp}
@@ -96,18 +95,18 @@ func (r *Receiver) recordOf(m jetstream.Msg, meta *jetstream.MsgMetadata, key st
 			rec.only = Received{r: r, rec: rec, state: held, attempt: delivered, spared: s.N}
 		}
 	case !rec.returned(): // the server delivers it again although this process still has it
-		rec.ack, rec.delivered = m.Reply(), delivered
+		rec.ack, rec.delivered = m.Reply, delivered
 		return nil
 	case time.Until(rec.only.due) > handOver: // it was delivered before it failed, or the server missed Done's answer
 		rec.delivered = delivered
-		r.ack(m.Reply(), ackAgain(time.Until(rec.only.due)))
+		r.ack(m.Reply, ackAgain(time.Until(rec.only.due)))
 		return nil
 	default:
 		r.seen.add(key)
 		rec.only.attempt++
 		rec.only.state = held
 	}
-	rec.ack, rec.delivered = m.Reply(), delivered
+	rec.ack, rec.delivered = m.Reply, delivered
 	r.setBusy(rec, true)
 	return rec
 }
@@ -125,26 +124,26 @@ func (r *Receiver) sentAgain(key string, seq uint64) bool {
 
 // decode parses a message of the stream. If the message cannot come from a process of a fabric, reason says
 // why.
-func (r *Receiver) decode(m jetstream.Msg) (d Delivery, id, reason string) {
+func (r *Receiver) decode(m *nats.Msg) (d Delivery, id, reason string) {
 	defer func() {
 		if reason != "" {
 			r.invalid.Add(1)
 		}
 	}()
 	w := r.last.Load()
-	if w == nil || w.subject != m.Subject() {
-		_, from, ok := r.Subjects.ParseMail(m.Subject())
+	if w == nil || w.subject != m.Subject {
+		_, from, ok := r.Subjects.ParseMail(m.Subject)
 		if !ok {
 			return d, "", "the sender in the subject is no PID"
 		}
-		w = &origin{subject: m.Subject(), from: from, written: token.WritePID(from)}
+		w = &origin{subject: m.Subject, from: from, written: token.WritePID(from)}
 		r.last.Store(w)
 	}
-	h := m.Headers()
+	h := m.Header
 	if wire.MadeByServer(h) {
 		return d, "", "it was made by the server"
 	}
-	d = Delivery{From: w.from, Header: userHeader(h), Data: m.Data()}
+	d = Delivery{From: w.from, Header: userHeader(h), Data: m.Data}
 	if w.from == wire.External {
 		return d, "", ""
 	}
@@ -155,7 +154,7 @@ func (r *Receiver) decode(m jetstream.Msg) (d Delivery, id, reason string) {
 	rest, ok := strings.CutPrefix(ids[0], w.written+".")
 	t, tagged := wire.ParseTag(rest)
 	if ok && tagged && t.Kind == wire.KindFrame {
-		if d.batch = r.openBatch(w, t, m.Data()); d.batch == nil {
+		if d.batch = r.openBatch(w, t, m.Data); d.batch == nil {
 			return d, "", "its frame is damaged"
 		}
 		return d, ids[0], ""

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/token"
@@ -162,7 +163,7 @@ func (o *Store) checkBox(want, got jetstream.ConsumerConfig) error {
 
 // Delivered reports whether a message that a consumer delivered is from the box b in
 // the mail stream, as its address for acknowledgements says.
-func (o *Store) Delivered(m *jetstream.MsgMetadata, b Box) bool {
+func (o *Store) Delivered(m *nats.MsgMetadata, b Box) bool {
 	return m.Stream == o.mailName() && m.Consumer == b.Name()
 }
 

@@ -2,14 +2,11 @@ package mail
 
 import (
 	"context"
-	"errors"
 	"math"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/fault"
@@ -54,7 +51,7 @@ type Receiver struct {
 	Options
 	ctx  context.Context // ends with the node
 	s    *Sender
-	cons jetstream.Consumer // for the next serve; only run uses it
+	cons jetstream.Consumer // for the next pull; only run uses it
 	tick *time.Ticker       // three times within the server's AckWait
 
 	fetching context.Context    // ends when nothing more is to be handed out; set before stop
@@ -200,19 +197,16 @@ func (r *Receiver) fetch(ctx context.Context) {
 	defer t.hand()
 	var err error
 	for try := 0; ctx.Err() == nil; {
-		if err == nil && !t.done {
-			err = t.run(ctx)
-		}
 		if err == nil {
-			try = 0
-			err = r.serve(ctx)
+			var served bool
+			if served, err = r.pull(ctx, &t); served {
+				try = 0
+			}
 		}
 		if ctx.Err() != nil {
 			return
 		}
-		if err != nil {
-			r.warn("mailbox not reached", err)
-		}
+		r.warn("mailbox not reached", err)
 		if pause.For(ctx, min(100*time.Millisecond<<min(try, 6), 5*time.Second)) != nil {
 			return
 		}
@@ -226,57 +220,19 @@ func (r *Receiver) fetch(ctx context.Context) {
 	}
 }
 
-// fetchBytes bounds the bytes that are fetched at once, and those that wait to be handed out. It must be enough for
-// one message.
-const fetchBytes = 16 << 20
-
-// pullHeartbeat is how often the server says that it has no messages. When nats.go has heard nothing for
-// twice as long, it sends its request again, because a new leader of the mailbox does not know the request.
-// An election takes as long.
-const pullHeartbeat = 2 * time.Second
-
-// batch is how many messages are fetched at once: as many as may be in flight, unless the server
-// limits requests.
-func (r *Receiver) batch() int {
-	if limit := r.cons.CachedInfo().Config.MaxRequestBatch; limit > 0 {
-		return min(limit, r.Box.InFlight)
-	}
-	return r.Box.InFlight
-}
-
-// serve receives until ctx ends or the mailbox is lost.
-func (r *Receiver) serve(ctx context.Context) error {
-	lost := make(chan error, 1)
-	cc, err := r.cons.Consume(r.deliver,
-		jetstream.PullMaxMessagesWithBytesLimit(r.batch(), fetchBytes+int(r.s.nc.MaxPayload())),
-		jetstream.PullExpiry(30*time.Second), jetstream.PullHeartbeat(pullHeartbeat),
-		jetstream.ConsumeErrHandler(func(_ jetstream.ConsumeContext, err error) {
-			// nats.go recovers from all other errors by itself. It would repeat a request that exceeds a new limit of
-			// the server for ever, and has no error value for that.
-			if strings.Contains(err.Error(), "Exceeded MaxRequest") || errors.Is(err, nats.ErrNoResponders) || errors.Is(err, jetstream.ErrConsumerDeleted) ||
-				errors.Is(err, jetstream.ErrConsumerNotFound) || errors.Is(err, jetstream.ErrBadRequest) {
-				select {
-				case lost <- err:
-				default:
-				}
-			}
-		}))
+// pull receives until ctx ends or the mailbox is lost. It returns true if it has got beyond the takeover.
+func (r *Receiver) pull(ctx context.Context, t *takeover) (served bool, err error) {
+	p, err := r.newPuller()
 	if err != nil {
-		return err
+		return false, err
 	}
-	select {
-	case err = <-lost:
-	case <-cc.Closed():
-	case <-ctx.Done():
+	defer p.close()
+	if !t.done {
+		if err := t.run(ctx, p); err != nil {
+			return false, err
+		}
 	}
-	cc.Drain() // deliver still gets what was fetched
-	timer := time.NewTimer(time.Second)
-	defer timer.Stop()
-	select {
-	case <-cc.Closed():
-	case <-timer.C: // the connection is down
-	}
-	return err
+	return true, p.serve(ctx)
 }
 
 // await is awaitWithin for as long as the receiver fetches.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/nats-io/nats.go/jetstream"
+	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/wire"
@@ -84,7 +84,7 @@ func (r *Receiver) readSpared(ctx context.Context) (sparedRecord, uint64, error)
 
 // sparedOf returns what earlier processes have stored about a message. If the record cannot be read for spareWithin,
 // the earlier deliveries do not count: better too many attempts than a dead letter that nobody has tried to handle.
-func (r *Receiver) sparedOf(m *jetstream.MsgMetadata) (s spared) {
+func (r *Receiver) sparedOf(m *nats.MsgMetadata) (s spared) {
 	if r.Bucket == nil {
 		return s
 	}

@@ -2,10 +2,8 @@ package mail
 
 import (
 	"context"
-	"errors"
 	"time"
 
-	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/pause"
@@ -33,19 +31,16 @@ func (t *takeover) hand() {
 // failed or are parked, in this process or in the one before. No process has ended because of them, and they
 // may wait for long. It hands out messages that the process before never got after all others. If run
 // returns an error, the caller must call it again when the mailbox is open.
-func (t *takeover) run(ctx context.Context) error {
+func (t *takeover) run(ctx context.Context, p *puller) error {
 	r := t.r
 	info := r.cons.CachedInfo()
 	for began := time.Now(); info.AckFloor.Stream < t.last && info.NumAckPending > r.known(); {
 		late := time.Since(began) > info.Config.AckWait+handOver // by now the server delivers what that process had first
-		m, err := r.next(ctx)
+		m, err := p.one(ctx)
 		switch {
-		case err != nil && ctx.Err() != nil:
-			return ctx.Err()
-		case errors.Is(err, nats.ErrTimeout), errors.Is(err, context.DeadlineExceeded), errors.Is(err, jetstream.ErrNoMessages):
 		case err != nil:
 			return err
-		default:
+		case m != nil:
 			if meta, err := m.Metadata(); err == nil && meta.NumDelivered == 1 {
 				if d, ok := r.admit(m); ok {
 					t.fresh = append(t.fresh, d)
@@ -80,12 +75,6 @@ func (t *takeover) wait(ctx context.Context) error {
 	d := min(max(t.waited, handOver), max(ackWait-t.waited, 0))
 	t.waited += d
 	return pause.For(ctx, d)
-}
-
-func (r *Receiver) next(ctx context.Context) (jetstream.Msg, error) {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	return r.cons.Next(jetstream.FetchContext(ctx))
 }
 
 func (r *Receiver) info(ctx context.Context) (*jetstream.ConsumerInfo, error) {
