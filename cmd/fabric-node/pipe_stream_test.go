@@ -86,6 +86,31 @@ func TestPipeConsumes(t *testing.T) {
 	b.gets(fields{"type": "message", "data": "fig"}) // it was not done
 }
 
+// A message that ends its program uses up attempts, although fabric-node leaves in order. Then it is a dead letter.
+func TestPipeConsumerCrashes(t *testing.T) {
+	t.Parallel()
+	s := natstest.Start(t)
+	js := ordersAt(t, s, "ada poison", "ada plum")
+	dead, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "DEAD", Subjects: []string{"dead.>"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	const program = `echo '{"op":"consume","stream":"ORDERS","key_token":2,"attempts":2,"dead_letter":"DEAD"}'
+		while read line; do case $line in *poison*) exit 9;; *plum*|*error*) echo "$line" >&2; exit 0;; esac; done`
+	for crashes := 0; ; crashes++ {
+		cmd, said := pipeWith(t, s, "--ttl", "1m", "--", "sh", "-c", program)
+		if cmd.Wait() == nil && strings.Contains(said.String(), "plum") {
+			break
+		}
+		if crashes == 3 {
+			t.Fatalf("the message still comes after %d crashes:\n%s", crashes, said)
+		}
+	}
+	if m, err := dead.GetLastMsgForSubject(t.Context(), "dead.orders.ada.new"); err != nil || string(m.Data) != "poison" {
+		t.Errorf("the dead letter is %+v, %v", m, err)
+	}
+}
+
 // A program that still has a message when the lease runs out is killed.
 func TestPipeConsumerLosesLease(t *testing.T) {
 	natstest.Slow(t)

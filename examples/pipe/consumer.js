@@ -22,12 +22,12 @@ async function handle(event) {
   running.delete(event.re);
 }
 
-write({ op: "consume", stream: "ORDERS", key_token: 2, workers: 32, attempts: 3 });
+write({ op: "consume", id: "start", stream: "ORDERS", key_token: 2, workers: 32, attempts: 3 });
 require("readline").createInterface({ input: process.stdin }).on("line", (line) => {
   const event = JSON.parse(line);
   if (event.type === "message" && event.stream) handle(event);
   if (event.type === "cancel") running.get(event.re)?.abort();
-  if (["result", "failed"].includes(event.type) && event.error) {
+  if (event.type === "failed" || (event.id === "start" && event.error)) {
     console.error(event.error.message);
     process.exit(1);
   }

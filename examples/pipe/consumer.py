@@ -13,7 +13,7 @@ def bill(customer, order):
     print("billed", customer, order["item"], file=sys.stderr, flush=True)
 
 
-write(op="consume", stream="ORDERS", key_token=2, workers=1, attempts=3)
+write(op="consume", id="start", stream="ORDERS", key_token=2, workers=1, attempts=3)
 for line in sys.stdin:
     event = json.loads(line)
     if event["type"] == "message" and "stream" in event:
@@ -22,5 +22,5 @@ for line in sys.stdin:
             write(op="done", re=event["re"])
         except Exception as error:  # the message comes again, and is skipped after 3 attempts
             write(op="done", re=event["re"], error=repr(error))
-    elif event["type"] in ("result", "failed") and "error" in event:
+    elif event["type"] == "failed" or event.get("id") == "start" and "error" in event:
         sys.exit(event["error"]["message"])

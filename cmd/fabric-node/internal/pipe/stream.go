@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/events"
@@ -56,7 +57,7 @@ func (p *piper) consume(o *order) {
 }
 
 // handle passes a message of a stream on to the program, and returns the program's answer. Nobody else gets the
-// message's key before handle has returned. So it waits for the answer even if ctx ends.
+// message's key before handle has returned. So it waits for the answer even if ctx ends, unless the message was skipped.
 func (p *piper) handle(ctx context.Context, t *part, m *consume.Message) error {
 	d := &debt{answer: opDone, settled: make(chan struct{})}
 	hold := p.hold()
@@ -71,11 +72,14 @@ func (p *piper) handle(ctx context.Context, t *part, m *consume.Message) error {
 			Time: m.Time.UTC(), Attempt: m.Attempt, Token: m.Token, Header: m.Header, Payload: events.NewPayload(m.Data),
 		})
 		p.awaitDone(ctx, t, d)
-		if d.done {
+		switch {
+		case d.done:
 			return d.failure
+		case d.crashed && !errors.Is(context.Cause(ctx), consume.ErrLost):
+			return fmt.Errorf("the program has ended before it was done: %w", consume.ErrCrashed)
 		}
 	}
-	// The program has ended or left, or the lease is lost. That is no failure of the message, and ctx ends soon.
+	// The program was told to end, or has left, or the lease is lost. That is no failure of the message, and ctx ends soon.
 	<-ctx.Done()
 	return context.Cause(ctx)
 }
@@ -88,7 +92,11 @@ func (p *piper) awaitDone(ctx context.Context, t *part, d *debt) {
 	case <-ctx.Done():
 	}
 	ev := CancelEvent{Type: "cancel", Re: d.re, Reason: "leaving"}
-	if errors.Is(context.Cause(ctx), consume.ErrLost) {
+	switch cause := context.Cause(ctx); {
+	case errors.Is(cause, consume.ErrSkipped): // the program may hang, and a person wants the key to go on
+		ev.Reason = "skipped"
+		p.forget(d)
+	case errors.Is(cause, consume.ErrLost):
 		p.mu.Lock()
 		left, _ := p.book.left(t.role)
 		p.mu.Unlock()
