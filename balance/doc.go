@@ -82,7 +82,8 @@
 // A member that crashes keeps its indices until its lease has run out; then the others get a
 // view without it. In the mode Default the others get that view much sooner if there is
 // evidence of the crash: the server reports that the member's connection was closed
-// (fabric.Config.System), or messages to the member find no receiver. A member that cannot
+// (fabric.Config.System), messages to the member find no receiver, or the member coordinated
+// the fabric and the server no longer knows it. A member that cannot
 // renew its lease has First -1 before the lease ends, and gets an index again by itself when
 // it can renew. While the coordinator is gone or NATS is unreachable, members continue with
 // the last view as long as their own lease holds. When a member leaves, it has First -1 and

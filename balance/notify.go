@@ -87,7 +87,7 @@ func (g *Group) follow(c cursor) {
 			return
 		default:
 			g.requests.revoke(st, st.units()) // keys go even so if the partitions were doubled
-			g.shown.Store(st.number)
+			g.handled.Store(st.number)
 			<-st.newer
 		}
 	}

@@ -26,7 +26,7 @@ func stuff(t *testing.T, nc *nats.Conn, pid string, meta string) {
 func take(t *testing.T, nc *nats.Conn, pid string) (inc uint64) {
 	t.Helper()
 	claim := fmt.Sprintf(`{"key":"c.p.%[1]s","state":"held","pid":"%[1]s","since":"2026-01-01T00:00:00Z","proc":"p","nonce":"n"}`, pid)
-	m, err := nc.Request("$KV.fab_c_production.c.p."+pid, []byte(claim), time.Minute)
+	m, err := nc.RequestMsg(&nats.Msg{Subject: "$KV.fab_c_production.c.p." + pid, Data: []byte(claim), Header: nats.Header{"Fab-Guard": {"0"}}}, time.Minute)
 	var ack struct{ Seq uint64 }
 	if err == nil {
 		err = json.Unmarshal(m.Data, &ack)
