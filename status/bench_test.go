@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -27,7 +29,7 @@ func BenchmarkElections(b *testing.B) {
 	for i := range elections {
 		r := lease.ClaimRecord{Key: lease.KeyElection(fmt.Sprint("e", i)), State: []string{"held", "released"}[i%2], PID: "a", Inc: node.Incarnation(), Term: 1}
 		data, _ := json.Marshal(r)
-		if _, err := nc.Request("$KV.fab_c_production."+r.Key, data, time.Minute); err != nil {
+		if _, err := nc.RequestMsg(&nats.Msg{Subject: "$KV.fab_c_production." + r.Key, Data: data, Header: nats.Header{"Fab-Guard": {"0"}}}, time.Minute); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -76,10 +76,12 @@ func (f *Fabric) arrange() {
 	follow := map[fabric.PID][]Problem{}
 	for _, p := range f.Problems {
 		switch {
-		case p.after != "" && ends[everybody]:
-			follow[everybody] = append(follow[everybody], p)
-		case p.after != "" && !p.end && ends[p.after]:
+		case p.after == "", p.end && f.Stalled: // a process that has ended does not wait for the server
+			causes = append(causes, p)
+		case !p.end && ends[p.after] && (f.Stalled || !ends[everybody]):
 			follow[p.after] = append(follow[p.after], p)
+		case ends[everybody]:
+			follow[everybody] = append(follow[everybody], p)
 		default:
 			causes = append(causes, p)
 		}

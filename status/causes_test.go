@@ -1,6 +1,7 @@
 package status_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"regexp"
@@ -231,3 +232,31 @@ func TestAnswersFollowTheRoundTrip(t *testing.T) {
 }
 
 func matches(pattern, s string) bool { return regexp.MustCompile(pattern).MatchString(s) }
+
+// A job is one line of the history. While it ran, its process led, although it was no member.
+func TestJobInThePast(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		guest, err := fabric.Join(t.Context(), fabric.Config{Cluster: "shop", PID: "host-a", Conn: s.Connect(), Guest: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		c := newCrew(t, s, "a")
+		time.Sleep(20 * time.Second)
+		began := time.Now()
+		e, err := election.New(guest, election.Config{Name: "nightly"})
+		if err == nil {
+			_, err = e.Once(t.Context(), time.Hour, func(context.Context, *election.Term) error { time.Sleep(time.Minute); return nil })
+		}
+		if err = cmp.Or(err, guest.Leave(t.Context())); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		if story := c.story(began); story != "60 host-a did nightly in 1 min" {
+			t.Errorf("the history is\n%s", story)
+		}
+		if during, after := c.at(began.Add(time.Second)), c.at(time.Now()); leaders(during) != "host-a" || leaders(after) != "" || len(after.Problems) != 0 {
+			t.Errorf("during the job: %s; after it: %s", text(t, during), text(t, after))
+		}
+		c.leave("a")
+	})
+}

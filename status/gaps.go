@@ -159,9 +159,14 @@ func (t *tale) lapsed(p kv.Past) {
 		t.outage = outage{g, p.Stored}
 	}
 	var ended []Event
+	led := t.ledBy(r.Inc)
 	why := "the lease of " + r.PID + " ran out"
 	for _, l := range t.termsOf(r.Inc) {
-		if l.began.Before(r.From) && l.claim.Job == nil { // the term is about to be given back, or it outlasts the lapse
+		switch {
+		case !l.began.Before(r.From):
+		case !r.Resumed:
+			t.end(l, r.From, why)
+		case l.claim.Job == nil: // the term is about to be given back, or it outlasts the lapse
 			l.back = r.To
 			e := l.event(r.To)
 			e.Text += ", again"
@@ -175,7 +180,6 @@ func (t *tale) lapsed(p kv.Past) {
 		e.Time, e.Text, e.given = earliest(r.From, e.Time), "nobody leads "+e.Name+": "+why, 0
 		ended = append(ended, e)
 	}
-	led := t.ledBy(r.Inc)
 	for _, e := range ended {
 		led += e.Name + " "
 	}
@@ -192,7 +196,7 @@ var troubles = map[kv.Trouble]string{
 	kv.Unanswered: "the server took no writes, as with a full disk",
 	kv.NoRoom:     "JetStream had reached a limit of its storage",
 	kv.Denied:     "the server did not permit the writes",
-	kv.Unserved:   "no server led the bucket",
+	kv.Unserved:   "no server had the bucket, or led it",
 }
 
 // tellLapse tells that a process had no lease. Processes that had the same trouble at the same time are one event.

@@ -113,13 +113,13 @@ func (r *reader) recall(ctx context.Context, moment time.Time) (*tale, []kv.Past
 		t.take(p)
 	}
 	// The last processes to go are in no list of members.
-	keys := map[string]bool{}
+	keys, working := map[string]bool{}, map[uint64]bool{}
 	for _, m := range t.members.Members {
 		keys[lease.KeyPID(m.PID)] = true
 	}
 	for _, l := range t.terms {
 		if l.ended.IsZero() && token.CheckPID(l.claim.PID) == nil {
-			keys[lease.KeyPID(l.claim.PID)] = true
+			keys[lease.KeyPID(l.claim.PID)], working[l.claim.Inc] = true, l.claim.Job != nil
 		}
 	}
 	for some := range slices.Chunk(slices.Collect(maps.Keys(keys)), 1000) {
@@ -129,6 +129,7 @@ func (r *reader) recall(ctx context.Context, moment time.Time) (*tale, []kv.Past
 		}
 		for _, p := range claims {
 			t.take(p)
+			t.guests[p.Rev] = working[p.Rev]
 		}
 	}
 	t.known, t.events = true, nil

@@ -3,6 +3,7 @@ package status_test
 import (
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -83,6 +84,7 @@ func TestHistoryOfALostBucket(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		cfg := status.Config{Conn: s.Connect(), Cluster: "shop"}
 		c := newCrew(t, s, "a", "b")
+		c.lead("a", "billing")
 		time.Sleep(10 * time.Second)
 		lost := time.Now()
 		if _, err := cfg.Conn.Request("$JS.API.STREAM.DELETE.KV_fab_shop_production", nil, time.Second); err != nil {
@@ -100,6 +102,12 @@ func TestHistoryOfALostBucket(t *testing.T) {
 		}
 		if !slices.Contains(kinds, status.Lost) || !slices.Contains(kinds, status.Left) || slices.Contains(kinds, status.Failed) {
 			t.Errorf("the bucket was lost and b left, and the history has %q", kinds)
+		}
+		if story := c.story(lost); !strings.Contains(story, "nobody leads billing") || strings.Contains(story, "a leads billing") {
+			t.Errorf("the term ended with the bucket, and the history is\n%s", story)
+		}
+		if f := c.at(time.Now()); leaders(f) != "" {
+			t.Errorf("%s leads under a record of the lost bucket", leaders(f))
 		}
 		c.leave("a")
 	})

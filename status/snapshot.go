@@ -144,7 +144,8 @@ func (s *snapshot) alive(pid string, inc uint64) bool {
 	listed := here && m.Inc == inc
 	if s.past { // a leader need not be on the list: it may be a guest, or have joined just then
 		_, without := s.tale.gapAt(inc, s.now)
-		return !without && (listed || !slices.ContainsFunc(s.members.Gone, func(d roster.Departure) bool { return d.PID == pid && d.Inc == inc }))
+		gone := slices.ContainsFunc(s.members.Gone, func(d roster.Departure) bool { return d.PID == pid && d.Inc == inc })
+		return !without && (listed || !gone && inc > s.members.Token || s.tale.guests[inc])
 	}
 	if listed && !s.sift {
 		return true

@@ -23,6 +23,7 @@ type tale struct {
 	terms   map[string]*term           // the last term of each election
 	led     map[uint64]map[string]bool // the elections whose last term is that of an incarnation
 	groups  map[string]Group
+	guests  map[uint64]bool // the incarnations that did a job at the moment where the tale begins, and still had their PIDs
 
 	gaps      map[uint64][]gap     // by incarnation
 	outage    outage               // the last one
@@ -52,6 +53,7 @@ type termID struct {
 func newTale() *tale {
 	return &tale{
 		members: &roster.View{}, terms: map[string]*term{}, led: map[uint64]map[string]bool{}, groups: map[string]Group{}, gaps: map[uint64][]gap{},
+		guests: map[uint64]bool{},
 	}
 }
 

@@ -15,7 +15,8 @@ import (
 
 // Observe registers the metrics of package status/prom. An exporter for Prometheus gives them the same
 // names as that package: natsfabric.lease_remaining in seconds becomes natsfabric_lease_remaining_seconds.
-// Their attribute fabric has values such as "shop/production".
+// Their attribute fabric has values such as "shop/production". Those of the whole fabric are read from NATS, for
+// 3 s at most.
 //
 // It also registers a metric for each field of the node's [fabric.Stats]: a counter if the field only
 // grows, and otherwise a gauge. Its name is fabric.node. and the name of the field in lower case. Its
@@ -59,12 +60,12 @@ func Observe(node *fabric.Node, provider metric.MeterProvider) (metric.Registrat
 		attribute.String("fabric.env", node.Env()),
 		attribute.String("fabric.pid", string(node.PID())),
 	))
-	return meter.RegisterCallback(func(_ context.Context, to metric.Observer) error {
+	return meter.RegisterCallback(func(ctx context.Context, to metric.Observer) error {
 		stats := reflect.ValueOf(node.Stats())
 		for _, o := range all {
 			to.ObserveInt64(o.instrument, integer(stats.FieldByIndex(o.field)), attributes)
 		}
-		same.observe(to)
+		same.observe(ctx, to)
 		return nil
 	}, observables...)
 }

@@ -1,6 +1,9 @@
 package otelfabric
 
 import (
+	"context"
+	"slices"
+
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/metric"
 
@@ -17,7 +20,7 @@ type same struct {
 
 func newSame(meter metric.Meter, node *fabric.Node) (*same, error) {
 	s := &same{source: gauge.New(node), instruments: map[*gauge.Family]metric.Float64Observable{}}
-	for _, f := range gauge.Process {
+	for _, f := range slices.Concat(gauge.Process, gauge.Whole, gauge.Mail) {
 		name, help, unit := "natsfabric."+f.Name, metric.WithDescription(f.Help), metric.WithUnit("")
 		if f.Unit == "seconds" {
 			unit = metric.WithUnit("s")
@@ -38,9 +41,9 @@ func newSame(meter metric.Meter, node *fabric.Node) (*same, error) {
 	return s, nil
 }
 
-func (s *same) observe(to metric.Observer) {
+func (s *same) observe(ctx context.Context, to metric.Observer) {
 	of := attribute.String("fabric", s.source.Fabric())
-	for _, sample := range s.source.Read() {
+	for _, sample := range append(s.source.Read(), s.source.ReadFabric(ctx)...) {
 		attributes := []attribute.KeyValue{of}
 		if sample.Label != "" {
 			attributes = append(attributes, attribute.String(sample.Label, sample.Of))

@@ -26,6 +26,9 @@ var (
 	JobFailed   = &Family{Name: "job_failed", Help: "1 if the last run of the job failed, was given up or was missed.", Label: "job_name"}
 	JobOverdue  = &Family{Name: "job_overdue", Help: "1 if the job should have begun again by now.", Label: "job_name"}
 
+	SeatsTaken   = &Family{Name: "seats_taken", Help: "Commands that run under a limit of lead --at-most.", Label: "limit"}
+	SeatsWaiting = &Family{Name: "seats_waiting", Help: "Processes that wait for a seat.", Label: "limit"}
+
 	Behind    = &Family{Name: "stream_behind_messages", Help: "About how many messages of its stream the group has not handled.", Label: "group"}
 	Oldest    = &Family{Name: "stream_oldest", Unit: "seconds", Help: "The age of the oldest of these messages, or 0.", Label: "group"}
 	StuckKeys = &Family{Name: "stream_stuck_keys", Help: "Keys whose first message fails or hangs.", Label: "group"}
@@ -35,7 +38,10 @@ var (
 // Mail are the families about durable messages, and Whole are all others about the whole fabric.
 var (
 	Mail  = []*Family{MailWaiting, DeadLetters}
-	Whole = []*Family{Readable, Problems, Stalled, Led, Unheld, JobSuccess, JobDuration, JobFailed, JobOverdue, Behind, Oldest, StuckKeys, Skipped}
+	Whole = []*Family{
+		Readable, Problems, Stalled, Led, Unheld, JobSuccess, JobDuration, JobFailed, JobOverdue,
+		SeatsTaken, SeatsWaiting, Behind, Oldest, StuckKeys, Skipped,
+	}
 )
 
 const (
@@ -111,6 +117,10 @@ func Of(f *status.Fabric) (all []Sample) {
 		add(JobDuration, j.Name, j.LastTook.Seconds())
 		add(JobFailed, j.Name, one(j.Result.Bad()))
 		add(JobOverdue, j.Name, one(j.Overdue))
+	}
+	for _, l := range f.Limits {
+		add(SeatsTaken, l.Name, float64(len(l.Seats)))
+		add(SeatsWaiting, l.Name, float64(len(l.Waiting)))
 	}
 	for _, s := range f.Streams {
 		add(Behind, s.Group, float64(s.Behind))

@@ -62,6 +62,9 @@ func (s *Session) RecordLapses() {
 				return
 			}
 			old, why, noticed := hold, s.Trouble(), s.cfg.Clock.Now()
+			if why == kv.NoTrouble && old.left(0) > 0 { // it has not run out: the bucket is another one
+				why = kv.Unserved
+			}
 			if hold, err = s.Held(s.life); err != nil {
 				return
 			}

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
@@ -170,7 +171,9 @@ func TestMonitoringNamesExist(t *testing.T) {
 		}
 		report, _ := json.Marshal(wire.Report{PID: "web-1", Group: "crawl", Stream: "ORDERS"})
 		if err == nil {
-			_, err = s.Connect().Request("$KV.fab_shop_production."+wire.KeyReport("web-1", "crawl"), report, time.Second)
+			_, err = s.Connect().RequestMsg(&nats.Msg{
+				Subject: "$KV.fab_shop_production." + wire.KeyReport("web-1", "crawl"), Data: report, Header: nats.Header{"Fab-Guard": {"0"}},
+			}, time.Second)
 		}
 		if err != nil {
 			t.Fatal(err)

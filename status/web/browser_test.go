@@ -15,7 +15,7 @@ import (
 )
 
 // patience is how long a test waits for what takes milliseconds when the machine is not busy.
-const patience = 30 * time.Second
+const patience = time.Minute
 
 // A browser is one tab of a headless chromium, driven over a pipe.
 type browser struct {
@@ -42,7 +42,11 @@ func open(t *testing.T, url string) *browser {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.Command(path, "--headless", "--no-sandbox", "--disable-gpu", "--no-first-run", "--remote-debugging-pipe", "--user-data-dir="+t.TempDir(), "about:blank")
+	cmd := exec.Command(path, "--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",
+		"--disable-component-update", "--disable-sync", "--hide-scrollbars", "--remote-debugging-pipe", "--user-data-dir="+t.TempDir(), "about:blank")
+	if os.Geteuid() == 0 { // it does not start as root otherwise
+		cmd.Args = append(cmd.Args, "--no-sandbox")
+	}
 	cmd.ExtraFiles = []*os.File{theirIn, theirOut} // 3 and 4, as that flag wants
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)

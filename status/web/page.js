@@ -356,14 +356,14 @@ const cell = (cls, ...kids) => el('td', cls, ...kids)
 function jobs(f) {
   const bad = j => ['failed', 'given up', 'missed'].includes(j.result), ill = j => bad(j) || j.overdue === true
   return f.jobs.toSorted((a, b) => ill(b) - ill(a)).map(j => key(el('tr', '', cell('', j.name),
-    cell(bad(j) ? 'nobody' : '', j.result + (j.failure ? ': ' + j.failure : '')), cell('wide', j.by ?? ''), cell('', since(j.began) + ' ago'),
-    cell('wide tight', j.ended ? span(Date.parse(j.ended) - Date.parse(j.began)) : ''), cell('wide', j.success ? since(j.success) + ' ago' : 'never'),
-    cell(j.overdue ? 'full' : '', j.overdue ? 'overdue' : j.next ? 'in ' + span(Date.parse(j.next) - clock()) : '')), j.name))
+    cell(bad(j) ? 'nobody' : '', j.result + (j.failure ? ': ' + j.failure : '')), cell('wide tight', j.by ?? ''), cell('tight', since(j.began) + ' ago'),
+    cell('wide tight', j.ended ? span(Date.parse(j.ended) - Date.parse(j.began)) : ''), cell('wide tight', j.success ? since(j.success) + ' ago' : 'never'),
+    cell(j.overdue ? 'full tight' : 'tight', j.overdue ? 'overdue' : j.next ? 'in ' + span(Date.parse(j.next) - clock()) : '')), j.name))
 }
 
 // streams lists how far each group has come, and below it its stuck keys.
 const streams = f => (f.streams ?? []).flatMap(s => [
-  key(el('tr', '', cell('', s.name === s.group ? s.name : `${s.name}, ${s.group}`), cell('num', s.behind.toLocaleString('en')), cell('wide tight', since(s.oldest)),
+  key(el('tr', '', cell('', s.name === s.group ? s.name : `${s.name}, ${s.group}`), cell('num', s.behind.toLocaleString('en')), cell('num wide', since(s.oldest)),
     cell(s.stuck_keys ? 'num full' : 'num', String(s.stuck_keys)), cell('num', s.skipped.toLocaleString('en')), cell('num wide', String(s.members))), s.group),
   ...s.stuck.slice(0, 5).map(k => key(el('tr', 'below', Object.assign(cell('meta',
     `${k.key}: message ${k.seq}, ${plural(k.attempts, 'attempt')} in ${since(k.since) || '0 seconds'}${k.failure ? ': ' + k.failure : ''}`), { colSpan: 6 })), s.group + ' ' + k.key))])

@@ -212,7 +212,7 @@ func TestPage(t *testing.T) {
 	c.conns["a"].Close()                                  // the leader is gone without a word
 	b.until("#leaders", "billingb")
 	b.until("#log", "a failed: ")
-	b.until("#headline", "One thing needs attention")
+	b.until("#headline", "a failed ")
 	b.until("#sums", "8 of 8")
 
 	// The slider goes back by keys, and shows how it was.
@@ -223,7 +223,7 @@ func TestPage(t *testing.T) {
 		t.Errorf("a screen reader hears %q", at)
 	}
 	b.press("End", 35)
-	b.until("#headline", "One thing needs attention")
+	b.until("#headline", "a failed ")
 
 	// A member that is chosen stands out, until Escape.
 	b.eval("document.querySelector('#rows button[data-pid=b]').click()")
@@ -234,10 +234,11 @@ func TestPage(t *testing.T) {
 	b.pictures("page")
 
 	c.link.Cut()
-	b.until("#headline", "Not connected for ")
+	b.until("#headline", "This page’s server has not reached NATS for ")
+	b.until("#problems", "If NATS is away for all members, nobody ")
 	b.until("#sums", "2") // the last snapshot stays
 	c.link.Heal()
-	b.until("#headline", "One thing needs attention")
+	b.until("#headline", "a failed ")
 	if len(b.faults) > 0 {
 		t.Errorf("the console says %q", b.faults)
 	}
@@ -303,8 +304,13 @@ func (b *browser) pictures(name string) {
 	for _, scheme := range []string{"light", "dark"} {
 		for _, width := range []int{1280, 390} {
 			b.look(width, 1400, scheme)
+			b.eval("new Promise(done => requestAnimationFrame(() => requestAnimationFrame(done)))")
 			if wide := b.eval("String(document.documentElement.scrollWidth)"); wide != fmt.Sprint(width) {
 				b.t.Errorf("at %d pixels the page is %s wide", width, wide)
+			}
+			const shown = "[...document.querySelectorAll('.fit:not(.cut)')]"
+			if cut := b.eval(shown + ".filter(e => e.scrollWidth > e.clientWidth).map(e => e.textContent).join()"); cut != "" {
+				b.t.Errorf("at %d pixels these names are cut: %s", width, cut)
 			}
 			if *pictures != "" {
 				time.Sleep(300 * time.Millisecond) // colours fade
