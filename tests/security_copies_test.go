@@ -87,7 +87,7 @@ func TestCopiesAreForeign(t *testing.T) {
 	t.Parallel()
 	const record = "$KV.fab_t_production.c.e.billing"
 	r, js := ordersRealm(t)
-	c1, mallory := r.join("c1"), r.attacker("mallory")
+	c1, mallory, eye := r.join("c1"), r.attacker("mallory"), r.attacker("o1")
 	term, err := ballot(t, c1).Campaign(within(t, patience))
 	if err == nil {
 		err = term.Resign(t.Context())
@@ -107,7 +107,7 @@ func TestCopiesAreForeign(t *testing.T) {
 		t.Fatalf("%s has no copy at %s: %v", name, subject, err)
 		return nil
 	}
-	stored("fab_t_production_history", record)
+	past := stored("fab_t_production_history", record)
 	order := &nats.Msg{Subject: "orders.a", Data: []byte(released), Header: nats.Header{"Fab-Guard": {"0 x"}}}
 	if _, err := mallory.ctl.RequestMsg(order, patience); err != nil {
 		t.Fatal(err)
@@ -123,9 +123,9 @@ func TestCopiesAreForeign(t *testing.T) {
 		subject, body string
 		storedAs      string
 	}{
-		// 		{eye.ctl, "DIRECT.GET.fab_t_production_history", fmt.Sprintf(`{"seq":%d,"no_hdr":true}`, past.Sequence), record},
+		{eye.ctl, "DIRECT.GET.fab_t_production_history", fmt.Sprintf(`{"seq":%d,"no_hdr":true}`, past.Sequence), record},
 		{js.Conn(), "DIRECT.GET.ORDERS.orders.a", "", record}, // the permissions of 0.2.0 allow it
-		// 		{js.Conn(), "DIRECT.GET.ORDERS.orders.a", `{"no_hdr":true}`, record},
+		{js.Conn(), "DIRECT.GET.ORDERS.orders.a", `{"no_hdr":true}`, record},
 		{mallory.ctl, "CONSUMER.MSG.NEXT." + reader, "1", "orders.a"}, // what a consumer delivers keeps its subject
 	} {
 		if err := errors.Join(bucket.Delete(t.Context(), "c.e.billing"), way.by.PublishRequest("$JS.API."+way.subject, record, []byte(way.body))); err != nil {

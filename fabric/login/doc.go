@@ -25,6 +25,8 @@
 // can be values, or references of the forms file://PATH, env://NAME, data:;base64,TEXT,
 // nsc://OPERATOR/ACCOUNT/USER and op://VAULT/ITEM/FIELD.
 //
+// Files may have a byte-order mark, or be UTF-16. A line break at the end of a variable or a file is dropped.
+//
 // # Rotation
 //
 // Files are read again for each connection. If the credentials of a process are replaced, it reconnects

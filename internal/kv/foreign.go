@@ -15,7 +15,7 @@ const (
 // fill sets the value of a record that was stored with the headers h.
 func (e *Entry) fill(h nats.Header, data []byte) {
 	switch {
-	case h[headerStream] != nil:
+	case h[headerStream] != nil, !removal(h) && h[headerExpected] == nil && h[headerGuard] == nil:
 		e.Value, e.Foreign = []byte{}, true
 	case removal(h):
 	case data == nil:
