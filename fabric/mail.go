@@ -13,8 +13,6 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-var newOffice = newMailStore
-
 // newMailStore returns a handle to the fabric's mail. If this node creates the mail streams, cfg sets their
 // limits.
 func newMailStore(cfg Config, cn *conn.Conn, s wire.Subjects) *mail.Store {

@@ -88,6 +88,7 @@ func TestPipeConsumes(t *testing.T) {
 
 // A message that ends its program uses up attempts, although fabric-node leaves in order. Then it is a dead letter.
 func TestPipeConsumerCrashes(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	s := natstest.Start(t)
 	js := ordersAt(t, s, "ada poison", "ada plum")
@@ -96,14 +97,16 @@ func TestPipeConsumerCrashes(t *testing.T) {
 		t.Fatal(err)
 	}
 	const program = `echo '{"op":"consume","stream":"ORDERS","key_token":2,"attempts":2,"dead_letter":"DEAD"}'
-		while read line; do case $line in *poison*) exit 9;; *plum*|*error*) echo "$line" >&2; exit 0;; esac; done`
+		while read line; do case $line in *poison*) echo "$line" >&2; exit 9;; *plum*|*error*) echo "$line" >&2; exit 0;; esac; done`
 	for crashes := 0; ; crashes++ {
 		cmd, said := pipeWith(t, s, "--ttl", "1m", "--", "sh", "-c", program)
-		if cmd.Wait() == nil && strings.Contains(said.String(), "plum") {
+		err := cmd.Wait()
+		t.Logf("%v: %s", err, said)
+		if err == nil && strings.Contains(said.String(), "plum") {
 			break
 		}
-		if crashes == 3 {
-			t.Fatalf("the message still comes after %d crashes:\n%s", crashes, said)
+		if crashes == 10 { // a crash that comes late gets further attempts, because it may be another message's fault
+			t.Fatalf("the message still comes after %d crashes", crashes)
 		}
 	}
 	if m, err := dead.GetLastMsgForSubject(t.Context(), "dead.orders.ada.new"); err != nil || string(m.Data) != "poison" {

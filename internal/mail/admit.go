@@ -55,7 +55,7 @@ func (r *Receiver) admit(m *nats.Msg) (d Delivery, ok bool) {
 		r.parkLocked(only, reason)
 		return d, false
 	}
-	d.Received, d.Letter, d.Attempt = only, only, only.attempt
+	d.Received, d.Attempt = only, only.attempt
 	return d, true
 }
 

@@ -186,7 +186,7 @@ func (b *inBatch) ready(m *Received, it *wire.Item, d *Delivery) bool {
 		r.storeAttempt(b)
 	}
 	*d = Delivery{
-		Received: m, Letter: m, Attempt: m.attempt, From: b.from.from, Nonce: b.tag.Nonce,
+		Received: m, Attempt: m.attempt, From: b.from.from, Nonce: b.tag.Nonce,
 		ID: it.ID, Type: it.Type, Header: it.Header, Data: it.Data,
 	}
 	return true

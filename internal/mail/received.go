@@ -11,8 +11,8 @@ import (
 
 // A Delivery is a durable message as it is handed out. If it fails, another Delivery follows.
 type Delivery struct {
-	Received, Letter *Received
-	Attempt          int // 1 for the first
+	Received *Received
+	Attempt  int // 1 for the first
 
 	From   string // a PID, or wire.External
 	Nonce  string // the sender's; empty for a plain NATS client
@@ -128,6 +128,3 @@ func (m *Received) again(pause time.Duration) {
 	r.retries = append(r.retries, m)
 	r.retrying.Set()
 }
-
-// Letter is the old name of Received.
-type Letter = Received

@@ -262,6 +262,3 @@ func check(want, got jetstream.StreamConfig) error {
 	}
 	return nil
 }
-
-// Office is the old name of Store.
-type Office = Store
