@@ -86,7 +86,6 @@ func (g *Group) follow(c cursor) {
 		case st.ended != nil:
 			return
 		default:
-			g.requests.revoke(st, st.units()) // keys go even so if the partitions were doubled
 			g.handled.Store(st.number)
 			<-st.newer
 		}

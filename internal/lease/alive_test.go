@@ -1,7 +1,10 @@
 package lease_test
 
 import (
+	"context"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/lease"
@@ -57,11 +60,20 @@ func TestDeadIsNamedForItsLease(t *testing.T) {
 			t.Fatal(err)
 		}
 		a.crash()
+		var observed atomic.Value
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		go b.Observe(ctx, key, func(h lease.Holder) bool { observed.Store(h.PID); return true })
 		named := func(after time.Duration, holder string, alive int) {
 			t.Helper()
 			time.Sleep(after)
 			if h, err := b.Holder(t.Context(), key); err != nil || h.PID != holder {
 				t.Errorf("the holder is %q, %v, want %q", h.PID, err, holder)
+			}
+			first := "?"
+			err := b.Observe(ctx, key, func(h lease.Holder) bool { first = h.PID; return false })
+			if synctest.Wait(); err != nil || first != holder || observed.Load() != holder {
+				t.Errorf("a new observer names %q, %v, and an old one %q; want %q", first, err, observed.Load(), holder)
 			}
 			if all, err := lease.Speakers(t.Context(), b.Bucket()); err != nil || len(all) != alive {
 				t.Errorf("%d processes are alive, %v, want %d", len(all), err, alive)
