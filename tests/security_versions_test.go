@@ -17,7 +17,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/permission"
 )
 
-// TestFlawsOfServers holds the table of internal/conn against real servers: each has the critical flaws that doctor and
+// TestFlawsOfServers holds the table of internal/conn against real servers: each has the flaws that doctor and
 // the log of Join name, and no others.
 func TestFlawsOfServers(t *testing.T) {
 	natstest.Campaign(t)
@@ -32,7 +32,7 @@ func TestFlawsOfServers(t *testing.T) {
 		t.Run("v"+version, func(t *testing.T) {
 			c := natstest.StartSetup(t, 1, natstest.Setup{Versions: []string{version}, Config: users})
 			var log bytes.Buffer
-			cfg := fabric.Config{Cluster: "t", PID: "a", URL: c.URL(), Logger: slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelError}))}
+			cfg := fabric.Config{Cluster: "t", PID: "a", URL: c.URL(), Logger: slog.New(slog.NewTextHandler(&log, nil))}
 			if err := joining(within(t, patience), cfg); err != nil {
 				t.Fatal(err)
 			}
@@ -54,22 +54,22 @@ func TestFlawsOfServers(t *testing.T) {
 	}
 }
 
-// freezes overwrites keys at the time at which they expire, and reports whether the bucket stops taking writes.
+// freezes overwrites keys just after they have expired, as fast as the server takes them. It reports whether the
+// bucket stops taking writes.
 func freezes(t *testing.T, c *natstest.Cluster) bool {
-	nc := c.Connect()
-	for began := time.Now(); time.Since(began) < 30*time.Second; {
-		next := time.After(time.Second)
-		for i := range 5000 {
-			if err := nc.PublishMsg(&nats.Msg{Subject: fmt.Sprint("$KV.fab_t_production.n.a.", i), Header: nats.Header{"Nats-TTL": {"1"}}}); err != nil {
-				t.Fatal(err)
+	nc, m := c.Connect(), &nats.Msg{Header: nats.Header{"Nats-TTL": {"1"}}}
+	for began := time.Now(); time.Since(began) < 20*time.Second; {
+		for i, round := 0, time.Now(); time.Since(round) < 1100*time.Millisecond; i++ {
+			if m.Subject = fmt.Sprint("$KV.fab_t_production.n.a.", i); i%1000 != 0 {
+				nc.PublishMsg(m) // the next request shows an error
+				continue
+			}
+			var ack struct{ Seq uint64 }
+			if answer, err := nc.RequestMsg(m, 10*time.Second); err != nil || json.Unmarshal(answer.Data, &ack) != nil || ack.Seq == 0 {
+				t.Logf("frozen after %v: %v", time.Since(began), err)
+				return true
 			}
 		}
-		var ack struct{ Seq uint64 }
-		if m, err := nc.Request("$KV.fab_t_production.n.a.x", nil, 10*time.Second); err != nil || json.Unmarshal(m.Data, &ack) != nil || ack.Seq == 0 {
-			t.Logf("frozen after %v: %v", time.Since(began), err)
-			return true
-		}
-		<-next
 	}
 	return false
 }

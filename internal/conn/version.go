@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 
 	"github.com/nats-io/nats.go"
 )
@@ -14,48 +15,41 @@ const SafeServers = "2.14.10 or 2.15.3"
 // A release is a version of nats-server: major, minor, patch.
 type release [3]int
 
-// A Flaw is a fault of some releases of nats-server that concerns locks.
-type Flaw struct {
-	from, to release // both included
-	Critical bool    // it can stop the whole fabric
-	Means    string  // what it does to a fabric
-}
-
-// flaws is the table that docs/OPERATIONS.md shows. Releases before 2.11 are refused, because their keys cannot expire.
-var flaws = []Flaw{
-	{release{}, release{2, 12, 1}, true, deletes},
-	{release{2, 14, 0}, release{2, 14, 3}, true, "a key that expires while it is overwritten can freeze the whole bucket: all members lose their leases until the server is restarted"},
-	{release{2, 12, 2}, release{2, 14, 9}, false, bypasses},
-	{release{2, 15, 0}, release{2, 15, 2}, false, bypasses},
+// flaws is the table that docs/OPERATIONS.md shows: releases, from and to included, and what they can do to a fabric.
+// Releases before 2.11 are refused, because their keys cannot expire.
+var flaws = []struct {
+	from, to release
+	means    string
+}{
+	{release{2, 14, 0}, release{2, 14, 3}, freezes},
+	{release{}, release{2, 14, 9}, deletes},
+	{release{2, 15, 0}, release{2, 15, 2}, deletes},
 }
 
 const (
-	deletes  = "any user in the bucket's account, even an observer, can delete the bucket: all members lose their leases, and all stored values are gone"
-	bypasses = "a user can get around its permissions, and so end the leases of others"
+	freezes = "a key that expires while it is overwritten can freeze the whole bucket: all members lose their leases until the server is restarted"
+	// These releases take a subject of JetStream's API as a reply subject, and so send themselves a request.
+	deletes = "any user in the bucket's account, even an observer, can delete the bucket: all members lose their leases, and all stored values are gone"
 )
 
-// Flaws returns the flaws of a server's version, the worst first. It returns none for a version that it cannot parse.
-func Flaws(version string) (found []Flaw) {
+// Flaws says why a server's version is not safe for locks. It returns nothing for a version that it cannot parse.
+func Flaws(version string) (found []string) {
 	var r release
 	if n, _ := fmt.Sscanf(version, "%d.%d.%d", &r[0], &r[1], &r[2]); n != len(r) {
 		return nil
 	}
 	for _, f := range flaws {
 		if slices.Compare(f.from[:], r[:]) <= 0 && slices.Compare(r[:], f.to[:]) <= 0 {
-			found = append(found, f)
+			found = append(found, f.means)
 		}
 	}
 	return found
 }
 
-// WarnOld logs what the flaws of a server mean. In a cluster it sees only the server that nc is connected to.
+// WarnOld logs the flaws of a server. In a cluster it sees only the server that nc is connected to.
 func WarnOld(nc *nats.Conn, log *slog.Logger) {
 	version := nc.ConnectedServerVersion()
 	if found := Flaws(version); len(found) > 0 {
-		say := log.Warn
-		if found[0].Critical {
-			say = log.Error
-		}
-		say("the server is old: "+found[0].Means, "server", version, "want", SafeServers)
+		log.Warn("the server is old, and not safe for locks: "+strings.Join(found, "; "), "server", version, "want", SafeServers)
 	}
 }
