@@ -1,37 +1,29 @@
-// Package consume handles the messages of one JetStream stream in order per key, by a group of
-// processes that share the keys among themselves:
-//
-//	c, err := consume.Join(ctx, node, consume.Config{
-//		Stream: "ORDERS", Group: "billing", KeyToken: 2, // orders.<customer>.new
-//	})
-//	if err != nil {
-//		return err
-//	}
-//	return c.Handle(ctx, func(ctx context.Context, m *consume.Message) error {
-//		return bill(ctx, m.Data)
-//	})
-//
-// Run it on as many hosts as you like. The stream needs no consumer, and no message is acknowledged: the
-// group stores its progress itself.
-//
 // # Guarantees
 //
-// Every message is handled at least once, by one member. There are two exceptions: messages that are
-// skipped after Config.Attempts, and messages that the stream deletes first. Messages with the same key are
-// handled one at a time and in order. A message is handled again only if the handler failed, or if a member
-// crashed or lost its lease. In the second case the messages since the last stored progress are repeated,
-// which is at most Config.SaveEvery old.
+// Every message is handled at least once, by one member, unless it is skipped or the stream deletes it first.
+// Messages with the same key are handled one at a time and in order. A message is handled again only if the
+// handler failed, or if a member crashed or lost its lease. In the second case the messages since the last stored
+// progress are repeated, which is at most Config.SaveEvery old.
 //
-// If members come and go as planned, a key moves when its running handler has returned, and its messages go
-// on within half a second. If a process is stopped in the middle of a handler, and continues after another
-// member has its keys, both may work on the key at the same time. A lease cannot prevent that, but
-// [Message].Token can protect what the handlers write.
+// A key whose handler fails, is slow or hangs waits alone. There are two limits. Handlers that hang keep their workers,
+// so choose Config.Workers higher than the number of keys that may begin to hang at once; keys that have failed get at
+// most a quarter of the workers. And if 200 keys of one partition are stuck, its other keys wait, too. A group has 64
+// partitions.
+//
+// If members come and go as planned, keys go on within half a second. A key with a running handler goes on when that has
+// returned. If a process is stopped in the middle of a handler, and continues after another member has its keys, both may
+// work on the key at the same time. A lease cannot prevent that, but [Message].Token can protect what the handlers write.
 //
 // # Failure handling
 //
-// If a handler fails, it gets the message again after 100 ms, then 200 ms and so on up to 10 s. Meanwhile
-// the messages behind it wait. Messages of other keys wait, too, if they are in the same partition. A group
-// has 1024 partitions. After a crash, the keys of the member wait until its lease has run out.
+// If a handler fails, it gets the message again after 100 ms, then 200 ms and so on up to 10 s. A member makes about
+// 1000 such attempts a second at most. From the sixth attempt on, it notices if somebody has deleted the message.
+// [ReadLag] shows the stuck keys, and [SkipMessage] and [RetryMessage] get past them.
+//
+// After a crash, the keys of the member wait until its lease has run out. The crash is an attempt of the messages that
+// were at handlers. Such a message has its last attempt alone: no other handler of the member begins for up to a second.
+// It is skipped only if the process crashes then, too. So a message ends at least two processes before it is skipped. If it
+// takes longer than a second to do so, it ends about three more than Config.Attempts.
 //
 // If the stream was deleted and made anew, the group reads the new one from its beginning. If that happened to
 // the stream of Config.Output, the outputs that were not stored yet are stored in the new one.
@@ -39,8 +31,37 @@
 // In a power cut, a server that does not sync each write can lose the last messages of the stream. The group handles
 // the messages that come in their place. If the server's clock has gone back meanwhile, it may skip some of them.
 //
+// # Release 0.2.0
+//
+// A fabric admits that release until somebody raises its level to 3 ([fabric.Raise]). Until then:
+//
+//   - A new group gets 1024 partitions, and keeps them. So it takes longer to start.
+//   - With Config.Output, or while the group has a member of 0.2.0, a key holds up the other keys of its partition.
+//   - A member of 0.2.0 that takes a partition with a stuck key handles the later messages of the other keys again.
+//   - A member that ends gives its keys away when its last handler has returned.
+//
 // # Concurrency
 //
-// Up to Config.Workers handlers run at the same time, each for another key. A slow handler delays only its
-// own partition.
+// Up to Config.Workers handlers run at the same time, each for another key. Their messages are in memory even if they
+// exceed Config.Buffer.
+//
+// # Positions
+//
+// In the code, a partition is a lane, and a key with messages that are not handled is a strand. These sequences of
+// the stream say how far things have come:
+//
+//	cursor.Seq    stored  all messages of the partition up to here are handled
+//	cursor.Upto   stored  so are those up to here, except the open keys'; no later one is
+//	newest.Last   stored  the newest message that the member has read; it shows whether the stream has lost its end
+//	start.Seq     stored  a partition without a cursor begins after it
+//	reader.pos    memory  the reader has passed all messages up to here
+//	lanes.top     memory  the highest reader.pos so far; it counts lost messages
+//	lane.read     memory  the lane knows of its messages up to here, or up to reader.pos if that is later
+//	lane.top      memory  the newest message that a worker has taken
+//	lane.saved    memory  Upto in the bucket
+//	lane.settled  memory  the newest message whose outputs are stored
+//	lane.doubt    memory  the end of the stream when the lane came from a member that had crashed
+//	strand.gap    memory  a range in which the key has messages whose sequences are not in memory
+//
+// Only lane.mark is a sequence of the output stream: that of the partition's record.
 package consume

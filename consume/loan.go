@@ -99,7 +99,7 @@ func (c *Consumer) borrowed(j job) (o outcome, ok bool) {
 	// The member stores the receipt before it leaves, so they are read in the other order.
 	over, overErr := inside.Host(c.node).Session.Conclude(ctx, string(j.loan.PID), j.loan.Inc)
 	e, err := c.bucket.Get(ctx, c.receiptKey(j.loan, j.seq))
-	if err != nil || e.Value == nil && (!over || overErr != nil) {
+	if err != nil || (e.Value == nil || e.Foreign) && (!over || overErr != nil) {
 		return outcome{rest: min(max(time.Since(j.s.since)/10, lookEvery), time.Second)}, true
 	}
 	var r receipt

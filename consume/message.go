@@ -15,7 +15,7 @@ type Message struct {
 	Subject  string
 	Key      string // messages with the same key are handled in order: see Config.KeyToken
 	Data     []byte
-	Header   nats.Header // nil if there is none
+	Header   nats.Header // nil if there is none; with msg_trace, a server before 2.15 turns traceparent into Xraceparent
 	Sequence uint64      // the message's number in the stream
 	Time     time.Time   // when the stream stored it
 

@@ -89,7 +89,7 @@ func (s source) create(ctx context.Context, cfg jetstream.ConsumerConfig) (*jets
 		case ok && e.ErrorCode == codeInactive && cfg.InactiveThreshold != 0:
 			cfg.InactiveThreshold = 0 // as long as the stream allows
 		case ok && e.ErrorCode == codeNoLimits && cfg.Replicas != 0:
-			cfg.Replicas = 0 // as many as the stream has
+			cfg.Replicas, cfg.Durable = 0, cfg.Name // a durable consumer has as many as the stream, and is forgotten all the same
 		default:
 			return nil, err
 		}

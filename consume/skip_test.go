@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -194,5 +196,27 @@ func TestNarrowLink(t *testing.T) {
 			t.Errorf("%+v after %d bytes, want 4 messages", a.Stats(), nc.Stats().InBytes)
 		}
 		a.stop()
+	})
+}
+
+// A member whose role does not let it coordinate gets nothing while it is alone in its group. It says so.
+func TestIdleMember(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		newBench(t, s).node("candidate")
+		n, err := fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: "a", Role: fabric.RoleMember, Conn: s.Connect()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer n.Leave(limit(t, time.Hour))
+		var log strings.Builder
+		ctx := limit(t, 5*time.Second)
+		c, err := Join(ctx, n, Config{Stream: "ORDERS", Group: "g", Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		if err == nil {
+			err = c.Handle(ctx, func(context.Context, *Message) error { return nil })
+		}
+		if !strings.Contains(log.String(), "--role candidate") {
+			t.Errorf("the error is %v, and the log has %q", err, log.String())
+		}
+		t.Log(err)
 	})
 }

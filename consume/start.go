@@ -36,6 +36,8 @@ type start struct {
 	// A partition without a cursor begins after Seq, in the stream that was created then.
 	Created time.Time `json:"created"`
 	Seq     uint64    `json:"seq,omitempty"`
+
+	fresh bool // this member has found the group without progress
 }
 
 func (c *Consumer) level() int { return c.bucket.Level() }
@@ -72,6 +74,7 @@ func (c *Consumer) propose(ctx context.Context, info *jetstream.StreamInfo) (sta
 		return s, err
 	}
 	units := 0
+	s.fresh = true
 	if v, err := roster.ParseView(e); err == nil && e.Value != nil {
 		units = v.Units
 	}
@@ -118,6 +121,9 @@ func update(ctx context.Context, b *kv.Bucket, key string, ttl time.Duration, f 
 		e, err := b.Get(ctx, key)
 		if err != nil {
 			return err
+		}
+		if e.Foreign {
+			e.Value = nil
 		}
 		value, err := f(e.Value)
 		if err != nil || slices.Equal(value, e.Value) && (ttl == 0 || value == nil) {

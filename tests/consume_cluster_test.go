@@ -11,15 +11,19 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/jwt/v2"
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/consume"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/level"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // makeStreams makes the streams ORDERS and BILLS on as many servers as there are.
-func makeStreams(t *testing.T, js jetstream.JetStream, replicas int) {
+func makeStreams(t testing.TB, js jetstream.JetStream, replicas int) {
 	t.Helper()
 	for name, subject := range map[string]string{"ORDERS": "orders.>", "BILLS": "bills.>"} {
 		if _, err := js.CreateStream(within(t, patience), jetstream.StreamConfig{
@@ -178,4 +182,31 @@ func TestConsumeOldServer(t *testing.T) {
 		stop()
 	}
 	checkBills(t, js, orders) // all within the stream's Duplicates
+}
+
+// The account may have streams with three copies only, and so consumers.
+func TestConsumeWithThreeCopiesOnly(t *testing.T) {
+	natstest.Slow(t)
+	t.Parallel()
+	url, user := natstest.Hosted(t, 3, jwt.JetStreamTieredLimits{"R3": {MemoryStorage: -1, DiskStorage: 256 << 20, Streams: -1, Consumer: -1}})
+	n := join(t, url, "a", func(c *fabric.Config) { c.Lease, c.NATS = clusterLease, []nats.Option{user} })
+	js, err := n.JetStream(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer js.Conn().Close()
+	if err := inside.Host(n).Session.Bucket().Raise(within(t, patience), level.Build); err != nil {
+		t.Fatal(err)
+	}
+	makeStreams(t, js, 3)
+	order(t, js, 0, 1)
+	c, err := consume.Join(within(t, patience), n, consume.Config{Stream: "ORDERS", Group: "g", Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, stop := context.WithTimeout(t.Context(), patience)
+	defer stop()
+	if err := c.Handle(ctx, func(context.Context, *consume.Message) error { stop(); return nil }); c.Stats().Handled != 1 {
+		t.Errorf("Handle = %v, and has handled nothing", err)
+	}
 }

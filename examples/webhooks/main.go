@@ -1,0 +1,88 @@
+// Command webhooks posts the events of each customer to that customer's endpoint, in order. If an endpoint is down, only
+// its own events wait. An event that is refused 20 times goes to the stream DEAD.
+//
+//	go run ./examples/webhooks &                  # as often as you like, on as many machines
+//	nats pub hooks.ada '{"paid":17}'              # is posted to http://localhost:8080/ada
+//	fabric-node consume -k shop HOOKS             # who is stuck, since when, and why
+//	fabric-node consume -k shop HOOKS --skip 1    # give an event up; --retry 1 brings it back
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"log/slog"
+	"net/http"
+	"net/url"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/consume"
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/fabric/login"
+)
+
+func main() {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if err := run(ctx, fabric.Config{Cluster: "shop", Login: login.Find}, "http://localhost:8080/"); ctx.Err() == nil {
+		log.Fatal(err)
+	}
+}
+
+// run posts events until ctx ends. The endpoint of a customer is base and the customer's name.
+func run(ctx context.Context, cfg fabric.Config, base string) error {
+	node, err := fabric.Join(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	defer node.Leave(context.WithoutCancel(ctx))
+	js, err := node.JetStream(ctx)
+	if err != nil {
+		return err
+	}
+	defer js.Conn().Close()
+	for name, subject := range map[string]string{"HOOKS": "hooks.*", "DEAD": "dead.>"} {
+		_, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: name, Subjects: []string{subject}, MaxAge: 7 * 24 * time.Hour})
+		if err != nil && !errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) {
+			return err
+		}
+	}
+	c, err := consume.Join(ctx, node, consume.Config{
+		Stream: "HOOKS", Group: "HOOKS", KeyToken: 2, // hooks.<customer>
+		Workers:  1000, // more than the endpoints that may hang at a time
+		Attempts: 20, DeadLetter: "DEAD", JetStream: js, Logger: slog.Default(),
+	})
+	if err != nil {
+		return err
+	}
+	return c.Handle(ctx, func(ctx context.Context, m *consume.Message) error {
+		return post(ctx, base+url.PathEscape(m.Key), m)
+	})
+}
+
+// post posts one event. Its error is what people see when the customer is stuck.
+func post(ctx context.Context, endpoint string, m *consume.Message) error {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, endpoint, bytes.NewReader(m.Data))
+	if err != nil {
+		return err
+	}
+	req.Header.Set("Idempotency-Key", fmt.Sprint(m.Sequence)) // after a crash, an event can come again
+	answer, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return err
+	}
+	defer answer.Body.Close()
+	if answer.StatusCode >= 300 {
+		return errors.New(answer.Status)
+	}
+	return nil
+}

@@ -1,0 +1,84 @@
+package main
+
+import (
+	"context"
+	"io"
+	"log"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/natsfabric/natsfabric/consume"
+	"github.com/natsfabric/natsfabric/embedded"
+	"github.com/natsfabric/natsfabric/fabric"
+)
+
+// The endpoint of ada refuses one event. The events of bob arrive meanwhile. When somebody skips that event, it becomes a dead
+// letter, and ada gets the next one.
+func TestWebhooks(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	log.SetOutput(io.Discard)
+	defer log.SetOutput(os.Stderr)
+	srv, err := embedded.Start(ctx, embedded.Config{})
+	must(err)
+	defer srv.Shutdown(context.Background())
+	posted := make(chan string, 10) // more than there are events
+	endpoints := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if event, _ := io.ReadAll(r.Body); string(event) == "bad" {
+			w.WriteHeader(http.StatusServiceUnavailable)
+		} else {
+			posted <- r.URL.Path + " " + string(event)
+		}
+	}))
+	defer endpoints.Close()
+	expect := func(want string) {
+		t.Helper()
+		select {
+		case got := <-posted:
+			if got != want {
+				t.Fatalf("%q was posted, want %q", got, want)
+			}
+		case <-ctx.Done():
+			t.Fatalf("%q was not posted", want)
+		}
+	}
+	ended := make(chan error, 1)
+	go func() { ended <- run(ctx, fabric.Config{Cluster: "test", URL: srv.ClientURL()}, endpoints.URL+"/") }()
+	defer func() { cancel(); <-ended }()
+
+	node, err := fabric.Join(ctx, fabric.Config{Cluster: "test", PID: "person", URL: srv.ClientURL()})
+	must(err)
+	defer node.Leave(ctx)
+	js, err := node.JetStream(ctx)
+	must(err)
+	defer js.Conn().Close()
+	for _, e := range [][2]string{{"ada", "bad"}, {"ada", "next"}, {"bob", "fine"}} {
+		for _, err = js.Publish(ctx, "hooks."+e[0], []byte(e[1])); err != nil && ctx.Err() == nil; { // until the stream is there
+			_, err = js.Publish(ctx, "hooks."+e[0], []byte(e[1]))
+		}
+	}
+	expect("/bob fine")
+	group := consume.Config{Group: "HOOKS", JetStream: js}
+	var lag consume.Lag
+	for ; len(lag.Stuck) == 0 && ctx.Err() == nil; time.Sleep(300 * time.Millisecond) {
+		lag, _ = consume.ReadLag(ctx, node, group)
+	}
+	if len(lag.Stuck) != 1 || lag.Stuck[0].Key != "ada" || lag.Stuck[0].Failure != "503 Service Unavailable" {
+		t.Fatalf("stuck are %+v, want ada", lag.Stuck)
+	}
+	must(consume.SkipMessage(ctx, node, group, lag.Stuck[0].Sequence))
+	expect("/ada next")
+	dead, err := js.Stream(ctx, "DEAD")
+	must(err)
+	_, err = dead.GetLastMsgForSubject(ctx, "dead.hooks.ada")
+	must(err)
+}
