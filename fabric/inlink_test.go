@@ -51,7 +51,7 @@ func TestReliableLives(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !l.Room(intake.MaxWindow / 2) {
+	if !l.Room(wire.MaxWindow / 2) {
 		t.Error("the window is small")
 	}
 	if err := raw.Flush(); err != nil {

@@ -33,7 +33,7 @@ const (
 	// A request, or a message of mode Fast or Acked, is sent over the same link, in parts, if it
 	// is larger than 256 KiB or than three quarters of the server's max_payload. It keeps its
 	// place in the order of the Reliable messages, but without a connection it fails with
-	// [ErrDisconnected]. Answers of that size are sent in parts over a link of their own.
+	// [ErrDisconnected]. On a fast link, parts grow up to max_payload while nothing else waits. Answers of that size are sent in parts over a link of their own.
 	//
 	// Some messages are never sent in parts: those of mode Durable, those to topics and to
 	// services, requests of Gather, and answers to [External]. If one of them does not fit the

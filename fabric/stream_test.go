@@ -113,7 +113,7 @@ func TestStreamSlow(t *testing.T) {
 		last = out.Acknowledged()
 	}
 	cancel()
-	if n := <-wrote; n > 1<<20+intake.MaxWindow {
+	if n := <-wrote; n > 1<<20+wire.MaxWindow {
 		t.Errorf("%d bytes were written to one who read 1 MiB", n)
 	}
 	if in.Size != -1 {

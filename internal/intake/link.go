@@ -25,6 +25,7 @@ type Link struct {
 	whole   bool             // the reader has closed the stream and had read all bytes that were announced
 	life    uint64           // the sender's incarnation, 0 until the sender was in the view
 	partial *partial         // the message that comes in parts
+	wider   int64            // the bytes by which the window was widened
 	due     bool             // the sender is to be told the state
 	used    time.Time        // when something last came
 

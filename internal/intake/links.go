@@ -2,6 +2,7 @@ package intake
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/wake"
@@ -16,6 +17,8 @@ type Config struct {
 	// HoldBack makes a message count for its link until the program has taken it. So a slow program
 	// slows its senders down, and no message is refused.
 	HoldBack bool
+	// MaxPayload is the size of the largest publish that the node's server takes.
+	MaxPayload int64
 }
 
 // Links are the links to one node.
@@ -23,9 +26,10 @@ type Links struct {
 	// Tells has the links whose senders are to be told something: see Link.Word.
 	Tells *wake.Queue[*Link]
 
-	cfg    Config
-	memory memory
-	pool   *pool
+	cfg     Config
+	memory  memory
+	pool    *pool
+	widened atomic.Int64 // the bytes by which all windows were widened: see Link.widen
 
 	mu      sync.Mutex       // guards the fields below
 	links   map[string]*Link // by name
@@ -42,8 +46,6 @@ const (
 	// which are counted separately. A process uses one link for messages; former processes of the PID may
 	// have left others.
 	MaxLinks = 64
-	// MaxWindow bounds the bytes under way on one link.
-	MaxWindow = 4 << 20
 	// MaxStreams bounds the streams that wait to be accepted.
 	MaxStreams = 64
 )
@@ -165,7 +167,7 @@ func (s *Links) grant(begins *Link) window.Grant {
 	}
 	return window.Grant{
 		Seq:   min(max(uint64(s.cfg.Messages/n), wire.FirstGrant.Seq), mostGranted),
-		Bytes: min(max(uint64(s.cfg.Bytes)/uint64(n), wire.FirstGrant.Bytes), MaxWindow),
+		Bytes: min(max(uint64(s.cfg.Bytes)/uint64(n), wire.FirstGrant.Bytes), wire.MaxWindow),
 	}
 }
 
@@ -176,6 +178,7 @@ func (s *Links) retire(l *Link, err error) {
 	delete(s.links, l.Name)
 	s.past.add(l)
 	l.dropPartial()
+	s.widened.Add(-l.wider)
 	if l.stream == nil || !l.stream.fail(err) {
 		l.win = nil
 	}

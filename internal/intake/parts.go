@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"sync"
+	"time"
 
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
@@ -13,11 +14,12 @@ import (
 type partial struct {
 	item  wire.Item // the first part; once there is memory for the whole message, Data has all that came
 	total int64
-	parts [][]byte // the parts that came before there was memory
-	size  int64    // of the parts that came
-	crc   uint32   // of the parts that came
-	skip  bool     // the message was refused: its parts are dropped
-	ready int      // how much of the memory the system has provided
+	began time.Time // when the first part came
+	parts [][]byte  // the parts that came before there was memory
+	size  int64     // of the parts that came
+	crc   uint32    // of the parts that came
+	skip  bool      // the message was refused: its parts are dropped
+	ready int       // how much of the memory the system has provided
 }
 
 var (
@@ -66,13 +68,39 @@ func (l *Link) part(a *Arrival) (*partial, error) {
 		return nil, fmt.Errorf("%d of the %d bytes announced", p.size, p.total)
 	}
 	l.partial = nil // its memory is given back when the program takes it
+	l.widen(p.total, l.used.Sub(p.began))
 	return p, nil
+}
+
+const (
+	// fastRate is the rate, in bytes a second, from which on a window is widened. A sender that does not measure the
+	// rate fills all of the window, and the renewals of the lease wait behind that.
+	fastRate = 20e6
+	// headroom is the part of a publish that is left for all but the data.
+	headroom = 16 << 10
+)
+
+// widen lets the sender publish further messages of this size whole, or in parts as large as the server takes, if the
+// message has come fast. That costs all three processes much less. All windows together are widened by half of the
+// inbox at most. The caller holds l.mu.
+func (l *Link) widen(size int64, took time.Duration) {
+	s := l.links
+	more := 2*min(size+size/4, s.cfg.MaxPayload-headroom, s.cfg.Bytes/4) - l.wider
+	if more <= 0 || float64(size) < fastRate*took.Seconds() || l.win.Limit().Bytes < wire.MaxWindow {
+		return
+	}
+	if s.widened.Add(more) > s.cfg.Bytes/2 {
+		s.widened.Add(-more)
+		return
+	}
+	l.wider += more
+	l.win.Widen(uint64(more))
 }
 
 // beginPartial takes in the first part of a message. The caller holds l.mu.
 func (l *Link) beginPartial(a *Arrival) error {
 	l.dropPartial() // the sender gave up the message before
-	p := &partial{item: a.Item, total: int64(min(a.Item.Total, 1<<62))}
+	p := &partial{item: a.Item, began: l.used, total: int64(min(a.Item.Total, 1<<62))}
 	p.item.Data = nil
 	if p.total > l.links.memory.limit {
 		p.skip, a.Result = true, TooLarge

@@ -39,6 +39,7 @@ func (l *Link) heardState(st window.State, now time.Time) {
 		n++
 	}
 	l.flight.Heard(bytes, now)
+	l.window = max(l.window, st.Grant.Bytes-min(st.Grant.Bytes, l.flight.Acked()))
 	l.b.acked.Add(int64(bytes))
 	if l.kept = l.kept[n:]; len(l.kept) == 0 {
 		l.kept = nil

@@ -38,6 +38,7 @@ type Link struct {
 	life    uint64     // the receiver's incarnation; 0 until the receiver was in the view
 	win     *window.Sender
 	flight  window.Flight
+	window  uint64        // the most bytes that the receiver has granted beyond those that it has acknowledged
 	kept    []*parcel     // not acknowledged, in order
 	larges  []underway    // messages in parts that are not acknowledged, in order
 	space   chan struct{} // closed, and made anew, when something was acknowledged or granted
@@ -70,8 +71,8 @@ func (l *Link) send(ctx context.Context, it *wire.Item, loan *loan, patience tim
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for l.err == nil && !l.room(size) {
-		if err := l.await(ctx, patience); err != nil {
-			return fmt.Errorf("the window of %s is full: %w", l.d.PID, err)
+		if err := l.awaitRoom(ctx, patience); err != nil {
+			return err
 		}
 	}
 	switch {
@@ -177,6 +178,15 @@ func (l *Link) await(ctx context.Context, patience time.Duration) error {
 	}
 	l.mu.Lock()
 	l.waiting--
+	return err
+}
+
+// awaitRoom is await for a caller that finds the window full.
+func (l *Link) awaitRoom(ctx context.Context, patience time.Duration) error {
+	err := l.await(ctx, patience)
+	if err != nil && err != fault.ErrClosed {
+		err = fmt.Errorf("the window of %s is full: %w", l.d.PID, err)
+	}
 	return err
 }
 

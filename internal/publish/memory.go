@@ -8,7 +8,7 @@ import (
 )
 
 // These pools keep empty frames of links, because fresh memory for each frame costs more than copying the
-// data. A frame of largeFrames has room for a part of wire.MaxPart bytes and a head.
+// data. A frame of largeFrames has room for a part of wire.MaxPart bytes and a head, or more.
 var (
 	smallFrames = sync.Pool{New: func() any { return newRoom(maxFrame) }}
 	largeFrames = sync.Pool{New: func() any { return newRoom(wire.MaxPart + 512) }}
@@ -30,7 +30,7 @@ func (p *parcel) release() {
 	switch {
 	case cap(b) == maxFrame:
 		smallFrames.Put(&b)
-	case cap(b) >= wire.MaxPart && cap(b) <= 2*wire.MaxPart:
+	case cap(b) >= wire.MaxPart:
 		largeFrames.Put(&b)
 	}
 }
@@ -39,12 +39,11 @@ func (p *parcel) release() {
 // published from this memory, without a frame. Copying them all would make sending take a thirtieth longer,
 // and need more memory.
 type loan struct {
-	part    int        // the size of each
 	parcels []*parcel  // guarded by Link.mu
 	mu      sync.Mutex // held while the data of the parcels is read, or replaced
 }
 
-// lend makes p read an item from the sender's memory, if the item is a part of the usual size and not the
+// lend makes p read an item from the sender's memory, if the item is a large part and not the
 // last. Otherwise it returns false. x may be nil.
 func (x *loan) lend(p *parcel, it *wire.Item) bool {
 	if x == nil || it.Kind != wire.KindPart || !it.More || len(it.Data) <= wire.MaxPart/2 {

@@ -28,7 +28,7 @@ func (l *Link) Send(ctx context.Context, o *Outgoing) error {
 	return l.send(ctx, &it, nil, 0)
 }
 
-// sendParts sends an item in parts. It returns when the last part is under way. If the item is a request and
+// sendParts sends a large item: in parts, or whole if one part takes it. It returns when the last part is under way. If the item is a request and
 // ctx has no deadline, it gives up after Config.Limit without progress.
 func (l *Link) sendParts(ctx context.Context, it *wire.Item) error {
 	var patience time.Duration
@@ -39,26 +39,56 @@ func (l *Link) sendParts(ctx context.Context, it *wire.Item) error {
 		return err
 	}
 	defer func() { <-l.large }()
-	size, rest := l.b.Part(), it.Data
-	loan := loan{part: size}
+	var loan loan
 	defer loan.end(l)
-	part := *it
-	part.Total, part.More = uint64(len(rest)), true
+	part, rest := *it, it.Data
+	part.Total = uint64(len(rest))
 	for first := true; ; first = false {
-		part.Data = rest[:min(max(size-int(wire.HeaderLen(part.Header)), 0), len(rest))]
-		rest = rest[len(part.Data):]
-		part.More, part.HasCRC = len(rest) > 0, true
-		part.CRC = crc32.Update(part.CRC, wire.Castagnoli, part.Data)
-		if err := l.send(ctx, &part, &loan, patience); err != nil {
-			if !first {
-				return l.giveUp(err)
-			}
+		head := int(wire.HeaderLen(part.Header))
+		size, err := l.partSize(ctx, it.Kind, head+len(rest), patience)
+		if err == nil && first && size >= head+len(rest) {
+			return l.send(ctx, it, nil, patience)
+		}
+		if err == nil {
+			part.Data = rest[:min(max(size-head, 0), len(rest))]
+			rest = rest[len(part.Data):]
+			part.More, part.HasCRC = len(rest) > 0, true
+			part.CRC = crc32.Update(part.CRC, wire.Castagnoli, part.Data)
+			err = l.send(ctx, &part, &loan, patience)
+		}
+		switch {
+		case err != nil && !first:
+			return l.giveUp(err)
+		case err != nil || !part.More:
 			return err
 		}
-		if !part.More {
-			return nil
-		}
 		part = wire.Item{Kind: wire.KindPart, CRC: part.CRC}
+	}
+}
+
+// partSize returns the size of the next part of a message of a kind, of which left bytes remain. The part is larger than
+// usual if the receiver has widened the window for that, if the path is fast, and if nothing else waits: no other
+// message for the window, and no other call for an answer. partSize then waits until the window has room.
+func (l *Link) partSize(ctx context.Context, kind wire.Kind, left int, patience time.Duration) (int, error) {
+	usual, most := l.b.Part(), uint64(max(l.b.MaxPayload()-minPart, 0))
+	own := 0
+	if kind.Awaits() {
+		own = 1
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for {
+		wider := l.window - min(l.window, wire.MaxWindow)
+		size := min(uint64(left), most, wider/2, l.flight.Limit()/2)
+		if size <= uint64(usual) || l.err != nil || l.waiting > 0 || l.b.cfg.Calls.Len() > own {
+			return usual, nil
+		}
+		if l.room(size) {
+			return int(size), nil
+		}
+		if err := l.awaitRoom(ctx, patience); err != nil {
+			return 0, err
+		}
 	}
 }
 

@@ -109,7 +109,7 @@ type parcel struct {
 	// These fields are for parcels of a link:
 	link  *Link
 	last  uint64       // number of the last message; guarded by the link
-	size  uint64       // of its messages, as the window counts them; guarded by the link
+	size  uint64       // of its messages, as the window counts them
 	users atomic.Int32 // who may still read buf: the link, and each place in the queue
 	loan  *loan        // the loan from which data is read, or was read before it was copied; nil if there was none
 }
@@ -168,7 +168,7 @@ func (p *parcel) shut() {
 // weight returns how many bytes p counts for while it waits.
 func (p *parcel) weight() int {
 	if p.loan != nil {
-		return p.loan.part
+		return int(p.size)
 	}
 	return len(p.buf) + wire.TextLen(p.o.Header)
 }

@@ -72,9 +72,6 @@ func (s *Sender) Take(size uint64) (seq uint64) {
 // Next returns the number of the next message.
 func (s *Sender) Next() uint64 { return s.next }
 
-// Sent returns the sum of the sizes of all messages that were sent.
-func (s *Sender) Sent() uint64 { return s.sent }
-
 // Acked returns the number up to which all messages are accepted.
 func (s *Sender) Acked() uint64 { return s.acked }
 
@@ -183,6 +180,12 @@ func (r *Receiver) Resume() {
 
 // Probed notes that a probe came. The next State answers it.
 func (r *Receiver) Probed(number uint64) { r.probe = max(r.probe, number) }
+
+// Limit returns how much may be under way or not yet consumed.
+func (r *Receiver) Limit() Grant { return r.limit }
+
+// Widen raises the limit by so many bytes.
+func (r *Receiver) Widen(bytes uint64) { r.limit.Bytes += bytes }
 
 // tellBytes is the size of a part of a large message. The sender is told of so much room at once, even if
 // that is less than a quarter of the window. Otherwise it would stand still for too long.

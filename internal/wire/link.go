@@ -9,9 +9,12 @@ import (
 // Both ends of a link rely on these numbers, and the two ends may run different releases. So a change of
 // one of these numbers is a change of the wire.
 const (
-	// MaxPart is the size above which a message is sent in parts, and the size of a part. If the
+	// MaxPart is the size above which a message is sent in parts, and the usual size of a part. If the
 	// server takes less in one publish, parts are smaller.
 	MaxPart = 256 << 10
+	// MaxWindow is the most bytes that a receiver grants to a new link. It may widen the window later, by the room for
+	// two larger parts. That tells the sender that the receiver's server takes parts of this size.
+	MaxWindow = 4 << 20
 	// LinkIdle is how long a receiver keeps a link on which nothing arrives.
 	LinkIdle = 10 * time.Minute
 	// LinkStall is how long a receiver waits for the next part of a message or of a stream. Then it drops

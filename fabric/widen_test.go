@@ -1,0 +1,75 @@
+package fabric
+
+import (
+	"bytes"
+	"math/rand/v2"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/wire"
+)
+
+// TestPartsGrow: after the first large message, parts are as large as the server takes, and a message that fits is
+// published whole. They stay small on a narrow link, for a receiver with little memory, and while a request waits.
+func TestPartsGrow(t *testing.T) {
+	for _, c := range []struct {
+		name       string
+		size, rate int
+		inbox      int64
+		asks       bool
+		publishes  int
+	}{
+		{name: "whole", size: 900e3, publishes: 1},
+		{name: "large parts", size: 3e6, publishes: 3},
+		{name: "narrow", size: 900e3, rate: 2e6, publishes: 4},
+		{name: "small inbox", size: 900e3, inbox: 2 << 20, publishes: 4},
+		{name: "a request waits", size: 900e3, asks: true, publishes: 4},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+				link := s.Link()
+				link.Rate(c.rate)
+				nc, err := nats.Connect("", nats.InProcessServer(link))
+				if err != nil {
+					t.Fatal(err)
+				}
+				t.Cleanup(nc.Close)
+				a := startNode(t, s.Connect(), "a", nil, nil)
+				b := startNode(t, nc, "b", nil, func(cfg *courierConfig) { cfg.inbox.Bytes = c.inbox })
+				ctx, data := deadline(t), make([]byte, c.size)
+				if c.asks {
+					go func() { _, _ = a.Request(ctx, "b", nil) }()
+					receive(t, b)
+				}
+				seen, err := s.Connect().SubscribeSync("fab.c1.test.u.b.a")
+				if err != nil {
+					t.Fatal(err)
+				}
+				synctest.Wait()
+				publishes, rnd := 0, rand.NewChaCha8([32]byte{})
+				for range 3 {
+					rnd.Read(data)
+					if err := reliable(ctx, a, "b", data); err != nil {
+						t.Fatal(err)
+					}
+					if !bytes.Equal(receive(t, b).Data, data) {
+						t.Fatal("something else has arrived")
+					}
+					publishes = 0
+					for m, err := seen.NextMsg(time.Second); err == nil; m, err = seen.NextMsg(time.Millisecond) {
+						if len(m.Data) > wire.MaxPart/4 {
+							publishes++
+						}
+					}
+				}
+				if publishes != c.publishes {
+					t.Errorf("the third message took %d publishes, want %d", publishes, c.publishes)
+				}
+			})
+		})
+	}
+}
