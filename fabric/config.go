@@ -50,9 +50,6 @@ type Config struct {
 	// PID is this process's name in the fabric. One process at a time can hold it. It has at most 64 letters,
 	// digits, '_', '-' and '.'. If all PIDs are decimal integers, they sort as numbers. Default: a nuid, new in
 	// each Join.
-	//
-	// A PID with a dot needs a fabric of level 2 ([Raise]). A new fabric has that level if its first process has
-	// such a PID. If the fabric's level is lower, Join returns a [*NameError].
 	PID PID
 
 	// URL is the NATS server, or several separated by commas. Default [DefaultURL]. URL cannot be combined with

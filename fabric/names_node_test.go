@@ -7,7 +7,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// A new fabric whose first process has a dot in its PID begins at level 2, and others join it.
+// The first process of a fabric may have a dot in its PID.
 func TestDotsFirst(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		first := join(t, s, "web-1.example.com")

@@ -115,7 +115,7 @@ func TestSlowLinks(t *testing.T) {
 	for name, shape := range shapes {
 		for _, slow := range []string{"a", "b"} {
 			t.Run(name+" at "+slow, func(t *testing.T) {
-				if slow == "a" || name == "300 ms" {
+				if slow == "b" || name == "300 ms" {
 					natstest.Slow(t)
 				}
 				natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
@@ -193,9 +193,15 @@ func tryAll(t *testing.T, a, b *fabric.Node) {
 		}
 		return err
 	})
-	if m, err := a.Request(ctx, "b", []byte("much")); err != nil || !bytes.Equal(m.Data, large) {
-		t.Errorf("request with a large answer: %v", err)
+	var wg sync.WaitGroup
+	for range 2 { // the second answer waits for the first
+		wg.Go(func() {
+			if m, err := a.Request(ctx, "b", []byte("much")); err != nil || !bytes.Equal(m.Data, large) {
+				t.Errorf("request with a large answer: %v", err)
+			}
+		})
 	}
+	wg.Wait()
 	for m, err := range a.Gather(ctx, fabric.Query{}, []byte("much")) {
 		if err != nil || !bytes.Equal(m.Data, large) {
 			t.Errorf("Gather with a large answer: %v", err)

@@ -175,10 +175,11 @@ func TestLargeGivenUpWithoutRoom(t *testing.T) {
 // TestLargeRequestIsBounded: a large request, or a message to be acknowledged, whose context has no
 // deadline does not wait for ever for a receiver that has no memory for it.
 func TestLargeRequestIsBounded(t *testing.T) {
+	const size = 8 << 20 // more than a widened window
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := join(t, s, "a"), join(t, s, "b", func(c *fabric.Config) { c.Inbox.Bytes = 2 * stallSize })
+		a, b := join(t, s, "a"), join(t, s, "b", func(c *fabric.Config) { c.Inbox.Bytes = 2 * size })
 		await(t, a, "a", "b")
-		if err := a.SendMsg(t.Context(), &fabric.Message{To: "b", Mode: fabric.Reliable, Data: make([]byte, stallSize+1)}); err != nil {
+		if err := a.SendMsg(t.Context(), &fabric.Message{To: "b", Mode: fabric.Reliable, Data: make([]byte, size+1)}); err != nil {
 			t.Fatal(err)
 		}
 		if err := a.Flush(t.Context()); err != nil {
@@ -187,16 +188,16 @@ func TestLargeRequestIsBounded(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(time.Minute, cancel)
 		for name, ask := range map[string]func() error{
-			"Request": func() error { _, err := a.Request(ctx, b.PID(), make([]byte, stallSize)); return err },
+			"Request": func() error { _, err := a.Request(ctx, b.PID(), make([]byte, size)); return err },
 			"Acked": func() error {
-				return a.SendMsg(ctx, &fabric.Message{To: b.PID(), Mode: fabric.Acked, Data: make([]byte, stallSize)})
+				return a.SendMsg(ctx, &fabric.Message{To: b.PID(), Mode: fabric.Acked, Data: make([]byte, size)})
 			},
 		} {
 			if err := ask(); !errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("%s: %v, want DeadlineExceeded", name, err)
 			}
 		}
-		if m, err := b.Receive(t.Context()); err != nil || len(m.Data) != stallSize+1 {
+		if m, err := b.Receive(t.Context()); err != nil || len(m.Data) != size+1 {
 			t.Errorf("the first message: %v", err)
 		}
 		if _, err := b.Receive(within(t, time.Minute)); err == nil {

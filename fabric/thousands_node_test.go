@@ -11,7 +11,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// TestThousandsOfMembers: a fabric of level 2 has room for more members than a record in JSON. One who comes
+// TestThousandsOfMembers: a fabric has room for more members than a record in JSON. One who comes
 // then, and a coordinator that leaves, are seen as soon as in a small fabric.
 func TestThousandsOfMembers(t *testing.T) {
 	natstest.Slow(t)
@@ -20,7 +20,7 @@ func TestThousandsOfMembers(t *testing.T) {
 			t.Skip("SKIPPED: it takes a minute with the race detector, and MixedMany covers the same code")
 		}
 		const crowd = 6000
-		a, b := join(t, s, "a.host"), join(t, s, "b") // a name with a dot begins a fabric of level 2
+		a, b := join(t, s, "a.host"), join(t, s, "b")
 		nc := s.Connect()
 		for i := range crowd {
 			stuff(t, nc, fmt.Sprintf("shop-7d9f8b6c5-%05x", i*7919%(1<<20)), "")
