@@ -164,7 +164,7 @@ func (l *nemesisLog) check(windows []window) error {
 	defer l.mu.Unlock()
 	buckets := 1
 	for _, w := range windows {
-		if w.kind == "bucket-deleted" {
+		if w.kind == "bucket-deleted" || w.kind == "power-cut" && *unsynced {
 			buckets++
 		}
 	}

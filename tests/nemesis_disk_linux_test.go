@@ -106,6 +106,7 @@ func (nm *nemesis) cutPower() func() {
 			nm.c.Start(i)
 		}
 		nm.c.WaitReady()
+		nm.awaitHolders() // so that there is something to lose at the next cut
 	}
 }
 
