@@ -148,7 +148,7 @@ func tryAll(t *testing.T, a, b *fabric.Node) {
 		got <- m.Data
 		return nil, nil
 	}
-	go func() { _ = b.Handle(ctx, 1, handle) }()
+	go func() { _ = b.Handle(ctx, 2, handle) }()
 	go func() { _ = b.Serve(ctx, "store", 1, handle) }()
 	go swallow(t, b)
 	arrives := func(how string, n int, data []byte, send func() error) {
