@@ -39,8 +39,8 @@ type Config struct {
 	// campaigns. The leader stops its work first. Try does not ask.
 	Preempt bool
 
-	// Command names what does the job of [Election.Once] and [Election.Each]: a program, or a function. It is shown with
-	// each run. Two jobs that have the same election by mistake are told apart by it: see [ErrNameTaken]. Default: the
+	// Command names what does the job of [Election.Once] and [Election.Each]: a program, or a function. It has up to
+	// 256 bytes, and every observer sees it with each run. Two jobs that have the same election by mistake are told apart by it: see [ErrNameTaken]. Default: the
 	// name of the function, which tells no jobs apart.
 	Command string
 
@@ -80,6 +80,9 @@ func (c Config) complete(lease time.Duration) (Config, error) {
 	}
 	if c.Failover > Proof {
 		return c, &ConfigError{"Failover", fmt.Sprintf("%d is neither Lease nor Proof", c.Failover)}
+	}
+	if len(c.Command) > maxText {
+		return c, &ConfigError{"Command", fmt.Sprintf("it has %d bytes, and may have %d", len(c.Command), maxText)}
 	}
 	if c.MaxLate < 0 {
 		return c, &ConfigError{"MaxLate", fmt.Sprintf("%v is negative", c.MaxLate)}

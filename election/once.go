@@ -97,9 +97,9 @@ func (e *Election) limitWait(ctx context.Context, period time.Duration, since ti
 			switch {
 			case ctx.Err() != nil:
 			case err != nil:
-				end(fmt.Errorf("election %s: %w after %v: %w", e.cfg.Name, ErrPeriodOver, period, err))
+				end(fmt.Errorf("%w after %v: %w", ErrPeriodOver, period, err))
 			case pid != "":
-				end(fmt.Errorf("election %s: %w after %v: %s is still doing the job", e.cfg.Name, ErrPeriodOver, period, pid))
+				end(fmt.Errorf("%w after %v: %s is still doing the job", ErrPeriodOver, period, pid))
 			}
 		}
 	}()
@@ -140,6 +140,7 @@ func (d *diary) periodic(now, called time.Time, period time.Duration) (run Run, 
 	switch last := d.last(); {
 	case last == nil || called.Sub(last.dueAt()) >= period || period <= 0:
 		run = Run{Began: now, Due: called, Attempt: 1}
+		d.notePause(called)
 	case !last.Ended.IsZero():
 		return *last, false, nil
 	case last.spent():

@@ -63,8 +63,8 @@ const (
 	concludeMost = time.Hour
 	// interruptFor is how long it may take to store that a job was interrupted. Meanwhile nobody else leads.
 	interruptFor = 2 * time.Second
-	// maxFailure bounds the text of an error in a run, in bytes.
-	maxFailure = 256
+	// maxText bounds the text of an error or a command in a run, in bytes.
+	maxText = 256
 	// maxAhead is how far the clocks of servers may differ. If a run seems to have begun further in the future,
 	// the server's clock was wrong then, or is wrong now.
 	maxAhead = 24 * time.Hour
@@ -245,7 +245,7 @@ func (t *Term) End(ctx context.Context, run Run, result error) (Run, error) {
 	return t.update(ctx, run, func(d *diary, run *Run, now time.Time) {
 		if result != nil {
 			text := cmp.Or(result.Error(), "an error without a text")
-			run.Failure = strings.ToValidUTF8(text[:min(len(text), maxFailure)], "?")
+			run.Failure = strings.ToValidUTF8(text[:min(len(text), maxText)], "?")
 		} else {
 			d.Success = now
 			t.tellSkipped()

@@ -40,3 +40,21 @@ func TestNextRun(t *testing.T) {
 		}
 	}
 }
+
+// A crontab calls each hour on working days. Once a weekend has passed, the record always knows of that pause. It forgets a
+// longer one, for which no host was there.
+func TestPause(t *testing.T) {
+	var d diary
+	monday := time.Date(2027, 3, 1, 0, 0, 0, 0, time.UTC)
+	for hour := range 6 * 7 * 24 {
+		now, day := monday.Add(time.Duration(hour)*time.Hour), hour/24
+		if day%7 > 4 || day == 14 {
+			continue
+		}
+		run, _, _ := d.periodic(now, now, time.Minute)
+		d.Runs = []Run{run}
+		if day >= 7 && d.Pause < 49*time.Hour || day > 34 && d.Pause > 49*time.Hour {
+			t.Fatalf("on day %d the pause is %v", day, d.Pause)
+		}
+	}
+}

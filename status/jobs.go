@@ -174,9 +174,9 @@ func guessNext(stored *election.Job, now time.Time) (next time.Time, overdue boo
 	}
 	slices.Sort(gaps)
 	last := calls[len(calls)-1]
-	usual, longest := gaps[(len(gaps)-1)/2], gaps[len(gaps)-1]
+	usual, longest := gaps[(len(gaps)-1)/2], max(gaps[len(gaps)-1], stored.Pause)
 	// The margin has room for the night in which clocks are put back.
-	overdue = now.Sub(last) > longest+max(jobPatience, usual/16)
+	overdue = now.Sub(last) > longest+max(jobPatience, longest/16)
 	if next = last.Add(usual).Round(time.Second); next.Before(now) && !overdue {
 		next = last.Add(longest).Round(time.Second)
 	}

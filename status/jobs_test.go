@@ -1,12 +1,15 @@
 package status
 
 import (
+	"reflect"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/seat"
 )
 
 // TestJobs: what the leaders of an election have stored about a job becomes one value, and a problem if a person must look.
@@ -62,6 +65,7 @@ func TestJobs(t *testing.T) {
 			"another job also has the name x, so one of them is skipped",
 		},
 		{"a crontab without hosts", election.Job{Period: 12 * time.Hour, Runs: ended}, "", at(3, 16), Succeeded, "x is overdue: it last began 1d ago"},
+		{"a crontab that pauses on weekends", election.Job{Period: 12 * time.Hour, Pause: 72 * time.Hour, Runs: ended}, "", at(4, 16), Succeeded, ""},
 		{"a crontab", election.Job{Period: 12 * time.Hour, Runs: ended}, "", at(3, 4), Succeeded, ""},
 	} {
 		f := &Fabric{Cluster: "c", Env: fabric.DefaultEnv, Time: tt.now, Jobs: []Job{jobOf("x", &tt.stored, tt.leader, tt.now)}}
@@ -76,5 +80,54 @@ func TestJobs(t *testing.T) {
 		if got := strings.Join(texts, "; "); f.Jobs[0].Result != tt.result || got != tt.problem {
 			t.Errorf("%s: %s, %q; want %s, %q", tt.about, f.Jobs[0].Result, got, tt.result, tt.problem)
 		}
+	}
+}
+
+// The history has one sentence for each run, and none for a process that only looked.
+func TestJobEvents(t *testing.T) {
+	claim := func(state string, term uint64, r *lease.JobReport) lease.ClaimRecord {
+		return lease.ClaimRecord{State: state, Term: term, Job: r}
+	}
+	held := claim("held", 1, &lease.JobReport{By: "host-a"})
+	ended := func(result Result, failure string, took time.Duration) lease.ClaimRecord {
+		return claim("released", 1, &lease.JobReport{By: "host-a", Result: string(result), Failure: failure, TookMS: took.Milliseconds()})
+	}
+	for _, tt := range []struct {
+		before, now lease.ClaimRecord
+		want        string
+	}{
+		{lease.ClaimRecord{}, held, ""},
+		{held, held, ""},
+		{held, ended("", "", 0), ""},
+		{held, ended(Succeeded, "", 12*time.Minute+time.Second), "host-a did x in 12 min"},
+		{held, ended(Succeeded, "", 2*time.Hour-time.Second), "host-a did x in 2 h 0 min"},
+		{held, ended(JobFailed, "exit code 4", 0), "x failed on host-a with exit code 4"},
+		{held, ended(Interrupted, "election: job not begun: no disk", 0), "x could not begin on host-a: no disk"},
+		{held, ended(Missed, "", 0), "x was missed: no process was there in time"},
+		{held, claim("held", 2, nil), "x was broken off on host-a, which died or lost its lease"},
+	} {
+		events, isJob := jobEvent("x", tt.before, tt.now)
+		got := ""
+		for _, e := range events {
+			got += e.Text
+		}
+		if got != tt.want || isJob != (tt.now.Job != nil) {
+			t.Errorf("jobEvent = %q, %t, want %q", got, isJob, tt.want)
+		}
+	}
+}
+
+func TestLimits(t *testing.T) {
+	f := &Fabric{
+		Members: []Member{
+			{PID: "a", Incarnation: 4, Meta: seat.Meta("x", 2)}, {PID: "b", Incarnation: 1, Meta: seat.Meta("x", 2)},
+			{PID: "c", Incarnation: 3, Meta: seat.Meta("x", 1)}, {PID: "d", Incarnation: 2, Meta: seat.Meta("x", 2)},
+			{PID: "e", Meta: seat.Meta("\x1b", 2)}, {PID: "f"},
+		},
+		Elections: []Election{{Name: "x", PID: "a"}, {Name: seat.Election("x", 1), PID: "d"}, {Name: seat.Election("x", 2), PID: "b"}},
+	}
+	want := []Limit{{Name: "x", AtMost: 2, Seats: []Seat{{Number: 1, PID: "d"}, {Number: 2, PID: "b"}}, Waiting: []fabric.PID{"c", "a"}}}
+	if got := limitsOf(f); !reflect.DeepEqual(got, want) {
+		t.Errorf("limitsOf = %+v, want %+v", got, want)
 	}
 }

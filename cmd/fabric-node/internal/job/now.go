@@ -22,9 +22,10 @@ import (
 // runNow does a job now: with argv, or by a process that follows its schedule, or with the command that was remembered.
 func runNow(ctx context.Context, a *cli.App, f flags, fs *pflag.FlagSet, name string, argv []string) error {
 	if len(argv) == 0 {
-		err := observeJob(ctx, a, name, func(e *election.Election, job election.Job) (err error) {
+		err := observeJob(ctx, a, name, func(e *election.Election, job election.Job) error {
 			if job.Since.IsZero() {
-				argv, err = recall(a, name, job)
+				l, err := recall(a, name, job)
+				argv, f.label = l.Argv, cmp.Or(f.label, l.Label)
 				return err
 			}
 			return askRun(ctx, a, e, name)
@@ -102,8 +103,9 @@ func runHere(a *cli.App, name string) string {
 // A line is a command as this user last gave it to lead --once on this host. The fabric does not store commands: whoever
 // may write to the bucket could then run anything on the machine of the person who types --run.
 type line struct {
-	Dir  string   `json:"dir"`
-	Argv []string `json:"argv"`
+	Dir   string   `json:"dir"`
+	Label string   `json:"label,omitempty"`
+	Argv  []string `json:"argv"`
 }
 
 // linePath returns the file for the line of the job name.
@@ -116,7 +118,7 @@ func linePath(a *cli.App, name string) (string, error) {
 func (w *wrapper) remember() {
 	path, err := linePath(w.a, w.name)
 	dir, dirErr := os.Getwd()
-	data, _ := json.Marshal(line{dir, w.argv})
+	data, _ := json.Marshal(line{dir, w.label, w.argv})
 	if err = cmp.Or(err, dirErr); err == nil {
 		if old, _ := os.ReadFile(path); slices.Equal(old, data) {
 			return
@@ -129,17 +131,16 @@ func (w *wrapper) remember() {
 }
 
 // recall returns the command that remember has stored, if it is the one of job. It changes to the command's directory.
-func recall(a *cli.App, name string, job election.Job) ([]string, error) {
+func recall(a *cli.App, name string, job election.Job) (l line, err error) {
 	if len(job.Runs) == 0 {
-		return nil, &exit.Error{Code: exit.NotFound, Err: fmt.Errorf("nobody has run %s yet", name), Hint: "see all jobs: fabric-node cron " + a.Where()}
+		return l, &exit.Error{Code: exit.NotFound, Err: fmt.Errorf("nobody has run %s yet", name), Hint: "see all jobs: fabric-node cron " + a.Where()}
 	}
-	var l line
 	path, err := linePath(a, name)
 	data, _ := os.ReadFile(path)
 	if err != nil || json.Unmarshal(data, &l) != nil || len(l.Argv) == 0 ||
-		!slices.ContainsFunc(job.Runs, func(r election.Run) bool { return r.Command == commandOf(l.Argv) }) {
-		return nil, &exit.Error{Code: exit.NotFound, Err: fmt.Errorf("a crontab calls %s, and its command is not known to this user on this host", name),
+		!slices.ContainsFunc(job.Runs, func(r election.Run) bool { return r.Command == cmp.Or(l.Label, commandOf(l.Argv)) }) {
+		return l, &exit.Error{Code: exit.NotFound, Err: fmt.Errorf("a crontab calls %s, and its command is not known to this user on this host", name),
 			Hint: "type the same as the crontab's user on " + cmp.Or(job.Runs[len(job.Runs)-1].Host, "one of its hosts") + ", or " + runHere(a, name)}
 	}
-	return l.Argv, os.Chdir(l.Dir)
+	return l, os.Chdir(l.Dir)
 }

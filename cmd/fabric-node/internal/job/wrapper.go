@@ -31,6 +31,7 @@ type flags struct {
 	waits    bool // --wait was given
 	period   time.Duration
 	maxLate  time.Duration
+	label    string
 	atMost   int
 	onLoss   process.LossAction
 	retry    bool
@@ -87,6 +88,8 @@ func (w *wrapper) check(fs *pflag.FlagSet) error {
 		return exit.Usagef("--at-most %d: choose between 1 and %d", w.atMost, seat.Max)
 	case w.atMost > 0 && w.period > 0:
 		return exit.Usagef("--at-most and --once exclude each other: to limit jobs, let the COMMAND of each be: fabric-node lead LIMIT --at-most %d -- ...", w.atMost)
+	case len(w.label) > maxCommand || w.label != "" && !w.job:
+		return exit.Usagef("--label is for jobs (--once, cron), and has at most %d bytes", maxCommand)
 	case w.retry && w.stdin:
 		return exit.Usagef("--retry and --stdin: the input can be read once only")
 	case w.stdin && screen.IsTerminal(w.a.Stdin):
@@ -179,7 +182,7 @@ func (w *wrapper) stand() error {
 		cfg.Failover = election.Proof
 	}
 	if w.job {
-		cfg.Command = commandOf(w.argv)
+		cfg.Command = cmp.Or(w.label, commandOf(w.argv))
 	}
 	for _, cfg.Name = range w.names() {
 		e, err := election.New(w.m.Member(), cfg)

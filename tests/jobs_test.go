@@ -1,0 +1,363 @@
+//go:build unix
+
+package tests
+
+import (
+	"bytes"
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/status"
+)
+
+// backupScript is the job of a crontab. $NIGHT says what goes wrong. It writes down who has done it.
+const backupScript = `case $NIGHT in
+death) mkdir "died-$DAY" 2>/dev/null && kill -9 $PPID && exec sleep 60 ;;
+poison) kill -9 $PPID; exec sleep 60 ;;
+stopped) trap '' TERM; kill $PPID; sleep 0.2 ;;
+fails) echo "$FABRIC_PID" >"failed-$DAY"; exit 4 ;;
+esac
+echo "$FABRIC_PID" >>"done-$DAY"`
+
+// A crontabs is three hosts with one line in their crontabs. A day passes by moving all times of the job's record back.
+type crontabs struct {
+	t        *testing.T
+	server   *leadServer
+	url, dir string
+	page     string // the URL of fabric-node web
+	clock    *election.Election
+	day      int
+	releases map[string]int // of the script, by host
+	history  []string       // what it must say so far, as patterns
+	success  int            // the last day on which the job was done
+}
+
+var crontabHosts = []string{"host-a", "host-b", "host-c"}
+
+func newCrontabs(t *testing.T) *crontabs {
+	c := &crontabs{t: t, server: newLeadServer(t), dir: t.TempDir(), releases: map[string]int{}}
+	c.url = "nats://" + c.server.addr
+	node, err := fabric.Join(within(t, patience), fabric.Config{URL: c.url, Cluster: "t", Guest: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { node.Leave(context.WithoutCancel(t.Context())) })
+	if c.clock, err = election.New(node, election.Config{Name: "nightly", Command: "clock"}); err != nil {
+		t.Fatal(err)
+	}
+	port, err := natstest.FreePort()
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.page = fmt.Sprint("http://127.0.0.1:", port)
+	launch(t, c.url, "web", "--http", fmt.Sprint(port))
+	return c
+}
+
+// command returns a command of program as cron would start it in a night.
+func (c *crontabs) command(program, night string, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(within(c.t, patience), program, args...)
+	cmd.Dir, cmd.Env = c.dir, []string{"PATH=/usr/bin:/bin", "HOME=" + c.dir, "FABRIC_SERVER=" + c.url, "FABRIC_CLUSTER=t", "FABRIC_TTL=4s",
+		"NIGHT=" + night, fmt.Sprint("DAY=", c.day)}
+	return cmd
+}
+
+// output returns what fabric-node prints, and its exit code.
+func (c *crontabs) output(args ...string) (string, int) {
+	cmd := c.command(fabricNode(c.t), "", args...)
+	out, _ := cmd.Output()
+	return string(out), cmd.ProcessState.ExitCode()
+}
+
+func (c *crontabs) get(path string) string {
+	r, err := http.Get(c.page + path)
+	if err != nil {
+		return err.Error()
+	}
+	defer r.Body.Close()
+	body, _ := io.ReadAll(r.Body)
+	return string(body)
+}
+
+// lines returns the hosts that the script has written into the file of this day.
+func (c *crontabs) lines(file string) []string {
+	text, _ := os.ReadFile(filepath.Join(c.dir, fmt.Sprint(file, "-", c.day)))
+	return strings.Fields(string(text))
+}
+
+var timestamp = regexp.MustCompile(`\d{4}-\d\d-\d\dT[\d:.]+Z`)
+
+// pass lets time pass for the job.
+func (c *crontabs) pass(d time.Duration) {
+	ctx := within(c.t, patience)
+	err := c.clock.Lead(ctx, func(ctx context.Context, term *election.Term) error {
+		record, err := term.Get(ctx, lease.Runs)
+		if err != nil || record == nil {
+			return err
+		}
+		return term.Put(ctx, lease.Runs, timestamp.ReplaceAllFunc(record, func(text []byte) []byte {
+			at, _ := time.Parse(time.RFC3339Nano, string(text))
+			return at.Add(-d).AppendFormat(nil, time.RFC3339Nano)
+		}))
+	})
+	if err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+// call has all hosts call at once, and returns their exit codes in order. It fails if cron would send a mail.
+func (c *crontabs) call(night string) (codes []int) {
+	if night == "outage" {
+		c.server.signal(syscall.SIGTERM)
+		c.server.wait()
+	}
+	codes = make([]int, len(crontabHosts))
+	var wg sync.WaitGroup
+	for i, host := range crontabHosts {
+		cmd := c.command(fabricNode(c.t), night, "lead", "-q", "-i", host, "nightly", "--once", "12h", "--", "sh", "-c", backupScript, fmt.Sprint(c.releases[host]))
+		wg.Go(func() {
+			if out, _ := cmd.CombinedOutput(); len(out) > 0 {
+				c.t.Errorf("day %d: %s sends a mail: %s", c.day, host, out)
+			}
+			codes[i] = cmd.ProcessState.ExitCode()
+		})
+	}
+	if night == "outage" {
+		time.Sleep(6 * time.Second) // longer than --timeout
+		c.server.start()
+	}
+	wg.Wait()
+	slices.Sort(codes)
+	return codes
+}
+
+// night lets a day pass, has the hosts call, and compares what everybody says with what was done.
+func (c *crontabs) night(night string) {
+	c.day++
+	c.pass(24 * time.Hour)
+	want, codes, problem := status.Succeeded, []int{0, 0, 0}, ""
+	switch night {
+	case "deploy":
+		c.releases[crontabHosts[c.day%3]]++
+	case "death":
+		codes = []int{-1, 0, 0}
+		c.history = append(c.history, "nightly was broken off on host-")
+	case "poison":
+		want, codes, problem = status.GivenUp, []int{-1, -1, -1}, "nightly was given up"
+		c.history = append(c.history, "broken off", "broken off")
+	case "fails":
+		want, codes = status.JobFailed, []int{0, 0, 4}
+	case "no host":
+		c.pass(2 * time.Hour)
+		c.compare(want, "nightly is overdue")
+		c.pass(-2 * time.Hour)
+		return
+	}
+	if got := c.call(night); !slices.Equal(got, codes) {
+		c.t.Fatalf("day %d, %s: the exit codes are %v, want %v", c.day, night, got, codes)
+	}
+	done := c.lines("done")
+	switch {
+	case want == status.Succeeded && len(done) == 1:
+		c.success, c.history = c.day, append(c.history, done[0]+" did nightly in")
+	case want == status.Succeeded || len(done) > 0:
+		c.t.Fatalf("day %d, %s: the job was done by %v", c.day, night, done)
+	case want == status.JobFailed:
+		problem = "nightly failed on " + c.lines("failed")[0]
+		c.history = append(c.history, problem+" with exit code 4")
+	}
+	c.compare(want, problem)
+	if night == "poison" { // the next call, or a person, finds that the last host has died
+		c.history = append(c.history, "broken off")
+		c.mend()
+	}
+}
+
+// mend is the person who does the job by hand.
+func (c *crontabs) mend() {
+	if _, code := c.output("cron", "nightly", "--run", "-i", "person"); code != 0 || !slices.Equal(c.lines("done"), []string{"person"}) {
+		c.t.Fatalf("day %d: --run ends with %d, and the job was done by %v", c.day, code, c.lines("done"))
+	}
+	c.success, c.history = c.day, append(c.history, "person did nightly in")
+	c.compare(status.Succeeded, "")
+}
+
+// compare waits until status, the page, the metrics, doctor and the history all say what is wanted.
+func (c *crontabs) compare(want status.Result, problem string) {
+	for _, differs := range []func() string{
+		func() string { out, _ := c.output("status", "-o", "json"); return c.inStatus(out, want, problem) },
+		func() string { return c.inStatus(c.get("/status.json"), want, problem) },
+		func() string { return c.inMetrics(want, problem) },
+		func() string {
+			out, code := c.output("doctor")
+			if strings.Contains(out, "nightly") != (problem != "") || !strings.Contains(out, problem) || problem != "" && code == 0 {
+				return fmt.Sprintf("doctor ends with %d: %s", code, out)
+			}
+			return ""
+		},
+		c.inHistory,
+	} {
+		for began := time.Now(); ; time.Sleep(200 * time.Millisecond) {
+			got := differs()
+			if got == "" {
+				break
+			}
+			if time.Since(began) > patience {
+				c.t.Fatalf("day %d: want %s and the problem %q, but %s", c.day, want, problem, got)
+			}
+		}
+	}
+}
+
+func (c *crontabs) inStatus(text string, want status.Result, problem string) string {
+	var f status.Fabric
+	if err := json.Unmarshal([]byte(text), &f); err != nil || len(f.Jobs) != 1 {
+		return text
+	}
+	j, done := f.Jobs[0], c.lines("done")
+	named := len(f.Problems) == 1 && strings.HasPrefix(f.Problems[0].Text, problem) && f.Problems[0].Next == "fabric-node cron nightly -k t"
+	if j.Result != want || c.daysSince(j.Success) != c.day-c.success || len(done) > 0 && j.By != done[0] ||
+		problem == "" && len(f.Problems) > 0 || problem != "" && !named {
+		return text
+	}
+	if c.day > 1 && !j.Overdue && c.daysSince(j.Next) != -1 {
+		return "the next run is not tomorrow: " + text
+	}
+	return ""
+}
+
+func (c *crontabs) daysSince(at time.Time) int {
+	return int(time.Since(at).Round(24*time.Hour) / (24 * time.Hour))
+}
+
+func (c *crontabs) inMetrics(want status.Result, problem string) string {
+	text, values := c.get("/metrics"), map[string]float64{}
+	for _, m := range regexp.MustCompile(`(?m)^\w+?_job_(\w+)\{.*job_name="nightly".*\} (\S+)$`).FindAllStringSubmatch(text, -1) {
+		var v float64
+		fmt.Sscan(m[2], &v)
+		values[m[1]] = v
+	}
+	if len(values) != 4 || (values["failed"] == 1) != want.Bad() || (values["overdue"] == 1) != strings.Contains(problem, "overdue") ||
+		c.daysSince(time.Unix(int64(values["last_success_timestamp_seconds"]), 0)) != c.day-c.success {
+		return fmt.Sprint("the metrics are ", values)
+	}
+	return ""
+}
+
+// inHistory wants one line for each run, and no other.
+func (c *crontabs) inHistory() string {
+	text, _ := c.output("history", "--since", "1d", "-o", "ndjson")
+	var lines []string
+	for line := range strings.Lines(text) {
+		var e status.Event
+		if json.Unmarshal([]byte(line), &e) == nil {
+			lines = append(lines, e.Text)
+		}
+	}
+	if !slices.EqualFunc(lines, c.history, strings.Contains) {
+		return fmt.Sprintf("the history is %q, and not %q", lines, c.history)
+	}
+	return ""
+}
+
+// Each day's job is done once, or named as failed.
+func TestJobsOfSomeDays(t *testing.T) {
+	natstest.Slow(t)
+	t.Parallel()
+	c := newCrontabs(t)
+	for _, night := range []string{"", "death", "deploy", "no host", "stopped", "fails"} {
+		c.night(night)
+	}
+	c.mend()
+}
+
+func TestJobsOfAMonth(t *testing.T) {
+	natstest.Campaign(t)
+	c := newCrontabs(t)
+	for _, night := range []string{
+		"", "", "death", "", "deploy", "deploy", "deploy",
+		"outage", "stopped", "", "no host", "no host", "", "poison",
+		"fails", "fails", "fails", "fails", "fails", "fails", "fails",
+		"", "deploy", "death", "deploy", "outage", "deploy", "stopped", "fails",
+	} {
+		c.night(night)
+	}
+	c.mend()
+	c.night("")
+	c.night("")
+}
+
+// A script of five steps is killed in each, more often than a job has attempts. From the third on it is a new build.
+func TestScriptGoesOn(t *testing.T) {
+	natstest.Slow(t)
+	t.Parallel()
+	c := &crontabs{t: t, url: natstest.Start(t).URL(), dir: t.TempDir()}
+	reader := inside.Host(join(t, c.url, "reader")).Session
+	const script = `step=$(($(cat "$FABRIC_NOTE") + 1)); echo "$step" >>steps-0; echo "$FABRIC_JOB" >>jobs-0
+		[ $step = 6 ] && exit; printf $step >"$FABRIC_NOTE"; exec sleep 60`
+	for step := 1; step <= 6; step++ {
+		cmd := c.command(fabricNode(t), "", "lead", "-i", "host", "nightly", "--once", "12h", "--", "sh", "-c", script, fmt.Sprint("build-", step/3))
+		p := spawn(t, "lead", cmd, func([]byte) {})
+		for ctx := within(t, patience); !p.over(); time.Sleep(20 * time.Millisecond) {
+			stored, err := reader.Entry(ctx, lease.KeyEntry("nightly", "fabric_steps"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if bytes.Contains(stored, []byte(base64.StdEncoding.EncodeToString(fmt.Append(nil, step)))) {
+				p.kill()
+			}
+		}
+	}
+	if steps, jobs := c.lines("steps"), slices.Compact(c.lines("jobs")); strings.Join(steps, "") != "123456" || len(jobs) != 1 {
+		t.Errorf("the steps %v were done for the jobs %v, want each once for one job", steps, jobs)
+	}
+}
+
+// Hosts of the release before and of this one do a job once between them, and this one shows what that one has stored.
+func TestJobsWithTheReleaseBefore(t *testing.T) {
+	old, now := oldFabricNode(t), fabricNode(t)
+	t.Parallel()
+	c := &crontabs{t: t, url: natstest.Start(t).URL(), dir: t.TempDir()}
+	launchBuild(t, old, c.url, "run").await("its join", 0, func(e event) bool { return e.Type == "joined" })
+	for name, programs := range map[string][]string{"first": {old, now, old}, "second": {now, old, now}} {
+		c.day++
+		for i, program := range programs {
+			if out, err := c.command(program, "", "lead", "-i", crontabHosts[i], name, "--once", "20h", "--", "sh", "-c", backupScript).CombinedOutput(); err != nil {
+				t.Fatalf("%s, call %d: %v: %s", name, i, err, out)
+			}
+		}
+		if done := c.lines("done"); len(done) != 1 {
+			t.Errorf("%s was done by %v", name, done)
+		}
+	}
+	_ = c.command(old, "fails", "lead", "third", "--once", "20h", "--", "sh", "-c", backupScript).Run() // it ends with 4
+	var listed struct{ Jobs []status.Job }
+	out, _ := c.output("cron", "-o", "json")
+	if err := json.Unmarshal([]byte(out), &listed); err != nil || len(listed.Jobs) != 3 {
+		t.Fatalf("cron prints %s", out)
+	}
+	for i, want := range []string{"ok", "ok", "failed: exit code 4"} {
+		if j := listed.Jobs[i]; j.Outcome() != want || j.Success.IsZero() != j.Result.Bad() || j.By == "" {
+			t.Errorf("cron lists %+v, want %s", j, want)
+		}
+	}
+}
