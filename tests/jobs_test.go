@@ -337,7 +337,7 @@ func TestJobsWithTheReleaseBefore(t *testing.T) {
 	old, now := oldFabricNode(t), fabricNode(t)
 	t.Parallel()
 	c := &crontabs{t: t, url: natstest.Start(t).URL(), dir: t.TempDir()}
-	launchBuild(t, old, c.url, "run").await("its join", 0, func(e event) bool { return e.Type == "joined" })
+	launchBuild(t, old, c.url, "run", "-o", "ndjson").await("its join", 0, func(e event) bool { return e.Type == "joined" })
 	for name, programs := range map[string][]string{"first": {old, now, old}, "second": {now, old, now}} {
 		c.day++
 		for i, program := range programs {
