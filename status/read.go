@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -75,9 +76,25 @@ func (r *reader) rosters(ctx context.Context, s *snapshot) error {
 		wg   sync.WaitGroup
 	)
 	wg.Go(func() { s.views, errs[0] = r.bucket.List(ctx, lease.KeyView(">")) })
-	wg.Go(func() { s.elections, errs[1] = r.bucket.List(ctx, lease.Elections) })
+	wg.Go(func() { s.elections, errs[1] = r.elections(ctx) })
 	wg.Wait()
 	return cmp.Or(errs[:]...)
+}
+
+// elections reads the claims of all elections. There may be many thousands, and each takes a request. So it has more
+// requests under way than List, and many of them share a write to the socket.
+func (r *reader) elections(ctx context.Context) ([]kv.Entry, error) {
+	keys, err := r.bucket.Keys(ctx, lease.Elections)
+	if err != nil {
+		return nil, err
+	}
+	parts := slices.Collect(slices.Chunk(keys, max(len(keys)/16, 256)))
+	entries := make([][]kv.Entry, len(parts))
+	err = kv.Each(ctx, len(parts), func(ctx context.Context, i int) (err error) {
+		entries[i], err = r.bucket.GetAll(ctx, parts[i])
+		return err
+	})
+	return slices.DeleteFunc(slices.Concat(entries...), func(e kv.Entry) bool { return e.Value == nil }), err
 }
 
 // records reads the records of the bucket that a snapshot needs.

@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -160,8 +161,10 @@ func decode(data []byte, v any) error {
 	var head struct {
 		Error *apiError `json:"error"`
 	}
-	if err := json.Unmarshal(data, &head); err != nil {
-		return fmt.Errorf("JetStream answered with something else: %w", err)
+	if bytes.Contains(data, []byte(`"error"`)) { // most answers are parsed once
+		if err := json.Unmarshal(data, &head); err != nil {
+			return fmt.Errorf("JetStream answered with something else: %w", err)
+		}
 	}
 	if head.Error != nil {
 		return head.Error
