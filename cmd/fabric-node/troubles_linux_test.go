@@ -163,6 +163,10 @@ var troubles = []trouble{{
 	},
 	problems: `^(far renews its lease late)?$`, doctor: -1, alerts: "*", history: "far joined", leader: "web-1",
 }, {
+	name:     "clocks apart",
+	begin:    func(n *night) func() { host := n.host; n.host = n.yearBehind(); return func() { n.host = host } },
+	problems: `^$`, doctor: 1, finding: `warning +clock +this machine's clock is \S+ ahead of the server's`, leader: "web-1",
+}, {
 	name: "foreign record",
 	begin: func(n *night) func() {
 		if _, err := n.jetStream().Publish(n.t.Context(), "$KV.fab_shop_production.c.e.reports", []byte("mine")); err != nil {

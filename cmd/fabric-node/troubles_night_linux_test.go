@@ -1,8 +1,12 @@
 package main
 
 import (
+	"bufio"
+	"bytes"
 	"encoding/json"
 	"fmt"
+	"io"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -116,6 +120,35 @@ func (n *night) end() {
 		}
 	}
 	n.s.Stop()
+}
+
+// yearBehind returns the address of a way to the server on which the times in its answers are a year earlier.
+func (n *night) yearBehind() string {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		n.t.Fatal(err)
+	}
+	n.t.Cleanup(func() { l.Close() })
+	host, year := n.host, time.Now().UTC().Year()
+	pass := func(client net.Conn) {
+		defer client.Close()
+		srv, err := net.Dial("tcp", host)
+		if err != nil {
+			return
+		}
+		go func() { io.Copy(srv, client); srv.Close() }()
+		for lines := bufio.NewReader(srv); err == nil; {
+			var line []byte
+			line, err = lines.ReadBytes('\n')
+			client.Write(bytes.ReplaceAll(line, fmt.Appendf(nil, `"%d-`, year), fmt.Appendf(nil, `"%d-`, year-1)))
+		}
+	}
+	go func() {
+		for client, err := l.Accept(); err == nil; client, err = l.Accept() {
+			go pass(client)
+		}
+	}()
+	return l.Addr().String()
 }
 
 // until waits until what a tool says matches a pattern, and returns it.
