@@ -132,8 +132,6 @@ type Vitals struct {
 	// milliseconds. A member that renews in time has at least 0.57 of its lease left.
 	Lease int64 `json:"lease_ms"`
 	Left  int64 `json:"left_ms"`
-
-	trouble kv.Trouble // why its renewals fail
 }
 
 // Fill returns how full the inbox is, between 0 and 1: by messages or by bytes, whichever is more.

@@ -1,7 +1,6 @@
 package status
 
 import (
-	"cmp"
 	"fmt"
 	"time"
 
@@ -171,7 +170,7 @@ func (f *Fabric) judgeMember(m *Member) {
 		f.add(p, "fabric-node tap --class u", "the inbox of %s is nearly full", m.PID)
 	}
 	if float64(v.Left) < leastLease*float64(v.Lease) {
-		p.Fix, p.after = cmp.Or(stalls[v.trouble].fix, "give it a longer lease (--ttl), or a server that is nearer"), everybody
+		p.Fix, p.after = "give it a longer lease (--ttl), or a server that is nearer", everybody
 		f.add(p, "fabric-node doctor", "%s renews its lease late", m.PID)
 	}
 }

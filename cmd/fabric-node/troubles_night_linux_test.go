@@ -217,9 +217,12 @@ var sample = regexp.MustCompile(`(?m)^(natsfabric_\w+\{.*)\} (\S+)$`)
 func (n *night) alerts(names string) {
 	n.t.Helper()
 	promtool, err := exec.LookPath("promtool")
-	if err != nil || names == "*" {
+	if names == "*" {
+		return
+	}
+	if err != nil {
 		n.t.Run("alerts", func(t *testing.T) {
-			t.Skip("evaluates the alerts with promtool, if the trouble decides them: install prometheus")
+			t.Skip("evaluates the alerts with promtool: install prometheus")
 		})
 		return
 	}

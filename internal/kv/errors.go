@@ -211,13 +211,14 @@ const (
 	Unserved                  // no server has the bucket, or none leads it
 )
 
-// TroubleOf returns the trouble that err stands for. err is the error of a write that has just failed, or nil.
-func (b *Bucket) TroubleOf(err error) Trouble {
+// TroubleOf returns the trouble that err stands for. err is the error of a write of key that has just failed or is
+// late, or nil.
+func (b *Bucket) TroubleOf(key string, err error) Trouble {
 	_, refused := errors.AsType[*apiError](err)
 	switch {
 	case !b.nc.IsConnected(), errors.Is(err, nats.ErrReconnectBufExceeded):
 		return Away
-	case errors.Is(err, ErrPermission):
+	case errors.Is(err, ErrPermission), err != nil && b.cfg.Denied != nil && b.cfg.Denied(b.prefix+key) != nil:
 		return Denied
 	case errors.Is(err, ErrNoRoom):
 		return NoRoom

@@ -49,7 +49,7 @@ func (s *Session) Trouble() kv.Trouble {
 			err = *last
 		}
 	}
-	return s.b.TroubleOf(err)
+	return s.b.TroubleOf(KeySession(s.cfg.PID), err)
 }
 
 // RecordLapses makes the session write a [LapseRecord] after each time without a lease.
