@@ -133,8 +133,10 @@ func serveStore(t *testing.T, file string) {
 		t.Errorf("%+v leads after term %d with token %d", e, facts.Term, facts.Token)
 	}
 	// d is a member until its lease has run out. The fabric was made with a short lease, and admits no longer one.
+	// Nobody works in its group.
 	for ctx := within(t, patience); ; pauseFor(ctx, 100*time.Millisecond) {
-		found := slices.DeleteFunc(diagnose(t, url), func(check string) bool { return check == "identity" || check == "mail" || check == "lease" })
+		expected := []string{"identity", "mail", "lease", "fabric"}
+		found := slices.DeleteFunc(diagnose(t, url), func(check string) bool { return slices.Contains(expected, check) })
 		if len(found) == 0 {
 			return
 		}
