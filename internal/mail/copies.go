@@ -11,18 +11,18 @@ import (
 
 // Copy sets the number of copies of each stream that exists to replicas, and returns when all copies are
 // current. It returns the differences that it found. If dry is true, it changes nothing.
-func (o *Store) Copy(ctx context.Context, replicas int, dry bool) (found []*ConfigError, err error) {
-	for _, name := range []string{o.mailName(), o.deadName()} {
+func (s *Store) Copy(ctx context.Context, replicas int, dry bool) (found []*ConfigError, err error) {
+	for _, name := range []string{s.mailName(), s.deadName()} {
 		had := replicas
-		err := o.until(ctx, func(ctx context.Context) error {
-			have, current, config, err := o.copies(ctx, name)
+		err := s.until(ctx, func(ctx context.Context) error {
+			have, current, config, err := s.copies(ctx, name)
 			if errors.Is(err, jetstream.ErrStreamNotFound) {
 				return nil
 			}
 			if err == nil && have != replicas {
 				had = have
 				if !dry {
-					err = o.setCopies(ctx, name, replicas, config)
+					err = s.setCopies(ctx, name, replicas, config)
 				}
 			}
 			if err == nil && !dry && current < replicas {
@@ -42,10 +42,10 @@ func (o *Store) Copy(ctx context.Context, replicas int, dry bool) (found []*Conf
 
 // Widen makes the mail stream take [MaxBoxes] mailboxes if the stream states no number. It returns the
 // difference that it found. If dry is true, it changes nothing.
-func (o *Store) Widen(ctx context.Context, dry bool) (found []*ConfigError, err error) {
-	name := o.mailName()
-	err = o.until(ctx, func(ctx context.Context) error {
-		_, _, config, err := o.copies(ctx, name)
+func (s *Store) Widen(ctx context.Context, dry bool) (found []*ConfigError, err error) {
+	name := s.mailName()
+	err = s.until(ctx, func(ctx context.Context) error {
+		_, _, config, err := s.copies(ctx, name)
 		if errors.Is(err, jetstream.ErrStreamNotFound) {
 			return nil
 		}
@@ -58,7 +58,7 @@ func (o *Store) Widen(ctx context.Context, dry bool) (found []*ConfigError, err 
 		}
 		if !dry {
 			config["max_consumers"] = fmt.Append(nil, MaxBoxes)
-			err = o.update(ctx, name, config)
+			err = s.update(ctx, name, config)
 			if refusedWith(err, codeInvalidConfig, codeTooManyConsumers) {
 				return nil // an old server, which has no limit of its own, or the account states a number
 			}
@@ -75,17 +75,17 @@ func (o *Store) Widen(ctx context.Context, dry bool) (found []*ConfigError, err 
 }
 
 // Streams returns the state of the two streams. It leaves out a stream that does not exist.
-func (o *Store) Streams(ctx context.Context) (found []*jetstream.StreamInfo, err error) {
-	for _, name := range []string{o.mailName(), o.deadName()} {
-		err := o.until(ctx, func(ctx context.Context) error {
-			st, err := o.js.Stream(ctx, name)
+func (s *Store) Streams(ctx context.Context) (found []*jetstream.StreamInfo, err error) {
+	for _, name := range []string{s.mailName(), s.deadName()} {
+		err := s.until(ctx, func(ctx context.Context) error {
+			st, err := s.js.Stream(ctx, name)
 			if err == nil {
 				found = append(found, st.CachedInfo())
 			}
 			if errors.Is(err, jetstream.ErrStreamNotFound) {
 				return nil
 			}
-			return o.denied("STREAM.INFO."+name, err)
+			return s.denied("STREAM.INFO."+name, err)
 		})
 		if err != nil {
 			return found, fmt.Errorf("stream %s: %w", name, err)
@@ -96,12 +96,12 @@ func (o *Store) Streams(ctx context.Context) (found []*jetstream.StreamInfo, err
 
 // copies returns how many copies a stream is to have, how many of them are current, and the stream's
 // settings. The settings are JSON text, so that an update keeps those that this version does not know.
-func (o *Store) copies(ctx context.Context, name string) (have, current int, config map[string]json.RawMessage, err error) {
+func (s *Store) copies(ctx context.Context, name string) (have, current int, config map[string]json.RawMessage, err error) {
 	var info struct {
 		Config  map[string]json.RawMessage `json:"config"`
 		Cluster *jetstream.ClusterInfo     `json:"cluster"`
 	}
-	if err := o.call(ctx, "STREAM.INFO."+name, nil, &info); err != nil {
+	if err := s.call(ctx, "STREAM.INFO."+name, nil, &info); err != nil {
 		return 0, 0, nil, err
 	}
 	current = 1
@@ -115,24 +115,24 @@ func (o *Store) copies(ctx context.Context, name string) (have, current int, con
 	return have, current, info.Config, json.Unmarshal(info.Config["num_replicas"], &have)
 }
 
-func (o *Store) setCopies(ctx context.Context, name string, replicas int, config map[string]json.RawMessage) error {
+func (s *Store) setCopies(ctx context.Context, name string, replicas int, config map[string]json.RawMessage) error {
 	config["num_replicas"] = fmt.Append(nil, replicas)
-	return o.update(ctx, name, config)
+	return s.update(ctx, name, config)
 }
 
-func (o *Store) update(ctx context.Context, name string, config map[string]json.RawMessage) error {
+func (s *Store) update(ctx context.Context, name string, config map[string]json.RawMessage) error {
 	req, err := json.Marshal(config)
 	if err != nil {
 		return err
 	}
-	return o.call(ctx, "STREAM.UPDATE."+name, req, new(struct{}))
+	return s.call(ctx, "STREAM.UPDATE."+name, req, new(struct{}))
 }
 
 // call asks JetStream's API and reads the answer into resp.
-func (o *Store) call(ctx context.Context, verb string, req []byte, resp any) error {
-	m, err := o.nc.RequestWithContext(ctx, o.api+verb, req)
+func (s *Store) call(ctx context.Context, verb string, req []byte, resp any) error {
+	m, err := s.nc.RequestWithContext(ctx, s.api+verb, req)
 	if err != nil {
-		return o.denied(verb, err)
+		return s.denied(verb, err)
 	}
 	var refused struct {
 		Error *jetstream.APIError `json:"error"`

@@ -28,22 +28,22 @@ const MaxBoxes = 100_000
 // create makes a stream. If the server or the account has less storage left than cfg asks for,
 // the stream gets up to half of what there is: the bucket, which has no size of its own, needs
 // the rest.
-func (o *Store) create(ctx context.Context, cfg jetstream.StreamConfig) (jetstream.Stream, error) {
+func (s *Store) create(ctx context.Context, cfg jetstream.StreamConfig) (jetstream.Stream, error) {
 	want := cfg.MaxBytes
-	if cfg.Name == o.mailName() {
+	if cfg.Name == s.mailName() {
 		cfg.MaxConsumers = MaxBoxes
 	}
 	var st jetstream.Stream
 	_, err := kv.CreateStream(cfg, leastBytes, func(next jetstream.StreamConfig) (err error) {
 		cfg.Replicas, cfg.MaxBytes = next.Replicas, next.MaxBytes
-		st, err = o.js.CreateStream(ctx, cfg)
+		st, err = s.js.CreateStream(ctx, cfg)
 		if refusedWith(err, codeTooManyConsumers) {
 			cfg.MaxConsumers = -1 // the account states a smaller number
-			st, err = o.js.CreateStream(ctx, cfg)
+			st, err = s.js.CreateStream(ctx, cfg)
 		}
 		if refusedWith(err, codeInvalidConfig) && cfg.Duplicates > MinWindow {
 			cfg.Duplicates = MinWindow // the server limits it
-			st, err = o.js.CreateStream(ctx, cfg)
+			st, err = s.js.CreateStream(ctx, cfg)
 		}
 		return err
 	})
@@ -52,12 +52,12 @@ func (o *Store) create(ctx context.Context, cfg jetstream.StreamConfig) (jetstre
 	}
 	if cfg.MaxBytes < want {
 		cfg.MaxBytes = max(cfg.MaxBytes/2, leastBytes)
-		if smaller, err := o.js.UpdateStream(ctx, cfg); err == nil {
+		if smaller, err := s.js.UpdateStream(ctx, cfg); err == nil {
 			st = smaller
 		}
-		o.cfg.Logger.Warn("JetStream has little storage left: the stream is smaller than it should be",
+		s.cfg.Logger.Warn("JetStream has little storage left: the stream is smaller than it should be",
 			"stream", cfg.Name, "bytes", st.CachedInfo().Config.MaxBytes, "want", want)
 	}
-	o.cfg.Logger.Info("stream created", "stream", cfg.Name, "replicas", cfg.Replicas)
+	s.cfg.Logger.Info("stream created", "stream", cfg.Name, "replicas", cfg.Replicas)
 	return st, nil
 }

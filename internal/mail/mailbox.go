@@ -57,16 +57,16 @@ func fit(cfg jetstream.ConsumerConfig, create func(jetstream.ConsumerConfig) err
 
 // Provide makes the mailbox b. It does not change a mailbox that exists: the process may be up, and relies on
 // the AckWait that it found.
-func (o *Store) Provide(ctx context.Context, b Box) error {
-	err := o.until(ctx, func(ctx context.Context) error {
+func (s *Store) Provide(ctx context.Context, b Box) error {
+	err := s.until(ctx, func(ctx context.Context) error {
 		err := fit(b.config(), func(cfg jetstream.ConsumerConfig) error {
-			_, err := o.js.CreateConsumer(ctx, o.mailName(), cfg)
+			_, err := s.js.CreateConsumer(ctx, s.mailName(), cfg)
 			return err
 		})
 		if errors.Is(err, jetstream.ErrConsumerExists) {
 			return nil
 		}
-		return o.denied("CONSUMER.CREATE."+o.mailName()+"."+b.Name()+"."+b.Subjects, err)
+		return s.denied("CONSUMER.CREATE."+s.mailName()+"."+b.Name()+"."+b.Subjects, err)
 	})
 	if err != nil {
 		return fmt.Errorf("mailbox %s: %w", b.Name(), err)
@@ -77,25 +77,25 @@ func (o *Store) Provide(ctx context.Context, b Box) error {
 // Mailbox makes the process's mailbox, or finds the one it had, and returns it with its state. The server
 // does not limit the deliveries: the receiver counts them. If create is false and there is no mailbox, the
 // error wraps [ErrNoStream].
-func (o *Store) Mailbox(ctx context.Context, b Box, create bool) (jetstream.Consumer, error) {
+func (s *Store) Mailbox(ctx context.Context, b Box, create bool) (jetstream.Consumer, error) {
 	cfg := b.config()
 	var cons jetstream.Consumer
-	err := o.until(ctx, func(ctx context.Context) (err error) {
+	err := s.until(ctx, func(ctx context.Context) (err error) {
 		if !create {
-			cons, err = o.js.Consumer(ctx, o.mailName(), b.Name())
+			cons, err = s.js.Consumer(ctx, s.mailName(), b.Name())
 			if errors.Is(err, jetstream.ErrConsumerNotFound) {
 				return fmt.Errorf("%w: %w", ErrNoStream, err)
 			}
 			if err == nil {
-				err = o.checkBox(cfg, cons.CachedInfo().Config)
+				err = s.checkBox(cfg, cons.CachedInfo().Config)
 			}
-			return o.denied("CONSUMER.INFO."+o.mailName()+"."+b.Name(), err)
+			return s.denied("CONSUMER.INFO."+s.mailName()+"."+b.Name(), err)
 		}
 		err = fit(cfg, func(cfg jetstream.ConsumerConfig) (err error) {
-			cons, err = o.js.CreateOrUpdateConsumer(ctx, o.mailName(), cfg)
+			cons, err = s.js.CreateOrUpdateConsumer(ctx, s.mailName(), cfg)
 			return err
 		})
-		return o.denied("CONSUMER.CREATE."+o.mailName()+"."+b.Name()+"."+b.Subjects, err)
+		return s.denied("CONSUMER.CREATE."+s.mailName()+"."+b.Name()+"."+b.Subjects, err)
 	})
 	if err != nil {
 		return nil, fmt.Errorf("mailbox %s: %w", b.Name(), err)
@@ -107,24 +107,24 @@ func (o *Store) Mailbox(ctx context.Context, b Box, create bool) (jetstream.Cons
 var ErrInUse = errors.New("its process is up")
 
 // Remove removes a mailbox, if there is one, and the messages that wait for its process.
-func (o *Store) Remove(ctx context.Context, b Box) error {
-	err := o.until(ctx, func(ctx context.Context) error {
-		cons, err := o.js.Consumer(ctx, o.mailName(), b.Name())
+func (s *Store) Remove(ctx context.Context, b Box) error {
+	err := s.until(ctx, func(ctx context.Context) error {
+		cons, err := s.js.Consumer(ctx, s.mailName(), b.Name())
 		switch {
 		case errors.Is(err, jetstream.ErrConsumerNotFound):
 		case err != nil:
-			return o.denied("CONSUMER.INFO."+o.mailName()+"."+b.Name(), err)
+			return s.denied("CONSUMER.INFO."+s.mailName()+"."+b.Name(), err)
 		case cons.CachedInfo().NumWaiting > 0:
 			return ErrInUse
 		}
-		if err := o.End(ctx, b); err != nil {
+		if err := s.End(ctx, b); err != nil {
 			return err
 		}
-		mail, err := o.js.Stream(ctx, o.mailName())
+		mail, err := s.js.Stream(ctx, s.mailName())
 		if err != nil {
-			return o.denied("STREAM.INFO."+o.mailName(), err)
+			return s.denied("STREAM.INFO."+s.mailName(), err)
 		}
-		return o.denied("STREAM.PURGE."+o.mailName(), mail.Purge(ctx, jetstream.WithPurgeSubject(b.Subjects)))
+		return s.denied("STREAM.PURGE."+s.mailName(), mail.Purge(ctx, jetstream.WithPurgeSubject(b.Subjects)))
 	})
 	if err != nil {
 		return fmt.Errorf("mailbox %s: %w", b.Name(), err)
@@ -133,17 +133,17 @@ func (o *Store) Remove(ctx context.Context, b Box) error {
 }
 
 // End removes a mailbox, if there is one. The messages that wait for its process stay.
-func (o *Store) End(ctx context.Context, b Box) error {
-	err := o.js.DeleteConsumer(ctx, o.mailName(), b.Name())
+func (s *Store) End(ctx context.Context, b Box) error {
+	err := s.js.DeleteConsumer(ctx, s.mailName(), b.Name())
 	if errors.Is(err, jetstream.ErrConsumerNotFound) {
 		return nil
 	}
-	return o.denied("CONSUMER.DELETE."+o.mailName()+"."+b.Name(), err)
+	return s.denied("CONSUMER.DELETE."+s.mailName()+"."+b.Name(), err)
 }
 
 // checkBox returns an error if an existing mailbox has a setting with which the package cannot keep its
 // guarantees.
-func (o *Store) checkBox(want, got jetstream.ConsumerConfig) error {
+func (s *Store) checkBox(want, got jetstream.ConsumerConfig) error {
 	for _, c := range []struct {
 		field     string
 		want, got any
@@ -155,7 +155,7 @@ func (o *Store) checkBox(want, got jetstream.ConsumerConfig) error {
 		{"deliver_subject", want.DeliverSubject, got.DeliverSubject},
 	} {
 		if c.want != c.got {
-			return &ConfigError{Stream: o.mailName() + " consumer " + want.Durable, Field: c.field, Want: c.want, Got: c.got}
+			return &ConfigError{Stream: s.mailName() + " consumer " + want.Durable, Field: c.field, Want: c.want, Got: c.got}
 		}
 	}
 	return nil
@@ -163,19 +163,19 @@ func (o *Store) checkBox(want, got jetstream.ConsumerConfig) error {
 
 // Delivered reports whether a message that a consumer delivered is from the box b in
 // the mail stream, as its address for acknowledgements says.
-func (o *Store) Delivered(m *nats.MsgMetadata, b Box) bool {
-	return m.Stream == o.mailName() && m.Consumer == b.Name()
+func (s *Store) Delivered(m *nats.MsgMetadata, b Box) bool {
+	return m.Stream == s.mailName() && m.Consumer == b.Name()
 }
 
 // Uses reports whether subject is one at which JetStream is asked for messages of the box b, or at which they
 // are acknowledged.
-func (o *Store) Uses(subject string, b Box) bool {
-	return strings.Contains(subject+".", "."+o.mailName()+"."+b.Name()+".")
+func (s *Store) Uses(subject string, b Box) bool {
+	return strings.Contains(subject+".", "."+s.mailName()+"."+b.Name()+".")
 }
 
 // Owners returns the PIDs that have a mailbox, whether their processes are up or not.
-func (o *Store) Owners(ctx context.Context) ([]string, error) {
-	mail, _, err := o.streams()
+func (s *Store) Owners(ctx context.Context) ([]string, error) {
+	mail, _, err := s.streams()
 	if err != nil {
 		return nil, err
 	}
@@ -186,49 +186,49 @@ func (o *Store) Owners(ctx context.Context) ([]string, error) {
 			pids = append(pids, token.ShowPID(pid))
 		}
 	}
-	if err := o.denied("CONSUMER.NAMES."+o.mailName(), names.Err()); err != nil {
+	if err := s.denied("CONSUMER.NAMES."+s.mailName(), names.Err()); err != nil {
 		return nil, fmt.Errorf("list mailboxes: %w", category(err))
 	}
 	return pids, nil
 }
 
 // Waiting returns how many messages lie in the mail stream, by subject.
-func (o *Store) Waiting(ctx context.Context) (map[string]uint64, error) {
-	mail, _, err := o.streams()
+func (s *Store) Waiting(ctx context.Context) (map[string]uint64, error) {
+	mail, _, err := s.streams()
 	if err != nil {
 		return nil, err
 	}
-	info, err := mail.Info(ctx, jetstream.WithSubjectFilter(o.cfg.Mail))
-	if err := o.denied("STREAM.INFO."+o.mailName(), err); err != nil {
+	info, err := mail.Info(ctx, jetstream.WithSubjectFilter(s.cfg.Mail))
+	if err := s.denied("STREAM.INFO."+s.mailName(), err); err != nil {
 		return nil, fmt.Errorf("count mail: %w", category(err))
 	}
 	return info.State.Subjects, nil
 }
 
 // Quota returns how many records lie in the mail stream under subject, and how many there may be.
-func (o *Store) Quota(ctx context.Context, subject string) (records, limit int, err error) {
-	mail, _, err := o.streams()
+func (s *Store) Quota(ctx context.Context, subject string) (records, limit int, err error) {
+	mail, _, err := s.streams()
 	if err != nil {
 		return 0, 0, err
 	}
 	info, err := mail.Info(ctx, jetstream.WithSubjectFilter(subject))
 	if err != nil {
-		return 0, 0, o.denied("STREAM.INFO."+o.mailName(), err)
+		return 0, 0, s.denied("STREAM.INFO."+s.mailName(), err)
 	}
 	return int(info.State.Subjects[subject]), int(info.Config.MaxMsgsPerSubject), nil
 }
 
 // Dead returns the first dead letter with at least the sequence seq, or nil if there is none.
-func (o *Store) Dead(ctx context.Context, seq uint64) (*jetstream.RawStreamMsg, error) {
-	_, dead, err := o.streams()
+func (s *Store) Dead(ctx context.Context, seq uint64) (*jetstream.RawStreamMsg, error) {
+	_, dead, err := s.streams()
 	if err != nil {
 		return nil, err
 	}
-	m, err := dead.GetMsg(ctx, max(seq, 1), jetstream.WithGetMsgSubject(o.cfg.Dead))
+	m, err := dead.GetMsg(ctx, max(seq, 1), jetstream.WithGetMsgSubject(s.cfg.Dead))
 	if errors.Is(err, jetstream.ErrMsgNotFound) {
 		return nil, nil
 	}
-	if err := o.denied("STREAM.MSG.GET."+o.deadName(), err); err != nil {
+	if err := s.denied("STREAM.MSG.GET."+s.deadName(), err); err != nil {
 		return nil, fmt.Errorf("read dead letters: %w", category(err))
 	}
 	return m, nil

@@ -57,8 +57,8 @@ func (e *WaitingError) Error() string {
 //
 // If all messages that wait are for processes that are up, the mail stream takes no new messages until they
 // have handled those, for drainFor at most at a time. Meanwhile senders are told that the mailbox is full.
-func (o *Store) Renew(ctx context.Context, dry bool, up func(context.Context) (map[string]bool, error), provide func(context.Context) error) (renewed []*ConfigError, err error) {
-	found, err := o.Streams(ctx)
+func (s *Store) Renew(ctx context.Context, dry bool, up func(context.Context) (map[string]bool, error), provide func(context.Context) error) (renewed []*ConfigError, err error) {
+	found, err := s.Streams(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -73,8 +73,8 @@ func (o *Store) Renew(ctx context.Context, dry bool, up func(context.Context) (m
 	var wg sync.WaitGroup // an empty stream does not wait for the other
 	for i, change := range renewed {
 		wg.Go(func() {
-			left[i], errs[i] = o.renew(ctx, change.Stream, change.Want.(uint64), up)
-			if errs[i] == nil && left[i] == nil && change.Stream == o.mailName() {
+			left[i], errs[i] = s.renew(ctx, change.Stream, change.Want.(uint64), up)
+			if errs[i] == nil && left[i] == nil && change.Stream == s.mailName() {
 				errs[i] = provide(ctx)
 			}
 		})
@@ -99,11 +99,11 @@ func (o *Store) Renew(ctx context.Context, dry bool, up func(context.Context) (m
 
 // renew replaces a stream by one that begins at first, as soon as the stream is empty. If ctx ends before, it
 // returns what is left in the stream.
-func (o *Store) renew(ctx context.Context, name string, first uint64, up func(context.Context) (map[string]bool, error)) (*Left, error) {
+func (s *Store) renew(ctx context.Context, name string, first uint64, up func(context.Context) (map[string]bool, error)) (*Left, error) {
 	var left *Left
 	var drained time.Time
 	for n := 0; ; n++ {
-		info, err := o.contents(ctx, name)
+		info, err := s.contents(ctx, name)
 		if err != nil && ctx.Err() != nil && left != nil {
 			return left, nil
 		}
@@ -111,23 +111,23 @@ func (o *Store) renew(ctx context.Context, name string, first uint64, up func(co
 			return nil, err
 		}
 		if info.Config.MaxBytes == closedBytes { // a renewal was killed, and nobody knows how large the stream was
-			info.Config.MaxBytes = o.deadConfig().MaxBytes
-			if name == o.mailName() {
-				info.Config.MaxBytes = o.mailConfig().MaxBytes
+			info.Config.MaxBytes = s.deadConfig().MaxBytes
+			if name == s.mailName() {
+				info.Config.MaxBytes = s.mailConfig().MaxBytes
 			}
 		}
 		left = &Left{Stream: name, Messages: info.State.Msgs}
 		busy := info.State.Msgs > 0
-		if busy && name == o.mailName() {
+		if busy && name == s.mailName() {
 			alive, err := up(ctx)
 			if err != nil && ctx.Err() == nil {
 				return nil, err
 			}
-			left.Absent = o.absent(info.State.Subjects, alive)
+			left.Absent = s.absent(info.State.Subjects, alive)
 			busy = len(left.Absent) > 0 || time.Since(drained) < 2*drainFor // in between, senders have their turn
 		}
 		if !busy {
-			done, err := o.replace(ctx, info.Config, first)
+			done, err := s.replace(ctx, info.Config, first)
 			if drained = time.Now(); done || err != nil && ctx.Err() == nil {
 				return nil, err
 			}
@@ -139,22 +139,22 @@ func (o *Store) renew(ctx context.Context, name string, first uint64, up func(co
 }
 
 // contents returns the state of a stream, with the subjects of its messages.
-func (o *Store) contents(ctx context.Context, name string) (*jetstream.StreamInfo, error) {
-	st, err := o.js.Stream(ctx, name)
+func (s *Store) contents(ctx context.Context, name string) (*jetstream.StreamInfo, error) {
+	st, err := s.js.Stream(ctx, name)
 	if err == nil {
 		var info *jetstream.StreamInfo
 		if info, err = st.Info(ctx, jetstream.WithSubjectFilter(">")); err == nil {
 			return info, nil
 		}
 	}
-	return nil, o.denied("STREAM.INFO."+name, err)
+	return nil, s.denied("STREAM.INFO."+name, err)
 }
 
 // absent returns the receivers of messages in the mail stream who are not alive. It leaves out wire.Nobody: a
 // doctor tests the stream with messages to nobody, which expire after a second.
-func (o *Store) absent(subjects map[string]uint64, alive map[string]bool) (pids []string) {
+func (s *Store) absent(subjects map[string]uint64, alive map[string]bool) (pids []string) {
 	for subject := range subjects {
-		to, _, _ := strings.Cut(strings.TrimPrefix(subject, strings.TrimSuffix(o.cfg.Mail, "*.*")), ".")
+		to, _, _ := strings.Cut(strings.TrimPrefix(subject, strings.TrimSuffix(s.cfg.Mail, "*.*")), ".")
 		if pid := token.ShowPID(to); pid != wire.Nobody && !alive[pid] && !slices.Contains(pids, pid) {
 			pids = append(pids, pid)
 		}
@@ -176,17 +176,17 @@ const closedBytes = 1
 // replace makes a stream take no new messages, and waits until it is empty, for drainFor at most. Then it
 // removes the stream and makes it anew. If the stream did not become empty, replace opens it again and
 // returns false.
-func (o *Store) replace(ctx context.Context, cfg jetstream.StreamConfig, first uint64) (done bool, err error) {
+func (s *Store) replace(ctx context.Context, cfg jetstream.StreamConfig, first uint64) (done bool, err error) {
 	closed := cfg
 	closed.MaxBytes = closedBytes
-	if _, err := o.js.UpdateStream(ctx, closed); err != nil {
-		return false, o.denied("STREAM.UPDATE."+cfg.Name, err)
+	if _, err := s.js.UpdateStream(ctx, closed); err != nil {
+		return false, s.denied("STREAM.UPDATE."+cfg.Name, err)
 	}
 	defer func() {
 		if !done {
 			again, cancel := context.WithTimeout(context.WithoutCancel(ctx), maxRequestTime)
 			defer cancel()
-			_, openErr := o.js.UpdateStream(again, cfg)
+			_, openErr := s.js.UpdateStream(again, cfg)
 			err = errors.Join(err, openErr)
 		}
 	}()
@@ -198,7 +198,7 @@ func (o *Store) replace(ctx context.Context, cfg jetstream.StreamConfig, first u
 		case <-ctx.Done():
 			return false, context.Cause(ctx)
 		}
-		st, err := o.js.Stream(ctx, cfg.Name)
+		st, err := s.js.Stream(ctx, cfg.Name)
 		if err != nil || st.CachedInfo().State.Msgs > 0 && time.Now().After(until) {
 			return false, err
 		}
@@ -206,13 +206,13 @@ func (o *Store) replace(ctx context.Context, cfg jetstream.StreamConfig, first u
 			break
 		}
 	}
-	if err := o.js.DeleteStream(ctx, cfg.Name); err != nil {
-		return false, o.denied("STREAM.DELETE."+cfg.Name, err)
+	if err := s.js.DeleteStream(ctx, cfg.Name); err != nil {
+		return false, s.denied("STREAM.DELETE."+cfg.Name, err)
 	}
 	cfg.FirstSeq = first
 	again, cancel := context.WithTimeout(context.WithoutCancel(ctx), maxRequestTime)
 	defer cancel()
-	_, err = o.js.CreateStream(again, cfg)
+	_, err = s.js.CreateStream(again, cfg)
 	if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // a process that missed the stream was faster
 		err = nil
 	}

@@ -62,45 +62,45 @@ type streams struct{ mail, dead jetstream.Stream }
 
 // New returns a handle. It does no I/O.
 func New(nc *nats.Conn, cfg Config) *Store {
-	o := &Store{nc: nc, cfg: cfg, api: kv.API(cfg.Domain)}
+	s := &Store{nc: nc, cfg: cfg, api: kv.API(cfg.Domain)}
 	var err error
 	if cfg.Domain == "" {
-		o.js, err = jetstream.New(nc)
+		s.js, err = jetstream.New(nc)
 	} else {
-		o.js, err = jetstream.NewWithDomain(nc, cfg.Domain)
+		s.js, err = jetstream.NewWithDomain(nc, cfg.Domain)
 	}
 	if err != nil {
 		panic(err) // only an empty domain is refused
 	}
-	return o
+	return s
 }
 
 // Conn is the connection that the handle uses.
-func (o *Store) Conn() *nats.Conn { return o.nc }
+func (s *Store) Conn() *nats.Conn { return s.nc }
 
-func (o *Store) mailName() string { return o.cfg.Name + "_mail" }
-func (o *Store) deadName() string { return o.cfg.Name + "_dead" }
+func (s *Store) mailName() string { return s.cfg.Name + "_mail" }
+func (s *Store) deadName() string { return s.cfg.Name + "_dead" }
 
 // Open returns when both streams are there and as they must be. If create is false,
 // a stream that is missing is an error that wraps [ErrNoStream].
-func (o *Store) Open(ctx context.Context, create bool) error {
-	return o.until(ctx, func(ctx context.Context) error {
-		mail, err := o.open(ctx, o.mailConfig(), create)
+func (s *Store) Open(ctx context.Context, create bool) error {
+	return s.until(ctx, func(ctx context.Context) error {
+		mail, err := s.open(ctx, s.mailConfig(), create)
 		if err != nil {
 			return err
 		}
-		dead, err := o.open(ctx, o.deadConfig(), create)
+		dead, err := s.open(ctx, s.deadConfig(), create)
 		if err != nil {
 			return err
 		}
-		o.found.Store(&streams{mail, dead})
+		s.found.Store(&streams{mail, dead})
 		return nil
 	})
 }
 
 // streams returns the handles, or an error if Open has not succeeded.
-func (o *Store) streams() (mail, dead jetstream.Stream, err error) {
-	if found := o.found.Load(); found != nil {
+func (s *Store) streams() (mail, dead jetstream.Stream, err error) {
+	if found := s.found.Load(); found != nil {
 		return found.mail, found.dead, nil
 	}
 	return nil, nil, ErrNoStream
@@ -113,7 +113,7 @@ const (
 )
 
 // until calls f until it succeeds, ctx ends, or trying again cannot help.
-func (o *Store) until(ctx context.Context, f func(context.Context) error) error {
+func (s *Store) until(ctx context.Context, f func(context.Context) error) error {
 	for n := 0; ; n++ {
 		try, cancel := context.WithTimeout(ctx, min(requestTime<<min(n, 2), maxRequestTime))
 		err := category(f(try))
@@ -121,7 +121,7 @@ func (o *Store) until(ctx context.Context, f func(context.Context) error) error 
 		if err == nil || final(err) {
 			return err
 		}
-		o.cfg.Logger.Debug("mail not reached yet", "err", err)
+		s.cfg.Logger.Debug("mail not reached yet", "err", err)
 		if waitErr := kv.Pause(ctx, n); waitErr != nil {
 			return fmt.Errorf("%w: %w", waitErr, err)
 		}
@@ -130,9 +130,9 @@ func (o *Store) until(ctx context.Context, f func(context.Context) error) error 
 
 // denied returns the violation that explains why a call to an API subject failed, or
 // err.
-func (o *Store) denied(verb string, err error) error {
-	if err != nil && o.cfg.Denied != nil {
-		if d := o.cfg.Denied(o.api + verb); d != nil {
+func (s *Store) denied(verb string, err error) error {
+	if err != nil && s.cfg.Denied != nil {
+		if d := s.cfg.Denied(s.api + verb); d != nil {
 			return d
 		}
 	}
@@ -142,20 +142,20 @@ func (o *Store) denied(verb string, err error) error {
 // errUnseen: another process has just made the stream, and the server that was asked does not know it yet.
 var errUnseen = errors.New("it is there and not found yet")
 
-func (o *Store) open(ctx context.Context, cfg jetstream.StreamConfig, create bool) (jetstream.Stream, error) {
-	st, err := o.js.Stream(ctx, cfg.Name)
+func (s *Store) open(ctx context.Context, cfg jetstream.StreamConfig, create bool) (jetstream.Stream, error) {
+	st, err := s.js.Stream(ctx, cfg.Name)
 	if errors.Is(err, jetstream.ErrStreamNotFound) && create {
-		cfg.Replicas = o.replicas(ctx)
-		st, err = o.create(ctx, cfg)
+		cfg.Replicas = s.replicas(ctx)
+		st, err = s.create(ctx, cfg)
 		if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // somebody was first
-			st, err = o.js.Stream(ctx, cfg.Name)
+			st, err = s.js.Stream(ctx, cfg.Name)
 		}
-		err = o.denied("STREAM.CREATE."+cfg.Name, err)
+		err = s.denied("STREAM.CREATE."+cfg.Name, err)
 	}
 	if errors.Is(err, jetstream.ErrStreamNotFound) && create {
 		err = errUnseen
 	}
-	if err = o.denied("STREAM.INFO."+cfg.Name, err); err != nil {
+	if err = s.denied("STREAM.INFO."+cfg.Name, err); err != nil {
 		return nil, fmt.Errorf("stream %s: %w", cfg.Name, err)
 	}
 	return st, check(cfg, st.CachedInfo().Config)
@@ -163,12 +163,12 @@ func (o *Store) open(ctx context.Context, cfg jetstream.StreamConfig, create boo
 
 // replicas returns how many replicas a new stream gets: as many as the fabric's bucket has, if that can be
 // read. 0 leaves the choice to kv.CreateStream.
-func (o *Store) replicas(ctx context.Context) int {
+func (s *Store) replicas(ctx context.Context) int {
 	ctx, cancel := context.WithTimeout(ctx, requestTime/2) // a missing permission shows by silence
 	defer cancel()
-	bucket, err := o.js.Stream(ctx, kv.StreamOf(o.cfg.Name))
+	bucket, err := s.js.Stream(ctx, kv.StreamOf(s.cfg.Name))
 	if err != nil {
-		return o.cfg.Replicas
+		return s.cfg.Replicas
 	}
 	return bucket.CachedInfo().Config.Replicas
 }
@@ -176,22 +176,22 @@ func (o *Store) replicas(ctx context.Context) int {
 // mailConfig is how the mail stream is set up. Retention is WorkQueue because with Interest, a message to a
 // process without a mailbox would be acknowledged and dropped. Discard is DiscardNew, for each subject as
 // well, so that the sender is told when there is no room, and no sender takes another's room.
-func (o *Store) mailConfig() jetstream.StreamConfig {
+func (s *Store) mailConfig() jetstream.StreamConfig {
 	return jetstream.StreamConfig{
-		Name:                 o.mailName(),
+		Name:                 s.mailName(),
 		Description:          "natsfabric: messages of Mode Durable that wait for their receivers",
-		Subjects:             []string{o.cfg.Mail},
+		Subjects:             []string{s.cfg.Mail},
 		Retention:            jetstream.WorkQueuePolicy,
 		Storage:              jetstream.FileStorage,
 		MaxMsgs:              -1,
-		MaxBytes:             o.cfg.Bytes,
-		MaxAge:               o.cfg.Age,
-		MaxMsgsPerSubject:    int64(o.cfg.Quota),
+		MaxBytes:             s.cfg.Bytes,
+		MaxAge:               s.cfg.Age,
+		MaxMsgsPerSubject:    int64(s.cfg.Quota),
 		MaxMsgSize:           -1,
 		MaxConsumers:         -1,
 		Discard:              jetstream.DiscardNew,
 		DiscardNewPerSubject: true,
-		Duplicates:           min(Window, o.cfg.Age), // the server takes no longer window
+		Duplicates:           min(Window, s.cfg.Age), // the server takes no longer window
 		AllowMsgTTL:          true,
 		FirstSeq:             firstSeq(time.Now()),
 	}
@@ -199,15 +199,15 @@ func (o *Store) mailConfig() jetstream.StreamConfig {
 
 // deadConfig is how the stream of dead letters is set up. When it is full, a message
 // stays in its mailbox.
-func (o *Store) deadConfig() jetstream.StreamConfig {
+func (s *Store) deadConfig() jetstream.StreamConfig {
 	return jetstream.StreamConfig{
-		Name:              o.deadName(),
+		Name:              s.deadName(),
 		Description:       "natsfabric: messages of Mode Durable that no receiver could handle",
-		Subjects:          []string{o.cfg.Dead},
+		Subjects:          []string{s.cfg.Dead},
 		Retention:         jetstream.LimitsPolicy,
 		Storage:           jetstream.FileStorage,
 		MaxMsgs:           -1,
-		MaxBytes:          min(DeadBytes, o.cfg.Bytes), // the server reserves them
+		MaxBytes:          min(DeadBytes, s.cfg.Bytes), // the server reserves them
 		MaxAge:            DeadAge,
 		MaxMsgsPerSubject: -1,
 		MaxMsgSize:        -1,
