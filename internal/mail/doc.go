@@ -7,8 +7,11 @@
 //
 // A [Store] is the streams and the mailboxes. Package fabric hands a [Message] to a [Sender],
 // and gets a [Delivery] from a [Receiver]. The package knows neither members nor inboxes, and a PID is a
-// string here. The package makes and removes JetStream streams and consumers, and keeps one record of its own
+// string here. The package makes and removes JetStream streams and consumers, and keeps one key of its own
 // in the bucket (spared.go). For all of that it uses the connection that carries the bucket.
+//
+// The server stores records. A record is one message, or a batch of small ones. On its way out a message passes queue.go,
+// window.go and write.go. On its way in it passes pull.go, admit.go, fetched.go and, in a batch, batch.go.
 //
 // # Guarantees
 //

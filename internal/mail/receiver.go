@@ -32,19 +32,19 @@ type Options struct {
 //
 //	            +--------- delivered again ----------+
 //	            v                                    |
-//	deliver -> held --Done(nil)--> settled           |
+//	deliver -> held --Done(nil)--> finished          |
 //	            |                                    |
 //	            +-----Done(err), not the last--> failed
 //	            |
-//	            +-----Done(err), the last------> parking --stored--> settled
-//	deliver, invalid or failed too often ------> parking
+//	            +-----Done(err), the last------> parked --stored--> finished
+//	deliver, invalid or failed too often ------> parked
 //
 // While a message is held or parked, the receiver tells the server so, three times within the server's
 // AckWait. So the server delivers nothing a second time as long as this process lives.
 //
 // The server counts the deliveries. It cannot tell messages that waited in an inbox from messages that were
 // tried. So a new process fetches one message at a time until all messages that the process before had are
-// settled, parked or have failed. If one of these messages crashes its receivers, the others do not lose
+// finished, parked or have failed. If one of these messages crashes its receivers, the others do not lose
 // attempts.
 type Receiver struct {
 	Home
