@@ -50,7 +50,7 @@ func (c *Consumer) report(ctx context.Context) {
 	}
 	data, err := json.Marshal(r)
 	if err == nil && (!slices.Equal(data, c.reported.data) || time.Since(c.reported.at) > keepReport/4) {
-		err = update(ctx, c.bucket, wire.KeyReport(r.PID, r.Group), keepReport, func([]byte) ([]byte, error) { return data, nil })
+		err = update(ctx, c.bucket, r.Key, keepReport, func([]byte) ([]byte, error) { return data, nil })
 		if err == nil {
 			c.reported.data, c.reported.at = data, time.Now()
 		}
@@ -63,6 +63,7 @@ func (c *Consumer) report(ctx context.Context) {
 // survey returns the report as far as the lanes know it. unread counts the lanes by how far they have read.
 func (c *Consumer) survey() (r wire.Report, unread map[uint64]uint64) {
 	r = wire.Report{PID: string(c.node.PID()), Inc: c.node.Incarnation(), Group: c.cfg.Group, Stream: c.cfg.Stream, DeadLetter: c.cfg.DeadLetter}
+	r.Key = wire.KeyReport(r.PID, r.Group)
 	unread, now, old := map[uint64]uint64{}, time.Now(), c.level() < levelOpen
 	c.mu.Lock()
 	defer c.mu.Unlock()

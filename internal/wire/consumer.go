@@ -57,6 +57,7 @@ func KeyReport(pid, group string) string { return "n." + token.WritePID(pid) + "
 // A Report is what a member of a group of package consume says about its partitions. Package status shows it. No
 // decision depends on it.
 type Report struct {
+	Key     string    `json:"key"` // of the record
 	PID     string    `json:"pid"`
 	Inc     uint64    `json:"inc"`
 	Group   string    `json:"group"`

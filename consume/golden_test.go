@@ -1,0 +1,38 @@
+package consume
+
+import (
+	"encoding/json"
+	"testing"
+	"time"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/wire"
+)
+
+// Later releases read these records, so their fields keep their names.
+func TestGolden(t *testing.T) {
+	g := natstest.OpenGolden(t, "level3/consume.txt")
+	at := time.Date(2026, 12, 24, 18, 0, 0, 0, time.UTC)
+	stuck := wire.Stuck{Key: "ada", Sequence: 112, Attempts: 7, Crashes: 1, Since: at, Failure: "503", Waiting: 9}
+	for name, record := range map[string]any{
+		"cursor": cursor{
+			Stream: "ORDERS", Created: at, KeyToken: 2, Seq: 111, PID: "a", newest: newest{900, at}, Skips: 1, Skip: &Skip{5, "orders.eve", "no", 3, at},
+			Partitions: fewPartitions, Upto: 833, Blocked: true, Busy: true,
+			Open: []openKey{{"ada", []uint64{112, 212}, true, &loan{"b", 7, 8}, trouble{6, "503", at, at, 9}}},
+			Hand: []hand{{112, true, 1, "ada", at, true, true}},
+		},
+		"start":    start{Partitions: fewPartitions, Created: at, Seq: 40},
+		"requests": []request{{112, "ada", at, true}},
+		"receipt":  receipt{true, at, []parcel{{"bills.ada", []byte("x")}}},
+		"report": wire.Report{
+			Key: wire.KeyReport("a", "g"), PID: "a", Inc: 7, Group: "g", Stream: "ORDERS", Behind: 9, Oldest: at, Keys: 1, Stuck: []wire.Stuck{stuck},
+			Blocked: 1, InOrder: true, Skips: 1, Skip: &stuck, DeadLetter: "DEAD",
+		},
+	} {
+		data, err := json.Marshal(record)
+		if err != nil {
+			t.Fatal(err)
+		}
+		g.JSON(name, data)
+	}
+}
