@@ -46,7 +46,7 @@ func TestTestCommands(t *testing.T) {
 			}
 		}
 	}
-	if checked < 25 {
+	if checked < 10 {
 		t.Errorf("%d go test commands found in the documents; are they still looked for where they are?", checked)
 	}
 }

@@ -16,7 +16,7 @@ jobs:
       - uses: actions/setup-go@v5
         with:
           go-version: "1.26"
-      - run: sudo apt-get install -y etcd-server strace
+      - run: sudo apt-get install -y etcd-server prometheus strace # prometheus has promtool
       - name: take the earlier reports
         run: |
           if git fetch origin night:night; then
