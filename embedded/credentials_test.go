@@ -179,3 +179,14 @@ func freeAddrs(t *testing.T, n int) []string {
 	}
 	return addrs
 }
+
+// A file of credentials may have the byte-order mark that editors of Windows write.
+func TestCredentialsWithAMark(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "credentials.json")
+	if err := os.WriteFile(path, []byte("\uFEFF"+`{"user":"u","password":"p","system_password":"s","cluster_password":"c"}`+"\r\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := embedded.SystemUser(path); err != nil {
+		t.Error(err)
+	}
+}

@@ -137,3 +137,36 @@ func TestCopiesAreForeign(t *testing.T) {
 		}
 	}
 }
+
+// TestAimedDeliveries: a consumer delivers wherever its owner says, under the subject and with the headers that the
+// message was stored with. No node takes that for a message, a view or a record.
+func TestAimedDeliveries(t *testing.T) {
+	t.Parallel()
+	r, _ := ordersRealm(t)
+	c1, m1 := newVictim(t, r.join("c1")), newVictim(t, r.join("m1"))
+	epoch, mallory := awaitView(t, m1.Node, members(2)).Epoch, r.attacker("mallory")
+	reader := "ORDERS." + wire.ConsumersOf("t", "production", "mallory").Reader(0)
+	mallory.ask("API.CONSUMER.CREATE."+reader, `{"stream_name":"ORDERS","config":{"ack_policy":"none"}}`, new(any))
+	for _, aim := range aims {
+		for _, subject := range []string{"orders.a", "orders.t.production.u.m1.c1"} {
+			order := &nats.Msg{Subject: subject, Data: []byte("{}"), Header: nats.Header{"Fab-Guard": {"0"}, "Nats-Sequence": {"18446744073709551615"}}}
+			if _, err := mallory.ctl.RequestMsg(order, patience); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := mallory.ctl.PublishRequest("$JS.API.CONSUMER.MSG.NEXT."+reader, abbreviations.Replace(aim), []byte("2")); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for ctx := within(t, patience); m1.Stats().Invalid == 0; time.Sleep(5 * time.Millisecond) {
+		if ctx.Err() != nil {
+			t.Fatal("no delivery has reached m1")
+		}
+	}
+	settled(t, func() any { return c1.Stats().Invalid + m1.Stats().Invalid })
+	for _, v := range []*victim{c1, m1} {
+		if got := mallory.honest(v); len(got) > 0 || v.Context().Err() != nil || v.View().Epoch != epoch {
+			t.Errorf("%s has received %v, and has the view %v: %v", v.PID(), got, v.View(), v.Context().Err())
+		}
+	}
+}

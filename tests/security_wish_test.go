@@ -26,6 +26,7 @@ func TestWishForAnother(t *testing.T) {
 		mallory := r.attacker("mallory")
 		wish := func(pid fabric.PID, inc uint64, workers int) {
 			m := nats.NewMsg("$KV.fab_t_production.g.crawl.mallory")
+			m.Header.Set("Fab-Guard", "0") // without a guard, the record would be foreign anyway
 			m.Data = fmt.Appendf(nil, `{"key":"g.crawl.mallory","pid":%q,"inc":%d,"workers":%d}`, pid, inc, workers)
 			if !mallory.mayPublish(mallory.ctl, m) {
 				t.Fatal("a member may not write its own wish")

@@ -78,18 +78,19 @@ var errCrowded = errors.New("the account allows too few streams for a recorder b
 // if enough room stays free for other streams, and otherwise 1 MiB. If size is not 0, the recorder gets that
 // size, at least 1 MiB, and Record fails if there is no room for it.
 func (b *Bucket) Record(ctx context.Context, size int64) error {
-	have, err := b.Recorder(ctx)
-	if errors.Is(err, ErrNoBucket) {
-		have, err = b.beginRecorder(ctx)
-	}
+	account, err := b.Account(ctx)
 	if err != nil {
 		return err
 	}
-	if size == 0 && len(have.Config.Sources) > 0 && have.Config.MaxBytes > leastRecord {
-		return nil
+	have, err := b.Recorder(ctx)
+	if errors.Is(err, ErrNoBucket) {
+		have, err = b.beginRecorder(ctx, account)
+	}
+	if err != nil || size == 0 && len(have.Config.Sources) > 0 && have.Config.MaxBytes > leastRecord {
+		return err
 	}
 	if size == 0 {
-		size = b.roomFor(ctx, have.Config.Replicas)
+		size = b.roomFor(ctx, account, have.Config.Replicas)
 	}
 	cfg := b.recorderConfig(have.Config.Replicas, max(size, leastRecord))
 	for n := 0; ; n++ { // try again without an answer: roomFor may have reserved more than cfg.MaxBytes
@@ -109,23 +110,15 @@ func (b *Bucket) idleRecorder(replicas int, size int64) jetstream.StreamConfig {
 }
 
 // beginRecorder makes a small, idle recorder, unless durable messages need the streams that the account still allows.
-func (b *Bucket) beginRecorder(ctx context.Context) (*jetstream.StreamInfo, error) {
+func (b *Bucket) beginRecorder(ctx context.Context, account *jetstream.AccountInfo) (*jetstream.StreamInfo, error) {
 	bucket, err := b.info(ctx)
 	if err != nil {
 		return nil, err
 	}
-	needed := 1
-	for _, stream := range mailStreams(b.cfg.Name) { // before the account: one that is made meanwhile counts twice
-		if b.call(ctx, verbInfo+stream, "", new(jetstream.StreamInfo)) != nil {
-			needed++
+	if LimitsOf(account, bucket.Config.Replicas).Streams <= len(mailStreams(b.cfg.Name)) {
+		if err := b.spareStream(ctx, bucket.Config.Replicas); err != nil {
+			return nil, err
 		}
-	}
-	account, err := b.Account(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if LimitsOf(account, bucket.Config.Replicas).Streams < needed {
-		return nil, errCrowded
 	}
 	cfg, err := CreateStream(b.idleRecorder(bucket.Config.Replicas, leastRecord), 0, func(cfg jetstream.StreamConfig) error {
 		return b.setRecorder(ctx, verbCreate, cfg)
@@ -136,13 +129,24 @@ func (b *Bucket) beginRecorder(ctx context.Context) (*jetstream.StreamInfo, erro
 	return &jetstream.StreamInfo{Config: cfg}, err
 }
 
+// spareStream returns nil if the account allows a stream beside those of durable messages that do not exist yet.
+func (b *Bucket) spareStream(ctx context.Context, replicas int) error {
+	missing := 0
+	for _, stream := range mailStreams(b.cfg.Name) { // before the account: one that is made meanwhile counts twice
+		if b.call(ctx, verbInfo+stream, "", new(jetstream.StreamInfo)) != nil {
+			missing++
+		}
+	}
+	account, err := b.Account(ctx)
+	if err == nil && LimitsOf(account, replicas).Streams <= missing {
+		return errCrowded
+	}
+	return err
+}
+
 // roomFor returns how large the recorder may be. The account states its limits, but the servers do not. So
 // roomFor tries to reserve spareBytes more than the recorder needs.
-func (b *Bucket) roomFor(ctx context.Context, replicas int) int64 {
-	account, err := b.Account(ctx)
-	if err != nil {
-		return leastRecord
-	}
+func (b *Bucket) roomFor(ctx context.Context, account *jetstream.AccountInfo, replicas int) int64 {
 	limits := LimitsOf(account, replicas)
 	if limits.Bytes < RecordBytes+spareBytes ||
 		b.setRecorder(ctx, verbUpdate, b.idleRecorder(replicas, min(RecordBytes+spareBytes, limits.StreamBytes))) != nil {

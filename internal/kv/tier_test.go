@@ -3,16 +3,12 @@ package kv_test
 import (
 	"errors"
 	"fmt"
-	"net/url"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/nats-io/jwt/v2"
-	"github.com/nats-io/nats-server/v2/server"
-	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
-	"github.com/nats-io/nkeys"
 
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -24,67 +20,6 @@ func must[T any](t *testing.T, v T, err error) T {
 		t.Fatal(err)
 	}
 	return v
-}
-
-// key makes a key pair, and returns its public key as well.
-func key(t *testing.T, create func() (nkeys.KeyPair, error)) (nkeys.KeyPair, string) {
-	t.Helper()
-	pair, err := create()
-	if err != nil {
-		t.Fatal(err)
-	}
-	public, err := pair.PublicKey()
-	return pair, must(t, public, err)
-}
-
-// hosted starts n servers in operator mode, as hosted NATS runs, with an account that has these tiers
-// of JetStream. It returns a server's address and a user of the account.
-func hosted(t *testing.T, n int, tiers jwt.JetStreamTieredLimits) (at string, user nats.Option) {
-	t.Helper()
-	operator, operatorPub := key(t, nkeys.CreateOperator)
-	account, accountPub := key(t, nkeys.CreateAccount)
-	_, systemPub := key(t, nkeys.CreateAccount)
-	userKey, userPub := key(t, nkeys.CreateUser)
-	encoded, err := jwt.NewOperatorClaims(operatorPub).Encode(operator)
-	claims, err := jwt.DecodeOperatorClaims(must(t, encoded, err))
-	must(t, claims, err)
-	resolver := &server.MemAccResolver{}
-	ac := jwt.NewAccountClaims(accountPub)
-	ac.Limits.JetStreamTieredLimits = tiers
-	for public, c := range map[string]*jwt.AccountClaims{accountPub: ac, systemPub: jwt.NewAccountClaims(systemPub)} {
-		encoded, err := c.Encode(operator)
-		if err := resolver.Store(public, must(t, encoded, err)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	var routes []*url.URL
-	var ports []int
-	for range n {
-		port, err := natstest.FreePort()
-		ports = append(ports, must(t, port, err))
-		routes = append(routes, &url.URL{Scheme: "nats-route", Host: fmt.Sprintf("127.0.0.1:%d", port)})
-	}
-	for i, port := range ports {
-		o := &server.Options{
-			ServerName: fmt.Sprint("s", i), Host: "127.0.0.1", Port: server.RANDOM_PORT, NoSigs: true, NoLog: true,
-			JetStream: true, StoreDir: t.TempDir(), JetStreamMaxMemory: 64 << 20, JetStreamMaxStore: 1 << 30,
-			TrustedOperators: []*jwt.OperatorClaims{claims}, AccountResolver: resolver, SystemAccount: systemPub,
-		}
-		if n > 1 {
-			o.Cluster, o.Routes = server.ClusterOpts{Name: "hosted", Host: "127.0.0.1", Port: port}, routes
-		}
-		srv, err := server.NewServer(o)
-		must(t, srv, err).Start()
-		t.Cleanup(func() { srv.Shutdown(); srv.WaitForShutdown() })
-		if !srv.ReadyForConnections(30 * time.Second) {
-			t.Fatal("the server is not ready")
-		}
-		at = srv.ClientURL()
-	}
-	token, err := jwt.NewUserClaims(userPub).Encode(account)
-	must(t, token, err)
-	seed, err := userKey.Seed()
-	return at, nats.UserJWTAndSeed(token, string(must(t, seed, err)))
 }
 
 // An account that may have streams with one copy only gets a bucket with one, on a server by itself and
@@ -99,7 +34,7 @@ func TestCreateInTiers(t *testing.T) {
 	}{{1, "R1", 1}, {3, "R1", 1}, {3, "R3", 3}, {1, "R3", 0}} {
 		t.Run(fmt.Sprint(tt.tier, " on ", tt.servers), func(t *testing.T) {
 			t.Parallel()
-			at, user := hosted(t, tt.servers, jwt.JetStreamTieredLimits{tt.tier: room})
+			at, user := natstest.Hosted(t, tt.servers, jwt.JetStreamTieredLimits{tt.tier: room})
 			b := handle(t, natstest.Dial(t, at, user), byItself)
 			err := b.Open(within(t, 30*time.Second))
 			if tt.want == 0 {
@@ -127,7 +62,7 @@ func TestRecorderInTiers(t *testing.T) {
 		mail    bool  // its streams exist
 		want    int64 // bytes; 0: no recorder
 	}{{3, false, 0}, {4, false, 8 << 20}, {4, true, 8 << 20}} {
-		at, user := hosted(t, 1, jwt.JetStreamTieredLimits{"R1": {DiskStorage: 1 << 30, DiskMaxStreamBytes: 8 << 20, Streams: tt.streams, Consumer: -1}})
+		at, user := natstest.Hosted(t, 1, jwt.JetStreamTieredLimits{"R1": {DiskStorage: 1 << 30, DiskMaxStreamBytes: 8 << 20, Streams: tt.streams, Consumer: -1}})
 		nc := natstest.Dial(t, at, user)
 		b := handle(t, nc, byItself)
 		if err := b.Open(within(t, 30*time.Second)); err != nil {
