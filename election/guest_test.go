@@ -190,3 +190,26 @@ func TestScheduleWithUpdatesAndAsks(t *testing.T) {
 		}
 	})
 }
+
+// A passive node waits for the host that did the job last, and only briefly if that host does not come.
+func TestDone(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a, begun := of(t, join(t, s, "a", guest), 0), 0
+		b := of(t, join(t, s, "b", guest, func(c *fabric.Config) { c.Passive = true }), 0)
+		for night, want := range []bool{false, true, false} {
+			var wg sync.WaitGroup
+			if night < 2 {
+				wg.Go(func() {
+					time.Sleep(300 * time.Millisecond)
+					_, _ = a.Once(t.Context(), time.Minute, sleeps(5*time.Second, &begun))
+				})
+			}
+			began := time.Now()
+			if run, done := b.Done(t.Context(), began, time.Minute); done != want || !done && time.Since(began) > 2*time.Second {
+				t.Errorf("night %d: Done = %+v, %t after %v, want %t", night, run, done, time.Since(began), want)
+			}
+			wg.Wait()
+			time.Sleep(time.Minute)
+		}
+	})
+}

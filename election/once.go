@@ -33,9 +33,7 @@ func (e *Election) Once(ctx context.Context, period time.Duration, f func(contex
 // OnceAt is [Election.Once] for a call that was due at an earlier time, on this host's clock. It is for a program that
 // had to wait for its server: the period counts from due, so that a late run does not cost the next one.
 func (e *Election) OnceAt(ctx context.Context, due time.Time, period time.Duration, f func(context.Context, *Term) error) (Run, error) {
-	decide := func(d *diary, now time.Time) (Run, bool, error) {
-		return d.periodic(now, now.Add(-max(time.Since(due), 0)), period)
-	}
+	decide := periodicAt(due, period)
 	wait, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	stop := e.limitWait(wait, period, due, end)
@@ -44,16 +42,11 @@ func (e *Election) OnceAt(ctx context.Context, due time.Time, period time.Durati
 	var mine *Run    // the run in which f has returned, if that is stored
 	var result error // of f in that run
 	ifDue := e.jobPolicy(func() time.Duration {
-		d, now, err := e.look(wait)
-		if err != nil {
+		last, done := e.done(wait, decide)
+		if !done {
 			return 0
 		}
-		last, due, err := decide(&d, now)
-		name, command := e.callerName(), e.cfg.Command
-		if due || err != nil || d.changed || d.unknown(name, command) || d.rival(name, command, now, time.Time{}) {
-			return 0 // a leader has to write something
-		}
-		run = last // what was read may be old, but a run that has ended stays ended
+		run = last
 		end(errIdle)
 		return lookAgain
 	})
@@ -80,6 +73,43 @@ func (e *Election) OnceAt(ctx context.Context, due time.Time, period time.Durati
 		return run, nil
 	}
 	return run, err
+}
+
+// periodicAt returns how to decide for a call that was due at a time of this host's clock.
+func periodicAt(due time.Time, period time.Duration) decider {
+	return func(d *diary, now time.Time) (Run, bool, error) {
+		return d.periodic(now, now.Add(-max(time.Since(due), 0)), period)
+	}
+}
+
+// done reads the last run, and reports whether it settles a call, and no leader has to write anything. This node need not
+// lead. So what done reads may be old, but a run that has ended stays ended.
+func (e *Election) done(ctx context.Context, decide decider) (Run, bool) {
+	d, now, err := e.look(ctx)
+	if err != nil || d.last() == nil {
+		return Run{}, false
+	}
+	_, due, err := decide(&d, now)
+	name, command := e.callerName(), e.cfg.Command
+	return *d.last(), !due && err == nil && !d.changed && !d.unknown(name, command) && !d.rival(name, command, now, time.Time{})
+}
+
+// Done reports whether [Election.OnceAt] would have nothing to do, and returns the run of the period then. It works on a
+// passive node, which writes nothing: so a program that only looks costs the history nothing. Hosts call at the same time,
+// so Done waits a little for another one: up to a second for the host that did the job last to begin it, and then up to a
+// quarter of the lease for its end.
+func (e *Election) Done(ctx context.Context, due time.Time, period time.Duration) (Run, bool) {
+	for began := time.Now(); ; {
+		last, done := e.done(ctx, periodicAt(due, period))
+		limit := time.Second
+		if last.Ended.IsZero() && last.Interrupted.IsZero() {
+			limit = e.node.Lease() / 4
+		}
+		if done || last.By == "" || last.By == e.callerName() || time.Since(began) >= min(limit, period/4) ||
+			pause.For(ctx, 50*time.Millisecond+time.Since(began)/10) != nil {
+			return last, done
+		}
+	}
 }
 
 // limitWait ends the wait of a call when its period is over, until stop is called. The call waits on while the leader

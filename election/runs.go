@@ -157,10 +157,12 @@ func (e *Election) look(ctx context.Context) (d diary, now time.Time, err error)
 	return d, now, err
 }
 
+// A decider returns the run that is due at now. It may change the diary.
+type decider func(d *diary, now time.Time) (run Run, due bool, err error)
+
 // A call is a process that wants a job to be done.
 type call struct {
-	// decide returns the run that is due at now. It may change the diary.
-	decide   func(d *diary, now time.Time) (run Run, due bool, err error)
+	decide   decider
 	function string    // does the job, if there is no Config.Command
 	since    time.Time // when the process began to follow the schedule, on this host's clock; zero without a schedule
 	visitor  bool      // the process is not one of the hosts that do the job

@@ -109,6 +109,9 @@ func (w *wrapper) names() (names []string) {
 	return names
 }
 
+// command returns what the fabric shows as the command of the job.
+func (w *wrapper) command() string { return cmp.Or(w.label, commandOf(w.argv)) }
+
 // ahead returns how long before another process may lead the context of a term ends.
 func (w *wrapper) ahead() time.Duration { return min(w.grace+process.KillTime, (w.a.Opts.TTL-1)/2) }
 
@@ -150,6 +153,12 @@ func (w *wrapper) run(ctx context.Context, fs *pflag.FlagSet, work func(context.
 }
 
 func (w *wrapper) joined(ctx context.Context, ep cli.Endpoint, out *events.Stream, work func(context.Context) error) error {
+	if w.period > 0 {
+		w.remember()
+		if w.a.Note("waiting to lead %s", w.name); w.doneElsewhere(ctx, ep) {
+			return nil
+		}
+	}
 	cfg := w.a.Config(ep, false)
 	cfg.Inbox, cfg.Guest = fabric.Inbox{Off: true}, w.job // nobody would read the inbox
 	if w.atMost > 0 {
@@ -182,7 +191,7 @@ func (w *wrapper) stand() error {
 		cfg.Failover = election.Proof
 	}
 	if w.job {
-		cfg.Command = cmp.Or(w.label, commandOf(w.argv))
+		cfg.Command = w.command()
 	}
 	for _, cfg.Name = range w.names() {
 		e, err := election.New(w.m.Member(), cfg)
