@@ -278,7 +278,7 @@ func TestMailReplicas(t *testing.T) {
 	if _, err := js.UpdateStream(within(t, patience), more); err != nil {
 		t.Fatal(err)
 	}
-	awaitDiagnosis(t, c.URL(), "identity", "mail")
+	awaitDiagnosis(t, c.URL(), "fabric", "identity", "mail") // fabric: the message waits for c
 	for _, run := range []struct {
 		dry     bool
 		changes int
@@ -289,7 +289,7 @@ func TestMailReplicas(t *testing.T) {
 			t.Errorf("Repair (dry %v) = %v, %v, and there are %v replicas; want %d changes and %v", run.dry, changes, err, got, run.changes, run.want)
 		}
 	}
-	awaitDiagnosis(t, c.URL(), "identity")
+	awaitDiagnosis(t, c.URL(), "fabric", "identity")
 	c.Kill(c.LeaderOf("fab_t_production_mail"))
 	late := join(t, c.URL(), "c", func(cfg *fabric.Config) { cfg.Mailbox.On = true })
 	if m, err := late.Receive(within(t, patience)); err != nil || m.From != "b" {
