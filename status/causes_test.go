@@ -151,6 +151,29 @@ func TestOutages(t *testing.T) {
 	}
 }
 
+// No record tells that the server takes no writes. A watch says so within a lease and 2 s.
+func TestWatchOfAFullDisk(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		c := newCrew(t, s, "a")
+		for wait := range 5 { // the watch has a rhythm of its own
+			ctx, cancel := context.WithTimeout(t.Context(), time.Duration(wait+1+7)*time.Second)
+			room := make(chan func(), 1)
+			time.AfterFunc(time.Duration(wait+1)*time.Second, func() { room <- s.Intercept("$KV.fab_shop_production.>", func([]byte) []byte { return nil }) })
+			for f, err := range status.Watch(ctx, status.Config{Node: c.members["a"]}) {
+				if err != nil {
+					t.Errorf("%d s after the watch began the disk was full, and the watch has not said so: %v", wait+1, err)
+				} else if f.Stalled {
+					break
+				}
+			}
+			cancel()
+			(<-room)()
+			time.Sleep(10 * time.Second)
+		}
+		c.leave("a")
+	})
+}
+
 // The only member is killed, and nobody is there to note that for a long time. The history knows when its lease ran out.
 func TestUnnotedEnd(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {

@@ -1,10 +1,10 @@
 // Package status shows what a fabric is like: who is a member, who went and why, who leads, who holds
-// which indices, what mail waits, and what is wrong. All of it is one value, a [Fabric]:
+// which indices, how jobs and streams get on, what mail waits, and what is wrong. All of it is one value, a [Fabric]:
 //
 //	f, err := status.Read(ctx, status.Config{Node: node})
 //	...
-//	for _, p := range f.Problems {
-//		log.Println(p.Severity, p.Text)
+//	for cause, consequences := range f.Causes() {
+//		log.Println(cause.Severity, cause.Text, len(consequences))
 //	}
 //
 // The command fabric-node shows the same value, and prints it as JSON with -o json.
@@ -15,7 +15,7 @@
 // # Guarantees
 //
 // A snapshot is put together from several reads, so its parts may be milliseconds apart. It shows what the
-// fabric's bucket says: a member that crashed stays in it until the others have found out. A snapshot is
+// fabric's bucket says: a member that crashed stays in it for a lease at most. A snapshot is
 // for people and for monitoring. It grants nothing: do work under an election.Term or a balance.Share.
 //
 // Nothing here writes to the fabric. A process needs the permissions of an observer.
@@ -28,6 +28,7 @@
 //
 // # Timing
 //
-// A snapshot takes a few round trips; with 1000 members it reads 200 kB. While nothing happens, a watch
-// asks the server every few seconds which records have changed.
+// A snapshot takes a few round trips; with 1000 members it reads 200 kB. If a member has failed and is
+// still connected, as when it hangs, a snapshot waits half a second for it to say why. While nothing happens, a
+// watch asks the server every few seconds which records have changed.
 package status
