@@ -48,7 +48,9 @@ func (f *Fabric) judgeStall() bool {
 	f.Stalled = true
 	without, since := 0, f.Time
 	for i := range f.Gone {
-		if d := &f.Gone[i]; d.Failed && f.Time.Sub(d.Time) < missed && (d.Connected || d.trouble != kv.NoTrouble || i >= fewLate) {
+		d := &f.Gone[i]
+		unasked := i >= fewLate && d.listed
+		if d.Failed && f.Time.Sub(d.Time) < missed && (d.Connected || d.trouble != kv.NoTrouble || unasked) {
 			d.Reason, d.trouble = "it cannot renew its lease", why
 			without, since = without+1, earliest(d.Time, since)
 		}

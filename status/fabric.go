@@ -161,6 +161,7 @@ type Departure struct {
 	// is about to join again.
 	Connected bool `json:"connected,omitempty"`
 
+	listed  bool       // nobody has removed it from the list of members
 	noInbox bool       // the process is known not to answer
 	trouble kv.Trouble // why it cannot renew its lease, as it says itself
 }

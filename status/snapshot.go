@@ -180,7 +180,7 @@ func (s *snapshot) fabric(cfg Config) *Fabric {
 	for _, m := range s.members.Members {
 		if s.sift && !s.alive(m.PID, m.Inc) {
 			d := s.departure(m.PID, m.Inc, 0, m.Host)
-			if d.noInbox = m.NoInbox; !d.Time.IsZero() { // else the server has forgotten the PID long ago
+			if d.listed, d.noInbox = true, m.NoInbox; !d.Time.IsZero() { // else the server has forgotten the PID long ago
 				f.Gone = append(f.Gone, d)
 			}
 			continue

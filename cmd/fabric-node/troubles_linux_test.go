@@ -209,7 +209,7 @@ var troubles = []trouble{{
 		n.start("bills", "consume", "ORDERS", "-i", "bills", "--key-token", "2", "-s", n.url("u"), "--", "sh", "-c", "exit 3")
 		return nil
 	},
-	problems: `^ORDERS is stuck at message 1 of ORDERS: key ann, \d+ attempts in \w+, the last with exit code 3$`, doctor: 1, alerts: "KeysStuck", leader: "web-1",
+	problems: `^group ORDERS is stuck at message 1 of ORDERS: key ann, \d+ attempts in \w+, the last with exit code 3$`, doctor: 1, alerts: "KeysStuck", leader: "web-1",
 }, {
 	name: "failed job", often: true,
 	begin: func(n *night) func() {

@@ -295,7 +295,7 @@ const causes = f => f.problems.reduce((all, p) => { p.follows && all.length ? al
 // advice says what follows from a cause, what mends it, and what to type.
 const advice = p => [
   p.so.length ? el('ul', 'so', ...p.so.slice(0, 6).map(c => el('li', '', sentence(c))), p.so.length > 6 ? el('li', '', `and ${p.so.length - 6} more`) : '') : '',
-  p.fix || p.next ? el('p', 'fix', ...(p.fix ? mend(p.fix) : []), p.next ? el('code', '', p.next) : '') : '']
+  p.fix || p.next ? el('p', 'fix', ...(p.fix ? mend(p.fix) : []), p.next ? el('span', 'soft', p.fix ? 'See ' : '', el('code', '', p.next)) : '') : '']
 const mend = fix => { const at = fix.indexOf('fabric-node'), words = at < 0 ? fix + '.' : fix.slice(0, at); return [el('span', '', words.replace(/^./, c => c.toUpperCase())), at < 0 ? '' : el('code', '', fix.slice(at))] }
 
 // unheard says who has no connection, and what follows if the others have none either.

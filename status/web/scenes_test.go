@@ -130,9 +130,9 @@ func TestScenes(t *testing.T) {
 
 			w.conns[1].Close()
 			b.until("#problems .so", "Nobody leads billing since web-2 has gone")
-			w.election(5, "invoices").Once(t.Context(), time.Hour, func(context.Context, *election.Term) error { return errors.New(markup) })
+			w.election(5, "invoices").Once(t.Context(), time.Hour, func(context.Context, *election.Term) error { return errors.New("exit code 4") })
 			w.report(wire.Stuck{Key: "example-com", Sequence: 4711, Attempts: 9, Since: time.Now(), Failure: "503 Service Unavailable"})
-			b.until("#jobs", "failed: "+markup)
+			b.until("#jobs", "failed: exit code 4")
 			b.until("#streams", "example-com: message 4711, 9 attempts")
 			scene("no-leader", "web-2 failed", "is-bad")
 			b.call("Page.reload", nil, nil)
@@ -148,6 +148,9 @@ func TestScenes(t *testing.T) {
 			room()
 			b.until("#sums", "2 of 3")
 			b.until("#log", "had no lease for ")
+
+			w.election(5, "forged").Once(t.Context(), time.Hour, func(context.Context, *election.Term) error { return errors.New(markup) })
+			b.until("#jobs", "failed: "+markup)
 
 			w.s.Stop()
 			b.until("#problems", "nobody has led since")
