@@ -114,3 +114,28 @@ func TestReceiveInto(t *testing.T) {
 		t.Errorf("ReceiveInto after the end of ctx = %v, message %d, want an error and no message", err, m.ID)
 	}
 }
+
+// TestReceiveAllocatesSeldom: if the compiler cannot put messages on the stack, several share an allocation.
+func TestReceiveAllocatesSeldom(t *testing.T) {
+	n := &Node{courier: newTestCourier()}
+	q := n.courier.inbound.inbox
+	receive := n.Receive // is not inlined
+	const burst = 10 * maxBatch
+	allocs := testing.AllocsPerRun(10, func() {
+		for range burst / maxBatch {
+			var b batch
+			for i := range maxBatch {
+				b.add().ID = uint64(i + 1)
+			}
+			q.put(&b)
+		}
+		for i := range burst {
+			if m, err := receive(t.Context()); err != nil || m.ID != uint64(i%maxBatch+1) {
+				t.Fatal("message ", i, ": ", err)
+			}
+		}
+	}) / burst
+	if allocs > 0.5 {
+		t.Errorf("%v allocations for each", allocs)
+	}
+}
