@@ -2,12 +2,16 @@ package tests
 
 import (
 	"encoding/json"
+	"errors"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go/jetstream"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
@@ -32,6 +36,7 @@ func TestDoctorOfACluster(t *testing.T) {
 // awaitDiagnosis runs doctor until these checks find something, and no others.
 func awaitDiagnosis(t *testing.T, url string, want ...string) {
 	t.Helper()
+	fabricNode(t) // building it takes a part of the patience otherwise
 	for ctx := within(t, patience); ; {
 		got := diagnose(t, url)
 		if slices.Equal(got, want) {
@@ -66,4 +71,49 @@ func diagnose(t *testing.T, url string) (checks []string) {
 	}
 	slices.Sort(checks)
 	return slices.Compact(checks)
+}
+
+// TestDoctorFindsALostCopy: a server cannot read its copy of a compressed history. doctor names the server, and the
+// remedy that it prints makes the copy anew, with all records.
+func TestDoctorFindsALostCopy(t *testing.T) {
+	natstest.Campaign(t)
+	const history = "fab_t_production_history"
+	var dirs [3]string
+	c := natstest.StartSetup(t, 3, natstest.Setup{Disk: func(i int, dir string) { dirs[i] = dir }})
+	join(t, c.URL(), "a")
+	awaitDiagnosis(t, c.URL(), "identity")
+	victim := (c.LeaderOf(history) + 1) % 3
+	c.Stop(victim)
+	blocks, _ := filepath.Glob(filepath.Join(dirs[victim], "jetstream", "*", "streams", history, "msgs", "*.blk"))
+	if len(blocks) == 0 {
+		t.Fatal("the server has no copy")
+	}
+	for _, block := range blocks { // it begins as a compressed file, and goes on with plain records
+		plain, err := os.ReadFile(block)
+		if err := errors.Join(err, os.WriteFile(block, append([]byte("cmp\x01\x10"), plain...), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c.Start(victim)
+	join(t, c.URL(), "b")
+	awaitDiagnosis(t, c.URL(), "history", "identity")
+	js, err := jetstream.New(c.Connect())
+	if err != nil {
+		t.Fatal(err)
+	}
+	stream, err := js.Stream(t.Context(), history)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cfg, records := stream.CachedInfo().Config, stream.CachedInfo().State.Msgs
+	for _, cfg.Replicas = range []int{1, 3} {
+		if stream, err = js.UpdateStream(t.Context(), cfg); err != nil {
+			t.Fatal(err)
+		}
+		awaitDiagnosis(t, c.URL(), "identity")
+	}
+	c.WaitReady()
+	if info, err := stream.Info(t.Context()); err != nil || info.State.Msgs < records {
+		t.Errorf("the history had %d records, and has %+v, %v", records, info, err)
+	}
 }
