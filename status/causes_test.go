@@ -106,6 +106,9 @@ func TestOutages(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name == "limit" {
+				natstest.Slow(t)
+			}
 			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 				c, way := newCrew(t, s), s.Link()
 				c.serve("a", way, "billing")

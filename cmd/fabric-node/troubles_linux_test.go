@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -324,6 +325,27 @@ func (n *night) stream(name string) jetstream.JetStream {
 		n.t.Fatal(err)
 	}
 	return js
+}
+
+// The metrics are refused under a name that a foreign web site can have. Probes are answered under any name.
+func TestMetricsUnderAForeignName(t *testing.T) {
+	t.Parallel()
+	at := startFront(t, "web", "-k", "shop", "-s", natstest.Start(t).URL())
+	becomes(t, at+"/metrics", http.StatusOK)
+	for path, want := range map[string]int{"/metrics": http.StatusMisdirectedRequest, "/livez": http.StatusOK} {
+		r, err := http.NewRequest(http.MethodGet, at+path, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		r.Host = "rebound.example.net"
+		answer, err := http.DefaultClient.Do(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if answer.Body.Close(); answer.StatusCode != want {
+			t.Errorf("%s: %s, want %d", path, answer.Status, want)
+		}
+	}
 }
 
 // A name that is nearly that of an election is answered with the right one.
