@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -85,11 +86,9 @@ func (b *bench) note(pid string, m *Message) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	list := b.handled[m.Key]
-	for _, old := range list {
-		if old == string(m.Data) {
-			b.again++
-			return
-		}
+	if slices.Contains(list, string(m.Data)) {
+		b.again++
+		return
 	}
 	b.handled[m.Key] = append(list, string(m.Data))
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -74,9 +75,7 @@ func (c *Consumer) bury(m *Message, failure string) error {
 			letter.Header[name] = values
 		}
 	}
-	for name, values := range ours {
-		letter.Header[name] = values
-	}
+	maps.Copy(letter.Header, ours)
 	if size, limit := int64(letter.Size()), int64(c.dead.MaxMsgSize); size > c.js.Conn().MaxPayload() || limit > 0 && size > limit {
 		letter.Data, letter.Header = nil, ours
 		ours.Set("Fabric-Too-Large", strconv.Itoa(len(m.Data)))
