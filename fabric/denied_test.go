@@ -80,6 +80,28 @@ func TestDeniedAfterLarge(t *testing.T) {
 	}
 }
 
+// TestDeniedPlainSubject: the sender learns that it may not publish to a plain subject.
+func TestDeniedPlainSubject(t *testing.T) {
+	s := startSecured(t, []string{"orders.>"}, "a")
+	told := make(chan Undeliverable, 1)
+	a := startAs(t, s, "a", nil, func(c *courierConfig) { c.onUndeliverable = func(u Undeliverable) { told <- u } })
+	ctx, m := deadline(t), &Message{To: External, Topic: "orders.lookup"}
+	if _, err := a.RequestMsg(ctx, m); !errors.Is(err, ErrPermission) {
+		t.Errorf("RequestMsg = %v, want ErrPermission", err)
+	}
+	if err := a.SendMsg(ctx, m); err != nil {
+		t.Fatal(err)
+	}
+	select {
+	case u := <-told:
+		if !errors.Is(u.Err, ErrPermission) {
+			t.Errorf("told %v, want ErrPermission", u)
+		}
+	case <-ctx.Done():
+		t.Error("nobody is told that the message was forbidden")
+	}
+}
+
 // lines is a log that passes its lines on.
 type lines chan string
 

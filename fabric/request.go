@@ -30,6 +30,8 @@ import (
 //     request. A request also ends this way if the connection breaks and the answer is lost.
 //   - [*PermissionError]: the server does not let this node send to the process.
 //
+// Without a deadline, the time begins anew with each part of a large request or answer that arrives.
+//
 // The process may be a plain NATS client that subscribes to the subject of a PID that no member has. It answers in its
 // usual way, and an error of a NATS service becomes a RemoteError. [External] reaches any other subject.
 func (n *Node) Request(ctx context.Context, to PID, data []byte) (*Message, error) {

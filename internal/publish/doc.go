@@ -4,6 +4,7 @@
 //	Post       a message that may be lost: published at once, or queued (post.go)
 //	Link.Send  a message on a link, a numbered stream of messages to one process: cut into parts if it is
 //	           large (parts.go), numbered (link.go), and kept until it is acknowledged (kept.go)
+//	           The receiver's grant and the measured rate (window.Flight) bound what is under way.
 //	Run        publishes what is queued (run.go)
 //	emit       the only way to the connection (run.go)
 //
