@@ -277,6 +277,7 @@ func (n *night) suffer(tr trouble) (moment time.Time) {
 		time.Sleep(troubleLease) // nothing can be asked whether the leases have run out
 	} else {
 		n.until("leader", "^"+tr.leader+`\n?$`, func() string { _, out, _ := runCLI(n.t, n.args("leader", "billing")...); return out })
+		n.until("members, beside status", `^the same$`, n.compareMembers)
 	}
 	moment = time.Now()
 	if cause, _, _ := strings.Cut(strings.Trim(tr.problems, "^$"), " > "); tr.doctor >= 0 {

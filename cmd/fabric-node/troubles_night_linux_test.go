@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -187,6 +188,20 @@ func (n *night) status() string {
 		return "away"
 	}
 	return problemLine(out)
+}
+
+// compareMembers says whether members and status name the same processes.
+func (n *night) compareMembers() string {
+	var lists [2]struct{ Members []struct{ PID string } }
+	for i, command := range []string{"members", "status"} {
+		if _, out, errs := runCLI(n.t, n.args(command, "-o", "json")...); json.Unmarshal([]byte(out), &lists[i]) != nil {
+			return errs
+		}
+	}
+	if !slices.Equal(lists[0].Members, lists[1].Members) {
+		return fmt.Sprint(lists)
+	}
+	return "the same"
 }
 
 func (n *night) pageData() string {
