@@ -56,7 +56,7 @@ var crontabHosts = []string{"host-a", "host-b", "host-c"}
 func newCrontabs(t *testing.T) *crontabs {
 	c := &crontabs{t: t, server: newLeadServer(t), dir: t.TempDir(), releases: map[string]int{}}
 	c.url = "nats://" + c.server.addr
-	node, err := fabric.Join(within(t, patience), fabric.Config{URL: c.url, Cluster: "t", Guest: true})
+	node, err := fabric.Join(within(t, patience), fabric.Config{URL: c.url, Cluster: "t", PID: "clock", Guest: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -269,7 +269,7 @@ func (c *crontabs) inHistory() string {
 	var lines []string
 	for line := range strings.Lines(text) {
 		var e status.Event
-		if json.Unmarshal([]byte(line), &e) == nil {
+		if json.Unmarshal([]byte(line), &e) == nil && e.PID != "clock" { // an outage costs that one its lease
 			lines = append(lines, e.Text)
 		}
 	}
