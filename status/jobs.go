@@ -82,12 +82,12 @@ func (j *Job) Took() time.Duration {
 // jobPatience is how late a job may begin or be begun anew before it is a problem. A host that has died is replaced sooner.
 const jobPatience = 5 * time.Minute
 
-// readJobs reads the runs of all jobs. If there was no job, it asks the server only if there is an election without a
-// leader that is new, or that somebody has led since.
+// readJobs reads the runs of all jobs. If there was no job, it asks the server only if an election is new, has had
+// another leader since, or has a leader that is about to begin one.
 func (r *reader) readJobs(ctx context.Context, s *snapshot) error {
 	if !r.jobs && !slices.ContainsFunc(s.elections, func(e kv.Entry) bool {
 		c, err := lease.ParseClaim(e)
-		return err == nil && !c.Held() && r.asked[e.Key] != e.Rev
+		return err == nil && (c.Job != nil || r.asked[e.Key] != e.Rev)
 	}) {
 		return nil
 	}

@@ -1,6 +1,7 @@
 package status
 
 import (
+	"context"
 	"reflect"
 	"strings"
 	"testing"
@@ -9,6 +10,7 @@ import (
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/seat"
 )
 
@@ -130,4 +132,29 @@ func TestLimits(t *testing.T) {
 	if got := limitsOf(f); !reflect.DeepEqual(got, want) {
 		t.Errorf("limitsOf = %+v, want %+v", got, want)
 	}
+}
+
+// A job is listed while its first run lasts, although every election has a leader.
+func TestRunningJobIsListed(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		node, err := fabric.Join(t.Context(), fabric.Config{Cluster: "c", Conn: s.Connect(), Guest: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer node.Leave(context.WithoutCancel(t.Context()))
+		e, err := election.New(node, election.Config{Name: "x"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = e.Once(t.Context(), time.Hour, func(ctx context.Context, _ *election.Term) error {
+			f, err := Read(ctx, Config{Cluster: "c", Conn: s.Connect()})
+			if err == nil && (len(f.Jobs) != 1 || f.Jobs[0].Result != Running) {
+				t.Errorf("the jobs are %+v, want one that runs", f.Jobs)
+			}
+			return err
+		})
+		if err != nil {
+			t.Error(err)
+		}
+	})
 }
