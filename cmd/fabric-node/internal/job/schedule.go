@@ -44,7 +44,7 @@ func parseSchedule(expression, zone string) (election.Schedule, error) {
 	if len(fields) == 5 {
 		fields[4] = lastWeekday.ReplaceAllString(fields[4], "$1#L")
 	}
-	spec, err := cron.NewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Descriptor | cron.Extended).Parse(strings.Join(fields, " "))
+	spec, err := cron.MustNewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Descriptor | cron.Extended).Parse(strings.Join(fields, " "))
 	if err != nil {
 		return nil, exit.Usagef("%q is no schedule: %w", expression, err)
 	}
