@@ -150,11 +150,10 @@ func (c *Consumer) prepare(j job, m *Message, cancel context.CancelCauseFunc) pl
 		m.Attempt--
 		return p
 	}
-	if p.solo && c.solo != nil {
+	if p.solo && !c.admit(s, m.Attempt) {
 		return plan{wait: true}
-	} else if p.solo {
-		c.solo, c.quiet = s, true
 	}
+	p.solo = p.solo && !s.beside
 	if h.Doubt {
 		l.notes--
 	} else if h.Crashes > 0 {
@@ -163,6 +162,23 @@ func (c *Consumer) prepare(j job, m *Message, cancel context.CancelCauseFunc) pl
 	p.note = p.note || l.written == nil || !l.written.Busy // another worker may be storing the first record
 	s.cancel, s.hand, l.begun = cancel, h, true
 	return p
+}
+
+// admit reports whether a message that should run alone may begin. If another such message is slow, the others would wait for
+// long, although most are harmless. So each of them may run once beside it. The caller holds c.mu.
+func (c *Consumer) admit(s *strand, attempt int) bool {
+	taken, slow := c.solo != nil, false
+	for o := range c.busy {
+		age := time.Since(o.began)
+		taken = taken || o.beside && age < soloFor
+		slow = slow || (o.beside || o == c.solo) && o.hand.Running && age >= quietFor
+	}
+	if !taken {
+		c.solo, c.quiet = s, true
+		return true
+	}
+	s.beside = slow && !c.quiet && (c.solo == nil || !c.solo.hand.Alone) && attempt <= max(c.cfg.Attempts, 3)
+	return s.beside
 }
 
 // note stores the record of a lane, so that its next owner knows which handlers ran. tell: the process may be about to

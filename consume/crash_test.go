@@ -111,3 +111,27 @@ func TestCrashedHelper(t *testing.T) {
 		a.stop()
 	})
 }
+
+// A slow message and twenty quick ones were in a crash. The quick ones do not wait until the slow one has run alone.
+func TestSlowSuspect(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b := newBench(t, s)
+		b.publish(21, 21)
+		a := b.join("a", Config{Attempts: 2}, func(_ context.Context, m *Message) error {
+			if m.Attempt == 1 {
+				time.Sleep(time.Duration(m.Sequence) * time.Millisecond) // message 1 comes back first
+				return ErrCrashed
+			}
+			if m.Sequence == 1 {
+				time.Sleep(8 * time.Second)
+			}
+			b.note("a", m)
+			return nil
+		})
+		if time.Sleep(3 * time.Second); b.count() != 20 {
+			t.Errorf("%d messages are handled, want 20", b.count())
+		}
+		b.await(21)
+		a.stop()
+	})
+}

@@ -23,7 +23,8 @@
 // After a crash, the keys of the member wait until its lease has run out. The crash is an attempt of the messages that
 // were at handlers. Such a message has its last attempt alone: no other handler of the member begins for up to a second.
 // It is skipped only if the process crashes then, too. So a message ends at least two processes before it is skipped. If it
-// takes longer than a second to do so, it ends about three more than Config.Attempts.
+// takes longer than a second to do so, it ends about three more than Config.Attempts; and one more if a slow handler
+// was in the same crashes. Then other messages of several such crashes can wait for a minute or two.
 //
 // If the stream was deleted and made anew, the group reads the new one from its beginning. If that happened to
 // the stream of Config.Output, the outputs that were not stored yet are stored in the new one.
