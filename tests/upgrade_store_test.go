@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -131,6 +132,10 @@ func serveStore(t *testing.T, file string) {
 	member := launch(t, url, "run", "-i", "c", "--ttl", storeLease.String(), "--elect", "x", "-o", "ndjson")
 	if e := member.await("leads", 0, leads()); e.PID != "c" || e.Term <= facts.Term || e.Token <= facts.Token {
 		t.Errorf("%+v leads after term %d with token %d", e, facts.Term, facts.Token)
+	}
+	// Release 0.2.0 has compressed its history.
+	if out, err := exec.CommandContext(t.Context(), fabricNode(t), "repair", "-k", "t", "-s", url, "--timeout", "1m").CombinedOutput(); err != nil {
+		t.Fatalf("repair: %v\n%s", err, out)
 	}
 	// d is a member until its lease has run out. The fabric was made with a short lease, and admits no longer one.
 	// Nobody works in its group.
