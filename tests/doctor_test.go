@@ -17,7 +17,7 @@ import (
 )
 
 // TestDoctorOfACluster: on three servers all is well but for the missing
-// authentication; when one is stopped, the copies on it and the server itself are
+// authentication and a message that waits; when one is stopped, the copies on it and the server itself are
 // reported.
 func TestDoctorOfACluster(t *testing.T) {
 	t.Parallel()
@@ -26,10 +26,10 @@ func TestDoctorOfACluster(t *testing.T) {
 	if err := a.SendMsg(within(t, patience), &fabric.Message{To: "c", Mode: fabric.Durable}); err != nil {
 		t.Fatal(err)
 	}
-	awaitDiagnosis(t, c.URL(), "identity") // a copy may be behind for a moment
-	all := c.URL()                         // with the one that is stopped
+	awaitDiagnosis(t, c.URL(), "fabric", "identity") // a copy may be behind for a moment
+	all := c.URL()                                   // with the one that is stopped
 	c.Stop((c.LeaderOf(bucket) + 1) % 3)
-	awaitDiagnosis(t, all, "identity", "mail", "replicas", "routes")
+	awaitDiagnosis(t, all, "fabric", "identity", "mail", "replicas", "routes")
 	join(t, c.URL(), "b")
 }
 

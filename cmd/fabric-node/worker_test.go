@@ -133,4 +133,4 @@ func TestWorkersNeverOverlap(t *testing.T) {
 	t.Logf("%d members, %d faults, %d workers started", len(members), *workerFaults, bytes.Count(starts, []byte("\n")))
 }
 
-var alive, exists = cmdtest.Alive, cmdtest.Exists
+var alive = cmdtest.Alive
