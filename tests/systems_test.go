@@ -12,7 +12,7 @@ import (
 // TestOtherSystems: everything compiles for Windows and macOS, the tests as well. This reads the types from the
 // source, because to compile all dependencies for each system takes minutes.
 func TestOtherSystems(t *testing.T) {
-	natstest.Slow(t)
+	natstest.Campaign(t)
 	t.Parallel()
 	for _, system := range []string{"windows", "darwin"} {
 		all, err := packages.Load(&packages.Config{

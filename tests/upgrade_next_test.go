@@ -59,6 +59,7 @@ func nextFabricNode(t *testing.T) string {
 // TestNextRelease updates a fabric from the release before this one to this one and to the
 // next. The level follows by itself, nobody loses a lease, and two releases cannot be skipped.
 func TestNextRelease(t *testing.T) {
+	natstest.Campaign(t) // it builds a third program
 	needsNewLevel(t)
 	t.Parallel()
 	old, now, next := oldFabricNode(t), fabricNode(t), nextFabricNode(t)
