@@ -202,18 +202,19 @@ var troubles = map[kv.Trouble]string{
 // tellLapse tells that a process had no lease. Processes that had the same trouble at the same time are one event.
 func (t *tale) tellLapse(pid string, inc uint64, g gap, led string) {
 	e := Event{Type: Lapsed, Time: g.from, Until: g.to, PID: fabric.PID(pid), Incarnation: inc, Reason: troubles[g.why], led: led}
+	e.Lapse = &Lapse{Members: []fabric.PID{e.PID}}
 	for _, o := range t.retract(func(o Event) bool {
 		return o.Type == Lapsed && o.Reason == e.Reason && o.PID != e.PID && (g.to.IsZero() || o.Time.Before(g.to)) && (o.Until.IsZero() || g.from.Before(o.Until))
 	}) {
-		o.Also = append(append(o.Also, e.PID), e.Also...)
+		o.Lapse = &Lapse{Members: append(o.Lapse.Members, e.Lapse.Members...)}
 		o.Time, o.Until, o.led = earliest(o.Time, e.Time), newest(o.Until, e.Until), o.led+e.led
 		e = o
 	}
 	who, why := string(e.PID), e.Reason
-	if len(e.Also) > 0 {
-		who = fmt.Sprintf("%d members", 1+len(e.Also))
+	if n := len(e.Lapse.Members); n > 1 {
+		who = fmt.Sprintf("%d members", n)
 	}
-	if g.why == kv.Away && g.resumed && 1+len(e.Also) >= len(t.members.Members) {
+	if g.why == kv.Away && g.resumed && len(e.Lapse.Members) >= len(t.members.Members) {
 		why = "the server was away"
 	}
 	e.Text = fmt.Sprintf("%s had no lease for %s: %s", who, span(e.Until.Sub(e.Time)), why)

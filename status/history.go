@@ -46,7 +46,7 @@ type Event struct {
 	Until time.Time  `json:"until,omitzero"`
 	PID   fabric.PID `json:"pid,omitempty"` // the process that joined, went or leads; empty in a Leader event if nobody leads
 
-	Also []fabric.PID `json:"also,omitempty"` // the other members of a Lapsed event
+	Lapse *Lapse `json:"lapse,omitempty"` // of a Lapsed event
 
 	Incarnation uint64 `json:"incarnation,omitempty"`
 	// Reason says, for people, what showed that a member had failed, or why it had no lease.
@@ -67,6 +67,11 @@ type Event struct {
 
 	led   string // the elections that a member led when it went: see ledBy
 	given uint64 // the incarnation that gave a term back, if that is the event
+}
+
+// A Lapse says who had no lease, at the same time and for the same reason.
+type Lapse struct {
+	Members []fabric.PID `json:"members"`
 }
 
 // History yields what happened since a moment, the oldest event first, and ends with the present. With

@@ -328,5 +328,5 @@ func (e Event) About(name string) bool {
 	if e.Group != nil {
 		return slices.ContainsFunc(e.Group.Members, func(h Holder) bool { return string(h.PID) == name })
 	}
-	return string(e.PID) == name || slices.Contains(e.Also, fabric.PID(name)) || string(e.Before) == name
+	return string(e.PID) == name || e.Lapse != nil && slices.Contains(e.Lapse.Members, fabric.PID(name)) || string(e.Before) == name
 }
