@@ -314,3 +314,41 @@ func TestOldRecords(t *testing.T) {
 		t.Error("an open key without messages is accepted")
 	}
 }
+
+// A key need not be UTF-8, although the server and the records name it in JSON. It fails, moves, and loses nothing.
+func TestKeyThatIsNoText(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		const key = "m\xfcller"
+		b := newBench(t, s)
+		cfg, bill := b.billing("without output")
+		b.level, cfg.Buffer = levelOpen, 10*overhead
+		var down atomic.Bool
+		h := failing(bill, &down, key)
+		a := b.join("a", cfg, h)
+		for range 300 {
+			b.send(key)
+		}
+		time.Sleep(10 * time.Second)
+		c := b.join("b", cfg, h)
+		a.stop()
+		b.send(key)
+		time.Sleep(time.Second)
+		down.Store(false)
+		b.await(b.sent)
+		b.noRepeats()
+		c.stop()
+	})
+}
+
+// The gap of a key grows while a scan runs, and the scan passes the new message. It must stay in the gap.
+func TestGapGrowsDuringAScan(t *testing.T) {
+	ls := lanes{all: make([]*lane, 1), limit: 3000, workers: 1, most: 10}
+	s := ls.add(0, 1000, nil).strand("b")
+	s.gap = gap{after: 100, upto: 1000, count: 1}
+	f := &search{gap: s.gap, seqs: []uint64{700}}
+	s.note(1500, 0)
+	ls.found(s, 0, f.end(5000), f.seqs)
+	if s.gap.after >= 1500 || s.gap.upto != 1500 {
+		t.Errorf("the key has the messages %+v and the gap %+v, want message 1500 in the gap", s.queue, s.gap)
+	}
+}

@@ -58,7 +58,7 @@ func (c *Consumer) mayLend() bool { return c.level() >= levelOpen }
 func (c *Consumer) lend() (list []*strand) {
 	for s := range c.busy {
 		l := s.l
-		if !l.over || l.replaced || l.lost || l.stale || !s.hand.Running || s.lent != nil || time.Since(s.began) < slowAfter {
+		if !l.over || l.replaced || l.lost || l.stale || !s.hand.Running || s.lent != nil || time.Since(s.began) < slowAfter || c.lost(l) {
 			continue
 		}
 		exit := inside.Host(c.node).Session.Enter() // the node must not say that it has left

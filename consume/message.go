@@ -36,6 +36,15 @@ func newMessage(m *nats.Msg, meta *nats.MsgMetadata, keyToken int) *Message {
 	}
 }
 
+// restore reports whether m, which the server has sent as JSON, has this key. JSON replaces bytes that are no UTF-8, so
+// restore puts those of the key back.
+func (m *Message) restore(key string) bool {
+	if m.Key != key && m.Key == string([]rune(key)) {
+		m.Subject, m.Key = strings.Replace(m.Subject, m.Key, key, 1), key
+	}
+	return m.Key == key
+}
+
 func (m *Message) size() int { return overhead + len(m.Subject) + len(m.Data) }
 
 // keyOf returns token n of a subject, counted from 1. If there is no such token, it returns the whole

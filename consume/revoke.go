@@ -38,9 +38,12 @@ func (c *Consumer) revoke(ctx context.Context, parts []int) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), balance.DefaultRevokeTimeout) // ctx may have ended
 	defer cancel()
 	// The next owner of a lost partition repeats the messages whose progress was not stored.
-	if err := c.store(ctx, slices.DeleteFunc(slices.Clone(going), c.lost)); err != nil {
+	err := c.store(ctx, slices.DeleteFunc(slices.Clone(going), c.lost))
+	if err != nil {
 		c.cfg.Logger.Warn("progress not stored: the next owners handle some messages again", "stream", c.cfg.Stream, "err", err)
-		c.await(func() bool { // they do not know of the loans
+	}
+	if err != nil || slices.ContainsFunc(going, c.lost) {
+		c.await(func() bool { // the next owners, perhaps this member again, do not know of the loans
 			return !slices.ContainsFunc(lent, func(s *strand) bool { return s.cancel != nil })
 		})
 	}

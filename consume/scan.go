@@ -17,7 +17,7 @@ const (
 // fetch reads the message of a job from the stream. It returns nil if the stream does not have it.
 func (c *Consumer) fetch(j job) (*Message, error) {
 	m, err := c.in.message(c.ctx, j.seq, c.cfg.KeyToken)
-	if err != nil || m != nil && m.Key != j.s.key {
+	if err != nil || m != nil && !m.restore(j.s.key) {
 		return nil, err
 	}
 	var next []uint64
@@ -40,7 +40,7 @@ func (c *Consumer) fetch(j job) (*Message, error) {
 		c.cfg.Logger.Warn("message was deleted: its key goes on", "stream", c.cfg.Stream, "seq", j.seq, "key", j.s.key)
 	}
 	each(next, func(seq uint64) {
-		if m, _ := c.in.message(c.ctx, seq, c.cfg.KeyToken); m != nil && m.Key == j.s.key { // otherwise its own job finds out why
+		if m, _ := c.in.message(c.ctx, seq, c.cfg.KeyToken); m != nil && m.restore(j.s.key) { // otherwise its own job finds out why
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			c.lanes.fill(j.s, m)
@@ -54,6 +54,15 @@ type search struct {
 	gap
 	seqs []uint64
 	full bool // seqs has as many as the strand may keep
+}
+
+// end returns up to which sequence seqs has all messages of the key, if the scan has come to the sequence to. The gap of
+// the strand may have grown meanwhile, and the scan has not looked for these messages.
+func (f *search) end(to uint64) uint64 {
+	if f.full {
+		return f.seqs[len(f.seqs)-1]
+	}
+	return min(to, f.upto)
 }
 
 // scan finds the sequences of messages that strands have left in the stream, until the consumer ends. To ask the server for
@@ -82,11 +91,8 @@ func (c *Consumer) scan() {
 		}
 		c.mu.Lock()
 		for _, s := range append(list[1:], list[0]) { // the first one waits longest now
-			f, end := searches[s.key], to
-			if f.full {
-				end = f.seqs[len(f.seqs)-1]
-			}
-			c.lanes.found(s, lead.after, end, f.seqs)
+			f := searches[s.key]
+			c.lanes.found(s, lead.after, f.end(to), f.seqs)
 		}
 		c.hire()
 		c.place()
