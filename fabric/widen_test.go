@@ -73,3 +73,22 @@ func TestPartsGrow(t *testing.T) {
 		})
 	}
 }
+
+// Large messages that are published whole may fill the inbox, as those in parts may. They do not count for the window.
+func TestWholeMessagesFillTheInbox(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a, b := startNode(t, s.Connect(), "a", nil, nil), startNode(t, s.Connect(), "b", nil, nil)
+		ctx, data := deadline(t), make([]byte, 500<<10)
+		for range 2 { // the second round needs the memory of the first
+			for i := range 80 {
+				if err := reliable(ctx, a, "b", data); err != nil {
+					t.Fatalf("message %d: %v", i, err)
+				}
+				time.Sleep(time.Millisecond)
+			}
+			for range 80 {
+				receive(t, b)
+			}
+		}
+	})
+}

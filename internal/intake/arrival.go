@@ -135,6 +135,9 @@ func (l *Link) judge(a *Arrival, seq uint64) (on bool) {
 	if it.More || it.Kind == wire.KindPart {
 		return l.judgePart(a)
 	}
+	if size > wire.MaxPart && int64(size) <= l.links.memory.limit && (it.Kind == wire.KindSend || it.Kind.Awaits()) {
+		return l.judgeLarge(a)
+	}
 	l.win.Accepted(size)
 	switch {
 	case int64(size) > l.links.memory.limit:
@@ -150,6 +153,19 @@ func (l *Link) judge(a *Arrival, seq uint64) (on bool) {
 		a.Result = Invalid
 	}
 	l.win.Consume(1, size)
+	return true
+}
+
+// judgeLarge is judge for a large message that came whole. It takes reserved memory, as if it had come in parts. In the
+// window, a few such messages would stop their sender while the inbox is nearly empty.
+func (l *Link) judgeLarge(a *Arrival) (on bool) {
+	if !l.links.memory.reserve(int64(len(a.Item.Data)), l) {
+		l.win.Refuse()
+		return false
+	}
+	l.win.Accepted(a.Item.Size())
+	l.win.Consume(1, a.Item.Size())
+	a.Result, a.Parts = Message, true
 	return true
 }
 
