@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/election"
@@ -211,5 +212,30 @@ func TestDone(t *testing.T) {
 			wg.Wait()
 			time.Sleep(time.Minute)
 		}
+	})
+}
+
+// The only host is cut off in the middle of a run that a person has asked for. The person does not wait for ever.
+func TestAskRunOutlivesItsHost(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		person := of(t, join(t, s, "person", func(c *fabric.Config) { c.Passive = true }), 0)
+		link := s.Link()
+		e := of(t, join(t, s, "a", func(c *fabric.Config) { c.NATS = append(c.NATS, nats.InProcessServer(link)) }), 0)
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		defer cancel()
+		wg.Go(func() {
+			_ = e.Each(ctx, every(time.Hour), func(ctx context.Context, _ *election.Term, _ time.Time) error {
+				link.Cut()
+				<-ctx.Done()
+				return context.Cause(ctx)
+			})
+		})
+		time.Sleep(5 * time.Second)
+		if run, err := person.AskRun(ctx); err != nil || run.Result() == "ok" {
+			t.Errorf("AskRun = %+v, %v; want a run that has not succeeded", run, err)
+		}
+		link.Heal()
 	})
 }

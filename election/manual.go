@@ -16,7 +16,8 @@ const (
 )
 
 // RunNow does the job in this process, whether it is due or not. It is for a person who has mended what made the job
-// fail. If the last run did not succeed, this one continues it: see [Step]. The run does not move the next one.
+// fail. If the last run did not succeed, this one continues it: see [Step]. The run does not move the next one,
+// unless the schedule counts from the last run.
 //
 // RunNow waits while another process leads. If the term is lost, it does not begin again. f ends as in [Election.Once].
 func (e *Election) RunNow(ctx context.Context, f func(context.Context, *Term) error) (run Run, err error) {
@@ -58,7 +59,7 @@ func (d *diary) manual(now time.Time) Run {
 }
 
 // AskRun is [Election.RunNow] in one of the other processes that follow the job's schedule with [Election.Each]. It
-// returns the run when it has ended or was interrupted. The error wraps [ErrTaken] if the job is running already, and
+// returns the run when it has ended, was interrupted, or has had no process for [JobLease]. The error wraps [ErrTaken] if the job is running already, and
 // [ErrNoCandidate] if no process begins it within 10 s. AskRun works on a passive node as well.
 func (e *Election) AskRun(ctx context.Context) (Run, error) {
 	if e.host.Session.OwnOnly() { // its permissions do not reach the candidates
@@ -73,7 +74,7 @@ func (e *Election) AskRun(ctx context.Context) (Run, error) {
 	}
 	// The signal names the last run, so only one of the processes follows it.
 	signal := []byte(before.Began.Format(time.RFC3339Nano))
-	for began := time.Now(); ; {
+	for began, led := time.Now(), time.Now(); ; {
 		run, err := e.lastRun(ctx)
 		switch {
 		case err != nil && time.Since(began) < askFor:
@@ -82,6 +83,11 @@ func (e *Election) AskRun(ctx context.Context) (Run, error) {
 		case !run.same(before) && (!run.Ended.IsZero() || !run.Interrupted.IsZero() || run.Failure != ""):
 			return run, nil
 		case !run.same(before):
+			if pid, err := e.livingLeader(ctx); err != nil || pid != "" {
+				led = time.Now()
+			} else if time.Since(led) > JobLease+askFor { // its process has died, and no other goes on
+				return run, nil
+			}
 		case time.Since(began) > askFor:
 			return Run{}, fmt.Errorf("election %s: %w: no process follows the schedule", e.cfg.Name, ErrNoCandidate)
 		default:

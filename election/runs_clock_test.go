@@ -50,3 +50,16 @@ func TestClockIsBehindForAMoment(t *testing.T) {
 		}
 	}
 }
+
+// No host is up on Monday, and a person does the job by hand. A host that starts in time on Tuesday does that day's job.
+func TestScheduleAfterARunByHand(t *testing.T) {
+	monday := time.Date(2026, 12, 21, 3, 0, 0, 0, time.UTC)
+	byHand := Run{Began: monday.Add(6 * time.Hour), Ended: monday.Add(7 * time.Hour), Attempt: 1, Manual: true}
+	var d diary
+	d.Since, d.Next, d.Runs = monday.Add(-time.Hour), monday, []Run{byHand}
+	tuesday := monday.Add(24 * time.Hour)
+	run, due, err := d.scheduled(tuesday.Add(20*time.Minute), plan{Schedule: daily{}, first: true, late: DefaultMaxLate})
+	if !due || err != nil || !run.Due.Equal(tuesday) {
+		t.Errorf("scheduled = %+v, %t, %v; want the run of %v", run, due, err, tuesday)
+	}
+}

@@ -198,7 +198,7 @@ func (d *diary) scheduled(now time.Time, p plan) (run Run, due bool, err error) 
 	}
 	next, err := d.next(p)
 	if p.first && err == nil && !next.Equal(d.Next) {
-		if !d.Next.IsZero() { // the schedule was changed
+		if d.Next.After(began) { // the schedule was changed; a run of RunNow can leave an older Next behind
 			d.Since = now
 			next, err = d.next(p)
 		}

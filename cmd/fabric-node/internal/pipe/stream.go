@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/events"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/process"
@@ -60,17 +61,7 @@ func (p *piper) consume(o *order) {
 // message's key before handle has returned. So it waits for the answer even if ctx ends, unless the message was skipped.
 func (p *piper) handle(ctx context.Context, t *part, m *consume.Message) error {
 	d := &debt{answer: opDone, settled: make(chan struct{})}
-	hold := p.hold()
-	p.record(func(l *ledger) {
-		if !t.resigned && hold != nil && hold.Left() > 0 && ctx.Err() == nil {
-			l.lend(t.role, d, hold)
-		}
-	})
-	if d.re != 0 {
-		p.emit(StreamEvent{
-			Type: "message", Re: d.re, Stream: t.stream, Group: t.name, Subject: m.Subject, Key: m.Key, Sequence: m.Sequence,
-			Time: m.Time.UTC(), Attempt: m.Attempt, Token: m.Token, Header: m.Header, Payload: events.NewPayload(m.Data),
-		})
+	if p.feed(ctx, t, m, d); d.re != 0 {
 		p.awaitDone(ctx, t, d)
 		switch {
 		case d.done:
@@ -82,6 +73,30 @@ func (p *piper) handle(ctx context.Context, t *part, m *consume.Message) error {
 	// The program was told to end, or has left, or the lease is lost. That is no failure of the message, and ctx ends soon.
 	<-ctx.Done()
 	return context.Cause(ctx)
+}
+
+// feed writes m to the program, and gives d its number, unless the part must not get messages any more. One message after
+// the other waits for room. Otherwise large ones would exceed maxUnread, and the program could not write its answers.
+func (p *piper) feed(ctx context.Context, t *part, m *consume.Message, d *debt) {
+	select {
+	case p.feeding <- struct{}{}:
+		defer func() { <-p.feeding }()
+	case <-ctx.Done():
+		return
+	}
+	_ = p.outlet.Await(ctx, cli.OutletRoom) // run notices if the program no longer reads
+	hold := p.hold()
+	p.record(func(l *ledger) {
+		if !t.resigned && hold != nil && hold.Left() > 0 && ctx.Err() == nil {
+			l.lend(t.role, d, hold)
+		}
+	})
+	if d.re != 0 {
+		p.emit(StreamEvent{
+			Type: "message", Re: d.re, Stream: t.stream, Group: t.name, Subject: m.Subject, Key: m.Key, Sequence: m.Sequence,
+			Time: m.Time.UTC(), Attempt: m.Attempt, Token: m.Token, Header: m.Header, Payload: events.NewPayload(m.Data),
+		})
+	}
 }
 
 // awaitDone returns when d is settled. If the program should give the message up before, awaitDone tells it so.

@@ -2,6 +2,7 @@ package process
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -26,7 +27,9 @@ func checkInterpreter(name, path string) error {
 		return &exit.Error{Code: exit.NoCommand, Err: fmt.Errorf("command %q cannot begin: it has Windows line ends (CRLF), so its interpreter %s is not found", name, program),
 			Hint: "remove them: sed -i 's/\\r$//' " + name}
 	}
-	if _, err := exec.LookPath(program); err != nil {
+	// env also takes a relative entry of PATH, and has a list of its own if there is no PATH.
+	_, err := exec.LookPath(program)
+	if err != nil && !errors.Is(err, exec.ErrDot) && (filepath.IsAbs(program) || os.Getenv("PATH") != "") {
 		return &exit.Error{Code: exit.NoCommand, Err: fmt.Errorf("command %q cannot begin: its interpreter %q is not found", name, program),
 			Hint: "install it, or change the first line of " + name}
 	}
