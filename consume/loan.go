@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"time"
+	"unicode/utf8"
 
 	"github.com/nats-io/nats.go"
 
@@ -78,6 +79,7 @@ func (c *Consumer) giveBack(l *loan, m *Message, handled bool) {
 	r := receipt{Handled: handled, Time: m.Time}
 	for _, o := range m.outputs {
 		r.Outputs = append(r.Outputs, parcel{o.Subject, o.Data})
+		handled = handled && utf8.ValidString(o.Subject) // JSON would change it
 	}
 	data, err := json.Marshal(r)
 	if err != nil || len(data) > maxReceipt || !handled {
@@ -92,8 +94,23 @@ func (c *Consumer) giveBack(l *loan, m *Message, handled bool) {
 	}
 }
 
+// lends reports whether a handler of this process still has the key, although its partition has moved since, and come back.
+func (c *Consumer) lends(key string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for s := range c.busy {
+		if s.lent != nil && s.key == key {
+			return true
+		}
+	}
+	return false
+}
+
 // borrowed looks at the loan of a job. ok is false if the loan has ended, and the message has to be handled here.
 func (c *Consumer) borrowed(j job) (o outcome, ok bool) {
+	if c.lends(j.s.key) {
+		return outcome{rest: lookEvery}, true
+	}
 	ctx, cancel := context.WithTimeout(c.ctx, askFor)
 	defer cancel()
 	// The member stores the receipt before it leaves, so they are read in the other order.

@@ -5,7 +5,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
@@ -70,6 +72,8 @@ func ask(ctx context.Context, node *fabric.Node, cfg Config, r request) error {
 		return err
 	case m == nil:
 		return fmt.Errorf("%w: stream %s does not have it", ErrNoMessage, p.name)
+	case strings.ContainsRune(m.Key, utf8.RuneError): // the server's JSON has replaced bytes of the key
+		return fmt.Errorf("%w: its key is no UTF-8, so it cannot be named; to free the key, delete the message from %s", ErrNoMessage, p.name)
 	case !r.Retry && p.cursors[partOf(m.Key, len(p.cursors))].covers(m.Key, r.Seq):
 		return fmt.Errorf("%w: the group is past it", ErrNoMessage)
 	}

@@ -42,7 +42,10 @@ func (c *Consumer) revoke(ctx context.Context, parts []int) {
 	if err != nil {
 		c.cfg.Logger.Warn("progress not stored: the next owners handle some messages again", "stream", c.cfg.Stream, "err", err)
 	}
-	if err != nil || slices.ContainsFunc(going, c.lost) {
+	c.mu.Lock()
+	untold := slices.ContainsFunc(lent, func(s *strand) bool { return s.l.stale })
+	c.mu.Unlock()
+	if err != nil || untold || slices.ContainsFunc(going, c.lost) {
 		c.await(func() bool { // the next owners, perhaps this member again, do not know of the loans
 			return !slices.ContainsFunc(lent, func(s *strand) bool { return s.cancel != nil })
 		})

@@ -20,6 +20,9 @@ func (c *Consumer) fetch(j job) (*Message, error) {
 	if err != nil || m != nil && !m.restore(j.s.key) {
 		return nil, err
 	}
+	if other, err := c.ofNextStream(j.s.l, m); other || err != nil {
+		return nil, err
+	}
 	var next []uint64
 	c.mu.Lock()
 	if m == nil {
@@ -47,6 +50,19 @@ func (c *Consumer) fetch(j job) (*Message, error) {
 		}
 	})
 	return m, nil
+}
+
+// ofNextStream reports whether m, which may be nil, is of a stream that has replaced the one of the lane. Only a message
+// that is newer than all that the readers have seen can be.
+func (c *Consumer) ofNextStream(l *lane, m *Message) (bool, error) {
+	c.mu.Lock()
+	newer, created := m != nil && m.Time.After(c.newest.LastAt), l.record.Created
+	c.mu.Unlock()
+	if !newer {
+		return false, nil
+	}
+	info, err := c.in.info(c.ctx)
+	return err == nil && !info.Created.Equal(created), err
 }
 
 // A search is what a scan looks for and has found, for one key.
