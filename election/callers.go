@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -57,6 +58,9 @@ func (d *diary) rival(name, command string, now, since time.Time) bool {
 	if last == nil || last.Manual || last.Began.Before(since) || command == "" || last.Command == "" || command == last.Command {
 		return false
 	}
+	if mine := program(command); mine != program(last.Command) && me.always(mine) && !d.caller(last.By).ran(mine) {
+		return true // only the arguments change, as with a date
+	}
 	changes := me != nil && me.Command != command
 	if changes && me.Before != "" && me.Before != command {
 		return false // the command has a date in it, and is another one each time
@@ -71,6 +75,20 @@ func (d *diary) rival(name, command string, now, since time.Time) bool {
 	doer := d.caller(last.By)
 	return doer == nil || doer.Before != command || !lately(doer)
 }
+
+// program returns a command without the checksum of its arguments, which fabric-node adds.
+func program(command string) string {
+	name, _, _ := strings.Cut(command, " ... (")
+	return name
+}
+
+// always reports whether c, which may be nil, is known with this program only.
+func (c *caller) always(name string) bool {
+	return c != nil && program(c.Command) == name && (c.Before == "" || program(c.Before) == name)
+}
+
+// ran reports whether c, which may be nil, had this program before its last change.
+func (c *caller) ran(name string) bool { return c != nil && program(c.Before) == name }
 
 // newRival reports whether a leader has to write down that command is a rival.
 func (d *diary) newRival(command string) bool {

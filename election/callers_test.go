@@ -36,6 +36,10 @@ func TestRival(t *testing.T) {
 		{"a date in the command", [][]call{
 			{{"a", "1", false}, {"a", "2", true}, {"a", "3", false}, {"a", "4", false}}, {{"a", "5", false}, {"a", "6", false}},
 		}},
+		{"two teams, one with a date in its command", [][]call{
+			{{"web", "tar", false}, {"db", "dump ... (1)", true}}, {{"web", "tar", false}, {"db", "dump ... (2)", true}},
+			{{"web", "tar", false}, {"db", "dump ... (3)", true}},
+		}},
 		{"no command is known", [][]call{{{"a", "", false}, {"b", "x", false}}, {{"b", "x", false}, {"a", "", false}}}},
 	} {
 		var d diary

@@ -143,7 +143,7 @@ func jobOf(name string, stored *election.Job, leader fabric.PID, now time.Time) 
 			j.Success = newest(j.Success, r.Ended)
 		}
 	}
-	if stored.Since.IsZero() {
+	if stored.Since.IsZero() || stored.Next.IsZero() && last.By == "" { // release 0.2.0 stores neither of the two
 		j.Next, j.Overdue = guessNext(stored, now)
 	} else {
 		j.Overdue = !j.Next.IsZero() && now.Sub(j.Next) > jobPatience

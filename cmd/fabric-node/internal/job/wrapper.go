@@ -187,6 +187,9 @@ func (w *wrapper) joined(ctx context.Context, ep cli.Endpoint, out *events.Strea
 // stand makes the elections.
 func (w *wrapper) stand() error {
 	cfg := election.Config{Grace: w.ahead(), Priority: w.priority, MaxLate: w.maxLate, Logger: w.a.Log}
+	if w.maxLate > 0 { // the process was there while it waited for its server
+		cfg.MaxLate = max(w.maxLate, time.Since(w.called))
+	}
 	if w.failover == "proof" {
 		cfg.Failover = election.Proof
 	}

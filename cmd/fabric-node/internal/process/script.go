@@ -23,8 +23,8 @@ func checkInterpreter(name, path string) error {
 		return nil
 	}
 	program, windows := strings.CutSuffix(words[0], "\r")
-	if windows {
-		return &exit.Error{Code: exit.NoCommand, Err: fmt.Errorf("command %q cannot begin: it has Windows line ends (CRLF), so its interpreter %s is not found", name, program),
+	if windows || strings.HasSuffix(program, "sh") && strings.HasSuffix(words[len(words)-1], "\r") { // a shell refuses "-e\r"
+		return &exit.Error{Code: exit.NoCommand, Err: fmt.Errorf("command %q cannot begin: it has Windows line ends (CRLF), which its interpreter %s does not take", name, program),
 			Hint: "remove them: sed -i 's/\\r$//' " + name}
 	}
 	// env also takes a relative entry of PATH, and has a list of its own if there is no PATH.

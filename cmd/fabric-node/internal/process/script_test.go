@@ -22,3 +22,16 @@ func TestInterpreterOfEnv(t *testing.T) {
 		}
 	}
 }
+
+// A shell with a flag cannot run a script with Windows line ends. Other interpreters may.
+func TestLineEndAfterAFlag(t *testing.T) {
+	t.Chdir(t.TempDir())
+	for line, refused := range map[string]bool{"#!/bin/sh -e\r\n": true, "#!/bin/sh -e\n": false, "#!/usr/bin/env cat -u\r\n": false} {
+		if err := os.WriteFile("job", []byte(line), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if err := checkInterpreter("job", "job"); (err != nil) != refused {
+			t.Errorf("%q: checkInterpreter = %v, want a refusal: %t", line, err, refused)
+		}
+	}
+}
