@@ -8,7 +8,7 @@ before:
 builds:
   - main: ./cmd/fabric-node
     env: [CGO_ENABLED=0]
-    flags: [-trimpath]
+    flags: [-trimpath, -buildvcs=true] # the version comes from the tag
     ldflags: [-s -w]
     mod_timestamp: "{{ .CommitTimestamp }}"
     goos: [linux, darwin, windows, freebsd]
