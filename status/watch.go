@@ -110,7 +110,11 @@ func (w *watch) run(ctx context.Context, yield func(*Fabric, error) bool) error 
 			if err := pause.For(ctx, max(prompt, time.Until(paid))); err != nil {
 				return err
 			}
-			timer.Reset(w.patience(f))
+			wait := w.patience(f)
+			if len(w.asked(last)) > 0 {
+				wait = min(wait, time.Until(asked.Add(w.askEvery(last))))
+			}
+			timer.Reset(wait)
 		}
 		select {
 		case <-ctx.Done():
@@ -118,7 +122,7 @@ func (w *watch) run(ctx context.Context, yield func(*Fabric, error) bool) error 
 		case <-views.Changed():
 		case <-elections.Changed():
 		case <-timer.C:
-			if time.Since(asked) >= again+time.Duration(len(w.asked(last)))*askEach {
+			if time.Since(asked) >= w.askEvery(last) {
 				asked = time.Now()
 				w.poll.ask(ctx, last)
 			}
@@ -140,6 +144,11 @@ func (w *watch) patience(f *Fabric) time.Duration {
 		return min(again, max(f.Coordinator.ends.Sub(f.Time), paced))
 	}
 	return again
+}
+
+// askEvery returns how often the watch asks the members of f.
+func (w *watch) askEvery(f *Fabric) time.Duration {
+	return again + time.Duration(len(w.asked(f)))*askEach
 }
 
 // asked returns the members that each look asks for their vitals.

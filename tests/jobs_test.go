@@ -284,7 +284,7 @@ func TestJobsOfSomeDays(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
 	c := newCrontabs(t)
-	for _, night := range []string{"", "death", "deploy", "no host", "stopped", "fails"} {
+	for _, night := range []string{"", "death", "deploy", "deploy", "deploy", "no host", "stopped", "fails"} { // the hosts share one cache, so all need one release in the end
 		c.night(night)
 	}
 	c.mend()
