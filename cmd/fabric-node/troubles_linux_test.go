@@ -83,7 +83,7 @@ var troubles = []trouble{{
 	problems: `^no member is left > nobody leads billing .* > 4 of the 4 indices .* > web-\d failed .* > web-\d failed `, doctor: 2,
 	alerts: "IndexNotHeld NobodyLeads", history: `nobody leads billing: web-1 failed`,
 }, {
-	name: "server away", often: true,
+	name:     "server away", // fails now and then, as docs/MONITORING.md explains; TestOutages of package status runs each day
 	begin:    func(n *night) func() { n.s.Stop(); return n.s.Start },
 	problems: "away", doctor: 2, finding: `critical +connection`, alerts: "NotConnected",
 	history: `(?s)2 members had no lease for \d+ \w+: the server was away\nnobody leads billing: the lease of web-1 ran out.*web-1 leads billing, term 2`,
@@ -353,14 +353,15 @@ func TestMetricsUnderAForeignName(t *testing.T) {
 func TestDidYouMean(t *testing.T) {
 	t.Parallel()
 	url := natstest.Start(t).URL()
-	if code, _, errs := runCLI(t, "lead", "billing", "-k", "shop", "-s", url, "--", "true"); code != 0 {
-		t.Fatal(errs)
-	}
 	for args, want := range map[string]string{
 		"leader biling": `did you mean billing\?`, "leader billing": "to lead it", "leader reports": "to lead it", "history biling": `did you mean billing\?`,
 	} {
 		var errs string
-		for deadline := time.Now().Add(patience); !regexp.MustCompile(want).MatchString(errs); time.Sleep(10 * time.Millisecond) { // the recorder may be behind
+		for deadline := time.Now().Add(patience); !regexp.MustCompile(want).MatchString(errs); time.Sleep(10 * time.Millisecond) {
+			// A recorder that is just beginning may miss so short a term.
+			if code, _, errs := runCLI(t, "lead", "billing", "-k", "shop", "-s", url, "--", "true"); code != 0 {
+				t.Fatal(errs)
+			}
 			if _, _, errs = runCLI(t, append(strings.Fields(args), "-k", "shop", "-s", url)...); time.Now().After(deadline) {
 				t.Fatalf("%s says %q, want %q", args, errs, want)
 			}
