@@ -369,7 +369,15 @@ func TestMailFrameFull(t *testing.T) {
 				})
 			}
 			wg.Wait()
-			if stored < quota || stored > quota+quota/2 || refused == 0 {
+			// The quota counts records, and chance decides how many messages share one. Single messages fill the rest.
+			for n := 0; refused == 0 && n <= quota; n++ {
+				if err := post(t.Context(), a, "b", "x"); err == nil {
+					stored++
+				} else if errors.Is(err, fabric.ErrMailboxFull) {
+					refused++
+				}
+			}
+			if stored < quota || refused == 0 {
 				t.Errorf("quota %d: %d are stored, %d refused", quota, stored, refused)
 			}
 			b := join(t, s, "b", mailbox)
