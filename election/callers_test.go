@@ -1,58 +1,57 @@
 package election
 
 import (
+	"strings"
 	"testing"
 	"time"
 )
 
 // TestRival: a host learns that another command has done the job, unless an update explains it.
 func TestRival(t *testing.T) {
-	type call struct {
-		name, command string
-		rival         bool
-	}
-	for _, tt := range []struct {
-		about  string
-		nights [][]call // the first call of each night does the job
-	}{
-		{"one job", [][]call{{{"a", "1", false}, {"b", "1", false}}, {{"b", "1", false}, {"a", "1", false}}}},
-		{"two teams", [][]call{
-			{{"web", "files", false}, {"db", "tables", true}}, {{"web", "files", false}, {"db", "tables", true}},
-			{{"db", "tables", false}, {"web", "files", true}}, {{"db", "tables", false}, {"web", "files", true}},
-		}},
-		{"two lines in one crontab", [][]call{
-			{{"a", "files", false}, {"a", "tables", true}}, {{"a", "files", false}, {"a", "tables", true}}, {{"a", "files", false}, {"a", "tables", true}},
-		}},
-		{"an update, a host each night", [][]call{
-			{{"a", "1", false}, {"b", "1", false}, {"c", "1", false}},
-			{{"b", "1", false}, {"a", "2", false}, {"c", "1", false}},
-			{{"a", "2", false}, {"b", "2", false}, {"c", "1", false}},
-			{{"c", "2", false}, {"b", "2", false}, {"a", "2", false}},
-		}},
-		{"a host that was forgotten by an update", [][]call{
-			{{"a", "1", false}, {"b", "1", false}}, {{"a", "2", false}, {"b", "1", false}}, {{"a", "2", false}}, {{"a", "2", false}}, {{"a", "2", false}},
-			{{"a", "2", false}}, {{"a", "2", false}}, {{"a", "2", false}}, {{"a", "2", false}, {"b", "1", true}},
-		}},
-		{"a date in the command", [][]call{
-			{{"a", "1", false}, {"a", "2", true}, {"a", "3", false}, {"a", "4", false}}, {{"a", "5", false}, {"a", "6", false}},
-		}},
-		{"two teams, one with a date in its command", [][]call{
-			{{"web", "tar", false}, {"db", "dump ... (1)", true}}, {{"web", "tar", false}, {"db", "dump ... (2)", true}},
-			{{"web", "tar", false}, {"db", "dump ... (3)", true}},
-		}},
-		{"no command is known", [][]call{{{"a", "", false}, {"b", "x", false}}, {{"b", "x", false}, {"a", "", false}}}},
+	// A night is a list of calls, as host:command. The first one does the job. A call with ! is told of a clash, and one
+	// with ? is warned. A + lets an hour pass. A # stands for the checksum of arguments.
+	for about, nights := range map[string][]string{
+		"one job":                        {"a:1 b:1", "b:1 a:1"},
+		"no command is known":            {"a: b:x", "b:x a:"},
+		"two teams":                      {"web:tar db:dump!", "web:tar + db:dump!", "db:dump web:tar!", "db:dump web:tar!"},
+		"two teams that update":          {"web:1 db:x!", "web:1 db:y! db:y!", "web:1 db:y!", "web:2 db:y!", "db:z web:2!"},
+		"two teams, one with a date":     {"web:sh#0 db:sh#1!", "web:sh#0 db:sh#2!", "web:sh#0 db:sh#3!"},
+		"two teams, both with a date":    {"web:tar#1 db:dump#1!", "web:tar#2 db:dump#2!", "web:tar#3 db:dump#3!"},
+		"two lines for one time":         {"a:tar a:dump! + a:dump!", "a:dump a:tar!", "a:tar a:dump!"},
+		"two lines for two times":        {"a:tar + a:dump?", "a:tar + a:dump!", "a:tar + a:dump! + a:dump!"},
+		"two lines on two hosts":         {"a:tar b:tar + a:dump? b:dump", "a:tar b:tar + a:dump! b:dump!"},
+		"three lines":                    {"a:tar + a:dump? + a:sync", "a:tar + a:dump! + a:sync!", "a:tar + a:dump! + a:sync!"},
+		"two lines, one with a date":     {"a:tar + a:dump#1?", "a:tar + a:dump#2!", "a:tar + a:dump#3!"},
+		"an update, a host each night":   {"a:1 b:1 c:1", "b:1 a:2 c:1", "a:2 b:2 c:1", "c:2 b:2 a:2"},
+		"an update within a period":      {"a:1 b:1 c:1 + a:2? b:1 c:1 + a:2 b:2 c:1 + a:2 b:2 c:2", "a:2 b:2 c:2"},
+		"an update that is taken back":   {"a:1 b:1", "a:2 b:2 + a:1 b:2 + a:1 b:1", "a:1 b:1", "a:1 b:3", "a:3 b:3"},
+		"one host tries several updates": {"a:1 b:1", "a:1 b:2", "a:1 b:3", "a:1 b:3", "a:1 b:4", "a:4 b:4"},
+		"an update forgets a host":       {"a:1 b:1", "a:2 b:1", "a:2", "a:2", "a:2", "a:2", "a:2", "a:2", "a:2 b:1!"},
+		"a date in the command":          {"a:sh#1 + a:sh#2? + a:sh#3 + a:sh#4", "a:sh#5 + a:sh#6"},
 	} {
 		var d diary
-		for i, night := range tt.nights {
+		for i, night := range nights {
 			now := time.Date(2027, 3, 1+i, 3, 0, 0, 0, time.UTC)
-			for j, c := range night {
-				now = now.Add(time.Second)
-				if j == 0 {
-					d.Runs = append(d.Runs, Run{By: c.name, Command: c.command, Began: now, Ended: now})
-				} else if got := d.rival(c.name, c.command, now, time.Time{}); got != c.rival {
-					t.Errorf("%s, night %d: %s with %q meets a rival: %t, want %t", tt.about, i+1, c.name, c.command, got, c.rival)
+			for j, call := range strings.Fields(night) {
+				if now = now.Add(time.Second); call == "+" {
+					now = now.Add(time.Hour)
+					continue
 				}
-				d.meet(c.name, c.command, now)
+				name, command, _ := strings.Cut(strings.TrimRight(call, "!?"), ":")
+				v, got := visit{name: name, command: strings.Replace(command, "#", " ... (", 1), came: now}, name+":"+command
+				switch {
+				case j == 0:
+				case d.rival(v, now):
+					got, d.Rivals = got+"!", append(d.Rivals, v.command)
+				case d.doubtful(v):
+					got += "?"
+				}
+				if d.meet(v, now); j == 0 {
+					d.Runs, d.Rivals, d.Period = append(d.Runs, Run{By: name, Command: v.command, Began: now, Ended: now}), nil, 12*time.Hour
+				}
+				if got != call {
+					t.Errorf("%s, night %d: got %s, want %s", about, i+1, got, call)
+				}
 			}
 		}
 	}

@@ -21,9 +21,9 @@ type Job struct {
 	Next time.Time `json:"next,omitzero"`
 	// Period is that of the last call of [Election.Once] that did the job.
 	Period time.Duration `json:"period,omitempty"`
-	// Pause is the longest time between two such calls within the last 8 to 16 days. A crontab may pause at night, or on
-	// weekends, and Runs may not reach back so far.
-	Pause time.Duration `json:"pause,omitempty"`
+	// Pauses has the longest pause between two such calls for each of the last days that had one, the newest last. A crontab
+	// may pause at night, or on weekends, and Runs may not reach back so far.
+	Pauses []Pause `json:"pauses,omitempty"`
 	// Success is when the job last ended without an error.
 	Success time.Time `json:"success,omitzero"`
 	// Rivals are the commands of other jobs that have the same name, and were not done since the last run began.
@@ -36,9 +36,6 @@ type Job struct {
 type diary struct {
 	Job
 	Callers []caller `json:"callers,omitempty"` // the one that came first is the first
-	// WeekPause is the part of Pause that was seen since Week.
-	Week      time.Time     `json:"week,omitzero"`
-	WeekPause time.Duration `json:"week_pause,omitempty"`
 	// Was is the job before correct changed it, if no run has begun since.
 	Was *Job `json:"was,omitempty"`
 
@@ -52,17 +49,6 @@ func (j *Job) last() *Run {
 		return nil
 	}
 	return &j.Runs[len(j.Runs)-1]
-}
-
-// notePause notes the time between the last call that did the job, and this one.
-func (d *diary) notePause(called time.Time) {
-	if called.Sub(d.Week).Abs() > 8*24*time.Hour {
-		d.Pause, d.Week, d.WeekPause = d.WeekPause, called, 0
-	}
-	if last := d.last(); last != nil && !last.dueAt().IsZero() {
-		d.WeekPause = max(d.WeekPause, called.Sub(last.dueAt()))
-		d.Pause = max(d.Pause, d.WeekPause)
-	}
 }
 
 // abandoned returns the last run if it was the last attempt, and no leader has noted yet that the job was given up.

@@ -192,7 +192,7 @@ func TestScheduleWithUpdatesAndAsks(t *testing.T) {
 	})
 }
 
-// A passive node waits for the host that did the job last, and only briefly if that host does not come.
+// A passive node waits for the host that did the job last, and for its run. It waits only briefly if that host does not come.
 func TestDone(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, begun := of(t, join(t, s, "a", guest), 0), 0
@@ -202,7 +202,7 @@ func TestDone(t *testing.T) {
 			if night < 2 {
 				wg.Go(func() {
 					time.Sleep(300 * time.Millisecond)
-					_, _ = a.Once(t.Context(), time.Minute, sleeps(5*time.Second, &begun))
+					_, _ = a.Once(t.Context(), time.Minute, sleeps(50*time.Second, &begun))
 				})
 			}
 			began := time.Now()

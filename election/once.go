@@ -16,8 +16,10 @@ import (
 // period, or if the process of the last run ended in the middle. It returns the run of that period, whichever
 // process did it, and f's error if this process did it.
 //
-// The period counts from the call that began the job, by the server's clock: choose half the time between two calls. If
-// that clock is set back by more than a day, a run that seems to have begun in the future counts as begun now. If
+// The period counts from the call that began the job, by the server's clock. Half the time between two calls leaves the
+// most room for late hosts, and the whole time works, too: a call may be early by a twentieth of the period, up to 30 s. If a
+// call came later in the day than those before it, a period above 12 hours counts from their time of day. If
+// the server's clock is set back by more than a day, a run that seems to have begun in the future counts as begun now. If
 // another process does the job for longer than the period, or the server is away for so long, the error wraps
 // [ErrPeriodOver], and the job is left to later calls.
 //
@@ -33,7 +35,6 @@ func (e *Election) Once(ctx context.Context, period time.Duration, f func(contex
 // OnceAt is [Election.Once] for a call that was due at an earlier time, on this host's clock. It is for a program that
 // had to wait for its server: the period counts from due, so that a late run does not cost the next one.
 func (e *Election) OnceAt(ctx context.Context, due time.Time, period time.Duration, f func(context.Context, *Term) error) (Run, error) {
-	decide := periodicAt(due, period)
 	wait, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	stop := e.limitWait(wait, period, due, end)
@@ -42,7 +43,7 @@ func (e *Election) OnceAt(ctx context.Context, due time.Time, period time.Durati
 	var mine *Run    // the run in which f has returned, if that is stored
 	var result error // of f in that run
 	ifDue := e.jobPolicy(func() time.Duration {
-		last, done := e.done(wait, decide)
+		last, done := e.done(wait, due, period)
 		if !done {
 			return 0
 		}
@@ -53,8 +54,8 @@ func (e *Election) OnceAt(ctx context.Context, due time.Time, period time.Durati
 	err := e.leadBy(wait, ifDue, func(ctx context.Context, t *Term) (err error) {
 		stop()
 		defer func() { stop = e.limitWait(wait, period, time.Now(), end) }() // if the term is lost, Once waits again
-		var due bool
-		if run, due, err = t.begin(ctx, call{function: nameOf(f), decide: decide}); err != nil || !due {
+		var begun bool
+		if run, begun, err = t.begin(ctx, call{function: nameOf(f), decide: periodicAt(due, period), came: due}); err != nil || !begun {
 			return err
 		}
 		failed := f(ctx, t)
@@ -75,39 +76,41 @@ func (e *Election) OnceAt(ctx context.Context, due time.Time, period time.Durati
 	return run, err
 }
 
-// periodicAt returns how to decide for a call that was due at a time of this host's clock.
-func periodicAt(due time.Time, period time.Duration) decider {
-	return func(d *diary, now time.Time) (Run, bool, error) {
-		return d.periodic(now, now.Add(-max(time.Since(due), 0)), period)
-	}
-}
-
 // done reads the last run, and reports whether it settles a call, and no leader has to write anything. This node need not
 // lead. So what done reads may be old, but a run that has ended stays ended.
-func (e *Election) done(ctx context.Context, decide decider) (Run, bool) {
+func (e *Election) done(ctx context.Context, called time.Time, period time.Duration) (Run, bool) {
+	ctx, cancel := context.WithTimeout(ctx, concludeFor)
+	defer cancel()
 	d, now, err := e.look(ctx)
 	if err != nil || d.last() == nil {
 		return Run{}, false
 	}
-	_, due, err := decide(&d, now)
-	name, command := e.callerName(), e.cfg.Command
-	return *d.last(), !due && err == nil && !d.changed && !d.unknown(name, command) && !d.rival(name, command, now, time.Time{})
+	_, due, err := periodicAt(called, period)(&d, now)
+	v := e.visit(call{came: called}, now)
+	return *d.last(), !due && err == nil && !d.changed && !d.unknown(v) && !d.rival(v, now)
 }
+
+// lookFor is how long Done waits for the end of a run. Other candidates take over sooner from a leader that has died, so
+// only short jobs are awaited like this. Only they can be frequent enough to fill the history.
+const lookFor = 5 * time.Minute
 
 // Done reports whether [Election.OnceAt] would have nothing to do, and returns the run of the period then. It works on a
 // passive node, which writes nothing: so a program that only looks costs the history nothing. Hosts call at the same time,
-// so Done waits a little for another one: up to a second for the host that did the job last to begin it, and then up to a
-// quarter of the lease for its end.
+// so Done waits for another one: up to a second for the host that did the job last to begin it. Then it waits for the end
+// while that host renews its lease, for at most the period or five minutes.
 func (e *Election) Done(ctx context.Context, due time.Time, period time.Duration) (Run, bool) {
-	for began := time.Now(); ; {
-		last, done := e.done(ctx, periodicAt(due, period))
-		limit := time.Second
-		if last.Ended.IsZero() && last.Interrupted.IsZero() {
-			limit = e.node.Lease() / 4
-		}
-		if done || last.By == "" || last.By == e.callerName() || time.Since(began) >= min(limit, period/4) ||
-			pause.For(ctx, 50*time.Millisecond+time.Since(began)/10) != nil {
+	for began, patience := time.Now(), time.Now().Add(min(time.Second, period/4)); ; {
+		last, done := e.done(ctx, due, period)
+		if done || last.By == "" || last.By == e.callerName() {
 			return last, done
+		}
+		if time.Now().After(patience) {
+			if pid, _ := e.livingLeader(ctx); pid == "" || time.Since(due) >= min(period, lookFor) {
+				return e.done(ctx, due, period) // the run may have ended just now
+			}
+		}
+		if pause.For(ctx, 50*time.Millisecond+min(time.Since(began)/10, 2*time.Second)) != nil {
+			return last, false
 		}
 	}
 }
@@ -162,22 +165,6 @@ func (e *Election) livingLeader(ctx context.Context) (string, error) {
 // [ErrGivenUp] if the job has been begun too often, [ErrNameTaken] if another job has the name, and
 // [ErrFenced] if another leads.
 func (t *Term) Begin(ctx context.Context, period time.Duration) (run Run, due bool, err error) {
-	return t.begin(ctx, call{decide: func(d *diary, now time.Time) (Run, bool, error) { return d.periodic(now, now, period) }})
-}
-
-// periodic decides at now whether a job is due for a call at the time called. It does no I/O.
-func (d *diary) periodic(now, called time.Time, period time.Duration) (run Run, due bool, err error) {
-	switch last := d.last(); {
-	case last == nil || called.Sub(last.dueAt()) >= period || period <= 0:
-		run = Run{Began: now, Due: called, Attempt: 1}
-		d.notePause(called)
-	case !last.Ended.IsZero():
-		return *last, false, nil
-	case last.spent():
-		return *last, false, last.givenUp()
-	default:
-		run = last.again(now)
-	}
-	d.Period, d.Since, d.Next = period, time.Time{}, time.Time{}
-	return run, true, nil
+	called := time.Now()
+	return t.begin(ctx, call{decide: periodicAt(called, period), came: called})
 }

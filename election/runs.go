@@ -164,7 +164,8 @@ type decider func(d *diary, now time.Time) (run Run, due bool, err error)
 type call struct {
 	decide   decider
 	function string    // does the job, if there is no Config.Command
-	since    time.Time // when the process began to follow the schedule, on this host's clock; zero without a schedule
+	came     time.Time // when the process called, or began to follow the schedule, on this host's clock
+	follows  bool      // the process follows a schedule
 	visitor  bool      // the process is not one of the hosts that do the job
 }
 
@@ -183,18 +184,23 @@ func (t *Term) begin(ctx context.Context, c call) (run Run, due bool, err error)
 		log.Warn("job skipped until its next time", "err", last.givenUp())
 	}
 	run, due, refused := c.decide(&d, now)
-	name, command := t.e.callerName(), t.e.cfg.Command
-	if !due && refused == nil && d.rival(name, command, now, onServer(c.since, now)) {
-		refused = d.last().taken()
-		if d.newRival(command) {
-			d.Rivals, d.changed = append(d.Rivals, command), true
+	v := t.e.visit(c, now)
+	switch {
+	case due || refused != nil:
+	case d.rival(v, now):
+		refused = d.regular().taken()
+		if d.newRival(v.command) {
+			d.Rivals, d.changed = append(d.Rivals, v.command), true
 		}
+	case d.doubtful(v):
+		log.Error("not run: this host has done the job of this period with another command; "+
+			"if this is no update, give the job a name of its own", "command", v.command, "done", d.regular().Command)
 	}
 	if !c.visitor {
-		d.meet(name, command, now)
+		d.meet(v, now)
 	}
 	if due {
-		run.PID, run.By, run.Command = t.e.node.PID(), name, cmp.Or(command, c.function)
+		run.PID, run.By, run.Command = t.e.node.PID(), v.name, cmp.Or(v.command, c.function)
 		run.Host, _ = os.Hostname() // empty if it is unknown
 		d.Runs, d.Rivals, d.Was = append(d.Runs, run), nil, nil
 	}
@@ -208,14 +214,6 @@ func (t *Term) begin(ctx context.Context, c call) (run Run, due bool, err error)
 		t.grant.Report(reportOf(*d.last()))
 	}
 	return run, due && err == nil, cmp.Or(refused, err)
-}
-
-// onServer returns a time of this host on the server's clock, which shows now. The zero time stays.
-func onServer(at, now time.Time) time.Time {
-	if at.IsZero() {
-		return at
-	}
-	return now.Add(-time.Since(at))
 }
 
 // report remembers run as the term's own, and has the history tell of it when the term ends.

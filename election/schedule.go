@@ -145,7 +145,7 @@ func (t *Term) BeginNext(ctx context.Context, s Schedule) (run Run, due bool, er
 }
 
 func (t *Term) beginNext(ctx context.Context, function string, p plan) (run Run, due bool, err error) {
-	return t.begin(ctx, call{function: function, since: firstSet(p.since, time.Now()), decide: func(d *diary, now time.Time) (Run, bool, error) {
+	return t.begin(ctx, call{function: function, came: firstSet(p.since, time.Now()), follows: true, decide: func(d *diary, now time.Time) (Run, bool, error) {
 		return d.scheduled(now, p)
 	}})
 }
@@ -163,8 +163,7 @@ func (e *Election) idle(ctx context.Context, p plan) (time.Duration, error) {
 	if err != nil || d.Since.IsZero() || d.abandoned() != nil {
 		return 0, nil
 	}
-	name, command := e.callerName(), e.cfg.Command
-	if d.unknown(name, command) || d.rival(name, command, now, onServer(p.since, now)) && d.newRival(command) {
+	if v := e.visit(call{came: p.since, follows: true}, now); d.unknown(v) || d.rival(v, now) && d.newRival(v.command) {
 		return 0, nil
 	}
 	run, due, err := d.scheduled(now, p)

@@ -174,13 +174,30 @@ func guessNext(stored *election.Job, now time.Time) (next time.Time, overdue boo
 	}
 	slices.Sort(gaps)
 	last := calls[len(calls)-1]
-	usual, longest := gaps[(len(gaps)-1)/2], max(gaps[len(gaps)-1], stored.Pause)
+	// An outage must not count as usual. So a gap counts only if a third of the gaps, and at least two, are that long.
+	frequent := gaps[max(0, min(len(gaps)-2, len(gaps)*2/3))]
+	usual, longest := gaps[(len(gaps)-1)/2], max(frequent, usualPause(stored.Pauses, last))
 	// The margin has room for the night in which clocks are put back.
 	overdue = now.Sub(last) > longest+max(jobPatience, longest/16)
 	if next = last.Add(usual).Round(time.Second); next.Before(now) && !overdue {
 		next = last.Add(longest).Round(time.Second)
 	}
 	return next, overdue
+}
+
+// usualPause returns how long a crontab may pause after a call: as long as it does on most days, or as it did a week before.
+func usualPause(pauses []election.Pause, call time.Time) (longest time.Duration) {
+	const day = 24 * time.Hour
+	var daily []time.Duration
+	for _, p := range pauses {
+		if daily = append(daily, p.For); call.Sub(p.From).Round(day) == 7*day {
+			longest = max(longest, p.For)
+		}
+	}
+	if slices.Sort(daily); len(daily) > 0 {
+		longest = max(longest, daily[(len(daily)-1)/2])
+	}
+	return longest
 }
 
 // plainFailure matches failures that are safe to print.

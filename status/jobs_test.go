@@ -3,6 +3,7 @@ package status
 import (
 	"context"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -67,7 +68,6 @@ func TestJobs(t *testing.T) {
 			"another job also has the name x, so one of them is skipped",
 		},
 		{"a crontab without hosts", election.Job{Period: 12 * time.Hour, Runs: ended}, "", at(3, 16), Succeeded, "x is overdue: it last began 1d ago"},
-		{"a crontab that pauses on weekends", election.Job{Period: 12 * time.Hour, Pause: 72 * time.Hour, Runs: ended}, "", at(4, 16), Succeeded, ""},
 		{"a crontab", election.Job{Period: 12 * time.Hour, Runs: ended}, "", at(3, 4), Succeeded, ""},
 	} {
 		f := &Fabric{Cluster: "c", Env: fabric.DefaultEnv, Time: tt.now, Jobs: []Job{jobOf("x", &tt.stored, tt.leader, tt.now)}}
@@ -83,6 +83,49 @@ func TestJobs(t *testing.T) {
 			t.Errorf("%s: %s, %q; want %s, %q", tt.about, f.Jobs[0].Result, got, tt.result, tt.problem)
 		}
 	}
+}
+
+// A crontab calls for six weeks. From the third on, its job is overdue whenever a call has not come, and at no other time.
+func TestOverdue(t *testing.T) {
+	nightly := func(day, hour int) bool { return hour == 3 }
+	for _, tt := range []struct {
+		about string
+		line  func(day, hour int) bool // day 0 is a Monday
+		away  []int                    // the days without a host
+	}{
+		{"each night", nightly, []int{15, 17, 18, 23, 40}},
+		{"each night of working days", func(day, hour int) bool { return day%7 < 5 && hour == 3 }, []int{29}},
+		{"each hour", func(int, int) bool { return true }, []int{15, 17, 20}},
+		{"each hour of work", func(day, hour int) bool { return day%7 < 5 && hour >= 8 && hour < 18 && hour != 12 }, []int{15, 17}},
+		{"Mondays and Tuesdays", func(day, hour int) bool { return day%7 < 2 && hour == 3 }, nil},
+	} {
+		var stored election.Job
+		monday := time.Date(2027, 3, 1, 0, 0, 0, 0, time.UTC)
+		for i := range 6 * 7 * 24 {
+			now, day, hour := monday.Add(time.Duration(i)*time.Hour), i/24, i%24
+			away := slices.Contains(tt.away, day)
+			if tt.line(day, hour) && !away {
+				call(&stored, now)
+			}
+			certain := away && hour == 23 || !away && !slices.Contains(tt.away, day-1) // not between a missed call and the next
+			if _, overdue := guessNext(&stored, now.Add(30*time.Minute)); day >= 14 && certain && overdue != away {
+				t.Errorf("%s: on day %d at %d:30 the job is overdue: %t", tt.about, day, hour, overdue)
+			}
+		}
+	}
+}
+
+// call stores what package election stores for a call that does the job.
+func call(stored *election.Job, now time.Time) {
+	if n := len(stored.Runs); n > 0 {
+		p := election.Pause{From: stored.Runs[n-1].Due, For: now.Sub(stored.Runs[n-1].Due)}
+		if n := len(stored.Pauses); n == 0 || stored.Pauses[n-1].From.Day() != p.From.Day() {
+			stored.Pauses = append(stored.Pauses[max(0, n-8):], p)
+		} else if p.For > stored.Pauses[n-1].For {
+			stored.Pauses[n-1] = p
+		}
+	}
+	stored.Runs = append(stored.Runs[max(0, len(stored.Runs)-9):], election.Run{Due: now, Began: now, Ended: now, Attempt: 1})
 }
 
 // The history has one sentence for each run, and none for a process that only looked.

@@ -295,7 +295,7 @@ func TestJobsOfAMonth(t *testing.T) {
 	c := newCrontabs(t)
 	for _, night := range []string{
 		"", "", "death", "", "deploy", "deploy", "deploy",
-		"outage", "stopped", "", "no host", "no host", "", "poison",
+		"outage", "no host", "stopped", "no host", "no host", "", "poison",
 		"fails", "fails", "fails", "fails", "fails", "fails", "fails",
 		"", "deploy", "death", "deploy", "outage", "deploy", "stopped", "fails",
 	} {

@@ -16,7 +16,6 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/process"
 	"github.com/natsfabric/natsfabric/election"
-	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
@@ -24,12 +23,12 @@ import (
 // down, both get it, in any order.
 const sameSignal = 250 * time.Millisecond
 
-// asJob gives this process the defaults of a job that comes again after period. Its lease outlasts an outage, and it waits
-// for its server for patience. Flags and variables win.
-func (w *wrapper) asJob(period, patience time.Duration) {
+// asJob gives this process the defaults of a job. Its lease outlasts an outage, and it waits for its server for patience.
+// Flags and variables win.
+func (w *wrapper) asJob(patience time.Duration) {
 	w.job = true
 	if !w.a.Opts.TTLGiven {
-		w.a.Opts.TTL = min(max(period, fabric.DefaultLease), election.JobLease)
+		w.a.Opts.TTL = election.JobLease
 	}
 	if !w.a.Opts.TimeoutGiven {
 		w.patience = min(max(patience, w.a.Opts.Timeout), cli.Forever)

@@ -8,14 +8,14 @@ import (
 	"github.com/natsfabric/natsfabric/election"
 )
 
-// A job has the lease that outlasts an outage, unless its period is shorter or --ttl says otherwise.
+// A job has the lease that outlasts an outage, however short its period is, unless --ttl says otherwise.
 func TestLeaseOfAJob(t *testing.T) {
 	for _, tt := range []struct{ period, given, want time.Duration }{
-		{12 * time.Hour, 0, election.JobLease}, {time.Minute, 0, time.Minute}, {12 * time.Hour, time.Second, time.Second},
+		{12 * time.Hour, 0, election.JobLease}, {time.Minute, 0, election.JobLease}, {12 * time.Hour, time.Second, time.Second},
 	} {
 		w := &wrapper{a: &cli.App{}}
 		w.a.Opts.TTL, w.a.Opts.TTLGiven = tt.given, tt.given > 0
-		if w.asJob(tt.period, tt.period); w.a.Opts.TTL != tt.want {
+		if w.asJob(tt.period); w.a.Opts.TTL != tt.want {
 			t.Errorf("period %v, --ttl %v: the lease is %v, want %v", tt.period, tt.given, w.a.Opts.TTL, tt.want)
 		}
 	}

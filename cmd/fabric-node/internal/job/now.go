@@ -35,7 +35,7 @@ func runNow(ctx context.Context, a *cli.App, f flags, fs *pflag.FlagSet, name st
 		}
 	}
 	w := newWrapper(a, f, name, argv)
-	w.asJob(election.JobLease, 0)
+	w.asJob(0)
 	return w.run(ctx, fs, w.now)
 }
 
