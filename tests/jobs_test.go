@@ -45,7 +45,9 @@ type crontabs struct {
 	url, dir string
 	page     string // the URL of fabric-node web
 	clock    *election.Election
+	period   string // of --once
 	day      int
+	took     time.Duration  // the last run, as status says
 	releases map[string]int // of the script, by host
 	history  []string       // what it must say so far, as patterns
 	success  int            // the last day on which the job was done
@@ -53,9 +55,9 @@ type crontabs struct {
 
 var crontabHosts = []string{"host-a", "host-b", "host-c"}
 
-func newCrontabs(t *testing.T) *crontabs {
-	c := &crontabs{t: t, server: newLeadServer(t), dir: t.TempDir(), releases: map[string]int{}}
-	c.url = "nats://" + c.server.addr
+// crontabsAt returns hosts that have the server at url.
+func crontabsAt(t *testing.T, url string) *crontabs {
+	c := &crontabs{t: t, url: url, dir: t.TempDir(), releases: map[string]int{}, period: "12h"}
 	node, err := fabric.Join(within(t, patience), fabric.Config{URL: c.url, Cluster: "t", PID: "clock", Guest: true})
 	if err != nil {
 		t.Fatal(err)
@@ -64,6 +66,14 @@ func newCrontabs(t *testing.T) *crontabs {
 	if c.clock, err = election.New(node, election.Config{Name: "nightly", Command: "clock"}); err != nil {
 		t.Fatal(err)
 	}
+	return c
+}
+
+// newCrontabs returns hosts with a server that can be stopped, and a page.
+func newCrontabs(t *testing.T) *crontabs {
+	server := newLeadServer(t)
+	c := crontabsAt(t, "nats://"+server.addr)
+	c.server = server
 	port, err := natstest.FreePort()
 	if err != nil {
 		t.Fatal(err)
@@ -133,7 +143,7 @@ func (c *crontabs) call(night string) (codes []int) {
 	codes = make([]int, len(crontabHosts))
 	var wg sync.WaitGroup
 	for i, host := range crontabHosts {
-		cmd := c.command(fabricNode(c.t), night, "lead", "-q", "-i", host, "nightly", "--once", "12h", "--", "sh", "-c", backupScript, fmt.Sprint(c.releases[host]))
+		cmd := c.command(fabricNode(c.t), night, "lead", "-q", "-i", host, "nightly", "--once", c.period, "--", "sh", "-c", backupScript, fmt.Sprint(c.releases[host]))
 		wg.Go(func() {
 			if out, _ := cmd.CombinedOutput(); len(out) > 0 {
 				c.t.Errorf("day %d: %s sends a mail: %s", c.day, host, out)
@@ -185,7 +195,9 @@ func (c *crontabs) night(night string) {
 		problem = "nightly failed on " + c.lines("failed")[0]
 		c.history = append(c.history, problem+" with exit code 4")
 	}
-	c.compare(want, problem)
+	if c.compare(want, problem); night == "stopped" && c.took < 200*time.Millisecond {
+		c.t.Errorf("day %d: a job that sleeps for 0.2 s took %v", c.day, c.took)
+	}
 	if night == "poison" { // the next call, or a person, finds that the last host has died
 		c.history = append(c.history, "broken off")
 		c.mend()
@@ -234,6 +246,7 @@ func (c *crontabs) inStatus(text string, want status.Result, problem string) str
 		return text
 	}
 	j, done := f.Jobs[0], c.lines("done")
+	c.took = j.LastTook
 	named := len(f.Problems) == 1 && strings.HasPrefix(f.Problems[0].Text, problem) && f.Problems[0].Next == "fabric-node cron nightly -k t"
 	if j.Result != want || c.daysSince(j.Success) != c.day-c.success || len(done) > 0 && j.By != done[0] ||
 		problem == "" && len(f.Problems) > 0 || problem != "" && !named {
@@ -256,7 +269,8 @@ func (c *crontabs) inMetrics(want status.Result, problem string) string {
 		fmt.Sscan(m[2], &v)
 		values[m[1]] = v
 	}
-	if len(values) != 4 || (values["failed"] == 1) != want.Bad() || (values["overdue"] == 1) != strings.Contains(problem, "overdue") ||
+	if len(values) != 4 || values["last_duration_seconds"] != c.took.Seconds() ||
+		(values["failed"] == 1) != want.Bad() || (values["overdue"] == 1) != strings.Contains(problem, "overdue") ||
 		c.daysSince(time.Unix(int64(values["last_success_timestamp_seconds"]), 0)) != c.day-c.success {
 		return fmt.Sprint("the metrics are ", values)
 	}
@@ -293,6 +307,7 @@ func TestJobsOfSomeDays(t *testing.T) {
 func TestJobsOfAMonth(t *testing.T) {
 	natstest.Campaign(t)
 	c := newCrontabs(t)
+	c.period = "1d"
 	for _, night := range []string{
 		"", "", "death", "", "deploy", "deploy", "deploy",
 		"outage", "no host", "stopped", "no host", "no host", "", "poison",

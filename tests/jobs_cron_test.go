@@ -1,0 +1,142 @@
+//go:build unix
+
+package tests
+
+import (
+	"encoding/json"
+	"maps"
+	"os/exec"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/status"
+)
+
+// follow starts cron of program on a host. The function returns the lines that its command has printed, once there are n.
+func (c *crontabs) follow(program string, args ...string) (*spawned, func(n int) []string) {
+	var lines []string
+	p := spawn(c.t, strings.Join(args, " "), c.command(program, "", append([]string{"cron"}, args...)...), func(line []byte) {
+		lines = append(lines, string(line))
+	})
+	return p, func(n int) (got []string) {
+		p.until("its runs", func() bool { got = slices.Clone(lines); return len(got) >= n })
+		return got
+	}
+}
+
+// await waits until the record of the job is as ok wants it.
+func (c *crontabs) await(ok func(election.Job) bool) {
+	c.t.Helper()
+	for ctx := within(c.t, patience); ; time.Sleep(20 * time.Millisecond) {
+		job, err := c.clock.Job(ctx)
+		if err != nil {
+			c.t.Fatalf("the job is %+v: %v", job, err)
+		}
+		if ok(job) {
+			return
+		}
+	}
+}
+
+// No host was up when the job was due, two hours ago. It is missed, unless --max-late allows that.
+func TestCronMaxLate(t *testing.T) {
+	natstest.Slow(t)
+	t.Parallel()
+	c := crontabsAt(t, natstest.Start(t).URL())
+	for runs, tt := range []struct{ flag, want string }{{"-q", ""}, {"-q", "missed"}, {"--max-late=3h", "ok"}} {
+		c.pass(26 * time.Hour)
+		p, _ := c.follow(fabricNode(t), tt.flag, "@every 24h", "nightly", "--", "true")
+		c.await(func(j election.Job) bool {
+			return !j.Next.IsZero() && len(j.Runs) == runs && (runs == 0 || j.Runs[runs-1].Result() == tt.want)
+		})
+		p.signal(syscall.SIGTERM)
+		p.ends(patience)
+	}
+}
+
+// A host dies in a run. A host of the other release goes on with it, and then both follow the schedule.
+func TestCronWithTheReleaseBefore(t *testing.T) {
+	natstest.Campaign(t)
+	old, now := oldFabricNode(t), fabricNode(t)
+	t.Parallel()
+	for name, programs := range map[string][2]string{"old dies": {old, now}, "new dies": {now, old}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := crontabsAt(t, natstest.Start(t).URL())
+			line := []string{"--ttl", "3s", "@every 1s", "nightly", "--", "sh", "-c",
+				`mkdir began 2>/dev/null && echo $FABRIC_CRON_DUE && exec sleep 60; echo $FABRIC_CRON_DUE | tee -a done-0`}
+			first, begun := c.follow(programs[0], line...)
+			due := begun(1)[0]
+			second, taken := c.follow(programs[1], line...)
+			if first.kill(); taken(1)[0] != due {
+				t.Errorf("the next host runs for %s, want %s", taken(1)[0], due)
+			}
+			_, again := c.follow(programs[0], line...)
+			taken(2)
+			second.signal(syscall.SIGTERM)
+			again(1)
+			if done := c.lines("done"); len(slices.Compact(slices.Sorted(slices.Values(done)))) != len(done) {
+				t.Errorf("the job was done for %v, want each time once", done)
+			}
+			var f status.Fabric
+			if out, _ := c.output("cron", "-o", "json"); json.Unmarshal([]byte(out), &f) != nil || len(f.Jobs) != 1 || f.Jobs[0].Success.IsZero() || len(f.Problems) > 0 {
+				t.Errorf("cron prints %s", out)
+			}
+		})
+	}
+}
+
+// The command knows the time zones on a system that has none. It judges the zone before it looks for the program.
+func TestCronBringsTimeZones(t *testing.T) {
+	natstest.Slow(t)
+	const hide = `for d in /usr/share/zoneinfo /usr/share/lib/zoneinfo /usr/lib/locale/TZ /etc/zoneinfo; do
+		[ ! -d $d ] || mount -t tmpfs none $d || exit; done; exec "$@"`
+	without := func(args ...string) *exec.Cmd {
+		cmd := exec.Command("unshare", append([]string{"-rm", "sh", "-c", hide, "sh"}, args...)...)
+		cmd.Env = []string{"PATH=/usr/bin:/bin", "GOROOT=" + t.TempDir(), "FABRIC_SERVER=nats://127.0.0.1:1"}
+		return cmd
+	}
+	if out, err := without("true").CombinedOutput(); err != nil {
+		t.Skipf("needs a namespace for mounts: %v: %s", err, out)
+	}
+	out, _ := without(fabricNode(t), "cron", "--timezone", "Europe/Berlin", "0 3 * * *", "nightly", "--", "no-such-program").CombinedOutput()
+	if !strings.Contains(string(out), `"no-such-program" not found`) {
+		t.Errorf("cron prints %s", out)
+	}
+}
+
+// A run costs the history four records: its process and its term begin and end. A host that looks costs nothing once it is known.
+func TestHistoryOfAJobIsSmall(t *testing.T) {
+	natstest.Slow(t)
+	t.Parallel()
+	c := crontabsAt(t, natstest.Start(t).URL())
+	bucket := inside.Host(join(t, c.url, "reader")).Session.Bucket()
+	for _, host := range []string{"a", "b", "b", "a", "b", "a"} {
+		period := map[string]string{"a": "1ns", "b": "1h"}[host]
+		if _, code := c.output("lead", "-i", host, "nightly", "--once", period, "--", "true"); code != 0 {
+			t.Fatalf("host %s ends with %d", host, code)
+		}
+	}
+	got, want := map[string]int{}, map[string]int{"c.p.a": 3 * 2, "c.p.b": 2, "c.e.nightly": 3*2 + 2}
+	for ctx := within(t, patience); got["c.p.a"] < want["c.p.a"]; time.Sleep(20 * time.Millisecond) {
+		records, err := bucket.After(ctx, 1, time.Time{})
+		if err != nil {
+			t.Fatalf("the history has %v: %v", got, err)
+		}
+		clear(got)
+		first := slices.IndexFunc(records, func(r kv.Past) bool { return r.Key == "c.p.a" })
+		for _, r := range records[max(first, 0):] {
+			got[r.Key]++
+		}
+	}
+	if !maps.Equal(got, want) {
+		t.Errorf("the history has %v, want %v", got, want)
+	}
+}
