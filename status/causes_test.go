@@ -134,8 +134,8 @@ func TestOutages(t *testing.T) {
 				if want := `^[3-5] 2 members had no lease for 1 min: ` + tt.past + `
 [3-5] nobody leads \w+: the lease of \w ran out
 [3-5] nobody leads \w+: the lease of \w ran out
-(8[7-9]|9\d) \w leads \w+, term 2
-(8[7-9]|9\d) \w leads \w+, term 2$`; !matches(want, story) {
+(8[7-9]|90) \w leads \w+, term 2
+(8[7-9]|90) \w leads \w+, term 2$`; !matches(want, story) {
 					t.Errorf("the history is\n%s\nwant\n%s", story, want)
 				}
 				c.leave("a", "b")

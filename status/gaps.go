@@ -133,11 +133,8 @@ func (t *tale) termsOf(inc uint64) (terms []*term) {
 
 // end tells that a term ended at a moment, and why.
 func (t *tale) end(l *term, at time.Time, why string) {
-	l.ended, l.failed = newest(at, l.began), true
-	if t.ends != nil {
-		t.ends[termID{l.name, l.claim.Term}] = l.ended
-	}
-	if l.claim.Job == nil {
+	t.close(l, newest(at, l.began))
+	if l.failed = true; l.claim.Job == nil {
 		t.tell(l.vacancy(l.ended, why))
 	}
 }
@@ -158,35 +155,36 @@ func (t *tale) lapsed(p kv.Past) {
 	if r.Resumed {
 		t.outage = outage{g, p.Stored}
 	}
-	var ended []Event
-	led := t.ledBy(r.Inc)
-	why := "the lease of " + r.PID + " ran out"
+	led, why := t.ledBy(r.Inc), "the lease of "+r.PID+" ran out"
+	// A term that was given back or taken over before this record came has ended with the lease.
+	late := slices.DeleteFunc(slices.Clone(t.ended), func(l *term) bool {
+		return l.claim.Inc != r.Inc || !l.began.Before(r.From) || l.ended.Before(r.From.Add(-instant)) || l.failed && l.ended.Before(r.From.Add(instant))
+	})
+	ends := map[termID]time.Time{}
+	for _, l := range late {
+		ends[termID{l.name, l.claim.Term}] = l.ended
+	}
+	t.retract(func(e Event) bool {
+		return e.Type == Leader && e.PID == "" && e.Time.Equal(ends[termID{e.Name, e.Term}])
+	})
+	for _, l := range late {
+		t.end(l, earliest(r.From, l.ended), why)
+		led += l.name + " "
+	}
 	for _, l := range t.termsOf(r.Inc) {
 		switch {
 		case !l.began.Before(r.From):
 		case !r.Resumed:
 			t.end(l, r.From, why)
 		case l.claim.Job == nil: // the term is about to be given back, or it outlasts the lapse
-			l.back = r.To
-			e := l.event(r.To)
+			l.back = newest(r.To, p.Stored)
+			e := l.event(l.back)
 			e.Text += ", again"
-			ended = append(ended, l.vacancy(r.From, why), e)
+			t.tell(l.vacancy(r.From, why))
+			t.tell(e)
 		}
 	}
-	// A term that was given back before this record came did not end by the leader's will.
-	for _, e := range t.retract(func(e Event) bool {
-		return e.given == r.Inc && e.Time.After(r.From.Add(-instant)) && e.Time.Before(r.To.Add(instant))
-	}) {
-		e.Time, e.Text, e.given = earliest(r.From, e.Time), "nobody leads "+e.Name+": "+why, 0
-		ended = append(ended, e)
-	}
-	for _, e := range ended {
-		led += e.Name + " "
-	}
 	t.tellLapse(r.PID, r.Inc, g, led)
-	for _, e := range ended {
-		t.tell(e)
-	}
 }
 
 // troubles say why a process had no lease.

@@ -65,8 +65,7 @@ type Event struct {
 	// Unsettled: no record tells of the event yet, only the present. A later reading may tell it otherwise.
 	Unsettled bool `json:"unsettled,omitempty"`
 
-	led   string // the elections that a member led when it went: see ledBy
-	given uint64 // the incarnation that gave a term back, if that is the event
+	led string // the elections that a member led when it went: see ledBy
 }
 
 // A Lapse says who had no lease, at the same time and for the same reason.

@@ -22,6 +22,7 @@ type tale struct {
 	back    map[string]bool            // the members at the time when the bucket was lost, until they are in the next bucket
 	terms   map[string]*term           // the last term of each election
 	led     map[uint64]map[string]bool // the elections whose last term is that of an incarnation
+	ended   []*term                    // the terms that ended last; a later record may say that they ended earlier
 	groups  map[string]Group
 	guests  map[uint64]bool // the incarnations that did a job at the moment where the tale begins, and still had their PIDs
 
@@ -203,25 +204,46 @@ func (t *tale) lead(name string, p kv.Past) {
 	before.last, t.terms[name] = r, before
 	switch h := r.Holder(p.Rev); {
 	case !r.Held():
+		if r.Term != before.claim.Term { // the recorder has missed the beginning of the term
+			t.forget(before, p.Stored)
+			before = &term{name: name, claim: r, last: r, began: p.Stored}
+			t.terms[name] = before
+		}
 		t.release(before, r, p.Stored)
-		t.forget(before)
+		t.forget(before, p.Stored)
 	case h.Token != before.token:
-		t.forget(before)
 		l := &term{name: name, claim: r, last: r, token: h.Token, began: p.Stored}
+		if !isJob {
+			t.begin(before, l)
+		}
+		t.forget(before, p.Stored)
 		if t.terms[name] = l; t.led[r.Inc] == nil {
 			t.led[r.Inc] = map[string]bool{}
 		}
-		if t.led[r.Inc][name] = true; !isJob {
-			t.begin(before, l)
-		}
+		t.led[r.Inc][name] = true
 	}
 }
 
-// forget notes that a term is no longer the last record of its election.
-func (t *tale) forget(l *term) {
+// forget notes that a term is no longer the last record of its election. The recorder misses a record that is replaced
+// before it is copied. If it has missed the end of the term, the term ended at this moment at the latest.
+func (t *tale) forget(l *term, at time.Time) {
+	if l.ended.IsZero() {
+		t.close(l, at)
+	}
 	if delete(t.led[l.claim.Inc], l.name); len(t.led[l.claim.Inc]) == 0 {
 		delete(t.led, l.claim.Inc)
 	}
+}
+
+// close notes when a term ended. It reports whether the tale has told of that end: the term did not outlast a lapse.
+func (t *tale) close(l *term, at time.Time) (told bool) {
+	if l.ended.IsZero() {
+		t.ended = append(t.ended[max(len(t.ended)-heldBack, 0):], l)
+	}
+	if l.ended = at; t.ends != nil {
+		t.ends[termID{l.name, l.claim.Term}] = at
+	}
+	return at.Before(l.back.Add(instant)) && len(t.retract(func(e Event) bool { return e.Token == l.token && e.Time.Equal(l.back) })) > 0
 }
 
 // begin tells of a new term.
@@ -259,21 +281,14 @@ func (t *tale) release(l *term, r lease.ClaimRecord, stored time.Time) {
 	if at.Before(l.began) || stored.Sub(at) < instant {
 		at = stored
 	}
-	l.ended = at
-	if t.ends != nil {
-		t.ends[termID{l.name, l.claim.Term}] = at
-	}
-	if at.Before(l.back.Add(instant)) { // the term did not outlast the lapse, and the tale has told of its end
-		if len(t.retract(func(e Event) bool { return e.Token == l.token && e.Time.Equal(l.back) })) > 0 {
-			return
-		}
-		at = stored
-	}
-	if l.claim.Job != nil {
+	if t.close(l, at) || l.claim.Job != nil {
 		return
 	}
+	if at.Before(l.back) { // the event that the leader was back has been handed out
+		at = stored
+	}
 	e := l.vacancy(at, l.claim.PID+" gave it back")
-	if e.given = l.claim.Inc; r.To != "" {
+	if r.To != "" {
 		e.Text = fmt.Sprintf("%s gave %s to %s", l.claim.PID, l.name, r.To)
 	}
 	t.tell(e)

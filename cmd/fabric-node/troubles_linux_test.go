@@ -83,7 +83,7 @@ var troubles = []trouble{{
 	problems: `^no member is left > nobody leads billing .* > 4 of the 4 indices .* > web-\d failed .* > web-\d failed `, doctor: 2,
 	alerts: "IndexNotHeld NobodyLeads", history: `nobody leads billing: web-1 failed`,
 }, {
-	name:     "server away", // fails now and then, as docs/MONITORING.md explains; TestOutages of package status runs each day
+	name: "server away", often: true,
 	begin:    func(n *night) func() { n.s.Stop(); return n.s.Start },
 	problems: "away", doctor: 2, finding: `critical +connection`, alerts: "NotConnected",
 	history: `(?s)2 members had no lease for \d+ \w+: the server was away\nnobody leads billing: the lease of web-1 ran out.*web-1 leads billing, term 2`,

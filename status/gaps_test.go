@@ -1,0 +1,49 @@
+package status
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/lease"
+)
+
+// The recorder misses a record that is replaced before it is copied, as right after a server's start. The history is
+// true whichever records are left, and in whichever order they were written.
+func TestMissedRecords(t *testing.T) {
+	second := func(n int) time.Time { return time.Unix(1e9+int64(n), 0).UTC() }
+	claim := func(state string, term uint64, since int) lease.ClaimRecord {
+		return lease.ClaimRecord{Key: "c.e.billing", State: state, PID: "a", Inc: 7, Term: term, Since: second(since)}
+	}
+	records := map[string]any{
+		"lead": claim("held", 1, 0), "resign": claim("released", 1, 10), "lead2": claim("held", 2, 50), "resign2": claim("released", 2, 52),
+		"lapse": lease.LapseRecord{Key: "n.a.lapse", PID: "a", Inc: 7, From: second(10), To: second(50), Why: kv.Away, Resumed: true},
+	}
+	const outage = "10 a had no lease for 40 s: the server was away; 10 nobody leads billing: the lease of a ran out; "
+	for want, orders := range map[string][]string{
+		outage + "52 a leads billing, term 2":              {"lapse resign lead2", "resign lapse lead2", "resign lead2 lapse", "lapse lead2", "lead2 lapse"},
+		outage + "52 nobody leads billing: a gave it back": {"lapse resign2", "resign2 lapse", "resign resign2 lapse"},
+		outage + "52 a leads billing, term 1, again":       {"lapse"},
+	} {
+		for _, order := range orders {
+			tale, stored := newTale(), second(0)
+			for i, name := range strings.Fields("lead " + order) {
+				data, _ := json.Marshal(records[name])
+				var record struct{ Key string }
+				json.Unmarshal(data, &record)
+				tale.take(kv.Past{Entry: kv.Entry{Key: record.Key, Rev: uint64(10 + i), Value: data, Stored: stored}})
+				stored = second(52)
+			}
+			var story []string
+			for _, e := range tale.events[1:] {
+				story = append(story, fmt.Sprintf("%.0f %s", e.Time.Sub(second(0)).Seconds(), e.Text))
+			}
+			if got := strings.Join(story, "; "); got != want {
+				t.Errorf("with the records %q, the history is\n%s\nwant\n%s", order, got, want)
+			}
+		}
+	}
+}
