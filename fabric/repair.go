@@ -124,11 +124,11 @@ func RemoveMailboxes(ctx context.Context, cfg Config, pids ...PID) error {
 }
 
 // Repair gives the bucket the settings that a fabric needs. It also sets the number of copies of the
-// bucket and of the streams of durable messages to replicas; 0 leaves their number as it is. A mail
-// stream of an older version gets room for more than 1000 mailboxes, and its history is no longer
-// compressed. Members may be running: they keep all that they hold.
+// bucket, of its history and of the streams of durable messages to replicas; 0 leaves their number as
+// it is. A mail stream of an older version gets room for more than 1000 mailboxes, and its history is no
+// longer compressed. Members may be running: they keep all that they hold.
 //
-// Repair returns the changes that it made when all copies are complete. If ctx ends before, it returns
+// Repair returns its changes when the copies of the bucket and the mail are complete. If ctx ends before, it returns
 // the changes so far and an error that wraps that of ctx. With dry, it only returns what it would
 // change. If the server refuses to change a setting of an existing bucket (its storage, for example),
 // the error wraps [ErrBucket].
@@ -154,23 +154,27 @@ func Repair(ctx context.Context, cfg Config, replicas int, dry bool) (changes []
 // repair corrects the bucket, its history and the streams of durable messages, until one of them fails.
 func (a admin) repair(ctx context.Context, replicas int, dry bool) (changes []BucketChange, err error) {
 	found, err := a.bucket.Repair(ctx, replicas, dry)
-	if err == nil {
-		var more []*kv.ConfigError
-		more, err = a.bucket.RepairRecorder(ctx, dry)
-		found = append(found, more...)
+	if changes = bucketChanges(found); err != nil {
+		return changes, err
 	}
-	for _, c := range found {
-		changes = append(changes, BucketChange{c.Field, c.Want, c.Got})
+	wider, err := a.store.Widen(ctx, dry)
+	if changes = append(changes, mailChanges(wider)...); err == nil && replicas != 0 {
+		var copied []*mail.ConfigError
+		copied, err = a.store.Copy(ctx, replicas, dry)
+		changes = append(changes, mailChanges(copied)...)
 	}
 	if err != nil {
 		return changes, err
 	}
-	wider, err := a.store.Widen(ctx, dry)
-	if changes = append(changes, mailChanges(wider)...); err != nil || replicas == 0 {
-		return changes, err
+	found, err = a.bucket.RepairRecorder(ctx, replicas, dry) // last, because nothing depends on it
+	return append(changes, bucketChanges(found)...), err
+}
+
+func bucketChanges(found []*kv.ConfigError) (changes []BucketChange) {
+	for _, c := range found {
+		changes = append(changes, BucketChange{c.Field, c.Want, c.Got})
 	}
-	copied, err := a.store.Copy(ctx, replicas, dry)
-	return append(changes, mailChanges(copied)...), err
+	return changes
 }
 
 // mailChanges returns the changes of streams of durable messages as users see them.

@@ -112,3 +112,18 @@ func TestHistoryOfALostBucket(t *testing.T) {
 		c.leave("a")
 	})
 }
+
+// A fabric gets its recorder although the server is too busy to make it at first.
+func TestHistoryOnABusyServer(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		ready := s.Intercept("$JS.API.STREAM.UPDATE.fab_shop_production_history", func([]byte) []byte { return nil })
+		began, c := time.Now(), newCrew(t, s, "a")
+		time.Sleep(5 * time.Second)
+		ready()
+		time.Sleep(10 * time.Second)
+		if story := c.story(began); !strings.Contains(story, "a joined") {
+			t.Errorf("the history is %q", story)
+		}
+		c.leave("a")
+	})
+}

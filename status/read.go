@@ -88,6 +88,7 @@ func (r *reader) elections(ctx context.Context) ([]kv.Entry, error) {
 	if err != nil {
 		return nil, err
 	}
+	slices.Sort(keys) // strings are sorted sooner than records
 	parts := slices.Collect(slices.Chunk(keys, max(len(keys)/16, 256)))
 	entries := make([][]kv.Entry, len(parts))
 	err = kv.Each(ctx, len(parts), func(ctx context.Context, i int) (err error) {

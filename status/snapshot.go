@@ -67,6 +67,7 @@ func (s *snapshot) parse() (err error) {
 			s.groups = append(s.groups, viewOf(e))
 		}
 	}
+	s.votes = make([]vote, 0, len(s.elections))
 	for i, e := range s.elections {
 		claim, foreign := lease.ParseClaim(e)
 		s.votes = append(s.votes, vote{strings.TrimPrefix(e.Key, lease.KeyElection("")), &s.elections[i], claim, foreign != nil})
@@ -282,6 +283,7 @@ func (s *snapshot) leaders(f *Fabric) {
 	for i := range f.Members {
 		members[f.Members[i].PID] = &f.Members[i]
 	}
+	f.Elections = slices.Grow(f.Elections, len(s.votes))
 	for _, v := range s.votes {
 		h := v.claim.Holder(v.entry.Rev)
 		one := Election{Name: v.name, Term: v.claim.Term, Successor: fabric.PID(h.To), Seat: isSeat(v.name)}

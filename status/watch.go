@@ -26,6 +26,8 @@ const (
 	// again is how often a watch looks for changes that no record tells, such as mail or a silent
 	// coordinator.
 	again = 5 * time.Second
+	// reportEvery is how often a watch looks while there are streams. Their members report that often.
+	reportEvery = 2 * time.Second
 	// askEach is added to again for each member that is asked.
 	askEach = 25 * time.Millisecond
 	// lookTime bounds a look, without the time that members have to answer. The connection may be broken
@@ -140,10 +142,14 @@ func (w *watch) run(ctx context.Context, yield func(*Fabric, error) bool) error 
 // patience returns how long the watch waits for a change before it looks again. No record tells that the lease of
 // the coordinator has run out, so the watch looks at that moment. f may be nil.
 func (w *watch) patience(f *Fabric) time.Duration {
-	if f != nil && f.Coordinator.Current {
-		return min(again, max(f.Coordinator.ends.Sub(f.Time), paced))
+	wait := again
+	if f != nil && len(f.Streams) > 0 {
+		wait = reportEvery
 	}
-	return again
+	if f != nil && f.Coordinator.Current {
+		wait = min(wait, max(f.Coordinator.ends.Sub(f.Time), paced))
+	}
+	return wait
 }
 
 // askEvery returns how often the watch asks the members of f.

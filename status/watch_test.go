@@ -6,8 +6,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/wire"
 	"github.com/natsfabric/natsfabric/status"
 )
 
@@ -55,4 +58,30 @@ func TestWatchSeesTheNextLeader(t *testing.T) {
 			})
 		}
 	}
+}
+
+// No feed tells a watch of the reports about streams. It shows a new one within 2 s all the same.
+func TestWatchOfAStream(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		c := newCrew(t, s, "a")
+		defer c.leave("a")
+		report := func(behind uint64) time.Time {
+			r := wire.Report{Key: wire.KeyReport("a", "crawl"), PID: "a", Group: "crawl", Behind: behind}
+			m := &nats.Msg{Subject: "$KV.fab_shop_production." + r.Key, Data: []byte(text(t, r)), Header: nats.Header{"Fab-Guard": {"0"}}}
+			if _, err := c.conns["a"].RequestMsg(m, time.Second); err != nil {
+				t.Fatal(err)
+			}
+			return time.Now()
+		}
+		reported := report(1)
+		for f, err := range status.Watch(t.Context(), status.Config{Node: c.members["a"]}) {
+			if late := time.Since(reported); err != nil || late > 2100*time.Millisecond {
+				t.Fatalf("after %v: %v", late, err)
+			}
+			if f.Streams[0].Behind == 4 {
+				break
+			}
+			reported = report(f.Streams[0].Behind + 1)
+		}
+	})
 }

@@ -241,7 +241,7 @@ func checkReplicas(t *testing.T, c *natstest.Cluster) {
 	}
 }
 
-// TestMailReplicas: as many servers keep the mail as the bucket, whoever makes its streams,
+// TestMailReplicas: as many servers keep the mail and the history as the bucket, whoever makes their streams,
 // and when the bucket is given more.
 func TestMailReplicas(t *testing.T) {
 	natstest.Slow(t)
@@ -255,9 +255,9 @@ func TestMailReplicas(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	copies := func() (all [3]int) {
+	copies := func() (all [4]int) {
 		t.Helper()
-		for i, name := range []string{bucket, "fab_t_production_mail", "fab_t_production_dead"} {
+		for i, name := range []string{bucket, "fab_t_production_mail", "fab_t_production_dead", "fab_t_production_history"} {
 			s, err := js.Stream(within(t, patience), name)
 			if err != nil {
 				t.Fatal(err)
@@ -266,7 +266,7 @@ func TestMailReplicas(t *testing.T) {
 		}
 		return all
 	}
-	if got := copies(); got != [3]int{1, 1, 1} {
+	if got := copies(); got != [4]int{1, 1, 1, 1} {
 		t.Errorf("replicas %v, want 1 of each", got)
 	}
 	s, err := js.Stream(within(t, patience), bucket)
@@ -278,12 +278,12 @@ func TestMailReplicas(t *testing.T) {
 	if _, err := js.UpdateStream(within(t, patience), more); err != nil {
 		t.Fatal(err)
 	}
-	awaitDiagnosis(t, c.URL(), "fabric", "identity", "mail") // fabric: the message waits for c
+	awaitDiagnosis(t, c.URL(), "fabric", "history", "identity", "mail") // fabric: the message waits for c
 	for _, run := range []struct {
 		dry     bool
 		changes int
-		want    [3]int
-	}{{true, 2, [3]int{3, 1, 1}}, {false, 2, [3]int{3, 3, 3}}, {false, 0, [3]int{3, 3, 3}}} {
+		want    [4]int
+	}{{true, 3, [4]int{3, 1, 1, 1}}, {false, 3, [4]int{3, 3, 3, 3}}, {false, 0, [4]int{3, 3, 3, 3}}} {
 		changes, err := fabric.Repair(within(t, patience), fabric.Config{Cluster: "t", URL: c.URL()}, 3, run.dry)
 		if got := copies(); err != nil || len(changes) != run.changes || got != run.want {
 			t.Errorf("Repair (dry %v) = %v, %v, and there are %v replicas; want %d changes and %v", run.dry, changes, err, got, run.changes, run.want)

@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -217,7 +216,7 @@ var troubles = []trouble{{
 		n.do(4, "lead", "nightly", "-i", "host-a", "--once", "1h", "--", "sh", "-c", "exit 4")
 		return nil
 	},
-	problems: `^nightly failed on \S+ \w+ ago with exit code 4$`, doctor: 1, alerts: "JobFailed", history: `^nightly failed on host-a with exit code 4$`, leader: "web-1",
+	problems: `^nightly failed on \S+ \w+ ago with exit code 4$`, doctor: 1, alerts: "JobFailed", history: `(?m)^nightly failed on host-a with exit code 4$`, leader: "web-1",
 }}
 
 // TestTroubles compares what status, the page, doctor, the alerts and the history say with what was done.
@@ -267,12 +266,14 @@ func TestTroubles(t *testing.T) {
 
 // suffer begins a trouble, asks all tools, mends it, and returns a moment in which it lasted.
 func (n *night) suffer(tr trouble) (moment time.Time) {
+	n.pageData() // the page is open already
 	n.since = time.Now()
 	mend := tr.begin(n)
 	began := time.Now()
 	n.until("status", tr.problems, n.status)
-	n.t.Logf("status says so after %v, with a lease of %v", time.Since(began).Round(100*time.Millisecond), troubleLease)
+	first := time.Since(began)
 	n.until("the page", tr.problems, n.pageData)
+	n.t.Logf("status says so after %.1f s, and the page after %.1f s, with a lease of %v", first.Seconds(), time.Since(began).Seconds(), troubleLease)
 	if tr.problems == "away" {
 		time.Sleep(troubleLease) // nothing can be asked whether the leases have run out
 	} else {
@@ -353,18 +354,20 @@ func TestMetricsUnderAForeignName(t *testing.T) {
 func TestDidYouMean(t *testing.T) {
 	t.Parallel()
 	url := natstest.Start(t).URL()
+	if code, _, errs := runCLI(t, "lead", "billing", "-k", "shop", "-s", url, "--", "true"); code != 0 {
+		t.Fatal(errs)
+	}
+	n := &night{t: t}
+	n.until("repair", "^0$", func() string { // lead may have ended before a busy server had made the recorder
+		code, _, _ := runCLI(t, "repair", "--history", "-k", "shop", "-s", url)
+		return fmt.Sprint(code)
+	})
 	for args, want := range map[string]string{
 		"leader biling": `did you mean billing\?`, "leader billing": "to lead it", "leader reports": "to lead it", "history biling": `did you mean billing\?`,
 	} {
-		var errs string
-		for deadline := time.Now().Add(patience); !regexp.MustCompile(want).MatchString(errs); time.Sleep(10 * time.Millisecond) {
-			// A recorder that is just beginning may miss so short a term.
-			if code, _, errs := runCLI(t, "lead", "billing", "-k", "shop", "-s", url, "--", "true"); code != 0 {
-				t.Fatal(errs)
-			}
-			if _, _, errs = runCLI(t, append(strings.Fields(args), "-k", "shop", "-s", url)...); time.Now().After(deadline) {
-				t.Fatalf("%s says %q, want %q", args, errs, want)
-			}
-		}
+		n.until(args, want, func() string {
+			_, _, errs := runCLI(t, append(strings.Fields(args), "-k", "shop", "-s", url)...)
+			return errs
+		})
 	}
 }

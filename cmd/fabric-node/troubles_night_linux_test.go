@@ -155,7 +155,7 @@ func (n *night) yearBehind() string {
 // until waits until what a tool says matches a pattern, and returns it.
 func (n *night) until(tool, pattern string, says func() string) string {
 	n.t.Helper()
-	for deadline := time.Now().Add(patience); ; time.Sleep(400 * time.Millisecond) {
+	for deadline := time.Now().Add(patience); ; time.Sleep(200 * time.Millisecond) {
 		text := says()
 		if regexp.MustCompile(pattern).MatchString(text) {
 			return text

@@ -164,9 +164,10 @@ func (b *Bucket) setRecorder(ctx context.Context, verb string, cfg jetstream.Str
 }
 
 // RepairRecorder corrects a recorder that an older release has made, and returns the differences. It turns the
-// compression off, which a server follows from its next start on, and adds the keys that are recorded today. If dry is
-// true, it changes nothing. It does nothing if there is no recorder, or if the user's permissions are older than recorders.
-func (b *Bucket) RepairRecorder(ctx context.Context, dry bool) ([]*ConfigError, error) {
+// compression off, which a server follows from its next start on, and adds the keys that are recorded today. If replicas is
+// not 0, the recorder gets that many copies. If dry is true, it changes nothing. It does nothing if there is no recorder, or
+// if the user's permissions are older than recorders.
+func (b *Bucket) RepairRecorder(ctx context.Context, replicas int, dry bool) ([]*ConfigError, error) {
 	info, err := b.Recorder(ctx)
 	if errors.Is(err, ErrNoBucket) || errors.Is(err, ErrPermission) {
 		return nil, nil
@@ -179,6 +180,10 @@ func (b *Bucket) RepairRecorder(ctx context.Context, dry bool) ([]*ConfigError, 
 	if cfg.Compression != jetstream.NoCompression {
 		found = append(found, &ConfigError{b.cfg.Name, "compression of " + cfg.Name, "none", "s2"})
 		cfg.Compression = jetstream.NoCompression
+	}
+	if replicas != 0 && cfg.Replicas != replicas {
+		found = append(found, &ConfigError{b.cfg.Name, "num_replicas of " + cfg.Name, replicas, cfg.Replicas})
+		cfg.Replicas = replicas
 	}
 	for _, source := range cfg.Sources {
 		keys += len(source.SubjectTransforms)

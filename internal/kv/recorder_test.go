@@ -163,7 +163,7 @@ func TestRepairRecorder(t *testing.T) {
 	}
 	record("v.x")
 	for _, want := range []int{2, 0} {
-		if found, err := b.RepairRecorder(t.Context(), false); err != nil || len(found) != want {
+		if found, err := b.RepairRecorder(t.Context(), 0, false); err != nil || len(found) != want {
 			t.Fatalf("RepairRecorder = %v, %v, want %d differences", found, err, want)
 		}
 	}
