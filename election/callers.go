@@ -155,5 +155,5 @@ func (e *Election) callerName() string {
 }
 
 func (r Run) taken() error {
-	return fmt.Errorf("%w: %s on %s did it at %s with another command, %s", ErrNameTaken, r.PID, r.Host, r.Began.Format(time.RFC3339), r.Command)
+	return fmt.Errorf("%w: %s did it at %s with another command, %s", ErrNameTaken, r.By, r.Began.Format(time.RFC3339), r.Command)
 }

@@ -3,7 +3,9 @@ package election_test
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -125,6 +127,27 @@ func TestNameTaken(t *testing.T) {
 				t.Errorf("night %d: Job = %+v, %v, want a rival", night, job, err)
 			}
 			time.Sleep(2 * time.Minute)
+		}
+	})
+}
+
+// An update changes the command within the period, on the host that has done the job. The host says so once, and that is all.
+func TestUpdateWithinAPeriod(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		var said strings.Builder
+		node, done := joinFor(t, s, "a", fabric.MaxLease), 0
+		for _, command := range []string{"old.sh", "old.sh", "new.sh", "new.sh"} {
+			e, err := election.New(node, election.Config{Name: "job", Command: command, Logger: slog.New(slog.NewTextHandler(&said, nil))})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if _, err := e.Once(t.Context(), time.Hour, sleeps(0, &done)); err != nil {
+				t.Errorf("%s: Once = %v", command, err)
+			}
+			time.Sleep(time.Minute)
+		}
+		if done != 1 || strings.Count(said.String(), `level=ERROR msg="not run`) != 1 {
+			t.Errorf("the job was done %d times, and the log is %s; want one run, and one line about the new command", done, &said)
 		}
 	})
 }

@@ -55,7 +55,7 @@ func listJobs(ctx context.Context, a *cli.App) error {
 	}
 	t := screen.NewTable("JOB", "BEGAN", ">TOOK", "BY", "NEXT", "RESULT")
 	for _, j := range o.Jobs {
-		t.Add(j.Name, stamp(j.Began), took(j.Began, j.Ended), j.By, stamp(j.Next), j.Outcome())
+		t.Add(j.Name, stamp(j.Began, brief), took(j.Began, j.Ended), j.By, stamp(j.Next, brief), j.Outcome())
 	}
 	err = a.List(t)
 	for _, p := range o.Problems {
@@ -114,7 +114,7 @@ func runsTable(o runsObject) *screen.Table {
 		if ended.IsZero() {
 			ended = r.Interrupted
 		}
-		t.Add(stamp(r.Began), took(r.Began, ended), r.Host, r.Attempt, result)
+		t.Add(stamp(r.Began, time.DateTime), took(r.Began, ended), r.Host, r.Attempt, result)
 	}
 	return t
 }
@@ -125,7 +125,7 @@ func tellJob(a *cli.App, j *status.Job, problems []status.Problem) {
 		a.Note("command: %s", j.Command)
 	}
 	if !j.Next.IsZero() {
-		a.Note("next run: %s", stamp(j.Next))
+		a.Note("next run: %s", stamp(j.Next, time.DateTime))
 	}
 	for _, rival := range j.Rivals {
 		a.Note("skipped, because it has the same name: %s", rival)
@@ -135,12 +135,15 @@ func tellJob(a *cli.App, j *status.Job, problems []status.Problem) {
 	}
 }
 
+// brief is a layout of times that leaves room for the result in 80 columns.
+const brief = "Jan _2 15:04"
+
 // stamp returns t in the time zone of this host, or "" if t is zero.
-func stamp(t time.Time) string {
+func stamp(t time.Time, layout string) string {
 	if t.IsZero() {
 		return ""
 	}
-	return t.Local().Format(time.DateTime)
+	return t.Local().Format(layout)
 }
 
 // took returns the time between began and ended, or "" if ended is zero.
