@@ -34,7 +34,8 @@ type hand struct {
 	Since   time.Time `json:"since,omitzero"`    // the same: when the first crash was found
 	Alone   bool      `json:"alone,omitempty"`   // it runs alone, or did so in the last crash
 	// Doubt: nobody knows whether the message was at a handler in the crash before. If it is in the next one, both count.
-	Doubt bool `json:"doubt,omitempty"`
+	Doubt  bool `json:"doubt,omitempty"`
+	Beside bool `json:"beside,omitempty"` // it should run alone, and runs beside a slow one, or did so in a crash
 }
 
 // crashes is what a lane knows about the crashes of its former owners. The record is stored once a second, so it seldom
@@ -150,10 +151,10 @@ func (c *Consumer) prepare(j job, m *Message, cancel context.CancelCauseFunc) pl
 		m.Attempt--
 		return p
 	}
-	if p.solo && !c.admit(s, m.Attempt) {
+	if p.solo && !c.admit(s, h.Beside) {
 		return plan{wait: true}
 	}
-	p.solo = p.solo && !s.beside
+	p.solo, h.Beside = p.solo && !s.beside, h.Beside || s.beside
 	if h.Doubt {
 		l.notes--
 	} else if h.Crashes > 0 {
@@ -165,19 +166,21 @@ func (c *Consumer) prepare(j job, m *Message, cancel context.CancelCauseFunc) pl
 }
 
 // admit reports whether a message that should run alone may begin. If another such message is slow, the others would wait for
-// long, although most are harmless. So each of them may run once beside it. The caller holds c.mu.
-func (c *Consumer) admit(s *strand, attempt int) bool {
-	taken, slow := c.solo != nil, false
+// long, although most are harmless. So they run beside it, one after the other, unless they have crashed there before. The
+// caller holds c.mu.
+func (c *Consumer) admit(s *strand, crashedBeside bool) bool {
+	taken, slow, begun := c.solo != nil, false, false
 	for o := range c.busy {
 		age := time.Since(o.began)
 		taken = taken || o.beside && age < soloFor
+		begun = begun || o.beside && age < lookEvery
 		slow = slow || (o.beside || o == c.solo) && o.hand.Running && age >= quietFor
 	}
 	if !taken {
 		c.solo, c.quiet = s, true
 		return true
 	}
-	s.beside = slow && !c.quiet && (c.solo == nil || !c.solo.hand.Alone) && attempt <= max(c.cfg.Attempts, 3)
+	s.beside = slow && !begun && !crashedBeside && !c.quiet && (c.solo == nil || !c.solo.hand.Alone)
 	return s.beside
 }
 
@@ -198,7 +201,7 @@ func (c *Consumer) note(l *lane, tell bool) {
 // call end when the handler has returned.
 func (c *Consumer) isolate(s *strand, m *Message) (end func()) {
 	for c.ctx.Err() == nil && !c.calm(s) {
-		pause.For(c.ctx, trustFor)
+		pause.For(c.ctx, time.Millisecond)
 	}
 	c.note(s.l, true)
 	long, last := soloFor, m.Attempt >= max(c.cfg.Attempts, 3)+further

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -112,26 +113,38 @@ func TestCrashedHelper(t *testing.T) {
 	})
 }
 
-// A slow message and twenty quick ones were in a crash. The quick ones do not wait until the slow one has run alone.
+// Two slow messages, twenty quick ones and one that kills were in a crash. The quick ones do not wait until the slow ones
+// have run alone, and only the one that kills is skipped.
 func TestSlowSuspect(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		b := newBench(t, s)
-		b.publish(21, 21)
+		b.publish(23, 23)
+		var crashes atomic.Int32
 		a := b.join("a", Config{Attempts: 2}, func(_ context.Context, m *Message) error {
-			if m.Attempt == 1 {
+			before, takes := crashes.Load(), 20*time.Millisecond
+			switch {
+			case m.Attempt == 1:
 				time.Sleep(time.Duration(m.Sequence) * time.Millisecond) // message 1 comes back first
 				return ErrCrashed
+			case m.Sequence <= 2:
+				takes = 20 * time.Second
+			case m.Sequence == 3:
+				time.Sleep(takes / 2)
+				crashes.Add(1)
 			}
-			if m.Sequence == 1 {
-				time.Sleep(8 * time.Second)
+			for began := time.Now(); time.Since(began) < takes; {
+				if time.Sleep(5 * time.Millisecond); crashes.Load() != before {
+					return ErrCrashed
+				}
 			}
 			b.note("a", m)
 			return nil
 		})
-		if time.Sleep(3 * time.Second); b.count() != 20 {
+		if time.Sleep(8 * time.Second); b.count() != 20 {
 			t.Errorf("%d messages are handled, want 20", b.count())
 		}
-		b.await(21)
+		time.Sleep(30 * time.Second)
+		b.await(22)
 		a.stop()
 	})
 }

@@ -7,8 +7,7 @@
 //
 // A key whose handler fails, is slow or hangs waits alone. There are two limits. Handlers that hang keep their workers,
 // so choose Config.Workers higher than the number of keys that may begin to hang at once; keys that have failed get at
-// most a quarter of the workers. And if 200 keys of one partition are stuck, its other keys wait, too. A group has 64
-// partitions.
+// most a quarter of the workers. And if 200 keys of one partition are stuck, its other keys wait, too.
 //
 // If members come and go as planned, keys go on within half a second. A key with a running handler goes on when that has
 // returned. If a process is stopped in the middle of a handler, and continues after another member has its keys, both may
@@ -24,7 +23,7 @@
 // were at handlers. Such a message has its last attempt alone: no other handler of the member begins for up to a second.
 // It is skipped only if the process crashes then, too. So a message ends at least two processes before it is skipped. If it
 // takes longer than a second to do so, it ends about three more than Config.Attempts; and one more if a slow handler
-// was in the same crashes. Then other messages of several such crashes can wait for a minute or two.
+// was in the same crashes. Then a few other messages of such crashes can wait for a minute.
 //
 // If the stream was deleted and made anew, the group reads the new one from its beginning. If that happened to
 // the stream of Config.Output, the outputs that were not stored yet are stored in the new one.
@@ -34,12 +33,16 @@
 //
 // # Release 0.2.0
 //
-// A fabric admits that release until somebody raises its level to 3 ([fabric.Raise]). Until then:
+// A fabric admits that release until somebody raises its level to 3 ([fabric.Raise]). Until then a new group gets 1024
+// partitions instead of 64, and keeps them. It recovers from a crash more slowly.
 //
-//   - A new group gets 1024 partitions, and keeps them. So it takes longer to start.
-//   - With Config.Output, or while the group has a member of 0.2.0, a key holds up the other keys of its partition.
-//   - A member of 0.2.0 that takes a partition with a stuck key handles the later messages of the other keys again.
-//   - A member that ends gives its keys away when its last handler has returned.
+// While a group has a member of 0.2.0, a key holds up the other keys of its partition, and a member that ends gives its keys
+// away when its last handler has returned. In a group that 0.2.0 has begun, the second holds until level 3, and with
+// Config.Output so does the first. So 0.2.0 can always come back to its own groups.
+//
+// A member of 0.2.0 may get a partition in which keys have passed another one. Without an output, it handles their messages
+// again. With an output, or if the key is still at its former member, it ends with its ErrMismatch, and stores nothing for that
+// partition. Then run this release until the key has caught up.
 //
 // # Concurrency
 //
@@ -61,6 +64,7 @@
 //	lane.top      memory  the newest message that a worker has taken
 //	lane.saved    memory  Upto in the bucket
 //	lane.settled  memory  the newest message whose outputs are stored
+//	lane.ahead    memory  the same, as far as release 0.2.0 would store these outputs again
 //	lane.doubt    memory  the end of the stream when the lane came from a member that had crashed
 //	strand.gap    memory  a range in which the key has messages whose sequences are not in memory
 //

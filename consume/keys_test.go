@@ -10,8 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go/jetstream"
-
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
@@ -71,9 +69,9 @@ func TestFailingKey(t *testing.T) {
 	for _, tt := range []struct {
 		form  string
 		level int
-	}{{"atomic", 3}, {"without output", 3}, {"one by one", 3}, {"without output", 2}} {
+	}{{"atomic", 3}, {"without output", 3}, {"one by one", 3}, {"atomic", 2}} {
 		t.Run(fmt.Sprint(tt.form, " at level ", tt.level), func(t *testing.T) {
-			if tt.form != "atomic" {
+			if tt.form != "atomic" || tt.level < levelOpen {
 				natstest.Slow(t)
 			}
 			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) { failKey(t, s, tt.form, tt.level) })
@@ -113,34 +111,6 @@ func failKey(t *testing.T, s *natstest.Server, form string, level int) {
 	b.noRepeats()
 	c.link.Heal()
 	d.stop()
-}
-
-// At level 2 a member of release 0.2.0 could take a partition, and would store outputs again that are ahead of a stuck key.
-// So neighbours wait until the level is raised. The group keeps its partitions.
-func TestOutputWaitsAtLevel2(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b, keys := newBench(t, s), neighbours(2)
-		b.level = 2
-		cfg, bill := b.billing("atomic")
-		var down atomic.Bool
-		a := b.join("a", cfg, failing(bill, &down, keys[0]))
-		b.send(keys[1], keys[0], keys[1], "other")
-		time.Sleep(3 * time.Second)
-		if lag := b.lag(a); b.count() != 2 || lag.Blocked != 1 {
-			t.Errorf("%d messages are handled, want 2; ReadLag = %+v", b.count(), lag)
-		}
-		if err := a.bucket.Raise(t.Context(), levelOpen); err != nil {
-			t.Fatal(err)
-		}
-		b.checkBills(3)
-		if err := update(t.Context(), a.bucket, lease.KeyValue("g", "start"), 0, func([]byte) ([]byte, error) { return nil, nil }); err != nil {
-			t.Fatal(err) // a group of release 0.2.0 has no such record
-		}
-		if s, err := a.found(t.Context(), &jetstream.StreamInfo{}); s.Partitions != manyPartitions || err != nil {
-			t.Errorf("the group starts with %+v, %v", s, err)
-		}
-		a.stop()
-	})
 }
 
 // If more keys of a partition fail than a record may name, the partition waits. It goes on when they recover.
@@ -215,20 +185,23 @@ func TestHangingKeyMoves(t *testing.T) {
 	for _, tt := range []struct {
 		form  string
 		level int
-	}{{"atomic", 3}, {"without output", 3}, {"without output", 2}} {
-		t.Run(fmt.Sprint(tt.form, " at level ", tt.level), func(t *testing.T) {
+		old   bool
+	}{{"atomic", 3, false}, {"without output", 2, false}, {"without output", 2, true}} {
+		t.Run(fmt.Sprint(tt.form, " at level ", tt.level, ", old ", tt.old), func(t *testing.T) {
 			if tt.form != "atomic" {
 				natstest.Slow(t)
 			}
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) { hangKey(t, s, tt.form, tt.level) })
+			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) { hangKey(t, s, tt.form, tt.level, tt.old) })
 		})
 	}
 }
 
-func hangKey(t *testing.T, s *natstest.Server, form string, level int) {
+func hangKey(t *testing.T, s *natstest.Server, form string, level int, old bool) {
 	b := newBench(t, s)
 	cfg, bill := b.billing(form)
-	b.level = level
+	if b.level = level; old {
+		b.beginAsOld()
+	}
 	free := make(chan struct{})
 	release := sync.OnceFunc(func() { close(free) })
 	h := func(ctx context.Context, m *Message) error {
@@ -252,7 +225,7 @@ func hangKey(t *testing.T, s *natstest.Server, form string, level int) {
 	round("after a join")
 	ended := make(chan struct{})
 	go func() { a.stop(); close(ended) }()
-	if level >= levelOpen {
+	if !old {
 		round("while a ends")
 	}
 	select {
@@ -269,53 +242,8 @@ func hangKey(t *testing.T, s *natstest.Server, form string, level int) {
 	c.stop()
 }
 
-// A member has given a partition up, and is cut off while it still handles a message of it. The handler's context ends
-// before the next owner handles the message.
-func TestLoanLost(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := newBench(t, s)
-		var running atomic.Int32
-		a := b.join("a", Config{}, func(ctx context.Context, m *Message) error {
-			running.Add(1)
-			defer running.Add(-1)
-			<-ctx.Done()
-			return ctx.Err()
-		})
-		b.publish(20, 10)
-		time.Sleep(time.Second)
-		c := b.join("b", Config{}, func(_ context.Context, m *Message) error {
-			if n := running.Load(); n > 0 {
-				t.Errorf("message %d begins while %d handlers of a run", m.Sequence, n)
-			}
-			b.note("b", m)
-			return nil
-		})
-		if time.Sleep(2 * time.Second); !c.hasLanes() {
-			t.Error("no partition has moved")
-		}
-		a.link.Cut()
-		b.await(20)
-		a.link.Heal()
-		c.stop()
-	})
-}
-
-// Records of the releases before are read as they were meant.
-func TestOldRecords(t *testing.T) {
-	for _, text := range []string{
-		`{"stream":"ORDERS","created":"2026-01-01T00:00:00Z","key_token":2,"seq":111,"pid":"a"}`,
-		`{"stream":"ORDERS","created":"2026-01-01T00:00:00Z","key_token":2,"seq":111,"pid":"a","last":120,"last_at":"2026-01-02T00:00:00Z","skips":1,"skip":{"seq":5,"subject":"orders.a","failure":"no"}}`,
-	} {
-		if r, ok := parseCursor([]byte(text)); !ok || !r.covers("a", 111) || r.covers("a", 112) || r.partitions() != 1024 || r.Busy {
-			t.Errorf("parseCursor(%s) = %+v, %v", text, r, ok)
-		}
-	}
-	if _, ok := parseCursor([]byte(`{"stream":"ORDERS","seq":1,"upto":9,"open":[{"key":"a","seqs":[]}]}`)); ok {
-		t.Error("an open key without messages is accepted")
-	}
-}
-
-// A key need not be UTF-8, although the server and the records name it in JSON. It fails, moves, and loses nothing.
+// A key need not be UTF-8, although the server and the records name it in JSON. It fails, moves, and loses nothing. Its
+// first message is skipped and brought back on request.
 func TestKeyThatIsNoText(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const key = "m\xfcller"
@@ -325,16 +253,24 @@ func TestKeyThatIsNoText(t *testing.T) {
 		var down atomic.Bool
 		h := failing(bill, &down, key)
 		a := b.join("a", cfg, h)
-		for range 300 {
+		for range 30 {
 			b.send(key)
 		}
 		time.Sleep(10 * time.Second)
 		c := b.join("b", cfg, h)
 		a.stop()
 		b.send(key)
-		time.Sleep(time.Second)
+		if err := SkipMessage(limit(t, time.Minute), c.node, Config{Group: "g"}, 1); err != nil {
+			t.Error(err)
+		}
 		down.Store(false)
-		b.await(b.sent)
+		b.await(b.sent - 1)
+		if err := RetryMessage(limit(t, time.Minute), c.node, Config{Group: "g"}, 1); err != nil {
+			t.Error(err)
+		}
+		if time.Sleep(time.Second); b.count() != b.sent {
+			t.Errorf("%d of %d messages are handled", b.count(), b.sent)
+		}
 		b.noRepeats()
 		c.stop()
 	})

@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nuid"
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
@@ -30,9 +31,9 @@ var errLent = errors.New("the message was on loan")
 // A loan says that a member still handles one message of a partition that it has given up. The next owners leave the key
 // alone until the member has stored a receipt, or its incarnation is over.
 type loan struct {
-	PID   fabric.PID `json:"pid"`
-	Inc   uint64     `json:"inc"`
-	Token uint64     `json:"token"` // of the partition at that member
+	PID fabric.PID `json:"pid"`
+	Inc uint64     `json:"inc"`
+	ID  string     `json:"id"` // names the receipt; a member can lend a message twice under one token
 }
 
 // A receipt ends a loan.
@@ -49,11 +50,11 @@ type parcel struct {
 }
 
 func (c *Consumer) receiptKey(l *loan, seq uint64) string {
-	return lease.KeyValue(c.cfg.Group, fmt.Sprintf("done-%d-%d", l.Token, seq))
+	return lease.KeyValue(c.cfg.Group, fmt.Sprintf("done-%s-%d", l.ID, seq))
 }
 
 // mayLend reports whether partitions may move while handlers run. A member of release 0.2.0 would not wait for them.
-func (c *Consumer) mayLend() bool { return c.level() >= levelOpen }
+func (c *Consumer) mayLend() bool { return c.level() >= levelOpen && !c.hasOld() }
 
 // lend lets the lanes end without their slow handlers, and returns the strands of these. The caller holds c.mu.
 func (c *Consumer) lend() (list []*strand) {
@@ -63,7 +64,7 @@ func (c *Consumer) lend() (list []*strand) {
 			continue
 		}
 		exit := inside.Host(c.node).Session.Enter() // the node must not say that it has left
-		s.loan, s.lent, s.hand = &loan{c.node.PID(), c.node.Incarnation(), l.token}, exit, hand{}
+		s.loan, s.lent, s.hand = &loan{c.node.PID(), c.node.Incarnation(), nuid.Next()}, exit, hand{}
 		c.lanes.put(s, postponed, true)
 		c.lanes.running++ // its worker is still busy
 		if l.running == 0 {

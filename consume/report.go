@@ -12,7 +12,7 @@ import (
 
 const (
 	// A member looks every reportEvery whether it has something new to report. The bucket keeps a report for keepReport.
-	reportEvery = 2 * time.Second
+	reportEvery = time.Second
 	keepReport  = time.Hour
 	// mostReported is how many stuck keys a report names.
 	mostReported = 20
@@ -64,7 +64,7 @@ func (c *Consumer) report(ctx context.Context) {
 func (c *Consumer) survey() (r wire.Report, unread map[uint64]uint64) {
 	r = wire.Report{PID: string(c.node.PID()), Inc: c.node.Incarnation(), Group: c.cfg.Group, Stream: c.cfg.Stream, DeadLetter: c.cfg.DeadLetter}
 	r.Key = wire.KeyReport(r.PID, r.Group)
-	unread, now, old := map[uint64]uint64{}, time.Now(), c.level() < levelOpen
+	unread, now, old := map[uint64]uint64{}, time.Now(), c.bucket.Level() < levelOpen
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, l := range c.lanes.all {

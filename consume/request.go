@@ -1,7 +1,9 @@
 package consume
 
 import (
+	"cmp"
 	"context"
+	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -25,6 +27,12 @@ type request struct {
 	Key   string    `json:"key"`
 	Time  time.Time `json:"time"` // of the message: another one can get its sequence
 	Retry bool      `json:"retry,omitempty"`
+	Hex   string    `json:"hex,omitempty"` // the bytes of the key, if JSON may have replaced some in Key
+}
+
+func (r request) key() string {
+	key, _ := hex.DecodeString(r.Hex)
+	return cmp.Or(string(key), r.Key)
 }
 
 func requestsKey(group string) string { return lease.KeyValue(group, "requests") }
@@ -67,17 +75,22 @@ func ask(ctx context.Context, node *fabric.Node, cfg Config, r request) error {
 	if r.Seq > 0 {
 		m, err = p.message(ctx, r.Seq, p.keyToken)
 	}
-	switch {
-	case err != nil:
+	if m != nil && strings.ContainsRune(m.Key, utf8.RuneError) { // only a consumer gets the subject as it is
+		err = p.headers(ctx, r.Seq-1, p.keyToken, true, func(exact *Message, _ uint64) bool {
+			r.Hex = hex.EncodeToString([]byte(exact.Key))
+			return false
+		})
+	}
+	if err != nil {
 		return err
-	case m == nil:
+	}
+	if m == nil {
 		return fmt.Errorf("%w: stream %s does not have it", ErrNoMessage, p.name)
-	case strings.ContainsRune(m.Key, utf8.RuneError): // the server's JSON has replaced bytes of the key
-		return fmt.Errorf("%w: its key is no UTF-8, so it cannot be named; to free the key, delete the message from %s", ErrNoMessage, p.name)
-	case !r.Retry && p.cursors[partOf(m.Key, len(p.cursors))].covers(m.Key, r.Seq):
-		return fmt.Errorf("%w: the group is past it", ErrNoMessage)
 	}
 	r.Key, r.Time = m.Key, m.Time.UTC()
+	if !r.Retry && p.cursors[partOf(r.key(), len(p.cursors))].covers(r.key(), r.Seq) {
+		return fmt.Errorf("%w: the group is past it", ErrNoMessage)
+	}
 	b := inside.Host(node).Session.Bucket()
 	err = editRequests(ctx, b, cfg.Group, func(list []request) ([]request, error) {
 		if list = slices.DeleteFunc(list, func(o request) bool { return o.Seq == r.Seq }); len(list) >= maxRequests {

@@ -147,12 +147,12 @@ func (c *Consumer) serve(r request) error {
 			s.cancel(ErrSkipped)
 		}
 	}
-	l := c.lanes.all[partOf(r.Key, len(c.lanes.all))]
+	l := c.lanes.all[partOf(r.key(), len(c.lanes.all))]
 	if l == nil {
 		c.mu.Unlock()
 		return nil
 	}
-	s := l.keys[r.Key]
+	s := l.keys[r.key()]
 	open, free := r.Seq > l.pos() || s != nil && s.first() <= r.Seq, s == nil || s.again == 0 && s.loan == nil
 	if open && s != nil && s.resting && s.timer != nil && (r.Retry || s.first() == r.Seq && c.hurried != r) && s.timer.Stop() {
 		c.hurried = r
@@ -175,7 +175,7 @@ func (c *Consumer) serve(r request) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if removed && r.Retry && !open && !l.over {
-		c.lanes.recall(l, r.Key, r.Seq)
+		c.lanes.recall(l, r.key(), r.Seq)
 		c.hire()
 	}
 	return err

@@ -15,6 +15,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/status"
 )
@@ -129,12 +130,52 @@ func TestDeadLetterFirst(t *testing.T) {
 	})
 }
 
+// A member cannot read a message that is to come back. It tries until it can, because the request is gone.
+func TestRetryOutlastsARead(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b := newBench(t, s)
+		a := b.join("a", Config{}, nil)
+		b.send("ada")
+		b.await(1)
+		back := s.Intercept("$JS.API.STREAM.MSG.GET.ORDERS", func([]byte) []byte { return nil })
+		if err := editRequests(t.Context(), a.bucket, "g", func([]request) ([]request, error) {
+			return []request{{Seq: 1, Key: "ada", Retry: true}}, nil
+		}); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * askFor)
+		back()
+		if time.Sleep(2 * askFor); a.Stats().Handled != 2 {
+			t.Errorf("%+v, want the message handled twice", a.Stats())
+		}
+		a.stop()
+	})
+}
+
+// Two members begin a group at once, and a message comes between their looks at the stream. The one whose record comes
+// too late takes the start of the other.
+func TestStartOfAnother(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b := newBench(t, s)
+		link := s.Link()
+		link.Delay(10 * time.Millisecond)
+		member := func(n *fabric.Node) *Consumer {
+			return &Consumer{cfg: Config{Group: "g", Start: Start{New: true}}, bucket: inside.Host(n).Session.Bucket()}
+		}
+		early, late := member(b.node("a")), member(b.nodeOn(link, "b"))
+		time.AfterFunc(25*time.Millisecond, func() { early.found(t.Context(), &jetstream.StreamInfo{}) })
+		if got, err := late.found(t.Context(), &jetstream.StreamInfo{State: jetstream.StreamState{LastSeq: 1}}); got.Seq != 0 || err != nil {
+			t.Errorf("the later member begins after %d, %v, want after 0", got.Seq, err)
+		}
+	})
+}
+
 // A new group begins where Start says, and within 0.2 s. Later members begin where the group is. The node has only the
 // program's connection, as in a unit test.
 func TestStart(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		b := newBench(t, s)
-		b.node("raises")
+		b.node("raises") // TestRequestsOfAStart is about level 2
 		n, err := fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: "a", Conn: s.Connect()})
 		if err != nil {
 			t.Fatal(err)

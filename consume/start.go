@@ -24,7 +24,7 @@ const (
 	fewPartitions  = 64
 )
 
-// levelOpen is the level from which all members know open keys, loans and fewPartitions.
+// levelOpen is the level from which members know open keys, loans and fewPartitions.
 const levelOpen = 3
 
 // raiseHint says how a fabric gets there.
@@ -33,6 +33,7 @@ const raiseHint = "when no process of release 0.2.0 is left: fabric-node repair 
 // A start is the record that the first member of a group writes.
 type start struct {
 	Partitions int `json:"partitions"`
+	Level      int `json:"level,omitempty"` // levelOpen, unless release 0.2.0 has begun the group
 	// A partition without a cursor begins after Seq, in the stream that was created then.
 	Created time.Time `json:"created"`
 	Seq     uint64    `json:"seq,omitempty"`
@@ -40,13 +41,14 @@ type start struct {
 	fresh bool // this member has found the group without progress
 }
 
-func (c *Consumer) level() int { return c.bucket.Level() }
+// level returns the level that the group's records may need. A member of release 0.2.0 ends if it gets such a record.
+func (c *Consumer) level() int { return max(c.bucket.Level(), c.start.Level) }
 
 // found returns the start of the group, and writes it if there is none.
 func (c *Consumer) found(ctx context.Context, info *jetstream.StreamInfo) (s start, err error) {
 	key := lease.KeyValue(c.cfg.Group, "start")
 	err = update(ctx, c.bucket, key, 0, func(old []byte) ([]byte, error) {
-		if old != nil {
+		if s = (start{}); old != nil { // another member's record may have come before this one's
 			if json.Unmarshal(old, &s) != nil || s.Partitions != manyPartitions && s.Partitions != fewPartitions {
 				return nil, fmt.Errorf("%w: record %s is not its start", ErrMismatch, key)
 			}
@@ -78,7 +80,10 @@ func (c *Consumer) propose(ctx context.Context, info *jetstream.StreamInfo) (sta
 	if v, err := roster.ParseView(e); err == nil && e.Value != nil {
 		units = v.Units
 	}
-	if units == fewPartitions || units == 0 && c.level() >= levelOpen {
+	if units == 0 {
+		s.Level = levelOpen
+	}
+	if units == fewPartitions || units == 0 && c.bucket.Level() >= levelOpen {
 		s.Partitions = fewPartitions
 	}
 	if c.cfg.Start != (Start{}) {
@@ -97,7 +102,7 @@ func (c *Consumer) propose(ctx context.Context, info *jetstream.StreamInfo) (sta
 // anyCursor returns one record of the group's progress, if there is any.
 func (c *Consumer) anyCursor(ctx context.Context) (r cursor, ok bool, err error) {
 	if c.output != nil {
-		m, err := c.out.get(ctx, map[string]any{"last_by_subj": c.cfg.Output.Progress + ".*"})
+		m, err := c.anyMark(ctx)
 		if r, ok = parseCursor(m.Data); ok || err != nil {
 			return r, ok, err
 		}
@@ -139,10 +144,10 @@ func update(ctx context.Context, b *kv.Bucket, key string, ttl time.Duration, f 
 // mostOpen returns how many keys of a partition may be open. With 1, its keys wait for each other.
 //
 // A member of release 0.2.0 would repeat the messages after the first open one. So there are none while it is in the group.
-// With an output there are none while it could join, because it would store their outputs again.
+// With an output it could not go on at all, so there are none in a group that it may come back to.
 func (c *Consumer) mostOpen() int {
 	switch {
-	case c.level() < levelOpen && (c.output != nil || c.hasOld()):
+	case c.hasOld() || c.output != nil && c.level() < levelOpen:
 		return 1
 	case c.output != nil && c.output.CachedInfo().Config.MaxMsgSize > 0:
 		return max(1, min(maxOpen, int(c.output.CachedInfo().Config.MaxMsgSize)/openSize-3))

@@ -15,7 +15,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// A Stream is a group of package consume, and how far it has come in its stream. Its members report that every two seconds.
+// A Stream is a group of package consume, and how far it has come in its stream. Its members report that every second.
 // Members of release 0.2.0 report nothing.
 type Stream struct {
 	Name  string `json:"name"` // of the JetStream stream; do not trust it as markup

@@ -11,8 +11,6 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/screen"
 	"github.com/natsfabric/natsfabric/consume"
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/inside"
-	"github.com/natsfabric/natsfabric/internal/level"
 )
 
 // tendGroup prints how far a group is behind, or asks it to skip or to retry a message.
@@ -86,8 +84,8 @@ func printLag(ctx context.Context, a *cli.App, node *fabric.Node) error {
 	a.Note("stuck keys: %d", len(lag.Stuck))
 	err = a.List(t)
 	a.Note("to give a message up, add --skip %d; to try it now, add --retry %[1]d", lag.Stuck[0].Sequence)
-	if lag.Blocked > 0 && inside.Host(node).Session.Bucket().Level() < level.Build {
-		a.Note("other keys wait behind them, because the fabric still admits release 0.2.0; when that is gone: fabric-node repair --level 3")
+	if lag.Blocked > 0 {
+		a.Note("other keys wait behind them; if release 0.2.0 has run in this group, replace it, and then: fabric-node repair --level 3")
 	}
 	return err
 }

@@ -3,6 +3,9 @@
 package main
 
 import (
+	"bufio"
+	"context"
+	"errors"
 	"fmt"
 	"os/exec"
 	"path/filepath"
@@ -84,6 +87,43 @@ func TestPipeConsumes(t *testing.T) {
 	b.gets(fields{"type": "result", "id": 2, "error": nil})
 	b.says(strings.Replace(join, `"id":1,`, "", 1))
 	b.gets(fields{"type": "message", "data": "fig"}) // it was not done
+}
+
+// The program has not read a large message to its end. The next message waits outside the pipe, so it can still be skipped.
+func TestPipeConsumerWaitsForRoom(t *testing.T) {
+	natstest.Slow(t)
+	t.Parallel()
+	s := natstest.Start(t)
+	js := ordersAt(t, s, "ada "+strings.Repeat("x", 900_000))
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	cmd := exec.CommandContext(ctx, "fabric-node", "pipe", "-s", s.URL(), "-k", "shop", "--ttl", "1m")
+	in, _ := cmd.StdinPipe()
+	out, _ := cmd.StdoutPipe()
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	defer func() { cancel(); cmd.Wait() }()
+	fmt.Fprintln(in, `{"op":"consume","stream":"ORDERS","key_token":2}`)
+	events := bufio.NewReader(out)
+	readTo := func(text string) (read string) {
+		for !strings.Contains(read, text) {
+			part, err := events.ReadSlice('\n')
+			if read += string(part); err != nil && !errors.Is(err, bufio.ErrBufferFull) {
+				t.Fatalf("no %s: %v", text, err)
+			}
+		}
+		return read
+	}
+	readTo("orders.ada")
+	js.Publish(ctx, "orders.bob", nil)
+	time.Sleep(200 * time.Millisecond) // time to do it wrong
+	if code, _, errs := runCLI(t, "consume", "-k", "shop", "-s", s.URL(), "ORDERS", "--skip", "2"); code != exit.OK {
+		t.Fatalf("--skip: exit code %d: %s", code, errs)
+	}
+	js.Publish(ctx, "orders.eve", nil)
+	if strings.Contains(readTo("orders.eve"), "orders.bob") {
+		t.Error("the second message was in the pipe before there was room")
+	}
 }
 
 // A message that ends its program uses up attempts, although fabric-node leaves in order. Then it is a dead letter.

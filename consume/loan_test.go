@@ -1,0 +1,101 @@
+package consume
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// A member has given a partition up, and is cut off while it still handles a message of it. The handler's context ends
+// before the next owner handles the message.
+func TestLoanLost(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b := newBench(t, s)
+		var running atomic.Int32
+		a := b.join("a", Config{}, func(ctx context.Context, m *Message) error {
+			running.Add(1)
+			defer running.Add(-1)
+			<-ctx.Done()
+			return ctx.Err()
+		})
+		b.publish(20, 10)
+		time.Sleep(time.Second)
+		c := b.join("b", Config{}, func(_ context.Context, m *Message) error {
+			if n := running.Load(); n > 0 {
+				t.Errorf("message %d begins while %d handlers of a run", m.Sequence, n)
+			}
+			b.note("b", m)
+			return nil
+		})
+		if time.Sleep(2 * time.Second); !c.hasLanes() {
+			t.Error("no partition has moved")
+		}
+		a.link.Cut()
+		b.await(20)
+		a.link.Heal()
+		c.stop()
+	})
+}
+
+// deaf returns a handler that returns only after release, whatever becomes of its context. No key may be at two of them.
+func (b *bench) deaf(h Handler) (_ Handler, release func()) {
+	var running sync.Map
+	free := make(chan struct{})
+	return func(ctx context.Context, m *Message) error {
+		if _, twice := running.LoadOrStore(m.Key, true); twice {
+			b.t.Errorf("key %s is at two handlers", m.Key)
+		}
+		defer running.Delete(m.Key)
+		<-free
+		return h(ctx, m)
+	}, sync.OnceFunc(func() { close(free) })
+}
+
+// Partitions come back to the member that has lent their keys, and the member loses its lease. It waits for its own handlers.
+func TestLoanComesBack(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b := newBench(t, s)
+		cfg, bill := b.billing("without output")
+		h, release := b.deaf(bill)
+		a := b.join("a", cfg, h)
+		defer release()
+		b.publish(10, 10)
+		time.Sleep(time.Second)
+		c := b.join("b", cfg, h)
+		time.Sleep(2 * time.Second)
+		c.stop()
+		time.Sleep(time.Second)
+		a.link.Cut()
+		time.Sleep(2 * a.node.Lease())
+		a.link.Heal()
+		time.Sleep(3 * a.node.Lease())
+		release()
+		b.await(10)
+		a.stop()
+	})
+}
+
+// The record that names a loan cannot be stored. So the partition moves only when the handler has returned.
+func TestLoanUntold(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b := newBench(t, s)
+		cfg, bill := b.billing("atomic")
+		h, release := b.deaf(bill)
+		a := b.join("a", cfg, h)
+		defer release()
+		b.publish(30, 30)
+		time.Sleep(2 * time.Second)
+		back := s.Intercept("bills.>", func([]byte) []byte { return nil })
+		c := b.join("b", cfg, h)
+		time.Sleep(5 * askFor)
+		back()
+		release()
+		b.checkBills(30)
+		a.stop()
+		c.stop()
+	})
+}

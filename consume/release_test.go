@@ -1,0 +1,137 @@
+package consume
+
+import (
+	"context"
+	"encoding/json"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// beginAsOld stores a cursor as release 0.2.0 does. The tests in tests/consume_test.go run that release itself.
+func (b *bench) beginAsOld() {
+	b.t.Helper()
+	const record = `{"stream":"ORDERS","created":"2026-01-01T00:00:00Z","key_token":2,"seq":111,"pid":"a"}`
+	bucket := inside.Host(b.node("old")).Session.Bucket()
+	if _, err := bucket.Put(b.t.Context(), kv.Write{Key: lease.KeyValue("g", cursorKey(0)), Value: []byte(record)}); err != nil {
+		b.t.Fatal(err)
+	}
+}
+
+// Release 0.2.0 can come back to a group that it has begun. So with an output, the neighbours of a stuck key wait until the
+// level is raised.
+func TestOldGroupWaits(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b, keys := newBench(t, s), neighbours(2)
+		b.level = 2
+		b.beginAsOld()
+		cfg, bill := b.billing("atomic")
+		var down atomic.Bool
+		a := b.join("a", cfg, failing(bill, &down, keys[0]))
+		b.send(keys[1], keys[0], keys[1], "other")
+		time.Sleep(3 * time.Second)
+		if lag := b.lag(a); b.count() != 2 || lag.Blocked != 1 || !b.oldReads(a) {
+			t.Errorf("%d messages are handled, want 2; release 0.2.0 reads the record: %v; ReadLag = %+v", b.count(), b.oldReads(a), lag)
+		}
+		if err := a.bucket.Raise(t.Context(), levelOpen); err != nil {
+			t.Fatal(err)
+		}
+		b.checkBills(3)
+		a.stop()
+	})
+}
+
+// oldReads reports whether release 0.2.0 would go on from the output stream's record of the partition of neighbours.
+func (b *bench) oldReads(w *worker) bool {
+	b.t.Helper()
+	m, err := w.out.get(b.t.Context(), map[string]any{"last_by_subj": w.markSubject(7)})
+	var r struct{ Stream string }
+	if err != nil || json.Unmarshal(m.Data, &r) != nil {
+		b.t.Fatalf("the record is %q, %v", m.Data, err)
+	}
+	return r.Stream == "ORDERS"
+}
+
+// In a group that this build has begun, neighbours pass a stuck key at level 2, too. Release 0.2.0 cannot read the record
+// until the key has caught up, whoever stores the record.
+func TestSeal(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b, keys := newBench(t, s), neighbours(2)
+		b.level = 2
+		cfg, bill := b.billing("atomic")
+		var stuck atomic.Uint64
+		h := func(ctx context.Context, m *Message) error {
+			if m.Sequence == stuck.Load() {
+				return ErrLost
+			}
+			return bill(ctx, m)
+		}
+		stuck.Store(1)
+		a := b.join("a", cfg, h)
+		b.send(keys[0], keys[0], keys[1])
+		b.checkBills(1)
+		if b.oldReads(a) {
+			t.Error("release 0.2.0 would store the output of message 3 again")
+		}
+		a.stop()
+		stuck.Store(2)
+		a = b.join("b", cfg, h)
+		if b.checkBills(2); b.oldReads(a) {
+			t.Error("after a move, release 0.2.0 would store the output of message 3 again")
+		}
+		stuck.Store(0)
+		if b.checkBills(3); !b.oldReads(a) {
+			t.Error("release 0.2.0 is refused, although no key is behind")
+		}
+		a.stop()
+	})
+}
+
+// A new group on a new fabric has many partitions. It needs little more than one request for each before its first message.
+func TestRequestsOfAStart(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b, nc := newBench(t, s), s.Connect()
+		b.send("ada")
+		n, err := fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: "a", Conn: nc})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer n.Leave(limit(t, time.Hour))
+		js, _ := jetstream.New(nc)
+		before := nc.Stats().OutMsgs
+		c, err := Join(t.Context(), n, Config{Stream: "ORDERS", Group: "g", Output: b.bills(nil), JetStream: js})
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, stop := context.WithTimeout(t.Context(), 200*time.Millisecond)
+		defer stop()
+		var sent uint64
+		c.Handle(ctx, func(context.Context, *Message) error { sent = nc.Stats().OutMsgs - before; stop(); return nil })
+		if sent == 0 || sent > manyPartitions+100 {
+			t.Errorf("the first message came after %d requests, or not within 0.2 s", sent)
+		}
+	})
+}
+
+// Records of release 0.2.0 are read as they were meant.
+func TestOldRecords(t *testing.T) {
+	for _, text := range []string{
+		`{"stream":"ORDERS","created":"2026-01-01T00:00:00Z","key_token":2,"seq":111,"pid":"a"}`,
+		`{"stream":"ORDERS","created":"2026-01-01T00:00:00Z","key_token":2,"seq":111,"pid":"a","last":120,"last_at":"2026-01-02T00:00:00Z","skips":1,"skip":{"seq":5,"subject":"orders.a","failure":"no"}}`,
+	} {
+		if r, ok := parseCursor([]byte(text)); !ok || !r.covers("a", 111) || r.covers("a", 112) || r.partitions() != 1024 || r.Busy {
+			t.Errorf("parseCursor(%s) = %+v, %v", text, r, ok)
+		}
+	}
+	if _, ok := parseCursor([]byte(`{"stream":"ORDERS","seq":1,"upto":9,"open":[{"key":"a","seqs":[]}]}`)); ok {
+		t.Error("an open key without messages is accepted")
+	}
+}

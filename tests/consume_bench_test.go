@@ -1,0 +1,79 @@
+//go:build unix
+
+package tests
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/natsfabric/natsfabric/internal/level"
+)
+
+// BenchmarkBadKeys sends 2000 messages a second of 1000 keys to two members, for 10 s. It measures the good keys: without
+// others, beside ten keys that fail and ten that hang for 5 s, and beside ten more messages that end their processes.
+func BenchmarkBadKeys(b *testing.B) {
+	for _, at := range []int{baselineLevel, level.Build} {
+		for _, kinds := range [][]string{{"none"}, {"fail", "hang"}, {"fail", "hang", "kill"}} {
+			b.Run(fmt.Sprint("level", at, "/", strings.Join(kinds, "+")), func(b *testing.B) { badKeys(b, at, kinds) })
+		}
+	}
+}
+
+func badKeys(b *testing.B, at int, kinds []string) {
+	const keys, rate, messages = 1000, 2000, 20_000
+	c, good, kills := newConsumers(b, at, consumerPart{}), 0, 0
+	if len(kinds) == 3 {
+		c.part.Attempts = 3
+	}
+	c.start("a")
+	c.start("b")
+	c.send("first")
+	c.await(1)
+	time.Sleep(2 * time.Second) // the members divide the partitions
+	began := time.Now()
+	for i := range messages {
+		time.Sleep(time.Until(began.Add(time.Duration(i) * time.Second / rate)))
+		if k := i % keys; len(kinds) > 1 && k < 10*len(kinds) && (k < 20 || i/keys == k-20) {
+			c.send(fmt.Sprint(kinds[k/10], "-", k))
+		} else {
+			c.send(strconv.Itoa(k))
+			good++
+		}
+		kills += c.revive()
+	}
+	var waits []time.Duration
+	for ; len(waits) < good && time.Since(began) < 4*time.Minute; time.Sleep(100 * time.Millisecond) {
+		waits, kills = goodWaits(b, c.part.Log), kills+c.revive()
+	}
+	b.ReportMetric(float64(len(waits))/time.Since(began).Seconds(), "msg/s")
+	b.ReportMetric(waits[len(waits)/2].Seconds()*1000, "p50-ms")
+	b.ReportMetric(waits[len(waits)*99/100].Seconds()*1000, "p99-ms")
+	b.ReportMetric(float64(kills), "crashes")
+	log, _ := os.ReadFile(c.part.Log)
+	if innocent := regexp.MustCompile(`(?m)^(hang-)?\d+ \d+ skipped`).FindAll(log, 3); len(waits) < good || innocent != nil {
+		b.Errorf("%d of %d good messages were handled; skipped were %q", len(waits), good, innocent)
+	}
+}
+
+// goodWaits returns how long the messages of keys that are numbers have waited for their first handler, in ascending order.
+func goodWaits(t testing.TB, path string) []time.Duration {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	waits := map[string]time.Duration{}
+	for line := range strings.Lines(string(text)) {
+		if f := strings.Fields(line); len(f) == 4 && f[0][0] <= '9' && waits[f[1]] == 0 {
+			n, _ := strconv.ParseInt(f[3], 10, 64)
+			waits[f[1]] = time.Duration(n)
+		}
+	}
+	return slices.Sorted(maps.Values(waits))
+}
