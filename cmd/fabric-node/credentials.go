@@ -29,7 +29,7 @@ func credentialsFor(cfg fabric.Config, s fabric.Scope, by signing) (string, erro
 	if err != nil {
 		return "", err
 	}
-	text, err := smallfile.Read(by.seedFile)
+	text, err := smallfile.ReadText(by.seedFile)
 	if err != nil {
 		return "", fmt.Errorf("signing key: %w", err)
 	}

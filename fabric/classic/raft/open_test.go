@@ -19,7 +19,7 @@ func TestProgramThatNeverLeaves(t *testing.T) {
 	t.Parallel()
 	url := natstest.Start(t).URL()
 	conf := filepath.Join(t.TempDir(), "config.json")
-	if err := os.WriteFile(conf, []byte(`{"object": {"total": 3, "Servers": [
+	if err := os.WriteFile(conf, []byte("\uFEFF"+`{"object": {"total": 3, "Servers": [
 		{"mypid": 1, "url": "127.0.0.1:100001"}, {"mypid": 2, "url": "127.0.0.1:100002"}, {"mypid": 3, "url": "127.0.0.1:100003"}]}}`), 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -141,7 +141,7 @@ func Open(ctx context.Context, f fabric.Config, cfg Config) (*Member, error) {
 
 // Pids reads the pids from a config.json of vibhor1403/Raft, or of vibhor1403/Leader.
 func Pids(path string) ([]int, error) {
-	text, err := smallfile.Read(path)
+	text, err := smallfile.ReadText(path)
 	if err != nil {
 		return nil, err
 	}
