@@ -7,8 +7,9 @@
 //
 //	server, err := Raft.Open(ctx, fabric.Config{Cluster: "leader", PID: "1", URL: url}, Raft.Config{Peers: pids})
 //
-// If main just returns without Close, the next start waits until the lease has run out. New programs should use package
-// election: its leader gets a context that ends before another process can lead, and terms that survive restarts.
+// If main just returns without Close, the next start waits until the lease has run out, except on the same Linux machine.
+// New programs should use package election: its leader gets a context that ends before another process can lead, and
+// terms that survive restarts.
 //
 // # Guarantees
 //

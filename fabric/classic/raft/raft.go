@@ -11,7 +11,7 @@
 //		cluster.Config{Peers: pids, Await: true, Silence: 2 * time.Second})
 //
 // If main just returns, the pid stays taken until the lease has run out, 5 s by default, and the next start waits for
-// that. So add "defer server.Close(ctx)". A program with a node of its own uses [New].
+// that, except on the same Linux machine. So add "defer server.Close(ctx)". A program with a node of its own uses [New].
 //
 // # Guarantees
 //

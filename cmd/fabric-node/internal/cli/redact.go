@@ -39,7 +39,7 @@ func (a *App) secrets() []string {
 	var found []string
 	add := func(s string) {
 		// Hiding a shorter one would black out half the text, and would show where the secret is.
-		if len(s) > 3 {
+		if s = strings.TrimRight(s, "\r\n"); len(s) > 3 {
 			found = append(found, s)
 		}
 	}

@@ -32,7 +32,7 @@ func TestRedact(t *testing.T) {
 }
 
 func TestRedactKnownSecrets(t *testing.T) {
-	t.Setenv("NATS_PASSWORD", "hunter22")
+	t.Setenv("NATS_PASSWORD", "hunter22\r\n")
 	t.Setenv("NATS_URL", "nats://u:fromurl@h")
 	t.Setenv("NATS_TOKEN", "abc") // too short to black out
 	a := &App{Opts: Options{Server: "nats://tok3n@h, nats://u:p4ssword@h2"}}
