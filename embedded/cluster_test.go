@@ -115,6 +115,7 @@ func put(t *testing.T, kv jetstream.KeyValue, value string) {
 // TestGracefulStop: a member that stops hands over what it leads. No write waits long, and the client finds
 // another server by itself.
 func TestGracefulStop(t *testing.T) {
+	natstest.Slow(t)
 	cfgs := memberConfigs(t)
 	srvs := startAll(t, cfgs)
 	nc := dial(t, urls(srvs))
@@ -334,6 +335,7 @@ func TestStoreOfAnotherKind(t *testing.T) {
 // TestStoreOfAMemberWithoutStreams: a server by itself may not use the store of a member, because the
 // cluster would delete the streams that it makes there.
 func TestStoreOfAMemberWithoutStreams(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	cfgs := memberConfigs(t)
 	for _, srv := range startAll(t, cfgs) {
@@ -353,6 +355,7 @@ func TestStoreOfAMemberWithoutStreams(t *testing.T) {
 
 // TestRemovePeer: of a cluster of three, one is gone for good.
 func TestRemovePeer(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	cfgs := memberConfigs(t)
 	srvs := startAll(t, cfgs)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/embedded"
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // notFormed waits for a cluster that cannot form, and returns nil if the error says so and fits accepts its
@@ -37,6 +38,7 @@ func notFormed(t *testing.T, s *embedded.Server, wait time.Duration, fits func(t
 // TestFormation: two of three wait and say for whom; the third completes them, and
 // after that two are enough.
 func TestFormation(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	cfgs := memberConfigs(t)
 	var srvs []*embedded.Server
@@ -76,6 +78,7 @@ func (h *heard) Write(record []byte) (int, error) {
 
 // TestSaysForWhomItWaits reads the log of a member whose cluster does not form.
 func TestSaysForWhomItWaits(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	cfgs := memberConfigs(t)
 	ctx, cancel := context.WithTimeout(t.Context(), formation)

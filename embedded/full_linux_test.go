@@ -115,6 +115,7 @@ func roomAfter(t *testing.T, fill func(*testing.T, string) func()) {
 // The disk of one member of a cluster is full to the last byte. The others go on, and so does that member when there is
 // room again.
 func TestRoomAfterAFullDiskOfAMember(t *testing.T) {
+	natstest.Slow(t)
 	cfgs := memberConfigs(t)
 	smallDisk(t, cfgs[0].StoreDir)
 	srvs := startAll(t, cfgs)

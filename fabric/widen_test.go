@@ -76,6 +76,7 @@ func TestPartsGrow(t *testing.T) {
 
 // Large messages that are published whole may fill the inbox, as those in parts may. They do not count for the window.
 func TestWholeMessagesFillTheInbox(t *testing.T) {
+	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := startNode(t, s.Connect(), "a", nil, nil), startNode(t, s.Connect(), "b", nil, nil)
 		ctx, data := deadline(t), make([]byte, 500<<10)

@@ -13,6 +13,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // root is the module's directory, seen from this package's.
@@ -125,6 +127,7 @@ func commandLines(doc string) (lines []string) {
 // TestCommandsExist checks that every use of fabric-node in a document names a
 // command and flags that the program's help knows.
 func TestCommandsExist(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	bin := filepath.Join(t.TempDir(), "fabric-node")
 	run(t, "go", "build", "-o", bin, "./cmd/fabric-node")

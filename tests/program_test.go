@@ -33,7 +33,7 @@ func fabricNode(t *testing.T) string {
 		if runtime.GOOS == "windows" {
 			program.path += ".exe"
 		}
-		cmd := exec.Command("go", "build", "-o", program.path, "./cmd/fabric-node")
+		cmd := exec.Command("go", "build", "-ldflags=-s -w", "-o", program.path, "./cmd/fabric-node")
 		cmd.Dir = root
 		if out, err := cmd.CombinedOutput(); err != nil {
 			program.err = fmt.Errorf("%w\n%s", err, out)

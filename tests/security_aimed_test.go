@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/permission"
 )
 
@@ -266,6 +267,7 @@ var tricks = []struct {
 
 // TestHeaders: no header on a record of the attacker's own reaches anybody else's.
 func TestHeaders(t *testing.T) {
+	natstest.Slow(t)
 	everywhere(t, func(t *testing.T, r *realm) {
 		r.found()
 		c1, m1 := r.join("c1"), r.join("m1")

@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/permission"
 )
 
@@ -28,6 +29,7 @@ func (r *realm) foundMail() {
 // and a member receives those that waited and those that come, finishes them, and parks
 // what it cannot handle, in each layout. The server refuses nothing.
 func TestMailSuffices(t *testing.T) {
+	natstest.Slow(t)
 	everywhere(t, func(t *testing.T, r *realm) {
 		r.foundMail()
 		c1, o1 := r.join("c1"), r.join("o1")

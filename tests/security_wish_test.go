@@ -9,11 +9,13 @@ import (
 
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // TestWishForAnother: a member may write under its own key of a group that it wants
 // something for another. Nobody gets anything by it. For itself, it may.
 func TestWishForAnother(t *testing.T) {
+	natstest.Slow(t)
 	everywhere(t, func(t *testing.T, r *realm) {
 		r.found()
 		c1, m1, evil := r.join("c1"), r.join("m1"), r.join("mallory")

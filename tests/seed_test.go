@@ -211,6 +211,7 @@ func TestPeers(t *testing.T) {
 // TestRing: a thousand nodes, each with a connection of its own, that pass a
 // thousand messages on to their neighbour until the first has them back.
 func TestRing(t *testing.T) {
+	natstest.Slow(t)
 	const size, count = 1000, 1000
 	s := natstest.Start(t)
 	before := memory()

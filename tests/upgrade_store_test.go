@@ -121,6 +121,7 @@ func openStore(t *testing.T, file string, after time.Duration, mail bool) {
 // TestStoreOfBeforeServed has today's program serve the store, and its doctor look at it. The
 // store is as old as it is: what doctor finds of mail and members depends on the day.
 func TestStoreOfBeforeServed(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	eachStore(t, serveStore)
 }

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // noisy is a shell command that fills stderr, and goes on.
@@ -50,6 +52,7 @@ func end(t *testing.T, cmd *exec.Cmd, limit time.Duration, what string) {
 
 // A leader whose stderr nobody reads stops its command, on a loss and on a signal.
 func TestStalledStderr(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	for _, tt := range []struct {
 		name string
@@ -95,6 +98,7 @@ func TestStalledStderr(t *testing.T) {
 
 // Nobody reads a member's stderr. The member still stops its worker before another member gets the index.
 func TestStalledStderrOfWorkers(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	dir := t.TempDir()
 	addr := natsServer(t, &server.Options{JetStream: true})

@@ -3,9 +3,12 @@
 package main
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/rogpeppe/go-internal/testscript"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // TestE2E runs real processes: servers, members, commands under a leadership, and
@@ -17,5 +20,11 @@ func TestE2E(t *testing.T) {
 		RequireExplicitExec: true,
 		Cmds:                scriptCommands,
 		Setup:               scriptSetup,
+		Condition: func(name string) (bool, error) {
+			if name != "quick" {
+				return false, fmt.Errorf("unknown condition %q", name)
+			}
+			return natstest.Quick(), nil
+		},
 	})
 }

@@ -27,6 +27,7 @@ func answering(t *testing.T, url string, f func(context.Context, *fabric.Message
 
 // A large message that takes longer than --timeout arrives, and the command says how far it is.
 func TestSendOverANarrowLink(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	s := natstest.Start(t)
 	way := natstest.NewProxy(t, strings.TrimPrefix(s.URL(), "nats://"), 1)

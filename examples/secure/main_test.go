@@ -22,6 +22,7 @@ import (
 
 // A server with TLS and two users; the member may be itself, and nobody else.
 func TestSecure(t *testing.T) {
+	natstest.Slow(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	accounts, err := permission.Accounts(permission.Shared, []permission.User{

@@ -85,6 +85,7 @@ func TestProcessesSurviveKillOfLeader(t *testing.T) {
 }
 
 func TestClusterStepDown(t *testing.T) {
+	Slow(t)
 	t.Parallel()
 	c := StartCluster(t, 3)
 	js, st := newStream(t, c.Connect(FastOptions()...), 3)

@@ -53,6 +53,9 @@ func skip(t testing.TB, size string) {
 	t.Skipf("takes long; to run it: %s=%s go test %s -run '^%s$'", sizeVariable, size, pkg, t.Name())
 }
 
+// Quick reports whether the slow tests are skipped.
+func Quick() bool { return size() == 0 }
+
 // Night reports whether campaigns have their full length.
 func Night() bool { return size() == 2 }
 

@@ -16,6 +16,7 @@ import (
 // A program of vibhor1403/Raft: it names servers by the pids of config.json, sends before all of them are
 // there, closes the outboxes, reads until the silence, and begins again with the same pids. It never leaves.
 func TestProgramThatNeverLeaves(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	url := natstest.Start(t).URL()
 	conf := filepath.Join(t.TempDir(), "config.json")
