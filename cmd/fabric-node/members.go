@@ -92,6 +92,9 @@ func printMembers(a *cli.App, view fabric.View, r doctor.Releases) error {
 func membersTable(a *cli.App, view fabric.View, r doctor.Releases, now time.Time) error {
 	if len(view.Members) == 0 {
 		a.Note("no members in %s/%s", a.Opts.Cluster, a.Opts.Env)
+		if view.Epoch > 0 {
+			a.Note("see who has gone, and why: fabric-node status %s", a.Where())
+		}
 		return nil
 	}
 	t := screen.NewTable("PID", "STATE", "HOST", ">UP", ">INCARNATION", "META")

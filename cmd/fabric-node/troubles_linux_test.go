@@ -100,10 +100,15 @@ var troubles = []trouble{{
 		if err := os.WriteFile(filler, make([]byte, 64<<20), 0o600); !errors.Is(err, syscall.ENOSPC) {
 			n.t.Fatalf("the disk is not full: %v", err)
 		}
+		// The bucket's file has room for some more renewals in its last block. The trouble begins when that is used up.
+		if err := natstest.Dial(n.t, n.url("u")).Publish("$KV.fab_shop_production.filler", make([]byte, 64<<10)); err != nil {
+			n.t.Fatal(err)
+		}
 		return func() { os.Remove(filler); n.s.Restart() }
 	},
 	problems: `^the server takes no writes: its disk is full, or broken > 2 members have had no lease for \w+ > nobody leads billing > 4 of the 4 indices`,
-	doctor:   2, alerts: "TakesNoWrites", history: `(?s)2 members had no lease for .*full disk\nnobody leads billing: the lease of web-1 ran out`,
+	doctor:   2, finding: `critical +fabric +the server takes no writes: its disk is full.*\n((ok|critical|warning +[^m ]| ).*\n)*$`, // and no warning about members
+	alerts: "TakesNoWrites", history: `(?s)2 members had no lease for .*full disk\nnobody leads billing: the lease of web-1 ran out`,
 }, {
 	name:  "storage limit",
 	setup: func(_ *night, o *server.Options) { o.JetStreamMaxStore = 8 << 20 },

@@ -78,7 +78,7 @@ const span = ms => {
   const s = Math.max(0, Math.floor(ms / 1000)), n = (n, unit) => `${n} ${unit}${n === 1 ? '' : 's'}`
   return s < 60 ? n(s, 'second') : s < 3600 ? `${Math.floor(s / 60)} min` : s < 172800 ? `${Math.floor(s / 3600)} h` : n(Math.floor(s / 86400), 'day')
 }
-const since = t => t ? span((state.then ?? clock()) - Date.parse(t)) : ''
+const since = t => t ? span((state.then ?? blind() ?? clock()) - Date.parse(t)) : ''
 const plural = (n, word) => `${n.toLocaleString('en')} ${word}${n === 1 ? '' : 's'}`
 
 // services are the elections that somebody should lead all the time.
@@ -219,7 +219,7 @@ function lanes(f) {
   const text = state.then ? `at ${time(at, true)}${led ? ', ' + led : ''}` : 'now'
   if (slider.ariaValueText !== text) slider.ariaValueText = text
   const unseen = state.past.recorded ? '' : ` This page has watched since ${time(state.past.from, true)}: nobody records the fabric.`
-  $('hint').textContent = (state.then ? text : 'drag the line to see how it was') + (unseen && state.past.from > from ? '.' + unseen : '')
+  $('hint').textContent = (state.then ? text : 'drag the line to look back') + (unseen && state.past.from > from ? '.' + unseen : '')
 }
 
 // together makes one line of members that joined, left or failed within a second of each other.
@@ -323,7 +323,7 @@ function headline(f) {
     line = who
     passed = span(clock() - blind())
     look = 'is-away'
-    beat = `this is how it was at ${time(f.time, true)}`
+    beat = `as of ${time(f.time, true)}`
     listed = problems
     more = [key(el('li', 'plain', so), 'away')]
   } else if (state.then) {

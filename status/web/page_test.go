@@ -246,7 +246,7 @@ func TestPage(t *testing.T) {
 	b.until("#headline", "This page's server has not answered for ")
 }
 
-// A group that all its members have left is shown as such, and the rest of the page, too.
+// A group that all its members have left is shown as such. The headline is not green while an election has no leader.
 func TestPageOfALeftGroup(t *testing.T) {
 	t.Parallel()
 	c := newCrew(t, web.Config{}, "a")
@@ -259,8 +259,12 @@ func TestPageOfALeftGroup(t *testing.T) {
 	}
 	b := open(t, c.url)
 	b.until("#groups", "8 partitions, each with one owner")
+	c.stand(gone, "billing")
+	b.until("#sums", "1 of 1")
 	gone.Leave(t.Context())
 	b.until("#groups", "parts nobody takes part")
+	b.until("#headline", "Nobody leads billing")
+	b.becomes("document.body.className", "is-empty")
 	b.until("#sums", "4 of 4")
 	if len(b.faults) > 0 {
 		t.Errorf("the console says %q", b.faults)

@@ -154,7 +154,13 @@ func TestScenes(t *testing.T) {
 
 			w.s.Stop()
 			b.until("#problems", "nobody has led since")
+			ages := b.until("#leaders", "second")
 			scene("away", "web-1 has not reached NATS for ", "is-away")
+			time.Sleep(time.Second)
+			b.eval("dispatchEvent(new Event('resize')), new Promise(requestAnimationFrame)")
+			if now := b.until("#leaders", "second"); now != ages {
+				t.Errorf("the page has heard nothing, and the terms have grown from %q to %q", ages, now)
+			}
 			if len(b.faults) > 0 {
 				t.Errorf("the console says %q", b.faults)
 			}

@@ -34,6 +34,9 @@ func (d *doctor) problems(ctx context.Context) {
 		d.Found = append(found, d.Found...)
 		return
 	}
+	if f.Stalled { // the cause says why members are not heard
+		d.Found = slices.DeleteFunc(d.Found, func(o Finding) bool { return o.Check == "members" })
+	}
 	for p, below := range f.Causes() {
 		severity, text := Warning, p.Text
 		if p.Severity == status.Critical {
