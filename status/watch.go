@@ -26,8 +26,8 @@ const (
 	// again is how often a watch looks for changes that no record tells, such as mail or a silent
 	// coordinator.
 	again = 5 * time.Second
-	// reportEvery is how often a watch looks while there are streams. Their members report that often.
-	reportEvery = 2 * time.Second
+	// againForStreams replaces again while there are streams, whose reports change all the time.
+	againForStreams = 2 * time.Second
 	// askEach is added to again for each member that is asked.
 	askEach = 25 * time.Millisecond
 	// lookTime bounds a look, without the time that members have to answer. The connection may be broken
@@ -144,7 +144,7 @@ func (w *watch) run(ctx context.Context, yield func(*Fabric, error) bool) error 
 func (w *watch) patience(f *Fabric) time.Duration {
 	wait := again
 	if f != nil && len(f.Streams) > 0 {
-		wait = reportEvery
+		wait = againForStreams
 	}
 	if f != nil && f.Coordinator.Current {
 		wait = min(wait, max(f.Coordinator.ends.Sub(f.Time), paced))

@@ -49,13 +49,16 @@ func nextOf(f *status.Fabric, j status.Job) string {
 }
 
 func seatsOf(f *status.Fabric) *screen.Table {
-	t := screen.NewTable("LIMIT", ">SEATS", "TAKEN BY", ">WAITING")
+	t := screen.NewTable("LIMIT", ">SEATS", "TAKEN BY", "WAITING")
 	for _, l := range f.Limits {
-		var pids []string
+		var pids, waiting []string
 		for _, s := range l.Seats {
 			pids = append(pids, string(s.PID))
 		}
-		t.Add(l.Name, fmt.Sprintf("%d/%d", len(l.Seats), l.AtMost), strings.Join(pids, " "), len(l.Waiting))
+		for _, pid := range l.Waiting {
+			waiting = append(waiting, string(pid))
+		}
+		t.Add(l.Name, fmt.Sprintf("%d/%d", len(l.Seats), l.AtMost), strings.Join(pids, " "), strings.Join(waiting, " "))
 	}
 	return t
 }
