@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/election"
-	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/status"
@@ -117,7 +116,6 @@ func TestHistoryOfAJobIsSmall(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
 	c := crontabsAt(t, natstest.Start(t).URL())
-	bucket := inside.Host(join(t, c.url, "reader")).Session.Bucket()
 	for _, host := range []string{"a", "b", "b", "a", "b", "a"} {
 		period := map[string]string{"a": "1ns", "b": "1h"}[host]
 		if _, code := c.output("lead", "-i", host, "nightly", "--once", period, "--", "true"); code != 0 {
@@ -126,7 +124,7 @@ func TestHistoryOfAJobIsSmall(t *testing.T) {
 	}
 	got, want := map[string]int{}, map[string]int{"c.p.a": 3 * 2, "c.p.b": 2, "c.e.nightly": 3*2 + 2}
 	for ctx := within(t, patience); got["c.p.a"] < want["c.p.a"]; time.Sleep(20 * time.Millisecond) {
-		records, err := bucket.After(ctx, 1, time.Time{})
+		records, err := c.bucket.After(ctx, 1, time.Time{})
 		if err != nil {
 			t.Fatalf("the history has %v: %v", got, err)
 		}

@@ -24,6 +24,7 @@ import (
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/status"
@@ -45,6 +46,7 @@ type crontabs struct {
 	url, dir string
 	page     string // the URL of fabric-node web
 	clock    *election.Election
+	bucket   *kv.Bucket
 	period   string // of --once
 	day      int
 	took     time.Duration  // the last run, as status says
@@ -66,7 +68,15 @@ func crontabsAt(t *testing.T, url string) *crontabs {
 	if c.clock, err = election.New(node, election.Config{Name: "nightly", Command: "clock"}); err != nil {
 		t.Fatal(err)
 	}
-	return c
+	// The server begins to record a new fabric after up to 200 ms, and would miss a run that is over by then.
+	c.bucket = inside.Host(node).Session.Bucket()
+	for ctx := within(t, patience); ; time.Sleep(20 * time.Millisecond) {
+		if records, err := c.bucket.After(ctx, 1, time.Time{}); len(records) > 0 {
+			return c
+		} else if ctx.Err() != nil {
+			t.Fatalf("nothing is recorded: %v", err)
+		}
+	}
 }
 
 // newCrontabs returns hosts with a server that can be stopped, and a page.
