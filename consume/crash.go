@@ -128,7 +128,7 @@ func (c *Consumer) prepare(j job, m *Message, cancel context.CancelCauseFunc) pl
 		}
 		l.token, l.looked = token, s.began
 	}
-	if l.lost || c.ctx.Err() != nil {
+	if l.lost || c.lent[s.key] || c.ctx.Err() != nil {
 		return plan{wait: true}
 	}
 	m.Attempt, m.Token, m.outputs = 1, l.token, nil

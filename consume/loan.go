@@ -65,6 +65,7 @@ func (c *Consumer) lend() (list []*strand) {
 		}
 		exit := inside.Host(c.node).Session.Enter() // the node must not say that it has left
 		s.loan, s.lent, s.hand = &loan{c.node.PID(), c.node.Incarnation(), nuid.Next()}, exit, hand{}
+		c.lent[s.key] = true
 		c.lanes.put(s, postponed, true)
 		c.lanes.running++ // its worker is still busy
 		if l.running == 0 {
@@ -95,23 +96,8 @@ func (c *Consumer) giveBack(l *loan, m *Message, handled bool) {
 	}
 }
 
-// lends reports whether a handler of this process still has the key, although its partition has moved since, and come back.
-func (c *Consumer) lends(key string) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for s := range c.busy {
-		if s.lent != nil && s.key == key {
-			return true
-		}
-	}
-	return false
-}
-
 // borrowed looks at the loan of a job. ok is false if the loan has ended, and the message has to be handled here.
 func (c *Consumer) borrowed(j job) (o outcome, ok bool) {
-	if c.lends(j.s.key) {
-		return outcome{rest: lookEvery}, true
-	}
 	ctx, cancel := context.WithTimeout(c.ctx, askFor)
 	defer cancel()
 	// The member stores the receipt before it leaves, so they are read in the other order.

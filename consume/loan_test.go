@@ -2,6 +2,7 @@ package consume
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -55,7 +56,8 @@ func (b *bench) deaf(h Handler) (_ Handler, release func()) {
 	}, sync.OnceFunc(func() { close(free) })
 }
 
-// Partitions come back to the member that has lent their keys, and the member loses its lease. It waits for its own handlers.
+// A member has lent keys, and loses its lease. The next owner ends the loans, and the partitions come back. The member waits
+// for its own handlers.
 func TestLoanComesBack(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		b := newBench(t, s)
@@ -65,13 +67,19 @@ func TestLoanComesBack(t *testing.T) {
 		defer release()
 		b.publish(10, 10)
 		time.Sleep(time.Second)
-		c := b.join("b", cfg, h)
+		c := b.join("b", cfg, func(context.Context, *Message) error { return errors.New("no") })
 		time.Sleep(2 * time.Second)
-		c.stop()
-		time.Sleep(time.Second)
+		if err := a.group.SetReady(t.Context(), false); err != nil { // it lends all its keys
+			t.Fatal(err)
+		}
+		time.Sleep(2 * time.Second)
 		a.link.Cut()
 		time.Sleep(2 * a.node.Lease())
 		a.link.Heal()
+		c.stop()
+		if err := a.group.SetReady(t.Context(), true); err != nil {
+			t.Fatal(err)
+		}
 		time.Sleep(3 * a.node.Lease())
 		release()
 		b.await(10)
