@@ -11,6 +11,8 @@ import (
 
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -55,6 +57,25 @@ func TestSuccessIsDone(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The record of a term repeats how the job of the term before went, for a history that has missed that.
+func TestNextTermRepeatsTheReport(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		node := join(t, s, "a")
+		e, err := election.New(node, election.Config{Name: "job"})
+		if err == nil {
+			_, err = e.Once(t.Context(), time.Hour, sleeps(0, new(int)))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		campaign(t, e)
+		entry, err := inside.Host(node).Session.Bucket().Get(t.Context(), lease.KeyElection("job"))
+		if r, _ := lease.ParseClaim(entry); err != nil || r.LastJob == nil || r.LastJob.Result != "ok" {
+			t.Errorf("the claim is %s, %v, want the result of the last job", entry.Value, err)
+		}
+	})
 }
 
 // A host that lacks the job's program leaves the job to the next one.

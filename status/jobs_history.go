@@ -22,8 +22,15 @@ func jobEvent(name string, before, now lease.ClaimRecord) (events []Event, isJob
 			Reason: report.Result, Text: jobText(name, report),
 		})
 	}
-	if before.Job != nil && before.Held() && now.Term == before.Term+1 { // the claim was never given back
+	open := before.Held() && now.Term == before.Term+1 // no record has told the end of the term before
+	switch {
+	case open && now.LastJob == nil && before.Job != nil: // the claim was never given back
 		add(before, lease.JobReport{By: before.Job.By, Result: string(Crashed)})
+	case now.LastJob == nil || now.LastJob.Result == "":
+	case open: // the recorder has missed the end of the term
+		add(before, *now.LastJob)
+	case before.Term > 0 && now.Term > before.Term+1: // it has missed the whole term
+		add(lease.ClaimRecord{Term: now.Term - 1}, *now.LastJob)
 	}
 	if now.Job != nil && !now.Held() && now.Job.Result != "" {
 		add(now, *now.Job)

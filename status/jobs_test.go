@@ -137,6 +137,9 @@ func TestJobEvents(t *testing.T) {
 	ended := func(result Result, failure string, took time.Duration) lease.ClaimRecord {
 		return claim("released", 1, &lease.JobReport{By: "host-a", Result: string(result), Failure: failure, TookMS: took.Milliseconds()})
 	}
+	after := func(term uint64, result Result) lease.ClaimRecord {
+		return lease.ClaimRecord{State: "held", Term: term, LastJob: &lease.JobReport{By: "host-a", Result: string(result)}}
+	}
 	for _, tt := range []struct {
 		before, now lease.ClaimRecord
 		want        string
@@ -150,6 +153,12 @@ func TestJobEvents(t *testing.T) {
 		{held, ended(Interrupted, "election: job not begun: no disk", 0), "x could not begin on host-a: no disk"},
 		{held, ended(Missed, "", 0), "x was missed: no process was there in time"},
 		{held, claim("held", 2, nil), "x was broken off on host-a, which died or lost its lease"},
+		{ended(Succeeded, "", 0), after(2, Succeeded), ""},
+		{lease.ClaimRecord{}, after(2, Succeeded), ""},
+		// The recorder has missed the end of a term, or all of it.
+		{held, after(2, ""), ""},
+		{held, after(2, Succeeded), "host-a did x in 0 s"},
+		{ended("", "", 0), after(3, Succeeded), "host-a did x in 0 s"},
 	} {
 		events, isJob := jobEvent("x", tt.before, tt.now)
 		got := ""

@@ -24,8 +24,8 @@ func (w *candidate) close() {
 }
 
 // vacant waits until this session may take the claim. It returns the revision that must guard the write, and
-// the number of the last term. If the policy does not allow it to wait for a holder, the error is [ErrTaken].
-func (w *candidate) vacant(ctx context.Context, hold *Hold) (rev, term uint64, err error) {
+// the record of the last term. If the policy does not allow it to wait for a holder, the error is [ErrTaken].
+func (w *candidate) vacant(ctx context.Context, hold *Hold) (rev uint64, last ClaimRecord, err error) {
 	c, p := w.c, w.p
 	defer w.close()
 	c.vacancy.Store(true)
@@ -39,7 +39,7 @@ func (w *candidate) vacant(ctx context.Context, hold *Hold) (rev, term uint64, e
 			}
 		}
 		if r.Held() && r.PID == c.s.cfg.PID && r.Inc == hold.Incarnation {
-			return e.Rev, r.Term, nil // a record of ours that was left behind: nobody else can have the claim
+			return e.Rev, r, nil // a record of ours that was left behind: nobody else can have the claim
 		}
 		free := !r.Held()
 		if !free {
@@ -52,10 +52,10 @@ func (w *candidate) vacant(ctx context.Context, hold *Hold) (rev, term uint64, e
 		}
 		var changed bool
 		if changed, e, err = w.giveWay(ctx, e, r); err == nil && !changed {
-			return e.Rev, r.Term, nil
+			return e.Rev, r, nil
 		}
 	}
-	return 0, 0, err
+	return 0, last, err
 }
 
 // A proof is the search for a proof that one holder's process has ended. The candidate keeps the search while it
