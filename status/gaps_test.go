@@ -20,10 +20,14 @@ func TestMissedRecords(t *testing.T) {
 	}
 	records := map[string]any{
 		"lead": claim("held", 1, 0), "resign": claim("released", 1, 10), "lead2": claim("held", 2, 50), "resign2": claim("released", 2, 52),
-		"lapse": lease.LapseRecord{Key: "n.a.lapse", PID: "a", Inc: 7, From: second(10), To: second(50), Why: kv.Away, Resumed: true},
+		"lapse":       lease.LapseRecord{Key: "n.a.lapse", PID: "a", Inc: 7, From: second(10), To: second(50), Why: kv.Away, Resumed: true},
+		"resign-late": claim("released", 1, 52),
+		"short-lapse": lease.LapseRecord{Key: "n.a.lapse", PID: "a", Inc: 7, From: second(52), To: second(52), Why: kv.Away, Resumed: true},
 	}
+	const short = "52 a had no lease for 0 s: the server was away; 52 nobody leads billing: the lease of a ran out; "
 	const outage = "10 a had no lease for 40 s: the server was away; 10 nobody leads billing: the lease of a ran out; "
 	for want, orders := range map[string][]string{
+		short + "52 a leads billing, term 2":               {"resign-late short-lapse lead2", "short-lapse lead2"},
 		outage + "52 a leads billing, term 2":              {"lapse resign lead2", "resign lapse lead2", "resign lead2 lapse", "lapse lead2", "lead2 lapse"},
 		outage + "52 nobody leads billing: a gave it back": {"lapse resign2", "resign2 lapse", "resign resign2 lapse"},
 		outage + "52 a leads billing, term 1, again":       {"lapse"},

@@ -255,7 +255,7 @@ func (t *tale) begin(before, l *term) {
 	if e.Before != "" && e.Before != e.PID {
 		e.Text += ", after " + string(e.Before)
 	}
-	if before.failed && l.began.Sub(before.ended) < instant { // an ordinary takeover is one line
+	if before.failed && before.claim.Inc != l.claim.Inc && l.began.Sub(before.ended) < instant { // an ordinary takeover is one line
 		t.retract(func(o Event) bool {
 			return o.Type == Leader && o.Name == l.name && o.PID == "" && o.Time.Equal(before.ended)
 		})
