@@ -184,6 +184,9 @@ func (c *Cluster) Connect(opts ...nats.Option) *nats.Conn {
 	return nc
 }
 
+// Monitor returns the address at which server i answers HTTP.
+func (c *Cluster) Monitor(i int) string { return fmt.Sprint("127.0.0.1:", c.nodes[i].monitor) }
+
 // PID is the process of member i.
 func (c *Cluster) PID(i int) int { return c.nodes[i].host.(*process).cmd.Process.Pid }
 
