@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/fabric"
@@ -108,11 +109,14 @@ func benchNode(b *testing.B, s *natstest.Server, cluster string, level int) *fab
 	return node
 }
 
-// BenchmarkFirstMessage measures from Join to the first handler of a new group.
+// BenchmarkFirstMessage measures from Join to the first handler of a new group. Package embedded's server syncs each write.
 func BenchmarkFirstMessage(b *testing.B) {
-	for _, level := range []int{2, 3} {
-		b.Run(fmt.Sprint("level", level), func(b *testing.B) {
-			s := natstest.Start(b)
+	for _, tt := range []struct {
+		level int
+		sync  bool
+	}{{2, false}, {2, true}, {3, false}, {3, true}} {
+		b.Run(fmt.Sprint("level", tt.level, "/sync=", tt.sync), func(b *testing.B) {
+			s := natstest.Start(b, func(o *server.Options) { o.SyncAlways = tt.sync })
 			js, _ := jetstream.New(s.Connect())
 			if _, err := js.CreateStream(b.Context(), jetstream.StreamConfig{Name: "ORDERS"}); err != nil {
 				b.Fatal(err)
@@ -122,7 +126,7 @@ func BenchmarkFirstMessage(b *testing.B) {
 			}
 			var joining, total time.Duration
 			for i := 0; b.Loop(); i++ {
-				node := benchNode(b, s, fmt.Sprint("c", i), level)
+				node := benchNode(b, s, fmt.Sprint("c", i), tt.level)
 				began := time.Now()
 				c, err := Join(b.Context(), node, Config{Stream: "ORDERS", Group: "g"})
 				if err != nil {

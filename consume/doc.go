@@ -9,7 +9,7 @@
 // so choose Config.Workers higher than the number of keys that may begin to hang at once; keys that have failed get at
 // most a quarter of the workers. And if 200 keys of one partition are stuck, its other keys wait, too.
 //
-// If members come and go as planned, keys go on within half a second. A key with a running handler goes on when that has
+// If members come and go as planned, keys go on within about a second. A key with a running handler goes on when that has
 // returned. If a process is stopped in the middle of a handler, and continues after another member has its keys, both may
 // work on the key at the same time. A lease cannot prevent that, but [Message].Token can protect what the handlers write.
 //
@@ -34,7 +34,8 @@
 // # Release 0.2.0
 //
 // A fabric admits that release until somebody raises its level to 3 ([fabric.Raise]). Until then a new group gets 1024
-// partitions instead of 64, and keeps them. It recovers from a crash more slowly.
+// partitions instead of 64, and keeps them. Each costs a write when it begins or moves. On a server that syncs each write, the group
+// then needs up to a second to start or to hand over, and many on a busy disk.
 //
 // While a group has a member of 0.2.0, a key holds up the other keys of its partition, and a member that ends gives its keys
 // away when its last handler has returned. In a group that 0.2.0 has begun, the second holds until level 3, and with
