@@ -230,6 +230,9 @@ func (f *Fabric) judgeJobs() {
 func (f *Fabric) judgeRun(j *Job) {
 	p, look := Problem{Severity: Warning, Election: j.Name}, "fabric-node cron "+j.Name
 	p.Fix = "mend the cause, and do the job: " + look + " --run " + f.where()
+	if j.Result == JobFailed {
+		p.Fix = "read its log" + on(j.Host) + ", " + p.Fix
+	}
 	since := func(t time.Time) string { return ago(f.Time.Sub(t)) }
 	switch {
 	case j.Result == JobFailed && plainFailure.MatchString(j.Failure):

@@ -192,6 +192,7 @@ func (cr *crowd) end() {
 
 // TestServersKilled kills each server of a cluster in turn, under load.
 func TestServersKilled(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	c := natstest.StartProcesses(t, 3)
 	cr := newCrowd(t, c)
@@ -213,6 +214,7 @@ func TestServersKilled(t *testing.T) {
 // TestStepDowns makes the server that leads the bucket step down 20 times, under
 // load.
 func TestStepDowns(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	c := natstest.StartCluster(t, 3)
 	cr := newCrowd(t, c)
@@ -375,6 +377,7 @@ var needs = map[string][]string{
 
 // TestMissingPermission joins as a user who lacks one of the subjects, in turn.
 func TestMissingPermission(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	for op, subjects := range needs {
 		for _, subject := range subjects {
@@ -393,6 +396,7 @@ func TestMissingPermission(t *testing.T) {
 // TestMissingPermissionLent: so it is on a connection that is handed over, which tells the node of
 // nothing by itself.
 func TestMissingPermissionLent(t *testing.T) {
+	natstest.Slow(t)
 	for subject, op := range map[string]string{
 		"fab.t.production.r.a.>": "subscribe", "fab._.*.>": "subscribe", "$JS.API.STREAM.INFO." + bucket: "publish", "$KV.fab_t_production.c.p.a": "publish",
 	} {

@@ -168,6 +168,7 @@ func TestRequests(t *testing.T) {
 
 // The stream of events goes on for longer than the server's timeout for answers.
 func TestEventsOutliveTimeouts(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	c := newCrew(t, web.Config{}, "a")
 	answer, err := http.Get(c.url + "events")
