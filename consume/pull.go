@@ -131,29 +131,37 @@ func (t *tap) pull(ctx context.Context, keyToken int, f func(m *Message, left ui
 				return err
 			}
 		}
-		select {
-		case m := <-msgs:
-			if heard = true; m.Reply == "" {
-				err = d.status(m.Header)
-				continue
-			}
-			meta, err := m.Metadata()
-			if err != nil || meta.Sequence.Consumer != next {
-				return cmp.Or(err, errGap)
-			}
-			if next, d.open = next+1, d.open-1; !f(newMessage(m, meta, keyToken), meta.NumPending) {
-				return nil
-			}
-		case <-look.C:
-			if !heard && len(msgs) == 0 {
-				if err = t.drain(ctx); err == nil && len(msgs) == 0 {
-					err = t.explain(errSilent)
+		var m *nats.Msg
+		if len(msgs) > 0 { // this costs much less than the select
+			m = <-msgs
+		} else {
+			select {
+			case m = <-msgs:
+			case <-look.C:
+				if !heard && len(msgs) == 0 {
+					if err = t.drain(ctx); err == nil && len(msgs) == 0 {
+						err = t.explain(errSilent)
+					}
 				}
+				heard = false
+			case <-changes:
+				err = errOffline
+			case <-ctx.Done():
 			}
-			heard = false
-		case <-changes:
-			err = errOffline
-		case <-ctx.Done():
+		}
+		if m == nil {
+			continue
+		}
+		if heard = true; m.Reply == "" {
+			err = d.status(m.Header)
+			continue
+		}
+		meta, err := m.Metadata()
+		if err != nil || meta.Sequence.Consumer != next {
+			return cmp.Or(err, errGap)
+		}
+		if next, d.open = next+1, d.open-1; !f(newMessage(m, meta, keyToken), meta.NumPending) {
+			return nil
 		}
 	}
 	return cmp.Or(context.Cause(ctx), err)
