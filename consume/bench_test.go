@@ -109,7 +109,7 @@ func benchNode(b *testing.B, s *natstest.Server, cluster string, level int) *fab
 	return node
 }
 
-// BenchmarkFirstMessage measures from Join to the first handler of a new group. Package embedded's server syncs each write.
+// BenchmarkFirstMessage measures from Join to the first handler of a new group. An embedded server with a StoreDir syncs each write.
 func BenchmarkFirstMessage(b *testing.B) {
 	for _, tt := range []struct {
 		level int

@@ -103,7 +103,7 @@ type Config struct {
 
 	// Options is called last and may change all options of the server: authentication, TLS, limits. To
 	// read a nats-server configuration file, call o.ProcessConfigFile. Listeners that Options add are
-	// on loopback unless they have a host. Signal handling stays off.
+	// on loopback unless they have a host. Signal handling stays off, and a temporary store is never synced.
 	Options func(o *server.Options)
 }
 

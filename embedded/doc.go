@@ -27,7 +27,7 @@
 // client, memory and store. The streams may hold about half of the disk space that is free when the
 // server starts, unless Options set another limit.
 //
-// Data that the server has acknowledged is on the disk: the server syncs every write.
+// Data that the server has acknowledged is on the disk: the server syncs every write, unless its store is temporary.
 //
 // One store has one server: the directory is locked, and a second server of this package gets an
 // error wrapping [ErrStoreInUse]. A nats-server that was started in another way ignores the lock.

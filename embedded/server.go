@@ -77,6 +77,9 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
+	if st.temp { // nobody opens it after a power cut
+		opts.SyncAlways = false
+	}
 	s, err := start(ctx, cfg, opts, st)
 	if err != nil && s == nil {
 		return nil, errors.Join(err, st.close())

@@ -75,8 +75,8 @@ func TestJobs(t *testing.T) {
 		var texts []string
 		for _, p := range f.Problems {
 			texts = append(texts, p.Text)
-			if p.Next != "fabric-node cron x -k c" {
-				t.Errorf("%s: the next command is %q", tt.about, p.Next)
+			if p.Next != "fabric-node cron x -k c" || strings.Contains(p.Fix, "read its log on ams") != (tt.result == JobFailed) {
+				t.Errorf("%s: the next command is %q, the fix %q", tt.about, p.Next, p.Fix)
 			}
 		}
 		if got := strings.Join(texts, "; "); f.Jobs[0].Result != tt.result || got != tt.problem {

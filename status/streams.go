@@ -144,7 +144,7 @@ func (f *Fabric) judgeStreams(streams []Stream) {
 			f.add(p, look, "other keys of group %s wait behind the stuck ones, because the fabric still admits release 0.2.0", s.Group)
 		}
 		if k := s.LastSkip; k != nil && f.Time.Sub(k.Since) < recent {
-			p.Fix = fmt.Sprintf("mend the cause, and let each be handled: %s --retry %d %s", look, k.Sequence, f.where())
+			p.Fix = fmt.Sprintf("mend the cause, and bring the last one back: %s --retry %d %s", look, k.Sequence, f.where())
 			f.add(p, look, "group %s has skipped messages of %s: %d, the last one %s ago (message %d)", s.Group, name, s.Skipped, ago(f.Time.Sub(k.Since)), k.Sequence)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
@@ -11,6 +12,7 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/screen"
 	"github.com/natsfabric/natsfabric/consume"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/status"
 )
 
 // tendGroup prints how far a group is behind, or asks it to skip or to retry a message.
@@ -36,7 +38,7 @@ func tendGroup(ctx context.Context, a *cli.App, f *consumeFlags, stream string) 
 		}
 		switch {
 		case errors.Is(err, consume.ErrNoGroup) || errors.Is(err, consume.ErrNoStream):
-			return &exit.Error{Code: exit.NotFound, Err: err, Hint: "name the --group that its members have; see: fabric-node consume --help"}
+			return &exit.Error{Code: exit.NotFound, Err: err, Hint: groupHint(ctx, node, stream)}
 		case errors.Is(err, consume.ErrNoMessage):
 			return &exit.Error{Code: exit.NotFound, Err: err, Hint: "without --skip and --retry, this command shows the stuck messages"}
 		case errors.Is(err, consume.ErrPending):
@@ -44,6 +46,22 @@ func tendGroup(ctx context.Context, a *cli.App, f *consumeFlags, stream string) 
 		}
 		return err
 	})
+}
+
+// groupHint names the groups that consume a stream.
+func groupHint(ctx context.Context, node *fabric.Node, stream string) string {
+	var flags []string
+	if f, err := status.Read(ctx, status.Config{Node: node}); err == nil {
+		for _, s := range f.Streams {
+			if s.Name == stream {
+				flags = append(flags, "--group "+s.Group)
+			}
+		}
+	}
+	if len(flags) == 0 {
+		return "name the --group that its members have; see: fabric-node consume --help"
+	}
+	return "name one of its groups: " + strings.Join(flags, ", ")
 }
 
 // printLag prints how far the group is behind.
@@ -83,6 +101,9 @@ func printLag(ctx context.Context, a *cli.App, node *fabric.Node) error {
 	}
 	a.Note("stuck keys: %d", len(lag.Stuck))
 	err = a.List(t)
+	if k := lag.Stuck[0]; k.Failure != "" { // the table may have cut it
+		a.Note("message %d failed with: %s", k.Sequence, k.Failure)
+	}
 	a.Note("to give a message up, add --skip %d; to try it now, add --retry %[1]d", lag.Stuck[0].Sequence)
 	if lag.Blocked > 0 {
 		a.Note("other keys wait behind them; if release 0.2.0 has run in this group, replace it, and then: fabric-node repair --level 3")

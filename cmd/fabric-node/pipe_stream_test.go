@@ -171,6 +171,7 @@ func TestPipeConsumerLosesLease(t *testing.T) {
 
 // The consumers of examples/pipe handle each customer's orders in order, and go on after one that they cannot read.
 func TestPipeConsumerExamples(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	for tool, file := range map[string]string{"python3": "consumer.py", "node": "consumer.js"} {
 		t.Run(tool, func(t *testing.T) {
