@@ -120,6 +120,7 @@ func TestClusterFollowsWhileItsWishIsNotWritten(t *testing.T) {
 
 // A coordinator that cannot find out whether dead members are over goes on with the others.
 func TestClusterSweepsBesideTheCensus(t *testing.T) {
+	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		var asked atomic.Int64
 		var denied atomic.Bool

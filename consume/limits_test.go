@@ -13,6 +13,7 @@ import (
 
 // A server and a stream can limit what consumers ask for. Members go by these limits, and so does ReadLag.
 func TestReadWithinLimits(t *testing.T) {
+	natstest.Slow(t)
 	s := natstest.Start(t, func(o *server.Options) { o.JetStreamLimits = server.JSLimitOpts{MaxRequestBatch: 100} })
 	b := newBench(t, s)
 	if _, err := b.js.UpdateStream(t.Context(), jetstream.StreamConfig{
@@ -34,6 +35,7 @@ func TestReadWithinLimits(t *testing.T) {
 // A server can limit how many messages it stores at once. Outputs are stored in smaller batches then. A handler that
 // publishes more at once fails.
 func TestOutputWithinLimits(t *testing.T) {
+	natstest.Slow(t)
 	s := natstest.Start(t, func(o *server.Options) { o.JetStreamLimits = server.JSLimitOpts{MaxBatchSize: 20} })
 	b := newBench(t, s)
 	b.publish(500, 50)

@@ -139,6 +139,7 @@ func TestOnceReturnsTheErrorOfItsJob(t *testing.T) {
 // The server's clock showed a later year when the last jobs began, and was set back. The next job does not wait for
 // that year.
 func TestClockSetBack(t *testing.T) {
+	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		e := of(t, join(t, s, "a"), 0)
 		later := func(broken int) { // how often the job was broken off

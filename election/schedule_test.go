@@ -176,6 +176,7 @@ func TestEachLooksInTimeAfterALostTerm(t *testing.T) {
 // Three processes follow a schedule. One of them leads when the schedule begins, and then only those that do the job
 // lead, however rare it is: each term is a line of the history.
 func TestEachLeadsOnlyForItsRuns(t *testing.T) {
+	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		ctx, cancel := context.WithTimeout(t.Context(), 23*time.Minute)
 		defer cancel()

@@ -300,6 +300,7 @@ func TestRestartWhileItsAddressIsHeld(t *testing.T) {
 // TestStoreOfAnotherKind: a member would delete the streams of a server by itself.
 // They survive the refusal.
 func TestStoreOfAnotherKind(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "a[b]", "c[")
 	alone := embedded.Config{StoreDir: dir}

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/publish"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
@@ -17,6 +18,7 @@ import (
 // has returned fails within a round trip; one that is sent while it runs is answered,
 // refused or fails, and is not left to its deadline unless it was being handled.
 func TestRequestAfterLeave(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	s := startServer(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)

@@ -70,6 +70,7 @@ func TestSilentServerIsFound(t *testing.T) {
 
 // A server that falls silent is found as soon, by who waits for it to take what they send.
 func TestSilentServerIsFoundBySenders(t *testing.T) {
+	natstest.Slow(t)
 	s := natstest.Start(t)
 	way := natstest.NewProxy(t, strings.TrimPrefix(s.URL(), "nats://"), 1)
 	ctx := within(t, 40*time.Second) // a write alone is given up after a minute

@@ -16,6 +16,7 @@ import (
 // TestDrainWaitsForCalls: a call that waits when Drain begins goes on as if it had not begun, and
 // what it sends arrives.
 func TestDrainWaitsForCalls(t *testing.T) {
+	natstest.Slow(t)
 	const large = 6 << 20
 	message := func(mode fabric.Mode, size int) func(context.Context, *fabric.Node) error {
 		return func(ctx context.Context, a *fabric.Node) error {

@@ -445,6 +445,7 @@ func restricted(t *testing.T, op, subject string) string {
 // TestNeeds: with the subjects of needs alone, and what any member must be allowed
 // to send to others, a member joins. So the list is complete.
 func TestNeeds(t *testing.T) {
+	natstest.Slow(t)
 	s := natstest.Start(t, func(o *server.Options) {
 		publish := append(slices.Clone(needs["publish"]), "$KV.fab_t_production.c.r.*", "$KV.fab_t_production.v.*")
 		o.Users = []*server.User{{Username: "u", Password: "p", Permissions: &server.Permissions{

@@ -20,6 +20,7 @@ import (
 // authentication and a message that waits; when one is stopped, the copies on it and the server itself are
 // reported.
 func TestDoctorOfACluster(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	c := natstest.StartCluster(t, 3)
 	a := join(t, c.URL(), "a")

@@ -19,6 +19,7 @@ import (
 // TestDoctorOnServersWithNamesOnly: the servers of a cluster name each other by their addresses, and their
 // certificates have names only. Clients reconnect all the same, and doctor is content.
 func TestDoctorOnServersWithNamesOnly(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	dir := t.TempDir()
 	ca, cert, key := certificates(t, dir, "localhost")

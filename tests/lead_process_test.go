@@ -28,6 +28,9 @@ func leadFor() time.Duration {
 	if natstest.Night() {
 		return time.Minute
 	}
+	if natstest.Quick() {
+		return 3 * leadTTL
+	}
 	return 7 * leadTTL
 }
 

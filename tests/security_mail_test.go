@@ -111,6 +111,7 @@ func TestMailSuffices(t *testing.T) {
 // account that has the streams, and handed to nobody. With an account for each process
 // it is not stored. A letter arrives all the same.
 func TestMailAimed(t *testing.T) {
+	natstest.Slow(t)
 	everywhere(t, func(t *testing.T, r *realm) {
 		r.foundMail()
 		c1, m1 := r.join("c1"), r.join("m1", boxed)

@@ -160,6 +160,7 @@ func dial(t *testing.T, s *natstest.Server) net.Conn {
 // are connected are not disturbed, and one that comes gets in when the strangers'
 // time to say who they are has passed.
 func TestSilentSockets(t *testing.T) {
+	natstest.Slow(t)
 	s := natstest.Start(t, func(o *server.Options) {
 		o.Users = []*server.User{{Username: "u", Password: "p"}}
 		o.AuthTimeout, o.MaxConn = 1, 20

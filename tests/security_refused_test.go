@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // These are the abbreviations in the tables of refusals.
@@ -146,6 +147,7 @@ func TestQueueGroupsAreNoWayIn(t *testing.T) {
 // TestServicesAreNotTapped: who may serve gets its share of a service's requests, by
 // whatever subscriptions the server allows it, and never what another serves as well.
 func TestServicesAreNotTapped(t *testing.T) {
+	natstest.Slow(t)
 	everywhere(t, func(t *testing.T, r *realm) {
 		r.found()
 		c1, m1 := r.join("c1"), r.join("m1")

@@ -284,6 +284,8 @@ func TestCrew(t *testing.T) {
 			size, rounds, restarts := 6, 2, 2
 			if natstest.Night() {
 				size, rounds, restarts = 50, 6, 50
+			} else if natstest.Quick() {
+				size, rounds, restarts = 4, 1, 1
 			}
 			s := natstest.Start(t)
 			c := newCrew(t, s.URL(), barrier, size, func(int) string { return fabricNode(t) })

@@ -25,6 +25,7 @@ func must[T any](t *testing.T, v T, err error) T {
 // An account that may have streams with one copy only gets a bucket with one, on a server by itself and
 // on a cluster that could keep three. If it may have none that the servers can keep, the error says so.
 func TestCreateInTiers(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	room := jwt.JetStreamLimits{MemoryStorage: -1, DiskStorage: 256 << 20, Streams: -1, Consumer: -1}
 	for _, tt := range []struct {
