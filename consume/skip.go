@@ -153,7 +153,7 @@ func (c *Consumer) serve(r request) error {
 		return nil
 	}
 	s := l.keys[r.key()]
-	open, free := r.Seq > l.pos() || s != nil && s.first() <= r.Seq, s == nil || s.again == 0 && s.loan == nil
+	open, free := r.Seq > l.pos() || s != nil && s.first() <= r.Seq, (s == nil || s.again == 0 && s.loan == nil) && !c.lent[r.key()]
 	if open && s != nil && s.resting && s.timer != nil && (r.Retry || s.first() == r.Seq && c.hurried != r) && s.timer.Stop() {
 		c.hurried = r
 		c.lanes.wake(s)

@@ -22,6 +22,8 @@ func TestRival(t *testing.T) {
 		"two lines on two hosts":         {"a:tar b:tar + a:dump? b:dump", "a:tar b:tar + a:dump! b:dump!"},
 		"three lines":                    {"a:tar + a:dump? + a:sync", "a:tar + a:dump! + a:sync!", "a:tar + a:dump! + a:sync!"},
 		"two lines, one with a date":     {"a:tar + a:dump#1?", "a:tar + a:dump#2!", "a:tar + a:dump#3!"},
+		"the first line has a date":      {"a:tar#1 + a:dump?", "a:tar#2 + a:dump!", "a:tar#3 + a:dump!"},
+		"both lines have a date":         {"a:tar#1 + a:dump#1?", "a:tar#2 + a:dump#2!", "a:tar#3 + a:dump#3!"},
 		"an update, a host each night":   {"a:1 b:1 c:1", "b:1 a:2 c:1", "a:2 b:2 c:1", "c:2 b:2 a:2"},
 		"an update within a period":      {"a:1 b:1 c:1 + a:2? b:1 c:1 + a:2 b:2 c:1 + a:2 b:2 c:2", "a:2 b:2 c:2"},
 		"an update that is taken back":   {"a:1 b:1", "a:2 b:2 + a:1 b:2 + a:1 b:1", "a:1 b:1", "a:1 b:3", "a:3 b:3"},
