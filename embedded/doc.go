@@ -8,7 +8,10 @@
 //	nc, err := srv.Connect()
 //
 // Clients see no difference between an embedded server and any other. Other processes connect to
-// [Server.ClientURL].
+// [Server.ClientURL], which has a random password. This user's other processes find it with login.Find of package
+// fabric/login, after:
+//
+//	path, err := login.Save(srv.Addr(), srv.ClientURL(), "", "")
 //
 // There are three kinds of servers. A server by itself is as available as its process. Three or
 // five servers with the same [Config.Routes] are a cluster, which serves as long as a majority of

@@ -29,7 +29,7 @@ type Job struct {
 	Host    string     `json:"host,omitempty"`
 	// By names the process for people: by its PID if somebody chose that, or else by its host.
 	By    string    `json:"by,omitempty"`
-	Began time.Time `json:"began"`
+	Began time.Time `json:"began,omitzero"`
 	// Ended is when the last run ended or was interrupted. It is zero if the job runs, or if its process crashed.
 	Ended   time.Time `json:"ended,omitzero"`
 	Attempt int       `json:"attempt"`       // 2 or more if processes have crashed while they did the job
@@ -48,6 +48,7 @@ type Job struct {
 type Result string
 
 const (
+	NotRunYet   Result = "not run yet" // the job has a schedule, and Began is zero
 	Running     Result = "running"
 	Succeeded   Result = "ok"
 	JobFailed   Result = "failed"
@@ -116,7 +117,7 @@ func (s *snapshot) addJobs(f *Fabric) {
 			err = json.Unmarshal(value, &stored)
 		}
 		i := slices.IndexFunc(f.Elections, func(e Election) bool { return e.Name == name })
-		if err != nil || i < 0 || len(stored.Runs) == 0 {
+		if err != nil || i < 0 || len(stored.Runs) == 0 && stored.Next.IsZero() {
 			continue
 		}
 		f.Jobs = append(f.Jobs, jobOf(name, &stored, f.Elections[i].PID, f.Time))
@@ -126,6 +127,9 @@ func (s *snapshot) addJobs(f *Fabric) {
 
 // jobOf returns a job as it is at now. leader leads its election.
 func jobOf(name string, stored *election.Job, leader fabric.PID, now time.Time) Job {
+	if len(stored.Runs) == 0 {
+		return Job{Name: name, Result: NotRunYet, Next: stored.Next, Overdue: now.Sub(stored.Next) > jobPatience}
+	}
 	last := stored.Runs[len(stored.Runs)-1]
 	j := Job{
 		Name: name, Result: Result(last.Result()), Failure: last.Failure, Command: last.Command,
@@ -217,7 +221,11 @@ func (f *Fabric) judgeJobs() {
 			f.add(p, look, "%s has been running%s for %s, and is due again", j.Name, on(j.By), ago(f.Time.Sub(j.Began)))
 		} else if j.Overdue && j.Result != Crashed && j.Result != Interrupted {
 			p.Fix = "see whether its hosts are up and still call it; if the job is gone for good, see --forget in fabric-node repair --help"
-			f.add(p, look, "%s is overdue: it last began %s ago", j.Name, ago(f.Time.Sub(j.Began)))
+			if j.Result == NotRunYet {
+				f.add(p, look, "%s is overdue: its first run was due %s ago", j.Name, ago(f.Time.Sub(j.Next)))
+			} else {
+				f.add(p, look, "%s is overdue: it last began %s ago", j.Name, ago(f.Time.Sub(j.Began)))
+			}
 		}
 		if len(j.Rivals) > 0 {
 			p.Fix = "give each job a name of its own"
@@ -231,7 +239,11 @@ func (f *Fabric) judgeRun(j *Job) {
 	p, look := Problem{Severity: Warning, Election: j.Name}, "fabric-node cron "+j.Name
 	p.Fix = "mend the cause, and do the job: " + look + " --run " + f.where()
 	if j.Result == JobFailed {
-		p.Fix = "read its log" + on(j.Host) + ", " + p.Fix
+		log := "its log"
+		if j.By != j.Host && token.CheckPID(j.By) == nil {
+			log = "the log of " + j.By
+		}
+		p.Fix = "read " + log + on(j.Host) + ", " + p.Fix
 	}
 	since := func(t time.Time) string { return ago(f.Time.Sub(t)) }
 	switch {

@@ -210,3 +210,41 @@ func TestRunningJobIsListed(t *testing.T) {
 		}
 	})
 }
+
+// A job with a schedule is listed before its first run. It is overdue if its hosts have gone by then.
+func TestNewJobIsListed(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		node, err := fabric.Join(t.Context(), fabric.Config{Cluster: "c", Conn: s.Connect(), Guest: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		e, err := election.New(node, election.Config{Name: "x"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		_ = e.Each(ctx, hourly{}, func(context.Context, *election.Term, time.Time) error { return nil })
+		if err := node.Leave(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		for _, want := range []string{"", "x is overdue: its first run was due 1h ago"} {
+			f, err := Read(t.Context(), Config{Cluster: "c", Conn: s.Connect()})
+			if err != nil {
+				t.Fatal(err)
+			}
+			got := ""
+			for _, p := range f.Problems {
+				got += p.Text
+			}
+			if len(f.Jobs) != 1 || f.Jobs[0].Result != NotRunYet || f.Jobs[0].Next.IsZero() || got != want {
+				t.Errorf("the jobs are %+v, the problems %q; want one that has not run, and %q", f.Jobs, got, want)
+			}
+			time.Sleep(2 * time.Hour)
+		}
+	})
+}
+
+type hourly struct{}
+
+func (hourly) Next(after time.Time) time.Time { return after.Truncate(time.Hour).Add(time.Hour) }

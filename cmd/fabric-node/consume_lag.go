@@ -27,7 +27,7 @@ func tendGroup(ctx context.Context, a *cli.App, f *consumeFlags, stream string) 
 		switch cfg := (consume.Config{Stream: stream, Group: a.Opts.Group}); {
 		case f.skip > 0:
 			if err = consume.SkipMessage(ctx, node, cfg, f.skip); err == nil {
-				a.Note("group %s is past message %d; to get it back, replace --skip by --retry", cfg.Group, f.skip)
+				a.Note("group %s has skipped message %d; to get it back, replace --skip by --retry", cfg.Group, f.skip)
 			}
 		case f.retry > 0:
 			if err = consume.RetryMessage(ctx, node, cfg, f.retry); err == nil {

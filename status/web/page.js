@@ -356,7 +356,7 @@ const cell = (cls, ...kids) => el('td', cls, ...kids)
 function jobs(f) {
   const bad = j => ['failed', 'given up', 'missed'].includes(j.result), ill = j => bad(j) || j.overdue === true
   return f.jobs.toSorted((a, b) => ill(b) - ill(a)).map(j => key(el('tr', '', cell('', j.name),
-    cell(bad(j) ? 'nobody' : '', j.result + (j.failure ? ': ' + j.failure : '')), cell('wide tight', j.by ?? ''), cell('tight', since(j.began) + ' ago'),
+    cell(bad(j) ? 'nobody' : '', j.result + (j.failure ? ': ' + j.failure : '')), cell('wide tight', j.by ?? ''), cell('tight', j.began ? since(j.began) + ' ago' : ''),
     cell('wide tight', j.ended ? span(Date.parse(j.ended) - Date.parse(j.began)) : ''), cell('wide tight', j.success ? since(j.success) + ' ago' : 'never'),
     cell(j.overdue ? 'full tight' : 'tight', j.overdue ? 'overdue' : j.next ? 'in ' + span(Date.parse(j.next) - clock()) : '')), j.name))
 }

@@ -114,7 +114,11 @@ func runsTable(o runsObject) *screen.Table {
 		if ended.IsZero() {
 			ended = r.Interrupted
 		}
-		t.Add(stamp(r.Began, time.DateTime), took(r.Began, ended), r.Host, r.Attempt, result)
+		host := r.Host
+		if r.By != "" && r.By != host {
+			host += " (" + r.By + ")"
+		}
+		t.Add(stamp(r.Began, time.DateTime), took(r.Began, ended), host, r.Attempt, result)
 	}
 	return t
 }

@@ -28,11 +28,14 @@ func jobsOf(f *status.Fabric, all bool) *screen.Table {
 			t.Add(fmt.Sprintf("%d more", len(f.Jobs)-i))
 			break
 		}
-		took := ""
+		ago, took := "", ""
+		if !j.Began.IsZero() {
+			ago = screen.Age(f.Time.Sub(j.Began))
+		}
 		if !j.Ended.IsZero() {
 			took = screen.Age(j.Took())
 		}
-		t.Add(j.Name, j.Outcome(), j.By, screen.Age(f.Time.Sub(j.Began)), took, nextOf(f, j))
+		t.Add(j.Name, j.Outcome(), j.By, ago, took, nextOf(f, j))
 	}
 	return t
 }
@@ -108,7 +111,11 @@ func duties(f *status.Fabric, width, most int) (lines []string) {
 		add(l.Name, "%d of %d seats taken, %d waiting", len(l.Seats), l.AtMost, len(l.Waiting))
 	}
 	for _, j := range troubledFirst(f.Jobs) {
-		add(j.Name, "%s, %s ago by %s  %s", j.Outcome(), short(f.Time.Sub(j.Began)), j.By, nextOf(f, j))
+		last := j.Outcome()
+		if !j.Began.IsZero() {
+			last += fmt.Sprintf(", %s ago by %s", short(f.Time.Sub(j.Began)), j.By)
+		}
+		add(j.Name, "%s  %s", last, nextOf(f, j))
 	}
 	if len(lines) > most && most > 0 {
 		return append(lines[:most-1], styled(faintly, fmt.Sprintf("and %d more: fabric-node status", len(lines)-most+1)))
