@@ -126,7 +126,7 @@ func (f *Fabric) judgeStreams(streams []Stream) {
 		}
 		p, look := Problem{Severity: Warning, Group: s.Group}, "fabric-node consume "+name
 		if s.Group != name {
-			look += " -p " + s.Group
+			look += " --group " + s.Group
 		}
 		i := slices.IndexFunc(s.Stuck, func(k Stuck) bool {
 			return k.Attempts >= stuckAttempts || k.Crashes > 0 || f.Time.Sub(k.Since) > stuckFor
@@ -144,7 +144,7 @@ func (f *Fabric) judgeStreams(streams []Stream) {
 			f.add(p, look, "other keys of group %s wait behind the stuck ones, because the fabric still admits release 0.2.0", s.Group)
 		}
 		if k := s.LastSkip; k != nil && f.Time.Sub(k.Since) < recent {
-			p.Fix = fmt.Sprintf("mend the cause, and bring the last one back: %s --retry %d %s", look, k.Sequence, f.where())
+			p.Fix = fmt.Sprintf("this ends a day after the last skip; to bring that message back, mend the cause, and type: %s --retry %d %s", look, k.Sequence, f.where())
 			f.add(p, look, "group %s has skipped messages of %s: %d, the last one %s ago (message %d)", s.Group, name, s.Skipped, ago(f.Time.Sub(k.Since)), k.Sequence)
 		}
 	}

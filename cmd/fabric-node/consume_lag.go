@@ -80,14 +80,20 @@ func printLag(ctx context.Context, a *cli.App, node *fabric.Node) error {
 	a.Note("messages of %s: group %s has %s%d to do, and has skipped %d", lag.Stream, lag.Group, more, lag.Behind, lag.Skips)
 	if len(lag.Partitions) > 0 {
 		t := screen.NewTable(">PARTITION", "PID", ">BEHIND", "SINCE", "FIRST KEY", ">SKIPPED", "LAST ONE", "REASON")
+		var newest *consume.Skip
 		for _, p := range lag.Partitions {
 			last, reason := "", ""
 			if p.Skip != nil {
+				if newest == nil || p.Skip.Sequence > newest.Sequence {
+					newest = p.Skip
+				}
 				last, reason = fmt.Sprint(p.Skip.Sequence), p.Skip.Failure
 			}
 			t.Add(p.Partition, string(p.PID), p.Behind, localTime(p.Oldest), p.Key, p.Skips, last, reason)
 		}
-		err = a.List(t)
+		if err = a.List(t); newest != nil { // the table may have cut the reason
+			a.Note("message %d was skipped: %s", newest.Sequence, newest.Failure)
+		}
 	}
 	if err != nil || len(lag.Stuck) == 0 {
 		return err

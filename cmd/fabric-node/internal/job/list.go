@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
@@ -135,7 +136,13 @@ func tellJob(a *cli.App, j *status.Job, problems []status.Problem) {
 		a.Note("skipped, because it has the same name: %s", rival)
 	}
 	for _, p := range problems {
-		a.Note("%s; %s", p.Text, p.Fix)
+		a.Note("%s", p.Text)
+		if before, command, ok := strings.Cut(a.Here(p.Fix), ": fabric-node "); ok {
+			a.Note("%s:", before)
+			a.Note("  fabric-node %s", command)
+		} else {
+			a.Note("%s", p.Fix)
+		}
 	}
 }
 
