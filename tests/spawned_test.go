@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // A spawned is another process that a test has started, and that prints lines for it. Whoever starts it
@@ -33,6 +35,7 @@ func spawn(t testing.TB, name string, cmd *exec.Cmd, hear func(line []byte)) *sp
 	t.Helper()
 	s := &spawned{t: t, name: name, cmd: cmd, more: make(chan struct{}), done: make(chan struct{})}
 	cmd.Stderr = new(bytes.Buffer)
+	natstest.DieWithParent(cmd)
 	out, err := cmd.StdoutPipe()
 	if err == nil {
 		s.stdin, err = cmd.StdinPipe()

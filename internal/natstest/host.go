@@ -83,7 +83,7 @@ func (h *process) start() error {
 	h.cmd = exec.Command(h.bin, "-c", h.conf)
 	h.cmd.Stdout, h.cmd.Stderr = out, out
 	h.done = make(chan struct{})
-	dieWithParent(h.cmd)
+	DieWithParent(h.cmd)
 	started := make(chan error, 1)
 	go func() { // stop and kill wait for this goroutine, through done
 		defer close(h.done)

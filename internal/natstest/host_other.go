@@ -4,6 +4,6 @@ package natstest
 
 import "os/exec"
 
-// dieWithParent does nothing: this system cannot tell a process about the end of
+// DieWithParent does nothing: this system cannot tell a process about the end of
 // its parent.
-func dieWithParent(*exec.Cmd) {}
+func DieWithParent(*exec.Cmd) {}
