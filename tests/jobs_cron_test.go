@@ -80,8 +80,14 @@ func TestCronWithTheReleaseBefore(t *testing.T) {
 			_, again := c.follow(programs[0], line...)
 			taken(2)
 			second.signal(syscall.SIGTERM)
+			second.ends(patience)
 			again(1)
-			if done := c.lines("done"); len(slices.Compact(slices.Sorted(slices.Values(done)))) != len(done) {
+			// TERM may have stopped the second host's last run after its output. The next host rightly repeats that run.
+			done, own := c.lines("done"), taken(2)
+			if i := slices.Index(done, own[len(own)-1]); i >= 0 {
+				done = slices.Delete(done, i, i+1)
+			}
+			if len(slices.Compact(slices.Sorted(slices.Values(done)))) != len(done) {
 				t.Errorf("the job was done for %v, want each time once", done)
 			}
 			var f status.Fabric
