@@ -98,7 +98,7 @@ func (d *diary) rival(v visit, now time.Time) bool {
 		return true
 	case changes && !me.Back.Before(last.dueAt()): // one host changes to and fro within a period
 		return true
-	case v.name == last.By: // an update, unless it follows a run whose arguments had just changed, as with a date
+	case v.name == last.By: // this is an update, unless the arguments of the last run had just changed, as with a date
 		dated := changes && me.Command == last.Command && !me.Changed.Before(last.Began) && program(me.Before) == program(last.Command)
 		return dated && mine != program(last.Command)
 	case mine != program(last.Command) && me.always(mine) && !doer.ran(mine): // only the arguments change, as with a date

@@ -8,8 +8,8 @@
 //	nc, err := srv.Connect()
 //
 // Clients see no difference between an embedded server and any other. Other processes connect to
-// [Server.ClientURL], which has a random password. This user's other processes find it with login.Find of package
-// fabric/login, after:
+// [Server.ClientURL], which has a random password by default. Save it with package fabric/login, and login.Find finds
+// it in this user's other processes:
 //
 //	path, err := login.Save(srv.Addr(), srv.ClientURL(), "", "")
 //

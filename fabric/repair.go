@@ -166,7 +166,7 @@ func (a admin) repair(ctx context.Context, replicas int, dry bool) (changes []Bu
 	if err != nil {
 		return changes, err
 	}
-	found, err = a.bucket.RepairRecorder(ctx, replicas, dry) // last, because nothing depends on it
+	found, err = a.bucket.RepairRecorder(ctx, replicas, dry) // the history comes last, because nothing depends on it
 	return append(changes, bucketChanges(found)...), err
 }
 
