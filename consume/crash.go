@@ -136,8 +136,14 @@ func (c *Consumer) prepare(j job, m *Message, cancel context.CancelCauseFunc) pl
 		s.cancel = cancel
 		return plan{}
 	}
+	s.stored = m.Time
+	noted := l.written != nil && l.written.Busy                                              // otherwise another worker may be storing the first record
+	if noted && l.begun && s.tries+len(l.suspects)+len(c.requests) == 0 && j.seq > l.doubt { // there is nothing to decide
+		s.cancel, s.hand.Seq, s.hand.Running = cancel, j.seq, true
+		return plan{}
+	}
 	p, h := l.judge(j.seq, s.tries, c.cfg.Attempts)
-	m.Attempt, s.stored = s.tries+h.Crashes+1, m.Time
+	m.Attempt = s.tries + h.Crashes + 1
 	switch {
 	case c.toSkip(m):
 		p.skip = ErrSkipped
@@ -160,7 +166,7 @@ func (c *Consumer) prepare(j job, m *Message, cancel context.CancelCauseFunc) pl
 	} else if h.Crashes > 0 {
 		h.Key = clip(s.key, maxFailure/2)
 	}
-	p.note = p.note || l.written == nil || !l.written.Busy // another worker may be storing the first record
+	p.note = p.note || !noted
 	s.cancel, s.hand, l.begun = cancel, h, true
 	return p
 }
@@ -170,7 +176,7 @@ func (c *Consumer) prepare(j job, m *Message, cancel context.CancelCauseFunc) pl
 // caller holds c.mu.
 func (c *Consumer) admit(s *strand, crashedBeside bool) bool {
 	taken, slow, begun := c.solo != nil, false, false
-	for o := range c.busy {
+	for _, o := range c.busy {
 		age := time.Since(o.began)
 		taken = taken || o.beside && age < soloFor
 		begun = begun || o.beside && age < lookEvery
@@ -222,7 +228,7 @@ func (c *Consumer) isolate(s *strand, m *Message) (end func()) {
 func (c *Consumer) calm(s *strand) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for o := range c.busy {
+	for _, o := range c.busy {
 		if o != s && time.Since(o.began) < quietFor {
 			return false
 		}

@@ -58,7 +58,7 @@ func (c *Consumer) mayLend() bool { return c.level() >= levelOpen && !c.hasOld()
 
 // lend lets the lanes end without their slow handlers, and returns the strands of these. The caller holds c.mu.
 func (c *Consumer) lend() (list []*strand) {
-	for s := range c.busy {
+	for _, s := range c.busy {
 		l := s.l
 		if !l.over || l.replaced || l.lost || l.stale || !s.hand.Running || s.lent != nil || time.Since(s.began) < slowAfter || c.lost(l) {
 			continue

@@ -29,10 +29,10 @@ type Message struct {
 	outputs []*nats.Msg // what the handler has published in this attempt
 }
 
-func newMessage(m *nats.Msg, meta *nats.MsgMetadata, keyToken int) *Message {
+func newMessage(m *nats.Msg, at delivery, keyToken int) *Message {
 	return &Message{
 		Subject: m.Subject, Key: keyOf(m.Subject, keyToken), Data: m.Data, Header: m.Header,
-		Sequence: meta.Sequence.Stream, Time: meta.Timestamp,
+		Sequence: at.seq, Time: time.Unix(0, int64(at.nanos)),
 	}
 }
 

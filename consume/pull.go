@@ -19,7 +19,7 @@ import (
 
 const (
 	// pullMessages and pullBytes limit what one request asks the server for.
-	pullMessages = 2000
+	pullMessages = 4000
 	pullBytes    = 8 << 20
 	// heartbeat is how often the server says that a consumer is alive. On a cluster, the first request of a consumer
 	// can get lost.
@@ -54,7 +54,7 @@ func (s source) open(ctx context.Context, pos uint64, cfg jetstream.ConsumerConf
 	names := wire.ConsumersOf(s.node.Cluster(), s.node.Env(), string(s.node.PID()))
 	cfg.OptStartSeq, cfg.AckPolicy, cfg.DeliverPolicy = pos+1, jetstream.AckNonePolicy, jetstream.DeliverByStartSequencePolicy
 	cfg.InactiveThreshold, cfg.MemoryStorage, cfg.Replicas = cmp.Or(cfg.InactiveThreshold, forget), true, 1
-	cfg.Description = fmt.Sprintf("natsfabric: %s (%s)", cfg.Description, nuid.Next()) // no existing consumer passes for this one
+	cfg.Description = fmt.Sprintf("natsfabric: %s %s (%s)", s.node.PID(), cfg.Description, nuid.Next()) // no existing consumer passes for this one
 	for n := 0; ; n++ {
 		if cfg.Name = names.Reader(n); counter {
 			cfg.Name = names.Counter(n)
@@ -156,15 +156,44 @@ func (t *tap) pull(ctx context.Context, keyToken int, f func(m *Message, left ui
 			err = d.status(m.Header)
 			continue
 		}
-		meta, err := m.Metadata()
-		if err != nil || meta.Sequence.Consumer != next {
-			return cmp.Or(err, errGap)
+		at := parseDelivery(m.Reply)
+		if at.number != next {
+			return errGap
 		}
-		if next, d.open = next+1, d.open-1; !f(newMessage(m, meta, keyToken), meta.NumPending) {
+		if next, d.open = next+1, d.open-1; !f(newMessage(m, at, keyToken), at.left) {
 			return nil
 		}
 	}
 	return cmp.Or(context.Cause(ctx), err)
+}
+
+// A delivery is what the server says about a message in its reply subject.
+type delivery struct {
+	seq    uint64 // in the stream
+	number uint64 // among the consumer's messages
+	nanos  uint64 // when the stream stored it
+	left   uint64 // how many messages the consumer has after it
+}
+
+// parseDelivery reads $JS.ACK[.domain.account].stream.consumer.attempt.seq.number.nanos.left, which may have further tokens
+// if it has a domain. For another subject, it returns zero. Msg.Metadata of nats.go takes several times as long.
+func parseDelivery(reply string) delivery {
+	dots := strings.Count(reply, ".")
+	for ; dots > 10; dots-- {
+		reply = reply[:strings.LastIndexByte(reply, '.')]
+	}
+	if dots != 8 && dots != 10 {
+		return delivery{}
+	}
+	end := len(reply) - 1
+	previous := func() (n uint64) {
+		for unit := uint64(1); reply[end] != '.'; end, unit = end-1, 10*unit {
+			n += unit * uint64(reply[end]-'0')
+		}
+		end--
+		return n
+	}
+	return delivery{left: previous(), nanos: previous(), number: previous(), seq: previous()}
 }
 
 // A demand decides when to ask the server for messages, and for how many.

@@ -64,7 +64,7 @@ func (c *Consumer) linger(parts []int) {
 	c.adapt()
 	var list []*strand
 	c.mu.Lock()
-	for s := range c.busy {
+	for _, s := range c.busy {
 		if s.last = s.last || slices.Contains(parts, s.l.part); s.last {
 			list = append(list, s)
 		}
@@ -244,7 +244,7 @@ func (c *Consumer) every(d time.Duration, f func()) {
 func (c *Consumer) look() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for s := range c.busy {
+	for _, s := range c.busy {
 		lost := false
 		if s.lent != nil {
 			lost = c.node.LeaseLeft() < c.node.Lease()/5 || c.node.Incarnation() != s.loan.Inc

@@ -142,7 +142,7 @@ func (c *Consumer) hear() []request {
 // serve takes the next step for a request, if this member has its message.
 func (c *Consumer) serve(r request) error {
 	c.mu.Lock()
-	for s := range c.busy {
+	for _, s := range c.busy {
 		if !r.Retry && s.cancel != nil && (s.hand.Running || s.lent != nil) && s.first() == r.Seq && s.stored.Equal(r.Time) {
 			s.cancel(ErrSkipped)
 		}

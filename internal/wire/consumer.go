@@ -1,8 +1,8 @@
 package wire
 
 import (
-	"fmt"
-	"hash/fnv"
+	"crypto/sha256"
+	"encoding/binary"
 	"strconv"
 	"time"
 
@@ -20,11 +20,11 @@ const (
 	allowedCounters = 2
 )
 
-// ConsumersOf returns the names for a PID. They contain a hash of the fabric's name, which may be too long for them.
+// ConsumersOf returns the names for a PID. They have a hash of the fabric's name and the PID, because they must be short:
+// the server repeats the name with each message.
 func ConsumersOf(cluster, env, pid string) Consumers {
-	h := fnv.New32a()
-	h.Write([]byte(token.WriteSpace(cluster, env)))
-	return Consumers{fmt.Sprintf("fab-%08x-%s-", h.Sum32(), token.WritePID(pid))}
+	sum := sha256.Sum256([]byte(token.WriteSpace(cluster, env) + " " + pid))
+	return Consumers{"fab-" + strconv.FormatUint(binary.BigEndian.Uint64(sum[:]), 36) + "-"}
 }
 
 // Reader returns name n, from 0, of the consumers of a member.
