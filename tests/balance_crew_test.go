@@ -4,7 +4,6 @@ package tests
 
 import (
 	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -46,9 +45,7 @@ func TestCrewLogFindsWhatIsPlanted(t *testing.T) {
 		for _, lines := range tt.lines {
 			text.WriteString(strings.Join(lines, ""))
 		}
-		if err := os.WriteFile(path, []byte(text.String()), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		write(t, path, []byte(text.String()))
 		l := &shiftLog{t: t, path: path, shifts: map[[2]int]*shift{}}
 		overlaps, longest, which := l.overlaps()
 		if overlaps != tt.overlaps || longest != tt.longest || len(l.late) != tt.late || len(l.unfenced()) != tt.unfence {

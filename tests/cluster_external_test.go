@@ -52,12 +52,7 @@ func TestExternalServers(t *testing.T) {
 			n := join(t, s.url, "a", func(c *fabric.Config) { c.NATS = s.options })
 			m := join(t, s.url, "b", func(c *fabric.Config) { c.NATS = s.options })
 			awaitView(t, n, members(2))
-			if err := n.Send(t.Context(), "b", []byte("x")); err != nil {
-				t.Fatal(err)
-			}
-			if got, err := m.Receive(within(t, patience)); err != nil || got.From != "a" {
-				t.Errorf("Receive = %v, %v, want a message of a", got, err)
-			}
+			exchange(t, n, m)
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 			defer cancel()
 			if n, err := fabric.Join(ctx, fabric.Config{Cluster: "t", PID: "c", URL: s.url}); err == nil {
@@ -67,34 +62,14 @@ func TestExternalServers(t *testing.T) {
 				t.Errorf("Join without being let in: %v, want ErrConnect", err)
 			}
 			s.context["url"] = s.url
-			text, err := json.Marshal(s.context)
-			if err != nil {
-				t.Fatal(err)
-			}
+			text := must(json.Marshal(s.context))
 			path := filepath.Join(t.TempDir(), "context.json")
 			write(t, path, text)
-			out := run(t, "go", "run", "./cmd/fabric-node", "members", "-k", "t", "--context", path, "-o", "ndjson")
+			out := run(t, fabricNode(t), "members", "-k", "t", "--context", path, "-o", "ndjson")
 			if !strings.Contains(out, `"pid":"a"`) || !strings.Contains(out, `"pid":"b"`) {
 				t.Errorf("members --context printed %s, want a and b", out)
 			}
 		})
-	}
-}
-
-func write(t *testing.T, path string, text []byte) {
-	t.Helper()
-	if err := os.WriteFile(path, text, 0o600); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func must1[T any](t *testing.T) func(T, error) T {
-	return func(v T, err error) T {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return v
 	}
 }
 
@@ -104,39 +79,38 @@ func withUser(t *testing.T) site {
 }
 
 func withNkey(t *testing.T) site {
-	kp := must1[nkeys.KeyPair](t)(nkeys.CreateUser())
-	pub := must1[string](t)(kp.PublicKey())
+	kp := must(nkeys.CreateUser())
+	pub := must(kp.PublicKey())
 	seed := filepath.Join(t.TempDir(), "seed")
-	write(t, seed, must1[[]byte](t)(kp.Seed()))
+	write(t, seed, must(kp.Seed()))
 	s := natstest.Start(t, func(o *server.Options) { o.Nkeys = []*server.NkeyUser{{Nkey: pub}} })
-	opt := must1[nats.Option](t)(nats.NkeyOptionFromSeed(seed))
+	opt := must(nats.NkeyOptionFromSeed(seed))
 	return site{s.URL(), []nats.Option{opt}, map[string]string{"nkey": seed}}
 }
 
 // withCreds starts a server in operator mode with an account that has JetStream.
 func withCreds(t *testing.T) site {
-	operator := must1[nkeys.KeyPair](t)(nkeys.CreateOperator())
-	account := must1[nkeys.KeyPair](t)(nkeys.CreateAccount())
-	system := must1[nkeys.KeyPair](t)(nkeys.CreateAccount())
-	user := must1[nkeys.KeyPair](t)(nkeys.CreateUser())
-	pub := func(kp nkeys.KeyPair) string { return must1[string](t)(kp.PublicKey()) }
-	encode := must1[string](t)
+	operator := must(nkeys.CreateOperator())
+	account := must(nkeys.CreateAccount())
+	system := must(nkeys.CreateAccount())
+	user := must(nkeys.CreateUser())
+	pub := func(kp nkeys.KeyPair) string { return must(kp.PublicKey()) }
 
 	oc := jwt.NewOperatorClaims(pub(operator))
 	oc.SystemAccount = pub(system)
-	oc = must1[*jwt.OperatorClaims](t)(jwt.DecodeOperatorClaims(encode(oc.Encode(operator))))
+	oc = must(jwt.DecodeOperatorClaims(must(oc.Encode(operator))))
 	ac := jwt.NewAccountClaims(pub(account))
 	ac.Limits.JetStreamLimits = jwt.JetStreamLimits{MemoryStorage: -1, DiskStorage: -1, Streams: -1, Consumer: -1}
 	resolver := &server.MemAccResolver{}
 	for claims, of := range map[jwt.Claims]nkeys.KeyPair{ac: account, jwt.NewAccountClaims(pub(system)): system} {
-		if err := resolver.Store(pub(of), encode(claims.Encode(operator))); err != nil {
+		if err := resolver.Store(pub(of), must(claims.Encode(operator))); err != nil {
 			t.Fatal(err)
 		}
 	}
 	uc := jwt.NewUserClaims(pub(user))
-	uc.IssuerAccount = ""
+
 	creds := filepath.Join(t.TempDir(), "user.creds")
-	write(t, creds, must1[[]byte](t)(jwt.FormatUserConfig(encode(uc.Encode(account)), must1[[]byte](t)(user.Seed()))))
+	write(t, creds, must(jwt.FormatUserConfig(must(uc.Encode(account)), must(user.Seed()))))
 	s := natstest.Start(t, func(o *server.Options) {
 		o.TrustedOperators = []*jwt.OperatorClaims{oc}
 		o.SystemAccount = pub(system)
@@ -151,12 +125,10 @@ func withTLS(mutual bool) func(t *testing.T) site {
 	return func(t *testing.T) site {
 		dir := t.TempDir()
 		ca, cert, key := certificates(t, dir)
-		pair := must1[tls.Certificate](t)(tls.LoadX509KeyPair(cert, key))
 		pool := x509.NewCertPool()
-		pool.AppendCertsFromPEM(must1[[]byte](t)(os.ReadFile(ca)))
-		s := natstest.Start(t, func(o *server.Options) {
-			o.TLS, o.TLSTimeout = true, 5
-			o.TLSConfig = &tls.Config{Certificates: []tls.Certificate{pair}, ClientCAs: pool, MinVersion: tls.VersionTLS12}
+		pool.AppendCertsFromPEM(must(os.ReadFile(ca)))
+		s := natstest.Start(t, withCertificate(cert, key), func(o *server.Options) {
+			o.TLSConfig.ClientCAs = pool
 			if mutual {
 				o.TLSVerify, o.TLSConfig.ClientAuth = true, tls.RequireAndVerifyClientCert
 			}
@@ -173,13 +145,13 @@ func withTLS(mutual bool) func(t *testing.T) site {
 // certificates makes an authority, and a certificate of loopback, or of names if there are some, as files.
 func certificates(t *testing.T, dir string, names ...string) (ca, cert, key string) {
 	t.Helper()
-	caKey := must1[*ecdsa.PrivateKey](t)(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+	caKey := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "test"}, NotAfter: time.Now().Add(time.Hour),
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
 	}
-	root := must1[[]byte](t)(x509.CreateCertificate(rand.Reader, template, template, &caKey.PublicKey, caKey))
-	leafKey := must1[*ecdsa.PrivateKey](t)(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+	root := must(x509.CreateCertificate(rand.Reader, template, template, &caKey.PublicKey, caKey))
+	leafKey := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	of := &x509.Certificate{
 		SerialNumber: big.NewInt(2), NotAfter: time.Now().Add(time.Hour), DNSNames: names,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
@@ -187,14 +159,14 @@ func certificates(t *testing.T, dir string, names ...string) (ca, cert, key stri
 	if len(names) == 0 {
 		of.IPAddresses = []net.IP{net.IPv4(127, 0, 0, 1)}
 	}
-	leaf := must1[[]byte](t)(x509.CreateCertificate(rand.Reader, of, template, &leafKey.PublicKey, caKey))
+	leaf := must(x509.CreateCertificate(rand.Reader, of, template, &leafKey.PublicKey, caKey))
 	save := func(name, kind string, der []byte) string {
 		path := filepath.Join(dir, name)
 		write(t, path, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
 		return path
 	}
 	return save("ca.pem", "CERTIFICATE", root), save("cert.pem", "CERTIFICATE", leaf),
-		save("key.pem", "EC PRIVATE KEY", must1[[]byte](t)(x509.MarshalECPrivateKey(leafKey)))
+		save("key.pem", "EC PRIVATE KEY", must(x509.MarshalECPrivateKey(leafKey)))
 }
 
 // TestGateways has a member in each of two clusters that are joined by a gateway.
@@ -203,7 +175,7 @@ func TestGateways(t *testing.T) {
 	t.Parallel()
 	var ports []int
 	for range 4 { // two of gateways, two of clusters
-		ports = append(ports, must1[int](t)(natstest.FreePort()))
+		ports = append(ports, must(natstest.FreePort()))
 	}
 	names := []string{"east", "west"}
 	var gateways []*server.RemoteGatewayOpts
@@ -227,23 +199,8 @@ func TestGateways(t *testing.T) {
 	b := join(t, urls[1], "b", one)
 	awaitView(t, a, members(2))
 	awaitView(t, b, members(2))
-	for _, way := range [][2]*fabric.Node{{a, b}, {b, a}} {
-		answer := make(chan error, 1)
-		go func() {
-			m, err := way[1].Receive(within(t, patience))
-			if err == nil {
-				err = m.Reply(t.Context(), []byte("yes"))
-			}
-			answer <- err
-		}()
-		got, err := way[0].Request(within(t, patience), way[1].PID(), []byte("there?"))
-		if err != nil || string(got.Data) != "yes" {
-			t.Errorf("%s asks %s: %v, %v", way[0].PID(), way[1].PID(), got, err)
-		}
-		if err := <-answer; err != nil {
-			t.Error(err)
-		}
-	}
+	exchange(t, a, b)
+	exchange(t, b, a)
 }
 
 // TestServerVersions runs real processes of the oldest supported servers, of one that
@@ -279,5 +236,13 @@ func TestServerVersions(t *testing.T) {
 			cr.check(c, 1)
 			cr.end()
 		})
+	}
+}
+
+// withCertificate has a server speak TLS only.
+func withCertificate(cert, key string) func(*server.Options) {
+	return func(o *server.Options) {
+		o.TLS, o.TLSTimeout = true, 5
+		o.TLSConfig = &tls.Config{Certificates: []tls.Certificate{must(tls.LoadX509KeyPair(cert, key))}, MinVersion: tls.VersionTLS12}
 	}
 }

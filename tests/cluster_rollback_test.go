@@ -2,6 +2,7 @@ package tests
 
 import (
 	"context"
+	"errors"
 	"os"
 	"sync"
 	"testing"
@@ -30,28 +31,16 @@ func TestRollback(t *testing.T) {
 		defer func() { stop(); wg.Wait() }()
 		var nodes []*fabric.Node
 		for i := range 3 {
-			n, err := fabric.Join(within(t, patience), fabric.Config{
-				Cluster: "t", PID: number(i), NATS: []nats.Option{nats.InProcessServer(s.Link())},
-			})
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer leave(t, n)
+			n := join(t, "", number(i), func(c *fabric.Config) { c.NATS = []nats.Option{nats.InProcessServer(s.Link())} })
 			nodes = append(nodes, n)
-			e, err := election.New(n, election.Config{Name: "x"})
-			if err != nil {
-				t.Fatal(err)
-			}
+			e := must(election.New(n, election.Config{Name: "x"}))
 			wg.Go(func() {
 				lead := func(term context.Context, l *election.Term) error {
 					mu.Lock()
 					tokens = append(tokens, l.Token())
 					current = append(current, l)
 					mu.Unlock()
-					select {
-					case <-term.Done():
-					case <-time.After(7 * time.Second):
-					}
+					pauseFor(term, 7*time.Second)
 					return nil
 				}
 				for ctx.Err() == nil {
@@ -61,14 +50,7 @@ func TestRollback(t *testing.T) {
 		}
 		// Ten looks a second: never two believers.
 		wg.Go(func() {
-			tick := time.NewTicker(100 * time.Millisecond)
-			defer tick.Stop()
-			for {
-				select {
-				case <-ctx.Done():
-					return
-				case <-tick.C:
-				}
+			for ; ctx.Err() == nil; pauseFor(ctx, 100*time.Millisecond) {
 				mu.Lock()
 				valid := 0
 				for _, l := range current {
@@ -84,27 +66,16 @@ func TestRollback(t *testing.T) {
 		})
 		time.Sleep(20 * time.Second)
 		old := t.TempDir()
-		s.Stop()
-		if err := os.CopyFS(old, os.DirFS(s.StoreDir())); err != nil {
-			t.Fatal(err)
-		}
-		s.Start()
+		copyStore(t, s, old, s.StoreDir())
 		time.Sleep(time.Minute)
 		incarnations := map[fabric.PID]uint64{}
 		for _, n := range nodes {
 			incarnations[n.PID()] = n.Incarnation()
 		}
-		s.Stop()
 		mu.Lock()
 		before := len(tokens)
 		mu.Unlock()
-		if err := os.RemoveAll(s.StoreDir()); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.CopyFS(s.StoreDir(), os.DirFS(old)); err != nil {
-			t.Fatal(err)
-		}
-		s.Start()
+		copyStore(t, s, s.StoreDir(), old)
 		time.Sleep(time.Minute)
 
 		mu.Lock()
@@ -135,51 +106,20 @@ func TestRollback(t *testing.T) {
 func TestRollbackBehindTheBack(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		join := func(i int, l *natstest.Link) *election.Election {
-			n, err := fabric.Join(within(t, patience), fabric.Config{
-				Cluster: "t", PID: number(i), NATS: append(natstest.FastOptions(), nats.InProcessServer(l)),
-			})
-			if err != nil {
-				t.Fatal(err)
-			}
-			t.Cleanup(func() { leave(t, n) })
-			e, err := election.New(n, election.Config{Name: "x", HoldOnSuspend: true})
-			if err != nil {
-				t.Fatal(err)
-			}
-			return e
-		}
-		link := s.Link()
-		a, b := join(0, link), join(1, s.Link())
-		campaign := func(e *election.Election) *election.Term {
-			term, err := e.Campaign(within(t, 5*time.Minute))
-			if err != nil {
-				t.Fatal(err)
-			}
-			return term
-		}
-		if err := campaign(b).Resign(within(t, patience)); err != nil {
+		link, holds := s.Link(), election.Config{Name: "x", HoldOnSuspend: true}
+		a := must(election.New(join(t, "", "0", over(link)), holds))
+		b := must(election.New(join(t, "", "1", over(s.Link())), holds))
+		if err := campaign(t, b).Resign(within(t, patience)); err != nil {
 			t.Fatal(err)
 		}
 		old := t.TempDir()
-		s.Stop()
-		if err := os.CopyFS(old, os.DirFS(s.StoreDir())); err != nil {
-			t.Fatal(err)
-		}
-		s.Start()
+		copyStore(t, s, old, s.StoreDir())
 		time.Sleep(2 * time.Second)
-		first := campaign(a)
-		s.Stop()
+		first := campaign(t, a)
 		link.Cut()
-		if err := os.RemoveAll(s.StoreDir()); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.CopyFS(s.StoreDir(), os.DirFS(old)); err != nil {
-			t.Fatal(err)
-		}
-		s.Start()
+		copyStore(t, s, s.StoreDir(), old)
 		time.AfterFunc(8*time.Second, link.Heal) // the other leads, and has ended nobody
-		second := campaign(b)
+		second := campaign(t, b)
 		for range 600 {
 			if first.Valid() && second.Valid() {
 				t.Fatal("two believers")
@@ -190,4 +130,14 @@ func TestRollbackBehindTheBack(t *testing.T) {
 			t.Errorf("token %d after %d", second.Token(), first.Token())
 		}
 	})
+}
+
+// copyStore stops the server, replaces the directory to by a copy of from, and starts the server again.
+func copyStore(t *testing.T, s *natstest.Server, to, from string) {
+	t.Helper()
+	s.Stop()
+	if err := errors.Join(os.RemoveAll(to), os.CopyFS(to, os.DirFS(from))); err != nil {
+		t.Fatal(err)
+	}
+	s.Start()
 }

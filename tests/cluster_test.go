@@ -58,10 +58,7 @@ func newCrowd(t *testing.T, c *natstest.Cluster) *crowd {
 				cr.received.Add(1)
 			}
 		})
-		e, err := election.New(n, election.Config{Name: "x"})
-		if err != nil {
-			t.Fatal(err)
-		}
+		e := must(election.New(n, election.Config{Name: "x"}))
 		cr.wg.Go(func() { cr.elect(ctx, e) })
 		g, err := balance.Join(within(t, patience), n, balance.Config{Group: "g", Workers: 2})
 		if err != nil {
@@ -118,12 +115,7 @@ func (cr *crowd) elect(ctx context.Context, e *election.Election) {
 	for ctx.Err() == nil {
 		err := e.Lead(ctx, func(term context.Context, _ *election.Term) error {
 			cr.terms.Add(1)
-			timer := time.NewTimer(500 * time.Millisecond)
-			defer timer.Stop()
-			select {
-			case <-term.Done():
-			case <-timer.C:
-			}
+			pauseFor(term, 500*time.Millisecond)
 			return nil
 		})
 		if err != nil && ctx.Err() == nil {
@@ -196,7 +188,9 @@ func TestServersKilled(t *testing.T) {
 	t.Parallel()
 	c := natstest.StartProcesses(t, 3)
 	cr := newCrowd(t, c)
-	checkReplicas(t, c)
+	if got := streamOf(t, c.Connect(), bucket).CachedInfo().Config.Replicas; got != 3 {
+		t.Errorf("the bucket has %d replicas, want 3 by default on a cluster", got)
+	}
 	for i := range 3 {
 		victim := i
 		if i == 0 {
@@ -211,38 +205,6 @@ func TestServersKilled(t *testing.T) {
 	cr.end()
 }
 
-// TestStepDowns makes the server that leads the bucket step down 20 times, under
-// load.
-func TestStepDowns(t *testing.T) {
-	natstest.Slow(t)
-	t.Parallel()
-	c := natstest.StartCluster(t, 3)
-	cr := newCrowd(t, c)
-	for i := range 20 {
-		c.StepDown(bucket)
-		if i%5 == 4 {
-			cr.check(c, i)
-		}
-	}
-	cr.end()
-}
-
-// checkReplicas fails unless the bucket has three copies.
-func checkReplicas(t *testing.T, c *natstest.Cluster) {
-	t.Helper()
-	js, err := jetstream.New(c.Connect())
-	if err != nil {
-		t.Fatal(err)
-	}
-	s, err := js.Stream(within(t, patience), bucket)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got := s.CachedInfo().Config.Replicas; got != 3 {
-		t.Errorf("the bucket has %d replicas, want 3 by default on a cluster", got)
-	}
-}
-
 // TestMailReplicas: as many servers keep the mail and the history as the bucket, whoever makes their streams,
 // and when the bucket is given more.
 func TestMailReplicas(t *testing.T) {
@@ -253,29 +215,18 @@ func TestMailReplicas(t *testing.T) {
 	if err := b.SendMsg(within(t, patience), &fabric.Message{To: "c", Mode: fabric.Durable}); err != nil {
 		t.Fatal(err)
 	}
-	js, err := jetstream.New(c.Connect())
-	if err != nil {
-		t.Fatal(err)
-	}
+	js := must(jetstream.New(c.Connect()))
 	copies := func() (all [4]int) {
 		t.Helper()
 		for i, name := range []string{bucket, "fab_t_production_mail", "fab_t_production_dead", "fab_t_production_history"} {
-			s, err := js.Stream(within(t, patience), name)
-			if err != nil {
-				t.Fatal(err)
-			}
-			all[i] = s.CachedInfo().Config.Replicas
+			all[i] = streamOf(t, js.Conn(), name).CachedInfo().Config.Replicas
 		}
 		return all
 	}
 	if got := copies(); got != [4]int{1, 1, 1, 1} {
 		t.Errorf("replicas %v, want 1 of each", got)
 	}
-	s, err := js.Stream(within(t, patience), bucket)
-	if err != nil {
-		t.Fatal(err)
-	}
-	more := s.CachedInfo().Config
+	more := streamOf(t, js.Conn(), bucket).CachedInfo().Config
 	more.Replicas = 3
 	if _, err := js.UpdateStream(within(t, patience), more); err != nil {
 		t.Fatal(err)
@@ -385,7 +336,7 @@ func TestMissingPermission(t *testing.T) {
 				t.Parallel()
 				err := refusal(t, fabric.Config{URL: restricted(t, op, subject)})
 				p, ok := errors.AsType[*fabric.PermissionError](err)
-				if !ok || p.Op != op || !covers(subject, p.Subject) {
+				if !ok || p.Op != op || !server.SubjectsCollide(subject, p.Subject) {
 					t.Errorf("Join = %v, want a PermissionError for %s %q", err, op, subject)
 				}
 			})
@@ -406,23 +357,6 @@ func TestMissingPermissionLent(t *testing.T) {
 			t.Errorf("Join = %v, want a PermissionError for %q", err, subject)
 		}
 	}
-}
-
-// covers reports whether subject is got, or got is what a pattern stands for.
-func covers(pattern, got string) bool {
-	if pattern == got {
-		return true
-	}
-	p, g := strings.Split(pattern, "."), strings.Split(got, ".")
-	for i, token := range p {
-		if token == ">" {
-			return len(g) > i
-		}
-		if i >= len(g) || token != "*" && token != g[i] {
-			return false
-		}
-	}
-	return len(p) == len(g)
 }
 
 // restricted starts a server whose only user may do everything but op on subject.

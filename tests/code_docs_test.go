@@ -122,9 +122,7 @@ func TestCodeCompiles(t *testing.T) {
 			file := filepath.Join(dir, fmt.Sprintf("block%d.go", len(names)))
 			// Errors are said to be in the document.
 			source = "package blocks\n" + imports + fmt.Sprintf("//line %s:1\n", path) + source
-			if err := os.WriteFile(file, []byte(source), 0o600); err != nil {
-				t.Fatal(err)
-			}
+			write(t, file, []byte(source))
 		}
 	}
 	if len(names) < 8 {
@@ -145,16 +143,11 @@ func TestCodeCompiles(t *testing.T) {
 // work makes dir a module that sees this one.
 func work(t *testing.T, dir string) {
 	t.Helper()
-	here, err := filepath.Abs(root)
-	if err != nil {
-		t.Fatal(err)
-	}
+	here := must(filepath.Abs(root))
 	for name, text := range map[string]string{
 		"go.mod":  "module blocks\n\ngo 1.26.0\n",
 		"go.work": "go 1.26.0\n\nuse (\n\t.\n\t" + here + "\n)\n",
 	} {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		write(t, filepath.Join(dir, name), []byte(text))
 	}
 }

@@ -3,6 +3,7 @@ package tests
 import (
 	"bytes"
 	"context"
+	"go/ast"
 	"go/format"
 	"io/fs"
 	"os"
@@ -129,8 +130,7 @@ func commandLines(doc string) (lines []string) {
 func TestCommandsExist(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
-	bin := filepath.Join(t.TempDir(), "fabric-node")
-	run(t, "go", "build", "-o", bin, "./cmd/fabric-node")
+	bin := fabricNode(t)
 	help := map[string]string{}
 	span := regexp.MustCompile("`(fabric-node [a-z][^`]*)`")
 	checked := 0
@@ -314,22 +314,19 @@ func TestGuaranteesAreTested(t *testing.T) {
 	if rows < 20 {
 		t.Errorf("docs/GUARANTEES.md has %d guarantees", rows)
 	}
-	all := run(t, "go", "list", "-f", "{{$d := .Dir}}{{range .TestGoFiles}}{{$d}}/{{.}}\n{{end}}{{range .XTestGoFiles}}{{$d}}/{{.}}\n{{end}}", "./...")
-	var text strings.Builder
-	for file := range strings.Lines(all) {
-		if file = strings.TrimSpace(file); file != "" {
-			b, err := os.ReadFile(file)
-			if err != nil {
-				t.Fatal(err)
+	tests := map[string]bool{}
+	for _, f := range goFiles(t) {
+		for _, d := range f.ast.Decls {
+			if fn, ok := d.(*ast.FuncDecl); ok && f.test() {
+				tests[fn.Name.Name] = true
 			}
-			text.Write(b)
 		}
 	}
 	named := 0
 	for _, document := range documents(t) {
 		for _, m := range name.FindAllStringSubmatch(read(t, document), -1) {
 			named++
-			if !strings.Contains(text.String(), "func "+m[1]+"(t *testing.T)") {
+			if !tests[m[1]] {
 				t.Errorf("%s names %s, which does not exist", document, m[1])
 			}
 		}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
@@ -98,10 +99,7 @@ func TestDoctorFindsALostCopy(t *testing.T) {
 	c.Start(victim)
 	join(t, c.URL(), "b")
 	awaitDiagnosis(t, c.URL(), "history", "identity")
-	js, err := jetstream.New(c.Connect())
-	if err != nil {
-		t.Fatal(err)
-	}
+	js := must(jetstream.New(c.Connect()))
 	stream, err := js.Stream(t.Context(), history)
 	if err != nil {
 		t.Fatal(err)

@@ -1,14 +1,12 @@
 package tests
 
 import (
-	"crypto/tls"
 	"encoding/json"
 	"fmt"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
@@ -23,27 +21,21 @@ func TestDoctorOnServersWithNamesOnly(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	ca, cert, key := certificates(t, dir, "localhost")
-	pair := must1[tls.Certificate](t)(tls.LoadX509KeyPair(cert, key))
-	ports := []int{must1[int](t)(natstest.FreePort()), must1[int](t)(natstest.FreePort())}
+
+	ports := []int{must(natstest.FreePort()), must(natstest.FreePort())}
 	var url string
 	for i := range ports {
 		s := natstest.Start(t, func(o *server.Options) {
 			o.ServerName = fmt.Sprint("s", i)
 			o.Cluster = server.ClusterOpts{Name: "c", Host: "127.0.0.1", Port: ports[i]}
 			o.Routes = server.RoutesFromStr(fmt.Sprintf("nats://127.0.0.1:%d,nats://127.0.0.1:%d", ports[0], ports[1]))
-			o.TLS, o.TLSTimeout = true, 5
-			o.TLSConfig = &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12}
-		})
+		}, withCertificate(cert, key))
 		url = strings.Replace(s.URL(), "nats://127.0.0.1", "tls://localhost", 1)
 	}
 	nc := natstest.Dial(t, url, nats.RootCAs(ca))
-	for ctx := within(t, patience); len(nc.DiscoveredServers()) == 0; time.Sleep(20 * time.Millisecond) {
-		if ctx.Err() != nil {
-			t.Fatal("the servers did not find each other")
-		}
-	}
+	eventually(t, "the servers find each other", func() bool { return len(nc.DiscoveredServers()) > 0 })
 	context := filepath.Join(dir, "context.json")
-	write(t, context, must1[[]byte](t)(json.Marshal(map[string]string{"url": url, "ca": ca})))
+	write(t, context, must(json.Marshal(map[string]string{"url": url, "ca": ca})))
 	out, _ := exec.CommandContext(within(t, patience), fabricNode(t), "doctor", "-k", "t", "--context", context, "-o", "json").Output()
 	if text := string(out); !strings.Contains(text, `"check": "server"`) || strings.Contains(text, `"check": "routes"`) {
 		t.Errorf("doctor finds something wrong with the routes:\n%s", text)

@@ -1,7 +1,6 @@
 package tests
 
 import (
-	"os"
 	"path/filepath"
 	"testing"
 	"time"
@@ -29,9 +28,7 @@ system_account: SYS
 func TestDisconnectsOfAnotherServer(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "accounts.conf")
-	if err := os.WriteFile(path, []byte(sharedEvents), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	write(t, path, []byte(sharedEvents))
 	s := natstest.Start(t, func(o *server.Options) {
 		if err := o.ProcessConfigFile(path); err != nil {
 			t.Fatal(err)

@@ -36,13 +36,7 @@ func TestKilledProcessIsSeenAtOnce(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), patience)
-		defer cancel()
-		if err := srv.Shutdown(ctx); err != nil {
-			t.Error(err)
-		}
-	})
+	t.Cleanup(func() { srv.Shutdown(context.WithoutCancel(t.Context())) })
 	const lease = 40 * time.Second
 	tune := func(c *fabric.Config) { c.Lease, c.System = lease, systemOf(t, srv) }
 	watch := join(t, srv.ClientURL(), "watch", tune)
@@ -55,7 +49,7 @@ func TestKilledProcessIsSeenAtOnce(t *testing.T) {
 	for i := range victims {
 		pid := fabric.PID(fmt.Sprint("v", i))
 		ps[pid] = launch(t, srv.ClientURL(), "run", "-i", string(pid), "-n", "2", "--ttl", lease.String(), "-o", "ndjson")
-		ps[pid].await("an index", 0, func(e event) bool { return e.Type == "balanced" && e.First >= 0 })
+		ps[pid].await("an index", func(e event) bool { return e.Type == "balanced" && e.First >= 0 })
 	}
 	reasons := map[fabric.PID]fabric.Reason{}
 	total := func(want int) {

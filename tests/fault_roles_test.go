@@ -30,10 +30,8 @@ func (p part) patienceOf() time.Duration {
 
 // mode is that of messages that are acknowledged one by one.
 func (p part) mode() fabric.Mode {
-	for _, m := range []fabric.Mode{fabric.Reliable, fabric.Durable} {
-		if p.Mode == m.String() {
-			return m
-		}
+	if p.Mailbox {
+		return fabric.Durable
 	}
 	return fabric.Acked
 }
@@ -72,8 +70,8 @@ type talker struct {
 	unknown, refused atomic.Int64
 }
 
-// talk sends p.Rate messages a second in mode Reliable, and beside them in mode Acked,
-// or p.Mode, what p.Lanes goroutines can, until it is stopped. Then all of mode Reliable
+// talk sends p.Rate messages a second in mode Reliable, and beside them in mode Acked
+// or Durable what p.Lanes goroutines can, until it is stopped. Then all of mode Reliable
 // must be acknowledged.
 func talk(ctx context.Context, n *fabric.Node, p part, stop <-chan struct{}) error {
 	j, err := newJournal(p.History)
@@ -255,19 +253,8 @@ func hear(ctx context.Context, n *fabric.Node, p part, stop <-chan struct{}) err
 	if err != nil {
 		return err
 	}
-	var got atomic.Int64
-	tell := func() bool {
-		say("got", int(got.Load()))
-		say("assembling", n.Stats().Assembling)
-		return true
-	}
-	telling, cancel := context.WithCancel(ctx)
-	defer cancel()
-	told, left := make(chan struct{}), make(chan error, 1) // capacity 1: read once, at the end
-	go func() {
-		defer close(told)
-		every(telling, 10*time.Millisecond, tell)
-	}()
+	left := make(chan error, 1) // capacity 1: read once, at the end
+
 	go func() {
 		<-stop
 		every(ctx, 50*time.Millisecond, func() bool { // while mail waits, or nobody knows
@@ -296,32 +283,6 @@ func hear(ctx context.Context, n *fabric.Node, p part, stop <-chan struct{}) err
 		if err := m.Done(ctx, nil); err != nil && !errors.Is(err, fabric.ErrDisconnected) {
 			return err
 		}
-		got.Add(1)
 	}
-	cancel()
-	<-told
 	return errors.Join(<-left, j.close())
-}
-
-// sendOne sends one message of p.Size bytes, and waits until it has arrived.
-func sendOne(ctx context.Context, n *fabric.Node, p part, _ <-chan struct{}) error {
-	j, err := newJournal(p.History)
-	if err != nil {
-		return err
-	}
-	if _, err := viewOf(ctx, n, members(2)); err != nil {
-		return err
-	}
-	lane := rand.Uint64()
-	j.write(deed{"sent", laneName(lane), 1, 1})
-	data := recordOf(make([]byte, p.Size), lane, 1)
-	say("sending", 1)
-	if err := n.SendMsg(ctx, &fabric.Message{To: "listener", Mode: p.mode(), Data: data}); err != nil {
-		return err
-	}
-	if err := n.Flush(ctx); err != nil {
-		return err
-	}
-	j.write(deed{"acked", laneName(lane), 1, 1})
-	return j.close()
 }

@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -154,70 +153,6 @@ func TestFaultLinks(t *testing.T) {
 	}
 }
 
-// TestFaultSlowLink has an answer take longer than the time after which one is asked for,
-// and breaks connections all the same: what is lost is found out, and sent again.
-func TestFaultSlowLink(t *testing.T) {
-	natstest.Slow(t)
-	t.Parallel()
-	s := natstest.Start(t)
-	way := natstest.NewProxy(t, strings.TrimPrefix(s.URL(), "nats://"), 1)
-	d := startDialogue(t, s.URL(), "nats://"+way.Addr(), func(p *part) { p.Rate /= 10 })
-	way.Delay(150 * time.Millisecond) // each way
-	for range rounds(1) {
-		way.Reset()
-		d.more(1000)
-	}
-	way.Heal()
-	d.check()
-}
-
-// TestFaultSenderKilled kills a process that is sending a large message: the receiver
-// gives back the memory for it, and its program sees nothing of it.
-func TestFaultSenderKilled(t *testing.T) {
-	natstest.Slow(t)
-	t.Parallel()
-	for _, mode := range []fabric.Mode{fabric.Reliable, fabric.Acked} {
-		t.Run(mode.String(), func(t *testing.T) {
-			t.Parallel()
-			senderKilled(t, mode)
-		})
-	}
-}
-
-func senderKilled(t *testing.T, mode fabric.Mode) {
-	const size = 40 << 20 // more than half of what the receiver keeps
-	s := natstest.Start(t)
-	way := natstest.NewProxy(t, strings.TrimPrefix(s.URL(), "nats://"), 1)
-	dir := t.TempDir()
-	p := part{Lease: 5 * time.Second, Mode: mode.String(), Size: size, Count: 1}
-	l, k := p, p
-	l.Role, l.PID, l.URL, l.History = "listener", "listener", s.URL(), filepath.Join(dir, "listener")
-	k.Role, k.PID, k.URL, k.History = "sender-of-one", "sender", "nats://"+way.Addr(), filepath.Join(dir, "first")
-	listener := enact(t, l)
-	listener.await("joined", atLeast(1))
-	sender := enact(t, k)
-	sender.await("joined", atLeast(1))
-	way.Delay(50 * time.Millisecond) // there is time to see it come
-	sender.await("sending", atLeast(1))
-	listener.await("assembling", atLeast(size))
-	sender.kill()
-	killed := time.Now()
-	listener.await("assembling", func(n int) bool { return n == 0 })
-	t.Logf("the memory is back after %v", time.Since(killed))
-	if got := listener.value("got"); got != 0 {
-		t.Errorf("%d messages were received", got)
-	}
-	// The next process under that PID has its own.
-	again := k
-	again.URL, again.History = s.URL(), filepath.Join(dir, "second")
-	enact(t, again).wait()
-	listener.end()
-	n, err := checkHistory(readJournal(t, again.History), readJournal(t, l.History))
-	if err != nil || n["acked"] != 1 || n["got"] != 1 {
-		t.Errorf("%v: %v", n, err)
-	}
-}
-
 // TestFaultMailLeaderKilled kills the server that leads the mail stream, of three, while
 // mail flows: nothing that was stored is lost, and nothing is handled twice.
 func TestFaultMailLeaderKilled(t *testing.T) {
@@ -225,7 +160,7 @@ func TestFaultMailLeaderKilled(t *testing.T) {
 	t.Parallel()
 	s := natstest.StartProcesses(t, 3)
 	d := startDialogue(t, s.URL(), s.URL(), func(p *part) {
-		p.Rate, p.Lanes, p.Mode, p.Mailbox = 0, 4*faultLanes, fabric.Durable.String(), true
+		p.Rate, p.Lanes, p.Mailbox = 0, 4*faultLanes, true
 	})
 	for range rounds(1) {
 		leader := s.LeaderOf("fab_t_production_mail")

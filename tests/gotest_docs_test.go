@@ -60,10 +60,7 @@ func mistakes(t *testing.T, dir string, args []string) (wrong []string) {
 			break
 		}
 		pattern := filepath.Join(root, dir, strings.TrimSuffix(cmp.Or(pkg, "."), "..."), "*_test.go")
-		files, err := filepath.Glob(pattern)
-		if err != nil {
-			t.Fatal(err)
-		}
+		files := must(filepath.Glob(pattern))
 		if len(files) == 0 && !strings.HasSuffix(pkg, "...") {
 			wrong = append(wrong, "there are no tests in "+pkg)
 		}

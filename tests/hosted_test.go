@@ -20,17 +20,7 @@ func TestMailInTiers(t *testing.T) {
 			login := func(c *fabric.Config) { c.Lease, c.NATS = clusterLease, []nats.Option{user} }
 			a := join(t, url, "a", login)
 			b := join(t, url, "b", login, func(c *fabric.Config) { c.Mailbox.On = true })
-			ctx := within(t, patience)
-			if err := a.SendMsg(ctx, &fabric.Message{To: "b", Mode: fabric.Durable, Data: []byte("order")}); err != nil {
-				t.Fatal(err)
-			}
-			m, err := b.Receive(ctx)
-			if err != nil || string(m.Data) != "order" {
-				t.Fatalf("Receive = %v, %v; want the order", m, err)
-			}
-			if err := m.Done(ctx, nil); err != nil {
-				t.Error(err)
-			}
+			letter(t, a, b)
 		})
 	}
 }

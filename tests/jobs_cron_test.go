@@ -4,6 +4,7 @@ package tests
 
 import (
 	"encoding/json"
+	"fmt"
 	"maps"
 	"os/exec"
 	"slices"
@@ -33,15 +34,7 @@ func (c *crontabs) follow(program string, args ...string) (*spawned, func(n int)
 // await waits until the record of the job is as ok wants it.
 func (c *crontabs) await(ok func(election.Job) bool) {
 	c.t.Helper()
-	for ctx := within(c.t, patience); ; time.Sleep(20 * time.Millisecond) {
-		job, err := c.clock.Job(ctx)
-		if err != nil {
-			c.t.Fatalf("the job is %+v: %v", job, err)
-		}
-		if ok(job) {
-			return
-		}
-	}
+	eventually(c.t, "the record of the job", func() bool { return ok(must(c.clock.Job(c.t.Context()))) })
 }
 
 // No host was up when the job was due, two hours ago. It is missed, unless --max-late allows that.
@@ -143,4 +136,26 @@ func TestHistoryOfAJobIsSmall(t *testing.T) {
 	if !maps.Equal(got, want) {
 		t.Errorf("the history has %v, want %v", got, want)
 	}
+}
+
+// An ownServer is fabric-node server, which can be stopped and started again.
+type ownServer struct {
+	*process
+	t         *testing.T
+	addr, dir string
+}
+
+func newOwnServer(t *testing.T) *ownServer {
+	t.Helper()
+	port := must(natstest.FreePort())
+	s := &ownServer{t: t, addr: fmt.Sprint("127.0.0.1:", port), dir: t.TempDir()}
+	s.start()
+	return s
+}
+
+// start returns when the server takes connections.
+func (s *ownServer) start() {
+	s.t.Helper()
+	s.process = launch(s.t, "", "server", "--insecure", "--addr", s.addr, "--store", s.dir, "-o", "ndjson")
+	s.await("ready", func(e event) bool { return e.URL != "" })
 }

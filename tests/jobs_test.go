@@ -42,7 +42,7 @@ echo "$FABRIC_PID" >>"done-$DAY"`
 // A crontabs is three hosts with one line in their crontabs. A day passes by moving all times of the job's record back.
 type crontabs struct {
 	t        *testing.T
-	server   *leadServer
+	server   *ownServer
 	url, dir string
 	page     string // the URL of fabric-node web
 	clock    *election.Election
@@ -81,13 +81,10 @@ func crontabsAt(t *testing.T, url string) *crontabs {
 
 // newCrontabs returns hosts with a server that can be stopped, and a page.
 func newCrontabs(t *testing.T) *crontabs {
-	server := newLeadServer(t)
+	server := newOwnServer(t)
 	c := crontabsAt(t, "nats://"+server.addr)
 	c.server = server
-	port, err := natstest.FreePort()
-	if err != nil {
-		t.Fatal(err)
-	}
+	port := must(natstest.FreePort())
 	c.page = fmt.Sprint("http://127.0.0.1:", port)
 	launch(t, c.url, "web", "--http", fmt.Sprint(port))
 	return c
@@ -362,7 +359,7 @@ func TestJobsWithTheReleaseBefore(t *testing.T) {
 	old, now := oldFabricNode(t), fabricNode(t)
 	t.Parallel()
 	c := &crontabs{t: t, url: natstest.Start(t).URL(), dir: t.TempDir()}
-	launchBuild(t, old, c.url, "run", "-o", "ndjson").await("its join", 0, func(e event) bool { return e.Type == "joined" })
+	launchBuild(t, old, c.url, "run", "-o", "ndjson").await("its join", func(e event) bool { return e.Type == "joined" })
 	for name, programs := range map[string][]string{"first": {old, now, old}, "second": {now, old, now}} {
 		c.day++
 		for i, program := range programs {

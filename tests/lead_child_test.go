@@ -16,12 +16,7 @@ import (
 // append to a file in the directory that it names.
 const leadEnv = "NATSFABRIC_LEAD_CHILD"
 
-func init() {
-	if dir := os.Getenv(leadEnv); dir != "" {
-		fmt.Fprintln(os.Stderr, beLeadChild(dir))
-		os.Exit(1)
-	}
-}
+func init() { asChild(leadEnv, beLeadChild) }
 
 // A leadLine is one line that a command wrote while its supervisor led, or would have if
 // the fence had let it.

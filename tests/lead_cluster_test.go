@@ -38,16 +38,10 @@ func leadOn(t *testing.T, urls string, name string, lease time.Duration) (*elect
 			defer cancel()
 			_ = n.Leave(ctx) // a term may be under way
 		})
-		e, err := election.New(n, election.Config{Name: name, HoldOnSuspend: true})
-		if err != nil {
-			t.Fatal(err)
-		}
+		e := must(election.New(n, election.Config{Name: name, HoldOnSuspend: true}))
 		return e
 	}
-	term, err := join(name).Campaign(within(t, patience))
-	if err != nil {
-		t.Fatal(err)
-	}
+	term := campaign(t, join(name))
 	other := join(name + "-other")
 	next := make(chan *election.Term, 1)
 	go func() {
@@ -100,8 +94,7 @@ func valid(t *testing.T, term *election.Term, want bool, bound time.Duration) ti
 // killed, and the majority is lost. A lease of 30 s notices none of the first two; one
 // of 2 s is suspended, and goes on as the same term.
 func TestElectionOnAFailingCluster(t *testing.T) {
-	natstest.Slow(t)
-	t.Parallel()
+	natstest.Campaign(t)
 	c := natstest.StartProcesses(t, 3)
 	steady, steadyNext := leadOn(t, c.URL(), "steady", steadyLease)
 	quick, quickNext := leadOn(t, c.URL(), "quick", quickLease)

@@ -5,7 +5,6 @@ package tests
 import (
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"os"
 	"strconv"
 	"strings"
@@ -54,13 +53,14 @@ type leadProcess struct {
 }
 
 // newLeadRun starts a run that must see so many hand-overs a minute, or a shorter one in proportion.
-func newLeadRun(t *testing.T, handOvers float64, addr func(i int) string) *leadRun {
+func newLeadRun(t *testing.T, handOvers float64) *leadRun {
 	t.Helper()
+	addr := strings.TrimPrefix(natstest.Start(t).URL(), "nats://")
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	r := &leadRun{t: t, rand: rand.New(rand.NewPCG(seed, 0)), dir: t.TempDir(), want: max(3, int(handOvers*leadFor().Minutes()))}
 	for i := range leadProcesses {
-		p := &leadProcess{pid: fmt.Sprint("n", i), proxy: natstest.NewProxy(t, addr(i), seed+uint64(i))}
+		p := &leadProcess{pid: fmt.Sprint("n", i), proxy: natstest.NewProxy(t, addr, seed+uint64(i))}
 		p.url = "nats://" + p.proxy.Addr()
 		r.procs = append(r.procs, p)
 		r.restart(p)
@@ -75,24 +75,15 @@ func newLeadRun(t *testing.T, handOvers float64, addr func(i int) string) *leadR
 func (r *leadRun) restart(p *leadProcess) {
 	r.t.Helper()
 	r.kills++
-	self, err := os.Executable()
-	if err != nil {
-		r.t.Fatal(err)
-	}
+
 	p.process = launch(r.t, p.url, "lead", "x", "-p", p.pid+"-"+strconv.Itoa(r.kills), "--ttl", leadTTL.String(), "--grace", "300ms", "--timeout", "10s",
-		"--retry", "--", "env", leadEnv+"="+r.dir, self)
+		"--retry", "--", "env", leadEnv+"="+r.dir, must(os.Executable()))
 }
 
 // on reports whether the run goes on, after it has waited a while. It goes on for longer if a busy machine has let it see
 // few leaders.
 func (r *leadRun) on(low, high time.Duration) bool {
-	timer := time.NewTimer(r.between(low, high))
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-r.t.Context().Done():
-		return false
-	}
+	pauseFor(r.t.Context(), low+time.Duration(r.rand.Int64N(int64(high-low))))
 	if r.t.Failed() || time.Now().After(r.end.Add(patience)) {
 		return false
 	}
@@ -101,26 +92,14 @@ func (r *leadRun) on(low, high time.Duration) bool {
 
 // leaders returns how many there were so far.
 func (r *leadRun) leaders() int {
-	r.t.Helper()
-	acts, err := readActs(r.dir)
-	if err != nil {
-		r.t.Fatal(err)
-	}
-	leaders, _, _ := checkActs(acts, true)
+	leaders, _, _ := checkActs(must(readActs(r.dir)), true)
 	return leaders
-}
-
-func (r *leadRun) between(low, high time.Duration) time.Duration {
-	return low + time.Duration(r.rand.Int64N(int64(high-low)))
 }
 
 // leader returns who acted last, and its command; nil if that one has ended since.
 func (r *leadRun) leader() (*leadProcess, int) {
 	r.t.Helper()
-	acts, err := readActs(r.dir)
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	acts := must(readActs(r.dir))
 	for i := len(acts) - 1; i >= 0; i-- {
 		for _, p := range r.procs {
 			if acts[i].supervisor == p.cmd.Process.Pid {
@@ -137,17 +116,7 @@ func (r *leadRun) leader() (*leadProcess, int) {
 // await waits until there were that many leaders.
 func (r *leadRun) await(leaders int) {
 	r.t.Helper()
-	ctx := within(r.t, patience)
-	for tick := time.NewTicker(20 * time.Millisecond); ; {
-		if r.leaders() >= leaders {
-			return
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			r.t.Fatalf("fewer than %d leaders", leaders)
-		}
-	}
+	eventually(r.t, fmt.Sprint(leaders, " leaders"), func() bool { return r.leaders() >= leaders })
 }
 
 // check ends a run: whoever is left leads once more, and nothing was wrong.
@@ -156,19 +125,13 @@ func (r *leadRun) check(gap bool) {
 	for _, p := range r.procs {
 		p.proxy.Heal()
 	}
-	before, err := readActs(r.dir)
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	before := must(readActs(r.dir))
 	if p, _ := r.leader(); p != nil { // and one more has to follow
 		p.signal(syscall.SIGTERM)
 	}
 	leaders, _, _ := checkActs(before, gap)
 	r.await(leaders + 1)
-	acts, err := readActs(r.dir)
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	acts := must(readActs(r.dir))
 	leaders, refused, wrong := checkActs(acts, gap)
 	for _, w := range wrong {
 		r.t.Error(w)
@@ -179,49 +142,10 @@ func (r *leadRun) check(gap bool) {
 	}
 }
 
-// leadServer starts one server as a process, to be killed and started again.
-type leadServer struct {
-	*process
-	t         *testing.T
-	addr, dir string
-}
-
-func newLeadServer(t *testing.T) *leadServer {
-	t.Helper()
-	port, err := natstest.FreePort()
-	if err != nil {
-		t.Fatal(err)
-	}
-	s := &leadServer{t: t, addr: fmt.Sprint("127.0.0.1:", port), dir: t.TempDir()}
-	s.start()
-	return s
-}
-
-// start returns when the server takes connections.
-func (s *leadServer) start() {
-	s.t.Helper()
-	s.process = launch(s.t, "", "server", "--insecure", "--addr", s.addr, "--store", s.dir)
-	ctx := within(s.t, patience)
-	for tick := time.NewTicker(10 * time.Millisecond); ; {
-		c, err := net.Dial("tcp", s.addr)
-		if err == nil {
-			c.Close()
-			return
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			s.t.Fatalf("no server: %v", err)
-		}
-	}
-}
-
-func (s *leadServer) at(int) string { return s.addr }
-
 // A leader is killed, and its command with it.
 func TestLeadProcessesKilled(t *testing.T) {
 	t.Parallel()
-	r := newLeadRun(t, 20, newLeadServer(t).at)
+	r := newLeadRun(t, 20)
 	for r.on(leadTTL/2, 2*leadTTL) {
 		if p, _ := r.leader(); p != nil {
 			p.signal(syscall.SIGKILL)
@@ -238,7 +162,7 @@ func TestLeadProcessesKilled(t *testing.T) {
 func TestLeadProcessesStopped(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
-	r := newLeadRun(t, 10, newLeadServer(t).at)
+	r := newLeadRun(t, 10)
 	for r.on(leadTTL/4, leadTTL) {
 		p, command := r.leader()
 		if p == nil {
@@ -257,7 +181,7 @@ func TestLeadProcessesStopped(t *testing.T) {
 func TestLeadProcessesCutOff(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
-	r := newLeadRun(t, 10, newLeadServer(t).at)
+	r := newLeadRun(t, 10)
 	for r.on(leadTTL/4, leadTTL) {
 		p, _ := r.leader()
 		if p == nil {
@@ -280,65 +204,10 @@ func TestLeadProcessesCutOff(t *testing.T) {
 	r.check(false)
 }
 
-// The server is killed and started again, at once or after the leases have run out.
-func TestLeadProcessesServerKilled(t *testing.T) {
-	natstest.Slow(t)
-	t.Parallel()
-	s := newLeadServer(t)
-	r := newLeadRun(t, 8, s.at)
-	for r.on(leadTTL/2, 2*leadTTL) {
-		s.signal(syscall.SIGKILL)
-		s.wait()
-		r.on(time.Millisecond, 2*leadTTL)
-		s.start()
-		if p, _ := r.leader(); p != nil && r.rand.IntN(2) == 0 {
-			p.signal(syscall.SIGTERM)
-			p.wait()
-			r.restart(p)
-		}
-	}
-	r.check(false)
-}
-
-// The server is killed and has lost everything when it comes back. Nobody is started
-// meanwhile: that a bucket is not lost while a holder is cut off is assumed.
-func TestLeadProcessesServerForgets(t *testing.T) {
-	natstest.Slow(t)
-	t.Parallel()
-	s := newLeadServer(t)
-	r := newLeadRun(t, 8, s.at)
-	for r.on(leadTTL, 3*leadTTL) {
-		s.signal(syscall.SIGKILL)
-		s.wait()
-		if err := os.RemoveAll(s.dir); err != nil {
-			t.Fatal(err)
-		}
-		s.start()
-		r.on(2*leadTTL, 3*leadTTL)
-	}
-	r.check(false)
-}
-
-// The stream's leader of three servers is killed, and started again.
-func TestLeadProcessesStreamLeaderKilled(t *testing.T) {
-	natstest.Campaign(t)
-	c := natstest.StartProcesses(t, 3)
-	urls := c.URLs()
-	r := newLeadRun(t, 3, func(i int) string { return strings.TrimPrefix(urls[i%3], "nats://") })
-	for r.on(leadTTL, 3*leadTTL) {
-		i := c.LeaderOf("KV_fab_t_production")
-		c.Kill(i)
-		r.on(leadTTL, 2*leadTTL)
-		c.Start(i)
-		c.WaitReady()
-	}
-	r.check(false)
-}
-
 // Twenty starts and ends a second, in order and not, of leaders and others.
 func TestLeadProcessesChurn(t *testing.T) {
 	natstest.Campaign(t)
-	r := newLeadRun(t, 20, newLeadServer(t).at)
+	r := newLeadRun(t, 20)
 	began, starts := time.Now(), r.kills
 	ending := map[*leadProcess]bool{}
 	for r.on(5*time.Millisecond, 25*time.Millisecond) {

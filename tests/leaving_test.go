@@ -51,9 +51,7 @@ func TestLeavingReadsTheStore(t *testing.T) {
 	}
 	dir := t.TempDir()
 	work(t, dir)
-	if err := os.WriteFile(filepath.Join(dir, "main.go"), []byte(strings.Replace(leaving, "LINES", all[i].text, 1)), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	write(t, filepath.Join(dir, "main.go"), []byte(strings.Replace(leaving, "LINES", all[i].text, 1)))
 	build := exec.CommandContext(t.Context(), "go", "build", "-o", "read", ".")
 	build.Dir, build.Env = dir, append(os.Environ(), "GOWORK="+filepath.Join(dir, "go.work"))
 	if out, err := build.CombinedOutput(); err != nil {
@@ -63,14 +61,8 @@ func TestLeavingReadsTheStore(t *testing.T) {
 	s := natstest.Start(t)
 	// A new fabric has pages from its beginning if its first PID has a dot.
 	n := join(t, s.URL(), "web.1", func(cfg *fabric.Config) { cfg.Cluster = "shop" })
-	e, err := election.New(n, election.Config{Name: "billing"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	term, err := e.Campaign(within(t, patience))
-	if err != nil {
-		t.Fatal(err)
-	}
+	e := must(election.New(n, election.Config{Name: "billing"}))
+	term := campaign(t, e)
 	for _, value := range []string{"order 7", strings.Repeat("order 7 ", 2000)} {
 		if err := term.Put(within(t, patience), "cursor", []byte(value)); err != nil {
 			t.Fatal(err)

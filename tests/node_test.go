@@ -6,11 +6,18 @@ package tests
 
 import (
 	"context"
+	"os"
+	"strconv"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // patience bounds every wait for something that normally takes well under a second.
@@ -119,4 +126,60 @@ func viewOf(ctx context.Context, n *fabric.Node, ok func(fabric.View) bool) (fab
 // members accepts a view of so many members.
 func members(count int) func(fabric.View) bool {
 	return func(v fabric.View) bool { return len(v.Members) == count }
+}
+
+func number(i int) fabric.PID { return fabric.PID(strconv.Itoa(i)) }
+
+// must is for the steps of a set-up that fail only if the test or the machine is broken.
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+// eventually calls ok until it returns true. It is for what sends no event.
+func eventually(t testing.TB, what string, ok func() bool) {
+	t.Helper()
+	for began := time.Now(); !ok(); time.Sleep(10 * time.Millisecond) {
+		if time.Since(began) > patience {
+			t.Fatalf("not within %v: %s", patience, what)
+		}
+	}
+}
+
+// over has a node reach its server over link, as it must in fake time.
+func over(link *natstest.Link) func(*fabric.Config) {
+	return func(c *fabric.Config) { c.NATS = append(natstest.FastOptions(), nats.InProcessServer(link)) }
+}
+
+// ballot returns the node's part in the election billing.
+func ballot(n *fabric.Node) *election.Election {
+	return must(election.New(n, election.Config{Name: "billing"}))
+}
+
+// campaign returns when e leads.
+func campaign(t *testing.T, e *election.Election) *election.Term {
+	t.Helper()
+	term, err := e.Campaign(within(t, 5*patience))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return term
+}
+
+// streamOf returns a stream as it is now.
+func streamOf(t *testing.T, nc *nats.Conn, name string) jetstream.Stream {
+	t.Helper()
+	s, err := must(jetstream.New(nc)).Stream(within(t, patience), name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+func write(t *testing.T, path string, text []byte) {
+	t.Helper()
+	if err := os.WriteFile(path, text, 0o600); err != nil {
+		t.Fatal(err)
+	}
 }

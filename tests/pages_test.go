@@ -44,14 +44,8 @@ func TestShortRecords(t *testing.T) {
 		if _, err := nodes[0].AwaitMembers(ctx, crowd); err != nil {
 			t.Fatal(err)
 		}
-		e, err := election.New(nodes[0], election.Config{Name: "x"})
-		if err != nil {
-			t.Fatal(err)
-		}
-		term, err := e.Campaign(ctx)
-		if err != nil {
-			t.Fatal(err)
-		}
+		e := must(election.New(nodes[0], election.Config{Name: "x"}))
+		term := campaign(t, e)
 		kept := bytes.Repeat([]byte("value of a leader "), 3600) // some 64 KB, the most
 		if err := term.Put(ctx, "cursor", kept); err != nil {
 			t.Fatal(err)
@@ -98,15 +92,10 @@ func TestOldPermissionsAllowNoPages(t *testing.T) {
 	t.Parallel()
 	s := natstest.Start(t, func(o *server.Options) {
 		for pid, role := range map[fabric.PID]fabric.Role{"root.host": fabric.RoleAdmin, "c1": fabric.RoleCandidate, "c2": fabric.RoleCandidate} {
-			p, err := fabric.Config{Cluster: "t", PID: pid}.Permissions(fabric.Scope{Role: role})
-			if err != nil {
-				t.Fatal(err)
-			}
-			all := p.All()
-			all.Publish = slices.DeleteFunc(all.Publish, func(subject string) bool { return strings.HasPrefix(subject, "$KV.fab_t_production.p.") })
-			o.Users = append(o.Users, &server.User{Username: string(pid), Password: "p", Permissions: &server.Permissions{
-				Publish: &server.SubjectPermission{Allow: all.Publish}, Subscribe: &server.SubjectPermission{Allow: all.Subscribe},
-			}})
+			u := userOf(fabric.Config{Cluster: "t", PID: pid}, fabric.Scope{Role: role})
+			p := u.Permissions.Publish
+			p.Allow = slices.DeleteFunc(p.Allow, func(subject string) bool { return strings.HasPrefix(subject, "$KV.fab_t_production.p.") })
+			o.Users = append(o.Users, u)
 		}
 	})
 	as := func(pid fabric.PID, role fabric.Role) *fabric.Node {
@@ -119,10 +108,7 @@ func TestOldPermissionsAllowNoPages(t *testing.T) {
 	})
 	awaitView(t, root, members(3))
 	for i, n := range []*fabric.Node{c1, c2} {
-		term, err := ballot(t, n).Campaign(within(t, patience))
-		if err != nil {
-			t.Fatal(err)
-		}
+		term := campaign(t, ballot(n))
 		for range 5 {
 			if err := term.Put(within(t, patience), "cursor", make([]byte, 30_000)); err != nil {
 				t.Fatalf("%s: %v", n.PID(), err)
@@ -141,14 +127,7 @@ func TestOldPermissionsAllowNoPages(t *testing.T) {
 // storedIn returns how many bytes the newest message of each subject takes in the file of a stream.
 func storedIn(t *testing.T, nc *nats.Conn, stream string) map[string]int {
 	t.Helper()
-	js, err := jetstream.New(nc)
-	if err != nil {
-		t.Fatal(err)
-	}
-	st, err := js.Stream(within(t, time.Minute), stream)
-	if err != nil {
-		t.Fatal(err)
-	}
+	st := streamOf(t, nc, stream)
 	info, err := st.Info(within(t, time.Minute), jetstream.WithSubjectFilter(">"))
 	if err != nil {
 		t.Fatal(err)

@@ -334,7 +334,7 @@ func TestVandalism(t *testing.T) {
 				t.Errorf("%s holds %q", key, got)
 			}
 		}
-		term, err := ballot(t, c1).Campaign(within(t, patience))
+		term, err := ballot(c1).Campaign(within(t, patience))
 		if r.layout == permission.Isolated {
 			if err != nil {
 				t.Errorf("Campaign = %v", err)

@@ -88,7 +88,7 @@ func TestCopiesAreForeign(t *testing.T) {
 	const record = "$KV.fab_t_production.c.e.billing"
 	r, js := ordersRealm(t)
 	c1, mallory, eye := r.join("c1"), r.attacker("mallory"), r.attacker("o1")
-	term, err := ballot(t, c1).Campaign(within(t, patience))
+	term, err := ballot(c1).Campaign(within(t, patience))
 	if err == nil {
 		err = term.Resign(t.Context())
 	}
@@ -132,7 +132,7 @@ func TestCopiesAreForeign(t *testing.T) {
 			t.Fatal(err)
 		}
 		stored("KV_fab_t_production", way.storedAs)
-		if leader, err := ballot(t, c1).Leader(t.Context()); way.storedAs == record && !errors.Is(err, election.ErrForeign) {
+		if leader, err := ballot(c1).Leader(t.Context()); way.storedAs == record && !errors.Is(err, election.ErrForeign) {
 			t.Errorf("%s %s: Leader = %v, %v, want ErrForeign", way.subject, way.body, leader, err)
 		}
 	}
@@ -158,11 +158,7 @@ func TestAimedDeliveries(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for ctx := within(t, patience); m1.Stats().Invalid == 0; time.Sleep(5 * time.Millisecond) {
-		if ctx.Err() != nil {
-			t.Fatal("no delivery has reached m1")
-		}
-	}
+	eventually(t, "a delivery reaches m1", func() bool { return m1.Stats().Invalid > 0 })
 	settled(t, func() any { return c1.Stats().Invalid + m1.Stats().Invalid })
 	for _, v := range []*victim{c1, m1} {
 		if got := mallory.honest(v); len(got) > 0 || v.Context().Err() != nil || v.View().Epoch != epoch {

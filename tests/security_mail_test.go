@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/fabric"
@@ -95,9 +96,7 @@ func TestMailSuffices(t *testing.T) {
 		if dead != 1 {
 			t.Errorf("%d dead letters, want 1", dead)
 		}
-		if lines := r.refusals(); len(lines) > 0 {
-			t.Errorf("the server refused %d times:\n%s", len(lines), lines)
-		}
+		nothingRefused(t, r.server)
 		if err := fabric.CreateMailboxes(ctx, r.as("mallory"), "m2"); !errors.Is(err, fabric.ErrPermission) {
 			t.Errorf("CreateMailboxes as a member = %v, want ErrPermission", err)
 		}
@@ -127,16 +126,7 @@ func TestMailAimed(t *testing.T) {
 			t.Fatal(err)
 		}
 		ctx := within(t, patience)
-		if err := c1.SendMsg(ctx, &fabric.Message{To: "m1", Mode: fabric.Durable, Data: []byte("letter")}); err != nil {
-			t.Fatal(err)
-		}
-		m, err := m1.Receive(ctx)
-		if err != nil || m.From != "c1" || string(m.Data) != "letter" {
-			t.Fatalf("Receive = %v, %v, want the letter", m, err)
-		}
-		if err := m.Done(ctx, nil); err != nil {
-			t.Error(err)
-		}
+		letter(t, c1, m1)
 		none, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		if m, err := m1.Receive(none); err == nil {
@@ -158,8 +148,37 @@ func TestMailAimed(t *testing.T) {
 		if isolated != (dead["c1"] == 0) || dead["mallory"] != 1 {
 			t.Errorf("dead letters by sender: %v", dead)
 		}
-		if lines := r.refusals(); len(lines) > 0 {
-			t.Errorf("the server refused %d times:\n%s", len(lines), lines)
-		}
+		nothingRefused(t, r.server)
 	})
+}
+
+// TestAcknowledgementsOfServer214: servers from 2.14 on can be told to expect acknowledgements at
+// subjects of another form, and will do so by themselves. The printed permissions allow both.
+func TestAcknowledgementsOfServer214(t *testing.T) {
+	everywhere(t, func(t *testing.T, r *realm) {
+		r.foundMail()
+		c1 := r.join("c1")
+		letter(t, c1, r.join("m1", boxed))
+		eventually(t, "the server takes the acknowledgement", func() bool {
+			waiting := must(c1.Mail(t.Context()))
+			return len(waiting) == 0 || waiting[0].Waiting == 0
+		})
+		nothingRefused(t, r.server)
+	}, func(o *server.Options) { o.FeatureFlags = map[string]bool{server.FeatureFlagJsAckFormatV2: true} })
+}
+
+// letter sends a durable message, which must be the next one that its receiver gets.
+func letter(t *testing.T, from, to *fabric.Node) {
+	t.Helper()
+	ctx := within(t, patience)
+	if err := from.SendMsg(ctx, &fabric.Message{To: to.PID(), Mode: fabric.Durable, Data: []byte("letter")}); err != nil {
+		t.Fatal(err)
+	}
+	m, err := to.Receive(ctx)
+	if err != nil || m.From != from.PID() || string(m.Data) != "letter" {
+		t.Fatalf("Receive = %v, %v, want the letter", m, err)
+	}
+	if err := m.Done(ctx, nil); err != nil {
+		t.Error(err)
+	}
 }

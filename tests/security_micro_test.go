@@ -1,6 +1,8 @@
 package tests
 
 import (
+	"bytes"
+	"context"
 	"errors"
 	"testing"
 
@@ -19,14 +21,7 @@ func TestMicroScope(t *testing.T) {
 		for pid, scope := range map[fabric.PID]fabric.Scope{
 			"m1": {Role: fabric.RoleMember, Micro: true}, "m2": {Role: fabric.RoleMember},
 		} {
-			p, err := fabric.Config{Cluster: "t", PID: pid}.Permissions(scope)
-			if err != nil {
-				t.Fatal(err)
-			}
-			o.Users = append(o.Users, &server.User{Username: string(pid), Password: "p", Permissions: &server.Permissions{
-				Publish:   &server.SubjectPermission{Allow: p.All().Publish},
-				Subscribe: &server.SubjectPermission{Allow: p.All().Subscribe},
-			}})
+			o.Users = append(o.Users, userOf(fabric.Config{Cluster: "t", PID: pid}, scope))
 		}
 	})
 	as := func(pid fabric.PID, role fabric.Role) fabric.Config {
@@ -43,7 +38,7 @@ func TestMicroScope(t *testing.T) {
 		}
 		defer leave(t, n)
 		if c.PID == "m1" {
-			go upper(ctx, n)
+			go n.Handle(ctx, 1, func(_ context.Context, m *fabric.Message) ([]byte, error) { return bytes.ToUpper(m.Data), nil })
 		}
 	}
 	plain := s.Connect(nats.UserInfo("root", "p"))
@@ -56,9 +51,7 @@ func TestMicroScope(t *testing.T) {
 			t.Errorf("%s: %v, %v", subject, m, err)
 		}
 	}
-	if logs := s.Logs(); violations(logs) != nil {
-		t.Errorf("the server refused something: %v", violations(logs))
-	}
+	nothingRefused(t, s)
 	err := joining(ctx, as("m2", fabric.RoleMember))
 	if e, ok := errors.AsType[*fabric.PermissionError](err); !ok || e.Op != "subscribe" {
 		t.Errorf("without the scope: %v, want a *PermissionError", err)

@@ -14,7 +14,6 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/balance"
-	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -46,9 +45,7 @@ func TestPermissionsSuffice(t *testing.T) {
 		awaitView(t, m1, members(2))
 		leave(t, o1, m1)
 		awaitView(t, c2, members(1))
-		if lines := r.refusals(); len(lines) > 0 {
-			t.Errorf("the server refused %d times:\n%s", len(lines), lines)
-		}
+		nothingRefused(t, r.server)
 	})
 }
 
@@ -62,7 +59,7 @@ func TestNamesOfHosts(t *testing.T) {
 	for _, layout := range permission.Layouts {
 		t.Run(string(layout), func(t *testing.T) {
 			t.Parallel()
-			r := newRealmOf(t, fabric.Config{Cluster: "a_b", Env: "c_"}, hosts, layout)
+			r := newRealm(t, fabric.Config{Cluster: "a_b", Env: "c_"}, hosts, layout)
 			root := r.join("root.example.com")
 			if err := fabric.CreateMailboxes(within(t, patience), r.as("root.example.com"), "m.example.com"); err != nil {
 				t.Fatal(err)
@@ -117,9 +114,7 @@ func TestNamesOfHosts(t *testing.T) {
 					t.Errorf("%s takes %d bytes", subject, size)
 				}
 			}
-			if lines := r.refusals(); len(lines) > 0 {
-				t.Errorf("the server refused %d times:\n%s", len(lines), lines)
-			}
+			nothingRefused(t, r.server)
 		})
 	}
 }
@@ -261,16 +256,12 @@ func carry(t *testing.T, a, b, observer *fabric.Node) {
 func lead(t *testing.T, candidate, member, observer *fabric.Node) {
 	t.Helper()
 	ctx := within(t, patience)
-	e := ballot(t, candidate)
-	term, err := e.Campaign(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := ballot(t, member).Campaign(ctx); !errors.Is(err, fabric.ErrNotCandidate) {
+	term := campaign(t, ballot(candidate))
+	if _, err := ballot(member).Campaign(ctx); !errors.Is(err, fabric.ErrNotCandidate) {
 		t.Errorf("Campaign of a member = %v, want ErrNotCandidate", err)
 	}
 	for _, n := range []*fabric.Node{member, observer} {
-		if l, err := ballot(t, n).Leader(ctx); err != nil || l.PID != candidate.PID() {
+		if l, err := ballot(n).Leader(ctx); err != nil || l.PID != candidate.PID() {
 			t.Errorf("Leader as %s sees it = %v, %v, want %s", n.PID(), l, err, candidate.PID())
 		}
 	}
@@ -284,15 +275,6 @@ func lead(t *testing.T, candidate, member, observer *fabric.Node) {
 	if err := term.Resign(ctx); err != nil {
 		t.Error(err)
 	}
-}
-
-func ballot(t *testing.T, n *fabric.Node) *election.Election {
-	t.Helper()
-	e, err := election.New(n, election.Config{Name: "billing"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return e
 }
 
 // divide has the nodes share a group out, and leave it.
@@ -309,14 +291,8 @@ func divide(t *testing.T, mode balance.Mode, nodes ...*fabric.Node) {
 		}
 		groups = append(groups, g)
 	}
-	for i, g := range groups {
-		for g.Share().Total != 2*len(nodes) {
-			select {
-			case <-time.After(10 * time.Millisecond):
-			case <-ctx.Done():
-				t.Fatalf("%s has %v", nodes[i].PID(), g.Share())
-			}
-		}
+	for _, g := range groups {
+		eventually(t, "all have their shares", func() bool { return g.Share().Total == 2*len(nodes) })
 	}
 	for i, g := range groups {
 		if first := g.Share().First; mode != balance.Default {
@@ -337,22 +313,14 @@ func TestPermissionsTakeover(t *testing.T) {
 		r.found()
 		c1, c2, m1 := r.join("c1"), r.join("c2"), r.join("m1")
 		awaitView(t, m1, members(3))
-		ctx := within(t, patience)
-		if _, err := ballot(t, c1).Campaign(ctx); err != nil {
-			t.Fatal(err)
-		}
+		campaign(t, ballot(c1))
 		kill(c1)
-		term, err := ballot(t, c2).Campaign(ctx)
-		if err != nil {
-			t.Fatal(err)
-		}
+		term := campaign(t, ballot(c2))
 		if term.Number() != 2 {
 			t.Errorf("term %d, want 2", term.Number())
 		}
 		awaitView(t, m1, members(2))
-		if lines := r.refusals(); len(lines) > 0 {
-			t.Errorf("the server refused %d times:\n%s", len(lines), lines)
-		}
+		nothingRefused(t, r.server)
 	})
 }
 
@@ -366,10 +334,7 @@ func kill(n *fabric.Node) {
 // TestPermissionsDomain: the bucket is behind a JetStream domain, and the allow-list
 // on the leaf is under that domain's prefix.
 func TestPermissionsDomain(t *testing.T) {
-	port, err := natstest.FreePort()
-	if err != nil {
-		t.Fatal(err)
-	}
+	port := must(natstest.FreePort())
 	hub := natstest.Start(t, func(o *server.Options) {
 		o.JetStreamDomain, o.ServerName = "hub", "hub"
 		o.LeafNode = server.LeafNodeOpts{Host: "127.0.0.1", Port: port}
@@ -379,27 +344,14 @@ func TestPermissionsDomain(t *testing.T) {
 		o.ServerName, o.JetStreamDomain = "leaf", "leaf"
 		o.LeafNode.Remotes = []*server.RemoteLeafOpts{{URLs: []*url.URL{{Scheme: "nats-leaf", Host: fmt.Sprintf("127.0.0.1:%d", port)}}}}
 		for pid, role := range map[fabric.PID]fabric.Role{"c1": fabric.RoleCandidate, "m1": fabric.RoleMember} {
-			p, err := fabric.Config{Cluster: "t", PID: pid, Domain: "hub"}.Permissions(fabric.Scope{Role: role})
-			if err != nil {
-				t.Fatal(err)
-			}
-			o.Users = append(o.Users, &server.User{Username: string(pid), Password: "p", Permissions: &server.Permissions{
-				Publish:   &server.SubjectPermission{Allow: p.All().Publish},
-				Subscribe: &server.SubjectPermission{Allow: p.All().Subscribe},
-			}})
+			o.Users = append(o.Users, userOf(fabric.Config{Cluster: "t", PID: pid, Domain: "hub"}, fabric.Scope{Role: role}))
 		}
 	})
 	probe := leaf.Connect(nats.UserInfo("c1", "p"), nats.CustomInboxPrefix(fabric.InboxPrefix("t", "", "c1")))
-	for ctx := within(t, patience); ; {
-		if _, err := probe.RequestWithContext(ctx, "$JS.hub.API.INFO", nil); err == nil {
-			break
-		}
-		select {
-		case <-time.After(10 * time.Millisecond):
-		case <-ctx.Done():
-			t.Fatal("the leaf does not find its hub")
-		}
-	}
+	eventually(t, "the leaf finds its hub", func() bool {
+		_, err := probe.Request("$JS.hub.API.INFO", nil, time.Second)
+		return err == nil
+	})
 	at := func(pid fabric.PID, role fabric.Role) *fabric.Node {
 		return join(t, leaf.URL(), pid, func(c *fabric.Config) {
 			c.Domain, c.Role, c.NATS = "hub", role, []nats.Option{nats.UserInfo(string(pid), "p")}
@@ -412,7 +364,5 @@ func TestPermissionsDomain(t *testing.T) {
 	lead(t, c1, m1, root)
 	leave(t, root)
 	awaitView(t, m1, members(2))
-	if strings.Contains(leaf.Logs(), "Violation") {
-		t.Errorf("the server refused something:\n%s", leaf.Logs())
-	}
+	nothingRefused(t, leaf)
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -37,12 +38,7 @@ var cast = map[fabric.PID]fabric.Role{
 	"m1": fabric.RoleMember, "m2": fabric.RoleMember, "mallory": fabric.RoleMember, "o1": fabric.RoleObserver,
 }
 
-func newRealm(t *testing.T, layout permission.Layout, tune ...func(*server.Options)) *realm {
-	t.Helper()
-	return newRealmOf(t, fabric.Config{Cluster: "t"}, cast, layout, tune...)
-}
-
-func newRealmOf(t *testing.T, space fabric.Config, cast map[fabric.PID]fabric.Role, layout permission.Layout, tune ...func(*server.Options)) *realm {
+func newRealm(t *testing.T, space fabric.Config, cast map[fabric.PID]fabric.Role, layout permission.Layout, tune ...func(*server.Options)) *realm {
 	t.Helper()
 	r := &realm{t: t, layout: layout, space: space, roles: cast, secret: rand.Text()}
 	var users []permission.User
@@ -111,25 +107,25 @@ func (r *realm) found() {
 	}
 }
 
-// refusals returns the lines of the server's log that report a violation.
-func (r *realm) refusals() []string { return violations(r.server.Logs()) }
-
-func violations(log string) (lines []string) {
-	for line := range strings.Lines(log) {
-		if strings.Contains(line, "Violation") {
-			lines = append(lines, strings.TrimSpace(line))
-		}
+// nothingRefused fails the test if the server's log reports a violation of permissions.
+func nothingRefused(t *testing.T, s *natstest.Server) {
+	t.Helper()
+	if lines := violations(s.Logs()); len(lines) > 0 {
+		t.Errorf("the server refused %d times:\n%s", len(lines), lines)
 	}
-	return lines
+}
+
+func violations(log string) []string {
+	return regexp.MustCompile(`.*Violation.*`).FindAllString(log, -1)
 }
 
 // everywhere runs f in each layout, beside other tests.
-func everywhere(t *testing.T, f func(t *testing.T, r *realm)) {
+func everywhere(t *testing.T, f func(t *testing.T, r *realm), tune ...func(*server.Options)) {
 	t.Parallel()
 	for _, layout := range permission.Layouts {
 		t.Run(string(layout), func(t *testing.T) {
 			t.Parallel()
-			f(t, newRealm(t, layout))
+			f(t, newRealm(t, fabric.Config{Cluster: "t"}, cast, layout, tune...))
 		})
 	}
 }
@@ -183,4 +179,12 @@ func (a *attacker) maySubscribe(nc *nats.Conn, subject string) bool {
 		_, err := nc.QueueSubscribeSync(subject, queue)
 		return err
 	})
+}
+
+// userOf returns a user with the password p, and just the permissions that are printed for it.
+func userOf(cfg fabric.Config, scope fabric.Scope) *server.User {
+	p := must(cfg.Permissions(scope)).All()
+	return &server.User{Username: string(cfg.PID), Password: "p", Permissions: &server.Permissions{
+		Publish: &server.SubjectPermission{Allow: p.Publish}, Subscribe: &server.SubjectPermission{Allow: p.Subscribe},
+	}}
 }

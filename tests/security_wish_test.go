@@ -41,12 +41,6 @@ func TestWishForAnother(t *testing.T) {
 			t.Errorf("the share is %v", s)
 		}
 		wish("mallory", evil.Incarnation(), 5)
-		for g.Share().Total != 7 {
-			select {
-			case <-time.After(10 * time.Millisecond):
-			case <-ctx.Done():
-				t.Fatalf("the share is %v", g.Share())
-			}
-		}
+		eventually(t, "the wish for itself is granted", func() bool { return g.Share().Total == 7 })
 	})
 }

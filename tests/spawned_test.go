@@ -5,6 +5,7 @@ package tests
 import (
 	"bufio"
 	"bytes"
+	"fmt"
 	"io"
 	"os"
 	"os/exec"
@@ -132,4 +133,24 @@ func (s *spawned) ends(within time.Duration) *os.ProcessState {
 		s.t.Fatalf("%s does not end", s.name)
 	}
 	return s.cmd.ProcessState
+}
+
+// asChild runs f in place of the tests, and ends the process, if a test has started it with the variable set.
+func asChild(variable string, f func(value string) error) {
+	value := os.Getenv(variable)
+	if value == "" {
+		return
+	}
+	if err := f(value); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+	os.Exit(0)
+}
+
+// child returns the command that starts a program of tests with the variable set: see asChild.
+func child(program, variable, value string) *exec.Cmd {
+	cmd := exec.Command(program)
+	cmd.Env = append(os.Environ(), variable+"="+value)
+	return cmd
 }

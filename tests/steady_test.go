@@ -63,10 +63,7 @@ func TestSteady(t *testing.T) {
 	left := make(chan time.Duration)
 	wg.Go(func() { w.visit(left) })
 
-	js, err := jetstream.New(s.Connect())
-	if err != nil {
-		t.Fatal(err)
-	}
+	js := must(jetstream.New(s.Connect()))
 	var first, last, recent []reading
 	seen := 0 // how many windows are over
 	for began := time.Now(); time.Since(began) < *steadyFor; {

@@ -122,9 +122,7 @@ func openSession(t *testing.T) *session {
 
 func (s *session) write(name, text string) {
 	s.t.Helper()
-	if err := os.WriteFile(filepath.Join(s.dir, name), []byte(text), 0o600); err != nil {
-		s.t.Fatal(err)
-	}
+	write(s.t, filepath.Join(s.dir, name), []byte(text))
 }
 
 // replay types the commands of a transcript, one by one, each when the one before has

@@ -3,7 +3,11 @@ package tests
 import (
 	"os"
 	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -78,4 +82,47 @@ func shortCommands(t *testing.T, program string) {
 	for _, p := range []*puppeteer{a, b} {
 		p.await("told", func(w puppetWord) bool { return w.Kind == "message" && w.Text == "told" })
 	}
+}
+
+// takeTurns has each of these builds of the program lead one election with work of its own,
+// and terminates the leader until none is left.
+func takeTurns(t *testing.T, url string, programs ...string) {
+	t.Helper()
+	log := filepath.Join(t.TempDir(), "log")
+	// The work says that it began, and half a second after TERM that it has ended.
+	const work = `echo "begin $FABRIC_PID $FABRIC_LEADER_TERM $(date +%s%N)" >> "$0"
+trap 'sleep 0.5; echo "end $FABRIC_PID $FABRIC_LEADER_TERM $(date +%s%N)" >> "$0"; exit 0' TERM
+while :; do sleep 0.05; done`
+	ps := map[string]*process{}
+	for i, program := range programs {
+		pid := strconv.Itoa(i)
+		ps[pid] = launchBuild(t, program, url, "lead", "-i", pid, "--ttl", "10s", "x", "--", "sh", "-c", work, log)
+	}
+	var lines []string
+	awaitLines := func(count int) {
+		eventually(t, "a line in the log", func() bool {
+			data, _ := os.ReadFile(log) // it may not exist yet
+			lines = slices.Collect(strings.Lines(string(data)))
+			return len(lines) >= count
+		})
+	}
+	for round := 1; round <= len(programs); round++ {
+		awaitLines(2*round - 1)
+		leader := strings.Fields(lines[len(lines)-1])[1]
+		ps[leader].signal(syscall.SIGTERM)
+		if code := ps[leader].wait(); code != 0 {
+			t.Errorf("%s exits with %d, want 0", leader, code)
+		}
+	}
+	awaitLines(2 * len(programs))
+	var last int64
+	for i, line := range lines {
+		f := strings.Fields(line)
+		at, err := strconv.ParseInt(f[len(f)-1], 10, 64)
+		if want := []string{"begin", "end"}[i%2]; err != nil || f[0] != want || at < last {
+			t.Errorf("line %d is %q, want a later %s: %v", i, line, want, err)
+		}
+		last = at
+	}
+
 }

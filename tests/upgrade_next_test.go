@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -31,27 +32,10 @@ func needsNewLevel(t *testing.T) {
 // and otherwise the same.
 func nextFabricNode(t *testing.T) string {
 	t.Helper()
-	now, next := fmt.Sprintf("Build = %d\n", level.Build), fmt.Sprintf("Build = %d\n", level.Build+1)
-	file, err := filepath.Abs(filepath.Join(root, "internal/level/level.go"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	text, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if strings.Count(string(text), now) != 1 {
-		t.Fatalf("%s has no %q", file, now)
-	}
-	dir := t.TempDir()
-	changed, overlay, program := filepath.Join(dir, "level.go"), filepath.Join(dir, "overlay.json"), filepath.Join(dir, "fabric-node")
-	replace, err := json.Marshal(map[string]map[string]string{"Replace": {file: changed}})
-	if err == nil {
-		err = errors.Join(os.WriteFile(changed, []byte(strings.Replace(string(text), now, next, 1)), 0o600), os.WriteFile(overlay, replace, 0o600))
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	overlay := natstest.Mutant{
+		File: "internal/level/level.go", Old: fmt.Sprintf("Build = %d\n", level.Build), New: fmt.Sprintf("Build = %d\n", level.Build+1),
+	}.LayOver(t, root)
+	program := filepath.Join(t.TempDir(), "fabric-node")
 	run(t, "go", "build", "-overlay", overlay, "-o", program, "./cmd/fabric-node")
 	return program
 }
@@ -66,7 +50,7 @@ func TestNextRelease(t *testing.T) {
 	url := natstest.Start(t).URL()
 	member := func(program, pid string) *process {
 		p := launchBuild(t, program, url, "run", "-i", pid, "--ttl", "8s", "-o", "ndjson")
-		p.await(pid+" joins", 0, func(e event) bool { return e.Type == "joined" })
+		p.await(pid+" joins", func(e event) bool { return e.Type == "joined" })
 		return p
 	}
 	// once runs a command to its end.
@@ -113,8 +97,9 @@ func TestNextRelease(t *testing.T) {
 		p.signal(syscall.SIGTERM)
 	}
 	member(next, "second")
-	if last := stays.last("lost"); last.Type != "" {
-		t.Errorf("who stayed lost its lease: %+v", last)
+	stays.kill()
+	if slices.ContainsFunc(stays.events, func(e event) bool { return e.Type == "lost" }) {
+		t.Errorf("the member that stayed lost its lease: %+v", stays.events)
 	}
 }
 

@@ -28,7 +28,7 @@ func TestMakeStore(t *testing.T) {
 	}
 	dir := t.TempDir()
 	server := launchBuild(t, oldFabricNode(t), "", "server", "--insecure", "--store", dir, "--addr", "127.0.0.1:0", "-o", "ndjson")
-	url := server.await("ready", 0, func(e event) bool { return e.URL != "" }).URL
+	url := server.await("ready", func(e event) bool { return e.URL != "" }).URL
 	ps := map[fabric.PID]*puppeteer{}
 	facts := storeFacts{Incarnations: map[fabric.PID]uint64{}, Fences: map[int]uint64{}}
 	for _, pid := range []fabric.PID{"left", "killed", "c", "d"} {

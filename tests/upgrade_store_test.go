@@ -80,13 +80,9 @@ type opened struct {
 
 func (o *opened) join(pid fabric.PID) *fabric.Node {
 	o.t.Helper()
-	n, err := fabric.Join(within(o.t, patience), fabric.Config{
-		Cluster: "t", PID: pid, Lease: storeLease, Mailbox: fabric.Mailbox{On: true}, NATS: []nats.Option{nats.InProcessServer(o.s.Link())},
+	n := join(o.t, "", pid, func(c *fabric.Config) {
+		c.Lease, c.Mailbox.On, c.NATS = storeLease, true, []nats.Option{nats.InProcessServer(o.s.Link())}
 	})
-	if err != nil {
-		o.t.Fatalf("join as %s: %v", pid, err)
-	}
-	o.t.Cleanup(func() { leave(o.t, n) })
 	if n.Incarnation() <= o.facts.Incarnations[pid] {
 		o.t.Errorf("%s is incarnation %d, and was %d", pid, n.Incarnation(), o.facts.Incarnations[pid])
 	}
@@ -129,9 +125,9 @@ func TestStoreOfBeforeServed(t *testing.T) {
 func serveStore(t *testing.T, file string) {
 	dir, facts := unpackStore(t, file)
 	server := launch(t, "", "server", "--insecure", "--store", dir, "--addr", "127.0.0.1:0", "-o", "ndjson")
-	url := server.await("ready", 0, func(e event) bool { return e.URL != "" }).URL
+	url := server.await("ready", func(e event) bool { return e.URL != "" }).URL
 	member := launch(t, url, "run", "-i", "c", "--ttl", storeLease.String(), "--elect", "x", "-o", "ndjson")
-	if e := member.await("leads", 0, leads()); e.PID != "c" || e.Term <= facts.Term || e.Token <= facts.Token {
+	if e := member.await("leads", func(e event) bool { return e.Type == "leader" && e.PID != "" }); e.PID != "c" || e.Term <= facts.Term || e.Token <= facts.Token {
 		t.Errorf("%+v leads after term %d with token %d", e, facts.Term, facts.Token)
 	}
 	// Release 0.2.0 has compressed its history.
@@ -202,14 +198,8 @@ func (o *opened) receive(n *fabric.Node, from fabric.PID, want string) {
 // the leaders before have kept.
 func (o *opened) election(n *fabric.Node) {
 	o.t.Helper()
-	e, err := election.New(n, election.Config{Name: "x"})
-	if err != nil {
-		o.t.Fatal(err)
-	}
-	term, err := e.Campaign(within(o.t, patience))
-	if err != nil {
-		o.t.Fatal(err)
-	}
+	e := must(election.New(n, election.Config{Name: "x"}))
+	term := campaign(o.t, e)
 	if term.Number() != o.facts.Term+1 || term.Token() <= o.facts.Token {
 		o.t.Errorf("term %d with token %d follows term %d with token %d", term.Number(), term.Token(), o.facts.Term, o.facts.Token)
 	}

@@ -28,15 +28,7 @@ const workerEnv = "NATSFABRIC_WORKER_LOG"
 // beatEvery is how often a worker says that it is there.
 const beatEvery = 10 * time.Millisecond
 
-func init() {
-	if path := os.Getenv(workerEnv); path != "" && os.Getenv("FABRIC_WORKER_INDEX") != "" {
-		if err := beWorker(path); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			os.Exit(1)
-		}
-		os.Exit(0)
-	}
-}
+func init() { asChild(workerEnv, beWorker) }
 
 func beWorker(path string) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
@@ -203,17 +195,17 @@ func (c *crew) start(i int) {
 // were heard before the call may be dead, so they count only when they are heard again.
 func (c *crew) complete(what string) {
 	c.t.Helper()
-	tick := time.NewTicker(5 * beatEvery)
-	defer tick.Stop()
-	began, since := time.Now(), time.Duration(sharedClock())
-	members, all := 0, false
-	for time.Since(began) < patience {
-		if members, all = c.log.onShift(since); all && members == len(c.members) {
-			return
-		}
-		<-tick.C
-	}
-	c.t.Fatalf("%s: after %v %d of %d members have a worker, all indices: %v", what, patience, members, len(c.members), all)
+	c.await(what, len(c.members))
+}
+
+// await waits until so many members have workers with the first indices.
+func (c *crew) await(what string, want int) {
+	c.t.Helper()
+	since := time.Duration(sharedClock())
+	eventually(c.t, what, func() bool {
+		members, all := c.log.onShift(since)
+		return all && members == want
+	})
 }
 
 // kill kills n members at once, and starts them again under their PIDs.
@@ -233,30 +225,18 @@ func (c *crew) kill(r *rand.Rand, n int) {
 // go on: it must end its worker, which is still stopped, before it starts another.
 func (c *crew) freeze(i int) {
 	p := c.members[i].cmd.Process.Pid
-	children, err := exec.Command("pgrep", "-P", fmt.Sprint(p)).Output()
-	for ctx := within(c.t, patience); err != nil; pauseFor(ctx, 5*beatEvery) { // a busy machine may just have let the lease run out
-		if ctx.Err() != nil {
-			c.t.Fatalf("the worker of %d: %v", p, err)
-		}
-		children, err = exec.Command("pgrep", "-P", fmt.Sprint(p)).Output()
-	}
+	var children []byte
+	eventually(c.t, "the member has a worker", func() bool { // a busy machine may just have let the lease run out
+		children, _ = exec.Command("pgrep", "-P", fmt.Sprint(p)).Output()
+		return len(children) > 0
+	})
 	c.members[i].signal(syscall.SIGSTOP)
 	for child := range strings.FieldsSeq(string(children)) {
 		if err := exec.Command("kill", "-STOP", child).Run(); err != nil {
 			c.t.Fatal(err)
 		}
 	}
-	tick := time.NewTicker(5 * beatEvery)
-	defer tick.Stop()
-	since := time.Duration(sharedClock())
-	for began := time.Now(); ; <-tick.C { // until the others have its index
-		if members, all := c.log.onShift(since); all && members == len(c.members)-1 {
-			break
-		}
-		if time.Since(began) > patience {
-			c.t.Fatal("the others never have all indices")
-		}
-	}
+	c.await("the others have its index", len(c.members)-1)
 	c.members[i].signal(syscall.SIGCONT)
 	c.complete(fmt.Sprint("stopped ", i))
 }

@@ -6,7 +6,6 @@
 //	cd tests/peers
 //	go test -run '^$' -bench Election -benchtime 20x -timeout 30m -etcd /usr/bin/etcd
 //	go test -run '^$' -bench Members -benchtime 5x -timeout 60m -members 100,1000
-//	go test -run '^$' -bench Evictions -benchtime 1x -timeout 60m -evictions 10m
 //
 // etcd is a real one, as a process: that of Debian's package etcd-server, or any other
 // of version 3.4 or later. Without it the figures of etcd are missing, and the output

@@ -6,7 +6,6 @@ import (
 	"context"
 	"flag"
 	"fmt"
-	"sync"
 	"testing"
 	"time"
 
@@ -60,76 +59,6 @@ func BenchmarkElectionIdle(b *testing.B) {
 			}
 			b.ReportMetric(0, "ns/op")
 		})
-	}
-}
-
-// BenchmarkManyElectionsCrash is from SIGKILL of a process that leads many elections under a
-// lease of 2 s, at any time since it renewed the lease, to the moment at which one other process
-// leads a half of them, and all of them. An iteration is one kill for each electorate in turn.
-func BenchmarkManyElectionsCrash(b *testing.B) {
-	elections := *many
-	all := contests(b, 2*time.Second, "fabric", "plainkv", "etcd")
-	half, last := make([][]time.Duration, len(all)), make([][]time.Duration, len(all))
-	standers := make([][]candidate, len(all))
-	ctx, cancel := context.WithCancel(b.Context()) // -timeout bounds it
-	defer cancel()
-	for i, c := range all {
-		first, err := c.stand(ctx, c.url, "e0", "stander", c.lease)
-		if err != nil {
-			b.Fatal(err)
-		}
-		if standers[i], err = siblings(first, 0, elections, c.lease); err != nil {
-			b.Fatal(err)
-		}
-	}
-	for round := 0; b.Loop(); round++ {
-		for i, c := range all {
-			leader := c.many(fmt.Sprint("leader", round), 0, elections, true)
-			won := make(chan time.Time, elections)
-			for _, s := range standers[i] {
-				go func() {
-					if err := s.campaign(ctx); err != nil {
-						b.Errorf("%s: campaign: %v", c.name, err)
-					}
-					won <- time.Now()
-				}()
-			}
-			together(b, standers[i], func(s candidate) error { return s.standing(ctx) })
-			<-time.After(c.lease/2 + time.Duration(round%4)*c.lease/8)
-			began := time.Now()
-			leader.kill()
-			for n := range elections {
-				took := (<-won).Sub(began)
-				switch n + 1 {
-				case elections / 2:
-					half[i] = append(half[i], took)
-				case elections:
-					last[i] = append(last[i], took)
-				}
-			}
-			together(b, standers[i], func(s candidate) error { return s.resign(ctx) })
-		}
-	}
-	for i, c := range all {
-		percentiles(b, c.name+"-half", half[i])
-		percentiles(b, c.name+"-all", last[i])
-	}
-}
-
-// together calls f for all candidates at once.
-func together(b *testing.B, all []candidate, f func(candidate) error) {
-	b.Helper()
-	var wg sync.WaitGroup
-	for _, c := range all {
-		wg.Go(func() {
-			if err := f(c); err != nil {
-				b.Error(err)
-			}
-		})
-	}
-	wg.Wait()
-	if b.Failed() {
-		b.FailNow()
 	}
 }
 

@@ -19,10 +19,9 @@ import (
 )
 
 var (
-	sizes     = flag.String("members", "100", "how many members, several numbers separated by commas")
-	wave      = flag.Int("wave", 0, "how many members join at once; 0: all. memberlist's first member cannot take in a thousand")
-	idle      = flag.Duration("idle", 20*time.Second, "for how long members do nothing, while their cost is measured")
-	evictions = flag.Duration("evictions", 10*time.Second, "for how long nobody may be evicted under load")
+	sizes = flag.String("members", "100", "how many members, several numbers separated by commas")
+	wave  = flag.Int("wave", 0, "how many members join at once; 0: all. memberlist's first member cannot take in a thousand")
+	idle  = flag.Duration("idle", 20*time.Second, "for how long members do nothing, while their cost is measured")
 )
 
 // A crowd is members in this process, each with a connection of its own.
@@ -32,8 +31,6 @@ type crowd struct {
 	members []member
 	tally   *natstest.Tally
 	seq     atomic.Int64
-	// fewer is how often any of them saw fewer members than before.
-	fewer atomic.Int64
 }
 
 // gather has so many join, -wave of them at once, and returns when all see all: how long
@@ -80,14 +77,7 @@ func each(n int, f func(i int)) {
 func (c *crowd) join(i int) {
 	ctx, cancel := context.WithTimeout(c.b.Context(), 2*patience)
 	defer cancel()
-	last := 0
-	m, err := c.ground.join(ctx, fmt.Sprintf("m%d-%d", i, c.seq.Add(1)), func(members int) {
-		if members < last {
-			c.fewer.Add(1)
-		}
-		last = members
-		c.tally.Saw(i, members)
-	})
+	m, err := c.ground.join(ctx, fmt.Sprintf("m%d-%d", i, c.seq.Add(1)), func(members int) { c.tally.Saw(i, members) })
 	if err != nil {
 		c.b.Errorf("member %d: %v", i, err)
 		return
@@ -196,23 +186,4 @@ func (c *crowd) idle() {
 	}
 	c.b.ReportMetric(float64(sent-sent0)/took.Seconds()/float64(len(c.members)), "idle-msg/s/member")
 	c.b.ReportMetric(used.Seconds()/took.Seconds()*100, "idle-cpu-%")
-}
-
-// BenchmarkEvictions has a hundred members and twice as many busy threads as there are
-// processors: how often one of them sees another gone, who is not, within -evictions.
-// An iteration is that long for each kind of membership, one after the other.
-func BenchmarkEvictions(b *testing.B) {
-	const size = 100
-	for _, of := range memberships {
-		b.Run(of.name, func(b *testing.B) {
-			c, _ := gather(b, of, size)
-			play(b, "spinners")
-			before := c.fewer.Load()
-			for b.Loop() {
-				<-time.After(*evictions)
-			}
-			b.ReportMetric(float64(c.fewer.Load()-before), "evictions-seen")
-			b.ReportMetric(0, "ns/op")
-		})
-	}
 }

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"log"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -235,19 +234,4 @@ func playMember(ctx context.Context, args []string) (string, error) {
 	}
 	_, err := g.join(ctx, args[2], func(int) {})
 	return "", err
-}
-
-// playSpinners takes twice the processor time that there is, until it ends.
-func playSpinners(context.Context, []string) (string, error) {
-	n := 2 * runtime.NumCPU()
-	runtime.GOMAXPROCS(n)
-	for range n {
-		go spin()
-	}
-	return "", nil
-}
-
-func spin() {
-	for n := uint64(1); n != 0; n += 2 { // never
-	}
 }

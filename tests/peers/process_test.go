@@ -34,7 +34,6 @@ var roles = map[string]func(ctx context.Context, args []string) (say string, err
 	"leader":        playLeader,
 	"stander":       playStander,
 	"member":        playMember,
-	"spinners":      playSpinners,
 }
 
 func TestMain(m *testing.M) {

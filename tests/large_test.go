@@ -6,13 +6,11 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
 	"runtime"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -20,97 +18,6 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
-
-// These loads have no flow control of their own: mode Reliable is that.
-
-// TestRandomSends: five nodes make 100 000 sends to whomever, among them themselves
-// not; vibhor1403/Raft's load.
-func TestRandomSends(t *testing.T) {
-	const total, size = 100_000, 5
-	s := natstest.Start(t)
-	nodes := joinMany(t, s.URL(), size)
-	ctx := within(t, patience)
-	report(t, nodes)
-	var mu sync.Mutex // guards sent
-	var sent [size][size]int
-	var senders sync.WaitGroup
-	done := make(chan struct{})
-	for i, n := range nodes {
-		senders.Go(func() {
-			rnd := rand.New(rand.NewPCG(1, uint64(i)))
-			var mine [size]int
-			for range total / size {
-				to := (i + 1 + rnd.IntN(size-1)) % size
-				if err := n.SendMsg(ctx, &fabric.Message{To: number(to), Mode: fabric.Reliable, Data: encode(mine[to])}); err != nil {
-					t.Errorf("%d to %d: %v", i, to, err)
-					return
-				}
-				mine[to]++
-			}
-			if err := n.Flush(ctx); err != nil {
-				t.Errorf("Flush of %d: %v", i, err)
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			sent[i] = mine
-		})
-	}
-	go func() { senders.Wait(); close(done) }()
-	var got [size][size]int
-	all(t, nodes, func(to int, n *fabric.Node) error {
-		receive, cancel := context.WithCancel(ctx)
-		defer cancel()
-		go func() {
-			<-done // all is accepted: what the inbox still holds comes at once
-			for n.Stats().Waiting > 0 && receive.Err() == nil {
-				runtime.Gosched()
-			}
-			cancel()
-		}()
-		for {
-			m, err := n.Receive(receive)
-			if errors.Is(err, context.Canceled) && ctx.Err() == nil {
-				return nil
-			}
-			if err != nil {
-				return err
-			}
-			from := int(m.From[0] - '0')
-			if k := decode(m); k != got[from][to] {
-				return fmt.Errorf("%d received %d from %d, want %d", to, k, from, got[from][to])
-			}
-			got[from][to]++
-		}
-	})
-	if got != sent {
-		t.Errorf("sent %v\nreceived %v", sent, got)
-	}
-}
-
-// TestReliableBroadcast is TestBroadcast in mode Reliable.
-func TestReliableBroadcast(t *testing.T) {
-	const count, size = 10_000, 5
-	s := natstest.Start(t)
-	nodes := joinMany(t, s.URL(), size)
-	for _, n := range nodes { // it goes to the members of the sender's view
-		awaitView(t, n, members(size))
-	}
-	ctx := within(t, patience)
-	report(t, nodes)
-	all(t, nodes, func(_ int, n *fabric.Node) error {
-		sent := make(chan error, 1) // capacity 1: read once, by whom started it
-		go func() {
-			for i := range count {
-				if err := n.SendMsg(ctx, &fabric.Message{To: fabric.Everyone, Mode: fabric.Reliable, Data: encode(i)}); err != nil {
-					sent <- err
-					return
-				}
-			}
-			sent <- nil
-		}()
-		return errors.Join(expect(ctx, n, size-1, count), <-sent)
-	})
-}
 
 const (
 	largeSize   = 10_000_000

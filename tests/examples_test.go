@@ -1,0 +1,197 @@
+//go:build unix
+
+package tests
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/permission"
+)
+
+// examples are the programs in examples/ that have no test of their own, and what a user does with each.
+var examples = map[string]func(*testing.T, example){
+	"carts": runCarts, "jobs": runJobs, "nightly": runNightly, "secure": runSecure,
+	"sendfile": runSendFile, "shards": runShards, "watch": runWatch,
+}
+
+// An example is a program that is built, and its environment.
+type example struct {
+	t         *testing.T
+	path, url string
+	env       []string
+}
+
+// start starts the program. The lines of the process include its log.
+func (e example) start(args ...string) *process {
+	return launchBuild(e.t, "sh", e.url, slices.Concat([]string{"-c", `exec env "$@" 2>&1`, "sh"}, e.env, []string{e.path}, args)...)
+}
+
+// end sends TERM, after which the process must end well.
+func (p *process) end() {
+	p.t.Helper()
+	p.signal(syscall.SIGTERM)
+	p.succeeds()
+}
+
+func (p *process) succeeds() {
+	p.t.Helper()
+	if code := p.wait(); code != 0 {
+		p.t.Errorf("%s: exit code %d: %q", p.name, code, p.lines)
+	}
+}
+
+// printed returns all lines of processes that have ended.
+func printed(all ...*process) string {
+	var lines []string
+	for _, p := range all {
+		lines = append(lines, p.lines...)
+	}
+	return strings.Join(lines, "\n")
+}
+
+// TestExamples builds the examples, and runs them as their comments say.
+func TestExamples(t *testing.T) {
+	natstest.Slow(t)
+	t.Parallel()
+	for name, use := range examples {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			path := filepath.Join(t.TempDir(), name)
+			run(t, "go", "build", "-ldflags=-s -w", "-o", path, "./examples/"+name)
+			use(t, example{t: t, path: path, url: natstest.Start(t).URL()})
+		})
+	}
+}
+
+// Customers fill their carts while processes come and go, and nothing gets lost.
+func runCarts(t *testing.T, e example) {
+	var cart []string
+	fill := func(p *process) {
+		cart = append(cart, "apple")
+		for c := range 40 {
+			fmt.Fprintf(p.stdin, "customer%d apple\n", c)
+			p.prints(fmt.Sprintf("customer%d has %v <nil>", c, cart))
+		}
+	}
+	a := e.start("a")
+	fill(a)
+	b := e.start("b")
+	for range 5 {
+		fill(b)
+		fill(a) // while carts move to b
+	}
+	a.end()
+	fill(b)
+	c := e.start("c")
+	fill(c)
+	b.end()
+	fill(c)
+	c.end()
+}
+
+// Three processes do the jobs, and the first leader leaves in the middle.
+func runJobs(t *testing.T, e example) {
+	first := e.start()
+	first.prints("hands out the jobs")
+	second, third := e.start(), e.start()
+	first.prints("picture 5 is resized")
+	_ = first.cmd.Process.Signal(syscall.SIGTERM) // on a busy machine it may be through
+	first.wait()
+	second.succeeds()
+	third.succeeds()
+	for job := 1; job <= 100; job++ {
+		if said := printed(first, second, third); !strings.Contains(said, fmt.Sprintf("picture %d is resized", job)) {
+			t.Fatalf("job %d was not done:\n%s", job, said)
+		}
+	}
+}
+
+// Three hosts begin at the same time, and one of them does the job.
+func runNightly(t *testing.T, e example) {
+	hosts := []*process{e.start(), e.start(), e.start()}
+	for _, p := range hosts {
+		p.succeeds()
+	}
+	if said := printed(hosts...); strings.Count(said, "uploading dump-") != 1 {
+		t.Errorf("the job was not done once:\n%s", said)
+	}
+}
+
+// A member with a user of its own answers behind TLS.
+func runSecure(t *testing.T, e example) {
+	ca, cert, key := certificates(t, t.TempDir())
+	users := map[fabric.PID]fabric.Role{"root": fabric.RoleAdmin, "web-1": fabric.RoleMember}
+	r := newRealm(t, fabric.Config{Cluster: "shop"}, users, permission.Shared, withCertificate(cert, key))
+	root := r.join("root", func(c *fabric.Config) { c.NATS = append(c.NATS, nats.RootCAs(ca)) })
+	e.env = []string{"NATS_URL=" + strings.Replace(r.server.URL(), "nats:", "tls:", 1), "NATS_CA=" + ca, "NATS_PASSWORD=" + r.secret}
+	member := e.start("web-1")
+	awaitView(t, root, members(2))
+	if answer, err := root.Request(within(t, patience), "web-1", nil); err != nil || string(answer.Data) != "hello root, said web-1" {
+		t.Errorf("web-1 answers %v, %v", answer, err)
+	}
+	member.end()
+}
+
+func inShop(c *fabric.Config) { c.Cluster = "shop" }
+
+func runSendFile(t *testing.T, e example) {
+	data, path, inbox := make([]byte, 20<<20), filepath.Join(t.TempDir(), "backup.tar"), t.TempDir()
+	content(data, 1)
+	write(t, path, data)
+	store := e.start("receive", "store", inbox)
+	awaitView(t, join(t, e.url, "other", inShop), members(2))
+	e.start("send", "store", path).succeeds()
+	store.end()
+	if got, err := os.ReadFile(filepath.Join(inbox, "backup.tar")); err != nil || !bytes.Equal(got, data) {
+		t.Errorf("%d bytes arrived, %v; want the %d that were sent", len(got), err, len(data))
+	}
+	if left, err := os.ReadDir(inbox); err != nil || len(left) != 1 {
+		t.Errorf("the inbox has %v, %v; want one file", left, err)
+	}
+}
+
+// Two workers share the shards, and one is started again in between. Every item of every shard is done once.
+func runShards(t *testing.T, e example) {
+	a := e.start("a")
+	for shard := range 16 {
+		a.prints(fmt.Sprintf("shard %d: item 0", shard))
+	}
+	b := e.start("b")
+	b.prints("item ")
+	a.end()
+	again := e.start("a") // its shards have waited for it
+	again.prints("item ")
+	again.end()
+	b.end()
+	said := printed(a, b, again) + "\n"
+	for shard := range 16 {
+		for item := range strings.Count(said, fmt.Sprintf("shard %d: item ", shard)) {
+			if line := fmt.Sprintf("shard %d: item %d\n", shard, item); strings.Count(said, line) != 1 {
+				t.Fatalf("%q is not there once:\n%s", line, said)
+			}
+		}
+	}
+}
+
+func runWatch(t *testing.T, e example) {
+	web, prod := join(t, e.url, "web-1", inShop), filepath.Join(t.TempDir(), "prod.json")
+	write(t, prod, fmt.Appendf(nil, `{"url":%q}`, e.url))
+	e.env = []string{"FABRIC_SERVER="} // the context names the server
+	watch := e.start(prod, "shop")
+	watch.prints("web-1: join")
+	watch.prints("these were all")
+	leave(t, web)
+	watch.prints("web-1: leave")
+	watch.end()
+}

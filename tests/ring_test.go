@@ -1,0 +1,119 @@
+package tests
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"runtime"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// encode and decode carry a sequence number.
+func encode(i int) []byte { return binary.BigEndian.AppendUint64(nil, uint64(i)) }
+
+func decode(m *fabric.Message) int {
+	if len(m.Data) != 8 {
+		return -1
+	}
+	return int(binary.BigEndian.Uint64(m.Data))
+}
+
+// checkStats returns an error if n took in more than it received, or dropped
+// anything.
+func checkStats(n *fabric.Node, received int) error {
+	if s := n.Stats(); s.Received != uint64(received) || s.Rejected != 0 || s.Invalid != 0 || s.Undeliverable != 0 {
+		return fmt.Errorf("%s: %+v, want %d received and nothing else", n.PID(), s, received)
+	}
+	return nil
+}
+
+// all runs f for every node at once and fails the test with what they return.
+func all(t testing.TB, nodes []*fabric.Node, f func(int, *fabric.Node) error) {
+	t.Helper()
+	var wg sync.WaitGroup
+	errs := make([]error, len(nodes))
+	for i, n := range nodes {
+		wg.Go(func() { errs[i] = f(i, n) })
+	}
+	wg.Wait()
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestRing: a thousand nodes, each with a connection of its own, that pass a
+// thousand messages on to their neighbour until the first has them back.
+func TestRing(t *testing.T) {
+	natstest.Campaign(t)
+	const size, count = 1000, 1000
+	s := natstest.Start(t)
+	before := memory()
+	began := time.Now()
+	// A machine that stands still for seconds is no reason for a thousand of one process to
+	// take the server for dead, and lose what was under way.
+	nodes := joinMany(t, s.URL(), size, func(c *fabric.Config) { c.Lease = 30 * time.Second })
+	joined := time.Now()
+	all(t, nodes, func(_ int, n *fabric.Node) error {
+		_, err := viewOf(within(t, patience), n, members(size))
+		return err
+	})
+	converged := time.Since(joined)
+	epoch := uint64(0)
+	for _, n := range nodes {
+		epoch = max(epoch, n.View().Epoch)
+	}
+	t.Logf("%d nodes joined in %v, the last has the whole view %v later; %d views; %d MiB",
+		size, joined.Sub(began), converged, epoch, (int64(memory())-int64(before))>>20)
+	all(t, nodes, func(_ int, n *fabric.Node) error { // there may have been a later one with the same members
+		_, err := viewOf(within(t, patience), n, func(v fabric.View) bool { return v.Epoch >= epoch && len(v.Members) == size })
+		return err
+	})
+	// While members come there is a view a second, the roster's ceiling, and one more
+	// whenever other programs keep the processors from them for a settle window.
+	joining := joined.Sub(began)
+	if most := 3 + 2*uint64(joining/time.Second); epoch > most || converged > 5*time.Second+joining {
+		t.Errorf("a thousand joins made %d views, want %d at most; the last of them known to all after %v", epoch, most, converged)
+	}
+	ctx := within(t, 2*patience)
+	began = time.Now()
+	all(t, nodes, func(i int, n *fabric.Node) error {
+		to := number((i + 1) % size)
+		if i == 0 {
+			for k := range count {
+				if err := n.Send(ctx, to, encode(k)); err != nil {
+					return err
+				}
+			}
+		}
+		for k := range count {
+			m, err := n.Receive(ctx)
+			if err != nil {
+				return fmt.Errorf("%s has %d messages: %w", n.PID(), k, err)
+			}
+			if got := decode(m); got != k || m.From != number((i+size-1)%size) {
+				return fmt.Errorf("%s received %d from %s, want %d", n.PID(), got, m.From, k)
+			}
+			if i == 0 {
+				continue
+			}
+			if err := n.Send(ctx, to, m.Data); err != nil {
+				return err
+			}
+		}
+		return checkStats(n, count)
+	})
+	took := time.Since(began)
+	t.Logf("%d hops in %v, %.0f/s; %d MiB", size*count, took, size*count/took.Seconds(), (int64(memory())-int64(before))>>20)
+}
+
+// memory is what the process has from the system, and has not given back.
+func memory() uint64 {
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	return m.Sys - m.HeapReleased
+}
