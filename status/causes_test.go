@@ -1,7 +1,6 @@
 package status_test
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"regexp"
@@ -25,10 +24,7 @@ func (c *crew) serve(pid fabric.PID, link *natstest.Link, name string) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	e, err := election.New(node, election.Config{Name: name})
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	e := electionOf(c.t, node, name)
 	c.members[pid] = node
 	go func() {
 		for node.Context().Err() == nil {
@@ -181,7 +177,7 @@ func TestWatchOfAFullDisk(t *testing.T) {
 func TestUnnotedEnd(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		c := newCrew(t, s, "a")
-		c.lead("a", "billing")
+		lead(t, c.members["a"], "billing")
 		time.Sleep(time.Minute)
 		killed := time.Now()
 		c.kill("a")
@@ -262,18 +258,12 @@ func matches(pattern, s string) bool { return regexp.MustCompile(pattern).MatchS
 // A job is one line of the history. While it ran, its process led, although it was no member.
 func TestJobInThePast(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		guest, err := fabric.Join(t.Context(), fabric.Config{Cluster: "shop", PID: "host-a", Conn: s.Connect(), Guest: true})
-		if err != nil {
-			t.Fatal(err)
-		}
+		guest := join(t, s.Link(), "host-a", func(c *fabric.Config) { c.Guest = true })
 		c := newCrew(t, s, "a")
 		time.Sleep(20 * time.Second)
 		began := time.Now()
-		e, err := election.New(guest, election.Config{Name: "nightly"})
-		if err == nil {
-			_, err = e.Once(t.Context(), time.Hour, func(context.Context, *election.Term) error { time.Sleep(time.Minute); return nil })
-		}
-		if err = cmp.Or(err, guest.Leave(t.Context())); err != nil {
+		doJob(t, guest, "nightly", time.Minute)
+		if err := guest.Leave(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)

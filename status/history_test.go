@@ -24,13 +24,13 @@ func TestHistory(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		c.join("b")
 		time.Sleep(10 * time.Second)
-		c.lead("b", "billing")
+		lead(t, c.members["b"], "billing")
 		time.Sleep(10 * time.Second)
 		led := time.Now()
 		time.Sleep(10 * time.Second)
 		c.kill("b")
 		time.Sleep(10 * time.Second)
-		c.lead("a", "billing")
+		lead(t, c.members["a"], "billing")
 		time.Sleep(10 * time.Second)
 		var billing []string // what is about that election
 		read := func(since time.Time) (texts []string) {
@@ -84,7 +84,7 @@ func TestHistoryOfALostBucket(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		cfg := status.Config{Conn: s.Connect(), Cluster: "shop"}
 		c := newCrew(t, s, "a", "b")
-		c.lead("a", "billing")
+		lead(t, c.members["a"], "billing")
 		time.Sleep(10 * time.Second)
 		lost := time.Now()
 		if _, err := cfg.Conn.Request("$JS.API.STREAM.DELETE.KV_fab_shop_production", nil, time.Second); err != nil {

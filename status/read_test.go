@@ -2,96 +2,16 @@ package status_test
 
 import (
 	"context"
-	"encoding/json"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go"
-
 	"github.com/natsfabric/natsfabric/balance"
-	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/gauge"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/status"
 )
-
-// A crew is some members of the fabric shop, each with two workers in the group crawl.
-type crew struct {
-	t       *testing.T
-	s       *natstest.Server
-	members map[fabric.PID]*fabric.Node
-	conns   map[fabric.PID]*nats.Conn
-}
-
-func newCrew(t *testing.T, s *natstest.Server, pids ...fabric.PID) *crew {
-	c := &crew{t, s, map[fabric.PID]*fabric.Node{}, map[fabric.PID]*nats.Conn{}}
-	for _, pid := range pids {
-		c.join(pid)
-	}
-	return c
-}
-
-func (c *crew) join(pid fabric.PID) *fabric.Node {
-	c.t.Helper()
-	nc := c.s.Connect()
-	node, err := fabric.Join(c.t.Context(), fabric.Config{Cluster: "shop", PID: pid, Conn: nc, Meta: map[string]string{"zone": "a"}})
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	if _, err := balance.Join(c.t.Context(), node, balance.Config{Group: "crawl", Workers: 2}); err != nil {
-		c.t.Fatal(err)
-	}
-	c.members[pid], c.conns[pid] = node, nc
-	return node
-}
-
-func (c *crew) lead(pid fabric.PID, name string) {
-	c.t.Helper()
-	e, err := election.New(c.members[pid], election.Config{Name: name})
-	if err == nil {
-		_, err = e.Campaign(c.t.Context())
-	}
-	if err != nil {
-		c.t.Fatal(err)
-	}
-}
-
-// kill cuts a member off, which ends it for the others.
-func (c *crew) kill(pid fabric.PID) {
-	c.conns[pid].Close()
-	c.members[pid].Leave(context.Background()) // it can tell nobody
-	delete(c.members, pid)
-}
-
-func (c *crew) leave(pids ...fabric.PID) {
-	c.t.Helper()
-	for _, pid := range pids {
-		if err := c.members[pid].Leave(context.Background()); err != nil {
-			c.t.Error(err)
-		}
-		delete(c.members, pid)
-	}
-}
-
-func (c *crew) read(cfg status.Config) *status.Fabric {
-	c.t.Helper()
-	f, err := status.Read(c.t.Context(), cfg)
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	return f
-}
-
-func text(t *testing.T, v any) string {
-	t.Helper()
-	data, err := json.Marshal(v)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(data)
-}
 
 // TestRead compares a snapshot with what was done.
 func TestRead(t *testing.T) {
@@ -104,8 +24,8 @@ func TestRead(t *testing.T) {
 		for _, pid := range []fabric.PID{"a", "b", "c", "d"} {
 			c.join(pid)
 		}
-		c.lead("b", "billing")
-		c.lead("c", "reports")
+		lead(t, c.members["b"], "billing")
+		lead(t, c.members["c"], "reports")
 		time.Sleep(2 * time.Second)
 		f := c.read(cfg)
 		if got, want := text(t, f.Groups), `[{"name":"crawl","epoch":4,"total":8,"held":8,"members":[`; len(got) < len(want) || got[:len(want)] != want {
@@ -204,12 +124,7 @@ func TestSilentMember(t *testing.T) {
 // that the work is done.
 func TestDesertedGroup(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		other, err := fabric.Join(t.Context(), fabric.Config{Cluster: "shop", PID: "other", Conn: s.Connect()})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer other.Leave(context.Background())
-		cfg := status.Config{Node: other}
+		cfg := status.Config{Node: join(t, s.Link(), "other")}
 		c := newCrew(t, s, "a", "b")
 		check := func(when string, total, held, problems int) {
 			t.Helper()
@@ -242,11 +157,7 @@ func TestDesertedGroup(t *testing.T) {
 func TestLastLeavesGroup(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		c := newCrew(t, s, "a")
-		node, err := fabric.Join(t.Context(), fabric.Config{Cluster: "shop", PID: "b", Conn: s.Connect()})
-		if err != nil {
-			t.Fatal(err)
-		}
-		c.members["b"] = node
+		node := join(t, s.Link(), "b")
 		check := func(when, group, holds string) {
 			t.Helper()
 			time.Sleep(2 * time.Second)
@@ -276,7 +187,6 @@ func TestLastLeavesGroup(t *testing.T) {
 			time.Sleep(2 * time.Minute) // the server forgets what b wanted
 			check(when+", long after b has left the group", "[0,0,0]", "[]")
 		}
-		c.leave("b")
 	})
 }
 
@@ -285,25 +195,15 @@ func TestLastLeavesGroup(t *testing.T) {
 func TestJobsBetweenTheirRuns(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		c := newCrew(t, s, "a")
-		e, err := election.New(c.members["a"], election.Config{Name: "nightly"})
-		if err == nil {
-			_, err = e.Once(t.Context(), time.Hour, func(context.Context, *election.Term) error { return nil })
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		e, err = election.New(c.members["a"], election.Config{Name: "service"})
-		if err == nil {
-			err = e.Lead(t.Context(), func(context.Context, *election.Term) error { return nil })
-		}
-		if err != nil {
+		doJob(t, c.members["a"], "nightly", 0)
+		if err := lead(t, c.members["a"], "service").Resign(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		f := c.read(status.Config{Node: c.members["a"]})
 		if len(f.Elections) != 2 || !f.Elections[0].Idle() || f.Elections[1].Idle() {
 			t.Errorf("elections are %s, want the job idle and the service not", text(t, f.Elections))
 		}
-		if len(f.Jobs) != 1 || f.Jobs[0].Name != "nightly" || f.Jobs[0].Result != status.Succeeded || !strings.Contains(f.Jobs[0].Command, "TestJobs") {
+		if len(f.Jobs) != 1 || f.Jobs[0].Name != "nightly" || f.Jobs[0].Result != status.Succeeded || !strings.Contains(f.Jobs[0].Command, "doJob") {
 			t.Errorf("jobs are %s, want nightly, which ended well", text(t, f.Jobs))
 		}
 		for _, m := range gauge.New(c.members["a"]).Read() {
@@ -322,9 +222,7 @@ func TestJobsBetweenTheirRuns(t *testing.T) {
 				break
 			}
 			if !done {
-				if _, err := e.Once(t.Context(), time.Hour, func(context.Context, *election.Term) error { return nil }); err != nil {
-					t.Fatal(err)
-				}
+				doJob(t, c.members["a"], "service", 0)
 				done = true
 			}
 		}

@@ -6,8 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go"
-
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/wire"
@@ -27,9 +25,9 @@ func TestWatchSeesTheNextLeader(t *testing.T) {
 							n.Leave(context.Background()) // the killed one can tell nobody
 						}
 					}()
-					c.lead(killed, "billing")
+					lead(t, c.members[killed], "billing")
 					led := make(chan bool)
-					go func() { defer close(led); c.lead("c", "billing") }()
+					go func() { defer close(led); lead(t, c.members["c"], "billing") }()
 					time.Sleep(10*time.Second + time.Duration(phase)*400*time.Millisecond)
 					var began time.Time
 					for f, err := range status.Watch(t.Context(), status.Config{Conn: s.Connect(), Cluster: "shop", Ask: 2 * time.Second}) {
@@ -65,15 +63,11 @@ func TestWatchOfAStream(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		c := newCrew(t, s, "a")
 		defer c.leave("a")
-		report := func(behind uint64) time.Time {
-			r := wire.Report{Key: wire.KeyReport("a", "crawl"), PID: "a", Group: "crawl", Behind: behind}
-			m := &nats.Msg{Subject: "$KV.fab_shop_production." + r.Key, Data: []byte(text(t, r)), Header: nats.Header{"Fab-Guard": {"0"}}}
-			if _, err := c.conns["a"].RequestMsg(m, time.Second); err != nil {
-				t.Fatal(err)
-			}
+		say := func(behind uint64) time.Time {
+			report(t, c.conns["a"], wire.Report{PID: "a", Group: "crawl", Behind: behind})
 			return time.Now()
 		}
-		reported := report(1)
+		reported := say(1)
 		for f, err := range status.Watch(t.Context(), status.Config{Node: c.members["a"]}) {
 			if late := time.Since(reported); err != nil || late > 2100*time.Millisecond {
 				t.Fatalf("after %v: %v", late, err)
@@ -81,7 +75,7 @@ func TestWatchOfAStream(t *testing.T) {
 			if f.Streams[0].Behind == 4 {
 				break
 			}
-			reported = report(f.Streams[0].Behind + 1)
+			reported = say(f.Streams[0].Behind + 1)
 		}
 	})
 }

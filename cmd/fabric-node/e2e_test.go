@@ -28,3 +28,14 @@ func TestE2E(t *testing.T) {
 		},
 	})
 }
+
+// TestScript runs what needs no server.
+func TestScript(t *testing.T) {
+	t.Parallel()
+	testscript.Run(t, testscript.Params{
+		Dir:                 "testdata/script",
+		RequireExplicitExec: true,
+		Cmds:                scriptCommands,
+		Setup:               scriptSetup,
+	})
+}

@@ -5,9 +5,13 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
+	"strings"
+	"syscall"
 	"testing"
 	"time"
 
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
@@ -21,11 +25,7 @@ func TestPipeAtOnce(t *testing.T) {
 		p := startPipe(t, url, "-i", "w", "--at-once", "1")
 		ctx, cancel := context.WithTimeout(t.Context(), patience)
 		defer cancel()
-		n, err := fabric.Join(ctx, fabric.Config{Cluster: "shop", PID: "a", URL: url})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer n.Leave(ctx)
+		n := joinShop(t, url, "a")
 		if _, err := n.AwaitMembers(ctx, 2); err != nil {
 			t.Fatal(err)
 		}
@@ -100,8 +100,29 @@ func TestPipeAtOnceGivesBack(t *testing.T) {
 		}
 		b.re(fields{"type": "message", "data": "job"})
 		b.in.Close()
-		if err := b.cmd.Wait(); err != nil {
-			t.Fatal(err)
+		b.exits(exit.OK)
+	}
+}
+
+// After TERM, a request that is under way has --timeout, however long it may wait by itself.
+func TestPipeTermEndsRequests(t *testing.T) {
+	t.Parallel()
+	url := natstest.Start(t).URL()
+	b := startPipe(t, url, "-i", "b")
+	for pid, endInput := range map[string]bool{"open": false, "ended": true} {
+		a := startPipe(t, url, "-i", pid, "--timeout", "2s")
+		a.says(`{"op":"request","id":1,"to":"b","timeout_ms":9007199254740993}`)
+		b.gets(fields{"type": "message", "from": pid})
+		if endInput {
+			a.in.Close()
+			a.gets(fields{"type": "leaving"})
 		}
+		a.Process.Signal(syscall.SIGTERM)
+		defer func() {
+			if got := a.gets(fields{"type": "result", "id": 1}); !strings.Contains(fmt.Sprint(got["error"]), "--timeout") {
+				t.Errorf("with its input %s the request ends with %v, want an error that names --timeout", pid, got)
+			}
+			a.gets(fields{"type": "left"})
+		}()
 	}
 }

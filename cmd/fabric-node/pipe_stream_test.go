@@ -4,7 +4,6 @@ package main
 
 import (
 	"bufio"
-	"context"
 	"errors"
 	"fmt"
 	"os/exec"
@@ -74,7 +73,7 @@ func TestPipeConsumes(t *testing.T) {
 
 	b := startPipe(t, s.URL(), "-i", "b", "--ttl", "1m")
 	b.says(join)
-	a.cmd.Process.Signal(syscall.SIGTERM)
+	a.Process.Signal(syscall.SIGTERM)
 	a.gets(fields{"type": "cancel", "re": plum, "reason": "leaving"})
 	b.silent(time.Second, "message")
 	a.says(`{"op":"done","re":%d}`, plum)
@@ -95,14 +94,10 @@ func TestPipeConsumerWaitsForRoom(t *testing.T) {
 	t.Parallel()
 	s := natstest.Start(t)
 	js := ordersAt(t, s, "ada "+strings.Repeat("x", 900_000))
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	cmd := exec.CommandContext(ctx, "fabric-node", "pipe", "-s", s.URL(), "-k", "shop", "--ttl", "1m")
-	in, _ := cmd.StdinPipe()
-	out, _ := cmd.StdoutPipe()
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	defer func() { cancel(); cmd.Wait() }()
+	ctx, p := t.Context(), pipeAt(t, s.URL(), "--ttl", "1m")
+	in, out := must(p.StdinPipe()), p.pipe(&p.Stdout)
+	out.SetReadDeadline(time.Now().Add(patience))
+	p.start()
 	fmt.Fprintln(in, `{"op":"consume","stream":"ORDERS","key_token":2}`)
 	events := bufio.NewReader(out)
 	readTo := func(text string) (read string) {
@@ -139,10 +134,8 @@ func TestPipeConsumerCrashes(t *testing.T) {
 	const program = `echo '{"op":"consume","stream":"ORDERS","key_token":2,"attempts":2,"dead_letter":"DEAD"}'
 		while read line; do case $line in *poison*) echo "$line" >&2; exit 9;; *plum*|*error*) echo "$line" >&2; exit 0;; esac; done`
 	for crashes := 0; ; crashes++ {
-		cmd, said := pipeWith(t, s, "--ttl", "1m", "--", "sh", "-c", program)
-		err := cmd.Wait()
-		t.Logf("%v: %s", err, said)
-		if err == nil && strings.Contains(said.String(), "plum") {
+		p := pipeAt(t, s.URL(), "--ttl", "1m", "--", "sh", "-c", program).start()
+		if p.code() == exit.OK && strings.Contains(p.log.String(), "plum") {
 			break
 		}
 		if crashes == 10 { // a crash that comes late gets further attempts, because it may be another message's fault
@@ -160,13 +153,11 @@ func TestPipeConsumerLosesLease(t *testing.T) {
 	t.Parallel()
 	s := natstest.Start(t)
 	ordersAt(t, s, "ada apple")
-	cmd, said := pipeWith(t, s, "--ttl", "6s", "--", "sh", "-c", `echo '{"op":"consume","stream":"ORDERS","key_token":2}'; cat >&2`)
-	awaitText(t, said, `"data":"apple"`)
+	p := pipeAt(t, s.URL(), "--ttl", "6s", "--", "sh", "-c", `echo '{"op":"consume","stream":"ORDERS","key_token":2}'; cat >&2`).start()
+	p.prints(`"data":"apple"`)
 	s.Stop()
-	cmd.Wait()
-	if code := cmd.ProcessState.ExitCode(); code != exit.Lost || !strings.Contains(said.String(), `"reason":"lost","within_ms":`) {
-		t.Errorf("the exit code is %d, want %d after a cancel:\n%s", code, exit.Lost, said)
-	}
+	p.exits(exit.Lost)
+	p.prints(`"reason":"lost","within_ms":`)
 }
 
 // The consumers of examples/pipe handle each customer's orders in order, and go on after one that they cannot read.
@@ -181,38 +172,14 @@ func TestPipeConsumerExamples(t *testing.T) {
 			}
 			s := natstest.Start(t)
 			ordersAt(t, s, `ada {"item":"1"}`, `bob {"item":"pear"}`, "ada no JSON", `ada {"item":"2"}`)
-			cmd, said := pipeWith(t, s, "--ttl", "1m", "--grace", "15s", "--", tool, filepath.Join("..", "..", "examples", "pipe", file))
-			awaitText(t, said, "billed bob pear")
-			awaitText(t, said, "billed ada 2")
-			cmd.Process.Signal(syscall.SIGTERM)
-			err := cmd.Wait()
-			if before, _, _ := strings.Cut(said.String(), "billed ada 2"); err != nil || strings.Count(before, "billed ada 1") != 1 {
-				t.Errorf("it ends with %v, and has said:\n%s", err, said)
+			p := pipeAt(t, s.URL(), "--ttl", "1m", "--grace", "15s", "--", tool, filepath.Join("..", "..", "examples", "pipe", file)).start()
+			p.prints("billed bob pear")
+			p.prints("billed ada 2")
+			p.stop()
+			p.exits(exit.OK)
+			if before, _, _ := strings.Cut(p.log.String(), "billed ada 2"); strings.Count(before, "billed ada 1") != 1 {
+				t.Error("the first order of ada was not billed once before the second")
 			}
 		})
-	}
-}
-
-// pipeWith starts fabric-node pipe, and returns its stderr.
-func pipeWith(t *testing.T, s *natstest.Server, args ...string) (*exec.Cmd, *output) {
-	t.Helper()
-	cmd, said := exec.Command("fabric-node", append([]string{"pipe", "-s", s.URL(), "-k", "shop"}, args...)...), &output{}
-	cmd.Stderr = said
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		cmd.Process.Kill()
-		cmd.Wait()
-	})
-	return cmd, said
-}
-
-func awaitText(t *testing.T, said fmt.Stringer, text string) {
-	t.Helper()
-	for limit := time.Now().Add(patience); !strings.Contains(said.String(), text); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(limit) {
-			t.Fatalf("%q is not in:\n%s", text, said)
-		}
 	}
 }

@@ -1,12 +1,12 @@
 package main
 
 import (
+	"io"
 	"os"
+	"regexp"
 	"strconv"
 	"strings"
-	"sync"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -16,8 +16,7 @@ type terminal struct {
 	tty     *os.File
 	control *os.File // what is written here is typed; what is read here is shown
 
-	mu    sync.Mutex // guards shown
-	shown strings.Builder
+	shown output
 	ended chan struct{} // closed when nobody has the terminal open any more
 }
 
@@ -54,35 +53,21 @@ func openTerminal(t *testing.T) *terminal {
 	t.Cleanup(func() { tty.Close() })
 	go func() {
 		defer close(s.ended)
-		part := make([]byte, 4096)
-		for {
-			n, err := control.Read(part)
-			s.mu.Lock()
-			s.shown.Write(part[:n])
-			s.mu.Unlock()
-			if err != nil {
-				return
-			}
-		}
+		io.Copy(&s.shown, control) // ends with an error when the other side is closed
 	}()
 	return s
 }
 
 // String returns what was shown so far.
 func (s *terminal) String() string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+
 	return strings.ReplaceAll(s.shown.String(), "\r\n", "\n")
 }
 
 // until waits until the terminal shows text.
 func (s *terminal) until(t *testing.T, text string) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); !strings.Contains(s.String(), text); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("the terminal does not show %q but:\n%s", text, s)
-		}
-	}
+	until(t, regexp.QuoteMeta(text), s.String)
 }
 
 // close returns everything that was shown.

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -318,13 +317,7 @@ func leaderOfBilling(f *status.Fabric) string {
 	return "no such election"
 }
 
-func (n *night) jetStream() jetstream.JetStream {
-	js, err := jetstream.New(natstest.Dial(n.t, n.url("u")))
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	return js
-}
+func (n *night) jetStream() jetstream.JetStream { return jetStreamAt(n.t, n.url("u")) }
 
 func (n *night) stream(name string) jetstream.JetStream {
 	js := n.jetStream()
@@ -332,47 +325,4 @@ func (n *night) stream(name string) jetstream.JetStream {
 		n.t.Fatal(err)
 	}
 	return js
-}
-
-// The metrics are refused under a name that a foreign web site can have. Probes are answered under any name.
-func TestMetricsUnderAForeignName(t *testing.T) {
-	t.Parallel()
-	at := startFront(t, "web", "-k", "shop", "-s", natstest.Start(t).URL())
-	becomes(t, at+"/metrics", http.StatusOK)
-	for path, want := range map[string]int{"/metrics": http.StatusMisdirectedRequest, "/livez": http.StatusOK} {
-		r, err := http.NewRequest(http.MethodGet, at+path, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		r.Host = "rebound.example.net"
-		answer, err := http.DefaultClient.Do(r)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if answer.Body.Close(); answer.StatusCode != want {
-			t.Errorf("%s: %s, want %d", path, answer.Status, want)
-		}
-	}
-}
-
-// A name that is nearly that of an election is answered with the right one.
-func TestDidYouMean(t *testing.T) {
-	t.Parallel()
-	url := natstest.Start(t).URL()
-	if code, _, errs := runCLI(t, "lead", "billing", "-k", "shop", "-s", url, "--", "true"); code != 0 {
-		t.Fatal(errs)
-	}
-	n := &night{t: t}
-	n.until("repair", "^0$", func() string { // lead may have ended before a busy server had made the recorder
-		code, _, _ := runCLI(t, "repair", "--history", "-k", "shop", "-s", url)
-		return fmt.Sprint(code)
-	})
-	for args, want := range map[string]string{
-		"leader biling": `did you mean billing\?`, "leader billing": "to lead it", "leader reports": "to lead it", "history biling": `did you mean billing\?`,
-	} {
-		n.until(args, want, func() string {
-			_, _, errs := runCLI(t, append(strings.Fields(args), "-k", "shop", "-s", url)...)
-			return errs
-		})
-	}
 }

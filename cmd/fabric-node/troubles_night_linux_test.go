@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -39,14 +38,13 @@ type night struct {
 }
 
 type nightProcess struct {
-	*exec.Cmd
-	log  output
+	*proc
 	http string // empty while it cannot answer
 	at   string
 }
 
 func newNight(t *testing.T, setup func(*night, *server.Options)) *night {
-	n := &night{t: t, procs: map[string]*nightProcess{}, login: filepath.Join(t.TempDir(), "admin.json")}
+	n := &night{t: t, procs: map[string]*nightProcess{}, login: tempFile(t, "admin.json", `{"user":"u","password":"p"}`)}
 	o := server.Options{StoreDir: t.TempDir(), JetStreamMaxStore: 1 << 30}
 	if setup != nil {
 		setup(n, &o)
@@ -56,10 +54,7 @@ func newNight(t *testing.T, setup func(*night, *server.Options)) *night {
 		to.Users = []*server.User{{Username: "u", Password: "p"}, {Username: "w", Password: "p"}}
 	})
 	n.host = strings.TrimPrefix(n.s.URL(), "nats://")
-	if err := os.WriteFile(n.login, []byte(`{"user":"u","password":"p"}`), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(n.end)
+
 	n.way = natstest.NewProxy(t, n.host, 1)
 	n.page = n.member("web-2", n.url("u"), "-n", "2")
 	n.member("web-1", "nats://w:p@"+n.way.Addr(), "-n", "2", "--elect", "billing")
@@ -74,26 +69,18 @@ func (n *night) args(command string, rest ...string) []string {
 	return append([]string{command, "-k", "shop", "-s", n.url("u")}, rest...)
 }
 
-func (n *night) do(want int, command string, rest ...string) {
+func (n *night) do(want int, verb string, rest ...string) {
 	n.t.Helper()
-	cmd := exec.Command("fabric-node", n.args(command, rest...)...)
-	if out, _ := cmd.CombinedOutput(); cmd.ProcessState.ExitCode() != want {
-		n.t.Fatalf("%s %q: %v, want exit code %d\n%s", command, rest, cmd.ProcessState, want, out)
-	}
+	command(n.t, n.args(verb, rest...)...).start().exits(want)
 }
 
 // start starts a process, and returns the address of its page.
-func (n *night) start(name, command string, rest ...string) string {
+func (n *night) start(name, verb string, rest ...string) string {
 	n.t.Helper()
-	p := &nightProcess{Cmd: exec.Command("fabric-node", append([]string{command, "-k", "shop", "--http", "127.0.0.1:0", "--ttl", troubleLease.String()}, rest...)...)}
-	p.Stdout, p.Stderr, p.WaitDelay = &p.log, &p.log, time.Second
-	if err := p.Start(); err != nil {
-		n.t.Fatal(err)
-	}
-	n.procs[name] = p
-	p.at = served.FindStringSubmatch(n.until(name, served.String()+`\n`, p.log.String))[1]
-	p.http = p.at
-	return p.at
+	p := command(n.t, append([]string{verb, "-k", "shop", "--http", "127.0.0.1:0", "--ttl", troubleLease.String()}, rest...)...).start()
+	at := p.front()
+	n.procs[name] = &nightProcess{p, at, at}
+	return at
 }
 
 func (n *night) member(pid, url string, rest ...string) string {
@@ -113,25 +100,17 @@ func (n *night) signal(name string, sig syscall.Signal) {
 
 // end kills the processes, and stops the server.
 func (n *night) end() {
-	for name, p := range n.procs {
-		p.Process.Kill()
-		p.Wait()
-		if delete(n.procs, name); n.t.Failed() {
-			n.t.Logf("%s:\n%s", name, p.log.String())
-		}
+	for _, p := range n.procs {
+		p.kill()
 	}
 	n.s.Stop()
 }
 
 // yearBehind returns the address of a way to the server on which the times in its answers are a year earlier.
 func (n *night) yearBehind() string {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	n.t.Cleanup(func() { l.Close() })
+
 	host, year := n.host, time.Now().UTC().Year()
-	pass := func(client net.Conn) {
+	return listener(n.t, func(client net.Conn) {
 		defer client.Close()
 		srv, err := net.Dial("tcp", host)
 		if err != nil {
@@ -143,27 +122,14 @@ func (n *night) yearBehind() string {
 			line, err = lines.ReadBytes('\n')
 			client.Write(bytes.ReplaceAll(line, fmt.Appendf(nil, `"%d-`, year), fmt.Appendf(nil, `"%d-`, year-1)))
 		}
-	}
-	go func() {
-		for client, err := l.Accept(); err == nil; client, err = l.Accept() {
-			go pass(client)
-		}
-	}()
-	return l.Addr().String()
+	})
 }
 
-// until waits until what a tool says matches a pattern, and returns it.
-func (n *night) until(tool, pattern string, says func() string) string {
+// until waits until what a tool says matches a pattern.
+func (n *night) until(tool, pattern string, says func() string) {
 	n.t.Helper()
-	for deadline := time.Now().Add(patience); ; time.Sleep(200 * time.Millisecond) {
-		text := says()
-		if regexp.MustCompile(pattern).MatchString(text) {
-			return text
-		}
-		if time.Now().After(deadline) {
-			n.t.Fatalf("%s says:\n%s\nwant: %s", tool, text, pattern)
-		}
-	}
+	n.t.Log("asks", tool)
+	until(n.t, pattern, says)
 }
 
 // problemLine returns the problems of a snapshot in JSON: causes are parted by " | ", and " > " is before a consequence.
@@ -241,11 +207,8 @@ func (n *night) alerts(names string) {
 		})
 		return
 	}
-	rules, err := filepath.Abs(filepath.Join("..", "..", "deploy", "monitoring", "alerts.yml"))
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	path := filepath.Join(n.t.TempDir(), "test.yml")
+	rules := must(filepath.Abs(filepath.Join("..", "..", "deploy", "monitoring", "alerts.yml")))
+
 	n.until("promtool", "SUCCESS", func() string {
 		test := fmt.Sprintf("rule_files: [%q]\ntests:\n- interval: 1m\n  input_series:\n", rules)
 		for name, p := range n.procs {
@@ -263,10 +226,7 @@ func (n *night) alerts(names string) {
 		for name := range strings.FieldsSeq(names) {
 			test += fmt.Sprintf("    - {labels: '{alertname=\"Natsfabric%s\"}', value: 1}\n", name)
 		}
-		if err := os.WriteFile(path, []byte(test), 0o600); err != nil {
-			n.t.Fatal(err)
-		}
-		out, _ := exec.Command(promtool, "test", "rules", path).CombinedOutput()
+		out, _ := exec.Command(promtool, "test", "rules", tempFile(n.t, "test.yml", test)).CombinedOutput()
 		return string(out)
 	})
 }

@@ -1,44 +1,20 @@
-package live
+package status_test
 
 import (
-	"context"
 	"errors"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go"
-
-	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/live"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/status"
 )
 
-func join(t *testing.T, s *natstest.Server, pid fabric.PID) (*fabric.Node, *nats.Conn) {
-	t.Helper()
-	nc := s.Connect()
-	node, err := fabric.Join(t.Context(), fabric.Config{Cluster: "shop", PID: pid, Conn: nc})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { node.Leave(context.WithoutCancel(t.Context())) })
-	return node, nc
-}
-
-func lead(t *testing.T, n *fabric.Node) {
-	t.Helper()
-	e, err := election.New(n, election.Config{Name: "billing"})
-	if err == nil {
-		_, err = e.Campaign(t.Context())
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // texts are the events of the past, as sentences.
-func texts(h Past) string {
+func texts(h live.Past) string {
 	var all []string
 	for _, e := range h.Events {
 		all = append(all, e.Text)
@@ -50,10 +26,9 @@ func texts(h Past) string {
 // sleeps are in fake time.
 func TestWatcher(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, nc := join(t, s, "a")
-		b, _ := join(t, s, "b")
-		lead(t, a)
-		w := Start(t.Context(), Config{Fabric: status.Config{Node: b}})
+		a, b := join(t, s.Link(), "a"), join(t, s.Link(), "b")
+		lead(t, a, "billing")
+		w := live.Start(t.Context(), live.Config{Fabric: status.Config{Node: b}})
 		defer w.Close()
 		time.Sleep(time.Minute)
 		if now, _ := w.Now(); now.Fabric != nil {
@@ -63,12 +38,12 @@ func TestWatcher(t *testing.T) {
 		leave := w.Enter()
 		time.Sleep(10 * time.Second)
 		now, _ := w.Now()
-		if now.Effort != Looks || now.Fabric == nil || len(now.Fabric.Members) != 2 {
+		if now.Effort != live.Looks || now.Fabric == nil || len(now.Fabric.Members) != 2 {
 			t.Fatalf("a viewer sees %+v", now)
 		}
 		before := now.Fabric.Time
-		nc.Close()
-		lead(t, b)
+		inside.Host(a).Messages.Close()
+		lead(t, b, "billing")
 		time.Sleep(10 * time.Second)
 		past, _ := w.Past()
 		if got := texts(past); !strings.Contains(got, "a failed: ") || !strings.Contains(got, "b leads billing, term 2") {
@@ -80,16 +55,16 @@ func TestWatcher(t *testing.T) {
 				t.Errorf("at %v: %+v, %v, want %s to lead", moment, then, err, leader)
 			}
 		}
-		if _, err := w.At(t.Context(), before.Add(-2*Hour)); !errors.Is(err, status.ErrNoHistory) {
+		if _, err := w.At(t.Context(), before.Add(-2*live.Hour)); !errors.Is(err, status.ErrNoHistory) {
 			t.Errorf("two hours before: %v", err)
 		}
 
 		leave()
 		time.Sleep(time.Minute)
-		if now, _ := w.Now(); now.Effort != Glances && !past.Recorded {
+		if now, _ := w.Now(); now.Effort != live.Glances && !past.Recorded {
 			t.Errorf("a minute after the last viewer the effort is %v, and nobody else remembers", now.Effort)
 		}
-		time.Sleep(Hour)
+		time.Sleep(live.Hour)
 		if now, _ := w.Now(); now.Fabric != nil {
 			t.Error("the fabric is read though nobody has looked for an hour")
 		}
@@ -100,9 +75,9 @@ func TestWatcher(t *testing.T) {
 // again. If somebody deletes the recorder, the watcher remembers by itself.
 func TestRecorderAway(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, _ := join(t, s, "a")
+		a := join(t, s.Link(), "a")
 		time.Sleep(time.Second) // the recorder is made in the background
-		w := Start(t.Context(), Config{Fabric: status.Config{Node: a}})
+		w := live.Start(t.Context(), live.Config{Fabric: status.Config{Node: a}})
 		defer w.Close()
 		defer w.Enter()()
 		time.Sleep(5 * time.Second)
@@ -111,7 +86,7 @@ func TestRecorderAway(t *testing.T) {
 		}
 		seen := func(pid fabric.PID, within time.Duration) {
 			t.Helper()
-			join(t, s, pid)
+			join(t, s.Link(), pid)
 			time.Sleep(within)
 			if past, _ := w.Past(); !strings.Contains(texts(past), string(pid)+" joined") {
 				t.Errorf("%v later, the past is %q: %s is missing", within, texts(past), pid)
@@ -130,15 +105,11 @@ func TestRecorderAway(t *testing.T) {
 }
 
 // While NATS is away, the last snapshot stays.
-func TestAway(t *testing.T) {
+func TestWatcherWithoutNATS(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		link := s.Link()
-		node, err := fabric.Join(t.Context(), fabric.Config{Cluster: "shop", PID: "a", NATS: append(natstest.FastOptions(), nats.InProcessServer(link))})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer node.Leave(context.WithoutCancel(t.Context()))
-		w := Start(t.Context(), Config{Fabric: status.Config{Node: node}, Always: true})
+		node := join(t, link, "a")
+		w := live.Start(t.Context(), live.Config{Fabric: status.Config{Node: node}, Always: true})
 		defer w.Close()
 		time.Sleep(5 * time.Second)
 		link.Cut()

@@ -1,4 +1,4 @@
-package prom_test
+package status_test
 
 import (
 	"fmt"
@@ -14,7 +14,7 @@ func TestSlowAlerts(t *testing.T) {
 	if err != nil {
 		t.Skip("evaluates the alerts with promtool: install prometheus")
 	}
-	rules, err := filepath.Abs(filepath.Join("..", "..", "deploy", "monitoring", "alerts.yml"))
+	rules, err := filepath.Abs(filepath.Join("..", "deploy", "monitoring", "alerts.yml"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,7 +1,6 @@
-package prom_test
+package status_test
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"net/http/httptest"
@@ -12,13 +11,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
 	"github.com/natsfabric/natsfabric/balance"
-	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -30,18 +27,8 @@ import (
 // worker joins a member that leads an election and holds two indices.
 func worker(t *testing.T, s *natstest.Server) *fabric.Node {
 	t.Helper()
-	node, err := fabric.Join(t.Context(), fabric.Config{Cluster: "shop", PID: "web-1", Conn: s.Connect()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { node.Leave(context.WithoutCancel(t.Context())) })
-	e, err := election.New(node, election.Config{Name: "billing"})
-	if err == nil {
-		_, err = e.Campaign(t.Context())
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	node := join(t, s.Link(), "web-1")
+	lead(t, node, "billing")
 	if _, err := balance.Join(t.Context(), node, balance.Config{Group: "crawl", Workers: 2}); err != nil {
 		t.Fatal(err)
 	}
@@ -115,17 +102,9 @@ func TestMemberChanges(t *testing.T) {
 		if got := count("joined"); got != 0 {
 			t.Errorf("%v had joined before anybody asked", got)
 		}
-		for _, pid := range []fabric.PID{"b", "c"} {
-			nc := s.Connect()
-			other, err := fabric.Join(t.Context(), fabric.Config{Cluster: "shop", PID: pid, Conn: nc})
-			if err != nil {
-				t.Fatal(err)
-			}
-			if pid == "c" {
-				nc.Close()
-			}
-			other.Leave(t.Context())
-		}
+		c := newCrew(t, s, "b", "c")
+		c.leave("b")
+		c.kill("c")
 		time.Sleep(10 * time.Second) // fake: two leases
 		if failed := count("failed"); failed != 1 {
 			t.Errorf("%v failed, want 1", failed)
@@ -139,11 +118,7 @@ func TestMemberChanges(t *testing.T) {
 // The only candidate of an election is killed. A member that has nothing to do with it exports that nobody leads.
 func TestMetricsOutliveTheCandidates(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		other, err := fabric.Join(t.Context(), fabric.Config{Cluster: "shop", PID: "other", Conn: s.Connect()})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer other.Leave(t.Context())
+		other := join(t, s.Link(), "other")
 		inside.Host(worker(t, s)).Messages.Close()
 		time.Sleep(7 * time.Second)
 		text := exposition(t, other)
@@ -165,19 +140,8 @@ var metric = regexp.MustCompile(`natsfabric_[a-z_]+`)
 func TestMonitoringNamesExist(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		node := worker(t, s)
-		e, err := election.New(node, election.Config{Name: "nightly"})
-		if err == nil {
-			_, err = e.Once(t.Context(), time.Hour, func(context.Context, *election.Term) error { return nil })
-		}
-		report, _ := json.Marshal(wire.Report{PID: "web-1", Group: "crawl", Stream: "ORDERS"})
-		if err == nil {
-			_, err = s.Connect().RequestMsg(&nats.Msg{
-				Subject: "$KV.fab_shop_production." + wire.KeyReport("web-1", "crawl"), Data: report, Header: nats.Header{"Fab-Guard": {"0"}},
-			}, time.Second)
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		doJob(t, node, "nightly", 0)
+		report(t, s.Connect(), wire.Report{PID: "web-1", Group: "crawl", Stream: "ORDERS"})
 		text := exposition(t, node)
 		problems, err := promlint.New(strings.NewReader(text)).Lint()
 		for _, p := range problems {
@@ -189,7 +153,7 @@ func TestMonitoringNamesExist(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, name := range []string{"alerts.yml", "dashboard.json"} {
-			file, err := os.ReadFile(filepath.Join("..", "..", "deploy", "monitoring", name))
+			file, err := os.ReadFile(filepath.Join("..", "deploy", "monitoring", name))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -214,11 +178,7 @@ func TestTwoFabrics(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		r := prometheus.NewRegistry()
 		a := worker(t, s)
-		b, err := fabric.Join(t.Context(), fabric.Config{Cluster: "shop", Env: "test", Conn: s.Connect(), Passive: true})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer b.Leave(t.Context())
+		b := join(t, s.Link(), "", passive, func(c *fabric.Config) { c.Env = "test" })
 		for _, n := range []*fabric.Node{a, b} {
 			if err := r.Register(prom.Collector(n)); err != nil {
 				t.Fatal(err)

@@ -1,4 +1,4 @@
-package probe_test
+package status_test
 
 import (
 	"context"
@@ -8,11 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go"
-
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/election"
-	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/status/probe"
 )
@@ -27,20 +24,8 @@ func ask(t *testing.T, h http.Handler, path string, code int, part string) {
 	}
 }
 
-func join(t *testing.T, link *natstest.Link, pid fabric.PID) *fabric.Node {
-	t.Helper()
-	n, err := fabric.Join(t.Context(), fabric.Config{
-		Cluster: "shop", PID: pid, NATS: append(natstest.FastOptions(), nats.InProcessServer(link)),
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { n.Leave(context.WithoutCancel(t.Context())) })
-	return n
-}
-
 // An outage takes the process out of service when its lease has run out, and does not have it restarted.
-func TestOutage(t *testing.T) {
+func TestProbeOutage(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		link := s.Link()
 		h := probe.Handler(t.Context(), join(t, link, "a"))
@@ -59,7 +44,7 @@ func TestOutage(t *testing.T) {
 }
 
 // From the first signal the process gets no new work, while it still does the old.
-func TestLeaving(t *testing.T) {
+func TestProbeLeaving(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		ctx, stop := context.WithCancel(t.Context())
 		n := join(t, s.Link(), "a")
@@ -74,26 +59,16 @@ func TestLeaving(t *testing.T) {
 	})
 }
 
-func TestLeader(t *testing.T) {
+func TestProbeLeader(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := join(t, s.Link(), "a"), join(t, s.Link(), "b")
 		ha, hb := probe.Handler(t.Context(), a), probe.Handler(t.Context(), b)
 		ask(t, ha, "/leader?election=billing", 503, "does not stand")
 		ask(t, ha, "/leader", 400, "which election")
-		campaign := func(n *fabric.Node) *election.Term {
-			e, err := election.New(n, election.Config{Name: "billing"})
-			if err != nil {
-				t.Fatal(err)
-			}
-			term, err := e.Campaign(t.Context())
-			if err != nil {
-				t.Fatal(err)
-			}
-			return term
-		}
-		first := campaign(a)
+
+		first := lead(t, a, "billing")
 		next := make(chan *election.Term)
-		go func() { next <- campaign(b) }()
+		go func() { next <- lead(t, b, "billing") }()
 		time.Sleep(time.Second)
 		ask(t, ha, "/leader?election=billing", 200, "ok")
 		ask(t, hb, "/leader?election=billing", 503, "another process leads, or nobody")
@@ -105,7 +80,7 @@ func TestLeader(t *testing.T) {
 }
 
 // A process is ready when it has the indices that it asked for.
-func TestIndices(t *testing.T) {
+func TestProbeIndices(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		n := join(t, s.Link(), "a")
 		h := probe.Handler(t.Context(), n)
@@ -129,13 +104,8 @@ func TestIndices(t *testing.T) {
 }
 
 // A passive process has no lease to lose.
-func TestPassive(t *testing.T) {
+func TestProbePassive(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		n, err := fabric.Join(t.Context(), fabric.Config{Cluster: "shop", Conn: s.Connect(), Passive: true})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer n.Leave(t.Context())
-		ask(t, probe.Handler(t.Context(), n), "/readyz", 200, "ok")
+		ask(t, probe.Handler(t.Context(), join(t, s.Link(), "a", passive)), "/readyz", 200, "ok")
 	})
 }
