@@ -1,24 +1,28 @@
 package embedded
 
-import "errors"
+import (
+	"errors"
+
+	"github.com/natsfabric/natsfabric/internal/fault"
+)
 
 // Errors of this package, for errors.Is.
 var (
 	// ErrConfig: the Config is not valid, or its Options made it so.
-	ErrConfig = errors.New("embedded: invalid configuration")
+	ErrConfig = fault.ErrServerConfig
 	// ErrUnprotected: a listener beyond loopback lacks authentication or TLS.
-	ErrUnprotected = errors.New("embedded: address beyond loopback without credentials and TLS")
+	ErrUnprotected = fault.ErrUnprotected
 	// ErrStore: the store directory cannot be used. For example, it is no directory, or is not
 	// writable.
-	ErrStore = errors.New("embedded: store directory not usable")
+	ErrStore = fault.ErrStore
 	// ErrStoreInUse: another server uses the store directory.
-	ErrStoreInUse = errors.New("embedded: store directory in use by another server")
+	ErrStoreInUse = fault.ErrStoreInUse
 	// ErrStoreMode: the store was made by a server by itself, and this server is to be a member of a
 	// cluster, or the other way round. If the server started, streams would be deleted: those in the
 	// store, or those made there later. Move the streams with a backup.
-	ErrStoreMode = errors.New("embedded: store of another kind of server")
+	ErrStoreMode = fault.ErrStoreMode
 	// ErrAddrInUse: something else listens on the address.
-	ErrAddrInUse = errors.New("embedded: address in use")
+	ErrAddrInUse = fault.ErrAddrInUse
 	// ErrStart: the server did not start, or not in time.
 	ErrStart = errors.New("embedded: server did not start")
 	// ErrNotFormed: the cluster, or the connection to the hub, was not there in time.

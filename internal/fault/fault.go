@@ -1,5 +1,5 @@
-// Package fault has the errors that several layers return. Package fabric gives them to users under
-// the same names, and documents them there. The package imports nothing of this module.
+// Package fault has the errors that several layers return. Packages fabric and embedded give them to
+// users, and document them there. The package imports nothing of this module.
 package fault
 
 import (
@@ -22,6 +22,16 @@ var (
 
 	ErrStreamAborted = errors.New("fabric: stream aborted")
 	ErrStreamStalled = errors.New("fabric: stream stalled")
+)
+
+// The errors of an embedded server. The command tells them apart without linking a server into each of its packages.
+var (
+	ErrServerConfig = errors.New("embedded: invalid configuration")
+	ErrUnprotected  = errors.New("embedded: address beyond loopback without credentials and TLS")
+	ErrStore        = errors.New("embedded: store directory not usable")
+	ErrStoreInUse   = errors.New("embedded: store directory in use by another server")
+	ErrStoreMode    = errors.New("embedded: store of another kind of server")
+	ErrAddrInUse    = errors.New("embedded: address in use")
 )
 
 // ErrPermission: the server's permissions do not allow what is needed.
