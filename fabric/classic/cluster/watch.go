@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
@@ -12,7 +13,8 @@ import (
 // A watch knows the remotes and calls the callbacks. One goroutine follows the members, and another calls
 // the callbacks. So the list of remotes stays up to date while a callback blocks.
 type watch struct {
-	wake chan struct{} // capacity 1: has a token if calls are due
+	wake   chan struct{} // capacity 1: has a token if calls are due
+	caller atomic.Uint64 // the number of the goroutine that makes the calls
 
 	mu    sync.Mutex // guards the fields below
 	known map[Remote]struct{}
@@ -153,6 +155,7 @@ func (w *watch) remotes() []Remote {
 
 // run makes the calls that are due, until ctx ends.
 func (w *watch) run(ctx context.Context) {
+	w.caller.Store(inside.Goroutine())
 	for {
 		select {
 		case <-w.wake:
@@ -171,15 +174,10 @@ func (w *watch) run(ctx context.Context) {
 	}
 }
 
-// inCallback reports whether a callback has called the caller. Then run is on the stack.
-func inCallback() bool {
-	run := inside.NameOf((*watch).run)
-	for name := range inside.Callers() {
-		if name == run {
-			return true
-		}
-	}
-	return false
+// inCallback reports whether a callback has called the caller.
+func (w *watch) inCallback() bool {
+	n := w.caller.Load()
+	return n != 0 && n == inside.Goroutine()
 }
 
 // knows reports whether r is a remote, and returns a channel that is closed when the next remote joins.
