@@ -165,13 +165,3 @@ func checkPlaced(t *testing.T, wants []want, placed []Placed, total int) {
 		t.Errorf("the ranges end at %d, total is %d", next, total)
 	}
 }
-
-func BenchmarkAssign(b *testing.B) {
-	var wants []want
-	for i := range 1000 {
-		wants = append(wants, want{pid: fmt.Sprintf("node-%d", i*7919%1000), workers: 4})
-	}
-	for b.Loop() {
-		assign("node-1", wants)
-	}
-}

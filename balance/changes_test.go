@@ -123,13 +123,9 @@ func TestClusterChanges(t *testing.T) {
 		d.next("join a", "join b")
 		c := in(t, s, "c", Config{NotReady: true, Workers: 3})
 		d.next("join c not ready 0")
-		if err := c.SetReady(limit(t, time.Minute), true); err != nil {
-			t.Fatal(err)
-		}
+		c.getReady(t)
 		d.next("update c active 3")
-		if err := a.SetWorkers(limit(t, time.Minute), 4); err != nil {
-			t.Fatal(err)
-		}
+		a.resize(t, 4)
 		d.next("update a active 4") // c and b move, and that is no change
 		if err := Evict(limit(t, time.Minute), a.node, "g", "a", nil); err != nil {
 			t.Fatal(err)
@@ -141,9 +137,7 @@ func TestClusterChanges(t *testing.T) {
 		d.next("update a active 4")
 		withdraw(t, c) // its node stays
 		d.next("leave c")
-		if err := c.node.Leave(limit(t, time.Minute)); err != nil {
-			t.Error(err)
-		}
+		leaveFabric(t, c.node)
 
 		// A member that cannot be reached is suspected. Then it is found again, or its lease runs out.
 		c = in(t, s, "c", Config{Workers: 3})
@@ -195,8 +189,7 @@ func TestClusterChanges(t *testing.T) {
 			}
 			<-d.news
 		}
-		withdraw(t, a)
-		withdraw(t, c)
+		withdraw(t, a, c)
 	})
 }
 

@@ -33,16 +33,34 @@ func logTo(t *testing.T, pid string) *slog.Logger {
 	return slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})).With("node", pid)
 }
 
-func nodeOn(t *testing.T, p nats.InProcessConnProvider, pid string) *fabric.Node {
+func nodeOn(t *testing.T, p nats.InProcessConnProvider, pid string, tune ...func(*fabric.Config)) *fabric.Node {
 	t.Helper()
-	n, err := fabric.Join(limit(t, time.Minute), fabric.Config{
-		Cluster: "c", PID: fabric.PID(pid), NATS: append(natstest.FastOptions(), nats.InProcessServer(p)), Logger: logTo(t, pid),
-	})
+	cfg := fabric.Config{Cluster: "c", PID: fabric.PID(pid), NATS: append(natstest.FastOptions(), nats.InProcessServer(p)), Logger: logTo(t, pid)}
+	for _, f := range tune {
+		f(&cfg)
+	}
+	n, err := fabric.Join(limit(t, time.Minute), cfg)
 	if err != nil {
 		t.Fatalf("join as %s: %v", pid, err)
 	}
 	t.Cleanup(func() { n.Leave(limit(t, time.Second)) })
 	return n
+}
+
+func passive(c *fabric.Config) { c.Passive = true }
+
+func byDesk(c *fabric.Config) { c.Domain = natstest.DeskDomain }
+
+// inCrowd makes a node cheap for the test.
+func inCrowd(c *fabric.Config) {
+	c.NATS, c.Inbox.Off, c.Logger = c.NATS[len(natstest.FastOptions()):], true, nil
+}
+
+func leaveFabric(t *testing.T, n *fabric.Node) {
+	t.Helper()
+	if err := n.Leave(limit(t, time.Minute)); err != nil {
+		t.Errorf("%s leaves the fabric: %v", n.PID(), err)
+	}
 }
 
 // A seen is what one member of a group was told.
@@ -101,10 +119,26 @@ func (m *seen) awaitShare(t *testing.T, most time.Duration, first, workers, tota
 	return time.Since(began)
 }
 
-func withdraw(t *testing.T, m *seen) {
+func withdraw(t *testing.T, members ...*seen) {
 	t.Helper()
-	if err := m.Leave(limit(t, 10*time.Second)); err != nil {
-		t.Errorf("Leave: %v", err)
+	for _, m := range members {
+		if err := m.Leave(limit(t, 10*time.Second)); err != nil {
+			t.Errorf("%s leaves the group: %v", m.node.PID(), err)
+		}
+	}
+}
+
+func (m *seen) resize(t *testing.T, workers int) {
+	t.Helper()
+	if err := m.SetWorkers(limit(t, time.Minute), workers); err != nil {
+		t.Fatalf("SetWorkers(%d): %v", workers, err)
+	}
+}
+
+func (m *seen) getReady(t *testing.T) {
+	t.Helper()
+	if err := m.SetReady(limit(t, time.Minute), true); err != nil {
+		t.Fatalf("SetReady: %v", err)
 	}
 }
 
@@ -126,8 +160,7 @@ func TestClusterPassiveAddsNoWorkers(t *testing.T) {
 		if _, err := Join(limit(t, time.Minute), nodeOn(t, s.Link(), "w"), Config{Group: "g", Workers: -1}); !errors.Is(err, ErrConfig) {
 			t.Errorf("Join with -1 workers = %v, want ErrConfig", err)
 		}
-		withdraw(t, p)
-		withdraw(t, b)
+		withdraw(t, p, b)
 	})
 }
 
@@ -185,9 +218,7 @@ func TestClusterSharesAreWhole(t *testing.T) {
 		}
 		for _, n := range []int{7, 1, 4} {
 			before := a.Share()
-			if err := a.SetWorkers(limit(t, time.Minute), n); err != nil {
-				t.Fatal(err)
-			}
+			a.resize(t, n)
 			if got := a.Share(); !got.same(before) && got.Workers != n {
 				t.Errorf("share = %v right after SetWorkers(%d), want the former until a view grants it", got, n)
 			}
@@ -216,18 +247,13 @@ func TestClusterChangesAreSeenAtOnce(t *testing.T) {
 		for i := range 20 {
 			time.Sleep(time.Duration(i) * 37 * time.Millisecond)
 			n := 1 + i%5
-			if err := a.SetWorkers(limit(t, time.Minute), n+5); err != nil {
-				t.Fatal(err)
-			}
-			if err := a.SetWorkers(limit(t, time.Minute), n); err != nil {
-				t.Fatal(err)
-			}
+			a.resize(t, n+5)
+			a.resize(t, n)
 			if took := b.awaitShare(t, time.Minute, n, 1, n+1); took > DefaultSettle+50*time.Millisecond {
 				t.Errorf("SetWorkers(%d) was seen after %v, want a settle window of %v", n, took, DefaultSettle)
 			}
 		}
-		withdraw(t, a)
-		withdraw(t, b)
+		withdraw(t, a, b)
 	})
 }
 
@@ -262,8 +288,7 @@ func TestClusterCutMemberLosesItsIndexAndComesBack(t *testing.T) {
 		if none != 1 {
 			t.Errorf("a was told %v: -1 %d times, want once", a.told(), none)
 		}
-		withdraw(t, a)
-		withdraw(t, b)
+		withdraw(t, a, b)
 	})
 }
 
@@ -306,9 +331,7 @@ func TestClusterLeaveTellsOnce(t *testing.T) {
 		withdraw(t, a)
 		withdraw(t, a)
 		b.awaitShare(t, time.Minute, 0, 2, 2)
-		if err := b.node.Leave(limit(t, time.Minute)); err != nil {
-			t.Error(err)
-		}
+		leaveFabric(t, b.node)
 		if cause := context.Cause(b.Context()); !errors.Is(cause, fabric.ErrClosed) {
 			t.Errorf("b's group ends with %v, want fabric.ErrClosed", cause)
 		}
@@ -329,9 +352,7 @@ func TestClusterGarbageOverAWish(t *testing.T) {
 		nc := s.Connect()
 		for _, garbage := range []string{"garbage", "{}", "", `{"key":"g.g.a","pid":"a","inc":1,"workers":9}`, `{"key":"g.g.a","pid":"b","inc":1,"workers":9}`} {
 			for _, pid := range []string{"a", "p", "zz"} {
-				if _, err := nc.Request("$KV.fab_c_production.g.g."+pid, []byte(garbage), time.Second); err != nil {
-					t.Fatal(err)
-				}
+				natstest.Request(t, nc, "$KV.fab_c_production.g.g."+pid, []byte(garbage))
 			}
 			time.Sleep(10 * time.Second)
 			for _, m := range []struct {
@@ -411,15 +432,7 @@ func TestClusterManyJoinsMakeFewViews(t *testing.T) {
 		nodes := make([]*fabric.Node, n)
 		var wg sync.WaitGroup
 		for i := range n {
-			wg.Go(func() {
-				var err error
-				nodes[i], err = fabric.Join(limit(t, time.Minute), fabric.Config{
-					Cluster: "c", PID: fabric.PID(fmt.Sprint("n", i)), NATS: []nats.Option{nats.InProcessServer(s.Link())}, Inbox: fabric.Inbox{Off: true},
-				})
-				if err != nil {
-					t.Errorf("join: %v", err)
-				}
-			})
+			wg.Go(func() { nodes[i] = nodeOn(t, s.Link(), fmt.Sprint("n", i), inCrowd) })
 		}
 		wg.Wait()
 		if t.Failed() {
@@ -441,11 +454,7 @@ func TestClusterManyJoinsMakeFewViews(t *testing.T) {
 			t.Errorf("%d views of %d joins at once in %v, want at most 3 in 2s", got, n, time.Since(began))
 		}
 		for _, node := range nodes {
-			wg.Go(func() {
-				if err := node.Leave(limit(t, 20*time.Second)); err != nil {
-					t.Errorf("Leave: %v", err)
-				}
-			})
+			wg.Go(func() { leaveFabric(t, node) })
 		}
 		wg.Wait()
 		first.awaitShare(t, time.Minute, 0, 1, 1)

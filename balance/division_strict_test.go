@@ -61,9 +61,7 @@ func TestClusterStrictHandsOver(t *testing.T) {
 func TestClusterStrictAfterALongPause(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := in(t, s, "a", Config{Mode: StrictIndex, Workers: 2})
-		if err := a.node.Leave(limit(t, time.Minute)); err != nil {
-			t.Fatal(err)
-		}
+		leaveFabric(t, a.node)
 		time.Sleep(2 * time.Hour)
 		began := time.Now()
 		b := in(t, s, "b", Config{Mode: StrictIndex, Workers: 2})
@@ -124,16 +122,12 @@ func TestClusterStrictWaitsForTheLease(t *testing.T) {
 		a.link.Heal()
 		a.await(t, "indices again", func() bool { return len(indices(a)) == 2 })
 		b.await(t, "two of four", func() bool { return len(indices(b)) == 2 && b.Share().Total == 4 })
-		withdraw(t, a)
-		withdraw(t, b)
+		withdraw(t, a, b)
 	})
 }
 
 func TestStrictMethodsNeedAStrictMode(t *testing.T) {
-	g, err := Static(t.Context(), 0, 1, 1, Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	g := mustStatic(t, 0, 1, 1, Config{})
 	_, tokenErr := g.Token(0)
 	_, getErr := g.Get(t.Context(), "x")
 	for _, err := range []error{tokenErr, getErr, g.Put(t.Context(), 0, "x", nil)} {
@@ -185,9 +179,7 @@ func TestClusterStrictEpoch(t *testing.T) {
 		for _, m := range members {
 			m.await(t, "eight", func() bool { return m.Share().Total == 8 && m.Share().Workers == 2 })
 		}
-		if err := members[2].SetWorkers(limit(t, time.Minute), 3); err != nil {
-			t.Fatal(err)
-		}
+		members[2].resize(t, 3)
 		for _, m := range members {
 			m.await(t, "nine", func() bool { return m.Share().Total == 9 && m.Share().First >= 0 })
 		}
@@ -351,9 +343,7 @@ func TestClusterKindsFollowEachOther(t *testing.T) {
 				w := in(t, s, "w", watcher)
 				a.await(t, "a share", func() bool { return a.Share().First >= 0 && a.Share().Total == 2*a.Share().Workers })
 				for _, m := range []*seen{a, b, w} {
-					if err := m.node.Leave(limit(t, time.Minute)); err != nil {
-						t.Error(err)
-					}
+					leaveFabric(t, m.node)
 				}
 			}
 		}

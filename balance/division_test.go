@@ -10,9 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go"
-
-	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -55,9 +52,7 @@ func TestClusterSticky(t *testing.T) {
 		if got := indices(c); !slices.Equal(got, []int{0, 1}) {
 			t.Errorf("a has %v, want those that were free", got)
 		}
-		if err := b.SetWorkers(limit(t, time.Minute), 1); err != nil {
-			t.Fatal(err)
-		}
+		b.resize(t, 1)
 		c.await(t, "three indices", func() bool { return c.Share().Total == 3 })
 		b.await(t, "three indices", func() bool { return b.Share().Total == 3 })
 		if got := indices(b); !slices.Equal(got, []int{2}) {
@@ -71,9 +66,7 @@ func TestClusterSticky(t *testing.T) {
 		if p := c.Members(); len(p) != 3 || !slices.Equal(slices.Collect(p[2].Indices()), []int{3, 4}) {
 			t.Errorf("Members = %v", p)
 		}
-		for _, m := range []*seen{b, c, d} {
-			withdraw(t, m)
-		}
+		withdraw(t, b, c, d)
 	})
 }
 
@@ -237,9 +230,7 @@ func TestClusterPartitions(t *testing.T) {
 		}
 
 		// One gets ready, another is drained.
-		if err := d.SetReady(limit(t, time.Minute), true); err != nil {
-			t.Fatal(err)
-		}
+		d.getReady(t)
 		agree(2*parts, map[string]int{"a": 20, "c": 80, "d": 20})
 		var progress []int
 		if err := c.Drain(limit(t, time.Minute), func(left int) { progress = append(progress, left) }); err != nil {
@@ -303,9 +294,7 @@ func TestClusterRejoin(t *testing.T) {
 			for i, m := range members {
 				before := m.Share()
 				if i%2 == 0 {
-					if err := m.node.Leave(limit(t, time.Minute)); err != nil {
-						t.Error(err)
-					}
+					leaveFabric(t, m.node)
 				} else {
 					m.link.Cut() // killed
 				}
@@ -326,9 +315,7 @@ func TestClusterRejoin(t *testing.T) {
 			}
 			// One does not come back.
 			began := time.Now()
-			if err := members[3].node.Leave(limit(t, time.Minute)); err != nil {
-				t.Error(err)
-			}
+			leaveFabric(t, members[3].node)
 			members[0].await(t, "six indices", func() bool { return members[0].Share().Total == 6 })
 			if took := time.Since(began); took < 30*time.Second || took > 32*time.Second {
 				t.Errorf("its place was kept for %v, want 30 s", took)
@@ -348,9 +335,7 @@ func TestClusterNotReady(t *testing.T) {
 		}
 		b := in(t, s, "b", Config{})
 		a.await(t, "the other's index", func() bool { return a.Share().Total == 1 })
-		if err := a.SetReady(limit(t, time.Minute), true); err != nil {
-			t.Fatal(err)
-		}
+		a.getReady(t)
 		a.awaitShare(t, time.Minute, 0, 2, 3)
 		b.awaitShare(t, time.Minute, 2, 1, 3)
 		if err := a.Drain(limit(t, time.Minute), nil); err != nil {
@@ -383,8 +368,7 @@ func TestClusterNotReady(t *testing.T) {
 		if got := a.told(); len(got) != 5 {
 			t.Errorf("a has left, and was told %v", got)
 		}
-		withdraw(t, b)
-		withdraw(t, c)
+		withdraw(t, b, c)
 	})
 }
 
@@ -457,10 +441,7 @@ func TestClusterEvict(t *testing.T) {
 			}
 			a := in(t, s, "a", h.config(cfg, "a", 500*time.Millisecond))
 			b := in(t, s, "b", h.config(cfg, "b", 0))
-			person, err := fabric.Join(limit(t, time.Minute), fabric.Config{Cluster: "c", Passive: true, NATS: append(natstest.FastOptions(), nats.InProcessServer(s.Link()))})
-			if err != nil {
-				t.Fatal(err)
-			}
+			person := nodeOn(t, s.Link(), "person", passive)
 			b.await(t, "a share", func() bool { return b.Share().Total == 4 && b.Share().First >= 0 })
 			if err := Evict(limit(t, time.Minute), person, "g", "nobody", nil); !errors.Is(err, ErrNoMember) {
 				t.Errorf("Evict of nobody = %v, want ErrNoMember", err)
@@ -488,11 +469,8 @@ func TestClusterEvict(t *testing.T) {
 				t.Fatal(err)
 			}
 			a.await(t, "its share", func() bool { return a.Share().Workers == 2 && a.Share().Total == 4 })
-			if err := person.Leave(limit(t, time.Minute)); err != nil {
-				t.Error(err)
-			}
-			withdraw(t, a)
-			withdraw(t, b)
+
+			withdraw(t, a, b)
 		})
 	}
 }

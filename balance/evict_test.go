@@ -4,23 +4,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go"
-
-	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
-
-// personOn returns a node that is in no group.
-func personOn(t *testing.T, s *natstest.Server) *fabric.Node {
-	t.Helper()
-	n, err := fabric.Join(limit(t, time.Minute), fabric.Config{Cluster: "c", Passive: true, NATS: append(natstest.FastOptions(), nats.InProcessServer(s.Link()))})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { n.Leave(limit(t, time.Second)) })
-	return n
-}
 
 // incarnation returns the incarnation of a PID, according to m.
 func incarnation(m *seen, pid string) uint64 {
@@ -42,7 +28,7 @@ func TestClusterEvictAndRejoin(t *testing.T) {
 			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 				cfg := cfg
 				cfg.Rejoin = time.Minute
-				a, b, person := in(t, s, "a", cfg), in(t, s, "b", cfg), personOn(t, s)
+				a, b, person := in(t, s, "a", cfg), in(t, s, "b", cfg), nodeOn(t, s.Link(), "person", passive)
 				b.await(t, "a share", func() bool { return b.Share().Total == 4 && b.Share().First >= 0 })
 				crash := func() {
 					t.Helper()
@@ -70,14 +56,11 @@ func TestClusterEvictAndRejoin(t *testing.T) {
 				if got := b.standing("a"); got != "evicted" || b.Share().Total != 2 {
 					t.Errorf("kind %q, dead %v: after it has rejoined a is %q, and b has %v", cfg.kind(), dead, got, b.Share())
 				}
-				if err := a.node.Leave(limit(t, time.Minute)); err != nil {
-					t.Error(err)
-				}
+				leaveFabric(t, a.node)
 				time.Sleep(time.Second)
 				a = in(t, s, "a", cfg) // another one
 				a.await(t, "its place", func() bool { return a.Share().Workers == 2 && a.Share().Total == 4 })
-				withdraw(t, a)
-				withdraw(t, b)
+				withdraw(t, a, b)
 			})
 		}
 	}
@@ -87,7 +70,7 @@ func TestClusterEvictAndRejoin(t *testing.T) {
 // seen that member before.
 func TestClusterEvictAndLoseTheLease(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		first, a, b, person := in(t, s, "f", Config{}), in(t, s, "a", Config{}), in(t, s, "b", Config{}), personOn(t, s)
+		first, a, b, person := in(t, s, "f", Config{}), in(t, s, "a", Config{}), in(t, s, "b", Config{}), nodeOn(t, s.Link(), "person", passive)
 		b.await(t, "a share", func() bool { return b.Share().Total == 3 })
 		if err := Evict(limit(t, time.Minute), person, "g", "a", nil); err != nil {
 			t.Fatal(err)
@@ -106,8 +89,7 @@ func TestClusterEvictAndLoseTheLease(t *testing.T) {
 			t.Error(err)
 		}
 		a.awaitShare(t, time.Minute, 0, 1, 2)
-		withdraw(t, a)
-		withdraw(t, b)
+		withdraw(t, a, b)
 	})
 }
 

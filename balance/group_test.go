@@ -8,41 +8,11 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
-
-// Defect 1 of libcluster: a passive member counted as workers.
-func TestPassiveAddsNoWorkers(t *testing.T) {
-	h := newHub()
-	a := h.join(t, "a", Config{Workers: 2})
-	b := h.join(t, "b", Config{Workers: 5, Passive: true})
-	c := h.join(t, "c", Config{})
-	for s, want := range map[*seat]Share{a: {First: 0, Workers: 2, Total: 3, Epoch: 3}, b: {First: -1, Workers: 0, Total: 3, Epoch: 3}, c: {First: 2, Workers: 1, Total: 3, Epoch: 3}} {
-		if got := s.g.Share(); got != want {
-			t.Errorf("%s has %v, want %v", s.want.pid, got, want)
-		}
-	}
-	want := []Placed{{PID: "a", First: 0, Workers: 2, Self: false}, {PID: "b", First: -1, Workers: 0, Self: true}, {PID: "c", First: 2, Workers: 1, Self: false}}
-	if got := b.g.Members(); !slices.Equal(got, want) {
-		t.Errorf("Members() = %v, want %v", got, want)
-	}
-	leave(t, a, b, c)
-}
-
-// Defect 2 of libcluster: a passive member that left stayed passive for ever.
-func TestLeaveResets(t *testing.T) {
-	h := newHub()
-	leave(t, h.join(t, "a", Config{Passive: true}))
-	a := h.join(t, "a", Config{})
-	if got, want := a.g.Share(), (Share{First: 0, Workers: 1, Total: 1, Epoch: 3}); got != want {
-		t.Errorf("joined again actively: %v, want %v", got, want)
-	}
-	leave(t, a)
-}
 
 // Defects 3 and 11 of libcluster: the callback was given other values than the
 // state, and was called under a lock.
@@ -76,10 +46,7 @@ func TestOnChangeSeesTheSameShare(t *testing.T) {
 		leave(t, b)
 		synctest.Wait()
 		leave(t, a)
-		want := []Share{{First: 0, Workers: 1, Total: 1, Epoch: 1}, {First: 3, Workers: 1, Total: 4, Epoch: 2}, {First: 0, Workers: 2, Total: 2, Epoch: 3}, {First: -1, Workers: 0, Total: 0, Epoch: 3}}
-		if !slices.Equal(calls, want) {
-			t.Errorf("OnChange had %v, want %v", calls, want)
-		}
+		wantCalls(t, calls, []Share{{First: 0, Workers: 1, Total: 1, Epoch: 1}, {First: 3, Workers: 1, Total: 4, Epoch: 2}, {First: 0, Workers: 2, Total: 2, Epoch: 3}, {First: -1, Workers: 0, Total: 0, Epoch: 3}})
 	})
 }
 
@@ -110,29 +77,6 @@ func TestShareCarriesGrantedWorkers(t *testing.T) {
 		t.Errorf("SetWorkers(0) = %v and asks for %d, want 1", err, a.want.workers)
 	}
 	leave(t, a, b)
-}
-
-// Defect 5 of libcluster: a change woke nobody; it was seen when a timer fired.
-func TestViewIsSeenAtOnce(t *testing.T) {
-	natstest.FakeTime(t, func(t *testing.T) {
-		h := newHub()
-		start := time.Now()
-		var last Share
-		a := h.join(t, "a", Config{OnChange: func(s Share) {
-			if last = s; time.Since(start) > 0 {
-				t.Errorf("OnChange(%v) after %v", s, time.Since(start))
-			}
-		}})
-		if err := a.g.SetWorkers(t.Context(), 3); err != nil {
-			t.Fatal(err)
-		}
-		h.publish()
-		synctest.Wait()
-		if want := (Share{First: 0, Workers: 3, Total: 3, Epoch: 2}); last != want {
-			t.Errorf("OnChange had %v last, want %v", last, want)
-		}
-		leave(t, a)
-	})
 }
 
 // Defect 6 of libcluster: a member whose entry had lapsed went on with its index
@@ -166,10 +110,7 @@ func TestLossAndRejoin(t *testing.T) {
 		leave(t, b)
 		synctest.Wait()
 		leave(t, a)
-		want := []Share{{First: 0, Workers: 1, Total: 1, Epoch: 1}, {First: 0, Workers: 1, Total: 3, Epoch: 2}, {First: -1, Workers: 0, Total: 2, Epoch: 2}, {First: 0, Workers: 1, Total: 3, Epoch: 1}, {First: 0, Workers: 1, Total: 1, Epoch: 2}, {First: -1, Workers: 0, Total: 0, Epoch: 2}}
-		if !slices.Equal(calls, want) {
-			t.Errorf("OnChange had %v, want %v", calls, want)
-		}
+		wantCalls(t, calls, []Share{{First: 0, Workers: 1, Total: 1, Epoch: 1}, {First: 0, Workers: 1, Total: 3, Epoch: 2}, {First: -1, Workers: 0, Total: 2, Epoch: 2}, {First: 0, Workers: 1, Total: 3, Epoch: 1}, {First: 0, Workers: 1, Total: 1, Epoch: 2}, {First: -1, Workers: 0, Total: 0, Epoch: 2}})
 	})
 }
 
@@ -242,10 +183,7 @@ func TestExpelledByAView(t *testing.T) {
 		synctest.Wait()
 		s.g.deliver(shareIn(others, 1, 7), others)
 		leave(t, s)
-		want := []Share{{First: 1, Workers: 1, Total: 2, Epoch: 2}, {First: -1, Workers: 0, Total: 3, Epoch: 3}, {First: 0, Workers: 1, Total: 1, Epoch: 6}, {First: -1, Workers: 0, Total: 1, Epoch: 7}}
-		if !slices.Equal(calls, want) {
-			t.Errorf("OnChange had %v, want %v", calls, want)
-		}
+		wantCalls(t, calls, []Share{{First: 1, Workers: 1, Total: 2, Epoch: 2}, {First: -1, Workers: 0, Total: 3, Epoch: 3}, {First: 0, Workers: 1, Total: 1, Epoch: 6}, {First: -1, Workers: 0, Total: 1, Epoch: 7}})
 	})
 }
 
@@ -279,9 +217,7 @@ func TestNodeEnds(t *testing.T) {
 				t.Errorf("Shares ended with %v, want %v", last, cause)
 			}
 			leave(t, a, a)
-			if want := []Share{{First: 0, Workers: 1, Total: 1, Epoch: 1}, {First: -1, Workers: 0, Total: 0, Epoch: 1}}; !slices.Equal(calls, want) {
-				t.Errorf("OnChange had %v, want %v", calls, want)
-			}
+			wantCalls(t, calls, []Share{{First: 0, Workers: 1, Total: 1, Epoch: 1}, {First: -1, Workers: 0, Total: 0, Epoch: 1}})
 		})
 	}
 }

@@ -164,3 +164,11 @@ func TestViewsTile(t *testing.T) {
 		h.checkCalls(t, pid, *c)
 	}
 }
+
+// wantCalls checks what OnChange was given.
+func wantCalls(t *testing.T, calls []Share, want []Share) {
+	t.Helper()
+	if !slices.Equal(calls, want) {
+		t.Errorf("OnChange had %v, want %v", calls, want)
+	}
+}

@@ -6,8 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go"
-
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/roster"
@@ -22,17 +20,7 @@ func TestClusterCrowdOnItsWay(t *testing.T) {
 		var wg sync.WaitGroup
 		crowd := func(name string, n int, then func(i int, node *fabric.Node)) {
 			for i := range n {
-				wg.Go(func() {
-					node, err := fabric.Join(limit(t, time.Minute), fabric.Config{
-						Cluster: "c", PID: fabric.PID(fmt.Sprint(name, i)), NATS: []nats.Option{nats.InProcessServer(s.Link())}, Inbox: fabric.Inbox{Off: true},
-					})
-					if err != nil {
-						t.Errorf("join: %v", err)
-						return
-					}
-					t.Cleanup(func() { node.Leave(limit(t, time.Second)) })
-					then(i, node)
-				})
+				wg.Go(func() { then(i, nodeOn(t, s.Link(), fmt.Sprint(name, i), inCrowd)) })
 			}
 			wg.Wait()
 		}
@@ -51,14 +39,7 @@ func TestClusterCrowdOnItsWay(t *testing.T) {
 		crowd("o", 60, func(int, *fabric.Node) {})
 		began := time.Now()
 		withdraw(t, second)
-		for sh, err := range first.Shares(limit(t, time.Minute)) {
-			if err != nil {
-				t.Fatal(err)
-			}
-			if sh.Total == 61 {
-				break
-			}
-		}
+		first.await(t, "61 indices", func() bool { return first.Share().Total == 61 })
 		if took := time.Since(began); took > DefaultSettle+50*time.Millisecond {
 			t.Errorf("who left was out of the group after %v, want a settle window of %v", took, DefaultSettle)
 		}
@@ -111,11 +92,7 @@ func TestInflux(t *testing.T) {
 // A process joins its further groups without a wait for more members.
 func TestManyGroupsOneAfterTheOther(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		node, err := fabric.Join(t.Context(), fabric.Config{Cluster: "c", NATS: []nats.Option{nats.InProcessServer(s.Link())}})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer node.Leave(t.Context())
+		node := nodeOn(t, s.Link(), "a")
 		const groups = 20
 		began := time.Now()
 		for i := range groups {

@@ -31,11 +31,7 @@ func wishOf(t *testing.T, m *seen) (w wish) {
 // landLate writes a wish of m's as if it had been on its way for long.
 func landLate(t *testing.T, m *seen, w wish) {
 	t.Helper()
-	value, err := json.Marshal(w)
-	if err == nil {
-		err = inside.Host(m.node).Session.Want(limit(t, time.Minute), w.Key, w.Inc, value, 0)
-	}
-	if err != nil {
+	if err := inside.Host(m.node).Session.Want(limit(t, time.Minute), w.Key, w.Inc, encoded(t, w), 0); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -76,8 +72,7 @@ func TestClusterStrictLateWish(t *testing.T) {
 				if got := wishOf(t, a); got.Gone {
 					t.Errorf("the wish is %+v", got)
 				}
-				withdraw(t, a)
-				withdraw(t, b)
+				withdraw(t, a, b)
 			})
 		})
 	}
@@ -91,14 +86,11 @@ func TestClusterLateWishHidesANewerOne(t *testing.T) {
 			coordinator, b := in(t, s, "z", Config{Mode: mode, Passive: true}), in(t, s, "b", Config{Mode: mode, NotReady: true})
 			late := wishOf(t, b)
 			coordinator.link.CutReplies() // it learns of both wishes at once
-			if err := b.SetReady(limit(t, time.Minute), true); err != nil {
-				t.Fatal(err)
-			}
+			b.getReady(t)
 			landLate(t, b, late)
 			coordinator.link.Heal()
 			b.awaitShare(t, time.Minute, 0, 1, 1)
-			withdraw(t, b)
-			withdraw(t, coordinator)
+			withdraw(t, b, coordinator)
 		})
 	}
 }
@@ -142,9 +134,7 @@ func lateAcknowledgement(t *testing.T, s *natstest.Server, restless bool) {
 			t.Fatal("a has not joined after 10 s")
 		}
 		if restless {
-			if err := other.SetWorkers(limit(t, time.Minute), n); err != nil {
-				t.Fatal(err)
-			}
+			other.resize(t, n)
 		}
 		select {
 		case a = <-done:
@@ -153,9 +143,7 @@ func lateAcknowledgement(t *testing.T, s *natstest.Server, restless bool) {
 	}
 	a.await(t, "0 and 1", func() bool { return len(indices(a)) == 2 && slices.Contains(indices(a), 0) })
 	b.await(t, "2 and 3", func() bool { return len(indices(b)) == 2 && slices.Contains(indices(b), 2) })
-	for _, m := range []*seen{a, b, coordinator, other} {
-		withdraw(t, m)
-	}
+	withdraw(t, a, b, coordinator, other)
 }
 
 // If the bucket is lost, a member does not repeat its acknowledgements in the next one, because epochs
@@ -168,18 +156,14 @@ func TestClusterStrictForgetsWhatItAcknowledged(t *testing.T) {
 			a := in(t, s, "a", cfg)
 			b.await(t, "2 and 3", func() bool { return slices.Contains(indices(b), 2) })
 			withdraw(t, a)
-			if err := a.node.Leave(limit(t, time.Minute)); err != nil {
-				t.Fatal(err)
-			}
+			leaveFabric(t, a.node)
 			b.await(t, "0 and 1", func() bool { return slices.Contains(indices(b), 0) })
 		}
 		if wishOf(t, b).Acked == 0 {
 			t.Fatal("b has given nothing up")
 		}
 		inc := b.node.Incarnation()
-		if _, err := s.Connect().Request("$JS.API.STREAM.DELETE.KV_fab_c_production", nil, time.Second); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Request(t, s.Connect(), "$JS.API.STREAM.DELETE.KV_fab_c_production", nil)
 		for b.node.Incarnation() == inc || b.Share().First < 0 {
 			time.Sleep(10 * time.Millisecond)
 		}
@@ -203,9 +187,7 @@ func TestClusterReadsAfterAReconnect(t *testing.T) {
 		if took := b.awaitShare(t, time.Minute, 1, 1, 3); took > time.Second {
 			t.Errorf("b has its share %v after it could connect again", took)
 		}
-		for _, m := range []*seen{a, b, c} {
-			withdraw(t, m)
-		}
+		withdraw(t, a, b, c)
 	})
 }
 

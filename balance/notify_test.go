@@ -30,9 +30,7 @@ func TestOnChangeNewestWins(t *testing.T) {
 		}
 		close(release)
 		synctest.Wait()
-		if want := []Share{{First: 0, Workers: 1, Total: 1, Epoch: 1}, {First: 0, Workers: 2, Total: 2, Epoch: 2}, {First: 0, Workers: 100, Total: 100, Epoch: 100}}; !slices.Equal(calls, want) {
-			t.Errorf("OnChange had %v, want %v", calls, want)
-		}
+		wantCalls(t, calls, []Share{{First: 0, Workers: 1, Total: 1, Epoch: 1}, {First: 0, Workers: 2, Total: 2, Epoch: 2}, {First: 0, Workers: 100, Total: 100, Epoch: 100}})
 		leave(t, a)
 	})
 }
@@ -59,10 +57,7 @@ func TestOnChangeNeverSkipsALoss(t *testing.T) {
 		close(release)
 		synctest.Wait()
 		leave(t, a)
-		want := []Share{{First: 0, Workers: 1, Total: 1, Epoch: 1}, {First: 0, Workers: 2, Total: 2, Epoch: 2}, {First: -1, Workers: 0, Total: 0, Epoch: 4}, {First: 0, Workers: 2, Total: 2, Epoch: 5}, {First: -1, Workers: 0, Total: 0, Epoch: 5}}
-		if !slices.Equal(calls, want) {
-			t.Errorf("OnChange had %v, want %v", calls, want)
-		}
+		wantCalls(t, calls, []Share{{First: 0, Workers: 1, Total: 1, Epoch: 1}, {First: 0, Workers: 2, Total: 2, Epoch: 2}, {First: -1, Workers: 0, Total: 0, Epoch: 4}, {First: 0, Workers: 2, Total: 2, Epoch: 5}, {First: -1, Workers: 0, Total: 0, Epoch: 5}})
 	})
 }
 
@@ -89,9 +84,7 @@ func TestEpochAloneIsNoChange(t *testing.T) {
 		a.g.deliver(Share{First: 5, Workers: 5, Total: 10, Epoch: 3}, nil) // one that is known
 		leave(t, a)
 		loop.Wait()
-		if want := []Share{{First: 0, Workers: 1, Total: 1, Epoch: 1}, {First: -1, Workers: 0, Total: 0, Epoch: 3}}; !slices.Equal(calls, want) {
-			t.Errorf("OnChange had %v, want %v", calls, want)
-		}
+		wantCalls(t, calls, []Share{{First: 0, Workers: 1, Total: 1, Epoch: 1}, {First: -1, Workers: 0, Total: 0, Epoch: 3}})
 		if want := []Share{{First: 0, Workers: 1, Total: 1, Epoch: 1}, {First: 0, Workers: 1, Total: 1, Epoch: 2}, {First: 0, Workers: 1, Total: 1, Epoch: 3}, {First: -1, Workers: 0, Total: 0, Epoch: 3}}; !slices.Equal(shares, want) {
 			t.Errorf("Shares gave %v, want %v", shares, want)
 		}
@@ -220,9 +213,7 @@ func TestLeaveIsIdempotent(t *testing.T) {
 		if err := a.g.Leave(ctx); err != nil {
 			t.Errorf("Leave after Leave = %v", err)
 		}
-		if want := []Share{{First: 0, Workers: 1, Total: 1, Epoch: 1}, {First: -1, Workers: 0, Total: 0, Epoch: 1}}; !slices.Equal(calls, want) {
-			t.Errorf("OnChange had %v, want %v", calls, want)
-		}
+		wantCalls(t, calls, []Share{{First: 0, Workers: 1, Total: 1, Epoch: 1}, {First: -1, Workers: 0, Total: 0, Epoch: 1}})
 	})
 }
 

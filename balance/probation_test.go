@@ -2,6 +2,7 @@ package balance
 
 import (
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -73,13 +74,7 @@ func (p *probationer) step() {
 		po.ended[id] = true
 	}
 	next := &roster.View{Epoch: p.view.Epoch + 1, Kind: p.view.Kind, Units: p.view.Units}
-	for _, pid := range slices.Sorted(func(yield func(string) bool) {
-		for pid := range p.here {
-			if !yield(pid) {
-				return
-			}
-		}
-	}) {
+	for _, pid := range slices.Sorted(maps.Keys(p.here)) {
 		m := p.here[pid]
 		next.Members = append(next.Members, &m)
 		po.up[identityOf(&m)] = p.up[pid]
@@ -240,9 +235,7 @@ func TestClusterProbation(t *testing.T) {
 		held(time.Second, 2, b)
 		crash()
 		// The coordinator goes: the next one knows of it from the view.
-		if err := a.node.Leave(limit(t, time.Minute)); err != nil {
-			t.Error(err)
-		}
+		leaveFabric(t, a.node)
 		b.awaitShare(t, time.Minute, 0, 1, 1)
 		held(2*time.Second, 1, b)
 		time.Sleep(calm + 5*time.Second)
@@ -255,64 +248,37 @@ func TestClusterProbation(t *testing.T) {
 			<-m.Context().Done()
 		}
 		for range 6 { // restarts
-			if err := c.node.Leave(limit(t, time.Minute)); err != nil {
-				t.Error(err)
-			}
+			leaveFabric(t, c.node)
 			if c = in(t, s, "c", Config{Workers: 2}); c.Share().First < 0 {
 				t.Fatalf("c left, came back and has %v", c.Share())
 			}
 		}
-		withdraw(t, c)
-		withdraw(t, b)
+		withdraw(t, c, b)
 	})
 }
 
-// With Rejoin a crash changes nothing for anybody: it is no reason to hold a member back.
-func TestClusterProbationKnowsRejoin(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a := in(t, s, "a", Config{})
-		b := in(t, s, "b", Config{Rejoin: time.Minute})
-		a.awaitShare(t, time.Minute, 0, 1, 2)
-		for range 5 {
-			old := b
-			old.link.Cut()
-			b = in(t, s, "b", Config{Rejoin: time.Minute})
-			old.link.Heal()
-			<-old.Context().Done()
-			if got := b.Share(); got.First != 1 {
-				t.Fatalf("b has %v", got)
+// Nobody is held back if Probation is off. With Rejoin a crash changes nothing for anybody, so it is no reason either.
+func TestClusterWithoutProbation(t *testing.T) {
+	for _, cfg := range []Config{{Probation: -1}, {Rejoin: time.Minute}} {
+		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+			a, b := in(t, s, "a", Config{Probation: cfg.Probation}), in(t, s, "b", cfg)
+			a.awaitShare(t, time.Minute, 0, 1, 2)
+			for range 5 {
+				old := b
+				old.link.Cut()
+				b = in(t, s, "b", cfg)
+				old.link.Heal()
+				<-old.Context().Done()
+				if got := b.Share(); got.First != 1 {
+					t.Fatalf("%+v: b has %v", cfg, got)
+				}
 			}
-		}
-		if n := len(a.told()); n > 2 {
-			t.Errorf("a was told %v", a.told())
-		}
-		for _, m := range a.Members() {
-			if m.Standing != Active {
-				t.Errorf("%s is %v", m.PID, m.Standing)
+			if cfg.Rejoin > 0 && (len(a.told()) > 2 || a.standing("b") != "active") {
+				t.Errorf("a was told %v, and b is %s", a.told(), a.standing("b"))
 			}
-		}
-		withdraw(t, a)
-		withdraw(t, b)
-	})
-}
-
-// Probation that is off holds nobody back.
-func TestClusterProbationOff(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := in(t, s, "a", Config{Probation: -1}), in(t, s, "b", Config{Probation: -1})
-		for range 5 {
-			old := b
-			old.link.Cut()
-			b = in(t, s, "b", Config{Probation: -1})
-			old.link.Heal()
-			<-old.Context().Done()
-			if got := b.Share(); got.First != 1 {
-				t.Fatalf("b has %v", got)
-			}
-		}
-		withdraw(t, a)
-		withdraw(t, b)
-	})
+			withdraw(t, a, b)
+		})
+	}
 }
 
 // In a strict mode, and with partitions, it is the same: others have the work meanwhile.
@@ -344,8 +310,7 @@ func TestClusterProbationStrict(t *testing.T) {
 				m.link.Heal()
 				<-m.Context().Done()
 			}
-			withdraw(t, b)
-			withdraw(t, a)
+			withdraw(t, b, a)
 		})
 	}
 }

@@ -1,47 +1,21 @@
-package balance_test
+package balance
 
 import (
-	"context"
-	"errors"
 	"testing"
 	"time"
 
-	"github.com/natsfabric/natsfabric/balance"
-	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-
-	"github.com/nats-io/nats.go"
 )
-
-func within(t *testing.T, d time.Duration) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), d)
-	t.Cleanup(cancel)
-	return ctx
-}
-
-func joinNode(t *testing.T, s *natstest.Server, pid string) (*fabric.Node, *natstest.Link) {
-	t.Helper()
-	l := s.Link()
-	n, err := fabric.Join(within(t, time.Minute), fabric.Config{
-		Cluster: "c", PID: fabric.PID(pid), NATS: append(natstest.FastOptions(), nats.InProcessServer(l)),
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { n.Leave(within(t, time.Second)) })
-	return n, l
-}
 
 // The work of a share takes longer to stop than a lease. The others must not get
 // its indices before, nor may the PID be given back.
 func TestNodeLeaveWaitsForOnChange(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, _ := joinNode(t, s, "a")
-		b, _ := joinNode(t, s, "b")
+		a := nodeOn(t, s.Link(), "a")
+
 		const stopping = 20 * time.Second
 		var stopped time.Time
-		_, err := balance.Join(within(t, time.Minute), a, balance.Config{Group: "g", OnChange: func(s balance.Share) {
+		_, err := Join(limit(t, time.Minute), a, Config{Group: "g", OnChange: func(s Share) {
 			if s.First < 0 {
 				time.Sleep(stopping)
 				stopped = time.Now()
@@ -50,20 +24,17 @@ func TestNodeLeaveWaitsForOnChange(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		gb, err := balance.Join(within(t, time.Minute), b, balance.Config{Group: "g"})
-		if err != nil {
-			t.Fatal(err)
-		}
+		gb := in(t, s, "b", Config{})
 		alone := make(chan time.Time, 1)
 		go func() {
-			for s, err := range gb.Shares(within(t, time.Minute)) {
+			for s, err := range gb.Shares(limit(t, time.Minute)) {
 				if err == nil && s.Total == 1 {
 					alone <- time.Now()
 					break
 				}
 			}
 		}()
-		if err := a.Leave(within(t, time.Minute)); err != nil {
+		if err := a.Leave(limit(t, time.Minute)); err != nil {
 			t.Errorf("Leave: %v", err)
 		}
 		if at := <-alone; stopped.IsZero() || at.Before(stopped) {
@@ -76,15 +47,12 @@ func TestNodeLeaveWaitsForOnChange(t *testing.T) {
 // reserved, nor a wish that gives indices to nobody.
 func TestJoinThatFailedCanBeRepeated(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, link := joinNode(t, s, "a")
-		b, _ := joinNode(t, s, "b")
-		gb, err := balance.Join(within(t, time.Minute), b, balance.Config{Group: "g"})
-		if err != nil {
-			t.Fatal(err)
-		}
+		link := s.Link()
+		a := nodeOn(t, link, "a")
+		gb := in(t, s, "b", Config{})
 		link.CutReplies()
 		began := time.Now()
-		if _, err := balance.Join(within(t, time.Second), a, balance.Config{Group: "g"}); err == nil {
+		if _, err := Join(limit(t, time.Second), a, Config{Group: "g"}); err == nil {
 			t.Fatal("Join succeeded without an answer")
 		}
 		if took := time.Since(began); took > 4*time.Second {
@@ -95,16 +63,7 @@ func TestJoinThatFailedCanBeRepeated(t *testing.T) {
 		if s := gb.Share(); s.Total != 1 {
 			t.Errorf("share %v: a member that did not join has indices", s)
 		}
-		ga, err := balance.Join(within(t, time.Minute), a, balance.Config{Group: "g"})
-		if errors.Is(err, balance.ErrJoined) {
-			t.Fatal("a Join that failed keeps the group's name")
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := ga.Leave(within(t, time.Minute)); err != nil {
-			t.Error(err)
-		}
+		withdraw(t, inBy(t, a, link, Config{})) // the name is free
 	})
 }
 
@@ -112,10 +71,7 @@ func TestJoinThatFailedCanBeRepeated(t *testing.T) {
 // Otherwise all members would stand by for its claim.
 func TestBeaconWhileTheFabricChanges(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, _ := joinNode(t, s, "a")
-		if _, err := balance.Join(within(t, time.Minute), a, balance.Config{Group: "g"}); err != nil {
-			t.Fatal(err)
-		}
+		in(t, s, "a", Config{})
 		time.Sleep(10 * time.Second)
 		nc := s.Connect()
 		beacons, err := nc.SubscribeSync("fab.c.production.y.view-g-g.*")
@@ -123,11 +79,9 @@ func TestBeaconWhileTheFabricChanges(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 10 {
-			b, _ := joinNode(t, s, "b")
+			b := nodeOn(t, s.Link(), "b")
 			time.Sleep(2 * time.Second)
-			if err := b.Leave(within(t, time.Second)); err != nil {
-				t.Fatal(err)
-			}
+			leaveFabric(t, b)
 			time.Sleep(2 * time.Second)
 		}
 		if n, _, _ := beacons.Pending(); n < 4 {
@@ -139,28 +93,10 @@ func TestBeaconWhileTheFabricChanges(t *testing.T) {
 // The member that coordinates the group leaves it at once, and the other member goes on.
 func TestCoordinatorLeavesItsGroup(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, _ := joinNode(t, s, "a")
-		b, _ := joinNode(t, s, "b")
-		ga, err := balance.Join(within(t, time.Minute), a, balance.Config{Group: "g"})
-		if err != nil {
-			t.Fatal(err)
-		}
-		gb, err := balance.Join(within(t, time.Minute), b, balance.Config{Group: "g"})
-		if err != nil {
-			t.Fatal(err)
-		}
+		a, b := in(t, s, "a", Config{}), in(t, s, "b", Config{})
 		began := time.Now()
-		if err := ga.Leave(within(t, 3*time.Second)); err != nil {
-			t.Errorf("Leave: %v", err)
-		}
-		for share, err := range gb.Shares(within(t, time.Minute)) {
-			if err != nil {
-				t.Fatalf("b never has all indices: %v", err)
-			}
-			if share.First == 0 && share.Total == 1 {
-				break
-			}
-		}
+		withdraw(t, a)
+		b.awaitShare(t, time.Minute, 0, 1, 1)
 		if took := time.Since(began); took > time.Second {
 			t.Errorf("b has all indices after %v, want a settle window", took)
 		}

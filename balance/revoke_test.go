@@ -43,8 +43,7 @@ func TestClusterRevokeTimeout(t *testing.T) {
 		default:
 			t.Error("OnRevoke was not called")
 		}
-		withdraw(t, b)
-		withdraw(t, a)
+		withdraw(t, b, a)
 	})
 }
 
@@ -55,9 +54,7 @@ func TestClusterStrictIgnoresEvidence(t *testing.T) {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 			a := in(t, s, "a", Config{Mode: mode, Layout: Sticky, NotReady: true}) // coordinates
 			b := in(t, s, "b", Config{Mode: mode, Layout: Sticky})
-			if err := a.SetReady(limit(t, time.Minute), true); err != nil {
-				t.Fatal(err)
-			}
+			a.getReady(t)
 			a.await(t, "1", func() bool { return slices.Equal(indices(a), []int{1}) })
 			b.await(t, "0", func() bool { return slices.Equal(indices(b), []int{0}) && b.Share().Total == 2 })
 			d := keep(t, a.Group)
@@ -85,8 +82,7 @@ func TestClusterStrictIgnoresEvidence(t *testing.T) {
 			d.next("suspect b", "update b not ready 0", "fail b by unreachable")
 			b.link.Heal()
 			b.await(t, "back", func() bool { return b.Share().First >= 0 && b.Share().Total == 2 })
-			withdraw(t, b)
-			withdraw(t, a)
+			withdraw(t, b, a)
 		})
 	}
 }

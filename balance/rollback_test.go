@@ -16,9 +16,7 @@ func TestStrictAfterARollback(t *testing.T) {
 			a, b, c := in(t, s, "a", cfg), in(t, s, "b", cfg), in(t, s, "c", cfg)
 			a.awaitShare(t, time.Minute, 0, 1, 3)
 			withdraw(t, c)
-			if err := c.node.Leave(limit(t, time.Minute)); err != nil {
-				t.Fatal(err)
-			}
+			leaveFabric(t, c.node)
 			old := t.TempDir()
 			s.Stop()
 			if err := os.CopyFS(old, os.DirFS(s.StoreDir())); err != nil {

@@ -9,6 +9,15 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
+func mustStatic(t *testing.T, first, workers, total int, cfg Config) *Group {
+	t.Helper()
+	g, err := Static(t.Context(), first, workers, total, cfg)
+	if err != nil {
+		t.Fatalf("Static(%d, %d, %d): %v", first, workers, total, err)
+	}
+	return g
+}
+
 // record returns a Config.OnChange that adds to calls.
 func record(calls *[]Share) func(Share) {
 	return func(s Share) { *calls = append(*calls, s) }
@@ -67,11 +76,7 @@ func TestStaticShares(t *testing.T) {
 		{-1, 0, 5, Config{Passive: true}, Share{First: -1, Workers: 0, Total: 5, Epoch: 1}},
 	}
 	for _, tt := range tests {
-		g, err := Static(t.Context(), tt.first, tt.workers, tt.total, tt.cfg)
-		if err != nil {
-			t.Errorf("Static(%d, %d, %d): %v", tt.first, tt.workers, tt.total, err)
-			continue
-		}
+		g := mustStatic(t, tt.first, tt.workers, tt.total, tt.cfg)
 		if got := g.Share(); got != tt.want {
 			t.Errorf("Static(%d, %d, %d) has %+v, want %+v", tt.first, tt.workers, tt.total, got, tt.want)
 		}
@@ -84,52 +89,20 @@ func TestStaticShares(t *testing.T) {
 	}
 }
 
-// Defect 12 of libcluster: a static member left without a call with -1.
-func TestStaticSequence(t *testing.T) {
-	natstest.FakeTime(t, func(t *testing.T) {
-		var calls []Share
-		g, err := Static(t.Context(), 1, 2, 6, Config{OnChange: record(&calls)})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if want := []Share{{First: 1, Workers: 2, Total: 6, Epoch: 1}}; !slices.Equal(calls, want) {
-			t.Errorf("when Static returned, OnChange had %v, want %v", calls, want)
-		}
-		for range 2 {
-			if err := g.Leave(t.Context()); err != nil {
-				t.Errorf("Leave: %v", err)
-			}
-		}
-		if want := []Share{{First: 1, Workers: 2, Total: 6, Epoch: 1}, {First: -1, Workers: 0, Total: 6, Epoch: 1}}; !slices.Equal(calls, want) {
-			t.Errorf("when Leave returned, OnChange had %v, want %v", calls, want)
-		}
-		if got := len(g.Members()); got != 0 {
-			t.Errorf("%d Members after Leave, want 0", got)
-		}
-	})
-}
-
 // Defect 2 of libcluster: a passive member that left stayed passive for ever.
 func TestStaticPassive(t *testing.T) {
 	var calls []Share
 	cfg := Config{Passive: true, OnChange: record(&calls)}
-	g, err := Static(t.Context(), 0, 2, 6, cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	g := mustStatic(t, 0, 2, 6, cfg)
 	if err := g.SetWorkers(t.Context(), 2); !errors.Is(err, ErrConfig) {
 		t.Errorf("SetWorkers while passive: %v, want ErrConfig", err)
 	}
 	if err := g.Leave(t.Context()); err != nil {
 		t.Errorf("Leave: %v", err)
 	}
-	if want := []Share{{First: -1, Workers: 0, Total: 6, Epoch: 1}}; !slices.Equal(calls, want) {
-		t.Errorf("passive: OnChange had %v, want %v", calls, want)
-	}
+	wantCalls(t, calls, []Share{{First: -1, Workers: 0, Total: 6, Epoch: 1}})
 	cfg.Passive = false
-	if g, err = Static(t.Context(), 0, 2, 6, cfg); err != nil {
-		t.Fatal(err)
-	}
+	g = mustStatic(t, 0, 2, 6, cfg)
 	if got, want := g.Share(), (Share{First: 0, Workers: 2, Total: 6, Epoch: 1}); got != want {
 		t.Errorf("joined again actively: %v, want %v", got, want)
 	}
@@ -138,13 +111,12 @@ func TestStaticPassive(t *testing.T) {
 	}
 }
 
+// Defect 12 of libcluster: a static member left without a call with -1.
 func TestStaticSetWorkers(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		var calls []Share
-		g, err := Static(t.Context(), 1, 2, 6, Config{OnChange: record(&calls)})
-		if err != nil {
-			t.Fatal(err)
-		}
+		g := mustStatic(t, 1, 2, 6, Config{OnChange: record(&calls)})
+		wantCalls(t, calls, []Share{{First: 1, Workers: 2, Total: 6, Epoch: 1}}) // before Static has returned
 		for _, n := range []int{-1, 6, MaxWorkers, MaxWorkers + 1} {
 			if err := g.SetWorkers(t.Context(), n); !errors.Is(err, ErrConfig) {
 				t.Errorf("SetWorkers(%d) = %v, want ErrConfig", n, err)
@@ -159,16 +131,13 @@ func TestStaticSetWorkers(t *testing.T) {
 			}
 			synctest.Wait()
 		}
-		if err := g.Leave(t.Context()); err != nil {
-			t.Errorf("Leave: %v", err)
+		if err := g.Leave(t.Context()); err != nil || len(g.Members()) > 0 {
+			t.Errorf("Leave = %v, and the members are %v", err, g.Members())
 		}
 		if err := g.SetWorkers(t.Context(), 1); !errors.Is(err, ErrClosed) {
 			t.Errorf("SetWorkers after Leave = %v, want ErrClosed", err)
 		}
-		want := []Share{{First: 1, Workers: 2, Total: 6, Epoch: 1}, {First: 1, Workers: 5, Total: 6, Epoch: 2}, {First: 1, Workers: 1, Total: 6, Epoch: 3}, {First: 1, Workers: 3, Total: 6, Epoch: 5}, {First: -1, Workers: 0, Total: 6, Epoch: 5}}
-		if !slices.Equal(calls, want) {
-			t.Errorf("OnChange had %v, want %v", calls, want)
-		}
+		wantCalls(t, calls, []Share{{First: 1, Workers: 2, Total: 6, Epoch: 1}, {First: 1, Workers: 5, Total: 6, Epoch: 2}, {First: 1, Workers: 1, Total: 6, Epoch: 3}, {First: 1, Workers: 3, Total: 6, Epoch: 5}, {First: -1, Workers: 0, Total: 6, Epoch: 5}})
 	})
 }
 

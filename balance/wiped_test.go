@@ -20,7 +20,7 @@ func TestWishIsRemovedBeforeAView(t *testing.T) {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 			a, nc := in(t, s, "a", Config{Mode: mode}), s.Connect()
 			var wishes atomic.Int64
-			_, err := nc.Subscribe("fab.c.production.kv.g.g.b", func(m *nats.Msg) {
+			natstest.Subscribe(t, nc, "fab.c.production.kv.g.g.b", func(m *nats.Msg) {
 				if len(m.Data) == 0 || wishes.Add(1) > 1 {
 					return
 				}
@@ -28,9 +28,6 @@ func TestWishIsRemovedBeforeAView(t *testing.T) {
 				wipe.Header.Set("KV-Operation", "DEL")
 				nc.PublishMsg(wipe)
 			})
-			if err != nil {
-				t.Fatal(err)
-			}
 			in(t, s, "b", Config{Mode: mode})
 			time.Sleep(time.Minute)
 			a.awaitShare(t, time.Minute, 0, 1, 2)
@@ -63,9 +60,7 @@ func TestFenceIsForeign(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		nc := s.Connect()
 		n := nodeOn(t, s.Link(), "a")
-		if _, err := nc.Request("$KV.fab_c_production.o.g.1", []byte("garbage"), time.Second); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Request(t, nc, "$KV.fab_c_production.o.g.1", []byte("garbage"))
 		log := &warner{Handler: slog.DiscardHandler, text: "fence"}
 		g, err := Join(limit(t, time.Minute), n, Config{
 			Group: "g", Mode: StrictIndex, Workers: 2, Logger: slog.New(log), OnChange: func(Share) {},
@@ -78,11 +73,7 @@ func TestFenceIsForeign(t *testing.T) {
 		if got := g.Share(); got.Workers != 1 || log.n.Load() != 1 {
 			t.Errorf("%v, and %d warnings; want one index and one warning", got, log.n.Load())
 		}
-		wipe := nats.NewMsg("$KV.fab_c_production.o.g.1")
-		wipe.Header.Set("KV-Operation", "DEL")
-		if _, err := nc.RequestMsg(wipe, time.Second); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Remove(t, nc, "$KV.fab_c_production.o.g.1")
 		time.Sleep(time.Minute)
 		if got := g.Share(); got.Workers != 2 {
 			t.Errorf("%v after the record was removed, want both indices", got)

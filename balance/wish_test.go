@@ -2,7 +2,6 @@ package balance
 
 import (
 	"bytes"
-	"encoding/json"
 	"fmt"
 	"strings"
 	"sync/atomic"
@@ -11,7 +10,6 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -23,15 +21,7 @@ import (
 func inByDesk(t *testing.T, s *natstest.Server, pid string, cfg Config, withhold func(*nats.Msg) bool) *seen {
 	t.Helper()
 	s.Desk(withhold)
-	n, err := fabric.Join(limit(t, time.Minute), fabric.Config{
-		Cluster: "c", PID: fabric.PID(pid), Domain: natstest.DeskDomain, Logger: logTo(t, pid),
-		NATS: append(natstest.FastOptions(), nats.InProcessServer(s.Link())),
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { n.Leave(limit(t, time.Second)) })
-	return inBy(t, n, nil, cfg)
+	return inBy(t, nodeOn(t, s.Link(), pid, byDesk), nil, cfg)
 }
 
 // A coordinator keeps nothing about wishes that are gone. In a group of pods, each PID comes only once.
@@ -39,10 +29,7 @@ func TestCounterForgetsWishes(t *testing.T) {
 	c := counter{wishes: map[string]wish{}, records: map[string]kv.Entry{}}
 	for i := range 100 {
 		w := wish{Key: groupKey("g", fmt.Sprint("pod-", i)), PID: fmt.Sprint("pod-", i), Inc: 1}
-		value, err := json.Marshal(w)
-		if err != nil {
-			t.Fatal(err)
-		}
+		value := encoded(t, w)
 		c.take(kv.Entry{Key: w.Key, Rev: 2, Value: value})
 		if len(c.wishes) != 1 {
 			t.Fatalf("%d wishes, want that of %s", len(c.wishes), w.PID)
@@ -72,10 +59,7 @@ func TestCounterForgetsMembers(t *testing.T) {
 		t.Errorf("the coordinator keeps the places of %v", c.away)
 	}
 	x := eviction{Key: evictionKey("g", "gone"), PID: "gone", Inc: 5}
-	value, err := json.Marshal(x)
-	if err != nil {
-		t.Fatal(err)
-	}
+	value := encoded(t, x)
 	c.takeEviction(kv.Entry{Key: x.Key, Rev: 2, Value: value})
 	c.takeEviction(kv.Entry{Key: x.Key, Rev: 3, Value: []byte("foreign")})
 	if c.evicted["gone"] != x {
@@ -143,9 +127,7 @@ func TestClusterSweepsBesideTheCensus(t *testing.T) {
 		denied.Store(true)
 		for i := range 100 {
 			n := 2 + i%2
-			if err := a.SetWorkers(limit(t, time.Minute), n); err != nil {
-				t.Fatal(err)
-			}
+			a.resize(t, n)
 			if took := a.awaitShare(t, time.Minute, 0, n, n+1); took > time.Second {
 				t.Errorf("a change was seen after %v", took)
 			}
@@ -159,8 +141,7 @@ func TestClusterSweepsBesideTheCensus(t *testing.T) {
 			m.node.Leave(limit(t, time.Millisecond)) // fails
 		}
 		time.Sleep(2 * ttl)
-		withdraw(t, a)
-		withdraw(t, z)
+		withdraw(t, a, z)
 	})
 }
 
@@ -177,9 +158,7 @@ func TestWishesOfShortJobs(t *testing.T) {
 			time.Sleep(30 * time.Second)
 			for _, p := range pods {
 				withdraw(t, p)
-				if err := p.node.Leave(limit(t, time.Minute)); err != nil {
-					t.Fatal(err)
-				}
+				leaveFabric(t, p.node)
 			}
 			time.Sleep(5 * time.Minute)
 		}
@@ -198,8 +177,7 @@ func TestPlacesOfALongTimeAgo(t *testing.T) {
 		cfg := Config{Mode: StrictIndex, Rejoin: 5 * time.Minute}
 		a, b := in(t, s, "a", cfg), in(t, s, "b", cfg)
 		a.awaitShare(t, time.Minute, 0, 1, 2)
-		withdraw(t, a)
-		withdraw(t, b)
+		withdraw(t, a, b)
 		time.Sleep(time.Hour)
 		in(t, s, "c", cfg).awaitShare(t, 20*time.Second, 0, 1, 1)
 	})

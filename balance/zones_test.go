@@ -1,13 +1,11 @@
 package balance
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -151,47 +149,20 @@ func (m *seen) until(t *testing.T, what string, ok func() bool) {
 	}
 }
 
-// A zoneLog notes who has each partition of each zone, as the callbacks say.
-type zoneLog struct {
-	t  *testing.T
-	mu sync.Mutex // guards by
-	by map[string]string
-}
-
-func (z *zoneLog) config(cfg Config, pid string) Config {
-	cfg.OnAssign = func(_ context.Context, list []int) {
-		z.mu.Lock()
-		defer z.mu.Unlock()
-		for _, i := range list {
-			at := fmt.Sprint(cfg.Zone, "/", i)
-			if other := z.by[at]; other != "" {
-				z.t.Errorf("%s is assigned %s, which is %s's", pid, at, other)
-			}
-			z.by[at] = pid
-		}
-	}
-	cfg.OnRevoke = func(_ context.Context, list []int) {
-		time.Sleep(50 * time.Millisecond) // stopping
-		z.mu.Lock()
-		defer z.mu.Unlock()
-		for _, i := range list {
-			delete(z.by, fmt.Sprint(cfg.Zone, "/", i))
-		}
-	}
-	return cfg
-}
-
 // Every partition has one owner in each of three zones, in a strict mode. A join in one zone moves nothing in
 // the others, and neither does the loss of a zone. Each owner has a fence of its own.
 func TestClusterZones(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const parts = 12
-		z := &zoneLog{t: t, by: map[string]string{}}
+		zones := map[string]*holdings{} // nobody is assigned what another member of its zone has
 		cfg := Config{Partitions: parts, PerZone: true, Mode: StrictIndex, MoveBudget: -1}
 		join := func(pid, zone string) *seen {
 			c := cfg
 			c.Zone = zone
-			return in(t, s, pid, z.config(c, pid))
+			if zones[zone] == nil {
+				zones[zone] = &holdings{t: t, by: map[int]string{}}
+			}
+			return in(t, s, pid, zones[zone].config(c, pid, 50*time.Millisecond))
 		}
 		members := map[string]*seen{"a1": join("a1", "a"), "b1": join("b1", "b"), "c1": join("c1", "c"), "a2": join("a2", "a")}
 		observer := in(t, s, "o", Config{Partitions: parts, PerZone: true, Mode: StrictIndex, Passive: true})
@@ -200,15 +171,9 @@ func TestClusterZones(t *testing.T) {
 			for pid, n := range want {
 				members[pid].until(t, fmt.Sprint(want), func() bool { return len(members[pid].Partitions().Mine()) == n })
 			}
-			z.mu.Lock()
-			defer z.mu.Unlock()
-			zones := map[string]int{}
-			for _, pid := range z.by {
-				zones[string(pid[0])]++
-			}
-			for zone, n := range zones {
-				if n > parts {
-					t.Errorf("%d partitions of %d in zone %s", n, parts, zone)
+			for zone, h := range zones {
+				if most, _ := h.counts(); most > parts {
+					t.Errorf("%d partitions of %d in zone %s", most, parts, zone)
 				}
 			}
 		}

@@ -12,16 +12,29 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// joined returns a node. The caller must call Leave.
-func joined(t *testing.T, s *natstest.Server, pid string) *fabric.Node {
+// joined returns the part of a new node in the election x.
+func joined(t *testing.T, s *natstest.Server, pid string) *Election {
 	t.Helper()
-	n, err := fabric.Join(t.Context(), fabric.Config{
-		Cluster: "c", PID: fabric.PID(pid), NATS: append(natstest.FastOptions(), nats.InProcessServer(s.Link())),
-	})
+	n, err := fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: fabric.PID(pid), NATS: append(natstest.FastOptions(), nats.InProcessServer(s.Link()))})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return n
+	t.Cleanup(func() { n.Leave(t.Context()) })
+	e, err := New(n, Config{Name: "x"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return e
+}
+
+// leading returns the term of a new node a in the election x.
+func leading(t *testing.T, s *natstest.Server) *Term {
+	t.Helper()
+	term, err := joined(t, s, "a").Campaign(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return term
 }
 
 // A candidate knows only the leader's last term, and is told its rank in the present one. The difference is no reason
@@ -29,33 +42,18 @@ func joined(t *testing.T, s *natstest.Server, pid string) *fabric.Node {
 func TestStandBehindTheTimes(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		var asked atomic.Int64
-		elections := map[string]*Election{}
-		for _, pid := range []string{"a", "b"} {
-			n := joined(t, s, pid)
-			defer n.Leave(t.Context())
-			e, err := New(n, Config{Name: "x"})
-			if err != nil {
-				t.Fatal(err)
-			}
-			elections[pid] = e
-		}
-		term, err := elections["a"].Campaign(t.Context())
+		term, b := leading(t, s), joined(t, s, "b")
+		o, err := postOf(b.node, b.host)
 		if err != nil {
 			t.Fatal(err)
 		}
-		o, err := postOf(elections["b"].node, elections["b"].host)
-		if err != nil {
-			t.Fatal(err)
-		}
-		st, leave := o.stand(t.Context(), elections["b"])
+		st, leave := o.stand(t.Context(), b)
 		defer leave()
-		if _, err := s.Connect(natstest.FastOptions()...).Subscribe("fab.c.production.y.elect-a.b", func(*nats.Msg) {
+		natstest.Subscribe(t, s.Connect(natstest.FastOptions()...), "fab.c.production.y.elect-a.b", func(*nats.Msg) {
 			if asked.Add(1) == 1000 { // in fake time it would go on for good
 				st.cancel()
 			}
-		}); err != nil {
-			t.Fatal(err)
-		}
+		})
 		time.Sleep(time.Second)
 		st.holder.Store(lease.Holder{PID: "a", Token: term.Token() - 1})
 		time.Sleep(time.Minute)
@@ -88,22 +86,9 @@ func TestForgedRank(t *testing.T) {
 // A process preempts nobody if it is no longer a candidate when its message arrives.
 func TestPreemptionOfOneThatIsOver(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		var nodes []*fabric.Node
-		for _, pid := range []string{"a", "b"} {
-			n := joined(t, s, pid)
-			defer n.Leave(t.Context())
-			nodes = append(nodes, n)
-		}
-		e, err := New(nodes[0], Config{Name: "x"})
-		if err != nil {
-			t.Fatal(err)
-		}
-		term, err := e.Campaign(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
+		term, b := leading(t, s), joined(t, s, "b")
 		time.Sleep(time.Second)
-		m := message{Op: opStand, Name: "x", Inc: nodes[1].Incarnation() - 1, Priority: 1, Preempt: true}
+		m := message{Op: opStand, Name: "x", Inc: b.node.Incarnation() - 1, Priority: 1, Preempt: true}
 		term.queue.enter("b", m)
 		if !term.Valid() || term.queue.has("b") {
 			t.Errorf("an incarnation that is over stands: %t, valid %t", term.queue.has("b"), term.Valid())
@@ -121,22 +106,7 @@ func TestPreemptionOfOneThatIsOver(t *testing.T) {
 func TestCandidateThatReturnsAfterAnHourStands(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		n := joined(t, s, "a")
-		defer n.Leave(t.Context())
-		e, err := New(n, Config{Name: "x"})
-		if err != nil {
-			t.Fatal(err)
-		}
-		term, err := e.Campaign(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer term.Resign(t.Context())
-		o, err := postOf(n, e.host)
-		if err != nil {
-			t.Fatal(err)
-		}
-		c := o.queues["x"]
+		c := leading(t, s).queue
 		c.enter("b", message{Op: opStand, Name: "x", Inc: 1})
 		time.Sleep(missedFor + time.Minute)
 		c.enter("b", message{Op: opStand, Name: "x", Inc: 2})

@@ -367,7 +367,7 @@ func TestChurn(t *testing.T) {
 			t: t, s: s, rand: rand.New(rand.NewPCG(seed, 0)), procs: make([]*process, *candidates), faults: map[string]int{},
 		}
 		tokens := map[uint64]uint64{} // of what leaders kept, by revision
-		_, err := s.Connect(natstest.FastOptions()...).Subscribe("fab.churn.production.kv.e.x.n", func(m *nats.Msg) {
+		natstest.Subscribe(t, s.Connect(natstest.FastOptions()...), "fab.churn.production.kv.e.x.n", func(m *nats.Msg) {
 			var r struct{ Token uint64 }
 			rev, err := strconv.ParseUint(m.Header.Get("Nats-Sequence"), 10, 64)
 			if err != nil || json.Unmarshal(m.Data, &r) != nil {
@@ -377,14 +377,8 @@ func TestChurn(t *testing.T) {
 			defer w.mu.Unlock()
 			tokens[rev] = r.Token
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
 		observer := join(t, s, "observer", func(c *fabric.Config) { c.Passive, c.Cluster = true, "churn" })
-		e, err := election.New(observer, election.Config{Name: "x"})
-		if err != nil {
-			t.Fatal(err)
-		}
+		e := elect(t, observer, election.Config{Name: "x"})
 		first := join(t, s, "first", func(c *fabric.Config) { c.Cluster, c.Lease = "churn", longest })
 		leave(t, first)
 		ctx, stop := context.WithCancel(t.Context())

@@ -26,10 +26,10 @@ func logger(t *testing.T, pid string) *slog.Logger {
 	return slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})).With("node", pid)
 }
 
-// within returns a context for a step that must not take longer.
+// within returns a context for a step that must not take longer. It serves in cleanups, too.
 func within(t *testing.T, d time.Duration) context.Context {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), d)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), d)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -41,14 +41,12 @@ func joinLink(t *testing.T, s *natstest.Server, pid string, tune ...func(*fabric
 	for _, f := range tune {
 		f(&cfg)
 	}
-	n, err := fabric.Join(within(t, time.Minute), cfg)
+	n, err := fabric.Join(within(t, 5*time.Minute), cfg)
 	if err != nil {
 		t.Fatalf("join as %s: %v", pid, err)
 	}
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), time.Second)
-		defer cancel()
-		if err := n.Leave(ctx); err != nil {
+		if err := n.Leave(within(t, time.Second)); err != nil {
 			t.Logf("leave %s: %v", pid, err) // a link that is still cut
 		}
 	})
@@ -61,13 +59,25 @@ func join(t *testing.T, s *natstest.Server, pid string, tune ...func(*fabric.Con
 	return n
 }
 
-func of(t *testing.T, n *fabric.Node, grace time.Duration) *election.Election {
+func elect(t *testing.T, n *fabric.Node, cfg election.Config) *election.Election {
 	t.Helper()
-	e, err := election.New(n, election.Config{Name: "x", Grace: grace, Logger: logger(t, string(n.PID()))})
+	e, err := election.New(n, cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return e
+}
+
+func passive(c *fabric.Config) { c.Passive = true }
+
+func deleteBucket(t *testing.T, s *natstest.Server) {
+	t.Helper()
+	natstest.DeleteStream(t, natstest.JetStream(t, s.Connect()), "KV_fab_c_production")
+}
+
+func of(t *testing.T, n *fabric.Node, grace time.Duration) *election.Election {
+	t.Helper()
+	return elect(t, n, election.Config{Name: "x", Grace: grace, Logger: logger(t, string(n.PID()))})
 }
 
 func campaign(t *testing.T, e *election.Election) *election.Term {
@@ -218,26 +228,6 @@ func TestCampaignsOfOneNodeQueue(t *testing.T) {
 	})
 }
 
-func TestOtherElectionsAreIndependent(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		n := join(t, s, "a")
-		x := campaign(t, of(t, n, 0))
-		e, err := election.New(n, election.Config{Name: "y"})
-		if err != nil {
-			t.Fatal(err)
-		}
-		y := campaign(t, e)
-		if y.Number() != 1 || !x.Valid() {
-			t.Errorf("term %d of y, x valid %t", y.Number(), x.Valid())
-		}
-		resign(t, x)
-		if !y.Valid() {
-			t.Error("resigning x ended y")
-		}
-		resign(t, y)
-	})
-}
-
 // The context ends Grace before another process can take the claim, and Valid agrees.
 func TestGraceOfACutLeader(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
@@ -300,7 +290,7 @@ func TestLostTermIsGivenBack(t *testing.T) {
 func TestLeader(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, la := joinLink(t, s, "a")
-		watcher := of(t, join(t, s, "w", func(c *fabric.Config) { c.Passive = true }), 0)
+		watcher := of(t, join(t, s, "w", passive), 0)
 		if _, err := watcher.Leader(t.Context()); !errors.Is(err, election.ErrNoLeader) {
 			t.Errorf("Leader before the first = %v, want ErrNoLeader", err)
 		}
@@ -392,8 +382,7 @@ func TestLeadersOfASlowReader(t *testing.T) {
 		e := of(t, join(t, s, "a"), 0)
 		last := election.Leader{}
 		n := 0
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
+		ctx := within(t, time.Minute)
 		go func() {
 			for range 50 {
 				resign(t, campaign(t, e))
@@ -430,7 +419,7 @@ func TestLeadersEndsWhenTheLoopIsLeft(t *testing.T) {
 
 func TestPassiveNodeOnlyWatches(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		e := of(t, join(t, s, "w", func(c *fabric.Config) { c.Passive = true }), 0)
+		e := of(t, join(t, s, "w", passive), 0)
 		if _, err := e.Campaign(within(t, time.Minute)); !errors.Is(err, fabric.ErrPassive) {
 			t.Errorf("Campaign = %v, want ErrPassive", err)
 		}

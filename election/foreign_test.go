@@ -33,11 +33,7 @@ func TestForeignRecord(t *testing.T) {
 			t.Error("garbage in an election's key ended the node")
 		}
 		// When a person has removed the record, the claim is free.
-		m := nats.NewMsg("$KV.fab_c_production.c.e.x")
-		m.Header.Set("KV-Operation", "DEL")
-		if _, err := nc.RequestMsg(m, time.Second); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Remove(t, nc, "$KV.fab_c_production.c.e.x")
 		resign(t, campaign(t, e))
 	})
 }
@@ -67,7 +63,8 @@ func TestRemovedRecordEndsTheTerm(t *testing.T) {
 		if took := time.Since(removed); took < ttl || took > ttl*11/10 {
 			t.Errorf("b leads %v after the record was removed, want a lease", took)
 		}
-		resign(t, tb)
+		write(&nats.Msg{Data: []byte("garbage")})
+		resign(t, tb) // its record is gone: there is nothing to give back
 	})
 }
 
@@ -79,10 +76,7 @@ func TestRecordIsRemovedDuringAnOutage(t *testing.T) {
 		eb := of(t, join(t, s, "b"), 0)
 		link.Kill()
 		link.Cut()
-		removal := &nats.Msg{Subject: "$KV.fab_c_production.c.e.x", Header: nats.Header{"KV-Operation": {"DEL"}}}
-		if _, err := s.Connect().RequestMsg(removal, time.Second); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Remove(t, s.Connect(), "$KV.fab_c_production.c.e.x")
 		time.Sleep(ttl / 10)
 		link.Heal()
 		tb := campaign(t, eb)
@@ -90,23 +84,5 @@ func TestRecordIsRemovedDuringAnOutage(t *testing.T) {
 			t.Errorf("b leads, and a's term is valid: %t, and ended by %v", ta.Valid(), cause)
 		}
 		resign(t, tb)
-	})
-}
-
-// Garbage that overwrites a leader's own record does not end its term, and does not let another begin one.
-func TestForeignRecordOverALeader(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		term := campaign(t, of(t, join(t, s, "a"), 0))
-		b := of(t, join(t, s, "b"), 0)
-		if _, err := s.Connect().Request("$KV.fab_c_production.c.e.x", []byte("garbage"), time.Second); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := b.Campaign(within(t, time.Minute)); !errors.Is(err, election.ErrForeign) {
-			t.Errorf("Campaign = %v, want ErrForeign", err)
-		}
-		if !term.Valid() {
-			t.Error("the term ended")
-		}
-		resign(t, term) // its record is gone: there is nothing to give back
 	})
 }

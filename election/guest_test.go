@@ -7,9 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nats.go/jetstream"
-
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -67,24 +64,6 @@ func TestJobOutlastsAnOutage(t *testing.T) {
 	})
 }
 
-// The job ends well at the beginning of an outage that is longer than the lease. It is not done again.
-func TestJobEndsInALongOutage(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		n, link := joinLink(t, s, "a")
-		jobs := 0
-		run, err := of(t, n, 0).Once(t.Context(), time.Hour, func(context.Context, *election.Term) error {
-			if jobs++; jobs == 1 {
-				link.Cut()
-				time.AfterFunc(time.Minute, link.Heal)
-			}
-			return nil
-		})
-		if err != nil || jobs != 1 {
-			t.Errorf("Once = %+v, %v after %d jobs, want one", run, err, jobs)
-		}
-	})
-}
-
 // A host dies, and its lease is longer than the period. Calls do not give up on it for ever.
 func TestCallOutlivesADeadLeader(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
@@ -109,18 +88,9 @@ func TestGuestAfterALostBucket(t *testing.T) {
 		old := campaign(t, of(t, n, 0))
 		link.Cut()
 		lost := time.Now()
-		js, err := jetstream.New(s.Connect())
-		if err == nil {
-			err = js.DeleteStream(t.Context(), "KV_fab_c_production")
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		deleteBucket(t, s)
 		time.Sleep(3 * ttl)
-		other, err := election.New(member, election.Config{Name: "other"})
-		if err != nil {
-			t.Fatal(err)
-		}
+		other := elect(t, member, election.Config{Name: "other"})
 		if campaign(t, other); time.Since(lost) > 5*ttl {
 			t.Errorf("a member leads only %v after the loss", time.Since(lost))
 		}
@@ -149,17 +119,14 @@ func TestScheduleWithUpdatesAndAsks(t *testing.T) {
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		follow := func(n *fabric.Node, command string) (*election.Election, context.CancelFunc) {
-			e, err := election.New(n, election.Config{Name: "x", Command: command})
-			if err != nil {
-				t.Fatal(err)
-			}
+			e := elect(t, n, election.Config{Name: "x", Command: command})
 			ctx, cancel := context.WithCancel(t.Context())
 			wg.Go(func() {
 				_ = e.Each(ctx, every(time.Minute), func(context.Context, *election.Term, time.Time) error { time.Sleep(time.Second); return nil })
 			})
 			return e, cancel
 		}
-		person := of(t, join(t, s, "person", func(c *fabric.Config) { c.Passive = true }), 0)
+		person := of(t, join(t, s, "person", passive), 0)
 		a := join(t, s, "a", guest)
 		_, stop := follow(a, "v1")
 		time.Sleep(70 * time.Second)
@@ -196,7 +163,7 @@ func TestScheduleWithUpdatesAndAsks(t *testing.T) {
 func TestDone(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, begun := of(t, join(t, s, "a", guest), 0), 0
-		b := of(t, join(t, s, "b", guest, func(c *fabric.Config) { c.Passive = true }), 0)
+		b := of(t, join(t, s, "b", guest, passive), 0)
 		for night, want := range []bool{false, true, false} {
 			var wg sync.WaitGroup
 			if night < 2 {
@@ -218,9 +185,9 @@ func TestDone(t *testing.T) {
 // The only host is cut off in the middle of a run that a person has asked for. The person does not wait for ever.
 func TestAskRunOutlivesItsHost(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		person := of(t, join(t, s, "person", func(c *fabric.Config) { c.Passive = true }), 0)
-		link := s.Link()
-		e := of(t, join(t, s, "a", func(c *fabric.Config) { c.NATS = append(c.NATS, nats.InProcessServer(link)) }), 0)
+		person := of(t, join(t, s, "person", passive), 0)
+		n, link := joinLink(t, s, "a")
+		e := of(t, n, 0)
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		var wg sync.WaitGroup
 		defer wg.Wait()

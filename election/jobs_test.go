@@ -20,11 +20,7 @@ import (
 func jobOf(t *testing.T, s *natstest.Server, pid string, cfg election.Config) *election.Election {
 	t.Helper()
 	cfg.Name, cfg.Logger = "job", logger(t, pid)
-	e, err := election.New(joinFor(t, s, pid, fabric.MaxLease), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return e
+	return elect(t, joinFor(t, s, pid, fabric.MaxLease), cfg)
 }
 
 // A process is told to end while it does a job, or another one asks for its term. The job ends well all the same, and is
@@ -63,11 +59,8 @@ func TestSuccessIsDone(t *testing.T) {
 func TestNextTermRepeatsTheReport(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		node := join(t, s, "a")
-		e, err := election.New(node, election.Config{Name: "job"})
-		if err == nil {
-			_, err = e.Once(t.Context(), time.Hour, sleeps(0, new(int)))
-		}
-		if err != nil {
+		e := elect(t, node, election.Config{Name: "job"})
+		if _, err := e.Once(t.Context(), time.Hour, sleeps(0, new(int))); err != nil {
 			t.Fatal(err)
 		}
 		campaign(t, e)
@@ -92,8 +85,7 @@ func TestNotBegun(t *testing.T) {
 			t.Errorf("Once = %+v, %v, and the job was done %d times, want the first attempt", run, err, done)
 		}
 		// The same with a schedule. The host that lacks the program comes first.
-		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute+10*time.Second)
-		defer cancel()
+		ctx := within(t, 5*time.Minute+10*time.Second)
 		tries := 0
 		ended := make(chan struct{})
 		go func() {
@@ -158,10 +150,7 @@ func TestUpdateWithinAPeriod(t *testing.T) {
 		var said strings.Builder
 		node, done := joinFor(t, s, "a", fabric.MaxLease), 0
 		for _, command := range []string{"old.sh", "old.sh", "new.sh", "new.sh"} {
-			e, err := election.New(node, election.Config{Name: "job", Command: command, Logger: slog.New(slog.NewTextHandler(&said, nil))})
-			if err != nil {
-				t.Fatal(err)
-			}
+			e := elect(t, node, election.Config{Name: "job", Command: command, Logger: slog.New(slog.NewTextHandler(&said, nil))})
 			if _, err := e.Once(t.Context(), time.Hour, sleeps(0, &done)); err != nil {
 				t.Errorf("%s: Once = %v", command, err)
 			}
@@ -178,8 +167,7 @@ func TestDueDuringAnOutage(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) { // which begins at midnight
 		time.AfterFunc(4*time.Minute, s.Stop)
 		time.AfterFunc(8*time.Minute, s.Start)
-		ctx, cancel := context.WithTimeout(t.Context(), 9*time.Minute)
-		defer cancel()
+		ctx := within(t, 9*time.Minute)
 		done := 0
 		err := jobOf(t, s, "a", election.Config{MaxLate: time.Minute}).Each(ctx, every(5*time.Minute), func(context.Context, *election.Term, time.Time) error { done++; return nil })
 		if !errors.Is(err, context.DeadlineExceeded) || done != 1 {

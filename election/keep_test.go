@@ -244,9 +244,7 @@ func TestConcurrentPuts(t *testing.T) {
 func TestForeignEntry(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		term := campaign(t, of(t, join(t, s, "a"), 0))
-		if _, err := s.Connect().Request("$KV.fab_c_production.e.x.k", []byte("garbage"), time.Second); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Request(t, s.Connect(), "$KV.fab_c_production.e.x.k", []byte("garbage"))
 		if _, err := term.Get(within(t, time.Second), "k"); !errors.Is(err, election.ErrForeign) {
 			t.Errorf("Get of garbage = %v, want ErrForeign", err)
 		}

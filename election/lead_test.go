@@ -395,14 +395,7 @@ func TestOutageLongerThanTheLease(t *testing.T) {
 		a, b := join(t, s, "a"), join(t, s, "b")
 		ta := campaign(t, of(t, a, 0))
 		incs := []uint64{a.Incarnation(), b.Incarnation()}
-		next := make(chan *election.Term, 1)
-		go func() {
-			term, err := of(t, b, 0).Campaign(within(t, time.Hour))
-			if err != nil {
-				t.Errorf("Campaign: %v", err)
-			}
-			next <- term
-		}()
+		next := inBackground(t, of(t, b, 0))
 		time.Sleep(time.Second)
 		s.Stop()
 		synctest.Wait()
@@ -432,20 +425,11 @@ func TestVanishedBucket(t *testing.T) {
 		a, b := join(t, s, "a"), join(t, s, "b")
 		ea, eb := of(t, a, 0), of(t, b, 0)
 		ta := campaign(t, ea)
-		next := make(chan *election.Term, 1)
-		go func() {
-			term, err := eb.Campaign(within(t, time.Hour))
-			if err != nil {
-				t.Errorf("Campaign: %v", err)
-			}
-			next <- term
-		}()
+		next := inBackground(t, eb)
 		token := ta.Token()
 		for range 3 {
 			time.Sleep(time.Minute)
-			if _, err := s.Connect().Request("$JS.API.STREAM.DELETE.KV_fab_c_production", nil, time.Second); err != nil {
-				t.Fatal(err)
-			}
+			deleteBucket(t, s)
 			began := time.Now()
 			<-ta.Context().Done()
 			if cause := context.Cause(ta.Context()); !errors.Is(cause, election.ErrLost) {
@@ -466,13 +450,7 @@ func TestVanishedBucket(t *testing.T) {
 			}
 			ta, token = term, term.Token()
 			ea, eb = eb, ea
-			go func() {
-				term, err := eb.Campaign(within(t, time.Hour))
-				if err != nil && t.Context().Err() == nil {
-					t.Errorf("Campaign: %v", err)
-				}
-				next <- term
-			}()
+			next = inBackground(t, eb)
 		}
 		resign(t, ta)
 		resign(t, <-next)

@@ -32,7 +32,7 @@ type traffic struct {
 func (c *traffic) listen(t *testing.T, nc *nats.Conn) {
 	t.Helper()
 	for _, subject := range []string{"$KV.fab_c_production.>", "$JS.API.>", "fab.c.production.y.>"} {
-		_, err := nc.Subscribe(subject, func(m *nats.Msg) {
+		natstest.Subscribe(t, nc, subject, func(m *nats.Msg) {
 			kind := "read"
 			if key, ok := strings.CutPrefix(m.Subject, "$KV.fab_c_production."); ok {
 				kind = "write " + strings.SplitN(key, ".", 2)[0]
@@ -46,9 +46,6 @@ func (c *traffic) listen(t *testing.T, nc *nats.Conn) {
 			defer c.mu.Unlock()
 			c.sent[kind]++
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
 	}
 }
 
@@ -76,26 +73,16 @@ func TestManyElectionsCostOneSession(t *testing.T) {
 		b := join(t, s, "b", quietly)
 		counter := &traffic{sent: map[string]int{}}
 		counter.listen(t, s.Connect())
-		elect := func(i int) *election.Term {
-			e, err := election.New(a, election.Config{Name: fmt.Sprint("e", i)})
-			if err != nil {
-				t.Fatal(err)
-			}
-			term, err := e.Campaign(within(t, 10*time.Minute))
-			if err != nil {
-				t.Fatal(err)
-			}
-			return term
-		}
+		lead := func(i int) *election.Term { return campaign(t, elect(t, a, election.Config{Name: fmt.Sprint("e", i)})) }
 		terms := make([]*election.Term, n)
-		terms[0] = elect(0)
+		terms[0] = lead(0)
 		one := counter.during(10 * time.Minute)
 
 		var wg sync.WaitGroup
 		for w := range 16 {
 			wg.Go(func() {
 				for i := 1 + w; i < n; i += 16 {
-					terms[i] = elect(i)
+					terms[i] = lead(i)
 				}
 			})
 		}
@@ -133,10 +120,7 @@ func TestManyElectionsCostOneSession(t *testing.T) {
 			t.Errorf("%d writes of elections' claims after the crash, want none", got)
 		}
 		for i := 0; i < n; i += n / 10 {
-			e, err := election.New(b, election.Config{Name: fmt.Sprint("e", i)})
-			if err != nil {
-				t.Fatal(err)
-			}
+			e := elect(t, b, election.Config{Name: fmt.Sprint("e", i)})
 			term, err := e.Try(within(t, time.Second))
 			if err != nil || term.Number() != 2 {
 				t.Fatalf("Try of election %d after the crash: %v", i, err)
@@ -162,21 +146,13 @@ func TestManyCandidaciesCostOneWatch(t *testing.T) {
 			for w := range 16 {
 				leading.Go(func() {
 					for i := from + w; i < to; i += 16 {
-						e, err := election.New(a, election.Config{Name: fmt.Sprint("e", i)})
-						if err != nil {
-							t.Error(err)
-							return
-						}
-						campaign(t, e)
+						campaign(t, elect(t, a, election.Config{Name: fmt.Sprint("e", i)}))
 					}
 				})
 			}
 			leading.Wait()
 			for i := from; i < to; i++ {
-				e, err := election.New(b, election.Config{Name: fmt.Sprint("e", i)})
-				if err != nil {
-					t.Fatal(err)
-				}
+				e := elect(t, b, election.Config{Name: fmt.Sprint("e", i)})
 				go func() {
 					term, err := e.Campaign(t.Context())
 					if err != nil {
@@ -221,10 +197,7 @@ func TestALapseEndsAllTerms(t *testing.T) {
 		a, la := joinLink(t, s, "a")
 		var terms []*election.Term
 		for i := range 50 {
-			e, err := election.New(a, election.Config{Name: fmt.Sprint("e", i)})
-			if err != nil {
-				t.Fatal(err)
-			}
+			e := elect(t, a, election.Config{Name: fmt.Sprint("e", i)})
 			terms = append(terms, campaign(t, e))
 		}
 		la.Cut()

@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// at is a schedule: each day at an hour.
-type at int
+// dailyAt is a schedule: each day at an hour.
+type dailyAt int
 
-func (a at) Next(t time.Time) time.Time {
+func (a dailyAt) Next(t time.Time) time.Time {
 	next := t.Truncate(24 * time.Hour).Add(time.Duration(a) * time.Hour)
 	if !next.After(t) {
 		next = next.Add(24 * time.Hour)
@@ -29,13 +29,13 @@ func TestPlan(t *testing.T) {
 		shifts       []shift
 		done, missed []int // the hours at which a job began, or was due
 	}{
-		{"each night", []shift{{0, 72, at(3), false}}, []int{3, 27, 51}, nil},
-		{"an update at noon, and the time of the new schedule is over", []shift{{0, 12, at(3), false}, {12, 72, at(10), false}}, []int{3, 34, 58}, nil},
-		{"an update at noon, and the time of the new schedule is to come", []shift{{0, 12, at(3), false}, {12, 72, at(15), false}}, []int{3, 15, 39, 63}, nil},
-		{"no host on a weekend", []shift{{0, 12, at(3), false}, {57, 80, at(3), false}}, []int{3, 75}, []int{27}},
-		{"no host for half an hour", []shift{{0, 26, at(3), false}, {28, 48, at(3), false}}, []int{3, 28}, nil},
-		{"a host dies, and the next one comes at once", []shift{{0, 4, at(3), true}, {4, 24, at(3), false}}, []int{3, 4}, nil},
-		{"a host dies, and the next one comes after a weekend", []shift{{0, 4, at(3), true}, {57, 80, at(3), false}}, []int{3, 75}, []int{27}},
+		{"each night", []shift{{0, 72, dailyAt(3), false}}, []int{3, 27, 51}, nil},
+		{"an update at noon, and the time of the new schedule is over", []shift{{0, 12, dailyAt(3), false}, {12, 72, dailyAt(10), false}}, []int{3, 34, 58}, nil},
+		{"an update at noon, and the time of the new schedule is to come", []shift{{0, 12, dailyAt(3), false}, {12, 72, dailyAt(15), false}}, []int{3, 15, 39, 63}, nil},
+		{"no host on a weekend", []shift{{0, 12, dailyAt(3), false}, {57, 80, dailyAt(3), false}}, []int{3, 75}, []int{27}},
+		{"no host for half an hour", []shift{{0, 26, dailyAt(3), false}, {28, 48, dailyAt(3), false}}, []int{3, 28}, nil},
+		{"a host dies, and the next one comes at once", []shift{{0, 4, dailyAt(3), true}, {4, 24, dailyAt(3), false}}, []int{3, 4}, nil},
+		{"a host dies, and the next one comes after a weekend", []shift{{0, 4, dailyAt(3), true}, {57, 80, dailyAt(3), false}}, []int{3, 75}, []int{27}},
 	} {
 		midnight := time.Date(2027, 3, 1, 0, 0, 0, 0, time.UTC)
 		hour := func(t time.Time) int { return int(t.Sub(midnight) / time.Hour) }

@@ -85,22 +85,18 @@ func opened(t testing.TB, pid int) (n int) {
 	return n
 }
 
-// killed kills a leader whose lease lasts a minute, n times. It returns how long it took each time until
-// another process led.
-func killed(t testing.TB, n int) (took []time.Duration) {
+// A process that is stopped keeps its lease. A process that was killed is replaced long before its lease has
+// run out.
+func TestProofIsTheEndOfTheProcess(t *testing.T) {
 	s := natstest.Start(t)
-	ctx, cancel := context.WithTimeout(context.Background(), 50*time.Second+time.Duration(n)*time.Second)
-	defer cancel()
+	ctx := within(t, 50*time.Second)
 	node, err := fabric.Join(ctx, fabric.Config{Cluster: "c", PID: "witness", URL: s.URL(), Lease: time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer node.Leave(ctx)
-	e, err := election.New(node, election.Config{Name: "x", Failover: election.Proof})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for i := range n {
+	e := elect(t, node, election.Config{Name: "x", Failover: election.Proof})
+	for i := range 3 {
 		cmd := leader(t, s, fmt.Sprint("leader", i))
 		before := opened(t, cmd.Process.Pid)
 		won := make(chan time.Time, 1)
@@ -129,30 +125,10 @@ func killed(t testing.TB, n int) (took []time.Duration) {
 		}
 		began := time.Now()
 		cmd.Process.Kill()
-		took = append(took, (<-won).Sub(began))
-		if term == nil {
-			return took
+		if took := (<-won).Sub(began); took > 10*time.Second || term == nil {
+			t.Fatalf("kill %d: another leads after %v of a lease of a minute", i, took)
 		}
-		if err := term.Resign(ctx); err != nil {
-			t.Fatal(err)
-		}
+		resign(t, term)
 		cmd.Wait()
 	}
-	return took
-}
-
-// A process that is stopped keeps its lease. A process that was killed is replaced long before its lease has
-// run out.
-func TestProofIsTheEndOfTheProcess(t *testing.T) {
-	for i, took := range killed(t, 3) {
-		if took > 10*time.Second {
-			t.Errorf("kill %d: another leads after %v of a lease of a minute", i, took)
-		}
-	}
-}
-
-// BenchmarkProof: from kill -9 of the leader to the next leader's term.
-func BenchmarkProof(b *testing.B) {
-	took := killed(b, b.N)
-	percentiles(b, took)
 }

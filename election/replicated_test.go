@@ -17,9 +17,7 @@ import (
 // On three servers, only one write under a guard may be in flight at a time. The leader of the stream may
 // step down at any moment, and reads may be old.
 func TestFencingOnACluster(t *testing.T) {
-	if testing.Short() {
-		t.Skip("forms a cluster of servers, which takes seconds: run without -short")
-	}
+	natstest.Slow(t)
 	c := natstest.StartCluster(t, 3)
 	c.WaitReady()
 	member := func(pid string) *fabric.Node {
@@ -30,7 +28,7 @@ func TestFencingOnACluster(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(func() { n.Leave(limited(t, 5*time.Second)) })
+		t.Cleanup(func() { n.Leave(within(t, 5*time.Second)) })
 		return n
 	}
 	js, stream := orders(t, c.Connect(), func(c *jetstream.StreamConfig) { c.Replicas = 3 })

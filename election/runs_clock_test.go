@@ -6,17 +6,6 @@ import (
 	"time"
 )
 
-// daily is due at three o'clock.
-type daily struct{}
-
-func (daily) Next(t time.Time) time.Time {
-	at := t.Truncate(24 * time.Hour).Add(3 * time.Hour)
-	if !at.After(t) {
-		at = at.Add(24 * time.Hour)
-	}
-	return at
-}
-
 // A job is done. Then the server's clock shows a time long ago for a moment, as that of a machine that has just
 // started. The job is not done again before its next time, neither during that moment nor afterwards.
 func TestClockIsBehindForAMoment(t *testing.T) {
@@ -36,7 +25,7 @@ func TestClockIsBehindForAMoment(t *testing.T) {
 			if _, due, err := (&diary{Job: d.Job}).periodic(tt.now, tt.now, 24*time.Hour); due != tt.due || err != nil {
 				t.Errorf("%v ago: at %v a period has passed: %t, %v; want %t", ago, tt.now, due, err, tt.due)
 			}
-			if _, due, err := d.scheduled(tt.now, plan{Schedule: daily{}, late: DefaultMaxLate}); due != tt.due || err != nil {
+			if _, due, err := d.scheduled(tt.now, plan{Schedule: dailyAt(3), late: DefaultMaxLate}); due != tt.due || err != nil {
 				t.Errorf("%v ago: at %v the schedule is due: %t, %v; want %t", ago, tt.now, due, err, tt.due)
 			}
 			value, err := json.Marshal(d) // as the next leader reads it
@@ -58,7 +47,7 @@ func TestScheduleAfterARunByHand(t *testing.T) {
 	var d diary
 	d.Since, d.Next, d.Runs = monday.Add(-time.Hour), monday, []Run{byHand}
 	tuesday := monday.Add(24 * time.Hour)
-	run, due, err := d.scheduled(tuesday.Add(20*time.Minute), plan{Schedule: daily{}, first: true, late: DefaultMaxLate})
+	run, due, err := d.scheduled(tuesday.Add(20*time.Minute), plan{Schedule: dailyAt(3), first: true, late: DefaultMaxLate})
 	if !due || err != nil || !run.Due.Equal(tuesday) {
 		t.Errorf("scheduled = %+v, %t, %v; want the run of %v", run, due, err, tuesday)
 	}

@@ -81,59 +81,46 @@ func TestOnceAttempts(t *testing.T) {
 	})
 }
 
-// The server goes away just when the job is done, and the lease runs out. The job is not done again.
+// The server goes away just when the job has ended, and the lease runs out. The job is not done again, and the process
+// that did it returns its error.
 func TestJobEndsDuringAnOutage(t *testing.T) {
-	for name, follow := range map[string]func(context.Context, *election.Election, func()) error{
-		"Once": func(ctx context.Context, e *election.Election, job func()) error {
-			_, err := e.Once(ctx, time.Hour, func(context.Context, *election.Term) error { job(); return nil })
-			return err
-		},
-		"Each": func(ctx context.Context, e *election.Election, job func()) error {
-			ctx, cancel := context.WithTimeout(ctx, 90*time.Second)
-			defer cancel()
-			err := e.Each(ctx, every(time.Minute), func(context.Context, *election.Term, time.Time) error { job(); return nil })
-			if errors.Is(err, context.DeadlineExceeded) {
-				err = nil
-			}
-			return err
-		},
+	for _, tt := range []struct {
+		each   bool
+		away   time.Duration
+		result error
+	}{
+		{false, ttl + time.Second, nil},
+		{false, ttl + time.Second, errors.New("the disk is full")},
+		{false, time.Minute, nil},
+		{true, ttl + time.Second, nil},
 	} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 			time.Sleep(time.Second) // a minute has just begun
 			n, link := joinLink(t, s, "a")
 			e, jobs := of(t, n, 0), 0
-			err := follow(within(t, 2*time.Minute), e, func() {
+			job := func(context.Context, *election.Term) error {
 				jobs++
 				link.Cut()
-				time.AfterFunc(ttl+time.Second, link.Heal)
-			})
-			if err != nil || jobs != 1 {
-				t.Errorf("%s = %v after %d jobs, want one", name, err, jobs)
+				time.AfterFunc(tt.away, link.Heal)
+				return tt.result
 			}
-			runs, err := e.Runs(within(t, time.Minute))
-			if err != nil || len(runs) != 1 || runs[0].Ended.IsZero() {
-				t.Errorf("%s: the runs are %+v, %v, want one that has ended", name, runs, err)
+			var run election.Run
+			var err error
+			want := tt.result
+			if tt.each {
+				want = context.DeadlineExceeded
+				err = e.Each(within(t, 90*time.Second), every(time.Minute), func(ctx context.Context, term *election.Term, _ time.Time) error { return job(ctx, term) })
+			} else {
+				run, err = e.Once(within(t, 5*time.Minute), time.Hour, job)
+			}
+			if (run.Failure == "") != (tt.result == nil) || !errors.Is(err, want) || jobs != 1 {
+				t.Errorf("%+v: it ends with %+v, %v after %d jobs, want one", tt, run, err, jobs)
+			}
+			if runs, err := e.Runs(within(t, time.Minute)); err != nil || len(runs) != 1 || runs[0].Ended.IsZero() {
+				t.Errorf("%+v: the runs are %+v, %v, want one that has ended", tt, runs, err)
 			}
 		})
 	}
-}
-
-// The server goes away just when the job has failed, and the lease runs out. The process that did the job still
-// returns its error.
-func TestOnceReturnsTheErrorOfItsJob(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		n, link := joinLink(t, s, "a")
-		failed, jobs := errors.New("the disk is full"), 0
-		run, err := of(t, n, 0).Once(within(t, 2*time.Minute), time.Hour, func(context.Context, *election.Term) error {
-			jobs++
-			link.Cut()
-			time.AfterFunc(ttl+time.Second, link.Heal)
-			return failed
-		})
-		if !errors.Is(err, failed) || run.Failure != failed.Error() || jobs != 1 {
-			t.Errorf("Once = %+v, %v after %d jobs, want one, and its error", run, err, jobs)
-		}
-	})
 }
 
 // The server's clock showed a later year when the last jobs began, and was set back. The next job does not wait for
@@ -149,15 +136,7 @@ func TestClockSetBack(t *testing.T) {
 			if broken > 0 {
 				r.Attempt, r.Ended = broken, time.Time{}
 			}
-			diary, err := json.Marshal(map[string]any{"since": at.Add(-time.Hour), "runs": []election.Run{r}})
-			if err != nil {
-				t.Fatal(err)
-			}
-			term := campaign(t, e)
-			if err := term.Put(t.Context(), "fabric_runs", diary); err != nil {
-				t.Fatal(err)
-			}
-			resign(t, term)
+			keepRuns(t, e, map[string]any{"since": at.Add(-time.Hour), "runs": []election.Run{r}})
 		}
 		for _, broken := range []int{0, 1, election.MaxAttempts} {
 			later(broken)
@@ -192,15 +171,7 @@ func TestClockSetBackByADay(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		e, jobs := of(t, join(t, s, "a"), 0), 0
 		at := time.Now().Add(24*time.Hour + 5*time.Minute)
-		diary, err := json.Marshal(map[string]any{"runs": []election.Run{{PID: "a", Began: at, Ended: at, Attempt: 1}}})
-		if err != nil {
-			t.Fatal(err)
-		}
-		term := campaign(t, e)
-		if err := term.Put(t.Context(), "fabric_runs", diary); err != nil {
-			t.Fatal(err)
-		}
-		resign(t, term)
+		keepRuns(t, e, map[string]any{"runs": []election.Run{{PID: "a", Began: at, Ended: at, Attempt: 1}}})
 		for range 12 {
 			if _, err := e.Once(t.Context(), time.Minute, func(context.Context, *election.Term) error { jobs++; return nil }); err != nil {
 				t.Errorf("Once = %v", err)
@@ -211,4 +182,16 @@ func TestClockSetBackByADay(t *testing.T) {
 			t.Errorf("%d jobs in 12 minutes, want 11", jobs)
 		}
 	})
+}
+
+// keepRuns stores the record of a job's runs.
+func keepRuns(t *testing.T, e *election.Election, record any) {
+	t.Helper()
+	data, err := json.Marshal(record)
+	if err != nil {
+		t.Fatal(err)
+	}
+	term := campaign(t, e)
+	put(t, term, "fabric_runs", string(data))
+	resign(t, term)
 }

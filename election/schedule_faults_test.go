@@ -6,8 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go/jetstream"
-
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -52,12 +50,8 @@ func TestEachOutlivesAForeignRecord(t *testing.T) {
 	for _, key := range []string{"e.x.fabric_runs", "c.e.x"} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 			time.Sleep(time.Second) // past midnight
-			js, err := jetstream.New(s.Connect())
-			if err != nil {
-				t.Fatal(err)
-			}
-			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute+time.Second)
-			defer cancel()
+			js := natstest.JetStream(t, s.Connect())
+			ctx := within(t, 5*time.Minute+time.Second)
 			e := of(t, join(t, s, "a"), 0)
 			kv, err := js.KeyValue(t.Context(), "fab_c_production")
 			if err != nil {
@@ -91,8 +85,7 @@ func TestEachOutlivesAForeignRecord(t *testing.T) {
 // The job gives its term up and returns an error of another node. That does not end the schedule.
 func TestEachGoesOnAfterAnyErrorOfItsJob(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		ctx, cancel := context.WithTimeout(t.Context(), 90*time.Second)
-		defer cancel()
+		ctx := within(t, 90*time.Second)
 		jobs := 0
 		err := of(t, join(t, s, "a"), 0).Each(ctx, every(time.Minute), func(ctx context.Context, term *election.Term, _ time.Time) error {
 			jobs++

@@ -12,8 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go/jetstream"
-
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
@@ -92,8 +90,7 @@ func TestEach(t *testing.T) {
 func TestEachCatchesUp(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		follow := func(pid string, d time.Duration) (done []time.Time) {
-			ctx, cancel := context.WithTimeout(t.Context(), d)
-			defer cancel()
+			ctx := within(t, d)
 			err := of(t, join(t, s, pid), 0).Each(ctx, every(time.Minute), func(_ context.Context, _ *election.Term, due time.Time) error {
 				done = append(done, due)
 				return nil
@@ -207,16 +204,9 @@ func TestEachInANewBucket(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		time.Sleep(time.Minute) // past midnight
 		time.AfterFunc(time.Minute, func() {
-			js, err := jetstream.New(s.Connect())
-			if err == nil {
-				err = js.DeleteStream(t.Context(), "KV_fab_c_production")
-			}
-			if err != nil {
-				t.Error(err)
-			}
+			deleteBucket(t, s)
 		})
-		ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
-		defer cancel()
+		ctx := within(t, 15*time.Minute)
 		jobs := 0
 		err := of(t, join(t, s, "a"), 0).Each(ctx, every(15*time.Minute), func(context.Context, *election.Term, time.Time) error { jobs++; return nil })
 		if !errors.Is(err, context.DeadlineExceeded) || jobs != 1 {
@@ -230,10 +220,7 @@ func TestEachInANewBucket(t *testing.T) {
 func TestEachTellsThatItGaveUp(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		var log bytes.Buffer
-		e, err := election.New(join(t, s, "a"), election.Config{Name: "x", Logger: slog.New(slog.NewTextHandler(&log, nil))})
-		if err != nil {
-			t.Fatal(err)
-		}
+		e := elect(t, join(t, s, "a"), election.Config{Name: "x", Logger: slog.New(slog.NewTextHandler(&log, nil))})
 		minutely := every(time.Minute)
 		for begun := 0; begun < election.MaxAttempts; {
 			term := campaign(t, e)
@@ -249,10 +236,9 @@ func TestEachTellsThatItGaveUp(t *testing.T) {
 			}
 			time.Sleep(run.Wait())
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), 90*time.Second)
-		defer cancel()
+		ctx := within(t, 90*time.Second)
 		done := 0
-		err = e.Each(ctx, minutely, func(context.Context, *election.Term, time.Time) error { done++; return nil })
+		err := e.Each(ctx, minutely, func(context.Context, *election.Term, time.Time) error { done++; return nil })
 		if !errors.Is(err, context.DeadlineExceeded) || done != 1 {
 			t.Errorf("Each = %v after %d jobs, want 1 job", err, done)
 		}

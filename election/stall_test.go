@@ -37,10 +37,7 @@ func TestStalledLoggerKeepsNoTerm(t *testing.T) {
 				h := stalled{slog.DiscardHandler, make(chan struct{})}
 				a, link := joinLink(t, s, "a", func(c *fabric.Config) { c.Logger = slog.New(h) })
 				b := join(t, s, "b")
-				e, err := election.New(a, election.Config{Name: "x", Logger: slog.New(h)})
-				if err != nil {
-					t.Fatal(err)
-				}
+				e := elect(t, a, election.Config{Name: "x", Logger: slog.New(h)})
 				term := campaign(t, e)
 				other := of(t, b, 0)
 				won := make(chan *election.Term, 1)

@@ -16,11 +16,7 @@ import (
 // holding returns an election with HoldOnSuspend.
 func holding(t *testing.T, n *fabric.Node) *election.Election {
 	t.Helper()
-	e, err := election.New(n, election.Config{Name: "x", HoldOnSuspend: true, Logger: logger(t, string(n.PID()))})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return e
+	return elect(t, n, election.Config{Name: "x", HoldOnSuspend: true, Logger: logger(t, string(n.PID()))})
 }
 
 func wantState(t *testing.T, e *election.Election, want election.State) {
@@ -34,7 +30,7 @@ func wantState(t *testing.T, e *election.Election, want election.State) {
 func inBackground(t *testing.T, e *election.Election) <-chan *election.Term {
 	terms := make(chan *election.Term, 1)
 	go func() {
-		term, err := e.Campaign(within(t, time.Hour))
+		term, err := e.Campaign(t.Context())
 		if err != nil && t.Context().Err() == nil {
 			t.Errorf("Campaign: %v", err)
 		}
@@ -225,8 +221,7 @@ func TestLeaveEndsASuspendedTerm(t *testing.T) {
 		ta := campaign(t, holding(t, a))
 		la.Cut()
 		time.Sleep(2 * ttl)
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
+		ctx := within(t, time.Second)
 		a.Leave(ctx) // fails: the link is cut
 		<-ta.Context().Done()
 		if cause := context.Cause(ta.Context()); !errors.Is(cause, election.ErrResigned) {
@@ -269,7 +264,7 @@ func TestConfirm(t *testing.T) {
 func TestLeadersReportsSuspicion(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, la := joinLink(t, s, "a")
-		b, c := join(t, s, "b"), join(t, s, "c", func(c *fabric.Config) { c.Passive = true })
+		b, c := join(t, s, "b"), join(t, s, "c", passive)
 		seen := make(chan election.Leader, 100)
 		go func() {
 			for l, err := range of(t, c, 0).Leaders(t.Context()) {
@@ -333,7 +328,7 @@ func TestLeadersReportsSuspicion(t *testing.T) {
 
 func TestList(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		w := join(t, s, "w", func(c *fabric.Config) { c.Passive = true })
+		w := join(t, s, "w", passive)
 		if got, err := election.List(t.Context(), w); len(got) != 0 || err != nil {
 			t.Errorf("List without a bucket = %+v, %v", got, err)
 		}
@@ -341,16 +336,11 @@ func TestList(t *testing.T) {
 		b := join(t, s, "b")
 		terms := map[string]*election.Term{}
 		for name, n := range map[string]*fabric.Node{"mail": b, "jobs": a, "idle": b} {
-			e, err := election.New(n, election.Config{Name: name, Priority: 3})
-			if err != nil {
-				t.Fatal(err)
-			}
+			e := elect(t, n, election.Config{Name: name, Priority: 3})
 			terms[name] = campaign(t, e)
 		}
 		resign(t, terms["idle"])
-		if _, err := s.Connect().Request("$KV.fab_c_production.c.e.bad", []byte("garbage"), time.Second); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Request(t, s.Connect(), "$KV.fab_c_production.c.e.bad", []byte("garbage"))
 		crash(a, la)
 		want := []election.Listed{
 			{Name: "bad", Foreign: true}, {Name: "idle", Term: 1}, {Name: "jobs", Term: 1},

@@ -19,10 +19,7 @@ const fenceSubject = "orders.fence"
 // orders makes a stream and returns a way to it over a connection of its own.
 func orders(t *testing.T, nc *nats.Conn, tune ...func(*jetstream.StreamConfig)) (jetstream.JetStream, jetstream.Stream) {
 	t.Helper()
-	js, err := jetstream.New(nc)
-	if err != nil {
-		t.Fatal(err)
-	}
+	js := natstest.JetStream(t, nc)
 	cfg := jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}}
 	for _, f := range tune {
 		f(&cfg)
@@ -173,10 +170,7 @@ func TestFenceStreamIsChecked(t *testing.T) {
 		if _, err := election.FenceStream(within(t, time.Second), js, term, "NONE", fenceSubject); !errors.Is(err, jetstream.ErrStreamNotFound) {
 			t.Errorf("FenceStream of no stream = %v", err)
 		}
-		queue, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "QUEUE", Subjects: []string{"queue.>"}, Retention: jetstream.WorkQueuePolicy})
-		if err != nil {
-			t.Fatal(err)
-		}
+		queue := natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "QUEUE", Subjects: []string{"queue.>"}, Retention: jetstream.WorkQueuePolicy})
 		if _, err := election.FenceStream(t.Context(), js, term, queue.CachedInfo().Config.Name, "queue.fence"); !errors.Is(err, election.ErrConfig) {
 			t.Errorf("FenceStream of a work queue = %v, want ErrConfig", err)
 		}
@@ -187,10 +181,7 @@ func TestFenceStreamIsChecked(t *testing.T) {
 		if _, err := p.Publish(t.Context(), fenceSubject, nil); !errors.Is(err, election.ErrConfig) {
 			t.Errorf("Publish under the fence = %v, want ErrConfig", err)
 		}
-		other, err := election.New(n, election.Config{Name: "y"})
-		if err != nil {
-			t.Fatal(err)
-		}
+		other := elect(t, n, election.Config{Name: "y"})
 		ty := campaign(t, other)
 		if _, err := election.FenceStream(within(t, time.Second), js, ty, "ORDERS", fenceSubject); !errors.Is(err, election.ErrForeign) {
 			t.Errorf("FenceStream over another election's fence = %v, want ErrForeign", err)
@@ -300,9 +291,7 @@ func TestFencedStreamChangesItsSubjects(t *testing.T) {
 		if _, err := p.Publish(watched(t), "bills", nil); !errors.Is(err, election.ErrConfig) || errors.Is(err, election.ErrUnknown) {
 			t.Errorf("Publish to a subject that the stream has lost = %v, want ErrConfig", err)
 		}
-		if err := js.DeleteStream(within(t, time.Second), "ORDERS"); err != nil {
-			t.Fatal(err)
-		}
+		natstest.DeleteStream(t, js, "ORDERS")
 		if _, err := p.Publish(watched(t), fenceSubject+".x", nil); !errors.Is(err, jetstream.ErrStreamNotFound) || errors.Is(err, election.ErrUnknown) {
 			t.Errorf("Publish to a stream that was deleted = %v, want ErrStreamNotFound", err)
 		}

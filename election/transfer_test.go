@@ -18,11 +18,7 @@ import (
 // ranked returns an election with a priority.
 func ranked(t *testing.T, n *fabric.Node, priority int, preempt bool) *election.Election {
 	t.Helper()
-	e, err := election.New(n, election.Config{Name: "x", Priority: priority, Preempt: preempt, Logger: logger(t, string(n.PID()))})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return e
+	return elect(t, n, election.Config{Name: "x", Priority: priority, Preempt: preempt, Logger: logger(t, string(n.PID()))})
 }
 
 // standing joins nodes that campaign, in the given order. It returns the channels that deliver their terms,
@@ -111,7 +107,7 @@ func TestTransferThatIsNotTaken(t *testing.T) {
 // well.
 func TestAskTransferThatIsNotTaken(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		passive := of(t, join(t, s, "w", func(c *fabric.Config) { c.Passive = true }), 0)
+		person := of(t, join(t, s, "w", passive), 0)
 		term := campaign(t, of(t, join(t, s, "a"), 0))
 		b, lb := joinLink(t, s, "b")
 		inBackground(t, of(t, b, 0))
@@ -126,7 +122,7 @@ func TestAskTransferThatIsNotTaken(t *testing.T) {
 			began = time.Now()
 			resign(t, term)
 		})
-		l, err := passive.AskTransfer(within(t, time.Minute), "b")
+		l, err := person.AskTransfer(within(t, time.Minute), "b")
 		if !errors.Is(err, election.ErrNotTaken) || l.PID != "c" || l.Term != 2 {
 			t.Errorf("AskTransfer to one that is cut off = %+v, %v; want c to lead, and ErrNotTaken", l, err)
 		}
@@ -142,7 +138,7 @@ func TestAskTransferThatIsNotTaken(t *testing.T) {
 // The leader has handed over to a process that does not come, and nobody leads. AskTransfer says so soon.
 func TestAskTransferThatNobodyTakes(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		passive := of(t, join(t, s, "w", func(c *fabric.Config) { c.Passive = true }), 0)
+		person := of(t, join(t, s, "w", passive), 0)
 		term := campaign(t, of(t, join(t, s, "a"), 0))
 		b, lb := joinLink(t, s, "b")
 		inBackground(t, of(t, b, 0))
@@ -152,7 +148,7 @@ func TestAskTransferThatNobodyTakes(t *testing.T) {
 			resign(t, term)
 		})
 		began := time.Now()
-		_, err := passive.AskTransfer(within(t, time.Minute), "b")
+		_, err := person.AskTransfer(within(t, time.Minute), "b")
 		if took := time.Since(began); !errors.Is(err, election.ErrNoLeader) || took > 5*time.Second {
 			t.Errorf("AskTransfer = %v after %v, want ErrNoLeader after a few seconds", err, took)
 		}
@@ -269,28 +265,28 @@ func TestPreemptionAsksTheLeader(t *testing.T) {
 
 func TestAskTransfer(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		passive := of(t, join(t, s, "w", func(c *fabric.Config) { c.Passive = true }), 0)
-		if _, err := passive.AskTransfer(within(t, time.Second), "b"); !errors.Is(err, election.ErrNoLeader) {
+		person := of(t, join(t, s, "w", passive), 0)
+		if _, err := person.AskTransfer(within(t, time.Second), "b"); !errors.Is(err, election.ErrNoLeader) {
 			t.Errorf("AskTransfer without a leader = %v, want ErrNoLeader", err)
 		}
 		a := of(t, join(t, s, "a"), 0)
 		term := campaign(t, a)
-		if _, err := passive.AskTransfer(within(t, time.Minute), "b"); !errors.Is(err, election.ErrNoCandidate) || !term.Valid() {
+		if _, err := person.AskTransfer(within(t, time.Minute), "b"); !errors.Is(err, election.ErrNoCandidate) || !term.Valid() {
 			t.Errorf("AskTransfer to nobody = %v, valid %t; want ErrNoCandidate", err, term.Valid())
 		}
-		if l, err := passive.AskTransfer(within(t, time.Minute), "a"); err != nil || l.PID != "a" || !term.Valid() {
+		if l, err := person.AskTransfer(within(t, time.Minute), "a"); err != nil || l.PID != "a" || !term.Valid() {
 			t.Errorf("AskTransfer to the leader = %+v, %v; want nothing to happen", l, err)
 		}
 		terms := standing(t, s, "b", "c")
 		// The leader obeys when its work has stopped.
 		context.AfterFunc(term.Context(), func() {
 			time.Sleep(2 * time.Second)
-			if l, err := passive.Leader(t.Context()); err != nil || l.PID != "a" {
+			if l, err := person.Leader(t.Context()); err != nil || l.PID != "a" {
 				t.Errorf("%+v, %v leads before the work has stopped", l, err)
 			}
 			resign(t, term)
 		})
-		l, err := passive.AskTransfer(within(t, time.Minute), "c")
+		l, err := person.AskTransfer(within(t, time.Minute), "c")
 		if err != nil || l.PID != "c" || l.Term != 2 {
 			t.Errorf("AskTransfer = %+v, %v; want c, term 2", l, err)
 		}
@@ -303,14 +299,14 @@ func TestAskTransfer(t *testing.T) {
 		tb := <-terms["b"]
 		resigned := make(chan struct{})
 		context.AfterFunc(tb.Context(), func() { resign(t, tb); close(resigned) })
-		if _, err := passive.AskTransfer(within(t, time.Minute), ""); !errors.Is(err, election.ErrNoCandidate) {
+		if _, err := person.AskTransfer(within(t, time.Minute), ""); !errors.Is(err, election.ErrNoCandidate) {
 			t.Errorf("AskTransfer to the first of nobody = %v, want ErrNoCandidate", err)
 		}
-		if l, err := passive.AskResign(within(t, time.Minute)); err != nil || l.PID != "b" {
+		if l, err := person.AskResign(within(t, time.Minute)); err != nil || l.PID != "b" {
 			t.Errorf("AskResign = %+v, %v; want b's term to end", l, err)
 		}
 		<-resigned
-		if _, err := passive.AskResign(within(t, time.Second)); !errors.Is(err, election.ErrNoLeader) {
+		if _, err := person.AskResign(within(t, time.Second)); !errors.Is(err, election.ErrNoLeader) {
 			t.Errorf("AskResign without a leader = %v, want ErrNoLeader", err)
 		}
 	})
@@ -361,9 +357,7 @@ func TestManyCandidatesAreNoHerd(t *testing.T) {
 	const n = 100
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		var writes atomic.Int64
-		if _, err := s.Connect().Subscribe("$KV.fab_c_production.c.e.x", func(*nats.Msg) { writes.Add(1) }); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Subscribe(t, s.Connect(), "$KV.fab_c_production.c.e.x", func(*nats.Msg) { writes.Add(1) })
 		type won struct {
 			term *election.Term
 			node *fabric.Node
@@ -372,10 +366,7 @@ func TestManyCandidatesAreNoHerd(t *testing.T) {
 		wins := make(chan won, n)
 		for i := range n {
 			node, link := joinLink(t, s, fmt.Sprint("p", i), func(c *fabric.Config) { c.Logger = nil })
-			e, err := election.New(node, election.Config{Name: "x"})
-			if err != nil {
-				t.Fatal(err)
-			}
+			e := elect(t, node, election.Config{Name: "x"})
 			go func() {
 				time.Sleep(20*time.Second - time.Duration(time.Now().UnixNano())%time.Second) // all at once
 				term, err := e.Campaign(within(t, time.Hour))
@@ -420,7 +411,7 @@ func TestManyCandidatesAreNoHerd(t *testing.T) {
 // asks it again meanwhile, its answer is no refusal.
 func TestAskTransferToASlowCandidate(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		passive := of(t, join(t, s, "w", func(c *fabric.Config) { c.Passive = true }), 0)
+		person := of(t, join(t, s, "w", passive), 0)
 		term := campaign(t, of(t, join(t, s, "a"), 0))
 		c, link := joinLink(t, s, "c")
 		inBackground(t, of(t, c, 0))
@@ -431,7 +422,7 @@ func TestAskTransferToASlowCandidate(t *testing.T) {
 			time.AfterFunc(700*time.Millisecond, link.Heal)
 			resign(t, term)
 		})
-		if l, err := passive.AskTransfer(within(t, time.Minute), "c"); err != nil || l.PID != "c" || l.Term != 2 {
+		if l, err := person.AskTransfer(within(t, time.Minute), "c"); err != nil || l.PID != "c" || l.Term != 2 {
 			t.Errorf("AskTransfer = %+v, %v; want c, term 2", l, err)
 		}
 	})

@@ -78,10 +78,7 @@ func dial(t *testing.T, url string) *nats.Conn {
 // replicated makes a bucket with copies on three servers.
 func replicated(t *testing.T, nc *nats.Conn) jetstream.KeyValue {
 	t.Helper()
-	js, err := jetstream.New(nc)
-	if err != nil {
-		t.Fatal(err)
-	}
+	js := natstest.JetStream(t, nc)
 	deadline := time.Now().Add(formation)
 	for {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
@@ -120,10 +117,7 @@ func TestGracefulStop(t *testing.T) {
 	srvs := startAll(t, cfgs)
 	nc := dial(t, urls(srvs))
 	kv := replicated(t, nc)
-	js, err := jetstream.New(nc)
-	if err != nil {
-		t.Fatal(err)
-	}
+	js := natstest.JetStream(t, nc)
 	put(t, kv, "first")
 
 	ctx, stop := context.WithCancel(t.Context())
@@ -159,10 +153,7 @@ func TestGracefulStop(t *testing.T) {
 	usual := pause()
 	var pauses []time.Duration
 	for range 3 {
-		s, err := js.Stream(testContext(t), "KV_B")
-		if err != nil {
-			t.Fatal(err)
-		}
+		s := natstest.Stream(t, js, "KV_B")
 		leads := slices.IndexFunc(cfgs, func(c embedded.Config) bool { return c.Name == s.CachedInfo().Cluster.Leader })
 		if leads < 0 {
 			t.Fatalf("leader is %q", s.CachedInfo().Cluster.Leader)
@@ -217,11 +208,7 @@ func awaitCurrent(t *testing.T, js jetstream.JetStream) {
 // address.
 func TestRestartInsideTheProcess(t *testing.T) {
 	srv := start(t, embedded.Config{StoreDir: t.TempDir()})
-	inside, err := srv.Connect(nats.MaxReconnects(-1), nats.ReconnectWait(5*time.Millisecond))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer inside.Close()
+	inside := connect(t, srv, nats.MaxReconnects(-1), nats.ReconnectWait(5*time.Millisecond))
 	outside := dial(t, srv.ClientURL())
 	if _, err := bucket(t, inside).Put(t.Context(), "k", []byte("v")); err != nil {
 		t.Fatal(err)
@@ -234,10 +221,7 @@ func TestRestartInsideTheProcess(t *testing.T) {
 		t.Errorf("ClientURL() = %q after Restart, was %q", srv.ClientURL(), url)
 	}
 	for what, nc := range map[string]*nats.Conn{"inside": inside, "outside": outside} {
-		js, err := jetstream.New(nc)
-		if err != nil {
-			t.Fatal(err)
-		}
+		js := natstest.JetStream(t, nc)
 		deadline := time.Now().Add(formation)
 		for {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -257,9 +241,7 @@ func TestRestartInsideTheProcess(t *testing.T) {
 			}
 		}
 	}
-	if err := srv.Shutdown(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	shutdown(t, srv)
 	if err := srv.Restart(testContext(t)); !errors.Is(err, embedded.ErrClosed) {
 		t.Errorf("Restart after Shutdown: %v, want %v", err, embedded.ErrClosed)
 	}
@@ -308,9 +290,7 @@ func TestStoreOfAnotherKind(t *testing.T) {
 	if _, err := bucket(t, connect(t, srv)).Put(t.Context(), "k", []byte("v")); err != nil {
 		t.Fatal(err)
 	}
-	if err := srv.Shutdown(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	shutdown(t, srv)
 	cfgs := memberConfigs(t)
 	member := cfgs[0]
 	member.StoreDir = dir
@@ -325,9 +305,7 @@ func TestStoreOfAnotherKind(t *testing.T) {
 
 	srvs := startAll(t, cfgs)
 	put(t, replicated(t, dial(t, urls(srvs))), "v")
-	if err := srvs[0].Shutdown(testContext(t)); err != nil {
-		t.Fatal(err)
-	}
+	shutdown(t, srvs[0])
 	if _, err := embedded.Start(testContext(t), embedded.Config{StoreDir: cfgs[0].StoreDir}); !errors.Is(err, embedded.ErrStoreMode) {
 		t.Errorf("a server by itself on a member's store: %v, want ErrStoreMode", err)
 	}
@@ -340,9 +318,7 @@ func TestStoreOfAMemberWithoutStreams(t *testing.T) {
 	t.Parallel()
 	cfgs := memberConfigs(t)
 	for _, srv := range startAll(t, cfgs) {
-		if err := srv.Shutdown(testContext(t)); err != nil {
-			t.Fatal(err)
-		}
+		shutdown(t, srv)
 	}
 	srv, err := embedded.Start(testContext(t), embedded.Config{StoreDir: cfgs[0].StoreDir})
 	if !errors.Is(err, embedded.ErrStoreMode) {
@@ -392,9 +368,7 @@ func TestRemovePeer(t *testing.T) {
 		}
 	}
 	up(false)
-	if err := srvs[2].Shutdown(testContext(t)); err != nil {
-		t.Fatal(err)
-	}
+	shutdown(t, srvs[2])
 	inside := connect(t, srvs[0], nats.UserInfo("system", ""))
 	if err := embedded.RemovePeer(testContext(t), inside, cfgs[2].Name); err != nil {
 		t.Fatal(err)

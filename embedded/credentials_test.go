@@ -75,9 +75,7 @@ func TestRandomCredentials(t *testing.T) {
 	connect(t, srv) // inside the process nobody is asked
 
 	// The next server on the store knows them, so that clients come back.
-	if err := srv.Shutdown(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	shutdown(t, srv)
 	again := start(t, cfg)
 	if got := credentials(t, path); got["password"] != c["password"] {
 		t.Error("the second server has another password")

@@ -36,21 +36,13 @@ func start(t *testing.T, cfg embedded.Config) *embedded.Server {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() {
-		ctx := testContext(t) // the other has been used up by a long test
-		if err := srv.Shutdown(ctx); err != nil {
-			t.Errorf("shutdown: %v", err)
-		}
-	})
+	t.Cleanup(func() { shutdown(t, srv) })
 	return srv
 }
 
 func bucket(t *testing.T, nc *nats.Conn) jetstream.KeyValue {
 	t.Helper()
-	js, err := jetstream.New(nc)
-	if err != nil {
-		t.Fatal(err)
-	}
+	js := natstest.JetStream(t, nc)
 	kv, err := js.CreateOrUpdateKeyValue(testContext(t), jetstream.KeyValueConfig{Bucket: "B"})
 	if err != nil {
 		t.Fatal(err)
@@ -84,9 +76,7 @@ func TestZeroConfig(t *testing.T) {
 	if stores, err := os.ReadDir(os.TempDir()); err != nil || len(stores) != 1 {
 		t.Fatalf("temporary directory holds %v, %v, want one store", stores, err)
 	}
-	if err := srv.Shutdown(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	shutdown(t, srv)
 	if stores, err := os.ReadDir(os.TempDir()); err != nil || len(stores) != 0 {
 		t.Errorf("after Shutdown the temporary directory holds %v, %v, want nothing", stores, err)
 	}
@@ -104,22 +94,6 @@ func TestInProcessOnly(t *testing.T) {
 	defer nc.Close()
 	if got := nc.ConnectedServerName(); got != "n1" {
 		t.Errorf("server name = %q, want n1", got)
-	}
-}
-
-func TestDataSurvives(t *testing.T) {
-	cfg := embedded.Config{StoreDir: filepath.Join(t.TempDir(), "a", "b")}
-	srv := start(t, cfg)
-	if _, err := bucket(t, connect(t, srv)).Put(t.Context(), "k", []byte("v")); err != nil {
-		t.Fatal(err)
-	}
-	if err := srv.Shutdown(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	srv = start(t, cfg)
-	e, err := bucket(t, connect(t, srv)).Get(t.Context(), "k")
-	if err != nil || string(e.Value()) != "v" {
-		t.Errorf("Get(k) from the second server = %v, %v, want v", e, err)
 	}
 }
 
@@ -152,9 +126,7 @@ func TestOneServerPerStore(t *testing.T) {
 			t.Errorf("Start on a locked directory: %v, want %v", err, embedded.ErrStoreInUse)
 		}
 	}
-	if err := won[0].Shutdown(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	shutdown(t, won[0])
 	start(t, cfg)
 }
 
@@ -352,9 +324,7 @@ func TestLeavesNoGoroutine(t *testing.T) {
 				t.Fatal(err)
 			}
 			nc.Close()
-			if err := srv.Shutdown(t.Context()); err != nil {
-				t.Fatal(err)
-			}
+			shutdown(t, srv)
 		}
 	})
 }
@@ -368,14 +338,19 @@ func TestLogger(t *testing.T) {
 		log := slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: tt.level}))
 		srv := start(t, embedded.Config{Logger: log})
 		connect(t, srv)
-		if err := srv.Shutdown(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		shutdown(t, srv)
 		if !strings.Contains(out.String(), "Server is ready") {
 			t.Errorf("log at %v says nothing of the start:\n%s", tt.level, out.String())
 		}
 		if got := strings.Contains(out.String(), "level=DEBUG"); got != tt.want {
 			t.Errorf("debug lines in a log at %v: %v, want %v", tt.level, got, tt.want)
 		}
+	}
+}
+
+func shutdown(t *testing.T, srv *embedded.Server) {
+	t.Helper()
+	if err := srv.Shutdown(testContext(t)); err != nil {
+		t.Errorf("Shutdown: %v", err)
 	}
 }

@@ -6,36 +6,22 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // While other data fills the disk, streams with a size limit take no more messages, and buckets do.
 // Afterwards everything is as before. If the disk has more room than at the start, streams may hold more.
 func TestStreamsFollowTheDisk(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	s, err := Start(ctx, Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer s.Shutdown(context.WithoutCancel(ctx))
-	nc, err := s.Connect()
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer nc.Close()
-	js, err := jetstream.New(nc)
-	if err != nil {
-		t.Fatal(err)
-	}
+	ctx, s, js := withOwnDisk(t, Config{})
 	mail := jetstream.StreamConfig{Name: "mail", Subjects: []string{"mail"}, MaxBytes: 1 << 20, Discard: jetstream.DiscardNew, Metadata: map[string]string{"theirs": "stays"}}
 	bucket := jetstream.StreamConfig{Name: "bucket", Subjects: []string{"bucket"}, MaxBytes: 1 << 20, Discard: jetstream.DiscardNew, MaxMsgsPerSubject: 1}
 	for _, cfg := range []jetstream.StreamConfig{mail, bucket} {
-		if _, err := js.CreateStream(ctx, cfg); err != nil {
-			t.Fatal(err)
-		}
+		natstest.CreateStream(t, js, cfg)
 	}
-	s.run.disk.end()
+
 	f, free := s.run.disk, int64(0)
 	f.free = func() (int64, error) { return free, nil }
 	for _, want := range []bool{false, true, false, true} { // takes mail
@@ -50,10 +36,7 @@ func TestStreamsFollowTheDisk(t *testing.T) {
 			t.Errorf("with %d bytes free, the bucket: %v", free, err)
 		}
 	}
-	st, err := js.Stream(ctx, "mail")
-	if err != nil {
-		t.Fatal(err)
-	}
+	st := natstest.Stream(t, js, "mail")
 	if cfg := st.CachedInfo().Config; cfg.MaxBytes != mail.MaxBytes || cfg.Metadata["theirs"] != "stays" || cfg.Metadata[heldKey] != "" {
 		t.Errorf("afterwards the stream has %d bytes and %v", cfg.MaxBytes, cfg.Metadata)
 	}
@@ -75,38 +58,17 @@ func TestStreamsFollowTheDisk(t *testing.T) {
 // In a cluster, each member releases the streams that it has marked, and those of members that are down. A
 // member with a nearly full disk marks a stream again that another has released.
 func TestMarksOfOtherMembers(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	s, err := Start(ctx, Config{Name: "self"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer s.Shutdown(context.WithoutCancel(ctx))
-	s.run.disk.end()
-	nc, err := s.Connect()
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer nc.Close()
-	js, err := jetstream.New(nc)
-	if err != nil {
-		t.Fatal(err)
-	}
+	ctx, s, js := withOwnDisk(t, Config{Name: "self"})
 	f, free, up := s.run.disk, int64(1<<40), true
 	f.opts.Cluster.Port = 1
 	f.free, f.up = func() (int64, error) { return free, nil }, func(string) bool { return up }
 	mail := jetstream.StreamConfig{Name: "mail", Subjects: []string{"mail"}, MaxBytes: 1, Discard: jetstream.DiscardNew, Metadata: map[string]string{heldKey: "other 1048576"}}
-	if _, err := js.CreateStream(ctx, mail); err != nil {
-		t.Fatal(err)
-	}
+	natstest.CreateStream(t, js, mail)
 	look := func(when, mark string, bytes int64) {
 		t.Helper()
 		f.marked = time.Time{} // it is time to look at the marks
 		f.look(ctx)
-		st, err := js.Stream(ctx, "mail")
-		if err != nil {
-			t.Fatal(err)
-		}
+		st := natstest.Stream(t, js, "mail")
 		if cfg := st.CachedInfo().Config; cfg.Metadata[heldKey] != mark || cfg.MaxBytes != bytes {
 			t.Errorf("%s: the stream takes %d bytes and is marked %q, want %d and %q", when, cfg.MaxBytes, cfg.Metadata[heldKey], bytes, mark)
 		}
@@ -115,16 +77,26 @@ func TestMarksOfOtherMembers(t *testing.T) {
 	free = 0
 	look("both disks are full", "other 1048576", 1)
 	mail.MaxBytes, mail.Metadata = 1<<20, nil
-	if _, err := js.UpdateStream(ctx, mail); err != nil {
-		t.Fatal(err)
-	}
+	natstest.UpdateStream(t, js, mail)
 	look("the other member has released it", "self 1048576", 1)
 	free = 1 << 40
 	look("no disk is full", "", 1<<20)
 	mail.MaxBytes, mail.Metadata = 1, map[string]string{heldKey: "other 1048576"}
-	if _, err := js.UpdateStream(ctx, mail); err != nil {
-		t.Fatal(err)
-	}
+	natstest.UpdateStream(t, js, mail)
 	up = false
 	look("the other member is down", "", 1<<20)
+}
+
+// withOwnDisk starts a server that does not look at its disk by itself.
+func withOwnDisk(t *testing.T, cfg Config) (context.Context, *Server, jetstream.JetStream) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	t.Cleanup(cancel)
+	s, err := Start(ctx, cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { s.Shutdown(context.WithoutCancel(ctx)) })
+	s.run.disk.end()
+	return ctx, s, natstest.JetStream(t, natstest.Dial(t, "", nats.InProcessServer(s)))
 }

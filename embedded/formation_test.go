@@ -57,9 +57,7 @@ func TestFormation(t *testing.T) {
 	}
 	kv := replicated(t, dial(t, urls(srvs)))
 	put(t, kv, "three")
-	if err := srvs[2].Shutdown(testContext(t)); err != nil {
-		t.Fatal(err)
-	}
+	shutdown(t, srvs[2])
 	put(t, kv, "two")
 }
 
@@ -89,9 +87,7 @@ func TestSaysForWhomItWaits(t *testing.T) {
 	if err := srv.AwaitCluster(ctx); !errors.Is(err, embedded.ErrNotFormed) {
 		t.Fatal(err)
 	}
-	if err := srv.Shutdown(testContext(t)); err != nil {
-		t.Fatal(err)
-	}
+	shutdown(t, srv)
 	if log := out.String(); !strings.Contains(log, "waiting for the cluster") || !strings.Contains(log, cfgs[1].Listen+", "+cfgs[2].Listen) {
 		t.Errorf("the log says nothing of %s and %s:\n%s", cfgs[1].Listen, cfgs[2].Listen, log)
 	}

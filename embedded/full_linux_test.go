@@ -85,13 +85,8 @@ func roomAfter(t *testing.T, fill func(*testing.T, string) func()) {
 	dir := t.TempDir()
 	smallDisk(t, dir)
 	s := start(t, embedded.Config{StoreDir: dir})
-	js, err := jetstream.New(dial(t, s.ClientURL()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}}); err != nil {
-		t.Fatal(err)
-	}
+	js := natstest.JetStream(t, dial(t, s.ClientURL()))
+	natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	publish := func() error {
 		_, err := js.Publish(t.Context(), "s", make([]byte, 10_000))
 		return err

@@ -8,16 +8,11 @@ import (
 )
 
 func TestHealth(t *testing.T) {
-	srv, err := embedded.Start(t.Context(), embedded.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	srv := start(t, embedded.Config{})
 	if err := srv.Health(); err != nil {
 		t.Errorf("a server that serves: %v", err)
 	}
-	if err := srv.Shutdown(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	shutdown(t, srv)
 	if err := srv.Health(); !errors.Is(err, embedded.ErrClosed) {
 		t.Errorf("one that has stopped: %v", err)
 	}

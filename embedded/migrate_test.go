@@ -35,39 +35,19 @@ func TestMigrate(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	js, err := jetstream.New(nc)
-	if err != nil {
-		t.Fatal(err)
-	}
-	big, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "BIG", Subjects: []string{"big"}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	js := natstest.JetStream(t, nc)
+	big := natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "BIG", Subjects: []string{"big"}})
 	for i := range 20 {
 		if _, err := js.Publish(ctx, "big", []byte(strings.Repeat(fmt.Sprint(i%10), 50_000))); err != nil {
 			t.Fatal(err)
 		}
 	}
-	c, err := big.CreateConsumer(ctx, jetstream.ConsumerConfig{Durable: "d", AckPolicy: jetstream.AckExplicitPolicy})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for range 5 {
-		m, err := c.Next()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := m.DoubleAck(ctx); err != nil {
-			t.Fatal(err)
-		}
-	}
+	consume(t, big, "d", 5)
 	want, err := kv.Get(ctx, "k3")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := alone.Shutdown(ctx); err != nil {
-		t.Fatal(err)
-	}
+	shutdown(t, alone)
 
 	srvs := startAll(t, memberConfigs(t))
 	to := dial(t, urls(srvs))
@@ -79,10 +59,7 @@ func TestMigrate(t *testing.T) {
 	if err != nil || len(names) != 2 {
 		t.Fatalf("Migrate = %v, %v, want two streams", names, err)
 	}
-	js, err = jetstream.New(to)
-	if err != nil {
-		t.Fatal(err)
-	}
+	js = natstest.JetStream(t, to)
 	kv, err = js.KeyValue(testContext(t), "B")
 	if err != nil {
 		t.Fatal(err)
@@ -122,28 +99,18 @@ func TestMigrateFromAFullDisk(t *testing.T) {
 	t.Parallel()
 	dir, ctx := t.TempDir(), testContext(t)
 	alone := start(t, embedded.Config{StoreDir: dir, Options: func(o *server.Options) { o.JetStreamMaxStore = 1 << 30 }}) // so it looks at no disk
-	js, err := jetstream.New(connect(t, alone))
-	if err != nil {
-		t.Fatal(err)
-	}
+	js := natstest.JetStream(t, connect(t, alone))
 	full := jetstream.StreamConfig{
 		Name: "S", Subjects: []string{"s"}, MaxBytes: 1, Discard: jetstream.DiscardNew,
 		Metadata: map[string]string{"natsfabric_held": "alone 1048576"},
 	}
-	if _, err := js.CreateStream(ctx, full); err != nil {
-		t.Fatal(err)
-	}
-	if err := alone.Shutdown(ctx); err != nil {
-		t.Fatal(err)
-	}
+	natstest.CreateStream(t, js, full)
+	shutdown(t, alone)
 	to := dial(t, start(t, embedded.Config{Options: func(o *server.Options) { o.JetStreamMaxStore = 1 << 30 }}).ClientURL())
 	if names, err := embedded.Migrate(ctx, dir, to, 1); err != nil || len(names) != 1 {
 		t.Fatalf("Migrate = %v, %v, want one stream", names, err)
 	}
-	if js, err = jetstream.New(to); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := js.Publish(ctx, "s", []byte("letter")); err != nil {
+	if _, err := natstest.JetStream(t, to).Publish(ctx, "s", []byte("letter")); err != nil {
 		t.Errorf("the copy: %v", err)
 	}
 }
@@ -180,9 +147,7 @@ func TestMigrateAwaitsPlacement(t *testing.T) {
 	dir := t.TempDir()
 	alone := start(t, embedded.Config{StoreDir: dir})
 	bucket(t, connect(t, alone))
-	if err := alone.Shutdown(testContext(t)); err != nil {
-		t.Fatal(err)
-	}
+	shutdown(t, alone)
 	asked := 0
 	to, restored := scripted(t, "KV_B", map[string]func() string{
 		server.JSApiStreamRestoreT: func() string {
@@ -207,35 +172,17 @@ func TestMigrateSeesLostPositions(t *testing.T) {
 	t.Parallel()
 	dir, ctx := t.TempDir(), testContext(t)
 	alone := start(t, embedded.Config{StoreDir: dir})
-	js, err := jetstream.New(connect(t, alone))
-	if err != nil {
-		t.Fatal(err)
-	}
-	s, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	js := natstest.JetStream(t, connect(t, alone))
+	s := natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	for range 2 {
 		if _, err := js.Publish(ctx, "s", nil); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for _, durable := range []string{"d", ""} { // one without a name may be gone at any time
-		c, err := s.CreateConsumer(ctx, jetstream.ConsumerConfig{Durable: durable, AckPolicy: jetstream.AckExplicitPolicy, InactiveThreshold: time.Hour})
-		if err != nil {
-			t.Fatal(err)
-		}
-		m, err := c.Next()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := m.DoubleAck(ctx); err != nil {
-			t.Fatal(err)
-		}
+		consume(t, s, durable, 1)
 	}
-	if err := alone.Shutdown(ctx); err != nil {
-		t.Fatal(err)
-	}
+	shutdown(t, alone)
 	for _, tt := range []struct{ lost, handed int }{{0, 1}, {2, 3}, {3, 3}} {
 		listed, deleted := 0, 0
 		to, restored := scripted(t, "S", map[string]func() string{
@@ -273,9 +220,7 @@ func scripted(t *testing.T, stream string, answers map[string]func() string) (to
 	to, restored = dial(t, srv.ClientURL()), new(atomic.Int64)
 	say := func(subject string, answer func(data []byte) string) {
 		t.Helper()
-		if _, err := to.Subscribe(subject, func(m *nats.Msg) { m.Respond([]byte(answer(m.Data))) }); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Subscribe(t, to, subject, func(m *nats.Msg) { m.Respond([]byte(answer(m.Data))) })
 	}
 	say(server.JSApiAccountInfo, func([]byte) string { return "{}" })
 	say("pieces", func(data []byte) string {
@@ -299,19 +244,11 @@ func TestMigrateAll(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
 	dest := connect(t, start(t, embedded.Config{}))
-	to, err := jetstream.New(dest)
-	if err != nil {
-		t.Fatal(err)
-	}
+	to := natstest.JetStream(t, dest)
 	add := func(nc *nats.Conn, name string) {
 		t.Helper()
-		js, err := jetstream.New(nc)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: name, Subjects: []string{name}}); err != nil {
-			t.Fatal(err)
-		}
+		js := natstest.JetStream(t, nc)
+		natstest.CreateStream(t, js, jetstream.StreamConfig{Name: name, Subjects: []string{name}})
 	}
 	conf := filepath.Join(t.TempDir(), "server.conf")
 	if err := os.WriteFile(conf, []byte(`
@@ -326,9 +263,7 @@ func TestMigrateAll(t *testing.T) {
 		}
 	}})
 	add(connect(t, srv, nats.UserInfo("acme", "p")), "OFFICE")
-	if err := srv.Shutdown(ctx); err != nil {
-		t.Fatal(err)
-	}
+	shutdown(t, srv)
 	check := func(want ...string) {
 		t.Helper()
 		names, err := embedded.Migrate(ctx, dir, dest, 1)
@@ -349,9 +284,7 @@ func TestMigrateAll(t *testing.T) {
 	srv = start(t, embedded.Config{StoreDir: dir})
 	add(connect(t, srv), "GOOD")
 	add(connect(t, srv), "BAD")
-	if err := srv.Shutdown(ctx); err != nil {
-		t.Fatal(err)
-	}
+	shutdown(t, srv)
 	sum := filepath.Join(dir, "jetstream", "$G", "streams", "BAD", "meta.sum")
 	if err := os.Rename(sum, sum+".kept"); err != nil {
 		t.Fatal(err)
@@ -374,10 +307,7 @@ func sameAge(t *testing.T, js jetstream.JetStream) {
 	deadline := time.Now().Add(formation)
 	for len(leaders) < 3 {
 		awaitCurrent(t, js)
-		s, err := js.Stream(testContext(t), "KV_B")
-		if err != nil {
-			t.Fatal(err)
-		}
+		s := natstest.Stream(t, js, "KV_B")
 		leaders[s.CachedInfo().Cluster.Leader] = true
 		ages[s.CachedInfo().Created.String()] = true
 		if _, err := js.Conn().Request("$JS.API.STREAM.LEADER.STEPDOWN.KV_B", nil, time.Second); err != nil && time.Now().After(deadline) {
@@ -386,5 +316,20 @@ func sameAge(t *testing.T, js jetstream.JetStream) {
 	}
 	if len(ages) != 1 {
 		t.Errorf("the copies were made at %v", ages)
+	}
+}
+
+// consume makes a consumer that has acknowledged n messages.
+func consume(t *testing.T, s jetstream.Stream, durable string, n int) {
+	t.Helper()
+	c, err := s.CreateConsumer(testContext(t), jetstream.ConsumerConfig{Durable: durable, AckPolicy: jetstream.AckExplicitPolicy, InactiveThreshold: time.Hour})
+	for ; n > 0 && err == nil; n-- {
+		var m jetstream.Msg
+		if m, err = c.Next(); err == nil {
+			err = m.DoubleAck(testContext(t))
+		}
+	}
+	if err != nil {
+		t.Fatal(err)
 	}
 }

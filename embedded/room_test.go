@@ -8,6 +8,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/embedded"
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // Streams keep all their messages if the disk has less room than when they were made.
@@ -15,27 +16,14 @@ func TestStoreWithLessRoom(t *testing.T) {
 	dir := t.TempDir()
 	begin := func(room int64) (*embedded.Server, jetstream.JetStream) {
 		srv := start(t, embedded.Config{StoreDir: dir, Options: func(o *server.Options) { o.JetStreamMaxStore = room }})
-		nc, err := srv.Connect()
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(nc.Close)
-		js, err := jetstream.New(nc)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return srv, js
+		return srv, natstest.JetStream(t, connect(t, srv))
 	}
 	srv, js := begin(1 << 30)
-	if _, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}, MaxBytes: 256 << 20}); err != nil {
-		t.Fatal(err)
-	}
+	natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}, MaxBytes: 256 << 20})
 	if _, err := js.Publish(t.Context(), "s", []byte("1")); err != nil {
 		t.Fatal(err)
 	}
-	if err := srv.Shutdown(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	shutdown(t, srv)
 	_, js = begin(8 << 20)
 	deadline := time.Now().Add(formation)
 	for {

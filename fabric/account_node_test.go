@@ -1,7 +1,6 @@
 package fabric_test
 
 import (
-	"context"
 	"testing"
 	"time"
 
@@ -15,7 +14,6 @@ import (
 // If the bucket is in another account than the messages, Tap shows the traffic of both.
 func TestTapOfTwoAccounts(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		s.Stop()
 		s.Tune(func(o *server.Options) {
 			store := o.StoreDir
 			if err := o.ProcessConfigString(`accounts {
@@ -26,13 +24,12 @@ func TestTapOfTwoAccounts(t *testing.T) {
 			}
 			o.StoreDir, o.JetStream = store, true
 		})
-		s.Start()
+		s.Restart()
 		n := join(t, s, "a", func(c *fabric.Config) {
 			c.Control = append(options(s.Link()), nats.UserInfo("b", "p"))
 			c.NATS = append(c.NATS, nats.UserInfo("m", "p"))
 		})
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
+		ctx := within(t, time.Minute)
 		time.AfterFunc(time.Second, func() {
 			if err := n.Broadcast(ctx, nil); err != nil {
 				t.Error(err)

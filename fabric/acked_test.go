@@ -24,7 +24,7 @@ func ack(ctx context.Context, n *Node, m Message) error {
 
 func TestAcked(t *testing.T) {
 	s := startServer(t)
-	v := &view{here: map[PID]bool{"a": true, "b": true}, reads: make(map[PID]int)}
+	v := viewWith("a", "b")
 	a := startNode(t, connect(t, s), "a", v, nil)
 	b := startNode(t, connect(t, s), "b", v, nil)
 	ctx := deadline(t)
@@ -74,8 +74,7 @@ func TestAcked(t *testing.T) {
 
 // TestAckedUnknown: without an answer, nobody says that it did not arrive.
 func TestAckedUnknown(t *testing.T) {
-	s := startServer(t)
-	a, b := pair(t, s)
+	a, b := pair(t, startServer(t))
 	ctx, cancel := context.WithCancel(deadline(t))
 	done := make(chan error, 1)
 	go func() { done <- ack(ctx, a, Message{To: "b", Ack: Handled}) }()
@@ -89,41 +88,6 @@ func TestAckedUnknown(t *testing.T) {
 	}
 	if err := m.Done(t.Context(), nil); !errors.Is(err, ErrReplied) {
 		t.Errorf("Done again: %v", err)
-	}
-}
-
-// TestFullInboxTold: whoever sends to a full inbox learns of it, in every mode.
-func TestFullInboxTold(t *testing.T) {
-	s := startServer(t)
-	told := make(chan Undeliverable, 10)
-	a := startNode(t, connect(t, s), "a", nil, func(c *courierConfig) {
-		c.onUndeliverable = func(u Undeliverable) { told <- u }
-	})
-	b := startNode(t, connect(t, s), "b", nil, func(c *courierConfig) { c.inbox = Inbox{Messages: 1} })
-	ctx := deadline(t)
-	if err := ack(ctx, a, Message{To: "b"}); err != nil {
-		t.Fatal(err)
-	}
-	if err := ack(ctx, a, Message{To: "b"}); !errors.Is(err, ErrInboxFull) {
-		t.Errorf("acked: %v", err)
-	}
-	for id := range uint64(3) {
-		if err := a.SendMsg(ctx, &Message{To: "b", ID: 100 + id}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	for id := range uint64(3) {
-		select {
-		case u := <-told:
-			if u.ID != 100+id || u.To != "b" || !errors.Is(u, ErrInboxFull) {
-				t.Errorf("told of %v, want message %d", u, 100+id)
-			}
-		case <-ctx.Done():
-			t.Fatal("the sender of a refused message is not told")
-		}
-	}
-	if st := b.Stats(); st.Rejected != 4 || st.Received != 1 {
-		t.Errorf("%+v", st)
 	}
 }
 
@@ -158,9 +122,7 @@ func TestFullInboxToldOfAll(t *testing.T) {
 	}
 	defer topic.Leave()
 	for _, m := range []Message{{To: "a"}, {To: "b"}, {To: "a"}, {To: Everyone}, {Topic: "t"}} {
-		if err := a.SendMsg(ctx, &m); err != nil {
-			t.Fatal(err)
-		}
+		mustSendMsg(t, ctx, a, &m)
 	}
 	want := map[uint64]PID{3: "a", 4: "b", 5: "b"}
 	for len(want) > 0 {
@@ -179,7 +141,7 @@ func TestFullInboxToldOfAll(t *testing.T) {
 // TestAckedByNone: a broadcast waits as long for several silent members as for one.
 func TestAckedByNone(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		v := &view{here: map[PID]bool{"a": true, "b": true, "c": true}, reads: make(map[PID]int)}
+		v := viewWith("a", "b", "c")
 		a := startNode(t, s.Connect(), "a", v, nil)
 		startNode(t, s.Connect(), "b", v, nil)
 		startNode(t, s.Connect(), "c", v, nil)
@@ -192,8 +154,7 @@ func TestAckedByNone(t *testing.T) {
 }
 
 func TestBadMessage(t *testing.T) {
-	s := startServer(t)
-	a, _ := pair(t, s)
+	a, _ := pair(t, startServer(t))
 	for _, m := range []Message{
 		{To: "b", Type: strings.Repeat("x", MaxType+1)}, {To: "b", Type: "a.b"}, {To: "b", Type: "a-b"},
 	} {
@@ -211,17 +172,12 @@ func TestBadMessage(t *testing.T) {
 // TestTypes: a Type goes along with every kind of message, whatever others came
 // before from the same sender.
 func TestTypes(t *testing.T) {
-	s := startServer(t)
-	a, b := pair(t, s)
+	a, b := pair(t, startServer(t))
 	ctx := deadline(t)
 	types := []string{"", "A", "A", "", "Zz09", strings.Repeat("x", MaxType), "A"}
 	for _, typ := range types {
-		if err := a.SendMsg(ctx, &Message{To: "b", Type: typ}); err != nil {
-			t.Fatal(err)
-		}
-		if err := a.SendMsg(ctx, &Message{To: Everyone, Type: typ}); err != nil {
-			t.Fatal(err)
-		}
+		mustSendMsg(t, ctx, a, &Message{To: "b", Type: typ})
+		mustSendMsg(t, ctx, a, &Message{To: Everyone, Type: typ})
 	}
 	for i := range 2 * len(types) {
 		if m := receive(t, b); m.Type != types[i/2] || m.Mode != Fast {

@@ -4,30 +4,7 @@ import (
 	"testing"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/wire"
 )
-
-// TestFrameAllocations: an item that is read from a frame stays on the stack. Where one passes
-// through an interface each is allocated.
-func TestFrameAllocations(t *testing.T) {
-	const items = 100
-	var frame []byte
-	for id := range uint64(items) {
-		frame = wire.AppendItem(frame, &wire.Item{Kind: wire.KindSend, ID: id + 1, Data: []byte("hello")})
-	}
-	n := 0
-	if allocs := testing.AllocsPerRun(100, func() {
-		r := wire.NewFrameReader(frame)
-		for it := (wire.Item{}); r.Next(&it); {
-			n += len(it.Data)
-		}
-	}); allocs > 0 {
-		t.Errorf("reading a frame of %d items makes %v allocations, want none", items, allocs)
-	}
-	if n == 0 {
-		t.Error("the frame has nothing")
-	}
-}
 
 // TestMessageAllocations holds what a small message costs from Send to Receive: in a burst,
 // where many share a publish, and by itself. The server is in this process, so what it
@@ -36,8 +13,7 @@ func TestMessageAllocations(t *testing.T) {
 	if natstest.Race {
 		t.Skip("the race detector allocates, too: run without -race")
 	}
-	s := startServer(t)
-	a, b := pair(t, s)
+	a, b := pair(t, startServer(t))
 	ctx, data := deadline(t), []byte("hello")
 	for _, c := range []struct {
 		mode          Mode
@@ -47,9 +23,7 @@ func TestMessageAllocations(t *testing.T) {
 		allocs := testing.AllocsPerRun(10, func() {
 			for range c.rounds {
 				for range c.burst {
-					if err := a.SendMsg(ctx, &Message{To: "b", Mode: c.mode, Data: data}); err != nil {
-						t.Fatal(err)
-					}
+					mustSendMsg(t, ctx, a, &Message{To: "b", Mode: c.mode, Data: data})
 				}
 				for range c.burst {
 					// m is not printed: it would have to be allocated, as it is for who keeps it.

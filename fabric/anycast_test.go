@@ -11,6 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -30,9 +31,7 @@ func serve(t testing.TB, n *Node, service string, workers int, f handler) (stop 
 		}
 		time.Sleep(time.Millisecond)
 	}
-	if err := n.courier.nc.Flush(); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Flush(t, n.courier.nc)
 	stop = sync.OnceValue(func() error { cancel(); return <-done })
 	t.Cleanup(func() { _ = stop() })
 	return stop
@@ -105,15 +104,6 @@ func TestAnycast(t *testing.T) {
 	}
 }
 
-// TestAnycastSelf: a node may serve itself, and what it sends itself has an answer.
-func TestAnycastSelf(t *testing.T) {
-	a, _ := pair(t, startServer(t))
-	serve(t, a, "mail", 1, echo)
-	if m, err := a.Anycast(deadline(t), "mail", []byte("x")); err != nil || m.From != "a" || string(m.Data) != "x" {
-		t.Errorf("answer %+v, %v", m, err)
-	}
-}
-
 func TestAnycastErrors(t *testing.T) {
 	s := startServer(t)
 	a, b := pair(t, s)
@@ -136,6 +126,9 @@ func TestAnycastErrors(t *testing.T) {
 	serve(t, b, "mail", 1, echo)
 	if m, err := passive.Anycast(ctx, "mail", nil); err != nil || m.From != "b" {
 		t.Errorf("a passive node asks: %v, %v", m, err)
+	}
+	if m, err := b.Anycast(ctx, "mail", []byte("x")); err != nil || m.From != "b" || string(m.Data) != "x" {
+		t.Errorf("a node asks its own service: %v, %v", m, err)
 	}
 	done := make(chan error, 1)
 	go func() { done <- a.Serve(ctx, "mail", 3, echo) }()
@@ -282,9 +275,7 @@ func TestServeExternal(t *testing.T) {
 		t.Errorf("nats request = %v, %v", m, err)
 	}
 	<-got
-	if err := raw.PublishRequest(subject+"ext", "$KV.S.k", []byte("plain")); err != nil {
-		t.Fatal(err)
-	}
+	natstest.PublishMsg(t, raw, &nats.Msg{Subject: subject + "ext", Reply: "$KV.S.k", Data: []byte("plain")})
 	if m := <-got; m.IsRequest() || string(m.Data) != "plain" {
 		t.Errorf("handled %+v", m)
 	}
@@ -298,9 +289,7 @@ func TestServeExternal(t *testing.T) {
 		{Subject: subject + "ext", Header: nats.Header{"Nats-Subject": {"x"}}},
 	}
 	for _, m := range forged {
-		if err := raw.PublishMsg(&m); err != nil {
-			t.Fatal(err)
-		}
+		natstest.PublishMsg(t, raw, &m)
 	}
 	if _, err := raw.RequestWithContext(ctx, subject+"ext", []byte("after")); err != nil {
 		t.Fatal(err)
@@ -363,9 +352,7 @@ func TestServeDrained(t *testing.T) {
 	for sub.IsValid() && !sub.IsDraining() && ctx.Err() == nil {
 		time.Sleep(time.Millisecond)
 	}
-	if err := b.courier.nc.Flush(); err != nil { // the server knows
-		t.Fatal(err)
-	}
+	natstest.Flush(t, b.courier.nc) // the server knows
 	if _, err := a.Anycast(ctx, "mail", nil); !errors.Is(err, ErrNoReceiver) {
 		t.Errorf("Anycast = %v, want ErrNoReceiver", err)
 	}

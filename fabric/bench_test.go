@@ -23,6 +23,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/internal/conn"
+	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -71,9 +72,7 @@ func newBenchLinkTo(b *testing.B, s *server.Server, inProcess, noBatch bool) *be
 	if err := sub.SetPendingLimits(-1, -1); err != nil {
 		b.Fatal(err)
 	}
-	if err := l.rx.Flush(); err != nil {
-		b.Fatal(err)
-	}
+	natstest.Flush(b, l.rx)
 	return l
 }
 
@@ -352,13 +351,9 @@ func BenchmarkRequest(b *testing.B) {
 			}
 			tx, rx := connect(b, s, opts...), connect(b, s, opts...)
 			ctx := b.Context()
-			if _, err := rx.Subscribe("raw.q", func(m *nats.Msg) { _ = m.Respond(m.Data) }); err != nil {
-				b.Fatal(err)
-			}
+			natstest.Subscribe(b, rx, "raw.q", func(m *nats.Msg) { _ = m.Respond(m.Data) })
 			go func() { _ = l.b.Handle(ctx, 1, echo) }()
-			if err := rx.Flush(); err != nil {
-				b.Fatal(err)
-			}
+			natstest.Flush(b, rx)
 			data := make([]byte, 16)
 			raw := func() error { _, err := tx.Request("raw.q", data, 5*time.Second); return err }
 			node := func() error { _, err := l.a.Request(ctx, "b", data); return err }

@@ -50,16 +50,14 @@ func TestJoinWhileTheNetworkBoots(t *testing.T) {
 func TestJoinBeforeTheHubIsLinked(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		cfg := fabric.Config{Cluster: "c", Domain: "hub", NATS: options(s.Link()), Logger: logger(t, "a")}
-		short, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-		defer cancel()
+		short := within(t, 10*time.Second)
 		_, err := fabric.Join(short, cfg)
 		if !errors.Is(err, fabric.ErrNoJetStream) || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Join = %v, want ErrNoJetStream when ctx ends", err)
 		}
 		time.AfterFunc(time.Minute, func() {
-			s.Stop()
 			s.Tune(func(o *server.Options) { o.JetStreamDomain = "hub" })
-			s.Start()
+			s.Restart()
 		})
 		n, err := fabric.Join(t.Context(), cfg)
 		if err != nil {

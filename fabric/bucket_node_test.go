@@ -11,8 +11,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/nats-io/nats.go"
-
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
@@ -22,8 +20,7 @@ import (
 func TestGarbageInTheBucket(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		nc := s.Connect()
-		a, b := join(t, s, "a"), join(t, s, "b")
-		await(t, a, "a", "b")
+		a, _, b := joinTwo(t, s)
 		incs := []uint64{a.Incarnation(), b.Incarnation()}
 		garbage := []string{"", "garbage", "{}", "null", "[]", `{"key":"c.p.a"}`, `{"key":"s.a","pid":"a","inc":1,"lease_ms":-5}`, "\x00\xff", `{"key":"s.z","pid":"z","inc":1,"lease_ms":5000}`}
 		for _, text := range garbage {
@@ -53,11 +50,7 @@ func TestGarbageInTheBucket(t *testing.T) {
 			t.Errorf("the view is %v, want the last good one", a.View())
 		}
 		// A person removes it, and the fabric goes on.
-		m := nats.NewMsg("$KV.fab_c_production.v.members")
-		m.Header.Set("KV-Operation", "DEL")
-		if _, err := nc.RequestMsg(m, time.Second); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Remove(t, nc, "$KV.fab_c_production.v.members")
 		join(t, s, "c")
 		await(t, a, "a", "b", "c")
 	})
@@ -67,8 +60,7 @@ func TestGarbageInTheBucket(t *testing.T) {
 // nothing says any more that it is not, and the view forgets it.
 func TestGarbageOverAClaim(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := join(t, s, "a"), join(t, s, "b")
-		await(t, a, "a", "b")
+		a, _, b := joinTwo(t, s)
 		write(t, s.Connect(), "c.p.b", "garbage")
 		<-b.Context().Done()
 		if cause := context.Cause(b.Context()); !errors.Is(cause, fabric.ErrBucket) {
@@ -86,6 +78,9 @@ func TestVanishedBucketIsRebuilt(t *testing.T) {
 		a, b, c := join(t, s, "a"), join(t, s, "b"), join(t, s, "c")
 		nodes := []*fabric.Node{a, b, c}
 		folds := []*fold{follow(a, 0), follow(b, 0), follow(c, 0)}
+		for range 5 { // the lost bucket has higher epochs than the next one
+			leave(t, join(t, s, "x"))
+		}
 		for range 3 {
 			await(t, a, "a", "b", "c")
 			inc := a.Incarnation()
@@ -96,7 +91,7 @@ func TestVanishedBucketIsRebuilt(t *testing.T) {
 				t.Errorf("incarnation %d after the bucket was lost, %d before", got, inc)
 			}
 			for i, n := range nodes {
-				if !same(n.View(), []fabric.PID{"a", "b", "c"}) || n.View().Epoch != a.View().Epoch {
+				if !same(n.View(), []fabric.PID{"a", "b", "c"}) || n.View().Epoch != a.View().Epoch || n.View().Members[0].Incarnation != a.Incarnation() {
 					t.Errorf("%s has the view %v, a %v", n.PID(), n.View(), a.View())
 				}
 				if diff := folds[i].equals(n.View()); diff != "" {

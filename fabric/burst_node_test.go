@@ -20,9 +20,7 @@ func TestBurstWaits(t *testing.T) {
 		ctx := within(t, time.Minute)
 		for range 10 {
 			for range burst {
-				if err := a.Send(ctx, "b", []byte("x")); err != nil {
-					t.Fatal(err)
-				}
+				mustSend(t, ctx, a, "b", []byte("x"))
 			}
 			time.Sleep(200 * time.Millisecond)
 			for range burst {
@@ -49,9 +47,7 @@ func TestBurstWaitsBriefly(t *testing.T) {
 		go a.Handle(ctx, 1, func(context.Context, *fabric.Message) ([]byte, error) { return nil, nil })
 		for range 3 {
 			for range burst {
-				if err := a.Send(ctx, "b", []byte("x")); err != nil {
-					t.Fatal(err)
-				}
+				mustSend(t, ctx, a, "b", []byte("x"))
 			}
 			began := time.Now()
 			if _, err := b.Request(within(t, time.Minute), "a", nil); err != nil || time.Since(began) > 300*time.Millisecond {

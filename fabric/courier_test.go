@@ -156,7 +156,7 @@ func (p testPeers) gone(ctx context.Context, pid PID) bool {
 func startNode(t testing.TB, nc *nats.Conn, pid PID, v *view, mod func(*courierConfig)) *Node {
 	t.Helper()
 	if v == nil {
-		v = &view{reads: make(map[PID]int)}
+		v = viewWith()
 	}
 	cfg := courierConfig{
 		nc: nc, subjects: wire.NewSubjects("c1", "test", string(pid)), pid: pid,
@@ -170,9 +170,7 @@ func startNode(t testing.TB, nc *nats.Conn, pid PID, v *view, mod func(*courierC
 		t.Fatal(err)
 	}
 	t.Cleanup(c.close)
-	if err := nc.Flush(); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Flush(t, nc)
 	n := &Node{courier: c}
 	started.Store(startedNode{t.Name(), pid}, n)
 	t.Cleanup(func() { started.Delete(startedNode{t.Name(), pid}) })
@@ -188,7 +186,7 @@ func pair(t testing.TB, s *server.Server) (a, b *Node) {
 // pairOn is pair with two connections, which may be those of a bubble.
 func pairOn(t testing.TB, toA, toB *nats.Conn) (a, b *Node) {
 	t.Helper()
-	v := &view{reads: make(map[PID]int)}
+	v := viewWith()
 	return startNode(t, toA, "a", v, nil), startNode(t, toB, "b", v, nil)
 }
 
@@ -201,11 +199,43 @@ func deadline(t testing.TB) context.Context {
 
 func receive(t testing.TB, n *Node) *Message {
 	t.Helper()
-	m, err := n.Receive(deadline(t))
+	return receiveBy(t, deadline(t), n)
+}
+
+func receiveBy(t testing.TB, ctx context.Context, n *Node) *Message {
+	t.Helper()
+	m, err := n.Receive(ctx)
 	if err != nil {
 		t.Fatalf("Receive: %v", err)
 	}
 	return m
+}
+
+// viewWith returns a view with these members.
+func viewWith(pids ...PID) *view {
+	v := &view{here: make(map[PID]bool), reads: make(map[PID]int)}
+	for _, pid := range pids {
+		v.here[pid] = true
+	}
+	return v
+}
+
+// tells makes a node give told what it could not deliver.
+func tells(told chan<- Undeliverable) func(*courierConfig) {
+	return func(c *courierConfig) { c.onUndeliverable = func(u Undeliverable) { told <- u } }
+}
+
+// wantTold waits for the next message that could not be delivered, and checks the reason.
+func wantTold(t *testing.T, told <-chan Undeliverable, want error) {
+	t.Helper()
+	select {
+	case u := <-told:
+		if !errors.Is(u, want) {
+			t.Errorf("told %v, want %v", u, want)
+		}
+	case <-deadline(t).Done():
+		t.Fatalf("the sender is not told %v", want)
+	}
 }
 
 func TestSignals(t *testing.T) {
@@ -220,9 +250,7 @@ func TestSignals(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer stop()
-		if err := n.courier.nc.Flush(); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Flush(t, n.courier.nc)
 	}
 	raw := connect(t, s)
 	ctx := deadline(t)
@@ -232,13 +260,9 @@ func TestSignals(t *testing.T) {
 		{Subject: "fab.c1.test.y.hb.z", Reply: back + "_.s.1"},   // wrong kind
 		{Subject: "fab.c1.test.y.hb.ext", Reply: back + "_.y.1"}, // from outside
 	} {
-		if err := raw.PublishMsg(m); err != nil {
-			t.Fatal(err)
-		}
+		natstest.PublishMsg(t, raw, m)
 	}
-	if err := raw.Flush(); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Flush(t, raw)
 	if err := a.courier.signals.Signal("hb", []byte("1")); err != nil {
 		t.Fatal(err)
 	}
@@ -331,19 +355,11 @@ func TestCloseKeepsInbox(t *testing.T) {
 	a, b := pair(t, startServer(t))
 	ctx := deadline(t)
 	for range 3 {
-		if err := a.Send(ctx, "b", nil); err != nil {
-			t.Fatal(err)
-		}
+		mustSend(t, ctx, a, "b", nil)
 	}
-	if err := a.Send(ctx, "b", []byte("last")); err != nil {
-		t.Fatal(err)
-	}
-	if err := a.Flush(ctx); err != nil {
-		t.Fatal(err)
-	}
-	if err := b.courier.nc.Flush(); err != nil { // they are on this side
-		t.Fatal(err)
-	}
+	mustSend(t, ctx, a, "b", []byte("last"))
+	mustFlush(t, ctx, a)
+	natstest.Flush(t, b.courier.nc) // they are on this side
 	b.courier.close()
 	for range 4 {
 		receive(t, b)

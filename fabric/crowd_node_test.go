@@ -52,8 +52,7 @@ func appear(t *testing.T, nc *nats.Conn, pid string, inc uint64, meta string) {
 // most, and none who leaves.
 func TestCrowdInSight(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := join(t, s, "a"), join(t, s, "b")
-		await(t, a, "a", "b")
+		a, _, b := joinTwo(t, s)
 		nc := s.Connect()
 		time.Sleep(10 * time.Second)
 		before := a.View().Epoch
@@ -77,9 +76,7 @@ func TestCrowdInSight(t *testing.T) {
 			take(t, nc, fmt.Sprint("y", i))
 		}
 		began := time.Now()
-		if err := b.Leave(within(t, time.Minute)); err != nil {
-			t.Error(err)
-		}
+		leave(t, b)
 		for range a.Changes(within(t, time.Minute)) {
 			if len(a.View().Members) == 41 {
 				break
@@ -97,8 +94,7 @@ func TestCrowdInSight(t *testing.T) {
 func TestTooManyMembers(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := join(t, s, "a"), join(t, s, "b")
-		await(t, a, "a", "b")
+		a, _, b := joinTwo(t, s)
 		nc := s.Connect()
 		random := rand.New(rand.NewPCG(1, 2))
 		for i := range 400 {

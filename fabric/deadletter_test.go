@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -44,19 +43,10 @@ func awaitLetters(t *testing.T, n *fabric.Node, count int) []*fabric.DeadLetter 
 // limitDead sets the room for dead letters.
 func limitDead(t *testing.T, s *natstest.Server, bytes int64) {
 	t.Helper()
-	js, err := jetstream.New(s.Connect())
-	if err != nil {
-		t.Fatal(err)
-	}
-	st, err := js.Stream(t.Context(), "fab_c_production_dead")
-	if err != nil {
-		t.Fatal(err)
-	}
-	cfg := st.CachedInfo().Config
+	js := natstest.JetStream(t, s.Connect())
+	cfg := natstest.Stream(t, js, "fab_c_production_dead").CachedInfo().Config
 	cfg.MaxBytes = bytes
-	if _, err := js.UpdateStream(t.Context(), cfg); err != nil {
-		t.Fatal(err)
-	}
+	natstest.UpdateStream(t, js, cfg)
 }
 
 // A message that ends every process which receives it becomes a dead letter, and those
@@ -115,9 +105,7 @@ func TestDeadLetter(t *testing.T) {
 			})
 		}()
 		bad := fabric.Message{To: "b", Mode: fabric.Durable, ID: 9, Type: "T", Header: nats.Header{"K": {"v"}}, Data: []byte("bad")}
-		if err := a.SendMsg(t.Context(), &bad); err != nil {
-			t.Fatal(err)
-		}
+		mustSendMsg(t, t.Context(), a, &bad)
 		mustPost(t, a, "b", "good")
 		dead := awaitLetters(t, a, 1)
 		stop()
@@ -155,9 +143,7 @@ func TestDeadLetterSentAgain(t *testing.T) {
 		order := &fabric.Message{To: "b", Mode: fabric.Durable, ID: 7, Data: []byte("order 7")}
 		send := func() {
 			t.Helper()
-			if err := a.SendMsg(t.Context(), order); err != nil {
-				t.Fatal(err)
-			}
+			mustSendMsg(t, t.Context(), a, order)
 		}
 		send()
 		done(t, next(t, b), errors.New("no"))

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/nats-io/nats.go"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // TestDeniedOnce: if the server does not let a node publish to another, the sender of each message learns it once.
@@ -15,20 +17,16 @@ import (
 func TestDeniedOnce(t *testing.T) {
 	const fast, requests = 2, 3
 	s := startSecured(t, []string{"fab.c1.test.u.b.a", "fab.c1.test.b.a"}, "a")
-	v := &view{here: map[PID]bool{"a": true, "b": true}, reads: make(map[PID]int)}
+	v := viewWith("a", "b")
 	told := make(chan Undeliverable, 100)
 	a := startAs(t, s, "a", v, func(c *courierConfig) {
 		c.noBatch = true // each request causes a report
 		c.onUndeliverable = func(u Undeliverable) { told <- u }
 	})
 	ctx := deadline(t)
-	if err := reliable(ctx, a, "b", nil); err != nil {
-		t.Fatal(err)
-	}
+	mustReliable(t, ctx, a, "b", nil)
 	for range fast {
-		if err := a.Send(ctx, "b", nil); err != nil {
-			t.Fatal(err)
-		}
+		mustSend(t, ctx, a, "b", nil)
 	}
 	var wg sync.WaitGroup
 	for range requests {
@@ -39,9 +37,7 @@ func TestDeniedOnce(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	if err := a.Broadcast(ctx, nil); err != nil { // the server reports it last
-		t.Fatal(err)
-	}
+	mustSend(t, ctx, a, Everyone, nil) // the server reports it last
 	got := map[uint64]int{}
 	for last := false; !last || got[1] == 0; { // the link may tell its own after that
 		u := <-told
@@ -57,48 +53,20 @@ func TestDeniedOnce(t *testing.T) {
 	}
 }
 
-// TestDeniedAfterLarge: if the server forbids a large request, which goes on a link, it explains no later report.
-func TestDeniedAfterLarge(t *testing.T) {
-	s := startSecured(t, []string{"fab.c1.test.u.b.a"}, "a")
-	v := &view{here: map[PID]bool{"a": true, "b": true}, reads: make(map[PID]int)}
-	told := make(chan Undeliverable, 100)
-	a := startAs(t, s, "a", v, func(c *courierConfig) { c.onUndeliverable = func(u Undeliverable) { told <- u } })
-	ctx := deadline(t)
-	if _, err := a.Request(ctx, "b", make([]byte, a.courier.out.MaxPayload()+1)); !errors.Is(err, ErrPermission) {
-		t.Fatalf("Request = %v, want ErrPermission", err)
-	}
-	if err := a.Send(ctx, "b", nil); err != nil {
-		t.Fatal(err)
-	}
-	select {
-	case u := <-told:
-		if !errors.Is(u.Err, ErrPermission) {
-			t.Errorf("told %v, want ErrPermission", u)
+// TestDeniedAfterARequest: the sender learns that it may not publish to a plain subject, or on a link. A request that
+// was forbidden explains no later report.
+func TestDeniedAfterARequest(t *testing.T) {
+	s := startSecured(t, []string{"orders.>", "fab.c1.test.u.b.a"}, "a")
+	for _, m := range []Message{{To: External, Topic: "orders.lookup"}, {To: "b", Data: make([]byte, 2<<20)}} {
+		told := make(chan Undeliverable, 100)
+		a, ctx := startAs(t, s, "a", viewWith("a", "b"), tells(told)), deadline(t)
+		if _, err := a.RequestMsg(ctx, &m); !errors.Is(err, ErrPermission) {
+			t.Errorf("RequestMsg to %s = %v, want ErrPermission", m.To, err)
 		}
-	case <-ctx.Done():
-		t.Error("nobody is told that the message behind a large request was forbidden")
-	}
-}
-
-// TestDeniedPlainSubject: the sender learns that it may not publish to a plain subject.
-func TestDeniedPlainSubject(t *testing.T) {
-	s := startSecured(t, []string{"orders.>"}, "a")
-	told := make(chan Undeliverable, 1)
-	a := startAs(t, s, "a", nil, func(c *courierConfig) { c.onUndeliverable = func(u Undeliverable) { told <- u } })
-	ctx, m := deadline(t), &Message{To: External, Topic: "orders.lookup"}
-	if _, err := a.RequestMsg(ctx, m); !errors.Is(err, ErrPermission) {
-		t.Errorf("RequestMsg = %v, want ErrPermission", err)
-	}
-	if err := a.SendMsg(ctx, m); err != nil {
-		t.Fatal(err)
-	}
-	select {
-	case u := <-told:
-		if !errors.Is(u.Err, ErrPermission) {
-			t.Errorf("told %v, want ErrPermission", u)
-		}
-	case <-ctx.Done():
-		t.Error("nobody is told that the message was forbidden")
+		m.Data = nil
+		mustSendMsg(t, ctx, a, &m)
+		wantTold(t, told, ErrPermission)
+		a.courier.close()
 	}
 }
 
@@ -131,8 +99,6 @@ func TestDeniedAnswer(t *testing.T) {
 	go func() { _, _ = a.Request(ctx, "b", nil) }() // waits in vain
 	expect("fab.c1.test.r.*.b.>")
 	plain := connect(t, s, nats.UserInfo("ext", "ext"))
-	if err := plain.PublishRequest("fab.c1.test.u.b.ext", nats.NewInbox(), nil); err != nil {
-		t.Fatal(err)
-	}
+	natstest.PublishMsg(t, plain, &nats.Msg{Subject: "fab.c1.test.u.b.ext", Reply: nats.NewInbox()})
 	expect("_INBOX.>")
 }

@@ -20,9 +20,7 @@ func TestDeploysUseUpNoAttempt(t *testing.T) {
 				const jobs = 12
 				web := join(t, s, "web")
 				for i := range jobs {
-					if err := web.SendMsg(t.Context(), &fabric.Message{To: "worker", Mode: fabric.Durable, Data: fmt.Append(nil, i)}); err != nil {
-						t.Fatal(err)
-					}
+					mustSendMsg(t, t.Context(), web, &fabric.Message{To: "worker", Mode: fabric.Durable, Data: fmt.Append(nil, i)})
 				}
 				done := 0
 				for range 2 * jobs {

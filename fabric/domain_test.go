@@ -31,22 +31,6 @@ func remotes(port int) []*server.RemoteLeafOpts {
 	return []*server.RemoteLeafOpts{{URLs: []*url.URL{{Scheme: "nats-leaf", Host: fmt.Sprintf("127.0.0.1:%d", port)}}}}
 }
 
-// A node on a leaf without JetStream is a member of the fabric on the hub.
-func TestLeafNodeWithDomain(t *testing.T) {
-	hub, leaf := hubAndLeaf(t)
-	atHub := joinURL(t, hub.ClientURL(), "a", "")
-	atLeaf := joinURL(t, leaf.ClientURL(), "b", "hub")
-	await(t, atHub, "a", "b")
-	await(t, atLeaf, "a", "b")
-	if err := atHub.Send(t.Context(), "b", []byte("down")); err != nil {
-		t.Fatal(err)
-	}
-	m, err := atLeaf.Receive(t.Context())
-	if err != nil || string(m.Data) != "down" {
-		t.Errorf("Receive on the leaf = %v, %v, want down", m, err)
-	}
-}
-
 // Clients of a leaf node that knows the hub's domain by itself need none. It lets them in before it is linked.
 func TestJoinOnALeafBeforeItsHub(t *testing.T) {
 	port, err := natstest.FreePort()
@@ -91,13 +75,7 @@ func joinURL(t *testing.T, url, pid, domain string) *fabric.Node {
 	if err != nil {
 		t.Fatalf("join as %s: %v", pid, err)
 	}
-	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 5*time.Second)
-		defer cancel()
-		if err := n.Leave(ctx); err != nil {
-			t.Errorf("leave %s: %v", pid, err)
-		}
-	})
+	t.Cleanup(func() { leave(t, n) })
 	return n
 }
 

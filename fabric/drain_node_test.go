@@ -20,8 +20,7 @@ func TestDrain(t *testing.T) {
 		a, la := joinLink(t, s, "a", func(c *fabric.Config) { c.Offline.TTL = time.Minute })
 		b := join(t, s, "b")
 		await(t, a, "a", "b")
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
+		ctx := within(t, time.Minute)
 		var atA, atB atomic.Int64
 		slow := func(n *atomic.Int64) func(context.Context, *fabric.Message) ([]byte, error) {
 			return func(context.Context, *fabric.Message) ([]byte, error) {
@@ -33,28 +32,16 @@ func TestDrain(t *testing.T) {
 		go func() { _ = a.Handle(t.Context(), 2, slow(&atA)) }()
 		go func() { _ = b.Handle(t.Context(), 2, slow(&atB)) }()
 		for i := range 50 {
-			if err := b.Send(ctx, "a", fmt.Append(nil, i)); err != nil {
-				t.Fatal(err)
-			}
+			mustSend(t, ctx, b, "a", fmt.Append(nil, i))
 		}
-		if err := b.Flush(ctx); err != nil {
-			t.Fatal(err)
-		}
+		mustFlush(t, ctx, b)
 		for a.Stats().Received < 50 {
 			time.Sleep(time.Millisecond) // in fake time
 		}
-		down := make(chan struct{})
-		go func() {
-			for e := range a.Events(ctx) {
-				if e.Kind == fabric.Disconnected {
-					close(down)
-					return
-				}
-			}
-		}()
+		events := happenings(t, a)
 		synctest.Wait()
 		la.Kill()
-		<-down // what nats.go has taken before is lost with the connection
+		expect(t, events, fabric.Disconnected) // what nats.go has taken before is lost with the connection
 		for i := range 100 {
 			mode := fabric.Fast
 			if i%2 == 0 {
@@ -89,23 +76,16 @@ func TestDrainEnds(t *testing.T) {
 		a, la := joinLink(t, s, "a", func(c *fabric.Config) { c.Offline.TTL = time.Minute })
 		b := join(t, s, "b")
 		await(t, a, "a", "b")
-		if err := b.Send(t.Context(), "a", nil); err != nil {
-			t.Fatal(err)
-		}
-		if err := b.Flush(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		mustSend(t, t.Context(), b, "a", nil)
+		mustFlush(t, t.Context(), b)
 		for a.Stats().Received < 1 {
 			time.Sleep(time.Millisecond) // in fake time
 		}
 		la.Cut()
 		for range 3 {
-			if err := a.SendMsg(t.Context(), &fabric.Message{To: "b", Mode: fabric.Reliable}); err != nil {
-				t.Fatal(err)
-			}
+			mustSendMsg(t, t.Context(), a, &fabric.Message{To: "b", Mode: fabric.Reliable})
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-		defer cancel()
+		ctx := within(t, 2*time.Second)
 		err := a.Drain(ctx)
 		e, ok := errors.AsType[*fabric.DrainError](err)
 		if !ok || e.Unacknowledged != 3 || e.Unhandled != 1 || !errors.Is(err, context.DeadlineExceeded) {
@@ -130,9 +110,7 @@ func TestDrainCountsUndeliverable(t *testing.T) {
 			lb.Kill()
 			ctx := within(t, time.Minute)
 			for _, m := range []fabric.Message{{To: "nobody"}, {To: "b", Mode: fabric.Reliable}, {To: "b", Mode: fabric.Reliable}} {
-				if err := a.SendMsg(ctx, &m); err != nil {
-					t.Fatal(err)
-				}
+				mustSendMsg(t, ctx, a, &m)
 			}
 			err := a.Drain(ctx)
 			if e, ok := errors.AsType[*fabric.DrainError](err); ok == told || ok && (e.Undeliverable != 3 || !errors.Is(err, fabric.ErrNoPeer)) {
@@ -148,26 +126,18 @@ func TestDrainCountsUndeliverable(t *testing.T) {
 // counted as such. Messages that were sent into a dead connection are not reported as arrived.
 func TestDrainEndsInDoubt(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, la := joinLink(t, s, "a")
-		b := join(t, s, "b")
-		await(t, a, "a", "b")
+		a, la, b := joinTwo(t, s)
 		ctx := within(t, time.Minute)
 		for i := range 5 {
-			if err := a.Send(ctx, "nobody", nil); err != nil {
-				t.Fatal(err)
-			}
+			mustSend(t, ctx, a, "nobody", nil)
 			if i == 1 && a.Flush(ctx) == nil {
 				t.Error("Flush has not found 2 to be undeliverable")
 			}
 		}
-		if err := b.SendMsg(ctx, &fabric.Message{To: "b", Mode: fabric.Acked}); err != nil {
-			t.Fatal(err)
-		}
+		mustSendMsg(t, ctx, b, &fabric.Message{To: "b", Mode: fabric.Acked})
 		synctest.Wait()
 		la.Cut()
-		if err := a.Send(ctx, "b", nil); err != nil {
-			t.Fatal(err)
-		}
+		mustSend(t, ctx, a, "b", nil)
 		err := a.Drain(within(t, time.Second))
 		if e, ok := errors.AsType[*fabric.DrainError](err); !ok || e.Undeliverable != 3 || !errors.Is(err, fabric.ErrUnknownOutcome) {
 			t.Errorf("Drain = %v, want 3 undeliverable, and the last in doubt", err)
@@ -185,11 +155,8 @@ func TestDrainEndsInDoubt(t *testing.T) {
 // so as well.
 func TestFlushBroken(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, la := joinLink(t, s, "a")
-		b := join(t, s, "b")
-		await(t, a, "a", "b")
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
-		defer cancel()
+		a, la, b := joinTwo(t, s)
+		ctx := within(t, 10*time.Minute)
 		began := time.Now()
 		err := interrupted(t, a, b, la, func() error { return a.Flush(ctx) })
 		unknown(t, "Flush", err)
@@ -224,36 +191,24 @@ func unknown(t *testing.T, what string, err error) {
 // Drain on the next connection. Messages that were flushed before, or are sent later, are not in doubt.
 func TestFlushAfterBreak(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, la := joinLink(t, s, "a")
-		b := join(t, s, "b")
-		await(t, a, "a", "b")
+		a, la, b := joinTwo(t, s)
 		ctx := within(t, 10*time.Minute)
 		// broken has f run while the connection loses all, and returns with the next.
 		broken := func(f func()) {
 			t.Helper()
-			back := make(chan struct{})
-			go func() {
-				defer close(back)
-				for e := range a.Events(ctx) {
-					if e.Kind == fabric.Reconnected {
-						return
-					}
-				}
-			}()
+			events := happenings(t, a)
 			synctest.Wait()
 			la.Cut()
 			f()
 			synctest.Wait()
 			la.Kill() // what was on its way is gone
 			la.Heal()
-			<-back
+			expect(t, events, fabric.Reconnected)
 			synctest.Wait()
 		}
 		send := func() {
 			t.Helper()
-			if err := a.Send(ctx, "b", []byte("x")); err != nil {
-				t.Fatal(err)
-			}
+			mustSend(t, ctx, a, "b", []byte("x"))
 		}
 		flushed := func() {
 			t.Helper()
@@ -273,9 +228,7 @@ func TestFlushAfterBreak(t *testing.T) {
 		unknown(t, "Flush", a.Flush(ctx))
 		flushed()
 		broken(func() {
-			if err := a.SendMsg(ctx, &fabric.Message{To: "b", Mode: fabric.Reliable}); err != nil {
-				t.Fatal(err)
-			}
+			mustSendMsg(t, ctx, a, &fabric.Message{To: "b", Mode: fabric.Reliable})
 		})
 		flushed() // it was sent again
 		for range 4 {
@@ -292,9 +245,7 @@ func TestFlushAfterBreak(t *testing.T) {
 func interrupted(t *testing.T, a, b *fabric.Node, la *natstest.Link, wait func() error) error {
 	t.Helper()
 	la.CutReplies()
-	if err := a.Send(t.Context(), b.PID(), nil); err != nil {
-		t.Fatal(err)
-	}
+	mustSend(t, t.Context(), a, b.PID(), nil)
 	done := make(chan error, 1)
 	go func() { done <- wait() }()
 	time.Sleep(time.Second) // in fake time
@@ -311,8 +262,7 @@ func TestDrainMail(t *testing.T) {
 		a := join(t, s, "a")
 		b := join(t, s, "b", mailbox, func(c *fabric.Config) { c.Inbox.Messages = 10 })
 		await(t, a, "a", "b")
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
+		ctx := within(t, time.Minute)
 		for i := range before {
 			mustPost(t, a, "b", fmt.Sprint(i))
 		}
@@ -368,8 +318,7 @@ func TestDrainMailEnds(t *testing.T) {
 		done(t, next(t, b), errors.New("not now"))
 		next(t, b) // 4 stay in the inbox
 		synctest.Wait()
-		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
-		defer cancel()
+		ctx := within(t, 500*time.Millisecond)
 		err := b.Drain(ctx)
 		if e, ok := errors.AsType[*fabric.DrainError](err); !ok || e.Unhandled != 5 {
 			t.Errorf("Drain = %v, want 5 that are not handled", err)
@@ -402,27 +351,20 @@ func TestDrainMailDeserted(t *testing.T) {
 func TestReliableNewLife(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
+		ctx := within(t, time.Minute)
 		for range 3 {
 			b := join(t, s, "b")
 			await(t, a, "a", "b")
 			for range 2 {
-				if err := a.SendMsg(ctx, &fabric.Message{To: "b", Mode: fabric.Reliable}); err != nil {
-					t.Fatal(err)
-				}
+				mustSendMsg(t, ctx, a, &fabric.Message{To: "b", Mode: fabric.Reliable})
 			}
 			for range 2 {
-				if _, err := b.Receive(ctx); err != nil {
-					t.Fatal(err)
-				}
+				next(t, b)
 			}
 			if err := a.Flush(ctx); err != nil {
 				t.Errorf("Flush: %v", err)
 			}
-			if err := b.Leave(ctx); err != nil {
-				t.Fatal(err)
-			}
+			leave(t, b)
 			await(t, a, "a")
 		}
 	})

@@ -28,9 +28,7 @@ func TestEpoch(t *testing.T) {
 				{To: "b"}, {To: fabric.Everyone}, {Topic: "news"}, {To: "b", Mode: fabric.Acked},
 				{To: "b", Mode: fabric.Reliable}, {To: "b", Mode: fabric.Durable}, {To: "b", Data: make([]byte, 1<<20)},
 			} {
-				if err := a.SendMsg(t.Context(), &m); err != nil {
-					t.Fatal(err)
-				}
+				mustSendMsg(t, t.Context(), a, &m)
 				got := next(t, b)
 				done(t, got, nil)
 				if i == 0 {
@@ -47,16 +45,12 @@ func TestEpoch(t *testing.T) {
 			leave(t, a)
 			await(t, b, "b")
 		}
-		if err := b.Send(t.Context(), "b", nil); err != nil {
-			t.Fatal(err)
-		}
+		mustSend(t, t.Context(), b, "b", nil)
 		if own := next(t, b).Epoch(); own == "" || seen[own] {
 			t.Errorf("the node's own epoch is %q", own)
 		}
 		nc := s.Connect()
-		if err := nc.PublishMsg(&nats.Msg{Subject: "fab.c.production.u.b.ext"}); err != nil {
-			t.Fatal(err)
-		}
+		natstest.PublishMsg(t, nc, &nats.Msg{Subject: "fab.c.production.u.b.ext"})
 		if m := next(t, b); m.From != fabric.External || m.Epoch() != "" {
 			t.Errorf("from %s with epoch %q", m.From, m.Epoch())
 		}

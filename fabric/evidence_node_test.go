@@ -111,9 +111,7 @@ func TestUnreachableMemberFails(t *testing.T) {
 				from := map[string]*fabric.Node{"coordinator": a, "another": b}[sender]
 				watched := map[fabric.PID]func() []string{"a": changesOf(t, a, "v"), "b": changesOf(t, b, "v")}
 				vanish(victim, link)
-				if err := from.Send(t.Context(), "v", nil); err != nil {
-					t.Fatal(err)
-				}
+				mustSend(t, t.Context(), from, "v", nil)
 				if took := goneAfter(t, b, "v"); took > 300*time.Millisecond {
 					t.Errorf("failed %v after the message to it, want at most 300ms", took)
 				}
@@ -143,9 +141,7 @@ func TestReconnectingMemberIsAlive(t *testing.T) {
 			link.Cut()
 			link.Kill()
 			time.Sleep(20 * time.Millisecond)
-			if err := a.Send(t.Context(), "b", nil); err != nil {
-				t.Fatal(err)
-			}
+			mustSend(t, t.Context(), a, "b", nil)
 			time.Sleep(d)
 			link.Heal()
 			time.Sleep(3 * time.Second)
@@ -177,9 +173,7 @@ func TestBrakeOnEvidence(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		for i := range victims {
 			vanish(victims[i], links[i])
-			if err := a.Send(t.Context(), pids[i], nil); err != nil {
-				t.Fatal(err)
-			}
+			mustSend(t, t.Context(), a, pids[i], nil)
 		}
 		if took := goneAfter(t, a, pids...); took < ttl*6/10 {
 			t.Errorf("4 of 5 were gone after %v, before their leases", took)
@@ -201,9 +195,7 @@ func TestEvidenceEndsNoLease(t *testing.T) {
 				time.Sleep(10 * time.Second)
 				vanish(v, link)
 				began := time.Now()
-				if err := a.Send(t.Context(), "v", nil); err != nil {
-					t.Fatal(err)
-				}
+				mustSend(t, t.Context(), a, "v", nil)
 				if took := goneAfter(t, a, "v"); (took < time.Second) == leaseOnly {
 					t.Errorf("gone after %v", took)
 				}
@@ -228,9 +220,7 @@ func TestEvidenceSurvivesTheCoordinator(t *testing.T) {
 		time.Sleep(time.Minute)
 		changes := changesOf(t, b, "v")
 		vanish(v, link)
-		if err := b.Send(t.Context(), "v", nil); err != nil {
-			t.Fatal(err)
-		}
+		mustSend(t, t.Context(), b, "v", nil)
 		goneAfter(t, b, "v")
 		leave(t, a) // coordinated
 		time.Sleep(2 * time.Minute)
@@ -248,26 +238,16 @@ func TestNoEvidenceAfterAReconnect(t *testing.T) {
 			v, link := joinLink(t, s, "v")
 			await(t, a, "a", "v")
 			time.Sleep(10 * time.Second)
-			back := make(chan struct{})
-			go func() {
-				defer close(back)
-				for e := range a.Events(within(t, time.Minute)) {
-					if e.Kind == fabric.Reconnected {
-						return
-					}
-				}
-			}()
+			events := happenings(t, a)
 			synctest.Wait()
 			coordinator.Cut()
 			coordinator.Kill()
 			time.Sleep(100 * time.Millisecond)
 			coordinator.Heal()
-			<-back
+			expect(t, events, fabric.Reconnected)
 			time.Sleep(pause)
 			vanish(v, link)
-			if err := a.Send(t.Context(), "v", nil); err != nil {
-				t.Fatal(err)
-			}
+			mustSend(t, t.Context(), a, "v", nil)
 			if took := goneAfter(t, a, "v"); (took < time.Second) == (pause < 2*time.Second) {
 				t.Errorf("%v after the connection was back, v is gone after %v", pause, took)
 			}

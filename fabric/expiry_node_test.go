@@ -107,9 +107,7 @@ func TestWhatDoesNotExpire(t *testing.T) {
 		await(t, asks, "asks", "works")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if err := asks.SendMsg(ctx, &fabric.Message{To: "works", Mode: fabric.Acked}); err != nil {
-			t.Fatal(err)
-		}
+		mustSendMsg(t, ctx, asks, &fabric.Message{To: "works", Mode: fabric.Acked})
 		answer := make(chan error)
 		go func() {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)

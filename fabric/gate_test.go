@@ -14,43 +14,6 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// While the dispatcher does not run, the reader is held back before nats.go could
-// drop anything, and goes on when it runs again.
-func TestGateHoldsTheReaderBack(t *testing.T) {
-	const count = 60_000 // more than the channel holds, fewer than the inbox
-	s := startServer(t)
-	g := new(conn.Gate)
-	conn := connect(t, s, func(o *nats.Options) error { g.Install(o); return nil })
-	b := startNode(t, conn, "b", nil, func(c *courierConfig) { c.gate = g })
-	a := startNode(t, connect(t, s), "a", nil, func(c *courierConfig) { c.noBatch = true })
-	ctx := deadline(t)
-	q := b.courier.inbound.inbox
-	q.mu.Lock() // the dispatcher stops at its next batch
-	for range count {
-		if err := a.Send(ctx, "b", nil); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := a.Flush(ctx); err != nil { // the server has them all
-		t.Fatal(err)
-	}
-	for !g.IsShut() && b.courier.work.Dropped() == 0 { // until the reader has come to its limit
-		if ctx.Err() != nil {
-			t.Fatal("the gate is still open")
-		}
-	}
-	q.mu.Unlock()
-	for i := range count {
-		m := receive(t, b)
-		if m.ID != uint64(i+1) {
-			t.Fatalf("message %d came where %d was due", m.ID, i+1)
-		}
-	}
-	if n := b.courier.work.Dropped(); n != 0 {
-		t.Errorf("nats.go dropped %d", n)
-	}
-}
-
 // If the gate was open before a read, the messages of that read fit the channel. This also holds for the
 // shortest possible messages, and with TLS.
 func TestGateLeavesRoom(t *testing.T) {
@@ -76,13 +39,9 @@ func TestGateLeavesRoom(t *testing.T) {
 			q := b.courier.inbound.inbox
 			q.mu.Lock() // the dispatcher stops at its next batch
 			for range count {
-				if err := plain.Publish("fab.c1.test.u.b.ext", nil); err != nil {
-					t.Fatal(err)
-				}
+				natstest.Publish(t, plain, "fab.c1.test.u.b.ext", nil)
 			}
-			if err := plain.Flush(); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Flush(t, plain)
 			for ctx := deadline(t); !g.IsShut() && b.courier.work.Dropped() == 0; {
 				if ctx.Err() != nil {
 					t.Fatal("the gate is still open")

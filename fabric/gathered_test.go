@@ -9,6 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -37,9 +38,7 @@ func TestGathered(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := raw.Flush(); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Flush(t, raw)
 	release, answers := hold(a), hold(b)
 	errs := make(chan error, callers)
 	for i := range callers {
@@ -85,9 +84,7 @@ func TestGathered(t *testing.T) {
 			t.Fatal("a publish is not seen")
 		}
 	}
-	if err := raw.Flush(); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Flush(t, raw)
 	if n := len(published); n != 0 {
 		t.Errorf("%d publishes more than the 2 wanted", n)
 	}
@@ -120,9 +117,7 @@ func TestGatheredOrder(t *testing.T) {
 		case 5:
 			m.To = Everyone
 		}
-		if err := a.SendMsg(ctx, m); err != nil {
-			t.Fatal(err)
-		}
+		mustSendMsg(t, ctx, a, m)
 	}
 	release()
 	for i := range total {
@@ -131,9 +126,7 @@ func TestGatheredOrder(t *testing.T) {
 			t.Fatalf("received %s where %d was due", m.Data, i)
 		}
 		if m.IsRequest() {
-			if err := m.Reply(ctx, nil); err != nil {
-				t.Fatal(err)
-			}
+			mustReply(t, m, nil)
 		}
 	}
 	wg.Wait()
@@ -223,9 +216,7 @@ func TestGatheredForged(t *testing.T) {
 		at("b", nonce): frame(wire.Item{Kind: wire.KindAnswer, ID: id, Secret: "0123456789"}, wire.Item{Kind: wire.KindAnswer, ID: id + 1, Secret: secret}),
 	}
 	for subject, data := range late {
-		if err := raw.Publish(subject, data); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Publish(t, raw, subject, data)
 	}
 	invalid := []struct {
 		subject string
@@ -238,29 +229,19 @@ func TestGatheredForged(t *testing.T) {
 		{at("b", nonce), frame(wire.Item{Kind: wire.KindAnswer, ID: id, Secret: secret, Header: nats.Header{"K": {"v"}}})},
 	}
 	for _, f := range invalid {
-		if err := raw.Publish(f.subject, f.data); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Publish(t, raw, f.subject, f.data)
 	}
 	asks := "fab.c1.test.r.a.b." + string(wire.Tag{Kind: wire.KindFrame, Nonce: nonce, ID: 1, Secret: "0123456789"}.Append(nil))
-	if err := raw.PublishRequest("fab.c1.test.u.b.a", asks, frame(wire.Item{Kind: wire.KindSend, ID: 1}, wire.Item{Kind: wire.KindRequest, ID: 1, Secret: secret})); err != nil {
-		t.Fatal(err)
-	}
-	if err := raw.Flush(); err != nil {
-		t.Fatal(err)
-	}
-	if err := m.Reply(ctx, []byte("true")); err != nil {
-		t.Fatal(err)
-	}
+	natstest.PublishMsg(t, raw, &nats.Msg{Subject: "fab.c1.test.u.b.a", Reply: asks, Data: frame(wire.Item{Kind: wire.KindSend, ID: 1}, wire.Item{Kind: wire.KindRequest, ID: 1, Secret: secret})})
+	natstest.Flush(t, raw)
+	mustReply(t, m, []byte("true"))
 	if answer := <-got; answer != "true" {
 		t.Errorf("answered %q", answer)
 	}
 	if n := a.Stats().Invalid; n != uint64(len(invalid)) {
 		t.Errorf("%d answers are invalid, want %d", n, len(invalid))
 	}
-	if err := a.Send(ctx, "b", []byte("last")); err != nil {
-		t.Fatal(err)
-	}
+	mustSend(t, ctx, a, "b", []byte("last"))
 	if m := receive(t, b); string(m.Data) != "last" || b.Stats().Invalid != 1 {
 		t.Errorf("received %q; %d invalid, want 1", m.Data, b.Stats().Invalid)
 	}

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -51,20 +50,12 @@ func TestSettingsAreLookedAt(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		n := join(t, s, "a")
 		inc, events := n.Incarnation(), happenings(t, n)
-		js, err := jetstream.New(s.Connect())
-		if err != nil {
-			t.Fatal(err)
-		}
-		stream, err := js.Stream(t.Context(), "KV_fab_c_production")
-		if err != nil {
-			t.Fatal(err)
-		}
+		js := natstest.JetStream(t, s.Connect())
+		stream := natstest.Stream(t, js, "KV_fab_c_production")
 		right := stream.CachedInfo().Config
 		wrong := right
 		wrong.AllowDirect = true
-		if _, err := js.UpdateStream(t.Context(), wrong); err != nil {
-			t.Fatal(err)
-		}
+		natstest.UpdateStream(t, js, wrong)
 		began := time.Now()
 		ev := expect(t, events, fabric.Misconfigured)
 		e, ok := errors.AsType[*fabric.BucketConfigError](ev.Err)
@@ -78,9 +69,7 @@ func TestSettingsAreLookedAt(t *testing.T) {
 		if len(events) > 0 {
 			t.Errorf("reported again: %v", <-events)
 		}
-		if _, err := js.UpdateStream(t.Context(), right); err != nil {
-			t.Fatal(err)
-		}
+		natstest.UpdateStream(t, js, right)
 		expect(t, events, fabric.Mended)
 		if n.Incarnation() != inc {
 			t.Error("the node lost its lease")
@@ -95,13 +84,11 @@ func TestManyLookAtSettingsSeldom(t *testing.T) {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 			n, nc := join(t, s, "a"), s.Connect()
 			var looks atomic.Int64
-			if _, err := nc.Subscribe("$JS.API.STREAM.INFO.KV_fab_c_production", func(m *nats.Msg) {
+			natstest.Subscribe(t, nc, "$JS.API.STREAM.INFO.KV_fab_c_production", func(m *nats.Msg) {
 				if len(m.Data) == 0 { // the census asks for the keys
 					looks.Add(1)
 				}
-			}); err != nil {
-				t.Fatal(err)
-			}
+			})
 			for range 10 { // each time for the minute of their lease
 				for i := range others {
 					stuff(t, nc, fmt.Sprintf("x%d", i), "")
@@ -135,10 +122,7 @@ func TestForeignRecordIsReported(t *testing.T) {
 		if len(events) > 0 {
 			t.Errorf("reported again: %v", <-events)
 		}
-		js, err := jetstream.New(nc)
-		if err != nil {
-			t.Fatal(err)
-		}
+		js := natstest.JetStream(t, nc)
 		kv, err := js.KeyValue(t.Context(), "fab_c_production")
 		if err != nil {
 			t.Fatal(err)

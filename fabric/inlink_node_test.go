@@ -2,7 +2,6 @@ package fabric_test
 
 import (
 	"errors"
-	"fmt"
 	"io"
 	"testing"
 	"time"
@@ -10,29 +9,6 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
-
-// TestReliablePassive: a passive sender, which is in no view, is heard on its link as long
-// as it uses it.
-func TestReliablePassive(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := join(t, s, "b")
-		await(t, b, "b")
-		p := join(t, s, "p", func(c *fabric.Config) { c.Passive = true })
-		ctx := within(t, 3*time.Hour)
-		for i := range 5 {
-			if err := p.SendMsg(ctx, &fabric.Message{To: "b", Mode: fabric.Reliable, Data: fmt.Append(nil, i)}); err != nil {
-				t.Fatal(err)
-			}
-			if err := p.Flush(ctx); err != nil {
-				t.Fatal(err)
-			}
-			if m, err := b.Receive(ctx); err != nil || string(m.Data) != fmt.Sprint(i) {
-				t.Fatalf("message %d: %v", i, err)
-			}
-			time.Sleep(4*time.Minute + 50*time.Second)
-		}
-	})
-}
 
 // TestLastMemberKilled: who sends on a link to the only member learns that it was killed,
 // although nobody is left who would end its lease.
@@ -43,19 +19,13 @@ func TestLastMemberKilled(t *testing.T) {
 		p := join(t, s, "p", func(c *fabric.Config) { c.Passive = true })
 		ctx := within(t, 10*time.Minute)
 		out, in := opened(t, ctx, p, b)
-		if err := p.SendMsg(ctx, &fabric.Message{To: "b", Mode: fabric.Reliable, Data: []byte("1")}); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := b.Receive(ctx); err != nil {
-			t.Fatal(err)
-		}
+		mustSendMsg(t, ctx, p, &fabric.Message{To: "b", Mode: fabric.Reliable, Data: []byte("1")})
+		next(t, b)
 		time.Sleep(time.Second) // and all is acknowledged
 		lb.Cut()
 		lb.Kill()
 		began := time.Now()
-		if err := p.SendMsg(ctx, &fabric.Message{To: "b", Mode: fabric.Reliable, Data: []byte("2")}); err != nil {
-			t.Fatal(err)
-		}
+		mustSendMsg(t, ctx, p, &fabric.Message{To: "b", Mode: fabric.Reliable, Data: []byte("2")})
 		_, err := out.Write(make([]byte, 64<<20))
 		if took := time.Since(began); !errors.Is(err, fabric.ErrUnreachable) || !errors.Is(err, fabric.ErrUnknownOutcome) || took > 30*time.Second {
 			t.Errorf("Write: %v after %v, want ErrUnreachable within 30 s", err, took)

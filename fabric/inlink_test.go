@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/internal/intake"
+	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -16,7 +17,7 @@ import (
 // take nothing away from its window, even if their messages come again, late.
 func TestReliableLives(t *testing.T) {
 	s := startServer(t)
-	v := &view{here: map[PID]bool{"a": true, "b": true}, reads: make(map[PID]int)}
+	v := viewWith("a", "b")
 	b := startNode(t, connect(t, s), "b", v, nil)
 	ctx := deadline(t)
 	raw := connect(t, s)
@@ -30,15 +31,11 @@ func TestReliableLives(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := raw.Flush(); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Flush(t, raw)
 	var a *Node
 	for i := range intake.MaxLinks + 6 {
 		a = startNode(t, connect(t, s), "a", v, nil)
-		if err := reliable(ctx, a, "b", []byte("1")); err != nil {
-			t.Fatal(err)
-		}
+		mustReliable(t, ctx, a, "b", []byte("1"))
 		if err := a.Flush(ctx); err != nil {
 			t.Fatalf("life %d: %v", i, err)
 		}
@@ -54,26 +51,18 @@ func TestReliableLives(t *testing.T) {
 	if !l.Room(wire.MaxWindow / 2) {
 		t.Error("the window is small")
 	}
-	if err := raw.Flush(); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Flush(t, raw)
 	if err := sub.Unsubscribe(); err != nil {
 		t.Fatal(err)
 	}
 	mu.Lock()
 	defer mu.Unlock()
 	for _, m := range old {
-		if err := raw.PublishMsg(&nats.Msg{Subject: m.Subject, Reply: m.Reply, Header: m.Header, Data: m.Data}); err != nil {
-			t.Fatal(err)
-		}
+		natstest.PublishMsg(t, raw, &nats.Msg{Subject: m.Subject, Reply: m.Reply, Header: m.Header, Data: m.Data})
 	}
-	if err := raw.Flush(); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Flush(t, raw)
 	for i := 1; i <= 10; i++ {
-		if err := reliable(ctx, a, "b", fmt.Append(nil, i)); err != nil {
-			t.Fatal(err)
-		}
+		mustReliable(t, ctx, a, "b", fmt.Append(nil, i))
 	}
 	if err := a.Flush(ctx); err != nil {
 		t.Error(err)
@@ -89,9 +78,7 @@ func TestReliableWaiting(t *testing.T) {
 	ctx := deadline(t)
 	for i := range intake.MaxLinks + 1 {
 		a := startNode(t, connect(t, s), "a", nil, nil)
-		if err := reliable(ctx, a, "b", []byte("1")); err != nil {
-			t.Fatal(err)
-		}
+		mustReliable(t, ctx, a, "b", []byte("1"))
 		if err := a.Flush(ctx); (err != nil) != (i == intake.MaxLinks) {
 			t.Errorf("life %d: %v", i, err)
 		}
@@ -101,9 +88,7 @@ func TestReliableWaiting(t *testing.T) {
 		numbered(t, ctx, b, 1)
 	}
 	a := startNode(t, connect(t, s), "a", nil, nil)
-	if err := reliable(ctx, a, "b", []byte("1")); err != nil {
-		t.Fatal(err)
-	}
+	mustReliable(t, ctx, a, "b", []byte("1"))
 	if err := a.Flush(ctx); err != nil {
 		t.Error(err)
 	}
@@ -111,18 +96,13 @@ func TestReliableWaiting(t *testing.T) {
 
 // TestReliableBesideStreams: as many streams as there may be leave room for messages.
 func TestReliableBesideStreams(t *testing.T) {
-	s := startServer(t)
-	a, b := pair(t, s)
+	a, b := pair(t, startServer(t))
 	ctx := deadline(t)
 	for range intake.MaxLinks {
 		begun(t, a, b, -1, "x")
 	}
-	if err := reliable(ctx, a, "b", []byte("1")); err != nil {
-		t.Fatal(err)
-	}
-	if err := a.Flush(ctx); err != nil {
-		t.Fatal(err)
-	}
+	mustReliable(t, ctx, a, "b", []byte("1"))
+	mustFlush(t, ctx, a)
 	numbered(t, ctx, b, 1)
 }
 
@@ -140,9 +120,7 @@ func TestLinksExpire(t *testing.T) {
 	ctx := deadline(t)
 	for range 3 {
 		a := startNode(t, connect(t, s), "a", v, nil)
-		if err := reliable(ctx, a, "b", []byte("1")); err != nil {
-			t.Fatal(err)
-		}
+		mustReliable(t, ctx, a, "b", []byte("1"))
 		numbered(t, ctx, b, 1)
 	}
 	now := time.Now()

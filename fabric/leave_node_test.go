@@ -51,9 +51,7 @@ func TestLeaveWarnsOfNothing(t *testing.T) {
 				cfg.Logger = slog.New(slog.NewTextHandler(&said, &slog.HandlerOptions{Level: slog.LevelWarn}))
 			})
 			time.Sleep(time.Duration(i) * 20 * time.Millisecond)
-			if err := n.Leave(t.Context()); err != nil {
-				t.Fatal(err)
-			}
+			leave(t, n)
 		}
 		if said.Len() > 0 {
 			t.Errorf("members that left said\n%s", said.String())

@@ -5,8 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go/jetstream"
-
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
@@ -62,10 +60,7 @@ func TestLengthen(t *testing.T) {
 // TestLengthenDry: with dry, nothing is changed, not even if there is no such fabric.
 func TestLengthenDry(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		js, err := jetstream.New(s.Connect())
-		if err != nil {
-			t.Fatal(err)
-		}
+		js := natstest.JetStream(t, s.Connect())
 		cfg := fabric.Config{Cluster: "c", NATS: options(s.Link())}
 		if err := fabric.Lengthen(within(t, time.Minute), cfg, time.Minute, true); err != nil {
 			t.Errorf("Lengthen = %v", err)

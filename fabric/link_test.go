@@ -38,8 +38,7 @@ func numbered(t *testing.T, ctx context.Context, n *Node, total int) {
 }
 
 func TestReliable(t *testing.T) {
-	s := startServer(t)
-	a, b := pair(t, s)
+	a, b := pair(t, startServer(t))
 	ctx := deadline(t)
 	const total = 20_000
 	var wg sync.WaitGroup
@@ -63,8 +62,7 @@ func TestReliable(t *testing.T) {
 
 // TestReliableFields: whatever a message can have goes over a link as well.
 func TestReliableFields(t *testing.T) {
-	s := startServer(t)
-	a, b := pair(t, s)
+	a, b := pair(t, startServer(t))
 	ctx := deadline(t)
 	for i, m := range []Message{
 		{ID: 5, Type: "T", Data: []byte("x")},
@@ -73,9 +71,7 @@ func TestReliableFields(t *testing.T) {
 		{ID: 9},
 	} {
 		m.To, m.Mode = "b", Reliable
-		if err := a.SendMsg(ctx, &m); err != nil {
-			t.Fatal(err)
-		}
+		mustSendMsg(t, ctx, a, &m)
 		got := receive(t, b)
 		if m.ID != 0 && got.ID != m.ID || got.Type != m.Type || !bytes.Equal(got.Data, m.Data) || len(got.Header) != len(m.Header) || got.From != "a" {
 			t.Errorf("message %d came as id %d, type %q, header %v, %d bytes", i, got.ID, got.Type, got.Header, len(got.Data))
@@ -125,51 +121,39 @@ func TestBackPressure(t *testing.T) {
 // TestReliableGone: what cannot arrive any more is reported.
 func TestReliableGone(t *testing.T) {
 	s := startServer(t)
-	v := &view{here: map[PID]bool{"b": true}, reads: make(map[PID]int)}
+	v := viewWith("b")
 	a := startNode(t, connect(t, s), "a", v, nil)
 	ctx := deadline(t)
-	if err := reliable(ctx, a, "nobody", nil); err != nil {
-		t.Fatal(err)
-	}
+	mustReliable(t, ctx, a, "nobody", nil)
 	if err := a.Flush(ctx); !errors.Is(err, ErrNoPeer) {
 		t.Errorf("to nobody: %v", err)
 	}
 	nc := connect(t, s)
 	b := startNode(t, nc, "b", v, nil)
-	if err := reliable(ctx, a, "b", []byte("1")); err != nil {
-		t.Fatal(err)
-	}
+	mustReliable(t, ctx, a, "b", []byte("1"))
 	numbered(t, ctx, b, 1)
-	if err := a.Flush(ctx); err != nil {
-		t.Fatal(err)
-	}
+	mustFlush(t, ctx, a)
 	// b is replaced by another process with its PID.
 	b.courier.close()
-	if err := reliable(ctx, a, "b", []byte("2")); err != nil {
-		t.Fatal(err)
-	}
+	mustReliable(t, ctx, a, "b", []byte("2"))
 	b = startNode(t, connect(t, s), "b", v, nil)
 	err := a.Flush(ctx)
 	if u, ok := errors.AsType[Undeliverable](err); !ok || u.To != "b" || !errors.Is(err, ErrUnknownOutcome) {
 		t.Errorf("to one that was replaced: %v", err)
 	}
-	if err := reliable(ctx, a, "b", []byte("1")); err != nil {
-		t.Fatal(err)
-	}
+	mustReliable(t, ctx, a, "b", []byte("1"))
 	numbered(t, ctx, b, 1)
 }
 
 // TestReliableEveryone: a broadcast is one message to each.
 func TestReliableEveryone(t *testing.T) {
 	s := startServer(t)
-	v := &view{here: map[PID]bool{"a": true, "b": true, "c": true}, reads: make(map[PID]int)}
+	v := viewWith("a", "b", "c")
 	a := startNode(t, connect(t, s), "a", v, nil)
 	b := startNode(t, connect(t, s), "b", v, nil)
 	c := startNode(t, connect(t, s), "c", v, nil)
 	ctx := deadline(t)
-	if err := reliable(ctx, a, Everyone, []byte("1")); err != nil {
-		t.Fatal(err)
-	}
+	mustReliable(t, ctx, a, Everyone, []byte("1"))
 	numbered(t, ctx, b, 1)
 	numbered(t, ctx, c, 1)
 }
@@ -178,7 +162,7 @@ func TestReliableEveryone(t *testing.T) {
 // gets it when it has room.
 func TestReliableSlowMember(t *testing.T) {
 	s := startServer(t)
-	v := &view{here: map[PID]bool{"a": true, "b": true, "c": true}, reads: make(map[PID]int)}
+	v := viewWith("a", "b", "c")
 	a := startNode(t, connect(t, s), "a", v, nil)
 	b := startNode(t, connect(t, s), "b", v, func(c *courierConfig) { c.inbox.Messages = 10 })
 	c := startNode(t, connect(t, s), "c", v, nil)
@@ -208,7 +192,7 @@ func TestReliableSlowMember(t *testing.T) {
 // TestLarge: data of any size, in every way of sending, arrives as it was.
 func TestLarge(t *testing.T) {
 	s := startServer(t)
-	v := &view{here: map[PID]bool{"a": true, "b": true}, reads: make(map[PID]int)}
+	v := viewWith("a", "b")
 	a := startNode(t, connect(t, s), "a", v, nil)
 	b := startNode(t, connect(t, s), "b", v, nil)
 	ctx := deadline(t)
@@ -258,9 +242,7 @@ func TestLargeMemory(t *testing.T) {
 	var first *Node
 	told := make(chan Undeliverable, 1)
 	for i := range senders {
-		a := startNode(t, connect(t, s), PID(fmt.Sprint("a", i)), nil, func(c *courierConfig) {
-			c.onUndeliverable = func(u Undeliverable) { told <- u }
-		})
+		a := startNode(t, connect(t, s), PID(fmt.Sprint("a", i)), nil, tells(told))
 		first = a
 		go func() {
 			for n := range each {
@@ -278,62 +260,14 @@ func TestLargeMemory(t *testing.T) {
 		}
 		got[m.From]++
 	}
-	if err := first.Flush(ctx); err != nil {
-		t.Fatal(err)
-	}
+	mustFlush(t, ctx, first)
 	if err := ack(ctx, first, Message{To: "b", Data: make([]byte, 2*size)}); !errors.Is(err, ErrTooLarge) {
 		t.Errorf("larger than b ever keeps: %v", err)
 	}
-	if err := reliable(ctx, first, "b", make([]byte, 2*size)); err != nil {
-		t.Fatal(err)
-	}
-	select {
-	case u := <-told:
-		if !errors.Is(u, ErrTooLarge) {
-			t.Errorf("told %v", u)
-		}
-	case <-ctx.Done():
-		t.Error("the sender is not told")
-	}
+	mustReliable(t, ctx, first, "b", make([]byte, 2*size))
+	wantTold(t, told, ErrTooLarge)
 	if st := b.Stats(); st.Rejected != 2 {
 		t.Errorf("%+v, want 2 rejected", st)
-	}
-}
-
-// TestReliableRestarted: a sender that begins anew under its PID is heard from its
-// first message on, and a receiver that does gets what is sent to it from then on.
-func TestReliableRestarted(t *testing.T) {
-	s := startServer(t)
-	v := &view{here: map[PID]bool{"a": true, "b": true}, reads: make(map[PID]int)}
-	b := startNode(t, connect(t, s), "b", v, nil)
-	ctx := deadline(t)
-	for range 3 {
-		a := startNode(t, connect(t, s), "a", v, nil)
-		for i := 1; i <= 10; i++ {
-			if err := reliable(ctx, a, "b", fmt.Append(nil, i)); err != nil {
-				t.Fatal(err)
-			}
-		}
-		numbered(t, ctx, b, 10)
-		a.courier.close()
-	}
-	a := startNode(t, connect(t, s), "a", v, nil)
-	for i := range 3 {
-		if err := reliable(ctx, a, "b", []byte("1")); err != nil {
-			t.Fatal(err)
-		}
-		// The messages that were on their way when b ended are reported. The next life of b misses nothing.
-		if err := a.Flush(ctx); err != nil && (i == 0 || !errors.Is(err, ErrUnknownOutcome)) {
-			t.Fatal(err)
-		}
-		if i > 0 {
-			if err := reliable(ctx, a, "b", []byte("1")); err != nil {
-				t.Fatal(err)
-			}
-		}
-		numbered(t, ctx, b, 1)
-		b.courier.close()
-		b = startNode(t, connect(t, s), "b", v, nil)
 	}
 }
 
@@ -341,20 +275,15 @@ func TestReliableRestarted(t *testing.T) {
 // reported when the link fails.
 func TestLargeReportedWhole(t *testing.T) {
 	s := startServer(t)
-	a := startNode(t, connect(t, s), "a", &view{here: map[PID]bool{"b": true}, reads: make(map[PID]int)}, nil)
+	a := startNode(t, connect(t, s), "a", viewWith("b"), nil)
 	b := connect(t, s) // speaks for the process b
 	names := make(chan string, 100)
-	if _, err := b.Subscribe(a.courier.subj.Prefix+wire.ClassPeer+"b.*", func(m *nats.Msg) {
+	natstest.Subscribe(t, b, a.courier.subj.Prefix+wire.ClassPeer+"b.*", func(m *nats.Msg) {
 		rest, _ := wire.NewSubjects("c1", "test", "b").CutReply(m.Reply, "a", "b")
 		if tg, ok := wire.ParseTag(rest); ok && tg.Kind == wire.KindLink {
 			names <- tg.Secret
 		}
-	}); err != nil {
-		t.Fatal(err)
-	}
-	if err := b.Flush(); err != nil {
-		t.Fatal(err)
-	}
+	})
 	sent := make(chan error, 1)
 	go func() {
 		sent <- a.SendMsg(t.Context(), &Message{To: "b", Mode: Reliable, ID: 7, Data: make([]byte, 1<<20)})
@@ -384,9 +313,7 @@ func TestPayloadLowered(t *testing.T) {
 	v := &view{reads: make(map[PID]int), here: map[PID]bool{"b": true}}
 	a := startNode(t, s.Connect(nats.MaxReconnects(-1), nats.ReconnectWait(10*time.Millisecond)), "a", v, nil)
 	ctx := deadline(t)
-	if err := reliable(ctx, a, "b", make([]byte, 200_000)); err != nil { // nobody is there yet
-		t.Fatal(err)
-	}
+	mustReliable(t, ctx, a, "b", make([]byte, 200_000)) // nobody is there yet
 	opts.MaxPayload = 64 << 10
 	s.Restart()
 	b := startNode(t, s.Connect(), "b", nil, nil)
@@ -408,9 +335,7 @@ func TestIdleLinksForgotten(t *testing.T) {
 		a := startNode(t, s.Connect(), "a", nil, nil)
 		for i := range 10 {
 			b := startNode(t, s.Connect(), PID(fmt.Sprint("b", i)), nil, nil)
-			if err := reliable(t.Context(), a, b.courier.cfg.pid, nil); err != nil {
-				t.Fatal(err)
-			}
+			mustReliable(t, t.Context(), a, b.courier.cfg.pid, nil)
 			receive(t, b)
 		}
 		time.Sleep(wire.LinkIdle)

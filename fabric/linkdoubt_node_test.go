@@ -22,29 +22,18 @@ func TestLinkToKilled(t *testing.T) {
 		b, link := joinLink(t, s, "b", long)
 		await(t, a, "a", "b")
 		send := func() {
-			if err := a.SendMsg(t.Context(), &fabric.Message{To: "b", Mode: fabric.Reliable}); err != nil {
-				t.Fatal(err)
-			}
+			mustSendMsg(t, t.Context(), a, &fabric.Message{To: "b", Mode: fabric.Reliable})
 		}
 		send()
-		if _, err := b.Receive(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		if err := a.Flush(t.Context()); err != nil { // now b has answered on the link
-			t.Fatal(err)
-		}
+		next(t, b)
+		mustFlush(t, t.Context(), a) // now b has answered on the link
 		var reads atomic.Int64
 		raw := s.Connect()
-		if _, err := raw.Subscribe("$JS.API.>", func(m *nats.Msg) {
+		natstest.Subscribe(t, raw, "$JS.API.>", func(m *nats.Msg) {
 			if strings.Contains(m.Subject+string(m.Data), "c.p.b") {
 				reads.Add(1)
 			}
-		}); err != nil {
-			t.Fatal(err)
-		}
-		if err := raw.Flush(); err != nil {
-			t.Fatal(err)
-		}
+		})
 		link.Cut()
 		link.Kill()
 		send()
@@ -69,16 +58,9 @@ func TestLinkToSlow(t *testing.T) {
 		await(t, a, "a", "b", "coordinator")
 		reports := make(chan string, 10)
 		raw := s.Connect()
-		if _, err := raw.Subscribe("fab.c.production.y.suspect.*", func(m *nats.Msg) { reports <- m.Subject + " " + string(m.Data) }); err != nil {
-			t.Fatal(err)
-		}
-		if err := raw.Flush(); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Subscribe(t, raw, "fab.c.production.y.suspect.*", func(m *nats.Msg) { reports <- m.Subject + " " + string(m.Data) })
 		link.Cut()
-		if err := a.SendMsg(t.Context(), &fabric.Message{To: "b", Mode: fabric.Reliable}); err != nil {
-			t.Fatal(err)
-		}
+		mustSendMsg(t, t.Context(), a, &fabric.Message{To: "b", Mode: fabric.Reliable})
 		time.Sleep(2 * time.Second) // after 3 s, b would give up its connection
 		link.Heal()
 		if err := a.Flush(t.Context()); err != nil {

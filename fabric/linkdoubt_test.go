@@ -27,9 +27,7 @@ func TestStreamBesideLostLinks(t *testing.T) {
 		defer cancel()
 		out, in := begun(t, a, b, -1, "x")
 		for i := range 40 {
-			if err := reliable(ctx, a, PID(fmt.Sprint("away-", i)), nil); err != nil {
-				t.Fatal(err)
-			}
+			mustReliable(t, ctx, a, PID(fmt.Sprint("away-", i)), nil)
 		}
 		time.AfterFunc(5*time.Minute, func() { _ = out.Close() }) // its error is that of the reader
 		if data, err := io.ReadAll(in); err != nil || string(data) != "x" {
@@ -43,15 +41,12 @@ func TestStreamBesideLostLinks(t *testing.T) {
 // message of mode Reliable learn it, and do not wait for ever.
 func TestLinkDenied(t *testing.T) {
 	s := startSecured(t, []string{"fab.c1.test.u.b.a", "fab.c1.test.s.>"}, "a", "b")
-	v := &view{here: map[PID]bool{"a": true, "b": true}, reads: make(map[PID]int)}
+	v := viewWith("a", "b")
 	a := startAs(t, s, "a", v)
 	startAs(t, s, "b", v)
 	ctx := deadline(t)
-	out, err := a.OpenStream(ctx, "b", "x", -1)
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, err = out.Write([]byte("x"))
+	out := mustOpen(t, ctx, a, "b", "x", -1)
+	_, err := out.Write([]byte("x"))
 	if err = errors.Join(err, out.Close()); !errors.Is(err, ErrPermission) {
 		t.Errorf("the stream ends with %v, want ErrPermission", err)
 	}

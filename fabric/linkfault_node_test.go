@@ -151,15 +151,13 @@ func disturb(t *testing.T, s *natstest.Server, rnd *rand.Rand, links []*natstest
 	raw := s.Connect()
 	var mu sync.Mutex // guards old
 	var old []*nats.Msg
-	if _, err := raw.Subscribe("fab.c.production.u.>", func(m *nats.Msg) {
+	natstest.Subscribe(t, raw, "fab.c.production.u.>", func(m *nats.Msg) {
 		mu.Lock()
 		defer mu.Unlock()
 		if old = append(old, m); len(old) > 500 {
 			old = old[250:]
 		}
-	}); err != nil {
-		t.Fatal(err)
-	}
+	})
 	for end := time.Now().Add(2 * time.Minute); time.Now().Before(end); faults++ {
 		pause := func() { time.Sleep(time.Duration(rnd.IntN(1500)) * time.Millisecond) }
 		l := links[rnd.IntN(len(links))]

@@ -22,13 +22,9 @@ func blocked(t *testing.T, s *natstest.Server) (a, b *fabric.Node, lb *natstest.
 	b, lb = joinLink(t, s, "b", small)
 	await(t, a, "a", "b")
 	for i := range window {
-		if err := a.SendMsg(t.Context(), &fabric.Message{To: "b", Mode: fabric.Reliable, Data: fmt.Append(nil, i)}); err != nil {
-			t.Fatal(err)
-		}
+		mustSendMsg(t, t.Context(), a, &fabric.Message{To: "b", Mode: fabric.Reliable, Data: fmt.Append(nil, i)})
 	}
-	if err := a.Flush(t.Context()); err != nil { // all is acknowledged, and nothing taken
-		t.Fatal(err)
-	}
+	mustFlush(t, t.Context(), a) // all is acknowledged, and nothing taken
 	waits := make(chan error, 1)
 	go func() {
 		waits <- a.SendMsg(t.Context(), &fabric.Message{To: "b", Mode: fabric.Reliable, Data: fmt.Append(nil, window)})
@@ -102,9 +98,7 @@ func TestBlockedSendOutlivesTheReceiver(t *testing.T) {
 		}()
 		time.Sleep(time.Second)
 		for range window {
-			if _, err := b.Receive(t.Context()); err != nil {
-				t.Fatal(err)
-			}
+			next(t, b)
 		}
 		for range 2 {
 			select {
@@ -137,15 +131,9 @@ func TestPerhapsReceived(t *testing.T) {
 		b, _ := joinLink(t, s, "b", small)
 		await(t, a, "a", "b")
 		la.CutReplies()
-		if err := a.SendMsg(t.Context(), &fabric.Message{To: "b", Mode: fabric.Reliable}); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := b.Receive(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		if err := b.Leave(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		mustSendMsg(t, t.Context(), a, &fabric.Message{To: "b", Mode: fabric.Reliable})
+		next(t, b)
+		leave(t, b)
 		la.Kill()
 		la.Heal()
 		select {
@@ -194,13 +182,12 @@ func TestLargeCallToNobody(t *testing.T) {
 // also of one who is no member.
 func TestReliableNowAndThen(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		const almostIdle = 4*time.Minute + 50*time.Second // together they are longer than the receiver keeps an idle link
 		slow := func(c *fabric.Config) { c.Lease = time.Minute }
 		p, _ := joinLink(t, s, "p", slow, func(c *fabric.Config) { c.Passive = true })
 		b, _ := joinLink(t, s, "b", slow)
-		for i, rest := range []time.Duration{time.Minute, 15 * time.Minute, 0} {
-			if err := p.SendMsg(t.Context(), &fabric.Message{To: "b", Mode: fabric.Reliable, Data: fmt.Append(nil, i)}); err != nil {
-				t.Fatal(err)
-			}
+		for i, rest := range []time.Duration{time.Minute, almostIdle, almostIdle, almostIdle, 15 * time.Minute, 0} {
+			mustSendMsg(t, t.Context(), p, &fabric.Message{To: "b", Mode: fabric.Reliable, Data: fmt.Append(nil, i)})
 			if err := p.Flush(t.Context()); err != nil {
 				t.Fatalf("message %d: %v", i, err)
 			}
@@ -224,9 +211,7 @@ func TestFlushIsBounded(t *testing.T) {
 		_, link := joinLink(t, s, "b", long)
 		await(t, a, "a", "b")
 		link.Cut()
-		if err := a.SendMsg(t.Context(), &fabric.Message{To: "b", Mode: fabric.Reliable}); err != nil {
-			t.Fatal(err)
-		}
+		mustSendMsg(t, t.Context(), a, &fabric.Message{To: "b", Mode: fabric.Reliable})
 		began := time.Now()
 		err := a.Flush(t.Context())
 		if took := time.Since(began); took != fabric.DefaultRequestTimeout || !errors.Is(err, context.DeadlineExceeded) {

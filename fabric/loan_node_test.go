@@ -42,10 +42,7 @@ func TestLargeIsTheCallersAgain(t *testing.T) {
 				}
 				link.Heal()
 			}
-			m, err := b.Receive(within(t, time.Minute))
-			if err != nil {
-				t.Fatal(err)
-			}
+			m := next(t, b)
 			if !bytes.Equal(m.Data, want) {
 				t.Fatalf("message %d is not what was sent", i)
 			}

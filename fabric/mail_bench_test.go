@@ -38,7 +38,7 @@ const mailWindow = 256
 func newMailBench(b *testing.B, window int) *mailBench {
 	s := natstest.StartProcesses(b, 1)
 	tx, rx := s.Connect(nats.SkipSubjectValidation()), s.Connect(nats.SkipSubjectValidation())
-	l := &mailBench{done: make(chan struct{}, 1), testPeers: testPeers{view: &view{reads: make(map[PID]int)}}}
+	l := &mailBench{done: make(chan struct{}, 1), testPeers: testPeers{view: viewWith()}}
 	start := func(nc *nats.Conn, pid PID, box bool) *Node {
 		return startNode(b, nc, pid, nil, func(c *courierConfig) {
 			c.mailbox = Mailbox{On: box, InFlight: window}
@@ -68,19 +68,11 @@ func newMailBench(b *testing.B, window int) *mailBench {
 }
 
 func (l *mailBench) rawConsumer(b *testing.B, rx *nats.Conn, window int) {
-	js, err := jetstream.New(rx)
-	if err != nil {
-		b.Fatal(err)
-	}
-	st, err := js.Stream(b.Context(), "fab_c1_test_mail")
-	if err != nil {
-		b.Fatal(err)
-	}
+	js := natstest.JetStream(b, rx)
+	st := natstest.Stream(b, js, "fab_c1_test_mail")
 	cfg := st.CachedInfo().Config
 	cfg.Name, cfg.Subjects = "raw", []string{"raw.c1.test.d.*.*"}
-	if _, err := js.CreateStream(b.Context(), cfg); err != nil {
-		b.Fatal(err)
-	}
+	natstest.CreateStream(b, js, cfg)
 	cons, err := js.Consumer(b.Context(), "fab_c1_test_mail", "mb-b")
 	if err != nil {
 		b.Fatal(err)

@@ -1,9 +1,6 @@
 package fabric_test
 
 import (
-	"bytes"
-	"log/slog"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -13,27 +10,17 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// A limitLog notes whether a warning has named the server's limit.
-type limitLog struct{ named atomic.Bool }
-
-func (l *limitLog) Write(line []byte) (int, error) {
-	if bytes.Contains(line, []byte("WARN")) && bytes.Contains(line, []byte("MaxRequestBatch of 100")) {
-		l.named.Store(true)
-	}
-	return len(line), nil
-}
-
 // A mailbox that is open learns of a limit that the server gets later, and says why it opens again.
 func TestMailAfterNewLimit(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		var log limitLog
-		a := join(t, s, "a", mailbox, func(c *fabric.Config) { c.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
+		told := make(chan string, 100)
+		a := join(t, s, "a", mailbox, func(c *fabric.Config) { c.Logger = linesWith(told, "WARN", "MaxRequestBatch of 100") })
 		s.Tune(func(o *server.Options) { o.JetStreamLimits.MaxRequestBatch = 100 })
 		s.Restart()
 		time.Sleep(10 * time.Second)
 		mustPost(t, a, "a", "1")
 		expectMail(t, a, "1")
-		if !log.named.Load() {
+		if len(told) == 0 {
 			t.Error("the log does not name the limit")
 		}
 	})

@@ -2,24 +2,27 @@ package fabric_test
 
 import (
 	"errors"
-	"log/slog"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// The mail streams are in the domain that the node names: both ends on a leaf without
-// JetStream, the hub keeps the mail.
+// A node on a leaf without JetStream is a member of the fabric in the domain that it names. The hub keeps its mail.
 func TestMailThroughADomain(t *testing.T) {
 	hub, leaf := hubAndLeaf(t)
 	atHub, atLeaf := joinURL(t, hub.ClientURL(), "a", ""), joinURL(t, leaf.ClientURL(), "b", "hub")
+	await(t, atHub, "a", "b")
+	await(t, atLeaf, "a", "b")
+	mustSend(t, t.Context(), atHub, "b", []byte("down"))
+	if m := next(t, atLeaf); string(m.Data) != "down" {
+		t.Errorf("the leaf received %q, want down", m.Data)
+	}
 	mustPost(t, atHub, "c", "from the hub")
 	mustPost(t, atLeaf, "c", "from the leaf")
 	c, err := fabric.Join(t.Context(), fabric.Config{
@@ -49,7 +52,6 @@ func TestMailPermissions(t *testing.T) {
 		"publish":  "fab.c.production.d.x.*",
 	}
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		s.Stop()
 		s.Tune(func(o *server.Options) {
 			for name, subject := range users {
 				o.Users = append(o.Users, &server.User{Username: name, Password: "p", Permissions: &server.Permissions{
@@ -57,7 +59,7 @@ func TestMailPermissions(t *testing.T) {
 				}})
 			}
 		})
-		s.Start()
+		s.Restart()
 		as := func(user string) func(*fabric.Config) {
 			return func(c *fabric.Config) { c.NATS = append(c.NATS, nats.UserInfo(user, "p")) }
 		}
@@ -77,19 +79,14 @@ func TestMailPermissions(t *testing.T) {
 		late := join(t, s, "late", as("create"))
 		mustPost(t, late, "all", "1")
 		expectMail(t, all, "1")
-		js, err := jetstream.New(s.Connect(nats.UserInfo("all", "p")))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := js.DeleteStream(t.Context(), "fab_c_production_mail"); err != nil {
-			t.Fatal(err)
-		}
+		js := natstest.JetStream(t, s.Connect(nats.UserInfo("all", "p")))
+		natstest.DeleteStream(t, js, "fab_c_production_mail")
 		refused("create", post(t.Context(), late, "all", ""))
 		mustPost(t, all, "all", "1")
 		expectMail(t, all, "1")
 		cfg := fabric.Config{Cluster: "c", PID: "b", NATS: options(s.Link()), Mailbox: fabric.Mailbox{On: true}}
 		as("consumer")(&cfg)
-		_, err = fabric.Join(t.Context(), cfg)
+		_, err := fabric.Join(t.Context(), cfg)
 		refused("consumer", err)
 		for user, to := range map[string]fabric.PID{"names": fabric.Everyone, "publish": "x"} {
 			n := join(t, s, user, as(user))
@@ -115,17 +112,6 @@ func TestMailInLittleStorage(t *testing.T) {
 	expectMail(t, a, "1")
 }
 
-// lines hands on what is written to a log.
-type lines chan string
-
-func (l lines) Write(p []byte) (int, error) {
-	select {
-	case l <- string(p):
-	default: // nobody reads any more
-	}
-	return len(p), nil
-}
-
 // A mailbox that may not fetch, acknowledge or park says which subject to allow: it would
 // stay empty, or never become so, without a word.
 func TestMailboxPermissions(t *testing.T) {
@@ -138,11 +124,11 @@ func TestMailboxPermissions(t *testing.T) {
 					Publish: &server.SubjectPermission{Deny: []string{denied + ">"}},
 				}}}
 			})
-			warned := make(lines, 16)
+			warned := make(chan string, 1)
 			b, err := fabric.Join(t.Context(), fabric.Config{
 				Cluster: "c", PID: "b", URL: s.URL(), NATS: []nats.Option{nats.UserInfo("b", "p")},
 				Mailbox: fabric.Mailbox{On: true, Attempts: 1},
-				Logger:  slog.New(slog.NewTextHandler(warned, &slog.HandlerOptions{Level: slog.LevelWarn})),
+				Logger:  linesWith(warned, "lacks a permission", denied),
 			})
 			if e, ok := errors.AsType[*fabric.PermissionError](err); ok && strings.HasPrefix(e.Subject, denied) {
 				return // the server was quick to say so
@@ -155,15 +141,10 @@ func TestMailboxPermissions(t *testing.T) {
 			if denied != "$JS.API.CONSUMER.MSG.NEXT." {
 				done(t, next(t, b), errors.New("no"))
 			}
-			for deadline := within(t, time.Minute); ; {
-				select {
-				case line := <-warned:
-					if strings.Contains(line, "lacks a permission") && strings.Contains(line, denied) {
-						return
-					}
-				case <-deadline.Done():
-					t.Fatal("it says nothing")
-				}
+			select {
+			case <-warned:
+			case <-time.After(time.Minute):
+				t.Fatal("it says nothing")
 			}
 		})
 	}

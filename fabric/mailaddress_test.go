@@ -55,13 +55,9 @@ func TestMailStreamBeginsAnew(t *testing.T) {
 		a := join(t, s, "a")
 		mustPost(t, a, "b", "1")
 		js, cfg := mailStream(t, s)
-		if err := js.DeleteStream(t.Context(), cfg.Name); err != nil {
-			t.Fatal(err)
-		}
+		natstest.DeleteStream(t, js, cfg.Name)
 		cfg.FirstSeq = 1
-		if _, err := js.CreateStream(t.Context(), cfg); err != nil {
-			t.Fatal(err)
-		}
+		natstest.CreateStream(t, js, cfg)
 		began := time.Now()
 		mustPost(t, a, "b", "2", "3")
 		if took := time.Since(began); took > 500*time.Millisecond {
@@ -83,12 +79,8 @@ func TestMailStreamReturnsToNumber(t *testing.T) {
 		old := next(t, b)
 		time.Sleep(time.Second) // no two messages are stored at one time
 		js, cfg := mailStream(t, s)
-		if err := js.DeleteStream(t.Context(), cfg.Name); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := js.CreateStream(t.Context(), cfg); err != nil { // FirstSeq as it was
-			t.Fatal(err)
-		}
+		natstest.DeleteStream(t, js, cfg.Name)
+		natstest.CreateStream(t, js, cfg) // FirstSeq as it was
 		mustPost(t, a, "b", "2")
 		m := next(t, b)
 		if string(m.Data) != "2" {
@@ -109,20 +101,14 @@ func TestPlainMailReturnsToNumber(t *testing.T) {
 		nc, b := s.Connect(), join(t, s, "b", mailbox)
 		for range 2 {
 			for _, text := range []string{"1", "2"} {
-				if _, err := nc.Request("fab.c.production.d.b.ext", []byte(text), time.Minute); err != nil {
-					t.Fatal(err)
-				}
+				natstest.Request(t, nc, "fab.c.production.d.b.ext", []byte(text))
 			}
 			expectMail(t, b, "1", "2")
 			awaitWaiting(t, b, "b", 0)
 			time.Sleep(time.Second) // no two messages are stored at one time
 			js, cfg := mailStream(t, s)
-			if err := js.DeleteStream(t.Context(), cfg.Name); err != nil {
-				t.Fatal(err)
-			}
-			if _, err := js.CreateStream(t.Context(), cfg); err != nil { // FirstSeq as it was
-				t.Fatal(err)
-			}
+			natstest.DeleteStream(t, js, cfg.Name)
+			natstest.CreateStream(t, js, cfg) // FirstSeq as it was
 		}
 	})
 }

@@ -7,8 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go/jetstream"
-
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
@@ -27,19 +25,11 @@ func TestMailboxesOfMany(t *testing.T) {
 		if err := fabric.CreateMailboxes(ctx, cfg, pids...); err != nil {
 			t.Fatal(err)
 		}
-		js, err := jetstream.New(s.Connect())
-		if err != nil {
-			t.Fatal(err)
-		}
-		st, err := js.Stream(ctx, "fab_c_production_mail")
-		if err != nil {
-			t.Fatal(err)
-		}
+		js := natstest.JetStream(t, s.Connect())
+		st := natstest.Stream(t, js, "fab_c_production_mail")
 		old := st.CachedInfo().Config
 		old.MaxConsumers = -1
-		if _, err := js.UpdateStream(ctx, old); err != nil {
-			t.Fatal(err)
-		}
+		natstest.UpdateStream(t, js, old)
 		if err := fabric.CreateMailboxes(ctx, cfg, "one-more"); err == nil {
 			t.Error("the server takes any number where none is stated: Repair need not state one")
 		} else if !strings.Contains(err.Error(), "fabric-node repair") {
@@ -68,12 +58,8 @@ func TestRemoveMailboxes(t *testing.T) {
 		if err := fabric.RemoveMailboxes(ctx, cfg, "nobody", "b"); !errors.Is(err, fabric.ErrPIDInUse) {
 			t.Errorf("the mailbox of a process that is up: %v, want ErrPIDInUse", err)
 		}
-		if err := b.Leave(ctx); err != nil {
-			t.Fatal(err)
-		}
-		if err := a.SendMsg(ctx, &fabric.Message{To: "b", Mode: fabric.Durable}); err != nil {
-			t.Fatal(err)
-		}
+		leave(t, b)
+		mustSendMsg(t, ctx, a, &fabric.Message{To: "b", Mode: fabric.Durable})
 		time.Sleep(time.Minute) // until the server has forgotten who asked last
 		if err := fabric.RemoveMailboxes(ctx, cfg, "b"); err != nil {
 			t.Fatal(err)
@@ -99,22 +85,15 @@ func TestMailboxEnds(t *testing.T) {
 		}
 		b := join(t, s, "", ends)
 		_, link := joinLink(t, s, "c", ends)
-		if err := a.SendMsg(ctx, &fabric.Message{To: b.PID(), Mode: fabric.Durable}); err != nil {
-			t.Fatal(err)
-		}
-		m, err := b.Receive(ctx)
-		if err != nil {
-			t.Fatal(err)
-		}
+		mustSendMsg(t, ctx, a, &fabric.Message{To: b.PID(), Mode: fabric.Durable})
+		m := next(t, b)
 		if err := m.Done(ctx, nil); err != nil {
 			t.Fatal(err)
 		}
 		if n := boxes(); n != 2 {
 			t.Errorf("%d mailboxes, want 2", n)
 		}
-		if err := b.Leave(ctx); err != nil {
-			t.Fatal(err)
-		}
+		leave(t, b)
 		if n := boxes(); n != 1 {
 			t.Errorf("%d mailboxes after one has left, want 1", n)
 		}

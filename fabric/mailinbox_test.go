@@ -69,13 +69,9 @@ func TestDropOldestKeepsMail(t *testing.T) {
 			t.Helper()
 			synctest.Wait() // the mail is in the inbox
 			for _, d := range data {
-				if err := a.Send(t.Context(), "b", []byte(d)); err != nil {
-					t.Fatal(err)
-				}
+				mustSend(t, t.Context(), a, "b", []byte(d))
 			}
-			if err := a.Flush(within(t, time.Minute)); err != nil {
-				t.Fatal(err)
-			}
+			mustFlush(t, within(t, time.Minute), a)
 			synctest.Wait()
 		}
 		for round, mail := range [][]string{{"m0"}, {"m1", "m2"}, {"m3"}} {

@@ -16,14 +16,8 @@ import (
 // mailStream returns how the mail stream is set up.
 func mailStream(t *testing.T, s *natstest.Server) (jetstream.JetStream, jetstream.StreamConfig) {
 	t.Helper()
-	js, err := jetstream.New(s.Connect())
-	if err != nil {
-		t.Fatal(err)
-	}
-	st, err := js.Stream(t.Context(), "fab_c_production_mail")
-	if err != nil {
-		t.Fatal(err)
-	}
+	js := natstest.JetStream(t, s.Connect())
+	st := natstest.Stream(t, js, "fab_c_production_mail")
 	return js, st.CachedInfo().Config
 }
 
@@ -33,9 +27,7 @@ func muteMail(t *testing.T, s *natstest.Server, mute bool) {
 	js, cfg := mailStream(t, s)
 	cfg.NoAck, cfg.Duplicates = mute, time.Minute
 	cfg.MaxAge = 0 // the server takes the time for an update from outside the bubble, and all mail would be too old
-	if _, err := js.UpdateStream(t.Context(), cfg); err != nil {
-		t.Fatal(err)
-	}
+	natstest.UpdateStream(t, js, cfg)
 }
 
 // A broadcast whose messages are not acknowledged takes no longer than one message, and
@@ -102,20 +94,14 @@ func TestMailNotRepeatedTooLate(t *testing.T) {
 		muteMail(t, s, true)
 		nc := s.Connect()
 		first := true
-		_, err := nc.Subscribe("fab.c.production.d.b.a", func(m *nats.Msg) {
+		natstest.Subscribe(t, nc, "fab.c.production.d.b.a", func(m *nats.Msg) {
 			if !first { // the first is stored; then the server says that it has no leader
 				_ = m.Respond([]byte(`{"error":{"code":503,"err_code":10008,"description":"busy"}}`))
 			}
 			first = false
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := nc.Flush(); err != nil {
-			t.Fatal(err)
-		}
 		began := time.Now()
-		err = post(within(t, 2*time.Minute), a, "b", "once")
+		err := post(within(t, 2*time.Minute), a, "b", "once")
 		if took := time.Since(began); !errors.Is(err, fabric.ErrUnknownOutcome) || took > time.Minute {
 			t.Errorf("it took %v: %v", took, err)
 		}

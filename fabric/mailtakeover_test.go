@@ -137,7 +137,7 @@ func TestBackoffBesideProgress(t *testing.T) {
 			late   int
 		)
 		nc := s.Connect()
-		_, err := nc.Subscribe("$JS.ACK.fab_c_production_mail.mb-b.>", func(m *nats.Msg) {
+		natstest.Subscribe(t, nc, "$JS.ACK.fab_c_production_mail.mb-b.>", func(m *nats.Msg) {
 			mu.Lock()
 			defer mu.Unlock()
 			switch word := string(m.Data); {
@@ -149,9 +149,6 @@ func TestBackoffBesideProgress(t *testing.T) {
 				at = time.Now()
 			}
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
 		for i := range count {
 			mustPost(t, a, "b", fmt.Sprint(i))
 		}

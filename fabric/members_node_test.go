@@ -46,9 +46,7 @@ func write(t *testing.T, nc *nats.Conn, key, value string) {
 
 func deleteBucket(t *testing.T, s *natstest.Server) {
 	t.Helper()
-	if _, err := s.Connect().Request("$JS.API.STREAM.DELETE.KV_fab_c_production", nil, time.Second); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Request(t, s.Connect(), "$JS.API.STREAM.DELETE.KV_fab_c_production", nil)
 }
 
 // A fold is what a reader of Changes believes.
@@ -281,6 +279,9 @@ func TestJoinUnderAPIDThatWasHeld(t *testing.T) {
 		_, err := fabric.Join(within(t, time.Minute), fabric.Config{Cluster: "c", PID: "a", NATS: options(s.Link())})
 		if took := time.Since(began); !errors.Is(err, fabric.ErrPIDInUse) || took > ttl*3/8+100*time.Millisecond {
 			t.Errorf("Join = %v after %v, want ErrPIDInUse by the first renewal (%v)", err, took, ttl*3/8)
+		}
+		if e, ok := errors.AsType[*fabric.PIDInUseError](err); !ok || e.PID != "a" || e.Host == "" {
+			t.Errorf("Join = %v, want a *PIDInUseError that says who and where", err)
 		}
 		leave(t, a)
 		began = time.Now()

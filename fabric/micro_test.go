@@ -12,6 +12,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/nats-io/nats.go/micro"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // ask requests what is asked of services, and parses the answer.
@@ -41,9 +43,7 @@ func TestMicro(t *testing.T) {
 	}
 	defer plain.Leave(ctx)
 	raw := connect(t, s)
-	if err := n.Send(ctx, "b", nil); err != nil {
-		t.Fatal(err)
-	}
+	mustSend(t, ctx, n, "b", nil)
 	epoch := receive(t, plain).Epoch()
 
 	for _, subject := range []string{"$SRV.PING", "$SRV.PING.fab-c1", "$SRV.PING.fab-c1.test_a"} {
@@ -67,9 +67,7 @@ func TestMicro(t *testing.T) {
 	if m, err := raw.RequestWithContext(ctx, info.Endpoints[1].Subject, []byte("x")); err != nil || string(m.Data) != "x" {
 		t.Errorf("a request where the endpoint is said to be: %v, %v", m, err)
 	}
-	if err := raw.Publish(info.Endpoints[0].Subject, []byte("x")); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Publish(t, raw, info.Endpoints[0].Subject, []byte("x"))
 	if m := receive(t, n); m.From != External || string(m.Data) != "x" {
 		t.Errorf("received %+v", m)
 	}
@@ -116,13 +114,8 @@ func TestMicroAnswersPlainClientsOnly(t *testing.T) {
 	}
 	defer n.Leave(ctx)
 	raw := connect(t, s)
-	js, err := jetstream.New(raw)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}}); err != nil {
-		t.Fatal(err)
-	}
+	js := natstest.JetStream(t, raw)
+	natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	spied, err := raw.SubscribeSync("spied")
 	if err != nil {
 		t.Fatal(err)
@@ -130,9 +123,7 @@ func TestMicroAnswersPlainClientsOnly(t *testing.T) {
 	for _, reply := range []string{"", "spied", "$KV.S.k", "s", "_INBOX", "_INBOX.*", "fab.c1.test.u.b.a"} {
 		for _, verb := range []string{"PING", "INFO", "STATS"} {
 			// Other clients refuse to publish with a wildcard; a raw one need not.
-			if err := raw.PublishMsg(&nats.Msg{Subject: "$SRV." + verb, Reply: reply}); err != nil {
-				t.Fatal(err)
-			}
+			natstest.PublishMsg(t, raw, &nats.Msg{Subject: "$SRV." + verb, Reply: reply})
 		}
 	}
 	for _, verb := range []string{"PING", "INFO", "STATS"} {

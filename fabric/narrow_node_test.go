@@ -219,9 +219,7 @@ func TestNarrowIsNotSilent(t *testing.T) {
 		a := join(t, s, "a", over(s, narrowTo(1e6)), func(c *fabric.Config) { c.Passive = true })
 		const count = 80
 		for range count {
-			if err := a.Send(t.Context(), "b", make([]byte, 100_000)); err != nil {
-				t.Fatal(err)
-			}
+			mustSend(t, t.Context(), a, "b", make([]byte, 100_000))
 			synctest.Wait()
 		}
 		if err := a.Flush(within(t, time.Minute)); err != nil {

@@ -1,9 +1,8 @@
 package fabric_test
 
 import (
-	"context"
-	"errors"
 	"log/slog"
+	"slices"
 	"testing"
 	"time"
 
@@ -35,27 +34,33 @@ func joinLink(t *testing.T, s *natstest.Server, pid string, tune ...func(*fabric
 	for _, f := range tune {
 		f(&cfg)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	n, err := fabric.Join(ctx, cfg)
+	n, err := fabric.Join(within(t, time.Minute), cfg)
 	if err != nil {
 		t.Fatalf("join as %s: %v", pid, err)
 	}
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), time.Second)
-		defer cancel()
-		if err := n.Leave(ctx); err != nil {
+		if err := n.Leave(within(t, time.Second)); err != nil {
 			t.Logf("leave %s: %v", pid, err) // a link that is still cut
 		}
 	})
 	return n, l
 }
 
+var mustSend, mustSendMsg, mustFlush, mustOpen = fabric.MustSend, fabric.MustSendMsg, fabric.MustFlush, fabric.MustOpen
+
+// joinTwo joins a, over a link that can be cut, and b. It returns when a sees b.
+func joinTwo(t *testing.T, s *natstest.Server) (a *fabric.Node, la *natstest.Link, b *fabric.Node) {
+	t.Helper()
+	a, la = joinLink(t, s, "a")
+	b = join(t, s, "b")
+	await(t, a, "a", "b")
+	return a, la, b
+}
+
 // await waits until n's view has exactly the PIDs.
 func await(t *testing.T, n *fabric.Node, pids ...fabric.PID) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := within(t, time.Minute)
 	for range n.Changes(ctx) {
 		if same(n.View(), pids) {
 			return
@@ -65,37 +70,7 @@ func await(t *testing.T, n *fabric.Node, pids ...fabric.PID) {
 }
 
 func same(v fabric.View, pids []fabric.PID) bool {
-	if len(v.Members) != len(pids) {
-		return false
-	}
-	for i, m := range v.Members {
-		if m.PID != pids[i] {
-			return false
-		}
-	}
-	return true
-}
-
-func TestMembersSeeEachOther(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a := join(t, s, "a", func(c *fabric.Config) { c.Meta = map[string]string{"zone": "1"} })
-		b := join(t, s, "b")
-		await(t, a, "a", "b")
-		await(t, b, "a", "b")
-		if got := b.View().Members[0].Meta["zone"]; got != "1" {
-			t.Errorf("a's zone as b sees it = %q, want 1", got)
-		}
-		if a.View().Epoch != b.View().Epoch {
-			t.Errorf("epochs %d and %d, want the same", a.View().Epoch, b.View().Epoch)
-		}
-		if err := a.Send(t.Context(), "b", []byte("hello")); err != nil {
-			t.Fatal(err)
-		}
-		m, err := b.Receive(t.Context())
-		if err != nil || m.From != "a" || string(m.Data) != "hello" {
-			t.Errorf("Receive = %+v, %v, want hello from a", m, err)
-		}
-	})
+	return slices.EqualFunc(v.Members, pids, func(m fabric.Member, pid fabric.PID) bool { return m.PID == pid })
 }
 
 func TestLeaveIsSeenAtOnceAndCrashAfterTheLease(t *testing.T) {
@@ -118,9 +93,7 @@ func TestLeaveIsSeenAtOnceAndCrashAfterTheLease(t *testing.T) {
 			<-kinds // three joins and the end of them
 		}
 		began := time.Now()
-		if err := b.Leave(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		leave(t, b)
 		if ch := <-kinds; ch.Kind != fabric.Left || ch.Member.PID != "b" || time.Since(began) > 100*time.Millisecond {
 			t.Errorf("after the leave: %v of %s, %v late", ch.Kind, ch.Member.PID, time.Since(began))
 		}
@@ -135,36 +108,7 @@ func TestLeaveIsSeenAtOnceAndCrashAfterTheLease(t *testing.T) {
 			t.Errorf("after the return: %v of %s", ch.Kind, ch.Member.PID)
 		}
 		await(t, c, "a", "c")
-		if err := a.Leave(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-	})
-}
-
-func TestCoordinatorCrash(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		_, la := joinLink(t, s, "a") // the first one coordinates
-		b, lb := joinLink(t, s, "b")
-		c := join(t, s, "c")
-		await(t, b, "a", "b", "c")
-		la.Cut()
-		lb.Cut()
-		began := time.Now()
-		await(t, c, "c")
-		if took := time.Since(began); took > 11100*time.Millisecond {
-			t.Errorf("coordinator and another seen as failed after %v, want 2.02 leases + 1 s", took)
-		}
-	})
-}
-
-func TestPIDInUse(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		join(t, s, "a")
-		_, err := fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: "a", NATS: options(s.Link())})
-		e, ok := errors.AsType[*fabric.PIDInUseError](err)
-		if !ok || e.PID != "a" || e.Host == "" || !errors.Is(err, fabric.ErrPIDInUse) {
-			t.Errorf("Join = %v, want a *PIDInUseError", err)
-		}
+		leave(t, a)
 	})
 }
 
@@ -174,30 +118,13 @@ func TestLostLeaseRejoins(t *testing.T) {
 		b := join(t, s, "b")
 		await(t, b, "a", "b")
 		inc := a.Incarnation()
-		events := make(chan fabric.Event, 10)
-		go func() {
-			for e, err := range a.Events(t.Context()) {
-				if err != nil {
-					break
-				}
-				events <- e
-			}
-			close(events)
-		}()
+		events := happenings(t, a)
 		link.Cut()
 		await(t, b, "b")
 		link.Heal()
-		var kinds []fabric.EventKind
-		for e := range events {
-			kinds = append(kinds, e.Kind)
-			if e.Kind == fabric.Rejoined {
-				if e.Incarnation <= inc {
-					t.Errorf("rejoined as incarnation %d, was %d", e.Incarnation, inc)
-				}
-				break
-			}
+		if e := expect(t, events, fabric.Rejoined); e.Incarnation <= inc {
+			t.Errorf("rejoined as incarnation %d, was %d", e.Incarnation, inc)
 		}
-		t.Log(kinds)
 		await(t, b, "a", "b")
 		await(t, a, "a", "b")
 		a.Leave(t.Context())

@@ -29,12 +29,7 @@ func (f logHook) WithGroup(string) slog.Handler                { return f }
 func startLinked(t *testing.T, s *natstest.Server, pid PID, mod func(*courierConfig)) (*Node, *natstest.Link) {
 	t.Helper()
 	l := s.Link()
-	nc, err := nats.Connect("", append(natstest.FastOptions(), nats.InProcessServer(l),
-		nats.ReconnectBufSize(-1), nats.MaxReconnects(-1))...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(nc.Close)
+	nc := s.Connect(append(natstest.FastOptions(), nats.InProcessServer(l), nats.ReconnectBufSize(-1))...)
 	return startNode(t, nc, pid, nil, mod), l
 }
 
@@ -124,9 +119,7 @@ func TestOfflineControl(t *testing.T) {
 		l.Kill()
 		connected(a, false)
 		began = time.Now()
-		if err := a.Send(t.Context(), "b", nil); err != nil {
-			t.Fatal(err)
-		}
+		mustSend(t, t.Context(), a, "b", nil)
 		for range 5 {
 			time.Sleep(4 * time.Second)
 			a.courier.outcomes.reconnected() // the control connection is
@@ -145,9 +138,7 @@ func TestFlushControl(t *testing.T) {
 		a, l := startLinked(t, s, "a", nil)
 		b := startNode(t, s.Connect(), "b", nil, nil)
 		l.CutReplies()
-		if err := a.Send(t.Context(), "b", nil); err != nil {
-			t.Fatal(err)
-		}
+		mustSend(t, t.Context(), a, "b", nil)
 		flushed := make(chan error, 1)
 		go func() { flushed <- a.Flush(t.Context()) }()
 		time.Sleep(time.Second)

@@ -21,20 +21,15 @@ func TestOldNamesAreNotRead(t *testing.T) {
 		leave(t, join(t, s, "job-0"))
 		crashed, link := joinLink(t, s, "job-1")
 		crash(crashed, link)
-		js, err := jetstream.New(s.Connect())
-		if err != nil {
-			t.Fatal(err)
-		}
-		st, err := js.Stream(t.Context(), "KV_fab_c_production")
-		if err != nil {
-			t.Fatal(err)
-		}
+		js := natstest.JetStream(t, s.Connect())
+		st := natstest.Stream(t, js, "KV_fab_c_production")
 		const subject = "$KV.fab_c_production.c.p."
 		other := join(t, s, "job-2") // it finds that job-1 has crashed
 		time.Sleep(time.Minute)
 		leave(t, other)
 		var ends [2]*jetstream.RawStreamMsg
 		for i, want := range []string{"left", "dead"} {
+			var err error
 			if ends[i], err = st.GetLastMsgForSubject(t.Context(), subject+fmt.Sprint("job-", i)); err != nil || !strings.Contains(string(ends[i].Data), want) {
 				t.Fatalf("job-%d: %v, %v, want it %s", i, ends[i], err, want)
 			}
@@ -59,9 +54,7 @@ func TestOldNamesAreNotRead(t *testing.T) {
 		a, b, c := join(t, s, "a"), join(t, s, "b"), join(t, s, "c")
 		await(t, c, "a", "b", "c")
 		before := reads()
-		if err := a.Leave(t.Context()); err != nil { // it coordinates
-			t.Fatal(err)
-		}
+		leave(t, a) // it coordinates
 		await(t, c, "b", "c")
 		time.Sleep(10 * time.Second)
 		if n := reads() - before; n > 300 {
@@ -69,9 +62,7 @@ func TestOldNamesAreNotRead(t *testing.T) {
 		}
 		d := join(t, s, "d") // who comes and goes after that is followed
 		await(t, c, "b", "c", "d")
-		if err := d.Leave(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		leave(t, d)
 		await(t, c, "b", "c")
 		leave(t, b) // renewals for two hours would take most of the test's time
 		leave(t, c)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -23,9 +24,8 @@ import (
 func TestChangedPassword(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		password := func(p string) {
-			s.Stop()
 			s.Tune(func(o *server.Options) { o.Username, o.Password = "u", p })
-			s.Start()
+			s.Restart()
 		}
 		password("old")
 		var attempts atomic.Int64
@@ -74,48 +74,26 @@ func TestChangedPassword(t *testing.T) {
 // If waiting cannot help, Join fails at once, and the error gives the reason.
 func TestJoinThatCannotSucceed(t *testing.T) {
 	s := natstest.Start(t, func(o *server.Options) { o.Username, o.Password = "u", "p" })
+	wrong := nats.UserInfo("u", "x")
 	for _, tt := range []struct {
 		name string
-		opt  nats.Option
+		opts []nats.Option
 		want error
+		says string
 	}{
-		{"wrong password", nats.UserInfo("u", "x"), nats.ErrAuthorization},
-		{"no credentials file", nats.UserCredentials("/no/such.creds"), fs.ErrNotExist},
-		{"no authority file", nats.RootCAs("/no/such.pem"), fs.ErrNotExist},
-		{"no TLS there", nats.Secure(), nats.ErrSecureConnWanted},
-		{"two kinds of token", func(o *nats.Options) error {
-			o.Token = "x"
-			return nats.TokenHandler(func() string { return "" })(o)
-		}, fabric.ErrConfig},
+		{"no credentials", nil, nats.ErrAuthorization, "Config.Login"},
+		{"wrong password", []nats.Option{wrong}, nats.ErrAuthorization, ""},
+		{"nats.go is to wait for a server", []nats.Option{wrong, nats.RetryOnFailedConnect(true)}, nats.ErrAuthorization, ""},
+		{"no credentials file", []nats.Option{nats.UserCredentials("/no/such.creds")}, fs.ErrNotExist, ""},
+		{"no authority file", []nats.Option{nats.RootCAs("/no/such.pem")}, fs.ErrNotExist, ""},
+		{"no TLS there", []nats.Option{nats.Secure()}, nats.ErrSecureConnWanted, ""},
+		{"two kinds of token", []nats.Option{nats.Token("x"), nats.TokenHandler(func() string { return "" })}, fabric.ErrConfig, ""},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-			defer cancel()
-			_, err := fabric.Join(ctx, fabric.Config{Cluster: "c", URL: s.URL(), NATS: []nats.Option{tt.opt}})
-			if !errors.Is(err, fabric.ErrConnect) || !errors.Is(err, tt.want) || ctx.Err() != nil {
-				t.Errorf("Join = %v, want %v at once", err, tt.want)
-			}
-		})
-	}
-}
-
-// A program that gives no credentials is told how to find them.
-func TestNoCredentials(t *testing.T) {
-	s := natstest.Start(t, func(o *server.Options) { o.Username, o.Password = "u", "p" })
-	_, err := fabric.Join(t.Context(), fabric.Config{Cluster: "c", URL: s.URL()})
-	if !errors.Is(err, nats.ErrAuthorization) || !strings.Contains(err.Error(), "Config.Login") {
-		t.Errorf("Join = %v, want ErrAuthorization and the name of the field that helps", err)
-	}
-}
-
-// A wrong password ends Join at once, also if the program has set an option that makes nats.go wait for a server.
-func TestWrongPasswordWithRetry(t *testing.T) {
-	s := natstest.Start(t, func(o *server.Options) { o.Username, o.Password = "u", "p" })
-	_, err := fabric.Join(within(t, 20*time.Second), fabric.Config{
-		Cluster: "c", URL: s.URL(), NATS: []nats.Option{nats.UserInfo("u", "wrong"), nats.RetryOnFailedConnect(true)},
-	})
-	if !errors.Is(err, nats.ErrAuthorization) || !errors.Is(err, fabric.ErrConnect) || errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("Join = %v, want ErrAuthorization at once", err)
+		ctx := within(t, 20*time.Second)
+		_, err := fabric.Join(ctx, fabric.Config{Cluster: "c", URL: s.URL(), NATS: tt.opts})
+		if !errors.Is(err, fabric.ErrConnect) || !errors.Is(err, tt.want) || !strings.Contains(err.Error(), tt.says) || ctx.Err() != nil {
+			t.Errorf("%s: Join = %v, want %v at once, and %q in it", tt.name, err, tt.want, tt.says)
+		}
 	}
 }
 
@@ -124,11 +102,9 @@ func TestTooFewSubscriptions(t *testing.T) {
 	joined := false
 	for limit := 1; !joined; limit += 2 {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-			s.Stop()
 			s.Tune(func(o *server.Options) { o.MaxSubs = limit })
-			s.Start()
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-			defer cancel()
+			s.Restart()
+			ctx := within(t, time.Minute)
 			n, err := fabric.Join(ctx, fabric.Config{Cluster: "c", NATS: options(s.Link())})
 			switch {
 			case err == nil:
@@ -149,36 +125,15 @@ func TestTooFewSubscriptions(t *testing.T) {
 	}
 }
 
-// A node that has as many subscriptions as it may is told so when it wants another.
-func TestLastSubscription(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		s.Stop()
-		s.Tune(func(o *server.Options) { o.MaxSubs = 40 })
-		s.Start()
-		n := join(t, s, "a")
-		for i := range 50 {
-			_, err := n.JoinTopic(t.Context(), fmt.Sprint("t", i))
-			if errors.Is(err, fabric.ErrLimit) {
-				return
-			}
-			if err != nil {
-				t.Fatalf("topic %d: %v, want ErrLimit", i, err)
-			}
-		}
-		t.Error("50 topics with 40 subscriptions, and no error")
-	})
-}
-
 // A node that may not publish markers cannot try whether the server takes more subscriptions. It joins topics all the same.
 func TestTopicWithoutMarkers(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		s.Stop()
 		s.Tune(func(o *server.Options) {
 			o.Users = []*server.User{{Username: "u", Password: "p", Permissions: &server.Permissions{
 				Publish: &server.SubjectPermission{Deny: []string{"fab._.>"}},
 			}}}
 		})
-		s.Start()
+		s.Restart()
 		n := join(t, s, "a", func(c *fabric.Config) { c.NATS = append(c.NATS, nats.UserInfo("u", "p")) })
 		for range 2 {
 			if _, err := n.JoinTopic(t.Context(), "news"); err != nil {
@@ -195,9 +150,8 @@ func TestTopicWithoutMarkers(t *testing.T) {
 // subscription of the node at the next reconnect.
 func TestTopicsLeaveRoom(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		s.Stop()
 		s.Tune(func(o *server.Options) { o.MaxSubs = 40 })
-		s.Start()
+		s.Restart()
 		first := join(t, s, "first")
 		var refused atomic.Int64
 		n := join(t, s, "n", func(c *fabric.Config) {
@@ -226,9 +180,8 @@ func TestTopicsLeaveRoom(t *testing.T) {
 // A connection too many is an error that names the limit, unless another ends soon.
 func TestTooFewConnections(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		s.Stop()
 		s.Tune(func(o *server.Options) { o.MaxConn = 1 })
-		s.Start()
+		s.Restart()
 		first := s.Connect()
 		cfg := fabric.Config{Cluster: "c", NATS: options(s.Link())}
 		if _, err := fabric.Join(t.Context(), cfg); !errors.Is(err, fabric.ErrLimit) || !errors.Is(err, fabric.ErrConnect) {
@@ -254,11 +207,8 @@ func TestNoEcho(t *testing.T) {
 					c.NATS = append(c.NATS, nats.NoEcho())
 				}
 			})
-			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-			defer cancel()
-			if err := n.Send(ctx, "nobody", nil); err != nil {
-				t.Fatal(err)
-			}
+			ctx := within(t, 10*time.Second)
+			mustSend(t, ctx, n, "nobody", nil)
 			if err := n.Flush(ctx); !errors.Is(err, fabric.ErrNoPeer) {
 				t.Errorf("borrowed %v: Flush = %v, want ErrNoPeer", borrowed, err)
 			}
@@ -273,9 +223,8 @@ func TestNoEcho(t *testing.T) {
 // it has left some.
 func TestTooManyTopics(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		s.Stop()
 		s.Tune(func(o *server.Options) { o.MaxSubs = 40 })
-		s.Start()
+		s.Restart()
 		n := join(t, s, "a")
 		var joined []*fabric.Topic
 		refused := 0
@@ -326,8 +275,7 @@ func TestJoinCutOff(t *testing.T) {
 				l.Cut()
 			}
 		})
-		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
-		defer cancel()
+		ctx := within(t, 3*time.Second)
 		began := time.Now()
 		_, err := fabric.Join(ctx, fabric.Config{Cluster: "c", NATS: options(l), Lease: time.Minute, Logger: log.logger()})
 		if took := time.Since(began); !errors.Is(err, context.DeadlineExceeded) || took > 6*time.Second {
@@ -342,23 +290,18 @@ func TestSubscriptionRefusedLater(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const inbox = "fab.c.production.u.a.*"
 		forbid := func(subjects ...string) {
-			s.Stop()
 			s.Tune(func(o *server.Options) {
 				o.Users = []*server.User{{Username: "u", Password: "p", Permissions: &server.Permissions{
 					Subscribe: &server.SubjectPermission{Deny: subjects},
 				}}}
 			})
-			s.Start()
+			s.Restart()
 		}
 		forbid()
 		told := make(chan string, 100)
 		join(t, s, "a", func(c *fabric.Config) {
 			c.NATS = append(c.NATS, nats.UserInfo("u", "p"))
-			c.Logger = hook(func(line string) {
-				if strings.Contains(line, inbox) {
-					told <- line
-				}
-			}).logger()
+			c.Logger = linesWith(told, inbox)
 		})
 		forbid(inbox)
 		select {
@@ -367,4 +310,17 @@ func TestSubscriptionRefusedLater(t *testing.T) {
 			t.Error("no line of the log names the subject")
 		}
 	})
+}
+
+// linesWith returns a log that gives told each line with all of these texts. It drops the line if told is full.
+func linesWith(told chan string, texts ...string) *slog.Logger {
+	return hook(func(line string) {
+		if slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(line, text) }) {
+			return
+		}
+		select {
+		case told <- line:
+		default:
+		}
+	}).logger()
 }

@@ -1,8 +1,6 @@
 package fabric_test
 
 import (
-	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -16,14 +14,8 @@ import (
 // logs nothing if a tap is not read in time.
 func TestOverflowOfTap(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		var logged atomic.Int64
-		n := join(t, s, "a", func(c *fabric.Config) {
-			c.Logger = hook(func(line string) {
-				if strings.Contains(line, "overflowed") {
-					logged.Add(1)
-				}
-			}).logger()
-		})
+		logged := make(chan string, 100)
+		n := join(t, s, "a", func(c *fabric.Config) { c.Logger = linesWith(logged, "overflowed") })
 		missed := make(chan uint64)
 		go func() {
 			for tr := range n.Tap(t.Context(), "g") {
@@ -37,17 +29,15 @@ func TestOverflowOfTap(t *testing.T) {
 		time.Sleep(time.Second)
 		plain := s.Connect()
 		for range 10_000 {
-			if err := plain.Publish("fab.c.production.g.t.x", nil); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Publish(t, plain, "fab.c.production.g.t.x", nil)
 		}
-		if <-missed == 0 || logged.Load() > 0 {
-			t.Errorf("a slow tap was logged %d times, want never", logged.Load())
+		if <-missed == 0 || len(logged) > 0 {
+			t.Errorf("a slow tap was logged %d times, want never", len(logged))
 		}
 		nc := n.Host().Messages
 		nc.Opts.AsyncErrorCB(nc, &nats.Subscription{Subject: "fab.c.production.b.*"}, nats.ErrSlowConsumer)
-		if logged.Load() != 1 {
-			t.Errorf("an overflow of the node's own subscription was logged %d times, want once", logged.Load())
+		if len(logged) != 1 {
+			t.Errorf("an overflow of the node's own subscription was logged %d times, want once", len(logged))
 		}
 	})
 }

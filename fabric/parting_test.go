@@ -49,15 +49,9 @@ func TestDrainOfASender(t *testing.T) {
 	for name, begins := range map[string]bool{"never receives": false, "begins to": true} {
 		t.Run(name, func(t *testing.T) {
 			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-				a, b := join(t, s, "a"), join(t, s, "b")
-				await(t, a, "a", "b")
-				if err := a.SendMsg(t.Context(), &fabric.Message{To: fabric.Everyone, Mode: fabric.Acked}); err != nil {
-					t.Fatal(err)
-				}
-				stream, err := a.OpenStream(t.Context(), "b", "x", -1)
-				if err != nil {
-					t.Fatal(err)
-				}
+				a, _, b := joinTwo(t, s)
+				mustSendMsg(t, t.Context(), a, &fabric.Message{To: fabric.Everyone, Mode: fabric.Acked})
+				stream := mustOpen(t, t.Context(), a, "b", "x", -1)
 				defer stream.Abort()
 				if _, err := stream.Write([]byte("x")); err != nil {
 					t.Fatal(err)
@@ -72,7 +66,7 @@ func TestDrainOfASender(t *testing.T) {
 					})
 				}
 				began := time.Now()
-				err = b.Drain(within(t, time.Hour))
+				err := b.Drain(within(t, time.Hour))
 				e, lost := errors.AsType[*fabric.DrainError](err)
 				if took := time.Since(began); took > 6*time.Second || lost == begins || lost && e.Unhandled != 2 {
 					t.Errorf("Drain = %v after %v", err, took)
@@ -88,8 +82,7 @@ func TestDrainWithoutReceivers(t *testing.T) {
 	for name, successor := range map[string]bool{"nobody": false, "another": true} {
 		t.Run(name, func(t *testing.T) {
 			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-				a, b := join(t, s, "a"), join(t, s, "b")
-				await(t, a, "a", "b")
+				a, _, b := joinTwo(t, s)
 				handled := 0
 				handle := func(context.Context, *fabric.Message) ([]byte, error) { handled++; return nil, nil }
 				ctx, stop := context.WithCancel(t.Context())
@@ -99,9 +92,7 @@ func TestDrainWithoutReceivers(t *testing.T) {
 				stop()
 				<-first
 				for range 3 {
-					if err := a.SendMsg(t.Context(), &fabric.Message{To: "b", Mode: fabric.Acked}); err != nil {
-						t.Fatal(err)
-					}
+					mustSendMsg(t, t.Context(), a, &fabric.Message{To: "b", Mode: fabric.Acked})
 				}
 				began := time.Now()
 				drained := make(chan error)
@@ -126,21 +117,11 @@ func TestDrainWithoutReceivers(t *testing.T) {
 func TestDrainSaysWhatItWaitsFor(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		told := make(chan string, 1)
-		n := join(t, s, "a", func(c *fabric.Config) {
-			c.Logger = hook(func(line string) {
-				if strings.Contains(line, "drain waits") {
-					told <- line
-				}
-			}).logger()
-		})
+		n := join(t, s, "a", func(c *fabric.Config) { c.Logger = linesWith(told, "drain waits") })
 		for range 2 {
-			if err := n.Send(t.Context(), "a", nil); err != nil {
-				t.Fatal(err)
-			}
+			mustSend(t, t.Context(), n, "a", nil)
 		}
-		if _, err := n.Receive(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		next(t, n)
 		go func() { _ = n.Drain(t.Context()) }()
 		select {
 		case line := <-told:

@@ -29,13 +29,9 @@ func TestDrainPipeline(t *testing.T) {
 			go stage.Handle(t.Context(), 2, handler)
 			ctx := within(t, time.Minute)
 			for range jobs {
-				if err := first.Send(ctx, "stage", []byte("x")); err != nil {
-					t.Fatal(err)
-				}
+				mustSend(t, ctx, first, "stage", []byte("x"))
 			}
-			if err := first.Flush(ctx); err != nil {
-				t.Fatal(err)
-			}
+			mustFlush(t, ctx, first)
 			time.Sleep(1500 * time.Millisecond)
 			err := stage.Drain(ctx)
 			lost, got := 0, 0
@@ -122,9 +118,7 @@ func TestDrainedHandlerSends(t *testing.T) {
 					sent <- send(ctx, stage)
 					return nil, nil
 				})
-				if err := last.SendMsg(ctx, &fabric.Message{To: "stage", Mode: fabric.Acked}); err != nil {
-					t.Fatal(err)
-				}
+				mustSendMsg(t, ctx, last, &fabric.Message{To: "stage", Mode: fabric.Acked})
 				go last.Handle(ctx, 1, take)
 				time.Sleep(time.Second / 2)
 				if err := stage.Drain(ctx); err != nil {

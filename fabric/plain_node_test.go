@@ -58,9 +58,7 @@ func TestPlainClientAnswers(t *testing.T) {
 				return a.RequestMsg(ctx, with(text))
 			}
 			for i := 0; i < 50 && c.to.To != ""; i++ { // in fake time, these would share a frame
-				if err := a.SendMsg(ctx, with(fmt.Sprint(i))); err != nil {
-					t.Fatal(err)
-				}
+				mustSendMsg(t, ctx, a, with(fmt.Sprint(i)))
 			}
 			for i := 0; i < 50 && c.to.To != ""; i++ {
 				if text := <-got; text != fmt.Sprint(i) {
@@ -149,13 +147,8 @@ func TestReservedHeadersAreDropped(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, nc := join(t, s, "a"), s.Connect()
 		h := nats.Header{"traceparent": {"00-1-2-01"}, "Nats-Trace-Dest": {"traces"}, "fab-x": {"1"}, "Description": {"d"}}
-		if err := nc.PublishMsg(&nats.Msg{Subject: "fab.c.production.u.a.ext", Header: h}); err != nil {
-			t.Fatal(err)
-		}
-		m, err := a.Receive(within(t, time.Minute))
-		if err != nil {
-			t.Fatal(err)
-		}
+		natstest.PublishMsg(t, nc, &nats.Msg{Subject: "fab.c.production.u.a.ext", Header: h})
+		m := next(t, a)
 		if keys := slices.Collect(maps.Keys(m.Header)); !slices.Equal(keys, []string{"traceparent"}) {
 			t.Errorf("the header has %q, want traceparent only", keys)
 		}

@@ -24,17 +24,15 @@ func TestPolicies(t *testing.T) {
 			t.Run(fmt.Sprint(tt.policy, " ", mode), func(t *testing.T) {
 				s := startServer(t)
 				told := make(chan Undeliverable, 10)
-				a := startNode(t, connect(t, s), "a", nil, func(c *courierConfig) { c.onUndeliverable = func(u Undeliverable) { told <- u } })
+				a := startNode(t, connect(t, s), "a", nil, tells(told))
 				b := startNode(t, connect(t, s), "b", nil, func(c *courierConfig) { c.inbox = Inbox{Messages: 2, OnFull: tt.policy} })
 				ctx := deadline(t)
 				for range 5 {
-					if err := a.SendMsg(ctx, &Message{To: "b", Mode: mode, Data: []byte("x")}); err != nil {
-						t.Fatal(err)
-					}
+					mustSendMsg(t, ctx, a, &Message{To: "b", Mode: mode, Data: []byte("x")})
 				}
-				kept, wantTold := tt.kept, tt.told
+				kept, refusals := tt.kept, tt.told
 				if mode == Reliable && tt.policy == Block {
-					kept, wantTold = []uint64{1, 2, 3, 4, 5}, 0
+					kept, refusals = []uint64{1, 2, 3, 4, 5}, 0
 				}
 				arrived := func() uint64 {
 					st := b.Stats()
@@ -51,15 +49,8 @@ func TestPolicies(t *testing.T) {
 						t.Errorf("received %d, want %d", m.ID, id)
 					}
 				}
-				for range wantTold {
-					select {
-					case u := <-told:
-						if !errors.Is(u, ErrInboxFull) {
-							t.Errorf("told %v", u)
-						}
-					case <-ctx.Done():
-						t.Fatal("the sender is not told")
-					}
+				for range refusals {
+					wantTold(t, told, ErrInboxFull)
 				}
 				st := b.Stats()
 				if n := 5 - len(kept); tt.policy >= DropNewest && int(st.Dropped) != n || tt.policy < DropNewest && int(st.Rejected) != n {
@@ -87,9 +78,7 @@ func TestDropOldestAnswers(t *testing.T) {
 	for b.Stats().Waiting == 0 && ctx.Err() == nil {
 		_ = b.courier.nc.Flush()
 	}
-	if err := a.Send(ctx, "b", nil); err != nil {
-		t.Fatal(err)
-	}
+	mustSend(t, ctx, a, "b", nil)
 	if err := <-asked; !errors.Is(err, ErrInboxFull) {
 		t.Errorf("Request = %v, want ErrInboxFull", err)
 	}
@@ -107,9 +96,7 @@ func TestLargerThanInbox(t *testing.T) {
 	for _, policy := range []Policy{Block, Reject, DropNewest, DropOldest} {
 		to := PID(fmt.Sprint("b", policy))
 		b := startNode(t, connect(t, s), to, nil, func(c *courierConfig) { c.inbox = Inbox{Bytes: 1000, OnFull: policy} })
-		if err := a.Send(ctx, to, make([]byte, 1000)); err != nil {
-			t.Fatal(err)
-		}
+		mustSend(t, ctx, a, to, make([]byte, 1000))
 		for _, n := range []*Node{a, b} {
 			for _, size := range []int{1001, 2 * wire.MaxPart} {
 				for _, mode := range []Mode{Fast, Acked, Reliable} {
@@ -196,9 +183,7 @@ func TestOffline(t *testing.T) {
 		}
 		l.Heal()
 		connected(a, true)
-		if err := a.Send(t.Context(), "b", nil); err != nil { // before the node is told
-			t.Fatal(err)
-		}
+		mustSend(t, t.Context(), a, "b", nil) // before the node is told
 		a.courier.outcomes.reconnected()
 		for _, id := range []uint64{2, 3, 5} {
 			if m := receive(t, b); m.ID != id {

@@ -8,6 +8,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/internal/call"
+	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -42,31 +43,21 @@ func TestGatherForged(t *testing.T) {
 		"a.c.a" + m.asked().nonce + ".99" + m.asked().end()[len(m.asked().end())-wire.SecretLen-1:], // another id
 		"a.c.a" + "012345" + m.asked().end(),                                                        // another's
 	} {
-		if err := raw.Publish(atR+subject, []byte("forged")); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Publish(t, raw, atR+subject, []byte("forged"))
 	}
 	// b says that nobody hears, as the server would say it.
 	fake := &nats.Msg{Subject: atR + "a.b.q" + end, Header: nats.Header{"Status": {"503"}}}
-	if err := raw.PublishMsg(fake); err != nil {
-		t.Fatal(err)
-	}
+	natstest.PublishMsg(t, raw, fake)
 	for range 3 {
-		if err := raw.Publish(atR+"a.b.a"+end, []byte("true")); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Publish(t, raw, atR+"a.b.a"+end, []byte("true"))
 	}
-	if err := raw.Flush(); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Flush(t, raw)
 	select {
 	case <-heardB:
 	case err := <-done:
 		t.Fatal(err)
 	}
-	if err := mc.Reply(ctx, []byte("true")); err != nil {
-		t.Fatal(err)
-	}
+	mustReply(t, mc, []byte("true"))
 	if err := <-done; err != nil {
 		t.Error(err)
 	}

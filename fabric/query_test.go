@@ -24,10 +24,10 @@ func members(t testing.TB, mod func(*courierConfig), pids ...PID) (v *view, all 
 // membersOn is members with connections that dial makes.
 func membersOn(t testing.TB, dial func() *nats.Conn, mod func(*courierConfig), pids ...PID) (v *view, all map[PID]*Node) {
 	t.Helper()
-	v = &view{here: make(map[PID]bool), reads: make(map[PID]int)}
+	v = viewWith(pids...)
 	all = make(map[PID]*Node)
 	for _, pid := range pids {
-		v.here[pid] = true
+
 		all[pid] = startNode(t, dial(), pid, v, mod)
 	}
 	return v, all
@@ -218,9 +218,7 @@ func TestGatherGone(t *testing.T) {
 	v.change(func() { v.here["f"] = true }) // somebody comes
 	v.change(func() { delete(v.here, "c") })
 	v.change(func() { v.lives = map[PID]uint64{"e": 2} })
-	if err := m.Reply(ctx, []byte("d x")); err != nil {
-		t.Fatal(err)
-	}
+	mustReply(t, m, []byte("d x"))
 	h := <-got
 	for _, pid := range []PID{"c", "e"} {
 		if err := h.takeFailed(pid); !errors.Is(err, ErrNoPeer) {
@@ -239,16 +237,10 @@ func TestGatherAnsweredAndLeft(t *testing.T) {
 		got := make(chan heard, 1)
 		go func() { got <- gather(t, ctx, all["a"], Query{}, "x") }()
 		m := receive(t, all["b"])
-		if err := m.Reply(ctx, []byte("b x")); err != nil {
-			t.Fatal(err)
-		}
-		if err := all["b"].courier.nc.Flush(); err != nil {
-			t.Fatal(err)
-		}
+		mustReply(t, m, []byte("b x"))
+		natstest.Flush(t, all["b"].courier.nc)
 		// When this has returned, all earlier messages of the server have been read from the socket.
-		if err := all["a"].courier.nc.Flush(); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Flush(t, all["a"].courier.nc)
 		v.change(func() { delete(v.here, "b") })
 		(<-got).is(t, "b")
 		v.change(func() { v.here["b"] = true })
@@ -268,9 +260,7 @@ func TestGatherFull(t *testing.T) {
 	answering(t, all["c"])
 	answering(t, all["d"])
 	for range 10 {
-		if err := a.Send(ctx, "b", nil); err != nil {
-			t.Fatal(err)
-		}
+		mustSend(t, ctx, a, "b", nil)
 	}
 	h := gather(t, ctx, a, Query{}, "x")
 	if err := h.takeFailed("b"); !errors.Is(err, ErrInboxFull) {
@@ -386,7 +376,7 @@ func (c *courier) heardOf() (known map[PID]bool) {
 // TestGatherNobody: the server knows nobody who takes broadcasts.
 func TestGatherNobody(t *testing.T) {
 	s := startServer(t)
-	v := &view{here: map[PID]bool{"b": true, "c": true}, reads: make(map[PID]int)}
+	v := viewWith("b", "c")
 	p := startNode(t, connect(t, s), "p", v, func(c *courierConfig) { c.passive = true })
 	h := gather(t, deadline(t), p, Query{}, "x")
 	for _, pid := range []PID{"b", "c"} {

@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -23,17 +24,13 @@ func TestExternal(t *testing.T) {
 	raw := connect(t, s)
 	ctx := deadline(t)
 	const subject = "fab.c1.test.u.b.ext"
-	if err := raw.Publish(subject, []byte("hi")); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Publish(t, raw, subject, []byte("hi"))
 	m := receive(t, b)
 	if m.From != External || m.To != "b" || m.ID != 0 || m.IsRequest() || string(m.Data) != "hi" {
 		t.Errorf("received %+v", m)
 	}
 	for _, reply := range []string{"$KV.S.k", "fab.c1.test.r.a.b.a012345.1", "foo", "_INBOX", "_INBOXES.x"} {
-		if err := raw.PublishRequest(subject, reply, nil); err != nil {
-			t.Fatal(err)
-		}
+		natstest.PublishMsg(t, raw, &nats.Msg{Subject: subject, Reply: reply})
 		if m := receive(t, b); m.IsRequest() || !errors.Is(m.Reply(ctx, nil), ErrNotRequest) {
 			t.Errorf("reply address %q: IsRequest = true", reply)
 		}
@@ -112,27 +109,16 @@ func TestInvalid(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, m := range invalid {
-		if err := raw.PublishMsg(&m); err != nil {
-			t.Fatal(err)
-		}
+		natstest.PublishMsg(t, raw, &m)
 	}
 	// Aim an acknowledgement of JetStream's at b, as if from a.
-	js, err := jetstream.New(raw)
-	if err != nil {
-		t.Fatal(err)
-	}
+	js := natstest.JetStream(t, raw)
 	ctx := deadline(t)
-	if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}}); err != nil {
-		t.Fatal(err)
-	}
-	if err := raw.PublishRequest("s", toB+"a", nil); err != nil {
-		t.Fatal(err)
-	}
+	natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
+	natstest.PublishMsg(t, raw, &nats.Msg{Subject: "s", Reply: toB + "a"})
 	want := uint64(len(invalid) + 1)
 	for b.Stats().Invalid < want && ctx.Err() == nil { // the acknowledgement takes its time
-		if err := raw.Flush(); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Flush(t, raw)
 	}
 	if s := b.Stats(); s != (Stats{Invalid: want}) {
 		t.Errorf("stats = %+v, want %d invalid and nothing else", s, want)
@@ -155,9 +141,7 @@ func TestInboxFull(t *testing.T) {
 	for name, box := range map[string]Inbox{"messages": {Messages: 10}, "bytes": {Bytes: 2285}} {
 		b := startNode(t, connect(t, s), "b", nil, func(cfg *courierConfig) { cfg.inbox = box })
 		for range 25 {
-			if err := a.Send(ctx, "b", make([]byte, 100)); err != nil {
-				t.Fatal(err)
-			}
+			mustSend(t, ctx, a, "b", make([]byte, 100))
 		}
 		if _, err := a.Request(ctx, "b", make([]byte, 100)); !errors.Is(err, ErrInboxFull) {
 			t.Errorf("%s: Request = %v, want ErrInboxFull", name, err)
@@ -176,9 +160,7 @@ func TestInboxFull(t *testing.T) {
 		for want := uint64(1); want <= 10; want++ {
 			receive(t, b)
 		}
-		if err := a.Send(ctx, "b", make([]byte, 100)); err != nil { // there is room again
-			t.Fatal(err)
-		}
+		mustSend(t, ctx, a, "b", make([]byte, 100)) // there is room again
 		receive(t, b)
 		b.courier.close()
 	}
@@ -208,9 +190,7 @@ func TestBurst(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	if err := b.courier.nc.Flush(); err != nil { // what the server had for b is read
-		t.Fatal(err)
-	}
+	natstest.Flush(t, b.courier.nc) // what the server had for b is read
 	st := b.Stats()
 	for ; st.Received+st.Rejected < senders*each && ctx.Err() == nil; st = b.Stats() {
 		_ = b.courier.nc.Flush() // dispatch is behind
@@ -223,21 +203,12 @@ func TestBurst(t *testing.T) {
 	}
 	got := make(map[PID]uint64)
 	for range st.Received {
-		m := receive1(t, ctx, b)
+		m := receiveBy(t, ctx, b)
 		if m.ID <= got[m.From] {
 			t.Fatalf("message %d from %s after %d", m.ID, m.From, got[m.From])
 		}
 		got[m.From] = m.ID
 	}
-}
-
-func receive1(t *testing.T, ctx context.Context, n *Node) *Message {
-	t.Helper()
-	m, err := n.Receive(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return m
 }
 
 // The messages that nats.go dropped still count when a drain has ended the subscriptions.
@@ -247,9 +218,7 @@ func TestDropsAreKept(t *testing.T) {
 	ctx := deadline(t)
 	b.courier.inbound.inbox.mu.Lock() // the dispatcher waits
 	for range channelCap + 10_000 {
-		if err := plain.Publish("fab.c1.test.u.b.ext", nil); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Publish(t, plain, "fab.c1.test.u.b.ext", nil)
 	}
 	if err := errors.Join(plain.Flush(), b.courier.nc.Flush()); err != nil {
 		t.Fatal(err)
@@ -279,12 +248,10 @@ func TestOneWay(t *testing.T) {
 	a, b := pair(t, startServer(t))
 	ctx := deadline(t)
 	for range 10_000 {
-		if err := a.Send(ctx, "b", []byte("x")); err != nil {
-			t.Fatal(err)
-		}
+		mustSend(t, ctx, a, "b", []byte("x"))
 	}
 	for want := uint64(1); want <= 10_000; want++ {
-		if m := receive1(t, ctx, b); m.ID != want {
+		if m := receiveBy(t, ctx, b); m.ID != want {
 			t.Fatalf("message %d came where %d was due", m.ID, want)
 		}
 	}
@@ -323,9 +290,7 @@ func TestReceivers(t *testing.T) {
 		})
 	}
 	for range total {
-		if err := a.Send(ctx, "b", nil); err != nil {
-			t.Fatal(err)
-		}
+		mustSend(t, ctx, a, "b", nil)
 	}
 	wg.Wait()
 	for id, n := range seen {

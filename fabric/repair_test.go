@@ -19,20 +19,12 @@ func TestRepair(t *testing.T) {
 		a := join(t, s, "a")
 		await(t, a, "a")
 		inc := a.Incarnation()
-		js, err := jetstream.New(s.Connect())
-		if err != nil {
-			t.Fatal(err)
-		}
-		st, err := js.Stream(t.Context(), "KV_fab_c_production")
-		if err != nil {
-			t.Fatal(err)
-		}
+		js := natstest.JetStream(t, s.Connect())
+		st := natstest.Stream(t, js, "KV_fab_c_production")
 		bad := st.CachedInfo().Config
 		bad.AllowDirect, bad.Discard, bad.RePublish = true, jetstream.DiscardOld, nil
 		bad.Metadata = map[string]string{"theirs": "stays"}
-		if _, err := js.UpdateStream(t.Context(), bad); err != nil {
-			t.Fatal(err)
-		}
+		natstest.UpdateStream(t, js, bad)
 		cfg := fabric.Config{Cluster: "c", NATS: options(s.Link())}
 		want := []string{"allow_direct", "discard", "republish"}
 		if _, err := fabric.Join(within(t, time.Minute), cfg); !errors.Is(err, fabric.ErrBucket) {
@@ -52,7 +44,7 @@ func TestRepair(t *testing.T) {
 		if changes, err := fabric.Repair(within(t, time.Minute), cfg, 1, false); err != nil || len(changes) != 0 {
 			t.Errorf("Repair of a good bucket = %v, %v", changes, err)
 		}
-		if st, err = js.Stream(t.Context(), "KV_fab_c_production"); err != nil || st.CachedInfo().Config.Metadata["theirs"] != "stays" {
+		if st, err := js.Stream(t.Context(), "KV_fab_c_production"); err != nil || st.CachedInfo().Config.Metadata["theirs"] != "stays" {
 			t.Errorf("what is not the fabric's was changed: %v, %v", st, err)
 		}
 		b := join(t, s, "b")

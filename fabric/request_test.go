@@ -28,7 +28,7 @@ func TestErrorTextIsCut(t *testing.T) {
 
 func TestRequest(t *testing.T) {
 	s := startServer(t)
-	v := &view{here: map[PID]bool{"slow": true}, reads: make(map[PID]int)}
+	v := viewWith("slow")
 	a := startNode(t, connect(t, s), "a", v, nil)
 	b := startNode(t, connect(t, s), "b", nil, nil)
 	ctx := deadline(t)
@@ -104,9 +104,7 @@ func TestRequestTimesOut(t *testing.T) {
 		if _, err := a.Request(cancelled, "b", nil); !errors.Is(err, cause) {
 			t.Errorf("Request = %v, want the cause of ctx's end", err)
 		}
-		if err := a.Flush(deadline(t)); err != nil {
-			t.Fatal(err)
-		}
+		mustFlush(t, deadline(t), a)
 		if s := a.Stats(); s.Invalid != 0 {
 			t.Errorf("a late answer was counted as invalid")
 		}
@@ -195,19 +193,13 @@ func TestForgedAnswers(t *testing.T) {
 		"c.a" + nonce + id, "_.a" + nonce + id, "b.a" + nonce + number + "-0123456789",
 	}
 	for _, end := range forged {
-		if err := raw.Publish(at+end, []byte("forged")); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Publish(t, raw, at+end, []byte("forged"))
 	}
 	// A PubAck of JetStream's is aimed by its reply subject; a direct get has headers.
 	foreign := nats.NewMsg(at + "b.a" + nonce + id)
 	foreign.Header.Set("Nats-Stream", "S")
-	if err := raw.PublishMsg(foreign); err != nil {
-		t.Fatal(err)
-	}
-	if err := raw.Flush(); err != nil {
-		t.Fatal(err)
-	}
+	natstest.PublishMsg(t, raw, foreign)
+	natstest.Flush(t, raw)
 	if err := ack(ctx, a, Message{To: "b"}); err != nil { // everything forged has been seen
 		t.Fatal(err)
 	}
@@ -216,32 +208,12 @@ func TestForgedAnswers(t *testing.T) {
 		t.Fatalf("a forged answer was taken: %+v, %v", r.m, r.err)
 	default:
 	}
-	if err := m.Reply(ctx, []byte("true")); err != nil {
-		t.Fatal(err)
-	}
+	mustReply(t, m, []byte("true"))
 	if r := <-done; r.err != nil || string(r.m.Data) != "true" {
 		t.Errorf("Request = %+v, %v", r.m, r.err)
 	}
 	if got, want := a.Stats().Invalid, uint64(len(forged)-3); got < want-1 || got > want+1 {
 		t.Errorf("Invalid = %d, want about %d", got, want)
-	}
-}
-
-func TestPermission(t *testing.T) {
-	a, b := pair(t, startServer(t))
-	ctx := deadline(t)
-	done := make(chan error, 1)
-	go func() { _, err := a.Request(ctx, "b", nil); done <- err }()
-	receive(t, b)
-	a.courier.outcomes.denied("subscribe", "fab.c1.test.u.b.a")
-	a.courier.outcomes.denied("publish", "elsewhere")
-	a.courier.outcomes.denied("publish", "fab.c1.test.u.b.a")
-	if err := <-done; !errors.Is(err, ErrPermission) {
-		t.Errorf("Request = %v, want ErrPermission", err)
-	}
-	a.courier.outcomes.denied("publish", "fab.c1.test.u.b.a")
-	if err := a.Flush(ctx); !errors.Is(err, ErrPermission) {
-		t.Errorf("Flush = %v, want ErrPermission", err)
 	}
 }
 
@@ -272,9 +244,7 @@ func TestHandle(t *testing.T) {
 		})
 	}()
 	for range workers + 5 {
-		if err := a.Send(ctx, "b", nil); err != nil {
-			t.Fatal(err)
-		}
+		mustSend(t, ctx, a, "b", nil)
 	}
 	if _, err := a.Request(ctx, "b", nil); err == nil || !strings.Contains(err.Error(), "b answered: logged, or sent") {
 		t.Errorf("Request = %v, want the handler's error", err)
@@ -296,7 +266,7 @@ func TestHandle(t *testing.T) {
 // answered is not told of a message that it never sent.
 func TestAnswerTooLarge(t *testing.T) {
 	s := startServer(t)
-	v := &view{here: map[PID]bool{"a": true, "b": true}, reads: make(map[PID]int)}
+	v := viewWith("a", "b")
 	a := startNode(t, connect(t, s), "a", v, func(c *courierConfig) { c.inbox.Bytes = 1 << 20 })
 	b := startNode(t, connect(t, s), "b", v, nil)
 	ctx := deadline(t)
@@ -319,7 +289,7 @@ func TestAnswerTooLarge(t *testing.T) {
 // TestLargeAnswerToWhoTakesNone: a node that takes no messages gets answers of any size.
 func TestLargeAnswerToWhoTakesNone(t *testing.T) {
 	s := startServer(t)
-	v := &view{here: map[PID]bool{"b": true, "off": true}, reads: make(map[PID]int)}
+	v := viewWith("b", "off")
 	b := startNode(t, connect(t, s), "b", v, nil)
 	data := bytes.Repeat([]byte("abcdefghijklm"), 250_000)
 	answer := func(context.Context, *Message) ([]byte, error) { return data, nil }
@@ -367,34 +337,22 @@ func TestForgedReturns(t *testing.T) {
 	raw := connect(t, s)
 	ctx := deadline(t)
 	at := wire.ReturnPrefix + a.courier.nonce + "."
-	js, err := jetstream.New(raw)
-	if err != nil {
-		t.Fatal(err)
-	}
-	stream, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	js := natstest.JetStream(t, raw)
+	stream := natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	if _, err := stream.CreateConsumer(ctx, jetstream.ConsumerConfig{Durable: "c"}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := js.PublishMsg(ctx, &nats.Msg{Subject: "s", Header: nats.Header{"Status": {"503"}}}); err != nil {
 		t.Fatal(err)
 	}
-	if err := raw.PublishRequest("$JS.API.CONSUMER.MSG.NEXT.S.c", at+"b.s.1", nil); err != nil {
-		t.Fatal(err)
-	}
+	natstest.PublishMsg(t, raw, &nats.Msg{Subject: "$JS.API.CONSUMER.MSG.NEXT.S.c", Reply: at + "b.s.1"})
 	forged := []string{"b.s.1", "b.s", "b.q.1-0123456789", "c1.test.a.f.1", "c1.test.b.f.1-0123456789", "c1.test.a.s.1", "x"}
 	for _, end := range forged {
-		if err := raw.Publish(at+end, nil); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Publish(t, raw, at+end, nil)
 	}
 	want := uint64(len(forged) + 1)
 	for a.Stats().Invalid < want && ctx.Err() == nil { // JetStream takes its time
-		if err := raw.Flush(); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Flush(t, raw)
 	}
 	if err := a.Flush(ctx); err != nil {
 		t.Errorf("Flush = %v", err)

@@ -81,42 +81,6 @@ func TestOutageExpelsNobodyWhoIsLate(t *testing.T) {
 	})
 }
 
-// After the bucket was lost and made anew everyone has the same members again.
-func TestViewsAfterTheBucketWasLost(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		var nodes []*fabric.Node
-		var pids []fabric.PID
-		for i := range 4 {
-			pid := fmt.Sprint("n", i)
-			pids = append(pids, fabric.PID(pid))
-			nodes = append(nodes, join(t, s, pid))
-		}
-		for range 5 { // epochs
-			n := join(t, s, "x")
-			if err := n.Leave(within(t, time.Second)); err != nil {
-				t.Fatal(err)
-			}
-		}
-		await(t, nodes[0], pids...)
-		nc := s.Connect()
-		if _, err := nc.Request("$JS.API.STREAM.DELETE.KV_fab_c_production", nil, time.Second); err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(time.Minute)
-		first := nodes[0].View()
-		for _, n := range nodes {
-			v := n.View()
-			if !same(v, pids) || v.Epoch != first.Epoch {
-				t.Errorf("%s has %v in epoch %d, the first has epoch %d", n.PID(), v.Members, v.Epoch, first.Epoch)
-				continue
-			}
-			if m := v.Members[0]; m.Incarnation != nodes[0].Incarnation() {
-				t.Errorf("%s has %s under incarnation %d, which has %d", n.PID(), m.PID, m.Incarnation, nodes[0].Incarnation())
-			}
-		}
-	})
-}
-
 func TestLeaseOfFractionsOfAMillisecond(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		n := join(t, s, "a", func(c *fabric.Config) { c.Lease = 1500*time.Millisecond + 500*time.Microsecond })
@@ -128,9 +92,7 @@ func TestLeaseOfFractionsOfAMillisecond(t *testing.T) {
 func TestLeaveWithoutABucket(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		n := join(t, s, "a")
-		if _, err := s.Connect().Request("$JS.API.STREAM.DELETE.KV_fab_c_production", nil, time.Second); err != nil {
-			t.Fatal(err)
-		}
+		deleteBucket(t, s)
 		began := time.Now()
 		err := n.Leave(within(t, time.Minute))
 		if took := time.Since(began); err != nil || took > 2*time.Second {

@@ -18,9 +18,7 @@ func TestSendAndHeader(t *testing.T) {
 	a, b := pair(t, startServer(t))
 	ctx := deadline(t)
 	out := &Message{From: "nonsense", To: "b", ID: 7, Header: nats.Header{"K": {"v", "w"}}, Data: []byte("x")}
-	if err := a.SendMsg(ctx, out); err != nil {
-		t.Fatal(err)
-	}
+	mustSendMsg(t, ctx, a, out)
 	if out.From != "nonsense" || out.To != "b" || out.ID != 7 || len(out.Header) != 1 {
 		t.Errorf("SendMsg changed its argument: %+v", out)
 	}
@@ -35,16 +33,12 @@ func TestSendAndHeader(t *testing.T) {
 		t.Errorf("Reply to a send = %v, want ErrNotRequest", err)
 	}
 	for want := uint64(1); want <= 3; want++ { // ids rise, an empty message is one
-		if err := a.Send(ctx, "b", nil); err != nil {
-			t.Fatal(err)
-		}
+		mustSend(t, ctx, a, "b", nil)
 		if m := receive(t, b); m.ID != want || len(m.Data) != 0 {
 			t.Errorf("received ID %d and %d bytes, want %d and 0", m.ID, len(m.Data), want)
 		}
 	}
-	if err := a.Broadcast(ctx, []byte("all")); err != nil {
-		t.Fatal(err)
-	}
+	mustSend(t, ctx, a, Everyone, []byte("all"))
 	if m := receive(t, b); m.From != "a" || m.To != Everyone || m.ID != 4 {
 		t.Errorf("received %+v, want a broadcast with ID 4", m)
 	}
@@ -60,8 +54,7 @@ func TestSendAndHeader(t *testing.T) {
 }
 
 func TestSendRefuses(t *testing.T) {
-	s := startServer(t)
-	a, _ := pair(t, s)
+	a, _ := pair(t, startServer(t))
 	ctx := deadline(t)
 	for _, to := range []PID{"", "a b", "*x", ">", "ext", "_", PID(strings.Repeat("x", 65))} {
 		if _, ok := errors.AsType[*NameError](a.Send(ctx, to, nil)); !ok {
@@ -187,7 +180,7 @@ func TestOrder(t *testing.T) {
 
 func TestFlushReports(t *testing.T) {
 	s := startServer(t)
-	v := &view{here: map[PID]bool{"slow": true}, reads: make(map[PID]int)}
+	v := viewWith("slow")
 	var mu sync.Mutex
 	var told []Undeliverable
 	a := startNode(t, connect(t, s), "a", v, func(cfg *courierConfig) {
@@ -197,9 +190,7 @@ func TestFlushReports(t *testing.T) {
 	ctx := deadline(t)
 	want := map[PID]error{"nobody": ErrNoPeer, "slow": ErrUnreachable, "joining": ErrUnreachable}
 	for _, to := range []PID{"nobody", "b", "slow", "joining"} {
-		if err := a.Send(ctx, to, nil); err != nil {
-			t.Fatal(err)
-		}
+		mustSend(t, ctx, a, to, nil)
 	}
 	err := a.Flush(ctx)
 	joined, ok := err.(interface{ Unwrap() []error })
@@ -226,13 +217,11 @@ func TestFlushReports(t *testing.T) {
 // TestFlushBounds sends more into the void than is remembered one by one.
 func TestFlushBounds(t *testing.T) {
 	const total = 10_000
-	v := &view{reads: make(map[PID]int)}
+	v := viewWith()
 	a := startNode(t, connect(t, startServer(t)), "a", v, nil)
 	ctx := deadline(t)
 	for range total {
-		if err := a.Send(ctx, "nobody", nil); err != nil {
-			t.Fatal(err)
-		}
+		mustSend(t, ctx, a, "nobody", nil)
 	}
 	err := a.Flush(ctx)
 	joined := err.(interface{ Unwrap() []error }).Unwrap()
@@ -272,9 +261,7 @@ func TestSelfSend(t *testing.T) {
 	a := startNode(t, connect(t, startServer(t)), "a", nil, nil)
 	ctx := deadline(t)
 	data, header := []byte("x"), nats.Header{"K": {"v"}}
-	if err := a.SendMsg(ctx, &Message{To: "a", Header: header, Data: data}); err != nil {
-		t.Fatal(err)
-	}
+	mustSendMsg(t, ctx, a, &Message{To: "a", Header: header, Data: data})
 	data[0], header["K"][0] = '!', "!"
 	m := receive(t, a)
 	if m.From != "a" || m.To != "a" || m.ID != 1 || string(m.Data) != "x" || m.Header.Get("K") != "v" {
@@ -300,7 +287,7 @@ func TestPassiveAndOff(t *testing.T) {
 		"passive": func(cfg *courierConfig) { cfg.passive = true },
 		"off":     func(cfg *courierConfig) { cfg.inbox.Off = true },
 	} {
-		v := &view{here: map[PID]bool{"p": true}, reads: make(map[PID]int)}
+		v := viewWith("p")
 		p := startNode(t, connect(t, s), "p", v, mod)
 		if m, err := p.Request(ctx, "b", []byte("x")); err != nil || string(m.Data) != "x" {
 			t.Errorf("%s: Request = %v, %v", name, m, err)

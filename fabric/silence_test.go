@@ -32,36 +32,20 @@ func TestSilentServerIsFound(t *testing.T) {
 				n, link := joinLink(t, s, "a", func(c *fabric.Config) {
 					c.NATS = c.NATS[len(natstest.FastOptions()):]
 				})
-				events := make(chan fabric.Event, 10)
-				go func() {
-					defer close(events)
-					for e, err := range n.Events(t.Context()) {
-						if err != nil {
-							return
-						}
-						events <- e
-					}
-				}()
+				events := happenings(t, n)
 				select {
 				case e := <-events:
 					t.Fatalf("quiet, and %v", e.Kind)
 				case <-time.After(time.Minute):
 				}
-				until := func(kind fabric.EventKind) {
-					for e := range events {
-						if e.Kind == kind {
-							return
-						}
-					}
-				}
 				began := time.Now()
 				cut.how(link)
-				until(fabric.Disconnected) // its lease may be over just before
+				expect(t, events, fabric.Disconnected) // its lease may be over just before
 				if took := time.Since(began); took > cut.limit {
 					t.Errorf("%v after %v, want within %v", fabric.Disconnected, took, cut.limit)
 				}
 				link.Heal()
-				until(fabric.Reconnected)
+				expect(t, events, fabric.Reconnected)
 				n.Leave(t.Context())
 			})
 		})
@@ -86,9 +70,7 @@ func TestSilentServerIsFoundBySenders(t *testing.T) {
 		t.Errorf("Send: %v, want ErrDisconnected", err)
 	}
 	way.Heal()
-	if err := n.Leave(ctx); err != nil {
-		t.Error(err)
-	}
+	leave(t, n)
 }
 
 // A process whose renewals are acknowledged hardly pings, though one answer is a fiftieth of a

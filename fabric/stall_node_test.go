@@ -40,12 +40,8 @@ func TestLargeStalls(t *testing.T) {
 	for _, mode := range []fabric.Mode{fabric.Reliable, fabric.Acked} {
 		t.Run(mode.String(), func(t *testing.T) {
 			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-				long := func(c *fabric.Config) { c.Lease = 5 * time.Minute }
-				b := join(t, s, "b", long)
-				a, la := joinLink(t, s, "a", long)
-				await(t, a, "a", "b")
-				ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
-				defer cancel()
+				a, la, b := writerAndReader(t, s)
+				ctx := within(t, 4*time.Minute)
 				outcome := begin(t, ctx, a, b, la, mode)
 				began := time.Now()
 				for !isFree(b) && time.Since(began) < time.Minute {
@@ -63,9 +59,7 @@ func TestLargeStalls(t *testing.T) {
 					t.Errorf("the send: %v, want ErrUnknownOutcome", err)
 				}
 				want := bytes.Repeat([]byte("x"), stallSize)
-				if err := a.SendMsg(ctx, &fabric.Message{To: "b", Mode: mode, Data: want}); err != nil {
-					t.Fatal(err)
-				}
+				mustSendMsg(t, ctx, a, &fabric.Message{To: "b", Mode: mode, Data: want})
 				if m, err := b.Receive(ctx); err != nil || !bytes.Equal(m.Data, want) {
 					t.Errorf("the next message did not come: %v", err)
 				}
@@ -81,12 +75,8 @@ func TestLargeStalls(t *testing.T) {
 // TestLargeCutOff: a shorter time does no harm.
 func TestLargeCutOff(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		long := func(c *fabric.Config) { c.Lease = 5 * time.Minute }
-		b := join(t, s, "b", long)
-		a, la := joinLink(t, s, "a", long)
-		await(t, a, "a", "b")
-		ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
-		defer cancel()
+		a, la, b := writerAndReader(t, s)
+		ctx := within(t, 4*time.Minute)
 		outcome := begin(t, ctx, a, b, la, fabric.Reliable)
 		time.Sleep(20 * time.Second)
 		la.Heal()
@@ -107,8 +97,7 @@ func TestLargeSenderFails(t *testing.T) {
 		b := join(t, s, "b", brief)
 		a, la := joinLink(t, s, "a", brief)
 		await(t, b, "a", "b")
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
+		ctx := within(t, time.Minute)
 		begin(t, ctx, a, b, la, fabric.Reliable)
 		began := time.Now()
 		await(t, b, "b")
@@ -122,9 +111,7 @@ func TestLargeSenderFails(t *testing.T) {
 		c := join(t, s, "c", brief)
 		await(t, c, "b", "c")
 		for i := range 3 {
-			if err := c.SendMsg(ctx, &fabric.Message{To: "b", Mode: fabric.Reliable, Data: fmt.Append(nil, i)}); err != nil {
-				t.Fatal(err)
-			}
+			mustSendMsg(t, ctx, c, &fabric.Message{To: "b", Mode: fabric.Reliable, Data: fmt.Append(nil, i)})
 			if m, err := b.Receive(ctx); err != nil || string(m.Data) != fmt.Sprint(i) {
 				t.Errorf("message %d: %v", i, err)
 			}
@@ -161,9 +148,7 @@ func TestLargeGivenUpWithoutRoom(t *testing.T) {
 			if err := send(ctx, 1); err != nil {
 				t.Fatal(err)
 			}
-			if _, err := b.Receive(ctx); err != nil {
-				t.Fatal(err)
-			}
+			next(t, b)
 			time.Sleep(100 * time.Millisecond)
 		}
 		if !isFree(b) {
@@ -179,12 +164,8 @@ func TestLargeRequestIsBounded(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := join(t, s, "a"), join(t, s, "b", func(c *fabric.Config) { c.Inbox.Bytes = 2 * size })
 		await(t, a, "a", "b")
-		if err := a.SendMsg(t.Context(), &fabric.Message{To: "b", Mode: fabric.Reliable, Data: make([]byte, size+1)}); err != nil {
-			t.Fatal(err)
-		}
-		if err := a.Flush(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		mustSendMsg(t, t.Context(), a, &fabric.Message{To: "b", Mode: fabric.Reliable, Data: make([]byte, size+1)})
+		mustFlush(t, t.Context(), a)
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(time.Minute, cancel)
 		for name, ask := range map[string]func() error{

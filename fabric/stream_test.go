@@ -18,10 +18,7 @@ import (
 // begun returns both ends of a stream from a to b, to which text was written.
 func begun(t *testing.T, a, b *Node, size int64, text string) (*OutStream, *InStream) {
 	t.Helper()
-	out, err := a.OpenStream(t.Context(), b.courier.cfg.pid, "x", size)
-	if err != nil {
-		t.Fatal(err)
-	}
+	out := mustOpen(t, t.Context(), a, b.courier.cfg.pid, "x", size)
 	if _, err := out.Write([]byte(text)); err != nil {
 		t.Fatal(err)
 	}
@@ -33,8 +30,7 @@ func begun(t *testing.T, a, b *Node, size int64, text string) (*OutStream, *InSt
 }
 
 func TestStream(t *testing.T) {
-	s := startServer(t)
-	a, b := pair(t, s)
+	a, b := pair(t, startServer(t))
 	ctx := deadline(t)
 	const size = 20<<20 + 7
 	sums := make(chan [2][]byte, 1)
@@ -55,18 +51,13 @@ func TestStream(t *testing.T) {
 		in.Close() // and its link is forgotten
 		sums <- [2][]byte{h.Sum(nil)}
 	}()
-	out, err := a.OpenStream(ctx, "b", "the file", size)
-	if err != nil {
-		t.Fatal(err)
-	}
+	out := mustOpen(t, ctx, a, "b", "the file", size)
 	h := sha256.New()
 	if n, err := io.CopyN(io.MultiWriter(out, h), rand.NewChaCha8([32]byte{}), size); err != nil || n != size {
 		t.Fatalf("wrote %d, %v", n, err)
 	}
 	// Small traffic flows beside it.
-	if err := a.Send(ctx, "b", []byte("hi")); err != nil {
-		t.Fatal(err)
-	}
+	mustSend(t, ctx, a, "b", []byte("hi"))
 	if err := out.Close(); err != nil {
 		t.Fatalf("Close: %v", err)
 	}
@@ -86,13 +77,9 @@ func TestStream(t *testing.T) {
 
 // TestStreamSlow: a reader that does not read holds its writer back.
 func TestStreamSlow(t *testing.T) {
-	s := startServer(t)
-	a, b := pair(t, s)
+	a, b := pair(t, startServer(t))
 	ctx, cancel := context.WithCancel(deadline(t))
-	out, err := a.OpenStream(ctx, "b", "", -1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	out := mustOpen(t, ctx, a, "b", "", -1)
 	wrote := make(chan int, 1)
 	go func() {
 		n, err := out.Write(make([]byte, 64<<20))
@@ -123,8 +110,7 @@ func TestStreamSlow(t *testing.T) {
 
 // TestStreamEnds: whichever end gives up, the other learns of it.
 func TestStreamEnds(t *testing.T) {
-	s := startServer(t)
-	a, b := pair(t, s)
+	a, b := pair(t, startServer(t))
 	ctx := deadline(t)
 	out, in := begun(t, a, b, -1, "some")
 	if err := out.Abort(); err != nil {
@@ -155,13 +141,10 @@ func TestStreamEnds(t *testing.T) {
 	if _, err := out.Write(nil); err == nil {
 		t.Error("Write after Close succeeds")
 	}
-	out, err = a.OpenStream(ctx, "nobody", "x", -1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	out = mustOpen(t, ctx, a, "nobody", "x", -1)
 	_, _ = out.Write([]byte("some"))
-	if err := out.Close(); !errors.Is(err, ErrNoPeer) {
-		t.Errorf("to nobody: %v", err)
+	if err := out.Close(); !errors.Is(err, ErrNoPeer) || out.Acknowledged() != 0 {
+		t.Errorf("to nobody: %v, and %d bytes acknowledged", err, out.Acknowledged())
 	}
 	for _, bad := range []struct {
 		to   PID
@@ -176,16 +159,12 @@ func TestStreamEnds(t *testing.T) {
 
 // TestStreamsRefused: of streams that nobody accepts a few wait, and no more.
 func TestStreamsRefused(t *testing.T) {
-	s := startServer(t)
-	a, b := pair(t, s)
+	a, b := pair(t, startServer(t))
 	ctx := deadline(t)
 	refused := 0
 	var open []*OutStream
 	for range intake.MaxStreams + 5 {
-		out, err := a.OpenStream(ctx, "b", "", -1)
-		if err != nil {
-			t.Fatal(err)
-		}
+		out := mustOpen(t, ctx, a, "b", "", -1)
 		if _, err := out.Write([]byte("x")); err != nil {
 			t.Fatal(err)
 		}
@@ -270,8 +249,7 @@ func TestStreamTaken(t *testing.T) {
 // TestStreamReaderStopped: a node that did not run for a while does not take that for its
 // writers' silence.
 func TestStreamReaderStopped(t *testing.T) {
-	s := startServer(t)
-	a, b := pair(t, s)
+	a, b := pair(t, startServer(t))
 	_, in := begun(t, a, b, -1, "x")
 	if _, err := io.ReadFull(in, make([]byte, 1)); err != nil {
 		t.Fatal(err)
@@ -367,8 +345,7 @@ func TestStreamOpenedWhileDraining(t *testing.T) {
 
 // TestStreamReadBySize: a reader need not wait for the end of a stream whose size it knows.
 func TestStreamReadBySize(t *testing.T) {
-	s := startServer(t)
-	a, b := pair(t, s)
+	a, b := pair(t, startServer(t))
 	for _, c := range []struct {
 		more string // written behind what was announced
 		end  func(*InStream) error
@@ -391,24 +368,6 @@ func TestStreamReadBySize(t *testing.T) {
 		if err := out.Close(); !errors.Is(err, c.want) {
 			t.Errorf("Close after %q more: %v, want %v", c.more, err, c.want)
 		}
-	}
-}
-
-// TestStreamAcknowledged: what was on its way when a stream failed was not accepted.
-func TestStreamAcknowledged(t *testing.T) {
-	a := startNode(t, connect(t, startServer(t)), "a", nil, nil)
-	out, err := a.OpenStream(deadline(t), "nobody", "x", -1)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := out.Write([]byte("some")); err != nil {
-		t.Fatal(err)
-	}
-	if err := out.Close(); !errors.Is(err, ErrNoPeer) {
-		t.Errorf("Close: %v, want ErrNoPeer", err)
-	}
-	if n := out.Acknowledged(); n != 0 {
-		t.Errorf("%d bytes acknowledged by nobody", n)
 	}
 }
 

@@ -18,10 +18,7 @@ func patient(c *fabric.Config) { c.Lease = 5 * time.Minute }
 // opened opens a stream from a to b, on which "some" has come.
 func opened(t *testing.T, ctx context.Context, a, b *fabric.Node) (*fabric.OutStream, *fabric.InStream) {
 	t.Helper()
-	out, err := a.OpenStream(ctx, b.PID(), "x", -1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	out := mustOpen(t, ctx, a, b.PID(), "x", -1)
 	if _, err := out.Write([]byte("some")); err != nil {
 		t.Fatal(err)
 	}
@@ -265,8 +262,7 @@ func TestStreamCanceled(t *testing.T) {
 		} {
 			t.Run(name+", "+end, func(t *testing.T) {
 				natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-					a, b := join(t, s, "a"), join(t, s, "b")
-					await(t, a, "a", "b")
+					a, _, b := joinTwo(t, s)
 					ctx, cancel := context.WithCancel(t.Context())
 					defer cancel()
 					out, in := opened(t, ctx, a, b)
@@ -290,10 +286,8 @@ func TestStreamCanceled(t *testing.T) {
 // TestStreamCanceledUnread: what was accepted can be read before the error, however late.
 func TestStreamCanceledUnread(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := join(t, s, "a"), join(t, s, "b")
-		await(t, a, "a", "b")
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
+		a, _, b := joinTwo(t, s)
+		ctx := within(t, time.Second)
 		out, in := opened(t, ctx, a, b)
 		n, err := 0, error(nil)
 		for ; err == nil; n++ {

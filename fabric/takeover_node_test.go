@@ -116,9 +116,7 @@ func TestStandbysHearReports(t *testing.T) {
 		synctest.Wait()
 		changes := changesOf(t, b, "a")
 		vanish(a, link)
-		if err := c.Send(t.Context(), "a", nil); err != nil {
-			t.Fatal(err)
-		}
+		mustSend(t, t.Context(), c, "a", nil)
 		if took := goneAfter(t, b, "a"); took > 400*time.Millisecond {
 			t.Errorf("the coordinator was a member for %v after a message to it", took)
 		}
@@ -177,9 +175,7 @@ func TestNoTakeoverAfterAReconnect(t *testing.T) {
 		la.Kill()
 		lb.Kill()
 		time.Sleep(500 * time.Millisecond)
-		if err := b.Send(t.Context(), "a", nil); err != nil {
-			t.Fatal(err)
-		}
+		mustSend(t, t.Context(), b, "a", nil)
 		time.Sleep(500 * time.Millisecond)
 		la.Heal()
 		time.Sleep(ttl)

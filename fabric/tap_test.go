@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/internal/conn"
+	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -33,13 +34,9 @@ func tapping(t *testing.T, n *Node, classes ...string) (seen <-chan Traffic, sto
 		done <- nil
 	}()
 	for n.courier.nc.NumSubscriptions() < before+max(len(classes), 1) && ctx.Err() == nil {
-		if err := n.courier.nc.Flush(); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Flush(t, n.courier.nc)
 	}
-	if err := n.courier.nc.Flush(); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Flush(t, n.courier.nc)
 	return ch, func() error { cancel(); return <-done }
 }
 
@@ -115,12 +112,8 @@ func TestTap(t *testing.T) {
 	if err := stop(); !errors.Is(err, context.Canceled) {
 		t.Errorf("ended with %v", err)
 	}
-	if err := p.courier.nc.Flush(); err != nil { // the server knows
-		t.Fatal(err)
-	}
-	if err := a.Send(ctx, "nobody", nil); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Flush(t, p.courier.nc) // the server knows
+	mustSend(t, ctx, a, "nobody", nil)
 	if err := a.Flush(ctx); !errors.Is(err, ErrNoPeer) {
 		t.Errorf("the tap has ended: Flush = %v, want ErrNoPeer", err)
 	}
@@ -128,13 +121,10 @@ func TestTap(t *testing.T) {
 
 // TestTapDefault: without classes, the server's word about who is not there still comes.
 func TestTapDefault(t *testing.T) {
-	s := startServer(t)
-	a, b := pair(t, s)
+	a, b := pair(t, startServer(t))
 	ctx := deadline(t)
 	seen, stop := tapping(t, b)
-	if err := a.Broadcast(ctx, []byte("x")); err != nil {
-		t.Fatal(err)
-	}
+	mustSend(t, ctx, a, Everyone, []byte("x"))
 	if tr := <-seen; tr.Class != "b" || tr.ID != 1 {
 		t.Errorf("seen %+v", tr)
 	}
@@ -182,14 +172,10 @@ func TestTapSlow(t *testing.T) {
 	}()
 	publish := func(n int) {
 		for range n {
-			if err := a.Broadcast(ctx, nil); err != nil {
-				t.Fatal(err)
-			}
+			mustSend(t, ctx, a, Everyone, nil)
 		}
 		for _, n := range []*Node{a, b} { // it is all here, or dropped
-			if err := n.courier.nc.Flush(); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Flush(t, n.courier.nc)
 		}
 	}
 	for b.courier.nc.NumSubscriptions() == subs && ctx.Err() == nil {

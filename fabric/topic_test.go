@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/internal/conn"
+	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -18,7 +19,7 @@ import (
 // that name must, but not publish to or subscribe to what is denied.
 func startSecured(t testing.TB, denied []string, pids ...string) *server.Server {
 	t.Helper()
-	opts := &server.Options{Host: "127.0.0.1", Port: -1, NoLog: true, NoSigs: true}
+	opts := new(server.Options)
 	for _, pid := range pids {
 		p := "fab.c1.test."
 		opts.Users = append(opts.Users, &server.User{Username: pid, Password: pid, Permissions: &server.Permissions{
@@ -32,16 +33,7 @@ func startSecured(t testing.TB, denied []string, pids ...string) *server.Server 
 			},
 		}})
 	}
-	s, err := server.NewServer(opts)
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.Start()
-	if !s.ReadyForConnections(10 * time.Second) {
-		t.Fatal("the server does not accept connections")
-	}
-	t.Cleanup(func() { s.Shutdown(); s.WaitForShutdown() })
-	return s
+	return startServerWith(t, opts)
 }
 
 // startAs starts the messaging of a node that hears of its permissions as one that
@@ -83,14 +75,11 @@ func publishTo(t testing.TB, n *Node, topic, text string) {
 	if err := n.Publish(deadline(t), topic, []byte(text)); err != nil {
 		t.Fatalf("Publish: %v", err)
 	}
-	if err := n.Flush(deadline(t)); err != nil {
-		t.Fatalf("Flush: %v", err)
-	}
+	mustFlush(t, deadline(t), n)
 }
 
 func TestTopic(t *testing.T) {
-	s := startServer(t)
-	a, b := pair(t, s)
+	a, b := pair(t, startServer(t))
 	ctx := deadline(t)
 	subs := b.courier.nc.NumSubscriptions()
 	joinTopic(t, a, "news")
@@ -109,17 +98,13 @@ func TestTopic(t *testing.T) {
 	first.Leave()
 	first.Leave() // does nothing
 	h := nats.Header{"K": {"v"}}
-	if err := a.SendMsg(ctx, &Message{Topic: "news", To: Everyone, ID: 77, Type: "T", Header: h, Data: []byte("2")}); err != nil {
-		t.Fatal(err)
-	}
+	mustSendMsg(t, ctx, a, &Message{Topic: "news", To: Everyone, ID: 77, Type: "T", Header: h, Data: []byte("2")})
 	if m := receive(t, b); m.ID != 77 || m.Type != "T" || m.Topic != "news" || m.Header.Get("K") != "v" || string(m.Data) != "2" {
 		t.Errorf("received %+v", m)
 	}
 	second.Leave()
 	publishTo(t, a, "news", "3")
-	if err := a.Send(ctx, "b", []byte("direct")); err != nil {
-		t.Fatal(err)
-	}
+	mustSend(t, ctx, a, "b", []byte("direct"))
 	if m := receive(t, b); m.Topic != "" || string(m.Data) != "direct" {
 		t.Errorf("received %+v after the last left", m)
 	}
@@ -139,8 +124,7 @@ func TestTopic(t *testing.T) {
 // TestTopicOrder: what one node sends in whatever way arrives in that order, with
 // nothing missing.
 func TestTopicOrder(t *testing.T) {
-	s := startServer(t)
-	a, b := pair(t, s)
+	a, b := pair(t, startServer(t))
 	ctx := deadline(t)
 	topics := []string{"x", "y", "z"}
 	for _, name := range topics {
@@ -197,9 +181,7 @@ func TestTopicReconnect(t *testing.T) {
 	}
 	left.Leave()
 	<-back
-	if err := nc.Flush(); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Flush(t, nc)
 	publishTo(t, a, "left", "1")
 	publishTo(t, a, "news", "2")
 	if m := receive(t, b); string(m.Data) != "2" {
@@ -314,13 +296,9 @@ func TestTopicForged(t *testing.T) {
 		{Subject: at + "a", Reply: back + "_.b.1", Header: nats.Header{"Nats-Stream": {"S"}}},
 	}
 	for _, m := range forged {
-		if err := raw.PublishMsg(&m); err != nil {
-			t.Fatal(err)
-		}
+		natstest.PublishMsg(t, raw, &m)
 	}
-	if err := raw.PublishRequest(at+"a", back+"_.b.9", []byte("fine")); err != nil {
-		t.Fatal(err)
-	}
+	natstest.PublishMsg(t, raw, &nats.Msg{Subject: at + "a", Reply: back + "_.b.9", Data: []byte("fine")})
 	if m := receive(t, b); m.ID != 9 || string(m.Data) != "fine" {
 		t.Errorf("received %+v", m)
 	}
@@ -332,7 +310,7 @@ func TestTopicForged(t *testing.T) {
 // TestTopicPermission: a topic that the server denies is an error, not silence.
 func TestTopicPermission(t *testing.T) {
 	s := startSecured(t, []string{"fab.c1.test.g.secret.>", "fab.c1.test.q.secret.>", "fab.c1.test.b.a"}, "a", "b")
-	v := &view{here: map[PID]bool{"a": true, "b": true}, reads: make(map[PID]int)}
+	v := viewWith("a", "b")
 	a, b := startAs(t, s, "a", v), startAs(t, s, "b", v)
 	ctx := deadline(t)
 	subs := b.courier.nc.NumSubscriptions()

@@ -114,12 +114,8 @@ func TestDrainWaitsForAnswers(t *testing.T) {
 		b := join(t, s, "b")
 		await(t, a, "a", "b")
 		ctx := within(t, time.Minute)
-		if err := b.Send(ctx, "a", make([]byte, 800<<10)); err != nil { // it waits, and takes the memory
-			t.Fatal(err)
-		}
-		if err := b.Flush(ctx); err != nil {
-			t.Fatal(err)
-		}
+		mustSend(t, ctx, b, "a", make([]byte, 800<<10)) // it waits, and takes the memory
+		mustFlush(t, ctx, b)
 		answer := bytes.Repeat([]byte("x"), 600<<10)
 		handled, asked, drained := make(chan error, 1), make(chan error, 1), make(chan error, 1)
 		go func() {
@@ -152,8 +148,7 @@ func TestDrainWaitsForAnswers(t *testing.T) {
 // TestDrainCountsCalls: whoever is still in a call when ctx ends is told, and counted.
 func TestDrainCountsCalls(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := join(t, s, "a"), join(t, s, "b")
-		await(t, a, "a", "b")
+		a, _, b := joinTwo(t, s)
 		returned := make(chan error, 1)
 		go func() {
 			returned <- a.SendMsg(within(t, time.Minute), &fabric.Message{To: "b", Mode: fabric.Acked, Ack: fabric.Handled})
@@ -173,8 +168,7 @@ func TestDrainCountsCalls(t *testing.T) {
 // short.
 func TestDrainTwice(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := join(t, s, "a"), join(t, s, "b")
-		await(t, a, "a", "b")
+		a, _, b := joinTwo(t, s)
 		ctx := within(t, time.Minute)
 		drained := make(chan error, 3)
 		go func() {

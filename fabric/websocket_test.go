@@ -29,9 +29,7 @@ func TestWebsocketBurst(t *testing.T) {
 		defer leave(t, n)
 		plain := natstest.Dial(t, s.ClientURL())
 		for range count {
-			if err := plain.Publish("fab.c.production.u.b.ext", nil); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Publish(t, plain, "fab.c.production.u.b.ext", nil)
 		}
 		ctx := within(t, time.Minute)
 		for i := range count {

@@ -33,11 +33,7 @@ func TestPartsGrow(t *testing.T) {
 			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 				link := s.Link()
 				link.Rate(c.rate)
-				nc, err := nats.Connect("", nats.InProcessServer(link))
-				if err != nil {
-					t.Fatal(err)
-				}
-				t.Cleanup(nc.Close)
+				nc := s.Connect(nats.InProcessServer(link))
 				a := startNode(t, s.Connect(), "a", nil, nil)
 				b := startNode(t, nc, "b", nil, func(cfg *courierConfig) { cfg.inbox.Bytes = c.inbox })
 				ctx, data := deadline(t), make([]byte, c.size)
@@ -53,9 +49,7 @@ func TestPartsGrow(t *testing.T) {
 				publishes, rnd := 0, rand.NewChaCha8([32]byte{})
 				for range 3 {
 					rnd.Read(data)
-					if err := reliable(ctx, a, "b", data); err != nil {
-						t.Fatal(err)
-					}
+					mustReliable(t, ctx, a, "b", data)
 					if !bytes.Equal(receive(t, b).Data, data) {
 						t.Fatal("something else has arrived")
 					}

@@ -17,10 +17,7 @@ import (
 func TestBehind(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		_, nc := connect(t, s)
-		b := bucket(t, nc)
-		if err := b.Open(within(t, time.Minute)); err != nil {
-			t.Fatal(err)
-		}
+		b := opened(t, nc)
 		is := func(when, pid string, gone bool) {
 			t.Helper()
 			if got, gotGone, err := lease.Behind(t.Context(), b, level.Build+1); err != nil || got != pid || gotGone != gone {
@@ -53,9 +50,7 @@ func TestDeadIsNamedForItsLease(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := start(t, s, "a"), start(t, s, "b")
 		key := lease.KeyElection("x")
-		if _, err := a.Claim(key).Acquire(t.Context(), 0); err != nil {
-			t.Fatal(err)
-		}
+		acquire(t, a, key, 0)
 		if err := a.Confirm(t.Context()); err != nil {
 			t.Fatal(err)
 		}

@@ -20,13 +20,11 @@ func TestRenewalsFallTogether(t *testing.T) {
 		_, nc := connect(t, s)
 		var mu sync.Mutex
 		renewed := map[string][]time.Time{}
-		if _, err := nc.Subscribe("fab.test.production.kv.s.*", func(m *nats.Msg) {
+		natstest.Subscribe(t, nc, "fab.test.production.kv.s.*", func(m *nats.Msg) {
 			mu.Lock()
 			defer mu.Unlock()
 			renewed[m.Subject] = append(renewed[m.Subject], time.Now())
-		}); err != nil {
-			t.Fatal(err)
-		}
+		})
 		const procs = 20
 		var all []*proc
 		for i := range procs {

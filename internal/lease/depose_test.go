@@ -17,10 +17,7 @@ var rash = lease.Policy{Depose: func(context.Context, lease.Holder) error { retu
 func TestOnlyRostersAreTakenOnEvidence(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := start(t, s, "a"), start(t, s, "b")
-		g, err := a.Claim(lease.KeyElection("x")).Acquire(t.Context(), 0)
-		if err != nil {
-			t.Fatal(err)
-		}
+		g := acquire(t, a, lease.KeyElection("x"), 0)
 		if _, err := b.Claim(lease.KeyElection("x")).AcquireBy(within(t, time.Second), rash); err == nil || !g.Valid() {
 			t.Errorf("an election was taken on evidence: %v", err)
 		}
@@ -35,10 +32,7 @@ func TestDeposedHolder(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		key := lease.KeyRoster("x")
 		a, b, c := start(t, s, "a"), start(t, s, "b"), start(t, s, "c")
-		first, err := a.Claim(key).Acquire(t.Context(), 0)
-		if err != nil {
-			t.Fatal(err)
-		}
+		first := acquire(t, a, key, 0)
 		second, err := b.Claim(key).AcquireBy(within(t, time.Second), rash)
 		if err != nil {
 			t.Fatal(err)

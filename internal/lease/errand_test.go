@@ -18,31 +18,29 @@ func TestWaitersShareOneWatch(t *testing.T) {
 		const claims = 4
 		key := func(i int) string { return fmt.Sprint("c.e.", i) }
 		for i := range claims {
-			if _, err := a.Claim(key(i)).Acquire(t.Context(), 0); err != nil {
-				t.Fatal(err)
-			}
+			acquire(t, a, key(i), 0)
 		}
 		won := make(chan error)
-		acquire := func(ctx context.Context, i int) {
+		await := func(ctx context.Context, i int) {
 			go func() {
 				_, err := b.Claim(key(i)).Acquire(ctx, 0)
 				won <- err
 			}()
 		}
 		first, giveUp := context.WithCancel(t.Context())
-		acquire(first, 0)
-		acquire(t.Context(), 1)
+		await(first, 0)
+		await(t.Context(), 1)
 		time.Sleep(ttl)
 		a.crash()
 		began := time.Now()
 		time.Sleep(ttl / 2)
-		acquire(t.Context(), 2)
+		await(t.Context(), 2)
 		time.Sleep(ttl / 10)
 		giveUp()
 		if err := <-won; err != context.Canceled {
 			t.Errorf("the acquisition that was given up: %v", err)
 		}
-		acquire(t.Context(), 3)
+		await(t.Context(), 3)
 		for range claims - 1 {
 			if err := <-won; err != nil {
 				t.Error(err)

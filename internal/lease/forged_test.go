@@ -6,8 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go"
-
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -52,10 +50,7 @@ func TestForgedReleaseDoesNotUnseatItsHolder(t *testing.T) {
 
 func forgeRelease(t *testing.T, s *natstest.Server) {
 	a, b, c := start(t, s, "a"), start(t, s, "b"), start(t, s, "c")
-	ga, err := a.Claim("c.e.x").Acquire(t.Context(), 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	acquire(t, a, "c.e.x", 0)
 	won := make(chan *lease.Grant, 1)
 	go func() {
 		g, _ := b.Claim("c.e.x").Acquire(within(t, time.Minute), 0)
@@ -66,7 +61,7 @@ func forgeRelease(t *testing.T, s *natstest.Server) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	stream := info(t, c.nc)
+	stream := natstest.Stream(t, natstest.JetStream(t, c.nc), "KV_fab_test_production").CachedInfo().State.LastSeq
 	// Both messages use one connection, so that nothing comes between them: the forged release, and the
 	// record with that revision, which gives the claim to c.
 	forge(t, c.nc, "c.e.x", stream+1, lease.ClaimRecord{Key: "c.e.x", State: "released", PID: "a", Term: 1})
@@ -81,26 +76,8 @@ func forgeRelease(t *testing.T, s *natstest.Server) {
 	if g := <-won; g != nil {
 		t.Errorf("b leads term %d beside c", g.Term)
 	}
-	_ = ga
+
 	for _, p := range []*proc{a, b, c} {
 		p.leave(t)
 	}
-}
-
-// info returns the last revision of the bucket.
-func info(t *testing.T, nc *nats.Conn) uint64 {
-	t.Helper()
-	m, err := nc.Request("$JS.API.STREAM.INFO.KV_fab_test_production", nil, time.Second)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var answer struct {
-		State struct {
-			Last uint64 `json:"last_seq"`
-		} `json:"state"`
-	}
-	if err := json.Unmarshal(m.Data, &answer); err != nil {
-		t.Fatal(err)
-	}
-	return answer.State.Last
 }

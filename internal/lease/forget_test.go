@@ -47,12 +47,8 @@ func TestForget(t *testing.T) {
 		for _, name := range []string{"old", "soon", "led", "died", "young", "back"} {
 			use(t, a, name, "1")
 		}
-		if _, err := a.Claim(lease.KeyElection("led")).Acquire(t.Context(), 0); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := c.Claim(lease.KeyElection("died")).Acquire(t.Context(), 0); err != nil {
-			t.Fatal(err)
-		}
+		acquire(t, a, lease.KeyElection("led"), 0)
+		acquire(t, c, lease.KeyElection("died"), 0)
 		c.crash()
 		time.Sleep(age)
 		start(t, s, "c").leave(t) // it ends the incarnation that has died

@@ -37,10 +37,7 @@ func TestLossSaysWhy(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := start(t, s, "a")
 		defer a.leave(t)
-		g, err := a.Claim("c.e.x").Acquire(t.Context(), 0)
-		if err != nil {
-			t.Fatal(err)
-		}
+		g := acquire(t, a, "c.e.x", 0)
 		empty := fill(t, a.nc)
 		<-g.Context().Done()
 		for st, changed := a.State(); ; st, changed = a.State() {
@@ -68,10 +65,7 @@ func TestReleaseInAFullBucket(t *testing.T) {
 		a, b := start(t, s, "a"), start(t, s, "b")
 		defer b.leave(t)
 		defer a.leave(t)
-		g, err := a.Claim("c.e.x").Acquire(t.Context(), 0)
-		if err != nil {
-			t.Fatal(err)
-		}
+		g := acquire(t, a, "c.e.x", 0)
 		empty := fill(t, a.nc)
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
@@ -85,8 +79,6 @@ func TestReleaseInAFullBucket(t *testing.T) {
 		if err != nil {
 			t.Fatalf("Acquire = %v, after there was room again", err)
 		}
-		if err := next.Release(ctx); err != nil {
-			t.Error(err)
-		}
+		release(t, next)
 	})
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"log/slog"
 	"regexp"
 	"strconv"
 	"sync/atomic"
@@ -30,29 +29,16 @@ func forge(t *testing.T, nc *nats.Conn, key string, rev uint64, record any) {
 	m.Data = data
 	m.Header.Set("Fab-Guard", "0")
 	m.Header.Set("Nats-Sequence", strconv.FormatUint(rev, 10))
-	if err := nc.PublishMsg(m); err != nil {
-		t.Fatal(err)
-	}
-	if err := nc.Flush(); err != nil {
-		t.Fatal(err)
-	}
+	natstest.PublishMsg(t, nc, m)
+	natstest.Flush(t, nc)
 }
 
 func TestForgedFeedEndsNobody(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := start(t, s, "a"), start(t, s, "b")
-		ga, err := a.Claim("c.e.x").Acquire(t.Context(), 0)
-		if err != nil {
-			t.Fatal(err)
-		}
+		ga := acquire(t, a, "c.e.x", 0)
 		next := make(chan *lease.Grant, 1)
-		go func() {
-			g, err := b.Claim("c.e.x").Acquire(t.Context(), 0)
-			if err != nil {
-				t.Errorf("Acquire: %v", err)
-			}
-			next <- g
-		}()
+		awaits(t, b, 0, next)
 		time.Sleep(time.Second)
 		for _, huge := range []uint64{ga.Token + 1, 1 << 62} {
 			forge(t, b.nc, "c.p.a", huge, lease.PIDRecord{Key: "c.p.a", State: "dead", PID: "a"})
@@ -83,41 +69,32 @@ func TestForgedFeedEndsNobody(t *testing.T) {
 }
 
 // A renewal comes within the grace of a term. The term ends, but the hold goes on. The next campaign with
-// that grace must get a grant that lasts.
+// that grace must get a grant that lasts, whether it begins before the renewal or after it.
 func TestGrantAfterOneThatEndedInItsGrace(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		const grace = 2 * time.Second
-		a := start(t, s, "a")
-		g, err := a.Claim("c.e.x").Acquire(t.Context(), grace)
-		if err != nil {
-			t.Fatal(err)
-		}
-		g.ReleaseWhenLost()
-		st, _ := a.State()
-		time.Sleep(ttl / 2)
-		a.link.Cut()
-		<-g.Context().Done()
-		if !errors.Is(context.Cause(g.Context()), lease.ErrLost) || !st.Hold.Valid(0) {
-			t.Fatal("want the grant ended and the hold not")
-		}
-		a.link.Heal()
-		time.Sleep(10 * time.Second)
-		if !st.Hold.Valid(0) {
-			t.Fatal("the hold was to be renewed in time")
-		}
-		g2, err := a.Claim("c.e.x").Acquire(within(t, 10*time.Second), grace)
-		if err != nil {
-			t.Fatalf("Acquire after the renewal: %v", err)
-		}
-		if g2.Term != g.Term+1 {
-			t.Errorf("term %d after %d: some were taken and given back", g2.Term, g.Term)
-		}
-		time.Sleep(time.Minute)
-		if !g2.Valid() {
-			t.Error("the second grant ended by itself")
-		}
-		a.leave(t)
-	})
+	for pause, most := range map[time.Duration]uint64{0: 3, 10 * time.Second: 2} {
+		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+			const grace = 2 * time.Second
+			a := start(t, s, "a")
+			g, hold := acquire(t, a, "c.e.x", grace), stateOf(a)
+			g.ReleaseWhenLost()
+			time.Sleep(min(pause, ttl/2))
+			a.link.Cut()
+			<-g.Context().Done()
+			if !errors.Is(context.Cause(g.Context()), lease.ErrLost) || !hold.Valid(0) {
+				t.Fatal("want the grant ended and the hold not")
+			}
+			a.link.Heal()
+			time.Sleep(pause)
+			g = acquire(t, a, "c.e.x", grace)
+			if time.Sleep(time.Minute); !g.Valid() || stateOf(a) != hold {
+				t.Errorf("after %v: term %d has ended (%v), or the lease has lapsed", pause, g.Term, context.Cause(g.Context()))
+			}
+			if g.Term > most {
+				t.Errorf("after %v it is term %d: terms were taken and given back in a loop", pause, g.Term)
+			}
+			a.leave(t)
+		})
+	}
 }
 
 // If a hold cannot be renewed and is nearly over, no claim is taken under it: the grant would have to end at
@@ -125,24 +102,13 @@ func TestGrantAfterOneThatEndedInItsGrace(t *testing.T) {
 func TestNothingIsTakenWithinTheGrace(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := start(t, s, "a"), start(t, s, "b")
-		gb, err := b.Claim("c.e.x").Acquire(t.Context(), 0)
-		if err != nil {
-			t.Fatal(err)
-		}
+		gb := acquire(t, b, "c.e.x", 0)
 		a.link.CutReplies()
 		time.Sleep(ttl * 3 / 4)
 		got := make(chan *lease.Grant, 1)
-		go func() {
-			g, err := a.Claim("c.e.x").Acquire(t.Context(), 2*time.Second)
-			if err != nil {
-				t.Errorf("Acquire: %v", err)
-			}
-			got <- g
-		}()
+		awaits(t, a, 2*time.Second, got)
 		a.link.Heal()
-		if err := gb.Release(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		release(t, gb)
 		if g := <-got; g.Term != 2 || !g.Valid() {
 			t.Errorf("grant of term %d, valid %t, want term 2", g.Term, g.Valid())
 		}
@@ -157,20 +123,10 @@ func leadThatMaySleep(t *testing.T, s *natstest.Server) (*natstest.Link, *lease.
 	t.Helper()
 	asleep := new(atomic.Int64)
 	link, nc := connect(t, s)
-	b := bucket(t, nc)
-	if err := b.Open(within(t, time.Minute)); err != nil {
-		t.Fatal(err)
-	}
-	session, err := lease.Start(within(t, time.Minute), b, lease.Config{
-		PID: "a", Lease: ttl, Clock: func() time.Duration { return time.Duration(asleep.Load()) }, Logger: slog.New(slog.DiscardHandler),
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	g, err := session.Claim("c.e.x").Acquire(t.Context(), 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	cfg := config(t, "a")
+	cfg.Clock = func() time.Duration { return time.Duration(asleep.Load()) }
+	session := startIn(t, opened(t, nc), cfg)
+	g := acquire(t, session, "c.e.x", 0)
 	return link, session, g, asleep
 }
 
@@ -247,20 +203,7 @@ func startDeaf(t *testing.T, s *natstest.Server, pid string) *lease.Session {
 			copy(b[at[0]:at[1]], "SUB deaf")
 		}
 	}
-	nc, err := nats.Connect("", append(natstest.FastOptions(), nats.InProcessServer(tap{s.Link(), deafen}))...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(nc.Close)
-	deaf := bucket(t, nc)
-	if err := deaf.Open(within(t, time.Minute)); err != nil {
-		t.Fatal(err)
-	}
-	session, err := lease.Start(within(t, time.Minute), deaf, lease.Config{PID: pid, Lease: ttl, Logger: slog.New(slog.DiscardHandler)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return session
+	return startTapped(t, s, s.Link(), pid, deafen).Session
 }
 
 // The feed loses the news that a person has removed a claim's record, and the holder's connection is well. The
@@ -270,18 +213,12 @@ func TestDeafHolderFindsThatItsRecordWasRemoved(t *testing.T) {
 		a := startDeaf(t, s, "a")
 		lose := func(key string) {
 			t.Helper()
-			g, err := a.Claim(key).Acquire(t.Context(), 0)
-			if err != nil {
-				t.Fatal(err)
-			}
+			g := acquire(t, a, key, 0)
 			time.Sleep(3 * time.Minute)
 			if !g.Valid() {
 				t.Fatalf("the grant has ended: %v", context.Cause(g.Context()))
 			}
-			removal := &nats.Msg{Subject: "$KV.fab_test_production." + key, Header: nats.Header{"KV-Operation": {"DEL"}}}
-			if _, err := s.Connect().RequestMsg(removal, time.Second); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Remove(t, s.Connect(), "$KV.fab_test_production."+key)
 			select {
 			case <-g.Context().Done():
 			case <-time.After(4 * ttl):
@@ -290,9 +227,7 @@ func TestDeafHolderFindsThatItsRecordWasRemoved(t *testing.T) {
 		}
 		lose("c.e.x")
 		for i := range 120 {
-			if _, err := a.Claim(fmt.Sprint("c.e.", i)).Acquire(t.Context(), 0); err != nil {
-				t.Fatal(err)
-			}
+			acquire(t, a, fmt.Sprint("c.e.", i), 0)
 		}
 		lose("c.e.y")
 		if err := a.Leave(within(t, 10*time.Second)); err != nil {
@@ -306,10 +241,7 @@ func TestDeafHolderFindsThatItsRecordWasRemoved(t *testing.T) {
 func TestDeafChallengerEndsNobody(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := start(t, s, "a"), startDeaf(t, s, "b")
-		ga, err := a.Claim("c.e.x").Acquire(t.Context(), 0)
-		if err != nil {
-			t.Fatal(err)
-		}
+		ga := acquire(t, a, "c.e.x", 0)
 		if _, err := b.Claim("c.e.x").Acquire(within(t, 20*time.Minute), 0); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Acquire beside a living holder = %v, want its context's cause", err)
 		}
@@ -318,9 +250,7 @@ func TestDeafChallengerEndsNobody(t *testing.T) {
 		}
 		a.crash()
 		began := time.Now()
-		if _, err := b.Claim("c.e.x").Acquire(within(t, time.Minute), 0); err != nil {
-			t.Fatal(err)
-		}
+		acquire(t, b, "c.e.x", 0)
 		if took := time.Since(began); took > 2*ttl+2*kv.Reread {
 			t.Errorf("taken %v after the crash", took)
 		}

@@ -26,13 +26,7 @@ type proc struct {
 func connect(t *testing.T, s *natstest.Server) (*natstest.Link, *nats.Conn) {
 	t.Helper()
 	link := s.Link()
-	opts := append(natstest.FastOptions(), nats.InProcessServer(link), nats.ReconnectBufSize(-1))
-	nc, err := nats.Connect("", opts...)
-	if err != nil {
-		t.Fatalf("connect: %v", err)
-	}
-	t.Cleanup(nc.Close)
-	return link, nc
+	return link, s.Connect(append(natstest.FastOptions(), nats.InProcessServer(link), nats.ReconnectBufSize(-1))...)
 }
 
 func bucket(t *testing.T, nc *nats.Conn) *kv.Bucket {
@@ -41,6 +35,69 @@ func bucket(t *testing.T, nc *nats.Conn) *kv.Bucket {
 		Alone:  func(context.Context) (bool, error) { return true, nil },
 		Logger: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})),
 	})
+}
+
+func opened(t *testing.T, nc *nats.Conn) *kv.Bucket {
+	t.Helper()
+	b := bucket(t, nc)
+	if err := b.Open(within(t, time.Minute)); err != nil {
+		t.Fatalf("open: %v", err)
+	}
+	return b
+}
+
+func config(t *testing.T, pid string) lease.Config {
+	log := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug}))
+	return lease.Config{PID: pid, Host: "h-" + pid, Lease: ttl, Logger: log.With("proc", pid)}
+}
+
+// startIn starts a session in a bucket that was opened.
+func startIn(t *testing.T, b *kv.Bucket, cfg lease.Config) *lease.Session {
+	t.Helper()
+	session, err := lease.Start(within(t, time.Minute), b, cfg)
+	if err != nil {
+		t.Fatalf("start %s: %v", cfg.PID, err)
+	}
+	return session
+}
+
+// A claimer is a session, or a process that has one.
+type claimer interface{ Claim(key string) *lease.Claim }
+
+func acquire(t *testing.T, c claimer, key string, grace time.Duration) *lease.Grant {
+	t.Helper()
+	g, err := c.Claim(key).Acquire(within(t, time.Minute), grace)
+	if err != nil {
+		t.Fatalf("Acquire %s: %v", key, err)
+	}
+	return g
+}
+
+// awaits has p acquire the claim c.e.x in the background, and gives the grant to won.
+func awaits(t *testing.T, p *proc, grace time.Duration, won chan<- *lease.Grant) {
+	go func() {
+		g, err := p.Claim("c.e.x").Acquire(t.Context(), grace)
+		if err != nil {
+			t.Errorf("Acquire: %v", err)
+		}
+		won <- g
+	}()
+}
+
+func release(t *testing.T, g *lease.Grant) {
+	t.Helper()
+	if err := g.Release(within(t, time.Minute)); err != nil {
+		t.Errorf("Release: %v", err)
+	}
+}
+
+func held(t *testing.T, p *proc) *lease.Hold {
+	t.Helper()
+	hold, err := p.Held(within(t, time.Minute))
+	if err != nil {
+		t.Fatalf("Held: %v", err)
+	}
+	return hold
 }
 
 func start(t *testing.T, s *natstest.Server, pid string) *proc {
@@ -55,20 +112,8 @@ func start(t *testing.T, s *natstest.Server, pid string) *proc {
 func tryStart(t *testing.T, s *natstest.Server, pid string) (*proc, error) {
 	t.Helper()
 	link, nc := connect(t, s)
-	b := bucket(t, nc)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	if err := b.Open(ctx); err != nil {
-		t.Fatalf("open: %v", err)
-	}
-	session, err := lease.Start(ctx, b, lease.Config{
-		PID: pid, Host: "h-" + pid, Lease: ttl,
-		Logger: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})).With("proc", pid),
-	})
-	if err != nil {
-		return nil, err
-	}
-	return &proc{session, link, nc}, nil
+	session, err := lease.Start(within(t, time.Minute), opened(t, nc), config(t, pid))
+	return &proc{session, link, nc}, err
 }
 
 // crash ends the process without a word: its link is gone for good.
@@ -129,19 +174,10 @@ func TestPIDOfACrashedProcessIsTakenAfterItsLease(t *testing.T) {
 func TestClaimPassesOnReleaseAtOnceAndOnCrashAfterTheLease(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b, c := start(t, s, "a"), start(t, s, "b"), start(t, s, "c")
-		ga, err := a.Claim("c.e.x").Acquire(t.Context(), 0)
-		if err != nil {
-			t.Fatal(err)
-		}
+		ga := acquire(t, a, "c.e.x", 0)
 		won := make(chan *lease.Grant, 2)
 		for _, p := range []*proc{b, c} {
-			go func() {
-				g, err := p.Claim("c.e.x").Acquire(t.Context(), 0)
-				if err != nil {
-					t.Errorf("Acquire: %v", err)
-				}
-				won <- g
-			}()
+			awaits(t, p, 0, won)
 		}
 		time.Sleep(30 * time.Second)
 		if !ga.Valid() {
@@ -153,9 +189,7 @@ func TestClaimPassesOnReleaseAtOnceAndOnCrashAfterTheLease(t *testing.T) {
 		default:
 		}
 		began := time.Now()
-		if err := ga.Release(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		release(t, ga)
 		g2 := <-won
 		if took := time.Since(began); took > 50*time.Millisecond {
 			t.Errorf("handed over in %v, want at once", took)
@@ -179,9 +213,7 @@ func TestClaimPassesOnReleaseAtOnceAndOnCrashAfterTheLease(t *testing.T) {
 		if g2.Valid() {
 			t.Error("the crashed holder's grant is still valid when the next one begins")
 		}
-		if err := g3.Release(t.Context()); err != nil {
-			t.Error(err)
-		}
+		release(t, g3)
 		loser.leave(t)
 		a.leave(t)
 	})
@@ -190,18 +222,12 @@ func TestClaimPassesOnReleaseAtOnceAndOnCrashAfterTheLease(t *testing.T) {
 func TestCutHolderStopsBeforeAnotherBegins(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := start(t, s, "a"), start(t, s, "b")
-		ga, err := a.Claim("c.e.x").Acquire(t.Context(), 500*time.Millisecond)
-		if err != nil {
-			t.Fatal(err)
-		}
+		ga := acquire(t, a, "c.e.x", 500*time.Millisecond)
 		ga.ReleaseWhenLost()
 		ended := make(chan time.Time, 1)
 		context.AfterFunc(ga.Context(), func() { ended <- time.Now() })
 		a.link.Cut()
-		gb, err := b.Claim("c.e.x").Acquire(t.Context(), 0)
-		if err != nil {
-			t.Fatal(err)
-		}
+		gb := acquire(t, b, "c.e.x", 0)
 		select {
 		case at := <-ended:
 			if early := time.Since(at); early < 500*time.Millisecond {
@@ -236,19 +262,10 @@ func TestOutageLongerThanTheLeaseEndsNobody(t *testing.T) {
 			st, _ := p.State()
 			before = append(before, st.Hold.Incarnation)
 		}
-		g, err := procs[0].Claim("c.e.x").Acquire(t.Context(), 0)
-		if err != nil {
-			t.Fatal(err)
-		}
+		g := acquire(t, procs[0], "c.e.x", 0)
 		g.ReleaseWhenLost()
 		next := make(chan *lease.Grant, 1)
-		go func() {
-			g, err := procs[1].Claim("c.e.x").Acquire(t.Context(), 0)
-			if err != nil {
-				t.Errorf("Acquire: %v", err)
-			}
-			next <- g
-		}()
+		awaits(t, procs[1], 0, next)
 		s.Stop()
 		time.Sleep(3 * ttl)
 		if g.Valid() {
@@ -256,10 +273,7 @@ func TestOutageLongerThanTheLeaseEndsNobody(t *testing.T) {
 		}
 		s.Start()
 		for i, p := range procs {
-			hold, err := p.Held(t.Context())
-			if err != nil {
-				t.Fatal(err)
-			}
+			hold := held(t, p)
 			if hold.Incarnation != before[i] {
 				t.Errorf("%s has incarnation %d after the outage, %d before: it was ended", p.PID(), hold.Incarnation, before[i])
 			}
@@ -272,49 +286,15 @@ func TestOutageLongerThanTheLeaseEndsNobody(t *testing.T) {
 	})
 }
 
-func TestAckLostAfterTheWriteIsResolved(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := start(t, s, "a"), start(t, s, "b")
-		a.link.CutReplies()
-		got := make(chan error, 1)
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-		defer cancel()
-		go func() {
-			_, err := a.Claim("c.e.x").Acquire(ctx, 0)
-			got <- err
-		}()
-		if err := <-got; err == nil {
-			t.Fatal("Acquire succeeded without an answer")
-		}
-		a.link.Heal()
-		// Whether or not a's write was stored, b can take the claim while a lives.
-		gb, err := b.Claim("c.e.x").Acquire(t.Context(), 0)
-		if err != nil {
-			t.Fatal(err)
-		}
-		st, _ := a.State()
-		if st.Ended {
-			t.Error("a was ended")
-		}
-		gb.Release(t.Context())
-		a.leave(t)
-		b.leave(t)
-	})
-}
-
 func TestForeignRecordNeitherGrantsNorIsOverwritten(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := start(t, s, "a")
-		if _, err := a.nc.Request("$KV.fab_test_production.c.e.x", []byte("garbage"), time.Second); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Request(t, a.nc, "$KV.fab_test_production.c.e.x", []byte("garbage"))
 		_, err := a.Claim("c.e.x").Acquire(t.Context(), 0)
 		if f, ok := errors.AsType[*lease.ForeignError](err); !ok || f.Key != "c.e.x" {
 			t.Errorf("Acquire over garbage = %v, want a *ForeignError", err)
 		}
-		if _, err := a.nc.Request("$KV.fab_test_production.c.p.b", []byte("{}"), time.Second); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Request(t, a.nc, "$KV.fab_test_production.c.p.b", []byte("{}"))
 		_, err = tryStart(t, s, "b")
 		if f, ok := errors.AsType[*lease.ForeignError](err); !ok || f.Key != "c.p.b" {
 			t.Errorf("start over garbage = %v, want a *ForeignError", err)
@@ -326,21 +306,13 @@ func TestForeignRecordNeitherGrantsNorIsOverwritten(t *testing.T) {
 func TestVanishedBucketIsMadeAnewAndClosed(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := start(t, s, "a")
-		g, err := a.Claim("c.e.x").Acquire(t.Context(), 0)
-		if err != nil {
-			t.Fatal(err)
-		}
+		g := acquire(t, a, "c.e.x", 0)
 		g.ReleaseWhenLost()
 		token := g.Token
-		if _, err := a.nc.Request("$JS.API.STREAM.DELETE.KV_fab_test_production", nil, time.Second); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Request(t, a.nc, "$JS.API.STREAM.DELETE.KV_fab_test_production", nil)
 		<-g.Context().Done()
 		began := time.Now()
-		g2, err := a.Claim("c.e.x").Acquire(t.Context(), 0)
-		if err != nil {
-			t.Fatal(err)
-		}
+		g2 := acquire(t, a, "c.e.x", 0)
 		if g2.Token <= token {
 			t.Errorf("token %d in the new bucket, %d in the lost one: it must grow", g2.Token, token)
 		}

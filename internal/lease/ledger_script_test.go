@@ -17,10 +17,7 @@ func TestGetAfterAPutInDoubtIsNotFromThePast(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			scripted(t, func(t *testing.T, w *simWorld) {
 				s, session := w.s, w.join(t, "a", simLongest)
-				g, err := session.Claim("c.e.x").Acquire(t.Context(), 0)
-				if err != nil {
-					t.Fatal(err)
-				}
+				g := acquire(t, session, "c.e.x", 0)
 				key := lease.KeyEntry("x", "cursor")
 				if err := g.Put(within(t, time.Minute), key, []byte("old")); err != nil {
 					t.Fatal(err)
@@ -63,9 +60,7 @@ func TestGetAfterAPutInDoubtIsNotFromThePast(t *testing.T) {
 						t.Errorf("Get after %d reads = %q, %v, want %q", reads, got, err, want)
 					}
 				}
-				if err := g.Release(within(t, time.Minute)); err != nil {
-					t.Error(err)
-				}
+				release(t, g)
 				if err := session.Leave(within(t, time.Minute)); err != nil {
 					t.Error(err)
 				}

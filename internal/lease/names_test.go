@@ -17,16 +17,11 @@ func TestSessionForgetsUnusedClaims(t *testing.T) {
 		a := start(t, s, "a")
 		const names, kept = 400, 40
 		for i := range names {
-			g, err := a.Claim(fmt.Sprint("c.e.", i)).Acquire(t.Context(), 0)
-			if err != nil {
-				t.Fatal(err)
-			}
+			g := acquire(t, a, fmt.Sprint("c.e.", i), 0)
 			if i%(names/kept) == 0 {
 				continue // nothing refers to the grant, but the claim is held
 			}
-			if err := g.Release(t.Context()); err != nil {
-				t.Fatal(err)
-			}
+			release(t, g)
 			if i%20 == 0 {
 				runtime.GC()
 			}

@@ -25,10 +25,7 @@ func TestLeaveWithoutADeadlineEnds(t *testing.T) {
 			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 				a, b := start(t, s, "a"), start(t, s, "b")
 				for i := range test.grants {
-					g, err := a.Claim("c.e.x"+string(rune('0'+i))).Acquire(within(t, time.Minute), time.Second)
-					if err != nil {
-						t.Fatal(err)
-					}
+					g := acquire(t, a, "c.e.x"+string(rune('0'+i)), time.Second)
 					g.ReleaseWhenLost()
 					go func() {
 						<-g.Context().Done()
@@ -67,10 +64,7 @@ func TestLeaveWithoutADeadlineEnds(t *testing.T) {
 func TestReleaseLongAfterLeaveBegan(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := start(t, s, "a")
-		g, err := a.Claim("c.e.x").Acquire(within(t, time.Minute), 0)
-		if err != nil {
-			t.Fatal(err)
-		}
+		g := acquire(t, a, "c.e.x", 0)
 		exit := a.Enter()
 		left := make(chan error, 1)
 		go func() { left <- a.Leave(within(t, time.Minute)) }()

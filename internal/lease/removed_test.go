@@ -21,31 +21,20 @@ func TestClaimOfAPIDIsRemoved(t *testing.T) {
 				a, b := start(t, s, "a"), start(t, s, "b")
 				defer b.leave(t)
 				defer a.leave(t)
-				ga, err := a.Claim("c.e.x").Acquire(t.Context(), 0)
-				if err != nil {
-					t.Fatal(err)
-				}
+				ga := acquire(t, a, "c.e.x", 0)
 				ga.ReleaseWhenLost()
-				hold, err := a.Held(t.Context())
-				if err != nil {
-					t.Fatal(err)
-				}
+				hold := held(t, a)
 				time.AfterFunc(10*time.Second, func() {
 					w.GuardRev = hold.Incarnation
 					if _, err := b.Bucket().Put(t.Context(), w); err != nil {
 						t.Error(err)
 					}
 				})
-				gb, err := b.Claim("c.e.x").Acquire(within(t, time.Minute), 0)
-				if err != nil {
-					t.Fatal(err)
-				}
+				gb := acquire(t, b, "c.e.x", 0)
 				if ga.Valid() {
 					t.Error("b leads while a does")
 				}
-				if err := gb.Release(t.Context()); err != nil {
-					t.Error(err)
-				}
+				release(t, gb)
 				if w.Absent {
 					if _, err := a.Held(within(t, time.Minute)); err != nil {
 						t.Errorf("a has not taken its PID again: %v", err)
@@ -81,14 +70,8 @@ func TestForeignClaimOfAPID(t *testing.T) {
 			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 				a, b := start(t, s, "a"), start(t, s, "b")
 				defer b.leave(t)
-				ga, err := a.Claim("c.e.x").Acquire(t.Context(), 0)
-				if err != nil {
-					t.Fatal(err)
-				}
-				hold, err := a.Held(t.Context())
-				if err != nil {
-					t.Fatal(err)
-				}
+				ga := acquire(t, a, "c.e.x", 0)
+				hold := held(t, a)
 				w := kv.Write{Key: "c.p.a", Value: []byte("x"), GuardRev: hold.Incarnation}
 				if _, err := b.Bucket().Put(t.Context(), w); err != nil {
 					t.Fatal(err)
@@ -109,10 +92,7 @@ func TestPIDWhoseClaimWasRemoved(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := start(t, s, "a"), start(t, s, "b")
 		defer b.leave(t)
-		hold, err := a.Held(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
+		hold := held(t, a)
 		a.link.Cut()
 		if _, err := b.Bucket().Put(t.Context(), kv.Write{Key: "c.p.a", Absent: true, GuardRev: hold.Incarnation}); err != nil {
 			t.Fatal(err)
@@ -133,10 +113,7 @@ func TestClaimOfAPIDIsOlderThanItsIncarnation(t *testing.T) {
 		start(t, s, "a").leave(t)
 		b := start(t, s, "b")
 		defer b.leave(t)
-		hold, err := b.Held(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
+		hold := held(t, b)
 		lost := hold.Incarnation // of a, in the part that is missing
 		for range 60 {
 			if over, err := b.Conclude(t.Context(), "a", lost); over || err != nil {
@@ -154,19 +131,14 @@ func TestObserveAHolderWithAForeignClaim(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := start(t, s, "a"), start(t, s, "b")
 		defer b.leave(t)
-		if _, err := a.Claim("c.e.x").Acquire(t.Context(), 0); err != nil {
-			t.Fatal(err)
-		}
-		hold, err := a.Held(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
+		acquire(t, a, "c.e.x", 0)
+		hold := held(t, a)
 		a.crash()
 		if _, err := b.Bucket().Put(t.Context(), kv.Write{Key: "c.p.a", Value: []byte("x"), GuardRev: hold.Incarnation}); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(2 * time.Minute)
-		err = b.Observe(within(t, time.Minute), "c.e.x", func(h lease.Holder) bool {
+		err := b.Observe(within(t, time.Minute), "c.e.x", func(h lease.Holder) bool {
 			if h.PID != "" {
 				t.Errorf("%+v leads, want nobody", h)
 			}

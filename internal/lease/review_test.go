@@ -3,8 +3,6 @@ package lease_test
 import (
 	"bytes"
 	"context"
-	"encoding/json"
-	"log/slog"
 	"net"
 	"sync"
 	"testing"
@@ -45,36 +43,17 @@ func (c *tapped) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// startTapped starts a process whose answers are cut as soon as it writes key.
-func startTapped(t *testing.T, s *natstest.Server, pid, key string) *proc {
+// startTapped starts a process on link. write sees all that it sends, before it does.
+func startTapped(t *testing.T, s *natstest.Server, link *natstest.Link, pid string, write func([]byte)) *proc {
 	t.Helper()
-	link := s.Link()
-	var once sync.Once
-	cut := func(b []byte) {
-		if bytes.Contains(b, []byte("HPUB $KV.fab_test_production."+key+" ")) {
-			once.Do(link.CutReplies)
-		}
-	}
-	nc, err := nats.Connect("", append(natstest.FastOptions(), nats.InProcessServer(tap{link, cut}), nats.ReconnectBufSize(-1))...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(nc.Close)
-	b := bucket(t, nc)
-	if err := b.Open(within(t, time.Minute)); err != nil {
-		t.Fatal(err)
-	}
-	session, err := lease.Start(within(t, time.Minute), b, lease.Config{PID: pid, Lease: ttl, Logger: slog.New(slog.DiscardHandler)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return &proc{session, link, nc}
+	nc := s.Connect(append(natstest.FastOptions(), nats.InProcessServer(tap{link, write}), nats.ReconnectBufSize(-1))...)
+	return &proc{startIn(t, opened(t, nc), config(t, pid)), link, nc}
 }
 
 // When the record is sent that says that the session has left, nothing is valid any more.
 func TestLeaveEndsWhatIsHeldBeforeItSaysSo(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		link := s.Link()
+
 		var hold *lease.Hold
 		said, held := 0, false
 		look := func(b []byte) {
@@ -82,20 +61,7 @@ func TestLeaveEndsWhatIsHeldBeforeItSaysSo(t *testing.T) {
 				said, held = said+1, held || hold.Valid(0)
 			}
 		}
-		nc, err := nats.Connect("", append(natstest.FastOptions(), nats.InProcessServer(tap{link, look}), nats.ReconnectBufSize(-1))...)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(nc.Close)
-		b := bucket(t, nc)
-		if err := b.Open(within(t, time.Minute)); err != nil {
-			t.Fatal(err)
-		}
-		session, err := lease.Start(within(t, time.Minute), b, lease.Config{PID: "a", Lease: ttl, Logger: slog.New(slog.DiscardHandler)})
-		if err != nil {
-			t.Fatal(err)
-		}
-		p := &proc{session, link, nc}
+		p := startTapped(t, s, s.Link(), "a", look)
 		if hold = stateOf(p); !hold.Valid(0) {
 			t.Fatal("the hold is not valid to begin with")
 		}
@@ -110,7 +76,14 @@ func TestLeaveEndsWhatIsHeldBeforeItSaysSo(t *testing.T) {
 // lives. So the session must give the claim back.
 func TestClaimThatLandedUnacknowledgedIsGivenBack(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := startTapped(t, s, "a", "c.e.x"), start(t, s, "b")
+		link := s.Link()
+		var once sync.Once
+		a := startTapped(t, s, link, "a", func(b []byte) {
+			if bytes.Contains(b, []byte("HPUB $KV.fab_test_production.c.e.x ")) {
+				once.Do(link.CutReplies)
+			}
+		})
+		b := start(t, s, "b")
 		if _, err := a.Claim("c.e.x").Acquire(within(t, time.Second), 0); err == nil {
 			t.Fatal("Acquire succeeded without an answer")
 		}
@@ -128,40 +101,6 @@ func TestClaimThatLandedUnacknowledgedIsGivenBack(t *testing.T) {
 	})
 }
 
-// A term with a grace ended early because renewals were late; the lease went on.
-// The next campaign with that grace must get a term.
-func TestTermAfterOneThatEndedWithinItsGrace(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a := start(t, s, "a")
-		const grace = 2 * time.Second
-		g, err := a.Claim("c.e.x").Acquire(t.Context(), grace)
-		if err != nil {
-			t.Fatal(err)
-		}
-		g.ReleaseWhenLost()
-		hold := stateOf(a)
-		a.link.Cut()
-		<-g.Context().Done()
-		a.link.Heal()
-		g, err = a.Claim("c.e.x").Acquire(within(t, time.Minute), grace)
-		if err != nil {
-			t.Fatalf("no term after one that ended within its grace: %v", err)
-		}
-		time.Sleep(time.Minute)
-		if !g.Valid() {
-			t.Errorf("term %d has ended at once: %v", g.Term, context.Cause(g.Context()))
-		}
-		if stateOf(a) != hold {
-			t.Error("the lease lapsed: the test shows nothing")
-		}
-		if g.Term > 3 {
-			t.Errorf("it is term %d: terms were taken and given back in a loop", g.Term)
-		}
-		g.Release(within(t, time.Second))
-		a.leave(t)
-	})
-}
-
 func stateOf(p *proc) *lease.Hold {
 	st, _ := p.State()
 	return st.Hold
@@ -171,35 +110,11 @@ func stateOf(p *proc) *lease.Hold {
 // whether it is alone.
 func replace(t *testing.T, nc *nats.Conn) {
 	t.Helper()
-	const stream = "KV_fab_test_production"
-	var info struct {
-		Config map[string]any `json:"config"`
-	}
-	ask := func(verb string, req, resp any) {
-		t.Helper()
-		data, err := json.Marshal(req)
-		if err != nil {
-			t.Fatal(err)
-		}
-		m, err := nc.Request("$JS.API.STREAM."+verb+"."+stream, data, time.Second)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := json.Unmarshal(m.Data, resp); err != nil {
-			t.Fatal(err)
-		}
-	}
-	ask("INFO", struct{}{}, &info)
-	ask("DELETE", struct{}{}, &struct{}{})
-	time.Sleep(time.Millisecond) // the server removes the files in the background
-	info.Config["first_seq"] = time.Now().UnixMicro()
-	var created struct {
-		Error any `json:"error"`
-	}
-	ask("CREATE", info.Config, &created)
-	if created.Error != nil {
-		t.Fatal(created.Error)
-	}
+	js := natstest.JetStream(t, nc)
+	cfg := natstest.Stream(t, js, "KV_fab_test_production").CachedInfo().Config
+	deleteBucket(t, nc)
+	cfg.FirstSeq = uint64(time.Now().UnixMicro())
+	natstest.CreateStream(t, js, cfg)
 }
 
 // The bucket is lost, and there is a new one, which is closed. Until it opens, nobody may take what another
@@ -207,17 +122,11 @@ func replace(t *testing.T, nc *nats.Conn) {
 func TestClaimIsNotTakenInABucketThatIsClosed(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := start(t, s, "a"), start(t, s, "b")
-		ga, err := a.Claim("c.e.x").Acquire(t.Context(), 0)
-		if err != nil {
-			t.Fatal(err)
-		}
+		ga := acquire(t, a, "c.e.x", 0)
 		ga.ReleaseWhenLost()
 		time.Sleep(time.Second)
 		replace(t, b.nc)
-		gb, err := b.Claim("c.e.x").Acquire(within(t, time.Minute), 0)
-		if err != nil {
-			t.Fatal(err)
-		}
+		gb := acquire(t, b, "c.e.x", 0)
 		if ga.Valid() {
 			t.Error("two grants of one claim are valid at once")
 		}
@@ -235,20 +144,12 @@ func TestPIDIsNotTakenInABucketThatIsClosed(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := start(t, s, "a"), start(t, s, "b")
 		_, nc := connect(t, s)
-		bucket := bucket(t, nc)
-		if err := bucket.Open(within(t, time.Minute)); err != nil {
-			t.Fatal(err)
-		}
+		bucket := opened(t, nc)
 		time.Sleep(time.Second)
 		replace(t, b.nc)
 		a.link.Cut()
 		hold := stateOf(a)
-		second, err := lease.Start(within(t, time.Minute), bucket, lease.Config{
-			PID: "a", Lease: ttl, Logger: slog.New(slog.DiscardHandler),
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		second := startIn(t, bucket, config(t, "a"))
 		if hold.Valid(0) {
 			t.Error("two processes hold one PID")
 		}

@@ -117,10 +117,7 @@ func TestSettleWhileTheLeaderChanges(t *testing.T) {
 func TestReleaseRefusedByADeposedServer(t *testing.T) {
 	scripted(t, func(t *testing.T, w *simWorld) {
 		s, a, b := w.s, w.join(t, "a", simLongest), w.join(t, "b", simLongest)
-		g, err := a.Claim("c.e.x").Acquire(t.Context(), 0)
-		if err != nil {
-			t.Fatal(err)
-		}
+		g := acquire(t, a, "c.e.x", 0)
 		refused := 0
 		s.mu.Lock()
 		s.script = func(m message) bool {
@@ -132,9 +129,7 @@ func TestReleaseRefusedByADeposedServer(t *testing.T) {
 			return true
 		}
 		s.mu.Unlock()
-		if err := g.Release(within(t, time.Minute)); err != nil {
-			t.Fatal(err)
-		}
+		release(t, g)
 		if _, err := b.Claim("c.e.x").Acquire(within(t, time.Minute), 0); err != nil || refused != 2 {
 			t.Errorf("after %d refusals of the release: Acquire = %v", refused, err)
 		}

@@ -1,13 +1,11 @@
 package lease_test
 
 import (
-	"log/slog"
 	"testing"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -33,10 +31,7 @@ func TestBucketVanishesWhileAPIDIsAwaited(t *testing.T) {
 				time.AfterFunc(time.Second, func() { deleteBucket(t, s.Connect()) })
 				a := start(t, s, "a")
 				defer a.leave(t)
-				hold, err := a.Held(within(t, time.Second))
-				if err != nil {
-					t.Fatal(err)
-				}
+				hold := held(t, a)
 				g, err := a.Claim("c.e.x").Acquire(within(t, time.Minute), 0)
 				if err != nil {
 					t.Fatalf("Acquire: %v", err)
@@ -44,9 +39,7 @@ func TestBucketVanishesWhileAPIDIsAwaited(t *testing.T) {
 				if !hold.Valid(0) {
 					t.Error("the lease was lost because of a claim")
 				}
-				if err := g.Release(within(t, time.Second)); err != nil {
-					t.Error(err)
-				}
+				release(t, g)
 			})
 		})
 	}
@@ -55,15 +48,9 @@ func TestBucketVanishesWhileAPIDIsAwaited(t *testing.T) {
 func TestBucketVanishesBeforeThePIDIsTaken(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		_, nc := connect(t, s)
-		b := bucket(t, nc)
-		if err := b.Open(within(t, time.Minute)); err != nil {
-			t.Fatal(err)
-		}
+		b := opened(t, nc)
 		deleteBucket(t, nc)
-		a, err := lease.Start(within(t, time.Minute), b, lease.Config{PID: "a", Lease: ttl, Logger: slog.New(slog.DiscardHandler)})
-		if err != nil {
-			t.Fatal(err)
-		}
+		a := startIn(t, b, config(t, "a"))
 		if err := a.Leave(within(t, time.Second)); err != nil {
 			t.Error(err)
 		}

@@ -8,8 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/nats-io/nats.go"
-
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
@@ -57,9 +55,7 @@ func TestWitnessGoesOn(t *testing.T) {
 		a, b := start(t, s, "a"), start(t, s, "b")
 		kernel := &fakeKernel{end: make(chan struct{})}
 		b.AwaitExitBy(kernel.awaitExit)
-		if _, err := a.Claim("c.e.x").Acquire(t.Context(), 0); err != nil {
-			t.Fatal(err)
-		}
+		acquire(t, a, "c.e.x", 0)
 		var mu sync.Mutex // guards again
 		again := make(chan struct{})
 		next := make(chan error, 1)
@@ -118,9 +114,7 @@ func TestWitnessEndsNobodyElse(t *testing.T) {
 
 func lateWitness(t *testing.T, s *natstest.Server, cut func(*natstest.Link), late time.Duration, remove bool) {
 	a, b, c := start(t, s, "a"), start(t, s, "b"), start(t, s, "c")
-	if _, err := a.Claim("c.e.x").Acquire(t.Context(), 0); err != nil {
-		t.Fatal(err)
-	}
+	acquire(t, a, "c.e.x", 0)
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	kernels := []*fakeKernel{{end: make(chan struct{})}, {end: make(chan struct{})}}
@@ -138,11 +132,7 @@ func lateWitness(t *testing.T, s *natstest.Server, cut func(*natstest.Link), lat
 	first, _ := again.State()
 	time.Sleep(late)
 	if remove { // by a person, or by a server whose clock is wrong; the next renewal mends it
-		m := nats.NewMsg("$KV.fab_test_production.s.a")
-		m.Header.Set("KV-Operation", "DEL")
-		if _, err := c.nc.RequestMsg(m, time.Second); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Remove(t, c.nc, "$KV.fab_test_production.s.a")
 	}
 	b.link.Heal()
 	time.Sleep(2 * ttl)

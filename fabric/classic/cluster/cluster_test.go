@@ -44,9 +44,7 @@ func TestCallbacks(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		n1, _, _ := start(t, s, "n1", cluster.Config{})
 		_, _, _ = start(t, s, "n2", cluster.Config{})
-		if err := n1.Add("n2"); err != nil {
-			t.Fatal(err)
-		}
+		add(t, n1, "n2")
 		got := make(chan string, 100) // more than there are
 		n1.RemoteAdded(func(r cluster.Remote) { got <- "added " + r.String() })
 		n1.RemoteRemoved(func(r cluster.Remote) { got <- "removed " + r.String() })
@@ -77,9 +75,7 @@ func TestCallbacks(t *testing.T) {
 		n1.RemoteRemoved(nil)
 		n1.RemoteChanged(nil)
 		_, f4, _ := start(t, s, "n4", cluster.Config{})
-		if err := n1.Add("n4"); err != nil {
-			t.Fatal(err)
-		}
+		add(t, n1, "n4")
 		if err := f4.Leave(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -107,9 +103,7 @@ func TestCallbackBlocks(t *testing.T) {
 		start(t, s, "n2", cluster.Config{})
 		<-entered
 		start(t, s, "n3", cluster.Config{})
-		if err := n1.Add("n3"); err != nil {
-			t.Fatal(err)
-		}
+		add(t, n1, "n3")
 		synctest.Wait() // now a call of the first callback is due
 		n1.RemoteAdded(func(r cluster.Remote) {
 			n1.RemoteRemoved(func(cluster.Remote) {})
@@ -258,4 +252,12 @@ func TestAdd(t *testing.T) {
 			}
 		}
 	})
+}
+
+// add waits until n has the remote.
+func add(t *testing.T, n *cluster.Node, remote string) {
+	t.Helper()
+	if err := n.Add(remote); err != nil {
+		t.Fatal(err)
+	}
 }

@@ -30,13 +30,13 @@ func openTwo(t *testing.T) (n1, n2 *cluster.Node) {
 func TestCloseLeaves(t *testing.T) {
 	t.Parallel()
 	n1, n2 := openTwo(t)
-	if err := n1.Add(n2.Addr().String()); err != nil {
-		t.Fatal(err)
-	}
+	add(t, n1, n2.Addr().String())
 	removed := make(chan cluster.Remote, 1)
 	n2.RemoteRemoved(func(r cluster.Remote) { removed <- r })
-	if err := n1.Close(); err != nil {
-		t.Errorf("Close = %v", err)
+	for range 2 { // a program may close its node and defer Close as well
+		if err := n1.Close(); err != nil {
+			t.Errorf("Close = %v", err)
+		}
 	}
 	select {
 	case r := <-removed:
@@ -51,30 +51,13 @@ func TestCloseLeaves(t *testing.T) {
 	}
 }
 
-// A program may close its node and defer Close as well.
-func TestCloseTwice(t *testing.T) {
-	t.Parallel()
-	s := natstest.Start(t)
-	n, err := cluster.Open(t.Context(), fabric.Config{Cluster: "c", URL: s.URL()}, cluster.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for i := range 2 {
-		if err := n.Close(); err != nil {
-			t.Errorf("Close number %d = %v", i+1, err)
-		}
-	}
-}
-
 // A callback closes the node, as programs of BurntSushi/cluster may.
 func TestCloseInsideACallback(t *testing.T) {
 	t.Parallel()
 	n1, n2 := openTwo(t)
 	closed := make(chan error, 1)
 	n1.RemoteRemoved(func(cluster.Remote) { closed <- n1.Close() })
-	if err := n1.Add(n2.Addr().String()); err != nil {
-		t.Fatal(err)
-	}
+	add(t, n1, n2.Addr().String())
 	if err := n2.Close(); err != nil {
 		t.Errorf("Close = %v", err)
 	}

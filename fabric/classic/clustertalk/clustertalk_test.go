@@ -12,8 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go"
-
 	"github.com/natsfabric/natsfabric/fabric"
 	cluster "github.com/natsfabric/natsfabric/fabric/classic/clustertalk"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -22,10 +20,9 @@ import (
 // patience bounds a test of ClusterTalk's own.
 const patience = 60 * time.Second
 
-func join(t *testing.T, pid fabric.PID, tune func(*fabric.Config)) *fabric.Node {
+func join(t *testing.T, s *natstest.Server, pid fabric.PID) *fabric.Node {
 	t.Helper()
-	cfg := fabric.Config{Cluster: "c", PID: pid}
-	tune(&cfg)
+	cfg := fabric.Config{Cluster: "c", PID: pid, Conn: s.Connect()}
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	n, err := fabric.Join(ctx, cfg)
@@ -58,7 +55,7 @@ func start(t *testing.T, n int) []*cluster.Member {
 	var wg sync.WaitGroup
 	for i := range n {
 		wg.Go(func() {
-			nodes[i] = join(t, fabric.PID(strconv.Itoa(i)), func(c *fabric.Config) { c.URL = s.URL() })
+			nodes[i] = join(t, s, fabric.PID(strconv.Itoa(i)))
 		})
 	}
 	wg.Wait()
@@ -191,22 +188,19 @@ func TestRing(t *testing.T) {
 
 func TestEnvelopes(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		tune := func(c *fabric.Config) {
-			c.NATS = append(natstest.FastOptions(), nats.InProcessServer(s.Provider()))
-		}
 		type failure struct {
 			e   *cluster.Envelope
 			err error
 		}
 		failures := make(chan failure, 10) // more than there are
-		a := serve(t, join(t, "1", tune), cluster.Config{
+		a := serve(t, join(t, s, "1"), cluster.Config{
 			Mode: fabric.Acked, OnError: func(e *cluster.Envelope, err error) { failures <- failure{e, err} },
 		})
-		b := serve(t, join(t, "2", tune), cluster.Config{
+		b := serve(t, join(t, s, "2"), cluster.Config{
 			Capacity: -1, OnError: func(e *cluster.Envelope, err error) { failures <- failure{e, err} },
 		})
-		native := join(t, "3", tune)
-		named := join(t, "web-1", tune)
+		native := join(t, s, "3")
+		named := join(t, s, "web-1")
 		if got := a.Peers(); !reflect.DeepEqual(got, []int{2, 3}) {
 			t.Errorf("Peers() = %v, want 2 and 3", got)
 		}
@@ -280,11 +274,8 @@ func TestEnvelopes(t *testing.T) {
 // Close sends what the outbox holds.
 func TestCloseSends(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		tune := func(c *fabric.Config) {
-			c.NATS = append(natstest.FastOptions(), nats.InProcessServer(s.Provider()))
-		}
-		a := serve(t, join(t, "1", tune), cluster.Config{})
-		b := serve(t, join(t, "2", tune), cluster.Config{})
+		a := serve(t, join(t, s, "1"), cluster.Config{})
+		b := serve(t, join(t, s, "2"), cluster.Config{})
 		const count = cluster.DefaultCapacity
 		for i := range count {
 			a.Outbox() <- &cluster.Envelope{Pid: 2, MsgId: int64(i), Msg: "1:" + strconv.Itoa(i)}
@@ -304,11 +295,8 @@ func TestCloseSends(t *testing.T) {
 // Close ends although the program goes on sending, faster than the receiver receives.
 func TestCloseWhileSending(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		tune := func(c *fabric.Config) {
-			c.NATS = append(natstest.FastOptions(), nats.InProcessServer(s.Provider()))
-		}
-		a := serve(t, join(t, "1", tune), cluster.Config{})
-		b := serve(t, join(t, "2", tune), cluster.Config{Capacity: -1})
+		a := serve(t, join(t, s, "1"), cluster.Config{})
+		b := serve(t, join(t, s, "2"), cluster.Config{Capacity: -1})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		var wg sync.WaitGroup
 		defer func() { cancel(); wg.Wait() }()
@@ -343,11 +331,8 @@ func TestCloseWhileSending(t *testing.T) {
 // that does not receive makes the sender wait.
 func TestReliable(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		tune := func(c *fabric.Config) {
-			c.NATS = append(natstest.FastOptions(), nats.InProcessServer(s.Provider()))
-		}
-		a := serve(t, join(t, "1", tune), cluster.Config{})
-		b := serve(t, join(t, "2", tune), cluster.Config{Capacity: -1})
+		a := serve(t, join(t, s, "1"), cluster.Config{})
+		b := serve(t, join(t, s, "2"), cluster.Config{Capacity: -1})
 		pad := bytes.Repeat([]byte("x"), 10_000)
 		const count = 2500 // with the padding more than the window takes, and the outbox
 		sent := make(chan int, 1)

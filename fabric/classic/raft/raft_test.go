@@ -13,8 +13,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go"
-
 	"github.com/natsfabric/natsfabric/fabric"
 	cluster "github.com/natsfabric/natsfabric/fabric/classic/raft"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -23,29 +21,38 @@ import (
 // silence is much longer than anything in these tests takes.
 const silence = 30 * time.Second
 
-// start starts servers 1 to n as vibhor1403/Raft does: each has a list of all.
-func start(t *testing.T, s *natstest.Server, n int) []cluster.Server {
+// begin starts the server pid on a node that joins with fc.
+func begin(t *testing.T, pid int, fc fabric.Config, cfg cluster.Config) *cluster.Member {
 	t.Helper()
-	var pids []int
-	for i := range n {
-		pids = append(pids, i+1)
+	fc.Cluster, fc.PID = "c", fabric.PID(strconv.Itoa(pid))
+	node, err := fabric.Join(t.Context(), fc)
+	if err != nil {
+		t.Fatal(err)
 	}
-	var servers []cluster.Server
+	t.Cleanup(func() { node.Leave(context.WithoutCancel(t.Context())) })
+	m, err := cluster.New(node, cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), silence)
+		defer cancel()
+		_ = m.Close(ctx) // what is left behind is the test's business
+	})
+	return m
+}
+
+// neverFails is the OnError of a server whose messages must all be sent.
+func neverFails(t *testing.T) func(*cluster.Envelope, error) {
+	return func(e *cluster.Envelope, err error) { t.Errorf("%+v: %v", e, err) }
+}
+
+// start starts five servers as vibhor1403/Raft does: each has a list of all.
+func start(t *testing.T) (servers []cluster.Server) {
+	t.Helper()
+	url, pids := natstest.Start(t).URL(), []int{1, 2, 3, 4, 5}
 	for _, pid := range pids {
-		node, err := fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: fabric.PID(strconv.Itoa(pid)), URL: s.URL()})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { node.Leave(context.WithoutCancel(t.Context())) })
-		m, err := cluster.New(node, cluster.Config{
-			Peers: pids, Silence: silence,
-			OnError: func(e *cluster.Envelope, err error) { t.Errorf("%d: %+v: %v", pid, e, err) },
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { m.Close(context.WithoutCancel(t.Context())) })
-		servers = append(servers, m)
+		servers = append(servers, begin(t, pid, fabric.Config{URL: url}, cluster.Config{Peers: pids, Silence: silence, OnError: neverFails(t)}))
 	}
 	return servers
 }
@@ -79,7 +86,7 @@ func counts(servers []cluster.Server, want func(pid int) int) [][]int {
 // message counted. Here they are in order, too.
 func TestClusterLoad(t *testing.T) {
 	const total, sends = 5, 100_000
-	servers := start(t, natstest.Start(t), total)
+	servers := start(t)
 	want := make([][]int, total+1)
 	for i := range want[1:] {
 		want[i+1] = make([]int, total+1)
@@ -126,7 +133,7 @@ func TestClusterLoad(t *testing.T) {
 
 func TestBroadcast(t *testing.T) {
 	const total, each = 5, 1000
-	servers := start(t, natstest.Start(t), total)
+	servers := start(t)
 	for _, s := range servers {
 		if got := s.Peers(); len(got) != total-1 || slices.Contains(got, s.Pid()) {
 			t.Errorf("Peers of %d are %v", s.Pid(), got)
@@ -164,28 +171,13 @@ func TestAvailability(t *testing.T) {
 	const total, each = 5, 200
 	s := natstest.Start(t)
 	pids := []int{1, 2, 3, 4, 5}
-	begin := func(pid int) *cluster.Member {
-		node, err := fabric.Join(t.Context(), fabric.Config{
-			Cluster: "c", PID: fabric.PID(strconv.Itoa(pid)), URL: s.URL(), Mailbox: fabric.Mailbox{On: true},
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { node.Leave(context.WithoutCancel(t.Context())) })
-		m, err := cluster.New(node, cluster.Config{
-			Peers: pids, Mode: fabric.Durable,
-			OnError: func(e *cluster.Envelope, err error) { t.Errorf("%d: %+v: %v", pid, e, err) },
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { m.Close(context.WithoutCancel(t.Context())) })
-		return m
+	durable := func(pid int) *cluster.Member {
+		return begin(t, pid, fabric.Config{URL: s.URL(), Mailbox: fabric.Mailbox{On: true}}, cluster.Config{Peers: pids, Mode: fabric.Durable, OnError: neverFails(t)})
 	}
 	var up []*cluster.Member
 	var wg sync.WaitGroup
 	for _, pid := range pids[:total-1] {
-		m := begin(pid)
+		m := durable(pid)
 		up = append(up, m)
 		go func() {
 			for range m.Inbox() {
@@ -203,7 +195,7 @@ func TestAvailability(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	last := begin(total)
+	last := durable(total)
 	next := make([]int64, total+1) // by sender
 	for range (total - 1) * each {
 		select {
@@ -221,7 +213,7 @@ func TestAvailability(t *testing.T) {
 // The length test of vibhor1403/Raft, in which 10^6 bytes are more than a NATS server
 // takes at once.
 func TestMessageLength(t *testing.T) {
-	servers := start(t, natstest.Start(t), 5)
+	servers := start(t)
 	x := &cluster.Envelope{SendTo: -1, SendBy: 1, Msg: make([]byte, 1_000_000)}
 	servers[0].Outbox() <- x
 	want, err := json.Marshal(x)
@@ -244,21 +236,8 @@ func TestMessageLength(t *testing.T) {
 func TestEnvelopes(t *testing.T) {
 	s := natstest.Start(t)
 	failed := make(chan error, 10) // more than there are
-	var servers []*cluster.Member
-	for _, pid := range []fabric.PID{"1", "2"} {
-		node, err := fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: pid, URL: s.URL()})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer node.Leave(context.WithoutCancel(t.Context()))
-		m, err := cluster.New(node, cluster.Config{Mode: fabric.Acked, OnError: func(_ *cluster.Envelope, err error) { failed <- err }})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer m.Close(context.WithoutCancel(t.Context()))
-		servers = append(servers, m)
-	}
-	a, b := servers[1], servers[0]
+	cfg := cluster.Config{Mode: fabric.Acked, OnError: func(_ *cluster.Envelope, err error) { failed <- err }}
+	b, a := begin(t, 1, fabric.Config{URL: s.URL()}, cfg), begin(t, 2, fabric.Config{URL: s.URL()}, cfg)
 	for _, c := range []struct{ in, want any }{
 		{"x", "x"}, {7, 7.0}, {nil, nil}, {[]int{1}, []any{1.0}}, {struct{ A int }{1}, map[string]any{"A": 1.0}},
 	} {
@@ -280,20 +259,8 @@ func TestEnvelopes(t *testing.T) {
 func TestBroadcastPastAFullServer(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		var servers []*cluster.Member
-		for _, pid := range []fabric.PID{"1", "2", "3"} {
-			node, err := fabric.Join(t.Context(), fabric.Config{
-				Cluster: "c", PID: pid, Inbox: fabric.Inbox{Messages: 10},
-				NATS: append(natstest.FastOptions(), nats.InProcessServer(s.Provider())),
-			})
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer node.Leave(context.WithoutCancel(t.Context()))
-			m, err := cluster.New(node, cluster.Config{Peers: []int{1, 2, 3}})
-			if err != nil {
-				t.Fatal(err)
-			}
-			servers = append(servers, m)
+		for pid := 1; pid <= 3; pid++ {
+			servers = append(servers, begin(t, pid, fabric.Config{Conn: s.Connect(), Inbox: fabric.Inbox{Messages: 10}}, cluster.Config{Peers: []int{1, 2, 3}}))
 		}
 		var received atomic.Int64
 		go func() {
@@ -321,22 +288,10 @@ func TestBroadcastPastAFullServer(t *testing.T) {
 func TestSilence(t *testing.T) {
 	for _, talks := range []bool{true, false} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-			begin := func(pid int) *cluster.Member {
-				node, err := fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: fabric.PID(strconv.Itoa(pid)), Conn: s.Connect()})
-				if err != nil {
-					t.Fatal(err)
-				}
-				t.Cleanup(func() { node.Leave(context.WithoutCancel(t.Context())) })
-				m, err := cluster.New(node, cluster.Config{Peers: []int{1, 2}, Silence: 2 * time.Second})
-				if err != nil {
-					t.Fatal(err)
-				}
-				t.Cleanup(func() { m.Close(context.WithoutCancel(t.Context())) })
-				return m
-			}
-			first := begin(1)
+			cfg := cluster.Config{Peers: []int{1, 2}, Silence: 2 * time.Second}
+			first := begin(t, 1, fabric.Config{Conn: s.Connect()}, cfg)
 			time.Sleep(time.Minute)
-			second := begin(2)
+			second := begin(t, 2, fabric.Config{Conn: s.Connect()}, cfg)
 			if talks {
 				second.Outbox() <- &cluster.Envelope{SendTo: 1, Msg: "hello"}
 				if e := <-first.Inbox(); e == nil || e.Msg != "hello" {

@@ -1,0 +1,99 @@
+package natstest
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+)
+
+// The functions of this file do what a plain client or an administrator does to set a test up.
+
+// clientPatience is how long they wait for the server, which may share a busy machine.
+const clientPatience = time.Minute
+
+// succeed fails the test if f, which waits for the server, returns an error.
+func succeed[T any](t testing.TB, what string, f func(context.Context) (T, error)) T {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), clientPatience)
+	defer cancel()
+	v, err := f(ctx)
+	if err != nil {
+		t.Fatalf("natstest: %s: %v", what, err)
+	}
+	return v
+}
+
+// Publish publishes data, and does not wait for the server.
+func Publish(t testing.TB, nc *nats.Conn, subject string, data []byte) {
+	t.Helper()
+	PublishMsg(t, nc, &nats.Msg{Subject: subject, Data: data})
+}
+
+// PublishMsg publishes m, and does not wait for the server.
+func PublishMsg(t testing.TB, nc *nats.Conn, m *nats.Msg) {
+	t.Helper()
+	if err := nc.PublishMsg(m); err != nil {
+		t.Fatalf("natstest: publish to %s: %v", m.Subject, err)
+	}
+}
+
+// Flush returns when the server has read all that nc has sent.
+func Flush(t testing.TB, nc *nats.Conn) {
+	t.Helper()
+	succeed(t, "flush", func(ctx context.Context) (any, error) { return nil, nc.FlushWithContext(ctx) })
+}
+
+// Subscribe returns when the server knows of the subscription.
+func Subscribe(t testing.TB, nc *nats.Conn, subject string, f nats.MsgHandler) {
+	t.Helper()
+	if _, err := nc.Subscribe(subject, f); err != nil {
+		t.Fatalf("natstest: subscribe to %s: %v", subject, err)
+	}
+	Flush(t, nc)
+}
+
+// Request returns when somebody has answered.
+func Request(t testing.TB, nc *nats.Conn, subject string, data []byte) {
+	t.Helper()
+	succeed(t, subject, func(ctx context.Context) (*nats.Msg, error) { return nc.RequestWithContext(ctx, subject, data) })
+}
+
+// Remove removes the record with that subject from its bucket, as `nats kv del` does.
+func Remove(t testing.TB, nc *nats.Conn, subject string) {
+	t.Helper()
+	m := &nats.Msg{Subject: subject, Header: nats.Header{"KV-Operation": {"DEL"}}}
+	succeed(t, "remove "+subject, func(ctx context.Context) (*nats.Msg, error) { return nc.RequestMsgWithContext(ctx, m) })
+}
+
+// JetStream returns a client of JetStream over nc.
+func JetStream(t testing.TB, nc *nats.Conn) jetstream.JetStream {
+	t.Helper()
+	return succeed(t, "JetStream", func(context.Context) (jetstream.JetStream, error) { return jetstream.New(nc) })
+}
+
+// Stream returns a stream that exists.
+func Stream(t testing.TB, js jetstream.JetStream, name string) jetstream.Stream {
+	t.Helper()
+	return succeed(t, "stream "+name, func(ctx context.Context) (jetstream.Stream, error) { return js.Stream(ctx, name) })
+}
+
+// CreateStream makes a stream.
+func CreateStream(t testing.TB, js jetstream.JetStream, cfg jetstream.StreamConfig) jetstream.Stream {
+	t.Helper()
+	return succeed(t, "create "+cfg.Name, func(ctx context.Context) (jetstream.Stream, error) { return js.CreateStream(ctx, cfg) })
+}
+
+// UpdateStream changes the settings of a stream.
+func UpdateStream(t testing.TB, js jetstream.JetStream, cfg jetstream.StreamConfig) {
+	t.Helper()
+	succeed(t, "update "+cfg.Name, func(ctx context.Context) (jetstream.Stream, error) { return js.UpdateStream(ctx, cfg) })
+}
+
+// DeleteStream deletes a stream.
+func DeleteStream(t testing.TB, js jetstream.JetStream, name string) {
+	t.Helper()
+	succeed(t, "delete "+name, func(ctx context.Context) (any, error) { return nil, js.DeleteStream(ctx, name) })
+}
