@@ -26,7 +26,8 @@ const (
 // owner. It never sends a request again that a handler may have begun. A process that only asks joins as Passive. With
 // [Config.PerZone], the request goes to the owner in this member's zone.
 //
-// If ctx has no deadline, Request waits for [fabric.DefaultRequestTimeout]. Errors:
+// If ctx has no deadline, Request waits for [fabric.DefaultRequestTimeout] and this node's lease, so that it outlasts
+// the crash of an owner. Errors:
 //
 //   - [ErrNoOwner], with the cause of ctx's end: no owner has taken the request, so it was not handled.
 //   - those of [fabric.Node.Request]. If ctx ends while the owner has the request, or the owner dies then, the request
@@ -39,7 +40,7 @@ func (g *Group) Request(ctx context.Context, key string, data []byte) (*fabric.M
 	}
 	if _, ok := ctx.Deadline(); !ok {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, fabric.DefaultRequestTimeout)
+		ctx, cancel = context.WithTimeout(ctx, fabric.DefaultRequestTimeout+g.member.host.Session.Lease())
 		defer cancel()
 	}
 	header := nats.Header{headerKey: {g.cfg.Group + "/" + url.PathEscape(key)}}

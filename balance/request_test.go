@@ -11,6 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
@@ -56,6 +58,29 @@ func TestRequest(t *testing.T) {
 		static, _ := Static(t.Context(), 0, 1, 1, Config{})
 		if _, err := static.Request(t.Context(), "k", nil); !errors.Is(err, ErrConfig) {
 			t.Errorf("without partitions: %v, want ErrConfig", err)
+		}
+	})
+}
+
+// A caller without a deadline outlasts the crash of the owner, whose partitions move only after its lease.
+func TestRequestOutlastsACrash(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		member := func(pid fabric.PID, nc *nats.Conn) *seen {
+			n, err := fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: pid, Conn: nc, Lease: 2 * fabric.DefaultRequestTimeout})
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { n.Leave(limit(t, time.Second)) })
+			return inBy(t, n, nil, Config{Mode: StrictIndex, Partitions: 1})
+		}
+		owner := s.Connect()
+		member("a", owner)
+		b := member("b", s.Connect())
+		b.answers(func(context.Context, string, *fabric.Message) ([]byte, error) { return nil, nil })
+		owner.Close()
+		time.Sleep(time.Millisecond)
+		if answer, err := b.Request(t.Context(), "k", nil); err != nil || answer.From != "b" {
+			t.Errorf("%+v, %v, want an answer of the next owner", answer, err)
 		}
 	})
 }
