@@ -1,12 +1,14 @@
 package status_test
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/status"
@@ -123,6 +125,45 @@ func TestHistoryOnABusyServer(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		if story := c.story(began); !strings.Contains(story, "a joined") {
 			t.Errorf("the history is %q", story)
+		}
+		c.leave("a")
+	})
+}
+
+// Partitions move in many small steps, which the history tells as one. A member that was missed before its lease ran out
+// has failed at the same time in the history and in a snapshot.
+func TestHistoryOfPartitions(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		cfg := status.Config{Conn: s.Connect(), Cluster: "shop"}
+		c := newCrew(t, s, "a", "b")
+		halls := balance.Config{Group: "halls", Partitions: 64, Mode: balance.StrictIndex, OnRevoke: func(context.Context, []int) {}}
+		for _, pid := range []fabric.PID{"a", "b"} {
+			if _, err := balance.Join(t.Context(), c.members[pid], halls); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(10 * time.Second)
+		}
+		c.kill("b")
+		c.members["a"].Request(t.Context(), "b", nil) // it finds nobody, which is the sign
+		time.Sleep(10 * time.Second)
+		var shares []string
+		var failed time.Time
+		for e, err := range status.History(t.Context(), time.Now().Add(-time.Minute), cfg) {
+			switch {
+			case err != nil:
+				t.Fatal(err)
+			case e.Type == status.Failed:
+				failed = e.Time
+			case e.Name == "halls":
+				shares = append(shares, e.Text)
+			}
+		}
+		want := []string{"halls: a has 64 of 64", "halls: a has 32, b has 32 of 64", "halls: a has 32 of 64", "halls: a has 64 of 64"}
+		if !slices.Equal(shares, want) {
+			t.Errorf("history is %q\nwant %q", shares, want)
+		}
+		if gone := c.read(cfg).Gone; len(gone) != 1 || !gone[0].Time.Equal(failed) {
+			t.Errorf("gone: %s, want b at %v", text(t, gone), failed)
 		}
 		c.leave("a")
 	})

@@ -34,6 +34,7 @@ type snapshot struct {
 
 	// The fields below follow from those above.
 	members *roster.View
+	viewed  time.Time       // when that view was written
 	groups  []*roster.View  // the views of the balance groups
 	votes   []vote          // the elections, in the order of their names
 	current bool            // the coordinator renews its lease
@@ -63,6 +64,7 @@ func (s *snapshot) parse() (err error) {
 		switch {
 		case e.Key == lease.KeyView(lease.RosterMembers):
 			s.members, err = roster.ParseView(e)
+			s.viewed = e.Stored.UTC()
 		case strings.HasPrefix(e.Key, groupViews):
 			s.groups = append(s.groups, viewOf(e))
 		}
@@ -223,6 +225,9 @@ func (s *snapshot) gone(f *Fabric) {
 			continue
 		}
 		one := s.departure(d.PID, d.Inc, d.By, "")
+		if d.By != 0 { // the member was missed before its lease ran out
+			one.Time = earliest(s.viewed, one.Time)
+		}
 		if one.Failed = d.Failed; !d.Failed {
 			one.Reason = ""
 		}

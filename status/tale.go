@@ -307,6 +307,9 @@ func (t *tale) divide(name string, p kv.Past) []Event {
 	if before.Total == g.Total && slices.EqualFunc(holding(before), holding(g), has) {
 		return nil
 	}
+	if g.Partitions { // they move in many small steps, of which only the last is told
+		t.retract(func(e Event) bool { return e.Type == Balanced && e.Name == name && p.Stored.Sub(e.Time) < instant })
+	}
 	return []Event{{Type: Balanced, Name: name, Group: &g, Text: g.String()}}
 }
 
