@@ -34,8 +34,8 @@ func (d *doctor) problems(ctx context.Context) {
 		d.Found = append(found, d.Found...)
 		return
 	}
-	if f.Stalled { // the cause says why members are not heard
-		d.Found = slices.DeleteFunc(d.Found, func(o Finding) bool { return o.Check == "members" })
+	if f.Stalled || len(f.Problems) > 0 { // the problems say which members are not heard, and why
+		d.Found = slices.DeleteFunc(d.Found, func(o Finding) bool { return o.Check == "members" && (f.Stalled || o.Severity != healthy) })
 	}
 	for p, below := range f.Causes() {
 		severity, text := Warning, p.Text
