@@ -9,6 +9,7 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/screen"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // A patientContext ends when nothing has moved for limit.
@@ -29,12 +30,9 @@ func patient(ctx context.Context, node *fabric.Node, limit time.Duration) (conte
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {
-		tick := time.NewTicker(max(min(limit/10, meterEvery), time.Millisecond))
-		defer tick.Stop()
+		step := max(min(limit/10, meterEvery), time.Millisecond)
 		for last, since := moved(), time.Now(); time.Since(since) < limit; {
-			select {
-			case <-tick.C:
-			case <-ctx.Done():
+			if pause.For(ctx, step) != nil {
 				return
 			}
 			if now := moved(); now != last {

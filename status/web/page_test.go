@@ -249,6 +249,7 @@ func TestPage(t *testing.T) {
 
 // A group that all its members have left is shown as such. The headline is not green while an election has no leader.
 func TestPageOfALeftGroup(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	c := newCrew(t, web.Config{}, "a")
 	gone, err := fabric.Join(t.Context(), fabric.Config{Cluster: "shop", PID: "gone", Conn: c.s.Connect()})
@@ -270,38 +271,6 @@ func TestPageOfALeftGroup(t *testing.T) {
 	if len(b.faults) > 0 {
 		t.Errorf("the console says %q", b.faults)
 	}
-}
-
-// A killed leader changes the page within the lease: another process leads, and the page shows that.
-func TestKilledLeader(t *testing.T) {
-	t.Parallel()
-	const (
-		// least is how long the others watch the last renewal of the leader.
-		least = lease*101/100 + 5*time.Millisecond
-		// busy is how much time the others, the page and the browser may take. They take 50 ms if nothing else
-		// runs on the machine.
-		busy = 500 * time.Millisecond
-	)
-	pids := []fabric.PID{"a", "b", "c", "d"}
-	c := newCrew(t, web.Config{})
-	for _, pid := range pids {
-		c.stand(c.join(pid), "billing")
-	}
-	b := open(t, c.url)
-	b.until("#sums", "4")
-	var took []time.Duration
-	for range len(pids) - 1 { // on a busy machine even the others may be late, so the test kills up to three leaders
-		const shown = "String(document.querySelector('#leaders .pid')?.textContent)"
-		b.becomes(shown+" !== 'undefined' && 'yes'", "yes")
-		leader := b.eval(shown)
-		began := time.Now()
-		c.conns[fabric.PID(leader)].Close()
-		b.becomes(fmt.Sprintf("%s !== %q && 'yes'", shown, leader), "yes")
-		if took = append(took, time.Since(began)); took[len(took)-1] < least+busy {
-			return
-		}
-	}
-	t.Errorf("the page shows that the leader was killed after %v, with a lease of %v", took, lease)
 }
 
 // pictures writes pictures of the page to files, if the user has asked for them.

@@ -35,22 +35,22 @@ const (
 // A benchmark is a kind of work that both the fabric and plain nats.go can do.
 type benchmark struct {
 	Name  string
-	unit  string // a rate per second, or PerPiece: milliseconds for each piece of work
+	unit  string // a rate per second, or perPiece: milliseconds for each piece of work
 	scale float64
-	begin func(s *Stage) func(context.Context) (*duel, error)
+	begin func(*Stage, context.Context) (*duel, error)
 }
 
 const perPiece = "ms"
 
 var Benchmarks = []benchmark{
-	{"send", "messages/s", 1, func(s *Stage) func(context.Context) (*duel, error) { return s.send(fabric.Fast) }},
-	{"broadcast", "broadcasts/s", 1, func(s *Stage) func(context.Context) (*duel, error) { return s.broadcast }},
-	{"request", "requests/s", 1, func(s *Stage) func(context.Context) (*duel, error) { return s.request }},
-	{"reliable", "messages/s", 1, func(s *Stage) func(context.Context) (*duel, error) { return s.send(fabric.Reliable) }},
-	{"durable", "messages/s", 1, func(s *Stage) func(context.Context) (*duel, error) { return s.Durable }},
-	{"large", "MB/s", largeSize / 1e6, func(s *Stage) func(context.Context) (*duel, error) { return s.large }},
-	{"failover", perPiece, 1, func(s *Stage) func(context.Context) (*duel, error) { return s.failover }},
-	{"rebalance", perPiece, 1, func(s *Stage) func(context.Context) (*duel, error) { return s.rebalance }},
+	{"send", "messages/s", 1, send(fabric.Fast)},
+	{"broadcast", "broadcasts/s", 1, (*Stage).broadcast},
+	{"request", "requests/s", 1, (*Stage).request},
+	{"reliable", "messages/s", 1, send(fabric.Reliable)},
+	{"durable", "messages/s", 1, (*Stage).Durable},
+	{"large", "MB/s", largeSize / 1e6, (*Stage).large},
+	{"failover", perPiece, 1, (*Stage).failover},
+	{"rebalance", perPiece, 1, (*Stage).rebalance},
 }
 
 func benchmarkNames() (names []string) {
@@ -203,7 +203,7 @@ func (s *Stage) Rounds(ctx context.Context, b benchmark, n int, show *StatusLine
 	}
 	var d *duel
 	burst := 0
-	err = within(func(ctx context.Context) (err error) { d, err = b.begin(s)(ctx); return err })
+	err = within(func(ctx context.Context) (err error) { d, err = b.begin(s, ctx); return err })
 	if err == nil {
 		d.length, d.now = s.Length, time.Now
 		err = within(func(ctx context.Context) (err error) { burst, err = d.calibrate(ctx); return err })

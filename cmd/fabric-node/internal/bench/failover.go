@@ -16,6 +16,7 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/events"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 const (
@@ -204,7 +205,7 @@ func (s *Stage) plainBucket(ctx context.Context) (string, error) {
 
 // standPlain makes a plain connection that waits until it can create the leader's key.
 func (s *Stage) standPlain(ctx context.Context, bucket, key string) (*contender, error) {
-	nc, err := s.connectWith(s.Ep.Control)
+	nc, err := s.connect(s.Ep.Control...)
 	if err != nil {
 		return nil, err
 	}
@@ -264,17 +265,7 @@ func takeKey(ctx context.Context, kv jetstream.KeyValue, key string, lease time.
 
 // renewKey renews the key until ctx ends or a renewal fails, as it does when the connection has ended.
 func renewKey(ctx context.Context, kv jetstream.KeyValue, key string, rev uint64, lease time.Duration) {
-	tick := time.NewTicker(lease * 3 / 4)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
-		var err error
-		if rev, err = kv.Update(ctx, key, nil, rev); err != nil {
-			return
-		}
+	for err := error(nil); err == nil && pause.For(ctx, lease*3/4) == nil; {
+		rev, err = kv.Update(ctx, key, nil, rev)
 	}
 }

@@ -58,19 +58,17 @@ func (s *Stage) flow(ctx context.Context, size int, to []*inlet, send func(conte
 
 // plainFlow prepares the plain side: one connection publishes, and several receivers subscribe.
 func (s *Stage) plainFlow(ctx context.Context, receivers int) (side, error) {
-	tx, err := s.connect()
+	tx, err := s.open()
 	if err != nil {
 		return nil, err
 	}
-	s.atEnd(func(context.Context) { tx.Close() })
 	subject := s.Fabric + ".plain"
 	var to []*inlet
 	for range receivers {
-		rx, err := s.connect()
+		rx, err := s.open()
 		if err != nil {
 			return nil, err
 		}
-		s.atEnd(func(context.Context) { rx.Close() })
 		i := newInlet(1)
 		if err := subscribe(rx, subject, func(m *nats.Msg) { i.take(m.Data) }); err != nil {
 			return nil, err
@@ -106,8 +104,8 @@ func receiver(n int) string { return "receiver-" + strconv.Itoa(n+1) }
 func burstOf(size int) int { return max(1, min(maxBurst, maxBurstBytes/size)) }
 
 // send compares messages of a mode, sent to one member, with plain publishes.
-func (s *Stage) send(mode fabric.Mode) func(context.Context) (*duel, error) {
-	return func(ctx context.Context) (*duel, error) {
+func send(mode fabric.Mode) func(*Stage, context.Context) (*duel, error) {
+	return func(s *Stage, ctx context.Context) (*duel, error) {
 		plain, err := s.plainFlow(ctx, 1)
 		if err != nil {
 			return nil, err

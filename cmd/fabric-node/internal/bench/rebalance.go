@@ -142,11 +142,10 @@ func (s *Stage) nodeSharer(ctx context.Context, i int) (w sharer, err error) {
 }
 
 func (s *Stage) plainSharer(ctx context.Context, bucket string, i int) (w sharer, err error) {
-	nc, err := s.connectWith(s.Ep.Control)
+	nc, err := s.open(s.Ep.Control...)
 	if err != nil {
 		return w, err
 	}
-	s.atEnd(func(context.Context) { nc.Close() })
 	kv, err := keyValue(ctx, nc, s.Ep.Domain, bucket)
 	if err != nil {
 		return w, err

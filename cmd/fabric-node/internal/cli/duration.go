@@ -15,8 +15,8 @@ var (
 	errDuration = errors.New(`not a duration; write it as "5s", "1m30s" or "7d"`)
 )
 
-// ParseDuration is [time.ParseDuration], and also takes days of 24 hours: "7d", "1d12h".
-func ParseDuration(text string) (time.Duration, error) {
+// parseDuration is [time.ParseDuration], and also takes days of 24 hours: "7d", "1d12h".
+func parseDuration(text string) (time.Duration, error) {
 	m := days.FindStringSubmatch(text)
 	if m == nil {
 		m = []string{text, "", "0", text}
@@ -39,14 +39,14 @@ func ParseDuration(text string) (time.Duration, error) {
 type withDays struct{ pflag.Value }
 
 func (v withDays) Set(text string) error {
-	d, err := ParseDuration(text)
+	d, err := parseDuration(text)
 	if err != nil {
 		return err
 	}
 	return v.Value.Set(d.String())
 }
 
-// TakeDays makes every duration flag of root and its commands take what [ParseDuration] takes.
+// TakeDays makes every duration flag of root and its commands take what [parseDuration] takes.
 func TakeDays(root *cobra.Command) {
 	takeDays(root)
 	help := root.HelpFunc()

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // readerPoll is how often a command that follows something checks whether somebody reads its output.
@@ -33,12 +34,8 @@ func (a *App) Follows(f command) func(*cobra.Command, []string) error {
 		defer looking.Wait()
 		defer stop(nil)
 		looking.Go(func() {
-			tick := time.NewTicker(readerPoll)
-			defer tick.Stop()
 			for !unread(a.RawOut) {
-				select {
-				case <-tick.C:
-				case <-ctx.Done():
+				if pause.For(ctx, readerPoll) != nil {
 					return
 				}
 			}
@@ -78,4 +75,15 @@ func (a *App) TellOutages(ctx context.Context, node *fabric.Node) (stop func()) 
 		cancel()
 		telling.Wait()
 	}
+}
+
+// Watch runs f, which prints what happens to the fabric of a passive node. It tells of outages, and of a fabric without
+// members. The end of ctx is no error.
+func (a *App) Watch(ctx context.Context, node *fabric.Node, f func() error) error {
+	defer a.TellOutages(ctx, node)()
+	a.TellEmpty(ctx, node, "waiting for the first member")
+	if err := f(); ctx.Err() == nil {
+		return err
+	}
+	return nil
 }

@@ -24,7 +24,7 @@ func TestWantsJSON(t *testing.T) {
 		{"json", "members --bogus -o table", false},
 	} {
 		t.Setenv("FABRIC_OUTPUT", tt.env)
-		if got := (&App{}).WantsJSON(strings.Fields(tt.args)); got != tt.want {
+		if got := (&App{}).wantsJSON(strings.Fields(tt.args)); got != tt.want {
 			t.Errorf("wantsJSON(%q) with FABRIC_OUTPUT=%q = %v, want %v", tt.args, tt.env, got, tt.want)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/process"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // A duty is the index and the environment for a worker's next start.
@@ -65,9 +66,7 @@ func (c *crew) admit(ctx context.Context, w *worker) (env []string, ok bool) {
 				return d.env, ctx.Err() == nil
 			}
 		}
-		select {
-		case <-time.After(admitPoll):
-		case <-ctx.Done():
+		if pause.For(ctx, admitPoll) != nil {
 			return nil, false
 		}
 	}

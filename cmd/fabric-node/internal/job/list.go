@@ -26,20 +26,16 @@ type runsObject struct {
 
 // readJobs returns the jobs that keep accepts, and their problems.
 func readJobs(ctx context.Context, a *cli.App, keep func(name string) bool) (o jobsObject, err error) {
-	err = a.Glance(ctx, false, func(cfg status.Config) error {
-		cfg.Ask = 0
-		f, err := a.Look(ctx, cfg)
-		if err != nil {
-			return err
-		}
-		isJob := func(name string) bool {
-			return keep(name) && slices.ContainsFunc(f.Jobs, func(j status.Job) bool { return j.Name == name })
-		}
-		o.Problems = slices.DeleteFunc(f.Problems, func(p status.Problem) bool { return !isJob(p.Election) })
-		o.Jobs = slices.DeleteFunc(f.Jobs, func(j status.Job) bool { return !keep(j.Name) })
-		return nil
-	})
-	return o, err
+	f, err := a.LookOnce(ctx)
+	if err != nil {
+		return o, err
+	}
+	isJob := func(name string) bool {
+		return keep(name) && slices.ContainsFunc(f.Jobs, func(j status.Job) bool { return j.Name == name })
+	}
+	o.Problems = slices.DeleteFunc(f.Problems, func(p status.Problem) bool { return !isJob(p.Election) })
+	o.Jobs = slices.DeleteFunc(f.Jobs, func(j status.Job) bool { return !keep(j.Name) })
+	return o, nil
 }
 
 // listJobs prints all jobs.

@@ -57,14 +57,7 @@ func (w *wrapper) now(ctx context.Context) error {
 
 // observeJob reads the record of the job name as a passive node, and calls f.
 func observeJob(ctx context.Context, a *cli.App, name string, f func(*election.Election, election.Job) error) error {
-	if err := cli.Legal("election", name); err != nil {
-		return err
-	}
-	return a.Observe(ctx, func(node *fabric.Node) error {
-		e, err := election.New(node, election.Config{Name: name})
-		if err != nil {
-			return err
-		}
+	return a.ObserveElection(ctx, name, func(_ *fabric.Node, e *election.Election) error {
 		ctx, cancel := context.WithTimeout(ctx, a.Opts.Timeout)
 		defer cancel()
 		job, err := e.Job(ctx)
