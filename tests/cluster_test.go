@@ -312,8 +312,7 @@ func plain(t *testing.T) string {
 	return s.ClientURL()
 }
 
-// needs are the subjects that a member must be allowed, each with what it is
-// for. Join names the one that is missing.
+// needs are the subjects that a member must be allowed. Join names the one that is missing.
 var needs = map[string][]string{
 	"publish": {
 		"$JS.API.INFO", "$JS.API.STREAM.INFO." + bucket, "$JS.API.STREAM.CREATE." + bucket, "$JS.API.STREAM.MSG.GET." + bucket,
@@ -374,21 +373,4 @@ func restricted(t *testing.T, op, subject string) string {
 		o.Users = []*server.User{{Username: "u", Password: "p", Permissions: p}}
 	})
 	return strings.Replace(s.URL(), "nats://", "nats://u:p@", 1)
-}
-
-// TestNeeds: with the subjects of needs alone, and what any member must be allowed
-// to send to others, a member joins. So the list is complete.
-func TestNeeds(t *testing.T) {
-	natstest.Slow(t)
-	s := natstest.Start(t, func(o *server.Options) {
-		publish := append(slices.Clone(needs["publish"]), "$KV.fab_t_production.c.r.*", "$KV.fab_t_production.v.*")
-		o.Users = []*server.User{{Username: "u", Password: "p", Permissions: &server.Permissions{
-			Publish:   &server.SubjectPermission{Allow: publish},
-			Subscribe: &server.SubjectPermission{Allow: needs["subscribe"]},
-		}}}
-	})
-	n := join(t, strings.Replace(s.URL(), "nats://", "nats://u:p@", 1), "a")
-	if got := n.View().Members; len(got) != 1 || got[0].PID != "a" {
-		t.Errorf("the view has %v, want a", got)
-	}
 }

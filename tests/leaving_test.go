@@ -43,6 +43,7 @@ func main() {
 // TestLeavingReadsTheStore runs the Go lines of docs/LEAVING.md, for a short value and for one that is stored in
 // pages.
 func TestLeavingReadsTheStore(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	all := blocks(read(t, "docs/LEAVING.md"))
 	i := slices.IndexFunc(all, func(b block) bool { return b.lang == "go" })

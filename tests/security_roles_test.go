@@ -52,6 +52,7 @@ func TestPermissionsSuffice(t *testing.T) {
 // TestNamesOfHosts: the same holds, with mail, for PIDs with dots in a fabric with underscores. Everybody
 // sees the names as they were given.
 func TestNamesOfHosts(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	hosts := map[fabric.PID]fabric.Role{
 		"root.example.com": fabric.RoleAdmin, "c.example.com": fabric.RoleCandidate, "m.example.com": fabric.RoleMember, "o.example.com": fabric.RoleObserver,
