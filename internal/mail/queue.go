@@ -114,11 +114,14 @@ func (q *queue) add(m *Message, until time.Time, buffers *sync.Pool) (b *outBatc
 	return b, isNew
 }
 
-// start returns true if b leaves now. Then the caller must store b, and call stored. Otherwise a later call of stored
-// returns b, or b is given to carry after repeatAfter.
+// start returns true if b leaves now. Then the caller must store b, and call stored. Otherwise a call of stored
+// has returned b or will return it, or b is given to carry after repeatAfter.
 func (q *queue) start(b *outBatch, carry func(*queue, *outBatch)) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	if !slices.Contains(q.batches, b) {
+		return false
+	}
 	if q.mayLeave() {
 		return q.take(b)
 	}
@@ -154,8 +157,12 @@ func (q *queue) stored(messages int) *outBatch {
 	q.messages -= messages
 	q.records--
 	for _, next := range q.batches {
-		if next.late != nil && q.mayLeave() {
-			next.late.Stop()
+		// If the few callers of this record are all back, their batch does not wait for a new goroutine to begin.
+		allBack := messages > 1 && next.count >= messages && q.messages <= few
+		if q.mayLeave() && (next.late != nil || allBack) {
+			if next.late != nil {
+				next.late.Stop()
+			}
 			q.take(next)
 			return next
 		}

@@ -74,6 +74,20 @@ func TestQueue(t *testing.T) {
 	})
 }
 
+// When the callers of a record are all back, whoever has stored it stores their next batch, and nobody else does.
+func TestQueueHandsOn(t *testing.T) {
+	q := new(Sender).queueTo("b")
+	q.messages, q.records = 4, 2 // two records of two callers each are under way
+	b, _ := q.add(&Message{}, time.Time{}, new(sync.Pool))
+	if q.stored(2) != nil {
+		t.Error("a batch leaves to which one of two callers is back")
+	}
+	q.add(&Message{}, time.Time{}, new(sync.Pool))
+	if q.stored(2) != b || q.start(b, nil) || b.late != nil || q.records != 1 {
+		t.Errorf("the batch %+v did not leave once: %d records are under way", b, q.records)
+	}
+}
+
 // The queues to many processes take no more and more memory.
 func TestQueuesAreFew(t *testing.T) {
 	var s Sender
