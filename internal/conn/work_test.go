@@ -47,13 +47,9 @@ func TestDroppedWhileStopping(t *testing.T) {
 	if _, err := w.SubscribeChan("x", make(chan *nats.Msg, 1)); err != nil {
 		t.Fatal(err)
 	}
-	if err := nc.Flush(); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Flush(t, nc)
 	slow.busy.Store(true)
-	if err := nc.Publish("y", nil); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Publish(t, nc, "y", nil)
 	<-slow.write // nats.go holds its lock
 	ended := make(chan struct{})
 	go func() { w.Stop(); close(ended) }()

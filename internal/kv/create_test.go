@@ -104,7 +104,7 @@ func TestCreatedWithoutAnAnswer(t *testing.T) {
 		b := handle(t, nc, func(c *kv.Config) { c.Domain = "slow" }) // its server is this:
 		made := 0
 		b.OnCreated(func() { made++ })
-		_, err := nc.Subscribe("$JS.slow.API.>", func(m *nats.Msg) {
+		natstest.Subscribe(t, nc, "$JS.slow.API.>", func(m *nats.Msg) {
 			subject := strings.Replace(m.Subject, "$JS.slow.", "$JS.", 1)
 			if key, write := strings.CutPrefix(subject, "$JS.API.$KV."); write {
 				subject = "$KV." + key
@@ -116,14 +116,7 @@ func TestCreatedWithoutAnAnswer(t *testing.T) {
 				}
 			}()
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		began := time.Now()
-		if err := b.Open(within(t, time.Minute)); err != nil {
-			t.Fatal(err)
-		}
-		if took := time.Since(began); took > 2*time.Second || made != 1 {
+		if took := open(t, b); took > 2*time.Second || made != 1 {
 			t.Errorf("open after %v, made %d times; want less than 2s, and once", took, made)
 		}
 	})

@@ -55,9 +55,7 @@ func opened(t *testing.T, s *natstest.Server, tune ...func(*kv.Config)) (*kv.Buc
 	t.Helper()
 	nc, link := connect(t, s)
 	b := handle(t, nc, tune...)
-	if err := b.Open(within(t, time.Minute)); err != nil {
-		t.Fatalf("Open: %v", err)
-	}
+	open(t, b)
 	return b, nc, link
 }
 
@@ -152,9 +150,7 @@ func TestPutIsGuarded(t *testing.T) {
 func TestTTLIsRoundedUp(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		b, _, _ := opened(t, s)
-		if _, err := b.Put(t.Context(), kv.Write{Key: "k", Value: []byte("x"), TTL: 1500 * time.Millisecond}); err != nil {
-			t.Fatal(err)
-		}
+		putFor(t, b, "k", "x", 1500*time.Millisecond)
 		time.Sleep(1900 * time.Millisecond) // the server truncates 1.5 s to 1 s
 		if e := get(t, b, "k"); e.Value == nil {
 			t.Error("a record with a TTL of 1.5 s is gone before 2 s")
@@ -259,9 +255,7 @@ func TestGuardZeroDoesNotCountInANewBucket(t *testing.T) {
 		if rev := put(t, b, "k", "z", 0); rev <= old {
 			t.Errorf("revision %d in the new bucket, %d in the lost one: it must grow", rev, old)
 		}
-		if err := a.Open(within(t, time.Minute)); err != nil {
-			t.Fatal(err)
-		}
+		open(t, a)
 		if _, err := a.Settle(within(t, 10*time.Second), "i", 0, []byte("y"), 0); err != nil {
 			t.Errorf("Settle after Open = %v", err)
 		}
@@ -282,9 +276,7 @@ func TestSettleEndsWhenTheBucketWasMadeAnew(t *testing.T) {
 		}()
 		time.Sleep(time.Second) // it is in doubt: nobody answers
 		began := time.Now()
-		if err := a.Open(within(t, time.Minute)); err != nil {
-			t.Fatal(err)
-		}
+		open(t, a)
 		if err := <-done; !errors.Is(err, kv.ErrRefused) {
 			t.Errorf("Settle under a revision of the lost bucket = %v, want ErrRefused", err)
 		}
@@ -305,7 +297,7 @@ func TestRefusalInDoubtIsNoOutcome(t *testing.T) {
 		b := handle(t, nc, func(c *kv.Config) { c.Domain = "blind" })
 		first := true
 		forward, _, _ := opened(t, s)
-		sub, err := nc.Subscribe("$JS.blind.API.$KV.fab_test_production.k", func(m *nats.Msg) {
+		natstest.Subscribe(t, nc, "$JS.blind.API.$KV.fab_test_production.k", func(m *nats.Msg) {
 			go func() {
 				if first {
 					first = false
@@ -315,11 +307,7 @@ func TestRefusalInDoubtIsNoOutcome(t *testing.T) {
 				m.Respond([]byte(`{"error":{"code":400,"err_code":10071,"description":"wrong last sequence"}}`))
 			}()
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer sub.Unsubscribe()
-		_, err = b.Settle(within(t, 5*time.Second), "k", rev, []byte("y"), 0)
+		_, err := b.Settle(within(t, 5*time.Second), "k", rev, []byte("y"), 0)
 		if !errors.Is(err, kv.ErrUnknown) || errors.Is(err, kv.ErrRefused) {
 			t.Errorf("Settle = %v, want ErrUnknown only", err)
 		}
@@ -334,7 +322,7 @@ func TestRepeatedWriteShowsARollback(t *testing.T) {
 		rev := put(t, a, "k", "x", 0)
 		b := handle(t, nc, func(c *kv.Config) { c.Domain = "past" }) // its server is this:
 		writes := 0
-		sub, err := nc.Subscribe("$JS.past.API.>", func(m *nats.Msg) {
+		natstest.Subscribe(t, nc, "$JS.past.API.>", func(m *nats.Msg) {
 			subject, write := strings.CutPrefix(m.Subject, "$JS.past.API.$KV.")
 			if subject = "$KV." + subject; write {
 				writes++
@@ -356,13 +344,7 @@ func TestRepeatedWriteShowsARollback(t *testing.T) {
 				m.Respond(answer.Data)
 			}()
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer sub.Unsubscribe()
-		if err := b.Open(within(t, time.Minute)); err != nil {
-			t.Fatal(err)
-		}
+		open(t, b)
 		put(t, b, "j", "x", 0)
 		if got, err := b.Settle(within(t, 10*time.Second), "k", rev, []byte("y"), 0); !errors.Is(err, kv.ErrReplaced) {
 			t.Errorf("Settle = %d, %v, want ErrReplaced", got, err)
@@ -394,11 +376,7 @@ func TestListReadsEveryKey(t *testing.T) {
 		}
 		put(t, b, "c.x", "other", 0)
 		// A person deletes one with the stock tools: it is absent from then on.
-		m := nats.NewMsg("$KV.fab_test_production.s.aa")
-		m.Header.Set("KV-Operation", "DEL")
-		if _, err := nc.RequestMsg(m, time.Second); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Remove(t, nc, "$KV.fab_test_production.s.aa")
 		delete(want, "s.aa")
 		entries, err := b.List(t.Context(), "s.*")
 		if err != nil {
@@ -415,3 +393,24 @@ func TestListReadsEveryKey(t *testing.T) {
 		}
 	})
 }
+
+// open opens b, and returns how long that took.
+func open(t *testing.T, b *kv.Bucket) time.Duration {
+	t.Helper()
+	began := time.Now()
+	if err := b.Open(within(t, time.Minute)); err != nil {
+		t.Fatalf("Open: %v", err)
+	}
+	return time.Since(began)
+}
+
+// putFor writes a new key whose record expires.
+func putFor(t *testing.T, b *kv.Bucket, key, value string, ttl time.Duration) {
+	t.Helper()
+	if _, err := b.Put(t.Context(), kv.Write{Key: key, Value: []byte(value), TTL: ttl}); err != nil {
+		t.Fatalf("Put(%s): %v", key, err)
+	}
+}
+
+// missesTheFeed gives a handle another feed, so that it misses every message.
+func missesTheFeed(c *kv.Config) { c.Feed = "nowhere" }

@@ -86,9 +86,7 @@ func TestLengthen(t *testing.T) {
 		// A later release has said more.
 		e := get(t, member, "b")
 		put(t, member, "b", strings.Replace(string(e.Value), "{", `{"later":[1],`, 1), e.Rev)
-		if err := member.Open(within(t, time.Second)); err != nil {
-			t.Fatal(err)
-		}
+		open(t, member)
 		admin, _, _ := opened(t, s)
 		if err := admin.Lengthen(t.Context(), longer); err != nil {
 			t.Fatal(err)
@@ -112,9 +110,7 @@ func TestLevelNeverFalls(t *testing.T) {
 		if err := member.Raise(t.Context(), 3); err != nil {
 			t.Fatal(err)
 		}
-		if err := member.Open(within(t, time.Second)); err != nil {
-			t.Fatal(err)
-		}
+		open(t, member)
 		deleteBucket(t, nc)
 		other, _ := connect(t, s)
 		made := make(chan error)
@@ -123,9 +119,7 @@ func TestLevelNeverFalls(t *testing.T) {
 		time.Sleep(ttl / 5)
 		// Another member has closed it, and does not know the level yet.
 		put(t, newcomer, "b", `{"key":"b","created":"0001-01-01T00:00:00Z","level":2,"lease":5000}`, 0)
-		if err := member.Open(within(t, time.Minute)); err != nil {
-			t.Fatal(err)
-		}
+		open(t, member)
 		if err := <-made; err != nil || newcomer.Level() != 3 || member.Level() != 3 {
 			t.Errorf("the newcomer has %v and level %d, the member level %d; want 3", err, newcomer.Level(), member.Level())
 		}

@@ -46,7 +46,7 @@ func TestOpenCreatesWhatItChecks(t *testing.T) {
 	})
 }
 
-// Each is created in place of the bucket with one setting changed.
+// Each is created in place of the bucket with one setting changed. TestCheckNamesTheSetting has the other settings.
 func TestOpenRefusesABucketSetUpDifferently(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		_, nc, _ := opened(t, s)
@@ -57,15 +57,8 @@ func TestOpenRefusesABucketSetUpDifferently(t *testing.T) {
 			change map[string]any
 		}{
 			{"storage", map[string]any{"storage": "memory"}},
-			{"max_msgs_per_subject", map[string]any{"max_msgs_per_subject": 2}},
-			{"max_age", map[string]any{"max_age": time.Hour}},
-			{"max_msgs", map[string]any{"max_msgs": 100}},
-			{"discard", map[string]any{"discard": "old"}},
-			{"deny_delete", map[string]any{"deny_delete": false}},
 			{"deny_purge", map[string]any{"deny_purge": false}},
 			{"deny_purge", map[string]any{"deny_purge": false, "allow_rollup_hdrs": true}},
-			{"allow_direct", map[string]any{"allow_direct": true}},
-			{"allow_msg_ttl", map[string]any{"allow_msg_ttl": false}},
 			{"deny_purge", map[string]any{"subject_delete_marker_ttl": time.Minute, "allow_rollup_hdrs": true, "deny_purge": false}},
 			{"no_ack", map[string]any{"no_ack": true}},
 			{"republish", map[string]any{"republish": nil}},
@@ -136,9 +129,7 @@ func TestOpenOnAnOldServer(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := nc.Flush(); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Flush(t, nc)
 		b := handle(t, nc, func(c *kv.Config) { c.Domain = "old" }) // in $JS.API the server itself answers
 		if err := b.Open(within(t, 10*time.Second)); !errors.Is(err, kv.ErrOldServer) {
 			t.Errorf("Open where INFO answers %s = %v, want ErrOldServer", answer, err)
@@ -186,28 +177,18 @@ func TestClosedBucketIsOpenedByAnother(t *testing.T) {
 		}
 		nc.Close() // the creator is gone
 		began := time.Now()
-		b, _, _ := opened(t, s) // it is alone, but did not make the bucket
+		asked := false
+		b, _, _ := opened(t, s, func(c *kv.Config) { // it is alone, but did not make the bucket
+			c.Alone = func(context.Context) (bool, error) { asked = true; return true, nil }
+		})
+		if !asked { // a node that is connected may hold a longer lease than the newcomer knows of
+			t.Error("the second to come did not ask who is there")
+		}
 		if took := time.Since(began); took < ttl || took > ttl+time.Second {
 			t.Errorf("opened %v after it was first seen closed, want one lease of %v", took, ttl)
 		}
 		if b.Longest() != ttl {
 			t.Errorf("Longest() = %v, want %v", b.Longest(), ttl)
-		}
-	})
-}
-
-// Whoever waits for a closed bucket tells the nodes that are connected: one of them
-// may hold a lease longer than it knows of.
-func TestEveryoneWhoWaitsAsksWhoIsThere(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		nc, _ := connect(t, s)
-		handle(t, nc, func(c *kv.Config) { c.Alone = notAlone }).Open(within(t, time.Second)) // ends closed, as above
-		asked := 0
-		opened(t, s, func(c *kv.Config) {
-			c.Alone = func(context.Context) (bool, error) { asked++; return true, nil }
-		})
-		if asked == 0 {
-			t.Error("the second to come did not ask")
 		}
 	})
 }
@@ -246,11 +227,7 @@ func TestOpenRecordOfALostBucketOpensNothing(t *testing.T) {
 		other, _ := connect(t, s)
 		handle(t, other, func(c *kv.Config) { c.Alone = notAlone }).Open(within(t, time.Second)) // ends closed, as above
 		put(t, a, "b", string(record.Value), 0)
-		began := time.Now()
-		if err := a.Open(within(t, time.Minute)); err != nil {
-			t.Fatal(err)
-		}
-		if took := time.Since(began); took < ttl {
+		if took := open(t, a); took < ttl {
 			t.Errorf("open after %v: a late record of the lost bucket opened the new one", took)
 		}
 	})
@@ -326,11 +303,7 @@ func TestLoneMemberOpensANewBucketAtOnce(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, nc, _ := opened(t, s)
 		deleteBucket(t, nc)
-		began := time.Now()
-		if err := a.Open(within(t, time.Minute)); err != nil {
-			t.Fatal(err)
-		}
-		if took := time.Since(began); took > 10*time.Millisecond {
+		if took := open(t, a); took > 10*time.Millisecond {
 			t.Errorf("opened after %v, want no wait", took)
 		}
 	})

@@ -244,10 +244,7 @@ func TestSweep(t *testing.T) {
 				_, head := half(t, a, Write{Key: "d.x", Value: value, GuardKey: guard, GuardRev: rev})
 				half(t, a, Write{Key: "d.x", Value: long("crash", 10_000), GuardKey: guard, GuardRev: rev})
 				sweep(t, b)
-				late, err := a.store(t.Context(), head) // its outcome was unknown until now
-				if err != nil {
-					t.Fatal(err)
-				}
+				late := mustStore(t, a, head) // its outcome was unknown until now
 				wantValue(t, b, "d.x", late, value)
 				sweep(t, b)
 				wantValue(t, b, "d.x", late, value)
@@ -285,10 +282,7 @@ func TestSweepBehind(t *testing.T) {
 		value := long("value", 10_000)
 		w := Write{Key: "d.x", Value: value, GuardKey: "o.x", GuardRev: rev}
 		sheaf, head := half(t, a, w)
-		stored, err := a.store(t.Context(), head)
-		if err != nil {
-			t.Fatal(err)
-		}
+		stored := mustStore(t, a, head)
 		next := mustPut(t, a, Write{Key: "o.x", Value: []byte("next"), GuardRev: rev})
 		stop := s.Intercept("$JS.API.STREAM.MSG.GET.KV_fab_test_production", func(req []byte) []byte {
 			if strings.Contains(string(req), "d.x") {
@@ -383,10 +377,7 @@ func TestPagesUnanswered(t *testing.T) {
 		sheaf, head := half(t, a, w)
 		a.finish(t.Context(), w.Key, sheaf, 0, ErrUnknown)
 		time.Sleep(10 * time.Millisecond)
-		rev, err := a.store(t.Context(), head)
-		if err != nil {
-			t.Fatal(err)
-		}
+		rev := mustStore(t, a, head)
 		if got, err := a.Resettle(t.Context(), "v.x", 0, value, 0); got != rev || err != nil {
 			t.Errorf("Resettle = %d, %v, want %d", got, err, rev)
 		}

@@ -142,7 +142,10 @@ func TestRepairRecorder(t *testing.T) {
 		t.Fatal(err)
 	}
 	info, err := b.Recorder(t.Context())
-	old := must(t, info, err).Config
+	if err != nil {
+		t.Fatal(err)
+	}
+	old := info.Config
 	api(t, nc, "STREAM.DELETE."+old.Name, nil)
 	old.Compression = jetstream.S2Compression
 	old.Sources[0].SubjectTransforms = slices.Delete(old.Sources[0].SubjectTransforms, 4, 5)

@@ -21,7 +21,7 @@ func TestRepairAwaitsCopiesAgain(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		_, nc, _ := opened(t, s)
 		var current atomic.Bool
-		sub, err := nc.Subscribe("$JS.copies.API.>", func(m *nats.Msg) {
+		natstest.Subscribe(t, nc, "$JS.copies.API.>", func(m *nats.Msg) {
 			go func() { // the bucket, as if it had three copies
 				answer, err := nc.Request("$JS."+strings.TrimPrefix(m.Subject, "$JS.copies."), m.Data, time.Second)
 				if err != nil {
@@ -38,10 +38,6 @@ func TestRepairAwaitsCopiesAgain(t *testing.T) {
 				m.Respond(data)
 			}()
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer sub.Unsubscribe()
 		b := handle(t, nc, func(c *kv.Config) { c.Domain = "copies" })
 		if found, err := b.Repair(within(t, time.Second), 3, true); len(found) != 0 || err != nil {
 			t.Errorf("dry Repair = %v, %v, want nothing, at once", found, err)

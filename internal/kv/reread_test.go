@@ -33,18 +33,13 @@ func TestWatchRereadsWhatIsQuiet(t *testing.T) {
 			var mu sync.Mutex
 			reads := map[string]int{}
 			other, _ := connect(t, s)
-			if _, err := other.Subscribe("$JS.API.STREAM.MSG.GET.>", func(m *nats.Msg) {
+			natstest.Subscribe(t, other, "$JS.API.STREAM.MSG.GET.>", func(m *nats.Msg) {
 				if _, after, ok := strings.Cut(string(m.Data), `"last_by_subj":"$KV.fab_test_production.`); ok {
 					mu.Lock()
 					defer mu.Unlock()
 					reads[strings.TrimSuffix(after, `"}`)]++
 				}
-			}); err != nil {
-				t.Fatal(err)
-			}
-			if err := other.Flush(); err != nil {
-				t.Fatal(err)
-			}
+			})
 			counted := func() (loud, quiet int) { // reads of a key of either kind, on average
 				mu.Lock()
 				defer mu.Unlock()

@@ -51,9 +51,7 @@ func TestManyRevisionsAreSkipped(t *testing.T) {
 				})
 				rev := put(t, b, "k", "x", 0)
 				var records atomic.Int64
-				if _, err := nc.Subscribe(feed+".b", func(*nats.Msg) { records.Add(1) }); err != nil {
-					t.Fatal(err)
-				}
+				natstest.Subscribe(t, nc, feed+".b", func(*nats.Msg) { records.Add(1) })
 				stop := s.Intercept("$JS.API.STREAM.MSG.GET."+stream, func([]byte) []byte {
 					return fmt.Appendf(nil, `{"message":{"subject":"$KV.fab_test_production.k","seq":%d,"data":"eA=="}}`, rev+c.missing)
 				})
@@ -65,9 +63,7 @@ func TestManyRevisionsAreSkipped(t *testing.T) {
 				if _, err := b.Put(t.Context(), kv.Write{Key: "m", Value: []byte("x")}); !errors.Is(err, kv.ErrReplaced) || get(t, b, "m").Rev != 0 {
 					t.Errorf("Put = %v, and the record is %+v; want ErrReplaced and none", err, get(t, b, "m"))
 				}
-				if err := b.Open(within(t, time.Minute)); err != nil {
-					t.Fatal(err)
-				}
+				open(t, b)
 				if got := put(t, b, "l", "x", 0); got <= rev+c.missing {
 					t.Errorf("the next revision is %d, want above %d", got, rev+c.missing)
 				}

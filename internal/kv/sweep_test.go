@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -21,10 +23,7 @@ func TestSweepForgotten(t *testing.T) {
 			sweep(t, b)
 			time.Sleep(sweepEvery)
 		}
-		late, err := a.store(t.Context(), head)
-		if err != nil {
-			t.Fatal(err)
-		}
+		late := mustStore(t, a, head)
 		for range 24 {
 			sweep(t, b)
 			time.Sleep(sweepEvery)
@@ -73,4 +72,14 @@ func TestPagesAgeInSleep(t *testing.T) {
 			t.Errorf("the age of pages counts from %v, which is on the monotonic clock", s.made)
 		}
 	})
+}
+
+// mustStore sends a head that half has kept back.
+func mustStore(t *testing.T, b *Bucket, head *nats.Msg) uint64 {
+	t.Helper()
+	rev, err := b.store(t.Context(), head)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return rev
 }

@@ -14,14 +14,6 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-func must[T any](t *testing.T, v T, err error) T {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return v
-}
-
 // An account that may have streams with one copy only gets a bucket with one, on a server by itself and
 // on a cluster that could keep three. If it may have none that the servers can keep, the error says so.
 func TestCreateInTiers(t *testing.T) {
@@ -66,9 +58,7 @@ func TestRecorderInTiers(t *testing.T) {
 		at, user := natstest.Hosted(t, 1, jwt.JetStreamTieredLimits{"R1": {DiskStorage: 1 << 30, DiskMaxStreamBytes: 8 << 20, Streams: tt.streams, Consumer: -1}})
 		nc := natstest.Dial(t, at, user)
 		b := handle(t, nc, byItself)
-		if err := b.Open(within(t, 30*time.Second)); err != nil {
-			t.Fatal(err)
-		}
+		open(t, b)
 		if tt.mail {
 			for _, name := range kv.Streams(strings.TrimPrefix(stream, "KV_"))[1:3] {
 				api(t, nc, "STREAM.CREATE."+name, jetstream.StreamConfig{Name: name})

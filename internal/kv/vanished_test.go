@@ -30,11 +30,7 @@ func TestFailedReadDoesNotProlongTheWait(t *testing.T) {
 			time.Sleep(500 * time.Millisecond)
 			stop()
 		})
-		began := time.Now()
-		if err := b.Open(within(t, time.Minute)); err != nil {
-			t.Fatal(err)
-		}
-		if took := time.Since(began); took < ttl || took > ttl+time.Second {
+		if took := open(t, b); took < ttl || took > ttl+time.Second {
 			t.Errorf("open after %v, want %v", took, ttl)
 		}
 	})

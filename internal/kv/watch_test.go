@@ -87,26 +87,8 @@ func TestWatchIsTold(t *testing.T) {
 	})
 }
 
-// A handle with another feed subject is one that misses every message.
-func TestWatchRereadsWhatTheFeedMissed(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, _, _ := opened(t, s)
-		nc, _ := connect(t, s)
-		for _, pattern := range []string{"s.*", "s.a"} {
-			m := watch(t, handle(t, nc, func(c *kv.Config) { c.Feed = "nowhere" }), pattern)
-			m.await(time.Second, map[string]string{})
-			rev := put(t, a, "s.a", "1", 0)
-			m.await(round, map[string]string{"s.a": "1"})
-			if _, err := a.Put(t.Context(), kv.Write{Key: "s.a", Value: []byte("2"), GuardRev: rev, TTL: time.Second}); err != nil {
-				t.Fatal(err)
-			}
-			m.await(2*round, map[string]string{}) // absence is believed when it is seen again
-		}
-	})
-}
-
-// TestWatchRereadsWhatChanged: the same for a watch that has read all for a while, of few
-// keys, and of more than it reads one after the other.
+// TestWatchRereadsWhatChanged: a watch that misses the feed finds every change, among few keys and among more than it
+// reads one after the other.
 func TestWatchRereadsWhatChanged(t *testing.T) {
 	for _, others := range []int{0, 100} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
@@ -114,9 +96,7 @@ func TestWatchRereadsWhatChanged(t *testing.T) {
 			want := map[string]string{"s.a": "1", "s.b": "1", "s.c": "1"}
 			rev := put(t, a, "s.a", "1", 0)
 			put(t, a, "s.b", "1", 0)
-			if _, err := a.Put(t.Context(), kv.Write{Key: "s.c", Value: []byte("1"), TTL: 5 * round}); err != nil {
-				t.Fatal(err)
-			}
+			putFor(t, a, "s.c", "1", 5*round)
 			revs := make([]uint64, others)
 			renew := func(i int) {
 				key := fmt.Sprint("s.other", i)
@@ -127,7 +107,7 @@ func TestWatchRereadsWhatChanged(t *testing.T) {
 				renew(i)
 			}
 			nc, _ := connect(t, s)
-			m := watch(t, handle(t, nc, func(c *kv.Config) { c.Feed = "nowhere" }), "s.*")
+			m := watch(t, handle(t, nc, missesTheFeed), "s.*")
 			m.await(time.Second, want)
 			time.Sleep(4 * round)
 			for i := range others {
@@ -135,11 +115,7 @@ func TestWatchRereadsWhatChanged(t *testing.T) {
 			}
 			put(t, a, "s.a", "2", rev)
 			put(t, a, "s.d", "1", 0)
-			msg := nats.NewMsg("$KV.fab_test_production.s.b")
-			msg.Header.Set("KV-Operation", "DEL")
-			if _, err := conn.RequestMsg(msg, time.Second); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Remove(t, conn, "$KV.fab_test_production.s.b")
 			want["s.a"], want["s.d"] = "2", "1"
 			delete(want, "s.b")
 			m.await(round, want)
@@ -172,12 +148,7 @@ func TestWatchReadsLittle(t *testing.T) {
 			time.Sleep(4 * round)
 			var reads atomic.Int64
 			count, _ := connect(t, s)
-			if _, err := count.Subscribe("$JS.API.STREAM.MSG.GET.>", func(*nats.Msg) { reads.Add(1) }); err != nil {
-				t.Fatal(err)
-			}
-			if err := count.Flush(); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Subscribe(t, count, "$JS.API.STREAM.MSG.GET.>", func(*nats.Msg) { reads.Add(1) })
 			for range 60 {
 				if renewed {
 					renew()
@@ -194,33 +165,23 @@ func TestWatchReadsLittle(t *testing.T) {
 
 func TestWatchRepairsWhatWasForged(t *testing.T) {
 	for _, after := range []time.Duration{0, 4 * round} {
-		repairsForged(t, after)
-	}
-}
-
-func repairsForged(t *testing.T, after time.Duration) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, nc, _ := opened(t, s)
-		rev := put(t, a, "s.a", "true", 0)
-		m := watch(t, a, "s.*")
-		m.await(time.Second, map[string]string{"s.a": "true"})
-		time.Sleep(after)
-		for _, key := range []string{"s.a", "s.b"} {
-			msg := nats.NewMsg(feed + "." + key)
-			msg.Data = []byte("forged")
-			msg.Header.Set("Fab-Guard", "0")
-			msg.Header.Set("Nats-Sequence", strconv.FormatUint(1<<62, 10))
-			if err := nc.PublishMsg(msg); err != nil {
-				t.Fatal(err)
+		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+			a, nc, _ := opened(t, s)
+			rev := put(t, a, "s.a", "true", 0)
+			m := watch(t, a, "s.*")
+			m.await(time.Second, map[string]string{"s.a": "true"})
+			time.Sleep(after)
+			for _, key := range []string{"s.a", "s.b"} {
+				tell(t, nc, feed+"."+key, "forged", 1<<62)
 			}
-		}
-		m.await(time.Second, map[string]string{"s.a": "forged", "s.b": "forged"}) // it is a doorbell, not a record
-		m.await(3*round, map[string]string{"s.a": "true"})
-		put(t, a, "s.a", "newer", rev)
-		if took := m.await(time.Second, map[string]string{"s.a": "newer"}); took > 10*time.Millisecond {
-			t.Errorf("told after %v, want at once: the forged revision is forgotten", took)
-		}
-	})
+			m.await(time.Second, map[string]string{"s.a": "forged", "s.b": "forged"}) // it is a doorbell, not a record
+			m.await(3*round, map[string]string{"s.a": "true"})
+			put(t, a, "s.a", "newer", rev)
+			if took := m.await(time.Second, map[string]string{"s.a": "newer"}); took > 10*time.Millisecond {
+				t.Errorf("told after %v, want at once: the forged revision is forgotten", took)
+			}
+		})
+	}
 }
 
 func TestWatchIgnoresWhatIsOldOrNoChange(t *testing.T) {
@@ -234,9 +195,7 @@ func TestWatchIgnoresWhatIsOldOrNoChange(t *testing.T) {
 			msg.Data = []byte("old")
 			msg.Header.Set("Fab-Guard", "0")
 			msg.Header.Set("Nats-Sequence", sequence)
-			if err := nc.PublishMsg(msg); err != nil {
-				t.Fatal(err)
-			}
+			natstest.PublishMsg(t, nc, msg)
 		}
 		// The server appends its own value to one that the writer put there.
 		msg := nats.NewMsg("$KV.fab_test_production.s.b")
@@ -257,18 +216,12 @@ func TestWatchIgnoresWhatIsOldOrNoChange(t *testing.T) {
 func TestWatchSeesKeysVanish(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, nc, _ := opened(t, s)
-		if _, err := a.Put(t.Context(), kv.Write{Key: "s.a", Value: []byte("1"), TTL: 10 * time.Second}); err != nil {
-			t.Fatal(err)
-		}
+		putFor(t, a, "s.a", "1", 10*time.Second)
 		put(t, a, "s.b", "2", 0)
 		m := watch(t, a, "s.*")
 		m.await(time.Second, map[string]string{"s.a": "1", "s.b": "2"})
 		m.await(10*time.Second+2*round, map[string]string{"s.b": "2"}) // no marker says so: it is read
-		msg := nats.NewMsg("$KV.fab_test_production.s.b")
-		msg.Header.Set("KV-Operation", "DEL")
-		if _, err := nc.RequestMsg(msg, time.Second); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Remove(t, nc, "$KV.fab_test_production.s.b")
 		m.await(time.Second, map[string]string{})
 		put(t, a, "s.b", "3", get(t, a, "s.b").Rev)
 		m.await(time.Second, map[string]string{"s.b": "3"})
@@ -302,9 +255,7 @@ func tell(t *testing.T, nc *nats.Conn, subject, value string, rev uint64) {
 	msg.Data = []byte(value)
 	msg.Header.Set("Fab-Guard", "0")
 	msg.Header.Set("Nats-Sequence", strconv.FormatUint(rev, 10))
-	if err := nc.PublishMsg(msg); err != nil {
-		t.Fatal(err)
-	}
+	natstest.PublishMsg(t, nc, msg)
 }
 
 // If a reading of all keys fails, the next reading is of all keys, too, and not only of those that have changed.
@@ -315,7 +266,7 @@ func TestWatchReadsAllAgainAfterAFailure(t *testing.T) {
 		put(t, a, "s.b", "1", 0)
 		var fails atomic.Bool  // the next read of a record
 		var reads atomic.Int64 // of the newest record of a key, answered since then
-		sub, err := nc.Subscribe("$JS.failing.API.>", func(m *nats.Msg) {
+		natstest.Subscribe(t, nc, "$JS.failing.API.>", func(m *nats.Msg) {
 			go func() {
 				if strings.Contains(m.Subject, "STREAM.MSG.GET") && fails.CompareAndSwap(true, false) {
 					reads.Store(0)
@@ -330,10 +281,6 @@ func TestWatchReadsAllAgainAfterAFailure(t *testing.T) {
 				}
 			}()
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer sub.Unsubscribe()
 		b := handle(t, nc, func(c *kv.Config) { c.Domain = "failing" })
 		m := watch(t, b, "s.*")
 		m.await(time.Second, map[string]string{"s.a": "1", "s.b": "1"})
@@ -361,11 +308,7 @@ func TestWatchBelievesADeletionThatIsNewer(t *testing.T) {
 		time.Sleep(2 * round)
 		tell(t, nc, "told.s.a", "1", put(t, a, "s.a", "1", 0))
 		m.await(time.Second, map[string]string{"s.a": "1"})
-		msg := nats.NewMsg("$KV.fab_test_production.s.a")
-		msg.Header.Set("KV-Operation", "DEL")
-		if _, err := nc.RequestMsg(msg, time.Second); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Remove(t, nc, "$KV.fab_test_production.s.a")
 		for range 2 { // both readings come soon after the record was learned
 			b.Nudge()
 			time.Sleep(kv.Reread * 9 / 10)

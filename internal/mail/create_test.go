@@ -66,19 +66,14 @@ func TestMailInSmallStore(t *testing.T) {
 // Streams that begin at a time in microseconds are renewed when they are empty, and not before.
 func TestRenew(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		js, err := jetstream.New(s.Connect())
-		if err != nil {
-			t.Fatal(err)
-		}
+		js := natstest.JetStream(t, s.Connect())
 		o := New(s.Connect(), testConfig())
 		for _, cfg := range []jetstream.StreamConfig{o.mailConfig(), o.deadConfig()} {
 			cfg.FirstSeq, cfg.Replicas = uint64(time.Now().UnixMicro()), 1
 			if cfg.Name == o.deadName() {
 				cfg.MaxBytes = closedBytes // as a renewal leaves it that is killed
 			}
-			if _, err := js.CreateStream(t.Context(), cfg); err != nil {
-				t.Fatal(err)
-			}
+			natstest.CreateStream(t, js, cfg)
 		}
 		if _, err := js.Publish(t.Context(), "m.a.b", []byte("hello")); err != nil {
 			t.Fatal(err)
@@ -94,10 +89,7 @@ func TestRenew(t *testing.T) {
 		if !ok || !reflect.DeepEqual(waiting.Left, []Left{{"fab_c_e_mail", 1, []string{"a"}}}) || provided != 0 || len(found) != 1 {
 			t.Errorf("with a message, Renew = %v, %v, provided %d times; want an error that counts it", found, err, provided)
 		}
-		st, err := js.Stream(t.Context(), "fab_c_e_mail")
-		if err != nil {
-			t.Fatal(err)
-		}
+		st := natstest.Stream(t, js, "fab_c_e_mail")
 		if m, err := st.GetLastMsgForSubject(t.Context(), "m.a.b"); err != nil || string(m.Data) != "hello" {
 			t.Errorf("the message is gone: %v", err)
 		}

@@ -29,9 +29,7 @@ func startSender(t *testing.T, srv *natstest.Server, pid string) *Sender {
 		Go:      func(f func()) bool { wg.Go(f); return true },
 		Explain: func(err error) error { return err },
 	})
-	if _, err := nc.Subscribe(s.Listen(), func(m *nats.Msg) { s.Heard(m) }); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Subscribe(t, nc, s.Listen(), func(m *nats.Msg) { s.Heard(m) })
 	t.Cleanup(func() {
 		stop()
 		s.Close()

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/wire"
@@ -81,14 +80,8 @@ func TestMessagesStayApart(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	js, err := jetstream.New(s.Connect())
-	if err != nil {
-		t.Fatal(err)
-	}
-	st, err := js.Stream(t.Context(), "fab_c1_test_mail")
-	if err != nil {
-		t.Fatal(err)
-	}
+	js := natstest.JetStream(t, s.Connect())
+	st := natstest.Stream(t, js, "fab_c1_test_mail")
 	got := map[string]int{}
 	for seq, state := st.CachedInfo().State.FirstSeq, st.CachedInfo().State; seq <= state.LastSeq; seq++ {
 		m, err := st.GetMsg(t.Context(), seq)

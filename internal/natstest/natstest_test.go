@@ -17,10 +17,7 @@ import (
 // newStream makes a stream over subject s.> in a server's JetStream.
 func newStream(t *testing.T, nc *nats.Conn, replicas int) (jetstream.JetStream, jetstream.Stream) {
 	t.Helper()
-	js, err := jetstream.New(nc)
-	if err != nil {
-		t.Fatal(err)
-	}
+	js := JetStream(t, nc)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	st, err := js.CreateStream(ctx, jetstream.StreamConfig{
@@ -129,26 +126,20 @@ func TestBubbleManyTimes(t *testing.T) {
 		Bubble(t, func(t *testing.T, s *Server) {
 			js, _ := newStream(t, s.Connect(), 1)
 			for range 20 {
-				if _, err := js.Publish(t.Context(), "s.a", nil); err != nil {
-					t.Fatal(err)
-				}
+				publish(t, js, "kept")
 			}
 		})
 	}
 	s := Start(t)
 	js, _ := newStream(t, s.Connect(), 1)
-	if _, err := js.Publish(t.Context(), "s.a", nil); err != nil {
-		t.Fatal(err)
-	}
+	publish(t, js, "kept")
 }
 
 func TestBubbleRestart(t *testing.T) {
 	Bubble(t, func(t *testing.T, s *Server) {
 		nc := s.Connect(FastOptions()...)
 		js, st := newStream(t, nc, 1)
-		if _, err := js.Publish(t.Context(), "s.a", []byte("kept")); err != nil {
-			t.Fatal(err)
-		}
+		publish(t, js, "kept")
 		s.Stop()
 		synctest.Wait()
 		if got := nc.Status(); got != nats.RECONNECTING {
@@ -205,14 +196,10 @@ func TestLinkCut(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := peer.Flush(); err != nil {
-			t.Fatal(err)
-		}
+		Flush(t, peer)
 
 		link.Cut()
-		if err := nc.Publish("x", nil); err != nil {
-			t.Fatal(err)
-		}
+		Publish(t, nc, "x", nil)
 		if err := nc.FlushTimeout(500 * time.Millisecond); !errors.Is(err, nats.ErrTimeout) {
 			t.Errorf("flush through a cut link: %v, want %v", err, nats.ErrTimeout)
 		}
@@ -270,10 +257,7 @@ func TestLinkCutReplies(t *testing.T) {
 		if _, err := js.Publish(ctx, "s.a", []byte("x")); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("publish without replies: %v, want %v", err, context.DeadlineExceeded)
 		}
-		other, err := jetstream.New(s.Connect())
-		if err != nil {
-			t.Fatal(err)
-		}
+		other := JetStream(t, s.Connect())
 		st, err := other.Stream(t.Context(), "S")
 		if err != nil {
 			t.Fatal(err)
@@ -295,9 +279,7 @@ func TestLinkKill(t *testing.T) {
 
 		// A write held back by a cut is lost with the connection.
 		link.Cut()
-		if err := nc.Publish("s.a", nil); err != nil {
-			t.Fatal(err)
-		}
+		Publish(t, nc, "s.a", nil)
 		synctest.Wait()
 		link.Kill()
 		synctest.Wait()
@@ -349,9 +331,7 @@ func TestStart(t *testing.T) {
 	s := Start(t)
 	nc := s.Connect(FastOptions()...)
 	js, st := newStream(t, nc, 1)
-	if _, err := js.Publish(t.Context(), "s.a", []byte("kept")); err != nil {
-		t.Fatal(err)
-	}
+	publish(t, js, "kept")
 	url := s.URL()
 	s.Stop()
 	waitStatus(t, nc, nats.RECONNECTING)
