@@ -132,7 +132,9 @@ func (c *Consumer) prepare(j job, m *Message, cancel context.CancelCauseFunc) pl
 		return plan{wait: true}
 	}
 	m.Attempt, m.Token, m.outputs = 1, l.token, nil
-	if j.again {
+	if j.fatal {
+		return plan{skip: ErrCrashed}
+	} else if j.again {
 		s.cancel = cancel
 		return plan{}
 	}

@@ -107,3 +107,87 @@ func TestLoanUntold(t *testing.T) {
 		c.stop()
 	})
 }
+
+// A member lends a message, and its handler fails. The partition comes back, and the member lends the message again. The
+// first receipt must not end the second loan.
+func TestLoanTwice(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b := newBench(t, s)
+		cfg, bill := b.billing("without output")
+		first, fail := b.deaf(func(context.Context, *Message) error { return errors.New("no") })
+		second, release := b.deaf(bill)
+		var calls atomic.Int32
+		a := b.join("a", cfg, func(ctx context.Context, m *Message) error {
+			if calls.Add(1) == 1 {
+				return first(ctx, m)
+			}
+			return second(ctx, m)
+		})
+		defer fail()
+		defer release()
+		b.send("ada")
+		ready := func(is bool) {
+			time.Sleep(time.Second)
+			if err := a.group.SetReady(t.Context(), is); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(time.Second)
+		}
+		ready(false)
+		fail()
+		ready(true)
+		ready(false)
+		c := b.join("b", cfg, second)
+		if time.Sleep(2 * time.Second); calls.Load() != 2 || !c.hasLanes() {
+			t.Errorf("a had %d calls, want 2; the partition has moved: %v", calls.Load(), c.hasLanes())
+		}
+		release()
+		b.await(1)
+		c.stop()
+	})
+}
+
+// A message is asked for while a former owner still handles a later one of its key. It waits for that handler.
+func TestRetryOfALentKey(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b := newBench(t, s)
+		cfg, bill := b.billing("without output")
+		slow, release := b.deaf(bill)
+		a := b.join("a", cfg, func(ctx context.Context, m *Message) error {
+			if m.Sequence == 1 {
+				return nil
+			}
+			return slow(ctx, m)
+		})
+		defer release()
+		b.send("ada", "ada")
+		time.Sleep(time.Second)
+		if err := a.group.SetReady(t.Context(), false); err != nil {
+			t.Fatal(err)
+		}
+		c := b.join("b", cfg, slow)
+		time.Sleep(time.Second)
+		b.retry(c, 1)
+		release()
+		if time.Sleep(2 * time.Second); b.count() != 2 {
+			t.Errorf("%d messages are handled, want 2", b.count())
+		}
+		c.stop()
+	})
+}
+
+// A member is told to end while it stores the record before its first handler. That handler does not begin.
+func TestNoHandlerAfterTheEnd(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b := newBench(t, s)
+		a := b.join("a", Config{}, nil)
+		time.Sleep(2 * time.Second)
+		heal := s.Intercept("$KV.fab_c_production.d.g.>", func([]byte) []byte { return nil })
+		b.send("ada")
+		time.Sleep(100 * time.Millisecond)
+		heal()
+		if a.stop(); b.count() > 0 {
+			t.Error("a handler has begun after the end")
+		}
+	})
+}

@@ -11,6 +11,8 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/nats-io/nuid"
+
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
@@ -18,16 +20,23 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// maxRequests is how many requests may wait in a group.
-const maxRequests = 100
+const (
+	// maxRequests is how many requests may wait in a group.
+	maxRequests = 100
+	// retryCrashes is after how many crashes a message that has come back is skipped again. The first may be another's fault.
+	retryCrashes = 2
+)
 
-// A request asks the owner of a key to skip a message, or to try it. The owner removes the request.
+// A request asks the owner of a key to skip a message, or to try it. The owner removes the request when the partition's
+// record says that it is done. So the request outlasts moves and crashes.
 type request struct {
+	ID    string    `json:"id"`
 	Seq   uint64    `json:"seq"`
 	Key   string    `json:"key"`
 	Time  time.Time `json:"time"` // of the message: another one can get its sequence
 	Retry bool      `json:"retry,omitempty"`
-	Hex   string    `json:"hex,omitempty"` // the bytes of the key, if JSON may have replaced some in Key
+	Hex   string    `json:"hex,omitempty"`   // the bytes of the key, if JSON may have replaced some in Key
+	Begun int       `json:"begun,omitempty"` // how many attempts have begun, without those that were stopped in good order
 }
 
 func (r request) key() string {
@@ -52,8 +61,8 @@ func SkipMessage(ctx context.Context, node *fabric.Node, cfg Config, seq uint64)
 
 // RetryMessage lets a group try the message with a sequence. If the message is stuck, its next attempt begins at once. If the
 // group is past the message, it gets one more attempt, between the later messages of its key: so it is out of order. If
-// that attempt fails, the message is skipped again. RetryMessage returns when the owner of the key has taken the request.
-// The rest is as for [SkipMessage].
+// that attempt fails, the message is skipped again. If the attempt is stopped, the next owner repeats it; after two
+// crashes, it skips the message. RetryMessage returns when the attempt begins. The rest is as for [SkipMessage].
 func RetryMessage(ctx context.Context, node *fabric.Node, cfg Config, seq uint64) error {
 	if err := ask(ctx, node, cfg, request{Seq: seq, Retry: true}); err != nil {
 		return fmt.Errorf("consume: retry %d in %s: %w", seq, cfg.Group, err)
@@ -61,7 +70,7 @@ func RetryMessage(ctx context.Context, node *fabric.Node, cfg Config, seq uint64
 	return nil
 }
 
-// ask stores a request, and waits until it is gone.
+// ask stores a request, and waits until it is gone, or its attempt has begun.
 func ask(ctx context.Context, node *fabric.Node, cfg Config, r request) error {
 	p, done, err := readProgress(ctx, node, cfg)
 	if err != nil {
@@ -87,7 +96,7 @@ func ask(ctx context.Context, node *fabric.Node, cfg Config, r request) error {
 	if m == nil {
 		return fmt.Errorf("%w: stream %s does not have it", ErrNoMessage, p.name)
 	}
-	r.Key, r.Time = m.Key, m.Time.UTC()
+	r.ID, r.Key, r.Time = nuid.Next(), m.Key, m.Time.UTC()
 	if !r.Retry && p.cursors[partOf(r.key(), len(p.cursors))].covers(r.key(), r.Seq) {
 		return fmt.Errorf("%w: the group is past it", ErrNoMessage)
 	}
@@ -111,13 +120,42 @@ func ask(ctx context.Context, node *fabric.Node, cfg Config, r request) error {
 	return err
 }
 
-// remove removes a request, and reports whether it was still there.
-func (r request) remove(ctx context.Context, b *kv.Bucket, group string) (removed bool, err error) {
-	err = editRequests(ctx, b, group, func(list []request) ([]request, error) {
-		removed = removed || slices.Contains(list, r)
-		return slices.DeleteFunc(list, func(o request) bool { return o == r }), nil
+// retry makes the attempt at a skipped message that a request asks for. If there is no outcome, serve asks again.
+func (c *Consumer) retry(ctx context.Context, cancel context.CancelCauseFunc, j job) outcome {
+	r, err := c.countAttempt(j.seq, 1)
+	if err != nil {
+		c.warn("request not done: trying again", err, "seq", j.seq)
+	}
+	if err != nil || r.ID == "" {
+		return outcome{}
+	}
+	j.fatal = r.Begun > retryCrashes
+	o := c.try(ctx, cancel, j)
+	if o.verdict != postponed {
+		o.retried = r.ID
+	} else {
+		_, _ = c.countAttempt(j.seq, -1) // otherwise the attempt counts as a crash
+	}
+	return o
+}
+
+// countAttempt adds n to the attempts of the request to retry a message. It returns the request, or zero if there is none.
+func (c *Consumer) countAttempt(seq uint64, n int) (r request, err error) {
+	ctx, cancel := context.WithTimeout(c.values, askFor)
+	defer cancel()
+	var before request
+	err = editRequests(ctx, c.bucket, c.cfg.Group, func(list []request) ([]request, error) {
+		i := slices.IndexFunc(list, func(o request) bool { return o.Retry && o.Seq == seq })
+		if r = (request{}); i >= 0 {
+			if before.ID != list[i].ID { // otherwise the last write may have been stored, and must not count twice
+				before = list[i]
+			}
+			list[i].Begun = max(before.Begun+n, 0)
+			r = list[i]
+		}
+		return list, nil
 	})
-	return removed && err == nil, err
+	return r, err
 }
 
 // editRequests replaces the requests of a group by what f makes of them.

@@ -141,7 +141,32 @@ func (c *Consumer) hear() []request {
 
 // serve takes the next step for a request, if this member has its message.
 func (c *Consumer) serve(r request) error {
+	l, done := c.press(r)
+	if !done {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(c.ctx, 2*askFor)
+	defer cancel()
+	if l != nil {
+		err := c.checkpoint(ctx, []*lane{l})
+		c.mu.Lock()
+		w := l.written
+		c.mu.Unlock()
+		if err != nil || w == nil || !w.covers(r.key(), r.Seq) && !r.Retry || r.Retry && !slices.Contains(w.Retried, r.ID) {
+			return err
+		}
+	}
+	return editRequests(ctx, c.bucket, c.cfg.Group, func(list []request) ([]request, error) {
+		return slices.DeleteFunc(list, func(o request) bool { return o.ID == r.ID }), nil
+	})
+}
+
+// press lets the workers do what a request asks for, and reports whether that is done. Then the request can be removed,
+// as soon as the record of the lane says so, if press returns one.
+func (c *Consumer) press(r request) (_ *lane, done bool) {
 	c.mu.Lock()
+	defer c.mu.Unlock()
+	defer c.hire()
 	for _, s := range c.busy {
 		if !r.Retry && s.cancel != nil && (s.hand.Running || s.lent != nil) && s.first() == r.Seq && s.stored.Equal(r.Time) {
 			s.cancel(ErrSkipped)
@@ -149,34 +174,30 @@ func (c *Consumer) serve(r request) error {
 	}
 	l := c.lanes.all[partOf(r.key(), len(c.lanes.all))]
 	if l == nil {
-		c.mu.Unlock()
-		return nil
+		return nil, false
 	}
 	s := l.keys[r.key()]
-	open, free := r.Seq > l.pos() || s != nil && s.first() <= r.Seq, (s == nil || s.again == 0 && s.loan == nil) && !c.lent[r.key()]
+	open, lent := r.Seq > l.pos() || s != nil && s.first() <= r.Seq, s != nil && s.loan != nil || c.lent[r.key()]
 	if open && s != nil && s.resting && s.timer != nil && (r.Retry || s.first() == r.Seq && c.hurried != r) && s.timer.Stop() {
 		c.hurried = r
 		c.lanes.wake(s)
-		c.hire()
 	}
-	c.mu.Unlock()
-	ctx, cancel := context.WithTimeout(c.ctx, 2*askFor)
-	defer cancel()
 	switch {
-	case !r.Retry && open || r.Retry && !free:
-		return nil
-	case !r.Retry:
-		if err := c.checkpoint(ctx, []*lane{l}); err != nil {
-			return err
+	case !r.Retry || slices.Contains(l.record.Retried, r.ID):
+		return l, !open
+	case !open && !lent:
+		c.lanes.recall(l, r.key(), r.Seq)
+	}
+	return nil, open && !lent // each owner tries an open message
+}
+
+// retried notes in the record of a lane that a request is done. It drops the requests that are gone. The caller holds c.mu.
+func (c *Consumer) retried(l *lane, id string) {
+	list := []string{id}
+	for _, r := range c.requests {
+		if slices.Contains(l.record.Retried, r.ID) {
+			list = append(list, r.ID)
 		}
 	}
-	// The request is removed first: the message may be one that ends its process.
-	removed, err := r.remove(ctx, c.bucket, c.cfg.Group)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if removed && r.Retry && !open && !l.over {
-		c.lanes.recall(l, r.key(), r.Seq)
-		c.hire()
-	}
-	return err
+	l.record.Retried = list
 }

@@ -130,28 +130,6 @@ func TestDeadLetterFirst(t *testing.T) {
 	})
 }
 
-// A member cannot read a message that is to come back. It tries until it can, because the request is gone.
-func TestRetryOutlastsARead(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := newBench(t, s)
-		a := b.join("a", Config{}, nil)
-		b.send("ada")
-		b.await(1)
-		back := s.Intercept("$JS.API.STREAM.MSG.GET.ORDERS", func([]byte) []byte { return nil })
-		if err := editRequests(t.Context(), a.bucket, "g", func([]request) ([]request, error) {
-			return []request{{Seq: 1, Key: "ada", Retry: true}}, nil
-		}); err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(2 * askFor)
-		back()
-		if time.Sleep(2 * askFor); a.Stats().Handled != 2 {
-			t.Errorf("%+v, want the message handled twice", a.Stats())
-		}
-		a.stop()
-	})
-}
-
 // Two members begin a group at once, and a message comes between their looks at the stream. The one whose record comes
 // too late takes the start of the other.
 func TestStartOfAnother(t *testing.T) {

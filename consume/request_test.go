@@ -1,0 +1,110 @@
+package consume
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// retry asks for message seq, and waits a second at most.
+func (b *bench) retry(w *worker, seq uint64) {
+	b.t.Helper()
+	if err := RetryMessage(limit(b.t, time.Second), w.node, Config{Group: "g"}, seq); err != nil && !errors.Is(err, ErrPending) {
+		b.t.Fatal(err)
+	}
+}
+
+// A skipped message is asked for, and its partition moves before its attempt has ended. The next owner makes the attempt.
+// The output is stored once, also if the former owner has stored it, and could not remove the request.
+func TestRetryMoves(t *testing.T) {
+	for _, when := range []string{"its key is busy", "its handler runs", "it cannot be read", "its member is cut off", "its output is stored"} {
+		t.Run(when, func(t *testing.T) {
+			if when != "its key is busy" {
+				natstest.Slow(t)
+			}
+			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) { moveRetry(t, s, when) })
+		})
+	}
+}
+
+func moveRetry(t *testing.T, s *natstest.Server, when string) {
+	b := newBench(t, s)
+	cfg, bill := b.billing("atomic")
+	cfg.Attempts = 1
+	var calls atomic.Int32
+	heal := func() {}
+	a := b.join("a", cfg, func(ctx context.Context, m *Message) error {
+		switch {
+		case calls.Add(1) == 1:
+			return errors.New("no")
+		case when == "its output is stored":
+			time.Sleep(2 * time.Second) // the test stops the writes meanwhile
+			return bill(ctx, m)
+		}
+		<-ctx.Done()
+		return ctx.Err()
+	})
+	if b.send("ada"); when == "its key is busy" {
+		b.send("ada")
+	}
+	time.Sleep(2 * time.Second)
+	if when == "it cannot be read" {
+		reads := 0
+		heal = s.Intercept("$JS.API.STREAM.MSG.GET.ORDERS", func([]byte) []byte {
+			if reads++; reads > 1 { // the first one is RetryMessage's
+				return []byte(`{"error":{"code":503}}`)
+			}
+			return []byte(`{"message":{"seq":1,"subject":"orders.ada.new"}}`)
+		})
+	}
+	switch b.retry(a, 1); when {
+	case "its output is stored":
+		heal = s.Intercept("$KV.fab_c_production.d.g.>", func([]byte) []byte { return nil })
+		time.Sleep(3 * time.Second)
+		fallthrough
+	case "its member is cut off":
+		a.link.Cut()
+		defer a.link.Heal()
+	default:
+		a.stop()
+	}
+	heal()
+	c := b.join("b", cfg, func(ctx context.Context, m *Message) error {
+		if m.Sequence == 2 { // checkBills wants the bills of a key in order
+			m.Key = "other"
+		}
+		return bill(ctx, m)
+	})
+	time.Sleep(2 * c.node.Lease())
+	b.checkBills(b.sent)
+	if e, err := c.bucket.Get(t.Context(), requestsKey("g")); err != nil || e.Value != nil {
+		t.Errorf("the requests are %s, %v, want none", e.Value, err)
+	}
+	c.stop()
+}
+
+// A message that comes back and ends its process is given up again.
+func TestRetryThatKills(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b := newBench(t, s)
+		a := b.join("a", Config{}, nil)
+		b.send("ada")
+		b.await(1)
+		a.stop()
+		b.retry(&worker{node: b.node("asks")}, 1)
+		var kills, skips atomic.Int32
+		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+		defer stop()
+		cfg := Config{OnSkip: func(*Message, error) { skips.Add(1); stop() }}
+		for pid := "m"; ctx.Err() == nil; pid += "m" {
+			b.mortal(ctx, pid, cfg, func(*Message) bool { kills.Add(1); return true })
+		}
+		if kills.Load() != retryCrashes || skips.Load() != 1 {
+			t.Errorf("the message was skipped %d times after %d crashes, want once after %d", skips.Load(), kills.Load(), retryCrashes)
+		}
+	})
+}
