@@ -71,7 +71,7 @@ func TestPutRefusedByADeposedServer(t *testing.T) {
 			t.Errorf("Get = %q, %v", got, err)
 		}
 		b := inside.Host(g.node).Session.Bucket()
-		if _, err := b.Put(limit(t, time.Minute), kv.Write{Key: g.member.cfg.fenceKey(0), Value: []byte("{}"), GuardRev: g.member.strict.revs[0]}); err != nil {
+		if _, err := b.Put(limit(t, time.Minute), kv.Write{Key: g.member.cfg.fenceKey(0), Value: []byte("{}"), GuardRev: g.member.strict.grants[0].rev}); err != nil {
 			t.Fatal(err)
 		}
 		began := time.Now()
