@@ -36,6 +36,7 @@ type hand struct {
 	// Doubt: nobody knows whether the message was at a handler in the crash before. If it is in the next one, both count.
 	Doubt  bool `json:"doubt,omitempty"`
 	Beside bool `json:"beside,omitempty"` // it should run alone, and runs beside a slow one, or did so in a crash
+	Slow   bool `json:"slow,omitempty"`   // its handler has run for quietFor without a crash
 }
 
 // crashes is what a lane knows about the crashes of its former owners. The record is stored once a second, so it seldom
@@ -81,6 +82,7 @@ func (l *lane) hands(seq uint64) (list []hand) {
 	maps.DeleteFunc(l.suspects, func(at uint64, _ hand) bool { return at <= seq })
 	for _, s := range l.aside {
 		if s.hand.Running {
+			s.hand.Slow = s.hand.Slow || !s.called.IsZero() && time.Since(s.called) >= quietFor
 			list = append(list, s.hand)
 		}
 	}
@@ -159,7 +161,7 @@ func (c *Consumer) prepare(j job, m *Message, cancel context.CancelCauseFunc) pl
 		m.Attempt--
 		return p
 	}
-	if p.solo && !c.admit(s, h.Beside) {
+	if p.solo && !c.admit(s, h, c.final(m)) {
 		return plan{wait: true}
 	}
 	p.solo, h.Beside = p.solo && !s.beside, h.Beside || s.beside
@@ -173,22 +175,36 @@ func (c *Consumer) prepare(j job, m *Message, cancel context.CancelCauseFunc) pl
 	return p
 }
 
-// admit reports whether a message that should run alone may begin. If another such message is slow, the others would wait for
-// long, although most are harmless. So they run beside it, one after the other, unless they have crashed there before. The
-// caller holds c.mu.
-func (c *Consumer) admit(s *strand, crashedBeside bool) bool {
+// final reports whether a crash counts against m however long its handler has run.
+func (c *Consumer) final(m *Message) bool { return m.Attempt >= max(c.cfg.Attempts, 3)+further }
+
+// admit reports whether a message that should run alone may begin. The caller holds c.mu.
+//
+// Most such messages are harmless and quick, and must not wait for long. So those that are known to be slow come last, and
+// hold up no other handler before their final attempt. While one is slow, the others run beside it, one after the other,
+// unless they have crashed there before.
+func (c *Consumer) admit(s *strand, h hand, final bool) bool {
 	taken, slow, begun := c.solo != nil, false, false
 	for _, o := range c.busy {
 		age := time.Since(o.began)
 		taken = taken || o.beside && age < soloFor
 		begun = begun || o.beside && age < lookEvery
-		slow = slow || (o.beside || o == c.solo) && o.hand.Running && age >= quietFor
+		slow = slow || (o.beside || o == c.solo) && o.hand.Running && (age >= quietFor || o.hand.Slow)
 	}
-	if !taken {
+	if !h.Slow {
+		c.crowded = time.Now()
+	}
+	switch {
+	case h.Slow && (taken || time.Since(c.crowded) < quietFor):
+		return false
+	case h.Slow && !final:
+		s.beside = true
+	case !taken:
 		c.solo, c.quiet = s, true
 		return true
+	default:
+		s.beside = slow && !begun && !h.Beside && !c.quiet && (c.solo == nil || !c.solo.hand.Alone)
 	}
-	s.beside = slow && !begun && !crashedBeside && !c.quiet && (c.solo == nil || !c.solo.hand.Alone)
 	return s.beside
 }
 
@@ -212,7 +228,7 @@ func (c *Consumer) isolate(s *strand, m *Message) (end func()) {
 		pause.For(c.ctx, time.Millisecond)
 	}
 	c.note(s.l, true)
-	long, last := soloFor, m.Attempt >= max(c.cfg.Attempts, 3)+further
+	long, last := soloFor, c.final(m)
 	if last {
 		long = lastSoloFor
 	}

@@ -19,7 +19,7 @@ func TestGolden(t *testing.T) {
 			Stream: "ORDERS", Created: at, KeyToken: 2, Seq: 111, PID: "a", newest: newest{900, at}, Skips: 1, Skip: &Skip{5, "orders.eve", "no", 3, at},
 			Partitions: fewPartitions, Upto: 833, Blocked: true, Busy: true,
 			Open: []openKey{{"ada", []uint64{112, 212}, true, &loan{"b", 7, "x"}, trouble{6, "503", at, at, 9}}},
-			Hand: []hand{{112, true, 1, "ada", at, true, true, true}}, Retried: []string{"r"},
+			Hand: []hand{{112, true, 1, "ada", at, true, true, true, true}}, Retried: []string{"r"},
 		}.toStore(0),
 		"start":    start{Partitions: fewPartitions, Level: 3, Created: at, Seq: 40},
 		"requests": []request{{"r", 112, "ada", at, true, "616461", 1}},

@@ -95,7 +95,7 @@ func TestSeal(t *testing.T) {
 	})
 }
 
-// A new group on a new fabric has many partitions. It needs little more than one request for each before its first message.
+// A new group on a new fabric has many partitions. It needs no request for each before its first message.
 func TestRequestsOfAStart(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		b, nc := newBench(t, s), s.Connect()
@@ -115,7 +115,7 @@ func TestRequestsOfAStart(t *testing.T) {
 		defer stop()
 		var sent uint64
 		c.Handle(ctx, func(context.Context, *Message) error { sent = nc.Stats().OutMsgs - before; stop(); return nil })
-		if sent == 0 || sent > manyPartitions+100 {
+		if sent == 0 || sent > 100 {
 			t.Errorf("the first message came after %d requests, or not within 0.2 s", sent)
 		}
 	})
