@@ -20,16 +20,10 @@ import (
 // record. A reader never allocates more, whatever the record says.
 const maxRatio = 16
 
-// A press compresses and expands data, and keeps its memory for the next time.
-type press struct {
-	out bytes.Buffer
-	w   *flate.Writer
-	r   io.ReadCloser
-}
-
+// presses keeps the writers that compress, because each takes more than a megabyte.
 var presses = sync.Pool{New: func() any {
 	w, _ := flate.NewWriter(nil, flate.BestSpeed) // this fails only for unknown levels
-	return &press{w: w, r: flate.NewReader(bytes.NewReader(nil))}
+	return w
 }}
 
 // record returns the view as it is stored in the bucket.
@@ -55,27 +49,21 @@ func (v *View) unpack() error {
 }
 
 func compress(data []byte) []byte {
-	p := presses.Get().(*press)
-	defer presses.Put(p)
-	p.out.Reset()
-	p.w.Reset(&p.out)
-	_, _ = p.w.Write(data) // a write into memory cannot fail
-	_ = p.w.Close()
-	return bytes.Clone(p.out.Bytes())
+	w := presses.Get().(*flate.Writer)
+	defer presses.Put(w)
+	var out bytes.Buffer
+	w.Reset(&out)
+	_, _ = w.Write(data) // a write into memory cannot fail
+	_ = w.Close()
+	return out.Bytes()
 }
 
 func expand(packed []byte) ([]byte, error) {
-	p := presses.Get().(*press)
-	defer presses.Put(p)
-	p.out.Reset()
-	if err := p.r.(flate.Resetter).Reset(bytes.NewReader(packed), nil); err != nil {
-		return nil, err
-	}
-	n, err := io.Copy(&p.out, io.LimitReader(p.r, maxRatio*kv.MaxRecord+1))
-	if err == nil && n > maxRatio*kv.MaxRecord {
+	data, err := io.ReadAll(io.LimitReader(flate.NewReader(bytes.NewReader(packed)), maxRatio*kv.MaxRecord+1))
+	if err == nil && len(data) > maxRatio*kv.MaxRecord {
 		err = errWire
 	}
-	return bytes.Clone(p.out.Bytes()), err
+	return data, err
 }
 
 // room returns how many bytes the members take in a record.
