@@ -344,3 +344,32 @@ func TestIdleLinksForgotten(t *testing.T) {
 		}
 	})
 }
+
+// TestReliableRestarted: a sender that begins anew under its PID is heard from its
+// first message on, and a receiver that does gets what is sent to it from then on.
+func TestReliableRestarted(t *testing.T) {
+	s, v, ctx := startServer(t), viewWith("a", "b"), deadline(t)
+	b := startNode(t, connect(t, s), "b", v, nil)
+	for range 3 {
+		a := startNode(t, connect(t, s), "a", v, nil)
+		for i := 1; i <= 10; i++ {
+			mustReliable(t, ctx, a, "b", fmt.Append(nil, i))
+		}
+		numbered(t, ctx, b, 10)
+		a.courier.close()
+	}
+	a := startNode(t, connect(t, s), "a", v, nil)
+	for i := range 3 {
+		mustReliable(t, ctx, a, "b", []byte("1"))
+		// The messages that were on their way when b ended are reported. The next life of b misses nothing.
+		if err := a.Flush(ctx); err != nil && (i == 0 || !errors.Is(err, ErrUnknownOutcome)) {
+			t.Fatal(err)
+		}
+		if i > 0 {
+			mustReliable(t, ctx, a, "b", []byte("1"))
+		}
+		numbered(t, ctx, b, 1)
+		b.courier.close()
+		b = startNode(t, connect(t, s), "b", v, nil)
+	}
+}
