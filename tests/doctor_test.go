@@ -17,22 +17,27 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
+const history = "fab_t_production_history"
+
 // TestDoctorOfACluster: on three servers all is well but for the missing
-// authentication and a message that waits; when one is stopped, the copies on it and the server itself are
+// authentication and a message that waits; when one is killed, the copies on it and the server itself are
 // reported.
 func TestDoctorOfACluster(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
-	c := natstest.StartCluster(t, 3)
+	c := natstest.StartProcesses(t, 3)
 	a := join(t, c.URL(), "a")
 	if err := a.SendMsg(within(t, patience), &fabric.Message{To: "c", Mode: fabric.Durable}); err != nil {
 		t.Fatal(err)
 	}
 	awaitDiagnosis(t, c.URL(), "fabric", "identity") // a copy may be behind for a moment
-	all := c.URL()                                   // with the one that is stopped
-	c.Stop((c.LeaderOf(bucket) + 1) % 3)
-	awaitDiagnosis(t, all, "fabric", "identity", "mail", "replicas", "routes")
+	all := c.URL()                                   // with the one that is killed
+	c.Kill(slices.IndexFunc([]int{0, 1, 2}, func(i int) bool { return i != c.LeaderOf(bucket) && i != c.LeaderOf(history) }))
 	join(t, c.URL(), "b")
+	if got := diagnose(t, all); slices.Contains(got, "history") { // its copy is behind, too, but only because the server is down
+		t.Errorf("found %v, want nothing about the history", got)
+	}
+	awaitDiagnosis(t, all, "fabric", "identity", "mail", "replicas", "routes")
 }
 
 // awaitDiagnosis runs doctor until these checks find something, and no others.
@@ -79,7 +84,6 @@ func diagnose(t *testing.T, url string) (checks []string) {
 // remedy that it prints makes the copy anew, with all records.
 func TestDoctorFindsALostCopy(t *testing.T) {
 	natstest.Campaign(t)
-	const history = "fab_t_production_history"
 	var dirs [3]string
 	c := natstest.StartSetup(t, 3, natstest.Setup{Disk: func(i int, dir string) { dirs[i] = dir }})
 	join(t, c.URL(), "a")
@@ -109,8 +113,11 @@ func TestDoctorFindsALostCopy(t *testing.T) {
 		if stream, err = js.UpdateStream(t.Context(), cfg); err != nil {
 			t.Fatal(err)
 		}
-		awaitDiagnosis(t, c.URL(), "identity")
+		for ctx := within(t, patience); len(must(stream.Info(ctx)).Cluster.Replicas) != cfg.Replicas-1; {
+			<-time.After(100 * time.Millisecond)
+		}
 	}
+	awaitDiagnosis(t, c.URL(), "identity")
 	c.WaitReady()
 	if info, err := stream.Info(t.Context()); err != nil || info.State.Msgs < records {
 		t.Errorf("the history had %d records, and has %+v, %v", records, info, err)
