@@ -148,3 +148,30 @@ func TestSlowSuspect(t *testing.T) {
 		a.stop()
 	})
 }
+
+// A message that has outlasted its time alone is known to be slow. Its next attempt holds up no other key.
+func TestKnownToBeSlow(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b, third := newBench(t, s), make(chan struct{})
+		a := b.join("a", Config{Attempts: 2}, func(_ context.Context, m *Message) error {
+			if m.Key != "slow" {
+				b.note("a", m)
+				return nil
+			}
+			if m.Attempt == 3 {
+				close(third)
+			}
+			if time.Sleep(3 * quietFor); m.Attempt < 3 {
+				return ErrCrashed
+			}
+			return nil
+		})
+		b.send("slow")
+		<-third
+		b.send("quick")
+		if time.Sleep(quietFor / 2); b.count() != 1 {
+			t.Error("a key waits for the slow message")
+		}
+		a.stop()
+	})
+}

@@ -23,7 +23,9 @@
 // were at handlers. Such a message has its last attempt alone: no other handler of the member begins for up to a second.
 // It is skipped only if the process crashes then, too. So a message ends at least two processes before it is skipped. If it
 // takes longer than a second to do so, it ends about three more than Config.Attempts; and one more if a slow handler
-// was in the same crashes. Then a few other messages of such crashes can wait for a minute.
+// was in the same crashes. So a crash costs the member's keys a restart, and about a second for each slow handler that was
+// in it. A few other messages of such crashes can wait longer. Until the next owner has passed the messages that the stream
+// had at the crash, it stores its progress for each message, and is slower.
 //
 // If the stream was deleted and made anew, the group reads the new one from its beginning. If that happened to
 // the stream of Config.Output, the outputs that were not stored yet are stored in the new one.
@@ -34,8 +36,8 @@
 // # Release 0.2.0
 //
 // A fabric admits that release until somebody raises its level to 3 ([fabric.Raise]). Until then a new group gets 1024
-// partitions instead of 64, and keeps them. Each costs a write when it begins or moves. On a server that syncs each write, the group
-// then needs up to a second to start or to hand over, and many on a busy disk.
+// partitions instead of 64, and keeps them. A partition that moves costs up to three writes, and its keys wait for those of
+// all partitions. On a server that syncs each write, that takes half a second, and several on a busy machine.
 //
 // While a group has a member of 0.2.0, a key holds up the other keys of its partition, and a member that ends gives its keys
 // away when its last handler has returned. In a group that 0.2.0 has begun, the second holds until level 3, and with

@@ -121,6 +121,33 @@ func TestRequestsOfAStart(t *testing.T) {
 	})
 }
 
+// Many partitions move, and few have had messages. Their keys wait for little more than one write for each fence.
+func TestWritesOfAMove(t *testing.T) {
+	natstest.Slow(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b := newBench(t, s)
+		b.level = 2
+		a, c := b.join("a", Config{}, nil), b.join("b", Config{}, nil)
+		writes := func() uint64 {
+			b.publish(20, 20)
+			b.await(b.sent)
+			time.Sleep(2 * DefaultSaveEvery)
+			info, _, err := c.bucket.Inspect(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			return info.State.LastSeq
+		}
+		before := writes()
+		a.stop()
+		if n := writes() - before; n > manyPartitions/2+100 {
+			t.Errorf("half of %d partitions have moved with %d writes", manyPartitions, n)
+		}
+		b.noRepeats()
+		c.stop()
+	})
+}
+
 // Records of release 0.2.0 are read as they were meant.
 func TestOldRecords(t *testing.T) {
 	for _, text := range []string{
