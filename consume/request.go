@@ -61,8 +61,8 @@ func SkipMessage(ctx context.Context, node *fabric.Node, cfg Config, seq uint64)
 
 // RetryMessage lets a group try the message with a sequence. If the message is stuck, its next attempt begins at once. If the
 // group is past the message, it gets one more attempt, between the later messages of its key: so it is out of order. If
-// that attempt fails, the message is skipped again. If the attempt is stopped, the next owner repeats it; after two
-// crashes, it skips the message. RetryMessage returns when the attempt begins. The rest is as for [SkipMessage].
+// that attempt fails, the message is skipped again. If the attempt is stopped, the next owner repeats it. After two
+// crashes, the message is skipped again. RetryMessage returns when the attempt begins. The rest is as for [SkipMessage].
 func RetryMessage(ctx context.Context, node *fabric.Node, cfg Config, seq uint64) error {
 	if err := ask(ctx, node, cfg, request{Seq: seq, Retry: true}); err != nil {
 		return fmt.Errorf("consume: retry %d in %s: %w", seq, cfg.Group, err)
@@ -141,7 +141,7 @@ func (c *Consumer) retry(ctx context.Context, cancel context.CancelCauseFunc, j 
 
 // countAttempt adds n to the attempts of the request to retry a message. It returns the request, or zero if there is none.
 func (c *Consumer) countAttempt(seq uint64, n int) (r request, err error) {
-	ctx, cancel := context.WithTimeout(c.values, askFor)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.ctx), askFor)
 	defer cancel()
 	var before request
 	err = editRequests(ctx, c.bucket, c.cfg.Group, func(list []request) ([]request, error) {

@@ -161,8 +161,8 @@ func (c *Consumer) serve(r request) error {
 	})
 }
 
-// press lets the workers do what a request asks for, and reports whether that is done. Then the request can be removed,
-// as soon as the record of the lane says so, if press returns one.
+// press lets the workers do what a request asks for, and reports whether that is done. If it also returns a lane, the
+// request must stay until the lane's record says that it is done.
 func (c *Consumer) press(r request) (_ *lane, done bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
