@@ -78,7 +78,7 @@ func TestMetrics(t *testing.T) {
 	})
 }
 
-// Members that came and went between two scrapes are counted, too.
+// Members that came and went before a scrape are counted, too.
 func TestMemberChanges(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		r := prometheus.NewPedanticRegistry()
@@ -98,9 +98,6 @@ func TestMemberChanges(t *testing.T) {
 			}
 			t.Fatal("no such metric")
 			return 0
-		}
-		if got := count("joined"); got != 0 {
-			t.Errorf("%v had joined before anybody asked", got)
 		}
 		c := newCrew(t, s, "b", "c")
 		c.leave("b")

@@ -29,7 +29,7 @@ var (
 	Remaining     = &Family{Name: "lease_remaining", Unit: "seconds", Help: "How much of the lease is left. A healthy one has more than half of it."}
 	LeasesLost    = &Family{Name: "leases_lost", Help: "How often the process lost its lease, and with it all that it held.", Counter: true}
 	Members       = &Family{Name: "members", Help: "Members of the fabric, as this process knows them."}
-	MemberChanges = &Family{Name: "member_changes", Help: "Members that joined, left or failed since the process was first asked.", Label: "kind", Counter: true}
+	MemberChanges = &Family{Name: "member_changes", Help: "Members that joined, left or failed since the process began to serve metrics.", Label: "kind", Counter: true}
 	Leader        = &Family{Name: "leader", Help: "1 if this process leads the election, 0 if it stands for it.", Label: "election"}
 	GroupIndices  = &Family{Name: "group_indices", Help: "Indices, or partitions, that the balance group divides.", Label: "group"}
 	HeldIndices   = &Family{Name: "held_indices", Help: "Indices, or partitions, that this process holds.", Label: "group"}
@@ -66,7 +66,10 @@ type Source struct {
 }
 
 // New returns the source of node's values. It starts nothing.
-func New(node *fabric.Node) *Source { return &Source{node: node, reading: make(chan struct{}, 1)} }
+func New(node *fabric.Node) *Source {
+	view, _ := inside.Host(node).Members.View()
+	return &Source{node: node, changes: changes{last: view}, reading: make(chan struct{}, 1)}
+}
 
 // Fabric returns the value of the label fabric for this process.
 func (s *Source) Fabric() string { return Label(s.node.Cluster(), s.node.Env()) }
@@ -121,7 +124,7 @@ func one(is bool) float64 {
 
 // changes counts the members that came and went.
 type changes struct {
-	last                 *roster.View // the view that was counted last; nil if none was
+	last                 *roster.View // the view that was counted last
 	joined, left, failed uint64
 }
 
@@ -134,7 +137,7 @@ func (s *Source) count(view *roster.View) changes {
 	if c.last == view {
 		return *c
 	}
-	if c.last != nil && c.last.Epoch > 0 {
+	if c.last.Epoch > 0 {
 		known := map[uint64]bool{}
 		for _, d := range c.last.Gone {
 			known[d.Inc] = true
