@@ -1,6 +1,8 @@
 package lease_test
 
 import (
+	"context"
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -137,6 +139,44 @@ func TestReleaseRefusedByADeposedServer(t *testing.T) {
 			if err := session.Leave(within(t, time.Minute)); err != nil {
 				t.Error(err)
 			}
+		}
+	})
+}
+
+// A late renewal arrives between the challenger's last read and its mark. The server refuses the mark, so the holder keeps
+// its claim.
+func TestRenewalJustBeforeTheMark(t *testing.T) {
+	scripted(t, func(t *testing.T, w *simWorld) {
+		s, a, b := w.s, w.join(t, "a", simLongest), w.join(t, "b", simLongest)
+		if _, err := a.Claim("c.e.x").AcquireBy(t.Context(), lease.Policy{Lasting: true}); err != nil {
+			t.Fatal(err)
+		}
+		var renewal message
+		marked := false
+		s.mu.Lock()
+		s.script = func(m message) bool {
+			switch {
+			case marked:
+			case m.subject == simKV+"s.a":
+				renewal = m
+				return true
+			case m.subject == simKV+"c.p.a":
+				marked = true
+				s.serve(renewal)
+			}
+			return false
+		}
+		s.mu.Unlock()
+		if _, err := b.Claim("c.e.x").Acquire(within(t, 3*simLongest), 0); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("Acquire = %v, want that it waits", err)
+		}
+		s.mu.Lock()
+		if !marked {
+			t.Error("nobody has tried to end the holder")
+		}
+		s.mu.Unlock()
+		for _, session := range []*lease.Session{a, b} {
+			session.Leave(within(t, time.Second)) // a waits in vain for the release of its claim
 		}
 	})
 }
