@@ -223,7 +223,7 @@ func (n *Node) receive(inbox chan<- *Message) {
 // Close is called again, for example because a signal comes, it returns the same result.
 func (n *Node) Close() error {
 	n.once.Do(func() { n.err = n.close() })
-	if !n.watch.inCallback() {
+	if !inCallback() {
 		n.calls.Wait()
 	}
 	return n.err

@@ -2,6 +2,7 @@ package cluster_test
 
 import (
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -70,5 +71,25 @@ func TestCloseInsideACallback(t *testing.T) {
 		t.Fatal("Close in a callback does not return")
 	}
 	for range n1.Inbox { // it is closed
+	}
+}
+
+// The callbacks of two nodes close each other's node at the same time.
+func TestCloseInsideAnotherNodesCallback(t *testing.T) {
+	t.Parallel()
+	n1, n2 := openTwo(t)
+	var both sync.WaitGroup
+	both.Add(2)
+	closed := make(chan error, 2)
+	for n, other := range map[*cluster.Node]*cluster.Node{n1: n2, n2: n1} {
+		n.RemoteAdded(func(cluster.Remote) { both.Done(); both.Wait(); closed <- other.Close() })
+	}
+	add(t, n1, n2.Addr().String())
+	for range 2 {
+		select {
+		case <-closed:
+		case <-time.After(time.Minute):
+			t.Fatal("Close in a callback does not return")
+		}
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 	"sync"
-	"sync/atomic"
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
@@ -13,8 +12,7 @@ import (
 // A watch knows the remotes and calls the callbacks. One goroutine follows the members, and another calls
 // the callbacks. So the list of remotes stays up to date while a callback blocks.
 type watch struct {
-	wake   chan struct{} // capacity 1: has a token if calls are due
-	caller atomic.Uint64 // the number of the goroutine that makes the calls
+	wake chan struct{} // capacity 1: has a token if calls are due
 
 	mu    sync.Mutex // guards the fields below
 	known map[Remote]struct{}
@@ -155,7 +153,9 @@ func (w *watch) remotes() []Remote {
 
 // run makes the calls that are due, until ctx ends.
 func (w *watch) run(ctx context.Context) {
-	w.caller.Store(inside.Goroutine())
+	me := inside.Goroutine()
+	callers.Store(me, nil)
+	defer callers.Delete(me)
 	for {
 		select {
 		case <-w.wake:
@@ -174,10 +174,15 @@ func (w *watch) run(ctx context.Context) {
 	}
 }
 
-// inCallback reports whether a callback has called the caller.
-func (w *watch) inCallback() bool {
-	n := w.caller.Load()
-	return n != 0 && n == inside.Goroutine()
+// callers has the numbers of the goroutines that call callbacks. All nodes share it, because their callbacks may close
+// each other's nodes.
+var callers sync.Map
+
+// inCallback reports whether a callback of any node has called the caller.
+func inCallback() bool {
+	n := inside.Goroutine()
+	_, ok := callers.Load(n)
+	return ok && n != 0
 }
 
 // knows reports whether r is a remote, and returns a channel that is closed when the next remote joins.
