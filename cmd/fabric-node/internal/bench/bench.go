@@ -85,6 +85,12 @@ the server keeps. large: messages of 10 MB. failover: the time without a leader 
 the leader's connection has ended, with a lease of --ttl or 2s. rebalance: the time
 until four members have new shares when the fifth has left.
 
+Plain nats.go does less. For reliable, it publishes, and sends nothing again. For
+durable, it uses PublishAsync and Consume, with the same settings. For large, it
+publishes 256 KiB at a time, which the subscriber joins. For failover, it has a key that
+lives for a lease, and nothing stops the former leader. For rebalance, all members watch
+and count keys, and two may have the same index for a moment.
+
 Each message has a number and a checksum, and the receiver checks count, order and
 content. Sender and receiver are in this process, and so is the server, unless -s or
 --context names another. The benchmark makes a fabric there under a new name, which is
