@@ -248,3 +248,11 @@ func TestNewJobIsListed(t *testing.T) {
 type hourly struct{}
 
 func (hourly) Next(after time.Time) time.Time { return after.Truncate(time.Hour).Add(time.Hour) }
+
+func TestEventsOfSeatsAreAboutTheirLimit(t *testing.T) {
+	for _, e := range []Event{{Type: Leader, Name: seat.Election("gz", 2)}, {Type: Failed, PID: fabric.PID(seat.Caller("gz"))}} {
+		if !e.About("gz") || e.About("g") {
+			t.Errorf("%+v is about gz: %v, about g: %v; want only the first", e, e.About("gz"), e.About("g"))
+		}
+	}
+}

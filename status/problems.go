@@ -6,6 +6,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/seat"
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
@@ -71,14 +72,19 @@ func (f *Fabric) judgePast() {
 // judgeGone looks at the members that failed lately. If the fabric is stalled, it leaves out those that only wait
 // for the server.
 func (f *Fabric) judgeGone(stalled bool) {
-	lost, connected := 0, 0
+	lost, connected, last := 0, 0, fabric.PID("")
 	for _, d := range f.Gone {
 		since := f.Time.Sub(d.Time)
 		if !d.Failed || since >= missed || stalled && d.trouble != kv.NoTrouble {
 			continue
 		}
 		p, look := Problem{Severity: Warning, PID: d.PID, end: true, after: d.PID}, "fabric-node history "+string(d.PID)
+		limit, call := seat.CallOf(string(d.PID))
 		switch {
+		case call && !d.Connected: // it was to end anyway, so it is not missed as a member
+			p.Fix = "run its command again" + on(d.Host)
+			f.add(p, "fabric-node history "+limit, "a call of %s was broken off%s %s ago", limit, on(d.Host), ago(since))
+			continue
 		case d.trouble == kv.Denied:
 			p.Fix = "give it its permissions again: fabric-node permissions -i " + string(d.PID) + " " + f.where()
 			f.add(p, look, "%s%s has had no lease for %s: the server does not permit its writes", d.PID, on(d.Host), ago(since))
@@ -90,7 +96,7 @@ func (f *Fabric) judgeGone(stalled bool) {
 			p.Fix = "start " + string(d.PID) + " again" + on(d.Host)
 			f.add(p, look, "%s failed%s %s ago and has not come back", d.PID, on(d.Host), ago(since))
 		}
-		lost++
+		lost, last = lost+1, d.PID
 	}
 	switch {
 	case stalled || lost < 2 || len(f.Members) > 0:
@@ -101,7 +107,7 @@ func (f *Fabric) judgeGone(stalled bool) {
 		f.add(Problem{Severity: Critical, PID: everybody, Fix: "start the members again"}, "fabric-node history", "no member is left")
 	}
 	if !stalled && lost == 1 && len(f.Members) == 0 {
-		f.add(Problem{Severity: Critical, after: f.Problems[len(f.Problems)-1].PID}, "fabric-node history", "no member is left")
+		f.add(Problem{Severity: Critical, after: last}, "fabric-node history", "no member is left")
 	}
 }
 

@@ -22,6 +22,7 @@ func TestProblemsOfFailedMembers(t *testing.T) {
 		{"a@\x1b[31m", 1, "a failed 1m ago and has not come back"},
 		{"a@x b@x", 0, "no member is left; a failed on x 1m ago and has not come back; b failed on x 1m ago and has not come back"},
 		{"a@x b@x c@x d@x", 1, "a failed on x 1m ago and has not come back; the same holds for 3 others"},
+		{"gz_call_0123456789ab@x gz_call_0123456789cd@y", 0, "a call of gz was broken off on x 1m ago; a call of gz was broken off on y 1m ago"},
 		{"", 0, ""},
 	} {
 		f := &Fabric{Cluster: "c", Env: fabric.DefaultEnv, Time: now, Coordinator: Coordinator{Current: true}, Members: make([]Member, tt.left)}

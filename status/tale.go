@@ -12,6 +12,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/roster"
+	"github.com/natsfabric/natsfabric/internal/seat"
 )
 
 // A tale turns the records of a bucket, taken in the order of their revisions, into events.
@@ -337,10 +338,16 @@ func (g *Group) String() string {
 	return fmt.Sprintf("%s: %s of %d", g.Name, strings.Join(parts, ", "), g.Total)
 }
 
-// About reports whether the event is about a member, an election or a group with this name. The end of a leader is about
+// About reports whether the event is about a member, an election, a limit or a group with this name. The end of a leader is about
 // its elections, too.
 func (e Event) About(name string) bool {
 	if e.Type == Lost || e.Type == Missing || e.Type == Began || e.Name == name || strings.Contains(e.led, " "+name+" ") {
+		return true
+	}
+	if limit, _, ok := seat.Parse(e.Name); ok && limit == name {
+		return true
+	}
+	if limit, ok := seat.CallOf(string(e.PID)); ok && limit == name {
 		return true
 	}
 	if e.Group != nil {

@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/nats-io/nuid"
+
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
@@ -13,8 +15,10 @@ import (
 const Max = 100
 
 const (
-	infix   = "_seat_"
-	metaKey = "fabric_limit"
+	infix     = "_seat_"
+	callInfix = "_call_"
+	randomLen = 12 // of a caller's PID; a NUID has a counter after so many random characters
+	metaKey   = "fabric_limit"
 )
 
 // Election returns the name of the election for seat number of the limit name. Numbers begin at 1.
@@ -31,6 +35,19 @@ func Meta(name string, atMost int) map[string]string {
 // Wanted returns what [Meta] was called with, if meta comes from there.
 func Wanted(meta map[string]string) (name string, atMost int, ok bool) {
 	return split(meta[metaKey], "/")
+}
+
+// Caller returns a new PID for a process that wants a seat of the limit name, and was given no PID. So its PID tells that
+// it was to run once, and will not come back.
+func Caller(name string) string {
+	random := nuid.New().Next()[:randomLen]
+	return name[:min(len(name), token.MaxLen-len(callInfix)-len(random))] + callInfix + random
+}
+
+// CallOf returns the name that [Caller] was called with, if pid comes from there. Of a long name, it has the beginning.
+func CallOf(pid string) (name string, ok bool) {
+	i := strings.LastIndex(pid, callInfix)
+	return pid[:max(i, 0)], i > 0 && len(pid)-i == len(callInfix)+randomLen
 }
 
 // split returns the name before the last sep in text, and the number after it.

@@ -162,7 +162,7 @@ func (w *wrapper) joined(ctx context.Context, ep cli.Endpoint, out *events.Strea
 	cfg := w.a.Config(ep, false)
 	cfg.Inbox, cfg.Guest = fabric.Inbox{Off: true}, w.job // nobody would read the inbox
 	if w.atMost > 0 {
-		cfg.Meta = seat.Meta(w.name, w.atMost)
+		cfg.PID, cfg.Meta = cmp.Or(cfg.PID, fabric.PID(seat.Caller(w.name))), seat.Meta(w.name, w.atMost)
 	}
 	node, err := w.a.JoinWithin(ctx, cfg, cmp.Or(w.patience, w.a.Opts.Timeout))
 	if err != nil {
