@@ -16,7 +16,7 @@ import (
 
 // theirs are names of other projects that the documents mention.
 var theirs = []string{
-	// etcd and client-go
+	"DeadlineExceeded", // etcd and client-go
 	"NewSession", "NewElection", "Mutex", "Observe", "Rev", "RunOrDie", "OnStartedLeading", "OnNewLeader",
 	"LeaseDuration", "RenewDeadline",
 	// BurntSushi/cluster
