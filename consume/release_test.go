@@ -121,7 +121,7 @@ func TestRequestsOfAStart(t *testing.T) {
 	})
 }
 
-// Many partitions move, and few have had messages. Their keys wait for little more than one write for each fence.
+// Many partitions move, and few have had messages. A partition costs one write for its fence, and one for its cursor.
 func TestWritesOfAMove(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
@@ -138,13 +138,41 @@ func TestWritesOfAMove(t *testing.T) {
 			}
 			return info.State.LastSeq
 		}
+		writes() // the first records are stored, so the next messages leave the cursors of idle partitions behind
 		before := writes()
 		a.stop()
-		if n := writes() - before; n > manyPartitions/2+100 {
+		n := writes() - before
+		if t.Log(n, "writes"); n > manyPartitions+100 {
 			t.Errorf("half of %d partitions have moved with %d writes", manyPartitions, n)
 		}
 		b.noRepeats()
 		c.stop()
+	})
+}
+
+// Handled messages are purged after an orderly stop. The next member does not count them as lost.
+func TestHandledIsNotLost(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b := newBench(t, s)
+		b.publish(1, 1)
+		a := b.join("a", Config{}, nil)
+		time.Sleep(2 * DefaultSaveEvery) // each partition has a record now
+		b.publish(5, 1)
+		b.await(b.sent)
+		a.stop()
+		stream, err := b.js.Stream(t.Context(), "ORDERS")
+		if err == nil {
+			err = stream.Purge(t.Context())
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		b.publish(1, 1)
+		a = b.join("a", Config{}, nil)
+		b.await(b.sent)
+		if a.stop(); a.Stats().Lost != 0 {
+			t.Errorf("Lost = %d, want 0", a.Stats().Lost)
+		}
 	})
 }
 

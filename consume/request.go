@@ -122,7 +122,7 @@ func ask(ctx context.Context, node *fabric.Node, cfg Config, r request) error {
 
 // retry makes the attempt at a skipped message that a request asks for. If there is no outcome, serve asks again.
 func (c *Consumer) retry(ctx context.Context, cancel context.CancelCauseFunc, j job) outcome {
-	r, err := c.countAttempt(j.seq, 1)
+	r, err := c.countAttempt(j, 1)
 	if err != nil {
 		c.warn("request not done: trying again", err, "seq", j.seq)
 	}
@@ -134,18 +134,22 @@ func (c *Consumer) retry(ctx context.Context, cancel context.CancelCauseFunc, j 
 	if o.verdict != postponed {
 		o.retried = r.ID
 	} else {
-		_, _ = c.countAttempt(j.seq, -1) // otherwise the attempt counts as a crash
+		_, _ = c.countAttempt(j, -1) // otherwise the attempt counts as a crash
 	}
 	return o
 }
 
-// countAttempt adds n to the attempts of the request to retry a message. It returns the request, or zero if there is none.
-func (c *Consumer) countAttempt(seq uint64, n int) (r request, err error) {
+// countAttempt adds n to the attempts of the request to retry the message of a job. It returns the request, or zero if there
+// is none that is still to be done.
+func (c *Consumer) countAttempt(j job, n int) (r request, err error) {
+	c.mu.Lock()
+	done := j.s.l.record.Retried // press may have seen a request that one of these has replaced
+	c.mu.Unlock()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.ctx), askFor)
 	defer cancel()
 	var before request
 	err = editRequests(ctx, c.bucket, c.cfg.Group, func(list []request) ([]request, error) {
-		i := slices.IndexFunc(list, func(o request) bool { return o.Retry && o.Seq == seq })
+		i := slices.IndexFunc(list, func(o request) bool { return o.Retry && o.Seq == j.seq && !slices.Contains(done, o.ID) })
 		if r = (request{}); i >= 0 {
 			if before.ID != list[i].ID { // otherwise the last write may have been stored, and must not count twice
 				before = list[i]

@@ -108,3 +108,81 @@ func TestRetryThatKills(t *testing.T) {
 		}
 	})
 }
+
+// handledBefore returns a new member with handler h. A former member has handled the only message, of key ada.
+func (b *bench) handledBefore(h Handler) *worker {
+	a := b.join("a", Config{}, nil)
+	b.send("ada")
+	b.await(1)
+	a.stop()
+	w := b.join("b", Config{}, h)
+	time.Sleep(time.Second)
+	return w
+}
+
+// The message of a request cannot be read. The member rests between its attempts, and its end does not wait for a rest.
+func TestRetryRests(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b := newBench(t, s)
+		var reads atomic.Int32
+		w := b.handledBefore(nil)
+		heal := s.Intercept("$JS.API.STREAM.MSG.GET.ORDERS", func([]byte) []byte {
+			if n := reads.Add(1); n > 1 && n < 20 { // the first one is RetryMessage's, and the last one ends a spin
+				return []byte(`{"error":{"code":503}}`)
+			}
+			return []byte(`{"message":{"seq":1,"subject":"orders.ada.new"}}`)
+		})
+		go RetryMessage(limit(t, lookEvery/2), w.node, Config{Group: "g"}, 1)
+		time.Sleep(loadAgain * 3 / 2)
+		if n := reads.Load() - 1; n != 2 {
+			t.Errorf("the member has read the message %d times, want 2", n)
+		}
+		heal()
+		began := time.Now()
+		if w.stop(); time.Since(began) > loadAgain/4 {
+			t.Errorf("the end took %v", time.Since(began))
+		}
+	})
+}
+
+// A partition moves while a write of its record is under way, and that write fails. The next owner does not repeat the retry.
+func TestRetryMovesDuringASave(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b := newBench(t, s)
+		var calls atomic.Int32
+		count := func(context.Context, *Message) error { calls.Add(1); return nil }
+		w := b.handledBefore(count)
+		w.mu.Lock()
+		l := w.lanes.all[partOf("ada", len(w.lanes.all))]
+		w.mu.Unlock()
+		l.ink <- struct{}{} // the test does what saveLane does before it writes
+		b.retry(w, 1)
+		w.mu.Lock()
+		l.touched = false
+		w.mu.Unlock()
+		time.AfterFunc(time.Second, func() { <-l.ink })
+		w.stop()
+		w = b.join("c", Config{}, count)
+		time.Sleep(time.Second)
+		if w.stop(); calls.Load() != 1 {
+			t.Errorf("the message had %d attempts, want 1", calls.Load())
+		}
+	})
+}
+
+// A request has replaced another one, and the member's watch still shows the former. The message has one attempt.
+func TestRetryWhileTheWatchLags(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b := newBench(t, s)
+		var calls atomic.Int32
+		w := b.handledBefore(func(context.Context, *Message) error { calls.Add(1); time.Sleep(time.Second); return nil })
+		b.retry(w, 1)
+		w.mu.Lock()
+		w.requests = []request{{ID: "former", Seq: 1, Key: "ada", Retry: true}}
+		w.mu.Unlock()
+		time.Sleep(3 * time.Second)
+		if w.stop(); calls.Load() != 1 {
+			t.Errorf("the message had %d attempts, want 1", calls.Load())
+		}
+	})
+}

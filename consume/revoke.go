@@ -149,14 +149,10 @@ func (c *Consumer) quit(parts []int, running bool) (going []*lane) {
 	return going
 }
 
-// store stores the outputs and the progress of lanes that were given up. All their keys wait meanwhile. So the record of a
-// lane that has had no message stays as it is.
+// store stores the outputs and the progress of lanes that were given up. That includes lanes without messages: if a cursor
+// stayed behind, the next owner would count handled messages as lost when the stream has removed them.
 func (c *Consumer) store(ctx context.Context, list []*lane) error {
-	err := c.commitAll(ctx, list)
-	c.mu.Lock()
-	list = slices.DeleteFunc(list, func(l *lane) bool { return !l.begun && !l.unsaved(slack) })
-	c.mu.Unlock()
-	return errors.Join(err, c.save(ctx, list))
+	return errors.Join(c.commitAll(ctx, list), c.save(ctx, list))
 }
 
 // checkpoint stores one batch of outputs and the progress of lanes that go on.

@@ -185,7 +185,7 @@ func (c *Consumer) press(r request) (_ *lane, done bool) {
 	switch {
 	case !r.Retry || slices.Contains(l.record.Retried, r.ID):
 		return l, !open
-	case !open && !lent:
+	case !open && !lent && !time.Now().Before(l.rests[r.Seq]):
 		c.lanes.recall(l, r.key(), r.Seq)
 	}
 	return nil, open && !lent // each owner tries an open message

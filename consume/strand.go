@@ -193,10 +193,6 @@ func (l *lane) cursor() uint64 {
 	return l.pos()
 }
 
-// unsaved reports whether the cursor must be stored: something has happened since the last time, or the lane has passed
-// more than slack messages of other partitions.
-func (l *lane) unsaved(slack uint64) bool { return l.touched || l.cursor() > l.saved+slack }
-
 // open returns the strands that have a message up to seq.
 func (l *lane) open(seq uint64) (list []*strand) {
 	for _, s := range l.aside {
