@@ -16,7 +16,7 @@ import (
 
 // theirs are names of other projects that the documents mention.
 var theirs = []string{
-	"DeadlineExceeded", // etcd and client-go
+	// etcd and client-go
 	"NewSession", "NewElection", "Mutex", "Observe", "Rev", "RunOrDie", "OnStartedLeading", "OnNewLeader",
 	"LeaseDuration", "RenewDeadline",
 	// BurntSushi/cluster
@@ -27,6 +27,7 @@ var theirs = []string{
 	// NATS and Go
 	"Duplicates", "UserInfo", "UserCredentials", "ReconnectBufSize", "NoEcho", "NotifyContext", "WithoutCancel",
 	"Sleep", "Background", "AsType", "Fuzz", "IgnoreDiscoveredServers", "AllowAtomicPublish", "AllowRollup",
+	"DeadlineExceeded",
 	// what there is not, on purpose
 	"IsLeader",
 }
