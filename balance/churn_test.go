@@ -317,6 +317,7 @@ func (w *churned) fault(r *rand.Rand) {
 // workers, are cut off and crash, and the server restarts. All shares must be those that assign computes from
 // the views that were written, in their order.
 func TestClusterChurn(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel() // with the simulations: two bubbles would share the timers of nats.go
 	seed := *churnSeed
 	if seed == 0 {

@@ -11,6 +11,7 @@ import (
 // The server comes back with an old copy of its store, and one member of a strict group does not come back. Its last
 // incarnation, which is in the view that the others know, is missing in the bucket. The others take over what it had.
 func TestStrictAfterARollback(t *testing.T) {
+	natstest.Slow(t)
 	for _, cfg := range []Config{{Mode: StrictIndex}, {Mode: StrictEpoch, Layout: Sticky}} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 			a, b, c := in(t, s, "a", cfg), in(t, s, "b", cfg), in(t, s, "c", cfg)

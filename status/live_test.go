@@ -25,6 +25,7 @@ func texts(h live.Past) string {
 // A watcher begins with the first viewer, remembers an hour, and ends an hour after the last one. All
 // sleeps are in fake time.
 func TestWatcher(t *testing.T) {
+	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := join(t, s.Link(), "a"), join(t, s.Link(), "b")
 		lead(t, a, "billing")

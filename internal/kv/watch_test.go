@@ -128,6 +128,7 @@ func TestWatchRereadsWhatChanged(t *testing.T) {
 // TestWatchReadsLittle: a watch of many keys that do not change, and one of many of which
 // the feed tells, do not read them all each time.
 func TestWatchReadsLittle(t *testing.T) {
+	natstest.Slow(t)
 	const keys = 200
 	for renewed, most := range map[bool]int64{
 		false: 4 * keys, // all of them, each half a minute, and some

@@ -96,6 +96,7 @@ func TestWitnessGoesOn(t *testing.T) {
 // process end and saying so, does not end the next incarnation of the PID, which began
 // meanwhile.
 func TestWitnessEndsNobodyElse(t *testing.T) {
+	natstest.Slow(t)
 	for name, cut := range map[string]func(*natstest.Link){"asks late": (*natstest.Link).Cut, "hears late": (*natstest.Link).CutReplies} {
 		for late := 50 * time.Millisecond; late < 2*time.Second; late += 200 * time.Millisecond {
 			t.Run(name+" "+late.String(), func(t *testing.T) {
