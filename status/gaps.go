@@ -35,8 +35,11 @@ type outage struct {
 	noted time.Time
 }
 
-// gapAt returns the gap of an incarnation that a moment lies in.
+// gapAt returns the gap of an incarnation that a moment lies in. t may be nil.
 func (t *tale) gapAt(inc uint64, moment time.Time) (gap, bool) {
+	if t == nil {
+		return gap{}, false
+	}
 	for _, g := range t.gaps[inc] {
 		if !moment.Before(g.from) && (g.to.IsZero() || moment.Before(g.to)) {
 			return g, true

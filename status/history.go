@@ -230,8 +230,8 @@ func (r *reader) hindsight(ctx context.Context, t *tale, moment time.Time) error
 	return nil
 }
 
-// At returns what the fabric was like at a moment: its members, elections and groups. Members that had no lease then
-// are in Gone, and Problems says what followed from that. Jobs, streams, mail and vitals are not recorded. If the
+// At returns what the fabric was like at a moment: its members, elections and groups. Members that had no lease then, or had
+// gone lately, are in Gone, and Problems says what followed from that. Jobs, streams, mail and vitals are not recorded. If the
 // fabric has no recorder, or the recorder began later, the error is [ErrNoHistory].
 func At(ctx context.Context, moment time.Time, cfg Config) (*Fabric, error) {
 	r, err := cfg.reader()
@@ -260,7 +260,7 @@ func At(ctx context.Context, moment time.Time, cfg Config) (*Fabric, error) {
 			s.elections = append(s.elections, p.Entry)
 		}
 	}
-	if err := cmp.Or(s.parse(), r.readJobs(ctx, &s)); err != nil {
+	if err := cmp.Or(s.parse(), r.readJobs(ctx, &s), r.recallGone(ctx, &s)); err != nil {
 		return nil, r.explainPast(err)
 	}
 	keeper, listed := s.members.Find(s.members.PID)
@@ -268,4 +268,27 @@ func At(ctx context.Context, moment time.Time, cfg Config) (*Fabric, error) {
 	f := s.fabric(r.cfg)
 	f.judgePast()
 	return f, nil
+}
+
+// recallGone reads the claims of the members that had gone lately at the moment of s.
+func (r *reader) recallGone(ctx context.Context, s *snapshot) error {
+	if s.members == nil || len(s.members.Gone) == 0 {
+		return nil
+	}
+	var keys []string
+	for _, d := range s.members.Gone {
+		if token.CheckPID(d.PID) == nil {
+			keys = append(keys, lease.KeyPID(d.PID))
+		}
+	}
+	slices.Sort(keys)
+	claims, err := r.bucket.Last(ctx, s.now, slices.Compact(keys)...)
+	s.claims = map[string]kv.Entry{}
+	for _, p := range claims {
+		s.claims[lease.PIDOf(p.Key)] = p.Entry
+	}
+	if errors.Is(err, kv.ErrNotRecorded) {
+		return nil
+	}
+	return err
 }

@@ -165,6 +165,12 @@ func TestHistoryOfPartitions(t *testing.T) {
 		if gone := c.read(cfg).Gone; len(gone) != 1 || !gone[0].Time.Equal(failed) {
 			t.Errorf("gone: %s, want b at %v", text(t, gone), failed)
 		}
+		for _, after := range []time.Duration{time.Second, 8 * time.Second} { // before and after the end of its lease
+			f, err := status.At(t.Context(), failed.Add(after), cfg)
+			if err != nil || len(f.Gone) != 1 || !f.Gone[0].Time.Equal(failed) || !strings.Contains(text(t, f.Problems), "b failed") {
+				t.Errorf("%v after the failure: %s, %v, want b among the gone and the problems", after, text(t, f), err)
+			}
+		}
 		c.leave("a")
 	})
 }

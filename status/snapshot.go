@@ -250,11 +250,12 @@ func (s *snapshot) departure(pid string, inc uint64, by roster.Sign, host string
 	e := s.claims[pid]
 	r, foreign := lease.ParsePID(e)
 	session, dropped := lease.ParseSession(s.sessions[pid])
-	switch {
-	case s.past:
-		g, _ := s.tale.gapAt(inc, s.now)
+	switch g, told := s.tale.gapAt(inc, s.now); {
+	case told:
 		d.Time, d.Failed, d.trouble = g.from, !g.left, g.why
 	case foreign != nil:
+	case s.past && r.Held(): // it was missed before its lease ran out
+		d.Time, d.Host = s.viewed, r.Host
 	case !r.Held():
 		d.Time, d.Failed = earliest(r.Until, e.Stored), !r.Left()
 		if r.Left() || !r.Until.IsZero() && !r.Quiet { // other records name the host of the process that noted the end

@@ -183,8 +183,9 @@ func (p *Page) read(ctx context.Context) (*status.Fabric, error) {
 	}
 }
 
-// json answers with a snapshot of the present, or of the moment that the request names.
-func (p *Page) json(w http.ResponseWriter, r *http.Request) {
+// snapshot returns a snapshot of the present, or of the moment that the request names. If there is none, it answers with
+// the reason, and returns nil.
+func (p *Page) snapshot(w http.ResponseWriter, r *http.Request) *status.Fabric {
 	var f *status.Fabric
 	var err error
 	if at := r.URL.Query().Get("at"); at == "" {
@@ -193,7 +194,7 @@ func (p *Page) json(w http.ResponseWriter, r *http.Request) {
 		moment, parseErr := time.Parse(time.RFC3339, at)
 		if parseErr != nil {
 			http.Error(w, "at is no time as 2026-12-21T14:42:07Z", http.StatusBadRequest)
-			return
+			return nil
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), readTime)
 		defer cancel()
@@ -205,6 +206,14 @@ func (p *Page) json(w http.ResponseWriter, r *http.Request) {
 	case err != nil:
 		http.Error(w, plain(err.Error()), http.StatusServiceUnavailable)
 	default:
+		return f
+	}
+	return nil
+}
+
+// json answers with a snapshot for programs.
+func (p *Page) json(w http.ResponseWriter, r *http.Request) {
+	if f := p.snapshot(w, r); f != nil {
 		w.Header().Set("Content-Type", "application/json")
 		w.Write(encoded(f)) // this fails only if the reader has gone
 	}
@@ -212,9 +221,8 @@ func (p *Page) json(w http.ResponseWriter, r *http.Request) {
 
 // text answers with a snapshot for people.
 func (p *Page) text(w http.ResponseWriter, r *http.Request) {
-	f, err := p.read(r.Context())
-	if err != nil {
-		http.Error(w, plain(err.Error()), http.StatusServiceUnavailable)
+	f := p.snapshot(w, r)
+	if f == nil {
 		return
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
@@ -222,7 +230,11 @@ func (p *Page) text(w http.ResponseWriter, r *http.Request) {
 	defer t.Flush()
 	fmt.Fprintf(t, "%s/%s at %s; members: %d\n\n", f.Cluster, f.Env, f.Time.Format(time.DateTime), len(f.Members))
 	for cause, below := range f.Causes() {
-		fmt.Fprintf(t, "%s: %s; see: %s\n", cause.Severity, plain(cause.Text), plain(cause.Next))
+		fmt.Fprintf(t, "%s: %s", cause.Severity, plain(cause.Text))
+		if cause.Next != "" { // a problem of the past has none
+			fmt.Fprintf(t, "; see: %s", plain(cause.Next))
+		}
+		fmt.Fprintln(t)
 		for _, so := range below {
 			fmt.Fprintf(t, "  so: %s\n", plain(so.Text))
 		}

@@ -151,6 +151,7 @@ func TestRequests(t *testing.T) {
 		{"GET", "status.json?at=yesterday", "", 400, "at is no time"},
 		{"GET", "status.json?at=2001-02-03T04:05:06Z", "", 404, "nobody recorded"},
 		{"GET", "status.txt", "", 200, "shop/production"},
+		{"GET", "status.txt?at=2001-02-03T04:05:06Z", "", 404, "nobody recorded"},
 	} {
 		code, header, text := c.fetch(q.method, q.path, q.host)
 		if code != q.code || !strings.Contains(text, q.part) {
