@@ -25,8 +25,9 @@ const (
 	// goes over a link that delivers each message once and in the order of the calls, also when
 	// connections break and servers restart, as long as both processes live. If the receiver does
 	// not keep up, the call waits for it until ctx ends. If the receiver has left, failed or
-	// started anew, messages that can no longer arrive are reported as in mode Fast. The same
-	// happens if the sender alone was cut off for more than ten minutes: by then, the receiver
+	// started anew, messages that can no longer arrive are reported as in mode Fast. Those that had
+	// arrived in its inbox are not: if you must know that they were handled, use Acked or Durable. Messages are
+	// also reported if the sender alone was cut off for more than ten minutes: by then, the receiver
 	// may have forgotten the link. The error of a message that may have arrived wraps
 	// [ErrUnknownOutcome]. [Node.Flush] waits until all messages have arrived.
 	//
