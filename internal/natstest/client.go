@@ -3,7 +3,6 @@ package natstest
 import (
 	"context"
 	"testing"
-	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -11,13 +10,10 @@ import (
 
 // The functions of this file do what a plain client or an administrator does to set a test up.
 
-// clientPatience is how long they wait for the server, which may share a busy machine.
-const clientPatience = time.Minute
-
 // succeed fails the test if f, which waits for the server, returns an error.
 func succeed[T any](t testing.TB, what string, f func(context.Context) (T, error)) T {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), clientPatience)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), patience)
 	defer cancel()
 	v, err := f(ctx)
 	if err != nil {
