@@ -95,7 +95,7 @@ func (d *diary) note(c Change, err error) {
 // next waits for the changes and takes them off.
 func (d *diary) next(want ...string) {
 	d.t.Helper()
-	ctx := limit(d.t, time.Minute)
+	ctx := within(d.t, time.Minute)
 	for {
 		d.mu.Lock()
 		got := slices.Clone(d.kinds)
@@ -127,13 +127,9 @@ func TestClusterChanges(t *testing.T) {
 		d.next("update c active 3")
 		a.resize(t, 4)
 		d.next("update a active 4") // c and b move, and that is no change
-		if err := Evict(limit(t, time.Minute), a.node, "g", "a", nil); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, Evict(within(t, time.Minute), a.node, "g", "a", nil))
 		d.next("update a evicted 0")
-		if err := Restore(limit(t, time.Minute), a.node, "g", "a"); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, Restore(within(t, time.Minute), a.node, "g", "a"))
 		d.next("update a active 4")
 		withdraw(t, c) // its node stays
 		d.next("leave c")
@@ -144,12 +140,9 @@ func TestClusterChanges(t *testing.T) {
 		d.next("join c")
 		time.Sleep(10 * time.Second) // the view is quiet
 		for _, away := range []time.Duration{100 * time.Millisecond, time.Second} {
-			c.link.Cut()
-			c.link.Kill()
+			c.link.Sever()
 			time.Sleep(20 * time.Millisecond) // until the server knows
-			if err := a.node.Send(limit(t, time.Minute), "c", nil); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, a.node.Send(within(t, time.Minute), "c", nil))
 			time.Sleep(away)
 			c.link.Heal()
 			d.next("suspect c")
@@ -177,7 +170,7 @@ func TestClusterChanges(t *testing.T) {
 		b.link.Heal()
 		d.next("fail b by lease", "join b")
 		withdraw(t, b)
-		for d.told(); ; {
+		for {
 			d.mu.Lock()
 			err := d.err
 			d.mu.Unlock()
@@ -191,12 +184,6 @@ func TestClusterChanges(t *testing.T) {
 		}
 		withdraw(t, a, c)
 	})
-}
-
-func (d *diary) told() []string {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return slices.Clone(d.kinds)
 }
 
 // If there are signs that a member has ended, it is suspected until it is gone from the group's view. The
@@ -228,10 +215,7 @@ func TestSuspectsOfAGroup(t *testing.T) {
 
 func TestStaticChanges(t *testing.T) {
 	ctx := t.Context()
-	g, err := Static(ctx, 2, 1, 8, Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	g := natstest.Must(Static(ctx, 2, 1, 8, Config{}))(t)
 	var kinds []string
 	for c, err := range g.Changes(ctx) {
 		if err != nil {
@@ -243,13 +227,9 @@ func TestStaticChanges(t *testing.T) {
 		kinds = append(kinds, fmt.Sprint(c.Kind, " ", c.Member.First, " ", c.Member.Workers))
 		switch len(kinds) {
 		case 2:
-			if err := g.SetWorkers(ctx, 3); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, g.SetWorkers(ctx, 3))
 		case 3:
-			if err := g.Leave(ctx); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, g.Leave(ctx))
 		}
 	}
 	if got, want := strings.Join(kinds, ", "), "join 2 1, synced 0 0, update 2 3"; got != want {

@@ -163,7 +163,7 @@ func (w *churned) live(ctx context.Context, i int, r *rand.Rand) {
 		w.mu.Unlock()
 		node, err := fabric.Join(life, fabric.Config{
 			Cluster: "c", PID: fabric.PID(pid), Inbox: fabric.Inbox{Off: true},
-			NATS: append(natstest.FastOptions(), nats.InProcessServer(link)),
+			NATS: link.Options(),
 		})
 		if err != nil {
 			crash()
@@ -319,10 +319,7 @@ func (w *churned) fault(r *rand.Rand) {
 func TestClusterChurn(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel() // with the simulations: two bubbles would share the timers of nats.go
-	seed := *churnSeed
-	if seed == 0 {
-		seed = rand.Uint64()
-	}
+	seed := cmp.Or(*churnSeed, rand.Uint64())
 	t.Logf("seed: -churn.seed %d", seed)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const procs = 6

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net"
 	"slices"
 	"sync"
@@ -22,28 +21,19 @@ import (
 // ttl is the lease of every node here.
 const ttl = fabric.DefaultLease
 
-func limit(t *testing.T, d time.Duration) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), d)
-	t.Cleanup(cancel)
-	return ctx
-}
-
-func logTo(t *testing.T, pid string) *slog.Logger {
-	return slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})).With("node", pid)
-}
+var within = natstest.Within
 
 func nodeOn(t *testing.T, p nats.InProcessConnProvider, pid string, tune ...func(*fabric.Config)) *fabric.Node {
 	t.Helper()
-	cfg := fabric.Config{Cluster: "c", PID: fabric.PID(pid), NATS: append(natstest.FastOptions(), nats.InProcessServer(p)), Logger: logTo(t, pid)}
+	cfg := fabric.Config{Cluster: "c", PID: fabric.PID(pid), NATS: append(natstest.FastOptions(), nats.InProcessServer(p)), Logger: natstest.Logger(t, pid)}
 	for _, f := range tune {
 		f(&cfg)
 	}
-	n, err := fabric.Join(limit(t, time.Minute), cfg)
+	n, err := fabric.Join(within(t, time.Minute), cfg)
 	if err != nil {
 		t.Fatalf("join as %s: %v", pid, err)
 	}
-	t.Cleanup(func() { n.Leave(limit(t, time.Second)) })
+	t.Cleanup(func() { n.Leave(within(t, time.Second)) })
 	return n
 }
 
@@ -58,7 +48,7 @@ func inCrowd(c *fabric.Config) {
 
 func leaveFabric(t *testing.T, n *fabric.Node) {
 	t.Helper()
-	if err := n.Leave(limit(t, time.Minute)); err != nil {
+	if err := n.Leave(within(t, time.Minute)); err != nil {
 		t.Errorf("%s leaves the fabric: %v", n.PID(), err)
 	}
 }
@@ -90,13 +80,13 @@ func inBy(t *testing.T, n *fabric.Node, l *natstest.Link, cfg Config) *seen {
 	t.Helper()
 	m := &seen{node: n, link: l}
 	cfg.Group = "g"
-	cfg.Logger = logTo(t, string(n.PID()))
+	cfg.Logger = natstest.Logger(t, string(n.PID()))
 	cfg.OnChange = func(s Share) {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		m.calls = append(m.calls, s)
 	}
-	g, err := Join(limit(t, time.Minute), n, cfg)
+	g, err := Join(within(t, time.Minute), n, cfg)
 	if err != nil {
 		t.Fatalf("join g as %s: %v", n.PID(), err)
 	}
@@ -108,7 +98,7 @@ func inBy(t *testing.T, n *fabric.Node, l *natstest.Link, cfg Config) *seen {
 func (m *seen) awaitShare(t *testing.T, most time.Duration, first, workers, total int) time.Duration {
 	t.Helper()
 	began := time.Now()
-	for s, err := range m.Shares(limit(t, most)) {
+	for s, err := range m.Shares(within(t, most)) {
 		if err != nil {
 			t.Fatalf("%s after %v: %v (%v), want First %d, Workers %d, Total %d", m.node.PID(), most, m.Share(), err, first, workers, total)
 		}
@@ -122,7 +112,7 @@ func (m *seen) awaitShare(t *testing.T, most time.Duration, first, workers, tota
 func withdraw(t *testing.T, members ...*seen) {
 	t.Helper()
 	for _, m := range members {
-		if err := m.Leave(limit(t, 10*time.Second)); err != nil {
+		if err := m.Leave(within(t, 10*time.Second)); err != nil {
 			t.Errorf("%s leaves the group: %v", m.node.PID(), err)
 		}
 	}
@@ -130,14 +120,14 @@ func withdraw(t *testing.T, members ...*seen) {
 
 func (m *seen) resize(t *testing.T, workers int) {
 	t.Helper()
-	if err := m.SetWorkers(limit(t, time.Minute), workers); err != nil {
+	if err := m.SetWorkers(within(t, time.Minute), workers); err != nil {
 		t.Fatalf("SetWorkers(%d): %v", workers, err)
 	}
 }
 
 func (m *seen) getReady(t *testing.T) {
 	t.Helper()
-	if err := m.SetReady(limit(t, time.Minute), true); err != nil {
+	if err := m.SetReady(within(t, time.Minute), true); err != nil {
 		t.Fatalf("SetReady: %v", err)
 	}
 }
@@ -157,7 +147,7 @@ func TestClusterPassiveAddsNoWorkers(t *testing.T) {
 		if got := p.Members(); len(got) != 2 || got[0].First != -1 || got[1].Workers != 3 {
 			t.Errorf("Members = %v", got)
 		}
-		if _, err := Join(limit(t, time.Minute), nodeOn(t, s.Link(), "w"), Config{Group: "g", Workers: -1}); !errors.Is(err, ErrConfig) {
+		if _, err := Join(within(t, time.Minute), nodeOn(t, s.Link(), "w"), Config{Group: "g", Workers: -1}); !errors.Is(err, ErrConfig) {
 			t.Errorf("Join with -1 workers = %v, want ErrConfig", err)
 		}
 		withdraw(t, p, b)
@@ -296,11 +286,11 @@ func TestClusterCutMemberLosesItsIndexAndComesBack(t *testing.T) {
 func TestClusterDuplicates(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := in(t, s, "a", Config{})
-		_, err := fabric.Join(limit(t, time.Minute), fabric.Config{Cluster: "c", PID: "a", NATS: []nats.Option{nats.InProcessServer(s.Link())}})
+		_, err := fabric.Join(within(t, time.Minute), fabric.Config{Cluster: "c", PID: "a", NATS: []nats.Option{nats.InProcessServer(s.Link())}})
 		if !errors.Is(err, fabric.ErrPIDInUse) {
 			t.Errorf("a second node under the PID = %v, want ErrPIDInUse", err)
 		}
-		if _, err := Join(limit(t, time.Minute), a.node, Config{Group: "g"}); !errors.Is(err, ErrJoined) {
+		if _, err := Join(within(t, time.Minute), a.node, Config{Group: "g"}); !errors.Is(err, ErrJoined) {
 			t.Errorf("the same node again = %v, want ErrJoined", err)
 		}
 		// Another process takes the PID while the first is cut off.
@@ -400,20 +390,17 @@ func TestClusterCutWhileRepeatingAWish(t *testing.T) {
 		}}, "a")
 		a := inBy(t, n, link, Config{})
 		link.CutReplies()
-		if err := a.SetWorkers(limit(t, 100*time.Millisecond), 5); err == nil {
+		if err := a.SetWorkers(within(t, 100*time.Millisecond), 5); err == nil {
 			t.Fatal("SetWorkers succeeded without an answer")
 		}
 		link.Kill() // and the wish did not arrive, perhaps
 		armed.Store(true)
 		link.Heal()
 		time.Sleep(2 * time.Second)
-		armed.Store(true)
 		nc := s.Connect()
 		// The wish with one worker is the record again: a late write.
 		wish := fmt.Sprintf(`{"key":"g.g.a","pid":"a","inc":%d,"workers":2}`, n.Incarnation())
-		if _, err := nc.RequestMsg(&nats.Msg{Subject: "$KV.fab_c_production.g.g.a", Data: []byte(wish), Header: nats.Header{"Fab-Guard": {"0"}}}, time.Second); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Must(nc.RequestMsg(&nats.Msg{Subject: "$KV.fab_c_production.g.g.a", Data: []byte(wish), Header: nats.Header{"Fab-Guard": {"0"}}}, time.Second))(t)
 		time.Sleep(2 * ttl)
 		if got := a.Share(); got.First != -1 {
 			t.Errorf("two leases after it was cut off the member has %v", got)
@@ -443,7 +430,7 @@ func TestClusterManyJoinsMakeFewViews(t *testing.T) {
 		began := time.Now()
 		for i := range n {
 			wg.Go(func() {
-				if _, err := Join(limit(t, time.Minute), nodes[i], Config{Group: "g"}); err != nil {
+				if _, err := Join(within(t, time.Minute), nodes[i], Config{Group: "g"}); err != nil {
 					t.Errorf("join g: %v", err)
 				}
 			})

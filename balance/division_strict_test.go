@@ -1,6 +1,7 @@
 package balance
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,10 +27,7 @@ func TestClusterStrictHandsOver(t *testing.T) {
 		if got := indices(b); !slices.Equal(got, []int{0, 1}) {
 			t.Errorf("b has %v", got)
 		}
-		token, err := b.Token(1)
-		if err != nil {
-			t.Fatal(err)
-		}
+		token := natstest.Must(b.Token(1))(t)
 		if _, err := b.Token(2); !errors.Is(err, ErrNotHeld) {
 			t.Errorf("Token of another index = %v, want ErrNotHeld", err)
 		}
@@ -82,19 +80,14 @@ func TestClusterStrictWaitsForTheLease(t *testing.T) {
 		a := in(t, s, "a", h.config(cfg, "a", 900*time.Millisecond))
 		b := in(t, s, "b", h.config(cfg, "b", 0))
 		a.await(t, "all", func() bool { return a.Share().Total == 4 })
-		if err := a.Put(limit(t, time.Minute), 0, "at", []byte("a was here")); err != nil {
-			t.Errorf("Put = %v", err)
-		}
-		if err := a.Put(limit(t, time.Minute), 2, "at", nil); !errors.Is(err, ErrNotHeld) {
+		natstest.Check(t, a.Put(within(t, time.Minute), 0, "at", []byte("a was here")))
+		if err := a.Put(within(t, time.Minute), 2, "at", nil); !errors.Is(err, ErrNotHeld) {
 			t.Errorf("Put for another's index = %v, want ErrNotHeld", err)
 		}
-		if v, err := b.Get(limit(t, time.Minute), "at"); err != nil || string(v) != "a was here" {
+		if v, err := b.Get(within(t, time.Minute), "at"); err != nil || string(v) != "a was here" {
 			t.Errorf("Get = %q, %v", v, err)
 		}
-		token, err := a.Token(0)
-		if err != nil {
-			t.Fatal(err)
-		}
+		token := natstest.Must(a.Token(0))(t)
 		a.link.Cut()
 		began := time.Now()
 		b.await(t, "0 and 1", func() bool { return slices.Equal(indices(b), []int{0, 1}) })
@@ -109,14 +102,11 @@ func TestClusterStrictWaitsForTheLease(t *testing.T) {
 		msg.Data = []byte("a zombie was here")
 		msg.Header.Set("Nats-Expected-Last-Subject-Sequence", fmt.Sprint(token))
 		msg.Header.Set("Nats-Expected-Last-Subject-Sequence-Subject", "$KV.fab_c_production.o.g.0")
-		answer, err := s.Connect().RequestMsg(msg, time.Second)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if v, _ := b.Get(limit(t, time.Minute), "at"); string(v) != "a was here" {
+		answer := natstest.Must(s.Connect().RequestMsg(msg, time.Second))(t)
+		if v, _ := b.Get(within(t, time.Minute), "at"); string(v) != "a was here" {
 			t.Errorf("the value is %q, the server said %s", v, answer.Data)
 		}
-		if err := b.Put(limit(t, time.Minute), 0, "at", []byte("b")); err != nil {
+		if err := b.Put(within(t, time.Minute), 0, "at", []byte("b")); err != nil {
 			t.Errorf("Put of the new holder = %v", err)
 		}
 		a.link.Heal()
@@ -135,9 +125,7 @@ func TestStrictMethodsNeedAStrictMode(t *testing.T) {
 			t.Errorf("%v, want ErrNotStrict", err)
 		}
 	}
-	if err := g.Leave(t.Context()); err != nil {
-		t.Error(err)
-	}
+	natstest.Check(t, g.Leave(t.Context()))
 }
 
 // In StrictEpoch, all members that act on anything act on the same total.
@@ -195,10 +183,7 @@ func TestClusterStrictEpoch(t *testing.T) {
 // restarts. No index ever has two holders, and in the end every index has one.
 func TestClusterStrictChurn(t *testing.T) {
 	natstest.Slow(t)
-	seed := *churnSeed
-	if seed == 0 {
-		seed = rand.Uint64()
-	}
+	seed := cmp.Or(*churnSeed, rand.Uint64())
 	t.Logf("seed: -churn.seed %d", seed)
 	for _, cfg := range []Config{{Mode: StrictIndex}, {Mode: StrictIndex, Layout: Sticky, Rejoin: 3 * time.Second}, {Mode: StrictIndex, Partitions: 32, MoveBudget: -1}} {
 		strictChurn(t, seed, cfg)
@@ -219,14 +204,14 @@ func strictChurn(t *testing.T, seed uint64, cfg Config) {
 					link := s.Link()
 					node, err := fabric.Join(ctx, fabric.Config{
 						Cluster: "c", PID: fabric.PID(pid), Inbox: fabric.Inbox{Off: true},
-						NATS: append(natstest.FastOptions(), nats.InProcessServer(link)), Logger: logTo(t, pid),
+						NATS: link.Options(), Logger: natstest.Logger(t, pid),
 					})
 					if err != nil {
 						continue
 					}
 					mine := h.config(cfg, pid, time.Duration(r.IntN(400))*time.Millisecond)
 					mine.Group, mine.Workers = "g", 1+r.IntN(3)
-					mine.Logger = logTo(t, pid)
+					mine.Logger = natstest.Logger(t, pid)
 					g, err := Join(ctx, node, mine)
 					if err == nil {
 						mu.Lock()
@@ -325,9 +310,7 @@ func TestClusterStrictComesToRest(t *testing.T) {
 				t.Fatalf("round %d: three leases after the last fault %v is held, want 0 to 7", round, held)
 			}
 		}
-		for _, m := range members {
-			withdraw(t, m)
-		}
+		withdraw(t, members...)
 	})
 }
 

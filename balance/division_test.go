@@ -17,7 +17,7 @@ import (
 func (m *seen) await(t *testing.T, what string, ok func() bool) time.Duration {
 	t.Helper()
 	began := time.Now()
-	for _, err := range m.Shares(limit(t, time.Minute)) {
+	for _, err := range m.Shares(within(t, time.Minute)) {
 		if err != nil {
 			t.Fatalf("%s: %s: %v, it has %v", m.node.PID(), what, err, m.Share())
 		}
@@ -77,30 +77,26 @@ func TestClusterMismatch(t *testing.T) {
 		n := nodeOn(t, s.Link(), "b")
 		for _, cfg := range []Config{{}, {Partitions: 64}, {Mode: StrictIndex, OnChange: func(Share) {}}} {
 			cfg.Group = "g"
-			if g, err := Join(limit(t, time.Minute), n, cfg); !errors.Is(err, ErrMismatch) {
+			if g, err := Join(within(t, time.Minute), n, cfg); !errors.Is(err, ErrMismatch) {
 				t.Fatalf("Join of kind %q = %v, %v, want ErrMismatch", cfg.kind(), g.Share(), err)
 			}
 			cfg.Passive = true // who only watches goes along
-			g, err := Join(limit(t, time.Minute), n, cfg)
+			g, err := Join(within(t, time.Minute), n, cfg)
 			if err != nil || g.Share().Total != 1 || g.Partitions().Count() != 0 {
 				t.Fatalf("a passive Join of kind %q = %v, %v", cfg.kind(), g.Share(), err)
 			}
-			if err := g.Leave(limit(t, time.Minute)); err != nil {
-				t.Error(err)
-			}
+			natstest.Check(t, g.Leave(within(t, time.Minute)))
 		}
 		time.Sleep(time.Minute)
 		if got := a.told(); len(got) != 1 || len(a.Members()) != 1 {
 			t.Errorf("a was told %v, and sees %v", got, a.Members())
 		}
 		withdraw(t, a)
-		g, err := Join(limit(t, time.Minute), n, Config{Group: "g", Partitions: 64})
+		g, err := Join(within(t, time.Minute), n, Config{Group: "g", Partitions: 64})
 		if err != nil {
 			t.Fatalf("the group is empty, and Join = %v", err)
 		}
-		if err := g.Leave(limit(t, time.Minute)); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, g.Leave(within(t, time.Minute)))
 	})
 }
 
@@ -233,9 +229,7 @@ func TestClusterPartitions(t *testing.T) {
 		d.getReady(t)
 		agree(2*parts, map[string]int{"a": 20, "c": 80, "d": 20})
 		var progress []int
-		if err := c.Drain(limit(t, time.Minute), func(left int) { progress = append(progress, left) }); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, c.Drain(within(t, time.Minute), func(left int) { progress = append(progress, left) }))
 		agree(2*parts, map[string]int{"a": 60, "d": 60})
 		if n := len(progress); n < 2 || progress[n-1] != 0 || progress[0] != 80 {
 			t.Errorf("progress of Drain = %v, want from 80 to 0", progress)
@@ -321,7 +315,7 @@ func TestClusterRejoin(t *testing.T) {
 				t.Errorf("its place was kept for %v, want 30 s", took)
 			}
 			for _, m := range members[:3] {
-				m.node.Leave(limit(t, time.Minute))
+				m.node.Leave(within(t, time.Minute))
 			}
 		})
 	}
@@ -338,9 +332,7 @@ func TestClusterNotReady(t *testing.T) {
 		a.getReady(t)
 		a.awaitShare(t, time.Minute, 0, 2, 3)
 		b.awaitShare(t, time.Minute, 2, 1, 3)
-		if err := a.Drain(limit(t, time.Minute), nil); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, a.Drain(within(t, time.Minute), nil))
 		b.awaitShare(t, time.Minute, 0, 1, 1)
 		time.Sleep(time.Second)
 		if got := a.told(); len(got) != 4 || got[3].First != -1 {
@@ -443,13 +435,11 @@ func TestClusterEvict(t *testing.T) {
 			b := in(t, s, "b", h.config(cfg, "b", 0))
 			person := nodeOn(t, s.Link(), "person", passive)
 			b.await(t, "a share", func() bool { return b.Share().Total == 4 && b.Share().First >= 0 })
-			if err := Evict(limit(t, time.Minute), person, "g", "nobody", nil); !errors.Is(err, ErrNoMember) {
+			if err := Evict(within(t, time.Minute), person, "g", "nobody", nil); !errors.Is(err, ErrNoMember) {
 				t.Errorf("Evict of nobody = %v, want ErrNoMember", err)
 			}
 			var left []int
-			if err := Evict(limit(t, time.Minute), person, "g", "a", func(n int) { left = append(left, n) }); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, Evict(within(t, time.Minute), person, "g", "a", func(n int) { left = append(left, n) }))
 			if len(left) == 0 || left[len(left)-1] != 0 {
 				t.Errorf("kind %q: left %v, want 0 at the end", cfg.kind(), left)
 			}
@@ -465,9 +455,7 @@ func TestClusterEvict(t *testing.T) {
 			if got := a.Share(); got.First != -1 || len(a.Members()) != 2 || a.Context().Err() != nil {
 				t.Errorf("evicted, it has %v among %v", got, a.Members())
 			}
-			if err := Restore(limit(t, time.Minute), person, "g", "a"); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, Restore(within(t, time.Minute), person, "g", "a"))
 			a.await(t, "its share", func() bool { return a.Share().Workers == 2 && a.Share().Total == 4 })
 
 			withdraw(t, a, b)

@@ -39,7 +39,7 @@ func TestClusterEvictAndRejoin(t *testing.T) {
 					crash()
 				}
 				left := -1
-				if err := Evict(limit(t, 20*time.Second), person, "g", "a", func(n int) { left = n }); err != nil || left != 0 {
+				if err := Evict(within(t, 20*time.Second), person, "g", "a", func(n int) { left = n }); err != nil || left != 0 {
 					t.Errorf("kind %q, dead %v: Evict = %v with %d left", cfg.kind(), dead, err, left)
 				}
 				if !dead {
@@ -72,9 +72,7 @@ func TestClusterEvictAndLoseTheLease(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		first, a, b, person := in(t, s, "f", Config{}), in(t, s, "a", Config{}), in(t, s, "b", Config{}), nodeOn(t, s.Link(), "person", passive)
 		b.await(t, "a share", func() bool { return b.Share().Total == 3 })
-		if err := Evict(limit(t, time.Minute), person, "g", "a", nil); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, Evict(within(t, time.Minute), person, "g", "a", nil))
 		a.link.Cut()
 		b.await(t, "its end", func() bool { return b.standing("a") == "no member" })
 		withdraw(t, first)
@@ -85,9 +83,7 @@ func TestClusterEvictAndLoseTheLease(t *testing.T) {
 		if got := b.standing("a"); got != "evicted" || b.Share().Total != 1 || a.Share().First != -1 {
 			t.Errorf("after it has rejoined a is %q with %v, and b has %v", got, a.Share(), b.Share())
 		}
-		if err := Restore(limit(t, time.Minute), person, "g", "a"); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, Restore(within(t, time.Minute), person, "g", "a"))
 		a.awaitShare(t, time.Minute, 0, 1, 2)
 		withdraw(t, a, b)
 	})

@@ -23,19 +23,15 @@ func TestLateFences(t *testing.T) {
 			}
 			return list
 		}
-		put := func(m *seen, i int) error { return m.Put(limit(t, time.Minute), i, "cart", []byte(m.node.PID())) }
+		put := func(m *seen, i int) error { return m.Put(within(t, time.Minute), i, "cart", []byte(m.node.PID())) }
 		a := in(t, s, "a", cfg)
 		first := tokens(a)
-		if err := put(a, 1); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, put(a, 1))
 		fences, err := a.member.host.Session.Bucket().Keys(t.Context(), lease.KeyFence("g", "*"))
 		if token, _ := a.Token(1); err != nil || len(fences) != 2 || token == 0 || token != first[1] {
 			t.Errorf("after one Put the fences are %q, %v, and the token is %d, want two fences and %d", fences, err, token, first[1])
 		}
-		if err := a.Drain(limit(t, time.Minute), nil); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, a.Drain(within(t, time.Minute), nil))
 		b := in(t, s, "b", cfg)
 		for i, token := range tokens(b) {
 			if token <= first[i] {
@@ -49,7 +45,6 @@ func TestLateFences(t *testing.T) {
 				t.Errorf("Put of the former holder for partition %d = %v, want ErrNotHeld", i, err)
 			}
 		}
-		withdraw(t, a)
-		withdraw(t, b)
+		withdraw(t, a, b)
 	})
 }

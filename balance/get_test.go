@@ -20,21 +20,16 @@ func TestGetIsNeverOfThePast(t *testing.T) {
 		const read = "$JS.API.STREAM.MSG.GET.KV_fab_c_production"
 		nc := s.Connect()
 		for _, key := range []string{"cart", "nothing", "nothing"} {
-			past, err := nc.Request(read, []byte(`{"last_by_subj":"$KV.fab_c_production.d.g.`+key+`"}`), time.Second)
-			if err != nil {
-				t.Fatal(err)
-			}
+			past := natstest.Must(nc.Request(read, []byte(`{"last_by_subj":"$KV.fab_c_production.d.g.`+key+`"}`), time.Second))(t)
 			want := ""
 			if key == "cart" {
 				want = "apple"
-				if err := g.Put(limit(t, time.Minute), 0, key, []byte(want)); err != nil {
-					t.Fatal(err)
-				}
+				natstest.Check(t, g.Put(within(t, time.Minute), 0, key, []byte(want)))
 			}
 			stop := s.Intercept(read, func([]byte) []byte { return past.Data })
 			time.AfterFunc(3*time.Second, stop)
 			began := time.Now()
-			got, err := g.Get(limit(t, time.Minute), key)
+			got, err := g.Get(within(t, time.Minute), key)
 			if err != nil || string(got) != want || (got == nil) != (want == "") {
 				t.Errorf("Get %s = %q, %v, want %q", key, got, err, want)
 			}
@@ -43,7 +38,7 @@ func TestGetIsNeverOfThePast(t *testing.T) {
 			}
 			time.Sleep(4 * time.Second)
 		}
-		if got, err := g.Get(limit(t, time.Minute), "cart"); err != nil || string(got) != "apple" {
+		if got, err := g.Get(within(t, time.Minute), "cart"); err != nil || string(got) != "apple" {
 			t.Errorf("Get = %q, %v after a Get", got, err)
 		}
 		withdraw(t, g)
@@ -64,18 +59,16 @@ func TestPutRefusedByADeposedServer(t *testing.T) {
 			return true
 		})
 		refusals = 3
-		if err := g.Put(limit(t, time.Minute), 0, "cart", []byte("apple")); err != nil || refusals > 0 {
+		if err := g.Put(within(t, time.Minute), 0, "cart", []byte("apple")); err != nil || refusals > 0 {
 			t.Errorf("Put = %v, with %d refusals to come", err, refusals)
 		}
-		if got, err := g.Get(limit(t, time.Minute), "cart"); err != nil || string(got) != "apple" {
+		if got, err := g.Get(within(t, time.Minute), "cart"); err != nil || string(got) != "apple" {
 			t.Errorf("Get = %q, %v", got, err)
 		}
 		b := inside.Host(g.node).Session.Bucket()
-		if _, err := b.Put(limit(t, time.Minute), kv.Write{Key: g.member.cfg.fenceKey(0), Value: []byte("{}"), GuardRev: g.member.strict.grants[0].rev}); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Must(b.Put(within(t, time.Minute), kv.Write{Key: g.member.cfg.fenceKey(0), Value: []byte("{}"), GuardRev: g.member.strict.grants[0].rev}))(t)
 		began := time.Now()
-		if err := g.Put(limit(t, time.Minute), 0, "cart", nil); !errors.Is(err, ErrNotHeld) || time.Since(began) > time.Second {
+		if err := g.Put(within(t, time.Minute), 0, "cart", nil); !errors.Is(err, ErrNotHeld) || time.Since(began) > time.Second {
 			t.Errorf("Put of another member's index = %v after %v, want ErrNotHeld at once", err, time.Since(began))
 		}
 		withdraw(t, g)
@@ -88,12 +81,12 @@ func TestKeys(t *testing.T) {
 		g := in(t, s, "a", Config{Mode: StrictIndex})
 		legal := []string{"example.com", "example", "example-com", "ext"}
 		for _, key := range legal {
-			if err := g.Put(limit(t, time.Minute), 0, key, []byte(key)); err != nil {
+			if err := g.Put(within(t, time.Minute), 0, key, []byte(key)); err != nil {
 				t.Errorf("Put %s: %v", key, err)
 			}
 		}
 		for _, key := range legal {
-			if got, err := g.Get(limit(t, time.Minute), key); err != nil || string(got) != key {
+			if got, err := g.Get(within(t, time.Minute), key); err != nil || string(got) != key {
 				t.Errorf("Get %s = %q, %v", key, got, err)
 			}
 		}

@@ -41,9 +41,5 @@ func TestLevelGroups(t *testing.T) {
 
 func encoded(t *testing.T, record any) []byte {
 	t.Helper()
-	data, err := json.Marshal(record)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return data
+	return natstest.Must(json.Marshal(record))(t)
 }

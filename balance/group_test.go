@@ -55,9 +55,7 @@ func TestOnChangeSeesTheSameShare(t *testing.T) {
 func TestShareCarriesGrantedWorkers(t *testing.T) {
 	h := newHub()
 	a, b := h.join(t, "a", Config{}), h.join(t, "b", Config{})
-	if err := a.g.SetWorkers(t.Context(), 4); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, a.g.SetWorkers(t.Context(), 4))
 	if got, want := a.g.Share(), (Share{First: 0, Workers: 1, Total: 2, Epoch: 2}); got != want {
 		t.Errorf("before the next view, Share() = %v, want %v", got, want)
 	}
@@ -128,9 +126,7 @@ func TestNoFinalStateIsMissed(t *testing.T) {
 		b := h.seat(t, "b", Config{})
 		h.add(b)
 		for epoch := 2; epoch <= epochs; epoch++ {
-			if err := b.setWorkers(t.Context(), epoch); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, b.setWorkers(t.Context(), epoch))
 			h.publish()
 		}
 		readers.Wait()
@@ -169,9 +165,7 @@ func TestExpelledByAView(t *testing.T) {
 		others := []Placed{{PID: "b", First: 0, Workers: 1}}
 		s.g.deliver(shareIn(others, 1, 1), others) // not placed yet
 		s.g.deliver(Share{First: 1, Workers: 1, Total: 2, Epoch: 2}, append(others, Placed{PID: "a", First: 1, Workers: 1, Self: true}))
-		if err := s.g.start(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, s.g.start(t.Context()))
 		for epoch := uint64(3); epoch < 6; epoch++ {
 			s.g.deliver(shareIn(others, int(epoch), epoch), others)
 			synctest.Wait()

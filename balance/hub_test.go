@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"testing"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // A hub places members and delivers the views, as the coordinator of a roster does,
@@ -35,10 +37,7 @@ func newHub() *hub {
 // seat returns a member that stands in no view yet.
 func (h *hub) seat(t *testing.T, pid string, cfg Config) *seat {
 	t.Helper()
-	cfg, err := cfg.complete()
-	if err != nil {
-		t.Fatal(err)
-	}
+	cfg = natstest.Must(cfg.complete())(t)
 	s := &seat{hub: h, want: want{pid, cfg.Workers, cfg.Passive}}
 	s.g = newGroup(t.Context(), cfg, s)
 	return s
@@ -50,9 +49,7 @@ func (h *hub) join(t *testing.T, pid string, cfg Config) *seat {
 	s := h.seat(t, pid, cfg)
 	h.add(s)
 	h.publish()
-	if err := s.g.start(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, s.g.start(t.Context()))
 	return s
 }
 

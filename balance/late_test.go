@@ -18,62 +18,54 @@ import (
 // wishOf reads what a member asks for, as the bucket holds it.
 func wishOf(t *testing.T, m *seen) (w wish) {
 	t.Helper()
-	e, err := inside.Host(m.node).Session.Bucket().Get(limit(t, time.Minute), groupKey("g", string(m.node.PID())))
-	if err == nil {
-		err = json.Unmarshal(e.Value, &w)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	e, err := inside.Host(m.node).Session.Bucket().Get(within(t, time.Minute), groupKey("g", string(m.node.PID())))
+	natstest.Check(t, err)
+	natstest.Check(t, json.Unmarshal(e.Value, &w))
 	return w
 }
 
 // landLate writes a wish of m's as if it had been on its way for long.
 func landLate(t *testing.T, m *seen, w wish) {
 	t.Helper()
-	if err := inside.Host(m.node).Session.Want(limit(t, time.Minute), w.Key, w.Inc, encoded(t, w), 0); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, inside.Host(m.node).Session.Want(within(t, time.Minute), w.Key, w.Inc, encoded(t, w), 0))
 }
 
 // A wish of an earlier membership arrives after those of the next one, in the same incarnation. The new
 // membership keeps its indices until its work on them has stopped, and gets them back.
 func TestClusterStrictLateWish(t *testing.T) {
 	for name, gone := range map[string]bool{"of leaving": true, "of joining": false} {
-		t.Run(name, func(t *testing.T) {
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-				cfg := Config{Mode: StrictIndex, Layout: Sticky, Workers: 2}
-				a, b := in(t, s, "a", cfg), in(t, s, "b", cfg)
-				a.await(t, "two of four", func() bool { return len(indices(a)) == 2 && a.Share().Total == 4 })
-				late := wishOf(t, a)
-				late.Gone = gone
-				withdraw(t, a)
-				var stopped atomic.Bool
-				cfg.OnRevoke = func(ctx context.Context, _ []int) {
-					select {
-					case <-time.After(3 * time.Second):
-					case <-ctx.Done():
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			cfg := Config{Mode: StrictIndex, Layout: Sticky, Workers: 2}
+			a, b := in(t, s, "a", cfg), in(t, s, "b", cfg)
+			a.await(t, "two of four", func() bool { return len(indices(a)) == 2 && a.Share().Total == 4 })
+			late := wishOf(t, a)
+			late.Gone = gone
+			withdraw(t, a)
+			var stopped atomic.Bool
+			cfg.OnRevoke = func(ctx context.Context, _ []int) {
+				select {
+				case <-time.After(3 * time.Second):
+				case <-ctx.Done():
+				}
+				stopped.Store(true)
+			}
+			a = inBy(t, a.node, a.link, cfg)
+			a.await(t, "two of four again", func() bool { return len(indices(a)) == 2 && a.Share().Total == 4 })
+			mine := indices(a)
+			landLate(t, a, late)
+			for range 1000 {
+				for _, i := range mine {
+					if !stopped.Load() && slices.Contains(indices(b), i) {
+						t.Fatalf("b has %d while a works on it", i)
 					}
-					stopped.Store(true)
 				}
-				a = inBy(t, a.node, a.link, cfg)
-				a.await(t, "two of four again", func() bool { return len(indices(a)) == 2 && a.Share().Total == 4 })
-				mine := indices(a)
-				landLate(t, a, late)
-				for range 1000 {
-					for _, i := range mine {
-						if !stopped.Load() && slices.Contains(indices(b), i) {
-							t.Fatalf("b has %d while a works on it", i)
-						}
-					}
-					time.Sleep(10 * time.Millisecond)
-				}
-				a.await(t, "two of four at last", func() bool { return len(indices(a)) == 2 && a.Share().Total == 4 })
-				if got := wishOf(t, a); got.Gone {
-					t.Errorf("the wish is %+v", got)
-				}
-				withdraw(t, a, b)
-			})
+				time.Sleep(10 * time.Millisecond)
+			}
+			a.await(t, "two of four at last", func() bool { return len(indices(a)) == 2 && a.Share().Total == 4 })
+			if got := wishOf(t, a); got.Gone {
+				t.Errorf("the wish is %+v", got)
+			}
+			withdraw(t, a, b)
 		})
 	}
 }
@@ -99,9 +91,7 @@ func TestClusterLateWishHidesANewerOne(t *testing.T) {
 // group's view changes every second.
 func TestClusterStrictLateAcknowledgement(t *testing.T) {
 	for name, restless := range map[string]bool{"in a quiet group": false, "in a restless group": true} {
-		t.Run(name, func(t *testing.T) {
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) { lateAcknowledgement(t, s, restless) })
-		})
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) { lateAcknowledgement(t, s, restless) })
 	}
 }
 
@@ -123,9 +113,7 @@ func lateAcknowledgement(t *testing.T, s *natstest.Server, restless bool) {
 	<-stopping
 	coordinator.link.CutReplies() // it learns of two wishes at once
 	close(stop)
-	for wishOf(t, b).Acked == 0 {
-		time.Sleep(time.Millisecond)
-	}
+	natstest.Eventually(t, "the acknowledgement", func() bool { return wishOf(t, b).Acked != 0 })
 	landLate(t, b, late)
 	coordinator.link.Heal()
 	var a *seen
@@ -164,9 +152,7 @@ func TestClusterStrictForgetsWhatItAcknowledged(t *testing.T) {
 		}
 		inc := b.node.Incarnation()
 		natstest.Request(t, s.Connect(), "$JS.API.STREAM.DELETE.KV_fab_c_production", nil)
-		for b.node.Incarnation() == inc || b.Share().First < 0 {
-			time.Sleep(10 * time.Millisecond)
-		}
+		natstest.Eventually(t, "a share in the new bucket", func() bool { return b.node.Incarnation() != inc && b.Share().First >= 0 })
 		if w := wishOf(t, b); w.Acked != 0 || w.Inc == inc {
 			t.Errorf("in the new bucket b says %+v", w)
 		}
@@ -179,8 +165,7 @@ func TestClusterStrictForgetsWhatItAcknowledged(t *testing.T) {
 func TestClusterReadsAfterAReconnect(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := in(t, s, "a", Config{}), in(t, s, "b", Config{})
-		b.link.Cut()
-		b.link.Kill()
+		b.link.Sever()
 		c := in(t, s, "c", Config{})
 		a.awaitShare(t, time.Minute, 0, 1, 3)
 		b.link.Heal()

@@ -95,8 +95,7 @@ func TestSharesEndsWithItsContext(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		h := newHub()
 		a := h.join(t, "a", Config{})
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
+		ctx := within(t, time.Second)
 		var got []error
 		for _, err := range a.g.Shares(ctx) {
 			got = append(got, err)
@@ -112,8 +111,7 @@ func TestStartEndsWithoutAShare(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		cfg := Config{OnChange: func(s Share) { t.Errorf("OnChange(%v)", s) }}
 		a := newHub().seat(t, "a", cfg)
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
+		ctx := within(t, time.Second)
 		if err := a.g.start(ctx); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("start without a view: %v, want the context's error", err)
 		}
@@ -141,8 +139,7 @@ func TestLeaveWaitsForOnChange(t *testing.T) {
 				time.Sleep(time.Second)
 			}
 		}})
-		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-		defer cancel()
+		ctx := within(t, 100*time.Millisecond)
 		if err := a.g.Leave(ctx); !errors.Is(err, context.DeadlineExceeded) || a.leaves != 0 {
 			t.Errorf("Leave during OnChange = %v after %d withdrawals, want the context's error, 0", err, a.leaves)
 		}
@@ -175,9 +172,7 @@ func TestLeaveInsideOnChange(t *testing.T) {
 		b = h.seat(t, "b", Config{OnChange: func(Share) {}})
 		h.add(b)
 		b.g.deliver(Share{First: 1, Workers: 1, Total: 2, Epoch: 2}, nil)
-		if err := b.g.start(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, b.g.start(t.Context()))
 		h.publish()
 		synctest.Wait()
 		if inside != ErrInCallback || drained != ErrInCallback || a.g.Context().Err() != nil {

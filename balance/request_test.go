@@ -67,10 +67,8 @@ func TestRequestOutlastsACrash(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		member := func(pid fabric.PID, nc *nats.Conn) *seen {
 			n, err := fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: pid, Conn: nc, Lease: 2 * fabric.DefaultRequestTimeout})
-			if err != nil {
-				t.Fatal(err)
-			}
-			t.Cleanup(func() { n.Leave(limit(t, time.Second)) })
+			natstest.Check(t, err)
+			t.Cleanup(func() { n.Leave(within(t, time.Second)) })
 			return inBy(t, n, nil, Config{Mode: StrictIndex, Partitions: 1})
 		}
 		owner := s.Connect()
@@ -122,7 +120,7 @@ func TestRequestsHoldTheirPartition(t *testing.T) {
 				return nil, nil
 			})
 			ask := func(want fabric.PID) {
-				if answer, err := a.Request(limit(t, time.Minute), moving, nil); err != nil || answer.From != want {
+				if answer, err := a.Request(within(t, time.Minute), moving, nil); err != nil || answer.From != want {
 					t.Errorf("%d partitions: %+v, %v, want an answer of %s", parts, answer, err, want)
 				}
 			}
@@ -190,10 +188,7 @@ type tally struct {
 
 // serve starts an owner.
 func (y *tally) serve(ctx context.Context, url string, pid fabric.PID, cfg Config) (*fabric.Node, *Group) {
-	node, err := fabric.Join(ctx, fabric.Config{Cluster: "c", PID: pid, URL: url, Lease: 30 * time.Second})
-	if err != nil {
-		y.t.Fatal(err)
-	}
+	node := natstest.Must(fabric.Join(ctx, fabric.Config{Cluster: "c", PID: pid, URL: url, Lease: 30 * time.Second}))(y.t)
 	swap := func(from, to *fabric.PID) func(context.Context, []int) {
 		return func(_ context.Context, parts []int) {
 			for _, p := range parts {
@@ -205,10 +200,7 @@ func (y *tally) serve(ctx context.Context, url string, pid fabric.PID, cfg Confi
 	}
 	cfg.Group, cfg.Mode, cfg.Partitions, cfg.MoveBudget = "g", StrictIndex, len(y.owners), -1
 	cfg.OnAssign, cfg.OnRevoke = swap(nil, &pid), swap(&pid, nil)
-	g, err := Join(ctx, node, cfg)
-	if err != nil {
-		y.t.Fatal(err)
-	}
+	g := natstest.Must(Join(ctx, node, cfg))(y.t)
 	go node.Handle(node.Context(), 4, g.Handler(func(_ context.Context, key string, m *fabric.Message) ([]byte, error) {
 		owner := &y.owners[g.Partitions().Of(key)]
 		before := owner.Load()
@@ -222,7 +214,7 @@ func (y *tally) serve(ctx context.Context, url string, pid fabric.PID, cfg Confi
 
 // rollingRequests restarts three owners, one after the other, until there were so many requests and restarts.
 func rollingRequests(t *testing.T, requests, least int64) {
-	ctx, url, y := limit(t, 30*time.Minute), natstest.Start(t).URL(), &tally{t: t}
+	ctx, url, y := within(t, 30*time.Minute), natstest.Start(t).URL(), &tally{t: t}
 	var nodes [3]*fabric.Node
 	for i := range nodes {
 		nodes[i], _ = y.serve(ctx, url, fabric.PID(strconv.Itoa(i)), Config{})

@@ -15,28 +15,24 @@ func TestNodeLeaveWaitsForOnChange(t *testing.T) {
 
 		const stopping = 20 * time.Second
 		var stopped time.Time
-		_, err := Join(limit(t, time.Minute), a, Config{Group: "g", OnChange: func(s Share) {
+		_, err := Join(within(t, time.Minute), a, Config{Group: "g", OnChange: func(s Share) {
 			if s.First < 0 {
 				time.Sleep(stopping)
 				stopped = time.Now()
 			}
 		}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, err)
 		gb := in(t, s, "b", Config{})
 		alone := make(chan time.Time, 1)
 		go func() {
-			for s, err := range gb.Shares(limit(t, time.Minute)) {
+			for s, err := range gb.Shares(within(t, time.Minute)) {
 				if err == nil && s.Total == 1 {
 					alone <- time.Now()
 					break
 				}
 			}
 		}()
-		if err := a.Leave(limit(t, time.Minute)); err != nil {
-			t.Errorf("Leave: %v", err)
-		}
+		natstest.Check(t, a.Leave(within(t, time.Minute)))
 		if at := <-alone; stopped.IsZero() || at.Before(stopped) {
 			t.Errorf("the others got the indices at %v, while OnChange ran until %v", at, stopped)
 		}
@@ -52,7 +48,7 @@ func TestJoinThatFailedCanBeRepeated(t *testing.T) {
 		gb := in(t, s, "b", Config{})
 		link.CutReplies()
 		began := time.Now()
-		if _, err := Join(limit(t, time.Second), a, Config{Group: "g"}); err == nil {
+		if _, err := Join(within(t, time.Second), a, Config{Group: "g"}); err == nil {
 			t.Fatal("Join succeeded without an answer")
 		}
 		if took := time.Since(began); took > 4*time.Second {
@@ -74,10 +70,7 @@ func TestBeaconWhileTheFabricChanges(t *testing.T) {
 		in(t, s, "a", Config{})
 		time.Sleep(10 * time.Second)
 		nc := s.Connect()
-		beacons, err := nc.SubscribeSync("fab.c.production.y.view-g-g.*")
-		if err != nil {
-			t.Fatal(err)
-		}
+		beacons := natstest.Must(nc.SubscribeSync("fab.c.production.y.view-g-g.*"))(t)
 		for range 10 {
 			b := nodeOn(t, s.Link(), "b")
 			time.Sleep(2 * time.Second)

@@ -60,14 +60,11 @@ func TestClusterStrictIgnoresEvidence(t *testing.T) {
 			d := keep(t, a.Group)
 			d.next("join a", "join b")
 			time.Sleep(10 * time.Second) // the view is quiet
-			b.link.Cut()
-			b.link.Kill()
+			b.link.Sever()
 			time.Sleep(20 * time.Millisecond) // until the server knows
 			began := time.Now()
-			if err := a.node.Send(limit(t, time.Minute), "b", nil); err != nil {
-				t.Fatal(err)
-			}
-			for range a.node.Changes(limit(t, time.Minute)) {
+			natstest.Check(t, a.node.Send(within(t, time.Minute), "b", nil))
+			for range a.node.Changes(within(t, time.Minute)) {
 				if len(a.node.View().Members) == 1 {
 					break
 				}
@@ -143,10 +140,7 @@ func TestClusterStrictOnChangeAlone(t *testing.T) {
 					works[pid] = g.Partitions().Mine()
 				}
 			}
-			g, err := Join(limit(t, time.Minute), nodeOn(t, s.Link(), pid), cfg)
-			if err != nil {
-				t.Fatal(err)
-			}
+			g := natstest.Must(Join(within(t, time.Minute), nodeOn(t, s.Link(), pid), cfg))(t)
 			mu.Lock()
 			groups[pid], works[pid] = g, g.Partitions().Mine()
 			mu.Unlock()
@@ -162,9 +156,7 @@ func TestClusterStrictOnChangeAlone(t *testing.T) {
 			t.Errorf("a works on %d of %d partitions", n, parts)
 		}
 		for _, g := range groups {
-			if err := g.Leave(limit(t, time.Minute)); err != nil {
-				t.Error(err)
-			}
+			natstest.Check(t, g.Leave(within(t, time.Minute)))
 		}
 	})
 }

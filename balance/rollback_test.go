@@ -20,21 +20,14 @@ func TestStrictAfterARollback(t *testing.T) {
 			leaveFabric(t, c.node)
 			old := t.TempDir()
 			s.Stop()
-			if err := os.CopyFS(old, os.DirFS(s.StoreDir())); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, os.CopyFS(old, os.DirFS(s.StoreDir())))
 			s.Start()
 			c = in(t, s, "c", cfg)
 			time.Sleep(time.Minute)
 			s.Stop()
-			c.link.Cut()
-			c.link.Kill()
-			if err := os.RemoveAll(s.StoreDir()); err != nil {
-				t.Fatal(err)
-			}
-			if err := os.CopyFS(s.StoreDir(), os.DirFS(old)); err != nil {
-				t.Fatal(err)
-			}
+			c.link.Sever()
+			natstest.Check(t, os.RemoveAll(s.StoreDir()))
+			natstest.Check(t, os.CopyFS(s.StoreDir(), os.DirFS(old)))
 			s.Start()
 			for range 600 {
 				time.Sleep(100 * time.Millisecond)

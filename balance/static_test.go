@@ -83,9 +83,7 @@ func TestStaticShares(t *testing.T) {
 		if want := []Placed{{First: tt.want.First, Workers: tt.want.Workers, Self: true}}; !slices.Equal(g.Members(), want) {
 			t.Errorf("Members() = %v, want %v", g.Members(), want)
 		}
-		if err := g.Leave(t.Context()); err != nil {
-			t.Errorf("Leave: %v", err)
-		}
+		natstest.Check(t, g.Leave(t.Context()))
 	}
 }
 
@@ -97,18 +95,14 @@ func TestStaticPassive(t *testing.T) {
 	if err := g.SetWorkers(t.Context(), 2); !errors.Is(err, ErrConfig) {
 		t.Errorf("SetWorkers while passive: %v, want ErrConfig", err)
 	}
-	if err := g.Leave(t.Context()); err != nil {
-		t.Errorf("Leave: %v", err)
-	}
+	natstest.Check(t, g.Leave(t.Context()))
 	wantCalls(t, calls, []Share{{First: -1, Workers: 0, Total: 6, Epoch: 1}})
 	cfg.Passive = false
 	g = mustStatic(t, 0, 2, 6, cfg)
 	if got, want := g.Share(), (Share{First: 0, Workers: 2, Total: 6, Epoch: 1}); got != want {
 		t.Errorf("joined again actively: %v, want %v", got, want)
 	}
-	if err := g.Leave(t.Context()); err != nil {
-		t.Errorf("Leave: %v", err)
-	}
+	natstest.Check(t, g.Leave(t.Context()))
 }
 
 // Defect 12 of libcluster: a static member left without a call with -1.

@@ -23,8 +23,7 @@ func TestCoordinatorKilled(t *testing.T) {
 			a, b := in(t, s, "a", Config{Mode: tt.mode}), in(t, s, "b", Config{Mode: tt.mode})
 			b.awaitShare(t, time.Minute, 1, 1, 2)
 			time.Sleep(tt.after)
-			a.link.Cut()
-			a.link.Kill()
+			a.link.Sever()
 			took := b.awaitShare(t, time.Minute, 0, 1, 1)
 			if t.Logf("mode %d: %v", tt.mode, took); took < tt.least || took > tt.most {
 				t.Errorf("mode %d: the other member has index 0 after %v, want %v to %v", tt.mode, took, tt.least, tt.most)

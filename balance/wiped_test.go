@@ -62,13 +62,11 @@ func TestFenceIsForeign(t *testing.T) {
 		n := nodeOn(t, s.Link(), "a")
 		natstest.Request(t, nc, "$KV.fab_c_production.o.g.1", []byte("garbage"))
 		log := &warner{Handler: slog.DiscardHandler, text: "fence"}
-		g, err := Join(limit(t, time.Minute), n, Config{
+		g, err := Join(within(t, time.Minute), n, Config{
 			Group: "g", Mode: StrictIndex, Workers: 2, Logger: slog.New(log), OnChange: func(Share) {},
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer g.Leave(limit(t, time.Minute))
+		natstest.Check(t, err)
+		defer g.Leave(within(t, time.Minute))
 		time.Sleep(time.Minute)
 		if got := g.Share(); got.Workers != 1 || log.n.Load() != 1 {
 			t.Errorf("%v, and %d warnings; want one index and one warning", got, log.n.Load())

@@ -74,30 +74,28 @@ func TestCounterForgetsMembers(t *testing.T) {
 // A member whose wish cannot be written, while its lease is renewed, follows the others.
 func TestClusterFollowsWhileItsWishIsNotWritten(t *testing.T) {
 	for name, mode := range map[string]Mode{"default": Default, "strict": StrictIndex} {
-		t.Run(name, func(t *testing.T) {
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-				var denied atomic.Bool
-				cfg := Config{Mode: mode}
-				z := in(t, s, "z", cfg) // coordinates
-				a := inByDesk(t, s, "a", cfg, func(m *nats.Msg) bool {
-					return denied.Load() && strings.HasSuffix(m.Subject, ".g.g.a")
-				})
-				a.awaitShare(t, time.Minute, 0, 1, 2)
-				denied.Store(true)
-				if err := a.SetWorkers(limit(t, time.Second), 3); err == nil {
-					t.Fatal("SetWorkers succeeded without an answer")
-				}
-				var more []*seen
-				for i, pid := range []string{"b", "c", "d"} {
-					more = append(more, in(t, s, pid, cfg))
-					a.await(t, "the others", func() bool { return a.Share().Total == 3+i })
-				}
-				denied.Store(false)
-				a.await(t, "its wish", func() bool { return a.Share().Workers == 3 && a.Share().Total == 7 })
-				for _, m := range append(more, a, z) {
-					withdraw(t, m)
-				}
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			var denied atomic.Bool
+			cfg := Config{Mode: mode}
+			z := in(t, s, "z", cfg) // coordinates
+			a := inByDesk(t, s, "a", cfg, func(m *nats.Msg) bool {
+				return denied.Load() && strings.HasSuffix(m.Subject, ".g.g.a")
 			})
+			a.awaitShare(t, time.Minute, 0, 1, 2)
+			denied.Store(true)
+			if err := a.SetWorkers(within(t, time.Second), 3); err == nil {
+				t.Fatal("SetWorkers succeeded without an answer")
+			}
+			var more []*seen
+			for i, pid := range []string{"b", "c", "d"} {
+				more = append(more, in(t, s, pid, cfg))
+				a.await(t, "the others", func() bool { return a.Share().Total == 3+i })
+			}
+			denied.Store(false)
+			a.await(t, "its wish", func() bool { return a.Share().Workers == 3 && a.Share().Total == 7 })
+			for _, m := range append(more, a, z) {
+				withdraw(t, m)
+			}
 		})
 	}
 }
@@ -138,7 +136,7 @@ func TestClusterSweepsBesideTheCensus(t *testing.T) {
 		}
 		denied.Store(false)
 		for _, m := range dead {
-			m.node.Leave(limit(t, time.Millisecond)) // fails
+			m.node.Leave(within(t, time.Millisecond)) // fails
 		}
 		time.Sleep(2 * ttl)
 		withdraw(t, a, z)

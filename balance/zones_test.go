@@ -137,7 +137,7 @@ func TestZoneConfig(t *testing.T) {
 // strict member after their view.
 func (m *seen) until(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	ctx := limit(t, time.Minute)
+	ctx := within(t, time.Minute)
 	for {
 		newer := m.state.Load().newer
 		if ok() {
@@ -198,7 +198,7 @@ func TestClusterZones(t *testing.T) {
 			if !g.Partitions().Has(key) || g.Partitions().Owner(key) != pid {
 				t.Errorf("%s in %s: Has = %v, Owner = %s", pid, zone, g.Partitions().Has(key), g.Partitions().Owner(key))
 			}
-			if err := g.Put(limit(t, time.Minute), i, "at-"+zone, []byte(pid)); err != nil {
+			if err := g.Put(within(t, time.Minute), i, "at-"+zone, []byte(pid)); err != nil {
 				t.Errorf("Put of the owner in %s: %v", zone, err)
 			}
 		}

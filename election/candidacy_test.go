@@ -15,26 +15,15 @@ import (
 // joined returns the part of a new node in the election x.
 func joined(t *testing.T, s *natstest.Server, pid string) *Election {
 	t.Helper()
-	n, err := fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: fabric.PID(pid), NATS: append(natstest.FastOptions(), nats.InProcessServer(s.Link()))})
-	if err != nil {
-		t.Fatal(err)
-	}
+	n := natstest.Must(fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: fabric.PID(pid), NATS: s.Link().Options()}))(t)
 	t.Cleanup(func() { n.Leave(t.Context()) })
-	e, err := New(n, Config{Name: "x"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return e
+	return natstest.Must(New(n, Config{Name: "x"}))(t)
 }
 
 // leading returns the term of a new node a in the election x.
 func leading(t *testing.T, s *natstest.Server) *Term {
 	t.Helper()
-	term, err := joined(t, s, "a").Campaign(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	return term
+	return natstest.Must(joined(t, s, "a").Campaign(t.Context()))(t)
 }
 
 // A candidate knows only the leader's last term, and is told its rank in the present one. The difference is no reason
@@ -43,10 +32,7 @@ func TestStandBehindTheTimes(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		var asked atomic.Int64
 		term, b := leading(t, s), joined(t, s, "b")
-		o, err := postOf(b.node, b.host)
-		if err != nil {
-			t.Fatal(err)
-		}
+		o := natstest.Must(postOf(b.node, b.host))(t)
 		st, leave := o.stand(t.Context(), b)
 		defer leave()
 		natstest.Subscribe(t, s.Connect(natstest.FastOptions()...), "fab.c.production.y.elect-a.b", func(*nats.Msg) {

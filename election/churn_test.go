@@ -127,7 +127,7 @@ func (w *world) life(p *process, r *rand.Rand) {
 		lease = 3 * time.Second
 	}
 	node, err := fabric.Join(p.ctx, fabric.Config{
-		Cluster: "churn", PID: fabric.PID(p.pid), Lease: lease, NATS: options(p.link), Inbox: fabric.Inbox{Off: true}, Logger: logger,
+		Cluster: "churn", PID: fabric.PID(p.pid), Lease: lease, NATS: p.link.Options(), Inbox: fabric.Inbox{Off: true}, Logger: logger,
 	})
 	if err != nil {
 		if p.ctx.Err() == nil && !errors.Is(err, fabric.ErrPIDInUse) {
@@ -347,19 +347,14 @@ func (w *world) loseBucket() {
 	w.stored = 0
 	w.faults["bucket lost"]++
 	w.mu.Unlock()
-	if _, err := w.s.Connect().Request("$JS.API.STREAM.DELETE.KV_fab_churn_production", nil, time.Second); err != nil {
-		w.t.Errorf("delete the bucket: %v", err)
-	}
+	natstest.Request(w.t, w.s.Connect(), "$JS.API.STREAM.DELETE.KV_fab_churn_production", nil)
 }
 
 // TestChurn lets processes campaign for one election while links are cut, answers
 // are lost or late, processes crash and come back under their PID, the server
 // restarts, and the bucket is lost. At no moment do two believe that they lead.
 func TestChurn(t *testing.T) {
-	seed := *churnSeed
-	if seed == 0 {
-		seed = rand.Uint64()
-	}
+	seed := cmp.Or(*churnSeed, rand.Uint64())
 	t.Logf("seed: -churn.seed %d", seed)
 	span := cmp.Or(*churnFor, natstest.Fewer(time.Hour))
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {

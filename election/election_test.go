@@ -3,11 +3,8 @@ package election_test
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"testing"
 	"time"
-
-	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
@@ -17,27 +14,12 @@ import (
 // ttl is the lease of every node here.
 const ttl = fabric.DefaultLease
 
-// options dial over a link that can be cut.
-func options(l *natstest.Link) []nats.Option {
-	return append(natstest.FastOptions(), nats.InProcessServer(l))
-}
-
-func logger(t *testing.T, pid string) *slog.Logger {
-	return slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})).With("node", pid)
-}
-
-// within returns a context for a step that must not take longer. It serves in cleanups, too.
-func within(t *testing.T, d time.Duration) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), d)
-	t.Cleanup(cancel)
-	return ctx
-}
+var within = natstest.Within
 
 func joinLink(t *testing.T, s *natstest.Server, pid string, tune ...func(*fabric.Config)) (*fabric.Node, *natstest.Link) {
 	t.Helper()
 	l := s.Link()
-	cfg := fabric.Config{Cluster: "c", PID: fabric.PID(pid), NATS: options(l), Logger: logger(t, pid)}
+	cfg := fabric.Config{Cluster: "c", PID: fabric.PID(pid), NATS: l.Options(), Logger: natstest.Logger(t, pid)}
 	for _, f := range tune {
 		f(&cfg)
 	}
@@ -61,11 +43,7 @@ func join(t *testing.T, s *natstest.Server, pid string, tune ...func(*fabric.Con
 
 func elect(t *testing.T, n *fabric.Node, cfg election.Config) *election.Election {
 	t.Helper()
-	e, err := election.New(n, cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return e
+	return natstest.Must(election.New(n, cfg))(t)
 }
 
 func passive(c *fabric.Config) { c.Passive = true }
@@ -77,7 +55,7 @@ func deleteBucket(t *testing.T, s *natstest.Server) {
 
 func of(t *testing.T, n *fabric.Node, grace time.Duration) *election.Election {
 	t.Helper()
-	return elect(t, n, election.Config{Name: "x", Grace: grace, Logger: logger(t, string(n.PID()))})
+	return elect(t, n, election.Config{Name: "x", Grace: grace, Logger: natstest.Logger(t, string(n.PID()))})
 }
 
 func campaign(t *testing.T, e *election.Election) *election.Term {
@@ -105,8 +83,7 @@ func leave(t *testing.T, n *fabric.Node) {
 
 // crash ends the process behind n without a word.
 func crash(n *fabric.Node, l *natstest.Link) {
-	l.Cut()
-	l.Kill()
+	l.Sever()
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	n.Leave(ctx) // fails: it can write nothing
@@ -178,10 +155,7 @@ func TestCampaignContextDoesNotEndTheTerm(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		e := of(t, join(t, s, "a"), 0)
 		ctx, cancel := context.WithCancel(t.Context())
-		term, err := e.Campaign(ctx)
-		if err != nil {
-			t.Fatal(err)
-		}
+		term := natstest.Must(e.Campaign(ctx))(t)
 		cancel()
 		time.Sleep(time.Minute)
 		if !term.Valid() || term.Context().Err() != nil {
@@ -343,13 +317,8 @@ func TestLeadersReportsVacancyAndTheFinalState(t *testing.T) {
 		}()
 		expect := func(what string, pid fabric.PID, term uint64, limit time.Duration) {
 			t.Helper()
-			select {
-			case l := <-seen:
-				if l.PID != pid || l.Term != term {
-					t.Errorf("%s: reported %q, term %d, want %q, term %d", what, l.PID, l.Term, pid, term)
-				}
-			case <-time.After(limit):
-				t.Errorf("%s: nothing reported in %v, want %q, term %d", what, limit, pid, term)
+			if l := natstest.AwaitWithin(t, limit, "the report: "+what, seen); l.PID != pid || l.Term != term {
+				t.Errorf("%s: reported %q, term %d, want %q, term %d", what, l.PID, l.Term, pid, term)
 			}
 		}
 		expect("first", "", 0, time.Second)

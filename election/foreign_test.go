@@ -19,9 +19,7 @@ func TestForeignRecord(t *testing.T) {
 		e := of(t, n, 0)
 		nc := s.Connect()
 		for _, garbage := range []string{"garbage", "{}", `{"key":"c.e.y","state":"held","pid":"b"}`, "", "null", `{"key":"c.e.x","state":"mine"}`} {
-			if _, err := nc.RequestMsg(&nats.Msg{Subject: "$KV.fab_c_production.c.e.x", Header: nats.Header{"Fab-Guard": {"0"}}, Data: []byte(garbage)}, time.Second); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Must(nc.RequestMsg(&nats.Msg{Subject: "$KV.fab_c_production.c.e.x", Header: nats.Header{"Fab-Guard": {"0"}}, Data: []byte(garbage)}, time.Second))(t)
 			if _, err := e.Campaign(within(t, time.Minute)); !errors.Is(err, election.ErrForeign) {
 				t.Errorf("Campaign over %q = %v, want ErrForeign", garbage, err)
 			}

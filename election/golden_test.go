@@ -30,10 +30,7 @@ func TestLevelElections(t *testing.T) {
 // holds checks that record is written and read as at the level.
 func holds[R comparable](t *testing.T, g *natstest.Golden, name string, record R) {
 	t.Helper()
-	data, err := json.Marshal(record)
-	if err != nil {
-		t.Fatal(err)
-	}
+	data := natstest.Must(json.Marshal(record))(t)
 	var got R
 	if err := json.Unmarshal(g.JSON(name, data), &got); err != nil || got != record {
 		t.Errorf("%s of level 1 is read as %+v, %v, want %+v", name, got, err, record)

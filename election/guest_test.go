@@ -52,8 +52,7 @@ func TestJobOutlastsAnOutage(t *testing.T) {
 		for i := range 7 {
 			time.Sleep(time.Duration(i+1) * 7 * time.Second)
 			for _, link := range links {
-				link.Cut()
-				link.Kill()
+				link.Sever()
 				time.AfterFunc(time.Minute, link.Heal)
 			}
 			time.Sleep(time.Minute)

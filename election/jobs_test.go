@@ -19,7 +19,7 @@ import (
 // jobOf returns pid's part in the election of a job. Its lease is long, because the tests take days.
 func jobOf(t *testing.T, s *natstest.Server, pid string, cfg election.Config) *election.Election {
 	t.Helper()
-	cfg.Name, cfg.Logger = "job", logger(t, pid)
+	cfg.Name, cfg.Logger = "job", natstest.Logger(t, pid)
 	return elect(t, joinFor(t, s, pid, fabric.MaxLease), cfg)
 }
 
@@ -60,9 +60,7 @@ func TestNextTermRepeatsTheReport(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		node := join(t, s, "a")
 		e := elect(t, node, election.Config{Name: "job"})
-		if _, err := e.Once(t.Context(), time.Hour, sleeps(0, new(int))); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Must(e.Once(t.Context(), time.Hour, sleeps(0, new(int))))(t)
 		campaign(t, e)
 		entry, err := inside.Host(node).Session.Bucket().Get(t.Context(), lease.KeyElection("job"))
 		if r, _ := lease.ParseClaim(entry); err != nil || r.LastJob == nil || r.LastJob.Result != "ok" {
@@ -87,11 +85,9 @@ func TestNotBegun(t *testing.T) {
 		// The same with a schedule. The host that lacks the program comes first.
 		ctx := within(t, 5*time.Minute+10*time.Second)
 		tries := 0
-		ended := make(chan struct{})
-		go func() {
-			defer close(ended)
-			_ = a.Each(ctx, every(5*time.Minute), func(context.Context, *election.Term, time.Time) error { tries++; return missing })
-		}()
+		ended := natstest.Go(func() error {
+			return a.Each(ctx, every(5*time.Minute), func(context.Context, *election.Term, time.Time) error { tries++; return missing })
+		})
 		time.Sleep(time.Second)
 		_ = b.Each(ctx, every(5*time.Minute), func(context.Context, *election.Term, time.Time) error { done++; return nil })
 		<-ended

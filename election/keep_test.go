@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -115,15 +116,8 @@ func TestPutInDoubt(t *testing.T) {
 		b := of(t, join(t, s, "b"), 0)
 		ta := campaign(t, of(t, a, 0))
 		put(t, ta, "cursor", "1")
-		reports := make(chan election.Leader, 10)
-		go func() {
-			for l, err := range b.Leaders(t.Context()) {
-				if err == nil {
-					reports <- l
-				}
-			}
-		}()
-		<-reports
+		seen := reports(t, b)
+		<-seen
 		for i := range 3 {
 			la.CutReplies()
 			err := ta.Put(within(t, 500*time.Millisecond), "cursor", []byte("doubtful"))
@@ -162,8 +156,8 @@ func TestPutInDoubt(t *testing.T) {
 		if l, err := b.Leader(t.Context()); err != nil || l.Token != ta.Token() || l.Term != 1 {
 			t.Errorf("Leader = %+v, %v; want term 1, token %d", l, err, ta.Token())
 		}
-		if len(reports) > 0 {
-			t.Errorf("reported %+v", <-reports)
+		if len(seen) > 0 {
+			t.Errorf("reported %+v", <-seen)
 		}
 		resign(t, ta) // while in doubt
 		tb := campaign(t, b)
@@ -219,16 +213,12 @@ func TestPutBesideResign(t *testing.T) {
 func TestConcurrentPuts(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		term := campaign(t, of(t, join(t, s, "a"), 0))
-		done := make(chan error)
+		var wg sync.WaitGroup
 		const n = 50
 		for i := range n {
-			go func() { done <- term.Put(within(t, time.Minute), fmt.Sprint("k", i), fmt.Append(nil, i)) }()
+			wg.Go(func() { put(t, term, fmt.Sprint("k", i), fmt.Sprint(i)) })
 		}
-		for range n {
-			if err := <-done; err != nil {
-				t.Errorf("Put: %v", err)
-			}
-		}
+		wg.Wait()
 		for i := range n {
 			wantKept(t, term, fmt.Sprint("k", i), fmt.Sprint(i))
 		}

@@ -76,9 +76,8 @@ func TestLeadCampaignsAgainAfterALoss(t *testing.T) {
 		b := of(t, join(t, s, "b"), 0)
 		running := atomic.Int32{}
 		calls := make(chan *election.Term, 10)
-		result := make(chan error, 1)
-		go func() {
-			result <- of(t, a, 0).Lead(t.Context(), func(ctx context.Context, term *election.Term) error {
+		result := natstest.Go(func() error {
+			return of(t, a, 0).Lead(t.Context(), func(ctx context.Context, term *election.Term) error {
 				if running.Add(1) != 1 {
 					t.Error("the function runs twice at once")
 				}
@@ -94,7 +93,7 @@ func TestLeadCampaignsAgainAfterALoss(t *testing.T) {
 				time.Sleep(time.Minute) // it takes far longer than it should
 				return errors.New("discarded")
 			})
-		}()
+		})
 		first := <-calls
 		la.Cut()
 		tb := campaign(t, b) // the lease has run out: nobody waits for the function
@@ -142,9 +141,8 @@ func TestLeaveWaitsForLead(t *testing.T) {
 		b := of(t, join(t, s, "b"), 0)
 		begun := make(chan struct{})
 		var stopped atomic.Bool
-		result := make(chan error, 1)
-		go func() {
-			result <- of(t, a, 0).Lead(t.Context(), func(ctx context.Context, term *election.Term) error {
+		result := natstest.Go(func() error {
+			return of(t, a, 0).Lead(t.Context(), func(ctx context.Context, term *election.Term) error {
 				close(begun)
 				<-ctx.Done()
 				if cause := context.Cause(ctx); !errors.Is(cause, election.ErrResigned) {
@@ -154,7 +152,7 @@ func TestLeaveWaitsForLead(t *testing.T) {
 				stopped.Store(true)
 				return nil
 			})
-		}()
+		})
 		<-begun
 		go func() {
 			tb, err := b.Campaign(within(t, time.Minute))
@@ -193,8 +191,7 @@ func TestLeaveWaitsForTheGrace(t *testing.T) {
 			time.Sleep(1900 * time.Millisecond)
 			stopped.Store(true)
 		}()
-		next := make(chan *election.Term)
-		go func() { next <- campaign(t, b) }()
+		next := inBackground(t, b)
 		synctest.Wait()
 		leave(t, a)
 		if context.Cause(term.Context()) == nil {
@@ -214,14 +211,13 @@ func TestLeaveThatCannotWaitWritesNothing(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := join(t, s, "a"), join(t, s, "b")
 		begun, free := make(chan *election.Term, 1), make(chan struct{})
-		result := make(chan error, 1)
-		go func() {
-			result <- of(t, a, 0).Lead(t.Context(), func(_ context.Context, term *election.Term) error {
+		result := natstest.Go(func() error {
+			return of(t, a, 0).Lead(t.Context(), func(_ context.Context, term *election.Term) error {
 				begun <- term
 				<-free
 				return nil
 			})
-		}()
+		})
 		term := <-begun
 		began := time.Now()
 		if err := a.Leave(within(t, time.Second)); !errors.Is(err, context.DeadlineExceeded) {
@@ -282,9 +278,7 @@ func TestLeaveEndsCampaigns(t *testing.T) {
 				t.Errorf("Campaign = %v when the node left, want ErrClosed", err)
 			}
 		}
-		if took := time.Since(began); took > time.Second {
-			t.Errorf("Leave took %v", took)
-		}
+		soon(t, "Leave", began)
 		resign(t, tb)
 	})
 }
@@ -350,7 +344,7 @@ func TestDuplicatePID(t *testing.T) {
 		a := join(t, s, "a")
 		term := campaign(t, of(t, a, 0))
 		for range 3 {
-			_, err := fabric.Join(within(t, time.Minute), fabric.Config{Cluster: "c", PID: "a", NATS: options(s.Link())})
+			_, err := fabric.Join(within(t, time.Minute), fabric.Config{Cluster: "c", PID: "a", NATS: s.Link().Options()})
 			if !errors.Is(err, fabric.ErrPIDInUse) {
 				t.Errorf("Join = %v, want ErrPIDInUse", err)
 			}

@@ -175,8 +175,7 @@ func TestManyCandidaciesCostOneWatch(t *testing.T) {
 		}
 		crash(a, la)
 		began := time.Now()
-		gone := make(chan map[string]int)
-		go func() { gone <- counter.during(3 * ttl) }()
+		gone := natstest.Go(func() map[string]int { return counter.during(3 * ttl) })
 		for range n {
 			if term := <-terms; term == nil || term.Number() != 2 {
 				t.Fatalf("%v after the crash, want the second term", term)

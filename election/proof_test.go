@@ -47,19 +47,11 @@ func leadForever(url string) {
 // leader starts a process that leads.
 func leader(t testing.TB, s *natstest.Server, pid string) *exec.Cmd {
 	t.Helper()
-	exe, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
+	exe := natstest.Must(os.Executable())(t)
 	cmd := exec.Command(exe, pid)
 	cmd.Env = append(os.Environ(), helperURL+"="+s.URL())
-	out, err := cmd.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	out := natstest.Must(cmd.StdoutPipe())(t)
+	natstest.Check(t, cmd.Start())
 	t.Cleanup(func() { cmd.Process.Kill(); cmd.Wait() })
 	lines := bufio.NewScanner(out)
 	if !lines.Scan() || lines.Text() != "leading" {
@@ -72,10 +64,7 @@ func leader(t testing.TB, s *natstest.Server, pid string) *exec.Cmd {
 // witness.
 func opened(t testing.TB, pid int) (n int) {
 	t.Helper()
-	fds, err := os.ReadDir("/proc/self/fdinfo")
-	if err != nil {
-		t.Fatal(err)
-	}
+	fds := natstest.Must(os.ReadDir("/proc/self/fdinfo"))(t)
 	for _, fd := range fds {
 		info, _ := os.ReadFile("/proc/self/fdinfo/" + fd.Name()) // it may be closed by now
 		if strings.Contains(string(info), fmt.Sprintf("\nPid:\t%d\n", pid)) {
@@ -90,10 +79,7 @@ func opened(t testing.TB, pid int) (n int) {
 func TestProofIsTheEndOfTheProcess(t *testing.T) {
 	s := natstest.Start(t)
 	ctx := within(t, 50*time.Second)
-	node, err := fabric.Join(ctx, fabric.Config{Cluster: "c", PID: "witness", URL: s.URL(), Lease: time.Minute})
-	if err != nil {
-		t.Fatal(err)
-	}
+	node := natstest.Must(fabric.Join(ctx, fabric.Config{Cluster: "c", PID: "witness", URL: s.URL(), Lease: time.Minute}))(t)
 	defer node.Leave(ctx)
 	e := elect(t, node, election.Config{Name: "x", Failover: election.Proof})
 	for i := range 3 {
@@ -108,12 +94,7 @@ func TestProofIsTheEndOfTheProcess(t *testing.T) {
 			}
 			won <- time.Now()
 		}()
-		for opened(t, cmd.Process.Pid) == before {
-			if ctx.Err() != nil {
-				t.Fatal("the candidate does not watch the leader's process")
-			}
-			time.Sleep(time.Millisecond)
-		}
+		natstest.Eventually(t, "the candidate to watch the process", func() bool { return opened(t, cmd.Process.Pid) != before })
 		time.Sleep(50 * time.Millisecond) // it sees that the process lives
 		if i == 0 {
 			cmd.Process.Signal(syscall.SIGSTOP)

@@ -48,12 +48,9 @@ func TestCandidateThatWasWronglyMissedStands(t *testing.T) {
 		c := join(t, s, "c")
 		time.Sleep(20 * time.Second)
 		before := b.Incarnation()
-		link.Cut()
-		link.Kill()
+		link.Sever()
 		time.Sleep(20 * time.Millisecond) // until the server knows
-		if err := a.Send(within(t, time.Minute), "b", nil); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, a.Send(within(t, time.Minute), "b", nil))
 		time.Sleep(time.Second)
 		if n := len(a.View().Members); n != 2 {
 			t.Fatalf("a sees %d members, want b to be missed", n)

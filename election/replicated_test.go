@@ -22,12 +22,10 @@ func TestFencingOnACluster(t *testing.T) {
 	c.WaitReady()
 	member := func(pid string) *fabric.Node {
 		n, err := fabric.Join(within(t, time.Minute), fabric.Config{
-			Cluster: "c", PID: fabric.PID(pid), URL: c.URL(), Lease: 20 * time.Second, Logger: logger(t, pid),
+			Cluster: "c", PID: fabric.PID(pid), URL: c.URL(), Lease: 20 * time.Second, Logger: natstest.Logger(t, pid),
 			NATS: []nats.Option{nats.IgnoreDiscoveredServers()},
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, err)
 		t.Cleanup(func() { n.Leave(within(t, 5*time.Second)) })
 		return n
 	}
@@ -50,9 +48,7 @@ func TestFencingOnACluster(t *testing.T) {
 	}
 	put(t, ta, "cursor", "80")
 	next := inBackground(t, eb)
-	if _, err := ta.Transfer(within(t, 30*time.Second), "b"); err != nil {
-		t.Fatalf("Transfer: %v", err)
-	}
+	natstest.Must(ta.Transfer(within(t, 30*time.Second), "b"))(t)
 	tb := <-next
 	wantKept(t, tb, "cursor", "80")
 	pb := fence(t, js, tb)
@@ -60,8 +56,6 @@ func TestFencingOnACluster(t *testing.T) {
 		t.Errorf("Publish of the leader before = %v, want ErrFenced", err)
 	}
 	publish(t, pb, "mine")
-	if got := count(t, stream, "orders.new"); got != 81 {
-		t.Errorf("%d messages are stored, want 81", got)
-	}
+	wantOrders(t, stream, 81)
 	resign(t, tb)
 }

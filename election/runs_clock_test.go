@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"testing"
 	"time"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // A job is done. Then the server's clock shows a time long ago for a moment, as that of a machine that has just
@@ -28,14 +30,9 @@ func TestClockIsBehindForAMoment(t *testing.T) {
 			if _, due, err := d.scheduled(tt.now, plan{Schedule: dailyAt(3), late: DefaultMaxLate}); due != tt.due || err != nil {
 				t.Errorf("%v ago: at %v the schedule is due: %t, %v; want %t", ago, tt.now, due, err, tt.due)
 			}
-			value, err := json.Marshal(d) // as the next leader reads it
-			if err != nil {
-				t.Fatal(err)
-			}
+			value := natstest.Must(json.Marshal(d))(t) // as the next leader reads it
 			d = diary{}
-			if err := json.Unmarshal(value, &d); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, json.Unmarshal(value, &d))
 		}
 	}
 }

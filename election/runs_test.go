@@ -64,8 +64,7 @@ func TestOnceAttempts(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			run, err := of(t, n, 0).Once(ctx, time.Hour, func(ctx context.Context, _ *election.Term) error {
 				began = true
-				link.Cut()
-				link.Kill()
+				link.Sever()
 				<-ctx.Done()
 				cancel() // the host is gone
 				return nil
@@ -153,11 +152,9 @@ func TestClockSetBack(t *testing.T) {
 			}
 			later(broken)
 			jobs = 0
-			ctx, cancel := context.WithTimeout(t.Context(), 150*time.Second)
-			if err := e.Each(ctx, every(time.Minute), func(context.Context, *election.Term, time.Time) error { jobs++; return nil }); !errors.Is(err, context.DeadlineExceeded) {
+			if err := e.Each(within(t, 150*time.Second), every(time.Minute), func(context.Context, *election.Term, time.Time) error { jobs++; return nil }); !errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("Each = %v", err)
 			}
-			cancel()
 			if jobs < 2 || jobs > 4 { // what was broken off is done at once
 				t.Errorf("Each did %d jobs in two and a half minutes, want one a minute", jobs)
 			}
@@ -173,9 +170,7 @@ func TestClockSetBackByADay(t *testing.T) {
 		at := time.Now().Add(24*time.Hour + 5*time.Minute)
 		keepRuns(t, e, map[string]any{"runs": []election.Run{{PID: "a", Began: at, Ended: at, Attempt: 1}}})
 		for range 12 {
-			if _, err := e.Once(t.Context(), time.Minute, func(context.Context, *election.Term) error { jobs++; return nil }); err != nil {
-				t.Errorf("Once = %v", err)
-			}
+			natstest.Must(e.Once(t.Context(), time.Minute, func(context.Context, *election.Term) error { jobs++; return nil }))(t)
 			time.Sleep(time.Minute + time.Second)
 		}
 		if jobs != 11 {
@@ -187,10 +182,7 @@ func TestClockSetBackByADay(t *testing.T) {
 // keepRuns stores the record of a job's runs.
 func keepRuns(t *testing.T, e *election.Election, record any) {
 	t.Helper()
-	data, err := json.Marshal(record)
-	if err != nil {
-		t.Fatal(err)
-	}
+	data := natstest.Must(json.Marshal(record))(t)
 	term := campaign(t, e)
 	put(t, term, "fabric_runs", string(data))
 	resign(t, term)

@@ -53,10 +53,7 @@ func TestEachOutlivesAForeignRecord(t *testing.T) {
 			js := natstest.JetStream(t, s.Connect())
 			ctx := within(t, 5*time.Minute+time.Second)
 			e := of(t, join(t, s, "a"), 0)
-			kv, err := js.KeyValue(t.Context(), "fab_c_production")
-			if err != nil {
-				t.Fatal(err)
-			}
+			kv := natstest.Must(js.KeyValue(t.Context(), "fab_c_production"))(t)
 			time.AfterFunc(30*time.Second, func() {
 				if _, err := kv.PutString(t.Context(), key, "mine"); err != nil {
 					t.Error(err)
@@ -68,7 +65,7 @@ func TestEachOutlivesAForeignRecord(t *testing.T) {
 				}
 			})
 			var terms []uint64
-			err = e.Each(ctx, every(time.Minute), func(_ context.Context, term *election.Term, _ time.Time) error {
+			err := e.Each(ctx, every(time.Minute), func(_ context.Context, term *election.Term, _ time.Time) error {
 				terms = append(terms, term.Number())
 				return nil
 			})

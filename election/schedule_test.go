@@ -49,8 +49,7 @@ func TestEach(t *testing.T) {
 				mu.Unlock()
 				defer func() { mu.Lock(); running--; mu.Unlock() }()
 				if first && due.Unix()/20%3 == 0 {
-					link.Cut()
-					link.Kill()
+					link.Sever()
 					<-ctx.Done()
 					die()
 					return nil
@@ -152,9 +151,7 @@ func TestEachLooksInTimeAfterALostTerm(t *testing.T) {
 			go func() {
 				term := <-next
 				time.Sleep(time.Until(begin.Add(29 * minute)))
-				if err := term.Resign(t.Context()); err != nil {
-					t.Errorf("Resign: %v", err)
-				}
+				resign(t, term)
 			}()
 		}
 		ctx, cancel := context.WithDeadline(t.Context(), begin.Add(31*minute))
@@ -203,9 +200,7 @@ func TestEachLeadsOnlyForItsRuns(t *testing.T) {
 func TestEachInANewBucket(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		time.Sleep(time.Minute) // past midnight
-		time.AfterFunc(time.Minute, func() {
-			deleteBucket(t, s)
-		})
+		time.AfterFunc(time.Minute, func() { deleteBucket(t, s) })
 		ctx := within(t, 15*time.Minute)
 		jobs := 0
 		err := of(t, join(t, s, "a"), 0).Each(ctx, every(15*time.Minute), func(context.Context, *election.Term, time.Time) error { jobs++; return nil })
@@ -225,15 +220,11 @@ func TestEachTellsThatItGaveUp(t *testing.T) {
 		for begun := 0; begun < election.MaxAttempts; {
 			term := campaign(t, e)
 			run, due, err := term.BeginNext(t.Context(), minutely)
-			if err != nil {
-				t.Fatalf("BeginNext: %v", err)
-			}
+			natstest.Check(t, err)
 			if due {
 				begun++
 			}
-			if err := term.Resign(t.Context()); err != nil {
-				t.Fatalf("Resign: %v", err)
-			}
+			resign(t, term)
 			time.Sleep(run.Wait())
 		}
 		ctx := within(t, 90*time.Second)

@@ -32,44 +32,37 @@ func (h stalled) WithAttrs([]slog.Attr) slog.Handler { return h }
 // TestStalledLoggerKeepsNoTerm: a term's context ends in time even if its logger blocks.
 func TestStalledLoggerKeepsNoTerm(t *testing.T) {
 	for _, lost := range []bool{true, false} {
-		t.Run(fmt.Sprint("lost ", lost), func(t *testing.T) {
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-				h := stalled{slog.DiscardHandler, make(chan struct{})}
-				a, link := joinLink(t, s, "a", func(c *fabric.Config) { c.Logger = slog.New(h) })
-				b := join(t, s, "b")
-				e := elect(t, a, election.Config{Name: "x", Logger: slog.New(h)})
-				term := campaign(t, e)
-				other := of(t, b, 0)
-				won := make(chan *election.Term, 1)
-				go func() { won <- campaign(t, other) }()
-				time.Sleep(time.Second)
-				asked := make(chan error, 1)
-				if lost {
-					link.Cut()
-					<-won
-				} else {
-					go func() {
-						_, err := other.AskTransfer(within(t, time.Minute), "b")
-						asked <- err
-					}()
-					time.Sleep(time.Second)
-				}
-				if term.Context().Err() == nil {
-					t.Error("the context of a's term has not ended")
-				}
-				close(h.release)
-				link.Heal()
-				if lost {
-					return
-				}
-				if err := term.Resign(t.Context()); err != nil {
-					t.Error(err)
-				}
+		natstest.RunBubble(t, fmt.Sprint("lost ", lost), func(t *testing.T, s *natstest.Server) {
+			h := stalled{slog.DiscardHandler, make(chan struct{})}
+			a, link := joinLink(t, s, "a", func(c *fabric.Config) { c.Logger = slog.New(h) })
+			b := join(t, s, "b")
+			e := elect(t, a, election.Config{Name: "x", Logger: slog.New(h)})
+			term := campaign(t, e)
+			other := of(t, b, 0)
+			won := inBackground(t, other)
+			time.Sleep(time.Second)
+			asked := make(chan error, 1)
+			if lost {
+				link.Cut()
 				<-won
-				if err := <-asked; err != nil {
-					t.Error(err)
-				}
-			})
+			} else {
+				go func() {
+					_, err := other.AskTransfer(within(t, time.Minute), "b")
+					asked <- err
+				}()
+				time.Sleep(time.Second)
+			}
+			if term.Context().Err() == nil {
+				t.Error("the context of a's term has not ended")
+			}
+			close(h.release)
+			link.Heal()
+			if lost {
+				return
+			}
+			resign(t, term)
+			<-won
+			natstest.Check(t, <-asked)
 		})
 	}
 }

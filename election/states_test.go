@@ -16,7 +16,7 @@ import (
 // holding returns an election with HoldOnSuspend.
 func holding(t *testing.T, n *fabric.Node) *election.Election {
 	t.Helper()
-	return elect(t, n, election.Config{Name: "x", HoldOnSuspend: true, Logger: logger(t, string(n.PID()))})
+	return elect(t, n, election.Config{Name: "x", HoldOnSuspend: true, Logger: natstest.Logger(t, string(n.PID()))})
 }
 
 func wantState(t *testing.T, e *election.Election, want election.State) {
@@ -28,15 +28,13 @@ func wantState(t *testing.T, e *election.Election, want election.State) {
 
 // inBackground campaigns, and delivers the term.
 func inBackground(t *testing.T, e *election.Election) <-chan *election.Term {
-	terms := make(chan *election.Term, 1)
-	go func() {
+	return natstest.Go(func() *election.Term {
 		term, err := e.Campaign(t.Context())
 		if err != nil && t.Context().Err() == nil {
 			t.Errorf("Campaign: %v", err)
 		}
-		terms <- term
-	}()
-	return terms
+		return term
+	})
 }
 
 func TestStates(t *testing.T) {
@@ -236,9 +234,7 @@ func TestConfirm(t *testing.T) {
 		ta := campaign(t, of(t, a, 0))
 		for range 5 {
 			began := time.Now()
-			if err := ta.Confirm(within(t, time.Second)); err != nil {
-				t.Errorf("Confirm = %v", err)
-			}
+			natstest.Check(t, ta.Confirm(within(t, time.Second)))
 			if took := time.Since(began); took > 10*time.Millisecond {
 				t.Errorf("Confirm took %v, want a round trip", took)
 			}
@@ -265,27 +261,10 @@ func TestLeadersReportsSuspicion(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, la := joinLink(t, s, "a")
 		b, c := join(t, s, "b"), join(t, s, "c", passive)
-		seen := make(chan election.Leader, 100)
-		go func() {
-			for l, err := range of(t, c, 0).Leaders(t.Context()) {
-				if err == nil {
-					seen <- l
-				}
-			}
-		}()
-		next := func(what string, limit time.Duration) election.Leader {
-			t.Helper()
-			select {
-			case l := <-seen:
-				return l
-			case <-time.After(limit):
-				t.Fatalf("%s: nothing reported in %v", what, limit)
-				return election.Leader{}
-			}
-		}
-		next("at first", time.Second)
+		seen := reports(t, of(t, c, 0))
+		natstest.AwaitWithin(t, time.Second, "the first report", seen)
 		ta := campaign(t, of(t, a, 0))
-		if l := next("elected", time.Second); l.PID != "a" || l.Suspected {
+		if l := natstest.AwaitWithin(t, time.Second, "the report of a", seen); l.PID != "a" || l.Suspected {
 			t.Errorf("reported %+v, want a to lead", l)
 		}
 		time.Sleep(time.Minute)
@@ -294,14 +273,14 @@ func TestLeadersReportsSuspicion(t *testing.T) {
 				time.Sleep(10 * time.Millisecond)
 			}
 			la.Cut()
-			if l := next("cut", ttl); l.PID != "a" || !l.Suspected || l.Term != 1 {
+			if l := natstest.AwaitWithin(t, ttl, "the suspicion", seen); l.PID != "a" || !l.Suspected || l.Term != 1 {
 				t.Errorf("reported %+v, want a to be suspected", l)
 			}
 			if !ta.Valid() {
 				t.Error("suspected after its lease ran out only")
 			}
 			la.Heal()
-			if l := next("healed", ttl); l.PID != "a" || l.Suspected || l.Term != 1 {
+			if l := natstest.AwaitWithin(t, ttl, "the end of the suspicion", seen); l.PID != "a" || l.Suspected || l.Term != 1 {
 				t.Errorf("reported %+v, want a to lead as before", l)
 			}
 			time.Sleep(time.Minute)
@@ -313,7 +292,7 @@ func TestLeadersReportsSuspicion(t *testing.T) {
 		tb := campaign(t, of(t, b, 0))
 		last := election.Leader{}
 		for last.PID != "b" {
-			l := next("another", time.Second)
+			l := natstest.AwaitWithin(t, time.Second, "the report of b", seen)
 			if l.Term != 0 && l.Term < last.Term {
 				t.Errorf("term %d after %d", l.Term, last.Term)
 			}
@@ -347,10 +326,7 @@ func TestList(t *testing.T) {
 			{Name: "mail", Term: 1, Leader: election.Leader{PID: "b", Incarnation: b.Incarnation(), Term: 1, Token: terms["mail"].Token(), Priority: 3}},
 		}
 		time.Sleep(3 * ttl)
-		got, err := election.List(t.Context(), w)
-		if err != nil {
-			t.Fatal(err)
-		}
+		got := natstest.Must(election.List(t.Context(), w))(t)
 		for i := range got {
 			got[i].Leader.Since = time.Time{}
 		}
@@ -359,4 +335,17 @@ func TestList(t *testing.T) {
 		}
 		resign(t, terms["mail"])
 	})
+}
+
+// reports passes on the leaders that e reports, until the test ends.
+func reports(t *testing.T, e *election.Election) <-chan election.Leader {
+	seen := make(chan election.Leader, 100) // has room for all
+	go func() {
+		for l, err := range e.Leaders(t.Context()) {
+			if err == nil {
+				seen <- l
+			}
+		}
+	}()
+	return seen
 }

@@ -29,8 +29,7 @@ func TestStepsSurviveEveryKill(t *testing.T) {
 					return nil
 				}
 				died[name] = true
-				link.Cut()
-				link.Kill()
+				link.Sever()
 				time.Sleep(2 * ttl)
 				cancel()
 				return errors.New("dead")

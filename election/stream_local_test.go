@@ -102,9 +102,7 @@ func TestPublishThatIsNotSent(t *testing.T) {
 		definite("over a closed connection", err, nats.ErrConnectionClosed)
 		soon(t, "Refusals", began)
 		_, stream := orders(t, s.Connect())
-		if got := count(t, stream, "orders.new"); got != 4 {
-			t.Errorf("%d messages are stored, want 4", got)
-		}
+		wantOrders(t, stream, 4)
 		resign(t, term)
 	})
 }
@@ -113,7 +111,7 @@ func TestPublishThatIsNotSent(t *testing.T) {
 func TestPublishOverAConnectionThatIsClosed(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		l := s.Link()
-		nc := s.Connect(options(l)...)
+		nc := s.Connect(l.Options()...)
 		js, _ := orders(t, nc)
 		term := campaign(t, of(t, join(t, s, "a"), 0))
 		p := fence(t, js, term)
@@ -133,25 +131,20 @@ func TestPublishOverAConnectionThatIsClosed(t *testing.T) {
 // buffer would be stored when nobody waits for it any more.
 func TestPublishOverABrokenConnection(t *testing.T) {
 	for _, size := range []int{-1, nats.DefaultReconnectBufSize} {
-		t.Run(fmt.Sprint(size), func(t *testing.T) {
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-				l := s.Link()
-				js, stream := orders(t, s.Connect(append(options(l), nats.ReconnectBufSize(size))...))
-				term := campaign(t, of(t, join(t, s, "a"), 0))
-				p := fence(t, js, term)
-				l.Cut()
-				l.Kill()
-				time.Sleep(100 * time.Millisecond)
-				if _, err := p.Publish(within(t, time.Second), "orders.new", []byte("1")); !errors.Is(err, nats.ErrDisconnected) || errors.Is(err, election.ErrUnknown) {
-					t.Errorf("Publish over a broken connection = %v, want ErrDisconnected without ErrUnknown", err)
-				}
-				time.AfterFunc(time.Second, l.Heal)
-				publish(t, p, "2")
-				if got := count(t, stream, "orders.new"); got != 1 {
-					t.Errorf("%d messages are stored, want 1", got)
-				}
-				resign(t, term)
-			})
+		natstest.RunBubble(t, fmt.Sprint(size), func(t *testing.T, s *natstest.Server) {
+			l := s.Link()
+			js, stream := orders(t, s.Connect(append(l.Options(), nats.ReconnectBufSize(size))...))
+			term := campaign(t, of(t, join(t, s, "a"), 0))
+			p := fence(t, js, term)
+			l.Sever()
+			time.Sleep(100 * time.Millisecond)
+			if _, err := p.Publish(within(t, time.Second), "orders.new", []byte("1")); !errors.Is(err, nats.ErrDisconnected) || errors.Is(err, election.ErrUnknown) {
+				t.Errorf("Publish over a broken connection = %v, want ErrDisconnected without ErrUnknown", err)
+			}
+			time.AfterFunc(time.Second, l.Heal)
+			publish(t, p, "2")
+			wantOrders(t, stream, 1)
+			resign(t, term)
 		})
 	}
 }
@@ -161,33 +154,29 @@ func TestPublishOverABrokenConnection(t *testing.T) {
 func TestPublishIsNotRepeatedTooLate(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		l := s.Link()
-		js, stream := orders(t, s.Connect(options(l)...), func(c *jetstream.StreamConfig) { c.Duplicates = 5 * time.Second })
+		js, stream := orders(t, s.Connect(l.Options()...), func(c *jetstream.StreamConfig) { c.Duplicates = 5 * time.Second })
 		term := campaign(t, of(t, join(t, s, "a"), 0))
 		p := fence(t, js, term)
 		for i := range 3 {
 			l.CutReplies()
-			time.AfterFunc(100*time.Millisecond, func() { l.Cut(); l.Kill() })
+			time.AfterFunc(100*time.Millisecond, l.Sever)
 			if _, err := p.Publish(within(t, time.Minute), "orders.new", []byte("1")); !errors.Is(err, election.ErrUnknown) {
 				t.Errorf("Publish = %v, want ErrUnknown", err)
 			}
 			time.Sleep(time.Minute)
 			l.Heal()
 			time.Sleep(time.Second)
-			if got := count(t, stream, "orders.new"); got != i+1 {
-				t.Fatalf("%d messages are stored, want %d", got, i+1)
-			}
+			wantOrders(t, stream, i+1)
 		}
 		// If the connection is back in time, the message is repeated, and the stream recognises it.
 		l.CutReplies()
-		time.AfterFunc(100*time.Millisecond, func() { l.Cut(); l.Kill() })
+		time.AfterFunc(100*time.Millisecond, l.Sever)
 		time.AfterFunc(time.Second, l.Heal)
 		ack, err := p.Publish(within(t, time.Minute), "orders.new", []byte("1"))
 		if err != nil || !ack.Duplicate {
 			t.Errorf("Publish = %+v, %v; want a duplicate", ack, err)
 		}
-		if got := count(t, stream, "orders.new"); got != 4 {
-			t.Errorf("%d messages are stored, want 4", got)
-		}
+		wantOrders(t, stream, 4)
 		resign(t, term)
 	})
 }
@@ -216,9 +205,7 @@ func TestPublishIsRepeatedWhileInProcess(t *testing.T) {
 		if err != nil || !ack.Duplicate || way.n != 4 {
 			t.Errorf("Publish = %+v, %v after %d attempts, want a duplicate after 4", ack, err, way.n)
 		}
-		if got := count(t, stream, "orders.new"); got != 1 {
-			t.Errorf("%d messages are stored, want 1", got)
-		}
+		wantOrders(t, stream, 1)
 		// The message is in doubt as long as nothing else is known.
 		way.n, way.on = 0, func(n int, _ func() (*jetstream.PubAck, error)) (*jetstream.PubAck, error) {
 			if n == 0 {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"testing"
 	"time"
 
@@ -24,10 +25,7 @@ func orders(t *testing.T, nc *nats.Conn, tune ...func(*jetstream.StreamConfig)) 
 	for _, f := range tune {
 		f(&cfg)
 	}
-	s, err := js.CreateOrUpdateStream(within(t, 30*time.Second), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	s := natstest.Must(js.CreateOrUpdateStream(within(t, 30*time.Second), cfg))(t)
 	return js, s
 }
 
@@ -47,13 +45,13 @@ func publish(t *testing.T, p *election.StreamPublisher, data string) {
 	}
 }
 
-func count(t *testing.T, s jetstream.Stream, subject string) int {
+// wantOrders checks how many messages the stream has under orders.new.
+func wantOrders(t *testing.T, s jetstream.Stream, want int) {
 	t.Helper()
-	info, err := s.Info(within(t, 10*time.Second), jetstream.WithSubjectFilter(subject))
-	if err != nil {
-		t.Fatal(err)
+	info := natstest.Must(s.Info(within(t, 10*time.Second), jetstream.WithSubjectFilter("orders.new")))(t)
+	if got := int(info.State.Subjects["orders.new"]); got != want {
+		t.Errorf("%d messages are stored, want %d", got, want)
 	}
-	return int(info.State.Subjects[subject])
 }
 
 func TestFencedStreamRefusesADeposedLeader(t *testing.T) {
@@ -84,9 +82,7 @@ func TestFencedStreamRefusesADeposedLeader(t *testing.T) {
 		if _, err := pb.Publish(within(t, time.Second), "orders.new", []byte("late")); !errors.Is(err, election.ErrFenced) {
 			t.Errorf("Publish after Resign = %v, want ErrFenced", err)
 		}
-		if got := count(t, stream, "orders.new"); got != 5 {
-			t.Errorf("%d messages are stored, want 5", got)
-		}
+		wantOrders(t, stream, 5)
 	})
 }
 
@@ -102,9 +98,7 @@ func TestFenceThatWasRemoved(t *testing.T) {
 		tb := campaign(t, of(t, join(t, s, "b"), 0))
 		pb := fence(t, js, tb)
 		for i := range 3 {
-			if err := stream.Purge(within(t, time.Second), jetstream.WithPurgeSubject(fenceSubject)); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, stream.Purge(within(t, time.Second), jetstream.WithPurgeSubject(fenceSubject)))
 			if i == 1 {
 				la.Heal()
 			}
@@ -115,9 +109,7 @@ func TestFenceThatWasRemoved(t *testing.T) {
 			}
 			publish(t, pb, fmt.Sprint(i))
 		}
-		if got := count(t, stream, "orders.new"); got != 3 {
-			t.Errorf("%d messages are stored, want 3", got)
-		}
+		wantOrders(t, stream, 3)
 		resign(t, tb)
 	})
 }
@@ -126,22 +118,20 @@ func TestFenceThatWasRemoved(t *testing.T) {
 func TestPublishInDoubt(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		l := s.Link()
-		js, stream := orders(t, s.Connect(options(l)...))
+		js, stream := orders(t, s.Connect(l.Options()...))
 		term := campaign(t, of(t, join(t, s, "a"), 0))
 		p := fence(t, js, term)
 		l.CutReplies()
 		time.AfterFunc(3*time.Second, l.Heal)
 		publish(t, p, "1")
-		if got := count(t, stream, "orders.new"); got != 1 {
-			t.Errorf("%d messages are stored, want 1", got)
-		}
+		wantOrders(t, stream, 1)
 		l.CutReplies()
 		if _, err := p.Publish(within(t, time.Second), "orders.new", []byte("2")); !errors.Is(err, election.ErrUnknown) {
 			t.Errorf("Publish without an answer = %v, want ErrUnknown", err)
 		}
 		l.Heal()
 		// If the stream recognises no duplicates, no message is repeated.
-		js, stream = orders(t, s.Connect(options(l)...), func(c *jetstream.StreamConfig) { c.Duplicates = time.Second })
+		js, stream = orders(t, s.Connect(l.Options()...), func(c *jetstream.StreamConfig) { c.Duplicates = time.Second })
 		p = fence(t, js, term)
 		l.CutReplies()
 		time.AfterFunc(3*time.Second, l.Heal)
@@ -149,9 +139,7 @@ func TestPublishInDoubt(t *testing.T) {
 			t.Errorf("Publish without an answer and a window = %v, want ErrUnknown", err)
 		}
 		time.Sleep(5 * time.Second)
-		if got := count(t, stream, "orders.new"); got != 3 {
-			t.Errorf("%d messages are stored, want 3", got)
-		}
+		wantOrders(t, stream, 3)
 		resign(t, term)
 	})
 }
@@ -194,23 +182,19 @@ func TestFenceStreamIsChecked(t *testing.T) {
 // hammer publishes n messages from several goroutines.
 func hammer(t *testing.T, p *election.StreamPublisher, n int) {
 	t.Helper()
-	errs := make(chan error, 8)
-	for range cap(errs) {
-		go func() {
-			for range n / cap(errs) {
+	const goroutines = 8
+	var wg sync.WaitGroup
+	for range goroutines {
+		wg.Go(func() {
+			for range n / goroutines {
 				if _, err := p.Publish(within(t, 30*time.Second), "orders.new", []byte("x")); err != nil {
-					errs <- err
+					t.Errorf("Publish: %v", err)
 					return
 				}
 			}
-			errs <- nil
-		}()
+		})
 	}
-	for range cap(errs) {
-		if err := <-errs; err != nil {
-			t.Errorf("Publish: %v", err)
-		}
-	}
+	wg.Wait()
 }
 
 func TestFencedPublishersArePipelined(t *testing.T) {
@@ -218,9 +202,7 @@ func TestFencedPublishersArePipelined(t *testing.T) {
 		js, stream := orders(t, s.Connect())
 		term := campaign(t, of(t, join(t, s, "a"), 0))
 		hammer(t, fence(t, js, term), 400)
-		if got := count(t, stream, "orders.new"); got != 400 {
-			t.Errorf("%d messages are stored, want 400", got)
-		}
+		wantOrders(t, stream, 400)
 		resign(t, term)
 	})
 }
@@ -253,9 +235,7 @@ func TestFencedStreamHasSubjects(t *testing.T) {
 			began := time.Now()
 			_, err := p.Publish(watched(t), subject, nil)
 			refused("Publish to "+subject, err)
-			if took := time.Since(began); took > time.Second {
-				t.Errorf("Publish to %q failed after %v, want at once", subject, took)
-			}
+			soon(t, "Publish to "+subject, began)
 		}
 		for _, header := range []string{"Nats-Expected-Last-Sequence", "Nats-Expected-Last-Subject-Sequence", "Nats-Expected-Stream", "Nats-Rollup"} {
 			m := nats.NewMsg("orders.new")
@@ -263,9 +243,7 @@ func TestFencedStreamHasSubjects(t *testing.T) {
 			_, err := p.PublishMsg(watched(t), m)
 			refused("PublishMsg with "+header, err)
 		}
-		if got := count(t, stream, "orders.new"); got != 0 {
-			t.Errorf("%d messages are stored, want none", got)
-		}
+		wantOrders(t, stream, 0)
 		if _, err := p.Publish(watched(t), "log.a.x", nil); err != nil {
 			t.Errorf("Publish to log.a.x = %v", err)
 		}

@@ -18,7 +18,7 @@ import (
 // ranked returns an election with a priority.
 func ranked(t *testing.T, n *fabric.Node, priority int, preempt bool) *election.Election {
 	t.Helper()
-	return elect(t, n, election.Config{Name: "x", Priority: priority, Preempt: preempt, Logger: logger(t, string(n.PID()))})
+	return elect(t, n, election.Config{Name: "x", Priority: priority, Preempt: preempt, Logger: natstest.Logger(t, string(n.PID()))})
 }
 
 // standing joins nodes that campaign, in the given order. It returns the channels that deliver their terms,
@@ -177,14 +177,9 @@ func TestPriorities(t *testing.T) {
 		}
 		wins := func(what string, pid fabric.PID) *election.Term {
 			t.Helper()
-			select {
-			case next := <-terms[pid]:
-				time.Sleep(time.Second) // until everyone has told the new leader that it stands
-				return next
-			case <-time.After(3 * ttl):
-				t.Fatalf("%s: %s does not lead", what, pid)
-				return nil
-			}
+			next := natstest.AwaitWithin(t, 3*ttl, fmt.Sprintf("%s to lead (%s)", pid, what), terms[pid])
+			time.Sleep(time.Second) // until everyone has told the new leader that it stands
+			return next
 		}
 		resign(t, term)
 		term = wins("resigned", "top")
@@ -217,9 +212,8 @@ func TestPreemptionAsksTheLeader(t *testing.T) {
 		var working atomic.Int32
 		led := make(chan *election.Term, 10)
 		ctx, stop := context.WithCancel(t.Context())
-		ended := make(chan error, 1)
-		go func() {
-			ended <- ea.Lead(ctx, func(ctx context.Context, term *election.Term) error {
+		ended := natstest.Go(func() error {
+			return ea.Lead(ctx, func(ctx context.Context, term *election.Term) error {
 				working.Add(1)
 				defer working.Add(-1)
 				led <- term
@@ -233,7 +227,7 @@ func TestPreemptionAsksTheLeader(t *testing.T) {
 				time.Sleep(300 * time.Millisecond)
 				return errors.New("discarded")
 			})
-		}()
+		})
 		<-led
 		same := inBackground(t, ranked(t, join(t, s, "same"), 1, true))
 		patient := inBackground(t, ranked(t, join(t, s, "patient"), 9, false))
@@ -319,28 +313,22 @@ func TestAskResignOfLead(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
 		led := make(chan uint64, 10)
-		done := make(chan struct{})
-		go func() {
-			defer close(done)
-			a.Lead(ctx, func(ctx context.Context, term *election.Term) error {
+		done := natstest.Go(func() error {
+			return a.Lead(ctx, func(ctx context.Context, term *election.Term) error {
 				led <- term.Number()
 				<-ctx.Done()
 				return nil
 			})
-		}()
+		})
 		<-led
-		if _, err := a.AskResign(within(t, time.Second)); err != nil { // of its own node
-			t.Fatal(err)
-		}
+		natstest.Must(a.AskResign(within(t, time.Second)))(t) // of its own node
 		began := time.Now()
 		if n := <-led; n != 2 || time.Since(began) < 900*time.Millisecond {
 			t.Errorf("leads again in term %d after %v, want term 2 after a second", n, time.Since(began))
 		}
 		tb := inBackground(t, of(t, join(t, s, "b"), 0))
 		time.Sleep(time.Second)
-		if _, err := a.AskResign(within(t, time.Second)); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Must(a.AskResign(within(t, time.Second)))(t)
 		resign(t, <-tb)
 		if n := <-led; n != 4 {
 			t.Errorf("leads again in term %d, want 4", n)
@@ -365,7 +353,7 @@ func TestManyCandidatesAreNoHerd(t *testing.T) {
 		}
 		wins := make(chan won, n)
 		for i := range n {
-			node, link := joinLink(t, s, fmt.Sprint("p", i), func(c *fabric.Config) { c.Logger = nil })
+			node, link := joinLink(t, s, fmt.Sprint("p", i), quietly)
 			e := elect(t, node, election.Config{Name: "x"})
 			go func() {
 				time.Sleep(20*time.Second - time.Duration(time.Now().UnixNano())%time.Second) // all at once

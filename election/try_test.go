@@ -18,8 +18,7 @@ func handedOver(t *testing.T, s *natstest.Server) (b *election.Election, link *n
 	n, link := joinLink(t, s, "b")
 	b = of(t, n, 0)
 	ctx, stop := context.WithCancel(t.Context())
-	ended := make(chan error, 1)
-	go func() { _, err := b.Campaign(ctx); ended <- err }()
+	ended := natstest.Go(func() error { _, err := b.Campaign(ctx); return err })
 	time.Sleep(time.Second)
 	link.Cut()
 	if _, err := term.Transfer(within(t, 100*time.Millisecond), "b"); !errors.Is(err, context.DeadlineExceeded) {
@@ -61,8 +60,7 @@ func TestTryDuringAHandOver(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		b, link := handedOver(t, s)
 		c := of(t, join(t, s, "c"), 0)
-		tried := make(chan error, 1)
-		go func() { _, err := c.Try(within(t, 10*time.Second)); tried <- err }()
+		tried := natstest.Go(func() error { _, err := c.Try(within(t, 10*time.Second)); return err })
 		time.Sleep(500 * time.Millisecond)
 		link.Heal()
 		began := time.Now()

@@ -26,7 +26,7 @@ func TestTapOfTwoAccounts(t *testing.T) {
 		})
 		s.Restart()
 		n := join(t, s, "a", func(c *fabric.Config) {
-			c.Control = append(options(s.Link()), nats.UserInfo("b", "p"))
+			c.Control = append(s.Link().Options(), nats.UserInfo("b", "p"))
 			c.NATS = append(c.NATS, nats.UserInfo("m", "p"))
 		})
 		ctx := within(t, time.Minute)

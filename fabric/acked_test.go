@@ -23,10 +23,8 @@ func ack(ctx context.Context, n *Node, m Message) error {
 }
 
 func TestAcked(t *testing.T) {
-	s := startServer(t)
-	v := viewWith("a", "b")
-	a := startNode(t, connect(t, s), "a", v, nil)
-	b := startNode(t, connect(t, s), "b", v, nil)
+	v, all := members(t, nil, "a", "b")
+	a, b := all["a"], all["b"]
 	ctx := deadline(t)
 
 	if err := ack(ctx, a, Message{To: "b", ID: 7, Type: "T1", Data: []byte("x")}); err != nil {
@@ -53,19 +51,13 @@ func TestAcked(t *testing.T) {
 			return []byte("discarded"), nil
 		})
 	}()
-	if err := ack(ctx, a, Message{To: "b", Ack: Handled}); err != nil {
-		t.Errorf("handled: %v", err)
-	}
+	natstest.Check(t, ack(ctx, a, Message{To: "b", Ack: Handled}))
 	err := ack(ctx, a, Message{To: "b", Ack: Handled, Data: []byte("bad")})
 	if e, ok := errors.AsType[*RemoteError](err); !ok || e.Code != "E7" || e.PID != "b" || e.Message != "handler: no" {
 		t.Errorf("handler failed: %#v", err)
 	}
-	if err := ack(ctx, a, Message{To: Everyone, Ack: Handled}); err != nil {
-		t.Errorf("everyone: %v", err)
-	}
-	v.mu.Lock()
-	v.here["c"] = true // in the view, and not there
-	v.mu.Unlock()
+	natstest.Check(t, ack(ctx, a, Message{To: Everyone, Ack: Handled}))
+	v.change(func() { v.here["c"] = true }) // in the view, and not there
 	err = ack(ctx, a, Message{To: Everyone})
 	if u, ok := errors.AsType[Undeliverable](err); !ok || u.To != "c" || !errors.Is(err, ErrUnreachable) {
 		t.Errorf("everyone, c being away: %v", err)
@@ -76,16 +68,13 @@ func TestAcked(t *testing.T) {
 func TestAckedUnknown(t *testing.T) {
 	a, b := pair(t, startServer(t))
 	ctx, cancel := context.WithCancel(deadline(t))
-	done := make(chan error, 1)
-	go func() { done <- ack(ctx, a, Message{To: "b", Ack: Handled}) }()
+	done := natstest.Go(func() error { return ack(ctx, a, Message{To: "b", Ack: Handled}) })
 	m := receive(t, b)
 	cancel()
 	if err := <-done; !errors.Is(err, ErrUnknownOutcome) || !errors.Is(err, context.Canceled) {
 		t.Errorf("nobody answers: %v", err)
 	}
-	if err := m.Done(t.Context(), nil); err != nil {
-		t.Errorf("Done: %v", err)
-	}
+	natstest.Check(t, m.Done(t.Context(), nil))
 	if err := m.Done(t.Context(), nil); !errors.Is(err, ErrReplied) {
 		t.Errorf("Done again: %v", err)
 	}
@@ -116,25 +105,17 @@ func TestFullInboxToldOfAll(t *testing.T) {
 	}
 	a, b := startNode(t, connect(t, s), "a", nil, full), startNode(t, connect(t, s), "b", nil, full)
 	ctx := deadline(t)
-	topic, err := b.JoinTopic(ctx, "t")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer topic.Leave()
+	joinTopic(t, b, "t")
 	for _, m := range []Message{{To: "a"}, {To: "b"}, {To: "a"}, {To: Everyone}, {Topic: "t"}} {
 		mustSendMsg(t, ctx, a, &m)
 	}
 	want := map[uint64]PID{3: "a", 4: "b", 5: "b"}
 	for len(want) > 0 {
-		select {
-		case u := <-told:
-			if want[u.ID] != u.To || !errors.Is(u, ErrInboxFull) {
-				t.Errorf("told of %v, want one of %v", u, want)
-			}
-			delete(want, u.ID)
-		case <-ctx.Done():
-			t.Fatalf("nobody is told of %v", want)
+		u := natstest.Await(t, fmt.Sprint("reports of ", want), told)
+		if want[u.ID] != u.To || !errors.Is(u, ErrInboxFull) {
+			t.Errorf("told of %v, want one of %v", u, want)
 		}
+		delete(want, u.ID)
 	}
 }
 
@@ -204,8 +185,7 @@ func TestRefusalNotTold(t *testing.T) {
 		call := a.courier.outcomes.calls.Open(1, "b", "")
 		m := Message{From: "a", To: "b", ID: 1}
 		m.ask(a.courier.nonce, &asked{replier: &b.courier.replier, kind: wire.KindAccept, id: 1, secret: call.Secret})
-		l.Cut()
-		l.Kill()
+		l.Sever()
 		connected(b, false)
 		b.courier.inbound.arrived(nil, []Message{m})
 		synctest.Wait()
@@ -213,9 +193,7 @@ func TestRefusalNotTold(t *testing.T) {
 		connected(b, true)
 		b.courier.inbound.arrived([]Message{m}, nil) // as what follows in the same batch
 		synctest.Wait()
-		if err := errors.Join(b.courier.nc.Flush(), a.courier.nc.Flush()); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, errors.Join(b.courier.nc.Flush(), a.courier.nc.Flush()))
 		select {
 		case answer := <-call.Answer:
 			t.Errorf("the sender is told %q", answer.Kind)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -17,20 +18,13 @@ import (
 
 // serve has n serve a service until stop is called, which returns what Serve did. It
 // returns when the server knows.
-func serve(t testing.TB, n *Node, service string, workers int, f handler) (stop func() error) {
+func serve(t testing.TB, n *Node, name string, workers int, f handler) (stop func() error) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(deadline(t))
-	done := make(chan error, 1)
-	go func() { done <- n.Serve(ctx, service, workers, f) }()
-	for subscribed := false; !subscribed; {
-		for _, running := range n.courier.services.all() {
-			subscribed = subscribed || running.name == service
-		}
-		if ctx.Err() != nil {
-			t.Fatal("Serve does not subscribe")
-		}
-		time.Sleep(time.Millisecond)
-	}
+	done := natstest.Go(func() error { return n.Serve(ctx, name, workers, f) })
+	natstest.Eventually(t, "Serve to subscribe", func() bool {
+		return slices.ContainsFunc(n.courier.services.all(), func(s *service) bool { return s.name == name })
+	})
 	natstest.Flush(t, n.courier.nc)
 	stop = sync.OnceValue(func() error { cancel(); return <-done })
 	t.Cleanup(func() { _ = stop() })
@@ -66,10 +60,7 @@ func TestAnycast(t *testing.T) {
 	})
 	answered := map[PID]int{}
 	for range 200 {
-		m, err := a.AnycastMsg(ctx, "mail", &Message{Type: "Q", Data: []byte("x")})
-		if err != nil {
-			t.Fatal(err)
-		}
+		m := natstest.Must(a.AnycastMsg(ctx, "mail", &Message{Type: "Q", Data: []byte("x")}))(t)
 		if string(m.Data) != string(m.From)+"x" || m.To != "a" {
 			t.Fatalf("answer %+v", m)
 		}
@@ -130,11 +121,8 @@ func TestAnycastErrors(t *testing.T) {
 	if m, err := b.Anycast(ctx, "mail", []byte("x")); err != nil || m.From != "b" || string(m.Data) != "x" {
 		t.Errorf("a node asks its own service: %v, %v", m, err)
 	}
-	done := make(chan error, 1)
-	go func() { done <- a.Serve(ctx, "mail", 3, echo) }()
-	for a.courier.services.len() == 0 {
-		time.Sleep(time.Millisecond)
-	}
+	done := natstest.Go(func() error { return a.Serve(ctx, "mail", 3, echo) })
+	natstest.Eventually(t, "Serve to subscribe", func() bool { return len(a.courier.services.all()) > 0 })
 	a.courier.close()
 	if err := <-done; !errors.Is(err, ErrClosed) {
 		t.Errorf("Serve = %v, want ErrClosed", err)
@@ -145,12 +133,6 @@ func TestAnycastErrors(t *testing.T) {
 	if err := a.Serve(ctx, "mail", 1, echo); !errors.Is(err, ErrClosed) {
 		t.Errorf("Serve = %v, want ErrClosed", err)
 	}
-}
-
-func (s *services) len() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return len(s.running)
 }
 
 // TestServeFull: who finds the queue full is told.
@@ -171,15 +153,12 @@ func TestServeFull(t *testing.T) {
 	<-begun
 	go ask()
 	go ask()
-	for received := uint64(0); received < 3 && ctx.Err() == nil; received = b.Stats().Received {
-		time.Sleep(time.Millisecond)
-	}
+	natstest.Eventually(t, "three requests", func() bool { return b.Stats().Received >= 3 })
 	if _, err := a.Anycast(ctx, "mail", nil); !errors.Is(err, ErrInboxFull) {
 		t.Errorf("full: %v", err)
 	}
 	// Two wait: when the service stops, they are told, and the one at work is not.
-	done := make(chan error, 1)
-	go func() { done <- stop() }()
+	done := natstest.Go(stop)
 	for range 2 {
 		if err := <-errs; !errors.Is(err, ErrInboxFull) {
 			t.Errorf("stopped: %v", err)
@@ -200,9 +179,7 @@ func TestServeFull(t *testing.T) {
 // TestServeStopsUnderLoad: whoever asks while services come and go gets an answer or
 // is told; nobody waits in vain.
 func TestServeStopsUnderLoad(t *testing.T) {
-	s := startServer(t)
-	a := startNode(t, connect(t, s), "a", nil, nil)
-	b := startNode(t, connect(t, s), "b", nil, nil)
+	a, b := pair(t, startServer(t))
 	ctx, cancel := context.WithCancel(deadline(t))
 	var answered, refused, nobodys atomic.Int64
 	var wg sync.WaitGroup
@@ -291,9 +268,7 @@ func TestServeExternal(t *testing.T) {
 	for _, m := range forged {
 		natstest.PublishMsg(t, raw, &m)
 	}
-	if _, err := raw.RequestWithContext(ctx, subject+"ext", []byte("after")); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Must(raw.RequestWithContext(ctx, subject+"ext", []byte("after")))(t)
 	if m := <-got; string(m.Data) != "after" || b.Stats().Invalid != uint64(len(forged)) {
 		t.Errorf("handled %+v, %d invalid, want %d", m, b.Stats().Invalid, len(forged))
 	}
@@ -343,15 +318,10 @@ func TestServeDrained(t *testing.T) {
 		go func() { _, err := a.Anycast(ctx, "mail", nil); errs <- err }()
 	}
 	<-begun
-	for b.Stats().Received < 3 && ctx.Err() == nil {
-		time.Sleep(time.Millisecond)
-	}
-	drained := make(chan error, 1)
-	go func() { drained <- b.courier.drain(ctx) }()
+	natstest.Eventually(t, "three requests", func() bool { return b.Stats().Received >= 3 })
+	drained := natstest.Go(func() error { return b.courier.drain(ctx) })
 	sub := b.courier.services.running[0].sub
-	for sub.IsValid() && !sub.IsDraining() && ctx.Err() == nil {
-		time.Sleep(time.Millisecond)
-	}
+	natstest.Eventually(t, "the drain to begin", func() bool { return !sub.IsValid() || sub.IsDraining() })
 	natstest.Flush(t, b.courier.nc) // the server knows
 	if _, err := a.Anycast(ctx, "mail", nil); !errors.Is(err, ErrNoReceiver) {
 		t.Errorf("Anycast = %v, want ErrNoReceiver", err)
@@ -373,9 +343,7 @@ func TestServeDrained(t *testing.T) {
 			t.Errorf("Anycast = %v", err)
 		}
 	}
-	if err := <-drained; err != nil {
-		t.Errorf("drain = %v", err)
-	}
+	natstest.Check(t, <-drained)
 	if err := stop(); !errors.Is(err, context.Canceled) {
 		t.Errorf("Serve = %v", err)
 	}

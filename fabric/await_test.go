@@ -12,24 +12,18 @@ import (
 func TestAwaitMembers(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		join := func(pid PID) *Node {
-			n, err := Join(t.Context(), Config{Cluster: "c", PID: pid, Conn: s.Connect()})
-			if err != nil {
-				t.Fatal(err)
-			}
-			return n
+			return natstest.Must(Join(t.Context(), Config{Cluster: "c", PID: pid, Conn: s.Connect()}))(t)
 		}
 		a := join("a")
 		defer a.Leave(context.Background())
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
+		ctx := natstest.Within(t, time.Minute)
 		if v, err := a.AwaitMembers(ctx, 2); !errors.Is(err, context.DeadlineExceeded) || len(v.Members) != 1 {
 			t.Errorf("alone it returns %v, %v", v, err)
 		}
-		done := make(chan int)
-		go func() {
+		done := natstest.Go(func() int {
 			v, _ := a.AwaitMembers(t.Context(), 3)
-			done <- len(v.Members)
-		}()
+			return len(v.Members)
+		})
 		for _, pid := range []PID{"b", "c"} {
 			n := join(pid)
 			defer n.Leave(context.Background())

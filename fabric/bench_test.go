@@ -66,12 +66,8 @@ func newBenchLinkTo(b *testing.B, s *server.Server, inProcess, noBatch bool) *be
 			l.done <- struct{}{}
 		}
 	})
-	if err != nil {
-		b.Fatal(err)
-	}
-	if err := sub.SetPendingLimits(-1, -1); err != nil {
-		b.Fatal(err)
-	}
+	natstest.Check(b, err)
+	natstest.Check(b, sub.SetPendingLimits(-1, -1))
 	natstest.Flush(b, l.rx)
 	return l
 }
@@ -239,9 +235,7 @@ func (l *benchLink) join(b *testing.B, size int) func(n int, parts [][]byte) {
 	if err == nil {
 		err = errors.Join(sub.SetPendingLimits(-1, -1), l.rx.Flush())
 	}
-	if err != nil {
-		b.Fatal(err)
-	}
+	natstest.Check(b, err)
 	return func(n int, parts [][]byte) {
 		go func() {
 			sum := uint32(0)

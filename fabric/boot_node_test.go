@@ -37,7 +37,7 @@ func TestJoinWhileTheNetworkBoots(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		d := &bootDialer{server: s.Provider()}
 		n, err := fabric.Join(t.Context(), fabric.Config{
-			Cluster: "c", URL: "nats://127.0.0.1", NATS: []nats.Option{nats.SetCustomDialer(d)}, Logger: logger(t, "a"),
+			Cluster: "c", URL: "nats://127.0.0.1", NATS: []nats.Option{nats.SetCustomDialer(d)}, Logger: natstest.Logger(t, "a"),
 		})
 		if err != nil {
 			t.Fatalf("Join after %d attempts: %v", d.tried.Load(), err)
@@ -49,7 +49,7 @@ func TestJoinWhileTheNetworkBoots(t *testing.T) {
 // The hub of a leaf node is linked some time after the leaf node lets its clients in.
 func TestJoinBeforeTheHubIsLinked(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		cfg := fabric.Config{Cluster: "c", Domain: "hub", NATS: options(s.Link()), Logger: logger(t, "a")}
+		cfg := fabric.Config{Cluster: "c", Domain: "hub", NATS: s.Link().Options(), Logger: natstest.Logger(t, "a")}
 		short := within(t, 10*time.Second)
 		_, err := fabric.Join(short, cfg)
 		if !errors.Is(err, fabric.ErrNoJetStream) || !errors.Is(err, context.DeadlineExceeded) {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -24,10 +23,7 @@ func TestGarbageInTheBucket(t *testing.T) {
 		incs := []uint64{a.Incarnation(), b.Incarnation()}
 		garbage := []string{"", "garbage", "{}", "null", "[]", `{"key":"c.p.a"}`, `{"key":"s.a","pid":"a","inc":1,"lease_ms":-5}`, "\x00\xff", `{"key":"s.z","pid":"z","inc":1,"lease_ms":5000}`}
 		for _, text := range garbage {
-			for _, key := range []string{"s.a", "s.b", "s.z", "s.*.x", "s.zz", "c.p.zz", "c.q.a", "x", "g.a", "c.p.z", "v.other"} {
-				if strings.Contains(key, "*") {
-					continue
-				}
+			for _, key := range []string{"s.a", "s.b", "s.z", "s.zz", "c.p.zz", "c.q.a", "x", "g.a", "c.p.z", "v.other"} {
 				write(t, nc, key, text)
 			}
 			time.Sleep(20 * time.Second)
@@ -37,12 +33,12 @@ func TestGarbageInTheBucket(t *testing.T) {
 				t.Errorf("%s: incarnation %d, was %d; view %v", n.PID(), n.Incarnation(), incs[i], n.View())
 			}
 		}
-		_, err := fabric.Join(within(t, time.Minute), fabric.Config{Cluster: "c", PID: "z", NATS: options(s.Link())})
+		_, err := fabric.Join(within(t, time.Minute), fabric.Config{Cluster: "c", PID: "z", NATS: s.Link().Options()})
 		if !errors.Is(err, fabric.ErrBucket) || !strings.Contains(err.Error(), "c.p.z") {
 			t.Errorf("Join over a foreign claim = %v, want ErrBucket that names the key", err)
 		}
 		write(t, nc, "v.members", "garbage")
-		_, err = fabric.Join(within(t, time.Minute), fabric.Config{Cluster: "c", PID: "y", NATS: options(s.Link())})
+		_, err = fabric.Join(within(t, time.Minute), fabric.Config{Cluster: "c", PID: "y", NATS: s.Link().Options()})
 		if !errors.Is(err, fabric.ErrBucket) || !strings.Contains(err.Error(), "v.members") {
 			t.Errorf("Join over a foreign view = %v, want ErrBucket that names the key", err)
 		}
@@ -123,7 +119,7 @@ func TestEverybodyRestarts(t *testing.T) {
 		for i, pid := range []fabric.PID{"a", "b", "c"} {
 			wg.Go(func() {
 				var err error
-				if nodes[i], err = fabric.Join(within(t, time.Minute), fabric.Config{Cluster: "c", PID: pid, NATS: options(s.Link())}); err != nil {
+				if nodes[i], err = fabric.Join(within(t, time.Minute), fabric.Config{Cluster: "c", PID: pid, NATS: s.Link().Options()}); err != nil {
 					t.Errorf("join: %v", err)
 				}
 			})
@@ -154,30 +150,19 @@ func TestCoordinatorAndOthersCrash(t *testing.T) {
 		{6, 5, usual},
 		{34, 9, usual + 10*time.Second},
 	} {
-		t.Run(fmt.Sprint(tt.crash, " of ", tt.size), func(t *testing.T) {
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-				var nodes []*fabric.Node
-				var links []*natstest.Link
-				for i := range tt.size {
-					n, l := joinLink(t, s, strconv.Itoa(i))
-					nodes, links = append(nodes, n), append(links, l)
-				}
-				var all []fabric.PID
-				for _, n := range nodes {
-					all = append(all, n.PID())
-				}
-				last := nodes[tt.size-1]
-				await(t, last, all...)
-				time.Sleep(10 * time.Second)
-				began := time.Now()
-				for i := range tt.crash {
-					crash(nodes[i], links[i])
-				}
-				await(t, last, all[tt.crash:]...)
-				if took := time.Since(began); took > tt.within {
-					t.Errorf("the last one knew after %v, want %v", took, tt.within)
-				}
-			})
+		natstest.RunBubble(t, fmt.Sprint(tt.crash, " of ", tt.size), func(t *testing.T, s *natstest.Server) {
+			nodes, links, all := joinMany(t, s, "", tt.size)
+			last := nodes[tt.size-1]
+			await(t, last, all...)
+			time.Sleep(10 * time.Second)
+			began := time.Now()
+			for i := range tt.crash {
+				crash(nodes[i], links[i])
+			}
+			await(t, last, all[tt.crash:]...)
+			if took := time.Since(began); took > tt.within {
+				t.Errorf("the last one knew after %v, want %v", took, tt.within)
+			}
 		})
 	}
 }

@@ -1,7 +1,6 @@
 package fabric_test
 
 import (
-	"context"
 	"errors"
 	"testing"
 	"time"
@@ -14,9 +13,7 @@ import (
 func TestBurstWaits(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const room, burst = 1000, 1500
-		a := join(t, s, "a")
-		b := join(t, s, "b", func(c *fabric.Config) { c.Inbox.Messages = room })
-		await(t, a, "a", "b")
+		a, _, b := joinTwo(t, s, func(c *fabric.Config) { c.Inbox.Messages = room })
 		ctx := within(t, time.Minute)
 		for range 10 {
 			for range burst {
@@ -29,9 +26,7 @@ func TestBurstWaits(t *testing.T) {
 				}
 			}
 		}
-		if err := a.Flush(ctx); err != nil {
-			t.Error(err)
-		}
+		mustFlush(t, ctx, a)
 	})
 }
 
@@ -40,11 +35,9 @@ func TestBurstWaits(t *testing.T) {
 func TestBurstWaitsBriefly(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const room, burst = 1000, 5000
-		a := join(t, s, "a")
-		b := join(t, s, "b", func(c *fabric.Config) { c.Inbox.Messages = room })
-		await(t, a, "a", "b")
+		a, _, b := joinTwo(t, s, func(c *fabric.Config) { c.Inbox.Messages = room })
 		ctx := t.Context()
-		go a.Handle(ctx, 1, func(context.Context, *fabric.Message) ([]byte, error) { return nil, nil })
+		go a.Handle(ctx, 1, accept)
 		for range 3 {
 			for range burst {
 				mustSend(t, ctx, a, "b", []byte("x"))

@@ -35,10 +35,7 @@ func startServerOf(t testing.TB, maxPayload int32) *server.Server {
 func startServerWith(t testing.TB, o *server.Options) *server.Server {
 	t.Helper()
 	o.Host, o.Port, o.NoLog, o.NoSigs = "127.0.0.1", -1, true, true
-	s, err := server.NewServer(o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	s := natstest.Must(server.NewServer(o))(t)
 	s.Start()
 	if !s.ReadyForConnections(10 * time.Second) {
 		t.Fatal("the server does not accept connections")
@@ -165,10 +162,7 @@ func startNode(t testing.TB, nc *nats.Conn, pid PID, v *view, mod func(*courierC
 	if mod != nil {
 		mod(&cfg)
 	}
-	c, err := newCourier(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	c := natstest.Must(newCourier(t.Context(), cfg))(t)
 	t.Cleanup(c.close)
 	natstest.Flush(t, nc)
 	n := &Node{courier: c}
@@ -190,12 +184,7 @@ func pairOn(t testing.TB, toA, toB *nats.Conn) (a, b *Node) {
 	return startNode(t, toA, "a", v, nil), startNode(t, toB, "b", v, nil)
 }
 
-func deadline(t testing.TB) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	t.Cleanup(cancel)
-	return ctx
-}
+func deadline(t testing.TB) context.Context { return natstest.Within(t, 2*time.Minute) }
 
 func receive(t testing.TB, n *Node) *Message {
 	t.Helper()
@@ -228,13 +217,8 @@ func tells(told chan<- Undeliverable) func(*courierConfig) {
 // wantTold waits for the next message that could not be delivered, and checks the reason.
 func wantTold(t *testing.T, told <-chan Undeliverable, want error) {
 	t.Helper()
-	select {
-	case u := <-told:
-		if !errors.Is(u, want) {
-			t.Errorf("told %v, want %v", u, want)
-		}
-	case <-deadline(t).Done():
-		t.Fatalf("the sender is not told %v", want)
+	if u := natstest.Await(t, "the report of "+want.Error(), told); !errors.Is(u, want) {
+		t.Errorf("told %v, want %v", u, want)
 	}
 }
 
@@ -246,14 +230,11 @@ func TestSignals(t *testing.T) {
 		stop, err := n.courier.signals.OnSignal("hb", func(from string, data []byte) {
 			got <- string(n.courier.cfg.pid) + "<" + from + ":" + string(data)
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, err)
 		defer stop()
 		natstest.Flush(t, n.courier.nc)
 	}
 	raw := connect(t, s)
-	ctx := deadline(t)
 	for _, m := range []*nats.Msg{
 		{Subject: "fab.c1.test.y.hb.a"},                          // no tag
 		{Subject: "fab.c1.test.y.hb.a", Reply: back + "a.y.1"},   // one of a message to somebody
@@ -263,23 +244,12 @@ func TestSignals(t *testing.T) {
 		natstest.PublishMsg(t, raw, m)
 	}
 	natstest.Flush(t, raw)
-	if err := a.courier.signals.Signal("hb", []byte("1")); err != nil {
-		t.Fatal(err)
-	}
-	if err := a.courier.signals.Signal("other", nil); err != nil {
-		t.Fatal(err)
-	}
-	if err := b.courier.signals.Signal("hb", []byte("2")); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, a.courier.signals.Signal("hb", []byte("1")))
+	natstest.Check(t, a.courier.signals.Signal("other", nil))
+	natstest.Check(t, b.courier.signals.Signal("hb", []byte("2")))
 	for range 2 {
-		select {
-		case g := <-got:
-			if g != "b<a:1" && g != "a<b:2" {
-				t.Errorf("signal %q, want only the other's", g)
-			}
-		case <-ctx.Done():
-			t.Fatal("a signal did not arrive")
+		if g := natstest.Await(t, "a signal", got); g != "b<a:1" && g != "a<b:2" {
+			t.Errorf("signal %q, want only the other's", g)
 		}
 	}
 	if na, nb := a.Stats().Invalid, b.Stats().Invalid; na != 4 || nb != 4 {
@@ -291,9 +261,7 @@ func TestSignals(t *testing.T) {
 func TestClose(t *testing.T) {
 	s := startServer(t)
 	a, b := pair(t, s)
-	if _, err := a.courier.signals.OnSignal("hb", func(string, []byte) {}); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Must(a.courier.signals.OnSignal("hb", func(string, []byte) {}))(t)
 	ctx := deadline(t)
 	errs := make(chan error)
 	waits := []func() error{
@@ -427,8 +395,7 @@ func TestDisconnected(t *testing.T) {
 	if err := borrowed.Flush(short); !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, ErrDisconnected) {
 		t.Errorf("Flush = %v, want DeadlineExceeded", err)
 	}
-	pending := make(chan error, 1)
-	go func() { pending <- borrowed.Flush(ctx) }()
+	pending := natstest.Go(func() error { return borrowed.Flush(ctx) })
 	borrowed.courier.close()
 	if err := <-pending; !errors.Is(err, ErrClosed) {
 		t.Errorf("Flush = %v, want ErrClosed", err)

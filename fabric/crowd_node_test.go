@@ -27,11 +27,9 @@ func take(t *testing.T, nc *nats.Conn, pid string) (inc uint64) {
 	t.Helper()
 	claim := fmt.Sprintf(`{"key":"c.p.%[1]s","state":"held","pid":"%[1]s","since":"2026-01-01T00:00:00Z","proc":"p","nonce":"n"}`, pid)
 	m, err := nc.RequestMsg(&nats.Msg{Subject: "$KV.fab_c_production.c.p." + pid, Data: []byte(claim), Header: nats.Header{"Fab-Guard": {"0"}}}, time.Minute)
+	natstest.Check(t, err)
 	var ack struct{ Seq uint64 }
-	if err == nil {
-		err = json.Unmarshal(m.Data, &ack)
-	}
-	if err != nil || ack.Seq == 0 {
+	if err := json.Unmarshal(m.Data, &ack); err != nil || ack.Seq == 0 {
 		t.Fatalf("%v: %s", err, m.Data)
 	}
 	return ack.Seq
@@ -40,10 +38,7 @@ func take(t *testing.T, nc *nats.Conn, pid string) (inc uint64) {
 // appear writes the session of nobody who holds a PID.
 func appear(t *testing.T, nc *nats.Conn, pid string, inc uint64, meta string) {
 	t.Helper()
-	shown, err := json.Marshal(map[string]string{"k": meta})
-	if err != nil {
-		t.Fatal(err)
-	}
+	shown := natstest.Must(json.Marshal(map[string]string{"k": meta}))(t)
 	write(t, nc, "s."+pid, fmt.Sprintf(`{"key":"s.%[1]s","pid":"%[1]s","inc":%[2]d,"since":"2026-01-01T00:00:00Z","lease_ms":60000,"meta":%[3]s}`, pid, inc, shown))
 }
 
@@ -113,7 +108,7 @@ func TestTooManyMembers(t *testing.T) {
 			t.Errorf("b is in epoch %d with %d members, a in %d with %d", bv.Epoch, len(bv.Members), v.Epoch, len(v.Members))
 		}
 		_, err := fabric.Join(within(t, 10*time.Second), fabric.Config{
-			Cluster: "c", PID: "c", NATS: options(s.Link()), Logger: slog.New(slog.DiscardHandler),
+			Cluster: "c", PID: "c", NATS: s.Link().Options(), Logger: slog.New(slog.DiscardHandler),
 		})
 		if !errors.Is(err, fabric.ErrFull) {
 			t.Errorf("Join = %v, want ErrFull", err)

@@ -20,9 +20,7 @@ import (
 func letters(t *testing.T, n *fabric.Node) (all []*fabric.DeadLetter) {
 	t.Helper()
 	for d, err := range n.DeadLetters(within(t, time.Minute)) {
-		if err != nil {
-			t.Fatalf("DeadLetters: %v", err)
-		}
+		natstest.Check(t, err)
 		all = append(all, d)
 	}
 	return all
@@ -92,9 +90,8 @@ func TestDeadLetter(t *testing.T) {
 		var attempts []int
 		began := time.Now()
 		ctx, stop := context.WithCancel(t.Context())
-		ended := make(chan error)
-		go func() {
-			ended <- b.Handle(ctx, 1, func(_ context.Context, m *fabric.Message) ([]byte, error) {
+		ended := natstest.Go(func() error {
+			return b.Handle(ctx, 1, func(_ context.Context, m *fabric.Message) ([]byte, error) {
 				if string(m.Data) == "good" {
 					return nil, nil
 				}
@@ -103,7 +100,7 @@ func TestDeadLetter(t *testing.T) {
 				copy(m.Data, "???") // it belongs to the receiver
 				return nil, fmt.Errorf("no %d", m.Attempt())
 			})
-		}()
+		})
 		bad := fabric.Message{To: "b", Mode: fabric.Durable, ID: 9, Type: "T", Header: nats.Header{"K": {"v"}}, Data: []byte("bad")}
 		mustSendMsg(t, t.Context(), a, &bad)
 		mustPost(t, a, "b", "good")
@@ -125,8 +122,7 @@ func TestDeadLetter(t *testing.T) {
 			d.Reason != "no 5" || d.Attempts != 5 || d.Subject != "fab.c.production.d.b.a" || d.Cut != 0 || d.Parked.IsZero() {
 			t.Errorf("dead letter %+v of %+v", d, d.Message)
 		}
-		synctest.Wait() // the letter is there; b has yet to hear so
-		synctest.Wait() // it is counted after it is stored
+		synctest.Wait() // the letter is there; b counts it when it has heard so
 		if st := b.Stats(); st.Parked != 1 || st.Invalid != 0 {
 			t.Errorf("%+v", st)
 		}
@@ -141,18 +137,14 @@ func TestDeadLetterSentAgain(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := join(t, s, "a"), join(t, s, "b", mailbox, func(c *fabric.Config) { c.Mailbox.Attempts = 1 })
 		order := &fabric.Message{To: "b", Mode: fabric.Durable, ID: 7, Data: []byte("order 7")}
-		send := func() {
-			t.Helper()
-			mustSendMsg(t, t.Context(), a, order)
-		}
-		send()
+		mustSendMsg(t, t.Context(), a, order)
 		done(t, next(t, b), errors.New("no"))
 		awaitLetters(t, a, 1)
 		time.Sleep(forgotten)
-		send()
+		mustSendMsg(t, t.Context(), a, order)
 		expectMail(t, b, "order 7")
 		time.Sleep(forgotten)
-		send() // it was handled
+		mustSendMsg(t, t.Context(), a, order) // it was handled
 		quiet(t, b, time.Second)
 	})
 }

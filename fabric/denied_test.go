@@ -84,15 +84,8 @@ func TestDeniedAnswer(t *testing.T) {
 	ctx := deadline(t)
 	expect := func(subject string) {
 		t.Helper()
-		for {
-			select {
-			case line := <-log:
-				if strings.Contains(line, "publish") && strings.Contains(line, subject) {
-					return
-				}
-			case <-ctx.Done():
-				t.Fatalf("nothing in the log about %s", subject)
-			}
+		for line := ""; !strings.Contains(line, "publish") || !strings.Contains(line, subject); {
+			line = natstest.Await(t, "a line of the log about "+subject, log)
 		}
 	}
 	go func() { _ = b.Handle(ctx, 1, echo) }()

@@ -22,8 +22,8 @@ func hubAndLeaf(t *testing.T) (hub, leaf *server.Server) {
 		JetStream: true, StoreDir: t.TempDir(), JetStreamDomain: "hub", ServerName: "hub",
 		LeafNode: server.LeafNodeOpts{Host: "127.0.0.1", Port: server.RANDOM_PORT},
 	}
-	hub = serve(t, o) // and o has the port
-	return hub, serve(t, &server.Options{ServerName: "leaf", LeafNode: server.LeafNodeOpts{Remotes: remotes(o.LeafNode.Port)}})
+	hub = fabric.StartServer(t, o) // and o has the port
+	return hub, fabric.StartServer(t, &server.Options{ServerName: "leaf", LeafNode: server.LeafNodeOpts{Remotes: remotes(o.LeafNode.Port)}})
 }
 
 // remotes returns what a leaf node must know of a hub on this machine.
@@ -33,11 +33,8 @@ func remotes(port int) []*server.RemoteLeafOpts {
 
 // Clients of a leaf node that knows the hub's domain by itself need none. It lets them in before it is linked.
 func TestJoinOnALeafBeforeItsHub(t *testing.T) {
-	port, err := natstest.FreePort()
-	if err != nil {
-		t.Fatal(err)
-	}
-	leaf := serve(t, &server.Options{
+	port := natstest.Must(natstest.FreePort())(t)
+	leaf := fabric.StartServer(t, &server.Options{
 		ServerName: "leaf", JsAccDefaultDomain: map[string]string{server.DEFAULT_GLOBAL_ACCOUNT: "hub"},
 		LeafNode: server.LeafNodeOpts{ReconnectInterval: 50 * time.Millisecond, Remotes: remotes(port)},
 	})
@@ -61,35 +58,17 @@ func TestJoinOnALeafBeforeItsHub(t *testing.T) {
 	waits, joined := make(chan struct{}), make(chan error, 1)
 	go func() { joined <- joins(within(t, time.Minute), func() { close(waits) }) }()
 	<-waits
-	serve(t, &server.Options{JetStream: true, StoreDir: t.TempDir(), JetStreamDomain: "hub", ServerName: "hub", LeafNode: server.LeafNodeOpts{Host: "127.0.0.1", Port: port}})
+	fabric.StartServer(t, &server.Options{JetStream: true, StoreDir: t.TempDir(), JetStreamDomain: "hub", ServerName: "hub", LeafNode: server.LeafNodeOpts{Host: "127.0.0.1", Port: port}})
 	if err := <-joined; err != nil {
 		t.Errorf("Join = %v, want a node when the hub is linked", err)
 	}
 }
 
-func joinURL(t *testing.T, url, pid, domain string) *fabric.Node {
+// joinAt joins the fabric c in real time, at the server that cfg names. The node leaves when the test ends.
+func joinAt(t *testing.T, cfg fabric.Config) *fabric.Node {
 	t.Helper()
-	n, err := fabric.Join(t.Context(), fabric.Config{
-		Cluster: "c", PID: fabric.PID(pid), URL: url, Domain: domain, Logger: logger(t, pid),
-	})
-	if err != nil {
-		t.Fatalf("join as %s: %v", pid, err)
-	}
+	cfg.Cluster, cfg.Logger = "c", natstest.Logger(t, string(cfg.PID))
+	n := natstest.Must(fabric.Join(within(t, time.Minute), cfg))(t)
 	t.Cleanup(func() { leave(t, n) })
 	return n
-}
-
-func serve(t *testing.T, o *server.Options) *server.Server {
-	t.Helper()
-	o.Host, o.Port, o.NoSigs, o.NoLog = "127.0.0.1", server.RANDOM_PORT, true, true
-	srv, err := server.NewServer(o)
-	if err != nil {
-		t.Fatal(err)
-	}
-	srv.Start()
-	if !srv.ReadyForConnections(10 * time.Second) {
-		t.Fatal("server not ready")
-	}
-	t.Cleanup(func() { srv.Shutdown(); srv.WaitForShutdown() })
-	return srv
 }

@@ -35,9 +35,7 @@ func TestDrain(t *testing.T) {
 			mustSend(t, ctx, b, "a", fmt.Append(nil, i))
 		}
 		mustFlush(t, ctx, b)
-		for a.Stats().Received < 50 {
-			time.Sleep(time.Millisecond) // in fake time
-		}
+		natstest.Eventually(t, "50 messages", func() bool { return a.Stats().Received >= 50 })
 		events := happenings(t, a)
 		synctest.Wait()
 		la.Kill()
@@ -51,9 +49,7 @@ func TestDrain(t *testing.T) {
 				t.Fatalf("message %d: %v", i, err)
 			}
 		}
-		if err := a.Drain(ctx); err != nil {
-			t.Errorf("Drain: %v", err)
-		}
+		natstest.Check(t, a.Drain(ctx))
 		if err := a.Send(ctx, "b", nil); !errors.Is(err, fabric.ErrDraining) && !errors.Is(err, fabric.ErrClosed) {
 			t.Errorf("Send after Drain: %v", err)
 		}
@@ -78,9 +74,7 @@ func TestDrainEnds(t *testing.T) {
 		await(t, a, "a", "b")
 		mustSend(t, t.Context(), b, "a", nil)
 		mustFlush(t, t.Context(), b)
-		for a.Stats().Received < 1 {
-			time.Sleep(time.Millisecond) // in fake time
-		}
+		natstest.Eventually(t, "the message", func() bool { return a.Stats().Received >= 1 })
 		la.Cut()
 		for range 3 {
 			mustSendMsg(t, t.Context(), a, &fabric.Message{To: "b", Mode: fabric.Reliable})
@@ -106,8 +100,7 @@ func TestDrainCountsUndeliverable(t *testing.T) {
 			})
 			b, lb := joinLink(t, s, "b")
 			await(t, a, "a", "b")
-			lb.Cut()
-			lb.Kill()
+			lb.Sever()
 			ctx := within(t, time.Minute)
 			for _, m := range []fabric.Message{{To: "nobody"}, {To: "b", Mode: fabric.Reliable}, {To: "b", Mode: fabric.Reliable}} {
 				mustSendMsg(t, ctx, a, &m)
@@ -210,27 +203,19 @@ func TestFlushAfterBreak(t *testing.T) {
 			t.Helper()
 			mustSend(t, ctx, a, "b", []byte("x"))
 		}
-		flushed := func() {
-			t.Helper()
-			if err := a.Flush(ctx); err != nil {
-				t.Errorf("Flush: %v", err)
-			}
-		}
 		broken(func() {})
-		flushed() // nothing was sent
+		mustFlush(t, ctx, a) // nothing was sent
 		send()
-		flushed()
+		mustFlush(t, ctx, a)
 		broken(func() {})
 		send()
-		flushed() // it was sent on the new one
+		mustFlush(t, ctx, a) // it was sent on the new one
 		broken(send)
 		send()
 		unknown(t, "Flush", a.Flush(ctx))
-		flushed()
-		broken(func() {
-			mustSendMsg(t, ctx, a, &fabric.Message{To: "b", Mode: fabric.Reliable})
-		})
-		flushed() // it was sent again
+		mustFlush(t, ctx, a)
+		broken(func() { mustSendMsg(t, ctx, a, &fabric.Message{To: "b", Mode: fabric.Reliable}) })
+		mustFlush(t, ctx, a) // it was sent again
 		for range 4 {
 			next(t, b)
 		}
@@ -246,8 +231,7 @@ func interrupted(t *testing.T, a, b *fabric.Node, la *natstest.Link, wait func()
 	t.Helper()
 	la.CutReplies()
 	mustSend(t, t.Context(), a, b.PID(), nil)
-	done := make(chan error, 1)
-	go func() { done <- wait() }()
+	done := natstest.Go(wait)
 	time.Sleep(time.Second) // in fake time
 	la.Kill()
 	la.Heal()
@@ -259,17 +243,14 @@ func interrupted(t *testing.T, a, b *fabric.Node, la *natstest.Link, wait func()
 func TestDrainMail(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const before, after = 40, 60
-		a := join(t, s, "a")
-		b := join(t, s, "b", mailbox, func(c *fabric.Config) { c.Inbox.Messages = 10 })
-		await(t, a, "a", "b")
+		a, _, b := joinTwo(t, s, mailbox, func(c *fabric.Config) { c.Inbox.Messages = 10 })
 		ctx := within(t, time.Minute)
 		for i := range before {
 			mustPost(t, a, "b", fmt.Sprint(i))
 		}
 		first := next(t, b) // taken, and not done while Drain begins
 		synctest.Wait()     // the others are fetched
-		drained := make(chan error, 1)
-		go func() { drained <- b.Drain(ctx) }()
+		drained := natstest.Go(func() error { return b.Drain(ctx) })
 		time.Sleep(2 * time.Second) // in fake time: it waits
 		for i := range after {
 			mustPost(t, a, "b", fmt.Sprint(before+i))
@@ -287,9 +268,7 @@ func TestDrainMail(t *testing.T) {
 			done(t, m, nil)
 			handled++
 		}
-		if err := <-drained; err != nil {
-			t.Errorf("Drain: %v", err)
-		}
+		natstest.Check(t, <-drained)
 		if handled != before {
 			t.Errorf("%d messages were handled before it was over, want the %d that had come", handled, before)
 		}
@@ -308,12 +287,8 @@ func TestDrainMail(t *testing.T) {
 // what is done or failed is not.
 func TestDrainMailEnds(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a := join(t, s, "a")
-		b := join(t, s, "b", mailbox)
-		await(t, a, "a", "b")
-		for i := range 7 {
-			mustPost(t, a, "b", fmt.Sprint(i))
-		}
+		a, _, b := joinTwo(t, s, mailbox)
+		mustPost(t, a, "b", numbers(7)...)
 		done(t, next(t, b), nil)
 		done(t, next(t, b), errors.New("not now"))
 		next(t, b) // 4 stay in the inbox
@@ -331,12 +306,8 @@ func TestDrainMailEnds(t *testing.T) {
 // for all of it.
 func TestDrainMailDeserted(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a := join(t, s, "a")
-		b := join(t, s, "b", mailbox, func(c *fabric.Config) { c.Inbox.Messages = 2 })
-		await(t, a, "a", "b")
-		for i := range 5 {
-			mustPost(t, a, "b", fmt.Sprint(i))
-		}
+		a, _, b := joinTwo(t, s, mailbox, func(c *fabric.Config) { c.Inbox.Messages = 2 })
+		mustPost(t, a, "b", numbers(5)...)
 		synctest.Wait() // all are fetched
 		err := b.Drain(within(t, time.Hour))
 		if e, ok := errors.AsType[*fabric.DrainError](err); !ok || e.Unhandled != 5 || errors.Is(err, context.DeadlineExceeded) {
@@ -361,9 +332,7 @@ func TestReliableNewLife(t *testing.T) {
 			for range 2 {
 				next(t, b)
 			}
-			if err := a.Flush(ctx); err != nil {
-				t.Errorf("Flush: %v", err)
-			}
+			mustFlush(t, ctx, a)
 			leave(t, b)
 			await(t, a, "a")
 		}

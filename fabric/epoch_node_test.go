@@ -14,10 +14,7 @@ import (
 func TestEpoch(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		b := join(t, s, "b", mailbox)
-		topic, err := b.JoinTopic(t.Context(), "news")
-		if err != nil {
-			t.Fatal(err)
-		}
+		topic := natstest.Must(b.JoinTopic(t.Context(), "news"))(t)
 		defer topic.Leave()
 		seen := make(map[string]bool)
 		for range 2 {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -54,10 +55,7 @@ func TestDeafMemberIsNoSuspect(t *testing.T) {
 		b := join(t, s, "b")
 		await(t, a, "a", "b", "off")
 		await(t, b, "a", "b", "off")
-		signals, err := s.Connect().SubscribeSync("fab.c.production.y.suspect.*")
-		if err != nil {
-			t.Fatal(err)
-		}
+		signals := natstest.Must(s.Connect().SubscribeSync("fab.c.production.y.suspect.*"))(t)
 		synctest.Wait()
 		ctx := within(t, time.Minute)
 		if err := errors.Join(b.Send(ctx, "off", nil), b.Flush(ctx)); !errors.Is(err, fabric.ErrUnreachable) {
@@ -76,13 +74,7 @@ func goneAfter(t *testing.T, n *fabric.Node, pids ...fabric.PID) time.Duration {
 	began := time.Now()
 	ctx := within(t, time.Minute)
 	for range n.Changes(ctx) {
-		left := false
-		for _, m := range n.View().Members {
-			for _, pid := range pids {
-				left = left || m.PID == pid
-			}
-		}
-		if !left {
+		if !slices.ContainsFunc(n.View().Members, func(m fabric.Member) bool { return slices.Contains(pids, m.PID) }) {
 			return time.Since(began)
 		}
 	}
@@ -100,28 +92,26 @@ func vanish(n *fabric.Node, l *natstest.Link) {
 // somebody has tried, whoever coordinates; everybody sees why.
 func TestUnreachableMemberFails(t *testing.T) {
 	for _, sender := range []string{"coordinator", "another"} {
-		t.Run(sender, func(t *testing.T) {
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-				a := join(t, s, "a")
-				b := join(t, s, "b")
-				victim, link := joinLink(t, s, "v")
-				await(t, a, "a", "b", "v")
-				await(t, b, "a", "b", "v")
-				time.Sleep(10 * time.Second) // the view is quiet
-				from := map[string]*fabric.Node{"coordinator": a, "another": b}[sender]
-				watched := map[fabric.PID]func() []string{"a": changesOf(t, a, "v"), "b": changesOf(t, b, "v")}
-				vanish(victim, link)
-				mustSend(t, t.Context(), from, "v", nil)
-				if took := goneAfter(t, b, "v"); took > 300*time.Millisecond {
-					t.Errorf("failed %v after the message to it, want at most 300ms", took)
-				}
-				time.Sleep(3 * ttl)
-				for pid, changes := range watched {
-					sees(t, "seen by "+string(pid), changes(), "suspect", "fail unreachable")
-				}
-				leave(t, b)
-				leave(t, a)
-			})
+		natstest.RunBubble(t, sender, func(t *testing.T, s *natstest.Server) {
+			a := join(t, s, "a")
+			b := join(t, s, "b")
+			victim, link := joinLink(t, s, "v")
+			await(t, a, "a", "b", "v")
+			await(t, b, "a", "b", "v")
+			time.Sleep(10 * time.Second) // the view is quiet
+			from := map[string]*fabric.Node{"coordinator": a, "another": b}[sender]
+			watched := map[fabric.PID]func() []string{"a": changesOf(t, a, "v"), "b": changesOf(t, b, "v")}
+			vanish(victim, link)
+			mustSend(t, t.Context(), from, "v", nil)
+			if took := goneAfter(t, b, "v"); took > 300*time.Millisecond {
+				t.Errorf("failed %v after the message to it, want at most 300ms", took)
+			}
+			time.Sleep(3 * ttl)
+			for pid, changes := range watched {
+				sees(t, "seen by "+string(pid), changes(), "suspect", "fail unreachable")
+			}
+			leave(t, b)
+			leave(t, a)
 		})
 	}
 }
@@ -138,8 +128,7 @@ func TestReconnectingMemberIsAlive(t *testing.T) {
 		inc := b.Incarnation()
 		away := func(d time.Duration) []string {
 			changes := changesOf(t, a, "b")
-			link.Cut()
-			link.Kill()
+			link.Sever()
 			time.Sleep(20 * time.Millisecond)
 			mustSend(t, t.Context(), a, "b", nil)
 			time.Sleep(d)
@@ -162,13 +151,7 @@ func TestReconnectingMemberIsAlive(t *testing.T) {
 func TestBrakeOnEvidence(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
-		var victims []*fabric.Node
-		var links []*natstest.Link
-		var pids []fabric.PID
-		for i := range 4 {
-			v, l := joinLink(t, s, fmt.Sprint("v", i))
-			victims, links, pids = append(victims, v), append(links, l), append(pids, v.PID())
-		}
+		victims, links, pids := joinMany(t, s, "v", 4)
 		await(t, a, append([]fabric.PID{"a"}, pids...)...)
 		time.Sleep(10 * time.Second)
 		for i := range victims {
@@ -186,26 +169,24 @@ func TestBrakeOnEvidence(t *testing.T) {
 // until then. And with LeaseOnly it does nothing at all.
 func TestEvidenceEndsNoLease(t *testing.T) {
 	for _, leaseOnly := range []bool{false, true} {
-		t.Run(fmt.Sprint("leaseOnly ", leaseOnly), func(t *testing.T) {
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-				tune := func(c *fabric.Config) { c.LeaseOnly = leaseOnly }
-				a := join(t, s, "a", tune)
-				v, link := joinLink(t, s, "v", tune)
-				await(t, a, "a", "v")
-				time.Sleep(10 * time.Second)
-				vanish(v, link)
-				began := time.Now()
-				mustSend(t, t.Context(), a, "v", nil)
-				if took := goneAfter(t, a, "v"); (took < time.Second) == leaseOnly {
-					t.Errorf("gone after %v", took)
-				}
-				again := join(t, s, "v", tune) // has to wait for the lease
-				if took := time.Since(began); took < ttl*6/10 {
-					t.Errorf("the PID was taken again after %v, before the lease had run out", took)
-				}
-				leave(t, again)
-				leave(t, a)
-			})
+		natstest.RunBubble(t, fmt.Sprint("leaseOnly ", leaseOnly), func(t *testing.T, s *natstest.Server) {
+			tune := func(c *fabric.Config) { c.LeaseOnly = leaseOnly }
+			a := join(t, s, "a", tune)
+			v, link := joinLink(t, s, "v", tune)
+			await(t, a, "a", "v")
+			time.Sleep(10 * time.Second)
+			vanish(v, link)
+			began := time.Now()
+			mustSend(t, t.Context(), a, "v", nil)
+			if took := goneAfter(t, a, "v"); (took < time.Second) == leaseOnly {
+				t.Errorf("gone after %v", took)
+			}
+			again := join(t, s, "v", tune) // has to wait for the lease
+			if took := time.Since(began); took < ttl*6/10 {
+				t.Errorf("the PID was taken again after %v, before the lease had run out", took)
+			}
+			leave(t, again)
+			leave(t, a)
 		})
 	}
 }
@@ -213,7 +194,7 @@ func TestEvidenceEndsNoLease(t *testing.T) {
 // The next coordinator goes on from what the one before held to have failed.
 func TestEvidenceSurvivesTheCoordinator(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		long := func(c *fabric.Config) { c.Lease = 30 * time.Second }
+		long := leaseOf(30 * time.Second)
 		a, b := join(t, s, "a", long), join(t, s, "b", long)
 		v, link := joinLink(t, s, "v", long)
 		await(t, b, "a", "b", "v")
@@ -240,8 +221,7 @@ func TestNoEvidenceAfterAReconnect(t *testing.T) {
 			time.Sleep(10 * time.Second)
 			events := happenings(t, a)
 			synctest.Wait()
-			coordinator.Cut()
-			coordinator.Kill()
+			coordinator.Sever()
 			time.Sleep(100 * time.Millisecond)
 			coordinator.Heal()
 			expect(t, events, fabric.Reconnected)

@@ -20,81 +20,79 @@ func TestOverloadPasses(t *testing.T) {
 		patience = time.Second
 	)
 	for _, how := range []string{"process", "Receive", "service", "everyone"} {
-		t.Run(how, func(t *testing.T) {
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-				asks, works := join(t, s, "asks"), join(t, s, "works")
-				await(t, asks, "asks", "works")
-				ctx, stop := context.WithCancel(t.Context())
-				defer stop()
-				handled := new(atomic.Int64)
-				handler := func(_ context.Context, m *fabric.Message) ([]byte, error) {
-					if deadline, ok := m.Deadline(); !ok || time.Until(deadline) > patience {
-						t.Errorf("the sender gives up at %v, %t; want within %v", deadline, ok, patience)
-					}
-					handled.Add(1)
-					time.Sleep(work)
-					return nil, nil
+		natstest.RunBubble(t, how, func(t *testing.T, s *natstest.Server) {
+			asks, works := join(t, s, "asks"), join(t, s, "works")
+			await(t, asks, "asks", "works")
+			ctx, stop := context.WithCancel(t.Context())
+			defer stop()
+			handled := new(atomic.Int64)
+			handler := func(_ context.Context, m *fabric.Message) ([]byte, error) {
+				if deadline, ok := m.Deadline(); !ok || time.Until(deadline) > patience {
+					t.Errorf("the sender gives up at %v, %t; want within %v", deadline, ok, patience)
 				}
+				handled.Add(1)
+				time.Sleep(work)
+				return nil, nil
+			}
+			switch how {
+			case "service":
+				go works.Serve(ctx, "s", 1, handler)
+				time.Sleep(time.Second)
+			case "Receive":
+				go func() {
+					for m, err := range works.Messages(ctx) {
+						if err == nil {
+							_, _ = handler(ctx, m)
+							err = m.Reply(ctx, nil)
+						}
+						if err != nil && ctx.Err() == nil {
+							t.Error(err)
+						}
+					}
+				}()
+			default:
+				go works.Handle(ctx, 1, handler)
+			}
+			one := func() (err error) {
+				ctx, cancel := context.WithTimeout(ctx, patience)
+				defer cancel()
 				switch how {
+				case "process", "Receive":
+					_, err = asks.Request(ctx, "works", nil)
 				case "service":
-					go works.Serve(ctx, "s", 1, handler)
-					time.Sleep(time.Second)
-				case "Receive":
-					go func() {
-						for m, err := range works.Messages(ctx) {
-							if err == nil {
-								_, _ = handler(ctx, m)
-								err = m.Reply(ctx, nil)
-							}
-							if err != nil && ctx.Err() == nil {
-								t.Error(err)
-							}
-						}
-					}()
+					_, err = asks.Anycast(ctx, "s", nil)
 				default:
-					go works.Handle(ctx, 1, handler)
-				}
-				one := func() (err error) {
-					ctx, cancel := context.WithTimeout(ctx, patience)
-					defer cancel()
-					switch how {
-					case "process", "Receive":
-						_, err = asks.Request(ctx, "works", nil)
-					case "service":
-						_, err = asks.Anycast(ctx, "s", nil)
-					default:
-						for _, failed := range asks.Gather(ctx, fabric.Query{}, nil) {
-							err = errors.Join(err, failed)
-						}
+					for _, failed := range asks.Gather(ctx, fabric.Query{}, nil) {
+						err = errors.Join(err, failed)
 					}
-					return err
 				}
-				late, answered := new(atomic.Int64), new(atomic.Int64)
-				for end := time.Now().Add(10 * time.Second); time.Now().Before(end); time.Sleep(work / 2) {
-					go func() {
-						switch err := one(); {
-						case err == nil:
-							answered.Add(1)
-						case errors.Is(err, context.DeadlineExceeded), errors.Is(err, fabric.ErrInboxFull):
-							late.Add(1)
-						}
-					}()
-				}
-				if late.Load() == 0 {
-					t.Fatal("there was no overload")
-				}
-				time.Sleep(patience) // all have given up, or were answered
-				if err := one(); err != nil {
-					t.Errorf("a second after the overload a request ends with %v", err)
-				}
-				stats := works.Stats()
-				if stats.Expired == 0 || stats.Waiting > 0 {
-					t.Errorf("after the overload %+v, want some expired and none waiting", stats)
-				}
-				if min := int64(10 * time.Second / work * 9 / 10); answered.Load() < min {
-					t.Errorf("of %d requests that were handled meanwhile, %d were answered in time, want %d at least", handled.Load(), answered.Load(), min)
-				}
-			})
+				return err
+			}
+			late, answered := new(atomic.Int64), new(atomic.Int64)
+			for end := time.Now().Add(10 * time.Second); time.Now().Before(end); time.Sleep(work / 2) {
+				go func() {
+					switch err := one(); {
+					case err == nil:
+						answered.Add(1)
+					case errors.Is(err, context.DeadlineExceeded), errors.Is(err, fabric.ErrInboxFull):
+						late.Add(1)
+					}
+				}()
+			}
+			if late.Load() == 0 {
+				t.Fatal("there was no overload")
+			}
+			time.Sleep(patience) // all have given up, or were answered
+			if err := one(); err != nil {
+				t.Errorf("a second after the overload a request ends with %v", err)
+			}
+			stats := works.Stats()
+			if stats.Expired == 0 || stats.Waiting > 0 {
+				t.Errorf("after the overload %+v, want some expired and none waiting", stats)
+			}
+			if min := int64(10 * time.Second / work * 9 / 10); answered.Load() < min {
+				t.Errorf("of %d requests that were handled meanwhile, %d were answered in time, want %d at least", handled.Load(), answered.Load(), min)
+			}
 		})
 	}
 }
@@ -105,16 +103,11 @@ func TestWhatDoesNotExpire(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		asks, works := join(t, s, "asks"), join(t, s, "works")
 		await(t, asks, "asks", "works")
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		mustSendMsg(t, ctx, asks, &fabric.Message{To: "works", Mode: fabric.Acked})
-		answer := make(chan error)
-		go func() {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
-			defer cancel()
-			_, err := asks.Request(ctx, "works", nil)
-			answer <- err
-		}()
+		mustSendMsg(t, within(t, time.Second), asks, &fabric.Message{To: "works", Mode: fabric.Acked})
+		answer := natstest.Go(func() error {
+			_, err := asks.Request(within(t, time.Hour), "works", nil)
+			return err
+		})
 		time.Sleep(50 * time.Minute)
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
@@ -151,9 +144,7 @@ func TestAwaited(t *testing.T) {
 				f, want = middleware.Awaited{}.Handler(f), patience
 			}
 			go works.Handle(ctx, 1, f)
-			one, cancel := context.WithTimeout(ctx, patience)
-			defer cancel()
-			if _, err := asks.Request(one, "works", nil); err == nil {
+			if _, err := asks.Request(within(t, patience), "works", nil); err == nil {
 				t.Error("a request that nobody answered ended without an error")
 			}
 			if d := <-took; d < want || d > want+time.Second {

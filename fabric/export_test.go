@@ -8,6 +8,8 @@ import (
 // These steps must succeed for a test to show anything. The tests of package fabric_test take them, too.
 var MustSend, MustSendMsg, MustFlush, MustOpen = mustSend, mustSendMsg, mustFlush, mustOpen
 
+var StartServer = startServerWith
+
 func mustSend(t testing.TB, ctx context.Context, n *Node, to PID, data []byte) {
 	t.Helper()
 	if err := n.Send(ctx, to, data); err != nil {

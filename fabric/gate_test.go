@@ -68,14 +68,8 @@ func TestIdleConnectionIsAsked(t *testing.T) {
 		cfg := Config{Cluster: "c", PID: "a", Lease: 5 * time.Second, NATS: []nats.Option{
 			nats.InProcessServer(wire), nats.DisconnectErrHandler(func(_ *nats.Conn, err error) { lost <- err }),
 		}}
-		cfg, err := cfg.withDefaults()
-		if err != nil {
-			t.Fatal(err)
-		}
-		l, err := dialNode(t.Context(), cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
+		cfg = natstest.Must(cfg.withDefaults())(t)
+		l := natstest.Must(dialNode(t.Context(), cfg))(t)
 		defer l.Close()
 		select {
 		case err := <-lost:

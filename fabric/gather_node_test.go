@@ -31,9 +31,7 @@ func TestGatherSilenceBusy(t *testing.T) {
 		for range 20 {
 			answers := 0
 			for m, err := range a.Gather(ctx, fabric.Query{Silence: 3 * time.Second}, nil) {
-				if err != nil {
-					t.Fatal(err)
-				}
+				natstest.Check(t, err)
 				if m.From == "b" {
 					time.Sleep(3500 * time.Millisecond)
 				}

@@ -19,9 +19,7 @@ func hold(n *Node) (release func()) { return n.courier.out.Hold() }
 // awaitQueued waits until n has queued so many messages.
 func awaitQueued(t *testing.T, n *Node, messages int) {
 	t.Helper()
-	if err := n.courier.poll(deadline(t), func() bool { return n.courier.out.Queued() == messages }); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, n.courier.poll(deadline(t), func() bool { return n.courier.out.Queued() == messages }))
 }
 
 // TestGathered: requests, messages to be acknowledged and their answers share publishes,
@@ -34,9 +32,7 @@ func TestGathered(t *testing.T) {
 	raw := connect(t, s)
 	published := make(chan *nats.Msg, 1000)
 	for _, subject := range []string{"fab.c1.test.u.b.a", "fab.c1.test.r.a.b.*.*"} {
-		if _, err := raw.ChanSubscribe(subject, published); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Must(raw.ChanSubscribe(subject, published))(t)
 	}
 	natstest.Flush(t, raw)
 	release, answers := hold(a), hold(b)
@@ -62,9 +58,7 @@ func TestGathered(t *testing.T) {
 			t.Errorf("received %+v", m)
 		}
 		if m.IsRequest() {
-			if err := m.ReplyMsg(ctx, &Message{Type: "A", Data: fmt.Append([]byte("to "), string(m.Data))}); err != nil {
-				t.Error(err)
-			}
+			natstest.Check(t, m.ReplyMsg(ctx, &Message{Type: "A", Data: fmt.Append([]byte("to "), string(m.Data))}))
 		} else if err := m.Done(ctx, nil); err != nil {
 			t.Error(err)
 		}
@@ -72,17 +66,11 @@ func TestGathered(t *testing.T) {
 	awaitQueued(t, b, callers)
 	answers()
 	for range callers {
-		if err := <-errs; err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, <-errs)
 	}
 	// Each side had one parcel to fill, and the publishes of both are seen.
 	for range 2 {
-		select {
-		case <-published:
-		case <-ctx.Done():
-			t.Fatal("a publish is not seen")
-		}
+		natstest.Await(t, "a publish", published)
 	}
 	natstest.Flush(t, raw)
 	if n := len(published); n != 0 {
@@ -139,8 +127,7 @@ func TestGatheredNobody(t *testing.T) {
 	ctx := deadline(t)
 	release := hold(a)
 	gaveUp, giveUp := context.WithCancel(ctx)
-	first := make(chan error, 1)
-	go func() { _, err := a.Request(gaveUp, "nobody", nil); first <- err }()
+	first := natstest.Go(func() error { _, err := a.Request(gaveUp, "nobody", nil); return err })
 	awaitQueued(t, a, 1)
 	giveUp()
 	if err := <-first; !errors.Is(err, context.Canceled) {

@@ -29,18 +29,13 @@ func TestLevelPermissions(t *testing.T) {
 			Role: fabric.RoleCandidate, Groups: []string{"g1"}, Elections: []string{"boss"}, Topics: []string{"news"}, Services: []string{"mail"}, Micro: true,
 		}},
 	} {
-		p, err := row.cfg.Permissions(row.scope)
-		if err != nil {
-			t.Fatal(err)
-		}
+		p := natstest.Must(row.cfg.Permissions(row.scope))(t)
 		data, err := json.Marshal(map[string]any{
 			"messages": map[string]any{"publish": set(p.Messages.Publish), "subscribe": set(p.Messages.Subscribe)},
 			"control":  map[string]any{"publish": set(p.Control.Publish), "subscribe": set(p.Control.Subscribe)},
 			"feed":     p.Feed, "fetch": p.Fetch,
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, err)
 		g.JSON(row.name, data)
 	}
 }

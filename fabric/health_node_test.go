@@ -122,11 +122,7 @@ func TestForeignRecordIsReported(t *testing.T) {
 		if len(events) > 0 {
 			t.Errorf("reported again: %v", <-events)
 		}
-		js := natstest.JetStream(t, nc)
-		kv, err := js.KeyValue(t.Context(), "fab_c_production")
-		if err != nil {
-			t.Fatal(err)
-		}
+		kv := natstest.Must(natstest.JetStream(t, nc).KeyValue(t.Context(), "fab_c_production"))(t)
 		for _, key := range []string{"c.p.x", "s.x", "s.y"} {
 			if e, err := kv.Get(t.Context(), key); err != nil || string(e.Value()) != `{"key":"other"}` {
 				t.Errorf("%s holds %v, %v", key, e, err)
@@ -141,7 +137,7 @@ func TestForeignOpening(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
 		write(t, s.Connect(), "b", "garbage")
-		_, err := fabric.Join(within(t, time.Minute), fabric.Config{Cluster: "c", PID: "b", NATS: options(s.Link())})
+		_, err := fabric.Join(within(t, time.Minute), fabric.Config{Cluster: "c", PID: "b", NATS: s.Link().Options()})
 		if e, ok := errors.AsType[*fabric.ForeignRecordError](err); !ok || e.Key != "b" || !errors.Is(err, fabric.ErrBucket) {
 			t.Errorf("Join = %v, want a *ForeignRecordError for b", err)
 		}

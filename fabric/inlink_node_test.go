@@ -16,14 +16,13 @@ func TestLastMemberKilled(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		b, lb := joinLink(t, s, "b")
 		await(t, b, "b")
-		p := join(t, s, "p", func(c *fabric.Config) { c.Passive = true })
+		p := join(t, s, "p", passive)
 		ctx := within(t, 10*time.Minute)
 		out, in := opened(t, ctx, p, b)
 		mustSendMsg(t, ctx, p, &fabric.Message{To: "b", Mode: fabric.Reliable, Data: []byte("1")})
 		next(t, b)
 		time.Sleep(time.Second) // and all is acknowledged
-		lb.Cut()
-		lb.Kill()
+		lb.Sever()
 		began := time.Now()
 		mustSendMsg(t, ctx, p, &fabric.Message{To: "b", Mode: fabric.Reliable, Data: []byte("2")})
 		_, err := out.Write(make([]byte, 64<<20))
@@ -44,25 +43,22 @@ func TestLastMemberBack(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		b, lb := joinLink(t, s, "b")
 		await(t, b, "b")
-		p := join(t, s, "p", func(c *fabric.Config) { c.Passive = true })
+		p := join(t, s, "p", passive)
 		out, in := opened(t, within(t, 10*time.Minute), p, b)
 		s.Stop()
 		lb.Cut()
 		time.Sleep(time.Minute)
 		s.Start()
-		closed := make(chan error, 1)
-		go func() {
+		closed := natstest.Go(func() error {
 			_, err := out.Write(make([]byte, 1<<20))
-			closed <- errors.Join(err, out.Close())
-		}()
+			return errors.Join(err, out.Close())
+		})
 		time.Sleep(6 * time.Second)
 		lb.Heal()
 		if n, err := drained(in); n != 1<<20 || err != io.EOF {
 			t.Errorf("read %d bytes, %v", n, err)
 		}
 		_ = in.Close()
-		if err := <-closed; err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, <-closed)
 	})
 }

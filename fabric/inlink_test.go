@@ -28,9 +28,7 @@ func TestReliableLives(t *testing.T) {
 		defer mu.Unlock()
 		old = append(old, m)
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, err)
 	natstest.Flush(t, raw)
 	var a *Node
 	for i := range intake.MaxLinks + 6 {
@@ -44,17 +42,12 @@ func TestReliableLives(t *testing.T) {
 			a.courier.close()
 		}
 	}
-	l, err := a.courier.links.to(mustDest(t, a, "b"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := natstest.Must(a.courier.links.to(mustDest(t, a, "b")))(t)
 	if !l.Room(wire.MaxWindow / 2) {
 		t.Error("the window is small")
 	}
 	natstest.Flush(t, raw)
-	if err := sub.Unsubscribe(); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, sub.Unsubscribe())
 	mu.Lock()
 	defer mu.Unlock()
 	for _, m := range old {
@@ -64,9 +57,7 @@ func TestReliableLives(t *testing.T) {
 	for i := 1; i <= 10; i++ {
 		mustReliable(t, ctx, a, "b", fmt.Append(nil, i))
 	}
-	if err := a.Flush(ctx); err != nil {
-		t.Error(err)
-	}
+	mustFlush(t, ctx, a)
 	numbered(t, ctx, b, 10)
 }
 
@@ -89,9 +80,7 @@ func TestReliableWaiting(t *testing.T) {
 	}
 	a := startNode(t, connect(t, s), "a", nil, nil)
 	mustReliable(t, ctx, a, "b", []byte("1"))
-	if err := a.Flush(ctx); err != nil {
-		t.Error(err)
-	}
+	mustFlush(t, ctx, a)
 }
 
 // TestReliableBesideStreams: as many streams as there may be leave room for messages.
@@ -110,7 +99,7 @@ func TestReliableBesideStreams(t *testing.T) {
 // is kept while it has the incarnation that it had. The others are forgotten.
 func TestLinksExpire(t *testing.T) {
 	s := startServer(t)
-	v := &view{here: map[PID]bool{"a": true, "b": true}, lives: map[PID]uint64{"a": 1}, reads: make(map[PID]int)}
+	v := viewWith("a", "b")
 	b := startNode(t, connect(t, s), "b", v, func(c *courierConfig) {
 		c.peers = testPeers{view: v, pid: "b", life: func(pid PID) uint64 {
 			all, _ := v.members()
@@ -136,7 +125,7 @@ func TestLinksExpire(t *testing.T) {
 	if n := idle(); n != 1 {
 		t.Errorf("%d links are kept after twice the time, want the last", n)
 	}
-	v.change(func() { v.lives["a"] = 2 })
+	v.change(func() { v.lives = map[PID]uint64{"a": 2} })
 	if n := idle(); n != 0 {
 		t.Errorf("%d links are kept of a life that is over", n)
 	}
@@ -161,9 +150,7 @@ func TestTaken(t *testing.T) {
 		var b batch
 		*b.add() = *m
 		c.inbound.inbox.put(&b)
-		if _, err := c.inbound.inbox.take(t.Context(), nil, m, false); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Must(c.inbound.inbox.take(t.Context(), nil, m, false))(t)
 		if m.Epoch() != "012345" || m.asked() != asked || l.Waiting() != 0 {
 			t.Errorf("%c taken: epoch %s, asked %v of %v, %d wait", k, m.Epoch(), m.asked(), asked, l.Waiting())
 		}

@@ -15,18 +15,13 @@ import (
 func TestJetStreamSubjects(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		ctx := within(t, time.Minute)
-		js, err := join(t, s, "a").JetStream(ctx)
-		if err != nil {
-			t.Fatal(err)
-		}
+		js := natstest.Must(join(t, s, "a").JetStream(ctx))(t)
 		defer js.Conn().Close()
 		for _, subject := range []string{"orders.of ada", "orders.of\r\nPING", ""} {
 			if err := js.Conn().Publish(subject, nil); !errors.Is(err, nats.ErrBadSubject) {
 				t.Errorf("publish to %q = %v, want ErrBadSubject", subject, err)
 			}
 		}
-		if err := js.Conn().FlushWithContext(ctx); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, js.Conn().FlushWithContext(ctx))
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -15,9 +16,7 @@ func TestLaterKindsAreAnswered(t *testing.T) {
 	c := a.courier
 	publish := func(reply string) {
 		t.Helper()
-		if err := c.nc.PublishRequest(c.subj.Peer("b"), reply, []byte("later")); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, c.nc.PublishRequest(c.subj.Peer("b"), reply, []byte("later")))
 	}
 
 	w := c.outcomes.calls.Open(7, "b", "")

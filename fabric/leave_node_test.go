@@ -17,25 +17,22 @@ import (
 // although its context never ends.
 func TestLeaveWithoutADeadline(t *testing.T) {
 	for name, away := range map[string]time.Duration{"at once": 0, "lease lapsed": 2 * ttl} {
-		t.Run(name, func(t *testing.T) {
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-				a, link := joinLink(t, s, "a")
-				time.Sleep(time.Second)
-				link.Cut()
-				time.Sleep(away)
-				left := make(chan error, 1)
-				go func() { left <- a.Leave(context.Background()) }()
-				select {
-				case err := <-left:
-					if err == nil {
-						t.Error("Leave over a cut link succeeded")
-					}
-				case <-time.After(3 * ttl):
-					t.Error("Leave has not returned after three leases")
-					link.Heal()
-					<-left
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			a, link := joinLink(t, s, "a")
+			time.Sleep(time.Second)
+			link.Cut()
+			time.Sleep(away)
+			left := natstest.Go(func() error { return a.Leave(context.Background()) })
+			select {
+			case err := <-left:
+				if err == nil {
+					t.Error("Leave over a cut link succeeded")
 				}
-			})
+			case <-time.After(3 * ttl):
+				t.Error("Leave has not returned after three leases")
+				link.Heal()
+				<-left
+			}
 		})
 	}
 }
@@ -63,7 +60,7 @@ func TestLeaveWarnsOfNothing(t *testing.T) {
 // away, however long the lease is.
 func TestDrainWithALongLease(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, link := joinLink(t, s, "a", func(c *fabric.Config) { c.Lease = fabric.MaxLease })
+		a, link := joinLink(t, s, "a", leaseOf(fabric.MaxLease))
 		link.Cut()
 		ctx, began := within(t, time.Second), time.Now()
 		if err := a.Drain(ctx); !errors.Is(err, context.DeadlineExceeded) {

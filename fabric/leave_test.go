@@ -21,20 +21,13 @@ func TestRequestAfterLeave(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
 	s := startServer(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
-	a, err := Join(ctx, Config{Cluster: "c1", PID: "a", URL: s.ClientURL()})
-	if err != nil {
-		t.Fatal(err)
-	}
+	ctx := deadline(t)
+	a := natstest.Must(Join(ctx, Config{Cluster: "c1", PID: "a", URL: s.ClientURL()}))(t)
 	defer a.Leave(ctx)
 	const rounds = 30
 	judged := 0
 	for round := 0; round < rounds && !t.Failed(); round++ {
-		b, err := Join(ctx, Config{Cluster: "c1", PID: "b", URL: s.ClientURL()})
-		if err != nil {
-			t.Fatal(err)
-		}
+		b := natstest.Must(Join(ctx, Config{Cluster: "c1", PID: "b", URL: s.ClientURL()}))(t)
 		var taken sync.Map // what was handled, perhaps too late to be answered
 		var current atomic.Int64
 		asks, giveUp := context.WithCancel(ctx)
@@ -59,17 +52,14 @@ func TestRequestAfterLeave(t *testing.T) {
 				cancel()
 			}
 		}()
-		handled := make(chan error, 1)
-		go func() {
-			handled <- b.Handle(ctx, 2, func(_ context.Context, m *Message) ([]byte, error) {
+		handled := natstest.Go(func() error {
+			return b.Handle(ctx, 2, func(_ context.Context, m *Message) ([]byte, error) {
 				taken.Store(string(m.Data), true)
 				return nil, nil
 			})
-		}()
+		})
 		began := time.Now()
-		if err := b.Leave(ctx); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, b.Leave(ctx))
 		inTime := time.Since(began) < departTimeout // else it may have gone without the server's word
 		if inTime {
 			judged++
@@ -108,9 +98,7 @@ func TestSendBesideClose(t *testing.T) {
 	a.courier.close()
 	const total = 100
 	for id := range uint64(total) {
-		if err := a.courier.outbound.post(to, &publish.Outgoing{Kind: wire.KindSend, ID: id + 1}); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, a.courier.outbound.post(to, &publish.Outgoing{Kind: wire.KindSend, ID: id + 1}))
 	}
 	for id := range uint64(total) {
 		if m := receive(t, b); m.ID != id+1 {

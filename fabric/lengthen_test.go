@@ -16,7 +16,7 @@ func leaseOf(d time.Duration) func(*fabric.Config) {
 // joinWith joins with a lease, or says why not.
 func joinWith(t *testing.T, s *natstest.Server, pid fabric.PID, d time.Duration) error {
 	t.Helper()
-	n, err := fabric.Join(within(t, time.Minute), fabric.Config{Cluster: "c", PID: pid, NATS: options(s.Link()), Lease: d})
+	n, err := fabric.Join(within(t, time.Minute), fabric.Config{Cluster: "c", PID: pid, NATS: s.Link().Options(), Lease: d})
 	if err == nil {
 		leave(t, n)
 	}
@@ -27,9 +27,7 @@ func joinWith(t *testing.T, s *natstest.Server, pid fabric.PID, d time.Duration)
 func TestShortLeaseFirst(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		join(t, s, "a", leaseOf(fabric.MinLease))
-		if err := joinWith(t, s, "b", fabric.DefaultLease); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, joinWith(t, s, "b", fabric.DefaultLease))
 	})
 }
 
@@ -43,10 +41,8 @@ func TestLengthen(t *testing.T) {
 		if err := joinWith(t, s, "b", longer); !errors.As(err, &config) || config.Field != "Lease" {
 			t.Errorf("before: %v, want that the lease is too long", err)
 		}
-		cfg := fabric.Config{Cluster: "c", NATS: options(s.Link())}
-		if err := fabric.Lengthen(within(t, time.Minute), cfg, longer, false); err != nil {
-			t.Fatal(err)
-		}
+		cfg := fabric.Config{Cluster: "c", NATS: s.Link().Options()}
+		natstest.Check(t, fabric.Lengthen(within(t, time.Minute), cfg, longer, false))
 		if err := joinWith(t, s, "b", longer); err != nil {
 			t.Errorf("afterwards: %v", err)
 		}
@@ -61,10 +57,8 @@ func TestLengthen(t *testing.T) {
 func TestLengthenDry(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		js := natstest.JetStream(t, s.Connect())
-		cfg := fabric.Config{Cluster: "c", NATS: options(s.Link())}
-		if err := fabric.Lengthen(within(t, time.Minute), cfg, time.Minute, true); err != nil {
-			t.Errorf("Lengthen = %v", err)
-		}
+		cfg := fabric.Config{Cluster: "c", NATS: s.Link().Options()}
+		natstest.Check(t, fabric.Lengthen(within(t, time.Minute), cfg, time.Minute, true))
 		for name := range js.StreamNames(t.Context()).Name() {
 			t.Errorf("there is a stream %s", name)
 		}

@@ -145,21 +145,8 @@ func TestReliableGone(t *testing.T) {
 	numbered(t, ctx, b, 1)
 }
 
-// TestReliableEveryone: a broadcast is one message to each.
-func TestReliableEveryone(t *testing.T) {
-	s := startServer(t)
-	v := viewWith("a", "b", "c")
-	a := startNode(t, connect(t, s), "a", v, nil)
-	b := startNode(t, connect(t, s), "b", v, nil)
-	c := startNode(t, connect(t, s), "c", v, nil)
-	ctx := deadline(t)
-	mustReliable(t, ctx, a, Everyone, []byte("1"))
-	numbered(t, ctx, b, 1)
-	numbered(t, ctx, c, 1)
-}
-
-// TestReliableSlowMember: a member whose window is full keeps a broadcast from nobody else, and
-// gets it when it has room.
+// TestReliableSlowMember: a broadcast is one message to each. A member whose window is full keeps it from nobody
+// else, and gets it when it has room.
 func TestReliableSlowMember(t *testing.T) {
 	s := startServer(t)
 	v := viewWith("a", "b", "c")
@@ -168,15 +155,14 @@ func TestReliableSlowMember(t *testing.T) {
 	c := startNode(t, connect(t, s), "c", v, nil)
 	ctx := deadline(t)
 	n := int(wire.FirstGrant.Seq) + 1
-	sent := make(chan error, 1)
-	go func() {
+	sent := natstest.Go(func() error {
 		for i := 1; i < n; i++ {
 			if err := reliable(ctx, a, Everyone, fmt.Append(nil, i)); err != nil {
 				t.Error(err)
 			}
 		}
-		sent <- reliable(ctx, a, Everyone, fmt.Append(nil, n))
-	}()
+		return reliable(ctx, a, Everyone, fmt.Append(nil, n))
+	})
 	numbered(t, ctx, c, n)
 	select {
 	case err := <-sent:
@@ -184,17 +170,13 @@ func TestReliableSlowMember(t *testing.T) {
 	default:
 	}
 	numbered(t, ctx, b, n)
-	if err := <-sent; err != nil {
-		t.Error(err)
-	}
+	natstest.Check(t, <-sent)
 }
 
 // TestLarge: data of any size, in every way of sending, arrives as it was.
 func TestLarge(t *testing.T) {
-	s := startServer(t)
-	v := viewWith("a", "b")
-	a := startNode(t, connect(t, s), "a", v, nil)
-	b := startNode(t, connect(t, s), "b", v, nil)
+	_, all := members(t, nil, "a", "b")
+	a, b := all["a"], all["b"]
 	ctx := deadline(t)
 	random := rand.NewChaCha8([32]byte{})
 	for _, size := range []int{wire.MaxPart - 1, wire.MaxPart, wire.MaxPart + 1, 2 * wire.MaxPart, 5<<20 + 17} {
@@ -284,10 +266,9 @@ func TestLargeReportedWhole(t *testing.T) {
 			names <- tg.Secret
 		}
 	})
-	sent := make(chan error, 1)
-	go func() {
-		sent <- a.SendMsg(t.Context(), &Message{To: "b", Mode: Reliable, ID: 7, Data: make([]byte, 1<<20)})
-	}()
+	sent := natstest.Go(func() error {
+		return a.SendMsg(t.Context(), &Message{To: "b", Mode: Reliable, ID: 7, Data: make([]byte, 1<<20)})
+	})
 	say := func(name string, k wire.Kind, data []byte) {
 		word := wire.Tag{Kind: k, Nonce: a.courier.nonce, ID: 1, Secret: name}
 		if err := b.Publish(string(word.Append([]byte(a.courier.subj.Reply("a", "b")))), data); err != nil {
@@ -296,9 +277,7 @@ func TestLargeReportedWhole(t *testing.T) {
 	}
 	name := <-names
 	say(name, wire.KindState, wire.AppendState(nil, window.State{Cum: 1, Grant: window.Grant{Seq: 4096, Bytes: 4 << 20}}))
-	if err := <-sent; err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, <-sent)
 	say(name, wire.KindNoLink, nil)
 	err := a.Flush(deadline(t))
 	if u, ok := errors.AsType[Undeliverable](err); !ok || u.ID != 7 || !errors.Is(err, ErrUnknownOutcome) {
@@ -310,7 +289,7 @@ func TestLargeReportedWhole(t *testing.T) {
 func TestPayloadLowered(t *testing.T) {
 	var opts *server.Options
 	s := natstest.Start(t, func(o *server.Options) { opts = o })
-	v := &view{reads: make(map[PID]int), here: map[PID]bool{"b": true}}
+	v := viewWith("b")
 	a := startNode(t, s.Connect(nats.MaxReconnects(-1), nats.ReconnectWait(10*time.Millisecond)), "a", v, nil)
 	ctx := deadline(t)
 	mustReliable(t, ctx, a, "b", make([]byte, 200_000)) // nobody is there yet
@@ -320,9 +299,7 @@ func TestPayloadLowered(t *testing.T) {
 	if err := a.Flush(ctx); !errors.Is(err, ErrTooLarge) || !errors.Is(err, ErrUnknownOutcome) {
 		t.Errorf("Flush: %v", err)
 	}
-	if err := errors.Join(reliable(ctx, a, "b", make([]byte, 200_000)), a.Flush(ctx)); err != nil {
-		t.Error(err)
-	}
+	natstest.Check(t, errors.Join(reliable(ctx, a, "b", make([]byte, 200_000)), a.Flush(ctx)))
 	if m := receive(t, b); len(m.Data) != 200_000 {
 		t.Errorf("%d bytes came", len(m.Data))
 	}

@@ -17,9 +17,8 @@ import (
 // reads the claim of the PID. Then it soon learns that the message was lost.
 func TestLinkToKilled(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		long := func(c *fabric.Config) { c.Lease = time.Minute }
-		a := join(t, s, "a", long)
-		b, link := joinLink(t, s, "b", long)
+		a := join(t, s, "a", leaseOf(time.Minute))
+		b, link := joinLink(t, s, "b", leaseOf(time.Minute))
 		await(t, a, "a", "b")
 		send := func() {
 			mustSendMsg(t, t.Context(), a, &fabric.Message{To: "b", Mode: fabric.Reliable})
@@ -34,8 +33,7 @@ func TestLinkToKilled(t *testing.T) {
 				reads.Add(1)
 			}
 		})
-		link.Cut()
-		link.Kill()
+		link.Sever()
 		send()
 		began := time.Now()
 		time.Sleep(20 * time.Second)
@@ -63,9 +61,7 @@ func TestLinkToSlow(t *testing.T) {
 		mustSendMsg(t, t.Context(), a, &fabric.Message{To: "b", Mode: fabric.Reliable})
 		time.Sleep(2 * time.Second) // after 3 s, b would give up its connection
 		link.Heal()
-		if err := a.Flush(t.Context()); err != nil {
-			t.Error(err)
-		}
+		mustFlush(t, t.Context(), a)
 		if len(reports) > 0 {
 			t.Errorf("%d reports, want none; the first is %q", len(reports), <-reports)
 		}

@@ -23,8 +23,7 @@ func TestStreamBesideLostLinks(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := startNode(t, s.Connect(), "a", nil, func(c *courierConfig) { c.peers = silentBucket{c.peers.(testPeers)} })
 		b := startNode(t, s.Connect(), "b", nil, nil)
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
-		defer cancel()
+		ctx := natstest.Within(t, 10*time.Minute)
 		out, in := begun(t, a, b, -1, "x")
 		for i := range 40 {
 			mustReliable(t, ctx, a, PID(fmt.Sprint("away-", i)), nil)

@@ -55,9 +55,7 @@ func TestReliableFaults(t *testing.T) {
 		seeds = 1
 	}
 	for seed := range seeds {
-		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) { reliableFaults(t, s, seed) })
-		})
+		natstest.RunBubble(t, fmt.Sprint("seed ", seed), func(t *testing.T, s *natstest.Server) { reliableFaults(t, s, seed) })
 	}
 }
 
@@ -121,11 +119,9 @@ func reliableFaults(t *testing.T, s *natstest.Server, seed uint64) {
 	}
 	senders.Wait()
 	for _, n := range nodes {
-		flush, done := context.WithTimeout(ctx, 2*time.Minute)
-		if err := n.Flush(flush); err != nil {
+		if err := n.Flush(within(t, 2*time.Minute)); err != nil {
 			t.Errorf("Flush of %s: %.300v", n.PID(), err)
 		}
-		done()
 	}
 	// What is acknowledged is in an inbox; it may still have to be taken.
 	for range 1000 {

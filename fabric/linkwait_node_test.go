@@ -25,10 +25,9 @@ func blocked(t *testing.T, s *natstest.Server) (a, b *fabric.Node, lb *natstest.
 		mustSendMsg(t, t.Context(), a, &fabric.Message{To: "b", Mode: fabric.Reliable, Data: fmt.Append(nil, i)})
 	}
 	mustFlush(t, t.Context(), a) // all is acknowledged, and nothing taken
-	waits := make(chan error, 1)
-	go func() {
-		waits <- a.SendMsg(t.Context(), &fabric.Message{To: "b", Mode: fabric.Reliable, Data: fmt.Append(nil, window)})
-	}()
+	waits := natstest.Go(func() error {
+		return a.SendMsg(t.Context(), &fabric.Message{To: "b", Mode: fabric.Reliable, Data: fmt.Append(nil, window)})
+	})
 	select {
 	case err := <-waits:
 		t.Fatalf("the window is not full: %v", err)
@@ -44,22 +43,14 @@ func small(c *fabric.Config) { c.Inbox.Messages, c.Lease = 100, 5*time.Second }
 func TestBlockedSendAfterALostGrant(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		_, b, lb, waits := blocked(t, s)
-		lb.Cut()
-		lb.Kill()
+		lb.Sever()
 		for i := range window {
 			if m, err := b.Receive(t.Context()); err != nil || string(m.Data) != fmt.Sprint(i) {
 				t.Fatalf("message %d: %v, %v", i, m, err)
 			}
 		}
 		lb.Heal()
-		select {
-		case err := <-waits:
-			if err != nil {
-				t.Error(err)
-			}
-		case <-time.After(time.Minute):
-			t.Fatal("the sender still waits for room, which there is")
-		}
+		natstest.Check(t, natstest.Await(t, "the end of the send", waits))
 		if m, err := b.Receive(t.Context()); err != nil || string(m.Data) != fmt.Sprint(window) {
 			t.Errorf("the last message: %v, %v", m, err)
 		}
@@ -70,15 +61,9 @@ func TestBlockedSendAfterALostGrant(t *testing.T) {
 func TestBlockedSendToTheDead(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		_, _, lb, waits := blocked(t, s)
-		lb.Cut()
-		lb.Kill()
-		select {
-		case err := <-waits:
-			if !errors.Is(err, fabric.ErrNoPeer) {
-				t.Errorf("got %v, want ErrNoPeer", err)
-			}
-		case <-time.After(time.Minute):
-			t.Error("the sender still waits for one who is dead")
+		lb.Sever()
+		if err := natstest.Await(t, "the end of the send", waits); !errors.Is(err, fabric.ErrNoPeer) {
+			t.Errorf("got %v, want ErrNoPeer", err)
 		}
 	})
 }
@@ -92,10 +77,9 @@ func TestBlockedSendOutlivesTheReceiver(t *testing.T) {
 		await(t, a, "a")
 		lb.Heal()
 		await(t, a, "a", "b") // the same process, under another incarnation
-		others := make(chan error, 1)
-		go func() {
-			others <- a.SendMsg(t.Context(), &fabric.Message{To: "b", Mode: fabric.Reliable, Data: fmt.Append(nil, window)})
-		}()
+		others := natstest.Go(func() error {
+			return a.SendMsg(t.Context(), &fabric.Message{To: "b", Mode: fabric.Reliable, Data: fmt.Append(nil, window)})
+		})
 		time.Sleep(time.Second)
 		for range window {
 			next(t, b)
@@ -108,9 +92,7 @@ func TestBlockedSendOutlivesTheReceiver(t *testing.T) {
 				}
 				waits = nil
 			case err := <-others:
-				if err != nil {
-					t.Error(err)
-				}
+				natstest.Check(t, err)
 				others = nil
 			case <-time.After(time.Minute):
 				t.Fatal("a sender still waits for room, which there is")
@@ -136,13 +118,8 @@ func TestPerhapsReceived(t *testing.T) {
 		leave(t, b)
 		la.Kill()
 		la.Heal()
-		select {
-		case u := <-told:
-			if !errors.Is(u, fabric.ErrNoPeer) || !errors.Is(u, fabric.ErrUnknownOutcome) {
-				t.Errorf("reported %v, want ErrNoPeer of unknown outcome", u)
-			}
-		case <-time.After(time.Minute):
-			t.Error("nothing is reported")
+		if u := natstest.Await(t, "a report", told); !errors.Is(u, fabric.ErrNoPeer) || !errors.Is(u, fabric.ErrUnknownOutcome) {
+			t.Errorf("reported %v, want ErrNoPeer of unknown outcome", u)
 		}
 	})
 }
@@ -164,10 +141,8 @@ func TestLargeCallToNobody(t *testing.T) {
 				return a.SendMsg(ctx, &fabric.Message{To: "nobody", Mode: fabric.Acked, Data: large})
 			},
 		} {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			began := time.Now()
-			err := call(ctx)
-			cancel()
+			err := call(within(t, time.Minute))
 			if took := time.Since(began); !errors.Is(err, fabric.ErrNoPeer) || errors.Is(err, fabric.ErrUnknownOutcome) || took > time.Second {
 				t.Errorf("%s: %v after %v, want ErrNoPeer at once", name, err, took)
 			}
@@ -183,18 +158,15 @@ func TestLargeCallToNobody(t *testing.T) {
 func TestReliableNowAndThen(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const almostIdle = 4*time.Minute + 50*time.Second // together they are longer than the receiver keeps an idle link
-		slow := func(c *fabric.Config) { c.Lease = time.Minute }
-		p, _ := joinLink(t, s, "p", slow, func(c *fabric.Config) { c.Passive = true })
+		slow := leaseOf(time.Minute)
+		p, _ := joinLink(t, s, "p", slow, passive)
 		b, _ := joinLink(t, s, "b", slow)
 		for i, rest := range []time.Duration{time.Minute, almostIdle, almostIdle, almostIdle, 15 * time.Minute, 0} {
 			mustSendMsg(t, t.Context(), p, &fabric.Message{To: "b", Mode: fabric.Reliable, Data: fmt.Append(nil, i)})
 			if err := p.Flush(t.Context()); err != nil {
 				t.Fatalf("message %d: %v", i, err)
 			}
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			m, err := b.Receive(ctx)
-			cancel()
-			if err != nil || string(m.Data) != fmt.Sprint(i) {
+			if m, err := b.Receive(within(t, time.Second)); err != nil || string(m.Data) != fmt.Sprint(i) {
 				t.Fatalf("message %d: %v, %v", i, m, err)
 			}
 			time.Sleep(rest)
@@ -206,9 +178,8 @@ func TestReliableNowAndThen(t *testing.T) {
 // that is cut off until its lease is over.
 func TestFlushIsBounded(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		long := func(c *fabric.Config) { c.Lease = time.Minute }
-		a := join(t, s, "a", long)
-		_, link := joinLink(t, s, "b", long)
+		a := join(t, s, "a", leaseOf(time.Minute))
+		_, link := joinLink(t, s, "b", leaseOf(time.Minute))
 		await(t, a, "a", "b")
 		link.Cut()
 		mustSendMsg(t, t.Context(), a, &fabric.Message{To: "b", Mode: fabric.Reliable})
@@ -224,16 +195,14 @@ func TestFlushIsBounded(t *testing.T) {
 func TestFlushIsBoundedAfterProgress(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		busy := make(chan struct{})
-		long := func(c *fabric.Config) { c.Lease = time.Minute } // so that b keeps its connection
+		long := leaseOf(time.Minute) // so that b keeps its connection
 		a := join(t, s, "a", long, func(c *fabric.Config) { c.OnUndeliverable = func(fabric.Undeliverable) { <-busy } })
 		defer close(busy)
 		_, link := joinLink(t, s, "b", long)
 		await(t, a, "a", "b")
 		link.Cut()
 		ctx := within(t, time.Minute)
-		if err := errors.Join(a.SendMsg(ctx, &fabric.Message{To: "b", Mode: fabric.Reliable}), a.Send(ctx, "nobody", nil)); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, errors.Join(a.SendMsg(ctx, &fabric.Message{To: "b", Mode: fabric.Reliable}), a.Send(ctx, "nobody", nil)))
 		time.AfterFunc(2*time.Second, link.Heal)
 		began := time.Now()
 		err := a.Flush(t.Context())
@@ -277,9 +246,7 @@ func TestWhoTakesNone(t *testing.T) {
 			t.Errorf("OpenStream = %v, want ErrUnreachable", err)
 		}
 		awaitWaiting(t, a, "off", 0)
-		go func() {
-			_ = b.Handle(ctx, 1, func(context.Context, *fabric.Message) ([]byte, error) { return nil, nil })
-		}()
+		go b.Handle(ctx, 1, accept)
 		answers := 0
 		for m, err := range a.Gather(ctx, fabric.Query{}, nil) {
 			if answers++; err != nil || m.From != "b" {
@@ -295,28 +262,23 @@ func TestWhoTakesNone(t *testing.T) {
 // TestLargeBroadcastWithAFrozenMember: the others get a broadcast in parts meanwhile.
 func TestLargeBroadcastWithAFrozenMember(t *testing.T) {
 	for _, mode := range []fabric.Mode{fabric.Fast, fabric.Acked} {
-		t.Run(mode.String(), func(t *testing.T) {
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-				a := join(t, s, "a")
-				b, lb := joinLink(t, s, "b")
-				c := join(t, s, "c")
-				await(t, a, "a", "b", "c")
-				lb.Cut()
-				sent := make(chan error, 1)
-				go func() {
-					sent <- a.SendMsg(t.Context(), &fabric.Message{To: fabric.Everyone, Mode: mode, Data: make([]byte, 2<<20)})
-				}()
-				began := time.Now()
-				next(t, c)
-				if took := time.Since(began); took > time.Second {
-					t.Errorf("c got it after %v", took)
-				}
-				lb.Heal()
-				next(t, b)
-				if err := <-sent; err != nil {
-					t.Error(err)
-				}
+		natstest.RunBubble(t, mode.String(), func(t *testing.T, s *natstest.Server) {
+			a := join(t, s, "a")
+			b, lb := joinLink(t, s, "b")
+			c := join(t, s, "c")
+			await(t, a, "a", "b", "c")
+			lb.Cut()
+			sent := natstest.Go(func() error {
+				return a.SendMsg(t.Context(), &fabric.Message{To: fabric.Everyone, Mode: mode, Data: make([]byte, 2<<20)})
 			})
+			began := time.Now()
+			next(t, c)
+			if took := time.Since(began); took > time.Second {
+				t.Errorf("c got it after %v", took)
+			}
+			lb.Heal()
+			next(t, b)
+			natstest.Check(t, <-sent)
 		})
 	}
 }

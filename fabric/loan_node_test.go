@@ -16,8 +16,8 @@ import (
 // is sent again as it was.
 func TestLargeIsTheCallersAgain(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, link := joinLink(t, s, "a", func(c *fabric.Config) { c.Lease = time.Minute })
-		b := join(t, s, "b", func(c *fabric.Config) { c.Lease = time.Minute })
+		a, link := joinLink(t, s, "a", leaseOf(time.Minute))
+		b := join(t, s, "b", leaseOf(time.Minute))
 		await(t, a, "a", "b")
 		rnd := rand.NewChaCha8([32]byte{})
 		for i := range 10 {
@@ -28,18 +28,15 @@ func TestLargeIsTheCallersAgain(t *testing.T) {
 			if i > 0 {
 				link.Cut()
 			}
-			sent := make(chan error, 1)
-			go func() {
+			sent := natstest.Go(func() error {
 				err := a.SendMsg(within(t, time.Minute), &fabric.Message{To: "b", Mode: fabric.Reliable, Data: data})
 				clear(data)
-				sent <- err
-			}()
+				return err
+			})
 			if i > 0 {
 				time.Sleep(time.Second)
 				link.Kill()
-				if err := <-sent; err != nil {
-					t.Fatal(err)
-				}
+				natstest.Check(t, <-sent)
 				link.Heal()
 			}
 			m := next(t, b)

@@ -48,9 +48,7 @@ func newMailBench(b *testing.B, window int) *mailBench {
 		})
 	}
 	l.a, l.b = start(tx, "a", false), start(rx, "b", true)
-	if err := l.b.courier.mailbox.Begin(b.Context()); err != nil {
-		b.Fatal(err)
-	}
+	natstest.Check(b, l.b.courier.mailbox.Begin(b.Context()))
 	go func() {
 		_ = l.b.Handle(b.Context(), 1, func(context.Context, *Message) ([]byte, error) {
 			if l.left--; l.left == 0 {
@@ -60,10 +58,7 @@ func newMailBench(b *testing.B, window int) *mailBench {
 		})
 	}()
 	l.rawConsumer(b, rx, window)
-	var err error
-	if l.js, err = jetstream.New(tx, jetstream.WithPublishAsyncMaxPending(window)); err != nil {
-		b.Fatal(err)
-	}
+	l.js = natstest.Must(jetstream.New(tx, jetstream.WithPublishAsyncMaxPending(window)))(b)
 	return l
 }
 
@@ -73,15 +68,10 @@ func (l *mailBench) rawConsumer(b *testing.B, rx *nats.Conn, window int) {
 	cfg := st.CachedInfo().Config
 	cfg.Name, cfg.Subjects = "raw", []string{"raw.c1.test.d.*.*"}
 	natstest.CreateStream(b, js, cfg)
-	cons, err := js.Consumer(b.Context(), "fab_c1_test_mail", "mb-b")
-	if err != nil {
-		b.Fatal(err)
-	}
+	cons := natstest.Must(js.Consumer(b.Context(), "fab_c1_test_mail", "mb-b"))(b)
 	box := cons.CachedInfo().Config
 	box.FilterSubject = "raw.c1.test.d.b.*"
-	if cons, err = js.CreateConsumer(b.Context(), "raw", box); err != nil {
-		b.Fatal(err)
-	}
+	cons = natstest.Must(js.CreateConsumer(b.Context(), "raw", box))(b)
 	cc, err := cons.Consume(func(m jetstream.Msg) {
 		if err := m.Ack(); err != nil {
 			b.Error(err)
@@ -90,9 +80,7 @@ func (l *mailBench) rawConsumer(b *testing.B, rx *nats.Conn, window int) {
 			l.done <- struct{}{}
 		}
 	}, jetstream.PullMaxMessages(window))
-	if err != nil {
-		b.Fatal(err)
-	}
+	natstest.Check(b, err)
 	b.Cleanup(cc.Stop)
 }
 

@@ -31,9 +31,7 @@ func TestMailboxesBeforeFirstJoin(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		s.Tune(func(o *server.Options) { o.Cluster.Name = "C1" })
 		s.Restart()
-		if err := fabric.CreateMailboxes(within(t, time.Minute), fabric.Config{Cluster: "c", NATS: options(s.Link())}, "a"); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, fabric.CreateMailboxes(within(t, time.Minute), fabric.Config{Cluster: "c", NATS: s.Link().Options()}, "a"))
 	})
 }
 
@@ -47,20 +45,10 @@ func TestMailWithinServerLimits(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := natstest.Start(t, func(o *server.Options) { o.JetStreamLimits = limits })
-			a, err := fabric.Join(within(t, time.Minute), fabric.Config{
-				Cluster: "c", PID: "a", URL: s.URL(), Logger: logger(t, "a"), Mailbox: fabric.Mailbox{On: true},
-			})
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer leave(t, a)
+			a := joinAt(t, fabric.Config{PID: "a", URL: s.URL(), Mailbox: fabric.Mailbox{On: true}})
 			for range 3 {
 				mustPost(t, a, "a", "1")
-				m, err := a.Receive(within(t, time.Minute))
-				if err != nil {
-					t.Fatalf("received nothing: %v", err)
-				}
-				done(t, m, nil)
+				expectMail(t, a, "1")
 			}
 		})
 	}

@@ -18,7 +18,7 @@ func TestMailOnNarrowLink(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		link := s.Link()
 		link.Rate(rate)
-		a := join(t, s, "a", func(c *fabric.Config) { c.NATS = options(link) })
+		a := join(t, s, "a", func(c *fabric.Config) { c.NATS = link.Options() })
 		mustPost(t, a, "nobody", "makes the stream")
 		before, _ := inside.Host(a).Session.State()
 		began := time.Now()
@@ -59,7 +59,7 @@ func TestMailboxOnNarrowLink(t *testing.T) {
 		time.Sleep(time.Second)
 		link := s.Link()
 		link.Rate(rate)
-		b := join(t, s, "b", mailbox, func(c *fabric.Config) { c.NATS = options(link) })
+		b := join(t, s, "b", mailbox, func(c *fabric.Config) { c.NATS = link.Options() })
 		before, _ := inside.Host(b).Session.State()
 		began := time.Now()
 		for i := range count {

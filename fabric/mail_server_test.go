@@ -4,7 +4,6 @@ import (
 	"errors"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
@@ -16,7 +15,8 @@ import (
 // A node on a leaf without JetStream is a member of the fabric in the domain that it names. The hub keeps its mail.
 func TestMailThroughADomain(t *testing.T) {
 	hub, leaf := hubAndLeaf(t)
-	atHub, atLeaf := joinURL(t, hub.ClientURL(), "a", ""), joinURL(t, leaf.ClientURL(), "b", "hub")
+	atHub := joinAt(t, fabric.Config{PID: "a", URL: hub.ClientURL()})
+	atLeaf := joinAt(t, fabric.Config{PID: "b", URL: leaf.ClientURL(), Domain: "hub"})
 	await(t, atHub, "a", "b")
 	await(t, atLeaf, "a", "b")
 	mustSend(t, t.Context(), atHub, "b", []byte("down"))
@@ -25,13 +25,7 @@ func TestMailThroughADomain(t *testing.T) {
 	}
 	mustPost(t, atHub, "c", "from the hub")
 	mustPost(t, atLeaf, "c", "from the leaf")
-	c, err := fabric.Join(t.Context(), fabric.Config{
-		Cluster: "c", PID: "c", URL: leaf.ClientURL(), Domain: "hub", Logger: logger(t, "c"),
-		Mailbox: fabric.Mailbox{On: true, Attempts: 1},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	c := joinAt(t, fabric.Config{PID: "c", URL: leaf.ClientURL(), Domain: "hub", Mailbox: fabric.Mailbox{On: true, Attempts: 1}})
 	expectMail(t, c, "from the hub", "from the leaf")
 	mustPost(t, atLeaf, fabric.Everyone, "bad")
 	done(t, next(t, c), errors.New("no"))
@@ -84,7 +78,7 @@ func TestMailPermissions(t *testing.T) {
 		refused("create", post(t.Context(), late, "all", ""))
 		mustPost(t, all, "all", "1")
 		expectMail(t, all, "1")
-		cfg := fabric.Config{Cluster: "c", PID: "b", NATS: options(s.Link()), Mailbox: fabric.Mailbox{On: true}}
+		cfg := fabric.Config{Cluster: "c", PID: "b", NATS: s.Link().Options(), Mailbox: fabric.Mailbox{On: true}}
 		as("consumer")(&cfg)
 		_, err := fabric.Join(t.Context(), cfg)
 		refused("consumer", err)
@@ -101,13 +95,7 @@ func TestMailPermissions(t *testing.T) {
 func TestMailInLittleStorage(t *testing.T) {
 	t.Parallel()
 	s := natstest.Start(t, func(o *server.Options) { o.JetStreamMaxStore = 32 << 20 })
-	a, err := fabric.Join(t.Context(), fabric.Config{
-		Cluster: "c", PID: "a", URL: s.URL(), Logger: logger(t, "a"), Mailbox: fabric.Mailbox{On: true, Bytes: 8 << 20},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer leave(t, a)
+	a := joinAt(t, fabric.Config{PID: "a", URL: s.URL(), Mailbox: fabric.Mailbox{On: true, Bytes: 8 << 20}})
 	mustPost(t, a, "a", "1")
 	expectMail(t, a, "1")
 }
@@ -133,19 +121,13 @@ func TestMailboxPermissions(t *testing.T) {
 			if e, ok := errors.AsType[*fabric.PermissionError](err); ok && strings.HasPrefix(e.Subject, denied) {
 				return // the server was quick to say so
 			}
-			if err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, err)
 			defer leave(t, b)
 			mustPost(t, b, "b", "1")
 			if denied != "$JS.API.CONSUMER.MSG.NEXT." {
 				done(t, next(t, b), errors.New("no"))
 			}
-			select {
-			case <-warned:
-			case <-time.After(time.Minute):
-				t.Fatal("it says nothing")
-			}
+			natstest.Await(t, "a warning that names the subject", warned)
 		})
 	}
 }

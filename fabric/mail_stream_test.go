@@ -114,17 +114,11 @@ func TestStolenID(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
 		nc := s.Connect()
-		sub, err := nc.SubscribeSync("fab.c.production.d.>")
-		if err != nil {
-			t.Fatal(err)
-		}
+		sub := natstest.Must(nc.SubscribeSync("fab.c.production.d.>"))(t)
 		seen := make(map[string]bool)
 		for i := range 50 {
 			mustPost(t, a, "b", fmt.Sprint(i))
-			m, err := sub.NextMsg(time.Second)
-			if err != nil {
-				t.Fatal(err)
-			}
+			m := natstest.Must(sub.NextMsg(time.Second))(t)
 			id := m.Header.Get("Nats-Msg-Id")
 			head, mac, ok := strings.Cut(id, "-")
 			if !ok || len(mac) != 10 || seen[mac] || !strings.HasPrefix(head, "a.d") {
@@ -209,7 +203,7 @@ func TestMailStreams(t *testing.T) {
 				t.Errorf("%s: %v", field, err)
 			}
 			_, err = fabric.Join(within(t, time.Minute), fabric.Config{
-				Cluster: "c", PID: "b", NATS: options(s.Link()), Mailbox: fabric.Mailbox{On: true},
+				Cluster: "c", PID: "b", NATS: s.Link().Options(), Mailbox: fabric.Mailbox{On: true},
 			})
 			if !errors.Is(err, fabric.ErrStream) {
 				t.Errorf("Join, %s: %v", field, err)
@@ -231,8 +225,8 @@ func TestMailStreamLost(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		js := natstest.JetStream(t, s.Connect())
 		b := join(t, s, "b")
-		passive := join(t, s, "p", func(c *fabric.Config) { c.Passive = true })
-		if err := post(t.Context(), passive, "b", "x"); !errors.Is(err, fabric.ErrNoMail) {
+		p := join(t, s, "p", passive)
+		if err := post(t.Context(), p, "b", "x"); !errors.Is(err, fabric.ErrNoMail) {
 			t.Errorf("post from a passive node without a stream: %v", err)
 		}
 		if _, err := js.Stream(t.Context(), "fab_c_production_mail"); !errors.Is(err, jetstream.ErrStreamNotFound) {
@@ -240,16 +234,14 @@ func TestMailStreamLost(t *testing.T) {
 		}
 		leave(t, b)
 		b = join(t, s, "b", mailbox)
-		mustPost(t, passive, "b", "1")
+		mustPost(t, p, "b", "1")
 		expectMail(t, b, "1")
 		natstest.DeleteStream(t, js, "fab_c_production_mail")
 		a := join(t, s, "a")
 		mustPost(t, a, "b", "2")
-		mustPost(t, passive, "b", "3")
+		mustPost(t, p, "b", "3")
 		expectMail(t, b, "2", "3")
-		if err := js.DeleteConsumer(t.Context(), "fab_c_production_mail", "mb-b"); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, js.DeleteConsumer(t.Context(), "fab_c_production_mail", "mb-b"))
 		mustPost(t, a, "b", "4")
 		expectMail(t, b, "4")
 	})

@@ -1,7 +1,6 @@
 package fabric_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"testing"
@@ -15,13 +14,8 @@ import (
 
 // sending has a send data, and gives its error to the channel.
 func sending(t *testing.T, a *fabric.Node, data string) <-chan error {
-	ended := make(chan error, 1)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	go func() {
-		defer cancel()
-		ended <- post(ctx, a, "b", data)
-	}()
-	return ended
+	ctx := within(t, time.Minute)
+	return natstest.Go(func() error { return post(ctx, a, "b", data) })
 }
 
 // A message that may be stored is not said to be refused, whatever the server answers to its other attempts.
@@ -32,15 +26,12 @@ func TestMailRefusedAgain(t *testing.T) {
 			mustPost(t, a, "b", "makes the stream")
 			muteMail(t, s, true) // it stores what comes
 			nc, attempts := s.Connect(), 0
-			_, err := nc.Subscribe("fab.c.production.d.b.a", func(m *nats.Msg) {
+			natstest.Subscribe(t, nc, "fab.c.production.d.b.a", func(m *nats.Msg) {
 				if attempts++; attempts > 1 {
 					_ = m.Respond(fmt.Appendf(nil, `{"error":{"code":400,"err_code":%d,"description":"d"},"stream":"fab_c_production_mail"}`, code))
 				}
 			})
-			if err := errors.Join(err, nc.Flush()); err != nil {
-				t.Fatal(err)
-			}
-			err = post(t.Context(), a, "b", "1")
+			err := post(t.Context(), a, "b", "1")
 			if !errors.Is(err, fabric.ErrUnknownOutcome) || errors.Is(err, fabric.ErrMailboxFull) || errors.Is(err, fabric.ErrTooLarge) {
 				t.Errorf("refused with %d: %v, want an unknown outcome", code, err)
 			}

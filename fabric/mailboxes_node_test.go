@@ -16,18 +16,14 @@ import (
 func TestMailboxesOfMany(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		cfg := fabric.Config{Cluster: "c", NATS: options(s.Link())}
+		cfg := fabric.Config{Cluster: "c", NATS: s.Link().Options()}
 		ctx := within(t, time.Hour)
 		var pids []fabric.PID
 		for i := range 1001 {
 			pids = append(pids, fabric.PID(fmt.Sprint("pod-", i)))
 		}
-		if err := fabric.CreateMailboxes(ctx, cfg, pids...); err != nil {
-			t.Fatal(err)
-		}
-		js := natstest.JetStream(t, s.Connect())
-		st := natstest.Stream(t, js, "fab_c_production_mail")
-		old := st.CachedInfo().Config
+		natstest.Check(t, fabric.CreateMailboxes(ctx, cfg, pids...))
+		js, old := mailStream(t, s)
 		old.MaxConsumers = -1
 		natstest.UpdateStream(t, js, old)
 		if err := fabric.CreateMailboxes(ctx, cfg, "one-more"); err == nil {
@@ -54,16 +50,14 @@ func TestRemoveMailboxes(t *testing.T) {
 		b := join(t, s, "b", mailbox)
 		ctx := within(t, time.Hour)
 		time.Sleep(time.Second)
-		cfg := fabric.Config{Cluster: "c", NATS: options(s.Link())}
+		cfg := fabric.Config{Cluster: "c", NATS: s.Link().Options()}
 		if err := fabric.RemoveMailboxes(ctx, cfg, "nobody", "b"); !errors.Is(err, fabric.ErrPIDInUse) {
 			t.Errorf("the mailbox of a process that is up: %v, want ErrPIDInUse", err)
 		}
 		leave(t, b)
 		mustSendMsg(t, ctx, a, &fabric.Message{To: "b", Mode: fabric.Durable})
 		time.Sleep(time.Minute) // until the server has forgotten who asked last
-		if err := fabric.RemoveMailboxes(ctx, cfg, "b"); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, fabric.RemoveMailboxes(ctx, cfg, "b"))
 		if counts, err := a.Mail(ctx); err != nil || len(counts) != 0 {
 			t.Errorf("left are %v, %v", counts, err)
 		}
@@ -76,20 +70,11 @@ func TestMailboxEnds(t *testing.T) {
 		a := join(t, s, "a")
 		ctx := within(t, time.Hour)
 		ends := func(c *fabric.Config) { c.Mailbox = fabric.Mailbox{On: true, Ends: true} }
-		boxes := func() (n int) {
-			counts, err := a.Mail(ctx)
-			if err != nil {
-				t.Fatal(err)
-			}
-			return len(counts)
-		}
+		boxes := func() int { return len(natstest.Must(a.Mail(ctx))(t)) }
 		b := join(t, s, "", ends)
 		_, link := joinLink(t, s, "c", ends)
 		mustSendMsg(t, ctx, a, &fabric.Message{To: b.PID(), Mode: fabric.Durable})
-		m := next(t, b)
-		if err := m.Done(ctx, nil); err != nil {
-			t.Fatal(err)
-		}
+		done(t, next(t, b), nil)
 		if n := boxes(); n != 2 {
 			t.Errorf("%d mailboxes, want 2", n)
 		}

@@ -298,15 +298,7 @@ func TestMailFrameAfterLeave(t *testing.T) {
 			leave(t, b)
 		}
 		b = join(t, s, "b", tune)
-		var got []string
-		for range len(texts) - 1 {
-			m := next(t, b)
-			got = append(got, string(m.Data))
-			done(t, m, nil)
-		}
-		if want := others(texts, "2"); !slices.Equal(got, want) {
-			t.Errorf("received %v, want %v", got, want)
-		}
+		expectMail(t, b, others(texts, "2")...)
 		awaitWaiting(t, a, "b", 0)
 		quiet(t, b, 3*ttl)
 		if st := b.Stats(); st.Parked != 0 {

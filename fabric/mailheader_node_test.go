@@ -29,9 +29,7 @@ func TestMailHeaders(t *testing.T) {
 		if err := send(70_000); !errors.Is(err, fabric.ErrTooLarge) || errors.Is(err, fabric.ErrUnknownOutcome) || time.Since(began) > time.Second {
 			t.Errorf("70 kB of headers: %v after %v", err, time.Since(began))
 		}
-		if err := send(64_900); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, send(64_900))
 		m := next(t, b)
 		if len(m.Header.Get("baggage")) != 64_900 {
 			t.Errorf("%d bytes arrived", len(m.Header.Get("baggage")))

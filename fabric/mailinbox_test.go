@@ -93,9 +93,7 @@ func TestDropOldestKeepsMail(t *testing.T) {
 			t.Errorf("%+v", st)
 		}
 		awaitWaiting(t, a, "b", 0)
-		if err := b.Drain(within(t, 10*time.Second)); err != nil {
-			t.Errorf("Drain: %v", err)
-		}
+		natstest.Check(t, b.Drain(within(t, 10*time.Second)))
 	})
 }
 

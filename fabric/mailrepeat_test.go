@@ -17,8 +17,7 @@ import (
 func mailStream(t *testing.T, s *natstest.Server) (jetstream.JetStream, jetstream.StreamConfig) {
 	t.Helper()
 	js := natstest.JetStream(t, s.Connect())
-	st := natstest.Stream(t, js, "fab_c_production_mail")
-	return js, st.CachedInfo().Config
+	return js, natstest.Stream(t, js, "fab_c_production_mail").CachedInfo().Config
 }
 
 // muteMail has the mail stream store what comes and answer nothing.
@@ -41,9 +40,7 @@ func TestMailBroadcastWithoutAnswers(t *testing.T) {
 		for i := range count {
 			pids = append(pids, fabric.PID(fmt.Sprintf("r%d", i)))
 		}
-		if err := fabric.CreateMailboxes(t.Context(), fabric.Config{Cluster: "c", NATS: options(s.Link())}, pids...); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, fabric.CreateMailboxes(t.Context(), fabric.Config{Cluster: "c", NATS: s.Link().Options()}, pids...))
 		muteMail(t, s, true)
 		began := time.Now()
 		err := a.SendMsg(t.Context(), &fabric.Message{To: fabric.Everyone, Mode: fabric.Durable})
@@ -51,10 +48,9 @@ func TestMailBroadcastWithoutAnswers(t *testing.T) {
 			t.Errorf("it took %v: %v", took, err)
 		}
 
-		ended := make(chan error)
-		go func() {
-			ended <- a.SendMsg(t.Context(), &fabric.Message{To: fabric.Everyone, Mode: fabric.Durable})
-		}()
+		ended := natstest.Go(func() error {
+			return a.SendMsg(t.Context(), &fabric.Message{To: fabric.Everyone, Mode: fabric.Durable})
+		})
 		time.Sleep(500 * time.Millisecond)
 		muteMail(t, s, false)
 		if err := <-ended; err != nil {

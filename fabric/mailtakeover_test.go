@@ -3,7 +3,6 @@ package fabric_test
 import (
 	"encoding/json"
 	"errors"
-	"fmt"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -63,15 +62,10 @@ func TestInheritedMailFails(t *testing.T) {
 func impatient(t *testing.T, s *natstest.Server, box string) {
 	t.Helper()
 	js, cfg := mailStream(t, s)
-	cons, err := js.Consumer(t.Context(), cfg.Name, box)
-	if err != nil {
-		t.Fatal(err)
-	}
+	cons := natstest.Must(js.Consumer(t.Context(), cfg.Name, box))(t)
 	wanted := cons.CachedInfo().Config
 	wanted.AckWait = ttl / 10
-	if _, err := js.UpdateConsumer(t.Context(), cfg.Name, wanted); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Must(js.UpdateConsumer(t.Context(), cfg.Name, wanted))(t)
 }
 
 // A message that fails waits for its Backoff, even if the server has delivered it again meanwhile.
@@ -83,9 +77,7 @@ func TestBackoffOfSlowHandler(t *testing.T) {
 			c.Mailbox.InFlight = 16
 		})
 		impatient(t, s, "mb-b")
-		for i := range mails {
-			mustPost(t, a, "b", fmt.Sprint(i))
-		}
+		mustPost(t, a, "b", numbers(mails)...)
 		failed := make(map[string]time.Time)
 		for range mails * attempts {
 			m := next(t, b)
@@ -149,9 +141,7 @@ func TestBackoffBesideProgress(t *testing.T) {
 				at = time.Now()
 			}
 		})
-		for i := range count {
-			mustPost(t, a, "b", fmt.Sprint(i))
-		}
+		mustPost(t, a, "b", numbers(count)...)
 		for range 4 {
 			var all []*fabric.Message
 			for range count {
@@ -183,29 +173,25 @@ func TestBackoffBesideProgress(t *testing.T) {
 func TestMailboxOfAnotherLease(t *testing.T) {
 	create := func(t *testing.T, s *natstest.Server, lease time.Duration) {
 		t.Helper()
-		if err := fabric.CreateMailboxes(t.Context(), fabric.Config{Cluster: "c", NATS: options(s.Link()), Lease: lease}, "b"); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, fabric.CreateMailboxes(t.Context(), fabric.Config{Cluster: "c", NATS: s.Link().Options(), Lease: lease}, "b"))
 	}
 	const short, long = 3 * time.Second, 30 * time.Second
 	for name, role := range map[string]fabric.Role{"before": fabric.RoleMember, "while it is up": fabric.RoleAdmin} {
-		t.Run(name, func(t *testing.T) {
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-				tune := func(c *fabric.Config) { c.Mailbox.On, c.Role, c.Lease = true, role, long }
-				create(t, s, short)
-				a := join(t, s, "a", func(c *fabric.Config) { c.Lease = long })
-				b := join(t, s, "b", tune)
-				mustPost(t, a, "b", "1")
-				next(t, b)
-				create(t, s, short)
-				time.Sleep(4 * long)
-				leave(t, b)
-				m := next(t, join(t, s, "b", tune))
-				if m.Attempt() != 2 {
-					t.Errorf("attempt %d, want 2", m.Attempt())
-				}
-				done(t, m, nil)
-			})
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			tune := func(c *fabric.Config) { c.Mailbox.On, c.Role, c.Lease = true, role, long }
+			create(t, s, short)
+			a := join(t, s, "a", leaseOf(long))
+			b := join(t, s, "b", tune)
+			mustPost(t, a, "b", "1")
+			next(t, b)
+			create(t, s, short)
+			time.Sleep(4 * long)
+			leave(t, b)
+			m := next(t, join(t, s, "b", tune))
+			if m.Attempt() != 2 {
+				t.Errorf("attempt %d, want 2", m.Attempt())
+			}
+			done(t, m, nil)
 		})
 	}
 }
@@ -227,14 +213,10 @@ func TestSparedAreForgotten(t *testing.T) {
 			leave(t, b)
 		}
 		m, err := s.Connect().Request("$JS.API.STREAM.MSG.GET.KV_fab_c_production", []byte(`{"last_by_subj":"$KV.fab_c_production.`+lease.KeySpared("b")+`"}`), time.Second)
-		if err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, err)
 		var answer struct{ Message struct{ Data []byte } }
 		var record struct{ Spared map[uint64]any }
-		if err := errors.Join(json.Unmarshal(m.Data, &answer), json.Unmarshal(answer.Message.Data, &record)); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, errors.Join(json.Unmarshal(m.Data, &answer), json.Unmarshal(answer.Message.Data, &record)))
 		if n := len(record.Spared); n == 0 || n > 6 {
 			t.Errorf("%d messages are remembered after 10 updates, want those of the last two", n)
 		}
@@ -253,9 +235,7 @@ func TestSparedAfterMailboxIsLost(t *testing.T) {
 			leave(t, b)
 		}
 		js, cfg := mailStream(t, s)
-		if err := js.DeleteConsumer(t.Context(), cfg.Name, "mb-b"); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, js.DeleteConsumer(t.Context(), cfg.Name, "mb-b"))
 		b, link := joinLink(t, s, "b", mailbox)
 		next(t, b)
 		crash(b, link)

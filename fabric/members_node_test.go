@@ -29,8 +29,7 @@ func leave(t *testing.T, n *fabric.Node) {
 
 // crash ends the process behind n without a word.
 func crash(n *fabric.Node, l *natstest.Link) {
-	l.Cut()
-	l.Kill()
+	l.Sever()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond) // had it ended before, Leave would take its time
 	defer cancel()
 	n.Leave(ctx) // fails: it can write nothing
@@ -39,9 +38,7 @@ func crash(n *fabric.Node, l *natstest.Link) {
 // write stores what a person, or another program, might.
 func write(t *testing.T, nc *nats.Conn, key, value string) {
 	t.Helper()
-	if _, err := nc.RequestMsg(&nats.Msg{Subject: "$KV.fab_c_production." + key, Data: []byte(value), Header: nats.Header{"Fab-Guard": {"0"}}}, time.Second); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Must(nc.RequestMsg(&nats.Msg{Subject: "$KV.fab_c_production." + key, Data: []byte(value), Header: nats.Header{"Fab-Guard": {"0"}}}, time.Second))(t)
 }
 
 func deleteBucket(t *testing.T, s *natstest.Server) {
@@ -151,7 +148,7 @@ func TestChangesAddUpToTheView(t *testing.T) {
 			link *natstest.Link
 		}
 		quick, slow := join(t, s, "quick"), join(t, s, "slow")
-		watcher := join(t, s, "watcher", func(c *fabric.Config) { c.Passive = true })
+		watcher := join(t, s, "watcher", passive)
 		folds := map[*fabric.Node]*fold{
 			quick: follow(quick, 0), slow: follow(slow, 3*time.Second), watcher: follow(watcher, 0),
 		}
@@ -173,9 +170,7 @@ func TestChangesAddUpToTheView(t *testing.T) {
 				crash(m.node, m.link)
 				delete(here, pid)
 			case n < 75:
-				if err := m.node.SetMeta(within(t, 20*time.Second), map[string]string{"n": fmt.Sprint(n)}); err != nil {
-					t.Errorf("SetMeta: %v", err)
-				}
+				natstest.Check(t, m.node.SetMeta(within(t, 20*time.Second), map[string]string{"n": fmt.Sprint(n)}))
 			case n < 90:
 				m.link.Cut()
 				time.Sleep(time.Duration(r.IntN(12000)) * time.Millisecond)
@@ -242,9 +237,7 @@ func TestSetMeta(t *testing.T) {
 		f := follow(b, 0)
 		began := time.Now()
 		meta := map[string]string{"k": "v"}
-		if err := a.SetMeta(within(t, time.Minute), meta); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, a.SetMeta(within(t, time.Minute), meta))
 		if took := time.Since(began); took > 100*time.Millisecond {
 			t.Errorf("SetMeta took %v, want a round trip", took)
 		}
@@ -260,8 +253,8 @@ func TestSetMeta(t *testing.T) {
 		if !ok {
 			t.Error("meta that is too large is taken")
 		}
-		passive := join(t, s, "w", func(c *fabric.Config) { c.Passive = true })
-		if err := passive.SetMeta(t.Context(), nil); !errors.Is(err, fabric.ErrPassive) {
+		p := join(t, s, "w", passive)
+		if err := p.SetMeta(t.Context(), nil); !errors.Is(err, fabric.ErrPassive) {
 			t.Errorf("SetMeta of a passive node = %v, want ErrPassive", err)
 		}
 		leave(t, a)
@@ -276,7 +269,7 @@ func TestJoinUnderAPIDThatWasHeld(t *testing.T) {
 		join(t, s, "w")
 		a := join(t, s, "a")
 		began := time.Now()
-		_, err := fabric.Join(within(t, time.Minute), fabric.Config{Cluster: "c", PID: "a", NATS: options(s.Link())})
+		_, err := fabric.Join(within(t, time.Minute), fabric.Config{Cluster: "c", PID: "a", NATS: s.Link().Options()})
 		if took := time.Since(began); !errors.Is(err, fabric.ErrPIDInUse) || took > ttl*3/8+100*time.Millisecond {
 			t.Errorf("Join = %v after %v, want ErrPIDInUse by the first renewal (%v)", err, took, ttl*3/8)
 		}
@@ -302,18 +295,17 @@ func TestJoinRetriesUntilItsContextEnds(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		s.Stop()
 		synctest.Wait()
-		_, err := fabric.Join(within(t, time.Minute), fabric.Config{Cluster: "c", PID: "a", NATS: options(s.Link())})
+		_, err := fabric.Join(within(t, time.Minute), fabric.Config{Cluster: "c", PID: "a", NATS: s.Link().Options()})
 		if !errors.Is(err, fabric.ErrConnect) || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Join without a server = %v, want ErrConnect and ctx's cause", err)
 		}
-		joined := make(chan error, 1)
-		go func() {
-			n, err := fabric.Join(within(t, time.Hour), fabric.Config{Cluster: "c", PID: "a", NATS: options(s.Link())})
+		joined := natstest.Go(func() error {
+			n, err := fabric.Join(within(t, time.Hour), fabric.Config{Cluster: "c", PID: "a", NATS: s.Link().Options()})
 			if err == nil {
 				err = n.Leave(within(t, time.Minute))
 			}
-			joined <- err
-		}()
+			return err
+		})
 		time.Sleep(10 * time.Minute)
 		s.Start()
 		if err := <-joined; err != nil {
@@ -325,10 +317,8 @@ func TestJoinRetriesUntilItsContextEnds(t *testing.T) {
 func TestConnectionClosedForGood(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		nc := s.Connect()
-		a, err := fabric.Join(within(t, time.Minute), fabric.Config{Cluster: "c", PID: "a", Conn: nc, Logger: logger(t, "a")})
-		if err != nil {
-			t.Fatal(err)
-		}
+		a, err := fabric.Join(within(t, time.Minute), fabric.Config{Cluster: "c", PID: "a", Conn: nc, Logger: natstest.Logger(t, "a")})
+		natstest.Check(t, err)
 		nc.Close()
 		<-a.Context().Done()
 		if cause := context.Cause(a.Context()); !errors.Is(cause, fabric.ErrConnClosed) {
@@ -343,15 +333,13 @@ func TestConnectionClosedForGood(t *testing.T) {
 func TestBorrowedConnStaysOpen(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		nc := s.Connect()
-		_, err := fabric.Join(within(t, time.Minute), fabric.Config{Cluster: "c", PID: "a", Conn: nc, NATS: options(s.Link())})
+		_, err := fabric.Join(within(t, time.Minute), fabric.Config{Cluster: "c", PID: "a", Conn: nc, NATS: s.Link().Options()})
 		if e, ok := errors.AsType[*fabric.ConfigError](err); !ok || e.Field != "NATS" {
 			t.Errorf("Join with Conn and NATS = %v, want a *ConfigError about NATS", err)
 		}
 		before := nc.NumSubscriptions()
-		a, err := fabric.Join(within(t, time.Minute), fabric.Config{Cluster: "c", PID: "a", Conn: nc, Logger: logger(t, "a")})
-		if err != nil {
-			t.Fatal(err)
-		}
+		a, err := fabric.Join(within(t, time.Minute), fabric.Config{Cluster: "c", PID: "a", Conn: nc, Logger: natstest.Logger(t, "a")})
+		natstest.Check(t, err)
 		b := join(t, s, "b")
 		await(t, b, "a", "b")
 		leave(t, a)

@@ -33,14 +33,9 @@ func TestMicro(t *testing.T) {
 	s := startServer(t)
 	ctx := deadline(t)
 	n, err := Join(ctx, Config{Cluster: "c1", Env: "test", PID: "a", URL: s.ClientURL(), Micro: true, Logger: slog.New(slog.DiscardHandler)})
-	if err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, err)
 	defer n.Leave(ctx)
-	plain, err := Join(ctx, Config{Cluster: "c1", Env: "test", PID: "b", URL: s.ClientURL()})
-	if err != nil {
-		t.Fatal(err)
-	}
+	plain := natstest.Must(Join(ctx, Config{Cluster: "c1", Env: "test", PID: "b", URL: s.ClientURL()}))(t)
 	defer plain.Leave(ctx)
 	raw := connect(t, s)
 	mustSend(t, ctx, n, "b", nil)
@@ -89,9 +84,7 @@ func TestMicro(t *testing.T) {
 	if info := ask[micro.Info](t, raw, "$SRV.INFO"); len(info.Endpoints) != 1 {
 		t.Errorf("nothing is served any more: %+v", info)
 	}
-	if err := n.Leave(ctx); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, n.Leave(ctx))
 	for { // the server may not have seen yet that the connection is closed
 		_, err := raw.Request("$SRV.PING", nil, 100*time.Millisecond)
 		if errors.Is(err, nats.ErrNoResponders) {
@@ -108,18 +101,12 @@ func TestMicro(t *testing.T) {
 func TestMicroAnswersPlainClientsOnly(t *testing.T) {
 	s := startServer(t)
 	ctx := deadline(t)
-	n, err := Join(ctx, Config{Cluster: "c1", Env: "test", PID: "a", URL: s.ClientURL(), Micro: true})
-	if err != nil {
-		t.Fatal(err)
-	}
+	n := natstest.Must(Join(ctx, Config{Cluster: "c1", Env: "test", PID: "a", URL: s.ClientURL(), Micro: true}))(t)
 	defer n.Leave(ctx)
 	raw := connect(t, s)
 	js := natstest.JetStream(t, raw)
 	natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
-	spied, err := raw.SubscribeSync("spied")
-	if err != nil {
-		t.Fatal(err)
-	}
+	spied := natstest.Must(raw.SubscribeSync("spied"))(t)
 	for _, reply := range []string{"", "spied", "$KV.S.k", "s", "_INBOX", "_INBOX.*", "fab.c1.test.u.b.a"} {
 		for _, verb := range []string{"PING", "INFO", "STATS"} {
 			// Other clients refuse to publish with a wildcard; a raw one need not.

@@ -20,7 +20,7 @@ func over(s *natstest.Server, shape func(*natstest.Link)) func(*fabric.Config) {
 	return func(c *fabric.Config) {
 		l := s.Link()
 		shape(l)
-		c.NATS, c.Logger = options(l), nil
+		c.NATS, c.Logger = l.Options(), nil
 	}
 }
 
@@ -163,13 +163,8 @@ func tryAll(t *testing.T, a, b *fabric.Node) {
 			t.Errorf("Flush after %s of %d bytes: %v", how, len(data), err)
 		}
 		for range n {
-			select {
-			case m := <-got:
-				if !bytes.Equal(m, data) {
-					t.Errorf("%s of %d bytes: something else arrived", how, len(data))
-				}
-			case <-time.After(time.Minute):
-				t.Fatalf("%s of %d bytes did not arrive", how, len(data))
+			if m := natstest.Await(t, fmt.Sprintf("%s of %d bytes", how, len(data)), got); !bytes.Equal(m, data) {
+				t.Errorf("%s of %d bytes: something else arrived", how, len(data))
 			}
 		}
 	}
@@ -185,8 +180,7 @@ func tryAll(t *testing.T, a, b *fabric.Node) {
 	}
 	arrives("anycast", 1, large[:900_000], func() error { _, err := a.Anycast(ctx, "store", large[:900_000]); return err })
 	arrives("two requests at once", 1, large, func() error {
-		other := make(chan error)
-		go func() { _, err := a.Request(ctx, "b", large); other <- err }()
+		other := natstest.Go(func() error { _, err := a.Request(ctx, "b", large); return err })
 		_, err := a.Request(ctx, "b", large)
 		if err = errors.Join(err, <-other); err == nil {
 			<-got
@@ -215,8 +209,8 @@ func tryAll(t *testing.T, a, b *fabric.Node) {
 // TestNarrowIsNotSilent: a connection on which nothing comes is not given up while its bytes still leave.
 func TestNarrowIsNotSilent(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := join(t, s, "b", func(c *fabric.Config) { c.Lease = time.Minute }) // so its renewals are no sign of life
-		a := join(t, s, "a", over(s, narrowTo(1e6)), func(c *fabric.Config) { c.Passive = true })
+		b := join(t, s, "b", leaseOf(time.Minute)) // so its renewals are no sign of life
+		a := join(t, s, "a", over(s, narrowTo(1e6)), passive)
 		const count = 80
 		for range count {
 			mustSend(t, t.Context(), a, "b", make([]byte, 100_000))

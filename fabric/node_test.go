@@ -1,25 +1,15 @@
 package fabric_test
 
 import (
-	"log/slog"
+	"context"
+	"fmt"
 	"slices"
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go"
-
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
-
-// options dial s over a link that can be cut.
-func options(l *natstest.Link) []nats.Option {
-	return append(natstest.FastOptions(), nats.InProcessServer(l))
-}
-
-func logger(t *testing.T, pid string) *slog.Logger {
-	return slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})).With("node", pid)
-}
 
 func join(t *testing.T, s *natstest.Server, pid string, tune ...func(*fabric.Config)) *fabric.Node {
 	t.Helper()
@@ -30,7 +20,7 @@ func join(t *testing.T, s *natstest.Server, pid string, tune ...func(*fabric.Con
 func joinLink(t *testing.T, s *natstest.Server, pid string, tune ...func(*fabric.Config)) (*fabric.Node, *natstest.Link) {
 	t.Helper()
 	l := s.Link()
-	cfg := fabric.Config{Cluster: "c", PID: fabric.PID(pid), NATS: options(l), Logger: logger(t, pid)}
+	cfg := fabric.Config{Cluster: "c", PID: fabric.PID(pid), NATS: l.Options(), Logger: natstest.Logger(t, pid)}
 	for _, f := range tune {
 		f(&cfg)
 	}
@@ -46,13 +36,15 @@ func joinLink(t *testing.T, s *natstest.Server, pid string, tune ...func(*fabric
 	return n, l
 }
 
+var within = natstest.Within
+
 var mustSend, mustSendMsg, mustFlush, mustOpen = fabric.MustSend, fabric.MustSendMsg, fabric.MustFlush, fabric.MustOpen
 
-// joinTwo joins a, over a link that can be cut, and b. It returns when a sees b.
-func joinTwo(t *testing.T, s *natstest.Server) (a *fabric.Node, la *natstest.Link, b *fabric.Node) {
+// joinTwo joins a, over a link that can be cut, and b, which tuneB changes. It returns when a sees b.
+func joinTwo(t *testing.T, s *natstest.Server, tuneB ...func(*fabric.Config)) (a *fabric.Node, la *natstest.Link, b *fabric.Node) {
 	t.Helper()
 	a, la = joinLink(t, s, "a")
-	b = join(t, s, "b")
+	b = join(t, s, "b", tuneB...)
 	await(t, a, "a", "b")
 	return a, la, b
 }
@@ -131,3 +123,18 @@ func TestLostLeaseRejoins(t *testing.T) {
 		b.Leave(t.Context())
 	})
 }
+
+// joinMany joins count members, each over a link that can be cut. Their PIDs are prefix and a number.
+func joinMany(t *testing.T, s *natstest.Server, prefix string, count int) (nodes []*fabric.Node, links []*natstest.Link, pids []fabric.PID) {
+	t.Helper()
+	for i := range count {
+		n, l := joinLink(t, s, fmt.Sprint(prefix, i))
+		nodes, links, pids = append(nodes, n), append(links, l), append(pids, n.PID())
+	}
+	return nodes, links, pids
+}
+
+func passive(c *fabric.Config) { c.Passive = true }
+
+// accept is a handler that does nothing.
+func accept(context.Context, *fabric.Message) ([]byte, error) { return nil, nil }

@@ -29,7 +29,7 @@ func (f logHook) WithGroup(string) slog.Handler                { return f }
 func startLinked(t *testing.T, s *natstest.Server, pid PID, mod func(*courierConfig)) (*Node, *natstest.Link) {
 	t.Helper()
 	l := s.Link()
-	nc := s.Connect(append(natstest.FastOptions(), nats.InProcessServer(l), nats.ReconnectBufSize(-1))...)
+	nc := s.Connect(append(l.Options(), nats.ReconnectBufSize(-1))...)
 	return startNode(t, nc, pid, nil, mod), l
 }
 
@@ -44,58 +44,53 @@ func connected(n *Node, want bool) {
 // back before the batch is through, comes behind that.
 func TestOfflineOrder(t *testing.T) {
 	for _, back := range []bool{false, true} {
-		t.Run(fmt.Sprint("back=", back), func(t *testing.T) {
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-				hook := func() {}
-				a, l := startLinked(t, s, "a", func(c *courierConfig) {
-					c.offline.TTL, c.logger = time.Minute, slog.New(logHook(func() { hook() }))
-				})
-				b := startNode(t, s.Connect(), "b", nil, nil)
-				send := func(id uint64, ttl time.Duration) {
-					t.Helper()
-					// A header has each be a parcel of its own.
-					m := Message{To: "b", ID: id, TTL: ttl, Header: nats.Header{"K": {"v"}}}
-					if err := a.SendMsg(t.Context(), &m); err != nil {
-						t.Errorf("message %d: %v", id, err)
-					}
-				}
-				out := a.courier.out
-				release := out.Hold()
-				send(1, 0)
-				// This failure is logged between the first and the second.
-				if err := out.Post(out.AnswersTo("b"), &publish.Outgoing{Kind: wire.KindAnswer, ID: 1, Secret: wire.Random(wire.SecretLen)}); err != nil {
-					t.Fatal(err)
-				}
-				send(2, 0)
-				send(3, 0)
-				l.Cut()
-				l.Kill()
-				connected(a, false)
-				want := []uint64{1, 2, 3, 4, 6}
-				hook = func() {
-					hook = func() {}
-					send(4, 0)
-					if back {
-						want = []uint64{1, 2, 3, 4, 5, 6}
-						l.Heal()
-						connected(a, true)
-						send(5, -1)
-					}
-				}
-				release()
-				for !out.Idle() {
-					time.Sleep(time.Millisecond) // in fake time
-				}
-				l.Heal()
-				connected(a, true)
-				send(6, -1) // before the node is told
-				a.courier.outcomes.reconnected()
-				for _, id := range want {
-					if m := receive(t, b); m.ID != id {
-						t.Errorf("received %d, want %d", m.ID, id)
-					}
-				}
+		natstest.RunBubble(t, fmt.Sprint("back=", back), func(t *testing.T, s *natstest.Server) {
+			hook := func() {}
+			a, l := startLinked(t, s, "a", func(c *courierConfig) {
+				c.offline.TTL, c.logger = time.Minute, slog.New(logHook(func() { hook() }))
 			})
+			b := startNode(t, s.Connect(), "b", nil, nil)
+			send := func(id uint64, ttl time.Duration) {
+				t.Helper()
+				// A header has each be a parcel of its own.
+				m := Message{To: "b", ID: id, TTL: ttl, Header: nats.Header{"K": {"v"}}}
+				if err := a.SendMsg(t.Context(), &m); err != nil {
+					t.Errorf("message %d: %v", id, err)
+				}
+			}
+			out := a.courier.out
+			release := out.Hold()
+			send(1, 0)
+			// This failure is logged between the first and the second.
+			natstest.Check(t, out.Post(out.AnswersTo("b"), &publish.Outgoing{Kind: wire.KindAnswer, ID: 1, Secret: wire.Random(wire.SecretLen)}))
+			send(2, 0)
+			send(3, 0)
+			l.Sever()
+			connected(a, false)
+			want := []uint64{1, 2, 3, 4, 6}
+			hook = func() {
+				hook = func() {}
+				send(4, 0)
+				if back {
+					want = []uint64{1, 2, 3, 4, 5, 6}
+					l.Heal()
+					connected(a, true)
+					send(5, -1)
+				}
+			}
+			release()
+			for !out.Idle() {
+				time.Sleep(time.Millisecond) // in fake time
+			}
+			l.Heal()
+			connected(a, true)
+			send(6, -1) // before the node is told
+			a.courier.outcomes.reconnected()
+			for _, id := range want {
+				if m := receive(t, b); m.ID != id {
+					t.Errorf("received %d, want %d", m.ID, id)
+				}
+			}
 		})
 	}
 }
@@ -115,8 +110,7 @@ func TestOfflineControl(t *testing.T) {
 				lapsed = append(lapsed, time.Since(began).Round(time.Second))
 			}
 		})
-		l.Cut()
-		l.Kill()
+		l.Sever()
 		connected(a, false)
 		began = time.Now()
 		mustSend(t, t.Context(), a, "b", nil)
@@ -139,15 +133,12 @@ func TestFlushControl(t *testing.T) {
 		b := startNode(t, s.Connect(), "b", nil, nil)
 		l.CutReplies()
 		mustSend(t, t.Context(), a, "b", nil)
-		flushed := make(chan error, 1)
-		go func() { flushed <- a.Flush(t.Context()) }()
+		flushed := natstest.Go(func() error { return a.Flush(t.Context()) })
 		time.Sleep(time.Second)
 		a.courier.outcomes.reconnected() // the control connection is
 		time.Sleep(time.Second)
 		l.Heal()
-		if err := <-flushed; err != nil {
-			t.Errorf("Flush: %v", err)
-		}
+		natstest.Check(t, <-flushed)
 		receive(t, b)
 	})
 }

@@ -40,17 +40,9 @@ func TestOldNamesAreNotRead(t *testing.T) {
 			m.Data = []byte(strings.ReplaceAll(string(end.Data), fmt.Sprint("job-", i%2), name))
 			m.Header.Set("Fab-Guard", "0")
 			m.Header.Set("Nats-TTL", end.Header.Get("Nats-TTL"))
-			if _, err := js.PublishMsg(t.Context(), m); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Must(js.PublishMsg(t.Context(), m))(t)
 		}
-		reads := func() uint64 {
-			info, err := js.AccountInfo(t.Context())
-			if err != nil {
-				t.Fatal(err)
-			}
-			return info.API.Total
-		}
+		reads := func() uint64 { return natstest.Must(js.AccountInfo(t.Context()))(t).API.Total }
 		a, b, c := join(t, s, "a"), join(t, s, "b"), join(t, s, "c")
 		await(t, c, "a", "b", "c")
 		before := reads()

@@ -44,11 +44,7 @@ func TestChangedPassword(t *testing.T) {
 			}
 		}()
 		password("new")
-		select {
-		case <-refused:
-		case <-time.After(5 * time.Second):
-			t.Fatal("no event with the reason after 5 s")
-		}
+		natstest.AwaitWithin(t, 5*time.Second, "an event with the reason", refused)
 		if err := n.Send(t.Context(), "b", nil); !errors.Is(err, fabric.ErrDisconnected) || !errors.Is(err, nats.ErrAuthorization) {
 			t.Errorf("Send = %v, want ErrDisconnected and ErrAuthorization", err)
 		}
@@ -105,7 +101,7 @@ func TestTooFewSubscriptions(t *testing.T) {
 			s.Tune(func(o *server.Options) { o.MaxSubs = limit })
 			s.Restart()
 			ctx := within(t, time.Minute)
-			n, err := fabric.Join(ctx, fabric.Config{Cluster: "c", NATS: options(s.Link())})
+			n, err := fabric.Join(ctx, fabric.Config{Cluster: "c", NATS: s.Link().Options()})
 			switch {
 			case err == nil:
 				joined = true
@@ -136,9 +132,7 @@ func TestTopicWithoutMarkers(t *testing.T) {
 		s.Restart()
 		n := join(t, s, "a", func(c *fabric.Config) { c.NATS = append(c.NATS, nats.UserInfo("u", "p")) })
 		for range 2 {
-			if _, err := n.JoinTopic(t.Context(), "news"); err != nil {
-				t.Errorf("JoinTopic = %v", err)
-			}
+			natstest.Must(n.JoinTopic(t.Context(), "news"))(t)
 		}
 		if err := n.Flush(t.Context()); !errors.Is(err, fabric.ErrPermission) {
 			t.Errorf("Flush = %v, want ErrPermission", err)
@@ -183,7 +177,7 @@ func TestTooFewConnections(t *testing.T) {
 		s.Tune(func(o *server.Options) { o.MaxConn = 1 })
 		s.Restart()
 		first := s.Connect()
-		cfg := fabric.Config{Cluster: "c", NATS: options(s.Link())}
+		cfg := fabric.Config{Cluster: "c", NATS: s.Link().Options()}
 		if _, err := fabric.Join(t.Context(), cfg); !errors.Is(err, fabric.ErrLimit) || !errors.Is(err, fabric.ErrConnect) {
 			t.Errorf("Join = %v, want ErrLimit", err)
 		}
@@ -277,7 +271,7 @@ func TestJoinCutOff(t *testing.T) {
 		})
 		ctx := within(t, 3*time.Second)
 		began := time.Now()
-		_, err := fabric.Join(ctx, fabric.Config{Cluster: "c", NATS: options(l), Lease: time.Minute, Logger: log.logger()})
+		_, err := fabric.Join(ctx, fabric.Config{Cluster: "c", NATS: l.Options(), Lease: time.Minute, Logger: log.logger()})
 		if took := time.Since(began); !errors.Is(err, context.DeadlineExceeded) || took > 6*time.Second {
 			t.Errorf("Join = %v after %v, want DeadlineExceeded within 6 s", err, took)
 		}
@@ -304,11 +298,7 @@ func TestSubscriptionRefusedLater(t *testing.T) {
 			c.Logger = linesWith(told, inbox)
 		})
 		forbid(inbox)
-		select {
-		case <-told:
-		case <-time.After(time.Minute):
-			t.Error("no line of the log names the subject")
-		}
+		natstest.Await(t, "a line of the log that names "+inbox, told)
 	})
 }
 

@@ -54,7 +54,7 @@ func TestPassiveWatchesADeadFabric(t *testing.T) {
 		crash(a, la)
 		crash(b, lb)
 		time.Sleep(2*ttl + time.Second)
-		p, link := joinLink(t, s, "p", func(c *fabric.Config) { c.Passive = true })
+		p, link := joinLink(t, s, "p", passive)
 		told := logChanges(p)
 		if got, want := told.take(), fmt.Sprintf("[%v ]", fabric.Synced); got != want {
 			t.Errorf("told %v at first, want %v", got, want)
@@ -64,8 +64,7 @@ func TestPassiveWatchesADeadFabric(t *testing.T) {
 			t.Errorf("told %v of a dead fabric", got)
 		}
 		for range 5 {
-			link.Cut()
-			link.Kill()
+			link.Sever()
 			time.Sleep(time.Second)
 			link.Heal()
 			for range 300 {
@@ -92,7 +91,7 @@ func TestPassiveSeesMembersComeBack(t *testing.T) {
 		b, lb := joinLink(t, s, "b")
 		await(t, a, "a", "b")
 		await(t, b, "a", "b")
-		p := join(t, s, "p", func(c *fabric.Config) { c.Passive = true })
+		p := join(t, s, "p", passive)
 		told := logChanges(p)
 		told.take()
 		la.Cut()
@@ -117,11 +116,9 @@ func TestPassiveSeesMembersComeBack(t *testing.T) {
 func TestPassiveSeesTheLastOneLeave(t *testing.T) {
 	for _, crashes := range []bool{false, true} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-			if err := join(t, s, "a").Leave(t.Context()); err != nil { // the claim after it says so as well
-				t.Fatal(err)
-			}
+			natstest.Check(t, join(t, s, "a").Leave(t.Context())) // the claim after it says so as well
 			a, link := joinLink(t, s, "a")
-			p := join(t, s, "p", func(c *fabric.Config) { c.Passive = true })
+			p := join(t, s, "p", passive)
 			await(t, p, "a")
 			told := logChanges(p)
 			told.take()
@@ -150,10 +147,8 @@ func TestPassiveFromAfar(t *testing.T) {
 		link := s.Link()
 		link.Delay(trip)
 		began := time.Now()
-		p, err := fabric.Join(t.Context(), fabric.Config{Cluster: "c", Passive: true, NATS: options(link), Logger: logger(t, "p")})
-		if err != nil {
-			t.Fatal(err)
-		}
+		p, err := fabric.Join(t.Context(), fabric.Config{Cluster: "c", Passive: true, NATS: link.Options(), Logger: natstest.Logger(t, "p")})
+		natstest.Check(t, err)
 		defer p.Leave(t.Context())
 		if trips := time.Since(began) / trip; trips > 7 {
 			t.Errorf("it joined after %d round trips", trips)

@@ -47,25 +47,17 @@ func (c *lateConn) Read(p []byte) (n int, err error) {
 func TestAccountPayload(t *testing.T) {
 	s := natstest.Start(t, func(o *server.Options) {
 		conf := `no_auth_user: u, accounts { A { jetstream: enabled, users: [{user: u, password: p}], limits: {max_payload: 65536} } }`
-		if err := o.ProcessConfigString(conf); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, o.ProcessConfigString(conf))
 	})
 	ctx := deadline(t)
 	n, err := Join(ctx, Config{Cluster: "c", PID: "a", URL: s.URL(), NATS: []nats.Option{nats.SetCustomDialer(&lateDialer{})}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, err)
 	defer n.Leave(context.WithoutCancel(ctx))
-	if err := n.conn.NC.ForceReconnect(); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, n.conn.NC.ForceReconnect())
 	for n.conn.NC.Stats().Reconnects == 0 {
 		time.Sleep(time.Millisecond)
 	}
-	if err := n.Send(ctx, "b", make([]byte, 70_000)); err != nil {
-		t.Errorf("Send: %v", err)
-	}
+	natstest.Check(t, n.Send(ctx, "b", make([]byte, 70_000)))
 	if err := errors.Join(n.Publish(ctx, "news", make([]byte, 70_000)), n.Flush(ctx)); !errors.Is(err, ErrTooLarge) {
 		t.Errorf("Publish: %v", err)
 	}

@@ -81,58 +81,41 @@ func TestDrainedHandlerSends(t *testing.T) {
 			}
 			return err
 		},
-		"stream": func(ctx context.Context, n *fabric.Node) error {
-			s, err := n.OpenStream(ctx, "last", "s", large)
-			if err != nil {
-				return err
-			}
-			_, err = s.Write(make([]byte, large))
-			return errors.Join(err, s.Close())
-		},
+		"stream": func(ctx context.Context, n *fabric.Node) error { return pour(ctx, n, "last", make([]byte, large)) },
 	} {
-		t.Run(name, func(t *testing.T) {
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-				stage, last := join(t, s, "stage"), join(t, s, "last", mailbox)
-				await(t, stage, "last", "stage")
-				ctx := within(t, time.Minute)
-				if _, err := last.JoinTopic(ctx, "t"); err != nil {
-					t.Fatal(err)
-				}
-				came := make(chan struct{}, 1) // one comes
-				take := func(context.Context, *fabric.Message) ([]byte, error) {
-					came <- struct{}{}
-					return nil, nil
-				}
-				go last.Serve(ctx, "s", 1, take)
-				go func() {
-					if in, err := last.AcceptStream(ctx); err == nil {
-						if n, err := io.Copy(io.Discard, in); n == large && err == nil {
-							came <- struct{}{}
-						}
-						in.Close()
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			stage, last := join(t, s, "stage"), join(t, s, "last", mailbox)
+			await(t, stage, "last", "stage")
+			ctx := within(t, time.Minute)
+			natstest.Must(last.JoinTopic(ctx, "t"))(t)
+			came := make(chan struct{}, 1) // one comes
+			take := func(context.Context, *fabric.Message) ([]byte, error) {
+				came <- struct{}{}
+				return nil, nil
+			}
+			go last.Serve(ctx, "s", 1, take)
+			go func() {
+				if in, err := last.AcceptStream(ctx); err == nil {
+					if n, err := io.Copy(io.Discard, in); n == large && err == nil {
+						came <- struct{}{}
 					}
-				}()
-				sent := make(chan error, 1)
-				go stage.Handle(ctx, 1, func(ctx context.Context, _ *fabric.Message) ([]byte, error) {
-					time.Sleep(time.Second)
-					sent <- send(ctx, stage)
-					return nil, nil
-				})
-				mustSendMsg(t, ctx, last, &fabric.Message{To: "stage", Mode: fabric.Acked})
-				go last.Handle(ctx, 1, take)
-				time.Sleep(time.Second / 2)
-				if err := stage.Drain(ctx); err != nil {
-					t.Errorf("Drain: %v", err)
+					in.Close()
 				}
-				if err := <-sent; err != nil {
-					t.Errorf("the handler cannot send: %v", err)
-				}
-				select {
-				case <-came:
-				case <-time.After(time.Second):
-					t.Error("what the handler has sent does not arrive")
-				}
+			}()
+			sent := make(chan error, 1)
+			go stage.Handle(ctx, 1, func(ctx context.Context, _ *fabric.Message) ([]byte, error) {
+				time.Sleep(time.Second)
+				sent <- send(ctx, stage)
+				return nil, nil
 			})
+			mustSendMsg(t, ctx, last, &fabric.Message{To: "stage", Mode: fabric.Acked})
+			go last.Handle(ctx, 1, take)
+			time.Sleep(time.Second / 2)
+			natstest.Check(t, stage.Drain(ctx))
+			if err := <-sent; err != nil {
+				t.Errorf("the handler cannot send: %v", err)
+			}
+			natstest.AwaitWithin(t, time.Second, "what the handler has sent", came)
 		})
 	}
 }

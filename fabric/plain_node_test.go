@@ -22,7 +22,7 @@ import (
 func respondAt(t *testing.T, nc *nats.Conn, subject string) <-chan string {
 	t.Helper()
 	got := make(chan string, 1000) // has room for all
-	_, err := nc.Subscribe(subject, func(m *nats.Msg) {
+	natstest.Subscribe(t, nc, subject, func(m *nats.Msg) {
 		got <- string(m.Data)
 		answer := &nats.Msg{Data: append([]byte("re "), m.Data...)}
 		if string(m.Data) == "fail" {
@@ -30,9 +30,6 @@ func respondAt(t *testing.T, nc *nats.Conn, subject string) <-chan string {
 		}
 		_ = m.RespondMsg(answer)
 	})
-	if err = errors.Join(err, nc.Flush()); err != nil {
-		t.Fatal(err)
-	}
 	return got
 }
 
@@ -122,13 +119,7 @@ func TestBystandersDoNotAnswer(t *testing.T) {
 		go func() { _ = b.Serve(ctx, "stock", 1, slow) }()
 		respondAt(t, nc, "fab.c.production.u.b.*")
 		respondAt(t, nc, "fab.c.production.b.*")
-		js, err := jetstream.New(nc)
-		if err == nil {
-			_, err = js.CreateStream(ctx, jetstream.StreamConfig{Name: "AUDIT", Subjects: []string{"fab.c.production.q.>"}})
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		natstest.CreateStream(t, natstest.JetStream(t, nc), jetstream.StreamConfig{Name: "AUDIT", Subjects: []string{"fab.c.production.q.>"}})
 		check := func(m *fabric.Message, err error) bool {
 			if err != nil || m.From != "b" || string(m.Data) != "b" {
 				t.Errorf("answer %+v, %v, want that of b", m, err)

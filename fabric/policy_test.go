@@ -41,9 +41,7 @@ func TestPolicies(t *testing.T) {
 					}
 					return st.Received + st.Rejected + st.Dropped
 				}
-				for arrived() < 5 && ctx.Err() == nil {
-					_ = b.courier.nc.Flush()
-				}
+				natstest.Eventually(t, "five messages", func() bool { return arrived() >= 5 })
 				for _, id := range kept {
 					if m := receive(t, b); m.ID != id {
 						t.Errorf("received %d, want %d", m.ID, id)
@@ -70,14 +68,11 @@ func TestDropOldestAnswers(t *testing.T) {
 	a := startNode(t, connect(t, s), "a", nil, nil)
 	b := startNode(t, connect(t, s), "b", nil, func(c *courierConfig) { c.inbox = Inbox{Messages: 1, OnFull: DropOldest} })
 	ctx := deadline(t)
-	asked := make(chan error, 1)
-	go func() {
+	asked := natstest.Go(func() error {
 		_, err := a.Request(ctx, "b", nil)
-		asked <- err
-	}()
-	for b.Stats().Waiting == 0 && ctx.Err() == nil {
-		_ = b.courier.nc.Flush()
-	}
+		return err
+	})
+	natstest.Eventually(t, "the request", func() bool { return b.Stats().Waiting > 0 })
 	mustSend(t, ctx, a, "b", nil)
 	if err := <-asked; !errors.Is(err, ErrInboxFull) {
 		t.Errorf("Request = %v, want ErrInboxFull", err)
@@ -167,8 +162,7 @@ func TestOffline(t *testing.T) {
 			c.onUndeliverable = func(u Undeliverable) { told <- u }
 		})
 		b := startNode(t, s.Connect(), "b", nil, nil)
-		l.Cut()
-		l.Kill()
+		l.Sever()
 		connected(a, false)
 		for _, ttl := range []time.Duration{time.Second, 0, 0} {
 			if err := a.SendMsg(t.Context(), &Message{To: "b", TTL: ttl, Data: []byte("x")}); err != nil {
@@ -195,9 +189,5 @@ func TestOffline(t *testing.T) {
 
 func mustDest(t *testing.T, n *Node, to PID) *publish.Dest {
 	t.Helper()
-	d, err := n.courier.out.To(string(to))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return d
+	return natstest.Must(n.courier.out.To(string(to)))(t)
 }

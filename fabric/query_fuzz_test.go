@@ -58,9 +58,7 @@ func TestGatherForged(t *testing.T) {
 		t.Fatal(err)
 	}
 	mustReply(t, mc, []byte("true"))
-	if err := <-done; err != nil {
-		t.Error(err)
-	}
+	natstest.Check(t, <-done)
 }
 
 // FuzzQuery: whatever comes for a query, each process is heard once, who is known is

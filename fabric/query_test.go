@@ -210,8 +210,7 @@ func TestGatherGone(t *testing.T) {
 	a := all["a"]
 	ctx := deadline(t)
 	answering(t, all["b"])
-	got := make(chan heard, 1)
-	go func() { got <- gather(t, ctx, a, Query{}, "x") }()
+	got := natstest.Go(func() heard { return gather(t, ctx, a, Query{}, "x") })
 	receive(t, all["c"])
 	m := receive(t, all["d"])
 	receive(t, all["e"])
@@ -234,8 +233,7 @@ func TestGatherAnsweredAndLeft(t *testing.T) {
 	v, all := members(t, nil, "a", "b")
 	ctx := deadline(t)
 	for range 200 {
-		got := make(chan heard, 1)
-		go func() { got <- gather(t, ctx, all["a"], Query{}, "x") }()
+		got := natstest.Go(func() heard { return gather(t, ctx, all["a"], Query{}, "x") })
 		m := receive(t, all["b"])
 		mustReply(t, m, []byte("b x"))
 		natstest.Flush(t, all["b"].courier.nc)
@@ -277,9 +275,7 @@ func TestGatherFull(t *testing.T) {
 	answering(t, all["b"])
 	for m, err := range a.Gather(ctx, Query{}, []byte(text)) {
 		if answers+full == 0 {
-			for len(a.courier.heardOf()) < 3 && ctx.Err() == nil {
-				time.Sleep(time.Millisecond)
-			}
+			natstest.Eventually(t, "all answers", func() bool { return len(a.courier.heardOf()) >= 3 })
 		}
 		switch {
 		case err == nil && len(m.Data) > 600:
@@ -342,9 +338,7 @@ func TestGatherMany(t *testing.T) {
 	answers, full := 0, 0
 	for _, err := range a.Gather(ctx, Query{}, nil) {
 		if answers+full == 0 {
-			for len(a.courier.heardOf()) < len(others) && ctx.Err() == nil {
-				time.Sleep(time.Millisecond)
-			}
+			natstest.Eventually(t, "all answers", func() bool { return len(a.courier.heardOf()) >= len(others) })
 		}
 		switch {
 		case err == nil:
@@ -410,8 +404,7 @@ func TestGatherErrors(t *testing.T) {
 			t.Errorf("Gather(%+v) ended with %v", test.q, h.last)
 		}
 	}
-	done := make(chan heard, 1)
-	go func() { done <- gather(t, ctx, a, Query{}, "x") }()
+	done := natstest.Go(func() heard { return gather(t, ctx, a, Query{}, "x") })
 	receive(t, all["b"])
 	a.courier.close()
 	h := <-done

@@ -20,10 +20,8 @@ func TestRaiseOnASlowServer(t *testing.T) {
 			_, again := asked.LoadOrStore(m.Subject+string(m.Data), true)
 			return !again
 		})
-		cfg := fabric.Config{Cluster: "c", PID: "admin", Domain: natstest.DeskDomain, NATS: options(s.Link())}
-		if err := fabric.Raise(within(t, time.Hour), cfg, 2, false); err != nil {
-			t.Errorf("Raise = %v", err)
-		}
+		cfg := fabric.Config{Cluster: "c", PID: "admin", Domain: natstest.DeskDomain, NATS: s.Link().Options()}
+		natstest.Check(t, fabric.Raise(within(t, time.Hour), cfg, 2, false))
 		leave(t, a)
 	})
 }

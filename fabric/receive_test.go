@@ -100,14 +100,8 @@ func TestInvalid(t *testing.T) {
 	b := startNode(t, connect(t, s), "b", nil, nil)
 	go func() { _ = b.Handle(t.Context(), 1, echo) }()
 	raw := connect(t, s)
-	spied, err := raw.SubscribeSync("spied.>")
-	if err != nil {
-		t.Fatal(err)
-	}
-	spiedR, err := raw.SubscribeSync("fab.c1.test.r.victim.>")
-	if err != nil {
-		t.Fatal(err)
-	}
+	spied := natstest.Must(raw.SubscribeSync("spied.>"))(t)
+	spiedR := natstest.Must(raw.SubscribeSync("fab.c1.test.r.victim.>"))(t)
 	for _, m := range invalid {
 		natstest.PublishMsg(t, raw, &m)
 	}
@@ -117,9 +111,7 @@ func TestInvalid(t *testing.T) {
 	natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	natstest.PublishMsg(t, raw, &nats.Msg{Subject: "s", Reply: toB + "a"})
 	want := uint64(len(invalid) + 1)
-	for b.Stats().Invalid < want && ctx.Err() == nil { // the acknowledgement takes its time
-		natstest.Flush(t, raw)
-	}
+	natstest.Eventually(t, "the acknowledgement", func() bool { return b.Stats().Invalid >= want })
 	if s := b.Stats(); s != (Stats{Invalid: want}) {
 		t.Errorf("stats = %+v, want %d invalid and nothing else", s, want)
 	}
@@ -220,17 +212,13 @@ func TestDropsAreKept(t *testing.T) {
 	for range channelCap + 10_000 {
 		natstest.Publish(t, plain, "fab.c1.test.u.b.ext", nil)
 	}
-	if err := errors.Join(plain.Flush(), b.courier.nc.Flush()); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, errors.Join(plain.Flush(), b.courier.nc.Flush()))
 	b.courier.inbound.inbox.mu.Unlock()
 	before, subs := b.Stats().Dropped, b.courier.nc.NumSubscriptions()
 	if before == 0 {
 		t.Fatal("nats.go dropped nothing")
 	}
-	if err := b.courier.stopIntake(ctx); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, b.courier.stopIntake(ctx))
 	for b.courier.nc.NumSubscriptions() > subs-2 && ctx.Err() == nil { // classes u and b
 		time.Sleep(time.Millisecond)
 	}
@@ -240,23 +228,6 @@ func TestDropsAreKept(t *testing.T) {
 	b.courier.close()
 	if n := b.Stats().Dropped; n < before {
 		t.Errorf("%d dropped messages after the node has closed, %d before", n, before)
-	}
-}
-
-// TestOneWay is ClusterTalk's load: 10 000 messages, each once and in order.
-func TestOneWay(t *testing.T) {
-	a, b := pair(t, startServer(t))
-	ctx := deadline(t)
-	for range 10_000 {
-		mustSend(t, ctx, a, "b", []byte("x"))
-	}
-	for want := uint64(1); want <= 10_000; want++ {
-		if m := receiveBy(t, ctx, b); m.ID != want {
-			t.Fatalf("message %d came where %d was due", m.ID, want)
-		}
-	}
-	if err := a.Flush(ctx); err != nil {
-		t.Error(err)
 	}
 }
 

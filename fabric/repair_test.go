@@ -25,7 +25,7 @@ func TestRepair(t *testing.T) {
 		bad.AllowDirect, bad.Discard, bad.RePublish = true, jetstream.DiscardOld, nil
 		bad.Metadata = map[string]string{"theirs": "stays"}
 		natstest.UpdateStream(t, js, bad)
-		cfg := fabric.Config{Cluster: "c", NATS: options(s.Link())}
+		cfg := fabric.Config{Cluster: "c", NATS: s.Link().Options()}
 		want := []string{"allow_direct", "discard", "republish"}
 		if _, err := fabric.Join(within(t, time.Minute), cfg); !errors.Is(err, fabric.ErrBucket) {
 			t.Errorf("Join = %v, want ErrBucket", err)
@@ -68,7 +68,7 @@ func TestLoginOfAdmins(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		noLogin := errors.New("no login")
 		cfg := fabric.Config{
-			Cluster: "c", NATS: options(s.Link()),
+			Cluster: "c", NATS: s.Link().Options(),
 			Login: func(c fabric.Config) (fabric.Config, error) { return c, noLogin },
 		}
 		ctx := within(t, time.Minute)
@@ -93,10 +93,8 @@ func TestRaiseWaitsForTheConnection(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		join(t, s, "a")
 		link := s.Link()
-		time.AfterFunc(time.Second, func() { link.Cut(); link.Kill() })
+		time.AfterFunc(time.Second, link.Sever)
 		time.AfterFunc(20*time.Second, link.Heal)
-		if err := fabric.Raise(within(t, time.Minute), fabric.Config{Cluster: "c", NATS: options(link)}, 3, false); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, fabric.Raise(within(t, time.Minute), fabric.Config{Cluster: "c", NATS: link.Options()}, 3, false))
 	})
 }

@@ -86,10 +86,8 @@ func TestRequest(t *testing.T) {
 func TestRequestTimesOut(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := pairOn(t, s.Connect(), s.Connect())
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		got := make(chan *Message)
-		go func() { got <- receive(t, b) }()
+		ctx := natstest.Within(t, time.Second)
+		got := natstest.Go(func() *Message { return receive(t, b) })
 		_, err := a.Request(ctx, "b", nil)
 		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "to b") {
 			t.Errorf("Request = %v, want DeadlineExceeded and the receiver's name", err)
@@ -117,14 +115,13 @@ func TestRequestTimesOut(t *testing.T) {
 func TestReplyOnce(t *testing.T) {
 	a, b := pair(t, startServer(t))
 	ctx := deadline(t)
-	done := make(chan error, 1)
-	go func() {
+	done := natstest.Go(func() error {
 		m, err := a.Request(ctx, "b", nil)
 		if err == nil && string(m.Data) != "first" {
 			err = fmt.Errorf("answer %q", m.Data)
 		}
-		done <- err
-	}()
+		return err
+	})
 	m := receive(t, b)
 	if !m.IsRequest() {
 		t.Fatal("IsRequest = false")
@@ -134,15 +131,11 @@ func TestReplyOnce(t *testing.T) {
 	if err := m.Reply(ended, nil); !errors.Is(err, context.Canceled) {
 		t.Errorf("Reply under an ended context = %v", err)
 	}
-	if err := m.Reply(ctx, []byte("first")); err != nil {
-		t.Errorf("Reply = %v", err)
-	}
+	natstest.Check(t, m.Reply(ctx, []byte("first")))
 	if err := m.Reply(ctx, []byte("second")); !errors.Is(err, ErrReplied) {
 		t.Errorf("second Reply = %v, want ErrReplied", err)
 	}
-	if err := <-done; err != nil {
-		t.Error(err)
-	}
+	natstest.Check(t, <-done)
 }
 
 func TestConcurrentRequests(t *testing.T) {
@@ -178,8 +171,7 @@ func TestForgedAnswers(t *testing.T) {
 		m   *Message
 		err error
 	}
-	done := make(chan result, 1)
-	go func() { m, err := a.Request(ctx, "b", nil); done <- result{m, err} }()
+	done := natstest.Go(func() result { m, err := a.Request(ctx, "b", nil); return result{m, err} })
 	m := receive(t, b)
 	nonce, id := m.asked().nonce, m.asked().end() // ".<n>-<secret>"
 	number, _, _ := strings.Cut(id, "-")
@@ -200,9 +192,7 @@ func TestForgedAnswers(t *testing.T) {
 	foreign.Header.Set("Nats-Stream", "S")
 	natstest.PublishMsg(t, raw, foreign)
 	natstest.Flush(t, raw)
-	if err := ack(ctx, a, Message{To: "b"}); err != nil { // everything forged has been seen
-		t.Fatal(err)
-	}
+	natstest.Check(t, ack(ctx, a, Message{To: "b"})) // everything forged has been seen
 	select {
 	case r := <-done:
 		t.Fatalf("a forged answer was taken: %+v, %v", r.m, r.err)
@@ -225,9 +215,8 @@ func TestHandle(t *testing.T) {
 	var running, most, handled atomic.Int32
 	gate := make(chan struct{})
 	open := sync.OnceFunc(func() { close(gate) })
-	ended := make(chan error, 1)
-	go func() {
-		ended <- b.Handle(ctx, workers, func(ctx context.Context, m *Message) ([]byte, error) {
+	ended := natstest.Go(func() error {
+		return b.Handle(ctx, workers, func(ctx context.Context, m *Message) ([]byte, error) {
 			n := running.Add(1)
 			for old := most.Load(); n > old && !most.CompareAndSwap(old, n); old = most.Load() {
 			}
@@ -242,7 +231,7 @@ func TestHandle(t *testing.T) {
 			handled.Add(1)
 			return []byte("discarded"), errors.New("logged, or sent")
 		})
-	}()
+	})
 	for range workers + 5 {
 		mustSend(t, ctx, a, "b", nil)
 	}
@@ -300,8 +289,7 @@ func TestLargeAnswerToWhoTakesNone(t *testing.T) {
 		startNode(t, connect(t, s), "off", v, func(c *courierConfig) { c.inbox.Off = true }),
 	} {
 		t.Run(string(a.courier.cfg.pid), func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-			defer cancel()
+			ctx := natstest.Within(t, 10*time.Second)
 			check := func(how string, m *Message, err error) {
 				if err != nil || m.From != "b" || !bytes.Equal(m.Data, data) {
 					t.Errorf("%s: %v", how, err)
@@ -339,24 +327,16 @@ func TestForgedReturns(t *testing.T) {
 	at := wire.ReturnPrefix + a.courier.nonce + "."
 	js := natstest.JetStream(t, raw)
 	stream := natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
-	if _, err := stream.CreateConsumer(ctx, jetstream.ConsumerConfig{Durable: "c"}); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := js.PublishMsg(ctx, &nats.Msg{Subject: "s", Header: nats.Header{"Status": {"503"}}}); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Must(stream.CreateConsumer(ctx, jetstream.ConsumerConfig{Durable: "c"}))(t)
+	natstest.Must(js.PublishMsg(ctx, &nats.Msg{Subject: "s", Header: nats.Header{"Status": {"503"}}}))(t)
 	natstest.PublishMsg(t, raw, &nats.Msg{Subject: "$JS.API.CONSUMER.MSG.NEXT.S.c", Reply: at + "b.s.1"})
 	forged := []string{"b.s.1", "b.s", "b.q.1-0123456789", "c1.test.a.f.1", "c1.test.b.f.1-0123456789", "c1.test.a.s.1", "x"}
 	for _, end := range forged {
 		natstest.Publish(t, raw, at+end, nil)
 	}
 	want := uint64(len(forged) + 1)
-	for a.Stats().Invalid < want && ctx.Err() == nil { // JetStream takes its time
-		natstest.Flush(t, raw)
-	}
-	if err := a.Flush(ctx); err != nil {
-		t.Errorf("Flush = %v", err)
-	}
+	natstest.Eventually(t, "the delivery of JetStream", func() bool { return a.Stats().Invalid >= want })
+	mustFlush(t, ctx, a)
 	if got := a.Stats(); got.Invalid != want || got.Undeliverable != 0 {
 		t.Errorf("%+v, want %d invalid", got, want)
 	}

@@ -1,7 +1,6 @@
 package fabric_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"testing"
@@ -14,45 +13,36 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-func within(t *testing.T, d time.Duration) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), d)
-	t.Cleanup(cancel)
-	return ctx
-}
-
 // The store takes no writes for longer than a lease, at any phase of the renewals.
 // Nobody is expelled, also where leases differ.
 func TestOutageExpelsNobody(t *testing.T) {
 	natstest.Slow(t)
 	for _, away := range []time.Duration{4 * time.Second, 6 * time.Second, 8 * time.Second, 30 * time.Second} {
-		t.Run(away.String(), func(t *testing.T) {
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-				var nodes []*fabric.Node
-				var pids []fabric.PID
-				for i, lease := range []time.Duration{5, 5, 1, 2, 5} {
-					pid := fmt.Sprint("n", i)
-					pids = append(pids, fabric.PID(pid))
-					nodes = append(nodes, join(t, s, pid, func(c *fabric.Config) { c.Lease = lease * time.Second }))
-				}
-				await(t, nodes[0], pids...)
-				for round := range 3 {
-					time.Sleep(11*time.Second + time.Duration(round)*600*time.Millisecond)
-					epoch := nodes[0].View().Epoch
-					s.Stop()
-					time.Sleep(away)
-					s.Start()
-					time.Sleep(20 * time.Second)
-					for _, n := range nodes {
-						if v := n.View(); v.Epoch != epoch || !same(v, pids) {
-							t.Errorf("after outage %d, %s has %v in epoch %d, was %d", round, n.PID(), v.Members, v.Epoch, epoch)
-						}
-						if n.Incarnation() == 0 {
-							t.Errorf("after outage %d, %s has no lease", round, n.PID())
-						}
+		natstest.RunBubble(t, away.String(), func(t *testing.T, s *natstest.Server) {
+			var nodes []*fabric.Node
+			var pids []fabric.PID
+			for i, lease := range []time.Duration{5, 5, 1, 2, 5} {
+				pid := fmt.Sprint("n", i)
+				pids = append(pids, fabric.PID(pid))
+				nodes = append(nodes, join(t, s, pid, leaseOf(lease*time.Second)))
+			}
+			await(t, nodes[0], pids...)
+			for round := range 3 {
+				time.Sleep(11*time.Second + time.Duration(round)*600*time.Millisecond)
+				epoch := nodes[0].View().Epoch
+				s.Stop()
+				time.Sleep(away)
+				s.Start()
+				time.Sleep(20 * time.Second)
+				for _, n := range nodes {
+					if v := n.View(); v.Epoch != epoch || !same(v, pids) {
+						t.Errorf("after outage %d, %s has %v in epoch %d, was %d", round, n.PID(), v.Members, v.Epoch, epoch)
+					}
+					if n.Incarnation() == 0 {
+						t.Errorf("after outage %d, %s has no lease", round, n.PID())
 					}
 				}
-			})
+			}
 		})
 	}
 }
@@ -83,7 +73,7 @@ func TestOutageExpelsNobodyWhoIsLate(t *testing.T) {
 
 func TestLeaseOfFractionsOfAMillisecond(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		n := join(t, s, "a", func(c *fabric.Config) { c.Lease = 1500*time.Millisecond + 500*time.Microsecond })
+		n := join(t, s, "a", leaseOf(1500*time.Millisecond+500*time.Microsecond))
 		await(t, n, "a")
 	})
 }
@@ -111,7 +101,7 @@ func TestFrozenServerExpelsNobody(t *testing.T) {
 		var pids []fabric.PID
 		for i, lease := range []time.Duration{10, 1, 1, 1} {
 			pid := fmt.Sprint("n", i)
-			n, l := joinLink(t, s, pid, func(c *fabric.Config) { c.Lease = lease * time.Second })
+			n, l := joinLink(t, s, pid, leaseOf(lease*time.Second))
 			nodes, links, pids = append(nodes, n), append(links, l), append(pids, fabric.PID(pid))
 		}
 		await(t, nodes[0], pids...)

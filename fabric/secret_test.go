@@ -6,6 +6,8 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 func FuzzConfigIsNotPrinted(f *testing.F) {
@@ -20,10 +22,7 @@ func FuzzConfigIsNotPrinted(f *testing.F) {
 		}
 		for _, form := range []string{"nats://u:%s@h", "nats://a:1,nats://u:%s@h:4222", "nats://%s@h,tls://i:2"} {
 			c := Config{Cluster: "c", URL: strings.Replace(form, "%s", before+"canary"+after, 1)}
-			data, err := json.Marshal(c)
-			if err != nil {
-				t.Fatal(err)
-			}
+			data := natstest.Must(json.Marshal(c))(t)
 			var log strings.Builder
 			slog.New(slog.NewTextHandler(&log, nil)).Info("", "cfg", c)
 			_, checked := c.withDefaults()

@@ -11,6 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/publish"
 )
 
@@ -42,9 +43,7 @@ func TestSendAndHeader(t *testing.T) {
 	if m := receive(t, b); m.From != "a" || m.To != Everyone || m.ID != 4 {
 		t.Errorf("received %+v, want a broadcast with ID 4", m)
 	}
-	if err := a.Flush(ctx); err != nil {
-		t.Errorf("Flush = %v", err)
-	}
+	mustFlush(t, ctx, a)
 	if s := a.Stats(); s != (Stats{Sent: 5}) {
 		t.Errorf("sender's stats = %+v, want 5 sent and nothing else: no broadcast of its own", s)
 	}
@@ -160,9 +159,7 @@ func TestOrder(t *testing.T) {
 	})
 	want := uint64(1)
 	for m, err := range b.Messages(ctx) {
-		if err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, err)
 		if m.ID != want {
 			t.Fatalf("message %d came where %d was due", m.ID, want)
 		}

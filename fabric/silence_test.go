@@ -26,28 +26,26 @@ func TestSilentServerIsFound(t *testing.T) {
 		{"both ways", (*natstest.Link).Cut, 3500 * time.Millisecond},
 		{"answers only", (*natstest.Link).CutReplies, 3500 * time.Millisecond},
 	} {
-		t.Run(cut.name, func(t *testing.T) {
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-				// Without FastOptions: with the node's own.
-				n, link := joinLink(t, s, "a", func(c *fabric.Config) {
-					c.NATS = c.NATS[len(natstest.FastOptions()):]
-				})
-				events := happenings(t, n)
-				select {
-				case e := <-events:
-					t.Fatalf("quiet, and %v", e.Kind)
-				case <-time.After(time.Minute):
-				}
-				began := time.Now()
-				cut.how(link)
-				expect(t, events, fabric.Disconnected) // its lease may be over just before
-				if took := time.Since(began); took > cut.limit {
-					t.Errorf("%v after %v, want within %v", fabric.Disconnected, took, cut.limit)
-				}
-				link.Heal()
-				expect(t, events, fabric.Reconnected)
-				n.Leave(t.Context())
+		natstest.RunBubble(t, cut.name, func(t *testing.T, s *natstest.Server) {
+			// Without FastOptions: with the node's own.
+			n, link := joinLink(t, s, "a", func(c *fabric.Config) {
+				c.NATS = c.NATS[len(natstest.FastOptions()):]
 			})
+			events := happenings(t, n)
+			select {
+			case e := <-events:
+				t.Fatalf("quiet, and %v", e.Kind)
+			case <-time.After(time.Minute):
+			}
+			began := time.Now()
+			cut.how(link)
+			expect(t, events, fabric.Disconnected) // its lease may be over just before
+			if took := time.Since(began); took > cut.limit {
+				t.Errorf("%v after %v, want within %v", fabric.Disconnected, took, cut.limit)
+			}
+			link.Heal()
+			expect(t, events, fabric.Reconnected)
+			n.Leave(t.Context())
 		})
 	}
 }
@@ -59,9 +57,7 @@ func TestSilentServerIsFoundBySenders(t *testing.T) {
 	way := natstest.NewProxy(t, strings.TrimPrefix(s.URL(), "nats://"), 1)
 	ctx := within(t, 40*time.Second) // a write alone is given up after a minute
 	n, err := fabric.Join(ctx, fabric.Config{Cluster: "c", PID: "a", URL: "nats://" + way.Addr(), Lease: fabric.MinLease})
-	if err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, err)
 	way.Cut()
 	for data := make([]byte, 32<<10); err == nil; { // until the way holds no more, and longer
 		err = n.Send(ctx, "b", data)

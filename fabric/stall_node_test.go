@@ -20,13 +20,10 @@ const stallSize = 5 << 20
 func begin(t *testing.T, ctx context.Context, a, b *fabric.Node, la *natstest.Link, mode fabric.Mode) <-chan error {
 	t.Helper()
 	la.CutReplies() // a has the first grant and hears of no other
-	outcome := make(chan error, 1)
-	go func() {
-		outcome <- a.SendMsg(ctx, &fabric.Message{To: b.PID(), Mode: mode, Data: make([]byte, stallSize)})
-	}()
-	for b.Stats().Assembling != stallSize {
-		time.Sleep(time.Millisecond) // in fake time
-	}
+	outcome := natstest.Go(func() error {
+		return a.SendMsg(ctx, &fabric.Message{To: b.PID(), Mode: mode, Data: make([]byte, stallSize)})
+	})
+	natstest.Eventually(t, "the first parts", func() bool { return b.Stats().Assembling == stallSize })
 	la.Cut()
 	return outcome
 }
@@ -38,36 +35,34 @@ func isFree(b *fabric.Node) bool { return b.Stats().Assembling == 0 }
 // messages arrive.
 func TestLargeStalls(t *testing.T) {
 	for _, mode := range []fabric.Mode{fabric.Reliable, fabric.Acked} {
-		t.Run(mode.String(), func(t *testing.T) {
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-				a, la, b := writerAndReader(t, s)
-				ctx := within(t, 4*time.Minute)
-				outcome := begin(t, ctx, a, b, la, mode)
-				began := time.Now()
-				for !isFree(b) && time.Since(began) < time.Minute {
-					time.Sleep(time.Second)
-				}
-				if got := time.Since(began); got < 30*time.Second || got > 40*time.Second {
-					t.Errorf("the memory was given back after %v, want 30 to 40 s", got)
-				}
-				la.Heal()
-				err := <-outcome
-				if err == nil && mode == fabric.Reliable { // it was all on its way
-					err = a.Flush(ctx)
-				}
-				if !errors.Is(err, fabric.ErrUnknownOutcome) {
-					t.Errorf("the send: %v, want ErrUnknownOutcome", err)
-				}
-				want := bytes.Repeat([]byte("x"), stallSize)
-				mustSendMsg(t, ctx, a, &fabric.Message{To: "b", Mode: mode, Data: want})
-				if m, err := b.Receive(ctx); err != nil || !bytes.Equal(m.Data, want) {
-					t.Errorf("the next message did not come: %v", err)
-				}
-				synctest.Wait()
-				if !isFree(b) {
-					t.Errorf("%d bytes are kept", b.Stats().Assembling)
-				}
-			})
+		natstest.RunBubble(t, mode.String(), func(t *testing.T, s *natstest.Server) {
+			a, la, b := writerAndReader(t, s)
+			ctx := within(t, 4*time.Minute)
+			outcome := begin(t, ctx, a, b, la, mode)
+			began := time.Now()
+			for !isFree(b) && time.Since(began) < time.Minute {
+				time.Sleep(time.Second)
+			}
+			if got := time.Since(began); got < 30*time.Second || got > 40*time.Second {
+				t.Errorf("the memory was given back after %v, want 30 to 40 s", got)
+			}
+			la.Heal()
+			err := <-outcome
+			if err == nil && mode == fabric.Reliable { // it was all on its way
+				err = a.Flush(ctx)
+			}
+			if !errors.Is(err, fabric.ErrUnknownOutcome) {
+				t.Errorf("the send: %v, want ErrUnknownOutcome", err)
+			}
+			want := bytes.Repeat([]byte("x"), stallSize)
+			mustSendMsg(t, ctx, a, &fabric.Message{To: "b", Mode: mode, Data: want})
+			if m, err := b.Receive(ctx); err != nil || !bytes.Equal(m.Data, want) {
+				t.Errorf("the next message did not come: %v", err)
+			}
+			synctest.Wait()
+			if !isFree(b) {
+				t.Errorf("%d bytes are kept", b.Stats().Assembling)
+			}
 		})
 	}
 }
@@ -80,9 +75,7 @@ func TestLargeCutOff(t *testing.T) {
 		outcome := begin(t, ctx, a, b, la, fabric.Reliable)
 		time.Sleep(20 * time.Second)
 		la.Heal()
-		if err := errors.Join(<-outcome, a.Flush(ctx)); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, errors.Join(<-outcome, a.Flush(ctx)))
 		if m, err := b.Receive(ctx); err != nil || len(m.Data) != stallSize {
 			t.Errorf("the message did not come: %v", err)
 		}
@@ -93,7 +86,7 @@ func TestLargeCutOff(t *testing.T) {
 // sooner.
 func TestLargeSenderFails(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		brief := func(c *fabric.Config) { c.Lease = time.Second }
+		brief := leaseOf(time.Second)
 		b := join(t, s, "b", brief)
 		a, la := joinLink(t, s, "a", brief)
 		await(t, b, "a", "b")
@@ -132,9 +125,7 @@ func TestLargeGivenUpWithoutRoom(t *testing.T) {
 		}
 		ctx := within(t, 10*time.Minute)
 		for range window - 1 {
-			if err := send(ctx, 1); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, send(ctx, 1))
 		}
 		la.CutReplies() // the first part comes, and no room for the second
 		if err := send(within(t, time.Second), stallSize); !errors.Is(err, context.DeadlineExceeded) {
@@ -145,9 +136,7 @@ func TestLargeGivenUpWithoutRoom(t *testing.T) {
 		}
 		la.Heal()
 		for range window + 10 {
-			if err := send(ctx, 1); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, send(ctx, 1))
 			next(t, b)
 			time.Sleep(100 * time.Millisecond)
 		}
@@ -162,8 +151,7 @@ func TestLargeGivenUpWithoutRoom(t *testing.T) {
 func TestLargeRequestIsBounded(t *testing.T) {
 	const size = 8 << 20 // more than a widened window
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := join(t, s, "a"), join(t, s, "b", func(c *fabric.Config) { c.Inbox.Bytes = 2 * size })
-		await(t, a, "a", "b")
+		a, _, b := joinTwo(t, s, func(c *fabric.Config) { c.Inbox.Bytes = 2 * size })
 		mustSendMsg(t, t.Context(), a, &fabric.Message{To: "b", Mode: fabric.Reliable, Data: make([]byte, size+1)})
 		mustFlush(t, t.Context(), a)
 		ctx, cancel := context.WithCancel(t.Context())

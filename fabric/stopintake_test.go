@@ -34,9 +34,7 @@ func TestDrainAwaitsServices(t *testing.T) {
 		b := startNode(t, s.Connect(), "b", nil, func(c *courierConfig) { c.logger = slog.New(log) })
 		ctx := deadline(t)
 		serve(t, b, "mail", 1, func(context.Context, *Message) ([]byte, error) { return nil, nil })
-		if err := s.Connect().Publish("fab.c1.test.q.mail.x", nil); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, s.Connect().Publish("fab.c1.test.q.mail.x", nil))
 		synctest.Wait() // the goroutine that fills the queue is held up
 		answered, drained := make(chan error, 1), make(chan error, 1)
 		go func() {
@@ -53,9 +51,7 @@ func TestDrainAwaitsServices(t *testing.T) {
 		default:
 		}
 		close(log.held)
-		if err := errors.Join(<-drained, <-answered); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, errors.Join(<-drained, <-answered))
 	})
 }
 
@@ -67,8 +63,7 @@ func TestBreakWhileSubscribing(t *testing.T) {
 		ctx := deadline(t)
 		broken := func(f func() error) error {
 			l.CutReplies()
-			done := make(chan error, 1)
-			go func() { done <- f() }()
+			done := natstest.Go(f)
 			synctest.Wait()
 			l.Kill()
 			l.Heal()

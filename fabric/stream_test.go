@@ -19,13 +19,8 @@ import (
 func begun(t *testing.T, a, b *Node, size int64, text string) (*OutStream, *InStream) {
 	t.Helper()
 	out := mustOpen(t, t.Context(), a, b.courier.cfg.pid, "x", size)
-	if _, err := out.Write([]byte(text)); err != nil {
-		t.Fatal(err)
-	}
-	in, err := b.AcceptStream(deadline(t))
-	if err != nil {
-		t.Fatal(err)
-	}
+	natstest.Must(out.Write([]byte(text)))(t)
+	in := natstest.Must(b.AcceptStream(deadline(t)))(t)
 	return out, in
 }
 
@@ -33,7 +28,7 @@ func TestStream(t *testing.T) {
 	a, b := pair(t, startServer(t))
 	ctx := deadline(t)
 	const size = 20<<20 + 7
-	sums := make(chan [2][]byte, 1)
+	sums := make(chan []byte, 1)
 	go func() {
 		in, err := b.AcceptStream(ctx)
 		if err != nil {
@@ -49,7 +44,7 @@ func TestStream(t *testing.T) {
 			t.Errorf("read %d, %v", n, err)
 		}
 		in.Close() // and its link is forgotten
-		sums <- [2][]byte{h.Sum(nil)}
+		sums <- h.Sum(nil)
 	}()
 	out := mustOpen(t, ctx, a, "b", "the file", size)
 	h := sha256.New()
@@ -58,13 +53,11 @@ func TestStream(t *testing.T) {
 	}
 	// Small traffic flows beside it.
 	mustSend(t, ctx, a, "b", []byte("hi"))
-	if err := out.Close(); err != nil {
-		t.Fatalf("Close: %v", err)
-	}
+	natstest.Check(t, out.Close())
 	if n := out.Acknowledged(); n != size {
 		t.Errorf("%d acknowledged", n)
 	}
-	if got := <-sums; !bytes.Equal(got[0], h.Sum(nil)) {
+	if got := <-sums; !bytes.Equal(got, h.Sum(nil)) {
 		t.Error("what was read is not what was written")
 	}
 	if m := receive(t, b); string(m.Data) != "hi" {
@@ -80,22 +73,16 @@ func TestStreamSlow(t *testing.T) {
 	a, b := pair(t, startServer(t))
 	ctx, cancel := context.WithCancel(deadline(t))
 	out := mustOpen(t, ctx, a, "b", "", -1)
-	wrote := make(chan int, 1)
-	go func() {
+	wrote := natstest.Go(func() int {
 		n, err := out.Write(make([]byte, 64<<20))
 		if !errors.Is(err, context.Canceled) {
 			t.Errorf("Write: %v", err)
 		}
-		wrote <- n
-	}()
-	in, err := b.AcceptStream(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+		return n
+	})
+	in := natstest.Must(b.AcceptStream(ctx))(t)
 	buf := make([]byte, 1<<20)
-	if _, err := io.ReadFull(in, buf); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Must(io.ReadFull(in, buf))(t)
 	for last := int64(-1); out.Acknowledged() != last; _ = a.courier.nc.Flush() {
 		last = out.Acknowledged()
 	}
@@ -113,16 +100,12 @@ func TestStreamEnds(t *testing.T) {
 	a, b := pair(t, startServer(t))
 	ctx := deadline(t)
 	out, in := begun(t, a, b, -1, "some")
-	if err := out.Abort(); err != nil {
-		t.Errorf("Abort: %v", err)
-	}
+	natstest.Check(t, out.Abort())
 	if data, err := io.ReadAll(in); string(data) != "some" || !errors.Is(err, ErrStreamAborted) {
 		t.Errorf("read %q, %v from an aborted stream", data, err)
 	}
 	out, in = begun(t, a, b, -1, "some")
-	if err := in.Close(); err != nil {
-		t.Error(err)
-	}
+	natstest.Check(t, in.Close())
 	var err error
 	for err == nil && ctx.Err() == nil {
 		_, err = out.Write(make([]byte, 1000))
@@ -135,9 +118,7 @@ func TestStreamEnds(t *testing.T) {
 		_, _ = io.Copy(io.Discard, in)
 		_ = in.Close()
 	}()
-	if err := out.Close(); err != nil {
-		t.Errorf("Close: %v", err)
-	}
+	natstest.Check(t, out.Close())
 	if _, err := out.Write(nil); err == nil {
 		t.Error("Write after Close succeeds")
 	}
@@ -165,9 +146,7 @@ func TestStreamsRefused(t *testing.T) {
 	var open []*OutStream
 	for range intake.MaxStreams + 5 {
 		out := mustOpen(t, ctx, a, "b", "", -1)
-		if _, err := out.Write([]byte("x")); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Must(out.Write([]byte("x")))(t)
 		open = append(open, out)
 	}
 	closed := make(chan error, len(open))
@@ -177,10 +156,7 @@ func TestStreamsRefused(t *testing.T) {
 	for i := range open {
 		if i == 5 { // no other returns before its stream was read
 			for range intake.MaxStreams {
-				in, err := b.AcceptStream(ctx)
-				if err != nil {
-					t.Fatal(err)
-				}
+				in := natstest.Must(b.AcceptStream(ctx))(t)
 				if data, err := io.ReadAll(in); string(data) != "x" || err != nil {
 					t.Errorf("read %q, %v", data, err)
 				}
@@ -233,9 +209,7 @@ func TestStreamTaken(t *testing.T) {
 				closed <- err
 			default:
 			}
-			if err := c.end(in); err != nil {
-				t.Error(err)
-			}
+			natstest.Check(t, c.end(in))
 			if _, err := in.Read(make([]byte, 1)); err == nil || !c.read && err == io.EOF {
 				t.Errorf("%s: Read after it: %v", c.name, err)
 			}
@@ -251,9 +225,7 @@ func TestStreamTaken(t *testing.T) {
 func TestStreamReaderStopped(t *testing.T) {
 	a, b := pair(t, startServer(t))
 	_, in := begun(t, a, b, -1, "x")
-	if _, err := io.ReadFull(in, make([]byte, 1)); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Must(io.ReadFull(in, make([]byte, 1)))(t)
 	now := time.Now()
 	b.courier.links.expire(now)
 	now = now.Add(time.Minute)
@@ -278,20 +250,13 @@ func TestStreamReaderStopped(t *testing.T) {
 func TestFlushBesideAStream(t *testing.T) {
 	a, b := pair(t, startServer(t))
 	out, in := begun(t, a, b, -1, "x")
-	closed := make(chan error, 1)
-	go func() { closed <- out.Close() }()
+	closed := natstest.Go(out.Close)
 	if data, err := io.ReadAll(in); err != nil || string(data) != "x" {
 		t.Errorf("read %q, %v", data, err)
 	}
-	if err := a.Flush(deadline(t)); err != nil {
-		t.Error(err)
-	}
-	if err := in.Close(); err != nil {
-		t.Error(err)
-	}
-	if err := <-closed; err != nil {
-		t.Error(err)
-	}
+	mustFlush(t, deadline(t), a)
+	natstest.Check(t, in.Close())
+	natstest.Check(t, <-closed)
 }
 
 // slowPeers do not say whether a process is deaf before looks is closed.
@@ -311,14 +276,13 @@ func TestStreamOpenedWhileDraining(t *testing.T) {
 	})
 	startNode(t, connect(t, s), "b", nil, nil)
 	ctx := deadline(t)
-	opened := make(chan *OutStream, 1)
-	go func() {
+	opened := natstest.Go(func() *OutStream {
 		out, err := a.OpenStream(ctx, "b", "x", -1)
 		if err != nil {
 			t.Error(err)
 		}
-		opened <- out
-	}()
+		return out
+	})
 	for a.courier.underway() == 0 {
 		if ctx.Err() != nil {
 			t.Error("nothing is under way")
@@ -326,8 +290,7 @@ func TestStreamOpenedWhileDraining(t *testing.T) {
 		}
 		time.Sleep(time.Millisecond)
 	}
-	drained := make(chan error, 1)
-	go func() { drained <- a.courier.drain(ctx) }()
+	drained := natstest.Go(func() error { return a.courier.drain(ctx) })
 	close(looks)
 	out := <-opened
 	select {
@@ -335,12 +298,8 @@ func TestStreamOpenedWhileDraining(t *testing.T) {
 		t.Errorf("drained with an open stream: %v", err)
 	case <-time.After(20 * pollEvery):
 	}
-	if err := out.Abort(); err != nil {
-		t.Error(err)
-	}
-	if err := <-drained; err != nil {
-		t.Error(err)
-	}
+	natstest.Check(t, out.Abort())
+	natstest.Check(t, <-drained)
 }
 
 // TestStreamReadBySize: a reader need not wait for the end of a stream whose size it knows.
@@ -359,9 +318,7 @@ func TestStreamReadBySize(t *testing.T) {
 		if n, err := io.CopyN(io.Discard, in, in.Size); err != nil {
 			t.Errorf("read %d bytes, %v", n, err)
 		}
-		if err := c.end(in); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, c.end(in))
 		if c.more != "" {
 			_, _ = out.Write([]byte(c.more)) // Close says it
 		}
@@ -376,21 +333,14 @@ func TestStreamHeld(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := pairOn(t, s.Connect(), s.Connect())
 		out, in := begun(t, a, b, -1, "x")
-		closed := make(chan error, 1)
-		go func() { closed <- out.Close() }()
-		if _, err := io.ReadAll(in); err != nil {
-			t.Error(err)
-		}
+		closed := natstest.Go(out.Close)
+		natstest.Must(io.ReadAll(in))(t)
 		before := a.courier.nc.Stats().OutMsgs
 		time.Sleep(time.Minute)
 		if n := a.courier.nc.Stats().OutMsgs - before; n > 40 {
 			t.Errorf("asked %d times in a minute", n)
 		}
-		if err := in.Close(); err != nil {
-			t.Error(err)
-		}
-		if err := <-closed; err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, in.Close())
+		natstest.Check(t, <-closed)
 	})
 }

@@ -19,13 +19,8 @@ func patient(c *fabric.Config) { c.Lease = 5 * time.Minute }
 func opened(t *testing.T, ctx context.Context, a, b *fabric.Node) (*fabric.OutStream, *fabric.InStream) {
 	t.Helper()
 	out := mustOpen(t, ctx, a, b.PID(), "x", -1)
-	if _, err := out.Write([]byte("some")); err != nil {
-		t.Fatal(err)
-	}
-	in, err := b.AcceptStream(within(t, time.Minute))
-	if err != nil {
-		t.Fatal(err)
-	}
+	natstest.Must(out.Write([]byte("some")))(t)
+	in := natstest.Must(b.AcceptStream(within(t, time.Minute)))(t)
 	buf := make([]byte, 4)
 	if _, err := io.ReadFull(in, buf); err != nil || string(buf) != "some" {
 		t.Fatalf("read %q, %v", buf, err)
@@ -48,14 +43,13 @@ func drained(in *fabric.InStream) (n int, err error) {
 		n   int64
 		err error
 	}
-	done := make(chan result, 1)
-	go func() {
+	done := natstest.Go(func() result {
 		n, err := io.Copy(io.Discard, in)
 		if err == nil {
 			err = io.EOF
 		}
-		done <- result{n, err}
-	}()
+		return result{n, err}
+	})
 	select {
 	case r := <-done:
 		return int(r.n), r.err
@@ -82,30 +76,22 @@ func TestStreamOnce(t *testing.T) {
 		a, la, b := writerAndReader(t, s)
 		ctx := within(t, 10*time.Minute)
 		la.CutReplies()
-		closed := make(chan error, 1)
-		go func() {
+		closed := natstest.Go(func() error {
 			out, err := a.OpenStream(ctx, "b", "x", -1)
 			if err == nil {
 				_, err = out.Write([]byte("some"))
 				err = errors.Join(err, out.Close())
 			}
-			closed <- err
-		}()
-		in, err := b.AcceptStream(ctx)
-		if err != nil {
-			t.Fatal(err)
-		}
+			return err
+		})
+		in := natstest.Must(b.AcceptStream(ctx))(t)
 		if data, err := io.ReadAll(in); err != nil || string(data) != "some" {
 			t.Errorf("read %q, %v", data, err)
 		}
-		if err := in.Close(); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, in.Close())
 		noStream(t, b)
 		la.Heal()
-		if err := <-closed; err != nil {
-			t.Errorf("Close: %v", err)
-		}
+		natstest.Check(t, <-closed)
 		noStream(t, b)
 	})
 }
@@ -117,9 +103,7 @@ func TestStreamRefusedOnce(t *testing.T) {
 		a, la, b := writerAndReader(t, s)
 		la.CutReplies()
 		out, in := opened(t, within(t, 10*time.Minute), a, b)
-		if err := in.Close(); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, in.Close())
 		noStream(t, b)
 		la.Heal()
 		if err := out.Close(); !errors.Is(err, fabric.ErrStreamAborted) {
@@ -136,19 +120,14 @@ func TestStreamAbortHeard(t *testing.T) {
 		a, la, b := writerAndReader(t, s)
 		out, in := opened(t, within(t, 10*time.Minute), a, b)
 		la.CutReplies()
-		aborted := make(chan error, 1)
-		go func() { aborted <- out.Abort() }()
+		aborted := natstest.Go(out.Abort)
 		if _, err := drained(in); !errors.Is(err, fabric.ErrStreamAborted) {
 			t.Errorf("Read: %v, want ErrStreamAborted", err)
 		}
-		if err := in.Close(); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, in.Close())
 		time.Sleep(time.Second)
 		la.Heal()
-		if err := <-aborted; err != nil {
-			t.Errorf("Abort: %v", err)
-		}
+		natstest.Check(t, <-aborted)
 	})
 }
 
@@ -156,13 +135,12 @@ func TestStreamAbortHeard(t *testing.T) {
 // process has the PID.
 func TestStreamWriterReplaced(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		brief := func(c *fabric.Config) { c.Lease = time.Second }
+		brief := leaseOf(time.Second)
 		b := join(t, s, "b", brief)
 		a, la := joinLink(t, s, "a", brief)
 		await(t, b, "a", "b")
 		_, in := opened(t, t.Context(), a, b)
-		la.Cut()
-		la.Kill()
+		la.Sever()
 		await(t, b, "b")
 		join(t, s, "a", brief)
 		await(t, b, "a", "b")
@@ -210,22 +188,17 @@ func TestStreamQuiet(t *testing.T) {
 		s.Start()
 		time.Sleep(time.Minute)
 		const size = 16 << 20
-		closed := make(chan error, 1)
-		go func() {
+		closed := natstest.Go(func() error {
 			_, err := out.Write(make([]byte, size))
-			closed <- errors.Join(err, out.Close())
-		}()
+			return errors.Join(err, out.Close())
+		})
 		time.Sleep(2 * time.Minute)
 		if n, err := drained(in); n != size || err != io.EOF {
 			t.Errorf("read %d bytes, %v, want %d", n, err, size)
 		}
 		time.Sleep(2 * time.Minute) // what it does with them may take as long
-		if err := in.Close(); err != nil {
-			t.Error(err)
-		}
-		if err := <-closed; err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, in.Close())
+		natstest.Check(t, <-closed)
 	})
 }
 
@@ -260,24 +233,22 @@ func TestStreamCanceled(t *testing.T) {
 		for end, f := range map[string]func(*fabric.OutStream) error{
 			"Close": (*fabric.OutStream).Close, "Abort": (*fabric.OutStream).Abort,
 		} {
-			t.Run(name+", "+end, func(t *testing.T) {
-				natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-					a, _, b := joinTwo(t, s)
-					ctx, cancel := context.WithCancel(t.Context())
-					defer cancel()
-					out, in := opened(t, ctx, a, b)
-					time.AfterFunc(time.Second, cancel)
-					if err := write(out); !errors.Is(err, context.Canceled) {
-						t.Errorf("Write: %v", err)
-					}
-					if err := f(out); !errors.Is(err, context.Canceled) {
-						t.Errorf("%s: %v", end, err)
-					}
-					if _, err := drained(in); !errors.Is(err, fabric.ErrStreamAborted) {
-						t.Errorf("Read: %v, want ErrStreamAborted", err)
-					}
-					noStream(t, b)
-				})
+			natstest.RunBubble(t, name+", "+end, func(t *testing.T, s *natstest.Server) {
+				a, _, b := joinTwo(t, s)
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				out, in := opened(t, ctx, a, b)
+				time.AfterFunc(time.Second, cancel)
+				if err := write(out); !errors.Is(err, context.Canceled) {
+					t.Errorf("Write: %v", err)
+				}
+				if err := f(out); !errors.Is(err, context.Canceled) {
+					t.Errorf("%s: %v", end, err)
+				}
+				if _, err := drained(in); !errors.Is(err, fabric.ErrStreamAborted) {
+					t.Errorf("Read: %v, want ErrStreamAborted", err)
+				}
+				noStream(t, b)
 			})
 		}
 	}
@@ -313,11 +284,7 @@ func TestStreamEndsWithItsContext(t *testing.T) {
 		if _, err := drained(in); !errors.Is(err, fabric.ErrStreamAborted) || time.Since(began) > time.Second {
 			t.Errorf("Read: %v after %v, want ErrStreamAborted", err, time.Since(began))
 		}
-		if err := in.Close(); err != nil {
-			t.Error(err)
-		}
-		if err := errors.Join(a.Drain(within(t, time.Minute)), b.Drain(within(t, time.Minute))); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, in.Close())
+		natstest.Check(t, errors.Join(a.Drain(within(t, time.Minute)), b.Drain(within(t, time.Minute))))
 	})
 }

@@ -3,7 +3,6 @@ package fabric_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"strings"
 	"testing"
@@ -25,7 +24,7 @@ func TestNobodyIsNamedBeyondTheLease(t *testing.T) {
 		lb.Cut()
 		for _, wait := range []time.Duration{ttl, time.Second, time.Second, time.Second} {
 			time.Sleep(wait)
-			if v := join(t, s, "p", func(c *fabric.Config) { c.Passive = true }).View(); !same(v, []fabric.PID{"c"}) {
+			if v := join(t, s, "p", passive).View(); !same(v, []fabric.PID{"c"}) {
 				t.Errorf("the members are %v, want only c", v.Members)
 			}
 		}
@@ -52,35 +51,28 @@ func TestJoinAfterACrash(t *testing.T) {
 		{name: "the next one may not coordinate", first: 2, killed: 1, tune: member, most: 400 * time.Millisecond},
 		{name: "the next one goes by leases", first: 1, killed: 1, tune: leaseOnly, least: ttl, most: 2 * ttl},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-				var kills []func()
-				var dead []fabric.PID
-				for i := range tt.first {
-					n, link := joinLink(t, s, fmt.Sprint("n", i))
-					kills, dead = append(kills, func() { vanish(n, link) }), append(dead, n.PID())
-				}
-				time.Sleep(3 * time.Second)
-				for _, kill := range kills[:tt.killed] {
-					kill()
-				}
-				if tt.again {
-					vanish(joinLink(t, s, "second"))
-				}
-				time.Sleep(tt.pause)
-				began := time.Now()
-				next := join(t, s, "next", func(c *fabric.Config) {
-					if tt.tune != nil {
-						tt.tune(c)
-					}
-				})
-				if took := time.Since(began); took < tt.least || took > tt.most {
-					t.Errorf("joined after %v, want %v to %v", took, tt.least, tt.most)
-				}
-				if took := goneAfter(t, next, append(dead[:tt.killed], "second")...); took > 400*time.Millisecond {
-					t.Errorf("the dead were members for another %v", took)
+		natstest.RunBubble(t, tt.name, func(t *testing.T, s *natstest.Server) {
+			nodes, links, dead := joinMany(t, s, "n", tt.first)
+			time.Sleep(3 * time.Second)
+			for i := range tt.killed {
+				vanish(nodes[i], links[i])
+			}
+			if tt.again {
+				vanish(joinLink(t, s, "second"))
+			}
+			time.Sleep(tt.pause)
+			began := time.Now()
+			next := join(t, s, "next", func(c *fabric.Config) {
+				if tt.tune != nil {
+					tt.tune(c)
 				}
 			})
+			if took := time.Since(began); took < tt.least || took > tt.most {
+				t.Errorf("joined after %v, want %v to %v", took, tt.least, tt.most)
+			}
+			if took := goneAfter(t, next, append(dead[:tt.killed], "second")...); took > 400*time.Millisecond {
+				t.Errorf("the dead were members for another %v", took)
+			}
 		})
 	}
 }
@@ -105,10 +97,7 @@ func TestStandbysHearReports(t *testing.T) {
 		b := join(t, s, "b")
 		c := join(t, s, "c", func(c *fabric.Config) { c.Role = fabric.RoleMember })
 		time.Sleep(time.Second)
-		questions, err := s.Connect().SubscribeSync("fab.c.production.r.>")
-		if err != nil {
-			t.Fatal(err)
-		}
+		questions := natstest.Must(s.Connect().SubscribeSync("fab.c.production.r.>"))(t)
 		time.Sleep(10 * time.Second)
 		if n, _, err := questions.Pending(); n != 0 || errors.Join(err, questions.Unsubscribe()) != nil {
 			t.Errorf("%d questions while nothing happened, %v", n, err)
@@ -130,8 +119,7 @@ func TestReplacedCoordinatorComesBack(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, link := joinLink(t, s, "a")
 		inc := a.Incarnation()
-		link.Cut()
-		link.Kill()
+		link.Sever()
 		synctest.Wait()
 		b := join(t, s, "b")
 		await(t, b, "b")
@@ -152,7 +140,7 @@ func TestJoinSaysWhatItWaitsFor(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		vanish(joinLink(t, s, "a")) // its process, this one, lives on
 		var log strings.Builder
-		cfg := fabric.Config{Cluster: "c", PID: "a", NATS: options(s.Link())}
+		cfg := fabric.Config{Cluster: "c", PID: "a", NATS: s.Link().Options()}
 		cfg.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
 		_, err := fabric.Join(within(t, time.Second), cfg)
 		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "keeps it for its lease of 5s") {
@@ -171,8 +159,7 @@ func TestNoTakeoverAfterAReconnect(t *testing.T) {
 		b, lb := joinLink(t, s, "b")
 		time.Sleep(time.Second)
 		changes := changesOf(t, b, "a")
-		la.Cut()
-		la.Kill()
+		la.Sever()
 		lb.Kill()
 		time.Sleep(500 * time.Millisecond)
 		mustSend(t, t.Context(), b, "a", nil)

@@ -58,27 +58,16 @@ func TestTap(t *testing.T) {
 	serve(t, b, "mail", 1, echo)
 	seen, stop := tapping(t, p, "u", "b", "g", "q", "r", "y", "kv")
 	raw := connect(t, s)
-	next := func() string {
+	check := func(err error, want ...string) {
 		t.Helper()
-		select {
-		case tr := <-seen:
+		natstest.Check(t, err)
+		got := []string{}
+		for range want {
+			tr := natstest.Await(t, "traffic", seen)
 			if tr.Missed != 0 {
 				t.Errorf("%d missed", tr.Missed)
 			}
-			return brief(tr)
-		case <-ctx.Done():
-			t.Fatal("nothing is seen")
-			return ""
-		}
-	}
-	check := func(err error, want ...string) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-		got := []string{}
-		for range want {
-			got = append(got, next())
+			got = append(got, brief(tr))
 		}
 		slices.Sort(got) // the order of two nodes' messages is the server's
 		slices.Sort(want)
@@ -223,9 +212,7 @@ func TestTapConnectionClosed(t *testing.T) {
 	}()
 	seen := 0
 	for tr, err := range b.Tap(ctx, "b") {
-		if err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, err)
 		switch seen++; seen {
 		case 1:
 			publish(2 * tapCap) // while nobody reads
@@ -347,19 +334,13 @@ func TestTapParts(t *testing.T) {
 	go func() {
 		_ = b.Handle(ctx, 1, func(context.Context, *Message) ([]byte, error) { return make([]byte, 2*wire.MaxPart), nil })
 	}()
-	if _, err := a.Request(ctx, "b", nil); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Must(a.Request(ctx, "b", nil))(t)
 	for answered := false; !answered; {
-		select {
-		case tr := <-seen:
-			if tr.Invalid != "" {
-				t.Errorf("seen %.100s", brief(tr))
-			}
-			answered = tr.Kind == kindNames[wire.KindAnswer] && tr.From == "b" && tr.To == "a"
-		case <-ctx.Done():
-			t.Fatal("the answer is not seen")
+		tr := natstest.Await(t, "the answer", seen)
+		if tr.Invalid != "" {
+			t.Errorf("seen %.100s", brief(tr))
 		}
+		answered = tr.Kind == kindNames[wire.KindAnswer] && tr.From == "b" && tr.To == "a"
 	}
 	if err := stop(); !errors.Is(err, context.Canceled) {
 		t.Errorf("Tap = %v", err)

@@ -44,9 +44,7 @@ func TestJoinTogether(t *testing.T) {
 					}
 					for _, n := range nodes {
 						if n != nil {
-							if err := n.Leave(t.Context()); err != nil {
-								t.Error(err)
-							}
+							natstest.Check(t, n.Leave(t.Context()))
 						}
 					}
 					time.Sleep(10 * time.Second)

@@ -72,9 +72,7 @@ func joinTopic(t testing.TB, n *Node, name string) *Topic {
 
 func publishTo(t testing.TB, n *Node, topic, text string) {
 	t.Helper()
-	if err := n.Publish(deadline(t), topic, []byte(text)); err != nil {
-		t.Fatalf("Publish: %v", err)
-	}
+	natstest.Check(t, n.Publish(deadline(t), topic, []byte(text)))
 	mustFlush(t, deadline(t), n)
 }
 
@@ -151,10 +149,7 @@ func TestTopicOrder(t *testing.T) {
 		sent <- nil
 	}()
 	for i := range n {
-		m, err := b.Receive(ctx)
-		if err != nil {
-			t.Fatal(err)
-		}
+		m := receiveBy(t, ctx, b)
 		if m.ID != uint64(i+1) || string(m.Data) != fmt.Sprint(i) {
 			t.Fatalf("received message %d as the %dth: %+v", m.ID, i+1, m)
 		}
@@ -162,9 +157,7 @@ func TestTopicOrder(t *testing.T) {
 			t.Fatalf("message %d has topic %q", m.ID, m.Topic)
 		}
 	}
-	if err := <-sent; err != nil {
-		t.Error(err)
-	}
+	natstest.Check(t, <-sent)
 }
 
 // TestTopicReconnect: a topic stays joined.
@@ -176,9 +169,7 @@ func TestTopicReconnect(t *testing.T) {
 	a := startNode(t, connect(t, s), "a", nil, nil)
 	joinTopic(t, b, "news")
 	left := joinTopic(t, b, "left")
-	if err := nc.ForceReconnect(); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, nc.ForceReconnect())
 	left.Leave()
 	<-back
 	natstest.Flush(t, nc)
@@ -339,9 +330,7 @@ func TestTopicPermission(t *testing.T) {
 			t.Errorf("Gather(%+v) ended with %v", q, last)
 		}
 	}
-	if err := a.Publish(ctx, "secret", nil); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, a.Publish(ctx, "secret", nil))
 	for { // the server says so soon
 		err := a.Flush(ctx)
 		if u, ok := errors.AsType[Undeliverable](err); ok && u.To == Everyone && errors.Is(err, ErrPermission) {

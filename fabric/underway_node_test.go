@@ -41,67 +41,53 @@ func TestDrainWaitsForCalls(t *testing.T) {
 			return errors.Join(err, s.Close())
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-				a, b := join(t, s, "a"), join(t, s, "b", func(c *fabric.Config) { c.Inbox.Bytes = 8 << 20 })
-				await(t, a, "a", "b")
-				ctx := within(t, time.Minute)
-				const calls = 3
-				got, returned := make(chan int, calls), make(chan error, calls) // as many as come
-				for range calls {
-					go func() { returned <- call(ctx, a) }()
-				}
-				handled := make(chan error, 1)
-				go func() {
-					time.Sleep(time.Second) // in fake time
-					handled <- b.Handle(ctx, 1, func(_ context.Context, m *fabric.Message) ([]byte, error) {
-						time.Sleep(time.Second)
-						got <- len(m.Data)
-						return nil, nil
-					})
-				}()
-				drained := make(chan error, 1)
-				if name == "stream" {
-					for range calls {
-						in, err := b.AcceptStream(ctx)
-						if err != nil {
-							t.Fatal(err)
-						}
-						go func() {
-							defer in.Close()
-							n, _ := io.Copy(io.Discard, in)
-							got <- int(n)
-						}()
-					}
-					go func() { drained <- b.Drain(ctx) }() // it goes on for who reads, too
-				}
-				time.Sleep(time.Second / 2) // in fake time: all are under way
-				if err := a.Drain(ctx); err != nil {
-					t.Errorf("Drain: %v", err)
-				}
-				for range calls {
-					if err := <-returned; err != nil {
-						t.Errorf("a call that was under way: %v", err)
-					}
-				}
-				for range calls {
-					select {
-					case n := <-got:
-						if n != large && n > 1 {
-							t.Errorf("%d bytes arrived", n)
-						}
-					case <-ctx.Done():
-						t.Fatal("not all arrived")
-					}
-				}
-				if name != "stream" {
-					drained <- b.Leave(ctx)
-				}
-				if err := <-drained; err != nil {
-					t.Errorf("the receiver: %v", err)
-				}
-				<-handled
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			a, _, b := joinTwo(t, s, func(c *fabric.Config) { c.Inbox.Bytes = 8 << 20 })
+			ctx := within(t, time.Minute)
+			const calls = 3
+			got, returned := make(chan int, calls), make(chan error, calls) // as many as come
+			for range calls {
+				go func() { returned <- call(ctx, a) }()
+			}
+			handled := natstest.Go(func() error {
+				time.Sleep(time.Second) // in fake time
+				return b.Handle(ctx, 1, func(_ context.Context, m *fabric.Message) ([]byte, error) {
+					time.Sleep(time.Second)
+					got <- len(m.Data)
+					return nil, nil
+				})
 			})
+			drained := make(chan error, 1)
+			if name == "stream" {
+				for range calls {
+					in := natstest.Must(b.AcceptStream(ctx))(t)
+					go func() {
+						defer in.Close()
+						n, _ := io.Copy(io.Discard, in)
+						got <- int(n)
+					}()
+				}
+				go func() { drained <- b.Drain(ctx) }() // it goes on for who reads, too
+			}
+			time.Sleep(time.Second / 2) // in fake time: all are under way
+			natstest.Check(t, a.Drain(ctx))
+			for range calls {
+				if err := <-returned; err != nil {
+					t.Errorf("a call that was under way: %v", err)
+				}
+			}
+			for range calls {
+				if n := natstest.Await(t, "all to arrive", got); n != large && n > 1 {
+					t.Errorf("%d bytes arrived", n)
+				}
+			}
+			if name != "stream" {
+				drained <- b.Leave(ctx)
+			}
+			if err := <-drained; err != nil {
+				t.Errorf("the receiver: %v", err)
+			}
+			<-handled
 		})
 	}
 }
@@ -138,9 +124,7 @@ func TestDrainWaitsForAnswers(t *testing.T) {
 		if err := <-asked; err != nil {
 			t.Errorf("Request: %v", err)
 		}
-		if err := <-drained; err != nil {
-			t.Errorf("Drain: %v", err)
-		}
+		natstest.Check(t, <-drained)
 		<-handled
 	})
 }
@@ -149,10 +133,9 @@ func TestDrainWaitsForAnswers(t *testing.T) {
 func TestDrainCountsCalls(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, _, b := joinTwo(t, s)
-		returned := make(chan error, 1)
-		go func() {
-			returned <- a.SendMsg(within(t, time.Minute), &fabric.Message{To: "b", Mode: fabric.Acked, Ack: fabric.Handled})
-		}()
+		returned := natstest.Go(func() error {
+			return a.SendMsg(within(t, time.Minute), &fabric.Message{To: "b", Mode: fabric.Acked, Ack: fabric.Handled})
+		})
 		next(t, b) // and does not handle it
 		err := a.Drain(within(t, time.Second))
 		if e, ok := errors.AsType[*fabric.DrainError](err); !ok || e.Unacknowledged != 1 || !errors.Is(err, context.DeadlineExceeded) {
@@ -183,13 +166,9 @@ func TestDrainTwice(t *testing.T) {
 			}()
 		}
 		time.Sleep(time.Second) // in fake time
-		if err := m.Reply(ctx, nil); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, m.Reply(ctx, nil))
 		for range 3 {
-			if err := <-drained; err != nil {
-				t.Errorf("Drain: %v", err)
-			}
+			natstest.Check(t, <-drained)
 		}
 		if err := b.Drain(ctx); err != nil {
 			t.Errorf("Drain of a node that has left: %v", err)
@@ -226,20 +205,14 @@ func TestDrainAnswersAfterAnOutage(t *testing.T) {
 			})
 		}()
 		time.Sleep(time.Second)
-		drained := make(chan error, 1)
-		go func() { drained <- b.Drain(ctx) }()
+		drained := natstest.Go(func() error { return b.Drain(ctx) })
 		time.Sleep(100 * time.Millisecond)
-		link.Cut()
-		link.Kill()
+		link.Sever()
 		time.Sleep(2 * time.Second)
 		link.Heal()
 		for range 3 {
-			if err := <-answered; err != nil {
-				t.Error(err)
-			}
+			natstest.Check(t, <-answered)
 		}
-		if err := <-drained; err != nil {
-			t.Errorf("Drain: %v", err)
-		}
+		natstest.Check(t, <-drained)
 	})
 }

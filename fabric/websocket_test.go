@@ -16,17 +16,11 @@ import (
 func TestWebsocketBurst(t *testing.T) {
 	const count = 50_000
 	for _, compression := range []bool{false, true} {
-		s := serve(t, &server.Options{
+		s := fabric.StartServer(t, &server.Options{
 			JetStream: true, StoreDir: t.TempDir(),
 			Websocket: server.WebsocketOpts{Host: "127.0.0.1", Port: -1, NoTLS: true, Compression: compression},
 		})
-		n, err := fabric.Join(within(t, time.Minute), fabric.Config{
-			Cluster: "c", PID: "b", URL: s.WebsocketURL(), Logger: logger(t, "b"), NATS: []nats.Option{nats.Compression(compression)},
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer leave(t, n)
+		n := joinAt(t, fabric.Config{PID: "b", URL: s.WebsocketURL(), NATS: []nats.Option{nats.Compression(compression)}})
 		plain := natstest.Dial(t, s.ClientURL())
 		for range count {
 			natstest.Publish(t, plain, "fab.c.production.u.b.ext", nil)

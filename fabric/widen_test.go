@@ -29,41 +29,36 @@ func TestPartsGrow(t *testing.T) {
 		{name: "small inbox", size: 900e3, inbox: 2 << 20, publishes: 4},
 		{name: "a request waits", size: 900e3, asks: true, publishes: 4},
 	} {
-		t.Run(c.name, func(t *testing.T) {
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-				link := s.Link()
-				link.Rate(c.rate)
-				nc := s.Connect(nats.InProcessServer(link))
-				a := startNode(t, s.Connect(), "a", nil, nil)
-				b := startNode(t, nc, "b", nil, func(cfg *courierConfig) { cfg.inbox.Bytes = c.inbox })
-				ctx, data := deadline(t), make([]byte, c.size)
-				if c.asks {
-					go func() { _, _ = a.Request(ctx, "b", nil) }()
-					receive(t, b)
+		natstest.RunBubble(t, c.name, func(t *testing.T, s *natstest.Server) {
+			link := s.Link()
+			link.Rate(c.rate)
+			nc := s.Connect(nats.InProcessServer(link))
+			a := startNode(t, s.Connect(), "a", nil, nil)
+			b := startNode(t, nc, "b", nil, func(cfg *courierConfig) { cfg.inbox.Bytes = c.inbox })
+			ctx, data := deadline(t), make([]byte, c.size)
+			if c.asks {
+				go func() { _, _ = a.Request(ctx, "b", nil) }()
+				receive(t, b)
+			}
+			seen := natstest.Must(s.Connect().SubscribeSync("fab.c1.test.u.b.a"))(t)
+			synctest.Wait()
+			publishes, rnd := 0, rand.NewChaCha8([32]byte{})
+			for range 3 {
+				rnd.Read(data)
+				mustReliable(t, ctx, a, "b", data)
+				if !bytes.Equal(receive(t, b).Data, data) {
+					t.Fatal("something else has arrived")
 				}
-				seen, err := s.Connect().SubscribeSync("fab.c1.test.u.b.a")
-				if err != nil {
-					t.Fatal(err)
-				}
-				synctest.Wait()
-				publishes, rnd := 0, rand.NewChaCha8([32]byte{})
-				for range 3 {
-					rnd.Read(data)
-					mustReliable(t, ctx, a, "b", data)
-					if !bytes.Equal(receive(t, b).Data, data) {
-						t.Fatal("something else has arrived")
-					}
-					publishes = 0
-					for m, err := seen.NextMsg(time.Second); err == nil; m, err = seen.NextMsg(time.Millisecond) {
-						if len(m.Data) > wire.MaxPart/4 {
-							publishes++
-						}
+				publishes = 0
+				for m, err := seen.NextMsg(time.Second); err == nil; m, err = seen.NextMsg(time.Millisecond) {
+					if len(m.Data) > wire.MaxPart/4 {
+						publishes++
 					}
 				}
-				if publishes != c.publishes {
-					t.Errorf("the third message took %d publishes, want %d", publishes, c.publishes)
-				}
-			})
+			}
+			if publishes != c.publishes {
+				t.Errorf("the third message took %d publishes, want %d", publishes, c.publishes)
+			}
 		})
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // alone gives the test an environment without servers and credentials, and returns its home.
@@ -36,12 +37,8 @@ func alone(t *testing.T) (home string) {
 
 func write(t *testing.T, path, text string) string {
 	t.Helper()
-	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, os.MkdirAll(filepath.Dir(path), 0o700))
+	natstest.Check(t, os.WriteFile(path, []byte(text), 0o600))
 	return path
 }
 
@@ -55,19 +52,14 @@ func connects(t *testing.T, cfg fabric.Config) who {
 	t.Helper()
 	o := nats.GetDefaultOptions()
 	for _, opt := range cfg.NATS {
-		if err := opt(&o); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, opt(&o))
 	}
 	w := who{url: cfg.URL, domain: cfg.Domain, user: o.User, password: o.Password, token: o.Token, nkey: o.Nkey != "", tls: o.Secure}
 	if o.UserInfo != nil {
 		w.user, w.password = o.UserInfo()
 	}
 	if o.UserJWT != nil {
-		text, err := o.UserJWT()
-		if err != nil {
-			t.Fatal(err)
-		}
+		text := natstest.Must(o.UserJWT())(t)
 		if _, err := o.SignatureCB([]byte("nonce")); err != nil {
 			t.Errorf("it cannot sign: %v", err)
 		}
@@ -79,23 +71,12 @@ func connects(t *testing.T, cfg fabric.Config) who {
 // credsFile is what nsc writes for a user.
 func credsFile(t *testing.T) (text, token, seed string) {
 	t.Helper()
-	account, err := nkeys.CreateAccount()
-	if err != nil {
-		t.Fatal(err)
-	}
-	user, err := nkeys.CreateUser()
-	if err != nil {
-		t.Fatal(err)
-	}
+	account := natstest.Must(nkeys.CreateAccount())(t)
+	user := natstest.Must(nkeys.CreateUser())(t)
 	public, _ := user.PublicKey()
 	secret, _ := user.Seed()
-	if token, err = jwt.NewUserClaims(public).Encode(account); err != nil {
-		t.Fatal(err)
-	}
-	all, err := jwt.FormatUserConfig(token, secret)
-	if err != nil {
-		t.Fatal(err)
-	}
+	token = natstest.Must(jwt.NewUserClaims(public).Encode(account))(t)
+	all := natstest.Must(jwt.FormatUserConfig(token, secret))(t)
 	return string(all), token, string(secret)
 }
 
@@ -184,9 +165,7 @@ func TestNSC(t *testing.T) {
 [ "$*" = "generate profile nsc://op/acc/me" ] || exit 1
 echo '{"user_creds":%q,"operator":{"service":["nats://b:1","nats://b:2"]}}'
 `, path))
-	if err := os.Chmod(script, 0o700); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, os.Chmod(script, 0o700))
 	t.Setenv("PATH", filepath.Dir(script)+string(os.PathListSeparator)+os.Getenv("PATH"))
 	file := filepath.Join(home, "c.json")
 	for text, url := range map[string]string{
@@ -237,10 +216,7 @@ func TestPrecedence(t *testing.T) {
 				name, value, _ := strings.Cut(v, "=")
 				t.Setenv(name, value)
 			}
-			cfg, err := tt.find(fabric.Config{URL: tt.url})
-			if err != nil {
-				t.Fatal(err)
-			}
+			cfg := natstest.Must(tt.find(fabric.Config{URL: tt.url}))(t)
 			if got := connects(t, cfg); got != tt.want {
 				t.Errorf("connects as %+v, want %+v", got, tt.want)
 			}
@@ -257,10 +233,7 @@ func TestOptionsAreShared(t *testing.T) {
 	alone(t)
 	t.Setenv("NATS_USER", "u")
 	t.Setenv("NATS_PASSWORD", "p")
-	cfg, err := Find(fabric.Config{URL: "nats://a:1"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	cfg := natstest.Must(Find(fabric.Config{URL: "nats://a:1"}))(t)
 	var wg sync.WaitGroup
 	for range 2 {
 		wg.Go(func() {
@@ -284,9 +257,7 @@ func TestRotation(t *testing.T) {
 	}
 	first := renew()
 	cfg, err := Context(write(t, file("c.json"), `{"url":"nats://a:1","user_jwt":"file://`+file("user.jwt")+`","user_seed":"file://`+file("user.seed")+`"}`))(fabric.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, err)
 	if got := connects(t, cfg); got.jwt != first {
 		t.Errorf("connects with the JWT %q, want %q", got.jwt, first)
 	}
@@ -295,9 +266,7 @@ func TestRotation(t *testing.T) {
 		t.Error("reconnects with the old JWT")
 	}
 	for _, name := range []string{"user.jwt", "user.seed"} { // the agent writes them anew, or is gone
-		if err := os.Remove(file(name)); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, os.Remove(file(name)))
 	}
 	if got := connects(t, cfg); got.jwt != second {
 		t.Errorf("without the files it connects with %q, want the last JWT", got.jwt)
@@ -313,34 +282,21 @@ func TestPasswordOfAProgram(t *testing.T) {
 	home := alone(t)
 	calls := write(t, filepath.Join(home, "calls"), "")
 	script := write(t, filepath.Join(home, "bin", "op"), "#!/bin/sh\n[ ! -e "+calls+" ] || echo >>"+calls+"\ncat "+home+"/password\n")
-	if err := os.Chmod(script, 0o700); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, os.Chmod(script, 0o700))
 	t.Setenv("PATH", filepath.Dir(script)+string(os.PathListSeparator)+os.Getenv("PATH"))
 	write(t, filepath.Join(home, "password"), "first\n")
 	cfg, err := Context(write(t, filepath.Join(home, "c.json"), `{"url":"nats://a:1","user":"u","password":"op://vault/nats/password"}`))(fabric.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, err)
 	if got := connects(t, cfg); got.user != "u" || got.password != "first" {
 		t.Errorf("connects as %+v", got)
 	}
 	if text, err := os.ReadFile(calls); string(text) != "\n" {
 		t.Errorf("op was called %d times, %v, want once", len(text), err)
 	}
-	if err := os.Remove(calls); err != nil {
-		t.Fatal(err)
-	}
-	password, err := reference{text: "op://vault/nats/password"}.newest(100 * time.Millisecond)
-	if err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, os.Remove(calls))
+	password := natstest.Must(reference{text: "op://vault/nats/password"}.newest(100 * time.Millisecond))(t)
 	write(t, filepath.Join(home, "password"), "second\n")
-	for began := time.Now(); password() != "second"; time.Sleep(10 * time.Millisecond) {
-		if time.Since(began) > time.Minute {
-			t.Fatal("the new password is not found")
-		}
-	}
+	natstest.Eventually(t, "the new password", func() bool { return password() == "second" })
 }
 
 func TestEnvironmentThatIsRefused(t *testing.T) {
@@ -372,30 +328,18 @@ func TestSave(t *testing.T) {
 	home := alone(t)
 	const addr = "127.0.0.1:4777"
 	save := func(password string) string {
-		path, err := Save(addr, "nats://fabric:"+password+"@"+addr, "", "")
-		if err != nil {
-			t.Fatal(err)
-		}
-		return path
+		return natstest.Must(Save(addr, "nats://fabric:"+password+"@"+addr, "", ""))(t)
 	}
 	path := save("one")
-	if _, err := Save("127.0.0.1:4778", "nats://fabric:one@127.0.0.1:4778", "", ""); err != nil { // of the same cluster
-		t.Fatal(err)
-	}
+	natstest.Must(Save("127.0.0.1:4778", "nats://fabric:one@127.0.0.1:4778", "", ""))(t) // of the same cluster
 	t.Setenv("XDG_CACHE_HOME", "")
 	for _, url := range []string{addr, "nats://localhost:4777", "nats://" + addr + ",", addr + ",nats://127.0.0.1:4778"} {
-		cfg, err := Find(fabric.Config{URL: url})
-		if err != nil {
-			t.Fatal(err)
-		}
+		cfg := natstest.Must(Find(fabric.Config{URL: url}))(t)
 		if got := connects(t, cfg); got.user != "fabric" || got.password != "one" {
 			t.Errorf("%s: connects as %+v", url, got)
 		}
 	}
-	cfg, err := Find(fabric.Config{URL: addr})
-	if err != nil {
-		t.Fatal(err)
-	}
+	cfg := natstest.Must(Find(fabric.Config{URL: addr}))(t)
 	t.Setenv("XDG_CACHE_HOME", filepath.Join(home, ".cache"))
 	save("two")
 	if got := connects(t, cfg); got.password != "two" {
@@ -410,9 +354,7 @@ func TestSave(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		return
 	}
-	if err := os.Chmod(path, 0o644); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, os.Chmod(path, 0o644))
 	if cfg, _ := Find(fabric.Config{URL: addr}); connects(t, cfg).user != "" {
 		t.Error("a file that others can read was believed")
 	}
@@ -420,10 +362,7 @@ func TestSave(t *testing.T) {
 
 // Variables and files work as Windows saves them: with a line break at the end, a byte-order mark, or in UTF-16.
 func TestSavedByWindows(t *testing.T) {
-	user, err := nkeys.CreateUser()
-	if err != nil {
-		t.Fatal(err)
-	}
+	user := natstest.Must(nkeys.CreateUser())(t)
 	seed, _ := user.Seed()
 	creds := "-----BEGIN NATS USER JWT-----\r\na.b.c\r\n------END NATS USER JWT------\r\n" + string(seed) + "\r\n"
 	utf16 := func(text string) string { return "\xff\xfe" + strings.Join(strings.Split(text, ""), "\x00") + "\x00" }

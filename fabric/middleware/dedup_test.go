@@ -71,9 +71,7 @@ func TestDedupFailures(t *testing.T) {
 	})
 	var wg sync.WaitGroup
 	for i := range 100 {
-		if _, err := h(t.Context(), keyed("a", "1")); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Must(h(t.Context(), keyed("a", "1")))(t)
 		wg.Go(func() { _, _ = h(t.Context(), keyed("bad", fmt.Sprint(i%5))) })
 		if i%5 == 4 {
 			wg.Wait()
@@ -227,17 +225,11 @@ func TestDedupByID(t *testing.T) {
 			for _, mode := range []fabric.Mode{fabric.Fast, fabric.Acked, fabric.Reliable} {
 				m := &fabric.Message{To: "b", ID: 1<<32 + uint64(mode), Mode: mode, Ack: fabric.Handled, Data: fmt.Append(nil, life, mode)}
 				for range 3 {
-					if err := p.SendMsg(t.Context(), m); err != nil {
-						t.Fatal(err)
-					}
+					natstest.Check(t, p.SendMsg(t.Context(), m))
 				}
-				if err := a.Flush(t.Context()); err != nil {
-					t.Fatal(err)
-				}
+				natstest.Check(t, a.Flush(t.Context()))
 			}
-			if err := a.Leave(t.Context()); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, a.Leave(t.Context()))
 		}
 		synctest.Wait()
 		if got, want := fmt.Sprint(handled), "[0 fast 0 acked 0 reliable 1 fast 1 acked 1 reliable]"; got != want {

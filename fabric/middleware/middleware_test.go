@@ -14,8 +14,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/nats-io/nats.go"
-
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/fabric/middleware"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -72,9 +70,7 @@ func TestTheFirstIsOutermost(t *testing.T) {
 		t.Errorf("the handler returned %q, %v", data, err)
 	}
 	p := middleware.Wrap(&scripted{}, trail{"c", &got}, trail{"d", &got})
-	if err := p.Send(t.Context(), "x", nil); err != nil {
-		t.Error(err)
-	}
+	natstest.Check(t, p.Send(t.Context(), "x", nil))
 	if m, err := p.Request(t.Context(), "x", nil); err != nil || m.From != "x" {
 		t.Errorf("Request = %v, %v", m, err)
 	}
@@ -118,8 +114,7 @@ func TestTimeout(t *testing.T) {
 		if !errors.Is(err, middleware.ErrTimeout) || !errors.Is(err, context.DeadlineExceeded) || !ok || e.Code != middleware.CodeTimeout || time.Since(began) != time.Minute {
 			t.Errorf("after %v: %v", time.Since(began), err)
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
+		ctx := natstest.Within(t, time.Second)
 		if _, err := h(ctx, &fabric.Message{}); errors.Is(err, middleware.ErrTimeout) || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("a limit of the caller's is %v", err)
 		}
@@ -187,8 +182,7 @@ func TestRetry(t *testing.T) {
 
 func TestRetryEnds(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-		defer cancel()
+		ctx := natstest.Within(t, 10*time.Second)
 		n := &scripted{errs: slices.Repeat([]error{fabric.ErrDisconnected}, 1000)}
 		began := time.Now()
 		err := middleware.Wrap(n, middleware.Retry{Tries: 1000}).Send(ctx, "x", nil)
@@ -216,9 +210,7 @@ func TestRetryLongWait(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		const wait = time.Minute
 		n := &scripted{errs: slices.Repeat([]error{fabric.ErrDisconnected}, 4)}
-		if err := middleware.Wrap(n, middleware.Retry{Tries: 5, Wait: wait}).Send(t.Context(), "x", nil); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, middleware.Wrap(n, middleware.Retry{Tries: 5, Wait: wait}).Send(t.Context(), "x", nil))
 		for i := 1; i < len(n.at); i++ {
 			if gap := n.at[i].Sub(n.at[i-1]); gap > wait || gap < wait/2 {
 				t.Errorf("%v between try %d and the next, want %v to %v", gap, i, wait/2, wait)
@@ -233,15 +225,12 @@ func TestThrottle(t *testing.T) {
 		p := middleware.Wrap(n, middleware.Throttle{Rate: 10, Burst: 3})
 		began := time.Now()
 		for range 13 {
-			if err := p.Send(t.Context(), "x", nil); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, p.Send(t.Context(), "x", nil))
 		}
 		if took := time.Since(began); took != time.Second {
 			t.Errorf("13 messages at 10 a second, 3 of them at once, took %v", took)
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-		defer cancel()
+		ctx := natstest.Within(t, 50*time.Millisecond)
 		if err := p.Send(ctx, "x", nil); !errors.Is(err, context.DeadlineExceeded) || len(n.sent) != 13 {
 			t.Errorf("a context that ends first: %v, and %d sent", err, len(n.sent))
 		}
@@ -292,11 +281,7 @@ func TestThrottleOverload(t *testing.T) {
 		})
 		var wg sync.WaitGroup
 		for range seconds * 50 {
-			wg.Go(func() {
-				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-				defer cancel()
-				_, _ = h(ctx, &fabric.Message{})
-			})
+			wg.Go(func() { _, _ = h(natstest.Within(t, time.Second), &fabric.Message{}) })
 			time.Sleep(time.Second / 50)
 		}
 		wg.Wait()
@@ -314,9 +299,7 @@ func TestThrottleHugeBurst(t *testing.T) {
 		for _, c := range []middleware.Throttle{{Rate: 0.1, Burst: 1e9}, {Rate: 10, Burst: math.MaxInt}} {
 			p, began := middleware.Wrap(&scripted{}, c), time.Now()
 			for range 10 {
-				if err := p.Send(t.Context(), "x", nil); err != nil {
-					t.Fatal(err)
-				}
+				natstest.Check(t, p.Send(t.Context(), "x", nil))
 			}
 			if took := time.Since(began); took > 0 {
 				t.Errorf("%+v: the first ten messages took %v", c, took)
@@ -358,14 +341,11 @@ func TestSlow(t *testing.T) {
 func join(t *testing.T, s *natstest.Server, pid fabric.PID, tune ...func(*fabric.Config)) (*fabric.Node, *natstest.Link) {
 	t.Helper()
 	l := s.Link()
-	cfg := fabric.Config{Cluster: "c", PID: pid, NATS: append(natstest.FastOptions(), nats.InProcessServer(l))}
+	cfg := fabric.Config{Cluster: "c", PID: pid, NATS: l.Options()}
 	for _, f := range tune {
 		f(&cfg)
 	}
-	n, err := fabric.Join(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	n := natstest.Must(fabric.Join(t.Context(), cfg))(t)
 	t.Cleanup(func() { n.Leave(context.WithoutCancel(t.Context())) })
 	return n, l
 }
@@ -401,9 +381,7 @@ func TestRetryOverANetwork(t *testing.T) {
 		}
 		wg.Go(func() { time.Sleep(5 * time.Second); link.Heal() })
 		for i := range count {
-			if err := p.Send(t.Context(), "b", fmt.Append(nil, i)); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, p.Send(t.Context(), "b", fmt.Append(nil, i)))
 		}
 		for i := range count {
 			if got := <-handled; got != fmt.Sprint(i) {

@@ -29,11 +29,9 @@ import (
 func join(t *testing.T, s *natstest.Server, pid fabric.PID) *fabric.Node {
 	t.Helper()
 	n, err := fabric.Join(t.Context(), fabric.Config{
-		Cluster: "c", PID: pid, NATS: append(natstest.FastOptions(), nats.InProcessServer(s.Provider())),
+		Cluster: "c", PID: pid, NATS: s.Link().Options(),
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, err)
 	t.Cleanup(func() { n.Leave(context.WithoutCancel(t.Context())) })
 	return n
 }
@@ -69,9 +67,7 @@ func TestTraceGoesOn(t *testing.T) {
 			}, tc))
 		})
 		in := &fabric.Message{To: "b"}
-		if _, err := middleware.Wrap(a, ta).RequestMsg(t.Context(), in); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Must(middleware.Wrap(a, ta).RequestMsg(t.Context(), in))(t)
 		header := <-done
 		cancel()
 		wg.Wait()
@@ -188,14 +184,9 @@ func TestInjected(t *testing.T) {
 	if _, err := (Trace{}).Sender(next)(t.Context(), m, false); err != nil || sent != m {
 		t.Errorf("no provider, and the caller's own header: sent %+v, %v", sent, err)
 	}
-	state, err := trace.ParseTraceState("vendor=1")
-	if err != nil {
-		t.Fatal(err)
-	}
+	state := natstest.Must(trace.ParseTraceState("vendor=1"))(t)
 	parent := trace.NewSpanContext(trace.SpanContextConfig{TraceID: trace.TraceID{1}, SpanID: trace.SpanID{2}, TraceFlags: trace.FlagsSampled, TraceState: state})
-	if _, err := always.Sender(next)(trace.ContextWithSpanContext(t.Context(), parent), m, false); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Must(always.Sender(next)(trace.ContextWithSpanContext(t.Context(), parent), m, false))(t)
 	if h := sent.Header; len(h) != 3 || !strings.HasPrefix(h["traceparent"][0], "00-0100") || h["tracestate"][0] != "vendor=1" || h["k"][0] != "v" {
 		t.Errorf("sent the header %v", h)
 	}
@@ -226,9 +217,7 @@ func TestOwnTrace(t *testing.T) {
 	ctx, span := tr.Provider.Tracer("").Start(t.Context(), "main")
 	defer span.End()
 	for _, h := range []nats.Header{nil, {"k": {"v"}}} {
-		if _, err := tr.Handler(func(context.Context, *fabric.Message) ([]byte, error) { return nil, nil })(ctx, &fabric.Message{Header: h}); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Must(tr.Handler(func(context.Context, *fabric.Message) ([]byte, error) { return nil, nil })(ctx, &fabric.Message{Header: h}))(t)
 		ended := r.Ended()
 		if parent := ended[len(ended)-1].Parent(); parent.IsValid() {
 			t.Errorf("a message with the header %v belongs to %v", h, parent)
@@ -248,9 +237,7 @@ func TestReadInAnyCase(t *testing.T) {
 	} {
 		tr, r := provider(sdktrace.AlwaysSample())
 		h := tr.Handler(func(context.Context, *fabric.Message) ([]byte, error) { return nil, nil })
-		if _, err := h(t.Context(), &fabric.Message{Header: nats.Header{c.key: {c.value}}}); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Must(h(t.Context(), &fabric.Message{Header: nats.Header{c.key: {c.value}}}))(t)
 		if got := r.Ended()[0].Parent().SpanID().String() == "0102030405060708"; got != c.found {
 			t.Errorf("%s: %s found = %v, want %v", c.key, c.value, got, c.found)
 		}
@@ -266,9 +253,7 @@ func FuzzExtract(f *testing.F) {
 		_, err := h(t.Context(), &fabric.Message{Header: nats.Header{
 			key: {value}, "traceparent": {"00-0102030405060708090a0b0c0d0e0f10-0102030405060708-01"},
 		}})
-		if err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, err)
 	})
 }
 
@@ -277,20 +262,13 @@ func TestObserve(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
 		reader := sdkmetric.NewManualReader()
-		reg, err := Observe(a, sdkmetric.NewMeterProvider(sdkmetric.WithReader(reader)))
-		if err != nil {
-			t.Fatal(err)
-		}
+		reg := natstest.Must(Observe(a, sdkmetric.NewMeterProvider(sdkmetric.WithReader(reader))))(t)
 		for range 3 {
-			if err := a.Send(t.Context(), "a", nil); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, a.Send(t.Context(), "a", nil))
 		}
 		collect := func() map[string]int64 {
 			var data metricdata.ResourceMetrics
-			if err := reader.Collect(t.Context(), &data); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, reader.Collect(t.Context(), &data))
 			got := map[string]int64{}
 			for _, scope := range data.ScopeMetrics {
 				for _, m := range scope.Metrics {
@@ -346,13 +324,9 @@ func TestSameAsPrometheus(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
 		reader := sdkmetric.NewManualReader()
-		if _, err := Observe(a, sdkmetric.NewMeterProvider(sdkmetric.WithReader(reader))); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Must(Observe(a, sdkmetric.NewMeterProvider(sdkmetric.WithReader(reader))))(t)
 		var data metricdata.ResourceMetrics
-		if err := reader.Collect(t.Context(), &data); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, reader.Collect(t.Context(), &data))
 		got := map[string]float64{}
 		for _, m := range data.ScopeMetrics[0].Metrics {
 			var points []metricdata.DataPoint[float64]

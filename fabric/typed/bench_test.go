@@ -7,6 +7,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/fabric/typed"
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // BenchmarkJSON measures what this package adds to the codec: encoding, naming, finding and decoding a
@@ -28,9 +29,7 @@ func BenchmarkJSON(b *testing.B) {
 	})
 	b.Run("typed", func(b *testing.B) {
 		x := typed.NewMux(typed.Config{})
-		if err := typed.Handle(x, func(_ context.Context, m *typed.Message[Order]) error { return nil }); err != nil {
-			b.Fatal(err)
-		}
+		natstest.Check(b, typed.Handle(x, func(_ context.Context, m *typed.Message[Order]) error { return nil }))
 		to := muxed{x}
 		b.ReportAllocs()
 		for b.Loop() {

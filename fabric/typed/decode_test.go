@@ -36,9 +36,7 @@ func TestPanicInAnEncoder(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := join(t, s, "a"), join(t, s, "b")
 		x := typed.NewMux(typed.Config{})
-		if err := typed.HandleCall(x, func(context.Context, *typed.Message[int]) (shy, error) { return shy{}, nil }); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, typed.HandleCall(x, func(context.Context, *typed.Message[int]) (shy, error) { return shy{}, nil }))
 		serve(t, b, x)
 		if _, err := typed.Call[int, shy](t.Context(), a, "b", 7); !errors.Is(err, typed.ErrEncode) || x.Stats().Unencodable != 1 {
 			t.Errorf("Call = %v, want ErrEncode", err)
@@ -99,13 +97,9 @@ func fuzzed[T any](f *testing.F, x *typed.Mux, handled *int, c typed.Codec, v T)
 		}
 		return nil
 	})
-	if err != nil {
-		f.Fatal(err)
-	}
+	natstest.Check(f, err)
 	var s sink
-	if err := typed.SendMsg(f.Context(), &s, &typed.Message[T]{Value: v, Codec: c}); err != nil {
-		f.Fatal(err)
-	}
+	natstest.Check(f, typed.SendMsg(f.Context(), &s, &typed.Message[T]{Value: v, Codec: c}))
 	f.Add(s.m.Type, s.m.Data)
 	f.Add(s.m.Type, []byte("null"))
 }
@@ -114,9 +108,7 @@ func fuzzed[T any](f *testing.F, x *typed.Mux, handled *int, c typed.Codec, v T)
 func TestBytesAfterTheValue(t *testing.T) {
 	for _, c := range []typed.Codec{typed.JSON{}, typed.Gob{}} {
 		var s sink
-		if err := typed.SendMsg(t.Context(), &s, &typed.Message[[]int]{Value: []int{1}, Codec: c}); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, typed.SendMsg(t.Context(), &s, &typed.Message[[]int]{Value: []int{1}, Codec: c}))
 		if got, err := typed.Decode[[]int](s.m, c); err != nil || len(got) != 1 {
 			t.Errorf("%T: %v, %v", c, got, err)
 		}
@@ -155,9 +147,7 @@ func TestClaimsAllocateLittle(t *testing.T) {
 func claim[T any](t *testing.T, v T, n int) *fabric.Message {
 	t.Helper()
 	var s sink
-	if err := typed.SendMsg(t.Context(), &s, &typed.Message[T]{Value: v, Codec: typed.Gob{}}); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, typed.SendMsg(t.Context(), &s, &typed.Message[T]{Value: v, Codec: typed.Gob{}}))
 	data := s.m.Data
 	last := 0 // where the last of the stream's messages begins
 	for i := 0; i < len(data); i += 1 + int(data[i]) {

@@ -24,11 +24,9 @@ func join(t *testing.T, s *natstest.Server, pid fabric.PID) *fabric.Node {
 	t.Helper()
 	n, err := fabric.Join(t.Context(), fabric.Config{
 		Cluster: "c", PID: pid,
-		NATS: append(natstest.FastOptions(), nats.InProcessServer(s.Provider())),
+		NATS: s.Link().Options(),
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, err)
 	t.Cleanup(func() { n.Leave(context.WithoutCancel(t.Context())) })
 	return n
 }
@@ -44,10 +42,7 @@ func serve(t *testing.T, n *fabric.Node, x *typed.Mux) {
 // echo has the mux answer each T with itself.
 func echo[T any](t *testing.T, x *typed.Mux) {
 	t.Helper()
-	err := typed.HandleCall(x, func(_ context.Context, m *typed.Message[T]) (T, error) { return m.Value, nil })
-	if err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, typed.HandleCall(x, func(_ context.Context, m *typed.Message[T]) (T, error) { return m.Value, nil }))
 }
 
 // roundTrip checks that a value comes back as it went, in a codec.
@@ -141,25 +136,17 @@ func TestSendAndBroadcast(t *testing.T) {
 			t.Fatal(err)
 		}
 		serve(t, b, x)
-		if err := typed.Send(t.Context(), a, "b", nested{Name: "1"}); err != nil {
-			t.Fatal(err)
-		}
-		if err := typed.Broadcast(t.Context(), a, &nested{Name: "2"}); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, typed.Send(t.Context(), a, "b", nested{Name: "1"}))
+		natstest.Check(t, typed.Broadcast(t.Context(), a, &nested{Name: "2"}))
 		m := &typed.Message[nested]{
 			Message: &fabric.Message{To: "b", Mode: fabric.Acked, Ack: fabric.Handled, ID: 77, Header: nats.Header{"k": {"v"}}},
 			Value:   nested{Name: "3"},
 		}
-		if err := typed.SendMsg(t.Context(), a, m); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, typed.SendMsg(t.Context(), a, m))
 		if m.Type != "" || m.Data != nil {
 			t.Error("SendMsg changed the message")
 		}
-		if _, err := typed.Call[nested, struct{}](t.Context(), a, "b", nested{Name: "4"}); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Must(typed.Call[nested, struct{}](t.Context(), a, "b", nested{Name: "4"}))(t)
 		for i, want := range []string{"1", "2", "3", "4"} {
 			m := <-got
 			if m.Value.Name != want || m.From != "a" || (m.To == fabric.Everyone) != (i == 1) {
@@ -181,21 +168,14 @@ func TestSendAndBroadcast(t *testing.T) {
 func TestPublishAndAnycast(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := join(t, s, "a"), join(t, s, "b")
-		topic, err := b.JoinTopic(t.Context(), "news")
-		if err != nil {
-			t.Fatal(err)
-		}
+		topic := natstest.Must(b.JoinTopic(t.Context(), "news"))(t)
 		defer topic.Leave()
 		x := typed.NewMux(typed.Config{})
 		got := make(chan *typed.Message[nested], 1)
-		if err := typed.Handle(x, func(_ context.Context, m *typed.Message[nested]) error { got <- m; return nil }); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, typed.Handle(x, func(_ context.Context, m *typed.Message[nested]) error { got <- m; return nil }))
 		echo[string](t, x)
 		serve(t, b, x)
-		if err := typed.Publish(t.Context(), a, "news", nested{Name: "n"}); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, typed.Publish(t.Context(), a, "news", nested{Name: "n"}))
 		if m := <-got; m.Value.Name != "n" || m.Topic != "news" {
 			t.Errorf("published, and received %+v", m)
 		}
@@ -207,7 +187,7 @@ func TestPublishAndAnycast(t *testing.T) {
 		if v, err := typed.Anycast[string, string](t.Context(), a, "echo", "v"); v != "v" || err != nil {
 			t.Errorf("Anycast = %q, %v", v, err)
 		}
-		_, err = typed.Anycast[int, string](t.Context(), a, "echo", 7)
+		_, err := typed.Anycast[int, string](t.Context(), a, "echo", 7)
 		if e, ok := errors.AsType[*fabric.RemoteError](err); !ok || e.PID != "b" || !errors.Is(err, typed.ErrUnknownType) {
 			t.Errorf("Anycast of an unknown type: %v", err)
 		}
@@ -224,9 +204,7 @@ func TestRefused(t *testing.T) {
 		var refused []error
 		x := typed.NewMux(typed.Config{OnRefused: func(_ *fabric.Message, err error) { refused = append(refused, err) }})
 		echo[nested](t, x)
-		if err := typed.HandleCall(x, func(context.Context, *typed.Message[int]) (float64, error) { return math.NaN(), nil }); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, typed.HandleCall(x, func(context.Context, *typed.Message[int]) (float64, error) { return math.NaN(), nil }))
 		serve(t, b, x)
 		jsonNested := typeOf(t, typed.JSON{}, nested{})
 		for _, c := range []struct {
@@ -254,9 +232,7 @@ func TestRefused(t *testing.T) {
 			if !ok || e.Code != c.code || e.PID != "b" || !errors.Is(err, c.want) {
 				t.Errorf("%s: the requester gets %v, want %v with code %s", c.name, err, c.want, c.code)
 			}
-			if err := a.SendMsg(t.Context(), raw); err != nil { // awaits nothing
-				t.Fatal(err)
-			}
+			natstest.Check(t, a.SendMsg(t.Context(), raw)) // awaits nothing
 			raw.Mode, raw.Ack = fabric.Acked, fabric.Handled
 			err = typed.SendMsg(t.Context(), rawSender{a, raw}, &typed.Message[[]byte]{Message: raw})
 			if c.want != typed.ErrEncode && !errors.Is(err, c.want) {
@@ -277,9 +253,7 @@ func TestRefused(t *testing.T) {
 func typeOf[T any](t testing.TB, c typed.Codec, v T) string {
 	t.Helper()
 	var sent sink
-	if err := typed.SendMsg(t.Context(), &sent, &typed.Message[T]{Value: v, Codec: c}); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, typed.SendMsg(t.Context(), &sent, &typed.Message[T]{Value: v, Codec: c}))
 	return sent.m.Type
 }
 
@@ -415,9 +389,7 @@ func TestAnswerAfterEnd(t *testing.T) {
 			<-ctx.Done()
 			return m.Value, nil
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, err)
 		var wg sync.WaitGroup
 		wg.Go(func() {
 			_ = b.Handle(t.Context(), 1, func(ctx context.Context, m *fabric.Message) ([]byte, error) {
@@ -430,9 +402,7 @@ func TestAnswerAfterEnd(t *testing.T) {
 		if err != nil || got != "x" {
 			t.Errorf("answer %q, %v", got, err)
 		}
-		if err := b.Leave(t.Context()); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, b.Leave(t.Context()))
 		wg.Wait()
 	})
 }
@@ -442,18 +412,14 @@ func TestAnswerAfterEnd(t *testing.T) {
 func TestHandledOnce(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, link := join(t, s, "a"), s.Link()
-		b, err := fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: "b", NATS: append(natstest.FastOptions(), nats.InProcessServer(link))})
-		if err != nil {
-			t.Fatal(err)
-		}
+		b := natstest.Must(fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: "b", NATS: link.Options()}))(t)
 		x := typed.NewMux(typed.Config{})
 		handled := map[string]int{}
 		if err := typed.HandleCall(x, func(ctx context.Context, m *typed.Message[string]) (string, error) {
 			if handled[m.Value]++; m.Value == "by itself" {
 				return "", m.ReplyMsg(ctx, &fabric.Message{Type: m.Type, Data: []byte("x")})
 			}
-			link.Cut()
-			link.Kill()
+			link.Sever()
 			time.Sleep(time.Second) // fake
 			return "", nil
 		}); err != nil {
@@ -471,9 +437,7 @@ func TestHandledOnce(t *testing.T) {
 			t.Errorf("handled %v times, want each once", handled)
 		}
 		link.Heal()
-		if err := b.Leave(t.Context()); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, b.Leave(t.Context()))
 		wg.Wait()
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
+	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -21,22 +22,12 @@ import (
 // test listens there, and its backlog is full.
 func silent(t *testing.T) string {
 	t.Helper()
-	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	fd := natstest.Must(syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0))(t)
 	f := os.NewFile(uintptr(fd), "silent")
 	t.Cleanup(func() { f.Close() })
-	if err := syscall.Bind(fd, &syscall.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}}); err != nil {
-		t.Fatal(err)
-	}
-	if err := syscall.Listen(fd, 0); err != nil {
-		t.Fatal(err)
-	}
-	name, err := syscall.Getsockname(fd)
-	if err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, syscall.Bind(fd, &syscall.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}}))
+	natstest.Check(t, syscall.Listen(fd, 0))
+	name := natstest.Must(syscall.Getsockname(fd))(t)
 	address := fmt.Sprintf("127.0.0.1:%d", name.(*syscall.SockaddrInet4).Port)
 	for range 10 {
 		c, err := net.DialTimeout("tcp", address, 100*time.Millisecond)
@@ -59,9 +50,7 @@ func TestAdvertisedAddressesThatDoNotAnswer(t *testing.T) {
 			Host: "127.0.0.1", Port: server.RANDOM_PORT, ClientAdvertise: advertise, Routes: routes, NoSigs: true, NoLog: true,
 			Cluster: server.ClusterOpts{Name: "c", Host: "127.0.0.1", Port: server.RANDOM_PORT},
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, err)
 		t.Cleanup(s.Shutdown)
 		s.Start()
 		if !s.ReadyForConnections(patience) {
@@ -75,16 +64,10 @@ func TestAdvertisedAddressesThatDoNotAnswer(t *testing.T) {
 	l, err := Dial(t.Context(), Config{URL: s.ClientURL(), Subjects: wire.NewSubjects("c", "e", "a"), Lease: 5 * time.Second, Logger: slog.New(slog.DiscardHandler), Options: []nats.Option{
 		nats.ReconnectHandler(func(*nats.Conn) { back <- struct{}{} }),
 	}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, err)
 	defer l.Close()
 	want := []string{"nats://" + inner}
-	for limit := time.Now().Add(patience); !slices.Equal(l.NC.DiscoveredServers(), want); time.Sleep(time.Millisecond) {
-		if time.Now().After(limit) {
-			t.Fatalf("the server tells of %v, want %v", l.NC.DiscoveredServers(), want)
-		}
-	}
+	natstest.Eventually(t, "the server to tell of "+inner, func() bool { return slices.Equal(l.NC.DiscoveredServers(), want) })
 	var given []time.Duration
 	dial := l.gate.mute.dial
 	l.gate.mute.dial = func(d net.Dialer, network, address string) (net.Conn, error) {
@@ -94,9 +77,7 @@ func TestAdvertisedAddressesThatDoNotAnswer(t *testing.T) {
 		return dial(d, network, address)
 	}
 	for outage := range 2 {
-		if err := l.NC.ForceReconnect(); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, l.NC.ForceReconnect())
 		<-back
 		if !slices.Equal(given, []time.Duration{muteTime}) {
 			t.Errorf("after outage %d, the address got %v, want %v in the first one only", outage+1, given, muteTime)

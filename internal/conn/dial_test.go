@@ -23,14 +23,11 @@ func config(options ...nats.Option) Config {
 // that has become slow.
 func TestHurriedDial(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-		defer cancel()
+		ctx := natstest.Within(t, 100*time.Millisecond)
 		link, back := s.Link(), make(chan struct{}, 1) // capacity 1: one reconnect, which nobody may receive
 		l, err := Dial(ctx, config(append(natstest.FastOptions(), nats.InProcessServer(link),
 			nats.ReconnectHandler(func(*nats.Conn) { back <- struct{}{} }))...))
-		if err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, err)
 		defer l.Close()
 		link.Delay(tryTime * 9 / 20) // a connection takes two round trips
 		link.Kill()
@@ -47,10 +44,9 @@ func TestDialEndsWithItsContext(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		link := s.Link()
 		link.Delay(time.Second)
-		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
-		defer cancel()
+		ctx := natstest.Within(t, 300*time.Millisecond)
 		began := time.Now()
-		_, err := Dial(ctx, config(append(natstest.FastOptions(), nats.InProcessServer(link))...))
+		_, err := Dial(ctx, config(link.Options()...))
 		if !errors.Is(err, fault.ErrConnect) || !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, os.ErrDeadlineExceeded) || time.Since(began) > 400*time.Millisecond {
 			t.Errorf("Dial = %v after %v, want ErrConnect with its reasons after 300 ms", err, time.Since(began))
 		}
@@ -63,10 +59,7 @@ func TestDialTellsItsDialer(t *testing.T) {
 	cfg := config()
 	cfg.URL = s.URL()
 	for range 20 {
-		l, err := Dial(t.Context(), cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
+		l := natstest.Must(Dial(t.Context(), cfg))(t)
 		if d, _ := l.gate.mute.plan("new:1"); d.Timeout != muteTime {
 			t.Errorf("after Dial, an address that the process has never tried gets %v, want %v", d.Timeout, muteTime)
 		}

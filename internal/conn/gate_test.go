@@ -24,42 +24,23 @@ func TestGateOpensOnClose(t *testing.T) {
 		ch <- nil
 	}
 	g.Watch(&ch)
-	if err := conn.Publish("x", nil); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, conn.Publish("x", nil))
 	done := make(chan struct{})
 	go func() { conn.Close(); close(done) }()
-	select {
-	case <-done:
-	case <-time.After(30 * time.Second):
-		t.Fatal("Close hangs")
-	}
+	natstest.Await(t, "Close to return", done)
 }
 
 // Messages that could not be sent on a connection that is given up do not arrive later.
 func TestGivenUpConnectionSendsNoMore(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := natstest.Must(net.Listen("tcp", "127.0.0.1:0"))(t)
 	defer l.Close()
-	raw, err := net.Dial("tcp", l.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	server, err := l.Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
+	raw := natstest.Must(net.Dial("tcp", l.Addr().String()))(t)
+	server := natstest.Must(l.Accept())(t)
 	defer server.Close()
 	c, err := (&Gate{Ping: 20 * time.Millisecond}).wrap(raw, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, err)
 	defer c.Close()
-	if err := raw.SetWriteDeadline(time.Now().Add(100 * time.Millisecond)); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, raw.SetWriteDeadline(time.Now().Add(100*time.Millisecond)))
 	sent := 0
 	for b := make([]byte, 1<<20); err == nil; { // until neither side's system takes more
 		var n int
@@ -73,9 +54,7 @@ func TestGivenUpConnectionSendsNoMore(t *testing.T) {
 		t.Fatalf("Read = %v of a server that is silent", err)
 	}
 	c.Close()
-	if err := server.SetReadDeadline(time.Now().Add(10 * time.Second)); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, server.SetReadDeadline(time.Now().Add(10*time.Second)))
 	got, err := io.Copy(io.Discard, server)
 	if !errors.Is(err, syscall.ECONNRESET) || got >= int64(sent) {
 		t.Errorf("the server got %d of %d bytes, and then %v; want fewer, and a reset", got, sent, err)
@@ -89,10 +68,7 @@ func TestSilenceCountsFromTheLastRead(t *testing.T) {
 	for _, gap := range []time.Duration{time.Second, 13 * time.Second, 15 * time.Second, 27 * time.Second} {
 		natstest.FakeTime(t, func(t *testing.T) {
 			raw, server := net.Pipe()
-			c, err := (&Gate{Ping: ping}).wrap(raw, nil)
-			if err != nil {
-				t.Fatal(err)
-			}
+			c := natstest.Must((&Gate{Ping: ping}).wrap(raw, nil))(t)
 			go func() {
 				for range 5 {
 					time.Sleep(gap)

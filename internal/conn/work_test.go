@@ -44,20 +44,15 @@ func TestDroppedWhileStopping(t *testing.T) {
 	nc := s.Connect(nats.InProcessServer(slow))
 	w := NewWork(t.Context(), nc)
 	defer w.Cancel()
-	if _, err := w.SubscribeChan("x", make(chan *nats.Msg, 1)); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Must(w.SubscribeChan("x", make(chan *nats.Msg, 1)))(t)
 	natstest.Flush(t, nc)
 	slow.busy.Store(true)
 	natstest.Publish(t, nc, "y", nil)
 	<-slow.write // nats.go holds its lock
 	ended := make(chan struct{})
 	go func() { w.Stop(); close(ended) }()
-	for !w.Stopped() {
-		time.Sleep(time.Millisecond)
-	}
-	read := make(chan uint64, 1)
-	go func() { read <- w.Dropped() }()
+	natstest.Eventually(t, "Stop to begin", w.Stopped)
+	read := natstest.Go(w.Dropped)
 	select {
 	case <-read:
 	case <-ended:

@@ -20,12 +20,8 @@ func withAccount(t *testing.T, limits string) func(*server.Options) {
 	return func(o *server.Options) {
 		file := filepath.Join(t.TempDir(), "conf")
 		text := "accounts { A { users [{user: a, password: a}], jetstream { " + limits + " } } }"
-		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		if err := o.ProcessConfigFile(file); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, os.WriteFile(file, []byte(text), 0o600))
+		natstest.Check(t, o.ProcessConfigFile(file))
 	}
 }
 
@@ -73,9 +69,7 @@ func TestCreateRefused(t *testing.T) {
 func TestCreateWithoutADisk(t *testing.T) {
 	s := natstest.Start(t)
 	streams := filepath.Join(s.StoreDir(), "jetstream", server.DEFAULT_GLOBAL_ACCOUNT, "streams")
-	if err := errors.Join(os.RemoveAll(streams), os.WriteFile(streams, nil, 0o600)); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, errors.Join(os.RemoveAll(streams), os.WriteFile(streams, nil, 0o600)))
 	if err := handle(t, s.Connect(), byItself).Open(within(t, 300*time.Millisecond)); !errors.Is(err, kv.ErrUnwritable) {
 		t.Errorf("Open = %v", err)
 	}
@@ -88,9 +82,7 @@ func TestCreateWithClusterName(t *testing.T) {
 	if nc.ConnectedClusterName() == "" {
 		t.Error("the server has no cluster's name: this test shows nothing")
 	}
-	if err := handle(t, nc, byItself).Open(within(t, 10*time.Second)); err != nil {
-		t.Error(err)
-	}
+	natstest.Check(t, handle(t, nc, byItself).Open(within(t, 10*time.Second)))
 }
 
 // byItself leaves the number of copies to the bucket.

@@ -18,14 +18,9 @@ func TestLevelBucket(t *testing.T) {
 	b := New(nil, Config{Name: Name("c1", "test"), Feed: "fab.c1.test.kv", Logger: slog.New(slog.DiscardHandler)})
 	b.created, b.longest = created, 5*time.Second
 
-	settings, err := json.Marshal(b.config(3, created))
-	if err != nil {
-		t.Fatal(err)
-	}
+	settings := natstest.Must(json.Marshal(b.config(3, created)))(t)
 	var old jetstream.StreamConfig
-	if err := json.Unmarshal(g.JSON("settings", settings), &old); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, json.Unmarshal(g.JSON("settings", settings), &old))
 	if err := b.check(old); err != nil {
 		t.Errorf("a bucket with the settings of level 1 is refused: %v", err)
 	}

@@ -29,13 +29,7 @@ func notAlone(context.Context) (bool, error) { return false, nil }
 func connect(t *testing.T, s *natstest.Server) (*nats.Conn, *natstest.Link) {
 	t.Helper()
 	link := s.Link()
-	opts := append(natstest.FastOptions(), nats.InProcessServer(link), nats.ReconnectBufSize(-1))
-	nc, err := nats.Connect("", opts...)
-	if err != nil {
-		t.Fatalf("connect: %v", err)
-	}
-	t.Cleanup(nc.Close)
-	return nc, link
+	return s.Connect(append(link.Options(), nats.ReconnectBufSize(-1))...), link
 }
 
 // handle returns a handle on the bucket of the tests.
@@ -59,20 +53,12 @@ func opened(t *testing.T, s *natstest.Server, tune ...func(*kv.Config)) (*kv.Buc
 	return b, nc, link
 }
 
-// within returns a context that ends with the test, or after d.
-func within(t *testing.T, d time.Duration) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), d)
-	t.Cleanup(cancel)
-	return ctx
-}
+var within = natstest.Within
 
 // api calls JetStream, past the package under test.
 func api(t *testing.T, nc *nats.Conn, verb string, req any) map[string]any {
 	t.Helper()
-	data, err := json.Marshal(req)
-	if err != nil {
-		t.Fatal(err)
-	}
+	data := natstest.Must(json.Marshal(req))(t)
 	if req == nil {
 		data = nil
 	}
@@ -171,12 +157,11 @@ func TestSettleResolvesALostAck(t *testing.T) {
 			rev uint64
 			err error
 		}
-		settle := func(value string) chan result {
-			done := make(chan result, 1)
-			go func() {
+		settle := func(value string) <-chan result {
+			done := natstest.Go(func() result {
 				rev, err := a.Settle(t.Context(), "k", rev, []byte(value), 0)
-				done <- result{rev, err}
-			}()
+				return result{rev, err}
+			})
 			return done
 		}
 
@@ -269,11 +254,10 @@ func TestSettleEndsWhenTheBucketWasMadeAnew(t *testing.T) {
 		a, nc, _ := opened(t, s)
 		rev := put(t, a, "k", "x", 0)
 		deleteBucket(t, nc)
-		done := make(chan error, 1)
-		go func() {
+		done := natstest.Go(func() error {
 			_, err := a.Settle(within(t, time.Minute), "k", rev, []byte("y"), 0)
-			done <- err
-		}()
+			return err
+		})
 		time.Sleep(time.Second) // it is in doubt: nobody answers
 		began := time.Now()
 		open(t, a)
@@ -378,10 +362,7 @@ func TestListReadsEveryKey(t *testing.T) {
 		// A person deletes one with the stock tools: it is absent from then on.
 		natstest.Remove(t, nc, "$KV.fab_test_production.s.aa")
 		delete(want, "s.aa")
-		entries, err := b.List(t.Context(), "s.*")
-		if err != nil {
-			t.Fatal(err)
-		}
+		entries := natstest.Must(b.List(t.Context(), "s.*"))(t)
 		for _, e := range entries {
 			if !want[e.Key] || string(e.Value) != e.Key || e.Rev == 0 {
 				t.Errorf("List has %s = %q at %d", e.Key, e.Value, e.Rev)

@@ -88,9 +88,7 @@ func TestLengthen(t *testing.T) {
 		put(t, member, "b", strings.Replace(string(e.Value), "{", `{"later":[1],`, 1), e.Rev)
 		open(t, member)
 		admin, _, _ := opened(t, s)
-		if err := admin.Lengthen(t.Context(), longer); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, admin.Lengthen(t.Context(), longer))
 		opened(t, s, func(c *kv.Config) { c.Lease = longer })
 		if e := get(t, member, "b"); !strings.Contains(string(e.Value), `"later":[1]`) {
 			t.Errorf("b = %s, without what a later release had said", e.Value)
@@ -107,9 +105,7 @@ func TestLengthen(t *testing.T) {
 func TestLevelNeverFalls(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		member, nc, _ := opened(t, s)
-		if err := member.Raise(t.Context(), 3); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, member.Raise(t.Context(), 3))
 		open(t, member)
 		deleteBucket(t, nc)
 		other, _ := connect(t, s)

@@ -66,8 +66,7 @@ func TestOpenRefusesABucketSetUpDifferently(t *testing.T) {
 			{"republish", map[string]any{"republish": map[string]any{"src": "$KV.fab_test_production.>", "dest": feed + ".>", "headers_only": true}}},
 			{"subjects", map[string]any{"subjects": []string{"other.>"}, "republish": map[string]any{"src": "other.>", "dest": feed + ".>"}}},
 		} {
-			config := map[string]any{}
-			maps.Copy(config, good)
+			config := maps.Clone(good)
 			maps.Copy(config, c.change)
 			if resp := api(t, nc, "STREAM.CREATE."+stream, config); resp["error"] != nil {
 				t.Errorf("create with %v: %v", c.change, resp["error"])
@@ -125,18 +124,13 @@ func TestOpenOnAnOldServer(t *testing.T) {
 	s := natstest.Start(t, plainAccount)
 	nc := s.Connect(nats.UserInfo("plain", "plain"))
 	for _, answer := range []string{`{"type":"io.nats.jetstream.api.v1.account_info_response","api":{"total":1}}`, `{"api":{"level":0}}`} {
-		sub, err := nc.Subscribe("$JS.old.API.INFO", func(m *nats.Msg) { m.Respond([]byte(answer)) })
-		if err != nil {
-			t.Fatal(err)
-		}
+		sub := natstest.Must(nc.Subscribe("$JS.old.API.INFO", func(m *nats.Msg) { m.Respond([]byte(answer)) }))(t)
 		natstest.Flush(t, nc)
 		b := handle(t, nc, func(c *kv.Config) { c.Domain = "old" }) // in $JS.API the server itself answers
 		if err := b.Open(within(t, 10*time.Second)); !errors.Is(err, kv.ErrOldServer) {
 			t.Errorf("Open where INFO answers %s = %v, want ErrOldServer", answer, err)
 		}
-		if err := sub.Unsubscribe(); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, sub.Unsubscribe())
 	}
 }
 
@@ -211,9 +205,7 @@ func TestNewcomerAsksOnlyIfTheBucketStaysClosed(t *testing.T) {
 		if took := time.Since(began); took > 20*time.Millisecond {
 			t.Errorf("the second to come has the bucket after %v, and the first opened it after 5 ms", took)
 		}
-		if err := <-made; err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, <-made)
 	})
 }
 

@@ -22,9 +22,7 @@ var pageSeeds = flag.Uint64("pages", 2, "run TestPagesRandom with so `many` seed
 func TestPagesRandom(t *testing.T) {
 	natstest.Slow(t)
 	for seed := range *pageSeeds {
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) { randomPages(t, s, seed) })
-		})
+		natstest.RunBubble(t, fmt.Sprint("seed=", seed), func(t *testing.T, s *natstest.Server) { randomPages(t, s, seed) })
 	}
 }
 
@@ -64,10 +62,7 @@ func randomPages(t *testing.T, s *natstest.Server, seed uint64) {
 	}
 	// All is quiet: the guards move on, and what was long gets short.
 	for _, key := range []string{"o.x", "d.0", "d.1", "v.0", "v.1"} {
-		e, err := b.Get(t.Context(), key)
-		if err != nil {
-			t.Fatal(err)
-		}
+		e := natstest.Must(b.Get(t.Context(), key))(t)
 		mustPut(t, b, Write{Key: key, Value: []byte("end"), GuardRev: e.Rev})
 	}
 	time.Sleep(linger + time.Second)

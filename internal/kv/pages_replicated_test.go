@@ -26,16 +26,11 @@ func TestPagesReplicated(t *testing.T) {
 			Name: "fab_test_production", Feed: "fab.test.production.kv", Lease: time.Second, PID: pid,
 			Alone: func(context.Context) (bool, error) { return true, nil }, Logger: slog.New(slog.DiscardHandler),
 		})
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		if err := b.Open(ctx); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, b.Open(natstest.Within(t, time.Minute)))
 		return b
 	}
 	admin := open("admin")
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-	defer cancel()
+	ctx := natstest.Within(t, 5*time.Second)
 	var mu sync.Mutex // guards sent
 	sent := map[string]bool{}
 	var wg sync.WaitGroup
@@ -69,8 +64,7 @@ func TestPagesReplicated(t *testing.T) {
 		admin.nc.Request("$JS.API.STREAM.LEADER.STEPDOWN."+admin.stream(), nil, time.Second)
 	}
 	wg.Wait()
-	ctx, cancel = context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx = natstest.Within(t, time.Minute)
 	for _, key := range []string{"v.0", "v.1"} {
 		for err := error(ErrBusy); err != nil && ctx.Err() == nil; {
 			var e Entry

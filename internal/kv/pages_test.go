@@ -28,9 +28,7 @@ func paged(t *testing.T, s *natstest.Server, pid string, tune ...func(*Config)) 
 		f(&cfg)
 	}
 	b := New(s.Connect(), cfg)
-	if err := b.Open(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, b.Open(t.Context()))
 	return b
 }
 
@@ -44,10 +42,7 @@ func sizes(t *testing.T, b *Bucket) map[string]int {
 	t.Helper()
 	all := map[string]int{}
 	for _, pattern := range []string{">", "p.>"} {
-		l, err := b.keys(t.Context(), pattern)
-		if err != nil {
-			t.Fatal(err)
-		}
+		l := natstest.Must(b.keys(t.Context(), pattern))(t)
 		for _, key := range l.keys {
 			var resp struct {
 				Message struct {
@@ -55,9 +50,7 @@ func sizes(t *testing.T, b *Bucket) map[string]int {
 					Hdrs, Data []byte
 				}
 			}
-			if err := b.call(t.Context(), verbGet+b.stream(), b.last(key), &resp); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, b.call(t.Context(), verbGet+b.stream(), b.last(key), &resp))
 			all[key] = 22 + len(resp.Message.Subject) + 4 + len(resp.Message.Hdrs) + len(resp.Message.Data) + 8
 		}
 	}
@@ -67,15 +60,10 @@ func sizes(t *testing.T, b *Bucket) map[string]int {
 // pages returns the keys of the pages that are there.
 func pages(t *testing.T, b *Bucket) (keys []string) {
 	t.Helper()
-	l, err := b.keys(t.Context(), "p.>")
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := natstest.Must(b.keys(t.Context(), "p.>"))(t)
 	for _, key := range l.keys {
 		e, _, _, err := b.fetch(t.Context(), b.last(key))
-		if err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, err)
 		if e.Value != nil {
 			keys = append(keys, key)
 		}
@@ -105,10 +93,7 @@ func wantValue(t *testing.T, b *Bucket, key string, rev uint64, value []byte) {
 func TestPages(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := paged(t, s, "web-1.example.com"), paged(t, s, "b")
-		watch, err := b.Watch(t.Context(), "v.*")
-		if err != nil {
-			t.Fatal(err)
-		}
+		watch := natstest.Must(b.Watch(t.Context(), "v.*"))(t)
 		defer watch.Close()
 		<-watch.Synced()
 		var rev uint64
@@ -219,9 +204,7 @@ func TestPagesDeniedBefore(t *testing.T) {
 func half(t *testing.T, b *Bucket, w Write) (*sheaf, *nats.Msg) {
 	t.Helper()
 	s := b.cut(t.Context(), w)
-	if err := b.writePages(t.Context(), s); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, b.writePages(t.Context(), s))
 	return s, b.message(w, s)
 }
 
@@ -236,39 +219,37 @@ func sweep(t *testing.T, b *Bucket) {
 // TestSweep: what a writer leaves behind goes when its record cannot be stored any more, and never before.
 func TestSweep(t *testing.T) {
 	for _, guard := range []string{"d.x", "o.x"} { // the record's own key, and another
-		t.Run(guard, func(t *testing.T) {
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-				a, b := paged(t, s, "a"), paged(t, s, "b")
-				rev := mustPut(t, a, Write{Key: guard, Value: []byte("first")})
-				value := long("late", 10_000)
-				_, head := half(t, a, Write{Key: "d.x", Value: value, GuardKey: guard, GuardRev: rev})
-				half(t, a, Write{Key: "d.x", Value: long("crash", 10_000), GuardKey: guard, GuardRev: rev})
-				sweep(t, b)
-				late := mustStore(t, a, head) // its outcome was unknown until now
-				wantValue(t, b, "d.x", late, value)
-				sweep(t, b)
-				wantValue(t, b, "d.x", late, value)
+		natstest.RunBubble(t, guard, func(t *testing.T, s *natstest.Server) {
+			a, b := paged(t, s, "a"), paged(t, s, "b")
+			rev := mustPut(t, a, Write{Key: guard, Value: []byte("first")})
+			value := long("late", 10_000)
+			_, head := half(t, a, Write{Key: "d.x", Value: value, GuardKey: guard, GuardRev: rev})
+			half(t, a, Write{Key: "d.x", Value: long("crash", 10_000), GuardKey: guard, GuardRev: rev})
+			sweep(t, b)
+			late := mustStore(t, a, head) // its outcome was unknown until now
+			wantValue(t, b, "d.x", late, value)
+			sweep(t, b)
+			wantValue(t, b, "d.x", late, value)
 
-				// The guard moves on: now only what is stored stays.
-				if guard != "d.x" {
-					mustPut(t, b, Write{Key: guard, Value: []byte("next"), GuardRev: rev})
+			// The guard moves on: now only what is stored stays.
+			if guard != "d.x" {
+				mustPut(t, b, Write{Key: guard, Value: []byte("next"), GuardRev: rev})
+			}
+			sweep(t, b)
+			wantValue(t, b, "d.x", late, value)
+			for _, key := range pages(t, b) {
+				if !strings.Contains(head.Header.Get(headerPages), strings.Split(key, ".")[2]) {
+					t.Errorf("%s is left of a process that has crashed", key)
 				}
-				sweep(t, b)
-				wantValue(t, b, "d.x", late, value)
-				for _, key := range pages(t, b) {
-					if !strings.Contains(head.Header.Get(headerPages), strings.Split(key, ".")[2]) {
-						t.Errorf("%s is left of a process that has crashed", key)
-					}
-				}
-				mustPut(t, b, Write{Key: "d.x", Value: []byte("short"), GuardRev: late})
-				sweep(t, b)
-				if left := pages(t, b); len(left) > 0 {
-					t.Errorf("%v are left", left)
-				}
-				if _, err := a.store(t.Context(), head); !errors.Is(err, ErrRefused) {
-					t.Errorf("the head is stored after its pages have gone: %v", err)
-				}
-			})
+			}
+			mustPut(t, b, Write{Key: "d.x", Value: []byte("short"), GuardRev: late})
+			sweep(t, b)
+			if left := pages(t, b); len(left) > 0 {
+				t.Errorf("%v are left", left)
+			}
+			if _, err := a.store(t.Context(), head); !errors.Is(err, ErrRefused) {
+				t.Errorf("the head is stored after its pages have gone: %v", err)
+			}
 		})
 	}
 }
@@ -327,9 +308,7 @@ func TestPagesReplaced(t *testing.T) {
 		a, b := paged(t, s, "a"), paged(t, s, "b")
 		rev := mustPut(t, a, Write{Key: "v.x", Value: long("old", 10_000)})
 		old, header, _, err := b.fetch(t.Context(), b.last("v.x"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, err)
 		gone := a.mine["v.x"]
 		value := long("new", 10_000)
 		time.AfterFunc(300*time.Millisecond, func() { rev = mustPut(t, a, Write{Key: "v.x", Value: value, GuardRev: rev}) })
@@ -360,10 +339,7 @@ func TestPagesLost(t *testing.T) {
 			}
 		}
 		value := long("next", 10_000)
-		next, err := b.Settle(t.Context(), "v.x", rev, value, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
+		next := natstest.Must(b.Settle(t.Context(), "v.x", rev, value, 0))(t)
 		wantValue(t, a, "v.x", next, value)
 	})
 }
@@ -391,9 +367,7 @@ func TestPagesRecorded(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		b := paged(t, s, "a")
-		if err := b.Record(t.Context(), 0); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, b.Record(t.Context(), 0))
 		time.Sleep(time.Second)
 		began := time.Now()
 		var rev uint64
@@ -413,10 +387,7 @@ func TestPagesRecorded(t *testing.T) {
 		}
 		n := 0
 		for seq := uint64(0); ; {
-			some, err := b.After(t.Context(), seq, began)
-			if err != nil {
-				t.Fatal(err)
-			}
+			some := natstest.Must(b.After(t.Context(), seq, began))(t)
 			if len(some) == 0 {
 				break
 			}
@@ -433,10 +404,7 @@ func TestPagesRecorded(t *testing.T) {
 		var info struct {
 			State struct{ Subjects map[string]int }
 		}
-		req, err := json.Marshal(map[string]string{"subjects_filter": "*.*.p.*.*.*.d.>"})
-		if err != nil {
-			t.Fatal(err)
-		}
+		req := natstest.Must(json.Marshal(map[string]string{"subjects_filter": "*.*.p.*.*.*.d.>"}))(t)
 		if err := b.call(t.Context(), verbInfo+recorderOf(b.cfg.Name), string(req), &info); err != nil || len(info.State.Subjects) > 0 {
 			t.Errorf("the recorder has pages of users' values: %d, %v", len(info.State.Subjects), err)
 		}
@@ -453,9 +421,7 @@ func TestPagesLostForShortReads(t *testing.T) {
 		var e Entry
 		err := errors.New("not read")
 		for n := 0; err != nil && n < 5; n++ {
-			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-			e, err = b.Get(ctx, "d.x")
-			cancel()
+			e, err = b.Get(natstest.Within(t, 2*time.Second), "d.x")
 		}
 		if err != nil || e.Value != nil || e.Rev != rev {
 			t.Errorf("Get = revision %d with %d bytes, %v, want %d and no value", e.Rev, len(e.Value), err, rev)

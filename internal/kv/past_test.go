@@ -15,15 +15,12 @@ import (
 func TestLastBeforeTheFirstRecord(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		nc, stored := s.Connect(), time.Now()
-		_, err := nc.Subscribe("$JS.API.DIRECT.GET.old_history", func(m *nats.Msg) {
+		natstest.Subscribe(t, nc, "$JS.API.DIRECT.GET.old_history", func(m *nats.Msg) {
 			m.RespondMsg(&nats.Msg{Data: []byte("{}"), Header: nats.Header{
 				"Nats-Subject": {"$KV.old.b"}, "Nats-Sequence": {"1"}, "Nats-Time-Stamp": {stored.Format(time.RFC3339Nano)},
 			}})
 			m.RespondMsg(&nats.Msg{Header: nats.Header{"Status": {"204"}}})
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
 		b := New(nc, Config{Name: "old", Logger: slog.New(slog.DiscardHandler)})
 		if all, err := b.Last(t.Context(), stored, KeyOpen); len(all) != 1 || err != nil {
 			t.Errorf("at the time of the record: %v, %v", all, err)

@@ -21,9 +21,7 @@ func TestRecorder(t *testing.T) {
 		if _, err := b.Last(t.Context(), time.Now(), "v.>"); !errors.Is(err, kv.ErrNoRecorder) {
 			t.Errorf("without a recorder: %v", err)
 		}
-		if err := b.Record(t.Context(), 0); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, b.Record(t.Context(), 0))
 		info, err := b.Recorder(t.Context())
 		if err != nil || info.Config.MaxBytes != kv.RecordBytes || info.Config.Compression != jetstream.NoCompression {
 			t.Errorf("the recorder is %+v, %v", info, err)
@@ -31,18 +29,14 @@ func TestRecorder(t *testing.T) {
 		if months := 6 * 30 * 24 * time.Hour; info.Config.MaxAge < months {
 			t.Errorf("after %v, nobody knows any more who has led since then", info.Config.MaxAge)
 		}
+		var rev uint64
 		var revs []uint64
 		began := time.Now()
 		for i := range 600 {
 			time.Sleep(time.Second)
-			rev, err := b.Put(t.Context(), kv.Write{Key: "v.x", Value: fmt.Append(nil, i), GuardRev: last(revs)})
-			if err != nil {
-				t.Fatal(err)
-			}
+			rev = put(t, b, "v.x", fmt.Sprint(i), rev)
 			revs = append(revs, rev)
-			if _, err := b.Put(t.Context(), kv.Write{Key: fmt.Sprintf("s.%d", i), Value: []byte("renewal"), TTL: time.Minute}); err != nil {
-				t.Fatal(err)
-			}
+			putFor(t, b, fmt.Sprint("s.", i), "renewal", time.Minute)
 		}
 		time.Sleep(time.Second)
 		for _, i := range []int{0, 99, 599} {
@@ -53,10 +47,7 @@ func TestRecorder(t *testing.T) {
 		}
 		n, seq := 0, uint64(0)
 		for {
-			some, err := b.After(t.Context(), seq, began.Add(time.Second/2))
-			if err != nil {
-				t.Fatal(err)
-			}
+			some := natstest.Must(b.After(t.Context(), seq, began.Add(time.Second/2)))(t)
 			if len(some) == 0 {
 				break
 			}
@@ -73,28 +64,17 @@ func TestRecorder(t *testing.T) {
 	})
 }
 
-func last(revs []uint64) uint64 {
-	if len(revs) == 0 {
-		return 0
-	}
-	return revs[len(revs)-1]
-}
-
 // TestRecorderLeavesRoom: the bucket, and durable messages, have room whatever the recorder has.
 func TestRecorderLeavesRoom(t *testing.T) {
 	for _, c := range []struct{ store, want int64 }{{1 << 30, kv.RecordBytes}, {460 << 20, 1 << 20}} {
 		s := natstest.Start(t, func(o *server.Options) { o.JetStreamMaxStore = c.store })
 		b, nc, _ := opened(t, s)
-		if err := b.Record(t.Context(), 0); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, b.Record(t.Context(), 0))
 		if info, err := b.Recorder(t.Context()); err != nil || info.Config.MaxBytes != c.want {
 			t.Errorf("with %d MiB the recorder has %v, %v", c.store>>20, info, err)
 		}
 		// A person has given it all there is, and then the bucket is lost.
-		if err := b.Record(t.Context(), c.store-2<<20); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, b.Record(t.Context(), c.store-2<<20))
 		api(t, nc, "STREAM.DELETE."+stream, nil)
 		if err := handle(t, nc).Open(within(t, time.Minute)); err != nil {
 			t.Errorf("with %d MiB the bucket is not made anew: %v", c.store>>20, err)
@@ -106,21 +86,15 @@ func TestRecorderLeavesRoom(t *testing.T) {
 func TestRecorderOfMany(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		b, _, _ := opened(t, s)
-		if err := b.Record(t.Context(), 0); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, b.Record(t.Context(), 0))
 		const many = 1500
 		for i := range many {
-			if _, err := b.Put(t.Context(), kv.Write{Key: fmt.Sprint("c.e.", i), Value: fmt.Append(nil, i)}); err != nil {
-				t.Fatal(err)
-			}
+			put(t, b, fmt.Sprint("c.e.", i), fmt.Sprint(i), 0)
 		}
 		time.Sleep(time.Second)
 		before := time.Now()
 		time.Sleep(time.Second)
-		if _, err := b.Put(t.Context(), kv.Write{Key: "v.x", Value: []byte("view")}); err != nil {
-			t.Fatal(err)
-		}
+		put(t, b, "v.x", "view", 0)
 		time.Sleep(time.Second)
 		for at, want := range map[time.Time]int{before: many, time.Now(): many + 1} {
 			got, err := b.Last(t.Context(), at, "v.>", "c.e.*")
@@ -138,13 +112,8 @@ func TestRecorderOfMany(t *testing.T) {
 // because the server compares the age of records with the real clock when a stream changes.
 func TestRepairRecorder(t *testing.T) {
 	b, nc, _ := opened(t, natstest.Start(t))
-	if err := b.Record(t.Context(), 0); err != nil {
-		t.Fatal(err)
-	}
-	info, err := b.Recorder(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, b.Record(t.Context(), 0))
+	info := natstest.Must(b.Recorder(t.Context()))(t)
 	old := info.Config
 	api(t, nc, "STREAM.DELETE."+old.Name, nil)
 	old.Compression = jetstream.S2Compression
@@ -152,9 +121,7 @@ func TestRepairRecorder(t *testing.T) {
 	api(t, nc, "STREAM.CREATE."+old.Name, old)
 	record := func(key string) (keys []string) {
 		ctx := within(t, time.Minute)
-		if _, err := b.Put(ctx, kv.Write{Key: key, Value: []byte("x")}); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Must(b.Put(ctx, kv.Write{Key: key, Value: []byte("x")}))(t)
 		for n := 0; !slices.Contains(keys, key) && kv.Pause(ctx, n) == nil; n++ {
 			all, _ := b.After(ctx, 1, time.Time{})
 			keys = nil

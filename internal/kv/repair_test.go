@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"maps"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -65,9 +66,7 @@ func TestRepairKeepsTheOperatorsSettings(t *testing.T) {
 			"max_bytes": float64(1 << 20), "max_msg_size": float64(1 << 10), "description": "theirs", "compression": "s2",
 			"duplicate_window": float64(time.Minute),
 		}
-		for field, value := range theirs {
-			config[field] = value
-		}
+		maps.Copy(config, theirs)
 		config["allow_direct"], config["max_age"], config["republish"] = true, float64(time.Hour), nil
 		if resp := api(t, nc, "STREAM.UPDATE."+stream, config); resp["error"] != nil {
 			t.Fatal(resp["error"])

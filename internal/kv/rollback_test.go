@@ -20,8 +20,7 @@ func TestClosedWhileAway(t *testing.T) {
 		b, nc, link := opened(t, s)
 		other, _, _ := opened(t, s)
 		put(t, b, "k", "x", 0)
-		link.Cut()
-		link.Kill()
+		link.Sever()
 		time.Sleep(time.Second)
 		put(t, other, "b", `{"key":"b","created":"0001-01-01T00:00:00Z","lease_ms":5000}`, get(t, other, "b").Rev)
 		back := nc.StatusChanged(nats.CONNECTED)
@@ -44,37 +43,35 @@ func TestManyRevisionsAreSkipped(t *testing.T) {
 		"pages":                        {nil, 5000, 2}, // one closes the bucket, and one opens it
 		"permissions of release 0.1.0": {&kv.PermissionError{}, 50, 60},
 	} {
-		t.Run(name, func(t *testing.T) {
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-				b, nc, _ := opened(t, s, func(cfg *kv.Config) {
-					cfg.PID, cfg.Denied = "a", func(string) error { return c.denied }
-				})
-				rev := put(t, b, "k", "x", 0)
-				var records atomic.Int64
-				natstest.Subscribe(t, nc, feed+".b", func(*nats.Msg) { records.Add(1) })
-				stop := s.Intercept("$JS.API.STREAM.MSG.GET."+stream, func([]byte) []byte {
-					return fmt.Appendf(nil, `{"message":{"subject":"$KV.fab_test_production.k","seq":%d,"data":"eA=="}}`, rev+c.missing)
-				})
-				get(t, b, "k")
-				stop()
-				if _, err := b.Put(t.Context(), kv.Write{Key: "j", Value: []byte("x")}); !errors.Is(err, kv.ErrReplaced) {
-					t.Fatalf("Put = %v, want ErrReplaced", err)
-				}
-				if _, err := b.Put(t.Context(), kv.Write{Key: "m", Value: []byte("x")}); !errors.Is(err, kv.ErrReplaced) || get(t, b, "m").Rev != 0 {
-					t.Errorf("Put = %v, and the record is %+v; want ErrReplaced and none", err, get(t, b, "m"))
-				}
-				open(t, b)
-				if got := put(t, b, "l", "x", 0); got <= rev+c.missing {
-					t.Errorf("the next revision is %d, want above %d", got, rev+c.missing)
-				}
-				time.Sleep(2 * time.Second)
-				if e := get(t, b, kv.KeyTrial("a")); e.Rev != 0 {
-					t.Errorf("revision %d of %s stays", e.Rev, e.Key)
-				}
-				if n := records.Load(); n > c.most {
-					t.Errorf("%d records of b, want at most %d", n, c.most)
-				}
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			b, nc, _ := opened(t, s, func(cfg *kv.Config) {
+				cfg.PID, cfg.Denied = "a", func(string) error { return c.denied }
 			})
+			rev := put(t, b, "k", "x", 0)
+			var records atomic.Int64
+			natstest.Subscribe(t, nc, feed+".b", func(*nats.Msg) { records.Add(1) })
+			stop := s.Intercept("$JS.API.STREAM.MSG.GET."+stream, func([]byte) []byte {
+				return fmt.Appendf(nil, `{"message":{"subject":"$KV.fab_test_production.k","seq":%d,"data":"eA=="}}`, rev+c.missing)
+			})
+			get(t, b, "k")
+			stop()
+			if _, err := b.Put(t.Context(), kv.Write{Key: "j", Value: []byte("x")}); !errors.Is(err, kv.ErrReplaced) {
+				t.Fatalf("Put = %v, want ErrReplaced", err)
+			}
+			if _, err := b.Put(t.Context(), kv.Write{Key: "m", Value: []byte("x")}); !errors.Is(err, kv.ErrReplaced) || get(t, b, "m").Rev != 0 {
+				t.Errorf("Put = %v, and the record is %+v; want ErrReplaced and none", err, get(t, b, "m"))
+			}
+			open(t, b)
+			if got := put(t, b, "l", "x", 0); got <= rev+c.missing {
+				t.Errorf("the next revision is %d, want above %d", got, rev+c.missing)
+			}
+			time.Sleep(2 * time.Second)
+			if e := get(t, b, kv.KeyTrial("a")); e.Rev != 0 {
+				t.Errorf("revision %d of %s stays", e.Rev, e.Key)
+			}
+			if n := records.Load(); n > c.most {
+				t.Errorf("%d records of b, want at most %d", n, c.most)
+			}
 		})
 	}
 }

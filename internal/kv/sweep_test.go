@@ -77,9 +77,5 @@ func TestPagesAgeInSleep(t *testing.T) {
 // mustStore sends a head that half has kept back.
 func mustStore(t *testing.T, b *Bucket, head *nats.Msg) uint64 {
 	t.Helper()
-	rev, err := b.store(t.Context(), head)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return rev
+	return natstest.Must(b.store(t.Context(), head))(t)
 }

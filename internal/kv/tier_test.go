@@ -36,9 +36,7 @@ func TestCreateInTiers(t *testing.T) {
 				}
 				return
 			}
-			if err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, err)
 			info, _, err := b.Inspect(within(t, 30*time.Second))
 			if err != nil || info.Config.Replicas != tt.want {
 				t.Errorf("%d copies, want %d, %v", info.Config.Replicas, tt.want, err)

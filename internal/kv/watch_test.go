@@ -26,12 +26,18 @@ type mirror struct {
 
 func watch(t *testing.T, b *kv.Bucket, pattern string) *mirror {
 	t.Helper()
-	w, err := b.Watch(t.Context(), pattern)
-	if err != nil {
-		t.Fatal(err)
-	}
+	w := natstest.Must(b.Watch(t.Context(), pattern))(t)
 	t.Cleanup(w.Close)
 	return &mirror{t: t, w: w, known: map[string]string{}}
+}
+
+// watchSome is watch for the keys that are wanted. It returns when the watch has read them.
+func watchSome(t *testing.T, b *kv.Bucket, pattern string, wanted func(key string) bool) (*kv.Watch, *mirror) {
+	t.Helper()
+	w := natstest.Must(b.WatchSome(t.Context(), pattern, wanted))(t)
+	t.Cleanup(w.Close)
+	<-w.Synced()
+	return w, &mirror{t: t, w: w, known: map[string]string{}}
 }
 
 func (m *mirror) take() {
@@ -203,9 +209,7 @@ func TestWatchIgnoresWhatIsOldOrNoChange(t *testing.T) {
 		msg.Data = []byte("b")
 		msg.Header.Set("Fab-Guard", "0")
 		msg.Header.Set("Nats-Sequence", strconv.FormatUint(1<<62, 10))
-		if _, err := nc.RequestMsg(msg, time.Second); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Must(nc.RequestMsg(msg, time.Second))(t)
 		m.await(time.Second, map[string]string{"s.a": "true", "s.b": "b"})
 		put(t, a, "s.b", "c", get(t, a, "s.b").Rev)
 		if took := m.await(time.Second, map[string]string{"s.a": "true", "s.b": "c"}); took > 10*time.Millisecond {
@@ -235,8 +239,7 @@ func TestWatchAfterAReconnect(t *testing.T) {
 		b, nc, link := opened(t, s)
 		m := watch(t, b, "s.*")
 		m.await(time.Second, map[string]string{})
-		link.Cut()
-		link.Kill()
+		link.Sever()
 		put(t, a, "s.a", "1", 0)
 		time.Sleep(time.Minute)
 		back := nc.StatusChanged(nats.CONNECTED)
@@ -367,13 +370,7 @@ func TestWatchSome(t *testing.T) {
 			key := fmt.Sprint("k.", i)
 			revs[key] = put(t, b, key, "v", 0)
 		}
-		w, err := b.WatchSome(t.Context(), "k.*", func(key string) bool { return key == "k.3" })
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer w.Close()
-		m := &mirror{t: t, w: w, known: map[string]string{}}
-		<-w.Synced()
+		w, m := watchSome(t, b, "k.*", func(key string) bool { return key == "k.3" })
 		want := map[string]string{"k.3": "v"}
 		m.await(time.Second, want)
 		time.Sleep(15 * time.Second) // it has looked again
@@ -401,13 +398,7 @@ func TestAskDuringOutage(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		b, _, _ := opened(t, s)
 		put(t, b, "k.4", "v", 0)
-		w, err := b.WatchSome(t.Context(), "k.*", func(string) bool { return false })
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer w.Close()
-		m := &mirror{t: t, w: w, known: map[string]string{}}
-		<-w.Synced()
+		w, m := watchSome(t, b, "k.*", func(string) bool { return false })
 		time.Sleep(15 * time.Second) // the watch has looked again, and k.4 is no news
 		stop := s.Intercept("$JS.API.STREAM.MSG.GET.KV_fab_test_production", func([]byte) []byte {
 			return []byte(`{"error":{"code":503,"err_code":10008}}`)

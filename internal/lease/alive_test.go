@@ -29,7 +29,7 @@ func TestBehind(t *testing.T) {
 		if pid, gone, err := lease.Behind(t.Context(), b, level.Build); pid != "" || gone || err != nil {
 			t.Errorf("%q is behind its own level: %v, %v", pid, gone, err)
 		}
-		left.leave(t)
+		leave(t, left)
 		is("one has left", "killed", false)
 		killed.crash()
 		time.Sleep(ttl + time.Second)
@@ -38,7 +38,7 @@ func TestBehind(t *testing.T) {
 		is("both are gone for more than a lease", "", false)
 
 		again := start(t, s, "left")
-		again.leave(t)
+		leave(t, again)
 		is("it has just left again", "left", true)
 		time.Sleep(ttl)
 		is("a lease later", "", false)
@@ -51,9 +51,7 @@ func TestDeadIsNamedForItsLease(t *testing.T) {
 		a, b := start(t, s, "a"), start(t, s, "b")
 		key := lease.KeyElection("x")
 		acquire(t, a, key, 0)
-		if err := a.Confirm(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, a.Confirm(t.Context()))
 		a.crash()
 		var observed atomic.Value
 		ctx, cancel := context.WithCancel(t.Context())
@@ -76,6 +74,6 @@ func TestDeadIsNamedForItsLease(t *testing.T) {
 		}
 		named(ttl-100*time.Millisecond, "a", 2)
 		named(100*time.Millisecond, "", 1)
-		b.leave(t)
+		leave(t, b)
 	})
 }

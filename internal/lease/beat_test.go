@@ -59,8 +59,6 @@ func TestRenewalsFallTogether(t *testing.T) {
 		if mean := sum / time.Duration(n); mean < every*97/100 {
 			t.Errorf("renewed each %v, want not much less than %v", mean, every)
 		}
-		for _, p := range all {
-			p.leave(t)
-		}
+		leave(t, all...)
 	})
 }

@@ -21,8 +21,7 @@ func TestOnlyRostersAreTakenOnEvidence(t *testing.T) {
 		if _, err := b.Claim(lease.KeyElection("x")).AcquireBy(within(t, time.Second), rash); err == nil || !g.Valid() {
 			t.Errorf("an election was taken on evidence: %v", err)
 		}
-		a.leave(t)
-		b.leave(t)
+		leave(t, a, b)
 	})
 }
 
@@ -33,10 +32,7 @@ func TestDeposedHolder(t *testing.T) {
 		key := lease.KeyRoster("x")
 		a, b, c := start(t, s, "a"), start(t, s, "b"), start(t, s, "c")
 		first := acquire(t, a, key, 0)
-		second, err := b.Claim(key).AcquireBy(within(t, time.Second), rash)
-		if err != nil {
-			t.Fatal(err)
-		}
+		second := natstest.Must(b.Claim(key).AcquireBy(within(t, time.Second), rash))(t)
 		time.Sleep(100 * time.Millisecond)
 		synctest.Wait()
 		if cause := context.Cause(first.Context()); !errors.Is(cause, lease.ErrDeposed) {
@@ -53,7 +49,6 @@ func TestDeposedHolder(t *testing.T) {
 		if _, err := c.Claim(key).AcquireBy(within(t, 3*ttl), rash); err != nil || time.Since(began) > ttl*6/10 {
 			t.Errorf("the claim of a dead holder is taken after %v, %v; want half a lease", time.Since(began), err)
 		}
-		a.leave(t)
-		c.leave(t)
+		leave(t, a, c)
 	})
 }

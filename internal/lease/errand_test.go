@@ -42,9 +42,7 @@ func TestWaitersShareOneWatch(t *testing.T) {
 		}
 		await(t.Context(), 3)
 		for range claims - 1 {
-			if err := <-won; err != nil {
-				t.Error(err)
-			}
+			natstest.Check(t, <-won)
 		}
 		if took := time.Since(began); took > ttl+ttl/50+200*time.Millisecond {
 			t.Errorf("the last claim was taken after %v, want after the lease of %v", took, ttl)
@@ -54,6 +52,6 @@ func TestWaitersShareOneWatch(t *testing.T) {
 				t.Errorf("phase of claim %d: %d", i, p)
 			}
 		}
-		b.leave(t)
+		leave(t, b)
 	})
 }

@@ -16,26 +16,16 @@ import (
 // use has p lead the election name once, and keep a value. It returns the grant, which has ended.
 func use(t *testing.T, p *proc, name, value string) *lease.Grant {
 	t.Helper()
-	g, err := p.Claim(lease.KeyElection(name)).Acquire(within(t, time.Minute), 0)
-	if err == nil {
-		err = g.Put(t.Context(), lease.KeyEntry(name, "k"), []byte(value))
-	}
-	if err == nil {
-		err = g.Release(t.Context())
-	}
-	if err != nil {
-		t.Fatalf("use %s: %v", name, err)
-	}
+	g := acquire(t, p, lease.KeyElection(name), 0)
+	natstest.Check(t, g.Put(t.Context(), lease.KeyEntry(name, "k"), []byte(value)))
+	release(t, g)
 	return g
 }
 
 // kept returns what the leaders of an election have kept.
 func kept(t *testing.T, p *proc, name string) string {
 	t.Helper()
-	value, err := p.Entry(t.Context(), lease.KeyEntry(name, "k"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	value := natstest.Must(p.Entry(t.Context(), lease.KeyEntry(name, "k")))(t)
 	return string(value)
 }
 
@@ -51,7 +41,7 @@ func TestForget(t *testing.T) {
 		acquire(t, c, lease.KeyElection("died"), 0)
 		c.crash()
 		time.Sleep(age)
-		start(t, s, "c").leave(t) // it ends the incarnation that has died
+		leave(t, start(t, s, "c")) // it ends the incarnation that has died
 		use(t, a, "young", "2")
 
 		forget := func(dry bool, want ...string) {
@@ -83,11 +73,10 @@ func TestForget(t *testing.T) {
 			t.Errorf("soon after, it is term %d, want 3: it is counted on", g.Term)
 		}
 		last := use(t, b, "young", "5").Token
-		a.leave(t)
-		b.leave(t)
+		leave(t, a, b)
 		time.Sleep(2 * time.Hour)
 		a = start(t, s, "a")
-		defer a.leave(t)
+		defer leave(t, a)
 		for _, pattern := range []string{"c.e.old", "e.old.*"} {
 			if left, err := a.Bucket().List(t.Context(), pattern); err != nil || len(left) > 0 {
 				t.Errorf("of %s there is %v, %v, want nothing", pattern, left, err)
@@ -108,20 +97,12 @@ func TestForgetGroupOfTheDead(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := start(t, s, "a")
-		defer a.leave(t)
-		g, err := a.Claim(lease.KeyRoster(lease.RosterGroup("g"))).Acquire(t.Context(), 0)
-		if err == nil {
-			err = g.Release(t.Context())
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		defer leave(t, a)
+		release(t, acquire(t, a, lease.KeyRoster(lease.RosterGroup("g")), 0))
 		for i := range 10 {
 			pid := fmt.Sprint("pod-", i)
 			value := fmt.Appendf(nil, `{"key":%q,"pid":%q,"inc":1}`, lease.KeyWish("g", pid), pid)
-			if _, err := a.Bucket().Put(t.Context(), kv.Write{Key: lease.KeyWish("g", pid), Value: value}); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Must(a.Bucket().Put(t.Context(), kv.Write{Key: lease.KeyWish("g", pid), Value: value}))(t)
 		}
 		time.Sleep(time.Hour)
 		began := time.Now()

@@ -19,10 +19,7 @@ func fill(t *testing.T, nc *nats.Conn) (empty func()) {
 	t.Helper()
 	put := func(key string, m *nats.Msg) bool {
 		m.Subject = "$KV.fab_test_production.d.g." + key
-		ack, err := nc.RequestMsg(m, time.Second)
-		if err != nil {
-			t.Fatal(err)
-		}
+		ack := natstest.Must(nc.RequestMsg(m, time.Second))(t)
 		return !strings.Contains(string(ack.Data), `"error"`)
 	}
 	for size := 256 << 10; size > 0; size /= 2 {
@@ -36,7 +33,7 @@ func fill(t *testing.T, nc *nats.Conn) (empty func()) {
 func TestLossSaysWhy(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := start(t, s, "a")
-		defer a.leave(t)
+		defer leave(t, a)
 		g := acquire(t, a, "c.e.x", 0)
 		empty := fill(t, a.nc)
 		<-g.Context().Done()
@@ -53,9 +50,7 @@ func TestLossSaysWhy(t *testing.T) {
 			break
 		}
 		empty()
-		if _, err := a.Held(t.Context()); err != nil {
-			t.Error(err)
-		}
+		held(t, a)
 	})
 }
 
@@ -63,22 +58,14 @@ func TestLossSaysWhy(t *testing.T) {
 func TestReleaseInAFullBucket(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := start(t, s, "a"), start(t, s, "b")
-		defer b.leave(t)
-		defer a.leave(t)
+		defer leave(t, b)
+		defer leave(t, a)
 		g := acquire(t, a, "c.e.x", 0)
 		empty := fill(t, a.nc)
-		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-		defer cancel()
-		if err := g.Release(ctx); !errors.Is(err, context.DeadlineExceeded) {
+		if err := g.Release(within(t, 100*time.Millisecond)); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Release = %v, want that it goes on", err)
 		}
 		empty()
-		ctx, cancel = context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		next, err := b.Claim("c.e.x").Acquire(ctx, 0)
-		if err != nil {
-			t.Fatalf("Acquire = %v, after there was room again", err)
-		}
-		release(t, next)
+		release(t, acquire(t, b, "c.e.x", 0))
 	})
 }

@@ -21,10 +21,7 @@ import (
 // forge publishes on the feed what the bucket does not hold.
 func forge(t *testing.T, nc *nats.Conn, key string, rev uint64, record any) {
 	t.Helper()
-	data, err := json.Marshal(record)
-	if err != nil {
-		t.Fatal(err)
-	}
+	data := natstest.Must(json.Marshal(record))(t)
 	m := nats.NewMsg("fab.test.production.kv." + key)
 	m.Data = data
 	m.Header.Set("Fab-Guard", "0")
@@ -64,7 +61,7 @@ func TestForgedFeedEndsNobody(t *testing.T) {
 		if g.Term != ga.Term+1 {
 			t.Errorf("term %d after %d", g.Term, ga.Term)
 		}
-		b.leave(t)
+		leave(t, b)
 	})
 }
 
@@ -92,7 +89,7 @@ func TestGrantAfterOneThatEndedInItsGrace(t *testing.T) {
 			if g.Term > most {
 				t.Errorf("after %v it is term %d: terms were taken and given back in a loop", pause, g.Term)
 			}
-			a.leave(t)
+			leave(t, a)
 		})
 	}
 }
@@ -112,8 +109,7 @@ func TestNothingIsTakenWithinTheGrace(t *testing.T) {
 		if g := <-got; g.Term != 2 || !g.Valid() {
 			t.Errorf("grant of term %d, valid %t, want term 2", g.Term, g.Valid())
 		}
-		a.leave(t)
-		b.leave(t)
+		leave(t, a, b)
 	})
 }
 
@@ -149,9 +145,7 @@ func TestSuspendedMachineHoldsNothing(t *testing.T) {
 		if err != nil || !hold.Valid(0) {
 			t.Fatalf("Held = %v, want the session to resume: nobody ended it", err)
 		}
-		if err := session.Leave(within(t, 10*time.Second)); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, session.Leave(within(t, 10*time.Second)))
 	})
 }
 
@@ -177,7 +171,7 @@ func TestContextsEndSoonAfterASuspension(t *testing.T) {
 func TestYoungIncarnationIsNotEndedByAnOldSession(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := start(t, s, "a"), start(t, s, "b")
-		a.leave(t)
+		leave(t, a)
 		e, err := b.Bucket().Get(t.Context(), lease.KeySession("a"))
 		if err != nil || e.Value == nil {
 			t.Fatalf("the session of a = %v, %v, want the old record", e, err)
@@ -189,7 +183,7 @@ func TestYoungIncarnationIsNotEndedByAnOldSession(t *testing.T) {
 		if over || wait < ttl/2 {
 			t.Errorf("Challenge = %t, %v right after the PID was taken, want a lease of patience", over, wait)
 		}
-		b.leave(t)
+		leave(t, b)
 	})
 }
 
@@ -219,20 +213,14 @@ func TestDeafHolderFindsThatItsRecordWasRemoved(t *testing.T) {
 				t.Fatalf("the grant has ended: %v", context.Cause(g.Context()))
 			}
 			natstest.Remove(t, s.Connect(), "$KV.fab_test_production."+key)
-			select {
-			case <-g.Context().Done():
-			case <-time.After(4 * ttl):
-				t.Errorf("the holder does not see that the record of %s was removed", key)
-			}
+			natstest.AwaitWithin(t, 4*ttl, "the holder to see that "+key+" was removed", g.Context().Done())
 		}
 		lose("c.e.x")
 		for i := range 120 {
 			acquire(t, a, fmt.Sprint("c.e.", i), 0)
 		}
 		lose("c.e.y")
-		if err := a.Leave(within(t, 10*time.Second)); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, a.Leave(within(t, 10*time.Second)))
 	})
 }
 
@@ -254,8 +242,6 @@ func TestDeafChallengerEndsNobody(t *testing.T) {
 		if took := time.Since(began); took > 2*ttl+2*kv.Reread {
 			t.Errorf("taken %v after the crash", took)
 		}
-		if err := b.Leave(within(t, 10*time.Second)); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, b.Leave(within(t, 10*time.Second)))
 	})
 }

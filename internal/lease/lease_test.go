@@ -26,7 +26,7 @@ type proc struct {
 func connect(t *testing.T, s *natstest.Server) (*natstest.Link, *nats.Conn) {
 	t.Helper()
 	link := s.Link()
-	return link, s.Connect(append(natstest.FastOptions(), nats.InProcessServer(link), nats.ReconnectBufSize(-1))...)
+	return link, s.Connect(append(link.Options(), nats.ReconnectBufSize(-1))...)
 }
 
 func bucket(t *testing.T, nc *nats.Conn) *kv.Bucket {
@@ -47,8 +47,7 @@ func opened(t *testing.T, nc *nats.Conn) *kv.Bucket {
 }
 
 func config(t *testing.T, pid string) lease.Config {
-	log := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug}))
-	return lease.Config{PID: pid, Host: "h-" + pid, Lease: ttl, Logger: log.With("proc", pid)}
+	return lease.Config{PID: pid, Host: "h-" + pid, Lease: ttl, Logger: natstest.Logger(t, pid)}
 }
 
 // startIn starts a session in a bucket that was opened.
@@ -124,10 +123,13 @@ func (p *proc) crash() {
 	p.nc.Close()
 }
 
-func (p *proc) leave(t *testing.T) {
+// leave ends the processes in order.
+func leave(t *testing.T, procs ...*proc) {
 	t.Helper()
-	if err := p.Leave(t.Context()); err != nil {
-		t.Errorf("Leave: %v", err)
+	for _, p := range procs {
+		if err := p.Leave(t.Context()); err != nil {
+			t.Errorf("Leave: %v", err)
+		}
 	}
 }
 
@@ -143,13 +145,13 @@ func TestPIDIsHeldByOneProcess(t *testing.T) {
 		if took := time.Since(began); took > ttl*3/8+100*time.Millisecond {
 			t.Errorf("refused after %v, want by the first renewal (%v)", took, ttl*3/8)
 		}
-		a.leave(t)
+		leave(t, a)
 		began = time.Now()
 		b := start(t, s, "a")
 		if took := time.Since(began); took > 50*time.Millisecond {
 			t.Errorf("taken %v after the holder left, want at once", took)
 		}
-		b.leave(t)
+		leave(t, b)
 	})
 }
 
@@ -167,7 +169,7 @@ func TestPIDOfACrashedProcessIsTakenAfterItsLease(t *testing.T) {
 		if st2.Hold.Incarnation <= st.Hold.Incarnation {
 			t.Errorf("incarnation %d after %d, want a higher one", st2.Hold.Incarnation, st.Hold.Incarnation)
 		}
-		b.leave(t)
+		leave(t, b)
 	})
 }
 
@@ -214,8 +216,7 @@ func TestClaimPassesOnReleaseAtOnceAndOnCrashAfterTheLease(t *testing.T) {
 			t.Error("the crashed holder's grant is still valid when the next one begins")
 		}
 		release(t, g3)
-		loser.leave(t)
-		a.leave(t)
+		leave(t, loser, a)
 	})
 }
 
@@ -247,8 +248,7 @@ func TestCutHolderStopsBeforeAnotherBegins(t *testing.T) {
 		if !gb.Valid() || hold.Incarnation == 0 {
 			t.Error("the return of the cut holder ended the other's grant")
 		}
-		a.leave(t)
-		b.leave(t)
+		leave(t, a, b)
 	})
 }
 
@@ -280,9 +280,7 @@ func TestOutageLongerThanTheLeaseEndsNobody(t *testing.T) {
 		}
 		g2 := <-next // the lost grant's claim is given back
 		g2.Release(t.Context())
-		for _, p := range procs {
-			p.leave(t)
-		}
+		leave(t, procs...)
 	})
 }
 
@@ -299,7 +297,7 @@ func TestForeignRecordNeitherGrantsNorIsOverwritten(t *testing.T) {
 		if f, ok := errors.AsType[*lease.ForeignError](err); !ok || f.Key != "c.p.b" {
 			t.Errorf("start over garbage = %v, want a *ForeignError", err)
 		}
-		a.leave(t)
+		leave(t, a)
 	})
 }
 
@@ -317,6 +315,6 @@ func TestVanishedBucketIsMadeAnewAndClosed(t *testing.T) {
 			t.Errorf("token %d in the new bucket, %d in the lost one: it must grow", g2.Token, token)
 		}
 		t.Logf("leading again %v after the loss was noticed", time.Since(began))
-		a.leave(t)
+		leave(t, a)
 	})
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // The outcome of a Put is unknown, and a deposed server still shows an older value. Get returns the newest
@@ -19,9 +20,7 @@ func TestGetAfterAPutInDoubtIsNotFromThePast(t *testing.T) {
 				s, session := w.s, w.join(t, "a", simLongest)
 				g := acquire(t, session, "c.e.x", 0)
 				key := lease.KeyEntry("x", "cursor")
-				if err := g.Put(within(t, time.Minute), key, []byte("old")); err != nil {
-					t.Fatal(err)
-				}
+				natstest.Check(t, g.Put(within(t, time.Minute), key, []byte("old")))
 				// The answers to writes of the key are lost, and reads of it come from the past.
 				reads := 0
 				s.mu.Lock()
@@ -61,9 +60,7 @@ func TestGetAfterAPutInDoubtIsNotFromThePast(t *testing.T) {
 					}
 				}
 				release(t, g)
-				if err := session.Leave(within(t, time.Minute)); err != nil {
-					t.Error(err)
-				}
+				natstest.Check(t, session.Leave(within(t, time.Minute)))
 			})
 		})
 	}

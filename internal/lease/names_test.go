@@ -39,8 +39,6 @@ func TestSessionForgetsUnusedClaims(t *testing.T) {
 		if held != kept {
 			t.Errorf("the session holds %d claims, want %d", held, kept)
 		}
-		if err := a.Leave(within(t, time.Minute)); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, a.Leave(within(t, time.Minute)))
 	})
 }

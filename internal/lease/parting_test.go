@@ -21,40 +21,37 @@ func TestLeaveWithoutADeadlineEnds(t *testing.T) {
 		"a grant, lease lapsing": {grants: 1, away: ttl - time.Second},
 		"a grant, lease lapsed":  {grants: 1, away: 2 * ttl},
 	} {
-		t.Run(name, func(t *testing.T) {
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-				a, b := start(t, s, "a"), start(t, s, "b")
-				for i := range test.grants {
-					g := acquire(t, a, "c.e.x"+string(rune('0'+i)), time.Second)
-					g.ReleaseWhenLost()
-					go func() {
-						<-g.Context().Done()
-						g.Release(context.WithoutCancel(t.Context())) // nobody reads its outcome
-					}()
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			a, b := start(t, s, "a"), start(t, s, "b")
+			for i := range test.grants {
+				g := acquire(t, a, "c.e.x"+string(rune('0'+i)), time.Second)
+				g.ReleaseWhenLost()
+				go func() {
+					<-g.Context().Done()
+					g.Release(context.WithoutCancel(t.Context())) // nobody reads its outcome
+				}()
+			}
+			a.link.Cut()
+			time.Sleep(test.away)
+			began := time.Now()
+			left := natstest.Go(func() error { return a.Leave(context.WithoutCancel(t.Context())) })
+			select {
+			case err := <-left:
+				if err == nil {
+					t.Error("Leave over a cut link succeeded")
 				}
-				a.link.Cut()
-				time.Sleep(test.away)
-				began := time.Now()
-				left := make(chan error, 1)
-				go func() { left <- a.Leave(context.WithoutCancel(t.Context())) }()
-				select {
-				case err := <-left:
-					if err == nil {
-						t.Error("Leave over a cut link succeeded")
-					}
-				case <-time.After(3 * ttl):
-					t.Errorf("Leave has not returned %v after it was called", time.Since(began))
-					a.link.Heal()
-					<-left
-				}
-				a.nc.Close()
-				if g, err := b.Claim("c.e.x0").Acquire(within(t, time.Minute), 0); err != nil {
-					t.Errorf("what was not given back: %v", err)
-				} else {
-					g.Release(within(t, time.Second))
-				}
-				b.leave(t)
-			})
+			case <-time.After(3 * ttl):
+				t.Errorf("Leave has not returned %v after it was called", time.Since(began))
+				a.link.Heal()
+				<-left
+			}
+			a.nc.Close()
+			if g, err := b.Claim("c.e.x0").Acquire(within(t, time.Minute), 0); err != nil {
+				t.Errorf("what was not given back: %v", err)
+			} else {
+				g.Release(within(t, time.Second))
+			}
+			leave(t, b)
 		})
 	}
 }
@@ -66,8 +63,7 @@ func TestReleaseLongAfterLeaveBegan(t *testing.T) {
 		a := start(t, s, "a")
 		g := acquire(t, a, "c.e.x", 0)
 		exit := a.Enter()
-		left := make(chan error, 1)
-		go func() { left <- a.Leave(within(t, time.Minute)) }()
+		left := natstest.Go(func() error { return a.Leave(within(t, time.Minute)) })
 		time.Sleep(2 * ttl)
 		if err := g.Release(within(t, time.Second)); err != nil {
 			t.Errorf("Release %v after Leave began: %v", 2*ttl, err)

@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // processOf names a process as it would name itself.
@@ -19,10 +21,7 @@ func processOf(t *testing.T, pid int) []string {
 	if len(id) != 5 {
 		t.Fatalf("this process is %q", thisProcess())
 	}
-	start, err := startOf(strconv.Itoa(pid))
-	if err != nil {
-		t.Fatal(err)
-	}
+	start := natstest.Must(startOf(strconv.Itoa(pid)))(t)
 	id[3], id[4] = strconv.Itoa(pid), start
 	return id
 }
@@ -30,9 +29,7 @@ func processOf(t *testing.T, pid int) []string {
 func begin(t *testing.T) *exec.Cmd {
 	t.Helper()
 	cmd := exec.Command("sleep", "1000")
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, cmd.Start())
 	t.Cleanup(func() { cmd.Process.Kill(); cmd.Wait() })
 	return cmd
 }
@@ -40,15 +37,11 @@ func begin(t *testing.T) *exec.Cmd {
 func TestAwaitExit(t *testing.T) {
 	cmd := begin(t)
 	id := strings.Join(processOf(t, cmd.Process.Pid), " ")
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-	defer cancel()
-	result := make(chan error, 1)
-	go func() { result <- awaitExit(ctx, id) }()
+	ctx := natstest.Within(t, 20*time.Second)
+	result := natstest.Go(func() error { return awaitExit(ctx, id) })
 	// Stopped is not ended.
 	cmd.Process.Signal(syscall.SIGSTOP)
-	short, stop := context.WithTimeout(t.Context(), time.Second)
-	defer stop()
-	if err := awaitExit(short, id); !errors.Is(err, context.DeadlineExceeded) {
+	if err := awaitExit(natstest.Within(t, time.Second), id); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("awaitExit of a stopped process = %v, want its context's cause", err)
 	}
 	select {
@@ -79,12 +72,7 @@ func TestAwaitExitOfAnother(t *testing.T) {
 		cmd := begin(t)
 		wrong := processOf(t, cmd.Process.Pid)
 		wrong[i] += "1"
-		done := make(chan error, 1)
-		go func() {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			defer cancel()
-			done <- awaitExit(ctx, strings.Join(wrong, " "))
-		}()
+		done := natstest.Go(func() error { return awaitExit(natstest.Within(t, time.Second), strings.Join(wrong, " ")) })
 		cmd.Process.Kill()
 		if err := <-done; err == nil {
 			t.Errorf("awaitExit of %q: no error", wrong)
@@ -110,9 +98,7 @@ func TestHasEnded(t *testing.T) {
 	if hasEnded(id) {
 		t.Error("a process that runs has ended")
 	}
-	if err := cmd.Process.Signal(syscall.SIGSTOP); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, cmd.Process.Signal(syscall.SIGSTOP))
 	if hasEnded(id) {
 		t.Error("a process that is stopped has ended")
 	}
@@ -122,11 +108,7 @@ func TestHasEnded(t *testing.T) {
 		t.Error("a process whose number another one has now has not ended")
 	}
 	cmd.Process.Kill()
-	for limit := time.Now().Add(20 * time.Second); !hasEnded(id); time.Sleep(time.Millisecond) {
-		if time.Now().After(limit) {
-			t.Fatal("a process that was killed has not ended")
-		}
-	}
+	natstest.Eventually(t, "the end of the process that was killed", func() bool { return hasEnded(id) })
 	cmd.Wait()
 	if !hasEnded(id) {
 		t.Error("a process that is gone has not ended")

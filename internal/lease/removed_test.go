@@ -16,31 +16,29 @@ func TestClaimOfAPIDIsRemoved(t *testing.T) {
 	for name, w := range map[string]kv.Write{
 		"removed": {Key: "c.p.a", Absent: true}, "foreign": {Key: "c.p.a", Value: []byte("x")},
 	} {
-		t.Run(name, func(t *testing.T) {
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-				a, b := start(t, s, "a"), start(t, s, "b")
-				defer b.leave(t)
-				defer a.leave(t)
-				ga := acquire(t, a, "c.e.x", 0)
-				ga.ReleaseWhenLost()
-				hold := held(t, a)
-				time.AfterFunc(10*time.Second, func() {
-					w.GuardRev = hold.Incarnation
-					if _, err := b.Bucket().Put(t.Context(), w); err != nil {
-						t.Error(err)
-					}
-				})
-				gb := acquire(t, b, "c.e.x", 0)
-				if ga.Valid() {
-					t.Error("b leads while a does")
-				}
-				release(t, gb)
-				if w.Absent {
-					if _, err := a.Held(within(t, time.Minute)); err != nil {
-						t.Errorf("a has not taken its PID again: %v", err)
-					}
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			a, b := start(t, s, "a"), start(t, s, "b")
+			defer leave(t, b)
+			defer leave(t, a)
+			ga := acquire(t, a, "c.e.x", 0)
+			ga.ReleaseWhenLost()
+			hold := held(t, a)
+			time.AfterFunc(10*time.Second, func() {
+				w.GuardRev = hold.Incarnation
+				if _, err := b.Bucket().Put(t.Context(), w); err != nil {
+					t.Error(err)
 				}
 			})
+			gb := acquire(t, b, "c.e.x", 0)
+			if ga.Valid() {
+				t.Error("b leads while a does")
+			}
+			release(t, gb)
+			if w.Absent {
+				if _, err := a.Held(within(t, time.Minute)); err != nil {
+					t.Errorf("a has not taken its PID again: %v", err)
+				}
+			}
 		})
 	}
 }
@@ -66,24 +64,18 @@ func TestForeignClaimOfAPID(t *testing.T) {
 			}
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-				a, b := start(t, s, "a"), start(t, s, "b")
-				defer b.leave(t)
-				ga := acquire(t, a, "c.e.x", 0)
-				hold := held(t, a)
-				w := kv.Write{Key: "c.p.a", Value: []byte("x"), GuardRev: hold.Incarnation}
-				if _, err := b.Bucket().Put(t.Context(), w); err != nil {
-					t.Fatal(err)
-				}
-				if err := wait(within(t, time.Minute), b, hold.Incarnation); err != nil {
-					t.Error(err)
-				}
-				if ga.Valid() {
-					t.Error("a holds its claim after its incarnation was over")
-				}
-				a.crash()
-			})
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			a, b := start(t, s, "a"), start(t, s, "b")
+			defer leave(t, b)
+			ga := acquire(t, a, "c.e.x", 0)
+			hold := held(t, a)
+			w := kv.Write{Key: "c.p.a", Value: []byte("x"), GuardRev: hold.Incarnation}
+			natstest.Must(b.Bucket().Put(t.Context(), w))(t)
+			natstest.Check(t, wait(within(t, time.Minute), b, hold.Incarnation))
+			if ga.Valid() {
+				t.Error("a holds its claim after its incarnation was over")
+			}
+			a.crash()
 		})
 	}
 }
@@ -91,17 +83,15 @@ func TestForeignClaimOfAPID(t *testing.T) {
 func TestPIDWhoseClaimWasRemoved(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := start(t, s, "a"), start(t, s, "b")
-		defer b.leave(t)
+		defer leave(t, b)
 		hold := held(t, a)
 		a.link.Cut()
-		if _, err := b.Bucket().Put(t.Context(), kv.Write{Key: "c.p.a", Absent: true, GuardRev: hold.Incarnation}); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Must(b.Bucket().Put(t.Context(), kv.Write{Key: "c.p.a", Absent: true, GuardRev: hold.Incarnation}))(t)
 		next := start(t, s, "a")
 		if hold.Valid(0) {
 			t.Error("two processes have the PID")
 		}
-		next.leave(t)
+		leave(t, next)
 		a.crash()
 	})
 }
@@ -110,9 +100,9 @@ func TestPIDWhoseClaimWasRemoved(t *testing.T) {
 // does not come back, and the coordinators of strict groups still learn that its incarnation is over.
 func TestClaimOfAPIDIsOlderThanItsIncarnation(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		start(t, s, "a").leave(t)
+		leave(t, start(t, s, "a"))
 		b := start(t, s, "b")
-		defer b.leave(t)
+		defer leave(t, b)
 		hold := held(t, b)
 		lost := hold.Incarnation // of a, in the part that is missing
 		for range 60 {
@@ -130,13 +120,11 @@ func TestClaimOfAPIDIsOlderThanItsIncarnation(t *testing.T) {
 func TestObserveAHolderWithAForeignClaim(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := start(t, s, "a"), start(t, s, "b")
-		defer b.leave(t)
+		defer leave(t, b)
 		acquire(t, a, "c.e.x", 0)
 		hold := held(t, a)
 		a.crash()
-		if _, err := b.Bucket().Put(t.Context(), kv.Write{Key: "c.p.a", Value: []byte("x"), GuardRev: hold.Incarnation}); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Must(b.Bucket().Put(t.Context(), kv.Write{Key: "c.p.a", Value: []byte("x"), GuardRev: hold.Incarnation}))(t)
 		time.Sleep(2 * time.Minute)
 		err := b.Observe(within(t, time.Minute), "c.e.x", func(h lease.Holder) bool {
 			if h.PID != "" {
@@ -144,8 +132,6 @@ func TestObserveAHolderWithAForeignClaim(t *testing.T) {
 			}
 			return false
 		})
-		if err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, err)
 	})
 }

@@ -2,7 +2,6 @@ package lease_test
 
 import (
 	"bytes"
-	"context"
 	"net"
 	"sync"
 	"testing"
@@ -14,13 +13,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// within returns a context for a step that must not take longer.
-func within(t *testing.T, d time.Duration) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), d)
-	t.Cleanup(cancel)
-	return ctx
-}
+var within = natstest.Within
 
 // A tap is a way to a server that tells what the client writes, before it does.
 type tap struct {
@@ -65,7 +58,7 @@ func TestLeaveEndsWhatIsHeldBeforeItSaysSo(t *testing.T) {
 		if hold = stateOf(p); !hold.Valid(0) {
 			t.Fatal("the hold is not valid to begin with")
 		}
-		p.leave(t)
+		leave(t, p)
 		if said == 0 || held {
 			t.Errorf("said %d times that it has left; the hold was valid then: %t", said, held)
 		}
@@ -96,8 +89,7 @@ func TestClaimThatLandedUnacknowledgedIsGivenBack(t *testing.T) {
 			t.Fatalf("the claim stays with a campaign that ended: %v", err)
 		}
 		g.Release(within(t, time.Second))
-		a.leave(t)
-		b.leave(t)
+		leave(t, a, b)
 	})
 }
 
@@ -134,8 +126,7 @@ func TestClaimIsNotTakenInABucketThatIsClosed(t *testing.T) {
 			t.Errorf("token %d after %d", gb.Token, ga.Token)
 		}
 		gb.Release(within(t, time.Second))
-		a.leave(t)
-		b.leave(t)
+		leave(t, a, b)
 	})
 }
 
@@ -156,7 +147,7 @@ func TestPIDIsNotTakenInABucketThatIsClosed(t *testing.T) {
 		a.link.Heal()
 		second.Leave(within(t, time.Second))
 		a.Leave(within(t, time.Second))
-		b.leave(t)
+		leave(t, b)
 	})
 }
 
@@ -172,6 +163,6 @@ func TestPIDIsTakenAgainFromACrashedSuccessor(t *testing.T) {
 		if _, err := a.Held(within(t, time.Minute)); err != nil {
 			t.Errorf("the PID of a crashed process is not taken again: %v", err)
 		}
-		a.leave(t)
+		leave(t, a)
 	})
 }

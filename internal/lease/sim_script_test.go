@@ -27,26 +27,17 @@ func scripted(t *testing.T, f func(t *testing.T, w *simWorld)) {
 // open opens the bucket as pid would, over a connection of its own.
 func (w *simWorld) open(t *testing.T, pid string, term time.Duration) *kv.Bucket {
 	t.Helper()
-	nc, err := nats.Connect("", nats.InProcessServer(w.s.way()))
-	if err != nil {
-		t.Fatal(err)
-	}
+	nc := natstest.Must(nats.Connect("", nats.InProcessServer(w.s.way())))(t)
 	t.Cleanup(nc.Close)
 	b := w.bucket(nc, term, simLogger(pid))
-	if err := b.Open(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, b.Open(t.Context()))
 	return b
 }
 
 // join starts a session.
 func (w *simWorld) join(t *testing.T, pid string, term time.Duration) *lease.Session {
 	t.Helper()
-	session, err := lease.Start(t.Context(), w.open(t, pid, term), lease.Config{PID: pid, Lease: term, Logger: simLogger(pid)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return session
+	return natstest.Must(lease.Start(t.Context(), w.open(t, pid, term), lease.Config{PID: pid, Lease: term, Logger: simLogger(pid)}))(t)
 }
 
 // This test has the answers of three servers while their leader changes. One server never answers so.
@@ -136,9 +127,7 @@ func TestReleaseRefusedByADeposedServer(t *testing.T) {
 			t.Errorf("after %d refusals of the release: Acquire = %v", refused, err)
 		}
 		for _, session := range []*lease.Session{a, b} {
-			if err := session.Leave(within(t, time.Minute)); err != nil {
-				t.Error(err)
-			}
+			natstest.Check(t, session.Leave(within(t, time.Minute)))
 		}
 	})
 }
@@ -148,9 +137,7 @@ func TestReleaseRefusedByADeposedServer(t *testing.T) {
 func TestRenewalJustBeforeTheMark(t *testing.T) {
 	scripted(t, func(t *testing.T, w *simWorld) {
 		s, a, b := w.s, w.join(t, "a", simLongest), w.join(t, "b", simLongest)
-		if _, err := a.Claim("c.e.x").AcquireBy(t.Context(), lease.Policy{Lasting: true}); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Must(a.Claim("c.e.x").AcquireBy(t.Context(), lease.Policy{Lasting: true}))(t)
 		var renewal message
 		marked := false
 		s.mu.Lock()
@@ -187,10 +174,7 @@ func TestResumesSoonAfterAnElection(t *testing.T) {
 	scripted(t, func(t *testing.T, w *simWorld) {
 		const term, soon = 2 * time.Second, 200 * time.Millisecond
 		s, session := w.s, w.join(t, "a", term)
-		first, err := session.Held(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
+		first := natstest.Must(session.Held(t.Context()))(t)
 		for i := range time.Duration(50) {
 			s.mu.Lock()
 			s.script = func(m message) bool {
@@ -208,17 +192,12 @@ func TestResumesSoonAfterAnElection(t *testing.T) {
 			s.script = nil
 			s.mu.Unlock()
 			began := time.Now()
-			hold, err := session.Held(within(t, 2*term))
-			if err != nil {
-				t.Fatal(err)
-			}
+			hold := natstest.Must(session.Held(within(t, 2*term)))(t)
 			if took := time.Since(began); took > soon || hold.Incarnation != first.Incarnation {
 				t.Errorf("outage %d: held again after %v, as incarnation %d; want within %v, as %d", i, took, hold.Incarnation, soon, first.Incarnation)
 			}
 		}
-		if err := session.Leave(within(t, time.Minute)); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, session.Leave(within(t, time.Minute)))
 	})
 }
 
@@ -237,9 +216,7 @@ func TestChallengeAsksNothingInAnOutage(t *testing.T) {
 			t.Errorf("Challenge = %v after %v, want false at once", over, time.Since(began))
 		}
 		a.Fail(nats.ErrConnectionClosed)
-		if err := a.Leave(t.Context()); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, a.Leave(t.Context()))
 	})
 }
 
@@ -259,8 +236,6 @@ func TestLateAnswersCount(t *testing.T) {
 			t.Errorf("the lease was lost %d times, and a renewal takes %v; want no loss with %v", a.Losses(), a.Trip(), trip)
 		}
 		a.Fail(nats.ErrConnectionClosed)
-		if err := a.Leave(t.Context()); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, a.Leave(t.Context()))
 	})
 }

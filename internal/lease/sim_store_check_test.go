@@ -22,10 +22,7 @@ func TestSimulatedServerAnswersAsTheRealOne(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := newSimServer(1)
 		defer s.close()
-		nc, err := nats.Connect("", nats.InProcessServer(s.way()))
-		if err != nil {
-			t.Fatal(err)
-		}
+		nc := natstest.Must(nats.Connect("", nats.InProcessServer(s.way())))(t)
 		defer nc.Close()
 		got = interrogate(t, nc)
 	})
@@ -88,10 +85,7 @@ func interrogate(t *testing.T, nc *nats.Conn) (said []string) {
 	}
 	get := func(key string) { ask("STREAM.MSG.GET."+simStream, `{"last_by_subj":"`+simKV+key+`"}`) }
 
-	feed, err := nc.SubscribeSync(simFeed + "c.e.x")
-	if err != nil {
-		t.Fatal(err)
-	}
+	feed := natstest.Must(nc.SubscribeSync(simFeed + "c.e.x"))(t)
 	ask("STREAM.INFO."+simStream, "")
 	get("c.e.x")
 	put("c.e.x", 0, "", "nowhere", "") // 503
@@ -125,10 +119,7 @@ func interrogate(t *testing.T, nc *nats.Conn) (said []string) {
 	put("s.a", 9, "c.p.a", "s5", "2")        // 10
 	get("s.a")
 	for range 2 {
-		m, err := feed.NextMsg(time.Second)
-		if err != nil {
-			t.Fatal(err)
-		}
+		m := natstest.Must(feed.NextMsg(time.Second))(t)
 		seq := uint64(0)
 		fmt.Sscan(lastOf(m.Header["Nats-Sequence"]), &seq)
 		said = append(said, fmt.Sprintf("feed: %s %d %s", m.Subject, seq-first, m.Data))

@@ -119,28 +119,17 @@ func simulate(t *testing.T, seed uint64, faults int) (result simResult) {
 
 // first opens the bucket with the longest lease, so that every process may have it.
 func (w *simWorld) first() {
-	nc, err := w.connect(w.s.way())
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	nc := natstest.Must(w.connect(w.s.way()))(w.t)
 	defer nc.Close()
-	if err := w.bucket(nc, simLongest, simLogger("first")).Open(w.t.Context()); err != nil {
-		w.t.Fatal(err)
-	}
+	natstest.Check(w.t, w.bucket(nc, simLongest, simLogger("first")).Open(w.t.Context()))
 }
 
 // observer follows the claims over a way of its own, which has no faults but those of
 // the feed and the reads. The function that it returns ends it, after ctx.
 func (w *simWorld) observer(ctx context.Context, wg *sync.WaitGroup) (leave func()) {
-	nc, err := w.connect(w.s.way())
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	nc := natstest.Must(w.connect(w.s.way()))(w.t)
 	b := w.bucket(nc, simLongest, simLogger("observer"))
-	s, err := lease.Start(ctx, b, lease.Config{PID: "observer", Passive: true, Logger: simLogger("observer")})
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	s := natstest.Must(lease.Start(ctx, b, lease.Config{PID: "observer", Passive: true, Logger: simLogger("observer")}))(w.t)
 	for _, name := range simClaims {
 		wg.Go(func() { w.observe(ctx, s, name) })
 	}

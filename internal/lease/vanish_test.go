@@ -21,26 +21,21 @@ func deleteBucket(t *testing.T, nc *nats.Conn) {
 // in the new bucket, and its first claim there does not cost it its lease.
 func TestBucketVanishesWhileAPIDIsAwaited(t *testing.T) {
 	for name, others := range map[string]bool{"nobody else": false, "others": true} {
-		t.Run(name, func(t *testing.T) {
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-				start(t, s, "a").crash()
-				if others {
-					b := start(t, s, "b")
-					defer b.leave(t)
-				}
-				time.AfterFunc(time.Second, func() { deleteBucket(t, s.Connect()) })
-				a := start(t, s, "a")
-				defer a.leave(t)
-				hold := held(t, a)
-				g, err := a.Claim("c.e.x").Acquire(within(t, time.Minute), 0)
-				if err != nil {
-					t.Fatalf("Acquire: %v", err)
-				}
-				if !hold.Valid(0) {
-					t.Error("the lease was lost because of a claim")
-				}
-				release(t, g)
-			})
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			start(t, s, "a").crash()
+			if others {
+				b := start(t, s, "b")
+				defer leave(t, b)
+			}
+			time.AfterFunc(time.Second, func() { deleteBucket(t, s.Connect()) })
+			a := start(t, s, "a")
+			defer leave(t, a)
+			hold := held(t, a)
+			g := natstest.Must(a.Claim("c.e.x").Acquire(within(t, time.Minute), 0))(t)
+			if !hold.Valid(0) {
+				t.Error("the lease was lost because of a claim")
+			}
+			release(t, g)
 		})
 	}
 }
@@ -51,8 +46,6 @@ func TestBucketVanishesBeforeThePIDIsTaken(t *testing.T) {
 		b := opened(t, nc)
 		deleteBucket(t, nc)
 		a := startIn(t, b, config(t, "a"))
-		if err := a.Leave(within(t, time.Second)); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, a.Leave(within(t, time.Second)))
 	})
 }

@@ -58,15 +58,14 @@ func TestWitnessGoesOn(t *testing.T) {
 		acquire(t, a, "c.e.x", 0)
 		var mu sync.Mutex // guards again
 		again := make(chan struct{})
-		next := make(chan error, 1)
-		go func() {
+		next := natstest.Go(func() error {
 			_, err := b.Claim("c.e.x").AcquireBy(t.Context(), lease.Policy{Proof: true, Near: func() (bool, <-chan struct{}) {
 				mu.Lock()
 				defer mu.Unlock()
 				return true, again
 			}})
-			next <- err
-		}()
+			return err
+		})
 		synctest.Wait()
 		for range 3 {
 			mu.Lock()
@@ -79,16 +78,14 @@ func TestWitnessGoesOn(t *testing.T) {
 		a.crash()
 		began := time.Now()
 		kernel.kill()
-		if err := <-next; err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, <-next)
 		if took := time.Since(began); took > 500*time.Millisecond {
 			t.Errorf("taken %v after the process ended, and that was seen", took)
 		}
 		if kernel.watches != 1 {
 			t.Errorf("%d watches of one process, want 1", kernel.watches)
 		}
-		b.leave(t)
+		leave(t, b)
 	})
 }
 
@@ -99,16 +96,12 @@ func TestWitnessEndsNobodyElse(t *testing.T) {
 	natstest.Slow(t)
 	for name, cut := range map[string]func(*natstest.Link){"asks late": (*natstest.Link).Cut, "hears late": (*natstest.Link).CutReplies} {
 		for late := 50 * time.Millisecond; late < 2*time.Second; late += 200 * time.Millisecond {
-			t.Run(name+" "+late.String(), func(t *testing.T) {
-				natstest.Bubble(t, func(t *testing.T, s *natstest.Server) { lateWitness(t, s, cut, late, false) })
-			})
+			natstest.RunBubble(t, name+" "+late.String(), func(t *testing.T, s *natstest.Server) { lateWitness(t, s, cut, late, false) })
 		}
 	}
 	for late := 50 * time.Millisecond; late < ttl/4; late += 100 * time.Millisecond { // before it is renewed
-		t.Run("the session is removed "+late.String(), func(t *testing.T) {
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-				lateWitness(t, s, (*natstest.Link).Cut, late, true)
-			})
+		natstest.RunBubble(t, "the session is removed "+late.String(), func(t *testing.T, s *natstest.Server) {
+			lateWitness(t, s, (*natstest.Link).Cut, late, true)
 		})
 	}
 }
@@ -142,7 +135,5 @@ func lateWitness(t *testing.T, s *natstest.Server, cut func(*natstest.Link), lat
 	}
 	cancel()
 	wg.Wait()
-	again.leave(t)
-	b.leave(t)
-	c.leave(t)
+	leave(t, again, b, c)
 }

@@ -23,9 +23,7 @@ func opened(t *testing.T, s *natstest.Server) (*Store, map[string]*jetstream.Str
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	o := New(s.Connect(), testConfig())
-	if err := o.Open(ctx, true); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, o.Open(ctx, true))
 	found, err := o.Streams(ctx)
 	if err != nil || len(found) != 2 {
 		t.Fatalf("Streams = %v, %v", found, err)
@@ -75,9 +73,7 @@ func TestRenew(t *testing.T) {
 			}
 			natstest.CreateStream(t, js, cfg)
 		}
-		if _, err := js.Publish(t.Context(), "m.a.b", []byte("hello")); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Must(js.Publish(t.Context(), "m.a.b", []byte("hello")))(t)
 		provided, alive := 0, map[string]bool{}
 		renew := func(limit time.Duration) ([]*ConfigError, error) {
 			ctx, cancel := context.WithTimeout(t.Context(), limit)

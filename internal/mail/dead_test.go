@@ -19,13 +19,9 @@ func TestLevelDeadLetter(t *testing.T) {
 		headerReason: {"no"}, headerAttempts: {"3"}, headerDeadID: {"a.dn0NcE5T.E-sEcReT0123"},
 		headerSubject: {"fab.c1.test.d.b.a"}, headerCut: {"9"}, "K": {"v"},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, err)
 	var header nats.Header
-	if err := json.Unmarshal(g.JSON("header", data), &header); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, json.Unmarshal(g.JSON("header", data), &header))
 	got := ReadDead(wire.NewSubjects("c1", "test", "x"), &jetstream.RawStreamMsg{Subject: "fab.c1.test.dead.a.b", Sequence: 4, Header: header})
 	want := Dead{
 		From: "a", To: "b", ID: 14, Type: "T", Header: nats.Header{"K": {"v"}},

@@ -18,23 +18,15 @@ func TestLevelStreams(t *testing.T) {
 	}}
 	for name, now := range map[string]jetstream.StreamConfig{"mail": o.mailConfig(), "dead-letters": o.deadConfig()} {
 		now.FirstSeq = 1
-		settings, err := json.Marshal(now)
-		if err != nil {
-			t.Fatal(err)
-		}
+		settings := natstest.Must(json.Marshal(now))(t)
 		var old jetstream.StreamConfig
-		if err := json.Unmarshal(g.JSON(name, settings), &old); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, json.Unmarshal(g.JSON(name, settings), &old))
 		if err := check(now, old); err != nil {
 			t.Errorf("the stream of level 1 is refused: %v", err)
 		}
 	}
 
 	b := Box{PID: "a", Subjects: "fab.c1.test.d.a.*", AckWait: 5 * time.Second, InFlight: 256, Idle: 7 * 24 * time.Hour}
-	settings, err := json.Marshal(b.config())
-	if err != nil {
-		t.Fatal(err)
-	}
+	settings := natstest.Must(json.Marshal(b.config()))(t)
 	g.JSON("mailbox", settings)
 }

@@ -215,10 +215,7 @@ func TestLevelFrame(t *testing.T) {
 	if old := g.Bytes("id-of-a-frame", id.Append([]byte("a."))); !bytes.HasPrefix(old, []byte("a.g")) {
 		t.Errorf("the id of level 2 is %s", old)
 	}
-	record, err := json.Marshal(sparedRecord{Key: "n.b.mail", Spared: map[uint64]spared{5: {N: 1, At: 2, Tried: "-102"}}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	record := natstest.Must(json.Marshal(sparedRecord{Key: "n.b.mail", Spared: map[uint64]spared{5: {N: 1, At: 2, Tried: "-102"}}}))(t)
 	g.JSON("spared", record)
 }
 
@@ -226,9 +223,7 @@ func TestLevelFrame(t *testing.T) {
 func TestBatchWithoutDeadline(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		p := startSender(t, s, "a")
-		if err := p.send(t.Context(), "b", nil, nil); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, p.send(t.Context(), "b", nil, nil))
 		p.count(p.queueTo("b"), make(chan struct{}))
 		s.Leaderless("fab_c1_test_mail", p.Subjects.MailAll())
 		patient, cancel := context.WithTimeout(t.Context(), time.Minute)

@@ -1,7 +1,6 @@
 package mail
 
 import (
-	"context"
 	"log/slog"
 	"strings"
 	"sync/atomic"
@@ -17,12 +16,9 @@ import (
 // process has just made, and not find it for a moment.
 func TestOpenBesideAnother(t *testing.T) {
 	s := natstest.Start(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	defer cancel()
+	ctx := natstest.Within(t, 30*time.Second)
 	cfg := Config{Name: "fab_c_e", Mail: "m.*.*", Dead: "x.*.*", Replicas: 1, Bytes: 1 << 20, Quota: 10, Age: Window, Logger: slog.New(slog.DiscardHandler)}
-	if err := New(s.Connect(), cfg).Open(ctx, true); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, New(s.Connect(), cfg).Open(ctx, true))
 	var infos, creates atomic.Int64
 	s.Desk(func(m *nats.Msg) bool {
 		switch {
@@ -35,9 +31,7 @@ func TestOpenBesideAnother(t *testing.T) {
 		return false
 	})
 	cfg.Domain = natstest.DeskDomain
-	if err := New(s.Connect(), cfg).Open(ctx, true); err != nil {
-		t.Errorf("Open: %v", err)
-	}
+	natstest.Check(t, New(s.Connect(), cfg).Open(ctx, true))
 	if infos.Load() < 3 || creates.Load() != 1 {
 		t.Errorf("%d times looked for, %d times made", infos.Load(), creates.Load())
 	}

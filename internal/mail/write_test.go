@@ -54,9 +54,7 @@ func TestMailIDs(t *testing.T) {
 func TestMessagesStayApart(t *testing.T) {
 	s := natstest.Start(t)
 	p := startSender(t, s, "a")
-	if err := p.send(deadline(t), "x", nil, nil); err != nil { // makes the stream
-		t.Fatal(err)
-	}
+	natstest.Check(t, p.send(deadline(t), "x", nil, nil)) // makes the stream
 	const senders, each = 16, 50
 	var wg sync.WaitGroup
 	for i := range senders {
@@ -84,10 +82,7 @@ func TestMessagesStayApart(t *testing.T) {
 	st := natstest.Stream(t, js, "fab_c1_test_mail")
 	got := map[string]int{}
 	for seq, state := st.CachedInfo().State.FirstSeq, st.CachedInfo().State; seq <= state.LastSeq; seq++ {
-		m, err := st.GetMsg(t.Context(), seq)
-		if err != nil {
-			t.Fatal(err)
-		}
+		m := natstest.Must(st.GetMsg(t.Context(), seq))(t)
 		items := []wire.Item{{Header: m.Header, Data: m.Data}}
 		if strings.HasPrefix(m.Header.Get(wire.HeaderID), "a."+string(wire.KindFrame)) {
 			items = nil

@@ -22,6 +22,12 @@ func Bubble(t *testing.T, f func(t *testing.T, s *Server)) {
 	BubbleAt(t, time.Time{}, t.TempDir(), f)
 }
 
+// RunBubble is [Bubble] in a subtest.
+func RunBubble(t *testing.T, name string, f func(t *testing.T, s *Server)) {
+	t.Helper()
+	t.Run(name, func(t *testing.T) { Bubble(t, f) })
+}
+
 // BubbleAt is like [Bubble], with a server on the store in dir. The fake time of f begins with at, which is
 // not before 2000. A store may keep data for a limited time, so its content depends on when it is opened.
 func BubbleAt(t *testing.T, at time.Time, dir string, f func(t *testing.T, s *Server)) {

@@ -69,10 +69,7 @@ func TestProcessesSurviveKillOfLeader(t *testing.T) {
 
 	c.Start(leader)
 	c.WaitReady()
-	info, err := st.Info(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	info := Must(st.Info(t.Context()))(t)
 	if got := len(info.Cluster.Replicas); got != 2 {
 		t.Errorf("stream has %d followers, want 2", got)
 	}

@@ -94,7 +94,7 @@ func (l *Link) Rate(bytes int) {
 }
 
 // Kill closes all connections, and discards the bytes on their way. New connections are accepted unless the
-// link is cut. After Cut and Kill, both sides notice the cut at once.
+// link is cut.
 func (l *Link) Kill() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -102,6 +102,15 @@ func (l *Link) Kill() {
 		p.kill()
 	}
 }
+
+// Sever is Cut and Kill: both sides notice the cut at once.
+func (l *Link) Sever() {
+	l.Cut()
+	l.Kill()
+}
+
+// Options returns [FastOptions] for a client that connects over l.
+func (l *Link) Options() []nats.Option { return append(FastOptions(), nats.InProcessServer(l)) }
 
 func (l *Link) set(up, down bool) {
 	l.mu.Lock()

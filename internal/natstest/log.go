@@ -2,12 +2,19 @@ package natstest
 
 import (
 	"fmt"
+	"log/slog"
 	"strings"
 	"sync"
+	"testing"
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 )
+
+// Logger returns a logger for the node pid, which writes everything to the output of the test.
+func Logger(t testing.TB, pid string) *slog.Logger {
+	return slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})).With("node", pid)
+}
 
 // log is the server's log, kept in memory.
 type log struct {

@@ -25,18 +25,13 @@ func newStream(t *testing.T, nc *nats.Conn, replicas int) (jetstream.JetStream, 
 		MaxMsgsPerSubject: 1, AllowMsgTTL: true, AllowDirect: true,
 		SubjectDeleteMarkerTTL: time.Second,
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	Check(t, err)
 	return js, st
 }
 
 func messages(t *testing.T, st jetstream.Stream) uint64 {
 	t.Helper()
-	info, err := st.Info(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	info := Must(st.Info(t.Context()))(t)
 	return info.State.Msgs
 }
 
@@ -45,26 +40,15 @@ func TestBubbleTTL(t *testing.T) {
 	Bubble(t, func(t *testing.T, s *Server) {
 		nc := s.Connect()
 		js, _ := newStream(t, nc, 1)
-		sub, err := js.OrderedConsumer(t.Context(), "S", jetstream.OrderedConsumerConfig{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		msgs, err := sub.Messages()
-		if err != nil {
-			t.Fatal(err)
-		}
+		sub := Must(js.OrderedConsumer(t.Context(), "S", jetstream.OrderedConsumerConfig{}))(t)
+		msgs := Must(sub.Messages())(t)
 		defer msgs.Stop()
 
 		start := time.Now()
 		msg := &nats.Msg{Subject: "s.a", Data: []byte("x"), Header: nats.Header{"Nats-TTL": {"60s"}}}
-		if _, err := js.PublishMsg(t.Context(), msg); err != nil {
-			t.Fatal(err)
-		}
+		Must(js.PublishMsg(t.Context(), msg))(t)
 		for {
-			m, err := msgs.Next()
-			if err != nil {
-				t.Fatal(err)
-			}
+			m := Must(msgs.Next())(t)
 			if reason := m.Headers().Get("Nats-Marker-Reason"); reason != "" {
 				if reason != "MaxAge" {
 					t.Errorf("marker reason = %q, want MaxAge", reason)
@@ -86,10 +70,7 @@ func TestBubbleConnectionsOfItsOwn(t *testing.T) {
 		if got := s.URL(); got != "" {
 			t.Errorf("URL() = %q in a bubble, want none", got)
 		}
-		nc, err := nats.Connect("", nats.InProcessServer(s.Provider()))
-		if err != nil {
-			t.Fatal(err)
-		}
+		nc := Must(nats.Connect("", nats.InProcessServer(s.Provider())))(t)
 		t.Cleanup(func() { // runs with the server still up
 			if err := nc.Flush(); err != nil {
 				t.Error(err)
@@ -150,10 +131,7 @@ func TestBubbleRestart(t *testing.T) {
 		}
 		s.Start()
 		waitStatus(t, nc, nats.CONNECTED)
-		m, err := st.GetLastMsgForSubject(t.Context(), "s.a")
-		if err != nil {
-			t.Fatal(err)
-		}
+		m := Must(st.GetLastMsgForSubject(t.Context(), "s.a"))(t)
 		if got := string(m.Data); got != "kept" {
 			t.Errorf("after a restart the stream holds %q, want %q", got, "kept")
 		}
@@ -192,10 +170,7 @@ func TestLinkCut(t *testing.T) {
 		link := s.Link()
 		nc := s.Connect(append(FastOptions(), nats.InProcessServer(link))...)
 		peer := s.Connect()
-		sub, err := peer.SubscribeSync("x")
-		if err != nil {
-			t.Fatal(err)
-		}
+		sub := Must(peer.SubscribeSync("x"))(t)
 		Flush(t, peer)
 
 		link.Cut()
@@ -220,9 +195,7 @@ func TestLinkCut(t *testing.T) {
 		if _, err := sub.NextMsg(time.Second); err != nil {
 			t.Errorf("what the cut held back: %v, want it delivered", err)
 		}
-		if err := nc.Flush(); err != nil {
-			t.Error(err)
-		}
+		Check(t, nc.Flush())
 	})
 }
 
@@ -234,9 +207,7 @@ func TestLinkShortCut(t *testing.T) {
 		link.Cut()
 		time.AfterFunc(1500*time.Millisecond, link.Heal)
 		start := time.Now()
-		if err := nc.FlushTimeout(5 * time.Second); err != nil {
-			t.Fatal(err)
-		}
+		Check(t, nc.FlushTimeout(5*time.Second))
 		if got := time.Since(start); got != 1500*time.Millisecond {
 			t.Errorf("flush took %v, want as long as the cut", got)
 		}
@@ -252,16 +223,12 @@ func TestLinkCutReplies(t *testing.T) {
 		nc := s.Connect(append(FastOptions(), nats.InProcessServer(link))...)
 		js, _ := newStream(t, nc, 1)
 		link.CutReplies()
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
+		ctx := Within(t, time.Second)
 		if _, err := js.Publish(ctx, "s.a", []byte("x")); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("publish without replies: %v, want %v", err, context.DeadlineExceeded)
 		}
 		other := JetStream(t, s.Connect())
-		st, err := other.Stream(t.Context(), "S")
-		if err != nil {
-			t.Fatal(err)
-		}
+		st := Must(other.Stream(t.Context(), "S"))(t)
 		if got := messages(t, st); got != 1 {
 			t.Errorf("stream holds %d messages, want the one whose ack was lost", got)
 		}
@@ -296,9 +263,7 @@ func TestLinkKill(t *testing.T) {
 		link.Kill()
 		synctest.Wait()
 		waitStatus(t, nc, nats.CONNECTED)
-		if _, err := js.Publish(t.Context(), "s.a", nil); err != nil {
-			t.Error(err)
-		}
+		Must(js.Publish(t.Context(), "s.a", nil))(t)
 	})
 }
 
@@ -349,8 +314,7 @@ func TestStart(t *testing.T) {
 	// A link works in real time too.
 	link := s.Link()
 	cut := s.Connect(append(FastOptions(), nats.InProcessServer(link))...)
-	link.Cut()
-	link.Kill()
+	link.Sever()
 	waitStatus(t, cut, nats.RECONNECTING)
 	link.Heal()
 	waitStatus(t, cut, nats.CONNECTED)

@@ -12,10 +12,7 @@ import (
 // echo starts a server that sends back what it gets.
 func echo(t *testing.T) string {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := Must(net.Listen("tcp", "127.0.0.1:0"))(t)
 	t.Cleanup(func() { l.Close() })
 	go func() {
 		for {
@@ -32,10 +29,7 @@ func echo(t *testing.T) string {
 func TestProxy(t *testing.T) {
 	p := NewProxy(t, echo(t), 1)
 	dial := func() net.Conn {
-		c, err := net.Dial("tcp", p.Addr())
-		if err != nil {
-			t.Fatal(err)
-		}
+		c := Must(net.Dial("tcp", p.Addr()))(t)
 		t.Cleanup(func() { c.Close() })
 		return c
 	}
@@ -98,16 +92,11 @@ func TestProxyRate(t *testing.T) {
 	const size, rate = 400_000, 1_000_000
 	p := NewProxy(t, echo(t), 1)
 	p.Rate(rate)
-	c, err := net.Dial("tcp", p.Addr())
-	if err != nil {
-		t.Fatal(err)
-	}
+	c := Must(net.Dial("tcp", p.Addr()))(t)
 	defer c.Close()
 	began := time.Now()
 	go c.Write(make([]byte, size))
-	if _, err := io.ReadFull(c, make([]byte, size)); err != nil {
-		t.Fatal(err)
-	}
+	Must(io.ReadFull(c, make([]byte, size)))(t)
 	if took := time.Since(began); took < 400*time.Millisecond || took > 5*time.Second {
 		t.Errorf("%d bytes at %d a second took %v", size, rate, took)
 	}

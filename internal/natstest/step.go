@@ -62,12 +62,14 @@ func AwaitWithin[T any](t testing.TB, limit time.Duration, what string, ch <-cha
 	return v
 }
 
-// Eventually calls ok each 10 ms until it returns true. It ends the test if that takes a minute.
+// Eventually calls ok until it returns true, with pauses that grow to 10 ms. It ends the test after a minute.
 func Eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
-	for end := time.Now().Add(patience); !ok(); time.Sleep(10 * time.Millisecond) {
+	end := time.Now().Add(patience)
+	for pause := time.Millisecond; !ok(); pause = min(2*pause, 10*time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("waited %v for %s", patience, what)
 		}
+		time.Sleep(pause)
 	}
 }

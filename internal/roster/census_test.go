@@ -19,9 +19,7 @@ func TestLivingKnowsWhoLeftLongAgo(t *testing.T) {
 			a := take(t, s, h, "a", false)
 			st, _ := a.session.State()
 			last := &roster.Member{PID: "a", Inc: st.Hold.Incarnation}
-			if err := a.session.Leave(t.Context()); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, a.session.Leave(t.Context()))
 			a.Close()
 			time.Sleep(pause)
 			b := take(t, s, h, "b", false)

@@ -82,10 +82,7 @@ func TestBeaconsOfMany(t *testing.T) {
 	}{{10, 5 * time.Second}, {1000, 10 * time.Second}} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 			h, said := &hall{ears: map[int]func(string, []byte){}}, make(chan time.Time, 100)
-			stop, err := (&seat{h: h}).OnSignal("", func(string, []byte) { said <- time.Now() })
-			if err != nil {
-				t.Fatal(err)
-			}
+			stop := natstest.Must((&seat{h: h}).OnSignal("", func(string, []byte) { said <- time.Now() }))(t)
 			defer stop()
 			var all []string
 			for i := range c.members {
@@ -208,9 +205,7 @@ func TestRemovedViewIsWrittenAgain(t *testing.T) {
 		a.wants.Store(named("a", "b"))
 		before := b.until(t, 2)
 		_, rev := stored(t, a)
-		if _, err := b.session.Bucket().Put(t.Context(), kv.Write{Key: "v.x", GuardRev: rev, Absent: true}); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Must(b.session.Bucket().Put(t.Context(), kv.Write{Key: "v.x", GuardRev: rev, Absent: true}))(t)
 		time.Sleep(time.Minute)
 		if e, err := b.session.Bucket().Get(t.Context(), "v.x"); err != nil || e.Value == nil {
 			t.Errorf("after a minute the record is %q, %v", e.Value, err)
@@ -233,18 +228,13 @@ func TestStoredViewIsOlderThanTheMembers(t *testing.T) {
 		a, b := take(t, s, h, "a", true), take(t, s, h, "b", false)
 		a.wants.Store(named("a"))
 		b.until(t, 1)
-		old, err := b.session.Bucket().Get(t.Context(), "v.x")
-		if err != nil {
-			t.Fatal(err)
-		}
+		old := natstest.Must(b.session.Bucket().Get(t.Context(), "v.x"))(t)
 		a.wants.Store(named("a", "b"))
 		b.until(t, 2)
 		a.wants.Store(named("a", "b", "c"))
 		before := b.until(t, 3)
 		_, rev := stored(t, a)
-		if _, err := b.session.Bucket().Put(t.Context(), kv.Write{Key: "v.x", Value: old.Value, GuardRev: rev}); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Must(b.session.Bucket().Put(t.Context(), kv.Write{Key: "v.x", Value: old.Value, GuardRev: rev}))(t)
 		a.wants.Store(named("a", "b", "c", "d"))
 		if after := b.until(t, 4); after.Epoch <= before.Epoch {
 			t.Errorf("epoch %d after %d", after.Epoch, before.Epoch)
@@ -263,13 +253,8 @@ func TestMembersHaveSeenALaterCoordinator(t *testing.T) {
 		_, rev := stored(t, a)
 		(&seat{h: h, pid: "c"}).Signal("view-x", roster.Next("c", v, rev+2))
 		time.Sleep(time.Second)
-		old, err := b.session.Bucket().Get(t.Context(), "v.x")
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := b.session.Bucket().Put(t.Context(), kv.Write{Key: "v.x", Value: old.Value, GuardRev: rev}); err != nil {
-			t.Fatal(err)
-		}
+		old := natstest.Must(b.session.Bucket().Get(t.Context(), "v.x"))(t)
+		natstest.Must(b.session.Bucket().Put(t.Context(), kv.Write{Key: "v.x", Value: old.Value, GuardRev: rev}))(t)
 		a.wants.Store(named("a", "b", "d"))
 		b.until(t, 3)
 	})

@@ -18,14 +18,9 @@ func TestViewsOfALaterLevel(t *testing.T) {
 		a, b := take(t, s, h, "a", true), take(t, s, h, "b", false)
 		a.wants.Store(named("a"))
 		a.until(t, 1)
-		e, err := a.session.Bucket().Get(t.Context(), "v.x")
-		if err != nil {
-			t.Fatal(err)
-		}
+		e := natstest.Must(a.session.Bucket().Get(t.Context(), "v.x"))(t)
 		value := strings.Replace(string(e.Value), `{`, `{"later":{"deep":[1]},`, 1)
-		if _, err := a.session.Bucket().Put(t.Context(), kv.Write{Key: "v.x", Value: []byte(value), GuardRev: e.Rev}); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Must(a.session.Bucket().Put(t.Context(), kv.Write{Key: "v.x", Value: []byte(value), GuardRev: e.Rev}))(t)
 		next := named("a", "c")
 		next[1].Level, next[1].More = 3, json.RawMessage(`{"load":3}`)
 		a.wants.Store(next)
@@ -35,6 +30,7 @@ func TestViewsOfALaterLevel(t *testing.T) {
 				t.Errorf("%s sees %+v, want its level and all that it says", p.session.PID(), m)
 			}
 		}
+		var err error
 		if e, err = a.session.Bucket().Get(t.Context(), "v.x"); err != nil || !strings.Contains(string(e.Value), `"later":{"deep":[1]}`) {
 			t.Errorf("the view is %s, %v, without what a later release had said", e.Value, err)
 		}

@@ -126,10 +126,7 @@ func TestCoordinatorIsHeardWhileItWrites(t *testing.T) {
 		a.wants.Store(named("a"))
 		b.until(t, 1)
 		heard := make(chan struct{}, 100) // more than are said
-		stop, err := (&seat{h: h, pid: "c"}).OnSignal("view-x", func(string, []byte) { heard <- struct{}{} })
-		if err != nil {
-			t.Fatal(err)
-		}
+		stop := natstest.Must((&seat{h: h, pid: "c"}).OnSignal("view-x", func(string, []byte) { heard <- struct{}{} }))(t)
 		defer stop()
 		d.writeless.Store(true)
 		a.wants.Store(named("a", "b"))

@@ -9,8 +9,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/nats-io/nats.go"
-
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/fabric/classic/cluster"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -21,19 +19,12 @@ func start(t *testing.T, s *natstest.Server, pid fabric.PID, cfg cluster.Config)
 	t.Helper()
 	link = s.Link()
 	f, err := fabric.Join(t.Context(), fabric.Config{
-		Cluster: "c", PID: pid, NATS: append(natstest.FastOptions(), nats.InProcessServer(link)),
+		Cluster: "c", PID: pid, NATS: link.Options(),
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	n, err = cluster.New(f, cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, err)
+	n = natstest.Must(cluster.New(f, cfg))(t)
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), time.Second)
-		defer cancel()
-		_ = f.Leave(ctx)
+		_ = f.Leave(natstest.Within(t, time.Second))
 		_ = n.Close()
 	})
 	return n, f, link
@@ -44,7 +35,7 @@ func TestCallbacks(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		n1, _, _ := start(t, s, "n1", cluster.Config{})
 		_, _, _ = start(t, s, "n2", cluster.Config{})
-		add(t, n1, "n2")
+		natstest.Check(t, n1.Add("n2"))
 		got := make(chan string, 100) // more than there are
 		n1.RemoteAdded(func(r cluster.Remote) { got <- "added " + r.String() })
 		n1.RemoteRemoved(func(r cluster.Remote) { got <- "removed " + r.String() })
@@ -64,9 +55,7 @@ func TestCallbacks(t *testing.T) {
 		expect("removed n3", "changed [n2]")
 		link.Heal()
 		expect("added n3", "changed [n2 n3]")
-		if err := f3.Leave(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, f3.Leave(t.Context()))
 		expect("removed n3", "changed [n2]")
 		if rs := n1.Remotes(); !slices.Equal(rs, []cluster.Remote{"n2"}) {
 			t.Errorf("Remotes() = %v", rs)
@@ -75,13 +64,9 @@ func TestCallbacks(t *testing.T) {
 		n1.RemoteRemoved(nil)
 		n1.RemoteChanged(nil)
 		_, f4, _ := start(t, s, "n4", cluster.Config{})
-		add(t, n1, "n4")
-		if err := f4.Leave(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		for len(n1.Remotes()) > 1 {
-			time.Sleep(time.Millisecond) // fake
-		}
+		natstest.Check(t, n1.Add("n4"))
+		natstest.Check(t, f4.Leave(t.Context()))
+		natstest.Eventually(t, "n4 to be gone", func() bool { return len(n1.Remotes()) <= 1 })
 		synctest.Wait()
 		if len(got) > 0 {
 			t.Errorf("%q was called, and nobody asked for it", <-got)
@@ -103,7 +88,7 @@ func TestCallbackBlocks(t *testing.T) {
 		start(t, s, "n2", cluster.Config{})
 		<-entered
 		start(t, s, "n3", cluster.Config{})
-		add(t, n1, "n3")
+		natstest.Check(t, n1.Add("n3"))
 		synctest.Wait() // now a call of the first callback is due
 		n1.RemoteAdded(func(r cluster.Remote) {
 			n1.RemoteRemoved(func(cluster.Remote) {})
@@ -128,9 +113,7 @@ func TestMessages(t *testing.T) {
 		errs := make(chan error, 10) // more than there are
 		n1, _, _ := start(t, s, "n1", cluster.Config{})
 		n2, f2, _ := start(t, s, "n2", cluster.Config{Capacity: 1, OnError: func(err error) { errs <- err }})
-		if err := errors.Join(n1.Add("n2"), n2.Add("n1")); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, errors.Join(n1.Add("n2"), n2.Add("n1")))
 		n1.Broadcast([]byte("from node1"))
 		n2.Broadcast([]byte("from node2"))
 		m1, m2 := <-n1.Inbox, <-n2.Inbox
@@ -163,9 +146,7 @@ func TestMessages(t *testing.T) {
 		if e, ok := errors.AsType[*fabric.RemoteError](err); !ok || e.Code != cluster.CodeNoRequests || <-errs == nil {
 			t.Errorf("a request gets %v", err)
 		}
-		if err := n1.Close(); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, n1.Close())
 		if _, ok := <-n1.Inbox; ok {
 			t.Error("the inbox is open after Close")
 		}
@@ -184,9 +165,7 @@ func TestAnswerANewcomer(t *testing.T) {
 			link.Cut()
 			time.Sleep(time.Second) // fake
 			remote, _, _ := start(t, s, fabric.PID(fmt.Sprint("remote", i)), cluster.Config{})
-			if err := remote.Send("n1", []byte("hello")); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, remote.Send("n1", []byte("hello")))
 			link.Heal()
 			m := <-n1.Inbox
 			if err := n1.Send(m.From, m.Payload); err != nil {
@@ -205,15 +184,10 @@ func TestSendToWhoIsAway(t *testing.T) {
 		join := func(pid fabric.PID) *cluster.Node {
 			f, err := fabric.Join(t.Context(), fabric.Config{
 				Cluster: "c", PID: pid, Mailbox: fabric.Mailbox{On: true},
-				NATS: append(natstest.FastOptions(), nats.InProcessServer(s.Provider())),
+				NATS: s.Link().Options(),
 			})
-			if err != nil {
-				t.Fatal(err)
-			}
-			n, err := cluster.New(f, cluster.Config{Mode: fabric.Durable})
-			if err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, err)
+			n := natstest.Must(cluster.New(f, cluster.Config{Mode: fabric.Durable}))(t)
 			t.Cleanup(func() {
 				_ = n.Close()
 				_ = f.Leave(context.WithoutCancel(t.Context()))
@@ -221,9 +195,7 @@ func TestSendToWhoIsAway(t *testing.T) {
 			return n
 		}
 		n1 := join("n1")
-		if err := n1.Send("n2", []byte("hello")); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, n1.Send("n2", []byte("hello")))
 		if m := <-join("n2").Inbox; m.From != "n1" || string(m.Payload) != "hello" {
 			t.Errorf("received %+v", m)
 		}
@@ -239,25 +211,16 @@ func TestAdd(t *testing.T) {
 		}
 		for i := range 20 {
 			remote := fmt.Sprint("remote", i)
-			added := make(chan []cluster.Remote)
-			go func() {
+			added := natstest.Go(func() []cluster.Remote {
 				if err := n1.Add(remote); err != nil {
 					t.Error(err)
 				}
-				added <- n1.Remotes()
-			}()
+				return n1.Remotes()
+			})
 			start(t, s, fabric.PID(remote), cluster.Config{})
 			if all := <-added; !slices.Contains(all, cluster.Remote(remote)) {
 				t.Errorf("%s is added, and not among the remotes %v", remote, all)
 			}
 		}
 	})
-}
-
-// add waits until n has the remote.
-func add(t *testing.T, n *cluster.Node, remote string) {
-	t.Helper()
-	if err := n.Add(remote); err != nil {
-		t.Fatal(err)
-	}
 }

@@ -18,10 +18,7 @@ func openTwo(t *testing.T) (n1, n2 *cluster.Node) {
 	t.Helper()
 	url := natstest.Start(t).URL()
 	for _, n := range []**cluster.Node{&n1, &n2} {
-		var err error
-		if *n, err = cluster.Open(t.Context(), fabric.Config{Cluster: "c", URL: url, Lease: lease}, cluster.Config{}); err != nil {
-			t.Fatal(err)
-		}
+		*n = natstest.Must(cluster.Open(t.Context(), fabric.Config{Cluster: "c", URL: url, Lease: lease}, cluster.Config{}))(t)
 		t.Cleanup(func() { (*n).Close() })
 	}
 	return n1, n2
@@ -31,21 +28,15 @@ func openTwo(t *testing.T) (n1, n2 *cluster.Node) {
 func TestCloseLeaves(t *testing.T) {
 	t.Parallel()
 	n1, n2 := openTwo(t)
-	add(t, n1, n2.Addr().String())
+	natstest.Check(t, n1.Add(n2.Addr().String()))
 	removed := make(chan cluster.Remote, 1)
 	n2.RemoteRemoved(func(r cluster.Remote) { removed <- r })
 	for range 2 { // a program may close its node and defer Close as well
-		if err := n1.Close(); err != nil {
-			t.Errorf("Close = %v", err)
-		}
+		natstest.Check(t, n1.Close())
 	}
-	select {
-	case r := <-removed:
-		if r != n1.Addr() {
-			t.Errorf("removed %s, want %s", r, n1)
-		}
-	case <-time.After(lease * 3 / 4): // after a lease, it would see a failure
-		t.Error("n2 has not seen n1 leave")
+	// After a lease, n2 would see a failure.
+	if r := natstest.AwaitWithin(t, lease*3/4, "n2 to see n1 leave", removed); r != n1.Addr() {
+		t.Errorf("removed %s, want %s", r, n1)
 	}
 	if all := slices.Concat(n1.Remotes(), n2.Remotes()); len(all) > 0 {
 		t.Errorf("there are still the remotes %v", all)
@@ -58,18 +49,9 @@ func TestCloseInsideACallback(t *testing.T) {
 	n1, n2 := openTwo(t)
 	closed := make(chan error, 1)
 	n1.RemoteRemoved(func(cluster.Remote) { closed <- n1.Close() })
-	add(t, n1, n2.Addr().String())
-	if err := n2.Close(); err != nil {
-		t.Errorf("Close = %v", err)
-	}
-	select {
-	case err := <-closed:
-		if err != nil {
-			t.Errorf("Close in a callback = %v", err)
-		}
-	case <-time.After(time.Minute):
-		t.Fatal("Close in a callback does not return")
-	}
+	natstest.Check(t, n1.Add(n2.Addr().String()))
+	natstest.Check(t, n2.Close())
+	natstest.Check(t, natstest.Await(t, "Close in a callback", closed))
 	for range n1.Inbox { // it is closed
 	}
 }
@@ -84,12 +66,8 @@ func TestCloseInsideAnotherNodesCallback(t *testing.T) {
 	for n, other := range map[*cluster.Node]*cluster.Node{n1: n2, n2: n1} {
 		n.RemoteAdded(func(cluster.Remote) { both.Done(); both.Wait(); closed <- other.Close() })
 	}
-	add(t, n1, n2.Addr().String())
+	natstest.Check(t, n1.Add(n2.Addr().String()))
 	for range 2 {
-		select {
-		case <-closed:
-		case <-time.After(time.Minute):
-			t.Fatal("Close in a callback does not return")
-		}
+		natstest.Await(t, "Close in a callback", closed)
 	}
 }

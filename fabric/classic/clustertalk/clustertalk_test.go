@@ -23,27 +23,15 @@ const patience = 60 * time.Second
 func join(t *testing.T, s *natstest.Server, pid fabric.PID) *fabric.Node {
 	t.Helper()
 	cfg := fabric.Config{Cluster: "c", PID: pid, Conn: s.Connect()}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	n, err := fabric.Join(ctx, cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	n := natstest.Must(fabric.Join(natstest.Within(t, patience), cfg))(t)
 	t.Cleanup(func() { n.Leave(context.WithoutCancel(t.Context())) })
 	return n
 }
 
 func serve(t *testing.T, n *fabric.Node, cfg cluster.Config) *cluster.Member {
 	t.Helper()
-	s, err := cluster.New(n, cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), time.Second)
-		defer cancel()
-		_ = s.Close(ctx) // what is left behind is the test's business
-	})
+	s := natstest.Must(cluster.New(n, cfg))(t)
+	t.Cleanup(func() { _ = s.Close(natstest.Within(t, time.Second)) }) // what is left behind is the test's business
 	return s
 }
 
@@ -59,15 +47,9 @@ func start(t *testing.T, n int) []*cluster.Member {
 		})
 	}
 	wg.Wait()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
 	servers := make([]*cluster.Member, n)
 	for i, node := range nodes {
-		for range node.Changes(ctx) {
-			if len(node.View().Members) == n {
-				break
-			}
-		}
+		natstest.Must(node.AwaitMembers(natstest.Within(t, patience), n))(t)
 		servers[i] = serve(t, node, cluster.Config{OnError: func(e *cluster.Envelope, err error) { t.Errorf("%d: %+v: %v", i, e, err) }})
 		if got := len(servers[i].Peers()); got != n-1 {
 			t.Fatalf("server %d has %d peers", i, got)
@@ -114,19 +96,13 @@ func TestOneWaySend(t *testing.T) {
 	servers := start(t, 2)
 	const count = 10_000
 	go sendMessages(servers[0].Outbox(), count, 1, 0)
-	if err := receive(servers[1], count, 0); err != nil {
-		t.Fatal(err)
-	}
-	if err := servers[0].Close(t.Context()); err != nil {
-		t.Error(err)
-	}
+	natstest.Check(t, receive(servers[1], count, 0))
+	natstest.Check(t, servers[0].Close(t.Context()))
 	if got := servers[0].Stats(); got != (cluster.Stats{Sent: count}) {
 		t.Errorf("Stats = %+v", got)
 	}
 	// An envelope is counted a moment after it has passed the channel.
-	for end := time.Now().Add(patience); servers[1].Stats().Received < count && time.Now().Before(end); {
-		time.Sleep(time.Millisecond)
-	}
+	natstest.Eventually(t, "the count", func() bool { return servers[1].Stats().Received >= count })
 	if got := servers[1].Stats(); got != (cluster.Stats{Received: count}) {
 		t.Errorf("Stats = %+v", got)
 	}
@@ -157,13 +133,9 @@ func TestHugeMessages(t *testing.T) {
 		}
 	}()
 	for i := range count {
-		select {
-		case e := <-servers[1].Inbox():
-			if msg, ok := e.Msg.(string); !ok || msg != strings.Repeat(strconv.Itoa(i%10), size) {
-				t.Fatalf("message %d has %d bytes, or is another", i, len(msg))
-			}
-		case <-time.After(patience):
-			t.Fatalf("message %d did not come", i)
+		e := natstest.Await(t, fmt.Sprint("message ", i), servers[1].Inbox())
+		if msg, ok := e.Msg.(string); !ok || msg != strings.Repeat(strconv.Itoa(i%10), size) {
+			t.Fatalf("message %d has %d bytes, or is another", i, len(msg))
 		}
 	}
 }
@@ -181,9 +153,7 @@ func TestRing(t *testing.T) {
 		}()
 	}
 	go sendMessages(servers[0].Outbox(), count, 1, size-1) // as if from the last
-	if err := receive(servers[0], count, size-1); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, receive(servers[0], count, size-1))
 }
 
 func TestEnvelopes(t *testing.T) {
@@ -216,9 +186,7 @@ func TestEnvelopes(t *testing.T) {
 		}
 
 		// A node without the adapter sends and gets bytes.
-		if err := native.Send(t.Context(), "2", []byte("plain")); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, native.Send(t.Context(), "2", []byte("plain")))
 		if e := <-b.Inbox(); e.Pid != 3 || !reflect.DeepEqual(e.Msg, []byte("plain")) {
 			t.Errorf("a plain message arrived as %+v", e)
 		}
@@ -243,16 +211,12 @@ func TestEnvelopes(t *testing.T) {
 			}
 		}
 		for _, m := range []*fabric.Message{{To: "2", Type: "other"}, {To: "2", Type: "C1", Data: []byte("{")}} {
-			if err := native.SendMsg(t.Context(), m); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, native.SendMsg(t.Context(), m))
 			if f := <-failures; f.e != nil || f.err == nil {
 				t.Errorf("%+v gives %+v", m, f)
 			}
 		}
-		if err := named.Send(t.Context(), "2", nil); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, named.Send(t.Context(), "2", nil))
 		<-failures
 		_, err := native.Request(t.Context(), "2", nil)
 		if e, ok := errors.AsType[*fabric.RemoteError](err); !ok || e.Code == "" {
@@ -277,18 +241,12 @@ func TestCloseSends(t *testing.T) {
 		a := serve(t, join(t, s, "1"), cluster.Config{})
 		b := serve(t, join(t, s, "2"), cluster.Config{})
 		const count = cluster.DefaultCapacity
-		for i := range count {
-			a.Outbox() <- &cluster.Envelope{Pid: 2, MsgId: int64(i), Msg: "1:" + strconv.Itoa(i)}
-		}
-		if err := a.Close(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		sendMessages(a.Outbox(), count, 2, 1)
+		natstest.Check(t, a.Close(t.Context()))
 		if got := a.Stats().Sent; got != count {
 			t.Errorf("%d sent, want %d", got, count)
 		}
-		if err := receive(b, count, 1); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, receive(b, count, 1))
 	})
 }
 
@@ -318,9 +276,7 @@ func TestCloseWhileSending(t *testing.T) {
 			}
 		})
 		time.Sleep(time.Second) // the outbox is full
-		if err := a.Close(ctx); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, a.Close(ctx))
 		if n := a.Stats().Sent; n < cluster.DefaultCapacity {
 			t.Errorf("%d sent, want what the outbox held", n)
 		}
@@ -356,9 +312,7 @@ func TestReliable(t *testing.T) {
 				t.Fatalf("received %d, want %d", e.MsgId, i)
 			}
 		}
-		if err := a.Close(t.Context()); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, a.Close(t.Context()))
 		if _, ok := <-a.Inbox(); ok {
 			t.Error("the inbox is open after Close")
 		}

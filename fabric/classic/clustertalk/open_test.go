@@ -17,9 +17,7 @@ func TestOpen(t *testing.T) {
 	const lease = time.Minute
 	open := func(pid fabric.PID) *cluster.Member {
 		m, err := cluster.Open(t.Context(), fabric.Config{Cluster: "c", PID: pid, URL: url, Lease: lease}, cluster.Config{Self: true})
-		if err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, err)
 		t.Cleanup(func() { m.Close(t.Context()) })
 		return m
 	}
@@ -33,9 +31,7 @@ func TestOpen(t *testing.T) {
 	}
 	began := time.Now()
 	for range 2 {
-		if err := second.Close(t.Context()); err != nil {
-			t.Errorf("Close = %v", err)
-		}
+		natstest.Check(t, second.Close(t.Context()))
 	}
 	select {
 	case e, ok := <-second.Inbox():

@@ -17,9 +17,7 @@ const patience = time.Minute
 func open(t *testing.T, url string, pid int) Raft.Server {
 	t.Helper()
 	s, err := Raft.Open(t.Context(), fabric.Config{Cluster: "c", PID: fabric.PID(strconv.Itoa(pid)), URL: url}, Raft.Config{Peers: []int{1, 2, 3, 4, 5}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, err)
 	return s
 }
 
@@ -101,16 +99,9 @@ func TestLeader(t *testing.T) {
 func TestServerOfANodeThatEnded(t *testing.T) {
 	t.Parallel()
 	nc := natstest.Start(t).Connect()
-	s, err := Raft.Open(t.Context(), fabric.Config{Cluster: "c", PID: "1", Conn: nc}, Raft.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	s := natstest.Must(Raft.Open(t.Context(), fabric.Config{Cluster: "c", PID: "1", Conn: nc}, Raft.Config{}))(t)
 	nc.Close()
-	select {
-	case <-s.ServerStopped():
-	case <-time.After(patience):
-		t.Fatal("the connection is closed, and ServerStopped says nothing")
-	}
+	natstest.Await(t, "the end of the server", s.ServerStopped())
 	if s.State() != Raft.CLOSEDSTATE {
 		t.Errorf("the state is %d, want closed", s.State())
 	}

@@ -26,15 +26,10 @@ func TestProgramThatNeverLeaves(t *testing.T) {
 	}
 	const lease = time.Minute
 	open := func(pid int) cluster.Server {
-		pids, err := cluster.Pids(conf)
-		if err != nil {
-			t.Fatal(err)
-		}
+		pids := natstest.Must(cluster.Pids(conf))(t)
 		s, err := cluster.Open(t.Context(), fabric.Config{Cluster: "c", PID: fabric.PID(strconv.Itoa(pid)), URL: url, Lease: lease},
 			cluster.Config{Peers: pids, Await: true, Silence: 4 * time.Second}) // longer than anything else takes
-		if err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, err)
 		return s
 	}
 	long := make([]byte, 1_000_000)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"reflect"
 	"slices"
@@ -25,20 +26,10 @@ const silence = 30 * time.Second
 func begin(t *testing.T, pid int, fc fabric.Config, cfg cluster.Config) *cluster.Member {
 	t.Helper()
 	fc.Cluster, fc.PID = "c", fabric.PID(strconv.Itoa(pid))
-	node, err := fabric.Join(t.Context(), fc)
-	if err != nil {
-		t.Fatal(err)
-	}
+	node := natstest.Must(fabric.Join(t.Context(), fc))(t)
 	t.Cleanup(func() { node.Leave(context.WithoutCancel(t.Context())) })
-	m, err := cluster.New(node, cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), silence)
-		defer cancel()
-		_ = m.Close(ctx) // what is left behind is the test's business
-	})
+	m := natstest.Must(cluster.New(node, cfg))(t)
+	t.Cleanup(func() { _ = m.Close(natstest.Within(t, silence)) }) // what is left behind is the test's business
 	return m
 }
 
@@ -153,11 +144,7 @@ func TestBroadcast(t *testing.T) {
 	}
 	for _, s := range servers {
 		// An envelope is counted a moment after it has passed the channel.
-		for end := time.Now().Add(silence); s.MsgSent() < each || s.MsgRcvd() < each*(total-1); time.Sleep(time.Millisecond) {
-			if time.Now().After(end) {
-				break
-			}
-		}
+		natstest.Eventually(t, "the counts", func() bool { return s.MsgSent() >= each && s.MsgRcvd() >= each*(total-1) })
 		if s.MsgSent() != each || s.MsgRcvd() != each*(total-1) {
 			t.Errorf("%d counts %d sent and %d received", s.Pid(), s.MsgSent(), s.MsgRcvd())
 		}
@@ -198,15 +185,11 @@ func TestAvailability(t *testing.T) {
 	last := durable(total)
 	next := make([]int64, total+1) // by sender
 	for range (total - 1) * each {
-		select {
-		case e := <-last.Inbox():
-			if e.MsgId != next[e.SendBy] || e.SendTo != cluster.BROADCAST || e.Msg != "hello" {
-				t.Fatalf("%+v, want number %d", e, next[e.SendBy])
-			}
-			next[e.SendBy]++
-		case <-time.After(30 * time.Second):
-			t.Fatalf("only %v of %d messages of each came", next, each)
+		e := natstest.Await(t, fmt.Sprint("more than the messages ", next), last.Inbox())
+		if e.MsgId != next[e.SendBy] || e.SendTo != cluster.BROADCAST || e.Msg != "hello" {
+			t.Fatalf("%+v, want number %d", e, next[e.SendBy])
 		}
+		next[e.SendBy]++
 	}
 }
 
@@ -216,18 +199,11 @@ func TestMessageLength(t *testing.T) {
 	servers := start(t)
 	x := &cluster.Envelope{SendTo: -1, SendBy: 1, Msg: make([]byte, 1_000_000)}
 	servers[0].Outbox() <- x
-	want, err := json.Marshal(x)
-	if err != nil {
-		t.Fatal(err)
-	}
+	want := natstest.Must(json.Marshal(x))(t)
 	for _, s := range servers[1:] {
-		select {
-		case e := <-s.Inbox():
-			if got, err := json.Marshal(e); err != nil || string(got) != string(want) {
-				t.Errorf("%d received %d bytes of JSON, want %d", s.Pid(), len(got), len(want))
-			}
-		case <-time.After(30 * time.Second):
-			t.Fatalf("%d received nothing", s.Pid())
+		e := natstest.Await(t, fmt.Sprint("a message at ", s.Pid()), s.Inbox())
+		if got, err := json.Marshal(e); err != nil || string(got) != string(want) {
+			t.Errorf("%d received %d bytes of JSON, want %d", s.Pid(), len(got), len(want))
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/fabric/typed"
 	"github.com/natsfabric/natsfabric/fabric/typed/protobuf"
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // A wire hands what is sent to a mux, and keeps it.
@@ -44,14 +45,9 @@ func TestSend(t *testing.T) {
 			got = append(got, m.Value)
 			return nil
 		}))
-	if err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, err)
 	w := &wire{mux: x}
-	doc, err := structpb.NewStruct(map[string]any{"a": 1.5, "b": []any{"c", nil}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	doc := natstest.Must(structpb.NewStruct(map[string]any{"a": 1.5, "b": []any{"c", nil}}))(t)
 	if err := errors.Join(
 		protobuf.Send(t.Context(), w, "b", doc),
 		protobuf.Broadcast(t.Context(), w, wrapperspb.String("x")),
@@ -107,13 +103,8 @@ func FuzzServe(f *testing.F) {
 		f.Fatal(err)
 	}
 	w := &wire{mux: x}
-	doc, err := structpb.NewStruct(map[string]any{"a": 1.5, "b": []any{"c", nil}})
-	if err != nil {
-		f.Fatal(err)
-	}
-	if err := protobuf.Send(f.Context(), w, "b", doc); err != nil {
-		f.Fatal(err)
-	}
+	doc := natstest.Must(structpb.NewStruct(map[string]any{"a": 1.5, "b": []any{"c", nil}}))(f)
+	natstest.Check(f, protobuf.Send(f.Context(), w, "b", doc))
 	f.Add(w.last.Data)
 	f.Add([]byte("\x0a\xff\xff\xff\xff\x0f"))
 	f.Fuzz(func(t *testing.T, data []byte) {
