@@ -121,6 +121,7 @@ func (p testPeers) refused(ctx context.Context, subject string) error {
 
 func (testPeers) stranger(PID) bool                               { return false }
 func (testPeers) deaf(PID) bool                                   { return false }
+func (testPeers) missed(PID)                                      {}
 func (testPeers) unheard(PID)                                     {}
 func (testPeers) lapsed(context.Context, PID, time.Duration) bool { return false }
 

@@ -76,9 +76,9 @@ func (c *watchedConn) giveUp() {
 
 // expect sets a deadline for a read that began at a time and may be silent for limit, unless nats.go or TLS
 // has set one. Setting a deadline takes long. So expect keeps the deadline of an earlier read, unless that
-// deadline is near. When the earlier deadline passes, readWithin sets a new one and goes on.
+// deadline would wake an idle process between two renewals. When it passes, readWithin sets a new one and goes on.
 func (c *watchedConn) expect(began, limit time.Duration) error {
-	if c.gate.Ping <= 0 || c.bounded.Load() || c.due.Load() > int64(began+limit/2) {
+	if c.gate.Ping <= 0 || c.bounded.Load() || c.due.Load() > int64(began+limit*7/8) {
 		return nil
 	}
 	c.due.Store(int64(began + limit))

@@ -116,6 +116,13 @@ func (h *Hold) renew(sent Instant) bool {
 	}
 	h.trouble.Store(nil)
 	h.sent.Store(&sent)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for grace, f := range h.fuses {
+		if f.timer != nil && f.timer.Stop() { // so an idle process does not wake up at the old deadline
+			f.timer.Reset(h.left(grace))
+		}
+	}
 	return true
 }
 
