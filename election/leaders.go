@@ -13,7 +13,7 @@ import (
 )
 
 // Leader reads who leads. If nobody does, the error wraps [ErrNoLeader]. A leader that has just
-// crashed is reported until its lease has run out.
+// crashed is reported until its lease has run out. A term that this node has lost is not reported.
 func (e *Election) Leader(ctx context.Context) (Leader, error) {
 	h, err := e.host.Session.Holder(ctx, e.key)
 	if err != nil {
