@@ -140,7 +140,7 @@ func (c *Consumer) retry(ctx context.Context, cancel context.CancelCauseFunc, j 
 }
 
 // countAttempt adds n to the attempts of the request to retry the message of a job. It returns the request, or zero if there
-// is none that is still to be done.
+// is none that is still to be done. It also drops from the lane's record the requests that the bucket no longer has.
 func (c *Consumer) countAttempt(j job, n int) (r request, err error) {
 	c.mu.Lock()
 	done := j.s.l.record.Retried // press may have seen a request that one of these has replaced
@@ -148,7 +148,11 @@ func (c *Consumer) countAttempt(j job, n int) (r request, err error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.ctx), askFor)
 	defer cancel()
 	var before request
+	var gone []string
 	err = editRequests(ctx, c.bucket, c.cfg.Group, func(list []request) ([]request, error) {
+		gone = slices.DeleteFunc(slices.Clone(done), func(id string) bool {
+			return slices.ContainsFunc(list, func(o request) bool { return o.ID == id })
+		})
 		i := slices.IndexFunc(list, func(o request) bool { return o.Retry && o.Seq == j.seq && !slices.Contains(done, o.ID) })
 		if r = (request{}); i >= 0 {
 			if before.ID != list[i].ID { // otherwise the last write may have been stored, and must not count twice
@@ -159,6 +163,12 @@ func (c *Consumer) countAttempt(j job, n int) (r request, err error) {
 		}
 		return list, nil
 	})
+	if err == nil && r.ID != "" { // the write shows that the list was the newest
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		record := &j.s.l.record
+		record.Retried = slices.DeleteFunc(slices.Clone(record.Retried), func(id string) bool { return slices.Contains(gone, id) })
+	}
 	return r, err
 }
 

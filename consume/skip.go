@@ -190,14 +190,3 @@ func (c *Consumer) press(r request) (_ *lane, done bool) {
 	}
 	return nil, open && !lent // each owner tries an open message
 }
-
-// retried notes in the record of a lane that a request is done. It drops the requests that are gone. The caller holds c.mu.
-func (c *Consumer) retried(l *lane, id string) {
-	list := []string{id}
-	for _, r := range c.requests {
-		if slices.Contains(l.record.Retried, r.ID) {
-			list = append(list, r.ID)
-		}
-	}
-	l.record.Retried = list
-}
