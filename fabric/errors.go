@@ -163,7 +163,7 @@ func (e *StreamError) Unwrap() error { return ErrStream }
 
 // A RemoteError is the error that the receiver's handler returned for a request, or for a message
 // to be acknowledged. It has the first 8 KiB of that error's text. It has a Code if the handler's error was, or
-// wrapped, a *RemoteError with a Code.
+// wrapped, a *RemoteError with a Code. Calls return it wrapped: find it with [errors.As].
 type RemoteError struct {
 	PID     PID    // the process that answered; ignored in an error that a handler returns
 	Code    string // for programs; at most [MaxType] letters and digits, like [Message].Type

@@ -17,7 +17,7 @@ import (
 
 // Request sends data to the process named to, and waits for the answer. The
 // answer has that PID in From, and the ID of the request. Request sends as [Node.Send]
-// does: in the same order, and with the same errors. Further errors:
+// does: in the same order, and with the same errors. The error may also wrap:
 //
 //   - [ErrNoPeer], [ErrUnreachable]: the server has no receiver. The server says so within
 //     a round trip.
