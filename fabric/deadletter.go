@@ -5,12 +5,10 @@ import (
 	"errors"
 	"iter"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/mail"
 	"github.com/natsfabric/natsfabric/internal/token"
-	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
 // A DeadLetter is a message of Mode [Durable] that its receiver could not handle. It is kept for 30 days
@@ -108,9 +106,9 @@ func (n *Node) Mail(ctx context.Context) ([]MailCount, error) {
 		of(PID(name)).Mailbox = true
 	}
 	for subject, count := range bySubject {
-		rest := strings.TrimPrefix(subject, c.subj.Prefix+wire.ClassMail)
-		to, _, _ := strings.Cut(rest, ".")
-		of(PID(token.ShowPID(to))).Waiting += int(count)
+		if to, _, ok := c.subj.ParseMail(subject); ok { // not what a doctor stores to test the stream
+			of(PID(to)).Waiting += int(count)
+		}
 	}
 	counts := make([]MailCount, 0, len(all))
 	for _, m := range all {

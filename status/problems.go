@@ -44,10 +44,7 @@ func (f *Fabric) judge() {
 	f.judgeJobs()
 	f.judgeStreams(f.Streams)
 	for _, m := range f.Mail {
-		if m.Waiting > 0 && f.Member(m.PID) == nil {
-			f.add(Problem{Severity: Warning, PID: m.PID, Fix: "start " + string(m.PID) + " with its mailbox", after: m.PID},
-				"fabric-node mail", "durable messages wait for %s, which is not here: %d", m.PID, m.Waiting)
-		}
+		f.judgeMail(m)
 	}
 	if since := f.Time.Sub(f.died); f.DeadLetters > 0 && since < recent {
 		f.add(Problem{Severity: Warning}, "fabric-node mail", "dead letters, because no receiver could handle these messages: %d, the last %s ago", f.DeadLetters, ago(since))
@@ -56,6 +53,23 @@ func (f *Fabric) judge() {
 		f.add(Problem{Severity: Warning}, "fabric-node mail", "dead letters take %.0f %% of their room: when it is full, messages that fail stay in their mailboxes, and may stop them", 100*f.full)
 	}
 	f.arrange()
+}
+
+// judgeMail reports durable messages that no process fetches.
+func (f *Fabric) judgeMail(m Mail) {
+	here := f.Member(m.PID) != nil
+	if m.Waiting == 0 || here && m.Mailbox {
+		return
+	}
+	p := Problem{Severity: Warning, PID: m.PID, Fix: "start " + string(m.PID) + " with its mailbox", after: m.PID}
+	if !m.Mailbox { // the sender may have mistyped the name
+		p.Fix += fmt.Sprintf(", or delete the messages: fabric-node repair --remove-mailbox %s %s", m.PID, f.where())
+	}
+	why := "is not here"
+	if here {
+		why = "has no mailbox"
+	}
+	f.add(p, "fabric-node mail", "durable messages wait for %s, which %s: %d", m.PID, why, m.Waiting)
 }
 
 // judgePast finds what was wrong at a moment of the past. Nobody is to mend that now.
