@@ -23,18 +23,11 @@ const benchMessages = 200_000
 // one member.
 func BenchmarkConsume(b *testing.B) {
 	s := natstest.Start(b)
-	js, err := jetstream.New(s.Connect())
-	if err != nil {
-		b.Fatal(err)
-	}
-	if _, err := js.CreateStream(b.Context(), jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}}); err != nil {
-		b.Fatal(err)
-	}
+	js := natstest.JetStream(b, s.Connect())
+	natstest.CreateStream(b, js, jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}})
 	data := make([]byte, 128)
 	for i := range benchMessages {
-		if _, err := js.PublishAsync(fmt.Sprintf("orders.%d.new", i%200), data, jetstream.WithStallWait(time.Minute)); err != nil {
-			b.Fatal(err)
-		}
+		natstest.Must(js.PublishAsync(fmt.Sprintf("orders.%d.new", i%200), data, jetstream.WithStallWait(time.Minute)))(b)
 	}
 	<-js.PublishAsyncComplete()
 	// Each way is timed from its first message on, without the time for joining.
@@ -57,10 +50,7 @@ func BenchmarkConsume(b *testing.B) {
 		})
 	}
 	run("ordered", func(b *testing.B, handled func()) {
-		cons, err := js.OrderedConsumer(b.Context(), "ORDERS", jetstream.OrderedConsumerConfig{})
-		if err != nil {
-			b.Fatal(err)
-		}
+		cons := natstest.Must(js.OrderedConsumer(b.Context(), "ORDERS", jetstream.OrderedConsumerConfig{}))(b)
 		done, n := make(chan struct{}), 0
 		use, err := cons.Consume(func(jetstream.Msg) {
 			handled()
@@ -68,9 +58,7 @@ func BenchmarkConsume(b *testing.B) {
 				close(done)
 			}
 		})
-		if err != nil {
-			b.Fatal(err)
-		}
+		natstest.Check(b, err)
 		<-done
 		use.Stop()
 	})
@@ -79,10 +67,7 @@ func BenchmarkConsume(b *testing.B) {
 		round++
 		node := benchNode(b, s, fmt.Sprint("c", level), level)
 		defer node.Leave(context.Background())
-		c, err := Join(b.Context(), node, Config{Stream: "ORDERS", Group: fmt.Sprint("g", round), KeyToken: 2})
-		if err != nil {
-			b.Fatal(err)
-		}
+		c := natstest.Must(Join(b.Context(), node, Config{Stream: "ORDERS", Group: fmt.Sprint("g", round), KeyToken: 2}))(b)
 		ctx, cancel := context.WithCancel(b.Context())
 		var n atomic.Int64
 		c.Handle(ctx, func(context.Context, *Message) error {
@@ -99,12 +84,9 @@ func BenchmarkConsume(b *testing.B) {
 
 // benchNode joins a fabric of a level.
 func benchNode(b *testing.B, s *natstest.Server, cluster string, level int) *fabric.Node {
-	node, err := fabric.Join(b.Context(), fabric.Config{Cluster: cluster, URL: s.URL()})
-	if err == nil && level >= levelOpen {
-		err = inside.Host(node).Session.Bucket().Raise(b.Context(), level)
-	}
-	if err != nil {
-		b.Fatal(err)
+	node := natstest.Must(fabric.Join(b.Context(), fabric.Config{Cluster: cluster, URL: s.URL()}))(b)
+	if level >= levelOpen {
+		natstest.Check(b, inside.Host(node).Session.Bucket().Raise(b.Context(), level))
 	}
 	return node
 }
@@ -117,21 +99,14 @@ func BenchmarkFirstMessage(b *testing.B) {
 	}{{2, false}, {2, true}, {3, false}, {3, true}} {
 		b.Run(fmt.Sprint("level", tt.level, "/sync=", tt.sync), func(b *testing.B) {
 			s := natstest.Start(b, func(o *server.Options) { o.SyncAlways = tt.sync })
-			js, _ := jetstream.New(s.Connect())
-			if _, err := js.CreateStream(b.Context(), jetstream.StreamConfig{Name: "ORDERS"}); err != nil {
-				b.Fatal(err)
-			}
-			if _, err := js.Publish(b.Context(), "ORDERS", nil); err != nil {
-				b.Fatal(err)
-			}
+			js := natstest.JetStream(b, s.Connect())
+			natstest.CreateStream(b, js, jetstream.StreamConfig{Name: "ORDERS"})
+			natstest.Must(js.Publish(b.Context(), "ORDERS", nil))(b)
 			var joining, total time.Duration
 			for i := 0; b.Loop(); i++ {
 				node := benchNode(b, s, fmt.Sprint("c", i), tt.level)
 				began := time.Now()
-				c, err := Join(b.Context(), node, Config{Stream: "ORDERS", Group: "g"})
-				if err != nil {
-					b.Fatal(err)
-				}
+				c := natstest.Must(Join(b.Context(), node, Config{Stream: "ORDERS", Group: "g"}))(b)
 				joining += time.Since(began)
 				ctx, stop := context.WithCancel(b.Context())
 				c.Handle(ctx, func(context.Context, *Message) error { total += time.Since(began); stop(); return nil })
@@ -149,24 +124,17 @@ func BenchmarkFirstMessage(b *testing.B) {
 func BenchmarkOutput(b *testing.B) {
 	const messages = 100_000
 	s := natstest.Start(b)
-	js, err := jetstream.New(s.Connect(), jetstream.WithPublishAsyncMaxPending(4000))
-	if err != nil {
-		b.Fatal(err)
-	}
+	js := natstest.Must(jetstream.New(s.Connect(), jetstream.WithPublishAsyncMaxPending(4000)))(b)
 	stream := func(name, subject string) {
-		if _, err := js.CreateStream(b.Context(), jetstream.StreamConfig{
+		natstest.CreateStream(b, js, jetstream.StreamConfig{
 			Name: name, Subjects: []string{subject}, AllowAtomicPublish: true, AllowRollup: true,
-		}); err != nil {
-			b.Fatal(err)
-		}
+		})
 	}
 	stream("ORDERS", "orders.>")
 	data := make([]byte, 128)
 	fill := func(prefix string) {
 		for i := range messages {
-			if _, err := js.PublishAsync(fmt.Sprintf("%s.%d.new", prefix, i%200), data, jetstream.WithStallWait(time.Minute)); err != nil {
-				b.Fatal(err)
-			}
+			natstest.Must(js.PublishAsync(fmt.Sprintf("%s.%d.new", prefix, i%200), data, jetstream.WithStallWait(time.Minute)))(b)
 		}
 		<-js.PublishAsyncComplete()
 	}
@@ -190,9 +158,7 @@ func BenchmarkOutput(b *testing.B) {
 			c, err := Join(b.Context(), node, Config{
 				Stream: "ORDERS", Group: name, KeyToken: 2, Output: Output{Stream: name, Progress: name + ".progress"},
 			})
-			if err != nil {
-				b.Fatal(err)
-			}
+			natstest.Check(b, err)
 			ctx, cancel := context.WithCancel(b.Context())
 			var began time.Time
 			var once sync.Once

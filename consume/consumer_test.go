@@ -18,13 +18,6 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-func limit(t testing.TB, d time.Duration) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), d)
-	t.Cleanup(cancel)
-	return ctx
-}
-
 func logTo(t testing.TB, pid string) *slog.Logger {
 	return slog.New(slog.NewTextHandler(t.Output(), nil)).With("node", pid)
 }
@@ -45,21 +38,19 @@ type bench struct {
 
 func newBench(t *testing.T, s *natstest.Server) *bench {
 	t.Helper()
-	b := &bench{t: t, s: s, level: levelOpen, handled: map[string][]string{}}
-	js, err := jetstream.New(s.Connect())
-	if err != nil {
-		t.Fatal(err)
-	}
-	b.js = js
+	b := &bench{t: t, s: s, js: natstest.JetStream(t, s.Connect()), level: levelOpen, handled: map[string][]string{}}
 	b.create()
 	return b
 }
 
+// onBench runs f with a new bench, in fake time.
+func onBench(t *testing.T, f func(t *testing.T, b *bench)) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) { f(t, newBench(t, s)) })
+}
+
 func (b *bench) create() {
 	b.t.Helper()
-	if _, err := b.js.CreateStream(limit(b.t, time.Minute), jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}}); err != nil {
-		b.t.Fatal(err)
-	}
+	natstest.CreateStream(b.t, b.js, jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}})
 }
 
 // publish stores n messages of some keys.
@@ -74,23 +65,21 @@ func (b *bench) publish(n, keys int) {
 func (b *bench) send(keys ...string) {
 	b.t.Helper()
 	for _, key := range keys {
-		if _, err := b.js.Publish(limit(b.t, time.Minute), "orders."+key+".new", fmt.Append(nil, b.sent)); err != nil {
-			b.t.Fatal(err)
-		}
+		natstest.Must(b.js.Publish(natstest.Within(b.t, time.Minute), "orders."+key+".new", fmt.Append(nil, b.sent)))(b.t)
 		b.sent++
 	}
 }
 
-// note notes that a message is handled.
-func (b *bench) note(pid string, m *Message) {
+// note is the handler that notes that a message is handled.
+func (b *bench) note(_ context.Context, m *Message) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	list := b.handled[m.Key]
-	if slices.Contains(list, string(m.Data)) {
+	if list := b.handled[m.Key]; slices.Contains(list, string(m.Data)) {
 		b.again++
-		return
+	} else {
+		b.handled[m.Key] = append(list, string(m.Data))
 	}
-	b.handled[m.Key] = append(list, string(m.Data))
+	return nil
 }
 
 // await waits until n messages are handled, and checks their order. It fails if nothing is handled for long.
@@ -125,7 +114,7 @@ func (b *bench) await(n int) {
 	}
 }
 
-// A worker is a member that handles messages until stop.
+// A worker is a member that handles messages until stop, which is called at the end of the test at the latest.
 type worker struct {
 	*Consumer
 	node *fabric.Node
@@ -137,53 +126,51 @@ func (b *bench) node(pid string) *fabric.Node { return b.nodeOn(b.s.Link(), pid)
 
 func (b *bench) nodeOn(l *natstest.Link, pid string) *fabric.Node {
 	b.t.Helper()
-	n, err := fabric.Join(limit(b.t, time.Minute), fabric.Config{
+	n, err := fabric.Join(natstest.Within(b.t, time.Minute), fabric.Config{
 		Cluster: "c", PID: fabric.PID(pid), NATS: append(natstest.FastOptions(), nats.InProcessServer(l)), Logger: logTo(b.t, pid),
 	})
-	if err != nil {
-		b.t.Fatal(err)
-	}
-	b.t.Cleanup(func() { n.Leave(limit(b.t, time.Minute)) })
+	natstest.Check(b.t, err)
+	b.t.Cleanup(func() { n.Leave(natstest.Within(b.t, time.Minute)) })
 	if bucket := inside.Host(n).Session.Bucket(); bucket.Level() < b.level {
-		if err := bucket.Raise(limit(b.t, time.Minute), b.level); err != nil {
-			b.t.Fatal(err)
-		}
+		natstest.Check(b.t, bucket.Raise(natstest.Within(b.t, time.Minute), b.level))
 	}
 	return n
 }
 
-func (b *bench) join(pid string, cfg Config, h Handler) *worker {
+// member joins the group g over a link of its own, and handles nothing yet.
+func (b *bench) member(pid string, cfg Config) *worker {
 	b.t.Helper()
 	l := b.s.Link()
 	n := b.nodeOn(l, pid)
 	cfg.Stream, cfg.Group, cfg.KeyToken, cfg.Logger = "ORDERS", "g", 2, logTo(b.t, pid)
-	c, err := Join(limit(b.t, time.Minute), n, cfg)
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	return &worker{Consumer: natstest.Must(Join(natstest.Within(b.t, time.Minute), n, cfg))(b.t), node: n, link: l}
+}
+
+// join starts a worker. Without a handler, it notes each message.
+func (b *bench) join(pid string, cfg Config, h Handler) *worker {
+	b.t.Helper()
+	w := b.member(pid, cfg)
 	if h == nil {
-		h = func(_ context.Context, m *Message) error { b.note(pid, m); return nil }
+		h = b.note
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(b.t.Context()))
-	done := make(chan error, 1)
-	go func() { done <- c.Handle(ctx, h) }()
-	stop := sync.OnceFunc(func() {
+	done := natstest.Go(func() error { return w.Handle(ctx, h) })
+	w.stop = sync.OnceFunc(func() {
 		cancel()
 		if err := <-done; !errors.Is(err, context.Canceled) {
 			b.t.Errorf("Handle of %s = %v", pid, err)
 		}
-		if err := n.Leave(limit(b.t, time.Minute)); err != nil {
+		if err := w.node.Leave(natstest.Within(b.t, time.Minute)); err != nil {
 			b.t.Errorf("%s leaves: %v", pid, err)
 		}
 		time.Sleep(100 * time.Millisecond) // the server writes to its disk, and must not be closed meanwhile
 	})
-	b.t.Cleanup(stop)
-	return &worker{c, n, l, stop}
+	b.t.Cleanup(w.stop)
+	return w
 }
 
 func TestConsume(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := newBench(t, s)
+	onBench(t, func(t *testing.T, b *bench) {
 		b.publish(100, 7)
 		a := b.join("a", Config{}, nil)
 		b.await(100)
@@ -203,6 +190,5 @@ func TestConsume(t *testing.T) {
 		if got := c.Stats(); b.again > 0 || got.Lost > 0 || got.Handled == 0 {
 			t.Errorf("%d messages were handled again; %+v", b.again, got)
 		}
-		c.stop()
 	})
 }

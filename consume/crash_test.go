@@ -16,34 +16,27 @@ import (
 // mortal runs a member until ctx ends, or until it comes to a message for which kills returns true. Then nobody hears of the
 // member any more. Each handler takes 50 ms.
 func (b *bench) mortal(ctx context.Context, pid string, cfg Config, kills func(*Message) bool) {
-	link := b.s.Link()
-	n := b.nodeOn(link, pid)
-	cfg.Stream, cfg.Group, cfg.KeyToken, cfg.Logger = "ORDERS", "g", 2, logTo(b.t, pid)
-	c, err := Join(limit(b.t, time.Minute), n, cfg)
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	w := b.member(pid, cfg)
 	ctx, die := context.WithCancel(ctx)
 	defer die()
-	c.Handle(ctx, func(ctx context.Context, m *Message) error {
+	w.Handle(ctx, func(ctx context.Context, m *Message) error {
 		if time.Sleep(20 * time.Millisecond); ctx.Err() == nil && kills(m) {
-			link.Cut()
-			link.Kill()
+			w.link.Cut()
+			w.link.Kill()
 			die()
 		}
 		if time.Sleep(30 * time.Millisecond); ctx.Err() == nil {
-			b.note(pid, m)
+			b.note(ctx, m)
 		}
 		return ctx.Err()
 	})
-	n.Leave(limit(b.t, time.Second))
+	w.node.Leave(natstest.Within(b.t, time.Second))
 }
 
 // A message ends each process that gets it, while 63 others are at handlers. It is skipped after three processes, although the
 // first one had no time to say anything. No other message is skipped.
 func TestPoison(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := newBench(t, s)
+	onBench(t, func(t *testing.T, b *bench) {
 		b.publish(5*64, 64)
 		const poison = 2*64 + 9
 		var mu sync.Mutex // guards the variables below
@@ -82,45 +75,33 @@ func TestPoison(t *testing.T) {
 // A handler says that the process which does its work has crashed. That happens to all messages which are there at the time.
 // Only the one that crashes alone is skipped.
 func TestCrashedHelper(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := newBench(t, s)
+	onBench(t, func(t *testing.T, b *bench) {
 		b.publish(10, 10)
-		var mu sync.Mutex // guards crashes
-		crashes := 0
-		a := b.join("a", Config{Attempts: 2}, func(_ context.Context, m *Message) error {
-			count := func(add bool) int {
-				mu.Lock()
-				defer mu.Unlock()
-				if add {
-					crashes++
-				}
-				return crashes
+		var crashes atomic.Int32
+		a := b.join("a", Config{Attempts: 2}, func(ctx context.Context, m *Message) error {
+			before := crashes.Load()
+			if time.Sleep(10 * time.Millisecond); m.Sequence == 4 {
+				crashes.Add(1)
 			}
-			before := count(false)
-			time.Sleep(10 * time.Millisecond)
-			count(m.Sequence == 4)
-			if time.Sleep(10 * time.Millisecond); count(false) != before {
+			if time.Sleep(10 * time.Millisecond); crashes.Load() != before {
 				return fmt.Errorf("helper: %w", ErrCrashed)
 			}
-			b.note("a", m)
-			return nil
+			return b.note(ctx, m)
 		})
 		b.await(9)
-		if time.Sleep(time.Second); a.Stats().Skipped != 1 || crashes != 2 {
-			t.Errorf("%+v after %d crashes, want one skipped message after two", a.Stats(), crashes)
+		if time.Sleep(time.Second); a.Stats().Skipped != 1 || crashes.Load() != 2 {
+			t.Errorf("%+v after %d crashes, want one skipped message after two", a.Stats(), crashes.Load())
 		}
-		a.stop()
 	})
 }
 
 // Two slow messages, twenty quick ones and one that kills were in a crash. The quick ones do not wait until the slow ones
 // have run alone, and only the one that kills is skipped.
 func TestSlowSuspect(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := newBench(t, s)
+	onBench(t, func(t *testing.T, b *bench) {
 		b.publish(23, 23)
 		var crashes atomic.Int32
-		a := b.join("a", Config{Attempts: 2}, func(_ context.Context, m *Message) error {
+		b.join("a", Config{Attempts: 2}, func(ctx context.Context, m *Message) error {
 			before, takes := crashes.Load(), 20*time.Millisecond
 			switch {
 			case m.Attempt == 1:
@@ -137,26 +118,23 @@ func TestSlowSuspect(t *testing.T) {
 					return ErrCrashed
 				}
 			}
-			b.note("a", m)
-			return nil
+			return b.note(ctx, m)
 		})
 		if time.Sleep(8 * time.Second); b.count() != 20 {
 			t.Errorf("%d messages are handled, want 20", b.count())
 		}
 		time.Sleep(30 * time.Second)
 		b.await(22)
-		a.stop()
 	})
 }
 
 // A message that has outlasted its time alone is known to be slow. Its next attempt holds up no other key.
 func TestKnownToBeSlow(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b, third := newBench(t, s), make(chan struct{})
-		a := b.join("a", Config{Attempts: 2}, func(_ context.Context, m *Message) error {
+	onBench(t, func(t *testing.T, b *bench) {
+		third := make(chan struct{})
+		b.join("a", Config{Attempts: 2}, func(ctx context.Context, m *Message) error {
 			if m.Key != "slow" {
-				b.note("a", m)
-				return nil
+				return b.note(ctx, m)
 			}
 			if m.Attempt == 3 {
 				close(third)
@@ -172,6 +150,5 @@ func TestKnownToBeSlow(t *testing.T) {
 		if time.Sleep(quietFor / 2); b.count() != 1 {
 			t.Error("a key waits for the slow message")
 		}
-		a.stop()
 	})
 }

@@ -29,10 +29,6 @@ func TestGolden(t *testing.T) {
 			Blocked: 1, InOrder: true, Skips: 1, Skip: &stuck, DeadLetter: "DEAD",
 		},
 	} {
-		data, err := json.Marshal(record)
-		if err != nil {
-			t.Fatal(err)
-		}
-		g.JSON(name, data)
+		g.JSON(name, natstest.Must(json.Marshal(record))(t))
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -45,11 +44,7 @@ func (b *bench) noRepeats() {
 
 func (b *bench) lag(w *worker) Lag {
 	b.t.Helper()
-	lag, err := ReadLag(limit(b.t, time.Minute), w.node, Config{Group: "g"})
-	if err != nil {
-		b.t.Fatal(err)
-	}
-	return lag
+	return natstest.Must(ReadLag(natstest.Within(b.t, time.Minute), w.node, Config{Group: "g"}))(b.t)
 }
 
 // failing returns h, except that it fails for the keys while down is true.
@@ -74,13 +69,13 @@ func TestFailingKey(t *testing.T) {
 			if tt.form != "atomic" || tt.level < levelOpen {
 				natstest.Slow(t)
 			}
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) { failKey(t, s, tt.form, tt.level) })
+			onBench(t, func(t *testing.T, b *bench) { failKey(t, b, tt.form, tt.level) })
 		})
 	}
 }
 
-func failKey(t *testing.T, s *natstest.Server, form string, level int) {
-	b, keys := newBench(t, s), neighbours(3)
+func failKey(t *testing.T, b *bench, form string, level int) {
+	keys := neighbours(3)
 	cfg, bill := b.billing(form)
 	b.level, cfg.Buffer = level, 10*overhead
 	var down atomic.Bool
@@ -116,11 +111,11 @@ func failKey(t *testing.T, s *natstest.Server, form string, level int) {
 // If more keys of a partition fail than a record may name, the partition waits. It goes on when they recover.
 func TestManyFailingKeys(t *testing.T) {
 	natstest.Slow(t)
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b, keys := newBench(t, s), neighbours(maxOpen+51)
+	onBench(t, func(t *testing.T, b *bench) {
+		keys := neighbours(maxOpen + 51)
 		well, keys := keys[0], keys[1:]
 		var down atomic.Bool
-		a := b.join("a", Config{Buffer: 50 * overhead}, failing(func(_ context.Context, m *Message) error { b.note("", m); return nil }, &down, keys...))
+		a := b.join("a", Config{Buffer: 50 * overhead}, failing(b.note, &down, keys...))
 		b.send(keys[:101]...)
 		b.send(well)
 		b.await(1)
@@ -136,15 +131,14 @@ func TestManyFailingKeys(t *testing.T) {
 		down.Store(false)
 		b.await(b.sent)
 		b.noRepeats()
-		a.stop()
 	})
 }
 
 // The server stores only a few messages at once, so each batch has a part of a partition's results. The member is cut off
 // between two batches. No output is lost or stored twice.
 func TestPartialBatches(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b, keys := newBench(t, s), neighbours(5)
+	onBench(t, func(t *testing.T, b *bench) {
+		keys := neighbours(5)
 		cfg := Config{Output: b.bills(nil)}
 		for range 10 {
 			b.send(keys...)
@@ -166,16 +160,13 @@ func TestPartialBatches(t *testing.T) {
 		if err != nil || len(part.shares[0].r.Open) == 0 {
 			t.Fatalf("the batch has %+v, %v, want open keys", part.shares, err)
 		}
-		if err := a.settle(t.Context(), part); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, a.settle(t.Context(), part))
 		a.link.Cut()
-		c := b.join("b", cfg, bill)
+		b.join("b", cfg, bill)
 		time.Sleep(7 * time.Second)
 		<-a.pen
 		a.link.Heal()
 		b.checkBills(50)
-		c.stop()
 	})
 }
 
@@ -191,25 +182,17 @@ func TestHangingKeyMoves(t *testing.T) {
 			if tt.form != "atomic" {
 				natstest.Slow(t)
 			}
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) { hangKey(t, s, tt.form, tt.level, tt.old) })
+			onBench(t, func(t *testing.T, b *bench) { hangKey(t, b, tt.form, tt.level, tt.old) })
 		})
 	}
 }
 
-func hangKey(t *testing.T, s *natstest.Server, form string, level int, old bool) {
-	b := newBench(t, s)
+func hangKey(t *testing.T, b *bench, form string, level int, old bool) {
 	cfg, bill := b.billing(form)
 	if b.level = level; old {
 		b.beginAsOld()
 	}
-	free := make(chan struct{})
-	release := sync.OnceFunc(func() { close(free) })
-	h := func(ctx context.Context, m *Message) error {
-		if m.Sequence <= 6 { // some of these keys move when b joins
-			<-free
-		}
-		return bill(ctx, m)
-	}
+	h, release := slowAt(bill, func(m *Message) bool { return m.Sequence <= 6 }) // some of these keys move when b joins
 	a := b.join("a", cfg, h)
 	t.Cleanup(release)
 	round := func(what string) {
@@ -260,19 +243,14 @@ func TestKeyThatIsNoText(t *testing.T) {
 		c := b.join("b", cfg, h)
 		a.stop()
 		b.send(key)
-		if err := SkipMessage(limit(t, time.Minute), c.node, Config{Group: "g"}, 1); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, SkipMessage(natstest.Within(t, time.Minute), c.node, Config{Group: "g"}, 1))
 		down.Store(false)
 		b.await(b.sent - 1)
-		if err := RetryMessage(limit(t, time.Minute), c.node, Config{Group: "g"}, 1); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, RetryMessage(natstest.Within(t, time.Minute), c.node, Config{Group: "g"}, 1))
 		if time.Sleep(time.Second); b.count() != b.sent {
 			t.Errorf("%d of %d messages are handled", b.count(), b.sent)
 		}
 		b.noRepeats()
-		c.stop()
 	})
 }
 

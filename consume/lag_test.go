@@ -10,8 +10,7 @@ import (
 // A member crashes when its outputs are stored, and before the group's cursors are. The messages do not count as
 // behind for good.
 func TestLagAfterCrash(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := newBench(t, s)
+	onBench(t, func(t *testing.T, b *bench) {
 		cfg, bill := b.billing("atomic")
 		cfg.SaveEvery = time.Minute
 		a := b.join("a", cfg, bill)
@@ -21,35 +20,32 @@ func TestLagAfterCrash(t *testing.T) {
 		cfg.SaveEvery = 0
 		c := b.join("b", cfg, bill)
 		time.Sleep(20 * time.Second) // it has the partitions
-		lag, err := ReadLag(limit(t, time.Minute), c.node, Config{Group: "g"})
+		lag, err := ReadLag(natstest.Within(t, time.Minute), c.node, Config{Group: "g"})
 		if err != nil || lag.Behind > 0 {
 			t.Errorf("ReadLag = %+v, %v, want that nothing is behind", lag, err)
 		}
 		c.stop()
 		a.link.Heal()
 		a.stop()
-		if b.again > 0 {
-			t.Errorf("%d messages were handled again", b.again)
-		}
+		b.noRepeats()
 	})
 }
 
 // If the server has messages and sends none, ReadLag fails. It does not say that the group is at the end of the stream.
 func TestLagWithoutAnswers(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := newBench(t, s)
+	onBench(t, func(t *testing.T, b *bench) {
 		a := b.join("a", Config{}, nil)
 		b.publish(10, 10)
 		b.await(10)
 		a.stop()
 		b.publish(10, 10)
 		n := b.node("b")
-		back := s.Intercept("$JS.API.CONSUMER.MSG.NEXT.ORDERS.>", func([]byte) []byte { return nil })
-		if lag, err := ReadLag(limit(t, time.Minute), n, Config{Group: "g"}); err == nil {
+		back := b.s.Intercept("$JS.API.CONSUMER.MSG.NEXT.ORDERS.>", func([]byte) []byte { return nil })
+		if lag, err := ReadLag(natstest.Within(t, time.Minute), n, Config{Group: "g"}); err == nil {
 			t.Errorf("ReadLag = %+v without an answer, want an error", lag)
 		}
 		back()
-		if lag, err := ReadLag(limit(t, time.Minute), n, Config{Group: "g"}); err != nil || lag.Behind != 10 {
+		if lag, err := ReadLag(natstest.Within(t, time.Minute), n, Config{Group: "g"}); err != nil || lag.Behind != 10 {
 			t.Errorf("ReadLag = %+v, %v, want 10 behind", lag, err)
 		}
 	})

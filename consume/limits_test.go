@@ -17,17 +17,15 @@ func TestReadWithinLimits(t *testing.T) {
 	natstest.Slow(t)
 	s := natstest.Start(t, func(o *server.Options) { o.JetStreamLimits = server.JSLimitOpts{MaxRequestBatch: 100} })
 	b := newBench(t, s)
-	if _, err := b.js.UpdateStream(t.Context(), jetstream.StreamConfig{
+	natstest.UpdateStream(t, b.js, jetstream.StreamConfig{
 		Name: "ORDERS", Subjects: []string{"orders.>"}, ConsumerLimits: jetstream.StreamConsumerLimits{InactiveThreshold: 10 * time.Second},
-	}); err != nil {
-		t.Fatal(err)
-	}
+	})
 	b.publish(300, 7)
 	a := b.join("a", Config{}, nil)
 	b.await(300)
 	a.stop()
 	b.publish(200, 7)
-	lag, err := ReadLag(limit(t, time.Minute), b.node("b"), Config{Group: "g"})
+	lag, err := ReadLag(natstest.Within(t, time.Minute), b.node("b"), Config{Group: "g"})
 	if err != nil || lag.Behind != 200 {
 		t.Errorf("ReadLag = %+v, %v, want 200 behind", lag, err)
 	}
@@ -91,34 +89,28 @@ func TestOutputLimitMoves(t *testing.T) {
 			t.Errorf("%d outputs wait", n)
 		}
 		b.checkBills(1)
-		a.stop()
 	})
 }
 
 // A handler publishes to a subject that its stream does not have. When somebody adds the subject, the message is handled.
 func TestOutputSubjectAdded(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := newBench(t, s)
-		a := b.join("a", Config{Output: b.bills(nil)}, func(_ context.Context, m *Message) error {
+	onBench(t, func(t *testing.T, b *bench) {
+		a := b.join("a", Config{Output: b.bills(nil)}, func(ctx context.Context, m *Message) error {
 			m.Publish("invoices."+m.Key, m.Data)
-			b.note("a", m)
-			return nil
+			return b.note(ctx, m)
 		})
 		b.publish(10, 10)
 		b.await(10)
 		if got := a.Stats(); got.Handled > 0 || got.Failures == 0 {
 			t.Errorf("%+v before the stream has the subject", got)
 		}
-		if _, err := b.js.UpdateStream(limit(t, time.Minute), jetstream.StreamConfig{
+		natstest.UpdateStream(t, b.js, jetstream.StreamConfig{
 			Name: "BILLS", Subjects: []string{"bills.>", "invoices.*"}, AllowAtomicPublish: true, AllowRollup: true,
-		}); err != nil {
-			t.Fatal(err)
-		}
+		})
 		time.Sleep(2 * lastRetry)
 		if got := a.Stats(); got.Handled != 10 {
 			t.Errorf("%+v, want that 10 messages are handled", got)
 		}
-		a.stop()
 	})
 }
 

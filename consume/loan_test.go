@@ -14,8 +14,7 @@ import (
 // A member has given a partition up, and is cut off while it still handles a message of it. The handler's context ends
 // before the next owner handles the message.
 func TestLoanLost(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := newBench(t, s)
+	onBench(t, func(t *testing.T, b *bench) {
 		var running atomic.Int32
 		a := b.join("a", Config{}, func(ctx context.Context, m *Message) error {
 			running.Add(1)
@@ -25,12 +24,11 @@ func TestLoanLost(t *testing.T) {
 		})
 		b.publish(20, 10)
 		time.Sleep(time.Second)
-		c := b.join("b", Config{}, func(_ context.Context, m *Message) error {
+		c := b.join("b", Config{}, func(ctx context.Context, m *Message) error {
 			if n := running.Load(); n > 0 {
 				t.Errorf("message %d begins while %d handlers of a run", m.Sequence, n)
 			}
-			b.note("b", m)
-			return nil
+			return b.note(ctx, m)
 		})
 		if time.Sleep(2 * time.Second); !c.hasLanes() {
 			t.Error("no partition has moved")
@@ -38,8 +36,19 @@ func TestLoanLost(t *testing.T) {
 		a.link.Cut()
 		b.await(20)
 		a.link.Heal()
-		c.stop()
 	})
+}
+
+// slowAt returns h, except that it begins with the messages that slow accepts only after release. The test calls release as
+// its first cleanup, so that its workers end if it fails.
+func slowAt(h Handler, slow func(*Message) bool) (_ Handler, release func()) {
+	free := make(chan struct{})
+	return func(ctx context.Context, m *Message) error {
+		if slow(m) {
+			<-free
+		}
+		return h(ctx, m)
+	}, sync.OnceFunc(func() { close(free) })
 }
 
 // deaf returns a handler that returns only after release, whatever becomes of its context. No key may be at two of them.
@@ -59,8 +68,7 @@ func (b *bench) deaf(h Handler) (_ Handler, release func()) {
 // A member has lent keys, and loses its lease. The next owner ends the loans, and the partitions come back. The member waits
 // for its own handlers.
 func TestLoanComesBack(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := newBench(t, s)
+	onBench(t, func(t *testing.T, b *bench) {
 		cfg, bill := b.billing("without output")
 		h, release := b.deaf(bill)
 		a := b.join("a", cfg, h)
@@ -69,50 +77,41 @@ func TestLoanComesBack(t *testing.T) {
 		time.Sleep(time.Second)
 		c := b.join("b", cfg, func(context.Context, *Message) error { return errors.New("no") })
 		time.Sleep(2 * time.Second)
-		if err := a.group.SetReady(t.Context(), false); err != nil { // it lends all its keys
-			t.Fatal(err)
-		}
+		natstest.Check(t, a.group.SetReady(t.Context(), false)) // it lends all its keys
 		time.Sleep(2 * time.Second)
 		a.link.Cut()
 		time.Sleep(2 * a.node.Lease())
 		a.link.Heal()
 		c.stop()
-		if err := a.group.SetReady(t.Context(), true); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, a.group.SetReady(t.Context(), true))
 		time.Sleep(3 * a.node.Lease())
 		release()
 		b.await(10)
-		a.stop()
 	})
 }
 
 // The record that names a loan cannot be stored. So the partition moves only when the handler has returned.
 func TestLoanUntold(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := newBench(t, s)
+	onBench(t, func(t *testing.T, b *bench) {
 		cfg, bill := b.billing("atomic")
 		h, release := b.deaf(bill)
-		a := b.join("a", cfg, h)
+		b.join("a", cfg, h)
 		defer release()
 		b.publish(30, 30)
 		time.Sleep(2 * time.Second)
-		back := s.Intercept("bills.>", func([]byte) []byte { return nil })
-		c := b.join("b", cfg, h)
+		back := b.s.Intercept("bills.>", func([]byte) []byte { return nil })
+		b.join("b", cfg, h)
 		time.Sleep(5 * askFor)
 		back()
 		release()
 		b.checkBills(30)
-		a.stop()
-		c.stop()
 	})
 }
 
 // A member lends a message, and its handler fails. The partition comes back, and the member lends the message again. The
 // first receipt must not end the second loan.
 func TestLoanTwice(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := newBench(t, s)
+	onBench(t, func(t *testing.T, b *bench) {
 		cfg, bill := b.billing("without output")
 		first, fail := b.deaf(func(context.Context, *Message) error { return errors.New("no") })
 		second, release := b.deaf(bill)
@@ -128,9 +127,7 @@ func TestLoanTwice(t *testing.T) {
 		b.send("ada")
 		ready := func(is bool) {
 			time.Sleep(time.Second)
-			if err := a.group.SetReady(t.Context(), is); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, a.group.SetReady(t.Context(), is))
 			time.Sleep(time.Second)
 		}
 		ready(false)
@@ -143,14 +140,12 @@ func TestLoanTwice(t *testing.T) {
 		}
 		release()
 		b.await(1)
-		c.stop()
 	})
 }
 
 // A message is asked for while a former owner still handles a later one of its key. It waits for that handler.
 func TestRetryOfALentKey(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := newBench(t, s)
+	onBench(t, func(t *testing.T, b *bench) {
 		cfg, bill := b.billing("without output")
 		slow, release := b.deaf(bill)
 		a := b.join("a", cfg, func(ctx context.Context, m *Message) error {
@@ -162,9 +157,7 @@ func TestRetryOfALentKey(t *testing.T) {
 		defer release()
 		b.send("ada", "ada")
 		time.Sleep(time.Second)
-		if err := a.group.SetReady(t.Context(), false); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, a.group.SetReady(t.Context(), false))
 		c := b.join("b", cfg, slow)
 		time.Sleep(time.Second)
 		b.retry(c, 1)
@@ -172,17 +165,15 @@ func TestRetryOfALentKey(t *testing.T) {
 		if time.Sleep(2 * time.Second); b.count() != 2 {
 			t.Errorf("%d messages are handled, want 2", b.count())
 		}
-		c.stop()
 	})
 }
 
 // A member is told to end while it stores the record before its first handler. That handler does not begin.
 func TestNoHandlerAfterTheEnd(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := newBench(t, s)
+	onBench(t, func(t *testing.T, b *bench) {
 		a := b.join("a", Config{}, nil)
 		time.Sleep(2 * time.Second)
-		heal := s.Intercept("$KV.fab_c_production.d.g.>", func([]byte) []byte { return nil })
+		heal := b.s.Intercept("$KV.fab_c_production.d.g.>", func([]byte) []byte { return nil })
 		b.send("ada")
 		time.Sleep(100 * time.Millisecond)
 		heal()

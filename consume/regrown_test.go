@@ -27,28 +27,22 @@ func TestStreamRegrown(t *testing.T) {
 		{"atomic", 50, "a"}, {"atomic", 5, "b"}, {"one by one", 50, "b"},
 	} {
 		t.Run(fmt.Sprintf("%s/%d for %s", tt.form, tt.grown, tt.owner), func(t *testing.T) {
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) { regrow(t, s, tt.form, tt.grown, tt.owner) })
+			onBench(t, func(t *testing.T, b *bench) { regrow(t, b, tt.form, tt.grown, tt.owner) })
 		})
 	}
 }
 
-func regrow(t *testing.T, s *natstest.Server, form string, grown int, owner string) {
-	b := newBench(t, s)
+func regrow(t *testing.T, b *bench, form string, grown int, owner string) {
 	cfg, bill := b.billing(form)
 	a := b.join("a", cfg, bill)
-	dir, kept := filepath.Join(s.StoreDir(), "jetstream", "$G", "streams", "ORDERS"), t.TempDir()
+	dir, kept := filepath.Join(b.s.StoreDir(), "jetstream", "$G", "streams", "ORDERS"), t.TempDir()
 	restart := func(meanwhile func() error) {
 		t.Helper()
 		a.link.Cut()
-		s.Stop()
-		if err := meanwhile(); err != nil {
-			t.Fatal(err)
-		}
-		s.Start()
-		var err error
-		if b.js, err = jetstream.New(s.Connect()); err != nil { // the former connection waits before it dials again
-			t.Fatal(err)
-		}
+		b.s.Stop()
+		natstest.Check(t, meanwhile())
+		b.s.Start()
+		b.js = natstest.JetStream(t, b.s.Connect()) // the former connection waits before it dials again
 	}
 	b.publish(90, 30)
 	b.await(90)
@@ -73,33 +67,22 @@ func regrow(t *testing.T, s *natstest.Server, form string, grown int, owner stri
 		b.checkBills(100 + grown)
 	}
 	a.stop()
-	if b.again > 0 {
-		t.Errorf("%d messages were handled again", b.again)
-	}
+	b.noRepeats()
 }
 
 // A stream has the messages 1 to 10, without 4, stored a second apart. A group learns from the record of the newest
 // message that it has read how many of them it has seen.
 func TestKept(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := newBench(t, s)
+	onBench(t, func(t *testing.T, b *bench) {
 		began := time.Now()
 		at := func(seq int) time.Time { return began.Add(time.Duration(seq) * time.Second) }
 		for range 10 {
 			time.Sleep(time.Second)
 			b.publish(1, 1)
 		}
-		stream, err := b.js.Stream(t.Context(), "ORDERS")
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := stream.DeleteMsg(t.Context(), 4); err != nil {
-			t.Fatal(err)
-		}
-		prefixed, err := jetstream.NewWithAPIPrefix(b.js.Conn(), "$JS.API")
-		if err != nil {
-			t.Fatal(err)
-		}
+		stream := natstest.Stream(t, b.js, "ORDERS")
+		natstest.Check(t, stream.DeleteMsg(t.Context(), 4))
+		prefixed := natstest.Must(jetstream.NewWithAPIPrefix(b.js.Conn(), "$JS.API"))(t)
 		for _, js := range []jetstream.JetStream{b.js, prefixed} {
 			in := source{js: js, name: "ORDERS"}
 			for _, tt := range []struct {
@@ -133,9 +116,7 @@ func TestClockWentBack(t *testing.T) {
 			natstest.BubbleAt(t, begin.Add(year), dir, func(t *testing.T, s *natstest.Server) { newBench(t, s).publish(10, 10) })
 			natstest.BubbleAt(t, begin, dir, func(t *testing.T, s *natstest.Server) {
 				b := newBench(t, s)
-				if _, err := b.js.UpdateStream(t.Context(), jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}, MaxMsgsPerSubject: 1}); err != nil {
-					t.Fatal(err)
-				}
+				natstest.UpdateStream(t, b.js, jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}, MaxMsgsPerSubject: 1})
 				b.sent = 10
 				b.publish(keys, 10)
 				a := b.join("a", Config{}, nil)
@@ -146,9 +127,7 @@ func TestClockWentBack(t *testing.T) {
 				a = b.join("b", Config{}, nil)
 				b.await(11)
 				a.stop()
-				if b.again > 0 {
-					t.Errorf("%d messages were handled again", b.again)
-				}
+				b.noRepeats()
 			})
 		})
 	}

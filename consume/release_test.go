@@ -7,8 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go/jetstream"
-
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
@@ -21,16 +19,14 @@ func (b *bench) beginAsOld() {
 	b.t.Helper()
 	const record = `{"stream":"ORDERS","created":"2026-01-01T00:00:00Z","key_token":2,"seq":111,"pid":"a"}`
 	bucket := inside.Host(b.node("old")).Session.Bucket()
-	if _, err := bucket.Put(b.t.Context(), kv.Write{Key: lease.KeyValue("g", cursorKey(0)), Value: []byte(record)}); err != nil {
-		b.t.Fatal(err)
-	}
+	natstest.Must(bucket.Put(b.t.Context(), kv.Write{Key: lease.KeyValue("g", cursorKey(0)), Value: []byte(record)}))(b.t)
 }
 
 // Release 0.2.0 can come back to a group that it has begun. So with an output, the neighbours of a stuck key wait until the
 // level is raised.
 func TestOldGroupWaits(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b, keys := newBench(t, s), neighbours(2)
+	onBench(t, func(t *testing.T, b *bench) {
+		keys := neighbours(2)
 		b.level = 2
 		b.beginAsOld()
 		cfg, bill := b.billing("atomic")
@@ -41,11 +37,8 @@ func TestOldGroupWaits(t *testing.T) {
 		if lag := b.lag(a); b.count() != 2 || lag.Blocked != 1 || !b.oldReads(a) {
 			t.Errorf("%d messages are handled, want 2; release 0.2.0 reads the record: %v; ReadLag = %+v", b.count(), b.oldReads(a), lag)
 		}
-		if err := a.bucket.Raise(t.Context(), levelOpen); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, a.bucket.Raise(t.Context(), levelOpen))
 		b.checkBills(3)
-		a.stop()
 	})
 }
 
@@ -63,8 +56,8 @@ func (b *bench) oldReads(w *worker) bool {
 // In a group that this build has begun, neighbours pass a stuck key at level 2, too. Release 0.2.0 cannot read the record
 // until the key has caught up, whoever stores the record.
 func TestSeal(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b, keys := newBench(t, s), neighbours(2)
+	onBench(t, func(t *testing.T, b *bench) {
+		keys := neighbours(2)
 		b.level = 2
 		cfg, bill := b.billing("atomic")
 		var stuck atomic.Uint64
@@ -91,26 +84,19 @@ func TestSeal(t *testing.T) {
 		if b.checkBills(3); !b.oldReads(a) {
 			t.Error("release 0.2.0 is refused, although no key is behind")
 		}
-		a.stop()
 	})
 }
 
 // A new group on a new fabric has many partitions. It needs no request for each before its first message.
 func TestRequestsOfAStart(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b, nc := newBench(t, s), s.Connect()
+	onBench(t, func(t *testing.T, b *bench) {
+		nc := b.s.Connect()
 		b.send("ada")
-		n, err := fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: "a", Conn: nc})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer n.Leave(limit(t, time.Hour))
-		js, _ := jetstream.New(nc)
+		n := natstest.Must(fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: "a", Conn: nc}))(t)
+		defer n.Leave(natstest.Within(t, time.Hour))
+		js := natstest.JetStream(t, nc)
 		before := nc.Stats().OutMsgs
-		c, err := Join(t.Context(), n, Config{Stream: "ORDERS", Group: "g", Output: b.bills(nil), JetStream: js})
-		if err != nil {
-			t.Fatal(err)
-		}
+		c := natstest.Must(Join(t.Context(), n, Config{Stream: "ORDERS", Group: "g", Output: b.bills(nil), JetStream: js}))(t)
 		ctx, stop := context.WithTimeout(t.Context(), 200*time.Millisecond)
 		defer stop()
 		var sent uint64
@@ -124,8 +110,7 @@ func TestRequestsOfAStart(t *testing.T) {
 // Many partitions move, and few have had messages. A partition costs one write for its fence, and one for its cursor.
 func TestWritesOfAMove(t *testing.T) {
 	natstest.Slow(t)
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := newBench(t, s)
+	onBench(t, func(t *testing.T, b *bench) {
 		b.level = 2
 		a, c := b.join("a", Config{}, nil), b.join("b", Config{}, nil)
 		writes := func() uint64 {
@@ -133,9 +118,7 @@ func TestWritesOfAMove(t *testing.T) {
 			b.await(b.sent)
 			time.Sleep(2 * DefaultSaveEvery)
 			info, _, err := c.bucket.Inspect(t.Context())
-			if err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, err)
 			return info.State.LastSeq
 		}
 		writes() // the first records are stored, so the next messages leave the cursors of idle partitions behind
@@ -146,27 +129,19 @@ func TestWritesOfAMove(t *testing.T) {
 			t.Errorf("half of %d partitions have moved with %d writes", manyPartitions, n)
 		}
 		b.noRepeats()
-		c.stop()
 	})
 }
 
 // Handled messages are purged after an orderly stop. The next member does not count them as lost.
 func TestHandledIsNotLost(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := newBench(t, s)
+	onBench(t, func(t *testing.T, b *bench) {
 		b.publish(1, 1)
 		a := b.join("a", Config{}, nil)
 		time.Sleep(2 * DefaultSaveEvery) // each partition has a record now
 		b.publish(5, 1)
 		b.await(b.sent)
 		a.stop()
-		stream, err := b.js.Stream(t.Context(), "ORDERS")
-		if err == nil {
-			err = stream.Purge(t.Context())
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, natstest.Stream(t, b.js, "ORDERS").Purge(t.Context()))
 		b.publish(1, 1)
 		a = b.join("a", Config{}, nil)
 		b.await(b.sent)

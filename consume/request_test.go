@@ -13,7 +13,7 @@ import (
 // retry asks for message seq, and waits a second at most.
 func (b *bench) retry(w *worker, seq uint64) {
 	b.t.Helper()
-	if err := RetryMessage(limit(b.t, time.Second), w.node, Config{Group: "g"}, seq); err != nil && !errors.Is(err, ErrPending) {
+	if err := RetryMessage(natstest.Within(b.t, time.Second), w.node, Config{Group: "g"}, seq); err != nil && !errors.Is(err, ErrPending) {
 		b.t.Fatal(err)
 	}
 }
@@ -26,13 +26,12 @@ func TestRetryMoves(t *testing.T) {
 			if when != "its key is busy" {
 				natstest.Slow(t)
 			}
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) { moveRetry(t, s, when) })
+			onBench(t, func(t *testing.T, b *bench) { moveRetry(t, b, when) })
 		})
 	}
 }
 
-func moveRetry(t *testing.T, s *natstest.Server, when string) {
-	b := newBench(t, s)
+func moveRetry(t *testing.T, b *bench, when string) {
 	cfg, bill := b.billing("atomic")
 	cfg.Attempts = 1
 	var calls atomic.Int32
@@ -54,7 +53,7 @@ func moveRetry(t *testing.T, s *natstest.Server, when string) {
 	time.Sleep(2 * time.Second)
 	if when == "it cannot be read" {
 		reads := 0
-		heal = s.Intercept("$JS.API.STREAM.MSG.GET.ORDERS", func([]byte) []byte {
+		heal = b.s.Intercept("$JS.API.STREAM.MSG.GET.ORDERS", func([]byte) []byte {
 			if reads++; reads > 1 { // the first one is RetryMessage's
 				return []byte(`{"error":{"code":503}}`)
 			}
@@ -63,7 +62,7 @@ func moveRetry(t *testing.T, s *natstest.Server, when string) {
 	}
 	switch b.retry(a, 1); when {
 	case "its output is stored":
-		heal = s.Intercept("$KV.fab_c_production.d.g.>", func([]byte) []byte { return nil })
+		heal = b.s.Intercept("$KV.fab_c_production.d.g.>", func([]byte) []byte { return nil })
 		time.Sleep(3 * time.Second)
 		fallthrough
 	case "its member is cut off":
@@ -89,8 +88,7 @@ func moveRetry(t *testing.T, s *natstest.Server, when string) {
 
 // A message that comes back and ends its process is given up again.
 func TestRetryThatKills(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := newBench(t, s)
+	onBench(t, func(t *testing.T, b *bench) {
 		a := b.join("a", Config{}, nil)
 		b.send("ada")
 		b.await(1)
@@ -122,17 +120,16 @@ func (b *bench) handledBefore(h Handler) *worker {
 
 // The message of a request cannot be read. The member rests between its attempts, and its end does not wait for a rest.
 func TestRetryRests(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := newBench(t, s)
+	onBench(t, func(t *testing.T, b *bench) {
 		var reads atomic.Int32
 		w := b.handledBefore(nil)
-		heal := s.Intercept("$JS.API.STREAM.MSG.GET.ORDERS", func([]byte) []byte {
+		heal := b.s.Intercept("$JS.API.STREAM.MSG.GET.ORDERS", func([]byte) []byte {
 			if n := reads.Add(1); n > 1 && n < 20 { // the first one is RetryMessage's, and the last one ends a spin
 				return []byte(`{"error":{"code":503}}`)
 			}
 			return []byte(`{"message":{"seq":1,"subject":"orders.ada.new"}}`)
 		})
-		go RetryMessage(limit(t, lookEvery/2), w.node, Config{Group: "g"}, 1)
+		go RetryMessage(natstest.Within(t, lookEvery/2), w.node, Config{Group: "g"}, 1)
 		time.Sleep(loadAgain * 3 / 2)
 		if n := reads.Load() - 1; n != 2 {
 			t.Errorf("the member has read the message %d times, want 2", n)
@@ -147,8 +144,7 @@ func TestRetryRests(t *testing.T) {
 
 // A partition moves while a write of its record is under way, and that write fails. The next owner does not repeat the retry.
 func TestRetryMovesDuringASave(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := newBench(t, s)
+	onBench(t, func(t *testing.T, b *bench) {
 		var calls atomic.Int32
 		count := func(context.Context, *Message) error { calls.Add(1); return nil }
 		w := b.handledBefore(count)
@@ -172,8 +168,7 @@ func TestRetryMovesDuringASave(t *testing.T) {
 
 // A request has replaced another one, and the member's watch still shows the former. The message has one attempt.
 func TestRetryWhileTheWatchLags(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := newBench(t, s)
+	onBench(t, func(t *testing.T, b *bench) {
 		var calls atomic.Int32
 		w := b.handledBefore(func(context.Context, *Message) error { calls.Add(1); time.Sleep(time.Second); return nil })
 		b.retry(w, 1)

@@ -22,18 +22,13 @@ import (
 
 func (b *bench) stream(name, subject string) jetstream.Stream {
 	b.t.Helper()
-	s, err := b.js.CreateOrUpdateStream(limit(b.t, time.Minute), jetstream.StreamConfig{Name: name, Subjects: []string{subject}})
-	if err != nil {
-		b.t.Fatal(err)
-	}
-	return s
+	return natstest.Must(b.js.CreateOrUpdateStream(natstest.Within(b.t, time.Minute), jetstream.StreamConfig{Name: name, Subjects: []string{subject}}))(b.t)
 }
 
 // Messages 1 and 2 fail, and 3 hangs. Status shows them. One is deleted, and the others are skipped and become dead letters.
 // Their keys go on. A skipped message comes back on request.
 func TestWaysPast(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := newBench(t, s)
+	onBench(t, func(t *testing.T, b *bench) {
 		dead := b.stream("DEAD", "dead.>")
 		var mended, back atomic.Bool
 		a := b.join("a", Config{DeadLetter: "DEAD", Output: b.bills(nil)}, func(ctx context.Context, m *Message) error {
@@ -56,12 +51,10 @@ func TestWaysPast(t *testing.T) {
 		b.checkStatus(func(st status.Stream) bool {
 			return st.Members == 1 && st.Behind == 6 && st.StuckKeys == 3 && st.Stuck[1].Sequence == 2 && st.Stuck[1].Attempts > 5 && st.Stuck[2].Failure == ""
 		})
-		if err := b.stream("ORDERS", "orders.>").DeleteMsg(t.Context(), 1); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, b.stream("ORDERS", "orders.>").DeleteMsg(t.Context(), 1))
 		g := Config{Group: "g"}
 		for seq, want := range []error{ErrNoMessage, ErrNoMessage, nil, nil, ErrNoMessage} {
-			if err := SkipMessage(limit(t, 2*time.Second), a.node, g, uint64(seq)); !errors.Is(err, want) {
+			if err := SkipMessage(natstest.Within(t, 2*time.Second), a.node, g, uint64(seq)); !errors.Is(err, want) {
 				t.Errorf("SkipMessage(%d) = %v, want %v", seq, err, want)
 			}
 		}
@@ -71,9 +64,7 @@ func TestWaysPast(t *testing.T) {
 		}
 		b.checkBills(5)
 		mended.Store(true)
-		if err := RetryMessage(limit(t, 2*time.Second), a.node, g, 2); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, RetryMessage(natstest.Within(t, 2*time.Second), a.node, g, 2))
 		time.Sleep(3 * time.Second)
 		if got := a.Stats(); !back.Load() || got.Handled != 8 || got.Lost != 1 || b.lag(a).Behind != 0 {
 			t.Errorf("message 2 has come back: %v; %+v, %+v", back.Load(), got, b.lag(a))
@@ -81,16 +72,12 @@ func TestWaysPast(t *testing.T) {
 		b.checkStatus(func(st status.Stream) bool {
 			return st.Behind == 0 && st.StuckKeys == 0 && st.Skipped == 2 && st.LastSkip.Sequence == 3
 		})
-		a.stop()
 	})
 }
 
 func (b *bench) checkStatus(ok func(status.Stream) bool) {
 	b.t.Helper()
-	f, err := status.Read(limit(b.t, time.Minute), status.Config{Cluster: "c", Conn: b.js.Conn()})
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	f := natstest.Must(status.Read(natstest.Within(b.t, time.Minute), status.Config{Cluster: "c", Conn: b.js.Conn()}))(b.t)
 	if len(f.Streams) != 1 || !ok(f.Streams[0]) || !slices.ContainsFunc(f.Problems, func(p status.Problem) bool { return p.Group == "g" }) {
 		b.t.Errorf("status has %+v, with the problems %+v", f.Streams, f.Problems)
 	}
@@ -98,17 +85,15 @@ func (b *bench) checkStatus(ok func(status.Stream) bool) {
 
 // A message is not skipped while its dead letter cannot be stored. A request waits for a member.
 func TestDeadLetterFirst(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := newBench(t, s)
+	onBench(t, func(t *testing.T, b *bench) {
 		b.stream("DEAD", "dead.*")
 		cfg := Config{DeadLetter: "DEAD", Attempts: 1}
 		var calls atomic.Int32
-		h := func(_ context.Context, m *Message) error {
+		h := func(ctx context.Context, m *Message) error {
 			if calls.Add(1); m.Sequence == 1 {
 				return errors.New("no")
 			}
-			b.note("", m)
-			return nil
+			return b.note(ctx, m)
 		}
 		a := b.join("a", cfg, h)
 		b.stream("DEAD", "elsewhere")
@@ -117,7 +102,7 @@ func TestDeadLetterFirst(t *testing.T) {
 			t.Errorf("%d calls and %+v while dead letters are refused", calls.Load(), b.lag(a))
 		}
 		a.stop()
-		if err := SkipMessage(limit(t, time.Second), b.node("x"), Config{Group: "g"}, 2); !errors.Is(err, ErrPending) {
+		if err := SkipMessage(natstest.Within(t, time.Second), b.node("x"), Config{Group: "g"}, 2); !errors.Is(err, ErrPending) {
 			t.Errorf("SkipMessage without a member = %v, want ErrPending", err)
 		}
 		dead := b.stream("DEAD", "dead.*")
@@ -126,16 +111,14 @@ func TestDeadLetterFirst(t *testing.T) {
 		if m, err := dead.GetMsg(t.Context(), 2); err != nil || m.Subject != "dead.g" || calls.Load() != 2 {
 			t.Errorf("after %d calls the second dead letter is %+v, %v", calls.Load(), m, err)
 		}
-		a.stop()
 	})
 }
 
 // Two members begin a group at once, and a message comes between their looks at the stream. The one whose record comes
 // too late takes the start of the other.
 func TestStartOfAnother(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := newBench(t, s)
-		link := s.Link()
+	onBench(t, func(t *testing.T, b *bench) {
+		link := b.s.Link()
 		link.Delay(10 * time.Millisecond)
 		member := func(n *fabric.Node) *Consumer {
 			return &Consumer{cfg: Config{Group: "g", Start: Start{New: true}}, bucket: inside.Host(n).Session.Bucket()}
@@ -151,23 +134,16 @@ func TestStartOfAnother(t *testing.T) {
 // A new group begins where Start says, and within 0.2 s. Later members begin where the group is. The node has only the
 // program's connection, as in a unit test.
 func TestStart(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := newBench(t, s)
+	onBench(t, func(t *testing.T, b *bench) {
 		b.node("raises") // TestRequestsOfAStart is about level 2
-		n, err := fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: "a", Conn: s.Connect()})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer n.Leave(limit(t, time.Hour))
+		n := natstest.Must(fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: "a", Conn: b.s.Connect()}))(t)
+		defer n.Leave(natstest.Within(t, time.Hour))
 		b.publish(3, 1)
 		time.Sleep(2 * time.Second)
 		middle := time.Now()
 		b.publish(2, 1)
 		first := func(group string, start Start, then func()) (seq uint64) {
-			c, err := Join(t.Context(), n, Config{Stream: "ORDERS", Group: group, Start: start})
-			if err != nil {
-				t.Fatal(err)
-			}
+			c := natstest.Must(Join(t.Context(), n, Config{Stream: "ORDERS", Group: group, Start: start}))(t)
 			then()
 			ctx, stop := context.WithTimeout(t.Context(), 200*time.Millisecond)
 			defer stop()
@@ -195,26 +171,19 @@ func TestStart(t *testing.T) {
 
 // Messages that take seconds to arrive are handled, and the server sends each of them once.
 func TestNarrowLink(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := newBench(t, s)
+	onBench(t, func(t *testing.T, b *bench) {
 		for i := range 4 {
-			if _, err := b.js.Publish(t.Context(), fmt.Sprint("orders.", i), make([]byte, 900_000)); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Must(b.js.Publish(t.Context(), fmt.Sprint("orders.", i), make([]byte, 900_000)))(t)
 		}
-		link := s.Link()
+		link := b.s.Link()
 		link.Rate(300_000)
-		nc, err := nats.Connect("", nats.InProcessServer(link))
-		if err != nil {
-			t.Fatal(err)
-		}
+		nc := natstest.Must(nats.Connect("", nats.InProcessServer(link)))(t)
 		defer nc.Close()
-		js, _ := jetstream.New(nc)
+		js := natstest.JetStream(t, nc)
 		a := b.join("a", Config{JetStream: js}, func(context.Context, *Message) error { return nil })
 		if time.Sleep(15 * time.Second); a.Stats().Handled != 4 || nc.Stats().InBytes > 4_000_000 {
 			t.Errorf("%+v after %d bytes, want 4 messages", a.Stats(), nc.Stats().InBytes)
 		}
-		a.stop()
 	})
 }
 
@@ -222,13 +191,10 @@ func TestNarrowLink(t *testing.T) {
 func TestIdleMember(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		newBench(t, s).node("candidate")
-		n, err := fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: "a", Role: fabric.RoleMember, Conn: s.Connect()})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer n.Leave(limit(t, time.Hour))
+		n := natstest.Must(fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: "a", Role: fabric.RoleMember, Conn: s.Connect()}))(t)
+		defer n.Leave(natstest.Within(t, time.Hour))
 		var log strings.Builder
-		ctx := limit(t, 5*time.Second)
+		ctx := natstest.Within(t, 5*time.Second)
 		c, err := Join(ctx, n, Config{Stream: "ORDERS", Group: "g", Logger: slog.New(slog.NewTextHandler(&log, nil))})
 		if err == nil {
 			err = c.Handle(ctx, func(context.Context, *Message) error { return nil })

@@ -1,31 +1,26 @@
 package consume
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"testing"
 	"time"
-
-	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // Some members have little memory and few workers, and come and go, while handlers fail or take long. Each message
 // is handled all the same, and nobody waits for something that does not come.
 func TestStress(t *testing.T) {
-	seed := *simSeed
-	if seed == 0 {
-		seed = rand.Uint64()
-	}
+	seed := cmp.Or(*simSeed, rand.Uint64())
 	t.Logf("seed %d", seed)
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+	onBench(t, func(t *testing.T, b *bench) {
 		r := rand.New(rand.NewPCG(seed, 0))
-		b := newBench(t, s)
 		members := map[string]*worker{}
 		enter := func(pid string) {
 			// The handler's behaviour depends only on the message, so that a seed repeats a run.
-			members[pid] = b.join(pid, Config{Buffer: (1 + r.IntN(30)) * overhead, Workers: 1 + r.IntN(8)}, func(_ context.Context, m *Message) error {
+			members[pid] = b.join(pid, Config{Buffer: (1 + r.IntN(30)) * overhead, Workers: 1 + r.IntN(8)}, func(ctx context.Context, m *Message) error {
 				switch h := (m.Sequence ^ seed) * 0x9e3779b97f4a7c15 >> 40; {
 				case h%10 == 0 && m.Attempt < 3:
 					return errors.New("no")
@@ -34,8 +29,7 @@ func TestStress(t *testing.T) {
 				default:
 					time.Sleep(time.Duration(h%20) * time.Millisecond)
 				}
-				b.note(pid, m)
-				return nil
+				return b.note(ctx, m)
 			})
 		}
 		enter("m0")
@@ -56,8 +50,6 @@ func TestStress(t *testing.T) {
 		for _, w := range members {
 			w.stop()
 		}
-		if b.again > 0 {
-			t.Errorf("%d messages were handled again", b.again)
-		}
+		b.noRepeats()
 	})
 }

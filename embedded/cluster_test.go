@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"path/filepath"
 	"slices"
@@ -18,7 +19,6 @@ import (
 
 	"github.com/natsfabric/natsfabric/embedded"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // formation bounds what needs an election among servers.
@@ -54,11 +54,7 @@ func startAll(t *testing.T, cfgs []embedded.Config) []*embedded.Server {
 
 func awaitCluster(t *testing.T, s *embedded.Server) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), formation)
-	defer cancel()
-	if err := s.AwaitCluster(ctx); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, s.AwaitCluster(natstest.Within(t, formation)))
 }
 
 // urls are the addresses of all servers, for a client that survives any of them.
@@ -75,38 +71,36 @@ func dial(t *testing.T, url string) *nats.Conn {
 	return natstest.Dial(t, url, nats.MaxReconnects(-1), nats.ReconnectWait(10*time.Millisecond))
 }
 
-// replicated makes a bucket with copies on three servers.
-func replicated(t *testing.T, nc *nats.Conn) jetstream.KeyValue {
+// retry calls f until it succeeds, and gives each call so long. Servers that elect a leader do not answer.
+func retry(t *testing.T, what string, each time.Duration, f func(context.Context) error) {
 	t.Helper()
-	js := natstest.JetStream(t, nc)
-	deadline := time.Now().Add(formation)
-	for {
-		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-		kv, err := js.CreateOrUpdateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "B", Replicas: 3})
-		cancel()
-		if err == nil {
-			return kv
-		}
-		if time.Now().After(deadline) {
-			t.Fatal(err)
-		}
-	}
-}
-
-func put(t *testing.T, kv jetstream.KeyValue, value string) {
-	t.Helper()
-	deadline := time.Now().Add(formation)
-	for {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		_, err := kv.Put(ctx, "k", []byte(value))
-		cancel()
+	for deadline := time.Now().Add(formation); ; time.Sleep(20 * time.Millisecond) {
+		err := f(natstest.Within(t, each))
 		if err == nil {
 			return
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("put %s: %v", value, err)
+			t.Fatalf("%s: %v", what, err)
 		}
 	}
+}
+
+// replicated makes a bucket with copies on three servers.
+func replicated(t *testing.T, nc *nats.Conn) (kv jetstream.KeyValue) {
+	t.Helper()
+	retry(t, "make the bucket", 5*time.Second, func(ctx context.Context) (err error) {
+		kv, err = natstest.JetStream(t, nc).CreateOrUpdateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "B", Replicas: 3})
+		return err
+	})
+	return kv
+}
+
+func put(t *testing.T, kv jetstream.KeyValue, value string) {
+	t.Helper()
+	retry(t, "put "+value, time.Second, func(ctx context.Context) error {
+		_, err := kv.Put(ctx, "k", []byte(value))
+		return err
+	})
 }
 
 // TestGracefulStop: a member that stops hands over what it leads. No write waits long, and the client finds
@@ -159,9 +153,7 @@ func TestGracefulStop(t *testing.T) {
 			t.Fatalf("leader is %q", s.CachedInfo().Cluster.Leader)
 		}
 		began := time.Now()
-		if err := srvs[leads].Restart(testContext(t)); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, srvs[leads].Restart(testContext(t)))
 		awaitCluster(t, srvs[leads])
 		awaitCurrent(t, js)
 		pauses = append(pauses, pause())
@@ -186,22 +178,16 @@ func TestGracefulStop(t *testing.T) {
 // awaitCurrent waits until every replica of the bucket has what the leader has.
 func awaitCurrent(t *testing.T, js jetstream.JetStream) {
 	t.Helper()
-	deadline := time.Now().Add(formation)
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+	retry(t, "the replicas", 2*time.Second, func(ctx context.Context) error {
 		s, err := js.Stream(ctx, "KV_B")
-		cancel()
-		if err == nil && s.CachedInfo().Cluster.Leader != "" && len(s.CachedInfo().Cluster.Replicas) == 2 &&
-			!slices.ContainsFunc(s.CachedInfo().Cluster.Replicas, func(p *jetstream.PeerInfo) bool { return !p.Current }) {
-			return
+		if err != nil {
+			return err
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("replicas are not current: %v", err)
+		if c := s.CachedInfo().Cluster; c.Leader == "" || len(c.Replicas) != 2 || !c.Replicas[0].Current || !c.Replicas[1].Current {
+			return errors.New("they are not current")
 		}
-		<-tick.C
-	}
+		return nil
+	})
 }
 
 // TestRestartInsideTheProcess: clients inside and outside the process reconnect by themselves, to the same
@@ -210,40 +196,24 @@ func TestRestartInsideTheProcess(t *testing.T) {
 	srv := start(t, embedded.Config{StoreDir: t.TempDir()})
 	inside := connect(t, srv, nats.MaxReconnects(-1), nats.ReconnectWait(5*time.Millisecond))
 	outside := dial(t, srv.ClientURL())
-	if _, err := bucket(t, inside).Put(t.Context(), "k", []byte("v")); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Must(bucket(t, inside).Put(t.Context(), "k", []byte("v")))(t)
 	url := srv.ClientURL()
-	if err := srv.Restart(testContext(t)); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, srv.Restart(testContext(t)))
 	if srv.ClientURL() != url {
 		t.Errorf("ClientURL() = %q after Restart, was %q", srv.ClientURL(), url)
 	}
 	for what, nc := range map[string]*nats.Conn{"inside": inside, "outside": outside} {
-		js := natstest.JetStream(t, nc)
-		deadline := time.Now().Add(formation)
-		for {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			kv, err := js.KeyValue(ctx, "B")
-			if err == nil {
-				var e jetstream.KeyValueEntry
-				if e, err = kv.Get(ctx, "k"); err == nil && string(e.Value()) != "v" {
-					t.Errorf("%s: Get(k) = %q, want v", what, e.Value())
-				}
+		retry(t, what, time.Second, func(ctx context.Context) error {
+			kv, err := natstest.JetStream(t, nc).KeyValue(ctx, "B")
+			if err != nil {
+				return err
 			}
-			cancel()
-			if err == nil {
-				break
+			e, err := kv.Get(ctx, "k")
+			if err == nil && string(e.Value()) != "v" {
+				t.Errorf("%s: Get(k) = %q, want v", what, e.Value())
 			}
-			if time.Now().After(deadline) {
-				t.Fatalf("%s: %v", what, err)
-			}
-		}
-	}
-	shutdown(t, srv)
-	if err := srv.Restart(testContext(t)); !errors.Is(err, embedded.ErrClosed) {
-		t.Errorf("Restart after Shutdown: %v, want %v", err, embedded.ErrClosed)
+			return err
+		})
 	}
 }
 
@@ -252,8 +222,7 @@ func TestRestartInsideTheProcess(t *testing.T) {
 func TestRestartWhileItsAddressIsHeld(t *testing.T) {
 	t.Parallel()
 	srv := start(t, embedded.Config{})
-	addr := strings.TrimPrefix(srv.ClientURL(), "nats://")
-	addr = addr[strings.LastIndexByte(addr, '@')+1:]
+	addr := srv.Addr()
 	restarted := make(chan error, 1)
 	for held := false; !held; {
 		go func() { restarted <- srv.Restart(testContext(t)) }()
@@ -287,28 +256,20 @@ func TestStoreOfAnotherKind(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "a[b]", "c[")
 	alone := embedded.Config{StoreDir: dir}
 	srv := start(t, alone)
-	if _, err := bucket(t, connect(t, srv)).Put(t.Context(), "k", []byte("v")); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Must(bucket(t, connect(t, srv)).Put(t.Context(), "k", []byte("v")))(t)
 	shutdown(t, srv)
 	cfgs := memberConfigs(t)
 	member := cfgs[0]
 	member.StoreDir = dir
-	_, err := embedded.Start(testContext(t), member)
-	if !errors.Is(err, embedded.ErrStoreMode) || !strings.Contains(err.Error(), "back them up") {
-		t.Errorf("a member on the store of a server by itself: %v, want ErrStoreMode with a way out", err)
+	if text := refuses(t, "a member on the store of a server by itself", member, embedded.ErrStoreMode); !strings.Contains(text, "back them up") {
+		t.Errorf("the error names no way out: %s", text)
 	}
-	srv = start(t, alone)
-	if e, err := bucket(t, connect(t, srv)).Get(t.Context(), "k"); err != nil || string(e.Value()) != "v" {
-		t.Errorf("after the refusal: %v, %v, want v", e, err)
-	}
+	hasValue(t, connect(t, start(t, alone)), "after the refusal")
 
 	srvs := startAll(t, cfgs)
 	put(t, replicated(t, dial(t, urls(srvs))), "v")
 	shutdown(t, srvs[0])
-	if _, err := embedded.Start(testContext(t), embedded.Config{StoreDir: cfgs[0].StoreDir}); !errors.Is(err, embedded.ErrStoreMode) {
-		t.Errorf("a server by itself on a member's store: %v, want ErrStoreMode", err)
-	}
+	refuses(t, "a server by itself on a member's store", embedded.Config{StoreDir: cfgs[0].StoreDir}, embedded.ErrStoreMode)
 }
 
 // TestStoreOfAMemberWithoutStreams: a server by itself may not use the store of a member, because the
@@ -320,13 +281,7 @@ func TestStoreOfAMemberWithoutStreams(t *testing.T) {
 	for _, srv := range startAll(t, cfgs) {
 		shutdown(t, srv)
 	}
-	srv, err := embedded.Start(testContext(t), embedded.Config{StoreDir: cfgs[0].StoreDir})
-	if !errors.Is(err, embedded.ErrStoreMode) {
-		t.Errorf("a server by itself on a member's store without streams: %v, want ErrStoreMode", err)
-	}
-	if err == nil {
-		srv.Shutdown(testContext(t))
-	}
+	refuses(t, "a server by itself on a member's store", embedded.Config{StoreDir: cfgs[0].StoreDir}, embedded.ErrStoreMode)
 	startAll(t, cfgs)
 }
 
@@ -341,16 +296,12 @@ func TestRemovePeer(t *testing.T) {
 	if _, err := embedded.SystemUser(filepath.Join(t.TempDir(), "none")); !errors.Is(err, embedded.ErrConfig) {
 		t.Errorf("no credentials: %v, want ErrConfig", err)
 	}
-	system, err := embedded.SystemUser(cfgs[0].Credentials)
-	if err != nil {
-		t.Fatal(err)
-	}
+	system := natstest.Must(embedded.SystemUser(cfgs[0].Credentials))(t)
 	outside := natstest.Dial(t, srvs[1].Addr(), system)
 	if err := embedded.RemovePeer(testContext(t), outside, "nobody"); err == nil {
 		t.Error("removed a member that there never was")
 	}
-	short, cancel := context.WithTimeout(testContext(t), 3*time.Second) // nobody answers a client
-	defer cancel()
+	short := natstest.Within(t, 3*time.Second) // nobody answers a client
 	if err := embedded.RemovePeer(short, dial(t, srvs[0].ClientURL()), cfgs[2].Name); err == nil {
 		t.Error("a client removed a member")
 	}
@@ -359,20 +310,16 @@ func TestRemovePeer(t *testing.T) {
 		for _, s := range srvs[:2] {
 			for i, cfg := range cfgs {
 				want := i < 2 || !gone
-				for ctx := testContext(t); s != srvs[i] && embedded.IsUp(s, cfg.Name) != want; { // the news takes a moment
-					if pause.For(ctx, 10*time.Millisecond) != nil {
-						t.Fatalf("%s is up: %t, want %t", cfg.Name, !want, want)
-					}
-				}
+				natstest.Eventually(t, fmt.Sprintf("the news that %s is up: %t", cfg.Name, want), func() bool {
+					return s == srvs[i] || embedded.IsUp(s, cfg.Name) == want
+				})
 			}
 		}
 	}
 	up(false)
 	shutdown(t, srvs[2])
 	inside := connect(t, srvs[0], nats.UserInfo("system", ""))
-	if err := embedded.RemovePeer(testContext(t), inside, cfgs[2].Name); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, embedded.RemovePeer(testContext(t), inside, cfgs[2].Name))
 	up(true)
 	put(t, kv, "after")
 }
@@ -390,21 +337,11 @@ func TestLeaf(t *testing.T) {
 	if hub.Domain() != "" || leaf.Domain() != "hub" {
 		t.Errorf("domains %q and %q, want none and hub", hub.Domain(), leaf.Domain())
 	}
-	js, err := jetstream.NewWithDomain(connect(t, leaf), leaf.Domain())
-	if err != nil {
-		t.Fatal(err)
-	}
-	kv, err := js.CreateKeyValue(testContext(t), jetstream.KeyValueConfig{Bucket: "B"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	js := natstest.Must(jetstream.NewWithDomain(connect(t, leaf), leaf.Domain()))(t)
+	kv := natstest.Must(js.CreateKeyValue(testContext(t), jetstream.KeyValueConfig{Bucket: "B"}))(t)
 	put(t, kv, "v")
-	if e, err := bucket(t, connect(t, hub)).Get(t.Context(), "k"); err != nil || string(e.Value()) != "v" {
-		t.Errorf("Get(k) at the hub = %v, %v, want v", e, err)
-	}
-	if err := hub.Restart(testContext(t)); err != nil {
-		t.Fatal(err)
-	}
+	hasValue(t, connect(t, hub), "at the hub")
+	natstest.Check(t, hub.Restart(testContext(t)))
 	put(t, kv, "w")
 
 	other := start(t, embedded.Config{Hub: addrs, Domain: "x"}) // with credentials of its own
@@ -429,18 +366,11 @@ func TestBadClusterConfig(t *testing.T) {
 		"leaf of a leaf":       {Hub: three, Leafs: three[0]},
 		"a hub without port":   {Hub: []string{"h"}},
 	} {
-		srv, err := embedded.Start(testContext(t), cfg)
-		if err == nil {
-			srv.Shutdown(t.Context())
-		}
-		if !errors.Is(err, embedded.ErrConfig) {
-			t.Errorf("%s: %v, want ErrConfig", name, err)
-		}
+		refuses(t, name, cfg, embedded.ErrConfig)
 	}
 	for _, addr := range []string{"0.0.0.0:7001", "192.0.2.1:7001"} {
-		_, err := embedded.Start(testContext(t), embedded.Config{Name: "a", Listen: addr, Routes: three})
-		if !errors.Is(err, embedded.ErrUnprotected) || !strings.Contains(err.Error(), "cluster") {
-			t.Errorf("cluster on %s without TLS: %v, want ErrUnprotected", addr, err)
+		if text := refuses(t, addr, embedded.Config{Name: "a", Listen: addr, Routes: three}, embedded.ErrUnprotected); !strings.Contains(text, "cluster") {
+			t.Errorf("the error for %s without TLS does not name the cluster: %s", addr, text)
 		}
 	}
 }

@@ -3,7 +3,6 @@ package embedded_test
 import (
 	"encoding/json"
 	"errors"
-	"fmt"
 	"net"
 	"net/url"
 	"os"
@@ -24,14 +23,9 @@ import (
 // credentials reads the file that a server made.
 func credentials(t *testing.T, path string) map[string]string {
 	t.Helper()
-	text, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	text := natstest.Must(os.ReadFile(path))(t)
 	var c map[string]string
-	if err := json.Unmarshal(text, &c); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, json.Unmarshal(text, &c))
 	return c
 }
 
@@ -67,11 +61,7 @@ func TestRandomCredentials(t *testing.T) {
 			nc.Close()
 		}
 	}
-	if nc, err := nats.Connect(srv.ClientURL()); err != nil {
-		t.Errorf("connect to ClientURL: %v", err)
-	} else {
-		nc.Close()
-	}
+	natstest.Dial(t, srv.ClientURL()).Close()
 	connect(t, srv) // inside the process nobody is asked
 
 	// The next server on the store knows them, so that clients come back.
@@ -83,19 +73,14 @@ func TestRandomCredentials(t *testing.T) {
 	if other := start(t, embedded.Config{StoreDir: t.TempDir()}); other.ClientURL() == "" || strings.Contains(again.ClientURL(), mustPassword(t, other.ClientURL())) {
 		t.Error("two stores have one password")
 	}
-	for _, shown := range []string{fmt.Sprint(again.Addr())} {
-		if strings.Contains(shown, c["password"]) {
-			t.Errorf("%q shows the password", shown)
-		}
+	if strings.Contains(again.Addr(), c["password"]) {
+		t.Errorf("%q shows the password", again.Addr())
 	}
 }
 
 func mustPassword(t *testing.T, text string) string {
 	t.Helper()
-	u, err := url.Parse(text)
-	if err != nil {
-		t.Fatal(err)
-	}
+	u := natstest.Must(url.Parse(text))(t)
 	p, ok := u.User.Password()
 	if !ok || len(p) < 26 {
 		t.Fatalf("%s has a password of %d characters, want 26", u.Redacted(), len(p))
@@ -119,23 +104,16 @@ func TestBadCredentials(t *testing.T) {
 			continue // has no such modes
 		}
 		path := filepath.Join(t.TempDir(), "c.json")
-		if err := os.WriteFile(path, []byte(tt.text), tt.mode); err != nil {
-			t.Fatal(err)
-		}
-		_, err := embedded.Start(testContext(t), embedded.Config{Credentials: path})
-		if !errors.Is(err, embedded.ErrConfig) || !strings.Contains(err.Error(), tt.want) {
-			t.Errorf("%s: %v, want ErrConfig that says %q", name, err, tt.want)
-		}
-		if err != nil && strings.Contains(err.Error(), canary) {
-			t.Errorf("%s: the error shows the password: %v", name, err)
+		natstest.Check(t, os.WriteFile(path, []byte(tt.text), tt.mode))
+		if text := refuses(t, name, embedded.Config{Credentials: path}, embedded.ErrConfig); !strings.Contains(text, tt.want) || strings.Contains(text, canary) {
+			t.Errorf("%s: the error is %q, want %q and no password", name, text, tt.want)
 		}
 	}
 }
 
 func TestInsecureAsksNobody(t *testing.T) {
 	srv := start(t, embedded.Config{Addr: ":0", Insecure: true})
-	nc := natstest.Dial(t, srv.Addr())
-	nc.Close()
+	natstest.Dial(t, srv.Addr()).Close()
 	if got, want := srv.ClientURL(), "nats://"+srv.Addr(); got != want {
 		t.Errorf("ClientURL() = %q, want %q", got, want)
 	}
@@ -169,10 +147,7 @@ func freeAddrs(t *testing.T, n int) []string {
 	t.Helper()
 	var addrs []string
 	for range n {
-		port, err := natstest.FreePort()
-		if err != nil {
-			t.Fatal(err)
-		}
+		port := natstest.Must(natstest.FreePort())(t)
 		addrs = append(addrs, net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
 	}
 	return addrs
@@ -181,10 +156,6 @@ func freeAddrs(t *testing.T, n int) []string {
 // A file of credentials may have the byte-order mark that editors of Windows write.
 func TestCredentialsWithAMark(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "credentials.json")
-	if err := os.WriteFile(path, []byte("\uFEFF"+`{"user":"u","password":"p","system_password":"s","cluster_password":"c"}`+"\r\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := embedded.SystemUser(path); err != nil {
-		t.Error(err)
-	}
+	natstest.Check(t, os.WriteFile(path, []byte("\uFEFF"+`{"user":"u","password":"p","system_password":"s","cluster_password":"c"}`+"\r\n"), 0o600))
+	natstest.Must(embedded.SystemUser(path))(t)
 }

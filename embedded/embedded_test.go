@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -22,42 +24,46 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-func testContext(t *testing.T) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	t.Cleanup(cancel)
-	return ctx
-}
+func testContext(t *testing.T) context.Context { return natstest.Within(t, time.Minute) }
 
 func start(t *testing.T, cfg embedded.Config) *embedded.Server {
 	t.Helper()
-	ctx := testContext(t)
-	srv, err := embedded.Start(ctx, cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	srv := natstest.Must(embedded.Start(testContext(t), cfg))(t)
 	t.Cleanup(func() { shutdown(t, srv) })
 	return srv
 }
 
 func bucket(t *testing.T, nc *nats.Conn) jetstream.KeyValue {
 	t.Helper()
-	js := natstest.JetStream(t, nc)
-	kv, err := js.CreateOrUpdateKeyValue(testContext(t), jetstream.KeyValueConfig{Bucket: "B"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return kv
+	return natstest.Must(natstest.JetStream(t, nc).CreateOrUpdateKeyValue(testContext(t), jetstream.KeyValueConfig{Bucket: "B"}))(t)
 }
 
 func connect(t *testing.T, srv *embedded.Server, opts ...nats.Option) *nats.Conn {
 	t.Helper()
-	nc, err := srv.Connect(opts...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	nc := natstest.Must(srv.Connect(opts...))(t)
 	t.Cleanup(nc.Close)
 	return nc
+}
+
+// hasValue checks that the key k of the bucket has the value v.
+func hasValue(t *testing.T, nc *nats.Conn, where string) {
+	t.Helper()
+	if e, err := bucket(t, nc).Get(t.Context(), "k"); err != nil || string(e.Value()) != "v" {
+		t.Errorf("Get(k) %s = %v, %v, want v", where, e, err)
+	}
+}
+
+// refuses returns the text of the error of a Start that must fail with want.
+func refuses(t *testing.T, what string, cfg embedded.Config, want error) (text string) {
+	t.Helper()
+	srv, err := embedded.Start(testContext(t), cfg)
+	if err == nil {
+		shutdown(t, srv)
+	}
+	if !errors.Is(err, want) {
+		t.Errorf("%s: %v, want %v", what, err, want)
+	}
+	return fmt.Sprint(err)
 }
 
 func TestZeroConfig(t *testing.T) {
@@ -67,12 +73,8 @@ func TestZeroConfig(t *testing.T) {
 		t.Errorf("ClientURL() = %q, want %s, a password and %s", got, want, srv.Addr())
 	}
 	outside := natstest.Dial(t, srv.ClientURL())
-	if _, err := bucket(t, connect(t, srv)).Put(t.Context(), "k", []byte("v")); err != nil {
-		t.Fatal(err)
-	}
-	if e, err := bucket(t, outside).Get(t.Context(), "k"); err != nil || string(e.Value()) != "v" {
-		t.Errorf("Get(k) over TCP = %v, %v, want v", e, err)
-	}
+	natstest.Must(bucket(t, connect(t, srv)).Put(t.Context(), "k", []byte("v")))(t)
+	hasValue(t, outside, "over TCP")
 	if stores, err := os.ReadDir(os.TempDir()); err != nil || len(stores) != 1 {
 		t.Fatalf("temporary directory holds %v, %v, want one store", stores, err)
 	}
@@ -87,42 +89,25 @@ func TestInProcessOnly(t *testing.T) {
 	if got := srv.ClientURL(); got != "" {
 		t.Errorf("ClientURL() = %q, want none", got)
 	}
-	nc, err := nats.Connect("", nats.InProcessServer(srv))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer nc.Close()
-	if got := nc.ConnectedServerName(); got != "n1" {
+	if got := natstest.Dial(t, "", nats.InProcessServer(srv)).ConnectedServerName(); got != "n1" {
 		t.Errorf("server name = %q, want n1", got)
 	}
 }
 
 func TestOneServerPerStore(t *testing.T) {
 	cfg := embedded.Config{Addr: embedded.None, StoreDir: t.TempDir()}
-	var (
-		wg   sync.WaitGroup
-		mu   sync.Mutex // guards the two below
-		won  []*embedded.Server
-		errs []error
-	)
-	for range 5 {
-		wg.Go(func() {
-			srv, err := embedded.Start(t.Context(), cfg)
-			mu.Lock()
-			defer mu.Unlock()
-			if err != nil {
-				errs = append(errs, err)
-				return
-			}
-			won = append(won, srv)
-		})
+	var wg sync.WaitGroup
+	srvs, errs := make([]*embedded.Server, 5), make([]error, 5)
+	for i := range srvs {
+		wg.Go(func() { srvs[i], errs[i] = embedded.Start(t.Context(), cfg) })
 	}
 	wg.Wait()
+	won := slices.DeleteFunc(srvs, func(s *embedded.Server) bool { return s == nil })
 	if len(won) != 1 {
 		t.Fatalf("%d servers on one directory, want 1 (%v)", len(won), errs)
 	}
 	for _, err := range errs {
-		if !errors.Is(err, embedded.ErrStoreInUse) {
+		if err != nil && !errors.Is(err, embedded.ErrStoreInUse) {
 			t.Errorf("Start on a locked directory: %v, want %v", err, embedded.ErrStoreInUse)
 		}
 	}
@@ -131,16 +116,11 @@ func TestOneServerPerStore(t *testing.T) {
 }
 
 func TestBadInput(t *testing.T) {
-	taken, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	taken := natstest.Must(net.Listen("tcp", "127.0.0.1:0"))(t)
 	defer taken.Close()
 	takenPort := taken.Addr().(*net.TCPAddr).Port
 	file := filepath.Join(t.TempDir(), "file")
-	if err := os.WriteFile(file, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, os.WriteFile(file, nil, 0o600))
 	users := func(o *server.Options) { o.Username, o.Password = "u", "p" }
 
 	for _, tt := range []struct {
@@ -181,13 +161,7 @@ func TestBadInput(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			began := time.Now()
-			srv, err := embedded.Start(testContext(t), tt.cfg)
-			if err == nil {
-				srv.Shutdown(t.Context())
-			}
-			if !errors.Is(err, tt.want) {
-				t.Errorf("Start(%+v) = %v, want %v", tt.cfg, err, tt.want)
-			}
+			refuses(t, "Start", tt.cfg, tt.want)
 			if took := time.Since(began); took > 20*time.Second {
 				t.Errorf("Start failed after %v, want at once", took)
 			}
@@ -199,21 +173,14 @@ func TestBadInput(t *testing.T) {
 // removed.
 func TestFailedStartLeavesNothing(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
-	taken, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	taken := natstest.Must(net.Listen("tcp", "127.0.0.1:0"))(t)
 	defer taken.Close()
-	if _, err := embedded.Start(t.Context(), embedded.Config{Addr: taken.Addr().String()}); err == nil {
-		t.Fatal("started on a port in use")
-	}
+	refuses(t, "a port in use", embedded.Config{Addr: taken.Addr().String()}, embedded.ErrAddrInUse)
 	if left, err := os.ReadDir(os.TempDir()); err != nil || len(left) != 0 {
 		t.Errorf("a failed start left %v, %v", left, err)
 	}
 	dir := filepath.Join(t.TempDir(), "store")
-	if _, err := embedded.Start(t.Context(), embedded.Config{Addr: taken.Addr().String(), StoreDir: dir}); err == nil {
-		t.Fatal("started on a port in use")
-	}
+	refuses(t, "a port in use", embedded.Config{Addr: taken.Addr().String(), StoreDir: dir}, embedded.ErrAddrInUse)
 	start(t, embedded.Config{Addr: embedded.None, StoreDir: dir})
 }
 
@@ -231,8 +198,7 @@ func TestBeyondLoopback(t *testing.T) {
 	if took := time.Since(began); took > 20*time.Second {
 		t.Errorf("refused after %v, want at once", took)
 	}
-	nc := natstest.Dial(t, srv.ClientURL(), nats.UserInfo("u", "p"))
-	nc.Close()
+	natstest.Dial(t, srv.ClientURL(), nats.UserInfo("u", "p")).Close()
 	connect(t, srv, nats.UserInfo("u", "p"))
 }
 
@@ -268,6 +234,9 @@ func TestOptionsHaveTheLastWord(t *testing.T) {
 func TestShutdown(t *testing.T) {
 	srv := start(t, embedded.Config{})
 	nc := connect(t, srv, nats.NoReconnect())
+	if err := srv.Health(); err != nil {
+		t.Errorf("Health of a server that serves: %v", err)
+	}
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := srv.Shutdown(ended); err != nil {
@@ -282,17 +251,15 @@ func TestShutdown(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	if _, err := srv.Connect(); !errors.Is(err, embedded.ErrClosed) {
-		t.Errorf("Connect after Shutdown: %v, want %v", err, embedded.ErrClosed)
-	}
-	if _, err := srv.InProcessConn(); !errors.Is(err, embedded.ErrClosed) {
-		t.Errorf("InProcessConn after Shutdown: %v, want %v", err, embedded.ErrClosed)
-	}
-	if err := nc.Publish("x", nil); err == nil {
-		err = nc.FlushTimeout(time.Second)
-		if err == nil {
-			t.Error("a connection outlived the server")
+	_, connects := srv.Connect()
+	_, dials := srv.InProcessConn()
+	for call, err := range map[string]error{"Connect": connects, "InProcessConn": dials, "Health": srv.Health(), "Restart": srv.Restart(testContext(t))} {
+		if !errors.Is(err, embedded.ErrClosed) {
+			t.Errorf("%s after Shutdown: %v, want %v", call, err, embedded.ErrClosed)
 		}
+	}
+	if nc.Publish("x", nil) == nil && nc.FlushTimeout(time.Second) == nil {
+		t.Error("a connection outlived the server")
 	}
 	if c, err := net.Dial("tcp", srv.Addr()); err == nil {
 		c.Close()
@@ -315,14 +282,9 @@ func TestLeavesNoGoroutine(t *testing.T) {
 	dir := t.TempDir()
 	natstest.Bubble(t, func(t *testing.T, _ *natstest.Server) {
 		for range 3 {
-			srv, err := embedded.Start(t.Context(), embedded.Config{Addr: embedded.None, StoreDir: dir})
-			if err != nil {
-				t.Fatal(err)
-			}
+			srv := natstest.Must(embedded.Start(t.Context(), embedded.Config{Addr: embedded.None, StoreDir: dir}))(t)
 			nc := connect(t, srv)
-			if _, err := bucket(t, nc).Put(t.Context(), "k", nil); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Must(bucket(t, nc).Put(t.Context(), "k", nil))(t)
 			nc.Close()
 			shutdown(t, srv)
 		}

@@ -18,9 +18,8 @@ func TestStreamsFollowTheDisk(t *testing.T) {
 	ctx, s, js := withOwnDisk(t, Config{})
 	mail := jetstream.StreamConfig{Name: "mail", Subjects: []string{"mail"}, MaxBytes: 1 << 20, Discard: jetstream.DiscardNew, Metadata: map[string]string{"theirs": "stays"}}
 	bucket := jetstream.StreamConfig{Name: "bucket", Subjects: []string{"bucket"}, MaxBytes: 1 << 20, Discard: jetstream.DiscardNew, MaxMsgsPerSubject: 1}
-	for _, cfg := range []jetstream.StreamConfig{mail, bucket} {
-		natstest.CreateStream(t, js, cfg)
-	}
+	natstest.CreateStream(t, js, mail)
+	natstest.CreateStream(t, js, bucket)
 
 	f, free := s.run.disk, int64(0)
 	f.free = func() (int64, error) { return free, nil }
@@ -36,8 +35,7 @@ func TestStreamsFollowTheDisk(t *testing.T) {
 			t.Errorf("with %d bytes free, the bucket: %v", free, err)
 		}
 	}
-	st := natstest.Stream(t, js, "mail")
-	if cfg := st.CachedInfo().Config; cfg.MaxBytes != mail.MaxBytes || cfg.Metadata["theirs"] != "stays" || cfg.Metadata[heldKey] != "" {
+	if cfg := natstest.Stream(t, js, "mail").CachedInfo().Config; cfg.MaxBytes != mail.MaxBytes || cfg.Metadata["theirs"] != "stays" || cfg.Metadata[heldKey] != "" {
 		t.Errorf("afterwards the stream has %d bytes and %v", cfg.MaxBytes, cfg.Metadata)
 	}
 
@@ -50,9 +48,7 @@ func TestStreamsFollowTheDisk(t *testing.T) {
 	if _, err := js.CreateStream(ctx, large); err != nil {
 		t.Errorf("with more room: %v", err)
 	}
-	if err := s.Restart(ctx); err != nil {
-		t.Error(err)
-	}
+	natstest.Check(t, s.Restart(ctx))
 }
 
 // In a cluster, each member releases the streams that it has marked, and those of members that are down. A
@@ -68,8 +64,7 @@ func TestMarksOfOtherMembers(t *testing.T) {
 		t.Helper()
 		f.marked = time.Time{} // it is time to look at the marks
 		f.look(ctx)
-		st := natstest.Stream(t, js, "mail")
-		if cfg := st.CachedInfo().Config; cfg.Metadata[heldKey] != mark || cfg.MaxBytes != bytes {
+		if cfg := natstest.Stream(t, js, "mail").CachedInfo().Config; cfg.Metadata[heldKey] != mark || cfg.MaxBytes != bytes {
 			t.Errorf("%s: the stream takes %d bytes and is marked %q, want %d and %q", when, cfg.MaxBytes, cfg.Metadata[heldKey], bytes, mark)
 		}
 	}
@@ -90,12 +85,8 @@ func TestMarksOfOtherMembers(t *testing.T) {
 // withOwnDisk starts a server that does not look at its disk by itself.
 func withOwnDisk(t *testing.T, cfg Config) (context.Context, *Server, jetstream.JetStream) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	t.Cleanup(cancel)
-	s, err := Start(ctx, cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	ctx := natstest.Within(t, time.Minute)
+	s := natstest.Must(Start(ctx, cfg))(t)
 	t.Cleanup(func() { s.Shutdown(context.WithoutCancel(ctx)) })
 	s.run.disk.end()
 	return ctx, s, natstest.JetStream(t, natstest.Dial(t, "", nats.InProcessServer(s)))

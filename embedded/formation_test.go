@@ -20,9 +20,7 @@ import (
 func notFormed(t *testing.T, s *embedded.Server, wait time.Duration, fits func(text string) bool) (err error) {
 	t.Helper()
 	for range 3 {
-		ctx, cancel := context.WithTimeout(t.Context(), wait)
-		err = s.AwaitCluster(ctx)
-		cancel()
+		err = s.AwaitCluster(natstest.Within(t, wait))
 		switch {
 		case err == nil:
 			return errors.New("it formed")
@@ -41,10 +39,7 @@ func TestFormation(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
 	cfgs := memberConfigs(t)
-	var srvs []*embedded.Server
-	for _, cfg := range cfgs[:2] {
-		srvs = append(srvs, start(t, cfg))
-	}
+	srvs := []*embedded.Server{start(t, cfgs[0]), start(t, cfgs[1])}
 	err := notFormed(t, srvs[0], 2*time.Second, func(text string) bool {
 		return strings.Contains(text, "members at "+cfgs[2].Listen) && !strings.Contains(text, cfgs[1].Listen)
 	})

@@ -1,7 +1,9 @@
 package embedded_test
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -20,9 +22,7 @@ import (
 // smallDisk mounts a disk on dir that has room for 64 MiB and 400 files.
 func smallDisk(t *testing.T, dir string) {
 	t.Helper()
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, os.MkdirAll(dir, 0o700))
 	if err := unix.Mount("tmpfs", dir, "tmpfs", 0, "size=64m,nr_inodes=400"); err != nil {
 		t.Skip("cannot mount a small disk: run as root:", err)
 	}
@@ -37,22 +37,16 @@ func smallDisk(t *testing.T, dir string) {
 func fill(t *testing.T, dir string) (free func()) {
 	t.Helper()
 	path := filepath.Join(dir, "filler")
-	f, err := os.Create(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	f := natstest.Must(os.Create(path))(t)
 	defer f.Close()
+	var err error
 	for block := make([]byte, 4096); err == nil; {
 		_, err = f.Write(block)
 	}
 	if !errors.Is(err, syscall.ENOSPC) {
 		t.Fatalf("the disk is not full: %v", err)
 	}
-	return func() {
-		if err := os.Remove(path); err != nil {
-			t.Fatal(err)
-		}
-	}
+	return func() { natstest.Check(t, os.Remove(path)) }
 }
 
 // fillFiles leaves no room for another file on the disk of dir, until free is called.
@@ -66,11 +60,7 @@ func fillFiles(t *testing.T, dir string) (free func()) {
 	if !errors.Is(err, syscall.ENOSPC) {
 		t.Fatalf("the disk has room for more files: %v", err)
 	}
-	return func() {
-		if err := os.RemoveAll(files); err != nil {
-			t.Fatal(err)
-		}
-	}
+	return func() { natstest.Check(t, os.RemoveAll(files)) }
 }
 
 // A disk is full to the last byte, or has as many files as it can have, and a stream takes no more messages. When there
@@ -96,15 +86,12 @@ func roomAfter(t *testing.T, fill func(*testing.T, string) func()) {
 	}
 	publish() // takes 5 s, in which the server must not restart itself in vain
 	free()
-	for limit := time.Now().Add(formation); ; time.Sleep(100 * time.Millisecond) {
-		err := publish()
-		if err == nil {
-			return
+	retry(t, "long after there was room", formation, func(context.Context) error {
+		if err := publish(); err != nil {
+			return fmt.Errorf("%w; the server's health: %v", err, s.Health())
 		}
-		if time.Now().After(limit) {
-			t.Fatalf("long after there was room: %v; the server's health: %v", err, s.Health())
-		}
-	}
+		return nil
+	})
 }
 
 // The disk of one member of a cluster is full to the last byte. The others go on, and so does that member when there is

@@ -1,7 +1,6 @@
 package embedded_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -31,28 +30,20 @@ func TestMigrate(t *testing.T) {
 	nc := connect(t, alone)
 	kv := bucket(t, nc)
 	for i := range 50 {
-		if _, err := kv.Put(ctx, fmt.Sprintf("k%d", i%7), fmt.Append(nil, i)); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Must(kv.Put(ctx, fmt.Sprintf("k%d", i%7), fmt.Append(nil, i)))(t)
 	}
 	js := natstest.JetStream(t, nc)
 	big := natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "BIG", Subjects: []string{"big"}})
 	for i := range 20 {
-		if _, err := js.Publish(ctx, "big", []byte(strings.Repeat(fmt.Sprint(i%10), 50_000))); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Must(js.Publish(ctx, "big", []byte(strings.Repeat(fmt.Sprint(i%10), 50_000))))(t)
 	}
 	consume(t, big, "d", 5)
-	want, err := kv.Get(ctx, "k3")
-	if err != nil {
-		t.Fatal(err)
-	}
+	want := natstest.Must(kv.Get(ctx, "k3"))(t)
 	shutdown(t, alone)
 
 	srvs := startAll(t, memberConfigs(t))
 	to := dial(t, urls(srvs))
-	long, cancel := context.WithTimeout(t.Context(), formation)
-	defer cancel()
+	long := natstest.Within(t, formation)
 	began := time.Now()
 	names, err := embedded.Migrate(long, dir, to, 3)
 	t.Logf("migrated in %v", time.Since(began).Round(time.Millisecond))
@@ -60,10 +51,7 @@ func TestMigrate(t *testing.T) {
 		t.Fatalf("Migrate = %v, %v, want two streams", names, err)
 	}
 	js = natstest.JetStream(t, to)
-	kv, err = js.KeyValue(testContext(t), "B")
-	if err != nil {
-		t.Fatal(err)
-	}
+	kv = natstest.Must(js.KeyValue(testContext(t), "B"))(t)
 	got, err := kv.Get(testContext(t), "k3")
 	if err != nil || string(got.Value()) != string(want.Value()) || got.Revision() != want.Revision() {
 		t.Errorf("k3 = %v, %v, want %q at %d", got, err, want.Value(), want.Revision())
@@ -71,14 +59,8 @@ func TestMigrate(t *testing.T) {
 	if rev, err := kv.Put(testContext(t), "k3", nil); err != nil || rev != 51 {
 		t.Errorf("the next revision is %d, %v, want 51", rev, err)
 	}
-	moved, err := js.Consumer(testContext(t), "BIG", "d")
-	if err != nil {
-		t.Fatal(err)
-	}
-	m, err := moved.Next(jetstream.FetchMaxWait(10 * time.Second))
-	if err != nil {
-		t.Fatal(err)
-	}
+	moved := natstest.Must(js.Consumer(testContext(t), "BIG", "d"))(t)
+	m := natstest.Must(moved.Next(jetstream.FetchMaxWait(10 * time.Second)))(t)
 	if meta, err := m.Metadata(); err != nil || meta.Sequence.Stream != 6 || len(m.Data()) != 50_000 {
 		t.Errorf("the consumer goes on at %v (%d bytes), %v, want 6", meta, len(m.Data()), err)
 	}
@@ -88,9 +70,7 @@ func TestMigrate(t *testing.T) {
 	if _, err := embedded.Migrate(testContext(t), dir, to, 3); err == nil {
 		t.Error("migrated over streams that are there")
 	}
-	if _, err := kv.Get(testContext(t), "k3"); err != nil {
-		t.Error(err)
-	}
+	natstest.Must(kv.Get(testContext(t), "k3"))(t)
 }
 
 // TestMigrateFromAFullDisk: a stream takes no more messages because its server's disk is nearly full. The copy
@@ -121,13 +101,9 @@ func TestMigrateWithoutAStore(t *testing.T) {
 	to := connect(t, start(t, embedded.Config{}))
 	dir := t.TempDir()
 	missing, file, other, bare := filepath.Join(dir, "missing"), filepath.Join(dir, "file"), filepath.Join(dir, "other"), filepath.Join(dir, "bare")
-	if err := os.WriteFile(file, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, os.WriteFile(file, nil, 0o600))
 	for _, d := range []string{filepath.Join(dir, "empty"), filepath.Join(other, "data"), filepath.Join(bare, "jetstream")} {
-		if err := os.MkdirAll(d, 0o700); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, os.MkdirAll(d, 0o700))
 	}
 	for _, from := range []string{"", missing, file, filepath.Join(dir, "empty"), other, bare} {
 		names, err := embedded.Migrate(testContext(t), from, to, 1)
@@ -175,9 +151,7 @@ func TestMigrateSeesLostPositions(t *testing.T) {
 	js := natstest.JetStream(t, connect(t, alone))
 	s := natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	for range 2 {
-		if _, err := js.Publish(ctx, "s", nil); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Must(js.Publish(ctx, "s", nil))(t)
 	}
 	for _, durable := range []string{"d", ""} { // one without a name may be gone at any time
 		consume(t, s, durable, 1)
@@ -211,10 +185,7 @@ func TestMigrateSeesLostPositions(t *testing.T) {
 // counts complete streams.
 func scripted(t *testing.T, stream string, answers map[string]func() string) (to *nats.Conn, restored *atomic.Int64) {
 	t.Helper()
-	srv, err := server.NewServer(&server.Options{Host: "127.0.0.1", Port: server.RANDOM_PORT, NoSigs: true, NoLog: true})
-	if err != nil {
-		t.Fatal(err)
-	}
+	srv := natstest.Must(server.NewServer(&server.Options{Host: "127.0.0.1", Port: server.RANDOM_PORT, NoSigs: true, NoLog: true}))(t)
 	srv.Start()
 	t.Cleanup(func() { srv.Shutdown(); srv.WaitForShutdown() })
 	to, restored = dial(t, srv.ClientURL()), new(atomic.Int64)
@@ -247,21 +218,11 @@ func TestMigrateAll(t *testing.T) {
 	to := natstest.JetStream(t, dest)
 	add := func(nc *nats.Conn, name string) {
 		t.Helper()
-		js := natstest.JetStream(t, nc)
-		natstest.CreateStream(t, js, jetstream.StreamConfig{Name: name, Subjects: []string{name}})
+		natstest.CreateStream(t, natstest.JetStream(t, nc), jetstream.StreamConfig{Name: name, Subjects: []string{name}})
 	}
-	conf := filepath.Join(t.TempDir(), "server.conf")
-	if err := os.WriteFile(conf, []byte(`
-		accounts { ACME { jetstream: enabled, users: [{user: acme, password: p}] } }
-	`), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	const conf = `accounts { ACME { jetstream: enabled, users: [{user: acme, password: p}] } }`
 	dir := filepath.Join(t.TempDir(), "accounts")
-	srv := start(t, embedded.Config{StoreDir: dir, Options: func(o *server.Options) {
-		if err := o.ProcessConfigFile(conf); err != nil {
-			t.Error(err)
-		}
-	}})
+	srv := start(t, embedded.Config{StoreDir: dir, Options: func(o *server.Options) { natstest.Check(t, o.ProcessConfigString(conf)) }})
 	add(connect(t, srv, nats.UserInfo("acme", "p")), "OFFICE")
 	shutdown(t, srv)
 	check := func(want ...string) {
@@ -272,10 +233,8 @@ func TestMigrateAll(t *testing.T) {
 				t.Errorf("Migrate = %v, %v, want an error with %q", names, err, w)
 			}
 		}
-		if list := to.StreamNames(ctx); len(want) > 0 {
-			for name := range list.Name() {
-				t.Errorf("%s was copied", name)
-			}
+		for name := range to.StreamNames(ctx).Name() {
+			t.Errorf("%s was copied", name)
 		}
 	}
 	check("ACME/OFFICE", "nats account backup")
@@ -286,13 +245,9 @@ func TestMigrateAll(t *testing.T) {
 	add(connect(t, srv), "BAD")
 	shutdown(t, srv)
 	sum := filepath.Join(dir, "jetstream", "$G", "streams", "BAD", "meta.sum")
-	if err := os.Rename(sum, sum+".kept"); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, os.Rename(sum, sum+".kept"))
 	check("$G/BAD", "log")
-	if err := os.Rename(sum+".kept", sum); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, os.Rename(sum+".kept", sum))
 	if names, err := embedded.Migrate(ctx, dir, dest, 1); err != nil || len(names) != 2 {
 		t.Errorf("Migrate of what is whole again = %v, %v, want two streams", names, err)
 	}
@@ -322,14 +277,9 @@ func sameAge(t *testing.T, js jetstream.JetStream) {
 // consume makes a consumer that has acknowledged n messages.
 func consume(t *testing.T, s jetstream.Stream, durable string, n int) {
 	t.Helper()
-	c, err := s.CreateConsumer(testContext(t), jetstream.ConsumerConfig{Durable: durable, AckPolicy: jetstream.AckExplicitPolicy, InactiveThreshold: time.Hour})
-	for ; n > 0 && err == nil; n-- {
-		var m jetstream.Msg
-		if m, err = c.Next(); err == nil {
-			err = m.DoubleAck(testContext(t))
-		}
-	}
-	if err != nil {
-		t.Fatal(err)
+	cfg := jetstream.ConsumerConfig{Durable: durable, AckPolicy: jetstream.AckExplicitPolicy, InactiveThreshold: time.Hour}
+	c := natstest.Must(s.CreateConsumer(testContext(t), cfg))(t)
+	for range n {
+		natstest.Check(t, natstest.Must(c.Next())(t).DoubleAck(testContext(t)))
 	}
 }

@@ -1,6 +1,7 @@
 package embedded_test
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -20,19 +21,14 @@ func TestStoreWithLessRoom(t *testing.T) {
 	}
 	srv, js := begin(1 << 30)
 	natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}, MaxBytes: 256 << 20})
-	if _, err := js.Publish(t.Context(), "s", []byte("1")); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Must(js.Publish(t.Context(), "s", []byte("1")))(t)
 	shutdown(t, srv)
 	_, js = begin(8 << 20)
-	deadline := time.Now().Add(formation)
-	for {
-		ack, err := js.Publish(t.Context(), "s", []byte("2"))
-		if err == nil && ack.Sequence == 2 {
-			return
+	retry(t, "Publish", 5*time.Second, func(ctx context.Context) error {
+		ack, err := js.Publish(ctx, "s", []byte("2"))
+		if err == nil && ack.Sequence != 2 {
+			t.Errorf("the second message has the sequence %d", ack.Sequence)
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("Publish = %v, %v", ack, err)
-		}
-	}
+		return err
+	})
 }

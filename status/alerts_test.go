@@ -6,6 +6,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // These alerts need more time than a test with real processes has. Each series has a value for every minute.
@@ -14,10 +16,7 @@ func TestSlowAlerts(t *testing.T) {
 	if err != nil {
 		t.Skip("evaluates the alerts with promtool: install prometheus")
 	}
-	rules, err := filepath.Abs(filepath.Join("..", "deploy", "monitoring", "alerts.yml"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	rules := natstest.Must(filepath.Abs(filepath.Join("..", "deploy", "monitoring", "alerts.yml")))(t)
 	file := fmt.Sprintf("rule_files: [%q]\ntests:\n", rules)
 	for _, tt := range []struct{ metric, values, alert string }{
 		{`job_overdue{job_name="x"}`, "0x5 1x5", "JobOverdue"},
@@ -39,9 +38,7 @@ func TestSlowAlerts(t *testing.T) {
 		}
 	}
 	path := filepath.Join(t.TempDir(), "test.yml")
-	if err := os.WriteFile(path, []byte(file), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, os.WriteFile(path, []byte(file), 0o600))
 	if out, err := exec.Command(promtool, "test", "rules", path).CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)
 	}

@@ -20,10 +20,7 @@ import (
 // serve joins a member with a connection of its own, over link. It stands for an election until it leaves.
 func (c *crew) serve(pid fabric.PID, link *natstest.Link, name string) {
 	c.t.Helper()
-	node, err := fabric.Join(c.t.Context(), fabric.Config{Cluster: "shop", PID: pid, NATS: []nats.Option{nats.InProcessServer(link)}})
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	node := natstest.Must(fabric.Join(c.t.Context(), fabric.Config{Cluster: "shop", PID: pid, NATS: []nats.Option{nats.InProcessServer(link)}}))(c.t)
 	e := electionOf(c.t, node, name)
 	c.members[pid] = node
 	go func() {
@@ -35,14 +32,21 @@ func (c *crew) serve(pid fabric.PID, link *natstest.Link, name string) {
 	time.Sleep(5 * time.Second) // the recorder is made in the background
 }
 
+// events returns the history since a moment.
+func (c *crew) events(since time.Time) (all []status.Event) {
+	c.t.Helper()
+	for e, err := range status.History(c.t.Context(), since, c.outsider()) {
+		natstest.Check(c.t, err)
+		all = append(all, e)
+	}
+	return all
+}
+
 // story returns the texts of the events since a moment, each behind its second.
 func (c *crew) story(since time.Time) string {
 	c.t.Helper()
 	var lines []string
-	for e, err := range status.History(c.t.Context(), since, status.Config{Conn: c.s.Connect(), Cluster: "shop"}) {
-		if err != nil {
-			c.t.Fatal(err)
-		}
+	for _, e := range c.events(since) {
 		if e.Type != status.Balanced {
 			lines = append(lines, fmt.Sprintf("%.0f %s", e.Time.Sub(since).Seconds(), e.Text))
 		}
@@ -52,11 +56,7 @@ func (c *crew) story(since time.Time) string {
 
 func (c *crew) at(moment time.Time) *status.Fabric {
 	c.t.Helper()
-	f, err := status.At(c.t.Context(), moment, status.Config{Conn: c.s.Connect(), Cluster: "shop"})
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	return f
+	return natstest.Must(status.At(c.t.Context(), moment, c.outsider()))(c.t)
 }
 
 // wrong returns the problems in one line.
@@ -120,7 +120,7 @@ func TestOutages(t *testing.T) {
 				}
 				time.Sleep(7 * time.Second)
 				if name != "away" {
-					check("a lease and 2 s later", c.read(status.Config{Conn: s.Connect(), Cluster: "shop"}))
+					check("a lease and 2 s later", c.read(c.outsider()))
 					check("that moment, while it lasts", c.at(time.Now()))
 				}
 				time.Sleep(80 * time.Second) // the server drops the sessions
@@ -169,7 +169,6 @@ func TestWatchOfAFullDisk(t *testing.T) {
 			(<-room)()
 			time.Sleep(10 * time.Second)
 		}
-		c.leave("a")
 	})
 }
 
@@ -194,7 +193,7 @@ func TestUnnotedEnd(t *testing.T) {
 			time.Sleep(wait)
 			check("after " + wait.String())
 			want := `^a failed on \S+ \w+ ago and has not come back > no member is left > nobody leads billing since a has gone > 2 of the 2 indices of crawl are held by nobody$`
-			if f := c.read(status.Config{Conn: s.Connect(), Cluster: "shop"}); !matches(want, wrong(f)) || f.Problems[0].Severity != status.Critical || !strings.HasPrefix(f.Problems[0].Fix, "start a again") {
+			if f := c.read(c.outsider()); !matches(want, wrong(f)) || f.Problems[0].Severity != status.Critical || !strings.HasPrefix(f.Problems[0].Fix, "start a again") {
 				t.Errorf("after %v: %s", wait, text(t, f.Problems))
 			}
 		}
@@ -202,7 +201,6 @@ func TestUnnotedEnd(t *testing.T) {
 		c.join("b")
 		time.Sleep(time.Minute)
 		check("when another has come")
-		c.leave("b")
 	})
 }
 
@@ -227,7 +225,6 @@ func TestCutOffLeader(t *testing.T) {
 		if f := c.at(cut.Add(10 * time.Second)); leaders(f) != "b" || f.Stalled {
 			t.Errorf("meanwhile: %s", text(t, f))
 		}
-		c.leave("a", "b")
 	})
 }
 
@@ -249,7 +246,6 @@ func TestAnswersFollowTheRoundTrip(t *testing.T) {
 		if m := c.read(cfg).Member("killed"); m != nil && !m.Silent || time.Since(began) > 100*time.Millisecond {
 			t.Errorf("after %v, the killed member is %s", time.Since(began), text(t, m))
 		}
-		c.leave("near")
 	})
 }
 
@@ -263,9 +259,7 @@ func TestJobInThePast(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		began := time.Now()
 		doJob(t, guest, "nightly", time.Minute)
-		if err := guest.Leave(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, guest.Leave(t.Context()))
 		time.Sleep(time.Minute)
 		if story := c.story(began); story != "60 host-a did nightly in 1 min" {
 			t.Errorf("the history is\n%s", story)
@@ -273,6 +267,5 @@ func TestJobInThePast(t *testing.T) {
 		if during, after := c.at(began.Add(time.Second)), c.at(time.Now()); leaders(during) != "host-a" || leaders(after) != "" || len(after.Problems) != 0 {
 			t.Errorf("during the job: %s; after it: %s", text(t, during), text(t, after))
 		}
-		c.leave("a")
 	})
 }

@@ -5,6 +5,8 @@ package status_test
 import (
 	"context"
 	"encoding/json"
+	"maps"
+	"slices"
 	"testing"
 	"time"
 
@@ -26,8 +28,10 @@ type crew struct {
 	conns   map[fabric.PID]*nats.Conn
 }
 
+// newCrew has the members join. Those that are still there leave at the end of the test.
 func newCrew(t *testing.T, s *natstest.Server, pids ...fabric.PID) *crew {
 	c := &crew{t, s, map[fabric.PID]*fabric.Node{}, map[fabric.PID]*nats.Conn{}}
+	t.Cleanup(func() { c.leave(slices.Sorted(maps.Keys(c.members))...) })
 	for _, pid := range pids {
 		c.join(pid)
 	}
@@ -37,13 +41,8 @@ func newCrew(t *testing.T, s *natstest.Server, pids ...fabric.PID) *crew {
 func (c *crew) join(pid fabric.PID) *fabric.Node {
 	c.t.Helper()
 	nc := c.s.Connect()
-	node, err := fabric.Join(c.t.Context(), fabric.Config{Cluster: "shop", PID: pid, Conn: nc, Meta: map[string]string{"zone": "a"}})
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	if _, err := balance.Join(c.t.Context(), node, balance.Config{Group: "crawl", Workers: 2}); err != nil {
-		c.t.Fatal(err)
-	}
+	node := natstest.Must(fabric.Join(c.t.Context(), fabric.Config{Cluster: "shop", PID: pid, Conn: nc, Meta: map[string]string{"zone": "a"}}))(c.t)
+	natstest.Must(balance.Join(c.t.Context(), node, balance.Config{Group: "crawl", Workers: 2}))(c.t)
 	c.members[pid], c.conns[pid] = node, nc
 	return node
 }
@@ -58,29 +57,22 @@ func (c *crew) kill(pid fabric.PID) {
 func (c *crew) leave(pids ...fabric.PID) {
 	c.t.Helper()
 	for _, pid := range pids {
-		if err := c.members[pid].Leave(context.Background()); err != nil {
-			c.t.Error(err)
-		}
+		natstest.Check(c.t, c.members[pid].Leave(context.Background()))
 		delete(c.members, pid)
 	}
 }
 
+// outsider is the configuration of a reader that has only a connection.
+func (c *crew) outsider() status.Config { return status.Config{Conn: c.s.Connect(), Cluster: "shop"} }
+
 func (c *crew) read(cfg status.Config) *status.Fabric {
 	c.t.Helper()
-	f, err := status.Read(c.t.Context(), cfg)
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	return f
+	return natstest.Must(status.Read(c.t.Context(), cfg))(c.t)
 }
 
 func text(t *testing.T, v any) string {
 	t.Helper()
-	data, err := json.Marshal(v)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(data)
+	return string(natstest.Must(json.Marshal(v))(t))
 }
 
 // join joins the fabric shop over a link, until the test ends.
@@ -90,10 +82,7 @@ func join(t *testing.T, link *natstest.Link, pid fabric.PID, tune ...func(*fabri
 	for _, f := range tune {
 		f(&cfg)
 	}
-	n, err := fabric.Join(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	n := natstest.Must(fabric.Join(t.Context(), cfg))(t)
 	t.Cleanup(func() { n.Leave(context.WithoutCancel(t.Context())) })
 	return n
 }
@@ -102,21 +91,13 @@ func passive(c *fabric.Config) { c.Passive = true }
 
 func electionOf(t *testing.T, n *fabric.Node, name string) *election.Election {
 	t.Helper()
-	e, err := election.New(n, election.Config{Name: name})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return e
+	return natstest.Must(election.New(n, election.Config{Name: name}))(t)
 }
 
 // lead returns when the node leads an election.
 func lead(t *testing.T, n *fabric.Node, name string) *election.Term {
 	t.Helper()
-	term, err := electionOf(t, n, name).Campaign(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	return term
+	return natstest.Must(electionOf(t, n, name).Campaign(t.Context()))(t)
 }
 
 // doJob does a job that takes so long.
@@ -132,7 +113,5 @@ func report(t *testing.T, nc *nats.Conn, r wire.Report) {
 	t.Helper()
 	r.Key = wire.KeyReport(r.PID, r.Group)
 	m := &nats.Msg{Subject: "$KV.fab_shop_production." + r.Key, Data: []byte(text(t, r)), Header: nats.Header{"Fab-Guard": {"0"}}}
-	if _, err := nc.RequestMsg(m, time.Second); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Must(nc.RequestMsg(m, time.Second))(t)
 }

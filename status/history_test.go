@@ -37,10 +37,7 @@ func TestHistory(t *testing.T) {
 		var billing []string // what is about that election
 		read := func(since time.Time) (texts []string) {
 			billing = nil
-			for e, err := range status.History(t.Context(), since, cfg) {
-				if err != nil {
-					t.Fatal(err)
-				}
+			for _, e := range c.events(since) {
 				texts = append(texts, e.Text)
 				if e.About("billing") {
 					billing = append(billing, e.Text)
@@ -77,29 +74,22 @@ func TestHistory(t *testing.T) {
 		if _, err := status.At(t.Context(), began.Add(-time.Hour), cfg); !errors.Is(err, status.ErrNoHistory) {
 			t.Errorf("before the fabric: %v", err)
 		}
-		c.leave(fabric.PID("a"))
 	})
 }
 
 // TestHistoryOfALostBucket: the recorder goes on when the bucket is lost, and says so.
 func TestHistoryOfALostBucket(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		cfg := status.Config{Conn: s.Connect(), Cluster: "shop"}
 		c := newCrew(t, s, "a", "b")
 		lead(t, c.members["a"], "billing")
 		time.Sleep(10 * time.Second)
 		lost := time.Now()
-		if _, err := cfg.Conn.Request("$JS.API.STREAM.DELETE.KV_fab_shop_production", nil, time.Second); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Request(t, s.Connect(), "$JS.API.STREAM.DELETE.KV_fab_shop_production", nil)
 		time.Sleep(time.Minute)
 		c.leave("b")
 		time.Sleep(10 * time.Second)
 		var kinds []status.EventKind
-		for e, err := range status.History(t.Context(), lost, cfg) {
-			if err != nil {
-				t.Fatal(err)
-			}
+		for _, e := range c.events(lost) {
 			kinds = append(kinds, e.Type)
 		}
 		if !slices.Contains(kinds, status.Lost) || !slices.Contains(kinds, status.Left) || slices.Contains(kinds, status.Failed) {
@@ -111,7 +101,6 @@ func TestHistoryOfALostBucket(t *testing.T) {
 		if f := c.at(time.Now()); leaders(f) != "" {
 			t.Errorf("%s leads under a record of the lost bucket", leaders(f))
 		}
-		c.leave("a")
 	})
 }
 
@@ -126,7 +115,6 @@ func TestHistoryOnABusyServer(t *testing.T) {
 		if story := c.story(began); !strings.Contains(story, "a joined") {
 			t.Errorf("the history is %q", story)
 		}
-		c.leave("a")
 	})
 }
 
@@ -134,13 +122,10 @@ func TestHistoryOnABusyServer(t *testing.T) {
 // has failed at the same time in the history and in a snapshot.
 func TestHistoryOfPartitions(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		cfg := status.Config{Conn: s.Connect(), Cluster: "shop"}
 		c := newCrew(t, s, "a", "b")
 		halls := balance.Config{Group: "halls", Partitions: 64, Mode: balance.StrictIndex, OnRevoke: func(context.Context, []int) {}}
 		for _, pid := range []fabric.PID{"a", "b"} {
-			if _, err := balance.Join(t.Context(), c.members[pid], halls); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Must(balance.Join(t.Context(), c.members[pid], halls))(t)
 			time.Sleep(10 * time.Second)
 		}
 		c.kill("b")
@@ -148,10 +133,8 @@ func TestHistoryOfPartitions(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		var shares []string
 		var failed time.Time
-		for e, err := range status.History(t.Context(), time.Now().Add(-time.Minute), cfg) {
+		for _, e := range c.events(time.Now().Add(-time.Minute)) {
 			switch {
-			case err != nil:
-				t.Fatal(err)
 			case e.Type == status.Failed:
 				failed = e.Time
 			case e.Name == "halls":
@@ -162,15 +145,13 @@ func TestHistoryOfPartitions(t *testing.T) {
 		if !slices.Equal(shares, want) {
 			t.Errorf("history is %q\nwant %q", shares, want)
 		}
-		if gone := c.read(cfg).Gone; len(gone) != 1 || !gone[0].Time.Equal(failed) {
+		if gone := c.read(c.outsider()).Gone; len(gone) != 1 || !gone[0].Time.Equal(failed) {
 			t.Errorf("gone: %s, want b at %v", text(t, gone), failed)
 		}
 		for _, after := range []time.Duration{time.Second, 8 * time.Second} { // before and after the end of its lease
-			f, err := status.At(t.Context(), failed.Add(after), cfg)
-			if err != nil || len(f.Gone) != 1 || !f.Gone[0].Time.Equal(failed) || !strings.Contains(text(t, f.Problems), "b failed") {
-				t.Errorf("%v after the failure: %s, %v, want b among the gone and the problems", after, text(t, f), err)
+			if f := c.at(failed.Add(after)); len(f.Gone) != 1 || !f.Gone[0].Time.Equal(failed) || !strings.Contains(text(t, f.Problems), "b failed") {
+				t.Errorf("%v after the failure: %s, want b among the gone and the problems", after, text(t, f))
 			}
 		}
-		c.leave("a")
 	})
 }

@@ -189,50 +189,30 @@ func TestLimits(t *testing.T) {
 // A job is listed while its first run lasts, although every election has a leader.
 func TestRunningJobIsListed(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		node, err := fabric.Join(t.Context(), fabric.Config{Cluster: "c", Conn: s.Connect(), Guest: true})
-		if err != nil {
-			t.Fatal(err)
-		}
+		node := natstest.Must(fabric.Join(t.Context(), fabric.Config{Cluster: "c", Conn: s.Connect(), Guest: true}))(t)
 		defer node.Leave(context.WithoutCancel(t.Context()))
-		e, err := election.New(node, election.Config{Name: "x"})
-		if err != nil {
-			t.Fatal(err)
-		}
-		_, err = e.Once(t.Context(), time.Hour, func(ctx context.Context, _ *election.Term) error {
+		e := natstest.Must(election.New(node, election.Config{Name: "x"}))(t)
+		_, err := e.Once(t.Context(), time.Hour, func(ctx context.Context, _ *election.Term) error {
 			f, err := Read(ctx, Config{Cluster: "c", Conn: s.Connect()})
 			if err == nil && (len(f.Jobs) != 1 || f.Jobs[0].Result != Running) {
 				t.Errorf("the jobs are %+v, want one that runs", f.Jobs)
 			}
 			return err
 		})
-		if err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, err)
 	})
 }
 
 // A job with a schedule is listed before its first run. It is overdue if its hosts have gone by then.
 func TestNewJobIsListed(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		node, err := fabric.Join(t.Context(), fabric.Config{Cluster: "c", Conn: s.Connect(), Guest: true})
-		if err != nil {
-			t.Fatal(err)
-		}
-		e, err := election.New(node, election.Config{Name: "x"})
-		if err != nil {
-			t.Fatal(err)
-		}
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-		defer cancel()
+		node := natstest.Must(fabric.Join(t.Context(), fabric.Config{Cluster: "c", Conn: s.Connect(), Guest: true}))(t)
+		e := natstest.Must(election.New(node, election.Config{Name: "x"}))(t)
+		ctx := natstest.Within(t, 10*time.Second)
 		_ = e.Each(ctx, hourly{}, func(context.Context, *election.Term, time.Time) error { return nil })
-		if err := node.Leave(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, node.Leave(t.Context()))
 		for _, want := range []string{"", "x is overdue: its first run was due 1h ago"} {
-			f, err := Read(t.Context(), Config{Cluster: "c", Conn: s.Connect()})
-			if err != nil {
-				t.Fatal(err)
-			}
+			f := natstest.Must(Read(t.Context(), Config{Cluster: "c", Conn: s.Connect()}))(t)
 			got := ""
 			for _, p := range f.Problems {
 				got += p.Text

@@ -97,9 +97,7 @@ func TestRecorderAway(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		answer()
 		seen("b", 5*time.Second)
-		if _, err := s.Connect().Request("$JS.API.STREAM.DELETE.fab_shop_production_history", nil, time.Second); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Must(s.Connect().Request("$JS.API.STREAM.DELETE.fab_shop_production_history", nil, time.Second))(t)
 		time.Sleep(2 * time.Minute)
 		seen("c", 5*time.Second)
 	})

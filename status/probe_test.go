@@ -67,8 +67,7 @@ func TestProbeLeader(t *testing.T) {
 		ask(t, ha, "/leader", 400, "which election")
 
 		first := lead(t, a, "billing")
-		next := make(chan *election.Term)
-		go func() { next <- lead(t, b, "billing") }()
+		next := natstest.Go(func() *election.Term { return lead(t, b, "billing") })
 		time.Sleep(time.Second)
 		ask(t, ha, "/leader?election=billing", 200, "ok")
 		ask(t, hb, "/leader?election=billing", 503, "another process leads, or nobody")
@@ -84,21 +83,14 @@ func TestProbeIndices(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		n := join(t, s.Link(), "a")
 		h := probe.Handler(t.Context(), n)
-		g, err := balance.Join(t.Context(), n, balance.Config{Group: "crawl", Workers: 2})
-		if err != nil {
-			t.Fatal(err)
-		}
+		g := natstest.Must(balance.Join(t.Context(), n, balance.Config{Group: "crawl", Workers: 2}))(t)
 		ask(t, h, "/readyz", 200, "ok")
-		if err := balance.Evict(t.Context(), n, "crawl", "a", nil); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, balance.Evict(t.Context(), n, "crawl", "a", nil))
 		time.Sleep(time.Second)
 		ask(t, h, "/readyz", 503, "group crawl: it has 0 indices and wants 2: evicted")
 		g.Leave(t.Context())
 		ask(t, h, "/readyz", 200, "ok")
-		if _, err := balance.Join(t.Context(), n, balance.Config{Group: "orders", Partitions: 64}); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Must(balance.Join(t.Context(), n, balance.Config{Group: "orders", Partitions: 64}))(t)
 		ask(t, h, "/readyz", 200, "ok")
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -29,9 +30,7 @@ func worker(t *testing.T, s *natstest.Server) *fabric.Node {
 	t.Helper()
 	node := join(t, s.Link(), "web-1")
 	lead(t, node, "billing")
-	if _, err := balance.Join(t.Context(), node, balance.Config{Group: "crawl", Workers: 2}); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Must(balance.Join(t.Context(), node, balance.Config{Group: "crawl", Workers: 2}))(t)
 	return node
 }
 
@@ -46,6 +45,14 @@ func exposition(t *testing.T, node *fabric.Node, more ...prometheus.Collector) s
 	return w.Body.String()
 }
 
+// exports checks that Prometheus gets these lines.
+func exports(t *testing.T, text string, lines ...string) {
+	t.Helper()
+	if missing := slices.DeleteFunc(lines, func(line string) bool { return strings.Contains(text, line+"\n") }); len(missing) > 0 {
+		t.Errorf("%q are missing in\n%s", missing, text)
+	}
+}
+
 func mail() *status.Fabric {
 	return &status.Fabric{Cluster: "shop", Env: "production", DeadLetters: 3, Mail: []status.Mail{{PID: "a", Waiting: 2}, {PID: "b", Waiting: 5}}}
 }
@@ -53,9 +60,7 @@ func mail() *status.Fabric {
 // The values are those of the process.
 func TestMetrics(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		node := worker(t, s)
-		text := exposition(t, node, prom.Mail(mail))
-		for _, want := range []string{
+		exports(t, exposition(t, worker(t, s), prom.Mail(mail)),
 			`natsfabric_connected{fabric="shop/production"} 1`,
 			`natsfabric_lease_seconds{fabric="shop/production"} 5`,
 			`natsfabric_leases_lost_total{fabric="shop/production"} 0`,
@@ -67,14 +72,7 @@ func TestMetrics(t *testing.T) {
 			fmt.Sprintf(`natsfabric_inbox_limit_messages{fabric="shop/production"} %v`, float64(fabric.DefaultInboxMessages)),
 			`natsfabric_mail_waiting_messages{fabric="shop/production"} 7`,
 			`natsfabric_dead_letters{fabric="shop/production"} 3`,
-		} {
-			if !strings.Contains(text, want+"\n") {
-				t.Errorf("missing: %s", want)
-			}
-		}
-		if t.Failed() {
-			t.Log(text)
-		}
+		)
 	})
 }
 
@@ -85,11 +83,7 @@ func TestMemberChanges(t *testing.T) {
 		r.MustRegister(prom.Collector(worker(t, s)))
 		count := func(kind string) float64 {
 			t.Helper()
-			all, err := r.Gather()
-			if err != nil {
-				t.Fatal(err)
-			}
-			for _, f := range all {
+			for _, f := range natstest.Must(r.Gather())(t) {
 				for _, m := range f.GetMetric() {
 					if f.GetName() == "natsfabric_member_changes_total" && m.GetLabel()[1].GetValue() == kind {
 						return m.GetCounter().GetValue()
@@ -118,16 +112,11 @@ func TestMetricsOutliveTheCandidates(t *testing.T) {
 		other := join(t, s.Link(), "other")
 		inside.Host(worker(t, s)).Messages.Close()
 		time.Sleep(7 * time.Second)
-		text := exposition(t, other)
-		for _, want := range []string{
+		exports(t, exposition(t, other),
 			`natsfabric_election_led{election="billing",fabric="shop/production"} 0`,
 			`natsfabric_unheld_indices{fabric="shop/production",group="crawl"} 2`,
 			`natsfabric_problems{fabric="shop/production",severity="critical"} 1`,
-		} {
-			if !strings.Contains(text, want+"\n") {
-				t.Errorf("missing: %s", want)
-			}
-		}
+		)
 	})
 }
 
@@ -146,14 +135,9 @@ func TestMonitoringNamesExist(t *testing.T) {
 				t.Errorf("%s: %s", p.Metric, p.Text)
 			}
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, err)
 		for _, name := range []string{"alerts.yml", "dashboard.json"} {
-			file, err := os.ReadFile(filepath.Join("..", "deploy", "monitoring", name))
-			if err != nil {
-				t.Fatal(err)
-			}
+			file := natstest.Must(os.ReadFile(filepath.Join("..", "deploy", "monitoring", name)))(t)
 			if strings.HasSuffix(name, ".json") && !json.Valid(file) {
 				t.Errorf("%s is no JSON", name)
 			}
@@ -177,9 +161,7 @@ func TestTwoFabrics(t *testing.T) {
 		a := worker(t, s)
 		b := join(t, s.Link(), "", passive, func(c *fabric.Config) { c.Env = "test" })
 		for _, n := range []*fabric.Node{a, b} {
-			if err := r.Register(prom.Collector(n)); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, r.Register(prom.Collector(n)))
 		}
 		if n, err := testutil.GatherAndCount(r, "natsfabric_members"); n != 2 || err != nil {
 			t.Errorf("%d metrics, %v", n, err)

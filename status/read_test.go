@@ -102,9 +102,7 @@ func TestSilentMember(t *testing.T) {
 		check(c.read(cfg), "")
 		time.AfterFunc(4*time.Second, c.conns["b"].Close) // just before the watch asks again
 		for f, err := range status.Watch(t.Context(), cfg) {
-			if err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, err)
 			b := f.Member("b")
 			if b == nil {
 				t.Fatal("b has gone, and the watch has never said that it does not answer")
@@ -116,7 +114,6 @@ func TestSilentMember(t *testing.T) {
 			}
 		}
 		c.kill("b")
-		c.leave("a", "c")
 	})
 }
 
@@ -138,10 +135,7 @@ func TestDesertedGroup(t *testing.T) {
 		c.leave("a", "b")
 		check("when both have left", 0, 0, 0)
 		nc := s.Connect()
-		again, err := fabric.Join(t.Context(), fabric.Config{Cluster: "shop", PID: "a", Conn: nc})
-		if err != nil {
-			t.Fatal(err)
-		}
+		again := natstest.Must(fabric.Join(t.Context(), fabric.Config{Cluster: "shop", PID: "a", Conn: nc}))(t)
 		nc.Close()
 		again.Leave(context.Background()) // it can tell nobody
 		check("when a has come back without the group, and failed", 0, 0, 1)
@@ -171,18 +165,13 @@ func TestLastLeavesGroup(t *testing.T) {
 			}
 		}
 		for _, when := range []string{"at first", "again"} {
-			g, err := balance.Join(t.Context(), node, balance.Config{Group: "crawl", Workers: 3})
-			if err != nil {
-				t.Fatal(err)
-			}
+			g := natstest.Must(balance.Join(t.Context(), node, balance.Config{Group: "crawl", Workers: 3}))(t)
 			if c.members["a"] != nil {
 				check(when+", with a", "[5,5,2]", `[{"group":"crawl","indices":"2-4","count":3}]`)
 				c.leave("a")
 			}
 			check(when, "[3,3,1]", `[{"group":"crawl","indices":"0-2","count":3}]`)
-			if err := g.Leave(t.Context()); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, g.Leave(t.Context()))
 			check(when+", when b has left the group", "[0,0,0]", "[]")
 			time.Sleep(2 * time.Minute) // the server forgets what b wanted
 			check(when+", long after b has left the group", "[0,0,0]", "[]")
@@ -196,9 +185,7 @@ func TestJobsBetweenTheirRuns(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		c := newCrew(t, s, "a")
 		doJob(t, c.members["a"], "nightly", 0)
-		if err := lead(t, c.members["a"], "service").Resign(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, lead(t, c.members["a"], "service").Resign(t.Context()))
 		f := c.read(status.Config{Node: c.members["a"]})
 		if len(f.Elections) != 2 || !f.Elections[0].Idle() || f.Elections[1].Idle() {
 			t.Errorf("elections are %s, want the job idle and the service not", text(t, f.Elections))
@@ -211,8 +198,7 @@ func TestJobsBetweenTheirRuns(t *testing.T) {
 				t.Errorf("the metric leader is %v for %s, want none: the alert for services without a leader uses it", m.Value, m.Of)
 			}
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
+		ctx := natstest.Within(t, time.Minute)
 		done := false
 		for f, err := range status.Watch(ctx, status.Config{Node: c.members["a"]}) {
 			if err != nil {
@@ -226,6 +212,5 @@ func TestJobsBetweenTheirRuns(t *testing.T) {
 				done = true
 			}
 		}
-		c.leave("a")
 	})
 }

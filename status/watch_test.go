@@ -1,11 +1,11 @@
 package status_test
 
 import (
-	"context"
 	"fmt"
 	"testing"
 	"time"
 
+	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/wire"
@@ -20,20 +20,13 @@ func TestWatchSeesTheNextLeader(t *testing.T) {
 			t.Run(fmt.Sprint(killed, phase), func(t *testing.T) {
 				natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 					c := newCrew(t, s, "a", "b", "c")
-					defer func() {
-						for _, n := range c.members {
-							n.Leave(context.Background()) // the killed one can tell nobody
-						}
-					}()
+					defer c.kill(killed)
 					lead(t, c.members[killed], "billing")
-					led := make(chan bool)
-					go func() { defer close(led); lead(t, c.members["c"], "billing") }()
+					led := natstest.Go(func() *election.Term { return lead(t, c.members["c"], "billing") })
 					time.Sleep(10*time.Second + time.Duration(phase)*400*time.Millisecond)
 					var began time.Time
 					for f, err := range status.Watch(t.Context(), status.Config{Conn: s.Connect(), Cluster: "shop", Ask: 2 * time.Second}) {
-						if err != nil {
-							t.Fatal(err)
-						}
+						natstest.Check(t, err)
 						if began.IsZero() {
 							if f.Elections[0].PID != killed || f.Member("c").Vitals == nil {
 								t.Fatalf("the first snapshot is %s", text(t, f))
@@ -62,7 +55,6 @@ func TestWatchSeesTheNextLeader(t *testing.T) {
 func TestWatchOfAStream(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		c := newCrew(t, s, "a")
-		defer c.leave("a")
 		say := func(behind uint64) time.Time {
 			report(t, c.conns["a"], wire.Report{PID: "a", Group: "crawl", Behind: behind})
 			return time.Now()

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // patience is how long a test waits for what takes milliseconds when the machine is not busy.
@@ -35,22 +37,16 @@ func open(t *testing.T, url string) *browser {
 		t.Skip("looks at the page with a browser: install chromium")
 	}
 	theirIn, in, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, err)
 	out, theirOut, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, err)
 	cmd := exec.Command(path, "--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",
 		"--disable-component-update", "--disable-sync", "--hide-scrollbars", "--remote-debugging-pipe", "--user-data-dir="+t.TempDir(), "about:blank")
 	if os.Geteuid() == 0 { // it does not start as root otherwise
 		cmd.Args = append(cmd.Args, "--no-sandbox")
 	}
 	cmd.ExtraFiles = []*os.File{theirIn, theirOut} // 3 and 4, as that flag wants
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, cmd.Start())
 	theirIn.Close()
 	theirOut.Close()
 	b := &browser{t: t, in: in, out: bufio.NewReader(out)}
@@ -86,11 +82,8 @@ func (b *browser) call(method string, params, result any) {
 	if b.session != "" {
 		request["sessionId"] = b.session
 	}
-	data, err := json.Marshal(request)
-	if err == nil {
-		_, err = b.in.Write(append(data, 0))
-	}
-	for err == nil {
+	natstest.Must(b.in.Write(append(natstest.Must(json.Marshal(request))(b.t), 0)))(b.t)
+	for {
 		var answer struct {
 			ID     int
 			Method string
@@ -98,12 +91,11 @@ func (b *browser) call(method string, params, result any) {
 			Result json.RawMessage
 			Error  *struct{ Message string }
 		}
-		if data, err = b.out.ReadBytes(0); err != nil {
-			break
+		data, err := b.out.ReadBytes(0)
+		if err != nil {
+			b.t.Fatalf("%s: the browser does not answer: %v", method, err)
 		}
-		if err = json.Unmarshal(data[:len(data)-1], &answer); err != nil {
-			break
-		}
+		natstest.Check(b.t, json.Unmarshal(data[:len(data)-1], &answer))
 		switch {
 		case answer.Method == "Runtime.exceptionThrown", answer.Method == "Log.entryAdded", answer.Method == "Runtime.consoleAPICalled":
 			b.faults = append(b.faults, string(answer.Params))
@@ -119,7 +111,6 @@ func (b *browser) call(method string, params, result any) {
 			return
 		}
 	}
-	b.t.Fatalf("%s: the browser does not answer: %v", method, err)
 }
 
 // eval returns the value of an expression, as text.
@@ -156,6 +147,14 @@ func (b *browser) becomes(script, part string) string {
 	}
 }
 
+// quiet checks that the console has said nothing.
+func (b *browser) quiet() {
+	b.t.Helper()
+	if len(b.faults) > 0 {
+		b.t.Errorf("the console says %q", b.faults)
+	}
+}
+
 // press presses a key.
 func (b *browser) press(key string, code int) {
 	b.t.Helper()
@@ -176,11 +175,6 @@ func (b *browser) save(path string) {
 	b.t.Helper()
 	var picture struct{ Data string }
 	b.call("Page.captureScreenshot", map[string]any{"format": "png"}, &picture)
-	data, err := base64.StdEncoding.DecodeString(picture.Data)
-	if err == nil {
-		err = os.WriteFile(path, data, 0o600)
-	}
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	data := natstest.Must(base64.StdEncoding.DecodeString(picture.Data))(b.t)
+	natstest.Check(b.t, os.WriteFile(path, data, 0o600))
 }

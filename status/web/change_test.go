@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/status"
 )
 
@@ -69,9 +70,7 @@ func TestDifference(t *testing.T) {
 			t.Errorf("%s: %d members are sent, %d gone, a new order %v", name, len(d.Fabric.Members), len(d.Without), d.Order != nil)
 		}
 		var read difference
-		if err := json.Unmarshal(encoded(d), &read); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, json.Unmarshal(encoded(d), &read))
 		after := apply(before.Members, read)
 		if len(after) != len(c.now.Members) {
 			t.Fatalf("%s: the page has %d members, want %d", name, len(after), len(c.now.Members))

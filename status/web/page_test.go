@@ -58,14 +58,9 @@ func newCrew(t *testing.T, cfg web.Config, pids ...fabric.PID) *crew {
 	node, err := fabric.Join(t.Context(), fabric.Config{
 		Cluster: "shop", PID: "observer", Passive: true, NATS: append(natstest.FastOptions(), nats.InProcessServer(c.link)),
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, err)
 	cfg.Fabric = status.Config{Node: node}
-	page, err := web.New(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	page := natstest.Must(web.New(t.Context(), cfg))(t)
 	server := httptest.NewUnstartedServer(page)
 	server.Config.WriteTimeout = answerTime // as a careful program has it: what is followed outlives it
 	server.Config.ReadTimeout = answerTime
@@ -87,12 +82,8 @@ func (c *crew) join(pid fabric.PID) *fabric.Node {
 	c.t.Helper()
 	nc := c.s.Connect()
 	node, err := fabric.Join(c.t.Context(), fabric.Config{Cluster: "shop", PID: pid, Conn: nc, Lease: lease, Meta: map[string]string{"note": markup}})
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	if _, err := balance.Join(c.t.Context(), node, balance.Config{Group: "crawl", Workers: 4}); err != nil {
-		c.t.Fatal(err)
-	}
+	natstest.Check(c.t, err)
+	natstest.Must(balance.Join(c.t.Context(), node, balance.Config{Group: "crawl", Workers: 4}))(c.t)
 	c.conns[pid] = nc
 	c.t.Cleanup(func() { node.Leave(context.WithoutCancel(c.t.Context())) })
 	return node
@@ -100,32 +91,18 @@ func (c *crew) join(pid fabric.PID) *fabric.Node {
 
 // stand starts a campaign of a member in the background.
 func (c *crew) stand(n *fabric.Node, name string) {
-	e, err := election.New(n, election.Config{Name: name})
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	e := natstest.Must(election.New(n, election.Config{Name: name}))(c.t)
 	go e.Lead(c.t.Context(), func(ctx context.Context, _ *election.Term) error { <-ctx.Done(); return nil })
 }
 
 // fetch gets a page under the name of a host, and returns the answer.
 func (c *crew) fetch(method, path, host string) (int, http.Header, string) {
 	c.t.Helper()
-	r, err := http.NewRequestWithContext(c.t.Context(), method, c.url+path, nil)
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	if host != "" {
-		r.Host = host
-	}
-	answer, err := http.DefaultClient.Do(r)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	r := natstest.Must(http.NewRequestWithContext(c.t.Context(), method, c.url+path, nil))(c.t)
+	r.Host = host // if it is empty, the URL names the host
+	answer := natstest.Must(http.DefaultClient.Do(r))(c.t)
 	defer answer.Body.Close()
-	text, err := io.ReadAll(answer.Body)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	text := natstest.Must(io.ReadAll(answer.Body))(c.t)
 	return answer.StatusCode, answer.Header, string(text)
 }
 
@@ -172,10 +149,7 @@ func TestEventsOutliveTimeouts(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
 	c := newCrew(t, web.Config{}, "a")
-	answer, err := http.Get(c.url + "events")
-	if err != nil {
-		t.Fatal(err)
-	}
+	answer := natstest.Must(http.Get(c.url + "events"))(t)
 	defer answer.Body.Close()
 	began := time.Now()
 	go func() {
@@ -241,9 +215,7 @@ func TestPage(t *testing.T) {
 	b.until("#sums", "2") // the last snapshot stays
 	c.link.Heal()
 	b.until("#headline", "a failed ")
-	if len(b.faults) > 0 {
-		t.Errorf("the console says %q", b.faults)
-	}
+	b.quiet()
 	c.stop()
 	b.until("#headline", "This page's server has not answered for ")
 }
@@ -253,13 +225,8 @@ func TestPageOfALeftGroup(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
 	c := newCrew(t, web.Config{}, "a")
-	gone, err := fabric.Join(t.Context(), fabric.Config{Cluster: "shop", PID: "gone", Conn: c.s.Connect()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := balance.Join(t.Context(), gone, balance.Config{Group: "parts", Partitions: 8}); err != nil {
-		t.Fatal(err)
-	}
+	gone := natstest.Must(fabric.Join(t.Context(), fabric.Config{Cluster: "shop", PID: "gone", Conn: c.s.Connect()}))(t)
+	natstest.Must(balance.Join(t.Context(), gone, balance.Config{Group: "parts", Partitions: 8}))(t)
 	b := open(t, c.url)
 	b.until("#groups", "8 partitions, each with one owner")
 	c.stand(gone, "billing")
@@ -269,9 +236,7 @@ func TestPageOfALeftGroup(t *testing.T) {
 	b.until("#headline", "Nobody leads billing")
 	b.becomes("document.body.className", "is-empty")
 	b.until("#sums", "4 of 4")
-	if len(b.faults) > 0 {
-		t.Errorf("the console says %q", b.faults)
-	}
+	b.quiet()
 }
 
 // pictures writes pictures of the page to files, if the user has asked for them.

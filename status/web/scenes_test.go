@@ -71,10 +71,7 @@ func newTown(t *testing.T, members int) *town {
 			}
 		}()
 	}
-	page, err := web.New(t.Context(), web.Config{Fabric: status.Config{Node: w.nodes[0]}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	page := natstest.Must(web.New(t.Context(), web.Config{Fabric: status.Config{Node: w.nodes[0]}}))(t)
 	server := httptest.NewServer(page)
 	t.Cleanup(func() { page.Close(); server.CloseClientConnections(); server.Close() })
 	w.url = server.URL + "/"
@@ -82,11 +79,7 @@ func newTown(t *testing.T, members int) *town {
 }
 
 func (w *town) election(member int, name string) *election.Election {
-	e, err := election.New(w.nodes[member], election.Config{Name: name})
-	if err != nil {
-		w.Fatal(err)
-	}
-	return e
+	return natstest.Must(election.New(w.nodes[member], election.Config{Name: name}))(w)
 }
 
 // report says for web-5 how far the group has come in a stream.
@@ -95,9 +88,7 @@ func (w *town) report(stuck ...wire.Stuck) {
 		PID: "web-5", Inc: w.nodes[4].Incarnation(), Group: "crawl", Stream: "PAGES", Behind: 1204, Oldest: time.Now(), Keys: len(stuck), Stuck: stuck,
 	})
 	m := &nats.Msg{Subject: "$KV.fab_shop_production." + wire.KeyReport("web-5", "crawl"), Data: data, Header: nats.Header{"Fab-Guard": {"0"}}}
-	if _, err := w.conns[4].RequestMsg(m, patience); err != nil {
-		w.Fatal(err)
-	}
+	natstest.Must(w.conns[4].RequestMsg(m, patience))(w)
 }
 
 // The page names one cause in each trouble, and fits a phone. With -pictures, people can look at it.
@@ -161,9 +152,7 @@ func TestScenes(t *testing.T) {
 			if now := b.until("#leaders", "second"); now != ages {
 				t.Errorf("the page has heard nothing, and the terms have grown from %q to %q", ages, now)
 			}
-			if len(b.faults) > 0 {
-				t.Errorf("the console says %q", b.faults)
-			}
+			b.quiet()
 		})
 	}
 }
