@@ -11,6 +11,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // A server that listens on all interfaces tells its clients their addresses. It can list them under the filter that
@@ -34,7 +36,5 @@ func TestServerUnitListsInterfaces(t *testing.T) {
 	if _, _, err := unix.Syscall(unix.SYS_PRCTL, unix.PR_SET_SECCOMP, unix.SECCOMP_MODE_FILTER, uintptr(unsafe.Pointer(program))); err != 0 {
 		t.Skipf("no filters here: %v", err)
 	}
-	if _, err := net.InterfaceAddrs(); err != nil {
-		t.Error(err)
-	}
+	natstest.Must(net.InterfaceAddrs())(t)
 }

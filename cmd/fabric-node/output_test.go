@@ -19,6 +19,7 @@ import (
 	"github.com/natsfabric/natsfabric/embedded"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 func TestReport(t *testing.T) {
@@ -80,12 +81,8 @@ func TestHintsNameTheServer(t *testing.T) {
 	} {
 		a := &cli.App{}
 		root := newRoot(a)
-		if err := root.ParseFlags(strings.Fields(args)); err != nil {
-			t.Fatal(err)
-		}
-		if err := a.Opts.Resolve(root.Flags(), func(string) (string, bool) { return "", false }); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, root.ParseFlags(strings.Fields(args)))
+		natstest.Check(t, a.Opts.Resolve(root.Flags(), func(string) (string, bool) { return "", false }))
 		if got := a.Where(); got != want {
 			t.Errorf("%q: %s, want %s", args, got, want)
 		}

@@ -3,7 +3,6 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -23,30 +22,20 @@ func TestPipeAtOnce(t *testing.T) {
 	for _, service := range []string{"", "greet"} {
 		url := natstest.Start(t).URL()
 		p := startPipe(t, url, "-i", "w", "--at-once", "1")
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
-		defer cancel()
 		n := joinShop(t, url, "a")
-		if _, err := n.AwaitMembers(ctx, 2); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Must(n.AwaitMembers(natstest.Within(t, patience), 2))(t)
 		if service != "" {
-			p.says(`{"op":"serve","id":1,"service":"greet"}`)
-			p.gets(fields{"type": "result", "id": 1, "error": nil})
+			p.does(`{"op":"serve","id":1,"service":"greet"}`)
 		}
 		ask := func(data string, wait time.Duration) <-chan error {
-			result := make(chan error, 1)
-			go func() {
-				ctx, cancel := context.WithTimeout(ctx, wait)
-				defer cancel()
-				var err error
+			return natstest.Go(func() (err error) {
 				if service == "" {
-					_, err = n.Request(ctx, "w", []byte(data))
+					_, err = n.Request(natstest.Within(t, wait), "w", []byte(data))
 				} else {
-					_, err = n.Anycast(ctx, service, []byte(data))
+					_, err = n.Anycast(natstest.Within(t, wait), service, []byte(data))
 				}
-				result <- err
-			}()
-			return result
+				return err
+			})
 		}
 		for known := service == ""; !known; { // until the server knows
 			result := ask("begin", patience)
@@ -95,8 +84,7 @@ func TestPipeAtOnceGivesBack(t *testing.T) {
 	for attempt := range 7 {
 		b := startPipe(t, url, "-i", "b", "--mailbox", "--at-once", "1")
 		if attempt == 0 {
-			a.says(`{"op":"send","id":1,"to":"b","mode":"durable","data":"job"}`)
-			a.gets(fields{"type": "result", "id": 1, "error": nil})
+			a.does(`{"op":"send","id":1,"to":"b","mode":"durable","data":"job"}`)
 		}
 		b.re(fields{"type": "message", "data": "job"})
 		b.in.Close()

@@ -22,17 +22,11 @@ import (
 // ordersAt makes the stream ORDERS, with a message for each "CUSTOMER DATA".
 func ordersAt(t *testing.T, s *natstest.Server, orders ...string) jetstream.JetStream {
 	t.Helper()
-	js, err := jetstream.New(s.Connect())
-	if err == nil {
-		_, err = js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}})
-	}
+	js := natstest.JetStream(t, s.Connect())
+	natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}})
 	for _, order := range orders {
-		if customer, data, _ := strings.Cut(order, " "); err == nil {
-			_, err = js.Publish(t.Context(), "orders."+customer+".new", []byte(data))
-		}
-	}
-	if err != nil {
-		t.Fatal(err)
+		customer, data, _ := strings.Cut(order, " ")
+		natstest.Must(js.Publish(t.Context(), "orders."+customer+".new", []byte(data)))(t)
 	}
 	return js
 }
@@ -58,8 +52,7 @@ func TestPipeConsumes(t *testing.T) {
 		}
 	}
 	const join = `{"op":"consume","id":1,"stream":"ORDERS","key_token":2,"group":"bills","attempts":2}`
-	a.says(join)
-	a.gets(fields{"type": "result", "id": 1, "error": nil})
+	a.does(join)
 	first := a.gets(fields{"type": "message"})
 	want := fields{"stream": "ORDERS", "group": "bills", "subject": "orders.ada.new", "key": "ada", "seq": 1, "attempt": 1, "data": "apple"}
 	if !has(first, want) {
@@ -82,8 +75,7 @@ func TestPipeConsumes(t *testing.T) {
 	if !has(next, fields{"data": "fig"}) || next["token"].(float64) <= first["token"].(float64) {
 		t.Errorf("after %v the next process gets %v, want fig with a higher token", first, next)
 	}
-	b.says(`{"op":"leave","id":2,"stream":"ORDERS","group":"bills"}`)
-	b.gets(fields{"type": "result", "id": 2, "error": nil})
+	b.does(`{"op":"leave","id":2,"stream":"ORDERS","group":"bills"}`)
 	b.says(strings.Replace(join, `"id":1,`, "", 1))
 	b.gets(fields{"type": "message", "data": "fig"}) // it was not done
 }
@@ -112,9 +104,7 @@ func TestPipeConsumerWaitsForRoom(t *testing.T) {
 	readTo("orders.ada")
 	js.Publish(ctx, "orders.bob", nil)
 	time.Sleep(200 * time.Millisecond) // time to do it wrong
-	if code, _, errs := runCLI(t, "consume", "-k", "shop", "-s", s.URL(), "ORDERS", "--skip", "2"); code != exit.OK {
-		t.Fatalf("--skip: exit code %d: %s", code, errs)
-	}
+	expect(t, exit.OK, "consume", "-k", "shop", "-s", s.URL(), "ORDERS", "--skip", "2")
 	js.Publish(ctx, "orders.eve", nil)
 	if strings.Contains(readTo("orders.eve"), "orders.bob") {
 		t.Error("the second message was in the pipe before there was room")
@@ -127,10 +117,7 @@ func TestPipeConsumerCrashes(t *testing.T) {
 	t.Parallel()
 	s := natstest.Start(t)
 	js := ordersAt(t, s, "ada poison", "ada plum")
-	dead, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "DEAD", Subjects: []string{"dead.>"}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	dead := natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "DEAD", Subjects: []string{"dead.>"}})
 	const program = `echo '{"op":"consume","stream":"ORDERS","key_token":2,"attempts":2,"dead_letter":"DEAD"}'
 		while read line; do case $line in *poison*) echo "$line" >&2; exit 9;; *plum*|*error*) echo "$line" >&2; exit 0;; esac; done`
 	for crashes := 0; ; crashes++ {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/process"
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // A proc is fabric-node as a process of its own.
@@ -33,9 +34,7 @@ func command(t *testing.T, args ...string) *proc {
 // pipe makes a pipe of Stdout or Stderr, and returns the end that reads.
 func (p *proc) pipe(stream *io.Writer) *os.File {
 	r, w, err := os.Pipe()
-	if err != nil {
-		p.t.Fatal(err)
-	}
+	natstest.Check(p.t, err)
 	p.t.Cleanup(func() { r.Close() })
 	*stream, p.ends = w, append(p.ends, w)
 	return r
@@ -44,9 +43,7 @@ func (p *proc) pipe(stream *io.Writer) *os.File {
 // start starts the process. At the end of the test, it is killed if it still runs.
 func (p *proc) start() *proc {
 	p.t.Helper()
-	if err := p.Start(); err != nil {
-		p.t.Fatal(err)
-	}
+	natstest.Check(p.t, p.Start())
 	for _, w := range p.ends {
 		w.Close()
 	}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"os"
 	"path/filepath"
@@ -26,7 +27,7 @@ const patience = cmdtest.Patience
 
 type output = cmdtest.Output
 
-// must is for the steps of a set-up that fail only if the test or the machine is broken.
+// must is for a step within an expression that fails only if the test or the machine is broken.
 func must[T any](v T, err error) T {
 	if err != nil {
 		panic(err)
@@ -55,10 +56,7 @@ func natsServer(t *testing.T, opts *server.Options) string {
 	t.Helper()
 	opts.Host, opts.Port, opts.NoLog, opts.NoSigs = "127.0.0.1", server.RANDOM_PORT, true, true
 	opts.StoreDir = t.TempDir()
-	s, err := server.NewServer(opts)
-	if err != nil {
-		t.Fatal(err)
-	}
+	s := natstest.Must(server.NewServer(opts))(t)
 	s.Start()
 	t.Cleanup(func() { s.Shutdown(); s.WaitForShutdown() })
 	if !s.ReadyForConnections(patience) {
@@ -70,21 +68,17 @@ func natsServer(t *testing.T, opts *server.Options) string {
 // serverWith starts a server with a configuration, and returns its address.
 func serverWith(t *testing.T, conf string) string {
 	t.Helper()
-	opts := &server.Options{}
+	opts := &server.Options{JetStream: true}
 	if err := opts.ProcessConfigString(conf); err != nil {
 		t.Fatalf("%v\n%s", err, conf)
 	}
-	opts.JetStream = true
 	return natsServer(t, opts)
 }
 
 // serverFor starts a server with the accounts that permissions prints for the fabric shop. Each user has the password p.
 func serverFor(t *testing.T, layout string, users ...string) string {
 	t.Helper()
-	code, conf, errs := runCLI(t, append([]string{"permissions", "-k", "shop", "--accounts", layout}, users...)...)
-	if code != exit.OK {
-		t.Fatalf("exit code %d: %s", code, errs)
-	}
+	conf := expect(t, exit.OK, append([]string{"permissions", "-k", "shop", "--accounts", layout}, users...)...).out
 	return serverWith(t, regexp.MustCompile(`\$FABRIC_PASSWORD_\w+`).ReplaceAllString(conf, "p"))
 }
 
@@ -115,6 +109,58 @@ func runCLI(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	return code, out.String(), errs.String()
 }
 
+// An outcome is what a command line has printed. Its methods fail the test if a text is not where it belongs.
+type outcome struct {
+	t         *testing.T
+	args      []string
+	out, errs string
+}
+
+// expect runs a command line, which must end with this exit code.
+func expect(t *testing.T, want int, args ...string) outcome {
+	t.Helper()
+	code, out, errs := runCLI(t, args...)
+	if code != want {
+		t.Errorf("%q: exit code %d, want %d:\n%s%s", args, code, want, out, errs)
+	}
+	return outcome{t, args, out, errs}
+}
+
+func (o outcome) stdout(texts ...string) outcome {
+	o.t.Helper()
+	contains(o.t, fmt.Sprintf("stdout of %q", o.args), o.out, texts...)
+	return o
+}
+
+func (o outcome) stderr(texts ...string) outcome {
+	o.t.Helper()
+	contains(o.t, fmt.Sprintf("stderr of %q", o.args), o.errs, texts...)
+	return o
+}
+
+func (o outcome) nowhere(text string) {
+	o.t.Helper()
+	if strings.Contains(o.out+o.errs, text) {
+		o.t.Errorf("%q prints %q:\n%s%s", o.args, text, o.out, o.errs)
+	}
+}
+
+// contains checks that the text has all of these parts.
+func contains(t *testing.T, what, text string, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if !strings.Contains(text, part) {
+			t.Errorf("%s lacks %q:\n%s", what, part, text)
+		}
+	}
+}
+
+// untilPrinted runs a command line again and again, until its stdout or stderr matches a pattern.
+func untilPrinted(t *testing.T, pattern string, args ...string) {
+	t.Helper()
+	until(t, pattern, func() string { _, out, errs := runCLI(t, args...); return out + errs })
+}
+
 // runUntil runs a command line until stdout or stderr has the text. Then it interrupts the command, which must end well.
 func runUntil(t *testing.T, text string, args ...string) {
 	t.Helper()
@@ -126,18 +172,13 @@ func runUntil(t *testing.T, text string, args ...string) {
 // follow runs a command line in the background, and returns its stdout and stderr. stop interrupts the command, which must end well.
 func follow(t *testing.T, args ...string) (out *output, stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
-	out, code := &output{}, make(chan int, 1)
-	go func() { code <- run(ctx, args, strings.NewReader(""), out, out) }()
+	out = &output{}
+	code := natstest.Go(func() int { return run(ctx, args, strings.NewReader(""), out, out) })
 	return out, func() {
 		t.Helper()
 		cancel()
-		select {
-		case got := <-code:
-			if got != exit.OK {
-				t.Errorf("%q: exit code %d: %s", args, got, out)
-			}
-		case <-time.After(patience):
-			t.Errorf("%q does not end: %s", args, out)
+		if got := natstest.Await(t, fmt.Sprintf("the end of %q", args), code); got != exit.OK {
+			t.Errorf("%q: exit code %d: %s", args, got, out)
 		}
 	}
 }
@@ -149,10 +190,7 @@ func joinShop(t *testing.T, url, pid string, tune ...func(*fabric.Config)) *fabr
 	for _, f := range tune {
 		f(&cfg)
 	}
-	node, err := fabric.Join(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	node := natstest.Must(fabric.Join(t.Context(), cfg))(t)
 	t.Cleanup(func() { node.Leave(t.Context()) })
 	return node
 }
@@ -162,24 +200,18 @@ func withMailbox(c *fabric.Config) { c.Mailbox.On = true }
 // lead returns when the node leads an election.
 func lead(t *testing.T, n *fabric.Node, name string) {
 	t.Helper()
-	if _, err := must(election.New(n, election.Config{Name: name})).Campaign(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Must(must(election.New(n, election.Config{Name: name})).Campaign(t.Context()))(t)
 }
 
 // share returns when the node is in a group.
 func share(t *testing.T, n *fabric.Node, group string) *balance.Group {
 	t.Helper()
-	g, err := balance.Join(t.Context(), n, balance.Config{Group: group})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return g
+	return natstest.Must(balance.Join(t.Context(), n, balance.Config{Group: group}))(t)
 }
 
 func jetStreamAt(t *testing.T, url string) jetstream.JetStream {
 	t.Helper()
-	return must(jetstream.New(natstest.Dial(t, url)))
+	return natstest.JetStream(t, natstest.Dial(t, url))
 }
 
 // streamNames returns the names of a server's streams.
@@ -196,17 +228,13 @@ func streamNames(t *testing.T, url string) string {
 func put(t *testing.T, js jetstream.JetStream, key, value string) {
 	t.Helper()
 	m := &nats.Msg{Subject: "$KV.fab_shop_production." + key, Data: []byte(value), Header: nats.Header{"Fab-Guard": {"0"}}}
-	if _, err := js.PublishMsg(t.Context(), m); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Must(js.PublishMsg(t.Context(), m))(t)
 }
 
 // tempFile returns the path of a new file with this text.
 func tempFile(t *testing.T, name, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), name)
-	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, os.WriteFile(path, []byte(text), 0o600))
 	return path
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"io"
 	"os"
 	"regexp"
@@ -9,6 +10,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // A terminal is a pseudo-terminal: programs are given tty, and the test sees what they show.
@@ -28,27 +31,14 @@ func openTerminal(t *testing.T) *terminal {
 		t.Skipf("no pseudo-terminals here: %v", err)
 	}
 	t.Cleanup(func() { control.Close() })
-	conn, err := control.SyscallConn()
-	if err != nil {
-		t.Fatal(err)
-	}
+	conn := natstest.Must(control.SyscallConn())(t)
 	number := 0
 	conn.Control(func(fd uintptr) {
-		if err = unix.IoctlSetPointerInt(int(fd), unix.TIOCSPTLCK, 0); err != nil {
-			return
-		}
-		if err = unix.IoctlSetWinsize(int(fd), unix.TIOCSWINSZ, &unix.Winsize{Row: 24, Col: 80}); err != nil {
-			return
-		}
-		number, err = unix.IoctlGetInt(int(fd), unix.TIOCGPTN)
+		natstest.Check(t, unix.IoctlSetPointerInt(int(fd), unix.TIOCSPTLCK, 0))
+		natstest.Check(t, unix.IoctlSetWinsize(int(fd), unix.TIOCSWINSZ, &unix.Winsize{Row: 24, Col: 80}))
+		number = natstest.Must(unix.IoctlGetInt(int(fd), unix.TIOCGPTN))(t)
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	tty, err := os.OpenFile("/dev/pts/"+strconv.Itoa(number), os.O_RDWR|unix.O_NOCTTY, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	tty := natstest.Must(os.OpenFile("/dev/pts/"+strconv.Itoa(number), os.O_RDWR|unix.O_NOCTTY, 0))(t)
 	s := &terminal{tty: tty, control: control, ended: make(chan struct{})}
 	t.Cleanup(func() { tty.Close() })
 	go func() {
@@ -58,9 +48,13 @@ func openTerminal(t *testing.T) *terminal {
 	return s
 }
 
+// start runs a command line that writes to the terminal, and has no input. The channel gets the exit code.
+func (s *terminal) start(ctx context.Context, args ...string) <-chan int {
+	return natstest.Go(func() int { return run(ctx, args, strings.NewReader(""), s.tty, s.tty) })
+}
+
 // String returns what was shown so far.
 func (s *terminal) String() string {
-
 	return strings.ReplaceAll(s.shown.String(), "\r\n", "\n")
 }
 

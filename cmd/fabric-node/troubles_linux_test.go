@@ -100,9 +100,7 @@ var troubles = []trouble{{
 			n.t.Fatalf("the disk is not full: %v", err)
 		}
 		// The bucket's file has room for some more renewals in its last block. The trouble begins when that is used up.
-		if err := natstest.Dial(n.t, n.url("u")).Publish("$KV.fab_shop_production.filler", make([]byte, 64<<10)); err != nil {
-			n.t.Fatal(err)
-		}
+		natstest.Check(n.t, natstest.Dial(n.t, n.url("u")).Publish("$KV.fab_shop_production.filler", make([]byte, 64<<10)))
 		return func() { os.Remove(filler); n.s.Restart() }
 	},
 	problems: `^the server takes no writes: its disk is full, or broken > 2 members have had no lease for \w+ > nobody leads billing > 4 of the 4 indices`,
@@ -149,9 +147,7 @@ var troubles = []trouble{{
 }, {
 	name: "lost bucket",
 	begin: func(n *night) func() {
-		if err := n.jetStream().DeleteStream(n.t.Context(), "KV_fab_shop_production"); err != nil {
-			n.t.Fatal(err)
-		}
+		natstest.DeleteStream(n.t, n.jetStream(), "KV_fab_shop_production")
 		n.until("history", `(?s)the bucket was lost.*web-1 leads billing`, n.history)
 		return nil
 	},
@@ -173,9 +169,7 @@ var troubles = []trouble{{
 }, {
 	name: "foreign record",
 	begin: func(n *night) func() {
-		if _, err := n.jetStream().Publish(n.t.Context(), "$KV.fab_shop_production.c.e.reports", []byte("mine")); err != nil {
-			n.t.Fatal(err)
-		}
+		natstest.Must(n.jetStream().Publish(n.t.Context(), "$KV.fab_shop_production.c.e.reports", []byte("mine")))(n.t)
 		return nil
 	},
 	problems: `^the record of election reports is not the fabric's$`, doctor: 2, alerts: "NobodyLeads", leader: "web-1",
@@ -207,9 +201,7 @@ var troubles = []trouble{{
 }, {
 	name: "stuck key",
 	begin: func(n *night) func() {
-		if _, err := n.stream("ORDERS").Publish(n.t.Context(), "ORDERS.ann", nil); err != nil {
-			n.t.Fatal(err)
-		}
+		natstest.Must(n.stream("ORDERS").Publish(n.t.Context(), "ORDERS.ann", nil))(n.t)
 		n.start("bills", "consume", "ORDERS", "-i", "bills", "--key-token", "2", "-s", n.url("u"), "--", "sh", "-c", "exit 3")
 		return nil
 	},
@@ -246,9 +238,7 @@ func TestTroubles(t *testing.T) {
 				moment := n.suffer(tr)
 				n.end()
 				store := filepath.Join(dir, fmt.Sprint(i))
-				if err := os.CopyFS(store, os.DirFS(n.s.StoreDir())); err != nil {
-					t.Fatal(err)
-				}
+				natstest.Check(t, os.CopyFS(store, os.DirFS(n.s.StoreDir())))
 				stores[i] = kept{store, moment}
 			})
 		}
@@ -321,8 +311,6 @@ func (n *night) jetStream() jetstream.JetStream { return jetStreamAt(n.t, n.url(
 
 func (n *night) stream(name string) jetstream.JetStream {
 	js := n.jetStream()
-	if _, err := js.CreateStream(n.t.Context(), jetstream.StreamConfig{Name: name, Subjects: []string{name + ".>"}}); err != nil {
-		n.t.Fatal(err)
-	}
+	natstest.CreateStream(n.t, js, jetstream.StreamConfig{Name: name, Subjects: []string{name + ".>"}})
 	return js
 }
