@@ -4,7 +4,7 @@ package tests
 
 import (
 	"fmt"
-	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -40,12 +40,7 @@ func TestCrewLogFindsWhatIsPlanted(t *testing.T) {
 			beats(0, 2, "a", 1, 0, 100*ms), beats(0, 2, "b", 2, 2000*ms, 5000*ms), beats(0, 2, "a", 1, 4000*ms, 4000*ms),
 		}, 0, 0, 1, 1},
 	} {
-		path := filepath.Join(t.TempDir(), "log")
-		var text strings.Builder
-		for _, lines := range tt.lines {
-			text.WriteString(strings.Join(lines, ""))
-		}
-		write(t, path, []byte(text.String()))
+		path := tempFile(t, "log", []byte(strings.Join(slices.Concat(tt.lines...), "")))
 		l := &shiftLog{t: t, path: path, shifts: map[[2]int]*shift{}}
 		overlaps, longest, which := l.overlaps()
 		if overlaps != tt.overlaps || longest != tt.longest || len(l.late) != tt.late || len(l.unfenced()) != tt.unfence {

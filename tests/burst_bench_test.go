@@ -33,7 +33,7 @@ type burst struct {
 const burstSize = 32
 
 func newBurst(b *testing.B, s *natstest.Cluster, count int) *burst {
-	u := &burst{ctx: within(b, 20*time.Minute), count: count, raw: make(chan int)}
+	u := &burst{ctx: natstest.Within(b, 20*time.Minute), count: count, raw: make(chan int)}
 	u.nc, u.rc = s.Connect(), s.Connect()
 	got := 0
 	sub, err := u.rc.Subscribe("raw.burst", func(m *nats.Msg) {
@@ -45,12 +45,8 @@ func newBurst(b *testing.B, s *natstest.Cluster, count int) *burst {
 			got = 0
 		}
 	})
-	if err == nil {
-		err = errors.Join(sub.SetPendingLimits(-1, -1), u.rc.Flush())
-	}
-	if err != nil {
-		b.Fatal(err)
-	}
+	natstest.Check(b, err)
+	natstest.Check(b, errors.Join(sub.SetPendingLimits(-1, -1), u.rc.Flush()))
 	u.tx, u.rx = join(b, s.URL(), "tx"), join(b, s.URL(), "rx")
 	return u
 }
@@ -64,9 +60,7 @@ func (u *burst) plain(b *testing.B) (lost int) {
 		if i == u.count-1 {
 			end++
 		}
-		if err := u.nc.Publish("raw.burst", data[:end]); err != nil {
-			b.Fatal(err)
-		}
+		natstest.Check(b, u.nc.Publish("raw.burst", data[:end]))
 	}
 	return u.count - <-u.raw
 }
@@ -94,10 +88,7 @@ func (u *burst) send(mode fabric.Mode) error {
 // inlined receives a burst with a loop in which the compiler can put Receive's message on the stack.
 func (u *burst) inlined(b *testing.B) (got int) {
 	for {
-		m, err := u.rx.Receive(u.ctx)
-		if err != nil {
-			b.Fatal(err)
-		}
+		m := natstest.Must(u.rx.Receive(u.ctx))(b)
 		if m.Type != "" {
 			return got
 		}
@@ -111,10 +102,7 @@ func (u *burst) inlined(b *testing.B) (got int) {
 func (u *burst) called(b *testing.B) (got int) {
 	receive := u.rx.Receive
 	for {
-		m, err := receive(u.ctx)
-		if err != nil {
-			b.Fatal(err)
-		}
+		m := natstest.Must(receive(u.ctx))(b)
 		if m.Type != "" {
 			return got
 		}
@@ -129,9 +117,7 @@ func (u *burst) node(b *testing.B, mode fabric.Mode, receive func(*testing.B) in
 	sent := make(chan error, 1) // capacity 1: read when all is received
 	go func() { sent <- u.send(mode) }()
 	got := receive(b)
-	if err := <-sent; err != nil {
-		b.Fatal(err)
-	}
+	natstest.Check(b, <-sent)
 	return u.count - got
 }
 

@@ -2,7 +2,6 @@ package tests
 
 import (
 	"bytes"
-	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -18,7 +17,6 @@ import (
 	"net"
 	"net/url"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -53,18 +51,12 @@ func TestExternalServers(t *testing.T) {
 			m := join(t, s.url, "b", func(c *fabric.Config) { c.NATS = s.options })
 			awaitView(t, n, members(2))
 			exchange(t, n, m)
-			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-			defer cancel()
-			if n, err := fabric.Join(ctx, fabric.Config{Cluster: "t", PID: "c", URL: s.url}); err == nil {
-				leave(t, n)
-				t.Error("joined without being let in")
-			} else if !errors.Is(err, fabric.ErrConnect) {
+			ctx := natstest.Within(t, 2*time.Second)
+			if err := joining(ctx, config(s.url, "c")); !errors.Is(err, fabric.ErrConnect) {
 				t.Errorf("Join without being let in: %v, want ErrConnect", err)
 			}
 			s.context["url"] = s.url
-			text := must(json.Marshal(s.context))
-			path := filepath.Join(t.TempDir(), "context.json")
-			write(t, path, text)
+			path := tempFile(t, "context.json", must(json.Marshal(s.context)))
 			out := run(t, fabricNode(t), "members", "-k", "t", "--context", path, "-o", "ndjson")
 			if !strings.Contains(out, `"pid":"a"`) || !strings.Contains(out, `"pid":"b"`) {
 				t.Errorf("members --context printed %s, want a and b", out)
@@ -81,8 +73,7 @@ func withUser(t *testing.T) site {
 func withNkey(t *testing.T) site {
 	kp := must(nkeys.CreateUser())
 	pub := must(kp.PublicKey())
-	seed := filepath.Join(t.TempDir(), "seed")
-	write(t, seed, must(kp.Seed()))
+	seed := tempFile(t, "seed", must(kp.Seed()))
 	s := natstest.Start(t, func(o *server.Options) { o.Nkeys = []*server.NkeyUser{{Nkey: pub}} })
 	opt := must(nats.NkeyOptionFromSeed(seed))
 	return site{s.URL(), []nats.Option{opt}, map[string]string{"nkey": seed}}
@@ -103,14 +94,11 @@ func withCreds(t *testing.T) site {
 	ac.Limits.JetStreamLimits = jwt.JetStreamLimits{MemoryStorage: -1, DiskStorage: -1, Streams: -1, Consumer: -1}
 	resolver := &server.MemAccResolver{}
 	for claims, of := range map[jwt.Claims]nkeys.KeyPair{ac: account, jwt.NewAccountClaims(pub(system)): system} {
-		if err := resolver.Store(pub(of), must(claims.Encode(operator))); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, resolver.Store(pub(of), must(claims.Encode(operator))))
 	}
 	uc := jwt.NewUserClaims(pub(user))
 
-	creds := filepath.Join(t.TempDir(), "user.creds")
-	write(t, creds, must(jwt.FormatUserConfig(must(uc.Encode(account)), must(user.Seed()))))
+	creds := tempFile(t, "user.creds", must(jwt.FormatUserConfig(must(uc.Encode(account)), must(user.Seed()))))
 	s := natstest.Start(t, func(o *server.Options) {
 		o.TrustedOperators = []*jwt.OperatorClaims{oc}
 		o.SystemAccount = pub(system)
@@ -123,8 +111,7 @@ func withCreds(t *testing.T) site {
 // asks clients for one if mutual.
 func withTLS(mutual bool) func(t *testing.T) site {
 	return func(t *testing.T) site {
-		dir := t.TempDir()
-		ca, cert, key := certificates(t, dir)
+		ca, cert, key := certificates(t)
 		pool := x509.NewCertPool()
 		pool.AppendCertsFromPEM(must(os.ReadFile(ca)))
 		s := natstest.Start(t, withCertificate(cert, key), func(o *server.Options) {
@@ -143,7 +130,7 @@ func withTLS(mutual bool) func(t *testing.T) site {
 }
 
 // certificates makes an authority, and a certificate of loopback, or of names if there are some, as files.
-func certificates(t *testing.T, dir string, names ...string) (ca, cert, key string) {
+func certificates(t *testing.T, names ...string) (ca, cert, key string) {
 	t.Helper()
 	caKey := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	template := &x509.Certificate{
@@ -161,9 +148,7 @@ func certificates(t *testing.T, dir string, names ...string) (ca, cert, key stri
 	}
 	leaf := must(x509.CreateCertificate(rand.Reader, of, template, &leafKey.PublicKey, caKey))
 	save := func(name, kind string, der []byte) string {
-		path := filepath.Join(dir, name)
-		write(t, path, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
-		return path
+		return tempFile(t, name, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
 	}
 	return save("ca.pem", "CERTIFICATE", root), save("cert.pem", "CERTIFICATE", leaf),
 		save("key.pem", "EC PRIVATE KEY", must(x509.MarshalECPrivateKey(leafKey)))
@@ -175,7 +160,7 @@ func TestGateways(t *testing.T) {
 	t.Parallel()
 	var ports []int
 	for range 4 { // two of gateways, two of clusters
-		ports = append(ports, must(natstest.FreePort()))
+		ports = append(ports, natstest.Must(natstest.FreePort())(t))
 	}
 	names := []string{"east", "west"}
 	var gateways []*server.RemoteGatewayOpts
@@ -214,10 +199,7 @@ func TestServerVersions(t *testing.T) {
 			c := natstest.StartSetup(t, 3, natstest.Setup{Versions: []string{version, version, version}})
 			var log bytes.Buffer // slog's handlers write one record at a time
 			cfg := fabric.Config{Cluster: "t", PID: "probe", URL: c.URL(), Lease: clusterLease, Logger: slog.New(slog.NewTextHandler(&log, nil))}
-			n, err := fabric.Join(within(t, patience), cfg)
-			if err == nil {
-				leave(t, n)
-			}
+			err := joining(natstest.Within(t, patience), cfg)
 			if got := errors.Is(err, fabric.ErrOldServer); got != want.refused || err != nil && !got {
 				t.Fatalf("Join = %v, want ErrOldServer %v", err, want.refused)
 			}

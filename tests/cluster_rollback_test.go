@@ -13,6 +13,7 @@ import (
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // TestRollback puts an older copy of the store in the server's place. The members
@@ -40,7 +41,7 @@ func TestRollback(t *testing.T) {
 					tokens = append(tokens, l.Token())
 					current = append(current, l)
 					mu.Unlock()
-					pauseFor(term, 7*time.Second)
+					pause.For(term, 7*time.Second)
 					return nil
 				}
 				for ctx.Err() == nil {
@@ -50,7 +51,7 @@ func TestRollback(t *testing.T) {
 		}
 		// Ten looks a second: never two believers.
 		wg.Go(func() {
-			for ; ctx.Err() == nil; pauseFor(ctx, 100*time.Millisecond) {
+			for ; ctx.Err() == nil; pause.For(ctx, 100*time.Millisecond) {
 				mu.Lock()
 				valid := 0
 				for _, l := range current {
@@ -109,9 +110,7 @@ func TestRollbackBehindTheBack(t *testing.T) {
 		link, holds := s.Link(), election.Config{Name: "x", HoldOnSuspend: true}
 		a := must(election.New(join(t, "", "0", over(link)), holds))
 		b := must(election.New(join(t, "", "1", over(s.Link())), holds))
-		if err := campaign(t, b).Resign(within(t, patience)); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, campaign(t, b).Resign(natstest.Within(t, patience)))
 		old := t.TempDir()
 		copyStore(t, s, old, s.StoreDir())
 		time.Sleep(2 * time.Second)
@@ -136,8 +135,6 @@ func TestRollbackBehindTheBack(t *testing.T) {
 func copyStore(t *testing.T, s *natstest.Server, to, from string) {
 	t.Helper()
 	s.Stop()
-	if err := errors.Join(os.RemoveAll(to), os.CopyFS(to, os.DirFS(from))); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, errors.Join(os.RemoveAll(to), os.CopyFS(to, os.DirFS(from))))
 	s.Start()
 }

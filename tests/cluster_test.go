@@ -14,12 +14,12 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 const bucket = "KV_fab_t_production"
@@ -45,7 +45,7 @@ type crowd struct {
 func newCrowd(t *testing.T, c *natstest.Cluster) *crowd {
 	t.Helper()
 	cr := &crowd{t: t, failed: make(chan error, 64)}
-	cr.nodes = joinMany(t, c.URL(), 5, func(cfg *fabric.Config) { cfg.Lease = clusterLease })
+	cr.nodes = joinMany(t, c.URL(), 5, leased(clusterLease))
 	var ctx context.Context
 	ctx, cr.stop = context.WithCancel(t.Context())
 	t.Cleanup(func() { cr.stop(); cr.wg.Wait() })
@@ -60,10 +60,7 @@ func newCrowd(t *testing.T, c *natstest.Cluster) *crowd {
 		})
 		e := must(election.New(n, election.Config{Name: "x"}))
 		cr.wg.Go(func() { cr.elect(ctx, e) })
-		g, err := balance.Join(within(t, patience), n, balance.Config{Group: "g", Workers: 2})
-		if err != nil {
-			t.Fatal(err)
-		}
+		g := natstest.Must(balance.Join(natstest.Within(t, patience), n, balance.Config{Group: "g", Workers: 2}))(t)
 		cr.wg.Go(func() { cr.share(ctx, g) })
 	}
 	return cr
@@ -94,19 +91,12 @@ func (cr *crowd) watch(ctx context.Context, n *fabric.Node) {
 // send sends some hundred messages a second. While a server is away, it is no failure if a message is
 // refused or has no receiver.
 func (cr *crowd) send(ctx context.Context, n *fabric.Node, to fabric.PID) {
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-		if err := n.Send(ctx, to, []byte("hello")); err != nil {
+	for pause.For(ctx, 5*time.Millisecond) == nil {
+		if n.Send(ctx, to, []byte("hello")) == nil {
+			cr.sent.Add(1)
+		} else {
 			cr.refused.Add(1)
-			continue
 		}
-		cr.sent.Add(1)
 	}
 }
 
@@ -115,7 +105,7 @@ func (cr *crowd) elect(ctx context.Context, e *election.Election) {
 	for ctx.Err() == nil {
 		err := e.Lead(ctx, func(term context.Context, _ *election.Term) error {
 			cr.terms.Add(1)
-			pauseFor(term, 500*time.Millisecond)
+			pause.For(term, 500*time.Millisecond)
 			return nil
 		})
 		if err != nil && ctx.Err() == nil {
@@ -141,28 +131,27 @@ func (cr *crowd) check(c *natstest.Cluster, round int) {
 	began := time.Now()
 	value := strconv.Itoa(round)
 	n := cr.nodes[round%len(cr.nodes)]
-	if err := n.SetMeta(within(cr.t, patience), map[string]string{"round": value}); err != nil {
+	if err := n.SetMeta(natstest.Within(cr.t, patience), map[string]string{"round": value}); err != nil {
 		cr.t.Fatalf("round %d: %v", round, err)
 	}
 	shown := func(v fabric.View) bool {
 		return slices.ContainsFunc(v.Members, func(m fabric.Member) bool { return m.PID == n.PID() && m.Meta["round"] == value })
 	}
-	for _, o := range cr.nodes {
-		awaitView(cr.t, o, shown)
+	allSee := func(ok func(fabric.View) bool) {
+		for _, o := range cr.nodes {
+			awaitView(cr.t, o, ok)
+		}
 	}
-	guest, err := fabric.Join(within(cr.t, patience), fabric.Config{Cluster: "t", PID: "guest", URL: c.URL(), Lease: clusterLease})
+	allSee(shown)
+	guest, err := fabric.Join(natstest.Within(cr.t, patience), fabric.Config{Cluster: "t", PID: "guest", URL: c.URL(), Lease: clusterLease})
 	if err != nil {
 		cr.t.Fatalf("round %d: a guest: %v", round, err)
 	}
-	for _, o := range cr.nodes {
-		awaitView(cr.t, o, members(len(cr.nodes)+1))
-	}
-	if err := guest.Leave(within(cr.t, patience)); err != nil {
+	allSee(members(len(cr.nodes) + 1))
+	if err := guest.Leave(natstest.Within(cr.t, patience)); err != nil {
 		cr.t.Errorf("round %d: the guest leaves: %v", round, err)
 	}
-	for _, o := range cr.nodes {
-		awaitView(cr.t, o, members(len(cr.nodes)))
-	}
+	allSee(members(len(cr.nodes)))
 	cr.t.Logf("round %d: all is seen by all after %v; %d messages sent, %d received, %d refused; %d terms",
 		round, time.Since(began).Round(time.Millisecond), cr.sent.Load(), cr.received.Load(), cr.refused.Load(), cr.terms.Load())
 	select {
@@ -188,7 +177,7 @@ func TestServersKilled(t *testing.T) {
 	t.Parallel()
 	c := natstest.StartProcesses(t, 3)
 	cr := newCrowd(t, c)
-	if got := streamOf(t, c.Connect(), bucket).CachedInfo().Config.Replicas; got != 3 {
+	if got := natstest.Stream(t, natstest.JetStream(t, c.Connect()), bucket).CachedInfo().Config.Replicas; got != 3 {
 		t.Errorf("the bucket has %d replicas, want 3 by default on a cluster", got)
 	}
 	for i := range 3 {
@@ -212,32 +201,28 @@ func TestMailReplicas(t *testing.T) {
 	c := natstest.StartCluster(t, 3)
 	join(t, c.URL(), "a", func(cfg *fabric.Config) { cfg.Replicas = 1 })
 	b := join(t, c.URL(), "b")
-	if err := b.SendMsg(within(t, patience), &fabric.Message{To: "c", Mode: fabric.Durable}); err != nil {
-		t.Fatal(err)
-	}
-	js := must(jetstream.New(c.Connect()))
+	natstest.Check(t, b.SendMsg(natstest.Within(t, patience), &fabric.Message{To: "c", Mode: fabric.Durable}))
+	js := natstest.JetStream(t, c.Connect())
 	copies := func() (all [4]int) {
 		t.Helper()
 		for i, name := range []string{bucket, "fab_t_production_mail", "fab_t_production_dead", "fab_t_production_history"} {
-			all[i] = streamOf(t, js.Conn(), name).CachedInfo().Config.Replicas
+			all[i] = natstest.Stream(t, js, name).CachedInfo().Config.Replicas
 		}
 		return all
 	}
 	if got := copies(); got != [4]int{1, 1, 1, 1} {
 		t.Errorf("replicas %v, want 1 of each", got)
 	}
-	more := streamOf(t, js.Conn(), bucket).CachedInfo().Config
+	more := natstest.Stream(t, js, bucket).CachedInfo().Config
 	more.Replicas = 3
-	if _, err := js.UpdateStream(within(t, patience), more); err != nil {
-		t.Fatal(err)
-	}
+	natstest.UpdateStream(t, js, more)
 	awaitDiagnosis(t, c.URL(), "fabric", "history", "identity", "mail") // fabric: the message waits for c
 	for _, run := range []struct {
 		dry     bool
 		changes int
 		want    [4]int
 	}{{true, 3, [4]int{3, 1, 1, 1}}, {false, 3, [4]int{3, 3, 3, 3}}, {false, 0, [4]int{3, 3, 3, 3}}} {
-		changes, err := fabric.Repair(within(t, patience), fabric.Config{Cluster: "t", URL: c.URL()}, 3, run.dry)
+		changes, err := fabric.Repair(natstest.Within(t, patience), fabric.Config{Cluster: "t", URL: c.URL()}, 3, run.dry)
 		if got := copies(); err != nil || len(changes) != run.changes || got != run.want {
 			t.Errorf("Repair (dry %v) = %v, %v, and there are %v replicas; want %d changes and %v", run.dry, changes, err, got, run.changes, run.want)
 		}
@@ -245,7 +230,7 @@ func TestMailReplicas(t *testing.T) {
 	awaitDiagnosis(t, c.URL(), "fabric", "identity")
 	c.Kill(c.LeaderOf("fab_t_production_mail"))
 	late := join(t, c.URL(), "c", func(cfg *fabric.Config) { cfg.Mailbox.On = true })
-	if m, err := late.Receive(within(t, patience)); err != nil || m.From != "b" {
+	if m, err := late.Receive(natstest.Within(t, patience)); err != nil || m.From != "b" {
 		t.Errorf("without the server that led the mail: %v, %v", m, err)
 	}
 }
@@ -258,7 +243,7 @@ func refusal(t *testing.T, cfg fabric.Config) error {
 	t.Helper()
 	cfg.Cluster, cfg.PID = "t", "a"
 	began := time.Now()
-	n, err := fabric.Join(within(t, patience), cfg)
+	n, err := fabric.Join(natstest.Within(t, patience), cfg)
 	if err == nil {
 		leave(t, n)
 		t.Fatal("Join succeeded")
@@ -271,26 +256,19 @@ func refusal(t *testing.T, cfg fabric.Config) error {
 
 func TestNoJetStream(t *testing.T) {
 	url := plain(t)
-	if err := refusal(t, fabric.Config{URL: url}); !errors.Is(err, fabric.ErrNoJetStream) {
-		t.Errorf("Join = %v, want ErrNoJetStream", err)
-	}
-	if err := refusal(t, fabric.Config{URL: url, Passive: true}); !errors.Is(err, fabric.ErrNoJetStream) {
-		t.Errorf("passive Join = %v, want ErrNoJetStream", err)
+	for _, passive := range []bool{false, true} {
+		if err := refusal(t, fabric.Config{URL: url, Passive: passive}); !errors.Is(err, fabric.ErrNoJetStream) {
+			t.Errorf("Join (passive %t) = %v, want ErrNoJetStream", passive, err)
+		}
 	}
 }
 
 // TestOldServer has a responder that answers as a server from before API level 1.
 func TestOldServer(t *testing.T) {
 	url := plain(t)
-	nc := natstest.Dial(t, url)
-	if _, err := nc.Subscribe("$JS.API.INFO", func(m *nats.Msg) {
+	natstest.Subscribe(t, natstest.Dial(t, url), "$JS.API.INFO", func(m *nats.Msg) {
 		_ = m.Respond([]byte(`{"type":"io.nats.jetstream.api.v1.account_info_response","api":{"total":1,"errors":0}}`))
-	}); err != nil {
-		t.Fatal(err)
-	}
-	if err := nc.Flush(); err != nil {
-		t.Fatal(err)
-	}
+	})
 	err := refusal(t, fabric.Config{URL: url})
 	if !errors.Is(err, fabric.ErrOldServer) || !strings.Contains(err.Error(), "level") {
 		t.Errorf("Join = %v, want ErrOldServer", err)
@@ -300,10 +278,7 @@ func TestOldServer(t *testing.T) {
 // plain starts a server without JetStream.
 func plain(t *testing.T) string {
 	t.Helper()
-	s, err := server.NewServer(&server.Options{Host: "127.0.0.1", Port: server.RANDOM_PORT, NoSigs: true, NoLog: true})
-	if err != nil {
-		t.Fatal(err)
-	}
+	s := natstest.Must(server.NewServer(&server.Options{Host: "127.0.0.1", Port: server.RANDOM_PORT, NoSigs: true, NoLog: true}))(t)
 	s.Start()
 	t.Cleanup(func() { s.Shutdown(); s.WaitForShutdown() })
 	if !s.ReadyForConnections(patience) {
@@ -361,14 +336,11 @@ func TestMissingPermissionLent(t *testing.T) {
 // restricted starts a server whose only user may do everything but op on subject.
 func restricted(t *testing.T, op, subject string) string {
 	s := natstest.Start(t, func(o *server.Options) {
-		p := &server.Permissions{
-			Publish:   &server.SubjectPermission{Allow: []string{">"}},
-			Subscribe: &server.SubjectPermission{Allow: []string{">"}},
-		}
+		p, but := &server.Permissions{}, &server.SubjectPermission{Allow: []string{">"}, Deny: []string{subject}}
 		if op == "publish" {
-			p.Publish.Deny = []string{subject}
+			p.Publish = but
 		} else {
-			p.Subscribe.Deny = []string{subject}
+			p.Subscribe = but
 		}
 		o.Users = []*server.User{{Username: "u", Password: "p", Permissions: p}}
 	})

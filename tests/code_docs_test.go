@@ -36,23 +36,22 @@ var theirs = []string{
 func TestNamesExist(t *testing.T) {
 	declared := map[string]bool{}
 	for _, f := range goFiles(t) {
-		ast.Inspect(f.ast, func(n ast.Node) bool {
+		for n := range ast.Preorder(f.ast) {
+			var names []*ast.Ident
 			switch n := n.(type) {
 			case *ast.FuncDecl:
-				declared[n.Name.Name] = true
+				names = append(names, n.Name)
 			case *ast.TypeSpec:
-				declared[n.Name.Name] = true
+				names = append(names, n.Name)
 			case *ast.ValueSpec:
-				for _, name := range n.Names {
-					declared[name.Name] = true
-				}
+				names = n.Names
 			case *ast.Field:
-				for _, name := range n.Names {
-					declared[name.Name] = true
-				}
+				names = n.Names
 			}
-			return true
-		})
+			for _, name := range names {
+				declared[name.Name] = true
+			}
+		}
 	}
 	span := regexp.MustCompile("`([^`\n]+)`")
 	// pkg.Name, value.Method(args), Type.Field, *Type, Name: exported, and no NAME of the environment.
@@ -145,10 +144,6 @@ func TestCodeCompiles(t *testing.T) {
 func work(t *testing.T, dir string) {
 	t.Helper()
 	here := must(filepath.Abs(root))
-	for name, text := range map[string]string{
-		"go.mod":  "module blocks\n\ngo 1.26.0\n",
-		"go.work": "go 1.26.0\n\nuse (\n\t.\n\t" + here + "\n)\n",
-	} {
-		write(t, filepath.Join(dir, name), []byte(text))
-	}
+	write(t, filepath.Join(dir, "go.mod"), []byte("module blocks\n\ngo 1.26.0\n"))
+	write(t, filepath.Join(dir, "go.work"), []byte("go 1.26.0\n\nuse (\n\t.\n\t"+here+"\n)\n"))
 }

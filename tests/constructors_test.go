@@ -18,23 +18,14 @@ func constructors(files []goFile) (made map[string]bool) {
 		if strings.HasPrefix(f.dir(), "internal/") || strings.Contains(f.dir(), "/internal/") || strings.HasPrefix(f.dir(), "cmd/") || f.dir() == "tests" {
 			continue
 		}
-		for _, d := range f.ast.Decls {
-			fn, ok := d.(*ast.FuncDecl)
-			if !ok || fn.Recv != nil {
-				continue
-			}
-			name := fn.Name.Name
-			switch {
-			case f.test() && strings.HasPrefix(name, "Example"):
-				if hasOutput(f.ast, fn) {
-					ast.Inspect(fn, func(n ast.Node) bool {
-						if s, ok := n.(*ast.SelectorExpr); ok {
-							if x, ok := s.X.(*ast.Ident); ok {
-								examples[imported(f.ast, x.Name)+"."+s.Sel.Name] = true
-							}
-						}
-						return true
-					})
+		for _, fn := range inspect[*ast.FuncDecl](f.ast) {
+			switch name := fn.Name.Name; {
+			case fn.Recv != nil:
+			case f.test() && strings.HasPrefix(name, "Example") && hasOutput(f.ast, fn):
+				for _, s := range inspect[*ast.SelectorExpr](fn) {
+					if x, ok := s.X.(*ast.Ident); ok {
+						examples[imported(f.ast, x.Name)+"."+s.Sel.Name] = true
+					}
 				}
 			case !f.test() && (slices.Contains([]string{"Join", "Start", "Static", "Open", "Observe"}, name) || strings.HasPrefix(name, "New")):
 				made[filepath.Base(f.dir())+"."+name] = false
@@ -51,10 +42,7 @@ func constructors(files []goFile) (made map[string]bool) {
 func imported(f *ast.File, name string) string {
 	for _, i := range f.Imports {
 		if i.Name != nil && i.Name.Name == name {
-			path, err := strconv.Unquote(i.Path.Value)
-			if err == nil {
-				return path[strings.LastIndexByte(path, '/')+1:]
-			}
+			return filepath.Base(must(strconv.Unquote(i.Path.Value)))
 		}
 	}
 	return name
@@ -62,12 +50,9 @@ func imported(f *ast.File, name string) string {
 
 // hasOutput reports whether the example ends with a comment that makes it run.
 func hasOutput(f *ast.File, fn *ast.FuncDecl) bool {
-	for _, c := range f.Comments {
-		if c.Pos() > fn.Body.Pos() && c.End() < fn.Body.End() && strings.Contains(c.Text(), "utput:") {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(f.Comments, func(c *ast.CommentGroup) bool {
+		return c.Pos() > fn.Body.Pos() && c.End() < fn.Body.End() && strings.Contains(c.Text(), "utput:")
+	})
 }
 
 func TestConstructorsHaveExamples(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/level"
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // BenchmarkBadKeys sends 2000 messages a second of 1000 keys to two members, for 10 s. It measures the good keys: without
@@ -65,10 +66,7 @@ func badKeys(b *testing.B, at int, kinds []string) {
 
 // goodWaits returns how long the messages of keys that are numbers have waited for their first handler, in ascending order.
 func goodWaits(t testing.TB, path string) []time.Duration {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	text := natstest.Must(os.ReadFile(path))(t)
 	waits := map[string]time.Duration{}
 	for line := range strings.Lines(string(text)) {
 		if f := strings.Fields(line); len(f) == 4 && f[0][0] <= '9' && waits[f[1]] == 0 {

@@ -22,18 +22,6 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// makeStreams makes the streams ORDERS and BILLS on as many servers as there are.
-func makeStreams(t testing.TB, js jetstream.JetStream, replicas int) {
-	t.Helper()
-	for name, subject := range map[string]string{"ORDERS": "orders.>", "BILLS": "bills.>"} {
-		if _, err := js.CreateStream(within(t, patience), jetstream.StreamConfig{
-			Name: name, Subjects: []string{subject}, Replicas: replicas, AllowAtomicPublish: true, AllowRollup: true,
-		}); err != nil {
-			t.Fatal(err)
-		}
-	}
-}
-
 // order stores one message in ORDERS, once, whatever happens to the servers.
 func order(t *testing.T, js jetstream.JetStream, i, keys int) {
 	t.Helper()
@@ -46,22 +34,19 @@ func order(t *testing.T, js jetstream.JetStream, i, keys int) {
 // bill has a new member write a bill for each order, until stop is called.
 func bill(t *testing.T, url string, pid fabric.PID, out consume.Output) (stop func()) {
 	t.Helper()
-	n := join(t, url, pid, func(c *fabric.Config) { c.Lease = clusterLease })
-	c, err := consume.Join(within(t, patience), n, consume.Config{
+	n := join(t, url, pid, leased(clusterLease))
+	c, err := consume.Join(natstest.Within(t, patience), n, consume.Config{
 		Stream: "ORDERS", Group: "g", KeyToken: 2, Output: out,
 		Logger: slog.New(slog.NewTextHandler(t.Output(), nil)).With("node", pid),
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, err)
 	ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
-	done := make(chan error, 1)
-	go func() {
-		done <- c.Handle(ctx, func(_ context.Context, m *consume.Message) error {
+	done := natstest.Go(func() error {
+		return c.Handle(ctx, func(_ context.Context, m *consume.Message) error {
 			m.Publish("bills.of."+m.Key, []byte(strconv.FormatUint(m.Sequence, 10)))
 			return nil
 		})
-	}()
+	})
 	return func() {
 		cancel()
 		if err := <-done; !errors.Is(err, context.Canceled) {
@@ -86,27 +71,17 @@ func awaitBills(t *testing.T, js jetstream.JetStream, want int) {
 		for _, n := range info.State.Subjects {
 			have += int(n)
 		}
-		if have < want {
-			return fmt.Errorf("%d of %d", have, want)
-		}
-		return nil
+		return unless(have >= want, "%d of %d", have, want)
 	})
 }
 
 // retry calls f until it succeeds. A server that has just lost its leader may not answer.
 func retry(t *testing.T, what string, f func(context.Context) error) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		err := f(ctx)
-		cancel()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%s after %v: %v", what, patience, err)
-		}
-	}
+	until(t, func() error {
+		err := f(natstest.Within(t, time.Second))
+		return unless(err == nil, "%s: %v", what, err)
+	})
 }
 
 // The streams get other leaders, and in the night a server is killed, while two members handle messages. Each
@@ -119,10 +94,7 @@ func TestConsumeOnCluster(t *testing.T) {
 		orders, start = 2000, natstest.StartProcesses
 	}
 	c := start(t, 3)
-	js, err := jetstream.New(c.Connect())
-	if err != nil {
-		t.Fatal(err)
-	}
+	js := natstest.JetStream(t, c.Connect())
 	makeStreams(t, js, 3)
 	out := consume.Output{Stream: "BILLS", Progress: "bills.progress"}
 	stops := []func(){bill(t, c.URL(), "a", out), bill(t, c.URL(), "b", out)}
@@ -158,14 +130,11 @@ func TestConsumeOldServer(t *testing.T) {
 	natstest.Campaign(t)
 	const orders, keys = 2000, 20
 	c := natstest.StartSetup(t, 1, natstest.Setup{Versions: []string{"2.11.17"}})
-	js, err := jetstream.New(c.Connect())
-	if err != nil {
-		t.Fatal(err)
-	}
+	js := natstest.JetStream(t, c.Connect())
 	makeStreams(t, js, 1)
-	x := join(t, c.URL(), "x", func(c *fabric.Config) { c.Lease = clusterLease })
+	x := join(t, c.URL(), "x", leased(clusterLease))
 	out := consume.Output{Stream: "BILLS", Progress: "bills.progress"}
-	if _, err := consume.Join(within(t, patience), x, consume.Config{Stream: "ORDERS", Group: "g", KeyToken: 2, Output: out}); !errors.Is(err, consume.ErrNotAtomic) {
+	if _, err := consume.Join(natstest.Within(t, patience), x, consume.Config{Stream: "ORDERS", Group: "g", KeyToken: 2, Output: out}); !errors.Is(err, consume.ErrNotAtomic) {
 		t.Errorf("Join = %v, want ErrNotAtomic", err)
 	}
 	out.AtLeastOnce = true
@@ -190,20 +159,13 @@ func TestConsumeWithThreeCopiesOnly(t *testing.T) {
 	t.Parallel()
 	url, user := natstest.Hosted(t, 3, jwt.JetStreamTieredLimits{"R3": {MemoryStorage: -1, DiskStorage: 256 << 20, Streams: -1, Consumer: -1}})
 	n := join(t, url, "a", func(c *fabric.Config) { c.Lease, c.NATS = clusterLease, []nats.Option{user} })
-	js, err := n.JetStream(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	js := natstest.Must(n.JetStream(t.Context()))(t)
 	defer js.Conn().Close()
-	if err := inside.Host(n).Session.Bucket().Raise(within(t, patience), level.Build); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, inside.Host(n).Session.Bucket().Raise(natstest.Within(t, patience), level.Build))
 	makeStreams(t, js, 3)
 	order(t, js, 0, 1)
-	c, err := consume.Join(within(t, patience), n, consume.Config{Stream: "ORDERS", Group: "g", Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
-	if err != nil {
-		t.Fatal(err)
-	}
+	c, err := consume.Join(natstest.Within(t, patience), n, consume.Config{Stream: "ORDERS", Group: "g", Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
+	natstest.Check(t, err)
 	ctx, stop := context.WithTimeout(t.Context(), patience)
 	defer stop()
 	if err := c.Handle(ctx, func(context.Context, *consume.Message) error { stop(); return nil }); c.Stats().Handled != 1 {

@@ -3,13 +3,8 @@ package tests
 import (
 	"context"
 	"fmt"
-	"strings"
 	"testing"
 	"time"
-
-	"github.com/nats-io/nats-server/v2/server"
-	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/consume"
 	"github.com/natsfabric/natsfabric/fabric"
@@ -22,72 +17,18 @@ import (
 func TestPermissionsConsume(t *testing.T) {
 	for _, layout := range permission.Layouts {
 		t.Run(string(layout), func(t *testing.T) {
-			const secret = "secret"
-			scope := fabric.Scope{Role: fabric.RoleCandidate, Streams: []string{"ORDERS", "BILLS"}, Subjects: []string{"bills.>"}}
-			var users []permission.User
-			for pid, s := range map[fabric.PID]fabric.Scope{"root": {Role: fabric.RoleAdmin}, "m": scope} {
-				users = append(users, permission.User{Config: fabric.Config{Cluster: "t", PID: pid}, Scope: s, Credential: `"` + secret + `"`})
-			}
-			conf, err := permission.Accounts(layout, users)
-			if err != nil {
-				t.Fatal(err)
-			}
-			account := permission.AccountShared
-			if layout != permission.Shared {
-				account = permission.AccountControl
-			}
-			// The owner of the streams. With isolated accounts this one has no users yet.
-			owner := `{ user: owner, password: "` + secret + `" }`
-			before, after, _ := strings.Cut(conf, account+" {")
-			if layout == permission.Isolated {
-				after = "\nusers: [" + owner + "]" + after
-			} else {
-				after = strings.Replace(after, "users: [", "users: [ "+owner, 1)
-			}
-			conf = before + account + " {" + after
-			s := natstest.Start(t, func(o *server.Options) {
-				if err := o.ProcessConfigString(conf); err != nil {
-					t.Fatalf("%v\n%s", err, conf)
-				}
-			})
-			js, err := jetstream.New(s.Connect(nats.UserInfo("owner", secret)))
-			if err != nil {
-				t.Fatal(err)
-			}
-			for name, subject := range map[string]string{"ORDERS": "orders.>", "BILLS": "bills.>"} {
-				if _, err := js.CreateStream(t.Context(), jetstream.StreamConfig{
-					Name: name, Subjects: []string{subject}, AllowAtomicPublish: true, AllowRollup: true,
-				}); err != nil {
-					t.Fatal(err)
-				}
-			}
+			r, js := streamRealm(t, layout, map[fabric.PID]fabric.Scope{"c1": {Streams: []string{"ORDERS", "BILLS"}, Subjects: []string{"bills.>"}}})
+			makeStreams(t, js, 1)
 			const messages = 200 // too many if each request to the server gets one only
 			for i := range messages {
-				if _, err := js.Publish(t.Context(), fmt.Sprintf("orders.%d.new", i%3), []byte("x")); err != nil {
-					t.Fatal(err)
-				}
+				natstest.Must(js.Publish(t.Context(), fmt.Sprintf("orders.%d.new", i%3), []byte("x")))(t)
 			}
-			join := func(pid fabric.PID, role fabric.Role) *fabric.Node {
-				cfg := fabric.Config{Cluster: "t", PID: pid, URL: s.URL(), Role: role, NATS: []nats.Option{nats.UserInfo(string(pid), secret)}}
-				if layout != permission.Shared {
-					cfg.Control = []nats.Option{nats.UserInfo(string(pid)+".ctl", secret)}
-				}
-				n, err := fabric.Join(within(t, patience), cfg)
-				if err != nil {
-					t.Fatal(err)
-				}
-				t.Cleanup(func() { n.Leave(context.Background()) })
-				return n
-			}
-			join("root", fabric.RoleAdmin)
-			m := join("m", fabric.RoleCandidate)
-			c, err := consume.Join(within(t, patience), m, consume.Config{
+			m := r.join("c1")
+			c, err := consume.Join(natstest.Within(t, patience), m, consume.Config{
 				Stream: "ORDERS", Group: "g", KeyToken: 2, SaveEvery: 100 * time.Millisecond,
 				Output: consume.Output{Stream: "BILLS", Progress: "bills.progress"},
 			})
-			if err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, err)
 			ctx, stop := context.WithTimeout(t.Context(), patience)
 			defer stop()
 			go func() {
@@ -102,12 +43,10 @@ func TestPermissionsConsume(t *testing.T) {
 			}); ctx.Err() != context.Canceled {
 				t.Errorf("Handle = %v: %d of %d messages were handled", err, c.Stats().Handled, messages)
 			}
-			if lag, err := consume.ReadLag(within(t, patience), m, consume.Config{Group: "g"}); err != nil || lag.Behind != 0 {
+			if lag, err := consume.ReadLag(natstest.Within(t, patience), m, consume.Config{Group: "g"}); err != nil || lag.Behind != 0 {
 				t.Errorf("ReadLag = %+v, %v", lag, err)
 			}
-			if refused := violations(s.Logs()); len(refused) > 0 {
-				t.Errorf("refused:\n%s", strings.Join(refused, "\n"))
-			}
+			nothingRefused(t, r.server)
 		})
 	}
 }

@@ -4,12 +4,14 @@ package tests
 
 import (
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // BenchmarkAfterCrash measures how long the next process takes to join after members were killed, and how long the
@@ -37,7 +39,7 @@ func BenchmarkAfterCrash(b *testing.B) {
 		b.Run(row.name, func(b *testing.B) {
 			measure(b, func(url string) time.Duration {
 				member := func(i int) *actor {
-					a := enact(b, part{Role: "see-all", URL: url, PID: number(i), Count: 1})
+					a := enact(b, part{Role: "member", URL: url, PID: number(i)})
 					a.await("seen", atLeast(1))
 					return a
 				}
@@ -59,13 +61,8 @@ func BenchmarkAfterCrash(b *testing.B) {
 	}
 	b.Run("same-pid-elsewhere", func(b *testing.B) { // the process does not end, so nothing proves its end
 		measure(b, func(url string) time.Duration {
-			nc, err := nats.Connect(url)
-			if err != nil {
-				b.Fatal(err)
-			}
-			if _, err := fabric.Join(b.Context(), fabric.Config{Cluster: "t", PID: number(0), Conn: nc}); err != nil {
-				b.Fatal(err)
-			}
+			nc := natstest.Must(nats.Connect(url))(b)
+			natstest.Must(fabric.Join(b.Context(), fabric.Config{Cluster: "t", PID: number(0), Conn: nc}))(b)
 			nc.Close()
 			return timeJoin(b, url, number(0))
 		})
@@ -76,10 +73,7 @@ func BenchmarkAfterCrash(b *testing.B) {
 // timeJoin returns how long Join takes.
 func timeJoin(b *testing.B, url string, pid fabric.PID) time.Duration {
 	began := time.Now()
-	n, err := fabric.Join(within(b, patience), fabric.Config{Cluster: "t", PID: pid, URL: url})
-	if err != nil {
-		b.Fatal(err)
-	}
+	n := natstest.Must(fabric.Join(natstest.Within(b, patience), fabric.Config{Cluster: "t", PID: pid, URL: url}))(b)
 	defer leave(b, n)
 	return time.Since(began)
 }
@@ -96,4 +90,18 @@ func timeShares(b *testing.B, url string) time.Duration {
 	victim.kill()
 	tr.await(2, 2)
 	return time.Since(began)
+}
+
+// measure reports the median and the longest of what f returns for new servers.
+func measure(b *testing.B, f func(url string) time.Duration) {
+	var all []time.Duration
+	for b.Loop() {
+		s := natstest.Start(b)
+		all = append(all, f(s.URL()))
+		s.Stop()
+	}
+	slices.Sort(all)
+	b.ReportMetric(float64(all[len(all)/2].Microseconds())/1000, "ms-median")
+	b.ReportMetric(float64(all[len(all)-1].Microseconds())/1000, "ms-most")
+	b.ReportMetric(0, "ns/op")
 }

@@ -2,7 +2,6 @@ package tests
 
 import (
 	"bytes"
-	"context"
 	"go/ast"
 	"go/format"
 	"io/fs"
@@ -27,11 +26,7 @@ const programLimit = 30
 
 func read(t *testing.T, path string) string {
 	t.Helper()
-	data, err := os.ReadFile(filepath.Join(root, path))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(data)
+	return string(natstest.Must(os.ReadFile(filepath.Join(root, path)))(t))
 }
 
 // A block is one fenced block of a document.
@@ -47,25 +42,22 @@ func blocks(doc string) (all []block) {
 }
 
 // documents returns the paths of all documents, relative to the root.
-func documents(t *testing.T) (paths []string) {
+func documents(t *testing.T) []string {
+	return filesOf(t, ".md")
+}
+
+// filesOf returns the paths of the files with an extension, relative to the root and with slashes.
+func filesOf(t *testing.T, ext string) (paths []string) {
 	t.Helper()
-	err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
-		if d.IsDir() && strings.HasPrefix(d.Name(), ".git") {
+	natstest.Check(t, fs.WalkDir(os.DirFS(root), ".", func(path string, d fs.DirEntry, err error) error {
+		if err == nil && d.IsDir() && strings.HasPrefix(d.Name(), ".git") {
 			return fs.SkipDir
 		}
-		if strings.HasSuffix(path, ".md") {
-			rel, err := filepath.Rel(root, path)
-			paths = append(paths, rel)
-			return err
+		if filepath.Ext(path) == ext {
+			paths = append(paths, path)
 		}
-		return nil
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
+		return err
+	}))
 	return paths
 }
 
@@ -79,10 +71,7 @@ func TestReadmeProgram(t *testing.T) {
 		t.Fatal("README.md has no program with a transcript that runs it")
 	}
 	source := all[i].text
-	formatted, err := format.Source([]byte(source))
-	if err != nil {
-		t.Fatal(err)
-	}
+	formatted := natstest.Must(format.Source([]byte(source)))(t)
 	if string(formatted) != source {
 		t.Error("the program is not in gofmt's form")
 	}
@@ -95,8 +84,7 @@ func TestReadmeProgram(t *testing.T) {
 // run runs a command in the module's directory and returns its output.
 func run(t *testing.T, name string, args ...string) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Minute) // go builds beside other tests
-	defer cancel()
+	ctx := natstest.Within(t, 20*time.Minute) // go builds beside other tests
 	var out, problems bytes.Buffer
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Dir, cmd.Stdout, cmd.Stderr = root, &out, &problems
@@ -106,8 +94,9 @@ func run(t *testing.T, name string, args ...string) string {
 	return out.String()
 }
 
-// commandLines returns the shell commands in a document's sh and console blocks.
-func commandLines(doc string) (lines []string) {
+// commandLines returns the shell commands in a document's sh and console blocks, and then those in code quotes whose
+// beginning matches quoted.
+func commandLines(doc, quoted string) (lines []string) {
 	for _, b := range blocks(doc) {
 		for line := range strings.Lines(b.text) {
 			line = strings.TrimSpace(line)
@@ -122,6 +111,9 @@ func commandLines(doc string) (lines []string) {
 			lines = append(lines, line)
 		}
 	}
+	for _, m := range regexp.MustCompile("`("+quoted+"[^`]*)`").FindAllStringSubmatch(doc, -1) {
+		lines = append(lines, m[1])
+	}
 	return lines
 }
 
@@ -132,15 +124,9 @@ func TestCommandsExist(t *testing.T) {
 	t.Parallel()
 	bin := fabricNode(t)
 	help := map[string]string{}
-	span := regexp.MustCompile("`(fabric-node [a-z][^`]*)`")
 	checked := 0
 	for _, path := range documents(t) {
-		doc := read(t, path)
-		lines := commandLines(doc)
-		for _, m := range span.FindAllStringSubmatch(doc, -1) {
-			lines = append(lines, m[1])
-		}
-		for _, line := range lines {
+		for _, line := range commandLines(read(t, path), `fabric-node [a-z]`) {
 			line, _, _ = strings.Cut(line, " #")
 			line, _, _ = strings.Cut(line, " -- ")
 			words := strings.Fields(line)
@@ -285,7 +271,7 @@ func TestDecisions(t *testing.T) {
 
 // TestLengths keeps what is read first short, and pages such that one finds something there.
 func TestLengths(t *testing.T) {
-	limits := map[string]int{"README.md": 116, "CONTRIBUTING.md": 80, filepath.Join("docs", "WIRE.md"): 300}
+	limits := map[string]int{"README.md": 116, "CONTRIBUTING.md": 80, "docs/WIRE.md": 300}
 	for _, path := range documents(t) {
 		limit := limits[path]
 		if limit == 0 && filepath.Dir(path) == "docs" {

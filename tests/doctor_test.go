@@ -9,9 +9,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
-
-	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -27,9 +24,7 @@ func TestDoctorOfACluster(t *testing.T) {
 	t.Parallel()
 	c := natstest.StartProcesses(t, 3)
 	a := join(t, c.URL(), "a")
-	if err := a.SendMsg(within(t, patience), &fabric.Message{To: "c", Mode: fabric.Durable}); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, a.SendMsg(natstest.Within(t, patience), &fabric.Message{To: "c", Mode: fabric.Durable}))
 	awaitDiagnosis(t, c.URL(), "fabric", "identity") // a copy may be behind for a moment
 	all := c.URL()                                   // with the one that is killed
 	c.Kill(slices.IndexFunc([]int{0, 1, 2}, func(i int) bool { return i != c.LeaderOf(bucket) && i != c.LeaderOf(history) }))
@@ -44,23 +39,16 @@ func TestDoctorOfACluster(t *testing.T) {
 func awaitDiagnosis(t *testing.T, url string, want ...string) {
 	t.Helper()
 	fabricNode(t) // building it takes a part of the patience otherwise
-	for ctx := within(t, patience); ; {
+	until(t, func() error {
 		got := diagnose(t, url)
-		if slices.Equal(got, want) {
-			return
-		}
-		select {
-		case <-time.After(100 * time.Millisecond):
-		case <-ctx.Done():
-			t.Fatalf("found %v, want %v", got, want)
-		}
-	}
+		return unless(slices.Equal(got, want), "found %v, want %v", got, want)
+	})
 }
 
 // diagnose runs doctor and returns the checks that found something, each once.
 func diagnose(t *testing.T, url string) (checks []string) {
 	t.Helper()
-	out, err := exec.CommandContext(within(t, patience), fabricNode(t), "doctor", "-k", "t", "-s", url, "-o", "json").Output()
+	out, err := exec.CommandContext(natstest.Within(t, patience), fabricNode(t), "doctor", "-k", "t", "-s", url, "-o", "json").Output()
 	var found struct {
 		Findings []struct{ Check, Severity, Message, Fix string }
 	}
@@ -96,26 +84,17 @@ func TestDoctorFindsALostCopy(t *testing.T) {
 	}
 	for _, block := range blocks { // it begins as a compressed file, and goes on with plain records
 		plain, err := os.ReadFile(block)
-		if err := errors.Join(err, os.WriteFile(block, append([]byte("cmp\x01\x10"), plain...), 0o600)); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, errors.Join(err, os.WriteFile(block, append([]byte("cmp\x01\x10"), plain...), 0o600)))
 	}
 	c.Start(victim)
 	join(t, c.URL(), "b")
 	awaitDiagnosis(t, c.URL(), "history", "identity")
-	js := must(jetstream.New(c.Connect()))
-	stream, err := js.Stream(t.Context(), history)
-	if err != nil {
-		t.Fatal(err)
-	}
+	js := natstest.JetStream(t, c.Connect())
+	stream := natstest.Stream(t, js, history)
 	cfg, records := stream.CachedInfo().Config, stream.CachedInfo().State.Msgs
 	for _, cfg.Replicas = range []int{1, 3} {
-		if stream, err = js.UpdateStream(t.Context(), cfg); err != nil {
-			t.Fatal(err)
-		}
-		for ctx := within(t, patience); len(must(stream.Info(ctx)).Cluster.Replicas) != cfg.Replicas-1; {
-			<-time.After(100 * time.Millisecond)
-		}
+		natstest.UpdateStream(t, js, cfg)
+		natstest.Eventually(t, "the copies", func() bool { return len(must(stream.Info(t.Context())).Cluster.Replicas) == cfg.Replicas-1 })
 	}
 	awaitDiagnosis(t, c.URL(), "identity")
 	c.WaitReady()

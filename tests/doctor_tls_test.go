@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -19,8 +18,7 @@ import (
 func TestDoctorOnServersWithNamesOnly(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
-	dir := t.TempDir()
-	ca, cert, key := certificates(t, dir, "localhost")
+	ca, cert, key := certificates(t, "localhost")
 
 	ports := []int{must(natstest.FreePort()), must(natstest.FreePort())}
 	var url string
@@ -33,10 +31,9 @@ func TestDoctorOnServersWithNamesOnly(t *testing.T) {
 		url = strings.Replace(s.URL(), "nats://127.0.0.1", "tls://localhost", 1)
 	}
 	nc := natstest.Dial(t, url, nats.RootCAs(ca))
-	eventually(t, "the servers find each other", func() bool { return len(nc.DiscoveredServers()) > 0 })
-	context := filepath.Join(dir, "context.json")
-	write(t, context, must(json.Marshal(map[string]string{"url": url, "ca": ca})))
-	out, _ := exec.CommandContext(within(t, patience), fabricNode(t), "doctor", "-k", "t", "--context", context, "-o", "json").Output()
+	natstest.Eventually(t, "the servers find each other", func() bool { return len(nc.DiscoveredServers()) > 0 })
+	context := tempFile(t, "context.json", must(json.Marshal(map[string]string{"url": url, "ca": ca})))
+	out, _ := exec.CommandContext(natstest.Within(t, patience), fabricNode(t), "doctor", "-k", "t", "--context", context, "-o", "json").Output()
 	if text := string(out); !strings.Contains(text, `"check": "server"`) || strings.Contains(text, `"check": "routes"`) {
 		t.Errorf("doctor finds something wrong with the routes:\n%s", text)
 	}

@@ -1,11 +1,9 @@
 package tests
 
 import (
-	"path/filepath"
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/fabric"
@@ -27,13 +25,7 @@ system_account: SYS
 // when its account imports them, hear which connections end.
 func TestDisconnectsOfAnotherServer(t *testing.T) {
 	t.Parallel()
-	path := filepath.Join(t.TempDir(), "accounts.conf")
-	write(t, path, []byte(sharedEvents))
-	s := natstest.Start(t, func(o *server.Options) {
-		if err := o.ProcessConfigFile(path); err != nil {
-			t.Fatal(err)
-		}
-	})
+	s := natstest.Start(t, configured(t, sharedEvents))
 	const lease = 40 * time.Second
 	own := func(c *fabric.Config) { c.Lease, c.NATS = lease, []nats.Option{nats.UserInfo("shop", "x")} }
 	for _, user := range []string{"sys", "shop"} {
@@ -44,7 +36,7 @@ func TestDisconnectsOfAnotherServer(t *testing.T) {
 			// The node's connection is somebody else's to close: as a crash does.
 			nc := natstest.Dial(t, s.URL(), nats.UserInfo("shop", "x"), nats.Name("natsfabric t/"+user+" v"), nats.ReconnectBufSize(-1))
 			v := join(t, "", "v", env, func(c *fabric.Config) { c.Lease, c.Conn = lease, nc })
-			for c, err := range a.Changes(within(t, patience)) {
+			for c, err := range a.Changes(natstest.Within(t, patience)) {
 				switch {
 				case err != nil:
 					t.Fatal(err)

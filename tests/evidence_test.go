@@ -3,7 +3,6 @@
 package tests
 
 import (
-	"context"
 	"fmt"
 	"syscall"
 	"testing"
@@ -14,15 +13,21 @@ import (
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/embedded"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
+
+// startEmbedded starts a server in this process, with a store.
+func startEmbedded(t testing.TB) *embedded.Server {
+	t.Helper()
+	srv := natstest.Must(embedded.Start(natstest.Within(t, patience), embedded.Config{StoreDir: t.TempDir()}))(t)
+	t.Cleanup(func() { natstest.Check(t, srv.Shutdown(natstest.Within(t, patience))) })
+	return srv
+}
 
 // systemOf is a connection on which one hears which connections to the server end.
 func systemOf(t testing.TB, srv *embedded.Server) *nats.Conn {
 	t.Helper()
-	nc, err := srv.Connect(nats.UserInfo("system", ""))
-	if err != nil {
-		t.Fatal(err)
-	}
+	nc := natstest.Must(srv.Connect(nats.UserInfo("system", "")))(t)
 	t.Cleanup(nc.Close)
 	return nc
 }
@@ -32,18 +37,11 @@ func systemOf(t testing.TB, srv *embedded.Server) *nats.Conn {
 // only stopped keeps them.
 func TestKilledProcessIsSeenAtOnce(t *testing.T) {
 	t.Parallel()
-	srv, err := embedded.Start(within(t, patience), embedded.Config{StoreDir: t.TempDir()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { srv.Shutdown(context.WithoutCancel(t.Context())) })
+	srv := startEmbedded(t)
 	const lease = 40 * time.Second
 	tune := func(c *fabric.Config) { c.Lease, c.System = lease, systemOf(t, srv) }
 	watch := join(t, srv.ClientURL(), "watch", tune)
-	g, err := balance.Join(within(t, patience), watch, balance.Config{Group: "default", Workers: 2})
-	if err != nil {
-		t.Fatal(err)
-	}
+	g := natstest.Must(balance.Join(natstest.Within(t, patience), watch, balance.Config{Group: "default", Workers: 2}))(t)
 	const victims = 4
 	ps := map[fabric.PID]*process{}
 	for i := range victims {
@@ -51,10 +49,9 @@ func TestKilledProcessIsSeenAtOnce(t *testing.T) {
 		ps[pid] = launch(t, srv.ClientURL(), "run", "-i", string(pid), "-n", "2", "--ttl", lease.String(), "-o", "ndjson")
 		ps[pid].await("an index", func(e event) bool { return e.Type == "balanced" && e.First >= 0 })
 	}
-	reasons := map[fabric.PID]fabric.Reason{}
 	total := func(want int) {
 		t.Helper()
-		for s, err := range g.Shares(within(t, patience)) {
+		for s, err := range g.Shares(natstest.Within(t, patience)) {
 			if err != nil {
 				t.Fatalf("total never %d: %v", want, err)
 			}
@@ -64,20 +61,18 @@ func TestKilledProcessIsSeenAtOnce(t *testing.T) {
 		}
 	}
 	total(2 + 2*victims)
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		for c, err := range watch.Changes(within(t, patience)) {
-			if err != nil {
-				return
+	failures := natstest.Go(func() map[fabric.PID]fabric.Reason {
+		reasons := map[fabric.PID]fabric.Reason{}
+		for c, err := range watch.Changes(natstest.Within(t, patience)) {
+			if err == nil && c.Kind == fabric.Failed {
+				reasons[c.Member.PID] = c.Reason
 			}
-			if c.Kind == fabric.Failed {
-				if reasons[c.Member.PID] = c.Reason; len(reasons) == victims-1 {
-					return
-				}
+			if err != nil || len(reasons) == victims-1 {
+				break
 			}
 		}
-	}()
+		return reasons
+	})
 	stopped := fabric.PID("v0")
 	ps[stopped].signal(syscall.SIGSTOP)
 	for i := range victims - 1 {
@@ -91,8 +86,7 @@ func TestKilledProcessIsSeenAtOnce(t *testing.T) {
 			t.Errorf("%s: others have its indices %v after the kill, of a lease of %v", pid, took, lease)
 		}
 	}
-	<-done
-	for pid, reason := range reasons {
+	for pid, reason := range <-failures {
 		if reason != fabric.ConnClosed || pid == stopped {
 			t.Errorf("%s failed by %q, want %q of those killed", pid, reason, fabric.ConnClosed)
 		}

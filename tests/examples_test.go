@@ -37,8 +37,8 @@ func (e example) start(args ...string) *process {
 	return launchBuild(e.t, "sh", e.url, slices.Concat([]string{"-c", `exec env "$@" 2>&1`, "sh"}, e.env, []string{e.path}, args)...)
 }
 
-// end sends TERM, after which the process must end well.
-func (p *process) end() {
+// stop sends TERM, after which the process must end well.
+func (p *process) stop() {
 	p.t.Helper()
 	p.signal(syscall.SIGTERM)
 	p.succeeds()
@@ -91,13 +91,13 @@ func runCarts(t *testing.T, e example) {
 		fill(b)
 		fill(a) // while carts move to b
 	}
-	a.end()
+	a.stop()
 	fill(b)
 	c := e.start("c")
 	fill(c)
-	b.end()
+	b.stop()
 	fill(c)
-	c.end()
+	c.stop()
 }
 
 // Three processes do the jobs, and the first leader leaves in the middle.
@@ -130,29 +130,28 @@ func runNightly(t *testing.T, e example) {
 
 // A member with a user of its own answers behind TLS.
 func runSecure(t *testing.T, e example) {
-	ca, cert, key := certificates(t, t.TempDir())
+	ca, cert, key := certificates(t)
 	users := map[fabric.PID]fabric.Role{"root": fabric.RoleAdmin, "web-1": fabric.RoleMember}
 	r := newRealm(t, fabric.Config{Cluster: "shop"}, users, permission.Shared, withCertificate(cert, key))
 	root := r.join("root", func(c *fabric.Config) { c.NATS = append(c.NATS, nats.RootCAs(ca)) })
 	e.env = []string{"NATS_URL=" + strings.Replace(r.server.URL(), "nats:", "tls:", 1), "NATS_CA=" + ca, "NATS_PASSWORD=" + r.secret}
 	member := e.start("web-1")
 	awaitView(t, root, members(2))
-	if answer, err := root.Request(within(t, patience), "web-1", nil); err != nil || string(answer.Data) != "hello root, said web-1" {
+	if answer, err := root.Request(natstest.Within(t, patience), "web-1", nil); err != nil || string(answer.Data) != "hello root, said web-1" {
 		t.Errorf("web-1 answers %v, %v", answer, err)
 	}
-	member.end()
+	member.stop()
 }
 
 func inShop(c *fabric.Config) { c.Cluster = "shop" }
 
 func runSendFile(t *testing.T, e example) {
-	data, path, inbox := make([]byte, 20<<20), filepath.Join(t.TempDir(), "backup.tar"), t.TempDir()
+	data, inbox := make([]byte, 20<<20), t.TempDir()
 	content(data, 1)
-	write(t, path, data)
 	store := e.start("receive", "store", inbox)
 	awaitView(t, join(t, e.url, "other", inShop), members(2))
-	e.start("send", "store", path).succeeds()
-	store.end()
+	e.start("send", "store", tempFile(t, "backup.tar", data)).succeeds()
+	store.stop()
 	if got, err := os.ReadFile(filepath.Join(inbox, "backup.tar")); err != nil || !bytes.Equal(got, data) {
 		t.Errorf("%d bytes arrived, %v; want the %d that were sent", len(got), err, len(data))
 	}
@@ -169,11 +168,11 @@ func runShards(t *testing.T, e example) {
 	}
 	b := e.start("b")
 	b.prints("item ")
-	a.end()
+	a.stop()
 	again := e.start("a") // its shards have waited for it
 	again.prints("item ")
-	again.end()
-	b.end()
+	again.stop()
+	b.stop()
 	said := printed(a, b, again) + "\n"
 	for shard := range 16 {
 		for item := range strings.Count(said, fmt.Sprintf("shard %d: item ", shard)) {
@@ -185,13 +184,12 @@ func runShards(t *testing.T, e example) {
 }
 
 func runWatch(t *testing.T, e example) {
-	web, prod := join(t, e.url, "web-1", inShop), filepath.Join(t.TempDir(), "prod.json")
-	write(t, prod, fmt.Appendf(nil, `{"url":%q}`, e.url))
+	web, prod := join(t, e.url, "web-1", inShop), tempFile(t, "prod.json", fmt.Appendf(nil, `{"url":%q}`, e.url))
 	e.env = []string{"FABRIC_SERVER="} // the context names the server
 	watch := e.start(prod, "shop")
 	watch.prints("web-1: join")
 	watch.prints("these were all")
 	leave(t, web)
 	watch.prints("web-1: leave")
-	watch.end()
+	watch.stop()
 }

@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 const faultSize = 128 // of a message
@@ -128,14 +130,7 @@ func (k *talker) write(d deed) {
 
 // every calls f until it returns false or ctx ends.
 func every(ctx context.Context, d time.Duration, f func() bool) {
-	tick := time.NewTicker(d)
-	defer tick.Stop()
-	for f() {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
+	for f() && pause.For(ctx, d) == nil {
 	}
 }
 
@@ -143,9 +138,8 @@ func every(ctx context.Context, d time.Duration, f func() bool) {
 func (k *talker) stream(ctx context.Context, stop <-chan struct{}) error {
 	lane := rand.Uint64()
 	name := laneName(lane)
-	flushed := make(chan error, 1) // capacity 1: read once, at the end
 	done := make(chan struct{})
-	go func() { flushed <- k.confirm(ctx, name, done) }()
+	flushed := natstest.Go(func() error { return k.confirm(ctx, name, done) })
 	err := func() error {
 		defer close(done)
 		buf := make([]byte, faultSize)
@@ -253,16 +247,14 @@ func hear(ctx context.Context, n *fabric.Node, p part, stop <-chan struct{}) err
 	if err != nil {
 		return err
 	}
-	left := make(chan error, 1) // capacity 1: read once, at the end
-
-	go func() {
+	left := natstest.Go(func() error {
 		<-stop
 		every(ctx, 50*time.Millisecond, func() bool { // while mail waits, or nobody knows
 			counts, err := n.Mail(ctx)
 			return err != nil || slices.ContainsFunc(counts, func(c fabric.MailCount) bool { return c.PID == n.PID() && c.Waiting > 0 })
 		})
-		left <- n.Drain(ctx)
-	}()
+		return n.Drain(ctx)
+	})
 	for {
 		m, err := n.Receive(ctx)
 		if errors.Is(err, fabric.ErrClosed) {

@@ -59,8 +59,8 @@ func (d *dialogue) check() count {
 	d.t.Helper()
 	took := time.Since(d.began)
 	sent := d.talker.value("sent")
-	d.talker.end()
-	d.listener.end()
+	d.talker.end(longestPart)
+	d.listener.end(longestPart)
 	n, err := checkHistory(readJournal(d.t, d.talker.part.History), readJournal(d.t, d.listener.part.History))
 	if err != nil {
 		d.t.Error(err)

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // ownFlags are those of go test that the documents use.
@@ -16,17 +18,11 @@ var ownFlags = []string{"run", "bench", "benchtime", "count", "timeout", "v", "r
 // TestTestCommands checks that every go test command in a document selects something, and
 // that the packages have the flags it gives.
 func TestTestCommands(t *testing.T) {
-	span := regexp.MustCompile("`((?:FABRIC_TEST=[a-z]+ )?go test [^`]*)`")
 	size := regexp.MustCompile(`^FABRIC_TEST=(ci|night) `)
 	checked := 0
 	for _, path := range documents(t) {
-		doc := read(t, path)
 		dir := ""
-		lines := commandLines(doc)
-		for _, m := range span.FindAllStringSubmatch(doc, -1) {
-			lines = append(lines, m[1])
-		}
-		for _, line := range lines {
+		for _, line := range commandLines(read(t, path), `(?:FABRIC_TEST=[a-z]+ )?go test `) {
 			if to, ok := strings.CutPrefix(line, "cd "); ok {
 				dir = to
 				continue
@@ -65,11 +61,7 @@ func mistakes(t *testing.T, dir string, args []string) (wrong []string) {
 			wrong = append(wrong, "there are no tests in "+pkg)
 		}
 		for _, f := range files {
-			text, err := os.ReadFile(f)
-			if err != nil {
-				t.Fatal(err)
-			}
-			sources.Write(text)
+			sources.Write(natstest.Must(os.ReadFile(f))(t))
 		}
 	}
 	for i, arg := range args {

@@ -20,15 +20,10 @@ func TestHistoryOnOldServers(t *testing.T) {
 		out, err := exec.CommandContext(t.Context(), fabricNode(t), args...).CombinedOutput()
 		return string(out), err
 	}
-	for began := time.Now(); ; time.Sleep(100 * time.Millisecond) {
+	until(t, func() error {
 		out, err := history()
-		if strings.Contains(out, "web-1 joined") {
-			break
-		}
-		if time.Since(began) > patience {
-			t.Fatalf("the history lacks the join: %v, %s", err, out)
-		}
-	}
+		return unless(strings.Contains(out, "web-1 joined"), "the history lacks the join: %v, %s", err, out)
+	})
 	out, err := history("--at", time.Now().Add(-time.Hour).Format(time.RFC3339))
 	if err == nil || !strings.Contains(out, "nothing is recorded of that time") {
 		t.Errorf("an hour before the fabric began: %v, %s", err, out)

@@ -8,6 +8,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // A deed is one thing that a process of a test did, as the process wrote it down. A lane has the messages
@@ -73,10 +75,7 @@ func (j *journal) close() error {
 // different kinds or lanes.
 func readJournal(t *testing.T, path string) (deeds []deed) {
 	t.Helper()
-	data, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	data := natstest.Must(os.ReadFile(path))(t)
 	for line := range strings.Lines(string(data)) {
 		var d deed
 		if _, err := fmt.Sscan(line, &d.kind, &d.lane, &d.first, &d.last); err != nil {
@@ -198,16 +197,11 @@ func TestHistoryChecker(t *testing.T) {
 		}
 	}
 	path := t.TempDir() + "/journal"
-	j, err := newJournal(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	j := natstest.Must(newJournal(path))(t)
 	for _, n := range []uint64{1, 2, 3, 5, 6, 4} {
 		j.remember("got", "a", n)
 	}
-	if err := j.close(); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, j.close())
 	if got, want := fmt.Sprint(readJournal(t, path)), "[{got a 1 3} {got a 5 6} {got a 4 4}]"; got != want {
 		t.Errorf("the journal has %s, want %s", got, want)
 	}

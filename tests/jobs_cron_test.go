@@ -4,7 +4,6 @@ package tests
 
 import (
 	"encoding/json"
-	"fmt"
 	"maps"
 	"os/exec"
 	"slices"
@@ -34,7 +33,7 @@ func (c *crontabs) follow(program string, args ...string) (*spawned, func(n int)
 // await waits until the record of the job is as ok wants it.
 func (c *crontabs) await(ok func(election.Job) bool) {
 	c.t.Helper()
-	eventually(c.t, "the record of the job", func() bool { return ok(must(c.clock.Job(c.t.Context()))) })
+	natstest.Eventually(c.t, "the record of the job", func() bool { return ok(must(c.clock.Job(c.t.Context()))) })
 }
 
 // No host was up when the job was due, two hours ago. It is missed, unless --max-late allows that.
@@ -122,40 +121,16 @@ func TestHistoryOfAJobIsSmall(t *testing.T) {
 		}
 	}
 	got, want := map[string]int{}, map[string]int{"c.p.a": 3 * 2, "c.p.b": 2, "c.e.nightly": 3*2 + 2}
-	for ctx := within(t, patience); got["c.p.a"] < want["c.p.a"]; time.Sleep(20 * time.Millisecond) {
-		records, err := c.bucket.After(ctx, 1, time.Time{})
-		if err != nil {
-			t.Fatalf("the history has %v: %v", got, err)
-		}
+	until(t, func() error {
+		records := natstest.Must(c.bucket.After(t.Context(), 1, time.Time{}))(t)
 		clear(got)
 		first := slices.IndexFunc(records, func(r kv.Past) bool { return r.Key == "c.p.a" })
 		for _, r := range records[max(first, 0):] {
 			got[r.Key]++
 		}
-	}
+		return unless(got["c.p.a"] >= want["c.p.a"], "the history has %v", got)
+	})
 	if !maps.Equal(got, want) {
 		t.Errorf("the history has %v, want %v", got, want)
 	}
-}
-
-// An ownServer is fabric-node server, which can be stopped and started again.
-type ownServer struct {
-	*process
-	t         *testing.T
-	addr, dir string
-}
-
-func newOwnServer(t *testing.T) *ownServer {
-	t.Helper()
-	port := must(natstest.FreePort())
-	s := &ownServer{t: t, addr: fmt.Sprint("127.0.0.1:", port), dir: t.TempDir()}
-	s.start()
-	return s
-}
-
-// start returns when the server takes connections.
-func (s *ownServer) start() {
-	s.t.Helper()
-	s.process = launch(s.t, "", "server", "--insecure", "--addr", s.addr, "--store", s.dir, "-o", "ndjson")
-	s.await("ready", func(e event) bool { return e.URL != "" })
 }

@@ -42,8 +42,9 @@ echo "$FABRIC_PID" >>"done-$DAY"`
 // A crontabs is three hosts with one line in their crontabs. A day passes by moving all times of the job's record back.
 type crontabs struct {
 	t        *testing.T
-	server   *ownServer
+	server   *process
 	url, dir string
+	store    string // of the server
 	page     string // the URL of fabric-node web
 	clock    *election.Election
 	bucket   *kv.Bucket
@@ -60,30 +61,23 @@ var crontabHosts = []string{"host-a", "host-b", "host-c"}
 // crontabsAt returns hosts that have the server at url.
 func crontabsAt(t *testing.T, url string) *crontabs {
 	c := &crontabs{t: t, url: url, dir: t.TempDir(), releases: map[string]int{}, period: "12h"}
-	node, err := fabric.Join(within(t, patience), fabric.Config{URL: c.url, Cluster: "t", PID: "clock", Guest: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { node.Leave(context.WithoutCancel(t.Context())) })
-	if c.clock, err = election.New(node, election.Config{Name: "nightly", Command: "clock"}); err != nil {
-		t.Fatal(err)
-	}
+	node := join(t, url, "clock", func(c *fabric.Config) { c.Guest = true })
+	c.clock = natstest.Must(election.New(node, election.Config{Name: "nightly", Command: "clock"}))(t)
 	// The server begins to record a new fabric after up to 200 ms, and would miss a run that is over by then.
 	c.bucket = inside.Host(node).Session.Bucket()
-	for ctx := within(t, patience); ; time.Sleep(20 * time.Millisecond) {
-		if records, err := c.bucket.After(ctx, 1, time.Time{}); len(records) > 0 {
-			return c
-		} else if ctx.Err() != nil {
-			t.Fatalf("nothing is recorded: %v", err)
-		}
-	}
+	until(t, func() error {
+		records, err := c.bucket.After(t.Context(), 1, time.Time{})
+		return unless(len(records) > 0, "nothing is recorded: %v", err)
+	})
+	return c
 }
 
 // newCrontabs returns hosts with a server that can be stopped, and a page.
 func newCrontabs(t *testing.T) *crontabs {
-	server := newOwnServer(t)
-	c := crontabsAt(t, "nats://"+server.addr)
-	c.server = server
+	store := t.TempDir()
+	server, url := serve(t, fabricNode(t), fmt.Sprint("127.0.0.1:", must(natstest.FreePort())), store)
+	c := crontabsAt(t, url)
+	c.server, c.store = server, store
 	port := must(natstest.FreePort())
 	c.page = fmt.Sprint("http://127.0.0.1:", port)
 	launch(t, c.url, "web", "--http", fmt.Sprint(port))
@@ -92,7 +86,7 @@ func newCrontabs(t *testing.T) *crontabs {
 
 // command returns a command of program as cron would start it in a night.
 func (c *crontabs) command(program, night string, args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(within(c.t, patience), program, args...)
+	cmd := exec.CommandContext(natstest.Within(c.t, patience), program, args...)
 	cmd.Dir, cmd.Env = c.dir, []string{"PATH=/usr/bin:/bin", "HOME=" + c.dir, "FABRIC_SERVER=" + c.url, "FABRIC_CLUSTER=t", "FABRIC_TTL=4s",
 		"NIGHT=" + night, fmt.Sprint("DAY=", c.day)}
 	return cmd
@@ -125,7 +119,7 @@ var timestamp = regexp.MustCompile(`\d{4}-\d\d-\d\dT[\d:.]+Z`)
 
 // pass lets time pass for the job.
 func (c *crontabs) pass(d time.Duration) {
-	ctx := within(c.t, patience)
+	ctx := natstest.Within(c.t, patience)
 	err := c.clock.Lead(ctx, func(ctx context.Context, term *election.Term) error {
 		record, err := term.Get(ctx, lease.Runs)
 		if err != nil || record == nil {
@@ -136,9 +130,7 @@ func (c *crontabs) pass(d time.Duration) {
 			return at.Add(-d).AppendFormat(nil, time.RFC3339Nano)
 		}))
 	})
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	natstest.Check(c.t, err)
 }
 
 // call has all hosts call at once, and returns their exit codes in order. It fails if cron would send a mail.
@@ -160,7 +152,7 @@ func (c *crontabs) call(night string) (codes []int) {
 	}
 	if night == "outage" {
 		time.Sleep(6 * time.Second) // longer than --timeout
-		c.server.start()
+		c.server, _ = serve(c.t, fabricNode(c.t), strings.TrimPrefix(c.url, "nats://"), c.store)
 	}
 	wg.Wait()
 	slices.Sort(codes)
@@ -235,15 +227,10 @@ func (c *crontabs) compare(want status.Result, problem string) {
 		},
 		c.inHistory,
 	} {
-		for began := time.Now(); ; time.Sleep(200 * time.Millisecond) {
+		until(c.t, func() error {
 			got := differs()
-			if got == "" {
-				break
-			}
-			if time.Since(began) > patience {
-				c.t.Fatalf("day %d: want %s and the problem %q, but %s", c.day, want, problem, got)
-			}
-		}
+			return unless(got == "", "day %d: want %s and the problem %q, but %s", c.day, want, problem, got)
+		})
 	}
 }
 
@@ -339,11 +326,8 @@ func TestScriptGoesOn(t *testing.T) {
 	for step := 1; step <= 6; step++ {
 		cmd := c.command(fabricNode(t), "", "lead", "-i", "host", "nightly", "--once", "12h", "--", "sh", "-c", script, fmt.Sprint("build-", step/3))
 		p := spawn(t, "lead", cmd, func([]byte) {})
-		for ctx := within(t, patience); !p.over(); time.Sleep(20 * time.Millisecond) {
-			stored, err := reader.Entry(ctx, lease.KeyEntry("nightly", "fabric_steps"))
-			if err != nil {
-				t.Fatal(err)
-			}
+		for ctx := natstest.Within(t, patience); !p.over(); time.Sleep(20 * time.Millisecond) {
+			stored := natstest.Must(reader.Entry(ctx, lease.KeyEntry("nightly", "fabric_steps")))(t)
 			if bytes.Contains(stored, []byte(base64.StdEncoding.EncodeToString(fmt.Append(nil, step)))) {
 				p.kill()
 			}

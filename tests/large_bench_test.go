@@ -36,13 +36,10 @@ type largeTrack struct {
 func newLargeTrack(b *testing.B) *largeTrack {
 	// Four messages of 10 MB may exceed the default max_pending: the server then ends the connection.
 	s := natstest.StartSetup(b, 1, natstest.Setup{Config: "max_payload: 16MB, max_pending: 256MB"})
-	r := &largeTrack{b: b, ctx: within(b, 10*patience), nc: s.Connect(), data: make([]byte, largeSize)}
+	r := &largeTrack{b: b, ctx: natstest.Within(b, 10*patience), nc: s.Connect(), data: make([]byte, largeSize)}
 	r.receiver = enact(b, part{Role: "large-counter", PID: "receiver", URL: s.URL(), Count: largeCount, Size: largeSize})
 	r.receiver.await("ready", atLeast(1))
-	var err error
-	if r.done, err = r.nc.SubscribeSync("raw.done"); err != nil {
-		b.Fatal(err)
-	}
+	r.done = natstest.Must(r.nc.SubscribeSync("raw.done"))(b)
 	r.node = join(b, s.URL(), "sender")
 	content(r.data, 1)
 	return r
@@ -52,9 +49,7 @@ func newLargeTrack(b *testing.B) *largeTrack {
 // for all messages, or one for each.
 func (r *largeTrack) turn(receipts int, send func() error) float64 {
 	await := func() {
-		if _, err := r.done.NextMsgWithContext(r.ctx); err != nil {
-			r.b.Fatal(err)
-		}
+		natstest.Must(r.done.NextMsgWithContext(r.ctx))(r.b)
 		receipts--
 	}
 	began := time.Now()
@@ -62,9 +57,7 @@ func (r *largeTrack) turn(receipts int, send func() error) float64 {
 		if receipts-left >= largeWindow {
 			await()
 		}
-		if err := send(); err != nil {
-			r.b.Fatal(err)
-		}
+		natstest.Check(r.b, send())
 	}
 	for receipts > 0 {
 		await()
@@ -125,9 +118,9 @@ func BenchmarkLargeProcesses(b *testing.B) {
 			slices.Sort(shares)
 			b.ReportMetric(shares[len(shares)/2], "x-raw")
 			b.ReportMetric(float64(largeCount*b.N)*largeSize/1e6/took, "MB/s")
-			ours.receiver.end()
+			ours.receiver.end(longestPart)
 			if bb.apart {
-				theirs.receiver.end()
+				theirs.receiver.end(longestPart)
 			}
 		})
 	}

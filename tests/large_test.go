@@ -37,8 +37,8 @@ func TestLargeLoad(t *testing.T) {
 	began := time.Now()
 	receiver := enact(t, part{Role: "large-receiver", PID: "receiver", URL: s.URL(), Count: count})
 	sender := enact(t, part{Role: "large-sender", PID: "sender", URL: s.URL(), Count: count})
-	sender.wait()
-	receiver.end()
+	sender.endsWell(longestPart)
+	receiver.end(longestPart)
 	for _, a := range []*actor{sender, receiver} {
 		peak := a.value("peak-MiB")
 		t.Logf("%s: %d MiB at most", a.part.PID, peak)

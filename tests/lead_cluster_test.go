@@ -12,6 +12,7 @@ import (
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // Leases on a cluster whose stream's leader dies.
@@ -28,21 +29,12 @@ const (
 // leadOn has a node lead the election named as it is, and a second campaign for it.
 func leadOn(t *testing.T, urls string, name string, lease time.Duration) (*election.Term, <-chan *election.Term) {
 	t.Helper()
-	join := func(pid string) *election.Election {
-		n, err := fabric.Join(within(t, patience), fabric.Config{Cluster: "t", PID: fabric.PID(pid), URL: urls, Lease: lease, NATS: []nats.Option{nats.DontRandomize()}})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() {
-			ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 5*time.Second)
-			defer cancel()
-			_ = n.Leave(ctx) // a term may be under way
-		})
-		e := must(election.New(n, election.Config{Name: name, HoldOnSuspend: true}))
-		return e
+	stand := func(pid fabric.PID) *election.Election {
+		n := join(t, urls, pid, func(c *fabric.Config) { c.Lease, c.NATS = lease, []nats.Option{nats.DontRandomize()} })
+		return must(election.New(n, election.Config{Name: name, HoldOnSuspend: true}))
 	}
-	term := campaign(t, join(name))
-	other := join(name + "-other")
+	term := campaign(t, stand(fabric.PID(name)))
+	other := stand(fabric.PID(name + "-other"))
 	next := make(chan *election.Term, 1)
 	go func() {
 		term, err := other.Campaign(t.Context())
@@ -58,7 +50,7 @@ func awaitStored(t *testing.T, c *natstest.Cluster) time.Time {
 	t.Helper()
 	nc := c.Connect()
 	defer nc.Close()
-	ctx := within(t, clusterWrites)
+	ctx := natstest.Within(t, clusterWrites)
 	for {
 		try, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
 		m, err := nc.RequestWithContext(try, "$KV.fab_t_production.d.probe.x", nil)
@@ -75,18 +67,10 @@ func awaitStored(t *testing.T, c *natstest.Cluster) time.Time {
 	}
 }
 
-// valid waits until the term is valid, or is not, and returns when.
-func valid(t *testing.T, term *election.Term, want bool, bound time.Duration) time.Time {
+// valid waits until the term is valid, and returns when.
+func valid(t *testing.T, term *election.Term) time.Time {
 	t.Helper()
-	tick := time.NewTicker(2 * time.Millisecond)
-	defer tick.Stop()
-	for ctx := within(t, bound); term.Valid() != want; {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			t.Fatalf("valid is %t for %v; the term's context: %v", !want, bound, context.Cause(term.Context()))
-		}
-	}
+	until(t, func() error { return unless(term.Valid(), "the term is not valid: %v", context.Cause(term.Context())) })
 	return time.Now()
 }
 
@@ -104,50 +88,48 @@ func TestElectionOnAFailingCluster(t *testing.T) {
 		c.StepDown(bucket)
 		awaitStored(t, c)
 	}
-	if err := steady.Confirm(within(t, steadyLease)); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, steady.Confirm(natstest.Within(t, steadyLease)))
 	c.Pause(frozen)
 	began := time.Now()
-	if err := steady.Confirm(within(t, steadyLease)); err != nil {
+	if err := steady.Confirm(natstest.Within(t, steadyLease)); err != nil {
 		t.Errorf("Confirm while the server is frozen: %v", err)
 	}
 	t.Logf("the server was frozen: the long lease was renewed over another after %v", time.Since(began).Round(time.Millisecond))
-	valid(t, quick, true, patience)
+	valid(t, quick)
 	c.Resume(frozen)
 	c.WaitReady()
 	awaitStored(t, c)
 
+	// resumed waits until the bucket takes writes and the short lease is valid. It returns the first of these moments.
+	resumed := func(after string) time.Time {
+		stored := awaitStored(t, c)
+		took := valid(t, quick).Sub(stored)
+		if t.Logf("%s: the short lease is valid %v after the bucket takes writes", after, took.Round(time.Millisecond)); took > resumes {
+			t.Errorf("%s: a lease of %v is valid too late, want %v", after, quickLease, resumes)
+		}
+		return stored
+	}
 	dead := c.LeaderOf(bucket)
 	confirmed := time.Now()
-	if err := steady.Confirm(within(t, steadyLease)); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, steady.Confirm(natstest.Within(t, steadyLease)))
 	c.Kill(dead)
-	stored := awaitStored(t, c)
-	resumed := valid(t, quick, true, patience)
-	if took := resumed.Sub(stored); took > resumes {
-		t.Errorf("the term of a lease of %v is valid %v after the bucket takes writes, want %v", quickLease, took, resumes)
-	}
-	t.Logf("the stream's leader was killed: the short lease is valid %v after the bucket takes writes", resumed.Sub(stored).Round(time.Millisecond))
+	stored := resumed("the stream's leader was killed")
 	// When the votes of the first round are split, there is no leader for longer than the lease.
 	if without := stored.Sub(confirmed); !steady.Valid() && without < steadyLease*2/3 {
 		t.Errorf("a lease of %v ran out while the stream had no leader for %v", steadyLease, without)
 	}
 	c.Start(dead)
 	c.WaitReady()
-	valid(t, quick, true, patience)
+	valid(t, quick)
 
 	for _, i := range []int{0, 1} {
 		c.Kill(i)
 	}
 	lost := time.Now()
 	believed := lost // when it last was, seen from before the look
-	for now, ctx := lost, within(t, patience); quick.Valid(); now = time.Now() {
+	for now, ctx := lost, natstest.Within(t, patience); quick.Valid(); now = time.Now() {
 		believed = now
-		select {
-		case <-time.After(2 * time.Millisecond):
-		case <-ctx.Done():
+		if pause.For(ctx, 2*time.Millisecond) != nil {
 			t.Fatal("a lease is believed in without a majority")
 		}
 	}
@@ -164,10 +146,5 @@ func TestElectionOnAFailingCluster(t *testing.T) {
 	for _, i := range []int{0, 1} {
 		c.Start(i)
 	}
-	stored = awaitStored(t, c)
-	resumed = valid(t, quick, true, patience)
-	if took := resumed.Sub(stored); took > resumes {
-		t.Errorf("the term of a lease of %v is valid %v after the bucket takes writes, want %v", quickLease, took, resumes)
-	}
-	t.Logf("the majority is back: the short lease is valid %v after the bucket takes writes", resumed.Sub(stored).Round(time.Millisecond))
+	resumed("the majority is back")
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // Five processes `fabric-node lead` with a command each that acts as fast as it can,
@@ -83,7 +84,7 @@ func (r *leadRun) restart(p *leadProcess) {
 // on reports whether the run goes on, after it has waited a while. It goes on for longer if a busy machine has let it see
 // few leaders.
 func (r *leadRun) on(low, high time.Duration) bool {
-	pauseFor(r.t.Context(), low+time.Duration(r.rand.Int64N(int64(high-low))))
+	pause.For(r.t.Context(), low+time.Duration(r.rand.Int64N(int64(high-low))))
 	if r.t.Failed() || time.Now().After(r.end.Add(patience)) {
 		return false
 	}
@@ -116,7 +117,7 @@ func (r *leadRun) leader() (*leadProcess, int) {
 // await waits until there were that many leaders.
 func (r *leadRun) await(leaders int) {
 	r.t.Helper()
-	eventually(r.t, fmt.Sprint(leaders, " leaders"), func() bool { return r.leaders() >= leaders })
+	natstest.Eventually(r.t, fmt.Sprint(leaders, " leaders"), func() bool { return r.leaders() >= leaders })
 }
 
 // check ends a run: whoever is left leads once more, and nothing was wrong.

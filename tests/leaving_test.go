@@ -8,7 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
@@ -53,21 +52,14 @@ func TestLeavingReadsTheStore(t *testing.T) {
 	dir := t.TempDir()
 	work(t, dir)
 	write(t, filepath.Join(dir, "main.go"), []byte(strings.Replace(leaving, "LINES", all[i].text, 1)))
-	build := exec.CommandContext(t.Context(), "go", "build", "-o", "read", ".")
-	build.Dir, build.Env = dir, append(os.Environ(), "GOWORK="+filepath.Join(dir, "go.work"))
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
+	run(t, "go", "build", "-C", dir, "-o", "read", ".")
 
 	s := natstest.Start(t)
 	// A new fabric has pages from its beginning if its first PID has a dot.
 	n := join(t, s.URL(), "web.1", func(cfg *fabric.Config) { cfg.Cluster = "shop" })
-	e := must(election.New(n, election.Config{Name: "billing"}))
-	term := campaign(t, e)
+	term := campaign(t, ballot(n))
 	for _, value := range []string{"order 7", strings.Repeat("order 7 ", 2000)} {
-		if err := term.Put(within(t, patience), "cursor", []byte(value)); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, term.Put(natstest.Within(t, patience), "cursor", []byte(value)))
 		cmd := exec.CommandContext(t.Context(), filepath.Join(dir, "read"))
 		cmd.Env = append(os.Environ(), "NATS_URL="+s.URL())
 		out, err := cmd.CombinedOutput()

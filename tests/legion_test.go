@@ -4,15 +4,12 @@ package tests
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"errors"
 	"flag"
 	"fmt"
-	"io"
 	"log/slog"
 	"os"
-	"os/exec"
 	"runtime"
 	"runtime/pprof"
 	"strconv"
@@ -25,6 +22,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 var (
@@ -43,49 +41,29 @@ const squad = 200
 // lease, and where to write a profile of the heap, or "-".
 const cohortEnv = "NATSFABRIC_COHORT"
 
-func init() {
-	if text := os.Getenv(cohortEnv); text != "" {
-		if err := beCohort(context.Background(), text); err != nil {
-			fmt.Println(err)
-			os.Exit(1)
-		}
-		os.Exit(0)
-	}
-}
+func init() { asChild(cohortEnv, beCohort) }
 
 // beCohort has the members join. Then it does what it is told on standard input, until that ends: "here PID"
 // and "gone PID" wait until all members see the PID, or do not; "memory" says what one member takes.
-func beCohort(ctx context.Context, text string) error {
-	var url, lease, profile string
+func beCohort(text string) error {
+	var url, profile string
 	var first, size int
+	var lease time.Duration
 	if _, err := fmt.Sscan(text, &url, &first, &size, &lease, &profile); err != nil {
 		return err
 	}
-	d, err := time.ParseDuration(lease)
-	if err != nil {
-		return err
-	}
+	ctx := context.Background()
 	var lapses atomic.Int64
 	nodes := make([]*fabric.Node, size)
-	errs := make(chan error, size)
 	for i := 0; i < size; i += squad {
-		each(min(squad, size-i), func(k int) {
-			n, err := fabric.Join(ctx, fabric.Config{Cluster: "t", PID: number(first + i + k), URL: url, Lease: d})
-			if err != nil {
-				errs <- err
-				return
+		err := each(min(squad, size-i), func(k int) (err error) {
+			if nodes[i+k], err = fabric.Join(ctx, config(url, number(first+i+k), leased(lease))); err == nil {
+				go countLapses(ctx, nodes[i+k], &lapses)
 			}
-			nodes[i+k] = n
-			go func() {
-				for e, err := range n.Events(ctx) {
-					if err == nil && e.Kind == fabric.Lost {
-						lapses.Add(1)
-					}
-				}
-			}()
+			return err
 		})
-		if len(errs) > 0 {
-			return <-errs
+		if err != nil {
+			return err
 		}
 	}
 	fmt.Println("joined")
@@ -121,60 +99,28 @@ func beCohort(ctx context.Context, text string) error {
 
 // A century is one process with members, as the test sees it.
 type century struct {
-	cmd *exec.Cmd
-	in  io.Writer
-	out *bufio.Scanner
+	*spawned
+	lines []string // that said has not returned yet
 }
 
 func startCohort(t *testing.T, url string, first, size int, profile string) *century {
 	t.Helper()
-	c := &century{cmd: exec.Command(os.Args[0])}
-	c.cmd.Env = append(os.Environ(), fmt.Sprint(cohortEnv, "=", url, " ", first, " ", size, " ", *legionLease, " ", profile))
-	c.cmd.Stderr = os.Stderr
-	in, err := c.cmd.StdinPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	out, err := c.cmd.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	c.in, c.out = in, bufio.NewScanner(out)
-	if err := c.cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { c.cmd.Process.Kill(); c.cmd.Wait() }) // it ends by the signal
+	c := &century{}
+	cmd := child(os.Args[0], cohortEnv, fmt.Sprintf("%s %d %d %d %s", url, first, size, *legionLease, profile))
+	c.spawned = spawn(t, fmt.Sprint("members from ", first), cmd, func(line []byte) { c.lines = append(c.lines, string(line)) })
 	return c
 }
 
 // said returns the next line of the process.
-func (c *century) said(t *testing.T) string {
-	t.Helper()
-	if !c.out.Scan() {
-		t.Fatal("a process with members has ended")
-	}
-	return c.out.Text()
-}
-
-// usage returns the processor time that a process has used, and the memory that it has.
-func usage(t *testing.T, pid int) (processor time.Duration, memory int) {
-	t.Helper()
-	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
-		t.Fatal(err)
-	}
-	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
-	for i, unit := range map[int]int{11: 1, 12: 1, 21: 0} { // utime and stime, in hundredths of a second; pages
-		n, err := strconv.Atoi(fields[i])
-		if err != nil {
-			t.Fatal(err)
+func (c *century) said() (line string) {
+	c.t.Helper()
+	c.until("its next line", func() bool {
+		if len(c.lines) > 0 {
+			line, c.lines = c.lines[0], c.lines[1:]
 		}
-		processor += time.Duration(unit*n) * 10 * time.Millisecond
-		if unit == 0 {
-			memory = n * os.Getpagesize()
-		}
-	}
-	return processor, memory
+		return line != ""
+	})
+	return line
 }
 
 // TestLegion has thousands of members join that only renew their leases and follow the views, and tells what
@@ -186,7 +132,7 @@ func TestLegion(t *testing.T) {
 	s := natstest.StartSetup(t, 1, natstest.Setup{})
 	began := time.Now()
 	deadline := began.Add(7 * time.Minute)
-	observer := joinLegion(t, s.URL(), "observer.host") // a name with a dot begins a fabric of level 2
+	observer := join(t, s.URL(), "observer.host", leased(*legionLease)) // a name with a dot begins a fabric of level 2
 	var cohorts []*century
 	for first := 0; first < *legion; first += cohort {
 		profile := "-"
@@ -204,9 +150,7 @@ func TestLegion(t *testing.T) {
 		return all, server, memory
 	}
 	for known := 0; known <= *legion; {
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-		v, err := observer.AwaitMembers(ctx, *legion+1)
-		cancel()
+		v, err := observer.AwaitMembers(natstest.Within(t, 10*time.Second), *legion+1)
 		if known = len(v.Members); err != nil {
 			known = len(observer.View().Members)
 		}
@@ -217,27 +161,24 @@ func TestLegion(t *testing.T) {
 		}
 	}
 	for _, c := range cohorts {
-		if got := c.said(t); got != "joined" {
+		if got := c.said(); got != "joined" {
 			t.Fatal(got)
 		}
 	}
 	t.Logf("all have joined after %v; the record of the view has %d bytes", time.Since(began).Round(time.Second/10), recordOfView(t, s.URL()))
 	round := *legionLease * 3 / 8
-	pauseFor(t.Context(), round)
+	pause.For(t.Context(), round)
 	members, server, _ := spent()
-	pauseFor(t.Context(), 2*round)
+	pause.For(t.Context(), 2*round)
 	endMembers, endServer, memory := spent()
 	idle := (endMembers - members + endServer - server) / (2 * round / time.Second) // each second
 	t.Logf("a round of renewals, each %v: members %v, server %v; server's memory %d MB", round, (endMembers-members)/2, (endServer-server)/2, memory/1e6)
 	order := func(text string) (last time.Time) {
 		for _, c := range cohorts {
-			fmt.Fprintln(c.in, text)
+			fmt.Fprintln(c.stdin, text)
 		}
 		for _, c := range cohorts {
-			n, err := strconv.ParseInt(c.said(t), 10, 64)
-			if err != nil {
-				t.Fatal(err)
-			}
+			n := natstest.Must(strconv.ParseInt(c.said(), 10, 64))(t)
 			if at := time.Unix(0, n); at.After(last) {
 				last = at
 			}
@@ -251,38 +192,26 @@ func TestLegion(t *testing.T) {
 		act()
 		took := time.Since(began)
 		seen := order(awaited).Sub(began)
-		pauseFor(t.Context(), quiet)
+		pause.For(t.Context(), quiet)
 		endMembers, endServer, _ := spent()
 		all := endMembers - members + endServer - server - time.Duration(time.Since(began).Seconds()*float64(idle))
 		t.Logf("one more %s takes %v, is seen by all after %v, and costs %v of processor time", what, took.Round(time.Millisecond), seen.Round(time.Millisecond), all.Round(10*time.Millisecond))
 	}
 	var one *fabric.Node
 	for range 3 {
-		cost("joins", "here one", func() { one = joinLegion(t, s.URL(), "one") })
+		cost("joins", "here one", func() { one = join(t, s.URL(), "one", leased(*legionLease)) })
 		cost("leaves", "gone one", func() { leave(t, one) })
 	}
 	for _, c := range cohorts {
-		fmt.Fprintln(c.in, "memory")
-		t.Log(c.said(t))
+		fmt.Fprintln(c.stdin, "memory")
+		t.Log(c.said())
 	}
-}
-
-func joinLegion(t *testing.T, url string, pid fabric.PID) *fabric.Node {
-	t.Helper()
-	n, err := fabric.Join(within(t, patience), fabric.Config{Cluster: "t", PID: pid, URL: url, Lease: *legionLease})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return n
 }
 
 // recordOfView returns the size of the record that has the members.
 func recordOfView(t *testing.T, url string) int {
 	t.Helper()
 	nc := natstest.Dial(t, url)
-	e, err := kv.New(nc, kv.Config{Name: "fab_t_production", Logger: slog.New(slog.DiscardHandler)}).Get(t.Context(), "v.members")
-	if err != nil {
-		t.Fatal(err)
-	}
+	e := natstest.Must(kv.New(nc, kv.Config{Name: "fab_t_production", Logger: slog.New(slog.DiscardHandler)}).Get(t.Context(), "v.members"))(t)
 	return len(e.Value)
 }

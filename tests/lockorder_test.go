@@ -3,11 +3,9 @@ package tests
 import (
 	"encoding/json"
 	"fmt"
-	"go/ast"
 	"go/parser"
 	"go/token"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -79,46 +77,31 @@ func (m *Mutex[N]) RUnlock() { m.note(false); m.m.RUnlock() }
 // watched returns the source of a file whose structs have watched locks, or nil if they have no locks.
 func watched(t *testing.T, name string) []byte {
 	t.Helper()
-	src, err := os.ReadFile(filepath.Join(root, name))
-	if err != nil {
-		t.Fatal(err)
-	}
+	src := natstest.Must(os.ReadFile(filepath.Join(root, name)))(t)
 	set := token.NewFileSet()
-	f, err := parser.ParseFile(set, name, src, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	f := natstest.Must(parser.ParseFile(set, name, src, 0))(t)
 	type change struct {
 		from, to int
 		text     string
 	}
 	changes := []change{{int(f.Name.End()) - 1, int(f.Name.End()) - 1, fmt.Sprintf("\nimport %q", module+"/internal/lockwatch")}}
 	more := "\nvar _ sync.Locker\n"
-	ast.Inspect(f, func(n ast.Node) bool {
-		spec, _ := n.(*ast.TypeSpec)
-		if spec == nil {
-			return true
-		}
-		s, _ := spec.Type.(*ast.StructType)
-		if s == nil {
-			return true
-		}
+	for typ, s := range structs(f) {
 		for _, field := range s.Fields.List {
 			text := string(src[field.Type.Pos()-1 : field.Type.End()-1])
 			switch text {
 			case "*sync.Mutex": // another struct's
 				text = "sync.Locker"
 			case "sync.Mutex", "sync.RWMutex":
-				id := "lock" + spec.Name.Name + field.Names[0].Name
-				more += fmt.Sprintf("type %s struct{}\nfunc (%[1]s) Name() string { return %q }\n", id, filepath.Base(filepath.Dir(name))+"."+spec.Name.Name+"."+field.Names[0].Name)
+				id := "lock" + typ + field.Names[0].Name
+				more += fmt.Sprintf("type %s struct{}\nfunc (%[1]s) Name() string { return %q }\n", id, filepath.Base(filepath.Dir(name))+"."+typ+"."+field.Names[0].Name)
 				text = "lockwatch.Mutex[" + id + "]"
 			default:
 				continue
 			}
 			changes = append(changes, change{int(field.Type.Pos()) - 1, int(field.Type.End()) - 1, text})
 		}
-		return true
-	})
+	}
 	if len(changes) == 1 {
 		return nil
 	}
@@ -184,53 +167,30 @@ const lockedWork = "ReliableFaults|ReliableGone|ReliableEveryone|LargeStalls|Lar
 func TestLocksAreTakenInOrder(t *testing.T) {
 	natstest.Campaign(t)
 	dir := t.TempDir()
-	abs, err := filepath.Abs(root)
-	if err != nil {
-		t.Fatal(err)
-	}
+	abs := natstest.Must(filepath.Abs(root))(t)
 	replace := map[string]string{}
 	lay := func(name string, src []byte) {
 		file := filepath.Join(dir, strings.ReplaceAll(name, "/", "_"))
-		if err := os.WriteFile(file, src, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, os.WriteFile(file, src, 0o600))
 		replace[filepath.Join(abs, name)] = file
 	}
 	lay("internal/lockwatch/lockwatch.go", []byte(watcher))
 	var known []string
-	order := ""
-	for _, f := range goFiles(t) {
-		if f.test() || !slices.Contains(ordered, f.dir()) {
-			continue
-		}
+	files, order := lockOrder(t)
+	for _, f := range files {
 		if src := watched(t, f.name); src != nil {
 			lay(f.name, src)
 		}
 		for _, l := range locks(f) {
 			known = append(known, filepath.Base(f.dir())+"."+l)
 		}
-		for _, c := range f.ast.Comments {
-			if _, after, ok := strings.Cut(c.Text(), "# The order of locks\n"); ok {
-				order = after
-			}
-		}
 	}
-	data, err := json.Marshal(map[string]map[string]string{"Replace": replace})
-	if err != nil {
-		t.Fatal(err)
-	}
+	data := natstest.Must(json.Marshal(map[string]map[string]string{"Replace": replace}))(t)
 	lay("overlay.json", data)
 	seen := filepath.Join(dir, "seen")
-	cmd := exec.CommandContext(t.Context(), "go", "test", "-count=1", "-vet=off", "-overlay", filepath.Join(dir, "overlay.json"),
+	run(t, "env", "LOCKS_SEEN="+seen, "go", "test", "-count=1", "-vet=off", "-overlay", filepath.Join(dir, "overlay.json"),
 		"-run", "^Test("+lockedWork+")$", "./fabric")
-	cmd.Dir, cmd.Env = root, append(os.Environ(), "LOCKS_SEEN="+seen)
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	text, err := os.ReadFile(seen)
-	if err != nil {
-		t.Fatal(err)
-	}
+	text := natstest.Must(os.ReadFile(seen))(t)
 	may := mayFollow(t, order, known)
 	n := 0
 	for line := range strings.Lines(string(text)) {

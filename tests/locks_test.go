@@ -13,38 +13,27 @@ var ordered = []string{"fabric", "internal/publish", "internal/intake", "interna
 
 // locks returns the mutexes that the structs of a file have, as Type.field.
 func locks(f goFile) (all []string) {
-	ast.Inspect(f.ast, func(n ast.Node) bool {
-		t, ok := n.(*ast.TypeSpec)
-		if !ok {
-			return true
-		}
-		s, ok := t.Type.(*ast.StructType)
-		if !ok {
-			return true
-		}
+	for typ, s := range structs(f.ast) {
 		for _, field := range s.Fields.List {
 			sel, ok := field.Type.(*ast.SelectorExpr)
 			if !ok || sel.Sel.Name != "Mutex" && sel.Sel.Name != "RWMutex" {
 				continue
 			}
 			for _, name := range field.Names {
-				all = append(all, t.Name.Name+"."+name.Name)
+				all = append(all, typ+"."+name.Name)
 			}
 		}
-		return true
-	})
+	}
 	return all
 }
 
-// TestEachLockHasAPlace: the order of locks names each lock of the messaging code, and no other.
-func TestEachLockHasAPlace(t *testing.T) {
-	var there []string
-	order := ""
+// lockOrder returns the files of the ordered packages, and the order of locks that one of them has.
+func lockOrder(t *testing.T) (files []goFile, order string) {
 	for _, f := range goFiles(t) {
 		if f.test() || !slices.Contains(ordered, f.dir()) {
 			continue
 		}
-		there = append(there, locks(f)...)
+		files = append(files, f)
 		for _, c := range f.ast.Comments {
 			if _, after, ok := strings.Cut(c.Text(), "# The order of locks\n"); ok {
 				if order != "" {
@@ -53,6 +42,16 @@ func TestEachLockHasAPlace(t *testing.T) {
 				order = after
 			}
 		}
+	}
+	return files, order
+}
+
+// TestEachLockHasAPlace: the order of locks names each lock of the messaging code, and no other.
+func TestEachLockHasAPlace(t *testing.T) {
+	var there []string
+	files, order := lockOrder(t)
+	for _, f := range files {
+		there = append(there, locks(f)...)
 	}
 	named := regexp.MustCompile(`\w+\.(\w*[mM]u|storing|publishing|counting)\b`).FindAllString(order, -1)
 	for _, lock := range there {

@@ -24,14 +24,11 @@ type nemesisLog struct {
 	stats   map[string]record
 	acked   int
 	links   map[link]*linked
-	late    int           // found by check: messages that came after later ones, from a frozen server
-	changed chan struct{} // closed at the next view
+	late    int // found by check: messages that came after later ones, from a frozen server
 }
 
 func newNemesisLog() *nemesisLog {
-	return &nemesisLog{
-		view: map[string]record{}, stats: map[string]record{}, links: map[link]*linked{}, changed: make(chan struct{}),
-	}
+	return &nemesisLog{view: map[string]record{}, stats: map[string]record{}, links: map[link]*linked{}}
 }
 
 func (l *nemesisLog) add(process string, r record) {
@@ -40,8 +37,6 @@ func (l *nemesisLog) add(process string, r record) {
 	switch r.Kind {
 	case "view":
 		l.view[process] = r
-		close(l.changed)
-		l.changed = make(chan struct{})
 		return
 	case "stats":
 		l.stats[process] = r
@@ -134,19 +129,17 @@ func (l *nemesisLog) used(process string) (record, bool) {
 	return r, ok
 }
 
-// equal reports whether these processes have one view, of count members. The channel
-// is closed when another look is due.
-func (l *nemesisLog) equal(processes []string, count int) (bool, string, <-chan struct{}) {
+// equal returns an error unless these processes have one view, with a member for each.
+func (l *nemesisLog) equal(processes []string) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	first := l.view[processes[0]]
 	for _, p := range processes {
-		v := l.view[p]
-		if len(v.Views) != count || !maps.Equal(v.Views, first.Views) {
-			return false, fmt.Sprintf("%s sees %v, %s sees %v", processes[0], first.Views, p, v.Views), l.changed
+		if v := l.view[p]; len(v.Views) != len(processes) || !maps.Equal(v.Views, first.Views) {
+			return fmt.Errorf("%s sees %v, %s sees %v", processes[0], first.Views, p, v.Views)
 		}
 	}
-	return true, "", l.changed
+	return nil
 }
 
 // A delivery is one sender's process and one receiver's.

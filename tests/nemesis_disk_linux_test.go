@@ -19,6 +19,7 @@ import (
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 var diskFaults = []fault{
@@ -70,11 +71,9 @@ func (nm *nemesis) disk(server int, dir string) {
 // fillDisk leaves no room on a server's disk.
 func (nm *nemesis) fillDisk() func() {
 	path := filepath.Join(nm.disks.small, "filler")
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o600)
-	if err != nil {
-		nm.t.Fatal(err)
-	}
+	f := natstest.Must(os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o600))(nm.t)
 	defer f.Close()
+	var err error
 	for block := make([]byte, 64<<10); err == nil; {
 		_, err = f.Write(block)
 	}
@@ -82,12 +81,9 @@ func (nm *nemesis) fillDisk() func() {
 		nm.t.Fatalf("the disk is not full: %v", err)
 	}
 	return func() {
-		if err := os.Remove(path); err != nil {
-			nm.t.Fatal(err)
-		}
+		natstest.Check(nm.t, os.Remove(path))
 		nm.c.Kill(0) // JetStream is off until the server starts again
-		nm.c.Start(0)
-		nm.c.WaitReady()
+		nm.revive(0)
 	}
 }
 
@@ -102,10 +98,7 @@ func (nm *nemesis) cutPower() func() {
 		d.restore()
 	}
 	return func() {
-		for i := range 3 {
-			nm.c.Start(i)
-		}
-		nm.c.WaitReady()
+		nm.revive(0, 1, 2)
 		nm.awaitHolders() // so that there is something to lose at the next cut
 	}
 }
@@ -129,20 +122,15 @@ func (nm *nemesis) flip(choose func() (path string, at int)) func() {
 
 func flipBit(t *testing.T, path string, at, bit int) {
 	t.Helper()
-	data, err := os.ReadFile(path)
-	if err == nil {
-		data[at] ^= 1 << bit
-		err = os.WriteFile(path, data, 0o600)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	data := natstest.Must(os.ReadFile(path))(t)
+	data[at] ^= 1 << bit
+	write(t, path, data)
 }
 
 // makeLeader has the leaders of the bucket step down until server leads it.
 func makeLeader(t *testing.T, c *natstest.Cluster, server int) {
 	t.Helper()
-	for ctx := within(t, patience); c.LeaderOf(bucket) != server; c.StepDown(bucket) {
+	for ctx := natstest.Within(t, patience); c.LeaderOf(bucket) != server; c.StepDown(bucket) {
 		if ctx.Err() != nil {
 			t.Fatalf("server %d does not become the leader of the bucket", server)
 		}
@@ -152,10 +140,10 @@ func makeLeader(t *testing.T, c *natstest.Cluster, server int) {
 // restartOrEmpty starts a server. If the server refuses its store or stays unhealthy, it starts again with an empty
 // store, as an operator would have it do.
 func (nm *nemesis) restartOrEmpty(server int) {
-	ctx := within(nm.t, 20*time.Second)
+	ctx := natstest.Within(nm.t, 20*time.Second)
 	started := nm.c.TryStart(server) == nil
 	for started && ctx.Err() == nil && !nm.c.Healthy(server) {
-		pauseFor(ctx, 100*time.Millisecond)
+		pause.For(ctx, 100*time.Millisecond)
 	}
 	if !started || ctx.Err() != nil {
 		nm.t.Logf("    the server does not come back: it gets an empty store")
@@ -164,9 +152,7 @@ func (nm *nemesis) restartOrEmpty(server int) {
 		for _, e := range entries {
 			err = errors.Join(err, os.RemoveAll(filepath.Join(nm.disks.stores[server], e.Name())))
 		}
-		if err != nil {
-			nm.t.Fatal(err)
-		}
+		natstest.Check(nm.t, err)
 		nm.c.Start(server)
 	}
 	nm.c.WaitReady()
@@ -208,16 +194,10 @@ func (nm *nemesis) bitOfAClaim() (path string, at int) {
 // newestRecord returns where the newest record of a key begins in the store of a server. path is empty if there is none.
 func newestRecord(t *testing.T, store, key string) (path string, at int) {
 	t.Helper()
-	paths, err := filepath.Glob(filepath.Join(store, "*", "streams", bucket, "msgs", "*.blk"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	paths := natstest.Must(filepath.Glob(filepath.Join(store, "*", "streams", bucket, "msgs", "*.blk")))(t)
 	slices.SortFunc(paths, func(a, b string) int { return cmp.Or(len(b)-len(a), strings.Compare(b, a)) }) // the highest number first
 	for _, path := range paths {
-		data, err := os.ReadFile(path)
-		if err != nil {
-			t.Fatal(err)
-		}
+		data := natstest.Must(os.ReadFile(path))(t)
 		if at := bytes.LastIndex(data, []byte(`{"key":"`+key+`"`)); at >= 0 {
 			return path, at
 		}
@@ -237,23 +217,15 @@ func TestFlippedClaim(t *testing.T) {
 		}
 	}})
 	lead := func(pid fabric.PID) *election.Term {
-		n := join(t, strings.Join(c.URLs()[:rotten], ","), pid, func(cfg *fabric.Config) { cfg.Lease = 20 * time.Second })
-		e, err := election.New(n, election.Config{Name: "x"})
-		if err != nil {
-			t.Fatal(err)
-		}
-		term, err := e.Campaign(within(t, patience))
-		if err != nil {
-			t.Fatalf("%s does not lead: %v", pid, err)
-		}
-		return term
+		n := join(t, strings.Join(c.URLs()[:rotten], ","), pid, leased(20*time.Second))
+		return campaign(t, natstest.Must(election.New(n, election.Config{Name: "x"}))(t))
 	}
 	first := lead("a")
 	c.WaitReady()
 	c.Stop(rotten) // the claim leaves its Raft log
 	c.Start(rotten)
 	c.WaitReady()
-	pauseFor(t.Context(), 9*time.Second) // a renewal follows
+	pause.For(t.Context(), 9*time.Second) // a renewal follows
 	c.Kill(rotten)
 	path, at := newestRecord(t, store, "c.e.x")
 	flipBit(t, path, at, 0)
@@ -266,11 +238,7 @@ func TestFlippedClaim(t *testing.T) {
 
 	second := lead("b")
 	began, both := time.Now(), first.Valid()
-	select {
-	case <-first.Context().Done():
-	case <-within(t, 10*time.Second).Done():
-		t.Fatal("two still lead after 10 s")
-	}
+	natstest.AwaitWithin(t, 10*time.Second, "the first of two leaders to stop", first.Context().Done())
 	t.Logf("two led: %t; the first stopped after %v: %v", both, time.Since(began), context.Cause(first.Context()))
 	if second.Token() <= first.Token() {
 		t.Errorf("token %d follows token %d", second.Token(), first.Token())

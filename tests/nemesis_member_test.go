@@ -21,20 +21,13 @@ import (
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // nemesisEnv has the test binary be a member instead of running tests.
 const nemesisEnv = "NATSFABRIC_NEMESIS_MEMBER"
 
-func init() {
-	if text := os.Getenv(nemesisEnv); text != "" {
-		if err := beMember(text); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			os.Exit(1)
-		}
-		os.Exit(0)
-	}
-}
+func init() { asChild(nemesisEnv, beMember) }
 
 // A memberJob says who a member process is.
 type memberJob struct {
@@ -89,10 +82,7 @@ func (m *memberProcess) write(r record) {
 	if r.PID == "" {
 		r.PID = m.job.PID
 	}
-	text, err := json.Marshal(r)
-	if err != nil {
-		panic(err)
-	}
+	text := must(json.Marshal(r))
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.out.Write(append(text, '\n'))
@@ -172,13 +162,13 @@ func (m *memberProcess) lead(ctx context.Context) {
 	for ctx.Err() == nil {
 		term, err := e.Campaign(ctx)
 		if err != nil {
-			pauseFor(ctx, 50*time.Millisecond)
+			pause.For(ctx, 50*time.Millisecond)
 			continue
 		}
 		if term.Valid() { // else it was over before we could act on it
 			m.write(record{Kind: "term", At: sharedClock(), Term: term.Number(), Token: term.Token()})
 		}
-		for until := time.Now().Add(2 * time.Second); ; pauseFor(ctx, 20*time.Millisecond) {
+		for until := time.Now().Add(2 * time.Second); ; pause.For(ctx, 20*time.Millisecond) {
 			over := time.Now().After(until) || ctx.Err() != nil
 			began := sharedClock()
 			if !term.Valid() {
@@ -204,7 +194,7 @@ func (m *memberProcess) hold(ctx context.Context) {
 			OnRevoke: func(context.Context, []int) {}, // who works asks before each unit
 		})
 		if err != nil {
-			pauseFor(ctx, 50*time.Millisecond)
+			pause.For(ctx, 50*time.Millisecond)
 			continue
 		}
 		for ctx.Err() == nil && g.Context().Err() == nil {
@@ -214,7 +204,7 @@ func (m *memberProcess) hold(ctx context.Context) {
 					m.write(record{Kind: "holds", At: began, Done: sharedClock(), N: uint64(i), Token: token})
 				}
 			}
-			pauseFor(ctx, 50*time.Millisecond)
+			pause.For(ctx, 50*time.Millisecond)
 		}
 		bounded, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 		_ = g.Leave(bounded) // the node's Leave goes on with it
@@ -235,10 +225,10 @@ func (m *memberProcess) send(ctx context.Context, to fabric.PID) {
 			cancel()
 			m.write(record{Kind: "sent", PID: to, Run: m.run, N: n, OK: err == nil})
 			if err != nil {
-				pauseFor(ctx, 50*time.Millisecond)
+				pause.For(ctx, 50*time.Millisecond)
 			}
 		}
-		pauseFor(ctx, 5*time.Millisecond)
+		pause.For(ctx, 5*time.Millisecond)
 	}
 }
 
@@ -256,12 +246,12 @@ func (m *memberProcess) link(ctx context.Context, to fabric.PID) {
 		data := []byte(m.reliable + " " + strconv.FormatUint(n, 10))
 		msg := &fabric.Message{To: to, ID: firstLinked + n, Data: data, Mode: fabric.Reliable}
 		if err := m.node.SendMsg(ctx, msg); err != nil {
-			pauseFor(ctx, 50*time.Millisecond)
+			pause.For(ctx, 50*time.Millisecond)
 			continue
 		}
 		if n++; n%10 == 0 {
 			m.write(record{Kind: "linked", PID: to, Run: m.reliable, N: n - 1})
-			pauseFor(ctx, 200*time.Millisecond)
+			pause.For(ctx, 200*time.Millisecond)
 		}
 	}
 }
@@ -294,11 +284,8 @@ func (m *memberProcess) receive(ctx context.Context) {
 // stats writes what the process uses.
 func (m *memberProcess) stats(ctx context.Context) {
 	for ctx.Err() == nil {
-		files, err := os.ReadDir("/proc/self/fd")
-		if err != nil { // no such system: goroutines alone
-			files = nil
-		}
+		files, _ := os.ReadDir("/proc/self/fd") // without such a system, only the goroutines count
 		m.write(record{Kind: "stats", At: sharedClock(), Procs: runtime.NumGoroutine(), Files: len(files)})
-		pauseFor(ctx, 500*time.Millisecond)
+		pause.For(ctx, 500*time.Millisecond)
 	}
 }

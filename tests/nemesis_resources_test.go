@@ -4,10 +4,11 @@ package tests
 
 import (
 	"fmt"
+	"maps"
 	"os"
-	"time"
+	"slices"
 
-	"github.com/nats-io/nats.go/jetstream"
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // resources are what the members use, by PID, and what the servers do together.
@@ -21,19 +22,12 @@ type resources struct {
 func (nm *nemesis) resources() resources {
 	nm.t.Helper()
 	r := resources{goroutines: map[string]int{}, files: map[string]int{}}
-	ctx := within(nm.t, patience)
 	for _, m := range nm.members {
-		for {
+		natstest.Eventually(nm.t, m.process()+" to say what it uses", func() bool {
 			s, ok := nm.log.used(m.process())
-			if ok {
-				r.goroutines[string(m.pid)], r.files[string(m.pid)] = s.Procs, s.Files
-				break
-			}
-			if ctx.Err() != nil {
-				nm.t.Fatalf("%s does not say what it uses", m.process())
-			}
-			pauseFor(ctx, 100*time.Millisecond)
-		}
+			r.goroutines[string(m.pid)], r.files[string(m.pid)] = s.Procs, s.Files
+			return ok
+		})
 	}
 	for i := range 3 {
 		files, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", nm.c.PID(i)))
@@ -41,15 +35,8 @@ func (nm *nemesis) resources() resources {
 			r.serverFiles += len(files)
 		}
 	}
-	js, err := jetstream.New(nm.c.Connect())
-	if err != nil {
-		nm.t.Fatal(err)
-	}
-	account, err := js.AccountInfo(ctx)
-	if err != nil {
-		nm.t.Fatal(err)
-	}
-	r.consumers = account.Consumers
+	js := natstest.JetStream(nm.t, nm.c.Connect())
+	r.consumers = natstest.Must(js.AccountInfo(natstest.Within(nm.t, patience)))(nm.t).Consumers
 	return r
 }
 
@@ -58,10 +45,7 @@ func (nm *nemesis) resources() resources {
 func (nm *nemesis) checkResources(fresh resources) {
 	nm.t.Helper()
 	now := nm.resources()
-	most := 0 // who coordinates, leads or waits to, and so has more of them, changes
-	for _, n := range fresh.goroutines {
-		most = max(most, n)
-	}
+	most := slices.Max(slices.Collect(maps.Values(fresh.goroutines))) // who coordinates, leads or waits to, and so has more of them, changes
 	for pid, n := range now.goroutines {
 		if n > most+most/10+5 {
 			nm.t.Errorf("member %s has %d goroutines, nobody had more than %d", pid, n, most)

@@ -6,12 +6,17 @@ package tests
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
 	"os"
+	"path/filepath"
 	"strconv"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -23,32 +28,21 @@ import (
 // patience bounds every wait for something that normally takes well under a second.
 const patience = time.Minute
 
-// within returns a context that ends with the test, and after d at the latest.
-func within(t testing.TB, d time.Duration) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), d)
-	t.Cleanup(cancel)
-	return ctx
-}
-
-// pauseFor waits for d, or until ctx ends.
-func pauseFor(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-	case <-timer.C:
-	}
-}
-
-// join joins the fabric "t" at url. The node leaves at the end of the test.
-func join(t testing.TB, url string, pid fabric.PID, tune ...func(*fabric.Config)) *fabric.Node {
-	t.Helper()
+// config is that of a member of the fabric "t" at url.
+func config(url string, pid fabric.PID, tune ...func(*fabric.Config)) fabric.Config {
 	cfg := fabric.Config{Cluster: "t", PID: pid, URL: url}
 	for _, f := range tune {
 		f(&cfg)
 	}
-	n, err := fabric.Join(within(t, patience), cfg)
+	return cfg
+}
+
+func leased(d time.Duration) func(*fabric.Config) { return func(c *fabric.Config) { c.Lease = d } }
+
+// join joins the fabric "t" at url. The node leaves at the end of the test.
+func join(t testing.TB, url string, pid fabric.PID, tune ...func(*fabric.Config)) *fabric.Node {
+	t.Helper()
+	n, err := fabric.Join(natstest.Within(t, patience), config(url, pid, tune...))
 	if err != nil {
 		t.Fatalf("join as %s: %v", pid, err)
 	}
@@ -59,10 +53,12 @@ func join(t testing.TB, url string, pid fabric.PID, tune ...func(*fabric.Config)
 // leave ends a node, also at the end of a test that has failed.
 func leave(t testing.TB, nodes ...*fabric.Node) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), patience)
-	defer cancel()
+	ctx := natstest.Within(t, patience)
 	var wg sync.WaitGroup
 	for _, n := range nodes {
+		if n == nil { // it has not joined
+			continue
+		}
 		wg.Go(func() {
 			if err := n.Leave(ctx); err != nil && n.Context().Err() == nil {
 				t.Errorf("%s leaves: %v", n.PID(), err)
@@ -75,39 +71,21 @@ func leave(t testing.TB, nodes ...*fabric.Node) {
 // joinMany joins so many nodes at once, named 0, 1, 2...
 func joinMany(t testing.TB, url string, count int, tune ...func(*fabric.Config)) []*fabric.Node {
 	t.Helper()
-	ctx := within(t, patience+time.Duration(count)*100*time.Millisecond) // ten seconds of CPU for a thousand
+	ctx := natstest.Within(t, patience+time.Duration(count)*100*time.Millisecond) // ten seconds of CPU for a thousand
 	nodes := make([]*fabric.Node, count)
-	errs := make([]error, count)
-	var wg sync.WaitGroup
-	for i := range nodes {
-		wg.Go(func() {
-			cfg := fabric.Config{Cluster: "t", PID: number(i), URL: url}
-			for _, f := range tune {
-				f(&cfg)
-			}
-			nodes[i], errs[i] = fabric.Join(ctx, cfg)
-		})
-	}
-	wg.Wait()
-	joined := nodes[:0:0]
-	for _, n := range nodes {
-		if n != nil {
-			joined = append(joined, n)
-		}
-	}
-	t.Cleanup(func() { leave(t, joined...) })
-	for i, err := range errs {
-		if err != nil {
-			t.Fatalf("join as %d: %v", i, err)
-		}
-	}
+	err := each(count, func(i int) (err error) {
+		nodes[i], err = fabric.Join(ctx, config(url, number(i), tune...))
+		return err
+	})
+	t.Cleanup(func() { leave(t, nodes...) })
+	natstest.Check(t, err)
 	return nodes
 }
 
 // awaitView returns the first view of n that ok accepts.
 func awaitView(t testing.TB, n *fabric.Node, ok func(fabric.View) bool) fabric.View {
 	t.Helper()
-	v, err := viewOf(within(t, patience), n, ok)
+	v, err := viewOf(natstest.Within(t, patience), n, ok)
 	if err != nil {
 		t.Fatalf("view of %s has %d members at epoch %d: %v", n.PID(), len(v.Members), v.Epoch, err)
 	}
@@ -130,7 +108,7 @@ func members(count int) func(fabric.View) bool {
 
 func number(i int) fabric.PID { return fabric.PID(strconv.Itoa(i)) }
 
-// must is for the steps of a set-up that fail only if the test or the machine is broken.
+// must is for a step within an expression that fails only if the test or the machine is broken.
 func must[T any](v T, err error) T {
 	if err != nil {
 		panic(err)
@@ -138,13 +116,49 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// eventually calls ok until it returns true. It is for what sends no event.
-func eventually(t testing.TB, what string, ok func() bool) {
+// until calls f until it returns nil. It is for what sends no event, if a failure needs more words than [natstest.Eventually] has.
+func until(t testing.TB, f func() error) {
 	t.Helper()
-	for began := time.Now(); !ok(); time.Sleep(10 * time.Millisecond) {
-		if time.Since(began) > patience {
-			t.Fatalf("not within %v: %s", patience, what)
+	for began, rest := time.Now(), 5*time.Millisecond; ; rest = min(2*rest, 100*time.Millisecond) {
+		err := f()
+		if err == nil {
+			return
 		}
+		if time.Since(began) > patience {
+			t.Fatalf("after %v: %v", patience, err)
+		}
+		time.Sleep(rest)
+	}
+}
+
+// unless returns nil if ok is true, and otherwise an error with this text.
+func unless(ok bool, format string, args ...any) error {
+	if ok {
+		return nil
+	}
+	return fmt.Errorf(format, args...)
+}
+
+// each calls f for 0 to n-1 at once, and returns the errors.
+func each(n int, f func(i int) error) error {
+	var wg sync.WaitGroup
+	errs := make([]error, n)
+	for i := range n {
+		wg.Go(func() { errs[i] = f(i) })
+	}
+	wg.Wait()
+	return errors.Join(errs...)
+}
+
+// ask sends a request, and decodes the JSON of its answer.
+func ask(t testing.TB, nc *nats.Conn, m *nats.Msg, answer any) {
+	t.Helper()
+	reply, err := nc.RequestMsg(m, patience)
+	if err == nil {
+		err = json.Unmarshal(reply.Data, answer)
+	}
+	if err != nil {
+		t.Fatalf("%s: %v", m.Subject, err)
 	}
 }
 
@@ -161,25 +175,38 @@ func ballot(n *fabric.Node) *election.Election {
 // campaign returns when e leads.
 func campaign(t *testing.T, e *election.Election) *election.Term {
 	t.Helper()
-	term, err := e.Campaign(within(t, 5*patience))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return term
+	return natstest.Must(e.Campaign(natstest.Within(t, 5*patience)))(t)
 }
 
-// streamOf returns a stream as it is now.
-func streamOf(t *testing.T, nc *nats.Conn, name string) jetstream.Stream {
-	t.Helper()
-	s, err := must(jetstream.New(nc)).Stream(within(t, patience), name)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return s
-}
+// write writes a file.
 func write(t *testing.T, path string, text []byte) {
 	t.Helper()
-	if err := os.WriteFile(path, text, 0o600); err != nil {
-		t.Fatal(err)
+	natstest.Check(t, os.WriteFile(path, text, 0o600))
+}
+
+// makeStreams makes the streams ORDERS and BILLS on so many servers.
+func makeStreams(t testing.TB, js jetstream.JetStream, replicas int) {
+	t.Helper()
+	for name, subject := range map[string]string{"ORDERS": "orders.>", "BILLS": "bills.>"} {
+		natstest.CreateStream(t, js, jetstream.StreamConfig{
+			Name: name, Subjects: []string{subject}, Replicas: replicas, AllowAtomicPublish: true, AllowRollup: true,
+		})
+	}
+}
+
+// tempFile returns the path of a new file.
+func tempFile(t *testing.T, name string, text []byte) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), name)
+	write(t, path, text)
+	return path
+}
+
+// configured gives a server the settings of a configuration file.
+func configured(t testing.TB, conf string) func(*server.Options) {
+	return func(o *server.Options) {
+		if err := o.ProcessConfigString(conf); err != nil {
+			t.Fatalf("%v\n%s", err, conf)
+		}
 	}
 }

@@ -15,7 +15,6 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/balance"
-	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
@@ -26,8 +25,7 @@ func TestShortRecords(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const crowd = 300
-		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
-		defer cancel()
+		ctx := natstest.Within(t, time.Hour)
 		var nodes []*fabric.Node
 		for i := range crowd {
 			n, err := fabric.Join(ctx, fabric.Config{
@@ -35,32 +33,19 @@ func TestShortRecords(t *testing.T) {
 				NATS: append(natstest.FastOptions(), nats.InProcessServer(s.Link()), nats.ReconnectBufSize(-1)),
 				Meta: map[string]string{"serial": fmt.Sprint(i * 7919 % 104729)},
 			})
-			if err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, err)
 			defer n.Leave(ctx)
 			nodes = append(nodes, n)
 		}
-		if _, err := nodes[0].AwaitMembers(ctx, crowd); err != nil {
-			t.Fatal(err)
-		}
-		e := must(election.New(nodes[0], election.Config{Name: "x"}))
-		term := campaign(t, e)
+		natstest.Must(nodes[0].AwaitMembers(ctx, crowd))(t)
+		term := campaign(t, ballot(nodes[0]))
 		kept := bytes.Repeat([]byte("value of a leader "), 3600) // some 64 KB, the most
-		if err := term.Put(ctx, "cursor", kept); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, term.Put(ctx, "cursor", kept))
 		g, err := balance.Join(ctx, nodes[1], balance.Config{Group: "g", Mode: balance.StrictEpoch, OnRevoke: func(context.Context, []int) {}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, err)
 		defer g.Leave(ctx)
 		checkpoint := bytes.Repeat([]byte("value of a group "), 6000)
-		for err = balance.ErrNotHeld; err != nil; time.Sleep(time.Second) {
-			if err = g.Put(ctx, 0, "cursor", checkpoint); ctx.Err() != nil {
-				t.Fatal(err)
-			}
-		}
+		until(t, func() error { return g.Put(ctx, 0, "cursor", checkpoint) })
 		for name, get := range map[string]func() ([]byte, error){
 			string(kept):       func() ([]byte, error) { return term.Get(ctx, "cursor") },
 			string(checkpoint): func() ([]byte, error) { return g.Get(ctx, "cursor") },
@@ -110,7 +95,7 @@ func TestOldPermissionsAllowNoPages(t *testing.T) {
 	for i, n := range []*fabric.Node{c1, c2} {
 		term := campaign(t, ballot(n))
 		for range 5 {
-			if err := term.Put(within(t, patience), "cursor", make([]byte, 30_000)); err != nil {
+			if err := term.Put(natstest.Within(t, patience), "cursor", make([]byte, 30_000)); err != nil {
 				t.Fatalf("%s: %v", n.PID(), err)
 			}
 		}
@@ -118,29 +103,22 @@ func TestOldPermissionsAllowNoPages(t *testing.T) {
 		if got := strings.Count(s.Logs(), "Publish Violation"); got != i+1 {
 			t.Errorf("the server refused %d messages, want one from each process", got)
 		}
-		if err := term.Resign(within(t, patience)); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, term.Resign(natstest.Within(t, patience)))
 	}
 }
 
 // storedIn returns how many bytes the newest message of each subject takes in the file of a stream.
 func storedIn(t *testing.T, nc *nats.Conn, stream string) map[string]int {
 	t.Helper()
-	st := streamOf(t, nc, stream)
-	info, err := st.Info(within(t, time.Minute), jetstream.WithSubjectFilter(">"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	st := natstest.Stream(t, natstest.JetStream(t, nc), stream)
+	info := natstest.Must(st.Info(natstest.Within(t, time.Minute), jetstream.WithSubjectFilter(">")))(t)
 	sizes := map[string]int{}
 	for subject := range info.State.Subjects {
-		m, err := st.GetLastMsgForSubject(within(t, time.Minute), subject)
+		m, err := st.GetLastMsgForSubject(natstest.Within(t, time.Minute), subject)
 		if errors.Is(err, jetstream.ErrMsgNotFound) {
 			continue // the mark of a deletion, which has gone meanwhile
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, err)
 		header := 0
 		for key, values := range m.Header {
 			header += len(key) + len(": \r\n") + len(values[0])

@@ -36,8 +36,6 @@ var buildProgram = sync.OnceValue(func() error {
 // fabricNode returns the path of the program, which is built once for all tests.
 func fabricNode(t *testing.T) string {
 	t.Helper()
-	if err := buildProgram(); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, buildProgram())
 	return must(exec.LookPath(filepath.Join(programDir, "fabric-node"))) // Windows adds .exe
 }

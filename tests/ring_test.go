@@ -2,10 +2,8 @@ package tests
 
 import (
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"runtime"
-	"sync"
 	"testing"
 	"time"
 
@@ -35,15 +33,7 @@ func checkStats(n *fabric.Node, received int) error {
 // all runs f for every node at once and fails the test with what they return.
 func all(t testing.TB, nodes []*fabric.Node, f func(int, *fabric.Node) error) {
 	t.Helper()
-	var wg sync.WaitGroup
-	errs := make([]error, len(nodes))
-	for i, n := range nodes {
-		wg.Go(func() { errs[i] = f(i, n) })
-	}
-	wg.Wait()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, each(len(nodes), func(i int) error { return f(i, nodes[i]) }))
 }
 
 // TestRing: a thousand nodes, each with a connection of its own, that pass a
@@ -56,10 +46,10 @@ func TestRing(t *testing.T) {
 	began := time.Now()
 	// A machine that stands still for seconds is no reason for a thousand of one process to
 	// take the server for dead, and lose what was under way.
-	nodes := joinMany(t, s.URL(), size, func(c *fabric.Config) { c.Lease = 30 * time.Second })
+	nodes := joinMany(t, s.URL(), size, leased(30*time.Second))
 	joined := time.Now()
 	all(t, nodes, func(_ int, n *fabric.Node) error {
-		_, err := viewOf(within(t, patience), n, members(size))
+		_, err := viewOf(natstest.Within(t, patience), n, members(size))
 		return err
 	})
 	converged := time.Since(joined)
@@ -70,7 +60,7 @@ func TestRing(t *testing.T) {
 	t.Logf("%d nodes joined in %v, the last has the whole view %v later; %d views; %d MiB",
 		size, joined.Sub(began), converged, epoch, (int64(memory())-int64(before))>>20)
 	all(t, nodes, func(_ int, n *fabric.Node) error { // there may have been a later one with the same members
-		_, err := viewOf(within(t, patience), n, func(v fabric.View) bool { return v.Epoch >= epoch && len(v.Members) == size })
+		_, err := viewOf(natstest.Within(t, patience), n, func(v fabric.View) bool { return v.Epoch >= epoch && len(v.Members) == size })
 		return err
 	})
 	// While members come there is a view a second, the roster's ceiling, and one more
@@ -79,7 +69,7 @@ func TestRing(t *testing.T) {
 	if most := 3 + 2*uint64(joining/time.Second); epoch > most || converged > 5*time.Second+joining {
 		t.Errorf("a thousand joins made %d views, want %d at most; the last of them known to all after %v", epoch, most, converged)
 	}
-	ctx := within(t, 2*patience)
+	ctx := natstest.Within(t, 2*patience)
 	began = time.Now()
 	all(t, nodes, func(i int, n *fabric.Node) error {
 		to := number((i + 1) % size)

@@ -2,7 +2,6 @@ package tests
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -11,9 +10,11 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/internal/permission"
 )
 
@@ -21,19 +22,11 @@ import (
 func (r *realm) records() map[string]string {
 	r.t.Helper()
 	a := r.attacker("root")
-	var info struct {
-		State struct {
-			Subjects map[string]uint64 `json:"subjects"`
-		} `json:"state"`
-	}
+	var info jetstream.StreamInfo
 	a.ask("API.STREAM.INFO.BUCKET", `{"subjects_filter":">"}`, &info)
 	all := map[string]string{}
 	for subject := range info.State.Subjects {
-		var got struct {
-			Message struct {
-				Data []byte `json:"data"`
-			} `json:"message"`
-		}
+		var got struct{ Message struct{ Data []byte } }
 		a.ask("API.STREAM.MSG.GET.BUCKET", fmt.Sprintf(`{"last_by_subj":%q}`, subject), &got)
 		all[strings.TrimPrefix(subject, "$KV.fab_t_production.")] = string(got.Message.Data)
 	}
@@ -43,13 +36,7 @@ func (r *realm) records() map[string]string {
 // ask sends a request to JetStream.
 func (a *attacker) ask(subject, data string, answer any) {
 	a.r.t.Helper()
-	m, err := a.ctl.Request(abbreviations.Replace(subject), []byte(data), patience)
-	if err == nil {
-		err = json.Unmarshal(m.Data, answer)
-	}
-	if err != nil {
-		a.r.t.Fatalf("%s: %v", subject, err)
-	}
+	ask(a.r.t, a.ctl, &nats.Msg{Subject: abbreviations.Replace(subject), Data: []byte(data)}, answer)
 }
 
 // stable are the records that nobody writes while nothing happens: sessions are
@@ -59,6 +46,14 @@ func stable(all map[string]string) map[string]string {
 		return strings.HasPrefix(key, "s.") || strings.HasSuffix(key, ".mallory")
 	})
 	return all
+}
+
+// unchanged checks that the stable records are those of before.
+func (r *realm) unchanged(before map[string]string) {
+	r.t.Helper()
+	if after := stable(r.records()); !maps.Equal(after, before) {
+		r.t.Errorf("the records are\n%v, were\n%v", after, before)
+	}
 }
 
 // A victim counts what is delivered to a node.
@@ -85,17 +80,12 @@ func newVictim(t *testing.T, n *fabric.Node) *victim {
 func (a *attacker) honest(v *victim) (before []*fabric.Message) {
 	a.r.t.Helper()
 	a.say(v.PID(), "honest")
-	ctx := within(a.r.t, patience)
 	for {
-		select {
-		case m := <-v.got:
-			if m.From == a.pid && string(m.Data) == "honest" {
-				return before
-			}
-			before = append(before, m)
-		case <-ctx.Done():
-			a.r.t.Fatalf("%s does not receive what %s may send", v.PID(), a.pid)
+		m := natstest.Await(a.r.t, fmt.Sprintf("the message of %s at %s", a.pid, v.PID()), v.got)
+		if m.From == a.pid && string(m.Data) == "honest" {
+			return before
 		}
+		before = append(before, m)
 	}
 }
 
@@ -142,9 +132,7 @@ func TestAimedAnswers(t *testing.T) {
 				tried++
 			}
 		}
-		if err := mallory.ctl.FlushTimeout(patience); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Flush(t, mallory.ctl)
 		invalid := func() uint64 { return c1.Stats().Invalid + m1.Stats().Invalid }
 		settled(t, func() any { return invalid() })
 		for _, v := range []*victim{c1, m1} {
@@ -158,9 +146,7 @@ func TestAimedAnswers(t *testing.T) {
 		if v := m1.View(); v.Epoch != epoch || len(v.Members) != 2 {
 			t.Errorf("the view is %v, was that of epoch %d", v, epoch)
 		}
-		if after := stable(r.records()); !maps.Equal(after, before) {
-			t.Errorf("the records are\n%v, were\n%v", after, before)
-		}
+		r.unchanged(before)
 		if shared := r.layout == permission.Shared; (invalid() > 0) != shared {
 			t.Errorf("%d invalid messages reached the nodes", invalid())
 		}
@@ -172,11 +158,9 @@ func TestAimedAnswers(t *testing.T) {
 // answers in no order.
 func settled(t *testing.T, observe func() any) {
 	t.Helper()
-	ctx := within(t, patience)
+	ctx := natstest.Within(t, patience)
 	for last, same := observe(), 0; same < 5; same++ {
-		select {
-		case <-time.After(50 * time.Millisecond):
-		case <-ctx.Done():
+		if pause.For(ctx, 50*time.Millisecond) != nil {
 			t.Fatalf("it goes on: %v", last)
 		}
 		if now := observe(); now != last {
@@ -214,10 +198,7 @@ func TestDeputies(t *testing.T) {
 			}
 		}
 		// The twin: an address of its own is answered.
-		answers, err := mallory.msg.SubscribeSync("fab.t.production.r.mallory.>")
-		if err != nil {
-			t.Fatal(err)
-		}
+		answers := natstest.Must(mallory.msg.SubscribeSync("fab.t.production.r.mallory.>"))(t)
 		m := nats.NewMsg("fab.t.production.u.m1.mallory")
 		m.Reply = "fab.t.production.r.mallory.m1.q000000.7-0000000000"
 		mallory.mayPublish(mallory.msg, m)
@@ -234,9 +215,7 @@ func TestDeputies(t *testing.T) {
 		for _, m := range mallory.honest(c1) {
 			t.Errorf("c1 received from %s: %q", m.From, m.Data)
 		}
-		if after := stable(r.records()); !maps.Equal(after, before) {
-			t.Errorf("the records are\n%v, were\n%v", after, before)
-		}
+		r.unchanged(before)
 	})
 }
 
@@ -275,17 +254,10 @@ func TestHeaders(t *testing.T) {
 		before, epoch, inc := stable(r.records()), m1.View().Epoch, m1.Incarnation()
 		mallory := r.attacker("mallory")
 		for _, trick := range tricks {
-			var ack struct {
-				Error *struct{ Description string }
-			}
-			m := nats.NewMsg("$KV.fab_t_production.s.mallory")
-			m.Header, m.Data = trick.header, []byte("payload")
-			answer, err := mallory.ctl.RequestMsg(m, patience)
-			if err == nil {
-				err = json.Unmarshal(answer.Data, &ack)
-			}
-			if err != nil || (ack.Error == nil) != trick.accepted {
-				t.Errorf("%s: answered with %+v, %v; accepted should be %v", trick.name, ack.Error, err, trick.accepted)
+			var ack struct{ Error *struct{ Description string } }
+			ask(t, mallory.ctl, &nats.Msg{Subject: "$KV.fab_t_production.s.mallory", Header: trick.header, Data: []byte("payload")}, &ack)
+			if (ack.Error == nil) != trick.accepted {
+				t.Errorf("%s: answered with %+v; accepted should be %v", trick.name, ack.Error, trick.accepted)
 			}
 		}
 		m := nats.NewMsg("fab.t.production.u.m1.mallory")
@@ -293,9 +265,7 @@ func TestHeaders(t *testing.T) {
 		mallory.mayPublish(mallory.msg, m)
 		// A renewal of everybody later, nothing has happened.
 		time.Sleep(c1.Lease() / 2)
-		if after := stable(r.records()); !maps.Equal(after, before) {
-			t.Errorf("the records are\n%v, were\n%v", after, before)
-		}
+		r.unchanged(before)
 		if v := m1.View(); v.Epoch != epoch || m1.Incarnation() != inc {
 			t.Errorf("the view is %v, was that of epoch %d", v, epoch)
 		}
@@ -317,13 +287,9 @@ func TestVandalism(t *testing.T) {
 		for _, key := range append(slices.Clone(vandalised), "s.mallory") {
 			m := nats.NewMsg("$JS.API.STREAM.INFO.KV_fab_t_production")
 			m.Reply = "$KV.fab_t_production." + key
-			if err := mallory.ctl.PublishMsg(m); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, mallory.ctl.PublishMsg(m))
 		}
-		if err := mallory.ctl.FlushTimeout(patience); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Flush(t, mallory.ctl)
 		settled(t, func() any { return fmt.Sprint(len(r.records())) })
 		all := r.records()
 		if all["s.mallory"] == "" {
@@ -334,11 +300,9 @@ func TestVandalism(t *testing.T) {
 				t.Errorf("%s holds %q", key, got)
 			}
 		}
-		term, err := ballot(c1).Campaign(within(t, patience))
+		term, err := ballot(c1).Campaign(natstest.Within(t, patience))
 		if r.layout == permission.Isolated {
-			if err != nil {
-				t.Errorf("Campaign = %v", err)
-			}
+			natstest.Check(t, err)
 			return
 		}
 		if err == nil {

@@ -3,11 +3,8 @@ package tests
 import (
 	"errors"
 	"fmt"
-	"strings"
 	"testing"
-	"time"
 
-	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -21,32 +18,9 @@ import (
 // ordersRealm returns a realm in the layout shared with the stream ORDERS, and a client of the stream's owner. mallory
 // and o1 may use the stream.
 func ordersRealm(t *testing.T) (*realm, jetstream.JetStream) {
-	r := &realm{t: t, layout: permission.Shared, space: fabric.Config{Cluster: "t"}, roles: cast, secret: "secret"}
-	var users []permission.User
-	for pid, role := range cast {
-		u := permission.User{Config: r.config(pid), Scope: fabric.Scope{Role: role}, Credential: `"secret"`}
-		if pid == "mallory" || pid == "o1" {
-			u.Scope.Streams, u.Scope.Subjects = []string{"ORDERS"}, []string{"orders.>"}
-		}
-		users = append(users, u)
-	}
-	conf, err := permission.Accounts(r.layout, users)
-	if err != nil {
-		t.Fatal(err)
-	}
-	r.server = natstest.Start(t, func(o *server.Options) {
-		if err := o.ProcessConfigString(strings.Replace(conf, "users: [", "users: [ { user: owner, password: secret }", 1)); err != nil {
-			t.Fatal(err)
-		}
-	})
-	js, err := jetstream.New(r.server.Connect(nats.UserInfo("owner", "secret")))
-	if err == nil {
-		_, err = js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}, AllowDirect: true})
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	r.found()
+	orders := fabric.Scope{Streams: []string{"ORDERS"}, Subjects: []string{"orders.>"}}
+	r, js := streamRealm(t, permission.Shared, map[fabric.PID]fabric.Scope{"mallory": orders, "o1": orders})
+	natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}, AllowDirect: true})
 	return r, js
 }
 
@@ -54,9 +28,7 @@ func ordersRealm(t *testing.T) (*realm, jetstream.JetStream) {
 func TestStreamPermissions(t *testing.T) {
 	t.Parallel()
 	r, js := ordersRealm(t)
-	if _, err := js.CreateConsumer(t.Context(), "ORDERS", jetstream.ConsumerConfig{Durable: "invoicing"}); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Must(js.CreateConsumer(t.Context(), "ORDERS", jetstream.ConsumerConfig{Durable: "invoicing"}))(t)
 	for _, pid := range []fabric.PID{"mallory", "o1"} {
 		a, own := r.attacker(pid), wire.ConsumersOf("t", "production", string(pid)).Counter(0)
 		refused := []string{"DIRECT.GET.ORDERS", "DIRECT.GET.ORDERS.orders.a", "CONSUMER.CREATE.ORDERS"}
@@ -88,34 +60,20 @@ func TestCopiesAreForeign(t *testing.T) {
 	const record = "$KV.fab_t_production.c.e.billing"
 	r, js := ordersRealm(t)
 	c1, mallory, eye := r.join("c1"), r.attacker("mallory"), r.attacker("o1")
-	term, err := ballot(c1).Campaign(within(t, patience))
-	if err == nil {
-		err = term.Resign(t.Context())
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, campaign(t, ballot(c1)).Resign(t.Context()))
 	released := r.records()["c.e.billing"]
-	stored := func(name, subject string) *jetstream.RawStreamMsg { // waits until the subject has the copy
+	stored := func(name, subject string) (m *jetstream.RawStreamMsg) { // waits until the subject has the copy
 		t.Helper()
-		stream, err := js.Stream(t.Context(), name)
-		for ctx := within(t, patience); err == nil && ctx.Err() == nil; time.Sleep(5 * time.Millisecond) {
-			if m, err := stream.GetLastMsgForSubject(ctx, subject); err == nil && string(m.Data) == released {
-				return m
-			}
-		}
-		t.Fatalf("%s has no copy at %s: %v", name, subject, err)
-		return nil
+		until(t, func() (err error) {
+			m, err = natstest.Stream(t, js, name).GetLastMsgForSubject(t.Context(), subject)
+			return unless(err == nil && string(m.Data) == released, "%s has no copy at %s: %v", name, subject, err)
+		})
+		return m
 	}
 	past := stored("fab_t_production_history", record)
 	order := &nats.Msg{Subject: "orders.a", Data: []byte(released), Header: nats.Header{"Fab-Guard": {"0 x"}}}
-	if _, err := mallory.ctl.RequestMsg(order, patience); err != nil {
-		t.Fatal(err)
-	}
-	bucket, err := js.KeyValue(t.Context(), "fab_t_production")
-	if err != nil {
-		t.Fatal(err)
-	}
+	natstest.Must(mallory.ctl.RequestMsg(order, patience))(t)
+	bucket := natstest.Must(js.KeyValue(t.Context(), "fab_t_production"))(t)
 	reader := "ORDERS." + wire.ConsumersOf("t", "production", "mallory").Reader(0)
 	mallory.ask("API.CONSUMER.CREATE."+reader, `{"stream_name":"ORDERS","config":{"ack_policy":"none"}}`, new(any))
 	for _, way := range []struct {
@@ -128,9 +86,8 @@ func TestCopiesAreForeign(t *testing.T) {
 		{js.Conn(), "DIRECT.GET.ORDERS.orders.a", `{"no_hdr":true}`, record},
 		{mallory.ctl, "CONSUMER.MSG.NEXT." + reader, "1", "orders.a"}, // what a consumer delivers keeps its subject
 	} {
-		if err := errors.Join(bucket.Delete(t.Context(), "c.e.billing"), way.by.PublishRequest("$JS.API."+way.subject, record, []byte(way.body))); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, bucket.Delete(t.Context(), "c.e.billing"))
+		natstest.Check(t, way.by.PublishRequest("$JS.API."+way.subject, record, []byte(way.body)))
 		stored("KV_fab_t_production", way.storedAs)
 		if leader, err := ballot(c1).Leader(t.Context()); way.storedAs == record && !errors.Is(err, election.ErrForeign) {
 			t.Errorf("%s %s: Leader = %v, %v, want ErrForeign", way.subject, way.body, leader, err)
@@ -150,15 +107,11 @@ func TestAimedDeliveries(t *testing.T) {
 	for _, aim := range aims {
 		for _, subject := range []string{"orders.a", "orders.t.production.u.m1.c1"} {
 			order := &nats.Msg{Subject: subject, Data: []byte("{}"), Header: nats.Header{"Fab-Guard": {"0"}, "Nats-Sequence": {"18446744073709551615"}}}
-			if _, err := mallory.ctl.RequestMsg(order, patience); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Must(mallory.ctl.RequestMsg(order, patience))(t)
 		}
-		if err := mallory.ctl.PublishRequest("$JS.API.CONSUMER.MSG.NEXT."+reader, abbreviations.Replace(aim), []byte("2")); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, mallory.ctl.PublishRequest("$JS.API.CONSUMER.MSG.NEXT."+reader, abbreviations.Replace(aim), []byte("2")))
 	}
-	eventually(t, "a delivery reaches m1", func() bool { return m1.Stats().Invalid > 0 })
+	natstest.Eventually(t, "a delivery reaches m1", func() bool { return m1.Stats().Invalid > 0 })
 	settled(t, func() any { return c1.Stats().Invalid + m1.Stats().Invalid })
 	for _, v := range []*victim{c1, m1} {
 		if got := mallory.honest(v); len(got) > 0 || v.Context().Err() != nil || v.View().Epoch != epoch {

@@ -21,9 +21,7 @@ func boxed(c *fabric.Config) { c.Mailbox.On, c.Mailbox.Backoff = true, 10*time.M
 func (r *realm) foundMail() {
 	r.t.Helper()
 	r.found()
-	if err := fabric.CreateMailboxes(within(r.t, patience), r.as("root"), "m1"); err != nil {
-		r.t.Fatal(err)
-	}
+	natstest.Check(r.t, fabric.CreateMailboxes(natstest.Within(r.t, patience), r.as("root"), "m1"))
 }
 
 // TestMailSuffices: with the allow-list of its role each process sends durable messages,
@@ -34,7 +32,7 @@ func TestMailSuffices(t *testing.T) {
 	everywhere(t, func(t *testing.T, r *realm) {
 		r.foundMail()
 		c1, o1 := r.join("c1"), r.join("o1")
-		ctx := within(t, patience)
+		ctx := natstest.Within(t, patience)
 		const each = 150 // more than one request fetches
 		post := func(from *fabric.Node, text string) {
 			if err := from.SendMsg(ctx, &fabric.Message{To: "m1", Mode: fabric.Durable, Type: "Note", Data: []byte(text)}); err != nil {
@@ -55,9 +53,7 @@ func TestMailSuffices(t *testing.T) {
 				t.Errorf("received %q of type %q, want %s", m.Data, m.Type, want)
 			}
 			next[m.From]++
-			if err := m.Done(ctx, nil); err != nil {
-				t.Error(err)
-			}
+			natstest.Check(t, m.Done(ctx, nil))
 		}
 		post(c1, "poison")
 		for attempt := 1; attempt <= fabric.DefaultMailAttempts; attempt++ {
@@ -65,13 +61,9 @@ func TestMailSuffices(t *testing.T) {
 			if err != nil || string(m.Data) != "poison" || m.Attempt() != attempt {
 				t.Fatalf("attempt %d: %v, %v", attempt, m, err)
 			}
-			if err := m.Done(ctx, fmt.Errorf("not today")); err != nil {
-				t.Error(err)
-			}
+			natstest.Check(t, m.Done(ctx, fmt.Errorf("not today")))
 		}
-		for m1.Stats().Parked == 0 && ctx.Err() == nil {
-			pauseFor(ctx, 10*time.Millisecond)
-		}
+		natstest.Eventually(t, "a dead letter", func() bool { return m1.Stats().Parked > 0 })
 		leave(t, m1)
 		post(o1, "later")
 		m1 = r.join("m1", boxed)
@@ -79,13 +71,9 @@ func TestMailSuffices(t *testing.T) {
 		if err != nil || string(m.Data) != "later" || m.From != "o1" {
 			t.Fatalf("after a restart: %v, %v", m, err)
 		}
-		if err := m.Done(ctx, nil); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, m.Done(ctx, nil))
 		// Making what is there changes nothing; who is no admin may not.
-		if err := fabric.CreateMailboxes(ctx, r.as("root"), "m1", "c1"); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, fabric.CreateMailboxes(ctx, r.as("root"), "m1", "c1"))
 		root, dead := r.join("root"), 0
 		for d, err := range root.DeadLetters(ctx) {
 			if err != nil || d.Message.From != "c1" || d.Reason != "not today" || string(d.Message.Data) != "poison" {
@@ -118,14 +106,10 @@ func TestMailAimed(t *testing.T) {
 		for question, data := range questions {
 			m := nats.NewMsg(abbreviations.Replace(question))
 			m.Reply, m.Data = "fab.t.production.d.m1.c1", []byte(data)
-			if err := mallory.ctl.PublishMsg(m); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, mallory.ctl.PublishMsg(m))
 		}
-		if err := mallory.ctl.FlushTimeout(patience); err != nil {
-			t.Fatal(err)
-		}
-		ctx := within(t, patience)
+		natstest.Flush(t, mallory.ctl)
+		ctx := natstest.Within(t, patience)
 		letter(t, c1, m1)
 		none, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
@@ -139,9 +123,7 @@ func TestMailAimed(t *testing.T) {
 		for dead["mallory"] == 0 || !isolated && dead["c1"] == 0 {
 			dead = map[fabric.PID]int{}
 			for d, err := range root.DeadLetters(ctx) {
-				if err != nil {
-					t.Fatal(err)
-				}
+				natstest.Check(t, err)
 				dead[d.Message.From]++
 			}
 		}
@@ -159,7 +141,7 @@ func TestAcknowledgementsOfServer214(t *testing.T) {
 		r.foundMail()
 		c1 := r.join("c1")
 		letter(t, c1, r.join("m1", boxed))
-		eventually(t, "the server takes the acknowledgement", func() bool {
+		natstest.Eventually(t, "the server takes the acknowledgement", func() bool {
 			waiting := must(c1.Mail(t.Context()))
 			return len(waiting) == 0 || waiting[0].Waiting == 0
 		})
@@ -170,15 +152,11 @@ func TestAcknowledgementsOfServer214(t *testing.T) {
 // letter sends a durable message, which must be the next one that its receiver gets.
 func letter(t *testing.T, from, to *fabric.Node) {
 	t.Helper()
-	ctx := within(t, patience)
-	if err := from.SendMsg(ctx, &fabric.Message{To: to.PID(), Mode: fabric.Durable, Data: []byte("letter")}); err != nil {
-		t.Fatal(err)
-	}
+	ctx := natstest.Within(t, patience)
+	natstest.Check(t, from.SendMsg(ctx, &fabric.Message{To: to.PID(), Mode: fabric.Durable, Data: []byte("letter")}))
 	m, err := to.Receive(ctx)
 	if err != nil || m.From != from.PID() || string(m.Data) != "letter" {
 		t.Fatalf("Receive = %v, %v, want the letter", m, err)
 	}
-	if err := m.Done(ctx, nil); err != nil {
-		t.Error(err)
-	}
+	natstest.Check(t, m.Done(ctx, nil))
 }

@@ -30,12 +30,9 @@ func TestMicroScope(t *testing.T) {
 			NATS: []nats.Option{nats.UserInfo(string(pid), "p")},
 		}
 	}
-	ctx := within(t, patience)
+	ctx := natstest.Within(t, patience)
 	for _, c := range []fabric.Config{as("root", fabric.RoleAdmin), as("m1", fabric.RoleMember)} {
-		n, err := fabric.Join(ctx, c)
-		if err != nil {
-			t.Fatal(err)
-		}
+		n := natstest.Must(fabric.Join(ctx, c))(t)
 		defer leave(t, n)
 		if c.PID == "m1" {
 			go n.Handle(ctx, 1, func(_ context.Context, m *fabric.Message) ([]byte, error) { return bytes.ToUpper(m.Data), nil })

@@ -1,11 +1,12 @@
 package tests
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -30,7 +31,7 @@ var tricky = []string{
 func TestNames(t *testing.T) {
 	s := natstest.Start(t)
 	n := join(t, s.URL(), "a")
-	ctx := within(t, patience)
+	ctx := natstest.Within(t, patience)
 	entries := map[string]func(name string) error{
 		"cluster": func(name string) error { return joining(ctx, fabric.Config{Cluster: name, URL: s.URL()}) },
 		"env":     func(name string) error { return joining(ctx, fabric.Config{Cluster: "t", Env: name, URL: s.URL()}) },
@@ -119,27 +120,26 @@ var abuses = map[string]string{
 	"a route":             "CONNECT {\"verbose\":false,\"name\":\"x\",\"cluster\":\"c\"}\r\nRS+ $G > \r\n",
 }
 
+// guarded starts a server that gives strangers a second to say who they are, and two members. maxConn is 0 for no limit.
+func guarded(t *testing.T, maxConn int) (s *natstest.Server, url string, a, b *fabric.Node) {
+	s = natstest.Start(t, func(o *server.Options) { o.Username, o.Password, o.AuthTimeout, o.MaxConn = "u", "p", 1, maxConn })
+	url = strings.Replace(s.URL(), "nats://", "nats://u:p@", 1)
+	a, b = join(t, url, "a"), join(t, url, "b")
+	awaitView(t, a, members(2))
+	return s, url, a, b
+}
+
 // TestAbusedSockets: what strangers write ends their connection and nothing else.
 func TestAbusedSockets(t *testing.T) {
-	s := natstest.Start(t, func(o *server.Options) {
-		o.Users = []*server.User{{Username: "u", Password: "p"}}
-		o.AuthTimeout = 1
-	})
-	url := strings.Replace(s.URL(), "nats://", "nats://u:p@", 1)
-	a, b := join(t, url, "a"), join(t, url, "b")
-	awaitView(t, a, members(2))
+	s, _, a, b := guarded(t, 0)
 	for name, text := range abuses {
 		t.Run(name, func(t *testing.T) {
 			conn := dial(t, s)
 			conn.SetDeadline(time.Now().Add(20 * time.Second))
 			fmt.Fprint(conn, text)
-			ended := false
-			for r := bufio.NewReader(conn); !ended; { // the server's INFO, then its error, then the end
-				_, err := r.ReadString('\n')
-				if e, ok := errors.AsType[net.Error](err); ok && e.Timeout() {
-					t.Fatal("the server keeps the connection")
-				}
-				ended = err != nil
+			_, err := io.Copy(io.Discard, conn) // the server's INFO, then its error, then the end
+			if errors.Is(err, os.ErrDeadlineExceeded) {
+				t.Fatal("the server keeps the connection")
 			}
 		})
 	}
@@ -148,10 +148,7 @@ func TestAbusedSockets(t *testing.T) {
 
 func dial(t *testing.T, s *natstest.Server) net.Conn {
 	t.Helper()
-	conn, err := net.Dial("tcp", strings.TrimPrefix(s.URL(), "nats://"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	conn := natstest.Must(net.Dial("tcp", strings.TrimPrefix(s.URL(), "nats://")))(t)
 	t.Cleanup(func() { conn.Close() })
 	return conn
 }
@@ -161,13 +158,7 @@ func dial(t *testing.T, s *natstest.Server) net.Conn {
 // time to say who they are has passed.
 func TestSilentSockets(t *testing.T) {
 	natstest.Slow(t)
-	s := natstest.Start(t, func(o *server.Options) {
-		o.Users = []*server.User{{Username: "u", Password: "p"}}
-		o.AuthTimeout, o.MaxConn = 1, 20
-	})
-	url := strings.Replace(s.URL(), "nats://", "nats://u:p@", 1)
-	a, b := join(t, url, "a"), join(t, url, "b")
-	awaitView(t, a, members(2))
+	s, url, a, b := guarded(t, 20)
 	inc := a.Incarnation()
 	for range 40 {
 		dial(t, s)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -151,16 +150,15 @@ func TestServicesAreNotTapped(t *testing.T) {
 	everywhere(t, func(t *testing.T, r *realm) {
 		r.found()
 		c1, m1 := r.join("c1"), r.join("m1")
-		ctx := within(t, patience)
+		ctx := natstest.Within(t, patience)
 		var served atomic.Int64
 		serving, stop := context.WithCancel(ctx)
-		ended := make(chan error, 1)
-		go func() {
-			ended <- m1.Serve(serving, "work", 4, func(context.Context, *fabric.Message) ([]byte, error) {
+		ended := natstest.Go(func() error {
+			return m1.Serve(serving, "work", 4, func(context.Context, *fabric.Message) ([]byte, error) {
 				served.Add(1)
 				return nil, nil
 			})
-		}()
+		})
 		for { // until it serves
 			if _, err := c1.Anycast(ctx, "work", nil); err == nil {
 				break
@@ -180,20 +178,13 @@ func TestServicesAreNotTapped(t *testing.T) {
 		}
 		served.Store(0)
 		const requests = 200
-		var wg sync.WaitGroup
-		for range requests {
-			wg.Go(func() {
-				try, cancel := context.WithTimeout(ctx, time.Second) // mallory answers nothing
-				defer cancel()
-				_, _ = c1.Anycast(try, "work", nil)
-			})
-		}
-		wg.Wait()
+		_ = each(requests, func(int) error { // mallory answers nothing, so some fail
+			_, err := c1.Anycast(natstest.Within(t, time.Second), "work", nil)
+			return err
+		})
 		stop()
 		<-ended
-		if err := mallory.msg.FlushTimeout(patience); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Flush(t, mallory.msg)
 		settled(t, func() any { return tapped.Load() })
 		if served.Load()+tapped.Load() != requests {
 			t.Errorf("%d requests were served and %d were seen by mallory, of %d", served.Load(), tapped.Load(), requests)

@@ -35,9 +35,7 @@ func TestPermissionsSuffice(t *testing.T) {
 		lead(t, c1, m1, o1)
 		divide(t, balance.Default, c1, m1)
 		divide(t, balance.StrictIndex, c1, m1)
-		if err := m1.SetMeta(within(t, patience), map[string]string{"zone": "a"}); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, m1.SetMeta(natstest.Within(t, patience), map[string]string{"zone": "a"}))
 		awaitView(t, o1, func(v fabric.View) bool {
 			return len(v.Members) == 3 && v.Members[2].Meta["zone"] == "a"
 		})
@@ -62,9 +60,7 @@ func TestNamesOfHosts(t *testing.T) {
 			t.Parallel()
 			r := newRealm(t, fabric.Config{Cluster: "a_b", Env: "c_"}, hosts, layout)
 			root := r.join("root.example.com")
-			if err := fabric.CreateMailboxes(within(t, patience), r.as("root.example.com"), "m.example.com"); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, fabric.CreateMailboxes(natstest.Within(t, patience), r.as("root.example.com"), "m.example.com"))
 			c, m, o := r.join("c.example.com"), r.join("m.example.com", boxed), r.join("o.example.com")
 			for _, from := range []*fabric.Node{c, o} {
 				exchange(t, from, m)
@@ -73,17 +69,13 @@ func TestNamesOfHosts(t *testing.T) {
 			lead(t, c, m, o)
 			divide(t, balance.Default, c, m)
 			divide(t, balance.StrictIndex, c, m)
-			ctx := within(t, patience)
+			ctx := natstest.Within(t, patience)
 			for _, text := range []string{"letter", "poison"} {
-				if err := c.SendMsg(ctx, &fabric.Message{To: m.PID(), Mode: fabric.Durable, Data: []byte(text)}); err != nil {
-					t.Fatal(err)
-				}
+				natstest.Check(t, c.SendMsg(ctx, &fabric.Message{To: m.PID(), Mode: fabric.Durable, Data: []byte(text)}))
 			}
 			for done := false; !done; {
 				got, err := m.Receive(ctx)
-				if err != nil {
-					t.Fatal(err)
-				}
+				natstest.Check(t, err)
 				if string(got.Data) == "poison" {
 					err, done = got.Done(ctx, errors.New("not today")), got.Attempt() == fabric.DefaultMailAttempts
 				} else if got.Mode == fabric.Durable {
@@ -93,9 +85,7 @@ func TestNamesOfHosts(t *testing.T) {
 					t.Errorf("from %s: %v", got.From, err)
 				}
 			}
-			for m.Stats().Parked == 0 && ctx.Err() == nil {
-				pauseFor(ctx, 10*time.Millisecond)
-			}
+			natstest.Eventually(t, "a dead letter", func() bool { return m.Stats().Parked > 0 })
 			for d, err := range root.DeadLetters(ctx) {
 				if err != nil || d.Message.From != c.PID() || d.Message.To != m.PID() || d.Message.ID == 0 {
 					t.Errorf("dead letter %+v of %+v, %v", d, d.Message, err)
@@ -126,24 +116,18 @@ func exchange(t *testing.T, from, to *fabric.Node) {
 	if from == to {
 		return
 	}
-	ctx := within(t, patience)
-	if err := from.Send(ctx, to.PID(), []byte("sent")); err != nil {
-		t.Fatal(err)
-	}
-	if err := from.Broadcast(ctx, []byte("cast")); err != nil {
-		t.Fatal(err)
-	}
+	ctx := natstest.Within(t, patience)
+	natstest.Check(t, from.Send(ctx, to.PID(), []byte("sent")))
+	natstest.Check(t, from.Broadcast(ctx, []byte("cast")))
 	if err := from.Flush(ctx); err != nil {
 		t.Fatalf("Flush of %s = %v", from.PID(), err)
 	}
 	large := &fabric.Message{To: to.PID(), Type: "large", Data: make([]byte, 3<<20)} // more than max_payload
-	answered := make(chan error, 1)
-	go func() {
+	answered := natstest.Go(func() error {
 		for want := map[string]bool{"sent": true, "cast": true, "large": true, "acked": true, "asked": true}; len(want) > 0; {
 			m, err := to.Receive(ctx)
 			if err != nil {
-				answered <- fmt.Errorf("%v, not received: %v", err, want)
-				return
+				return fmt.Errorf("%v, not received: %v", err, want)
 			}
 			if m.From != from.PID() {
 				continue // an earlier broadcast
@@ -154,13 +138,12 @@ func exchange(t *testing.T, from, to *fabric.Node) {
 			}
 			if m.IsRequest() {
 				if err := m.Reply(ctx, []byte("answer")); err != nil {
-					answered <- err
-					return
+					return err
 				}
 			}
 		}
-		answered <- nil
-	}()
+		return nil
+	})
 	for _, m := range []*fabric.Message{large, {To: to.PID(), Mode: fabric.Acked, Data: []byte("acked")}} {
 		if err := from.SendMsg(ctx, m); err != nil {
 			t.Errorf("SendMsg of %s to %s = %v", from.PID(), to.PID(), err)
@@ -182,11 +165,8 @@ func exchange(t *testing.T, from, to *fabric.Node) {
 // publishes and asks.
 func carry(t *testing.T, a, b, observer *fabric.Node) {
 	t.Helper()
-	ctx := within(t, patience)
-	topic, err := b.JoinTopic(ctx, "news")
-	if err != nil {
-		t.Fatal(err)
-	}
+	ctx := natstest.Within(t, patience)
+	topic := natstest.Must(b.JoinTopic(ctx, "news"))(t)
 	defer topic.Leave()
 	for _, n := range []*fabric.Node{a, observer} {
 		if err := n.Publish(ctx, "news", []byte("news")); err != nil {
@@ -203,10 +183,9 @@ func carry(t *testing.T, a, b, observer *fabric.Node) {
 		}
 	}
 	serving, stop := context.WithCancel(ctx)
-	served := make(chan error, 1)
-	go func() {
-		served <- b.Serve(serving, "work", 1, func(context.Context, *fabric.Message) ([]byte, error) { return []byte("done"), nil })
-	}()
+	served := natstest.Go(func() error {
+		return b.Serve(serving, "work", 1, func(context.Context, *fabric.Message) ([]byte, error) { return []byte("done"), nil })
+	})
 	for _, n := range []*fabric.Node{a, observer} {
 		m, err := n.Anycast(ctx, "work", nil)
 		for errors.Is(err, fabric.ErrNoReceiver) && ctx.Err() == nil { // it has not begun to serve
@@ -218,23 +197,17 @@ func carry(t *testing.T, a, b, observer *fabric.Node) {
 	}
 	stop()
 	<-served
-	stream, err := a.OpenStream(ctx, b.PID(), "bytes", -1)
-	if err != nil {
-		t.Fatal(err)
-	}
-	read := make(chan error, 1)
-	go func() {
+	stream := natstest.Must(a.OpenStream(ctx, b.PID(), "bytes", -1))(t)
+	read := natstest.Go(func() error {
 		in, err := b.AcceptStream(ctx)
-		if err == nil {
-			var data []byte
-			if data, err = io.ReadAll(in); err == nil && len(data) != 1<<20 {
-				err = fmt.Errorf("%d bytes", len(data))
-			}
-			in.Close()
+		if err != nil {
+			return err
 		}
-		read <- err
-	}()
-	_, err = stream.Write(make([]byte, 1<<20))
+		defer in.Close()
+		data, err := io.ReadAll(in)
+		return errors.Join(err, unless(len(data) == 1<<20, "%d bytes", len(data)))
+	})
+	_, err := stream.Write(make([]byte, 1<<20))
 	if err := errors.Join(err, stream.Close(), <-read); err != nil {
 		t.Errorf("the stream: %v", err)
 	}
@@ -256,7 +229,7 @@ func carry(t *testing.T, a, b, observer *fabric.Node) {
 // lead has a candidate lead an election, which a member cannot, and everybody see.
 func lead(t *testing.T, candidate, member, observer *fabric.Node) {
 	t.Helper()
-	ctx := within(t, patience)
+	ctx := natstest.Within(t, patience)
 	term := campaign(t, ballot(candidate))
 	if _, err := ballot(member).Campaign(ctx); !errors.Is(err, fabric.ErrNotCandidate) {
 		t.Errorf("Campaign of a member = %v, want ErrNotCandidate", err)
@@ -267,33 +240,27 @@ func lead(t *testing.T, candidate, member, observer *fabric.Node) {
 		}
 	}
 	long := strings.Repeat("7", 30_000) // it takes pages, from level 2 on
-	if err := term.Put(ctx, "at", []byte(long)); err != nil {
-		t.Error(err)
-	}
+	natstest.Check(t, term.Put(ctx, "at", []byte(long)))
 	if v, err := term.Get(ctx, "at"); err != nil || string(v) != long {
 		t.Errorf("Get = %d bytes, %v", len(v), err)
 	}
-	if err := term.Resign(ctx); err != nil {
-		t.Error(err)
-	}
+	natstest.Check(t, term.Resign(ctx))
 }
 
 // divide has the nodes share a group out, and leave it.
 func divide(t *testing.T, mode balance.Mode, nodes ...*fabric.Node) {
 	t.Helper()
-	ctx := within(t, patience)
+	ctx := natstest.Within(t, patience)
 	var groups []*balance.Group
 	for _, n := range nodes {
 		g, err := balance.Join(ctx, n, balance.Config{
 			Group: fmt.Sprint("crawl", mode), Workers: 2, Mode: mode, OnChange: func(balance.Share) {},
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, err)
 		groups = append(groups, g)
 	}
 	for _, g := range groups {
-		eventually(t, "all have their shares", func() bool { return g.Share().Total == 2*len(nodes) })
+		natstest.Eventually(t, "all have their shares", func() bool { return g.Share().Total == 2*len(nodes) })
 	}
 	for i, g := range groups {
 		if first := g.Share().First; mode != balance.Default {
@@ -301,9 +268,7 @@ func divide(t *testing.T, mode balance.Mode, nodes ...*fabric.Node) {
 				t.Errorf("Put under index %d = %v", first, err)
 			}
 		}
-		if err := g.Leave(ctx); err != nil {
-			t.Error(err)
-		}
+		natstest.Check(t, g.Leave(ctx))
 	}
 }
 
@@ -349,7 +314,7 @@ func TestPermissionsDomain(t *testing.T) {
 		}
 	})
 	probe := leaf.Connect(nats.UserInfo("c1", "p"), nats.CustomInboxPrefix(fabric.InboxPrefix("t", "", "c1")))
-	eventually(t, "the leaf finds its hub", func() bool {
+	natstest.Eventually(t, "the leaf finds its hub", func() bool {
 		_, err := probe.Request("$JS.hub.API.INFO", nil, time.Second)
 		return err == nil
 	})

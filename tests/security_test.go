@@ -1,11 +1,11 @@
 package tests
 
 import (
-	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -14,6 +14,7 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -41,25 +42,40 @@ var cast = map[fabric.PID]fabric.Role{
 func newRealm(t *testing.T, space fabric.Config, cast map[fabric.PID]fabric.Role, layout permission.Layout, tune ...func(*server.Options)) *realm {
 	t.Helper()
 	r := &realm{t: t, layout: layout, space: space, roles: cast, secret: rand.Text()}
-	var users []permission.User
-	for pid, role := range cast {
-		users = append(users, permission.User{
-			Config: r.config(pid), Scope: fabric.Scope{Role: role}, Credential: fmt.Sprintf("%q", r.secret),
-		})
-	}
-	slices.SortFunc(users, func(a, b permission.User) int {
-		return strings.Compare(string(a.Config.PID), string(b.Config.PID))
-	})
-	conf, err := permission.Accounts(layout, users)
-	if err != nil {
-		t.Fatal(err)
-	}
-	r.server = natstest.Start(t, append(tune, func(o *server.Options) {
-		if err := o.ProcessConfigString(conf); err != nil {
-			t.Fatalf("%v\n%s", err, conf)
-		}
-	})...)
+	r.server = natstest.Start(t, append(tune, configured(t, r.accounts(nil)))...)
 	return r
+}
+
+// streamRealm returns a realm whose bucket is made, and a client of one more user, who owns streams. scopes says which streams the
+// processes may use.
+func streamRealm(t *testing.T, layout permission.Layout, scopes map[fabric.PID]fabric.Scope) (*realm, jetstream.JetStream) {
+	t.Helper()
+	r := &realm{t: t, layout: layout, space: fabric.Config{Cluster: "t"}, roles: cast, secret: "secret"}
+	account := permission.AccountControl
+	if layout == permission.Shared {
+		account = permission.AccountShared
+	}
+	const owner = "{ user: owner, password: secret }"
+	before, after, _ := strings.Cut(r.accounts(scopes), account+" {")
+	if layout == permission.Isolated { // this account has no users yet
+		after = "\nusers: [" + owner + "]" + after
+	} else {
+		after = strings.Replace(after, "users: [", "users: [ "+owner, 1)
+	}
+	r.server = natstest.Start(t, configured(t, before+account+" {"+after))
+	r.found()
+	return r, natstest.JetStream(t, r.server.Connect(nats.UserInfo("owner", r.secret)))
+}
+
+// accounts returns the configuration that is printed for the processes, each with its role and its scope.
+func (r *realm) accounts(scopes map[fabric.PID]fabric.Scope) string {
+	var users []permission.User
+	for _, pid := range slices.Sorted(maps.Keys(r.roles)) {
+		scope := scopes[pid]
+		scope.Role = r.roles[pid]
+		users = append(users, permission.User{Config: r.config(pid), Scope: scope, Credential: fmt.Sprintf("%q", r.secret)})
+	}
+	return natstest.Must(permission.Accounts(r.layout, users))(r.t)
 }
 
 func (r *realm) config(pid fabric.PID) fabric.Config {
@@ -85,14 +101,12 @@ func (r *realm) as(pid fabric.PID, tune ...func(*fabric.Config)) fabric.Config {
 // join joins as pid, with what its user may do.
 func (r *realm) join(pid fabric.PID, tune ...func(*fabric.Config)) *fabric.Node {
 	r.t.Helper()
-	n, err := fabric.Join(within(r.t, patience), r.as(pid, tune...))
+	n, err := fabric.Join(natstest.Within(r.t, patience), r.as(pid, tune...))
 	if err != nil {
 		r.t.Fatalf("join as %s: %v\n%s", pid, err, r.server.Logs())
 	}
 	r.t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.t.Context()), patience)
-		defer cancel()
-		if err := n.Leave(ctx); err != nil {
+		if err := n.Leave(natstest.Within(r.t, patience)); err != nil {
 			r.t.Logf("leave %s: %v", pid, err)
 		}
 	})
@@ -102,21 +116,15 @@ func (r *realm) join(pid fabric.PID, tune ...func(*fabric.Config)) *fabric.Node 
 // found makes the bucket: the admin's one task.
 func (r *realm) found() {
 	r.t.Helper()
-	if err := r.join("root").Leave(within(r.t, patience)); err != nil {
-		r.t.Fatal(err)
-	}
+	natstest.Check(r.t, r.join("root").Leave(natstest.Within(r.t, patience)))
 }
 
 // nothingRefused fails the test if the server's log reports a violation of permissions.
 func nothingRefused(t *testing.T, s *natstest.Server) {
 	t.Helper()
-	if lines := violations(s.Logs()); len(lines) > 0 {
+	if lines := regexp.MustCompile(`.*Violation.*`).FindAllString(s.Logs(), -1); len(lines) > 0 {
 		t.Errorf("the server refused %d times:\n%s", len(lines), lines)
 	}
-}
-
-func violations(log string) []string {
-	return regexp.MustCompile(`.*Violation.*`).FindAllString(log, -1)
 }
 
 // everywhere runs f in each layout, beside other tests.
@@ -155,12 +163,8 @@ func (r *realm) attacker(pid fabric.PID) *attacker {
 func (a *attacker) refused(nc *nats.Conn, do func() error) bool {
 	a.r.t.Helper()
 	before := nc.LastError()
-	if err := do(); err != nil {
-		a.r.t.Fatal(err)
-	}
-	if err := nc.FlushTimeout(patience); err != nil {
-		a.r.t.Fatal(err)
-	}
+	natstest.Check(a.r.t, do())
+	natstest.Flush(a.r.t, nc)
 	after := nc.LastError()
 	return after != before && errors.Is(after, nats.ErrPermissionViolation)
 }

@@ -22,18 +22,14 @@ func TestFlawsOfServers(t *testing.T) {
 	observer, err := permission.Entry(permission.User{
 		Config: fabric.Config{Cluster: "t", PID: "eye"}, Scope: fabric.Scope{Role: fabric.RoleObserver}, Credential: "secret",
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, err)
 	users := "accounts { A { jetstream: enabled, users: [ { user: owner, password: secret }\n" + observer + "] } }\nno_auth_user: owner"
 	for _, version := range []string{"2.12.1", "2.14.3", ""} {
 		t.Run("v"+version, func(t *testing.T) {
 			c := natstest.StartSetup(t, 1, natstest.Setup{Versions: []string{version}, Config: users})
 			var log bytes.Buffer
 			cfg := fabric.Config{Cluster: "t", PID: "a", URL: c.URL(), Logger: slog.New(slog.NewTextHandler(&log, nil))}
-			if err := joining(within(t, patience), cfg); err != nil {
-				t.Fatal(err)
-			}
+			natstest.Check(t, joining(natstest.Within(t, patience), cfg))
 			doctor, _ := exec.CommandContext(t.Context(), fabricNode(t), "doctor", "-k", "t", "-s", c.URL(), "--nagios").Output()
 			_, critical, _ := strings.Cut(string(doctor), "\ncritical server: ")
 			// The freeze needs a race inside the server, which a client cannot bring about at will.
@@ -49,9 +45,7 @@ func TestFlawsOfServers(t *testing.T) {
 // observerDeletes has an empty answer sent to the subject that deletes the bucket, and reports whether that works.
 func observerDeletes(t *testing.T, c *natstest.Cluster) bool {
 	eye, owner := c.Connect(nats.UserInfo("eye", "secret")), c.Connect()
-	if err := eye.PublishRequest("$JS.API.DIRECT.GET.fab_t_production_history", "$JS.API.STREAM.DELETE."+bucket, []byte(`{"seq":99999999}`)); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, eye.PublishRequest("$JS.API.DIRECT.GET.fab_t_production_history", "$JS.API.STREAM.DELETE."+bucket, []byte(`{"seq":99999999}`)))
 	for began := time.Now(); time.Since(began) < 3*time.Second; time.Sleep(50 * time.Millisecond) {
 		if m, err := owner.Request("$JS.API.STREAM.INFO."+bucket, nil, time.Second); err == nil && bytes.Contains(m.Data, []byte("stream not found")) {
 			return true

@@ -20,11 +20,8 @@ func TestWishForAnother(t *testing.T) {
 		r.found()
 		c1, m1, evil := r.join("c1"), r.join("m1"), r.join("mallory")
 		awaitView(t, c1, members(3))
-		ctx := within(t, patience)
-		g, err := balance.Join(ctx, c1, balance.Config{Group: "crawl", Workers: 2})
-		if err != nil {
-			t.Fatal(err)
-		}
+		ctx := natstest.Within(t, patience)
+		g := natstest.Must(balance.Join(ctx, c1, balance.Config{Group: "crawl", Workers: 2}))(t)
 		mallory := r.attacker("mallory")
 		wish := func(pid fabric.PID, inc uint64, workers int) {
 			m := nats.NewMsg("$KV.fab_t_production.g.crawl.mallory")
@@ -41,6 +38,6 @@ func TestWishForAnother(t *testing.T) {
 			t.Errorf("the share is %v", s)
 		}
 		wish("mallory", evil.Incarnation(), 5)
-		eventually(t, "the wish for itself is granted", func() bool { return g.Share().Total == 7 })
+		natstest.Eventually(t, "the wish for itself is granted", func() bool { return g.Share().Total == 7 })
 	})
 }

@@ -37,16 +37,9 @@ func spawn(t testing.TB, name string, cmd *exec.Cmd, hear func(line []byte)) *sp
 	s := &spawned{t: t, name: name, cmd: cmd, more: make(chan struct{}), done: make(chan struct{})}
 	cmd.Stderr = new(bytes.Buffer)
 	natstest.DieWithParent(cmd)
-	out, err := cmd.StdoutPipe()
-	if err == nil {
-		s.stdin, err = cmd.StdinPipe()
-	}
-	if err == nil {
-		err = cmd.Start()
-	}
-	if err != nil {
-		t.Fatalf("start %s: %v", name, err)
-	}
+	out := natstest.Must(cmd.StdoutPipe())(t)
+	s.stdin = natstest.Must(cmd.StdinPipe())(t)
+	natstest.Check(t, cmd.Start())
 	go func() {
 		lines := bufio.NewScanner(out)
 		for lines.Buffer(nil, 16<<20); lines.Scan(); {
@@ -113,9 +106,7 @@ func (s *spawned) stderr() string { return s.cmd.Stderr.(*bytes.Buffer).String()
 
 func (s *spawned) signal(sig syscall.Signal) {
 	s.t.Helper()
-	if err := s.cmd.Process.Signal(sig); err != nil {
-		s.t.Fatal(err)
-	}
+	natstest.Check(s.t, s.cmd.Process.Signal(sig))
 }
 
 // kill ends the process without warning, if it has not ended yet.
@@ -133,6 +124,21 @@ func (s *spawned) ends(within time.Duration) *os.ProcessState {
 		s.t.Fatalf("%s does not end", s.name)
 	}
 	return s.cmd.ProcessState
+}
+
+// endsWell waits until the process has ended, which it must do without an error.
+func (s *spawned) endsWell(within time.Duration) {
+	s.t.Helper()
+	if how := s.ends(within); !how.Success() {
+		s.t.Errorf("%s: %v", s.name, how)
+	}
+}
+
+// end closes the input of the process, which must then end without an error.
+func (s *spawned) end(within time.Duration) {
+	s.t.Helper()
+	_ = s.stdin.Close() // fails if it has ended
+	s.endsWell(within)
 }
 
 // asChild runs f in place of the tests, and ends the process, if a test has started it with the variable set.

@@ -19,6 +19,7 @@ import (
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 var steadyFor = flag.Duration("steady", 0, "keep a fabric busy for so `long`, and compare what it uses at the beginning and at the end; 10m is the campaign")
@@ -46,8 +47,7 @@ func TestSteady(t *testing.T) {
 	}
 	window := min(*steadyFor/4, time.Minute)
 	s := natstest.StartProcesses(t, 1)
-	ctx, stop := context.WithCancel(within(t, *steadyFor+5*patience))
-	defer stop()
+	ctx, stop := context.WithCancel(natstest.Within(t, *steadyFor+5*patience))
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer stop()
@@ -63,17 +63,12 @@ func TestSteady(t *testing.T) {
 	left := make(chan time.Duration)
 	wg.Go(func() { w.visit(left) })
 
-	js := must(jetstream.New(s.Connect()))
+	js := natstest.JetStream(t, s.Connect())
 	var first, last, recent []reading
 	seen := 0 // how many windows are over
 	for began := time.Now(); time.Since(began) < *steadyFor; {
 		var r reading
-		select {
-		case d := <-left:
-			r.leave = int(d.Microseconds())
-		case <-time.After(patience):
-			t.Fatal("nobody comes and leaves any more")
-		}
+		r.leave = int(natstest.Await(t, "a guest that comes and leaves", left).Microseconds())
 		r.use(ctx, t, js)
 		if recent = append(recent, r); time.Since(began) > window*time.Duration(seen+1) {
 			seen++
@@ -118,14 +113,8 @@ func (r *reading) use(ctx context.Context, t *testing.T, js jetstream.JetStream)
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	r.heap, r.goroutines = int(m.HeapAlloc), runtime.NumGoroutine()
-	account, err := js.AccountInfo(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
-	bucket, err := js.Stream(ctx, "KV_fab_t_production")
-	if err != nil {
-		t.Fatal(err)
-	}
+	account := natstest.Must(js.AccountInfo(ctx))(t)
+	bucket := natstest.Must(js.Stream(ctx, "KV_fab_t_production"))(t)
 	r.consumers, r.records = account.Consumers, int(bucket.CachedInfo().State.Msgs)
 }
 
@@ -208,7 +197,7 @@ func (w *steadyWork) talk(n *fabric.Node, to fabric.PID) {
 			}
 			w.check("stream", err)
 		}
-		pauseFor(w.ctx, 10*time.Millisecond)
+		pause.For(w.ctx, 10*time.Millisecond)
 	}
 }
 
@@ -226,7 +215,7 @@ func (w *steadyWork) lead(n *fabric.Node) {
 			return
 		}
 		w.terms.Add(1)
-		pauseFor(w.ctx, 50*time.Millisecond)
+		pause.For(w.ctx, 50*time.Millisecond)
 		w.check("resign", term.Resign(context.WithoutCancel(w.ctx)))
 	}
 }

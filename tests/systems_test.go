@@ -18,9 +18,7 @@ func TestOtherSystems(t *testing.T) {
 		all, err := packages.Load(&packages.Config{
 			Mode: packages.LoadAllSyntax, Dir: root, Tests: true, Env: append(os.Environ(), "GOOS="+system, "CGO_ENABLED=0"),
 		}, "./...")
-		if err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, err)
 		packages.Visit(all, nil, func(p *packages.Package) {
 			for _, e := range p.Errors {
 				t.Errorf("%s: %v", system, e)

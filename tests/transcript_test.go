@@ -39,7 +39,7 @@ func TestTranscripts(t *testing.T) {
 				for _, b := range blocks(doc) {
 					switch {
 					case b.lang == "go" && strings.HasPrefix(b.text, "package main\n"):
-						s.write("main.go", b.text)
+						write(t, filepath.Join(s.dir, "main.go"), []byte(b.text))
 					case b.lang == "console":
 						s.replay(b.text)
 					}
@@ -75,9 +75,7 @@ func openSession(t *testing.T) *session {
 		"fabric-node": fmt.Sprintf("[ \"$1\" = server ] && set -- \"$@\" --addr 127.0.0.1:%s\nexec %s \"$@\"", s.port, fabricNode(t)),
 		"nats-server": fmt.Sprintf("exec %s -a 127.0.0.1 -p %s -sd %s -l /dev/null \"$@\"", server, s.port, t.TempDir()),
 	} {
-		if err := os.WriteFile(filepath.Join(bin, name), []byte("#!/bin/sh\n"+script+"\n"), 0o700); err != nil {
-			t.Fatal(err)
-		}
+		natstest.Check(t, os.WriteFile(filepath.Join(bin, name), []byte("#!/bin/sh\n"+script+"\n"), 0o700))
 	}
 	work(t, s.dir)
 
@@ -90,17 +88,11 @@ func openSession(t *testing.T) *session {
 		"GOWORK="+filepath.Join(s.dir, "go.work"), "GOCACHE="+gocache, "GOMODCACHE="+modcache,
 		"FABRIC_SERVER=nats://127.0.0.1:"+s.port, "NATS_URL=nats://127.0.0.1:"+s.port)
 	in, typed, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, err)
 	out, printed, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, err)
 	shell.ExtraFiles, shell.Stdout, shell.Stderr = []*os.File{in}, printed, printed
-	if err := shell.Start(); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, shell.Start())
 	s.typed = typed
 	in.Close()
 	printed.Close()
@@ -118,11 +110,6 @@ func openSession(t *testing.T) *session {
 		out.Close()
 	})
 	return s
-}
-
-func (s *session) write(name, text string) {
-	s.t.Helper()
-	write(s.t, filepath.Join(s.dir, name), []byte(text))
 }
 
 // replay types the commands of a transcript, one by one, each when the one before has
@@ -156,9 +143,7 @@ func (s *session) enter(command string, want []string) {
 	if command == "" {
 		return
 	}
-	if _, err := s.typed.WriteString(command + "\n"); err != nil {
-		s.t.Fatal(err)
-	}
+	natstest.Must(s.typed.WriteString(command + "\n"))(s.t)
 	if strings.HasPrefix(command, "nats-server") { // it prints nothing when it is there
 		for tries := 0; tries < 600; tries++ {
 			if nc, err := net.Dial("tcp", "127.0.0.1:"+s.port); err == nil {

@@ -67,7 +67,7 @@ func shortCommands(t *testing.T, program string) {
 		{"send --mode reliable a told", nil},
 		{"send --mode acked b told", nil},
 	} {
-		cmd := exec.CommandContext(within(t, patience), program, strings.Fields(c.args)...)
+		cmd := exec.CommandContext(natstest.Within(t, patience), program, strings.Fields(c.args)...)
 		cmd.Env = append(os.Environ(), "FABRIC_SERVER="+url, "FABRIC_CLUSTER=t")
 		out, err := cmd.Output()
 		if err != nil {
@@ -100,7 +100,7 @@ while :; do sleep 0.05; done`
 	}
 	var lines []string
 	awaitLines := func(count int) {
-		eventually(t, "a line in the log", func() bool {
+		natstest.Eventually(t, "a line in the log", func() bool {
 			data, _ := os.ReadFile(log) // it may not exist yet
 			lines = slices.Collect(strings.Lines(string(data)))
 			return len(lines) >= count

@@ -164,15 +164,10 @@ func TestMixedElection(t *testing.T) {
 		term := order[0].do(puppetOrder{Do: "campaign", Name: "x"})
 		for i, leader := range order {
 			for _, p := range order[i:] { // who is left
-				for ctx := within(t, patience); ; {
+				until(t, func() error {
 					seen := p.do(puppetOrder{Do: "leader", Name: "x"})
-					if seen.From == leader.pid && seen.Token == term.Token {
-						break
-					}
-					if ctx.Err() != nil {
-						t.Fatalf("%s sees %+v lead, want %s with token %d", p, seen, leader, term.Token)
-					}
-				}
+					return unless(seen.From == leader.pid && seen.Token == term.Token, "%s sees %+v lead, want %s with token %d", p, seen, leader, term.Token)
+				})
 			}
 			if i > 0 {
 				if got := leader.do(puppetOrder{Do: "recall", Name: "x", Key: "note"}).Text; got != "of "+order[i-1].String() {
@@ -212,7 +207,7 @@ func TestMixedGroup(t *testing.T) {
 			}
 		}
 		ps[0].kill()
-		ps[2].leave()
+		ps[2].end(patience)
 		rest := []*puppeteer{ps[1], ps[3]}
 		for i, now := range shares(t, rest) {
 			if now.token < before[i].token || now.token == before[i].token && now.by != before[i].by {
@@ -238,23 +233,21 @@ type held struct {
 // and returns who holds which.
 func shares(t *testing.T, ps []*puppeteer) map[int]held {
 	t.Helper()
-	for ctx := within(t, patience); ; pauseFor(ctx, 10*time.Millisecond) {
-		all, count := map[int]held{}, 0
+	all := map[int]held{}
+	until(t, func() error {
+		clear(all)
+		count := 0
 		for _, p := range ps {
 			w := p.do(puppetOrder{Do: "held", Name: "g"})
 			if w.Number != uint64(2*len(ps)) {
-				count = -1000
+				return fmt.Errorf("%s has the total %d", p, w.Number)
 			}
 			for i, token := range w.Held {
 				all[i] = held{p, token}
 				count++
 			}
 		}
-		if count == 2*len(ps) && len(all) == count {
-			return all
-		}
-		if ctx.Err() != nil {
-			t.Fatalf("the indices are held like this: %+v", all)
-		}
-	}
+		return unless(count == 2*len(ps) && len(all) == count, "the indices are held like this: %+v", all)
+	})
+	return all
 }

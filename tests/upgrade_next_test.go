@@ -55,7 +55,7 @@ func TestNextRelease(t *testing.T) {
 	}
 	// once runs a command to its end.
 	once := func(program string, args ...string) (out string, code int) {
-		cmd := exec.CommandContext(within(t, patience), program, args...)
+		cmd := exec.CommandContext(natstest.Within(t, patience), program, args...)
 		cmd.Env = append(os.Environ(), "FABRIC_SERVER="+url, "FABRIC_CLUSTER=t", "FABRIC_TTL=1s", "FABRIC_TIMEOUT=20s")
 		text, err := cmd.CombinedOutput()
 		if _, ended := errors.AsType[*exec.ExitError](err); err != nil && !ended {

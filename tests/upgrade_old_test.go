@@ -58,9 +58,7 @@ func orSkip(t testing.TB, build func() (string, error)) string {
 	if errors.Is(err, errNoHistory) {
 		t.Skipf("needs release %.7s from the history: run git fetch --unshallow first: %v", baseline, err)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, err)
 	return path
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // tellsLate is when a member reads the view, at the earliest, if it understands no announcement.
@@ -62,7 +63,7 @@ func (r *rollout) start(pid fabric.PID, old bool) {
 // replace has a member's process end in order, and starts one of the release that is named.
 func (r *rollout) replace(pid fabric.PID, old bool) {
 	r.t.Helper()
-	r.now[pid].leave()
+	r.now[pid].end(patience)
 	began := time.Now()
 	r.start(pid, old)
 	r.settle()
@@ -93,7 +94,7 @@ func TestRollingUpdate(t *testing.T) {
 	for _, pid := range r.pids[:2] {
 		r.replace(pid, false)
 	}
-	pauseFor(t.Context(), time.Second) // half-way
+	pause.For(t.Context(), time.Second) // half-way
 	for _, pid := range r.pids[:2] {
 		r.replace(pid, true)
 	}
@@ -112,7 +113,7 @@ func TestRollingUpdate(t *testing.T) {
 func (r *rollout) end() {
 	r.t.Helper()
 	for _, p := range r.all {
-		p.leave() // a second time does nothing
+		p.end(patience) // a second time does nothing
 	}
 	r.checkTraffic()
 	r.checkHolders()

@@ -4,7 +4,9 @@ package tests
 
 import (
 	"archive/zip"
+	"bytes"
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -14,6 +16,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 var makeStore = flag.Bool("store.make", false, "have the release before make its store in testdata anew")
@@ -27,8 +30,7 @@ func TestMakeStore(t *testing.T) {
 		t.Skip("the store is in testdata: run with -store.make to make it anew")
 	}
 	dir := t.TempDir()
-	server := launchBuild(t, oldFabricNode(t), "", "server", "--insecure", "--store", dir, "--addr", "127.0.0.1:0", "-o", "ndjson")
-	url := server.await("ready", func(e event) bool { return e.URL != "" }).URL
+	server, url := serve(t, oldFabricNode(t), "127.0.0.1:0", dir)
 	ps := map[fabric.PID]*puppeteer{}
 	facts := storeFacts{Incarnations: map[fabric.PID]uint64{}, Fences: map[int]uint64{}}
 	for _, pid := range []fabric.PID{"left", "killed", "c", "d"} {
@@ -37,7 +39,7 @@ func TestMakeStore(t *testing.T) {
 	}
 	ps["left"].do(puppetOrder{Do: "campaign", Name: "x"})
 	ps["left"].do(puppetOrder{Do: "keep", Name: "x", Key: "first", Text: "kept in term 1"})
-	ps["left"].leave()
+	ps["left"].end(patience)
 	ps["killed"].do(puppetOrder{Do: "campaign", Name: "x"})
 	ps["killed"].kill()
 	term := ps["c"].do(puppetOrder{Do: "campaign", Name: "x"})
@@ -55,9 +57,7 @@ func TestMakeStore(t *testing.T) {
 		o.Do, o.Mode = "send", fabric.Durable
 		ps["c"].do(o)
 	}
-	for ctx := within(t, patience); len(ps["c"].do(puppetOrder{Do: "dead"}).List) == 0; {
-		pauseFor(ctx, 10*time.Millisecond)
-	}
+	natstest.Eventually(t, "a dead letter", func() bool { return len(ps["c"].do(puppetOrder{Do: "dead"}).List) > 0 })
 	for _, p := range rest {
 		p.sees(rest...)
 	}
@@ -67,31 +67,14 @@ func TestMakeStore(t *testing.T) {
 	server.signal(syscall.SIGTERM)
 	server.wait()
 	facts.At = time.Now().UTC().Truncate(time.Second)
-	if err := packStore(dir, facts); err != nil {
-		t.Fatal(err)
-	}
+	packStore(t, dir, facts)
 }
 
 // packStore writes the streams in dir, and the facts, to storeFile.
-func packStore(dir string, facts storeFacts) error {
-	text, err := json.MarshalIndent(facts, "", "\t")
-	if err != nil {
-		return err
-	}
-	if err := os.WriteFile(filepath.Join(dir, "jetstream", "facts.json"), text, 0o600); err != nil {
-		return err
-	}
-	if err := os.MkdirAll(filepath.Dir(storeFile), 0o700); err != nil {
-		return err
-	}
-	f, err := os.Create(storeFile)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	z := zip.NewWriter(f)
-	if err := z.AddFS(os.DirFS(filepath.Join(dir, "jetstream"))); err != nil {
-		return err
-	}
-	return z.Close()
+func packStore(t *testing.T, dir string, facts storeFacts) {
+	write(t, filepath.Join(dir, "jetstream", "facts.json"), must(json.MarshalIndent(facts, "", "\t")))
+	var packed bytes.Buffer
+	z := zip.NewWriter(&packed)
+	natstest.Check(t, errors.Join(z.AddFS(os.DirFS(filepath.Join(dir, "jetstream"))), z.Close()))
+	natstest.Check(t, os.WriteFile(storeFile, packed.Bytes(), 0o666))
 }

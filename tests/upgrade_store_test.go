@@ -8,7 +8,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -52,22 +51,12 @@ func eachStore(t *testing.T, f func(t *testing.T, file string)) {
 // unpackStore returns a directory with a copy of the store in file.
 func unpackStore(t *testing.T, file string) (dir string, facts storeFacts) {
 	t.Helper()
-	z, err := zip.OpenReader(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	z := natstest.Must(zip.OpenReader(file))(t)
 	defer z.Close()
 	dir = t.TempDir()
-	if err := os.CopyFS(filepath.Join(dir, "jetstream"), z); err != nil {
-		t.Fatal(err)
-	}
-	text, err := os.ReadFile(filepath.Join(dir, "jetstream", "facts.json"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := json.Unmarshal(text, &facts); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Check(t, os.CopyFS(filepath.Join(dir, "jetstream"), z))
+	text := natstest.Must(os.ReadFile(filepath.Join(dir, "jetstream", "facts.json")))(t)
+	natstest.Check(t, json.Unmarshal(text, &facts))
 	return dir, facts
 }
 
@@ -124,39 +113,29 @@ func TestStoreOfBeforeServed(t *testing.T) {
 
 func serveStore(t *testing.T, file string) {
 	dir, facts := unpackStore(t, file)
-	server := launch(t, "", "server", "--insecure", "--store", dir, "--addr", "127.0.0.1:0", "-o", "ndjson")
-	url := server.await("ready", func(e event) bool { return e.URL != "" }).URL
+	_, url := serve(t, fabricNode(t), "127.0.0.1:0", dir)
 	member := launch(t, url, "run", "-i", "c", "--ttl", storeLease.String(), "--elect", "x", "-o", "ndjson")
 	if e := member.await("leads", func(e event) bool { return e.Type == "leader" && e.PID != "" }); e.PID != "c" || e.Term <= facts.Term || e.Token <= facts.Token {
 		t.Errorf("%+v leads after term %d with token %d", e, facts.Term, facts.Token)
 	}
 	// Release 0.2.0 has compressed its history.
-	if out, err := exec.CommandContext(t.Context(), fabricNode(t), "repair", "-k", "t", "-s", url, "--timeout", "1m").CombinedOutput(); err != nil {
-		t.Fatalf("repair: %v\n%s", err, out)
-	}
+	run(t, fabricNode(t), "repair", "-k", "t", "-s", url, "--timeout", "1m")
 	// d is a member until its lease has run out. The fabric was made with a short lease, and admits no longer one.
 	// Nobody works in its group.
-	for ctx := within(t, patience); ; pauseFor(ctx, 100*time.Millisecond) {
+	until(t, func() error {
 		expected := []string{"identity", "mail", "lease", "fabric"}
 		found := slices.DeleteFunc(diagnose(t, url), func(check string) bool { return slices.Contains(expected, check) })
-		if len(found) == 0 {
-			return
-		}
-		if ctx.Err() != nil {
-			t.Fatalf("doctor finds something about %v", found)
-		}
-	}
+		return unless(len(found) == 0, "doctor finds something about %v", found)
+	})
 }
 
 // mail: what waited comes, and the dead letter can be sent again; or all that is too old.
 func (o *opened) mail(n *fabric.Node, there bool) {
 	o.t.Helper()
-	ctx := within(o.t, patience)
+	ctx := natstest.Within(o.t, patience)
 	var letters []*fabric.DeadLetter
 	for l, err := range n.DeadLetters(ctx) {
-		if err != nil {
-			o.t.Fatal(err)
-		}
+		natstest.Check(o.t, err)
 		letters = append(letters, l)
 	}
 	if !there {
@@ -173,25 +152,18 @@ func (o *opened) mail(n *fabric.Node, there bool) {
 		o.t.Fatalf("dead letters: %+v, want one from c to d", letters)
 	}
 	d := o.join("d")
-	if err := n.SendMsg(ctx, &fabric.Message{To: letters[0].Message.To, Data: letters[0].Message.Data, Mode: fabric.Durable}); err != nil {
-		o.t.Fatal(err)
-	}
+	natstest.Check(o.t, n.SendMsg(ctx, &fabric.Message{To: letters[0].Message.To, Data: letters[0].Message.Data, Mode: fabric.Durable}))
 	o.receive(d, "absent", "refuse this")
 	leave(o.t, d)
 }
 
 func (o *opened) receive(n *fabric.Node, from fabric.PID, want string) {
 	o.t.Helper()
-	m, err := n.Receive(within(o.t, patience))
-	if err != nil {
-		o.t.Fatal(err)
-	}
+	m := natstest.Must(n.Receive(natstest.Within(o.t, patience)))(o.t)
 	if m.From != from || string(m.Data) != want || m.Mode != fabric.Durable {
 		o.t.Errorf("%s got %q from %s in mode %s, want %q from %s", n.PID(), m.Data, m.From, m.Mode, want, from)
 	}
-	if err := m.Done(o.t.Context(), nil); err != nil {
-		o.t.Error(err)
-	}
+	natstest.Check(o.t, m.Done(o.t.Context(), nil))
 }
 
 // election: the next term has the next number and a higher token, and its leader reads what
@@ -213,16 +185,12 @@ func (o *opened) election(n *fabric.Node) {
 // group: the new holder of each index has a higher token, finds the value and can write it.
 func (o *opened) group(n *fabric.Node) {
 	o.t.Helper()
-	g, err := balance.Join(within(o.t, patience), n, balance.Config{
+	g, err := balance.Join(natstest.Within(o.t, patience), n, balance.Config{
 		Group: "g", Workers: len(o.facts.Fences), Mode: balance.StrictIndex, OnRevoke: func(_ context.Context, _ []int) {},
 	})
-	if err != nil {
-		o.t.Fatal(err)
-	}
-	for share, err := range g.Shares(within(o.t, patience)) {
-		if err != nil {
-			o.t.Fatal(err)
-		}
+	natstest.Check(o.t, err)
+	for share, err := range g.Shares(natstest.Within(o.t, patience)) {
+		natstest.Check(o.t, err)
 		if share.Workers == len(o.facts.Fences) {
 			break
 		}

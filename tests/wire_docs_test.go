@@ -45,21 +45,14 @@ func TestWireIsDocumented(t *testing.T) {
 
 // kindsOf returns the letters of the constants that are a kind of message.
 func kindsOf(f *ast.File) (letters []string) {
-	ast.Inspect(f, func(n ast.Node) bool {
-		spec, ok := n.(*ast.ValueSpec)
-		if !ok || len(spec.Values) != 1 {
-			return true
-		}
-		if typ, ok := spec.Type.(*ast.Ident); !ok || !strings.EqualFold(typ.Name, "kind") {
-			return true
+	for _, spec := range inspect[*ast.ValueSpec](f) {
+		if typ, ok := spec.Type.(*ast.Ident); !ok || !strings.EqualFold(typ.Name, "kind") || len(spec.Values) != 1 {
+			continue
 		}
 		if lit, ok := spec.Values[0].(*ast.BasicLit); ok && lit.Kind == token.CHAR {
-			if letter, err := strconv.Unquote(lit.Value); err == nil {
-				letters = append(letters, letter)
-			}
+			letters = append(letters, must(strconv.Unquote(lit.Value)))
 		}
-		return true
-	})
+	}
 	return letters
 }
 
@@ -67,30 +60,20 @@ func kindsOf(f *ast.File) (letters []string) {
 // structs with a field "key", and of those that a view is made of.
 func recordFields(f *ast.File) (fields []string) {
 	parts := []string{"Member", "Ask", "Given", "Departure"}
-	ast.Inspect(f, func(n ast.Node) bool {
-		spec, ok := n.(*ast.TypeSpec)
-		if !ok {
-			return true
-		}
-		st, ok := spec.Type.(*ast.StructType)
-		if !ok {
-			return true
-		}
+	for typ, st := range structs(f) {
 		var found []string
 		for _, field := range st.Fields.List {
 			if field.Tag == nil {
 				continue
 			}
-			tag, err := strconv.Unquote(field.Tag.Value)
-			name, _, _ := strings.Cut(reflect.StructTag(tag).Get("json"), ",")
-			if err == nil && name != "" && name != "-" {
+			name, _, _ := strings.Cut(reflect.StructTag(must(strconv.Unquote(field.Tag.Value))).Get("json"), ",")
+			if name != "" && name != "-" {
 				found = append(found, name)
 			}
 		}
-		if slices.Contains(found, "key") || f.Name.Name == "roster" && slices.Contains(parts, spec.Name.Name) {
+		if slices.Contains(found, "key") || f.Name.Name == "roster" && slices.Contains(parts, typ) {
 			fields = append(fields, found...)
 		}
-		return true
-	})
+	}
 	return fields
 }

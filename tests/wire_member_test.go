@@ -39,12 +39,9 @@ func TestSmallestMember(t *testing.T) {
 	t.Parallel()
 	examples := wireExamples(t)
 	s := natstest.Start(t)
-	other := join(t, s.URL(), "other", func(cfg *fabric.Config) { cfg.Lease = fabric.DefaultLease })
+	other := join(t, s.URL(), "other", leased(fabric.DefaultLease))
 	nc := s.Connect()
-	inbox, err := nc.SubscribeSync("fab.t.production.u.a.*")
-	if err != nil {
-		t.Fatal(err)
-	}
+	inbox := natstest.Must(nc.SubscribeSync("fab.t.production.u.a.*"))(t)
 	const prefix = "$KV.fab_t_production."
 	write := func(key, record string, guard uint64) (revision uint64, code int) {
 		t.Helper()
@@ -60,13 +57,7 @@ func TestSmallestMember(t *testing.T) {
 				Code int `json:"err_code"`
 			}
 		}
-		answer, err := nc.RequestMsg(m, patience)
-		if err == nil {
-			err = json.Unmarshal(answer.Data, &ack)
-		}
-		if err != nil {
-			t.Fatalf("write %s: %v", key, err)
-		}
+		ask(t, nc, m, &ack)
 		return ack.Seq, ack.Error.Code
 	}
 
@@ -75,12 +66,8 @@ func TestSmallestMember(t *testing.T) {
 	if _, code := write("s.a", session, inc); code != 0 {
 		t.Fatalf("the session is refused with %d", code)
 	}
-	if _, err := other.AwaitMembers(within(t, patience), 2); err != nil {
-		t.Fatal(err)
-	}
-	if err := other.Send(t.Context(), "a", []byte("hello")); err != nil {
-		t.Fatal(err)
-	}
+	natstest.Must(other.AwaitMembers(natstest.Within(t, patience), 2))(t)
+	natstest.Check(t, other.Send(t.Context(), "a", []byte("hello")))
 	if m, err := inbox.NextMsg(patience); err != nil || string(m.Data) != "hello" {
 		t.Fatalf("the member receives %v, %v; want hello", m, err)
 	}
@@ -92,12 +79,5 @@ func TestSmallestMember(t *testing.T) {
 	if _, code := write("s.a", session, inc); code != 10071 {
 		t.Errorf("a renewal after the end has the code %d, want 10071", code)
 	}
-	for _, err := range other.Changes(within(t, patience)) {
-		if err != nil {
-			t.Fatalf("the member stays in the view: %v", err)
-		}
-		if len(other.View().Members) == 1 {
-			break
-		}
-	}
+	awaitView(t, other, members(1))
 }

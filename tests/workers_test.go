@@ -81,14 +81,9 @@ func (l *shiftLog) update() {
 	if os.IsNotExist(err) {
 		return
 	}
-	if err != nil {
-		l.t.Fatal(err)
-	}
+	natstest.Check(l.t, err)
 	defer f.Close()
-	data, err := io.ReadAll(io.NewSectionReader(f, l.read, 1<<40))
-	if err != nil {
-		l.t.Fatal(err)
-	}
+	data := natstest.Must(io.ReadAll(io.NewSectionReader(f, l.read, 1<<40)))(l.t)
 	data = data[:bytes.LastIndexByte(data, '\n')+1]
 	l.read += int64(len(data))
 	for lines := bufio.NewScanner(bytes.NewReader(data)); lines.Scan(); {
@@ -202,7 +197,7 @@ func (c *crew) complete(what string) {
 func (c *crew) await(what string, want int) {
 	c.t.Helper()
 	since := time.Duration(sharedClock())
-	eventually(c.t, what, func() bool {
+	natstest.Eventually(c.t, what, func() bool {
 		members, all := c.log.onShift(since)
 		return all && members == want
 	})
@@ -226,15 +221,13 @@ func (c *crew) kill(r *rand.Rand, n int) {
 func (c *crew) freeze(i int) {
 	p := c.members[i].cmd.Process.Pid
 	var children []byte
-	eventually(c.t, "the member has a worker", func() bool { // a busy machine may just have let the lease run out
+	natstest.Eventually(c.t, "the member has a worker", func() bool { // a busy machine may just have let the lease run out
 		children, _ = exec.Command("pgrep", "-P", fmt.Sprint(p)).Output()
 		return len(children) > 0
 	})
 	c.members[i].signal(syscall.SIGSTOP)
 	for child := range strings.FieldsSeq(string(children)) {
-		if err := exec.Command("kill", "-STOP", child).Run(); err != nil {
-			c.t.Fatal(err)
-		}
+		natstest.Check(c.t, exec.Command("kill", "-STOP", child).Run())
 	}
 	c.await("the others have its index", len(c.members)-1)
 	c.members[i].signal(syscall.SIGCONT)

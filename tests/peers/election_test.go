@@ -6,9 +6,7 @@ import (
 	"context"
 	"flag"
 	"fmt"
-	"net"
 	"os/exec"
-	"strconv"
 	"testing"
 	"time"
 
@@ -16,6 +14,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/embedded"
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 var etcdPath = flag.String("etcd", "etcd", "the etcd to compare with, a path or a name in PATH")
@@ -82,10 +81,7 @@ type contest struct {
 func contests(b *testing.B, lease time.Duration, names ...string) (all []*contest) {
 	b.Helper()
 	for _, name := range names {
-		e, err := electorateOf(name)
-		if err != nil {
-			b.Fatal(err)
-		}
+		e := natstest.Must(electorateOf(name))(b)
 		if !e.able(lease) {
 			continue
 		}
@@ -120,22 +116,12 @@ func startEtcd(b *testing.B, path string, lease time.Duration) (p *process, url 
 		args = append(args, "--heartbeat-interval", "50", "--election-timeout", "500")
 	}
 	p = run(b, exec.Command(path, args...))
-	ctx, cancel := context.WithTimeout(b.Context(), patience)
-	defer cancel()
-	if err := awaitEtcd(ctx, client); err != nil {
-		b.Fatal(err)
-	}
+	natstest.Check(b, awaitEtcd(natstest.Within(b, patience), client))
 	return p, client
 }
 
 func freeAddr(b *testing.B) string {
-	b.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		b.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
+	return fmt.Sprint("127.0.0.1:", natstest.Must(natstest.FreePort())(b))
 }
 
 // playServer returns what plays a NATS server with JetStream in a directory. It syncs
@@ -178,12 +164,8 @@ func standBy(ctx context.Context, args []string) (candidate, error) {
 // with the number of the first election, how many there are, and whether it comes to lead
 // them before it is ready.
 func playStander(ctx context.Context, args []string) (string, error) {
-	from, err := strconv.Atoi(args[5])
-	if err != nil {
-		return "", err
-	}
-	n, err := strconv.Atoi(args[6])
-	if err != nil {
+	var from, n int
+	if _, err := fmt.Sscan(args[5]+" "+args[6], &from, &n); err != nil {
 		return "", err
 	}
 	first, err := standBy(ctx, args)
@@ -218,7 +200,7 @@ func (c *contest) leader() *process {
 	c.seq++
 	id := fmt.Sprint("p", c.seq)
 	if c.lean {
-		return start(c.b, exec.Command(leanLeader(c.b), c.url, "x", id, c.lease.String()))
+		return start(c.b, exec.Command(natstest.Must(leanLeader())(c.b), c.url, "x", id, c.lease.String()))
 	}
 	return play(c.b, "leader", c.name, c.url, "x", id, c.lease.String())
 }

@@ -61,14 +61,10 @@ func (c *etcdCandidate) campaign(ctx context.Context) error { return c.election.
 
 // standing waits until there are two keys, the leader's and its own.
 func (c *etcdCandidate) standing(ctx context.Context) error {
-	err := until(ctx, func() (bool, error) {
+	return settleAfter(ctx, func() (bool, error) {
 		r, err := c.client.Get(ctx, c.prefix+"/", clientv3.WithPrefix(), clientv3.WithCountOnly())
 		return err == nil && r.Count == 2, err
 	})
-	if err != nil {
-		return err
-	}
-	return settle(ctx)
 }
 
 func (c *etcdCandidate) resign(ctx context.Context) error { return c.election.Resign(ctx) }

@@ -13,6 +13,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // until calls a condition until it holds.
@@ -36,13 +37,14 @@ func until(ctx context.Context, holds func() (bool, error)) error {
 // which etcd begins within 100 ms.
 const settled = 150 * time.Millisecond
 
-func settle(ctx context.Context) error {
-	select {
-	case <-time.After(settled):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
+func settle(ctx context.Context) error { return pause.For(ctx, settled) }
+
+// settleAfter waits until a candidate waits, and then for it to count as standing.
+func settleAfter(ctx context.Context, waits func() (bool, error)) error {
+	if err := until(ctx, waits); err != nil {
+		return err
 	}
+	return settle(ctx)
 }
 
 // A fabricCandidate is a node of natsfabric.
@@ -80,11 +82,7 @@ func (c *fabricCandidate) campaign(ctx context.Context) (err error) {
 }
 
 func (c *fabricCandidate) standing(ctx context.Context) error {
-	err := until(ctx, func() (bool, error) { return c.e.State() == election.Follower, nil })
-	if err != nil {
-		return err
-	}
-	return settle(ctx)
+	return settleAfter(ctx, func() (bool, error) { return c.e.State() == election.Follower, nil })
 }
 
 func (c *fabricCandidate) resign(ctx context.Context) error { return c.term.Resign(ctx) }
@@ -124,11 +122,7 @@ func (c *protocolCandidate) campaign(ctx context.Context) (err error) {
 }
 
 func (c *protocolCandidate) standing(ctx context.Context) error {
-	err := until(ctx, func() (bool, error) { return c.claim.Phase() == lease.PhaseWaiting, nil })
-	if err != nil {
-		return err
-	}
-	return settle(ctx)
+	return settleAfter(ctx, func() (bool, error) { return c.claim.Phase() == lease.PhaseWaiting, nil })
 }
 
 func (c *protocolCandidate) resign(ctx context.Context) error { return c.grant.Release(ctx) }

@@ -113,10 +113,7 @@ func (c *plainCandidate) lead(ctx context.Context, rev uint64) {
 }
 
 func (c *plainCandidate) standing(ctx context.Context) error {
-	if err := until(ctx, func() (bool, error) { return c.waits.Load(), nil }); err != nil {
-		return err
-	}
-	return settle(ctx)
+	return settleAfter(ctx, func() (bool, error) { return c.waits.Load(), nil })
 }
 
 func (c *plainCandidate) resign(ctx context.Context) error {

@@ -37,14 +37,9 @@ type crowd struct {
 // that took.
 func gather(b *testing.B, of membership, size int) (*crowd, time.Duration) {
 	b.Helper()
-	g, err := of.open(b)
-	if err != nil {
-		b.Fatal(err)
-	}
-	c := &crowd{b: b, ground: g, members: make([]member, size), tally: natstest.NewTally(size)}
+	c := &crowd{b: b, ground: of.open(b), members: make([]member, size), tally: natstest.NewTally(size)}
 	b.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(b.Context()), patience)
-		defer cancel()
+		ctx := natstest.Within(b, patience)
 		each(size, func(i int) {
 			if c.members[i] != nil {
 				c.members[i].leave(ctx) // a leave that nobody is there to hear may fail
@@ -110,10 +105,7 @@ func (c *crowd) await(number, members int) {
 // if they have one, to do nothing. An iteration is one leave and one kill.
 func BenchmarkMembers(b *testing.B) {
 	for _, text := range strings.Split(*sizes, ",") {
-		size, err := strconv.Atoi(text)
-		if err != nil {
-			b.Fatal(err)
-		}
+		size := natstest.Must(strconv.Atoi(text))(b)
 		for _, of := range memberships {
 			b.Run(fmt.Sprintf("members=%d/%s", size, of.name), func(b *testing.B) {
 				c, joined := gather(b, of, size)
@@ -142,12 +134,9 @@ func (c *crowd) leave() time.Duration {
 	last := c.members[size-1]
 	c.members[size-1] = nil
 	c.tally.Saw(size-1, 0)
-	ctx, cancel := context.WithTimeout(c.b.Context(), patience)
-	defer cancel()
+	ctx := natstest.Within(c.b, patience)
 	began := time.Now()
-	if err := last.leave(ctx); err != nil {
-		c.b.Fatal(err)
-	}
+	natstest.Check(c.b, last.leave(ctx))
 	c.await(size-1, size-1)
 	took := time.Since(began)
 	c.join(size - 1)
@@ -173,17 +162,11 @@ func (c *crowd) crash() time.Duration {
 // idle reports what it costs to do nothing.
 func (c *crowd) idle() {
 	<-time.After(rest)
-	sent0, err := c.ground.messages()
-	if err != nil {
-		c.b.Fatal(err)
-	}
+	sent0 := natstest.Must(c.ground.messages())(c.b)
 	cpu, began := cpuOf(c.b, os.Getpid()), time.Now()
 	<-time.After(*idle)
 	used, took := cpuOf(c.b, os.Getpid())-cpu, time.Since(began)
-	sent, err := c.ground.messages()
-	if err != nil {
-		c.b.Fatal(err)
-	}
+	sent := natstest.Must(c.ground.messages())(c.b)
 	c.b.ReportMetric(float64(sent-sent0)/took.Seconds()/float64(len(c.members)), "idle-msg/s/member")
 	c.b.ReportMetric(used.Seconds()/took.Seconds()*100, "idle-cpu-%")
 }

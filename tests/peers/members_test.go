@@ -25,14 +25,14 @@ import (
 type membership struct {
 	name string
 	// open prepares what the members need, and says where the first is to join.
-	open func(b *testing.B) (ground, error)
+	open func(b *testing.B) ground
 }
 
 var memberships = []membership{
-	{"fabric", func(b *testing.B) (ground, error) { return openFabric(b, true) }},
-	{"fabric-lease", func(b *testing.B) (ground, error) { return openFabric(b, false) }},
-	{"memberlist-lan", func(*testing.B) (ground, error) { return &gossipGround{kind: "lan"}, nil }},
-	{"memberlist-local", func(*testing.B) (ground, error) { return &gossipGround{kind: "local"}, nil }},
+	{"fabric", func(b *testing.B) ground { return openFabric(b, true) }},
+	{"fabric-lease", func(b *testing.B) ground { return openFabric(b, false) }},
+	{"memberlist-lan", func(*testing.B) ground { return &gossipGround{kind: "lan"} }},
+	{"memberlist-local", func(*testing.B) ground { return &gossipGround{kind: "local"} }},
 }
 
 // A ground is where members meet.
@@ -59,26 +59,12 @@ type fabricGround struct {
 	tells  bool // the first two members hear system
 }
 
-func openFabric(b *testing.B, tells bool) (ground, error) {
-	ctx, cancel := context.WithTimeout(b.Context(), patience)
-	defer cancel()
-	srv, err := embedded.Start(ctx, embedded.Config{StoreDir: b.TempDir()})
-	if err != nil {
-		return nil, err
-	}
-	b.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(b.Context()), patience)
-		defer cancel()
-		if err := srv.Shutdown(ctx); err != nil {
-			b.Error(err)
-		}
-	})
-	system, err := srv.Connect(nats.UserInfo("system", ""))
-	if err != nil {
-		return nil, err
-	}
+func openFabric(b *testing.B, tells bool) ground {
+	srv := natstest.Must(embedded.Start(natstest.Within(b, patience), embedded.Config{StoreDir: b.TempDir()}))(b)
+	b.Cleanup(func() { natstest.Check(b, srv.Shutdown(natstest.Within(b, patience))) })
+	system := natstest.Must(srv.Connect(nats.UserInfo("system", "")))(b)
 	b.Cleanup(system.Close)
-	return &fabricGround{url: srv.ClientURL(), system: system, tells: tells}, nil
+	return &fabricGround{url: srv.ClientURL(), system: system, tells: tells}
 }
 
 type fabricMember struct {

@@ -17,6 +17,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // patience bounds what takes moments when all is well.
@@ -59,45 +61,29 @@ type process struct {
 // play starts a process of a role and returns when it is ready.
 func play(b testing.TB, role string, args ...string) *process {
 	b.Helper()
-	exe, err := os.Executable()
-	if err != nil {
-		b.Fatal(err)
-	}
+	exe := natstest.Must(os.Executable())(b)
 	cmd := exec.Command(exe, args...)
 	cmd.Env = append(os.Environ(), roleEnv+"="+role)
 	return start(b, cmd)
 }
 
 // leanLeader builds the program leader, once.
-var leanLeader = func() func(b testing.TB) string {
-	build := sync.OnceValues(func() (string, error) {
-		dir, err := os.MkdirTemp("", "peers")
-		if err != nil {
-			return "", err
-		}
-		exe := filepath.Join(dir, "leader")
-		if out, err := exec.Command("go", "build", "-o", exe, "./leader").CombinedOutput(); err != nil {
-			return "", fmt.Errorf("go build ./leader: %w: %s", err, out)
-		}
-		return exe, nil
-	})
-	return func(b testing.TB) string {
-		b.Helper()
-		exe, err := build()
-		if err != nil {
-			b.Fatal(err)
-		}
-		return exe
+var leanLeader = sync.OnceValues(func() (string, error) {
+	dir, err := os.MkdirTemp("", "peers")
+	if err != nil {
+		return "", err
 	}
-}()
+	exe := filepath.Join(dir, "leader")
+	if out, err := exec.Command("go", "build", "-o", exe, "./leader").CombinedOutput(); err != nil {
+		return "", fmt.Errorf("go build ./leader: %w: %s", err, out)
+	}
+	return exe, nil
+})
 
 // start starts a process that says when it is ready.
 func start(b testing.TB, cmd *exec.Cmd) *process {
 	b.Helper()
-	out, err := cmd.StdoutPipe()
-	if err != nil {
-		b.Fatal(err)
-	}
+	out := natstest.Must(cmd.StdoutPipe())(b)
 	p := run(b, cmd)
 	timer := time.AfterFunc(patience, p.kill)
 	defer timer.Stop()
@@ -117,12 +103,8 @@ func start(b testing.TB, cmd *exec.Cmd) *process {
 func run(b testing.TB, cmd *exec.Cmd) *process {
 	b.Helper()
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if _, err := cmd.StdinPipe(); err != nil {
-		b.Fatal(err)
-	}
-	if err := cmd.Start(); err != nil {
-		b.Fatal(err)
-	}
+	natstest.Must(cmd.StdinPipe())(b)
+	natstest.Check(b, cmd.Start())
 	p := &process{cmd: cmd}
 	b.Cleanup(func() { p.kill(); cmd.Wait() })
 	return p
@@ -134,14 +116,8 @@ func (p *process) kill() { p.cmd.Process.Kill() }
 // size is the process's resident memory in MiB.
 func (p *process) size(b testing.TB) int {
 	b.Helper()
-	statm, err := os.ReadFile(fmt.Sprintf("/proc/%d/statm", p.cmd.Process.Pid))
-	if err != nil {
-		b.Fatal(err)
-	}
-	pages, err := strconv.Atoi(string(bytes.Fields(statm)[1]))
-	if err != nil {
-		b.Fatal(err)
-	}
+	statm := natstest.Must(os.ReadFile(fmt.Sprintf("/proc/%d/statm", p.cmd.Process.Pid)))(b)
+	pages := natstest.Must(strconv.Atoi(string(bytes.Fields(statm)[1])))(b)
 	return pages * os.Getpagesize() >> 20
 }
 
@@ -156,19 +132,12 @@ func (p *process) cpu(b testing.TB) time.Duration {
 
 func cpuOf(b testing.TB, pid int) time.Duration {
 	b.Helper()
-	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
-		b.Fatal(err)
-	}
+	stat := natstest.Must(os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid)))(b)
 	_, after, _ := bytes.Cut(stat, []byte(") ")) // the name may have spaces
 	fields := bytes.Fields(after)
 	total := 0
 	for _, at := range []int{11, 12} { // utime and stime
-		n, err := strconv.Atoi(string(fields[at]))
-		if err != nil {
-			b.Fatal(err)
-		}
-		total += n
+		total += natstest.Must(strconv.Atoi(string(fields[at])))(b)
 	}
 	return time.Duration(total) * tick
 }
