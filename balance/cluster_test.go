@@ -120,16 +120,12 @@ func withdraw(t *testing.T, members ...*seen) {
 
 func (m *seen) resize(t *testing.T, workers int) {
 	t.Helper()
-	if err := m.SetWorkers(within(t, time.Minute), workers); err != nil {
-		t.Fatalf("SetWorkers(%d): %v", workers, err)
-	}
+	natstest.Check(t, m.SetWorkers(within(t, time.Minute), workers))
 }
 
 func (m *seen) getReady(t *testing.T) {
 	t.Helper()
-	if err := m.SetReady(within(t, time.Minute), true); err != nil {
-		t.Fatalf("SetReady: %v", err)
-	}
+	natstest.Check(t, m.SetReady(within(t, time.Minute), true))
 }
 
 // Defect 1: a passive member counted as a worker.

@@ -263,3 +263,35 @@ func TestCursor(t *testing.T) {
 		}
 	}
 }
+
+// The work of a share takes longer to stop than a lease. The others must not get
+// its indices before, nor may the PID be given back.
+func TestNodeLeaveWaitsForOnChange(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a := nodeOn(t, s.Link(), "a")
+
+		const stopping = 20 * time.Second
+		var stopped time.Time
+		_, err := Join(within(t, time.Minute), a, Config{Group: "g", OnChange: func(s Share) {
+			if s.First < 0 {
+				time.Sleep(stopping)
+				stopped = time.Now()
+			}
+		}})
+		natstest.Check(t, err)
+		gb := in(t, s, "b", Config{})
+		alone := make(chan time.Time, 1)
+		go func() {
+			for s, err := range gb.Shares(within(t, time.Minute)) {
+				if err == nil && s.Total == 1 {
+					alone <- time.Now()
+					break
+				}
+			}
+		}()
+		natstest.Check(t, a.Leave(within(t, time.Minute)))
+		if at := <-alone; stopped.IsZero() || at.Before(stopped) {
+			t.Errorf("the others got the indices at %v, while OnChange ran until %v", at, stopped)
+		}
+	})
+}

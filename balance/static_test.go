@@ -11,11 +11,7 @@ import (
 
 func mustStatic(t *testing.T, first, workers, total int, cfg Config) *Group {
 	t.Helper()
-	g, err := Static(t.Context(), first, workers, total, cfg)
-	if err != nil {
-		t.Fatalf("Static(%d, %d, %d): %v", first, workers, total, err)
-	}
-	return g
+	return natstest.Must(Static(t.Context(), first, workers, total, cfg))(t)
 }
 
 // record returns a Config.OnChange that adds to calls.

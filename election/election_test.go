@@ -60,11 +60,7 @@ func of(t *testing.T, n *fabric.Node, grace time.Duration) *election.Election {
 
 func campaign(t *testing.T, e *election.Election) *election.Term {
 	t.Helper()
-	term, err := e.Campaign(within(t, 10*time.Minute))
-	if err != nil {
-		t.Fatalf("Campaign: %v", err)
-	}
-	return term
+	return natstest.Must(e.Campaign(within(t, 10*time.Minute)))(t)
 }
 
 func resign(t *testing.T, term *election.Term) {

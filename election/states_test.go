@@ -75,19 +75,12 @@ func TestStates(t *testing.T) {
 func TestTryDoesNotWait(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := of(t, join(t, s, "a"), 0), of(t, join(t, s, "b"), 0)
-		ta, err := a.Try(within(t, time.Second))
-		if err != nil {
-			t.Fatalf("Try of a free election = %v", err)
-		}
+		ta := natstest.Must(a.Try(within(t, time.Second)))(t)
 		if _, err := b.Try(within(t, time.Second)); !errors.Is(err, election.ErrTaken) {
 			t.Errorf("Try beside a leader = %v, want ErrTaken", err)
 		}
 		resign(t, ta)
-		tb, err := b.Try(within(t, time.Second))
-		if err != nil {
-			t.Fatalf("Try after the leader resigned = %v", err)
-		}
-		resign(t, tb)
+		resign(t, natstest.Must(b.Try(within(t, time.Second)))(t))
 	})
 }
 

@@ -11,8 +11,10 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -135,5 +137,101 @@ func TestTooLargeMember(t *testing.T) {
 		}
 		join(t, s, "b")
 		await(t, a, "a", "b")
+	})
+}
+
+// TestThousandsOfMembers: a fabric has room for more members than a record in JSON. One who comes
+// then, and a coordinator that leaves, are seen as soon as in a small fabric.
+func TestThousandsOfMembers(t *testing.T) {
+	natstest.Slow(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		if natstest.Race {
+			t.Skip("SKIPPED: it takes a minute with the race detector, and MixedMany covers the same code")
+		}
+		const crowd = 6000
+		a, b := join(t, s, "a.host"), join(t, s, "b")
+		nc := s.Connect()
+		for i := range crowd {
+			stuff(t, nc, fmt.Sprintf("shop-7d9f8b6c5-%05x", i*7919%(1<<20)), "")
+		}
+		if _, err := b.AwaitMembers(within(t, 10*time.Second), crowd+2); err != nil {
+			t.Fatalf("%d members: %v", len(b.View().Members), err)
+		}
+		bucket := kv.New(nc, kv.Config{Name: "fab_c_production", Logger: slog.New(slog.DiscardHandler)})
+		e, err := bucket.Get(t.Context(), "v.members")
+		if err != nil || e.Pages == 0 || len(e.Value) > kv.MaxRecord/3 {
+			t.Fatalf("the view's record has %d bytes in %d pages, %v", len(e.Value), e.Pages, err)
+		}
+		time.Sleep(5 * time.Second)
+		for _, pid := range []fabric.PID{"c", "a.host"} {
+			began := time.Now()
+			if pid == "c" {
+				join(t, s, "c")
+			} else {
+				leave(t, a)
+			}
+			for c := range b.Changes(within(t, 10*time.Second)) {
+				if c.Member.PID == pid && (c.Kind == fabric.Left) == (pid != "c") {
+					break
+				}
+			}
+			if took := time.Since(began); took > 300*time.Millisecond {
+				t.Errorf("a change of %s, one among thousands, is seen after %v", pid, took)
+			}
+		}
+	})
+}
+
+// TestOldNamesAreNotRead: names that never come again, of pods and jobs, cost the next coordinator nothing. Their
+// records go soon if the processes have left in order. The others are kept for longer, because they tell a process that
+// was away that a member has crashed.
+func TestOldNamesAreNotRead(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		names := natstest.Fewer(3000)
+		leave(t, join(t, s, "job-0"))
+		crashed, link := joinLink(t, s, "job-1")
+		crash(crashed, link)
+		js := natstest.JetStream(t, s.Connect())
+		st := natstest.Stream(t, js, "KV_fab_c_production")
+		const subject = "$KV.fab_c_production.c.p."
+		other := join(t, s, "job-2") // it finds that job-1 has crashed
+		time.Sleep(time.Minute)
+		leave(t, other)
+		var ends [2]*jetstream.RawStreamMsg
+		for i, want := range []string{"left", "dead"} {
+			var err error
+			if ends[i], err = st.GetLastMsgForSubject(t.Context(), subject+fmt.Sprint("job-", i)); err != nil || !strings.Contains(string(ends[i].Data), want) {
+				t.Fatalf("job-%d: %v, %v, want it %s", i, ends[i], err, want)
+			}
+		}
+		for i := range names {
+			name, end := fmt.Sprint("job-", i+3), ends[i%2]
+			m := nats.NewMsg(subject + name)
+			m.Data = []byte(strings.ReplaceAll(string(end.Data), fmt.Sprint("job-", i%2), name))
+			m.Header.Set("Fab-Guard", "0")
+			m.Header.Set("Nats-TTL", end.Header.Get("Nats-TTL"))
+			natstest.Must(js.PublishMsg(t.Context(), m))(t)
+		}
+		reads := func() uint64 { return natstest.Must(js.AccountInfo(t.Context()))(t).API.Total }
+		a, b, c := join(t, s, "a"), join(t, s, "b"), join(t, s, "c")
+		await(t, c, "a", "b", "c")
+		before := reads()
+		leave(t, a) // it coordinates
+		await(t, c, "b", "c")
+		time.Sleep(10 * time.Second)
+		if n := reads() - before; n > 300 {
+			t.Errorf("after a leave the others have asked JetStream %d times", n)
+		}
+		d := join(t, s, "d") // who comes and goes after that is followed
+		await(t, c, "b", "c", "d")
+		leave(t, d)
+		await(t, c, "b", "c")
+		leave(t, b) // renewals for two hours would take most of the test's time
+		leave(t, c)
+		time.Sleep(2 * time.Hour)
+		info, err := st.Info(t.Context())
+		if err != nil || info.State.Msgs > uint64(names/2+50) {
+			t.Errorf("after two hours there are %d records, %v, want those of %d that have crashed", info.State.Msgs, err, names/2)
+		}
 	})
 }

@@ -3,6 +3,8 @@ package fabric
 import (
 	"context"
 	"testing"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // These steps must succeed for a test to show anything. The tests of package fabric_test take them, too.
@@ -12,16 +14,12 @@ var StartServer = startServerWith
 
 func mustSend(t testing.TB, ctx context.Context, n *Node, to PID, data []byte) {
 	t.Helper()
-	if err := n.Send(ctx, to, data); err != nil {
-		t.Fatalf("Send to %s: %v", to, err)
-	}
+	natstest.Check(t, n.Send(ctx, to, data))
 }
 
 func mustSendMsg(t testing.TB, ctx context.Context, n *Node, m *Message) {
 	t.Helper()
-	if err := n.SendMsg(ctx, m); err != nil {
-		t.Fatalf("SendMsg of mode %v to %s: %v", m.Mode, m.To, err)
-	}
+	natstest.Check(t, n.SendMsg(ctx, m))
 }
 
 func mustReliable(t testing.TB, ctx context.Context, n *Node, to PID, data []byte) {
@@ -31,23 +29,15 @@ func mustReliable(t testing.TB, ctx context.Context, n *Node, to PID, data []byt
 
 func mustFlush(t testing.TB, ctx context.Context, n *Node) {
 	t.Helper()
-	if err := n.Flush(ctx); err != nil {
-		t.Fatalf("Flush: %v", err)
-	}
+	natstest.Check(t, n.Flush(ctx))
 }
 
 func mustReply(t testing.TB, m *Message, data []byte) {
 	t.Helper()
-	if err := m.Reply(t.Context(), data); err != nil {
-		t.Fatalf("Reply: %v", err)
-	}
+	natstest.Check(t, m.Reply(t.Context(), data))
 }
 
 func mustOpen(t testing.TB, ctx context.Context, n *Node, to PID, name string, size int64) *OutStream {
 	t.Helper()
-	out, err := n.OpenStream(ctx, to, name, size)
-	if err != nil {
-		t.Fatalf("OpenStream to %s: %v", to, err)
-	}
-	return out
+	return natstest.Must(n.OpenStream(ctx, to, name, size))(t)
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 	"testing"
 	"time"
 
@@ -69,5 +70,127 @@ func TestDrainWithALongLease(t *testing.T) {
 		if took := time.Since(began); took > 4*time.Second {
 			t.Errorf("Drain took %v, of which ctx left it one second", took)
 		}
+	})
+}
+
+// There is nothing to give the PID back in.
+func TestLeaveWithoutABucket(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		n := join(t, s, "a")
+		deleteBucket(t, s)
+		began := time.Now()
+		err := n.Leave(within(t, time.Minute))
+		if took := time.Since(began); err != nil || took > 2*time.Second {
+			t.Errorf("Leave = %v after %v", err, took)
+		}
+	})
+}
+
+// After a signal the context of signal.NotifyContext has ended: a node that leaves with it
+// gives its PID back nevertheless, and does so within a short time if the server is away.
+func TestPartingWithAnEndedContext(t *testing.T) {
+	for how, part := range map[string]func(*fabric.Node, context.Context) error{
+		"Leave": (*fabric.Node).Leave, "Drain": (*fabric.Node).Drain,
+	} {
+		natstest.RunBubble(t, how, func(t *testing.T, s *natstest.Server) {
+			ended, stop := context.WithCancel(t.Context())
+			stop()
+			a := join(t, s, "a")
+			if err := part(a, ended); err != nil {
+				t.Errorf("%s = %v", how, err)
+			}
+			began := time.Now()
+			b, link := joinLink(t, s, "a") // the same PID
+			if took := time.Since(began); took > ttl/2 {
+				t.Errorf("the PID was free after %v: it was left to its lease", took)
+			}
+			link.Cut()
+			began = time.Now()
+			if err := part(b, ended); err == nil {
+				t.Errorf("%s over a cut link succeeded", how)
+			}
+			if took := time.Since(began); took > 2*ttl {
+				t.Errorf("%s over a cut link took %v", how, took)
+			}
+		})
+	}
+}
+
+// TestDrainOfASender: Drain does not wait for ever for a program that never receives. It counts what others have sent
+// to it. A program that was about to receive still has time to begin.
+func TestDrainOfASender(t *testing.T) {
+	for name, begins := range map[string]bool{"never receives": false, "begins to": true} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			a, _, b := joinTwo(t, s)
+			mustSendMsg(t, t.Context(), a, &fabric.Message{To: fabric.Everyone, Mode: fabric.Acked})
+			stream := mustOpen(t, t.Context(), a, "b", "x", -1)
+			defer stream.Abort()
+			natstest.Must(stream.Write([]byte("x")))(t)
+			time.Sleep(time.Second) // b has got the stream: a drain refuses later ones
+			if begins {
+				time.AfterFunc(3*time.Second, func() {
+					go b.Handle(t.Context(), 1, accept)
+					if in, err := b.AcceptStream(t.Context()); err == nil {
+						in.Close()
+					}
+				})
+			}
+			began := time.Now()
+			err := b.Drain(within(t, time.Hour))
+			e, lost := errors.AsType[*fabric.DrainError](err)
+			if took := time.Since(began); took > 6*time.Second || lost == begins || lost && e.Unhandled != 2 {
+				t.Errorf("Drain = %v after %v", err, took)
+			}
+		})
+	}
+}
+
+// Drain does not wait for handlers that have been told to end: what they leave is counted. It
+// does wait for whoever takes their place.
+func TestDrainWithoutReceivers(t *testing.T) {
+	for name, successor := range map[string]bool{"nobody": false, "another": true} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			a, _, b := joinTwo(t, s)
+			handled := 0
+			handle := func(context.Context, *fabric.Message) ([]byte, error) { handled++; return nil, nil }
+			ctx, stop := context.WithCancel(t.Context())
+			first := natstest.Go(func() error { return b.Handle(ctx, 1, handle) })
+			time.Sleep(time.Second)
+			stop()
+			<-first
+			for range 3 {
+				mustSendMsg(t, t.Context(), a, &fabric.Message{To: "b", Mode: fabric.Acked})
+			}
+			began := time.Now()
+			drained := natstest.Go(func() error { return b.Drain(within(t, time.Minute)) })
+			if successor {
+				time.Sleep(50 * time.Millisecond)
+				go b.Handle(t.Context(), 1, handle)
+			}
+			err := <-drained
+			if took := time.Since(began); took > time.Second {
+				t.Errorf("Drain took %v", took)
+			}
+			if e, lost := errors.AsType[*fabric.DrainError](err); successor && (err != nil || handled != 3) || !successor && (!lost || e.Unhandled != 3) {
+				t.Errorf("Drain = %v, and %d messages were handled", err, handled)
+			}
+		})
+	}
+}
+
+// If a program stops calling Receive without a word, the log says what Drain waits for.
+func TestDrainSaysWhatItWaitsFor(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		told := make(chan string, 1)
+		n := join(t, s, "a", func(c *fabric.Config) { c.Logger = linesWith(told, "drain waits") })
+		for range 2 {
+			mustSend(t, t.Context(), n, "a", nil)
+		}
+		next(t, n)
+		go func() { _ = n.Drain(t.Context()) }()
+		if line := natstest.Await(t, "a line of the log", told); !strings.Contains(line, `"unhandled messages and streams"=1`) {
+			t.Errorf("the log says %s, want one message that is not handled", line)
+		}
+		next(t, n) // ends Drain
 	})
 }

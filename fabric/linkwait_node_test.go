@@ -4,8 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -281,4 +286,112 @@ func TestLargeBroadcastWithAFrozenMember(t *testing.T) {
 			natstest.Check(t, <-sent)
 		})
 	}
+}
+
+// A process is killed whose lease is long. Until the lease has run out, the sender of a reliable message seldom
+// reads the claim of the PID. Then it soon learns that the message was lost.
+func TestLinkToKilled(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a := join(t, s, "a", leaseOf(time.Minute))
+		b, link := joinLink(t, s, "b", leaseOf(time.Minute))
+		await(t, a, "a", "b")
+		send := func() {
+			mustSendMsg(t, t.Context(), a, &fabric.Message{To: "b", Mode: fabric.Reliable})
+		}
+		send()
+		next(t, b)
+		mustFlush(t, t.Context(), a) // now b has answered on the link
+		var reads atomic.Int64
+		raw := s.Connect()
+		natstest.Subscribe(t, raw, "$JS.API.>", func(m *nats.Msg) {
+			if strings.Contains(m.Subject+string(m.Data), "c.p.b") {
+				reads.Add(1)
+			}
+		})
+		link.Sever()
+		send()
+		began := time.Now()
+		time.Sleep(20 * time.Second)
+		if n := reads.Load(); n == 0 || n > 40 {
+			t.Errorf("%d reads in 20 s, want about one a second", n)
+		}
+		err := a.Flush(within(t, 2*time.Minute))
+		if took := time.Since(began); !errors.Is(err, fabric.ErrNoPeer) || took > 65*time.Second {
+			t.Errorf("Flush = %v after %v, want ErrNoPeer soon after the lease", err, took)
+		}
+	})
+}
+
+// A process that is only slow to answer on a link is not reported to the coordinator as gone.
+func TestLinkToSlow(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		join(t, s, "coordinator")
+		a := join(t, s, "a")
+		_, link := joinLink(t, s, "b")
+		await(t, a, "a", "b", "coordinator")
+		reports := make(chan string, 10)
+		raw := s.Connect()
+		natstest.Subscribe(t, raw, "fab.c.production.y.suspect.*", func(m *nats.Msg) { reports <- m.Subject + " " + string(m.Data) })
+		link.Cut()
+		mustSendMsg(t, t.Context(), a, &fabric.Message{To: "b", Mode: fabric.Reliable})
+		time.Sleep(2 * time.Second) // after 3 s, b would give up its connection
+		link.Heal()
+		mustFlush(t, t.Context(), a)
+		if len(reports) > 0 {
+			t.Errorf("%d reports, want none; the first is %q", len(reports), <-reports)
+		}
+	})
+}
+
+// TestLastMemberKilled: who sends on a link to the only member learns that it was killed,
+// although nobody is left who would end its lease.
+func TestLastMemberKilled(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b, lb := joinLink(t, s, "b")
+		await(t, b, "b")
+		p := join(t, s, "p", passive)
+		ctx := within(t, 10*time.Minute)
+		out, in := opened(t, ctx, p, b)
+		mustSendMsg(t, ctx, p, &fabric.Message{To: "b", Mode: fabric.Reliable, Data: []byte("1")})
+		next(t, b)
+		time.Sleep(time.Second) // and all is acknowledged
+		lb.Sever()
+		began := time.Now()
+		mustSendMsg(t, ctx, p, &fabric.Message{To: "b", Mode: fabric.Reliable, Data: []byte("2")})
+		_, err := out.Write(make([]byte, 64<<20))
+		if took := time.Since(began); !errors.Is(err, fabric.ErrUnreachable) || !errors.Is(err, fabric.ErrUnknownOutcome) || took > 30*time.Second {
+			t.Errorf("Write: %v after %v, want ErrUnreachable within 30 s", err, took)
+		}
+		err = p.Flush(ctx)
+		if took := time.Since(began); !errors.Is(err, fabric.ErrUnreachable) || !errors.Is(err, fabric.ErrUnknownOutcome) || took > 30*time.Second {
+			t.Errorf("Flush: %v after %v, want ErrUnreachable within 30 s", err, took)
+		}
+		_ = in.Close()
+	})
+}
+
+// TestLastMemberBack: a link to the only member outlives a server that is away for longer
+// than leases are, although the sender is back some seconds before the member.
+func TestLastMemberBack(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b, lb := joinLink(t, s, "b")
+		await(t, b, "b")
+		p := join(t, s, "p", passive)
+		out, in := opened(t, within(t, 10*time.Minute), p, b)
+		s.Stop()
+		lb.Cut()
+		time.Sleep(time.Minute)
+		s.Start()
+		closed := natstest.Go(func() error {
+			_, err := out.Write(make([]byte, 1<<20))
+			return errors.Join(err, out.Close())
+		})
+		time.Sleep(6 * time.Second)
+		lb.Heal()
+		if n, err := drained(in); n != 1<<20 || err != io.EOF {
+			t.Errorf("read %d bytes, %v", n, err)
+		}
+		_ = in.Close()
+		natstest.Check(t, <-closed)
+	})
 }

@@ -1,14 +1,18 @@
 package fabric_test
 
 import (
+	"context"
 	"errors"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -130,4 +134,116 @@ func TestMailboxPermissions(t *testing.T) {
 			natstest.Await(t, "a warning that names the subject", warned)
 		})
 	}
+}
+
+// A mailbox that is open learns of a limit that the server gets later, and says why it opens again.
+func TestMailAfterNewLimit(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		told := make(chan string, 100)
+		a := join(t, s, "a", mailbox, func(c *fabric.Config) { c.Logger = linesWith(told, "WARN", "MaxRequestBatch of 100") })
+		s.Tune(func(o *server.Options) { o.JetStreamLimits.MaxRequestBatch = 100 })
+		s.Restart()
+		time.Sleep(10 * time.Second)
+		mustPost(t, a, "a", "1")
+		expectMail(t, a, "1")
+		if len(told) == 0 {
+			t.Error("the log does not name the limit")
+		}
+	})
+}
+
+// A server that has the name of a cluster may still be alone.
+func TestMailboxesBeforeFirstJoin(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		s.Tune(func(o *server.Options) { o.Cluster.Name = "C1" })
+		s.Restart()
+		natstest.Check(t, fabric.CreateMailboxes(within(t, time.Minute), fabric.Config{Cluster: "c", NATS: s.Link().Options()}, "a"))
+	})
+}
+
+// A server can limit what streams and mailboxes ask for. Durable messages go by its limits.
+func TestMailWithinServerLimits(t *testing.T) {
+	for name, limits := range map[string]server.JSLimitOpts{
+		"max_request_batch": {MaxRequestBatch: 100},
+		"max_ack_pending":   {MaxAckPending: 100},
+		"duplicate_window":  {Duplicates: time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := natstest.Start(t, func(o *server.Options) { o.JetStreamLimits = limits })
+			a := joinAt(t, fabric.Config{PID: "a", URL: s.URL(), Mailbox: fabric.Mailbox{On: true}})
+			for range 3 {
+				mustPost(t, a, "a", "1")
+				expectMail(t, a, "1")
+			}
+		})
+	}
+}
+
+// Large messages cross a link of 4 Mbit/s once each, also if that takes longer than callers without a deadline wait for
+// a silent server. Their sender keeps its lease.
+func TestMailOnNarrowLink(t *testing.T) {
+	const count, size, rate = 10, 900_000, 500_000
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		link := s.Link()
+		link.Rate(rate)
+		a := join(t, s, "a", func(c *fabric.Config) { c.NATS = link.Options() })
+		mustPost(t, a, "nobody", "makes the stream")
+		before, _ := inside.Host(a).Session.State()
+		began := time.Now()
+		var wg sync.WaitGroup
+		for i := range count {
+			ctx := []context.Context{t.Context(), within(t, time.Minute)}[i%2]
+			wg.Go(func() {
+				if err := post(ctx, a, "b", string(make([]byte, size))); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		wg.Wait()
+		if took, once := time.Since(began), count*size*time.Second/rate; took > once+time.Second {
+			t.Errorf("it took %v, want little more than %v", took, once)
+		}
+		if n := waiting(t, a, "b"); n != count {
+			t.Errorf("%d messages are stored, want %d", n, count)
+		}
+		if before.Hold.Left() <= 0 {
+			t.Error("the sender has lost its lease")
+		}
+	})
+}
+
+// A mailbox behind such a link gets each message once, and its process keeps its lease. That holds for the messages that
+// it takes over from the process before, too.
+func TestMailboxOnNarrowLink(t *testing.T) {
+	const count, size, rate = 10, 900_000, 500_000
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a, first := join(t, s, "a"), join(t, s, "b", mailbox)
+		mustPost(t, a, "b", string(make([]byte, size)))
+		next(t, first)
+		leave(t, first)
+		for range count - 1 {
+			mustPost(t, a, "b", string(make([]byte, size)))
+		}
+		time.Sleep(time.Second)
+		link := s.Link()
+		link.Rate(rate)
+		b := join(t, s, "b", mailbox, func(c *fabric.Config) { c.NATS = link.Options() })
+		before, _ := inside.Host(b).Session.State()
+		began := time.Now()
+		for i := range count {
+			m := next(t, b)
+			if m.Attempt() > 1 && i > 0 || m.Attempt() > 2 {
+				t.Errorf("message %d has attempt %d", i, m.Attempt())
+			}
+			done(t, m, nil)
+		}
+		if took, once := time.Since(began), count*size*time.Second/rate; took > once+time.Second {
+			t.Errorf("it took %v, want little more than %v", took, once)
+		}
+		quiet(t, b, 10*time.Second)
+		if before.Hold.Left() <= 0 || b.Stats().Repeated > 0 {
+			t.Errorf("the lease has %v left, and %d messages came twice", before.Hold.Left(), b.Stats().Repeated)
+		}
+	})
 }

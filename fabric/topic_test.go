@@ -62,10 +62,7 @@ func startAs(t testing.TB, s *server.Server, pid PID, v *view, set ...func(*cour
 
 func joinTopic(t testing.TB, n *Node, name string) *Topic {
 	t.Helper()
-	topic, err := n.JoinTopic(deadline(t), name)
-	if err != nil {
-		t.Fatalf("JoinTopic: %v", err)
-	}
+	topic := natstest.Must(n.JoinTopic(deadline(t), name))(t)
 	t.Cleanup(topic.Leave)
 	return topic
 }

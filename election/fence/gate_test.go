@@ -15,12 +15,18 @@ import (
 
 func nothing() error { return nil }
 
-func open(t *testing.T, path string) *Gate {
+// check is natstest.Check, which would link a server into this test.
+func check(t *testing.T, err error) {
 	t.Helper()
-	g, err := Open(path)
 	if err != nil {
 		t.Fatal(err)
 	}
+}
+
+func open(t *testing.T, path string) *Gate {
+	t.Helper()
+	g, err := Open(path)
+	check(t, err)
 	t.Cleanup(func() { g.Close() })
 	return g
 }
@@ -165,9 +171,7 @@ func TestGateRemembers(t *testing.T) {
 		if want := (token - 10); token > 10 && g.Highest() != want {
 			t.Errorf("Highest = %d after it was opened again, want %d", g.Highest(), want)
 		}
-		if err := g.Do(t.Context(), token, nothing); err != nil {
-			t.Fatal(err)
-		}
+		check(t, g.Do(t.Context(), token, nothing))
 		if _, err := Open(path); !errors.Is(err, ErrInUse) {
 			t.Errorf("a second Open = %v, want ErrInUse", err)
 		}
@@ -184,16 +188,12 @@ func TestGateAfterACrash(t *testing.T) {
 	text := string(line(41)) + string(line(42))
 	for n := len(line(41)); n < len(text); n++ {
 		path := filepath.Join(dir, fmt.Sprint(n))
-		if err := os.WriteFile(path, []byte(text[:n]), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		check(t, os.WriteFile(path, []byte(text[:n]), 0o600))
 		g := open(t, path)
 		if got := g.Highest(); got != 41 {
 			t.Errorf("Highest of %q = %d, want 41", text[:n], got)
 		}
-		if err := g.Do(t.Context(), 43, nothing); err != nil {
-			t.Fatal(err)
-		}
+		check(t, g.Do(t.Context(), 43, nothing))
 		g.Close()
 		if got := open(t, path).Highest(); got != 43 {
 			t.Errorf("Highest after it was written again = %d, want 43", got)
@@ -201,9 +201,7 @@ func TestGateAfterACrash(t *testing.T) {
 	}
 	for i, text := range []string{"garbage\n", "41\n", "41 00000000\n", string(line(42)) + string(line(41)), string(line(41)) + "garbage", "\n"} {
 		path := filepath.Join(dir, fmt.Sprint("bad", i))
-		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		check(t, os.WriteFile(path, []byte(text), 0o600))
 		if _, err := Open(path); !errors.Is(err, ErrCorrupt) {
 			t.Errorf("Open of %q = %v, want ErrCorrupt", text, err)
 		}
@@ -213,9 +211,7 @@ func TestGateAfterACrash(t *testing.T) {
 // An effect is not admitted if its token cannot be stored.
 func TestGateWhoseFileFails(t *testing.T) {
 	g := open(t, filepath.Join(t.TempDir(), "fence"))
-	if err := g.Do(t.Context(), 5, nothing); err != nil {
-		t.Fatal(err)
-	}
+	check(t, g.Do(t.Context(), 5, nothing))
 	g.store.f.Close()
 	err := g.Do(t.Context(), 6, func() error { t.Error("admitted"); return nil })
 	if !errors.Is(err, os.ErrClosed) || g.Highest() != 5 {
@@ -231,16 +227,10 @@ func TestGateStoresAgainWhatItFinds(t *testing.T) {
 		long := time.Now().Add(-time.Hour)
 		again := func(sync func(s *store) error) (*Gate, error) {
 			t.Helper()
-			if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-				t.Fatal(err)
-			}
-			if err := os.Chtimes(path, long, long); err != nil {
-				t.Fatal(err)
-			}
+			check(t, os.WriteFile(path, []byte(text), 0o600))
+			check(t, os.Chtimes(path, long, long))
 			f, err := lock(path)
-			if err != nil {
-				t.Fatal(err)
-			}
+			check(t, err)
 			s := &store{f: f}
 			s.sync = func() error { return sync(s) }
 			return newGate(s)
@@ -259,9 +249,7 @@ func TestGateStoresAgainWhatItFinds(t *testing.T) {
 			}
 			return err
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		check(t, err)
 		if want := text[:len(line(41))+len(line(42))]; synced != want || g.Highest() != 42 {
 			t.Errorf("a gate on %q stored %q and is at %d, want %q and 42", text, synced, g.Highest(), want)
 		}

@@ -1,6 +1,7 @@
 package kv_test
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -10,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/internal/kv"
@@ -83,20 +85,12 @@ func deleteBucket(t *testing.T, nc *nats.Conn) {
 
 func put(t *testing.T, b *kv.Bucket, key, value string, guard uint64) uint64 {
 	t.Helper()
-	rev, err := b.Put(t.Context(), kv.Write{Key: key, Value: []byte(value), GuardRev: guard})
-	if err != nil {
-		t.Fatalf("Put(%s, %s, %d): %v", key, value, guard, err)
-	}
-	return rev
+	return natstest.Must(b.Put(t.Context(), kv.Write{Key: key, Value: []byte(value), GuardRev: guard}))(t)
 }
 
 func get(t *testing.T, b *kv.Bucket, key string) kv.Entry {
 	t.Helper()
-	e, err := b.Get(t.Context(), key)
-	if err != nil {
-		t.Fatalf("Get(%s): %v", key, err)
-	}
-	return e
+	return natstest.Must(b.Get(t.Context(), key))(t)
 }
 
 func TestPutIsGuarded(t *testing.T) {
@@ -379,19 +373,55 @@ func TestListReadsEveryKey(t *testing.T) {
 func open(t *testing.T, b *kv.Bucket) time.Duration {
 	t.Helper()
 	began := time.Now()
-	if err := b.Open(within(t, time.Minute)); err != nil {
-		t.Fatalf("Open: %v", err)
-	}
+	natstest.Check(t, b.Open(within(t, time.Minute)))
 	return time.Since(began)
 }
 
 // putFor writes a new key whose record expires.
 func putFor(t *testing.T, b *kv.Bucket, key, value string, ttl time.Duration) {
 	t.Helper()
-	if _, err := b.Put(t.Context(), kv.Write{Key: key, Value: []byte(value), TTL: ttl}); err != nil {
-		t.Fatalf("Put(%s): %v", key, err)
-	}
+	natstest.Must(b.Put(t.Context(), kv.Write{Key: key, Value: []byte(value), TTL: ttl}))(t)
 }
 
 // missesTheFeed gives a handle another feed, so that it misses every message.
 func missesTheFeed(c *kv.Config) { c.Feed = "nowhere" }
+
+// A value that the server's max_payload does not allow is refused at once: the server never sees it.
+func TestValueAboveMaxPayload(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		s.Tune(func(o *server.Options) { o.MaxPayload = 16 << 10 })
+		s.Restart()
+		b, _, _ := opened(t, s)
+		_, err := b.Settle(within(t, time.Minute), "k", 0, bytes.Repeat([]byte("x"), 20<<10), 0)
+		if !errors.Is(err, nats.ErrMaxPayload) || errors.Is(err, kv.ErrUnknown) {
+			t.Errorf("Settle = %v, want ErrMaxPayload, and a known outcome", err)
+		}
+	})
+}
+
+func TestSettleEndsWithTheBucket(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b, nc, _ := opened(t, s)
+		rev := put(t, b, "k", "1", 0)
+		deleteBucket(t, nc)
+		if _, err := b.Settle(within(t, time.Minute), "k", rev, []byte("2"), 0); !errors.Is(err, kv.ErrReplaced) || !errors.Is(err, kv.ErrRefused) {
+			t.Errorf("Settle in a bucket that is lost = %v, want ErrReplaced and ErrRefused", err)
+		}
+	})
+}
+
+// A server that does not answer one question does not make everybody wait for another lease.
+func TestFailedReadDoesNotProlongTheWait(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		nc, _ := connect(t, s)
+		b := handle(t, nc, func(c *kv.Config) { c.Alone = notAlone })
+		time.AfterFunc(ttl-time.Second, func() {
+			stop := s.Intercept("$JS.API.STREAM.MSG.GET."+stream, func([]byte) []byte { return nil })
+			time.Sleep(500 * time.Millisecond)
+			stop()
+		})
+		if took := open(t, b); took < ttl || took > ttl+time.Second {
+			t.Errorf("open after %v, want %v", took, ttl)
+		}
+	})
+}

@@ -73,11 +73,7 @@ func pages(t *testing.T, b *Bucket) (keys []string) {
 
 func mustPut(t *testing.T, b *Bucket, w Write) uint64 {
 	t.Helper()
-	rev, err := b.Put(t.Context(), w)
-	if err != nil {
-		t.Fatalf("Put(%s): %v", w.Key, err)
-	}
-	return rev
+	return natstest.Must(b.Put(t.Context(), w))(t)
 }
 
 func wantValue(t *testing.T, b *Bucket, key string, rev uint64, value []byte) {

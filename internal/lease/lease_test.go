@@ -40,9 +40,7 @@ func bucket(t *testing.T, nc *nats.Conn) *kv.Bucket {
 func opened(t *testing.T, nc *nats.Conn) *kv.Bucket {
 	t.Helper()
 	b := bucket(t, nc)
-	if err := b.Open(within(t, time.Minute)); err != nil {
-		t.Fatalf("open: %v", err)
-	}
+	natstest.Check(t, b.Open(within(t, time.Minute)))
 	return b
 }
 
@@ -53,11 +51,7 @@ func config(t *testing.T, pid string) lease.Config {
 // startIn starts a session in a bucket that was opened.
 func startIn(t *testing.T, b *kv.Bucket, cfg lease.Config) *lease.Session {
 	t.Helper()
-	session, err := lease.Start(within(t, time.Minute), b, cfg)
-	if err != nil {
-		t.Fatalf("start %s: %v", cfg.PID, err)
-	}
-	return session
+	return natstest.Must(lease.Start(within(t, time.Minute), b, cfg))(t)
 }
 
 // A claimer is a session, or a process that has one.
@@ -65,11 +59,7 @@ type claimer interface{ Claim(key string) *lease.Claim }
 
 func acquire(t *testing.T, c claimer, key string, grace time.Duration) *lease.Grant {
 	t.Helper()
-	g, err := c.Claim(key).Acquire(within(t, time.Minute), grace)
-	if err != nil {
-		t.Fatalf("Acquire %s: %v", key, err)
-	}
-	return g
+	return natstest.Must(c.Claim(key).Acquire(within(t, time.Minute), grace))(t)
 }
 
 // awaits has p acquire the claim c.e.x in the background, and gives the grant to won.
@@ -92,20 +82,12 @@ func release(t *testing.T, g *lease.Grant) {
 
 func held(t *testing.T, p *proc) *lease.Hold {
 	t.Helper()
-	hold, err := p.Held(within(t, time.Minute))
-	if err != nil {
-		t.Fatalf("Held: %v", err)
-	}
-	return hold
+	return natstest.Must(p.Held(within(t, time.Minute)))(t)
 }
 
 func start(t *testing.T, s *natstest.Server, pid string) *proc {
 	t.Helper()
-	p, err := tryStart(t, s, pid)
-	if err != nil {
-		t.Fatalf("start %s: %v", pid, err)
-	}
-	return p
+	return natstest.Must(tryStart(t, s, pid))(t)
 }
 
 func tryStart(t *testing.T, s *natstest.Server, pid string) (*proc, error) {
@@ -315,6 +297,27 @@ func TestVanishedBucketIsMadeAnewAndClosed(t *testing.T) {
 			t.Errorf("token %d in the new bucket, %d in the lost one: it must grow", g2.Token, token)
 		}
 		t.Logf("leading again %v after the loss was noticed", time.Since(began))
+		leave(t, a)
+	})
+}
+
+func stateOf(p *proc) *lease.Hold {
+	st, _ := p.State()
+	return st.Hold
+}
+
+// A process has lost its PID to another one, which then crashed. Nobody else is there to end that
+// incarnation.
+func TestPIDIsTakenAgainFromACrashedSuccessor(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a := start(t, s, "a")
+		a.link.Cut()
+		b := start(t, s, "a")
+		b.crash()
+		a.link.Heal()
+		if _, err := a.Held(within(t, time.Minute)); err != nil {
+			t.Errorf("the PID of a crashed process is not taken again: %v", err)
+		}
 		leave(t, a)
 	})
 }

@@ -4,8 +4,10 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
+	"sync"
 	"testing"
 	"time"
+	"unsafe"
 
 	"github.com/natsfabric/natsfabric/internal/call"
 	"github.com/natsfabric/natsfabric/internal/fault"
@@ -179,4 +181,60 @@ func TestIdleStreamSleeps(t *testing.T) {
 			t.Errorf("waits %v, and has asked %d times, want no wait, and a probe each %v", waits, l.asked-asked, streamProbe)
 		}
 	}
+}
+
+// suspended returns what time.Now would return instead of t if the machine had been suspended for whole seconds: the
+// wall clock has gone on, and the monotonic clock has not.
+func suspended(t *testing.T, now time.Time, seconds int) time.Time {
+	t.Helper()
+	woken := now
+	*(*uint64)(unsafe.Pointer(&woken)) += uint64(seconds) << 30 // time.Time begins with the wall clock, in s and ns
+	if d := time.Duration(seconds) * time.Second; woken.Sub(now) != 0 || woken.Round(0).Sub(now.Round(0)) != d {
+		t.Fatalf("%v is not %v after %v on the wall clock alone", woken, d, now)
+	}
+	return woken
+}
+
+// TestLinkAfterSuspension: the receiver forgets a link that is not used while the sender's machine is suspended, so
+// the next message goes on another link. A link with messages under way stays: they may have arrived.
+func TestLinkAfterSuspension(t *testing.T) {
+	for _, test := range []struct {
+		seconds   int
+		busy, new bool
+	}{
+		{seconds: 60},
+		{seconds: 660, new: true},
+		{seconds: 660, busy: true},
+	} {
+		l := newTestLink(t)
+		post(t, l, 1)
+		now := time.Now()
+		l.heardState(window.State{Cum: 1, Grant: wire.FirstGrant}, now)
+		if test.busy {
+			post(t, l, 2)
+		}
+		woken := suspended(t, now, test.seconds)
+		if got := l.replaced(1, func() time.Time { return woken }); got != test.new {
+			t.Errorf("%+v: another link takes its place: %v", test, got)
+		}
+	}
+}
+
+// TestLoanEndsBesideRun: the memory of a large message may be given back when a part of it is acknowledged, and Run has
+// not yet noted that it has published the part. The race detector sees whether they are in each other's way.
+func TestLoanEndsBesideRun(t *testing.T) {
+	l := newTestLink(t)
+	var x loan
+	part := wire.Item{Kind: wire.KindPart, More: true, HasCRC: true, Data: make([]byte, wire.MaxPart)}
+	p := newLinked(l, l.win.Take(part.Size()), &part, &x)
+	p.users.Add(1) // Run's
+	l.kept = append(l.kept, p)
+	l.heardState(window.State{Cum: 1}, now)
+	if n := p.users.Load(); n != 1 {
+		t.Fatalf("%d use it, want Run only", n)
+	}
+	var wg sync.WaitGroup
+	wg.Go(p.release)
+	x.end(l)
+	wg.Wait()
 }

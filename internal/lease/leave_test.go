@@ -2,6 +2,7 @@ package lease_test
 
 import (
 	"bytes"
+	"context"
 	"net"
 	"sync"
 	"testing"
@@ -93,76 +94,69 @@ func TestClaimThatLandedUnacknowledgedIsGivenBack(t *testing.T) {
 	})
 }
 
-func stateOf(p *proc) *lease.Hold {
-	st, _ := p.State()
-	return st.Hold
+// TestLeaveWithoutADeadlineEnds: Leave does not wait for a link that is cut, or for a claim that cannot be
+// given back over that link. It does not matter whether the lease runs out first.
+func TestLeaveWithoutADeadlineEnds(t *testing.T) {
+	for name, test := range map[string]struct {
+		grants int
+		away   time.Duration
+	}{
+		"nothing held":           {},
+		"a grant":                {grants: 1},
+		"two grants":             {grants: 2},
+		"a grant, lease lapsing": {grants: 1, away: ttl - time.Second},
+		"a grant, lease lapsed":  {grants: 1, away: 2 * ttl},
+	} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			a, b := start(t, s, "a"), start(t, s, "b")
+			for i := range test.grants {
+				g := acquire(t, a, "c.e.x"+string(rune('0'+i)), time.Second)
+				g.ReleaseWhenLost()
+				go func() {
+					<-g.Context().Done()
+					g.Release(context.WithoutCancel(t.Context())) // nobody reads its outcome
+				}()
+			}
+			a.link.Cut()
+			time.Sleep(test.away)
+			began := time.Now()
+			left := natstest.Go(func() error { return a.Leave(context.WithoutCancel(t.Context())) })
+			select {
+			case err := <-left:
+				if err == nil {
+					t.Error("Leave over a cut link succeeded")
+				}
+			case <-time.After(3 * ttl):
+				t.Errorf("Leave has not returned %v after it was called", time.Since(began))
+				a.link.Heal()
+				<-left
+			}
+			a.nc.Close()
+			if g, err := b.Claim("c.e.x0").Acquire(within(t, time.Minute), 0); err != nil {
+				t.Errorf("what was not given back: %v", err)
+			} else {
+				g.Release(within(t, time.Second))
+			}
+			leave(t, b)
+		})
+	}
 }
 
-// replace deletes the bucket and makes it again, closed. Another process would do the same before it knows
-// whether it is alone.
-func replace(t *testing.T, nc *nats.Conn) {
-	t.Helper()
-	js := natstest.JetStream(t, nc)
-	cfg := natstest.Stream(t, js, "KV_fab_test_production").CachedInfo().Config
-	deleteBucket(t, nc)
-	cfg.FirstSeq = uint64(time.Now().UnixMicro())
-	natstest.CreateStream(t, js, cfg)
-}
-
-// The bucket is lost, and there is a new one, which is closed. Until it opens, nobody may take what another
-// process still believes to hold.
-func TestClaimIsNotTakenInABucketThatIsClosed(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := start(t, s, "a"), start(t, s, "b")
-		ga := acquire(t, a, "c.e.x", 0)
-		ga.ReleaseWhenLost()
-		time.Sleep(time.Second)
-		replace(t, b.nc)
-		gb := acquire(t, b, "c.e.x", 0)
-		if ga.Valid() {
-			t.Error("two grants of one claim are valid at once")
-		}
-		if gb.Token <= ga.Token {
-			t.Errorf("token %d after %d", gb.Token, ga.Token)
-		}
-		gb.Release(within(t, time.Second))
-		leave(t, a, b)
-	})
-}
-
-// The same holds for a PID whose holder is cut off at that moment.
-func TestPIDIsNotTakenInABucketThatIsClosed(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := start(t, s, "a"), start(t, s, "b")
-		_, nc := connect(t, s)
-		bucket := opened(t, nc)
-		time.Sleep(time.Second)
-		replace(t, b.nc)
-		a.link.Cut()
-		hold := stateOf(a)
-		second := startIn(t, bucket, config(t, "a"))
-		if hold.Valid(0) {
-			t.Error("two processes hold one PID")
-		}
-		a.link.Heal()
-		second.Leave(within(t, time.Second))
-		a.Leave(within(t, time.Second))
-		leave(t, b)
-	})
-}
-
-// A process has lost its PID to another one, which then crashed. Nobody else is there to end that
-// incarnation.
-func TestPIDIsTakenAgainFromACrashedSuccessor(t *testing.T) {
+// TestReleaseLongAfterLeaveBegan: work that ends more than a lease after Leave began still hands its claim
+// over to the process that it names.
+func TestReleaseLongAfterLeaveBegan(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := start(t, s, "a")
-		a.link.Cut()
-		b := start(t, s, "a")
-		b.crash()
-		a.link.Heal()
-		if _, err := a.Held(within(t, time.Minute)); err != nil {
-			t.Errorf("the PID of a crashed process is not taken again: %v", err)
+		g := acquire(t, a, "c.e.x", 0)
+		exit := a.Enter()
+		left := natstest.Go(func() error { return a.Leave(within(t, time.Minute)) })
+		time.Sleep(2 * ttl)
+		if err := g.Release(within(t, time.Second)); err != nil {
+			t.Errorf("Release %v after Leave began: %v", 2*ttl, err)
 		}
-		leave(t, a)
+		exit()
+		if err := <-left; err != nil {
+			t.Errorf("Leave: %v", err)
+		}
 	})
 }

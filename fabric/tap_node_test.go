@@ -50,3 +50,35 @@ func TestTapOfTwoAccounts(t *testing.T) {
 		}
 	})
 }
+
+// TestOverflowOfTap: a node logs that one of its own subscriptions overflowed, even one that also a tap could have. It
+// logs nothing if a tap is not read in time.
+func TestOverflowOfTap(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		logged := make(chan string, 100)
+		n := join(t, s, "a", func(c *fabric.Config) { c.Logger = linesWith(logged, "overflowed") })
+		missed := make(chan uint64)
+		go func() {
+			for tr := range n.Tap(t.Context(), "g") {
+				time.Sleep(time.Second) // in fake time: all the others come meanwhile
+				if tr.Missed > 0 {
+					missed <- tr.Missed
+					return
+				}
+			}
+		}()
+		time.Sleep(time.Second)
+		plain := s.Connect()
+		for range 10_000 {
+			natstest.Publish(t, plain, "fab.c.production.g.t.x", nil)
+		}
+		if <-missed == 0 || len(logged) > 0 {
+			t.Errorf("a slow tap was logged %d times, want never", len(logged))
+		}
+		nc := n.Host().Messages
+		nc.Opts.AsyncErrorCB(nc, &nats.Subscription{Subject: "fab.c.production.b.*"}, nats.ErrSlowConsumer)
+		if len(logged) != 1 {
+			t.Errorf("an overflow of the node's own subscription was logged %d times, want once", len(logged))
+		}
+	})
+}

@@ -7,38 +7,6 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// The work of a share takes longer to stop than a lease. The others must not get
-// its indices before, nor may the PID be given back.
-func TestNodeLeaveWaitsForOnChange(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a := nodeOn(t, s.Link(), "a")
-
-		const stopping = 20 * time.Second
-		var stopped time.Time
-		_, err := Join(within(t, time.Minute), a, Config{Group: "g", OnChange: func(s Share) {
-			if s.First < 0 {
-				time.Sleep(stopping)
-				stopped = time.Now()
-			}
-		}})
-		natstest.Check(t, err)
-		gb := in(t, s, "b", Config{})
-		alone := make(chan time.Time, 1)
-		go func() {
-			for s, err := range gb.Shares(within(t, time.Minute)) {
-				if err == nil && s.Total == 1 {
-					alone <- time.Now()
-					break
-				}
-			}
-		}()
-		natstest.Check(t, a.Leave(within(t, time.Minute)))
-		if at := <-alone; stopped.IsZero() || at.Before(stopped) {
-			t.Errorf("the others got the indices at %v, while OnChange ran until %v", at, stopped)
-		}
-	})
-}
-
 // A Join that fails while the server is away leaves nothing behind: not the name
 // reserved, nor a wish that gives indices to nobody.
 func TestJoinThatFailedCanBeRepeated(t *testing.T) {
@@ -94,4 +62,29 @@ func TestCoordinatorLeavesItsGroup(t *testing.T) {
 			t.Errorf("b has all indices after %v, want a settle window", took)
 		}
 	})
+}
+
+// The member that coordinates the fabric and the group is killed, and nobody sends it anything. The others have its share
+// soon, whenever that happens. In a strict group its lease decides all the same.
+func TestCoordinatorKilled(t *testing.T) {
+	for _, tt := range []struct {
+		mode               Mode
+		after, least, most time.Duration
+	}{
+		{Default, 2000 * time.Millisecond, 0, 600 * time.Millisecond},
+		{Default, 2080 * time.Millisecond, 0, 600 * time.Millisecond},
+		{Default, 2160 * time.Millisecond, 0, 600 * time.Millisecond},
+		{StrictIndex, 2 * time.Second, ttl * 5 / 8, 2 * ttl},
+	} {
+		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+			a, b := in(t, s, "a", Config{Mode: tt.mode}), in(t, s, "b", Config{Mode: tt.mode})
+			b.awaitShare(t, time.Minute, 1, 1, 2)
+			time.Sleep(tt.after)
+			a.link.Sever()
+			took := b.awaitShare(t, time.Minute, 0, 1, 1)
+			if t.Logf("mode %d: %v", tt.mode, took); took < tt.least || took > tt.most {
+				t.Errorf("mode %d: the other member has index 0 after %v, want %v to %v", tt.mode, took, tt.least, tt.most)
+			}
+		})
+	}
 }

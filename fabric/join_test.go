@@ -2,6 +2,8 @@ package fabric
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"net"
 	"slices"
 	"sync"
@@ -12,6 +14,73 @@ import (
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
+
+func TestAwaitMembers(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		join := func(pid PID) *Node {
+			return natstest.Must(Join(t.Context(), Config{Cluster: "c", PID: pid, Conn: s.Connect()}))(t)
+		}
+		a := join("a")
+		defer a.Leave(context.Background())
+		ctx := natstest.Within(t, time.Minute)
+		if v, err := a.AwaitMembers(ctx, 2); !errors.Is(err, context.DeadlineExceeded) || len(v.Members) != 1 {
+			t.Errorf("alone it returns %v, %v", v, err)
+		}
+		done := natstest.Go(func() int {
+			v, _ := a.AwaitMembers(t.Context(), 3)
+			return len(v.Members)
+		})
+		for _, pid := range []PID{"b", "c"} {
+			n := join(pid)
+			defer n.Leave(context.Background())
+		}
+		if got := <-done; got != 3 {
+			t.Errorf("it returns with %d members, want 3", got)
+		}
+	})
+}
+
+// TestJoinTogether: two or three that join a new or an old fabric at about the same time see each other within
+// a tenth of a second after the last of them began.
+func TestJoinTogether(t *testing.T) {
+	const most, trip = 100 * time.Millisecond, 100 * time.Microsecond
+	for _, size := range []int{2, 3} {
+		for _, apart := range []time.Duration{0, 5 * trip, 10 * trip, 20 * trip, 200 * trip, 600 * trip} {
+			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+				for _, fabric := range []string{"new", "old"} {
+					took, nodes := make([]time.Duration, size), make([]*Node, size)
+					began := time.Now().Add(time.Duration(size-1) * apart)
+					var wg sync.WaitGroup
+					for i := range size {
+						link := s.Link()
+						link.Delay(trip << (2 * i)) // the later one is the slower one, too
+						wg.Go(func() {
+							time.Sleep(time.Duration(i) * apart)
+							n, err := Join(t.Context(), Config{Cluster: "c", PID: PID(fmt.Sprint("n", i)), NATS: []nats.Option{nats.InProcessServer(link)}})
+							if err == nil {
+								_, err = n.AwaitMembers(t.Context(), size)
+							}
+							if err != nil {
+								t.Error(err)
+							}
+							took[i], nodes[i] = time.Since(began), n
+						})
+					}
+					wg.Wait()
+					if slices.Max(took) > most {
+						t.Errorf("%d that join a %s fabric, %v apart, see each other after %v", size, fabric, apart, took)
+					}
+					for _, n := range nodes {
+						if n != nil {
+							natstest.Check(t, n.Leave(t.Context()))
+						}
+					}
+					time.Sleep(10 * time.Second)
+				}
+			})
+		}
+	}
+}
 
 // A breaker connects to a server. When the server has answered so many times, all connections of the breaker break.
 type breaker struct {

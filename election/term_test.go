@@ -1,0 +1,204 @@
+package election_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// The function of Lead gives the term up with the context that it got, which ends with the term. Resign and
+// Transfer succeed all the same.
+func TestGivingUpWithTheContextOfTheTerm(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a, b := of(t, join(t, s, "a"), 0), of(t, join(t, s, "b"), 0)
+		for name, giveUp := range map[string]func(context.Context, *election.Term) error{
+			"Resign": func(ctx context.Context, term *election.Term) error { return term.Resign(ctx) },
+			"Transfer": func(ctx context.Context, term *election.Term) error {
+				l, err := term.Transfer(ctx, "b")
+				if err == nil && l.PID != "b" {
+					t.Errorf("%s leads after a transfer to b", l.PID)
+				}
+				return err
+			},
+		} {
+			next := make(chan *election.Term, 1)
+			err := a.Lead(within(t, time.Minute), func(ctx context.Context, term *election.Term) error {
+				go func() { next <- campaign(t, b) }()
+				time.Sleep(time.Second) // until a knows that b stands
+				return giveUp(ctx, term)
+			})
+			if err != nil {
+				t.Errorf("%s = %v", name, err)
+			}
+			resign(t, <-next)
+		}
+	})
+}
+
+// The server is away, and the context is made from that of the term: its deadline counts.
+func TestResignKeepsADeadline(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		n, link := joinLink(t, s, "a")
+		term := campaign(t, of(t, n, 0))
+		link.Cut()
+		const limit = 200 * time.Millisecond
+		ctx, cancel := context.WithTimeout(term.Context(), limit)
+		defer cancel()
+		began := time.Now()
+		if err := term.Resign(ctx); err == nil || time.Since(began) > 2*limit {
+			t.Errorf("Resign = %v after %v, want an error after %v", err, time.Since(began), limit)
+		}
+	})
+}
+
+// The function of Lead panics, and the program recovers. Others can lead, and this process can lead again.
+func TestLeadAfterAPanic(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a, b := of(t, join(t, s, "a"), 0), of(t, join(t, s, "b"), 0)
+		func() {
+			defer func() {
+				if recover() == nil {
+					t.Error("Lead has hidden the panic")
+				}
+			}()
+			_ = a.Lead(within(t, time.Minute), func(context.Context, *election.Term) error { panic("a bug") })
+		}()
+		for _, e := range []*election.Election{b, a} {
+			resign(t, campaign(t, e))
+		}
+	})
+}
+
+// stalled is a log handler that blocks from the moment at which a term is lost.
+type stalled struct {
+	slog.Handler
+	release chan struct{}
+}
+
+func (h stalled) Handle(ctx context.Context, r slog.Record) error {
+	if r.Message == "term lost" || r.Message == "lease lost" || r.Message == "lease not renewed in time" || r.Message == "asked to hand over" {
+		<-h.release
+	}
+	return nil
+}
+
+func (h stalled) Enabled(context.Context, slog.Level) bool { return true }
+
+func (h stalled) WithAttrs([]slog.Attr) slog.Handler { return h }
+
+// TestStalledLoggerKeepsNoTerm: a term's context ends in time even if its logger blocks.
+func TestStalledLoggerKeepsNoTerm(t *testing.T) {
+	for _, lost := range []bool{true, false} {
+		natstest.RunBubble(t, fmt.Sprint("lost ", lost), func(t *testing.T, s *natstest.Server) {
+			h := stalled{slog.DiscardHandler, make(chan struct{})}
+			a, link := joinLink(t, s, "a", func(c *fabric.Config) { c.Logger = slog.New(h) })
+			b := join(t, s, "b")
+			e := elect(t, a, election.Config{Name: "x", Logger: slog.New(h)})
+			term := campaign(t, e)
+			other := of(t, b, 0)
+			won := inBackground(t, other)
+			time.Sleep(time.Second)
+			asked := make(chan error, 1)
+			if lost {
+				link.Cut()
+				<-won
+			} else {
+				go func() {
+					_, err := other.AskTransfer(within(t, time.Minute), "b")
+					asked <- err
+				}()
+				time.Sleep(time.Second)
+			}
+			if term.Context().Err() == nil {
+				t.Error("the context of a's term has not ended")
+			}
+			close(h.release)
+			link.Heal()
+			if lost {
+				return
+			}
+			resign(t, term)
+			<-won
+			natstest.Check(t, <-asked)
+		})
+	}
+}
+
+func joinFor(t *testing.T, s *natstest.Server, pid string, lease time.Duration) *fabric.Node {
+	t.Helper()
+	return join(t, s, pid, quietly, func(c *fabric.Config) { c.Lease = lease })
+}
+
+// The bucket is lost. The process that makes the new one does not know how long the leader's lease is. Even
+// so, the leader must have stopped before the new bucket opens.
+func TestLeaderWithALongLeaseStopsBeforeALostBucketIsOpenAgain(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a := joinFor(t, s, "a", 2*time.Minute)
+		ta := campaign(t, of(t, a, 0))
+		time.Sleep(time.Second)
+		deleteBucket(t, s)
+		b := joinFor(t, s, "b", time.Second)
+		tb := campaign(t, of(t, b, 0))
+		if ta.Valid() {
+			t.Error("two terms are valid at once")
+		}
+		if tb.Token() <= ta.Token() {
+			t.Errorf("token %d after %d", tb.Token(), ta.Token())
+		}
+	})
+}
+
+// Another process takes the PID. Campaign returns an error that says so, at whatever moment that happens.
+func TestCampaignSaysWhyTheNodeEnded(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a, l := joinLink(t, s, "a")
+		b := joinFor(t, s, "b", 5*time.Second)
+		tb := campaign(t, of(t, b, 0))
+		e := elect(t, a, election.Config{Name: "x"})
+		got := natstest.Go(func() error { _, err := e.Campaign(context.WithoutCancel(t.Context())); return err })
+		l.Cut()
+		joinFor(t, s, "a", 5*time.Second)
+		l.Heal()
+		if err := <-got; !errors.Is(err, fabric.ErrPIDInUse) {
+			t.Errorf("Campaign = %v, want ErrPIDInUse", err)
+		}
+		resign(t, tb)
+	})
+}
+
+// A function that Lead has called asks for a transfer with its own context, and not by Term.Transfer. The context ends
+// with the term, so the function returns, and the other process leads.
+func TestAskTransferWithinLead(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a, b := of(t, join(t, s, "a"), 0), of(t, join(t, s, "b"), 0)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		var next <-chan *election.Term
+		err := a.Lead(ctx, func(ctx context.Context, _ *election.Term) error {
+			if next != nil {
+				return errors.New("a leads again")
+			}
+			next = inBackground(t, b)
+			time.Sleep(time.Second)
+			_, err := a.AskTransfer(ctx, "b")
+			time.AfterFunc(time.Second, cancel)
+			return err
+		})
+		if !errors.Is(err, context.Canceled) {
+			t.Errorf("Lead = %v", err)
+		}
+		select {
+		case term := <-next:
+			resign(t, term)
+		default:
+			t.Error("b does not lead")
+		}
+	})
+}
