@@ -132,7 +132,7 @@ func (m *Message) isMail() bool { a := m.asked(); return a != nil && a.kind == w
 
 // Attempt returns how often a message of Mode [Durable] has been handed out, including this time, as far
 // as the server can tell: 1 for the first time, more when the message comes again. It is 0 for messages
-// of other modes.
+// of other modes. If a leaving node gave the message back, that counts here, but not for [Mailbox].Attempts.
 func (m *Message) Attempt() int {
 	if a := m.asked(); a != nil {
 		return a.attempt

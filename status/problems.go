@@ -103,7 +103,7 @@ func (f *Fabric) judgeGone(stalled bool) {
 			p.Fix = "give it its permissions again: fabric-node permissions -i " + string(d.PID) + " " + f.where()
 			f.add(p, look, "%s%s has had no lease for %s: the server does not permit its writes", d.PID, on(d.Host), ago(since))
 		case d.Connected:
-			p.Fix = "see whether " + string(d.PID) + " is stopped, hangs or is cut off, and start it again"
+			p.Fix = "if " + string(d.PID) + " is stopped or cut off, let it go on: it rejoins by itself; if it hangs, start it again"
 			f.add(p, look, "%s failed%s %s ago: it is still connected, but does not renew its lease", d.PID, on(d.Host), ago(since))
 			connected++
 		default:

@@ -2,7 +2,9 @@ package mail
 
 import (
 	"context"
+	"maps"
 	"math"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -285,18 +287,23 @@ func (r *Receiver) warn(what string, err error) {
 }
 
 // handOver is the delay after which the server delivers again what a process gives back as it ends. The
-// server then delivers all of it together, in the order of the stream. Without the delay, a server that still
+// server then delivers it in the order in which it was given back. Without the delay, a server that still
 // has an old request to fetch would put the first message last.
 const handOver = 50 * time.Millisecond
 
 // close gives back what is held, so that the next process need not wait for it.
 func (r *Receiver) close() {
 	r.spare()
+	if r.known() > 1 && r.s.nc.IsConnected() { // the server drops the old requests to fetch when it is asked for the mailbox
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), 4*handOver)
+		defer cancel()
+		_, _ = r.cons.Info(ctx) // without an answer, only the order is at stake
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.closed = true
-	for _, rec := range r.records {
-		if !rec.returned() {
+	for _, seq := range slices.Sorted(maps.Keys(r.records)) { // each delay counts from its own message
+		if rec := r.records[seq]; !rec.returned() {
 			r.ack(rec.ack, ackAgain(handOver))
 		}
 	}
