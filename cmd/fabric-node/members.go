@@ -90,6 +90,9 @@ func printMembers(a *cli.App, view fabric.View, r doctor.Releases) error {
 }
 
 func membersTable(a *cli.App, view fabric.View, r doctor.Releases, now time.Time) error {
+	if len(r.Guests) > 0 {
+		defer a.Note("not members: %s", r.GuestsText())
+	}
 	if len(view.Members) == 0 {
 		a.Note("no members in %s/%s", a.Opts.Cluster, a.Opts.Env)
 		if view.Epoch > 0 {
