@@ -22,9 +22,17 @@ type logger struct {
 var _ server.Logger = (*logger)(nil)
 
 func (l *logger) Noticef(format string, v ...any) { l.log.Info(fmt.Sprintf(format, v...)) }
-func (l *logger) Warnf(format string, v ...any)   { l.log.Warn(fmt.Sprintf(format, v...)) }
 func (l *logger) Debugf(format string, v ...any)  { l.log.Debug(fmt.Sprintf(format, v...)) }
 func (l *logger) Tracef(format string, v ...any)  { l.log.Debug(fmt.Sprintf(format, v...)) }
+
+// Warnf says of the server's scan of its store that it is routine: it follows each end by a kill.
+func (l *logger) Warnf(format string, v ...any) {
+	text := fmt.Sprintf(format, v...)
+	if strings.Contains(text, "state is outdated; attempting to recover") {
+		text += "; this is usual after a kill or a power cut"
+	}
+	l.log.Warn(text)
+}
 
 // Errorf is the only way in which nats-server reports that the disk is full. Some of its errors have only the text of
 // errFull.

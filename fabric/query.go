@@ -42,7 +42,8 @@ type Query struct {
 // The iteration ends without an error when q.Count answers have come, or when nothing came
 // for q.Silence. Without q.Topic it also ends when every member that was in the view at the
 // beginning has answered or failed. A node does not know who has joined a topic, so with
-// q.Topic either Count or Silence is required.
+// q.Topic either Count or Silence is required. To learn who has not answered then, let those nodes
+// show their role in [Config].Meta, and compare the answers with [Node.View].
 //
 // For each node that failed, the iterator yields one error, an [Undeliverable] with the
 // node's PID in To, and goes on. Its Err wraps

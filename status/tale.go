@@ -152,7 +152,11 @@ func (t *tale) view(p kv.Past) {
 				Text: fmt.Sprintf("%s joined on %s%s", m.PID, m.Host, metaText(m.Meta)),
 			})
 		case s.Kind == roster.Departed:
-			t.depart(m.PID, m.Inc, gap{from: p.Stored, left: !s.Departure.Failed}, cmp.Or(reasons[s.Departure.By], reasons[0]))
+			reason := cmp.Or(reasons[s.Departure.By], reasons[0])
+			if _, back := v.Find(m.PID); back && s.Departure.By == 0 { // only the missed record of its end said why
+				reason = "it came back without having left"
+			}
+			t.depart(m.PID, m.Inc, gap{from: p.Stored, left: !s.Departure.Failed}, reason)
 		}
 	}
 }
