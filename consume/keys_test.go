@@ -100,10 +100,7 @@ func failKey(t *testing.T, b *bench, form string, level int) {
 	d := b.join("c", cfg, h)
 	round()
 	down.Store(false)
-	if b.await(b.sent); form != "without output" {
-		b.checkBills(b.sent)
-	}
-	b.noRepeats()
+	b.awaitAll(cfg)
 	c.link.Heal()
 	d.stop()
 }
@@ -218,10 +215,7 @@ func hangKey(t *testing.T, b *bench, form string, level int, old bool) {
 	}
 	release()
 	<-ended
-	if b.await(b.sent); form != "without output" {
-		b.checkBills(b.sent)
-	}
-	b.noRepeats()
+	b.awaitAll(cfg)
 	c.stop()
 }
 

@@ -62,10 +62,7 @@ func regrow(t *testing.T, b *bench, form string, grown int, owner string) {
 	} else {
 		a.link.Heal()
 	}
-	b.await(100 + grown)
-	if form != "without output" {
-		b.checkBills(100 + grown)
-	}
+	b.awaitAll(cfg)
 	a.stop()
 	b.noRepeats()
 }

@@ -106,7 +106,7 @@ func TestDeadLetterFirst(t *testing.T) {
 			t.Errorf("SkipMessage without a member = %v, want ErrPending", err)
 		}
 		dead := b.stream("DEAD", "dead.*")
-		a = b.join("a", cfg, h)
+		b.join("a", cfg, h)
 		b.await(1)
 		if m, err := dead.GetMsg(t.Context(), 2); err != nil || m.Subject != "dead.g" || calls.Load() != 2 {
 			t.Errorf("after %d calls the second dead letter is %+v, %v", calls.Load(), m, err)

@@ -103,9 +103,8 @@ func lead(t *testing.T, n *fabric.Node, name string) *election.Term {
 // doJob does a job that takes so long.
 func doJob(t *testing.T, n *fabric.Node, name string, takes time.Duration) {
 	t.Helper()
-	if _, err := electionOf(t, n, name).Once(t.Context(), time.Hour, func(context.Context, *election.Term) error { time.Sleep(takes); return nil }); err != nil {
-		t.Fatal(err)
-	}
+	job := func(context.Context, *election.Term) error { time.Sleep(takes); return nil }
+	natstest.Must(electionOf(t, n, name).Once(t.Context(), time.Hour, job))(t)
 }
 
 // report stores what a member says of a stream.

@@ -75,7 +75,7 @@ func withNkey(t *testing.T) site {
 	pub := must(kp.PublicKey())
 	seed := tempFile(t, "seed", must(kp.Seed()))
 	s := natstest.Start(t, func(o *server.Options) { o.Nkeys = []*server.NkeyUser{{Nkey: pub}} })
-	opt := must(nats.NkeyOptionFromSeed(seed))
+	opt := natstest.Must(nats.NkeyOptionFromSeed(seed))(t)
 	return site{s.URL(), []nats.Option{opt}, map[string]string{"nkey": seed}}
 }
 
@@ -226,5 +226,20 @@ func withCertificate(cert, key string) func(*server.Options) {
 	return func(o *server.Options) {
 		o.TLS, o.TLSTimeout = true, 5
 		o.TLSConfig = &tls.Config{Certificates: []tls.Certificate{must(tls.LoadX509KeyPair(cert, key))}, MinVersion: tls.VersionTLS12}
+	}
+}
+
+// An account may have three streams, all in one tier. The mailboxes get theirs, even if a process without one joins first.
+func TestMailInTiers(t *testing.T) {
+	natstest.Slow(t)
+	for tier, servers := range map[string]int{"R1": 1, "R3": 3} {
+		t.Run(tier, func(t *testing.T) {
+			t.Parallel()
+			url, user := natstest.Hosted(t, servers, jwt.JetStreamTieredLimits{tier: {DiskStorage: 1 << 30, Streams: 3, Consumer: -1}})
+			login := func(c *fabric.Config) { c.Lease, c.NATS = clusterLease, []nats.Option{user} }
+			a := join(t, url, "a", login)
+			b := join(t, url, "b", login, func(c *fabric.Config) { c.Mailbox.On = true })
+			letter(t, a, b)
+		})
 	}
 }

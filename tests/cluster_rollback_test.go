@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -34,7 +35,7 @@ func TestRollback(t *testing.T) {
 		for i := range 3 {
 			n := join(t, "", number(i), func(c *fabric.Config) { c.NATS = []nats.Option{nats.InProcessServer(s.Link())} })
 			nodes = append(nodes, n)
-			e := must(election.New(n, election.Config{Name: "x"}))
+			e := natstest.Must(election.New(n, election.Config{Name: "x"}))(t)
 			wg.Go(func() {
 				lead := func(term context.Context, l *election.Term) error {
 					mu.Lock()
@@ -84,11 +85,8 @@ func TestRollback(t *testing.T) {
 		if before < 5 || len(tokens) < before+3 {
 			t.Errorf("%d terms before, %d after, want both", before, len(tokens)-before)
 		}
-		for i := 1; i < len(tokens); i++ {
-			if tokens[i] <= tokens[i-1] {
-				t.Errorf("tokens fell: %v", tokens)
-				break
-			}
+		if !slices.IsSorted(tokens) || len(slices.Compact(slices.Clone(tokens))) != len(tokens) {
+			t.Errorf("tokens do not rise: %v", tokens)
 		}
 		for _, n := range nodes {
 			if n.Incarnation() <= incarnations[n.PID()] {

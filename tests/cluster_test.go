@@ -58,7 +58,7 @@ func newCrowd(t *testing.T, c *natstest.Cluster) *crowd {
 				cr.received.Add(1)
 			}
 		})
-		e := must(election.New(n, election.Config{Name: "x"}))
+		e := natstest.Must(election.New(n, election.Config{Name: "x"}))(t)
 		cr.wg.Go(func() { cr.elect(ctx, e) })
 		g := natstest.Must(balance.Join(natstest.Within(t, patience), n, balance.Config{Group: "g", Workers: 2}))(t)
 		cr.wg.Go(func() { cr.share(ctx, g) })

@@ -1,6 +1,7 @@
 package tests
 
 import (
+	"cmp"
 	"fmt"
 	"go/ast"
 	"os"
@@ -11,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -26,7 +28,7 @@ var theirs = []string{
 	"SendReliable",
 	// NATS and Go
 	"Duplicates", "UserInfo", "UserCredentials", "ReconnectBufSize", "NoEcho", "NotifyContext", "WithoutCancel",
-	"Sleep", "Background", "AsType", "Fuzz", "IgnoreDiscoveredServers", "AllowAtomicPublish", "AllowRollup",
+	"Sleep", "Background", "As", "AsType", "Fuzz", "IgnoreDiscoveredServers", "AllowAtomicPublish", "AllowRollup",
 	"DeadlineExceeded",
 	// what there is not, on purpose
 	"IsLeader",
@@ -143,7 +145,152 @@ func TestCodeCompiles(t *testing.T) {
 // work makes dir a module that sees this one.
 func work(t *testing.T, dir string) {
 	t.Helper()
-	here := must(filepath.Abs(root))
+	here := natstest.Must(filepath.Abs(root))(t)
 	write(t, filepath.Join(dir, "go.mod"), []byte("module blocks\n\ngo 1.26.0\n"))
 	write(t, filepath.Join(dir, "go.work"), []byte("go 1.26.0\n\nuse (\n\t.\n\t"+here+"\n)\n"))
+}
+
+// ownFlags are those of go test that the documents use.
+var ownFlags = []string{"run", "bench", "benchtime", "count", "timeout", "v", "race"}
+
+// TestTestCommands checks that every go test command in a document selects something, and
+// that the packages have the flags it gives.
+func TestTestCommands(t *testing.T) {
+	size := regexp.MustCompile(`^FABRIC_TEST=(ci|night) `)
+	checked := 0
+	for _, path := range documents(t) {
+		dir := ""
+		for _, line := range commandLines(read(t, path), `(?:FABRIC_TEST=[a-z]+ )?go test `) {
+			if to, ok := strings.CutPrefix(line, "cd "); ok {
+				dir = to
+				continue
+			}
+			line = size.ReplaceAllString(line, "")
+			if line, _, _ = strings.Cut(line, " #"); !strings.HasPrefix(line, "go test ") {
+				continue
+			}
+			checked++
+			// A benchmark of a module of its own runs there; all else in the root.
+			in := ""
+			if strings.Contains(line, "-etcd ") || strings.Contains(line, "-members ") || !strings.Contains(line, " ./") {
+				in = dir
+			}
+			for _, fault := range mistakes(t, in, strings.Fields(line)[2:]) {
+				t.Errorf("%s: %q: %s", path, line, fault)
+			}
+		}
+	}
+	if checked < 10 {
+		t.Errorf("%d go test commands found in the documents; are they still looked for where they are?", checked)
+	}
+}
+
+// mistakes returns what is wrong with the arguments of a go test that is run in dir.
+func mistakes(t *testing.T, dir string, args []string) (wrong []string) {
+	var sources strings.Builder
+	packages := slices.DeleteFunc(slices.Clone(args), func(a string) bool { return !strings.HasPrefix(a, "./") })
+	for _, pkg := range append(packages, "") {
+		if pkg == "" && len(packages) > 0 {
+			break
+		}
+		pattern := filepath.Join(root, dir, strings.TrimSuffix(cmp.Or(pkg, "."), "..."), "*_test.go")
+		files := natstest.Must(filepath.Glob(pattern))(t)
+		if len(files) == 0 && !strings.HasSuffix(pkg, "...") {
+			wrong = append(wrong, "there are no tests in "+pkg)
+		}
+		for _, f := range files {
+			sources.Write(natstest.Must(os.ReadFile(f))(t))
+		}
+	}
+	for i, arg := range args {
+		name, value, ok := strings.Cut(strings.TrimPrefix(arg, "-"), "=")
+		if !strings.HasPrefix(arg, "-") {
+			continue
+		}
+		if !ok && i+1 < len(args) {
+			value = args[i+1]
+		}
+		value = strings.Trim(value, "'")
+		switch {
+		case name == "run" && value != "^$":
+			wrong = append(wrong, selects(sources.String(), "Test", value)...)
+		case name == "bench":
+			wrong = append(wrong, selects(sources.String(), "Benchmark", value)...)
+		case !slices.Contains(ownFlags, name) && !strings.Contains(sources.String(), `"`+name+`"`):
+			wrong = append(wrong, "no test has the flag -"+name)
+		}
+	}
+	return wrong
+}
+
+// selects reports if a pattern of -run or -bench selects nothing.
+func selects(source, kind, pattern string) []string {
+	top, _, _ := strings.Cut(pattern, "/")
+	re, err := regexp.Compile(top)
+	if err != nil {
+		return []string{err.Error()}
+	}
+	for _, m := range regexp.MustCompile(`(?m)^func (`+kind+`\w+)\(`).FindAllStringSubmatch(source, -1) {
+		if re.MatchString(m[1]) {
+			return nil
+		}
+	}
+	return []string{pattern + " selects nothing"}
+}
+
+// leaving surrounds the Go lines of docs/LEAVING.md, which use nothing of this module.
+const leaving = `package main
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"os"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+)
+
+func main() {
+	ctx := context.Background()
+	nc, err := nats.Connect(os.Getenv("NATS_URL"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	js, err := jetstream.New(nc)
+	if err != nil {
+		log.Fatal(err)
+	}
+	LINES
+}
+`
+
+// TestLeavingReadsTheStore runs the Go lines of docs/LEAVING.md, for a short value and for one that is stored in
+// pages.
+func TestLeavingReadsTheStore(t *testing.T) {
+	natstest.Slow(t)
+	t.Parallel()
+	all := blocks(read(t, "docs/LEAVING.md"))
+	i := slices.IndexFunc(all, func(b block) bool { return b.lang == "go" })
+	if i < 0 {
+		t.Fatal("docs/LEAVING.md has no Go lines")
+	}
+	dir := t.TempDir()
+	work(t, dir)
+	write(t, filepath.Join(dir, "main.go"), []byte(strings.Replace(leaving, "LINES", all[i].text, 1)))
+	run(t, "go", "build", "-C", dir, "-o", "read", ".")
+
+	s := natstest.Start(t)
+	// A new fabric has pages from its beginning if its first PID has a dot.
+	n := join(t, s.URL(), "web.1", func(cfg *fabric.Config) { cfg.Cluster = "shop" })
+	term := campaign(t, ballot(n))
+	for _, value := range []string{"order 7", strings.Repeat("order 7 ", 2000)} {
+		natstest.Check(t, term.Put(natstest.Within(t, patience), "cursor", []byte(value)))
+		cmd := exec.CommandContext(t.Context(), filepath.Join(dir, "read"))
+		cmd.Env = append(os.Environ(), "NATS_URL="+s.URL())
+		out, err := cmd.CombinedOutput()
+		if err != nil || !strings.Contains(string(out), `"text":"`+value+`"`) {
+			t.Errorf("a value of %d bytes: %v\n%.300s", len(value), err, out)
+		}
+	}
 }

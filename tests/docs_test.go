@@ -42,9 +42,7 @@ func blocks(doc string) (all []block) {
 }
 
 // documents returns the paths of all documents, relative to the root.
-func documents(t *testing.T) []string {
-	return filesOf(t, ".md")
-}
+func documents(t *testing.T) []string { return filesOf(t, ".md") }
 
 // filesOf returns the paths of the files with an extension, relative to the root and with slashes.
 func filesOf(t *testing.T, ext string) (paths []string) {
@@ -302,8 +300,8 @@ func TestGuaranteesAreTested(t *testing.T) {
 	}
 	tests := map[string]bool{}
 	for _, f := range goFiles(t) {
-		for _, d := range f.ast.Decls {
-			if fn, ok := d.(*ast.FuncDecl); ok && f.test() {
+		for _, fn := range inspect[*ast.FuncDecl](f.ast) {
+			if f.test() {
 				tests[fn.Name.Name] = true
 			}
 		}

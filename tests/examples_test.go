@@ -52,12 +52,11 @@ func (p *process) succeeds() {
 }
 
 // printed returns all lines of processes that have ended.
-func printed(all ...*process) string {
-	var lines []string
+func printed(all ...*process) (text string) {
 	for _, p := range all {
-		lines = append(lines, p.lines...)
+		text += strings.Join(p.lines, "\n") + "\n"
 	}
-	return strings.Join(lines, "\n")
+	return text
 }
 
 // TestExamples builds the examples, and runs them as their comments say.
@@ -173,7 +172,7 @@ func runShards(t *testing.T, e example) {
 	again.prints("item ")
 	again.stop()
 	b.stop()
-	said := printed(a, b, again) + "\n"
+	said := printed(a, b, again)
 	for shard := range 16 {
 		for item := range strings.Count(said, fmt.Sprintf("shard %d: item ", shard)) {
 			if line := fmt.Sprintf("shard %d: item %d\n", shard, item); strings.Count(said, line) != 1 {

@@ -76,10 +76,7 @@ type talker struct {
 // or Durable what p.Lanes goroutines can, until it is stopped. Then all of mode Reliable
 // must be acknowledged.
 func talk(ctx context.Context, n *fabric.Node, p part, stop <-chan struct{}) error {
-	j, err := newJournal(p.History)
-	if err != nil {
-		return err
-	}
+	j := newJournal(p.History)
 	if _, err := viewOf(ctx, n, members(2)); err != nil {
 		return err
 	}
@@ -106,7 +103,7 @@ func talk(ctx context.Context, n *fabric.Node, p part, stop <-chan struct{}) err
 		every(ctx, 20*time.Millisecond, func() bool { k.tell(); return true })
 	}()
 	wg.Wait()
-	err = context.Cause(ctx)
+	err := context.Cause(ctx)
 	cancel(nil)
 	<-told
 	k.tell()
@@ -243,10 +240,7 @@ func (k *talker) call(ctx context.Context, stop <-chan struct{}) error {
 // hear receives until it is stopped and has received all that came, its mail included,
 // and writes down what.
 func hear(ctx context.Context, n *fabric.Node, p part, stop <-chan struct{}) error {
-	j, err := newJournal(p.History)
-	if err != nil {
-		return err
-	}
+	j := newJournal(p.History)
 	left := natstest.Go(func() error {
 		<-stop
 		every(ctx, 50*time.Millisecond, func() bool { // while mail waits, or nobody knows

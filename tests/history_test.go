@@ -37,9 +37,8 @@ type journal struct {
 	err  error
 }
 
-func newJournal(path string) (*journal, error) {
-	file, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	return &journal{file: file, last: map[string]deed{}}, err
+func newJournal(path string) *journal {
+	return &journal{file: must(os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)), last: map[string]deed{}}
 }
 
 // write writes d at once.
@@ -197,7 +196,7 @@ func TestHistoryChecker(t *testing.T) {
 		}
 	}
 	path := t.TempDir() + "/journal"
-	j := natstest.Must(newJournal(path))(t)
+	j := newJournal(path)
 	for _, n := range []uint64{1, 2, 3, 5, 6, 4} {
 		j.remember("got", "a", n)
 	}

@@ -78,7 +78,7 @@ func newCrontabs(t *testing.T) *crontabs {
 	server, url := serve(t, fabricNode(t), fmt.Sprint("127.0.0.1:", must(natstest.FreePort())), store)
 	c := crontabsAt(t, url)
 	c.server, c.store = server, store
-	port := must(natstest.FreePort())
+	port := natstest.Must(natstest.FreePort())(t)
 	c.page = fmt.Sprint("http://127.0.0.1:", port)
 	launch(t, c.url, "web", "--http", fmt.Sprint(port))
 	return c

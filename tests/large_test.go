@@ -6,14 +6,19 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
 	"runtime"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -104,4 +109,164 @@ func receiveLarge(ctx context.Context, n *fabric.Node, p part, stop <-chan struc
 	sayPeak()
 	<-stop // until the sender knows that they have arrived
 	return nil
+}
+
+const (
+	largeCount  = 20 // messages in a turn
+	largeWindow = 4  // plain messages that are under way
+)
+
+// A largeTrack is a server, a receiver of large messages in another process, and two senders in this one: a
+// node and a plain connection.
+type largeTrack struct {
+	b        *testing.B
+	ctx      context.Context
+	receiver *actor
+	nc       *nats.Conn
+	done     *nats.Subscription // gets the receipts
+	node     *fabric.Node
+	data     []byte
+}
+
+func newLargeTrack(b *testing.B) *largeTrack {
+	// Four messages of 10 MB may exceed the default max_pending: the server then ends the connection.
+	s := natstest.StartSetup(b, 1, natstest.Setup{Config: "max_payload: 16MB, max_pending: 256MB"})
+	r := &largeTrack{b: b, ctx: natstest.Within(b, 10*patience), nc: s.Connect(), data: make([]byte, largeSize)}
+	r.receiver = enact(b, part{Role: "large-counter", PID: "receiver", URL: s.URL(), Count: largeCount, Size: largeSize})
+	r.receiver.await("ready", atLeast(1))
+	r.done = natstest.Must(r.nc.SubscribeSync("raw.done"))(b)
+	r.node = join(b, s.URL(), "sender")
+	content(r.data, 1)
+	return r
+}
+
+// turn calls send for each message, and returns how long it took until all receipts had come. There is one
+// for all messages, or one for each.
+func (r *largeTrack) turn(receipts int, send func() error) float64 {
+	await := func() {
+		natstest.Must(r.done.NextMsgWithContext(r.ctx))(r.b)
+		receipts--
+	}
+	began := time.Now()
+	for left := largeCount; left > 0; left-- {
+		if receipts-left >= largeWindow {
+			await()
+		}
+		natstest.Check(r.b, send())
+	}
+	for receipts > 0 {
+		await()
+	}
+	return time.Since(began).Seconds()
+}
+
+func (r *largeTrack) reliable() float64 {
+	return r.turn(1, func() error {
+		return r.node.SendMsg(r.ctx, &fabric.Message{To: "receiver", Mode: fabric.Reliable, Data: r.data})
+	})
+}
+
+func (r *largeTrack) plainParts() float64 {
+	return r.turn(1, func() error {
+		for part := range slices.Chunk(r.data, 256<<10) {
+			if err := r.nc.Publish("raw.large.parts", part); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+func (r *largeTrack) plainWhole() float64 {
+	return r.turn(largeCount, func() error { return r.nc.Publish("raw.large.whole", r.data) })
+}
+
+// BenchmarkLargeProcesses sends 10 MB in mode Reliable with the sender, the server and the receiver in
+// processes of their own, beside plain nats.go: "parts" are publishes of 256 KiB, which nobody joins or sends
+// again, "whole" are publishes of 10 MB, of which four are under way. With "apart", plain nats.go has a server
+// and a receiver of its own: their memory is then not as the fabric has left it. All receivers read the data.
+// x-raw is the share of nats.go's throughput, the median of rounds that alternate.
+func BenchmarkLargeProcesses(b *testing.B) {
+	for _, bb := range []struct {
+		name  string
+		plain func(*largeTrack) float64
+		apart bool
+	}{
+		{"parts", (*largeTrack).plainParts, false},
+		{"whole", (*largeTrack).plainWhole, false},
+		{"whole-apart", (*largeTrack).plainWhole, true},
+	} {
+		b.Run(bb.name, func(b *testing.B) {
+			ours := newLargeTrack(b)
+			theirs := ours
+			if bb.apart {
+				theirs = newLargeTrack(b)
+			}
+			bb.plain(theirs)
+			ours.reliable()
+			var shares []float64
+			var took float64
+			for b.Loop() {
+				r, n := bb.plain(theirs), ours.reliable()
+				shares, took = append(shares, r/n), took+n
+			}
+			slices.Sort(shares)
+			b.ReportMetric(shares[len(shares)/2], "x-raw")
+			b.ReportMetric(float64(largeCount*b.N)*largeSize/1e6/took, "MB/s")
+			ours.receiver.end(longestPart)
+			if bb.apart {
+				theirs.receiver.end(longestPart)
+			}
+		})
+	}
+}
+
+// countLarge reads the data of messages. It publishes on raw.done after each message on raw.large.whole,
+// after p.Count messages to the node, and after as many bytes on raw.large.parts.
+func countLarge(ctx context.Context, n *fabric.Node, p part, stop <-chan struct{}) error {
+	nc := must(nats.Connect(p.URL))
+	defer nc.Close()
+	got := 0
+	sub := must(nc.Subscribe("raw.large.*", func(m *nats.Msg) {
+		readAll(m.Data)
+		if got += len(m.Data); m.Subject == "raw.large.whole" || got == p.Count*p.Size {
+			got = 0
+			_ = nc.Publish("raw.done", nil) // else the other end finds out by its deadline
+		}
+	}))
+	if err := errors.Join(sub.SetPendingLimits(-1, -1), nc.Flush()); err != nil {
+		return err
+	}
+	say("ready", 1)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() { <-stop; cancel() }()
+	for i := 1; ; i++ {
+		m, err := n.Receive(ctx)
+		if err != nil {
+			if ctx.Err() != nil {
+				return nil
+			}
+			return err
+		}
+		readAll(m.Data)
+		if i%p.Count == 0 {
+			if err := nc.Publish("raw.done", nil); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// readSum keeps the compiler from leaving out what readAll does.
+var readSum atomic.Uint64
+
+// readAll brings all of data into the processor's cache.
+func readAll(data []byte) {
+	const line = 64
+	sum := uint64(0)
+	for i := 0; i < len(data); i += line {
+		sum += uint64(data[i])
+	}
+	readSum.Add(sum)
 }

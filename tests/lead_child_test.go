@@ -7,9 +7,13 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"syscall"
+	"testing"
 	"time"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // leadEnv has the test binary be the command of a `fabric-node lead`: what it does is
@@ -32,18 +36,9 @@ type leadLine struct {
 // which is a file as a row of a database is: the highest token, read and written
 // under a lock together with the act itself.
 func beLeadChild(dir string) error {
-	token, err := strconv.ParseUint(os.Getenv("FABRIC_LEADER_TOKEN"), 10, 64)
-	if err != nil {
-		return err
-	}
-	fence, err := os.OpenFile(filepath.Join(dir, "fence"), os.O_CREATE|os.O_RDWR, 0o600)
-	if err != nil {
-		return err
-	}
-	acts, err := os.OpenFile(filepath.Join(dir, "acts"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
+	token := must(strconv.ParseUint(os.Getenv("FABRIC_LEADER_TOKEN"), 10, 64))
+	fence := must(os.OpenFile(filepath.Join(dir, "fence"), os.O_CREATE|os.O_RDWR, 0o600))
+	acts := must(os.OpenFile(filepath.Join(dir, "acts"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600))
 	for tick := time.NewTicker(5 * time.Millisecond); ; <-tick.C {
 		if err := leadAct(fence, acts, token); err != nil {
 			return err
@@ -71,13 +66,10 @@ func leadAct(fence, acts *os.File, token uint64) error {
 }
 
 // readActs reads what was written so far, whole lines only.
-func readActs(dir string) (acts []leadLine, err error) {
+func readActs(t *testing.T, dir string) (acts []leadLine) {
 	text, err := os.ReadFile(filepath.Join(dir, "acts"))
-	if os.IsNotExist(err) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, err
+	if !os.IsNotExist(err) {
+		natstest.Check(t, err)
 	}
 	for line := range bytes.Lines(text) {
 		var a leadLine
@@ -85,11 +77,11 @@ func readActs(dir string) (acts []leadLine, err error) {
 			break
 		}
 		if _, err := fmt.Sscan(string(line), &a.token, &a.at, &a.supervisor, &a.pid, &a.admitted); err != nil {
-			return nil, fmt.Errorf("%q: %w", line, err)
+			t.Fatalf("%q: %v", line, err)
 		}
 		acts = append(acts, a)
 	}
-	return acts, nil
+	return acts
 }
 
 // checkActs returns how many leaders there were and how many acts the fence refused, and
@@ -135,4 +127,29 @@ func checkActs(acts []leadLine, gap bool) (leaders, refused int, wrong []string)
 		wrong = append(wrong, fmt.Sprintf("%d acts were for the fence to refuse", refused))
 	}
 	return len(order), refused, wrong
+}
+
+func TestCheckActsFindsWhatIsPlanted(t *testing.T) {
+	good := []leadLine{{1, 10, 100, 200, true}, {1, 20, 100, 200, true}, {5, 30, 101, 201, true}, {5, 40, 101, 201, true}}
+	if leaders, refused, wrong := checkActs(good, false); leaders != 2 || refused != 0 || wrong != nil {
+		t.Errorf("a good run: %d leaders, %d refused, %v", leaders, refused, wrong)
+	}
+	late := append(slices.Clone(good), leadLine{1, 35, 100, 200, false})
+	if leaders, refused, wrong := checkActs(late, true); leaders != 2 || refused != 1 || wrong != nil {
+		t.Errorf("an act in the gap that was refused: %d leaders, %d refused, %v", leaders, refused, wrong)
+	}
+	for name, c := range map[string]struct {
+		a   leadLine
+		gap bool
+	}{
+		"refused, without a gap":     {leadLine{1, 20, 100, 200, false}, false},
+		"begun before the last act":  {leadLine{6, 39, 102, 202, true}, false},
+		"an old token is admitted":   {leadLine{1, 50, 100, 200, true}, true},
+		"two processes of one token": {leadLine{5, 50, 102, 202, true}, true},
+		"a token that falls":         {leadLine{3, 50, 102, 202, true}, true},
+	} {
+		if _, _, wrong := checkActs(append(slices.Clone(good), c.a), c.gap); wrong == nil {
+			t.Errorf("%s: passed", name)
+		}
+	}
 }

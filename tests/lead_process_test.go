@@ -93,14 +93,14 @@ func (r *leadRun) on(low, high time.Duration) bool {
 
 // leaders returns how many there were so far.
 func (r *leadRun) leaders() int {
-	leaders, _, _ := checkActs(must(readActs(r.dir)), true)
+	leaders, _, _ := checkActs(readActs(r.t, r.dir), true)
 	return leaders
 }
 
 // leader returns who acted last, and its command; nil if that one has ended since.
 func (r *leadRun) leader() (*leadProcess, int) {
 	r.t.Helper()
-	acts := must(readActs(r.dir))
+	acts := readActs(r.t, r.dir)
 	for i := len(acts) - 1; i >= 0; i-- {
 		for _, p := range r.procs {
 			if acts[i].supervisor == p.cmd.Process.Pid {
@@ -126,13 +126,13 @@ func (r *leadRun) check(gap bool) {
 	for _, p := range r.procs {
 		p.proxy.Heal()
 	}
-	before := must(readActs(r.dir))
+	before := readActs(r.t, r.dir)
 	if p, _ := r.leader(); p != nil { // and one more has to follow
 		p.signal(syscall.SIGTERM)
 	}
 	leaders, _, _ := checkActs(before, gap)
 	r.await(leaders + 1)
-	acts := must(readActs(r.dir))
+	acts := readActs(r.t, r.dir)
 	leaders, refused, wrong := checkActs(acts, gap)
 	for _, w := range wrong {
 		r.t.Error(w)

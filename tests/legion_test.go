@@ -84,11 +84,8 @@ func beCohort(text string) error {
 		var m runtime.MemStats
 		runtime.ReadMemStats(&m)
 		if profile != "-" {
-			f, err := os.Create(profile)
-			if err == nil {
-				err = errors.Join(pprof.WriteHeapProfile(f), f.Close())
-			}
-			if err != nil {
+			f := must(os.Create(profile))
+			if err := errors.Join(pprof.WriteHeapProfile(f), f.Close()); err != nil {
 				return err
 			}
 		}

@@ -1,11 +1,19 @@
 package tests
 
 import (
+	"encoding/json"
+	"fmt"
 	"go/ast"
+	"go/parser"
+	"go/token"
+	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // ordered are the packages whose locks stand in the order at courier in fabric/courier.go.
@@ -66,5 +74,195 @@ func TestEachLockHasAPlace(t *testing.T) {
 	}
 	if len(there) < 20 {
 		t.Errorf("only %d locks were found", len(there))
+	}
+}
+
+// watcher is the package whose Mutex takes the place of those of the messaging code. It writes a line for each lock that
+// a goroutine takes while it holds another.
+const watcher = `package lockwatch
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"runtime"
+	"slices"
+	"sync"
+)
+
+type named interface{ Name() string }
+
+type Mutex[N named] struct{ m sync.RWMutex }
+
+var (
+	mu   sync.Mutex
+	held = map[string][]string{} // by goroutine
+	seen = map[string]bool{}
+)
+
+func goroutine() string {
+	var b [64]byte
+	return string(bytes.Fields(b[:runtime.Stack(b[:], false)])[1])
+}
+
+func (m *Mutex[N]) note(take bool) {
+	var n N
+	g := goroutine()
+	mu.Lock()
+	defer mu.Unlock()
+	if !take {
+		i := slices.Index(held[g], n.Name())
+		if held[g] = slices.Delete(held[g], i, i+1); len(held[g]) == 0 {
+			delete(held, g)
+		}
+		return
+	}
+	for _, h := range held[g] {
+		if line := fmt.Sprintln(h, n.Name()); !seen[line] {
+			seen[line] = true
+			f, err := os.OpenFile(os.Getenv("LOCKS_SEEN"), os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
+			if err != nil {
+				panic(err)
+			}
+			f.WriteString(line)
+			f.Close()
+		}
+	}
+	held[g] = append(held[g], n.Name())
+}
+
+func (m *Mutex[N]) Lock()    { m.m.Lock(); m.note(true) }
+func (m *Mutex[N]) Unlock()  { m.note(false); m.m.Unlock() }
+func (m *Mutex[N]) RLock()   { m.m.RLock(); m.note(true) }
+func (m *Mutex[N]) RUnlock() { m.note(false); m.m.RUnlock() }
+`
+
+// watched returns the source of a file whose structs have watched locks, or nil if they have no locks.
+func watched(t *testing.T, name string) []byte {
+	t.Helper()
+	src := natstest.Must(os.ReadFile(filepath.Join(root, name)))(t)
+	set := token.NewFileSet()
+	f := natstest.Must(parser.ParseFile(set, name, src, 0))(t)
+	type change struct {
+		from, to int
+		text     string
+	}
+	changes := []change{{int(f.Name.End()) - 1, int(f.Name.End()) - 1, fmt.Sprintf("\nimport %q", module+"/internal/lockwatch")}}
+	more := []byte("\nvar _ sync.Locker\n")
+	for typ, s := range structs(f) {
+		for _, field := range s.Fields.List {
+			text := string(src[field.Type.Pos()-1 : field.Type.End()-1])
+			switch text {
+			case "*sync.Mutex": // another struct's
+				text = "sync.Locker"
+			case "sync.Mutex", "sync.RWMutex":
+				id := "lock" + typ + field.Names[0].Name
+				more = fmt.Appendf(more, "type %s struct{}\nfunc (%[1]s) Name() string { return %q }\n", id, filepath.Base(filepath.Dir(name))+"."+typ+"."+field.Names[0].Name)
+				text = "lockwatch.Mutex[" + id + "]"
+			default:
+				continue
+			}
+			changes = append(changes, change{int(field.Type.Pos()) - 1, int(field.Type.End()) - 1, text})
+		}
+	}
+	if len(changes) == 1 {
+		return nil
+	}
+	if !slices.ContainsFunc(changes[1:], func(c change) bool { return strings.HasPrefix(c.text, "lockwatch") }) {
+		changes = changes[1:]
+	}
+	for _, c := range slices.Backward(changes) {
+		src = slices.Concat(src[:c.from], []byte(c.text), src[c.to:])
+	}
+	return append(src, more...)
+}
+
+// mayFollow returns which locks may be taken while another is held, as "first second", by the rows of the order at
+// courier. known are all locks, with their packages.
+func mayFollow(t *testing.T, order string, known []string) map[string]bool {
+	t.Helper()
+	may := map[string]bool{}
+	for line := range strings.Lines(order) {
+		if !strings.HasPrefix(line, "\t") {
+			continue
+		}
+		pkg, rest, ok := strings.Cut(line, ": ")
+		if !ok {
+			pkg, rest = "fabric", line
+		}
+		lock := func(name string) string {
+			name, _, _ = strings.Cut(strings.TrimSpace(name), " ")
+			if own := strings.TrimSpace(pkg) + "." + name; slices.Contains(known, own) {
+				return own
+			}
+			i := slices.IndexFunc(known, func(k string) bool { return strings.HasSuffix(k, "."+name) })
+			if i < 0 {
+				return name // a lock of a package that is not watched
+			}
+			return known[i]
+		}
+		for row := range strings.SplitSeq(rest, ";") {
+			var before []string
+			for group := range strings.SplitSeq(row, "->") {
+				var now []string
+				for name := range strings.SplitSeq(group, ",") {
+					now = append(now, lock(name))
+				}
+				for _, b := range before {
+					for _, n := range now {
+						may[b+" "+n] = true
+					}
+				}
+				before = append(before, now...)
+			}
+		}
+	}
+	return may
+}
+
+// lockedWork are tests of package fabric in which nearly all locks are taken.
+const lockedWork = "ReliableFaults|ReliableGone|ReliableEveryone|LargeStalls|LargeMemory|LargeGivenUpWithoutRoom|" +
+	"Stream|StreamEnds|StreamTaken|MailFrame|MailFrameFull|MailFrameCrashesReceivers|MailAfterCrash|" +
+	"ServeFull|ServeError|Topic|Gather|GatherFull|Anycast|Offline|OfflineOrder|GatheredOrder"
+
+// TestLocksAreTakenInOrder: while messages of each kind are sent, no goroutine takes locks in another order than the one
+// that is written at courier.
+func TestLocksAreTakenInOrder(t *testing.T) {
+	natstest.Campaign(t)
+	dir := t.TempDir()
+	abs := natstest.Must(filepath.Abs(root))(t)
+	replace := map[string]string{}
+	lay := func(name string, src []byte) {
+		file := filepath.Join(dir, strings.ReplaceAll(name, "/", "_"))
+		natstest.Check(t, os.WriteFile(file, src, 0o600))
+		replace[filepath.Join(abs, name)] = file
+	}
+	lay("internal/lockwatch/lockwatch.go", []byte(watcher))
+	var known []string
+	files, order := lockOrder(t)
+	for _, f := range files {
+		if src := watched(t, f.name); src != nil {
+			lay(f.name, src)
+		}
+		for _, l := range locks(f) {
+			known = append(known, filepath.Base(f.dir())+"."+l)
+		}
+	}
+	data := natstest.Must(json.Marshal(map[string]map[string]string{"Replace": replace}))(t)
+	lay("overlay.json", data)
+	seen := filepath.Join(dir, "seen")
+	run(t, "env", "LOCKS_SEEN="+seen, "go", "test", "-count=1", "-vet=off", "-overlay", filepath.Join(dir, "overlay.json"),
+		"-run", "^Test("+lockedWork+")$", "./fabric")
+	text := natstest.Must(os.ReadFile(seen))(t)
+	may := mayFollow(t, order, known)
+	n := 0
+	for line := range strings.Lines(string(text)) {
+		if n++; !may[strings.TrimSpace(line)] {
+			t.Errorf("one goroutine takes these locks, and the order does not allow it: %s", line)
+		}
+	}
+	t.Log(n, "pairs")
+	if n < 15 || may["publish.Publisher.mu publish.Link.mu"] || !may["publish.Link.mu publish.loan.mu"] {
+		t.Errorf("%d pairs of locks were seen, and the order allows %v", n, may)
 	}
 }

@@ -379,24 +379,12 @@ func (l *nemesisLog) led() fabric.PID {
 	return ""
 }
 
-// tally counts the records of a kind.
-func (l *nemesisLog) tally(kind string) (n int) {
+// tally counts the records of a kind whose Run has a suffix.
+func (l *nemesisLog) tally(kind, run string) (n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, r := range l.records {
-		if r.Kind == kind {
-			n++
-		}
-	}
-	return n
-}
-
-// linked counts the messages of mode Reliable that were received.
-func (l *nemesisLog) linked() (n int) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, r := range l.records {
-		if r.Kind == "got" && strings.HasSuffix(r.Run, reliableRun) {
+		if r.Kind == kind && strings.HasSuffix(r.Run, run) {
 			n++
 		}
 	}

@@ -64,32 +64,26 @@ func TestNemesisChecker(t *testing.T) {
 			t.Errorf("%s: %v, want ok %v", name, err, tt.ok)
 		}
 	}
-	l := newNemesisLog()
-	l.add("a#1", holds(1, 10))
-	l.add("b#1", holds(2, 10))
-	if err := l.check(nil); err == nil {
-		t.Error("a token of two processes is not found")
-	}
-	l = newNemesisLog()
-	l.add("b#1", got(1))
-	l.add("a#1", sent(1))
-	if err := l.check(nil); err != nil {
-		t.Errorf("got and answered: %v", err)
-	}
-	l = newNemesisLog()
-	l.add("a#1", sent(1))
-	l.add("b#1", got(2))
-	l.add("b#1", got(1))
-	if err := l.check([]window{{"pause-server", 0, 1}}); err == nil {
-		t.Error("an answered message that came late is not found")
-	}
-	l = newNemesisLog()
-	l.add("a#1", lost)
-	for _, r := range gap {
-		l.add("b#1", r)
-	}
-	if err := l.check(nil); err != nil {
-		t.Errorf("left out and reported: %v", err)
+	for name, tt := range map[string]struct {
+		ofB, ofA []record
+		ok       bool
+		windows  []window
+	}{
+		"a token of two processes":   {[]record{holds(2, 10)}, []record{holds(1, 10)}, false, nil},
+		"got and answered":           {[]record{got(1)}, []record{sent(1)}, true, nil},
+		"answered, and it came late": {[]record{got(2), got(1)}, []record{sent(1)}, false, frozen},
+		"left out and reported":      {gap, []record{lost}, true, nil},
+	} {
+		l := newNemesisLog()
+		for _, r := range tt.ofB {
+			l.add("b#1", r)
+		}
+		for _, r := range tt.ofA {
+			l.add("a#1", r)
+		}
+		if err := l.check(tt.windows); (err == nil) != tt.ok {
+			t.Errorf("%s: %v, want ok %v", name, err, tt.ok)
+		}
 	}
 }
 

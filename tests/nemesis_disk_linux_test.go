@@ -23,17 +23,11 @@ import (
 )
 
 var diskFaults = []fault{
-	{kind: "disk-full", elects: true, begin: (*nemesis).fillDisk, needs: func(nm *nemesis) string {
-		if nm.disks.small == "" {
-			return "cannot mount a tmpfs"
-		}
-		return ""
+	{kind: "disk-full", elects: true, begin: (*nemesis).fillDisk, needs: func(nm *nemesis) error {
+		return unless(nm.disks.small != "", "cannot mount a tmpfs")
 	}},
-	{kind: "power-cut", named: true, elects: true, begin: (*nemesis).cutPower, needs: func(nm *nemesis) string {
-		if len(nm.disks.powered) == 0 {
-			return "needs root"
-		}
-		return ""
+	{kind: "power-cut", named: true, elects: true, begin: (*nemesis).cutPower, needs: func(nm *nemesis) error {
+		return unless(len(nm.disks.powered) > 0, "needs root")
 	}},
 	{kind: "flip-bit", named: true, elects: true, begin: func(nm *nemesis) func() { return nm.flip(nm.anyBit) }},
 	{kind: "flip-claim", named: true, elects: true, begin: func(nm *nemesis) func() { return nm.flip(nm.bitOfAClaim) }},

@@ -141,8 +141,8 @@ func TestAcknowledgementsOfServer214(t *testing.T) {
 		r.foundMail()
 		c1 := r.join("c1")
 		letter(t, c1, r.join("m1", boxed))
-		natstest.Eventually(t, "the server takes the acknowledgement", func() bool {
-			waiting := must(c1.Mail(t.Context()))
+		natstest.Eventually(t, "the server to take the acknowledgement", func() bool {
+			waiting := natstest.Must(c1.Mail(t.Context()))(t)
 			return len(waiting) == 0 || waiting[0].Waiting == 0
 		})
 		nothingRefused(t, r.server)

@@ -32,6 +32,12 @@ func TestNames(t *testing.T) {
 	s := natstest.Start(t)
 	n := join(t, s.URL(), "a")
 	ctx := natstest.Within(t, patience)
+	absent := func(err error) error { // a name that nobody has is accepted all the same
+		if errors.Is(err, fabric.ErrNoPeer) || errors.Is(err, fabric.ErrUnreachable) {
+			return nil
+		}
+		return err
+	}
 	entries := map[string]func(name string) error{
 		"cluster": func(name string) error { return joining(ctx, fabric.Config{Cluster: name, URL: s.URL()}) },
 		"env":     func(name string) error { return joining(ctx, fabric.Config{Cluster: "t", Env: name, URL: s.URL()}) },
@@ -50,19 +56,9 @@ func TestNames(t *testing.T) {
 			_, err := fabric.Config{Cluster: "t", PID: "x"}.Permissions(fabric.Scope{Role: fabric.RoleMember, Groups: []string{"a", name}})
 			return err
 		},
-		"check": func(name string) error { return fabric.CheckPID(fabric.PID(name)) },
-		"send": func(name string) error {
-			if err := n.Send(ctx, fabric.PID(name), nil); !errors.Is(err, fabric.ErrNoPeer) && !errors.Is(err, fabric.ErrUnreachable) {
-				return err
-			}
-			return nil
-		},
-		"request": func(name string) error {
-			if _, err := n.Request(ctx, fabric.PID(name), nil); !errors.Is(err, fabric.ErrNoPeer) && !errors.Is(err, fabric.ErrUnreachable) {
-				return err
-			}
-			return nil
-		},
+		"check":    func(name string) error { return fabric.CheckPID(fabric.PID(name)) },
+		"send":     func(name string) error { return absent(n.Send(ctx, fabric.PID(name), nil)) },
+		"request":  func(name string) error { _, err := n.Request(ctx, fabric.PID(name), nil); return absent(err) },
 		"election": func(name string) error { _, err := election.New(n, election.Config{Name: name}); return err },
 		"group": func(name string) error {
 			g, err := balance.Join(ctx, n, balance.Config{Group: name})

@@ -2,7 +2,6 @@ package tests
 
 import (
 	"context"
-	"errors"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -159,13 +158,7 @@ func TestServicesAreNotTapped(t *testing.T) {
 				return nil, nil
 			})
 		})
-		for { // until it serves
-			if _, err := c1.Anycast(ctx, "work", nil); err == nil {
-				break
-			} else if !errors.Is(err, fabric.ErrNoReceiver) {
-				t.Fatal(err)
-			}
-		}
+		anycast(t, c1)
 		mallory := r.attacker("mallory")
 		var tapped atomic.Int64
 		for _, subject := range []string{"q.work.*", "q.*.*", "q.work.c1"} {

@@ -172,14 +172,9 @@ func carry(t *testing.T, a, b, observer *fabric.Node) {
 		if err := n.Publish(ctx, "news", []byte("news")); err != nil {
 			t.Errorf("Publish of %s = %v", n.PID(), err)
 		}
-		for {
-			m, err := b.Receive(ctx)
-			if err != nil {
-				t.Fatalf("no news of %s: %v", n.PID(), err)
-			}
-			if m.From == n.PID() && string(m.Data) == "news" {
-				break
-			}
+		for got := false; !got; {
+			m := natstest.Must(b.Receive(ctx))(t)
+			got = m.From == n.PID() && string(m.Data) == "news"
 		}
 	}
 	serving, stop := context.WithCancel(ctx)
@@ -187,12 +182,8 @@ func carry(t *testing.T, a, b, observer *fabric.Node) {
 		return b.Serve(serving, "work", 1, func(context.Context, *fabric.Message) ([]byte, error) { return []byte("done"), nil })
 	})
 	for _, n := range []*fabric.Node{a, observer} {
-		m, err := n.Anycast(ctx, "work", nil)
-		for errors.Is(err, fabric.ErrNoReceiver) && ctx.Err() == nil { // it has not begun to serve
-			m, err = n.Anycast(ctx, "work", nil)
-		}
-		if err != nil || string(m.Data) != "done" {
-			t.Errorf("Anycast of %s = %v, %v", n.PID(), m, err)
+		if m := anycast(t, n); string(m.Data) != "done" {
+			t.Errorf("Anycast of %s = %v", n.PID(), m)
 		}
 	}
 	stop()
@@ -223,6 +214,17 @@ func carry(t *testing.T, a, b, observer *fabric.Node) {
 	}
 	if answers != 1 {
 		t.Errorf("Gather: %d answers", answers)
+	}
+}
+
+// anycast asks the service work, as soon as somebody serves it.
+func anycast(t *testing.T, n *fabric.Node) *fabric.Message {
+	t.Helper()
+	for ctx := natstest.Within(t, patience); ; {
+		if m, err := n.Anycast(ctx, "work", nil); !errors.Is(err, fabric.ErrNoReceiver) || ctx.Err() != nil {
+			natstest.Check(t, err)
+			return m
+		}
 	}
 }
 
@@ -260,7 +262,7 @@ func divide(t *testing.T, mode balance.Mode, nodes ...*fabric.Node) {
 		groups = append(groups, g)
 	}
 	for _, g := range groups {
-		natstest.Eventually(t, "all have their shares", func() bool { return g.Share().Total == 2*len(nodes) })
+		natstest.Eventually(t, "all to have their shares", func() bool { return g.Share().Total == 2*len(nodes) })
 	}
 	for i, g := range groups {
 		if first := g.Share().First; mode != balance.Default {
@@ -300,7 +302,7 @@ func kill(n *fabric.Node) {
 // TestPermissionsDomain: the bucket is behind a JetStream domain, and the allow-list
 // on the leaf is under that domain's prefix.
 func TestPermissionsDomain(t *testing.T) {
-	port := must(natstest.FreePort())
+	port := natstest.Must(natstest.FreePort())(t)
 	hub := natstest.Start(t, func(o *server.Options) {
 		o.JetStreamDomain, o.ServerName = "hub", "hub"
 		o.LeafNode = server.LeafNodeOpts{Host: "127.0.0.1", Port: port}
@@ -314,7 +316,7 @@ func TestPermissionsDomain(t *testing.T) {
 		}
 	})
 	probe := leaf.Connect(nats.UserInfo("c1", "p"), nats.CustomInboxPrefix(fabric.InboxPrefix("t", "", "c1")))
-	natstest.Eventually(t, "the leaf finds its hub", func() bool {
+	natstest.Eventually(t, "the leaf to find its hub", func() bool {
 		_, err := probe.Request("$JS.hub.API.INFO", nil, time.Second)
 		return err == nil
 	})

@@ -124,5 +124,4 @@ while :; do sleep 0.05; done`
 		}
 		last = at
 	}
-
 }

@@ -22,47 +22,20 @@ var (
 	storeOfBefore = natstest.Suite{Pkg: "./tests", Run: "TestStoreOfBefore$"}
 )
 
+// broken returns a variant that one of the suites must catch.
+func broken(name, file, old, new string, suites ...natstest.Suite) natstest.Mutant {
+	return natstest.Mutant{Name: name, File: file, Old: old, New: new, Suites: suites}
+}
+
 var upgradeMutants = []natstest.Mutant{
-	{
-		Name: "another letter for a send", File: "internal/wire/kind.go",
-		Old: "KindSend      Kind = 's'", New: "KindSend      Kind = 'S'",
-		Suites: []natstest.Suite{mixedMessages},
-	},
-	{
-		Name: "another letter for a probe of a link", File: "internal/wire/kind.go",
-		Old: "KindProbe  Kind = 'p'", New: "KindProbe  Kind = 'P'",
-		Suites: []natstest.Suite{mixedMessages, update},
-	},
-	{
-		Name: "another letter for a query", File: "internal/wire/kind.go",
-		Old: "KindRequest   Kind = 'q'", New: "KindRequest   Kind = 'Q'",
-		Suites: []natstest.Suite{mixedOthers},
-	},
-	{
-		Name: "another version of announcements", File: "internal/roster/wire.go",
-		Old: "const wireVersion = 5", New: "const wireVersion = 6",
-		Suites: []natstest.Suite{update},
-	},
-	{
-		Name: "another name for the lease of a session", File: "internal/lease/record.go",
-		Old: "`json:\"lease_ms\"`", New: "`json:\"lease\"`",
-		Suites: []natstest.Suite{mixedOthers, update},
-	},
-	{
-		Name: "another name for the term of a claim", File: "internal/lease/record.go",
-		Old: "	Term  uint64    `json:\"term\"`", New: "	Term  uint64    `json:\"number\"`",
-		Suites: []natstest.Suite{storeOfBefore},
-	},
-	{
-		Name: "another key for what a leader keeps", File: "internal/lease/ledger.go",
-		Old: "return \"e.\" + name", New: "return \"k.\" + name",
-		Suites: []natstest.Suite{storeOfBefore},
-	},
-	{
-		Name: "another key for the value of an index", File: "internal/lease/record.go",
-		Old: "prefixValue   = \"d.\"", New: "prefixValue   = \"w.\"",
-		Suites: []natstest.Suite{storeOfBefore},
-	},
+	broken("another letter for a send", "internal/wire/kind.go", "KindSend      Kind = 's'", "KindSend      Kind = 'S'", mixedMessages),
+	broken("another letter for a probe of a link", "internal/wire/kind.go", "KindProbe  Kind = 'p'", "KindProbe  Kind = 'P'", mixedMessages, update),
+	broken("another letter for a query", "internal/wire/kind.go", "KindRequest   Kind = 'q'", "KindRequest   Kind = 'Q'", mixedOthers),
+	broken("another version of announcements", "internal/roster/wire.go", "const wireVersion = 5", "const wireVersion = 6", update),
+	broken("another name for the lease of a session", "internal/lease/record.go", "`json:\"lease_ms\"`", "`json:\"lease\"`", mixedOthers, update),
+	broken("another name for the term of a claim", "internal/lease/record.go", "	Term  uint64    `json:\"term\"`", "	Term  uint64    `json:\"number\"`", storeOfBefore),
+	broken("another key for what a leader keeps", "internal/lease/ledger.go", "return \"e.\" + name", "return \"k.\" + name", storeOfBefore),
+	broken("another key for the value of an index", "internal/lease/record.go", "prefixValue   = \"d.\"", "prefixValue   = \"w.\"", storeOfBefore),
 }
 
 // TestUpgradeMutants checks that what a member of the release before would trip over is

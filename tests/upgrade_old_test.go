@@ -71,10 +71,7 @@ func buildOld(name string, args ...string) (string, error) {
 	}
 	cache = filepath.Join(cache, "natsfabric-tests", baseline)
 	source := filepath.Join(cache, "source")
-	key, overlay, err := puppetFiles(filepath.Join(source, "tests"))
-	if err != nil {
-		return "", err
-	}
+	key, overlay := puppetFiles(filepath.Join(source, "tests"))
 	built := filepath.Join(cache, key, name)
 	if _, err := os.Stat(built); err == nil {
 		return built, os.Chtimes(filepath.Dir(built), time.Time{}, time.Now())
@@ -82,17 +79,11 @@ func buildOld(name string, args ...string) (string, error) {
 	if err := checkOut(source); err != nil {
 		return "", err
 	}
-	if err := dropUnused(cache); err != nil {
-		return "", err
-	}
-	if err := os.MkdirAll(filepath.Dir(built), 0o700); err != nil {
+	if err := errors.Join(dropUnused(cache), os.MkdirAll(filepath.Dir(built), 0o700)); err != nil {
 		return "", err
 	}
 	// Other runs may do the same at this moment: each builds under a name of its own.
-	dir, err := os.MkdirTemp(filepath.Dir(built), "building-")
-	if err != nil {
-		return "", err
-	}
+	dir := must(os.MkdirTemp(filepath.Dir(built), "building-"))
 	defer os.RemoveAll(dir)
 	if err := os.WriteFile(filepath.Join(dir, "overlay.json"), overlay, 0o600); err != nil {
 		return "", err
@@ -109,25 +100,15 @@ func buildOld(name string, args ...string) (string, error) {
 
 // puppetFiles returns the overlay with which the puppet's files are compiled as if they were in
 // dir, and a key that changes with them and with the compiler.
-func puppetFiles(dir string) (key string, overlay []byte, err error) {
-	names, err := filepath.Glob("puppet_*test.go")
-	if err != nil {
-		return "", nil, err
-	}
+func puppetFiles(dir string) (key string, overlay []byte) {
 	sum, replace := sha256.New(), map[string]string{}
 	fmt.Fprintln(sum, runtime.Version())
-	for _, name := range names {
-		text, err := os.ReadFile(name)
-		if err != nil {
-			return "", nil, err
-		}
+	for _, name := range must(filepath.Glob("puppet_*test.go")) {
+		text := must(os.ReadFile(name))
 		fmt.Fprintf(sum, "%s %d\n%s", name, len(text), text)
-		if replace[filepath.Join(dir, name)], err = filepath.Abs(name); err != nil {
-			return "", nil, err
-		}
+		replace[filepath.Join(dir, name)] = must(filepath.Abs(name))
 	}
-	overlay, err = json.Marshal(map[string]map[string]string{"Replace": replace})
-	return fmt.Sprintf("%x", sum.Sum(nil)[:6]), overlay, err
+	return fmt.Sprintf("%x", sum.Sum(nil)[:6]), must(json.Marshal(map[string]map[string]string{"Replace": replace}))
 }
 
 // checkOut puts the baseline's files into dir, unless they are there.
@@ -138,19 +119,13 @@ func checkOut(dir string) error {
 	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
 		return err
 	}
-	work, err := os.MkdirTemp(filepath.Dir(dir), "source-")
-	if err != nil {
-		return err
-	}
+	work := must(os.MkdirTemp(filepath.Dir(dir), "source-"))
 	defer os.RemoveAll(work)
 	archive := filepath.Join(work, "archive.zip")
 	if out, err := exec.Command("git", "-C", root, "archive", "--format=zip", "-o", archive, baseline).CombinedOutput(); err != nil {
 		return fmt.Errorf("%w: %w: %s", errNoHistory, err, out)
 	}
-	files, err := zip.OpenReader(archive)
-	if err != nil {
-		return err
-	}
+	files := must(zip.OpenReader(archive))
 	defer files.Close()
 	if err := os.CopyFS(filepath.Join(work, "source"), files); err != nil {
 		return err
@@ -163,11 +138,7 @@ func checkOut(dir string) error {
 
 // dropUnused removes what no run has used for a week.
 func dropUnused(cache string) error {
-	entries, err := os.ReadDir(cache)
-	if err != nil {
-		return err
-	}
-	for _, e := range entries {
+	for _, e := range must(os.ReadDir(cache)) {
 		info, err := e.Info()
 		if err != nil || e.Name() == "source" || time.Since(info.ModTime()) < 7*24*time.Hour {
 			continue // one that is gone was removed by another run

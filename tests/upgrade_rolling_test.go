@@ -51,12 +51,7 @@ func (r *rollout) start(pid fabric.PID, old bool) {
 	p := puppetOf(r.t, old, puppetJob{PID: pid, URL: r.url, Lease: r.lease, Mailbox: true})
 	r.now[pid] = p
 	r.all = append(r.all, p)
-	var peers []fabric.PID
-	for _, other := range r.pids {
-		if other != pid {
-			peers = append(peers, other)
-		}
-	}
+	peers := slices.DeleteFunc(slices.Clone(r.pids), func(other fabric.PID) bool { return other == pid })
 	p.do(puppetOrder{Do: "work", Name: "x", Peers: peers})
 }
 

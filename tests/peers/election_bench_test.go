@@ -4,10 +4,14 @@ package peers
 
 import (
 	"context"
+	"flag"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/natsfabric/natsfabric/election"
 )
 
 // BenchmarkElectionCrash is from SIGKILL of the process that leads, at any time since it
@@ -33,9 +37,7 @@ func BenchmarkElectionCrash(b *testing.B) {
 				percentiles(b, c.name, c.took)
 				percentiles(b, c.name+"-exit", c.exits)
 				b.ReportMetric(float64(slices.Max(c.sizes)), c.name+"-MiB")
-				if err := standers[i].leave(ctx); err != nil {
-					b.Errorf("%s: leave: %v", c.name, err)
-				}
+				c.check("leave", standers[i].leave(ctx))
 			}
 		})
 	}
@@ -57,9 +59,7 @@ func (c *contest) crash(ctx context.Context, next candidate) {
 	if c.b.Failed() {
 		c.b.FailNow()
 	}
-	if err := next.resign(ctx); err != nil {
-		c.b.Fatalf("%s: resign: %v", c.name, err)
-	}
+	c.check("resign", next.resign(ctx))
 }
 
 // BenchmarkElectionResign is from the leader's call to give up to the knowledge of the
@@ -73,9 +73,7 @@ func BenchmarkElectionResign(b *testing.B) {
 	defer cancel()
 	for i, c := range all {
 		two[i] = [2]candidate{c.candidate(ctx), c.candidate(ctx)}
-		if err := two[i][0].campaign(ctx); err != nil {
-			b.Fatalf("%s: %v", c.name, err)
-		}
+		c.check("campaign", two[i][0].campaign(ctx))
 	}
 	for b.Loop() {
 		for i, c := range all {
@@ -87,13 +85,9 @@ func BenchmarkElectionResign(b *testing.B) {
 	}
 	for i, c := range all {
 		percentiles(b, c.name, c.took)
-		if err := two[i][0].resign(ctx); err != nil {
-			b.Errorf("%s: %v", c.name, err)
-		}
+		c.check("resign", two[i][0].resign(ctx))
 		for _, cand := range two[i] {
-			if err := cand.leave(ctx); err != nil {
-				b.Errorf("%s: leave: %v", c.name, err)
-			}
+			c.check("leave", cand.leave(ctx))
 		}
 	}
 }
@@ -102,11 +96,113 @@ func (c *contest) handOver(ctx context.Context, leader, next candidate) {
 	c.b.Helper()
 	won := c.won(ctx, next)
 	began := time.Now()
-	if err := leader.resign(ctx); err != nil {
-		c.b.Fatalf("%s: resign: %v", c.name, err)
-	}
+	c.check("resign", leader.resign(ctx))
 	c.took = append(c.took, (<-won).Sub(began))
 	if c.b.Failed() {
 		c.b.FailNow()
 	}
+}
+
+var many = flag.Int("elections", 1000, "in how many elections one process stands")
+
+// BenchmarkElectionIdle is the processor time that elections take in which nothing
+// happens, under leases of 5 s: of the server, of the processes that lead, and of one
+// process that stands in all elections, in percent of one core. An iteration is 20 s, for
+// all electorates at once.
+func BenchmarkElectionIdle(b *testing.B) {
+	const window = 20 * time.Second
+	for _, of := range []struct{ elections, leaders int }{{1, 1}, {*many, 1}, {*many, 10}} {
+		b.Run(fmt.Sprint("elections=", of.elections, "/leaders=", of.leaders), func(b *testing.B) {
+			all := contests(b, 5*time.Second, "fabric", "plainkv", "etcd")
+			type crew struct {
+				server, stander *process
+				leaders         []*process
+			}
+			crews := make([]crew, len(all))
+			for i, c := range all {
+				crews[i].server = c.srv
+				share := of.elections / of.leaders
+				for n := range of.leaders {
+					crews[i].leaders = append(crews[i].leaders, c.many(fmt.Sprint("a", n), n*share, share, true))
+				}
+				crews[i].stander = c.many("b", 0, of.elections, false)
+			}
+			used := map[string]time.Duration{}
+			account := func(sign time.Duration) {
+				for i, c := range all {
+					used[c.name+"-server"] += sign * crews[i].server.cpu(b)
+					used[c.name+"-stander"] += sign * crews[i].stander.cpu(b)
+					for _, p := range crews[i].leaders {
+						used[c.name+"-leader"] += sign * p.cpu(b)
+					}
+				}
+			}
+			var took time.Duration
+			for b.Loop() {
+				account(-1)
+				began := time.Now()
+				<-time.After(window)
+				account(1)
+				took += time.Since(began)
+			}
+			for name, d := range used {
+				b.ReportMetric(d.Seconds()/took.Seconds()*100, name+"-cpu-%")
+			}
+			b.ReportMetric(0, "ns/op")
+		})
+	}
+}
+
+// many starts a process that stands in n elections, beginning with the one numbered first. If lead is
+// set, the process leads all of them when many returns.
+func (c *contest) many(id string, first, n int, lead bool) *process {
+	c.b.Helper()
+	how := "stand"
+	if lead {
+		how = "lead"
+	}
+	return play(c.b, "stander", c.name, c.url, fmt.Sprint("e", first), id, c.lease.String(), fmt.Sprint(first), fmt.Sprint(n), how)
+}
+
+// standMany has this process stand in the elections that all names, over one connection and under one
+// session where the electorate has sessions. If lead is set, it returns when this process leads all of
+// them, and otherwise when all of its candidates have begun to wait.
+func standMany(ctx context.Context, all []candidate, lead bool) error {
+	for _, c := range all {
+		if lead {
+			if err := c.campaign(ctx); err != nil {
+				return err
+			}
+			continue
+		}
+		go c.campaign(ctx) // for ever
+	}
+	return settle(ctx)
+}
+
+// siblings returns n candidates of the process of first, which stands in the election numbered from. They
+// stand in that election and the ones after it.
+func siblings(first candidate, from, n int, lease time.Duration) ([]candidate, error) {
+	all := []candidate{first}
+	for i := from + 1; i < from+n; i++ {
+		next, err := sibling(first, fmt.Sprint("e", i), lease)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, next)
+	}
+	return all, nil
+}
+
+// sibling is a candidate for another election in the process of c.
+func sibling(c candidate, name string, lease time.Duration) (candidate, error) {
+	switch c := c.(type) {
+	case *fabricCandidate:
+		return elect(c.node, election.Config{Name: name})
+	case *plainCandidate:
+		return newPlainCandidate(c.nc, c.kv, name, c.id, lease), nil
+	case *etcdCandidate:
+		return newEtcdCandidate(c.client, c.session, name, c.id), nil
+	}
+	return nil, fmt.Errorf("%T has no siblings", c)
 }

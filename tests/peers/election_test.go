@@ -183,14 +183,20 @@ func playStander(ctx context.Context, args []string) (string, error) {
 	return "", standMany(ctx, all, args[7] == "lead")
 }
 
+// check ends the benchmark if a step of a candidate has failed.
+func (c *contest) check(step string, err error) {
+	if err != nil {
+		c.b.Helper()
+		c.b.Fatalf("%s: %s: %v", c.name, step, err)
+	}
+}
+
 // candidate stands in this process, under an id that nobody had.
 func (c *contest) candidate(ctx context.Context) candidate {
 	c.b.Helper()
 	c.seq++
 	cand, err := c.stand(ctx, c.url, "x", fmt.Sprint("c", c.seq), c.lease)
-	if err != nil {
-		c.b.Fatalf("%s: %v", c.name, err)
-	}
+	c.check("stand", err)
 	return cand
 }
 
@@ -214,9 +220,7 @@ func (c *contest) won(ctx context.Context, cand candidate) <-chan time.Time {
 		}
 		won <- time.Now()
 	}()
-	if err := cand.standing(ctx); err != nil {
-		c.b.Fatalf("%s: standing: %v", c.name, err)
-	}
+	c.check("standing", cand.standing(ctx))
 	return won
 }
 

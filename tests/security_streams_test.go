@@ -1,13 +1,16 @@
 package tests
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/natsfabric/natsfabric/consume"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -111,11 +114,50 @@ func TestAimedDeliveries(t *testing.T) {
 		}
 		natstest.Check(t, mallory.ctl.PublishRequest("$JS.API.CONSUMER.MSG.NEXT."+reader, abbreviations.Replace(aim), []byte("2")))
 	}
-	natstest.Eventually(t, "a delivery reaches m1", func() bool { return m1.Stats().Invalid > 0 })
+	natstest.Eventually(t, "a delivery to reach m1", func() bool { return m1.Stats().Invalid > 0 })
 	settled(t, func() any { return c1.Stats().Invalid + m1.Stats().Invalid })
 	for _, v := range []*victim{c1, m1} {
 		if got := mallory.honest(v); len(got) > 0 || v.Context().Err() != nil || v.View().Epoch != epoch {
 			t.Errorf("%s has received %v, and has the view %v: %v", v.PID(), got, v.View(), v.Context().Err())
 		}
+	}
+}
+
+// With the printed permissions a member consumes a stream, stores outputs and shows how far it is, and
+// is refused nothing.
+func TestPermissionsConsume(t *testing.T) {
+	for _, layout := range permission.Layouts {
+		t.Run(string(layout), func(t *testing.T) {
+			r, js := streamRealm(t, layout, map[fabric.PID]fabric.Scope{"c1": {Streams: []string{"ORDERS", "BILLS"}, Subjects: []string{"bills.>"}}})
+			makeStreams(t, js, 1)
+			const messages = 200 // too many if each request to the server gets one only
+			for i := range messages {
+				natstest.Must(js.Publish(t.Context(), fmt.Sprintf("orders.%d.new", i%3), []byte("x")))(t)
+			}
+			m := r.join("c1")
+			c, err := consume.Join(natstest.Within(t, patience), m, consume.Config{
+				Stream: "ORDERS", Group: "g", KeyToken: 2, SaveEvery: 100 * time.Millisecond,
+				Output: consume.Output{Stream: "BILLS", Progress: "bills.progress"},
+			})
+			natstest.Check(t, err)
+			ctx, stop := context.WithTimeout(t.Context(), patience)
+			defer stop()
+			go func() {
+				for c.Stats().Handled < messages && ctx.Err() == nil {
+					time.Sleep(10 * time.Millisecond)
+				}
+				stop()
+			}()
+			if err := c.Handle(ctx, func(_ context.Context, m *consume.Message) error {
+				m.Publish("bills."+m.Key, nil)
+				return nil
+			}); ctx.Err() != context.Canceled {
+				t.Errorf("Handle = %v: %d of %d messages were handled", err, c.Stats().Handled, messages)
+			}
+			if lag, err := consume.ReadLag(natstest.Within(t, patience), m, consume.Config{Group: "g"}); err != nil || lag.Behind != 0 {
+				t.Errorf("ReadLag = %+v, %v", lag, err)
+			}
+			nothingRefused(t, r.server)
+		})
 	}
 }
