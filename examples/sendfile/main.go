@@ -66,7 +66,8 @@ func send(ctx context.Context, node *fabric.Node, to, path string) error {
 		}
 	}()
 	if _, err := io.Copy(out, file); err != nil {
-		return errors.Join(err, out.Abort()) // then the receiver does not keep the file
+		_ = out.Abort() // then the receiver does not keep the file; err says more
+		return err
 	}
 	return out.Close()
 }

@@ -184,7 +184,7 @@ func (b *Publisher) Heard(from string, t wire.Tag, data []byte) bool {
 	case l == nil: // the link is over
 		return true
 	case t.Kind == wire.KindNoLink && l.Stream():
-		l.Fail(fmt.Errorf("%w: %s does not take it", fault.ErrStreamAborted, from))
+		l.Fail(fmt.Errorf("%w: %s does not take it, or has aborted it", fault.ErrStreamAborted, from))
 		return true
 	case t.Kind == wire.KindNoLink:
 		l.fail(fmt.Errorf("%w: %s has begun anew, or given up waiting", fault.ErrUnknownOutcome, from), true)

@@ -260,7 +260,7 @@ func (p *Page) text(w http.ResponseWriter, r *http.Request) {
 	for _, m := range f.Members {
 		holds := make([]string, len(m.Holds))
 		for i, h := range m.Holds {
-			holds[i] = fmt.Sprintf("%s %d", h.Group, h.Count)
+			holds[i] = fmt.Sprintf("%s %d held", h.Group, h.Count)
 		}
 		silent := ""
 		if m.Silent {
