@@ -97,8 +97,14 @@ func TestDoctorFindsALostCopy(t *testing.T) {
 	stream := natstest.Stream(t, js, history)
 	cfg, records := stream.CachedInfo().Config, stream.CachedInfo().State.Msgs
 	for _, cfg.Replicas = range []int{1, 3} {
-		natstest.UpdateStream(t, js, cfg)
-		natstest.Eventually(t, "the copies", func() bool { return len(must(stream.Info(t.Context())).Cluster.Replicas) == cfg.Replicas-1 })
+		until(t, func() error { // the others may still take the server for offline
+			_, err := js.UpdateStream(t.Context(), cfg)
+			return err
+		})
+		until(t, func() error {
+			others := natstest.Must(stream.Info(t.Context()))(t).Cluster.Replicas
+			return unless(len(others) == cfg.Replicas-1, "the history has %d copies, want %d", 1+len(others), cfg.Replicas)
+		})
 	}
 	awaitDiagnosis(t, c.URL(), "identity")
 	c.WaitReady()
