@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -353,37 +352,16 @@ func TestClusterGarbageOverAWish(t *testing.T) {
 	})
 }
 
-// A tap is a connection to a server that shows what the client writes.
-type tap struct {
-	*natstest.Link
-	write func([]byte)
-}
-
-type tapped struct {
-	net.Conn
-	write func([]byte)
-}
-
-func (t tap) InProcessConn() (net.Conn, error) {
-	c, err := t.Link.InProcessConn()
-	return &tapped{c, t.write}, err
-}
-
-func (c *tapped) Write(b []byte) (int, error) {
-	c.write(b)
-	return c.Conn.Write(b)
-}
-
 // A member is cut off while it repeats its wish. Its share must end with its lease all the same.
 func TestClusterCutWhileRepeatingAWish(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		link := s.Link()
 		var armed atomic.Bool
-		n := nodeOn(t, tap{link, func(b []byte) {
+		n := nodeOn(t, link.Tap(func(b []byte) {
 			if armed.Load() && bytes.Contains(b, []byte("HPUB $KV.fab_c_production.g.g.a ")) {
 				link.Cut()
 			}
-		}}, "a")
+		}), "a")
 		a := inBy(t, n, link, Config{})
 		link.CutReplies()
 		if err := a.SetWorkers(within(t, 100*time.Millisecond), 5); err == nil {

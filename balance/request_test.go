@@ -159,9 +159,7 @@ func TestRequestEndsWithTheLease(t *testing.T) {
 			return fmt.Append(nil, running.Load()), nil
 		})
 		go b.Request(t.Context(), "k", nil) // nobody answers it
-		for b.Partitions().Owner("k") != "b" {
-			time.Sleep(10 * time.Millisecond)
-		}
+		natstest.Eventually(t, "b to own the key", func() bool { return b.Partitions().Owner("k") == "b" })
 		if answer, err := b.Request(t.Context(), "k", nil); err != nil || string(answer.Data) != "0" {
 			t.Errorf("%+v, %v, want that no handler of the last owner runs", answer, err)
 		}
@@ -260,8 +258,6 @@ func rollingRequests(t *testing.T, requests, least int64) {
 		t.Error("too many requests ended with an error")
 	}
 	for _, n := range append(nodes[:], node) {
-		if err := n.Leave(ctx); err != nil {
-			t.Error(err)
-		}
+		leaveFabric(t, n)
 	}
 }

@@ -58,7 +58,7 @@ func TestCrowdInSight(t *testing.T) {
 			pid := fmt.Sprint("x", i)
 			crowd[pid] = take(t, nc, pid)
 		}
-		for come := 0; come < 40; come++ {
+		for come := range 40 {
 			if come == 5 || come == 20 { // 35 and 20 are in sight
 				time.Sleep(400 * time.Millisecond)
 			}

@@ -24,15 +24,8 @@ func TestLeaveWithoutADeadline(t *testing.T) {
 			link.Cut()
 			time.Sleep(away)
 			left := natstest.Go(func() error { return a.Leave(context.Background()) })
-			select {
-			case err := <-left:
-				if err == nil {
-					t.Error("Leave over a cut link succeeded")
-				}
-			case <-time.After(3 * ttl):
-				t.Error("Leave has not returned after three leases")
-				link.Heal()
-				<-left
+			if err := natstest.AwaitWithin(t, 3*ttl, "Leave to return", left); err == nil {
+				t.Error("Leave over a cut link succeeded")
 			}
 		})
 	}

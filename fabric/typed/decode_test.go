@@ -169,11 +169,9 @@ func TestRelayedError(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b, c := join(t, s, "a"), join(t, s, "b"), join(t, s, "c")
 		x := typed.NewMux(typed.Config{})
-		if err := typed.HandleCall(x, func(ctx context.Context, m *typed.Message[nested]) (int, error) {
+		natstest.Check(t, typed.HandleCall(x, func(ctx context.Context, m *typed.Message[nested]) (int, error) {
 			return typed.Call[other, int](ctx, b, "c", other{})
-		}); err != nil {
-			t.Fatal(err)
-		}
+		}))
 		serve(t, b, x)
 		serve(t, c, x)
 		_, err := typed.Call[nested, int](t.Context(), a, "b", nested{})

@@ -22,11 +22,7 @@ import (
 
 func join(t *testing.T, s *natstest.Server, pid fabric.PID) *fabric.Node {
 	t.Helper()
-	n, err := fabric.Join(t.Context(), fabric.Config{
-		Cluster: "c", PID: pid,
-		NATS: s.Link().Options(),
-	})
-	natstest.Check(t, err)
+	n := natstest.Must(fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: pid, NATS: s.Link().Options()}))(t)
 	t.Cleanup(func() { n.Leave(context.WithoutCancel(t.Context())) })
 	return n
 }
@@ -126,15 +122,13 @@ func TestSendAndBroadcast(t *testing.T) {
 		x := typed.NewMux(typed.Config{})
 		got := make(chan *typed.Message[*nested], 4) // the messages of this test
 		fail := errors.New("no more")
-		if err := typed.Handle(x, func(_ context.Context, m *typed.Message[*nested]) error {
+		natstest.Check(t, typed.Handle(x, func(_ context.Context, m *typed.Message[*nested]) error {
 			got <- m
 			if m.Value.Name == "bad" {
 				return fail
 			}
 			return nil
-		}); err != nil {
-			t.Fatal(err)
-		}
+		}))
 		serve(t, b, x)
 		natstest.Check(t, typed.Send(t.Context(), a, "b", nested{Name: "1"}))
 		natstest.Check(t, typed.Broadcast(t.Context(), a, &nested{Name: "2"}))
@@ -415,16 +409,14 @@ func TestHandledOnce(t *testing.T) {
 		b := natstest.Must(fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: "b", NATS: link.Options()}))(t)
 		x := typed.NewMux(typed.Config{})
 		handled := map[string]int{}
-		if err := typed.HandleCall(x, func(ctx context.Context, m *typed.Message[string]) (string, error) {
+		natstest.Check(t, typed.HandleCall(x, func(ctx context.Context, m *typed.Message[string]) (string, error) {
 			if handled[m.Value]++; m.Value == "by itself" {
 				return "", m.ReplyMsg(ctx, &fabric.Message{Type: m.Type, Data: []byte("x")})
 			}
 			link.Sever()
 			time.Sleep(time.Second) // fake
 			return "", nil
-		}); err != nil {
-			t.Fatal(err)
-		}
+		}))
 		var wg sync.WaitGroup
 		wg.Go(func() { _ = b.Handle(t.Context(), 1, middleware.Handle(x.Serve, middleware.Retry{})) })
 		if got, err := typed.Call[string, string](t.Context(), a, "b", "by itself"); err != nil || got != "x" {

@@ -16,6 +16,8 @@ import (
 
 const ttl = 5 * time.Second
 
+var within = natstest.Within
+
 // A proc is a process of the test: a connection that can be cut, and a session.
 type proc struct {
 	*lease.Session
@@ -140,16 +142,15 @@ func TestPIDIsHeldByOneProcess(t *testing.T) {
 func TestPIDOfACrashedProcessIsTakenAfterItsLease(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := start(t, s, "a")
-		st, _ := a.State()
+		first := stateOf(a)
 		a.crash()
 		began := time.Now()
 		b := start(t, s, "a")
 		if took := time.Since(began); took < ttl || took > ttl+ttl/50+200*time.Millisecond {
 			t.Errorf("taken after %v, want after the lease of %v", took, ttl)
 		}
-		st2, _ := b.State()
-		if st2.Hold.Incarnation <= st.Hold.Incarnation {
-			t.Errorf("incarnation %d after %d, want a higher one", st2.Hold.Incarnation, st.Hold.Incarnation)
+		if second := stateOf(b); second.Incarnation <= first.Incarnation {
+			t.Errorf("incarnation %d after %d, want a higher one", second.Incarnation, first.Incarnation)
 		}
 		leave(t, b)
 	})
@@ -241,8 +242,7 @@ func TestOutageLongerThanTheLeaseEndsNobody(t *testing.T) {
 		procs := []*proc{start(t, s, "a"), start(t, s, "b"), start(t, s, "c")}
 		var before []uint64
 		for _, p := range procs {
-			st, _ := p.State()
-			before = append(before, st.Hold.Incarnation)
+			before = append(before, stateOf(p).Incarnation)
 		}
 		g := acquire(t, procs[0], "c.e.x", 0)
 		g.ReleaseWhenLost()

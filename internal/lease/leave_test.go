@@ -3,7 +3,6 @@ package lease_test
 import (
 	"bytes"
 	"context"
-	"net"
 	"sync"
 	"testing"
 	"time"
@@ -14,33 +13,10 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-var within = natstest.Within
-
-// A tap is a way to a server that tells what the client writes, before it does.
-type tap struct {
-	*natstest.Link
-	write func([]byte)
-}
-
-type tapped struct {
-	net.Conn
-	write func([]byte)
-}
-
-func (t tap) InProcessConn() (net.Conn, error) {
-	c, err := t.Link.InProcessConn()
-	return &tapped{c, t.write}, err
-}
-
-func (c *tapped) Write(b []byte) (int, error) {
-	c.write(b)
-	return c.Conn.Write(b)
-}
-
 // startTapped starts a process on link. write sees all that it sends, before it does.
 func startTapped(t *testing.T, s *natstest.Server, link *natstest.Link, pid string, write func([]byte)) *proc {
 	t.Helper()
-	nc := s.Connect(append(natstest.FastOptions(), nats.InProcessServer(tap{link, write}), nats.ReconnectBufSize(-1))...)
+	nc := s.Connect(append(natstest.FastOptions(), nats.InProcessServer(link.Tap(write)), nats.ReconnectBufSize(-1))...)
 	return &proc{startIn(t, opened(t, nc), config(t, pid)), link, nc}
 }
 
@@ -119,17 +95,9 @@ func TestLeaveWithoutADeadlineEnds(t *testing.T) {
 			}
 			a.link.Cut()
 			time.Sleep(test.away)
-			began := time.Now()
 			left := natstest.Go(func() error { return a.Leave(context.WithoutCancel(t.Context())) })
-			select {
-			case err := <-left:
-				if err == nil {
-					t.Error("Leave over a cut link succeeded")
-				}
-			case <-time.After(3 * ttl):
-				t.Errorf("Leave has not returned %v after it was called", time.Since(began))
-				a.link.Heal()
-				<-left
+			if err := natstest.AwaitWithin(t, 3*ttl, "Leave to return", left); err == nil {
+				t.Error("Leave over a cut link succeeded")
 			}
 			a.nc.Close()
 			if g, err := b.Claim("c.e.x0").Acquire(within(t, time.Minute), 0); err != nil {

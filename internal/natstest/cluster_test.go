@@ -1,7 +1,6 @@
 package natstest
 
 import (
-	"context"
 	"slices"
 	"strings"
 	"testing"
@@ -15,9 +14,7 @@ func publish(t *testing.T, js jetstream.JetStream, data string) {
 	t.Helper()
 	deadline := time.Now().Add(30 * time.Second)
 	for {
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-		_, err := js.Publish(ctx, "s.a", []byte(data))
-		cancel()
+		_, err := js.Publish(Within(t, 2*time.Second), "s.a", []byte(data))
 		if err == nil {
 			return
 		}
@@ -33,9 +30,7 @@ func awaitLast(t *testing.T, st jetstream.Stream, want string) {
 	t.Helper()
 	deadline := time.Now().Add(30 * time.Second)
 	for {
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-		m, err := st.GetLastMsgForSubject(ctx, "s.a")
-		cancel()
+		m, err := st.GetLastMsgForSubject(Within(t, 10*time.Second), "s.a")
 		if err == nil && string(m.Data) == want {
 			return
 		}

@@ -6,6 +6,8 @@
 // form one JetStream cluster. A [Link] is a way to a server that can be cut. A [Proxy] is one in real time, over TCP:
 // it can also be narrow ([Proxy.Rate]) and far ([Proxy.Delay]).
 //
+// [Check] and [Must] are for steps that must succeed, [Await] and [Eventually] for waits with a deadline.
+//
 // Only tests import this package.
 //
 // # Failure handling

@@ -18,21 +18,16 @@ import (
 func newStream(t *testing.T, nc *nats.Conn, replicas int) (jetstream.JetStream, jetstream.Stream) {
 	t.Helper()
 	js := JetStream(t, nc)
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-	defer cancel()
-	st, err := js.CreateStream(ctx, jetstream.StreamConfig{
+	return js, CreateStream(t, js, jetstream.StreamConfig{
 		Name: "S", Subjects: []string{"s.>"}, Storage: jetstream.FileStorage, Replicas: replicas,
 		MaxMsgsPerSubject: 1, AllowMsgTTL: true, AllowDirect: true,
 		SubjectDeleteMarkerTTL: time.Second,
 	})
-	Check(t, err)
-	return js, st
 }
 
 func messages(t *testing.T, st jetstream.Stream) uint64 {
 	t.Helper()
-	info := Must(st.Info(t.Context()))(t)
-	return info.State.Msgs
+	return Must(st.Info(t.Context()))(t).State.Msgs
 }
 
 func TestBubbleTTL(t *testing.T) {
@@ -168,7 +163,7 @@ func waitStatus(t *testing.T, nc *nats.Conn, want nats.Status) time.Duration {
 func TestLinkCut(t *testing.T) {
 	Bubble(t, func(t *testing.T, s *Server) {
 		link := s.Link()
-		nc := s.Connect(append(FastOptions(), nats.InProcessServer(link))...)
+		nc := s.Connect(link.Options()...)
 		peer := s.Connect()
 		sub := Must(peer.SubscribeSync("x"))(t)
 		Flush(t, peer)
@@ -203,7 +198,7 @@ func TestLinkCut(t *testing.T) {
 func TestLinkShortCut(t *testing.T) {
 	Bubble(t, func(t *testing.T, s *Server) {
 		link := s.Link()
-		nc := s.Connect(append(FastOptions(), nats.InProcessServer(link))...)
+		nc := s.Connect(link.Options()...)
 		link.Cut()
 		time.AfterFunc(1500*time.Millisecond, link.Heal)
 		start := time.Now()
@@ -220,7 +215,7 @@ func TestLinkShortCut(t *testing.T) {
 func TestLinkCutReplies(t *testing.T) {
 	Bubble(t, func(t *testing.T, s *Server) {
 		link := s.Link()
-		nc := s.Connect(append(FastOptions(), nats.InProcessServer(link))...)
+		nc := s.Connect(link.Options()...)
 		js, _ := newStream(t, nc, 1)
 		link.CutReplies()
 		ctx := Within(t, time.Second)
@@ -241,7 +236,7 @@ func TestLinkCutReplies(t *testing.T) {
 func TestLinkKill(t *testing.T) {
 	Bubble(t, func(t *testing.T, s *Server) {
 		link := s.Link()
-		nc := s.Connect(append(FastOptions(), nats.InProcessServer(link))...)
+		nc := s.Connect(link.Options()...)
 		js, st := newStream(t, nc, 1)
 
 		// A write held back by a cut is lost with the connection.
@@ -274,7 +269,7 @@ func TestLinkCutInHandshake(t *testing.T) {
 		link := s.Link()
 		var conns []*nats.Conn
 		for range 10 {
-			conns = append(conns, s.Connect(append(FastOptions(), nats.InProcessServer(link))...))
+			conns = append(conns, s.Connect(link.Options()...))
 		}
 		for range 20 {
 			link.Kill()
@@ -313,7 +308,7 @@ func TestStart(t *testing.T) {
 
 	// A link works in real time too.
 	link := s.Link()
-	cut := s.Connect(append(FastOptions(), nats.InProcessServer(link))...)
+	cut := s.Connect(link.Options()...)
 	link.Sever()
 	waitStatus(t, cut, nats.RECONNECTING)
 	link.Heal()

@@ -15,7 +15,7 @@ import (
 func TestLivingKnowsWhoLeftLongAgo(t *testing.T) {
 	for _, pause := range []time.Duration{time.Minute, 2 * time.Hour} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-			h := &hall{ears: map[int]func(string, []byte){}}
+			h := newHall()
 			a := take(t, s, h, "a", false)
 			st, _ := a.session.State()
 			last := &roster.Member{PID: "a", Inc: st.Hold.Incarnation}

@@ -48,7 +48,7 @@ func atDesk(p *part) { p.domain = natstest.DeskDomain }
 // step that is announced again changes nothing.
 func TestMissedStepComesAgain(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		h, d := &hall{ears: map[int]func(string, []byte){}}, newDesk(t, s)
+		h, d := newHall(), newDesk(t, s)
 		a, b := take(t, s, h, "a", true), take(t, s, h, "b", false, atDesk)
 		a.wants.Store(named("a"))
 		b.until(t, 1)
@@ -82,7 +82,7 @@ func TestBeaconsOfMany(t *testing.T) {
 		every   time.Duration
 	}{{10, 5 * time.Second}, {1000, 10 * time.Second}} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-			h, said := &hall{ears: map[int]func(string, []byte){}}, make(chan time.Time, 100)
+			h, said := newHall(), make(chan time.Time, 100)
 			stop := natstest.Must((&seat{h: h}).OnSignal("", func(string, []byte) { said <- time.Now() }))(t)
 			defer stop()
 			var all []string
@@ -113,7 +113,7 @@ func TestBeaconsOfMany(t *testing.T) {
 func TestFollowersOfManyDoNotReadAtOnce(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		h, d := &hall{ears: map[int]func(string, []byte){}}, newDesk(t, s)
+		h, d := newHall(), newDesk(t, s)
 		a := take(t, s, h, "a", true)
 		var all []string
 		for i := range 1003 {
@@ -163,7 +163,7 @@ func TestFollowersOfManyDoNotReadAtOnce(t *testing.T) {
 // before.
 func TestForgedViewIsNotLookedForForEver(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		h, d := &hall{ears: map[int]func(string, []byte){}}, newDesk(t, s)
+		h, d := newHall(), newDesk(t, s)
 		a, b := take(t, s, h, "a", true), take(t, s, h, "b", false, atDesk)
 		a.wants.Store(named("a"))
 		v := b.until(t, 1)
@@ -189,7 +189,7 @@ func TestForgedViewIsNotLookedForForEver(t *testing.T) {
 // gets it.
 func TestRemovedViewIsWrittenAgain(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		h := &hall{ears: map[int]func(string, []byte){}}
+		h := newHall()
 		a := take(t, s, h, "a", true, func(p *part) {
 			p.plan = func(before, next *roster.View) bool { // gives a member what it has, and otherwise something new
 				for _, m := range next.Members {
@@ -225,7 +225,7 @@ func TestRemovedViewIsWrittenAgain(t *testing.T) {
 // last view that they have seen, so that they follow the next one.
 func TestStoredViewIsOlderThanTheMembers(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		h := &hall{ears: map[int]func(string, []byte){}}
+		h := newHall()
 		a, b := take(t, s, h, "a", true), take(t, s, h, "b", false)
 		a.wants.Store(named("a"))
 		b.until(t, 1)
@@ -247,7 +247,7 @@ func TestStoredViewIsOlderThanTheMembers(t *testing.T) {
 // lower token, so the next coordinator claims the roster again until its token is higher.
 func TestMembersHaveSeenALaterCoordinator(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		h := &hall{ears: map[int]func(string, []byte){}}
+		h := newHall()
 		a, b := take(t, s, h, "a", true), take(t, s, h, "b", false)
 		a.wants.Store(named("a", "b"))
 		v := b.until(t, 2)
@@ -265,7 +265,7 @@ func TestMembersHaveSeenALaterCoordinator(t *testing.T) {
 // coordinated, and all members have them.
 func TestViewsOfALaterLevel(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		h := &hall{ears: map[int]func(string, []byte){}}
+		h := newHall()
 		a, b := take(t, s, h, "a", true), take(t, s, h, "b", false)
 		a.wants.Store(named("a"))
 		a.until(t, 1)

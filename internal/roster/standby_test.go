@@ -39,7 +39,7 @@ func standing(parts []*part) (n int) {
 // for its claim.
 func TestStandbysGoBackAfterAnOutage(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		h := &hall{ears: map[int]func(string, []byte){}}
+		h := newHall()
 		parts, _ := crowd(t, s, h, 40)
 		standing := func() int { return standing(parts) }
 		time.Sleep(20 * time.Second)
@@ -59,7 +59,7 @@ func TestStandbysGoBackAfterAnOutage(t *testing.T) {
 // begin to watch the claim.
 func TestOthersLeaveACrashToTheStandbys(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		h := &hall{ears: map[int]func(string, []byte){}}
+		h := newHall()
 		parts, list := crowd(t, s, h, 44, func(p *part) { p.lease = 20 * time.Second })
 		time.Sleep(20 * time.Second)
 		v := parts[0].until(t, len(list))
@@ -93,7 +93,7 @@ func TestOthersLeaveACrashToTheStandbys(t *testing.T) {
 // others replaces it after a lease, as in any other roster.
 func TestStandbysAreThoseThatMayCoordinate(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		h := &hall{ears: map[int]func(string, []byte){}}
+		h := newHall()
 		others := named(strings.Fields(strings.Repeat("m ", 40))...)
 		for i, m := range others {
 			m.PID, m.OwnOnly = fmt.Sprint("m", i), true
@@ -121,7 +121,7 @@ func TestStandbysAreThoseThatMayCoordinate(t *testing.T) {
 // A coordinator is heard even while its write is not acknowledged.
 func TestCoordinatorIsHeardWhileItWrites(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		h, d := &hall{ears: map[int]func(string, []byte){}}, newDesk(t, s)
+		h, d := newHall(), newDesk(t, s)
 		a, b := take(t, s, h, "a", true, atDesk), take(t, s, h, "b", false)
 		a.wants.Store(named("a"))
 		b.until(t, 1)

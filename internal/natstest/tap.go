@@ -1,0 +1,30 @@
+package natstest
+
+import (
+	"net"
+
+	"github.com/nats-io/nats.go"
+)
+
+// Tap returns a way over l. Before a client writes anything, write gets the bytes, and may change them.
+func (l *Link) Tap(write func([]byte)) nats.InProcessConnProvider { return tap{l, write} }
+
+type tap struct {
+	link  *Link
+	write func([]byte)
+}
+
+func (t tap) InProcessConn() (net.Conn, error) {
+	c, err := t.link.InProcessConn()
+	return &tapped{c, t.write}, err
+}
+
+type tapped struct {
+	net.Conn
+	write func([]byte)
+}
+
+func (c *tapped) Write(b []byte) (int, error) {
+	c.write(b)
+	return c.Conn.Write(b)
+}
