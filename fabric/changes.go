@@ -33,6 +33,8 @@ func memberOf(m *roster.Member) Member {
 // change in the order of the views. A slow reader may miss a state that lasted only a short time,
 // but never the final state: after the last change, all changes together give the view. The
 // iteration ends with an error when ctx ends or the node closes.
+//
+// Only members write views. So an observer learns of the end of the last members up to 15 s late.
 func (n *Node) Changes(ctx context.Context) iter.Seq2[Change, error] {
 	return func(yield func(Change, error) bool) {
 		told, changed := n.members.View()

@@ -34,7 +34,7 @@ func watch(ctx context.Context, nats, cluster string, w io.Writer) error {
 	node, err := fabric.Join(ctx, fabric.Config{
 		Cluster: cluster,
 		Login:   login.Context(nats),
-		Role:    fabric.RoleObserver, // an observer only looks: it is no member, and needs few permissions
+		Role:    fabric.RoleObserver, // an observer only looks: it is no member, and sees the last member's end up to 15 s late
 	})
 	if err != nil {
 		return err
