@@ -17,8 +17,8 @@ func RestOf(value []byte, r any) Rest {
 		return nil
 	}
 	t := reflect.TypeOf(r)
-	for i := range t.NumField() {
-		name, _, _ := strings.Cut(t.Field(i).Tag.Get("json"), ",")
+	for field := range t.Fields() {
+		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
 		delete(fields, name)
 	}
 	if len(fields) == 0 {
