@@ -40,6 +40,7 @@ type flags struct {
 	stdin    bool
 	events   string
 	priority int
+	preempt  bool
 	master   server.Flags
 }
 
@@ -88,6 +89,8 @@ func (w *wrapper) check(fs *pflag.FlagSet) error {
 		return exit.Usagef("--at-most %d: choose between 1 and %d", w.atMost, seat.Max)
 	case w.atMost > 0 && w.period > 0:
 		return exit.Usagef("--at-most and --once exclude each other: to limit jobs, let the COMMAND of each be: fabric-node lead LIMIT --at-most %d -- ...", w.atMost)
+	case w.preempt && (w.period > 0 || w.atMost > 0):
+		return exit.Usagef("--preempt would break off the running command of --once or --at-most: leave it out")
 	case len(w.label) > maxCommand || w.label != "" && !w.job:
 		return exit.Usagef("--label is for jobs (--once, cron), and has at most %d bytes", maxCommand)
 	case w.retry && w.stdin:
@@ -186,7 +189,7 @@ func (w *wrapper) joined(ctx context.Context, ep cli.Endpoint, out *events.Strea
 
 // stand makes the elections.
 func (w *wrapper) stand() error {
-	cfg := election.Config{Grace: w.ahead(), Priority: w.priority, MaxLate: w.maxLate, Logger: w.a.Log}
+	cfg := election.Config{Grace: w.ahead(), Priority: w.priority, Preempt: w.preempt, MaxLate: w.maxLate, Logger: w.a.Log}
 	if w.maxLate > 0 { // the process was there while it waited for its server
 		cfg.MaxLate = max(w.maxLate, time.Since(w.called))
 	}
