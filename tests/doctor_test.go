@@ -95,19 +95,16 @@ func TestDoctorFindsALostCopy(t *testing.T) {
 	awaitDiagnosis(t, c.URL(), "history", "identity")
 	js := natstest.JetStream(t, c.Connect())
 	stream := natstest.Stream(t, js, history)
-	cfg, records := stream.CachedInfo().Config, stream.CachedInfo().State.Msgs
-	for _, cfg.Replicas = range []int{1, 3} {
-		until(t, func() error { // the others may still take the server for offline
-			_, err := js.UpdateStream(t.Context(), cfg)
-			return err
-		})
-		until(t, func() error {
-			others := natstest.Must(stream.Info(t.Context()))(t).Cluster.Replicas
-			return unless(len(others) == cfg.Replicas-1, "the history has %d copies, want %d", 1+len(others), cfg.Replicas)
-		})
-	}
+	records := stream.CachedInfo().State.Msgs
+	c.Stop(victim)
+	natstest.Check(t, os.RemoveAll(filepath.Dir(filepath.Dir(blocks[0]))))
+	c.Start(victim)
 	awaitDiagnosis(t, c.URL(), "identity")
 	c.WaitReady()
+	natstest.Eventually(t, "the server to lead the history, and so to answer from its own copy", func() bool {
+		c.StepDown(history)
+		return c.LeaderOf(history) == victim
+	})
 	if info, err := stream.Info(t.Context()); err != nil || info.State.Msgs < records {
 		t.Errorf("the history had %d records, and has %+v, %v", records, info, err)
 	}
