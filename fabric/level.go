@@ -96,7 +96,7 @@ func release() string {
 		return ""
 	}
 	for _, m := range append(info.Deps, &info.Main) {
-		if m.Path == modulePath && strings.HasPrefix(m.Version, "v") {
+		if m.Path == modulePath && m.Replace == nil && strings.HasPrefix(m.Version, "v") {
 			return m.Version
 		}
 	}
