@@ -204,7 +204,7 @@ func TestClusterSharesAreWhole(t *testing.T) {
 		for _, n := range []int{7, 1, 4} {
 			before := a.Share()
 			a.resize(t, n)
-			if got := a.Share(); !got.same(before) && got.Workers != n {
+			if got := a.Share(); !got.same(before) {
 				t.Errorf("share = %v right after SetWorkers(%d), want the former until a view grants it", got, n)
 			}
 			a.awaitShare(t, time.Minute, 0, n, n+2)
@@ -281,10 +281,6 @@ func TestClusterCutMemberLosesItsIndexAndComesBack(t *testing.T) {
 func TestClusterDuplicates(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := in(t, s, "a", Config{})
-		_, err := fabric.Join(within(t, time.Minute), fabric.Config{Cluster: "c", PID: "a", NATS: []nats.Option{nats.InProcessServer(s.Link())}})
-		if !errors.Is(err, fabric.ErrPIDInUse) {
-			t.Errorf("a second node under the PID = %v, want ErrPIDInUse", err)
-		}
 		if _, err := Join(within(t, time.Minute), a.node, Config{Group: "g"}); !errors.Is(err, ErrJoined) {
 			t.Errorf("the same node again = %v, want ErrJoined", err)
 		}
@@ -313,9 +309,13 @@ func TestClusterLeaveTellsOnce(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := in(t, s, "a", Config{}), in(t, s, "b", Config{Workers: 2})
 		a.awaitShare(t, time.Minute, 0, 1, 3)
-		withdraw(t, a)
+		began := time.Now()
+		withdraw(t, a) // it coordinates the group
 		withdraw(t, a)
 		b.awaitShare(t, time.Minute, 0, 2, 2)
+		if took := time.Since(began); took > time.Second {
+			t.Errorf("b has all indices after %v, want a settle window", took)
+		}
 		leaveFabric(t, b.node)
 		if cause := context.Cause(b.Context()); !errors.Is(cause, fabric.ErrClosed) {
 			t.Errorf("b's group ends with %v, want fabric.ErrClosed", cause)

@@ -51,19 +51,6 @@ func TestBeaconWhileTheFabricChanges(t *testing.T) {
 	})
 }
 
-// The member that coordinates the group leaves it at once, and the other member goes on.
-func TestCoordinatorLeavesItsGroup(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := in(t, s, "a", Config{}), in(t, s, "b", Config{})
-		began := time.Now()
-		withdraw(t, a)
-		b.awaitShare(t, time.Minute, 0, 1, 1)
-		if took := time.Since(began); took > time.Second {
-			t.Errorf("b has all indices after %v, want a settle window", took)
-		}
-	})
-}
-
 // The member that coordinates the fabric and the group is killed, and nobody sends it anything. The others have its share
 // soon, whenever that happens. In a strict group its lease decides all the same.
 func TestCoordinatorKilled(t *testing.T) {

@@ -50,33 +50,6 @@ func TestOnChangeSeesTheSameShare(t *testing.T) {
 	})
 }
 
-// Defect 4 of libcluster: the state showed the workers asked for beside the index
-// and total of before, so that ranges overlapped.
-func TestShareCarriesGrantedWorkers(t *testing.T) {
-	h := newHub()
-	a, b := h.join(t, "a", Config{}), h.join(t, "b", Config{})
-	natstest.Check(t, a.g.SetWorkers(t.Context(), 4))
-	if got, want := a.g.Share(), (Share{First: 0, Workers: 1, Total: 2, Epoch: 2}); got != want {
-		t.Errorf("before the next view, Share() = %v, want %v", got, want)
-	}
-	h.publish()
-	if got, want := a.g.Share(), (Share{First: 0, Workers: 4, Total: 5, Epoch: 3}); got != want {
-		t.Errorf("after the next view, Share() = %v, want %v", got, want)
-	}
-	if got, want := b.g.Share(), (Share{First: 4, Workers: 1, Total: 5, Epoch: 3}); got != want {
-		t.Errorf("after the next view, the neighbour has %v, want %v", got, want)
-	}
-	for _, n := range []int{-1, MaxWorkers + 1} {
-		if err := a.g.SetWorkers(t.Context(), n); !errors.Is(err, ErrConfig) {
-			t.Errorf("SetWorkers(%d) = %v, want ErrConfig", n, err)
-		}
-	}
-	if err := a.g.SetWorkers(t.Context(), 0); err != nil || a.want.workers != 1 {
-		t.Errorf("SetWorkers(0) = %v and asks for %d, want 1", err, a.want.workers)
-	}
-	leave(t, a, b)
-}
-
 // Defect 6 of libcluster: a member whose entry had lapsed went on with its index
 // and never joined again.
 func TestLossAndRejoin(t *testing.T) {

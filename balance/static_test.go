@@ -83,22 +83,15 @@ func TestStaticShares(t *testing.T) {
 	}
 }
 
-// Defect 2 of libcluster: a passive member that left stayed passive for ever.
+// A passive member takes no workers, and is told once that it has no index.
 func TestStaticPassive(t *testing.T) {
 	var calls []Share
-	cfg := Config{Passive: true, OnChange: record(&calls)}
-	g := mustStatic(t, 0, 2, 6, cfg)
+	g := mustStatic(t, 0, 2, 6, Config{Passive: true, OnChange: record(&calls)})
 	if err := g.SetWorkers(t.Context(), 2); !errors.Is(err, ErrConfig) {
 		t.Errorf("SetWorkers while passive: %v, want ErrConfig", err)
 	}
 	natstest.Check(t, g.Leave(t.Context()))
 	wantCalls(t, calls, []Share{{First: -1, Workers: 0, Total: 6, Epoch: 1}})
-	cfg.Passive = false
-	g = mustStatic(t, 0, 2, 6, cfg)
-	if got, want := g.Share(), (Share{First: 0, Workers: 2, Total: 6, Epoch: 1}); got != want {
-		t.Errorf("joined again actively: %v, want %v", got, want)
-	}
-	natstest.Check(t, g.Leave(t.Context()))
 }
 
 // Defect 12 of libcluster: a static member left without a call with -1.

@@ -227,6 +227,9 @@ func TestGraceOfACutLeader(t *testing.T) {
 		}
 		la.Heal()
 		time.Sleep(time.Minute)
+		if a.Incarnation() == 0 {
+			t.Error("the old leader has no lease again")
+		}
 		if !tb.Valid() {
 			t.Error("the return of the old leader ended the term")
 		}
@@ -370,14 +373,6 @@ func TestLeadersOfASlowReader(t *testing.T) {
 		}
 		if n > 20 {
 			t.Errorf("%d reports to a reader that takes 3 s for each", n)
-		}
-	})
-}
-
-func TestLeadersEndsWhenTheLoopIsLeft(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		for range of(t, join(t, s, "a"), 0).Leaders(t.Context()) {
-			break // the bubble finds what is left behind
 		}
 	})
 }

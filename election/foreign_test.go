@@ -21,8 +21,8 @@ func TestForeignRecord(t *testing.T) {
 		nc := s.Connect()
 		for _, garbage := range []string{"garbage", "{}", `{"key":"c.e.y","state":"held","pid":"b"}`, "", "null", `{"key":"c.e.x","state":"mine"}`} {
 			natstest.Must(nc.RequestMsg(&nats.Msg{Subject: "$KV.fab_c_production.c.e.x", Header: nats.Header{"Fab-Guard": {"0"}}, Data: []byte(garbage)}, time.Second))(t)
-			if _, err := e.Campaign(within(t, time.Minute)); !errors.Is(err, election.ErrForeign) {
-				t.Errorf("Campaign over %q = %v, want ErrForeign", garbage, err)
+			if _, err := e.Campaign(within(t, time.Minute)); !errors.Is(err, election.ErrForeign) || !strings.Contains(err.Error(), "c.e.x") {
+				t.Errorf("Campaign over %q = %v, want ErrForeign and the key", garbage, err)
 			}
 			if _, err := e.Leader(t.Context()); !errors.Is(err, election.ErrForeign) {
 				t.Errorf("Leader over %q = %v, want ErrForeign", garbage, err)

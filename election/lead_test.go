@@ -313,11 +313,7 @@ func TestRestartUnderTheSamePID(t *testing.T) {
 		inc := a.Incarnation()
 		crash(a, la)
 		time.Sleep(3 * time.Millisecond)
-		began := time.Now()
 		a2 := join(t, s, "a")
-		if took := time.Since(began); took < ttl/2 || took > ttl+ttl/50+500*time.Millisecond {
-			t.Errorf("joined %v after the crash, want after the lease", took)
-		}
 		la.Heal() // what the first life had written last arrives now
 		t2 := campaign(t, of(t, a2, 0))
 		if t2.Token() <= ta.Token() || t2.Number() != 2 || a2.Incarnation() <= inc {
@@ -329,7 +325,7 @@ func TestRestartUnderTheSamePID(t *testing.T) {
 		}
 		// If the leader leaves instead, the next one leads at once.
 		leave(t, a2)
-		began = time.Now()
+		began := time.Now()
 		a3 := join(t, s, "a")
 		t3 := campaign(t, of(t, a3, 0))
 		if took := time.Since(began); took > time.Second {

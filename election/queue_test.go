@@ -139,10 +139,10 @@ func TestTryDuringAHandOver(t *testing.T) {
 	})
 }
 
-// Try does not preempt, because a process that tries may not want to lead afterwards.
+// Try neither waits for a leader nor preempts it, because a process that tries may not want to lead afterwards.
 func TestTryDoesNotPreempt(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		term := campaign(t, ranked(t, join(t, s, "a"), 1, false))
+		term := natstest.Must(ranked(t, join(t, s, "a"), 1, false).Try(within(t, time.Second)))(t)
 		b := ranked(t, join(t, s, "b"), 2, true)
 		for range 3 {
 			if _, err := b.Try(within(t, time.Second)); !errors.Is(err, election.ErrTaken) {
@@ -158,5 +158,6 @@ func TestTryDoesNotPreempt(t *testing.T) {
 		<-term.Context().Done()
 		resign(t, term)
 		resign(t, <-next)
+		resign(t, natstest.Must(b.Try(within(t, time.Second)))(t)) // nobody leads
 	})
 }

@@ -72,18 +72,6 @@ func TestStates(t *testing.T) {
 	})
 }
 
-func TestTryDoesNotWait(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := of(t, join(t, s, "a"), 0), of(t, join(t, s, "b"), 0)
-		ta := natstest.Must(a.Try(within(t, time.Second)))(t)
-		if _, err := b.Try(within(t, time.Second)); !errors.Is(err, election.ErrTaken) {
-			t.Errorf("Try beside a leader = %v, want ErrTaken", err)
-		}
-		resign(t, ta)
-		resign(t, natstest.Must(b.Try(within(t, time.Second)))(t))
-	})
-}
-
 // The bucket takes no writes for three leases. A term with HoldOnSuspend is suspended. When writes pass
 // again, the same term goes on, although a candidate is waiting.
 func TestHoldOnSuspendResumes(t *testing.T) {

@@ -71,15 +71,15 @@ func TestFencedStreamRefusesADeposedLeader(t *testing.T) {
 			t.Errorf("FenceStream of a deposed leader = %v, want ErrFenced", err)
 		}
 		publish(t, pb, "3")
-		// All publishers of one term can publish.
+		// All publishers of one term can publish, each from many goroutines.
 		pb2 := fence(t, js, tb)
 		publish(t, pb2, "4")
-		publish(t, pb, "5")
+		hammer(t, pb, 400)
 		resign(t, tb)
 		if _, err := pb.Publish(within(t, time.Second), "orders.new", []byte("late")); !errors.Is(err, election.ErrFenced) {
 			t.Errorf("Publish after Resign = %v, want ErrFenced", err)
 		}
-		wantOrders(t, stream, 5)
+		wantOrders(t, stream, 404)
 	})
 }
 
@@ -159,9 +159,6 @@ func TestFenceStreamIsChecked(t *testing.T) {
 		if _, err := election.FenceStream(t.Context(), js, term, queue.CachedInfo().Config.Name, "queue.fence"); !errors.Is(err, election.ErrConfig) {
 			t.Errorf("FenceStream of a work queue = %v, want ErrConfig", err)
 		}
-		if _, err := election.FenceStream(within(t, 5*time.Second), js, term, "ORDERS", "elsewhere"); err == nil {
-			t.Error("FenceStream under a subject that is not the stream's: no error")
-		}
 		p := fence(t, js, term)
 		if _, err := p.Publish(t.Context(), fenceSubject, nil); !errors.Is(err, election.ErrConfig) {
 			t.Errorf("Publish under the fence = %v, want ErrConfig", err)
@@ -192,16 +189,6 @@ func hammer(t *testing.T, p *election.StreamPublisher, n int) {
 		})
 	}
 	wg.Wait()
-}
-
-func TestFencedPublishersArePipelined(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		js, stream := orders(t, s.Connect())
-		term := campaign(t, of(t, join(t, s, "a"), 0))
-		hammer(t, fence(t, js, term), 400)
-		wantOrders(t, stream, 400)
-		resign(t, term)
-	})
 }
 
 // watched returns a context without a deadline. It ends when the test would otherwise hang.

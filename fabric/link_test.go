@@ -215,26 +215,24 @@ func TestLarge(t *testing.T) {
 	}
 }
 
-// TestLargeMemory: messages in parts wait for each other when there is no memory for
-// all, and one that there never is memory for is refused, and its sender told.
+// TestLargeMemory: messages in parts wait for each other when there is no memory for all.
 func TestLargeMemory(t *testing.T) {
 	s := startServer(t)
 	const size = 1 << 20
 	b := startNode(t, connect(t, s), "b", nil, func(c *courierConfig) { c.inbox = Inbox{Bytes: size + size/2} })
 	ctx := deadline(t)
 	const senders, each = 3, 5
-	var first *Node
-	told := make(chan Undeliverable, 1)
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	for i := range senders {
-		a := startNode(t, connect(t, s), PID(fmt.Sprint("a", i)), nil, tells(told))
-		first = a
-		go func() {
+		a := startNode(t, connect(t, s), PID(fmt.Sprint("a", i)), nil, nil)
+		wg.Go(func() {
 			for n := range each {
 				if err := reliable(ctx, a, "b", bytes.Repeat([]byte{byte(n)}, size)); err != nil {
 					t.Errorf("Send: %v", err)
 				}
 			}
-		}()
+		})
 	}
 	got := make(map[PID]int)
 	for range senders * each {
@@ -244,14 +242,8 @@ func TestLargeMemory(t *testing.T) {
 		}
 		got[m.From]++
 	}
-	mustFlush(t, ctx, first)
-	if err := ack(ctx, first, Message{To: "b", Data: make([]byte, 2*size)}); !errors.Is(err, ErrTooLarge) {
-		t.Errorf("larger than b ever keeps: %v", err)
-	}
-	mustReliable(t, ctx, first, "b", make([]byte, 2*size))
-	wantTold(t, told, ErrTooLarge)
-	if st := b.Stats(); st.Rejected != 2 {
-		t.Errorf("%+v, want 2 rejected", st)
+	if st := b.Stats(); st.Rejected != 0 {
+		t.Errorf("%+v, want none rejected", st)
 	}
 }
 

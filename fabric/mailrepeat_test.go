@@ -82,54 +82,41 @@ func TestMailAfterSilence(t *testing.T) {
 	})
 }
 
-// A message that may be stored is not repeated once the server has forgotten its id,
-// whatever it answered to the other attempts.
-func TestMailNotRepeatedTooLate(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a := join(t, s, "a")
-		mustPost(t, a, "a", "makes the stream")
-		muteMail(t, s, true)
-		nc := s.Connect()
-		first := true
-		natstest.Subscribe(t, nc, "fab.c.production.d.b.a", func(m *nats.Msg) {
-			if !first { // the first is stored; then the server says that it has no leader
-				_ = m.Respond([]byte(`{"error":{"code":503,"err_code":10008,"description":"busy"}}`))
-			}
-			first = false
-		})
-		began := time.Now()
-		err := post(within(t, 2*time.Minute), a, "b", "once")
-		if took := time.Since(began); !errors.Is(err, fabric.ErrUnknownOutcome) || took > time.Minute {
-			t.Errorf("it took %v: %v", took, err)
-		}
-		if n := waiting(t, a, "b"); n != 1 {
-			t.Errorf("it is stored %d times", n)
-		}
-	})
-}
-
 // sending has a send data, and gives its error to the channel.
 func sending(t *testing.T, a *fabric.Node, data string) <-chan error {
 	ctx := within(t, time.Minute)
 	return natstest.Go(func() error { return post(ctx, a, "b", data) })
 }
 
-// A message that may be stored is not said to be refused, whatever the server answers to its other attempts.
+// A message that may be stored is not said to be refused, whatever the server answers to its other attempts. Nor is
+// it repeated once the server has forgotten its id, however long its caller waits.
 func TestMailRefusedAgain(t *testing.T) {
+	const refused = `{"error":{"code":400,"err_code":%d,"description":"d"},"stream":"fab_c_production_mail"}`
+	deadlines := map[string]time.Duration{`{"error":{"code":503,"err_code":10008,"description":"busy"}}`: 2 * time.Minute}
 	for _, code := range []int{10077, 10054, 10023, 10071, 10008} {
+		deadlines[fmt.Sprintf(refused, code)] = 0 // none
+	}
+	for answer, deadline := range deadlines {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 			a := join(t, s, "a")
-			mustPost(t, a, "b", "makes the stream")
+			mustPost(t, a, "a", "makes the stream")
 			muteMail(t, s, true) // it stores what comes
-			nc, attempts := s.Connect(), 0
-			natstest.Subscribe(t, nc, "fab.c.production.d.b.a", func(m *nats.Msg) {
+			attempts := 0
+			natstest.Subscribe(t, s.Connect(), "fab.c.production.d.b.a", func(m *nats.Msg) {
 				if attempts++; attempts > 1 {
-					_ = m.Respond(fmt.Appendf(nil, `{"error":{"code":400,"err_code":%d,"description":"d"},"stream":"fab_c_production_mail"}`, code))
+					_ = m.Respond([]byte(answer))
 				}
 			})
-			err := post(t.Context(), a, "b", "1")
+			ctx, began := t.Context(), time.Now()
+			if deadline > 0 {
+				ctx = within(t, deadline)
+			}
+			err := post(ctx, a, "b", "once")
 			if !errors.Is(err, fabric.ErrUnknownOutcome) || errors.Is(err, fabric.ErrMailboxFull) || errors.Is(err, fabric.ErrTooLarge) {
-				t.Errorf("refused with %d: %v, want an unknown outcome", code, err)
+				t.Errorf("refused with %s: %v, want an unknown outcome", answer, err)
+			}
+			if took, n := time.Since(began), waiting(t, a, "b"); took > time.Minute || n != 1 {
+				t.Errorf("refused with %s: it took %v, and the message is stored %d times", answer, took, n)
 			}
 		})
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"os"
 	"strings"
 	"sync"
 	"testing"
@@ -273,13 +274,14 @@ func TestJoinUnderAPIDThatWasHeld(t *testing.T) {
 		if took := time.Since(began); !errors.Is(err, fabric.ErrPIDInUse) || took > ttl*3/8+100*time.Millisecond {
 			t.Errorf("Join = %v after %v, want ErrPIDInUse by the first renewal (%v)", err, took, ttl*3/8)
 		}
-		if e, ok := errors.AsType[*fabric.PIDInUseError](err); !ok || e.PID != "a" || e.Host == "" {
-			t.Errorf("Join = %v, want a *PIDInUseError that says who and where", err)
+		host := natstest.Must(os.Hostname())(t)
+		if e, ok := errors.AsType[*fabric.PIDInUseError](err); !ok || e.PID != "a" || e.Host != host || e.Since.IsZero() {
+			t.Errorf("Join = %v, want a *PIDInUseError that says who, where and since when", err)
 		}
 		leave(t, a)
 		began = time.Now()
 		a, link := joinLink(t, s, "a")
-		if took := time.Since(began); took > 200*time.Millisecond {
+		if took := time.Since(began); took > 50*time.Millisecond {
 			t.Errorf("joined %v after the holder left, want at once", took)
 		}
 		crash(a, link)

@@ -91,6 +91,7 @@ func TestLeaveIsSeenAtOnceAndCrashAfterTheLease(t *testing.T) {
 		if ch := <-kinds; ch.Kind != fabric.Left || ch.Member.PID != "b" || time.Since(began) > 100*time.Millisecond {
 			t.Errorf("after the leave: %v of %s, %v late", ch.Kind, ch.Member.PID, time.Since(began))
 		}
+		inc, events := c.Incarnation(), happenings(t, c)
 		link.Cut()
 		began = time.Now()
 		ch := <-kinds
@@ -101,28 +102,11 @@ func TestLeaveIsSeenAtOnceAndCrashAfterTheLease(t *testing.T) {
 		if ch := <-kinds; ch.Kind != fabric.Joined || ch.Member.PID != "c" || ch.Member.Incarnation == 0 {
 			t.Errorf("after the return: %v of %s", ch.Kind, ch.Member.PID)
 		}
-		await(t, c, "a", "c")
-		leave(t, a)
-	})
-}
-
-func TestLostLeaseRejoins(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, link := joinLink(t, s, "a")
-		b := join(t, s, "b")
-		await(t, b, "a", "b")
-		inc := a.Incarnation()
-		events := happenings(t, a)
-		link.Cut()
-		await(t, b, "b")
-		link.Heal()
 		if e := expect(t, events, fabric.Rejoined); e.Incarnation <= inc {
 			t.Errorf("rejoined as incarnation %d, was %d", e.Incarnation, inc)
 		}
-		await(t, b, "a", "b")
-		await(t, a, "a", "b")
-		a.Leave(t.Context())
-		b.Leave(t.Context())
+		await(t, c, "a", "c")
+		leave(t, a)
 	})
 }
 

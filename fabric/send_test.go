@@ -131,11 +131,15 @@ func TestPayloadTooSmall(t *testing.T) {
 	}
 }
 
-// TestOrder interleaves both ways of sending: 100 000 messages, all once, in order.
+// TestOrder interleaves sends, broadcasts and messages to topics: 100 000 messages, all once, in order.
 func TestOrder(t *testing.T) {
 	const total = 100_000
 	a, b := pair(t, startServer(t))
 	ctx := deadline(t)
+	ways := []Message{{To: Everyone}, {To: "b"}, {To: "b"}, {To: Everyone}, {Topic: "x"}, {Topic: "y"}, {To: "b"}, {Topic: "z"}}
+	for _, name := range []string{"x", "y", "z"} {
+		joinTopic(t, b, name)
+	}
 	// The receiver's inbox holds 65 536: the sender is at most 50 000 ahead.
 	read := make(chan struct{}, 4+total/10_000)
 	for range 4 {
@@ -146,11 +150,9 @@ func TestOrder(t *testing.T) {
 	defer close(read)
 	wg.Go(func() {
 		for i := range total {
-			to := PID("b")
-			if i%3 == 0 {
-				to = Everyone
-			}
-			if err := a.Send(ctx, to, nil); err != nil {
+			m := ways[i%len(ways)]
+			m.Data = fmt.Append(nil, i+1)
+			if err := a.SendMsg(ctx, &m); err != nil {
 				t.Errorf("Send: %v", err)
 			}
 			if i%10_000 == 9_999 {
@@ -164,8 +166,8 @@ func TestOrder(t *testing.T) {
 	want := uint64(1)
 	for m, err := range b.Messages(ctx) {
 		natstest.Check(t, err)
-		if m.ID != want {
-			t.Fatalf("message %d came where %d was due", m.ID, want)
+		if topic := ways[int(want-1)%len(ways)].Topic; m.ID != want || string(m.Data) != fmt.Sprint(want) || m.Topic != topic {
+			t.Fatalf("%+v came where message %d of topic %q was due", m, want, topic)
 		}
 		if want%10_000 == 0 {
 			read <- struct{}{}

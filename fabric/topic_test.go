@@ -3,7 +3,6 @@ package fabric
 import (
 	"context"
 	"errors"
-	"fmt"
 	"testing"
 	"time"
 
@@ -114,47 +113,6 @@ func TestTopic(t *testing.T) {
 	if n := b.courier.nc.NumSubscriptions(); n != subs+1 {
 		t.Errorf("%d subscriptions are kept, want %d and the topic", n, subs)
 	}
-}
-
-// TestTopicOrder: what one node sends in whatever way arrives in that order, with
-// nothing missing.
-func TestTopicOrder(t *testing.T) {
-	a, b := pair(t, startServer(t))
-	ctx := deadline(t)
-	topics := []string{"x", "y", "z"}
-	for _, name := range topics {
-		joinTopic(t, b, name)
-	}
-	const n = 30_000
-	sent := make(chan error, 1)
-	go func() {
-		for i := range n {
-			m := Message{Data: fmt.Append(nil, i)}
-			switch i % 5 {
-			case 0:
-				m.To = "b"
-			case 1:
-				m.To = Everyone
-			default:
-				m.Topic = topics[i%len(topics)]
-			}
-			if err := a.SendMsg(ctx, &m); err != nil {
-				sent <- err
-				return
-			}
-		}
-		sent <- nil
-	}()
-	for i := range n {
-		m := receiveBy(t, ctx, b)
-		if m.ID != uint64(i+1) || string(m.Data) != fmt.Sprint(i) {
-			t.Fatalf("received message %d as the %dth: %+v", m.ID, i+1, m)
-		}
-		if topic := topics[i%len(topics)]; i%5 > 1 && m.Topic != topic || i%5 <= 1 && m.Topic != "" {
-			t.Fatalf("message %d has topic %q", m.ID, m.Topic)
-		}
-	}
-	natstest.Check(t, <-sent)
 }
 
 // TestTopicReconnect: a topic stays joined.

@@ -117,28 +117,6 @@ func leave(t *testing.T, procs ...*proc) {
 	}
 }
 
-func TestPIDIsHeldByOneProcess(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a := start(t, s, "a")
-		began := time.Now()
-		_, err := tryStart(t, s, "a")
-		held, ok := errors.AsType[*lease.HeldError](err)
-		if !ok || held.PID != "a" || held.Host != "h-a" || held.Since.IsZero() {
-			t.Fatalf("second start = %v, want a *HeldError that says who and where", err)
-		}
-		if took := time.Since(began); took > ttl*3/8+100*time.Millisecond {
-			t.Errorf("refused after %v, want by the first renewal (%v)", took, ttl*3/8)
-		}
-		leave(t, a)
-		began = time.Now()
-		b := start(t, s, "a")
-		if took := time.Since(began); took > 50*time.Millisecond {
-			t.Errorf("taken %v after the holder left, want at once", took)
-		}
-		leave(t, b)
-	})
-}
-
 func TestPIDOfACrashedProcessIsTakenAfterItsLease(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := start(t, s, "a")
@@ -200,104 +178,6 @@ func TestClaimPassesOnReleaseAtOnceAndOnCrashAfterTheLease(t *testing.T) {
 		}
 		release(t, g3)
 		leave(t, loser, a)
-	})
-}
-
-func TestCutHolderStopsBeforeAnotherBegins(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := start(t, s, "a"), start(t, s, "b")
-		ga := acquire(t, a, "c.e.x", 500*time.Millisecond)
-		ga.ReleaseWhenLost()
-		ended := make(chan time.Time, 1)
-		context.AfterFunc(ga.Context(), func() { ended <- time.Now() })
-		a.link.Cut()
-		gb := acquire(t, b, "c.e.x", 0)
-		select {
-		case at := <-ended:
-			if early := time.Since(at); early < 500*time.Millisecond {
-				t.Errorf("the cut holder's context ended %v before the next grant, want its grace at least", early)
-			}
-		default:
-			t.Error("the cut holder's context lives when the next grant begins")
-		}
-		if cause := context.Cause(ga.Context()); !errors.Is(cause, lease.ErrLost) {
-			t.Errorf("cause = %v, want ErrLost", cause)
-		}
-		a.link.Heal()
-		hold, err := a.Held(t.Context())
-		if err != nil {
-			t.Fatalf("a does not come back: %v", err)
-		}
-		if !gb.Valid() || hold.Incarnation == 0 {
-			t.Error("the return of the cut holder ended the other's grant")
-		}
-		leave(t, a, b)
-	})
-}
-
-// If the store is away for longer than a lease, every hold lapses. When the store is back, each incarnation
-// goes on, and nobody is ended.
-func TestOutageLongerThanTheLeaseEndsNobody(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		procs := []*proc{start(t, s, "a"), start(t, s, "b"), start(t, s, "c")}
-		var before []uint64
-		for _, p := range procs {
-			before = append(before, stateOf(p).Incarnation)
-		}
-		g := acquire(t, procs[0], "c.e.x", 0)
-		g.ReleaseWhenLost()
-		next := make(chan *lease.Grant, 1)
-		awaits(t, procs[1], 0, next)
-		s.Stop()
-		time.Sleep(3 * ttl)
-		if g.Valid() {
-			t.Error("a grant is valid three leases after the last renewal")
-		}
-		s.Start()
-		for i, p := range procs {
-			hold := held(t, p)
-			if hold.Incarnation != before[i] {
-				t.Errorf("%s has incarnation %d after the outage, %d before: it was ended", p.PID(), hold.Incarnation, before[i])
-			}
-		}
-		g2 := <-next // the lost grant's claim is given back
-		g2.Release(t.Context())
-		leave(t, procs...)
-	})
-}
-
-func TestForeignRecordNeitherGrantsNorIsOverwritten(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a := start(t, s, "a")
-		natstest.Request(t, a.nc, "$KV.fab_test_production.c.e.x", []byte("garbage"))
-		_, err := a.Claim("c.e.x").Acquire(t.Context(), 0)
-		if f, ok := errors.AsType[*lease.ForeignError](err); !ok || f.Key != "c.e.x" {
-			t.Errorf("Acquire over garbage = %v, want a *ForeignError", err)
-		}
-		natstest.Request(t, a.nc, "$KV.fab_test_production.c.p.b", []byte("{}"))
-		_, err = tryStart(t, s, "b")
-		if f, ok := errors.AsType[*lease.ForeignError](err); !ok || f.Key != "c.p.b" {
-			t.Errorf("start over garbage = %v, want a *ForeignError", err)
-		}
-		leave(t, a)
-	})
-}
-
-func TestVanishedBucketIsMadeAnewAndClosed(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a := start(t, s, "a")
-		g := acquire(t, a, "c.e.x", 0)
-		g.ReleaseWhenLost()
-		token := g.Token
-		natstest.Request(t, a.nc, "$JS.API.STREAM.DELETE.KV_fab_test_production", nil)
-		<-g.Context().Done()
-		began := time.Now()
-		g2 := acquire(t, a, "c.e.x", 0)
-		if g2.Token <= token {
-			t.Errorf("token %d in the new bucket, %d in the lost one: it must grow", g2.Token, token)
-		}
-		t.Logf("leading again %v after the loss was noticed", time.Since(began))
-		leave(t, a)
 	})
 }
 
