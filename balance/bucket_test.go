@@ -1,7 +1,6 @@
 package balance
 
 import (
-	"context"
 	"log/slog"
 	"os"
 	"slices"
@@ -83,22 +82,6 @@ func TestWishIsRemovedBeforeAView(t *testing.T) {
 	}
 }
 
-// A warner counts the warnings that have a text.
-type warner struct {
-	slog.Handler
-	text string
-	n    atomic.Int64
-}
-
-func (w *warner) Enabled(context.Context, slog.Level) bool { return true }
-
-func (w *warner) Handle(_ context.Context, r slog.Record) error {
-	if r.Level == slog.LevelWarn && strings.Contains(r.Message, w.text) {
-		w.n.Add(1)
-	}
-	return nil
-}
-
 // The fence of an index has a record that is not the fabric's. The member that should have the index says so once, and
 // has it when somebody has removed that record.
 func TestFenceIsForeign(t *testing.T) {
@@ -106,15 +89,20 @@ func TestFenceIsForeign(t *testing.T) {
 		nc := s.Connect()
 		n := nodeOn(t, s.Link(), "a")
 		natstest.Request(t, nc, "$KV.fab_c_production.o.g.1", []byte("garbage"))
-		log := &warner{Handler: slog.DiscardHandler, text: "fence"}
+		var warnings atomic.Int64
+		log := natstest.OnLog(func(r slog.Record) {
+			if r.Level == slog.LevelWarn && strings.Contains(r.Message, "fence") {
+				warnings.Add(1)
+			}
+		})
 		g, err := Join(within(t, time.Minute), n, Config{
-			Group: "g", Mode: StrictIndex, Workers: 2, Logger: slog.New(log), OnChange: func(Share) {},
+			Group: "g", Mode: StrictIndex, Workers: 2, Logger: log, OnChange: func(Share) {},
 		})
 		natstest.Check(t, err)
 		defer g.Leave(within(t, time.Minute))
 		time.Sleep(time.Minute)
-		if got := g.Share(); got.Workers != 1 || log.n.Load() != 1 {
-			t.Errorf("%v, and %d warnings; want one index and one warning", got, log.n.Load())
+		if got := g.Share(); got.Workers != 1 || warnings.Load() != 1 {
+			t.Errorf("%v, and %d warnings; want one index and one warning", got, warnings.Load())
 		}
 		natstest.Remove(t, nc, "$KV.fab_c_production.o.g.1")
 		time.Sleep(time.Minute)

@@ -76,31 +76,20 @@ func TestLeadAfterAPanic(t *testing.T) {
 	})
 }
 
-// stalled is a log handler that blocks from the moment at which a term is lost.
-type stalled struct {
-	slog.Handler
-	release chan struct{}
-}
-
-func (h stalled) Handle(ctx context.Context, r slog.Record) error {
-	if r.Message == "term lost" || r.Message == "lease lost" || r.Message == "lease not renewed in time" || r.Message == "asked to hand over" {
-		<-h.release
-	}
-	return nil
-}
-
-func (h stalled) Enabled(context.Context, slog.Level) bool { return true }
-
-func (h stalled) WithAttrs([]slog.Attr) slog.Handler { return h }
-
 // TestStalledLoggerKeepsNoTerm: a term's context ends in time even if its logger blocks.
 func TestStalledLoggerKeepsNoTerm(t *testing.T) {
 	for _, lost := range []bool{true, false} {
 		natstest.RunBubble(t, fmt.Sprint("lost ", lost), func(t *testing.T, s *natstest.Server) {
-			h := stalled{slog.DiscardHandler, make(chan struct{})}
-			a, link := joinLink(t, s, "a", func(c *fabric.Config) { c.Logger = slog.New(h) })
+			release := make(chan struct{})
+			stalled := natstest.OnLog(func(r slog.Record) { // from the moment at which a term is lost
+				switch r.Message {
+				case "term lost", "lease lost", "lease not renewed in time", "asked to hand over":
+					<-release
+				}
+			})
+			a, link := joinLink(t, s, "a", func(c *fabric.Config) { c.Logger = stalled })
 			b := join(t, s, "b")
-			e := elect(t, a, election.Config{Name: "x", Logger: slog.New(h)})
+			e := elect(t, a, election.Config{Name: "x", Logger: stalled})
 			term := campaign(t, e)
 			other := of(t, b, 0)
 			won := inBackground(t, other)
@@ -119,7 +108,7 @@ func TestStalledLoggerKeepsNoTerm(t *testing.T) {
 			if term.Context().Err() == nil {
 				t.Error("the context of a's term has not ended")
 			}
-			close(h.release)
+			close(release)
 			link.Heal()
 			if lost {
 				return

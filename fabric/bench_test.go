@@ -49,11 +49,7 @@ func owned(b *testing.B, s *server.Server, pid PID, noBatch bool, opts ...nats.O
 	return nc, startNode(b, nc, pid, nil, func(c *courierConfig) { c.gate, c.noBatch = g, noBatch })
 }
 
-func newBenchLink(b *testing.B, inProcess, noBatch bool) *benchLink {
-	return newBenchLinkTo(b, startServer(b), inProcess, noBatch)
-}
-
-func newBenchLinkTo(b *testing.B, s *server.Server, inProcess, noBatch bool) *benchLink {
+func newBenchLink(b *testing.B, s *server.Server, inProcess, noBatch bool) *benchLink {
 	opts := []nats.Option{nats.SkipSubjectValidation()}
 	if inProcess {
 		opts = append(opts, nats.InProcessServer(s))
@@ -193,7 +189,7 @@ func BenchmarkSend(b *testing.B) {
 // flow control, so that what the receiver misses is lost; and beside the same that both ends
 // check and the receiver joins.
 func BenchmarkLarge(b *testing.B) {
-	l := newBenchLink(b, false, false)
+	l := newBenchLink(b, startServer(b), false, false)
 	const size, round = 10_000_000, 10
 	data := make([]byte, size)
 	rand.NewChaCha8([32]byte{}).Read(data)
@@ -273,7 +269,7 @@ func compare(b *testing.B, noBatch bool, mode Mode, data []byte) {
 	var toRaw, toReply ratios
 	var total time.Duration
 	for b.Loop() {
-		l := newBenchLinkTo(b, s, false, noBatch)
+		l := newBenchLink(b, s, false, noBatch)
 		raw := func() { l.raw(b, burst, data) }
 		node := func() { l.node(b, l.a, mode, burst, data) }
 		withReply := func() { l.rawReply(b, burst, "raw._.000000.b.s.1000", data) }
@@ -338,7 +334,7 @@ func BenchmarkRequest(b *testing.B) {
 		b.Run(bb.name, func(b *testing.B) {
 			callers := bb.callers
 			s := startServer(b)
-			l := newBenchLinkTo(b, s, bb.inProcess, false)
+			l := newBenchLink(b, s, bb.inProcess, false)
 			opts := []nats.Option{nats.SkipSubjectValidation()}
 			if bb.inProcess {
 				opts = append(opts, nats.InProcessServer(s))

@@ -109,27 +109,17 @@ func TestSendBesideClose(t *testing.T) {
 	}
 }
 
-// A stopper is a log that holds up whoever logs a message, until it is closed.
-type stopper struct {
-	slog.Handler
-	text string
-	held chan struct{}
-}
-
-func (s stopper) Enabled(context.Context, slog.Level) bool { return true }
-func (s stopper) Handle(_ context.Context, r slog.Record) error {
-	if r.Message == s.text {
-		<-s.held
-	}
-	return nil
-}
-
 // TestDrainAwaitsServices: a drain waits for a request that has come and is not yet in the queue of its service.
 func TestDrainAwaitsServices(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		log := stopper{slog.DiscardHandler, "invalid message dropped", make(chan struct{})}
+		held := make(chan struct{})
+		log := natstest.OnLog(func(r slog.Record) {
+			if r.Message == "invalid message dropped" {
+				<-held
+			}
+		})
 		a := startNode(t, s.Connect(), "a", nil, nil)
-		b := startNode(t, s.Connect(), "b", nil, func(c *courierConfig) { c.logger = slog.New(log) })
+		b := startNode(t, s.Connect(), "b", nil, func(c *courierConfig) { c.logger = log })
 		ctx := deadline(t)
 		serve(t, b, "mail", 1, func(context.Context, *Message) ([]byte, error) { return nil, nil })
 		natstest.Check(t, s.Connect().Publish("fab.c1.test.q.mail.x", nil))
@@ -148,7 +138,7 @@ func TestDrainAwaitsServices(t *testing.T) {
 			drained <- nil
 		default:
 		}
-		close(log.held)
+		close(held)
 		natstest.Check(t, errors.Join(<-drained, <-answered))
 	})
 }

@@ -16,30 +16,21 @@ import (
 )
 
 // changesOf gathers what n sees of pid from now on, until the function is called.
-func changesOf(t *testing.T, n *fabric.Node, pid fabric.PID) func() []string {
-	t.Helper()
-	ctx, cancel := context.WithCancel(t.Context())
-	seen := make(chan []string)
-	began := make(chan struct{})
-	go func() {
-		var all []string
-		synced := false
-		for c, err := range n.Changes(ctx) {
+func changesOf(n *fabric.Node, pid fabric.PID) func() []string {
+	told := gatherChanges(n)
+	told() // the members that are there
+	return func() (all []string) {
+		for _, c := range told() {
 			switch {
-			case err != nil:
-			case c.Kind == fabric.Synced:
-				synced = true
-				close(began)
-			case synced && c.Member.PID == pid && c.Reason != 0:
+			case c.Member.PID != pid:
+			case c.Reason != 0:
 				all = append(all, c.Kind.String()+" "+c.Reason.String())
-			case synced && c.Member.PID == pid:
+			default:
 				all = append(all, c.Kind.String())
 			}
 		}
-		seen <- all
-	}()
-	<-began
-	return func() []string { cancel(); return <-seen }
+		return all
+	}
 }
 
 func sees(t *testing.T, what string, got []string, want ...string) {
@@ -102,7 +93,7 @@ func TestUnreachableMemberFails(t *testing.T) {
 			await(t, b, "a", "b", "v")
 			time.Sleep(10 * time.Second) // the view is quiet
 			from := map[string]*fabric.Node{"coordinator": a, "another": b}[sender]
-			watched := map[fabric.PID]func() []string{"a": changesOf(t, a, "v"), "b": changesOf(t, b, "v")}
+			watched := map[fabric.PID]func() []string{"a": changesOf(a, "v"), "b": changesOf(b, "v")}
 			vanish(victim, link)
 			mustSend(t, t.Context(), from, "v", nil)
 			if took := goneAfter(t, b, "v"); took > 300*time.Millisecond {
@@ -129,7 +120,7 @@ func TestReconnectingMemberIsAlive(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		inc := b.Incarnation()
 		away := func(d time.Duration) []string {
-			changes := changesOf(t, a, "b")
+			changes := changesOf(a, "b")
 			link.Sever()
 			time.Sleep(20 * time.Millisecond)
 			mustSend(t, t.Context(), a, "b", nil)
@@ -201,7 +192,7 @@ func TestEvidenceSurvivesTheCoordinator(t *testing.T) {
 		v, link := joinLink(t, s, "v", long)
 		await(t, b, "a", "b", "v")
 		time.Sleep(time.Minute)
-		changes := changesOf(t, b, "v")
+		changes := changesOf(b, "v")
 		vanish(v, link)
 		mustSend(t, t.Context(), b, "v", nil)
 		goneAfter(t, b, "v")
@@ -346,14 +337,12 @@ func TestStandbysHearReports(t *testing.T) {
 		if n, _, err := questions.Pending(); n != 0 || errors.Join(err, questions.Unsubscribe()) != nil {
 			t.Errorf("%d questions while nothing happened, %v", n, err)
 		}
-		synctest.Wait()
-		changes := changesOf(t, b, "a")
+		changes := changesOf(b, "a")
 		vanish(a, link)
 		mustSend(t, t.Context(), c, "a", nil)
 		if took := goneAfter(t, b, "a"); took > 400*time.Millisecond {
 			t.Errorf("the coordinator was a member for %v after a message to it", took)
 		}
-		synctest.Wait()
 		sees(t, "the coordinator's end", changes(), "fail unreachable")
 	})
 }
@@ -402,7 +391,7 @@ func TestNoTakeoverAfterAReconnect(t *testing.T) {
 		_, la := joinLink(t, s, "a")
 		b, lb := joinLink(t, s, "b")
 		time.Sleep(time.Second)
-		changes := changesOf(t, b, "a")
+		changes := changesOf(b, "a")
 		la.Sever()
 		lb.Kill()
 		time.Sleep(500 * time.Millisecond)

@@ -130,17 +130,15 @@ func BenchmarkDurable(b *testing.B) {
 			data, round := make([]byte, of.size), max(40*of.callers, 160*mailWindow)
 			l.raw(b, round, data)
 			l.durable(b, of.callers, round, data)
-			var wall, cpu []float64
+			var toRaw ratios
 			var total time.Duration
 			for b.Loop() {
 				raw := measure(func() { l.raw(b, round, data) })
 				node := measure(func() { l.durable(b, of.callers, round, data) })
-				wall = append(wall, float64(raw.wall)/float64(node.wall))
-				cpu = append(cpu, float64(raw.cpu)/float64(node.cpu))
+				toRaw.add(raw, node)
 				total += node.wall
 			}
-			b.ReportMetric(median(wall), "x-raw")
-			b.ReportMetric(median(cpu), "x-raw-cpu")
+			toRaw.report(b, "x-raw")
 			b.ReportMetric(float64(round*b.N)/total.Seconds(), "msg/s")
 			if s := l.b.Stats(); s.Invalid != 0 || s.Parked != 0 || s.Repeated != 0 {
 				b.Errorf("%+v", s)
@@ -161,15 +159,13 @@ func BenchmarkDurableCallers(b *testing.B) {
 		for _, callers := range []int{1, 2, 16, 256} {
 			b.Run(fmt.Sprint(ids, "/", callers), func(b *testing.B) {
 				n := max(256, 32*callers)
-				var times, cpu []float64
+				var toRaw ratios
 				for b.Loop() {
 					raw := measure(func() { l.rawCallers(b, callers, n, data) })
 					node := measure(func() { l.durable(b, callers, n, data) })
-					times = append(times, float64(raw.wall)/float64(node.wall))
-					cpu = append(cpu, float64(raw.cpu)/float64(node.cpu))
+					toRaw.add(raw, node)
 				}
-				b.ReportMetric(median(times), "x-raw")
-				b.ReportMetric(median(cpu), "x-raw-cpu")
+				toRaw.report(b, "x-raw")
 			})
 		}
 	}

@@ -1,7 +1,6 @@
 package fabric
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -15,14 +14,6 @@ import (
 	"github.com/natsfabric/natsfabric/internal/publish"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
-
-// logHook is a log whose warnings call it, in the goroutine that warns.
-type logHook func()
-
-func (f logHook) Enabled(_ context.Context, l slog.Level) bool { return l == slog.LevelWarn }
-func (f logHook) Handle(context.Context, slog.Record) error    { f(); return nil }
-func (f logHook) WithAttrs([]slog.Attr) slog.Handler           { return f }
-func (f logHook) WithGroup(string) slog.Handler                { return f }
 
 // startLinked is startNode on a link that can be cut. Nothing tells the node of a new
 // connection.
@@ -47,7 +38,12 @@ func TestOfflineOrder(t *testing.T) {
 		natstest.RunBubble(t, fmt.Sprint("back=", back), func(t *testing.T, s *natstest.Server) {
 			hook := func() {}
 			a, l := startLinked(t, s, "a", func(c *courierConfig) {
-				c.offline.TTL, c.logger = time.Minute, slog.New(logHook(func() { hook() }))
+				c.offline.TTL = time.Minute
+				c.logger = natstest.OnLog(func(r slog.Record) {
+					if r.Level == slog.LevelWarn {
+						hook()
+					}
+				})
 			})
 			b := startNode(t, s.Connect(), "b", nil, nil)
 			send := func(id uint64, ttl time.Duration) {

@@ -12,35 +12,36 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// A changeLog is what a reader of Changes was told, in order.
-type changeLog struct {
-	mu    sync.Mutex // guards the field below
-	lines []string
-}
-
-func logChanges(n *fabric.Node) *changeLog {
-	l := new(changeLog)
+// gatherChanges gathers what a new reader of n.Changes is told. The function returns what has come since its last call.
+func gatherChanges(n *fabric.Node) (take func() []fabric.Change) {
+	var mu sync.Mutex // guards told
+	var told []fabric.Change
 	go func() {
 		for c, err := range n.Changes(context.Background()) {
 			if err != nil {
 				return
 			}
-			l.mu.Lock()
-			l.lines = append(l.lines, fmt.Sprint(c.Kind, " ", c.Member.PID))
-			l.mu.Unlock()
+			mu.Lock()
+			told = append(told, c)
+			mu.Unlock()
 		}
 	}()
-	return l
+	return func() (all []fabric.Change) {
+		synctest.Wait()
+		mu.Lock()
+		defer mu.Unlock()
+		all, told = told, nil
+		return all
+	}
 }
 
-// take returns what was told since the last time.
-func (l *changeLog) take() string {
-	synctest.Wait()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	lines := fmt.Sprint(l.lines)
-	l.lines = nil
-	return lines
+// listed returns the kinds and the PIDs of changes as a text.
+func listed(changes []fabric.Change) string {
+	var lines []string
+	for _, c := range changes {
+		lines = append(lines, fmt.Sprint(c.Kind, " ", c.Member.PID))
+	}
+	return fmt.Sprint(lines)
 }
 
 // TestPassiveWatchesADeadFabric: who is over is seen neither to come nor to go, however
@@ -55,12 +56,12 @@ func TestPassiveWatchesADeadFabric(t *testing.T) {
 		crash(b, lb)
 		time.Sleep(2*ttl + time.Second)
 		p, link := joinLink(t, s, "p", passive)
-		told := logChanges(p)
-		if got, want := told.take(), fmt.Sprintf("[%v ]", fabric.Synced); got != want {
+		told := gatherChanges(p)
+		if got, want := listed(told()), fmt.Sprintf("[%v ]", fabric.Synced); got != want {
 			t.Errorf("told %v at first, want %v", got, want)
 		}
 		time.Sleep(2 * time.Minute)
-		if got := told.take(); got != "[]" {
+		if got := listed(told()); got != "[]" {
 			t.Errorf("told %v of a dead fabric", got)
 		}
 		for range 5 {
@@ -74,7 +75,7 @@ func TestPassiveWatchesADeadFabric(t *testing.T) {
 				}
 			}
 			time.Sleep(30 * time.Second)
-			if got := told.take(); got != "[]" {
+			if got := listed(told()); got != "[]" {
 				t.Errorf("told %v of a dead fabric when the connection was away", got)
 			}
 		}
@@ -92,12 +93,12 @@ func TestPassiveSeesMembersComeBack(t *testing.T) {
 		await(t, a, "a", "b")
 		await(t, b, "a", "b")
 		p := join(t, s, "p", passive)
-		told := logChanges(p)
-		told.take()
+		told := gatherChanges(p)
+		told()
 		la.Cut()
 		lb.Cut()
 		time.Sleep(2 * time.Minute)
-		if got, want := told.take(), fmt.Sprintf("[%[1]v a %[1]v b]", fabric.Failed); got != want {
+		if got, want := listed(told()), fmt.Sprintf("[%[1]v a %[1]v b]", fabric.Failed); got != want {
 			t.Errorf("told %v when they were cut off, want %v", got, want)
 		}
 		la.Heal()
@@ -105,7 +106,7 @@ func TestPassiveSeesMembersComeBack(t *testing.T) {
 		await(t, p, "a", "b")
 		await(t, a, "a", "b")
 		time.Sleep(time.Minute)
-		if got, want := told.take(), fmt.Sprintf("[%[1]v a %[1]v b]", fabric.Joined); got != want {
+		if got, want := listed(told()), fmt.Sprintf("[%[1]v a %[1]v b]", fabric.Joined); got != want {
 			t.Errorf("told %v when they came back, want %v", got, want)
 		}
 	})
@@ -120,8 +121,8 @@ func TestPassiveSeesTheLastOneLeave(t *testing.T) {
 			a, link := joinLink(t, s, "a")
 			p := join(t, s, "p", passive)
 			await(t, p, "a")
-			told := logChanges(p)
-			told.take()
+			told := gatherChanges(p)
+			told()
 			want := fabric.Left
 			if crashes {
 				crash(a, link)
@@ -130,7 +131,7 @@ func TestPassiveSeesTheLastOneLeave(t *testing.T) {
 				t.Fatal(err)
 			}
 			time.Sleep(time.Minute)
-			if got, want := told.take(), fmt.Sprintf("[%v a]", want); got != want {
+			if got, want := listed(told()), fmt.Sprintf("[%v a]", want); got != want {
 				t.Errorf("told %v, want %v", got, want)
 			}
 		})

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"maps"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -267,18 +266,25 @@ func TestGatherFull(t *testing.T) {
 	h.is(t, "c", "d")
 
 	// Nothing is read until all have answered: there is room for one.
-	text := strings.Repeat("x", 600)
-	answers, full := 0, 0
 	for range 10 {
 		receive(t, all["b"])
 	}
 	answering(t, all["b"])
-	for m, err := range a.Gather(ctx, Query{}, []byte(text)) {
+	if answers, full := gatherLate(t, a, 3, 600); answers < 1 || answers+full != 3 || full < 1 {
+		t.Errorf("%d answers, %d had no room, want 3 together", answers, full)
+	}
+}
+
+// gatherLate sends a query of size bytes, and reads on when so many have answered. It counts the answers, and those
+// that had no room.
+func gatherLate(t *testing.T, n *Node, count, size int) (answers, full int) {
+	t.Helper()
+	for m, err := range n.Gather(deadline(t), Query{}, make([]byte, size)) {
 		if answers+full == 0 {
-			natstest.Eventually(t, "all answers", func() bool { return len(a.courier.heardOf()) >= 3 })
+			natstest.Eventually(t, "all answers", func() bool { return len(n.courier.heardOf()) >= count })
 		}
 		switch {
-		case err == nil && len(m.Data) > 600:
+		case err == nil && len(m.Data) >= size:
 			answers++
 		case errors.Is(err, ErrInboxFull):
 			full++
@@ -286,12 +292,10 @@ func TestGatherFull(t *testing.T) {
 			t.Errorf("gathered %v, %v", m, err)
 		}
 	}
-	if answers < 1 || answers+full != 3 || full < 1 {
-		t.Errorf("%d answers, %d had no room, want 3 together", answers, full)
-	}
-	if st := a.Stats(); st.Rejected != uint64(full) {
+	if st := n.Stats(); st.Rejected != uint64(full) {
 		t.Errorf("Rejected = %d, want %d", st.Rejected, full)
 	}
+	return answers, full
 }
 
 // TestGatherMany: the bounds of an inbox are those of the answers that wait, not of who
@@ -335,25 +339,8 @@ func TestGatherMany(t *testing.T) {
 			reply(pid)
 		}
 	}()
-	answers, full := 0, 0
-	for _, err := range a.Gather(ctx, Query{}, nil) {
-		if answers+full == 0 {
-			natstest.Eventually(t, "all answers", func() bool { return len(a.courier.heardOf()) >= len(others) })
-		}
-		switch {
-		case err == nil:
-			answers++
-		case errors.Is(err, ErrInboxFull):
-			full++
-		default:
-			t.Errorf("gathered %v", err)
-		}
-	}
-	if answers < 2 || answers > 3 || answers+full != len(others) {
+	if answers, full := gatherLate(t, a, len(others), 0); answers < 2 || answers > 3 || answers+full != len(others) {
 		t.Errorf("%d answers, %d had no room, want %d together", answers, full, len(others))
-	}
-	if st := a.Stats(); st.Rejected != uint64(full) {
-		t.Errorf("Rejected = %d, want %d", st.Rejected, full)
 	}
 }
 

@@ -96,20 +96,14 @@ func byItself(c *kv.Config) { c.Replicas = 0 }
 func TestCreatedWithoutAnAnswer(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		nc, _ := connect(t, s)
-		b := handle(t, nc, func(c *kv.Config) { c.Domain = "slow" }) // its server is this:
+		b := handle(t, nc, atDesk)
 		made := 0
 		b.OnCreated(func() { made++ })
-		natstest.Subscribe(t, nc, "$JS.slow.API.>", func(m *nats.Msg) {
-			subject := strings.Replace(m.Subject, "$JS.slow.", "$JS.", 1)
-			if key, write := strings.CutPrefix(subject, "$JS.API.$KV."); write {
-				subject = "$KV." + key
+		s.Desk(func(m *nats.Msg) bool {
+			if strings.Contains(m.Subject, "CREATE") {
+				m.Reply = "nobody.hears"
 			}
-			go func() {
-				answer, err := nc.RequestMsg(&nats.Msg{Subject: subject, Header: m.Header, Data: m.Data}, time.Second)
-				if err == nil && !strings.Contains(subject, "CREATE") {
-					m.Respond(answer.Data)
-				}
-			}()
+			return false
 		})
 		if took := open(t, b); took > 2*time.Second || made != 1 {
 			t.Errorf("open after %v, made %d times; want less than 2s, and once", took, made)

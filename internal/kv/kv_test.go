@@ -298,29 +298,17 @@ func TestRepeatedWriteShowsARollback(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, nc, _ := opened(t, s)
 		rev := put(t, a, "k", "x", 0)
-		b := handle(t, nc, func(c *kv.Config) { c.Domain = "past" }) // its server is this:
+		b := handle(t, nc, atDesk)
 		writes := 0
-		natstest.Subscribe(t, nc, "$JS.past.API.>", func(m *nats.Msg) {
-			subject, write := strings.CutPrefix(m.Subject, "$JS.past.API.$KV.")
-			if subject = "$KV." + subject; write {
-				writes++
-			} else {
-				subject = "$JS." + strings.TrimPrefix(m.Subject, "$JS.past.")
+		s.Desk(func(m *nats.Msg) (lost bool) {
+			if !strings.Contains(m.Subject, "$KV.") {
+				return false
 			}
-			if write && writes == 2 {
-				return // lost on the way
+			if writes++; writes > 2 {
+				m.Respond(fmt.Appendf(nil, `{"stream":"KV_fab_test_production","seq":%d}`, rev))
+				m.Reply = "nobody.hears"
 			}
-			late := write && writes > 2
-			go func() {
-				answer, err := nc.RequestMsg(&nats.Msg{Subject: subject, Header: m.Header, Data: m.Data}, time.Second)
-				if err != nil {
-					return
-				}
-				if late {
-					answer.Data = fmt.Appendf(nil, `{"stream":"KV_fab_test_production","seq":%d}`, rev)
-				}
-				m.Respond(answer.Data)
-			}()
+			return writes == 2
 		})
 		open(t, b)
 		put(t, b, "j", "x", 0)
@@ -383,6 +371,8 @@ func putFor(t *testing.T, b *kv.Bucket, key, value string, ttl time.Duration) {
 	natstest.Must(b.Put(t.Context(), kv.Write{Key: key, Value: []byte(value), TTL: ttl}))(t)
 }
 
+func atDesk(c *kv.Config) { c.Domain = natstest.DeskDomain }
+
 // missesTheFeed gives a handle another feed, so that it misses every message.
 func missesTheFeed(c *kv.Config) { c.Feed = "nowhere" }
 
@@ -406,22 +396,6 @@ func TestSettleEndsWithTheBucket(t *testing.T) {
 		deleteBucket(t, nc)
 		if _, err := b.Settle(within(t, time.Minute), "k", rev, []byte("2"), 0); !errors.Is(err, kv.ErrReplaced) || !errors.Is(err, kv.ErrRefused) {
 			t.Errorf("Settle in a bucket that is lost = %v, want ErrReplaced and ErrRefused", err)
-		}
-	})
-}
-
-// A server that does not answer one question does not make everybody wait for another lease.
-func TestFailedReadDoesNotProlongTheWait(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		nc, _ := connect(t, s)
-		b := handle(t, nc, func(c *kv.Config) { c.Alone = notAlone })
-		time.AfterFunc(ttl-time.Second, func() {
-			stop := s.Intercept("$JS.API.STREAM.MSG.GET."+stream, func([]byte) []byte { return nil })
-			time.Sleep(500 * time.Millisecond)
-			stop()
-		})
-		if took := open(t, b); took < ttl || took > ttl+time.Second {
-			t.Errorf("open after %v, want %v", took, ttl)
 		}
 	})
 }

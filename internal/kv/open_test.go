@@ -147,8 +147,15 @@ func TestOpenNamesAMissingPermission(t *testing.T) {
 	})
 }
 
+// A new bucket stays closed for a lease if another node is connected. A server that does not answer one question
+// meanwhile does not make everybody wait for another lease.
 func TestNewBucketStaysClosedForALease(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		time.AfterFunc(ttl-time.Second, func() {
+			stop := s.Intercept("$JS.API.STREAM.MSG.GET."+stream, func([]byte) []byte { return nil })
+			time.Sleep(500 * time.Millisecond)
+			stop()
+		})
 		began := time.Now()
 		opened(t, s, func(c *kv.Config) { c.Alone = notAlone })
 		if took := time.Since(began); took < ttl || took > ttl+time.Second {

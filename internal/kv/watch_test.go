@@ -270,23 +270,19 @@ func TestWatchReadsAllAgainAfterAFailure(t *testing.T) {
 		put(t, a, "s.a", "1", 0)
 		put(t, a, "s.b", "1", 0)
 		var fails atomic.Bool  // the next read of a record
-		var reads atomic.Int64 // of the newest record of a key, answered since then
-		natstest.Subscribe(t, nc, "$JS.failing.API.>", func(m *nats.Msg) {
-			go func() {
-				if strings.Contains(m.Subject, "STREAM.MSG.GET") && fails.CompareAndSwap(true, false) {
-					reads.Store(0)
-					m.Respond([]byte(`{"error":{"code":503,"err_code":10008,"description":"temporarily unavailable"}}`))
-					return
-				}
-				if answer, err := nc.Request("$JS."+strings.TrimPrefix(m.Subject, "$JS.failing."), m.Data, time.Second); err == nil {
-					m.Respond(answer.Data)
-					if strings.Contains(string(m.Data), "last_by_subj") {
-						reads.Add(1)
-					}
-				}
-			}()
+		var reads atomic.Int64 // of the newest record of a key, since then
+		s.Desk(func(m *nats.Msg) bool {
+			if strings.Contains(m.Subject, "STREAM.MSG.GET") && fails.CompareAndSwap(true, false) {
+				reads.Store(0)
+				m.Respond([]byte(`{"error":{"code":503,"err_code":10008,"description":"temporarily unavailable"}}`))
+				return true
+			}
+			if strings.Contains(string(m.Data), "last_by_subj") {
+				reads.Add(1)
+			}
+			return false
 		})
-		b := handle(t, nc, func(c *kv.Config) { c.Domain = "failing" })
+		b := handle(t, nc, atDesk)
 		m := watch(t, b, "s.*")
 		m.await(time.Second, map[string]string{"s.a": "1", "s.b": "1"})
 		time.Sleep(4 * round)

@@ -2,7 +2,6 @@ package lease_test
 
 import (
 	"encoding/json"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -209,12 +208,6 @@ func (s *simServer) struck() (n int) {
 		n += c
 	}
 	return n
-}
-
-func (s *simServer) String() string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return fmt.Sprint(s.faults)
 }
 
 // What happens to processes, to the server and to the bucket.

@@ -24,6 +24,13 @@ func scripted(t *testing.T, f func(t *testing.T, w *simWorld)) {
 	})
 }
 
+// follow gives the server another script; nil is none.
+func (s *simServer) follow(script func(message) bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.script = script
+}
+
 // open opens the bucket as pid would, over a connection of its own.
 func (w *simWorld) open(t *testing.T, pid string, term time.Duration) *kv.Bucket {
 	t.Helper()
@@ -80,8 +87,7 @@ func TestSettleWhileTheLeaderChanges(t *testing.T) {
 				s, b := w.s, w.open(t, "a", simLongest)
 				const key = "d.g.x"
 				writes, reads := 0, 0
-				s.mu.Lock()
-				s.script = func(m message) bool {
+				s.follow(func(m message) bool {
 					switch {
 					case strings.HasPrefix(m.subject, simKV+key):
 						writes++
@@ -91,8 +97,7 @@ func TestSettleWhileTheLeaderChanges(t *testing.T) {
 						return c.read(s, reads-1, m)
 					}
 					return false
-				}
-				s.mu.Unlock()
+				})
 				rev, err := b.Settle(within(t, time.Minute), key, 0, []byte("mine"), 0)
 				if err != nil {
 					t.Fatalf("Settle = %v after %d writes and %d reads, want the revision", err, writes, reads)
@@ -112,16 +117,14 @@ func TestReleaseRefusedByADeposedServer(t *testing.T) {
 		s, a, b := w.s, w.join(t, "a", simLongest), w.join(t, "b", simLongest)
 		g := acquire(t, a, "c.e.x", 0)
 		refused := 0
-		s.mu.Lock()
-		s.script = func(m message) bool {
+		s.follow(func(m message) bool {
 			if !strings.HasPrefix(m.subject, simKV+"c.e.x") || !strings.Contains(string(m.data), "released") || refused == 2 {
 				return false
 			}
 			refused++
 			s.reply(m.reply, wrongLast(1))
 			return true
-		}
-		s.mu.Unlock()
+		})
 		release(t, g)
 		if _, err := b.Claim("c.e.x").Acquire(within(t, time.Minute), 0); err != nil || refused != 2 {
 			t.Errorf("after %d refusals of the release: Acquire = %v", refused, err)
@@ -140,8 +143,7 @@ func TestRenewalJustBeforeTheMark(t *testing.T) {
 		natstest.Must(a.Claim("c.e.x").AcquireBy(t.Context(), lease.Policy{Lasting: true}))(t)
 		var renewal message
 		marked := false
-		s.mu.Lock()
-		s.script = func(m message) bool {
+		s.follow(func(m message) bool {
 			switch {
 			case marked:
 			case m.subject == simKV+"s.a":
@@ -152,8 +154,7 @@ func TestRenewalJustBeforeTheMark(t *testing.T) {
 				s.serve(renewal)
 			}
 			return false
-		}
-		s.mu.Unlock()
+		})
 		if _, err := b.Claim("c.e.x").Acquire(within(t, 3*simLongest), 0); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Acquire = %v, want that it waits", err)
 		}
@@ -176,21 +177,17 @@ func TestResumesSoonAfterAnElection(t *testing.T) {
 		s, session := w.s, w.join(t, "a", term)
 		first := natstest.Must(session.Held(t.Context()))(t)
 		for i := range time.Duration(50) {
-			s.mu.Lock()
-			s.script = func(m message) bool {
+			s.follow(func(m message) bool {
 				if strings.HasPrefix(m.subject, simKV) {
 					s.route(m.reply, noResponders, nil)
 				}
 				return strings.HasPrefix(m.subject, simKV) || strings.HasPrefix(m.subject, "$JS.API.")
-			}
-			s.mu.Unlock()
+			})
 			time.Sleep(4*time.Second + i*97*time.Millisecond)
 			if st, _ := session.State(); st.Hold != nil && st.Hold.Valid(0) {
 				t.Fatal("it is held and renews nothing")
 			}
-			s.mu.Lock()
-			s.script = nil
-			s.mu.Unlock()
+			s.follow(nil)
 			began := time.Now()
 			hold := natstest.Must(session.Held(within(t, 2*term)))(t)
 			if took := time.Since(began); took > soon || hold.Incarnation != first.Incarnation {
@@ -207,9 +204,7 @@ func TestChallengeAsksNothingInAnOutage(t *testing.T) {
 		a := w.join(t, "a", simShortest)
 		watcher := a.Challenger("b", 7)
 		watcher.See(kv.Entry{Key: "s.b", Rev: 9, Value: []byte(`{"key":"s.b","pid":"b","inc":7,"lease_ms":3000}`), Seen: time.Now()}) // from the feed
-		w.s.mu.Lock()
-		w.s.script = func(m message) bool { return true }
-		w.s.mu.Unlock()
+		w.s.follow(func(m message) bool { return true })
 		time.Sleep(2 * simShortest)
 		began := time.Now()
 		if over, _ := watcher.Challenge(t.Context()); over || time.Since(began) > 0 {
@@ -225,12 +220,10 @@ func TestLateAnswersCount(t *testing.T) {
 	scripted(t, func(t *testing.T, w *simWorld) {
 		const trip = 2200 * time.Millisecond
 		s, a := w.s, w.join(t, "a", simLongest)
-		s.mu.Lock()
-		s.script = func(m message) bool {
+		s.follow(func(m message) bool {
 			s.after(trip, func() { s.serve(m) })
 			return true
-		}
-		s.mu.Unlock()
+		})
 		time.Sleep(time.Minute)
 		if a.Losses() != 0 || a.Trip() < trip {
 			t.Errorf("the lease was lost %d times, and a renewal takes %v; want no loss with %v", a.Losses(), a.Trip(), trip)

@@ -30,10 +30,7 @@ const simRound = 10_000
 //
 //	go test ./internal/lease -run TestSimulation -sim.faults 1000000 -v -timeout 60m
 func TestSimulation(t *testing.T) {
-	seed := *simSeed
-	if seed == 0 {
-		seed = rand.Uint64()
-	}
+	seed := cmp.Or(*simSeed, rand.Uint64())
 	t.Logf("seed: -sim.seed %d", seed)
 	var all simResult
 	for left := cmp.Or(*simFaults, natstest.Fewer(50_000)); left > 0 && !t.Failed(); seed++ {

@@ -47,9 +47,4 @@ func (s *Sender) send(ctx context.Context, to string, header nats.Header, data [
 	return s.Post(ctx, to, m)
 }
 
-func deadline(t *testing.T) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	t.Cleanup(cancel)
-	return ctx
-}
+func deadline(t *testing.T) context.Context { return natstest.Within(t, 30*time.Second) }

@@ -1,6 +1,7 @@
 package natstest
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -15,6 +16,16 @@ import (
 func Logger(t testing.TB, pid string) *slog.Logger {
 	return slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})).With("node", pid)
 }
+
+// OnLog returns a logger that calls f with each record, in the goroutine that logs. f may block.
+func OnLog(f func(slog.Record)) *slog.Logger { return slog.New(logHook(f)) }
+
+type logHook func(slog.Record)
+
+func (f logHook) Enabled(context.Context, slog.Level) bool      { return true }
+func (f logHook) Handle(_ context.Context, r slog.Record) error { f(r); return nil }
+func (f logHook) WithAttrs([]slog.Attr) slog.Handler            { return f }
+func (f logHook) WithGroup(string) slog.Handler                 { return f }
 
 // log is the server's log, kept in memory.
 type log struct {

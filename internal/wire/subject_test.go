@@ -17,6 +17,9 @@ func FuzzSubject(f *testing.F) {
 	f.Add("fab.c1.test.b.*")
 	f.Add("fab.c1.test.u.b.web=1")
 	f.Add("fab.c1.test.r.b.a=b.presence")
+	f.Add("fab.c1.test.s.b.a.0123456789")
+	f.Add("fab.c1.test.s.b.a.b.0123456789")
+	f.Add("fab.c1.test.s.b.a=b.0123456789")
 	f.Fuzz(func(t *testing.T, s string) {
 		b := NewSubjects("c1", "test", "b")
 		if from, ok := b.ParsePeer(s); ok && NewSubjects("c1", "test", from).Peer("b") != s {
@@ -30,6 +33,9 @@ func FuzzSubject(f *testing.F) {
 		}
 		if name, from, ok := b.ParseService(s); ok && NewSubjects("c1", "test", from).Service(name) != s {
 			t.Errorf("parseService(%q) = %q, %q", s, name, from)
+		}
+		if from, name, ok := b.ParseChunk(s); ok && NewSubjects("c1", "test", from).Chunk("b", name) != s {
+			t.Errorf("parseChunk(%q) = %q, %q", s, from, name)
 		}
 		switch to, service, ok := b.Target(s); {
 		case !ok:
@@ -51,20 +57,6 @@ func FuzzSubject(f *testing.F) {
 		}
 		if IsInboxAddress(s) && (strings.ContainsAny(s, " \r\n\t*>") || strings.Contains(s, "..") || strings.HasSuffix(s, ".")) {
 			t.Errorf("isInboxAddress(%q)", s)
-		}
-	})
-}
-
-// FuzzChunkSubject: a stream's subject is what the builder builds.
-func FuzzChunkSubject(f *testing.F) {
-	f.Add("fab.c1.test.s.b.a.0123456789")
-	f.Add("fab.c1.test.s.b.a.b.0123456789")
-	f.Add("fab.c1.test.s.b.a=b.0123456789")
-	f.Fuzz(func(t *testing.T, subject string) {
-		b := NewSubjects("c1", "test", "b")
-		from, name, ok := b.ParseChunk(subject)
-		if ok && NewSubjects("c1", "test", from).Chunk("b", name) != subject {
-			t.Errorf("parseChunk(%q) = %q, %q", subject, from, name)
 		}
 	})
 }
