@@ -135,10 +135,16 @@ type PIDInUseError struct {
 	PID   PID
 	Host  string
 	Since time.Time
+	// Process is the holder's process number on Linux, as ps shows it in the holder's container. It is 0 elsewhere.
+	Process int
 }
 
 func (e *PIDInUseError) Error() string {
-	return fmt.Sprintf("fabric: PID %s in use on host %s since %s", e.PID, e.Host, e.Since.Format(time.RFC3339))
+	text := fmt.Sprintf("fabric: PID %s in use on host %s since %s", e.PID, e.Host, e.Since.Format(time.RFC3339))
+	if e.Process > 0 {
+		text += fmt.Sprintf(", by process %d", e.Process)
+	}
+	return text
 }
 func (e *PIDInUseError) Unwrap() error { return ErrPIDInUse }
 

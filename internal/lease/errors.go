@@ -51,6 +51,7 @@ func lapsed(cause error) bool {
 type HeldError struct {
 	PID, Host string
 	Since     time.Time
+	Process   int // its number on Host; 0 if that is not known
 }
 
 func (e *HeldError) Error() string {
