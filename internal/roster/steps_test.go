@@ -96,17 +96,3 @@ func pids(v *View) (list []string) {
 	slices.Sort(list)
 	return list
 }
-
-// BenchmarkSteps: one of a thousand members is gone.
-func BenchmarkSteps(b *testing.B) {
-	from := &View{Epoch: 1}
-	for i := range 1000 {
-		from.Members = append(from.Members, &Member{PID: fmt.Sprint("m", i), Inc: uint64(i + 1)})
-	}
-	to := &View{Epoch: 2, Members: slices.Delete(slices.Clone(from.Members), 500, 501)}
-	from.Suspects = map[string]uint64{"m500": 501}
-	for b.Loop() {
-		for range Steps(from, to, host) {
-		}
-	}
-}
