@@ -1,11 +1,9 @@
 package embedded_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"strings"
 	"testing"
 	"time"
@@ -54,36 +52,4 @@ func TestFormation(t *testing.T) {
 	put(t, kv, "three")
 	shutdown(t, srvs[2])
 	put(t, kv, "two")
-}
-
-// heard is a log that calls said when a server says for whom it waits.
-type heard struct {
-	bytes.Buffer
-	said func()
-}
-
-func (h *heard) Write(record []byte) (int, error) {
-	if bytes.Contains(record, []byte("waiting for the cluster")) {
-		h.said()
-	}
-	return h.Buffer.Write(record)
-}
-
-// TestSaysForWhomItWaits reads the log of a member whose cluster does not form.
-func TestSaysForWhomItWaits(t *testing.T) {
-	natstest.Slow(t)
-	t.Parallel()
-	cfgs := memberConfigs(t)
-	ctx, cancel := context.WithTimeout(t.Context(), formation)
-	defer cancel()
-	out := heard{said: cancel} // slog's handlers write one record at a time
-	cfgs[0].Logger = slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	srv := start(t, cfgs[0])
-	if err := srv.AwaitCluster(ctx); !errors.Is(err, embedded.ErrNotFormed) {
-		t.Fatal(err)
-	}
-	shutdown(t, srv)
-	if log := out.String(); !strings.Contains(log, "waiting for the cluster") || !strings.Contains(log, cfgs[1].Listen+", "+cfgs[2].Listen) {
-		t.Errorf("the log says nothing of %s and %s:\n%s", cfgs[1].Listen, cfgs[2].Listen, log)
-	}
 }

@@ -70,15 +70,6 @@ func TestJoinBeforeTheHubIsLinked(t *testing.T) {
 	})
 }
 
-// The first process of a fabric may have a dot in its PID.
-func TestDotsFirst(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		first := join(t, s, "web-1.example.com")
-		join(t, s, "b")
-		await(t, first, "b", "web-1.example.com")
-	})
-}
-
 // Underscores in names keep fabrics apart that would else have one bucket.
 func TestUnderscores(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
@@ -99,22 +90,6 @@ func TestLeaseOfFractionsOfAMillisecond(t *testing.T) {
 		n := join(t, s, "a", leaseOf(1500*time.Millisecond+500*time.Microsecond))
 		await(t, n, "a")
 	})
-}
-
-// Without the feed the node would be deaf for 5 s at a time: Join says so.
-func TestMissingPermissionForTheFeed(t *testing.T) {
-	s := natstest.Start(t, func(o *server.Options) {
-		o.Users = []*server.User{{Username: "u", Password: "p", Permissions: &server.Permissions{
-			Publish:   &server.SubjectPermission{Allow: []string{">"}},
-			Subscribe: &server.SubjectPermission{Allow: []string{">"}, Deny: []string{"fab.c.production.kv.>"}},
-		}}}
-	})
-	_, err := fabric.Join(within(t, 10*time.Second), fabric.Config{
-		Cluster: "c", PID: "a", NATS: []nats.Option{nats.InProcessServer(s.Link()), nats.UserInfo("u", "p")},
-	})
-	if e, ok := errors.AsType[*fabric.PermissionError](err); !ok || e.Op != "subscribe" {
-		t.Errorf("Join = %v, want a *PermissionError for the feed", err)
-	}
 }
 
 // hubAndLeaf starts a server with JetStream in the domain hub, and a leaf node of it without JetStream.

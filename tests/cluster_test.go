@@ -265,13 +265,13 @@ func TestNoJetStream(t *testing.T) {
 
 // TestOldServer has a responder that answers as a server from before API level 1.
 func TestOldServer(t *testing.T) {
-	url := plain(t)
-	natstest.Subscribe(t, natstest.Dial(t, url), "$JS.API.INFO", func(m *nats.Msg) {
-		_ = m.Respond([]byte(`{"type":"io.nats.jetstream.api.v1.account_info_response","api":{"total":1,"errors":0}}`))
-	})
-	err := refusal(t, fabric.Config{URL: url})
-	if !errors.Is(err, fabric.ErrOldServer) || !strings.Contains(err.Error(), "level") {
-		t.Errorf("Join = %v, want ErrOldServer", err)
+	for _, answer := range []string{`{"type":"io.nats.jetstream.api.v1.account_info_response","api":{"total":1,"errors":0}}`, `{"api":{"level":0}}`} {
+		url := plain(t)
+		natstest.Subscribe(t, natstest.Dial(t, url), "$JS.API.INFO", func(m *nats.Msg) { _ = m.Respond([]byte(answer)) })
+		err := refusal(t, fabric.Config{URL: url})
+		if !errors.Is(err, fabric.ErrOldServer) || !strings.Contains(err.Error(), "level") {
+			t.Errorf("Join where INFO answers %s = %v, want ErrOldServer", answer, err)
+		}
 	}
 }
 

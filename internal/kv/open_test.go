@@ -120,20 +120,6 @@ func TestOpenWithoutJetStream(t *testing.T) {
 	}
 }
 
-func TestOpenOnAnOldServer(t *testing.T) {
-	s := natstest.Start(t, plainAccount)
-	nc := s.Connect(nats.UserInfo("plain", "plain"))
-	for _, answer := range []string{`{"type":"io.nats.jetstream.api.v1.account_info_response","api":{"total":1}}`, `{"api":{"level":0}}`} {
-		sub := natstest.Must(nc.Subscribe("$JS.old.API.INFO", func(m *nats.Msg) { m.Respond([]byte(answer)) }))(t)
-		natstest.Flush(t, nc)
-		b := handle(t, nc, func(c *kv.Config) { c.Domain = "old" }) // in $JS.API the server itself answers
-		if err := b.Open(within(t, 10*time.Second)); !errors.Is(err, kv.ErrOldServer) {
-			t.Errorf("Open where INFO answers %s = %v, want ErrOldServer", answer, err)
-		}
-		natstest.Check(t, sub.Unsubscribe())
-	}
-}
-
 func TestOpenNamesAMissingPermission(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		nc, _ := connect(t, s)
