@@ -15,6 +15,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/permission"
@@ -279,24 +280,19 @@ func divide(t *testing.T, mode balance.Mode, nodes ...*fabric.Node) {
 func TestPermissionsTakeover(t *testing.T) {
 	everywhere(t, func(t *testing.T, r *realm) {
 		r.found()
-		c1, c2, m1 := r.join("c1"), r.join("c2"), r.join("m1")
+		c1, c2, m1 := r.join("c1", func(c *fabric.Config) { c.Lease = 3 * time.Second }), r.join("c2"), r.join("m1")
 		awaitView(t, m1, members(3))
 		campaign(t, ballot(c1))
-		kill(c1)
+		inside.Host(c1).Control.Close() // so nothing is given back
+		inside.Host(c1).Messages.Close()
 		term := campaign(t, ballot(c2))
-		if term.Number() != 2 {
-			t.Errorf("term %d, want 2", term.Number())
+		claim := natstest.Must(inside.Host(c2).Session.Bucket().Get(t.Context(), "c.p.c1"))(t)
+		if term.Number() != 2 || !strings.Contains(string(claim.Value), `"dead"`) {
+			t.Errorf("term %d after the claim %s, want term 2 after a death", term.Number(), claim.Value)
 		}
 		awaitView(t, m1, members(2))
 		nothingRefused(t, r.server)
 	})
-}
-
-// kill ends a node as a crash would: nothing is given back.
-func kill(n *fabric.Node) {
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel()
-	n.Leave(ctx)
 }
 
 // TestPermissionsDomain: the bucket is behind a JetStream domain, and the allow-list
