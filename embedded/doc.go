@@ -5,13 +5,15 @@
 //		return err
 //	}
 //	defer srv.Shutdown(ctx)
-//	nc, err := srv.Connect()
+//	node, err := fabric.Join(ctx, fabric.Config{Cluster: "shop", URL: srv.ClientURL()})
 //
 // Clients see no difference between an embedded server and any other. Other processes connect to
-// [Server.ClientURL], which has a random password by default. Save it with package fabric/login, and login.Find finds
-// it in this user's other processes:
+// [Server.ClientURL], which has a random password by default. Save it with package fabric/login. Then this user's
+// other processes need only the server's address, in NATS_URL or Config.URL, and login.Find finds the password:
 //
 //	path, err := login.Save(srv.Addr(), srv.ClientURL(), "", "")
+//
+// [Server.Connect] returns a connection inside the process, which needs no port.
 //
 // There are three kinds of servers. A server by itself is as available as its process. Three or
 // five servers with the same [Config.Routes] are a cluster, which serves as long as a majority of

@@ -217,5 +217,8 @@ func (w *wrapper) notLeading(err error) error {
 	if w.atMost > 0 {
 		hint = "see who has the seats: fabric-node status " + w.a.Where()
 	}
+	if errors.Is(err, election.ErrTaken) {
+		return &exit.Error{Code: exit.Timeout, Err: fmt.Errorf("not leading %s: another leads", w.name), Hint: hint}
+	}
 	return &exit.Error{Code: exit.Timeout, Err: fmt.Errorf("not leading %s within %v: %w", w.name, w.wait, err), Hint: hint}
 }
