@@ -312,7 +312,7 @@ func TestEachOutlivesAForeignRecord(t *testing.T) {
 	}
 }
 
-// The job gives its term up and returns an error of another node. That does not end the schedule.
+// The job gives its term up and returns an error of another node. The schedule goes on.
 func TestEachGoesOnAfterAnyErrorOfItsJob(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		ctx := within(t, 90*time.Second)

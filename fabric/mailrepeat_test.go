@@ -212,7 +212,7 @@ func TestMailAfterElection(t *testing.T) {
 	}
 }
 
-// A broken connection loses deliveries, or the reports that messages are done. That delays the others for
+// A broken connection loses deliveries, or the reports that messages are done. The loss delays the others for
 // seconds at most, even if these messages are all that may be in flight and the lease is long.
 func TestMailAfterLoss(t *testing.T) {
 	const lease = time.Minute
