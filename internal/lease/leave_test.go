@@ -42,31 +42,46 @@ func TestLeaveEndsWhatIsHeldBeforeItSaysSo(t *testing.T) {
 	})
 }
 
-// A campaign ends while its write is stored but not acknowledged. Nobody acts on the claim, and its holder
-// lives. So the session must give the claim back.
+// A campaign ends while its write is stored but not acknowledged. Nobody acts on the claim, so the session must give
+// it back: also if it leaves, because the history takes a claim that was never given back for a job that crashed.
 func TestClaimThatLandedUnacknowledgedIsGivenBack(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		link := s.Link()
-		var once sync.Once
-		a := startTapped(t, s, link, "a", func(b []byte) {
-			if bytes.Contains(b, []byte("HPUB $KV.fab_test_production.c.e.x ")) {
-				once.Do(link.CutReplies)
+	for name, leaves := range map[string]bool{"the session stays": false, "the session leaves": true} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			link := s.Link()
+			var once sync.Once
+			a := startTapped(t, s, link, "a", func(b []byte) {
+				if bytes.Contains(b, []byte("HPUB $KV.fab_test_production.c.e.x ")) {
+					once.Do(link.CutReplies)
+				}
+			})
+			b := start(t, s, "b")
+			read := func() lease.ClaimRecord {
+				return natstest.Must(lease.ParseClaim(natstest.Must(b.Bucket().Get(t.Context(), "c.e.x"))(t)))(t)
 			}
+			if _, err := a.Claim("c.e.x").Acquire(within(t, time.Second), 0); err == nil || !read().Held() {
+				t.Fatalf("Acquire = %v, and the record is %+v: the test shows nothing", err, read())
+			}
+			time.AfterFunc(100*time.Millisecond, link.Heal)
+			if leaves {
+				leave(t, a)
+			}
+			natstest.Eventually(t, "the claim to be given back", func() bool { return !read().Held() })
+			leave(t, a, b)
 		})
-		b := start(t, s, "b")
-		if _, err := a.Claim("c.e.x").Acquire(within(t, time.Second), 0); err == nil {
-			t.Fatal("Acquire succeeded without an answer")
+	}
+}
+
+// A campaign that has ended writes nothing, even if the claim is free.
+func TestEndedCampaignTakesNothing(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a := start(t, s, "a")
+		ctx, end := context.WithCancel(t.Context())
+		_, err := a.Claim("c.e.x").AcquireBy(ctx, lease.Policy{Delay: func() time.Duration { end(); return 0 }})
+		time.Sleep(time.Second)
+		if e := natstest.Must(a.Bucket().Get(t.Context(), "c.e.x"))(t); err != context.Canceled || e.Rev != 0 {
+			t.Errorf("AcquireBy = %v, and the record is %s; want the end of the context, and no record", err, e.Value)
 		}
-		if h, err := b.Holder(t.Context(), "c.e.x"); err != nil || h.PID != "a" {
-			t.Fatalf("holder is %+v, %v: the test shows nothing", h, err)
-		}
-		a.link.Heal()
-		g, err := b.Claim("c.e.x").Acquire(within(t, 2*time.Minute), 0)
-		if err != nil {
-			t.Fatalf("the claim stays with a campaign that ended: %v", err)
-		}
-		g.Release(within(t, time.Second))
-		leave(t, a, b)
+		leave(t, a)
 	})
 }
 
