@@ -134,10 +134,10 @@ func byPID(placed []Placed) map[fabric.PID]Placed {
 func (g *Group) alone() *scene {
 	st := g.state.Load()
 	v := &roster.View{Epoch: st.share.Epoch}
-	for _, p := range st.members {
+	for _, p := range st.members() {
 		v.Members = append(v.Members, &roster.Member{Inc: 1, Ask: roster.Ask{Workers: p.Workers}})
 	}
-	return &scene{base: v, view: v, placed: byPID(st.members)}
+	return &scene{base: v, view: v, placed: byPID(st.members())}
 }
 
 // suspects returns the members of a group that show signs of having ended. A member that was

@@ -22,7 +22,7 @@ func (m *member) duty() lease.Duty {
 		unit = "partitions"
 		d.Held, d.Total = st.parts.mine().count(), st.parts.Count()
 		wants = min(wants, 1)
-		if len(st.members) > d.Total { // there may be no partition for this member
+		if len(st.members()) > d.Total { // there may be no partition for this member
 			wants = 0
 		}
 	}
@@ -31,7 +31,7 @@ func (m *member) duty() lease.Duty {
 		d.Lacks = "it waits for its place in the group"
 	case d.Held < wants:
 		d.Lacks = fmt.Sprintf("it has %d %s and wants %d", d.Held, unit, wants)
-		for _, p := range st.members {
+		for _, p := range st.members() {
 			if p.Self && p.Standing != Active {
 				d.Lacks += ": " + p.Standing.String()
 			}

@@ -250,7 +250,7 @@ func TestCursor(t *testing.T) {
 			case 3:
 				s.g.lose()
 			case 4:
-				s.g.accept(delivery{share: Share{First: -1, Total: rnd.IntN(3), Epoch: epoch}, stands: true})
+				s.g.accept(delivery{share: Share{First: -1, Total: rnd.IntN(3), Epoch: epoch}, members: func() []Placed { return nil }, stands: true})
 			case 5:
 				look()
 			}

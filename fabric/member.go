@@ -15,7 +15,7 @@ type Member struct {
 	Host        string
 	// Since is when the process joined, by its own clock. A node that rejoins keeps it.
 	Since time.Time
-	Meta  map[string]string
+	Meta  map[string]string // shared with other readers: do not modify it
 	// Level is the highest level that the process speaks, see [LevelError].
 	Level int
 }

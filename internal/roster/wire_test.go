@@ -36,6 +36,20 @@ func TestAnnouncementsOnTheWire(t *testing.T) {
 	}
 }
 
+// The nodes of a process share the announcement that they have all heard, and no other.
+func TestAnnouncementIsDecodedOnce(t *testing.T) {
+	var first []*announcement
+	for _, a := range announcements[:2] {
+		got, _ := decodeOnce(a.encode())
+		first = append(first, got)
+	}
+	for i, a := range announcements[:2] {
+		if got, err := decodeOnce(a.encode()); err != nil || got != first[i] || !reflect.DeepEqual(*got, a) {
+			t.Errorf("decodeOnce(%+v) = %+v at %[2]p, %v; want the one at %p", a, got, err, first[i])
+		}
+	}
+}
+
 // A later release may add fields after those that this release knows.
 func TestAnnouncementsOfALaterLevel(t *testing.T) {
 	a := announcement{Epoch: 2, Prev: 1, After: 5, Token: 5, PID: "a", Set: []*Member{
