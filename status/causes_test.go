@@ -182,7 +182,7 @@ func TestUnnotedEnd(t *testing.T) {
 		c.kill("a")
 		check := func(when string) {
 			t.Helper()
-			if story := c.story(killed); !matches(`^[3-5] a failed: it did not renew its lease\n[3-5] nobody leads billing: a failed`, story) {
+			if story := c.story(killed); !matches(`^[3-5] a failed: it did not renew its lease; it held crawl 0-1\n[3-5] nobody leads billing: a failed`, story) {
 				t.Errorf("%s, the history is\n%s", when, story)
 			}
 			if before, after := leaders(c.at(killed)), c.at(killed.Add(6*time.Second)); before != "a" || leaders(after) != "" || !strings.HasPrefix(wrong(after), "a failed") {
@@ -193,7 +193,7 @@ func TestUnnotedEnd(t *testing.T) {
 			time.Sleep(wait)
 			check("after " + wait.String())
 			want := `^a failed on \S+ \w+ ago and has not come back > no member is left > nobody leads billing since a has gone > 2 of the 2 indices of crawl are held by nobody$`
-			if f := c.read(c.outsider()); !matches(want, wrong(f)) || f.Problems[0].Severity != status.Critical || !strings.HasPrefix(f.Problems[0].Fix, "start a again") {
+			if f := c.read(c.outsider()); !matches(want, wrong(f)) || f.Problems[0].Severity != status.Critical || !strings.HasPrefix(f.Problems[0].Fix, "start it again") {
 				t.Errorf("after %v: %s", wait, text(t, f.Problems))
 			}
 		}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
@@ -91,7 +92,7 @@ func (t *tale) depart(pid string, inc uint64, g gap, reason string) {
 	e := Event{Type: Left, Time: g.from, PID: fabric.PID(pid), Incarnation: inc, Text: pid + " left", led: t.ledBy(inc)}
 	how := "left"
 	if !g.left {
-		e.Type, e.Reason, e.Text, how = Failed, reason, pid+" failed: "+reason, "failed"
+		e.Type, e.Reason, e.Text, how = Failed, reason, pid+" failed: "+reason+t.heldBy(inc), "failed"
 	}
 	m, listed := t.members.Find(pid)
 	if listed = listed && m.Inc == inc; listed {
@@ -106,6 +107,24 @@ func (t *tale) depart(pid string, inc uint64, g gap, reason string) {
 	}
 }
 
+// heldBy returns the end of a sentence that says what an incarnation has in its groups, or "".
+func (t *tale) heldBy(inc uint64) string {
+	var parts []string
+	for name, g := range t.groups {
+		for _, h := range holding(g) {
+			if h.Incarnation == inc && (g.Partitions || len(h.Indices) > 20) {
+				parts = append(parts, fmt.Sprintf("%d of %s", h.Count, name))
+			} else if h.Incarnation == inc {
+				parts = append(parts, name+" "+h.Indices)
+			}
+		}
+	}
+	if slices.Sort(parts); len(parts) == 0 {
+		return ""
+	}
+	return "; it held " + strings.Join(parts, ", ")
+}
+
 // antedate moves the end of an incarnation, and of its terms, to an earlier time. A list of members says only when
 // somebody noticed the end, which may be days later.
 func (t *tale) antedate(pid string, inc uint64, told, at time.Time) {
@@ -113,7 +132,7 @@ func (t *tale) antedate(pid string, inc uint64, told, at time.Time) {
 		return e.Time.Equal(told) && (e.Type == Failed && e.Incarnation == inc || e.Type == Leader && e.PID == "" && string(e.Before) == pid)
 	}) {
 		if e.Time = at; e.Type == Failed {
-			e.Reason, e.Text = reasons[0], pid+" failed: "+reasons[0]
+			e.Reason, e.Text = reasons[0], strings.Replace(e.Text, ": "+e.Reason, ": "+reasons[0], 1)
 		}
 		t.tell(e)
 	}

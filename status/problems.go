@@ -107,7 +107,7 @@ func (f *Fabric) judgeGone(stalled bool) {
 			f.add(p, look, "%s failed%s %s ago: it is still connected, but does not renew its lease", d.PID, on(d.Host), ago(since))
 			connected++
 		default:
-			p.Fix = "start " + string(d.PID) + " again" + on(d.Host)
+			p.Fix = fmt.Sprintf("start it again%s; if it is gone for good: fabric-node repair --retire %s %s", on(d.Host), d.PID, f.where())
 			f.add(p, look, "%s failed%s %s ago and has not come back", d.PID, on(d.Host), ago(since))
 		}
 		lost, last = lost+1, d.PID
