@@ -23,8 +23,8 @@ const MaxState = lease.MaxEntry
 // term's context has ended: a leader that stops can store its last value, with a ctx that still
 // lasts, such as one of [context.WithoutCancel].
 //
-// If ctx ends before the outcome is known, the error wraps [ErrUnknown]. Once a later Put or Get
-// has succeeded, the value of the failed Put can no longer be stored. If the term is given up while
+// If ctx ends before the outcome is known, the error wraps [ErrUnknown]: the value may be stored
+// or not. It never overwrites the value of a later Put, and a later Get tells what is stored. If the term is given up while
 // a Put is under way, the error may wrap both [ErrFenced] and [ErrUnknown]: the term is over, and
 // the value may have been stored as its last one.
 func (t *Term) Put(ctx context.Context, key string, value []byte) error {

@@ -152,6 +152,7 @@ func TestRetry(t *testing.T) {
 		{"not stored", middleware.Retry{}, []error{fmt.Errorf("x: %w", fabric.ErrMailboxFull), fabric.ErrNoMail}, 3, nil},
 		{"nobody", middleware.Retry{}, []error{fabric.ErrNoPeer}, 1, fabric.ErrNoPeer},
 		{"perhaps arrived", middleware.Retry{}, []error{fmt.Errorf("%w: %w", fabric.ErrUnknownOutcome, fabric.ErrDisconnected)}, 1, fabric.ErrUnknownOutcome},
+		{"a crash", middleware.Retry{Tries: 5, If: middleware.Unanswered}, []error{fabric.ErrUnknownOutcome, context.DeadlineExceeded, fabric.ErrUnreachable, fabric.ErrNoPeer}, 4, fabric.ErrNoPeer},
 		{"some have it", middleware.Retry{}, []error{some}, 1, fabric.ErrUnreachable},
 		{"handler's", middleware.Retry{}, []error{&fabric.RemoteError{PID: "x"}}, 1, &fabric.RemoteError{}},
 		{"asked for", middleware.Retry{If: func(err error) bool { return err == fabric.ErrNoPeer }}, []error{fabric.ErrNoPeer}, 2, nil},

@@ -50,6 +50,13 @@ func NotArrived(err error) bool {
 	}, func(passing error) bool { return errors.Is(err, passing) })
 }
 
+// Unanswered accepts the errors of [NotArrived], and those after which the message may have arrived: its receiver has
+// died, or is slow. With it, a [Retry] outlasts the crash of a service's replica, but a message may arrive twice. If the
+// caller's context has a deadline, put a [Timeout] inside Retry, or the first try takes all the time.
+func Unanswered(err error) bool {
+	return NotArrived(err) || errors.Is(err, fabric.ErrUnknownOutcome) || errors.Is(err, context.DeadlineExceeded)
+}
+
 func notFinal(err error) bool {
 	e, ok := errors.AsType[*fabric.RemoteError](err)
 	return !ok || e.Code == "" || errors.Is(err, ErrTimeout)
