@@ -28,7 +28,8 @@ func (l *logger) Tracef(format string, v ...any)  { l.log.Debug(fmt.Sprintf(form
 // Warnf says of the server's scan of its store that it is routine: it follows each end by a kill.
 func (l *logger) Warnf(format string, v ...any) {
 	text := fmt.Sprintf(format, v...)
-	if strings.Contains(text, "state is outdated; attempting to recover") {
+	if strings.Contains(text, "state is outdated; attempting to recover") || strings.Contains(text, "Stream state outdated") ||
+		strings.HasSuffix(text, "errored: prior state file") {
 		text += "; this is usual after a kill or a power cut"
 	}
 	l.log.Warn(text)

@@ -30,8 +30,8 @@ const (
 // Messages of one sender come in the order in which they were stored, except for those that come again.
 // With InFlight 1, those keep the order, too: each message waits until the one before it is done.
 //
-// A message that has failed Attempts times becomes a dead letter. So does a message that no process of a
-// fabric would send. See [Node.DeadLetters].
+// A message that has failed Attempts times becomes a dead letter. So does a malformed one,
+// which only a plain NATS client can store. See [Node.DeadLetters].
 type Mailbox struct {
 	// On gives the process a mailbox, and creates it if the PID has none. It needs a Config.PID, unless
 	// Ends is set. With a Role below [RoleAdmin], the mailbox must exist already: see [CreateMailboxes].

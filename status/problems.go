@@ -62,7 +62,7 @@ func (f *Fabric) judgeMail(m Mail) {
 		return
 	}
 	p := Problem{Severity: Warning, PID: m.PID, Fix: "start " + string(m.PID) + " with its mailbox", after: m.PID}
-	if !m.Mailbox { // the sender may have mistyped the name
+	if !m.Mailbox || !here { // the sender may have mistyped the name, or the receiver may be gone for good
 		p.Fix += fmt.Sprintf(", or delete the messages: fabric-node repair --remove-mailbox %s %s", m.PID, f.where())
 	}
 	why := "is not here"

@@ -241,7 +241,7 @@ var reasons = map[roster.Sign]string{
 	0:              "it did not renew its lease",
 	roster.Closed:  "its connection was closed",
 	roster.Dropped: "the server closed its connection",
-	roster.Unheard: "nobody took the messages to it",
+	roster.Unheard: "the server could no longer reach it",
 }
 
 // departure returns how an incarnation ended, as far as its records tell.

@@ -21,6 +21,11 @@ const (
 	signs
 )
 
+// String returns the sign for a log.
+func (s Sign) String() string {
+	return map[Sign]string{Closed: "connection closed", Dropped: "connection dropped by the server", Unheard: "no receiver"}[s]
+}
+
 // A finding is the result of asking the server for a process.
 type finding uint8
 
