@@ -113,15 +113,15 @@ func (f *Fabric) judgeGone(stalled bool) {
 		lost, last = lost+1, d.PID
 	}
 	switch {
-	case stalled || lost < 2 || len(f.Members) > 0:
+	case stalled || lost == 0 || len(f.Members) > 0:
+	case !f.Gone[0].Failed: // the last member went in good order, so the failures have not emptied the fabric
+	case lost == 1:
+		f.add(Problem{Severity: Critical, after: last}, "fabric-node history", "no member is left")
 	case connected == lost:
 		f.add(Problem{Severity: Critical, PID: everybody, Fix: "see whether the server's disk is full; if it is not, see whether the members hang"},
 			"fabric-node doctor", "no member renews its lease, though they are connected: the server may take no writes")
 	default:
 		f.add(Problem{Severity: Critical, PID: everybody, Fix: "start the members again"}, "fabric-node history", "no member is left")
-	}
-	if !stalled && lost == 1 && len(f.Members) == 0 {
-		f.add(Problem{Severity: Critical, after: last}, "fabric-node history", "no member is left")
 	}
 }
 

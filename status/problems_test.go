@@ -21,6 +21,7 @@ func TestProblemsOfFailedMembers(t *testing.T) {
 		{"a@", 1, "a failed 1m ago and has not come back"},
 		{"a@\x1b[31m", 1, "a failed 1m ago and has not come back"},
 		{"a@x b@x", 0, "no member is left; a failed on x 1m ago and has not come back; b failed on x 1m ago and has not come back"},
+		{"b@left a@x", 0, "a failed on x 1m ago and has not come back"}, // the last one went in good order
 		{"a@x b@x c@x d@x", 1, "a failed on x 1m ago and has not come back; the same holds for 3 others"},
 		{"gz_call_0123456789ab@x gz_call_0123456789cd@y", 0, "a call of gz was broken off on x 1m ago; a call of gz was broken off on y 1m ago"},
 		{"", 0, ""},
@@ -28,7 +29,7 @@ func TestProblemsOfFailedMembers(t *testing.T) {
 		f := &Fabric{Cluster: "c", Env: fabric.DefaultEnv, Time: now, Coordinator: Coordinator{Current: true}, Members: make([]Member, tt.left)}
 		for _, one := range strings.Fields(tt.gone) {
 			pid, host, _ := strings.Cut(one, "@")
-			f.Gone = append(f.Gone, Departure{PID: fabric.PID(pid), Host: host, Failed: true, Time: now.Add(-time.Minute)})
+			f.Gone = append(f.Gone, Departure{PID: fabric.PID(pid), Host: host, Failed: host != "left", Time: now.Add(-time.Minute)})
 		}
 		f.judge()
 		var texts []string
