@@ -69,10 +69,13 @@ func (e *Election) Campaign(ctx context.Context) (*Term, error) {
 // Try is Campaign without waiting for the leader. If another leads, or the lease of the last leader
 // has yet to run out, the error wraps [ErrTaken]. If the last leader has handed over to a process
 // that does not lead yet, Try gives that process a second to take over, and only then leads itself.
-// If the last leader ended more than an hour ago, and without Resign, Try waits for the longest
-// lease of the fabric.
+// If the last leader has crashed and no member was there to notice, or if it ended more than an hour
+// ago without Resign, Try first waits for its lease. So give Try a ctx that outlasts a lease.
 func (e *Election) Try(ctx context.Context) (*Term, error) {
 	t, err := e.acquire(ctx, lease.Policy{Free: true})
+	if errors.Is(err, ErrTaken) && e.host.Session.EndLapsed(ctx, e.key) {
+		t, err = e.acquire(ctx, lease.Policy{Free: true})
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -139,6 +139,23 @@ func TestTryDuringAHandOver(t *testing.T) {
 	})
 }
 
+// The leader was killed, and nobody was there to end its lease. A process that only tries must do that itself.
+func TestTryAfterACrashInADesertedFabric(t *testing.T) {
+	for _, later := range []time.Duration{2 * ttl, 10 * time.Minute} {
+		natstest.RunBubble(t, later.String(), func(t *testing.T, s *natstest.Server) {
+			a, link := joinLink(t, s, "a")
+			natstest.Must(ranked(t, a, 0, false).Try(within(t, time.Second)))(t)
+			crash(a, link)
+			time.Sleep(later)
+			b := ranked(t, join(t, s, "b"), 0, false)
+			if _, err := b.Try(within(t, time.Second)); !errors.Is(err, election.ErrTaken) {
+				t.Errorf("Try for less than the lease = %v, want ErrTaken", err)
+			}
+			resign(t, natstest.Must(b.Try(within(t, 2*ttl)))(t))
+		})
+	}
+}
+
 // Try neither waits for a leader nor preempts it, because a process that tries may not want to lead afterwards.
 func TestTryDoesNotPreempt(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {

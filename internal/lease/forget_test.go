@@ -41,7 +41,6 @@ func TestForget(t *testing.T) {
 		acquire(t, c, lease.KeyElection("died"), 0)
 		c.crash()
 		time.Sleep(age)
-		leave(t, start(t, s, "c")) // it ends the incarnation that has died
 		use(t, a, "young", "2")
 
 		forget := func(dry bool, want ...string) {
@@ -88,10 +87,13 @@ func TestForget(t *testing.T) {
 		if g := use(t, a, "old", "6"); g.Term != 1 || g.Token <= last {
 			t.Errorf("of old it is term %d with token %d, want the first, with one above %d", g.Term, g.Token, last)
 		}
+		if got, err := a.Forget(within(t, time.Minute), lease.Elections, age, false); err != nil || !slices.Contains(got, "died") {
+			t.Errorf("Forget = %q, %v, want also the election whose leader nobody else found dead", got, err)
+		}
 	})
 }
 
-// All members of a group have died so long ago that the server has forgotten their PIDs. While Forget makes sure that
+// All members of a group have died long ago. The server has forgotten their PIDs, except one whose end nobody has noted. While Forget makes sure that
 // they have ended, nobody else can coordinate the group. So Forget waits for all of them at the same time.
 func TestForgetGroupOfTheDead(t *testing.T) {
 	natstest.Slow(t)
@@ -99,9 +101,12 @@ func TestForgetGroupOfTheDead(t *testing.T) {
 		a := start(t, s, "a")
 		defer leave(t, a)
 		release(t, acquire(t, a, lease.KeyRoster(lease.RosterGroup("g")), 0))
-		for i := range 10 {
+		last := start(t, s, "pod-0")
+		incs := [10]uint64{stateOf(last).Incarnation}
+		last.crash()
+		for i, inc := range incs {
 			pid := fmt.Sprint("pod-", i)
-			value := fmt.Appendf(nil, `{"key":%q,"pid":%q,"inc":1}`, lease.KeyWish("g", pid), pid)
+			value := fmt.Appendf(nil, `{"key":%q,"pid":%q,"inc":%d}`, lease.KeyWish("g", pid), pid, max(inc, 1))
 			natstest.Must(a.Bucket().Put(t.Context(), kv.Write{Key: lease.KeyWish("g", pid), Value: value}))(t)
 		}
 		time.Sleep(time.Hour)

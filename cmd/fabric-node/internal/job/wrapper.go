@@ -21,6 +21,8 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/server"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/seat"
 )
 
@@ -176,6 +178,9 @@ func (w *wrapper) joined(ctx context.Context, ep cli.Endpoint, out *events.Strea
 	w.m.Emit(w.m.Joined(node.Incarnation()))
 	w.m.WatchNode()
 	result := w.stand()
+	if result == nil && w.waits {
+		w.endLapsed(node)
+	}
 	if result == nil {
 		result = work(ctx)
 	}
@@ -209,6 +214,15 @@ func (w *wrapper) stand() error {
 		}
 	}
 	return nil
+}
+
+// endLapsed ends leaders that have crashed unnoticed. That takes their lease, which --wait may not leave the time for.
+func (w *wrapper) endLapsed(node *fabric.Node) {
+	var wg sync.WaitGroup
+	for _, name := range w.names() {
+		wg.Go(func() { inside.Host(node).Session.EndLapsed(w.m.Context(), lease.KeyElection(name)) })
+	}
+	wg.Wait()
 }
 
 // notLeading returns the error for a --wait that is over.
