@@ -55,9 +55,9 @@ func newFabrics(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "fabrics",
 		Short: "List the fabrics of a server, with their groups and elections",
-		Long: `List every fabric on the server, with the number of its members, its balance groups and
-its elections. The user needs the permission to list streams ($JS.API.STREAM.NAMES), and
-to read each fabric.`,
+		Long: `List every fabric in the user's account, with the number of its members, its balance
+groups and its elections. The user needs the permission to list streams
+($JS.API.STREAM.NAMES), and to read each fabric.`,
 		Example: `  fabric-node fabrics
   fabric-node fabrics -o json | jq -r '.fabrics[] | select(.members == 0).cluster'`,
 		Args: cli.Exactly(0, 0, ""),
@@ -114,7 +114,7 @@ func listFabrics(ctx context.Context, a *cli.App, cfg status.Config) error {
 		return a.Object(o)
 	}
 	if len(all) == 0 {
-		a.Note("this server has no fabric")
+		a.Note("this server has no fabric in this account")
 		return nil
 	}
 	t := screen.NewTable("CLUSTER", "ENV", ">MEMBERS", "GROUPS", "ELECTIONS")

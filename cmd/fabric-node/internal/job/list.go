@@ -126,7 +126,7 @@ func tellJob(a *cli.App, j *status.Job, problems []status.Problem) {
 		a.Note("command: %s", j.Command)
 	}
 	if !j.Next.IsZero() {
-		a.Note("next run: %s", stamp(j.Next, time.DateTime))
+		a.Note("next run: %s", stamp(j.Next, time.DateTime+" MST"))
 	}
 	for _, rival := range j.Rivals {
 		a.Note("skipped, because it has the same name: %s", rival)

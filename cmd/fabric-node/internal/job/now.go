@@ -75,7 +75,7 @@ func askRun(ctx context.Context, a *cli.App, e *election.Election, name string) 
 	see := "see: fabric-node cron " + name + " " + a.Where()
 	switch {
 	case errors.Is(err, election.ErrNoCandidate):
-		return &exit.Error{Code: exit.NotFound, Err: fmt.Errorf("no process of this release follows the schedule of %s", name), Hint: "start one, or " + runHere(a, name)}
+		return &exit.Error{Code: exit.NotFound, Err: fmt.Errorf("no process follows the schedule of %s, or only one of 0.2.0", name), Hint: "start one, or " + runHere(a, name)}
 	case errors.Is(err, election.ErrTaken):
 		return &exit.Error{Code: exit.Failed, Err: fmt.Errorf("%s is running on %s already", name, run.By), Hint: see}
 	case err != nil:
