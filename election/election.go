@@ -69,8 +69,11 @@ func (e *Election) Campaign(ctx context.Context) (*Term, error) {
 // Try is Campaign without waiting for the leader. If another leads, or the lease of the last leader
 // has yet to run out, the error wraps [ErrTaken]. If the last leader has handed over to a process
 // that does not lead yet, Try gives that process a second to take over, and only then leads itself.
-// If the last leader has crashed and no member was there to notice, or if it ended more than an hour
-// ago without Resign, Try first waits for its lease. So give Try a ctx that outlasts a lease.
+//
+// Try can take a whole lease, so give it a ctx that lasts longer. That happens if the last leader has not resigned,
+// and no member has noted its end lately: Try must then make sure that it is gone.
+//
+// For a tool that people start by hand, join with [fabric.Config].Guest. Then a kill leaves no warning about a member.
 func (e *Election) Try(ctx context.Context) (*Term, error) {
 	t, err := e.acquire(ctx, lease.Policy{Free: true})
 	if errors.Is(err, ErrTaken) && e.host.Session.EndLapsed(ctx, e.key) {

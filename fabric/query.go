@@ -35,9 +35,11 @@ type Query struct {
 }
 
 // Gather asks many nodes at once and iterates over their answers as they come. Each answer
-// is a message From the node that answered. Gather publishes one message, in the order
-// described at [Node.Send]; its receivers get it as a request. Gather itself sends nothing:
-// each range over the iterator sends the request once.
+// is a message From the node that answered. The request is sent when the loop begins, and
+// again for each further loop. It keeps the order described at [Node.Send].
+//
+// Without q.Topic, all members that take messages are asked, even those that never answer. To ask the
+// processes of one service, let them call [Node.JoinTopic].
 //
 // The iteration ends without an error when q.Count answers have come, or when nothing came
 // for q.Silence. Without q.Topic it also ends when every member that was in the view at the
@@ -45,7 +47,7 @@ type Query struct {
 // q.Topic either Count or Silence is required. To learn who has not answered then, let those nodes
 // show their role in [Config].Meta, and compare the answers with [Node.View].
 //
-// For each node that failed, the iterator yields one error, an [Undeliverable] with the
+// For each node that failed, the iterator yields one error, an [Undeliverable] (no pointer) with the
 // node's PID in To, and goes on. Its Err wraps
 //
 //   - [ErrNoPeer]: the node left, or its lease ran out, before it answered;
