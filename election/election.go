@@ -120,8 +120,8 @@ func (e *Election) acquire(ctx context.Context, p lease.Policy) (*Term, error) {
 // Lead campaigns and calls f while this node leads. The context of f ends with the term, and with
 // ctx. f must not call the node's Leave, which waits for f.
 //
-// If f returns while the term holds, or is suspended (Config.HoldOnSuspend), Lead resigns and
-// returns f's error. It also returns f's error if f itself has ended the term. If the term ended
+// If f returns before the term has ended, Lead resigns and returns f's error. A suspended term
+// (Config.HoldOnSuspend) has not ended. Lead also returns f's error if f itself has ended the term. If the term ended
 // first, because it was lost or another process asked for it, Lead waits for f, discards its error,
 // and campaigns again. The claim is given back only after f has returned, so f must stop when its
 // context ends.

@@ -41,7 +41,7 @@ func runNow(ctx context.Context, a *cli.App, f flags, fs *pflag.FlagSet, name st
 
 // now runs the command as a job, whether it is due or not.
 func (w *wrapper) now(ctx context.Context) error {
-	led := w.a.IfSlow("waiting until no other process does %s", w.name)
+	led := w.a.IfSlow("waiting until no other process does %s; if one has crashed in it, that takes its --ttl from now, by default %v", w.name, election.JobLease)
 	defer led()
 	_, err := w.elections[0].RunNow(w.m.Context(), func(_ context.Context, term *election.Term) error {
 		led()
