@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -77,8 +78,11 @@ func (l *log) count(text string) (n int) {
 
 func (l *log) tail(n int) string { return tail(l.String(), n) }
 
-// tail returns the last n lines of a text.
+// tail returns the last n lines of a text. It keeps only the first of the lines about failed health checks, which
+// would hide their cause.
 func tail(text string, n int) string {
-	lines := strings.Split(strings.TrimSpace(text), "\n")
+	lines := slices.CompactFunc(strings.Split(strings.TrimSpace(text), "\n"), func(a, b string) bool {
+		return strings.Contains(a, "Healthcheck failed") && strings.Contains(b, "Healthcheck failed")
+	})
 	return strings.Join(lines[max(0, len(lines)-n):], "\n")
 }
