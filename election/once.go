@@ -16,10 +16,15 @@ import (
 // period, or if the process of the last run ended in the middle. It returns the run of that period, whichever
 // process did it, and f's error if this process did it.
 //
-// The period counts from the call that began the job, by the server's clock. Half the time between two calls leaves the
-// most room for late hosts, and the whole time works, too: a call may be early by a twentieth of the period, up to 30 s. If a
-// call came later in the day than those before it, a period above 12 hours counts from their time of day. If
-// the server's clock is set back by more than a day, a run that seems to have begun in the future counts as begun now. If
+// For a program that keeps running, or that may start at any hour, use [Election.Each] instead.
+//
+// The period counts from the call that began the job, by the server's clock. Take half the time between two calls, so
+// that a late host does not repeat the job. If you take the whole time, two rules keep the next run from being skipped:
+//
+//   - A call counts as in time if it is early by a twentieth of the period, up to 30 s.
+//   - If the job of 03:00 was once called at 09:00, a period above 12 hours still counts from 03:00.
+//
+// If the server's clock is set back by more than a day, a run that seems to have begun in the future counts as begun now. If
 // another process does the job for longer than the period, or the server is away for so long, the error wraps
 // [ErrPeriodOver], and the job is left to later calls.
 //

@@ -13,7 +13,8 @@ import (
 )
 
 // A Schedule says when a job is due. Next returns the first time after the given one, or the zero
-// time if there is none. The schedules of the common cron libraries have this method.
+// time if there is none. The schedules of the common cron libraries have this method. With
+// github.com/netresearch/go-cron, cron.ParseStandard("55 23 * * *") makes a daily one.
 //
 // The given time is in UTC on every host. So a schedule that has no time zone of its own, such as
 // that of "0 3 * * *", is in UTC, too. With most cron libraries, you choose another one like this:

@@ -15,7 +15,7 @@ var (
 	Readable    = &Family{Name: "status_readable", Help: "1 if this process could read the state of the whole fabric, else 0."}
 	Problems    = &Family{Name: "problems", Help: "Problems that fabric-node status shows, without those that follow from another.", Label: "severity"}
 	Stalled     = &Family{Name: "stalled", Help: "1 while the server takes no writes, so that no member has a lease."}
-	Led         = &Family{Name: "election_led", Help: "1 if somebody leads the election, 0 if its leader has failed and nobody has taken over.", Label: "election"}
+	Led         = &Family{Name: "election_led", Help: "1 if somebody leads the election, 0 if its leader has failed and nobody has taken over; absent for jobs, and after a resignation.", Label: "election"}
 	Unheld      = &Family{Name: "unheld_indices", Help: "Indices, or partitions, that nobody holds.", Label: "group"}
 	MailWaiting = &Family{Name: "mail_waiting_messages", Help: "Durable messages that wait for their receivers."}
 	DeadLetters = &Family{Name: "dead_letters", Help: "Durable messages that no receiver could handle."}
