@@ -121,10 +121,10 @@ func (e *Election) acquire(ctx context.Context, p lease.Policy) (*Term, error) {
 // ctx. f must not call the node's Leave, which waits for f.
 //
 // If f returns before the term has ended, Lead resigns and returns f's error. A suspended term
-// (Config.HoldOnSuspend) has not ended. Lead also returns f's error if f itself has ended the term. If the term ended
-// first, because it was lost or another process asked for it, Lead waits for f, discards its error,
-// and campaigns again. The claim is given back only after f has returned, so f must stop when its
-// context ends.
+// (Config.HoldOnSuspend) has not ended. Lead also returns f's error if f itself has ended the term.
+// If the term ended first, because it was lost or another process asked for it, Lead waits for f,
+// discards its error, and campaigns again. The claim is given back only after f has returned, so f
+// must stop when its context ends.
 //
 // When ctx ends before that, Lead returns the cause of ctx. When the node ends, Lead returns why it ended.
 func (e *Election) Lead(ctx context.Context, f func(context.Context, *Term) error) error {
