@@ -26,8 +26,8 @@ func (e *Election) Leader(ctx context.Context) (Leader, error) {
 }
 
 // Leaders reports who leads: now, and after each change. A change is one of these: another process
-// leads; nobody leads, and Successor may name the next leader; the leader is suspected, or heard
-// again. Terms come in their order. A slow reader may miss leaders in between, but never the last
+// leads; nobody leads (PID is empty, and Successor may name the next leader); the leader is
+// suspected, or heard again. Terms come in their order. A slow reader may miss leaders in between, but never the last
 // one. The iteration ends with an error when ctx or the node ends. It also ends when the caller
 // leaves the loop.
 func (e *Election) Leaders(ctx context.Context) iter.Seq2[Leader, error] {

@@ -155,6 +155,9 @@ func jobOf(name string, stored *election.Job, leader fabric.PID, now time.Time) 
 	return j
 }
 
+// The pauses of a monthly job differ this much.
+const shortMonth, longMonth = 28 * 24 * time.Hour, 31 * 24 * time.Hour
+
 // guessNext returns when a crontab will call a job again, as its last calls suggest, and whether it should have by now.
 func guessNext(stored *election.Job, now time.Time) (next time.Time, overdue bool) {
 	var calls []time.Time
@@ -181,6 +184,9 @@ func guessNext(stored *election.Job, now time.Time) (next time.Time, overdue boo
 	// An outage must not count as usual. So a gap counts only if a third of the gaps, and at least two, are that long.
 	frequent := gaps[max(0, min(len(gaps)-2, len(gaps)*2/3))]
 	usual, longest := gaps[(len(gaps)-1)/2], max(frequent, usualPause(stored.Pauses, last))
+	if longest > shortMonth-2*time.Hour {
+		longest = max(longest, longMonth)
+	}
 	// The margin has room for the night in which clocks are put back.
 	overdue = now.Sub(last) > longest+max(jobPatience, longest/16)
 	if next = last.Add(usual).Round(time.Second); next.Before(now) && !overdue {

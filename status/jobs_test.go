@@ -115,6 +115,19 @@ func TestOverdue(t *testing.T) {
 	}
 }
 
+// A monthly job that began in February is not overdue at the end of longer months.
+func TestMonthlyJob(t *testing.T) {
+	var stored election.Job
+	for month := range 14 {
+		first := time.Date(2027, time.February+time.Month(month), 1, 3, 0, 0, 0, time.UTC)
+		_, early := guessNext(&stored, first)
+		if _, late := guessNext(&stored, first.AddDate(0, 0, 6)); early || late != (month >= 2) {
+			t.Errorf("overdue at the call of %v: %t; without it, six days later: %t", first, early, late)
+		}
+		call(&stored, first)
+	}
+}
+
 // call stores what package election stores for a call that does the job.
 func call(stored *election.Job, now time.Time) {
 	if n := len(stored.Runs); n > 0 {
