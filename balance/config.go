@@ -150,8 +150,8 @@ type Config struct {
 	// longer has. In strict modes nobody else gets them until OnRevoke and OnChange have
 	// returned, or the member's lease has run out. ctx ends after RevokeTimeout. Even then
 	// nobody else gets the indices: OnRevoke must still stop the work, and return. In a strict
-	// mode OnRevoke gets every index that Share has shown, even one that was lost before
-	// OnAssign was called for it. OnRevoke, OnChange and OnAssign are called one at a time. They
+	// mode, OnRevoke may get an index that OnAssign never got, because the member had it only
+	// for a moment. OnRevoke, OnChange and OnAssign are called one at a time. They
 	// may call any method of the Group but Leave and Drain.
 	OnRevoke func(ctx context.Context, indices []int)
 
