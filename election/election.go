@@ -70,8 +70,8 @@ func (e *Election) Campaign(ctx context.Context) (*Term, error) {
 // has yet to run out, the error wraps [ErrTaken]. If the last leader has handed over to a process
 // that does not lead yet, Try gives that process a second to take over, and only then leads itself.
 //
-// Try can take a whole lease, so give it a ctx that lasts longer. That happens if the last leader has not resigned,
-// and no member has noted its end lately: Try must then make sure that it is gone.
+// Try can take a whole lease, so give it a ctx that lasts longer. Try waits if the last leader has not resigned,
+// and no member has noted its end lately: Try must then make sure that the leader is gone.
 //
 // For a tool that people start by hand, join with [fabric.Config].Guest. Then a kill leaves no warning about a member.
 func (e *Election) Try(ctx context.Context) (*Term, error) {

@@ -12,8 +12,8 @@ import (
 // lookWithin is how long the reads may take that tell whether a holder's lease has run out.
 const lookWithin = 2 * time.Second
 
-// EndLapsed ends the holder of the claim key if its lease has run out by the server's clock, and nobody has ended it. That
-// takes the holder's lease, as for every challenger. EndLapsed reports whether that holder is over now. It returns false at
+// EndLapsed ends the holder of the claim key if its lease has run out by the server's clock, and nobody has ended it. The
+// call then takes the holder's lease, as for every challenger. EndLapsed reports whether that holder is over now. It returns false at
 // once if there is no such holder, and as soon as the holder renews its lease.
 func (s *Session) EndLapsed(ctx context.Context, key string) bool {
 	look, cancel := context.WithTimeout(ctx, lookWithin)

@@ -19,7 +19,7 @@ func TestUpdateText(t *testing.T) {
 		{1, nil, "the fabric speaks level 1", "", false},
 		{1, []lease.SessionRecord{old}, "the fabric and all its members speak level 1", "", false},
 		{1, []lease.SessionRecord{old, built}, "not yet old (level 1)", "take it back", true},
-		{1, []lease.SessionRecord{built}, "all members run", "fabric-node repair --level 2 -k shop", false},
+		{1, []lease.SessionRecord{built}, "all members run", "can be taken back; when nobody will go back: fabric-node repair --level 2 -k shop", false},
 		{2, []lease.SessionRecord{next, built}, "speak level 3, and not yet built (level 2)", "begin no further one", true},
 		{3, []lease.SessionRecord{next}, "all its members speak level 3", "", false},
 	} {

@@ -216,7 +216,7 @@ func (w *wrapper) stand() error {
 	return nil
 }
 
-// endLapsed ends leaders that have crashed unnoticed. That takes their lease, which --wait may not leave the time for.
+// endLapsed ends leaders that have crashed unnoticed. Ending one takes its lease, and --wait may be shorter.
 func (w *wrapper) endLapsed(node *fabric.Node) {
 	var wg sync.WaitGroup
 	for _, name := range w.names() {
