@@ -18,17 +18,20 @@ const few = 3
 const everybody fabric.PID = "*"
 
 // A stall is a reason why no member can renew its lease.
-type stall struct{ text, fix string }
+type stall struct {
+	code      Code
+	text, fix string
+}
 
 var stalls = map[kv.Trouble]stall{
-	kv.Away: {"the server is away", "start the server, or mend the way to it"},
-	kv.Unanswered: {"the server takes no writes: its disk is full, or broken",
+	kv.Away: {CodeNATSUnreachable, "the server is away", "start the server, or mend the way to it"},
+	kv.Unanswered: {CodeNATSWritesHang, "the server takes no writes: its disk is full, or broken",
 		"make room on the server's disk, then start the server again; its log says what it could not write"},
-	kv.NoRoom: {"the server takes no writes: JetStream has reached a limit of its storage",
+	kv.NoRoom: {CodeNATSStorageFull, "the server takes no writes: JetStream has reached a limit of its storage",
 		"give JetStream more room (max_file, of the server or the account), or remove streams that nobody needs"},
-	kv.Denied: {"the server takes no writes: it does not permit them",
+	kv.Denied: {CodeNATSWriteDenied, "the server takes no writes: it does not permit them",
 		"give the members their permissions again: fabric-node permissions --help"},
-	kv.Unserved: {"the server takes no writes: no server leads the bucket",
+	kv.Unserved: {CodeNATSNoQuorum, "the server takes no writes: no server leads the bucket",
 		"start the servers that are down: a majority is needed"},
 }
 
@@ -44,7 +47,7 @@ func (f *Fabric) judgeStall() bool {
 	if why == kv.Away && (f.Gone[i].Connected || len(f.Members) > 0) { // only some connections are broken
 		return false
 	}
-	f.add(Problem{Severity: Critical, Fix: stalls[why].fix, PID: everybody}, "fabric-node doctor", "%s", stalls[why].text)
+	f.add(stalls[why].code, Problem{Severity: Critical, Fix: stalls[why].fix, PID: everybody}, "fabric-node doctor", "%s", stalls[why].text)
 	f.Stalled = true
 	without, since := 0, f.Time
 	for i := range f.Gone {
@@ -55,7 +58,7 @@ func (f *Fabric) judgeStall() bool {
 			without, since = without+1, earliest(d.Time, since)
 		}
 	}
-	f.add(Problem{Severity: Critical, after: everybody}, "fabric-node history", "%s had no lease for %s",
+	f.add(CodeLeasesExpired, Problem{Severity: Critical, after: everybody}, "fabric-node history", "%s had no lease for %s",
 		plural(without, "member has", "members have"), ago(f.Time.Sub(since)))
 	return true
 }

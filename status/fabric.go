@@ -238,6 +238,7 @@ const (
 
 // A Problem is something that a person should look at.
 type Problem struct {
+	Code     Code     `json:"code"`
 	Severity Severity `json:"severity"`
 	// Text is a sentence without a full stop: "mail-1 refuses messages: its inbox is full". The names in it
 	// are legal names of the fabric, so they are safe to print.

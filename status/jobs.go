@@ -224,18 +224,18 @@ func (f *Fabric) judgeJobs() {
 		p, look := Problem{Severity: Warning, Election: j.Name}, "fabric-node cron "+j.Name
 		if j.Overdue && j.Result == Running {
 			p.Fix = "if it hangs, end it: fabric-node resign " + j.Name + " " + f.where()
-			f.add(p, look, "%s has been running%s for %s, and is due again", j.Name, on(j.By), ago(f.Time.Sub(j.Began)))
+			f.add(CodeJobOverrunning, p, look, "%s has been running%s for %s, and is due again", j.Name, on(j.By), ago(f.Time.Sub(j.Began)))
 		} else if j.Overdue && j.Result != Crashed && j.Result != Interrupted {
 			p.Fix = "see whether its hosts are up and still call it; if the job is gone for good, see --forget in fabric-node repair --help"
 			if j.Result == NotRunYet {
-				f.add(p, look, "%s is overdue: its first run was due %s ago", j.Name, ago(f.Time.Sub(j.Next)))
+				f.add(CodeJobOverdue, p, look, "%s is overdue: its first run was due %s ago", j.Name, ago(f.Time.Sub(j.Next)))
 			} else {
-				f.add(p, look, "%s is overdue: it last began %s ago", j.Name, ago(f.Time.Sub(j.Began)))
+				f.add(CodeJobOverdue, p, look, "%s is overdue: it last began %s ago", j.Name, ago(f.Time.Sub(j.Began)))
 			}
 		}
 		if len(j.Rivals) > 0 {
 			p.Fix = "give each job a name of its own"
-			f.add(p, look, "another job also has the name %s, so one of them is skipped", j.Name)
+			f.add(CodeJobNameClash, p, look, "another job also has the name %s, so one of them is skipped", j.Name)
 		}
 	}
 }
@@ -254,17 +254,17 @@ func (f *Fabric) judgeRun(j *Job) {
 	since := func(t time.Time) string { return ago(f.Time.Sub(t)) }
 	switch {
 	case j.Result == JobFailed && plainFailure.MatchString(j.Failure):
-		f.add(p, look, "%s failed%s %s ago with %s", j.Name, on(j.By), since(j.Ended), j.Failure)
+		f.add(CodeJobFailed, p, look, "%s failed%s %s ago with %s", j.Name, on(j.By), since(j.Ended), j.Failure)
 	case j.Result == JobFailed:
-		f.add(p, look, "%s failed%s %s ago", j.Name, on(j.By), since(j.Ended))
+		f.add(CodeJobFailed, p, look, "%s failed%s %s ago", j.Name, on(j.By), since(j.Ended))
 	case j.Result == GivenUp:
-		f.add(p, look, "%s was given up: %d processes ended while they did it, the last%s", j.Name, j.Attempt, on(j.By))
+		f.add(CodeJobAbandoned, p, look, "%s was given up: %d processes ended while they did it, the last%s", j.Name, j.Attempt, on(j.By))
 	case j.Result == Missed:
-		f.add(p, look, "%s was missed %s ago: no process was there in time", j.Name, since(j.Due))
+		f.add(CodeJobMissed, p, look, "%s was missed %s ago: no process was there in time", j.Name, since(j.Due))
 	case j.Result == Interrupted && j.Failure != "":
-		f.add(p, look, "%s could not be begun%s %s ago, and nobody else has done it", j.Name, on(j.By), since(j.Ended))
+		f.add(CodeJobNotStarted, p, look, "%s could not be begun%s %s ago, and nobody else has done it", j.Name, on(j.By), since(j.Ended))
 	case (j.Result == Interrupted || j.Result == Crashed) && f.Time.Sub(newest(j.Began, j.Ended)) > jobPatience:
-		f.add(p, look, "%s was broken off%s, and nobody goes on with it", j.Name, on(j.By))
+		f.add(CodeJobInterrupted, p, look, "%s was broken off%s, and nobody goes on with it", j.Name, on(j.By))
 	}
 }
 

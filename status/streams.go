@@ -134,18 +134,18 @@ func (f *Fabric) judgeStreams(streams []Stream) {
 		switch {
 		case i >= 0:
 			p.Fix = fmt.Sprintf("mend the cause, or give the message up: %s --skip %d %s", look, s.Stuck[i].Sequence, f.where())
-			f.add(p, look, "group %s is stuck at message %d of %s: %s", s.Group, s.Stuck[i].Sequence, name, s.describe(s.Stuck[i], f.Time))
+			f.add(CodeConsumerStuck, p, look, "group %s is stuck at message %d of %s: %s", s.Group, s.Stuck[i].Sequence, name, s.describe(s.Stuck[i], f.Time))
 		case s.Members > 0 && !s.Oldest.IsZero() && f.Time.Sub(s.Oldest) > lateBy:
 			p.Fix = "start more members, or give them more workers"
-			f.add(p, look, "group %s is %s behind in %s, with %d messages", s.Group, ago(f.Time.Sub(s.Oldest)), name, s.Behind)
+			f.add(CodeConsumerLagging, p, look, "group %s is %s behind in %s, with %d messages", s.Group, ago(f.Time.Sub(s.Oldest)), name, s.Behind)
 		}
 		if i >= 0 && s.Blocked > 0 && s.inOrder {
 			p.Fix = "when no process of that release is left, raise the level: fabric-node repair --level 3 " + f.where()
-			f.add(p, look, "other keys of group %s wait behind the stuck ones, because the fabric still admits release 0.2.0", s.Group)
+			f.add(CodeConsumerBlocked, p, look, "other keys of group %s wait behind the stuck ones, because the fabric still admits release 0.2.0", s.Group)
 		}
 		if k := s.LastSkip; k != nil && f.Time.Sub(k.Since) < recent {
 			p.Fix = fmt.Sprintf("this ends a day after the last skip; to bring that message back, mend the cause, and type: %s --retry %d %s", look, k.Sequence, f.where())
-			f.add(p, look, "group %s has skipped messages of %s: %d, the last one %s ago (message %d)", s.Group, name, s.Skipped, ago(f.Time.Sub(k.Since)), k.Sequence)
+			f.add(CodeConsumerSkipped, p, look, "group %s has skipped messages of %s: %d, the last one %s ago (message %d)", s.Group, name, s.Skipped, ago(f.Time.Sub(k.Since)), k.Sequence)
 		}
 	}
 }

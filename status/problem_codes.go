@@ -1,0 +1,51 @@
+package status
+
+// A Code identifies the kind of a [Problem]. Programs should filter by it, because the text of a problem may change
+// between releases and a code does not. Later releases may add codes.
+type Code string
+
+// Codes of problems with the NATS servers. While one of these lasts, no member can renew its lease.
+const (
+	CodeNATSUnreachable Code = "nats_unreachable"  // the members could not connect to NATS
+	CodeNATSWritesHang  Code = "nats_writes_hang"  // the server does not acknowledge writes, as when its disk is full
+	CodeNATSStorageFull Code = "nats_storage_full" // JetStream has reached a storage limit
+	CodeNATSWriteDenied Code = "nats_write_denied" // the members lack the permission to write
+	CodeNATSNoQuorum    Code = "nats_no_quorum"    // the fabric's bucket has no leader
+)
+
+// Codes of problems with members.
+const (
+	CodeLeasesExpired  Code = "leases_expired"   // members have lost their leases and are still running
+	CodeNoMembers      Code = "no_members"       // the last member has failed
+	CodeNoCoordinator  Code = "no_coordinator"   // nobody updates the list of members
+	CodeMemberFailed   Code = "member_failed"    // a member has crashed or is disconnected
+	CodeMemberHung     Code = "member_hung"      // a member is connected, but does not renew its lease
+	CodeMemberDenied   Code = "member_denied"    // a member lacks the permission to renew its lease
+	CodeLeaseRenewLate Code = "lease_renew_late" // a member renews its lease shortly before it expires
+	CodeInboxFull      Code = "inbox_full"       // a member rejects messages
+	CodeInboxFilling   Code = "inbox_filling"    // a member will soon reject messages
+)
+
+// Codes of problems with elections and balance groups.
+const (
+	CodeNoLeader         Code = "no_leader"          // the leader has failed, and no candidate has taken over
+	CodeForeignRecord    Code = "foreign_record"     // natsfabric did not write the record of an election
+	CodeSlotHolderFailed Code = "slot_holder_failed" // a command under lead --at-most was interrupted by a crash
+	CodeGroupUnassigned  Code = "group_unassigned"   // indices or partitions have no holder
+	CodeGroupMemberIdle  Code = "group_member_idle"  // a member holds indices, but runs no worker
+)
+
+// Codes of problems with the groups of package consume.
+const (
+	CodeConsumerStuck   Code = "consumer_stuck"   // a message keeps failing, or its handler hangs
+	CodeConsumerBlocked Code = "consumer_blocked" // healthy keys wait behind a stuck key
+	CodeConsumerLagging Code = "consumer_lagging" // the oldest unhandled message is more than five minutes old
+	CodeConsumerSkipped Code = "consumer_skipped" // the group has skipped a message
+)
+
+// Codes of problems with durable messages.
+const (
+	CodeMailUndelivered Code = "mail_undelivered"  // messages wait for a process that does not fetch them
+	CodeDeadLetters     Code = "dead_letters"      // no receiver could handle some messages
+	CodeDeadLettersFull Code = "dead_letters_full" // the storage for dead letters is nearly full
+)
