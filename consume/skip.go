@@ -15,6 +15,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/natsfabric/natsfabric/internal/advice"
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
@@ -26,7 +27,7 @@ func (c *Consumer) openDead(ctx context.Context) error {
 	}
 	info, err := source{c.node, c.js, name}.info(ctx)
 	if errors.Is(err, ErrNoStream) {
-		return fmt.Errorf("%w; make it: nats stream add %s --subjects 'dead.>' --defaults", err, name)
+		return fmt.Errorf("%w; make it: %s", err, advice.Target{}.NATS("stream add %s --subjects %s --defaults", name, "dead.>"))
 	}
 	if err != nil {
 		return err

@@ -12,9 +12,11 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/advice"
 	"github.com/natsfabric/natsfabric/internal/conn"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/lease"
 )
 
 // askFor limits how long JetStream may take to answer.
@@ -60,8 +62,12 @@ func (s source) explain(err error) error {
 		return err
 	}
 	if _, subject := conn.Violation(last); strings.Contains(subject+".", "."+s.name+".") {
-		return fmt.Errorf("%w: the user may not publish to %s; see: fabric-node permissions -i %s --role candidate --stream %s",
-			err, subject, s.node.PID(), s.name)
+		role := fabric.RoleCandidate
+		if st, _ := inside.Host(s.node).Session.State(); errors.Is(st.Err, lease.ErrPassive) { // a passive node only reads how far the group is behind
+			role = fabric.RoleObserver
+		}
+		return fmt.Errorf("%w: the user may not publish to %s; see: %s", err, subject,
+			advice.For(s.node.Cluster(), s.node.Env()).Command("permissions -i %s %s --stream %s", s.node.PID(), "--"+role.String(), s.name))
 	}
 	return err
 }

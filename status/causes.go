@@ -47,7 +47,7 @@ func (f *Fabric) judgeStall() bool {
 	if why == kv.Away && (f.Gone[i].Connected || len(f.Members) > 0) { // only some connections are broken
 		return false
 	}
-	f.add(stalls[why].code, Problem{Severity: Critical, Fix: stalls[why].fix, PID: everybody}, "fabric-node doctor", "%s", stalls[why].text)
+	f.add(stalls[why].code, Problem{Severity: Critical, Fix: stalls[why].fix, PID: everybody}, f.command("doctor"), "%s", stalls[why].text)
 	f.Stalled = true
 	without, since := 0, f.Time
 	for i := range f.Gone {
@@ -58,7 +58,7 @@ func (f *Fabric) judgeStall() bool {
 			without, since = without+1, earliest(d.Time, since)
 		}
 	}
-	f.add(CodeLeasesExpired, Problem{Severity: Critical, after: everybody}, "fabric-node history", "%s had no lease for %s",
+	f.add(CodeLeasesExpired, Problem{Severity: Critical, after: everybody}, f.command("history"), "%s had no lease for %s",
 		plural(without, "member has", "members have"), ago(f.Time.Sub(since)))
 	return true
 }

@@ -221,9 +221,9 @@ func (f *Fabric) judgeJobs() {
 			continue
 		}
 		f.judgeRun(j)
-		p, look := Problem{Severity: Warning, Election: j.Name}, "fabric-node cron "+j.Name
+		p, look := Problem{Severity: Warning, Election: j.Name}, f.command("cron %s", j.Name)
 		if j.Overdue && j.Result == Running {
-			p.Fix = "if it hangs, end it: fabric-node resign " + j.Name + " " + f.where()
+			p.Fix = "if it hangs, end it: " + f.command("resign %s", j.Name)
 			f.add(CodeJobOverrunning, p, look, "%s has been running%s for %s, and is due again", j.Name, on(j.By), ago(f.Time.Sub(j.Began)))
 		} else if j.Overdue && j.Result != Crashed && j.Result != Interrupted {
 			p.Fix = "see whether its hosts are up and still call it; if the job is gone for good, see --forget in fabric-node repair --help"
@@ -242,8 +242,8 @@ func (f *Fabric) judgeJobs() {
 
 // judgeRun looks at how the last run of a job went.
 func (f *Fabric) judgeRun(j *Job) {
-	p, look := Problem{Severity: Warning, Election: j.Name}, "fabric-node cron "+j.Name
-	p.Fix = "mend the cause, and do the job: " + look + " --run " + f.where()
+	p, look := Problem{Severity: Warning, Election: j.Name}, f.command("cron %s", j.Name)
+	p.Fix = "mend the cause, and do the job: " + f.command("cron %s --run", j.Name)
 	if j.Result == JobFailed {
 		log := "its log"
 		if j.By != j.Host && token.CheckPID(j.By) == nil {

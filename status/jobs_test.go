@@ -75,7 +75,7 @@ func TestJobs(t *testing.T) {
 		var texts []string
 		for _, p := range f.Problems {
 			texts = append(texts, p.Text)
-			if p.Next != "fabric-node cron x -k c" || strings.Contains(p.Fix, "read its log on ams") != (tt.result == JobFailed) {
+			if p.Next != "fabric-node cron x -k c -e production" || strings.Contains(p.Fix, "read its log on ams") != (tt.result == JobFailed) {
 				t.Errorf("%s: the next command is %q, the fix %q", tt.about, p.Next, p.Fix)
 			}
 		}

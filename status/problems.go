@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/advice"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/seat"
 	"github.com/natsfabric/natsfabric/internal/token"
@@ -24,13 +25,9 @@ const (
 	brimming = 0.9
 )
 
-// where returns the flags that name the fabric in a command line.
-func (f *Fabric) where() string {
-	text := "-k " + f.Cluster
-	if f.Env != fabric.DefaultEnv {
-		text += " -e " + f.Env
-	}
-	return text
+// command returns a command to advise that acts on this fabric. See [advice.Target.Command].
+func (f *Fabric) command(template string, args ...any) string {
+	return advice.For(f.Cluster, f.Env).Command(template, args...)
 }
 
 // judge finds what a person should look at.
@@ -47,10 +44,10 @@ func (f *Fabric) judge() {
 		f.judgeMail(m)
 	}
 	if since := f.Time.Sub(f.died); f.DeadLetters > 0 && since < recent {
-		f.add(CodeDeadLetters, Problem{Severity: Warning}, "fabric-node mail", "dead letters, because no receiver could handle these messages: %d, the last %s ago", f.DeadLetters, ago(since))
+		f.add(CodeDeadLetters, Problem{Severity: Warning}, f.command("mail"), "dead letters, because no receiver could handle these messages: %d, the last %s ago", f.DeadLetters, ago(since))
 	}
 	if f.full > brimming {
-		f.add(CodeDeadLettersFull, Problem{Severity: Warning}, "fabric-node mail", "dead letters take %.0f %% of their room: when it is full, messages that fail stay in their mailboxes, and may stop them", 100*f.full)
+		f.add(CodeDeadLettersFull, Problem{Severity: Warning}, f.command("mail"), "dead letters take %.0f %% of their room: when it is full, messages that fail stay in their mailboxes, and may stop them", 100*f.full)
 	}
 	f.arrange()
 }
@@ -63,13 +60,13 @@ func (f *Fabric) judgeMail(m Mail) {
 	}
 	p := Problem{Severity: Warning, PID: m.PID, Fix: "start " + string(m.PID) + " with its mailbox", after: m.PID}
 	if !m.Mailbox || !here { // the sender may have mistyped the name, or the receiver may be gone for good
-		p.Fix += fmt.Sprintf(", or delete the messages: fabric-node repair --remove-mailbox %s %s", m.PID, f.where())
+		p.Fix += ", or delete the messages: " + f.command("repair --remove-mailbox %s", m.PID)
 	}
 	why := "is not here"
 	if here {
 		why = "has no mailbox"
 	}
-	f.add(CodeMailUndelivered, p, "fabric-node mail", "durable messages wait for %s, which %s: %d", m.PID, why, m.Waiting)
+	f.add(CodeMailUndelivered, p, f.command("mail"), "durable messages wait for %s, which %s: %d", m.PID, why, m.Waiting)
 }
 
 // judgePast finds what was wrong at a moment of the past. Nobody is to mend that now.
@@ -92,22 +89,22 @@ func (f *Fabric) judgeGone(stalled bool) {
 		if !d.Failed || since >= missed || stalled && d.trouble != kv.NoTrouble {
 			continue
 		}
-		p, look := Problem{Severity: Warning, PID: d.PID, end: true, after: d.PID}, "fabric-node history "+string(d.PID)
+		p, look := Problem{Severity: Warning, PID: d.PID, end: true, after: d.PID}, f.command("history %s", d.PID)
 		limit, call := seat.CallOf(string(d.PID))
 		switch {
 		case call && !d.Connected: // it was to end anyway, so it is not missed as a member
 			p.Fix = "run its command again" + on(d.Host)
-			f.add(CodeSlotHolderFailed, p, "fabric-node history "+limit, "a call of %s was broken off%s %s ago", limit, on(d.Host), ago(since))
+			f.add(CodeSlotHolderFailed, p, f.command("history %s", limit), "a call of %s was broken off%s %s ago", limit, on(d.Host), ago(since))
 			continue
 		case d.trouble == kv.Denied:
-			p.Fix = "give it its permissions again: fabric-node permissions -i " + string(d.PID) + " " + f.where()
+			p.Fix = "give it its permissions again: " + f.command("permissions -i %s", d.PID)
 			f.add(CodeMemberDenied, p, look, "%s%s has had no lease for %s: the server does not permit its writes", d.PID, on(d.Host), ago(since))
 		case d.Connected:
 			p.Fix = "if " + string(d.PID) + " is stopped or cut off, let it go on: it rejoins by itself; if it hangs, start it again"
 			f.add(CodeMemberHung, p, look, "%s failed%s %s ago: it is still connected, but does not renew its lease", d.PID, on(d.Host), ago(since))
 			connected++
 		default:
-			p.Fix = fmt.Sprintf("start it again%s; if it is gone for good: fabric-node repair --retire %s %s", on(d.Host), d.PID, f.where())
+			p.Fix = fmt.Sprintf("start it again%s; if it is gone for good: %s", on(d.Host), f.command("repair --retire %s", d.PID))
 			f.add(CodeMemberFailed, p, look, "%s failed%s %s ago and has not come back", d.PID, on(d.Host), ago(since))
 		}
 		lost, last = lost+1, d.PID
@@ -116,12 +113,12 @@ func (f *Fabric) judgeGone(stalled bool) {
 	case stalled || lost == 0 || len(f.Members) > 0:
 	case !f.Gone[0].Failed: // the last member went in good order, so the failures have not emptied the fabric
 	case lost == 1:
-		f.add(CodeNoMembers, Problem{Severity: Critical, after: last}, "fabric-node history", "no member is left")
+		f.add(CodeNoMembers, Problem{Severity: Critical, after: last}, f.command("history"), "no member is left")
 	case connected == lost:
 		f.add(CodeLeasesExpired, Problem{Severity: Critical, PID: everybody, Fix: "see whether the server's disk is full; if it is not, see whether the members hang"},
-			"fabric-node doctor", "no member renews its lease, though they are connected: the server may take no writes")
+			f.command("doctor"), "no member renews its lease, though they are connected: the server may take no writes")
 	default:
-		f.add(CodeNoMembers, Problem{Severity: Critical, PID: everybody, Fix: "start the members again"}, "fabric-node history", "no member is left")
+		f.add(CodeNoMembers, Problem{Severity: Critical, PID: everybody, Fix: "start the members again"}, f.command("history"), "no member is left")
 	}
 }
 
@@ -134,9 +131,9 @@ func on(host string) string {
 	return " on " + host
 }
 
-// add adds a problem. next is the command that looks into it, without the flags that name the fabric.
+// add adds a problem. next is the command that looks into it.
 func (f *Fabric) add(code Code, p Problem, next, format string, args ...any) {
-	p.Code, p.Text, p.Next, p.kind = code, fmt.Sprintf(format, args...), next+" "+f.where(), format
+	p.Code, p.Text, p.Next, p.kind = code, fmt.Sprintf(format, args...), next, format
 	f.Problems = append(f.Problems, p)
 }
 
@@ -144,18 +141,18 @@ func (f *Fabric) add(code Code, p Problem, next, format string, args ...any) {
 func (f *Fabric) judgeRosters(stalled bool) {
 	if len(f.Members) > 0 && !f.Coordinator.Current && !stalled {
 		f.add(CodeNoCoordinator, Problem{Severity: Critical, Fix: "start a member of the role candidate or admin", after: f.Coordinator.PID},
-			"fabric-node doctor", "members may come and go unnoticed: no process that may write the list of members is heard")
+			f.command("doctor"), "members may come and go unnoticed: no process that may write the list of members is heard")
 	}
 	for _, e := range f.Elections {
-		p, look := Problem{Severity: Critical, Election: e.Name, after: e.Lost}, "fabric-node history "+e.Name
+		p, look := Problem{Severity: Critical, Election: e.Name, after: e.Lost}, f.command("history %s", e.Name)
 		switch {
 		case e.Foreign:
-			f.add(CodeForeignRecord, p, "fabric-node doctor", "the record of election %s is not the fabric's", e.Name)
+			f.add(CodeForeignRecord, p, f.command("doctor"), "the record of election %s is not the fabric's", e.Name)
 		case e.Lost == "" || e.Job || e.Seat: // a job that was broken off has a problem of its own, and a seat may be free
 		case stalled:
 			f.add(CodeNoLeader, p, look, "nobody leads %s", e.Name)
 		default:
-			p.Fix = "start a candidate, as: fabric-node lead " + e.Name + " " + f.where() + " -- COMMAND"
+			p.Fix = "start a candidate, as: " + f.command("lead %s -- COMMAND", e.Name)
 			f.add(CodeNoLeader, p, look, "nobody leads %s since %s has gone", e.Name, e.Lost)
 		}
 	}
@@ -165,7 +162,7 @@ func (f *Fabric) judgeRosters(stalled bool) {
 			if len(g.Members) == 0 {
 				p.Fix = "start a member of the group " + g.Name
 			}
-			f.add(CodeGroupUnassigned, p, "fabric-node balance --watch -p "+g.Name, "%d of the %d %s of %s are held by nobody", g.Total-g.Held, g.Total, g.unit(), g.Name)
+			f.add(CodeGroupUnassigned, p, f.command("balance --watch -p %s", g.Name), "%d of the %d %s of %s are held by nobody", g.Total-g.Held, g.Total, g.unit(), g.Name)
 		}
 	}
 }
@@ -176,7 +173,7 @@ func (f *Fabric) judgeMember(m *Member) {
 	if _, idle := m.Meta[NoWorker]; idle && len(m.Holds) > 0 {
 		p, h := p, m.Holds[0]
 		p.Group, p.Fix = h.Group, "stop that fabric-node balance"+on(m.Host)+", or give it a command; with --watch it only looks"
-		f.add(CodeGroupMemberIdle, p, "fabric-node balance --watch -p "+h.Group, "%s holds %s of %s, and has no worker", m.PID, plural(h.Count, "index", "indices"), h.Group)
+		f.add(CodeGroupMemberIdle, p, f.command("balance --watch -p %s", h.Group), "%s holds %s of %s, and has no worker", m.PID, plural(h.Count, "index", "indices"), h.Group)
 	}
 	v := m.Vitals
 	if v == nil {
@@ -185,13 +182,13 @@ func (f *Fabric) judgeMember(m *Member) {
 	p.Fix = "have it handle its messages sooner, or send it fewer"
 	switch {
 	case v.Fill() >= 1:
-		f.add(CodeInboxFull, p, "fabric-node tap --class u", "%s refuses messages: its inbox is full", m.PID)
+		f.add(CodeInboxFull, p, f.command("tap --class u"), "%s refuses messages: its inbox is full", m.PID)
 	case v.Fill() >= crowded:
-		f.add(CodeInboxFilling, p, "fabric-node tap --class u", "the inbox of %s is nearly full", m.PID)
+		f.add(CodeInboxFilling, p, f.command("tap --class u"), "the inbox of %s is nearly full", m.PID)
 	}
 	if float64(v.Left) < leastLease*float64(v.Lease) {
 		p.Fix, p.after = "give it a longer lease (--ttl), or a server that is nearer", everybody
-		f.add(CodeLeaseRenewLate, p, "fabric-node doctor", "%s renews its lease late", m.PID)
+		f.add(CodeLeaseRenewLate, p, f.command("doctor"), "%s renews its lease late", m.PID)
 	}
 }
 

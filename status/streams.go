@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/advice"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/token"
 	"github.com/natsfabric/natsfabric/internal/wire"
@@ -120,31 +121,25 @@ func (s *Stream) add(r wire.Report) {
 // judgeStreams looks at how the groups of package consume get on.
 func (f *Fabric) judgeStreams(streams []Stream) {
 	for _, s := range streams {
-		name := s.Name
-		if token.Check("stream", name) != nil {
-			name = "STREAM"
-		}
-		p, look := Problem{Severity: Warning, Group: s.Group}, "fabric-node consume "+name
-		if s.Group != name {
-			look += " --group " + s.Group
-		}
+		name := advice.Quote(s.Name)
+		p, look := Problem{Severity: Warning, Group: s.Group}, f.command("consume %s --group %s", s.Name, s.Group)
 		i := slices.IndexFunc(s.Stuck, func(k Stuck) bool {
 			return k.Attempts >= stuckAttempts || k.Crashes > 0 || f.Time.Sub(k.Since) > stuckFor
 		})
 		switch {
 		case i >= 0:
-			p.Fix = fmt.Sprintf("mend the cause, or give the message up: %s --skip %d %s", look, s.Stuck[i].Sequence, f.where())
+			p.Fix = "mend the cause, or give the message up: " + f.command("consume %s --group %s --skip %d", s.Name, s.Group, s.Stuck[i].Sequence)
 			f.add(CodeConsumerStuck, p, look, "group %s is stuck at message %d of %s: %s", s.Group, s.Stuck[i].Sequence, name, s.describe(s.Stuck[i], f.Time))
 		case s.Members > 0 && !s.Oldest.IsZero() && f.Time.Sub(s.Oldest) > lateBy:
 			p.Fix = "start more members, or give them more workers"
 			f.add(CodeConsumerLagging, p, look, "group %s is %s behind in %s, with %d messages", s.Group, ago(f.Time.Sub(s.Oldest)), name, s.Behind)
 		}
 		if i >= 0 && s.Blocked > 0 && s.inOrder {
-			p.Fix = "when no process of that release is left, raise the level: fabric-node repair --level 3 " + f.where()
+			p.Fix = "when no process of that release is left, raise the level: " + f.command("repair --level 3")
 			f.add(CodeConsumerBlocked, p, look, "other keys of group %s wait behind the stuck ones, because the fabric still admits release 0.2.0", s.Group)
 		}
 		if k := s.LastSkip; k != nil && f.Time.Sub(k.Since) < recent {
-			p.Fix = fmt.Sprintf("this ends a day after the last skip; to bring that message back, mend the cause, and type: %s --retry %d %s", look, k.Sequence, f.where())
+			p.Fix = "this ends a day after the last skip; to bring that message back, mend the cause, and type: " + f.command("consume %s --group %s --retry %d", s.Name, s.Group, k.Sequence)
 			f.add(CodeConsumerSkipped, p, look, "group %s has skipped messages of %s: %d, the last one %s ago (message %d)", s.Group, name, s.Skipped, ago(f.Time.Sub(k.Since)), k.Sequence)
 		}
 	}

@@ -42,7 +42,7 @@ func tendGroup(ctx context.Context, a *cli.App, f *consumeFlags, stream string) 
 		case errors.Is(err, consume.ErrNoMessage):
 			return &exit.Error{Code: exit.NotFound, Err: err, Hint: "without --skip and --retry, this command shows the stuck messages"}
 		case errors.Is(err, consume.ErrPending):
-			return &exit.Error{Code: exit.Timeout, Err: err, Hint: "the request is kept until a member of this release comes to the message; see: fabric-node status"}
+			return &exit.Error{Code: exit.Timeout, Err: err, Hint: "the request is kept until a member of this release comes to the message; see: " + a.Command("status")}
 		}
 		return err
 	})
@@ -112,7 +112,7 @@ func printLag(ctx context.Context, a *cli.App, node *fabric.Node) error {
 	}
 	a.Note("to give a message up, add --skip %d; to try it now, add --retry %[1]d", lag.Stuck[0].Sequence)
 	if lag.Blocked > 0 {
-		a.Note("other keys wait behind them; if release 0.2.0 has run in this group, replace it, and then: fabric-node repair --level 3")
+		a.Note("other keys wait behind them; if release 0.2.0 has run in this group, replace it, and then: %s", a.Command("repair --level 3"))
 	}
 	return err
 }

@@ -96,7 +96,7 @@ func membersTable(a *cli.App, view fabric.View, r doctor.Releases, now time.Time
 	if len(view.Members) == 0 {
 		a.Note("no members in %s/%s", a.Opts.Cluster, a.Opts.Env)
 		if view.Epoch > 0 {
-			a.Note("see who has gone, and why: fabric-node status %s", a.Where())
+			a.Note("see who has gone, and why: %s", a.Command("status"))
 		}
 		return nil
 	}
@@ -108,7 +108,7 @@ func membersTable(a *cli.App, view fabric.View, r doctor.Releases, now time.Time
 		return err
 	}
 	a.Note("%s in %s/%s, epoch %d", screen.Plural(len(view.Members), "member"), a.Opts.Cluster, a.Opts.Env, view.Epoch)
-	if text, next, pending := r.Update(a.Where()); pending {
+	if text, next, pending := r.Update(a.Target()); pending {
 		a.Note("%s; %s", text, next)
 	}
 	return nil

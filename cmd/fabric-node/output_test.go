@@ -18,6 +18,7 @@ import (
 	"github.com/natsfabric/natsfabric/consume"
 	"github.com/natsfabric/natsfabric/embedded"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/advice"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
@@ -37,7 +38,7 @@ func TestReport(t *testing.T) {
 		{name: "text", err: errors.New("boom"), stderr: "error: boom\n"},
 		{
 			name: "hint", err: fmt.Errorf("send to x: %w", fabric.ErrNoPeer),
-			stderr: "error: send to x: fabric: no such peer\nhint:  see who is here: fabric-node members -k shop -e dev\n",
+			stderr: "error: send to x: fabric: no such peer\nhint:  see who is here: fabric-node members -k shop -e dev -s nats://127.0.0.1:4222\n",
 		},
 		{
 			name: "object", err: exit.Usagef("bad <x>").See("fabric-node x"), output: "json",
@@ -68,28 +69,47 @@ func TestReport(t *testing.T) {
 	}
 }
 
-// The command that a hint names reaches the same server.
-func TestHintsNameTheServer(t *testing.T) {
-	for args, want := range map[string]string{
-		"":                       "-k fabric -e production",
-		"-s nats://h:1 -k shop":  "-k shop -e production -s nats://h:1",
-		"-r h1,h2":               "-k fabric -e production -s h1,h2",
-		"-s nats://u:secret@h:1": "-k fabric -e production -s nats://h:1",
-		"-s nats://token@h:1,h2": "-k fabric -e production -s nats://h:1,h2",
-		"--context my=prod":      "-k fabric -e production --context my=prod",
-		"--context a&b":          "-k fabric -e production --context 'a&b'",
-	} {
+// An advised command reaches the same server and fabric in a shell with other variables.
+func TestAdvisedCommandsNameTheirTarget(t *testing.T) {
+	t.Setenv("NATS_URL", "")
+	resolve := func(env, args string) *cli.App {
 		a := &cli.App{}
 		root := newRoot(a)
 		natstest.Check(t, root.ParseFlags(strings.Fields(args)))
-		natstest.Check(t, a.Opts.Resolve(root.Flags(), func(string) (string, bool) { return "", false }))
-		if got := a.Where(); got != want {
-			t.Errorf("%q: %s, want %s", args, got, want)
+		natstest.Check(t, a.Opts.Resolve(root.Flags(), func(name string) (string, bool) {
+			key, value, _ := strings.Cut(env, "=")
+			if key != name {
+				return "", false
+			}
+			return value, true
+		}))
+		return a
+	}
+	for _, c := range []struct{ env, args, want string }{
+		{"", "", "-k fabric -e production -s nats://127.0.0.1:4222"},
+		{"", "-s nats://h:1 -k shop", "-k shop -e production -s nats://h:1"},
+		{"", "-r h1,h2", "-k fabric -e production -s h1,h2"},
+		{"", "-s nats://token@h:1,h2", "-k fabric -e production -s nats://h:1,h2"},
+		{"", "--context a&b", "-k fabric -e production --context 'a&b'"},
+		{"FABRIC_ENV=staging", "-e production -s h", "-k fabric -e production -s h"},
+		{"FABRIC_SERVER=nats://u:secret@h:1", "", "-k fabric -e production -s nats://h:1"},
+		{"FABRIC_SERVER=nats://h:1", "--context prod", "-k fabric -e production --context prod"},
+		{"NATS_CONTEXT=prod", "", "-k fabric -e production --context prod"},
+	} {
+		if got, want := resolve(c.env, c.args).Command("status"), "fabric-node status "+c.want; got != want {
+			t.Errorf("%s %s: got %s, want %s", c.env, c.args, got, want)
 		}
-		a.Opts.PID, a.Opts.PidFlag = "ops", true
-		if got := a.Elsewhere(); !strings.HasSuffix(got, " -i ops") {
-			t.Errorf("%q -i ops: the commands of status have the flags%s", args, got)
+	}
+
+	const login = "nats://u:secret@h:1"
+	for server, want := range map[string]string{"nats://h:1": login, "nats://other:1": "nats://other:1"} {
+		if got := resolve("FABRIC_SERVER="+login, "-s "+server).Opts.Server; got != want {
+			t.Errorf("-s %s connects to %s, want %s", server, got, want)
 		}
+	}
+	got := resolve("", "-s h -i ops").CompleteAdvice(advice.For("fabric", "production").Command("status"))
+	if want := "fabric-node status -k fabric -e production -s h -i ops"; got != want {
+		t.Errorf("a library's advice became %s, want %s", got, want)
 	}
 }
 

@@ -26,6 +26,13 @@ func (a *App) Command(template string, args ...any) string {
 	return a.Target().Command(template, args...)
 }
 
+// ListFabricsCommand returns the command that lists all fabrics on the server of this invocation.
+func (a *App) ListFabricsCommand() string {
+	t := a.Target()
+	t.Cluster, t.Env = "", ""
+	return t.Command("fabrics")
+}
+
 // CompleteAdvice adds the server of this invocation to the commands in a library's text, such as the fix of a problem.
 // It also repeats --pid, because the user may have permissions for that PID only.
 func (a *App) CompleteAdvice(text string) string {

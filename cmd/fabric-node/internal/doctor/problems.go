@@ -49,7 +49,7 @@ func (d *doctor) problems(ctx context.Context) {
 		if len(so) > 0 {
 			text += "; so " + strings.Join(so, ", ")
 		}
-		found.add("fabric", severity, cmp.Or(d.App.Here(p.Fix), "look into it: "+p.Next+d.App.Elsewhere()), "%s", text)
+		found.add("fabric", severity, cmp.Or(p.Fix, "look into it: "+p.Next), "%s", text)
 	}
 	if len(found) == 0 {
 		found.add("fabric", healthy, "", "status shows no problem")

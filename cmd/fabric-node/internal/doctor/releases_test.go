@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/natsfabric/natsfabric/internal/advice"
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
 
@@ -23,7 +24,7 @@ func TestUpdateText(t *testing.T) {
 		{2, []lease.SessionRecord{next, built}, "speak level 3, and not yet built (level 2)", "begin no further one", true},
 		{3, []lease.SessionRecord{next}, "all its members speak level 3", "", false},
 	} {
-		text, next, pending := releasesOf(tt.fabric, tt.alive).Update("-k shop")
+		text, next, pending := releasesOf(tt.fabric, tt.alive).Update(advice.Target{Cluster: "shop"})
 		if !strings.Contains(text, tt.text) || !strings.Contains(next, tt.next) || (next == "") != (tt.next == "") || pending != tt.pending {
 			t.Errorf("update() of level %d and %d members = %q, %q, %t; want %q, %q, %t", tt.fabric, len(tt.alive), text, next, pending, tt.text, tt.next, tt.pending)
 		}

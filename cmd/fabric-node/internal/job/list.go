@@ -133,7 +133,7 @@ func tellJob(a *cli.App, j *status.Job, problems []status.Problem) {
 	}
 	for _, p := range problems {
 		a.Note("%s", p.Text)
-		if before, command, ok := strings.Cut(a.Here(p.Fix), ": fabric-node "); ok {
+		if before, command, ok := strings.Cut(a.CompleteAdvice(p.Fix), ": fabric-node "); ok {
 			a.Note("%s:", before)
 			a.Note("  fabric-node %s", command)
 		} else {

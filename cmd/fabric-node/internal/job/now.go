@@ -72,7 +72,7 @@ func observeJob(ctx context.Context, a *cli.App, name string, f func(*election.E
 func askRun(ctx context.Context, a *cli.App, e *election.Election, name string) error {
 	a.Note("asking the hosts of %s to run it, and waiting for its end; its output stays there", name)
 	run, err := e.AskRun(ctx)
-	see := "see: fabric-node cron " + name + " " + a.Where()
+	see := "see: " + a.Command("cron %s", name)
 	switch {
 	case errors.Is(err, election.ErrNoCandidate):
 		return &exit.Error{Code: exit.NotFound, Err: fmt.Errorf("no process follows the schedule of %s, or only one of 0.2.0", name), Hint: "start one, or " + runHere(a, name)}
@@ -90,7 +90,7 @@ func askRun(ctx context.Context, a *cli.App, e *election.Election, name string) 
 }
 
 func runHere(a *cli.App, name string) string {
-	return "run it here: fabric-node cron " + name + " " + a.Where() + " --run -- COMMAND"
+	return "run it here: " + a.Command("cron %s --run -- COMMAND", name)
 }
 
 // A line is a command as this user last gave it to lead --once on this host. The fabric does not store commands: whoever
@@ -126,7 +126,7 @@ func (w *wrapper) remember() {
 // recall returns the command that remember has stored, if it is the one of job. It changes to the command's directory.
 func recall(a *cli.App, name string, job election.Job) (l line, err error) {
 	if len(job.Runs) == 0 {
-		return l, &exit.Error{Code: exit.NotFound, Err: fmt.Errorf("nobody has run %s yet", name), Hint: "see all jobs: fabric-node cron " + a.Where()}
+		return l, &exit.Error{Code: exit.NotFound, Err: fmt.Errorf("nobody has run %s yet", name), Hint: "see all jobs: " + a.Command("cron")}
 	}
 	path, err := linePath(a, name)
 	data, _ := os.ReadFile(path)

@@ -227,9 +227,9 @@ func (w *wrapper) endLapsed(node *fabric.Node) {
 
 // notLeading returns the error for a --wait that is over.
 func (w *wrapper) notLeading(err error) error {
-	hint := "see: fabric-node leader " + w.name + " " + w.a.Where()
+	hint := "see: " + w.a.Command("leader %s", w.name)
 	if w.atMost > 0 {
-		hint = "see who has the seats: fabric-node status " + w.a.Where()
+		hint = "see who has the seats: " + w.a.Command("status")
 	}
 	if errors.Is(err, election.ErrTaken) {
 		return &exit.Error{Code: exit.Timeout, Err: fmt.Errorf("not leading %s: another leads", w.name), Hint: hint}

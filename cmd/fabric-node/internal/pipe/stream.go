@@ -46,7 +46,7 @@ func (p *piper) consume(o *order) {
 			t.stream = cfg.Stream
 			c, err := consume.Join(ctx, p.node, cfg)
 			if errors.Is(err, consume.ErrNoStream) {
-				return &exit.Error{Code: exit.NotFound, Err: err, Hint: "see: nats stream ls"}
+				return &exit.Error{Code: exit.NotFound, Err: err, Hint: "see: " + p.app.Target().NATS("stream ls")}
 			}
 			if err != nil {
 				return err
