@@ -12,6 +12,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/internal/roster"
 	"github.com/natsfabric/natsfabric/internal/token"
 )
@@ -140,7 +141,7 @@ func (x eviction) write(ctx context.Context, b *kv.Bucket) error {
 				return err
 			}
 		}
-		if waitErr := kv.Pause(ctx, n); waitErr != nil {
+		if waitErr := pause.Backoff(ctx, n); waitErr != nil {
 			return fmt.Errorf("%w: %w", waitErr, err)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
@@ -135,7 +136,7 @@ func update(ctx context.Context, b *kv.Bucket, key string, ttl time.Duration, f 
 			return err
 		}
 		_, err = b.Put(ctx, kv.Write{Key: key, Value: value, Absent: value == nil, GuardRev: e.Rev, TTL: ttl})
-		if !errors.Is(err, kv.ErrRefused) && !errors.Is(err, kv.ErrBusy) && !errors.Is(err, kv.ErrUnknown) || kv.Pause(ctx, n) != nil {
+		if !errors.Is(err, kv.ErrRefused) && !errors.Is(err, kv.ErrBusy) && !errors.Is(err, kv.ErrUnknown) || pause.Backoff(ctx, n) != nil {
 			return err
 		}
 	}

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // A Job is what the leaders of an election have written down about the job that they do. Its times are those of the
@@ -101,7 +101,7 @@ func (t *Term) diary(ctx context.Context) (d diary, now time.Time, err error) {
 		if now, err = t.e.host.Session.Bucket().Clock(ctx); err == nil {
 			break
 		}
-		if err = fmt.Errorf("election %s: read the server's clock: %w", t.e.cfg.Name, err); kv.Pause(ctx, n) == nil {
+		if err = fmt.Errorf("election %s: read the server's clock: %w", t.e.cfg.Name, err); pause.Backoff(ctx, n) == nil {
 			err = nil
 		}
 	}

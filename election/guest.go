@@ -31,7 +31,7 @@ func (e *Election) outlastGuests(ctx context.Context, g *lease.Grant) error {
 			now, err = b.Clock(ctx)
 		}
 		if err != nil {
-			if err := kv.Pause(ctx, n); err != nil {
+			if err := pause.Backoff(ctx, n); err != nil {
 				return err
 			}
 			continue

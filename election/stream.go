@@ -16,7 +16,7 @@ import (
 	"github.com/nats-io/nuid"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // tryFor bounds one attempt to publish.
@@ -143,7 +143,7 @@ func (p *StreamPublisher) take(ctx context.Context) error {
 			}
 		}
 		if err != nil {
-			if waitErr := kv.Pause(ctx, n); waitErr != nil {
+			if waitErr := pause.Backoff(ctx, n); waitErr != nil {
 				return errors.Join(waitErr, err)
 			}
 		}
@@ -288,7 +288,7 @@ func (p *StreamPublisher) publish(ctx context.Context, msg *nats.Msg) (*jetstrea
 		if doubt && time.Since(began)+tryFor > p.window {
 			return nil, inDoubt(err, doubt) // a repetition could be stored twice
 		}
-		if waitErr := kv.Pause(ctx, n); waitErr != nil {
+		if waitErr := pause.Backoff(ctx, n); waitErr != nil {
 			return nil, inDoubt(errors.Join(waitErr, err), doubt)
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/fault"
+	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/token"
@@ -28,29 +28,29 @@ var (
 	ErrInboxFull = errors.New("fabric: inbox full")
 	// ErrUnknownOutcome: no acknowledgement came in time. The message may have
 	// arrived, or may still arrive.
-	ErrUnknownOutcome = fault.ErrUnknownOutcome
+	ErrUnknownOutcome = errdefs.ErrUnknownOutcome
 	// ErrMailboxFull: the receiver's mailbox holds as many messages from this sender as
 	// it may, or the mail stream is full. Nothing was stored.
-	ErrMailboxFull = fault.ErrMailboxFull
+	ErrMailboxFull = errdefs.ErrMailboxFull
 	// ErrMailWaiting: the mail streams cannot be replaced, because messages are in them.
 	ErrMailWaiting = errors.New("fabric: durable messages are waiting")
 	// ErrNoMail: the mail stream does not exist, or no server stores messages in it at the
 	// moment. Nothing was stored.
-	ErrNoMail = fault.ErrNoMail
+	ErrNoMail = errdefs.ErrNoMail
 	// ErrStream: one of the fabric's streams exists, but with a setting that the fabric cannot
 	// use. See [StreamError].
 	ErrStream = errors.New("fabric: stream not usable")
 	// ErrTooLarge: the message is larger than the receiver's inbox ([Inbox].Bytes). Or it cannot
 	// be sent in parts (see [Reliable]) and is larger than the server's max_payload.
-	ErrTooLarge = fault.ErrTooLarge
+	ErrTooLarge = errdefs.ErrTooLarge
 	// ErrDisconnected: the connection is down at the moment; nothing was sent.
-	ErrDisconnected = fault.ErrDisconnected
+	ErrDisconnected = errdefs.ErrDisconnected
 	// ErrClosed: the node has left, or is leaving.
-	ErrClosed = fault.ErrClosed
+	ErrClosed = errdefs.ErrClosed
 	// ErrStreamAborted: the other end of a stream aborted it, or did not accept it.
-	ErrStreamAborted = fault.ErrStreamAborted
+	ErrStreamAborted = errdefs.ErrStreamAborted
 	// ErrStreamStalled: the writer of a stream is gone.
-	ErrStreamStalled = fault.ErrStreamStalled
+	ErrStreamStalled = errdefs.ErrStreamStalled
 	// ErrDraining: the node is leaving and sends nothing new. See [Node.Drain].
 	ErrDraining = errors.New("fabric: node is draining")
 	// ErrPassive: a passive node cannot do this.
@@ -71,12 +71,12 @@ var (
 	// ErrLost: the lease ended before it was renewed, or another process ended it.
 	ErrLost = errors.New("fabric: lease lost")
 	// ErrConnClosed: the NATS connection was closed for good.
-	ErrConnClosed = fault.ErrConnClosed
+	ErrConnClosed = errdefs.ErrConnClosed
 	// ErrConnect: no server was reached before the context ended, or the server refuses this process.
-	ErrConnect = fault.ErrConnect
+	ErrConnect = errdefs.ErrConnect
 	// ErrLimit: the server allows this user, account or connection no more connections or
 	// subscriptions.
-	ErrLimit = fault.ErrLimit
+	ErrLimit = errdefs.ErrLimit
 	// ErrNoJetStream: the server, or the account on it, has no JetStream.
 	ErrNoJetStream = errors.New("fabric: no JetStream")
 	// ErrOldServer: the server's JetStream API level is below 1 (NATS 2.11).

@@ -11,6 +11,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/mail"
+	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/internal/token"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
@@ -71,7 +72,7 @@ func administer(ctx context.Context, cfg Config, what string, pids []PID, work f
 func (a admin) reconnected(ctx context.Context) error {
 	a.cfg.Logger.Warn("the connection to the server was lost: trying again when it is back")
 	for n := 0; a.conn.NC.IsReconnecting(); n++ {
-		if err := kv.Pause(ctx, n); err != nil {
+		if err := pause.Backoff(ctx, n); err != nil {
 			return fmt.Errorf("%w: the connection was lost, and has not come back: %w", ErrConnect, err)
 		}
 	}

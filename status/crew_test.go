@@ -1,4 +1,4 @@
-// The tests of probe, prom and internal/live are here, too, so that one program links the server for all of them.
+// The tests of probe, prom and internal/statuswatch are here, too, so that one program links the server for all of them.
 
 package status_test
 

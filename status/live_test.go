@@ -8,13 +8,13 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
-	"github.com/natsfabric/natsfabric/internal/live"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/statuswatch"
 	"github.com/natsfabric/natsfabric/status"
 )
 
 // texts are the events of the past, as sentences.
-func texts(h live.Past) string {
+func texts(h statuswatch.Past) string {
 	var all []string
 	for _, e := range h.Events {
 		all = append(all, e.Text)
@@ -29,7 +29,7 @@ func TestWatcher(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := join(t, s.Link(), "a"), join(t, s.Link(), "b")
 		lead(t, a, "billing")
-		w := live.Start(t.Context(), live.Config{Fabric: status.Config{Node: b}})
+		w := statuswatch.Start(t.Context(), statuswatch.Config{Fabric: status.Config{Node: b}})
 		defer w.Close()
 		time.Sleep(time.Minute)
 		if now, _ := w.Now(); now.Fabric != nil {
@@ -39,7 +39,7 @@ func TestWatcher(t *testing.T) {
 		leave := w.Enter()
 		time.Sleep(10 * time.Second)
 		now, _ := w.Now()
-		if now.Effort != live.Looks || now.Fabric == nil || len(now.Fabric.Members) != 2 {
+		if now.Effort != statuswatch.Looks || now.Fabric == nil || len(now.Fabric.Members) != 2 {
 			t.Fatalf("a viewer sees %+v", now)
 		}
 		before := now.Fabric.Time
@@ -56,16 +56,16 @@ func TestWatcher(t *testing.T) {
 				t.Errorf("at %v: %+v, %v, want %s to lead", moment, then, err, leader)
 			}
 		}
-		if _, err := w.At(t.Context(), before.Add(-2*live.Hour)); !errors.Is(err, status.ErrNoHistory) {
+		if _, err := w.At(t.Context(), before.Add(-2*statuswatch.Hour)); !errors.Is(err, status.ErrNoHistory) {
 			t.Errorf("two hours before: %v", err)
 		}
 
 		leave()
 		time.Sleep(time.Minute)
-		if now, _ := w.Now(); now.Effort != live.Glances && !past.Recorded {
+		if now, _ := w.Now(); now.Effort != statuswatch.Glances && !past.Recorded {
 			t.Errorf("a minute after the last viewer the effort is %v, and nobody else remembers", now.Effort)
 		}
-		time.Sleep(live.Hour)
+		time.Sleep(statuswatch.Hour)
 		if now, _ := w.Now(); now.Fabric != nil {
 			t.Error("the fabric is read though nobody has looked for an hour")
 		}
@@ -78,7 +78,7 @@ func TestRecorderAway(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s.Link(), "a")
 		time.Sleep(time.Second) // the recorder is made in the background
-		w := live.Start(t.Context(), live.Config{Fabric: status.Config{Node: a}})
+		w := statuswatch.Start(t.Context(), statuswatch.Config{Fabric: status.Config{Node: a}})
 		defer w.Close()
 		defer w.Enter()()
 		time.Sleep(5 * time.Second)
@@ -108,7 +108,7 @@ func TestWatcherWithoutNATS(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		link := s.Link()
 		node := join(t, link, "a")
-		w := live.Start(t.Context(), live.Config{Fabric: status.Config{Node: node}, Always: true})
+		w := statuswatch.Start(t.Context(), statuswatch.Config{Fabric: status.Config{Node: node}, Always: true})
 		defer w.Close()
 		time.Sleep(5 * time.Second)
 		link.Cut()

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/fault"
+	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -95,7 +95,7 @@ func TestAwaitEnds(t *testing.T) {
 		open := table.Open(1, "b", "")
 		table.Close()
 		for _, w := range []*Call{open, table.Open(2, "b", "")} {
-			if _, err := table.Await(t.Context(), w, 10*time.Second); err != fault.ErrClosed {
+			if _, err := table.Await(t.Context(), w, 10*time.Second); err != errdefs.ErrClosed {
 				t.Errorf("call %d ended with %v", w.ID, err)
 			}
 		}

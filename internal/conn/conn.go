@@ -13,7 +13,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/natsfabric/natsfabric/internal/fault"
+	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -27,11 +27,11 @@ type Conn struct {
 
 	probing chan struct{} // capacity 1: holds a token while Refuses tries
 
-	mu     sync.Mutex             // guards the fields below
-	denied map[string]denial      // the newest denial of each subject; at most maxDenied
-	first  *fault.PermissionError // the first denial ever, except denials of spare
-	spare  []string               // subjects that the process can do without
-	full   time.Time              // when the server refused a subscription because there are too many
+	mu     sync.Mutex               // guards the fields below
+	denied map[string]denial        // the newest denial of each subject; at most maxDenied
+	first  *errdefs.PermissionError // the first denial ever, except denials of spare
+	spare  []string                 // subjects that the process can do without
+	full   time.Time                // when the server refused a subscription because there are too many
 	// onError is called for slow consumers and permission violations.
 	onError func(err error, sub *nats.Subscription)
 	stale   error // the last error of NC that was noted; at first, the one that a borrowed connection came with
@@ -62,7 +62,7 @@ const maxDenied = 1024
 // denial only explains why a request of the node to that subject has no answer. The caller holds c.mu.
 func (c *Conn) deny(op, subject string, ours bool) {
 	if c.first == nil && ours && !slices.Contains(c.spare, subject) {
-		c.first = &fault.PermissionError{Op: op, Subject: subject}
+		c.first = &errdefs.PermissionError{Op: op, Subject: subject}
 	}
 	if len(c.denied) >= maxDenied {
 		maps.DeleteFunc(c.denied, func(_ string, d denial) bool { return time.Since(d.at) >= denialHolds })
@@ -128,11 +128,11 @@ func (c *Conn) Refused(subject string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if d, ok := c.denied[subject]; ok && time.Since(d.at) < denialHolds {
-		return &fault.PermissionError{Op: d.op, Subject: subject}
+		return &errdefs.PermissionError{Op: d.op, Subject: subject}
 	}
 	for subject, d := range c.denied {
 		if d.op == "subscribe" && strings.HasPrefix(subject, inbox) && time.Since(d.at) < denialHolds {
-			return &fault.PermissionError{Op: d.op, Subject: inbox + ">"}
+			return &errdefs.PermissionError{Op: d.op, Subject: inbox + ">"}
 		}
 	}
 	return nil
@@ -151,7 +151,7 @@ func (c *Conn) Crowded() error {
 
 // ErrSubscriptions means that the server refused a subscription because there are too many. The server does
 // not say which.
-var ErrSubscriptions = fmt.Errorf("%w: no more subscriptions: raise max_subscriptions, or subs in the user's JWT", fault.ErrLimit)
+var ErrSubscriptions = fmt.Errorf("%w: no more subscriptions: raise max_subscriptions, or subs in the user's JWT", errdefs.ErrLimit)
 
 // Denies returns why the server refused a subscription to subject, if it did.
 // ctx must have a deadline.
@@ -166,7 +166,7 @@ func (c *Conn) Denies(ctx context.Context, subject string) error {
 		return ErrSubscriptions
 	}
 	if d, ok := c.denied[subject]; ok && time.Since(d.at) < denialHolds {
-		return &fault.PermissionError{Op: d.op, Subject: subject}
+		return &errdefs.PermissionError{Op: d.op, Subject: subject}
 	}
 	return nil
 }

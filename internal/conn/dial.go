@@ -11,7 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/internal/address"
-	"github.com/natsfabric/natsfabric/internal/fault"
+	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
@@ -44,7 +44,7 @@ func Dial(ctx context.Context, cfg Config) (*Conn, error) {
 	if cfg.Borrowed != nil {
 		c.stale = c.NC.LastError()
 		if c.NC.IsClosed() {
-			return nil, fmt.Errorf("%w: Config.Conn is closed", fault.ErrConnClosed)
+			return nil, fmt.Errorf("%w: Config.Conn is closed", errdefs.ErrConnClosed)
 		}
 		return c, nil
 	}
@@ -59,18 +59,18 @@ func Dial(ctx context.Context, cfg Config) (*Conn, error) {
 		}
 		full := Full(err)
 		if full {
-			err = fmt.Errorf("%w: no more connections: %w", fault.ErrLimit, err)
+			err = fmt.Errorf("%w: no more connections: %w", errdefs.ErrLimit, err)
 		}
 		// The server may still count the connection of a process that has ended. So Dial waits for one lease.
 		if _, option := err.(*OptionError); option || Final(err) || full && time.Since(began) > cfg.Lease {
-			return nil, fmt.Errorf("%w to %s: %w", fault.ErrConnect, address.Hide(cfg.URL), err)
+			return nil, fmt.Errorf("%w to %s: %w", errdefs.ErrConnect, address.Hide(cfg.URL), err)
 		}
 		if time.Since(told) > tellEvery {
 			told = time.Now()
 			cfg.Logger.Info("not connected yet: trying again", "pid", cfg.Subjects.Me, "url", address.Hide(cfg.URL), "err", err)
 		}
 		if waitErr := pause.For(ctx, Wait(n)); waitErr != nil {
-			return nil, fmt.Errorf("%w to %s: %w: %w", fault.ErrConnect, address.Hide(cfg.URL), waitErr, err)
+			return nil, fmt.Errorf("%w to %s: %w: %w", errdefs.ErrConnect, address.Hide(cfg.URL), waitErr, err)
 		}
 	}
 }

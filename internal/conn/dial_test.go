@@ -10,7 +10,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/natsfabric/natsfabric/internal/fault"
+	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
@@ -47,7 +47,7 @@ func TestDialEndsWithItsContext(t *testing.T) {
 		ctx := natstest.Within(t, 300*time.Millisecond)
 		began := time.Now()
 		_, err := Dial(ctx, config(link.Options()...))
-		if !errors.Is(err, fault.ErrConnect) || !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, os.ErrDeadlineExceeded) || time.Since(began) > 400*time.Millisecond {
+		if !errors.Is(err, errdefs.ErrConnect) || !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, os.ErrDeadlineExceeded) || time.Since(began) > 400*time.Millisecond {
 			t.Errorf("Dial = %v after %v, want ErrConnect with its reasons after 300 ms", err, time.Since(began))
 		}
 	})

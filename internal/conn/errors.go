@@ -9,7 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/natsfabric/natsfabric/internal/fault"
+	"github.com/natsfabric/natsfabric/internal/errdefs"
 )
 
 // Online returns an error if nothing can be published on nc now.
@@ -20,12 +20,12 @@ func Online(nc *nats.Conn) error {
 	case nc.IsClosed():
 		return Explain(nats.ErrConnectionClosed)
 	}
-	return Disconnected(nc, fault.ErrDisconnected)
+	return Disconnected(nc, errdefs.ErrDisconnected)
 }
 
 // Flush waits until the server has processed what was sent on nc. ctx must have a deadline. If the connection breaks
 // meanwhile, nats.go returns the same error as for a connection that is closed for good; Flush returns an error that
-// wraps fault.ErrDisconnected.
+// wraps errdefs.ErrDisconnected.
 func Flush(ctx context.Context, nc *nats.Conn) error {
 	err := nc.FlushWithContext(ctx)
 	switch {
@@ -34,7 +34,7 @@ func Flush(ctx context.Context, nc *nats.Conn) error {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case errors.Is(err, nats.ErrConnectionClosed) && !nc.IsClosed():
-		return Disconnected(nc, fault.ErrDisconnected)
+		return Disconnected(nc, errdefs.ErrDisconnected)
 	}
 	return Explain(err)
 }
@@ -43,18 +43,18 @@ func Flush(ctx context.Context, nc *nats.Conn) error {
 // returns err unchanged.
 func Explain(err error) error {
 	if _, ok := errors.AsType[net.Error](err); ok {
-		return fmt.Errorf("%w: %w", fault.ErrDisconnected, err) // the write failed
+		return fmt.Errorf("%w: %w", errdefs.ErrDisconnected, err) // the write failed
 	}
 	switch {
 	case errors.Is(err, nats.ErrMaxPayload):
-		return fmt.Errorf("%w: %w", fault.ErrTooLarge, err)
+		return fmt.Errorf("%w: %w", errdefs.ErrTooLarge, err)
 	case errors.Is(err, nats.ErrReconnectBufExceeded):
-		return fmt.Errorf("%w: %w", fault.ErrDisconnected, awayError{err})
+		return fmt.Errorf("%w: %w", errdefs.ErrDisconnected, awayError{err})
 	case errors.Is(err, nats.ErrConnectionReconnecting), errors.Is(err, nats.ErrDisconnected), errors.Is(err, io.ErrClosedPipe):
-		return fmt.Errorf("%w: %w", fault.ErrDisconnected, err)
+		return fmt.Errorf("%w: %w", errdefs.ErrDisconnected, err)
 	case errors.Is(err, nats.ErrConnectionClosed), errors.Is(err, nats.ErrConnectionDraining),
 		errors.Is(err, nats.ErrInvalidConnection):
-		return fmt.Errorf("%w: %w: %w", fault.ErrClosed, fault.ErrConnClosed, err)
+		return fmt.Errorf("%w: %w: %w", errdefs.ErrClosed, errdefs.ErrConnClosed, err)
 	}
 	return err
 }
@@ -69,9 +69,9 @@ func (e awayError) Unwrap() error { return e.err }
 // largest size that the server takes. If the server refuses this process, the error says why.
 func Unpublished(nc *nats.Conn, err error, size int, limit int64) error {
 	if errors.Is(err, nats.ErrMaxPayload) {
-		return fmt.Errorf("%w: %d bytes and the header, the server takes %d", fault.ErrTooLarge, size, limit)
+		return fmt.Errorf("%w: %d bytes and the header, the server takes %d", errdefs.ErrTooLarge, size, limit)
 	}
-	if err = Explain(err); errors.Is(err, fault.ErrDisconnected) {
+	if err = Explain(err); errors.Is(err, errdefs.ErrDisconnected) {
 		return Disconnected(nc, err)
 	}
 	return err
@@ -86,7 +86,7 @@ func Refusal(nc *nats.Conn) error {
 	return nil
 }
 
-// Disconnected returns err, which wraps fault.ErrDisconnected. If the server refuses to let the process
+// Disconnected returns err, which wraps errdefs.ErrDisconnected. If the server refuses to let the process
 // reconnect, the result also wraps the reason.
 func Disconnected(nc *nats.Conn, err error) error {
 	if why := Refusal(nc); why != nil {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/natsfabric/natsfabric/internal/fault"
+	"github.com/natsfabric/natsfabric/internal/errdefs"
 )
 
 // Work is what a node does until it closes: its subscriptions and its goroutines. It is safe for concurrent use.
@@ -87,7 +87,7 @@ func (w *Work) add(subject string, subscribe func() (*nats.Subscription, error))
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.stopped.Load() {
-		return nil, fault.ErrClosed
+		return nil, errdefs.ErrClosed
 	}
 	sub, err := subscribe()
 	if err != nil {
@@ -105,7 +105,7 @@ func (w *Work) Confirm(ctx context.Context, nc *nats.Conn, subject string, refus
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	defer context.AfterFunc(w.Ctx, func() { cancel(fault.ErrClosed) })()
+	defer context.AfterFunc(w.Ctx, func() { cancel(errdefs.ErrClosed) })()
 	if err := Flush(ctx, nc); err != nil {
 		return err
 	}

@@ -3,7 +3,7 @@ package intake
 import (
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/fault"
+	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -57,7 +57,7 @@ func (s *Links) Expire(now time.Time, connected bool, lives map[string]uint64) (
 			if unfinished {
 				gaveUp = append(gaveUp, l.From)
 			}
-			s.retire(l, fault.ErrStreamStalled)
+			s.retire(l, errdefs.ErrStreamStalled)
 		}
 		l.mu.Unlock()
 	}

@@ -6,7 +6,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/fault"
+	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/wake"
 	"github.com/natsfabric/natsfabric/internal/window"
 	"github.com/natsfabric/natsfabric/internal/wire"
@@ -113,7 +113,7 @@ func (l *Link) judgeStream(a *Arrival) (on bool) {
 	case it.More:
 		s.parts = append(s.parts, it.Data)
 	default:
-		s.err = fault.ErrStreamAborted
+		s.err = errdefs.ErrStreamAborted
 	}
 	return true
 }
@@ -134,7 +134,7 @@ func (s *Stream) Complete() bool {
 	return s.err == io.EOF
 }
 
-// Read reads bytes that have come. If there are none, it waits. It returns fault.ErrClosed if the channel
+// Read reads bytes that have come. If there are none, it waits. It returns errdefs.ErrClosed if the channel
 // closed is closed meanwhile.
 func (s *Stream) Read(p []byte, closed <-chan struct{}) (int, error) {
 	if len(p) == 0 {
@@ -148,7 +148,7 @@ func (s *Stream) Read(p []byte, closed <-chan struct{}) (int, error) {
 		select {
 		case <-s.more:
 		case <-closed:
-			return 0, fault.ErrClosed
+			return 0, errdefs.ErrClosed
 		}
 	}
 }

@@ -10,7 +10,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/natsfabric/natsfabric/internal/fault"
+	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/level"
 )
 
@@ -40,11 +40,11 @@ var (
 	ErrOldServer = errors.New("JetStream API level below 1")
 )
 
-// ErrPermission is [fault.ErrPermission].
-var ErrPermission = fault.ErrPermission
+// ErrPermission is [errdefs.ErrPermission].
+var ErrPermission = errdefs.ErrPermission
 
-// A PermissionError is a [fault.PermissionError].
-type PermissionError = fault.PermissionError
+// A PermissionError is a [errdefs.PermissionError].
+type PermissionError = errdefs.PermissionError
 
 // ErrBucketConfig: the bucket has a setting that a fabric cannot use.
 var ErrBucketConfig = errors.New("fabric: bucket is set up otherwise")

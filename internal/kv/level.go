@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/level"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // build is the highest level that this process speaks.
@@ -38,7 +39,7 @@ func (b *Bucket) follow(ctx context.Context, now int) error {
 	if !b.cfg.NoOpen {
 		return b.Raise(ctx, least)
 	}
-	if err := Pause(ctx, 3); err != nil {
+	if err := pause.Backoff(ctx, 3); err != nil {
 		return fmt.Errorf("a candidate or an admin has to raise the fabric from level %d to %d, by joining: %w", now, least, err)
 	}
 	return nil
@@ -58,7 +59,7 @@ func (b *Bucket) leftBehind(ctx context.Context, lvl int) (string, error) {
 		if n == 0 {
 			b.logger.Info("waiting whether a process of an older release comes back: afterwards it cannot", "pid", behind, "at_most", b.Longest())
 		}
-		if err := Pause(ctx, n); err != nil {
+		if err := pause.Backoff(ctx, n); err != nil {
 			return "", fmt.Errorf("%s has just ended and speaks only levels below %d: waiting up to %v whether it comes back: %w", behind, lvl, b.Longest(), err)
 		}
 	}
@@ -83,7 +84,7 @@ func (b *Bucket) amend(ctx context.Context, change func(*openRecord)) error {
 		if err == nil {
 			e, err = b.Get(ctx, KeyOpen)
 		}
-		if errors.Is(err, context.DeadlineExceeded) && Pause(ctx, n) == nil { // a slow server
+		if errors.Is(err, context.DeadlineExceeded) && pause.Backoff(ctx, n) == nil { // a slow server
 			continue
 		}
 		if err != nil {
@@ -116,7 +117,7 @@ func (b *Bucket) amend(ctx context.Context, change func(*openRecord)) error {
 		if !errors.Is(err, ErrRefused) && !errors.Is(err, ErrUnknown) && !errors.Is(err, ErrBusy) {
 			return err
 		}
-		if waitErr := Pause(ctx, n); waitErr != nil { // another write came first, or the outcome is unknown
+		if waitErr := pause.Backoff(ctx, n); waitErr != nil { // another write came first, or the outcome is unknown
 			return errors.Join(waitErr, err)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/level"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // MaxRecord is the largest record, in bytes.
@@ -73,7 +74,7 @@ func (b *Bucket) until(ctx context.Context, f func(context.Context) error) error
 			b.logger.Warn(b.awaited())
 		}
 		b.logger.Debug("bucket not open yet", "err", err)
-		if waitErr := Pause(ctx, n); waitErr != nil {
+		if waitErr := pause.Backoff(ctx, n); waitErr != nil {
 			return fmt.Errorf("open bucket %s: %w: %w", b.cfg.Name, waitErr, err)
 		}
 	}
@@ -224,7 +225,7 @@ func (b *Bucket) unlock(ctx context.Context, created time.Time, made, rolled boo
 		default:
 			return b.opened(e, r, connects)
 		}
-		if err != nil && (!b.passes(err, first) || Pause(ctx, n) != nil) {
+		if err != nil && (!b.passes(err, first) || pause.Backoff(ctx, n) != nil) {
 			return err
 		}
 	}
@@ -246,7 +247,7 @@ func (b *Bucket) whileClosed(ctx context.Context, c *closure, n int, rev uint64,
 	}
 	c.wait = max(c.wait, b.heard(r))
 	if time.Since(c.since) < c.wait || b.cfg.NoOpen {
-		if err := PauseUpTo(ctx, 3, 5*time.Millisecond<<min(n, 6)); err != nil {
+		if err := pause.BackoffUpTo(ctx, 3, 5*time.Millisecond<<min(n, 6)); err != nil {
 			return fmt.Errorf("the bucket is new and closed for %v: %w", c.wait, err)
 		}
 		return nil

@@ -14,6 +14,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nuid"
 
+	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
@@ -196,7 +197,7 @@ func (b *Bucket) get(ctx context.Context, req string) (Entry, bool, error) {
 			e.Value = nil
 			return e, true, nil
 		}
-		if waitErr := Pause(ctx, n); waitErr != nil {
+		if waitErr := pause.Backoff(ctx, n); waitErr != nil {
 			return e, false, fmt.Errorf("%w: %w", waitErr, err)
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 var pageSeeds = flag.Uint64("pages", 2, "run TestPagesRandom with so `many` seeds")
@@ -188,8 +189,8 @@ func TestPagesReplicated(t *testing.T) {
 		})
 	}
 	for changes := 0; ctx.Err() == nil; changes++ {
-		Pause(ctx, 100)
-		Pause(ctx, 100)
+		pause.Backoff(ctx, 100)
+		pause.Backoff(ctx, 100)
 		admin.nc.Request("$JS.API.STREAM.LEADER.STEPDOWN."+admin.stream(), nil, time.Second)
 	}
 	wg.Wait()
@@ -208,7 +209,7 @@ func TestPagesReplicated(t *testing.T) {
 		if err == nil && listErr == nil && len(l.keys) == 0 {
 			return
 		}
-		if err := Pause(ctx, n); err != nil {
+		if err := pause.Backoff(ctx, n); err != nil {
 			t.Fatalf("%d pages are left: %v", len(l.keys), errors.Join(err, listErr))
 		}
 	}

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // The recorder is a stream that keeps what the bucket held: ADR 27 has its rules.
@@ -95,7 +97,7 @@ func (b *Bucket) Record(ctx context.Context, size int64) error {
 	cfg := b.recorderConfig(have.Config.Replicas, max(size, leastRecord))
 	for n := 0; ; n++ { // try again without an answer: roomFor may have reserved more than cfg.MaxBytes
 		err := b.setRecorder(ctx, verbUpdate, cfg)
-		if err == nil || refusalOf(err) != nil || Pause(ctx, n) != nil {
+		if err == nil || refusalOf(err) != nil || pause.Backoff(ctx, n) != nil {
 			return err
 		}
 	}

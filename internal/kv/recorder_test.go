@@ -12,6 +12,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // TestRecorder: what the bucket held can be read as of any moment, and in its order.
@@ -122,7 +123,7 @@ func TestRepairRecorder(t *testing.T) {
 	record := func(key string) (keys []string) {
 		ctx := within(t, time.Minute)
 		natstest.Must(b.Put(ctx, kv.Write{Key: key, Value: []byte("x")}))(t)
-		for n := 0; !slices.Contains(keys, key) && kv.Pause(ctx, n) == nil; n++ {
+		for n := 0; !slices.Contains(keys, key) && pause.Backoff(ctx, n) == nil; n++ {
 			all, _ := b.After(ctx, 1, time.Time{})
 			keys = nil
 			for _, p := range all {

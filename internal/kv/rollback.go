@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // A bucket goes back in time when its server forgot writes that it had acknowledged:
@@ -151,7 +153,7 @@ func (b *Bucket) raise(ctx context.Context) error {
 				return err
 			}
 		}
-		if err := Pause(ctx, n); err != nil {
+		if err := pause.Backoff(ctx, n); err != nil {
 			return fmt.Errorf("the bucket went back in time: %w", err)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
@@ -84,7 +85,7 @@ func (s *Session) writeLapse(hold *Hold, r LapseRecord, length time.Duration) er
 	ctx, cancel := context.WithTimeout(s.life, 2*s.cfg.Lease)
 	defer cancel()
 	now, err := s.b.Clock(ctx)
-	for n := 0; err != nil && kv.Pause(ctx, n) == nil; n++ {
+	for n := 0; err != nil && pause.Backoff(ctx, n) == nil; n++ {
 		now, err = s.b.Clock(ctx)
 	}
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nuid"
 
 	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // giveBack is called after Start has failed. If Start had taken the PID, giveBack writes that the PID is
@@ -62,7 +63,7 @@ func (s *Session) yield(ctx context.Context, key string, rev uint64, value []byt
 		if n == 0 && refused.IsZero() {
 			s.cfg.Logger.Warn("cannot give a key back yet: trying again", "pid", s.cfg.PID, "key", key, "err", err)
 		}
-		if waitErr := kv.Pause(ctx, n); waitErr != nil {
+		if waitErr := pause.Backoff(ctx, n); waitErr != nil {
 			return fmt.Errorf("%w: %v", waitErr, err)
 		}
 	}

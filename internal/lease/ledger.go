@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nuid"
 
 	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // MaxEntry is the largest value that [Grant.Put] accepts, in bytes.
@@ -169,7 +170,7 @@ func (g *Grant) write(ctx context.Context, key string, data []byte) error {
 		if errors.Is(err, ErrFenced) {
 			return err
 		}
-		if waitErr := kv.Pause(ctx, n); waitErr != nil {
+		if waitErr := pause.Backoff(ctx, n); waitErr != nil {
 			if doubt {
 				return fmt.Errorf("%w: %w", kv.ErrUnknown, waitErr)
 			}
@@ -207,7 +208,7 @@ func (g *Grant) Get(ctx context.Context, key string) ([]byte, error) {
 		if foreign || errors.Is(err, ErrFenced) {
 			return nil, err
 		}
-		if waitErr := kv.Pause(ctx, n); waitErr != nil {
+		if waitErr := pause.Backoff(ctx, n); waitErr != nil {
 			return nil, gaveUp(waitErr, err)
 		}
 	}

@@ -77,7 +77,7 @@ func (w *simWorld) live(ctx context.Context, i int, r *rand.Rand) {
 	y := w.s.way()
 	for n := 0; ctx.Err() == nil; n++ {
 		if w.quiet.Load() {
-			kv.Pause(ctx, 3)
+			pause.Backoff(ctx, 3)
 			continue
 		}
 		p := &simProc{pid: fmt.Sprint("p", i), host: fmt.Sprint(i, "-", n), way: y, grants: map[*lease.Grant]struct{}{}}
@@ -121,7 +121,7 @@ func (w *simWorld) bucket(nc *nats.Conn, lease time.Duration, logger *slog.Logge
 func (w *simWorld) life(p *simProc, r *rand.Rand) {
 	nc, err := w.connect(p.way)
 	if err != nil {
-		kv.Pause(p.ctx, 3) // cut off, or the server is down
+		pause.Backoff(p.ctx, 3) // cut off, or the server is down
 		return
 	}
 	defer nc.Close()
@@ -202,7 +202,7 @@ func (w *simWorld) campaign(p *simProc, s *lease.Session, name string, r *rand.R
 		g, err := s.Claim(key).AcquireBy(ctx, policy)
 		cancel()
 		if err != nil {
-			kv.Pause(p.ctx, n)
+			pause.Backoff(p.ctx, n)
 			continue
 		}
 		if r.IntN(4) > 0 {
@@ -285,7 +285,7 @@ func (w *simWorld) keep(ctx context.Context, g *lease.Grant, name string) {
 		try, cancel := context.WithTimeout(ctx, time.Second)
 		g.Put(try, key, strconv.AppendInt(nil, int64(n), 10)) // in doubt: the next one settles it
 		cancel()
-		kv.Pause(ctx, 3)
+		pause.Backoff(ctx, 3)
 	}
 }
 

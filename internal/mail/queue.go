@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/fault"
+	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -195,10 +195,10 @@ func (s *Sender) postInBatch(ctx context.Context, q *queue, m *Message) error {
 	select {
 	case <-b.done:
 	case <-ctx.Done():
-		return fmt.Errorf("%w: message %d was not acknowledged as stored: %w", fault.ErrUnknownOutcome, m.ID, context.Cause(ctx))
+		return fmt.Errorf("%w: message %d was not acknowledged as stored: %w", errdefs.ErrUnknownOutcome, m.ID, context.Cause(ctx))
 	}
 	switch b.err {
-	case nil, fault.ErrClosed:
+	case nil, errdefs.ErrClosed:
 		return b.err
 	case errApart:
 		if waited := time.Since(b.began); !bounded && waited >= repeatAfter { // the batch has taken a part of the time
@@ -233,7 +233,7 @@ func (s *Sender) carry(q *queue, first *outBatch) {
 // some of the messages, and each caller learns what became of its own.
 func (s *Sender) storeBatch(q *queue, b *outBatch) error {
 	if s.ctx.Err() != nil {
-		return fault.ErrClosed
+		return errdefs.ErrClosed
 	}
 	if !s.hasRoom(q, b) {
 		return errApart
@@ -246,7 +246,7 @@ func (s *Sender) storeBatch(q *queue, b *outBatch) error {
 	}
 	id := wire.Tag{Kind: wire.KindFrame, Nonce: s.Nonce, ID: b.first, Secret: wire.Random(wire.SecretLen)}
 	err := s.store(ctx, s.newWrite(q.to, id, b.count, nil, *b.data))
-	if err != nil && !errors.Is(err, fault.ErrUnknownOutcome) && !errors.Is(err, fault.ErrClosed) {
+	if err != nil && !errors.Is(err, errdefs.ErrUnknownOutcome) && !errors.Is(err, errdefs.ErrClosed) {
 		return errApart
 	}
 	return err

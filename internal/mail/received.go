@@ -6,7 +6,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/natsfabric/natsfabric/internal/fault"
+	"github.com/natsfabric/natsfabric/internal/errdefs"
 )
 
 // A Delivery is a durable message as it is handed out. If it fails, another Delivery follows.
@@ -69,7 +69,7 @@ func (m *Received) become(next state) {
 
 // Done says that the program has handled the message or, if err is not nil, that it has failed to. A message
 // that failed comes again, or becomes a dead letter if this was the last attempt. Done returns
-// fault.ErrClosed if the message was given back already. It must be called once for each Delivery.
+// errdefs.ErrClosed if the message was given back already. It must be called once for each Delivery.
 func (m *Received) Done(err error) error {
 	if err != nil {
 		err = errors.New(err.Error()) // the program's Error method runs without the lock
@@ -79,7 +79,7 @@ func (m *Received) Done(err error) error {
 	defer r.mu.Unlock()
 	switch {
 	case r.closed, err != nil && r.ctx.Err() != nil: // the handler was told to end
-		return fault.ErrClosed
+		return errdefs.ErrClosed
 	case !r.has(m.rec):
 		m.become(finished)
 		return nil

@@ -11,7 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/natsfabric/natsfabric/internal/fault"
+	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/internal/wake"
@@ -114,7 +114,7 @@ func (r *Receiver) Begin(ctx context.Context) error {
 	} {
 		if !r.Go(f) {
 			stop()
-			return fault.ErrClosed
+			return errdefs.ErrClosed
 		}
 	}
 	return nil

@@ -11,7 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/internal/token"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
@@ -132,7 +132,7 @@ func (s *Store) renew(ctx context.Context, name string, first uint64, up func(co
 				return nil, err
 			}
 		}
-		if kv.Pause(ctx, n) != nil {
+		if pause.Backoff(ctx, n) != nil {
 			return left, nil
 		}
 	}

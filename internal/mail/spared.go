@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -116,7 +117,7 @@ func (r *Receiver) insist(f func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), spareWithin)
 	defer cancel()
 	for n := 0; ; n++ {
-		if err := f(ctx); err == nil || lasting(err) || r.ctx.Err() != nil && !r.s.nc.IsConnected() || kv.Pause(ctx, n) != nil {
+		if err := f(ctx); err == nil || lasting(err) || r.ctx.Err() != nil && !r.s.nc.IsConnected() || pause.Backoff(ctx, n) != nil {
 			return err
 		}
 	}

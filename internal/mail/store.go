@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // Window is how long the server knows the id of a stored message, and refuses to store another message with
@@ -122,7 +123,7 @@ func (s *Store) until(ctx context.Context, f func(context.Context) error) error 
 			return err
 		}
 		s.cfg.Logger.Debug("mail not reached yet", "err", err)
-		if waitErr := kv.Pause(ctx, n); waitErr != nil {
+		if waitErr := pause.Backoff(ctx, n); waitErr != nil {
 			return fmt.Errorf("%w: %w", waitErr, err)
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/fault"
+	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/wake"
 )
 
@@ -69,7 +69,7 @@ func (s *Sender) enter(ctx context.Context, size int) (leave func(arrived bool),
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
 		case <-s.ctx.Done():
-			return nil, fault.ErrClosed
+			return nil, errdefs.ErrClosed
 		}
 	}
 }

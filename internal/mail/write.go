@@ -11,8 +11,9 @@ import (
 
 	"github.com/natsfabric/natsfabric/internal/call"
 	"github.com/natsfabric/natsfabric/internal/conn"
-	"github.com/natsfabric/natsfabric/internal/fault"
+	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/internal/token"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
@@ -64,7 +65,7 @@ func (s *Sender) newWrite(to string, id wire.Tag, messages int, header nats.Head
 }
 
 // store returns nil when w is stored. It repeats w until then, until ctx ends or, if ctx has no deadline, until
-// limitFor has passed. An error wraps fault.ErrUnknownOutcome, or says that the record was not stored.
+// limitFor has passed. An error wraps errdefs.ErrUnknownOutcome, or says that the record was not stored.
 func (s *Sender) store(ctx context.Context, w *write) error {
 	w.call = s.calls.Open(w.id, w.to, "")
 	defer s.calls.Take(w.call)
@@ -90,7 +91,7 @@ func (s *Sender) store(ctx context.Context, w *write) error {
 // further attempt.
 func (s *Sender) attempt(ctx context.Context, w *write) error {
 	if s.ctx.Err() != nil { // Close may not have seen the call
-		return fault.ErrClosed
+		return errdefs.ErrClosed
 	}
 	leave, err := s.enter(ctx, len(w.Data))
 	if err != nil {
@@ -98,7 +99,7 @@ func (s *Sender) attempt(ctx context.Context, w *write) error {
 	}
 	if w.open > 0 && time.Since(w.began) >= repeatUntil { // it would be stored twice
 		leave(false)
-		if w.err != nil && !errors.Is(w.err, fault.ErrDisconnected) {
+		if w.err != nil && !errors.Is(w.err, errdefs.ErrDisconnected) {
 			return fmt.Errorf("too late to repeat it: %v", w.err)
 		}
 		return w.wait(ctx, nil, nil)
@@ -185,10 +186,10 @@ func (w *write) judge() (final bool, err error) {
 	a := w.answer
 	w.answer = nil
 	switch a.Err {
-	case fault.ErrClosed:
+	case errdefs.ErrClosed:
 		return true, w.givenUp(a.Err)
 	case call.ErrBounced: // no stream takes this subject
-		w.err = fault.ErrNoMail
+		w.err = errdefs.ErrNoMail
 	case nil:
 		w.err = readAck(w.stream, a.Data)
 	default: // a permission is missing
@@ -201,24 +202,24 @@ func (w *write) judge() (final bool, err error) {
 	switch {
 	case w.err == nil:
 		return true, nil
-	case errors.Is(w.err, ErrBusy), w.err == fault.ErrNoMail:
+	case errors.Is(w.err, ErrBusy), w.err == errdefs.ErrNoMail:
 		return false, nil
 	case errors.Is(w.err, ErrFull):
-		w.err = fmt.Errorf("%w: %w", fault.ErrMailboxFull, w.err)
+		w.err = fmt.Errorf("%w: %w", errdefs.ErrMailboxFull, w.err)
 	case errors.Is(w.err, ErrTooLarge):
-		w.err = fmt.Errorf("%w: %w", fault.ErrTooLarge, w.err)
+		w.err = fmt.Errorf("%w: %w", errdefs.ErrTooLarge, w.err)
 	}
 	switch {
 	case w.open == 0:
 		return true, w.err
 	case a.Err != nil:
-		return true, fmt.Errorf("%w: message %d: an attempt was not answered, another: %w", fault.ErrUnknownOutcome, w.id, w.err)
+		return true, fmt.Errorf("%w: message %d: an attempt was not answered, another: %w", errdefs.ErrUnknownOutcome, w.id, w.err)
 	case !w.refused: // the open attempt may be stored, and then the next one is acknowledged
 		w.refused = true
 		return false, nil
 	}
 	// The error must not match one that says that nothing was stored.
-	return true, fmt.Errorf("%w: message %d: an attempt was not answered, another: %v", fault.ErrUnknownOutcome, w.id, w.err)
+	return true, fmt.Errorf("%w: message %d: an attempt was not answered, another: %v", errdefs.ErrUnknownOutcome, w.id, w.err)
 }
 
 // prepare waits before the next attempt. If there was no stream, it then opens the streams again.
@@ -228,10 +229,10 @@ func (s *Sender) prepare(ctx context.Context, w *write) error {
 		ctx, cancel = context.WithDeadline(ctx, w.until)
 		defer cancel()
 	}
-	if err := kv.Pause(ctx, w.tries); err != nil {
+	if err := pause.Backoff(ctx, w.tries); err != nil {
 		return err
 	}
-	if w.err != fault.ErrNoMail {
+	if w.err != errdefs.ErrNoMail {
 		return nil
 	}
 	return s.lookAfter(ctx, s.open)
@@ -259,8 +260,8 @@ func (w *write) givenUp(end error) error {
 	waited := time.Since(w.began).Round(time.Millisecond)
 	switch {
 	case w.open > 0:
-		return fmt.Errorf("%w: message %d was not acknowledged as stored within %v: %w", fault.ErrUnknownOutcome, w.id, waited, end)
-	case w.err != nil && !errors.Is(end, fault.ErrNoMail):
+		return fmt.Errorf("%w: message %d was not acknowledged as stored within %v: %w", errdefs.ErrUnknownOutcome, w.id, waited, end)
+	case w.err != nil && !errors.Is(end, errdefs.ErrNoMail):
 		return fmt.Errorf("message %d was not stored within %v: %w: %w", w.id, waited, w.err, end)
 	}
 	return end

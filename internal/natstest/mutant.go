@@ -3,6 +3,7 @@ package natstest
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -26,12 +27,18 @@ type Mutant struct {
 // A Suite is a package, as ./fabric, and a pattern of its tests.
 type Suite struct{ Pkg, Run string }
 
-// Mutants checks that for each mutant one of its suites fails, which passes without a mutant. It does so only
-// if run is set. root is the path from the caller's package to the root of the module.
+// Mutants checks that each mutant makes one of its suites fail, and that the suite passes without the mutant.
+// That takes minutes, so unless run is set, Mutants only checks that the text to replace still occurs exactly
+// once. root is the path from the caller's package to the root of the module.
 func Mutants(t *testing.T, root string, run bool, mutants []Mutant) {
 	t.Helper()
 	if !run {
-		t.Skip("runs other tests for minutes: run with -mutate")
+		for _, m := range mutants {
+			if _, err := m.apply(root); err != nil {
+				t.Error(err)
+			}
+		}
+		t.Skip("checked only that the mutants apply; testing them takes minutes: run with -mutate")
 	}
 	limits := map[Suite]time.Duration{} // a suite that takes far longer than without a mutant, hangs
 	for _, m := range mutants {
@@ -56,6 +63,18 @@ func Mutants(t *testing.T, root string, run bool, mutants []Mutant) {
 	}
 }
 
+// apply returns the text of the mutant's file with the replacement made.
+func (m Mutant) apply(root string) (string, error) {
+	text, err := os.ReadFile(filepath.Join(root, filepath.FromSlash(m.File)))
+	if err != nil {
+		return "", fmt.Errorf("mutant %q: %w", m.Name, err)
+	}
+	if n := strings.Count(string(text), m.Old); n != 1 {
+		return "", fmt.Errorf("mutant %q: %s has the text to replace %d times, want once:\n%s", m.Name, m.File, n, m.Old)
+	}
+	return strings.Replace(string(text), m.Old, m.New, 1), nil
+}
+
 // LayOver writes the changed file, and the overlay for the go command's flag -overlay. root is the module's
 // directory.
 func (m Mutant) LayOver(t *testing.T, root string) (overlay string) {
@@ -65,16 +84,13 @@ func (m Mutant) LayOver(t *testing.T, root string) (overlay string) {
 		t.Fatal(err)
 	}
 	file := filepath.Join(root, filepath.FromSlash(m.File))
-	text, err := os.ReadFile(file)
+	text, err := m.apply(root)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n := strings.Count(string(text), m.Old); n != 1 {
-		t.Fatalf("%s: %s has the text to replace %d times, want once:\n%s", m.Name, m.File, n, m.Old)
-	}
 	dir := t.TempDir()
 	mutant := filepath.Join(dir, "mutant.go")
-	if err := os.WriteFile(mutant, []byte(strings.Replace(string(text), m.Old, m.New, 1)), 0o600); err != nil {
+	if err := os.WriteFile(mutant, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	data, err := json.Marshal(map[string]map[string]string{"Replace": {file: mutant}})

@@ -1,4 +1,4 @@
-// Package pause waits for a time, and no longer than a context lasts.
+// Package pause has cancelable sleeps, retry backoff, and waits that are aligned across processes.
 package pause
 
 import (
@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// For waits for d. If ctx ends first, For returns the cause of that end.
+// For waits for d. If ctx ends first, For returns its cause.
 func For(ctx context.Context, d time.Duration) error {
 	t := time.NewTimer(d)
 	defer t.Stop()

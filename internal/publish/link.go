@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/fault"
+	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/window"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
@@ -174,7 +174,7 @@ func (l *Link) await(ctx context.Context, patience time.Duration) error {
 	case <-ctx.Done():
 		err = context.Cause(ctx)
 	case <-l.b.ctx.Done():
-		err = fault.ErrClosed
+		err = errdefs.ErrClosed
 	}
 	l.mu.Lock()
 	l.waiting--
@@ -184,7 +184,7 @@ func (l *Link) await(ctx context.Context, patience time.Duration) error {
 // awaitRoom is await for a caller that finds the window full.
 func (l *Link) awaitRoom(ctx context.Context, patience time.Duration) error {
 	err := l.await(ctx, patience)
-	if err != nil && err != fault.ErrClosed {
+	if err != nil && err != errdefs.ErrClosed {
 		err = fmt.Errorf("the window of %s is full: %w", l.d.PID, err)
 	}
 	return err

@@ -10,7 +10,7 @@ import (
 	"unsafe"
 
 	"github.com/natsfabric/natsfabric/internal/call"
-	"github.com/natsfabric/natsfabric/internal/fault"
+	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/window"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
@@ -79,12 +79,12 @@ func TestLinkFails(t *testing.T) {
 	}
 	post(t, l, 3, 4)
 	l.heardState(window.State{Cum: 1, Grant: wire.FirstGrant}, now)
-	l.Fail(fault.ErrUnknownOutcome)
-	l.Fail(fault.ErrClosed)
+	l.Fail(errdefs.ErrUnknownOutcome)
+	l.Fail(errdefs.ErrClosed)
 	var ids []uint64
 	for _, f := range *failed {
 		ids = append(ids, f.ID)
-		if f.To != "b" || f.Kind != wire.KindSend || !errors.Is(f.Err, fault.ErrUnknownOutcome) {
+		if f.To != "b" || f.Kind != wire.KindSend || !errors.Is(f.Err, errdefs.ErrUnknownOutcome) {
 			t.Errorf("told %+v", f)
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/fault"
+	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -14,7 +14,7 @@ import (
 // doubtful is true, the caller finds out what became of the receiver, and may end the link with Fail.
 func (l *Link) Attend(now time.Time, life uint64) (waits, doubtful bool, d Doubt) {
 	if l.unfit.Load() {
-		l.fail(fmt.Errorf("%w: %w for the server now", fault.ErrUnknownOutcome, fault.ErrTooLarge), !l.Stream())
+		l.fail(fmt.Errorf("%w: %w for the server now", errdefs.ErrUnknownOutcome, errdefs.ErrTooLarge), !l.Stream())
 		return false, false, d
 	}
 	if !l.Stream() && l.replaced(life, func() time.Time { return now }) {
@@ -140,13 +140,13 @@ func (l *Link) Abandon() {
 	known := l.begun && l.err == nil
 	l.mu.Unlock()
 	if !known || !l.b.cfg.Go(func() {
-		defer l.Fail(fault.ErrStreamAborted)
+		defer l.Fail(errdefs.ErrStreamAborted)
 		ctx, cancel := context.WithTimeout(l.b.ctx, wire.LinkStall)
 		defer cancel()
 		if l.send(ctx, &wire.Item{Kind: wire.KindPart}, nil, 0) == nil {
 			_ = l.Settled(ctx) // nobody is there to be told
 		}
 	}) {
-		l.Fail(fault.ErrStreamAborted)
+		l.Fail(errdefs.ErrStreamAborted)
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/fault"
+	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/wake"
 	"github.com/natsfabric/natsfabric/internal/window"
 	"github.com/natsfabric/natsfabric/internal/wire"
@@ -103,7 +103,7 @@ func (b *Publisher) NewLink(d *Dest, life uint64) (*Link, error) {
 		return l, nil
 	}
 	if b.ctx.Err() != nil {
-		return nil, fault.ErrClosed
+		return nil, errdefs.ErrClosed
 	}
 	l := b.newLink(d)
 	l.life = life
@@ -172,7 +172,7 @@ func (l *Link) denied(err error) {
 	heard := l.heard
 	l.mu.Unlock()
 	if heard {
-		err = fmt.Errorf("%w: %w", fault.ErrUnknownOutcome, err)
+		err = fmt.Errorf("%w: %w", errdefs.ErrUnknownOutcome, err)
 	}
 	l.Fail(err)
 }
@@ -184,10 +184,10 @@ func (b *Publisher) Heard(from string, t wire.Tag, data []byte) bool {
 	case l == nil: // the link is over
 		return true
 	case t.Kind == wire.KindNoLink && l.Stream():
-		l.Fail(fmt.Errorf("%w: %s does not take it, or has aborted it", fault.ErrStreamAborted, from))
+		l.Fail(fmt.Errorf("%w: %s does not take it, or has aborted it", errdefs.ErrStreamAborted, from))
 		return true
 	case t.Kind == wire.KindNoLink:
-		l.fail(fmt.Errorf("%w: %s has begun anew, or given up waiting", fault.ErrUnknownOutcome, from), true)
+		l.fail(fmt.Errorf("%w: %s has begun anew, or given up waiting", errdefs.ErrUnknownOutcome, from), true)
 		return true
 	}
 	st, ok := wire.ParseState(data)

@@ -6,7 +6,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/internal/conn"
-	"github.com/natsfabric/natsfabric/internal/fault"
+	"github.com/natsfabric/natsfabric/internal/errdefs"
 )
 
 // shelve keeps p until the connection is back, if p may wait and there is room. The caller holds b.mu.
@@ -50,7 +50,7 @@ func (b *Publisher) Lapse(now time.Time) (waits bool) {
 
 func (b *Publisher) expired(late []*parcel) {
 	for _, p := range late {
-		p.failures(fault.ErrDisconnected, b.cfg.Failed)
+		p.failures(errdefs.ErrDisconnected, b.cfg.Failed)
 	}
 }
 
@@ -66,5 +66,5 @@ func (b *Publisher) away() error {
 	if b.nc.IsClosed() {
 		return conn.Explain(nats.ErrConnectionClosed)
 	}
-	return conn.Disconnected(b.nc, fault.ErrDisconnected)
+	return conn.Disconnected(b.nc, errdefs.ErrDisconnected)
 }

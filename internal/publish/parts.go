@@ -6,7 +6,7 @@ import (
 	"hash/crc32"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/fault"
+	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -19,7 +19,7 @@ import (
 func (l *Link) Send(ctx context.Context, o *Outgoing) error {
 	head := int(wire.HeaderLen(o.Header))
 	if !l.b.Fits(head) {
-		return fmt.Errorf("%w: its header has %d bytes", fault.ErrTooLarge, head)
+		return fmt.Errorf("%w: its header has %d bytes", errdefs.ErrTooLarge, head)
 	}
 	it := wire.Item{Kind: o.Kind, Type: o.Type, ID: o.ID, Secret: o.Secret, Wait: o.Wait, Header: o.Header, Data: o.Data}
 	if !l.b.Fits(head + len(o.Data)) {
@@ -107,7 +107,7 @@ func (l *Link) turn(ctx context.Context, patience time.Duration) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-l.b.ctx.Done():
-			return fault.ErrClosed
+			return errdefs.ErrClosed
 		}
 	}
 }

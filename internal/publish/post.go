@@ -4,7 +4,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/fault"
+	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -32,7 +32,7 @@ func (b *Publisher) Post(d *Dest, o *Outgoing) error {
 		return b.away()
 	}
 	err := b.emit(d, o)
-	if o.TTL > 0 && errors.Is(err, fault.ErrDisconnected) && b.shelve(newParcel(d, o)) {
+	if o.TTL > 0 && errors.Is(err, errdefs.ErrDisconnected) && b.shelve(newParcel(d, o)) {
 		return nil
 	}
 	return err

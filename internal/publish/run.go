@@ -9,7 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/natsfabric/natsfabric/internal/fault"
+	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -94,11 +94,11 @@ func (b *Publisher) publish(p *parcel, behind bool) (done bool) {
 		b.publishLinked(p)
 		return true
 	}
-	o, err := p.message(), fault.ErrDisconnected
+	o, err := p.message(), errdefs.ErrDisconnected
 	if !behind || !p.o.ordered() {
 		err = b.emit(p.d, &o)
 	}
-	if errors.Is(err, fault.ErrDisconnected) && b.shelveFailed(p) {
+	if errors.Is(err, errdefs.ErrDisconnected) && b.shelveFailed(p) {
 		return false
 	}
 	if err != nil {
@@ -127,7 +127,7 @@ func (b *Publisher) publishLinked(p *parcel) {
 		return // fail reports its messages
 	}
 	err := b.emit(p.d, &o)
-	if errors.Is(err, fault.ErrTooLarge) {
+	if errors.Is(err, errdefs.ErrTooLarge) {
 		p.link.unfit.Store(true)
 		b.links.wake.Set()
 	}

@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/live"
+	"github.com/natsfabric/natsfabric/internal/statuswatch"
 	"github.com/natsfabric/natsfabric/status"
 )
 
@@ -25,7 +25,7 @@ type frame struct {
 }
 
 // frameOf returns the frame of the newest scene.
-func (p *Page) frameOf(s live.Scene) frame {
+func (p *Page) frameOf(s statuswatch.Scene) frame {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.frame.number != s.Number {

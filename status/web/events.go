@@ -12,7 +12,7 @@ import (
 	"unicode"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/live"
+	"github.com/natsfabric/natsfabric/internal/statuswatch"
 	"github.com/natsfabric/natsfabric/status"
 )
 
@@ -90,7 +90,7 @@ func (v *viewer) send(name string, data []byte) error {
 }
 
 // show sends the part of s that the viewer has not seen.
-func (v *viewer) show(s live.Scene) error {
+func (v *viewer) show(s statuswatch.Scene) error {
 	last := v.scene
 	if s.Number == last || s.Fabric == nil && s.Away == nil {
 		return nil
@@ -138,7 +138,7 @@ func reasonOf(err error) string {
 }
 
 // remember sends the part of the past that the viewer does not know.
-func (v *viewer) remember(h live.Past) error {
+func (v *viewer) remember(h statuswatch.Past) error {
 	end := h.First + uint64(len(h.Events))
 	if v.told && v.event >= h.First && v.from.Equal(h.From) {
 		if v.event == end {
@@ -170,7 +170,7 @@ func (p *Page) read(ctx context.Context) (*status.Fabric, error) {
 		switch {
 		case now.Away != nil:
 			return nil, fmt.Errorf("%s, since %s", reasonOf(now.Away.Err), now.Away.Since.Format(time.TimeOnly))
-		case now.Fabric != nil && now.Effort == live.Looks:
+		case now.Fabric != nil && now.Effort == statuswatch.Looks:
 			return now.Fabric, nil
 		}
 		select {

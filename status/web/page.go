@@ -12,7 +12,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/natsfabric/natsfabric/internal/live"
+	"github.com/natsfabric/natsfabric/internal/statuswatch"
 	"github.com/natsfabric/natsfabric/status"
 )
 
@@ -46,7 +46,7 @@ type Page struct {
 	html   []byte
 	policy string // for the header Content-Security-Policy
 
-	watcher *live.Watcher
+	watcher *statuswatch.Watcher
 
 	mu    sync.Mutex // guards frame
 	frame frame      // the frame of the newest scene that somebody has seen
@@ -67,7 +67,7 @@ func New(ctx context.Context, cfg Config) (*Page, error) {
 	p.html = []byte(strings.NewReplacer("{{style}}", style, "{{script}}", script).Replace(markup))
 	p.policy = "default-src 'none'; style-src " + hashOf(style) + "; script-src " + hashOf(script) +
 		"; connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
-	p.watcher = live.Start(ctx, live.Config{Fabric: cfg.Fabric, Always: cfg.Always, Logger: cfg.Logger})
+	p.watcher = statuswatch.Start(ctx, statuswatch.Config{Fabric: cfg.Fabric, Always: cfg.Always, Logger: cfg.Logger})
 	return p, nil
 }
 

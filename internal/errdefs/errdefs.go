@@ -1,13 +1,13 @@
-// Package fault has the errors that several layers return. Packages fabric and embedded give them to
-// users, and document them there. The package imports nothing of this module.
-package fault
+// Package errdefs defines the errors that several layers return. Packages fabric and embedded export them
+// and document them. This package imports nothing from the module, so that every layer can import it.
+package errdefs
 
 import (
 	"errors"
 	"fmt"
 )
 
-// The errors of messages and of the connection.
+// Errors from messaging and from the connection.
 var (
 	ErrTooLarge     = errors.New("fabric: message too large")
 	ErrDisconnected = errors.New("fabric: disconnected")
@@ -24,7 +24,8 @@ var (
 	ErrStreamStalled = errors.New("fabric: stream stalled")
 )
 
-// The errors of an embedded server. The command tells them apart without linking a server into each of its packages.
+// Errors from an embedded server. They are defined here so that the command's packages can match them without
+// linking the server.
 var (
 	ErrServerConfig = errors.New("embedded: invalid configuration")
 	ErrUnprotected  = errors.New("embedded: address beyond loopback without credentials and TLS")
@@ -34,7 +35,7 @@ var (
 	ErrAddrInUse    = errors.New("embedded: address in use")
 )
 
-// ErrPermission: the server's permissions do not allow what is needed.
+// ErrPermission means that the NATS user lacks a permission that the operation needs.
 var ErrPermission = errors.New("fabric: permission denied")
 
 // A PermissionError names the subject that the server's permissions refuse. It

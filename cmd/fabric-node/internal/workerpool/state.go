@@ -1,4 +1,4 @@
-package crew
+package workerpool
 
 import (
 	"encoding/json"

@@ -1,5 +1,5 @@
-// Package crew runs one command for each index that this process holds in a balance group.
-package crew
+// Package workerpool runs one command for each index that this process holds in a balance group.
+package workerpool
 
 import (
 	"cmp"
