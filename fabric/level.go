@@ -19,10 +19,10 @@ var ErrLevel = errors.New("fabric: releases too far apart")
 
 // A LevelError refuses a process whose release is too old or too new for the fabric. Each
 // release that changes what processes say to each other has a new level, one higher than the
-// level before. Processes of neighbouring levels work together. A LevelError wraps [ErrLevel].
+// level before. Processes of level 2 and later work together. A LevelError wraps [ErrLevel].
 type LevelError struct {
 	Fabric int // the level that the fabric speaks
-	Build  int // the highest level that this process speaks; it also speaks the one below
+	Build  int // the highest level that this process speaks
 	// Behind is a member that speaks neither level of this process. It is empty if this
 	// process is the one that is too old.
 	Behind PID
@@ -32,15 +32,14 @@ func (e *LevelError) Error() string {
 	if e.Behind == "" {
 		return fmt.Sprintf("%v: the fabric speaks level %d, and this build at most level %d: update it", ErrLevel, e.Fabric, e.Build)
 	}
-	return fmt.Sprintf("%v: this build speaks levels %d and %d, and %s only lower ones: update every member to a release of level %d first",
+	return fmt.Sprintf("%v: this build speaks levels %d to %d, and %s only lower ones: update every member to a release of level %d first",
 		ErrLevel, level.Least(e.Build), e.Build, e.Behind, level.Least(e.Build))
 }
 func (e *LevelError) Unwrap() error { return ErrLevel }
 
 // Raise makes the fabric speak a higher level, at most that of this build. It asks the members to
 // look at the new level before it returns. Afterwards no process of a lower level can join, and
-// the level never falls. So raise it only when nobody will go back to the release before. If
-// nobody calls Raise, the first process of the next release raises the level.
+// the level never falls. So raise it only when nobody will go back to the release before.
 //
 // If a member does not speak the level, the error is a [*LevelError] that names it. Before it
 // raises the level, Raise looks out for such members for as long as the longest lease of the

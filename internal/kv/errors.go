@@ -89,7 +89,7 @@ type LevelError struct {
 
 func (e *LevelError) Error() string {
 	if e.Behind != "" {
-		return fmt.Sprintf("the fabric speaks level %d, this build %d and %d, and %s cannot follow", e.Fabric, level.Least(e.Build), e.Build, e.Behind)
+		return fmt.Sprintf("the fabric speaks level %d, this build %d to %d, and %s cannot follow", e.Fabric, level.Least(e.Build), e.Build, e.Behind)
 	}
 	return fmt.Sprintf("the fabric speaks level %d, this build at most %d", e.Fabric, e.Build)
 }

@@ -39,15 +39,15 @@ func TestLevels(t *testing.T) {
 	})
 }
 
-// The first process of the release after next brings an old fabric to the release between.
+// A later build raises a fabric of level 1 to level 2 and no further, because members of level 2 must keep working.
 func TestLevelFollows(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		member, _, _ := opened(t, s)
+		member, _, _ := opened(t, s, of(2))
 		behind, ended := "old-1", time.Time{}
 		asked := func(c *kv.Config) {
 			c.Build, c.Behind = 4, func(_ context.Context, level int) (string, bool, error) {
-				if level != 3 {
-					t.Errorf("asked who does not speak level %d, want 3", level)
+				if level != 2 {
+					t.Errorf("asked who does not speak level %d, want 2", level)
 				}
 				if !ended.IsZero() && time.Since(ended) > ttl {
 					return "", false, nil
@@ -57,12 +57,12 @@ func TestLevelFollows(t *testing.T) {
 		}
 		nc, _ := connect(t, s)
 		err := handle(t, nc, asked).Open(within(t, time.Minute))
-		if e, ok := errors.AsType[*kv.LevelError](err); !ok || e.Behind != "old-1" || e.Fabric != 2 || e.Build != 4 {
-			t.Errorf("Open of a build of level 4 beside one of level 2 = %v, want a *LevelError that names it", err)
+		if e, ok := errors.AsType[*kv.LevelError](err); !ok || e.Behind != "old-1" || e.Fabric != 1 || e.Build != 4 {
+			t.Errorf("Open of a build of level 4 beside one of level 1 = %v, want a *LevelError that names it", err)
 		}
 		ended = time.Now() // and may be restarting
 		err = handle(t, nc, asked).Open(within(t, ttl/2))
-		if r, ours := get(t, member, "b"), errors.Is(err, context.DeadlineExceeded); !ours || kv.LevelOf(r) != 2 || !strings.Contains(err.Error(), "old-1") {
+		if r, ours := get(t, member, "b"), errors.Is(err, context.DeadlineExceeded); !ours || kv.LevelOf(r) != 1 || !strings.Contains(err.Error(), "old-1") {
 			t.Errorf("Open right after old-1 has ended = %v and b = %s, want to wait for it", err, r.Value)
 		}
 		time.Sleep(ttl)
@@ -71,11 +71,11 @@ func TestLevelFollows(t *testing.T) {
 			t.Errorf("Open of a member that may not raise the level = %v, want to wait, and say for whom", err)
 		}
 		next, _, _ := opened(t, s, asked)
-		if next.Level() != 3 {
+		if next.Level() != 2 {
 			t.Errorf("a build of level 4 joined a fabric of level %d", next.Level())
 		}
 		if err := member.Open(within(t, time.Second)); err != nil {
-			t.Errorf("Open of the member of level 3 = %v", err)
+			t.Errorf("Open of the member of level 2 = %v", err)
 		}
 	})
 }

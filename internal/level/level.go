@@ -1,23 +1,25 @@
-// Package level numbers what processes say to each other and store: the wire, the
-// announcements, the records of the bucket, its settings and the permissions. A release
-// raises the number by one if it changes any of them, and by no more.
+// Package level defines the protocol version, called the level. One number covers everything that
+// processes send to each other or store: messages, announcements, the bucket's records and settings, and
+// the permissions. A release that changes any of them raises the level by one.
 //
-// Two neighbouring levels live together on one fabric. To one process, a node speaks the
-// lower of both levels. To many, it speaks the level of the fabric, which stands in record b
-// of the bucket and never falls. docs/UPGRADES.md says what each level added, and how to add
-// the next.
+// Builds of level 2 and later work together on one fabric. When a node sends to one process, it uses the
+// lower of their two levels. When it sends to many, it uses the fabric's level, which is stored in key b of
+// the bucket and never decreases. docs/UPGRADES.md lists what each level added.
 package level
 
 const (
-	// Build is the highest level that this build speaks.
-	Build = 3
-	// First is the level of processes and records that state none: those of release 0.1.0.
+	// Build is the highest level that this build supports.
+	Build = 4
+	// First is the level of processes and records that do not state one: those of release 0.1.0.
 	First = 1
+	// Compatible is the lowest level that every later build must go on supporting, because members in
+	// other languages were written for it.
+	Compatible = 2
 )
 
-// Least returns the lowest level that a build speaks with others. A fabric of a lower level
-// is raised to it first, when everybody in it is able to follow.
-func Least(build int) int { return max(First, build-1) }
+// Least returns the lowest level at which a build works with other processes. Before the build joins a
+// fabric of a lower level, it raises the fabric to this one, provided that every member supports it.
+func Least(build int) int { return min(max(First, build-1), Compatible) }
 
-// Of returns the level that a record states.
+// Of returns the level of a record, given the value of its level field.
 func Of(stated int) int { return max(First, stated) }
