@@ -21,7 +21,7 @@ import (
 // others, beside ten keys that fail and ten that hang for 5 s, and beside ten more messages that end their processes.
 // One run has these without the hanging keys, because a hanging message of a crash stops its member for a second.
 func BenchmarkBadKeys(b *testing.B) {
-	for _, at := range []int{baselineLevel, level.Build} {
+	for _, at := range []int{oldestRelease.level, level.Build} {
 		for _, kinds := range [][]string{{"none"}, {"fail", "hang"}, {"fail", "fail", "kill"}, {"fail", "hang", "kill"}} {
 			b.Run(fmt.Sprint("level", at, "/", strings.Join(kinds, "+")), func(b *testing.B) { badKeys(b, at, kinds) })
 		}

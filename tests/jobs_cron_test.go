@@ -53,9 +53,9 @@ func TestCronMaxLate(t *testing.T) {
 }
 
 // A host dies in a run. A host of the other release goes on with it, and then both follow the schedule.
-func TestCronWithTheReleaseBefore(t *testing.T) {
+func TestCronWithThePreviousRelease(t *testing.T) {
 	natstest.Campaign(t)
-	old, now := oldFabricNode(t), fabricNode(t)
+	old, now := previousRelease.fabricNode(t), fabricNode(t)
 	t.Parallel()
 	for name, programs := range map[string][2]string{"old dies": {old, now}, "new dies": {now, old}} {
 		t.Run(name, func(t *testing.T) {

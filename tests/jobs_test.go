@@ -338,9 +338,16 @@ func TestScriptGoesOn(t *testing.T) {
 	}
 }
 
-// Hosts of the release before and of this one do a job once between them, and this one shows what that one has stored.
-func TestJobsWithTheReleaseBefore(t *testing.T) {
-	old, now := oldFabricNode(t), fabricNode(t)
+// Hosts of an earlier release and of this build run a job once between them, and this build lists the job
+// records that the earlier release has stored.
+func TestJobsWithEarlierReleases(t *testing.T) {
+	t.Parallel()
+	for _, r := range releases {
+		t.Run(r.version, func(t *testing.T) { shareJobs(t, r.fabricNode(t), fabricNode(t)) })
+	}
+}
+
+func shareJobs(t *testing.T, old, now string) {
 	t.Parallel()
 	c := &crontabs{t: t, url: natstest.Start(t).URL(), dir: t.TempDir()}
 	launchBuild(t, old, c.url, "run", "-o", "ndjson").await("its join", func(e event) bool { return e.Type == "joined" })

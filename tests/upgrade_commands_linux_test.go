@@ -18,16 +18,16 @@ import (
 // of the other release.
 func TestMixedCommands(t *testing.T) {
 	t.Parallel()
-	old, now := oldFabricNode(t), fabricNode(t)
+	oldest, old, now := oldestRelease.fabricNode(t), previousRelease.fabricNode(t), fabricNode(t)
 	t.Run("short", func(t *testing.T) {
 		t.Parallel()
-		for _, program := range []string{old, now} {
+		for _, program := range []string{oldest, old, now} {
 			shortCommands(t, program)
 		}
 	})
 	t.Run("lead", func(t *testing.T) {
 		t.Parallel()
-		takeTurns(t, natstest.Start(t).URL(), old, now, old, now)
+		takeTurns(t, natstest.Start(t).URL(), oldest, now, old, now)
 	})
 	t.Run("balance", func(t *testing.T) {
 		t.Parallel()
@@ -51,7 +51,7 @@ func TestMixedCommands(t *testing.T) {
 func shortCommands(t *testing.T, program string) {
 	t.Helper()
 	url := natstest.Start(t).URL()
-	a, b := puppetOf(t, true, puppetJob{PID: "a", URL: url}), puppetOf(t, false, puppetJob{PID: "b", URL: url})
+	a, b := puppetOf(t, oldestRelease, puppetJob{PID: "a", URL: url}), puppetOf(t, thisBuild, puppetJob{PID: "b", URL: url})
 	a.do(puppetOrder{Do: "campaign", Name: "x"})
 	a.sees(a, b)
 	b.sees(a, b)

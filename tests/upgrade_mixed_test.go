@@ -13,18 +13,21 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// mixed runs a test twice: the release before began the fabric and today's joined it, and
-// the other way round. The first two puppets are of the one that began.
+// mixed runs a test with four members: one of the oldest release, one of the previous release, and two of
+// this build. It runs twice, so that an old member creates the fabric once and a new one once.
 func mixed(t *testing.T, f func(t *testing.T, url string, ps []*puppeteer)) {
 	t.Parallel()
-	oldTests(t) // before anything waits for it
-	for _, old := range []bool{true, false} {
-		t.Run(map[bool]string{true: "old-first", false: "new-first"}[old], func(t *testing.T) {
+	buildReleases(t)
+	for name, order := range map[string][]*release{
+		"old-first": {oldestRelease, previousRelease, thisBuild, thisBuild},
+		"new-first": {thisBuild, thisBuild, previousRelease, oldestRelease},
+	} {
+		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := natstest.Start(t)
 			var ps []*puppeteer
 			for i, pid := range []fabric.PID{"a", "b", "c", "d"} {
-				ps = append(ps, puppetOf(t, old == (i < 2), puppetJob{PID: pid, URL: s.URL(), Lease: 10 * time.Second, Mailbox: true}))
+				ps = append(ps, puppetOf(t, order[i], puppetJob{PID: pid, URL: s.URL(), Lease: 10 * time.Second, Mailbox: true}))
 			}
 			f(t, s.URL(), ps)
 		})
@@ -38,7 +41,7 @@ func TestMixedMessages(t *testing.T) {
 		for _, from := range ps {
 			from.sees(ps...)
 			for _, to := range ps {
-				if from.old != to.old {
+				if (from.release == thisBuild) != (to.release == thisBuild) {
 					everything(t, from, to)
 					atOnce(t, from, to)
 				}

@@ -29,26 +29,25 @@ type rollout struct {
 	took  []time.Duration // by each replacement, until everybody saw everybody
 }
 
-// newRollout starts a fabric with one member for each of the releases that are named: old, or
-// today's.
-func newRollout(t *testing.T, lease time.Duration, old ...bool) *rollout {
+// newRollout starts a fabric with one member for each of the given releases.
+func newRollout(t *testing.T, lease time.Duration, first ...*release) *rollout {
 	t.Helper()
-	oldTests(t) // before anything waits for it
+	buildReleases(t)
 	r := &rollout{t: t, url: natstest.Start(t).URL(), lease: lease, now: map[fabric.PID]*puppeteer{}}
-	for i := range old {
+	for i := range first {
 		r.pids = append(r.pids, number(i))
 	}
 	for i, pid := range r.pids {
-		r.start(pid, old[i])
+		r.start(pid, first[i])
 	}
 	r.settle()
 	return r
 }
 
 // start starts a member's next process, and has it work.
-func (r *rollout) start(pid fabric.PID, old bool) {
+func (r *rollout) start(pid fabric.PID, of *release) {
 	r.t.Helper()
-	p := puppetOf(r.t, old, puppetJob{PID: pid, URL: r.url, Lease: r.lease, Mailbox: true})
+	p := puppetOf(r.t, of, puppetJob{PID: pid, URL: r.url, Lease: r.lease, Mailbox: true})
 	r.now[pid] = p
 	r.all = append(r.all, p)
 	peers := slices.DeleteFunc(slices.Clone(r.pids), func(other fabric.PID) bool { return other == pid })
@@ -56,11 +55,11 @@ func (r *rollout) start(pid fabric.PID, old bool) {
 }
 
 // replace has a member's process end in order, and starts one of the release that is named.
-func (r *rollout) replace(pid fabric.PID, old bool) {
+func (r *rollout) replace(pid fabric.PID, of *release) {
 	r.t.Helper()
 	r.now[pid].end(patience)
 	began := time.Now()
-	r.start(pid, old)
+	r.start(pid, of)
 	r.settle()
 	r.took = append(r.took, time.Since(began))
 }
@@ -85,16 +84,15 @@ func (r *rollout) settle() {
 func TestRollingUpdate(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
-	r := newRollout(t, 10*time.Second, true, true, true, true)
+	r := newRollout(t, 10*time.Second, oldestRelease, previousRelease, oldestRelease, previousRelease)
 	for _, pid := range r.pids[:2] {
-		r.replace(pid, false)
+		r.replace(pid, thisBuild)
 	}
 	pause.For(t.Context(), time.Second) // half-way
-	for _, pid := range r.pids[:2] {
-		r.replace(pid, true)
-	}
+	r.replace(r.pids[0], oldestRelease)
+	r.replace(r.pids[1], previousRelease)
 	for _, pid := range r.pids {
-		r.replace(pid, false)
+		r.replace(pid, thisBuild)
 	}
 	r.end()
 	// Six times there were both releases. A busy machine may be slow several times.

@@ -25,9 +25,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// storeFile is a store of the baseline's server: TestMakeStore says what is in it. Those of
+// storeFile is a store of the previous release's server: TestMakeStore says what is in it. Those of
 // releases before it stay: every later build opens them all.
-var storeFile = filepath.Join("testdata", "store-"+baseline[:7]+".zip")
+var storeFile = filepath.Join("testdata", "store-"+previousRelease.commit[:7]+".zip")
 
 // storeLease is the lease of all members in the store, and so the longest that its fabric takes.
 const storeLease = 2 * time.Second
@@ -216,22 +216,22 @@ func (o *opened) group(n *fabric.Node) {
 	}
 }
 
-var makeStore = flag.Bool("store.make", false, "have the release before make its store in testdata anew")
+var makeStore = flag.Bool("store.make", false, "have the previous release recreate its store in testdata")
 
-// TestMakeStore has the program and the members of the baseline make a store: a member that
+// TestMakeStore has the program and the members of the previous release make a store: a member that
 // left, one that was killed, and two that were there when everything stopped; an election in
 // its third term, with something kept; a strict group of two with a value under each index;
 // two durable messages for a process that never joined; a dead letter.
 func TestMakeStore(t *testing.T) {
 	if !*makeStore {
-		t.Skip("the store is in testdata: run with -store.make to make it anew")
+		t.Skip("the store is in testdata: run with -store.make to recreate it")
 	}
 	dir := t.TempDir()
-	server, url := serve(t, oldFabricNode(t), "127.0.0.1:0", dir)
+	server, url := serve(t, previousRelease.fabricNode(t), "127.0.0.1:0", dir)
 	ps := map[fabric.PID]*puppeteer{}
 	facts := storeFacts{Incarnations: map[fabric.PID]uint64{}, Fences: map[int]uint64{}}
 	for _, pid := range []fabric.PID{"left", "killed", "c", "d"} {
-		ps[pid] = puppetOf(t, true, puppetJob{PID: pid, URL: url, Lease: storeLease, Mailbox: pid == "d"})
+		ps[pid] = puppetOf(t, previousRelease, puppetJob{PID: pid, URL: url, Lease: storeLease, Mailbox: pid == "d"})
 		facts.Incarnations[pid] = ps[pid].said("joined")[0].Number
 	}
 	ps["left"].do(puppetOrder{Do: "campaign", Name: "x"})
