@@ -48,7 +48,9 @@ type Config struct {
 
 	// DeadLetter names a stream that gets each skipped message, before the group goes on. If the stream's first
 	// subject is dead.>, a message of orders.ada.new is stored as dead.orders.ada.new. The headers Fabric-Stream,
-	// Fabric-Group, Fabric-Sequence, Fabric-Subject, Fabric-Attempts and Fabric-Failure say what happened.
+	// Fabric-Group, Fabric-Sequence, Fabric-Subject, Fabric-Attempts and Fabric-Failure say what happened. If the subject
+	// would be too long for the server, the group's name replaces the message's subject in it. Headers whose names nats.go
+	// refuses to write are listed in Fabric-Dropped-Headers. If the letter is too large, it has Fabric-Too-Large and no data.
 	// Default: none.
 	DeadLetter string
 
@@ -115,6 +117,16 @@ func (c Config) complete() (Config, error) {
 	}
 	if (c.Output.Stream == "") != (c.Output.Progress == "") {
 		return c, &ConfigError{"Output", "it needs both Stream and Progress"}
+	}
+	if c.Output.Stream == c.Stream {
+		return c, &ConfigError{"Output", "its stream is the one that the group reads, so the group would consume its own progress: name another stream"}
+	}
+	for _, f := range []struct{ name, value string }{
+		{"Stream", c.Stream}, {"DeadLetter", c.DeadLetter}, {"Output", c.Output.Stream}, {"Output", c.Output.Progress},
+	} {
+		if len(f.value) > maxName {
+			return c, &ConfigError{f.name, fmt.Sprintf("a name has %d bytes, and at most %d are possible", len(f.value), maxName)}
+		}
 	}
 	if c.Start.New && !c.Start.At.IsZero() {
 		return c, &ConfigError{"Start", "it has both New and At"}

@@ -124,11 +124,10 @@ func (c *Consumer) prepare(j job, m *Message, cancel context.CancelCauseFunc) pl
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if s.began.Sub(l.looked) > trustFor || j.m == nil {
-		token, err := c.group.Token(l.part)
-		if err != nil { // the partition is being given up, and OnRevoke will be called
+		if c.lost(l) { // OnRevoke will be called
 			return plan{wait: true}
 		}
-		l.token, l.looked = token, s.began
+		l.looked = s.began
 	}
 	if l.lost || c.lent[s.key] || c.ctx.Err() != nil {
 		return plan{wait: true}

@@ -7,7 +7,8 @@
 //
 // A key whose handler fails, is slow or hangs waits alone. There are two limits. Handlers that hang keep their workers,
 // so choose Config.Workers higher than the number of keys that may begin to hang at once; keys that have failed get at
-// most a quarter of the workers. And if 200 keys of one partition are stuck, its other keys wait, too.
+// most a quarter of the workers. And if 200 keys of one partition are stuck, its other keys wait, too. A long key
+// counts once more for each 64 bytes, because the stored progress lists every stuck key.
 //
 // If members come and go as planned, keys go on within about a second. A key with a running handler goes on when that has
 // returned. If a process is stopped in the middle of a handler, and continues after another member has its keys, both may

@@ -58,13 +58,17 @@ func (c *Consumer) mayLend() bool { return c.level() >= levelOpen && !c.hasOld()
 
 // lend lets the lanes end without their slow handlers, and returns the strands of these. The caller holds c.mu.
 func (c *Consumer) lend() (list []*strand) {
+	inc := c.node.Incarnation()
+	if inc == 0 { // the lease has expired
+		return nil
+	}
 	for _, s := range c.busy {
 		l := s.l
 		if !l.over || l.replaced || l.lost || l.stale || !s.hand.Running || s.lent != nil || time.Since(s.began) < slowAfter || c.lost(l) {
 			continue
 		}
 		exit := inside.Host(c.node).Session.Enter() // the node must not say that it has left
-		s.loan, s.lent, s.hand = &loan{c.node.PID(), c.node.Incarnation(), nuid.Next()}, exit, hand{}
+		s.loan, s.lent, s.hand = &loan{c.node.PID(), inc, nuid.Next()}, exit, hand{}
 		c.lent[s.key] = true
 		c.lanes.put(s, postponed, true)
 		c.lanes.running++ // its worker is still busy
@@ -76,7 +80,7 @@ func (c *Consumer) lend() (list []*strand) {
 	return list
 }
 
-// giveBack stores the receipt for a message. It tries until the node ends, because the key waits for it.
+// giveBack stores the receipt for a message. The key waits for it, so giveBack retries until the incarnation is over.
 func (c *Consumer) giveBack(l *loan, m *Message, handled bool) {
 	r := receipt{Handled: handled, Time: m.Time}
 	for _, o := range m.outputs {
@@ -87,13 +91,31 @@ func (c *Consumer) giveBack(l *loan, m *Message, handled bool) {
 	if err != nil || len(data) > maxReceipt || !handled {
 		data = []byte("{}") // the owner handles the message again
 	}
-	for ctx := c.node.Context(); ctx.Err() == nil && c.node.Incarnation() == l.Inc; pause.For(ctx, loadAgain) {
-		err := update(ctx, c.bucket, c.receiptKey(l, m.Sequence), keepReceipt, func([]byte) ([]byte, error) { return data, nil })
-		if err == nil || c.ctx.Err() != nil && c.node.LeaseLeft() == 0 {
+	// store makes one attempt, and reports whether another one is needed.
+	ctx, key, seq := c.node.Context(), m.Key, m.Sequence
+	store := func() (retry bool) {
+		if inc := c.node.Incarnation(); ctx.Err() != nil || inc != 0 && inc != l.Inc { // at 0, l.Inc can still resume
+			return false
+		}
+		err := update(ctx, c.bucket, c.receiptKey(l, seq), keepReceipt, func([]byte) ([]byte, error) { return data, nil })
+		if err != nil && ctx.Err() == nil {
+			c.cfg.Logger.Warn("a key waits: its next owner was not told that a handler has returned", "stream", c.cfg.Stream, "key", key, "err", err)
+		}
+		return err != nil
+	}
+	for !(c.ctx.Err() != nil && c.node.LeaseLeft() == 0) {
+		if !store() {
 			return
 		}
-		c.cfg.Logger.Warn("a key waits: its next owner was not told that a handler has returned", "stream", c.cfg.Stream, "key", m.Key, "err", err)
+		pause.For(ctx, loadAgain)
 	}
+	// Leave must not wait for an unreachable server. But the node lives on and its lease may resume, so the retries
+	// continue in a goroutine that ends with the node.
+	go func() {
+		for store() {
+			pause.For(ctx, loadAgain)
+		}
+	}()
 }
 
 // borrowed looks at the loan of a job. ok is false if the loan has ended, and the message has to be handled here.

@@ -148,9 +148,10 @@ func TestRetryOfALentKey(t *testing.T) {
 	onBench(t, func(t *testing.T, b *bench) {
 		cfg, bill := b.billing("without output")
 		slow, release := b.deaf(bill)
+		cfg.Attempts = 1
 		a := b.join("a", cfg, func(ctx context.Context, m *Message) error {
 			if m.Sequence == 1 {
-				return nil
+				return errors.New("no")
 			}
 			return slow(ctx, m)
 		})

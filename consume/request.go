@@ -60,9 +60,13 @@ func SkipMessage(ctx context.Context, node *fabric.Node, cfg Config, seq uint64)
 }
 
 // RetryMessage lets a group try the message with a sequence. If the message is stuck, its next attempt begins at once. If the
-// group is past the message, it gets one more attempt, between the later messages of its key: so it is out of order. If
+// group has skipped the message, it gets one more attempt, between the later messages of its key: so it is out of order. If
 // that attempt fails, the message is skipped again. If the attempt is stopped, the next owner repeats it. After two
 // crashes, the message is skipped again. RetryMessage returns when the attempt begins. The rest is as for [SkipMessage].
+//
+// A message that has succeeded is not delivered again: the error wraps [ErrNoMessage], or the request has no effect if the
+// success was not stored yet. A group remembers about 32,000 skipped messages. It cannot check a request for an older
+// message, or for one from the time when release 0.3.0 or earlier ran it, and then always redelivers the message.
 func RetryMessage(ctx context.Context, node *fabric.Node, cfg Config, seq uint64) error {
 	if err := ask(ctx, node, cfg, request{Seq: seq, Retry: true}); err != nil {
 		return fmt.Errorf("consume: retry %d in %s: %w", seq, cfg.Group, err)
@@ -97,8 +101,12 @@ func ask(ctx context.Context, node *fabric.Node, cfg Config, r request) error {
 		return fmt.Errorf("%w: stream %s does not have it", ErrNoMessage, p.name)
 	}
 	r.ID, r.Key, r.Time = nuid.Next(), m.Key, m.Time.UTC()
-	if !r.Retry && p.cursors[partOf(r.key(), len(p.cursors))].covers(r.key(), r.Seq) {
+	switch progress := &p.cursors[partOf(r.key(), len(p.cursors))]; {
+	case !progress.covers(r.key(), r.Seq):
+	case !r.Retry:
 		return fmt.Errorf("%w: the group is past it", ErrNoMessage)
+	case !progress.skipped().mayContain(r.Seq):
+		return fmt.Errorf("%w: the group has handled it successfully, and only a stuck or skipped message can be retried", ErrNoMessage)
 	}
 	b := inside.Host(node).Session.Bucket()
 	err = editRequests(ctx, b, cfg.Group, func(list []request) ([]request, error) {

@@ -91,10 +91,7 @@ func moveRetry(t *testing.T, b *bench, when string) {
 // A message that comes back and ends its process is given up again.
 func TestRetryThatKills(t *testing.T) {
 	onBench(t, func(t *testing.T, b *bench) {
-		a := b.join("a", Config{}, nil)
-		b.send("ada")
-		b.await(1)
-		a.stop()
+		b.skipFirst("ada")
 		b.retry(&worker{node: b.node("asks")}, 1)
 		var kills, skips atomic.Int32
 		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
@@ -109,12 +106,17 @@ func TestRetryThatKills(t *testing.T) {
 	})
 }
 
-// handledBefore returns a new member with handler h. A former member has handled the only message, of key ada.
-func (b *bench) handledBefore(h Handler) *worker {
-	a := b.join("a", Config{}, nil)
-	b.send("ada")
-	b.await(1)
+// skipFirst runs a member that skips one message of each key.
+func (b *bench) skipFirst(keys ...string) {
+	a := b.join("a", Config{Attempts: 1}, func(context.Context, *Message) error { return errors.New("no") })
+	b.send(keys...)
+	natstest.Eventually(b.t, "the skips", func() bool { return a.Stats().Skipped == uint64(len(keys)) })
 	a.stop()
+}
+
+// skippedBefore returns a new member with handler h. A former member has skipped one message of key ada, and of each other key.
+func (b *bench) skippedBefore(h Handler, others ...string) *worker {
+	b.skipFirst(append([]string{"ada"}, others...)...)
 	w := b.join("b", Config{}, h)
 	time.Sleep(time.Second)
 	return w
@@ -124,7 +126,7 @@ func (b *bench) handledBefore(h Handler) *worker {
 func TestRetryRests(t *testing.T) {
 	onBench(t, func(t *testing.T, b *bench) {
 		var reads atomic.Int32
-		w := b.handledBefore(nil)
+		w := b.skippedBefore(nil)
 		heal := b.s.Intercept("$JS.API.STREAM.MSG.GET.ORDERS", func([]byte) []byte {
 			if n := reads.Add(1); n > 1 && n < 20 { // the first one is RetryMessage's, and the last one ends a spin
 				return []byte(`{"error":{"code":503}}`)
@@ -148,8 +150,8 @@ func TestRetryRests(t *testing.T) {
 func TestRetryMovesDuringASave(t *testing.T) {
 	onBench(t, func(t *testing.T, b *bench) {
 		var calls atomic.Int32
-		count := func(context.Context, *Message) error { calls.Add(1); return nil }
-		w := b.handledBefore(count)
+		count := func(context.Context, *Message) error { calls.Add(1); return ErrLost }
+		w := b.skippedBefore(count)
 		w.mu.Lock()
 		l := w.lanes.all[partOf("ada", len(w.lanes.all))]
 		w.mu.Unlock()
@@ -172,7 +174,7 @@ func TestRetryMovesDuringASave(t *testing.T) {
 func TestRetryWhileTheWatchLags(t *testing.T) {
 	onBench(t, func(t *testing.T, b *bench) {
 		var calls atomic.Int32
-		w := b.handledBefore(func(context.Context, *Message) error { calls.Add(1); time.Sleep(time.Second); return nil })
+		w := b.skippedBefore(func(context.Context, *Message) error { calls.Add(1); time.Sleep(time.Second); return ErrLost })
 		b.retry(w, 1)
 		w.mu.Lock()
 		w.requests = []request{{ID: "former", Seq: 1, Key: "ada", Retry: true}}
@@ -188,17 +190,15 @@ func TestRetryWhileTheWatchLags(t *testing.T) {
 func TestTwoRetriesWhileTheWatchLags(t *testing.T) {
 	onBench(t, func(t *testing.T, b *bench) {
 		var calls [3]atomic.Int32
-		w := b.handledBefore(func(_ context.Context, m *Message) error {
-			calls[m.Sequence].Add(1)
-			time.Sleep(time.Second)
-			return nil
-		})
 		other := "a"
-		for partOf(other, len(w.lanes.all)) != partOf("ada", len(w.lanes.all)) {
+		for partOf(other, fewPartitions) != partOf("ada", fewPartitions) {
 			other = nuid.Next()
 		}
-		b.send(other)
-		time.Sleep(3 * time.Second)
+		w := b.skippedBefore(func(_ context.Context, m *Message) error {
+			calls[m.Sequence].Add(1)
+			time.Sleep(time.Second)
+			return errors.New("no") // the message stays skipped, so only the request limits its attempts
+		}, other)
 		go b.retry(w, 1)
 		time.Sleep(time.Millisecond)
 		b.retry(w, 2)
@@ -206,8 +206,8 @@ func TestTwoRetriesWhileTheWatchLags(t *testing.T) {
 		w.requests[0].ID = "former"
 		w.mu.Unlock()
 		time.Sleep(5 * time.Second)
-		if w.stop(); calls[1].Load() != 1 || calls[2].Load() != 2 {
-			t.Errorf("message 1 had %d further attempts, message 2 had %d, want 1 each", calls[1].Load(), calls[2].Load()-1)
+		if w.stop(); calls[1].Load() != 1 || calls[2].Load() != 1 {
+			t.Errorf("message 1 had %d further attempts, message 2 had %d, want 1 each", calls[1].Load(), calls[2].Load())
 		}
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/balance"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // slack is how far the stored cursor of a partition without messages may be behind. After a crash the
@@ -35,10 +36,7 @@ func (c *Consumer) revoke(ctx context.Context, parts []int) {
 		stop(true, false) // the other partitions go on meanwhile
 	}
 	stop(false, lend)
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), balance.DefaultRevokeTimeout) // ctx may have ended
-	defer cancel()
-	// The next owner of a lost partition repeats the messages whose progress was not stored.
-	err := c.store(ctx, slices.DeleteFunc(slices.Clone(going), c.lost))
+	err := c.storeRevoked(context.WithoutCancel(ctx), going, lent) // ctx may have ended
 	if err != nil {
 		c.cfg.Logger.Warn("progress not stored: the next owners handle some messages again", "stream", c.cfg.Stream, "err", err)
 	}
@@ -46,9 +44,7 @@ func (c *Consumer) revoke(ctx context.Context, parts []int) {
 	untold := slices.ContainsFunc(lent, func(s *strand) bool { return s.l.stale })
 	c.mu.Unlock()
 	if err != nil || untold || slices.ContainsFunc(going, c.lost) {
-		c.await(func() bool { // the next owners, perhaps this member again, do not know of the loans
-			return !slices.ContainsFunc(lent, func(s *strand) bool { return s.cancel != nil })
-		})
+		c.await(func() bool { return !anyRunning(lent) }) // the next owners, perhaps this member again, do not know of the loans
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -56,6 +52,32 @@ func (c *Consumer) revoke(ctx context.Context, parts []int) {
 		l.ended = true
 		c.discard(l) // it was not possible to store these
 	}
+}
+
+// storeRevoked stores the outputs and cursors of revoked partitions. It retries for askFor, and beyond that for as long as a
+// straggler runs: until the cursor names the straggler, its partition cannot move.
+//
+// It leaves out lost partitions. Their next owner repeats the messages whose progress was not stored.
+func (c *Consumer) storeRevoked(ctx context.Context, going []*lane, stragglers []*strand) error {
+	for began := time.Now(); ; {
+		attempt, cancel := context.WithTimeout(ctx, balance.DefaultRevokeTimeout)
+		err := c.store(attempt, slices.DeleteFunc(slices.Clone(going), c.lost))
+		cancel()
+		c.mu.Lock()
+		running := anyRunning(stragglers)
+		c.mu.Unlock()
+		if err == nil || !running && time.Since(began) > askFor {
+			return err
+		}
+		c.cfg.Logger.Debug("cannot store the progress of partitions that move; retrying", "stream", c.cfg.Stream, "err", err)
+		c.look()
+		pause.For(ctx, lookEvery)
+	}
+}
+
+// anyRunning reports whether one of the keys is at a handler. The caller holds c.mu.
+func anyRunning(keys []*strand) bool {
+	return slices.ContainsFunc(keys, func(s *strand) bool { return s.cancel != nil })
 }
 
 // linger waits for the handlers that run in partitions which cannot move before these have returned. The other keys go on.
@@ -181,18 +203,19 @@ func (c *Consumer) saveLane(ctx context.Context, l *lane) error {
 	l.ink <- struct{}{} // an older cursor must not be stored after a newer one
 	defer func() { <-l.ink }()
 	c.mu.Lock()
-	r := c.progress(l)
+	r, skipChanges := c.progress(l), len(l.skips.unsaved)
 	done := l.written != nil && r.same(*l.written) || l.replaced || l.ended || !r.Created.Equal(c.created)
 	l.touched = len(l.results) > 0 || l.running > 0
 	c.mu.Unlock()
 	if done {
 		return nil
 	}
-	err := c.write(ctx, l.part, r)
+	err := c.write(ctx, l.part, l.token, r)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err == nil {
 		l.saved, l.written = r.upto(), &r
+		l.skips.markSaved(skipChanges)
 		return nil
 	}
 	if l.written, l.touched = nil, true; errors.Is(err, balance.ErrNotHeld) {
@@ -258,7 +281,8 @@ func (c *Consumer) look() {
 	}
 }
 
+// lost reports whether the member no longer has the partition under the token of l. It may have it under a newer one.
 func (c *Consumer) lost(l *lane) bool {
-	_, err := c.group.Token(l.part)
-	return errors.Is(err, balance.ErrNotHeld)
+	token, err := c.group.Token(l.part)
+	return err != nil || token != l.token
 }

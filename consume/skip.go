@@ -5,18 +5,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
-	"unicode"
-
-	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/advice"
-	"github.com/natsfabric/natsfabric/internal/token"
 )
 
 // openDead checks the stream of dead letters.
@@ -41,64 +33,16 @@ func (c *Consumer) openDead(ctx context.Context) error {
 // skip gives a message up. If its dead letter cannot be stored, the message is postponed.
 func (c *Consumer) skip(m *Message, why error) outcome {
 	failure := clip(why.Error(), maxFailure)
-	if err := c.bury(m, failure); err != nil {
+	if err := c.storeDeadLetter(m, failure); err != nil {
 		c.warn("message not skipped: its dead letter was not stored", err, "seq", m.Sequence, "dead_letter", c.cfg.DeadLetter)
 		return outcome{rest: lastWait}
 	}
-	c.cfg.Logger.Error("message skipped", "stream", c.cfg.Stream, "seq", m.Sequence, "key", m.Key, "attempts", m.Attempt, "err", why)
+	c.cfg.Logger.Error("message skipped", "stream", c.cfg.Stream, "seq", m.Sequence, "key", m.Key, "attempts", m.Attempt, "err", forLog(why))
 	if c.cfg.OnSkip != nil {
 		c.cfg.OnSkip(m, why)
 	}
 	m.outputs = nil
 	return outcome{verdict: finished, m: m, skip: &Skip{m.Sequence, m.Subject, failure, m.Attempt, time.Now().UTC()}}
-}
-
-// bury stores a message in the stream of dead letters, if there is one.
-func (c *Consumer) bury(m *Message, failure string) error {
-	if c.cfg.DeadLetter == "" {
-		return nil
-	}
-	printable := func(r rune) rune {
-		if unicode.IsControl(r) {
-			return ' '
-		}
-		return r
-	}
-	ours := nats.Header{
-		"Fabric-Stream": {c.cfg.Stream}, "Fabric-Group": {c.cfg.Group}, "Fabric-Sequence": {strconv.FormatUint(m.Sequence, 10)},
-		"Fabric-Subject": {m.Subject}, "Fabric-Attempts": {strconv.Itoa(m.Attempt)}, "Fabric-Failure": {strings.Map(printable, failure)},
-		jetstream.ExpectedStreamHeader: {c.cfg.DeadLetter},
-		jetstream.MsgIDHeader:          {fmt.Sprintf("%s.%x.%d", c.cfg.Group, m.Time.UnixNano(), m.Sequence)}, // a crash may repeat it
-	}
-	letter := &nats.Msg{Subject: deadSubject(c.dead.Subjects[0], c.cfg.Group, m.Subject), Data: m.Data, Header: nats.Header{}}
-	for name, values := range m.Header {
-		if !strings.HasPrefix(name, "Nats-") { // the server would obey these
-			letter.Header[name] = values
-		}
-	}
-	maps.Copy(letter.Header, ours)
-	if size, limit := int64(letter.Size()), int64(c.dead.MaxMsgSize); size > c.js.Conn().MaxPayload() || limit > 0 && size > limit {
-		letter.Data, letter.Header = nil, ours
-		ours.Set("Fabric-Too-Large", strconv.Itoa(len(m.Data)))
-	}
-	ctx, cancel := context.WithTimeout(c.ctx, askFor+time.Duration(len(letter.Data))*10*time.Microsecond)
-	defer cancel()
-	_, err := c.js.PublishMsg(ctx, letter)
-	return err
-}
-
-// deadSubject returns a subject that filter matches: * becomes the group, and > the subject of the message.
-func deadSubject(filter, group, subject string) string {
-	if !token.Literal(subject) {
-		subject = group
-	}
-	tokens := strings.Split(filter, ".")
-	for i, t := range tokens {
-		if j := slices.Index([]string{"*", ">"}, t); j >= 0 {
-			tokens[i] = []string{group, subject}[j]
-		}
-	}
-	return strings.Join(tokens, ".")
 }
 
 // toSkip reports whether somebody has asked to skip a message. The caller holds c.mu.
@@ -174,7 +118,7 @@ func (c *Consumer) press(r request) (_ *lane, done bool) {
 		}
 	}
 	l := c.lanes.all[partOf(r.key(), len(c.lanes.all))]
-	if l == nil {
+	if l == nil || c.lost(l) { // the owner may know more
 		return nil, false
 	}
 	s := l.keys[r.key()]
@@ -186,8 +130,12 @@ func (c *Consumer) press(r request) (_ *lane, done bool) {
 	switch {
 	case !r.Retry || slices.Contains(l.record.Retried, r.ID):
 		return l, !open
-	case !open && !lent && !time.Now().Before(l.rests[r.Seq]):
+	case lent || slices.ContainsFunc(l.results, func(res result) bool { return res.skip.Seq == r.Seq }):
+		return nil, false // it is not decided yet whether the message is skipped
+	case open || !l.skips.list.mayContain(r.Seq):
+		return nil, true // each owner tries an open message, and one that has succeeded needs no retry
+	case !time.Now().Before(l.rests[r.Seq]):
 		c.lanes.recall(l, r.key(), r.Seq)
 	}
-	return nil, open && !lent // each owner tries an open message
+	return nil, false
 }

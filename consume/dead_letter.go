@@ -1,0 +1,115 @@
+package consume
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/internal/token"
+)
+
+// Headers of a dead letter that say what is missing from it.
+const (
+	headerTooLarge = "Fabric-Too-Large"       // the size of the data that was left out
+	headerDropped  = "Fabric-Dropped-Headers" // the names of headers that nats.go refuses to write
+)
+
+// storeDeadLetter stores a message in the stream of Config.DeadLetter, if there is one.
+func (c *Consumer) storeDeadLetter(m *Message, failure string) error {
+	if c.cfg.DeadLetter == "" {
+		return nil
+	}
+	letter := c.newDeadLetter(m, failure)
+	ctx, cancel := context.WithTimeout(c.ctx, sendTimeout(letter.Size()))
+	defer cancel()
+	_, err := c.js.PublishMsg(ctx, letter)
+	return explainRefusedPublish(c.js.Conn(), err, c.dead.Subjects)
+}
+
+// newDeadLetter returns the dead letter for m. It leaves out whatever would keep the letter from being stored, because the
+// key waits until it is.
+func (c *Consumer) newDeadLetter(m *Message, failure string) *nats.Msg {
+	ours := nats.Header{
+		"Fabric-Stream":                {c.cfg.Stream},
+		"Fabric-Group":                 {c.cfg.Group},
+		"Fabric-Sequence":              {strconv.FormatUint(m.Sequence, 10)},
+		"Fabric-Subject":               {m.Subject},
+		"Fabric-Attempts":              {strconv.Itoa(m.Attempt)},
+		"Fabric-Failure":               {blankControls(failure)},
+		jetstream.ExpectedStreamHeader: {c.cfg.DeadLetter},
+		// The stream drops the duplicate if the message is skipped again after a crash.
+		jetstream.MsgIDHeader: {fmt.Sprintf("%s.%x.%d", c.cfg.Group, m.Time.UnixNano(), m.Sequence)},
+	}
+	nc := c.js.Conn()
+	letter := &nats.Msg{Subject: deadSubject(c.dead.Subjects[0], c.cfg.Group, m.Subject), Data: m.Data, Header: copyHeaders(m.Header)}
+	if !subjectFits(nc, letter.Subject) {
+		letter.Subject = deadSubject(c.dead.Subjects[0], c.cfg.Group, c.cfg.Group)
+	}
+	maps.Copy(letter.Header, ours)
+	if size, limit := int64(letter.Size()), int64(c.dead.MaxMsgSize); size > nc.MaxPayload() || limit > 0 && size > limit {
+		letter.Data, letter.Header = nil, ours
+		ours.Set(headerTooLarge, strconv.Itoa(len(m.Data)))
+	}
+	return letter
+}
+
+// copyHeaders returns the headers of a message that its dead letter keeps.
+func copyHeaders(h nats.Header) nats.Header {
+	kept := nats.Header{}
+	var dropped []string
+	for name, values := range h {
+		switch {
+		case strings.HasPrefix(name, "Nats-"): // the server would act on these
+		case name == headerTooLarge || name == headerDropped: // these would misdescribe the letter
+		case name == "" || strings.ContainsFunc(name, illegalInHeaderName):
+			dropped = append(dropped, blankControls(name))
+		default:
+			kept[name] = values
+		}
+	}
+	if len(dropped) > 0 {
+		slices.Sort(dropped)
+		kept[headerDropped] = dropped
+	}
+	return kept
+}
+
+// illegalInHeaderName reports whether nats.go refuses to write a header name with r. NATS itself allows more, so other
+// clients can publish such names.
+func illegalInHeaderName(r rune) bool {
+	return r <= ' ' || r > '~' || strings.ContainsRune(`"()/,:;<=>?@[\]{}`, r)
+}
+
+// blankControls replaces control characters by spaces.
+func blankControls(text string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) {
+			return ' '
+		}
+		return r
+	}, text)
+}
+
+// deadSubject returns a subject that filter matches: * becomes the group, and > the subject of the message.
+func deadSubject(filter, group, subject string) string {
+	if !token.Literal(subject) {
+		subject = group
+	}
+	tokens := strings.Split(filter, ".")
+	for i, t := range tokens {
+		switch t {
+		case "*":
+			tokens[i] = group
+		case ">":
+			tokens[i] = subject
+		}
+	}
+	return strings.Join(tokens, ".")
+}

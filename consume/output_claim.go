@@ -1,0 +1,51 @@
+package consume
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"github.com/natsfabric/natsfabric/internal/lease"
+)
+
+// An outputClaim records in the bucket which progress subjects a group uses. With it, Join can refuse a second group on the
+// same subjects even before the first one has stored a cursor there.
+type outputClaim struct {
+	Group    string `json:"group"`
+	Stream   string `json:"stream"`
+	Progress string `json:"progress"`
+}
+
+func outputClaimKey(group string) string { return lease.KeyValue(group, "output") }
+
+// claimOutput checks that no other group uses the subjects of Output.Progress, and records that this group does. Two groups
+// that join at the same moment can both pass. The later one then fails when it reads a cursor of the other.
+func (c *Consumer) claimOutput(ctx context.Context) error {
+	if c.output == nil {
+		return nil
+	}
+	ours := outputClaim{c.cfg.Group, c.cfg.Output.Stream, c.cfg.Output.Progress}
+	last, err := c.anyMark(ctx)
+	if err != nil {
+		return err
+	}
+	if m := (mark{}); json.Unmarshal(last.Data, &m) == nil && m.Group != "" && m.Group != ours.Group {
+		return c.errProgressTaken(m.Group)
+	}
+	entries, err := c.bucket.List(ctx, outputClaimKey("*"))
+	if err != nil {
+		return err
+	}
+	for _, e := range entries {
+		var other outputClaim
+		if json.Unmarshal(e.Value, &other) == nil && other.Group != ours.Group && other.Stream == ours.Stream && other.Progress == ours.Progress {
+			return c.errProgressTaken(other.Group)
+		}
+	}
+	return update(ctx, c.bucket, outputClaimKey(ours.Group), 0, func([]byte) ([]byte, error) { return json.Marshal(ours) })
+}
+
+func (c *Consumer) errProgressTaken(group string) error {
+	return fmt.Errorf("%w: group %s stores its progress under %s in stream %s; give each group its own Output.Progress",
+		ErrMismatch, group, c.cfg.Output.Progress, c.cfg.Output.Stream)
+}

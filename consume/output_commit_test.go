@@ -1,0 +1,100 @@
+package consume
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// Large outputs are sent once over a slow connection, and handlers wait while too many bytes are not committed.
+func TestLargeOutputsOverSlowConnection(t *testing.T) {
+	onBench(t, func(t *testing.T, b *bench) {
+		const messages, size = 100, 150_000
+		link := b.s.Link()
+		link.Rate(500_000)
+		nc := natstest.Must(nats.Connect("", nats.InProcessServer(link)))(t)
+		defer nc.Close()
+		b.publish(messages, 40)
+		a := b.join("a", Config{Output: b.bills(nil), JetStream: natstest.JetStream(t, nc), Workers: 4}, func(_ context.Context, m *Message) error {
+			m.Publish("bills.of."+m.Key, make([]byte, size))
+			return nil
+		})
+		if time.Sleep(2 * time.Second); a.Stats().Handled == messages {
+			t.Error("all outputs wait in memory")
+		}
+		time.Sleep(40 * time.Second)
+		if stored, sent := b.outputs(a), nc.Stats().OutBytes; stored != messages || sent > messages*size*11/10 {
+			t.Errorf("%d of %d outputs are stored, after %d bytes", stored, messages, sent)
+		}
+		a.stop()
+	})
+}
+
+// Join refuses an output that is the input, and progress subjects that another group uses or has used.
+func TestOutputConflicts(t *testing.T) {
+	onBench(t, func(t *testing.T, b *bench) {
+		cfg, bill := b.billing("atomic")
+		a := b.join("a", cfg, bill)
+		check := func(when string, node string, cfg Config, want error) {
+			t.Helper()
+			c, err := Join(t.Context(), b.node(node), cfg)
+			if !errors.Is(err, want) {
+				t.Errorf("Join %s = %v, want %v", when, err, want)
+			}
+			if err == nil {
+				c.Leave(t.Context())
+			}
+		}
+		second := Config{Stream: "ORDERS", Group: "second", KeyToken: 2, Output: cfg.Output}
+		check("with the input as output", "b", Config{Stream: "BILLS", Group: "loop", Output: cfg.Output}, ErrConfig)
+		check("before the first group has stored outputs", "c", second, ErrMismatch)
+		b.send("ada")
+		b.checkBills(1)
+		a.stop()
+		natstest.Remove(t, b.js.Conn(), "$KV.fab_c_production.d.g.output")
+		check("when only the output stream names the first group", "d", second, ErrMismatch)
+		second.Output.Progress = "bills.second"
+		check("with subjects of its own", "e", second, nil)
+	})
+}
+
+// The output stream's max_age removes the cursor of an idle partition. Its next message is handled once, without a delay.
+func TestOutputCursorExpires(t *testing.T) {
+	onBench(t, func(t *testing.T, b *bench) {
+		out := b.bills(func(c *jetstream.StreamConfig) { c.MaxAge = 5 * time.Second })
+		a := b.join("a", Config{Output: out}, func(ctx context.Context, m *Message) error {
+			m.Publish("bills.of."+m.Key, m.Data)
+			return b.note(ctx, m)
+		})
+		for range 2 {
+			b.send("ada")
+			if time.Sleep(time.Second); b.outputs(a) != 1 {
+				t.Errorf("the output of message %d is not stored after a second", b.sent)
+			}
+			time.Sleep(10 * time.Second)
+		}
+		b.noRepeats()
+	})
+}
+
+// An output whose subject would make the server close the connection fails its handler, and delays no other key.
+func TestOutputSubjectTooLong(t *testing.T) {
+	onBench(t, func(t *testing.T, b *bench) {
+		b.send("long", "ada")
+		b.join("a", Config{Output: b.bills(nil)}, func(_ context.Context, m *Message) error {
+			if m.Key == "long" {
+				m.Publish("bills.of."+strings.Repeat("k", 4090), nil)
+			}
+			m.Publish("bills.of."+m.Key, m.Data)
+			return nil
+		})
+		b.checkBills(1)
+	})
+}

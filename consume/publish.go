@@ -1,0 +1,50 @@
+package consume
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/natsfabric/natsfabric/internal/conn"
+	"github.com/natsfabric/natsfabric/internal/token"
+)
+
+const (
+	// maxControlLine is the server's default limit for the line that announces a message. The server closes the connection
+	// on a longer line, and does not tell clients whether it is configured to allow more.
+	maxControlLine = 4096
+	// maxName limits the names and subject prefixes in a Config, which become part of subjects. It is JetStream's limit
+	// for the name of a stream.
+	maxName = 255
+	// minRate is the slowest connection, in bytes per second, over which a publish does not time out.
+	minRate = 100_000
+)
+
+// subjectFits reports whether a request to subject stays within maxControlLine.
+func subjectFits(nc *nats.Conn, subject string) bool {
+	const rest = 72 // the verb, the default inbox prefix, the random part of the reply subject, and two sizes
+	return len(subject)+len(nc.Opts.InboxPrefix)+rest <= maxControlLine
+}
+
+// sendTimeout returns how long to wait until JetStream has acknowledged so many bytes.
+func sendTimeout(bytes int) time.Duration {
+	return askFor + time.Duration(bytes)*(time.Second/minRate)
+}
+
+// explainRefusedPublish names the missing permission if the server has refused a publish to one of the subjects of a stream.
+// The server does not reply to such a publish, so err is only a timeout.
+func explainRefusedPublish(nc *nats.Conn, err error, subjects []string) error {
+	last := nc.LastError()
+	if err == nil || !errors.Is(last, nats.ErrPermissionViolation) {
+		return err
+	}
+	_, refused := conn.Violation(last)
+	for _, filter := range subjects {
+		if token.Matches(refused, filter) {
+			return fmt.Errorf("%w: the NATS user may not publish to %s; grant it %q, as fabric-node permissions does with --publish", err, refused, filter)
+		}
+	}
+	return err
+}

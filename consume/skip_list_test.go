@@ -1,0 +1,75 @@
+package consume
+
+import (
+	"errors"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// A retry is requested for a stuck message while no member runs. The next member handles the message, and then sees the
+// request. The message was never skipped, so it is not delivered again.
+func TestRetryDuringRestart(t *testing.T) {
+	onBench(t, func(t *testing.T, b *bench) {
+		cfg, bill := b.billing("atomic")
+		var down atomic.Bool
+		a := b.join("a", cfg, failing(bill, &down, "ada"))
+		b.send("ada", "ada")
+		time.Sleep(2 * time.Second)
+		a.stop()
+		b.retry(&worker{node: b.node("operator")}, 1)
+		b.join("b", cfg, bill)
+		time.Sleep(3 * time.Second)
+		b.awaitAll(cfg)
+	})
+}
+
+// Only a skipped message is redelivered, and only until it has succeeded. The group remembers this when its partitions move,
+// also if the owner fails between the commit of the outputs and the write of the cursor.
+func TestRetryOnlySkipped(t *testing.T) {
+	for _, form := range []string{"without output", "atomic", "atomic, and cursors are lost"} {
+		natstest.RunBubble(t, form, func(t *testing.T, s *natstest.Server) {
+			b, crash := newBench(t, s), form == "atomic, and cursors are lost"
+			if crash {
+				form = "atomic"
+			}
+			cfg, bill := b.billing(form)
+			cfg.Attempts = 1
+			var down atomic.Bool
+			keys := neighbours(3)
+			h := failing(bill, &down, keys[0], keys[1])
+			w := b.join("a", cfg, h)
+			b.send(keys[2])
+			time.Sleep(2 * time.Second)
+			heal := func() {}
+			if crash {
+				heal = s.Intercept("$KV.fab_c_production.d.g.cursor-7", func([]byte) []byte { return nil })
+			}
+			b.send(keys[0], keys[1])
+			time.Sleep(2 * time.Second)
+			if crash {
+				w.link.Cut()
+				defer w.link.Heal()
+			} else {
+				w.stop()
+			}
+			heal()
+			down.Store(false)
+			w = b.join("b", cfg, h)
+			time.Sleep(2 * w.node.Lease())
+			for _, tt := range []struct {
+				seq  uint64
+				want error
+			}{{1, ErrNoMessage}, {2, nil}, {2, ErrNoMessage}, {3, nil}, {3, ErrNoMessage}} {
+				if err := RetryMessage(natstest.Within(t, 5*time.Second), w.node, Config{Group: "g"}, tt.seq); !errors.Is(err, tt.want) {
+					t.Errorf("RetryMessage(%d) = %v, want %v", tt.seq, err, tt.want)
+				}
+				time.Sleep(2 * time.Second)
+			}
+			b.awaitAll(cfg)
+			w.stop()
+		})
+	}
+}
