@@ -1,0 +1,72 @@
+package main
+
+import (
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"math/big"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// serverWithCertificate starts a TLS server whose certificate and CA remain valid for the given times. It returns the
+// server's URL, and makes the commands of the test trust the CA.
+func serverWithCertificate(t *testing.T, serverLife, caLife time.Duration) string {
+	t.Helper()
+	public, key, err := ed25519.GenerateKey(rand.Reader)
+	natstest.Check(t, err)
+	now := time.Now()
+	ca := &x509.Certificate{
+		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "ca"}, NotBefore: now.Add(-time.Hour), NotAfter: now.Add(caLife),
+		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
+	}
+	leaf := &x509.Certificate{
+		SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: "nats"}, NotBefore: now.Add(-time.Hour), NotAfter: now.Add(serverLife),
+		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
+	}
+	sign := func(c *x509.Certificate) []byte {
+		return natstest.Must(x509.CreateCertificate(rand.Reader, c, ca, public, key))(t)
+	}
+	caFile := filepath.Join(t.TempDir(), "ca.pem")
+	natstest.Check(t, os.WriteFile(caFile, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: sign(ca)}), 0o600))
+	t.Setenv("NATS_CA", caFile)
+	config := &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{sign(leaf)}, PrivateKey: key}}}
+	return "tls://" + natsServer(t, &server.Options{JetStream: true, TLSConfig: config, TLSTimeout: 10})
+}
+
+func TestDoctorWarnsOfExpiringCertificate(t *testing.T) {
+	const day = 24 * time.Hour
+	for _, tt := range []struct {
+		name       string
+		server, ca time.Duration
+		want       []string // parts of the warning
+	}{
+		{"valid for 15 days", 15 * day, 400 * day, nil},
+		{"valid for 13 days", 13*day + 90*time.Minute, 400 * day, []string{"the certificate of tls://127.0.0.1:", "expires in 13d1h"}},
+		{"the CA expires first", 90 * day, 2*day + 90*time.Minute, []string{"a CA certificate of", "expires in 2d1h"}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			_, wrong := examine(t, "-s", serverWithCertificate(t, tt.server, tt.ca))
+			got, warned := wrong["certificate"]
+			if _, connected := wrong["bucket"]; !connected || warned != (tt.want != nil) { // the server has no fabric yet
+				t.Fatalf("found %v, want a warning with %q", wrong, tt.want)
+			}
+			for _, part := range tt.want {
+				if !strings.Contains(got.Message, part) {
+					t.Errorf("the warning is %q, want %q in it", got.Message, part)
+				}
+			}
+		})
+	}
+}
