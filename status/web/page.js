@@ -18,11 +18,14 @@ const state = {
 }
 const clock = () => Date.now() + state.skew
 
+// escapeControls shows control characters as \uXXXX. U+202E, for one, would reverse the rest of its line.
+const escapeControls = text => text.replace(/[\p{Cc}\p{Bidi_Control}\p{Zl}\p{Zp}]/gu, c => '\\u' + c.charCodeAt(0).toString(16).padStart(4, '0'))
+
 // el makes an element. Strings become text nodes, never markup.
 const el = (tag, cls, ...kids) => {
   const e = document.createElement(tag)
   if (cls) e.className = cls
-  e.append(...kids.filter(k => k !== '' && k != null))
+  e.append(...kids.filter(k => k !== '' && k != null).map(k => typeof k === 'string' ? escapeControls(k) : k))
   return e
 }
 const key = (e, k) => { e.dataset.key = k; return e }
@@ -366,7 +369,7 @@ const streams = f => (f.streams ?? []).flatMap(s => [
   key(el('tr', '', cell('', s.name === s.group ? s.name : `${s.name}, ${s.group}`), cell('num', s.behind.toLocaleString('en')), cell('num wide', since(s.oldest)),
     cell(s.stuck_keys ? 'num full' : 'num', String(s.stuck_keys)), cell('num', s.skipped.toLocaleString('en')), cell('num wide', String(s.members))), s.group),
   ...s.stuck.slice(0, 5).map(k => key(el('tr', 'below', Object.assign(cell('meta',
-    `${k.key}: message ${k.seq}, ${plural(k.attempts, 'attempt')} in ${since(k.since) || '0 seconds'}${k.failure ? ': ' + k.failure : ''}`), { colSpan: 6 })), s.group + ' ' + k.key))])
+    el('bdi', '', k.key), `: message ${k.seq}, ${plural(k.attempts, 'attempt')} in ${since(k.since) || '0 seconds'}${k.failure ? ': ' : ''}`, el('bdi', '', k.failure)), { colSpan: 6 })), s.group + ' ' + k.key))])
 
 // seats lists who has one of the seats that lead --at-most allows, and who waits.
 const seats = f => (f.limits ?? []).map(l => key(el('li', '', el('span', '', l.name),

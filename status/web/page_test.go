@@ -23,6 +23,7 @@ import (
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/wire"
 	"github.com/natsfabric/natsfabric/status"
 	"github.com/natsfabric/natsfabric/status/web"
 )
@@ -257,5 +258,26 @@ func (b *browser) pictures(name string) {
 				b.save(filepath.Join(*pictures, fmt.Sprintf("%s-%d-%s.png", name, width, scheme)))
 			}
 		}
+	}
+}
+
+// Text from users cannot reorder the line in which it appears. A control character is shown as an escape sequence,
+// and right-to-left text stays within its own place.
+func TestPageKeepsTextDirection(t *testing.T) {
+	natstest.Slow(t)
+	t.Parallel()
+	c := newCrew(t, web.Config{})
+	a := c.join("a")
+	stuck := []wire.Stuck{{Key: "order\u202e1", Sequence: 4711, Attempts: 2, Failure: "no\u2066 such\x1b row"}, {Key: "שלום", Sequence: 4712, Attempts: 1}}
+	report := natstest.Must(json.Marshal(wire.Report{PID: "a", Inc: a.Incarnation(), Group: "crawl", Stream: "PAGES", Keys: 2, Stuck: stuck}))(t)
+	m := &nats.Msg{Subject: "$KV.fab_shop_production." + wire.KeyReport("a", "crawl"), Data: report, Header: nats.Header{"Fab-Guard": {"0"}}}
+	natstest.Must(c.conns["a"].RequestMsg(m, patience))(t)
+	b := open(t, c.url)
+	got := b.until("#streams", "message 4712")
+	if !strings.Contains(got, `order\u202e1: message 4711`) || !strings.Contains(got, `no\u2066 such\u001b row`) {
+		t.Errorf("the stuck keys are shown as %+q", got)
+	}
+	if got := b.eval("[...document.querySelectorAll('#streams bdi')].map(e => e.textContent).join()"); !strings.Contains(got, "שלום") {
+		t.Errorf("the isolated texts are %+q, want the right-to-left key among them", got)
 	}
 }
