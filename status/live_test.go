@@ -14,7 +14,7 @@ import (
 )
 
 // texts are the events of the past, as sentences.
-func texts(h statuswatch.Past) string {
+func texts(h statuswatch.History) string {
 	var all []string
 	for _, e := range h.Events {
 		all = append(all, e.Text)
@@ -32,21 +32,21 @@ func TestWatcher(t *testing.T) {
 		w := statuswatch.Start(t.Context(), statuswatch.Config{Fabric: status.Config{Node: b}})
 		defer w.Close()
 		time.Sleep(time.Minute)
-		if now, _ := w.Now(); now.Fabric != nil {
+		if now, _ := w.Current(); now.Fabric != nil {
 			t.Error("the fabric is read though nobody looks")
 		}
 
-		leave := w.Enter()
+		leave := w.AddViewer()
 		time.Sleep(10 * time.Second)
-		now, _ := w.Now()
-		if now.Effort != statuswatch.Looks || now.Fabric == nil || len(now.Fabric.Members) != 2 {
+		now, _ := w.Current()
+		if now.Detail != statuswatch.WithVitals || now.Fabric == nil || len(now.Fabric.Members) != 2 {
 			t.Fatalf("a viewer sees %+v", now)
 		}
 		before := now.Fabric.Time
 		inside.Host(a).Messages.Close()
 		lead(t, b, "billing")
 		time.Sleep(10 * time.Second)
-		past, _ := w.Past()
+		past, _ := w.History()
 		if got := texts(past); !strings.Contains(got, "a failed: ") || !strings.Contains(got, "b leads billing, term 2") {
 			t.Errorf("the past is %q", got)
 		}
@@ -56,17 +56,17 @@ func TestWatcher(t *testing.T) {
 				t.Errorf("at %v: %+v, %v, want %s to lead", moment, then, err, leader)
 			}
 		}
-		if _, err := w.At(t.Context(), before.Add(-2*statuswatch.Hour)); !errors.Is(err, status.ErrNoHistory) {
+		if _, err := w.At(t.Context(), before.Add(-2*statuswatch.Window)); !errors.Is(err, status.ErrNoHistory) {
 			t.Errorf("two hours before: %v", err)
 		}
 
 		leave()
 		time.Sleep(time.Minute)
-		if now, _ := w.Now(); now.Effort != statuswatch.Glances && !past.Recorded {
-			t.Errorf("a minute after the last viewer the effort is %v, and nobody else remembers", now.Effort)
+		if now, _ := w.Current(); now.Detail != statuswatch.RecordsOnly && !past.Recorded {
+			t.Errorf("a minute after the last viewer the effort is %v, and nobody else remembers", now.Detail)
 		}
-		time.Sleep(statuswatch.Hour)
-		if now, _ := w.Now(); now.Fabric != nil {
+		time.Sleep(statuswatch.Window)
+		if now, _ := w.Current(); now.Fabric != nil {
 			t.Error("the fabric is read though nobody has looked for an hour")
 		}
 	})
@@ -80,16 +80,16 @@ func TestRecorderAway(t *testing.T) {
 		time.Sleep(time.Second) // the recorder is made in the background
 		w := statuswatch.Start(t.Context(), statuswatch.Config{Fabric: status.Config{Node: a}})
 		defer w.Close()
-		defer w.Enter()()
+		defer w.AddViewer()()
 		time.Sleep(5 * time.Second)
-		if past, _ := w.Past(); !past.Recorded {
+		if past, _ := w.History(); !past.Recorded {
 			t.Fatal("the fabric has no recorder")
 		}
 		seen := func(pid fabric.PID, within time.Duration) {
 			t.Helper()
 			join(t, s.Link(), pid)
 			time.Sleep(within)
-			if past, _ := w.Past(); !strings.Contains(texts(past), string(pid)+" joined") {
+			if past, _ := w.History(); !strings.Contains(texts(past), string(pid)+" joined") {
 				t.Errorf("%v later, the past is %q: %s is missing", within, texts(past), pid)
 			}
 		}
@@ -113,13 +113,13 @@ func TestWatcherWithoutNATS(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		link.Cut()
 		time.Sleep(20 * time.Second)
-		now, _ := w.Now()
-		if now.Away == nil || now.Fabric == nil || time.Since(now.Away.Since) < 10*time.Second {
+		now, _ := w.Current()
+		if now.Outage == nil || now.Fabric == nil || time.Since(now.Outage.Since) < 10*time.Second {
 			t.Errorf("without NATS: %+v", now)
 		}
 		link.Heal()
 		time.Sleep(20 * time.Second)
-		if now, _ := w.Now(); now.Away != nil || now.Fabric == nil {
+		if now, _ := w.Current(); now.Outage != nil || now.Fabric == nil {
 			t.Errorf("NATS is back: %+v", now)
 		}
 	})

@@ -20,7 +20,7 @@ type same struct {
 
 func newSame(meter metric.Meter, node *fabric.Node) (*same, error) {
 	s := &same{source: gauge.New(node), instruments: map[*gauge.Family]metric.Float64Observable{}}
-	for _, f := range slices.Concat(gauge.Process, gauge.Whole, gauge.Mail) {
+	for _, f := range slices.Concat(gauge.Process, gauge.FabricWide, gauge.Mail) {
 		name, help, unit := "natsfabric."+f.Name, metric.WithDescription(f.Help), metric.WithUnit("")
 		if f.Unit == "seconds" {
 			unit = metric.WithUnit("s")
@@ -46,7 +46,7 @@ func (s *same) observe(ctx context.Context, to metric.Observer) {
 	for _, sample := range append(s.source.Read(), s.source.ReadFabric(ctx)...) {
 		attributes := []attribute.KeyValue{of}
 		if sample.Label != "" {
-			attributes = append(attributes, attribute.String(sample.Label, sample.Of))
+			attributes = append(attributes, attribute.String(sample.Label, sample.LabelValue))
 		}
 		to.ObserveFloat64(s.instruments[sample.Family], sample.Value, metric.WithAttributes(attributes...))
 	}

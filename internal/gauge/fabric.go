@@ -37,22 +37,22 @@ var (
 
 // Mail are the families about durable messages, and Whole are all others about the whole fabric.
 var (
-	Mail  = []*Family{MailWaiting, DeadLetters}
-	Whole = []*Family{
+	Mail       = []*Family{MailWaiting, DeadLetters}
+	FabricWide = []*Family{
 		Readable, Problems, Stalled, Led, Unheld, JobSuccess, JobDuration, JobFailed, JobOverdue,
 		SeatsTaken, SeatsWaiting, Behind, Oldest, StuckKeys, Skipped,
 	}
 )
 
 const (
-	// manyMembers is up to how many members each of them reads the whole fabric. In a larger fabric, that would keep
+	// maxFabricReaders is up to how many members each of them reads the whole fabric. In a larger fabric, that would keep
 	// the server busy.
-	manyMembers = 32
-	// manyElections is how many elections that have a leader get a sample. Programs may use ever new names.
-	manyElections = 1000
-	// readWithin bounds the reading of the fabric, and fresh is for how long its result is used.
-	readWithin = 3 * time.Second
-	fresh      = time.Second
+	maxFabricReaders = 32
+	// maxElectionSamples is how many elections that have a leader get a sample. Programs may use ever new names.
+	maxElectionSamples = 1000
+	// readTimeout bounds the reading of the fabric, and fresh is for how long its result is used.
+	readTimeout = 3 * time.Second
+	cacheTTL    = time.Second
 )
 
 // ReadFabric measures the whole fabric, with the families of Mail and Whole. It asks the server. In a fabric with many
@@ -60,43 +60,43 @@ const (
 func (s *Source) ReadFabric(ctx context.Context) []Sample {
 	host := inside.Host(s.node)
 	view, _ := host.Members.View()
-	if _, member := view.Find(string(s.node.PID())); member && len(view.Members) > manyMembers && view.PID != string(s.node.PID()) {
+	if _, member := view.Find(string(s.node.PID())); member && len(view.Members) > maxFabricReaders && view.PID != string(s.node.PID()) {
 		return nil
 	}
 	select {
-	case s.reading <- struct{}{}:
-		defer func() { <-s.reading }()
+	case s.readSem <- struct{}{}:
+		defer func() { <-s.readSem }()
 	case <-ctx.Done():
 		return nil
 	}
-	if time.Since(s.readAt) >= fresh {
-		ctx, cancel := context.WithTimeout(ctx, readWithin)
+	if time.Since(s.readAt) >= cacheTTL {
+		ctx, cancel := context.WithTimeout(ctx, readTimeout)
 		defer cancel()
-		s.whole = []Sample{{Readable, "", 0}}
+		s.fabricSamples = []Sample{{Readable, "", 0}}
 		if host.Control.IsConnected() {
 			if f, err := status.Read(ctx, status.Config{Node: s.node}); err == nil {
-				s.whole = Of(f)
+				s.fabricSamples = SamplesOf(f)
 			}
 		}
 		s.readAt = time.Now()
 	}
-	return s.whole
+	return s.fabricSamples
 }
 
-// Of returns the samples of a snapshot.
-func Of(f *status.Fabric) (all []Sample) {
+// SamplesOf returns the samples of a snapshot.
+func SamplesOf(f *status.Fabric) (all []Sample) {
 	add := func(f *Family, of string, v float64) { all = append(all, Sample{f, of, v}) }
 	add(Readable, "", 1)
-	add(Stalled, "", one(f.Stalled))
+	add(Stalled, "", boolValue(f.Stalled))
 	causes := map[status.Severity]float64{}
 	for _, p := range f.Problems {
-		causes[p.Severity] += one(!p.Follows)
+		causes[p.Severity] += boolValue(!p.Follows)
 	}
 	add(Problems, string(status.Critical), causes[status.Critical])
 	add(Problems, string(status.Warning), causes[status.Warning])
 	for i, e := range f.Elections {
-		if !e.Job && !e.Seat && (e.Lost != "" || e.Foreign || e.PID != "" && i < manyElections) {
-			add(Led, e.Name, one(e.PID != ""))
+		if !e.Job && !e.Seat && (e.Lost != "" || e.Foreign || e.PID != "" && i < maxElectionSamples) {
+			add(Led, e.Name, boolValue(e.PID != ""))
 		}
 	}
 	for _, g := range f.Groups {
@@ -115,8 +115,8 @@ func Of(f *status.Fabric) (all []Sample) {
 			add(JobSuccess, j.Name, float64(j.Success.UnixMilli())/1000)
 		}
 		add(JobDuration, j.Name, j.LastTook.Seconds())
-		add(JobFailed, j.Name, one(j.Result.Bad()))
-		add(JobOverdue, j.Name, one(j.Overdue))
+		add(JobFailed, j.Name, boolValue(j.Result.Bad()))
+		add(JobOverdue, j.Name, boolValue(j.Overdue))
 	}
 	for _, l := range f.Limits {
 		add(SeatsTaken, l.Name, float64(len(l.Seats)))

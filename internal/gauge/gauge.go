@@ -49,8 +49,8 @@ var Process = []*Family{
 // A Sample is a value of a family.
 type Sample struct {
 	*Family
-	Of    string // the value of the label
-	Value float64
+	LabelValue string // the value of the label
+	Value      float64
 }
 
 // A Source measures a process. It is safe for concurrent use.
@@ -58,17 +58,17 @@ type Source struct {
 	node *fabric.Node
 
 	mu      sync.Mutex // guards changes
-	changes changes
+	changes memberChanges
 
-	reading chan struct{} // capacity 1: full while ReadFabric uses the fields below
-	whole   []Sample
-	readAt  time.Time
+	readSem       chan struct{} // capacity 1: full while ReadFabric uses the fields below
+	fabricSamples []Sample
+	readAt        time.Time
 }
 
 // New returns the source of node's values. It starts nothing.
 func New(node *fabric.Node) *Source {
 	view, _ := inside.Host(node).Members.View()
-	return &Source{node: node, changes: changes{last: view}, reading: make(chan struct{}, 1)}
+	return &Source{node: node, changes: memberChanges{last: view}, readSem: make(chan struct{}, 1)}
 }
 
 // Fabric returns the value of the label fabric for this process.
@@ -82,7 +82,7 @@ func Label(cluster, env string) string { return cluster + "/" + env }
 func (s *Source) Read() (all []Sample) {
 	add := func(f *Family, of string, v float64) { all = append(all, Sample{f, of, v}) }
 	host, stats, inbox := inside.Host(s.node), s.node.Stats(), s.node.Inbox()
-	add(Connected, "", one(host.Messages.IsConnected() && host.Control.IsConnected()))
+	add(Connected, "", boolValue(host.Messages.IsConnected() && host.Control.IsConnected()))
 	if st, _ := host.Session.State(); !errors.Is(st.Err, lease.ErrPassive) {
 		add(Lease, "", s.node.Lease().Seconds())
 		add(Remaining, "", s.node.LeaseLeft().Seconds())
@@ -90,12 +90,12 @@ func (s *Source) Read() (all []Sample) {
 	}
 	view, _ := host.Members.View()
 	add(Members, "", float64(len(view.Members)))
-	changed := s.count(view)
+	changed := s.countMemberChanges(view)
 	add(MemberChanges, "joined", float64(changed.joined))
 	add(MemberChanges, "left", float64(changed.left))
 	add(MemberChanges, "failed", float64(changed.failed))
 	for name, leads := range host.Session.Leads() {
-		add(Leader, name, one(leads))
+		add(Leader, name, boolValue(leads))
 	}
 	for _, d := range host.Session.Duties() {
 		add(GroupIndices, d.Group, float64(d.Total))
@@ -115,22 +115,22 @@ func (s *Source) Read() (all []Sample) {
 	return all
 }
 
-func one(is bool) float64 {
+func boolValue(is bool) float64 {
 	if is {
 		return 1
 	}
 	return 0
 }
 
-// changes counts the members that came and went.
-type changes struct {
+// memberChanges counts the members that came and went.
+type memberChanges struct {
 	last                 *roster.View // the view that was counted last
 	joined, left, failed uint64
 }
 
-// count adds what has changed since the last call. A view remembers the last departures, so that a
+// countMemberChanges adds what has changed since the last call. A view remembers the last departures, so that a
 // member is counted also if it came and went between two calls.
-func (s *Source) count(view *roster.View) changes {
+func (s *Source) countMemberChanges(view *roster.View) memberChanges {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := &s.changes

@@ -12,71 +12,71 @@ import (
 )
 
 const (
-	// keepEvents is how many events are kept.
-	keepEvents = 5000
-	// keepMembers bounds the snapshots that are kept if the fabric has no recorder: it is the number of
+	// maxEvents is how many events are kept.
+	maxEvents = 5000
+	// maxStoredMembers bounds the snapshots that are kept if the fabric has no recorder: it is the number of
 	// members in all of them together, and means about 50 MB.
-	keepMembers = 50_000
-	// askRecorder is how long a watcher waits before it looks again for a recorder.
-	askRecorder = 5 * time.Minute
-	// awaitRecorder is how often a watcher looks again, each second, for a recorder that it knows. While servers
+	maxStoredMembers = 50_000
+	// recorderPollInterval is how long a watcher waits before it looks again for a recorder.
+	recorderPollInterval = 5 * time.Minute
+	// maxRecorderMisses is how often a watcher looks again, each second, for a recorder that it knows. While servers
 	// start, nobody answers for it.
-	awaitRecorder = 60
+	maxRecorderMisses = 60
 )
 
-// A Past is what happened in the last hour. It comes from the fabric's recorder. Without a recorder it is
+// A History is what happened in the last hour. It comes from the fabric's recorder. Without a recorder it is
 // what the watcher has seen.
-type Past struct {
+type History struct {
 	From     time.Time // the past is known from this moment on
 	Recorded bool
 	Events   []status.Event // the oldest first; never modified
 	First    uint64         // number of the first event
 
-	seen []*status.Fabric
+	snapshots []*status.Fabric
 }
 
 // add adds events, and drops those that are too old or too many.
-func (h Past) add(events ...status.Event) Past {
+func (h History) add(events ...status.Event) History {
 	all := append(h.Events[:len(h.Events):len(h.Events)], events...)
 	for i := len(h.Events); i < len(all); i++ {
 		all[i].Group = nil // events are kept without their groups, which are large; At returns the groups
 	}
-	drop := max(0, len(all)-keepEvents)
-	for drop < len(all) && time.Since(all[drop].Time) > 2*Hour {
+	drop := max(0, len(all)-maxEvents)
+	for drop < len(all) && time.Since(all[drop].Time) > 2*Window {
 		drop++
 	}
 	h.Events, h.First = all[drop:], h.First+uint64(drop)
 	return h
 }
 
-// anew returns a past without events, which comes after h.
-func (h Past) anew() Past { return Past{First: h.First + uint64(len(h.Events)) + 1} }
+// reset returns a past without events, which comes after h.
+func (h History) reset() History { return History{First: h.First + uint64(len(h.Events)) + 1} }
 
-// Reach returns how much of the past up to end is worth showing: an hour, or less if less is known.
-func (h Past) Reach(end time.Time) time.Duration {
-	return min(Hour, max(5*time.Minute, end.Sub(h.From).Truncate(time.Minute)+time.Minute))
+// Span returns how much of the past up to end is worth showing: an hour, or less if less is known.
+func (h History) Span(end time.Time) time.Duration {
+	return min(Window, max(5*time.Minute, end.Sub(h.From).Truncate(time.Minute)+time.Minute))
 }
 
-// remember reads the past from the recorder, and then follows it, until ctx ends.
-func (w *Watcher) remember(ctx context.Context) {
+// followRecorder reads the past from the recorder, and then follows it, until ctx ends.
+func (w *Watcher) followRecorder(ctx context.Context) {
 	for ctx.Err() == nil {
-		err := w.recall(ctx, time.Now().Add(-Hour))
+		err := w.loadAndFollow(ctx, time.Now().Add(-Window))
 		if errors.Is(err, status.ErrNoHistory) {
-			w.missing++
-			if !w.past.Get().Recorded || w.missing > awaitRecorder {
-				w.past.Update(func(h Past) (Past, bool) { return h.anew(), h.Recorded }) // the watcher remembers from now on
-				pause.For(ctx, askRecorder)
+			w.recorderMisses++
+			if !w.history.Get().Recorded || w.recorderMisses > maxRecorderMisses {
+				w.history.Update(func(h History) (History, bool) { return h.reset(), h.Recorded }) // the watcher remembers from now on
+				pause.For(ctx, recorderPollInterval)
 				continue
 			}
 		}
 		w.cfg.Logger.Debug("the past cannot be read", "err", err)
-		pause.For(ctx, again)
+		pause.For(ctx, retryDelay)
 	}
 }
 
-// recall reads what has happened since a moment, and then follows what happens. It returns nil when it has learned
+// loadAndFollow reads what has happened since a moment, and then follows what happens. It returns nil when it has learned
 // of an outage: that may change what came before, so the caller reads all anew.
-func (w *Watcher) recall(ctx context.Context, since time.Time) error {
+func (w *Watcher) loadAndFollow(ctx context.Context, since time.Time) error {
 	cfg, from := w.cfg.Fabric, since
 	_, err := status.At(ctx, since, cfg)
 	known := err == nil
@@ -100,9 +100,9 @@ func (w *Watcher) recall(ctx context.Context, since time.Time) error {
 	if !known {
 		from = time.Now()
 	}
-	w.missing = 0
-	w.past.Update(func(h Past) (Past, bool) { // the recorder knows more than the watcher has seen
-		h = h.anew()
+	w.recorderMisses = 0
+	w.history.Update(func(h History) (History, bool) { // the recorder knows more than the watcher has seen
+		h = h.reset()
 		h.From, h.Recorded = from, true
 		return h.add(events...), true
 	})
@@ -115,44 +115,44 @@ func (w *Watcher) recall(ctx context.Context, since time.Time) error {
 		case ev.Type == status.Lapsed:
 			return nil
 		default:
-			w.past.Update(func(h Past) (Past, bool) { return h.add(ev), true })
+			w.history.Update(func(h History) (History, bool) { return h.add(ev), true })
 		}
 	}
 	return nil
 }
 
-// witness keeps now as a part of the past, if the fabric has no recorder. before is the last snapshot, or
+// recordLocally keeps now as a part of the past, if the fabric has no recorder. before is the last snapshot, or
 // nil if the watcher did not look until now.
-func (w *Watcher) witness(before, now *status.Fabric) {
-	w.past.Update(func(h Past) (Past, bool) {
+func (w *Watcher) recordLocally(before, now *status.Fabric) {
+	w.history.Update(func(h History) (History, bool) {
 		if h.Recorded {
 			return h, false
 		}
-		if before == nil && len(h.seen) > 0 && now.Time.Sub(h.seen[len(h.seen)-1].Time) > linger {
-			h = h.anew() // the watcher has missed something
+		if before == nil && len(h.snapshots) > 0 && now.Time.Sub(h.snapshots[len(h.snapshots)-1].Time) > lingerDelay {
+			h = h.reset() // the watcher has missed something
 		}
 		if h.From.IsZero() {
 			h.From = now.Time
 		}
-		if before == nil && len(h.seen) > 0 {
-			before = h.seen[len(h.seen)-1]
+		if before == nil && len(h.snapshots) > 0 {
+			before = h.snapshots[len(h.snapshots)-1]
 		}
 		var events []status.Event
 		if before != nil {
-			if events = between(before, now); len(events) == 0 && before.Epoch == now.Epoch && slices.EqualFunc(before.Groups, now.Groups, sameGroup) {
+			if events = diffEvents(before, now); len(events) == 0 && before.Epoch == now.Epoch && slices.EqualFunc(before.Groups, now.Groups, sameGroup) {
 				return h, false
 			}
 		}
-		h.seen = append(h.seen[:len(h.seen):len(h.seen)], now)
+		h.snapshots = append(h.snapshots[:len(h.snapshots):len(h.snapshots)], now)
 		for total := 0; ; total = 0 {
-			for _, f := range h.seen {
+			for _, f := range h.snapshots {
 				total += len(f.Members) + 10
 			}
-			if len(h.seen) == 1 || total <= keepMembers && now.Time.Sub(h.seen[1].Time) < Hour {
+			if len(h.snapshots) == 1 || total <= maxStoredMembers && now.Time.Sub(h.snapshots[1].Time) < Window {
 				break
 			}
-			h.seen = h.seen[1:]
-			h.From = h.seen[0].Time
+			h.snapshots = h.snapshots[1:]
+			h.From = h.snapshots[0].Time
 		}
 		return h.add(events...), true
 	})
@@ -162,11 +162,11 @@ func sameGroup(a, b status.Group) bool { return a.Name == b.Name && a.Epoch == b
 
 // At returns what the fabric was like at a moment.
 func (w *Watcher) At(ctx context.Context, moment time.Time) (*status.Fabric, error) {
-	h := w.past.Get()
+	h := w.history.Get()
 	if h.Recorded {
 		return status.At(ctx, moment, w.cfg.Fabric)
 	}
-	for _, f := range slices.Backward(h.seen) {
+	for _, f := range slices.Backward(h.snapshots) {
 		if !f.Time.After(moment) {
 			then := *f
 			then.Time, then.Mail, then.Problems, then.DeadLetters = moment, []status.Mail{}, []status.Problem{}, 0
@@ -180,8 +180,8 @@ func (w *Watcher) At(ctx context.Context, moment time.Time) (*status.Fabric, err
 	return nil, status.ErrNoHistory
 }
 
-// between returns what happened between two snapshots.
-func between(before, now *status.Fabric) (events []status.Event) {
+// diffEvents returns what happened between two snapshots.
+func diffEvents(before, now *status.Fabric) (events []status.Event) {
 	add := func(kind status.EventKind, e status.Event, format string, args ...any) {
 		e.Type, e.Time, e.Text = kind, now.Time, fmt.Sprintf(format, args...)
 		events = append(events, e)

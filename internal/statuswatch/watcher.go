@@ -12,14 +12,14 @@ import (
 )
 
 const (
-	// askTime is how long members may take to answer with their vitals.
-	askTime = 2 * time.Second
-	// linger is how long a watcher goes on after the last viewer has gone. People reload pages.
-	linger = 10 * time.Second
-	// Hour is for how long the past is kept.
-	Hour = time.Hour
-	// again is how long a watcher waits after a failure before it begins anew.
-	again = time.Second
+	// vitalsTimeout is how long members may take to answer with their vitals.
+	vitalsTimeout = 2 * time.Second
+	// lingerDelay is how long a watcher goes on after the last viewer has gone. People reload pages.
+	lingerDelay = 10 * time.Second
+	// Window is for how long the past is kept.
+	Window = time.Hour
+	// retryDelay is how long a watcher waits after a failure before it begins anew.
+	retryDelay = time.Second
 )
 
 // Config says which fabric is followed, and when.
@@ -30,26 +30,26 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// An Effort is how closely the fabric is read.
-type Effort uint8
+// A Detail is how closely the fabric is read.
+type Detail uint8
 
 const (
-	Asleep  Effort = iota
-	Glances        // the records of the bucket, when they change
-	Looks          // the records, and what only the members know
+	Paused      Detail = iota
+	RecordsOnly        // the records of the bucket, when they change
+	WithVitals         // the records, and what only the members know
 )
 
-// A Scene is what viewers see at a moment.
-type Scene struct {
-	Number uint64         // grows by one with each scene
-	Fabric *status.Fabric // the newest; nil if there is none yet
-	Before *status.Fabric // the snapshot of the scene before; nil if there was none, or if NATS was away then
-	Effort Effort         // the effort with which Fabric was read
-	Away   *Away          // set while the fabric cannot be read
+// A Snapshot is what viewers see at a moment.
+type Snapshot struct {
+	Number   uint64         // grows by one with each scene
+	Fabric   *status.Fabric // the newest; nil if there is none yet
+	Previous *status.Fabric // the snapshot of the scene before; nil if there was none, or if NATS was away then
+	Detail   Detail         // the effort with which Fabric was read
+	Outage   *Outage        // set while the fabric cannot be read
 }
 
-// Away says since when the fabric cannot be read, and why.
-type Away struct {
+// Outage says since when the fabric cannot be read, and why.
+type Outage struct {
 	Since time.Time
 	Err   error
 }
@@ -61,29 +61,29 @@ type Watcher struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	effort latest.Value[Effort]
-	now    latest.Value[Scene]
-	past   latest.Value[Past]
+	detail  latest.Value[Detail]
+	current latest.Value[Snapshot]
+	history latest.Value[History]
 
-	missing int // how often in a row the recorder has not answered; only remember uses it
+	recorderMisses int // how often in a row the recorder has not answered; only remember uses it
 
-	mu      sync.Mutex // guards the fields below
-	viewers int
-	visit   time.Time   // when the last viewer left
-	timer   *time.Timer // calls reconsider when the effort may be lowered; nil if that cannot happen
+	mu             sync.Mutex // guards the fields below
+	viewers        int
+	lastViewerLeft time.Time   // when the last viewer left
+	timer          *time.Timer // calls reconsider when the effort may be lowered; nil if that cannot happen
 }
 
 // Start returns a watcher that ends with ctx, or Close.
 func Start(ctx context.Context, cfg Config) *Watcher {
 	if cfg.Fabric.Ask == 0 {
-		cfg.Fabric.Ask = askTime
+		cfg.Fabric.Ask = vitalsTimeout
 	}
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	w := &Watcher{cfg: cfg}
 	w.ctx, w.cancel = context.WithCancel(ctx)
-	w.reconsider()
+	w.updateDetail()
 	w.wg.Go(w.run)
 	return w
 }
@@ -102,11 +102,11 @@ func (w *Watcher) Close() {
 // Done is closed when the watcher ends.
 func (w *Watcher) Done() <-chan struct{} { return w.ctx.Done() }
 
-// Now returns the newest scene, and a channel that is closed when there is a newer one.
-func (w *Watcher) Now() (Scene, <-chan struct{}) { return w.now.Load() }
+// Current returns the newest scene, and a channel that is closed when there is a newer one.
+func (w *Watcher) Current() (Snapshot, <-chan struct{}) { return w.current.Load() }
 
-// Past returns the last hour, and a channel that is closed when there is more of it.
-func (w *Watcher) Past() (Past, <-chan struct{}) { return w.past.Load() }
+// History returns the last hour, and a channel that is closed when there is more of it.
+func (w *Watcher) History() (History, <-chan struct{}) { return w.history.Load() }
 
 // Viewers returns the number of viewers.
 func (w *Watcher) Viewers() int {
@@ -115,53 +115,53 @@ func (w *Watcher) Viewers() int {
 	return w.viewers
 }
 
-// Enter counts a viewer until leave is called.
-func (w *Watcher) Enter() (leave func()) {
+// AddViewer counts a viewer until leave is called.
+func (w *Watcher) AddViewer() (leave func()) {
 	w.mu.Lock()
 	w.viewers++
 	w.mu.Unlock()
-	w.reconsider()
+	w.updateDetail()
 	return func() {
 		w.mu.Lock()
 		w.viewers--
-		w.visit = time.Now()
+		w.lastViewerLeft = time.Now()
 		w.mu.Unlock()
-		w.reconsider()
+		w.updateDetail()
 	}
 }
 
-// reconsider decides how closely to read the fabric, and when to decide anew.
-func (w *Watcher) reconsider() {
+// updateDetail decides how closely to read the fabric, and when to decide anew.
+func (w *Watcher) updateDetail() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.timer != nil {
 		w.timer.Stop()
 		w.timer = nil
 	}
-	since := time.Since(w.visit)
-	next, then := Asleep, time.Duration(0)
+	since := time.Since(w.lastViewerLeft)
+	next, then := Paused, time.Duration(0)
 	switch {
 	case w.viewers > 0:
-		next = Looks
-	case since < linger:
-		next, then = Looks, linger-since
+		next = WithVitals
+	case since < lingerDelay:
+		next, then = WithVitals, lingerDelay-since
 	case w.cfg.Always:
-		next = Glances
-	case since < Hour && !w.past.Get().Recorded: // a viewer who comes back within the hour wants to see it
-		next, then = Glances, Hour-since
+		next = RecordsOnly
+	case since < Window && !w.history.Get().Recorded: // a viewer who comes back within the hour wants to see it
+		next, then = RecordsOnly, Window-since
 	}
 	if then > 0 && w.ctx.Err() == nil {
-		w.timer = time.AfterFunc(then, w.reconsider)
+		w.timer = time.AfterFunc(then, w.updateDetail)
 	}
-	w.effort.Update(func(now Effort) (Effort, bool) { return next, next != now })
+	w.detail.Update(func(now Detail) (Detail, bool) { return next, next != now })
 }
 
 // run reads the fabric until the watcher ends, always with the effort that reconsider has decided.
 func (w *Watcher) run() {
 	for w.ctx.Err() == nil {
-		effort, changed := w.effort.Load()
-		if effort == Asleep { // the old scene is dropped, so that nobody is shown it later
-			w.now.Update(func(s Scene) (Scene, bool) { return Scene{Number: s.Number + 1}, true })
+		detail, changed := w.detail.Load()
+		if detail == Paused { // the old scene is dropped, so that nobody is shown it later
+			w.current.Update(func(s Snapshot) (Snapshot, bool) { return Snapshot{Number: s.Number + 1}, true })
 			select {
 			case <-changed:
 			case <-w.ctx.Done():
@@ -170,9 +170,9 @@ func (w *Watcher) run() {
 		}
 		ctx, cancel := context.WithCancel(w.ctx)
 		var wg sync.WaitGroup
-		wg.Go(func() { defer cancel(); w.watch(ctx, effort) })
-		if effort == Looks {
-			wg.Go(func() { w.remember(ctx) })
+		wg.Go(func() { defer cancel(); w.watch(ctx, detail) })
+		if detail == WithVitals {
+			wg.Go(func() { w.followRecorder(ctx) })
 		}
 		select {
 		case <-changed:
@@ -184,9 +184,9 @@ func (w *Watcher) run() {
 }
 
 // watch shows what the fabric is like until ctx ends.
-func (w *Watcher) watch(ctx context.Context, effort Effort) {
+func (w *Watcher) watch(ctx context.Context, detail Detail) {
 	cfg := w.cfg.Fabric
-	if effort != Looks {
+	if detail != WithVitals {
 		cfg.Ask = 0
 	}
 	for ctx.Err() == nil {
@@ -195,35 +195,35 @@ func (w *Watcher) watch(ctx context.Context, effort Effort) {
 			case ctx.Err() != nil:
 				return
 			case err != nil:
-				w.lose(err)
+				w.publishOutage(err)
 			default:
-				w.show(f, effort)
+				w.publishSnapshot(f, detail)
 			}
 		}
-		pause.For(ctx, again) // the watch has ended, because the connection is closed for good or the configuration is wrong
+		pause.For(ctx, retryDelay) // the watch has ended, because the connection is closed for good or the configuration is wrong
 	}
 }
 
-// show makes f the newest snapshot.
-func (w *Watcher) show(f *status.Fabric, effort Effort) {
-	last := w.now.Get()
-	w.witness(last.Fabric, f)
-	next := Scene{Number: last.Number + 1, Fabric: f, Effort: effort}
-	if last.Away == nil {
-		next.Before = last.Fabric
+// publishSnapshot makes f the newest snapshot.
+func (w *Watcher) publishSnapshot(f *status.Fabric, detail Detail) {
+	last := w.current.Get()
+	w.recordLocally(last.Fabric, f)
+	next := Snapshot{Number: last.Number + 1, Fabric: f, Detail: detail}
+	if last.Outage == nil {
+		next.Previous = last.Fabric
 	}
-	w.now.Store(next)
+	w.current.Store(next)
 }
 
-// lose notes that the fabric cannot be read. The last snapshot stays.
-func (w *Watcher) lose(err error) {
+// publishOutage notes that the fabric cannot be read. The last snapshot stays.
+func (w *Watcher) publishOutage(err error) {
 	w.cfg.Logger.Debug("the fabric cannot be read", "err", err)
-	w.now.Update(func(s Scene) (Scene, bool) {
-		if s.Away != nil {
+	w.current.Update(func(s Snapshot) (Snapshot, bool) {
+		if s.Outage != nil {
 			return s, false
 		}
 		s.Number++
-		s.Before, s.Away = nil, &Away{time.Now(), err}
+		s.Previous, s.Outage = nil, &Outage{time.Now(), err}
 		return s, true
 	})
 }

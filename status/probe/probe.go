@@ -24,9 +24,9 @@ func Handler(ctx context.Context, node *fabric.Node) http.Handler {
 		if err := context.Cause(node.Context()); err != nil {
 			wrong = append(wrong, "node: "+err.Error())
 		}
-		answer(w, wrong)
+		writeResult(w, wrong)
 	})
-	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) { answer(w, unready(ctx, node)) })
+	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) { writeResult(w, notReadyReasons(ctx, node)) })
 	mux.HandleFunc("GET /leader", func(w http.ResponseWriter, r *http.Request) {
 		name := r.URL.Query().Get("election")
 		leads, known := inside.Host(node).Session.Leads()[name]
@@ -34,18 +34,18 @@ func Handler(ctx context.Context, node *fabric.Node) http.Handler {
 		case name == "":
 			http.Error(w, "which election? /leader?election=NAME", http.StatusBadRequest)
 		case leads:
-			answer(w, nil)
+			writeResult(w, nil)
 		case !known:
-			answer(w, []string{fmt.Sprintf("election %q: this process does not stand for it", name)})
+			writeResult(w, []string{fmt.Sprintf("election %q: this process does not stand for it", name)})
 		default:
-			answer(w, []string{fmt.Sprintf("election %q: another process leads, or nobody", name)})
+			writeResult(w, []string{fmt.Sprintf("election %q: another process leads, or nobody", name)})
 		}
 	})
 	return mux
 }
 
-// answer writes 200 and "ok", or 503 and what is wrong.
-func answer(w http.ResponseWriter, wrong []string) {
+// writeResult writes 200 and "ok", or 503 and what is wrong.
+func writeResult(w http.ResponseWriter, wrong []string) {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
@@ -55,8 +55,8 @@ func answer(w http.ResponseWriter, wrong []string) {
 	fmt.Fprintln(w, cmp.Or(strings.Join(wrong, "\n"), "ok"))
 }
 
-// unready returns why the process cannot do its work.
-func unready(ctx context.Context, node *fabric.Node) (why []string) {
+// notReadyReasons returns why the process cannot do its work.
+func notReadyReasons(ctx context.Context, node *fabric.Node) (why []string) {
 	s := inside.Host(node).Session
 	if err := context.Cause(node.Context()); err != nil {
 		return []string{"node: " + err.Error()}

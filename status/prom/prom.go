@@ -21,7 +21,7 @@ func Handler(node *fabric.Node, more ...prometheus.Collector) http.Handler {
 	r.MustRegister(Collector(node), collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	r.MustRegister(more...)
 	if r.Register(Fabric(node)) != nil { // more has Mail, or Fabric itself
-		r.Register(whole(node, gauge.Whole))
+		r.Register(fabricCollector(node, gauge.FabricWide))
 	}
 	return promhttp.HandlerFor(r, promhttp.HandlerOpts{})
 }
@@ -30,10 +30,10 @@ func Handler(node *fabric.Node, more ...prometheus.Collector) http.Handler {
 // durable messages. So an alert fires even if the processes that it is about are gone. Fabric asks NATS when
 // Prometheus asks, for 3 s at most. In a fabric of more than 32 members, only the coordinator and passive nodes do that.
 func Fabric(node *fabric.Node) prometheus.Collector {
-	return whole(node, slices.Concat(gauge.Whole, gauge.Mail))
+	return fabricCollector(node, slices.Concat(gauge.FabricWide, gauge.Mail))
 }
 
-func whole(node *fabric.Node, families []*gauge.Family) prometheus.Collector {
+func fabricCollector(node *fabric.Node, families []*gauge.Family) prometheus.Collector {
 	source, ctx := gauge.New(node), context.WithoutCancel(node.Context())
 	return newCollector(families, prometheus.Labels{"fabric": source.Fabric()}, func() (string, []gauge.Sample) { return "", source.ReadFabric(ctx) })
 }
@@ -51,7 +51,7 @@ func Collector(node *fabric.Node) prometheus.Collector {
 func Mail(last func() *status.Fabric) prometheus.Collector {
 	return newCollector(gauge.Mail, nil, func() (string, []gauge.Sample) {
 		if f := last(); f != nil {
-			return gauge.Label(f.Cluster, f.Env), gauge.Of(f)
+			return gauge.Label(f.Cluster, f.Env), gauge.SamplesOf(f)
 		}
 		return "", nil
 	})
@@ -59,9 +59,9 @@ func Mail(last func() *status.Fabric) prometheus.Collector {
 
 // A collector turns samples into metrics.
 type collector struct {
-	read  func() (fabric string, _ []gauge.Sample)
-	fixed prometheus.Labels // either this has the label fabric, or read returns its value
-	descs map[*gauge.Family]*prometheus.Desc
+	read        func() (fabric string, _ []gauge.Sample)
+	constLabels prometheus.Labels // either this has the label fabric, or read returns its value
+	descs       map[*gauge.Family]*prometheus.Desc
 }
 
 func newCollector(families []*gauge.Family, fixed prometheus.Labels, read func() (string, []gauge.Sample)) *collector {
@@ -74,13 +74,13 @@ func newCollector(families []*gauge.Family, fixed prometheus.Labels, read func()
 		if f.Label != "" {
 			labels = append(labels, f.Label)
 		}
-		c.descs[f] = prometheus.NewDesc(nameOf(f), f.Help, labels, fixed)
+		c.descs[f] = prometheus.NewDesc(metricName(f), f.Help, labels, fixed)
 	}
 	return c
 }
 
-// nameOf returns the family's name in the form that Prometheus recommends.
-func nameOf(f *gauge.Family) string {
+// metricName returns the family's name in the form that Prometheus recommends.
+func metricName(f *gauge.Family) string {
 	name := prometheus.BuildFQName("natsfabric", "", f.Name)
 	if f.Unit != "" {
 		name += "_" + f.Unit
@@ -107,11 +107,11 @@ func (c *collector) Collect(metrics chan<- prometheus.Metric) {
 		if s.Counter {
 			kind = prometheus.CounterValue
 		}
-		if c.fixed == nil {
+		if c.constLabels == nil {
 			labels = append(labels, fabric)
 		}
 		if s.Label != "" {
-			labels = append(labels, s.Of)
+			labels = append(labels, s.LabelValue)
 		}
 		metrics <- prometheus.MustNewConstMetric(c.descs[s.Family], kind, s.Value, labels...)
 	}

@@ -17,54 +17,54 @@ import (
 )
 
 const (
-	// beatEvery is how often the page's server tells each viewer that it is there.
-	beatEvery = 5 * time.Second
-	// writeTime is how long a viewer may take to read what was sent to it.
-	writeTime = 10 * time.Second
-	// readTime bounds how long a request waits for the fabric.
-	readTime = 8 * time.Second
+	// heartbeatInterval is how often the page's server tells each viewer that it is there.
+	heartbeatInterval = 5 * time.Second
+	// writeTimeout is how long a viewer may take to read what was sent to it.
+	writeTimeout = 10 * time.Second
+	// readTimeout bounds how long a request waits for the fabric.
+	readTimeout = 8 * time.Second
 	// maxViewers is how many viewers may follow the events at the same time.
 	maxViewers = 200
 )
 
 // A viewer follows the events over one connection.
 type viewer struct {
-	page    *Page
-	w       http.ResponseWriter
-	control *http.ResponseController
-	scene   uint64 // the number of the last scene that was sent
-	event   uint64 // the number of the next event
-	from    time.Time
-	told    bool // the viewer has been sent the past
+	page         *Page
+	w            http.ResponseWriter
+	control      *http.ResponseController
+	lastSnapshot uint64 // the number of the last scene that was sent
+	nextEvent    uint64 // the number of the next event
+	historyFrom  time.Time
+	historySent  bool // the viewer has been sent the past
 }
 
-// events sends the fabric, and then what changes, until the viewer has gone.
-func (p *Page) events(w http.ResponseWriter, r *http.Request) {
+// serveEvents sends the fabric, and then what changes, until the viewer has gone.
+func (p *Page) serveEvents(w http.ResponseWriter, r *http.Request) {
 	if p.watcher.Viewers() >= maxViewers {
 		http.Error(w, "too many people look at this page", http.StatusServiceUnavailable)
 		return
 	}
-	defer p.watcher.Enter()()
+	defer p.watcher.AddViewer()()
 	w.Header().Set("Content-Type", "text/event-stream")
 	w.Header().Set("X-Accel-Buffering", "no") // for nginx
 	v := &viewer{page: p, w: w, control: http.NewResponseController(w)}
 	if err := v.control.SetReadDeadline(time.Time{}); err != nil && !errors.Is(err, http.ErrNotSupported) {
 		return
 	}
-	beat := time.NewTicker(beatEvery)
+	beat := time.NewTicker(heartbeatInterval)
 	defer beat.Stop()
-	err := v.send("beat", beatNow())
+	err := v.send("beat", heartbeat())
 	for err == nil {
-		now, sceneChanged := p.watcher.Now()
-		past, pastChanged := p.watcher.Past()
-		if err = cmp.Or(v.remember(past), v.show(now)); err != nil {
+		now, snapshotChanged := p.watcher.Current()
+		past, pastChanged := p.watcher.History()
+		if err = cmp.Or(v.sendHistory(past), v.sendSnapshot(now)); err != nil {
 			break
 		}
 		select {
-		case <-sceneChanged:
+		case <-snapshotChanged:
 		case <-pastChanged:
 		case <-beat.C:
-			err = v.send("beat", beatNow())
+			err = v.send("beat", heartbeat())
 		case <-r.Context().Done():
 			return
 		case <-p.watcher.Done():
@@ -74,13 +74,13 @@ func (p *Page) events(w http.ResponseWriter, r *http.Request) {
 	p.cfg.Logger.Debug("a viewer has gone", "err", err)
 }
 
-func beatNow() []byte {
+func heartbeat() []byte {
 	return fmt.Appendf(nil, `{"time":%q}`, time.Now().UTC().Format(time.RFC3339Nano))
 }
 
 // send sends one event. It replaces the server's timeouts, which are meant for answers that end.
 func (v *viewer) send(name string, data []byte) error {
-	if err := v.control.SetWriteDeadline(time.Now().Add(writeTime)); err != nil && !errors.Is(err, http.ErrNotSupported) {
+	if err := v.control.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil && !errors.Is(err, http.ErrNotSupported) {
 		return err
 	}
 	if _, err := fmt.Fprintf(v.w, "event: %s\ndata: %s\n\n", name, data); err != nil {
@@ -89,30 +89,30 @@ func (v *viewer) send(name string, data []byte) error {
 	return v.control.Flush()
 }
 
-// show sends the part of s that the viewer has not seen.
-func (v *viewer) show(s statuswatch.Scene) error {
-	last := v.scene
-	if s.Number == last || s.Fabric == nil && s.Away == nil {
+// sendSnapshot sends the part of s that the viewer has not seen.
+func (v *viewer) sendSnapshot(s statuswatch.Snapshot) error {
+	last := v.lastSnapshot
+	if s.Number == last || s.Fabric == nil && s.Outage == nil {
 		return nil
 	}
-	v.scene = s.Number
-	f := v.page.frameOf(s)
-	if f.change != nil && last == s.Number-1 {
-		return v.send("change", f.change())
+	v.lastSnapshot = s.Number
+	f := v.page.encode(s)
+	if f.diff != nil && last == s.Number-1 {
+		return v.send("change", f.diff())
 	}
-	if s.Fabric != nil && (s.Away == nil || last == 0) {
-		if err := v.send("fabric", f.whole()); err != nil {
+	if s.Fabric != nil && (s.Outage == nil || last == 0) {
+		if err := v.send("fabric", f.full()); err != nil {
 			return err
 		}
 	}
-	if s.Away == nil {
+	if s.Outage == nil {
 		return nil
 	}
-	return v.send("away", encoded(away{s.Away.Since.UTC(), reasonOf(s.Away.Err), v.page.pid()}))
+	return v.send("away", marshal(outageEvent{s.Outage.Since.UTC(), outageReason(s.Outage.Err), v.page.pid()}))
 }
 
-// away tells viewers since when the fabric cannot be read, and why.
-type away struct {
+// outageEvent tells viewers since when the fabric cannot be read, and why.
+type outageEvent struct {
 	Since  time.Time  `json:"since"`
 	Reason string     `json:"reason"`
 	PID    fabric.PID `json:"pid,omitempty"` // of the process that serves the page
@@ -126,8 +126,8 @@ func (p *Page) pid() fabric.PID {
 	return ""
 }
 
-// reasonOf says why the fabric cannot be read. It does not name servers or their addresses.
-func reasonOf(err error) string {
+// outageReason says why the fabric cannot be read. It does not name servers or their addresses.
+func outageReason(err error) string {
 	switch {
 	case errors.Is(err, fabric.ErrDisconnected):
 		return "the connection to NATS is lost"
@@ -137,40 +137,40 @@ func reasonOf(err error) string {
 	return "NATS does not answer"
 }
 
-// remember sends the part of the past that the viewer does not know.
-func (v *viewer) remember(h statuswatch.Past) error {
+// sendHistory sends the part of the past that the viewer does not know.
+func (v *viewer) sendHistory(h statuswatch.History) error {
 	end := h.First + uint64(len(h.Events))
-	if v.told && v.event >= h.First && v.from.Equal(h.From) {
-		if v.event == end {
+	if v.historySent && v.nextEvent >= h.First && v.historyFrom.Equal(h.From) {
+		if v.nextEvent == end {
 			return nil
 		}
-		events := h.Events[v.event-h.First:]
-		v.event = end
-		return v.send("happened", encoded(events))
+		events := h.Events[v.nextEvent-h.First:]
+		v.nextEvent = end
+		return v.send("happened", marshal(events))
 	}
 	events := h.Events
 	if events == nil {
 		events = []status.Event{}
 	}
-	v.told, v.event, v.from = true, end, h.From
-	return v.send("past", encoded(struct {
+	v.historySent, v.nextEvent, v.historyFrom = true, end, h.From
+	return v.send("past", marshal(struct {
 		From     time.Time      `json:"from"`
 		Recorded bool           `json:"recorded"`
 		Events   []status.Event `json:"events"`
 	}{h.From, h.Recorded, events}))
 }
 
-// read waits for a snapshot that includes the answers of the members.
-func (p *Page) read(ctx context.Context) (*status.Fabric, error) {
-	defer p.watcher.Enter()()
-	ctx, cancel := context.WithTimeout(ctx, readTime)
+// awaitSnapshot waits for a snapshot that includes the answers of the members.
+func (p *Page) awaitSnapshot(ctx context.Context) (*status.Fabric, error) {
+	defer p.watcher.AddViewer()()
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	for {
-		now, changed := p.watcher.Now()
+		now, changed := p.watcher.Current()
 		switch {
-		case now.Away != nil:
-			return nil, fmt.Errorf("%s, since %s", reasonOf(now.Away.Err), now.Away.Since.Format(time.TimeOnly))
-		case now.Fabric != nil && now.Effort == statuswatch.Looks:
+		case now.Outage != nil:
+			return nil, fmt.Errorf("%s, since %s", outageReason(now.Outage.Err), now.Outage.Since.Format(time.TimeOnly))
+		case now.Fabric != nil && now.Detail == statuswatch.WithVitals:
 			return now.Fabric, nil
 		}
 		select {
@@ -183,20 +183,20 @@ func (p *Page) read(ctx context.Context) (*status.Fabric, error) {
 	}
 }
 
-// snapshot returns a snapshot of the present, or of the moment that the request names. If there is none, it answers with
+// requestedSnapshot returns a snapshot of the present, or of the moment that the request names. If there is none, it answers with
 // the reason, and returns nil.
-func (p *Page) snapshot(w http.ResponseWriter, r *http.Request) *status.Fabric {
+func (p *Page) requestedSnapshot(w http.ResponseWriter, r *http.Request) *status.Fabric {
 	var f *status.Fabric
 	var err error
 	if at := r.URL.Query().Get("at"); at == "" {
-		f, err = p.read(r.Context())
+		f, err = p.awaitSnapshot(r.Context())
 	} else {
 		moment, parseErr := time.Parse(time.RFC3339, at)
 		if parseErr != nil {
 			http.Error(w, "at is no time as 2026-12-21T14:42:07Z", http.StatusBadRequest)
 			return nil
 		}
-		ctx, cancel := context.WithTimeout(r.Context(), readTime)
+		ctx, cancel := context.WithTimeout(r.Context(), readTimeout)
 		defer cancel()
 		f, err = p.watcher.At(ctx, moment)
 	}
@@ -204,24 +204,24 @@ func (p *Page) snapshot(w http.ResponseWriter, r *http.Request) *status.Fabric {
 	case errors.Is(err, status.ErrNoHistory):
 		http.Error(w, "nobody recorded the fabric then", http.StatusNotFound)
 	case err != nil:
-		http.Error(w, plain(err.Error()), http.StatusServiceUnavailable)
+		http.Error(w, stripControls(err.Error()), http.StatusServiceUnavailable)
 	default:
 		return f
 	}
 	return nil
 }
 
-// json answers with a snapshot for programs.
-func (p *Page) json(w http.ResponseWriter, r *http.Request) {
-	if f := p.snapshot(w, r); f != nil {
+// serveJSON answers with a snapshot for programs.
+func (p *Page) serveJSON(w http.ResponseWriter, r *http.Request) {
+	if f := p.requestedSnapshot(w, r); f != nil {
 		w.Header().Set("Content-Type", "application/json")
-		w.Write(encoded(f)) // this fails only if the reader has gone
+		w.Write(marshal(f)) // this fails only if the reader has gone
 	}
 }
 
-// text answers with a snapshot for people.
-func (p *Page) text(w http.ResponseWriter, r *http.Request) {
-	f := p.snapshot(w, r)
+// serveText answers with a snapshot for people.
+func (p *Page) serveText(w http.ResponseWriter, r *http.Request) {
+	f := p.requestedSnapshot(w, r)
 	if f == nil {
 		return
 	}
@@ -230,16 +230,16 @@ func (p *Page) text(w http.ResponseWriter, r *http.Request) {
 	defer t.Flush()
 	fmt.Fprintf(t, "%s/%s at %s; members: %d\n\n", f.Cluster, f.Env, f.Time.Format(time.DateTime), len(f.Members))
 	for cause, below := range f.Causes() {
-		fmt.Fprintf(t, "%s: %s", cause.Severity, plain(cause.Text))
+		fmt.Fprintf(t, "%s: %s", cause.Severity, stripControls(cause.Text))
 		if cause.Next != "" { // a problem of the past has none
-			fmt.Fprintf(t, "; see: %s", plain(cause.Next))
+			fmt.Fprintf(t, "; see: %s", stripControls(cause.Next))
 		}
 		fmt.Fprintln(t)
 		for _, so := range below {
-			fmt.Fprintf(t, "  so: %s\n", plain(so.Text))
+			fmt.Fprintf(t, "  so: %s\n", stripControls(so.Text))
 		}
 		if cause.Fix != "" {
-			fmt.Fprintf(t, "  fix: %s\n", plain(cause.Fix))
+			fmt.Fprintf(t, "  fix: %s\n", stripControls(cause.Fix))
 		}
 	}
 	for _, e := range f.Elections {
@@ -248,10 +248,10 @@ func (p *Page) text(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	for _, j := range f.Jobs {
-		fmt.Fprintf(t, "%s\t%s\n", j.Name, plain(j.Outcome()))
+		fmt.Fprintf(t, "%s\t%s\n", j.Name, stripControls(j.Outcome()))
 	}
 	for _, s := range f.Streams {
-		fmt.Fprintf(t, "%s\t%d behind in %s, %d stuck\n", s.Group, s.Behind, plain(s.Name), s.StuckKeys)
+		fmt.Fprintf(t, "%s\t%d behind in %s, %d stuck\n", s.Group, s.Behind, stripControls(s.Name), s.StuckKeys)
 	}
 	for _, g := range f.Groups {
 		fmt.Fprintf(t, "%s\t%d of %d held\n", g.Name, g.Held, g.Total)
@@ -266,15 +266,15 @@ func (p *Page) text(w http.ResponseWriter, r *http.Request) {
 		if m.Silent {
 			silent = "\tno answer"
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s%s\n", m.PID, plain(m.Host), strings.Join(m.Leads, ", "), strings.Join(holds, ", "), silent)
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s%s\n", m.PID, stripControls(m.Host), strings.Join(m.Leads, ", "), strings.Join(holds, ", "), silent)
 	}
 	for _, d := range f.Gone {
-		fmt.Fprintf(t, "%s\t%s\t%s\n", d.PID, plain(d.Host), cmp.Or(plain(d.Reason), "it left"))
+		fmt.Fprintf(t, "%s\t%s\t%s\n", d.PID, stripControls(d.Host), cmp.Or(stripControls(d.Reason), "it left"))
 	}
 }
 
-// plain returns text in one line that cannot control a terminal, because curl prints it as it is.
-func plain(s string) string {
+// stripControls returns text in one line that cannot control a terminal, because curl prints it as it is.
+func stripControls(s string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.In(r, unicode.Cc, unicode.Bidi_Control, unicode.Zl, unicode.Zp) {
 			return '\uFFFD'

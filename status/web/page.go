@@ -48,8 +48,8 @@ type Page struct {
 
 	watcher *statuswatch.Watcher
 
-	mu    sync.Mutex // guards frame
-	frame frame      // the frame of the newest scene that somebody has seen
+	mu      sync.Mutex      // guards frame
+	encoded encodedSnapshot // the frame of the newest scene that somebody has seen
 }
 
 // New returns the page of a fabric. It does no I/O. The page ends when ctx ends or Close is called.
@@ -62,10 +62,10 @@ func New(ctx context.Context, cfg Config) (*Page, error) {
 	}
 	p := &Page{cfg: cfg, hosts: map[string]bool{}}
 	for _, h := range cfg.Hosts {
-		p.hosts[hostOf(h)] = true
+		p.hosts[normalizeHost(h)] = true
 	}
 	p.html = []byte(strings.NewReplacer("{{style}}", style, "{{script}}", script).Replace(markup))
-	p.policy = "default-src 'none'; style-src " + hashOf(style) + "; script-src " + hashOf(script) +
+	p.policy = "default-src 'none'; style-src " + cspHash(style) + "; script-src " + cspHash(script) +
 		"; connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 	p.watcher = statuswatch.Start(ctx, statuswatch.Config{Fabric: cfg.Fabric, Always: cfg.Always, Logger: cfg.Logger})
 	return p, nil
@@ -77,29 +77,29 @@ func (p *Page) Close() { p.watcher.Close() }
 
 // Latest returns the newest snapshot. It returns nil if nobody looks at the page, or if NATS is away.
 func (p *Page) Latest() *status.Fabric {
-	if now, _ := p.watcher.Now(); now.Away == nil {
+	if now, _ := p.watcher.Current(); now.Outage == nil {
 		return now.Fabric
 	}
 	return nil
 }
 
-func hashOf(text string) string {
+func cspHash(text string) string {
 	sum := sha256.Sum256([]byte(text))
 	return "'sha256-" + base64.StdEncoding.EncodeToString(sum[:]) + "'"
 }
 
-// hostOf returns the host in a Host header or an address, always in the same spelling.
-func hostOf(s string) string {
+// normalizeHost returns the host in a Host header or an address, always in the same spelling.
+func normalizeHost(s string) string {
 	if h, _, err := net.SplitHostPort(s); err == nil {
 		s = h
 	}
 	return strings.ToLower(strings.TrimSuffix(strings.Trim(s, "[]"), "."))
 }
 
-// welcome reports whether a request may be answered. It may if it names one of the page's Hosts, or if it
+// hostAllowed reports whether a request may be answered. It may if it names one of the page's Hosts, or if it
 // names this machine and came from it.
-func (p *Page) welcome(r *http.Request) bool {
-	host := hostOf(r.Host)
+func (p *Page) hostAllowed(r *http.Request) bool {
+	host := normalizeHost(r.Host)
 	if p.hosts[host] {
 		return true
 	}
@@ -118,7 +118,7 @@ func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.Set("Cache-Control", "no-store")
 	h.Set("Content-Security-Policy", p.policy)
 	switch {
-	case !p.welcome(r):
+	case !p.hostAllowed(r):
 		http.Error(w, "This page is not served under that name, or not from outside of its machine: see Config.Hosts, and --http-host of fabric-node.", http.StatusMisdirectedRequest)
 	case r.Method != http.MethodGet && r.Method != http.MethodHead:
 		h.Set("Allow", "GET, HEAD")
@@ -134,11 +134,11 @@ func (p *Page) route(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "text/html; charset=utf-8")
 		w.Write(p.html) // this fails only if the reader has gone
 	case "events":
-		p.events(w, r)
+		p.serveEvents(w, r)
 	case "status.json":
-		p.json(w, r)
+		p.serveJSON(w, r)
 	case "status.txt":
-		p.text(w, r)
+		p.serveText(w, r)
 	default:
 		http.NotFound(w, r)
 	}

@@ -11,46 +11,46 @@ import (
 	"github.com/natsfabric/natsfabric/status"
 )
 
-// encoded returns v as JSON.
-func encoded(v any) []byte {
+// marshal returns v as JSON.
+func marshal(v any) []byte {
 	data, _ := json.Marshal(v) // cannot fail: v consists of texts, numbers and times
 	return data
 }
 
-// A frame is a scene in the form in which it is sent, encoded once for all viewers.
-type frame struct {
+// An encodedSnapshot is a scene in the form in which it is sent, encoded once for all viewers.
+type encodedSnapshot struct {
 	number uint64
-	whole  func() []byte // returns the whole fabric
-	change func() []byte // returns what is new since the scene before; nil if there was no scene to compare with
+	full   func() []byte // returns the whole fabric
+	diff   func() []byte // returns what is new since the scene before; nil if there was no scene to compare with
 }
 
-// frameOf returns the frame of the newest scene.
-func (p *Page) frameOf(s statuswatch.Scene) frame {
+// encode returns the frame of the newest scene.
+func (p *Page) encode(s statuswatch.Snapshot) encodedSnapshot {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.frame.number != s.Number {
-		p.frame = frame{number: s.Number, whole: sync.OnceValue(func() []byte { return encoded(s.Fabric) })}
-		if s.Before != nil {
-			p.frame.change = sync.OnceValue(func() []byte { return encoded(differenceOf(s.Before, s.Fabric)) })
+	if p.encoded.number != s.Number {
+		p.encoded = encodedSnapshot{number: s.Number, full: sync.OnceValue(func() []byte { return marshal(s.Fabric) })}
+		if s.Previous != nil {
+			p.encoded.diff = sync.OnceValue(func() []byte { return marshal(diffSnapshots(s.Previous, s.Fabric)) })
 		}
 	}
-	return p.frame
+	return p.encoded
 }
 
-// A difference is what a viewer of one snapshot needs in order to show the next.
-type difference struct {
+// A snapshotDiff is what a viewer of one snapshot needs in order to show the next.
+type snapshotDiff struct {
 	// Fabric is the new snapshot, but its Members are only those that look different.
 	Fabric  *status.Fabric `json:"fabric"`
 	Without []fabric.PID   `json:"without"` // those who are no longer members
 	Order   []fabric.PID   `json:"order"`   // the order of all members; null if it is as before
 }
 
-// differenceOf returns the difference between two snapshots. It leaves out members that have only counted
+// diffSnapshots returns the difference between two snapshots. It leaves out members that have only counted
 // on, because the page does not show their counters. So of 1000 members only few are sent.
-func differenceOf(before, now *status.Fabric) difference {
+func diffSnapshots(before, now *status.Fabric) snapshotDiff {
 	next := *now
 	next.Members = []status.Member{}
-	d := difference{Fabric: &next, Without: []fabric.PID{}}
+	d := snapshotDiff{Fabric: &next, Without: []fabric.PID{}}
 	old := make(map[fabric.PID]*status.Member, len(before.Members))
 	for i := range before.Members {
 		old[before.Members[i].PID] = &before.Members[i]
@@ -59,7 +59,7 @@ func differenceOf(before, now *status.Fabric) difference {
 	for i := range now.Members {
 		m := &now.Members[i]
 		same = same && before.Members[i].PID == m.PID
-		if was := old[m.PID]; was == nil || !alike(was, m) {
+		if was := old[m.PID]; was == nil || !rendersSame(was, m) {
 			next.Members = append(next.Members, *m)
 		}
 		delete(old, m.PID)
@@ -76,9 +76,9 @@ func differenceOf(before, now *status.Fabric) difference {
 	return d
 }
 
-// alike reports whether two states of a member look the same on the page.
-func alike(a, b *status.Member) bool {
-	if (a.Vitals == nil) != (b.Vitals == nil) || a.Vitals != nil && percent(a.Vitals) != percent(b.Vitals) {
+// rendersSame reports whether two states of a member look the same on the page.
+func rendersSame(a, b *status.Member) bool {
+	if (a.Vitals == nil) != (b.Vitals == nil) || a.Vitals != nil && inboxPercent(a.Vitals) != inboxPercent(b.Vitals) {
 		return false
 	}
 	x, y := *a, *b
@@ -86,8 +86,8 @@ func alike(a, b *status.Member) bool {
 	return reflect.DeepEqual(x, y)
 }
 
-// percent returns how full an inbox is, as the page shows it. Only a full inbox has 100.
-func percent(v *status.Vitals) int {
+// inboxPercent returns how full an inbox is, as the page shows it. Only a full inbox has 100.
+func inboxPercent(v *status.Vitals) int {
 	if fill := v.Fill(); fill < 1 {
 		return min(int(math.Round(fill*100)), 99)
 	}

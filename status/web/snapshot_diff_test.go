@@ -12,7 +12,7 @@ import (
 )
 
 // apply is what the page does with a difference.
-func apply(before []status.Member, d difference) []status.Member {
+func apply(before []status.Member, d snapshotDiff) []status.Member {
 	members := map[fabric.PID]status.Member{}
 	var order []fabric.PID
 	for _, m := range before {
@@ -65,18 +65,18 @@ func TestDifference(t *testing.T) {
 		"one more":         {same(append([]status.Member{member("new")}, before.Members...)), 1, 0, true},
 		"nobody":           {same(nil), 0, 1000, true},
 	} {
-		d := differenceOf(before, c.now)
+		d := diffSnapshots(before, c.now)
 		if len(d.Fabric.Members) != c.sent || len(d.Without) != c.without || (d.Order != nil) != c.order {
 			t.Errorf("%s: %d members are sent, %d gone, a new order %v", name, len(d.Fabric.Members), len(d.Without), d.Order != nil)
 		}
-		var read difference
-		natstest.Check(t, json.Unmarshal(encoded(d), &read))
+		var read snapshotDiff
+		natstest.Check(t, json.Unmarshal(marshal(d), &read))
 		after := apply(before.Members, read)
 		if len(after) != len(c.now.Members) {
 			t.Fatalf("%s: the page has %d members, want %d", name, len(after), len(c.now.Members))
 		}
 		for i := range after {
-			if m := &c.now.Members[i]; after[i].PID != m.PID || !reflect.DeepEqual(after[i].Leads, m.Leads) || percent(after[i].Vitals) != percent(m.Vitals) {
+			if m := &c.now.Members[i]; after[i].PID != m.PID || !reflect.DeepEqual(after[i].Leads, m.Leads) || inboxPercent(after[i].Vitals) != inboxPercent(m.Vitals) {
 				t.Errorf("%s: the page has %+v, want %+v", name, after[i], *m)
 			}
 		}

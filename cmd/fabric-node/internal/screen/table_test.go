@@ -35,7 +35,7 @@ func TestListingWithLongNames(t *testing.T) {
 			}
 		}
 	}
-	if got := Shortened("東京-web-1", 6); got != "東…b-1" {
+	if got := TruncateMiddle("東京-web-1", 6); got != "東…b-1" {
 		t.Errorf("got %q", got)
 	}
 }

@@ -20,15 +20,15 @@ import (
 // including line breaks and tabs. A screen does it for everything that is written to a terminal, so that no
 // command can forget it.
 
-// Acting are the characters that a terminal acts on instead of showing them.
-var Acting = []*unicode.RangeTable{unicode.Cc, unicode.Bidi_Control, unicode.Zl, unicode.Zp}
+// ControlChars are the characters that a terminal acts on instead of showing them.
+var ControlChars = []*unicode.RangeTable{unicode.Cc, unicode.Bidi_Control, unicode.Zl, unicode.Zp}
 
 // OneLine returns s in one line, without characters that a terminal acts on.
-func OneLine(s string) string { return Visible(s, "") }
+func OneLine(s string) string { return Escape(s, "") }
 
-// Visible escapes the characters that a terminal acts on, except those in kept.
-func Visible(s, kept string) string {
-	acts := func(r rune) bool { return unicode.In(r, Acting...) && !strings.ContainsRune(kept, r) }
+// Escape escapes the characters that a terminal acts on, except those in kept.
+func Escape(s, kept string) string {
+	acts := func(r rune) bool { return unicode.In(r, ControlChars...) && !strings.ContainsRune(kept, r) }
 	if utf8.ValidString(s) && !strings.ContainsFunc(s, acts) {
 		return s
 	}
@@ -54,8 +54,8 @@ func Visible(s, kept string) string {
 
 // A Terminal writes to a terminal. It escapes everything that the terminal would act on.
 type Terminal struct {
-	w    io.Writer
-	rest []byte // the first bytes of a character that the next Write completes
+	w           io.Writer
+	partialRune []byte // the first bytes of a character that the next Write completes
 }
 
 // On returns w itself, unless it is a terminal.
@@ -67,15 +67,15 @@ func On(w io.Writer) io.Writer {
 }
 
 func (s *Terminal) Write(p []byte) (int, error) {
-	text := append(s.rest, p...)
+	text := append(s.partialRune, p...)
 	whole := len(text)
 	for i := max(0, whole-utf8.UTFMax+1); i < whole; i++ {
 		if utf8.RuneStart(text[i]) && !utf8.FullRune(text[i:]) {
 			whole = i
 		}
 	}
-	s.rest = append([]byte(nil), text[whole:]...)
-	if _, err := io.WriteString(s.w, Visible(string(text[:whole]), "\n\t")); err != nil {
+	s.partialRune = append([]byte(nil), text[whole:]...)
+	if _, err := io.WriteString(s.w, Escape(string(text[:whole]), "\n\t")); err != nil {
 		return 0, err
 	}
 	return len(p), nil

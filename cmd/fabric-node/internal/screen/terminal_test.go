@@ -46,7 +46,7 @@ func FuzzScreen(f *testing.F) {
 		if whole.String() != parts.String() {
 			t.Errorf("%q in parts is %q, want %q", data, parts.String(), whole.String())
 		}
-		acts := func(r rune) bool { return r != '\n' && r != '\t' && unicode.In(r, Acting...) }
+		acts := func(r rune) bool { return r != '\n' && r != '\t' && unicode.In(r, ControlChars...) }
 		if !utf8.Valid(whole.Bytes()) || strings.ContainsFunc(whole.String(), acts) {
 			t.Errorf("%q is shown as %q", data, whole.String())
 		}

@@ -9,22 +9,22 @@ import (
 	"github.com/natsfabric/natsfabric/status"
 )
 
-// fewJobs is how many jobs are listed, unless all are asked for.
-const fewJobs = 20
+// maxListedJobs is how many jobs are listed, unless all are asked for.
+const maxListedJobs = 20
 
-// troubled reports whether a job needs a person.
-func troubled(j status.Job) bool { return j.Result.Bad() || j.Overdue }
+// jobNeedsAttention reports whether a job needs a person.
+func jobNeedsAttention(j status.Job) bool { return j.Result.Bad() || j.Overdue }
 
-// troubledFirst returns the jobs, first those that need a person.
-func troubledFirst(jobs []status.Job) []status.Job {
-	well := slices.DeleteFunc(slices.Clone(jobs), troubled)
-	return append(slices.DeleteFunc(slices.Clone(jobs), func(j status.Job) bool { return !troubled(j) }), well...)
+// jobsByUrgency returns the jobs, first those that need a person.
+func jobsByUrgency(jobs []status.Job) []status.Job {
+	well := slices.DeleteFunc(slices.Clone(jobs), jobNeedsAttention)
+	return append(slices.DeleteFunc(slices.Clone(jobs), func(j status.Job) bool { return !jobNeedsAttention(j) }), well...)
 }
 
-func jobsOf(f *status.Fabric, all bool) *screen.Table {
+func jobsTable(f *status.Fabric, all bool) *screen.Table {
 	t := screen.NewTable("JOB", "LAST", "BY", ">AGO", ">TOOK", "NEXT")
-	for i, j := range troubledFirst(f.Jobs) {
-		if i == fewJobs && !all {
+	for i, j := range jobsByUrgency(f.Jobs) {
+		if i == maxListedJobs && !all {
 			t.Add(fmt.Sprintf("%d more", len(f.Jobs)-i))
 			break
 		}
@@ -35,13 +35,13 @@ func jobsOf(f *status.Fabric, all bool) *screen.Table {
 		if !j.Ended.IsZero() {
 			took = screen.Age(j.Took())
 		}
-		t.Add(j.Name, j.Outcome(), j.By, ago, took, nextOf(f, j))
+		t.Add(j.Name, j.Outcome(), j.By, ago, took, nextRunText(f, j))
 	}
 	return t
 }
 
-// nextOf says when a job is due.
-func nextOf(f *status.Fabric, j status.Job) string {
+// nextRunText says when a job is due.
+func nextRunText(f *status.Fabric, j status.Job) string {
 	switch {
 	case j.Overdue:
 		return "overdue"
@@ -51,7 +51,7 @@ func nextOf(f *status.Fabric, j status.Job) string {
 	return "in " + screen.Age(j.Next.Sub(f.Time))
 }
 
-func seatsOf(f *status.Fabric) *screen.Table {
+func limitsTable(f *status.Fabric) *screen.Table {
 	t := screen.NewTable("LIMIT", ">SEATS", "TAKEN BY", "WAITING")
 	for _, l := range f.Limits {
 		var pids, waiting []string
@@ -66,7 +66,7 @@ func seatsOf(f *status.Fabric) *screen.Table {
 	return t
 }
 
-func streamsOf(f *status.Fabric) *screen.Table {
+func streamsTable(f *status.Fabric) *screen.Table {
 	t := screen.NewTable("STREAM", "GROUP", ">MEMBERS", ">BEHIND", ">OLDEST", ">STUCK", ">SKIPPED")
 	for _, s := range f.Streams {
 		oldest := ""
@@ -78,14 +78,14 @@ func streamsOf(f *status.Fabric) *screen.Table {
 	return t
 }
 
-// fewStuck is how many stuck keys of a group are listed, unless all are asked for.
-const fewStuck = 3
+// maxListedStuckKeys is how many stuck keys of a group are listed, unless all are asked for.
+const maxListedStuckKeys = 3
 
-func stuckOf(f *status.Fabric, all bool) (t *screen.Table, rows int) {
+func stuckKeysTable(f *status.Fabric, all bool) (t *screen.Table, rows int) {
 	t = screen.NewTable("STUCK", "GROUP", ">MESSAGE", ">ATTEMPTS", "LAST ERROR")
 	for _, s := range f.Streams {
 		for i, k := range s.Stuck {
-			if i < fewStuck || all {
+			if i < maxListedStuckKeys || all {
 				t.Add(k.Key, s.Group, k.Sequence, k.Attempts, k.Failure)
 				rows++
 			}
@@ -94,13 +94,13 @@ func stuckOf(f *status.Fabric, all bool) (t *screen.Table, rows int) {
 	return t, rows
 }
 
-// services returns the elections that somebody should lead all the time.
-func services(f *status.Fabric) []status.Election {
+// serviceElections returns the elections that somebody should lead all the time.
+func serviceElections(f *status.Fabric) []status.Election {
 	return slices.DeleteFunc(slices.Clone(f.Elections), func(e status.Election) bool { return e.Job || e.Seat })
 }
 
-// duties returns at most most lines for top: one for each stream, limit and job.
-func duties(f *status.Fabric, width, most int) (lines []string) {
+// workloadLines returns at most most lines for top: one for each stream, limit and job.
+func workloadLines(f *status.Fabric, width, most int) (lines []string) {
 	add := func(name, format string, args ...any) {
 		lines = append(lines, pad(name, 16)+" "+strings.TrimRight(pad(fmt.Sprintf(format, args...), width-17), " "))
 	}
@@ -110,15 +110,15 @@ func duties(f *status.Fabric, width, most int) (lines []string) {
 	for _, l := range f.Limits {
 		add(l.Name, "%d of %d seats taken, %d waiting", len(l.Seats), l.AtMost, len(l.Waiting))
 	}
-	for _, j := range troubledFirst(f.Jobs) {
+	for _, j := range jobsByUrgency(f.Jobs) {
 		last := j.Outcome()
 		if !j.Began.IsZero() {
-			last += fmt.Sprintf(", %s ago by %s", short(f.Time.Sub(j.Began)), j.By)
+			last += fmt.Sprintf(", %s ago by %s", shortAge(f.Time.Sub(j.Began)), j.By)
 		}
-		add(j.Name, "%s  %s", last, nextOf(f, j))
+		add(j.Name, "%s  %s", last, nextRunText(f, j))
 	}
 	if len(lines) > most && most > 0 {
-		return append(lines[:most-1], styled(faintly, fmt.Sprintf("and %d more: fabric-node status", len(lines)-most+1)))
+		return append(lines[:most-1], styled(styleFaint, fmt.Sprintf("and %d more: fabric-node status", len(lines)-most+1)))
 	}
 	return lines[:min(len(lines), most)]
 }

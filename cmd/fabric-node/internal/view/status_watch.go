@@ -57,32 +57,32 @@ func Redraw(a *cli.App, f *status.Fabric, all bool, away time.Time, why error) e
 			away.Format(time.TimeOnly), f.Time.Local().Format(time.TimeOnly), a.Redact(why.Error())), screen.Width(a.Stdout))
 	}
 	shown += StatusText(a, f, all)
-	last := fmt.Sprintf("%s  %s\n", f.Time.Local().Format(time.TimeOnly), summaryOf(f))
+	last := fmt.Sprintf("%s  %s\n", f.Time.Local().Format(time.TimeOnly), summaryLine(f))
 	if _, terminal := a.Stdout.(*screen.Terminal); !terminal {
 		_, err := fmt.Fprint(a.Stdout, shown, last, "\n")
 		return err
 	}
-	lines := strings.Split(strings.TrimSuffix(screen.Visible(shown, "\n"), "\n"), "\n")
+	lines := strings.Split(strings.TrimSuffix(screen.Escape(shown, "\n"), "\n"), "\n")
 	columns, last := screen.Width(a.Stdout), strings.TrimSuffix(last, "\n")
-	if rows := height(a.RawOut) - 1 - rowsOf(last, columns); rows > 2 { // the last line must stay visible
-		lines = fitting(lines, columns, rows)
+	if rows := terminalHeight(a.RawOut) - 1 - wrappedRows(last, columns); rows > 2 { // the last line must stay visible
+		lines = truncateToRows(lines, columns, rows)
 	}
 	// Go to the top left, and clear the screen.
 	_, err := fmt.Fprint(a.RawOut, "\x1b[H\x1b[J", strings.Join(append(lines, last), "\r\n"), "\r\n")
 	return err
 }
 
-// rowsOf returns how many rows a line takes on a terminal with so many columns.
-func rowsOf(line string, columns int) int {
+// wrappedRows returns how many rows a line takes on a terminal with so many columns.
+func wrappedRows(line string, columns int) int {
 	return 1 + max(text.StringWidth(line)-1, 0)/columns
 }
 
-// fitting returns the lines if they fit into so many rows. Otherwise it returns the first ones, and a sign that
+// truncateToRows returns the lines if they fit into so many rows. Otherwise it returns the first ones, and a sign that
 // there are more.
-func fitting(lines []string, columns, rows int) []string {
+func truncateToRows(lines []string, columns, rows int) []string {
 	used, fit := 0, 0 // fit is how many lines leave room for the sign
 	for i, line := range lines {
-		if used += rowsOf(line, columns); used < rows {
+		if used += wrappedRows(line, columns); used < rows {
 			fit = i + 1
 		}
 	}
@@ -92,8 +92,8 @@ func fitting(lines []string, columns, rows int) []string {
 	return append(lines[:fit:fit], "…")
 }
 
-// height returns how many lines the terminal w has, or 0 if that is not known.
-func height(w any) (rows int) {
+// terminalHeight returns how many lines the terminal w has, or 0 if that is not known.
+func terminalHeight(w any) (rows int) {
 	screen.OnDescriptor(w, func(fd int) { _, rows, _ = term.GetSize(fd) })
 	return rows
 }
