@@ -66,8 +66,9 @@ func (e *Election) Campaign(ctx context.Context) (*Term, error) {
 	return t, nil
 }
 
-// Try is Campaign without waiting for the leader. If another leads, or the lease of the last leader
-// has yet to run out, the error wraps [ErrTaken]. If the last leader has handed over to a process
+// Try is Campaign without waiting for the leader. The error wraps [ErrTaken] if any node leads, including this one,
+// if another goroutine of this node is campaigning, or if the lease of the last leader has yet to run out.
+// If the last leader has handed over to a process
 // that does not lead yet, Try gives that process a second to take over, and only then leads itself.
 //
 // Try can take a whole lease, so give it a ctx that lasts longer. Try waits if the last leader has not resigned,
