@@ -36,9 +36,9 @@ func (e *Election) outlastGuests(ctx context.Context, g *lease.Grant) error {
 			}
 			continue
 		}
-		created, _ := time.Parse(time.RFC3339Nano, kv.CreatedOf(open))
-		wait := min(e.node.Lease(), e.node.Lease()-now.Sub(open.Stored))
-		if open.Stored.Sub(created) < b.Longest() || wait <= 0 { // it was opened at once if nobody was there before
+		openedAt, reopened := kv.Reopened(open)
+		wait := min(e.node.Lease(), e.node.Lease()-now.Sub(openedAt))
+		if !reopened || wait <= 0 {
 			return nil
 		}
 		e.cfg.Logger.Warn("the bucket was opened anew: waiting until no earlier job can be running", "election", e.cfg.Name, "for", wait.Round(time.Second))

@@ -3,6 +3,7 @@ package election_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"testing"
 	"time"
@@ -204,4 +205,31 @@ func TestAskRunOutlivesItsHost(t *testing.T) {
 		}
 		link.Heal()
 	})
+}
+
+// Repair rewrites the record that opened the bucket. Jobs do not take that for a lost bucket, and after a real loss
+// it does not shorten their wait.
+func TestJobsAfterARepair(t *testing.T) {
+	for _, lost := range []bool{false, true} {
+		natstest.RunBubble(t, fmt.Sprint("lost ", lost), func(t *testing.T, s *natstest.Server) {
+			join(t, s, "member")
+			time.Sleep(time.Minute)
+			if lost {
+				deleteBucket(t, s)
+			}
+			began := time.Now()
+			time.Sleep(4 * ttl)
+			cfg := fabric.Config{Cluster: "c", NATS: s.Link().Options()}
+			natstest.Check(t, fabric.Lengthen(t.Context(), cfg, 15*time.Second, false))
+			natstest.Check(t, fabric.Raise(t.Context(), cfg, 3, false))
+			repaired := time.Now()
+			natstest.Must(of(t, join(t, s, "job", guest), 0).Campaign(natstest.Within(t, time.Hour)))(t)
+			if !lost && time.Since(repaired) > time.Second {
+				t.Errorf("a job started only %v after the repair", time.Since(repaired))
+			}
+			if took := time.Since(began); lost && (took < election.JobLease || took > election.JobLease+3*ttl) {
+				t.Errorf("a job started %v after the loss, want after its lease of %v", took, election.JobLease)
+			}
+		})
+	}
 }

@@ -11,6 +11,18 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
+// A rewritten record keeps the time and the lease of the opening.
+func TestAmendedOpenRecord(t *testing.T) {
+	g := natstest.OpenGolden(t, "level4/bucket.txt")
+	created := time.Date(2026, 12, 21, 10, 30, 0, 0, time.UTC)
+	r := newOpenRecord(created, 15*time.Second, 4)
+	r.Opened, r.OpenedAt, r.OpenedLeaseMS = 7, created.Add(6*time.Second), 5000
+	stored := g.JSON("amended", natstest.Must(json.Marshal(r))(t))
+	if at, reopened := Reopened(Entry{Key: KeyOpen, Value: stored, Stored: created.Add(time.Hour)}); !reopened || !at.Equal(r.OpenedAt) {
+		t.Errorf("Reopened(%s) = %v, %t, want %v, true", stored, at, reopened, r.OpenedAt)
+	}
+}
+
 // TestLevelBucket holds the settings of the bucket and the record that opens it.
 func TestLevelBucket(t *testing.T) {
 	g := natstest.OpenGolden(t, "level1/bucket.txt")

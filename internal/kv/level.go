@@ -101,7 +101,8 @@ func (b *Bucket) amend(ctx context.Context, change func(*openRecord)) error {
 		if change(&next); next == r {
 			return nil
 		}
-		next.Opened = opening(e)
+		openedAt, openedLease := r.firstOpening(e)
+		next.Opened, next.OpenedAt, next.OpenedLeaseMS = opening(e), openedAt.UTC(), openedLease.Milliseconds()
 		value, err := json.Marshal(next)
 		if err != nil {
 			return err

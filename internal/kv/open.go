@@ -21,6 +21,10 @@ const MaxRecord = 512 << 10
 // MaxLease is the longest lease that a record may state.
 const MaxLease = 10 * time.Minute
 
+// ReplicatedLease is the lease that a new bucket with several replicas always allows. JetStream takes up to 9 s to
+// replace a crashed stream leader, and a lease must be this long to outlast that.
+const ReplicatedLease = 15 * time.Second
+
 // Open makes the bucket if there is none, or checks the existing one, and returns when
 // it is open. After a failure that may pass (no leader yet, no peers yet), Open tries again
 // until ctx ends. It returns at once if waiting cannot help (no JetStream, no permission, a
@@ -107,13 +111,19 @@ func final(err error) bool {
 	_, lease := errors.AsType[*LeaseError](err)
 	_, level := errors.AsType[*LevelError](err)
 	_, foreign := errors.AsType[*ForeignError](err)
-	return refused || permission || config || lease || level || foreign
+	_, second := errors.AsType[*SecondBucketError](err)
+	return refused || permission || config || lease || level || foreign || second
 }
 
 func (b *Bucket) open(ctx context.Context) error {
 	info, err := b.info(ctx)
 	if err != nil { // if the bucket exists, check is enough
 		if err := b.checkServer(ctx); err != nil {
+			return err
+		}
+	}
+	if errors.Is(err, ErrNoBucket) && b.cfg.IfAbsent != nil {
+		if err := b.cfg.IfAbsent(ctx); err != nil {
 			return err
 		}
 	}
@@ -131,6 +141,9 @@ func (b *Bucket) open(ctx context.Context) error {
 	}
 	b.silence.Store(info)
 	b.mu.Lock()
+	if info.Config.Replicas > 1 && !b.created.Equal(info.Created) { // matters only if this process opens the bucket
+		b.longest = max(b.longest, ReplicatedLease)
+	}
 	rolled := b.rolled && b.created.Equal(info.Created)
 	b.mu.Unlock()
 	if rolled {
@@ -178,6 +191,7 @@ func (b *Bucket) info(ctx context.Context) (*jetstream.StreamInfo, error) {
 	if err := b.call(ctx, verbInfo+b.stream(), "", info); err != nil {
 		return nil, fmt.Errorf("bucket %s: %w", b.cfg.Name, err)
 	}
+	b.location.Store(info.Cluster)
 	return info, nil
 }
 

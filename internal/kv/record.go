@@ -26,6 +26,10 @@ type openRecord struct {
 	// Opened is the revision at which the bucket was opened, if the record was written again since. Members that
 	// opened the bucket earlier see from it that the bucket is still the same.
 	Opened uint64 `json:"opened,omitempty"`
+	// OpenedAt and OpenedLeaseMS preserve the server's timestamp and the lease of the record at revision Opened: see
+	// [Reopened]. Release 0.3.0 and earlier do not set them, but keep them.
+	OpenedAt      time.Time `json:"opened_at,omitzero"`
+	OpenedLeaseMS int64     `json:"opened_lease,omitempty"`
 }
 
 // parseOpen parses the record in e. ok is false if the record is absent or not the fabric's.
@@ -63,6 +67,25 @@ func opening(e Entry) uint64 {
 		return cmp.Or(r.Opened, e.Rev)
 	}
 	return e.Rev
+}
+
+// firstOpening returns when the bucket was opened, on the server's clock, and its longest lease at that time. r is the
+// record in e.
+func (r openRecord) firstOpening(e Entry) (at time.Time, lease time.Duration) {
+	if r.OpenedAt.IsZero() {
+		return e.Stored, r.lease()
+	}
+	return r.OpenedAt, time.Duration(r.OpenedLeaseMS) * time.Millisecond
+}
+
+// Reopened reports whether the bucket may have replaced one that was lost or rolled back, and when it was opened, on
+// the server's clock. e is the record of [KeyOpen], as it was read. Such a bucket stays closed for its longest
+// lease, whereas the first bucket of a fabric is opened at once. A later change of the lease or the level does not
+// change the result.
+func Reopened(e Entry) (at time.Time, yes bool) {
+	r, _ := parseOpen(e)
+	at, lease := r.firstOpening(e)
+	return at, at.Sub(r.Created) >= lease
 }
 
 // CreatedOf returns a text that identifies the bucket that e, the record of [KeyOpen], opens. A bucket

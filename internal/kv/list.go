@@ -1,0 +1,199 @@
+package kv
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/internal/token"
+)
+
+// The server lists up to 100,000 keys in one reply, and a request cannot ask for fewer. Clients and routes accept a
+// reply of any size, but a leaf node that receives more than max_payload drops its link to the hub, for all its
+// clients. So a process that may be behind a leaf node counts the keys first. If their list might not fit, it scans
+// the records one at a time instead.
+
+const (
+	// infoOverhead is the space that a reply needs for the stream's settings and state.
+	infoOverhead = 4 << 10
+	// maxKeyTail is the longest text that ">" matches in a key of the fabric.
+	maxKeyTail = 6 * token.MaxLen
+	// scanRanges is into how many ranges of revisions a scan is divided, so that it can read them in parallel.
+	scanRanges = 8 * readers
+	// maxScanPasses limits how often a scan follows keys that were rewritten while it ran.
+	maxScanPasses = 4
+	// A scan is repeated from the start, to drop expired keys, after minRescanInterval or after rescanPerKey times the
+	// number of keys, whichever is longer.
+	minRescanInterval = 30 * time.Second
+	rescanPerKey      = 10 * time.Millisecond
+)
+
+// A listing has the keys that match a pattern, and the state of the stream at that time. It includes deleted keys
+// whose delete marker still exists. After a scan it may also include keys that have expired recently.
+type listing struct {
+	keys    []string
+	last    uint64 // revision
+	created time.Time
+}
+
+// subjectsInfo is the part of the reply to STREAM.INFO that a listing needs.
+type subjectsInfo struct {
+	Total   int                    `json:"total"` // keys that match the filter
+	Created time.Time              `json:"created"`
+	Cluster *jetstream.ClusterInfo `json:"cluster"`
+	State   struct {
+		First    uint64            `json:"first_seq"`
+		Last     uint64            `json:"last_seq"`
+		Subjects map[string]uint64 `json:"subjects"`
+	} `json:"state"`
+}
+
+// Keys returns the keys that match a pattern, without their records. A key that was deleted recently may be among
+// them.
+func (b *Bucket) Keys(ctx context.Context, pattern string) ([]string, error) {
+	l, err := b.keys(ctx, pattern)
+	return l.keys, err
+}
+
+// keys lists the keys that match pattern. It leaves out pages, unless pattern asks for them.
+func (b *Bucket) keys(ctx context.Context, pattern string) (l listing, err error) {
+	var count subjectsInfo
+	if !b.isLocal() {
+		count, err = b.countKeys(ctx, pattern)
+	}
+	switch {
+	case err != nil:
+	case b.isLocal() || b.listFits(pattern, count.Total):
+		l, err = b.requestKeys(ctx, pattern)
+	default:
+		l, err = b.scanKeys(ctx, pattern, count)
+	}
+	if err != nil {
+		return listing{}, fmt.Errorf("list %s: %w", pattern, err)
+	}
+	if !isPage(pattern) {
+		l.keys = slices.DeleteFunc(l.keys, isPage)
+	}
+	return l, nil
+}
+
+// isLocal reports whether the bucket is known to be stored in the server or the cluster of this connection, so
+// that replies cross no leaf node.
+func (b *Bucket) isLocal() bool {
+	at := b.location.Load()
+	return at != nil && (at.Leader != "" && at.Leader == b.nc.ConnectedServerName() || at.Name != "" && at.Name == b.nc.ConnectedClusterName())
+}
+
+// listFits reports whether a list of n keys that match pattern fits into one reply, even if all names have the
+// greatest length. An eighth of max_payload is left for keys that are created before the list is requested.
+func (b *Bucket) listFits(pattern string, n int) bool {
+	perKey := len(`"$KV..":1,`) + len(b.cfg.Name) + len(pattern) + token.MaxLen*strings.Count(pattern, "*") + maxKeyTail*strings.Count(pattern, ">")
+	return int64(infoOverhead+n*perKey) <= b.nc.MaxPayload()*7/8
+}
+
+// requestSubjects requests the keys that match pattern, in sorted order from offset on.
+func (b *Bucket) requestSubjects(ctx context.Context, pattern string, offset int) (info subjectsInfo, err error) {
+	req, err := json.Marshal(map[string]any{"subjects_filter": "$KV." + b.cfg.Name + "." + pattern, "offset": offset})
+	if err == nil {
+		err = b.call(ctx, verbInfo+b.stream(), string(req), &info)
+	}
+	if err == nil {
+		b.location.Store(info.Cluster)
+	}
+	return info, err
+}
+
+// countKeys requests only the number of matching keys, by an offset beyond the end of the list.
+func (b *Bucket) countKeys(ctx context.Context, pattern string) (subjectsInfo, error) {
+	return b.requestSubjects(ctx, pattern, math.MaxInt32/2)
+}
+
+// requestKeys has the server list the keys.
+func (b *Bucket) requestKeys(ctx context.Context, pattern string) (l listing, err error) {
+	for {
+		info, err := b.requestSubjects(ctx, pattern, len(l.keys))
+		if err != nil {
+			return listing{}, err
+		}
+		if len(l.keys) == 0 {
+			l.last, l.created = info.State.Last, info.Created
+		}
+		for subject := range info.State.Subjects {
+			l.keys = append(l.keys, strings.TrimPrefix(subject, "$KV."+b.cfg.Name+"."))
+		}
+		if len(info.State.Subjects) == 0 || len(l.keys) >= info.Total {
+			return l, nil
+		}
+	}
+}
+
+// A keyScan is the result of scanning for one pattern. It is kept so that the next listing reads only newer records,
+// because a watch lists its keys every few seconds. A stored keyScan is not changed.
+type keyScan struct {
+	keys    map[string]struct{}
+	last    uint64    // the revision up to which the stream was scanned
+	created time.Time // of the stream
+	started time.Time // when the scan of the whole stream began
+}
+
+// scanKeys lists the keys by reading their records. count is a recent result of countKeys.
+func (b *Bucket) scanKeys(ctx context.Context, pattern string, count subjectsInfo) (listing, error) {
+	b.mu.Lock()
+	scan := b.scans[pattern]
+	b.mu.Unlock()
+	due := time.Since(scan.started) > max(minRescanInterval, time.Duration(count.Total)*rescanPerKey)
+	if !scan.created.Equal(count.Created) || scan.last > count.State.Last || due && len(scan.keys) != count.Total {
+		scan = keyScan{keys: map[string]struct{}{}, created: count.Created, started: time.Now()}
+	}
+	scan.keys = maps.Clone(scan.keys)
+	// A key that is rewritten during a pass moves beyond the end of that pass, and the next pass finds it.
+	for range maxScanPasses {
+		before := len(scan.keys)
+		err := b.scanRevisions(ctx, pattern, max(scan.last+1, count.State.First), count.State.Last, scan.keys)
+		scan.last = count.State.Last
+		if err == nil {
+			count, err = b.countKeys(ctx, pattern)
+		}
+		if err != nil {
+			return listing{}, err
+		}
+		if count.State.Last == scan.last || len(scan.keys) == before && before >= count.Total {
+			break
+		}
+	}
+	b.mu.Lock()
+	b.scans[pattern] = scan
+	b.mu.Unlock()
+	return listing{keys: slices.Collect(maps.Keys(scan.keys)), last: scan.last, created: scan.created}, nil
+}
+
+// scanRevisions adds to keys those that match pattern and have a revision from first to last.
+func (b *Bucket) scanRevisions(ctx context.Context, pattern string, first, last uint64, keys map[string]struct{}) error {
+	if first > last {
+		return nil
+	}
+	width := max((last-first)/scanRanges+1, readers)
+	var mu sync.Mutex // guards keys
+	return Each(ctx, int((last-first)/width)+1, func(ctx context.Context, i int) error {
+		from := first + uint64(i)*width
+		for rev, end := from, min(from+width-1, last); rev <= end; {
+			e, _, found, err := b.fetch(ctx, b.next(pattern, rev))
+			if err != nil || !found {
+				return err
+			}
+			mu.Lock()
+			keys[e.Key] = struct{}{}
+			mu.Unlock()
+			rev = e.Rev + 1
+		}
+		return nil
+	})
+}
