@@ -53,7 +53,7 @@ func administer(ctx context.Context, cfg Config, what string, pids []PID, work f
 	}
 	defer cn.Close()
 	s := wire.NewSubjects(cfg.Cluster, cfg.Env, string(cfg.PID))
-	a := admin{cfg, cn, newBucket(cn, cfg, s, func(ctx context.Context) (bool, error) { return alone(ctx, cn.NC, s) }), newMailStore(cfg, cn, s)}
+	a := admin{cfg, cn, newBucket(cn, cfg, s, func(ctx context.Context) (bool, error) { return alone(ctx, cn.NC, s) }, nil), newMailStore(cfg, cn, s)}
 	for {
 		reconnects := cn.NC.Stats().Reconnects
 		if err = work(a); err == nil {
