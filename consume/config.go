@@ -8,14 +8,17 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
 // Defaults of [Config].
 const (
-	DefaultWorkers   = 64
-	DefaultBuffer    = 32 << 20
-	DefaultSaveEvery = time.Second
+	DefaultWorkers    = 64
+	DefaultBuffer     = 32 << 20
+	DefaultSaveEvery  = time.Second
+	DefaultBackoff    = 100 * time.Millisecond
+	DefaultMaxBackoff = 10 * time.Second
 )
 
 // Config says which stream to consume, and with whom. Stream and Group are required. The members of a group
@@ -41,6 +44,14 @@ type Config struct {
 	// Attempts is how often the handler may fail for a message, or its process crash, before the message is
 	// skipped. Until then the later messages of its key wait. Default 0: no message is skipped.
 	Attempts int
+
+	// Backoff is the delay before the first retry of a failed message. Each further delay is twice as long, up to MaxBackoff.
+	// Choose them together with Attempts, so that the retries outlast an outage of whatever the handler calls: five attempts
+	// are used up after 1.5 s with the defaults, and after 75 s with a Backoff of 5 s and a MaxBackoff of 1 min.
+	//
+	// The defaults are [DefaultBackoff] and [DefaultMaxBackoff]. If only one field is set, the default of the other
+	// is adjusted so that Backoff does not exceed MaxBackoff.
+	Backoff, MaxBackoff time.Duration
 
 	// OnSkip is called with each skipped message and the last error, before the messages behind it are
 	// handled. Use it to keep the message elsewhere. Several goroutines may call it at the same time.
@@ -112,6 +123,12 @@ func (c Config) complete() (Config, error) {
 			return c, &ConfigError{f.name, fmt.Sprintf("%d is negative", f.value)}
 		}
 	}
+	switch {
+	case c.Backoff < 0:
+		return c, &ConfigError{"Backoff", fmt.Sprintf("%v is negative", c.Backoff)}
+	case c.MaxBackoff != 0 && c.MaxBackoff < c.Backoff:
+		return c, &ConfigError{"MaxBackoff", fmt.Sprintf("%v is less than the first backoff, %v", c.MaxBackoff, c.Backoff)}
+	}
 	if c.Stream == "" {
 		return c, &ConfigError{"Stream", "it is empty"}
 	}
@@ -139,7 +156,14 @@ func (c Config) complete() (Config, error) {
 	}
 	c.Workers = cmp.Or(c.Workers, DefaultWorkers)
 	c.SaveEvery = cmp.Or(c.SaveEvery, DefaultSaveEvery)
+	c.MaxBackoff = cmp.Or(c.MaxBackoff, max(DefaultMaxBackoff, c.Backoff))
+	c.Backoff = cmp.Or(c.Backoff, min(DefaultBackoff, c.MaxBackoff))
 	c.Buffer = cmp.Or(c.Buffer, DefaultBuffer)
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	return c, nil
+}
+
+// backoff returns the delay before the retry of a message that has had so many attempts.
+func (c Config) backoff(attempts int) time.Duration {
+	return pause.Exponential(c.Backoff, c.MaxBackoff, attempts-1)
 }

@@ -79,12 +79,12 @@ func TestOutputLimitMoves(t *testing.T) {
 		a.mu.Lock()
 		a.most = 20 // as if the server had refused another batch just now
 		a.mu.Unlock()
-		time.Sleep(lastRetry)
+		time.Sleep(DefaultMaxBackoff)
 		if got := a.Stats(); got.Failures == 0 || a.unstored() > 0 {
 			t.Errorf("%+v with %d outputs that wait, want failures", got, a.unstored())
 		}
 		allow(0)
-		time.Sleep(2 * lastRetry)
+		time.Sleep(2 * DefaultMaxBackoff)
 		if n := a.unstored(); n > 0 {
 			t.Errorf("%d outputs wait", n)
 		}
@@ -107,7 +107,7 @@ func TestOutputSubjectAdded(t *testing.T) {
 		natstest.UpdateStream(t, b.js, jetstream.StreamConfig{
 			Name: "BILLS", Subjects: []string{"bills.>", "invoices.*"}, AllowAtomicPublish: true, AllowRollup: true,
 		})
-		time.Sleep(2 * lastRetry)
+		time.Sleep(2 * DefaultMaxBackoff)
 		if got := a.Stats(); got.Handled != 10 {
 			t.Errorf("%+v, want that 10 messages are handled", got)
 		}

@@ -1,0 +1,69 @@
+package consume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+func TestBackoffConfig(t *testing.T) {
+	for _, tt := range []struct {
+		first, longest time.Duration
+		want           string // the first four delays
+	}{
+		{0, 0, "100ms 200ms 400ms 800ms"},
+		{5 * time.Second, 30 * time.Second, "5s 10s 20s 30s"},
+		{time.Minute, 0, "1m0s 1m0s 1m0s 1m0s"},
+		{0, time.Millisecond, "1ms 1ms 1ms 1ms"},
+		{-1, 0, "refused"},
+		{0, -1, "refused"},
+		{2, 1, "refused"},
+	} {
+		cfg, err := Config{Stream: "S", Group: "g", Backoff: tt.first, MaxBackoff: tt.longest}.complete()
+		got := "refused"
+		if !errors.Is(err, ErrConfig) {
+			got = fmt.Sprint(cfg.backoff(1), cfg.backoff(2), cfg.backoff(3), cfg.backoff(4))
+		}
+		if got != tt.want {
+			t.Errorf("Backoff %v, MaxBackoff %v: got %s, want %s", tt.first, tt.longest, got, tt.want)
+		}
+	}
+}
+
+// With the documented settings, five attempts outlast an outage of a minute.
+func TestBackoffOutlastsOutage(t *testing.T) {
+	onBench(t, func(t *testing.T, b *bench) {
+		var down atomic.Bool
+		b.join("a", Config{Attempts: 5, Backoff: 5 * time.Second, MaxBackoff: time.Minute}, failing(b.note, &down, "ada"))
+		b.send("ada")
+		time.Sleep(time.Minute)
+		down.Store(false)
+		b.await(1)
+	})
+}
+
+// However many keys fail, each is retried within MaxBackoff.
+func TestManyKeysRetriedWithinMaxBackoff(t *testing.T) {
+	onBench(t, func(t *testing.T, b *bench) {
+		const keys, maxBackoff = 600, 200 * time.Millisecond
+		var down atomic.Bool
+		down.Store(true)
+		b.publish(keys, keys)
+		a := b.join("a", Config{MaxBackoff: maxBackoff}, func(ctx context.Context, m *Message) error {
+			if down.Load() {
+				return errors.New("503")
+			}
+			return b.note(ctx, m)
+		})
+		natstest.Eventually(t, "the failures", func() bool { return a.Stats().Failures >= 2*keys })
+		down.Store(false)
+		if time.Sleep(maxBackoff + 10*time.Millisecond); b.count() != keys {
+			t.Errorf("%d of %d messages are handled", b.count(), keys)
+		}
+	})
+}
