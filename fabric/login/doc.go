@@ -30,5 +30,5 @@
 // # Rotation
 //
 // Files are read again for each connection. If the credentials of a process are replaced, it reconnects
-// with the new ones. Only tokens and NKeys are those of the start.
+// with the new ones. The exception is an NKey, which is read only once.
 package login

@@ -80,14 +80,12 @@ func (s Source) Find(cfg fabric.Config) (fabric.Config, error) {
 	if err != nil {
 		return cfg, err
 	}
-	control, err := environment(controlName)
+	token, err := own.tokenOptions(list)
 	if err != nil {
 		return cfg, err
 	}
-	if control != (settings{}) && cfg.Control == nil {
-		both := own
-		both.replace(control)
-		if cfg.Control, err = both.options(); err != nil {
+	if cfg.Control == nil {
+		if cfg.Control, err = controlOptions(own, list); err != nil {
 			return cfg, err
 		}
 	}
@@ -95,8 +93,24 @@ func (s Source) Find(cfg fabric.Config) (fabric.Config, error) {
 		options = append(options, func(o *nats.Options) error { return ownLater(list, o) })
 	}
 	cfg.URL, cfg.Domain = list, cmp.Or(cfg.Domain, own.Domain)
-	cfg.NATS = slices.Concat(options, cfg.NATS, []nats.Option{preferGiven})
+	cfg.NATS = slices.Concat(options, cfg.NATS, token, []nats.Option{preferGiven})
 	return cfg, nil
+}
+
+// controlOptions returns the options for the control connection: those of base, overridden by the
+// FABRIC_CONTROL_ variables. It returns nil if none of these variables is set.
+func controlOptions(base settings, urls string) ([]nats.Option, error) {
+	control, err := environment(controlName)
+	if err != nil || control == (settings{}) {
+		return nil, err
+	}
+	base.replace(control)
+	options, err := base.options()
+	if err != nil {
+		return nil, err
+	}
+	token, err := base.tokenOptions(urls)
+	return append(options, token...), err
 }
 
 // ownLater applies the login that Save has written for the servers in list, if there is one by now.

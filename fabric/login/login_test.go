@@ -58,6 +58,9 @@ func connects(t *testing.T, cfg fabric.Config) who {
 	if o.UserInfo != nil {
 		w.user, w.password = o.UserInfo()
 	}
+	if o.TokenHandler != nil {
+		w.token = o.TokenHandler()
+	}
 	if o.UserJWT != nil {
 		text := natstest.Must(o.UserJWT())(t)
 		if _, err := o.SignatureCB([]byte("nonce")); err != nil {
@@ -273,6 +276,39 @@ func TestRotation(t *testing.T) {
 	}
 }
 
+// A token that is renewed in its file is used for the next connection. A token that the program sets itself
+// still takes precedence.
+func TestRenewedToken(t *testing.T) {
+	path := write(t, filepath.Join(alone(t), "token"), "first\n")
+	t.Setenv("NATS_TOKEN", "file://"+path)
+	t.Setenv("FABRIC_CONTROL_TOKEN", "file://"+path)
+	cfg := natstest.Must(Find(fabric.Config{}))(t)
+	write(t, path, "second\n")
+	for name, options := range map[string][]nats.Option{"NATS": cfg.NATS, "Control": cfg.Control} {
+		if got := connects(t, fabric.Config{NATS: options}).token; got != "second" {
+			t.Errorf("%s reconnects with the token %q, want second", name, got)
+		}
+	}
+	cfg = natstest.Must(Find(fabric.Config{NATS: []nats.Option{nats.Token("own")}}))(t)
+	if got := connects(t, cfg).token; got != "own" {
+		t.Errorf("a program that sets a token connects with %q, want own", got)
+	}
+}
+
+// nats.go refuses a token handler together with a token in the URL, so the URL's token must win.
+func TestTokenInURL(t *testing.T) {
+	alone(t)
+	t.Setenv("NATS_TOKEN", "other")
+	cfg := natstest.Must(Find(fabric.Config{URL: "nats://secret@h:1"}))(t)
+	o := nats.GetDefaultOptions()
+	for _, opt := range cfg.NATS {
+		natstest.Check(t, opt(&o))
+	}
+	if o.TokenHandler != nil {
+		t.Error("there is a token handler although the URL has a token")
+	}
+}
+
 // A program that keeps secrets may take its time, and ask its user. So it is not called while a connection waits for the
 // password. A password that was replaced there is found later.
 func TestPasswordOfAProgram(t *testing.T) {
@@ -376,6 +412,8 @@ func TestSavedByWindows(t *testing.T) {
 		{"NATS_PASSWORD", "file://" + file(utf16("secret\r\n")), who{user: "u", password: "secret"}},
 		{"NATS_TOKEN", "secret\n", who{token: "secret"}},
 		{"NATS_CREDS", file(utf16(creds)) + "\r", who{jwt: "a.b.c"}},
+		{"NATS_CREDS", file(strings.ReplaceAll(creds, "\r\n", " \t\r\n")), who{jwt: "a.b.c"}}, // copied from a terminal
+		{"NATS_NKEY", file(string(seed) + "  \n"), who{nkey: true}},
 		{"NATS_NKEY", file("\uFEFF" + string(seed) + "\r\n"), who{nkey: true}},
 	} {
 		alone(t)

@@ -156,14 +156,31 @@ func (id identity) options() ([]nats.Option, error) {
 			sign = func(nonce []byte) ([]byte, error) { return signed(seed(), nonce) }
 		}
 		return []nats.Option{nats.UserJWT(func() (string, error) { return jwt(), nil }, sign)}, nil
-	case id.Token.text != "":
-		token, err := id.Token.value()
-		if err != nil {
-			return nil, err
-		}
-		return []nats.Option{nats.Token(token)}, nil
 	}
 	return nil, nil
+}
+
+// tokenOptions returns the option that reads the token for each connection, if the identity is a token.
+// nats.go refuses a token handler in addition to any other token. So the option must come after the program's
+// own options, and it yields to a token that they set. If a URL has credentials, the token is read only once.
+func (id identity) tokenOptions(urls string) ([]nats.Option, error) {
+	if id.Token.text == "" || id.User.text != "" || id.Creds.text != "" || id.NKey.text != "" || id.JWT.text != "" {
+		return nil, nil
+	}
+	token, err := id.Token.newest(askAgain)
+	if err != nil {
+		return nil, err
+	}
+	return []nats.Option{func(o *nats.Options) error {
+		switch {
+		case o.Token != "" || o.TokenHandler != nil:
+		case strings.Contains(urls, "@"):
+			o.Token = token()
+		default:
+			o.TokenHandler = token
+		}
+		return nil
+	}}, nil
 }
 
 // askAgain is how long an answer of a program that keeps secrets is taken for the newest.
@@ -202,9 +219,19 @@ func (r reference) newest(again time.Duration) (func() string, error) {
 	}, nil
 }
 
+// trimLines returns the bytes of a credentials file without the spaces that end up around its lines when it is
+// copied from a terminal or a web page. Package nkeys does not accept them.
+func trimLines(text string) []byte {
+	var trimmed []byte
+	for line := range strings.Lines(text) {
+		trimmed = append(trimmed, strings.TrimSpace(line)+"\n"...)
+	}
+	return trimmed
+}
+
 // signed signs the server's nonce with a seed, which may stand in the text of a credentials file.
 func signed(seed string, nonce []byte) ([]byte, error) {
-	pair, err := nkeys.ParseDecoratedNKey([]byte(seed))
+	pair, err := nkeys.ParseDecoratedNKey(trimLines(seed))
 	if err != nil {
 		return nil, err
 	}
@@ -218,10 +245,10 @@ func (r reference) credentials() ([]nats.Option, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := nkeys.ParseDecoratedNKey([]byte(text())); err != nil {
+	if _, err := nkeys.ParseDecoratedNKey(trimLines(text())); err != nil {
 		return nil, &Error{r.from, errors.New("it holds no credentials")}
 	}
-	jwt := func() (string, error) { return nkeys.ParseDecoratedJWT([]byte(text())) }
+	jwt := func() (string, error) { return nkeys.ParseDecoratedJWT(trimLines(text())) }
 	return []nats.Option{nats.UserJWT(jwt, func(nonce []byte) ([]byte, error) { return signed(text(), nonce) })}, nil
 }
 
@@ -232,7 +259,7 @@ func (r reference) nkey() ([]nats.Option, error) {
 	if err != nil {
 		return nil, err
 	}
-	pair, err := nkeys.ParseDecoratedNKey([]byte(text))
+	pair, err := nkeys.ParseDecoratedNKey(trimLines(text))
 	if err != nil {
 		return nil, bad
 	}
