@@ -92,6 +92,12 @@ type Config struct {
 	// must show a certificate if ClientAuth says so.
 	TLS *tls.Config
 
+	// CertFile and KeyFile are the paths of the server's certificate and key, in PEM format. Setting them
+	// turns on TLS, and they replace any certificate in the field TLS. The server reads them for each new
+	// connection, so a renewed certificate needs no restart. While the files cannot be used, the server keeps
+	// the previous certificate and logs a warning.
+	CertFile, KeyFile string
+
 	// Insecure turns off the check of credentials, unless Credentials or Options ask for one. It also
 	// allows listeners beyond loopback without credentials and without TLS. Everybody who reaches such
 	// a server can do everything.
@@ -105,6 +111,14 @@ type Config struct {
 	// read a nats-server configuration file, call o.ProcessConfigFile. Listeners that Options add are
 	// on loopback unless they have a host. Signal handling stays off, and a temporary store is never synced.
 	Options func(o *server.Options)
+}
+
+// logger returns Logger, or a logger that discards everything.
+func (cfg Config) logger() *slog.Logger {
+	if cfg.Logger == nil {
+		return slog.New(slog.DiscardHandler)
+	}
+	return cfg.Logger
 }
 
 // options translates the Config, except for the credentials. A listener without a host is put on

@@ -1,6 +1,7 @@
 package embedded
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/rand"
 	"crypto/subtle"
@@ -77,8 +78,12 @@ func readCredentials(path string) (*credentials, error) {
 		return nil, err
 	}
 	c := &credentials{}
-	// The error of the decoder is dropped, because it could quote a password.
-	if json.Unmarshal(text, c) != nil || c.User == "" || c.User == systemUser || c.Password == "" || c.System == "" || c.Cluster == "" {
+	// The decoder's message is dropped, because it could quote part of a password.
+	err = json.Unmarshal(text, c)
+	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
+		return nil, fmt.Errorf("%s is not valid JSON (line %d)", path, 1+bytes.Count(text[:syntax.Offset], []byte("\n")))
+	}
+	if err != nil || c.User == "" || c.User == systemUser || c.Password == "" || c.System == "" || c.Cluster == "" {
 		return nil, fmt.Errorf("%s lacks user, password, system_password or cluster_password", path)
 	}
 	return c, nil

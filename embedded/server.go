@@ -34,6 +34,8 @@ type Server struct {
 	store *store
 	url   string
 
+	certificate *certificateReloader // nil without Config.CertFile
+
 	stop sync.Once
 	down chan struct{} // closed when the server is down and err is set
 	err  error
@@ -69,6 +71,13 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrStart, context.Cause(ctx))
 	}
+	certificate, err := cfg.loadCertificate()
+	if err != nil {
+		return nil, err
+	}
+	if certificate != nil {
+		cfg.TLS = certificate.configure(cfg.TLS)
+	}
 	opts, err := cfg.options()
 	if err != nil {
 		return nil, err
@@ -87,6 +96,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
+	s.certificate = certificate
 	return s, nil
 }
 
@@ -123,10 +133,7 @@ func start(ctx context.Context, cfg Config, opts *server.Options, st *store) (*S
 
 // begin makes a server and starts it in the background.
 func (s *Server) begin(ctx context.Context) (*run, error) {
-	log := s.cfg.Logger
-	if log == nil {
-		log = slog.New(slog.DiscardHandler)
-	}
+	log := s.cfg.logger()
 	opts := s.opts.Clone()
 	if opts.JetStream && opts.JetStreamMaxStore == maxStore { // Options have set no other limit
 		opts.JetStreamMaxStore = capacity(s.store.dir, log)

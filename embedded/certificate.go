@@ -1,0 +1,95 @@
+package embedded
+
+import (
+	"bytes"
+	"crypto/tls"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+
+	"github.com/natsfabric/natsfabric/internal/smallfile"
+)
+
+// A certificateReloader serves the certificate in a pair of files, and reads them again for every TLS
+// handshake. Handshakes are rare, because NATS connections are long-lived, and so a renewal takes effect
+// without a file watcher or a signal.
+type certificateReloader struct {
+	certFile, keyFile string
+	log               *slog.Logger
+
+	mu      sync.Mutex       // guards the fields below
+	current *tls.Certificate // the last pair that could be loaded
+	failing bool             // the last load failed, and that has been logged
+}
+
+// loadCertificate returns a reloader for CertFile and KeyFile, or nil if they are not set.
+func (cfg Config) loadCertificate() (*certificateReloader, error) {
+	if cfg.CertFile == "" && cfg.KeyFile == "" {
+		return nil, nil
+	}
+	if cfg.CertFile == "" || cfg.KeyFile == "" {
+		return nil, fmt.Errorf("%w: set both CertFile and KeyFile, or neither", ErrConfig)
+	}
+	r := &certificateReloader{certFile: cfg.CertFile, keyFile: cfg.KeyFile, log: cfg.logger()}
+	if err := r.reload(); err != nil {
+		return nil, err
+	}
+	return r, nil
+}
+
+// reload reads the files. If they cannot be used, the current certificate stays in place.
+func (r *certificateReloader) reload() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.reloadLocked()
+}
+
+func (r *certificateReloader) reloadLocked() error {
+	pair, err := smallfile.KeyPair(r.certFile, r.keyFile)
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrConfig, err)
+	}
+	if r.current != nil && !slices.EqualFunc(pair.Certificate, r.current.Certificate, bytes.Equal) {
+		r.log.Info("loaded a renewed TLS certificate", "file", r.certFile)
+	}
+	r.current = &pair
+	r.failing = false
+	return nil
+}
+
+// forHandshake returns the newest usable certificate. It never fails, because the two files do not match
+// for a moment during a renewal, and connections must still be accepted then.
+func (r *certificateReloader) forHandshake() *tls.Certificate {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err := r.reloadLocked(); err != nil && !r.failing {
+		r.failing = true
+		r.log.Warn("cannot reload the TLS certificate, so the previous one stays in use; check the files", "err", err)
+	}
+	return r.current
+}
+
+// configure returns a copy of base, which may be nil, that presents the reloader's certificate both to
+// clients and to the servers that this server connects to.
+func (r *certificateReloader) configure(base *tls.Config) *tls.Config {
+	c := &tls.Config{MinVersion: tls.VersionTLS12}
+	if base != nil {
+		c = base.Clone()
+	}
+	c.Certificates = nil // crypto/tls would prefer these for clients that send no server name
+	c.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return r.forHandshake(), nil }
+	c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return r.forHandshake(), nil }
+	return c
+}
+
+// ReloadCertificate reads [Config.CertFile] and KeyFile now. The server also does that for every new
+// connection, so this is only needed to check a renewal. If the files cannot be used, the error wraps
+// [ErrConfig] and the server keeps its previous certificate. Without those files, ReloadCertificate does
+// nothing.
+func (s *Server) ReloadCertificate() error {
+	if s.certificate == nil {
+		return nil
+	}
+	return s.certificate.reload()
+}
