@@ -195,7 +195,7 @@ func TestRefusalNotTold(t *testing.T) {
 		synctest.Wait()
 		natstest.Check(t, errors.Join(b.courier.nc.Flush(), a.courier.nc.Flush()))
 		select {
-		case answer := <-call.Answer:
+		case answer := <-call.Result:
 			t.Errorf("the sender is told %q", answer.Kind)
 		default:
 		}

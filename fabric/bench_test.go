@@ -40,8 +40,8 @@ type benchLink struct {
 
 // owned starts a node with a connection like those that nodes make themselves.
 func owned(b *testing.B, s *server.Server, pid PID, noBatch bool, opts ...nats.Option) (*nats.Conn, *Node) {
-	g := &conn.Gate{Ping: time.Minute}
-	nc := connect(b, s, append(opts, nats.PingInterval(conn.PingEvery*g.Ping), func(o *nats.Options) error {
+	g := &conn.Gate{PingTimeout: time.Minute}
+	nc := connect(b, s, append(opts, nats.PingInterval(conn.ClientPingFactor*g.PingTimeout), func(o *nats.Options) error {
 		g.Install(o)
 		return nil
 	})...)

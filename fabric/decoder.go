@@ -142,7 +142,7 @@ func (d *decoder) tagged(m *nats.Msg, s *origin) {
 		if wire.IsInboxAddress(m.Reply) {
 			msg.ask("", &asked{replier: d.in.replier, kind: wire.KindRequest, inbox: m.Reply})
 		}
-	case t.Kind.Awaits():
+	case t.Kind.AwaitsReply():
 		msg.ask(t.Nonce, &asked{replier: d.in.replier, kind: t.Kind, id: t.ID, secret: t.Secret, expiry: expiryOf(t.Wait)})
 	default:
 		s.source = sourceOf(t.Nonce, s.source)
@@ -163,7 +163,7 @@ func (d *decoder) unpack(m *nats.Msg, s *origin, t wire.Tag) {
 	var asks []asked
 	r := wire.NewFrameReader(m.Data)
 	for it := (wire.Item{}); r.Next(&it); {
-		if !t.Kind.Holds(&it, s.class) {
+		if !t.Kind.MayContain(&it, s.class) {
 			r.Bad = true
 			break
 		}
@@ -174,7 +174,7 @@ func (d *decoder) unpack(m *nats.Msg, s *origin, t wire.Tag) {
 		if s.topic != "" {
 			msg.Topic = s.topic
 		}
-		if it.Kind.Awaits() {
+		if it.Kind.AwaitsReply() {
 			if len(asks) == 0 {
 				asks = make([]asked, min(asksLen, 1+r.Left()/(wire.SecretLen+5)))
 			}
@@ -266,15 +266,15 @@ func (d *decoder) linked(m *nats.Msg, s *origin, t wire.Tag) {
 		case intake.Message:
 			msg := d.add()
 			msg.fillLinked(in, s, &a.Item)
-			msg.large = a.Parts
-			if a.Held || a.Parts {
+			msg.large = a.Reserved
+			if a.HoldsWindow || a.Reserved {
 				msg.hold(l, s)
 			}
 			if d.full() {
 				a.Pause()
 				d.room()
 			}
-		case intake.Answer:
+		case intake.Reply:
 			it := &a.Item
 			in.outcomes.answered(s.from, wire.Tag{Kind: it.Kind, Type: it.Type, ID: it.ID, Secret: it.Secret}, it.Data)
 		case intake.TooLarge:
@@ -289,7 +289,7 @@ func (d *decoder) linked(m *nats.Msg, s *origin, t wire.Tag) {
 func (m *Message) fillLinked(in *inbound, s *origin, it *wire.Item) {
 	m.fill(it)
 	m.From, m.To, m.Mode, m.source = s.from, in.cfg.pid, Reliable, s.framed
-	if it.Kind.Awaits() {
+	if it.Kind.AwaitsReply() {
 		m.Mode = modeOf(it.Kind)
 		m.ask(s.framed.nonce, &asked{replier: in.replier, kind: it.Kind, id: it.ID, secret: it.Secret, expiry: expiryOf(it.Wait)})
 	}

@@ -204,7 +204,7 @@ func (c *courier) drain(ctx context.Context) error {
 	if c.cfg.onUndeliverable == nil { // add those that no Flush has reported
 		lost.Undeliverable += int(c.outcomes.clerk.count.Load() - c.outcomes.clerk.told.Load())
 	}
-	lost.Unsent, lost.Unhandled, lost.Unacknowledged = c.out.Shelved(), c.unhandled()+int(c.draining.broken.Load()), c.underway()
+	lost.Unsent, lost.Unhandled, lost.Unacknowledged = c.out.Buffered(), c.unhandled()+int(c.draining.broken.Load()), c.underway()
 	for _, l := range c.out.Links() {
 		lost.Unacknowledged += l.Unacknowledged() // without what a call awaits
 	}
@@ -213,7 +213,7 @@ func (c *courier) drain(ctx context.Context) error {
 
 // explainDrain logs what a drain waits for.
 func (c *courier) explainDrain() {
-	c.log.Info("drain waits", "pid", c.cfg.pid, "connected", c.nc.IsConnected(), "unsent", c.out.Shelved(),
+	c.log.Info("drain waits", "pid", c.cfg.pid, "connected", c.nc.IsConnected(), "unsent", c.out.Buffered(),
 		"calls and streams to others", c.underway(), "unhandled messages and streams", c.unhandled())
 }
 
@@ -246,7 +246,7 @@ func (c *courier) handled(ctx context.Context, lost *DrainError) error {
 func (c *courier) underway() int {
 	n := int(c.draining.calls.Load())
 	for _, l := range c.out.Links() {
-		if l.Stream() {
+		if l.IsStream() {
 			n++
 		}
 	}
@@ -258,9 +258,9 @@ func (c *courier) underway() int {
 // some.
 func (c *courier) empty(ctx context.Context, lost *DrainError) error {
 	for {
-		err := c.poll(ctx, func() bool { return c.out.Shelved() == 0 && c.nc.IsConnected() })
+		err := c.poll(ctx, func() bool { return c.out.Buffered() == 0 && c.nc.IsConnected() })
 		if err == nil {
-			var found call.Answer
+			var found call.Result
 			if found, err = c.outcomes.processed(ctx); c.cfg.onUndeliverable == nil {
 				lost.Undeliverable += found.Messages
 				lost.Err = both(lost.Err, found.Err)
@@ -334,7 +334,7 @@ func (c *courier) depart(ctx context.Context) {
 // unhandled returns how many messages wait to be received or are being handled, plus how many streams to this
 // node are not closed.
 func (c *courier) unhandled() int {
-	n := c.inbound.inbox.unhandled() + c.services.unhandled() + c.links.intake.Reading()
+	n := c.inbound.inbox.unhandled() + c.services.unhandled() + c.links.intake.OpenStreams()
 	if c.mailbox != nil {
 		n += c.mailbox.InHand()
 	}

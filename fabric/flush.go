@@ -50,20 +50,20 @@ func both(err, other error) error {
 
 // processed does what Flush does, but returns two results: found has the undeliverable messages, and err is
 // why others may be lost.
-func (o *outcomes) processed(ctx context.Context) (found call.Answer, err error) {
+func (o *outcomes) processed(ctx context.Context) (found call.Result, err error) {
 	if ctx.Err() != nil {
 		return found, fmt.Errorf("flush: %w", context.Cause(ctx))
 	}
 	if o.work.Stopped() {
 		return found, fmt.Errorf("flush: %w", ErrClosed)
 	}
-	if err := o.out.Settled(ctx); err != nil {
+	if err := o.out.AwaitAcked(ctx); err != nil {
 		return found, fmt.Errorf("flush: %w", err)
 	}
 	number := o.nc.Stats().Reconnects // of the connection
 	w := o.flushes.Open(o.markerIDs.Add(1), string(o.cfg.pid), "")
-	if err := o.out.Mark(w.ID, w.Secret); err != nil {
-		o.flushes.Take(w)
+	if err := o.out.PublishMarker(w.ID, w.Secret); err != nil {
+		o.flushes.Remove(w)
 		return found, fmt.Errorf("flush: %w", err)
 	}
 	a, err := o.flushes.Await(ctx, w, DefaultRequestTimeout)
@@ -74,10 +74,10 @@ func (o *outcomes) processed(ctx context.Context) (found call.Answer, err error)
 		if o.nc.IsConnected() && o.nc.Stats().Reconnects == number {
 			return o.processed(ctx) // it was the bucket's connection that broke
 		}
-		o.out.Marked(w.ID)
+		o.out.MarkerDone(w.ID)
 		return found, errBroken
 	}
-	if o.out.Marked(w.ID) {
+	if o.out.MarkerDone(w.ID) {
 		err = errBroken
 	}
 	return a, err
@@ -208,7 +208,7 @@ func (k *clerk) report(marker wire.Tag) {
 		}
 	}
 	k.told.Add(uint64(messages))
-	w.Answer <- call.Answer{Err: errors.Join(k.kept...), Messages: messages}
+	w.Result <- call.Result{Err: errors.Join(k.kept...), Messages: messages}
 	k.kept = nil
 }
 

@@ -42,7 +42,7 @@ func TestGateLeavesRoom(t *testing.T) {
 				natstest.Publish(t, plain, "fab.c1.test.u.b.ext", nil)
 			}
 			natstest.Flush(t, plain)
-			for ctx := deadline(t); !g.IsShut() && b.courier.work.Dropped() == 0; {
+			for ctx := deadline(t); !g.Paused() && b.courier.work.Dropped() == 0; {
 				if ctx.Err() != nil {
 					t.Fatal("the gate is still open")
 				}

@@ -194,13 +194,13 @@ func TestGatheredForged(t *testing.T) {
 		}
 		return f
 	}
-	right := wire.Item{Kind: wire.KindAnswer, ID: id, Secret: secret}
+	right := wire.Item{Kind: wire.KindReply, ID: id, Secret: secret}
 	at := func(from PID, nonce string) string {
 		return "fab.c1.test.r.a." + string(from) + "." + string(wire.Tag{Kind: wire.KindFrame, Nonce: nonce, ID: id, Secret: secret}.Append(nil))
 	}
 	late := map[string][]byte{ // answers to nobody: no fault of theirs
 		at("c", nonce): frame(right),
-		at("b", nonce): frame(wire.Item{Kind: wire.KindAnswer, ID: id, Secret: "0123456789"}, wire.Item{Kind: wire.KindAnswer, ID: id + 1, Secret: secret}),
+		at("b", nonce): frame(wire.Item{Kind: wire.KindReply, ID: id, Secret: "0123456789"}, wire.Item{Kind: wire.KindReply, ID: id + 1, Secret: secret}),
 	}
 	for subject, data := range late {
 		natstest.Publish(t, raw, subject, data)
@@ -213,7 +213,7 @@ func TestGatheredForged(t *testing.T) {
 		{at("b", nonce), []byte(`{"stream":"S","seq":1}`)},
 		{at("b", nonce), frame(wire.Item{Kind: wire.KindSend, ID: 1}, right)},
 		{at("b", nonce), frame(wire.Item{Kind: wire.KindRequest, ID: id, Secret: secret}, right)},
-		{at("b", nonce), frame(wire.Item{Kind: wire.KindAnswer, ID: id, Secret: secret, Header: nats.Header{"K": {"v"}}})},
+		{at("b", nonce), frame(wire.Item{Kind: wire.KindReply, ID: id, Secret: secret, Header: nats.Header{"K": {"v"}}})},
 	}
 	for _, f := range invalid {
 		natstest.Publish(t, raw, f.subject, f.data)

@@ -96,7 +96,7 @@ func (w *workers) finish(m *Message, data []byte, err error) {
 	var sent error
 	switch {
 	case m.IsRequest() && err == nil:
-		sent = m.respond(w.work.Ctx, wire.KindAnswer, "", data)
+		sent = m.respond(w.work.Ctx, wire.KindReply, "", data)
 		if errors.Is(sent, ErrTooLarge) {
 			code, text := errorText(sent)
 			sent = m.respond(w.work.Ctx, wire.KindError, code, text)

@@ -46,7 +46,7 @@ func TestReliableLives(t *testing.T) {
 		}
 	}
 	l := natstest.Must(a.courier.links.to(mustDest(t, a, "b")))(t)
-	if !l.Room(wire.MaxWindow / 2) {
+	if !l.HasRoom(wire.MaxWindow / 2) {
 		t.Error("the window is small")
 	}
 	natstest.Flush(t, raw)
@@ -117,7 +117,7 @@ func TestLinksExpire(t *testing.T) {
 	}
 	now := time.Now()
 	idle := func() int {
-		for end := now.Add(wire.LinkIdle + 2*intake.ExpireEvery); now.Before(end); now = now.Add(intake.ExpireEvery) {
+		for end := now.Add(wire.LinkIdleTimeout + 2*intake.ExpireInterval); now.Before(end); now = now.Add(intake.ExpireInterval) {
 			b.courier.links.expire(now)
 		}
 		return b.courier.links.intake.Len()
@@ -147,7 +147,7 @@ func TestTaken(t *testing.T) {
 		d.linked(&nats.Msg{Data: wire.AppendItem(nil, &wire.Item{Kind: k, ID: 7, Secret: "0123456789", Data: []byte("x")})}, from, link)
 		m := &d.taken()[0]
 		asked := m.asked()
-		if m.link() != l || m.Epoch() != "012345" || (asked != nil) != k.Awaits() || l.Waiting() != 1 {
+		if m.link() != l || m.Epoch() != "012345" || (asked != nil) != k.AwaitsReply() || l.Waiting() != 1 {
 			t.Errorf("%c waits: link %p of %p, epoch %s, asked %v", k, m.link(), l, m.Epoch(), asked)
 		}
 		var b batch

@@ -270,7 +270,7 @@ func TestLargeReportedWhole(t *testing.T) {
 		}
 	}
 	name := <-names
-	say(name, wire.KindState, wire.AppendState(nil, window.State{Cum: 1, Grant: window.Grant{Seq: 4096, Bytes: 4 << 20}}))
+	say(name, wire.KindState, wire.AppendState(nil, window.State{Acked: 1, Grant: window.Grant{Seq: 4096, Bytes: 4 << 20}}))
 	natstest.Check(t, <-sent)
 	say(name, wire.KindNoLink, nil)
 	err := a.Flush(deadline(t))
@@ -309,7 +309,7 @@ func TestIdleLinksForgotten(t *testing.T) {
 			mustReliable(t, t.Context(), a, b.courier.cfg.pid, nil)
 			receive(t, b)
 		}
-		time.Sleep(wire.LinkIdle)
+		time.Sleep(wire.LinkIdleTimeout)
 		if n := len(a.courier.out.Links()); n != 0 {
 			t.Errorf("%d links are kept", n)
 		}

@@ -22,8 +22,8 @@ type linkKeeper struct {
 
 // post sends o on the link to d, in parts if it is large. It waits while the window is full.
 func (ls *linkKeeper) post(ctx context.Context, d *publish.Dest, o *publish.Outgoing) error {
-	err := publish.ErrRenewed
-	for err == publish.ErrRenewed {
+	err := publish.ErrLinkReplaced
+	for err == publish.ErrLinkReplaced {
 		l, linkErr := ls.to(d)
 		if linkErr != nil {
 			return linkErr
@@ -42,7 +42,7 @@ func (ls *linkKeeper) to(d *publish.Dest) (*publish.Link, error) {
 	if l := ls.out.Link(d, life); l != nil {
 		return l, nil
 	}
-	if !d.Heard && ls.cfg.peers.deaf(PID(d.PID)) {
+	if !d.AlwaysSubscribed && ls.cfg.peers.deaf(PID(d.PID)) {
 		return nil, ErrUnreachable
 	}
 	return ls.out.NewLink(d, life)
@@ -54,7 +54,7 @@ const keepEvery = 50 * time.Millisecond
 
 // keep looks after both ends of this node's links, and after messages that wait for the connection.
 func (ls *linkKeeper) keep() {
-	timer := time.NewTimer(intake.ExpireEvery)
+	timer := time.NewTimer(intake.ExpireInterval)
 	defer timer.Stop()
 	for {
 		select {
@@ -67,12 +67,12 @@ func (ls *linkKeeper) keep() {
 		for _, l := range ls.out.Links() {
 			waiting = ls.attend(l) || waiting
 		}
-		waiting = ls.out.Lapse(time.Now()) || waiting
+		waiting = ls.out.ExpireOffline(time.Now()) || waiting
 		ls.expire(time.Now())
 		if waiting {
 			timer.Reset(keepEvery)
 		} else {
-			timer.Reset(intake.ExpireEvery)
+			timer.Reset(intake.ExpireInterval)
 		}
 	}
 }
@@ -80,7 +80,7 @@ func (ls *linkKeeper) keep() {
 // attend does what is due for l, and reports whether l waits for its receiver. If the receiver is in doubt, another
 // goroutine examines it, because other links must not wait until the bucket answers.
 func (ls *linkKeeper) attend(l *publish.Link) (waiting bool) {
-	waiting, doubtful, doubt := l.Attend(time.Now(), ls.cfg.peers.lifeOf(PID(l.To())))
+	waiting, doubtful, doubt := l.Tick(time.Now(), ls.cfg.peers.lifeOf(PID(l.To())))
 	if !doubtful || !doubt.Bounced && ls.cfg.peers.known(PID(l.To())) { // a known receiver may only be slow
 		return waiting
 	}
@@ -95,10 +95,10 @@ func (ls *linkKeeper) attend(l *publish.Link) (waiting bool) {
 }
 
 // examine finds out what became of the receiver of l. It ends l if the receiver is gone.
-func (ls *linkKeeper) examine(l *publish.Link, doubt publish.Doubt) {
+func (ls *linkKeeper) examine(l *publish.Link, doubt publish.Suspicion) {
 	to := PID(l.To())
-	if err := ls.verdict(ls.work.Ctx, to); err == ErrNoPeer || doubt.Silent && (!doubt.Heard || ls.lapsed(to, doubt.For)) {
-		if doubt.Reached {
+	if err := ls.verdict(ls.work.Ctx, to); err == ErrNoPeer || doubt.TimedOut && (!doubt.Responded || ls.lapsed(to, doubt.SilentFor)) {
+		if doubt.MayHaveReceived {
 			err = fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
 		}
 		l.Fail(err)
@@ -118,7 +118,7 @@ func (ls *linkKeeper) lapsed(to PID, silent time.Duration) bool {
 
 // expire ends links to this node whose senders are gone or no longer use them.
 func (ls *linkKeeper) expire(now time.Time) {
-	if !ls.intake.Due(now) {
+	if !ls.intake.ExpireDue(now) {
 		return
 	}
 	connected := ls.nc.IsConnected() // called before anything is locked: it blocks while nats.go writes
@@ -136,7 +136,7 @@ func (ls *linkKeeper) expire(now time.Time) {
 // tellAll tells the senders the states of their links. It has a goroutine of its own because publishing
 // blocks while the server does not read. All changes of a link during that time are told as one state.
 func (ls *linkKeeper) tellAll() {
-	ls.intake.Tells.Run(ls.work.Done, func(due []*intake.Link) {
+	ls.intake.Acks.Run(ls.work.Done, func(due []*intake.Link) {
 		for _, l := range due {
 			ls.tell(l)
 		}
@@ -144,7 +144,7 @@ func (ls *linkKeeper) tellAll() {
 }
 
 func (ls *linkKeeper) tell(l *intake.Link) {
-	k, data := l.Word()
+	k, data := l.NextAck()
 	t := wire.Tag{Kind: k, Nonce: l.Nonce, ID: 1, Secret: l.Name}
 	subject := string(t.Append([]byte(ls.subj.Reply(l.From, string(ls.cfg.pid)))))
 	if err := ls.nc.Publish(subject, data); err != nil {

@@ -175,7 +175,7 @@ func (m *Message) ReplyMsg(ctx context.Context, answer *Message) error {
 	if err := wire.CheckType(answer.Type); err != nil {
 		return fmt.Errorf("reply to %s: %w", m.From, err)
 	}
-	return m.respond(ctx, wire.KindAnswer, answer.Type, answer.Data)
+	return m.respond(ctx, wire.KindReply, answer.Type, answer.Data)
 }
 
 // ReplyError answers a request with an error, as a handler of [Node.Handle] does when it returns

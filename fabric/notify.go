@@ -160,7 +160,7 @@ func refusalOf(code string) error {
 // would otherwise not notice that the message is lost.
 func (in *inbound) refuse(m *nats.Msg, s *origin) {
 	in.drop(m)
-	t, ok := in.subj.LaterTag(m.Reply, string(s.from), string(s.at()))
+	t, ok := in.subj.ParseUnknownTag(m.Reply, string(s.from), string(s.at()))
 	if !ok || s.own {
 		return
 	}

@@ -58,7 +58,7 @@ func TestOfflineOrder(t *testing.T) {
 			release := out.Hold()
 			send(1, 0)
 			// This failure is logged between the first and the second.
-			natstest.Check(t, out.Post(out.AnswersTo("b"), &publish.Outgoing{Kind: wire.KindAnswer, ID: 1, Secret: wire.Random(wire.SecretLen)}))
+			natstest.Check(t, out.Post(out.RepliesTo("b"), &publish.Outgoing{Kind: wire.KindReply, ID: 1, Secret: wire.Random(wire.SecretLen)}))
 			send(2, 0)
 			send(3, 0)
 			l.Sever()

@@ -35,18 +35,18 @@ type outcomes struct {
 // comes too late, when nobody waits for it any more, is allowed.
 func (o *outcomes) answered(from PID, t wire.Tag, data []byte) bool {
 	switch t.Kind {
-	case wire.KindAnswer, wire.KindAck, wire.KindError, wire.KindFull:
+	case wire.KindReply, wire.KindAck, wire.KindError, wire.KindFull:
 		if from == wire.Nobody {
 			return false
 		}
-		o.heard(t, call.Answer{Kind: t.Kind, From: string(from), Type: t.Type, Data: data})
+		o.heard(t, call.Result{Kind: t.Kind, From: string(from), Type: t.Type, Data: data})
 		return true
 	case wire.KindFrame:
 		return from != wire.Nobody && o.answeredAll(from, t, data)
 	case wire.KindState, wire.KindNoLink:
-		return o.out.Heard(string(from), t, data)
+		return o.out.HandleLinkState(string(from), t, data)
 	case wire.KindMail:
-		o.mail.Acknowledged(string(from), t, call.Answer{Kind: t.Kind, Data: data})
+		o.mail.Acknowledged(string(from), t, call.Result{Kind: t.Kind, Data: data})
 		return true
 	case wire.KindNack:
 		return o.nacked(from, t, data)
@@ -58,7 +58,7 @@ func (o *outcomes) answered(from PID, t wire.Tag, data []byte) bool {
 func (o *outcomes) answeredAll(from PID, t wire.Tag, frame []byte) bool {
 	r := wire.NewFrameReader(frame)
 	for it := (wire.Item{}); r.Next(&it); {
-		if !t.Kind.Holds(&it, wire.ClassReply) {
+		if !t.Kind.MayContain(&it, wire.ClassReply) {
 			return false
 		}
 		o.answered(from, wire.Tag{Kind: it.Kind, Nonce: t.Nonce, Type: it.Type, ID: it.ID, Secret: it.Secret}, it.Data)
@@ -67,8 +67,8 @@ func (o *outcomes) answeredAll(from PID, t wire.Tag, frame []byte) bool {
 }
 
 // heard gives the answer a to the call or query that the tag t names, if that still waits.
-func (o *outcomes) heard(t wire.Tag, a call.Answer) {
-	if !o.calls.End(t, a.From, a) {
+func (o *outcomes) heard(t wire.Tag, a call.Result) {
+	if !o.calls.Complete(t, a.From, a) {
 		o.queries.heard(t, a)
 	}
 }
@@ -77,15 +77,15 @@ func (o *outcomes) heard(t wire.Tag, a call.Answer) {
 func (o *outcomes) bounced(to PID, t wire.Tag) {
 	switch {
 	case t.Kind == wire.KindLinked, t.Kind == wire.KindLink, t.Kind == wire.KindPart, t.Kind == wire.KindProbe:
-		o.out.Bounced(string(to), t)
+		o.out.HandleBounce(string(to), t)
 	case t.Kind == wire.KindFrame && to != wire.Nobody:
 		o.calls.FailFrame(t.Secret, string(to), call.ErrBounced)
-	case t.Kind.Awaits():
-		if !o.calls.End(t, string(to), call.Answer{Err: call.ErrBounced}) && to == wire.Nobody {
+	case t.Kind.AwaitsReply():
+		if !o.calls.Complete(t, string(to), call.Result{Err: call.ErrBounced}) && to == wire.Nobody {
 			o.queries.end(t, call.ErrBounced)
 		}
 	case t.Kind == wire.KindMail:
-		o.mail.Acknowledged(string(to), t, call.Answer{Err: call.ErrBounced})
+		o.mail.Acknowledged(string(to), t, call.Result{Err: call.ErrBounced})
 	}
 }
 
@@ -96,14 +96,14 @@ func (o *outcomes) failed(f publish.Failure) {
 	t := wire.Tag{ID: f.ID, Secret: f.Secret}
 	switch {
 	case f.Kind == wire.KindFlush:
-		o.flushes.End(t, f.To, call.Answer{Err: f.Err})
+		o.flushes.Complete(t, f.To, call.Result{Err: f.Err})
 	case f.Kind == wire.KindFrame:
 		o.calls.FailFrame(f.Secret, f.To, f.Err)
-	case f.Kind.Awaits():
-		if !o.calls.End(t, f.To, call.Answer{Err: f.Err}) {
+	case f.Kind.AwaitsReply():
+		if !o.calls.Complete(t, f.To, call.Result{Err: f.Err}) {
 			o.queries.end(t, f.Err)
 		}
-	case f.Kind.Answers():
+	case f.Kind.IsReply():
 		o.log.Warn("answer not sent", "pid", o.cfg.pid, "to", f.To, "id", f.ID, "err", f.Err)
 	default:
 		o.clerk.add(entry{to: PID(f.To), id: f.ID, err: f.Err})
@@ -154,7 +154,7 @@ func (o *outcomes) denied(op, subject string) {
 		return
 	}
 	err := &PermissionError{Op: op, Subject: subject}
-	told := o.out.Denied(subject, err)
+	told := o.out.HandleDenial(subject, err)
 	to, service, ok := o.subj.Target(subject)
 	if !ok {
 		o.unanswered(subject)

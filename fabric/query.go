@@ -86,7 +86,7 @@ type query struct {
 
 	mu      *sync.Mutex // that of queries; guards the fields below
 	known   map[PID]bool
-	queue   []call.Answer
+	queue   []call.Result
 	waiting int       // answers from the network that are in queue
 	bytes   int64     // size of their data
 	last    time.Time // when the last result or part came, or the query began
@@ -134,7 +134,7 @@ func (s *queries) match(t wire.Tag) *query {
 }
 
 // heard takes an answer from the network. It does not block.
-func (s *queries) heard(t wire.Tag, a call.Answer) {
+func (s *queries) heard(t wire.Tag, a call.Result) {
 	if w := s.match(t); w != nil && a.From != wire.External {
 		s.add(w, a)
 	}
@@ -172,7 +172,7 @@ func (s *queries) fail(subject string, err error) (n int) {
 
 // add queues a, the result of one node, unless that node has one already. An answer for which
 // there is no room becomes a failure.
-func (s *queries) add(w *query, a call.Answer) {
+func (s *queries) add(w *query, a call.Result) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.known[PID(a.From)] {
@@ -186,7 +186,7 @@ func (s *queries) add(w *query, a call.Answer) {
 		}
 		if size := int64(len(a.Data)); w.waiting >= s.maxMsgs || w.bytes+size > s.maxBytes {
 			s.refused.Add(1)
-			a = call.Answer{From: a.From, Err: fmt.Errorf("%w: too many answers wait to be read", ErrInboxFull)}
+			a = call.Result{From: a.From, Err: fmt.Errorf("%w: too many answers wait to be read", ErrInboxFull)}
 		} else {
 			w.waiting++
 			w.bytes += size
@@ -222,14 +222,14 @@ func (w *query) ended(err error) (first bool) {
 }
 
 // next removes and returns the oldest result. If there is none, err is why the query ends, or nil.
-func (w *query) next() (a call.Answer, ok bool, err error) {
+func (w *query) next() (a call.Result, ok bool, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if len(w.queue) == 0 {
-		return call.Answer{}, false, w.err
+		return call.Result{}, false, w.err
 	}
 	a = w.queue[0]
-	w.queue[0] = call.Answer{}
+	w.queue[0] = call.Result{}
 	w.queue = w.queue[1:]
 	if a.Err == nil {
 		w.waiting--
@@ -343,7 +343,7 @@ func (g *inquiry) read(ctx context.Context) (done bool, err error) {
 		}
 		from := PID(a.From)
 		delete(g.waiting, from)
-		if a.Kind == wire.KindAnswer {
+		if a.Kind == wire.KindReply {
 			g.answers++
 			m := &Message{From: from, To: g.s.cfg.pid, Topic: g.q.Topic, ID: g.w.id, Type: a.Type, Data: a.Data}
 			ok = g.yield(m, nil)
@@ -366,7 +366,7 @@ func (g *inquiry) unreachable() {
 	g.w.err = nil
 	g.w.mu.Unlock()
 	for _, pid := range slices.Sorted(maps.Keys(g.waiting)) {
-		g.s.queries.add(g.w, call.Answer{From: string(pid), Err: ErrUnreachable})
+		g.s.queries.add(g.w, call.Result{From: string(pid), Err: ErrUnreachable})
 	}
 }
 
@@ -389,7 +389,7 @@ func (g *inquiry) look() (changed <-chan struct{}) {
 	slices.Sort(gone)
 	tell := func() {
 		for _, pid := range gone {
-			g.s.queries.add(g.w, call.Answer{From: string(pid), Err: errGone})
+			g.s.queries.add(g.w, call.Result{From: string(pid), Err: errGone})
 		}
 	}
 	if err := g.s.nc.Barrier(tell); err != nil { // the connection is closed

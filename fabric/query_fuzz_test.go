@@ -87,7 +87,7 @@ func FuzzQuery(f *testing.F) {
 		ended := false
 		for i, op := range ops {
 			tg := wire.Tag{ID: 7, Secret: w.secret}
-			a := call.Answer{Kind: wire.KindAnswer, From: fmt.Sprint(op % 16), Data: make([]byte, int(op)/4)}
+			a := call.Result{Kind: wire.KindReply, From: fmt.Sprint(op % 16), Data: make([]byte, int(op)/4)}
 			switch op >> 5 {
 			case 0:
 				read()
@@ -121,7 +121,7 @@ func FuzzQuery(f *testing.F) {
 			t.Fatalf("ended with %v, %d bytes left, heard %d of %d", err, w.bytes, len(seen), len(w.known))
 		}
 		s.close(w)
-		s.heard(wire.Tag{ID: 7, Secret: w.secret}, call.Answer{From: "late"})
+		s.heard(wire.Tag{ID: 7, Secret: w.secret}, call.Result{From: "late"})
 		if w.known["late"] || len(s.m) != 0 {
 			t.Fatal("a closed query hears")
 		}

@@ -363,7 +363,7 @@ func TestLaterKindsAreAnswered(t *testing.T) {
 		"", "x", c.subj.Reply("a", "b") + "Z", c.subj.Reply("a", "b") + "Zshort.1", c.subj.Reply("a", "c") + "Z" + c.nonce + ".1",
 		c.subj.Back(c.nonce, "c") + "Z.9", c.subj.Back("no", "b") + "Z.9", c.subj.Reply("a", "b") + string(wire.KindSend) + c.nonce + ".1",
 	} {
-		if tag, ok := b.courier.subj.LaterTag(reply, "a", "b"); ok {
+		if tag, ok := b.courier.subj.ParseUnknownTag(reply, "a", "b"); ok {
 			t.Errorf("LaterTag(%q) = %+v, want none", reply, tag)
 		}
 	}

@@ -47,7 +47,7 @@ func (n *Node) RequestMsg(ctx context.Context, m *Message) (*Message, error) {
 
 func (s *outbound) request(ctx context.Context, m *Message) (*Message, error) {
 	d, err := s.readyFor(ctx, m)
-	if err == nil && d.Many() {
+	if err == nil && d.IsMulticast() {
 		err = &NameError{Field: "pid", Name: d.PID, Reason: "a request goes to one process; Gather asks many"}
 	}
 	var answer *Message
@@ -81,7 +81,7 @@ func (s *outbound) exchange(ctx context.Context, d *publish.Dest, m *Message) (*
 	switch {
 	case err != nil:
 		return nil, err
-	case a.Kind == wire.KindAnswer:
+	case a.Kind == wire.KindReply:
 		return &Message{From: PID(a.From), To: s.cfg.pid, ID: o.ID, Type: a.Type, Data: a.Data}, nil
 	case a.Err == call.ErrBounced && d.Service != "":
 		return nil, ErrNoReceiver
@@ -90,16 +90,16 @@ func (s *outbound) exchange(ctx context.Context, d *publish.Dest, m *Message) (*
 }
 
 // attempt sends the request o once, and waits for what ends the call.
-func (s *outbound) attempt(ctx context.Context, d *publish.Dest, o *publish.Outgoing, began time.Time) (call.Answer, error) {
+func (s *outbound) attempt(ctx context.Context, d *publish.Dest, o *publish.Outgoing, began time.Time) (call.Result, error) {
 	w := s.calls.Open(o.ID, d.PID, d.Service)
 	o.Secret, o.Wait = w.Secret, waits(ctx, o.Kind)
 	if err := s.ask(ctx, d, o); err != nil {
-		s.calls.Take(w)
-		return call.Answer{}, err
+		s.calls.Remove(w)
+		return call.Result{}, err
 	}
 	a, err := s.calls.Await(ctx, w, DefaultRequestTimeout)
 	if err == nil {
-		s.calls.Reuse(w)
+		s.calls.Recycle(w)
 	} else if err != ErrClosed {
 		err = fmt.Errorf("no answer to message %d within %v: %w", o.ID, time.Since(began).Round(time.Millisecond), err)
 	}
@@ -109,7 +109,7 @@ func (s *outbound) attempt(ctx context.Context, d *publish.Dest, o *publish.Outg
 // passOn sends o to the service again, after a replica has refused it with a. No handler has begun a refused request.
 // passOn stops when a replica refuses for the second time, because it is then likely that all are full. It also stops
 // when half of the time has passed, because replicas refuse requests that have waited for so long.
-func (s *outbound) passOn(ctx context.Context, d *publish.Dest, o *publish.Outgoing, began time.Time, a call.Answer) (call.Answer, error) {
+func (s *outbound) passOn(ctx context.Context, d *publish.Dest, o *publish.Outgoing, began time.Time, a call.Result) (call.Result, error) {
 	deadline, ok := ctx.Deadline()
 	if !ok {
 		var cancel context.CancelFunc
@@ -133,14 +133,14 @@ func (s *outbound) passOn(ctx context.Context, d *publish.Dest, o *publish.Outgo
 
 // ask sends o, which its receiver must answer or acknowledge.
 func (s *outbound) ask(ctx context.Context, d *publish.Dest, o *publish.Outgoing) error {
-	large := !s.out.Fits(len(o.Data)) && d.One()
+	large := !s.out.FitsOnePart(len(o.Data)) && d.IsUnicast()
 	if PID(d.PID) != s.cfg.pid && (large || s.cfg.gate == nil) {
 		// Without a connection, a link or a borrowed connection's reconnect buffer would keep o and send it late.
 		if err := conn.Online(s.nc); err != nil {
 			return err
 		}
 		if large {
-			s.calls.Link(o.Secret)
+			s.calls.MarkOnLink(o.Secret)
 			return s.postLinked(ctx, d, o)
 		}
 	}
@@ -185,20 +185,20 @@ func (r *replier) answer(ctx context.Context, m *Message, k wire.Kind, typ strin
 		r.outcomes.answered(m.From, wire.Tag{Kind: k, Nonce: o.Nonce, Type: typ, ID: o.ID, Secret: o.Secret}, bytes.Clone(data))
 		return nil
 	}
-	if !r.out.Fits(len(data)) {
-		return r.links.post(ctx, r.out.PartsTo(string(m.From)), o)
+	if !r.out.FitsOnePart(len(data)) {
+		return r.links.post(ctx, r.out.ReplyPartsTo(string(m.From)), o)
 	}
 	if err := conn.Online(r.nc); err != nil {
 		return err
 	}
-	return r.out.Post(r.out.AnswersTo(string(m.From)), o)
+	return r.out.Post(r.out.RepliesTo(string(m.From)), o)
 }
 
 // answerExternal answers a plain NATS client. It sends an error in the headers that NATS
 // services use for errors.
 func (r *replier) answerExternal(m *Message, k wire.Kind, data []byte) error {
 	out := &nats.Msg{Subject: m.asked().inbox, Data: data}
-	if k != wire.KindAnswer {
+	if k != wire.KindReply {
 		text := string(data)
 		if k == wire.KindFull {
 			text = ErrInboxFull.Error()
@@ -211,7 +211,7 @@ func (r *replier) answerExternal(m *Message, k wire.Kind, data []byte) error {
 		err = r.nc.PublishMsg(out)
 	}
 	if err != nil {
-		return r.out.Explain(err, len(data))
+		return r.out.PublishError(err, len(data))
 	}
 	return nil
 }

@@ -103,12 +103,12 @@ func (s *outbound) readyFor(ctx context.Context, m *Message) (*publish.Dest, err
 }
 
 func (s *outbound) send(ctx context.Context, to PID, data []byte) error {
-	if s.cfg.mode > Fast || !s.out.Fits(len(data)) {
+	if s.cfg.mode > Fast || !s.out.FitsOnePart(len(data)) {
 		return s.sendMsg(ctx, &Message{To: to, Data: data})
 	}
 	d, err := s.ready(ctx, to)
 	if err == nil {
-		err = s.post(d, &publish.Outgoing{Kind: d.Plain, ID: s.ids.Add(1), Data: data, TTL: s.cfg.offline.TTL})
+		err = s.post(d, &publish.Outgoing{Kind: d.OneWayKind, ID: s.ids.Add(1), Data: data, TTL: s.cfg.offline.TTL})
 	}
 	if err != nil {
 		return fmt.Errorf("send to %s: %w", to, err)
@@ -133,7 +133,7 @@ func (s *outbound) sendMsg(ctx context.Context, m *Message) error {
 // sendInMode sends m in the way that its mode requires.
 func (s *outbound) sendInMode(ctx context.Context, d *publish.Dest, m *Message) error {
 	o := publish.Outgoing{
-		Kind: d.Plain, ID: m.ID, Type: m.Type, Header: m.Header, Data: m.Data,
+		Kind: d.OneWayKind, ID: m.ID, Type: m.Type, Header: m.Header, Data: m.Data,
 		TTL: cmp.Or(m.TTL, s.cfg.offline.TTL),
 	}
 	if o.ID == 0 {
@@ -143,7 +143,7 @@ func (s *outbound) sendInMode(ctx context.Context, d *publish.Dest, m *Message) 
 	switch {
 	case m.Topic != "" && m.Mode > Fast:
 		return &ConfigError{"Mode", "messages to a topic are fast: who has joined it is not known"}
-	case m.Topic != "", mode == Fast && (s.out.Fits(len(o.Data)) || PID(d.PID) == s.cfg.pid):
+	case m.Topic != "", mode == Fast && (s.out.FitsOnePart(len(o.Data)) || PID(d.PID) == s.cfg.pid):
 		return s.post(d, &o)
 	}
 	if err := s.draining.enter(ctx); err != nil {
@@ -194,12 +194,12 @@ func (s *outbound) postLinked(ctx context.Context, d *publish.Dest, o *publish.O
 // the other members. A member whose window is full does not delay the others, unless o is
 // large: a large message is sent to at most largeAtOnce members at a time.
 func (s *outbound) postReliable(ctx context.Context, d *publish.Dest, o *publish.Outgoing) error {
-	if !d.Many() {
+	if !d.IsMulticast() {
 		return s.postLinked(ctx, d, o)
 	}
 	to, limit := s.cfg.peers.others(), largeAtOnce
 	var errs []error
-	if s.out.Fits(len(o.Data)) {
+	if s.out.FitsOnePart(len(o.Data)) {
 		to, errs = s.postNow(ctx, to, o)
 		limit = len(to)
 	}
@@ -250,7 +250,7 @@ func toEach(to []PID, limit int, f func(PID) error) []error {
 func (s *outbound) postCopy(ctx context.Context, to PID, o publish.Outgoing) error {
 	d, err := s.out.To(string(to))
 	if err == nil {
-		o.Kind = d.Plain
+		o.Kind = d.OneWayKind
 		err = s.postLinked(ctx, d, &o)
 	}
 	if err != nil {
@@ -270,10 +270,10 @@ func (s *outbound) postAcked(ctx context.Context, d *publish.Dest, ack Ack, o *p
 	default:
 		return &ConfigError{"Ack", ack.String() + " is none"}
 	}
-	if !d.Many() {
+	if !d.IsMulticast() {
 		return s.awaitAck(ctx, s.openAck(ctx, d, o))
 	}
-	if !s.out.Fits(len(o.Data)) {
+	if !s.out.FitsOnePart(len(o.Data)) {
 		one := *o
 		return errors.Join(toEach(s.cfg.peers.others(), largeAtOnce, func(pid PID) error { return s.ackedCopy(ctx, pid, &one) })...)
 	}
@@ -321,7 +321,7 @@ func (s *outbound) openAck(ctx context.Context, d *publish.Dest, o *publish.Outg
 	sent := *o
 	sent.Secret, sent.Wait = w.call.Secret, waits(ctx, o.Kind)
 	if w.err = s.ask(ctx, d, &sent); w.err != nil {
-		s.calls.Take(w.call)
+		s.calls.Remove(w.call)
 	}
 	return w
 }
@@ -354,7 +354,7 @@ func (s *outbound) postMail(ctx context.Context, d *publish.Dest, chosen bool, o
 	if err := s.mail.Ready(ctx, m); err != nil {
 		return err
 	}
-	if !d.Many() {
+	if !d.IsMulticast() {
 		return s.mail.Post(ctx, d.PID, m)
 	}
 	owners, err := s.mail.Owners(ctx)

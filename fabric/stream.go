@@ -97,7 +97,7 @@ func (s *OutStream) Write(p []byte) (n int, err error) {
 	if s.ended {
 		return 0, fmt.Errorf("stream to %s: %w", s.l.To(), io.ErrClosedPipe)
 	}
-	for size := s.out.Part(); len(p) > 0; {
+	for size := s.out.PartSize(); len(p) > 0; {
 		part := p[:min(size, len(p))]
 		it := wire.Item{Kind: wire.KindPart, More: true, HasCRC: true, CRC: crc32.Update(s.crc, wire.Castagnoli, part), Data: part}
 		if err := s.add(&it); err != nil {
@@ -148,8 +148,8 @@ func (s *OutStream) end(last *wire.Item) error {
 		s.l.Abandon()
 		return fmt.Errorf("stream to %s: %w", s.l.To(), err)
 	}
-	defer s.l.Forget()
-	if err = s.l.Settled(s.ctx); err == nil {
+	defer s.l.Remove()
+	if err = s.l.AwaitAcked(s.ctx); err == nil {
 		err = s.l.Err()
 	}
 	if err != nil {

@@ -234,8 +234,8 @@ func TestStreamReaderStopped(t *testing.T) {
 	if over() {
 		t.Error("it was given up at once")
 	}
-	for range wire.LinkStall/intake.ExpireEvery + 1 {
-		now = now.Add(intake.ExpireEvery)
+	for range wire.LinkStallTimeout/intake.ExpireInterval + 1 {
+		now = now.Add(intake.ExpireInterval)
 		b.courier.links.expire(now)
 	}
 	if !over() {

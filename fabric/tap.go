@@ -105,11 +105,11 @@ func (n *Node) tap(ctx context.Context, classes []string, yield func(Traffic, er
 		}
 		nc, refused := c.nc, c.cfg.peers.refused
 		if class == wire.ClassFeed && n.control != n.conn { // the changes come in the account of the bucket
-			nc, refused = n.control.NC, n.control.Denies
+			nc, refused = n.control.NC, n.control.SubscribeDenied
 		}
 		sub, err := nc.ChanSubscribe(c.subj.Prefix+tapped[class], ch)
 		if err != nil {
-			return conn.Explain(err)
+			return conn.WrapError(err)
 		}
 		subs = append(subs, sub)
 		n.taps.Store(sub, nil)
@@ -148,7 +148,7 @@ func (n *Node) tap(ctx context.Context, classes []string, yield func(Traffic, er
 // kindNames are what Traffic.Kind says.
 var kindNames = map[wire.Kind]string{
 	wire.KindSend: "send", wire.KindRequest: "request", wire.KindBroadcast: "broadcast", wire.KindSignal: "signal",
-	wire.KindAnswer: "answer", wire.KindError: "error", wire.KindFull: "inbox full",
+	wire.KindReply: "answer", wire.KindError: "error", wire.KindFull: "inbox full",
 	wire.KindAccept: "acked", wire.KindHandle: "acked when handled", wire.KindAck: "ack", wire.KindNack: "inbox full",
 	wire.KindMulti: "frame", wire.KindFrame: "frame", wire.KindLinked: "send", wire.KindLink: "frame of a link", wire.KindProbe: "link probe",
 	wire.KindState: "link state", wire.KindNoLink: "no such link", wire.KindPart: "part", wire.KindMail: "stored",
@@ -199,7 +199,7 @@ func (tr *Traffic) address(s wire.Subjects, rest, reply string) (t wire.Tag, inv
 		from, end, _ = strings.Cut(second, ".")
 		_, known := token.ReadPID(from)
 		tr.To, tr.From = PID(token.ShowPID(first)), PID(token.ShowPID(from))
-		if end == wire.AnswerParts {
+		if end == wire.ReplyParts {
 			end, _ = s.CutReply(reply, string(tr.From), string(tr.To))
 		}
 		if t, two = wire.ParseTag(end); !two || !t.Kind.HasNonce() || tr.From != wire.Nobody && !known {
@@ -236,7 +236,7 @@ func (tr *Traffic) address(s wire.Subjects, rest, reply string) (t wire.Tag, inv
 func (tr Traffic) unpack(frame []byte, k wire.Kind) (all []Traffic) {
 	r := wire.NewFrameReader(frame)
 	for it := (wire.Item{}); r.Next(&it); {
-		if !k.Holds(&it, tr.Class+".") {
+		if !k.MayContain(&it, tr.Class+".") {
 			r.Bad = true
 			break
 		}

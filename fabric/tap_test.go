@@ -91,7 +91,7 @@ func TestTap(t *testing.T) {
 	check(raw.PublishRequest("fab.c1.test.g.news.a", back+"_.s.1", nil), "g a>* news !it is of a kind that does not belong there")
 	check(raw.Publish("fab.c1.test.r.b.a.x", nil), "r a>b !its subject has no tag")
 	check(raw.PublishRequest("fab.c1.test.u.b.a", atR+"a.b.+012345.7-0123456789-9", []byte("x")), "u part a>b x")
-	steps := wire.Series{}
+	steps := wire.IDList{}
 	steps.Add(1)
 	steps.Add(2)
 	frame := wire.AppendItem(wire.AppendItem(nil, &wire.Item{Kind: wire.KindBroadcast, ID: 1, Data: []byte("x")}), &wire.Item{Kind: wire.KindBroadcast, ID: 2, Data: []byte("y")})
@@ -234,7 +234,7 @@ func TestTapConnectionClosed(t *testing.T) {
 func newTestCourier() *courier {
 	return assemble(&home{
 		cfg:  courierConfig{pid: "b", peers: testPeers{view: &view{}, pid: "b"}},
-		subj: wire.NewSubjects("c1", "test", "b"), nonce: "012345", log: slog.New(slog.DiscardHandler), work: conn.NewWork(context.Background(), nil),
+		subj: wire.NewSubjects("c1", "test", "b"), nonce: "012345", log: slog.New(slog.DiscardHandler), work: conn.NewScope(context.Background(), nil),
 	})
 }
 
@@ -340,7 +340,7 @@ func TestTapParts(t *testing.T) {
 		if tr.Invalid != "" {
 			t.Errorf("seen %.100s", brief(tr))
 		}
-		answered = tr.Kind == kindNames[wire.KindAnswer] && tr.From == "b" && tr.To == "a"
+		answered = tr.Kind == kindNames[wire.KindReply] && tr.From == "b" && tr.To == "a"
 	}
 	if err := stop(); !errors.Is(err, context.Canceled) {
 		t.Errorf("Tap = %v", err)

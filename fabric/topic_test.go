@@ -46,12 +46,12 @@ func startAs(t testing.TB, s *server.Server, pid PID, v *view, set ...func(*cour
 	}))
 	l.NC = nc
 	n := startNode(t, nc, pid, v, func(c *courierConfig) {
-		c.peers = testPeers{view: c.peers.(testPeers).view, pid: pid, denies: l.Denies}
+		c.peers = testPeers{view: c.peers.(testPeers).view, pid: pid, denies: l.SubscribeDenied}
 		for _, f := range set {
 			f(c)
 		}
 	})
-	l.Tell(func(err error, _ *nats.Subscription) {
+	l.OnError(func(err error, _ *nats.Subscription) {
 		if errors.Is(err, nats.ErrPermissionViolation) {
 			n.courier.outcomes.denied(conn.Violation(err))
 		}

@@ -81,11 +81,11 @@ func (c Config) reader() (*reader, error) {
 	r.control.Owned = true // the connection notes every refusal of the server, and Refused finds ours by their subjects
 	silent := slog.New(slog.DiscardHandler)
 	r.bucket = kv.New(r.control.NC, kv.Config{
-		Name: kv.Name(c.Cluster, c.Env), Feed: r.subjects.Feed(), Domain: c.Domain, Denied: r.control.Refused, Logger: silent,
+		Name: kv.Name(c.Cluster, c.Env), Feed: r.subjects.Feed(), Domain: c.Domain, Denied: r.control.RequestDenied, Logger: silent,
 	})
 	r.mailStore = mail.New(r.control.NC, mail.Config{
 		Name: kv.Name(c.Cluster, c.Env), Mail: r.subjects.MailAll(), Dead: r.subjects.DeadAll(), Domain: c.Domain,
-		Denied: r.control.Refused, Logger: silent,
+		Denied: r.control.RequestDenied, Logger: silent,
 	})
 	return r, nil
 }

@@ -32,8 +32,8 @@ func TestMatch(t *testing.T) {
 		if c.forged {
 			tag.Secret = wire.Random(wire.SecretLen)
 		}
-		if got := table.End(tag, c.from, Answer{From: c.from}); got != c.want || len(w.Answer) == 1 != c.want || table.Len() == 0 != c.want {
-			t.Errorf("%s: ended %v, %d answers, %d calls left; want %v", c.name, got, len(w.Answer), table.Len(), c.want)
+		if got := table.Complete(tag, c.from, Result{From: c.from}); got != c.want || len(w.Result) == 1 != c.want || table.Len() == 0 != c.want {
+			t.Errorf("%s: ended %v, %d answers, %d calls left; want %v", c.name, got, len(w.Result), table.Len(), c.want)
 		}
 	}
 }
@@ -44,17 +44,17 @@ func TestEndedOnce(t *testing.T) {
 	for range 200 {
 		w := table.Open(1, "b", "")
 		var wg sync.WaitGroup
-		wg.Go(func() { table.End(wire.Tag{ID: 1, Secret: w.Secret}, "b", Answer{From: "b"}) })
+		wg.Go(func() { table.Complete(wire.Tag{ID: 1, Secret: w.Secret}, "b", Result{From: "b"}) })
 		wg.Go(func() { table.Fail("b", "", errors.New("refused")) })
 		ctx, cancel := context.WithCancel(t.Context())
 		wg.Go(cancel)
 		a, err := table.Await(ctx, w, time.Minute)
 		wg.Wait()
-		if (a.From == "" && a.Err == nil) != (err != nil) || len(w.Answer) != 0 || table.Len() != 0 {
-			t.Fatalf("answer %+v, error %v, %d more answers, %d calls", a, err, len(w.Answer), table.Len())
+		if (a.From == "" && a.Err == nil) != (err != nil) || len(w.Result) != 0 || table.Len() != 0 {
+			t.Fatalf("answer %+v, error %v, %d more answers, %d calls", a, err, len(w.Result), table.Len())
 		}
 		if err == nil {
-			table.Reuse(w)
+			table.Recycle(w)
 		}
 	}
 }
@@ -64,7 +64,7 @@ func TestFail(t *testing.T) {
 	table, err := NewTable(), errors.New("refused")
 	first, second := table.Open(1, "b", ""), table.Open(2, "b", "")
 	alone, service := table.Open(3, "b", ""), table.Open(4, wire.Nobody, "mail")
-	table.InFrame(second.Secret, first.Secret)
+	table.SetFrame(second.Secret, first.Secret)
 	if table.FailFrame(first.Secret, "c", err) || !table.FailFrame(first.Secret, "b", err) || table.Len() != 2 {
 		t.Errorf("%d calls are left of a frame of two and two others", table.Len())
 	}
@@ -72,7 +72,7 @@ func TestFail(t *testing.T) {
 		t.Error("the calls that failed are not those to the service, and to the process")
 	}
 	for _, w := range []*Call{first, second, alone, service} {
-		if a := <-w.Answer; a.Err != err {
+		if a := <-w.Result; a.Err != err {
 			t.Errorf("call %d ended with %v", w.ID, a.Err)
 		}
 	}
@@ -86,7 +86,7 @@ func TestAwaitEnds(t *testing.T) {
 			t.Errorf("ended after %v with %v", time.Since(began), err)
 		}
 		// A timer that was set for an earlier call ends a later one on time, too.
-		table.Take(first(table))
+		table.Remove(first(table))
 		time.Sleep(4 * time.Second)
 		began = time.Now()
 		if _, err := table.Await(t.Context(), table.Open(1, "b", ""), 10*time.Second); err != context.DeadlineExceeded || time.Since(began) != 10*time.Second {
@@ -108,7 +108,7 @@ func TestAwaitEnds(t *testing.T) {
 // first opens a call and begins its limit.
 func first(t *Table) *Call {
 	c := t.Open(1, "b", "")
-	t.limit(c, 10*time.Second)
+	t.setTimeout(c, 10*time.Second)
 	return c
 }
 
@@ -125,7 +125,7 @@ func TestManyEnd(t *testing.T) {
 			began := time.Now()
 			wg.Go(func() {
 				_, err := table.Await(t.Context(), table.Open(uint64(i+1), "b", ""), limit)
-				if took := time.Since(began); !errors.Is(err, context.DeadlineExceeded) || took < limit || took > limit+expireEvery {
+				if took := time.Since(began); !errors.Is(err, context.DeadlineExceeded) || took < limit || took > limit+minExpireInterval {
 					t.Errorf("call %d: %v after %v, want DeadlineExceeded after %v", i, err, took, limit)
 				}
 				ends[i] = time.Now()
@@ -162,12 +162,12 @@ func TestExtend(t *testing.T) {
 			go func() { _, _ = table.Await(t.Context(), c, limit) }()
 			for range 8 {
 				time.Sleep(time.Second)
-				table.Extend(c.Secret, limit)
+				table.ExtendTimeout(c.Secret, limit)
 			}
-			if !table.Take(c) {
+			if !table.Remove(c) {
 				t.Fatal("a call has ended while its answer came")
 			}
-			c.Answer <- Answer{}
+			c.Result <- Result{}
 		}
 		if other, same := <-ended, <-ended; other != limit || same != 8*time.Second+limit {
 			t.Errorf("the lost requests to c and b ended after %v and %v, want %v and 8 s more", other, same, limit)

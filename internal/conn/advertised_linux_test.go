@@ -69,8 +69,8 @@ func TestAdvertisedAddressesThatDoNotAnswer(t *testing.T) {
 	want := []string{"nats://" + inner}
 	natstest.Eventually(t, "the server to tell of "+inner, func() bool { return slices.Equal(l.NC.DiscoveredServers(), want) })
 	var given []time.Duration
-	dial := l.gate.mute.dial
-	l.gate.mute.dial = func(d net.Dialer, network, address string) (net.Conn, error) {
+	dial := l.gate.dialer.dial
+	l.gate.dialer.dial = func(d net.Dialer, network, address string) (net.Conn, error) {
 		if address == inner {
 			given = append(given, d.Timeout)
 		}
@@ -79,8 +79,8 @@ func TestAdvertisedAddressesThatDoNotAnswer(t *testing.T) {
 	for outage := range 2 {
 		natstest.Check(t, l.NC.ForceReconnect())
 		<-back
-		if !slices.Equal(given, []time.Duration{muteTime}) {
-			t.Errorf("after outage %d, the address got %v, want %v in the first one only", outage+1, given, muteTime)
+		if !slices.Equal(given, []time.Duration{shortDialTimeout}) {
+			t.Errorf("after outage %d, the address got %v, want %v in the first one only", outage+1, given, shortDialTimeout)
 		}
 	}
 }

@@ -13,11 +13,11 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// Final reports whether an attempt to connect failed for a reason that waiting does not change, such as
+// IsPermanent reports whether an attempt to connect failed for a reason that waiting does not change, such as
 // wrong or missing credentials, or a certificate of an unknown authority. It returns false if the server
 // does not run, has no name in DNS or cannot be reached yet. It also returns false for a certificate that
 // is not valid at this time, because the clock of a machine that boots may be wrong.
-func Final(err error) bool {
+func IsPermanent(err error) bool {
 	if slices.ContainsFunc([]error{
 		nats.ErrAuthorization, nats.ErrAuthExpired, nats.ErrAuthRevoked, nats.ErrAccountAuthExpired,
 		nats.ErrSecureConnWanted, nats.ErrNkeysNotSupported, nats.ErrMixingWebsocketSchemes, nats.ErrNkeyAndUser, nats.ErrNkeyButNoSigCB,
@@ -35,35 +35,35 @@ func Final(err error) bool {
 	return alert
 }
 
-// Full reports whether an attempt to connect failed because the server or the account has reached its limit
+// IsConnLimit reports whether an attempt to connect failed because the server or the account has reached its limit
 // of connections. A later attempt succeeds only if another connection has ended, which may never happen.
-func Full(err error) bool {
+func IsConnLimit(err error) bool {
 	// The first attempt to connect returns the server's text, and not one of these errors.
 	return errors.Is(err, nats.ErrMaxConnectionsExceeded) || errors.Is(err, nats.ErrMaxAccountConnectionsExceeded) ||
 		err != nil && strings.Contains(strings.ToLower(err.Error()), nats.MAX_CONNECTIONS_ERR)
 }
 
 const (
-	firstWait = 100 * time.Millisecond
-	// longestWait is the longest wait between attempts while no server can be reached. It is short, so that
+	minConnectDelay = 100 * time.Millisecond
+	// maxConnectDelay is the longest wait between attempts while no server can be reached. It is short, so that
 	// a server that starts is found soon.
-	longestWait = time.Second
-	// longestRefused is the longest wait between attempts while a server refuses this process. It is long,
+	maxConnectDelay = time.Second
+	// maxRefusalDelay is the longest wait between attempts while a server refuses this process. It is long,
 	// because a person has to remove the cause, and each attempt writes a line to the server's log.
-	longestRefused = 15 * time.Second
+	maxRefusalDelay = 15 * time.Second
 )
 
-// Wait returns how long to wait before the next attempt to make the first connection, after n+1 failures.
-func Wait(n int) time.Duration { return grow(firstWait, n, longestWait) }
+// connectBackoff returns how long to wait before the next attempt to make the first connection, after n+1 failures.
+func connectBackoff(n int) time.Duration { return jitteredBackoff(minConnectDelay, n, maxConnectDelay) }
 
-// Rarer returns how long to wait after n refusals in a row. first is the wait after other failures.
-func Rarer(first time.Duration, n int) time.Duration {
-	return grow(first, n, max(first, longestRefused))
+// refusalBackoff returns how long to wait after n refusals in a row. first is the wait after other failures.
+func refusalBackoff(first time.Duration, n int) time.Duration {
+	return jitteredBackoff(first, n, max(first, maxRefusalDelay))
 }
 
-// grow doubles first n times, up to longest. It adds a random time of up to a quarter, so that many
+// jitteredBackoff doubles first n times, up to longest. It adds a random time of up to a quarter, so that many
 // processes do not try at once.
-func grow(first time.Duration, n int, longest time.Duration) time.Duration {
+func jitteredBackoff(first time.Duration, n int, longest time.Duration) time.Duration {
 	d := min(first<<min(n, 16), longest)
 	return d + rand.N(d/4+1)
 }

@@ -34,7 +34,7 @@ func TestFinal(t *testing.T) {
 		{fmt.Errorf("tls: %w", x509.UnknownAuthorityError{}), true},
 		{x509.HostnameError{Certificate: &x509.Certificate{}, Host: "a"}, true},
 	} {
-		if got := Final(tt.err); got != tt.want {
+		if got := IsPermanent(tt.err); got != tt.want {
 			t.Errorf("Final(%v) = %v, want %v", tt.err, got, tt.want)
 		}
 	}
@@ -44,11 +44,11 @@ func TestFull(t *testing.T) {
 	for _, err := range []error{
 		nats.ErrMaxConnectionsExceeded, nats.ErrMaxAccountConnectionsExceeded, errors.New("nats: maximum connections exceeded"),
 	} {
-		if !Full(err) {
+		if !IsConnLimit(err) {
 			t.Errorf("Full(%v) = false", err)
 		}
 	}
-	if Full(nil) || Full(nats.ErrAuthorization) {
+	if IsConnLimit(nil) || IsConnLimit(nats.ErrAuthorization) {
 		t.Error("Full is true of what is no limit")
 	}
 }
@@ -56,16 +56,16 @@ func TestFull(t *testing.T) {
 func TestWaitsGrow(t *testing.T) {
 	const most = 1.25
 	for n := range 100 {
-		if d := Wait(n); d < firstWait || float64(d) > most*float64(longestWait)+1 {
+		if d := connectBackoff(n); d < minConnectDelay || float64(d) > most*float64(maxConnectDelay)+1 {
 			t.Errorf("Wait(%d) = %v", n, d)
 		}
 	}
-	if d := Rarer(250*time.Millisecond, 1); d < 500*time.Millisecond || d > 626*time.Millisecond {
+	if d := refusalBackoff(250*time.Millisecond, 1); d < 500*time.Millisecond || d > 626*time.Millisecond {
 		t.Errorf("Rarer(250ms, 1) = %v, want about 500ms", d)
 	}
 	for _, first := range []time.Duration{250 * time.Millisecond, time.Minute} {
-		want := max(first, longestRefused)
-		if d := Rarer(first, 50); d < want || float64(d) > most*float64(want)+1 {
+		want := max(first, maxRefusalDelay)
+		if d := refusalBackoff(first, 50); d < want || float64(d) > most*float64(want)+1 {
 			t.Errorf("Rarer(%v, 50) = %v, want about %v", first, d, want)
 		}
 	}

@@ -22,26 +22,26 @@ type Conn struct {
 	NC    *nats.Conn
 	Owned bool
 
-	gate   Gate   // used only if the connection is owned
-	outage outage // used only if the connection is owned
+	gate      Gate            // used only if the connection is owned
+	reconnect reconnectPolicy // used only if the connection is owned
 
-	probing chan struct{} // capacity 1: holds a token while Refuses tries
+	probeSem chan struct{} // capacity 1: holds a token while Refuses tries
 
-	mu     sync.Mutex               // guards the fields below
-	denied map[string]denial        // the newest denial of each subject; at most maxDenied
-	first  *errdefs.PermissionError // the first denial ever, except denials of spare
-	spare  []string                 // subjects that the process can do without
-	full   time.Time                // when the server refused a subscription because there are too many
+	mu          sync.Mutex               // guards the fields below
+	denied      map[string]denial        // the newest denial of each subject; at most maxDenied
+	firstDenial *errdefs.PermissionError // the first denial ever, except denials of spare
+	optional    []string                 // subjects that the process can do without
+	subLimitAt  time.Time                // when the server refused a subscription because there are too many
 	// onError is called for slow consumers and permission violations.
-	onError func(err error, sub *nats.Subscription)
-	stale   error // the last error of NC that was noted; at first, the one that a borrowed connection came with
+	onError     func(err error, sub *nats.Subscription)
+	lastSeenErr error // the last error of NC that was noted; at first, the one that a borrowed connection came with
 
 	subjects wire.Subjects // of the node
 }
 
 // New returns the state of a connection. The caller may set NC later.
 func New(nc *nats.Conn, s wire.Subjects) *Conn {
-	return &Conn{NC: nc, denied: map[string]denial{}, subjects: s, probing: make(chan struct{}, 1)}
+	return &Conn{NC: nc, denied: map[string]denial{}, subjects: s, probeSem: make(chan struct{}, 1)}
 }
 
 // A denial is a permission violation that the server reported.
@@ -50,22 +50,22 @@ type denial struct {
 	at time.Time
 }
 
-// denialHolds is how long a denial explains a missing answer. The server reports it again each time, and
+// denialTTL is how long a denial explains a missing answer. The server reports it again each time, and
 // permissions may change while the server runs.
-const denialHolds = 5 * time.Second
+const denialTTL = 5 * time.Second
 
 // maxDenied bounds the denials that are kept. Strangers can cause a denial with each request, if the node may
 // not publish to the reply address.
 const maxDenied = 1024
 
-// deny notes a denial. ours is false if the program that lent the connection may have caused the denial. Such a
+// recordDenial notes a denial. ours is false if the program that lent the connection may have caused the denial. Such a
 // denial only explains why a request of the node to that subject has no answer. The caller holds c.mu.
-func (c *Conn) deny(op, subject string, ours bool) {
-	if c.first == nil && ours && !slices.Contains(c.spare, subject) {
-		c.first = &errdefs.PermissionError{Op: op, Subject: subject}
+func (c *Conn) recordDenial(op, subject string, ours bool) {
+	if c.firstDenial == nil && ours && !slices.Contains(c.optional, subject) {
+		c.firstDenial = &errdefs.PermissionError{Op: op, Subject: subject}
 	}
 	if len(c.denied) >= maxDenied {
-		maps.DeleteFunc(c.denied, func(_ string, d denial) bool { return time.Since(d.at) >= denialHolds })
+		maps.DeleteFunc(c.denied, func(_ string, d denial) bool { return time.Since(d.at) >= denialTTL })
 	}
 	for old := range c.denied {
 		if len(c.denied) < maxDenied {
@@ -82,12 +82,12 @@ func (c *Conn) AsyncError(sub *nats.Subscription, err error) {
 	if errors.Is(err, nats.ErrPermissionViolation) {
 		op, subject := Violation(err)
 		c.mu.Lock()
-		c.deny(op, subject, true)
+		c.recordDenial(op, subject, true)
 		c.mu.Unlock()
 	}
 	c.mu.Lock()
 	if errors.Is(err, nats.ErrMaxSubscriptionsExceeded) {
-		c.full = time.Now()
+		c.subLimitAt = time.Now()
 	}
 	onError := c.onError
 	c.mu.Unlock()
@@ -96,8 +96,8 @@ func (c *Conn) AsyncError(sub *nats.Subscription, err error) {
 	}
 }
 
-// Tell sets the function that [Conn.AsyncError] calls for each error from now on.
-func (c *Conn) Tell(f func(err error, sub *nats.Subscription)) {
+// OnError sets the function that [Conn.AsyncError] calls for each error from now on.
+func (c *Conn) OnError(f func(err error, sub *nats.Subscription)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.onError = f
@@ -120,30 +120,30 @@ func Violation(err error) (op, subject string) {
 	return op, subject
 }
 
-// Refused returns the permission violation that explains why a request to subject has no answer, or nil. The
+// RequestDenied returns the permission violation that explains why a request to subject has no answer, or nil. The
 // server may have refused the request, or the subscription for the answer.
-func (c *Conn) Refused(subject string) error {
+func (c *Conn) RequestDenied(subject string) error {
 	inbox := cmp.Or(c.NC.Opts.InboxPrefix, "_INBOX") + "."
-	c.noteLast()
+	c.recordLastError()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if d, ok := c.denied[subject]; ok && time.Since(d.at) < denialHolds {
+	if d, ok := c.denied[subject]; ok && time.Since(d.at) < denialTTL {
 		return &errdefs.PermissionError{Op: d.op, Subject: subject}
 	}
 	for subject, d := range c.denied {
-		if d.op == "subscribe" && strings.HasPrefix(subject, inbox) && time.Since(d.at) < denialHolds {
+		if d.op == "subscribe" && strings.HasPrefix(subject, inbox) && time.Since(d.at) < denialTTL {
 			return &errdefs.PermissionError{Op: d.op, Subject: inbox + ">"}
 		}
 	}
 	return nil
 }
 
-// Crowded returns an error if the server refused a subscription because there are too many.
-func (c *Conn) Crowded() error {
-	c.noteLast()
+// SubLimitError returns an error if the server refused a subscription because there are too many.
+func (c *Conn) SubLimitError() error {
+	c.recordLastError()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.full.IsZero() {
+	if c.subLimitAt.IsZero() {
 		return nil
 	}
 	return ErrSubscriptions
@@ -153,38 +153,38 @@ func (c *Conn) Crowded() error {
 // not say which.
 var ErrSubscriptions = fmt.Errorf("%w: no more subscriptions: raise max_subscriptions, or subs in the user's JWT", errdefs.ErrLimit)
 
-// Denies returns why the server refused a subscription to subject, if it did.
+// SubscribeDenied returns why the server refused a subscription to subject, if it did.
 // ctx must have a deadline.
-func (c *Conn) Denies(ctx context.Context, subject string) error {
-	c.noteLast()
-	if c.refusesMore(ctx) {
+func (c *Conn) SubscribeDenied(ctx context.Context, subject string) error {
+	c.recordLastError()
+	if c.atSubLimit(ctx) {
 		return ErrSubscriptions
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.full.IsZero() && time.Since(c.full) < denialHolds {
+	if !c.subLimitAt.IsZero() && time.Since(c.subLimitAt) < denialTTL {
 		return ErrSubscriptions
 	}
-	if d, ok := c.denied[subject]; ok && time.Since(d.at) < denialHolds {
+	if d, ok := c.denied[subject]; ok && time.Since(d.at) < denialTTL {
 		return &errdefs.PermissionError{Op: d.op, Subject: subject}
 	}
 	return nil
 }
 
-// refusesMore reports whether the server refuses subscriptions now because there are too many. nats.go returns the
+// atSubLimit reports whether the server refuses subscriptions now because there are too many. nats.go returns the
 // same error value for each such refusal, so its last error does not tell a new refusal from an old one. So after
 // the first refusal, refusesMore makes a subscription to find out.
-func (c *Conn) refusesMore(ctx context.Context) bool {
-	return errors.Is(c.NC.LastError(), nats.ErrMaxSubscriptionsExceeded) && c.Refuses(ctx, 1)
+func (c *Conn) atSubLimit(ctx context.Context) bool {
+	return errors.Is(c.NC.LastError(), nats.ErrMaxSubscriptionsExceeded) && c.ProbeSubLimit(ctx, 1)
 }
 
-// Refuses reports whether the server refuses the last of n further subscriptions. It makes them for a moment, and
+// ProbeSubLimit reports whether the server refuses the last of n further subscriptions. It makes them for a moment, and
 // looks whether a message arrives at the last. It returns false if it cannot tell before ctx ends, which must have a
 // deadline. Calls at the same time take turns, so that they do not cause refusals together.
-func (c *Conn) Refuses(ctx context.Context, n int) bool {
+func (c *Conn) ProbeSubLimit(ctx context.Context, n int) bool {
 	select {
-	case c.probing <- struct{}{}:
-		defer func() { <-c.probing }()
+	case c.probeSem <- struct{}{}:
+		defer func() { <-c.probeSem }()
 	case <-ctx.Done():
 		return false
 	}
@@ -207,51 +207,51 @@ func (c *Conn) Refuses(ctx context.Context, n int) bool {
 	}
 	_, err := sub.NextMsg(time.Nanosecond)
 	// If permissions forbid the message, its absence says nothing.
-	return errors.Is(err, nats.ErrTimeout) && c.Refused(c.subjects.Mark("*")+"more") == nil
+	return errors.Is(err, nats.ErrTimeout) && c.RequestDenied(c.subjects.Mark("*")+"more") == nil
 }
 
-// Spare says that the process does not need subjects: from now on, AnyRefused ignores refusals of them.
-func (c *Conn) Spare(subjects ...string) {
+// MarkOptional says that the process does not need subjects: from now on, AnyRefused ignores refusals of them.
+func (c *Conn) MarkOptional(subjects ...string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.spare = append(c.spare, subjects...)
+	c.optional = append(c.optional, subjects...)
 }
 
-// AnyRefused returns an error if the server ever refused a subscription or a publish, except for the
+// FirstRefusal returns an error if the server ever refused a subscription or a publish, except for the
 // subjects that were given to [Conn.Spare].
-func (c *Conn) AnyRefused() error {
-	if err := c.Crowded(); err != nil {
+func (c *Conn) FirstRefusal() error {
+	if err := c.SubLimitError(); err != nil {
 		return err
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.first == nil {
+	if c.firstDenial == nil {
 		return nil
 	}
-	return c.first
+	return c.firstDenial
 }
 
-// noteLast notes the connection's last error. nats.go calls the handler of errors only some time after a flush
+// recordLastError notes the connection's last error. nats.go calls the handler of errors only some time after a flush
 // has returned, and a borrowed connection does not have our handler.
-func (c *Conn) noteLast() {
+func (c *Conn) recordLastError() {
 	err := c.NC.LastError()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if err != c.stale && errors.Is(err, nats.ErrMaxSubscriptionsExceeded) {
-		c.stale, c.full = err, time.Now()
+	if err != c.lastSeenErr && errors.Is(err, nats.ErrMaxSubscriptionsExceeded) {
+		c.lastSeenErr, c.subLimitAt = err, time.Now()
 	}
-	if err == c.stale || !errors.Is(err, nats.ErrPermissionViolation) {
+	if err == c.lastSeenErr || !errors.Is(err, nats.ErrPermissionViolation) {
 		return
 	}
-	c.stale = err
+	c.lastSeenErr = err
 	op, subject := Violation(err)
-	c.deny(op, subject, c.Owned || strings.HasPrefix(subject, c.subjects.Prefix) || strings.HasPrefix(subject, wire.ReturnPrefix))
+	c.recordDenial(op, subject, c.Owned || strings.HasPrefix(subject, c.subjects.Prefix) || strings.HasPrefix(subject, wire.ReturnPrefix))
 }
 
-// HoldsBack returns the gate of the connection. It returns nil if a gate cannot keep nats.go from dropping
+// ReadGate returns the gate of the connection. It returns nil if a gate cannot keep nats.go from dropping
 // messages. A borrowed connection has no gate. On a websocket a gate would not help, because a single
 // frame can contain all messages that waited in the server.
-func (c *Conn) HoldsBack() *Gate {
+func (c *Conn) ReadGate() *Gate {
 	if !c.Owned || slices.ContainsFunc(c.NC.Servers(), func(url string) bool { return strings.HasPrefix(url, "ws") }) {
 		return nil
 	}

@@ -21,7 +21,7 @@ func TestDenialsAreBounded(t *testing.T) {
 		deny("first")
 		for i := range 10 * maxDenied {
 			if i%maxDenied == 0 {
-				time.Sleep(denialHolds)
+				time.Sleep(denialTTL)
 			}
 			deny(fmt.Sprint("_INBOX.", i))
 		}
@@ -32,8 +32,8 @@ func TestDenialsAreBounded(t *testing.T) {
 		if d, ok := l.denied["last"]; !ok || d.op != "publish" {
 			t.Errorf("the last denial is %v, %t", d, ok)
 		}
-		if l.first == nil || l.first.Subject != "first" {
-			t.Errorf("the first denial is %v", l.first)
+		if l.firstDenial == nil || l.firstDenial.Subject != "first" {
+			t.Errorf("the first denial is %v", l.firstDenial)
 		}
 	})
 }

@@ -32,24 +32,24 @@ type OptionError struct{ Err error }
 
 func (e *OptionError) Error() string { return e.Err.Error() }
 
-// tellEvery is how often Dial logs what it waits for, while it finds no server.
-const tellEvery = 30 * time.Second
+// waitLogInterval is how often Dial logs what it waits for, while it finds no server.
+const waitLogInterval = 30 * time.Second
 
 // Dial connects. It tries again until ctx ends, because a process may start before its server does. It fails
 // at once for a reason that waiting does not change ([Final]) and for a wrong option. If the limit of
 // connections is reached, it fails after one lease.
 func Dial(ctx context.Context, cfg Config) (*Conn, error) {
 	c := New(cfg.Borrowed, cfg.Subjects)
-	c.outage.gate, c.outage.log = &c.gate, cfg.Logger.With("pid", cfg.Subjects.Me)
+	c.reconnect.gate, c.reconnect.log = &c.gate, cfg.Logger.With("pid", cfg.Subjects.Me)
 	if cfg.Borrowed != nil {
-		c.stale = c.NC.LastError()
+		c.lastSeenErr = c.NC.LastError()
 		if c.NC.IsClosed() {
 			return nil, fmt.Errorf("%w: Config.Conn is closed", errdefs.ErrConnClosed)
 		}
 		return c, nil
 	}
 	c.Owned = true
-	began, told := time.Now(), time.Time{}
+	began, logged := time.Now(), time.Time{}
 	for n := 0; ; n++ {
 		nc, err := c.connect(ctx, cfg)
 		if err == nil {
@@ -57,26 +57,26 @@ func Dial(ctx context.Context, cfg Config) (*Conn, error) {
 			c.gate.Attach(nc)
 			return c, nil
 		}
-		full := Full(err)
+		full := IsConnLimit(err)
 		if full {
 			err = fmt.Errorf("%w: no more connections: %w", errdefs.ErrLimit, err)
 		}
 		// The server may still count the connection of a process that has ended. So Dial waits for one lease.
-		if _, option := err.(*OptionError); option || Final(err) || full && time.Since(began) > cfg.Lease {
+		if _, option := err.(*OptionError); option || IsPermanent(err) || full && time.Since(began) > cfg.Lease {
 			return nil, fmt.Errorf("%w to %s: %w", errdefs.ErrConnect, address.Hide(cfg.URL), err)
 		}
-		if time.Since(told) > tellEvery {
-			told = time.Now()
+		if time.Since(logged) > waitLogInterval {
+			logged = time.Now()
 			cfg.Logger.Info("not connected yet: trying again", "pid", cfg.Subjects.Me, "url", address.Hide(cfg.URL), "err", err)
 		}
-		if waitErr := pause.For(ctx, Wait(n)); waitErr != nil {
+		if waitErr := pause.For(ctx, connectBackoff(n)); waitErr != nil {
 			return nil, fmt.Errorf("%w to %s: %w: %w", errdefs.ErrConnect, address.Hide(cfg.URL), waitErr, err)
 		}
 	}
 }
 
-// tryTime is what one try to connect may take, now and at each reconnect.
-const tryTime = 2 * time.Second
+// connectTimeout is what one try to connect may take, now and at each reconnect.
+const connectTimeout = 2 * time.Second
 
 // connect is like nats.Connect, but it returns an OptionError for a wrong option, and it returns when ctx
 // ends. It does not shorten the timeout of a try to the time that ctx has left, because nats.go uses the
@@ -117,15 +117,15 @@ func (c *Conn) connect(ctx context.Context, cfg Config) (*nats.Conn, error) {
 // options returns the node's own options, then the caller's, then the node's handlers, which also call the
 // caller's handlers.
 func (c *Conn) options(cfg Config) []nats.Option {
-	c.gate.Ping = min(max(cfg.Lease/4, 250*time.Millisecond), 10*time.Second)
+	c.gate.PingTimeout = min(max(cfg.Lease/4, 250*time.Millisecond), 10*time.Second)
 	opts := []nats.Option{
 		nats.Name(cfg.Name),
 		nats.MaxReconnects(-1),
 		nats.ReconnectBufSize(-1), // no buffer: while disconnected a send fails, and is not sent late
 		nats.ReconnectWait(250 * time.Millisecond),
-		nats.PingInterval(PingEvery * c.gate.Ping),
+		nats.PingInterval(ClientPingFactor * c.gate.PingTimeout),
 		nats.MaxPingsOutstanding(2),
-		nats.Timeout(tryTime),
+		nats.Timeout(connectTimeout),
 		nats.CustomInboxPrefix(cfg.Subjects.Inbox()),
 		nats.IgnoreAuthErrorAbort(),
 		nats.SkipSubjectValidation(), // every subject is built from checked names
@@ -135,12 +135,12 @@ func (c *Conn) options(cfg Config) []nats.Option {
 		c.gate.Install(o)
 		o.RetryOnFailedConnect = false // Dial itself tries again, unless waiting does not help
 		o.NoEcho = false               // a node must hear the markers that it sends to itself
-		c.outage.install(o)
-		users := o.AsyncErrorCB
+		c.reconnect.install(o)
+		userHandler := o.AsyncErrorCB
 		o.AsyncErrorCB = func(nc *nats.Conn, sub *nats.Subscription, err error) {
 			c.AsyncError(sub, err)
-			if users != nil {
-				users(nc, sub, err)
+			if userHandler != nil {
+				userHandler(nc, sub, err)
 			}
 		}
 		return nil

@@ -29,12 +29,12 @@ func TestHurriedDial(t *testing.T) {
 			nats.ReconnectHandler(func(*nats.Conn) { back <- struct{}{} }))...))
 		natstest.Check(t, err)
 		defer l.Close()
-		link.Delay(tryTime * 9 / 20) // a connection takes two round trips
+		link.Delay(connectTimeout * 9 / 20) // a connection takes two round trips
 		link.Kill()
 		select {
 		case <-back:
 		case <-time.After(time.Minute):
-			t.Errorf("the node is not back; a reconnect may take %v, want %v", l.NC.Opts.Timeout, tryTime)
+			t.Errorf("the node is not back; a reconnect may take %v, want %v", l.NC.Opts.Timeout, connectTimeout)
 		}
 	})
 }
@@ -60,8 +60,8 @@ func TestDialTellsItsDialer(t *testing.T) {
 	cfg.URL = s.URL()
 	for range 20 {
 		l := natstest.Must(Dial(t.Context(), cfg))(t)
-		if d, _ := l.gate.mute.plan("new:1"); d.Timeout != muteTime {
-			t.Errorf("after Dial, an address that the process has never tried gets %v, want %v", d.Timeout, muteTime)
+		if d, _ := l.gate.dialer.dialerFor("new:1"); d.Timeout != shortDialTimeout {
+			t.Errorf("after Dial, an address that the process has never tried gets %v, want %v", d.Timeout, shortDialTimeout)
 		}
 		l.Close()
 	}

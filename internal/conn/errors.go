@@ -18,9 +18,9 @@ func Online(nc *nats.Conn) error {
 	case nc.IsConnected():
 		return nil
 	case nc.IsClosed():
-		return Explain(nats.ErrConnectionClosed)
+		return WrapError(nats.ErrConnectionClosed)
 	}
-	return Disconnected(nc, errdefs.ErrDisconnected)
+	return WithRefusal(nc, errdefs.ErrDisconnected)
 }
 
 // Flush waits until the server has processed what was sent on nc. ctx must have a deadline. If the connection breaks
@@ -34,14 +34,14 @@ func Flush(ctx context.Context, nc *nats.Conn) error {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case errors.Is(err, nats.ErrConnectionClosed) && !nc.IsClosed():
-		return Disconnected(nc, errdefs.ErrDisconnected)
+		return WithRefusal(nc, errdefs.ErrDisconnected)
 	}
-	return Explain(err)
+	return WrapError(err)
 }
 
-// Explain wraps an error of nats.go together with the matching error of package fault. If none matches, it
+// WrapError wraps an error of nats.go together with the matching error of package fault. If none matches, it
 // returns err unchanged.
-func Explain(err error) error {
+func WrapError(err error) error {
 	if _, ok := errors.AsType[net.Error](err); ok {
 		return fmt.Errorf("%w: %w", errdefs.ErrDisconnected, err) // the write failed
 	}
@@ -49,7 +49,7 @@ func Explain(err error) error {
 	case errors.Is(err, nats.ErrMaxPayload):
 		return fmt.Errorf("%w: %w", errdefs.ErrTooLarge, err)
 	case errors.Is(err, nats.ErrReconnectBufExceeded):
-		return fmt.Errorf("%w: %w", errdefs.ErrDisconnected, awayError{err})
+		return fmt.Errorf("%w: %w", errdefs.ErrDisconnected, disconnectedError{err})
 	case errors.Is(err, nats.ErrConnectionReconnecting), errors.Is(err, nats.ErrDisconnected), errors.Is(err, io.ErrClosedPipe):
 		return fmt.Errorf("%w: %w", errdefs.ErrDisconnected, err)
 	case errors.Is(err, nats.ErrConnectionClosed), errors.Is(err, nats.ErrConnectionDraining),
@@ -59,37 +59,37 @@ func Explain(err error) error {
 	return err
 }
 
-// An awayError has a better text for an error of nats.go that speaks of a buffer. A node has no such buffer.
-type awayError struct{ err error }
+// A disconnectedError has a better text for an error of nats.go that speaks of a buffer. A node has no such buffer.
+type disconnectedError struct{ err error }
 
-func (awayError) Error() string   { return "the server is away" }
-func (e awayError) Unwrap() error { return e.err }
+func (disconnectedError) Error() string   { return "the server is away" }
+func (e disconnectedError) Unwrap() error { return e.err }
 
-// Unpublished is [Explain] for a message of size bytes that could not be published on nc. limit is the
+// PublishError is [Explain] for a message of size bytes that could not be published on nc. limit is the
 // largest size that the server takes. If the server refuses this process, the error says why.
-func Unpublished(nc *nats.Conn, err error, size int, limit int64) error {
+func PublishError(nc *nats.Conn, err error, size int, limit int64) error {
 	if errors.Is(err, nats.ErrMaxPayload) {
 		return fmt.Errorf("%w: %d bytes and the header, the server takes %d", errdefs.ErrTooLarge, size, limit)
 	}
-	if err = Explain(err); errors.Is(err, errdefs.ErrDisconnected) {
-		return Disconnected(nc, err)
+	if err = WrapError(err); errors.Is(err, errdefs.ErrDisconnected) {
+		return WithRefusal(nc, err)
 	}
 	return err
 }
 
-// Refusal returns why a server that can be reached refuses to let the process reconnect, or nil. nats.go
+// reconnectRefusal returns why a server that can be reached refuses to let the process reconnect, or nil. nats.go
 // forgets the reason as soon as the next attempt reaches a server.
-func Refusal(nc *nats.Conn) error {
-	if err := nc.LastError(); !nc.IsConnected() && (Final(err) || Full(err)) {
+func reconnectRefusal(nc *nats.Conn) error {
+	if err := nc.LastError(); !nc.IsConnected() && (IsPermanent(err) || IsConnLimit(err)) {
 		return err
 	}
 	return nil
 }
 
-// Disconnected returns err, which wraps errdefs.ErrDisconnected. If the server refuses to let the process
+// WithRefusal returns err, which wraps errdefs.ErrDisconnected. If the server refuses to let the process
 // reconnect, the result also wraps the reason.
-func Disconnected(nc *nats.Conn, err error) error {
-	if why := Refusal(nc); why != nil {
+func WithRefusal(nc *nats.Conn, err error) error {
+	if why := reconnectRefusal(nc); why != nil {
 		return fmt.Errorf("%w: %w", err, why)
 	}
 	return err

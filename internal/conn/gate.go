@@ -18,21 +18,21 @@ import (
 //
 // A Gate also puts a watchedConn on each socket.
 type Gate struct {
-	Ping   time.Duration // how long the gate waits for the answer to its ping; 0: it never pings
-	nc     atomic.Pointer[nats.Conn]
-	ch     atomic.Pointer[chan *nats.Msg]
-	mu     sync.Mutex    // guards the field below
-	opened chan struct{} // closed when the dispatcher has emptied the channel; nil if nobody waits
-	shut   atomic.Bool   // a reader waits
-	mute   *muteDialer   // refuses some addresses; nil if the program has a dialer of its own, or chooses the servers
+	PingTimeout time.Duration // how long the gate waits for the answer to its ping; 0: it never pings
+	nc          atomic.Pointer[nats.Conn]
+	ch          atomic.Pointer[chan *nats.Msg]
+	mu          sync.Mutex      // guards the field below
+	resumed     chan struct{}   // closed when the dispatcher has emptied the channel; nil if nobody waits
+	paused      atomic.Bool     // a reader waits
+	dialer      *fastFailDialer // refuses some addresses; nil if the program has a dialer of its own, or chooses the servers
 }
 
 const (
-	GateCap  = 4096
-	gateHigh = 1800
-	// PingEvery times Gate.Ping is the interval at which nats.go itself pings. These pings detect a server
+	GateCap       = 4096
+	highWaterMark = 1800
+	// ClientPingFactor times Gate.Ping is the interval at which nats.go itself pings. These pings detect a server
 	// that still sends but no longer receives.
-	PingEvery = 48
+	ClientPingFactor = 48
 )
 
 // Watch makes the gate shut whenever *ch is nearly full.
@@ -43,57 +43,57 @@ func (g *Gate) Watch(ch *chan *nats.Msg) { g.ch.Store(ch) }
 // in a goroutine of its own.
 func (g *Gate) Attach(nc *nats.Conn) {
 	g.nc.Store(nc)
-	if g.mute != nil {
-		g.mute.connected()
+	if g.dialer != nil {
+		g.dialer.markConnected()
 	}
 }
 
-// IsShut reports whether the reader waits.
-func (g *Gate) IsShut() bool { return g.shut.Load() }
+// Paused reports whether the reader waits.
+func (g *Gate) Paused() bool { return g.paused.Load() }
 
-// full returns a channel that is closed when reading may go on, or nil if it may go on now.
-func (g *Gate) full() <-chan struct{} {
+// pauseIfFull returns a channel that is closed when reading may go on, or nil if it may go on now.
+func (g *Gate) pauseIfFull() <-chan struct{} {
 	ch := g.ch.Load()
-	if ch == nil || len(*ch) <= gateHigh {
+	if ch == nil || len(*ch) <= highWaterMark {
 		return nil
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.opened == nil {
-		g.opened = make(chan struct{})
+	if g.resumed == nil {
+		g.resumed = make(chan struct{})
 	}
-	g.shut.Store(true)
-	if len(*ch) <= gateHigh { // emptied since, perhaps before shut could be seen
-		g.open()
+	g.paused.Store(true)
+	if len(*ch) <= highWaterMark { // emptied since, perhaps before shut could be seen
+		g.resume()
 		return nil
 	}
-	return g.opened
+	return g.resumed
 }
 
 // Drained opens the gate. The dispatcher calls it when it has emptied the channel.
 func (g *Gate) Drained() {
-	if g.shut.Load() {
+	if g.paused.Load() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		g.open()
+		g.resume()
 	}
 }
 
-// open lets the reader go on. The caller holds g.mu.
-func (g *Gate) open() {
-	g.shut.Store(false)
-	if g.opened != nil {
-		close(g.opened)
-		g.opened = nil
+// resume lets the reader go on. The caller holds g.mu.
+func (g *Gate) resume() {
+	g.paused.Store(false)
+	if g.resumed != nil {
+		close(g.resumed)
+		g.resumed = nil
 	}
 }
 
-// Remove leaves the gate open for good.
-func (g *Gate) Remove() {
+// Disable leaves the gate open for good.
+func (g *Gate) Disable() {
 	g.ch.Store(nil)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.open()
+	g.resume()
 }
 
 // wrap returns conn behind the gate.
@@ -101,19 +101,19 @@ func (g *Gate) wrap(conn net.Conn, err error) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &brakedConn{Conn: &watchedConn{Conn: conn, gate: g, start: time.Now()}, gate: g, closed: make(chan struct{})}, nil
+	return &gatedConn{Conn: &livenessConn{Conn: conn, gate: g, start: time.Now()}, gate: g, closed: make(chan struct{})}, nil
 }
 
-// A brakedConn is a socket that is read only while the gate is open.
-type brakedConn struct {
+// A gatedConn is a socket that is read only while the gate is open.
+type gatedConn struct {
 	net.Conn
 	gate   *Gate
 	once   sync.Once
 	closed chan struct{}
 }
 
-func (c *brakedConn) Read(p []byte) (int, error) {
-	for wait := c.gate.full(); wait != nil; wait = c.gate.full() {
+func (c *gatedConn) Read(p []byte) (int, error) {
+	for wait := c.gate.pauseIfFull(); wait != nil; wait = c.gate.pauseIfFull() {
 		select {
 		case <-wait:
 		case <-c.closed:
@@ -123,7 +123,7 @@ func (c *brakedConn) Read(p []byte) (int, error) {
 	return c.Conn.Read(p)
 }
 
-func (c *brakedConn) Close() error {
+func (c *gatedConn) Close() error {
 	c.once.Do(func() { close(c.closed) })
 	return c.Conn.Close()
 }
@@ -132,8 +132,8 @@ func (c *brakedConn) Close() error {
 // PingInterval, nats.go pings at that interval, and the gate closes a connection that has been silent for
 // 2.75 times the interval.
 func (g *Gate) Install(o *nats.Options) {
-	if o.PingInterval != PingEvery*g.Ping {
-		g.Ping = o.PingInterval
+	if o.PingInterval != ClientPingFactor*g.PingTimeout {
+		g.PingTimeout = o.PingInterval
 	}
 	if o.InProcessServer != nil {
 		o.InProcessServer = gatedServer{o.InProcessServer, g}
@@ -144,15 +144,15 @@ func (g *Gate) Install(o *nats.Options) {
 		if o.Dialer != nil {
 			d = *o.Dialer
 		}
-		m := newMuteDialer(d)
+		m := newFastFailDialer(d)
 		dialer = m
 		if o.ReconnectToServerCB == nil {
-			g.mute = m
-			users := o.ReconnectedCB
+			g.dialer = m
+			userHandler := o.ReconnectedCB
 			o.ReconnectedCB = func(nc *nats.Conn) {
-				m.connected()
-				if users != nil {
-					users(nc)
+				m.markConnected()
+				if userHandler != nil {
+					userHandler(nc)
 				}
 			}
 		}

@@ -20,7 +20,7 @@ func TestGateOpensOnClose(t *testing.T) {
 	g := new(Gate)
 	conn := s.Connect(func(o *nats.Options) error { g.Install(o); return nil })
 	ch := make(chan *nats.Msg, GateCap)
-	for range gateHigh + 1 {
+	for range highWaterMark + 1 {
 		ch <- nil
 	}
 	g.Watch(&ch)
@@ -37,7 +37,7 @@ func TestGivenUpConnectionSendsNoMore(t *testing.T) {
 	raw := natstest.Must(net.Dial("tcp", l.Addr().String()))(t)
 	server := natstest.Must(l.Accept())(t)
 	defer server.Close()
-	c, err := (&Gate{Ping: 20 * time.Millisecond}).wrap(raw, nil)
+	c, err := (&Gate{PingTimeout: 20 * time.Millisecond}).wrap(raw, nil)
 	natstest.Check(t, err)
 	defer c.Close()
 	natstest.Check(t, raw.SetWriteDeadline(time.Now().Add(100*time.Millisecond)))
@@ -68,7 +68,7 @@ func TestSilenceCountsFromTheLastRead(t *testing.T) {
 	for _, gap := range []time.Duration{time.Second, 13 * time.Second, 15 * time.Second, 27 * time.Second} {
 		natstest.FakeTime(t, func(t *testing.T) {
 			raw, server := net.Pipe()
-			c := natstest.Must((&Gate{Ping: ping}).wrap(raw, nil))(t)
+			c := natstest.Must((&Gate{PingTimeout: ping}).wrap(raw, nil))(t)
 			go func() {
 				for range 5 {
 					time.Sleep(gap)

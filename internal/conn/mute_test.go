@@ -17,7 +17,7 @@ func (late) Temporary() bool { return true }
 
 // dials is a muteDialer without a network, and what it was asked to dial.
 type dials struct {
-	*muteDialer
+	*fastFailDialer
 	silent map[string]bool // the others refuse
 	tried  []string
 	given  []time.Duration
@@ -26,7 +26,7 @@ type dials struct {
 const whole = 2 * time.Second
 
 func newDials(silent ...string) *dials {
-	s := &dials{muteDialer: newMuteDialer(net.Dialer{Timeout: whole}), silent: map[string]bool{}}
+	s := &dials{fastFailDialer: newFastFailDialer(net.Dialer{Timeout: whole}), silent: map[string]bool{}}
 	for _, address := range silent {
 		s.silent[address] = true
 	}
@@ -58,10 +58,10 @@ func TestMuteAddresses(t *testing.T) {
 			t.Errorf("%s gets %v, want %v", address, s.given, want)
 		}
 	}
-	try("mute:1", whole, muteTime, muteTime, muteTime, whole, muteTime)
+	try("mute:1", whole, shortDialTimeout, shortDialTimeout, shortDialTimeout, whole, shortDialTimeout)
 	try("down:1", whole, whole)
 	s.silent["mute:1"] = false
-	try("mute:1", muteTime, whole)
+	try("mute:1", shortDialTimeout, whole)
 }
 
 // TestMuteAddressesAreLast: once the process has been connected, addresses that have never answered are tried
@@ -70,7 +70,7 @@ func TestMuteAddressesAreLast(t *testing.T) {
 	pool := []string{"a:1", "b:1", "c:1", "mine:1"}
 	s := newDials(pool[:3]...)
 	s.pass("mine:1")
-	s.connected()
+	s.markConnected()
 	for i, want := range [][]string{
 		{"a:1", "mine:1"}, // as new to the process as the others
 		{"b:1", "mine:1"}, {"c:1", "mine:1"},
@@ -80,16 +80,16 @@ func TestMuteAddressesAreLast(t *testing.T) {
 		if got := s.pass(pool...); !slices.Equal(got, want) {
 			t.Errorf("round %d tries %v, want %v", i, got, want)
 		}
-		if s.given[0] > muteTime && want[0] != "mine:1" {
+		if s.given[0] > shortDialTimeout && want[0] != "mine:1" {
 			t.Errorf("round %d gives %s %v", i, want[0], s.given[0])
 		}
-		s.round()
+		s.nextRound()
 	}
-	s.connected()
+	s.markConnected()
 	if got := s.pass(pool...); !slices.Equal(got, []string{"mine:1"}) {
 		t.Errorf("the first round of the next outage tries %v", got)
 	}
-	s.round()
+	s.nextRound()
 	if got := s.pass(pool...); !slices.Equal(got, []string{"c:1", "mine:1"}) {
 		t.Errorf("its second round tries %v", got)
 	}

@@ -21,7 +21,7 @@ func TestDroppedWhileStopping(t *testing.T) {
 			<-ready
 		}
 	})))
-	w := NewWork(t.Context(), nc)
+	w := NewScope(t.Context(), nc)
 	defer w.Cancel()
 	natstest.Must(w.SubscribeChan("x", make(chan *nats.Msg, 1)))(t)
 	natstest.Flush(t, nc)

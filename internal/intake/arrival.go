@@ -14,12 +14,12 @@ import (
 type Result int
 
 const (
-	Message  Result = iota + 1 // put the item into the inbox
-	Answer                     // give the item to whoever awaits it
-	TooLarge                   // refuse the item: it is larger than all memory for items
-	Repeated                   // count the item: it came before, and is dropped
-	Stray                      // count the publish: the link is over
-	Invalid                    // count the publish: it does not follow the wire protocol. Err may say why
+	Message   Result = iota + 1 // put the item into the inbox
+	Reply                       // give the item to whoever awaits it
+	TooLarge                    // refuse the item: it is larger than all memory for items
+	Duplicate                   // count the item: it came before, and is dropped
+	Stray                       // count the publish: the link is over
+	Invalid                     // count the publish: it does not follow the wire protocol. Err may say why
 )
 
 // An Arrival is one publish on a link while its items are taken in:
@@ -34,18 +34,18 @@ type Arrival struct {
 	Result Result
 	// Item is the item that Result is about. One that came in parts is whole. It is valid until the next call.
 	Item wire.Item
-	// Parts says that Item came in parts. Its memory is reserved until the caller calls Link.Free.
-	Parts bool
-	// Held says that the caller must call Link.Consumed when the program has taken the message.
-	Held bool
-	Err  error
+	// Reserved says that Item came in parts. Its memory is reserved until the caller calls Link.Free.
+	Reserved bool
+	// HoldsWindow says that the caller must call Link.Consumed when the program has taken the message.
+	HoldsWindow bool
+	Err         error
 
 	link   *Link
 	locked bool
 	seq    uint64           // number of the next item
 	single bool             // Item is the only item, and was not looked at
 	frame  wire.FrameReader // the items, unless single is set
-	over   bool             // the rest of the publish is not looked at
+	done   bool             // the rest of the publish is not looked at
 }
 
 // Read begins to take in m, a publish on the link with the tag t.
@@ -65,9 +65,9 @@ func (l *Link) Read(t wire.Tag, m *nats.Msg, now time.Time) Arrival {
 		a.seq, a.frame = t.ID, wire.NewFrameReader(m.Data)
 	}
 	l.mu.Lock()
-	l.used = now
+	l.lastActive = now
 	if l.win == nil {
-		l.due = true
+		l.ackDue = true
 	}
 	return a
 }
@@ -86,69 +86,69 @@ func (a *Arrival) Next() bool {
 		l.mu.Lock()
 		a.locked = true
 	}
-	a.Result, a.Parts, a.Held = 0, false, false
-	if l.win == nil && !a.over && !l.isStream {
-		a.Result, a.over = Stray, true
+	a.Result, a.Reserved, a.HoldsWindow = 0, false, false
+	if l.win == nil && !a.done && !l.isStream {
+		a.Result, a.done = Stray, true
 		return true
 	}
-	for !a.over && l.win != nil && (a.single || a.frame.Next(&a.Item)) {
-		a.over = !l.judge(a, a.seq) || a.single
+	for !a.done && l.win != nil && (a.single || a.frame.Next(&a.Item)) {
+		a.done = !l.processItem(a, a.seq) || a.single
 		a.seq++
 		if a.Result != 0 {
 			return true
 		}
 	}
 	if a.frame.Bad {
-		a.frame.Bad, a.over, a.Result = false, true, Invalid
+		a.frame.Bad, a.done, a.Result = false, true, Invalid
 		return true
 	}
-	if l.due || l.isStream {
-		l.due = false
-		l.tell()
+	if l.ackDue || l.isStream {
+		l.ackDue = false
+		l.queueAck()
 	}
 	l.mu.Unlock()
 	return false
 }
 
-// judge decides about a.Item, which has the number seq. It returns false if the items that follow are not to
+// processItem decides about a.Item, which has the number seq. It returns false if the items that follow are not to
 // be looked at. The caller holds l.mu.
-func (l *Link) judge(a *Arrival, seq uint64) (on bool) {
+func (l *Link) processItem(a *Arrival, seq uint64) (more bool) {
 	it := &a.Item
 	size := it.Size()
-	verdict := l.win.Look(seq, size)
+	verdict := l.win.Check(seq, size)
 	if verdict != window.Accept || !it.More {
-		l.due = true // after a part that is not the last, the next part comes soon, and the sender is told then
+		l.ackDue = true // after a part that is not the last, the next part comes soon, and the sender is told then
 	}
 	switch verdict {
-	case window.Repeated:
-		a.Result = Repeated
+	case window.Duplicate:
+		a.Result = Duplicate
 		return true
-	case window.Early:
+	case window.OutOfOrder:
 		return false
-	case window.Beyond:
+	case window.OverGrant:
 		a.Result = Invalid
 		return false
 	}
 	if l.isStream {
-		return l.judgeStream(a)
+		return l.processStreamPart(a)
 	}
 	if it.More || it.Kind == wire.KindPart {
-		return l.judgePart(a)
+		return l.processPart(a)
 	}
-	if size > wire.MaxPart && int64(size) <= l.links.memory.limit && (it.Kind == wire.KindSend || it.Kind.Awaits()) {
-		return l.judgeLarge(a)
+	if size > wire.MaxPart && int64(size) <= l.links.memory.limit && (it.Kind == wire.KindSend || it.Kind.AwaitsReply()) {
+		return l.processLarge(a)
 	}
 	l.win.Accepted(size)
 	switch {
 	case int64(size) > l.links.memory.limit:
 		a.Result = TooLarge
-	case it.Kind == wire.KindSend, it.Kind.Awaits():
-		a.Result, a.Held = Message, l.links.cfg.HoldBack
-		if a.Held {
+	case it.Kind == wire.KindSend, it.Kind.AwaitsReply():
+		a.Result, a.HoldsWindow = Message, l.links.cfg.Backpressure
+		if a.HoldsWindow {
 			return true
 		}
-	case it.Kind.Answers():
-		a.Result = Answer
+	case it.Kind.IsReply():
+		a.Result = Reply
 	default:
 		a.Result = Invalid
 	}
@@ -156,31 +156,31 @@ func (l *Link) judge(a *Arrival, seq uint64) (on bool) {
 	return true
 }
 
-// judgeLarge is judge for a large message that came whole. It takes reserved memory, as if it had come in parts. In the
+// processLarge is judge for a large message that came whole. It takes reserved memory, as if it had come in parts. In the
 // window, a few such messages would stop their sender while the inbox is nearly empty.
-func (l *Link) judgeLarge(a *Arrival) (on bool) {
+func (l *Link) processLarge(a *Arrival) (more bool) {
 	if !l.links.memory.reserve(int64(len(a.Item.Data)), l) {
-		l.win.Refuse()
+		l.win.Pause()
 		return false
 	}
 	l.win.Accepted(a.Item.Size())
 	l.win.Consume(1, a.Item.Size())
-	a.Result, a.Parts = Message, true
+	a.Result, a.Reserved = Message, true
 	return true
 }
 
-// judgePart is judge for a part of a message. A part counts for the window only until it is accepted, as there
+// processPart is judge for a part of a message. A part counts for the window only until it is accepted, as there
 // is memory reserved for the whole message.
-func (l *Link) judgePart(a *Arrival) (on bool) {
+func (l *Link) processPart(a *Arrival) (more bool) {
 	size := a.Item.Size()
-	p, err := l.part(a)
+	p, err := l.addPart(a)
 	switch {
 	case errors.Is(err, errNoMemory):
-		l.win.Refuse()
-		l.due = true
+		l.win.Pause()
+		l.ackDue = true
 		return false
 	case err != nil:
-		l.due = true
+		l.ackDue = true
 		a.Result, a.Err = Invalid, err
 		if errors.Is(err, errChecksum) {
 			return false // the part counts as lost, so the sender sends it again
@@ -188,15 +188,15 @@ func (l *Link) judgePart(a *Arrival) (on bool) {
 	}
 	l.win.Accepted(size)
 	if l.win.Consume(1, size) {
-		l.due = true
+		l.ackDue = true
 	}
 	if p == nil {
 		return true
 	}
-	a.Item, a.Parts, a.Result = p.item, true, Message
-	if p.item.Kind.Answers() {
+	a.Item, a.Reserved, a.Result = p.item, true, Message
+	if p.item.Kind.IsReply() {
 		l.links.memory.free(p.total)
-		a.Result = Answer
+		a.Result = Reply
 	}
 	return true
 }

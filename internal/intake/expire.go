@@ -18,22 +18,22 @@ func (s *Links) Senders() map[string]bool {
 	return pids
 }
 
-// Due reports whether it is time to call Expire. Expire does nothing before.
-func (s *Links) Due(now time.Time) bool {
+// ExpireDue reports whether it is time to call Expire. Expire does nothing before.
+func (s *Links) ExpireDue(now time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return now.Sub(s.expired) >= ExpireEvery
+	return now.Sub(s.lastExpire) >= ExpireInterval
 }
 
 // Expire ends the links whose message in parts does not continue, streams whose writer is silent, and links
 // that nobody uses. lives has the incarnations of those Senders that are in the view. While the node is not
 // connected, it hears nobody, and that time does not count. Expire returns the PIDs whose message in parts
 // was given up.
-func (s *Links) Expire(now time.Time, connected bool, lives map[string]uint64) (gaveUp []string) {
+func (s *Links) Expire(now time.Time, connected bool, incarnations map[string]uint64) (abandoned []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	since := now.Sub(s.expired)
-	if since < ExpireEvery {
+	since := now.Sub(s.lastExpire)
+	if since < ExpireInterval {
 		return nil
 	}
 	newest := make(map[string]time.Time) // when the sender's last used link for messages was used
@@ -41,48 +41,48 @@ func (s *Links) Expire(now time.Time, connected bool, lives map[string]uint64) (
 		l.mu.Lock()
 		switch {
 		case !connected:
-			l.used = now
-		case since > 2*ExpireEvery && !s.expired.IsZero():
-			l.used = l.used.Add(min(since-ExpireEvery, now.Sub(l.used))) // this node did not run
+			l.lastActive = now
+		case since > 2*ExpireInterval && !s.lastExpire.IsZero():
+			l.lastActive = l.lastActive.Add(min(since-ExpireInterval, now.Sub(l.lastActive))) // this node did not run
 		}
-		if !l.isStream && l.used.After(newest[l.From]) {
-			newest[l.From] = l.used
+		if !l.isStream && l.lastActive.After(newest[l.From]) {
+			newest[l.From] = l.lastActive
 		}
 		l.mu.Unlock()
 	}
 	for _, l := range s.links {
 		l.mu.Lock()
-		life, known := lives[l.From]
-		if over, unfinished := l.over(now, life, known, l.used.Before(newest[l.From])); over {
+		incarnation, known := incarnations[l.From]
+		if expire, unfinished := l.shouldExpire(now, incarnation, known, l.lastActive.Before(newest[l.From])); expire {
 			if unfinished {
-				gaveUp = append(gaveUp, l.From)
+				abandoned = append(abandoned, l.From)
 			}
-			s.retire(l, errdefs.ErrStreamStalled)
+			s.closeLink(l, errdefs.ErrStreamStalled)
 		}
 		l.mu.Unlock()
 	}
-	s.past.expire(now, connected)
+	s.closed.expire(now, connected)
 	s.pool.trim()
-	s.expired = now
-	return gaveUp
+	s.lastExpire = now
+	return abandoned
 }
 
-// over decides whether the link is to end, and whether a message in parts ends with it. life is the sender's
+// shouldExpire decides whether the link is to end, and whether a message in parts ends with it. life is the sender's
 // incarnation; known says whether it is in the view. replaced says that the same PID has used another link
 // for messages later. The caller holds l.mu.
-func (l *Link) over(now time.Time, life uint64, known, replaced bool) (over, unfinished bool) {
-	idle := now.Sub(l.used)
-	if l.life == 0 {
-		l.life = life
+func (l *Link) shouldExpire(now time.Time, incarnation uint64, known, replaced bool) (expire, unfinished bool) {
+	idle := now.Sub(l.lastActive)
+	if l.incarnation == 0 {
+		l.incarnation = incarnation
 	}
 	switch {
 	case l.isStream: // its writer shows every few seconds that it is there
-		return idle > wire.LinkStall, false
-	case l.partial != nil && (idle > wire.LinkStall || idle > ExpireEvery && life != l.life):
+		return idle > wire.LinkStallTimeout, false
+	case l.partial != nil && (idle > wire.LinkStallTimeout || idle > ExpireInterval && incarnation != l.incarnation):
 		return true, true
-	case idle <= wire.LinkIdle:
+	case idle <= wire.LinkIdleTimeout:
 		return false, false
 	}
 	// An idle link stays if its sender is in the view, has the same incarnation, and has used no other link since.
-	return !known || life != l.life || replaced, false
+	return !known || incarnation != l.incarnation || replaced, false
 }

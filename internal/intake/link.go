@@ -19,26 +19,26 @@ type Link struct {
 	isStream bool
 	resume   atomic.Bool // there is memory again for a message that was refused
 
-	mu      sync.Mutex       // guards the fields below
-	win     *window.Receiver // nil if there is no such link, or it is over
-	stream  *Stream          // nil if the link is for messages, or over
-	whole   bool             // the reader has closed the stream and had read all bytes that were announced
-	life    uint64           // the sender's incarnation, 0 until the sender was in the view
-	partial *partial         // the message that comes in parts
-	wider   int64            // the bytes by which the window was widened
-	due     bool             // the sender is to be told the state
-	used    time.Time        // when something last came
+	mu          sync.Mutex       // guards the fields below
+	win         *window.Receiver // nil if there is no such link, or it is over
+	stream      *Stream          // nil if the link is for messages, or over
+	fullyRead   bool             // the reader has closed the stream and had read all bytes that were announced
+	incarnation uint64           // the sender's incarnation, 0 until the sender was in the view
+	partial     *partialMsg      // the message that comes in parts
+	extraWindow int64            // the bytes by which the window was widened
+	ackDue      bool             // the sender is to be told the state
+	lastActive  time.Time        // when something last came
 
-	word word // guarded by Links.tellMu
+	ack pendingAck // guarded by Links.tellMu
 }
 
 func newLink(s *Links, from string, t wire.Tag) *Link {
 	return &Link{Name: t.Secret, From: from, Nonce: t.Nonce, links: s}
 }
 
-// holds reports whether some messages on the link are incomplete, or not taken by the program. The caller
+// hasPending reports whether some messages on the link are incomplete, or not taken by the program. The caller
 // holds l.mu.
-func (l *Link) holds() bool { return l.partial != nil || l.win.Waiting() > 0 }
+func (l *Link) hasPending() bool { return l.partial != nil || l.win.Waiting() > 0 }
 
 // Waiting returns how many messages the program has not taken.
 func (l *Link) Waiting() uint64 {
@@ -47,8 +47,8 @@ func (l *Link) Waiting() uint64 {
 	return l.win.Waiting()
 }
 
-// Coming returns the secret of the message of which some parts have come. It is empty if there is none.
-func (l *Link) Coming() string {
+// PartialSecret returns the secret of the message of which some parts have come. It is empty if there is none.
+func (l *Link) PartialSecret() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.partial == nil {
@@ -57,15 +57,15 @@ func (l *Link) Coming() string {
 	return l.partial.item.Secret
 }
 
-// probed takes in a probe: the sender asks for the state.
-func (l *Link) probed(number uint64, now time.Time) {
+// handleProbe takes in a probe: the sender asks for the state.
+func (l *Link) handleProbe(number uint64, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.used = now
+	l.lastActive = now
 	if l.win != nil {
 		l.win.Probed(number)
 	}
-	l.tell()
+	l.queueAck()
 }
 
 // Consumed notes that the program took a message of the given size. It is for messages that came with
@@ -74,67 +74,67 @@ func (l *Link) Consumed(size uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.win != nil && l.win.Consume(1, size) {
-		l.tell()
+		l.queueAck()
 	}
 }
 
 // Free notes that the program took a message of n bytes that came in parts.
 func (l *Link) Free(n int) { l.links.memory.free(int64(n)) }
 
-// A word is what the sender of a link is to be told next. Link.mu does not guard it, because that lock is
+// A pendingAck is what the sender of a link is to be told next. Link.mu does not guard it, because that lock is
 // held for long while a large part is taken in. During that time the sender may be waiting for the
 // acknowledgement of the part before.
-type word struct {
-	pending bool
-	isLink  bool
-	state   window.State // if isLink
+type pendingAck struct {
+	queued     bool
+	linkExists bool
+	state      window.State // if isLink
 }
 
-// tell queues the link, so that its sender is soon told the state. The caller holds l.mu.
-func (l *Link) tell() {
-	if l.note() {
-		l.links.Tells.Add(l)
+// queueAck queues the link, so that its sender is soon told the state. The caller holds l.mu.
+func (l *Link) queueAck() {
+	if l.updateAck() {
+		l.links.Acks.Add(l)
 	}
 }
 
-// note puts the link's state into the word. It returns false if an earlier word still waits to be told:
+// updateAck puts the link's state into the word. It returns false if an earlier word still waits to be told:
 // the new state then takes its place. The caller holds l.mu.
-func (l *Link) note() (first bool) {
-	w := &l.word
-	l.links.tellMu.Lock()
-	defer l.links.tellMu.Unlock()
-	again := w.state.Again
-	if w.isLink = l.win != nil; w.isLink {
+func (l *Link) updateAck() (first bool) {
+	w := &l.ack
+	l.links.ackMu.Lock()
+	defer l.links.ackMu.Unlock()
+	resumed := w.state.Resumed
+	if w.linkExists = l.win != nil; w.linkExists {
 		w.state = l.win.State()
-		w.state.Again = w.state.Again || again && !w.state.Hold
+		w.state.Resumed = w.state.Resumed || resumed && !w.state.Paused
 	}
-	first, w.pending = !w.pending, true
+	first, w.queued = !w.queued, true
 	return first
 }
 
-// Word returns what the sender is to be told now: the kind of the answer and its payload.
-func (l *Link) Word() (wire.Kind, []byte) {
+// NextAck returns what the sender is to be told now: the kind of the answer and its payload.
+func (l *Link) NextAck() (wire.Kind, []byte) {
 	if l.resume.Swap(false) {
 		l.mu.Lock()
 		if l.win != nil {
 			l.win.Resume()
 		}
-		l.note()
+		l.updateAck()
 		l.mu.Unlock()
 	}
-	return l.say()
+	return l.encodeAck()
 }
 
-// say returns the word as it is published. If refused messages may come again, only one word says so.
-func (l *Link) say() (k wire.Kind, data []byte) {
-	l.links.tellMu.Lock()
-	defer l.links.tellMu.Unlock()
-	w := &l.word
-	w.pending = false
-	if !w.isLink {
+// encodeAck returns the word as it is published. If refused messages may come again, only one word says so.
+func (l *Link) encodeAck() (k wire.Kind, data []byte) {
+	l.links.ackMu.Lock()
+	defer l.links.ackMu.Unlock()
+	w := &l.ack
+	w.queued = false
+	if !w.linkExists {
 		return wire.KindNoLink, nil
 	}
 	data = wire.AppendState(nil, w.state)
-	w.state.Again = false
+	w.state.Resumed = false
 	return wire.KindState, data
 }

@@ -18,7 +18,7 @@ func TestBarePart(t *testing.T) {
 	sum := func(n int) uint64 { return 1 + uint64(crc32.Checksum(data[:n], wire.Castagnoli)) }
 	came := func(tag wire.Tag, data []byte) (got []Result, whole string) {
 		for a := l.Read(tag, &nats.Msg{Data: data}, time.Now()); a.Next(); {
-			if got = append(got, a.Result); a.Parts {
+			if got = append(got, a.Result); a.Reserved {
 				whole = string(a.Item.Data)
 			}
 		}
@@ -41,8 +41,8 @@ func TestBarePart(t *testing.T) {
 		{2, sum(4), data[2:4], 2},         // again
 		{3, sum(6), data[4:6], 3},         // all are here, but that is not said
 	} {
-		if got, whole := came(wire.Tag{Kind: wire.KindPart, ID: c.seq, Seq: c.sum}, c.data); whole != "" || l.win.Cum() != c.next {
-			t.Errorf("part %d, sum %x: %v, %q, %d parts are accepted, want %d", c.seq, c.sum, got, whole, l.win.Cum(), c.next)
+		if got, whole := came(wire.Tag{Kind: wire.KindPart, ID: c.seq, Seq: c.sum}, c.data); whole != "" || l.win.Acked() != c.next {
+			t.Errorf("part %d, sum %x: %v, %q, %d parts are accepted, want %d", c.seq, c.sum, got, whole, l.win.Acked(), c.next)
 		}
 	}
 	got, whole := framed(4, &wire.Item{Kind: wire.KindPart, HasCRC: true, CRC: uint32(sum(6) - 1)})
@@ -86,13 +86,13 @@ func TestWhenTold(t *testing.T) {
 		{"one beyond the window", 7, &wire.Item{Kind: wire.KindSend, ID: 3, Data: make([]byte, limit+1)}, true},
 		{"no memory", 7, &wire.Item{Kind: wire.KindSend, ID: 3, More: true, HasCRC: true, Total: limit, Data: data, CRC: crc(1)}, true},
 	} {
-		l.due = false
-		l.judge(&Arrival{Item: *tt.it}, tt.seq)
-		if l.due != tt.due {
-			t.Errorf("%s: told %v", tt.name, l.due)
+		l.ackDue = false
+		l.processItem(&Arrival{Item: *tt.it}, tt.seq)
+		if l.ackDue != tt.due {
+			t.Errorf("%s: told %v", tt.name, l.ackDue)
 		}
-		if l.due {
-			l.tell()
+		if l.ackDue {
+			l.queueAck()
 		}
 	}
 }
@@ -102,39 +102,39 @@ func TestWhenTold(t *testing.T) {
 func TestAgainIsSaidOnce(t *testing.T) {
 	l := partLink(1000)
 	said := func() (again, hold bool) {
-		k, data := l.say()
+		k, data := l.encodeAck()
 		st, ok := wire.ParseState(data)
 		if k != wire.KindState || !ok {
 			t.Fatalf("said %c %x", k, data)
 		}
-		return st.Again, st.Hold
+		return st.Resumed, st.Paused
 	}
-	l.win.Refuse()
-	l.note()
+	l.win.Pause()
+	l.updateAck()
 	l.win.Resume()
-	l.note()
-	l.note()
+	l.updateAck()
+	l.updateAck()
 	if again, hold := said(); !again || hold {
 		t.Errorf("resumed: again %v, hold %v", again, hold)
 	}
 	if again, _ := said(); again {
 		t.Error("said twice")
 	}
-	l.note()
+	l.updateAck()
 	if again, _ := said(); again {
 		t.Error("said with the next state, too")
 	}
-	l.win.Refuse()
+	l.win.Pause()
 	l.win.Resume()
-	l.note()
-	l.win.Refuse()
-	l.note()
+	l.updateAck()
+	l.win.Pause()
+	l.updateAck()
 	if again, hold := said(); again || !hold {
 		t.Errorf("refused anew: again %v, hold %v", again, hold)
 	}
 	l.win = nil
-	l.note()
-	if k, _ := l.say(); k != wire.KindNoLink {
+	l.updateAck()
+	if k, _ := l.encodeAck(); k != wire.KindNoLink {
 		t.Errorf("over: said %c", k)
 	}
 }

@@ -14,30 +14,30 @@ import (
 type Config struct {
 	Messages int   // how many messages the inbox holds
 	Bytes    int64 // how many bytes the inbox holds; messages in parts may take as many again
-	// HoldBack makes a message count for its link until the program has taken it. So a slow program
+	// Backpressure makes a message count for its link until the program has taken it. So a slow program
 	// slows its senders down, and no message is refused.
-	HoldBack bool
+	Backpressure bool
 	// MaxPayload is the size of the largest publish that the node's server takes.
 	MaxPayload int64
 }
 
 // Links are the links to one node.
 type Links struct {
-	// Tells has the links whose senders are to be told something: see Link.Word.
-	Tells *wake.Queue[*Link]
+	// Acks has the links whose senders are to be told something: see Link.Word.
+	Acks *wake.Queue[*Link]
 
 	cfg     Config
-	memory  memory
-	pool    *pool
+	memory  memoryBudget
+	pool    *bufferPool
 	widened atomic.Int64 // the bytes by which all windows were widened: see Link.widen
 
-	mu      sync.Mutex       // guards the fields below
-	links   map[string]*Link // by name
-	past    pastLinks
-	expired time.Time    // when Expire last looked
-	streams chan *Stream // streams that wait to be accepted; when it is full, more are refused
+	mu          sync.Mutex       // guards the fields below
+	links       map[string]*Link // by name
+	closed      closedLinks
+	lastExpire  time.Time    // when Expire last looked
+	acceptQueue chan *Stream // streams that wait to be accepted; when it is full, more are refused
 
-	tellMu sync.Mutex // guards Link.word
+	ackMu sync.Mutex // guards Link.word
 }
 
 // Limits of what a node keeps for others.
@@ -50,14 +50,14 @@ const (
 	MaxStreams = 64
 )
 
-// ExpireEvery is how often Expire looks for links that are over.
-const ExpireEvery = 5 * time.Second
+// ExpireInterval is how often Expire looks for links that are over.
+const ExpireInterval = 5 * time.Second
 
 // New returns the links of a node that has none yet.
 func New(cfg Config) *Links {
 	return &Links{
-		cfg: cfg, memory: memory{limit: cfg.Bytes}, pool: newPool(cfg.Bytes), links: make(map[string]*Link),
-		streams: make(chan *Stream, MaxStreams), Tells: wake.NewQueue[*Link](),
+		cfg: cfg, memory: memoryBudget{limit: cfg.Bytes}, pool: newBufferPool(cfg.Bytes), links: make(map[string]*Link),
+		acceptQueue: make(chan *Stream, MaxStreams), Acks: wake.NewQueue[*Link](),
 	}
 }
 
@@ -66,12 +66,12 @@ func New(cfg Config) *Links {
 func (s *Links) Find(from string, t wire.Tag) *Link {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.named(from, t, false)
+	return s.lookup(from, t, false)
 }
 
-// named returns the link that t names, even if the link is over. stream says whether it is the link of a
+// lookup returns the link that t names, even if the link is over. stream says whether it is the link of a
 // stream. named returns nil if the link is another sender's, or of the other sort. The caller holds s.mu.
-func (s *Links) named(from string, t wire.Tag, stream bool) *Link {
+func (s *Links) lookup(from string, t wire.Tag, stream bool) *Link {
 	l := s.byName(t.Secret)
 	if l == nil || l.From != from || l.Nonce != t.Nonce || l.isStream != stream {
 		return nil
@@ -85,41 +85,41 @@ func (s *Links) byName(name string) *Link {
 	if l := s.links[name]; l != nil {
 		return l
 	}
-	return s.past.named(name)
+	return s.closed.lookup(name)
 }
 
 // Probe takes in a probe of a link for messages. The first one begins the link. life is the
 // incarnation of the sender, 0 if it is in no view.
-func (s *Links) Probe(from string, t wire.Tag, life uint64, now time.Time) {
+func (s *Links) Probe(from string, t wire.Tag, incarnation uint64, now time.Time) {
 	s.mu.Lock()
-	l := s.named(from, t, false)
+	l := s.lookup(from, t, false)
 	if l == nil && s.byName(t.Secret) == nil {
-		l = s.begin(from, t, life)
+		l = s.openLink(from, t, incarnation)
 	}
 	s.mu.Unlock()
 	if l != nil {
-		l.probed(t.Seq, now)
+		l.handleProbe(t.Seq, now)
 	}
 }
 
-// begin makes a link when its first probe comes. If the link cannot be made, begin returns nil, and the
+// openLink makes a link when its first probe comes. If the link cannot be made, begin returns nil, and the
 // sender is told that there is no such link. The caller holds s.mu.
-func (s *Links) begin(from string, t wire.Tag, life uint64) *Link {
+func (s *Links) openLink(from string, t wire.Tag, incarnation uint64) *Link {
 	l := newLink(s, from, t)
-	if t.ID != 1 || !s.admit(from, false) {
-		s.Tells.Add(l) // it has no window: there is no such link
+	if t.ID != 1 || !s.makeRoomFor(from, false) {
+		s.Acks.Add(l) // it has no window: there is no such link
 		return nil
 	}
-	l.win, l.life = window.NewReceiver(s.grant(l)), life
+	l.win, l.incarnation = window.NewReceiver(s.initialWindow(l)), incarnation
 	s.links[l.Name] = l
 	return l
 }
 
-// admit reports whether a PID may have another link, for messages or for a stream. If the PID has
+// makeRoomFor reports whether a PID may have another link, for messages or for a stream. If the PID has
 // MaxLinks links for messages, admit ends the one that was unused for the longest time. It spares links
 // with messages that the program has not taken. Below that limit, admit ends no link for a new one: the probe
 // of the new link may be late, and its sender may have ended. The caller holds s.mu.
-func (s *Links) admit(from string, stream bool) bool {
+func (s *Links) makeRoomFor(from string, stream bool) bool {
 	var n int
 	var oldest *Link
 	var used time.Time
@@ -129,8 +129,8 @@ func (s *Links) admit(from string, stream bool) bool {
 		}
 		n++
 		l.mu.Lock()
-		if !l.isStream && !l.holds() && (oldest == nil || l.used.Before(used)) {
-			oldest, used = l, l.used
+		if !l.isStream && !l.hasPending() && (oldest == nil || l.lastActive.Before(used)) {
+			oldest, used = l, l.lastActive
 		}
 		l.mu.Unlock()
 	}
@@ -139,25 +139,25 @@ func (s *Links) admit(from string, stream bool) bool {
 	}
 	oldest.mu.Lock()
 	defer oldest.mu.Unlock()
-	s.retire(oldest, nil)
+	s.closeLink(oldest, nil)
 	return true
 }
 
-// grant returns the window of a new link: an equal share of what the inbox holds. Each stream has a
+// initialWindow returns the window of a new link: an equal share of what the inbox holds. Each stream has a
 // share, and so has each link with messages that the program has not taken. All other links of one PID
 // have one share together. The caller holds s.mu.
-func (s *Links) grant(begins *Link) window.Grant {
+func (s *Links) initialWindow(newLink *Link) window.Grant {
 	// If mostGranted were lower, senders of small messages would have to stop and wait too often.
 	const mostGranted = 16_384
 	n := 1
 	counted := make(map[string]bool)
-	if !begins.isStream {
-		counted[begins.From] = true
+	if !newLink.isStream {
+		counted[newLink.From] = true
 	}
 	for _, l := range s.links {
 		l.mu.Lock()
 		switch {
-		case l.isStream || l.holds():
+		case l.isStream || l.hasPending():
 			n++
 		case !counted[l.From]:
 			n++
@@ -171,14 +171,14 @@ func (s *Links) grant(begins *Link) window.Grant {
 	}
 }
 
-// retire ends a link. If the sender goes on, it is told that there is no such link. If the link is a
+// closeLink ends a link. If the sender goes on, it is told that there is no such link. If the link is a
 // stream that has come whole, the sender is told that again. If the stream has not come whole, its reader
 // gets err. The caller holds s.mu and l.mu.
-func (s *Links) retire(l *Link, err error) {
+func (s *Links) closeLink(l *Link, err error) {
 	delete(s.links, l.Name)
-	s.past.add(l)
+	s.closed.add(l)
 	l.dropPartial()
-	s.widened.Add(-l.wider)
+	s.widened.Add(-l.extraWindow)
 	if l.stream == nil || !l.stream.fail(err) {
 		l.win = nil
 	}

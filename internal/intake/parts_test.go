@@ -28,7 +28,7 @@ func testClaim(t *testing.T, total uint64) {
 	for range 100 {
 		r := wire.NewFrameReader(frame)
 		for it := (wire.Item{}); r.Next(&it); {
-			_, _ = l.part(&Arrival{Item: it})
+			_, _ = l.addPart(&Arrival{Item: it})
 		}
 		l.dropPartial()
 	}
@@ -40,7 +40,7 @@ func testClaim(t *testing.T, total uint64) {
 
 // partLink returns a link to which messages come, without a network.
 func partLink(memory int64) *Link {
-	l := newLink(New(Config{Messages: 1000, Bytes: memory, HoldBack: true}), "a", wire.Tag{Nonce: "012345", Secret: "0123456789"})
+	l := newLink(New(Config{Messages: 1000, Bytes: memory, Backpressure: true}), "a", wire.Tag{Nonce: "012345", Secret: "0123456789"})
 	l.win = window.NewReceiver(wire.FirstGrant)
 	return l
 }
@@ -48,7 +48,7 @@ func partLink(memory int64) *Link {
 // TestUncleared: the memory for a message in parts is all of the message's, and no more.
 func TestUncleared(t *testing.T) {
 	for _, n := range []int{0, 1, 7, 1000, 1 << 20} {
-		b := uncleared(n)
+		b := allocUncleared(n)
 		if len(b) != 0 || cap(b) != n {
 			t.Errorf("%d bytes: length %d, capacity %d", n, len(b), cap(b))
 		}
@@ -93,7 +93,7 @@ func FuzzParts(f *testing.F) {
 				it.More = false
 				it.CRC = crc32.Checksum(data, wire.Castagnoli) + 1
 			}
-			p, err := l.part(&Arrival{Item: it})
+			p, err := l.addPart(&Arrival{Item: it})
 			switch {
 			case err == errNoMemory:
 				t.Fatal("no memory though nothing is held")
@@ -122,7 +122,7 @@ func FuzzParts(f *testing.F) {
 				if room := int64(cap(l.partial.item.Data)); room > 4*held+3 {
 					t.Fatalf("%d bytes are allocated, %d came", room, held)
 				}
-				if l.partial.skip && held > 0 || !l.partial.skip && held != int64(len(want)) {
+				if l.partial.discard && held > 0 || !l.partial.discard && held != int64(len(want)) {
 					t.Fatalf("%d bytes are held, %d came", held, len(want))
 				}
 			}

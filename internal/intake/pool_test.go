@@ -10,11 +10,11 @@ import (
 // TestPoolSparesWhatIsUsed: memory is used again, but never while something refers to any byte of it.
 func TestPoolSparesWhatIsUsed(t *testing.T) {
 	const n = 1 << 20
-	q := newPool(64 << 20)
+	p := newBufferPool(64 << 20)
 	var kept [][]byte
 	again := 0
 	for end := time.Now().Add(20 * time.Second); len(kept) < 30 && time.Now().Before(end); {
-		b, used := q.borrow(n - len(kept)) // not all have the same size, but each fits the memory of any before
+		b, used := p.borrow(n - len(kept)) // not all have the same size, but each fits the memory of any before
 		if used {
 			again++
 		}
@@ -38,32 +38,32 @@ func TestPoolSparesWhatIsUsed(t *testing.T) {
 // needed.
 func TestPoolLimits(t *testing.T) {
 	const n = 1 << 20
-	q := newPool(3*n + 100)
+	p := newBufferPool(3*n + 100)
 	for _, size := range []int{2 * n, n, n + 1} {
-		q.lend(size)
-		q.put(uncleared(size))
+		p.countLent(size)
+		p.put(allocUncleared(size))
 	}
-	if q.size != 2*n+1 || len(q.spare) != 2 {
-		t.Fatalf("%d bytes in %d pieces, want the newest two", q.size, len(q.spare))
+	if p.freeBytes != 2*n+1 || len(p.free) != 2 {
+		t.Fatalf("%d bytes in %d pieces, want the newest two", p.freeBytes, len(p.free))
 	}
 	for _, size := range []int{n + 2, n / 2} {
-		if b, ok := q.find(size); ok {
+		if b, ok := p.takeFree(size); ok {
 			t.Errorf("%d bytes were found for %d", cap(b), size)
 		}
 	}
-	q.trim() // all of it came since the last call
-	if b, ok := q.find(n); !ok || cap(b) != n+1 {
+	p.trim() // all of it came since the last call
+	if b, ok := p.takeFree(n); !ok || cap(b) != n+1 {
 		t.Errorf("%d bytes were found for %d, want the newest", cap(b), n)
-	} else if q.lend(cap(b)) {
-		q.put(b)
+	} else if p.countLent(cap(b)) {
+		p.put(b)
 	}
-	if q.trim(); q.size != n+1 {
-		t.Errorf("%d bytes are left, want those that were needed", q.size)
+	if p.trim(); p.freeBytes != n+1 {
+		t.Errorf("%d bytes are left, want those that were needed", p.freeBytes)
 	}
-	if q.trim(); q.size != 0 || len(q.spare) != 0 {
-		t.Errorf("%d bytes are left, want none", q.size)
+	if p.trim(); p.freeBytes != 0 || len(p.free) != 0 {
+		t.Errorf("%d bytes are left, want none", p.freeBytes)
 	}
-	if q.lent != 0 || q.lend(maxLent+1) {
-		t.Errorf("%d bytes are lent, want none, and never more than %d", q.lent, maxLent)
+	if p.lentBytes != 0 || p.countLent(maxLentBytes+1) {
+		t.Errorf("%d bytes are lent, want none, and never more than %d", p.lentBytes, maxLentBytes)
 	}
 }

@@ -43,7 +43,7 @@ type write struct {
 	messages int // 0 for a dead letter
 
 	call    *call.Call   // ends with the next answer
-	answer  *call.Answer // that wait has got, and judge has not seen yet
+	answer  *call.Result // that wait has got, and judge has not seen yet
 	began   time.Time    // of the first attempt
 	until   time.Time    // when a caller without a deadline gives up; otherwise zero
 	tries   int
@@ -68,7 +68,7 @@ func (s *Sender) newWrite(to string, id wire.Tag, messages int, header nats.Head
 // limitFor has passed. An error wraps errdefs.ErrUnknownOutcome, or says that the record was not stored.
 func (s *Sender) store(ctx context.Context, w *write) error {
 	w.call = s.calls.Open(w.id, w.to, "")
-	defer s.calls.Take(w.call)
+	defer s.calls.Remove(w.call)
 	var buf [160]byte
 	tag := wire.Tag{Kind: wire.KindMail, Nonce: s.Nonce, ID: w.id, Secret: w.call.Secret}
 	w.Reply = string(tag.Append(append(buf[:0], s.awaitedAt(w.to)...)))
@@ -134,7 +134,7 @@ func (s *Sender) publish(w *write) error {
 		return err // otherwise the buffer of a borrowed connection would take it
 	}
 	if err := s.nc.PublishMsg(&w.Msg); err != nil {
-		return conn.Unpublished(s.nc, err, len(w.Data), s.MaxPayload())
+		return conn.PublishError(s.nc, err, len(w.Data), s.MaxPayload())
 	}
 	if w.open++; w.tries == 1 {
 		s.sent.Add(uint64(w.messages))
@@ -164,7 +164,7 @@ func (w *write) wait(ctx context.Context, due <-chan time.Time, event <-chan str
 		late = time.After(time.Until(w.until))
 	}
 	select {
-	case a := <-w.call.Answer:
+	case a := <-w.call.Result:
 		w.answer = &a
 		return nil
 	case <-due:
@@ -174,8 +174,8 @@ func (w *write) wait(ctx context.Context, due <-chan time.Time, event <-chan str
 	case <-ctx.Done():
 		err = context.Cause(ctx)
 	}
-	if len(w.call.Answer) > 0 { // it came at the same moment
-		w.answer = new(<-w.call.Answer)
+	if len(w.call.Result) > 0 { // it came at the same moment
+		w.answer = new(<-w.call.Result)
 		return nil
 	}
 	return err

@@ -18,226 +18,228 @@ import (
 // (internal/window). When the receiver is gone, or another process has its PID, the link fails, and so do all
 // messages that were under way. The next message begins another link.
 type Link struct {
-	b    *Publisher
-	d    *Dest
+	pub  *Publisher
+	dest *Dest
 	name string // a secret: whoever knows it may speak for the receiver
-	// greeting is the size and the name of a stream. Every probe of the stream carries it, so that a receiver
+	// streamHeader is the size and the name of a stream. Every probe of the stream carries it, so that a receiver
 	// that does not know the stream learns of it. It is nil on a link for messages.
-	greeting []byte
-	open     *parcel // the parcel that may still grow; guarded by Publisher.mu
-	usual    int     // usual size of parcels that no longer grow; guarded by Publisher.mu
+	streamHeader []byte
+	openPacket   *packet // the parcel that may still grow; guarded by Publisher.mu
+	typicalSize  int     // usual size of parcels that no longer grow; guarded by Publisher.mu
 
-	large chan struct{} // capacity 1: holds a token while a message in parts is under way
-	over  atomic.Bool   // the link failed or is about to: nothing is published on it any more
-	busy  atomic.Bool   // something is not acknowledged; set with mu held
-	unfit atomic.Bool   // a kept parcel is larger than the server takes now, and can never be published
-	// unheard counts the publishes since the receiver was last heard. If the server forbids them, it reports each.
-	unheard atomic.Int64
+	largeSem   chan struct{} // capacity 1: holds a token while a message in parts is under way
+	stopped    atomic.Bool   // the link failed or is about to: nothing is published on it any more
+	hasUnacked atomic.Bool   // something is not acknowledged; set with mu held
+	oversized  atomic.Bool   // a kept parcel is larger than the server takes now, and can never be published
+	// unconfirmed counts the publishes since the receiver was last heard. If the server forbids them, it reports each.
+	unconfirmed atomic.Int64
 
-	mu      sync.Mutex // guards the fields below
-	life    uint64     // the receiver's incarnation; 0 until the receiver was in the view
-	win     *window.Sender
-	flight  window.Flight
-	window  uint64        // the most bytes that the receiver has granted beyond those that it has acknowledged
-	kept    []*parcel     // not acknowledged, in order
-	larges  []underway    // messages in parts that are not acknowledged, in order
-	space   chan struct{} // closed, and made anew, when something was acknowledged or granted
-	waiting int           // calls of send that wait for space
-	err     error         // why the link failed
-	renew   bool          // messages that were not sent yet are to be sent on another link
-	begun   bool          // a probe was sent
-	heard   bool          // the receiver has answered at least once
-	asked   int           // probes sent
-	refused int           // probes that nobody received
-	quiet   silence
+	mu             sync.Mutex // guards the fields below
+	incarnation    uint64     // the receiver's incarnation; 0 until the receiver was in the view
+	win            *window.Sender
+	inflight       window.InflightLimit
+	maxGranted     uint64        // the most bytes that the receiver has granted beyond those that it has acknowledged
+	unacked        []*packet     // not acknowledged, in order
+	unackedLarge   []pendingMsg  // messages in parts that are not acknowledged, in order
+	progress       chan struct{} // closed, and made anew, when something was acknowledged or granted
+	waiters        int           // calls of send that wait for space
+	err            error         // why the link failed
+	retryOnNewLink bool          // messages that were not sent yet are to be sent on another link
+	started        bool          // a probe was sent
+	responded      bool          // the receiver has answered at least once
+	probesSent     int           // probes sent
+	probesBounced  int           // probes that nobody received
+	timer          probeTimer
 }
 
-// ErrRenewed says that a message was not sent, and that the caller must send it on another link.
-var ErrRenewed = errors.New("the link was replaced")
+// ErrLinkReplaced says that a message was not sent, and that the caller must send it on another link.
+var ErrLinkReplaced = errors.New("the link was replaced")
 
 // To returns the receiver's PID.
-func (l *Link) To() string { return l.d.PID }
+func (l *Link) To() string { return l.dest.PID }
 
-// Stream reports whether the link is a stream's.
-func (l *Link) Stream() bool { return l.greeting != nil }
+// IsStream reports whether the link is a stream's.
+func (l *Link) IsStream() bool { return l.streamHeader != nil }
 
 // Write sends a part of a stream. It waits while the window is full.
 func (l *Link) Write(ctx context.Context, it *wire.Item) error { return l.send(ctx, it, nil, 0) }
 
 // send waits until the window has room, and sends an item. If it returns ErrRenewed, the item was not sent.
 // Until loan ends, the data of a part may be read from the sender's memory. patience is that of await.
-func (l *Link) send(ctx context.Context, it *wire.Item, loan *loan, patience time.Duration) error {
+func (l *Link) send(ctx context.Context, it *wire.Item, borrowed *borrowedBuf, timeout time.Duration) error {
 	size := it.Size()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for l.err == nil && !l.room(size) {
-		if err := l.awaitRoom(ctx, patience); err != nil {
+	for l.err == nil && !l.hasRoom(size) {
+		if err := l.awaitRoom(ctx, timeout); err != nil {
 			return err
 		}
 	}
 	switch {
-	case l.renew:
-		return ErrRenewed
+	case l.retryOnNewLink:
+		return ErrLinkReplaced
 	case l.err != nil:
 		return l.err
 	}
 	idle := l.idle()
-	if !l.begun {
-		l.begun = true
-		l.probe()
+	if !l.started {
+		l.started = true
+		l.sendProbe()
 	}
-	seq := l.win.Take(size)
-	l.flight.Sent(size, time.Now)
-	if !l.busy.Load() {
-		l.busy.Store(true)
+	seq := l.win.AssignSeq(size)
+	l.inflight.Sent(size, time.Now)
+	if !l.hasUnacked.Load() {
+		l.hasUnacked.Store(true)
 	}
 	if it.More && it.Kind != wire.KindPart {
-		l.larges = append(l.larges, underway{kind: it.Kind, id: it.ID, secret: it.Secret, first: seq})
-	} else if n := len(l.larges); n > 0 && it.Kind == wire.KindPart && !it.More && it.HasCRC {
-		l.larges[n-1].last = seq
+		l.unackedLarge = append(l.unackedLarge, pendingMsg{kind: it.Kind, id: it.ID, secret: it.Secret, first: seq})
+	} else if n := len(l.unackedLarge); n > 0 && it.Kind == wire.KindPart && !it.More && it.HasCRC {
+		l.unackedLarge[n-1].last = seq
 	}
-	l.publish(seq, it, loan)
+	l.publish(seq, it, borrowed)
 	if idle {
-		l.listen()
+		l.startProbeTimer()
 	}
 	return nil
 }
 
 // publish hands the item with the number seq to the connection, or queues it in a parcel. The caller holds
 // l.mu.
-func (l *Link) publish(seq uint64, it *wire.Item, loan *loan) {
-	b := l.b
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	queued := b.mustQueue(!b.cfg.NoBatch)
-	if p := l.open; p != nil && queued && b.queue.grows(p, len(it.Data)+int(wire.HeaderLen(it.Header))) {
-		p.add(it, l.usual)
-		p.last, p.size = seq, p.size+it.Size()
-		b.queue.bytes += len(it.Data)
+func (l *Link) publish(seq uint64, it *wire.Item, borrowed *borrowedBuf) {
+	pub := l.pub
+	pub.mu.Lock()
+	defer pub.mu.Unlock()
+	queued := pub.mustQueue(!pub.cfg.NoBatch)
+	if p := l.openPacket; p != nil && queued && pub.queue.canGrow(p, len(it.Data)+int(wire.HeaderLen(it.Header))) {
+		p.add(it, l.typicalSize)
+		p.lastSeq, p.size = seq, p.size+it.Size()
+		pub.queue.bytes += len(it.Data)
 		return
 	}
-	p := newLinked(l, seq, it, loan)
-	l.kept = append(l.kept, p)
-	l.shut()
+	p := newLinkPacket(l, seq, it, borrowed)
+	l.unacked = append(l.unacked, p)
+	l.sealOpenPacket()
 	if queued {
-		if p.loan == nil {
-			l.open = p
+		if p.borrowed == nil {
+			l.openPacket = p
 		}
-		p.users.Add(1)
-		b.queue.push(p)
+		p.refs.Add(1)
+		pub.queue.push(p)
 		return
 	}
-	p.round = b.queue.round - 1 // it does not grow
-	b.publishLinked(p)
-	b.queue.last = time.Since(b.start)
+	p.round = pub.queue.round - 1 // it does not grow
+	pub.publishLinked(p)
+	pub.queue.lastActive = time.Since(pub.start)
 }
 
-// newLinked makes a parcel of one message of a link.
-func newLinked(l *Link, seq uint64, it *wire.Item, loan *loan) *parcel {
-	p := &parcel{d: l.d, n: 1, link: l, last: seq, size: it.Size()}
-	p.users.Store(1)
-	if loan.lend(p, it) {
-		p.o = Outgoing{Kind: wire.KindPart, ID: seq, crc: it.CRC, Secret: l.name}
+// newLinkPacket makes a parcel of one message of a link.
+func newLinkPacket(l *Link, seq uint64, it *wire.Item, borrowed *borrowedBuf) *packet {
+	p := &packet{dest: l.dest, n: 1, link: l, lastSeq: seq, size: it.Size()}
+	p.refs.Store(1)
+	if borrowed.attach(p, it) {
+		p.msg = Outgoing{Kind: wire.KindPart, ID: seq, crc: it.CRC, Secret: l.name}
 		return p
 	}
 	p.buf = newFrame(it)
-	p.o = Outgoing{Kind: wire.KindLink, ID: it.ID, Type: it.Type, seq: seq, Secret: l.name}
+	p.msg = Outgoing{Kind: wire.KindLink, ID: it.ID, Type: it.Type, seq: seq, Secret: l.name}
 	if it.Kind == wire.KindSend && len(it.Header) == 0 && !it.More && !it.HasCRC {
 		p.data = p.buf[len(p.buf)-len(it.Data):]
-		p.o.Kind = wire.KindLinked
+		p.msg.Kind = wire.KindLinked
 	}
 	return p
 }
 
-// shut ends the growth of the open parcel. The caller holds Publisher.mu.
-func (l *Link) shut() {
-	if l.open != nil {
-		l.usual = max(len(l.open.buf), l.usual/2)
-		l.open = nil
+// sealOpenPacket ends the growth of the open parcel. The caller holds Publisher.mu.
+func (l *Link) sealOpenPacket() {
+	if l.openPacket != nil {
+		l.typicalSize = max(len(l.openPacket.buf), l.typicalSize/2)
+		l.openPacket = nil
 	}
 }
 
-// await waits until the receiver has acknowledged or granted something, or the link has failed. If patience is not 0,
+// awaitProgress waits until the receiver has acknowledged or granted something, or the link has failed. If patience is not 0,
 // it waits for so long at most. The caller holds l.mu, and await releases it while it waits.
-func (l *Link) await(ctx context.Context, patience time.Duration) error {
-	idle, space := l.idle(), l.space
-	l.waiting++
+func (l *Link) awaitProgress(ctx context.Context, timeout time.Duration) error {
+	idle, space := l.idle(), l.progress
+	l.waiters++
 	if idle {
-		l.listen() // the state that grants more may have been lost: the link has to ask
+		l.startProbeTimer() // the state that grants more may have been lost: the link has to ask
 	}
 	l.mu.Unlock()
 	var err error
 	select {
 	case <-space:
-	case <-after(patience):
+	case <-timeoutChan(timeout):
 		err = context.DeadlineExceeded
 	case <-ctx.Done():
 		err = context.Cause(ctx)
-	case <-l.b.ctx.Done():
+	case <-l.pub.ctx.Done():
 		err = errdefs.ErrClosed
 	}
 	l.mu.Lock()
-	l.waiting--
+	l.waiters--
 	return err
 }
 
 // awaitRoom is await for a caller that finds the window full.
-func (l *Link) awaitRoom(ctx context.Context, patience time.Duration) error {
-	err := l.await(ctx, patience)
+func (l *Link) awaitRoom(ctx context.Context, timeout time.Duration) error {
+	err := l.awaitProgress(ctx, timeout)
 	if err != nil && err != errdefs.ErrClosed {
-		err = fmt.Errorf("the window of %s is full: %w", l.d.PID, err)
+		err = fmt.Errorf("the window of %s is full: %w", l.dest.PID, err)
 	}
 	return err
 }
 
-// after is time.After, but a patience of 0 has no end.
-func after(patience time.Duration) <-chan time.Time {
-	if patience == 0 {
+// timeoutChan is time.After, but a patience of 0 has no end.
+func timeoutChan(timeout time.Duration) <-chan time.Time {
+	if timeout == 0 {
 		return nil
 	}
-	return time.After(patience)
+	return time.After(timeout)
 }
 
-// patience returns how long a call with ctx waits for a sign of progress, or 0 if the deadline of ctx bounds it.
-func (b *Publisher) patience(ctx context.Context) time.Duration {
+// progressTimeout returns how long a call with ctx waits for a sign of progress, or 0 if the deadline of ctx bounds it.
+func (pub *Publisher) progressTimeout(ctx context.Context) time.Duration {
 	if _, ok := ctx.Deadline(); ok {
 		return 0
 	}
-	return b.cfg.Limit
+	return pub.cfg.Timeout
 }
 
 // idle reports whether the link waits for nothing from its receiver. The caller holds l.mu.
 func (l *Link) idle() bool {
-	return l.win.Idle() && l.waiting == 0
+	return l.win.Idle() && l.waiters == 0
 }
 
-// listen notes that the link waits for its receiver from now on. The caller holds l.mu.
-func (l *Link) listen() {
-	l.quiet = listen(time.Now())
-	l.b.links.wake.Set()
+// startProbeTimer notes that the link waits for its receiver from now on. The caller holds l.mu.
+func (l *Link) startProbeTimer() {
+	l.timer = newProbeTimer(time.Now())
+	l.pub.links.wake.Set()
 }
 
-// probe asks the receiver for its state. The probe follows everything that was sent. The caller holds l.mu.
-func (l *Link) probe() {
-	if !l.publishes() {
+// sendProbe asks the receiver for its state. The probe follows everything that was sent. The caller holds l.mu.
+func (l *Link) sendProbe() {
+	if !l.beginPublish() {
 		return
 	}
 	number, base := l.win.Probe()
-	o := Outgoing{Kind: wire.KindProbe, ID: base, Secret: l.name, seq: number, Data: l.greeting}
-	if err := l.b.after(l.d, o); err != nil {
-		l.unheard.Add(-1)
-		l.b.cfg.Logger.Debug("link: not asked", "pid", l.b.cfg.PID, "to", l.d.PID, "err", err)
+	o := Outgoing{Kind: wire.KindProbe, ID: base, Secret: l.name, seq: number, Data: l.streamHeader}
+	if err := l.pub.publishAfterQueued(l.dest, o); err != nil {
+		l.unconfirmed.Add(-1)
+		l.pub.cfg.Logger.Debug("link: not asked", "pid", l.pub.cfg.PID, "to", l.dest.PID, "err", err)
 		return
 	}
-	l.asked++
+	l.probesSent++
 }
 
-// Room reports whether a message of a size can be sent without waiting.
-func (l *Link) Room(size uint64) bool {
+// HasRoom reports whether a message of a size can be sent without waiting.
+func (l *Link) HasRoom(size uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.room(size)
+	return l.hasRoom(size)
 }
 
-// room is Room for a caller that holds l.mu. The end of a stream or a message has no bytes, and need not wait for others.
-func (l *Link) room(size uint64) bool { return l.win.Room(size) && (size == 0 || l.flight.Room()) }
+// hasRoom is Room for a caller that holds l.mu. The end of a stream or a message has no bytes, and need not wait for others.
+func (l *Link) hasRoom(size uint64) bool {
+	return l.win.HasRoom(size) && (size == 0 || l.inflight.HasRoom())
+}

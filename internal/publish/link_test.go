@@ -20,32 +20,32 @@ var now = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 // newTestPublisher returns a publisher without a connection. It queues everything, and returns what failed.
 func newTestPublisher(t *testing.T) (*Publisher, *[]Failure) {
 	var failed []Failure
-	b := New(t.Context(), Config{
-		Subjects: wire.NewSubjects("c1", "test", "a"), PID: "a", Nonce: "012345", Messages: 3, Bytes: 1000,
+	pub := New(t.Context(), Config{
+		Subjects: wire.NewSubjects("c1", "test", "a"), PID: "a", Nonce: "012345", OfflineMessages: 3, OfflineBytes: 1000,
 		Calls: call.NewTable(), Logger: slog.New(slog.DiscardHandler),
-		Failed: func(f Failure) { failed = append(failed, f) },
+		OnFailure: func(f Failure) { failed = append(failed, f) },
 	})
-	b.Hold()
-	return b, &failed
+	pub.Hold()
+	return pub, &failed
 }
 
 func newTestLink(t *testing.T) *Link {
-	b, _ := newTestPublisher(t)
-	return mustLink(t, b, "b")
+	pub, _ := newTestPublisher(t)
+	return mustLink(t, pub, "b")
 }
 
-func mustLink(t *testing.T, b *Publisher, pid string) *Link {
+func mustLink(t *testing.T, pub *Publisher, pid string) *Link {
 	t.Helper()
-	l, err := b.NewLink(must(t, b, pid), 1)
+	l, err := pub.NewLink(must(t, pub, pid), 1)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return l
 }
 
-func must(t *testing.T, b *Publisher, pid string) *Dest {
+func must(t *testing.T, pub *Publisher, pid string) *Dest {
 	t.Helper()
-	d, err := b.To(pid)
+	d, err := pub.To(pid)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -64,21 +64,21 @@ func post(t *testing.T, l *Link, ids ...uint64) {
 
 // TestLinkFails: what is not acknowledged when a link ends is told, in order, and nothing else.
 func TestLinkFails(t *testing.T) {
-	b, failed := newTestPublisher(t)
-	l := mustLink(t, b, "b")
-	tell := b.cfg.Failed
-	b.cfg.Failed = func(f Failure) {
-		if tell(f); !slices.Contains(b.Links(), l) {
+	pub, failed := newTestPublisher(t)
+	l := mustLink(t, pub, "b")
+	tell := pub.cfg.OnFailure
+	pub.cfg.OnFailure = func(f Failure) {
+		if tell(f); !slices.Contains(pub.Links(), l) {
 			t.Errorf("a Flush that begins now misses that message %d has failed", f.ID)
 		}
 	}
 	post(t, l, 1, 2)
-	b.queue.next() // as if Run had published them
-	for _, p := range l.kept {
-		p.shut()
+	pub.queue.takeAll() // as if Run had published them
+	for _, p := range l.unacked {
+		p.seal()
 	}
 	post(t, l, 3, 4)
-	l.heardState(window.State{Cum: 1, Grant: wire.FirstGrant}, now)
+	l.handleAck(window.State{Acked: 1, Grant: wire.FirstGrant}, now)
 	l.Fail(errdefs.ErrUnknownOutcome)
 	l.Fail(errdefs.ErrClosed)
 	var ids []uint64
@@ -91,13 +91,13 @@ func TestLinkFails(t *testing.T) {
 	if !slices.Equal(ids, []uint64{2, 3, 4}) {
 		t.Errorf("told of the messages %v, want 2, 3 and 4", ids)
 	}
-	if err := l.Settled(t.Context()); err != nil {
+	if err := l.AwaitAcked(t.Context()); err != nil {
 		t.Errorf("a link that failed is waited for: %v", err)
 	}
-	if b.BusyLink(l.d) != nil || len(b.Links()) > 0 {
+	if pub.BusyLink(l.dest) != nil || len(pub.Links()) > 0 {
 		t.Error("a link that failed is still there")
 	}
-	if again := mustLink(t, b, "b"); again == l {
+	if again := mustLink(t, pub, "b"); again == l {
 		t.Error("the next message goes on the link that failed")
 	}
 }
@@ -105,18 +105,18 @@ func TestLinkFails(t *testing.T) {
 // TestLinkInUse: a goroutine that waits for a link, whose user may be waiting for the connection, keeps nobody else
 // from their links: the dispatcher would not let the connection be read, nor given up.
 func TestLinkInUse(t *testing.T) {
-	b, _ := newTestPublisher(t)
-	l, d := mustLink(t, b, "b"), must(t, b, "b")
+	pub, _ := newTestPublisher(t)
+	l, d := mustLink(t, pub, "b"), must(t, pub, "b")
 	l.mu.Lock()
 	begun, found := make(chan struct{}), make(chan *Link)
 	go func() {
 		close(begun)
-		found <- b.Link(d, 1)
+		found <- pub.Link(d, 1)
 	}()
 	<-begun
 	for range 20 { // the goroutine comes to the lock at some time
 		free := make(chan struct{})
-		go func() { b.Links(); close(free) }()
+		go func() { pub.Links(); close(free) }()
 		select {
 		case <-free:
 		case <-time.After(5 * time.Second):
@@ -133,29 +133,29 @@ func TestLinkInUse(t *testing.T) {
 // TestLinkRetires: a link that nobody uses is forgotten before its receiver forgets it, and at once when another
 // process has the PID. One that waits for something is not.
 func TestLinkRetires(t *testing.T) {
-	b, _ := newTestPublisher(t)
-	l, d := mustLink(t, b, "b"), must(t, b, "b")
-	if b.Link(d, 1) != l || b.Link(d, 0) != l {
+	pub, _ := newTestPublisher(t)
+	l, d := mustLink(t, pub, "b"), must(t, pub, "b")
+	if pub.Link(d, 1) != l || pub.Link(d, 0) != l {
 		t.Error("the link is not used again")
 	}
-	if b.Link(d, 2) != nil {
+	if pub.Link(d, 2) != nil {
 		t.Error("the link of a process that is over is used")
 	}
-	l = mustLink(t, b, "b")
+	l = mustLink(t, pub, "b")
 	post(t, l, 1)
-	if b.Link(d, 2) != l || b.BusyLink(d) != l {
+	if pub.Link(d, 2) != l || pub.BusyLink(d) != l {
 		t.Error("a link with a message under way is replaced")
 	}
-	l.heardState(window.State{Cum: 1, Grant: wire.FirstGrant}, now)
-	if b.BusyLink(d) != nil {
+	l.handleAck(window.State{Acked: 1, Grant: wire.FirstGrant}, now)
+	if pub.BusyLink(d) != nil {
 		t.Error("a link is busy when everything is acknowledged: nobody looks whether another process has the PID")
 	}
-	for _, after := range []time.Duration{time.Minute, wire.LinkIdle} {
-		waits, doubtful, _ := l.Attend(now.Add(after), 1)
-		if waits || doubtful {
-			t.Errorf("after %v: waits %v, doubtful %v", after, waits, doubtful)
+	for _, after := range []time.Duration{time.Minute, wire.LinkIdleTimeout} {
+		waits, suspect, _ := l.Tick(now.Add(after), 1)
+		if waits || suspect {
+			t.Errorf("after %v: waits %v, doubtful %v", after, waits, suspect)
 		}
-		if kept := len(b.Links()) == 1 && len(b.links.out) == 1; kept != (after < wire.LinkIdle) {
+		if kept := len(pub.Links()) == 1 && len(pub.links.bySubject) == 1; kept != (after < wire.LinkIdleTimeout) {
 			t.Errorf("after %v: kept %v", after, kept)
 		}
 	}
@@ -164,21 +164,21 @@ func TestLinkRetires(t *testing.T) {
 // TestIdleStreamSleeps: the node looks seldom after a stream on which nothing is under way, and the stream still shows
 // its reader that the writer is there.
 func TestIdleStreamSleeps(t *testing.T) {
-	b, _ := newTestPublisher(t)
-	l := b.NewStream("b", []byte{0})
+	pub, _ := newTestPublisher(t)
+	l := pub.NewStream("b", []byte{0})
 	if err := l.Write(t.Context(), &wire.Item{Kind: wire.KindPart, More: true, HasCRC: true, Data: []byte("x")}); err != nil {
 		t.Fatal(err)
 	}
 	now := time.Now()
-	if waits, _, _ := l.Attend(now, 1); !waits {
+	if waits, _, _ := l.Tick(now, 1); !waits {
 		t.Error("the stream does not wait for an acknowledgement")
 	}
-	l.heardState(window.State{Cum: 1, Grant: wire.FirstGrant}, now)
+	l.handleAck(window.State{Acked: 1, Grant: wire.FirstGrant}, now)
 	for range 3 {
-		asked := l.asked
-		now = now.Add(streamProbe)
-		if waits, _, _ := l.Attend(now, 1); waits || l.asked != asked+1 {
-			t.Errorf("waits %v, and has asked %d times, want no wait, and a probe each %v", waits, l.asked-asked, streamProbe)
+		asked := l.probesSent
+		now = now.Add(streamKeepaliveInterval)
+		if waits, _, _ := l.Tick(now, 1); waits || l.probesSent != asked+1 {
+			t.Errorf("waits %v, and has asked %d times, want no wait, and a probe each %v", waits, l.probesSent-asked, streamKeepaliveInterval)
 		}
 	}
 }
@@ -209,12 +209,12 @@ func TestLinkAfterSuspension(t *testing.T) {
 		l := newTestLink(t)
 		post(t, l, 1)
 		now := time.Now()
-		l.heardState(window.State{Cum: 1, Grant: wire.FirstGrant}, now)
+		l.handleAck(window.State{Acked: 1, Grant: wire.FirstGrant}, now)
 		if test.busy {
 			post(t, l, 2)
 		}
 		woken := suspended(t, now, test.seconds)
-		if got := l.replaced(1, func() time.Time { return woken }); got != test.new {
+		if got := l.retireIfStale(1, func() time.Time { return woken }); got != test.new {
 			t.Errorf("%+v: another link takes its place: %v", test, got)
 		}
 	}
@@ -224,17 +224,17 @@ func TestLinkAfterSuspension(t *testing.T) {
 // not yet noted that it has published the part. The race detector sees whether they are in each other's way.
 func TestLoanEndsBesideRun(t *testing.T) {
 	l := newTestLink(t)
-	var x loan
+	var x borrowedBuf
 	part := wire.Item{Kind: wire.KindPart, More: true, HasCRC: true, Data: make([]byte, wire.MaxPart)}
-	p := newLinked(l, l.win.Take(part.Size()), &part, &x)
-	p.users.Add(1) // Run's
-	l.kept = append(l.kept, p)
-	l.heardState(window.State{Cum: 1}, now)
-	if n := p.users.Load(); n != 1 {
+	p := newLinkPacket(l, l.win.AssignSeq(part.Size()), &part, &x)
+	p.refs.Add(1) // Run's
+	l.unacked = append(l.unacked, p)
+	l.handleAck(window.State{Acked: 1}, now)
+	if n := p.refs.Load(); n != 1 {
 		t.Fatalf("%d use it, want Run only", n)
 	}
 	var wg sync.WaitGroup
 	wg.Go(p.release)
-	x.end(l)
+	x.release(l)
 	wg.Wait()
 }

@@ -12,43 +12,43 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// outLinks are the sending ends of a node's links.
-type outLinks struct {
+// linkTable are the sending ends of a node's links.
+type linkTable struct {
 	wake wake.Signal // a link may have to be attended to soon
 
-	mu     sync.Mutex       // guards the fields below
-	out    map[string]*Link // for messages, by the subject of their destination
-	byName map[string]*Link // those of streams as well
+	mu        sync.Mutex       // guards the fields below
+	bySubject map[string]*Link // for messages, by the subject of their destination
+	byName    map[string]*Link // those of streams as well
 }
 
-func (s *outLinks) init() {
-	s.wake = wake.NewSignal()
-	s.out, s.byName = make(map[string]*Link), make(map[string]*Link)
+func (table *linkTable) init() {
+	table.wake = wake.NewSignal()
+	table.bySubject, table.byName = make(map[string]*Link), make(map[string]*Link)
 }
 
 // detach makes the next message to the receiver of l go on another link.
-func (s *outLinks) detach(l *Link) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.out[l.d.Subject] == l {
-		delete(s.out, l.d.Subject)
+func (table *linkTable) detach(l *Link) {
+	table.mu.Lock()
+	defer table.mu.Unlock()
+	if table.bySubject[l.dest.Subject] == l {
+		delete(table.bySubject, l.dest.Subject)
 	}
-	l.d.link.CompareAndSwap(l, nil)
+	l.dest.link.CompareAndSwap(l, nil)
 }
 
-// forget removes l.
-func (s *outLinks) forget(l *Link) {
-	s.detach(l)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	delete(s.byName, l.name)
+// remove removes l.
+func (table *linkTable) remove(l *Link) {
+	table.detach(l)
+	table.mu.Lock()
+	defer table.mu.Unlock()
+	delete(table.byName, l.name)
 }
 
-// named returns the link with a name to a process, or nil.
-func (s *outLinks) named(name, to string) *Link {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if l := s.byName[name]; l != nil && l.d.PID == to {
+// lookup returns the link with a name to a process, or nil.
+func (table *linkTable) lookup(name, to string) *Link {
+	table.mu.Lock()
+	defer table.mu.Unlock()
+	if l := table.byName[name]; l != nil && l.dest.PID == to {
 		return l
 	}
 	return nil
@@ -56,15 +56,15 @@ func (s *outLinks) named(name, to string) *Link {
 
 // Wake returns a channel. A token in it means that the caller must call Link.Attend and Lapse sooner than
 // planned, because of a link or a message that waits for the connection.
-func (b *Publisher) Wake() <-chan struct{} { return b.links.wake }
+func (pub *Publisher) Wake() <-chan struct{} { return pub.links.wake }
 
 // Links returns all links.
-func (b *Publisher) Links() []*Link {
-	s := &b.links
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	all := make([]*Link, 0, len(s.byName))
-	for _, l := range s.byName {
+func (pub *Publisher) Links() []*Link {
+	table := &pub.links
+	table.mu.Lock()
+	defer table.mu.Unlock()
+	all := make([]*Link, 0, len(table.byName))
+	for _, l := range table.byName {
 		all = append(all, l)
 	}
 	return all
@@ -72,8 +72,8 @@ func (b *Publisher) Links() []*Link {
 
 // BusyLink returns the link for messages to d if something on it is not acknowledged. Otherwise it returns
 // nil. Link never replaces such a link, so its caller need not call Link. BusyLink takes no lock.
-func (b *Publisher) BusyLink(d *Dest) *Link {
-	if l := d.link.Load(); l != nil && l.busy.Load() {
+func (pub *Publisher) BusyLink(d *Dest) *Link {
+	if l := d.link.Load(); l != nil && l.hasUnacked.Load() {
 		return l
 	}
 	return nil
@@ -82,108 +82,108 @@ func (b *Publisher) BusyLink(d *Dest) *Link {
 // Link returns the link for messages to d, or nil if there is none. life is the receiver's incarnation, 0 if
 // the receiver is in no view. A goroutine that uses the link may be waiting for the connection. Link then
 // waits for that goroutine, and holds no lock meanwhile that others need.
-func (b *Publisher) Link(d *Dest, life uint64) *Link {
+func (pub *Publisher) Link(d *Dest, incarnation uint64) *Link {
 	for {
-		b.links.mu.Lock()
-		l := b.links.out[d.Subject]
-		b.links.mu.Unlock()
-		if l == nil || !l.replaced(life, time.Now) {
+		pub.links.mu.Lock()
+		l := pub.links.bySubject[d.Subject]
+		pub.links.mu.Unlock()
+		if l == nil || !l.retireIfStale(incarnation, time.Now) {
 			return l
 		}
-		b.links.forget(l)
+		pub.links.remove(l)
 	}
 }
 
 // NewLink begins a link for messages to d, unless somebody else has just done so.
-func (b *Publisher) NewLink(d *Dest, life uint64) (*Link, error) {
-	s := &b.links
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if l := s.out[d.Subject]; l != nil {
+func (pub *Publisher) NewLink(d *Dest, incarnation uint64) (*Link, error) {
+	table := &pub.links
+	table.mu.Lock()
+	defer table.mu.Unlock()
+	if l := table.bySubject[d.Subject]; l != nil {
 		return l, nil
 	}
-	if b.ctx.Err() != nil {
+	if pub.ctx.Err() != nil {
 		return nil, errdefs.ErrClosed
 	}
-	l := b.newLink(d)
-	l.life = life
-	s.out[d.Subject] = l
+	l := pub.newLink(d)
+	l.incarnation = incarnation
+	table.bySubject[d.Subject] = l
 	d.link.Store(l)
 	return l, nil
 }
 
 // NewStream begins the link of a stream to a process. The greeting tells the node of that process what the
 // stream is.
-func (b *Publisher) NewStream(to string, greeting []byte) *Link {
-	s := &b.links
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	l := b.newLink(&Dest{PID: to, reply: b.cfg.Subjects.Reply(b.cfg.PID, to), Plain: wire.KindSend})
-	l.d.Subject, l.greeting = b.cfg.Subjects.Chunk(to, l.name), greeting
+func (pub *Publisher) NewStream(to string, header []byte) *Link {
+	table := &pub.links
+	table.mu.Lock()
+	defer table.mu.Unlock()
+	l := pub.newLink(&Dest{PID: to, replyPrefix: pub.cfg.Subjects.Reply(pub.cfg.PID, to), OneWayKind: wire.KindSend})
+	l.dest.Subject, l.streamHeader = pub.cfg.Subjects.Chunk(to, l.name), header
 	return l
 }
 
 // newLink makes a link. The caller holds links.mu.
-func (b *Publisher) newLink(d *Dest) *Link {
+func (pub *Publisher) newLink(d *Dest) *Link {
 	l := &Link{
-		b: b, d: d, name: wire.Random(wire.SecretLen), win: window.NewSender(wire.FirstGrant),
-		space: make(chan struct{}), large: make(chan struct{}, 1),
+		pub: pub, dest: d, name: wire.Random(wire.SecretLen), win: window.NewSender(wire.FirstGrant),
+		progress: make(chan struct{}), largeSem: make(chan struct{}, 1),
 	}
-	b.links.byName[l.name] = l
+	pub.links.byName[l.name] = l
 	return l
 }
 
-// Bounced notes that the server knew no receiver for a message or a probe with the tag t, which went on a
+// HandleBounce notes that the server knew no receiver for a message or a probe with the tag t, which went on a
 // link.
-func (b *Publisher) Bounced(to string, t wire.Tag) {
-	if l := b.links.named(t.Secret, to); l != nil {
-		l.bounced(t.Kind)
+func (pub *Publisher) HandleBounce(to string, t wire.Tag) {
+	if l := pub.links.lookup(t.Secret, to); l != nil {
+		l.handleBounce(t.Kind)
 	}
 }
 
-// Denied notes that the server's permissions forbid to publish to subject, as err says. It ends the links whose
+// HandleDenial notes that the server's permissions forbid to publish to subject, as err says. It ends the links whose
 // messages go there: Config.Failed is told of the messages under way. It returns how many publishes of these links
 // the server may report, the one included that it has just reported.
-func (b *Publisher) Denied(subject string, err error) (publishes int) {
-	for _, l := range b.Links() {
-		if l.d.Subject == subject {
-			l.over.Store(true)
-			publishes += int(l.unheard.Swap(0))
-			b.cfg.Go(func() { l.denied(err) }) // a sender that waits for the server may hold the lock of the link
+func (pub *Publisher) HandleDenial(subject string, err error) (publishes int) {
+	for _, l := range pub.Links() {
+		if l.dest.Subject == subject {
+			l.stopped.Store(true)
+			publishes += int(l.unconfirmed.Swap(0))
+			pub.cfg.Go(func() { l.failDenied(err) }) // a sender that waits for the server may hold the lock of the link
 		}
 	}
 	return publishes
 }
 
-// publishes counts a publish on the link. It returns false if the link is over, and nothing may be published.
-func (l *Link) publishes() bool {
-	l.unheard.Add(1) // first, so that Denied counts each publish that it does not prevent
-	if l.over.Load() {
-		l.unheard.Add(-1)
+// beginPublish counts a publish on the link. It returns false if the link is over, and nothing may be published.
+func (l *Link) beginPublish() bool {
+	l.unconfirmed.Add(1) // first, so that Denied counts each publish that it does not prevent
+	if l.stopped.Load() {
+		l.unconfirmed.Add(-1)
 		return false
 	}
 	return true
 }
 
-// denied ends the link, because the server's permissions forbid to publish on it, as err says. Messages may have
+// failDenied ends the link, because the server's permissions forbid to publish on it, as err says. Messages may have
 // arrived before the permissions changed.
-func (l *Link) denied(err error) {
+func (l *Link) failDenied(err error) {
 	l.mu.Lock()
-	heard := l.heard
+	responded := l.responded
 	l.mu.Unlock()
-	if heard {
+	if responded {
 		err = fmt.Errorf("%w: %w", errdefs.ErrUnknownOutcome, err)
 	}
 	l.Fail(err)
 }
 
-// Heard handles what a receiver says about a link. It returns false if data is not valid.
-func (b *Publisher) Heard(from string, t wire.Tag, data []byte) bool {
-	l := b.links.named(t.Secret, from)
+// HandleLinkState handles what a receiver says about a link. It returns false if data is not valid.
+func (pub *Publisher) HandleLinkState(from string, t wire.Tag, data []byte) bool {
+	l := pub.links.lookup(t.Secret, from)
 	switch {
 	case l == nil: // the link is over
 		return true
-	case t.Kind == wire.KindNoLink && l.Stream():
+	case t.Kind == wire.KindNoLink && l.IsStream():
 		l.Fail(fmt.Errorf("%w: %s does not take it, or has aborted it", errdefs.ErrStreamAborted, from))
 		return true
 	case t.Kind == wire.KindNoLink:
@@ -192,31 +192,31 @@ func (b *Publisher) Heard(from string, t wire.Tag, data []byte) bool {
 	}
 	st, ok := wire.ParseState(data)
 	if ok {
-		l.heardState(st, time.Now())
+		l.handleAck(st, time.Now())
 	}
 	return ok
 }
 
 // Reconnected has Run publish the messages that waited for the connection, and makes all links ask their
 // receivers at once. The caller calls it each time that nats.go has connected again.
-func (b *Publisher) Reconnected() {
-	b.cfg.Go(b.learnPayload)
-	b.Lapse(time.Now())
-	for _, l := range b.Links() {
-		l.hurry(time.Now())
+func (pub *Publisher) Reconnected() {
+	pub.cfg.Go(pub.refreshMaxPayload)
+	pub.ExpireOffline(time.Now())
+	for _, l := range pub.Links() {
+		l.probeNow(time.Now())
 	}
-	b.links.wake.Set()
+	pub.links.wake.Set()
 }
 
-// Settled waits until the receivers of all messages on links have acknowledged them, or ctx ends. If ctx has no
+// AwaitAcked waits until the receivers of all messages on links have acknowledged them, or ctx ends. If ctx has no
 // deadline, it gives up after Config.Limit without progress. It does not wait for streams: closing a stream waits for
 // its reader, for as long as the reader takes.
-func (b *Publisher) Settled(ctx context.Context) error {
-	for _, l := range b.Links() {
-		if l.Stream() {
+func (pub *Publisher) AwaitAcked(ctx context.Context) error {
+	for _, l := range pub.Links() {
+		if l.IsStream() {
 			continue
 		}
-		if err := l.settled(ctx, b.patience(ctx)); err != nil {
+		if err := l.awaitAcked(ctx, pub.progressTimeout(ctx)); err != nil {
 			return err
 		}
 	}

@@ -9,62 +9,62 @@ import (
 	"github.com/natsfabric/natsfabric/internal/errdefs"
 )
 
-// shelve keeps p until the connection is back, if p may wait and there is room. The caller holds b.mu.
-func (b *Publisher) shelve(p *parcel) bool {
-	kept := b.shelf.put(p, time.Now())
-	if kept {
-		b.links.wake.Set() // so that package fabric calls Lapse in time
+// bufferOffline keeps p until the connection is back, if p may wait and there is room. The caller holds b.mu.
+func (pub *Publisher) bufferOffline(p *packet) bool {
+	buffered := pub.offline.put(p, time.Now())
+	if buffered {
+		pub.links.wake.Set() // so that package fabric calls Lapse in time
 	}
-	return kept
+	return buffered
 }
 
-func (b *Publisher) shelveFailed(p *parcel) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.shelve(p)
+func (pub *Publisher) bufferAfterFailure(p *packet) bool {
+	pub.mu.Lock()
+	defer pub.mu.Unlock()
+	return pub.bufferOffline(p)
 }
 
-// resume wakes Run if something waits for the connection, and the connection is back. The caller holds b.mu.
-func (b *Publisher) resume() bool {
-	if b.shelf.empty() || !b.nc.IsConnected() {
+// resumeIfConnected wakes Run if something waits for the connection, and the connection is back. The caller holds b.mu.
+func (pub *Publisher) resumeIfConnected() bool {
+	if pub.offline.empty() || !pub.nc.IsConnected() {
 		return false
 	}
-	b.rouse()
+	pub.wakeRun()
 	return true
 }
 
-// Lapse gives up messages that have waited too long for the connection. If the connection is back, it has Run
+// ExpireOffline gives up messages that have waited too long for the connection. If the connection is back, it has Run
 // publish the others. It reports whether any message still waits.
-func (b *Publisher) Lapse(now time.Time) (waits bool) {
-	b.mu.Lock()
-	late := b.shelf.late(now)
-	b.resume()
-	waits = !b.shelf.empty()
-	if !waits && !b.busy {
-		b.shelf.waits.Store(false)
+func (pub *Publisher) ExpireOffline(now time.Time) (waits bool) {
+	pub.mu.Lock()
+	expired := pub.offline.removeExpired(now)
+	pub.resumeIfConnected()
+	waits = !pub.offline.empty()
+	if !waits && !pub.busy {
+		pub.offline.active.Store(false)
 	}
-	b.mu.Unlock()
-	b.expired(late)
+	pub.mu.Unlock()
+	pub.reportExpired(expired)
 	return waits
 }
 
-func (b *Publisher) expired(late []*parcel) {
-	for _, p := range late {
-		p.failures(errdefs.ErrDisconnected, b.cfg.Failed)
+func (pub *Publisher) reportExpired(expired []*packet) {
+	for _, p := range expired {
+		p.reportFailures(errdefs.ErrDisconnected, pub.cfg.OnFailure)
 	}
 }
 
-// Shelved returns how many messages wait for the connection.
-func (b *Publisher) Shelved() int {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.shelf.n
+// Buffered returns how many messages wait for the connection.
+func (pub *Publisher) Buffered() int {
+	pub.mu.Lock()
+	defer pub.mu.Unlock()
+	return pub.offline.n
 }
 
-// away returns the error of a message that is not sent because others wait for the connection.
-func (b *Publisher) away() error {
-	if b.nc.IsClosed() {
-		return conn.Explain(nats.ErrConnectionClosed)
+// disconnectedError returns the error of a message that is not sent because others wait for the connection.
+func (pub *Publisher) disconnectedError() error {
+	if pub.nc.IsClosed() {
+		return conn.WrapError(nats.ErrConnectionClosed)
 	}
-	return conn.Disconnected(b.nc, errdefs.ErrDisconnected)
+	return conn.WithRefusal(pub.nc, errdefs.ErrDisconnected)
 }

@@ -27,14 +27,14 @@ type Outgoing struct {
 	steps string // the steps between the ids, for wire.KindMulti
 }
 
-// framed reports whether o may be one of several messages in a frame to d. A request without a known receiver
+// canShareFrame reports whether o may be one of several messages in a frame to d. A request without a known receiver
 // may not: each such request gets a receiver of its own. Plain NATS clients read no frames.
-func (o *Outgoing) framed(d *Dest) bool {
-	return len(o.Header) == 0 && d.PID != wire.External && (!o.Kind.HasSecret() || o.Kind.Awaits() && d.One() || o.Kind.Answers())
+func (o *Outgoing) canShareFrame(d *Dest) bool {
+	return len(o.Header) == 0 && d.PID != wire.External && (!o.Kind.HasSecret() || o.Kind.AwaitsReply() && d.IsUnicast() || o.Kind.IsReply())
 }
 
-// ordered reports whether o must be published after the messages that were sent before it.
-func (o *Outgoing) ordered() bool { return !o.Kind.Answers() && o.Kind != wire.KindProbe }
+// mustKeepOrder reports whether o must be published after the messages that were sent before it.
+func (o *Outgoing) mustKeepOrder() bool { return !o.Kind.IsReply() && o.Kind != wire.KindProbe }
 
 func (o *Outgoing) item() *wire.Item {
 	return &wire.Item{Kind: o.Kind, Type: o.Type, ID: o.ID, Secret: o.Secret, Wait: o.Wait, Data: o.Data}

@@ -18,11 +18,11 @@ import (
 // caller must send o on another link.
 func (l *Link) Send(ctx context.Context, o *Outgoing) error {
 	head := int(wire.HeaderLen(o.Header))
-	if !l.b.Fits(head) {
+	if !l.pub.FitsOnePart(head) {
 		return fmt.Errorf("%w: its header has %d bytes", errdefs.ErrTooLarge, head)
 	}
 	it := wire.Item{Kind: o.Kind, Type: o.Type, ID: o.ID, Secret: o.Secret, Wait: o.Wait, Header: o.Header, Data: o.Data}
-	if !l.b.Fits(head + len(o.Data)) {
+	if !l.pub.FitsOnePart(head + len(o.Data)) {
 		return l.sendParts(ctx, &it)
 	}
 	return l.send(ctx, &it, nil, 0)
@@ -31,34 +31,34 @@ func (l *Link) Send(ctx context.Context, o *Outgoing) error {
 // sendParts sends a large item: in parts, or whole if one part takes it. It returns when the last part is under way. If the item is a request and
 // ctx has no deadline, it gives up after Config.Limit without progress.
 func (l *Link) sendParts(ctx context.Context, it *wire.Item) error {
-	var patience time.Duration
-	if it.Kind.Awaits() {
-		patience = l.b.patience(ctx)
+	var timeout time.Duration
+	if it.Kind.AwaitsReply() {
+		timeout = l.pub.progressTimeout(ctx)
 	}
-	if err := l.turn(ctx, patience); err != nil {
+	if err := l.acquireLarge(ctx, timeout); err != nil {
 		return err
 	}
-	defer func() { <-l.large }()
-	var loan loan
-	defer loan.end(l)
+	defer func() { <-l.largeSem }()
+	var borrowed borrowedBuf
+	defer borrowed.release(l)
 	part, rest := *it, it.Data
 	part.Total = uint64(len(rest))
 	for first := true; ; first = false {
 		head := int(wire.HeaderLen(part.Header))
-		size, err := l.partSize(ctx, it.Kind, head+len(rest), patience)
+		size, err := l.partSize(ctx, it.Kind, head+len(rest), timeout)
 		if err == nil && first && size >= head+len(rest) {
-			return l.send(ctx, it, nil, patience)
+			return l.send(ctx, it, nil, timeout)
 		}
 		if err == nil {
 			part.Data = rest[:min(max(size-head, 0), len(rest))]
 			rest = rest[len(part.Data):]
 			part.More, part.HasCRC = len(rest) > 0, true
 			part.CRC = crc32.Update(part.CRC, wire.Castagnoli, part.Data)
-			err = l.send(ctx, &part, &loan, patience)
+			err = l.send(ctx, &part, &borrowed, timeout)
 		}
 		switch {
 		case err != nil && !first:
-			return l.giveUp(err)
+			return l.abortParts(err)
 		case err != nil || !part.More:
 			return err
 		}
@@ -69,70 +69,70 @@ func (l *Link) sendParts(ctx context.Context, it *wire.Item) error {
 // partSize returns the size of the next part of a message of a kind, of which left bytes remain. The part is larger than
 // usual if the receiver has widened the window for that, if the path is fast, and if nothing else waits: no other
 // message for the window, and no other call for an answer. partSize then waits until the window has room.
-func (l *Link) partSize(ctx context.Context, kind wire.Kind, left int, patience time.Duration) (int, error) {
-	usual, most := l.b.Part(), uint64(max(l.b.MaxPayload()-minPart, 0))
+func (l *Link) partSize(ctx context.Context, kind wire.Kind, left int, timeout time.Duration) (int, error) {
+	typical, maxSize := l.pub.PartSize(), uint64(max(l.pub.MaxPayload()-minPart, 0))
 	own := 0
-	if kind.Awaits() {
+	if kind.AwaitsReply() {
 		own = 1
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for {
-		wider := l.window - min(l.window, wire.MaxWindow)
-		size := min(uint64(left), most, wider/2, l.flight.Limit()/2)
-		if size <= uint64(usual) || l.err != nil || l.waiting > 0 || l.b.cfg.Calls.Len() > own {
-			return usual, nil
+		wider := l.maxGranted - min(l.maxGranted, wire.MaxWindow)
+		size := min(uint64(left), maxSize, wider/2, l.inflight.Limit()/2)
+		if size <= uint64(typical) || l.err != nil || l.waiters > 0 || l.pub.cfg.Calls.Len() > own {
+			return typical, nil
 		}
-		if l.room(size) {
+		if l.hasRoom(size) {
 			return int(size), nil
 		}
-		if err := l.awaitRoom(ctx, patience); err != nil {
+		if err := l.awaitRoom(ctx, timeout); err != nil {
 			return 0, err
 		}
 	}
 }
 
-// turn waits until no other message in parts is under way, because a part does not say to which message it belongs. If
+// acquireLarge waits until no other message in parts is under way, because a part does not say to which message it belongs. If
 // it returns nil, the caller must take the token out of l.large when it is done. patience is that of await.
-func (l *Link) turn(ctx context.Context, patience time.Duration) error {
+func (l *Link) acquireLarge(ctx context.Context, timeout time.Duration) error {
 	for {
 		before := l.Acknowledged()
 		select {
-		case l.large <- struct{}{}:
+		case l.largeSem <- struct{}{}:
 			return nil
-		case <-after(patience):
+		case <-timeoutChan(timeout):
 			if l.Acknowledged() == before {
 				return context.DeadlineExceeded
 			}
 		case <-ctx.Done():
 			return context.Cause(ctx)
-		case <-l.b.ctx.Done():
+		case <-l.pub.ctx.Done():
 			return errdefs.ErrClosed
 		}
 	}
 }
 
-// giveUp has the receiver told that no more parts of a message come. It returns the link's error or, if the
+// abortParts has the receiver told that no more parts of a message come. It returns the link's error or, if the
 // link has not failed, err.
-func (l *Link) giveUp(err error) error {
+func (l *Link) abortParts(err error) error {
 	l.mu.Lock()
 	failed := l.err
 	if failed == nil {
-		l.larges = l.larges[:len(l.larges)-1]
+		l.unackedLarge = l.unackedLarge[:len(l.unackedLarge)-1]
 	}
 	l.mu.Unlock()
 	if failed != nil {
 		return failed
 	}
-	l.b.cfg.Go(l.endParts)
+	l.pub.cfg.Go(l.sendAbortPart)
 	return err
 }
 
-// endParts tells the receiver that no more parts of the message come, as soon as the window has room. The
+// sendAbortPart tells the receiver that no more parts of the message come, as soon as the window has room. The
 // next message in parts also tells it, and may be faster.
-func (l *Link) endParts() {
-	if l.turn(l.b.ctx, 0) == nil {
-		_ = l.send(l.b.ctx, &wire.Item{Kind: wire.KindPart}, nil, 0) // if the link has failed, there is nothing to end
-		<-l.large
+func (l *Link) sendAbortPart() {
+	if l.acquireLarge(l.pub.ctx, 0) == nil {
+		_ = l.send(l.pub.ctx, &wire.Item{Kind: wire.KindPart}, nil, 0) // if the link has failed, there is nothing to end
+		<-l.largeSem
 	}
 }

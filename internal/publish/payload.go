@@ -10,18 +10,18 @@ import (
 // server closes the connection for good. On a new connection, the server tells the limit of the account or
 // user so late that something may have been published before. Until then, the limit of the last connection
 // holds.
-func (b *Publisher) MaxPayload() int64 { return min(b.payload.Load(), b.nc.MaxPayload()) }
+func (pub *Publisher) MaxPayload() int64 { return min(pub.maxPayload.Load(), pub.nc.MaxPayload()) }
 
-// learnPayload updates the limit that MaxPayload returns, after the connection was replaced.
-func (b *Publisher) learnPayload() {
-	number := b.nc.Stats().Reconnects
-	ctx, cancel := context.WithTimeout(b.ctx, b.cfg.Limit)
+// refreshMaxPayload updates the limit that MaxPayload returns, after the connection was replaced.
+func (pub *Publisher) refreshMaxPayload() {
+	number := pub.nc.Stats().Reconnects
+	ctx, cancel := context.WithTimeout(pub.ctx, pub.cfg.Timeout)
 	defer cancel()
-	if err := b.nc.FlushWithContext(ctx); err != nil {
+	if err := pub.nc.FlushWithContext(ctx); err != nil {
 		return // there will be another connection, or the limit stays
 	}
-	if limit := b.nc.MaxPayload(); b.nc.Stats().Reconnects == number {
-		b.payload.Store(limit)
+	if limit := pub.nc.MaxPayload(); pub.nc.Stats().Reconnects == number {
+		pub.maxPayload.Store(limit)
 	}
 }
 
@@ -32,11 +32,11 @@ const (
 	MinPayload = 16 << 10
 )
 
-// Part returns the size of the parts of a large message.
-func (b *Publisher) Part() int {
-	limit := int(b.MaxPayload())
+// PartSize returns the size of the parts of a large message.
+func (pub *Publisher) PartSize() int {
+	limit := int(pub.MaxPayload())
 	return max(min(wire.MaxPart, limit-limit/4), minPart)
 }
 
-// Fits reports whether n bytes go in one part.
-func (b *Publisher) Fits(n int) bool { return n <= minPart || n <= b.Part() }
+// FitsOnePart reports whether n bytes go in one part.
+func (pub *Publisher) FitsOnePart(n int) bool { return n <= minPart || n <= pub.PartSize() }

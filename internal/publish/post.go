@@ -8,59 +8,59 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// maxQueued bounds the bytes that wait for Run. When there are more, senders wait as well. A longer queue
+// maxQueuedBytes bounds the bytes that wait for Run. When there are more, senders wait as well. A longer queue
 // would not be faster, because its memory would not be in the processor's cache.
-const maxQueued = 256 << 10
+const maxQueuedBytes = 256 << 10
 
 // Post hands o to the connection, or queues it for Run. If a queued message cannot be published,
 // Config.Failed is told.
-func (b *Publisher) Post(d *Dest, o *Outgoing) error {
-	if b.cfg.NoBatch && o.TTL <= 0 && !b.shelf.waits.Load() {
-		return b.emit(d, o)
+func (pub *Publisher) Post(d *Dest, o *Outgoing) error {
+	if pub.cfg.NoBatch && o.TTL <= 0 && !pub.offline.active.Load() {
+		return pub.emit(d, o)
 	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	framed := o.framed(d)
-	if b.mustQueue(framed && !b.cfg.NoBatch) || b.resume() {
-		b.enqueue(d, o, framed)
+	pub.mu.Lock()
+	defer pub.mu.Unlock()
+	framed := o.canShareFrame(d)
+	if pub.mustQueue(framed && !pub.cfg.NoBatch) || pub.resumeIfConnected() {
+		pub.enqueue(d, o, framed)
 		return nil
 	}
-	if !b.shelf.empty() { // o must not overtake the messages that wait for the connection
-		if b.shelve(newParcel(d, o)) {
+	if !pub.offline.empty() { // o must not overtake the messages that wait for the connection
+		if pub.bufferOffline(newPacket(d, o)) {
 			return nil
 		}
-		return b.away()
+		return pub.disconnectedError()
 	}
-	err := b.emit(d, o)
-	if o.TTL > 0 && errors.Is(err, errdefs.ErrDisconnected) && b.shelve(newParcel(d, o)) {
+	err := pub.emit(d, o)
+	if o.TTL > 0 && errors.Is(err, errdefs.ErrDisconnected) && pub.bufferOffline(newPacket(d, o)) {
 		return nil
 	}
 	return err
 }
 
 // enqueue queues o for Run. If framed is true, o may share a frame. The caller holds b.mu.
-func (b *Publisher) enqueue(d *Dest, o *Outgoing, framed bool) {
-	if p := d.open; p != nil && framed && p.goesWith(o) && b.queue.grows(p, len(o.Data)) && b.join(p, o) {
-		p.add(o.item(), d.usual)
-		b.queue.bytes += len(o.Data)
+func (pub *Publisher) enqueue(d *Dest, o *Outgoing, framed bool) {
+	if p := d.openPacket; p != nil && framed && p.compatible(o) && pub.queue.canGrow(p, len(o.Data)) && pub.registerInFrame(p, o) {
+		p.add(o.item(), d.typicalSize)
+		pub.queue.bytes += len(o.Data)
 		return
 	}
-	p := newParcel(d, o)
-	d.shut()
-	if framed && !(d.One() && b.cfg.Stranger != nil && b.cfg.Stranger(d.PID)) {
-		d.open = p
+	p := newPacket(d, o)
+	d.sealOpenPacket()
+	if framed && !(d.IsUnicast() && pub.cfg.IsNonMember != nil && pub.cfg.IsNonMember(d.PID)) {
+		d.openPacket = p
 	}
-	b.queue.push(p)
+	pub.queue.push(p)
 }
 
-// join notes that o is in p as well, so that the sender of o also learns what became of the publish. It returns false
+// registerInFrame notes that o is in p as well, so that the sender of o also learns what became of the publish. It returns false
 // if p cannot take o.
-func (b *Publisher) join(p *parcel, o *Outgoing) bool {
+func (pub *Publisher) registerInFrame(p *packet, o *Outgoing) bool {
 	switch {
-	case o.Kind.Awaits():
-		b.cfg.Calls.InFrame(o.Secret, p.o.Secret)
+	case o.Kind.AwaitsReply():
+		pub.cfg.Calls.SetFrame(o.Secret, p.msg.Secret)
 		return true
-	case o.Kind.Answers():
+	case o.Kind.IsReply():
 		return true
 	}
 	return p.ids.Add(o.ID)
@@ -68,45 +68,45 @@ func (b *Publisher) join(p *parcel, o *Outgoing) bool {
 
 // mustQueue reports whether a message is queued, and not published by its sender. canShare says that others
 // may share its frame. While too much is queued, mustQueue waits. The caller holds b.mu.
-func (b *Publisher) mustQueue(canShare bool) bool {
-	for b.queue.bytes > maxQueued && !b.closed {
-		b.room.Wait()
+func (pub *Publisher) mustQueue(canShare bool) bool {
+	for pub.queue.bytes > maxQueuedBytes && !pub.closed {
+		pub.queueSpace.Wait()
 	}
-	if b.busy {
+	if pub.busy {
 		return true
 	}
 	// The clock is not read again after the publish, because reading it takes long on some machines.
-	soon := b.queue.soon(time.Since(b.start))
-	if !canShare || b.failing.Load() || !soon || b.closed {
+	burst := pub.queue.inBurst(time.Since(pub.start))
+	if !canShare || pub.failing.Load() || !burst || pub.closed {
 		return false // once the node has closed, Run may have returned
 	}
-	b.rouse()
+	pub.wakeRun()
 	return true
 }
 
-// rouse wakes Run. The caller holds b.mu.
-func (b *Publisher) rouse() {
-	if !b.busy {
-		b.busy = true
-		b.wake <- struct{}{} // never waits: there is one token for each time busy is set
+// wakeRun wakes Run. The caller holds b.mu.
+func (pub *Publisher) wakeRun() {
+	if !pub.busy {
+		pub.busy = true
+		pub.wake <- struct{}{} // never waits: there is one token for each time busy is set
 	}
 }
 
-// after publishes o to d when everything that is queued now has been published.
-func (b *Publisher) after(d *Dest, o Outgoing) error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if !b.busy && !b.resume() {
-		if !b.shelf.empty() && o.Kind == wire.KindFlush {
-			return b.away() // a marker must not overtake messages that wait
+// publishAfterQueued publishes o to d when everything that is queued now has been published.
+func (pub *Publisher) publishAfterQueued(d *Dest, o Outgoing) error {
+	pub.mu.Lock()
+	defer pub.mu.Unlock()
+	if !pub.busy && !pub.resumeIfConnected() {
+		if !pub.offline.empty() && o.Kind == wire.KindFlush {
+			return pub.disconnectedError() // a marker must not overtake messages that wait
 		}
-		return b.emit(d, &o)
+		return pub.emit(d, &o)
 	}
-	b.queue.push(&parcel{d: d, o: o, data: o.Data, n: 1})
+	pub.queue.push(&packet{dest: d, msg: o, data: o.Data, n: 1})
 	return nil
 }
 
-// Mark publishes a flush marker behind everything that was sent.
-func (b *Publisher) Mark(id uint64, secret string) error {
-	return b.after(b.marks, Outgoing{Kind: wire.KindFlush, ID: id, Secret: secret})
+// PublishMarker publishes a flush marker behind everything that was sent.
+func (pub *Publisher) PublishMarker(id uint64, secret string) error {
+	return pub.publishAfterQueued(pub.flushDest, Outgoing{Kind: wire.KindFlush, ID: id, Secret: secret})
 }

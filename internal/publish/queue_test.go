@@ -12,10 +12,10 @@ import (
 )
 
 // shown writes down what waits: for each parcel the receiver, and how many messages it has.
-func shown(b *Publisher) string {
+func shown(pub *Publisher) string {
 	var all []string
-	for _, p := range b.queue.parcels {
-		all = append(all, fmt.Sprint(p.d.PID, p.n))
+	for _, p := range pub.queue.packets {
+		all = append(all, fmt.Sprint(p.dest.PID, p.n))
 	}
 	return strings.Join(all, " ")
 }
@@ -29,14 +29,14 @@ func TestQueue(t *testing.T) {
 		{"broadcasts in a row", "b * *", "b1 *2"},
 		{"a send between broadcasts", "* b *", "*1 b1 *1"},
 	} {
-		b, _ := newTestPublisher(t)
+		pub, _ := newTestPublisher(t)
 		for i, pid := range strings.Fields(tt.to) {
-			d := must(t, b, pid)
-			if err := b.Post(d, &Outgoing{Kind: d.Plain, ID: uint64(i) + 1, Data: []byte("x")}); err != nil {
+			d := must(t, pub, pid)
+			if err := pub.Post(d, &Outgoing{Kind: d.OneWayKind, ID: uint64(i) + 1, Data: []byte("x")}); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if got := shown(b); got != tt.want {
+		if got := shown(pub); got != tt.want {
 			t.Errorf("%s: %s waits, want %s", tt.name, got, tt.want)
 		}
 	}
@@ -44,9 +44,9 @@ func TestQueue(t *testing.T) {
 
 // TestSoon: a message follows another soon if both come within queueWithin.
 func TestSoon(t *testing.T) {
-	q := backlog{last: -time.Hour}
-	for i, after := range []time.Duration{0, queueWithin, queueWithin + 1, 1} { // since the message before
-		if got, want := q.soon(q.last+after), after <= queueWithin; got != want {
+	q := backlog{lastActive: -time.Hour}
+	for i, after := range []time.Duration{0, burstGap, burstGap + 1, 1} { // since the message before
+		if got, want := q.inBurst(q.lastActive+after), after <= burstGap; got != want {
 			t.Errorf("message %d, %v after the one before: soon %v, want %v", i+1, after, got, want)
 		}
 	}
@@ -54,8 +54,8 @@ func TestSoon(t *testing.T) {
 
 // TestQueueSorts: a frame has messages of one sort, without headers, and at most maxFrame bytes.
 func TestQueueSorts(t *testing.T) {
-	b, _ := newTestPublisher(t)
-	d := must(t, b, "b")
+	pub, _ := newTestPublisher(t)
+	d := must(t, pub, "b")
 	secret := strings.Repeat("s", wire.SecretLen)
 	for i, o := range []Outgoing{
 		{Kind: wire.KindSend},
@@ -65,31 +65,31 @@ func TestQueueSorts(t *testing.T) {
 		{Kind: wire.KindSend, TTL: time.Hour},
 	} {
 		o.ID = uint64(i) + 1
-		if err := b.Post(d, &o); err != nil {
+		if err := pub.Post(d, &o); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if got := shown(b); got != "b1 b2 b1 b1 b1 b1 b1" {
+	if got := shown(pub); got != "b1 b2 b1 b1 b1 b1 b1" {
 		t.Errorf("%s waits", got)
 	}
-	if b.Queued() != 8 {
-		t.Errorf("%d messages wait, want 8", b.Queued())
+	if pub.Queued() != 8 {
+		t.Errorf("%d messages wait, want 8", pub.Queued())
 	}
-	batch := b.queue.next()
+	batch := pub.queue.takeAll()
 	for _, p := range batch {
-		p.shut()
+		p.seal()
 	}
-	if d.open != nil || b.queue.bytes != 0 || len(batch) != 7 {
-		t.Errorf("%d parcels are taken, %d bytes are left", len(batch), b.queue.bytes)
+	if d.openPacket != nil || pub.queue.bytes != 0 || len(batch) != 7 {
+		t.Errorf("%d parcels are taken, %d bytes are left", len(batch), pub.queue.bytes)
 	}
 }
 
 // TestShelf: what waits for the connection is bounded by number and size, headers included, and by time. Questions
 // do not wait.
 func TestShelf(t *testing.T) {
-	b, _ := newTestPublisher(t)
-	d := must(t, b, "b")
-	put := func(o Outgoing, at time.Time) bool { return b.shelf.put(newParcel(d, &o), at) }
+	pub, _ := newTestPublisher(t)
+	d := must(t, pub, "b")
+	put := func(o Outgoing, at time.Time) bool { return pub.offline.put(newPacket(d, &o), at) }
 	wide := nats.Header{"K": {strings.Repeat("v", 400)}}
 	for i, tt := range []struct {
 		o    Outgoing
@@ -107,35 +107,35 @@ func TestShelf(t *testing.T) {
 			t.Errorf("message %d: kept %v", i+1, kept)
 		}
 	}
-	if late := b.shelf.late(now.Add(time.Minute)); len(late) != 1 || late[0].o.ID != 3 || b.shelf.n != 2 {
-		t.Errorf("%d were late, %d are left", len(late), b.shelf.n)
+	if expired := pub.offline.removeExpired(now.Add(time.Minute)); len(expired) != 1 || expired[0].msg.ID != 3 || pub.offline.n != 2 {
+		t.Errorf("%d were late, %d are left", len(expired), pub.offline.n)
 	}
-	if all := b.shelf.removeAll(); len(all) != 2 || b.shelf.n != 0 || b.shelf.bytes != 0 || !b.shelf.empty() {
-		t.Errorf("%d are taken, %d and %d bytes are left", len(all), b.shelf.n, b.shelf.bytes)
+	if all := pub.offline.removeAll(); len(all) != 2 || pub.offline.n != 0 || pub.offline.bytes != 0 || !pub.offline.empty() {
+		t.Errorf("%d are taken, %d and %d bytes are left", len(all), pub.offline.n, pub.offline.bytes)
 	}
 }
 
 // TestUnflushed: a connection that broke between a message and the marker behind it may have lost the message.
 func TestUnflushed(t *testing.T) {
-	var s unflushed
-	if s.marked(1, 0); s.open() || s.answered(1) {
+	var s flushTracker
+	if s.recordMarker(1, 0); s.hasUnflushed() || s.resolveMarker(1) {
 		t.Error("something may be lost though nothing was sent")
 	}
-	s.sent(0)
-	s.marked(2, 0)
-	s.sent(0)
-	s.marked(3, 1)
-	if !s.open() || s.answered(2) {
+	s.recordFirstSend(0)
+	s.recordMarker(2, 0)
+	s.recordFirstSend(0)
+	s.recordMarker(3, 1)
+	if !s.hasUnflushed() || s.resolveMarker(2) {
 		t.Error("a message is lost that was sent on the marker's connection")
 	}
-	if !s.answered(3) || s.open() {
+	if !s.resolveMarker(3) || s.hasUnflushed() {
 		t.Error("a message is not lost that was sent on the connection before")
 	}
-	s.sent(1)
-	for id := range uint64(maxMarks + 2) {
-		s.marked(10+id, 2)
+	s.recordFirstSend(1)
+	for id := range uint64(maxMarkers + 2) {
+		s.recordMarker(10+id, 2)
 	}
-	if len(s.marks) != maxMarks || !s.answered(12) {
-		t.Errorf("%d marks are kept, and the oldest took what was before it along", len(s.marks))
+	if len(s.markers) != maxMarkers || !s.resolveMarker(12) {
+		t.Errorf("%d marks are kept, and the oldest took what was before it along", len(s.markers))
 	}
 }

@@ -8,55 +8,55 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// A shelf holds the parcels that wait for the connection. It does no I/O and reads no clock. The caller holds
+// An offlineBuffer holds the parcels that wait for the connection. It does no I/O and reads no clock. The caller holds
 // Publisher.mu, but for waits.
-type shelf struct {
+type offlineBuffer struct {
 	maxMessages int
 	maxBytes    int64
 
-	parcels []*parcel
+	packets []*packet
 	n       int   // messages
 	bytes   int64 // of them
-	// waits is true while messages wait for the connection, and until the last of them has been published. It
+	// active is true while messages wait for the connection, and until the last of them has been published. It
 	// keeps Post from publishing a newer message before them.
-	waits atomic.Bool
+	active atomic.Bool
 }
 
 // put keeps p for later, if its message may wait and there is room.
-func (s *shelf) put(p *parcel, now time.Time) bool {
-	if p.o.TTL <= 0 || p.o.Kind.Awaits() || p.o.Kind == wire.KindFlush || p.link != nil ||
-		s.n+p.n > s.maxMessages || s.bytes+int64(p.weight()) > s.maxBytes {
+func (b *offlineBuffer) put(p *packet, now time.Time) bool {
+	if p.msg.TTL <= 0 || p.msg.Kind.AwaitsReply() || p.msg.Kind == wire.KindFlush || p.link != nil ||
+		b.n+p.n > b.maxMessages || b.bytes+int64(p.queuedSize()) > b.maxBytes {
 		return false
 	}
-	if p.until.IsZero() {
-		p.until = now.Add(p.o.TTL)
+	if p.expires.IsZero() {
+		p.expires = now.Add(p.msg.TTL)
 	}
-	s.parcels = append(s.parcels, p)
-	s.n += p.n
-	s.bytes += int64(p.weight())
-	s.waits.Store(true)
+	b.packets = append(b.packets, p)
+	b.n += p.n
+	b.bytes += int64(p.queuedSize())
+	b.active.Store(true)
 	return true
 }
 
-func (s *shelf) empty() bool { return len(s.parcels) == 0 }
+func (b *offlineBuffer) empty() bool { return len(b.packets) == 0 }
 
 // removeAll removes and returns everything.
-func (s *shelf) removeAll() []*parcel {
-	all := s.parcels
-	s.parcels, s.n, s.bytes = nil, 0, 0
+func (b *offlineBuffer) removeAll() []*packet {
+	all := b.packets
+	b.packets, b.n, b.bytes = nil, 0, 0
 	return all
 }
 
-// late removes and returns what has waited too long.
-func (s *shelf) late(now time.Time) (late []*parcel) {
-	s.parcels = slices.DeleteFunc(s.parcels, func(p *parcel) bool {
-		if now.Before(p.until) {
+// removeExpired removes and returns what has waited too long.
+func (b *offlineBuffer) removeExpired(now time.Time) (expired []*packet) {
+	b.packets = slices.DeleteFunc(b.packets, func(p *packet) bool {
+		if now.Before(p.expires) {
 			return false
 		}
-		late = append(late, p)
-		s.n -= p.n
-		s.bytes -= int64(p.weight())
+		expired = append(expired, p)
+		b.n -= p.n
+		b.bytes -= int64(p.queuedSize())
 		return true
 	})
-	return late
+	return expired
 }

@@ -8,19 +8,19 @@ import (
 // TestSilence: a link asks after 200 ms, and less and less often. The receiver is in doubt once after each question
 // but the first, and each time the server knows no receiver. It is silent when that lasts.
 func TestSilence(t *testing.T) {
-	s := listen(now)
+	s := newProbeTimer(now)
 	var asked []time.Duration
 	before := false
 	for after := time.Duration(0); after < 10*time.Second; after += 50 * time.Millisecond {
-		ask, doubtful, d := s.look(now.Add(after))
+		ask, suspect, why := s.check(now.Add(after))
 		if ask {
 			asked = append(asked, after)
 		}
-		if want := before && len(asked) >= 2; doubtful != want {
-			t.Errorf("after %v and %d questions: doubtful %v", after, len(asked), doubtful)
+		if want := before && len(asked) >= 2; suspect != want {
+			t.Errorf("after %v and %d questions: doubtful %v", after, len(asked), suspect)
 		}
 		before = ask
-		if d.Silent {
+		if why.TimedOut {
 			t.Errorf("silent after %v, though a receiver is there", after)
 		}
 	}
@@ -33,19 +33,19 @@ func TestSilence(t *testing.T) {
 			t.Errorf("asked after %v, want %v ms", asked, want)
 		}
 	}
-	s.bounce()
-	if _, doubtful, d := s.look(now.Add(quietLimit)); !doubtful || d.Silent {
-		t.Errorf("nobody receives: doubtful %v, silent %v after %v", doubtful, d.Silent, d.For)
+	s.handleBounce()
+	if _, suspect, why := s.check(now.Add(unreachableTimeout)); !suspect || why.TimedOut {
+		t.Errorf("nobody receives: doubtful %v, silent %v after %v", suspect, why.TimedOut, why.SilentFor)
 	}
-	s.bounce()
-	if _, _, d := s.look(now.Add(quietLimit + time.Second)); !d.Silent {
-		t.Errorf("not silent after %v", d.For)
+	s.handleBounce()
+	if _, _, why := s.check(now.Add(unreachableTimeout + time.Second)); !why.TimedOut {
+		t.Errorf("not silent after %v", why.SilentFor)
 	}
-	late := now.Add(time.Minute)
-	if s.heard(late, false); s.probes != 0 || s.wait != lastProbe {
+	expired := now.Add(time.Minute)
+	if s.handleAck(expired, false); s.probes != 0 || s.interval != maxProbeInterval {
 		t.Errorf("a state without progress: %+v", s)
 	}
-	if s.heard(late, true); s != listen(late) {
+	if s.handleAck(expired, true); s != newProbeTimer(expired) {
 		t.Errorf("a state with progress: %+v", s)
 	}
 }

@@ -16,24 +16,24 @@ func TestFlight(t *testing.T) {
 		{500e3, time.Millisecond, 600 * time.Millisecond},
 		{2e6, time.Millisecond, 300 * time.Millisecond},
 		{2e6, 300 * time.Millisecond, 900 * time.Millisecond},
-		{10e6, 600 * time.Millisecond, flightTime},
-		{1e9, 100 * time.Microsecond, queueTime},
+		{10e6, 600 * time.Millisecond, maxFlightTime},
+		{1e9, 100 * time.Microsecond, queueAllowance},
 	} {
-		var f Flight
+		var f InflightLimit
 		var now, free time.Time // free: when the path has carried all that was sent
 		var acks []time.Time
 		var longest time.Duration
 		each := time.Duration(size / c.rate * 1e9)
 		const messages = 20_000
 		for range messages {
-			for f.Room() {
+			for f.HasRoom() {
 				f.Sent(size, func() time.Time { return now })
 				free = free.Add(max(now.Sub(free), 0) + each)
 				acks = append(acks, free.Add(c.trip))
 				longest = max(longest, free.Add(c.trip).Sub(now))
 			}
 			now, acks = acks[0], acks[1:]
-			f.Heard(size, now)
+			f.HandleAck(size, now)
 		}
 		if took := now.Sub(time.Time{}); longest > c.most || took > messages*each*11/10 {
 			t.Errorf("%.0f bytes a second, round trip %v: a message took %v and all %v, want %v and %v",

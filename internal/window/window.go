@@ -27,12 +27,12 @@ type Grant struct {
 
 // A State is what a receiver tells its sender. Each State replaces those before it.
 type State struct {
-	Cum   uint64 // all messages up to this number are accepted
-	Grant Grant
-	Seen  uint64 // the highest number that came before its turn
-	Probe uint64 // the newest probe that came
-	Hold  bool   // the receiver refuses messages for now, so do not send them again
-	Again bool   // the receiver takes messages again: send those that it refused
+	Acked         uint64 // all messages up to this number are accepted
+	Grant         Grant
+	MaxOutOfOrder uint64 // the highest number that came before its turn
+	Probe         uint64 // the newest probe that came
+	Paused        bool   // the receiver refuses messages for now, so do not send them again
+	Resumed       bool   // the receiver takes messages again: send those that it refused
 }
 
 // A Sender numbers messages and knows which of them are accepted.
@@ -42,13 +42,13 @@ type Sender struct {
 	sent  uint64 // the sum of the sizes of all messages
 	grant Grant
 
-	probe  uint64  // the number of the newest probe
-	probes []probe // the newest probes without an answer, but none from before messages were last sent again
-	resent uint64  // the highest number that was in use when messages were last sent again
+	lastProbe  uint64      // the number of the newest probe
+	probes     []sentProbe // the newest probes without an answer, but none from before messages were last sent again
+	lastResent uint64      // the highest number that was in use when messages were last sent again
 }
 
-// A probe has its own number, and the number that the next message had when the probe was sent.
-type probe struct{ number, next uint64 }
+// A sentProbe has its own number, and the number that the next message had when the probe was sent.
+type sentProbe struct{ number, next uint64 }
 
 // maxProbes is how many probes are remembered. An answer to an older one is ignored.
 const maxProbes = 16
@@ -56,13 +56,13 @@ const maxProbes = 16
 // NewSender returns the sender of a new link. first is what it may send before it hears from the receiver.
 func NewSender(first Grant) *Sender { return &Sender{next: 1, grant: first} }
 
-// Room reports whether the next message, with this size, may be sent.
-func (s *Sender) Room(size uint64) bool {
+// HasRoom reports whether the next message, with this size, may be sent.
+func (s *Sender) HasRoom(size uint64) bool {
 	return s.next <= s.grant.Seq && s.sent+size <= s.grant.Bytes
 }
 
-// Take returns the number of a message that is sent now.
-func (s *Sender) Take(size uint64) (seq uint64) {
+// AssignSeq returns the number of a message that is sent now.
+func (s *Sender) AssignSeq(size uint64) (seq uint64) {
 	seq = s.next
 	s.next++
 	s.sent += size
@@ -82,22 +82,22 @@ func (s *Sender) Idle() bool { return s.acked+1 == s.next }
 // not accepted. If the receiver does not know the link, it begins one if base is 1, and otherwise answers
 // that it has no such link.
 func (s *Sender) Probe() (number, base uint64) {
-	s.probe++
+	s.lastProbe++
 	if len(s.probes) == maxProbes {
 		s.probes = append(s.probes[:0], s.probes[1:]...)
 	}
-	s.probes = append(s.probes, probe{s.probe, s.next})
-	return s.probe, s.acked + 1
+	s.probes = append(s.probes, sentProbe{s.lastProbe, s.next})
+	return s.lastProbe, s.acked + 1
 }
 
-// Heard takes in a state. progress reports whether messages were accepted, or more may be sent. again
+// HandleState takes in a state. progress reports whether messages were accepted, or more may be sent. again
 // reports whether the caller must send all messages again that are not accepted.
-func (s *Sender) Heard(st State) (progress, again bool) {
-	if st.Cum >= s.next {
+func (s *Sender) HandleState(st State) (progress, retransmit bool) {
+	if st.Acked >= s.next {
 		return false, false // nobody can accept what was not sent
 	}
-	if st.Cum > s.acked {
-		s.acked, progress = st.Cum, true
+	if st.Acked > s.acked {
+		s.acked, progress = st.Acked, true
 	}
 	if st.Grant.Seq > s.grant.Seq || st.Grant.Bytes > s.grant.Bytes {
 		s.grant.Seq = max(s.grant.Seq, st.Grant.Seq)
@@ -105,81 +105,81 @@ func (s *Sender) Heard(st State) (progress, again bool) {
 		progress = true
 	}
 	for len(s.probes) > 0 && s.probes[0].number <= st.Probe {
-		again = s.probes[0].number == st.Probe && s.acked+1 < s.probes[0].next
+		retransmit = s.probes[0].number == st.Probe && s.acked+1 < s.probes[0].next
 		s.probes = s.probes[1:]
 	}
 	// A message came before its turn. If it was sent before the others were sent again, it tells nothing
 	// new. If it was sent after them, they are lost once more.
-	again = again || st.Seen > s.acked+1 && st.Seen > s.resent || st.Again
-	if again = again && !st.Hold && !s.Idle(); again {
-		s.resent = s.next - 1
+	retransmit = retransmit || st.MaxOutOfOrder > s.acked+1 && st.MaxOutOfOrder > s.lastResent || st.Resumed
+	if retransmit = retransmit && !st.Paused && !s.Idle(); retransmit {
+		s.lastResent = s.next - 1
 		s.probes = nil // these probes were sent before, so their answers say nothing about what is sent now
 	}
-	return progress, again
+	return progress, retransmit
 }
 
 // A Receiver accepts messages in order, each once.
 type Receiver struct {
 	limit Grant // how much may be under way or not yet consumed
-	cum   uint64
+	acked uint64
 	bytes uint64 // the sum of the sizes of the accepted messages
 
-	consumed Grant // what the program has taken
-	told     Grant // what the last state has granted
+	consumed   Grant // what the program has taken
+	advertised Grant // what the last state has granted
 
-	seen, probe uint64
-	hold, again bool
+	maxOutOfOrder, lastProbe uint64
+	paused, resumed          bool
 }
 
 // NewReceiver returns the receiver of a new link. limit bounds the messages that are under way, or accepted
 // and not consumed.
-func NewReceiver(limit Grant) *Receiver { return &Receiver{limit: limit, told: limit} }
+func NewReceiver(limit Grant) *Receiver { return &Receiver{limit: limit, advertised: limit} }
 
 // A Verdict says what to do with a message that came.
 type Verdict int
 
 const (
 	Accept Verdict = iota
-	Repeated
-	Early  // an earlier message is missing
-	Beyond // the sender was not allowed to send it
+	Duplicate
+	OutOfOrder // an earlier message is missing
+	OverGrant  // the sender was not allowed to send it
 )
 
-// Look says what to do with a message. After Accept, the caller must call Accepted or Refuse before it
+// Check says what to do with a message. After Accept, the caller must call Accepted or Refuse before it
 // looks at the next message.
-func (r *Receiver) Look(seq, size uint64) Verdict {
+func (r *Receiver) Check(seq, size uint64) Verdict {
 	switch {
-	case seq <= r.cum:
-		return Repeated
-	case seq > r.cum+1:
-		r.seen = max(r.seen, seq)
-		return Early
-	case seq > r.told.Seq || r.bytes+size > r.told.Bytes:
-		return Beyond
+	case seq <= r.acked:
+		return Duplicate
+	case seq > r.acked+1:
+		r.maxOutOfOrder = max(r.maxOutOfOrder, seq)
+		return OutOfOrder
+	case seq > r.advertised.Seq || r.bytes+size > r.advertised.Bytes:
+		return OverGrant
 	}
 	return Accept
 }
 
 // Accepted notes that the caller has taken in the message that Look accepted.
 func (r *Receiver) Accepted(size uint64) {
-	r.cum++
+	r.acked++
 	r.bytes += size
-	r.hold = false
+	r.paused = false
 }
 
-// Refuse notes that the caller cannot take in the message that Look accepted. The sender waits until
+// Pause notes that the caller cannot take in the message that Look accepted. The sender waits until
 // Resume.
-func (r *Receiver) Refuse() { r.hold, r.again = true, false }
+func (r *Receiver) Pause() { r.paused, r.resumed = true, false }
 
 // Resume notes that the caller can take in messages again.
 func (r *Receiver) Resume() {
-	if r.hold {
-		r.hold, r.again = false, true
+	if r.paused {
+		r.paused, r.resumed = false, true
 	}
 }
 
 // Probed notes that a probe came. The next State answers it.
-func (r *Receiver) Probed(number uint64) { r.probe = max(r.probe, number) }
+func (r *Receiver) Probed(number uint64) { r.lastProbe = max(r.lastProbe, number) }
 
 // Limit returns how much may be under way or not yet consumed.
 func (r *Receiver) Limit() Grant { return r.limit }
@@ -187,9 +187,9 @@ func (r *Receiver) Limit() Grant { return r.limit }
 // Widen raises the limit by so many bytes.
 func (r *Receiver) Widen(bytes uint64) { r.limit.Bytes += bytes }
 
-// tellBytes is the size of a part of a large message. The sender is told of so much room at once, even if
+// ackThreshold is the size of a part of a large message. The sender is told of so much room at once, even if
 // that is less than a quarter of the window. Otherwise it would stand still for too long.
-const tellBytes = 256 << 10
+const ackThreshold = 256 << 10
 
 // Consume notes that the program took messages. It reports whether to tell the sender, because since the
 // last State a quarter of the window, or tellBytes, has become free.
@@ -197,26 +197,26 @@ func (r *Receiver) Consume(messages, size uint64) bool {
 	r.consumed.Seq += messages
 	r.consumed.Bytes += size
 	g := r.granted()
-	return g.Seq-r.told.Seq >= r.limit.Seq/4 || g.Bytes-r.told.Bytes >= min(r.limit.Bytes/4, tellBytes)
+	return g.Seq-r.advertised.Seq >= r.limit.Seq/4 || g.Bytes-r.advertised.Bytes >= min(r.limit.Bytes/4, ackThreshold)
 }
 
 func (r *Receiver) granted() Grant {
 	return Grant{
-		Seq:   max(r.told.Seq, r.consumed.Seq+r.limit.Seq),
-		Bytes: max(r.told.Bytes, r.consumed.Bytes+r.limit.Bytes),
+		Seq:   max(r.advertised.Seq, r.consumed.Seq+r.limit.Seq),
+		Bytes: max(r.advertised.Bytes, r.consumed.Bytes+r.limit.Bytes),
 	}
 }
 
-// Cum returns the number up to which all messages are accepted.
-func (r *Receiver) Cum() uint64 { return r.cum }
+// Acked returns the number up to which all messages are accepted.
+func (r *Receiver) Acked() uint64 { return r.acked }
 
 // Waiting returns how many messages are accepted and not consumed.
-func (r *Receiver) Waiting() uint64 { return r.cum - r.consumed.Seq }
+func (r *Receiver) Waiting() uint64 { return r.acked - r.consumed.Seq }
 
 // State returns what to tell the sender now.
 func (r *Receiver) State() State {
-	r.told = r.granted()
-	st := State{Cum: r.cum, Grant: r.told, Seen: r.seen, Probe: r.probe, Hold: r.hold, Again: r.again}
-	r.again = false
+	r.advertised = r.granted()
+	st := State{Acked: r.acked, Grant: r.advertised, MaxOutOfOrder: r.maxOutOfOrder, Probe: r.lastProbe, Paused: r.paused, Resumed: r.resumed}
+	r.resumed = false
 	return st
 }

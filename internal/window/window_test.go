@@ -45,8 +45,8 @@ func (w *world) pack(p packet) {
 func (w *world) step(faults bool) {
 	switch n := w.rnd.IntN(100); {
 	case n < 35:
-		if size := w.rnd.Uint64N(50); w.s.Room(size) {
-			seq := w.s.Take(size)
+		if size := w.rnd.Uint64N(50); w.s.HasRoom(size) {
+			seq := w.s.AssignSeq(size)
 			w.sizes[seq] = size
 			w.pack(packet{seq: seq, size: size})
 		}
@@ -102,10 +102,10 @@ func (w *world) arrive(faults bool) {
 		w.back = append(w.back, w.r.State())
 		return
 	}
-	switch w.r.Look(p.seq, p.size) {
+	switch w.r.Check(p.seq, p.size) {
 	case Accept:
 		if w.refuse && faults {
-			w.r.Refuse()
+			w.r.Pause()
 			break
 		}
 		w.r.Accepted(p.size)
@@ -121,7 +121,7 @@ func (w *world) arrive(faults bool) {
 		if uint64(len(w.held)) > w.limit.Seq || sum > w.limit.Bytes {
 			w.t.Fatalf("%d messages, %d bytes wait; the limit is %+v", len(w.held), sum, w.limit)
 		}
-	case Beyond:
+	case OverGrant:
 		w.t.Fatalf("%d was sent beyond the grant", p.seq)
 	}
 	if w.rnd.IntN(3) == 0 {
@@ -145,7 +145,7 @@ func (w *world) hear(bool) {
 	}
 	st := w.back[0]
 	w.back = w.back[1:]
-	if _, again := w.s.Heard(st); again {
+	if _, again := w.s.HandleState(st); again {
 		for seq := w.s.Acked() + 1; seq < w.s.Next(); seq++ {
 			w.pack(packet{seq: seq, size: w.sizes[seq]})
 		}
@@ -197,7 +197,7 @@ func TestNothingTwice(t *testing.T) {
 		for range 5000 {
 			if len(w.back) > 0 {
 				st := w.back[0]
-				if _, again := w.s.Heard(st); again {
+				if _, again := w.s.HandleState(st); again {
 					t.Fatalf("seed %d: sent again on %+v", seed, st)
 				}
 				w.back = w.back[1:]
@@ -209,8 +209,8 @@ func TestNothingTwice(t *testing.T) {
 
 func TestForgedState(t *testing.T) {
 	s := NewSender(Grant{Seq: 10, Bytes: 10})
-	s.Take(1)
-	if progress, again := s.Heard(State{Cum: 5}); progress || again || s.Acked() != 0 {
+	s.AssignSeq(1)
+	if progress, again := s.HandleState(State{Acked: 5}); progress || again || s.Acked() != 0 {
 		t.Errorf("accepted what was not sent: %d", s.Acked())
 	}
 }
@@ -221,23 +221,23 @@ func TestForgedState(t *testing.T) {
 func TestProbesOverlap(t *testing.T) {
 	s := NewSender(Grant{Seq: 100, Bytes: 100})
 	for range 3 {
-		s.Take(1)
+		s.AssignSeq(1)
 	}
 	ask := func() uint64 { n, _ := s.Probe(); return n }
 	heard := func(probe, cum uint64, want bool) {
 		t.Helper()
-		if _, again := s.Heard(State{Probe: probe, Cum: cum}); again != want {
+		if _, again := s.HandleState(State{Probe: probe, Acked: cum}); again != want {
 			t.Errorf("after the answer to probe %d, that %d came: again %v, want %v", probe, cum, again, want)
 		}
 	}
 	one, two := ask(), ask()
-	s.Take(1)
+	s.AssignSeq(1)
 	three := ask()
 	heard(one, 0, true) // and so they are sent again
 	heard(two, 0, false)
 	heard(three, 0, false)
 	four := ask()
-	s.Take(1) // after the probe: it need not have come
+	s.AssignSeq(1) // after the probe: it need not have come
 	heard(one, 0, false)
 	five := ask()
 	heard(four, 4, false)

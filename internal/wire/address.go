@@ -10,26 +10,26 @@ import (
 
 // ParsePeer returns who published to subject, which PeerAll matched.
 func (s Subjects) ParsePeer(subject string) (from string, ok bool) {
-	return tokenPID(strings.CutPrefix(subject, s.toMe))
+	return tokenPID(strings.CutPrefix(subject, s.peerPrefix))
 }
 
 // ParseCast returns who published to subject, which CastAll matched.
 func (s Subjects) ParseCast(subject string) (from string, ok bool) {
-	return tokenPID(strings.CutPrefix(subject, s.cast))
+	return tokenPID(strings.CutPrefix(subject, s.castPrefix))
 }
 
 // ParseTopic returns the topic of subject, which TopicAll matched, and who published to it.
 func (s Subjects) ParseTopic(subject string) (topic, from string, ok bool) {
-	return named(strings.CutPrefix(subject, s.topics))
+	return parseNameAndSender(strings.CutPrefix(subject, s.topicPrefix))
 }
 
 // ParseService returns the service of subject, which ServiceAll matched, and who published to it.
 func (s Subjects) ParseService(subject string) (service, from string, ok bool) {
-	return named(strings.CutPrefix(subject, s.queues))
+	return parseNameAndSender(strings.CutPrefix(subject, s.servicePrefix))
 }
 
-// named parses "<name>.<from>".
-func named(rest string, ok bool) (name, from string, _ bool) {
+// parseNameAndSender parses "<name>.<from>".
+func parseNameAndSender(rest string, ok bool) (name, from string, _ bool) {
 	if !ok {
 		return "", "", false
 	}
@@ -54,7 +54,7 @@ func (s Subjects) ParseSignal(kind, subject string) (from string, ok bool) {
 // subject: a tag, Presence or AnswerParts. If the message is the server's 503 to a message that went to
 // many, the sender is Nobody.
 func (s Subjects) ParseReply(subject string) (from, rest string, ok bool) {
-	rest, ok = strings.CutPrefix(subject, s.atMe)
+	rest, ok = strings.CutPrefix(subject, s.replyPrefix)
 	if !ok {
 		return "", "", false
 	}
@@ -69,7 +69,7 @@ func (s Subjects) ParseReply(subject string) (from, rest string, ok bool) {
 // TagOf returns the tag in the reply subject of a message that was sent from one process to another, or
 // to Nobody if it went to many. It is not ok if the reply subject names other processes.
 func (s Subjects) TagOf(reply string, from, to string) (t Tag, ok bool) {
-	if at, t, ok := ParseBack(reply); ok {
+	if at, t, ok := ParseReturnAddress(reply); ok {
 		return t, at == to
 	}
 	rest, ok := s.CutReply(reply, from, to)
@@ -79,9 +79,9 @@ func (s Subjects) TagOf(reply string, from, to string) (t Tag, ok bool) {
 	return t, ok && t.Kind.HasNonce()
 }
 
-// LaterTag returns the tag of a message of a kind that this level does not know. It reads only the parts
+// ParseUnknownTag returns the tag of a message of a kind that this level does not know. It reads only the parts
 // that every later level writes in the same way: the nonce, the id, and the secret if there is one.
-func (s Subjects) LaterTag(reply string, from, to string) (t Tag, ok bool) {
+func (s Subjects) ParseUnknownTag(reply string, from, to string) (t Tag, ok bool) {
 	rest, back := strings.CutPrefix(reply, ReturnPrefix)
 	if back {
 		if t.Nonce, rest, ok = strings.Cut(rest, "."); ok {
@@ -107,9 +107,9 @@ func (s Subjects) LaterTag(reply string, from, to string) (t Tag, ok bool) {
 	return t, true
 }
 
-// ParseBack parses a return address. It returns the receiver and the tag of the message. The receiver is
+// ParseReturnAddress parses a return address. It returns the receiver and the tag of the message. The receiver is
 // Nobody if the message went to many.
-func ParseBack(address string) (to string, t Tag, ok bool) {
+func ParseReturnAddress(address string) (to string, t Tag, ok bool) {
 	rest, ok := strings.CutPrefix(address, ReturnPrefix)
 	if !ok {
 		return "", Tag{}, false
@@ -118,7 +118,7 @@ func ParseBack(address string) (to string, t Tag, ok bool) {
 	name, rest, _ := strings.Cut(rest, ".")
 	t, ok = ParseTag(rest)
 	t.Nonce = nonce
-	ok = ok && t.Kind.Silent() && len(nonce) == NonceLen && isBase62(nonce)
+	ok = ok && t.Kind.IsOneWay() && len(nonce) == NonceLen && isBase62(nonce)
 	to, known := pidOrNobody(name)
 	return to, t, ok && known
 }

@@ -29,7 +29,7 @@ func ParseID(s string) (uint64, bool) {
 	}
 	n := uint64(0)
 	for i := range len(s) {
-		d := uint64(digitOf[s[i]])
+		d := uint64(digitValue[s[i]])
 		if d == noDigit {
 			return 0, false
 		}
@@ -43,8 +43,8 @@ func ParseID(s string) (uint64, bool) {
 
 const noDigit = 62
 
-// digitOf is the value of each byte as a digit in base 62, or noDigit.
-var digitOf = func() (of [256]uint8) {
+// digitValue is the value of each byte as a digit in base 62, or noDigit.
+var digitValue = func() (of [256]uint8) {
 	for b := range of {
 		of[b] = noDigit
 		if d := strings.IndexByte(Base62, byte(b)); d >= 0 {
@@ -60,7 +60,7 @@ const Base62 = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
 // isBase62 reports whether s has only characters of Base62.
 func isBase62(s string) bool {
 	for i := range len(s) {
-		if digitOf[s[i]] == noDigit {
+		if digitValue[s[i]] == noDigit {
 			return false
 		}
 	}

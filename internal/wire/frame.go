@@ -50,18 +50,18 @@ type Item struct {
 	Data   []byte
 }
 
-// Holds reports whether an item may be in a frame that was published in class, with a tag of kind k. A
+// MayContain reports whether an item may be in a frame that was published in class, with a tag of kind k. A
 // frame of a link may contain every item: the link's receiver checks each item against the one before.
-func (k Kind) Holds(it *Item, class string) bool {
+func (k Kind) MayContain(it *Item, class string) bool {
 	switch {
 	case k == KindLink:
 		return true
 	case it.More:
 		return false
 	case k == KindFrame && class == ClassReply:
-		return it.Kind.Answers() && len(it.Header) == 0
+		return it.Kind.IsReply() && len(it.Header) == 0
 	case k == KindFrame:
-		return it.Kind.Awaits()
+		return it.Kind.AwaitsReply()
 	case class == ClassPeer:
 		return it.Kind == KindSend
 	}
@@ -163,24 +163,24 @@ func (r *FrameReader) Next(it *Item) bool {
 		return false
 	}
 	it.clear()
-	it.Kind = Kind(r.byte())
-	flags := r.byte()
+	it.Kind = Kind(r.readByte())
+	flags := r.readByte()
 	it.More, it.HasCRC = flags&flagMore != 0, flags&flagCRC != 0
 	if flags&^(flagHeader|flagMore|flagCRC|flagWait) != 0 {
 		r.Bad = true
 	}
 	if it.Kind != KindPart {
-		r.head(it, flags)
+		r.readHead(it, flags)
 	} else if flags&(flagHeader|flagWait) != 0 {
 		r.Bad = true
 	}
-	n := r.uvarint()
+	n := r.readUvarint()
 	if it.HasCRC {
-		if c := r.take(4); c != nil {
+		if c := r.readBytes(4); c != nil {
 			it.CRC = binary.BigEndian.Uint32(c)
 		}
 	}
-	it.Data = r.take(n)
+	it.Data = r.readBytes(n)
 	return !r.Bad
 }
 
@@ -199,44 +199,44 @@ func (it *Item) clear() {
 	}
 }
 
-// head reads the fields between the flags and the data. Items of kind KindPart do not have them.
-func (r *FrameReader) head(it *Item, flags byte) {
-	n := uint64(r.byte())
+// readHead reads the fields between the flags and the data. Items of kind KindPart do not have them.
+func (r *FrameReader) readHead(it *Item, flags byte) {
+	n := uint64(r.readByte())
 	if n > maxType {
 		r.Bad = true
 		return
 	}
 	if n > 0 {
-		it.Type = string(r.take(n))
+		it.Type = string(r.readBytes(n))
 		r.Bad = r.Bad || !isBase62(it.Type)
 	}
-	it.ID = r.uvarint()
+	it.ID = r.readUvarint()
 	if it.Kind.HasSecret() {
-		it.Secret = string(r.take(SecretLen))
+		it.Secret = string(r.readBytes(SecretLen))
 		r.Bad = r.Bad || !isBase62(it.Secret)
 	}
 	r.Bad = r.Bad || !it.Kind.known() || it.ID == 0
 	if flags&flagHeader != 0 {
-		it.Header = r.header()
+		it.Header = r.readHeader()
 	}
 	if it.More {
-		it.Total = r.uvarint()
+		it.Total = r.readUvarint()
 	}
 	if flags&flagWait != 0 {
-		it.Wait = r.uvarint()
-		r.Bad = r.Bad || it.Wait == 0 || !it.Kind.Expires()
+		it.Wait = r.readUvarint()
+		r.Bad = r.Bad || it.Wait == 0 || !it.Kind.CarriesTimeout()
 	}
 }
 
-func (r *FrameReader) header() nats.Header {
-	n := r.uvarint()
+func (r *FrameReader) readHeader() nats.Header {
+	n := r.readUvarint()
 	if r.Bad || n == 0 || n > uint64(r.Left())/2 {
 		r.Bad = true
 		return nil
 	}
 	h := make(nats.Header)
 	for range n {
-		key, value := string(r.take(r.uvarint())), string(r.take(r.uvarint()))
+		key, value := string(r.readBytes(r.readUvarint())), string(r.readBytes(r.readUvarint()))
 		if r.Bad || BadKey(key) != "" || strings.ContainsAny(value, "\r\n") {
 			r.Bad = true
 			return nil
@@ -246,7 +246,7 @@ func (r *FrameReader) header() nats.Header {
 	return h
 }
 
-func (r *FrameReader) byte() byte {
+func (r *FrameReader) readByte() byte {
 	if r.Left() == 0 {
 		r.Bad = true
 		return 0
@@ -255,7 +255,7 @@ func (r *FrameReader) byte() byte {
 	return r.b[r.off-1]
 }
 
-func (r *FrameReader) uvarint() uint64 {
+func (r *FrameReader) readUvarint() uint64 {
 	if c := r.off; c < len(r.b) && r.b[c] < 0x80 { // most numbers have one byte
 		r.off++
 		return uint64(r.b[c])
@@ -269,8 +269,8 @@ func (r *FrameReader) uvarint() uint64 {
 	return n
 }
 
-// take returns the next n bytes. If there are fewer, it returns nil and sets Bad.
-func (r *FrameReader) take(n uint64) []byte {
+// readBytes returns the next n bytes. If there are fewer, it returns nil and sets Bad.
+func (r *FrameReader) readBytes(n uint64) []byte {
 	if r.Bad || n > uint64(r.Left()) {
 		r.Bad = true
 		return nil

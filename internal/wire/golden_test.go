@@ -58,7 +58,7 @@ func TestLevelWire(t *testing.T) {
 		tag  Tag
 		data string
 	}{
-		{"answer", Tag{Kind: KindAnswer, Type: "T", ID: 2, Secret: secret}, ""},
+		{"answer", Tag{Kind: KindReply, Type: "T", ID: 2, Secret: secret}, ""},
 		{"acknowledged", Tag{Kind: KindAck, ID: 2, Secret: secret}, ""},
 		{"handler-error", Tag{Kind: KindError, Type: "NotFound", ID: 2, Secret: secret}, ""},
 		{"inbox-full", Tag{Kind: KindFull, ID: 2, Secret: secret}, ""},
@@ -87,7 +87,7 @@ func TestLevelWire(t *testing.T) {
 	g.Bytes("message-id", append([]byte(HeaderID+": a."), id.Append(nil)...))
 }
 
-var linkState = window.State{Cum: 300, Grant: window.Grant{Seq: 4396, Bytes: 4 << 20}, Seen: 301, Probe: 2, Hold: true, Again: true}
+var linkState = window.State{Acked: 300, Grant: window.Grant{Seq: 4396, Bytes: 4 << 20}, MaxOutOfOrder: 301, Probe: 2, Paused: true, Resumed: true}
 
 // TestLevelPayloads holds what stands in payloads that are not a user's.
 func TestLevelPayloads(t *testing.T) {
@@ -106,7 +106,7 @@ func TestLevelPayloads(t *testing.T) {
 		{"first-part", Item{Kind: KindSend, Type: "T", ID: 4, More: true, Total: 1 << 20, HasCRC: true, CRC: 0x01020304, Data: []byte("abc")}},
 		{"next-part", Item{Kind: KindPart, More: true, HasCRC: true, CRC: 0x05060708, Data: []byte("def")}},
 		{"last-part", Item{Kind: KindPart, HasCRC: true, CRC: 0x090a0b0c, Data: []byte("ghi")}},
-		{"answer", Item{Kind: KindAnswer, Type: "T", ID: 5, Secret: secret, Data: []byte("yes")}},
+		{"answer", Item{Kind: KindReply, Type: "T", ID: 5, Secret: secret, Data: []byte("yes")}},
 		{"acknowledged", Item{Kind: KindAck, ID: 5, Secret: secret, Data: []byte{}}},
 		{"handler-error", Item{Kind: KindError, Type: "NotFound", ID: 5, Secret: secret, Data: []byte("no")}},
 		{"inbox-full", Item{Kind: KindFull, ID: 5, Secret: secret, Data: []byte{}}},
@@ -118,7 +118,7 @@ func TestLevelPayloads(t *testing.T) {
 		}
 	}
 
-	var ids Series
+	var ids IDList
 	for _, id := range []uint64{7, 8, 9, 19, 29, 100} {
 		ids.Add(id)
 	}

@@ -14,11 +14,11 @@ const (
 	KindFrame     Kind = 'g' // a frame of requests and messages to be acknowledged, of answers, or of durable messages
 	KindMail      Kind = 'd' // a durable message
 
-	KindAnswer Kind = 'a'
-	KindAck    Kind = 'k'
-	KindError  Kind = 'e' // the handler's error
-	KindFull   Kind = 'i' // the inbox was full for a message that is to be answered or acknowledged
-	KindNack   Kind = 'n' // the inbox was full for a message that awaits nothing
+	KindReply Kind = 'a'
+	KindAck   Kind = 'k'
+	KindError Kind = 'e' // the handler's error
+	KindFull  Kind = 'i' // the inbox was full for a message that is to be answered or acknowledged
+	KindNack  Kind = 'n' // the inbox was full for a message that awaits nothing
 
 	KindLinked Kind = 'r' // one message on a link
 	KindLink   Kind = 'l' // a frame of messages, or parts, on a link
@@ -35,25 +35,25 @@ const (
 // HasSecret reports whether a tag of kind k ends with a secret.
 func (k Kind) HasSecret() bool {
 	switch k {
-	case KindRequest, KindAccept, KindHandle, KindAnswer, KindAck, KindError, KindFull, KindFlush,
+	case KindRequest, KindAccept, KindHandle, KindReply, KindAck, KindError, KindFull, KindFlush,
 		KindFrame, KindLinked, KindLink, KindPart, KindProbe, KindState, KindNoLink, KindMail, KindVitals:
 		return true
 	}
 	return false
 }
 
-// Awaits reports whether the sender of a message of kind k waits for its receiver to answer or
+// AwaitsReply reports whether the sender of a message of kind k waits for its receiver to answer or
 // acknowledge it.
-func (k Kind) Awaits() bool { return k == KindRequest || k == KindAccept || k == KindHandle }
+func (k Kind) AwaitsReply() bool { return k == KindRequest || k == KindAccept || k == KindHandle }
 
-// Expires reports whether a message of kind k may say for how long its sender waits.
-func (k Kind) Expires() bool { return k == KindRequest || k == KindHandle }
+// CarriesTimeout reports whether a message of kind k may say for how long its sender waits.
+func (k Kind) CarriesTimeout() bool { return k == KindRequest || k == KindHandle }
 
 // FitsClass reports whether a message of kind k may be published in a class. Do not call it for class r.
 func (k Kind) FitsClass(class string) bool {
 	switch class {
 	case ClassPeer:
-		return k == KindSend || k.Awaits() || k == KindMulti || k == KindFrame || k == KindLinked || k == KindLink || k == KindPart || k == KindProbe
+		return k == KindSend || k.AwaitsReply() || k == KindMulti || k == KindFrame || k == KindLinked || k == KindLink || k == KindPart || k == KindProbe
 	case ClassCast, ClassTopic:
 		return k == KindVitals && class == ClassCast || k == KindBroadcast || k == KindRequest || k == KindMulti
 	case ClassQueue:
@@ -65,22 +65,22 @@ func (k Kind) FitsClass(class string) bool {
 }
 
 // known reports whether this build knows kind k.
-func (k Kind) known() bool { return k.Silent() || k == KindNack || k.HasSecret() }
+func (k Kind) known() bool { return k.IsOneWay() || k == KindNack || k.HasSecret() }
 
-// Silent reports whether the sender of a message of kind k is told of failures only: by the server's 503
+// IsOneWay reports whether the sender of a message of kind k is told of failures only: by the server's 503
 // at its return address, or by a KindNack.
-func (k Kind) Silent() bool {
+func (k Kind) IsOneWay() bool {
 	return k == KindSend || k == KindBroadcast || k == KindMulti || k == KindSignal
 }
 
 // HasNonce reports whether a tag of kind k contains the nonce. In other addresses the nonce stands
 // before the tag.
-func (k Kind) HasNonce() bool { return !k.Silent() && k != KindFlush }
+func (k Kind) HasNonce() bool { return !k.IsOneWay() && k != KindFlush }
 
 // HasSeq reports whether a number follows the secret in a tag of kind k.
 func (k Kind) HasSeq() bool { return k == KindLinked || k == KindPart || k == KindProbe }
 
-// Answers reports whether a message of kind k ends the call that waits for it.
-func (k Kind) Answers() bool {
-	return k == KindAnswer || k == KindError || k == KindAck || k == KindFull
+// IsReply reports whether a message of kind k ends the call that waits for it.
+func (k Kind) IsReply() bool {
+	return k == KindReply || k == KindError || k == KindAck || k == KindFull
 }

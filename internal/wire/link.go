@@ -15,11 +15,11 @@ const (
 	// MaxWindow is the most bytes that a receiver grants to a new link. It may widen the window later, by the room for
 	// two larger parts. That tells the sender that the receiver's server takes parts of this size.
 	MaxWindow = 4 << 20
-	// LinkIdle is how long a receiver keeps a link on which nothing arrives.
-	LinkIdle = 10 * time.Minute
-	// LinkStall is how long a receiver waits for the next part of a message or of a stream. Then it drops
+	// LinkIdleTimeout is how long a receiver keeps a link on which nothing arrives.
+	LinkIdleTimeout = 10 * time.Minute
+	// LinkStallTimeout is how long a receiver waits for the next part of a message or of a stream. Then it drops
 	// the message or the stream.
-	LinkStall = 30 * time.Second
+	LinkStallTimeout = 30 * time.Second
 	// MaxStreamName bounds the name of a stream, in bytes.
 	MaxStreamName = 256
 )

@@ -5,14 +5,14 @@ import "strings"
 // MaxSteps bounds the text of the steps, in bytes, and so the length of a subject.
 const MaxSteps = 180
 
-// A Series is the list of the ids of a frame, as the frame's tag has it. With this list, the server's 503
+// An IDList is the list of the ids of a frame, as the frame's tag has it. With this list, the server's 503
 // names all messages that nobody received. The tag has the first id, and the steps from each id to
 // the next. Equal steps in a row form a run: the step is written once, with the number of times:
 //
 //	steps = step [":" times] ["_" steps]
 //
 // step and times are numbers as in a tag.
-type Series struct {
+type IDList struct {
 	First, last uint64
 	n           int
 	text        []byte // all runs but the last, which may still grow
@@ -22,48 +22,48 @@ type Series struct {
 
 // Add appends an id. It returns false, and changes nothing, if the text would become too long or id
 // is not greater than the last one.
-func (s *Series) Add(id uint64) bool {
+func (l *IDList) Add(id uint64) bool {
 	switch {
-	case s.n == 0:
-		s.First = id
-	case id <= s.last:
+	case l.n == 0:
+		l.First = id
+	case id <= l.last:
 		return false
-	case s.times > 0 && id-s.last == s.step:
-		s.times++
+	case l.times > 0 && id-l.last == l.step:
+		l.times++
 	default:
-		if len(s.text)+2*maxIDLen+len(":_") > MaxSteps {
+		if len(l.text)+2*maxIDLen+len(":_") > MaxSteps {
 			return false
 		}
-		s.text = s.appendRun(s.text)
-		s.step, s.times = id-s.last, 1
+		l.text = l.appendRun(l.text)
+		l.step, l.times = id-l.last, 1
 	}
-	s.last = id
-	s.n++
+	l.last = id
+	l.n++
 	return true
 }
 
 // appendRun appends the last run to b, the text of the runs before it.
-func (s *Series) appendRun(b []byte) []byte {
-	if s.times == 0 {
+func (l *IDList) appendRun(b []byte) []byte {
+	if l.times == 0 {
 		return b
 	}
 	if len(b) > 0 {
 		b = append(b, '_')
 	}
-	b = AppendID(b, s.step)
-	if s.times > 1 {
-		b = AppendID(append(b, ':'), uint64(s.times))
+	b = AppendID(b, l.step)
+	if l.times > 1 {
+		b = AppendID(append(b, ':'), uint64(l.times))
 	}
 	return b
 }
 
 // AppendSteps appends the text of the steps.
-func (s *Series) AppendSteps(b []byte) []byte {
-	b = append(b, s.text...)
-	if s.times > 0 && len(s.text) > 0 {
+func (l *IDList) AppendSteps(b []byte) []byte {
+	b = append(b, l.text...)
+	if l.times > 0 && len(l.text) > 0 {
 		b = append(b, '_')
 	}
-	run := Series{step: s.step, times: s.times}
+	run := IDList{step: l.step, times: l.times}
 	return append(b, run.appendRun(nil)...)
 }
 

@@ -11,7 +11,7 @@ func TestSeries(t *testing.T) {
 	for _, ids := range [][]uint64{
 		{1}, {1, 2, 3}, {5, 9, 13, 17, 18}, {7, 8, 100, 101, 102, 1000}, {math.MaxUint64 - 2, math.MaxUint64},
 	} {
-		var s Series
+		var s IDList
 		for _, id := range ids {
 			if !s.Add(id) {
 				t.Fatalf("%v: %d is refused", ids, id)
@@ -23,7 +23,7 @@ func TestSeries(t *testing.T) {
 			t.Errorf("%v stands as %q, and is read as %v", ids, steps, got)
 		}
 	}
-	var s Series
+	var s IDList
 	s.Add(5)
 	if s.Add(5) || s.Add(4) {
 		t.Error("ids that do not rise are taken")

@@ -7,7 +7,7 @@ import (
 )
 
 func FuzzState(f *testing.F) {
-	f.Add(AppendState(nil, window.State{Cum: 5, Grant: window.Grant{Seq: 9, Bytes: 1 << 40}, Seen: 7, Probe: 2, Hold: true}))
+	f.Add(AppendState(nil, window.State{Acked: 5, Grant: window.Grant{Seq: 9, Bytes: 1 << 40}, MaxOutOfOrder: 7, Probe: 2, Paused: true}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		st, ok := ParseState(b)
 		if !ok {
@@ -17,8 +17,8 @@ func FuzzState(f *testing.F) {
 			t.Errorf("%+v is written as %+v", st, again)
 		}
 		s := window.NewSender(window.Grant{Seq: 1, Bytes: 1})
-		s.Take(1)
-		s.Heard(st)
+		s.AssignSeq(1)
+		s.HandleState(st)
 		if s.Acked() > 1 {
 			t.Errorf("%+v: %d is accepted, 1 was sent", st, s.Acked())
 		}

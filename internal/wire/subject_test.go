@@ -49,7 +49,7 @@ func FuzzSubject(f *testing.F) {
 		if from, rest, ok := b.ParseReply(s); ok && b.Reply("b", from)+rest != s {
 			t.Errorf("parseReply(%q) = %q, %q", s, from, rest)
 		}
-		if to, tg, ok := ParseBack(s); ok && string(tg.Append([]byte(b.Back(tg.Nonce, to)))) != s {
+		if to, tg, ok := ParseReturnAddress(s); ok && string(tg.Append([]byte(b.Back(tg.Nonce, to)))) != s {
 			t.Errorf("parseBack(%q) = %q, %v", s, to, tg)
 		}
 		if to, ok := b.peerOf(s); ok && b.Peer(to) != s {

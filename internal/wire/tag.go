@@ -62,7 +62,7 @@ func ParseTag(s string) (t Tag, ok bool) {
 		switch {
 		case more && t.Kind.HasSeq():
 			t.Seq, ok = ParseID(rest)
-		case more && t.Kind.Expires():
+		case more && t.Kind.CarriesTimeout():
 			t.Wait, ok = ParseID(rest)
 		case more != t.Kind.HasSeq():
 			return Tag{}, false
