@@ -82,7 +82,7 @@ func TestAckedUnknown(t *testing.T) {
 
 // TestNoticesAreBounded: notices keep no data of messages, and those that find the queue full are counted.
 func TestNoticesAreBounded(t *testing.T) {
-	q := notices{queue: wake.NewQueue[notice]()}
+	q := noticeSender{queue: wake.NewQueue[notice]()}
 	for range maxNotices + 3 {
 		q.add(notice{m: Message{ID: 1, Header: nats.Header{"A": {"b"}}, Data: []byte("x")}, refused: true})
 	}
@@ -90,8 +90,8 @@ func TestNoticesAreBounded(t *testing.T) {
 	if m := queued[0].m; m.ID != 1 || m.Data != nil || m.Header != nil {
 		t.Errorf("the queue has %+v, want the ID only", m)
 	}
-	if len(queued) != maxNotices || q.lost.Load() != 3 {
-		t.Errorf("%d notices wait and %d are lost, want %d and 3", len(queued), q.lost.Load(), maxNotices)
+	if len(queued) != maxNotices || q.dropped.Load() != 3 {
+		t.Errorf("%d notices wait and %d are lost, want %d and 3", len(queued), q.dropped.Load(), maxNotices)
 	}
 }
 
@@ -99,7 +99,7 @@ func TestNoticesAreBounded(t *testing.T) {
 func TestFullInboxToldOfAll(t *testing.T) {
 	s := startServer(t)
 	told := make(chan Undeliverable, 10)
-	full := func(c *courierConfig) {
+	full := func(c *transportConfig) {
 		c.inbox = Inbox{Messages: 1}
 		c.onUndeliverable = func(u Undeliverable) { told <- u }
 	}
@@ -182,18 +182,18 @@ func TestRefusalNotTold(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := startNode(t, s.Connect(), "a", nil, nil)
 		b, l := startLinked(t, s, "b", nil)
-		call := a.courier.outcomes.calls.Open(1, "b", "")
+		call := a.transport.outcomes.calls.Open(1, "b", "")
 		m := Message{From: "a", To: "b", ID: 1}
-		m.ask(a.courier.nonce, &asked{replier: &b.courier.replier, kind: wire.KindAccept, id: 1, secret: call.Secret})
+		m.setReplyState(a.transport.nonce, &replyState{replier: &b.transport.replier, kind: wire.KindAccept, id: 1, secret: call.Secret})
 		l.Sever()
 		connected(b, false)
-		b.courier.inbound.arrived(nil, []Message{m})
+		b.transport.inbound.notifySenders(nil, []Message{m})
 		synctest.Wait()
 		l.Heal()
 		connected(b, true)
-		b.courier.inbound.arrived([]Message{m}, nil) // as what follows in the same batch
+		b.transport.inbound.notifySenders([]Message{m}, nil) // as what follows in the same batch
 		synctest.Wait()
-		natstest.Check(t, errors.Join(b.courier.nc.Flush(), a.courier.nc.Flush()))
+		natstest.Check(t, errors.Join(b.transport.nc.Flush(), a.transport.nc.Flush()))
 		select {
 		case answer := <-call.Result:
 			t.Errorf("the sender is told %q", answer.Kind)

@@ -23,9 +23,9 @@ func serve(t testing.TB, n *Node, name string, workers int, f handler) (stop fun
 	ctx, cancel := context.WithCancel(deadline(t))
 	done := natstest.Go(func() error { return n.Serve(ctx, name, workers, f) })
 	natstest.Eventually(t, "Serve to subscribe", func() bool {
-		return slices.ContainsFunc(n.courier.services.all(), func(s *service) bool { return s.name == name })
+		return slices.ContainsFunc(n.transport.services.all(), func(s *service) bool { return s.name == name })
 	})
-	natstest.Flush(t, n.courier.nc)
+	natstest.Flush(t, n.transport.nc)
 	stop = sync.OnceValue(func() error { cancel(); return <-done })
 	t.Cleanup(func() { _ = stop() })
 	return stop
@@ -36,7 +36,7 @@ func TestAnycast(t *testing.T) {
 	a, b := pair(t, s)
 	c := startNode(t, connect(t, s), "c", nil, nil)
 	ctx := deadline(t)
-	subs := b.courier.nc.NumSubscriptions()
+	subs := b.transport.nc.NumSubscriptions()
 	if _, err := a.Anycast(ctx, "mail", nil); !errors.Is(err, ErrNoReceiver) {
 		t.Errorf("nobody serves: %v", err)
 	}
@@ -44,8 +44,8 @@ func TestAnycast(t *testing.T) {
 	who := func(n *Node) handler {
 		return func(_ context.Context, m *Message) ([]byte, error) {
 			handled.Add(1)
-			if m.From != "a" || m.To != n.courier.cfg.pid || !m.IsRequest() {
-				t.Errorf("%s got %+v", n.courier.cfg.pid, m)
+			if m.From != "a" || m.To != n.transport.cfg.pid || !m.IsRequest() {
+				t.Errorf("%s got %+v", n.transport.cfg.pid, m)
 			}
 			if string(m.Data) == "bad" {
 				return nil, &RemoteError{Code: "E1", Message: "no"}
@@ -90,7 +90,7 @@ func TestAnycast(t *testing.T) {
 	if b, c := b.Stats().Received, c.Stats().Received; b+c != 221 {
 		t.Errorf("Received %d and %d, want 221 together", b, c)
 	}
-	if n := b.courier.nc.NumSubscriptions(); n != subs {
+	if n := b.transport.nc.NumSubscriptions(); n != subs {
 		t.Errorf("%d subscriptions are kept, want %d", n, subs)
 	}
 }
@@ -110,7 +110,7 @@ func TestAnycastErrors(t *testing.T) {
 	if _, err := a.AnycastMsg(ctx, "mail", &Message{Type: "a b"}); !isNameError(err) {
 		t.Errorf("bad type: %v", err)
 	}
-	passive := startNode(t, connect(t, s), "p", nil, func(c *courierConfig) { c.passive = true })
+	passive := startNode(t, connect(t, s), "p", nil, func(c *transportConfig) { c.passive = true })
 	if err := passive.Serve(ctx, "mail", 1, echo); !errors.Is(err, ErrPassive) {
 		t.Errorf("passive: %v", err)
 	}
@@ -122,8 +122,8 @@ func TestAnycastErrors(t *testing.T) {
 		t.Errorf("a node asks its own service: %v, %v", m, err)
 	}
 	done := natstest.Go(func() error { return a.Serve(ctx, "mail", 3, echo) })
-	natstest.Eventually(t, "Serve to subscribe", func() bool { return len(a.courier.services.all()) > 0 })
-	a.courier.close()
+	natstest.Eventually(t, "Serve to subscribe", func() bool { return len(a.transport.services.all()) > 0 })
+	a.transport.close()
 	if err := <-done; !errors.Is(err, ErrClosed) {
 		t.Errorf("Serve = %v, want ErrClosed", err)
 	}
@@ -139,7 +139,7 @@ func TestAnycastErrors(t *testing.T) {
 func TestServeFull(t *testing.T) {
 	s := startServer(t)
 	a := startNode(t, connect(t, s), "a", nil, nil)
-	b := startNode(t, connect(t, s), "b", nil, func(c *courierConfig) { c.inbox.Messages = 2 })
+	b := startNode(t, connect(t, s), "b", nil, func(c *transportConfig) { c.inbox.Messages = 2 })
 	ctx := deadline(t)
 	begun, release := make(chan struct{}, 1), make(chan struct{})
 	stop := serve(t, b, "mail", 1, func(context.Context, *Message) ([]byte, error) {
@@ -282,12 +282,12 @@ func TestAnycastForged(t *testing.T) {
 	ctx := deadline(t)
 	raw := connect(t, s)
 	serve(t, b, "mail", 1, func(_ context.Context, m *Message) ([]byte, error) {
-		end := m.asked().nonce + m.asked().end()
+		end := m.replyState().nonce + m.replyState().end()
 		for _, subject := range []string{
 			"a.ext.a" + end, "a._.a" + end, // from outside, and from nobody
-			"a.x.a" + m.asked().nonce + ".1-0123456789", // without the secret
-			"a.x.a" + "012345" + m.asked().end(),        // another's
-			"a.x.a" + m.asked().nonce + ".99" + m.asked().end()[len(m.asked().end())-wire.SecretLen-1:],
+			"a.x.a" + m.replyState().nonce + ".1-0123456789", // without the secret
+			"a.x.a" + "012345" + m.replyState().end(),        // another's
+			"a.x.a" + m.replyState().nonce + ".99" + m.replyState().end()[len(m.replyState().end())-wire.SecretLen-1:],
 		} {
 			if err := raw.Publish(atR+subject, []byte("forged")); err != nil {
 				return nil, err
@@ -319,10 +319,10 @@ func TestServeDrained(t *testing.T) {
 	}
 	<-begun
 	natstest.Eventually(t, "three requests", func() bool { return b.Stats().Received >= 3 })
-	drained := natstest.Go(func() error { return b.courier.drain(ctx) })
-	sub := b.courier.services.running[0].sub
+	drained := natstest.Go(func() error { return b.transport.drain(ctx) })
+	sub := b.transport.services.running[0].sub
 	natstest.Eventually(t, "the drain to begin", func() bool { return !sub.IsValid() || sub.IsDraining() })
-	natstest.Flush(t, b.courier.nc) // the server knows
+	natstest.Flush(t, b.transport.nc) // the server knows
 	if _, err := a.Anycast(ctx, "mail", nil); !errors.Is(err, ErrNoReceiver) {
 		t.Errorf("Anycast = %v, want ErrNoReceiver", err)
 	}

@@ -46,7 +46,7 @@ func owned(b *testing.B, s *server.Server, pid PID, noBatch bool, opts ...nats.O
 		return nil
 	})...)
 	g.Attach(nc)
-	return nc, startNode(b, nc, pid, nil, func(c *courierConfig) { c.gate, c.noBatch = g, noBatch })
+	return nc, startNode(b, nc, pid, nil, func(c *transportConfig) { c.gate, c.noBatch = g, noBatch })
 }
 
 func newBenchLink(b *testing.B, s *server.Server, inProcess, noBatch bool) *benchLink {
@@ -69,8 +69,8 @@ func newBenchLink(b *testing.B, s *server.Server, inProcess, noBatch bool) *benc
 }
 
 func (l *benchLink) close() {
-	l.a.courier.close()
-	l.b.courier.close()
+	l.a.transport.close()
+	l.b.transport.close()
 	l.tx.Close()
 	l.rx.Close()
 }

@@ -37,13 +37,13 @@ func memberOf(m *roster.Member) Member {
 // Only members write views. So an observer learns of the end of the last members up to 15 s late.
 func (n *Node) Changes(ctx context.Context) iter.Seq2[Change, error] {
 	return func(yield func(Change, error) bool) {
-		told, changed := n.members.View()
-		for _, m := range told.Members {
-			if !yield(Change{Kind: Joined, Member: memberOf(m), Epoch: told.Epoch}, nil) {
+		current, changed := n.members.View()
+		for _, m := range current.Members {
+			if !yield(Change{Kind: Joined, Member: memberOf(m), Epoch: current.Epoch}, nil) {
 				return
 			}
 		}
-		if !yield(Change{Kind: Synced, Epoch: told.Epoch}, nil) {
+		if !yield(Change{Kind: Synced, Epoch: current.Epoch}, nil) {
 			return
 		}
 		for {
@@ -58,18 +58,18 @@ func (n *Node) Changes(ctx context.Context) iter.Seq2[Change, error] {
 			}
 			var next *roster.View
 			next, changed = n.members.View()
-			for c := range steps(told, next) {
+			for c := range changesBetween(current, next) {
 				if !yield(c, nil) {
 					return
 				}
 			}
-			told = next
+			current = next
 		}
 	}
 }
 
-// steps yields the changes that lead from one view to another.
-func steps(from, to *roster.View) iter.Seq[Change] {
+// changesBetween yields the changes that lead from one view to another.
+func changesBetween(from, to *roster.View) iter.Seq[Change] {
 	return func(yield func(Change) bool) {
 		changed := func(old, m *roster.Member) bool { return !maps.Equal(old.Meta, m.Meta) }
 		for s := range roster.Steps(from, to, changed) {
@@ -97,8 +97,8 @@ var changeKinds = [...]ChangeKind{
 	roster.Joined: Joined, roster.Departed: Left, roster.Changed: Updated, roster.Suspected: Suspected, roster.Found: Alive,
 }
 
-// keepEvents is how many events a slow reader of Events can be behind.
-const keepEvents = 256
+// maxBufferedEvents is how many events a slow reader of Events can be behind.
+const maxBufferedEvents = 256
 
 // events is a log of the newest events, numbered from 0.
 type events struct {
@@ -114,7 +114,7 @@ type eventLog struct {
 func (e *events) add(ev Event) {
 	e.log.Update(func(l eventLog) (eventLog, bool) {
 		kept := append(l.kept[:len(l.kept):len(l.kept)], ev)
-		drop := max(0, len(kept)-keepEvents)
+		drop := max(0, len(kept)-maxBufferedEvents)
 		return eventLog{l.first + drop, kept[drop:]}, true
 	})
 }

@@ -224,8 +224,8 @@ type Offline struct {
 	Bytes    int64
 }
 
-// offlineMessages is the default of Offline.Messages.
-const offlineMessages = 65_536
+// defaultOfflineMessages is the default of Offline.Messages.
+const defaultOfflineMessages = 65_536
 
 // A Policy is what a full inbox does. Messages of mode Durable wait in the mailbox, whatever the Policy.
 type Policy uint8

@@ -59,8 +59,8 @@ type view struct {
 	lives   map[PID]uint64
 }
 
-// members is what a courier asks for the view; every incarnation is 1, or as lives has it.
-func (v *view) members() (map[PID]uint64, <-chan struct{}) {
+// receivers is what a courier asks for the view; every incarnation is 1, or as lives has it.
+func (v *view) receivers() (map[PID]uint64, <-chan struct{}) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.changes == nil {
@@ -84,7 +84,7 @@ func (v *view) change(f func()) {
 	}
 }
 
-func (v *view) known(pid PID) bool {
+func (v *view) isMember(pid PID) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.here[pid]
@@ -99,33 +99,33 @@ type testPeers struct {
 	denies func(context.Context, string) error // nil: nothing is refused
 }
 
-func (p testPeers) others() []PID {
+func (p testPeers) otherReceivers() []PID {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(p.here)), func(pid PID) bool { return pid == p.pid })
 }
 
-func (p testPeers) lifeOf(pid PID) uint64 {
+func (p testPeers) incarnationOf(pid PID) uint64 {
 	if p.life == nil {
 		return 0
 	}
 	return p.life(pid)
 }
 
-func (p testPeers) refused(ctx context.Context, subject string) error {
+func (p testPeers) subscriptionError(ctx context.Context, subject string) error {
 	if p.denies == nil {
 		return nil
 	}
 	return p.denies(ctx, subject)
 }
 
-func (testPeers) stranger(PID) bool                               { return false }
-func (testPeers) deaf(PID) bool                                   { return false }
-func (testPeers) missed(PID)                                      {}
-func (testPeers) unheard(PID)                                     {}
-func (testPeers) lapsed(context.Context, PID, time.Duration) bool { return false }
+func (testPeers) isNonMember(PID) bool                                  { return false }
+func (testPeers) hasNoInbox(PID) bool                                   { return false }
+func (testPeers) reportMissedPoll(PID)                                  {}
+func (testPeers) reportUnreachable(PID)                                 {}
+func (testPeers) leaseExpired(context.Context, PID, time.Duration) bool { return false }
 
-func (v *view) gone(_ context.Context, pid PID) bool {
+func (v *view) isUnclaimed(_ context.Context, pid PID) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.reads[pid]++
@@ -140,33 +140,33 @@ type startedNode struct {
 	pid  PID
 }
 
-// gone is false for a node that runs, because a busy machine may let it answer late.
-func (p testPeers) gone(ctx context.Context, pid PID) bool {
-	gone := p.view.gone(ctx, pid)
+// isUnclaimed is false for a node that runs, because a busy machine may let it answer late.
+func (p testPeers) isUnclaimed(ctx context.Context, pid PID) bool {
+	gone := p.view.isUnclaimed(ctx, pid)
 	if n, ok := started.Load(startedNode{p.test, pid}); ok {
-		return n.(*Node).courier.work.Ctx.Err() != nil
+		return n.(*Node).transport.scope.Ctx.Err() != nil
 	}
 	return gone
 }
 
 // startNode starts the messaging of a node on a connection. view may be nil:
 // nobody is known.
-func startNode(t testing.TB, nc *nats.Conn, pid PID, v *view, mod func(*courierConfig)) *Node {
+func startNode(t testing.TB, nc *nats.Conn, pid PID, v *view, mod func(*transportConfig)) *Node {
 	t.Helper()
 	if v == nil {
 		v = viewWith()
 	}
-	cfg := courierConfig{
+	cfg := transportConfig{
 		nc: nc, subjects: wire.NewSubjects("c1", "test", string(pid)), pid: pid,
 		logger: slog.New(slog.DiscardHandler), peers: testPeers{view: v, test: t.Name(), pid: pid},
 	}
 	if mod != nil {
 		mod(&cfg)
 	}
-	c := natstest.Must(newCourier(t.Context(), cfg))(t)
-	t.Cleanup(c.close)
+	tp := natstest.Must(newTransport(t.Context(), cfg))(t)
+	t.Cleanup(tp.close)
 	natstest.Flush(t, nc)
-	n := &Node{courier: c}
+	n := &Node{transport: tp}
 	started.Store(startedNode{t.Name(), pid}, n)
 	t.Cleanup(func() { started.Delete(startedNode{t.Name(), pid}) })
 	return n
@@ -211,8 +211,8 @@ func viewWith(pids ...PID) *view {
 }
 
 // tells makes a node give told what it could not deliver.
-func tells(told chan<- Undeliverable) func(*courierConfig) {
-	return func(c *courierConfig) { c.onUndeliverable = func(u Undeliverable) { told <- u } }
+func tells(told chan<- Undeliverable) func(*transportConfig) {
+	return func(c *transportConfig) { c.onUndeliverable = func(u Undeliverable) { told <- u } }
 }
 
 // wantTold waits for the next message that could not be delivered, and checks the reason.
@@ -228,12 +228,12 @@ func TestSignals(t *testing.T) {
 	a, b := pair(t, s)
 	got := make(chan string, 10)
 	for _, n := range []*Node{a, b} {
-		stop, err := n.courier.signals.OnSignal("hb", func(from string, data []byte) {
-			got <- string(n.courier.cfg.pid) + "<" + from + ":" + string(data)
+		stop, err := n.transport.signals.OnSignal("hb", func(from string, data []byte) {
+			got <- string(n.transport.cfg.pid) + "<" + from + ":" + string(data)
 		})
 		natstest.Check(t, err)
 		defer stop()
-		natstest.Flush(t, n.courier.nc)
+		natstest.Flush(t, n.transport.nc)
 	}
 	raw := connect(t, s)
 	for _, m := range []*nats.Msg{
@@ -245,9 +245,9 @@ func TestSignals(t *testing.T) {
 		natstest.PublishMsg(t, raw, m)
 	}
 	natstest.Flush(t, raw)
-	natstest.Check(t, a.courier.signals.Signal("hb", []byte("1")))
-	natstest.Check(t, a.courier.signals.Signal("other", nil))
-	natstest.Check(t, b.courier.signals.Signal("hb", []byte("2")))
+	natstest.Check(t, a.transport.signals.Signal("hb", []byte("1")))
+	natstest.Check(t, a.transport.signals.Signal("other", nil))
+	natstest.Check(t, b.transport.signals.Signal("hb", []byte("2")))
 	for range 2 {
 		if g := natstest.Await(t, "a signal", got); g != "b<a:1" && g != "a<b:2" {
 			t.Errorf("signal %q, want only the other's", g)
@@ -262,7 +262,7 @@ func TestSignals(t *testing.T) {
 func TestClose(t *testing.T) {
 	s := startServer(t)
 	a, b := pair(t, s)
-	natstest.Must(a.courier.signals.OnSignal("hb", func(string, []byte) {}))(t)
+	natstest.Must(a.transport.signals.OnSignal("hb", func(string, []byte) {}))(t)
 	ctx := deadline(t)
 	errs := make(chan error)
 	waits := []func() error{
@@ -280,25 +280,25 @@ func TestClose(t *testing.T) {
 		go func() { errs <- wait() }()
 	}
 	receive(t, b) // the request is under way
-	a.courier.close()
+	a.transport.close()
 	for range waits {
 		if err := <-errs; !errors.Is(err, ErrClosed) {
 			t.Errorf("ended with %v, want ErrClosed", err)
 		}
 	}
-	a.courier.close() // again
+	a.transport.close() // again
 	for name, err := range map[string]error{
-		"Send": a.Send(ctx, "b", nil), "Flush": a.Flush(ctx), "signal": a.courier.signals.Signal("hb", nil),
+		"Send": a.Send(ctx, "b", nil), "Flush": a.Flush(ctx), "signal": a.transport.signals.Signal("hb", nil),
 		"Handle": a.Handle(ctx, 1, echo),
 	} {
 		if !errors.Is(err, ErrClosed) {
 			t.Errorf("%s after close = %v, want ErrClosed", name, err)
 		}
 	}
-	if _, err := a.courier.signals.OnSignal("hb", nil); !errors.Is(err, ErrClosed) {
+	if _, err := a.transport.signals.OnSignal("hb", nil); !errors.Is(err, ErrClosed) {
 		t.Errorf("onSignal after close = %v, want ErrClosed", err)
 	}
-	b.courier.close()
+	b.transport.close()
 	running := messaging()
 	for end := time.Now().Add(time.Minute); len(running) > 0 && time.Now().Before(end); running = messaging() {
 		time.Sleep(time.Millisecond) // one that has said it is through may have a step to go
@@ -328,8 +328,8 @@ func TestCloseKeepsInbox(t *testing.T) {
 	}
 	mustSend(t, ctx, a, "b", []byte("last"))
 	mustFlush(t, ctx, a)
-	natstest.Flush(t, b.courier.nc) // they are on this side
-	b.courier.close()
+	natstest.Flush(t, b.transport.nc) // they are on this side
+	b.transport.close()
 	for range 4 {
 		receive(t, b)
 	}
@@ -369,7 +369,7 @@ func TestDisconnected(t *testing.T) {
 		t.Errorf("Flush = %v, want ErrDisconnected", err)
 	}
 	for _, n := range []*Node{a, borrowed} { // a node needs no server to reach itself
-		self := n.courier.cfg.pid
+		self := n.transport.cfg.pid
 		for _, size := range []int{1, 2 * wire.MaxPart} {
 			if err := n.Send(ctx, self, make([]byte, size)); err != nil {
 				t.Errorf("Send of %d bytes to self = %v", size, err)
@@ -390,14 +390,14 @@ func TestDisconnected(t *testing.T) {
 	if _, err := a.Request(ctx, "b", nil); !errors.Is(err, ErrClosed) {
 		t.Errorf("Request on a closed connection = %v, want ErrClosed", err)
 	}
-	a.courier.close() // ends although the connection is gone
+	a.transport.close() // ends although the connection is gone
 	short, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
 	defer cancel()
 	if err := borrowed.Flush(short); !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, ErrDisconnected) {
 		t.Errorf("Flush = %v, want DeadlineExceeded", err)
 	}
 	pending := natstest.Go(func() error { return borrowed.Flush(ctx) })
-	borrowed.courier.close()
+	borrowed.transport.close()
 	if err := <-pending; !errors.Is(err, ErrClosed) {
 		t.Errorf("Flush = %v, want ErrClosed", err)
 	}

@@ -40,20 +40,20 @@ type DeadLetter struct {
 // [Durable], there are none.
 func (n *Node) DeadLetters(ctx context.Context) iter.Seq2[*DeadLetter, error] {
 	return func(yield func(*DeadLetter, error) bool) {
-		c := n.courier
-		if err := c.mail.Look(ctx); err != nil {
+		tp := n.transport
+		if err := tp.mail.Look(ctx); err != nil {
 			if !errors.Is(err, ErrNoMail) {
 				yield(nil, err)
 			}
 			return
 		}
 		for seq := uint64(0); ; {
-			m, err := c.cfg.mail.Dead(ctx, seq)
+			m, err := tp.cfg.mail.Dead(ctx, seq)
 			if err != nil {
 				yield(nil, explain(err))
 				return
 			}
-			if m == nil || !yield(deadLetter(mail.ReadDead(c.subj, m)), nil) {
+			if m == nil || !yield(deadLetter(mail.ReadDead(tp.subj, m)), nil) {
 				return
 			}
 			seq = m.Sequence + 1
@@ -80,18 +80,18 @@ type MailCount struct {
 // Mail counts the waiting messages of Mode [Durable] in the whole fabric, by receiver, in the order of
 // the PIDs. The result is empty if nobody has ever used that Mode.
 func (n *Node) Mail(ctx context.Context) ([]MailCount, error) {
-	c := n.courier
-	if err := c.mail.Look(ctx); err != nil {
+	tp := n.transport
+	if err := tp.mail.Look(ctx); err != nil {
 		if errors.Is(err, ErrNoMail) {
 			return nil, nil
 		}
 		return nil, err
 	}
-	owners, err := c.cfg.mail.Owners(ctx)
+	owners, err := tp.cfg.mail.Owners(ctx)
 	if err != nil {
 		return nil, explain(err)
 	}
-	bySubject, err := c.cfg.mail.Waiting(ctx)
+	bySubject, err := tp.cfg.mail.Waiting(ctx)
 	if err != nil {
 		return nil, explain(err)
 	}
@@ -106,7 +106,7 @@ func (n *Node) Mail(ctx context.Context) ([]MailCount, error) {
 		of(PID(name)).Mailbox = true
 	}
 	for subject, count := range bySubject {
-		if to, _, ok := c.subj.ParseMail(subject); ok { // not what a doctor stores to test the stream
+		if to, _, ok := tp.subj.ParseMail(subject); ok { // not what a doctor stores to test the stream
 			of(PID(to)).Waiting += int(count)
 		}
 	}

@@ -25,9 +25,9 @@ type decoder struct {
 	origins map[string]*origin // by subject
 }
 
-// room delivers the batch if it is full, so that there is room for a message. The caller must hold
+// flushIfFull delivers the batch if it is full, so that there is room for a message. The caller must hold
 // no lock, because room may wait for a receiver.
-func (d *decoder) room() {
+func (d *decoder) flushIfFull() {
 	if d.full() && d.deliver(&d.batch) {
 		runtime.Gosched()
 	}
@@ -47,30 +47,30 @@ type origin struct {
 	from, to PID
 	topic    string
 	own      bool // messages to many that this node itself published
-	// plain is how the reply subjects of messages whose sender awaits nothing begin, up to the
+	// oneWayPrefix is how the reply subjects of messages whose sender awaits nothing begin, up to the
 	// ID. It is empty until the first such message was parsed.
-	plain  string
-	typ    string  // the Message.Type that plain contains
-	source *source // of messages whose reply subject begins with plain
-	framed *source // of the last frame, or the last message on a link
-	held   *source // of messages whose link is told when the program takes one
+	oneWayPrefix string
+	typ          string     // the Message.Type that plain contains
+	oneWaySource *msgSource // of messages whose reply subject begins with plain
+	frameSource  *msgSource // of the last frame, or the last message on a link
+	linkSource   *msgSource // of messages whose link is told when the program takes one
 }
 
-// at returns the receiver that the reply subjects of s name.
-func (s *origin) at() PID {
-	if s.class == wire.ClassPeer {
-		return s.to
+// tagReceiver returns the receiver that the reply subjects of s name.
+func (org *origin) tagReceiver() PID {
+	if org.class == wire.ClassPeer {
+		return org.to
 	}
 	return wire.Nobody
 }
 
 // sourceOf returns the source for messages of the courier with a nonce. It returns last if that has
 // the same nonce.
-func sourceOf(nonce string, last *source) *source {
+func sourceOf(nonce string, last *msgSource) *msgSource {
 	if last != nil && last.nonce == nonce {
 		return last
 	}
-	return &source{nonce: nonce}
+	return &msgSource{nonce: nonce}
 }
 
 // maxOrigins bounds how many origins a decoder remembers. At that number, it forgets all of them and starts
@@ -79,13 +79,13 @@ const maxOrigins = 16_384
 
 // decode takes in m, or drops it.
 func (d *decoder) decode(m *nats.Msg) {
-	s := d.last
-	if s == nil || s.subject != m.Subject {
-		if s = d.originOf(m); s == nil {
+	org := d.last
+	if org == nil || org.subject != m.Subject {
+		if org = d.originOf(m); org == nil {
 			d.in.drop(m)
 			return
 		}
-		d.last = s
+		d.last = org
 	}
 	if m.Header != nil {
 		if wire.MadeByServer(m.Header) {
@@ -94,94 +94,94 @@ func (d *decoder) decode(m *nats.Msg) {
 		}
 		m.Header = wire.UserHeader(m.Header)
 	}
-	id, plain := strings.CutPrefix(m.Reply, s.plain)
-	if !plain || s.plain == "" {
-		d.tagged(m, s)
+	id, plain := strings.CutPrefix(m.Reply, org.oneWayPrefix)
+	if !plain || org.oneWayPrefix == "" {
+		d.decodeTagged(m, org)
 		return
 	}
-	d.room()
+	d.flushIfFull()
 	msg, ok := d.add(), false
-	msg.From, msg.To, msg.Topic, msg.Header, msg.Data = s.from, s.to, s.topic, m.Header, m.Data
-	msg.Type, msg.Mode, msg.source = s.typ, Fast, s.source
+	msg.From, msg.To, msg.Topic, msg.Header, msg.Data = org.from, org.to, org.topic, m.Header, m.Data
+	msg.Type, msg.Mode, msg.source = org.typ, Fast, org.oneWaySource
 	if msg.ID, ok = wire.ParseID(id); !ok {
 		d.in.drop(m)
 	}
-	if !ok || s.own {
-		d.undo()
+	if !ok || org.own {
+		d.removeLast()
 	}
 }
 
-// tagged takes in m, whose reply subject does not begin with s.plain.
-func (d *decoder) tagged(m *nats.Msg, s *origin) {
+// decodeTagged takes in m, whose reply subject does not begin with s.plain.
+func (d *decoder) decodeTagged(m *nats.Msg, org *origin) {
 	var t wire.Tag
-	if s.from != External {
+	if org.from != External {
 		var ok bool
-		if t, ok = d.in.subj.TagOf(m.Reply, string(s.from), string(s.at())); !ok || !t.Kind.FitsClass(s.class) {
-			d.in.refuse(m, s)
+		if t, ok = d.in.subj.TagOf(m.Reply, string(org.from), string(org.tagReceiver())); !ok || !t.Kind.FitsClass(org.class) {
+			d.in.rejectUnknown(m, org)
 			return
 		}
 	}
 	switch t.Kind {
 	case wire.KindMulti, wire.KindFrame:
-		d.unpack(m, s, t)
+		d.decodeFrame(m, org, t)
 		return
 	case wire.KindLinked, wire.KindLink, wire.KindPart, wire.KindProbe:
-		d.linked(m, s, t)
+		d.decodeLinked(m, org, t)
 		return
 	case wire.KindVitals: // it is answered even if the inbox is full
-		asks := t // a copy, so that t itself is not allocated on the heap
-		d.in.notices.add(notice{m: Message{From: s.from}, asks: &asks})
+		request := t // a copy, so that t itself is not allocated on the heap
+		d.in.notices.add(notice{m: Message{From: org.from}, vitalsRequest: &request})
 		return
 	}
-	d.room()
+	d.flushIfFull()
 	msg := d.add()
-	msg.From, msg.To, msg.Topic, msg.Header, msg.Data = s.from, s.to, s.topic, m.Header, m.Data
+	msg.From, msg.To, msg.Topic, msg.Header, msg.Data = org.from, org.to, org.topic, m.Header, m.Data
 	msg.ID, msg.Type, msg.Mode = t.ID, t.Type, modeOf(t.Kind)
 	switch {
-	case s.from == External:
+	case org.from == External:
 		if wire.IsInboxAddress(m.Reply) {
-			msg.ask("", &asked{replier: d.in.replier, kind: wire.KindRequest, inbox: m.Reply})
+			msg.setReplyState("", &replyState{replier: d.in.replier, kind: wire.KindRequest, replyTo: m.Reply})
 		}
 	case t.Kind.AwaitsReply():
-		msg.ask(t.Nonce, &asked{replier: d.in.replier, kind: t.Kind, id: t.ID, secret: t.Secret, expiry: expiryOf(t.Wait)})
+		msg.setReplyState(t.Nonce, &replyState{replier: d.in.replier, kind: t.Kind, id: t.ID, secret: t.Secret, senderDeadline: newSenderDeadline(t.Wait)})
 	default:
-		s.source = sourceOf(t.Nonce, s.source)
-		msg.source = s.source
-		s.plain, s.typ = m.Reply[:strings.LastIndexByte(m.Reply, '.')+1], t.Type
+		org.oneWaySource = sourceOf(t.Nonce, org.oneWaySource)
+		msg.source = org.oneWaySource
+		org.oneWayPrefix, org.typ = m.Reply[:strings.LastIndexByte(m.Reply, '.')+1], t.Type
 	}
-	if s.own { // our own broadcast, or our own message to a topic that we have joined
-		d.undo()
+	if org.own { // our own broadcast, or our own message to a topic that we have joined
+		d.removeLast()
 	}
 }
 
-// unpack takes in the messages in m, which is a frame.
-func (d *decoder) unpack(m *nats.Msg, s *origin, t wire.Tag) {
-	if s.own {
+// decodeFrame takes in the messages in m, which is a frame.
+func (d *decoder) decodeFrame(m *nats.Msg, org *origin, t wire.Tag) {
+	if org.own {
 		return
 	}
-	s.framed = sourceOf(t.Nonce, s.framed)
-	var asks []asked
+	org.frameSource = sourceOf(t.Nonce, org.frameSource)
+	var states []replyState
 	r := wire.NewFrameReader(m.Data)
 	for it := (wire.Item{}); r.Next(&it); {
-		if !t.Kind.MayContain(&it, s.class) {
+		if !t.Kind.MayContain(&it, org.class) {
 			r.Bad = true
 			break
 		}
-		d.room()
+		d.flushIfFull()
 		msg := d.add()
 		msg.fill(&it)
-		msg.From, msg.To, msg.Mode, msg.source = s.from, s.to, modeOf(it.Kind), s.framed
-		if s.topic != "" {
-			msg.Topic = s.topic
+		msg.From, msg.To, msg.Mode, msg.source = org.from, org.to, modeOf(it.Kind), org.frameSource
+		if org.topic != "" {
+			msg.Topic = org.topic
 		}
 		if it.Kind.AwaitsReply() {
-			if len(asks) == 0 {
-				asks = make([]asked, min(asksLen, 1+r.Left()/(wire.SecretLen+5)))
+			if len(states) == 0 {
+				states = make([]replyState, min(replyStatesPerAlloc, 1+r.Left()/(wire.SecretLen+5)))
 			}
-			a := &asks[0]
-			asks = asks[1:]
-			a.replier, a.kind, a.id, a.secret, a.expiry = d.in.replier, it.Kind, it.ID, it.Secret, expiryOf(it.Wait)
-			msg.ask(t.Nonce, a)
+			rs := &states[0]
+			states = states[1:]
+			rs.replier, rs.kind, rs.id, rs.secret, rs.senderDeadline = d.in.replier, it.Kind, it.ID, it.Secret, newSenderDeadline(it.Wait)
+			msg.setReplyState(t.Nonce, rs)
 		}
 	}
 	if r.Bad {
@@ -189,9 +189,9 @@ func (d *decoder) unpack(m *nats.Msg, s *origin, t wire.Tag) {
 	}
 }
 
-// asksLen is how many asked values of a frame share an allocation. All of them stay in memory while one
+// replyStatesPerAlloc is how many asked values of a frame share an allocation. All of them stay in memory while one
 // is in use. The garbage collector scans an allocation of at most 512 bytes faster.
-const asksLen = int(512 / unsafe.Sizeof(asked{}))
+const replyStatesPerAlloc = int(512 / unsafe.Sizeof(replyState{}))
 
 // fill copies what a frame says about a message to m, which must be zero. Like wire.FrameReader, it does
 // not write a pointer that stays nil.
@@ -208,26 +208,26 @@ func (m *Message) fill(it *wire.Item) {
 // originOf returns the origin that the subject of m names. It returns nil if the subject has no
 // place in the fabric, or if the sender is External and the inbox is MembersOnly.
 func (d *decoder) originOf(m *nats.Msg) *origin {
-	if s := d.origins[m.Subject]; s != nil {
-		return s
+	if org := d.origins[m.Subject]; org != nil {
+		return org
 	}
-	s := d.parse(m.Subject)
-	if s == nil {
+	org := d.parseOrigin(m.Subject)
+	if org == nil {
 		return nil
 	}
-	if s.from == External && d.in.cfg.inbox.MembersOnly {
+	if org.from == External && d.in.cfg.inbox.MembersOnly {
 		return nil
 	}
 	if d.origins == nil || len(d.origins) >= maxOrigins {
 		d.origins = make(map[string]*origin)
 	}
-	d.origins[m.Subject] = s
-	return s
+	d.origins[m.Subject] = org
+	return org
 }
 
-// parse returns what the messages on a subject have in common, or nil if the subject has no
+// parseOrigin returns what the messages on a subject have in common, or nil if the subject has no
 // place in the fabric.
-func (d *decoder) parse(subject string) *origin {
+func (d *decoder) parseOrigin(subject string) *origin {
 	in := d.in
 	if from, ok := in.subj.ParsePeer(subject); ok {
 		return &origin{subject: subject, class: wire.ClassPeer, from: PID(from), to: in.cfg.pid}
@@ -247,38 +247,38 @@ func (d *decoder) parse(subject string) *origin {
 	return &origin{subject: subject, class: class, from: PID(from), to: Everyone, topic: topic, own: PID(from) == in.cfg.pid}
 }
 
-// linked takes in a message of class u that came on a link.
-func (d *decoder) linked(m *nats.Msg, s *origin, t wire.Tag) {
+// decodeLinked takes in a message of class u that came on a link.
+func (d *decoder) decodeLinked(m *nats.Msg, org *origin, t wire.Tag) {
 	in := d.in
 	if t.Kind == wire.KindProbe {
-		in.intake.Probe(string(s.from), t, in.cfg.peers.lifeOf(s.from), time.Now())
+		in.intake.Probe(string(org.from), t, in.cfg.peers.incarnationOf(org.from), time.Now())
 		return
 	}
-	l := in.intake.Find(string(s.from), t)
+	l := in.intake.Find(string(org.from), t)
 	if l == nil {
 		in.stray.Add(1)
 		return
 	}
-	s.framed = sourceOf(t.Nonce, s.framed)
-	d.room()
+	org.frameSource = sourceOf(t.Nonce, org.frameSource)
+	d.flushIfFull()
 	for a := l.Read(t, m, time.Now()); a.Next(); {
 		switch a.Result {
 		case intake.Message:
 			msg := d.add()
-			msg.fillLinked(in, s, &a.Item)
+			msg.fillLinked(in, org, &a.Item)
 			msg.large = a.Reserved
 			if a.HoldsWindow || a.Reserved {
-				msg.hold(l, s)
+				msg.setLink(l, org)
 			}
 			if d.full() {
 				a.Pause()
-				d.room()
+				d.flushIfFull()
 			}
 		case intake.Reply:
 			it := &a.Item
-			in.outcomes.answered(s.from, wire.Tag{Kind: it.Kind, Type: it.Type, ID: it.ID, Secret: it.Secret}, it.Data)
+			in.outcomes.handleReply(org.from, wire.Tag{Kind: it.Kind, Type: it.Type, ID: it.ID, Secret: it.Secret}, it.Data)
 		case intake.TooLarge:
-			in.tooLarge(s, &a.Item)
+			in.rejectTooLarge(org, &a.Item)
 		default:
 			in.dropLinked(m, a.Result, a.Err)
 		}
@@ -286,23 +286,23 @@ func (d *decoder) linked(m *nats.Msg, s *origin, t wire.Tag) {
 }
 
 // fillLinked makes a message of an item that came on a link from s. m is zero.
-func (m *Message) fillLinked(in *inbound, s *origin, it *wire.Item) {
+func (m *Message) fillLinked(in *inbound, org *origin, it *wire.Item) {
 	m.fill(it)
-	m.From, m.To, m.Mode, m.source = s.from, in.cfg.pid, Reliable, s.framed
+	m.From, m.To, m.Mode, m.source = org.from, in.cfg.pid, Reliable, org.frameSource
 	if it.Kind.AwaitsReply() {
 		m.Mode = modeOf(it.Kind)
-		m.ask(s.framed.nonce, &asked{replier: in.replier, kind: it.Kind, id: it.ID, secret: it.Secret, expiry: expiryOf(it.Wait)})
+		m.setReplyState(org.frameSource.nonce, &replyState{replier: in.replier, kind: it.Kind, id: it.ID, secret: it.Secret, senderDeadline: newSenderDeadline(it.Wait)})
 	}
 }
 
-// hold notes in m that m came on the link l. When the program takes m, Message.taken tells l.
-func (m *Message) hold(l *intake.Link, s *origin) {
-	if a := m.asked(); a != nil {
-		a.link = l
+// setLink notes in m that m came on the link l. When the program takes m, Message.taken tells l.
+func (m *Message) setLink(l *intake.Link, org *origin) {
+	if rs := m.replyState(); rs != nil {
+		rs.link = l
 		return
 	}
-	if s.held == nil || s.held.link != l {
-		s.held = &source{nonce: l.Nonce, link: l}
+	if org.linkSource == nil || org.linkSource.link != l {
+		org.linkSource = &msgSource{nonce: l.Nonce, link: l}
 	}
-	m.source = s.held
+	m.source = org.linkSource
 }

@@ -32,14 +32,14 @@ func FuzzReceive(f *testing.F) {
 	f.Add(p+"r.b.a.d012345.1-0123456789", "", "", "")
 	f.Add("", "", "", "")
 	f.Fuzz(func(t *testing.T, subject, reply, key, value string) {
-		c := newTestCourier()
-		d := newTestDecoder(c)
+		tp := newTestCourier()
+		d := newTestDecoder(tp)
 		m := &nats.Msg{Subject: subject, Reply: reply}
 		if key != "" {
 			m.Header = nats.Header{key: {value}}
 		}
-		c.inbound.onReply(m)
-		c.inbound.onBack(m)
+		tp.inbound.onReply(m)
+		tp.inbound.onReturn(m)
 		first := d.decoded(m)
 		again := d.decoded(m) // by what was remembered
 		if len(first) != len(again) || len(first) == 1 && first[0].ID != again[0].ID {
@@ -54,15 +54,15 @@ func FuzzReceive(f *testing.F) {
 		}
 		switch {
 		case got.From == External:
-			if got.IsRequest() && (got.asked().inbox != reply || !strings.HasPrefix(reply, "_INBOX.")) {
-				t.Errorf("answer to %q", got.asked().inbox)
+			if got.IsRequest() && (got.replyState().replyTo != reply || !strings.HasPrefix(reply, "_INBOX.")) {
+				t.Errorf("answer to %q", got.replyState().replyTo)
 			}
-		case got.asked() != nil:
+		case got.replyState() != nil:
 			to := "b"
 			if !strings.HasPrefix(subject, p+"u.") {
 				to = "_"
 			}
-			if want := p + "r." + string(got.From) + "." + to + "." + string(rune(got.asked().kind)) + got.asked().nonce + got.Type + got.asked().end(); want != reply && !strings.Contains(reply, ".g"+got.asked().nonce+".") {
+			if want := p + "r." + string(got.From) + "." + to + "." + string(rune(got.replyState().kind)) + got.replyState().nonce + got.Type + got.replyState().end(); want != reply && !strings.Contains(reply, ".g"+got.replyState().nonce+".") {
 				t.Errorf("reply %q is rebuilt as %q", reply, want)
 			}
 		}

@@ -19,7 +19,7 @@ func TestDeniedOnce(t *testing.T) {
 	s := startSecured(t, []string{"fab.c1.test.u.b.a", "fab.c1.test.b.a"}, "a")
 	v := viewWith("a", "b")
 	told := make(chan Undeliverable, 100)
-	a := startAs(t, s, "a", v, func(c *courierConfig) {
+	a := startAs(t, s, "a", v, func(c *transportConfig) {
 		c.noBatch = true // each request causes a report
 		c.onUndeliverable = func(u Undeliverable) { told <- u }
 	})
@@ -66,7 +66,7 @@ func TestDeniedAfterARequest(t *testing.T) {
 		m.Data = nil
 		mustSendMsg(t, ctx, a, &m)
 		wantTold(t, told, ErrPermission)
-		a.courier.close()
+		a.transport.close()
 	}
 }
 
@@ -80,7 +80,7 @@ func TestDeniedAnswer(t *testing.T) {
 	s := startSecured(t, []string{"fab.c1.test.r.a.b.>"}, "a", "b", "ext")
 	log := make(lines, 100)
 	a := startAs(t, s, "a", nil)
-	b := startAs(t, s, "b", nil, func(c *courierConfig) { c.logger = slog.New(slog.NewTextHandler(log, nil)) })
+	b := startAs(t, s, "b", nil, func(c *transportConfig) { c.logger = slog.New(slog.NewTextHandler(log, nil)) })
 	ctx := deadline(t)
 	expect := func(subject string) {
 		t.Helper()

@@ -46,9 +46,9 @@ import (
 // a deadline. When Drain has waited for 10 s, the node logs what Drain waits for. Drain may be called again, and then
 // waits for the first call.
 func (n *Node) Drain(ctx context.Context) error {
-	ctx, cancel := n.parting(ctx)
+	ctx, cancel := n.leaveContext(ctx)
 	defer cancel()
-	lost := n.courier.drain(ctx)
+	lost := n.transport.drain(ctx)
 	return errors.Join(lost, n.Leave(ctx)) // also if ctx has ended: the PID must be given back
 }
 
@@ -83,169 +83,169 @@ func (e *DrainError) Unwrap() error { return e.Err }
 // errUnflushed is what a drain reports if the server has not confirmed the messages that were sent last.
 var errUnflushed = fmt.Errorf("%w: some of what was sent last may be lost", ErrUnknownOutcome)
 
-// errDeserted is what a drain reports if it did not wait for messages because nobody receives them.
-var errDeserted = errors.New("nobody receives messages: the program never did, or has cancelled the contexts of those who did")
+// errNobodyReceives is what a drain reports if it did not wait for messages because nobody receives them.
+var errNobodyReceives = errors.New("nobody receives messages: the program never did, or has cancelled the contexts of those who did")
 
-// errCutShort is what a drain reports if handlers had to give up.
-var errCutShort = errors.New("handlers could not finish their messages")
+// errHandlersInterrupted is what a drain reports if handlers had to give up.
+var errHandlersInterrupted = errors.New("handlers could not finish their messages")
 
 // A workerState says whether one worker of Handle or Serve is handling a message now. The context of the worker's
 // handler has it as a value.
 type workerState struct {
-	of   *draining
-	busy atomic.Bool // a handler has begun and not returned
+	owner *drainState
+	busy  atomic.Bool // a handler has begun and not returned
 }
 
 type workerKey struct{}
 
 const (
-	// comeback is how long a drain waits for a new receiver after the last one was cancelled.
-	comeback = 100 * time.Millisecond
-	// debut is how long a drain waits for the first receiver, and for somebody who accepts a stream.
-	debut = 5 * time.Second
-	// patient is how long a drain waits before the log says for what.
-	patient = 10 * time.Second
+	// nextReceiverTimeout is how long a drain waits for a new receiver after the last one was cancelled.
+	nextReceiverTimeout = 100 * time.Millisecond
+	// firstReceiverTimeout is how long a drain waits for the first receiver, and for somebody who accepts a stream.
+	firstReceiverTimeout = 5 * time.Second
+	// drainLogDelay is how long a drain waits before the log says for what.
+	drainLogDelay = 10 * time.Second
 )
 
-// draining knows whether a node drains, and what Drain must wait for besides messages and streams.
-type draining struct {
-	*home
+// drainState knows whether a node drains, and what Drain must wait for besides messages and streams.
+type drainState struct {
+	*transportEnv
 
-	begun  atomic.Bool  // nothing new is sent
-	calls  atomic.Int64 // calls that wait for others: see enter
-	broken atomic.Int64 // messages that a drain kept from being handled: see cutShort
+	started     atomic.Bool  // nothing new is sent
+	calls       atomic.Int64 // calls that wait for others: see enter
+	interrupted atomic.Int64 // messages that a drain kept from being handled: see cutShort
 }
 
-// sendable returns why nothing can be sent, or nil.
-func (d *draining) sendable(ctx context.Context) error {
+// checkCanSend returns why nothing can be sent, or nil.
+func (d *drainState) checkCanSend(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	switch {
-	case d.work.Stopped():
+	case d.scope.Stopped():
 		return ErrClosed
-	case d.begun.Load() && !d.mayFinish(ctx):
+	case d.started.Load() && !d.inHandler(ctx):
 		return ErrDraining
 	}
 	return nil
 }
 
-// enter begins a call that waits for other processes. A drain waits until the caller calls leave. If enter returns
+// beginCall begins a call that waits for other processes. A drain waits until the caller calls leave. If enter returns
 // an error, the call does not count, and the caller must not call leave.
-func (d *draining) enter(ctx context.Context) error {
+func (d *drainState) beginCall(ctx context.Context) error {
 	d.calls.Add(1) // first, so that either this call sees the drain, or the drain sees this call
-	err := d.sendable(ctx)
+	err := d.checkCanSend(ctx)
 	if err != nil {
 		d.calls.Add(-1)
 	}
 	return err
 }
 
-// leave ends a call that enter began.
-func (d *draining) leave() { d.calls.Add(-1) }
+// endCall ends a call that enter began.
+func (d *drainState) endCall() { d.calls.Add(-1) }
 
-// mayFinish reports whether ctx belongs to a handler that is running. Such a handler may send while the node
+// inHandler reports whether ctx belongs to a handler that is running. Such a handler may send while the node
 // drains.
-func (d *draining) mayFinish(ctx context.Context) bool {
+func (d *drainState) inHandler(ctx context.Context) bool {
 	e, _ := ctx.Value(workerKey{}).(*workerState)
-	return e != nil && e.of == d && e.busy.Load()
+	return e != nil && e.owner == d && e.busy.Load()
 }
 
-// cutShort takes in the result of a handler. It counts m if the error means that m is lost because the node drains.
-func (d *draining) cutShort(m *Message, err error) {
-	if err != nil && d.begun.Load() && m.asked() == nil &&
+// countInterrupted takes in the result of a handler. It counts m if the error means that m is lost because the node drains.
+func (d *drainState) countInterrupted(m *Message, err error) {
+	if err != nil && d.started.Load() && m.replyState() == nil &&
 		(errors.Is(err, ErrDraining) || errors.Is(err, ErrClosed) || errors.Is(err, context.Canceled)) {
-		d.broken.Add(1)
+		d.interrupted.Add(1)
 	}
 }
 
 // drain waits until nothing is under way, or returns a DrainError.
-func (c *courier) drain(ctx context.Context) error {
+func (tp *transport) drain(ctx context.Context) error {
 	var lost DrainError
 	var err error
-	if c.draining.begun.Swap(true) { // another call drains, and reports what was lost: wait for it
+	if tp.draining.started.Swap(true) { // another call drains, and reports what was lost: wait for it
 		select {
-		case <-c.work.Done:
+		case <-tp.scope.Done:
 			return nil
 		case <-ctx.Done():
 			err = context.Cause(ctx)
 		}
 	}
-	defer time.AfterFunc(patient, c.explainDrain).Stop()
+	defer time.AfterFunc(drainLogDelay, tp.logDrainState).Stop()
 	if err == nil {
-		err = c.poll(ctx, func() bool { return c.underway() == 0 })
-	}
-	if err == nil {
-		err = c.empty(ctx, &lost)
-	}
-	if err == nil && c.mailbox != nil {
-		err = c.mailbox.Stop(ctx)
+		err = tp.poll(ctx, func() bool { return tp.inflight() == 0 })
 	}
 	if err == nil {
-		err = c.stopIntake(ctx)
+		err = tp.flushAll(ctx, &lost)
+	}
+	if err == nil && tp.mailbox != nil {
+		err = tp.mailbox.Stop(ctx)
 	}
 	if err == nil {
-		c.inbound.inbox.takeAllMail() // otherwise handled could not see that nobody receives it
-		err = c.handled(ctx, &lost)
+		err = tp.stopIntake(ctx)
 	}
 	if err == nil {
-		err = c.empty(ctx, &lost) // what handlers sent on links, such as large answers, must arrive, too
+		tp.inbound.inbox.acceptAllMail() // otherwise handled could not see that nobody receives it
+		err = tp.awaitHandled(ctx, &lost)
 	}
-	if err == nil && c.draining.broken.Load() > 0 {
-		lost.Err = both(lost.Err, errCutShort)
+	if err == nil {
+		err = tp.flushAll(ctx, &lost) // what handlers sent on links, such as large answers, must arrive, too
+	}
+	if err == nil && tp.draining.interrupted.Load() > 0 {
+		lost.Err = joinErrors(lost.Err, errHandlersInterrupted)
 	}
 	if err == nil && lost.Err == nil {
 		return nil
 	}
-	lost.Err = both(err, lost.Err)
-	if c.out.Unflushed() {
-		lost.Err = both(lost.Err, errUnflushed)
+	lost.Err = joinErrors(err, lost.Err)
+	if tp.out.Unflushed() {
+		lost.Err = joinErrors(lost.Err, errUnflushed)
 	}
-	if c.cfg.onUndeliverable == nil { // add those that no Flush has reported
-		lost.Undeliverable += int(c.outcomes.clerk.count.Load() - c.outcomes.clerk.told.Load())
+	if tp.cfg.onUndeliverable == nil { // add those that no Flush has reported
+		lost.Undeliverable += int(tp.outcomes.bounces.count.Load() - tp.outcomes.bounces.reported.Load())
 	}
-	lost.Unsent, lost.Unhandled, lost.Unacknowledged = c.out.Buffered(), c.unhandled()+int(c.draining.broken.Load()), c.underway()
-	for _, l := range c.out.Links() {
+	lost.Unsent, lost.Unhandled, lost.Unacknowledged = tp.out.Buffered(), tp.unhandled()+int(tp.draining.interrupted.Load()), tp.inflight()
+	for _, l := range tp.out.Links() {
 		lost.Unacknowledged += l.Unacknowledged() // without what a call awaits
 	}
 	return &lost
 }
 
-// explainDrain logs what a drain waits for.
-func (c *courier) explainDrain() {
-	c.log.Info("drain waits", "pid", c.cfg.pid, "connected", c.nc.IsConnected(), "unsent", c.out.Buffered(),
-		"calls and streams to others", c.underway(), "unhandled messages and streams", c.unhandled())
+// logDrainState logs what a drain waits for.
+func (tp *transport) logDrainState() {
+	tp.log.Info("drain waits", "pid", tp.cfg.pid, "connected", tp.nc.IsConnected(), "unsent", tp.out.Buffered(),
+		"calls and streams to others", tp.inflight(), "unhandled messages and streams", tp.unhandled())
 }
 
-// handled waits until all messages and streams that came are handled, except those that nobody receives. If there
+// awaitHandled waits until all messages and streams that came are handled, except those that nobody receives. If there
 // are such messages or streams, it notes that in lost.
-func (c *courier) handled(ctx context.Context, lost *DrainError) error {
+func (tp *transport) awaitHandled(ctx context.Context, lost *DrainError) error {
 	var since time.Time // since when there is something that nobody receives; zero if there is nothing
-	err := c.poll(ctx, func() bool {
-		waiting, wait := c.unhandled(), comeback
-		deserted, begun := c.inbound.inbox.deserted()
-		streams := len(c.links.intake.Streams())
-		if deserted += streams; !begun || streams > 0 {
-			wait = debut
+	err := tp.poll(ctx, func() bool {
+		waiting, wait := tp.unhandled(), nextReceiverTimeout
+		orphaned, begun := tp.inbound.inbox.orphaned()
+		streams := len(tp.links.intake.Streams())
+		if orphaned += streams; !begun || streams > 0 {
+			wait = firstReceiverTimeout
 		}
 		switch {
-		case deserted == 0:
+		case orphaned == 0:
 			since = time.Time{}
 		case since.IsZero():
 			since = time.Now()
 		}
-		return waiting == deserted && (deserted == 0 || time.Since(since) > wait)
+		return waiting == orphaned && (orphaned == 0 || time.Since(since) > wait)
 	})
 	if err == nil && !since.IsZero() {
-		lost.Err = both(lost.Err, errDeserted)
+		lost.Err = joinErrors(lost.Err, errNobodyReceives)
 	}
 	return err
 }
 
-// underway returns how many calls have not returned, plus how many streams of this node are not closed.
-func (c *courier) underway() int {
-	n := int(c.draining.calls.Load())
-	for _, l := range c.out.Links() {
+// inflight returns how many calls have not returned, plus how many streams of this node are not closed.
+func (tp *transport) inflight() int {
+	n := int(tp.draining.calls.Load())
+	for _, l := range tp.out.Links() {
 		if l.IsStream() {
 			n++
 		}
@@ -253,21 +253,21 @@ func (c *courier) underway() int {
 	return n
 }
 
-// empty waits until everything that was sent is processed. If the connection is broken, it waits until that
+// flushAll waits until everything that was sent is processed. If the connection is broken, it waits until that
 // is back. It notes in lost how many messages had no receiver, and whether a broken connection may have lost
 // some.
-func (c *courier) empty(ctx context.Context, lost *DrainError) error {
+func (tp *transport) flushAll(ctx context.Context, lost *DrainError) error {
 	for {
-		err := c.poll(ctx, func() bool { return c.out.Buffered() == 0 && c.nc.IsConnected() })
+		err := tp.poll(ctx, func() bool { return tp.out.Buffered() == 0 && tp.nc.IsConnected() })
 		if err == nil {
 			var found call.Result
-			if found, err = c.outcomes.processed(ctx); c.cfg.onUndeliverable == nil {
+			if found, err = tp.outcomes.flush(ctx); tp.cfg.onUndeliverable == nil {
 				lost.Undeliverable += found.Messages
-				lost.Err = both(lost.Err, found.Err)
+				lost.Err = joinErrors(lost.Err, found.Err)
 			}
 		}
-		if err == errBroken && !errors.Is(lost.Err, errBroken) {
-			lost.Err = both(errBroken, lost.Err)
+		if err == errConnBroke && !errors.Is(lost.Err, errConnBroke) {
+			lost.Err = joinErrors(errConnBroke, lost.Err)
 		}
 		switch {
 		case err == nil:
@@ -282,61 +282,61 @@ func (c *courier) empty(ctx context.Context, lost *DrainError) error {
 
 // stopIntake ends the subscriptions that lead to the inbox and to services. It waits until everything that the server
 // had sent before is in the inbox, or in the queues of the services. If the connection breaks, nothing more comes.
-func (c *courier) stopIntake(ctx context.Context) error {
-	if c.inbound.off || c.inbound.ended.Swap(true) {
+func (tp *transport) stopIntake(ctx context.Context) error {
+	if tp.inbound.off || tp.inbound.stopped.Swap(true) {
 		return nil
 	}
-	c.services.drain()
-	c.work.DrainChans()
+	tp.services.drain()
+	tp.scope.DrainChans()
 	flush, cancel := context.WithTimeout(ctx, DefaultRequestTimeout)
 	defer cancel()
-	if err := conn.Flush(flush, c.nc); err != nil && !errors.Is(err, ErrDisconnected) {
+	if err := conn.Flush(flush, tp.nc); err != nil && !errors.Is(err, ErrDisconnected) {
 		return err
 	}
-	c.services.awaitEnd(flush)
-	return c.inbound.emptied(ctx)
+	tp.services.awaitEnd(flush)
+	return tp.inbound.awaitDispatched(ctx)
 }
 
-// departTimeout bounds each wait of a node that leaves: in handOut for its own queue, and in depart for the
+// leaveStepTimeout bounds each wait of a node that leaves: in handOut for its own queue, and in depart for the
 // server.
-const departTimeout = time.Second
+const leaveStepTimeout = time.Second
 
-// handOut waits until the connection has everything that is queued, above all answers. Other processes count
+// awaitPublished waits until the connection has everything that is queued, above all answers. Other processes count
 // on getting them before they learn that the node has left.
-func (c *courier) handOut(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, departTimeout)
+func (tp *transport) awaitPublished(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, leaveStepTimeout)
 	defer cancel()
-	_ = c.poll(ctx, c.out.Idle)
+	_ = tp.poll(ctx, tp.out.Idle)
 }
 
-// depart makes the server send nothing more to the inbox and to services. If the sender of a message that
+// rejectWaiting makes the server send nothing more to the inbox and to services. If the sender of a message that
 // nobody has taken yet awaits an answer, depart refuses the message, so that the sender does not wait in
 // vain. Processes that ask later hear from the server that nobody is there. Messages that are being handled
 // go on.
-func (c *courier) depart(ctx context.Context) {
-	if c.inbound.off || ctx.Err() != nil || !c.nc.IsConnected() {
+func (tp *transport) rejectWaiting(ctx context.Context) {
+	if tp.inbound.off || ctx.Err() != nil || !tp.nc.IsConnected() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, departTimeout)
+	ctx, cancel := context.WithTimeout(ctx, leaveStepTimeout)
 	defer cancel()
-	if err := c.stopIntake(ctx); err != nil {
-		c.log.Debug("the server did not confirm that nothing more is wanted", "pid", c.cfg.pid, "err", err)
+	if err := tp.stopIntake(ctx); err != nil {
+		tp.log.Debug("the server did not confirm that nothing more is wanted", "pid", tp.cfg.pid, "err", err)
 	}
-	for _, q := range append(c.services.inboxes(), c.inbound.inbox) {
-		for _, m := range q.abandon() {
-			m.taken()
-			c.notices.add(notice{m: m, refused: true})
+	for _, q := range append(tp.services.inboxes(), tp.inbound.inbox) {
+		for _, m := range q.rejectAwaited() {
+			m.releaseLink()
+			tp.notices.add(notice{m: m, refused: true})
 		}
 	}
-	_ = c.poll(ctx, c.notices.queue.Idle) // if this fails, the senders wait until their deadlines
+	_ = tp.poll(ctx, tp.notices.queue.Idle) // if this fails, the senders wait until their deadlines
 }
 
 // unhandled returns how many messages wait to be received or are being handled, plus how many streams to this
 // node are not closed.
-func (c *courier) unhandled() int {
-	n := c.inbound.inbox.unhandled() + c.services.unhandled() + c.links.intake.OpenStreams()
-	if c.mailbox != nil {
-		n += c.mailbox.InHand()
+func (tp *transport) unhandled() int {
+	n := tp.inbound.inbox.unhandled() + tp.services.unhandled() + tp.links.intake.OpenStreams()
+	if tp.mailbox != nil {
+		n += tp.mailbox.InHand()
 	}
 	return n
 }

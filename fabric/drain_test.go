@@ -62,7 +62,7 @@ func TestRequestAfterLeave(t *testing.T) {
 		})
 		began := time.Now()
 		natstest.Check(t, b.Leave(ctx))
-		inTime := time.Since(began) < departTimeout // else it may have gone without the server's word
+		inTime := time.Since(began) < leaveStepTimeout // else it may have gone without the server's word
 		if inTime {
 			judged++
 		}
@@ -89,7 +89,7 @@ func TestRequestAfterLeave(t *testing.T) {
 		<-handled
 	}
 	if judged == 0 && !t.Failed() {
-		t.Errorf("of %d times, Leave never took less than %v", rounds, departTimeout)
+		t.Errorf("of %d times, Leave never took less than %v", rounds, leaveStepTimeout)
 	}
 }
 
@@ -97,10 +97,10 @@ func TestRequestAfterLeave(t *testing.T) {
 func TestSendBesideClose(t *testing.T) {
 	a, b := pair(t, startServer(t))
 	to := mustDest(t, a, "b")
-	a.courier.close()
+	a.transport.close()
 	const total = 100
 	for id := range uint64(total) {
-		natstest.Check(t, a.courier.outbound.post(to, &publish.Outgoing{Kind: wire.KindSend, ID: id + 1}))
+		natstest.Check(t, a.transport.outbound.post(to, &publish.Outgoing{Kind: wire.KindSend, ID: id + 1}))
 	}
 	for id := range uint64(total) {
 		if m := receive(t, b); m.ID != id+1 {
@@ -119,7 +119,7 @@ func TestDrainAwaitsServices(t *testing.T) {
 			}
 		})
 		a := startNode(t, s.Connect(), "a", nil, nil)
-		b := startNode(t, s.Connect(), "b", nil, func(c *courierConfig) { c.logger = log })
+		b := startNode(t, s.Connect(), "b", nil, func(c *transportConfig) { c.logger = log })
 		ctx := deadline(t)
 		serve(t, b, "mail", 1, func(context.Context, *Message) ([]byte, error) { return nil, nil })
 		natstest.Check(t, s.Connect().Publish("fab.c1.test.q.mail.x", nil))
@@ -130,7 +130,7 @@ func TestDrainAwaitsServices(t *testing.T) {
 			answered <- err
 		}()
 		synctest.Wait()
-		go func() { drained <- b.courier.drain(ctx) }()
+		go func() { drained <- b.transport.drain(ctx) }()
 		time.Sleep(time.Second) // in fake time
 		select {
 		case err := <-drained:
@@ -163,7 +163,7 @@ func TestBreakWhileSubscribing(t *testing.T) {
 		if !errors.Is(err, ErrDisconnected) || errors.Is(err, ErrClosed) {
 			t.Errorf("JoinTopic = %v, want ErrDisconnected", err)
 		}
-		if err := broken(func() error { return n.courier.stopIntake(ctx) }); err != nil {
+		if err := broken(func() error { return n.transport.stopIntake(ctx) }); err != nil {
 			t.Errorf("the drain ends with %v", err)
 		}
 	})

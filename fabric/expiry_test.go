@@ -10,19 +10,19 @@ import (
 // message has waited for most of that time already.
 func TestPace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var p pace
+		var p latencyEstimate
 		from := func(wait time.Duration) *Message {
 			m := new(Message)
-			m.ask("", &asked{expiry: expiryOf(uint64(wait.Milliseconds()))})
+			m.setReplyState("", &replyState{senderDeadline: newSenderDeadline(uint64(wait.Milliseconds()))})
 			return m
 		}
 		for range 100 {
-			began, late := p.late(from(time.Second))
+			began, late := p.tooLate(from(time.Second))
 			if late {
 				t.Fatal("a new message is late")
 			}
 			time.Sleep(100 * time.Millisecond)
-			p.note(began)
+			p.record(began)
 		}
 		for _, c := range []struct {
 			wait, waited time.Duration
@@ -36,15 +36,15 @@ func TestPace(t *testing.T) {
 		} {
 			m := from(c.wait)
 			time.Sleep(c.waited)
-			if _, late := p.late(m); late != c.late {
+			if _, late := p.tooLate(m); late != c.late {
 				t.Errorf("its sender waits %v, %v have passed: late %v", c.wait, c.waited, late)
 			}
 		}
-		p.note(time.Now().Add(-time.Minute)) // it says nothing about the others
-		if usual := p.usual(); usual > 300*time.Millisecond {
+		p.record(time.Now().Add(-time.Minute)) // it says nothing about the others
+		if usual := p.upperBound(); usual > 300*time.Millisecond {
 			t.Errorf("after one that took a minute, %v are usual", usual)
 		}
-		if began, late := p.late(new(Message)); late || !began.IsZero() {
+		if began, late := p.tooLate(new(Message)); late || !began.IsZero() {
 			t.Error("a message is late that nobody waits for")
 		}
 	})

@@ -36,25 +36,25 @@ import (
 // If ctx ends first, the error wraps the cause. If ctx has no deadline, Flush gives up when it has seen no progress for
 // [DefaultRequestTimeout]. The next Flush then reports the undeliverable messages.
 func (n *Node) Flush(ctx context.Context) error {
-	found, err := n.courier.outcomes.processed(ctx)
-	return both(err, found.Err)
+	found, err := n.transport.outcomes.flush(ctx)
+	return joinErrors(err, found.Err)
 }
 
-// both is like errors.Join, but if only one error is not nil, it returns that error itself.
-func both(err, other error) error {
+// joinErrors is like errors.Join, but if only one error is not nil, it returns that error itself.
+func joinErrors(err, other error) error {
 	if err == nil || other == nil {
 		return cmp.Or(err, other)
 	}
 	return errors.Join(err, other)
 }
 
-// processed does what Flush does, but returns two results: found has the undeliverable messages, and err is
+// flush does what Flush does, but returns two results: found has the undeliverable messages, and err is
 // why others may be lost.
-func (o *outcomes) processed(ctx context.Context) (found call.Result, err error) {
+func (o *outcomeRouter) flush(ctx context.Context) (found call.Result, err error) {
 	if ctx.Err() != nil {
 		return found, fmt.Errorf("flush: %w", context.Cause(ctx))
 	}
-	if o.work.Stopped() {
+	if o.scope.Stopped() {
 		return found, fmt.Errorf("flush: %w", ErrClosed)
 	}
 	if err := o.out.AwaitAcked(ctx); err != nil {
@@ -70,59 +70,59 @@ func (o *outcomes) processed(ctx context.Context) (found call.Result, err error)
 	if err != nil {
 		return found, fmt.Errorf("flush: the server has not processed everything: %w", err)
 	}
-	if a.Err == errBroken {
+	if a.Err == errConnBroke {
 		if o.nc.IsConnected() && o.nc.Stats().Reconnects == number {
-			return o.processed(ctx) // it was the bucket's connection that broke
+			return o.flush(ctx) // it was the bucket's connection that broke
 		}
 		o.out.MarkerDone(w.ID)
-		return found, errBroken
+		return found, errConnBroke
 	}
 	if o.out.MarkerDone(w.ID) {
-		err = errBroken
+		err = errConnBroke
 	}
 	return a, err
 }
 
-// A clerk finds out why messages had no receiver, and reports it. It takes the messages one
+// A bounceReporter finds out why messages had no receiver, and reports it. It takes the messages one
 // after the other, in the order of the server's 503s. A flush marker has its place in that
 // order: the server answers the messages before the marker first, and then passes the marker on.
-type clerk struct {
-	*home
+type bounceReporter struct {
+	*transportEnv
 	flushes *call.Table
 
-	count atomic.Uint64 // of undeliverable messages
-	told  atomic.Uint64 // how many of these a Flush has reported
-	queue *wake.Queue[entry]
+	count    atomic.Uint64 // of undeliverable messages
+	reported atomic.Uint64 // how many of these a Flush has reported
+	queue    *wake.Queue[bounceItem]
 
-	mu       sync.Mutex            // guards the fields below
-	unlisted tally                 // undeliverable messages for which the queue or kept had no room
-	due      map[string]dueDenials // by subject
+	mu       sync.Mutex                 // guards the fields below
+	unlisted bounceCounts               // undeliverable messages for which the queue or kept had no room
+	denials  map[string]expectedDenials // by subject
 
 	kept []error // what the next Flush reports; only run uses it
 }
 
-// categories are the reasons why messages are undeliverable. A message counts for the first one that
+// bounceCategories are the reasons why messages are undeliverable. A message counts for the first one that
 // its error wraps. ErrUnknownOutcome is first, because the error of a message that may have arrived can
 // also wrap the reason why it was given up. ErrUnreachable is last: it also counts the messages whose
 // reason is not known, because it is the likeliest one.
-var categories = [...]error{
+var bounceCategories = [...]error{
 	ErrUnknownOutcome, ErrNoPeer, ErrNoReceiver, ErrInboxFull, ErrDisconnected, ErrTooLarge, ErrNotUnderstood, ErrPermission, ErrUnreachable,
 }
 
-// A tally counts messages by category.
-type tally [len(categories)]uint64
+// A bounceCounts counts messages by category.
+type bounceCounts [len(bounceCategories)]uint64
 
 // add counts a message that is undeliverable because of err. err is nil if the reason is not known.
-func (n *tally) add(err error) {
+func (n *bounceCounts) add(err error) {
 	i := 0
-	for i < len(categories)-1 && !errors.Is(err, categories[i]) {
+	for i < len(bounceCategories)-1 && !errors.Is(err, bounceCategories[i]) {
 		i++
 	}
 	n[i]++
 }
 
-// An entry is an undeliverable message or a flush marker that came back.
-type entry struct {
+// A bounceItem is an undeliverable message or a flush marker that came back.
+type bounceItem struct {
 	to    PID
 	id    uint64
 	err   error // nil: to be found out
@@ -130,88 +130,88 @@ type entry struct {
 }
 
 const (
-	// maxQueue bounds the messages that wait until their reason is found. They wait while the
+	// maxQueuedBounces bounds the messages that wait until their reason is found. They wait while the
 	// clerk reads the bucket, or while OnUndeliverable does not return. Further messages are
 	// only counted, as unreachable if their reason is not known.
-	maxQueue = 65_536
-	// maxKept bounds the errors that one Flush joins; the others are counted in it.
-	maxKept = 1024
+	maxQueuedBounces = 65_536
+	// maxListedBounces bounds the errors that one Flush joins; the others are counted in it.
+	maxListedBounces = 1024
 )
 
 // add queues e for run. It does not block.
-func (k *clerk) add(e entry) {
+func (r *bounceReporter) add(e bounceItem) {
 	if e.flush != nil {
-		k.queue.Add(e)
+		r.queue.Add(e)
 		return
 	}
-	k.count.Add(1)
-	if !k.queue.Offer(e, maxQueue) {
-		k.omit(e.err)
+	r.count.Add(1)
+	if !r.queue.Offer(e, maxQueuedBounces) {
+		r.countUnlisted(e.err)
 	}
 }
 
-// omit counts a message that the next Flush does not list.
-func (k *clerk) omit(err error) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.unlisted.add(err)
+// countUnlisted counts a message that the next Flush does not list.
+func (r *bounceReporter) countUnlisted(err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.unlisted.add(err)
 }
 
 // run finds out why the queued messages had no receiver, and reports them, until the node closes.
-func (k *clerk) run() {
-	k.queue.Run(k.work.Done, func(batch []entry) {
+func (r *bounceReporter) run() {
+	r.queue.Run(r.scope.Done, func(batch []bounceItem) {
 		reasons := make(map[PID]error) // one read of a PID's claim serves all messages to that PID
 		for _, e := range batch {
 			switch {
-			case k.work.Stopped():
+			case r.scope.Stopped():
 				return
 			case e.flush != nil:
-				k.report(*e.flush)
+				r.completeFlush(*e.flush)
 				continue
 			case e.err == nil && reasons[e.to] == nil:
-				reasons[e.to] = k.verdict(k.work.Ctx, e.to)
+				reasons[e.to] = r.bounceReason(r.scope.Ctx, e.to)
 			}
-			k.keep(Undeliverable{To: e.to, ID: e.id, Err: cmp.Or(e.err, reasons[e.to])})
+			r.record(Undeliverable{To: e.to, ID: e.id, Err: cmp.Or(e.err, reasons[e.to])})
 		}
 	})
 }
 
-// keep remembers u for the next Flush and tells the user of it.
-func (k *clerk) keep(u Undeliverable) {
-	if len(k.kept) < maxKept {
-		k.kept = append(k.kept, u)
+// record remembers u for the next Flush and tells the user of it.
+func (r *bounceReporter) record(u Undeliverable) {
+	if len(r.kept) < maxListedBounces {
+		r.kept = append(r.kept, u)
 	} else {
-		k.omit(u.Err)
+		r.countUnlisted(u.Err)
 	}
-	k.log.Debug("message undeliverable", "pid", k.cfg.pid, "to", u.To, "id", u.ID, "err", u.Err)
-	if f := k.cfg.onUndeliverable; f != nil {
+	r.log.Debug("message undeliverable", "pid", r.cfg.pid, "to", u.To, "id", u.ID, "err", u.Err)
+	if f := r.cfg.onUndeliverable; f != nil {
 		f(u)
 	}
 }
 
-// report gives the undeliverable messages to the Flush that sent marker. If that Flush does not
+// completeFlush gives the undeliverable messages to the Flush that sent marker. If that Flush does not
 // wait any more, they are kept for the next one.
-func (k *clerk) report(marker wire.Tag) {
-	w := k.flushes.Match(marker, string(k.cfg.pid))
+func (r *bounceReporter) completeFlush(marker wire.Tag) {
+	w := r.flushes.Match(marker, string(r.cfg.pid))
 	if w == nil {
 		return
 	}
-	k.mu.Lock()
-	unlisted := k.unlisted
-	k.unlisted = tally{}
-	k.mu.Unlock()
-	messages := len(k.kept)
-	for i, category := range categories {
+	r.mu.Lock()
+	unlisted := r.unlisted
+	r.unlisted = bounceCounts{}
+	r.mu.Unlock()
+	messages := len(r.kept)
+	for i, category := range bounceCategories {
 		if n := unlisted[i]; n > 0 {
 			messages += int(n)
-			k.kept = append(k.kept, fmt.Errorf("%d more messages: %w", n, category))
+			r.kept = append(r.kept, fmt.Errorf("%d more messages: %w", n, category))
 		}
 	}
-	k.told.Add(uint64(messages))
-	w.Result <- call.Result{Err: errors.Join(k.kept...), Messages: messages}
-	k.kept = nil
+	r.reported.Add(uint64(messages))
+	w.Result <- call.Result{Err: errors.Join(r.kept...), Messages: messages}
+	r.kept = nil
 }
 
-// goneTimeout bounds one read of a PID's claim, made to tell ErrNoPeer from
+// claimReadTimeout bounds one read of a PID's claim, made to tell ErrNoPeer from
 // ErrUnreachable.
-const goneTimeout = 2 * time.Second
+const claimReadTimeout = 2 * time.Second

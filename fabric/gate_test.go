@@ -34,25 +34,25 @@ func TestGateLeavesRoom(t *testing.T) {
 			s := startServerWith(t, &server.Options{TLSConfig: tt.server, TLSTimeout: 20})
 			g := new(conn.Gate)
 			nc := connect(t, s, append(tt.client, func(o *nats.Options) error { g.Install(o); return nil })...)
-			b := startNode(t, nc, "b", nil, func(c *courierConfig) { c.gate = g })
+			b := startNode(t, nc, "b", nil, func(c *transportConfig) { c.gate = g })
 			plain := connect(t, s, tt.client...)
-			q := b.courier.inbound.inbox
+			q := b.transport.inbound.inbox
 			q.mu.Lock() // the dispatcher stops at its next batch
 			for range count {
 				natstest.Publish(t, plain, "fab.c1.test.u.b.ext", nil)
 			}
 			natstest.Flush(t, plain)
-			for ctx := deadline(t); !g.Paused() && b.courier.work.Dropped() == 0; {
+			for ctx := deadline(t); !g.Paused() && b.transport.scope.Dropped() == 0; {
 				if ctx.Err() != nil {
 					t.Fatal("the gate is still open")
 				}
 			}
-			held := len(b.courier.inbound.ch)
+			held := len(b.transport.inbound.ch)
 			q.mu.Unlock()
 			for range count {
 				receive(t, b)
 			}
-			if n := b.courier.work.Dropped(); n != 0 || held > conn.GateCap*9/10 {
+			if n := b.transport.scope.Dropped(); n != 0 || held > conn.GateCap*9/10 {
 				t.Errorf("%d messages in a channel of %d, nats.go dropped %d", held, conn.GateCap, n)
 			}
 		})

@@ -14,12 +14,12 @@ import (
 )
 
 // hold has n queue what it sends, until release is called.
-func hold(n *Node) (release func()) { return n.courier.out.Hold() }
+func hold(n *Node) (release func()) { return n.transport.out.Hold() }
 
 // awaitQueued waits until n has queued so many messages.
 func awaitQueued(t *testing.T, n *Node, messages int) {
 	t.Helper()
-	natstest.Check(t, n.courier.poll(deadline(t), func() bool { return n.courier.out.Queued() == messages }))
+	natstest.Check(t, n.transport.poll(deadline(t), func() bool { return n.transport.out.Queued() == messages }))
 }
 
 // TestGathered: requests, messages to be acknowledged and their answers share publishes,
@@ -54,7 +54,7 @@ func TestGathered(t *testing.T) {
 	release()
 	for range callers {
 		m := receive(t, b)
-		if m.IsRequest() != (m.Type == "T") || m.IsRequest() == (m.Mode == Acked) || m.From != "a" || m.Epoch() != a.courier.nonce {
+		if m.IsRequest() != (m.Type == "T") || m.IsRequest() == (m.Mode == Acked) || m.From != "a" || m.Epoch() != a.transport.nonce {
 			t.Errorf("received %+v", m)
 		}
 		if m.IsRequest() {
@@ -144,7 +144,7 @@ func TestGatheredNobody(t *testing.T) {
 			t.Errorf("Request = %v, want ErrNoPeer", err)
 		}
 	}
-	if n := a.courier.outcomes.calls.Len(); n != 0 {
+	if n := a.transport.outcomes.calls.Len(); n != 0 {
 		t.Errorf("%d calls are left", n)
 	}
 }
@@ -159,7 +159,7 @@ func TestGatheredNotPublished(t *testing.T) {
 		go func() { _, err := a.Request(ctx, "b", nil); errs <- err }()
 	}
 	awaitQueued(t, a, cap(errs))
-	a.courier.nc.Close()
+	a.transport.nc.Close()
 	release()
 	for range cap(errs) {
 		if err := <-errs; !errors.Is(err, ErrConnClosed) {
@@ -186,7 +186,7 @@ func TestGatheredForged(t *testing.T) {
 		got <- string(m.Data)
 	}()
 	m := receive(t, b)
-	id, secret, nonce := m.asked().id, m.asked().secret, m.asked().nonce
+	id, secret, nonce := m.replyState().id, m.replyState().secret, m.replyState().nonce
 	frame := func(items ...wire.Item) (f []byte) {
 		for i := range items {
 			items[i].Data = []byte("forged")

@@ -30,26 +30,26 @@ const maxErrorText = 8 << 10
 // [Message.Done] with the error, which may be nil: a sender that awaits the handling is told in
 // either case. Handle does not recover a panic in f.
 func (n *Node) Handle(ctx context.Context, workers int, f func(context.Context, *Message) ([]byte, error)) error {
-	return n.courier.workers.handle(ctx, n.courier.inbound.inbox, workers, f)
+	return n.transport.handlers.handle(ctx, n.transport.inbound.inbox, workers, f)
 }
 
 type handler func(context.Context, *Message) ([]byte, error)
 
-// workers calls the program's functions with messages.
-type workers struct {
-	*home
-	draining *draining
-	notices  *notices
+// handlerRunner calls the program's functions with messages.
+type handlerRunner struct {
+	*transportEnv
+	draining *drainState
+	notices  *noticeSender
 	inbox    *inbox // of the node
 
 	expired atomic.Uint64 // messages whose senders stopped waiting before a handler began
 }
 
 // handle is Handle for the messages in q.
-func (w *workers) handle(ctx context.Context, q *inbox, workers int, f handler) error {
+func (w *handlerRunner) handle(ctx context.Context, q *inbox, workers int, f handler) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	stop := context.AfterFunc(w.work.Ctx, func() { cancel(ErrClosed) })
+	stop := context.AfterFunc(w.scope.Ctx, func() { cancel(ErrClosed) })
 	defer stop()
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -61,54 +61,54 @@ func (w *workers) handle(ctx context.Context, q *inbox, workers int, f handler) 
 
 // worker takes messages from q and handles them, one after the other. When the node closes, worker leaves the
 // remaining messages in q, because it could not answer them any more.
-func (w *workers) worker(ctx context.Context, q *inbox, f handler) error {
-	e := &workerState{of: w.draining}
-	ctx = context.WithValue(ctx, workerKey{}, e)
+func (w *handlerRunner) worker(ctx context.Context, q *inbox, f handler) error {
+	state := &workerState{owner: w.draining}
+	ctx = context.WithValue(ctx, workerKey{}, state)
 	for {
-		if w.work.Stopped() {
+		if w.scope.Stopped() {
 			return ErrClosed
 		}
-		m, err := q.take(ctx, w.work.Done, nil, true)
+		m, err := q.take(ctx, w.scope.Done, nil, true)
 		if err != nil {
 			return err
 		}
-		if began, late := w.late(q, m); !late {
-			e.busy.Store(true)
+		if began, late := w.dropIfLate(q, m); !late {
+			state.busy.Store(true)
 			data, err := f(ctx, m)
-			e.busy.Store(false)
-			q.pace.note(began)
-			w.draining.cutShort(m, err)
+			state.busy.Store(false)
+			q.latency.record(began)
+			w.draining.countInterrupted(m, err)
 			if err != nil && ctx.Err() != nil && m.isMail() {
-				m.giveBack() // the context of the handler ended before the handler was done
+				m.returnMail() // the context of the handler ended before the handler was done
 			} else {
 				w.finish(m, data, err)
 			}
 		}
 		if !m.isMail() {
-			q.working.Add(-1)
+			q.handling.Add(-1)
 		}
 	}
 }
 
 // finish tells the sender of m the handler's result, if the sender awaits it. It logs the error of a
 // handler if m is not a request.
-func (w *workers) finish(m *Message, data []byte, err error) {
+func (w *handlerRunner) finish(m *Message, data []byte, err error) {
 	var sent error
 	switch {
 	case m.IsRequest() && err == nil:
-		sent = m.respond(w.work.Ctx, wire.KindReply, "", data)
+		sent = m.replyWithRetry(w.scope.Ctx, wire.KindReply, "", data)
 		if errors.Is(sent, ErrTooLarge) {
 			code, text := errorText(sent)
-			sent = m.respond(w.work.Ctx, wire.KindError, code, text)
+			sent = m.replyWithRetry(w.scope.Ctx, wire.KindError, code, text)
 		}
 	case m.IsRequest():
 		code, text := errorText(err)
-		sent = m.respond(w.work.Ctx, wire.KindError, code, text)
+		sent = m.replyWithRetry(w.scope.Ctx, wire.KindError, code, text)
 	default:
 		if err != nil {
 			w.log.Warn("handler failed", "pid", w.cfg.pid, "from", m.From, "id", m.ID, "err", err)
 		}
-		sent = m.Done(w.work.Ctx, err)
+		sent = m.Done(w.scope.Ctx, err)
 	}
 	if sent != nil && !errors.Is(sent, ErrReplied) {
 		w.log.Warn("answer not sent", "pid", w.cfg.pid, "to", m.From, "id", m.ID, "err", sent)

@@ -26,7 +26,7 @@ func TestReliableLives(t *testing.T) {
 	raw := connect(t, s)
 	var mu sync.Mutex // guards old
 	var old []*nats.Msg
-	sub, err := raw.Subscribe(b.courier.subj.PeerAll(), func(m *nats.Msg) {
+	sub, err := raw.Subscribe(b.transport.subj.PeerAll(), func(m *nats.Msg) {
 		mu.Lock()
 		defer mu.Unlock()
 		old = append(old, m)
@@ -42,10 +42,10 @@ func TestReliableLives(t *testing.T) {
 		}
 		numbered(t, ctx, b, 1)
 		if i < intake.MaxLinks+5 {
-			a.courier.close()
+			a.transport.close()
 		}
 	}
-	l := natstest.Must(a.courier.links.to(mustDest(t, a, "b")))(t)
+	l := natstest.Must(a.transport.links.linkTo(mustDest(t, a, "b")))(t)
 	if !l.HasRoom(wire.MaxWindow / 2) {
 		t.Error("the window is small")
 	}
@@ -76,7 +76,7 @@ func TestReliableWaiting(t *testing.T) {
 		if err := a.Flush(ctx); (err != nil) != (i == intake.MaxLinks) {
 			t.Errorf("life %d: %v", i, err)
 		}
-		a.courier.close()
+		a.transport.close()
 	}
 	for range intake.MaxLinks {
 		numbered(t, ctx, b, 1)
@@ -103,9 +103,9 @@ func TestReliableBesideStreams(t *testing.T) {
 func TestLinksExpire(t *testing.T) {
 	s := startServer(t)
 	v := viewWith("a", "b")
-	b := startNode(t, connect(t, s), "b", v, func(c *courierConfig) {
+	b := startNode(t, connect(t, s), "b", v, func(c *transportConfig) {
 		c.peers = testPeers{view: v, pid: "b", life: func(pid PID) uint64 {
-			all, _ := v.members()
+			all, _ := v.receivers()
 			return all[pid]
 		}}
 	})
@@ -118,9 +118,9 @@ func TestLinksExpire(t *testing.T) {
 	now := time.Now()
 	idle := func() int {
 		for end := now.Add(wire.LinkIdleTimeout + 2*intake.ExpireInterval); now.Before(end); now = now.Add(intake.ExpireInterval) {
-			b.courier.links.expire(now)
+			b.transport.links.expireIncoming(now)
 		}
-		return b.courier.links.intake.Len()
+		return b.transport.links.intake.Len()
 	}
 	if n := idle(); n != 1 {
 		t.Errorf("%d links are kept, want the last", n)
@@ -138,27 +138,27 @@ func TestLinksExpire(t *testing.T) {
 // waits, and when it was taken; what the message says of its sender is the same before and after.
 func TestTaken(t *testing.T) {
 	for _, k := range []wire.Kind{wire.KindSend, wire.KindAccept, wire.KindRequest} {
-		c := newTestCourier()
-		d, from := newTestDecoder(c), &origin{from: "a"}
+		tp := newTestCourier()
+		d, from := newTestDecoder(tp), &origin{from: "a"}
 		link := wire.Tag{Kind: wire.KindProbe, Nonce: "012345", ID: 1, Secret: "0123456789", Seq: 1}
-		d.linked(&nats.Msg{}, from, link)
+		d.decodeLinked(&nats.Msg{}, from, link)
 		link.Kind = wire.KindLink
-		l := c.inbound.intake.Find("a", link)
-		d.linked(&nats.Msg{Data: wire.AppendItem(nil, &wire.Item{Kind: k, ID: 7, Secret: "0123456789", Data: []byte("x")})}, from, link)
+		l := tp.inbound.intake.Find("a", link)
+		d.decodeLinked(&nats.Msg{Data: wire.AppendItem(nil, &wire.Item{Kind: k, ID: 7, Secret: "0123456789", Data: []byte("x")})}, from, link)
 		m := &d.taken()[0]
-		asked := m.asked()
-		if m.link() != l || m.Epoch() != "012345" || (asked != nil) != k.AwaitsReply() || l.Waiting() != 1 {
-			t.Errorf("%c waits: link %p of %p, epoch %s, asked %v", k, m.link(), l, m.Epoch(), asked)
+		awaiting := m.replyState()
+		if m.link() != l || m.Epoch() != "012345" || (awaiting != nil) != k.AwaitsReply() || l.Waiting() != 1 {
+			t.Errorf("%c waits: link %p of %p, epoch %s, asked %v", k, m.link(), l, m.Epoch(), awaiting)
 		}
 		var b batch
 		*b.add() = *m
-		c.inbound.inbox.put(&b)
-		natstest.Must(c.inbound.inbox.take(t.Context(), nil, m, false))(t)
-		if m.Epoch() != "012345" || m.asked() != asked || l.Waiting() != 0 {
-			t.Errorf("%c taken: epoch %s, asked %v of %v, %d wait", k, m.Epoch(), m.asked(), asked, l.Waiting())
+		tp.inbound.inbox.put(&b)
+		natstest.Must(tp.inbound.inbox.take(t.Context(), nil, m, false))(t)
+		if m.Epoch() != "012345" || m.replyState() != awaiting || l.Waiting() != 0 {
+			t.Errorf("%c taken: epoch %s, asked %v of %v, %d wait", k, m.Epoch(), m.replyState(), awaiting, l.Waiting())
 		}
 		var refused Message // a link counts no message that was not accepted
-		if refused.fillLinked(&c.inbound, from, &wire.Item{Kind: k}); refused.link() != nil {
+		if refused.fillLinked(&tp.inbound, from, &wire.Item{Kind: k}); refused.link() != nil {
 			t.Errorf("%c: the next is on the link before it is accepted", k)
 		}
 	}
@@ -185,7 +185,7 @@ func TestPartsGrow(t *testing.T) {
 			link.Rate(c.rate)
 			nc := s.Connect(nats.InProcessServer(link))
 			a := startNode(t, s.Connect(), "a", nil, nil)
-			b := startNode(t, nc, "b", nil, func(cfg *courierConfig) { cfg.inbox.Bytes = c.inbox })
+			b := startNode(t, nc, "b", nil, func(cfg *transportConfig) { cfg.inbox.Bytes = c.inbox })
 			ctx, data := deadline(t), make([]byte, c.size)
 			if c.asks {
 				go func() { _, _ = a.Request(ctx, "b", nil) }()

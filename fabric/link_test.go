@@ -57,7 +57,7 @@ func TestReliable(t *testing.T) {
 	})
 	numbered(t, ctx, b, total)
 	wg.Wait()
-	if n := b.courier.inbound.repeated.Load() + b.courier.inbound.stray.Load() + b.Stats().Invalid + b.Stats().Rejected; n != 0 {
+	if n := b.transport.inbound.duplicates.Load() + b.transport.inbound.stray.Load() + b.Stats().Invalid + b.Stats().Rejected; n != 0 {
 		t.Errorf("%d messages were sent in vain", n)
 	}
 }
@@ -89,7 +89,7 @@ func TestReliableFields(t *testing.T) {
 func TestBackPressure(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := startNode(t, s.Connect(), "a", nil, nil)
-		b := startNode(t, s.Connect(), "b", nil, func(c *courierConfig) { c.inbox = Inbox{Messages: 100} })
+		b := startNode(t, s.Connect(), "b", nil, func(c *transportConfig) { c.inbox = Inbox{Messages: 100} })
 		ctx := deadline(t)
 		n := 0
 		for {
@@ -136,7 +136,7 @@ func TestReliableGone(t *testing.T) {
 	numbered(t, ctx, b, 1)
 	mustFlush(t, ctx, a)
 	// b is replaced by another process with its PID.
-	b.courier.close()
+	b.transport.close()
 	mustReliable(t, ctx, a, "b", []byte("2"))
 	b = startNode(t, connect(t, s), "b", v, nil)
 	err := a.Flush(ctx)
@@ -153,7 +153,7 @@ func TestReliableSlowMember(t *testing.T) {
 	s := startServer(t)
 	v := viewWith("a", "b", "c")
 	a := startNode(t, connect(t, s), "a", v, nil)
-	b := startNode(t, connect(t, s), "b", v, func(c *courierConfig) { c.inbox.Messages = 10 })
+	b := startNode(t, connect(t, s), "b", v, func(c *transportConfig) { c.inbox.Messages = 10 })
 	c := startNode(t, connect(t, s), "c", v, nil)
 	ctx := deadline(t)
 	n := int(wire.FirstGrant.Seq) + 1
@@ -210,7 +210,7 @@ func TestLarge(t *testing.T) {
 			}
 		}
 	}
-	if n := b.courier.links.intake.Reserved(); n != 0 {
+	if n := b.transport.links.intake.Reserved(); n != 0 {
 		t.Errorf("%d bytes are still reserved", n)
 	}
 }
@@ -219,7 +219,7 @@ func TestLarge(t *testing.T) {
 func TestLargeMemory(t *testing.T) {
 	s := startServer(t)
 	const size = 1 << 20
-	b := startNode(t, connect(t, s), "b", nil, func(c *courierConfig) { c.inbox = Inbox{Bytes: size + size/2} })
+	b := startNode(t, connect(t, s), "b", nil, func(c *transportConfig) { c.inbox = Inbox{Bytes: size + size/2} })
 	ctx := deadline(t)
 	const senders, each = 3, 5
 	var wg sync.WaitGroup
@@ -254,7 +254,7 @@ func TestLargeReportedWhole(t *testing.T) {
 	a := startNode(t, connect(t, s), "a", viewWith("b"), nil)
 	b := connect(t, s) // speaks for the process b
 	names := make(chan string, 100)
-	natstest.Subscribe(t, b, a.courier.subj.Prefix+wire.ClassPeer+"b.*", func(m *nats.Msg) {
+	natstest.Subscribe(t, b, a.transport.subj.Prefix+wire.ClassPeer+"b.*", func(m *nats.Msg) {
 		rest, _ := wire.NewSubjects("c1", "test", "b").CutReply(m.Reply, "a", "b")
 		if tg, ok := wire.ParseTag(rest); ok && tg.Kind == wire.KindLink {
 			names <- tg.Secret
@@ -264,8 +264,8 @@ func TestLargeReportedWhole(t *testing.T) {
 		return a.SendMsg(t.Context(), &Message{To: "b", Mode: Reliable, ID: 7, Data: make([]byte, 1<<20)})
 	})
 	say := func(name string, k wire.Kind, data []byte) {
-		word := wire.Tag{Kind: k, Nonce: a.courier.nonce, ID: 1, Secret: name}
-		if err := b.Publish(string(word.Append([]byte(a.courier.subj.Reply("a", "b")))), data); err != nil {
+		word := wire.Tag{Kind: k, Nonce: a.transport.nonce, ID: 1, Secret: name}
+		if err := b.Publish(string(word.Append([]byte(a.transport.subj.Reply("a", "b")))), data); err != nil {
 			t.Error(err)
 		}
 	}
@@ -306,11 +306,11 @@ func TestIdleLinksForgotten(t *testing.T) {
 		a := startNode(t, s.Connect(), "a", nil, nil)
 		for i := range 10 {
 			b := startNode(t, s.Connect(), PID(fmt.Sprint("b", i)), nil, nil)
-			mustReliable(t, t.Context(), a, b.courier.cfg.pid, nil)
+			mustReliable(t, t.Context(), a, b.transport.cfg.pid, nil)
 			receive(t, b)
 		}
 		time.Sleep(wire.LinkIdleTimeout)
-		if n := len(a.courier.out.Links()); n != 0 {
+		if n := len(a.transport.out.Links()); n != 0 {
 			t.Errorf("%d links are kept", n)
 		}
 	})
@@ -327,7 +327,7 @@ func TestReliableRestarted(t *testing.T) {
 			mustReliable(t, ctx, a, "b", fmt.Append(nil, i))
 		}
 		numbered(t, ctx, b, 10)
-		a.courier.close()
+		a.transport.close()
 	}
 	a := startNode(t, connect(t, s), "a", v, nil)
 	for i := range 3 {
@@ -340,7 +340,7 @@ func TestReliableRestarted(t *testing.T) {
 			mustReliable(t, ctx, a, "b", []byte("1"))
 		}
 		numbered(t, ctx, b, 1)
-		b.courier.close()
+		b.transport.close()
 		b = startNode(t, connect(t, s), "b", v, nil)
 	}
 }
@@ -348,13 +348,13 @@ func TestReliableRestarted(t *testing.T) {
 // silentBucket are peers of which nobody is in the view, and whose records cannot be read.
 type silentBucket struct{ testPeers }
 
-func (silentBucket) gone(ctx context.Context, _ PID) bool { <-ctx.Done(); return false }
+func (silentBucket) isUnclaimed(ctx context.Context, _ PID) bool { <-ctx.Done(); return false }
 
 // While the bucket does not answer, a node with links to many processes that are away still looks after its
 // other links: an idle stream does not stall.
 func TestStreamBesideLostLinks(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a := startNode(t, s.Connect(), "a", nil, func(c *courierConfig) { c.peers = silentBucket{c.peers.(testPeers)} })
+		a := startNode(t, s.Connect(), "a", nil, func(c *transportConfig) { c.peers = silentBucket{c.peers.(testPeers)} })
 		b := startNode(t, s.Connect(), "b", nil, nil)
 		ctx := natstest.Within(t, 10*time.Minute)
 		out, in := begun(t, a, b, -1, "x")
@@ -392,7 +392,7 @@ func TestLinkDenied(t *testing.T) {
 func TestReliableBeforeView(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		var life atomic.Uint64 // of b, as a sees it
-		a := startNode(t, s.Connect(), "a", nil, func(c *courierConfig) {
+		a := startNode(t, s.Connect(), "a", nil, func(c *transportConfig) {
 			c.peers = testPeers{view: c.peers.(testPeers).view, pid: "a", life: func(PID) uint64 { return life.Load() }}
 		})
 		ctx := deadline(t)
@@ -409,7 +409,7 @@ func TestReliableBeforeView(t *testing.T) {
 			}
 			life.Store(n + 1)
 			time.Sleep(6 * time.Second) // in fake time
-			b.courier.close()
+			b.transport.close()
 		}
 	})
 }

@@ -47,40 +47,40 @@ func boxOf(s wire.Subjects, cfg Mailbox, lease time.Duration) mail.Box {
 }
 
 // openMail makes the sender of durable messages and, if the node has a mailbox, its receiver.
-func (c *courier) openMail() {
-	cfg := &c.cfg
-	c.mail = mail.NewSender(c.work.Ctx, mail.Home{
-		Store: cfg.mail, PID: string(cfg.pid), Subjects: c.subj, Nonce: c.nonce,
-		Create: !cfg.passive && !cfg.fixedMail, Logger: c.log,
-		Limit: DefaultRequestTimeout, Backlog: cfg.lease / 5, MaxPayload: c.mailPayload, Go: c.work.Go, Explain: explain,
+func (tp *transport) openMail() {
+	cfg := &tp.cfg
+	tp.mail = mail.NewSender(tp.scope.Ctx, mail.Home{
+		Store: cfg.mail, PID: string(cfg.pid), Subjects: tp.subj, Nonce: tp.nonce,
+		Create: !cfg.passive && !cfg.mailProvisioned, Logger: tp.log,
+		Limit: DefaultRequestTimeout, Backlog: cfg.lease / 5, MaxPayload: tp.mailPayload, Go: tp.scope.Go, Explain: explain,
 	})
 	if cfg.mailbox.On && !cfg.passive && cfg.mail != nil {
 		box := cfg.mailbox.withDefaults()
-		c.mailbox = mail.NewReceiver(c.mail, mail.Options{
-			Box: boxOf(c.subj, box, cfg.lease), Attempts: box.Attempts, Backoff: box.Backoff, Deliver: c.inbound.deliverMail,
+		tp.mailbox = mail.NewReceiver(tp.mail, mail.Options{
+			Box: boxOf(tp.subj, box, cfg.lease), Attempts: box.Attempts, Backoff: box.Backoff, Deliver: tp.inbound.deliverMail,
 			Bucket: cfg.bucket, SparedKey: lease.KeySpared(string(cfg.pid)),
 		})
 	}
 }
 
 // mailPayload returns the size of the largest publish that the server takes on the connection for mail.
-func (c *courier) mailPayload() int64 {
-	if nc := c.cfg.mail.Conn(); nc != c.nc {
+func (tp *transport) mailPayload() int64 {
+	if nc := tp.cfg.mail.Conn(); nc != tp.nc {
 		return nc.MaxPayload()
 	}
-	return c.out.MaxPayload()
+	return tp.out.MaxPayload()
 }
 
 // listenMail subscribes to the acknowledgements of the mail stream if the bucket has a connection of its
 // own. They come on that connection, because the account of the other one has no JetStream. With a single
 // connection, onReply gets them.
-func (c *courier) listenMail() error {
-	if c.cfg.mail == nil || c.cfg.mail.Conn() == c.nc {
+func (tp *transport) listenMail() error {
+	if tp.cfg.mail == nil || tp.cfg.mail.Conn() == tp.nc {
 		return nil
 	}
-	_, err := c.work.SubscribeOn(c.cfg.mail.Conn(), c.mail.Listen(), "", func(m *nats.Msg) {
-		if !c.mail.Heard(m) {
-			c.inbound.drop(m)
+	_, err := tp.scope.SubscribeOn(tp.cfg.mail.Conn(), tp.mail.Listen(), "", func(m *nats.Msg) {
+		if !tp.mail.Heard(m) {
+			tp.inbound.drop(m)
 		}
 	}, func() {})
 	return err

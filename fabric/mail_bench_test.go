@@ -40,7 +40,7 @@ func newMailBench(b *testing.B, window int) *mailBench {
 	tx, rx := s.Connect(nats.SkipSubjectValidation()), s.Connect(nats.SkipSubjectValidation())
 	l := &mailBench{done: make(chan struct{}, 1), testPeers: testPeers{view: viewWith()}}
 	start := func(nc *nats.Conn, pid PID, box bool) *Node {
-		return startNode(b, nc, pid, nil, func(c *courierConfig) {
+		return startNode(b, nc, pid, nil, func(c *transportConfig) {
 			c.mailbox = Mailbox{On: box, InFlight: window}
 			c.lease = DefaultLease
 			c.peers = l
@@ -48,7 +48,7 @@ func newMailBench(b *testing.B, window int) *mailBench {
 		})
 	}
 	l.a, l.b = start(tx, "a", false), start(rx, "b", true)
-	natstest.Check(b, l.b.courier.mailbox.Begin(b.Context()))
+	natstest.Check(b, l.b.transport.mailbox.Begin(b.Context()))
 	go func() {
 		_ = l.b.Handle(b.Context(), 1, func(context.Context, *Message) ([]byte, error) {
 			if l.left--; l.left == 0 {

@@ -72,48 +72,48 @@ type Message struct {
 	// until Send has returned.
 	Data []byte
 
-	source *source // nil if the sender awaits nothing and is not a node
+	source *msgSource // nil if the sender awaits nothing and is not a node
 }
 
-// A source says where a message came from. It is a struct of its own to keep messages small.
+// A msgSource says where a message came from. It is a struct of its own to keep messages small.
 // Messages whose senders await nothing share one source, which does not change.
-type source struct {
+type msgSource struct {
 	nonce string       // of the courier that sent the message; empty if the sender is not a node
-	asked *asked       // nil if the sender awaits nothing
+	reply *replyState  // nil if the sender awaits nothing
 	link  *intake.Link // is told when the program takes the message; nil if the message came on no link
 }
 
-// An asked is the source of a message whose sender awaits an answer or an acknowledgement.
+// A replyState is the source of a message whose sender awaits an answer or an acknowledgement.
 // It also has what the answer needs.
-type asked struct {
-	source
+type replyState struct {
+	msgSource
 	replier *replier
 	kind    wire.Kind
 	// The address of the answer is built from id, secret and the nonce.
 	id     uint64
 	secret string
-	expiry
-	after    time.Duration // from the arrival until the program got the message from Receive; 0 for other messages
-	inbox    string        // the address of the answer if the request is From External
-	replied  atomic.Bool
-	refused  atomic.Bool    // the inbox refused the message, so it must not be acknowledged as accepted
-	received *mail.Received // of wire.KindMail
-	attempt  int            // of received, when this message was handed out
+	senderDeadline
+	queuedFor time.Duration // from the arrival until the program got the message from Receive; 0 for other messages
+	replyTo   string        // the address of the answer if the request is From External
+	replied   atomic.Bool
+	refused   atomic.Bool    // the inbox refused the message, so it must not be acknowledged as accepted
+	received  *mail.Received // of wire.KindMail
+	attempt   int            // of received, when this message was handed out
 }
 
-// ask notes in m that its sender awaits an answer or an acknowledgement, which a describes.
+// setReplyState notes in m that its sender awaits an answer or an acknowledgement, which a describes.
 // nonce is that of the sender's courier.
-func (m *Message) ask(nonce string, a *asked) {
-	a.source = source{nonce: nonce, asked: a}
-	m.source = &a.source
+func (m *Message) setReplyState(nonce string, rs *replyState) {
+	rs.msgSource = msgSource{nonce: nonce, reply: rs}
+	m.source = &rs.msgSource
 }
 
-// asked returns nil if the sender awaits nothing.
-func (m *Message) asked() *asked {
+// replyState returns nil if the sender awaits nothing.
+func (m *Message) replyState() *replyState {
 	if m.source == nil {
 		return nil
 	}
-	return m.source.asked
+	return m.source.reply
 }
 
 // link returns the link to tell when the program takes m, or nil if there is none.
@@ -126,16 +126,19 @@ func (m *Message) link() *intake.Link {
 
 // IsRequest reports whether the sender awaits an answer. It returns true for a request, an
 // anycast and a query, and false for all other messages, also for the answer to a request.
-func (m *Message) IsRequest() bool { a := m.asked(); return a != nil && a.kind == wire.KindRequest }
+func (m *Message) IsRequest() bool {
+	rs := m.replyState()
+	return rs != nil && rs.kind == wire.KindRequest
+}
 
-func (m *Message) isMail() bool { a := m.asked(); return a != nil && a.kind == wire.KindMail }
+func (m *Message) isMail() bool { rs := m.replyState(); return rs != nil && rs.kind == wire.KindMail }
 
 // Attempt returns how often a message of Mode [Durable] has been handed out, including this time, as far
 // as the server can tell: 1 for the first time, more when the message comes again. It is 0 for messages
 // of other modes. If a leaving node gave the message back, that counts here, but not for [Mailbox].Attempts.
 func (m *Message) Attempt() int {
-	if a := m.asked(); a != nil {
-		return a.attempt
+	if rs := m.replyState(); rs != nil {
+		return rs.attempt
 	}
 	return 0
 }
@@ -175,7 +178,7 @@ func (m *Message) ReplyMsg(ctx context.Context, answer *Message) error {
 	if err := wire.CheckType(answer.Type); err != nil {
 		return fmt.Errorf("reply to %s: %w", m.From, err)
 	}
-	return m.respond(ctx, wire.KindReply, answer.Type, answer.Data)
+	return m.replyWithRetry(ctx, wire.KindReply, answer.Type, answer.Data)
 }
 
 // ReplyError answers a request with an error, as a handler of [Node.Handle] does when it returns
@@ -185,7 +188,7 @@ func (m *Message) ReplyError(ctx context.Context, err error) error {
 		return ErrNotRequest
 	}
 	code, text := errorText(err)
-	return m.respond(ctx, wire.KindError, code, text)
+	return m.replyWithRetry(ctx, wire.KindError, code, text)
 }
 
 // Done tells the sender of a message of Mode [Acked] and Ack [Handled] that the message was
@@ -200,38 +203,38 @@ func (m *Message) ReplyError(ctx context.Context, err error) error {
 // For other messages, Done does nothing and returns nil. A second call for the same message
 // returns [ErrReplied].
 func (m *Message) Done(ctx context.Context, err error) error {
-	switch a := m.asked(); {
+	switch rs := m.replyState(); {
 	case m.isMail():
-		return m.settle(ctx, err)
-	case a == nil || a.kind != wire.KindHandle:
+		return m.doneMail(ctx, err)
+	case rs == nil || rs.kind != wire.KindHandle:
 		return nil
 	case err != nil:
 		code, text := errorText(err)
-		return m.respond(ctx, wire.KindError, code, text)
+		return m.replyWithRetry(ctx, wire.KindError, code, text)
 	}
-	return m.respond(ctx, wire.KindAck, "", nil)
+	return m.replyWithRetry(ctx, wire.KindAck, "", nil)
 }
 
-// settle is [Message.Done] for a durable message.
-func (m *Message) settle(ctx context.Context, err error) error {
+// doneMail is [Message.Done] for a durable message.
+func (m *Message) doneMail(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return fmt.Errorf("done with mail from %s: %w", m.From, context.Cause(ctx))
 	}
-	a := m.asked()
-	if !a.replied.CompareAndSwap(false, true) {
+	rs := m.replyState()
+	if !rs.replied.CompareAndSwap(false, true) {
 		return ErrReplied
 	}
-	if err := a.received.Done(err); err != nil {
+	if err := rs.received.Done(err); err != nil {
 		return fmt.Errorf("done with mail from %s: %w", m.From, err)
 	}
 	return nil
 }
 
-// giveBack lets the server deliver a durable message again. The delivery that is given back does not count as
+// returnMail lets the server deliver a durable message again. The delivery that is given back does not count as
 // an attempt.
-func (m *Message) giveBack() {
-	if a := m.asked(); a.replied.CompareAndSwap(false, true) {
-		a.received.GiveBack()
+func (m *Message) returnMail() {
+	if rs := m.replyState(); rs.replied.CompareAndSwap(false, true) {
+		rs.received.GiveBack()
 	}
 }
 
@@ -246,11 +249,11 @@ func (m *Message) target() string {
 	return string(m.To)
 }
 
-// respond is like reply, but waits for the connection while the node drains.
-func (m *Message) respond(ctx context.Context, k wire.Kind, typ string, data []byte) error {
-	for r := m.asked().replier; ; {
+// replyWithRetry is like reply, but waits for the connection while the node drains.
+func (m *Message) replyWithRetry(ctx context.Context, k wire.Kind, typ string, data []byte) error {
+	for r := m.replyState().replier; ; {
 		err := m.reply(ctx, k, typ, data)
-		if !errors.Is(err, ErrDisconnected) || !r.draining.begun.Load() || r.poll(ctx, r.nc.IsConnected) != nil {
+		if !errors.Is(err, ErrDisconnected) || !r.draining.started.Load() || r.poll(ctx, r.nc.IsConnected) != nil {
 			return err
 		}
 	}
@@ -260,16 +263,16 @@ func (m *Message) reply(ctx context.Context, k wire.Kind, typ string, data []byt
 	if ctx.Err() != nil {
 		return fmt.Errorf("reply to %s: %w", m.From, context.Cause(ctx))
 	}
-	a := m.asked()
-	if !a.replied.CompareAndSwap(false, true) {
+	rs := m.replyState()
+	if !rs.replied.CompareAndSwap(false, true) {
 		return ErrReplied
 	}
-	if err := a.replier.answer(ctx, m, k, typ, data); err != nil {
-		a.replied.Store(false)
+	if err := rs.replier.send(ctx, m, k, typ, data); err != nil {
+		rs.replied.Store(false)
 		return fmt.Errorf("reply to %s: %w", m.From, err)
 	}
-	if a.after > 0 {
-		a.replier.pace.note(a.until.Add(a.after - a.whole))
+	if rs.queuedFor > 0 {
+		rs.replier.latency.record(rs.deadline.Add(rs.queuedFor - rs.timeout))
 	}
 	return nil
 }
@@ -277,8 +280,8 @@ func (m *Message) reply(ctx context.Context, k wire.Kind, typ string, data []byt
 // size is the length of the data and the header of a message.
 func (m *Message) size() int64 { return int64(len(m.Data) + wire.TextLen(m.Header)) }
 
-// room is what a message counts for in [Inbox].Bytes.
-func (m *Message) room() int64 { return m.size() + int64(unsafe.Sizeof(*m)) }
+// footprint is what a message counts for in [Inbox].Bytes.
+func (m *Message) footprint() int64 { return m.size() + int64(unsafe.Sizeof(*m)) }
 
 // An Undeliverable is a message that has no receiver. It is the error that
 // [Node.Flush] joins, and the argument of [Config].OnUndeliverable.

@@ -69,7 +69,7 @@ func (n *Node) registerMicro() error {
 		},
 	} {
 		for _, subject := range microTopics(n.cfg, verb) {
-			if _, err := n.courier.work.Subscribe(subject, func(m *nats.Msg) { n.answerMicro(m, who, answer) }); err != nil {
+			if _, err := n.transport.scope.Subscribe(subject, func(m *nats.Msg) { n.replyMicro(m, who, answer) }); err != nil {
 				return err
 			}
 		}
@@ -77,14 +77,14 @@ func (n *Node) registerMicro() error {
 	return nil
 }
 
-// answerMicro answers m. It drops m if m did not come from a plain NATS client, and ignores m while the
+// replyMicro answers m. It drops m if m did not come from a plain NATS client, and ignores m while the
 // node is not a member.
-func (n *Node) answerMicro(m *nats.Msg, who micro.ServiceIdentity, answer func(micro.ServiceIdentity) any) {
+func (n *Node) replyMicro(m *nats.Msg, who micro.ServiceIdentity, answer func(micro.ServiceIdentity) any) {
 	if !wire.IsInboxAddress(m.Reply) || wire.MadeByServer(m.Header) {
-		n.courier.inbound.drop(m)
+		n.transport.inbound.drop(m)
 		return
 	}
-	session := n.holder.Load()
+	session := n.sessionPtr.Load()
 	if session == nil {
 		return
 	}
@@ -94,11 +94,11 @@ func (n *Node) answerMicro(m *nats.Msg, who micro.ServiceIdentity, answer func(m
 	}
 	who.Metadata = map[string]string{
 		"cluster": n.cfg.Cluster, "env": n.cfg.Env, "pid": string(n.cfg.PID),
-		"incarnation": strconv.FormatUint(st.Hold.Incarnation, 10), "epoch": n.courier.nonce,
+		"incarnation": strconv.FormatUint(st.Hold.Incarnation, 10), "epoch": n.transport.nonce,
 	}
 	data, err := json.Marshal(answer(who))
 	if err == nil {
-		err = n.courier.nc.Publish(m.Reply, data)
+		err = n.transport.nc.Publish(m.Reply, data)
 	}
 	if err != nil {
 		n.cfg.Logger.Debug("question about the service not answered", "pid", n.cfg.PID, "err", err)
@@ -108,22 +108,22 @@ func (n *Node) answerMicro(m *nats.Msg, who micro.ServiceIdentity, answer func(m
 // endpoints returns the inbox, unless it is off, and the services. Services of the same name are one
 // endpoint. Each endpoint has the subject at which a plain NATS client reaches it.
 func (n *Node) endpoints() []*micro.EndpointStats {
-	c := n.courier
+	tp := n.transport
 	all := []*micro.EndpointStats{}
-	if !c.inbound.off {
-		inbox := &micro.EndpointStats{Name: microInbox, Subject: c.subj.External(c.subj.Peer(string(c.cfg.pid)))}
+	if !tp.inbound.off {
+		inbox := &micro.EndpointStats{Name: microInbox, Subject: tp.subj.External(tp.subj.Peer(string(tp.cfg.pid)))}
 		var stats Stats
-		c.inbound.inbox.stats(&stats)
+		tp.inbound.inbox.stats(&stats)
 		inbox.NumRequests = int(stats.Received)
 		inbox.Data, _ = json.Marshal(n.Stats()) // Stats has only integers: this does not fail
 		all = append(all, inbox)
 	}
 	byName := make(map[string]*micro.EndpointStats)
-	for _, s := range c.services.all() {
+	for _, s := range tp.services.all() {
 		e := byName[s.name]
 		if e == nil {
 			e = &micro.EndpointStats{
-				Name: s.name, Subject: c.subj.External(c.subj.Service(s.name)), QueueGroup: c.subj.QueueGroup(),
+				Name: s.name, Subject: tp.subj.External(tp.subj.Service(s.name)), QueueGroup: tp.subj.QueueGroup(),
 			}
 			byName[s.name] = e
 			all = append(all, e)

@@ -17,7 +17,7 @@ import (
 
 // startLinked is startNode on a link that can be cut. Nothing tells the node of a new
 // connection.
-func startLinked(t *testing.T, s *natstest.Server, pid PID, mod func(*courierConfig)) (*Node, *natstest.Link) {
+func startLinked(t *testing.T, s *natstest.Server, pid PID, mod func(*transportConfig)) (*Node, *natstest.Link) {
 	t.Helper()
 	l := s.Link()
 	nc := s.Connect(append(l.Options(), nats.ReconnectBufSize(-1))...)
@@ -26,7 +26,7 @@ func startLinked(t *testing.T, s *natstest.Server, pid PID, mod func(*courierCon
 
 // connected waits until the node's connection is there, or is not.
 func connected(n *Node, want bool) {
-	for n.courier.nc.IsConnected() != want {
+	for n.transport.nc.IsConnected() != want {
 		time.Sleep(time.Millisecond) // in fake time
 	}
 }
@@ -37,7 +37,7 @@ func TestOfflineOrder(t *testing.T) {
 	for _, back := range []bool{false, true} {
 		natstest.RunBubble(t, fmt.Sprint("back=", back), func(t *testing.T, s *natstest.Server) {
 			hook := func() {}
-			a, l := startLinked(t, s, "a", func(c *courierConfig) {
+			a, l := startLinked(t, s, "a", func(c *transportConfig) {
 				c.offline.TTL = time.Minute
 				c.logger = natstest.OnLog(func(r slog.Record) {
 					if r.Level == slog.LevelWarn {
@@ -54,7 +54,7 @@ func TestOfflineOrder(t *testing.T) {
 					t.Errorf("message %d: %v", id, err)
 				}
 			}
-			out := a.courier.out
+			out := a.transport.out
 			release := out.Hold()
 			send(1, 0)
 			// This failure is logged between the first and the second.
@@ -81,7 +81,7 @@ func TestOfflineOrder(t *testing.T) {
 			l.Heal()
 			connected(a, true)
 			send(6, -1) // before the node is told
-			a.courier.outcomes.reconnected()
+			a.transport.outcomes.handleReconnect()
 			for _, id := range want {
 				if m := receive(t, b); m.ID != id {
 					t.Errorf("received %d, want %d", m.ID, id)
@@ -97,7 +97,7 @@ func TestOfflineControl(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		began := time.Now()
 		var lapsed []time.Duration
-		a, l := startLinked(t, s, "a", func(c *courierConfig) {
+		a, l := startLinked(t, s, "a", func(c *transportConfig) {
 			c.offline.TTL = 10 * time.Second
 			c.onUndeliverable = func(u Undeliverable) {
 				if !errors.Is(u, ErrDisconnected) {
@@ -112,7 +112,7 @@ func TestOfflineControl(t *testing.T) {
 		mustSend(t, t.Context(), a, "b", nil)
 		for range 5 {
 			time.Sleep(4 * time.Second)
-			a.courier.outcomes.reconnected() // the control connection is
+			a.transport.outcomes.handleReconnect() // the control connection is
 		}
 		synctest.Wait()
 		if fmt.Sprint(lapsed) != "[10s]" {
@@ -131,7 +131,7 @@ func TestFlushControl(t *testing.T) {
 		mustSend(t, t.Context(), a, "b", nil)
 		flushed := natstest.Go(func() error { return a.Flush(t.Context()) })
 		time.Sleep(time.Second)
-		a.courier.outcomes.reconnected() // the control connection is
+		a.transport.outcomes.handleReconnect() // the control connection is
 		time.Sleep(time.Second)
 		l.Heal()
 		natstest.Check(t, <-flushed)

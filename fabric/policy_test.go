@@ -25,7 +25,7 @@ func TestPolicies(t *testing.T) {
 				s := startServer(t)
 				told := make(chan Undeliverable, 10)
 				a := startNode(t, connect(t, s), "a", nil, tells(told))
-				b := startNode(t, connect(t, s), "b", nil, func(c *courierConfig) { c.inbox = Inbox{Messages: 2, OnFull: tt.policy} })
+				b := startNode(t, connect(t, s), "b", nil, func(c *transportConfig) { c.inbox = Inbox{Messages: 2, OnFull: tt.policy} })
 				ctx := deadline(t)
 				for range 5 {
 					mustSendMsg(t, ctx, a, &Message{To: "b", Mode: mode, Data: []byte("x")})
@@ -66,15 +66,15 @@ func TestPolicies(t *testing.T) {
 func TestDropOldestAnswers(t *testing.T) {
 	s := startServer(t)
 	a := startNode(t, connect(t, s), "a", nil, nil)
-	b := startNode(t, connect(t, s), "b", nil, func(c *courierConfig) { c.inbox = Inbox{Messages: 1, OnFull: DropOldest} })
+	b := startNode(t, connect(t, s), "b", nil, func(c *transportConfig) { c.inbox = Inbox{Messages: 1, OnFull: DropOldest} })
 	ctx := deadline(t)
-	asked := natstest.Go(func() error {
+	awaiting := natstest.Go(func() error {
 		_, err := a.Request(ctx, "b", nil)
 		return err
 	})
 	natstest.Eventually(t, "the request", func() bool { return b.Stats().Waiting > 0 })
 	mustSend(t, ctx, a, "b", nil)
-	if err := <-asked; !errors.Is(err, ErrInboxFull) {
+	if err := <-awaiting; !errors.Is(err, ErrInboxFull) {
 		t.Errorf("Request = %v, want ErrInboxFull", err)
 	}
 	if m := receive(t, b); m.IsRequest() {
@@ -90,7 +90,7 @@ func TestLargerThanInbox(t *testing.T) {
 	ctx := deadline(t)
 	for _, policy := range []Policy{Block, Reject, DropNewest, DropOldest} {
 		to := PID(fmt.Sprint("b", policy))
-		b := startNode(t, connect(t, s), to, nil, func(c *courierConfig) { c.inbox = Inbox{Bytes: 1000, OnFull: policy} })
+		b := startNode(t, connect(t, s), to, nil, func(c *transportConfig) { c.inbox = Inbox{Bytes: 1000, OnFull: policy} })
 		mustSend(t, ctx, a, to, make([]byte, 1000))
 		for _, n := range []*Node{a, b} {
 			for _, size := range []int{1001, 2 * wire.MaxPart} {
@@ -117,7 +117,7 @@ func TestLargerThanInbox(t *testing.T) {
 // TestQuota: one sender cannot fill the inbox for all.
 func TestQuota(t *testing.T) {
 	s := startServer(t)
-	b := startNode(t, connect(t, s), "b", nil, func(c *courierConfig) { c.inbox = Inbox{Messages: 10, PerSender: 3} })
+	b := startNode(t, connect(t, s), "b", nil, func(c *transportConfig) { c.inbox = Inbox{Messages: 10, PerSender: 3} })
 	a, c := startNode(t, connect(t, s), "a", nil, nil), startNode(t, connect(t, s), "c", nil, nil)
 	ctx := deadline(t)
 	for i := range 5 {
@@ -137,7 +137,7 @@ func TestQuota(t *testing.T) {
 // TestQuotaDropOldest: a sender at its quota makes no room at the expense of others.
 func TestQuotaDropOldest(t *testing.T) {
 	s := startServer(t)
-	b := startNode(t, connect(t, s), "b", nil, func(c *courierConfig) { c.inbox = Inbox{Messages: 3, PerSender: 2, OnFull: DropOldest} })
+	b := startNode(t, connect(t, s), "b", nil, func(c *transportConfig) { c.inbox = Inbox{Messages: 3, PerSender: 2, OnFull: DropOldest} })
 	a, c := startNode(t, connect(t, s), "a", nil, nil), startNode(t, connect(t, s), "c", nil, nil)
 	ctx := deadline(t)
 	for i, from := range []*Node{c, a, a, a, c} {
@@ -157,7 +157,7 @@ func TestQuotaDropOldest(t *testing.T) {
 func TestOffline(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		told := make(chan Undeliverable, 10)
-		a, l := startLinked(t, s, "a", func(c *courierConfig) {
+		a, l := startLinked(t, s, "a", func(c *transportConfig) {
 			c.offline = Offline{TTL: time.Hour, Messages: 3}
 			c.onUndeliverable = func(u Undeliverable) { told <- u }
 		})
@@ -178,7 +178,7 @@ func TestOffline(t *testing.T) {
 		l.Heal()
 		connected(a, true)
 		mustSend(t, t.Context(), a, "b", nil) // before the node is told
-		a.courier.outcomes.reconnected()
+		a.transport.outcomes.handleReconnect()
 		for _, id := range []uint64{2, 3, 5} {
 			if m := receive(t, b); m.ID != id {
 				t.Errorf("received %d, want %d", m.ID, id)
@@ -189,5 +189,5 @@ func TestOffline(t *testing.T) {
 
 func mustDest(t *testing.T, n *Node, to PID) *publish.Dest {
 	t.Helper()
-	return natstest.Must(n.courier.out.To(string(to)))(t)
+	return natstest.Must(n.transport.out.To(string(to)))(t)
 }

@@ -71,7 +71,7 @@ type Query struct {
 // that take no messages ([Inbox].Off) are not asked.
 func (n *Node) Gather(ctx context.Context, q Query, data []byte) iter.Seq2[*Message, error] {
 	return func(yield func(*Message, error) bool) {
-		if err := n.courier.outbound.inquire(ctx, q, data, yield); err != nil {
+		if err := n.transport.outbound.gather(ctx, q, data, yield); err != nil {
 			yield(nil, fmt.Errorf("gather: %w", err))
 		}
 	}
@@ -84,19 +84,19 @@ type query struct {
 	secret, subject string
 	wake            wake.Signal // there is something new
 
-	mu      *sync.Mutex // that of queries; guards the fields below
-	known   map[PID]bool
-	queue   []call.Result
-	waiting int       // answers from the network that are in queue
-	bytes   int64     // size of their data
-	last    time.Time // when the last result or part came, or the query began
-	part    time.Time // when the last part of a large answer came, or the query began
-	err     error     // why the query ends, if not because of ctx
+	mu         *sync.Mutex // that of queries; guards the fields below
+	hasResult  map[PID]bool
+	queue      []call.Result
+	waiting    int       // answers from the network that are in queue
+	bytes      int64     // size of their data
+	lastActive time.Time // when the last result or part came, or the query began
+	lastPart   time.Time // when the last part of a large answer came, or the query began
+	err        error     // why the query ends, if not because of ctx
 }
 
 // queries holds the outstanding queries by their secrets.
 type queries struct {
-	*home
+	*transportEnv
 
 	// maxMsgs bounds the answers that wait in each query. Once a query has the results of maxMsgs
 	// nodes, it takes further answers from members only.
@@ -104,22 +104,22 @@ type queries struct {
 	maxBytes int64
 	refused  atomic.Uint64
 
-	mu sync.Mutex // guards m, and what the queries have received
-	m  map[string]*query
+	mu       sync.Mutex // guards m, and what the queries have received
+	bySecret map[string]*query
 }
 
 func (s *queries) open(id uint64, subject string) *query {
-	w := &query{mu: &s.mu, id: id, secret: wire.Random(wire.SecretLen), subject: subject, wake: wake.NewSignal(), known: make(map[PID]bool), last: time.Now()}
-	w.part = w.last
+	w := &query{mu: &s.mu, id: id, secret: wire.Random(wire.SecretLen), subject: subject, wake: wake.NewSignal(), hasResult: make(map[PID]bool), lastActive: time.Now()}
+	w.lastPart = w.lastActive
 	s.mu.Lock()
-	s.m[w.secret] = w
+	s.bySecret[w.secret] = w
 	s.mu.Unlock()
 	return w
 }
 
 func (s *queries) close(w *query) {
 	s.mu.Lock()
-	delete(s.m, w.secret)
+	delete(s.bySecret, w.secret)
 	s.mu.Unlock()
 }
 
@@ -127,43 +127,43 @@ func (s *queries) close(w *query) {
 func (s *queries) match(t wire.Tag) *query {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if w := s.m[t.Secret]; w != nil && w.id == t.ID {
+	if w := s.bySecret[t.Secret]; w != nil && w.id == t.ID {
 		return w
 	}
 	return nil
 }
 
-// heard takes an answer from the network. It does not block.
-func (s *queries) heard(t wire.Tag, a call.Result) {
+// handleReply takes an answer from the network. It does not block.
+func (s *queries) handleReply(t wire.Tag, a call.Result) {
 	if w := s.match(t); w != nil && a.From != wire.External {
 		s.add(w, a)
 	}
 }
 
-// extend notes that a part of an answer has come for the query with a secret.
-func (s *queries) extend(secret string) {
+// extendTimeout notes that a part of an answer has come for the query with a secret.
+func (s *queries) extendTimeout(secret string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if w := s.m[secret]; w != nil {
-		w.part = time.Now()
-		w.last = w.part
+	if w := s.bySecret[secret]; w != nil {
+		w.lastPart = time.Now()
+		w.lastActive = w.lastPart
 	}
 }
 
-// end ends the query that a tag is for, because the query was not published or, if err is
+// fail ends the query that a tag is for, because the query was not published or, if err is
 // call.ErrBounced, reached nobody.
-func (s *queries) end(t wire.Tag, err error) {
+func (s *queries) fail(t wire.Tag, err error) {
 	if w := s.match(t); w != nil {
-		w.end(err)
+		w.fail(err)
 	}
 }
 
-// fail ends the queries published to subject that go on, and returns how many there were.
-func (s *queries) fail(subject string, err error) (n int) {
+// failSubject ends the queries published to subject that go on, and returns how many there were.
+func (s *queries) failSubject(subject string, err error) (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, w := range s.m {
-		if w.subject == subject && w.ended(err) {
+	for _, w := range s.bySecret {
+		if w.subject == subject && w.failLocked(err) {
 			n++
 		}
 	}
@@ -175,12 +175,12 @@ func (s *queries) fail(subject string, err error) (n int) {
 func (s *queries) add(w *query, a call.Result) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.known[PID(a.From)] {
+	if w.hasResult[PID(a.From)] {
 		return
 	}
 	if a.Err == nil {
 		// Without this bound, processes outside the view could make w.known grow without end.
-		if len(w.known) >= s.maxMsgs && !s.cfg.peers.known(PID(a.From)) {
+		if len(w.hasResult) >= s.maxMsgs && !s.cfg.peers.isMember(PID(a.From)) {
 			s.refused.Add(1)
 			return
 		}
@@ -192,28 +192,28 @@ func (s *queries) add(w *query, a call.Result) {
 			w.bytes += size
 		}
 	}
-	w.known[PID(a.From)] = true
+	w.hasResult[PID(a.From)] = true
 	w.queue = append(w.queue, a)
-	w.last = time.Now()
+	w.lastActive = time.Now()
 	w.wake.Set()
 }
 
-// quiet returns how much time has passed since the last result or part, and since the last part.
-func (w *query) quiet() (all, parts time.Duration) {
+// silentFor returns how much time has passed since the last result or part, and since the last part.
+func (w *query) silentFor() (all, parts time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return time.Since(w.last), time.Since(w.part)
+	return time.Since(w.lastActive), time.Since(w.lastPart)
 }
 
-func (w *query) end(err error) {
+func (w *query) fail(err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.ended(err)
+	w.failLocked(err)
 }
 
-// ended notes that the query ends because of err. It returns false if the query has ended before. The caller
+// failLocked notes that the query ends because of err. It returns false if the query has ended before. The caller
 // holds w.mu.
-func (w *query) ended(err error) (first bool) {
+func (w *query) failLocked(err error) (first bool) {
 	if first = w.err == nil; first {
 		w.err = err
 	}
@@ -238,35 +238,35 @@ func (w *query) next() (a call.Result, ok bool, err error) {
 	return a, true, nil
 }
 
-// An inquiry is one range over what Gather returns.
-type inquiry struct {
-	s     *outbound
-	q     Query
-	w     *query
-	yield func(*Message, error) bool
+// A gatherLoop is one range over what Gather returns.
+type gatherLoop struct {
+	outbound *outbound
+	opts     Query
+	query    *query
+	yield    func(*Message, error) bool
 
-	answers int
+	replies int
 	waiting map[PID]uint64 // incarnations of the members that have no result yet; nil for a topic
 	watched map[PID]uint64 // incarnations of the members asked that were in the last view
 }
 
-// inquire asks, and passes the results to yield. It returns the error that ends the iteration,
+// gather asks, and passes the results to yield. It returns the error that ends the iteration,
 // or nil if the query is complete or the caller has left the loop.
-func (s *outbound) inquire(ctx context.Context, q Query, data []byte, yield func(*Message, error) bool) error {
+func (s *outbound) gather(ctx context.Context, q Query, data []byte, yield func(*Message, error) bool) error {
 	if q.Count < 0 || q.Silence < 0 || q.Topic != "" && q.Count == 0 && q.Silence == 0 {
 		return &ConfigError{"Query", "it needs a Count or a Silence, neither negative, to ask a topic"}
 	}
-	d, err := s.readyFor(ctx, &Message{To: Everyone, Topic: q.Topic})
+	d, err := s.destFor(ctx, &Message{To: Everyone, Topic: q.Topic})
 	if err == nil {
 		err = cmp.Or(wire.CheckHeader(q.Header), wire.CheckType(q.Type))
 	}
 	if err != nil {
 		return err
 	}
-	g := &inquiry{s: s, q: q, yield: yield}
+	g := &gatherLoop{outbound: s, opts: q, yield: yield}
 	var changed <-chan struct{}
 	if q.Topic == "" {
-		if g.waiting, changed = s.cfg.peers.members(); g.waiting == nil {
+		if g.waiting, changed = s.cfg.peers.receivers(); g.waiting == nil {
 			g.waiting = map[PID]uint64{}
 		}
 		delete(g.waiting, s.cfg.pid)
@@ -275,66 +275,66 @@ func (s *outbound) inquire(ctx context.Context, q Query, data []byte, yield func
 			return nil
 		}
 	}
-	g.w = s.queries.open(s.ids.Add(1), d.Subject)
-	defer s.queries.close(g.w)
-	o := publish.Outgoing{Kind: wire.KindRequest, ID: g.w.id, Secret: g.w.secret, Wait: waits(ctx, wire.KindRequest), Type: q.Type, Header: q.Header, Data: data}
-	if err := s.ask(ctx, d, &o); err != nil {
+	g.query = s.queries.open(s.ids.Add(1), d.Subject)
+	defer s.queries.close(g.query)
+	o := publish.Outgoing{Kind: wire.KindRequest, ID: g.query.id, Secret: g.query.secret, Wait: timeoutMillis(ctx, wire.KindRequest), Type: q.Type, Header: q.Header, Data: data}
+	if err := s.postAwaited(ctx, d, &o); err != nil {
 		return err
 	}
 	return g.run(ctx, changed)
 }
 
 // run passes on the results as they come. It returns what inquire returns.
-func (g *inquiry) run(ctx context.Context, changed <-chan struct{}) error {
+func (g *gatherLoop) run(ctx context.Context, changed <-chan struct{}) error {
 	var timeout, silence <-chan time.Time
 	if _, ok := ctx.Deadline(); !ok {
 		timeout = time.After(DefaultRequestTimeout)
 	}
-	if g.q.Silence > 0 {
-		silence = time.After(g.q.Silence)
+	if g.opts.Silence > 0 {
+		silence = time.After(g.opts.Silence)
 	}
 	for {
-		if done, err := g.read(ctx); done || err != nil {
+		if done, err := g.yieldQueued(ctx); done || err != nil {
 			return err
 		}
 		var end error
 		select {
-		case <-g.w.wake:
+		case <-g.query.wake:
 		case <-changed:
-			changed = g.look()
+			changed = g.failDeparted()
 		case <-silence:
-			if quiet, _ := g.w.quiet(); quiet < g.q.Silence { // a result came, perhaps while the caller was busy
-				silence = time.After(g.q.Silence - quiet)
+			if quiet, _ := g.query.silentFor(); quiet < g.opts.Silence { // a result came, perhaps while the caller was busy
+				silence = time.After(g.opts.Silence - quiet)
 				continue
 			}
-			_, err := g.read(ctx) // results that came at the same moment
+			_, err := g.yieldQueued(ctx) // results that came at the same moment
 			return err
 		case <-ctx.Done():
 			end = context.Cause(ctx)
 		case <-timeout:
-			if _, quiet := g.w.quiet(); quiet < DefaultRequestTimeout {
+			if _, quiet := g.query.silentFor(); quiet < DefaultRequestTimeout {
 				timeout = time.After(DefaultRequestTimeout - quiet)
 				continue
 			}
 			end = context.DeadlineExceeded
-		case <-g.s.work.Done:
+		case <-g.outbound.scope.Done:
 			end = ErrClosed
 		}
 		if end != nil {
-			return g.giveUp(ctx, end)
+			return g.finishEarly(ctx, end)
 		}
 	}
 }
 
-// read passes the queued results to the caller. done is true when the query needs no more
+// yieldQueued passes the queued results to the caller. done is true when the query needs no more
 // results, or when the caller has left the loop.
-func (g *inquiry) read(ctx context.Context) (done bool, err error) {
+func (g *gatherLoop) yieldQueued(ctx context.Context) (done bool, err error) {
 	for {
-		a, ok, err := g.w.next()
+		a, ok, err := g.query.next()
 		switch {
 		case ok:
-		case err == call.ErrBounced && g.q.Topic == "":
-			g.unreachable()
+		case err == call.ErrBounced && g.opts.Topic == "":
+			g.failUnreachable()
 			continue
 		case err == call.ErrBounced:
 			return true, ErrNoReceiver
@@ -344,38 +344,38 @@ func (g *inquiry) read(ctx context.Context) (done bool, err error) {
 		from := PID(a.From)
 		delete(g.waiting, from)
 		if a.Kind == wire.KindReply {
-			g.answers++
-			m := &Message{From: from, To: g.s.cfg.pid, Topic: g.q.Topic, ID: g.w.id, Type: a.Type, Data: a.Data}
+			g.replies++
+			m := &Message{From: from, To: g.outbound.cfg.pid, Topic: g.opts.Topic, ID: g.query.id, Type: a.Type, Data: a.Data}
 			ok = g.yield(m, nil)
 		} else {
-			ok = g.failed(from, g.s.refusal(ctx, from, a))
+			ok = g.yieldFailure(from, g.outbound.resultError(ctx, from, a))
 		}
-		if !ok || g.answers == g.q.Count && g.answers > 0 || g.waiting != nil && len(g.waiting) == 0 {
+		if !ok || g.replies == g.opts.Count && g.replies > 0 || g.waiting != nil && len(g.waiting) == 0 {
 			return true, nil
 		}
 	}
 }
 
-func (g *inquiry) failed(pid PID, err error) bool {
-	return g.yield(nil, Undeliverable{To: pid, ID: g.w.id, Err: err})
+func (g *gatherLoop) yieldFailure(pid PID, err error) bool {
+	return g.yield(nil, Undeliverable{To: pid, ID: g.query.id, Err: err})
 }
 
-// unreachable queues ErrUnreachable for each member without a result, because nobody takes broadcasts.
-func (g *inquiry) unreachable() {
-	g.w.mu.Lock()
-	g.w.err = nil
-	g.w.mu.Unlock()
+// failUnreachable queues ErrUnreachable for each member without a result, because nobody takes broadcasts.
+func (g *gatherLoop) failUnreachable() {
+	g.query.mu.Lock()
+	g.query.err = nil
+	g.query.mu.Unlock()
 	for _, pid := range slices.Sorted(maps.Keys(g.waiting)) {
-		g.s.queries.add(g.w, call.Result{From: string(pid), Err: ErrUnreachable})
+		g.outbound.queries.add(g.query, call.Result{From: string(pid), Err: ErrUnreachable})
 	}
 }
 
-var errGone = fmt.Errorf("%w: it left, or its lease ran out, before it answered", ErrNoPeer)
+var errMemberGone = fmt.Errorf("%w: it left, or its lease ran out, before it answered", ErrNoPeer)
 
-// look finds the members that are gone. If the answer of such a member reached the connection
+// failDeparted finds the members that are gone. If the answer of such a member reached the connection
 // before the news that it is gone, the answer counts.
-func (g *inquiry) look() (changed <-chan struct{}) {
-	view, changed := g.s.cfg.peers.members()
+func (g *gatherLoop) failDeparted() (changed <-chan struct{}) {
+	view, changed := g.outbound.cfg.peers.receivers()
 	var gone []PID
 	for pid, inc := range g.watched {
 		if now, ok := view[pid]; !ok || now != inc {
@@ -389,29 +389,29 @@ func (g *inquiry) look() (changed <-chan struct{}) {
 	slices.Sort(gone)
 	tell := func() {
 		for _, pid := range gone {
-			g.s.queries.add(g.w, call.Result{From: string(pid), Err: errGone})
+			g.outbound.queries.add(g.query, call.Result{From: string(pid), Err: errMemberGone})
 		}
 	}
-	if err := g.s.nc.Barrier(tell); err != nil { // the connection is closed
+	if err := g.outbound.nc.Barrier(tell); err != nil { // the connection is closed
 		tell()
 	}
 	return changed
 }
 
-// giveUp passes on the queued results, and then an error for each member that has not answered.
+// finishEarly passes on the queued results, and then an error for each member that has not answered.
 // It returns an error that wraps cause, unless the query is complete or the caller has left the loop.
-func (g *inquiry) giveUp(ctx context.Context, cause error) error {
-	if done, err := g.read(ctx); done || err != nil {
+func (g *gatherLoop) finishEarly(ctx context.Context, cause error) error {
+	if done, err := g.yieldQueued(ctx); done || err != nil {
 		return err
 	}
-	asked := len(g.waiting)
+	awaiting := len(g.waiting)
 	for _, pid := range slices.Sorted(maps.Keys(g.waiting)) {
-		if !g.failed(pid, fmt.Errorf("%w: no answer: %w", ErrUnknownOutcome, cause)) {
+		if !g.yieldFailure(pid, fmt.Errorf("%w: no answer: %w", ErrUnknownOutcome, cause)) {
 			return nil
 		}
 	}
-	if asked == 0 {
-		return fmt.Errorf("%d have answered: %w", g.answers, cause)
+	if awaiting == 0 {
+		return fmt.Errorf("%d have answered: %w", g.replies, cause)
 	}
-	return fmt.Errorf("%d have answered, %d have not: %w", g.answers, asked, cause)
+	return fmt.Errorf("%d have answered, %d have not: %w", g.replies, awaiting, cause)
 }

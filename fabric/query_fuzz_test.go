@@ -35,13 +35,13 @@ func TestGatherForged(t *testing.T) {
 		done <- nil
 	}()
 	m, mc := receive(t, b), receive(t, c)
-	end := m.asked().nonce + m.asked().end()
-	raw := b.courier.nc
+	end := m.replyState().nonce + m.replyState().end()
+	raw := b.transport.nc
 	for _, subject := range []string{
 		"a.ext.a" + end, "a._.a" + end, "a._.e" + end, // from outside, and from nobody
-		"a.c.a" + m.asked().nonce + ".1-0123456789",                                                 // without the secret
-		"a.c.a" + m.asked().nonce + ".99" + m.asked().end()[len(m.asked().end())-wire.SecretLen-1:], // another id
-		"a.c.a" + "012345" + m.asked().end(),                                                        // another's
+		"a.c.a" + m.replyState().nonce + ".1-0123456789",                                                           // without the secret
+		"a.c.a" + m.replyState().nonce + ".99" + m.replyState().end()[len(m.replyState().end())-wire.SecretLen-1:], // another id
+		"a.c.a" + "012345" + m.replyState().end(),                                                                  // another's
 	} {
 		natstest.Publish(t, raw, atR+subject, []byte("forged"))
 	}
@@ -69,8 +69,8 @@ func FuzzQuery(f *testing.F) {
 	f.Fuzz(func(t *testing.T, ops []byte) {
 		const maxMsgs, maxBytes = 8, 100
 		const members = 4 // in the view, of 16
-		h := &home{cfg: courierConfig{peers: testPeers{view: &view{here: map[PID]bool{"0": true, "1": true, "2": true, "3": true}}}}}
-		s := &queries{home: h, maxMsgs: maxMsgs, maxBytes: maxBytes, m: make(map[string]*query)}
+		h := &transportEnv{cfg: transportConfig{peers: testPeers{view: &view{here: map[PID]bool{"0": true, "1": true, "2": true, "3": true}}}}}
+		s := &queries{transportEnv: h, maxMsgs: maxMsgs, maxBytes: maxBytes, bySecret: make(map[string]*query)}
 		w := s.open(7, "subject")
 		seen := make(map[PID]bool)
 		read := func() bool {
@@ -100,29 +100,29 @@ func FuzzQuery(f *testing.F) {
 				a.From = wire.External
 			case 4:
 				if i%8 == 0 {
-					s.end(tg, call.ErrBounced)
+					s.fail(tg, call.ErrBounced)
 					ended = true
 				}
 				continue
 			default:
 			}
-			known := len(w.known)
-			s.heard(tg, a)
-			if forged := op>>5 >= 1 && op>>5 <= 3; forged && len(w.known) != known {
+			known := len(w.hasResult)
+			s.handleReply(tg, a)
+			if forged := op>>5 >= 1 && op>>5 <= 3; forged && len(w.hasResult) != known {
 				t.Fatalf("op %d: a forged answer was heard", op)
 			}
-			if len(w.known) > maxMsgs+members || w.waiting > maxMsgs || w.waiting < 0 || w.bytes > maxBytes || w.bytes < 0 {
-				t.Fatalf("%d known, %d wait, %d bytes", len(w.known), w.waiting, w.bytes)
+			if len(w.hasResult) > maxMsgs+members || w.waiting > maxMsgs || w.waiting < 0 || w.bytes > maxBytes || w.bytes < 0 {
+				t.Fatalf("%d known, %d wait, %d bytes", len(w.hasResult), w.waiting, w.bytes)
 			}
 		}
 		for read() {
 		}
-		if _, _, err := w.next(); (err != nil) != ended || w.bytes != 0 || w.waiting != 0 || len(seen) != len(w.known) {
-			t.Fatalf("ended with %v, %d bytes left, heard %d of %d", err, w.bytes, len(seen), len(w.known))
+		if _, _, err := w.next(); (err != nil) != ended || w.bytes != 0 || w.waiting != 0 || len(seen) != len(w.hasResult) {
+			t.Fatalf("ended with %v, %d bytes left, heard %d of %d", err, w.bytes, len(seen), len(w.hasResult))
 		}
 		s.close(w)
-		s.heard(wire.Tag{ID: 7, Secret: w.secret}, call.Result{From: "late"})
-		if w.known["late"] || len(s.m) != 0 {
+		s.handleReply(wire.Tag{ID: 7, Secret: w.secret}, call.Result{From: "late"})
+		if w.hasResult["late"] || len(s.bySecret) != 0 {
 			t.Fatal("a closed query hears")
 		}
 	})

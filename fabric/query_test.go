@@ -14,14 +14,14 @@ import (
 )
 
 // members starts nodes on connections of their own; each has all in its view.
-func members(t testing.TB, mod func(*courierConfig), pids ...PID) (v *view, all map[PID]*Node) {
+func members(t testing.TB, mod func(*transportConfig), pids ...PID) (v *view, all map[PID]*Node) {
 	t.Helper()
 	s := startServer(t)
 	return membersOn(t, func() *nats.Conn { return connect(t, s) }, mod, pids...)
 }
 
 // membersOn is members with connections that dial makes.
-func membersOn(t testing.TB, dial func() *nats.Conn, mod func(*courierConfig), pids ...PID) (v *view, all map[PID]*Node) {
+func membersOn(t testing.TB, dial func() *nats.Conn, mod func(*transportConfig), pids ...PID) (v *view, all map[PID]*Node) {
 	t.Helper()
 	v = viewWith(pids...)
 	all = make(map[PID]*Node)
@@ -39,16 +39,16 @@ func answering(t testing.TB, n *Node) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
 	t.Cleanup(func() { cancel(); <-done })
-	me := n.courier.cfg.pid
+	me := n.transport.cfg.pid
 	go func() {
 		defer close(done)
 		for m, err := range n.Messages(ctx) {
 			switch {
 			case err != nil || !m.IsRequest() || string(m.Data) == "mute "+string(me):
 			case string(m.Data) == "fail "+string(me):
-				n.courier.workers.finish(m, nil, &RemoteError{Code: "E1", Message: "no"})
+				n.transport.handlers.finish(m, nil, &RemoteError{Code: "E1", Message: "no"})
 			default:
-				n.courier.workers.finish(m, append([]byte(me+" "), m.Data...), nil)
+				n.transport.handlers.finish(m, append([]byte(me+" "), m.Data...), nil)
 			}
 		}
 	}()
@@ -71,7 +71,7 @@ func gather(t testing.TB, ctx context.Context, n *Node, q Query, text string) (h
 		}
 		switch u, ok := errors.AsType[Undeliverable](err); {
 		case err == nil:
-			if string(m.Data) != string(m.From)+" "+text || m.To != n.courier.cfg.pid || m.Topic != q.Topic {
+			if string(m.Data) != string(m.From)+" "+text || m.To != n.transport.cfg.pid || m.Topic != q.Topic {
 				t.Errorf("answer %+v", m)
 			}
 			h.answered = append(h.answered, m.From)
@@ -113,7 +113,7 @@ func untilHeard(t testing.TB, ctx context.Context, n *Node, count int) context.C
 	t.Cleanup(func() { cancel(nil); <-done })
 	go func() {
 		defer close(done)
-		for len(n.courier.heardOf()) < count && short.Err() == nil {
+		for len(n.transport.heardOf()) < count && short.Err() == nil {
 			time.Sleep(time.Millisecond)
 		}
 		cancel(context.DeadlineExceeded)
@@ -159,7 +159,7 @@ func TestGather(t *testing.T) {
 	if after := a.Stats().Sent; after != before {
 		t.Errorf("%d messages were sent to nobody", after-before)
 	}
-	if n := len(a.courier.outcomes.queries.m); n != 0 {
+	if n := len(a.transport.outcomes.queries.bySecret); n != 0 {
 		t.Errorf("%d queries are kept", n)
 	}
 }
@@ -235,9 +235,9 @@ func TestGatherAnsweredAndLeft(t *testing.T) {
 		got := natstest.Go(func() heard { return gather(t, ctx, all["a"], Query{}, "x") })
 		m := receive(t, all["b"])
 		mustReply(t, m, []byte("b x"))
-		natstest.Flush(t, all["b"].courier.nc)
+		natstest.Flush(t, all["b"].transport.nc)
 		// When this has returned, all earlier messages of the server have been read from the socket.
-		natstest.Flush(t, all["a"].courier.nc)
+		natstest.Flush(t, all["a"].transport.nc)
 		v.change(func() { delete(v.here, "b") })
 		(<-got).is(t, "b")
 		v.change(func() { v.here["b"] = true })
@@ -246,7 +246,7 @@ func TestGatherAnsweredAndLeft(t *testing.T) {
 
 // TestGatherFull: a full inbox says so, and so do answers that find no room.
 func TestGatherFull(t *testing.T) {
-	_, all := members(t, func(c *courierConfig) {
+	_, all := members(t, func(c *transportConfig) {
 		c.inbox = Inbox{Messages: 10}
 		if c.pid == "a" {
 			c.inbox.Bytes = 1000
@@ -281,7 +281,7 @@ func gatherLate(t *testing.T, n *Node, count, size int) (answers, full int) {
 	t.Helper()
 	for m, err := range n.Gather(deadline(t), Query{}, make([]byte, size)) {
 		if answers+full == 0 {
-			natstest.Eventually(t, "all answers", func() bool { return len(n.courier.heardOf()) >= count })
+			natstest.Eventually(t, "all answers", func() bool { return len(n.transport.heardOf()) >= count })
 		}
 		switch {
 		case err == nil && len(m.Data) >= size:
@@ -302,7 +302,7 @@ func gatherLate(t *testing.T, n *Node, count, size int) (answers, full int) {
 // answers.
 func TestGatherMany(t *testing.T) {
 	others := []PID{"b", "c", "d", "e"}
-	_, all := members(t, func(c *courierConfig) { c.inbox = Inbox{Messages: 2} }, append(others, "a")...)
+	_, all := members(t, func(c *transportConfig) { c.inbox = Inbox{Messages: 2} }, append(others, "a")...)
 	a := all["a"]
 	ctx := deadline(t)
 	reply := func(pid PID) {
@@ -345,11 +345,11 @@ func TestGatherMany(t *testing.T) {
 }
 
 // heardOf returns of whom the one query that is open has heard.
-func (c *courier) heardOf() (known map[PID]bool) {
-	c.outcomes.queries.mu.Lock()
-	defer c.outcomes.queries.mu.Unlock()
-	for _, q := range c.outcomes.queries.m {
-		known = maps.Clone(q.known)
+func (tp *transport) heardOf() (known map[PID]bool) {
+	tp.outcomes.queries.mu.Lock()
+	defer tp.outcomes.queries.mu.Unlock()
+	for _, q := range tp.outcomes.queries.bySecret {
+		known = maps.Clone(q.hasResult)
 	}
 	return known
 }
@@ -358,7 +358,7 @@ func (c *courier) heardOf() (known map[PID]bool) {
 func TestGatherNobody(t *testing.T) {
 	s := startServer(t)
 	v := viewWith("b", "c")
-	p := startNode(t, connect(t, s), "p", v, func(c *courierConfig) { c.passive = true })
+	p := startNode(t, connect(t, s), "p", v, func(c *transportConfig) { c.passive = true })
 	h := gather(t, deadline(t), p, Query{}, "x")
 	for _, pid := range []PID{"b", "c"} {
 		if err := h.takeFailed(pid); !errors.Is(err, ErrUnreachable) {
@@ -393,7 +393,7 @@ func TestGatherErrors(t *testing.T) {
 	}
 	done := natstest.Go(func() heard { return gather(t, ctx, a, Query{}, "x") })
 	receive(t, all["b"])
-	a.courier.close()
+	a.transport.close()
 	h := <-done
 	if err := h.takeFailed("b"); !errors.Is(err, ErrUnknownOutcome) || !errors.Is(h.last, ErrClosed) {
 		t.Errorf("closed: %v, %v", err, h.last)

@@ -2,21 +2,21 @@ package fabric
 
 import "unsafe"
 
-// A queue holds messages in slabs, the oldest message first. It uses slabs again, so a receiver that
+// A msgRing holds messages in slabs, the oldest message first. It uses slabs again, so a receiver that
 // copies its messages soon causes no more allocations. The zero queue is empty.
-type queue struct {
-	n     int
-	ring  []run // its length is 0 or a power of two; the runs in use are adjacent, and may wrap around
-	head  int   // the index of the first run in use, which has the oldest message
-	runs  int
-	spare []*slab // zeroed slabs that can be used again; at most maxSpare
+type msgRing struct {
+	n         int
+	ring      []slabRange // its length is 0 or a power of two; the runs in use are adjacent, and may wrap around
+	head      int         // the index of the first run in use, which has the oldest message
+	ranges    int
+	freeSlabs []*slab // zeroed slabs that can be used again; at most maxSpare
 }
 
-// A run is the part of a slab whose messages are in a queue.
-type run struct {
+// A slabRange is the part of a slab whose messages are in a queue.
+type slabRange struct {
 	slab       *slab
 	first, end int  // places in slab
-	given      bool // a receiver may still use messages in slab
+	shared     bool // a receiver may still use messages in slab
 }
 
 // A slab is an allocation that several messages share.
@@ -26,25 +26,25 @@ const (
 	// slabLen keeps a slab within 512 bytes, because the garbage collector scans an allocation
 	// up to that size faster.
 	slabLen = int(512 / unsafe.Sizeof(Message{}))
-	// maxSpare bounds the spare slabs to 32 KiB.
-	maxSpare = 64
-	// maxGiven is the largest size of a message that give returns without a copy. While a receiver
+	// maxFreeSlabs bounds the spare slabs to 32 KiB.
+	maxFreeSlabs = 64
+	// maxInPlaceSize is the largest size of a message that give returns without a copy. While a receiver
 	// keeps such a message, the other messages of its slab stay in memory, too.
-	maxGiven = 1 << 10
+	maxInPlaceSize = 1 << 10
 )
 
 // push appends a copy of m.
-func (q *queue) push(m *Message) {
-	var r *run
-	if q.runs > 0 {
-		r = q.run(q.runs - 1)
+func (q *msgRing) push(m *Message) {
+	var r *slabRange
+	if q.ranges > 0 {
+		r = q.rangeAt(q.ranges - 1)
 	}
 	if r == nil || r.end == slabLen {
-		s := q.unused()
+		s := q.takeFreeSlab()
 		if s == nil {
 			s = new(slab)
 		}
-		r = q.extend(s)
+		r = q.appendRange(s)
 	}
 	r.slab[r.end] = *m
 	r.end++
@@ -52,41 +52,41 @@ func (q *queue) push(m *Message) {
 }
 
 // pushSlab appends the messages of s, which must be full. The queue owns s from then on.
-func (q *queue) pushSlab(s *slab) {
-	if q.n == 0 && q.runs > 0 {
-		q.dropRun() // a slab that is not full, and has no more messages
+func (q *msgRing) pushSlab(s *slab) {
+	if q.n == 0 && q.ranges > 0 {
+		q.dropRange() // a slab that is not full, and has no more messages
 	}
-	q.extend(s).end = slabLen
+	q.appendRange(s).end = slabLen
 	q.n += slabLen
 }
 
-// unused removes and returns a spare slab, or returns nil if there is none.
-func (q *queue) unused() (s *slab) {
-	if last := len(q.spare) - 1; last >= 0 {
-		s, q.spare = q.spare[last], q.spare[:last]
+// takeFreeSlab removes and returns a spare slab, or returns nil if there is none.
+func (q *msgRing) takeFreeSlab() (s *slab) {
+	if last := len(q.freeSlabs) - 1; last >= 0 {
+		s, q.freeSlabs = q.freeSlabs[last], q.freeSlabs[:last]
 	}
 	return s
 }
 
-// extend appends a run in s that has no messages yet.
-func (q *queue) extend(s *slab) *run {
-	if q.runs == len(q.ring) {
-		ring := make([]run, max(2*q.runs, 2))
+// appendRange appends a run in s that has no messages yet.
+func (q *msgRing) appendRange(s *slab) *slabRange {
+	if q.ranges == len(q.ring) {
+		ring := make([]slabRange, max(2*q.ranges, 2))
 		copy(ring[copy(ring, q.ring[q.head:]):], q.ring[:q.head])
 		q.ring, q.head = ring, 0
 	}
-	q.runs++
-	r := q.run(q.runs - 1)
+	q.ranges++
+	r := q.rangeAt(q.ranges - 1)
 	r.slab = s
 	return r
 }
 
-func (q *queue) run(i int) *run { return &q.ring[(q.head+i)&(len(q.ring)-1)] }
+func (q *msgRing) rangeAt(i int) *slabRange { return &q.ring[(q.head+i)&(len(q.ring)-1)] }
 
 // at returns the message that has i older ones before it.
-func (q *queue) at(i int) *Message {
+func (q *msgRing) at(i int) *Message {
 	for k := 0; ; k++ {
-		r := q.run(k)
+		r := q.rangeAt(k)
 		if n := r.end - r.first; i >= n {
 			i -= n
 			continue
@@ -96,30 +96,30 @@ func (q *queue) at(i int) *Message {
 }
 
 // pop moves the oldest message to m. There must be a message.
-func (q *queue) pop(m *Message) {
+func (q *msgRing) pop(m *Message) {
 	r := &q.ring[q.head]
 	*m, r.slab[r.first] = r.slab[r.first], Message{}
-	q.popped(r)
+	q.advance(r)
 }
 
-// give removes and returns the oldest message, in memory that the queue does not use again. There must
+// popInPlace removes and returns the oldest message, in memory that the queue does not use again. There must
 // be a message.
-func (q *queue) give() *Message {
+func (q *msgRing) popInPlace() *Message {
 	r := &q.ring[q.head]
 	m := &r.slab[r.first]
-	if m.size() > maxGiven {
+	if m.size() > maxInPlaceSize {
 		m = new(Message)
 		q.pop(m)
 		return m
 	}
-	r.given = true
-	q.popped(r)
+	r.shared = true
+	q.advance(r)
 	return m
 }
 
 // evict moves the oldest message that is not mail to m. Mail is not dropped, because it is delivered until it
 // is done. The other messages keep their order. There must be a message that is not mail.
-func (q *queue) evict(m *Message) {
+func (q *msgRing) evict(m *Message) {
 	i := 0
 	for q.at(i).isMail() {
 		i++
@@ -131,24 +131,24 @@ func (q *queue) evict(m *Message) {
 	q.pop(new(Message))
 }
 
-// popped notes that the oldest message, the first of r, is gone.
-func (q *queue) popped(r *run) {
+// advance notes that the oldest message, the first of r, is gone.
+func (q *msgRing) advance(r *slabRange) {
 	q.n--
 	r.first++
-	if r.first == r.end && (r.end == slabLen || q.runs > 1) { // the next message goes into another run
-		q.dropRun()
+	if r.first == r.end && (r.end == slabLen || q.ranges > 1) { // the next message goes into another run
+		q.dropRange()
 	}
 }
 
-// dropRun removes the first run, which has no more messages.
-func (q *queue) dropRun() {
+// dropRange removes the first run, which has no more messages.
+func (q *msgRing) dropRange() {
 	r := &q.ring[q.head]
-	if !r.given && len(q.spare) < maxSpare {
-		q.spare = append(q.spare, r.slab)
+	if !r.shared && len(q.freeSlabs) < maxFreeSlabs {
+		q.freeSlabs = append(q.freeSlabs, r.slab)
 	}
-	*r = run{}
+	*r = slabRange{}
 	q.head = (q.head + 1) & (len(q.ring) - 1)
-	q.runs--
+	q.ranges--
 }
 
 // A batch is some messages that are to be put into a queue. The zero batch is empty.
@@ -175,14 +175,14 @@ func (b *batch) add() *Message {
 
 func (b *batch) at(i int) *Message { return &b.slabs[i/slabLen][i%slabLen] }
 
-// undo removes the last message.
-func (b *batch) undo() {
+// removeLast removes the last message.
+func (b *batch) removeLast() {
 	b.n--
 	*b.at(b.n) = Message{}
 }
 
-// all removes and returns the messages.
-func (b *batch) all() []Message {
+// takeAll removes and returns the messages.
+func (b *batch) takeAll() []Message {
 	all := make([]Message, b.n)
 	for i := range all {
 		all[i], *b.at(i) = *b.at(i), Message{}

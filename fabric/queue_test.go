@@ -15,7 +15,7 @@ func FuzzQueue(f *testing.F) {
 	f.Add([]byte{0, 3, 1, 3, 1, 2, 2, 2, 2, 2, 2, 2, 0, 3, 3, 0, 1, 1, 7, 2})
 	f.Add([]byte{0, 3, 0, 0, 2, 2, 2, 0, 0, 0, 0, 0, 0, 1, 1, 1, 1, 1, 1})
 	f.Fuzz(func(t *testing.T, ops []byte) {
-		var q queue
+		var q msgRing
 		var next, oldest uint64
 		given := make(map[uint64]*Message)
 		for _, op := range ops {
@@ -25,7 +25,7 @@ func FuzzQueue(f *testing.F) {
 				q.push(&Message{ID: next, Data: make([]byte, int(op)*8)}) // more than maxGiven, at times
 				continue
 			case op%8 == 3:
-				s := q.unused()
+				s := q.takeFreeSlab()
 				if s == nil {
 					s = new(slab)
 				}
@@ -41,7 +41,7 @@ func FuzzQueue(f *testing.F) {
 					t.Fatalf("popped %d, want %d", m.ID, oldest+1)
 				}
 			case op%4 == 2:
-				m := q.give()
+				m := q.popInPlace()
 				if given[m.ID] = m; m.ID != oldest+1 {
 					t.Fatalf("given %d, want %d", m.ID, oldest+1)
 				}
@@ -61,7 +61,7 @@ func FuzzQueue(f *testing.F) {
 				t.Errorf("message %d was given away, and is %d now", id, m.ID)
 			}
 		}
-		for _, s := range q.spare {
+		for _, s := range q.freeSlabs {
 			for i := range s {
 				if s[i].ID != 0 || s[i].Data != nil {
 					t.Fatalf("what is to be used again has message %d", s[i].ID)
@@ -73,8 +73,8 @@ func FuzzQueue(f *testing.F) {
 
 // TestReceiveAllocatesNothing: of a message that is not kept.
 func TestReceiveAllocatesNothing(t *testing.T) {
-	n := &Node{courier: newTestCourier()}
-	q := n.courier.inbound.inbox
+	n := &Node{transport: newTestCourier()}
+	q := n.transport.inbound.inbox
 	var b batch
 	data := []byte("x")
 	size := 0
@@ -95,14 +95,14 @@ func TestReceiveAllocatesNothing(t *testing.T) {
 
 // TestReceiveInto: one Message serves for all, without an allocation, and keeps nothing of the message before.
 func TestReceiveInto(t *testing.T) {
-	n := &Node{courier: newTestCourier()}
+	n := &Node{transport: newTestCourier()}
 	receive := n.ReceiveInto // is not inlined
 	var b batch
 	m, id := &Message{Type: "old"}, uint64(0)
 	allocs := testing.AllocsPerRun(1000, func() {
 		id++
 		b.add().ID = id
-		n.courier.inbound.inbox.put(&b)
+		n.transport.inbound.inbox.put(&b)
 		if err := receive(t.Context(), m); err != nil || m.ID != id || m.Type != "" {
 			t.Fatalf("ReceiveInto = %v, message %d of type %q, want %d without a type", err, m.ID, m.Type, id)
 		}
@@ -119,8 +119,8 @@ func TestReceiveInto(t *testing.T) {
 
 // TestReceiveAllocatesSeldom: if the compiler cannot put messages on the stack, several share an allocation.
 func TestReceiveAllocatesSeldom(t *testing.T) {
-	n := &Node{courier: newTestCourier()}
-	q := n.courier.inbound.inbox
+	n := &Node{transport: newTestCourier()}
+	q := n.transport.inbound.inbox
 	receive := n.Receive // is not inlined
 	const burst = 10 * maxBatch
 	allocs := testing.AllocsPerRun(10, func() {

@@ -131,7 +131,7 @@ func TestInboxFull(t *testing.T) {
 	a := startNode(t, connect(t, s), "a", nil, nil)
 	ctx := deadline(t)
 	for name, box := range map[string]Inbox{"messages": {Messages: 10}, "bytes": {Bytes: 2285}} {
-		b := startNode(t, connect(t, s), "b", nil, func(cfg *courierConfig) { cfg.inbox = box })
+		b := startNode(t, connect(t, s), "b", nil, func(cfg *transportConfig) { cfg.inbox = box })
 		for range 25 {
 			mustSend(t, ctx, a, "b", make([]byte, 100))
 		}
@@ -154,7 +154,7 @@ func TestInboxFull(t *testing.T) {
 		}
 		mustSend(t, ctx, a, "b", make([]byte, 100)) // there is room again
 		receive(t, b)
-		b.courier.close()
+		b.transport.close()
 	}
 }
 
@@ -163,7 +163,7 @@ func TestInboxFull(t *testing.T) {
 func TestBurst(t *testing.T) {
 	const senders, each, room = 4, 50_000, 65_536
 	s := startServer(t)
-	b := startNode(t, connect(t, s), "b", nil, func(c *courierConfig) { c.inbox.Messages = room })
+	b := startNode(t, connect(t, s), "b", nil, func(c *transportConfig) { c.inbox.Messages = room })
 	ctx := deadline(t)
 	var wg sync.WaitGroup
 	for i := range senders {
@@ -182,15 +182,15 @@ func TestBurst(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	natstest.Flush(t, b.courier.nc) // what the server had for b is read
+	natstest.Flush(t, b.transport.nc) // what the server had for b is read
 	st := b.Stats()
 	for ; st.Received+st.Rejected < senders*each && ctx.Err() == nil; st = b.Stats() {
-		_ = b.courier.nc.Flush() // dispatch is behind
+		_ = b.transport.nc.Flush() // dispatch is behind
 	}
 	if st.Received != room || st.Rejected != senders*each-room {
 		t.Errorf("%+v, want %d received, the others rejected", st, room)
 	}
-	if n := b.courier.work.Dropped(); n != 0 {
+	if n := b.transport.scope.Dropped(); n != 0 {
 		t.Errorf("nats.go dropped %d", n)
 	}
 	got := make(map[PID]uint64)
@@ -208,24 +208,24 @@ func TestDropsAreKept(t *testing.T) {
 	s := startServer(t)
 	b, plain := startNode(t, connect(t, s), "b", nil, nil), connect(t, s)
 	ctx := deadline(t)
-	b.courier.inbound.inbox.mu.Lock() // the dispatcher waits
+	b.transport.inbound.inbox.mu.Lock() // the dispatcher waits
 	for range channelCap + 10_000 {
 		natstest.Publish(t, plain, "fab.c1.test.u.b.ext", nil)
 	}
-	natstest.Check(t, errors.Join(plain.Flush(), b.courier.nc.Flush()))
-	b.courier.inbound.inbox.mu.Unlock()
-	before, subs := b.Stats().Dropped, b.courier.nc.NumSubscriptions()
+	natstest.Check(t, errors.Join(plain.Flush(), b.transport.nc.Flush()))
+	b.transport.inbound.inbox.mu.Unlock()
+	before, subs := b.Stats().Dropped, b.transport.nc.NumSubscriptions()
 	if before == 0 {
 		t.Fatal("nats.go dropped nothing")
 	}
-	natstest.Check(t, b.courier.stopIntake(ctx))
-	for b.courier.nc.NumSubscriptions() > subs-2 && ctx.Err() == nil { // classes u and b
+	natstest.Check(t, b.transport.stopIntake(ctx))
+	for b.transport.nc.NumSubscriptions() > subs-2 && ctx.Err() == nil { // classes u and b
 		time.Sleep(time.Millisecond)
 	}
 	if n := b.Stats().Dropped; n < before {
 		t.Errorf("%d dropped messages, %d before the drain", n, before)
 	}
-	b.courier.close()
+	b.transport.close()
 	if n := b.Stats().Dropped; n < before {
 		t.Errorf("%d dropped messages after the node has closed, %d before", n, before)
 	}
@@ -324,24 +324,24 @@ func TestEpochOfEach(t *testing.T) {
 func TestLaterKindsAreAnswered(t *testing.T) {
 	a, b := pair(t, startServer(t))
 	ctx := deadline(t)
-	c := a.courier
+	tp := a.transport
 	publish := func(reply string) {
 		t.Helper()
-		natstest.Check(t, c.nc.PublishRequest(c.subj.Peer("b"), reply, []byte("later")))
+		natstest.Check(t, tp.nc.PublishRequest(tp.subj.Peer("b"), reply, []byte("later")))
 	}
 
-	w := c.outcomes.calls.Open(7, "b", "")
-	publish(c.subj.Reply("a", "b") + "Z" + c.nonce + "Type.7-" + w.Secret + "-later-still")
-	answer, err := c.outcomes.calls.Await(ctx, w, DefaultRequestTimeout)
+	w := tp.outcomes.calls.Open(7, "b", "")
+	publish(tp.subj.Reply("a", "b") + "Z" + tp.nonce + "Type.7-" + w.Secret + "-later-still")
+	answer, err := tp.outcomes.calls.Await(ctx, w, DefaultRequestTimeout)
 	if err == nil {
-		err = c.refusal(ctx, "b", answer)
+		err = tp.resultError(ctx, "b", answer)
 	}
 	if !errors.Is(err, ErrNotUnderstood) {
 		t.Errorf("a request of a later kind ended with %v, want ErrNotUnderstood", err)
 	}
 
-	publish(c.subj.Back(c.nonce, "b") + "Z.9-later")
-	publish(c.subj.Reply("a", "b") + "7" + c.nonce + ".A")
+	publish(tp.subj.Back(tp.nonce, "b") + "Z.9-later")
+	publish(tp.subj.Reply("a", "b") + "7" + tp.nonce + ".A")
 	var lost []uint64
 	for len(lost) < 2 && ctx.Err() == nil {
 		err := a.Flush(ctx)
@@ -360,10 +360,10 @@ func TestLaterKindsAreAnswered(t *testing.T) {
 
 	// What is no tag of any level gets no answer.
 	for _, reply := range []string{
-		"", "x", c.subj.Reply("a", "b") + "Z", c.subj.Reply("a", "b") + "Zshort.1", c.subj.Reply("a", "c") + "Z" + c.nonce + ".1",
-		c.subj.Back(c.nonce, "c") + "Z.9", c.subj.Back("no", "b") + "Z.9", c.subj.Reply("a", "b") + string(wire.KindSend) + c.nonce + ".1",
+		"", "x", tp.subj.Reply("a", "b") + "Z", tp.subj.Reply("a", "b") + "Zshort.1", tp.subj.Reply("a", "c") + "Z" + tp.nonce + ".1",
+		tp.subj.Back(tp.nonce, "c") + "Z.9", tp.subj.Back("no", "b") + "Z.9", tp.subj.Reply("a", "b") + string(wire.KindSend) + tp.nonce + ".1",
 	} {
-		if tag, ok := b.courier.subj.ParseUnknownTag(reply, "a", "b"); ok {
+		if tag, ok := b.transport.subj.ParseUnknownTag(reply, "a", "b"); ok {
 			t.Errorf("LaterTag(%q) = %+v, want none", reply, tag)
 		}
 	}

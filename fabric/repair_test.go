@@ -105,9 +105,9 @@ func TestRaiseWaitsForTheConnection(t *testing.T) {
 func TestRaiseOnASlowServer(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
-		var asked sync.Map
+		var awaiting sync.Map
 		s.Desk(func(m *nats.Msg) bool {
-			_, again := asked.LoadOrStore(m.Subject+string(m.Data), true)
+			_, again := awaiting.LoadOrStore(m.Subject+string(m.Data), true)
 			return !again
 		})
 		cfg := fabric.Config{Cluster: "c", PID: "admin", Domain: natstest.DeskDomain, NATS: s.Link().Options()}

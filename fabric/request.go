@@ -35,37 +35,37 @@ import (
 // The process may be a plain NATS client that subscribes to the subject of a PID that no member has. It answers in its
 // usual way, and an error of a NATS service becomes a RemoteError. [External] reaches any other subject.
 func (n *Node) Request(ctx context.Context, to PID, data []byte) (*Message, error) {
-	return n.courier.outbound.request(ctx, &Message{To: to, Data: data})
+	return n.transport.outbound.request(ctx, &Message{To: to, Data: data})
 }
 
 // RequestMsg is like [Node.Request], but the caller can also set the ID, Type and Header of
 // the [Message]. It ignores m.Mode, m.Ack and m.TTL. The answer has the Type that
 // [Message.ReplyMsg] gave it.
 func (n *Node) RequestMsg(ctx context.Context, m *Message) (*Message, error) {
-	return n.courier.outbound.request(ctx, m)
+	return n.transport.outbound.request(ctx, m)
 }
 
 func (s *outbound) request(ctx context.Context, m *Message) (*Message, error) {
-	d, err := s.readyFor(ctx, m)
+	d, err := s.destFor(ctx, m)
 	if err == nil && d.IsMulticast() {
 		err = &NameError{Field: "pid", Name: d.PID, Reason: "a request goes to one process; Gather asks many"}
 	}
-	var answer *Message
+	var reply *Message
 	if err == nil {
-		answer, err = s.exchange(ctx, d, m)
+		reply, err = s.roundTrip(ctx, d, m)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("request to %s: %w", m.target(), err)
 	}
-	return answer, nil
+	return reply, nil
 }
 
-// exchange sends the request m to d and returns its answer.
-func (s *outbound) exchange(ctx context.Context, d *publish.Dest, m *Message) (*Message, error) {
-	if err := s.draining.enter(ctx); err != nil {
+// roundTrip sends the request m to d and returns its answer.
+func (s *outbound) roundTrip(ctx context.Context, d *publish.Dest, m *Message) (*Message, error) {
+	if err := s.draining.beginCall(ctx); err != nil {
 		return nil, err
 	}
-	defer s.draining.leave()
+	defer s.draining.endCall()
 	began := time.Now()
 	if err := cmp.Or(wire.CheckHeader(m.Header), wire.CheckType(m.Type)); err != nil {
 		return nil, err
@@ -74,9 +74,9 @@ func (s *outbound) exchange(ctx context.Context, d *publish.Dest, m *Message) (*
 	if o.ID == 0 {
 		o.ID = s.ids.Add(1)
 	}
-	a, err := s.attempt(ctx, d, &o, began)
+	a, err := s.requestOnce(ctx, d, &o, began)
 	if a.Kind == wire.KindFull && d.Service != "" {
-		a, err = s.passOn(ctx, d, &o, began, a)
+		a, err = s.retryAnycast(ctx, d, &o, began, a)
 	}
 	switch {
 	case err != nil:
@@ -86,14 +86,14 @@ func (s *outbound) exchange(ctx context.Context, d *publish.Dest, m *Message) (*
 	case a.Err == call.ErrBounced && d.Service != "":
 		return nil, ErrNoReceiver
 	}
-	return nil, s.refusal(ctx, cmp.Or(PID(a.From), PID(d.PID)), a)
+	return nil, s.resultError(ctx, cmp.Or(PID(a.From), PID(d.PID)), a)
 }
 
-// attempt sends the request o once, and waits for what ends the call.
-func (s *outbound) attempt(ctx context.Context, d *publish.Dest, o *publish.Outgoing, began time.Time) (call.Result, error) {
+// requestOnce sends the request o once, and waits for what ends the call.
+func (s *outbound) requestOnce(ctx context.Context, d *publish.Dest, o *publish.Outgoing, began time.Time) (call.Result, error) {
 	w := s.calls.Open(o.ID, d.PID, d.Service)
-	o.Secret, o.Wait = w.Secret, waits(ctx, o.Kind)
-	if err := s.ask(ctx, d, o); err != nil {
+	o.Secret, o.Wait = w.Secret, timeoutMillis(ctx, o.Kind)
+	if err := s.postAwaited(ctx, d, o); err != nil {
 		s.calls.Remove(w)
 		return call.Result{}, err
 	}
@@ -106,10 +106,10 @@ func (s *outbound) attempt(ctx context.Context, d *publish.Dest, o *publish.Outg
 	return a, err
 }
 
-// passOn sends o to the service again, after a replica has refused it with a. No handler has begun a refused request.
+// retryAnycast sends o to the service again, after a replica has refused it with a. No handler has begun a refused request.
 // passOn stops when a replica refuses for the second time, because it is then likely that all are full. It also stops
 // when half of the time has passed, because replicas refuse requests that have waited for so long.
-func (s *outbound) passOn(ctx context.Context, d *publish.Dest, o *publish.Outgoing, began time.Time, a call.Result) (call.Result, error) {
+func (s *outbound) retryAnycast(ctx context.Context, d *publish.Dest, o *publish.Outgoing, began time.Time, a call.Result) (call.Result, error) {
 	deadline, ok := ctx.Deadline()
 	if !ok {
 		var cancel context.CancelFunc
@@ -119,7 +119,7 @@ func (s *outbound) passOn(ctx context.Context, d *publish.Dest, o *publish.Outgo
 	}
 	for refused := map[string]bool{}; a.Kind == wire.KindFull && !refused[a.From] && time.Since(began) < time.Until(deadline); {
 		refused[a.From] = true
-		next, err := s.attempt(ctx, d, o, began)
+		next, err := s.requestOnce(ctx, d, o, began)
 		if next.Err == call.ErrBounced { // it was the last replica
 			break
 		}
@@ -131,8 +131,8 @@ func (s *outbound) passOn(ctx context.Context, d *publish.Dest, o *publish.Outgo
 	return a, nil
 }
 
-// ask sends o, which its receiver must answer or acknowledge.
-func (s *outbound) ask(ctx context.Context, d *publish.Dest, o *publish.Outgoing) error {
+// postAwaited sends o, which its receiver must answer or acknowledge.
+func (s *outbound) postAwaited(ctx context.Context, d *publish.Dest, o *publish.Outgoing) error {
 	large := !s.out.FitsOnePart(len(o.Data)) && d.IsUnicast()
 	if PID(d.PID) != s.cfg.pid && (large || s.cfg.gate == nil) {
 		// Without a connection, a link or a borrowed connection's reconnect buffer would keep o and send it late.
@@ -147,9 +147,9 @@ func (s *outbound) ask(ctx context.Context, d *publish.Dest, o *publish.Outgoing
 	return s.post(d, o)
 }
 
-// waits returns for how many milliseconds the sender of a message waits for the answer. It returns 0 for a message
+// timeoutMillis returns for how many milliseconds the sender of a message waits for the answer. It returns 0 for a message
 // that the receiver need only accept: after the acknowledgement, the receiver must handle the message, however late.
-func waits(ctx context.Context, kind wire.Kind) uint64 {
+func timeoutMillis(ctx context.Context, kind wire.Kind) uint64 {
 	if kind == wire.KindAccept {
 		return 0
 	}
@@ -162,31 +162,31 @@ func waits(ctx context.Context, kind wire.Kind) uint64 {
 
 // A replier sends the answers and acknowledgements that the senders of messages wait for.
 type replier struct {
-	*home
+	*transportEnv
 	out      *publish.Publisher
-	links    *linkKeeper
-	outcomes *outcomes // gets the answers to what the node has sent to itself
-	draining *draining
-	pace     *pace // of the program, for messages that it takes with Receive
+	links    *linkManager
+	outcomes *outcomeRouter // gets the answers to what the node has sent to itself
+	draining *drainState
+	latency  *latencyEstimate // of the program, for messages that it takes with Receive
 }
 
-// answer sends the answer or acknowledgement that the sender of m waits for.
-func (r *replier) answer(ctx context.Context, m *Message, k wire.Kind, typ string, data []byte) error {
-	if r.work.Stopped() {
+// send sends the answer or acknowledgement that the sender of m waits for.
+func (r *replier) send(ctx context.Context, m *Message, k wire.Kind, typ string, data []byte) error {
+	if r.scope.Stopped() {
 		return ErrClosed
 	}
 	if m.From == External {
-		return r.answerExternal(m, k, data)
+		return r.sendExternal(m, k, data)
 	}
 	// The nonce, the ID and the secret were parsed from a tag, and the PIDs were checked before.
-	a := m.asked()
-	o := &publish.Outgoing{Kind: k, Nonce: a.nonce, ID: a.id, Secret: a.secret, Type: typ, Data: data}
+	rs := m.replyState()
+	o := &publish.Outgoing{Kind: k, Nonce: rs.nonce, ID: rs.id, Secret: rs.secret, Type: typ, Data: data}
 	if m.From == r.cfg.pid && o.Nonce == r.nonce {
-		r.outcomes.answered(m.From, wire.Tag{Kind: k, Nonce: o.Nonce, Type: typ, ID: o.ID, Secret: o.Secret}, bytes.Clone(data))
+		r.outcomes.handleReply(m.From, wire.Tag{Kind: k, Nonce: o.Nonce, Type: typ, ID: o.ID, Secret: o.Secret}, bytes.Clone(data))
 		return nil
 	}
 	if !r.out.FitsOnePart(len(data)) {
-		return r.links.post(ctx, r.out.ReplyPartsTo(string(m.From)), o)
+		return r.links.send(ctx, r.out.ReplyPartsTo(string(m.From)), o)
 	}
 	if err := conn.Online(r.nc); err != nil {
 		return err
@@ -194,10 +194,10 @@ func (r *replier) answer(ctx context.Context, m *Message, k wire.Kind, typ strin
 	return r.out.Post(r.out.RepliesTo(string(m.From)), o)
 }
 
-// answerExternal answers a plain NATS client. It sends an error in the headers that NATS
+// sendExternal answers a plain NATS client. It sends an error in the headers that NATS
 // services use for errors.
-func (r *replier) answerExternal(m *Message, k wire.Kind, data []byte) error {
-	out := &nats.Msg{Subject: m.asked().inbox, Data: data}
+func (r *replier) sendExternal(m *Message, k wire.Kind, data []byte) error {
+	out := &nats.Msg{Subject: m.replyState().replyTo, Data: data}
 	if k != wire.KindReply {
 		text := string(data)
 		if k == wire.KindFull {

@@ -106,7 +106,7 @@ func TestRequestTimesOut(t *testing.T) {
 		if s := a.Stats(); s.Invalid != 0 {
 			t.Errorf("a late answer was counted as invalid")
 		}
-		if n := a.courier.outcomes.calls.Len(); n != 0 {
+		if n := a.transport.outcomes.calls.Len(); n != 0 {
 			t.Errorf("%d calls are left", n)
 		}
 	})
@@ -158,7 +158,7 @@ func TestConcurrentRequests(t *testing.T) {
 }
 
 // end is how the address of the answer ends.
-func (a *asked) end() string { return "." + string(wire.AppendID(nil, a.id)) + "-" + a.secret }
+func (rs *replyState) end() string { return "." + string(wire.AppendID(nil, rs.id)) + "-" + rs.secret }
 
 // TestForgedAnswers: what is published to class r ends no request, unless it is
 // the answer of the one that was asked.
@@ -173,7 +173,7 @@ func TestForgedAnswers(t *testing.T) {
 	}
 	done := natstest.Go(func() result { m, err := a.Request(ctx, "b", nil); return result{m, err} })
 	m := receive(t, b)
-	nonce, id := m.asked().nonce, m.asked().end() // ".<n>-<secret>"
+	nonce, id := m.replyState().nonce, m.replyState().end() // ".<n>-<secret>"
 	number, _, _ := strings.Cut(id, "-")
 	at := "fab.c1.test.r.a."
 	forged := []string{
@@ -256,7 +256,7 @@ func TestHandle(t *testing.T) {
 func TestAnswerTooLarge(t *testing.T) {
 	s := startServer(t)
 	v := viewWith("a", "b")
-	a := startNode(t, connect(t, s), "a", v, func(c *courierConfig) { c.inbox.Bytes = 1 << 20 })
+	a := startNode(t, connect(t, s), "a", v, func(c *transportConfig) { c.inbox.Bytes = 1 << 20 })
 	b := startNode(t, connect(t, s), "b", v, nil)
 	ctx := deadline(t)
 	go func() {
@@ -285,10 +285,10 @@ func TestLargeAnswerToWhoTakesNone(t *testing.T) {
 	go func() { _ = b.Handle(t.Context(), 1, answer) }()
 	defer serve(t, b, "data", 1, answer)()
 	for _, a := range []*Node{
-		startNode(t, connect(t, s), "passive", v, func(c *courierConfig) { c.passive = true }),
-		startNode(t, connect(t, s), "off", v, func(c *courierConfig) { c.inbox.Off = true }),
+		startNode(t, connect(t, s), "passive", v, func(c *transportConfig) { c.passive = true }),
+		startNode(t, connect(t, s), "off", v, func(c *transportConfig) { c.inbox.Off = true }),
 	} {
-		t.Run(string(a.courier.cfg.pid), func(t *testing.T) {
+		t.Run(string(a.transport.cfg.pid), func(t *testing.T) {
 			ctx := natstest.Within(t, 10*time.Second)
 			check := func(how string, m *Message, err error) {
 				if err != nil || m.From != "b" || !bytes.Equal(m.Data, data) {
@@ -324,7 +324,7 @@ func TestForgedReturns(t *testing.T) {
 	a, _ := pair(t, s)
 	raw := connect(t, s)
 	ctx := deadline(t)
-	at := wire.ReturnPrefix + a.courier.nonce + "."
+	at := wire.ReturnPrefix + a.transport.nonce + "."
 	js := natstest.JetStream(t, raw)
 	stream := natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	natstest.Must(stream.CreateConsumer(ctx, jetstream.ConsumerConfig{Durable: "c"}))(t)

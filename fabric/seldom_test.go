@@ -10,11 +10,11 @@ import (
 // TestSeldom: what happens all the time is acted on once a second, and after the last.
 func TestSeldom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var s seldom
+		var s throttle
 		var mu sync.Mutex // guards calls
 		var calls []int
 		for i := range 2500 {
-			s.again(func() {
+			s.do(func() {
 				mu.Lock()
 				defer mu.Unlock()
 				calls = append(calls, i)
@@ -26,7 +26,7 @@ func TestSeldom(t *testing.T) {
 		if len(calls) != 4 || calls[0] != 0 || calls[3] != 2499 {
 			t.Errorf("called with %v, want the first, one each second, and the last", calls)
 		}
-		s.again(func() { calls = nil })
+		s.do(func() { calls = nil })
 		if calls != nil {
 			t.Error("not called at once after a pause")
 		}

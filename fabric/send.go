@@ -31,14 +31,14 @@ import (
 // does not read what the connection sends. In the other modes ([Config].Mode), and for a
 // message that is sent in parts, ctx bounds the wait.
 func (n *Node) Send(ctx context.Context, to PID, data []byte) error {
-	return n.courier.outbound.send(ctx, to, data)
+	return n.transport.outbound.send(ctx, to, data)
 }
 
 // Broadcast hands data to the connection for every member but this one. Each member gets
 // it at most once, in the order described at [Node.Send]. Broadcast returns the same
 // errors as Send. It is no error if there are no other members.
 func (n *Node) Broadcast(ctx context.Context, data []byte) error {
-	return n.courier.outbound.send(ctx, Everyone, data)
+	return n.transport.outbound.send(ctx, Everyone, data)
 }
 
 // SendMsg is like [Node.Send] or, if m.To is [Everyone], like [Node.Broadcast], but the
@@ -59,41 +59,41 @@ func (n *Node) Broadcast(ctx context.Context, data []byte) error {
 // member has a mailbox or [Mailbox].Age has passed. If you broadcast often in this mode,
 // give each member a mailbox.
 func (n *Node) SendMsg(ctx context.Context, m *Message) error {
-	return n.courier.outbound.sendMsg(ctx, m)
+	return n.transport.outbound.sendMsg(ctx, m)
 }
 
 // outbound sends the messages of a node, each in the way that its mode requires.
 type outbound struct {
-	*home
+	*transportEnv
 	out      *publish.Publisher
-	links    *linkKeeper
+	links    *linkManager
 	mail     *mail.Sender
 	inbound  *inbound    // gets what the node sends to itself
 	calls    *call.Table // requests and messages to be acknowledged
 	queries  *queries
-	draining *draining
+	draining *drainState
 
 	ids  atomic.Uint64 // of messages
 	sent atomic.Uint64
 }
 
-// ready returns the destination for to, or an error if nothing can be sent.
-func (s *outbound) ready(ctx context.Context, to PID) (*publish.Dest, error) {
-	if err := s.draining.sendable(ctx); err != nil {
+// dest returns the destination for to, or an error if nothing can be sent.
+func (s *outbound) dest(ctx context.Context, to PID) (*publish.Dest, error) {
+	if err := s.draining.checkCanSend(ctx); err != nil {
 		return nil, err
 	}
 	return s.out.To(string(to))
 }
 
-// readyFor is like ready, for the receiver or the topic of m.
-func (s *outbound) readyFor(ctx context.Context, m *Message) (*publish.Dest, error) {
+// destFor is like ready, for the receiver or the topic of m.
+func (s *outbound) destFor(ctx context.Context, m *Message) (*publish.Dest, error) {
 	if m.Topic == "" {
-		return s.ready(ctx, m.To)
+		return s.dest(ctx, m.To)
 	}
 	if m.To != "" && m.To != Everyone && m.To != External {
 		return nil, &NameError{Field: "pid", Name: string(m.To), Reason: "a message to a topic goes to who has joined it"}
 	}
-	if err := s.draining.sendable(ctx); err != nil {
+	if err := s.draining.checkCanSend(ctx); err != nil {
 		return nil, err
 	}
 	if m.To == External {
@@ -106,7 +106,7 @@ func (s *outbound) send(ctx context.Context, to PID, data []byte) error {
 	if s.cfg.mode > Fast || !s.out.FitsOnePart(len(data)) {
 		return s.sendMsg(ctx, &Message{To: to, Data: data})
 	}
-	d, err := s.ready(ctx, to)
+	d, err := s.dest(ctx, to)
 	if err == nil {
 		err = s.post(d, &publish.Outgoing{Kind: d.OneWayKind, ID: s.ids.Add(1), Data: data, TTL: s.cfg.offline.TTL})
 	}
@@ -117,7 +117,7 @@ func (s *outbound) send(ctx context.Context, to PID, data []byte) error {
 }
 
 func (s *outbound) sendMsg(ctx context.Context, m *Message) error {
-	d, err := s.readyFor(ctx, m)
+	d, err := s.destFor(ctx, m)
 	if err == nil {
 		err = cmp.Or(wire.CheckHeader(m.Header), wire.CheckType(m.Type))
 	}
@@ -146,10 +146,10 @@ func (s *outbound) sendInMode(ctx context.Context, d *publish.Dest, m *Message) 
 	case m.Topic != "", mode == Fast && (s.out.FitsOnePart(len(o.Data)) || PID(d.PID) == s.cfg.pid):
 		return s.post(d, &o)
 	}
-	if err := s.draining.enter(ctx); err != nil {
+	if err := s.draining.beginCall(ctx); err != nil {
 		return err
 	}
-	defer s.draining.leave()
+	defer s.draining.endCall()
 	switch {
 	case mode == Acked:
 		return s.postAcked(ctx, d, m.Ack, &o)
@@ -171,7 +171,7 @@ func (s *outbound) sendInMode(ctx context.Context, d *publish.Dest, m *Message) 
 func (s *outbound) post(d *publish.Dest, o *publish.Outgoing) error {
 	if PID(d.PID) == s.cfg.pid {
 		s.sent.Add(1)
-		s.inbound.self(o)
+		s.inbound.deliverLocal(o)
 		return nil
 	}
 	err := s.out.Post(d, o)
@@ -183,7 +183,7 @@ func (s *outbound) post(d *publish.Dest, o *publish.Outgoing) error {
 
 // postLinked sends o on the link to d. It waits while the window is full.
 func (s *outbound) postLinked(ctx context.Context, d *publish.Dest, o *publish.Outgoing) error {
-	err := s.links.post(ctx, d, o)
+	err := s.links.send(ctx, d, o)
 	if err == nil {
 		s.sent.Add(1)
 	}
@@ -197,21 +197,21 @@ func (s *outbound) postReliable(ctx context.Context, d *publish.Dest, o *publish
 	if !d.IsMulticast() {
 		return s.postLinked(ctx, d, o)
 	}
-	to, limit := s.cfg.peers.others(), largeAtOnce
+	to, limit := s.cfg.peers.otherReceivers(), maxLargeFanout
 	var errs []error
 	if s.out.FitsOnePart(len(o.Data)) {
-		to, errs = s.postNow(ctx, to, o)
+		to, errs = s.postWithoutBlocking(ctx, to, o)
 		limit = len(to)
 	}
 	if len(to) > 0 {
 		one := *o
-		errs = append(errs, toEach(to, limit, func(pid PID) error { return s.postCopy(ctx, pid, one) })...)
+		errs = append(errs, fanOut(to, limit, func(pid PID) error { return s.postCopy(ctx, pid, one) })...)
 	}
 	return errors.Join(errs...)
 }
 
-// postNow sends o to those members whose windows have room, and returns the others.
-func (s *outbound) postNow(ctx context.Context, to []PID, o *publish.Outgoing) (slow []PID, errs []error) {
+// postWithoutBlocking sends o to those members whose windows have room, and returns the others.
+func (s *outbound) postWithoutBlocking(ctx context.Context, to []PID, o *publish.Outgoing) (slow []PID, errs []error) {
 	ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	stop() // so postCopy does not wait for room in a window
 	for _, pid := range to {
@@ -225,13 +225,13 @@ func (s *outbound) postNow(ctx context.Context, to []PID, o *publish.Outgoing) (
 	return slow, errs
 }
 
-// largeAtOnce is how many members a broadcast in parts is sent to at the same time. For each of
+// maxLargeFanout is how many members a broadcast in parts is sent to at the same time. For each of
 // them, memory holds one window of the message.
-const largeAtOnce = 8
+const maxLargeFanout = 8
 
-// toEach calls f for each member, for at most limit members at a time. It returns the results in
+// fanOut calls f for each member, for at most limit members at a time. It returns the results in
 // the order of to.
-func toEach(to []PID, limit int, f func(PID) error) []error {
+func fanOut(to []PID, limit int, f func(PID) error) []error {
 	errs := make([]error, len(to))
 	turns := make(chan struct{}, limit)
 	var wg sync.WaitGroup
@@ -271,21 +271,21 @@ func (s *outbound) postAcked(ctx context.Context, d *publish.Dest, ack Ack, o *p
 		return &ConfigError{"Ack", ack.String() + " is none"}
 	}
 	if !d.IsMulticast() {
-		return s.awaitAck(ctx, s.openAck(ctx, d, o))
+		return s.awaitAck(ctx, s.startAcked(ctx, d, o))
 	}
 	if !s.out.FitsOnePart(len(o.Data)) {
 		one := *o
-		return errors.Join(toEach(s.cfg.peers.others(), largeAtOnce, func(pid PID) error { return s.ackedCopy(ctx, pid, &one) })...)
+		return errors.Join(fanOut(s.cfg.peers.otherReceivers(), maxLargeFanout, func(pid PID) error { return s.postAckedCopy(ctx, pid, &one) })...)
 	}
-	ctx, cancel := limit(ctx) // one limit for all of them: several may be silent
+	ctx, cancel := withDefaultTimeout(ctx) // one limit for all of them: several may be silent
 	defer cancel()
 	var open []*ackWait
-	for _, pid := range s.cfg.peers.others() {
+	for _, pid := range s.cfg.peers.otherReceivers() {
 		d, err := s.out.To(string(pid))
 		if err != nil {
 			return err // a view has legal PIDs only
 		}
-		open = append(open, s.openAck(ctx, d, o))
+		open = append(open, s.startAcked(ctx, d, o))
 	}
 	var errs []error
 	for _, w := range open {
@@ -296,11 +296,11 @@ func (s *outbound) postAcked(ctx context.Context, d *publish.Dest, ack Ack, o *p
 	return errors.Join(errs...)
 }
 
-// ackedCopy sends the broadcast o to one member, and waits until that member has acknowledged it.
-func (s *outbound) ackedCopy(ctx context.Context, to PID, o *publish.Outgoing) error {
+// postAckedCopy sends the broadcast o to one member, and waits until that member has acknowledged it.
+func (s *outbound) postAckedCopy(ctx context.Context, to PID, o *publish.Outgoing) error {
 	d, err := s.out.To(string(to))
 	if err == nil {
-		err = s.awaitAck(ctx, s.openAck(ctx, d, o))
+		err = s.awaitAck(ctx, s.startAcked(ctx, d, o))
 	}
 	if err != nil {
 		return Undeliverable{To: to, ID: o.ID, Err: err}
@@ -315,12 +315,12 @@ type ackWait struct {
 	err   error // why the message was not sent; nil if it was
 }
 
-// openAck sends o, which its receiver must acknowledge. The caller must pass the result to awaitAck.
-func (s *outbound) openAck(ctx context.Context, d *publish.Dest, o *publish.Outgoing) *ackWait {
+// startAcked sends o, which its receiver must acknowledge. The caller must pass the result to awaitAck.
+func (s *outbound) startAcked(ctx context.Context, d *publish.Dest, o *publish.Outgoing) *ackWait {
 	w := &ackWait{began: time.Now(), call: s.calls.Open(o.ID, d.PID, "")}
 	sent := *o
-	sent.Secret, sent.Wait = w.call.Secret, waits(ctx, o.Kind)
-	if w.err = s.ask(ctx, d, &sent); w.err != nil {
+	sent.Secret, sent.Wait = w.call.Secret, timeoutMillis(ctx, o.Kind)
+	if w.err = s.postAwaited(ctx, d, &sent); w.err != nil {
 		s.calls.Remove(w.call)
 	}
 	return w
@@ -339,7 +339,7 @@ func (s *outbound) awaitAck(ctx context.Context, w *ackWait) error {
 	if a.Kind == wire.KindAck {
 		return nil
 	}
-	return s.refusal(ctx, PID(w.call.From), a)
+	return s.resultError(ctx, PID(w.call.From), a)
 }
 
 // postMail returns when the mail stream has stored o. If d is everyone, it stores one message for each
@@ -363,7 +363,7 @@ func (s *outbound) postMail(ctx context.Context, d *publish.Dest, chosen bool, o
 	}
 	to := []string{}
 	known := map[string]bool{string(s.cfg.pid): true}
-	for _, pid := range s.cfg.peers.others() {
+	for _, pid := range s.cfg.peers.otherReceivers() {
 		to = append(to, string(pid))
 		known[string(pid)] = true
 	}

@@ -79,7 +79,7 @@ func TestSendRefuses(t *testing.T) {
 		}
 	}
 	// Data of any size is sent in parts; headers are not.
-	wide := nats.Header{"K": {strings.Repeat("v", int(a.courier.nc.MaxPayload()))}}
+	wide := nats.Header{"K": {strings.Repeat("v", int(a.transport.nc.MaxPayload()))}}
 	for _, mode := range []Mode{Fast, Acked, Reliable} {
 		if err := a.SendMsg(ctx, &Message{To: "b", Mode: mode, Header: wide}); !errors.Is(err, ErrTooLarge) {
 			t.Errorf("%v: header of too much = %v, want ErrTooLarge", mode, err)
@@ -186,7 +186,7 @@ func TestFlushReports(t *testing.T) {
 	v := viewWith("slow")
 	var mu sync.Mutex
 	var told []Undeliverable
-	a := startNode(t, connect(t, s), "a", v, func(cfg *courierConfig) {
+	a := startNode(t, connect(t, s), "a", v, func(cfg *transportConfig) {
 		cfg.onUndeliverable = func(u Undeliverable) { mu.Lock(); told = append(told, u); mu.Unlock() }
 	})
 	startNode(t, connect(t, s), "b", nil, nil)
@@ -228,8 +228,8 @@ func TestFlushBounds(t *testing.T) {
 	}
 	err := a.Flush(ctx)
 	joined := err.(interface{ Unwrap() []error }).Unwrap()
-	if len(joined) != maxKept+1 || !errors.Is(joined[maxKept], ErrNoPeer) ||
-		!strings.Contains(joined[maxKept].Error(), fmt.Sprint(total-maxKept)) {
+	if len(joined) != maxListedBounces+1 || !errors.Is(joined[maxListedBounces], ErrNoPeer) ||
+		!strings.Contains(joined[maxListedBounces].Error(), fmt.Sprint(total-maxListedBounces)) {
 		t.Errorf("Flush joined %d errors, the last %v", len(joined), joined[len(joined)-1])
 	}
 	if n := a.Stats().Undeliverable; n != total {
@@ -249,13 +249,13 @@ func TestFlushCountsByReason(t *testing.T) {
 		{ErrNoPeer, ErrNoPeer}, {ErrUnreachable, ErrUnreachable}, {ErrInboxFull, ErrInboxFull},
 		{ErrDisconnected, ErrDisconnected}, {ErrTooLarge, ErrTooLarge}, {&PermissionError{Op: "publish"}, ErrPermission},
 	} {
-		for i := range maxKept + 10 {
-			a.courier.outcomes.clerk.add(entry{to: "b", id: uint64(i), err: tt.err})
+		for i := range maxListedBounces + 10 {
+			a.transport.outcomes.bounces.add(bounceItem{to: "b", id: uint64(i), err: tt.err})
 		}
 		joined := a.Flush(deadline(t)).(interface{ Unwrap() []error }).Unwrap()
 		last := joined[len(joined)-1]
-		if want := fmt.Sprintf("10 more messages: %v", tt.want); len(joined) != maxKept+1 || last.Error() != want || !errors.Is(last, tt.want) {
-			t.Errorf("Flush joined %d errors, the last %q; want %d and %q", len(joined), last, maxKept+1, want)
+		if want := fmt.Sprintf("10 more messages: %v", tt.want); len(joined) != maxListedBounces+1 || last.Error() != want || !errors.Is(last, tt.want) {
+			t.Errorf("Flush joined %d errors, the last %q; want %d and %q", len(joined), last, maxListedBounces+1, want)
 		}
 	}
 }
@@ -270,7 +270,7 @@ func TestSelfSend(t *testing.T) {
 	if m.From != "a" || m.To != "a" || m.ID != 1 || string(m.Data) != "x" || m.Header.Get("K") != "v" {
 		t.Errorf("received %+v, want what was sent", m)
 	}
-	if n := a.courier.nc.Stats().OutMsgs; n != 0 {
+	if n := a.transport.nc.Stats().OutMsgs; n != 0 {
 		t.Errorf("%d messages went to the server", n)
 	}
 	go func() { _ = a.Handle(ctx, 1, echo) }()
@@ -286,9 +286,9 @@ func TestPassiveAndOff(t *testing.T) {
 	b := startNode(t, connect(t, s), "b", nil, nil)
 	go func() { _ = b.Handle(t.Context(), 1, echo) }()
 	ctx := deadline(t)
-	for name, mod := range map[string]func(*courierConfig){
-		"passive": func(cfg *courierConfig) { cfg.passive = true },
-		"off":     func(cfg *courierConfig) { cfg.inbox.Off = true },
+	for name, mod := range map[string]func(*transportConfig){
+		"passive": func(cfg *transportConfig) { cfg.passive = true },
+		"off":     func(cfg *transportConfig) { cfg.inbox.Off = true },
 	} {
 		v := viewWith("p")
 		p := startNode(t, connect(t, s), "p", v, mod)
@@ -309,7 +309,7 @@ func TestPassiveAndOff(t *testing.T) {
 		if _, err := p.Request(ctx, "p", nil); !errors.Is(err, ErrUnreachable) {
 			t.Errorf("%s: Request to self = %v, want ErrUnreachable", name, err)
 		}
-		p.courier.close()
+		p.transport.close()
 	}
 }
 

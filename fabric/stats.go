@@ -55,53 +55,53 @@ type Stats struct {
 }
 
 // Stats returns the counts so far. They stay readable when the node has closed.
-func (n *Node) Stats() Stats { return n.courier.stats() }
+func (n *Node) Stats() Stats { return n.transport.stats() }
 
 // Transferred shows the progress of what takes long on a narrow link. sent is how many bytes the receivers have
 // acknowledged of this node's streams, messages in parts and messages of mode [Reliable]. answers is about how many bytes
 // have come of large answers to this node. Both count since the node joined.
 func (n *Node) Transferred() (sent, answers int64) {
-	return n.courier.out.Acknowledged(), n.courier.inbound.answered.Load()
+	return n.transport.out.Acknowledged(), n.transport.inbound.replyBytes.Load()
 }
 
-func (c *courier) stats() Stats {
+func (tp *transport) stats() Stats {
 	s := Stats{
-		Sent:          c.outbound.sent.Load(),
-		Undeliverable: c.outcomes.clerk.count.Load(),
-		Expired:       c.workers.expired.Load(),
-		Invalid:       c.inbound.invalid.Load(),
-		Repeated:      c.inbound.repeated.Load(),
-		Stray:         c.inbound.stray.Load(),
+		Sent:          tp.outbound.sent.Load(),
+		Undeliverable: tp.outcomes.bounces.count.Load(),
+		Expired:       tp.handlers.expired.Load(),
+		Invalid:       tp.inbound.invalid.Load(),
+		Repeated:      tp.inbound.duplicates.Load(),
+		Stray:         tp.inbound.stray.Load(),
 	}
-	s.Sent += c.mail.Sent()
-	if c.mailbox != nil {
-		parked, repeated, invalid := c.mailbox.Counts()
+	s.Sent += tp.mail.Sent()
+	if tp.mailbox != nil {
+		parked, repeated, invalid := tp.mailbox.Counts()
 		s.Parked, s.Redelivered = parked, repeated
 		s.Invalid += invalid
 	}
-	c.inbound.inbox.stats(&s)
-	s.Assembling = int(c.links.intake.Reserved())
-	c.services.stats(&s)
-	s.Rejected += c.outcomes.queries.refused.Load()
-	s.Dropped += c.work.Dropped()
+	tp.inbound.inbox.stats(&s)
+	s.Assembling = int(tp.links.intake.Reserved())
+	tp.services.stats(&s)
+	s.Rejected += tp.outcomes.queries.refused.Load()
+	s.Dropped += tp.scope.Dropped()
 	return s
 }
 
 // vitals returns the node's answer to the question how it is.
-func (c *courier) vitals() wire.Vitals {
-	s := c.stats()
-	box := c.inbound.inbox
+func (tp *transport) vitals() wire.Vitals {
+	s := tp.stats()
+	box := tp.inbound.inbox
 	left := time.Duration(0)
-	if c.cfg.left != nil {
-		left = c.cfg.left()
+	if tp.cfg.leaseLeft != nil {
+		left = tp.cfg.leaseLeft()
 	}
 	v := wire.Vitals{
-		Waiting: uint64(s.Waiting), Limit: uint64(box.maxMsgs), Bytes: uint64(max(box.used(), 0)), LimitBytes: uint64(box.maxBytes),
+		Waiting: uint64(s.Waiting), Limit: uint64(box.maxMsgs), Bytes: uint64(max(box.usedBytes(), 0)), LimitBytes: uint64(box.maxBytes),
 		Sent: s.Sent, Received: s.Received, Rejected: s.Rejected, Dropped: s.Dropped, Expired: s.Expired, Undeliverable: s.Undeliverable,
-		Links: uint64(len(c.out.Links())), Lease: uint64(c.cfg.lease.Milliseconds()), Left: uint64(left.Milliseconds()), Version: release(),
+		Links: uint64(len(tp.out.Links())), Lease: uint64(tp.cfg.lease.Milliseconds()), Left: uint64(left.Milliseconds()), Version: release(),
 	}
-	if c.cfg.trouble != nil {
-		v.Trouble = uint8(c.cfg.trouble())
+	if tp.cfg.leaseTrouble != nil {
+		v.Trouble = uint8(tp.cfg.leaseTrouble())
 	}
 	return v
 }

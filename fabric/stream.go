@@ -34,7 +34,7 @@ type InStream struct {
 	// Size is the number of bytes that the writer announced, -1 if it announced none.
 	Size int64
 
-	links *linkKeeper
+	links *linkManager
 	in    *intake.Stream
 }
 
@@ -49,12 +49,12 @@ type InStream struct {
 // The stream ends with ctx: if it is not closed by then, it is aborted. OpenStream does not wait for the
 // receiver. If there is no receiver, a later Write or Close returns the error.
 func (n *Node) OpenStream(ctx context.Context, to PID, name string, size int64) (*OutStream, error) {
-	c := n.courier
-	if err := c.draining.enter(ctx); err != nil { // a drain that begins now waits for the stream
+	tp := n.transport
+	if err := tp.draining.beginCall(ctx); err != nil { // a drain that begins now waits for the stream
 		return nil, fmt.Errorf("stream to %s: %w", to, err)
 	}
-	defer c.draining.leave()
-	_, err := c.out.To(string(to))
+	defer tp.draining.endCall()
+	_, err := tp.out.To(string(to))
 	switch {
 	case err != nil:
 	case to == Everyone:
@@ -67,27 +67,27 @@ func (n *Node) OpenStream(ctx context.Context, to PID, name string, size int64) 
 	if err != nil {
 		return nil, fmt.Errorf("stream to %s: %w", to, err)
 	}
-	if c.cfg.peers.deaf(to) {
+	if tp.cfg.peers.hasNoInbox(to) {
 		return nil, fmt.Errorf("stream to %s: %w", to, ErrUnreachable)
 	}
-	l := c.out.NewStream(string(to), append(binary.AppendUvarint(nil, uint64(size+1)), name...))
-	return &OutStream{ctx: ctx, stop: context.AfterFunc(ctx, l.Abandon), out: c.out, l: l}, nil
+	l := tp.out.NewStream(string(to), append(binary.AppendUvarint(nil, uint64(size+1)), name...))
+	return &OutStream{ctx: ctx, stop: context.AfterFunc(ctx, l.Abandon), out: tp.out, l: l}, nil
 }
 
 // AcceptStream waits for the next stream that another process opens to this one. The caller must call
 // Close or Abort, because the writer's Close waits for that. At most 64 streams wait to be accepted;
 // further ones are refused.
 func (n *Node) AcceptStream(ctx context.Context) (*InStream, error) {
-	c := n.courier
-	if c.inbound.off {
+	tp := n.transport
+	if tp.inbound.off {
 		return nil, fmt.Errorf("accept a stream: %w", ErrPassive)
 	}
 	select {
-	case s := <-c.links.intake.Streams():
-		return &InStream{From: PID(s.Link.From), Name: s.Name, Size: s.Size, links: &c.links, in: s}, nil
+	case s := <-tp.links.intake.Streams():
+		return &InStream{From: PID(s.Link.From), Name: s.Name, Size: s.Size, links: &tp.links, in: s}, nil
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
-	case <-c.work.Done:
+	case <-tp.scope.Done:
 		return nil, ErrClosed
 	}
 }
@@ -166,7 +166,7 @@ func (s *OutStream) Acknowledged() int64 { return s.l.Acknowledged() }
 // everything that was written has been read. Every other error means that some bytes may be missing:
 // [ErrStreamAborted], [ErrStreamStalled] if this node has not heard from the writer for 30 s, or
 // [ErrClosed].
-func (s *InStream) Read(p []byte) (int, error) { return s.in.Read(p, s.links.work.Done) }
+func (s *InStream) Read(p []byte) (int, error) { return s.in.Read(p, s.links.scope.Done) }
 
 // Close ends the stream for its reader. If the reader has read the stream to its end, or as many bytes as
 // Size says, the writer's Close returns nil. Otherwise the writer gets [ErrStreamAborted].
@@ -178,6 +178,6 @@ func (s *InStream) Abort() error { s.close(true); return nil }
 
 func (s *InStream) close(abort bool) {
 	if s.in.Finish(abort) {
-		s.links.tell(s.in.Link) // at once, even if the link is over because the writer was silent for too long
+		s.links.sendAck(s.in.Link) // at once, even if the link is over because the writer was silent for too long
 	}
 }

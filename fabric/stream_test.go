@@ -18,7 +18,7 @@ import (
 // begun returns both ends of a stream from a to b, to which text was written.
 func begun(t *testing.T, a, b *Node, size int64, text string) (*OutStream, *InStream) {
 	t.Helper()
-	out := mustOpen(t, t.Context(), a, b.courier.cfg.pid, "x", size)
+	out := mustOpen(t, t.Context(), a, b.transport.cfg.pid, "x", size)
 	natstest.Must(out.Write([]byte(text)))(t)
 	in := natstest.Must(b.AcceptStream(deadline(t)))(t)
 	return out, in
@@ -63,7 +63,7 @@ func TestStream(t *testing.T) {
 	if m := receive(t, b); string(m.Data) != "hi" {
 		t.Errorf("received %q", m.Data)
 	}
-	if n := b.courier.links.intake.Len(); n != 0 {
+	if n := b.transport.links.intake.Len(); n != 0 {
 		t.Errorf("%d links are left", n)
 	}
 }
@@ -83,7 +83,7 @@ func TestStreamSlow(t *testing.T) {
 	in := natstest.Must(b.AcceptStream(ctx))(t)
 	buf := make([]byte, 1<<20)
 	natstest.Must(io.ReadFull(in, buf))(t)
-	for last := int64(-1); out.Acknowledged() != last; _ = a.courier.nc.Flush() {
+	for last := int64(-1); out.Acknowledged() != last; _ = a.transport.nc.Flush() {
 		last = out.Acknowledged()
 	}
 	cancel()
@@ -198,7 +198,7 @@ func TestStreamTaken(t *testing.T) {
 				if data, err := io.ReadAll(in); string(data) != "x" || err != nil {
 					t.Errorf("%s: read %q, %v", c.name, data, err)
 				}
-			} else if err := b.courier.poll(ctx, func() bool { // until it has come whole
+			} else if err := b.transport.poll(ctx, func() bool { // until it has come whole
 				return in.in.Complete()
 			}); err != nil {
 				t.Fatal(err)
@@ -227,16 +227,16 @@ func TestStreamReaderStopped(t *testing.T) {
 	_, in := begun(t, a, b, -1, "x")
 	natstest.Must(io.ReadFull(in, make([]byte, 1)))(t)
 	now := time.Now()
-	b.courier.links.expire(now)
+	b.transport.links.expireIncoming(now)
 	now = now.Add(time.Minute)
-	b.courier.links.expire(now)
-	over := func() bool { return b.courier.links.intake.Len() == 0 }
+	b.transport.links.expireIncoming(now)
+	over := func() bool { return b.transport.links.intake.Len() == 0 }
 	if over() {
 		t.Error("it was given up at once")
 	}
 	for range wire.LinkStallTimeout/intake.ExpireInterval + 1 {
 		now = now.Add(intake.ExpireInterval)
-		b.courier.links.expire(now)
+		b.transport.links.expireIncoming(now)
 	}
 	if !over() {
 		t.Fatal("it is not given up")
@@ -265,13 +265,13 @@ type slowPeers struct {
 	looks chan struct{}
 }
 
-func (p slowPeers) deaf(PID) bool { <-p.looks; return false }
+func (p slowPeers) hasNoInbox(PID) bool { <-p.looks; return false }
 
 // TestStreamOpenedWhileDraining: a drain that begins while a stream is being opened waits for it.
 func TestStreamOpenedWhileDraining(t *testing.T) {
 	looks := make(chan struct{}) // OpenStream comes to wait for it
 	s := startServer(t)
-	a := startNode(t, connect(t, s), "a", nil, func(c *courierConfig) {
+	a := startNode(t, connect(t, s), "a", nil, func(c *transportConfig) {
 		c.peers = slowPeers{c.peers.(testPeers), looks}
 	})
 	startNode(t, connect(t, s), "b", nil, nil)
@@ -283,20 +283,20 @@ func TestStreamOpenedWhileDraining(t *testing.T) {
 		}
 		return out
 	})
-	for a.courier.underway() == 0 {
+	for a.transport.inflight() == 0 {
 		if ctx.Err() != nil {
 			t.Error("nothing is under way")
 			break
 		}
 		time.Sleep(time.Millisecond)
 	}
-	drained := natstest.Go(func() error { return a.courier.drain(ctx) })
+	drained := natstest.Go(func() error { return a.transport.drain(ctx) })
 	close(looks)
 	out := <-opened
 	select {
 	case err := <-drained:
 		t.Errorf("drained with an open stream: %v", err)
-	case <-time.After(20 * pollEvery):
+	case <-time.After(20 * pollInterval):
 	}
 	natstest.Check(t, out.Abort())
 	natstest.Check(t, <-drained)
@@ -335,9 +335,9 @@ func TestStreamHeld(t *testing.T) {
 		out, in := begun(t, a, b, -1, "x")
 		closed := natstest.Go(out.Close)
 		natstest.Must(io.ReadAll(in))(t)
-		before := a.courier.nc.Stats().OutMsgs
+		before := a.transport.nc.Stats().OutMsgs
 		time.Sleep(time.Minute)
-		if n := a.courier.nc.Stats().OutMsgs - before; n > 40 {
+		if n := a.transport.nc.Stats().OutMsgs - before; n > 40 {
 			t.Errorf("asked %d times in a minute", n)
 		}
 		natstest.Check(t, in.Close())

@@ -12,8 +12,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// patient has a member stay one while its link is cut.
-func patient(c *fabric.Config) { c.Lease = 5 * time.Minute }
+// drainLogDelay has a member stay one while its link is cut.
+func drainLogDelay(c *fabric.Config) { c.Lease = 5 * time.Minute }
 
 // opened opens a stream from a to b, on which "some" has come.
 func opened(t *testing.T, ctx context.Context, a, b *fabric.Node) (*fabric.OutStream, *fabric.InStream) {
@@ -63,8 +63,8 @@ func drained(in *fabric.InStream) (n int, err error) {
 // writerAndReader joins a, over a link that can be cut, and b.
 func writerAndReader(t *testing.T, s *natstest.Server) (a *fabric.Node, la *natstest.Link, b *fabric.Node) {
 	t.Helper()
-	b = join(t, s, "b", patient)
-	a, la = joinLink(t, s, "a", patient)
+	b = join(t, s, "b", drainLogDelay)
+	a, la = joinLink(t, s, "a", drainLogDelay)
 	await(t, a, "a", "b")
 	return a, la, b
 }

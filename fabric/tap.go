@@ -76,19 +76,19 @@ func (n *Node) Tap(ctx context.Context, classes ...string) iter.Seq2[Traffic, er
 	}
 }
 
-// tapped has the subject to subscribe to for each class, without the fabric's prefix.
-var tapped = map[string]string{
+// tapSubjects has the subject to subscribe to for each class, without the fabric's prefix.
+var tapSubjects = map[string]string{
 	"u": wire.ClassPeer + "*.*", "b": wire.ClassCast + "*", "g": wire.ClassTopic + "*.*", "q": wire.ClassQueue + "*.*",
 	"r": wire.ClassReply + ">", "y": wire.ClassSignal + "*.*", "kv": wire.ClassFeed + ".>",
 }
 
 // tap returns the error that ends the iteration, or nil if the caller has left the loop.
 func (n *Node) tap(ctx context.Context, classes []string, yield func(Traffic, error) bool) error {
-	c := n.courier
+	tp := n.transport
 	if len(classes) == 0 {
 		classes = []string{"b", "g", "kv"}
 	}
-	if err := c.draining.sendable(ctx); err != nil {
+	if err := tp.draining.checkCanSend(ctx); err != nil {
 		return err
 	}
 	ch := make(chan *nats.Msg, tapCap)
@@ -100,43 +100,43 @@ func (n *Node) tap(ctx context.Context, classes []string, yield func(Traffic, er
 		}
 	}()
 	for _, class := range slices.Compact(slices.Sorted(slices.Values(classes))) {
-		if tapped[class] == "" {
+		if tapSubjects[class] == "" {
 			return &NameError{Field: "class", Name: class, Reason: "it is none of u, b, g, q, r, y and kv"}
 		}
-		nc, refused := c.nc, c.cfg.peers.refused
+		nc, refused := tp.nc, tp.cfg.peers.subscriptionError
 		if class == wire.ClassFeed && n.control != n.conn { // the changes come in the account of the bucket
 			nc, refused = n.control.NC, n.control.SubscribeDenied
 		}
-		sub, err := nc.ChanSubscribe(c.subj.Prefix+tapped[class], ch)
+		sub, err := nc.ChanSubscribe(tp.subj.Prefix+tapSubjects[class], ch)
 		if err != nil {
 			return conn.WrapError(err)
 		}
 		subs = append(subs, sub)
 		n.taps.Store(sub, nil)
-		short, cancel := limit(ctx)
-		err = c.work.Confirm(short, nc, sub.Subject, refused)
+		short, cancel := withDefaultTimeout(ctx)
+		err = tp.scope.Confirm(short, nc, sub.Subject, refused)
 		cancel()
 		if err != nil {
 			return err
 		}
 	}
-	told := uint64(0)
+	reported := uint64(0)
 	for {
 		var m *nats.Msg
 		select {
 		case m = <-ch:
 		case <-ctx.Done():
 			return context.Cause(ctx)
-		case <-c.work.Done:
+		case <-tp.scope.Done:
 			return ErrClosed
 		}
 		dropped := uint64(0)
 		for _, sub := range subs {
 			dropped += conn.Drops(sub) // 0 when the connection is closed
 		}
-		missed := max(dropped, told) - told
-		told += missed
-		for _, tr := range traffic(c.subj, m) {
+		missed := max(dropped, reported) - reported
+		reported += missed
+		for _, tr := range decodeTraffic(tp.subj, m) {
 			tr.Missed, missed = missed, 0
 			if !yield(tr, nil) {
 				return nil
@@ -154,8 +154,8 @@ var kindNames = map[wire.Kind]string{
 	wire.KindState: "link state", wire.KindNoLink: "no such link", wire.KindPart: "part", wire.KindMail: "stored",
 }
 
-// traffic returns the message m or, if m is a frame, the messages in it.
-func traffic(s wire.Subjects, m *nats.Msg) []Traffic {
+// decodeTraffic returns the message m or, if m is a frame, the messages in it.
+func decodeTraffic(s wire.Subjects, m *nats.Msg) []Traffic {
 	rest, _ := strings.CutPrefix(m.Subject, s.Prefix)
 	class, rest, _ := strings.Cut(rest, ".")
 	tr := Traffic{Class: class, Header: m.Header, Data: m.Data}
@@ -164,7 +164,7 @@ func traffic(s wire.Subjects, m *nats.Msg) []Traffic {
 		tr.ID, _ = strconv.ParseUint(m.Header.Get(wire.HeaderSequence), 10, 64)
 		return []Traffic{tr}
 	}
-	t, reason := tr.address(s, rest, m.Reply)
+	t, reason := tr.parseSubjects(s, rest, m.Reply)
 	tr.Invalid = reason
 	if reason == "" && wire.MadeByServer(m.Header) {
 		tr.Invalid = "it is made by the server"
@@ -179,9 +179,9 @@ func traffic(s wire.Subjects, m *nats.Msg) []Traffic {
 	return tr.unpack(m.Data, t.Kind)
 }
 
-// address fills in what the subjects say. It returns the tag, or why the message is invalid. A
+// parseSubjects fills in what the subjects say. It returns the tag, or why the message is invalid. A
 // message of a plain client has no tag, and is valid.
-func (tr *Traffic) address(s wire.Subjects, rest, reply string) (t wire.Tag, invalid string) {
+func (tr *Traffic) parseSubjects(s wire.Subjects, rest, reply string) (t wire.Tag, invalid string) {
 	at, from := wire.Nobody, ""
 	first, second, two := strings.Cut(rest, ".")
 	switch class := tr.Class + "."; {

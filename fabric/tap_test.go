@@ -22,7 +22,7 @@ func tapping(t *testing.T, n *Node, classes ...string) (seen <-chan Traffic, sto
 	ctx, cancel := context.WithCancel(deadline(t))
 	ch := make(chan Traffic, 100)
 	done := make(chan error, 1)
-	before := n.courier.nc.NumSubscriptions()
+	before := n.transport.nc.NumSubscriptions()
 	go func() {
 		for tr, err := range n.Tap(ctx, classes...) {
 			if err != nil {
@@ -33,10 +33,10 @@ func tapping(t *testing.T, n *Node, classes ...string) (seen <-chan Traffic, sto
 		}
 		done <- nil
 	}()
-	for n.courier.nc.NumSubscriptions() < before+max(len(classes), 1) && ctx.Err() == nil {
-		natstest.Flush(t, n.courier.nc)
+	for n.transport.nc.NumSubscriptions() < before+max(len(classes), 1) && ctx.Err() == nil {
+		natstest.Flush(t, n.transport.nc)
 	}
-	natstest.Flush(t, n.courier.nc)
+	natstest.Flush(t, n.transport.nc)
 	return ch, func() error { cancel(); return <-done }
 }
 
@@ -52,7 +52,7 @@ func brief(tr Traffic) string {
 func TestTap(t *testing.T) {
 	s := startServer(t)
 	a, b := pair(t, s)
-	p := startNode(t, connect(t, s), "p", nil, func(c *courierConfig) { c.passive = true })
+	p := startNode(t, connect(t, s), "p", nil, func(c *transportConfig) { c.passive = true })
 	ctx := deadline(t)
 	joinTopic(t, b, "news")
 	serve(t, b, "mail", 1, echo)
@@ -80,7 +80,7 @@ func TestTap(t *testing.T) {
 	check(a.Publish(ctx, "news", []byte("x")), "g broadcast a>* news x")
 	_, err := a.Anycast(ctx, "mail", []byte("x"))
 	check(err, "q request a> mail x", "r answer b>a x")
-	check(a.courier.signals.Signal("hb", []byte("x")), "y signal a> hb x")
+	check(a.transport.signals.Signal("hb", []byte("x")), "y signal a> hb x")
 	check(ack(ctx, a, Message{To: "b"}), "u acked a>b", "r ack b>a")
 	check(raw.Publish("fab.c1.test.u.b.ext", []byte("x")), "u external ext>b x")
 	check(raw.PublishRequest("fab.c1.test.q.mail.ext", "_INBOX.x", []byte("x")), "q external request ext> mail x")
@@ -101,7 +101,7 @@ func TestTap(t *testing.T) {
 	if err := stop(); !errors.Is(err, context.Canceled) {
 		t.Errorf("ended with %v", err)
 	}
-	natstest.Flush(t, p.courier.nc) // the server knows
+	natstest.Flush(t, p.transport.nc) // the server knows
 	mustSend(t, ctx, a, "nobody", nil)
 	if err := a.Flush(ctx); !errors.Is(err, ErrNoPeer) {
 		t.Errorf("the tap has ended: Flush = %v, want ErrNoPeer", err)
@@ -131,7 +131,7 @@ func TestTapDefault(t *testing.T) {
 			t.Errorf("class x: %v", err)
 		}
 	}
-	b.courier.close()
+	b.transport.close()
 	for _, err := range b.Tap(ctx) {
 		if !errors.Is(err, ErrClosed) {
 			t.Errorf("closed: %v", err)
@@ -142,11 +142,11 @@ func TestTapDefault(t *testing.T) {
 // TestTapSlow: what a slow reader misses is counted.
 func TestTapSlow(t *testing.T) {
 	s := startServer(t)
-	a := startNode(t, connect(t, s), "a", nil, func(c *courierConfig) { c.noBatch = true })
+	a := startNode(t, connect(t, s), "a", nil, func(c *transportConfig) { c.noBatch = true })
 	quiet := nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {})
 	b := startNode(t, connect(t, s, quiet), "b", nil, nil)
 	ctx := deadline(t)
-	subs := b.courier.nc.NumSubscriptions()
+	subs := b.transport.nc.NumSubscriptions()
 	ch := make(chan Traffic) // what is not taken from it waits
 	go func() {
 		defer close(ch)
@@ -164,10 +164,10 @@ func TestTapSlow(t *testing.T) {
 			mustSend(t, ctx, a, Everyone, nil)
 		}
 		for _, n := range []*Node{a, b} { // it is all here, or dropped
-			natstest.Flush(t, n.courier.nc)
+			natstest.Flush(t, n.transport.nc)
 		}
 	}
-	for b.courier.nc.NumSubscriptions() == subs && ctx.Err() == nil {
+	for b.transport.nc.NumSubscriptions() == subs && ctx.Err() == nil {
 		publish(0)
 	}
 	publish(0)
@@ -187,7 +187,7 @@ func TestTapSlow(t *testing.T) {
 // TestTapConnectionClosed: what is read when the connection has been closed was missed by nobody.
 func TestTapConnectionClosed(t *testing.T) {
 	s := startServer(t)
-	a := startNode(t, connect(t, s), "a", nil, func(c *courierConfig) { c.noBatch = true })
+	a := startNode(t, connect(t, s), "a", nil, func(c *transportConfig) { c.noBatch = true })
 	quiet := nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {})
 	nc := connect(t, s, quiet)
 	b := startNode(t, nc, "b", nil, nil)
@@ -198,7 +198,7 @@ func TestTapConnectionClosed(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		if err := errors.Join(a.courier.nc.Flush(), nc.Flush()); err != nil {
+		if err := errors.Join(a.transport.nc.Flush(), nc.Flush()); err != nil {
 			t.Error(err)
 		}
 	}
@@ -231,10 +231,10 @@ func TestTapConnectionClosed(t *testing.T) {
 }
 
 // newTestCourier returns a courier of a node b that has no connection.
-func newTestCourier() *courier {
-	return assemble(&home{
-		cfg:  courierConfig{pid: "b", peers: testPeers{view: &view{}, pid: "b"}},
-		subj: wire.NewSubjects("c1", "test", "b"), nonce: "012345", log: slog.New(slog.DiscardHandler), work: conn.NewScope(context.Background(), nil),
+func newTestCourier() *transport {
+	return assembleTransport(&transportEnv{
+		cfg:  transportConfig{pid: "b", peers: testPeers{view: &view{}, pid: "b"}},
+		subj: wire.NewSubjects("c1", "test", "b"), nonce: "012345", log: slog.New(slog.DiscardHandler), scope: conn.NewScope(context.Background(), nil),
 	})
 }
 
@@ -244,10 +244,10 @@ type testDecoder struct {
 	got []Message
 }
 
-func newTestDecoder(c *courier) *testDecoder {
+func newTestDecoder(tp *transport) *testDecoder {
 	d := &testDecoder{}
-	d.decoder = &decoder{in: &c.inbound, deliver: func(b *batch) bool {
-		d.got = append(d.got, b.all()...)
+	d.decoder = &decoder{in: &tp.inbound, deliver: func(b *batch) bool {
+		d.got = append(d.got, b.takeAll()...)
 		return false
 	}}
 	return d
@@ -292,7 +292,7 @@ func FuzzTraffic(f *testing.F) {
 		if key != "" {
 			m.Header = nats.Header{key: {"1"}}
 		}
-		all := traffic(s, m)
+		all := decodeTraffic(s, m)
 		if len(all) == 0 && len(data) > 0 {
 			t.Fatal("nothing is shown")
 		}
@@ -316,10 +316,10 @@ func FuzzTraffic(f *testing.F) {
 		if strings.Contains(at, ".r") || strings.Contains(at, ".l") || strings.Contains(at, ".p") || strings.Contains(at, ".+") {
 			return // whether those are taken depends on the link
 		}
-		c := newTestCourier()
-		newTestDecoder(c).decoded(m)
+		tp := newTestCourier()
+		newTestDecoder(tp).decoded(m)
 		invalid := slices.ContainsFunc(all, func(tr Traffic) bool { return tr.Invalid != "" })
-		if got := c.inbound.invalid.Load() > 0; got != invalid {
+		if got := tp.inbound.invalid.Load() > 0; got != invalid {
 			t.Errorf("%q %q: shown as %+v, dropped: %v", subject, reply, all, got)
 		}
 	})

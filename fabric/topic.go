@@ -42,27 +42,27 @@ func (t *Topic) Name() string { return t.name }
 // subscriptions: the node may need them later. If the server does not answer, JoinTopic returns the error of ctx. If
 // ctx has no deadline, JoinTopic waits for [DefaultRequestTimeout] at most.
 func (n *Node) JoinTopic(ctx context.Context, name string) (*Topic, error) {
-	c := n.courier
+	tp := n.transport
 	err := token.Check("topic", name)
 	if err == nil {
-		err = c.receiving(ctx)
+		err = tp.checkCanSubscribe(ctx)
 	}
-	var j *joined
+	var ts *topicSub
 	if err == nil {
-		j, err = c.topics.begin(name)
+		ts, err = tp.topics.acquire(name)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("join topic %s: %w", name, err)
 	}
-	if err = conn.Online(c.nc); err == nil && !j.known.Load() {
-		err = c.subscribed(ctx, c.subj.TopicAll(name))
+	if err = conn.Online(tp.nc); err == nil && !ts.confirmed.Load() {
+		err = tp.confirmSubscription(ctx, tp.subj.TopicAll(name))
 	}
 	if err != nil {
-		c.topics.end(name)
+		tp.topics.release(name)
 		return nil, fmt.Errorf("join topic %s: %w", name, err)
 	}
-	j.known.Store(true)
-	return &Topic{name: name, in: &c.topics}, nil
+	ts.confirmed.Store(true)
+	return &Topic{name: name, in: &tp.topics}, nil
 }
 
 // Publish hands data to the connection, for all other nodes that have joined a topic. Each gets it at
@@ -76,52 +76,52 @@ func (n *Node) Publish(ctx context.Context, topic string, data []byte) error {
 	if topic == "" {
 		return fmt.Errorf("publish: %w", token.Check("topic", topic))
 	}
-	return n.courier.outbound.sendMsg(ctx, &Message{Topic: topic, Data: data})
+	return n.transport.outbound.sendMsg(ctx, &Message{Topic: topic, Data: data})
 }
 
 // Leave ends what JoinTopic began. Messages that have arrived can still be received. Leave does nothing
 // if it was called before, or if the node has closed.
-func (t *Topic) Leave() { t.leave.Do(func() { t.in.end(t.name) }) }
+func (t *Topic) Leave() { t.leave.Do(func() { t.in.release(t.name) }) }
 
 // topics has the topics that a node has joined, by name.
 type topics struct {
 	inbound *inbound // gets the messages
 
-	mu     sync.Mutex // guards joined, and what is in it
-	joined map[string]*joined
+	mu   sync.Mutex // guards joined, and what is in it
+	subs map[string]*topicSub
 }
 
-// joined is the subscription to a topic. It lasts until every [Topic] of that name in this node is left.
-type joined struct {
-	sub   *nats.Subscription
-	users int
-	known atomic.Bool // the server has accepted sub
+// topicSub is the subscription to a topic. It lasts until every [Topic] of that name in this node is left.
+type topicSub struct {
+	sub       *nats.Subscription
+	users     int
+	confirmed atomic.Bool // the server has accepted sub
 }
 
-// begin counts a user of a topic. For the first one, it subscribes to the topic.
-func (t *topics) begin(name string) (*joined, error) {
+// acquire counts a user of a topic. For the first one, it subscribes to the topic.
+func (t *topics) acquire(name string) (*topicSub, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	j := t.joined[name]
-	if j == nil {
-		sub, err := t.inbound.work.SubscribeChan(t.inbound.subj.TopicAll(name), t.inbound.ch)
+	ts := t.subs[name]
+	if ts == nil {
+		sub, err := t.inbound.scope.SubscribeChan(t.inbound.subj.TopicAll(name), t.inbound.ch)
 		if err != nil {
 			return nil, err
 		}
-		j = &joined{sub: sub}
-		t.joined[name] = j
+		ts = &topicSub{sub: sub}
+		t.subs[name] = ts
 	}
-	j.users++
-	return j, nil
+	ts.users++
+	return ts, nil
 }
 
-// end undoes begin. After the last user, it unsubscribes.
-func (t *topics) end(name string) {
+// release undoes begin. After the last user, it unsubscribes.
+func (t *topics) release(name string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	j := t.joined[name]
-	if j.users--; j.users == 0 {
-		delete(t.joined, name)
-		t.inbound.work.Unsubscribe(j.sub)
+	ts := t.subs[name]
+	if ts.users--; ts.users == 0 {
+		delete(t.subs, name)
+		t.inbound.scope.Unsubscribe(ts.sub)
 	}
 }

@@ -37,7 +37,7 @@ func startSecured(t testing.TB, denied []string, pids ...string) *server.Server 
 
 // startAs starts the messaging of a node that hears of its permissions as one that
 // joined does.
-func startAs(t testing.TB, s *server.Server, pid PID, v *view, set ...func(*courierConfig)) *Node {
+func startAs(t testing.TB, s *server.Server, pid PID, v *view, set ...func(*transportConfig)) *Node {
 	t.Helper()
 	l := conn.New(nil, wire.NewSubjects("c1", "test", string(pid)))
 	l.Owned = true
@@ -45,7 +45,7 @@ func startAs(t testing.TB, s *server.Server, pid PID, v *view, set ...func(*cour
 		l.AsyncError(sub, err)
 	}))
 	l.NC = nc
-	n := startNode(t, nc, pid, v, func(c *courierConfig) {
+	n := startNode(t, nc, pid, v, func(c *transportConfig) {
 		c.peers = testPeers{view: c.peers.(testPeers).view, pid: pid, denies: l.SubscribeDenied}
 		for _, f := range set {
 			f(c)
@@ -53,7 +53,7 @@ func startAs(t testing.TB, s *server.Server, pid PID, v *view, set ...func(*cour
 	})
 	l.OnError(func(err error, _ *nats.Subscription) {
 		if errors.Is(err, nats.ErrPermissionViolation) {
-			n.courier.outcomes.denied(conn.Violation(err))
+			n.transport.outcomes.handleDenial(conn.Violation(err))
 		}
 	})
 	return n
@@ -75,7 +75,7 @@ func publishTo(t testing.TB, n *Node, topic, text string) {
 func TestTopic(t *testing.T) {
 	a, b := pair(t, startServer(t))
 	ctx := deadline(t)
-	subs := b.courier.nc.NumSubscriptions()
+	subs := b.transport.nc.NumSubscriptions()
 	joinTopic(t, a, "news")
 	first := joinTopic(t, b, "news")
 	if first.Name() != "news" {
@@ -110,7 +110,7 @@ func TestTopic(t *testing.T) {
 	if st := a.Stats(); st.Received != 0 || st.Invalid != 0 {
 		t.Errorf("the publisher has %+v, its own messages do not come back", st)
 	}
-	if n := b.courier.nc.NumSubscriptions(); n != subs+1 {
+	if n := b.transport.nc.NumSubscriptions(); n != subs+1 {
 		t.Errorf("%d subscriptions are kept, want %d and the topic", n, subs)
 	}
 }
@@ -164,20 +164,20 @@ func TestTopicErrors(t *testing.T) {
 	if _, err := a.JoinTopic(canceled, "news"); !errors.Is(err, context.Canceled) {
 		t.Errorf("canceled: %v", err)
 	}
-	passive := startNode(t, connect(t, s), "p", nil, func(c *courierConfig) { c.passive = true })
+	passive := startNode(t, connect(t, s), "p", nil, func(c *transportConfig) { c.passive = true })
 	if _, err := passive.JoinTopic(ctx, "news"); !errors.Is(err, ErrPassive) {
 		t.Errorf("passive: %v", err)
 	}
-	off := startNode(t, connect(t, s), "o", nil, func(c *courierConfig) { c.inbox.Off = true })
+	off := startNode(t, connect(t, s), "o", nil, func(c *transportConfig) { c.inbox.Off = true })
 	if _, err := off.JoinTopic(ctx, "news"); !errors.Is(err, ErrConfig) {
 		t.Errorf("off: %v", err)
 	}
-	acked := startNode(t, connect(t, s), "d", nil, func(c *courierConfig) { c.mode = Acked })
+	acked := startNode(t, connect(t, s), "d", nil, func(c *transportConfig) { c.mode = Acked })
 	if err := acked.Publish(ctx, "news", nil); err != nil {
 		t.Errorf("Publish of a node whose messages are acked: %v", err)
 	}
 	topic := joinTopic(t, a, "news")
-	a.courier.close()
+	a.transport.close()
 	topic.Leave()
 	if _, err := a.JoinTopic(ctx, "news"); !errors.Is(err, ErrClosed) {
 		t.Errorf("closed: %v", err)
@@ -198,7 +198,7 @@ func TestTopicDisconnected(t *testing.T) {
 	nc := connect(t, s, nats.ReconnectBufSize(-1), nats.MaxReconnects(-1),
 		nats.DisconnectErrHandler(func(*nats.Conn, error) { close(down) }))
 	a := startNode(t, nc, "a", nil, nil)
-	subs := a.courier.nc.NumSubscriptions()
+	subs := a.transport.nc.NumSubscriptions()
 	s.Shutdown()
 	<-down
 	ctx := deadline(t)
@@ -214,7 +214,7 @@ func TestTopicDisconnected(t *testing.T) {
 	if _, err := a.Anycast(ctx, "mail", nil); !errors.Is(err, ErrDisconnected) {
 		t.Errorf("Anycast = %v", err)
 	}
-	if n := a.courier.nc.NumSubscriptions(); n != subs {
+	if n := a.transport.nc.NumSubscriptions(); n != subs {
 		t.Errorf("%d subscriptions are kept, want %d", n, subs)
 	}
 	nc.Close()
@@ -259,7 +259,7 @@ func TestTopicPermission(t *testing.T) {
 	v := viewWith("a", "b")
 	a, b := startAs(t, s, "a", v), startAs(t, s, "b", v)
 	ctx := deadline(t)
-	subs := b.courier.nc.NumSubscriptions()
+	subs := b.transport.nc.NumSubscriptions()
 	joinTopic(t, b, "news")
 	publishTo(t, a, "news", "1")
 	if m := receive(t, b); m.Topic != "news" {
@@ -268,7 +268,7 @@ func TestTopicPermission(t *testing.T) {
 	if _, err := b.JoinTopic(ctx, "secret"); !errors.Is(err, ErrPermission) {
 		t.Errorf("JoinTopic = %v", err)
 	}
-	if n := b.courier.nc.NumSubscriptions(); n != subs+1 {
+	if n := b.transport.nc.NumSubscriptions(); n != subs+1 {
 		t.Errorf("%d subscriptions are kept, want %d and news", n, subs)
 	}
 	if err := b.Serve(ctx, "secret", 1, echo); !errors.Is(err, ErrPermission) {

@@ -103,7 +103,7 @@ func TestDrainWaitsForAnswers(t *testing.T) {
 		mustSend(t, ctx, b, "a", make([]byte, 800<<10)) // it waits, and takes the memory
 		mustFlush(t, ctx, b)
 		answer := bytes.Repeat([]byte("x"), 600<<10)
-		handled, asked, drained := make(chan error, 1), make(chan error, 1), make(chan error, 1)
+		handled, awaiting, drained := make(chan error, 1), make(chan error, 1), make(chan error, 1)
 		go func() {
 			handled <- b.Handle(ctx, 1, func(context.Context, *fabric.Message) ([]byte, error) {
 				time.Sleep(time.Second) // in fake time
@@ -115,13 +115,13 @@ func TestDrainWaitsForAnswers(t *testing.T) {
 			if err == nil && !bytes.Equal(m.Data, answer) {
 				err = errors.New("it is another answer")
 			}
-			asked <- err
+			awaiting <- err
 		}()
 		time.Sleep(time.Second / 2) // in fake time: it is being handled
 		go func() { drained <- b.Drain(ctx) }()
 		time.Sleep(5 * time.Second)
 		next(t, a)
-		if err := <-asked; err != nil {
+		if err := <-awaiting; err != nil {
 			t.Errorf("Request: %v", err)
 		}
 		natstest.Check(t, <-drained)
