@@ -11,7 +11,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// View returns the newest view that the node has. It does no I/O.
+// View returns the latest view that the node has received. It does no I/O.
 func (n *Node) View() View {
 	v, _ := n.members.View()
 	return viewOf(v)
@@ -29,12 +29,12 @@ func memberOf(m *roster.Member) Member {
 	return Member{PID: PID(m.PID), Incarnation: m.Inc, Host: m.Host, Since: m.Since, Meta: m.Meta, Level: level.Of(m.Level)}
 }
 
-// Changes reports the members: first each present member as [Joined], then [Synced], then every
-// change in the order of the views. A slow reader may miss a state that lasted only a short time,
-// but never the final state: after the last change, all changes together give the view. The
-// iteration ends with an error when ctx ends or the node closes.
+// Changes iterates over membership changes. It first reports each current member as [Joined], then
+// [Synced], and then every change in the order of the views. A slow reader may miss a short-lived state,
+// but never the final one: applying all changes yields the current view. The iteration ends with an error
+// when ctx ends or the node closes.
 //
-// Only members write views. So an observer learns of the end of the last members up to 15 s late.
+// Only members write views. So when the last members stop, an observer learns of it up to 15 s late.
 func (n *Node) Changes(ctx context.Context) iter.Seq2[Change, error] {
 	return func(yield func(Change, error) bool) {
 		current, changed := n.members.View()
@@ -68,7 +68,7 @@ func (n *Node) Changes(ctx context.Context) iter.Seq2[Change, error] {
 	}
 }
 
-// changesBetween yields the changes that lead from one view to another.
+// changesBetween yields the changes that turn one view into another.
 func changesBetween(from, to *roster.View) iter.Seq[Change] {
 	return func(yield func(Change) bool) {
 		changed := func(old, m *roster.Member) bool { return !maps.Equal(old.Meta, m.Meta) }
@@ -97,7 +97,7 @@ var changeKinds = [...]ChangeKind{
 	roster.Joined: Joined, roster.Departed: Left, roster.Changed: Updated, roster.Suspected: Suspected, roster.Found: Alive,
 }
 
-// maxBufferedEvents is how many events a slow reader of Events can be behind.
+// maxBufferedEvents is how many events a slow reader of Events can fall behind.
 const maxBufferedEvents = 256
 
 // events is a log of the newest events, numbered from 0.
@@ -105,9 +105,9 @@ type events struct {
 	log latest.Value[eventLog]
 }
 
-// An eventLog is one state of the log. It does not change.
+// An eventLog is an immutable snapshot of the log.
 type eventLog struct {
-	first int // number of the first event that is kept
+	first int // the number of kept[0]
 	kept  []Event
 }
 
@@ -119,9 +119,8 @@ func (e *events) add(ev Event) {
 	})
 }
 
-// Events reports what happens to this node from now on. If a reader is more than 256 events
-// behind, it misses the oldest of them. The iteration ends with an error when ctx ends or the
-// node closes.
+// Events iterates over what happens to this node from now on. A reader that falls more than 256 events
+// behind misses the oldest ones. The iteration ends with an error when ctx ends or the node closes.
 func (n *Node) Events(ctx context.Context) iter.Seq2[Event, error] {
 	start := n.events.log.Get()
 	next := start.first + len(start.kept)
@@ -146,9 +145,9 @@ func (n *Node) Events(ctx context.Context) iter.Seq2[Event, error] {
 	}
 }
 
-// AwaitMembers returns the first view with at least the given number of members. It is for tests, and for
-// programs that begin when everybody is there. If ctx ends or the node closes before, it returns the last
-// view and an error that wraps the cause.
+// AwaitMembers returns the first view with at least the given number of members. It is meant for tests, and
+// for programs that start work only when all members are present. If ctx ends or the node closes first, it
+// returns the latest view and an error that wraps the cause.
 func (n *Node) AwaitMembers(ctx context.Context, members int) (View, error) {
 	for {
 		v, changed := n.members.View()

@@ -24,8 +24,8 @@ const (
 	DefaultLease         = 5 * time.Second
 	DefaultInboxMessages = 524_288
 	DefaultInboxBytes    = 64 << 20
-	// DefaultRequestTimeout bounds a Request whose context has no deadline. It begins anew with each part of a
-	// large request or of its answer that arrives.
+	// DefaultRequestTimeout is the timeout of a Request whose context has no deadline. It restarts whenever
+	// a part of a large request or reply arrives.
 	DefaultRequestTimeout = 5 * time.Second
 )
 
@@ -33,193 +33,213 @@ const (
 const (
 	MinLease = time.Second
 	MaxLease = kv.MaxLease
-	// MaxMeta bounds the keys and values of one member's Meta together, in bytes.
+	// MaxMeta is the maximum total size of the keys and values in one member's Meta, in bytes.
 	MaxMeta = lease.MaxMeta
 )
 
-// Config says which fabric to join, as whom, and over which connection. The zero
-// value of every field but Cluster is its default.
+// Config says which fabric to join, under which name, and over which connection. Only Cluster is required;
+// the zero value of every other field selects its default.
+//
+// # Nodes that do less
+//
+// By default a node is a full member. Four settings restrict it, each for a different purpose:
+//
+//	Setting    In the view  Holds its PID  Receives  Can lead  Use it for
+//	(none)     yes          yes            yes       yes       a service
+//	Inbox.Off  yes          yes            no        yes       a service that only elects or balances
+//	Guest      no           yes            yes       yes       a short-lived job, such as a cron job
+//	Passive    no           no             no        no        a client that sends, requests or watches
+//
+// Role is independent of these. It limits what the node does so that narrow NATS permissions are enough: a
+// [RoleMember] cannot lead, and a [RoleObserver] is always Passive. Every node can send messages and
+// receive the replies to its requests, if its permissions allow that.
 type Config struct {
-	// Cluster names the fabric. It is required, and has at most 64 letters, digits, '_' and '-'. Processes with
-	// the same Cluster and Env on the same NATS server or cluster are members of one fabric.
+	// Cluster names the fabric. It is required, and has at most 64 letters, digits, '_' and '-'. Processes
+	// with the same Cluster and Env on the same NATS server or NATS cluster form one fabric.
 	Cluster string
 
 	// Env separates fabrics that have the same Cluster, such as "production" and "dev". Default [DefaultEnv].
 	Env string
 
-	// PID is this process's name in the fabric. One process at a time can hold it. It has at most 64 letters,
-	// digits, '_', '-' and '.'. If all PIDs are decimal integers, they sort as numbers. Default: a nuid, new in
-	// each Join.
+	// PID is this process's name in the fabric. Only one process at a time can hold it. It has at most 64
+	// letters, digits, '_', '-' and '.'. If all PIDs are decimal integers, they sort as numbers. Default: a
+	// new nuid for each Join.
 	PID PID
 
 	// URL is the NATS server, or several separated by commas. Default [DefaultURL]. URL cannot be combined with
 	// Conn.
 	URL string
 
-	// NATS is passed to nats.Connect after the node's own options: credentials, TLS, names. Handlers set here
-	// are called as well as the node's own. NATS cannot be combined with Conn.
+	// NATS holds options for nats.Connect, such as credentials, TLS or a connection name. They are applied
+	// after the node's own options. Handlers set here are called in addition to the node's. NATS cannot be
+	// combined with Conn.
 	NATS []nats.Option
 
-	// Login finds the server and the credentials. Join and all other functions that connect with a Config call it
-	// first, and it fills in URL, NATS, Control and Domain. Package login has functions for it, which look where
-	// the command fabric-node looks: login.Find in the environment and among the servers that this user has
-	// started, login.Context("prod") in a NATS context, login.Creds(path) in a file with credentials. Login cannot
-	// be combined with Conn.
+	// Login finds the server and the credentials. Join, and every other function that connects with a
+	// Config, calls it first to fill in URL, NATS, Control and Domain. Package login has implementations
+	// that look in the same places as the fabric-node command: login.Find checks the environment and the
+	// servers that this user has started, login.Context("prod") reads a NATS context, and login.Creds(path)
+	// reads a credentials file. Login cannot be combined with Conn.
 	Login func(Config) (Config, error)
 
-	// Conn is a connection of the caller, which the node uses instead of dialling. The node never closes it. It
-	// has these disadvantages:
-	//   - The reconnect buffer may hold a message back and send it late.
-	//   - Pings are as the caller set them. With nats.go's default a frozen server is found after 4 to 6
-	//     minutes, with the node's own pings after 11/16 of a Lease.
-	//   - The node does not hear that the server refuses a message: a request that is not permitted ends with a
-	//     time-out.
-	//   - Other users of the connection share its queue.
+	// Conn is an existing connection for the node to use instead of dialing. The node never closes it. A
+	// shared connection has these disadvantages:
+	//   - Its reconnect buffer may hold a message and deliver it late.
+	//   - It keeps the caller's ping settings. With nats.go's defaults, a frozen server is detected after 4
+	//     to 6 minutes; the node's own connection detects it after 11/16 of a Lease.
+	//   - The node does not see permission errors, so a forbidden request just times out.
+	//   - The node shares the outgoing queue with the connection's other users.
 	Conn *nats.Conn
 
-	// Control, if not nil, has the options of a second connection to URL. The node then reaches its bucket over
-	// that connection, and uses NATS only for the one that carries messages. Use Control with a server that
-	// keeps messages and the bucket in two accounts: then no member can use an answer of JetStream to forge a
-	// sender. If Control is set, URL must not contain a user. Control cannot be combined with Conn.
+	// Control, if not nil, holds the options for a second connection to URL. The node then uses that
+	// connection for its bucket, and the one configured by NATS only for messages. Use Control when the
+	// server keeps messages and the bucket in separate accounts, which prevents members from using
+	// JetStream replies to forge a sender. With Control, URL must not contain a user. Control cannot be
+	// combined with Conn.
 	Control []nats.Option
 
 	// Domain is the JetStream domain, if the server is a leaf node of it.
 	Domain string
 
-	// Lease is how long the process is trusted to be alive when nothing is heard from it. A crashed member is
-	// replaced after that time. A member that is cut off from NATS stops trusting its terms and shares before
-	// that time. The node renews its lease every 3/8 Lease.
+	// Lease is how long the other members assume that this process is alive after its last renewal. A
+	// crashed member is replaced after that time. A member that is cut off from NATS gives up its terms and
+	// shares before that time. The node renews its lease every 3/8 of Lease.
 	//
-	// Default [DefaultLease]. Lease must be at least [MinLease], at most [MaxLease], and no longer than the
-	// fabric admits. A fabric admits DefaultLease, or the Lease of its first member if that is longer.
-	// [Lengthen] makes it admit longer ones.
+	// Default [DefaultLease]. Lease must be between [MinLease] and [MaxLease], and no longer than the
+	// fabric allows. A fabric allows DefaultLease, or the Lease of its first member if that is longer.
+	// [Lengthen] raises that limit.
 	//
-	// On a cluster of three servers, a Lease under 10 s lapses (and resumes) when the server that leads
-	// JetStream is killed, because no write is accepted for 4 to 8 s.
+	// When the JetStream leader of a NATS cluster is killed, no write is accepted for 4 to 8 s. A lease is
+	// only certain to survive an outage of a little over half its length, so use 15 s to keep terms and
+	// shares through such a failover. With a shorter Lease they may end, and the node then acquires them
+	// again.
 	Lease time.Duration
 
-	// Replicas is how many servers keep the fabric's bucket, when this Join is
-	// the one that creates it. Default: 3 if JetStream has as many servers for it and
-	// the account allows it, else 1. An existing bucket is left as it is.
+	// Replicas is the number of servers that store the fabric's bucket. It applies only if this Join
+	// creates the bucket. Default: 3 if JetStream has that many servers and the account allows it,
+	// otherwise 1.
 	Replicas int
 
-	// BucketBytes is how large the bucket may become, when this Join is the one that creates it. When the bucket
-	// is full, members cannot renew their leases. Allow 4 KiB for each member, and three times the size of what
-	// leaders and groups store. Default: no limit. If the account requires a limit, the default is 64 MiB, or
-	// less if there is no room for that.
+	// BucketBytes is the maximum size of the bucket. It applies only if this Join creates the bucket. When
+	// the bucket is full, members cannot renew their leases, so allow 4 KiB per member, plus three times
+	// the size of what leaders and groups store. Default: no limit. If the account requires a limit, the
+	// default is 64 MiB, or less if the account has less space.
 	BucketBytes int64
 
-	// Meta is shown to the other members. Its keys and values may have [MaxMeta] bytes together. They are text:
-	// bytes that are not UTF-8 arrive as U+FFFD.
+	// Meta is published to the other members. Its keys and values may total [MaxMeta] bytes. They must be
+	// text: bytes that are not valid UTF-8 arrive as U+FFFD.
 	Meta map[string]string
 
-	// Mode is the mode of messages whose own Mode is not set. Default [Fast].
+	// Mode is the delivery mode of messages that do not set their own. Default [Fast].
 	Mode Mode
 
-	// NoBatch has every message published by itself. Without it, small messages to one receiver that follow each
-	// other within microseconds may share a publish, which is several times as fast. A plain NATS subscriber
-	// then sees a frame.
+	// NoBatch publishes every message separately. By default, small messages to the same receiver that
+	// follow each other within microseconds may share one NATS publish, called a frame. That is several
+	// times faster, but a plain NATS subscriber sees the frame instead of the messages.
 	NoBatch bool
 
-	// System is a connection on which the node hears the server's $SYS.ACCOUNT.*.DISCONNECT. It must belong to
-	// the system account, or to an account that imports that subject. With System the node learns at once that a
-	// member's connection has ended. All members then see that the member has [Failed] a tenth of a second after
-	// its end, instead of a lease later. One node with System serves the whole fabric; two are better.
+	// System is an optional connection on which the node subscribes to the server's
+	// $SYS.ACCOUNT.*.DISCONNECT events. It must belong to the system account, or to an account that imports
+	// that subject. With System, all members see a crashed member as [Failed] 0.1 s after its connection
+	// ends, instead of a lease later. One node with System is enough for the whole fabric; a second one
+	// covers a crash of the first.
 	//
-	// System only helps with members whose nodes made their own connection (no Conn) and gave it its name (no
-	// nats.Name in NATS). The caller closes System, after Leave. Default: none.
+	// This works only for members that dialed their own connection (no Conn) and kept its name (no
+	// nats.Name in NATS). The caller must close System after Leave.
 	System *nats.Conn
 
-	// LeaseOnly matters while this node coordinates the members. The node then declares a member failed only
-	// when the member's lease has run out. Without LeaseOnly it also uses evidence: the member's connection has
-	// ended (System), or the server, asked twice, knows no receiver for the member. Give every member the same
-	// value.
+	// LeaseOnly turns off early failure detection while this node is the coordinator, so that a member is
+	// declared failed only when its lease has expired. By default the coordinator also acts on evidence of
+	// a crash: the member's connection has ended (see System), or two probes of the member found no
+	// subscriber. Use the same value on every member.
 	LeaseOnly bool
 
-	// Offline keeps messages while the connection is down. Default: none.
+	// Offline buffers outgoing messages while the connection is down. Default: no buffer.
 	Offline Offline
 
-	// Inbox bounds what may wait to be received.
+	// Inbox limits the incoming messages that wait to be received.
 	Inbox Inbox
 
-	// Mailbox says whether and how the node takes messages of Mode [Durable].
+	// Mailbox says whether and how the node receives messages of Mode [Durable].
 	Mailbox Mailbox
 
-	// Passive joins without becoming a member: the node sends, requests and
-	// watches under its PID, but is not listed, holds nothing and is sent nothing.
-	// A passive node does not claim its PID, creates no bucket and needs none.
+	// Passive joins without becoming a member. The node can send, request and watch under its PID, but it
+	// is not in the view, holds no lease, and receives only replies. It does not claim its PID, and neither
+	// creates nor needs the bucket.
 	Passive bool
 
-	// Guest joins for a job. A guest has a PID and a lease, and may lead. But it is not in the list of members and
-	// never writes that list, so its coming and going costs the members and the history next to nothing. Its Lease
-	// may be longer than the fabric admits: see "Jobs" in package election. A guest cannot join a balance group.
+	// Guest joins for a short-lived job. A guest has a PID and a lease, and may lead. But it is not in the
+	// view and never writes one, so starting and stopping it costs the members and the history almost
+	// nothing. Its Lease may be longer than the fabric allows for members: see "Jobs" in package election.
+	// A guest cannot join a balance group.
 	Guest bool
 
-	// Role limits what the node does, so that the permissions of the role are enough for it: see
-	// [Config.Permissions]. A node of [RoleMember] cannot lead ([ErrNotCandidate]) or coordinate a roster. A
-	// node of [RoleCandidate] can do both, but waits for another node to create the bucket. A node of
-	// [RoleObserver] is Passive. Default [RoleAdmin], which may do everything.
+	// Role restricts the node to what the role's NATS permissions allow: see [Config.Permissions]. A
+	// [RoleMember] cannot lead ([ErrNotCandidate]) or become a coordinator. A [RoleCandidate] can do both,
+	// but waits for another node to create the bucket. A [RoleObserver] is Passive. Default [RoleAdmin],
+	// which may do everything.
 	Role Role
 
-	// Micro makes the node answer as a service of NATS's micro protocol, so that `nats micro ls`, info, stats
-	// and ping show the members. The service has the name fab-<cluster>, the id <env>_<pid>, and the metadata
-	// cluster, env, pid, incarnation and epoch. The epoch is that of the node's messages ([Message.Epoch]).
-	// The endpoints are the node's inbox and what the node serves.
+	// Micro registers the node as a service of the NATS micro protocol, so that `nats micro ls`, info,
+	// stats and ping show the members. The service has the name fab-<cluster>, the ID <env>_<pid>, and the
+	// metadata cluster, env, pid, incarnation and epoch (as in [Message.Epoch]). Its endpoints are the
+	// node's inbox and the services that the node serves.
 	//
-	// The node then needs the permission to publish to _INBOX.>, and to subscribe to $SRV.PING, $SRV.INFO and
-	// $SRV.STATS, alone and followed by the name and the id. Micro cannot be combined with Passive, because a
-	// passive node is no member.
+	// The node then needs permission to publish to _INBOX.>, and to subscribe to $SRV.PING, $SRV.INFO and
+	// $SRV.STATS, each alone and followed by the name and the ID. Micro cannot be combined with Passive,
+	// because a passive node is not a member.
 	Micro bool
 
-	// OnUndeliverable is called for every send that turned out, after Send had returned, to have no receiver.
-	// There is one call at a time. The function must not block for long, nor call Flush or Leave. Each such send
-	// is also counted in Stats, and returned by the next Flush.
+	// OnUndeliverable is called for each message that turns out to be undeliverable after Send has
+	// returned. Calls are made one at a time. The function must not block for long, and must not call Flush
+	// or Leave. Each such message is also counted in Stats and reported by the next Flush.
 	OnUndeliverable func(Undeliverable)
 
-	// Logger gets state changes and swallowed errors. Its handler must not use the node, which may hold a lock while
-	// it logs. Default: discard.
+	// Logger receives state changes, and errors that no call returns. Its handler must not call the node,
+	// which may hold a lock while it logs. Default: discard.
 	Logger *slog.Logger
 
 	named bool // the caller has set PID
 }
 
-// Inbox bounds the messages that were delivered to the node and wait for
-// Receive, Messages or Handle, and says what becomes of those that do not fit.
+// Inbox limits the messages that have arrived at the node and wait for Receive, Messages or Handle, and
+// says what happens to those that do not fit.
 type Inbox struct {
 	Messages int // default DefaultInboxMessages
-	// Bytes bounds the memory of the messages: their data and headers, and 128 bytes for each. Default
-	// DefaultInboxBytes. A message whose data is larger than Bytes is refused, unless its mode is Durable.
+	// Bytes limits the memory of the waiting messages: their data and headers, plus 128 bytes each. Default
+	// DefaultInboxBytes. A message whose data alone exceeds Bytes is rejected, unless its mode is Durable.
 	Bytes int64
-	// PerSender bounds how many messages of one sender may wait, so that one sender cannot fill the inbox for
-	// all. Default: Messages.
+	// PerSender limits the waiting messages of each sender, so that one sender cannot fill the whole inbox.
+	// Default: Messages.
 	PerSender int
-	// OnFull says what happens to a message when a bound is reached. Each message that is refused or dropped is
+	// OnFull says what happens to a message when a limit is reached. Each rejected or dropped message is
 	// counted in [Stats].
 	OnFull Policy
-	// Off makes the node take no messages at all, for services that only elect or balance. Messages to
-	// [Everyone] do not go to such a node. The sender of a message to this node alone is told ErrUnreachable.
+	// Off makes the node receive no messages at all, for services that only elect or balance. Messages to
+	// [Everyone] skip such a node, and the sender of a direct message gets ErrUnreachable.
 	Off bool
-	// MembersOnly makes the node ignore messages from [External]. It is for fabrics where each member has
-	// permissions of its own. There, a message that seems to be from External is an answer of JetStream that
-	// somebody has directed to this node.
+	// MembersOnly makes the node ignore messages from [External]. Use it when each member has its own
+	// permissions. In such a fabric, a message that appears to come from External can only be a JetStream
+	// reply that somebody has redirected to this node.
 	MembersOnly bool
 }
 
-// An Offline buffer keeps messages of mode Fast while the connection is down. By default there is none: a
-// send then fails at once with [ErrDisconnected].
+// Offline configures a buffer that keeps messages of mode Fast while the connection is down. By default
+// there is none, and a send fails immediately with [ErrDisconnected].
 //
-// When the connection is back, the node sends the kept messages in order, before anything that is sent later.
-// Until then, requests, messages that may not wait, and messages that are sent in parts fail with
-// [ErrDisconnected]. A message that becomes too old before the connection is back is not sent. It is reported
-// as undeliverable with [ErrDisconnected] as soon as it is too old.
+// After the reconnect, the node sends the buffered messages in order, before any later ones. Until then,
+// requests, messages without a TTL, and messages that are sent in parts fail with [ErrDisconnected]. If a
+// message's TTL expires first, the message is dropped and immediately reported as undeliverable with
+// [ErrDisconnected].
 //
-// The buffer is for a connection that the node has made. A [Config].Conn has nats.go's own buffer.
+// The buffer applies to a connection that the node has dialed. A [Config].Conn uses nats.go's reconnect
+// buffer instead.
 type Offline struct {
-	// TTL is how long a message is kept if it has no [Message].TTL of its own. If TTL is zero, such messages are
-	// not kept.
+	// TTL is how long a message is buffered if it has no [Message].TTL of its own. If TTL is zero, such
+	// messages are not buffered.
 	TTL time.Duration
-	// Messages and Bytes bound the buffer; when one is reached, a send fails with
-	// [ErrDisconnected]. Default 65 536 and DefaultInboxBytes.
+	// Messages and Bytes limit the buffer. At either limit, a send fails with [ErrDisconnected]. The
+	// defaults are 65,536 and DefaultInboxBytes.
 	Messages int
 	Bytes    int64
 }
@@ -227,25 +247,26 @@ type Offline struct {
 // defaultOfflineMessages is the default of Offline.Messages.
 const defaultOfflineMessages = 65_536
 
-// A Policy is what a full inbox does. Messages of mode Durable wait in the mailbox, whatever the Policy.
+// A Policy says what a full inbox does. Messages of mode Durable wait in the mailbox under every Policy.
 type Policy uint8
 
 const (
-	// Block makes senders of mode Reliable, and senders of large messages, wait. Each of them has a window of
-	// its own. Messages of other senders are rejected if the receiver does not make room within a quarter of a
-	// second. Block is the default.
+	// Block makes senders of Reliable messages and of large messages wait; each has its own flow control
+	// window. Other messages are rejected if the program does not make space within 250 ms. Block is the
+	// default.
 	Block Policy = iota
-	// Reject refuses the message, also of mode Reliable. Its sender is told [ErrInboxFull].
+	// Reject rejects the message, even in mode Reliable. Its sender gets [ErrInboxFull].
 	Reject
-	// DropNewest drops the message. Its sender is told only if it awaits an answer.
+	// DropNewest drops the new message. Its sender is told only if it waits for a reply.
 	DropNewest
-	// DropOldest drops the message that has waited longest instead. The sender of that message is told only if
-	// it awaits an answer. Messages of mode Durable are not dropped: if they take all the room, DropOldest does
-	// what DropNewest does. It also does that if the sender has reached PerSender.
+	// DropOldest drops the oldest waiting message instead. That message's sender is told only if it waits
+	// for a reply. Durable messages are never dropped. If they fill the inbox, or if the new message's
+	// sender has reached PerSender, DropOldest behaves like DropNewest.
 	DropOldest
 )
 
-// complete returns c with what c.Login fills in, and with its defaults. Every function that connects calls it first.
+// complete applies c.Login and the defaults, and validates the result. Every function that connects calls
+// it first.
 func (c Config) complete() (Config, error) {
 	if c.Login != nil && c.Conn == nil {
 		found, err := c.Login(c)
@@ -337,7 +358,7 @@ func (c *Config) checkConn() error {
 	return nil
 }
 
-// checkMeta returns a copy of meta that is within [MaxMeta].
+// checkMeta returns a copy of meta, or an error if it exceeds [MaxMeta].
 func checkMeta(meta map[string]string) (map[string]string, error) {
 	size := 0
 	for k, v := range meta {

@@ -12,21 +12,21 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// A decoder turns what arrives in the classes u, b, g and q into messages, and delivers them
-// in batches. It remembers their origins, so that it parses and checks their subjects and the
-// beginnings of their reply subjects only once.
+// A decoder turns NATS messages of the classes u, b, g and q into Messages, and delivers them in batches.
+// It caches an origin for each subject, so that the subject and the prefix of the reply subject are parsed
+// and validated only once.
 type decoder struct {
 	in *inbound
-	// deliver empties a batch. It may wait for room in the inbox, but no longer than maxRelief. It
-	// reports whether the decoder should let a waiting receiver run before it goes on.
+	// deliver empties a batch. It may wait for space in the inbox, but no longer than maxDispatchWait. It
+	// reports whether the decoder should yield to a waiting receiver before it continues.
 	deliver func(*batch) (yield bool)
 	batch
 	last    *origin
 	origins map[string]*origin // by subject
 }
 
-// flushIfFull delivers the batch if it is full, so that there is room for a message. The caller must hold
-// no lock, because room may wait for a receiver.
+// flushIfFull delivers the batch if it is full, so that another message fits. The caller must hold no lock,
+// because the delivery may block.
 func (d *decoder) flushIfFull() {
 	if d.full() && d.deliver(&d.batch) {
 		runtime.Gosched()
@@ -40,23 +40,23 @@ func (d *decoder) flush() {
 	}
 }
 
-// An origin is what the messages on one subject have in common.
+// An origin caches what the messages on one subject have in common.
 type origin struct {
 	subject  string
 	class    string
 	from, to PID
 	topic    string
-	own      bool // messages to many that this node itself published
-	// oneWayPrefix is how the reply subjects of messages whose sender awaits nothing begin, up to the
-	// ID. It is empty until the first such message was parsed.
+	own      bool // multicasts that this node itself published
+	// oneWayPrefix is the reply subject of the last one-way message, up to its ID. A message with the same
+	// prefix needs no further parsing. It is empty until the first such message.
 	oneWayPrefix string
-	typ          string     // the Message.Type that plain contains
-	oneWaySource *msgSource // of messages whose reply subject begins with plain
-	frameSource  *msgSource // of the last frame, or the last message on a link
-	linkSource   *msgSource // of messages whose link is told when the program takes one
+	typ          string     // the Message.Type in oneWayPrefix
+	oneWaySource *msgSource // for messages whose reply subject begins with oneWayPrefix
+	frameSource  *msgSource // for the last frame, or the last message on a link
+	linkSource   *msgSource // for messages whose link must be told when the program receives them
 }
 
-// tagReceiver returns the receiver that the reply subjects of s name.
+// tagReceiver returns the receiver that the reply subjects of these messages must name.
 func (org *origin) tagReceiver() PID {
 	if org.class == wire.ClassPeer {
 		return org.to
@@ -64,8 +64,7 @@ func (org *origin) tagReceiver() PID {
 	return wire.Nobody
 }
 
-// sourceOf returns the source for messages of the courier with a nonce. It returns last if that has
-// the same nonce.
+// sourceOf returns a source for the node with the given nonce. It reuses last if the nonce is the same.
 func sourceOf(nonce string, last *msgSource) *msgSource {
 	if last != nil && last.nonce == nonce {
 		return last
@@ -73,11 +72,10 @@ func sourceOf(nonce string, last *msgSource) *msgSource {
 	return &msgSource{nonce: nonce}
 }
 
-// maxOrigins bounds how many origins a decoder remembers. At that number, it forgets all of them and starts
-// anew.
+// maxOrigins limits a decoder's cache of origins. At the limit, the cache is cleared.
 const maxOrigins = 16_384
 
-// decode takes in m, or drops it.
+// decode adds the messages in m to the batch, or drops m if it is invalid.
 func (d *decoder) decode(m *nats.Msg) {
 	org := d.last
 	if org == nil || org.subject != m.Subject {
@@ -111,7 +109,7 @@ func (d *decoder) decode(m *nats.Msg) {
 	}
 }
 
-// decodeTagged takes in m, whose reply subject does not begin with s.plain.
+// decodeTagged is the slow path of decode, which parses the whole tag.
 func (d *decoder) decodeTagged(m *nats.Msg, org *origin) {
 	var t wire.Tag
 	if org.from != External {
@@ -128,8 +126,8 @@ func (d *decoder) decodeTagged(m *nats.Msg, org *origin) {
 	case wire.KindLinked, wire.KindLink, wire.KindPart, wire.KindProbe:
 		d.decodeLinked(m, org, t)
 		return
-	case wire.KindVitals: // it is answered even if the inbox is full
-		request := t // a copy, so that t itself is not allocated on the heap
+	case wire.KindVitals: // answered even if the inbox is full
+		request := t // a copy, so that t does not escape to the heap
 		d.in.notices.add(notice{m: Message{From: org.from}, vitalsRequest: &request})
 		return
 	}
@@ -154,7 +152,7 @@ func (d *decoder) decodeTagged(m *nats.Msg, org *origin) {
 	}
 }
 
-// decodeFrame takes in the messages in m, which is a frame.
+// decodeFrame adds the messages in the frame m to the batch.
 func (d *decoder) decodeFrame(m *nats.Msg, org *origin, t wire.Tag) {
 	if org.own {
 		return
@@ -189,12 +187,12 @@ func (d *decoder) decodeFrame(m *nats.Msg, org *origin, t wire.Tag) {
 	}
 }
 
-// replyStatesPerAlloc is how many asked values of a frame share an allocation. All of them stay in memory while one
-// is in use. The garbage collector scans an allocation of at most 512 bytes faster.
+// replyStatesPerAlloc is how many replyStates of a frame share one allocation. All of them stay in memory
+// while one is in use. The garbage collector scans allocations of up to 512 bytes faster.
 const replyStatesPerAlloc = int(512 / unsafe.Sizeof(replyState{}))
 
-// fill copies what a frame says about a message to m, which must be zero. Like wire.FrameReader, it does
-// not write a pointer that stays nil.
+// fill copies an item's fields to m, which must be zero. It skips empty pointer fields, to avoid write
+// barriers.
 func (m *Message) fill(it *wire.Item) {
 	m.ID, m.Data = it.ID, it.Data
 	if it.Type != "" {
@@ -205,8 +203,8 @@ func (m *Message) fill(it *wire.Item) {
 	}
 }
 
-// originOf returns the origin that the subject of m names. It returns nil if the subject has no
-// place in the fabric, or if the sender is External and the inbox is MembersOnly.
+// originOf returns the origin for the subject of m. It returns nil if the subject is not valid, or if the
+// sender is External and the inbox is MembersOnly.
 func (d *decoder) originOf(m *nats.Msg) *origin {
 	if org := d.origins[m.Subject]; org != nil {
 		return org
@@ -225,8 +223,7 @@ func (d *decoder) originOf(m *nats.Msg) *origin {
 	return org
 }
 
-// parseOrigin returns what the messages on a subject have in common, or nil if the subject has no
-// place in the fabric.
+// parseOrigin returns a new origin for a subject, or nil if the subject is not valid.
 func (d *decoder) parseOrigin(subject string) *origin {
 	in := d.in
 	if from, ok := in.subj.ParsePeer(subject); ok {
@@ -241,13 +238,13 @@ func (d *decoder) parseOrigin(subject string) *origin {
 		class = wire.ClassTopic
 		topic, from, ok = in.subj.ParseTopic(subject)
 	}
-	if !ok || PID(from) == External { // a plain client speaks to one process at a time
+	if !ok || PID(from) == External { // a plain client cannot broadcast or publish to a topic
 		return nil
 	}
 	return &origin{subject: subject, class: class, from: PID(from), to: Everyone, topic: topic, own: PID(from) == in.cfg.pid}
 }
 
-// decodeLinked takes in a message of class u that came on a link.
+// decodeLinked handles a publish on a message link.
 func (d *decoder) decodeLinked(m *nats.Msg, org *origin, t wire.Tag) {
 	in := d.in
 	if t.Kind == wire.KindProbe {
@@ -285,7 +282,7 @@ func (d *decoder) decodeLinked(m *nats.Msg, org *origin, t wire.Tag) {
 	}
 }
 
-// fillLinked makes a message of an item that came on a link from s. m is zero.
+// fillLinked fills m, which must be zero, from an item that arrived on a link.
 func (m *Message) fillLinked(in *inbound, org *origin, it *wire.Item) {
 	m.fill(it)
 	m.From, m.To, m.Mode, m.source = org.from, in.cfg.pid, Reliable, org.frameSource
@@ -295,7 +292,7 @@ func (m *Message) fillLinked(in *inbound, org *origin, it *wire.Item) {
 	}
 }
 
-// setLink notes in m that m came on the link l. When the program takes m, Message.taken tells l.
+// setLink records that m arrived on l, so that releaseLink can notify l when the program receives m.
 func (m *Message) setLink(l *intake.Link, org *origin) {
 	if rs := m.replyState(); rs != nil {
 		rs.link = l

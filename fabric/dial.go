@@ -13,7 +13,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// dialNode connects a node with cfg.
+// dialNode dials a node's connection.
 func dialNode(ctx context.Context, cfg Config) (*conn.Conn, error) {
 	return dialAs(ctx, cfg, connNamePrefix(cfg.Cluster, cfg.Env)+string(cfg.PID))
 }
@@ -32,10 +32,10 @@ func dialAs(ctx context.Context, cfg Config, name string) (*conn.Conn, error) {
 	return cn, err
 }
 
-// JetStream returns a client for the program's own streams, on the JetStream that has the fabric's bucket.
-// The client has a connection of its own, with the node's user, so that a stream delays neither messages nor
-// leases. The caller must close that connection with Conn().Close(). If the node was given a [Config].Conn,
-// it cannot make another connection like it, and JetStream returns a [*ConfigError].
+// JetStream returns a client for the program's own JetStream streams, in the account and domain of the
+// fabric's bucket. The client has its own connection, with the node's credentials, so that stream traffic
+// delays neither messages nor lease renewals. The caller must close it with Conn().Close(). If the node
+// uses a [Config].Conn, it cannot dial a second connection, and JetStream returns a [*ConfigError].
 func (n *Node) JetStream(ctx context.Context) (jetstream.JetStream, error) {
 	cfg := n.cfg
 	if cfg.Conn != nil {
@@ -44,7 +44,7 @@ func (n *Node) JetStream(ctx context.Context) (jetstream.JetStream, error) {
 	if cfg.Control != nil {
 		cfg.NATS = cfg.Control
 	}
-	checked := func(o *nats.Options) error { // the program's subjects are not built from checked names
+	checked := func(o *nats.Options) error { // unlike the node's subjects, the program's are not validated elsewhere
 		o.SkipSubjectValidation = false
 		return nil
 	}
@@ -59,8 +59,8 @@ func (n *Node) JetStream(ctx context.Context) (jetstream.JetStream, error) {
 	return jetstream.New(cn.NC)
 }
 
-// dialControl connects to the bucket. Without Config.Control it returns messages, which is then used for
-// both.
+// dialControl dials the connection for the bucket. Without Config.Control it returns messages, which then
+// serves both purposes.
 func dialControl(ctx context.Context, cfg Config, messages *conn.Conn) (*conn.Conn, error) {
 	if cfg.Control == nil {
 		return messages, nil

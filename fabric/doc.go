@@ -1,34 +1,50 @@
-// Package fabric makes processes that share a NATS server members of one fabric:
-// each is a [Node] with a [PID], sees the others, and sends them messages.
+// Package fabric connects the processes of a service through NATS. Each process joins a fabric as a [Node]
+// with a unique name, its [PID]. It then sees the other members, and can send them messages and requests.
 //
-//	node, err := fabric.Join(ctx, fabric.Config{Cluster: "shop", PID: "web-1"})
+// Start a local server with "fabric-node server", and run:
+//
+//	node, err := fabric.Join(ctx, fabric.Config{Cluster: "shop", PID: "web-1", Login: login.Find})
 //	if err != nil {
 //		return err
 //	}
 //	defer node.Leave(ctx)
-//	err = node.Send(ctx, "web-2", data)
+//	fmt.Println("members:", len(node.View().Members))
+//	return node.Broadcast(ctx, []byte("hello"))
 //
-// Elections and balance groups use the same node: see the packages election
-// and balance. The directory examples has whole programs to copy.
+// login.Find, from package fabric/login, finds that server and its credentials, or the ones that the
+// environment names. Leader election and work sharing use the same node: see the packages election, balance
+// and consume. The examples directory has complete programs.
+//
+// # Where to start
+//
+//   - Membership: [Join], [Node.View], [Node.Changes], [Node.Leave] and [Node.Drain].
+//   - Sending: [Node.Send], [Node.Broadcast] and [Node.Publish]; [Node.SendMsg] selects a delivery [Mode].
+//   - Requests: [Node.Request] to one process, [Node.Anycast] to any one of a service, [Node.Gather] to
+//     many.
+//   - Receiving: [Node.Handle], [Node.Serve] and [Node.Receive].
+//   - Byte streams: [Node.OpenStream] and [Node.AcceptStream].
+//
+// Most programs need nothing else. The package-level functions other than Join are for administration, and
+// the fabric-node command has equivalents. Methods whose comment says "low-level" are for diagnostics and
+// tuning.
 //
 // # Guarantees
 //
-// A PID is held by one process at a time. The claim of the previous holder has ended
-// before the next process holds the PID, whatever the network does, provided that the
-// clocks of the machines run at the same rate within 1 %.
+// Only one process at a time holds a PID. It does so under a lease, which it renews in the fabric's
+// JetStream key-value bucket. The previous holder's lease ends before the next process gets the PID,
+// whatever the network does, provided that the machines' clocks run at the same rate within 1 %.
 //
-// No process needs a list of its peers. All members see the same numbered views ([View]) in the
-// same order, some later than others. A reader of [Node.Changes] may miss a view that was soon
-// replaced, but never the newest one.
+// No process needs a list of its peers. All members see the same numbered lists of members ([View]) in the
+// same order, though some see them later than others. A reader of [Node.Changes] may miss a short-lived
+// view, but never the latest one.
 //
-// A message arrives at most once, and the messages of one sender arrive in order. From names the
-// true sender as far as the server's permissions enforce that. A message may be lost with a
-// connection or in a full inbox. [Node.Flush], Config.OnUndeliverable and [Stats] tell what
-// became of it, as far as anybody knows. A request that was answered was handled.
+// By default a message arrives at most once, and the messages of one sender arrive in order. From names the
+// true sender as far as the server's permissions enforce that. A message can be lost when a connection
+// breaks or an inbox is full. [Node.Flush], Config.OnUndeliverable and [Stats] report the losses that can
+// be detected. A request that got a reply was handled.
 //
-// Other modes promise more ([Mode]). A message of mode Reliable arrives once, as long as both
-// processes live. A message of mode Durable arrives at least once, so its receivers must expect
-// repetitions.
+// Other modes promise more. A [Reliable] message arrives exactly once, as long as both processes stay
+// alive. A [Durable] message arrives at least once, so its handler must be idempotent.
 //
 // # Failure handling
 //
@@ -40,21 +56,24 @@
 //	                  |  left (ErrClosed)                | new incarnation
 //	                  +----------------------------------+
 //
-// A node that is cut off keeps trying to come back. Its terms (package election) and shares
-// (package balance) end before any other process can have them. When the node is back, it
-// becomes a member again by itself, and [Node.Events] says so. The node ends for good, and
-// [Node.Context] with it, if another process took its PID meanwhile, or if its connection was
-// closed.
+// A node that is cut off from NATS keeps trying to reconnect. Its terms (package election) and shares
+// (package balance) end before any other process can get them. Once reconnected, the node becomes a member
+// again by itself, possibly as a new incarnation of its PID, and [Node.Events] reports that. The node ends
+// permanently, and [Node.Context] with it, if another process has taken its PID meanwhile, or if its
+// connection is closed.
 //
 // # Timing
 //
-// The other members see that a crashed process has failed 1.01 leases after its last sign of
-// life. A lease lasts Config.Lease, and is renewed every three eighths of that time. The members
-// see at once when a process leaves. Joins are gathered, so that a thousand of them make only a
-// few views.
+// A lease lasts Config.Lease, and is renewed every 3/8 of that time. The members see immediately when a
+// process leaves. They see a crashed process as [Failed] at the latest 1.01 leases after its last renewal.
+// They see it sooner if there is evidence of the crash: after 0.1 s if a node has [Config].System, or when
+// probes find that its connection is gone. Evidence changes only the view; a term or an exclusive share
+// still waits for the lease.
+//
+// Joins are batched, so that a thousand of them cause only a few new views.
 //
 // # Concurrency
 //
-// A [Node] is safe for concurrent use. The goroutines of a node end before Leave returns.
-// Callbacks are called one at a time.
+// A [Node] is safe for concurrent use. Its goroutines end before Leave returns. Callbacks are called one at
+// a time.
 package fabric

@@ -11,64 +11,67 @@ import (
 	"github.com/natsfabric/natsfabric/internal/conn"
 )
 
-// Drain leaves as [Node.Leave] does, but without losing anything, as far as ctx allows. It takes these steps:
-//   - It refuses new sends with [ErrDraining]. A Gather that is under way ends.
-//   - It waits until the calls of SendMsg and Request that were under way have returned, and the streams of
-//     this node are closed.
-//   - It waits until everything sent has left the node, and until messages of mode Reliable or in parts have
-//     been acknowledged. If the connection is broken, Drain waits until it is back.
-//   - It takes no more messages in.
-//   - It waits until the messages that came were received and handled, and the streams to this node are
-//     closed. A message of mode Durable is handled when [Message.Done] has been called.
-//   - It leaves.
+// Drain is a graceful [Node.Leave]: it finishes the work in flight first, as far as ctx allows. It takes
+// these steps:
+//  1. It rejects new sends with [ErrDraining], and ends running calls of Gather.
+//  2. It waits until running calls of SendMsg and Request have returned, and this node's outgoing streams
+//     are closed.
+//  3. It waits until everything sent has left the node, and until Reliable messages and messages in parts
+//     are acknowledged. If the connection is down, it waits for the reconnect.
+//  4. It stops taking in messages.
+//  5. It waits until the messages that have arrived are received and handled, and the incoming streams are
+//     closed. A Durable message is handled when [Message.Done] has been called.
+//  6. It leaves.
 //
-// A function that Handle or Serve is calling can still send until it returns. It must use the context that it
-// got, or one made from that. So a stage of a pipeline can pass on its last results. A program that takes
-// messages with Receive can only answer them during a drain.
+// A running handler of Handle or Serve can still send until it returns, so a pipeline stage can pass on its
+// last results. It must use the context that it was given, or one derived from it. A program that uses
+// Receive can only reply during a drain.
 //
-// If ctx ends first, Drain leaves all the same, within seconds. The error then wraps a [*DrainError] that
-// counts what was lost. Drain also returns such an error in these cases:
-//   - Since the last [Node.Flush], messages were found to have no receiver, and [Config].OnUndeliverable is
+// If ctx ends first, Drain still leaves, within seconds. The error then wraps a [*DrainError] that counts
+// what was lost. Drain also returns such an error in these cases:
+//   - Messages were found to be undeliverable since the last [Node.Flush], and [Config].OnUndeliverable is
 //     not set.
-//   - A connection broke since the last Flush, and some of what was sent on it may be lost. The error then
-//     wraps [ErrUnknownOutcome].
-//   - Messages were not handled, because nobody receives them or because a handler gave up.
+//   - A connection broke since the last Flush, and may have lost messages. The error then wraps
+//     [ErrUnknownOutcome].
+//   - Messages were not handled, because nothing receives them or because a handler gave up.
 //
-// A function of Handle or Serve must not call Drain itself, but in another goroutine: Drain would wait for that function
-// until ctx ends.
+// A handler must call Drain in a separate goroutine. Otherwise Drain would wait for that handler until ctx
+// ends.
 //
-// If ctx has ended before the call, Drain still has a short time, as [Node.Leave] has. Drain does not wait
-// for messages that nobody receives any more because the context of the last Handle, Messages or Receive was
-// cancelled. If the program has called none of these yet, Drain waits 5 s for such a call. It also waits 5 s for
-// somebody to accept a stream that has come. Messages and streams that are left count as unhandled.
+// If ctx has already ended, Drain gets a short grace period, as [Node.Leave] does. It does not wait for
+// messages that nothing will receive because the context of the last Handle, Messages or Receive was
+// canceled. If the program has not called any of these yet, Drain waits 5 s for the first call. It also
+// waits 5 s for an incoming stream to be accepted. The remaining messages and streams count as unhandled.
 //
-// If the program has just stopped calling Receive, and cancelled nothing, Drain waits for its next call. So ctx needs
-// a deadline. When Drain has waited for 10 s, the node logs what Drain waits for. Drain may be called again, and then
-// waits for the first call.
+// If the program has merely stopped calling Receive, without canceling a context, Drain keeps waiting for
+// the next call, so give ctx a deadline. After 10 s the node logs what Drain is waiting for. A second call
+// of Drain waits for the first.
 func (n *Node) Drain(ctx context.Context) error {
 	ctx, cancel := n.leaveContext(ctx)
 	defer cancel()
 	lost := n.transport.drain(ctx)
-	return errors.Join(lost, n.Leave(ctx)) // also if ctx has ended: the PID must be given back
+	return errors.Join(lost, n.Leave(ctx)) // even if ctx has ended, because the PID must be released
 }
 
-// A DrainError counts what [Node.Drain] could not wait for, or could not save.
+// A DrainError counts the work that [Node.Drain] could not finish.
 type DrainError struct {
-	// Unsent is how many messages were still waiting for the connection.
+	// Unsent is the number of messages that were still in the Offline buffer.
 	Unsent int
-	// Unacknowledged is how many messages were sent in mode Reliable or in parts, and not acknowledged. They
-	// may have arrived. Each call and each stream that was still under way counts, too; its user is told.
+	// Unacknowledged is the number of Reliable messages and messages in parts that were not acknowledged.
+	// They may have arrived. It includes each call and each outgoing stream that was still in flight; their
+	// callers get an error too.
 	Unacknowledged int
-	// Undeliverable is how many messages had no receiver. It is 0 if [Config].OnUndeliverable was told of them.
+	// Undeliverable is the number of messages that had no receiver. It is 0 if [Config].OnUndeliverable
+	// reported them.
 	Undeliverable int
-	// Unhandled is how many messages were received by the node but not by the program, or are still being
-	// handled. A message of mode Durable counts until [Message.Done]. It comes again, to the next process. A
-	// message also counts if its handler returned [ErrDraining] or the end of its context, unless its sender
-	// was told.
+	// Unhandled is the number of messages that reached the node, but that the program has not received or
+	// is still handling. A Durable message counts until [Message.Done], and is redelivered to the next
+	// process. A message also counts if its handler returned [ErrDraining] or its context's error, unless
+	// its sender was told.
 	Unhandled int
-	// Err says why Drain did not wait longer, and what [Node.Flush] reports. It wraps [ErrUnknownOutcome] if the
-	// server did not confirm that it has processed everything sent in mode Fast. Then some of those messages may
-	// be lost, and nobody knows which.
+	// Err says why Drain stopped waiting, and includes what [Node.Flush] would report. It wraps
+	// [ErrUnknownOutcome] if the server did not confirm all messages of mode Fast. Some of them may then be
+	// lost, and it is not known which.
 	Err error
 }
 
@@ -80,43 +83,44 @@ func (e *DrainError) Error() string {
 // Unwrap returns e.Err.
 func (e *DrainError) Unwrap() error { return e.Err }
 
-// errUnflushed is what a drain reports if the server has not confirmed the messages that were sent last.
+// errUnflushed is reported by a drain if the server has not confirmed the last messages.
 var errUnflushed = fmt.Errorf("%w: some of what was sent last may be lost", ErrUnknownOutcome)
 
-// errNobodyReceives is what a drain reports if it did not wait for messages because nobody receives them.
+// errNobodyReceives is reported by a drain that stopped waiting for messages because nothing receives them.
 var errNobodyReceives = errors.New("nobody receives messages: the program never did, or has cancelled the contexts of those who did")
 
-// errHandlersInterrupted is what a drain reports if handlers had to give up.
+// errHandlersInterrupted is reported by a drain that made handlers fail.
 var errHandlersInterrupted = errors.New("handlers could not finish their messages")
 
-// A workerState says whether one worker of Handle or Serve is handling a message now. The context of the worker's
-// handler has it as a value.
+// A workerState records whether one worker of Handle or Serve is running its handler. It is a value in the
+// handler's context.
 type workerState struct {
 	owner *drainState
-	busy  atomic.Bool // a handler has begun and not returned
+	busy  atomic.Bool // the handler is running
 }
 
 type workerKey struct{}
 
 const (
-	// nextReceiverTimeout is how long a drain waits for a new receiver after the last one was cancelled.
+	// nextReceiverTimeout is how long a drain waits for a new receiver after the last one was canceled.
 	nextReceiverTimeout = 100 * time.Millisecond
-	// firstReceiverTimeout is how long a drain waits for the first receiver, and for somebody who accepts a stream.
+	// firstReceiverTimeout is how long a drain waits for the first receiver, and for a stream to be
+	// accepted.
 	firstReceiverTimeout = 5 * time.Second
-	// drainLogDelay is how long a drain waits before the log says for what.
+	// drainLogDelay is how long a drain waits before it logs what it is waiting for.
 	drainLogDelay = 10 * time.Second
 )
 
-// drainState knows whether a node drains, and what Drain must wait for besides messages and streams.
+// drainState records whether a node is draining, and counts the calls that Drain must wait for.
 type drainState struct {
 	*transportEnv
 
-	started     atomic.Bool  // nothing new is sent
-	calls       atomic.Int64 // calls that wait for others: see enter
-	interrupted atomic.Int64 // messages that a drain kept from being handled: see cutShort
+	started     atomic.Bool  // new sends are rejected
+	calls       atomic.Int64 // running calls that wait for other processes: see beginCall
+	interrupted atomic.Int64 // messages whose handlers failed because of the drain
 }
 
-// checkCanSend returns why nothing can be sent, or nil.
+// checkCanSend returns the reason why nothing can be sent, or nil.
 func (d *drainState) checkCanSend(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -130,10 +134,10 @@ func (d *drainState) checkCanSend(ctx context.Context) error {
 	return nil
 }
 
-// beginCall begins a call that waits for other processes. A drain waits until the caller calls leave. If enter returns
-// an error, the call does not count, and the caller must not call leave.
+// beginCall registers a call that waits for other processes, so that a drain waits for it. If it returns
+// nil, the caller must call endCall.
 func (d *drainState) beginCall(ctx context.Context) error {
-	d.calls.Add(1) // first, so that either this call sees the drain, or the drain sees this call
+	d.calls.Add(1) // count first, so that either this call sees the drain, or the drain sees this call
 	err := d.checkCanSend(ctx)
 	if err != nil {
 		d.calls.Add(-1)
@@ -141,17 +145,17 @@ func (d *drainState) beginCall(ctx context.Context) error {
 	return err
 }
 
-// endCall ends a call that enter began.
+// endCall ends a call that beginCall has registered.
 func (d *drainState) endCall() { d.calls.Add(-1) }
 
-// inHandler reports whether ctx belongs to a handler that is running. Such a handler may send while the node
-// drains.
+// inHandler reports whether ctx belongs to a running handler of this node, which may send during a drain.
 func (d *drainState) inHandler(ctx context.Context) bool {
 	e, _ := ctx.Value(workerKey{}).(*workerState)
 	return e != nil && e.owner == d && e.busy.Load()
 }
 
-// countInterrupted takes in the result of a handler. It counts m if the error means that m is lost because the node drains.
+// countInterrupted counts m as lost if its handler failed with err because of the drain, and its sender
+// does not learn that.
 func (d *drainState) countInterrupted(m *Message, err error) {
 	if err != nil && d.started.Load() && m.replyState() == nil &&
 		(errors.Is(err, ErrDraining) || errors.Is(err, ErrClosed) || errors.Is(err, context.Canceled)) {
@@ -159,11 +163,11 @@ func (d *drainState) countInterrupted(m *Message, err error) {
 	}
 }
 
-// drain waits until nothing is under way, or returns a DrainError.
+// drain waits until nothing is in flight, or returns a DrainError.
 func (tp *transport) drain(ctx context.Context) error {
 	var lost DrainError
 	var err error
-	if tp.draining.started.Swap(true) { // another call drains, and reports what was lost: wait for it
+	if tp.draining.started.Swap(true) { // another call is draining and will report any loss, so wait for it
 		select {
 		case <-tp.scope.Done:
 			return nil
@@ -185,11 +189,11 @@ func (tp *transport) drain(ctx context.Context) error {
 		err = tp.stopIntake(ctx)
 	}
 	if err == nil {
-		tp.inbound.inbox.acceptAllMail() // otherwise handled could not see that nobody receives it
+		tp.inbound.inbox.acceptAllMail() // otherwise awaitHandled could not see that nothing receives the mail
 		err = tp.awaitHandled(ctx, &lost)
 	}
 	if err == nil {
-		err = tp.flushAll(ctx, &lost) // what handlers sent on links, such as large answers, must arrive, too
+		err = tp.flushAll(ctx, &lost) // what handlers have sent on links, such as large replies, must arrive too
 	}
 	if err == nil && tp.draining.interrupted.Load() > 0 {
 		lost.Err = joinErrors(lost.Err, errHandlersInterrupted)
@@ -206,21 +210,21 @@ func (tp *transport) drain(ctx context.Context) error {
 	}
 	lost.Unsent, lost.Unhandled, lost.Unacknowledged = tp.out.Buffered(), tp.unhandled()+int(tp.draining.interrupted.Load()), tp.inflight()
 	for _, l := range tp.out.Links() {
-		lost.Unacknowledged += l.Unacknowledged() // without what a call awaits
+		lost.Unacknowledged += l.Unacknowledged() // excludes requests, which were counted as calls
 	}
 	return &lost
 }
 
-// logDrainState logs what a drain waits for.
+// logDrainState logs what a drain is waiting for.
 func (tp *transport) logDrainState() {
 	tp.log.Info("drain waits", "pid", tp.cfg.pid, "connected", tp.nc.IsConnected(), "unsent", tp.out.Buffered(),
 		"calls and streams to others", tp.inflight(), "unhandled messages and streams", tp.unhandled())
 }
 
-// awaitHandled waits until all messages and streams that came are handled, except those that nobody receives. If there
-// are such messages or streams, it notes that in lost.
+// awaitHandled waits until all incoming messages and streams are handled, except those that nothing
+// receives. If there are any of those, it records that in lost.
 func (tp *transport) awaitHandled(ctx context.Context, lost *DrainError) error {
-	var since time.Time // since when there is something that nobody receives; zero if there is nothing
+	var since time.Time // since when something has had no receiver; zero if nothing has
 	err := tp.poll(ctx, func() bool {
 		waiting, wait := tp.unhandled(), nextReceiverTimeout
 		orphaned, begun := tp.inbound.inbox.orphaned()
@@ -242,7 +246,7 @@ func (tp *transport) awaitHandled(ctx context.Context, lost *DrainError) error {
 	return err
 }
 
-// inflight returns how many calls have not returned, plus how many streams of this node are not closed.
+// inflight returns the number of running calls and open outgoing streams.
 func (tp *transport) inflight() int {
 	n := int(tp.draining.calls.Load())
 	for _, l := range tp.out.Links() {
@@ -253,9 +257,8 @@ func (tp *transport) inflight() int {
 	return n
 }
 
-// flushAll waits until everything that was sent is processed. If the connection is broken, it waits until that
-// is back. It notes in lost how many messages had no receiver, and whether a broken connection may have lost
-// some.
+// flushAll waits until everything that was sent is processed, across reconnects if necessary. It records in
+// lost the undeliverable messages, and whether a broken connection may have lost others.
 func (tp *transport) flushAll(ctx context.Context, lost *DrainError) error {
 	for {
 		err := tp.poll(ctx, func() bool { return tp.out.Buffered() == 0 && tp.nc.IsConnected() })
@@ -280,8 +283,8 @@ func (tp *transport) flushAll(ctx context.Context, lost *DrainError) error {
 	}
 }
 
-// stopIntake ends the subscriptions that lead to the inbox and to services. It waits until everything that the server
-// had sent before is in the inbox, or in the queues of the services. If the connection breaks, nothing more comes.
+// stopIntake ends the subscriptions of the inbox and of the services. It waits until everything that the
+// server had already sent is in their queues, unless the connection breaks.
 func (tp *transport) stopIntake(ctx context.Context) error {
 	if tp.inbound.off || tp.inbound.stopped.Swap(true) {
 		return nil
@@ -297,22 +300,20 @@ func (tp *transport) stopIntake(ctx context.Context) error {
 	return tp.inbound.awaitDispatched(ctx)
 }
 
-// leaveStepTimeout bounds each wait of a node that leaves: in handOut for its own queue, and in depart for the
-// server.
+// leaveStepTimeout limits each of the two waits of a leaving node, awaitPublished and rejectWaiting.
 const leaveStepTimeout = time.Second
 
-// awaitPublished waits until the connection has everything that is queued, above all answers. Other processes count
-// on getting them before they learn that the node has left.
+// awaitPublished waits until the publish queue is empty. Other processes rely on getting this node's
+// replies before they learn that it has left.
 func (tp *transport) awaitPublished(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, leaveStepTimeout)
 	defer cancel()
 	_ = tp.poll(ctx, tp.out.Idle)
 }
 
-// rejectWaiting makes the server send nothing more to the inbox and to services. If the sender of a message that
-// nobody has taken yet awaits an answer, depart refuses the message, so that the sender does not wait in
-// vain. Processes that ask later hear from the server that nobody is there. Messages that are being handled
-// go on.
+// rejectWaiting unsubscribes the inbox and the services, and rejects the queued messages whose senders wait
+// for a reply, so that they do not have to time out. Later requests get the server's 503. Running handlers
+// are not affected.
 func (tp *transport) rejectWaiting(ctx context.Context) {
 	if tp.inbound.off || ctx.Err() != nil || !tp.nc.IsConnected() {
 		return
@@ -328,11 +329,11 @@ func (tp *transport) rejectWaiting(ctx context.Context) {
 			tp.notices.add(notice{m: m, refused: true})
 		}
 	}
-	_ = tp.poll(ctx, tp.notices.queue.Idle) // if this fails, the senders wait until their deadlines
+	_ = tp.poll(ctx, tp.notices.queue.Idle) // if this fails, the senders time out
 }
 
-// unhandled returns how many messages wait to be received or are being handled, plus how many streams to this
-// node are not closed.
+// unhandled returns the number of messages that are queued or being handled, plus the number of open
+// incoming streams.
 func (tp *transport) unhandled() int {
 	n := tp.inbound.inbox.unhandled() + tp.services.unhandled() + tp.links.intake.OpenStreams()
 	if tp.mailbox != nil {

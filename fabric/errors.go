@@ -13,26 +13,26 @@ import (
 
 // Errors that callers branch on with errors.Is.
 var (
-	// ErrPIDInUse: another living process holds the PID. See [PIDInUseError].
+	// ErrPIDInUse: another running process holds the PID. See [PIDInUseError].
 	ErrPIDInUse = errors.New("fabric: PID in use")
-	// ErrNoPeer: nobody holds that PID: the server knows no receiver, and the PID
-	// is neither in the view nor claimed.
+	// ErrNoPeer: no process holds that PID. The message had no subscriber, and the PID is neither in the
+	// view nor claimed.
 	ErrNoPeer = errors.New("fabric: no such peer")
-	// ErrUnreachable: the PID is held, but nobody receives for it at the moment
-	// (it reconnects, has just joined, or takes no messages).
+	// ErrUnreachable: a process holds the PID, but is not receiving at the moment. It is reconnecting, has
+	// just joined, or has no inbox.
 	ErrUnreachable = errors.New("fabric: peer unreachable")
-	// ErrNoReceiver: at the moment, the server knows no process that serves that service, that
-	// has joined that topic, or that subscribes to that plain subject.
+	// ErrNoReceiver: no process currently serves that service, has joined that topic, or subscribes to that
+	// plain subject.
 	ErrNoReceiver = errors.New("fabric: no receiver")
-	// ErrInboxFull: the receiver's inbox is full and refused the message.
+	// ErrInboxFull: the receiver rejected the message because its inbox is full.
 	ErrInboxFull = errors.New("fabric: inbox full")
-	// ErrUnknownOutcome: no acknowledgement came in time. The message may have
-	// arrived, or may still arrive.
+	// ErrUnknownOutcome: no acknowledgement arrived in time. The message may have been delivered, or may
+	// still be.
 	ErrUnknownOutcome = errdefs.ErrUnknownOutcome
-	// ErrMailboxFull: the receiver's mailbox holds as many messages from this sender as
-	// it may, or the mail stream is full. Nothing was stored.
+	// ErrMailboxFull: the receiver's mailbox has reached its limit for this sender, or the mail stream is
+	// full. Nothing was stored.
 	ErrMailboxFull = errdefs.ErrMailboxFull
-	// ErrMailWaiting: the mail streams cannot be replaced, because messages are in them.
+	// ErrMailWaiting: the mail streams cannot be replaced, because they still hold messages.
 	ErrMailWaiting = errors.New("fabric: durable messages are waiting")
 	// ErrNoMail: the mail stream does not exist, or no server stores messages in it at the
 	// moment. Nothing was stored.
@@ -47,16 +47,16 @@ var (
 	ErrDisconnected = errdefs.ErrDisconnected
 	// ErrClosed: the node has left, or is leaving.
 	ErrClosed = errdefs.ErrClosed
-	// ErrStreamAborted: the other end of a stream aborted it, or did not accept it.
+	// ErrStreamAborted: the other end of a byte stream aborted it, or did not accept it.
 	ErrStreamAborted = errdefs.ErrStreamAborted
-	// ErrStreamStalled: the writer of a stream is gone.
+	// ErrStreamStalled: the writer of a byte stream has been silent for 30 s.
 	ErrStreamStalled = errdefs.ErrStreamStalled
 	// ErrDraining: the node is leaving and sends nothing new. See [Node.Drain].
 	ErrDraining = errors.New("fabric: node is draining")
 	// ErrPassive: a passive node cannot do this.
 	ErrPassive = errors.New("fabric: node is passive")
-	// ErrFull: the fabric has as many members as a view can hold, which is thousands. The
-	// members that joined first stay.
+	// ErrFull: the fabric has reached the size limit of a view, which is thousands of members. The members
+	// that joined first stay.
 	ErrFull = errors.New("fabric: no room for another member")
 	// ErrNotCandidate: a node of [RoleMember] or [RoleObserver] cannot lead, and cannot ask a
 	// leader to hand over.
@@ -68,13 +68,13 @@ var (
 	ErrNotRequest = errors.New("fabric: message is not a request")
 	// ErrReplied: the request was answered before.
 	ErrReplied = errors.New("fabric: request already answered")
-	// ErrLost: the lease ended before it was renewed, or another process ended it.
+	// ErrLost: the lease expired before it was renewed, or another process ended it.
 	ErrLost = errors.New("fabric: lease lost")
-	// ErrConnClosed: the NATS connection was closed for good.
+	// ErrConnClosed: the NATS connection is permanently closed.
 	ErrConnClosed = errdefs.ErrConnClosed
 	// ErrConnect: no server was reached before the context ended, or the server refuses this process.
 	ErrConnect = errdefs.ErrConnect
-	// ErrLimit: the server allows this user, account or connection no more connections or
+	// ErrLimit: the user, account or connection has reached the server's limit on connections or
 	// subscriptions.
 	ErrLimit = errdefs.ErrLimit
 	// ErrNoJetStream: the server, or the account on it, has no JetStream.
@@ -84,17 +84,17 @@ var (
 	// ErrPermission: the server's permissions do not allow what a node needs.
 	// See [PermissionError].
 	ErrPermission = kv.ErrPermission
-	// ErrConfig: a field of a Config is not usable. See [ConfigError].
+	// ErrConfig: a field of a Config is invalid. See [ConfigError].
 	ErrConfig = errors.New("fabric: bad configuration")
 	// ErrBucketConfig: a setting of the bucket is not what a fabric needs. See
 	// [BucketConfigError].
 	ErrBucketConfig = kv.ErrBucketConfig
-	// ErrForeignRecord: a record in the bucket is not the fabric's. Such a record neither
-	// grants nor revokes anything, and the fabric does not overwrite it. If it replaces the
-	// claim of a PID, the node that had the PID ends. See [ForeignRecordError].
+	// ErrForeignRecord: the bucket holds a record that natsfabric did not write. Such a record neither
+	// grants nor revokes anything, and is never overwritten. If it replaces the claim of a PID, the node
+	// with that PID ends. See [ForeignRecordError].
 	ErrForeignRecord = kv.ErrForeign
-	// ErrBucket: the bucket exists, but its settings are not what a fabric needs, or it holds
-	// a record that is not the fabric's.
+	// ErrBucket: the bucket exists, but has the wrong settings, or holds a record that natsfabric did not
+	// write.
 	ErrBucket = errors.New("fabric: bucket not usable")
 )
 
@@ -124,7 +124,7 @@ func (e *ConfigError) Unwrap() error { return ErrConfig }
 //	Want, Got     any
 type BucketConfigError = kv.ConfigError
 
-// A ForeignRecordError names the key of a record that is not the fabric's. It wraps
+// A ForeignRecordError names the key of a record that natsfabric did not write. It wraps
 // [ErrForeignRecord]. Its field is
 //
 //	Key string
@@ -135,7 +135,8 @@ type PIDInUseError struct {
 	PID   PID
 	Host  string
 	Since time.Time
-	// Process is the holder's process number on Linux, as ps shows it in the holder's container. It is 0 elsewhere.
+	// Process is the holder's operating system process ID on Linux, as ps shows it in the holder's
+	// container. It is 0 on other systems.
 	Process int
 }
 
@@ -167,11 +168,12 @@ func (e *StreamError) Error() string {
 }
 func (e *StreamError) Unwrap() error { return ErrStream }
 
-// A RemoteError is the error that the receiver's handler returned for a request, or for a message
-// to be acknowledged. It has the first 8 KiB of that error's text. It has a Code if the handler's error was, or
-// wrapped, a *RemoteError with a Code. Calls return it wrapped: find it with [errors.As].
+// A RemoteError is the error that the receiver's handler returned for a request, or for a message that
+// awaits an acknowledgement. Message holds the first 8 KiB of that error's text. Code is set if the
+// handler's error was, or wrapped, a *RemoteError with a Code. Calls return a RemoteError wrapped, so use
+// [errors.As] to find it.
 type RemoteError struct {
-	PID     PID    // the process that answered; ignored in an error that a handler returns
+	PID     PID    // the process that replied; ignored in an error that a handler returns
 	Code    string // for programs; at most [MaxType] letters and digits, like [Message].Type
 	Message string
 }

@@ -5,19 +5,20 @@ import (
 	"time"
 )
 
-// A service that gets more requests than it can answer must not work for those who have given up, or who give up
-// before it is done: otherwise it never catches up, or answers nobody while the load lasts. So a request says for
-// how long its sender waits, and is dropped if too little of that is left when somebody could handle it.
+// An overloaded service must not work on requests whose senders have timed out, or will time out before the
+// handler is done. Otherwise it never catches up, and no reply arrives in time while the load lasts. So
+// each request carries its sender's timeout, and is dropped if too little of it is left when a handler
+// becomes free.
 
-// A senderDeadline says how long the sender of a message waits. It is zero if that is not known.
+// A senderDeadline says when the sender of a message times out. It is zero if that is not known.
 type senderDeadline struct {
 	deadline time.Time
-	timeout  time.Duration // from the arrival of the message
+	timeout  time.Duration // the sender's timeout, counted from the message's arrival
 }
 
-// newSenderDeadline returns the expiry for a sender that waits for so many milliseconds, 0 if that is not known.
-// They count from now, because the clocks of two machines are never compared. So the sender really gives up
-// a little earlier.
+// newSenderDeadline returns the deadline for a timeout of wait milliseconds, where 0 means unknown. The
+// timeout counts from now, because the clocks of two machines are never compared. So the sender actually
+// times out slightly earlier.
 func newSenderDeadline(wait uint64) (e senderDeadline) {
 	if wait > 0 {
 		e.timeout = time.Duration(min(wait, uint64(maxSenderTimeout.Milliseconds()))) * time.Millisecond
@@ -26,14 +27,18 @@ func newSenderDeadline(wait uint64) (e senderDeadline) {
 	return e
 }
 
-// maxSenderTimeout bounds the time that a sender can give.
+// maxSenderTimeout caps the timeout that a sender can state, which prevents an overflow.
 const maxSenderTimeout = 10 * 365 * 24 * time.Hour
 
-// Deadline returns when the sender of m stops waiting for the answer or the acknowledgement. ok is false
-// if the sender did not say so. [Node.Handle], [Node.Serve] and [Node.Receive] drop a message that nobody has
-// begun to handle by then. They also refuse one that has waited for most of its time, if less time is left than
-// the program usually needs to answer: its sender gets [ErrInboxFull]. Both are counted in [Stats].Expired. A
-// handler that has begun is not stopped. A handler that can stop half-way can use context.WithDeadline, or
+// Deadline returns when the sender of m stops waiting for the reply or acknowledgement. ok is false if the
+// sender did not say.
+//
+// [Node.Handle], [Node.Serve] and [Node.Receive] drop a message that is still queued at its deadline. They
+// also reject a message that has used up more than half of its timeout, if less time is left than the
+// program usually needs to reply; its sender gets [ErrInboxFull]. Both cases are counted in
+// [Stats].Expired.
+//
+// A running handler is not interrupted. If it can stop halfway, use context.WithDeadline or
 // middleware.Awaited.
 func (m *Message) Deadline() (deadline time.Time, ok bool) {
 	if rs := m.replyState(); rs != nil {
@@ -42,17 +47,17 @@ func (m *Message) Deadline() (deadline time.Time, ok bool) {
 	return deadline, !deadline.IsZero()
 }
 
-// A latencyEstimate is how long a handler usually needs for a message whose sender waits, in ns: the mean of the last
-// messages, and how far they are from it. If two workers note a message at the same time, one may be left out.
+// A latencyEstimate tracks how long the program takes to handle a message whose sender waits: the moving
+// average and the mean deviation, in ns. Concurrent updates may lose a sample, which is harmless.
 type latencyEstimate struct{ mean, deviation atomic.Int64 }
 
-// upperBound returns how long a handler needs for nearly every message.
+// upperBound returns a duration that is enough for nearly every message.
 func (p *latencyEstimate) upperBound() time.Duration {
 	return time.Duration(p.mean.Load() + 2*p.deviation.Load())
 }
 
-// tooLate reports whether the sender of m has stopped waiting, or will stop before a handler can be done. began is the
-// time at which the handler begins, or zero if nobody waits for m.
+// tooLate reports whether the sender of m has timed out, or will before a handler could finish. began is
+// the current time, or zero if m has no deadline.
 func (p *latencyEstimate) tooLate(m *Message) (began time.Time, late bool) {
 	deadline, ok := m.Deadline()
 	if !ok {
@@ -63,8 +68,8 @@ func (p *latencyEstimate) tooLate(m *Message) (began time.Time, late bool) {
 	return began, left <= 0 || left < p.upperBound() && left < m.replyState().timeout/2
 }
 
-// dropIfLate is pace.late for m, which was taken from q. If m is late, late counts it, and tells its sender if that still
-// waits.
+// dropIfLate applies latencyEstimate.tooLate to m, which was taken from q. It counts a late message, and
+// sends a rejection if the sender is still waiting.
 func (w *handlerRunner) dropIfLate(q *inbox, m *Message) (began time.Time, late bool) {
 	if began, late = q.latency.tooLate(m); late {
 		w.expired.Add(1)
@@ -75,8 +80,9 @@ func (w *handlerRunner) dropIfLate(q *inbox, m *Message) (began time.Time, late 
 	return began, late
 }
 
-// admitToReceive is for m, which Receive is about to return, and whose sender waits. It returns false if m is late. Otherwise
-// it notes the time, because Receive does not see when the program is done with m: the answer shows that.
+// admitToReceive is called before Receive returns a message whose sender waits. It returns false if m is
+// late. Otherwise it records the time, so that the reply can update the latency estimate; Receive itself
+// cannot see when the program is done with m.
 func (w *handlerRunner) admitToReceive(m *Message) bool {
 	began, late := w.dropIfLate(w.inbox, m)
 	if rs := m.replyState(); !late && !began.IsZero() {
@@ -85,8 +91,8 @@ func (w *handlerRunner) admitToReceive(m *Message) bool {
 	return !late
 }
 
-// record takes in how long a handler needed for a message: it began at the given time, and has just returned. A message
-// that took very long counts for little, because it says nothing about the others.
+// record adds a sample for a handler that started at began and has just returned. Outliers are capped,
+// because one very slow message says little about the others.
 func (p *latencyEstimate) record(began time.Time) {
 	if began.IsZero() {
 		return

@@ -14,33 +14,31 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// Flush waits until the server has processed every message that this node sent before. It
-// also waits until the receivers of messages of mode Reliable, and of messages that were sent
-// in parts, have acknowledged them. It does not wait for other receivers.
+// Flush waits until the server has processed every message that this node has sent so far. For Reliable
+// messages and messages in parts, it also waits for the receivers' acknowledgements. It does not wait for
+// other receivers.
 //
-// Flush returns an error that joins an [Undeliverable] for each message that was found to be
-// undeliverable since the last Flush. The Undeliverable wraps [ErrNoPeer] or [ErrUnreachable]
-// if the server had no receiver, and [ErrInboxFull] if the receiver's inbox was full and the
-// receiver has said so by then. The error lists at most 1024 messages, and counts the others.
+// The returned error joins an [Undeliverable] for each message that was found to be undeliverable since the
+// last Flush. Each wraps [ErrNoPeer] or [ErrUnreachable] if the message had no subscriber, or
+// [ErrInboxFull] if the receiver's rejection has arrived by then. The error lists at most 1024 messages,
+// and counts the rest.
 //
-// Each such message is also counted in [Stats] and, if [Config].OnUndeliverable is set, passed
-// to that function. Both happen as soon as the message is found, whether a Flush waits or not:
-// a caller needs only one of the two ways. OnUndeliverable must not call Flush, because Flush
-// waits for OnUndeliverable.
+// Each such message is also counted in [Stats] and passed to [Config].OnUndeliverable as soon as it is
+// found, whether or not a Flush is waiting. So a program needs only one of the two mechanisms.
+// OnUndeliverable must not call Flush, because Flush waits for it.
 //
-// The error wraps [ErrUnknownOutcome] and [ErrDisconnected] if the connection breaks before
-// Flush is done, or if it broke since the last Flush and messages of mode Fast had been sent on
-// it. Messages that were on their way may then be lost, except those of mode Reliable. Only one
-// Flush reports this.
+// The error wraps [ErrUnknownOutcome] and [ErrDisconnected] if the connection breaks during the Flush, or
+// if it broke since the last Flush after messages of mode Fast were sent on it. Messages that were in
+// flight may then be lost, except Reliable ones. Only one Flush reports each break.
 //
-// If ctx ends first, the error wraps the cause. If ctx has no deadline, Flush gives up when it has seen no progress for
-// [DefaultRequestTimeout]. The next Flush then reports the undeliverable messages.
+// If ctx ends first, the error wraps its cause. If ctx has no deadline, Flush times out after
+// [DefaultRequestTimeout] without progress. The next Flush then reports the undeliverable messages.
 func (n *Node) Flush(ctx context.Context) error {
 	found, err := n.transport.outcomes.flush(ctx)
 	return joinErrors(err, found.Err)
 }
 
-// joinErrors is like errors.Join, but if only one error is not nil, it returns that error itself.
+// joinErrors is like errors.Join, but returns a single non-nil error without wrapping it.
 func joinErrors(err, other error) error {
 	if err == nil || other == nil {
 		return cmp.Or(err, other)
@@ -48,7 +46,7 @@ func joinErrors(err, other error) error {
 	return errors.Join(err, other)
 }
 
-// flush does what Flush does, but returns two results: found has the undeliverable messages, and err is
+// flush implements Flush, with two separate results: found lists the undeliverable messages, and err says
 // why others may be lost.
 func (o *outcomeRouter) flush(ctx context.Context) (found call.Result, err error) {
 	if ctx.Err() != nil {
@@ -60,7 +58,7 @@ func (o *outcomeRouter) flush(ctx context.Context) (found call.Result, err error
 	if err := o.out.AwaitAcked(ctx); err != nil {
 		return found, fmt.Errorf("flush: %w", err)
 	}
-	number := o.nc.Stats().Reconnects // of the connection
+	number := o.nc.Stats().Reconnects // identifies the current connection
 	w := o.flushes.Open(o.markerIDs.Add(1), string(o.cfg.pid), "")
 	if err := o.out.PublishMarker(w.ID, w.Secret); err != nil {
 		o.flushes.Remove(w)
@@ -83,33 +81,33 @@ func (o *outcomeRouter) flush(ctx context.Context) (found call.Result, err error
 	return a, err
 }
 
-// A bounceReporter finds out why messages had no receiver, and reports it. It takes the messages one
-// after the other, in the order of the server's 503s. A flush marker has its place in that
-// order: the server answers the messages before the marker first, and then passes the marker on.
+// A bounceReporter determines why messages were undeliverable, and reports them to OnUndeliverable and
+// Flush. It processes them in the order of the server's 503s. Flush markers go through the same queue: the
+// server returns a marker only after the 503s for all earlier messages.
 type bounceReporter struct {
 	*transportEnv
 	flushes *call.Table
 
-	count    atomic.Uint64 // of undeliverable messages
-	reported atomic.Uint64 // how many of these a Flush has reported
+	count    atomic.Uint64 // total of undeliverable messages
+	reported atomic.Uint64 // how many of them a Flush has reported
 	queue    *wake.Queue[bounceItem]
 
 	mu       sync.Mutex                 // guards the fields below
-	unlisted bounceCounts               // undeliverable messages for which the queue or kept had no room
+	unlisted bounceCounts               // undeliverable messages that did not fit in queue or kept
 	denials  map[string]expectedDenials // by subject
 
 	kept []error // what the next Flush reports; only run uses it
 }
 
-// bounceCategories are the reasons why messages are undeliverable. A message counts for the first one that
-// its error wraps. ErrUnknownOutcome is first, because the error of a message that may have arrived can
-// also wrap the reason why it was given up. ErrUnreachable is last: it also counts the messages whose
-// reason is not known, because it is the likeliest one.
+// bounceCategories are the reasons why a message can be undeliverable. A message counts toward the first
+// one that its error wraps. ErrUnknownOutcome is first, because such an error also wraps the reason for
+// giving up. ErrUnreachable is last, and also counts the messages with an unknown reason, because it is the
+// most likely one.
 var bounceCategories = [...]error{
 	ErrUnknownOutcome, ErrNoPeer, ErrNoReceiver, ErrInboxFull, ErrDisconnected, ErrTooLarge, ErrNotUnderstood, ErrPermission, ErrUnreachable,
 }
 
-// A bounceCounts counts messages by category.
+// bounceCounts counts messages by category.
 type bounceCounts [len(bounceCategories)]uint64
 
 // add counts a message that is undeliverable because of err. err is nil if the reason is not known.
@@ -121,20 +119,19 @@ func (n *bounceCounts) add(err error) {
 	n[i]++
 }
 
-// A bounceItem is an undeliverable message or a flush marker that came back.
+// A bounceItem is an undeliverable message, or a flush marker that has come back.
 type bounceItem struct {
 	to    PID
 	id    uint64
-	err   error // nil: to be found out
+	err   error // nil if the reason is still to be determined
 	flush *wire.Tag
 }
 
 const (
-	// maxQueuedBounces bounds the messages that wait until their reason is found. They wait while the
-	// clerk reads the bucket, or while OnUndeliverable does not return. Further messages are
-	// only counted, as unreachable if their reason is not known.
+	// maxQueuedBounces limits the queue, which grows while the reporter reads the bucket or OnUndeliverable
+	// blocks. Further messages are only counted, as unreachable if their reason is not known.
 	maxQueuedBounces = 65_536
-	// maxListedBounces bounds the errors that one Flush joins; the others are counted in it.
+	// maxListedBounces limits the errors that one Flush lists. The rest are only counted.
 	maxListedBounces = 1024
 )
 
@@ -150,14 +147,14 @@ func (r *bounceReporter) add(e bounceItem) {
 	}
 }
 
-// countUnlisted counts a message that the next Flush does not list.
+// countUnlisted counts a message that the next Flush will not list.
 func (r *bounceReporter) countUnlisted(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.unlisted.add(err)
 }
 
-// run finds out why the queued messages had no receiver, and reports them, until the node closes.
+// run processes the queue until the node closes.
 func (r *bounceReporter) run() {
 	r.queue.Run(r.scope.Done, func(batch []bounceItem) {
 		reasons := make(map[PID]error) // one read of a PID's claim serves all messages to that PID
@@ -176,7 +173,7 @@ func (r *bounceReporter) run() {
 	})
 }
 
-// record remembers u for the next Flush and tells the user of it.
+// record saves u for the next Flush, and passes it to OnUndeliverable.
 func (r *bounceReporter) record(u Undeliverable) {
 	if len(r.kept) < maxListedBounces {
 		r.kept = append(r.kept, u)
@@ -189,8 +186,8 @@ func (r *bounceReporter) record(u Undeliverable) {
 	}
 }
 
-// completeFlush gives the undeliverable messages to the Flush that sent marker. If that Flush does not
-// wait any more, they are kept for the next one.
+// completeFlush returns the undeliverable messages to the Flush that sent marker. If that Flush is no
+// longer waiting, they are kept for the next one.
 func (r *bounceReporter) completeFlush(marker wire.Tag) {
 	w := r.flushes.Match(marker, string(r.cfg.pid))
 	if w == nil {
@@ -212,6 +209,5 @@ func (r *bounceReporter) completeFlush(marker wire.Tag) {
 	r.kept = nil
 }
 
-// claimReadTimeout bounds one read of a PID's claim, made to tell ErrNoPeer from
-// ErrUnreachable.
+// claimReadTimeout limits the read of a PID's claim that distinguishes ErrNoPeer from ErrUnreachable.
 const claimReadTimeout = 2 * time.Second

@@ -10,42 +10,41 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// maxErrorText bounds the text of a handler's error on the wire, in bytes.
+// maxErrorText limits the text of a handler's error on the wire, in bytes.
 const maxErrorText = 8 << 10
 
-// Handle receives messages and calls f with each. At most workers calls of f run at the same
-// time, one of them in the goroutine that called Handle. If workers is less than 1, it counts
-// as 1. With one worker, the messages of each sender are handled in order. Handle drops a
-// message if its sender stops waiting before f can be done: see [Message.Deadline].
+// Handle receives messages and calls f with each, in at most workers goroutines, one of which is the
+// caller's. A workers value below 1 counts as 1. With one worker, the messages of each sender are handled
+// in order. Handle drops a message if its sender would time out before f is done: see [Message.Deadline].
 //
-// When ctx ends or the node closes, the context of f ends, too. Handle waits until every f has
-// returned. It then returns the cause of ctx, or [ErrClosed] if the node has closed.
+// When ctx ends or the node closes, the context of f is canceled. Handle waits for the running calls, and
+// returns the cause of ctx, or [ErrClosed] if the node has closed.
 //
-// If the message is a request, the result of f is the answer, unless f has answered the request
-// itself. If f returns no error, the requester gets the bytes, even if they are nil. If f returns
-// an error, the requester gets a [*RemoteError] with its text. If an answer to [External] is too
-// large for the server, the requester gets an error instead.
+// For a request, the result of f becomes the reply, unless f has already replied. If f returns no error,
+// the requester gets the bytes, even if they are nil. If f returns an error, the requester gets a
+// [*RemoteError] with its text. If a reply to [External] is too large for the server, the requester gets an
+// error instead.
 //
-// If the message is not a request, Handle discards the bytes and logs an error. It then calls
-// [Message.Done] with the error, which may be nil: a sender that awaits the handling is told in
-// either case. Handle does not recover a panic in f.
+// For any other message, Handle discards the bytes, logs the error if there is one, and passes it to
+// [Message.Done]. So a sender that waits for the handler learns the outcome. Handle does not recover a
+// panic in f.
 func (n *Node) Handle(ctx context.Context, workers int, f func(context.Context, *Message) ([]byte, error)) error {
 	return n.transport.handlers.handle(ctx, n.transport.inbound.inbox, workers, f)
 }
 
 type handler func(context.Context, *Message) ([]byte, error)
 
-// handlerRunner calls the program's functions with messages.
+// A handlerRunner runs the handlers of Handle and Serve.
 type handlerRunner struct {
 	*transportEnv
 	draining *drainState
 	notices  *noticeSender
-	inbox    *inbox // of the node
+	inbox    *inbox // the node's
 
-	expired atomic.Uint64 // messages whose senders stopped waiting before a handler began
+	expired atomic.Uint64 // messages that were dropped because of their senders' deadlines
 }
 
-// handle is Handle for the messages in q.
+// handle implements Handle for the messages in q.
 func (w *handlerRunner) handle(ctx context.Context, q *inbox, workers int, f handler) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -59,8 +58,8 @@ func (w *handlerRunner) handle(ctx context.Context, q *inbox, workers int, f han
 	return w.worker(ctx, q, f)
 }
 
-// worker takes messages from q and handles them, one after the other. When the node closes, worker leaves the
-// remaining messages in q, because it could not answer them any more.
+// worker handles messages from q, one at a time. When the node closes, it leaves the remaining messages in
+// q, because it could no longer reply to them.
 func (w *handlerRunner) worker(ctx context.Context, q *inbox, f handler) error {
 	state := &workerState{owner: w.draining}
 	ctx = context.WithValue(ctx, workerKey{}, state)
@@ -79,7 +78,7 @@ func (w *handlerRunner) worker(ctx context.Context, q *inbox, f handler) error {
 			q.latency.record(began)
 			w.draining.countInterrupted(m, err)
 			if err != nil && ctx.Err() != nil && m.isMail() {
-				m.returnMail() // the context of the handler ended before the handler was done
+				m.returnMail() // the handler was interrupted, so this was not a failed attempt
 			} else {
 				w.finish(m, data, err)
 			}
@@ -90,8 +89,8 @@ func (w *handlerRunner) worker(ctx context.Context, q *inbox, f handler) error {
 	}
 }
 
-// finish tells the sender of m the handler's result, if the sender awaits it. It logs the error of a
-// handler if m is not a request.
+// finish sends the handler's result to the sender of m, if the sender waits for it. It logs the handler's
+// error if m is not a request.
 func (w *handlerRunner) finish(m *Message, data []byte, err error) {
 	var sent error
 	switch {
@@ -115,7 +114,7 @@ func (w *handlerRunner) finish(m *Message, data []byte, err error) {
 	}
 }
 
-// errorText returns what the sender is told about a handler's error.
+// errorText encodes a handler's error for the sender.
 func errorText(err error) (code string, text []byte) {
 	s := err.Error()
 	if e, ok := errors.AsType[*RemoteError](err); ok && wire.CheckType(e.Code) == nil {

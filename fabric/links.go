@@ -11,16 +11,16 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// A linkManager looks after both ends of the links of a node.
+// A linkManager runs the timers and sends the acks for both ends of a node's links.
 type linkManager struct {
 	*transportEnv
-	out    *publish.Publisher // has the sending ends
+	out    *publish.Publisher // the sending ends
 	intake *intake.Links      // the receiving ends
 
-	checking sync.Map // the links, as keys, whose receivers are being examined: see attend
+	checking sync.Map // the set of links for which checkReceiver is running
 }
 
-// send sends o on the link to d, in parts if it is large. It waits while the window is full.
+// send sends o on the link to d, in parts if it is large. It blocks while the window is full.
 func (lm *linkManager) send(ctx context.Context, d *publish.Dest, o *publish.Outgoing) error {
 	err := publish.ErrLinkReplaced
 	for err == publish.ErrLinkReplaced {
@@ -33,7 +33,7 @@ func (lm *linkManager) send(ctx context.Context, d *publish.Dest, o *publish.Out
 	return err
 }
 
-// linkTo returns the link to d. It makes a new one if there is none.
+// linkTo returns the link to d, and opens one if necessary.
 func (lm *linkManager) linkTo(d *publish.Dest) (*publish.Link, error) {
 	if l := lm.out.BusyLink(d); l != nil {
 		return l, nil
@@ -48,11 +48,11 @@ func (lm *linkManager) linkTo(d *publish.Dest) (*publish.Link, error) {
 	return lm.out.NewLink(d, incarnation)
 }
 
-// linkTickInterval is how often keep looks at the links while any link waits for its receiver, or messages
-// wait for the connection.
+// linkTickInterval is how often run ticks while a link expects an ack or messages are in the offline
+// buffer.
 const linkTickInterval = 50 * time.Millisecond
 
-// run looks after both ends of this node's links, and after messages that wait for the connection.
+// run drives the timers of all links and of the offline buffer, until the node closes.
 func (lm *linkManager) run() {
 	timer := time.NewTimer(intake.ExpireInterval)
 	defer timer.Stop()
@@ -77,11 +77,11 @@ func (lm *linkManager) run() {
 	}
 }
 
-// tick does what is due for l, and reports whether l waits for its receiver. If the receiver is in doubt, another
-// goroutine examines it, because other links must not wait until the bucket answers.
+// tick runs the timers of l, and reports whether l expects an ack. A suspect receiver is checked in a
+// separate goroutine, so that other links do not wait for the bucket.
 func (lm *linkManager) tick(l *publish.Link) (waiting bool) {
 	waiting, suspect, why := l.Tick(time.Now(), lm.cfg.peers.incarnationOf(PID(l.To())))
-	if !suspect || !why.Bounced && lm.cfg.peers.isMember(PID(l.To())) { // a known receiver may only be slow
+	if !suspect || !why.Bounced && lm.cfg.peers.isMember(PID(l.To())) { // a member that is still subscribed may just be slow
 		return waiting
 	}
 	if _, busy := lm.checking.LoadOrStore(l, nil); busy {
@@ -94,7 +94,7 @@ func (lm *linkManager) tick(l *publish.Link) (waiting bool) {
 	return waiting
 }
 
-// checkReceiver finds out what became of the receiver of l. It ends l if the receiver is gone.
+// checkReceiver fails l if its receiver is gone.
 func (lm *linkManager) checkReceiver(l *publish.Link, why publish.Suspicion) {
 	to := PID(l.To())
 	if err := lm.bounceReason(lm.scope.Ctx, to); err == ErrNoPeer || why.TimedOut && (!why.Responded || lm.receiverExpired(to, why.SilentFor)) {
@@ -105,8 +105,8 @@ func (lm *linkManager) checkReceiver(l *publish.Link, why publish.Suspicion) {
 	}
 }
 
-// receiverExpired reports whether the process named to has ended, and no member was left to record that.
-// The process has answered before, and has been silent for the given time.
+// receiverExpired reports whether the process named to has crashed, with no member left to record that. The
+// process has responded before, and has been silent for the given time.
 func (lm *linkManager) receiverExpired(to PID, silent time.Duration) bool {
 	if lm.cfg.peers.isMember(to) {
 		return false
@@ -116,12 +116,12 @@ func (lm *linkManager) receiverExpired(to PID, silent time.Duration) bool {
 	return lm.cfg.peers.leaseExpired(ctx, to, silent)
 }
 
-// expireIncoming ends links to this node whose senders are gone or no longer use them.
+// expireIncoming closes incoming links whose senders are gone or no longer use them.
 func (lm *linkManager) expireIncoming(now time.Time) {
 	if !lm.intake.ExpireDue(now) {
 		return
 	}
-	connected := lm.nc.IsConnected() // called before anything is locked: it blocks while nats.go writes
+	connected := lm.nc.IsConnected() // before any lock is acquired, because it blocks while nats.go writes
 	incarnations := make(map[string]uint64)
 	for pid := range lm.intake.Senders() {
 		if lm.cfg.peers.isMember(PID(pid)) {
@@ -133,8 +133,8 @@ func (lm *linkManager) expireIncoming(now time.Time) {
 	}
 }
 
-// sendAcks tells the senders the states of their links. It has a goroutine of its own because publishing
-// blocks while the server does not read. All changes of a link during that time are told as one state.
+// sendAcks sends the acks of incoming links. It has its own goroutine, because publishing blocks while the
+// server does not read. All changes to a link during that time are merged into one ack.
 func (lm *linkManager) sendAcks() {
 	lm.intake.Acks.Run(lm.scope.Done, func(due []*intake.Link) {
 		for _, l := range due {

@@ -9,14 +9,14 @@ import (
 // A Member is one process in a fabric's view.
 type Member struct {
 	PID PID
-	// Incarnation tells one life of a PID from the next. It grows with every start of a process under the PID.
-	// It may also grow when a node rejoins after it has lost its lease.
+	// Incarnation distinguishes successive holders of a PID. It increases each time a process starts under
+	// the PID, and may also increase when a node rejoins after losing its lease.
 	Incarnation uint64
 	Host        string
 	// Since is when the process joined, by its own clock. A node that rejoins keeps it.
 	Since time.Time
 	Meta  map[string]string // shared with other readers: do not modify it
-	// Level is the highest level that the process speaks, see [LevelError].
+	// Level is the highest format level that the process supports. See [LevelError].
 	Level int
 }
 
@@ -38,19 +38,19 @@ const (
 	Synced
 	// Left: the member left by itself.
 	Left
-	// Failed: the member ended without leaving. The Reason of the [Change] says how that was found out. If the
-	// Reason is not [LeaseOver], the member may still be alive. The member then comes back, with [Joined] and the
-	// same incarnation: at its next renewal if the server finds a receiver for it, otherwise at the second.
+	// Failed: the member stopped without leaving. The Reason of the [Change] says how that was detected.
+	// Unless the Reason is [LeaseOver], the member may still be alive. It then comes back as [Joined], with
+	// the same incarnation: at its next renewal if it is reachable, otherwise at the one after that.
 	Failed
 	// Updated: the member's Meta changed.
 	Updated
-	// Suspected: there are signs that the member has ended. It stays a member until more is known: [Alive],
-	// [Left] or [Failed] follows.
+	// Suspected: there is evidence that the member has crashed. It stays a member until [Alive], [Left] or
+	// [Failed] follows.
 	Suspected
-	// Alive: the server found a receiver for a suspected member, or the member has renewed its lease.
+	// Alive: a suspected member is reachable again, or has renewed its lease.
 	Alive
-	// Stale: this member itself has not been able to renew its lease for a while, and may not know of newer
-	// changes. Only balance groups report it.
+	// Stale: this member has been unable to renew its own lease for a while, and may be missing changes.
+	// Only balance groups report it.
 	Stale
 )
 
@@ -62,17 +62,17 @@ var changeNames = [...]string{
 // "stale".
 func (k ChangeKind) String() string { return changeNames[k] }
 
-// A Reason says what showed that a member has [Failed].
+// A Reason says how it was detected that a member has [Failed].
 type Reason uint8
 
 const (
-	// LeaseOver: the member's lease ran out, or a later incarnation took its PID.
+	// LeaseOver: the member's lease expired, or a later incarnation took its PID.
 	LeaseOver Reason = iota + 1
-	// ConnClosed: the member's side closed its connection, and the member did not connect again.
+	// ConnClosed: the member's side closed its connection, and the member did not reconnect.
 	ConnClosed
-	// ConnDropped: the server closed the member's connection, and the member did not connect again.
+	// ConnDropped: the server closed the member's connection, and the member did not reconnect.
 	ConnDropped
-	// Unreachable: messages to the member found no receiver.
+	// Unreachable: messages to the member had no subscriber.
 	Unreachable
 )
 
@@ -81,7 +81,7 @@ var reasonNames = [...]string{LeaseOver: "lease", ConnClosed: "closed", ConnDrop
 // String returns "lease", "closed", "dropped" or "unreachable", and "" for no reason.
 func (r Reason) String() string { return reasonNames[r] }
 
-// reasonOf is the reason of a sign.
+// reasonOf converts the failure detector's evidence to a Reason.
 func reasonOf(s roster.Sign) Reason {
 	switch s {
 	case roster.Closed:
@@ -99,31 +99,32 @@ type Change struct {
 	Kind   ChangeKind
 	Member Member
 	Epoch  uint64
-	Reason Reason // of Failed
+	Reason Reason // set if Kind is Failed
 }
 
 // An EventKind says what an [Event] is about.
 type EventKind uint8
 
 const (
-	// Disconnected: the connection to NATS is down, and the node tries to connect again. If a server refuses the
-	// node, this is reported again, with the reason as Err. The node then goes on trying, at longer intervals.
+	// Disconnected: the connection to NATS is down, and the node is trying to reconnect. If a server
+	// refuses the node, the event is reported again with the reason in Err, and the node keeps trying with
+	// a longer backoff.
 	Disconnected EventKind = iota + 1
 	// Reconnected: the connection to NATS is back.
 	Reconnected
-	// Lost: the lease ended. Terms and shares have ended before this is reported;
-	// the node tries to get a lease again.
+	// Lost: the lease has ended. Terms and shares end before this is reported. The node tries to get a new
+	// lease.
 	Lost
 	// Rejoined: the node holds its PID again, under the Incarnation of the event.
 	Rejoined
-	// Misconfigured: somebody has changed the bucket's settings; Err is a [*BucketConfigError]. Nothing ends,
-	// but what the setting protects from can happen now. The node looks at the settings every 30 s. With more
-	// than 150 members it does so less often: 0.2 s for each member. It reports each change once.
+	// Misconfigured: the bucket's settings were changed; Err is a [*BucketConfigError]. Nothing stops, but
+	// the protection that the setting gave is gone. The node checks the settings every 30 s or, with more
+	// than 150 members, every 0.2 s times the number of members. It reports each change once.
 	Misconfigured
-	// Mended: the bucket's settings are right again.
+	// Mended: the bucket's settings are correct again.
 	Mended
-	// Foreign: a record of the bucket is not the fabric's; Err is a [*ForeignRecordError]. The node that
-	// coordinates the members reports it, for the records of PIDs and sessions.
+	// Foreign: the bucket holds a record that natsfabric did not write; Err is a [*ForeignRecordError].
+	// Only the coordinator reports it, and only for the records of PIDs and sessions.
 	Foreign
 )
 
@@ -138,6 +139,6 @@ func (k EventKind) String() string { return eventNames[k] }
 // An Event is something that happened to this node itself.
 type Event struct {
 	Kind        EventKind
-	Incarnation uint64 // of Rejoined
+	Incarnation uint64 // set if Kind is Rejoined
 	Err         error  // the cause of Disconnected or Lost, if known; or what is wrong (Misconfigured, Foreign)
 }

@@ -21,18 +21,19 @@ type PID string
 const (
 	// Everyone, as a Message's To, addresses all members but the sender.
 	Everyone PID = "*"
-	// External is the From of a message that a plain NATS client published. As the To of a message or a request, it
-	// addresses the plain NATS clients that subscribe to the subject in Topic, such as "orders.lookup". Such a message
-	// has the mode Fast, is published by itself, and must fit the server's max_payload. If nobody subscribes, the error
-	// is [ErrNoReceiver]. The subject must not begin with "fab.", "$" or "_". A client answers in its usual way.
+	// External is the From of a message that a plain NATS client has published. As the To of a message or
+	// request, it addresses the plain NATS clients that subscribe to the subject in Topic, such as
+	// "orders.lookup". Such a message has mode Fast, is never batched, and must fit in the server's
+	// max_payload. If nobody subscribes, the error is [ErrNoReceiver]. The subject must not begin with
+	// "fab.", "$" or "_". Clients reply in the usual NATS way.
 	External PID = "ext"
 )
 
-// MaxType bounds [Message].Type, in bytes.
+// MaxType is the maximum length of [Message].Type, in bytes.
 const MaxType = 16
 
-// A Message is what one process sends another. A received one belongs to its
-// receiver, and only Reply and IsRequest may be called on it concurrently.
+// A Message is what one process sends to another. A received Message belongs to its receiver. Only Reply
+// and IsRequest may be called on it concurrently.
 type Message struct {
 	// From is the sender, taken from the subject, never from the content. Set by
 	// the receiving node; ignored when sending.
@@ -44,26 +45,24 @@ type Message struct {
 	// Topic, if not empty, addresses the members that joined this topic. To is then empty
 	// or Everyone. See [Node.Publish]. If To is [External], Topic is a plain NATS subject.
 	Topic string
-	// ID tells the messages of one sender apart. If it is zero in a message to be sent, the
-	// node chooses the next one: 1, 2, 3 and so on, in the order of the calls. The node counts
-	// sends, broadcasts and requests together, whoever receives them. Messages from
-	// [External] have ID 0.
+	// ID distinguishes the messages of one sender. If it is zero in an outgoing message, the node assigns
+	// 1, 2, 3 and so on, in the order of the calls. Sends, broadcasts and requests to all receivers share
+	// that sequence. Messages from [External] have ID 0.
 	ID uint64
-	// Header is optional. A message with a header costs about twice the CPU. Keys are
-	// visible ASCII without ':'. The keys "Status" and "Description", and keys that begin with
-	// "Nats-" or "Fab-", are refused, in upper and lower case. A received message has no such keys, even if
-	// a server or a plain client has set them, so its Header can be passed on. Line breaks in values arrive as blanks.
+	// Header is optional, and about doubles the CPU cost of a message. Keys are visible ASCII without ':'.
+	// The keys "Status" and "Description", and keys that begin with "Nats-" or "Fab-", are rejected
+	// regardless of case. They are also removed from received messages, so a received Header can be
+	// forwarded. Line breaks in values arrive as spaces.
 	Header nats.Header
-	// Type optionally tells the receiver what Data is. The fabric does not look at it. It has
-	// at most [MaxType] ASCII letters and digits, and costs nothing.
+	// Type optionally tells the receiver what Data is. The fabric does not interpret it. It has at most
+	// [MaxType] ASCII letters and digits, and is much cheaper than a Header.
 	Type string
-	// Mode says what is promised of a message to be sent. The default is [Config].Mode. A
-	// received message has the Mode that it was sent with, with one exception: a message of
-	// mode Fast that came in parts has Reliable.
+	// Mode is the delivery mode. For an outgoing message the default is [Config].Mode. A received message
+	// has the Mode that it was sent with, except that a Fast message that arrived in parts has Reliable.
 	Mode Mode
 	// Ack says when a message of Mode [Acked] is acknowledged.
 	Ack   Ack
-	large bool // it came in parts: its data counts as memory for such messages, not for the link's window
+	large bool // its data counts against the memory budget for large messages, not against the link's window
 	// TTL is how long a message of mode Fast may wait for the connection, in the
 	// [Config].Offline buffer. The default is Offline.TTL. If TTL is negative, the message
 	// does not wait.
@@ -72,37 +71,36 @@ type Message struct {
 	// until Send has returned.
 	Data []byte
 
-	source *msgSource // nil if the sender awaits nothing and is not a node
+	source *msgSource // nil if the sender is not a node and awaits nothing
 }
 
-// A msgSource says where a message came from. It is a struct of its own to keep messages small.
-// Messages whose senders await nothing share one source, which does not change.
+// A msgSource says where a message came from. It is a separate struct to keep Message small. One-way
+// messages from the same sender share one immutable msgSource.
 type msgSource struct {
-	nonce string       // of the courier that sent the message; empty if the sender is not a node
+	nonce string       // of the sending node; empty if the sender is not a node
 	reply *replyState  // nil if the sender awaits nothing
-	link  *intake.Link // is told when the program takes the message; nil if the message came on no link
+	link  *intake.Link // to notify when the program receives the message; may be nil
 }
 
-// A replyState is the source of a message whose sender awaits an answer or an acknowledgement.
-// It also has what the answer needs.
+// A replyState is the source of a message whose sender waits for a reply or an acknowledgement, together
+// with everything that is needed to send one.
 type replyState struct {
 	msgSource
 	replier *replier
 	kind    wire.Kind
-	// The address of the answer is built from id, secret and the nonce.
+	// The reply's subject is built from id, secret and the nonce.
 	id     uint64
 	secret string
 	senderDeadline
-	queuedFor time.Duration // from the arrival until the program got the message from Receive; 0 for other messages
-	replyTo   string        // the address of the answer if the request is From External
+	queuedFor time.Duration // time from arrival until Receive returned the message; 0 if it was not taken with Receive
+	replyTo   string        // the reply subject, if the request is From External
 	replied   atomic.Bool
-	refused   atomic.Bool    // the inbox refused the message, so it must not be acknowledged as accepted
-	received  *mail.Received // of wire.KindMail
-	attempt   int            // of received, when this message was handed out
+	refused   atomic.Bool    // the inbox rejected the message, so it must not be acknowledged as accepted
+	received  *mail.Received // set for wire.KindMail
+	attempt   int            // the delivery count of received when this message was created
 }
 
-// setReplyState notes in m that its sender awaits an answer or an acknowledgement, which a describes.
-// nonce is that of the sender's courier.
+// setReplyState marks m as awaiting a reply or an acknowledgement. nonce is that of the sending node.
 func (m *Message) setReplyState(nonce string, rs *replyState) {
 	rs.msgSource = msgSource{nonce: nonce, reply: rs}
 	m.source = &rs.msgSource
@@ -116,7 +114,7 @@ func (m *Message) replyState() *replyState {
 	return m.source.reply
 }
 
-// link returns the link to tell when the program takes m, or nil if there is none.
+// link returns the link to notify when the program receives m, or nil.
 func (m *Message) link() *intake.Link {
 	if m.source == nil {
 		return nil
@@ -124,8 +122,8 @@ func (m *Message) link() *intake.Link {
 	return m.source.link
 }
 
-// IsRequest reports whether the sender awaits an answer. It returns true for a request, an
-// anycast and a query, and false for all other messages, also for the answer to a request.
+// IsRequest reports whether the sender waits for a reply. It is true for messages from Request, Anycast and
+// Gather, and false for all others, including replies.
 func (m *Message) IsRequest() bool {
 	rs := m.replyState()
 	return rs != nil && rs.kind == wire.KindRequest
@@ -133,9 +131,9 @@ func (m *Message) IsRequest() bool {
 
 func (m *Message) isMail() bool { rs := m.replyState(); return rs != nil && rs.kind == wire.KindMail }
 
-// Attempt returns how often a message of Mode [Durable] has been handed out, including this time, as far
-// as the server can tell: 1 for the first time, more when the message comes again. It is 0 for messages
-// of other modes. If a leaving node gave the message back, that counts here, but not for [Mailbox].Attempts.
+// Attempt returns how often a [Durable] message has been delivered, as far as the server knows: 1 the first
+// time, and more for a redelivery. It is 0 for other modes. A delivery that a leaving node returned
+// unhandled counts here, but not toward [Mailbox].Attempts.
 func (m *Message) Attempt() int {
 	if rs := m.replyState(); rs != nil {
 		return rs.attempt
@@ -143,11 +141,10 @@ func (m *Message) Attempt() int {
 	return 0
 }
 
-// Epoch identifies the node that sent the message, among all nodes that have had its PID. It has
-// nothing to do with the Epoch of a [View]. From, Epoch and ID together name one message, if the
-// sender lets the node choose the IDs or never uses an ID twice. Each Join chooses an Epoch at
-// random. It stays the same when the node's lease lapses and resumes. Epoch is empty for
-// messages From [External], and for answers.
+// Epoch identifies the node that sent the message, among all nodes that have had its PID. It is unrelated
+// to the Epoch of a [View]. Each Join picks a random Epoch, which stays the same even if the node loses and
+// regains its lease. From, Epoch and ID together identify a message, provided that the sender lets the node
+// assign IDs or never reuses one. Epoch is empty for replies, and for messages From [External].
 func (m *Message) Epoch() string {
 	if m.source == nil {
 		return ""
@@ -155,16 +152,15 @@ func (m *Message) Epoch() string {
 	return m.source.nonce
 }
 
-// Reply answers a request. A request can be answered once: afterwards Reply returns [ErrReplied].
-// If m is not a request, it returns [ErrNotRequest].
+// Reply sends the reply to a request. A second call returns [ErrReplied]. If m is not a request, Reply
+// returns [ErrNotRequest].
 //
-// After any other error, the caller may try again: [ErrDisconnected], [ErrClosed], or
-// [ErrTooLarge] if m came from [External] and data does not fit the server's max_payload.
+// After any other error, the caller may retry. These are [ErrDisconnected], [ErrClosed], and [ErrTooLarge]
+// if m came from [External] and data exceeds the server's max_payload.
 //
-// Reply does not know whether the requester still waits, and nil does not prove that the
-// requester got the answer. Reply checks ctx before it sends anything. After that, ctx only
-// limits two waits: for room, if the answer is sent in parts (see [Reliable]), and for the
-// connection, while the node drains.
+// A nil error does not prove that the reply arrived, or that the requester was still waiting. Reply checks
+// ctx before it sends anything. After that, ctx limits only two waits: for window space, if the reply is
+// sent in parts (see [Reliable]), and for a reconnect, while the node drains.
 func (m *Message) Reply(ctx context.Context, data []byte) error {
 	return m.ReplyMsg(ctx, &Message{Data: data})
 }
@@ -181,8 +177,8 @@ func (m *Message) ReplyMsg(ctx context.Context, answer *Message) error {
 	return m.replyWithRetry(ctx, wire.KindReply, answer.Type, answer.Data)
 }
 
-// ReplyError answers a request with an error, as a handler of [Node.Handle] does when it returns
-// one. The requester gets a [*RemoteError]. ReplyError returns the same errors as [Message.Reply].
+// ReplyError replies to a request with an error, as when a handler of [Node.Handle] returns one. The
+// requester gets a [*RemoteError]. ReplyError returns the same errors as [Message.Reply].
 func (m *Message) ReplyError(ctx context.Context, err error) error {
 	if !m.IsRequest() {
 		return ErrNotRequest
@@ -191,17 +187,17 @@ func (m *Message) ReplyError(ctx context.Context, err error) error {
 	return m.replyWithRetry(ctx, wire.KindError, code, text)
 }
 
-// Done tells the sender of a message of Mode [Acked] and Ack [Handled] that the message was
-// handled or, if err is not nil, that it was not, and why. [Node.Handle] calls Done by itself.
-// Programs that receive messages in another way must call it.
+// Done reports that the program has handled m or, if err is not nil, has failed to. [Node.Handle] calls
+// Done automatically; programs that receive in another way must call it.
 //
-// For a message of Mode [Durable], Done with a nil err says that the message need not be
-// delivered again. With an error, the message is delivered again after [Mailbox].Backoff. If
-// this was its last attempt, it becomes a dead letter instead, with err as the reason. A process
-// that does not call Done gets no more mail once it has [Mailbox].InFlight such messages.
+// For Mode [Acked] with Ack [Handled], Done sends the outcome to the waiting sender.
 //
-// For other messages, Done does nothing and returns nil. A second call for the same message
-// returns [ErrReplied].
+// For Mode [Durable], a nil err acknowledges the message. With an error, the message is redelivered after
+// [Mailbox].Backoff or, if this was its last attempt, becomes a dead letter with err as the reason. A
+// process gets no more durable messages while [Mailbox].InFlight of them are waiting for Done.
+//
+// For other messages, Done does nothing and returns nil. A second call for the same message returns
+// [ErrReplied].
 func (m *Message) Done(ctx context.Context, err error) error {
 	switch rs := m.replyState(); {
 	case m.isMail():
@@ -215,7 +211,7 @@ func (m *Message) Done(ctx context.Context, err error) error {
 	return m.replyWithRetry(ctx, wire.KindAck, "", nil)
 }
 
-// doneMail is [Message.Done] for a durable message.
+// doneMail implements [Message.Done] for a durable message.
 func (m *Message) doneMail(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return fmt.Errorf("done with mail from %s: %w", m.From, context.Cause(ctx))
@@ -230,15 +226,14 @@ func (m *Message) doneMail(ctx context.Context, err error) error {
 	return nil
 }
 
-// returnMail lets the server deliver a durable message again. The delivery that is given back does not count as
-// an attempt.
+// returnMail lets the server redeliver a durable message, without counting this delivery as an attempt.
 func (m *Message) returnMail() {
 	if rs := m.replyState(); rs.replied.CompareAndSwap(false, true) {
 		rs.received.GiveBack()
 	}
 }
 
-// target names the receiver or the topic of m.
+// target describes the receiver or the topic of m, for error messages.
 func (m *Message) target() string {
 	switch {
 	case m.Topic != "" && m.To == External:
@@ -249,7 +244,7 @@ func (m *Message) target() string {
 	return string(m.To)
 }
 
-// replyWithRetry is like reply, but waits for the connection while the node drains.
+// replyWithRetry is like reply, but waits for a reconnect and retries while the node drains.
 func (m *Message) replyWithRetry(ctx context.Context, k wire.Kind, typ string, data []byte) error {
 	for r := m.replyState().replier; ; {
 		err := m.reply(ctx, k, typ, data)
@@ -283,8 +278,8 @@ func (m *Message) size() int64 { return int64(len(m.Data) + wire.TextLen(m.Heade
 // footprint is what a message counts for in [Inbox].Bytes.
 func (m *Message) footprint() int64 { return m.size() + int64(unsafe.Sizeof(*m)) }
 
-// An Undeliverable is a message that has no receiver. It is the error that
-// [Node.Flush] joins, and the argument of [Config].OnUndeliverable.
+// An Undeliverable describes a message that could not be delivered. It is the error that [Node.Flush]
+// joins, and the argument of [Config].OnUndeliverable.
 type Undeliverable struct {
 	To PID
 	// ID is the ID of the message, or 0 if only the receiver is known.

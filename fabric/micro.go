@@ -12,13 +12,13 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// A node with Config.Micro answers like a service of NATS's micro protocol (ADR-32), so that
-// `nats micro` lists it. It uses the record types of package micro, but not its services. Those
-// publish their answer, with their own permissions, to any reply subject that a request names: so a
-// stranger could make them delete a stream or write a key. A node answers only to reply subjects that
-// begin with _INBOX.
+// A node with Config.Micro implements the NATS micro protocol (ADR-32), so that `nats micro` lists it. It
+// uses the types of package micro, but not its services. Those publish their reply to whatever reply
+// subject a request names, with their own permissions, so any client could make them delete a stream or
+// write a key. A node replies only to subjects that begin with _INBOX.
 const (
-	// microVersion is the version of the wire format, in the form that the micro protocol wants.
+	// microVersion is the version of the wire format, as the semantic version that the micro protocol
+	// requires.
 	microVersion = wire.Version + ".0.0"
 	// microInbox is the name of the endpoint that stands for the node itself.
 	microInbox = "inbox"
@@ -29,15 +29,15 @@ const (
 func microName(cluster string) string { return "fab-" + cluster }
 func microID(c Config) string         { return token.WriteSpace(c.Env, "") + token.WritePID(string(c.PID)) }
 
-// microTopics returns the three subjects at which a node is asked one thing: as any service, as a service
-// of its fabric, and by its own ID.
+// microTopics returns the three subjects on which a node receives one verb: for all services, for the nodes
+// of its fabric, and for its own ID.
 func microTopics(c Config, verb micro.Verb) [3]string {
 	every := micro.APIPrefix + "." + verb.String()
 	name := every + "." + microName(c.Cluster)
 	return [3]string{every, name, name + "." + microID(c)}
 }
 
-// microSubjects returns all subjects at which a node is asked.
+// microSubjects returns all micro subjects that a node subscribes to.
 func microSubjects(c Config) (all []string) {
 	for _, verb := range [...]micro.Verb{micro.PingVerb, micro.InfoVerb, micro.StatsVerb} {
 		topics := microTopics(c, verb)
@@ -46,7 +46,7 @@ func microSubjects(c Config) (all []string) {
 	return all
 }
 
-// registerMicro subscribes to the questions of the micro protocol.
+// registerMicro subscribes to the requests of the micro protocol.
 func (n *Node) registerMicro() error {
 	who := micro.ServiceIdentity{Name: microName(n.cfg.Cluster), ID: microID(n.cfg), Version: microVersion}
 	started := time.Now().UTC()
@@ -77,7 +77,7 @@ func (n *Node) registerMicro() error {
 	return nil
 }
 
-// replyMicro answers m. It drops m if m did not come from a plain NATS client, and ignores m while the
+// replyMicro replies to m. It drops m if m did not come from a plain NATS client, and ignores m while the
 // node is not a member.
 func (n *Node) replyMicro(m *nats.Msg, who micro.ServiceIdentity, answer func(micro.ServiceIdentity) any) {
 	if !wire.IsInboxAddress(m.Reply) || wire.MadeByServer(m.Header) {

@@ -6,50 +6,49 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// A Mode says what the fabric promises for a message. So it also decides what sending the
-// message costs, and what it means when [Node.SendMsg] returns nil. The zero Mode, in a
-// [Message], stands for [Config].Mode.
+// A Mode is a delivery guarantee. It also determines what sending costs, and what it means when
+// [Node.SendMsg] returns nil. In a [Message], the zero Mode stands for [Config].Mode.
 type Mode uint8
 
 const (
-	// Fast is the default. When the call returns, the message was handed to the connection. It
-	// arrives at most once. The sender only hears of failures: [Node.Flush] and
-	// Config.OnUndeliverable report messages that found no receiver, or a full inbox.
+	// Fast is the default. The call returns when the message has been handed to the connection, and the
+	// message arrives at most once. The sender learns only of failures: [Node.Flush] and
+	// Config.OnUndeliverable report messages that found no receiver or a full inbox.
 	Fast Mode = 1 + iota
-	// Acked: when the call returns, the receiver has accepted or handled the message, as
-	// [Message].Ack says. The message arrives at most once. If no answer comes in time, the error
-	// wraps [ErrUnknownOutcome]: the message may have arrived. Each call takes a round trip, but
-	// several goroutines may send at the same time.
+	// Acked returns when the receiver has accepted or handled the message, as [Message].Ack says. The
+	// message arrives at most once. If no acknowledgement arrives in time, the error wraps
+	// [ErrUnknownOutcome], and the message may have arrived. Each call takes a round trip, but several
+	// goroutines may send concurrently.
 	Acked
-	// Reliable: when the call returns, the message is on its way, and may arrive much later. It
-	// goes over a link that delivers each message once and in the order of the calls, also when
-	// connections break and servers restart, as long as both processes live. If the receiver does
-	// not keep up, the call waits for it until ctx ends. If the receiver has left, failed or
-	// started anew, messages that can no longer arrive are reported as in mode Fast. Those that had
-	// arrived in its inbox are not: if you must know that they were handled, use Acked or Durable. Messages are
-	// also reported if the sender alone was cut off for more than ten minutes: by then, the receiver
-	// may have forgotten the link. The error of a message that may have arrived wraps
-	// [ErrUnknownOutcome]. [Node.Flush] waits until all messages have arrived.
+	// Reliable returns when the message is in flight; it may arrive much later. The node retransmits it
+	// until it is acknowledged, so each message arrives exactly once and in the order of the calls, across
+	// reconnects and server restarts, as long as both processes stay alive. If the receiver falls behind,
+	// the call blocks until it catches up or ctx ends. [Node.Flush] waits until all messages have arrived.
 	//
-	// A request, or a message of mode Fast or Acked, is sent over the same link, in parts, if it
-	// is larger than 256 KiB or than three quarters of the server's max_payload. It keeps its
-	// place in the order of the Reliable messages, but without a connection it fails with
-	// [ErrDisconnected]. On a fast link, parts grow up to max_payload while nothing else waits. Answers of that size are sent in parts over a link of their own.
+	// If the receiver has left, failed or restarted, the messages that can no longer arrive are reported as
+	// in mode Fast. Those already in its inbox are not reported, so use Acked or Durable if you must know
+	// that they were handled. Messages are also reported if only the sender was cut off for more than ten
+	// minutes, because the receiver may have forgotten it by then. If a reported message may have arrived,
+	// its error wraps [ErrUnknownOutcome].
 	//
-	// Some messages are never sent in parts: those of mode Durable, those to topics and to
-	// services, requests of Gather, and answers to [External]. If one of them does not fit the
-	// server's max_payload, the error is [ErrTooLarge].
+	// A request, or a Fast or Acked message, that exceeds 256 KiB or three quarters of the server's
+	// max_payload is split into parts, which are sent like Reliable messages. It keeps its place among the
+	// Reliable messages, but fails with [ErrDisconnected] while the connection is down. On a fast network,
+	// parts grow up to max_payload while nothing else is waiting. Large replies are split too, and are
+	// ordered separately from messages.
+	//
+	// Some messages are never split: Durable ones, those to topics and services, the requests of Gather,
+	// and replies to [External]. If one of these exceeds the server's max_payload, the error is
+	// [ErrTooLarge].
 	Reliable
-	// Durable: when the call returns, the fabric's mail stream has stored the message. The
-	// receiver may be down, or may never have joined. The process that holds the PID and has a
-	// [Config].Mailbox receives the message at least once, and again until [Message.Done] says
-	// that it was handled.
+	// Durable returns when the fabric's mail stream has stored the message. The receiver may be down, or
+	// may never have joined. The process that holds the PID and has a [Config].Mailbox receives the message
+	// at least once; it is redelivered until [Message.Done] reports success.
 	//
-	// If no answer comes in time, the error wraps [ErrUnknownOutcome]. The caller can then send
-	// the message again under the same ID, if it chose the ID itself. All messages that one node
-	// sends to one process under the same chosen ID count as one, which is not delivered again
-	// once it was handled. But if the message became a dead letter, it can be delivered again
-	// under that ID from two minutes after it was stored.
+	// If the call times out, the error wraps [ErrUnknownOutcome]. A caller that chose the ID itself can
+	// then safely retry with the same ID. All messages from one node to one process with the same chosen ID
+	// count as one, which is not delivered again once it has been handled. The exception is a message that
+	// became a dead letter: its ID can be used again two minutes after it was stored.
 	Durable
 )
 
@@ -70,10 +69,10 @@ func (m Mode) String() string {
 	return "mode " + strconv.Itoa(int(m))
 }
 
-// known reports whether a message can have the mode.
+// known reports whether m is a valid Mode.
 func (m Mode) known() bool { return m <= Durable }
 
-// modeOf is the mode of a message that came as kind k.
+// modeOf returns the Mode of a message that arrived as kind k.
 func modeOf(k wire.Kind) Mode {
 	if k == wire.KindAccept || k == wire.KindHandle {
 		return Acked
@@ -81,7 +80,7 @@ func modeOf(k wire.Kind) Mode {
 	return Fast
 }
 
-// An Ack says when the sender of a message of Mode [Acked] is told that it arrived.
+// An Ack says when a message of Mode [Acked] is acknowledged.
 type Ack uint8
 
 const (

@@ -23,10 +23,9 @@ func (b *batch) awaitingAccept() (awaiting []Message) {
 	return awaiting
 }
 
-// notifySenders queues notices to the senders of messages. The senders of refused learn that their messages
-// were refused. If the inbox drops what does not fit (onFull), only senders that await an answer, or whose
-// message is too large for the inbox, learn it. The senders of asked learn that their messages were
-// accepted, unless those were refused.
+// notifySenders queues a rejection for each message in refused, and an ack for each message in awaiting
+// that was not refused. Under the policies DropNewest and DropOldest, a rejection is sent only if the
+// sender waits for a reply, or if the message is too large for the inbox.
 func (in *inbound) notifySenders(awaiting, refused []Message) {
 	for i := range refused {
 		m := &refused[i]
@@ -50,45 +49,44 @@ func (in *inbound) notifySenders(awaiting, refused []Message) {
 	}
 }
 
-// A notice is something that the sender of a message is to be told.
+// A notice is an ack or a rejection to send to the sender of a message.
 type notice struct {
 	m       Message
-	refused bool // false: the message was accepted
-	// code says why it was refused. If it is empty, the inbox was full.
+	refused bool // if false, the message was accepted
+	// code says why the message was rejected. If it is empty, the inbox was full.
 	code string
-	// asks, if not nil, is the tag of a question for the state of this node. The notice is then the
-	// answer, and m has only the sender.
+	// vitalsRequest, if not nil, is the tag of a request for this node's vitals. The notice is then the
+	// reply, and only From is set in m.
 	vitalsRequest *wire.Tag
 }
 
-// noticeSender is the queue of the goroutine that sends notices. The dispatcher does not send them
-// itself, because publishing blocks while the server does not read, and the dispatcher must not
-// block.
+// A noticeSender sends notices in its own goroutine. The dispatcher cannot send them itself, because it
+// must not block, and publishing blocks while the server does not read.
 type noticeSender struct {
 	*transportEnv
 	bounces *bounceReporter
-	vitals  func() wire.Vitals // says how the node is
+	vitals  func() wire.Vitals // returns the node's statistics
 
 	queue   *wake.Queue[notice]
-	dropped atomic.Int64 // how many notices found the queue full since that was last logged
+	dropped atomic.Int64 // notices dropped since that was last logged
 }
 
-// maxNotices bounds the queue. When it is full, further notices are dropped. A sender that waits for
-// one then does not learn the outcome.
+// maxNotices limits the queue. When it is full, further notices are dropped, and senders that wait for them
+// time out.
 const maxNotices = 65_536
 
 func (q *noticeSender) add(n notice) {
-	n.m.Data, n.m.Header = nil, nil // a notice does not need them, and the inbox does not count them any more
+	n.m.Data, n.m.Header = nil, nil // not needed, and no longer counted by the inbox
 	if !q.queue.Offer(n, maxNotices) {
 		q.dropped.Add(1)
 	}
 }
 
-// run sends what is queued, until the node closes.
+// run sends the queued notices until the node closes.
 func (q *noticeSender) run() { q.queue.Run(q.scope.Done, q.send) }
 
-// send sends the notices in batch. If messages that await nothing were refused, one publish tells
-// their sender about many of them.
+// send sends a batch of notices. Rejections of one-way messages from the same sender are combined into one
+// nack.
 func (q *noticeSender) send(batch []notice) {
 	if lost := q.dropped.Swap(0); lost > 0 {
 		q.log.Warn("too many senders to tell what became of their messages: some are not told", "pid", q.cfg.pid, "messages", lost)
@@ -111,7 +109,7 @@ func (q *noticeSender) send(batch []notice) {
 			err = m.reply(q.scope.Ctx, wire.KindFull, "", nil)
 		case m.replyState() != nil:
 			err = m.reply(q.scope.Ctx, wire.KindAck, "", nil)
-		case m.source == nil: // a plain NATS client, which cannot be told
+		case m.source == nil: // a plain NATS client without a reply subject
 		case m.From == q.cfg.pid && m.source.nonce == q.nonce:
 			q.bounces.add(bounceItem{to: m.From, id: m.ID, err: rejectionError(n.code)})
 		default:
@@ -131,10 +129,10 @@ func (q *noticeSender) send(batch []notice) {
 	}
 }
 
-// maxNackIDs bounds how many refused messages one nack names.
+// maxNackIDs limits the number of messages in one nack.
 const maxNackIDs = 1024
 
-// nack tells a sender which of its messages were refused. It is for messages that await nothing.
+// nack tells a sender which of its one-way messages were rejected.
 func (q *noticeSender) nack(to PID, nonce, code string, ids []uint64) error {
 	t := wire.Tag{Kind: wire.KindNack, Nonce: nonce, ID: ids[0], Type: code}
 	var data []byte
@@ -144,7 +142,7 @@ func (q *noticeSender) nack(to PID, nonce, code string, ids []uint64) error {
 	return q.nc.Publish(string(t.Append([]byte(q.subj.Reply(string(to), string(q.cfg.pid))))), data)
 }
 
-// rejectionError is the error of a message that was refused with a code.
+// rejectionError returns the error for a message that was rejected with the given code.
 func rejectionError(code string) error {
 	switch code {
 	case wire.CodeTooLarge:
@@ -155,9 +153,9 @@ func rejectionError(code string) error {
 	return ErrInboxFull
 }
 
-// rejectUnknown drops a message that does not follow the wire protocol. If the sender's release has a later level
-// of the protocol, refuse tells the sender. The sender believes that this node speaks that level, too, and
-// would otherwise not notice that the message is lost.
+// rejectUnknown drops a message that violates the wire protocol. If it looks like a message of a later
+// level, the sender is told, because it assumes that this node supports that level and would not otherwise
+// notice the loss.
 func (in *inbound) rejectUnknown(m *nats.Msg, org *origin) {
 	in.drop(m)
 	t, ok := in.subj.ParseUnknownTag(m.Reply, string(org.from), string(org.tagReceiver()))
@@ -171,17 +169,16 @@ func (in *inbound) rejectUnknown(m *nats.Msg, org *origin) {
 	in.notices.add(n)
 }
 
-// signals sends and receives what the nodes of a fabric tell each other about rosters.
+// signals sends and receives the fabric's internal broadcasts, such as announcements of views.
 type signals struct {
 	*transportEnv
 	out     *publish.Publisher
-	inbound *inbound // counts what is not valid
+	inbound *inbound // counts invalid messages
 
 	ids atomic.Uint64
 }
 
-// Signal publishes data to every other process, as a signal of the fabric itself. kind must
-// be a legal name.
+// Signal broadcasts data to all other processes as an internal signal. kind must be a valid name.
 func (s *signals) Signal(kind string, data []byte) error {
 	if s.scope.Stopped() {
 		return ErrClosed
@@ -189,9 +186,9 @@ func (s *signals) Signal(kind string, data []byte) error {
 	return s.out.Signal(kind, s.ids.Add(1), data)
 }
 
-// OnSignal calls f with the signals of a kind that other processes send, until stop is called
-// or the courier closes. It calls f for one signal at a time, in each sender's order. f may
-// keep data. f may still be running when stop returns, but not when close returns.
+// OnSignal calls f with the signals of the given kind from other processes, until stop is called or the
+// transport closes. It calls f for one signal at a time, in each sender's order. f may keep data. f may
+// still be running when stop returns, but not when close returns.
 func (s *signals) OnSignal(kind string, f func(from string, data []byte)) (stop func(), err error) {
 	sub, err := s.scope.Subscribe(s.subj.SignalAll(kind), func(m *nats.Msg) {
 		name, ok := s.subj.ParseSignal(kind, m.Subject)

@@ -14,25 +14,25 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// outcomeRouter finds out what became of what the node has sent, and tells whoever waits for that: a call, a query, a
-// link, Flush or OnUndeliverable. Only processed blocks.
+// An outcomeRouter routes replies, bounces and publish failures to whatever waits for them: a call, a
+// query, a link, Flush or OnUndeliverable. Only flush blocks.
 type outcomeRouter struct {
 	*transportEnv
 	out     *publish.Publisher
 	mail    *mail.Sender
 	mailbox *mail.Receiver // nil if the node has none
 
-	calls          *call.Table // requests and messages to be acknowledged
+	calls          *call.Table // requests, and messages that await an acknowledgement
 	queries        queries
 	flushes        *call.Table
 	bounces        bounceReporter
-	deniedReplyLog throttle      // of answers
-	markerIDs      atomic.Uint64 // of flushes
+	deniedReplyLog throttle      // limits the warnings of logDeniedReply
+	markerIDs      atomic.Uint64 // IDs of flush markers
 }
 
-// handleReply handles what another process, or this one, published to a reply subject of this
-// node. It returns false if the wire protocol does not allow such a message. An answer that
-// comes too late, when nobody waits for it any more, is allowed.
+// handleReply handles a message that a process, possibly this one, has published to a reply subject of this
+// node. It returns false if the message violates the wire protocol. A late reply that nobody waits for is
+// valid.
 func (o *outcomeRouter) handleReply(from PID, t wire.Tag, data []byte) bool {
 	switch t.Kind {
 	case wire.KindReply, wire.KindAck, wire.KindError, wire.KindFull:
@@ -54,7 +54,7 @@ func (o *outcomeRouter) handleReply(from PID, t wire.Tag, data []byte) bool {
 	return false
 }
 
-// handleReplyFrame calls answered for each answer in a frame. It returns false if the frame is not valid.
+// handleReplyFrame calls handleReply for each reply in a frame. It returns false if the frame is invalid.
 func (o *outcomeRouter) handleReplyFrame(from PID, t wire.Tag, frame []byte) bool {
 	r := wire.NewFrameReader(frame)
 	for it := (wire.Item{}); r.Next(&it); {
@@ -66,14 +66,14 @@ func (o *outcomeRouter) handleReplyFrame(from PID, t wire.Tag, frame []byte) boo
 	return !r.Bad
 }
 
-// complete gives the answer a to the call or query that the tag t names, if that still waits.
+// complete passes a result to the call or query that t identifies, if that is still waiting.
 func (o *outcomeRouter) complete(t wire.Tag, a call.Result) {
 	if !o.calls.Complete(t, a.From, a) {
 		o.queries.handleReply(t, a)
 	}
 }
 
-// handleBounce handles the server's 503 to a message of this node that awaits an answer.
+// handleBounce handles the server's 503 for a message that awaits a reply.
 func (o *outcomeRouter) handleBounce(to PID, t wire.Tag) {
 	switch {
 	case t.Kind == wire.KindLinked, t.Kind == wire.KindLink, t.Kind == wire.KindPart, t.Kind == wire.KindProbe:
@@ -89,9 +89,9 @@ func (o *outcomeRouter) handleBounce(to PID, t wire.Tag) {
 	}
 }
 
-// handleFailure is called for a message that was accepted, but then was not sent or not acknowledged. It tells
-// the call that waits for the outcome. If there is none, it logs the error of an answer, and gives any
-// other error to the clerk. failed does not block.
+// handleFailure handles a message that was accepted for sending, but then was not published or not
+// acknowledged. It fails the call that waits for the message. If there is none, it logs the failure of a
+// reply, and reports any other message as undeliverable. It does not block.
 func (o *outcomeRouter) handleFailure(f publish.Failure) {
 	t := wire.Tag{ID: f.ID, Secret: f.Secret}
 	switch {
@@ -110,7 +110,7 @@ func (o *outcomeRouter) handleFailure(f publish.Failure) {
 	}
 }
 
-// handleNack notes what a receiver's nack says. It reports whether the nack is well formed.
+// handleNack reports the messages in a nack as undeliverable. It returns false if the nack is malformed.
 func (o *outcomeRouter) handleNack(from PID, t wire.Tag, data []byte) bool {
 	err := rejectionError(t.Type)
 	o.bounces.add(bounceItem{to: from, id: t.ID, err: err})
@@ -128,16 +128,16 @@ func (o *outcomeRouter) handleNack(from PID, t wire.Tag, data []byte) bool {
 // errConnBroke is the error of a flush whose marker was lost with its connection.
 var errConnBroke = fmt.Errorf("%w: some of what was sent before the connection broke may be lost: %w", ErrUnknownOutcome, ErrDisconnected)
 
-// handleReconnect is called when the connection has been made anew.
+// handleReconnect must be called after each reconnect.
 func (o *outcomeRouter) handleReconnect() {
 	o.flushes.Fail(string(o.cfg.pid), "", errConnBroke)
 	o.out.Reconnected()
 }
 
-// handleDenial is called when the server's permissions forbid op, which is "publish" or
-// "subscribe", on subject. Calls that wait for an answer to a message published there fail
-// with a [PermissionError], and so do links and streams. The server reports each publish by itself. If those calls
-// and links do not explain a report, the publish was a send, and denied tells of it as undeliverable.
+// handleDenial handles a permission violation for op, which is "publish" or "subscribe", on subject. It
+// fails the calls, links and streams that publish there with a [PermissionError]. The server reports one
+// violation per publish. If those calls and links do not account for a violation, the publish was a one-way
+// message, which is then reported as undeliverable.
 func (o *outcomeRouter) handleDenial(op, subject string) {
 	if op != "publish" {
 		return
@@ -166,8 +166,8 @@ func (o *outcomeRouter) handleDenial(op, subject string) {
 	}
 }
 
-// logDeniedReply logs that the server's permissions do not let this node publish to subject, if the node publishes answers
-// there. No call returns that error, and the processes that await the answers wait in vain.
+// logDeniedReply logs a permission violation for subject if that is a subject for replies. No call returns
+// this error, so the log is the only explanation for the requesters' timeouts.
 func (o *outcomeRouter) logDeniedReply(subject string) {
 	err := &PermissionError{Op: "publish"}
 	switch {
@@ -183,19 +183,20 @@ func (o *outcomeRouter) logDeniedReply(subject string) {
 	})
 }
 
-// expectedDenials says how many reports of a subject are still to come for publishes whose senders were told already.
+// expectedDenials counts the violations that the server has yet to report for publishes whose senders
+// already have their error.
 type expectedDenials struct {
 	n     int
 	until time.Time
 }
 
-// expectedDenialTTL bounds the time between the server's first report about a subject and the last. If the connection
-// breaks, some of the reports never come.
+// expectedDenialTTL is how long those reports are expected. It must be limited, because some never arrive
+// if the connection breaks.
 const expectedDenialTTL = 5 * time.Second
 
-// accountForDenial takes in the server's report that it refused a publish to subject. told is how many publishes to subject
-// have just failed with an error that their senders get. explained returns false if the sender of the reported publish
-// gets no error.
+// accountForDenial is called for each violation that the server reports for subject. failed is the number
+// of publishes to subject whose senders have just been given an error. It returns false if the violation is
+// not one of those, or of the ones counted earlier.
 func (r *bounceReporter) accountForDenial(subject string, failed int, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

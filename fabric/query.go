@@ -19,56 +19,52 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// A Query says whom [Node.Gather] asks, how, and when it has heard enough.
+// A Query says which nodes [Node.Gather] sends its request to, and when it stops waiting.
 type Query struct {
-	// Topic, if set, has Gather ask the nodes that have joined this topic. Default: all members but this node.
+	// Topic, if set, sends the request to the nodes that have joined this topic. Default: all members
+	// except this node.
 	Topic string
-	// Count ends the query after this many answers; failures are not counted. Default:
-	// no bound.
+	// Count ends the query after this many replies, not counting failures. Default: no limit.
 	Count int
-	// Silence ends the query when no answer and no failure came for this long. Default:
-	// no bound.
+	// Silence ends the query when no reply and no failure has arrived for this long. Default: no limit.
 	Silence time.Duration
-	// Type and Header are the message's, as in [Message].
+	// Type and Header are those of the request, as in [Message].
 	Type   string
 	Header nats.Header
 }
 
-// Gather asks many nodes at once and iterates over their answers as they come. Each answer
-// is a message From the node that answered. The request is sent when the loop begins, and
-// again for each further loop. It keeps the order described at [Node.Send].
+// Gather sends a request to many nodes, and iterates over their replies as they arrive. Each reply's From
+// is the node that sent it. The request is sent when the loop starts, and again for each further loop. It
+// is ordered as described at [Node.Send].
 //
-// Without q.Topic, all members that take messages are asked, even those that never answer. To ask the
-// processes of one service, let them call [Node.JoinTopic].
+// Without q.Topic, the request goes to all members that have an inbox, including those that never reply. To
+// reach only the processes of one service, let them call [Node.JoinTopic].
 //
-// The iteration ends without an error when q.Count answers have come, or when nothing came
-// for q.Silence. Without q.Topic it also ends when every member that was in the view at the
-// beginning has answered or failed. A node does not know who has joined a topic, so with
-// q.Topic either Count or Silence is required. To learn who has not answered then, let those nodes
-// show their role in [Config].Meta, and compare the answers with [Node.View].
+// The iteration ends without an error after q.Count replies, or when nothing has arrived for q.Silence.
+// Without q.Topic, it also ends when every member of the initial view has replied or failed. A node does
+// not know who has joined a topic, so q.Topic requires Count or Silence. To learn who is missing in that
+// case, let the nodes publish their role in [Config].Meta, and compare the replies with [Node.View].
 //
-// For each node that failed, the iterator yields one error, an [Undeliverable] (no pointer) with the
-// node's PID in To, and goes on. Its Err wraps
+// For each node that fails, the iterator yields an [Undeliverable] (not a pointer) with the node's PID in
+// To, and continues. Its Err wraps one of these:
 //
-//   - [ErrNoPeer]: the node left, or its lease ran out, before it answered;
-//   - [ErrInboxFull]: the node's inbox was full, or there was no room here for its answer:
-//     the answers that wait to be read have the bounds of Config.Inbox;
-//   - [ErrTooLarge]: the answer is larger than this node's [Inbox].Bytes;
-//   - [*RemoteError]: the node's handler returned an error;
-//   - [ErrUnreachable]: the server knows nobody who takes broadcasts;
-//   - [ErrUnknownOutcome]: the node had not answered when ctx or the time-out ended the
-//     query, or when this node closed.
+//   - [ErrNoPeer]: the node left, or its lease expired, before it replied.
+//   - [ErrInboxFull]: the node's inbox was full, or too many replies were waiting to be read here. Waiting
+//     replies have the limits of Config.Inbox.
+//   - [ErrTooLarge]: the reply is larger than this node's [Inbox].Bytes.
+//   - [*RemoteError]: the node's handler returned an error.
+//   - [ErrUnreachable]: nobody subscribes to broadcasts.
+//   - [ErrUnknownOutcome]: the node had not replied when ctx ended, the query timed out, or this node
+//     closed.
 //
-// Any other error ends the iteration. It is one of the errors of [Node.Send];
-// [ErrNoReceiver] if the server knows nobody who has joined the topic; a [PermissionError];
-// or an error that wraps the cause of ctx's end. If ctx has no deadline, the query ends
-// after [DefaultRequestTimeout], with an error that wraps [context.DeadlineExceeded]. That time begins anew
-// with each part of a large answer.
+// Any other error ends the iteration: one of the errors of [Node.Send], [ErrNoReceiver] if nobody has
+// joined the topic, a [PermissionError], or an error that wraps the cause of ctx's end. If ctx has no
+// deadline, the query ends after [DefaultRequestTimeout] with an error that wraps
+// [context.DeadlineExceeded]. That timeout restarts with each part of a large reply.
 //
-// Only the first answer of a node counts. Gather also ignores the answer of a node that was
-// found to have failed, and answers that come after the end. A node that joined after the
-// query began may have got the request, too. Gather then also yields its answer. Members
-// that take no messages ([Inbox].Off) are not asked.
+// Only the first reply of each node counts. Gather ignores replies from a node that it has reported as
+// failed, and replies that arrive after the end. A node that joined after the query started may also get
+// the request, and Gather then yields its reply too.
 func (n *Node) Gather(ctx context.Context, q Query, data []byte) iter.Seq2[*Message, error] {
 	return func(yield func(*Message, error) bool) {
 		if err := n.transport.outbound.gather(ctx, q, data, yield); err != nil {
@@ -77,29 +73,29 @@ func (n *Node) Gather(ctx context.Context, q Query, data []byte) iter.Seq2[*Mess
 	}
 }
 
-// A query is a request of Gather that waits for answers. It queues one result for each node: the
-// node's answer, or why there is none.
+// A query is the receiving side of one Gather. It queues one result per node: the node's reply, or the
+// reason why there is none.
 type query struct {
 	id              uint64
 	secret, subject string
-	wake            wake.Signal // there is something new
+	wake            wake.Signal // signals a new result or error
 
-	mu         *sync.Mutex // that of queries; guards the fields below
+	mu         *sync.Mutex // points to queries.mu; guards the fields below
 	hasResult  map[PID]bool
 	queue      []call.Result
-	waiting    int       // answers from the network that are in queue
-	bytes      int64     // size of their data
-	lastActive time.Time // when the last result or part came, or the query began
-	lastPart   time.Time // when the last part of a large answer came, or the query began
+	waiting    int       // the number of replies in queue, excluding failures
+	bytes      int64     // the total size of their data
+	lastActive time.Time // when the last result or part arrived, or the query started
+	lastPart   time.Time // when the last part of a large reply arrived, or the query started
 	err        error     // why the query ends, if not because of ctx
 }
 
-// queries holds the outstanding queries by their secrets.
+// queries holds the outstanding queries, indexed by their secrets.
 type queries struct {
 	*transportEnv
 
-	// maxMsgs bounds the answers that wait in each query. Once a query has the results of maxMsgs
-	// nodes, it takes further answers from members only.
+	// maxMsgs limits the waiting replies of each query. Once a query has results from maxMsgs nodes, it
+	// accepts further replies only from members.
 	maxMsgs  int
 	maxBytes int64
 	refused  atomic.Uint64
@@ -123,7 +119,7 @@ func (s *queries) close(w *query) {
 	s.mu.Unlock()
 }
 
-// match returns the query that a tag is for, or nil.
+// match returns the query that a tag belongs to, or nil.
 func (s *queries) match(t wire.Tag) *query {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -133,14 +129,14 @@ func (s *queries) match(t wire.Tag) *query {
 	return nil
 }
 
-// handleReply takes an answer from the network. It does not block.
+// handleReply adds a received reply to its query. It does not block.
 func (s *queries) handleReply(t wire.Tag, a call.Result) {
 	if w := s.match(t); w != nil && a.From != wire.External {
 		s.add(w, a)
 	}
 }
 
-// extendTimeout notes that a part of an answer has come for the query with a secret.
+// extendTimeout records that a part of a reply has arrived for the query with the given secret.
 func (s *queries) extendTimeout(secret string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -150,15 +146,15 @@ func (s *queries) extendTimeout(secret string) {
 	}
 }
 
-// fail ends the query that a tag is for, because the query was not published or, if err is
-// call.ErrBounced, reached nobody.
+// fail ends the query that a tag belongs to, because it could not be published or, if err is
+// call.ErrBounced, had no subscriber.
 func (s *queries) fail(t wire.Tag, err error) {
 	if w := s.match(t); w != nil {
 		w.fail(err)
 	}
 }
 
-// failSubject ends the queries published to subject that go on, and returns how many there were.
+// failSubject ends the running queries that were published to subject, and returns their number.
 func (s *queries) failSubject(subject string, err error) (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -170,8 +166,8 @@ func (s *queries) failSubject(subject string, err error) (n int) {
 	return n
 }
 
-// add queues a, the result of one node, unless that node has one already. An answer for which
-// there is no room becomes a failure.
+// add queues the result of one node, unless that node already has one. A reply that does not fit is
+// replaced by a failure.
 func (s *queries) add(w *query, a call.Result) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -179,7 +175,7 @@ func (s *queries) add(w *query, a call.Result) {
 		return
 	}
 	if a.Err == nil {
-		// Without this bound, processes outside the view could make w.known grow without end.
+		// Without this limit, processes outside the view could make w.hasResult grow indefinitely.
 		if len(w.hasResult) >= s.maxMsgs && !s.cfg.peers.isMember(PID(a.From)) {
 			s.refused.Add(1)
 			return
@@ -198,7 +194,7 @@ func (s *queries) add(w *query, a call.Result) {
 	w.wake.Set()
 }
 
-// silentFor returns how much time has passed since the last result or part, and since the last part.
+// silentFor returns the time since the last result or part, and the time since the last part.
 func (w *query) silentFor() (all, parts time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -211,8 +207,8 @@ func (w *query) fail(err error) {
 	w.failLocked(err)
 }
 
-// failLocked notes that the query ends because of err. It returns false if the query has ended before. The caller
-// holds w.mu.
+// failLocked ends the query with err. It returns false if the query had already ended. The caller holds
+// w.mu.
 func (w *query) failLocked(err error) (first bool) {
 	if first = w.err == nil; first {
 		w.err = err
@@ -238,7 +234,7 @@ func (w *query) next() (a call.Result, ok bool, err error) {
 	return a, true, nil
 }
 
-// A gatherLoop is one range over what Gather returns.
+// A gatherLoop is the state of one loop over the iterator of Gather.
 type gatherLoop struct {
 	outbound *outbound
 	opts     Query
@@ -246,11 +242,11 @@ type gatherLoop struct {
 	yield    func(*Message, error) bool
 
 	replies int
-	waiting map[PID]uint64 // incarnations of the members that have no result yet; nil for a topic
-	watched map[PID]uint64 // incarnations of the members asked that were in the last view
+	waiting map[PID]uint64 // the incarnations of the members without a result; nil for a topic
+	watched map[PID]uint64 // the incarnations of the addressed members that are still in the view
 }
 
-// gather asks, and passes the results to yield. It returns the error that ends the iteration,
+// gather sends the request, and passes the results to yield. It returns the error that ends the iteration,
 // or nil if the query is complete or the caller has left the loop.
 func (s *outbound) gather(ctx context.Context, q Query, data []byte, yield func(*Message, error) bool) error {
 	if q.Count < 0 || q.Silence < 0 || q.Topic != "" && q.Count == 0 && q.Silence == 0 {
@@ -284,7 +280,7 @@ func (s *outbound) gather(ctx context.Context, q Query, data []byte, yield func(
 	return g.run(ctx, changed)
 }
 
-// run passes on the results as they come. It returns what inquire returns.
+// run yields the results as they arrive. It returns what gather returns.
 func (g *gatherLoop) run(ctx context.Context, changed <-chan struct{}) error {
 	var timeout, silence <-chan time.Time
 	if _, ok := ctx.Deadline(); !ok {
@@ -303,11 +299,11 @@ func (g *gatherLoop) run(ctx context.Context, changed <-chan struct{}) error {
 		case <-changed:
 			changed = g.failDeparted()
 		case <-silence:
-			if quiet, _ := g.query.silentFor(); quiet < g.opts.Silence { // a result came, perhaps while the caller was busy
+			if quiet, _ := g.query.silentFor(); quiet < g.opts.Silence { // a result arrived meanwhile, possibly while the caller was busy
 				silence = time.After(g.opts.Silence - quiet)
 				continue
 			}
-			_, err := g.yieldQueued(ctx) // results that came at the same moment
+			_, err := g.yieldQueued(ctx) // results that arrived at the last moment
 			return err
 		case <-ctx.Done():
 			end = context.Cause(ctx)
@@ -326,8 +322,8 @@ func (g *gatherLoop) run(ctx context.Context, changed <-chan struct{}) error {
 	}
 }
 
-// yieldQueued passes the queued results to the caller. done is true when the query needs no more
-// results, or when the caller has left the loop.
+// yieldQueued yields the queued results. done is true if the query needs no more results, or if the caller
+// has left the loop.
 func (g *gatherLoop) yieldQueued(ctx context.Context) (done bool, err error) {
 	for {
 		a, ok, err := g.query.next()
@@ -360,7 +356,7 @@ func (g *gatherLoop) yieldFailure(pid PID, err error) bool {
 	return g.yield(nil, Undeliverable{To: pid, ID: g.query.id, Err: err})
 }
 
-// failUnreachable queues ErrUnreachable for each member without a result, because nobody takes broadcasts.
+// failUnreachable queues ErrUnreachable for each member without a result, after the broadcast has bounced.
 func (g *gatherLoop) failUnreachable() {
 	g.query.mu.Lock()
 	g.query.err = nil
@@ -372,8 +368,8 @@ func (g *gatherLoop) failUnreachable() {
 
 var errMemberGone = fmt.Errorf("%w: it left, or its lease ran out, before it answered", ErrNoPeer)
 
-// failDeparted finds the members that are gone. If the answer of such a member reached the connection
-// before the news that it is gone, the answer counts.
+// failDeparted queues a failure for each member that is no longer in the view. It uses a barrier, so that a
+// reply that reached the connection before the new view still counts.
 func (g *gatherLoop) failDeparted() (changed <-chan struct{}) {
 	view, changed := g.outbound.cfg.peers.receivers()
 	var gone []PID
@@ -398,8 +394,8 @@ func (g *gatherLoop) failDeparted() (changed <-chan struct{}) {
 	return changed
 }
 
-// finishEarly passes on the queued results, and then an error for each member that has not answered.
-// It returns an error that wraps cause, unless the query is complete or the caller has left the loop.
+// finishEarly yields the queued results, and then an error for each member that has not replied. It returns
+// an error that wraps cause, unless the query is complete or the caller has left the loop.
 func (g *gatherLoop) finishEarly(ctx context.Context, cause error) error {
 	if done, err := g.yieldQueued(ctx); done || err != nil {
 		return err

@@ -2,21 +2,21 @@ package fabric
 
 import "unsafe"
 
-// A msgRing holds messages in slabs, the oldest message first. It uses slabs again, so a receiver that
-// copies its messages soon causes no more allocations. The zero queue is empty.
+// A msgRing is a FIFO queue of messages, stored in slabs. It reuses slabs, so a receiver that keeps up and
+// copies its messages causes no allocations. The zero msgRing is empty.
 type msgRing struct {
 	n         int
-	ring      []slabRange // its length is 0 or a power of two; the runs in use are adjacent, and may wrap around
-	head      int         // the index of the first run in use, which has the oldest message
+	ring      []slabRange // a ring buffer whose length is 0 or a power of two
+	head      int         // the index of the range with the oldest message
 	ranges    int
-	freeSlabs []*slab // zeroed slabs that can be used again; at most maxSpare
+	freeSlabs []*slab // zeroed slabs for reuse; at most maxFreeSlabs
 }
 
-// A slabRange is the part of a slab whose messages are in a queue.
+// A slabRange is the part of a slab that holds queued messages.
 type slabRange struct {
 	slab       *slab
-	first, end int  // places in slab
-	shared     bool // a receiver may still use messages in slab
+	first, end int  // indexes into slab
+	shared     bool // a receiver may hold a pointer into slab, so it must not be reused
 }
 
 // A slab is an allocation that several messages share.
@@ -26,10 +26,10 @@ const (
 	// slabLen keeps a slab within 512 bytes, because the garbage collector scans an allocation
 	// up to that size faster.
 	slabLen = int(512 / unsafe.Sizeof(Message{}))
-	// maxFreeSlabs bounds the spare slabs to 32 KiB.
+	// maxFreeSlabs limits the free slabs to 32 KiB.
 	maxFreeSlabs = 64
-	// maxInPlaceSize is the largest size of a message that give returns without a copy. While a receiver
-	// keeps such a message, the other messages of its slab stay in memory, too.
+	// maxInPlaceSize is the size of the largest message that popInPlace returns without a copy. A receiver
+	// that keeps such a message also keeps the other messages of its slab in memory.
 	maxInPlaceSize = 1 << 10
 )
 
@@ -54,13 +54,13 @@ func (q *msgRing) push(m *Message) {
 // pushSlab appends the messages of s, which must be full. The queue owns s from then on.
 func (q *msgRing) pushSlab(s *slab) {
 	if q.n == 0 && q.ranges > 0 {
-		q.dropRange() // a slab that is not full, and has no more messages
+		q.dropRange() // a partly used slab whose messages are all gone
 	}
 	q.appendRange(s).end = slabLen
 	q.n += slabLen
 }
 
-// takeFreeSlab removes and returns a spare slab, or returns nil if there is none.
+// takeFreeSlab removes and returns a free slab, or returns nil if there is none.
 func (q *msgRing) takeFreeSlab() (s *slab) {
 	if last := len(q.freeSlabs) - 1; last >= 0 {
 		s, q.freeSlabs = q.freeSlabs[last], q.freeSlabs[:last]
@@ -68,7 +68,7 @@ func (q *msgRing) takeFreeSlab() (s *slab) {
 	return s
 }
 
-// appendRange appends a run in s that has no messages yet.
+// appendRange appends an empty range in s.
 func (q *msgRing) appendRange(s *slab) *slabRange {
 	if q.ranges == len(q.ring) {
 		ring := make([]slabRange, max(2*q.ranges, 2))
@@ -83,7 +83,7 @@ func (q *msgRing) appendRange(s *slab) *slabRange {
 
 func (q *msgRing) rangeAt(i int) *slabRange { return &q.ring[(q.head+i)&(len(q.ring)-1)] }
 
-// at returns the message that has i older ones before it.
+// at returns the message at position i, where 0 is the oldest.
 func (q *msgRing) at(i int) *Message {
 	for k := 0; ; k++ {
 		r := q.rangeAt(k)
@@ -95,15 +95,15 @@ func (q *msgRing) at(i int) *Message {
 	}
 }
 
-// pop moves the oldest message to m. There must be a message.
+// pop moves the oldest message to m. The ring must not be empty.
 func (q *msgRing) pop(m *Message) {
 	r := &q.ring[q.head]
 	*m, r.slab[r.first] = r.slab[r.first], Message{}
 	q.advance(r)
 }
 
-// popInPlace removes and returns the oldest message, in memory that the queue does not use again. There must
-// be a message.
+// popInPlace removes the oldest message and returns a pointer to it, in memory that the ring will not
+// reuse. The ring must not be empty.
 func (q *msgRing) popInPlace() *Message {
 	r := &q.ring[q.head]
 	m := &r.slab[r.first]
@@ -117,8 +117,8 @@ func (q *msgRing) popInPlace() *Message {
 	return m
 }
 
-// evict moves the oldest message that is not mail to m. Mail is not dropped, because it is delivered until it
-// is done. The other messages keep their order. There must be a message that is not mail.
+// evict moves the oldest message that is not mail to m; there must be one. Mail is never dropped, because
+// it would only be redelivered. The other messages keep their order.
 func (q *msgRing) evict(m *Message) {
 	i := 0
 	for q.at(i).isMail() {
@@ -131,16 +131,16 @@ func (q *msgRing) evict(m *Message) {
 	q.pop(new(Message))
 }
 
-// advance notes that the oldest message, the first of r, is gone.
+// advance removes the oldest message, which is the first of r.
 func (q *msgRing) advance(r *slabRange) {
 	q.n--
 	r.first++
-	if r.first == r.end && (r.end == slabLen || q.ranges > 1) { // the next message goes into another run
+	if r.first == r.end && (r.end == slabLen || q.ranges > 1) { // the next message is in another range
 		q.dropRange()
 	}
 }
 
-// dropRange removes the first run, which has no more messages.
+// dropRange removes the first range, which must be empty.
 func (q *msgRing) dropRange() {
 	r := &q.ring[q.head]
 	if !r.shared && len(q.freeSlabs) < maxFreeSlabs {
@@ -151,19 +151,19 @@ func (q *msgRing) dropRange() {
 	q.ranges--
 }
 
-// A batch is some messages that are to be put into a queue. The zero batch is empty.
+// A batch collects decoded messages before they are put into an inbox. The zero batch is empty.
 type batch struct {
 	n     int
-	slabs [maxBatch / slabLen]*slab // zero after the last message; a slab is nil until it is needed
+	slabs [maxBatch / slabLen]*slab // allocated on demand; zero after the last message
 }
 
-// maxBatch is the largest number of messages that are delivered at once. It is small enough that the
-// receiver still finds the messages in the processor's cache.
+// maxBatch is the maximum number of messages that are delivered at once. It is small enough that they are
+// still in the CPU cache when the receiver runs.
 const maxBatch = 64
 
 func (b *batch) full() bool { return b.n == maxBatch }
 
-// add returns the next message, which is zero. The batch must not be full.
+// add appends a zero message and returns it. The batch must not be full.
 func (b *batch) add() *Message {
 	s := &b.slabs[b.n/slabLen]
 	if *s == nil {
@@ -181,7 +181,7 @@ func (b *batch) removeLast() {
 	*b.at(b.n) = Message{}
 }
 
-// takeAll removes and returns the messages.
+// takeAll removes and returns all messages.
 func (b *batch) takeAll() []Message {
 	all := make([]Message, b.n)
 	for i := range all {

@@ -15,32 +15,30 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// Request sends data to the process named to, and waits for the answer. The
-// answer has that PID in From, and the ID of the request. Request sends as [Node.Send]
-// does: in the same order, and with the same errors. The error may also wrap:
+// Request sends data to the process named to, and waits for the reply. The reply has that PID in From, and
+// the ID of the request. Request sends in the same order and with the same errors as [Node.Send]. The error
+// may also wrap:
 //
-//   - [ErrNoPeer], [ErrUnreachable]: the server has no receiver. The server says so within
-//     a round trip.
-//   - [ErrInboxFull]: the receiver's inbox was full and refused the request.
+//   - [ErrNoPeer], [ErrUnreachable]: there is no receiver. The server reports that within a round trip.
+//   - [ErrInboxFull]: the receiver rejected the request because its inbox was full.
 //   - [*RemoteError]: the receiver's handler returned an error.
-//   - [ErrTooLarge]: the request is too large, or the answer is larger than this node's
-//     [Inbox].Bytes.
-//   - the cause of ctx's end, or [context.DeadlineExceeded] when a ctx without a
-//     deadline has waited [DefaultRequestTimeout]. The receiver may or may not have got the
-//     request. A request also ends this way if the connection breaks and the answer is lost.
+//   - [ErrTooLarge]: the request is too large, or the reply is larger than this node's [Inbox].Bytes.
+//   - the cause of ctx's end or, if ctx has no deadline, [context.DeadlineExceeded] after
+//     [DefaultRequestTimeout]. The receiver may or may not have got the request. A reply that is lost with
+//     a broken connection also leads to this error.
 //   - [*PermissionError]: the server does not let this node send to the process.
 //
-// Without a deadline, the time begins anew with each part of a large request or answer that arrives.
+// The default timeout restarts whenever a part of a large request or reply arrives.
 //
-// The process may be a plain NATS client that subscribes to the subject of a PID that no member has. It answers in its
-// usual way, and an error of a NATS service becomes a RemoteError. [External] reaches any other subject.
+// The receiver may be a plain NATS client that subscribes to the subject of a PID that no member has. It
+// replies in the usual NATS way, and an error of a NATS service becomes a RemoteError. Use [External] to
+// reach any other subject.
 func (n *Node) Request(ctx context.Context, to PID, data []byte) (*Message, error) {
 	return n.transport.outbound.request(ctx, &Message{To: to, Data: data})
 }
 
-// RequestMsg is like [Node.Request], but the caller can also set the ID, Type and Header of
-// the [Message]. It ignores m.Mode, m.Ack and m.TTL. The answer has the Type that
-// [Message.ReplyMsg] gave it.
+// RequestMsg is like [Node.Request], but the caller can also set the ID, Type and Header of the [Message].
+// It ignores m.Mode, m.Ack and m.TTL. The reply has the Type that [Message.ReplyMsg] gave it.
 func (n *Node) RequestMsg(ctx context.Context, m *Message) (*Message, error) {
 	return n.transport.outbound.request(ctx, m)
 }
@@ -60,7 +58,7 @@ func (s *outbound) request(ctx context.Context, m *Message) (*Message, error) {
 	return reply, nil
 }
 
-// roundTrip sends the request m to d and returns its answer.
+// roundTrip sends the request m to d, and returns the reply.
 func (s *outbound) roundTrip(ctx context.Context, d *publish.Dest, m *Message) (*Message, error) {
 	if err := s.draining.beginCall(ctx); err != nil {
 		return nil, err
@@ -89,7 +87,7 @@ func (s *outbound) roundTrip(ctx context.Context, d *publish.Dest, m *Message) (
 	return nil, s.resultError(ctx, cmp.Or(PID(a.From), PID(d.PID)), a)
 }
 
-// requestOnce sends the request o once, and waits for what ends the call.
+// requestOnce sends the request o once, and waits for its result.
 func (s *outbound) requestOnce(ctx context.Context, d *publish.Dest, o *publish.Outgoing, began time.Time) (call.Result, error) {
 	w := s.calls.Open(o.ID, d.PID, d.Service)
 	o.Secret, o.Wait = w.Secret, timeoutMillis(ctx, o.Kind)
@@ -106,9 +104,10 @@ func (s *outbound) requestOnce(ctx context.Context, d *publish.Dest, o *publish.
 	return a, err
 }
 
-// retryAnycast sends o to the service again, after a replica has refused it with a. No handler has begun a refused request.
-// passOn stops when a replica refuses for the second time, because it is then likely that all are full. It also stops
-// when half of the time has passed, because replicas refuse requests that have waited for so long.
+// retryAnycast resends o after a replica of the service has rejected it with the result a. That is safe,
+// because a rejected request was never handled. It stops when the same replica rejects o twice, since all
+// are then probably full. It also stops when half of the timeout has passed, since replicas reject requests
+// that are that old.
 func (s *outbound) retryAnycast(ctx context.Context, d *publish.Dest, o *publish.Outgoing, began time.Time, a call.Result) (call.Result, error) {
 	deadline, ok := ctx.Deadline()
 	if !ok {
@@ -120,7 +119,7 @@ func (s *outbound) retryAnycast(ctx context.Context, d *publish.Dest, o *publish
 	for refused := map[string]bool{}; a.Kind == wire.KindFull && !refused[a.From] && time.Since(began) < time.Until(deadline); {
 		refused[a.From] = true
 		next, err := s.requestOnce(ctx, d, o, began)
-		if next.Err == call.ErrBounced { // it was the last replica
+		if next.Err == call.ErrBounced { // no replica is left
 			break
 		}
 		if err != nil {
@@ -131,11 +130,12 @@ func (s *outbound) retryAnycast(ctx context.Context, d *publish.Dest, o *publish
 	return a, nil
 }
 
-// postAwaited sends o, which its receiver must answer or acknowledge.
+// postAwaited sends o, which awaits a reply or an acknowledgement.
 func (s *outbound) postAwaited(ctx context.Context, d *publish.Dest, o *publish.Outgoing) error {
 	large := !s.out.FitsOnePart(len(o.Data)) && d.IsUnicast()
 	if PID(d.PID) != s.cfg.pid && (large || s.cfg.gate == nil) {
-		// Without a connection, a link or a borrowed connection's reconnect buffer would keep o and send it late.
+		// Fail while disconnected. A link, or a borrowed connection's reconnect buffer, would deliver o
+		// late.
 		if err := conn.Online(s.nc); err != nil {
 			return err
 		}
@@ -147,8 +147,8 @@ func (s *outbound) postAwaited(ctx context.Context, d *publish.Dest, o *publish.
 	return s.post(d, o)
 }
 
-// timeoutMillis returns for how many milliseconds the sender of a message waits for the answer. It returns 0 for a message
-// that the receiver need only accept: after the acknowledgement, the receiver must handle the message, however late.
+// timeoutMillis returns the sender's timeout for the tag of a message. It returns 0 for a message that only
+// awaits acceptance, because once the receiver has acknowledged it, it must be handled however late.
 func timeoutMillis(ctx context.Context, kind wire.Kind) uint64 {
 	if kind == wire.KindAccept {
 		return 0
@@ -160,17 +160,17 @@ func timeoutMillis(ctx context.Context, kind wire.Kind) uint64 {
 	return uint64(max(1, (wait + time.Millisecond - 1).Milliseconds()))
 }
 
-// A replier sends the answers and acknowledgements that the senders of messages wait for.
+// A replier sends replies and acknowledgements.
 type replier struct {
 	*transportEnv
 	out      *publish.Publisher
 	links    *linkManager
-	outcomes *outcomeRouter // gets the answers to what the node has sent to itself
+	outcomes *outcomeRouter // gets the replies to the node's requests to itself
 	draining *drainState
-	latency  *latencyEstimate // of the program, for messages that it takes with Receive
+	latency  *latencyEstimate // for messages that the program takes with Receive
 }
 
-// send sends the answer or acknowledgement that the sender of m waits for.
+// send sends the reply or acknowledgement that the sender of m waits for.
 func (r *replier) send(ctx context.Context, m *Message, k wire.Kind, typ string, data []byte) error {
 	if r.scope.Stopped() {
 		return ErrClosed
@@ -178,7 +178,8 @@ func (r *replier) send(ctx context.Context, m *Message, k wire.Kind, typ string,
 	if m.From == External {
 		return r.sendExternal(m, k, data)
 	}
-	// The nonce, the ID and the secret were parsed from a tag, and the PIDs were checked before.
+	// These fields are safe to use in a subject: they were parsed from a valid tag, and the PIDs were
+	// validated.
 	rs := m.replyState()
 	o := &publish.Outgoing{Kind: k, Nonce: rs.nonce, ID: rs.id, Secret: rs.secret, Type: typ, Data: data}
 	if m.From == r.cfg.pid && o.Nonce == r.nonce {
@@ -194,8 +195,7 @@ func (r *replier) send(ctx context.Context, m *Message, k wire.Kind, typ string,
 	return r.out.Post(r.out.RepliesTo(string(m.From)), o)
 }
 
-// sendExternal answers a plain NATS client. It sends an error in the headers that NATS
-// services use for errors.
+// sendExternal replies to a plain NATS client. An error goes in the headers that NATS services use.
 func (r *replier) sendExternal(m *Message, k wire.Kind, data []byte) error {
 	out := &nats.Msg{Subject: m.replyState().replyTo, Data: data}
 	if k != wire.KindReply {

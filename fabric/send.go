@@ -17,63 +17,59 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// Send hands data to the connection, for the process named to. The process gets it
-// at most once. It gets the messages of this node in the order of the calls, broadcasts
-// included. Send does not wait for the receiver. If there is none, [Node.Flush] and
-// [Config].OnUndeliverable report that later. Send does not check whether the process is
-// in the view. A message to the node itself goes straight to its inbox. The caller must
-// not change data before Send has returned. After that the node does not read data any
-// more, even if Send returned an error.
+// Send sends data to the process named to, without waiting for it. In the default mode, the process gets
+// the message at most once, and gets all messages of this node, including broadcasts, in the order of the
+// calls. Send does not check whether the process is in the view. If there is no receiver, [Node.Flush] and
+// [Config].OnUndeliverable report that later. A message to the node itself goes straight to its inbox.
 //
-// Send returns a [NameError] if to is no legal PID, and an error that wraps
-// [ErrTooLarge], [ErrDisconnected] or [ErrClosed] if nothing was sent. In mode Fast, Send
-// checks ctx only at the beginning: it takes microseconds, but it blocks while the server
-// does not read what the connection sends. In the other modes ([Config].Mode), and for a
-// message that is sent in parts, ctx bounds the wait.
+// The caller must not change data during the call. The node does not read data after Send has returned,
+// even with an error.
+//
+// Send returns a [NameError] if to is not a valid PID, and an error that wraps [ErrTooLarge],
+// [ErrDisconnected] or [ErrClosed] if nothing was sent. In mode Fast, Send checks ctx only at the start. It
+// normally takes microseconds, but blocks while the server is not reading. In the other modes
+// ([Config].Mode), and for a message that is sent in parts, ctx limits the wait.
 func (n *Node) Send(ctx context.Context, to PID, data []byte) error {
 	return n.transport.outbound.send(ctx, to, data)
 }
 
-// Broadcast hands data to the connection for every member but this one. Each member gets
-// it at most once, in the order described at [Node.Send]. Broadcast returns the same
-// errors as Send. It is no error if there are no other members.
+// Broadcast sends data to every member except this one. Each gets it at most once, in the order described
+// at [Node.Send]. Broadcast returns the same errors as Send. It is not an error if there are no other
+// members.
 func (n *Node) Broadcast(ctx context.Context, data []byte) error {
 	return n.transport.outbound.send(ctx, Everyone, data)
 }
 
-// SendMsg is like [Node.Send] or, if m.To is [Everyone], like [Node.Broadcast], but the
-// caller can also set the other fields of a [Message]: ID, Type, Header and Mode. SendMsg
-// does not change m, and ignores m.From. It returns a [NameError] if m.Header has a key
-// that is not allowed, or if m.Type is not legal. An ID that the caller chose does not
-// change the IDs that the node chooses later.
+// SendMsg is like [Node.Send] or, if m.To is [Everyone], like [Node.Broadcast], but the caller can also set
+// the ID, Type, Header and Mode of the [Message]. It does not change m, and ignores m.From. It returns a
+// [NameError] if m.Header has a key that is not allowed, or if m.Type is not valid. An ID that the caller
+// chooses does not affect the IDs that the node assigns later.
 //
-// If m.Topic is set, SendMsg is like [Node.Publish], and only Mode Fast is allowed. With To [External], it publishes
-// to a plain NATS subject.
+// If m.Topic is set, SendMsg is like [Node.Publish], and only Mode Fast is allowed. With To [External], it
+// publishes to a plain NATS subject.
 //
-// Each [Mode] says what a nil error means. In a mode other than Fast, and if the message is
-// sent in parts, a message to Everyone is sent to each of the other members of the view
-// that take messages, one by one. In mode Durable it is also sent to each owner of a
-// mailbox. The error then joins an [Undeliverable] for each receiver that failed.
+// Each [Mode] says what a nil error means. In a mode other than Fast, or if the message is sent in parts, a
+// message to Everyone is sent separately to each other member that has an inbox. In mode Durable it also
+// goes to each owner of a mailbox. The error then joins an [Undeliverable] for each receiver that failed.
 //
-// A Durable message to a member without a mailbox is stored, too. It takes room until the
-// member has a mailbox or [Mailbox].Age has passed. If you broadcast often in this mode,
-// give each member a mailbox.
+// A Durable message to a member without a mailbox is stored too, and takes up space until the member has a
+// mailbox or [Mailbox].Age has passed. If you often broadcast in this mode, give every member a mailbox.
 func (n *Node) SendMsg(ctx context.Context, m *Message) error {
 	return n.transport.outbound.sendMsg(ctx, m)
 }
 
-// outbound sends the messages of a node, each in the way that its mode requires.
+// outbound sends a node's messages in their delivery modes.
 type outbound struct {
 	*transportEnv
 	out      *publish.Publisher
 	links    *linkManager
 	mail     *mail.Sender
 	inbound  *inbound    // gets what the node sends to itself
-	calls    *call.Table // requests and messages to be acknowledged
+	calls    *call.Table // requests, and messages that await an acknowledgement
 	queries  *queries
 	draining *drainState
 
-	ids  atomic.Uint64 // of messages
+	ids  atomic.Uint64 // the last assigned message ID
 	sent atomic.Uint64
 }
 
@@ -85,7 +81,7 @@ func (s *outbound) dest(ctx context.Context, to PID) (*publish.Dest, error) {
 	return s.out.To(string(to))
 }
 
-// destFor is like ready, for the receiver or the topic of m.
+// destFor is like dest, for the receiver or the topic of m.
 func (s *outbound) destFor(ctx context.Context, m *Message) (*publish.Dest, error) {
 	if m.Topic == "" {
 		return s.dest(ctx, m.To)
@@ -130,7 +126,7 @@ func (s *outbound) sendMsg(ctx context.Context, m *Message) error {
 	return nil
 }
 
-// sendInMode sends m in the way that its mode requires.
+// sendInMode sends m in its delivery mode.
 func (s *outbound) sendInMode(ctx context.Context, d *publish.Dest, m *Message) error {
 	o := publish.Outgoing{
 		Kind: d.OneWayKind, ID: m.ID, Type: m.Type, Header: m.Header, Data: m.Data,
@@ -155,7 +151,7 @@ func (s *outbound) sendInMode(ctx context.Context, d *publish.Dest, m *Message) 
 		return s.postAcked(ctx, d, m.Ack, &o)
 	case mode == Durable:
 		return s.postMail(ctx, d, m.ID != 0, &o)
-	case mode == Fast: // a large message: like a small one, it does not wait for the connection
+	case mode == Fast: // a large message; like a small one, it fails while disconnected
 		if err := conn.Online(s.nc); err != nil {
 			return err
 		}
@@ -167,7 +163,7 @@ func (s *outbound) sendInMode(ctx context.Context, d *publish.Dest, m *Message) 
 	}
 }
 
-// post hands o to the connection, or to the node's own inbox.
+// post publishes o, or puts it into the node's own inbox.
 func (s *outbound) post(d *publish.Dest, o *publish.Outgoing) error {
 	if PID(d.PID) == s.cfg.pid {
 		s.sent.Add(1)
@@ -181,7 +177,7 @@ func (s *outbound) post(d *publish.Dest, o *publish.Outgoing) error {
 	return err
 }
 
-// postLinked sends o on the link to d. It waits while the window is full.
+// postLinked sends o on the link to d. It blocks while the window is full.
 func (s *outbound) postLinked(ctx context.Context, d *publish.Dest, o *publish.Outgoing) error {
 	err := s.links.send(ctx, d, o)
 	if err == nil {
@@ -190,9 +186,9 @@ func (s *outbound) postLinked(ctx context.Context, d *publish.Dest, o *publish.O
 	return err
 }
 
-// postReliable sends o on the link to d. If d is everyone, it sends o on the link to each of
-// the other members. A member whose window is full does not delay the others, unless o is
-// large: a large message is sent to at most largeAtOnce members at a time.
+// postReliable sends o on the link to d or, for a broadcast, on the link to each other member. A member
+// with a full window does not delay the others, except that a large message goes to at most maxLargeFanout
+// members at a time.
 func (s *outbound) postReliable(ctx context.Context, d *publish.Dest, o *publish.Outgoing) error {
 	if !d.IsMulticast() {
 		return s.postLinked(ctx, d, o)
@@ -210,10 +206,10 @@ func (s *outbound) postReliable(ctx context.Context, d *publish.Dest, o *publish
 	return errors.Join(errs...)
 }
 
-// postWithoutBlocking sends o to those members whose windows have room, and returns the others.
+// postWithoutBlocking sends o to the members whose windows have space, and returns the others.
 func (s *outbound) postWithoutBlocking(ctx context.Context, to []PID, o *publish.Outgoing) (slow []PID, errs []error) {
 	ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
-	stop() // so postCopy does not wait for room in a window
+	stop() // a canceled context keeps postCopy from waiting for window space
 	for _, pid := range to {
 		switch err := s.postCopy(ctx, pid, *o); {
 		case errors.Is(err, context.Canceled):
@@ -225,12 +221,11 @@ func (s *outbound) postWithoutBlocking(ctx context.Context, to []PID, o *publish
 	return slow, errs
 }
 
-// maxLargeFanout is how many members a broadcast in parts is sent to at the same time. For each of
-// them, memory holds one window of the message.
+// maxLargeFanout is the number of members that a broadcast in parts is sent to concurrently. Each of them
+// costs one window of memory.
 const maxLargeFanout = 8
 
-// fanOut calls f for each member, for at most limit members at a time. It returns the results in
-// the order of to.
+// fanOut calls f for each member, at most limit at a time. It returns the results in the order of to.
 func fanOut(to []PID, limit int, f func(PID) error) []error {
 	errs := make([]error, len(to))
 	turns := make(chan struct{}, limit)
@@ -259,8 +254,8 @@ func (s *outbound) postCopy(ctx context.Context, to PID, o publish.Outgoing) err
 	return nil
 }
 
-// postAcked sends o and waits until its receiver has acknowledged it. If d is everyone, it
-// sends o to each of the other members and waits for all of them.
+// postAcked sends o and waits for the receiver's acknowledgement. For a broadcast, it sends o to each other
+// member, and waits for all of them.
 func (s *outbound) postAcked(ctx context.Context, d *publish.Dest, ack Ack, o *publish.Outgoing) error {
 	switch ack {
 	case Accepted:
@@ -277,13 +272,13 @@ func (s *outbound) postAcked(ctx context.Context, d *publish.Dest, ack Ack, o *p
 		one := *o
 		return errors.Join(fanOut(s.cfg.peers.otherReceivers(), maxLargeFanout, func(pid PID) error { return s.postAckedCopy(ctx, pid, &one) })...)
 	}
-	ctx, cancel := withDefaultTimeout(ctx) // one limit for all of them: several may be silent
+	ctx, cancel := withDefaultTimeout(ctx) // one timeout for all, because several may be silent
 	defer cancel()
 	var open []*ackWait
 	for _, pid := range s.cfg.peers.otherReceivers() {
 		d, err := s.out.To(string(pid))
 		if err != nil {
-			return err // a view has legal PIDs only
+			return err // cannot happen: the PIDs in a view are valid
 		}
 		open = append(open, s.startAcked(ctx, d, o))
 	}
@@ -296,7 +291,7 @@ func (s *outbound) postAcked(ctx context.Context, d *publish.Dest, ack Ack, o *p
 	return errors.Join(errs...)
 }
 
-// postAckedCopy sends the broadcast o to one member, and waits until that member has acknowledged it.
+// postAckedCopy sends the broadcast o to one member, and waits for its acknowledgement.
 func (s *outbound) postAckedCopy(ctx context.Context, to PID, o *publish.Outgoing) error {
 	d, err := s.out.To(string(to))
 	if err == nil {
@@ -308,14 +303,14 @@ func (s *outbound) postAckedCopy(ctx context.Context, to PID, o *publish.Outgoin
 	return nil
 }
 
-// An ackWait is a message whose sender waits for its acknowledgement.
+// An ackWait is a sent message whose acknowledgement is outstanding.
 type ackWait struct {
 	call  *call.Call
 	began time.Time
 	err   error // why the message was not sent; nil if it was
 }
 
-// startAcked sends o, which its receiver must acknowledge. The caller must pass the result to awaitAck.
+// startAcked sends o, which awaits an acknowledgement. The caller must pass the result to awaitAck.
 func (s *outbound) startAcked(ctx context.Context, d *publish.Dest, o *publish.Outgoing) *ackWait {
 	w := &ackWait{began: time.Now(), call: s.calls.Open(o.ID, d.PID, "")}
 	sent := *o
@@ -342,8 +337,8 @@ func (s *outbound) awaitAck(ctx context.Context, w *ackWait) error {
 	return s.resultError(ctx, PID(w.call.From), a)
 }
 
-// postMail returns when the mail stream has stored o. If d is everyone, it stores one message for each
-// other process that is a member or has a mailbox. chosen says that the caller chose the message's ID.
+// postMail returns when the mail stream has stored o. For a broadcast, it stores one message for each other
+// process that is a member or has a mailbox. chosen means that the caller chose the message's ID.
 func (s *outbound) postMail(ctx context.Context, d *publish.Dest, chosen bool, o *publish.Outgoing) error {
 	if s.cfg.mail == nil {
 		return ErrNoMail

@@ -12,26 +12,26 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// An OutStream is the writing end of a stream of bytes to another process. It is not safe for concurrent
-// use, except for Acknowledged.
+// An OutStream is the writing end of a byte stream to another process. Only Acknowledged is safe for
+// concurrent use.
 type OutStream struct {
-	ctx   context.Context // bounds the stream's life, as a file's deadline does
-	stop  func() bool     // after it was called, the end of ctx does not abort the stream
+	ctx   context.Context // the stream is aborted when it ends
+	stop  func() bool     // cancels that abort
 	out   *publish.Publisher
 	l     *publish.Link
 	crc   uint32
 	ended bool
-	err   error // why no more can be written
+	err   error // why nothing more can be written
 }
 
-// An InStream is the reading end of a stream of bytes from another process. Read and
-// Close may be called at the same time; it is not safe for concurrent use otherwise.
+// An InStream is the reading end of a byte stream from another process. Read and Close may be called
+// concurrently; otherwise it is not safe for concurrent use.
 type InStream struct {
 	// From is the process that writes.
 	From PID
 	// Name is the name that the writer gave the stream.
 	Name string
-	// Size is the number of bytes that the writer announced, -1 if it announced none.
+	// Size is the number of bytes that the writer announced, or -1 if it announced none.
 	Size int64
 
 	links *linkManager
@@ -92,7 +92,7 @@ func (n *Node) AcceptStream(ctx context.Context) (*InStream, error) {
 	}
 }
 
-// Write sends p, in parts. It returns when all parts are under way. The caller may then use p again.
+// Write sends p, and returns when all of it is in flight. The caller may then reuse p.
 func (s *OutStream) Write(p []byte) (n int, err error) {
 	if s.ended {
 		return 0, fmt.Errorf("stream to %s: %w", s.l.To(), io.ErrClosedPipe)
@@ -110,8 +110,8 @@ func (s *OutStream) Write(p []byte) (n int, err error) {
 	return n, nil
 }
 
-// add sends an item after those that were written before. Once an item could not be sent, add sends no
-// further one: the reader would take the stream for a complete one.
+// add sends the next item. After one has failed, it sends no more, because the reader would mistake the
+// stream with the gap for a complete one.
 func (s *OutStream) add(it *wire.Item) error {
 	if s.err == nil && s.ctx.Err() != nil {
 		s.err = context.Cause(s.ctx)
@@ -123,18 +123,17 @@ func (s *OutStream) add(it *wire.Item) error {
 }
 
 // Close ends the stream. It returns nil when the reader has read all of it and closed it. If the reader
-// closed the stream earlier, or aborted it, Close returns [ErrStreamAborted]. After any other error it is
-// not known how much was read.
+// closed the stream early or aborted it, Close returns [ErrStreamAborted]. After any other error, it is not
+// known how much was read.
 //
-// If a Write has failed, or the stream's context has ended, Close aborts the stream and returns the
-// cause.
+// If a Write has failed or the stream's context has ended, Close aborts the stream and returns the cause.
 func (s *OutStream) Close() error {
 	return s.end(&wire.Item{Kind: wire.KindPart, HasCRC: true, CRC: s.crc})
 }
 
-// Abort ends the stream as incomplete. The reader first gets the bytes that its node has accepted, and
-// then [ErrStreamAborted], or [ErrStreamStalled] if its node cannot be told. Abort waits until the
-// reader's node knows, unless the stream's context has ended.
+// Abort ends the stream as incomplete. The reader first gets the bytes that its node has accepted, and then
+// [ErrStreamAborted], or [ErrStreamStalled] if its node cannot be reached. Abort waits until the reader's
+// node has acknowledged the abort, unless the stream's context has ended.
 func (s *OutStream) Abort() error { return s.end(&wire.Item{Kind: wire.KindPart}) }
 
 func (s *OutStream) end(last *wire.Item) error {
@@ -158,8 +157,8 @@ func (s *OutStream) end(last *wire.Item) error {
 	return nil
 }
 
-// Acknowledged returns how many bytes the reader's node has accepted. By now that node may have accepted
-// more.
+// Acknowledged returns the number of bytes that the reader's node has acknowledged. That node may have
+// accepted more by now.
 func (s *OutStream) Acknowledged() int64 { return s.l.Acknowledged() }
 
 // Read returns bytes that have come, and waits if there are none. It returns [io.EOF] only after
@@ -178,6 +177,6 @@ func (s *InStream) Abort() error { s.close(true); return nil }
 
 func (s *InStream) close(abort bool) {
 	if s.in.Finish(abort) {
-		s.links.sendAck(s.in.Link) // at once, even if the link is over because the writer was silent for too long
+		s.links.sendAck(s.in.Link) // immediately, and even if the link has timed out
 	}
 }

@@ -17,9 +17,9 @@ import (
 
 // Traffic is one message of a fabric, as [Node.Tap] sees it.
 type Traffic struct {
-	// Class is u (messages to one process), b (broadcasts), g (topics), q (anycasts), r
-	// (answers, and everything else that goes back to a sender), y (the fabric's own signals)
-	// or kv (changes of the bucket).
+	// Class is u (messages to one process), b (broadcasts), g (topics), q (anycasts), r (replies, and
+	// everything else that goes back to a sender), y (the fabric's internal signals) or kv (changes to the
+	// bucket).
 	Class string
 	// Kind describes the message in a word or two: send, request, ack, ...
 	Kind string
@@ -36,38 +36,37 @@ type Traffic struct {
 	// Header and Data are as they arrived.
 	Header nats.Header
 	Data   []byte
-	// Invalid says why the receivers drop the message. It is empty if they do not.
+	// Invalid says why receivers drop the message. It is empty for a valid message.
 	Invalid string
-	// Missed is how many messages were dropped since the last Traffic because the reader was
-	// slow. A frame counts as one. The dropped messages were newer than those that waited.
+	// Missed is the number of messages that were dropped since the last Traffic because the reader was
+	// slow. A frame counts as one. The dropped messages were newer than the buffered ones.
 	Missed uint64
 }
 
-// tapCap is how many messages wait for a slow reader of Tap; those beyond are
-// dropped, and counted.
+// tapCap is the number of messages that are buffered for a slow reader of Tap. Further ones are dropped and
+// counted.
 const tapCap = 8192
 
-// Tap iterates over the messages that are published in a fabric from now on, in the given
-// classes. Without classes, it takes b, g and kv. It ends when ctx ends, with the cause of ctx as
-// the last error, or when the node closes. Messages that were sent together in one frame come one
-// by one. Tap shows the contents of messages, but no secrets. The bytes of streams are in none of
+// Tap is a low-level method for debugging. It iterates over the messages that are published in the fabric
+// from now on, in the given classes (see [Traffic]); the default is b, g and kv. It ends when ctx ends,
+// with the cause of ctx as the last error, or when the node closes. Messages that were batched in one frame
+// are yielded one by one. Tap shows the contents of messages, but no secrets. Byte streams are in none of
 // the classes. A passive node may tap.
 //
-// For the server, a tap is a receiver like any other. So these things change while somebody taps:
+// To the server, a tap is a subscriber like any other. So tapping some classes changes the fabric's
+// behavior:
 //
-//   - u: a send to a process that is not there is not reported, and a request to it
-//     waits for its context instead of ending with [ErrNoPeer];
-//   - q: an anycast to a service that nobody serves waits for its context, too;
-//   - g: a query to a topic that nobody has joined ends by its Silence or its context;
-//   - y: a fabric that starts, or starts anew, while nobody else is connected takes one
-//     lease longer.
+//   - u: a send to an absent process is not reported, and a request to it times out instead of failing with
+//     [ErrNoPeer].
+//   - q: an anycast to a service that nobody serves times out too.
+//   - g: a query to a topic that nobody has joined ends only by its Silence or its context.
+//   - y: a fabric that starts or restarts while nobody else is connected takes one lease longer.
 //
-// The other classes change nothing. Classes u and r are for debugging. Class r needs the
-// permission to hear the answers to all processes. A tap does not see the 503 that the server
-// itself sends when there is no receiver.
+// The other classes have no such effect. Class r requires permission to subscribe to the replies of all
+// processes. A tap does not see the 503 that the server sends when there is no receiver.
 //
-// Tap returns a [NameError] for an unknown class, a [PermissionError] if the server does not let
-// this node listen, and the errors of [Node.JoinTopic].
+// Tap returns a [NameError] for an unknown class, a [PermissionError] if the server does not let this node
+// subscribe, and the errors of [Node.JoinTopic].
 func (n *Node) Tap(ctx context.Context, classes ...string) iter.Seq2[Traffic, error] {
 	return func(yield func(Traffic, error) bool) {
 		if err := n.tap(ctx, classes, yield); err != nil {
@@ -76,7 +75,7 @@ func (n *Node) Tap(ctx context.Context, classes ...string) iter.Seq2[Traffic, er
 	}
 }
 
-// tapSubjects has the subject to subscribe to for each class, without the fabric's prefix.
+// tapSubjects maps each class to the subject to subscribe to, without the fabric's prefix.
 var tapSubjects = map[string]string{
 	"u": wire.ClassPeer + "*.*", "b": wire.ClassCast + "*", "g": wire.ClassTopic + "*.*", "q": wire.ClassQueue + "*.*",
 	"r": wire.ClassReply + ">", "y": wire.ClassSignal + "*.*", "kv": wire.ClassFeed + ".>",
@@ -104,7 +103,7 @@ func (n *Node) tap(ctx context.Context, classes []string, yield func(Traffic, er
 			return &NameError{Field: "class", Name: class, Reason: "it is none of u, b, g, q, r, y and kv"}
 		}
 		nc, refused := tp.nc, tp.cfg.peers.subscriptionError
-		if class == wire.ClassFeed && n.control != n.conn { // the changes come in the account of the bucket
+		if class == wire.ClassFeed && n.control != n.conn { // the changes are published in the bucket's account
 			nc, refused = n.control.NC, n.control.SubscribeDenied
 		}
 		sub, err := nc.ChanSubscribe(tp.subj.Prefix+tapSubjects[class], ch)
@@ -145,7 +144,7 @@ func (n *Node) tap(ctx context.Context, classes []string, yield func(Traffic, er
 	}
 }
 
-// kindNames are what Traffic.Kind says.
+// kindNames are the values of Traffic.Kind.
 var kindNames = map[wire.Kind]string{
 	wire.KindSend: "send", wire.KindRequest: "request", wire.KindBroadcast: "broadcast", wire.KindSignal: "signal",
 	wire.KindReply: "answer", wire.KindError: "error", wire.KindFull: "inbox full",
@@ -179,8 +178,8 @@ func decodeTraffic(s wire.Subjects, m *nats.Msg) []Traffic {
 	return tr.unpack(m.Data, t.Kind)
 }
 
-// parseSubjects fills in what the subjects say. It returns the tag, or why the message is invalid. A
-// message of a plain client has no tag, and is valid.
+// parseSubjects fills in tr from the subject and the reply subject. It returns the tag, or the reason why
+// the message is invalid. A plain client's message is valid without a tag.
 func (tr *Traffic) parseSubjects(s wire.Subjects, rest, reply string) (t wire.Tag, invalid string) {
 	at, from := wire.Nobody, ""
 	first, second, two := strings.Cut(rest, ".")

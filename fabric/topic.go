@@ -22,25 +22,25 @@ type Topic struct {
 // Name returns the topic's name.
 func (t *Topic) Name() string { return t.name }
 
-// JoinTopic lets the node receive what others publish to a topic. These messages have [Message].Topic
-// set. The caller must call [Topic.Leave] when done. The name of a topic has letters, digits, '_' and
-// '-'. A topic needs no creation. The node does not get messages that were published before it joined.
+// JoinTopic subscribes the node to a topic. Messages that others publish to it arrive with [Message].Topic
+// set. The caller must call [Topic.Leave] when done. A topic name consists of letters, digits, '_' and '-'.
+// Topics need not be created, and keep no history: the node gets only the messages that are published after
+// it has joined.
 //
-// The messages come to the inbox of the node, like all others, and the inbox's bounds hold for them. So
-// all messages of one sender arrive in the order in which it sent them, whether it sent them directly, to
-// everyone or to a topic. A topic has no queue of its own because there would be no order between two
-// queues.
+// The messages go to the node's inbox, under the same limits as all others. A topic has no queue of its
+// own, so that all messages of one sender arrive in the order in which they were sent, whether directly, to
+// everyone or to a topic.
 //
-// When JoinTopic returns, the node's server knows that the node has joined. The other servers of a
-// cluster know it some milliseconds later. A node may join a topic several times: each message still
-// comes once, until the last [Topic] is left. The node stays in the topic over a reconnect, but misses
-// what is published while it is disconnected.
+// When JoinTopic returns, the node's server has the subscription; the other servers of a NATS cluster get
+// it a few milliseconds later. A node may join a topic several times. Each message then still arrives once,
+// until the last [Topic] is left. The subscription survives a reconnect, but the node misses what is
+// published while it is disconnected.
 //
 // JoinTopic returns a [NameError], [ErrPassive] if the node is passive, a [ConfigError] if [Inbox].Off is
 // set, a [PermissionError] if the server does not allow it, or an error that wraps [ErrLimit],
-// [ErrDisconnected] or [ErrClosed]. The error wraps ErrLimit if the server allows the connection fewer than 4 further
-// subscriptions: the node may need them later. If the server does not answer, JoinTopic returns the error of ctx. If
-// ctx has no deadline, JoinTopic waits for [DefaultRequestTimeout] at most.
+// [ErrDisconnected] or [ErrClosed]. It wraps ErrLimit if the connection would have fewer than 4
+// subscriptions left, because the node may need those later. If the server does not respond, JoinTopic
+// returns the error of ctx, or times out after [DefaultRequestTimeout] if ctx has no deadline.
 func (n *Node) JoinTopic(ctx context.Context, name string) (*Topic, error) {
 	tp := n.transport
 	err := token.Check("topic", name)
@@ -65,13 +65,12 @@ func (n *Node) JoinTopic(ctx context.Context, name string) (*Topic, error) {
 	return &Topic{name: name, in: &tp.topics}, nil
 }
 
-// Publish hands data to the connection, for all other nodes that have joined a topic. Each gets it at
-// most once, in the order described at [Node.Send]. Publish returns the errors of Send. It does not know
-// whether anybody has joined the topic, so it is no error if nobody has. The Mode is always Fast,
-// whatever Config.Mode says.
+// Publish sends data to all other nodes that have joined a topic. Each gets it at most once, in the order
+// described at [Node.Send]. Publish returns the errors of Send. It is not an error if nobody has joined the
+// topic. The Mode is always Fast, regardless of Config.Mode.
 //
-// [Node.SendMsg] with Message.Topic does the same with headers, a Type or an ID. [Node.Gather] sends a
-// request to all who have joined a topic.
+// [Node.SendMsg] with Message.Topic does the same with a Header, a Type or an ID. [Node.Gather] sends a
+// request to all nodes that have joined a topic.
 func (n *Node) Publish(ctx context.Context, topic string, data []byte) error {
 	if topic == "" {
 		return fmt.Errorf("publish: %w", token.Check("topic", topic))
@@ -79,26 +78,27 @@ func (n *Node) Publish(ctx context.Context, topic string, data []byte) error {
 	return n.transport.outbound.sendMsg(ctx, &Message{Topic: topic, Data: data})
 }
 
-// Leave ends what JoinTopic began. Messages that have arrived can still be received. Leave does nothing
+// Leave undoes one JoinTopic. Messages that have already arrived can still be received. Leave does nothing
 // if it was called before, or if the node has closed.
 func (t *Topic) Leave() { t.leave.Do(func() { t.in.release(t.name) }) }
 
-// topics has the topics that a node has joined, by name.
+// topics holds the node's topic subscriptions, by name.
 type topics struct {
 	inbound *inbound // gets the messages
 
-	mu   sync.Mutex // guards joined, and what is in it
+	mu   sync.Mutex // guards subs and its values
 	subs map[string]*topicSub
 }
 
-// topicSub is the subscription to a topic. It lasts until every [Topic] of that name in this node is left.
+// A topicSub is the subscription to one topic. It lasts until every [Topic] of that name on this node is
+// left.
 type topicSub struct {
 	sub       *nats.Subscription
 	users     int
 	confirmed atomic.Bool // the server has accepted sub
 }
 
-// acquire counts a user of a topic. For the first one, it subscribes to the topic.
+// acquire adds a user of a topic, and subscribes for the first one.
 func (t *topics) acquire(name string) (*topicSub, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -115,7 +115,7 @@ func (t *topics) acquire(name string) (*topicSub, error) {
 	return ts, nil
 }
 
-// release undoes begin. After the last user, it unsubscribes.
+// release undoes acquire, and unsubscribes after the last user.
 func (t *topics) release(name string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

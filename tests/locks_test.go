@@ -16,7 +16,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// ordered are the packages whose locks stand in the order at courier in fabric/courier.go.
+// ordered are the packages whose locks appear in the lock order in fabric/transport.go.
 var ordered = []string{"fabric", "internal/publish", "internal/intake", "internal/mail", "internal/call", "internal/conn"}
 
 // locks returns the mutexes that the structs of a file have, as Type.field.
@@ -43,7 +43,7 @@ func lockOrder(t *testing.T) (files []goFile, order string) {
 		}
 		files = append(files, f)
 		for _, c := range f.ast.Comments {
-			if _, after, ok := strings.Cut(c.Text(), "# The order of locks\n"); ok {
+			if _, after, ok := strings.Cut(c.Text(), "# Lock order\n"); ok {
 				if order != "" {
 					t.Errorf("%s has a second order of locks", f.name)
 				}
@@ -177,8 +177,8 @@ func watched(t *testing.T, name string) []byte {
 	return append(src, more...)
 }
 
-// mayFollow returns which locks may be taken while another is held, as "first second", by the rows of the order at
-// courier. known are all locks, with their packages.
+// mayFollow returns which locks may be taken while another is held, as "first second", by the rows of the lock
+// order. known are all locks, with their packages.
 func mayFollow(t *testing.T, order string, known []string) map[string]bool {
 	t.Helper()
 	may := map[string]bool{}
@@ -226,7 +226,7 @@ const lockedWork = "ReliableFaults|ReliableGone|ReliableEveryone|LargeStalls|Lar
 	"ServeFull|ServeError|Topic|Gather|GatherFull|Anycast|Offline|OfflineOrder|GatheredOrder"
 
 // TestLocksAreTakenInOrder: while messages of each kind are sent, no goroutine takes locks in another order than the one
-// that is written at courier.
+// that is documented in fabric/transport.go.
 func TestLocksAreTakenInOrder(t *testing.T) {
 	natstest.Campaign(t)
 	dir := t.TempDir()
@@ -262,7 +262,7 @@ func TestLocksAreTakenInOrder(t *testing.T) {
 		}
 	}
 	t.Log(n, "pairs")
-	if n < 15 || may["publish.Publisher.mu publish.Link.mu"] || !may["publish.Link.mu publish.loan.mu"] {
+	if n < 15 || may["publish.Publisher.mu publish.Link.mu"] || !may["publish.Link.mu publish.borrowedBuf.mu"] {
 		t.Errorf("%d pairs of locks were seen, and the order allows %v", n, may)
 	}
 }

@@ -17,7 +17,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// A Conn is a node's connection. The node owns it, or has borrowed it from the program.
+// A Conn is a node's NATS connection, together with a record of what the server has refused on it. The node
+// either owns the connection or has borrowed it from the program.
 type Conn struct {
 	NC    *nats.Conn
 	Owned bool
@@ -25,21 +26,21 @@ type Conn struct {
 	gate      Gate            // used only if the connection is owned
 	reconnect reconnectPolicy // used only if the connection is owned
 
-	probeSem chan struct{} // capacity 1: holds a token while Refuses tries
+	probeSem chan struct{} // capacity 1: serializes calls of ProbeSubLimit
 
 	mu          sync.Mutex               // guards the fields below
-	denied      map[string]denial        // the newest denial of each subject; at most maxDenied
-	firstDenial *errdefs.PermissionError // the first denial ever, except denials of spare
-	optional    []string                 // subjects that the process can do without
-	subLimitAt  time.Time                // when the server refused a subscription because there are too many
+	denied      map[string]denial        // the latest denial for each subject; at most maxDenied
+	firstDenial *errdefs.PermissionError // the first denial of a subject that is not optional
+	optional    []string                 // subjects that the process does not need
+	subLimitAt  time.Time                // when the server last refused a subscription because of its limit
 	// onError is called for slow consumers and permission violations.
 	onError     func(err error, sub *nats.Subscription)
-	lastSeenErr error // the last error of NC that was noted; at first, the one that a borrowed connection came with
+	lastSeenErr error // the last error of NC that was recorded; initially the one that a borrowed connection already had
 
-	subjects wire.Subjects // of the node
+	subjects wire.Subjects // the node's subjects
 }
 
-// New returns the state of a connection. The caller may set NC later.
+// New returns a Conn for nc. If nc is nil, the caller sets NC later.
 func New(nc *nats.Conn, s wire.Subjects) *Conn {
 	return &Conn{NC: nc, denied: map[string]denial{}, subjects: s, probeSem: make(chan struct{}, 1)}
 }
@@ -50,16 +51,17 @@ type denial struct {
 	at time.Time
 }
 
-// denialTTL is how long a denial explains a missing answer. The server reports it again each time, and
-// permissions may change while the server runs.
+// denialTTL is how long a denial is taken as the explanation for a missing reply. It can be short, because
+// the server reports every violation, and it must be, because permissions can be reloaded.
 const denialTTL = 5 * time.Second
 
-// maxDenied bounds the denials that are kept. Strangers can cause a denial with each request, if the node may
-// not publish to the reply address.
+// maxDenied limits the recorded denials. Any client can cause one denial per request, by naming a reply
+// subject that the node may not publish to.
 const maxDenied = 1024
 
-// recordDenial notes a denial. ours is false if the program that lent the connection may have caused the denial. Such a
-// denial only explains why a request of the node to that subject has no answer. The caller holds c.mu.
+// recordDenial records a permission violation. ours is false if the program that lent the connection may
+// have caused it. FirstRefusal ignores such a denial; it only explains why the node's own request to that
+// subject got no reply. The caller holds c.mu.
 func (c *Conn) recordDenial(op, subject string, ours bool) {
 	if c.firstDenial == nil && ours && !slices.Contains(c.optional, subject) {
 		c.firstDenial = &errdefs.PermissionError{Op: op, Subject: subject}
@@ -76,8 +78,8 @@ func (c *Conn) recordDenial(op, subject string, ours bool) {
 	c.denied[subject] = denial{op, time.Now()}
 }
 
-// AsyncError handles an error that nats.go reports. It notes the subject of a permission violation, and calls
-// the function that was given to [Conn.Tell].
+// AsyncError handles an asynchronous error from nats.go. It records permission violations and subscription
+// limits, and then calls the handler that was set with [Conn.OnError].
 func (c *Conn) AsyncError(sub *nats.Subscription, err error) {
 	if errors.Is(err, nats.ErrPermissionViolation) {
 		op, subject := Violation(err)
@@ -96,15 +98,15 @@ func (c *Conn) AsyncError(sub *nats.Subscription, err error) {
 	}
 }
 
-// OnError sets the function that [Conn.AsyncError] calls for each error from now on.
+// OnError sets the handler that [Conn.AsyncError] calls for each later error.
 func (c *Conn) OnError(f func(err error, sub *nats.Subscription)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.onError = f
 }
 
-// Violation parses the server's text: Permissions Violation for Publish to "x". If the text has another
-// form, subject is empty.
+// Violation parses the server's error text, such as: Permissions Violation for Publish to "x". If the text
+// has another form, subject is empty.
 func Violation(err error) (op, subject string) {
 	text := strings.ToLower(err.Error())
 	op = "publish"
@@ -120,8 +122,8 @@ func Violation(err error) (op, subject string) {
 	return op, subject
 }
 
-// RequestDenied returns the permission violation that explains why a request to subject has no answer, or nil. The
-// server may have refused the request, or the subscription for the answer.
+// RequestDenied returns the permission violation that explains why a request to subject got no reply, or
+// nil. The server may have refused either the request or the subscription to the reply inbox.
 func (c *Conn) RequestDenied(subject string) error {
 	inbox := cmp.Or(c.NC.Opts.InboxPrefix, "_INBOX") + "."
 	c.recordLastError()
@@ -138,7 +140,8 @@ func (c *Conn) RequestDenied(subject string) error {
 	return nil
 }
 
-// SubLimitError returns an error if the server refused a subscription because there are too many.
+// SubLimitError returns ErrSubscriptions if the server has ever refused a subscription because of its
+// limit.
 func (c *Conn) SubLimitError() error {
 	c.recordLastError()
 	c.mu.Lock()
@@ -149,12 +152,12 @@ func (c *Conn) SubLimitError() error {
 	return ErrSubscriptions
 }
 
-// ErrSubscriptions means that the server refused a subscription because there are too many. The server does
-// not say which.
+// ErrSubscriptions means that the connection has reached its subscription limit. The server does not say
+// which subscription it refused.
 var ErrSubscriptions = fmt.Errorf("%w: no more subscriptions: raise max_subscriptions, or subs in the user's JWT", errdefs.ErrLimit)
 
-// SubscribeDenied returns why the server refused a subscription to subject, if it did.
-// ctx must have a deadline.
+// SubscribeDenied returns the reason why the server refused a subscription to subject, or nil if it did
+// not. ctx must have a deadline.
 func (c *Conn) SubscribeDenied(ctx context.Context, subject string) error {
 	c.recordLastError()
 	if c.atSubLimit(ctx) {
@@ -171,16 +174,17 @@ func (c *Conn) SubscribeDenied(ctx context.Context, subject string) error {
 	return nil
 }
 
-// atSubLimit reports whether the server refuses subscriptions now because there are too many. nats.go returns the
-// same error value for each such refusal, so its last error does not tell a new refusal from an old one. So after
-// the first refusal, refusesMore makes a subscription to find out.
+// atSubLimit reports whether the connection is at its subscription limit now. nats.go returns the same
+// error value for every such refusal, so LastError cannot tell a new refusal from an old one. Once there
+// has been one, atSubLimit therefore makes a test subscription.
 func (c *Conn) atSubLimit(ctx context.Context) bool {
 	return errors.Is(c.NC.LastError(), nats.ErrMaxSubscriptionsExceeded) && c.ProbeSubLimit(ctx, 1)
 }
 
-// ProbeSubLimit reports whether the server refuses the last of n further subscriptions. It makes them for a moment, and
-// looks whether a message arrives at the last. It returns false if it cannot tell before ctx ends, which must have a
-// deadline. Calls at the same time take turns, so that they do not cause refusals together.
+// ProbeSubLimit reports whether n more subscriptions would exceed the server's limit. It makes n temporary
+// subscriptions, and checks whether a test message arrives on the last one. It returns false if ctx ends
+// first; ctx must have a deadline. Calls are serialized, so that concurrent probes do not exceed the limit
+// together.
 func (c *Conn) ProbeSubLimit(ctx context.Context, n int) bool {
 	select {
 	case c.probeSem <- struct{}{}:
@@ -191,7 +195,7 @@ func (c *Conn) ProbeSubLimit(ctx context.Context, n int) bool {
 	subject := c.subjects.Mark(wire.Random(wire.NonceLen)) + "more"
 	var sub *nats.Subscription
 	for i := range n {
-		name := subject + "s" // all but the last share a subject, which costs a cluster less
+		name := subject + "s" // all but the last share a subject, which is cheaper for a NATS cluster
 		if i == n-1 {
 			name = subject
 		}
@@ -201,24 +205,25 @@ func (c *Conn) ProbeSubLimit(ctx context.Context, n int) bool {
 		}
 		defer sub.Unsubscribe() // fails on a closed connection only
 	}
-	// If the connection does not return messages to their sender, the server's 503 arrives there.
+	// On a NoEcho connection the message itself is not delivered, but the server's 503 for it is.
 	if c.NC.PublishRequest(subject, subject, nil) != nil || c.NC.FlushWithContext(ctx) != nil {
 		return false
 	}
 	_, err := sub.NextMsg(time.Nanosecond)
-	// If permissions forbid the message, its absence says nothing.
+	// If permissions forbid the test message, its absence proves nothing.
 	return errors.Is(err, nats.ErrTimeout) && c.RequestDenied(c.subjects.Mark("*")+"more") == nil
 }
 
-// MarkOptional says that the process does not need subjects: from now on, AnyRefused ignores refusals of them.
+// MarkOptional declares that the process can work without subjects, so FirstRefusal ignores later denials
+// of them.
 func (c *Conn) MarkOptional(subjects ...string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.optional = append(c.optional, subjects...)
 }
 
-// FirstRefusal returns an error if the server ever refused a subscription or a publish, except for the
-// subjects that were given to [Conn.Spare].
+// FirstRefusal returns an error if the server has ever refused a subscription or a publish, except on
+// subjects that were passed to [Conn.MarkOptional].
 func (c *Conn) FirstRefusal() error {
 	if err := c.SubLimitError(); err != nil {
 		return err
@@ -231,8 +236,9 @@ func (c *Conn) FirstRefusal() error {
 	return c.firstDenial
 }
 
-// recordLastError notes the connection's last error. nats.go calls the handler of errors only some time after a flush
-// has returned, and a borrowed connection does not have our handler.
+// recordLastError records the connection's LastError if it is new. The error handler alone is not enough:
+// nats.go may call it some time after a flush has returned, and a borrowed connection does not have our
+// handler.
 func (c *Conn) recordLastError() {
 	err := c.NC.LastError()
 	c.mu.Lock()
@@ -248,9 +254,9 @@ func (c *Conn) recordLastError() {
 	c.recordDenial(op, subject, c.Owned || strings.HasPrefix(subject, c.subjects.Prefix) || strings.HasPrefix(subject, wire.ReturnPrefix))
 }
 
-// ReadGate returns the gate of the connection. It returns nil if a gate cannot keep nats.go from dropping
-// messages. A borrowed connection has no gate. On a websocket a gate would not help, because a single
-// frame can contain all messages that waited in the server.
+// ReadGate returns the connection's Gate, or nil if a gate cannot prevent nats.go from dropping messages.
+// That is the case for a borrowed connection, which has no gate, and for a websocket, where a single frame
+// can contain all messages that were queued in the server.
 func (c *Conn) ReadGate() *Gate {
 	if !c.Owned || slices.ContainsFunc(c.NC.Servers(), func(url string) bool { return strings.HasPrefix(url, "ws") }) {
 		return nil

@@ -18,26 +18,26 @@ import (
 
 // A Config says to which servers [Dial] connects, and how.
 type Config struct {
-	Borrowed *nats.Conn // the caller's connection; nil: Dial makes one, to URL
+	Borrowed *nats.Conn // the caller's connection; if nil, Dial connects to URL
 	URL      string     // server addresses, separated by commas
-	Name     string     // of the connection, for the server
+	Name     string     // the connection name that the server shows
 	Options  []nats.Option
 	Subjects wire.Subjects
 	Lease    time.Duration // the node's lease
 	Logger   *slog.Logger
 }
 
-// An OptionError says that an option of the caller's cannot be used.
+// An OptionError reports that one of the caller's nats.Options returned an error.
 type OptionError struct{ Err error }
 
 func (e *OptionError) Error() string { return e.Err.Error() }
 
-// waitLogInterval is how often Dial logs what it waits for, while it finds no server.
+// waitLogInterval is how often Dial logs that it is still waiting for a server.
 const waitLogInterval = 30 * time.Second
 
-// Dial connects. It tries again until ctx ends, because a process may start before its server does. It fails
-// at once for a reason that waiting does not change ([Final]) and for a wrong option. If the limit of
-// connections is reached, it fails after one lease.
+// Dial connects to NATS. It retries with backoff until ctx ends, because a process may start before its
+// server. It fails immediately for an invalid option and for permanent errors ([IsPermanent]). If the
+// connection limit is reached, it retries for one lease.
 func Dial(ctx context.Context, cfg Config) (*Conn, error) {
 	c := New(cfg.Borrowed, cfg.Subjects)
 	c.reconnect.gate, c.reconnect.log = &c.gate, cfg.Logger.With("pid", cfg.Subjects.Me)
@@ -61,7 +61,8 @@ func Dial(ctx context.Context, cfg Config) (*Conn, error) {
 		if full {
 			err = fmt.Errorf("%w: no more connections: %w", errdefs.ErrLimit, err)
 		}
-		// The server may still count the connection of a process that has ended. So Dial waits for one lease.
+		// At the connection limit, the server may still be counting a process that has crashed, so retry
+		// for one lease.
 		if _, option := err.(*OptionError); option || IsPermanent(err) || full && time.Since(began) > cfg.Lease {
 			return nil, fmt.Errorf("%w to %s: %w", errdefs.ErrConnect, address.Hide(cfg.URL), err)
 		}
@@ -75,12 +76,12 @@ func Dial(ctx context.Context, cfg Config) (*Conn, error) {
 	}
 }
 
-// connectTimeout is what one try to connect may take, now and at each reconnect.
+// connectTimeout limits each connection attempt, including reconnects.
 const connectTimeout = 2 * time.Second
 
-// connect is like nats.Connect, but it returns an OptionError for a wrong option, and it returns when ctx
-// ends. It does not shorten the timeout of a try to the time that ctx has left, because nats.go uses the
-// timeout of the first try for every later reconnect.
+// connect is like nats.Connect, but returns an OptionError for an invalid option, and returns early when
+// ctx ends. It does not shorten the attempt's timeout to ctx's deadline, because nats.go would keep that
+// timeout for every later reconnect.
 func (c *Conn) connect(ctx context.Context, cfg Config) (*nats.Conn, error) {
 	o := nats.GetDefaultOptions()
 	o.Servers = strings.Split(cfg.URL, ",")
@@ -96,7 +97,7 @@ func (c *Conn) connect(ctx context.Context, cfg Config) (*nats.Conn, error) {
 		nc  *nats.Conn
 		err error
 	}
-	connected := make(chan result, 1) // capacity 1: the send must not block if nobody receives any more
+	connected := make(chan result, 1) // capacity 1: the send must not block after ctx has ended
 	go func() {
 		nc, err := o.Connect()
 		connected <- result{nc, err}
@@ -105,36 +106,36 @@ func (c *Conn) connect(ctx context.Context, cfg Config) (*nats.Conn, error) {
 	case r := <-connected:
 		return r.nc, r.err
 	case <-ctx.Done():
-		go func() { // both goroutines end within tryTime for each server
+		go func() { // both goroutines end within connectTimeout per server
 			if r := <-connected; r.err == nil {
 				r.nc.Close()
 			}
 		}()
-		return nil, os.ErrDeadlineExceeded // as if the try had had no more time
+		return nil, os.ErrDeadlineExceeded // as if the attempt had timed out
 	}
 }
 
-// options returns the node's own options, then the caller's, then the node's handlers, which also call the
-// caller's handlers.
+// options returns the connection's options in the order in which they apply: the node's defaults, the
+// caller's options, and last the node's handlers, which wrap the caller's.
 func (c *Conn) options(cfg Config) []nats.Option {
 	c.gate.PingTimeout = min(max(cfg.Lease/4, 250*time.Millisecond), 10*time.Second)
 	opts := []nats.Option{
 		nats.Name(cfg.Name),
 		nats.MaxReconnects(-1),
-		nats.ReconnectBufSize(-1), // no buffer: while disconnected a send fails, and is not sent late
+		nats.ReconnectBufSize(-1), // no buffer: while disconnected, a send fails instead of being delivered late
 		nats.ReconnectWait(250 * time.Millisecond),
 		nats.PingInterval(ClientPingFactor * c.gate.PingTimeout),
 		nats.MaxPingsOutstanding(2),
 		nats.Timeout(connectTimeout),
 		nats.CustomInboxPrefix(cfg.Subjects.Inbox()),
 		nats.IgnoreAuthErrorAbort(),
-		nats.SkipSubjectValidation(), // every subject is built from checked names
+		nats.SkipSubjectValidation(), // every subject is built from validated names
 	}
 	opts = append(opts, cfg.Options...)
 	return append(opts, func(o *nats.Options) error {
 		c.gate.Install(o)
-		o.RetryOnFailedConnect = false // Dial itself tries again, unless waiting does not help
-		o.NoEcho = false               // a node must hear the markers that it sends to itself
+		o.RetryOnFailedConnect = false // Dial retries by itself, unless the error is permanent
+		o.NoEcho = false               // a node must receive the flush markers that it sends to itself
 		c.reconnect.install(o)
 		userHandler := o.AsyncErrorCB
 		o.AsyncErrorCB = func(nc *nats.Conn, sub *nats.Subscription, err error) {

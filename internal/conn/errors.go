@@ -23,9 +23,9 @@ func Online(nc *nats.Conn) error {
 	return WithRefusal(nc, errdefs.ErrDisconnected)
 }
 
-// Flush waits until the server has processed what was sent on nc. ctx must have a deadline. If the connection breaks
-// meanwhile, nats.go returns the same error as for a connection that is closed for good; Flush returns an error that
-// wraps errdefs.ErrDisconnected.
+// Flush waits until the server has processed everything that was sent on nc. ctx must have a deadline. If
+// the connection breaks during the wait, the error wraps errdefs.ErrDisconnected; nats.go alone would
+// report that the connection is permanently closed.
 func Flush(ctx context.Context, nc *nats.Conn) error {
 	err := nc.FlushWithContext(ctx)
 	switch {
@@ -39,7 +39,7 @@ func Flush(ctx context.Context, nc *nats.Conn) error {
 	return WrapError(err)
 }
 
-// WrapError wraps an error of nats.go together with the matching error of package fault. If none matches, it
+// WrapError wraps an error from nats.go in the matching error of package errdefs. If none matches, it
 // returns err unchanged.
 func WrapError(err error) error {
 	if _, ok := errors.AsType[net.Error](err); ok {
@@ -59,14 +59,15 @@ func WrapError(err error) error {
 	return err
 }
 
-// A disconnectedError has a better text for an error of nats.go that speaks of a buffer. A node has no such buffer.
+// A disconnectedError replaces the text of nats.ErrReconnectBufExceeded, which would mislead because a node
+// has no reconnect buffer.
 type disconnectedError struct{ err error }
 
 func (disconnectedError) Error() string   { return "the server is away" }
 func (e disconnectedError) Unwrap() error { return e.err }
 
-// PublishError is [Explain] for a message of size bytes that could not be published on nc. limit is the
-// largest size that the server takes. If the server refuses this process, the error says why.
+// PublishError is [WrapError] for a message of size bytes that could not be published on nc. limit is the
+// server's max_payload. If the server refuses to let this process reconnect, the error includes the reason.
 func PublishError(nc *nats.Conn, err error, size int, limit int64) error {
 	if errors.Is(err, nats.ErrMaxPayload) {
 		return fmt.Errorf("%w: %d bytes and the header, the server takes %d", errdefs.ErrTooLarge, size, limit)
@@ -77,8 +78,8 @@ func PublishError(nc *nats.Conn, err error, size int, limit int64) error {
 	return err
 }
 
-// reconnectRefusal returns why a server that can be reached refuses to let the process reconnect, or nil. nats.go
-// forgets the reason as soon as the next attempt reaches a server.
+// reconnectRefusal returns the reason why a reachable server refuses to let the process reconnect, or nil.
+// nats.go forgets the reason as soon as its next attempt reaches a server.
 func reconnectRefusal(nc *nats.Conn) error {
 	if err := nc.LastError(); !nc.IsConnected() && (IsPermanent(err) || IsConnLimit(err)) {
 		return err
@@ -86,8 +87,8 @@ func reconnectRefusal(nc *nats.Conn) error {
 	return nil
 }
 
-// WithRefusal returns err, which wraps errdefs.ErrDisconnected. If the server refuses to let the process
-// reconnect, the result also wraps the reason.
+// WithRefusal returns err, which must wrap errdefs.ErrDisconnected. If the server refuses to let the
+// process reconnect, the result also wraps the reason.
 func WithRefusal(nc *nats.Conn, err error) error {
 	if why := reconnectRefusal(nc); why != nil {
 		return fmt.Errorf("%w: %w", err, why)

@@ -9,38 +9,38 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// A Gate keeps nats.go from dropping messages on a connection that the node owns. While the channel from
-// nats.go to the node holds more than gateHigh messages, the gate is shut: nothing is read from the socket.
-// One read brings at most 32 KiB, which is fewer than 1500 messages, and TLS keeps a few records back. So a
-// channel of GateCap is never full. The node's dispatcher waits for a receiver for a quarter of a second at
-// most, so a pause is short. Meanwhile the server's queue holds the messages that arrive. Bursts are no faster
-// with a longer channel, and each node would need more memory. The zero Gate is open until Watch is called.
+// A Gate applies backpressure to a connection that the node owns, so that nats.go never drops messages.
+// While the channel from nats.go to the node holds more than highWaterMark messages, the gate pauses reads
+// from the socket, and new messages queue up in the server.
 //
-// A Gate also puts a watchedConn on each socket.
+// One read returns at most 32 KiB, which is fewer than 1500 messages, and TLS buffers a few more records.
+// So a channel of capacity GateCap never fills up. A larger channel would cost memory without making bursts
+// faster. Pauses are short, because the node's dispatcher waits at most 250 ms for the program to receive.
+//
+// The zero Gate never pauses until Watch is called. A Gate also wraps each socket in a livenessConn.
 type Gate struct {
-	PingTimeout time.Duration // how long the gate waits for the answer to its ping; 0: it never pings
+	PingTimeout time.Duration // how long to wait for the reply to a ping; 0 disables pings
 	nc          atomic.Pointer[nats.Conn]
 	ch          atomic.Pointer[chan *nats.Msg]
 	mu          sync.Mutex      // guards the field below
-	resumed     chan struct{}   // closed when the dispatcher has emptied the channel; nil if nobody waits
-	paused      atomic.Bool     // a reader waits
-	dialer      *fastFailDialer // refuses some addresses; nil if the program has a dialer of its own, or chooses the servers
+	resumed     chan struct{}   // closed when the dispatcher has emptied the channel; nil unless paused
+	paused      atomic.Bool     // a read is blocked
+	dialer      *fastFailDialer // nil if the program has its own dialer, or selects servers itself
 }
 
 const (
 	GateCap       = 4096
 	highWaterMark = 1800
-	// ClientPingFactor times Gate.Ping is the interval at which nats.go itself pings. These pings detect a server
+	// ClientPingFactor times Gate.PingTimeout is the interval of nats.go's own pings. They detect a server
 	// that still sends but no longer receives.
 	ClientPingFactor = 48
 )
 
-// Watch makes the gate shut whenever *ch is nearly full.
+// Watch makes the gate pause reads whenever *ch is nearly full.
 func (g *Gate) Watch(ch *chan *nats.Msg) { g.ch.Store(ch) }
 
-// Attach tells the gate which connection it guards, so that the gate can ping the server. The connection may break at
-// once. So Attach also tells the dialer of it, and does not leave this to nats.go, which tells of a first connection
-// in a goroutine of its own.
+// Attach gives the gate its connection, so that it can ping the server. Attach also notifies the dialer
+// directly: nats.go reports the first connection asynchronously, and the connection may break before that.
 func (g *Gate) Attach(nc *nats.Conn) {
 	g.nc.Store(nc)
 	if g.dialer != nil {
@@ -48,10 +48,11 @@ func (g *Gate) Attach(nc *nats.Conn) {
 	}
 }
 
-// Paused reports whether the reader waits.
+// Paused reports whether a read is blocked.
 func (g *Gate) Paused() bool { return g.paused.Load() }
 
-// pauseIfFull returns a channel that is closed when reading may go on, or nil if it may go on now.
+// pauseIfFull returns nil if reading may continue. Otherwise it returns a channel that is closed when
+// reading may resume.
 func (g *Gate) pauseIfFull() <-chan struct{} {
 	ch := g.ch.Load()
 	if ch == nil || len(*ch) <= highWaterMark {
@@ -63,14 +64,14 @@ func (g *Gate) pauseIfFull() <-chan struct{} {
 		g.resumed = make(chan struct{})
 	}
 	g.paused.Store(true)
-	if len(*ch) <= highWaterMark { // emptied since, perhaps before shut could be seen
+	if len(*ch) <= highWaterMark { // emptied since the first check, possibly before Drained could see paused
 		g.resume()
 		return nil
 	}
 	return g.resumed
 }
 
-// Drained opens the gate. The dispatcher calls it when it has emptied the channel.
+// Drained resumes reading. The dispatcher calls it whenever it has emptied the channel.
 func (g *Gate) Drained() {
 	if g.paused.Load() {
 		g.mu.Lock()
@@ -79,7 +80,7 @@ func (g *Gate) Drained() {
 	}
 }
 
-// resume lets the reader go on. The caller holds g.mu.
+// resume unblocks the reader. The caller holds g.mu.
 func (g *Gate) resume() {
 	g.paused.Store(false)
 	if g.resumed != nil {
@@ -88,7 +89,7 @@ func (g *Gate) resume() {
 	}
 }
 
-// Disable leaves the gate open for good.
+// Disable resumes reading, and prevents further pauses.
 func (g *Gate) Disable() {
 	g.ch.Store(nil)
 	g.mu.Lock()
@@ -96,7 +97,7 @@ func (g *Gate) Disable() {
 	g.resume()
 }
 
-// wrap returns conn behind the gate.
+// wrap adds backpressure and dead connection detection to a newly dialed socket.
 func (g *Gate) wrap(conn net.Conn, err error) (net.Conn, error) {
 	if err != nil {
 		return nil, err
@@ -104,7 +105,7 @@ func (g *Gate) wrap(conn net.Conn, err error) (net.Conn, error) {
 	return &gatedConn{Conn: &livenessConn{Conn: conn, gate: g, start: time.Now()}, gate: g, closed: make(chan struct{})}, nil
 }
 
-// A gatedConn is a socket that is read only while the gate is open.
+// A gatedConn is a socket whose reads block while its gate is paused.
 type gatedConn struct {
 	net.Conn
 	gate   *Gate
@@ -128,9 +129,9 @@ func (c *gatedConn) Close() error {
 	return c.Conn.Close()
 }
 
-// Install changes o so that every connection that is made with it passes the gate. If the caller has set
-// PingInterval, nats.go pings at that interval, and the gate closes a connection that has been silent for
-// 2.75 times the interval.
+// Install changes o so that every socket that is dialed with it goes through the gate. If the caller has
+// set PingInterval, nats.go pings at that interval, and the gate closes a connection that has been silent
+// for 2.75 intervals.
 func (g *Gate) Install(o *nats.Options) {
 	if o.PingInterval != ClientPingFactor*g.PingTimeout {
 		g.PingTimeout = o.PingInterval
@@ -178,7 +179,7 @@ func (d gatedDialer) Dial(network, address string) (net.Conn, error) {
 	return d.gate.wrap(d.CustomDialer.Dial(network, address))
 }
 
-// SkipTLSHandshake returns what the caller's dialer returns, or false if that dialer has no such method.
+// SkipTLSHandshake forwards to the caller's dialer. It returns false if that dialer has no such method.
 func (d gatedDialer) SkipTLSHandshake() bool {
 	s, ok := d.CustomDialer.(interface{ SkipTLSHandshake() bool })
 	return ok && s.SkipTLSHandshake()

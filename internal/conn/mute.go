@@ -7,37 +7,38 @@ import (
 	"time"
 )
 
-// A fastFailDialer is a net.Dialer that loses little time with addresses that do not answer. A server tells its
-// clients the addresses of all other servers of its cluster. Clients outside of its network may be unable to
-// reach these addresses, but nats.go tries them, in an order of its own.
+// A fastFailDialer is a net.Dialer that wastes little time on unreachable addresses. A server advertises
+// the addresses of all servers in its cluster. A client outside that network may be unable to reach them,
+// but nats.go still tries them, in its own order.
 //
-// If an address did not answer, its next tries end after muteTime. Every fourth try has the whole timeout
-// again, because the network may only be slow. The first try is short, too, if the process has been connected
-// before.
+// After an address has timed out, attempts on it use shortDialTimeout. Every fourth attempt gets the full
+// timeout again, because the network may just be slow. If the process has been connected before, the first
+// attempt on a new address is short too.
 //
-// Addresses that have never answered are tried last. nats.go tries all servers without a pause, which is a round,
-// and pauses before the next round. The dialer refuses such an address at once in the first round after a
-// connection broke. In each later round it tries one of them, in turn.
+// Addresses that have never responded are tried last. nats.go tries all servers back to back, which is
+// called a round here, and waits between rounds. In the first round after a connection breaks, the dialer
+// immediately rejects such addresses if they have timed out before. In each later round it tries one of
+// them, in rotation.
 type fastFailDialer struct {
 	net.Dialer
 	dial func(d net.Dialer, network, address string) (net.Conn, error)
 
 	mu           sync.Mutex      // guards the fields below
-	timeouts     map[string]int  // how often in a row an address did not answer
-	responded    map[string]bool // addresses that have answered, at least by a refusal
-	wasConnected bool            // the process has been connected, so a server may have told it other addresses
-	firstRound   bool            // the process is connected, or nats.go is in the first round since that connection broke
-	roundDelayed bool            // in this round, an address that has never answered cost time
-	maxTimeouts  int             // addresses that have never answered may be tried if they failed at most that often
+	timeouts     map[string]int  // consecutive timeouts per address
+	responded    map[string]bool // addresses that have responded, if only with a refusal
+	wasConnected bool            // a server may have advertised further addresses
+	firstRound   bool            // connected, or in the first round since the connection broke
+	roundDelayed bool            // in this round, an address that never responded has timed out
+	maxTimeouts  int             // addresses that never responded are skipped after more timeouts than this
 }
 
-// shortDialTimeout is the timeout for an address that did not answer before.
+// shortDialTimeout is the timeout for an address that is probably unreachable.
 const shortDialTimeout = 250 * time.Millisecond
 
-// maxTrackedAddrs bounds the addresses that a dialer remembers. When it is reached, the dialer forgets all of them.
+// maxTrackedAddrs limits the addresses that a dialer remembers. At the limit it forgets all of them.
 const maxTrackedAddrs = 1000
 
-// errAddrDeferred is why the dialer refuses an address at once.
+// errAddrDeferred is the error for an address that the dialer skips in this round.
 var errAddrDeferred = errors.New("the address has never answered: other servers are tried before it")
 
 func newFastFailDialer(d net.Dialer) *fastFailDialer {
@@ -46,20 +47,20 @@ func newFastFailDialer(d net.Dialer) *fastFailDialer {
 	return m
 }
 
-// markConnected tells the dialer that the process is connected. If the connection has broken before the call, the dialer
-// may lose muteTime once or twice.
+// markConnected records that the process is connected. If the connection has already broken again, the
+// dialer may waste shortDialTimeout once or twice.
 func (m *fastFailDialer) markConnected() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.wasConnected, m.firstRound, m.roundDelayed = true, true, false
 }
 
-// nextRound tells the dialer that nats.go has tried all servers, and begins again.
+// nextRound records that nats.go has tried all servers and is about to start over.
 func (m *fastFailDialer) nextRound() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.firstRound && !m.roundDelayed {
-		m.maxTimeouts++ // each has had its turn
+		m.maxTimeouts++ // every address has had its turn
 	}
 	m.firstRound, m.roundDelayed = false, false
 }
@@ -74,7 +75,8 @@ func (m *fastFailDialer) Dial(network, address string) (net.Conn, error) {
 	return c, err
 }
 
-// dialerFor returns the dialer for the next try of an address, or false if other addresses come first.
+// dialerFor returns the dialer for the next attempt on address, or false if the address is skipped in this
+// round.
 func (m *fastFailDialer) dialerFor(address string) (net.Dialer, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -89,7 +91,7 @@ func (m *fastFailDialer) dialerFor(address string) (net.Dialer, bool) {
 	return d, true
 }
 
-// recordResult takes the outcome of a try.
+// recordResult records the outcome of an attempt on address.
 func (m *fastFailDialer) recordResult(address string, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

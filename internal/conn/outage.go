@@ -11,23 +11,23 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// A reconnectPolicy decides when nats.go tries to reconnect after a connection that the node owns broke, and logs
-// why the server refuses the node. While no server can be reached, the attempts are as frequent as nats.go's
-// own. While a server refuses the node, for example because of a changed password or a certificate, the
-// waits between the attempts grow.
+// A reconnectPolicy decides how long nats.go waits between reconnect attempts on a connection that the node
+// owns, and logs why the server refuses the node. While no server is reachable, it keeps nats.go's own
+// delay. While a server refuses the node, for example because a password or certificate has changed, it
+// backs off exponentially.
 type reconnectPolicy struct {
-	gate *Gate // has the connection
+	gate *Gate // holds the connection
 	log  *slog.Logger
 
 	// Only nats.go's goroutine uses these two fields.
-	refusals int             // how many attempts in a row were refused
+	refusals int             // consecutive refused attempts
 	logged   map[string]bool // the reasons that were logged since the connection broke
 
 	onRefused atomic.Pointer[func(error)]
 }
 
-// install makes nats.go ask the outage how long to wait before it reconnects. If the caller has set a
-// function for this, that function decides.
+// install makes nats.go use the policy for its reconnect delay. A CustomReconnectDelayCB of the caller
+// takes precedence.
 func (r *reconnectPolicy) install(o *nats.Options) {
 	userDelay, wait, jitter := o.CustomReconnectDelayCB, o.ReconnectWait, o.ReconnectJitter
 	overTLS := func(url string) bool { return strings.HasPrefix(url, "tls:") || strings.HasPrefix(url, "wss:") }
@@ -49,7 +49,7 @@ func (r *reconnectPolicy) install(o *nats.Options) {
 	}
 }
 
-// checkRefusal finds out whether the last attempt was refused.
+// checkRefusal counts and reports the last attempt if the server refused it.
 func (r *reconnectPolicy) checkRefusal(rounds int) {
 	if rounds == 1 || r.logged == nil { // the connection has just broken
 		r.refusals, r.logged = 0, map[string]bool{}
@@ -74,6 +74,6 @@ func (r *reconnectPolicy) checkRefusal(rounds int) {
 	}
 }
 
-// OnRefusal sets the function that is called, from now on, when the server refuses to let the process
-// reconnect. It is called once for each reason in an outage.
+// OnRefusal sets the function that is called when the server refuses to let the process reconnect. It is
+// called once per distinct reason in each outage.
 func (c *Conn) OnRefusal(f func(error)) { c.reconnect.onRefused.Store(&f) }

@@ -12,11 +12,11 @@ import (
 // SafeServers names the oldest releases of nats-server that have none of the [Flaws].
 const SafeServers = "2.14.10 or 2.15.3"
 
-// A serverVersion is a version of nats-server: major, minor, patch.
+// A serverVersion is the major, minor and patch number of a nats-server release.
 type serverVersion [3]int
 
-// knownFlaws is the table that docs/OPERATIONS.md shows: releases, from and to included, and what they can do to a fabric.
-// Releases before 2.11 are refused, because their keys cannot expire.
+// knownFlaws lists inclusive ranges of releases, and the harm that they can do to a fabric. The manual has
+// the same table. Releases before 2.11 are rejected altogether, because their keys cannot expire.
 var knownFlaws = []struct {
 	from, to serverVersion
 	means    string
@@ -28,11 +28,13 @@ var knownFlaws = []struct {
 
 const (
 	flawFrozenBucket = "a key that expires while it is overwritten can freeze the whole bucket: all members lose their leases until the server is restarted"
-	// These releases take a subject of JetStream's API as a reply subject, and so send themselves a request.
+	// These releases accept a JetStream API subject as a reply subject, and so can be made to send
+	// themselves a request.
 	flawDeletableBucket = "any user in the bucket's account, even an observer, can delete the bucket: all members lose their leases, and all stored values are gone"
 )
 
-// Flaws says why a server's version is not safe for locks. It returns nothing for a version that it cannot parse.
+// Flaws returns the reasons why a server version is not safe for locks. It returns nil for a version that
+// it cannot parse.
 func Flaws(version string) (found []string) {
 	var r serverVersion
 	if n, _ := fmt.Sscanf(version, "%d.%d.%d", &r[0], &r[1], &r[2]); n != len(r) {

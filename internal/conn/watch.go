@@ -8,23 +8,25 @@ import (
 	"time"
 )
 
-// A livenessConn is a socket that closes itself when the server has gone silent. nats.go detects a dead connection by a
-// ping whose answer is late. But an answer may also be late because it waits behind messages: for seconds on a busy
-// machine or a narrow link. So a watchedConn takes every byte that arrives as a sign of life. It pings the server only
-// if nothing arrived for longer than the time between two renewals of a lease. If a thousand processes pinged each
-// second, this would cost a server more than their leases.
+// A livenessConn is a socket that closes itself when the server has gone silent.
+//
+// nats.go declares a connection dead when a ping is not answered in time. But the answer may just be queued
+// behind messages, for seconds on a busy machine or a slow network. So a livenessConn counts every received
+// byte as proof of life, and pings only if nothing has arrived for longer than a lease's renewal interval.
+// That also saves work: a thousand processes that pinged every second would load the server more than their
+// leases do.
 type livenessConn struct {
 	net.Conn
 	gate             *Gate
 	start            time.Time
-	externalDeadline atomic.Bool  // nats.go or TLS has set a deadline for reads
-	readDeadline     atomic.Int64 // the deadline for reads that expect has set, in ns since start; 0: there is none
-	bytesSincePing   atomic.Int64 // bytes that were written since the last read or ping
+	externalDeadline atomic.Bool  // nats.go or TLS has set a read deadline
+	readDeadline     atomic.Int64 // the deadline that armDeadline has set, in ns since start; 0 if none
+	bytesSincePing   atomic.Int64 // bytes written since the last read or ping
 }
 
 func (c *livenessConn) Read(p []byte) (int, error) {
 	n, silent, err := c.readWithin(p, c.gate.PingTimeout*7/4)
-	if silent { // perhaps there were no messages, or this process stood still
+	if silent { // the connection may just be idle, or this process was paused
 		c.gate.ping()
 		n, silent, err = c.readWithin(p, c.gate.PingTimeout)
 	}
@@ -35,7 +37,7 @@ func (c *livenessConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// readWithin reads. silent is true if nothing has come within limit.
+// readWithin reads into p. silent is true if nothing arrived within limit.
 func (c *livenessConn) readWithin(p []byte, limit time.Duration) (n int, silent bool, err error) {
 	for began := time.Since(c.start); ; {
 		if err := c.armDeadline(began, limit); err != nil {
@@ -45,17 +47,18 @@ func (c *livenessConn) readWithin(p []byte, limit time.Duration) (n int, silent 
 		if n > 0 || c.externalDeadline.Load() || !errors.Is(err, os.ErrDeadlineExceeded) {
 			return n, false, err
 		}
-		if due := c.readDeadline.Swap(0); due >= int64(began+limit) { // otherwise it was the deadline of an earlier read
+		if due := c.readDeadline.Swap(0); due >= int64(began+limit) { // otherwise the deadline was left over from an earlier read
 			return 0, true, err
 		}
 	}
 }
 
-// maxBytesWithoutPing is how much may be written without a ping, while nothing is read.
+// maxBytesWithoutPing is how much may be written, while nothing is read, before Write sends a ping.
 const maxBytesWithoutPing = 1 << 20
 
-// Write puts a ping between long runs of bytes. On a narrow link, the system may hold the bytes of many seconds, and a
-// single ping would wait behind all of them. The answers to these pings show that the bytes are moving.
+// Write inserts pings into a long sequence of writes. On a slow network the kernel may buffer many seconds
+// of data, and a single ping would wait behind all of it. The replies to the inserted pings show that the
+// data is moving.
 func (c *livenessConn) Write(p []byte) (int, error) {
 	if c.gate.PingTimeout > 0 && c.bytesSincePing.Add(int64(len(p))) >= maxBytesWithoutPing {
 		c.bytesSincePing.Store(0)
@@ -64,9 +67,9 @@ func (c *livenessConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// abort closes the socket. nats.go could not do this, because a writer that waits for the server may hold
-// the lock of nats.go. giveUp drops the bytes that the system could not send yet. Otherwise the system would
-// try for minutes, and if it succeeded, messages would arrive late, after those of the next connection.
+// abort closes the socket directly, because a blocked writer may be holding the lock that nats.go would
+// need to do so. It also discards unsent data. Otherwise the kernel would retry for minutes, and messages
+// could arrive after those of the next connection.
 func (c *livenessConn) abort() {
 	if tcp, ok := c.Conn.(*net.TCPConn); ok {
 		_ = tcp.SetLinger(0)
@@ -74,9 +77,10 @@ func (c *livenessConn) abort() {
 	_ = c.Conn.Close()
 }
 
-// armDeadline sets a deadline for a read that began at a time and may be silent for limit, unless nats.go or TLS
-// has set one. Setting a deadline takes long. So expect keeps the deadline of an earlier read, unless that
-// deadline would wake an idle process between two renewals. When it passes, readWithin sets a new one and goes on.
+// armDeadline sets the deadline for a read that started at began and may wait for limit, unless nats.go or
+// TLS has set its own. Setting a deadline is expensive, so an earlier read's deadline is kept as long as it
+// would not wake an idle process between two lease renewals. If that older deadline passes, readWithin sets
+// a new one and continues.
 func (c *livenessConn) armDeadline(began, limit time.Duration) error {
 	if c.gate.PingTimeout <= 0 || c.externalDeadline.Load() || c.readDeadline.Load() > int64(began+limit*7/8) {
 		return nil
@@ -85,7 +89,7 @@ func (c *livenessConn) armDeadline(began, limit time.Duration) error {
 	return c.Conn.SetReadDeadline(c.start.Add(began + limit))
 }
 
-// ping pings the server. It does not wait for the answer, because a writer may hold nats.go's lock.
+// ping pings the server in a new goroutine, because a blocked writer may be holding nats.go's lock.
 func (g *Gate) ping() {
 	nc := g.nc.Load()
 	if nc == nil {
@@ -93,7 +97,7 @@ func (g *Gate) ping() {
 	}
 	go func() {
 		if nc.IsConnected() {
-			_ = nc.FlushTimeout(g.PingTimeout) // the next read shows whether the server answers in time
+			_ = nc.FlushTimeout(g.PingTimeout) // the next read shows whether the server replied in time
 		}
 	}()
 }

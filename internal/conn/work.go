@@ -12,25 +12,26 @@ import (
 	"github.com/natsfabric/natsfabric/internal/errdefs"
 )
 
-// Scope is what a node does until it closes: its subscriptions and its goroutines. It is safe for concurrent use.
+// A Scope owns the subscriptions and goroutines that last until a node closes. It is safe for concurrent
+// use.
 type Scope struct {
 	Ctx    context.Context
 	Done   <-chan struct{} // Ctx.Done()
-	Cancel func()          // ends Ctx; to be called after Stop
+	Cancel func()          // cancels Ctx; call it after Stop
 
 	nc      *nats.Conn
 	stopped atomic.Bool
 	wg      sync.WaitGroup
 
-	dropped atomic.Uint64 // see count
+	dropped atomic.Uint64 // the last result of sumDropped
 
-	mu             sync.Mutex // guards the fields below, and the beginning of goroutines
+	mu             sync.Mutex // guards the fields below, and the start of goroutines
 	subs           []*nats.Subscription
-	droppedEarlier uint64 // messages that nats.go dropped on subscriptions that Unsubscribe has removed from subs
+	droppedEarlier uint64 // messages dropped on subscriptions that Unsubscribe has removed from subs
 }
 
-// NewScope returns the work of a node on nc. The work does not end with ctx: the caller must call Stop, Cancel
-// and Wait.
+// NewScope returns a scope for a node on nc. The scope does not end with ctx: the caller must call Stop,
+// Cancel and Wait.
 func NewScope(ctx context.Context, nc *nats.Conn) *Scope {
 	w := &Scope{nc: nc}
 	w.Ctx, w.Cancel = context.WithCancel(context.WithoutCancel(ctx))
@@ -49,14 +50,14 @@ func (s *Scope) Go(f func()) bool {
 	return true
 }
 
-// Subscribe calls f with every message to subject, one at a time. nats.go drops none of these messages and queues
-// them without a limit, so f must not wait for anybody.
+// Subscribe calls f with every message on subject, one at a time. nats.go queues these messages without a
+// limit and drops none, so f must not block.
 func (s *Scope) Subscribe(subject string, f nats.MsgHandler) (*nats.Subscription, error) {
 	return s.SubscribeOn(s.nc, subject, "", f, func() {})
 }
 
-// SubscribeOn does what Subscribe does, on nc. If group is not empty, the subscription is in that queue group. ended is
-// called after the last call of f.
+// SubscribeOn is like Subscribe, but subscribes on nc, and in a queue group unless group is empty. It calls
+// ended after the last call of f.
 func (s *Scope) SubscribeOn(nc *nats.Conn, subject, group string, f nats.MsgHandler, ended func()) (*nats.Subscription, error) {
 	return s.add(subject, func() (*nats.Subscription, error) {
 		sub, err := nc.QueueSubscribe(subject, group, f)
@@ -69,7 +70,7 @@ func (s *Scope) SubscribeOn(nc *nats.Conn, subject, group string, f nats.MsgHand
 			s.wg.Done()
 		})
 		sub.SetClosedHandler(func(string) { done() })
-		// If the connection is closed, so is sub, and nats.go may not have called the handler.
+		// If the connection is already closed, so is sub, and nats.go may never call the handler.
 		if err := sub.SetPendingLimits(-1, -1); err != nil {
 			done()
 			return nil, err
@@ -97,8 +98,9 @@ func (s *Scope) add(subject string, subscribe func() (*nats.Subscription, error)
 	return sub, nil
 }
 
-// Confirm waits until the server has processed the subscriptions on nc. Then it returns what refused returns: why the
-// server refused the one to subject. ctx must have a deadline.
+// Confirm waits until the server has processed all subscriptions on nc. It then calls refused to check
+// whether the server rejected the subscription to subject, and returns that result. ctx must have a
+// deadline.
 func (s *Scope) Confirm(ctx context.Context, nc *nats.Conn, subject string, refused func(context.Context, string) error) error {
 	if err := Online(nc); err != nil {
 		return err
@@ -124,7 +126,7 @@ func (s *Scope) Unsubscribe(sub *nats.Subscription) {
 	s.subs = slices.DeleteFunc(s.subs, func(other *nats.Subscription) bool { return other == sub })
 }
 
-// DrainChans ends the subscriptions that send to channels. Messages that the server has sent before still arrive.
+// DrainChans ends the channel subscriptions. Messages that the server has already sent are still delivered.
 func (s *Scope) DrainChans() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -138,7 +140,7 @@ func (s *Scope) DrainChans() {
 
 // Dropped returns how many messages nats.go has dropped because a channel was full.
 func (s *Scope) Dropped() uint64 {
-	if s.stopped.Load() { // Stop may hold w.mu until the server reads
+	if s.stopped.Load() { // Stop may hold s.mu for as long as the server does not read
 		return s.dropped.Load()
 	}
 	s.mu.Lock()
@@ -146,8 +148,8 @@ func (s *Scope) Dropped() uint64 {
 	return s.sumDropped()
 }
 
-// sumDropped returns what Dropped returns. It must be called before subscriptions end, because nats.go then forgets the
-// number. The caller holds w.mu.
+// sumDropped updates and returns the total of dropped messages. It must be called before subscriptions end,
+// because nats.go then discards their counts. The caller holds s.mu.
 func (s *Scope) sumDropped() uint64 {
 	sum := s.droppedEarlier
 	for _, sub := range s.subs {
@@ -174,7 +176,8 @@ func Drops(sub *nats.Subscription) uint64 {
 // Stopped reports whether Stop was called.
 func (s *Scope) Stopped() bool { return s.stopped.Load() }
 
-// Stop ends the subscriptions. From then on, nothing begins. Stop returns false if it was called before.
+// Stop ends the subscriptions, and prevents new subscriptions and goroutines. It returns false if it was
+// called before.
 func (s *Scope) Stop() (first bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -189,5 +192,5 @@ func (s *Scope) Stop() (first bool) {
 	return true
 }
 
-// Wait waits until the goroutines have ended, and the last messages were handled.
+// Wait waits until all goroutines and message handlers have returned.
 func (s *Scope) Wait() { s.wg.Wait() }

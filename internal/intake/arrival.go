@@ -10,52 +10,53 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// A Result says what the caller of Arrival.Next has to do.
+// A Result tells the caller of Arrival.Next what to do with the current item.
 type Result int
 
 const (
 	Message   Result = iota + 1 // put the item into the inbox
-	Reply                       // give the item to whoever awaits it
-	TooLarge                    // refuse the item: it is larger than all memory for items
-	Duplicate                   // count the item: it came before, and is dropped
-	Stray                       // count the publish: the link is over
-	Invalid                     // count the publish: it does not follow the wire protocol. Err may say why
+	Reply                       // pass the item to the call that waits for it
+	TooLarge                    // reject the item, which exceeds the whole memory budget
+	Duplicate                   // count the item, which was received before and is dropped
+	Stray                       // count the publish, whose link is closed
+	Invalid                     // count the publish, which violates the wire protocol; Err may say how
 )
 
-// An Arrival is one publish on a link while its items are taken in:
+// An Arrival iterates over the items of one NATS publish on a link:
 //
 //	for a := l.Read(t, m, now); a.Next(); {
-//		// do what a.Result says of a.Item
+//		// handle a.Item as a.Result says
 //	}
 //
-// The link is locked from Read until Next returns false. A caller that may block between two calls of Next
-// calls Pause first.
+// The link stays locked from Read until Next returns false. A caller that may block between two calls of
+// Next must call Pause first.
 type Arrival struct {
 	Result Result
-	// Item is the item that Result is about. One that came in parts is whole. It is valid until the next call.
+	// Item is the current item, reassembled if it came in parts. It is valid until the next call of Next.
 	Item wire.Item
-	// Reserved says that Item came in parts. Its memory is reserved until the caller calls Link.Free.
+	// Reserved means that Item's data counts against the memory budget until the caller calls Link.Free.
 	Reserved bool
-	// HoldsWindow says that the caller must call Link.Consumed when the program has taken the message.
+	// HoldsWindow means that Item counts against the link's window until the caller calls Link.Consumed,
+	// which it must do when the program has received the message.
 	HoldsWindow bool
 	Err         error
 
 	link   *Link
 	locked bool
-	seq    uint64           // number of the next item
-	single bool             // Item is the only item, and was not looked at
+	seq    uint64           // sequence number of the next item
+	single bool             // the publish has no frame, and Item is its only item
 	frame  wire.FrameReader // the items, unless single is set
-	done   bool             // the rest of the publish is not looked at
+	done   bool             // the remaining items are skipped
 }
 
-// Read begins to take in m, a publish on the link with the tag t.
+// Read starts to process m, a publish on the link. t is the tag of m.
 func (l *Link) Read(t wire.Tag, m *nats.Msg, now time.Time) Arrival {
 	a := Arrival{link: l, locked: true}
 	switch t.Kind {
 	case wire.KindLinked:
 		a.single, a.seq = true, t.Seq
 		a.Item = wire.Item{Kind: wire.KindSend, Type: t.Type, ID: t.ID, Header: m.Header, Data: m.Data}
-	case wire.KindPart: // without a frame: the tag says the rest
+	case wire.KindPart: // a part without a frame: its number and checksum are in the tag
 		a.single, a.seq = true, t.ID
 		a.Item = wire.Item{Kind: wire.KindPart, More: true, HasCRC: true, CRC: uint32(t.Seq - 1), Data: m.Data}
 		if t.Seq-1 != uint64(a.Item.CRC) {
@@ -78,8 +79,8 @@ func (a *Arrival) Pause() {
 	a.locked = false
 }
 
-// Next looks at the items until the caller has something to do. It returns false when there is nothing
-// more to do, and the link is then unlocked.
+// Next processes items until one needs action from the caller. When no items are left, it unlocks the link
+// and returns false.
 func (a *Arrival) Next() bool {
 	l := a.link
 	if !a.locked {
@@ -110,14 +111,14 @@ func (a *Arrival) Next() bool {
 	return false
 }
 
-// processItem decides about a.Item, which has the number seq. It returns false if the items that follow are not to
-// be looked at. The caller holds l.mu.
+// processItem sets a.Result for a.Item, whose sequence number is seq. It returns false if the remaining
+// items must be skipped. The caller holds l.mu.
 func (l *Link) processItem(a *Arrival, seq uint64) (more bool) {
 	it := &a.Item
 	size := it.Size()
 	verdict := l.win.Check(seq, size)
 	if verdict != window.Accept || !it.More {
-		l.ackDue = true // after a part that is not the last, the next part comes soon, and the sender is told then
+		l.ackDue = true // an intermediate part needs no ack of its own, because the next part follows soon
 	}
 	switch verdict {
 	case window.Duplicate:
@@ -156,8 +157,9 @@ func (l *Link) processItem(a *Arrival, seq uint64) (more bool) {
 	return true
 }
 
-// processLarge is judge for a large message that came whole. It takes reserved memory, as if it had come in parts. In the
-// window, a few such messages would stop their sender while the inbox is nearly empty.
+// processLarge is processItem for a large message that arrived in one piece. Like a message in parts, it is
+// charged to the memory budget instead of the window. Otherwise a few such messages would fill the window
+// and block their sender while the inbox is nearly empty.
 func (l *Link) processLarge(a *Arrival) (more bool) {
 	if !l.links.memory.reserve(int64(len(a.Item.Data)), l) {
 		l.win.Pause()
@@ -169,8 +171,8 @@ func (l *Link) processLarge(a *Arrival) (more bool) {
 	return true
 }
 
-// processPart is judge for a part of a message. A part counts for the window only until it is accepted, as there
-// is memory reserved for the whole message.
+// processPart is processItem for one part of a message. A part frees its share of the window as soon as it
+// is accepted, because memory for the whole message is already reserved.
 func (l *Link) processPart(a *Arrival) (more bool) {
 	size := a.Item.Size()
 	p, err := l.addPart(a)
@@ -183,7 +185,7 @@ func (l *Link) processPart(a *Arrival) (more bool) {
 		l.ackDue = true
 		a.Result, a.Err = Invalid, err
 		if errors.Is(err, errChecksum) {
-			return false // the part counts as lost, so the sender sends it again
+			return false // treat the part as lost, so that the sender retransmits it
 		}
 	}
 	l.win.Accepted(size)

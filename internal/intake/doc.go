@@ -1,19 +1,19 @@
-// Package intake is the receiving end of links: it decides what becomes of each message that comes
-// on one, joins messages that come in parts, keeps the bytes of streams until they are read, and
-// decides what the senders are told. Package publish has the sending end, window the bookkeeping
-// that both share.
+// Package intake is the receiving end of links. It orders and deduplicates the messages of each link,
+// reassembles messages that arrive in parts, buffers byte streams until they are read, and prepares the
+// acknowledgements. Package publish is the sending end, and package window has the flow control that both
+// share.
 //
-//	dispatcher  -- publish on a link --> Link.Read --> Arrival.Next: a message, an answer, a refusal
-//	program     -- took a message -----> Link.Consumed, Link.Free
-//	program     -- reads a stream -----> Stream.Read, Stream.Finish
-//	tellAll     <-- Links.Tells -------- Link.Word: the state that its sender is told
-//	keep        -- every 5 s ----------> Links.Expire
+//	a publish arrives        Link.Read, then Arrival.Next for each item
+//	the program receives     Link.Consumed or Link.Free
+//	the program reads bytes  Stream.Read, Stream.Finish
+//	an ack is due            the link appears in Links.Acks; Link.NextAck returns the ack
+//	every ExpireInterval     Links.Expire
 //
-// Package fabric calls this package, and nothing here calls back: a caller gets what came, one item after the
-// other, and puts it where it belongs. The package publishes nothing, reads no clock and starts no goroutine.
+// Package fabric makes all of these calls. This package has no callbacks, publishes nothing, reads no clock
+// and starts no goroutines.
 //
 // # Concurrency
 //
-// Everything may be called from any goroutine, but an Arrival belongs to one. Only Stream.Read waits. The order
-// of locks stands at courier in fabric/courier.go.
+// All types except Arrival are safe for concurrent use. Only Stream.Read blocks. The lock order is
+// documented in fabric/transport.go.
 package intake

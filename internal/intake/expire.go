@@ -18,17 +18,18 @@ func (s *Links) Senders() map[string]bool {
 	return pids
 }
 
-// ExpireDue reports whether it is time to call Expire. Expire does nothing before.
+// ExpireDue reports whether ExpireInterval has passed since Expire last ran. Until then, Expire does
+// nothing.
 func (s *Links) ExpireDue(now time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return now.Sub(s.lastExpire) >= ExpireInterval
 }
 
-// Expire ends the links whose message in parts does not continue, streams whose writer is silent, and links
-// that nobody uses. lives has the incarnations of those Senders that are in the view. While the node is not
-// connected, it hears nobody, and that time does not count. Expire returns the PIDs whose message in parts
-// was given up.
+// Expire closes links that are unused, links with a stalled message in parts, and streams whose writer has
+// gone silent. incarnations maps those Senders that are in the view to their incarnations. Time during
+// which the node is disconnected does not count, because it could not have received anything. Expire
+// returns the PIDs whose incomplete messages it dropped.
 func (s *Links) Expire(now time.Time, connected bool, incarnations map[string]uint64) (abandoned []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -36,14 +37,14 @@ func (s *Links) Expire(now time.Time, connected bool, incarnations map[string]ui
 	if since < ExpireInterval {
 		return nil
 	}
-	newest := make(map[string]time.Time) // when the sender's last used link for messages was used
+	newest := make(map[string]time.Time) // per sender, the latest activity on any of its message links
 	for _, l := range s.links {
 		l.mu.Lock()
 		switch {
 		case !connected:
 			l.lastActive = now
 		case since > 2*ExpireInterval && !s.lastExpire.IsZero():
-			l.lastActive = l.lastActive.Add(min(since-ExpireInterval, now.Sub(l.lastActive))) // this node did not run
+			l.lastActive = l.lastActive.Add(min(since-ExpireInterval, now.Sub(l.lastActive))) // this process was paused
 		}
 		if !l.isStream && l.lastActive.After(newest[l.From]) {
 			newest[l.From] = l.lastActive
@@ -67,22 +68,23 @@ func (s *Links) Expire(now time.Time, connected bool, incarnations map[string]ui
 	return abandoned
 }
 
-// shouldExpire decides whether the link is to end, and whether a message in parts ends with it. life is the sender's
-// incarnation; known says whether it is in the view. replaced says that the same PID has used another link
-// for messages later. The caller holds l.mu.
+// shouldExpire reports whether the link should be closed, and whether an incomplete message would be
+// dropped with it. known says whether the sender is in the view, and incarnation is its incarnation there.
+// replaced means that the same PID has since used another message link. The caller holds l.mu.
 func (l *Link) shouldExpire(now time.Time, incarnation uint64, known, replaced bool) (expire, unfinished bool) {
 	idle := now.Sub(l.lastActive)
 	if l.incarnation == 0 {
 		l.incarnation = incarnation
 	}
 	switch {
-	case l.isStream: // its writer shows every few seconds that it is there
+	case l.isStream: // a live writer sends a keepalive probe every few seconds
 		return idle > wire.LinkStallTimeout, false
 	case l.partial != nil && (idle > wire.LinkStallTimeout || idle > ExpireInterval && incarnation != l.incarnation):
 		return true, true
 	case idle <= wire.LinkIdleTimeout:
 		return false, false
 	}
-	// An idle link stays if its sender is in the view, has the same incarnation, and has used no other link since.
+	// An idle link is kept as long as the process that opened it is in the view and has not switched to
+	// another link.
 	return !known || incarnation != l.incarnation || replaced, false
 }

@@ -13,41 +13,41 @@ import (
 type Link struct {
 	Name  string
 	From  string // the sender's PID
-	Nonce string // of the sender's node
+	Nonce string // identifies the sender's node
 
 	links    *Links
 	isStream bool
-	resume   atomic.Bool // there is memory again for a message that was refused
+	resume   atomic.Bool // memory has been freed since a message was refused for lack of it
 
 	mu          sync.Mutex       // guards the fields below
-	win         *window.Receiver // nil if there is no such link, or it is over
-	stream      *Stream          // nil if the link is for messages, or over
-	fullyRead   bool             // the reader has closed the stream and had read all bytes that were announced
-	incarnation uint64           // the sender's incarnation, 0 until the sender was in the view
-	partial     *partialMsg      // the message that comes in parts
-	extraWindow int64            // the bytes by which the window was widened
-	ackDue      bool             // the sender is to be told the state
-	lastActive  time.Time        // when something last came
+	win         *window.Receiver // nil if the link was rejected or is closed
+	stream      *Stream          // nil for a message link, and once the link is closed
+	fullyRead   bool             // the reader closed the stream after reading all announced bytes
+	incarnation uint64           // the sender's incarnation; 0 until the sender appears in the view
+	partial     *partialMsg      // the message that is being reassembled, if any
+	extraWindow int64            // bytes that widen has added to the window
+	ackDue      bool             // the current publish needs an ack
+	lastActive  time.Time        // when the last publish arrived
 
-	ack pendingAck // guarded by Links.tellMu
+	ack pendingAck // guarded by Links.ackMu
 }
 
 func newLink(s *Links, from string, t wire.Tag) *Link {
 	return &Link{Name: t.Secret, From: from, Nonce: t.Nonce, links: s}
 }
 
-// hasPending reports whether some messages on the link are incomplete, or not taken by the program. The caller
-// holds l.mu.
+// hasPending reports whether the link has an incomplete message, or messages that the program has not
+// received. The caller holds l.mu.
 func (l *Link) hasPending() bool { return l.partial != nil || l.win.Waiting() > 0 }
 
-// Waiting returns how many messages the program has not taken.
+// Waiting returns the number of messages that the program has not received yet.
 func (l *Link) Waiting() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.win.Waiting()
 }
 
-// PartialSecret returns the secret of the message of which some parts have come. It is empty if there is none.
+// PartialSecret returns the secret of the message that is being reassembled, or "" if there is none.
 func (l *Link) PartialSecret() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -57,7 +57,7 @@ func (l *Link) PartialSecret() string {
 	return l.partial.item.Secret
 }
 
-// handleProbe takes in a probe: the sender asks for the state.
+// handleProbe queues an ack in reply to the sender's probe.
 func (l *Link) handleProbe(number uint64, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -68,8 +68,8 @@ func (l *Link) handleProbe(number uint64, now time.Time) {
 	l.queueAck()
 }
 
-// Consumed notes that the program took a message of the given size. It is for messages that came with
-// Arrival.Held.
+// Consumed frees window space after the program has received a message of the given size. It is for
+// messages that arrived with Arrival.HoldsWindow.
 func (l *Link) Consumed(size uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -78,27 +78,28 @@ func (l *Link) Consumed(size uint64) {
 	}
 }
 
-// Free notes that the program took a message of n bytes that came in parts.
+// Free returns n bytes to the memory budget after the program has received a message that arrived with
+// Arrival.Reserved.
 func (l *Link) Free(n int) { l.links.memory.free(int64(n)) }
 
-// A pendingAck is what the sender of a link is to be told next. Link.mu does not guard it, because that lock is
-// held for long while a large part is taken in. During that time the sender may be waiting for the
-// acknowledgement of the part before.
+// A pendingAck is the next acknowledgement to send on a link. It has its own lock, because Link.mu is held
+// for a long time while a large part is copied, and the sender may be waiting for the ack of the previous
+// part.
 type pendingAck struct {
 	queued     bool
 	linkExists bool
-	state      window.State // if isLink
+	state      window.State // valid if linkExists
 }
 
-// queueAck queues the link, so that its sender is soon told the state. The caller holds l.mu.
+// queueAck schedules an ack with the link's current state. The caller holds l.mu.
 func (l *Link) queueAck() {
 	if l.updateAck() {
 		l.links.Acks.Add(l)
 	}
 }
 
-// updateAck puts the link's state into the word. It returns false if an earlier word still waits to be told:
-// the new state then takes its place. The caller holds l.mu.
+// updateAck stores the link's current state in its pending ack. It returns false if an ack was already
+// queued, in which case the new state replaces the old one. The caller holds l.mu.
 func (l *Link) updateAck() (first bool) {
 	w := &l.ack
 	l.links.ackMu.Lock()
@@ -112,7 +113,7 @@ func (l *Link) updateAck() (first bool) {
 	return first
 }
 
-// NextAck returns what the sender is to be told now: the kind of the answer and its payload.
+// NextAck returns the kind and the payload of the ack to send now.
 func (l *Link) NextAck() (wire.Kind, []byte) {
 	if l.resume.Swap(false) {
 		l.mu.Lock()
@@ -125,7 +126,8 @@ func (l *Link) NextAck() (wire.Kind, []byte) {
 	return l.encodeAck()
 }
 
-// encodeAck returns the word as it is published. If refused messages may come again, only one word says so.
+// encodeAck encodes the pending ack and clears it. Only one ack carries the Resumed flag, so that the
+// sender retransmits once.
 func (l *Link) encodeAck() (k wire.Kind, data []byte) {
 	l.links.ackMu.Lock()
 	defer l.links.ackMu.Unlock()

@@ -10,50 +10,49 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// A Config says how much a node keeps for others.
+// A Config limits the memory that a node spends on incoming links.
 type Config struct {
-	Messages int   // how many messages the inbox holds
-	Bytes    int64 // how many bytes the inbox holds; messages in parts may take as many again
-	// Backpressure makes a message count for its link until the program has taken it. So a slow program
-	// slows its senders down, and no message is refused.
+	Messages int   // capacity of the inbox, in messages
+	Bytes    int64 // capacity of the inbox, in bytes; messages in parts have a separate budget of the same size
+	// Backpressure makes a message count against its link's window until the program has received it. A
+	// slow program then slows down its senders, and no message is rejected.
 	Backpressure bool
-	// MaxPayload is the size of the largest publish that the node's server takes.
+	// MaxPayload is the max_payload of the node's server.
 	MaxPayload int64
 }
 
-// Links are the links to one node.
+// Links is the set of all incoming links of one node.
 type Links struct {
-	// Acks has the links whose senders are to be told something: see Link.Word.
+	// Acks queues the links that have an ack to send: see Link.NextAck.
 	Acks *wake.Queue[*Link]
 
 	cfg     Config
 	memory  memoryBudget
 	pool    *bufferPool
-	widened atomic.Int64 // the bytes by which all windows were widened: see Link.widen
+	widened atomic.Int64 // total bytes that Link.widen has added to windows
 
 	mu          sync.Mutex       // guards the fields below
 	links       map[string]*Link // by name
 	closed      closedLinks
-	lastExpire  time.Time    // when Expire last looked
-	acceptQueue chan *Stream // streams that wait to be accepted; when it is full, more are refused
+	lastExpire  time.Time    // when Expire last ran
+	acceptQueue chan *Stream // streams that wait to be accepted; when it is full, new ones are rejected
 
-	ackMu sync.Mutex // guards Link.word
+	ackMu sync.Mutex // guards Link.ack
 }
 
-// Limits of what a node keeps for others.
+// These limits protect a node's memory from its peers.
 const (
-	// MaxLinks bounds the streams of one PID to this node. It also bounds the PID's links for messages,
-	// which are counted separately. A process uses one link for messages; former processes of the PID may
-	// have left others.
+	// MaxLinks limits the streams from one PID to this node and, separately, the PID's message links. A
+	// process uses one message link, but earlier processes with the same PID may have left others behind.
 	MaxLinks = 64
-	// MaxStreams bounds the streams that wait to be accepted.
+	// MaxStreams limits the streams that wait to be accepted.
 	MaxStreams = 64
 )
 
-// ExpireInterval is how often Expire looks for links that are over.
+// ExpireInterval is how often Expire checks for links to close.
 const ExpireInterval = 5 * time.Second
 
-// New returns the links of a node that has none yet.
+// New returns an empty set of links.
 func New(cfg Config) *Links {
 	return &Links{
 		cfg: cfg, memory: memoryBudget{limit: cfg.Bytes}, pool: newBufferPool(cfg.Bytes), links: make(map[string]*Link),
@@ -61,16 +60,17 @@ func New(cfg Config) *Links {
 	}
 }
 
-// Find returns the link for messages that t names. It returns nil if the process named from has no link of
-// that name: then the link is over, or its first probe has not come. Its sender will ask.
+// Find returns the message link that t names, or nil if the process named from has no such link. In that
+// case the link has been forgotten or its first probe was lost, and the sender will find out with its next
+// probe.
 func (s *Links) Find(from string, t wire.Tag) *Link {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.lookup(from, t, false)
 }
 
-// lookup returns the link that t names, even if the link is over. stream says whether it is the link of a
-// stream. named returns nil if the link is another sender's, or of the other sort. The caller holds s.mu.
+// lookup returns the link that t names, even if it is closed. It returns nil if the link belongs to another
+// sender, or if its type does not match stream. The caller holds s.mu.
 func (s *Links) lookup(from string, t wire.Tag, stream bool) *Link {
 	l := s.byName(t.Secret)
 	if l == nil || l.From != from || l.Nonce != t.Nonce || l.isStream != stream {
@@ -79,8 +79,7 @@ func (s *Links) lookup(from string, t wire.Tag, stream bool) *Link {
 	return l
 }
 
-// byName returns the link with a name, even if the link is over. It returns nil if there is none. The
-// caller holds s.mu.
+// byName returns the link with the given name, even if it is closed, or nil. The caller holds s.mu.
 func (s *Links) byName(name string) *Link {
 	if l := s.links[name]; l != nil {
 		return l
@@ -88,8 +87,8 @@ func (s *Links) byName(name string) *Link {
 	return s.closed.lookup(name)
 }
 
-// Probe takes in a probe of a link for messages. The first one begins the link. life is the
-// incarnation of the sender, 0 if it is in no view.
+// Probe handles a probe on a message link. The first probe opens the link. incarnation is the sender's, or
+// 0 if the sender is not in the view.
 func (s *Links) Probe(from string, t wire.Tag, incarnation uint64, now time.Time) {
 	s.mu.Lock()
 	l := s.lookup(from, t, false)
@@ -102,12 +101,12 @@ func (s *Links) Probe(from string, t wire.Tag, incarnation uint64, now time.Time
 	}
 }
 
-// openLink makes a link when its first probe comes. If the link cannot be made, begin returns nil, and the
-// sender is told that there is no such link. The caller holds s.mu.
+// openLink creates a link for its first probe. If it rejects the link, it queues a "no such link" reply and
+// returns nil. The caller holds s.mu.
 func (s *Links) openLink(from string, t wire.Tag, incarnation uint64) *Link {
 	l := newLink(s, from, t)
 	if t.ID != 1 || !s.makeRoomFor(from, false) {
-		s.Acks.Add(l) // it has no window: there is no such link
+		s.Acks.Add(l) // without a window, the ack says "no such link"
 		return nil
 	}
 	l.win, l.incarnation = window.NewReceiver(s.initialWindow(l)), incarnation
@@ -115,10 +114,10 @@ func (s *Links) openLink(from string, t wire.Tag, incarnation uint64) *Link {
 	return l
 }
 
-// makeRoomFor reports whether a PID may have another link, for messages or for a stream. If the PID has
-// MaxLinks links for messages, admit ends the one that was unused for the longest time. It spares links
-// with messages that the program has not taken. Below that limit, admit ends no link for a new one: the probe
-// of the new link may be late, and its sender may have ended. The caller holds s.mu.
+// makeRoomFor reports whether a PID may open another message link or stream. If the PID already has
+// MaxLinks message links, it evicts the least recently used one that has no pending messages. Below the
+// limit it evicts nothing, because the new link need not be the current one: its probe may be a late one
+// from a process that has exited. The caller holds s.mu.
 func (s *Links) makeRoomFor(from string, stream bool) bool {
 	var n int
 	var oldest *Link
@@ -143,11 +142,11 @@ func (s *Links) makeRoomFor(from string, stream bool) bool {
 	return true
 }
 
-// initialWindow returns the window of a new link: an equal share of what the inbox holds. Each stream has a
-// share, and so has each link with messages that the program has not taken. All other links of one PID
-// have one share together. The caller holds s.mu.
+// initialWindow returns the window of a new link, which is an equal share of the inbox's capacity. Each
+// stream counts as one share, and so does each link with pending messages. All other links of a PID count
+// as one share together. The caller holds s.mu.
 func (s *Links) initialWindow(newLink *Link) window.Grant {
-	// If mostGranted were lower, senders of small messages would have to stop and wait too often.
+	// With a lower maxGranted, senders of small messages would stall too often.
 	const mostGranted = 16_384
 	n := 1
 	counted := make(map[string]bool)
@@ -171,9 +170,8 @@ func (s *Links) initialWindow(newLink *Link) window.Grant {
 	}
 }
 
-// closeLink ends a link. If the sender goes on, it is told that there is no such link. If the link is a
-// stream that has come whole, the sender is told that again. If the stream has not come whole, its reader
-// gets err. The caller holds s.mu and l.mu.
+// closeLink closes l. If the sender continues, it gets "no such link", except that a completed stream
+// repeats its final ack. The reader of an incomplete stream gets err. The caller holds s.mu and l.mu.
 func (s *Links) closeLink(l *Link, err error) {
 	delete(s.links, l.Name)
 	s.closed.add(l)
@@ -182,16 +180,16 @@ func (s *Links) closeLink(l *Link, err error) {
 	if l.stream == nil || !l.stream.fail(err) {
 		l.win = nil
 	}
-	l.stream = nil // the reader keeps it, and can read the rest
+	l.stream = nil // the reader still has the stream, and can read what is buffered
 }
 
-// Len returns how many links lead to the node.
+// Len returns the number of open links.
 func (s *Links) Len() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.links)
 }
 
-// Reserved returns how many bytes are reserved for messages in parts: for those that are still coming,
-// and for those that the program has not taken.
+// Reserved returns the bytes that are reserved for messages in parts, both for incomplete ones and for
+// those that the program has not received yet.
 func (s *Links) Reserved() int64 { return s.memory.reserved() }

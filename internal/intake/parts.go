@@ -10,16 +10,16 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// A partialMsg is a message of which some parts have come.
+// A partialMsg is a message that is being reassembled from its parts.
 type partialMsg struct {
-	item       wire.Item // the first part; once there is memory for the whole message, Data has all that came
+	item       wire.Item // the first part; once the buffer is allocated, Data has everything received so far
 	total      int64
-	started    time.Time // when the first part came
-	parts      [][]byte  // the parts that came before there was memory
-	size       int64     // of the parts that came
-	crc        uint32    // of the parts that came
-	discard    bool      // the message was refused: its parts are dropped
-	prefaulted int       // how much of the memory the system has provided
+	started    time.Time // when the first part arrived
+	parts      [][]byte  // parts that arrived before the buffer was allocated
+	size       int64     // bytes received so far
+	crc        uint32    // checksum of the bytes received so far
+	discard    bool      // the message was rejected, so its parts are dropped
+	prefaulted int       // how much of the buffer is backed by physical memory
 }
 
 var (
@@ -27,8 +27,8 @@ var (
 	errChecksum = errors.New("checksum does not match")
 )
 
-// addPart takes in a.Item, a part of a message. With the last part it returns the message. The caller holds
-// l.mu.
+// addPart adds a.Item to the message that is being reassembled. It returns the message once it is complete.
+// The caller holds l.mu.
 func (l *Link) addPart(a *Arrival) (*partialMsg, error) {
 	it := &a.Item
 	if it.Kind != wire.KindPart {
@@ -38,9 +38,9 @@ func (l *Link) addPart(a *Arrival) (*partialMsg, error) {
 	}
 	p := l.partial
 	if p == nil {
-		return nil, nil // the part is of a message that was dropped
+		return nil, nil // the part belongs to a message that was dropped
 	}
-	if !it.More && !it.HasCRC { // its sender gave up
+	if !it.More && !it.HasCRC { // the sender aborted the message
 		l.dropPartial()
 		return nil, nil
 	}
@@ -67,22 +67,23 @@ func (l *Link) addPart(a *Arrival) (*partialMsg, error) {
 		l.dropPartial()
 		return nil, fmt.Errorf("%d of the %d bytes announced", p.size, p.total)
 	}
-	l.partial = nil // its memory is given back when the program takes it
+	l.partial = nil // its memory stays reserved until the program receives it
 	l.widen(p.total, l.lastActive.Sub(p.started))
 	return p, nil
 }
 
 const (
-	// minWidenRate is the rate, in bytes a second, from which on a window is widened. A sender that does not measure the
-	// rate fills all of the window, and the renewals of the lease wait behind that.
+	// minWidenRate is the transfer rate, in bytes per second, above which a window is widened. A sender
+	// that does not measure the rate fills the whole window, and on a slow network that would delay lease
+	// renewals.
 	minWidenRate = 20e6
-	// publishOverhead is the part of a publish that is left for all but the data.
+	// publishOverhead is the part of max_payload that is left for everything except the data.
 	publishOverhead = 16 << 10
 )
 
-// widen lets the sender publish further messages of this size whole, or in parts as large as the server takes, if the
-// message has come fast. That costs all three processes much less. All windows together are widened by half of the
-// inbox at most. The caller holds l.mu.
+// widen enlarges the window if a message of the given size arrived quickly. The sender can then publish
+// such messages whole, or in parts of up to max_payload, which is much cheaper for sender, server and
+// receiver. All windows together grow by at most half of the inbox. The caller holds l.mu.
 func (l *Link) widen(size int64, took time.Duration) {
 	s := l.links
 	more := 2*min(size+size/4, s.cfg.MaxPayload-publishOverhead, s.cfg.Bytes/4) - l.extraWindow
@@ -97,9 +98,9 @@ func (l *Link) widen(size int64, took time.Duration) {
 	l.win.Widen(uint64(more))
 }
 
-// beginPartial takes in the first part of a message. The caller holds l.mu.
+// beginPartial starts to reassemble a message from its first part. The caller holds l.mu.
 func (l *Link) beginPartial(a *Arrival) error {
-	l.dropPartial() // the sender gave up the message before
+	l.dropPartial() // the sender has abandoned any previous message
 	p := &partialMsg{item: a.Item, started: l.lastActive, total: int64(min(a.Item.Total, 1<<62))}
 	p.item.Data = nil
 	if p.total > l.links.memory.limit {
@@ -111,7 +112,7 @@ func (l *Link) beginPartial(a *Arrival) error {
 	return nil
 }
 
-// dropPartial drops the parts that came of an incomplete message. The caller holds l.mu.
+// dropPartial discards the incomplete message, if there is one. The caller holds l.mu.
 func (l *Link) dropPartial() {
 	if p := l.partial; p != nil {
 		l.partial = nil
@@ -121,9 +122,9 @@ func (l *Link) dropPartial() {
 	}
 }
 
-// add adds a part. The memory for the whole message is allocated when a quarter of it has come, so that
-// nobody gets memory by announcing a size. From then on each part is copied as it comes, while it is in the
-// processor's cache.
+// add appends a part. The buffer for the whole message is allocated only when a quarter of the message has
+// arrived, so that a sender cannot cause a large allocation just by announcing a size. From then on each
+// part is copied on arrival, while it is still in the CPU cache.
 func (p *partialMsg) add(part []byte, pool *bufferPool) {
 	if p.item.Data == nil {
 		if p.size < p.total/4 {
@@ -142,7 +143,7 @@ func (p *partialMsg) add(part []byte, pool *bufferPool) {
 	p.appendData(part)
 }
 
-// prefaultAhead is how much memory is made ready beyond what has come.
+// prefaultAhead is how many bytes beyond the received data are faulted in ahead of time.
 const prefaultAhead = 2 << 20
 
 func (p *partialMsg) appendData(part []byte) {
@@ -154,15 +155,15 @@ func (p *partialMsg) appendData(part []byte) {
 	p.item.Data = append(p.item.Data, part...)
 }
 
-// A memoryBudget bounds the bytes of messages in parts: of those that are still coming, and of those that wait
-// in the inbox. The memory for a whole message is reserved when its first part comes. So each message
-// that began can be completed.
+// A memoryBudget limits the bytes of messages in parts, both incomplete ones and those in the inbox. The
+// full size of a message is reserved when its first part arrives, so every message that was started can be
+// completed.
 type memoryBudget struct {
 	limit int64
 
 	mu      sync.Mutex // guards the fields below
 	used    int64
-	waiting []*Link // links that were refused memory
+	waiting []*Link // links whose reservation failed
 }
 
 func (m *memoryBudget) reserve(n int64, l *Link) bool {
@@ -176,15 +177,15 @@ func (m *memoryBudget) reserve(n int64, l *Link) bool {
 	return false
 }
 
-// reserved returns how much is in use.
+// reserved returns the bytes in use.
 func (m *memoryBudget) reserved() int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.used
 }
 
-// free gives n bytes back. The senders that wait for memory are then told that they may go on. free locks
-// no link, because its caller may have one locked.
+// free releases n bytes, and tells the senders that wait for memory to resume. It locks no link, because
+// the caller may hold a link's lock.
 func (m *memoryBudget) free(n int64) {
 	m.mu.Lock()
 	m.used -= n

@@ -6,16 +6,17 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// closedLinks are the links that are over, by name. A link must not begin again: messages that were
-// accepted on it would be accepted once more. So a link is remembered for at least wire.LinkIdle after
-// something last came on it. There are two generations. The older one is dropped as a whole, so that no
-// code has to look through the links.
+// closedLinks remembers closed links by name. A closed link must never be reopened, because its messages
+// would be accepted a second time. So each is remembered for at least wire.LinkIdleTimeout after the last
+// publish on it. Links are kept in two generations, and the older one is dropped as a whole, which avoids
+// scanning.
 type closedLinks struct {
 	young, old map[string]*Link
 	rotatedAt  time.Time
 }
 
-// maxClosedLinks bounds a generation. If more links end within wire.LinkIdle, the first are forgotten sooner.
+// maxClosedLinks limits one generation. If more links close within wire.LinkIdleTimeout, the oldest are
+// forgotten early.
 const maxClosedLinks = 16_384
 
 func (c *closedLinks) add(l *Link) {
@@ -25,7 +26,7 @@ func (c *closedLinks) add(l *Link) {
 	c.young[l.Name] = l
 }
 
-// lookup returns the link with a name, or nil. The link is then remembered as long as one that ends now.
+// lookup returns the link with the given name, or nil. It moves the link to the young generation.
 func (c *closedLinks) lookup(name string) *Link {
 	l := c.young[name]
 	if l == nil {
@@ -38,8 +39,8 @@ func (c *closedLinks) lookup(name string) *Link {
 
 func (c *closedLinks) rotate() { c.young, c.old = make(map[string]*Link), c.young }
 
-// expire forgets the older generation, if it is time. While the node is not connected, it hears nobody, and
-// that time does not count.
+// expire drops the older generation when its time is up. Time during which the node is disconnected does
+// not count, because it could not have received anything.
 func (c *closedLinks) expire(now time.Time, connected bool) {
 	switch {
 	case !connected:

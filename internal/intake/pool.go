@@ -8,29 +8,29 @@ import (
 	"unsafe"
 )
 
-// A bufferPool keeps the memory of large messages that nobody uses any more, for the next ones. New memory costs more
-// than copying the message: the system has to provide it, and the garbage collector runs more often.
+// A bufferPool recycles the buffers of large messages. Allocating a new buffer costs more than copying the
+// message, because of page faults and more frequent garbage collection.
 //
-// Programs give nothing back. When the garbage collector finds that nothing refers to the data of a message, a
-// finalizer puts the memory into the pool. So data that a program still has is never overwritten.
+// Programs do not return buffers explicitly. Instead, a finalizer puts a buffer into the pool once the
+// garbage collector finds no reference to it. So data that a program still holds is never overwritten.
 type bufferPool struct {
-	limit int // of the bytes in spare
+	limit int // maximum of freeBytes
 
 	mu           sync.Mutex // guards the fields below
-	free         [][]byte   // the oldest first
-	freeBytes    int        // the bytes in spare
-	lentBytes    int        // the bytes in use that have a finalizer
-	minFreeBytes int        // the fewest bytes in spare since trim was last called
+	free         [][]byte   // oldest first
+	freeBytes    int        // total capacity of the buffers in free
+	lentBytes    int        // total capacity of the buffers that are in use and have a finalizer
+	minFreeBytes int        // the lowest freeBytes since the last trim
 }
 
 const (
-	// minPooledSize is the size from which on memory is pooled. Below it, a finalizer costs more than it saves.
+	// minPooledSize is the smallest buffer that is pooled. Below it, a finalizer costs more than it saves.
 	minPooledSize = 512 << 10
-	// maxPooledBytes bounds the bytes in a pool.
+	// maxPooledBytes limits the free bytes in a pool.
 	maxPooledBytes = 32 << 20
-	// maxLentBytes bounds the bytes that have a finalizer. A program that keeps more has so much memory that the
-	// garbage collector seldom runs. maxLent also limits how much memory is lost if a finalizer of the
-	// program blocks all other finalizers.
+	// maxLentBytes limits the bytes that have a finalizer. A program that holds more has such a large heap
+	// that the garbage collector rarely runs anyway. The limit also caps the memory that leaks if one of
+	// the program's own finalizers blocks the finalizer goroutine.
 	maxLentBytes = 4 * maxPooledBytes
 )
 
@@ -38,8 +38,8 @@ func newBufferPool(limit int64) *bufferPool {
 	return &bufferPool{limit: int(min(limit, maxPooledBytes))}
 }
 
-// borrow returns an empty slice with room for n bytes, which are not cleared. used says that the memory was used
-// before, so that the system need not provide it.
+// borrow returns an empty slice with capacity n, whose memory is not zeroed. used means that the buffer is
+// recycled, so its pages are already mapped.
 func (p *bufferPool) borrow(n int) (b []byte, used bool) {
 	if !pooling || n < minPooledSize || n > p.limit {
 		return allocUncleared(n), false
@@ -53,10 +53,11 @@ func (p *bufferPool) borrow(n int) (b []byte, used bool) {
 		return b[:0:n], used
 	}
 	runtime.SetFinalizer(unsafe.SliceData(b), func(first *byte) { p.put(unsafe.Slice(first, size)[:0]) })
-	return b[:0:n], used // b ends at n, because the memory after n may have data of another message
+	return b[:0:n], used // capped at n, because the rest may hold data of an earlier message
 }
 
-// takeFree removes the newest spare memory that fits n bytes, and returns it. At most a fifth of it is left over.
+// takeFree removes and returns the newest free buffer that holds n bytes and wastes at most a fifth of its
+// capacity.
 func (p *bufferPool) takeFree(n int) (b []byte, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -69,7 +70,7 @@ func (p *bufferPool) takeFree(n int) (b []byte, ok bool) {
 	return nil, false
 }
 
-// countLent counts size bytes as lent, or returns false if there are too many.
+// countLent adds size to lentBytes, or returns false if that would exceed maxLentBytes.
 func (p *bufferPool) countLent(size int) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -80,26 +81,26 @@ func (p *bufferPool) countLent(size int) bool {
 	return true
 }
 
-// put takes back memory that was lent.
+// put returns a lent buffer to the pool.
 func (p *bufferPool) put(b []byte) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.lentBytes -= cap(b)
-	for p.freeBytes+cap(b) > p.limit { // the oldest may be of a size that does not come any more
+	for p.freeBytes+cap(b) > p.limit { // evict the oldest, whose size may no longer be in demand
 		p.remove(0)
 	}
 	p.free = append(p.free, b)
 	p.freeBytes += cap(b)
 }
 
-// remove removes a piece from spare. The caller holds q.mu.
+// remove removes free[i]. The caller holds p.mu.
 func (p *bufferPool) remove(i int) {
 	p.freeBytes -= cap(p.free[i])
 	p.minFreeBytes = min(p.minFreeBytes, p.freeBytes)
 	p.free = slices.Delete(p.free, i, i+1)
 }
 
-// trim gives back what was not needed since the last call.
+// trim releases the buffers that were not needed since the last call.
 func (p *bufferPool) trim() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -110,8 +111,8 @@ func (p *bufferPool) trim() {
 	p.minFreeBytes = p.freeBytes
 }
 
-// allocUncleared is make([]byte, 0, n) without the zeros. Writing the zeros would take as long as filling the
-// memory with data.
+// allocUncleared is make([]byte, 0, n) without zeroing the memory, which would take as long as filling it
+// with data.
 func allocUncleared(n int) []byte {
 	var b strings.Builder // no other code refers to its memory
 	b.Grow(n)

@@ -2,6 +2,6 @@
 
 package intake
 
-// pooling is off because the race detector does not know that the garbage collector has seen the last use of
-// the memory. It would report the next message as a race.
+// pooling is off under the race detector, which does not know that a finalizer runs after the last use of a
+// buffer. It would report the buffer's reuse as a race.
 const pooling = false

@@ -9,9 +9,9 @@ import (
 // madvPopulateWrite is Linux's MADV_POPULATE_WRITE, which package syscall does not have.
 const madvPopulateWrite = 23
 
-// populate asks the system to provide the memory of data at once. The content stays as it is. Otherwise
-// the first write to each page causes a page fault, and these faults take longer than everything else
-// that is done for a large message. A kernel before 5.14 refuses the call, and the page faults remain.
+// populate asks the kernel to map all pages of data in one call, without changing their content. Otherwise
+// the first write to each page causes a page fault, and those faults cost more than all other work on a
+// large message. Kernels before 5.14 reject the call, which is harmless.
 func populate(data []byte) {
 	page := uintptr(os.Getpagesize())
 	skip := -uintptr(unsafe.Pointer(unsafe.SliceData(data))) & (page - 1)

@@ -12,29 +12,29 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// A Stream is the reading end of a stream of bytes. Read and Finish may be called at the same time.
+// A Stream is the reading end of a byte stream. Read and Finish may be called concurrently.
 type Stream struct {
 	Link *Link
 	Name string
-	Size int64 // how many bytes were announced, -1 if that was not said
+	Size int64 // the announced size in bytes, or -1 if unknown
 
-	readable wake.Signal // Read should look again
+	readable wake.Signal // wakes Read when there is data or an error
 
 	// Link.mu guards the fields below.
-	read   int64    // bytes
-	parts  [][]byte // accepted and not read
-	crc    uint32   // of all that was accepted
-	err    error    // why nothing more comes; io.EOF is acknowledged when the reader closes
+	read   int64    // bytes read so far
+	parts  [][]byte // accepted, but not read yet
+	crc    uint32   // checksum of all accepted bytes
+	err    error    // why no more data will arrive; io.EOF is acknowledged only when the reader closes
 	closed bool     // the reader has closed the stream
 }
 
-// Streams returns the streams that wait to be accepted.
+// Streams returns the queue of streams that wait to be accepted.
 func (s *Links) Streams() <-chan *Stream { return s.acceptQueue }
 
-// FindStream returns the link of a stream, even if the link is over. The first probe begins the link, if
-// open says that the node takes new streams; greeting is the payload of that probe. If there is no such
-// link, FindStream returns nil, and the sender of a probe is told so. stray is true if something other
-// than a probe came on an unknown link.
+// FindStream returns the link of a stream, even if it is closed. The first probe opens the link, if open
+// says that the node accepts new streams; header is that probe's payload. If there is no such link,
+// FindStream returns nil, and a probe gets the reply "no such link". stray is true if something other than
+// a probe arrived on an unknown link.
 func (s *Links) FindStream(from string, t wire.Tag, header []byte, open bool) (l *Link, stray bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -48,7 +48,7 @@ func (s *Links) FindStream(from string, t wire.Tag, header []byte, open bool) (l
 	l.isStream = true
 	size, n := binary.Uvarint(header)
 	if t.ID != 1 || n <= 0 || len(header)-n > wire.MaxStreamName || !open || !s.makeRoomFor(from, true) {
-		s.Acks.Add(l) // it has no window: there is no such link
+		s.Acks.Add(l) // without a window, the ack says "no such link"
 		return nil, false
 	}
 	l.stream = &Stream{Link: l, Name: string(header[n:]), Size: int64(size) - 1, readable: wake.NewSignal()}
@@ -63,10 +63,10 @@ func (s *Links) FindStream(from string, t wire.Tag, header []byte, open bool) (l
 	return l, false
 }
 
-// HandleProbe takes in a probe of a link that FindStream returned.
+// HandleProbe handles a probe on a link that FindStream returned.
 func (l *Link) HandleProbe(t wire.Tag, now time.Time) { l.handleProbe(t.Seq, now) }
 
-// OpenStreams returns how many streams the program has not closed.
+// OpenStreams returns the number of streams that the program has not closed.
 func (s *Links) OpenStreams() (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -78,14 +78,14 @@ func (s *Links) OpenStreams() (n int) {
 	return n
 }
 
-// processStreamPart is judge for a part of a stream. The caller holds l.mu.
+// processStreamPart is processItem for a part of a stream. The caller holds l.mu.
 func (l *Link) processStreamPart(a *Arrival) (more bool) {
 	s, it := l.stream, &a.Item
-	if s == nil { // the link is over
+	if s == nil { // the link is closed
 		switch {
-		case !l.fullyRead: // the writer has sent the end again
+		case !l.fullyRead: // the writer retransmitted the end of the stream
 		case it.More || !it.HasCRC:
-			l.win = nil // there is more than was announced, or it was aborted
+			l.win = nil // more data than announced, or an abort
 		default:
 			l.win.Accepted(0)
 		}
@@ -98,13 +98,13 @@ func (l *Link) processStreamPart(a *Arrival) (more bool) {
 	crc := crc32.Update(s.crc, wire.Castagnoli, it.Data)
 	if it.HasCRC && crc != it.CRC {
 		a.Result, a.Err = Invalid, errChecksum
-		return false // as if the part had not come: it comes again
+		return false // treat the part as lost, so that the sender retransmits it
 	}
 	s.crc = crc
 	defer s.readable.Set()
 	if !it.More && it.HasCRC && (s.err == nil || s.err == io.EOF) {
 		s.err = io.EOF
-		l.win.Pause() // the writer waits until the reader closes the stream
+		l.win.Pause() // withhold the ack, so that the writer waits until the reader closes the stream
 		return false
 	}
 	l.win.Accepted(it.Size())
@@ -118,7 +118,8 @@ func (l *Link) processStreamPart(a *Arrival) (more bool) {
 	return true
 }
 
-// fail ends the stream with err. It returns true if the writer had ended it before. The caller holds Link.mu.
+// fail ends the stream with err, unless it has already ended, and reports whether it had. The caller holds
+// Link.mu.
 func (s *Stream) fail(err error) (ended bool) {
 	if ended = s.err != nil; !ended {
 		s.err = err
@@ -127,15 +128,15 @@ func (s *Stream) fail(err error) (ended bool) {
 	return ended
 }
 
-// Complete reports whether the writer has ended the stream and all of it has come.
+// Complete reports whether the writer has closed the stream and all of its data has arrived.
 func (s *Stream) Complete() bool {
 	s.Link.mu.Lock()
 	defer s.Link.mu.Unlock()
 	return s.err == io.EOF
 }
 
-// Read reads bytes that have come. If there are none, it waits. It returns errdefs.ErrClosed if the channel
-// closed is closed meanwhile.
+// Read reads buffered data, and blocks while there is none. It returns errdefs.ErrClosed if closed is
+// closed during the wait.
 func (s *Stream) Read(p []byte, closed <-chan struct{}) (int, error) {
 	if len(p) == 0 {
 		return 0, nil
@@ -153,7 +154,7 @@ func (s *Stream) Read(p []byte, closed <-chan struct{}) (int, error) {
 	}
 }
 
-// tryRead reads bytes that have come. wait is true if there are none, and more may come.
+// tryRead is a non-blocking Read. wait is true if no data is buffered but more may arrive.
 func (s *Stream) tryRead(p []byte) (n int, wait bool, err error) {
 	l := s.Link
 	l.mu.Lock()
@@ -175,9 +176,9 @@ func (s *Stream) tryRead(p []byte) (n int, wait bool, err error) {
 	return n, false, nil
 }
 
-// Finish ends the stream for its reader. abort says that the reader could not use what it has read. If
-// Finish returns true, the caller must at once tell the writer what Link.Word returns, because the
-// reader's node may leave now.
+// Finish closes the reading end. abort means that the reader could not use what it has read. If Finish
+// returns true, the caller must send Link.NextAck to the writer immediately, because the reader's node may
+// be about to leave.
 func (s *Stream) Finish(abort bool) (sendAck bool) {
 	l := s.Link
 	l.links.mu.Lock()
@@ -190,14 +191,14 @@ func (s *Stream) Finish(abort bool) (sendAck bool) {
 	s.closed = true
 	switch {
 	case s.err == io.EOF && !abort && len(s.parts) == 0:
-		l.win.Accepted(0) // the end, for which the writer waits
+		l.win.Accepted(0) // acknowledge the end of the stream, which the writer waits for
 	case s.err == nil && !abort && s.read == s.Size:
-		s.err, l.fullyRead = io.ErrClosedPipe, true // only the end is missing: judgeStream accepts it when it comes
+		s.err, l.fullyRead = io.ErrClosedPipe, true // only the end is missing: processStreamPart accepts it later
 	case s.err == nil, s.err == io.EOF:
-		s.err, l.win = io.ErrClosedPipe, nil // the writer is told that there is no such link
+		s.err, l.win = io.ErrClosedPipe, nil // the writer gets "no such link"
 	}
 	if l.links.links[l.Name] == l {
-		l.links.closeLink(l, s.err) // this keeps the window, because the stream has ended
+		l.links.closeLink(l, s.err) // keeps the window, because s.err is set
 	}
 	s.parts = nil
 	l.updateAck()

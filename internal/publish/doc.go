@@ -1,20 +1,21 @@
-// Package publish decides what a node sends, in which order, and in which frame. It has the sending end of
-// links, too; package intake has the receiving end, and window the bookkeeping that both share.
+// Package publish sends a node's messages. It keeps them in order, batches small ones into frames, and
+// buffers them while the connection is down. It is also the sending end of links, which deliver numbered
+// messages to one process exactly once. Package intake is the receiving end, and package window has the
+// flow control that both share.
 //
-//	Post       a message that may be lost: published at once, or queued (post.go)
-//	Link.Send  a message on a link, a numbered stream of messages to one process: cut into parts if it is
-//	           large (parts.go), numbered (link.go), and kept until it is acknowledged (kept.go)
-//	           The receiver's grant and the measured rate (window.Flight) bound what is under way.
-//	Run        publishes what is queued (run.go)
-//	emit       the only way to the connection (run.go)
+//	Post       publishes or queues a message that may be lost (post.go)
+//	Link.Send  splits a large message into parts (link_parts.go), numbers it (link.go), and keeps
+//	           it until it is acknowledged (link_retransmit.go)
+//	Run        publishes the queue (run.go)
+//	emit       writes a message to the connection (run.go)
 //
-// Package fabric calls this package. One goroutine of fabric calls Run. Another calls Link.Attend and
-// Publisher.Lapse when there is a token in Wake. The package imports nothing of fabric. It knows no member and
-// no view: its callers hand in what a view says, and find out what became of a receiver that is in doubt.
+// Package fabric calls Run in one goroutine. In another, it calls Link.Tick and Publisher.ExpireOffline,
+// periodically and when Wake fires. This package knows nothing about members and views: the caller passes
+// in what the view says, and investigates receivers that a link suspects to be gone.
 //
-// These decisions have no I/O and no clock, and are tested without a server: which messages share a frame
-// (queue.go), what waits for the connection and how long (shelf.go), when a link asks and when its receiver is
-// in doubt (silence.go), and what a broken connection may have lost (unflushed.go).
+// The following logic uses no I/O and no clock, and is tested without a server: batching (queue.go),
+// offline buffering (offline_buffer.go), probe timing (link_probe.go), and tracking what a broken
+// connection may have lost (flush_tracker.go).
 //
-// Everything may be called from any goroutine. The order of locks stands at courier in fabric/courier.go.
+// All exported methods are safe for concurrent use. The lock order is documented in fabric/transport.go.
 package publish

@@ -9,17 +9,18 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// A pendingMsg is a message on a link. If it is in parts, the first part, which names it, may be acknowledged
-// long before the last.
+// A pendingMsg identifies an unacknowledged message on a link. Messages in parts need such a record,
+// because only the first part identifies the message, and it may be acknowledged long before the last.
 type pendingMsg struct {
 	kind   wire.Kind
 	id     uint64
 	secret string
-	first  uint64 // number of the message, or of its first part
-	last   uint64 // of its last part; 0 until that is sent
+	first  uint64 // sequence number of the message, or of its first part
+	last   uint64 // sequence number of its last part; 0 until that has been sent
 }
 
-// handleAck handles a state that the receiver sent.
+// handleAck applies a state from the receiver. It releases the acknowledged packets, wakes blocked senders,
+// and retransmits if the state shows a loss.
 func (l *Link) handleAck(st window.State, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -57,7 +58,7 @@ func (l *Link) handleAck(st window.State, now time.Time) {
 	}
 }
 
-// retransmit publishes all kept parcels once more. The caller holds l.mu.
+// retransmit queues all unacknowledged packets again. The caller holds l.mu.
 func (l *Link) retransmit() {
 	pub := l.pub
 	pub.mu.Lock()
@@ -68,8 +69,8 @@ func (l *Link) retransmit() {
 	pub.wakeRun()
 }
 
-// unackedMessages returns the messages that are not acknowledged, in order. It leaves out a message in parts if not
-// all parts are sent: its sender gets the error from its own call. The caller holds l.mu.
+// unackedMessages returns the unacknowledged messages, in order. It omits a message whose parts are still
+// being sent, because that sender gets any error from its own call. The caller holds l.mu.
 func (l *Link) unackedMessages() []pendingMsg {
 	var pending []pendingMsg
 	for _, p := range l.unackedLarge {
@@ -79,7 +80,7 @@ func (l *Link) unackedMessages() []pendingMsg {
 	}
 	for _, p := range l.unacked {
 		if p.borrowed != nil {
-			continue // a part
+			continue // a part without a frame
 		}
 		r := wire.NewFrameReader(p.buf)
 		seq := p.lastSeq - uint64(p.n) + 1
@@ -93,7 +94,7 @@ func (l *Link) unackedMessages() []pendingMsg {
 	return pending
 }
 
-// handleBounce notes that nobody received a message or a probe of the link.
+// handleBounce records that a message or probe of the link had no subscriber.
 func (l *Link) handleBounce(k wire.Kind) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -104,13 +105,14 @@ func (l *Link) handleBounce(k wire.Kind) {
 	l.pub.links.wake.Set()
 }
 
-// mayHaveReceived reports whether the receiver may have received a message. If no probe reached it, no message did.
-// The caller holds l.mu.
+// mayHaveReceived reports whether any message may have reached the receiver. If every probe bounced, so did
+// every message. The caller holds l.mu.
 func (l *Link) mayHaveReceived() bool {
 	return l.responded || l.probesBounced < l.probesSent
 }
 
-// Unacknowledged returns how many messages are not acknowledged, without those whose senders await an answer.
+// Unacknowledged returns the number of unacknowledged messages, excluding those whose senders wait for a
+// reply.
 func (l *Link) Unacknowledged() (n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -122,8 +124,8 @@ func (l *Link) Unacknowledged() (n int) {
 	return n
 }
 
-// Acknowledged returns how many bytes the receiver has accepted. The acknowledgement of further bytes may still be on
-// its way.
+// Acknowledged returns the number of bytes that the receiver has acknowledged. It may have accepted more by
+// now.
 func (l *Link) Acknowledged() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()

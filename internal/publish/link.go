@@ -13,59 +13,61 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// A Link carries this node's messages to one process, each once and in order, as long as both live. It keeps
-// each message until it is acknowledged, and sends a message again when it is known to be lost
-// (internal/window). When the receiver is gone, or another process has its PID, the link fails, and so do all
-// messages that were under way. The next message begins another link.
+// A Link delivers this node's messages to one process, exactly once and in order, as long as both are
+// alive. It keeps each message until it is acknowledged, and retransmits when a loss is detected (see
+// package window). If the receiver is gone, or another process has taken its PID, the link fails together
+// with all messages in flight. The next message then opens a new link.
 type Link struct {
 	pub  *Publisher
 	dest *Dest
-	name string // a secret: whoever knows it may speak for the receiver
-	// streamHeader is the size and the name of a stream. Every probe of the stream carries it, so that a receiver
-	// that does not know the stream learns of it. It is nil on a link for messages.
+	name string // secret: anyone who knows it can send acks for the receiver
+	// streamHeader encodes the size and name of a byte stream, and is nil on a message link. Every probe
+	// carries it, so that the receiver learns of the stream even if the first probe is lost.
 	streamHeader []byte
-	openPacket   *packet // the parcel that may still grow; guarded by Publisher.mu
-	typicalSize  int     // usual size of parcels that no longer grow; guarded by Publisher.mu
+	openPacket   *packet // the queued packet that can take more messages; guarded by Publisher.mu
+	typicalSize  int     // size of recent packets, for preallocation; guarded by Publisher.mu
 
-	largeSem   chan struct{} // capacity 1: holds a token while a message in parts is under way
-	stopped    atomic.Bool   // the link failed or is about to: nothing is published on it any more
-	hasUnacked atomic.Bool   // something is not acknowledged; set with mu held
-	oversized  atomic.Bool   // a kept parcel is larger than the server takes now, and can never be published
-	// unconfirmed counts the publishes since the receiver was last heard. If the server forbids them, it reports each.
+	largeSem   chan struct{} // capacity 1: held while a message is being sent in parts
+	stopped    atomic.Bool   // the link has failed or is about to, and publishes nothing more
+	hasUnacked atomic.Bool   // !win.Idle(), for readers without mu; written with mu held
+	oversized  atomic.Bool   // an unacknowledged packet exceeds the current max_payload, and can never be published
+	// unconfirmed counts the publishes since the receiver's last ack. If permissions forbid them, the
+	// server reports one violation for each.
 	unconfirmed atomic.Int64
 
 	mu             sync.Mutex // guards the fields below
-	incarnation    uint64     // the receiver's incarnation; 0 until the receiver was in the view
+	incarnation    uint64     // the receiver's incarnation; 0 until the receiver appears in the view
 	win            *window.Sender
 	inflight       window.InflightLimit
-	maxGranted     uint64        // the most bytes that the receiver has granted beyond those that it has acknowledged
-	unacked        []*packet     // not acknowledged, in order
-	unackedLarge   []pendingMsg  // messages in parts that are not acknowledged, in order
-	progress       chan struct{} // closed, and made anew, when something was acknowledged or granted
-	waiters        int           // calls of send that wait for space
+	maxGranted     uint64        // the largest window that the receiver has advertised, in bytes
+	unacked        []*packet     // sent but not acknowledged, in order
+	unackedLarge   []pendingMsg  // unacknowledged messages in parts, in order
+	progress       chan struct{} // closed and replaced whenever an ack confirms or grants something new
+	waiters        int           // goroutines in awaitProgress
 	err            error         // why the link failed
-	retryOnNewLink bool          // messages that were not sent yet are to be sent on another link
-	started        bool          // a probe was sent
-	responded      bool          // the receiver has answered at least once
-	probesSent     int           // probes sent
-	probesBounced  int           // probes that nobody received
+	retryOnNewLink bool          // callers must send their unsent messages on a new link
+	started        bool          // the first probe has been sent
+	responded      bool          // the receiver has sent at least one ack
+	probesSent     int
+	probesBounced  int
 	timer          probeTimer
 }
 
-// ErrLinkReplaced says that a message was not sent, and that the caller must send it on another link.
+// ErrLinkReplaced means that a message was not sent, and that the caller must retry it on a new link.
 var ErrLinkReplaced = errors.New("the link was replaced")
 
 // To returns the receiver's PID.
 func (l *Link) To() string { return l.dest.PID }
 
-// IsStream reports whether the link is a stream's.
+// IsStream reports whether the link carries a byte stream.
 func (l *Link) IsStream() bool { return l.streamHeader != nil }
 
-// Write sends a part of a stream. It waits while the window is full.
+// Write sends one part of a stream. It blocks while the window is full.
 func (l *Link) Write(ctx context.Context, it *wire.Item) error { return l.send(ctx, it, nil, 0) }
 
-// send waits until the window has room, and sends an item. If it returns ErrRenewed, the item was not sent.
-// Until loan ends, the data of a part may be read from the sender's memory. patience is that of await.
+// send waits for space in the window, and sends an item. If it returns ErrLinkReplaced, the item was not
+// sent. If borrowed is not nil, the item's data may be read in place until borrowed is released. timeout is
+// as for awaitProgress.
 func (l *Link) send(ctx context.Context, it *wire.Item, borrowed *borrowedBuf, timeout time.Duration) error {
 	size := it.Size()
 	l.mu.Lock()
@@ -103,8 +105,7 @@ func (l *Link) send(ctx context.Context, it *wire.Item, borrowed *borrowedBuf, t
 	return nil
 }
 
-// publish hands the item with the number seq to the connection, or queues it in a parcel. The caller holds
-// l.mu.
+// publish publishes the item with sequence number seq, or queues it for Run. The caller holds l.mu.
 func (l *Link) publish(seq uint64, it *wire.Item, borrowed *borrowedBuf) {
 	pub := l.pub
 	pub.mu.Lock()
@@ -127,12 +128,12 @@ func (l *Link) publish(seq uint64, it *wire.Item, borrowed *borrowedBuf) {
 		pub.queue.push(p)
 		return
 	}
-	p.round = pub.queue.round - 1 // it does not grow
+	p.round = pub.queue.round - 1 // mark it as not queued, so that requeue accepts it
 	pub.publishLinked(p)
 	pub.queue.lastActive = time.Since(pub.start)
 }
 
-// newLinkPacket makes a parcel of one message of a link.
+// newLinkPacket returns a packet with one item of a link.
 func newLinkPacket(l *Link, seq uint64, it *wire.Item, borrowed *borrowedBuf) *packet {
 	p := &packet{dest: l.dest, n: 1, link: l, lastSeq: seq, size: it.Size()}
 	p.refs.Store(1)
@@ -149,7 +150,7 @@ func newLinkPacket(l *Link, seq uint64, it *wire.Item, borrowed *borrowedBuf) *p
 	return p
 }
 
-// sealOpenPacket ends the growth of the open parcel. The caller holds Publisher.mu.
+// sealOpenPacket stops adding messages to the link's open packet. The caller holds Publisher.mu.
 func (l *Link) sealOpenPacket() {
 	if l.openPacket != nil {
 		l.typicalSize = max(len(l.openPacket.buf), l.typicalSize/2)
@@ -157,13 +158,13 @@ func (l *Link) sealOpenPacket() {
 	}
 }
 
-// awaitProgress waits until the receiver has acknowledged or granted something, or the link has failed. If patience is not 0,
-// it waits for so long at most. The caller holds l.mu, and await releases it while it waits.
+// awaitProgress waits until the receiver acknowledges or grants something, or the link fails. A timeout of
+// 0 means no timeout. The caller holds l.mu, which is released during the wait.
 func (l *Link) awaitProgress(ctx context.Context, timeout time.Duration) error {
 	idle, space := l.idle(), l.progress
 	l.waiters++
 	if idle {
-		l.startProbeTimer() // the state that grants more may have been lost: the link has to ask
+		l.startProbeTimer() // the ack with a larger grant may have been lost, so keep probing
 	}
 	l.mu.Unlock()
 	var err error
@@ -181,7 +182,7 @@ func (l *Link) awaitProgress(ctx context.Context, timeout time.Duration) error {
 	return err
 }
 
-// awaitRoom is await for a caller that finds the window full.
+// awaitRoom is awaitProgress with an error that says that the window is full.
 func (l *Link) awaitRoom(ctx context.Context, timeout time.Duration) error {
 	err := l.awaitProgress(ctx, timeout)
 	if err != nil && err != errdefs.ErrClosed {
@@ -190,7 +191,7 @@ func (l *Link) awaitRoom(ctx context.Context, timeout time.Duration) error {
 	return err
 }
 
-// timeoutChan is time.After, but a patience of 0 has no end.
+// timeoutChan is time.After, except that a timeout of 0 never fires.
 func timeoutChan(timeout time.Duration) <-chan time.Time {
 	if timeout == 0 {
 		return nil
@@ -198,7 +199,8 @@ func timeoutChan(timeout time.Duration) <-chan time.Time {
 	return time.After(timeout)
 }
 
-// progressTimeout returns how long a call with ctx waits for a sign of progress, or 0 if the deadline of ctx bounds it.
+// progressTimeout returns how long a call may wait without progress. It returns 0, for no timeout, if ctx
+// has a deadline.
 func (pub *Publisher) progressTimeout(ctx context.Context) time.Duration {
 	if _, ok := ctx.Deadline(); ok {
 		return 0
@@ -206,18 +208,19 @@ func (pub *Publisher) progressTimeout(ctx context.Context) time.Duration {
 	return pub.cfg.Timeout
 }
 
-// idle reports whether the link waits for nothing from its receiver. The caller holds l.mu.
+// idle reports whether the link expects nothing from its receiver. The caller holds l.mu.
 func (l *Link) idle() bool {
 	return l.win.Idle() && l.waiters == 0
 }
 
-// startProbeTimer notes that the link waits for its receiver from now on. The caller holds l.mu.
+// startProbeTimer is called when an idle link starts to expect an ack. The caller holds l.mu.
 func (l *Link) startProbeTimer() {
 	l.timer = newProbeTimer(time.Now())
 	l.pub.links.wake.Set()
 }
 
-// sendProbe asks the receiver for its state. The probe follows everything that was sent. The caller holds l.mu.
+// sendProbe requests an ack. The probe is published after everything that was sent before, so the ack shows
+// what was lost. The caller holds l.mu.
 func (l *Link) sendProbe() {
 	if !l.beginPublish() {
 		return
@@ -232,14 +235,15 @@ func (l *Link) sendProbe() {
 	l.probesSent++
 }
 
-// HasRoom reports whether a message of a size can be sent without waiting.
+// HasRoom reports whether a message of the given size can be sent without blocking.
 func (l *Link) HasRoom(size uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.hasRoom(size)
 }
 
-// hasRoom is Room for a caller that holds l.mu. The end of a stream or a message has no bytes, and need not wait for others.
+// hasRoom is HasRoom for a caller that holds l.mu. The in-flight limit does not apply to empty items, such
+// as the end of a stream.
 func (l *Link) hasRoom(size uint64) bool {
 	return l.win.HasRoom(size) && (size == 0 || l.inflight.HasRoom())
 }

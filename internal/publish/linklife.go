@@ -9,23 +9,25 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// Tick does what is due for the link. life is the receiver's incarnation, 0 if the receiver is in no view. waits says
-// whether the link waits for its receiver. If it does not, the caller need call Attend only once in streamProbe. If
-// doubtful is true, the caller finds out what became of the receiver, and may end the link with Fail.
+// Tick runs the link's timers: it sends a probe if one is due, and retires the link if it is stale.
+// incarnation is the receiver's, or 0 if the receiver is not in the view.
+//
+// waits reports whether the link expects an ack. If not, one Tick per streamKeepaliveInterval is enough. If
+// suspect is true, the caller should check whether the receiver is gone, and then call Fail.
 func (l *Link) Tick(now time.Time, incarnation uint64) (waits, suspect bool, why Suspicion) {
 	if l.oversized.Load() {
 		l.fail(fmt.Errorf("%w: %w for the server now", errdefs.ErrUnknownOutcome, errdefs.ErrTooLarge), !l.IsStream())
 		return false, false, why
 	}
 	if !l.IsStream() && l.retireIfStale(incarnation, func() time.Time { return now }) {
-		l.pub.links.remove(l) // the next message begins another link
+		l.pub.links.remove(l) // the next message opens a new link
 		return false, false, why
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.err != nil || l.idle() {
 		if l.isOpenStream() && !now.Before(l.timer.due) {
-			l.timer.due = now.Add(streamKeepaliveInterval) // the reader must know that the writer is still there
+			l.timer.due = now.Add(streamKeepaliveInterval) // keepalive: the reader must know that the writer is still there
 			l.sendProbe()
 		}
 		return false, false, why
@@ -39,9 +41,9 @@ func (l *Link) Tick(now time.Time, incarnation uint64) (waits, suspect bool, why
 	return true, suspect, why
 }
 
-// retireIfStale ends a link that nobody uses, if another process has taken the receiver's PID, or if the receiver
-// may soon forget the link. It returns true if another link must take its place. It calls clock only if
-// nobody uses the link: replaced is called before each message, and reading the clock is slow.
+// retireIfStale closes an idle link if another process has taken the receiver's PID, or if the receiver may
+// soon forget the link. It returns true if a new link must replace this one. It runs before each message,
+// so it calls clock, which is slow, only for an idle link.
 func (l *Link) retireIfStale(incarnation uint64, clock func() time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -49,7 +51,7 @@ func (l *Link) retireIfStale(incarnation uint64, clock func() time.Time) bool {
 		return l.retryOnNewLink
 	}
 	if l.incarnation == 0 {
-		l.incarnation = incarnation // the link began before the receiver was in the view
+		l.incarnation = incarnation // the link was opened before the receiver appeared in the view
 	}
 	if !l.win.Idle() || l.waiters > 0 || len(l.largeSem) > 0 {
 		return false
@@ -63,17 +65,18 @@ func (l *Link) retireIfStale(incarnation uint64, clock func() time.Time) bool {
 	return true
 }
 
-// elapsed returns how much time has passed since then, including the time for which the machine was suspended: the
-// monotonic clock leaves that out, and the wall clock does not. If somebody sets the wall clock forward, passed returns
-// too much. Then an unused link is replaced early, which does no harm.
+// elapsed returns the time from then to now, including any time for which the machine was suspended. The
+// monotonic clock omits that time, so the wall clock is consulted too. If the wall clock is set forward,
+// the result is too large, and an idle link is replaced early, which is harmless.
 func elapsed(then, now time.Time) time.Duration {
 	return max(now.Sub(then), now.Round(0).Sub(then.Round(0)))
 }
 
-// isOpenStream reports whether the link has a stream that has begun and not ended. The caller holds l.mu.
+// isOpenStream reports whether the link carries a stream that has started and not failed. The caller holds
+// l.mu.
 func (l *Link) isOpenStream() bool { return l.err == nil && l.IsStream() && l.started }
 
-// probeNow makes the link ask at once, if it waits for its receiver. The writer of a stream shows that it is there.
+// probeNow sends a probe immediately if the link expects an ack or is an open stream.
 func (l *Link) probeNow(now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -83,13 +86,13 @@ func (l *Link) probeNow(now time.Time) {
 	}
 }
 
-// Fail ends the link. It tells Config.Failed of each message that was under way.
+// Fail closes the link with err, and calls Config.OnFailure for each unacknowledged message.
 func (l *Link) Fail(err error) { l.fail(err, false) }
 
-// fail does what Fail does. If renew is true, messages that were not sent go on another link.
+// fail implements Fail. If retryOnNewLink is true, blocked senders get ErrLinkReplaced instead of err.
 func (l *Link) fail(err error, retryOnNewLink bool) {
 	l.pub.links.detach(l)
-	defer l.pub.links.remove(l) // after the calls of Failed, because Publisher.Settled has to wait for them
+	defer l.pub.links.remove(l) // only after the calls of OnFailure, so that Publisher.AwaitAcked waits for them
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.err != nil {
@@ -99,9 +102,9 @@ func (l *Link) fail(err error, retryOnNewLink bool) {
 	l.stopped.Store(true)
 	close(l.progress)
 	if l.IsStream() {
-		return // its writer gets the error from its own call, and may ask how much was accepted
+		return // the writer gets the error from its own call, and may still call Acknowledged
 	}
-	for _, p := range l.unackedMessages() { // mu is held, so that Settled returns only after these calls
+	for _, p := range l.unackedMessages() { // with mu held, so that AwaitAcked returns only after these calls
 		l.pub.cfg.OnFailure(Failure{To: l.dest.PID, Kind: p.kind, ID: p.id, Secret: p.secret, Err: err})
 	}
 	l.unacked, l.unackedLarge = nil, nil
@@ -114,10 +117,10 @@ func (l *Link) Err() error {
 	return l.err
 }
 
-// AwaitAcked waits until everything that was sent before the call is acknowledged, or until the link has failed.
+// AwaitAcked waits until everything that was sent before the call is acknowledged, or until the link fails.
 func (l *Link) AwaitAcked(ctx context.Context) error { return l.awaitAcked(ctx, 0) }
 
-// awaitAcked is Settled with the patience of await.
+// awaitAcked is AwaitAcked with a timeout as for awaitProgress.
 func (l *Link) awaitAcked(ctx context.Context, timeout time.Duration) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -126,15 +129,15 @@ func (l *Link) awaitAcked(ctx context.Context, timeout time.Duration) error {
 			return fmt.Errorf("%s has not acknowledged everything: %w", l.dest.PID, err)
 		}
 	}
-	return nil // Config.Failed was told of each message that failed
+	return nil // if the link failed, Config.OnFailure has reported each message
 }
 
-// Remove removes a stream that has ended from the publisher.
+// Remove removes a finished stream from the publisher.
 func (l *Link) Remove() { l.pub.links.remove(l) }
 
-// Abandon aborts a stream, and returns at once. The reader is told as soon as the window has room, and then
-// the link ends. If that takes longer than wire.LinkStall, the reader is not told: it gives up because it
-// hears nothing.
+// Abandon aborts a stream without blocking. The abort is sent as soon as the window has space, and then the
+// link closes. If that takes longer than wire.LinkStallTimeout, the link closes anyway, and the reader
+// times out because the keepalives stop.
 func (l *Link) Abandon() {
 	l.mu.Lock()
 	known := l.started && l.err == nil
@@ -144,7 +147,7 @@ func (l *Link) Abandon() {
 		ctx, cancel := context.WithTimeout(l.pub.ctx, wire.LinkStallTimeout)
 		defer cancel()
 		if l.send(ctx, &wire.Item{Kind: wire.KindPart}, nil, 0) == nil {
-			_ = l.AwaitAcked(ctx) // nobody is there to be told
+			_ = l.AwaitAcked(ctx) // there is no caller to report an error to
 		}
 	}) {
 		l.Fail(errdefs.ErrStreamAborted)

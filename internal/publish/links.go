@@ -12,13 +12,13 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// linkTable are the sending ends of a node's links.
+// A linkTable holds a node's outgoing links.
 type linkTable struct {
-	wake wake.Signal // a link may have to be attended to soon
+	wake wake.Signal // a link needs a Tick soon
 
 	mu        sync.Mutex       // guards the fields below
-	bySubject map[string]*Link // for messages, by the subject of their destination
-	byName    map[string]*Link // those of streams as well
+	bySubject map[string]*Link // the current message link for each destination subject
+	byName    map[string]*Link // all links, including streams
 }
 
 func (table *linkTable) init() {
@@ -26,7 +26,7 @@ func (table *linkTable) init() {
 	table.bySubject, table.byName = make(map[string]*Link), make(map[string]*Link)
 }
 
-// detach makes the next message to the receiver of l go on another link.
+// detach makes the next message to l's receiver open a new link.
 func (table *linkTable) detach(l *Link) {
 	table.mu.Lock()
 	defer table.mu.Unlock()
@@ -36,7 +36,7 @@ func (table *linkTable) detach(l *Link) {
 	l.dest.link.CompareAndSwap(l, nil)
 }
 
-// remove removes l.
+// remove removes l from the table.
 func (table *linkTable) remove(l *Link) {
 	table.detach(l)
 	table.mu.Lock()
@@ -44,7 +44,7 @@ func (table *linkTable) remove(l *Link) {
 	delete(table.byName, l.name)
 }
 
-// lookup returns the link with a name to a process, or nil.
+// lookup returns the link with the given name and receiver, or nil.
 func (table *linkTable) lookup(name, to string) *Link {
 	table.mu.Lock()
 	defer table.mu.Unlock()
@@ -54,8 +54,8 @@ func (table *linkTable) lookup(name, to string) *Link {
 	return nil
 }
 
-// Wake returns a channel. A token in it means that the caller must call Link.Attend and Lapse sooner than
-// planned, because of a link or a message that waits for the connection.
+// Wake returns a channel that fires when the caller must call Link.Tick and ExpireOffline earlier than
+// planned.
 func (pub *Publisher) Wake() <-chan struct{} { return pub.links.wake }
 
 // Links returns all links.
@@ -70,8 +70,8 @@ func (pub *Publisher) Links() []*Link {
 	return all
 }
 
-// BusyLink returns the link for messages to d if something on it is not acknowledged. Otherwise it returns
-// nil. Link never replaces such a link, so its caller need not call Link. BusyLink takes no lock.
+// BusyLink is a lock-free fast path for Link. It returns the message link to d if that link has
+// unacknowledged messages, and nil otherwise. Such a link is never stale.
 func (pub *Publisher) BusyLink(d *Dest) *Link {
 	if l := d.link.Load(); l != nil && l.hasUnacked.Load() {
 		return l
@@ -79,9 +79,9 @@ func (pub *Publisher) BusyLink(d *Dest) *Link {
 	return nil
 }
 
-// Link returns the link for messages to d, or nil if there is none. life is the receiver's incarnation, 0 if
-// the receiver is in no view. A goroutine that uses the link may be waiting for the connection. Link then
-// waits for that goroutine, and holds no lock meanwhile that others need.
+// Link returns the message link to d, or nil if there is none. incarnation is the receiver's, or 0 if the
+// receiver is not in the view. Link may block on the link's lock, whose holder may be waiting for the
+// connection, but it holds no other lock meanwhile.
 func (pub *Publisher) Link(d *Dest, incarnation uint64) *Link {
 	for {
 		pub.links.mu.Lock()
@@ -94,7 +94,7 @@ func (pub *Publisher) Link(d *Dest, incarnation uint64) *Link {
 	}
 }
 
-// NewLink begins a link for messages to d, unless somebody else has just done so.
+// NewLink opens a message link to d, or returns the one that another goroutine has just opened.
 func (pub *Publisher) NewLink(d *Dest, incarnation uint64) (*Link, error) {
 	table := &pub.links
 	table.mu.Lock()
@@ -112,8 +112,7 @@ func (pub *Publisher) NewLink(d *Dest, incarnation uint64) (*Link, error) {
 	return l, nil
 }
 
-// NewStream begins the link of a stream to a process. The greeting tells the node of that process what the
-// stream is.
+// NewStream creates the link for a byte stream to a process. header describes the stream to the receiver.
 func (pub *Publisher) NewStream(to string, header []byte) *Link {
 	table := &pub.links
 	table.mu.Lock()
@@ -123,7 +122,7 @@ func (pub *Publisher) NewStream(to string, header []byte) *Link {
 	return l
 }
 
-// newLink makes a link. The caller holds links.mu.
+// newLink creates and registers a link. The caller holds links.mu.
 func (pub *Publisher) newLink(d *Dest) *Link {
 	l := &Link{
 		pub: pub, dest: d, name: wire.Random(wire.SecretLen), win: window.NewSender(wire.FirstGrant),
@@ -133,31 +132,30 @@ func (pub *Publisher) newLink(d *Dest) *Link {
 	return l
 }
 
-// HandleBounce notes that the server knew no receiver for a message or a probe with the tag t, which went on a
-// link.
+// HandleBounce handles the server's 503 for a link's message or probe with the tag t.
 func (pub *Publisher) HandleBounce(to string, t wire.Tag) {
 	if l := pub.links.lookup(t.Secret, to); l != nil {
 		l.handleBounce(t.Kind)
 	}
 }
 
-// HandleDenial notes that the server's permissions forbid to publish to subject, as err says. It ends the links whose
-// messages go there: Config.Failed is told of the messages under way. It returns how many publishes of these links
-// the server may report, the one included that it has just reported.
+// HandleDenial fails all links that publish to subject, because the server has reported the permission
+// violation err for it. Config.OnFailure is called for their unacknowledged messages. HandleDenial returns
+// how many violations these links may have caused, including the one just reported.
 func (pub *Publisher) HandleDenial(subject string, err error) (publishes int) {
 	for _, l := range pub.Links() {
 		if l.dest.Subject == subject {
 			l.stopped.Store(true)
 			publishes += int(l.unconfirmed.Swap(0))
-			pub.cfg.Go(func() { l.failDenied(err) }) // a sender that waits for the server may hold the lock of the link
+			pub.cfg.Go(func() { l.failDenied(err) }) // a sender that is blocked on the connection may hold the link's lock
 		}
 	}
 	return publishes
 }
 
-// beginPublish counts a publish on the link. It returns false if the link is over, and nothing may be published.
+// beginPublish counts a publish on the link. It returns false if the link has stopped and must not publish.
 func (l *Link) beginPublish() bool {
-	l.unconfirmed.Add(1) // first, so that Denied counts each publish that it does not prevent
+	l.unconfirmed.Add(1) // count first, so that HandleDenial counts every publish that it does not prevent
 	if l.stopped.Load() {
 		l.unconfirmed.Add(-1)
 		return false
@@ -165,8 +163,8 @@ func (l *Link) beginPublish() bool {
 	return true
 }
 
-// failDenied ends the link, because the server's permissions forbid to publish on it, as err says. Messages may have
-// arrived before the permissions changed.
+// failDenied fails the link with the permission violation err. If the receiver has ever responded, messages
+// may have arrived before the permissions changed, so their outcome is unknown.
 func (l *Link) failDenied(err error) {
 	l.mu.Lock()
 	responded := l.responded
@@ -177,11 +175,12 @@ func (l *Link) failDenied(err error) {
 	l.Fail(err)
 }
 
-// HandleLinkState handles what a receiver says about a link. It returns false if data is not valid.
+// HandleLinkState handles an ack or a "no such link" from a receiver. It returns false if data is
+// malformed.
 func (pub *Publisher) HandleLinkState(from string, t wire.Tag, data []byte) bool {
 	l := pub.links.lookup(t.Secret, from)
 	switch {
-	case l == nil: // the link is over
+	case l == nil: // the link is already closed
 		return true
 	case t.Kind == wire.KindNoLink && l.IsStream():
 		l.Fail(fmt.Errorf("%w: %s does not take it, or has aborted it", errdefs.ErrStreamAborted, from))
@@ -197,8 +196,8 @@ func (pub *Publisher) HandleLinkState(from string, t wire.Tag, data []byte) bool
 	return ok
 }
 
-// Reconnected has Run publish the messages that waited for the connection, and makes all links ask their
-// receivers at once. The caller calls it each time that nats.go has connected again.
+// Reconnected must be called after each reconnect. It makes Run publish the offline buffer, and makes all
+// active links probe immediately.
 func (pub *Publisher) Reconnected() {
 	pub.cfg.Go(pub.refreshMaxPayload)
 	pub.ExpireOffline(time.Now())
@@ -208,9 +207,9 @@ func (pub *Publisher) Reconnected() {
 	pub.links.wake.Set()
 }
 
-// AwaitAcked waits until the receivers of all messages on links have acknowledged them, or ctx ends. If ctx has no
-// deadline, it gives up after Config.Limit without progress. It does not wait for streams: closing a stream waits for
-// its reader, for as long as the reader takes.
+// AwaitAcked waits until all messages on links are acknowledged, or until ctx ends. If ctx has no deadline,
+// it fails after Config.Timeout without progress. It skips streams, because the end of a stream is
+// acknowledged only when the reader closes it, which may take arbitrarily long.
 func (pub *Publisher) AwaitAcked(ctx context.Context) error {
 	for _, l := range pub.Links() {
 		if l.IsStream() {

@@ -7,8 +7,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// These pools keep empty frames of links, because fresh memory for each frame costs more than copying the
-// data. A frame of largeFrames has room for a part of wire.MaxPart bytes and a head, or more.
+// These pools recycle the frame buffers of links, because allocating a buffer costs more than copying the
+// data. A buffer from largeFrames holds at least a part of wire.MaxPart bytes and its head.
 var (
 	smallFrames = sync.Pool{New: func() any { return newFrameBuffer(maxFrame) }}
 	largeFrames = sync.Pool{New: func() any { return newFrameBuffer(wire.MaxPart + 512) }}
@@ -19,11 +19,11 @@ func newFrameBuffer(n int) *[]byte {
 	return &b
 }
 
-// release notes that one of the readers of p's frame is done with the frame. p is a parcel of a link. After
-// the last reader, the frame is used again.
+// release drops one reference to a link packet's buffer. After the last one, the buffer returns to its
+// pool.
 func (p *packet) release() {
 	if p.refs.Add(-1) > 0 || p.buf == nil {
-		return // without a frame, data is the memory of the sender, who may be taking it back just now
+		return // without buf, data is the sender's memory, and borrowedBuf.release may be changing it right now
 	}
 	b := p.buf[:0]
 	p.buf, p.data = nil, nil
@@ -35,16 +35,16 @@ func (p *packet) release() {
 	}
 }
 
-// A borrowedBuf is the memory of a message in parts, until its sender has the last part under way. The parts are
-// published from this memory, without a frame. Copying them all would make sending take a thirtieth longer,
-// and need more memory.
+// A borrowedBuf tracks the packets that point into the sender's memory while a message is sent in parts.
+// These parts are published without a frame and without a copy, which saves memory and about 3 % of the
+// time.
 type borrowedBuf struct {
 	packets []*packet  // guarded by Link.mu
-	mu      sync.Mutex // held while the data of the parcels is read, or replaced
+	mu      sync.Mutex // held while the packets' data is read or replaced
 }
 
-// attach makes p read an item from the sender's memory, if the item is a large part and not the
-// last. Otherwise it returns false. x may be nil.
+// attach points p at the item's data if the item is a large part other than the last. Otherwise it returns
+// false. b may be nil.
 func (b *borrowedBuf) attach(p *packet, it *wire.Item) bool {
 	if b == nil || it.Kind != wire.KindPart || !it.More || len(it.Data) <= wire.MaxPart/2 {
 		return false
@@ -54,8 +54,8 @@ func (b *borrowedBuf) attach(p *packet, it *wire.Item) bool {
 	return true
 }
 
-// release gives the memory back: nobody reads it any more. It copies the parts that are not acknowledged, a
-// window at most, because they may have to be sent again.
+// release ends all use of the sender's memory. It copies the unacknowledged parts, which are at most one
+// window, because they may have to be retransmitted.
 func (b *borrowedBuf) release(l *Link) {
 	if len(b.packets) == 0 {
 		return
@@ -75,7 +75,7 @@ func (b *borrowedBuf) release(l *Link) {
 	b.packets = nil
 }
 
-// newFrame returns a frame of one item, which others may follow.
+// newFrame returns a frame with one item, to which more can be appended.
 func newFrame(it *wire.Item) []byte {
 	if len(it.Data) < maxFrame {
 		return wire.AppendItem(make([]byte, 0, len(it.Data)+64), it)

@@ -9,11 +9,12 @@ import (
 	"github.com/natsfabric/natsfabric/internal/errdefs"
 )
 
-// bufferOffline keeps p until the connection is back, if p may wait and there is room. The caller holds b.mu.
+// bufferOffline puts p into the offline buffer, and reports whether the buffer accepted it. The caller
+// holds pub.mu.
 func (pub *Publisher) bufferOffline(p *packet) bool {
 	buffered := pub.offline.put(p, time.Now())
 	if buffered {
-		pub.links.wake.Set() // so that package fabric calls Lapse in time
+		pub.links.wake.Set() // so that package fabric calls ExpireOffline in time
 	}
 	return buffered
 }
@@ -24,7 +25,8 @@ func (pub *Publisher) bufferAfterFailure(p *packet) bool {
 	return pub.bufferOffline(p)
 }
 
-// resumeIfConnected wakes Run if something waits for the connection, and the connection is back. The caller holds b.mu.
+// resumeIfConnected wakes Run if messages are buffered and the connection is back, and reports whether it
+// did. The caller holds pub.mu.
 func (pub *Publisher) resumeIfConnected() bool {
 	if pub.offline.empty() || !pub.nc.IsConnected() {
 		return false
@@ -33,8 +35,8 @@ func (pub *Publisher) resumeIfConnected() bool {
 	return true
 }
 
-// ExpireOffline gives up messages that have waited too long for the connection. If the connection is back, it has Run
-// publish the others. It reports whether any message still waits.
+// ExpireOffline fails the buffered messages whose TTL has passed. If the connection is back, it makes Run
+// publish the others. It reports whether any messages are still buffered.
 func (pub *Publisher) ExpireOffline(now time.Time) (waits bool) {
 	pub.mu.Lock()
 	expired := pub.offline.removeExpired(now)
@@ -54,14 +56,15 @@ func (pub *Publisher) reportExpired(expired []*packet) {
 	}
 }
 
-// Buffered returns how many messages wait for the connection.
+// Buffered returns the number of messages in the offline buffer.
 func (pub *Publisher) Buffered() int {
 	pub.mu.Lock()
 	defer pub.mu.Unlock()
 	return pub.offline.n
 }
 
-// disconnectedError returns the error of a message that is not sent because others wait for the connection.
+// disconnectedError returns the error for a message that cannot be sent because it would overtake buffered
+// ones.
 func (pub *Publisher) disconnectedError() error {
 	if pub.nc.IsClosed() {
 		return conn.WrapError(nats.ErrConnectionClosed)

@@ -10,25 +10,26 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// An Outgoing is a message on its way to the connection.
+// An Outgoing is a message to be published.
 type Outgoing struct {
 	Kind   wire.Kind
-	Nonce  string // of the process that an answer is for; otherwise empty
+	Nonce  string // for a reply, the nonce of the requesting node; otherwise empty
 	ID     uint64
 	Secret string // if Kind has one
-	Wait   uint64 // for how many ms the sender waits, if the receiver is to know
+	Wait   uint64 // the sender's timeout in ms, if the receiver should know it
 	Type   string
 	Header nats.Header
 	Data   []byte
-	TTL    time.Duration // how long the message may wait for the connection; if not positive, it does not wait
+	TTL    time.Duration // how long the message may stay in the offline buffer; if not positive, it is not buffered
 
-	seq   uint64 // on a link: the number of the message, or of the probe
+	seq   uint64 // on a link: the sequence number of the message or probe
 	crc   uint32 // for wire.KindPart: the checksum of the message so far
-	steps string // the steps between the ids, for wire.KindMulti
+	steps string // for wire.KindMulti: the encoded differences between the IDs
 }
 
-// canShareFrame reports whether o may be one of several messages in a frame to d. A request without a known receiver
-// may not: each such request gets a receiver of its own. Plain NATS clients read no frames.
+// canShareFrame reports whether o may be batched with other messages to d. A request to a service may not,
+// because the server must pick a receiver for each one. Nor may a message to plain NATS clients, which
+// cannot parse frames.
 func (o *Outgoing) canShareFrame(d *Dest) bool {
 	return len(o.Header) == 0 && d.PID != wire.External && (!o.Kind.HasSecret() || o.Kind.AwaitsReply() && d.IsUnicast() || o.Kind.IsReply())
 }
@@ -40,7 +41,7 @@ func (o *Outgoing) item() *wire.Item {
 	return &wire.Item{Kind: o.Kind, Type: o.Type, ID: o.ID, Secret: o.Secret, Wait: o.Wait, Data: o.Data}
 }
 
-// CloneHeader returns a copy that shares nothing with h.
+// CloneHeader returns a deep copy of h.
 func CloneHeader(h nats.Header) nats.Header {
 	if len(h) == 0 {
 		return nil
@@ -52,10 +53,11 @@ func CloneHeader(h nats.Header) nats.Header {
 	return h
 }
 
-// A Failure is a message that was accepted, and could not be published or was not acknowledged.
+// A Failure describes a message that was accepted for sending, but then could not be published or was not
+// acknowledged.
 type Failure struct {
 	To     string
-	Kind   wire.Kind // wire.KindFrame: all messages of the frame that Secret names
+	Kind   wire.Kind // wire.KindFrame stands for all messages of the frame that Secret identifies
 	ID     uint64
 	Secret string // if Kind has one
 	Err    error

@@ -10,12 +10,12 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// A message too large for one publish goes over a link in parts. Each part has the checksum of the message so
-// far, so that the last part has that of the whole message. The link sees to it that the parts come in order
-// and none is missing, and its window bounds how many are under way.
+// A message that is too large for one publish is sent over a link in parts. Each part carries the checksum
+// of the message up to its end, so the last part has the checksum of the whole. The link guarantees that
+// all parts arrive in order, and its window limits how many are in flight.
 
-// Send sends o, in parts if it is large. It waits while the window is full. If it returns ErrRenewed, the
-// caller must send o on another link.
+// Send sends o, in parts if it is large. It blocks while the window is full. If it returns ErrLinkReplaced,
+// the caller must retry on a new link.
 func (l *Link) Send(ctx context.Context, o *Outgoing) error {
 	head := int(wire.HeaderLen(o.Header))
 	if !l.pub.FitsOnePart(head) {
@@ -28,8 +28,9 @@ func (l *Link) Send(ctx context.Context, o *Outgoing) error {
 	return l.send(ctx, &it, nil, 0)
 }
 
-// sendParts sends a large item: in parts, or whole if one part takes it. It returns when the last part is under way. If the item is a request and
-// ctx has no deadline, it gives up after Config.Limit without progress.
+// sendParts sends a large item in parts, or whole if the window allows a part of that size. It returns when
+// the last part is in flight. If the item awaits a reply and ctx has no deadline, it fails after
+// Config.Timeout without progress.
 func (l *Link) sendParts(ctx context.Context, it *wire.Item) error {
 	var timeout time.Duration
 	if it.Kind.AwaitsReply() {
@@ -66,9 +67,10 @@ func (l *Link) sendParts(ctx context.Context, it *wire.Item) error {
 	}
 }
 
-// partSize returns the size of the next part of a message of a kind, of which left bytes remain. The part is larger than
-// usual if the receiver has widened the window for that, if the path is fast, and if nothing else waits: no other
-// message for the window, and no other call for an answer. partSize then waits until the window has room.
+// partSize returns the size of the next part of a message that has left bytes remaining. It exceeds the
+// usual size only if the receiver has widened the window, the network is fast, and a large part would delay
+// nobody: no other sender waits for the window, and no other call waits for a reply. In that case partSize
+// waits until the window has space for the part.
 func (l *Link) partSize(ctx context.Context, kind wire.Kind, left int, timeout time.Duration) (int, error) {
 	typical, maxSize := l.pub.PartSize(), uint64(max(l.pub.MaxPayload()-minPart, 0))
 	own := 0
@@ -92,8 +94,8 @@ func (l *Link) partSize(ctx context.Context, kind wire.Kind, left int, timeout t
 	}
 }
 
-// acquireLarge waits until no other message in parts is under way, because a part does not say to which message it belongs. If
-// it returns nil, the caller must take the token out of l.large when it is done. patience is that of await.
+// acquireLarge acquires l.largeSem, which the caller must release. Only one message at a time can be sent
+// in parts, because a part does not say which message it belongs to. timeout is as for awaitProgress.
 func (l *Link) acquireLarge(ctx context.Context, timeout time.Duration) error {
 	for {
 		before := l.Acknowledged()
@@ -112,8 +114,8 @@ func (l *Link) acquireLarge(ctx context.Context, timeout time.Duration) error {
 	}
 }
 
-// abortParts has the receiver told that no more parts of a message come. It returns the link's error or, if the
-// link has not failed, err.
+// abortParts abandons the message that is being sent in parts, and notifies the receiver in the background.
+// It returns the link's error if the link has failed, and err otherwise.
 func (l *Link) abortParts(err error) error {
 	l.mu.Lock()
 	failed := l.err
@@ -128,11 +130,11 @@ func (l *Link) abortParts(err error) error {
 	return err
 }
 
-// sendAbortPart tells the receiver that no more parts of the message come, as soon as the window has room. The
-// next message in parts also tells it, and may be faster.
+// sendAbortPart tells the receiver to drop the incomplete message, as soon as the window has space. The
+// next message in parts has the same effect, and may get there first.
 func (l *Link) sendAbortPart() {
 	if l.acquireLarge(l.pub.ctx, 0) == nil {
-		_ = l.send(l.pub.ctx, &wire.Item{Kind: wire.KindPart}, nil, 0) // if the link has failed, there is nothing to end
+		_ = l.send(l.pub.ctx, &wire.Item{Kind: wire.KindPart}, nil, 0) // if the link has failed, there is nothing to abort
 		<-l.largeSem
 	}
 }

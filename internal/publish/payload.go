@@ -6,19 +6,18 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// MaxPayload returns the size of the largest publish that the server takes. If a publish is larger, the
-// server closes the connection for good. On a new connection, the server tells the limit of the account or
-// user so late that something may have been published before. Until then, the limit of the last connection
-// holds.
+// MaxPayload returns the size of the largest publish that the server accepts. Exceeding it makes the server
+// close the connection permanently. After a reconnect, the server announces the account's or user's limit
+// only after publishing has resumed, so the previous connection's limit applies until then.
 func (pub *Publisher) MaxPayload() int64 { return min(pub.maxPayload.Load(), pub.nc.MaxPayload()) }
 
-// refreshMaxPayload updates the limit that MaxPayload returns, after the connection was replaced.
+// refreshMaxPayload updates MaxPayload after a reconnect.
 func (pub *Publisher) refreshMaxPayload() {
 	number := pub.nc.Stats().Reconnects
 	ctx, cancel := context.WithTimeout(pub.ctx, pub.cfg.Timeout)
 	defer cancel()
 	if err := pub.nc.FlushWithContext(ctx); err != nil {
-		return // there will be another connection, or the limit stays
+		return // keep the old limit; the next reconnect tries again
 	}
 	if limit := pub.nc.MaxPayload(); pub.nc.Stats().Reconnects == number {
 		pub.maxPayload.Store(limit)
@@ -28,15 +27,15 @@ func (pub *Publisher) refreshMaxPayload() {
 const (
 	// minPart bytes fit in one publish on every server that a fabric works with.
 	minPart = 4 << 10
-	// MinPayload is the smallest max_payload that a fabric works with. A frame of small messages fits.
+	// MinPayload is the smallest max_payload that a fabric supports. It holds a frame of small messages.
 	MinPayload = 16 << 10
 )
 
-// PartSize returns the size of the parts of a large message.
+// PartSize returns the usual size of the parts of a large message.
 func (pub *Publisher) PartSize() int {
 	limit := int(pub.MaxPayload())
 	return max(min(wire.MaxPart, limit-limit/4), minPart)
 }
 
-// FitsOnePart reports whether n bytes go in one part.
+// FitsOnePart reports whether n bytes can be sent without splitting them.
 func (pub *Publisher) FitsOnePart(n int) bool { return n <= minPart || n <= pub.PartSize() }

@@ -8,12 +8,12 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// maxQueuedBytes bounds the bytes that wait for Run. When there are more, senders wait as well. A longer queue
-// would not be faster, because its memory would not be in the processor's cache.
+// maxQueuedBytes limits the queue for Run; above it, senders block. A longer queue would not be faster,
+// because it would not fit in the CPU cache.
 const maxQueuedBytes = 256 << 10
 
-// Post hands o to the connection, or queues it for Run. If a queued message cannot be published,
-// Config.Failed is told.
+// Post publishes o, or queues it for Run. If a queued message cannot be published later, Config.OnFailure
+// is called.
 func (pub *Publisher) Post(d *Dest, o *Outgoing) error {
 	if pub.cfg.NoBatch && o.TTL <= 0 && !pub.offline.active.Load() {
 		return pub.emit(d, o)
@@ -25,7 +25,7 @@ func (pub *Publisher) Post(d *Dest, o *Outgoing) error {
 		pub.enqueue(d, o, framed)
 		return nil
 	}
-	if !pub.offline.empty() { // o must not overtake the messages that wait for the connection
+	if !pub.offline.empty() { // o must not overtake the buffered messages
 		if pub.bufferOffline(newPacket(d, o)) {
 			return nil
 		}
@@ -53,8 +53,8 @@ func (pub *Publisher) enqueue(d *Dest, o *Outgoing, framed bool) {
 	pub.queue.push(p)
 }
 
-// registerInFrame notes that o is in p as well, so that the sender of o also learns what became of the publish. It returns false
-// if p cannot take o.
+// registerInFrame records that o joins p's frame, so that o's sender is notified if the publish fails. It
+// returns false if p cannot take o.
 func (pub *Publisher) registerInFrame(p *packet, o *Outgoing) bool {
 	switch {
 	case o.Kind.AwaitsReply():
@@ -66,8 +66,9 @@ func (pub *Publisher) registerInFrame(p *packet, o *Outgoing) bool {
 	return p.ids.Add(o.ID)
 }
 
-// mustQueue reports whether a message is queued, and not published by its sender. canShare says that others
-// may share its frame. While too much is queued, mustQueue waits. The caller holds b.mu.
+// mustQueue reports whether a message must be queued for Run instead of being published by its sender.
+// canShare says whether the message could be batched. mustQueue blocks while the queue is full. The caller
+// holds pub.mu.
 func (pub *Publisher) mustQueue(canShare bool) bool {
 	for pub.queue.bytes > maxQueuedBytes && !pub.closed {
 		pub.queueSpace.Wait()
@@ -75,7 +76,7 @@ func (pub *Publisher) mustQueue(canShare bool) bool {
 	if pub.busy {
 		return true
 	}
-	// The clock is not read again after the publish, because reading it takes long on some machines.
+	// The clock is read only here, and not again after the publish, because that is slow on some machines.
 	burst := pub.queue.inBurst(time.Since(pub.start))
 	if !canShare || pub.failing.Load() || !burst || pub.closed {
 		return false // once the node has closed, Run may have returned
@@ -84,21 +85,21 @@ func (pub *Publisher) mustQueue(canShare bool) bool {
 	return true
 }
 
-// wakeRun wakes Run. The caller holds b.mu.
+// wakeRun hands publishing over to Run. The caller holds pub.mu.
 func (pub *Publisher) wakeRun() {
 	if !pub.busy {
 		pub.busy = true
-		pub.wake <- struct{}{} // never waits: there is one token for each time busy is set
+		pub.wake <- struct{}{} // never blocks: there is one send for each time that busy is set
 	}
 }
 
-// publishAfterQueued publishes o to d when everything that is queued now has been published.
+// publishAfterQueued publishes o to d after everything that is queued now.
 func (pub *Publisher) publishAfterQueued(d *Dest, o Outgoing) error {
 	pub.mu.Lock()
 	defer pub.mu.Unlock()
 	if !pub.busy && !pub.resumeIfConnected() {
 		if !pub.offline.empty() && o.Kind == wire.KindFlush {
-			return pub.disconnectedError() // a marker must not overtake messages that wait
+			return pub.disconnectedError() // a marker must not overtake the buffered messages
 		}
 		return pub.emit(d, &o)
 	}
@@ -106,7 +107,7 @@ func (pub *Publisher) publishAfterQueued(d *Dest, o Outgoing) error {
 	return nil
 }
 
-// PublishMarker publishes a flush marker behind everything that was sent.
+// PublishMarker publishes a flush marker after everything that was sent so far.
 func (pub *Publisher) PublishMarker(id uint64, secret string) error {
 	return pub.publishAfterQueued(pub.flushDest, Outgoing{Kind: wire.KindFlush, ID: id, Secret: secret})
 }

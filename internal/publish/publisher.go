@@ -15,37 +15,39 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// A Config says for whom a Publisher publishes.
+// A Config configures a Publisher.
 type Config struct {
 	NC              *nats.Conn
 	Subjects        wire.Subjects
-	PID             string        // of the node
-	Nonce           string        // of the node
-	NoBatch         bool          // each message is published by itself
-	OfflineMessages int           // how many may wait for the connection
-	OfflineBytes    int64         // how much may wait for the connection
-	Timeout         time.Duration // bounds each single wait of a call whose context has no deadline
-	Calls           *call.Table   // the calls that wait for answers to what is published
+	PID             string        // the node's PID
+	Nonce           string        // the node's nonce
+	NoBatch         bool          // publish each message separately
+	OfflineMessages int           // capacity of the offline buffer, in messages
+	OfflineBytes    int64         // capacity of the offline buffer, in bytes
+	Timeout         time.Duration // limits each wait of a call whose context has no deadline
+	Calls           *call.Table   // the outstanding requests
 	Logger          *slog.Logger
 	// Go runs f in a goroutine that the node waits for. It returns false if the node has closed.
 	Go func(f func()) bool
-	// IsNonMember reports whether a PID is no member. It may be a plain NATS client, which reads no frames. Stranger is
-	// called with locks held, and must not wait. It may be nil.
+	// IsNonMember reports whether a PID is absent from the view. Such a receiver may be a plain NATS
+	// client, which cannot parse frames. The function is called with locks held, and must not block. It may
+	// be nil.
 	IsNonMember func(pid string) bool
-	// OnFailure is told of each message that was accepted and failed later. It is called with locks held, and
-	// must neither wait nor call the Publisher.
+	// OnFailure is called for each message that fails after it was accepted. It is called with locks held,
+	// and must neither block nor call the Publisher.
 	OnFailure func(Failure)
 }
 
-// A Publisher publishes what a node sends, in order. While it is busy, small messages to one receiver gather
-// in a frame. There is no timer: a message that comes when nothing is under way is published at once, by its
-// sender, without a frame.
+// A Publisher publishes a node's messages in order. While it is busy, it batches small messages to the same
+// receiver into frames. Batching adds no delay, because there is no timer: if the publisher is idle, the
+// sender publishes its message itself, without a frame.
 type Publisher struct {
 	cfg  Config
 	ctx  context.Context // ends when the node closes
 	nc   *nats.Conn
-	wake chan struct{} // capacity 1: a token means that busy was set
-	// failing is set while publishing fails. Senders then publish by themselves, to get the error at once.
+	wake chan struct{} // capacity 1: signals to Run that busy was set
+	// failing is set while publishes fail. Senders then publish directly, so that they get the error from
+	// their own call.
 	failing    atomic.Bool
 	maxPayload atomic.Int64 // see MaxPayload
 	ackedBytes atomic.Int64 // see Acknowledged
@@ -54,12 +56,12 @@ type Publisher struct {
 	peers, replies, topics, services, subjects destCache
 
 	everyone  *Dest
-	flushDest *Dest // this node, for flush markers
+	flushDest *Dest // this node itself, for flush markers
 
-	mu         sync.Mutex // guards the fields below, and Dest.open, Link.open and growing parcels
-	queueSpace *sync.Cond // signals that queue.bytes became smaller
+	mu         sync.Mutex // guards the fields below, and the open packets of each Dest and Link
+	queueSpace *sync.Cond // signaled when queue.bytes decreases
 	closed     bool
-	busy       bool // Run publishes, or is about to: everybody else queues
+	busy       bool // Run is publishing or about to, so senders must queue
 	queue      backlog
 	offline    offlineBuffer
 
@@ -67,12 +69,12 @@ type Publisher struct {
 	links   linkTable
 }
 
-// New returns a publisher that works until ctx ends. The caller calls Run in a goroutine, and Close before it
-// ends ctx.
+// New returns a publisher that works until ctx ends. The caller must call Run in a goroutine, and Close
+// before it cancels ctx.
 func New(ctx context.Context, cfg Config) *Publisher {
 	pub := &Publisher{cfg: cfg, ctx: ctx, nc: cfg.NC, wake: make(chan struct{}, 1), start: time.Now()}
 	pub.queueSpace = sync.NewCond(&pub.mu)
-	pub.queue.lastActive = -time.Hour // the first message follows no other
+	pub.queue.lastActive = -time.Hour // the first message is not part of a burst
 	pub.offline.maxMessages, pub.offline.maxBytes = cfg.OfflineMessages, cfg.OfflineBytes
 	pub.everyone = pub.newMulticast()
 	pub.flushDest = &Dest{PID: cfg.PID, replyPrefix: cfg.Subjects.Mark(cfg.Nonce), OneWayKind: wire.KindFlush}
@@ -83,14 +85,14 @@ func New(ctx context.Context, cfg Config) *Publisher {
 	return pub
 }
 
-// MarkerDone notes that the marker with an id was answered, or will not be answered. It returns true if messages
-// that were sent before the marker may be lost, because a connection broke.
+// MarkerDone must be called when the flush marker with the given id has come back or is known to be lost.
+// It returns true if a broken connection may have lost messages that were sent before the marker.
 func (pub *Publisher) MarkerDone(id uint64) (broken bool) { return pub.flushes.resolveMarker(id) }
 
-// Unflushed reports whether messages that await nothing were sent behind the last answered marker.
+// Unflushed reports whether one-way messages were sent after the last marker that came back.
 func (pub *Publisher) Unflushed() bool { return pub.flushes.hasUnflushed() }
 
-// Acknowledged returns how many bytes the receivers of all links have acknowledged.
+// Acknowledged returns the total of acknowledged bytes on all links.
 func (pub *Publisher) Acknowledged() int64 { return pub.ackedBytes.Load() }
 
 // Idle reports whether nothing is queued.
@@ -100,7 +102,7 @@ func (pub *Publisher) Idle() bool {
 	return !pub.busy
 }
 
-// Close ends all waiting for room in the queue. From now on, senders publish by themselves.
+// Close unblocks the senders that wait for queue space. From then on, senders publish directly.
 func (pub *Publisher) Close() {
 	pub.mu.Lock()
 	defer pub.mu.Unlock()
@@ -116,14 +118,14 @@ func (pub *Publisher) Hold() (release func()) {
 	return func() { pub.wake <- struct{}{} }
 }
 
-// Queued returns how many messages wait for Run. It is for tests.
+// Queued returns the number of messages that are queued for Run. It is for tests.
 func (pub *Publisher) Queued() int {
 	pub.mu.Lock()
 	defer pub.mu.Unlock()
 	return pub.queue.messages()
 }
 
-// Signal publishes data as the fabric's own signal of a kind, a legal name, to every process.
+// Signal broadcasts data as one of the fabric's internal signals. kind must be a valid name.
 func (pub *Publisher) Signal(kind string, id uint64, data []byte) error {
 	reply := wire.Tag{Kind: wire.KindSignal, ID: id}.Append([]byte(pub.everyone.returnPrefix))
 	if err := pub.nc.PublishRequest(pub.cfg.Subjects.Signal(kind), string(reply), data); err != nil {
@@ -132,7 +134,7 @@ func (pub *Publisher) Signal(kind string, id uint64, data []byte) error {
 	return nil
 }
 
-// PublishError returns why a message of size bytes could not be published.
+// PublishError translates the error from publishing a message of size bytes.
 func (pub *Publisher) PublishError(err error, size int) error {
 	return conn.PublishError(pub.nc, err, size, pub.MaxPayload())
 }

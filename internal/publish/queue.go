@@ -9,38 +9,38 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// A backlog is the queue of what waits to be published, in order. It decides whether a message waits because another came just
-// before, and which messages share a frame:
+// A backlog is the queue of packets for Run. It detects bursts, and decides which messages may share a
+// frame:
 //
-//   - One sender's messages keep the order of its calls, whether they are sends, broadcasts or requests. So a
-//     parcel stops growing when another message for its receiver is queued behind it.
-//   - A frame has only messages that await nothing, only requests, or only answers: each sort has its own way
-//     to tell the senders that the publish failed.
+//   - Sends, broadcasts and requests keep the order of the calls. So a packet takes no more messages once
+//     another message for its receiver is queued behind it.
+//   - A frame holds only one-way messages, only requests, or only replies, because a failed publish is
+//     reported differently for each of these.
 //
-// It does no I/O, has no lock and reads no clock. The caller holds Publisher.mu.
+// It does no I/O and reads no clock. Publisher.mu guards it.
 type backlog struct {
 	packets    []*packet
-	spare      []*packet // the memory of the round before
-	bytes      int       // of the parcels
-	round      uint64    // counts the calls of next; push notes it in each parcel
-	broadcasts uint64    // parcels for more than one receiver that were queued so far
-	// lastActive is when the last message came or was published, as the time since Publisher.start.
+	spare      []*packet // the previous round's slice, for reuse
+	bytes      int       // total size of packets
+	round      uint64    // counts the calls of takeAll; push stamps it on each packet
+	broadcasts uint64    // counts the multicast packets queued so far
+	// lastActive is when a message was last posted or published, relative to Publisher.start.
 	lastActive time.Duration
 }
 
-// burstGap is how soon a message must follow another to be queued for Run, and not published by its sender.
-// Waking Run takes a few microseconds.
+// burstGap is the longest gap between two messages of a burst. Only bursts are queued for Run, because
+// waking Run takes a few microseconds.
 const burstGap = 10 * time.Microsecond
 
-// inBurst notes that a message comes now, and reports whether it follows another within queueWithin.
+// inBurst records a message at time now, and reports whether it follows the previous one within burstGap.
 func (q *backlog) inBurst(now time.Duration) bool {
 	burst := now-q.lastActive <= burstGap
 	q.lastActive = now
 	return burst
 }
 
-// maxFrame bounds a frame, in bytes, unless its only message is larger. A program that keeps a message keeps
-// its frame in memory.
+// maxFrame limits the size of a frame with several messages, in bytes. It is small, because a program that
+// keeps one message keeps its whole frame in memory.
 const maxFrame = 12 << 10
 
 // push queues p.
@@ -53,7 +53,7 @@ func (q *backlog) push(p *packet) {
 	q.bytes += p.queuedSize()
 }
 
-// canGrow reports whether p, which is queued, may take n more bytes.
+// canGrow reports whether n more bytes may be added to the queued packet p.
 func (q *backlog) canGrow(p *packet, n int) bool {
 	if p.n >= wire.MaxFrameItems || len(p.buf)+wire.MaxHead+n > maxFrame {
 		return false
@@ -64,8 +64,7 @@ func (q *backlog) canGrow(p *packet, n int) bool {
 	return q.packets[len(q.packets)-1] == p
 }
 
-// requeue queues a parcel of a link that was published before. It does nothing if push has queued the parcel
-// in this round.
+// requeue queues a link packet for retransmission, unless push has already queued it in this round.
 func (q *backlog) requeue(p *packet) {
 	if p.round != q.round {
 		p.refs.Add(1)
@@ -74,7 +73,7 @@ func (q *backlog) requeue(p *packet) {
 	}
 }
 
-// takeAll removes and returns everything. None of it grows any more. The caller gives the memory back with
+// takeAll removes and returns all packets. The caller must seal them, and later return the slice with
 // reuse.
 func (q *backlog) takeAll() []*packet {
 	batch := q.packets
@@ -86,7 +85,7 @@ func (q *backlog) takeAll() []*packet {
 
 func (q *backlog) reuse(batch []*packet) { q.spare = batch[:0] }
 
-// messages returns how many messages wait.
+// messages returns the number of queued messages.
 func (q *backlog) messages() (n int) {
 	for _, p := range q.packets {
 		n += p.n
@@ -94,34 +93,34 @@ func (q *backlog) messages() (n int) {
 	return n
 }
 
-// A packet is one publish that waits, or that may have to be repeated.
+// A packet is one NATS publish, of a single message or a frame, that is queued or kept for retransmission.
 type packet struct {
 	dest       *Dest
 	msg        Outgoing // the first message, without its data
-	buf        []byte   // a frame or, if the message cannot be in one, a copy of its data
-	data       []byte   // of the only message
-	n          int      // messages
+	buf        []byte   // a frame or, if the message cannot be framed, a copy of its data
+	data       []byte   // the message's data, if there is only one
+	n          int      // number of messages
 	ids        wire.IDList
-	round      uint64    // of the queue, when the parcel was queued
-	broadcasts uint64    // of the queue, when the parcel was queued
-	expires    time.Time // when the parcel has waited long enough for the connection; zero if it never did
+	round      uint64    // backlog.round when the packet was queued
+	broadcasts uint64    // backlog.broadcasts when the packet was queued
+	expires    time.Time // when its TTL in the offline buffer ends; zero if it was never buffered
 
-	// These fields are for parcels of a link:
+	// The fields below are used only for packets of a link.
 	link     *Link
-	lastSeq  uint64       // number of the last message; guarded by the link
-	size     uint64       // of its messages, as the window counts them
-	refs     atomic.Int32 // who may still read buf: the link, and each place in the queue
-	borrowed *borrowedBuf // the loan from which data is read, or was read before it was copied; nil if there was none
+	lastSeq  uint64       // sequence number of the last message; guarded by Link.mu
+	size     uint64       // bytes that its messages take in the window
+	refs     atomic.Int32 // references to buf: one for the link, and one for each entry in the queue
+	borrowed *borrowedBuf // set if data points, or once pointed, into the sender's memory
 }
 
 var packetPool = sync.Pool{New: func() any { return new(packet) }}
 
-// newPacket makes a parcel of one message, with a copy of its data.
+// newPacket returns a packet with a copy of one message.
 func newPacket(d *Dest, o *Outgoing) *packet {
 	p := packetPool.Get().(*packet)
 	*p = packet{dest: d, msg: *o, buf: p.buf[:0], n: 1}
-	// Another processor read the frame last. Clearing the frame brings all of it into this processor's cache at
-	// once. Otherwise each later write would wait for its own cache line.
+	// Another CPU read this buffer last. Clearing it pulls all of it into this CPU's cache at once;
+	// otherwise each later write would stall on its own cache line.
 	clear(p.buf[:min(cap(p.buf), d.typicalSize)])
 	p.msg.Data = nil
 	if o.canShareFrame(d) {
@@ -137,12 +136,12 @@ func newPacket(d *Dest, o *Outgoing) *packet {
 	return p
 }
 
-// compatible reports whether o, which has the same destination, may share a frame with what is in p.
+// compatible reports whether o, which has the same destination, may share p's frame.
 func (p *packet) compatible(o *Outgoing) bool {
 	return p.msg.TTL == o.TTL && p.msg.Kind.AwaitsReply() == o.Kind.AwaitsReply() && p.msg.Nonce == o.Nonce
 }
 
-// add adds an item to the frame. If the frame has no room, it gets the usual size of a frame.
+// add appends an item to the frame. If the buffer must grow, it grows to the typical size in one step.
 func (p *packet) add(it *wire.Item, typical int) {
 	switch room := cap(p.buf) - len(p.buf); {
 	case room >= it.MaxLen():
@@ -155,7 +154,7 @@ func (p *packet) add(it *wire.Item, typical int) {
 	p.n++
 }
 
-// seal ends the growth of p.
+// seal stops adding messages to p.
 func (p *packet) seal() {
 	if p.dest.openPacket == p {
 		p.dest.sealOpenPacket()
@@ -165,7 +164,7 @@ func (p *packet) seal() {
 	}
 }
 
-// queuedSize returns how many bytes p counts for while it waits.
+// queuedSize returns the bytes that p counts for in the queue and in the offline buffer.
 func (p *packet) queuedSize() int {
 	if p.borrowed != nil {
 		return int(p.size)

@@ -13,7 +13,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// Run publishes what is queued, until ctx ends and nothing is left.
+// Run publishes queued packets until the publisher's context has ended and the queue is empty.
 func (pub *Publisher) Run() {
 	for {
 		select {
@@ -36,15 +36,16 @@ func (pub *Publisher) publishQueued() {
 			return
 		}
 		behind = pub.publishBatch(batch, behind)
-		runtime.Gosched() // let senders run first: the messages that they add are then published together
+		runtime.Gosched() // let senders run first, so that the next batch is larger
 	}
 }
 
-// nextBatch removes what is to be published next, and what has waited too long for the connection. If the connection is
-// back, the messages that waited for it come first. Otherwise behind is true. If batch is empty, Run rests.
+// nextBatch removes the packets to publish next, and the buffered packets whose TTL has passed. If the
+// connection is back, the batch starts with the offline buffer; if packets stay buffered, behind is true.
+// If the batch is empty, the publisher becomes idle.
 //
-// used is the batch before, whose memory is used again. failed says that some of it had to wait for the connection.
-// Only a new message causes another try then, so that Run does not spin.
+// used is the previous batch, whose slice is reused. failed means that part of it went to the offline
+// buffer. The buffer is then retried only together with a new message, so that Run does not spin.
 func (pub *Publisher) nextBatch(used []*packet, failed bool) (batch, expired []*packet, behind bool) {
 	pub.mu.Lock()
 	defer pub.mu.Unlock()
@@ -71,7 +72,8 @@ func (pub *Publisher) nextBatch(used []*packet, failed bool) (batch, expired []*
 	return batch, expired, behind
 }
 
-// publishBatch publishes a batch. behind says that earlier messages wait for the connection. send reports whether any do now.
+// publishBatch publishes a batch. behind means that earlier messages are in the offline buffer. It reports
+// whether that is so afterwards.
 func (pub *Publisher) publishBatch(batch []*packet, behind bool) bool {
 	for i, p := range batch {
 		batch[i] = nil
@@ -87,8 +89,8 @@ func (pub *Publisher) publishBatch(batch []*packet, behind bool) bool {
 	return behind
 }
 
-// publishPacket publishes p. It returns false if p waits for the connection now. If behind is true, earlier
-// messages wait for the connection, and p waits behind them if it has to keep its place.
+// publishPacket publishes p, or moves it to the offline buffer and returns false. If behind is true,
+// earlier messages are buffered, and a packet that must keep its order may not overtake them.
 func (pub *Publisher) publishPacket(p *packet, behind bool) (done bool) {
 	if p.link != nil {
 		pub.publishLinked(p)
@@ -107,8 +109,8 @@ func (pub *Publisher) publishPacket(p *packet, behind bool) (done bool) {
 	return true
 }
 
-// publishLinked publishes a parcel of a link. If that fails, the link notices the loss, and sends the parcel
-// again.
+// publishLinked publishes a link packet. It can ignore most errors, because the link detects the loss and
+// retransmits.
 func (pub *Publisher) publishLinked(p *packet) {
 	o := p.msg
 	switch {
@@ -116,7 +118,7 @@ func (pub *Publisher) publishLinked(p *packet) {
 		p.borrowed.mu.Lock()
 		defer p.borrowed.mu.Unlock()
 		if o.Data = p.data; o.Data == nil {
-			return // acknowledged meanwhile, or the link failed
+			return // acknowledged meanwhile, or the link has failed
 		}
 	case p.n > 1 || o.Kind == wire.KindLink:
 		o.Kind, o.Data, o.Type, o.ID = wire.KindLink, p.buf, "", o.seq
@@ -124,7 +126,7 @@ func (pub *Publisher) publishLinked(p *packet) {
 		o.Data = p.data
 	}
 	if !p.link.beginPublish() {
-		return // fail reports its messages
+		return // Link.fail reports its messages
 	}
 	err := pub.emit(p.dest, &o)
 	if errors.Is(err, errdefs.ErrTooLarge) {
@@ -137,7 +139,7 @@ func (pub *Publisher) publishLinked(p *packet) {
 	}
 }
 
-// emit hands o to the connection.
+// emit builds the reply subject of o, and publishes o on the connection.
 func (pub *Publisher) emit(d *Dest, o *Outgoing) error {
 	var buf [256]byte // on the stack; longer names make append allocate
 	address := buf[:0]
@@ -146,7 +148,7 @@ func (pub *Publisher) emit(d *Dest, o *Outgoing) error {
 	} else {
 		t := wire.Tag{Kind: o.Kind, Nonce: cmp.Or(o.Nonce, pub.cfg.Nonce), Type: o.Type, ID: o.ID, Secret: o.Secret, Seq: o.seq, Wait: o.Wait, Steps: o.steps}
 		if o.Kind == wire.KindPart {
-			t.Seq = 1 + uint64(o.crc) // the numbers of a tag begin at 1
+			t.Seq = 1 + uint64(o.crc) // a tag cannot encode 0
 		}
 		at := d.replyPrefix
 		if o.Kind.IsOneWay() {
@@ -154,10 +156,10 @@ func (pub *Publisher) emit(d *Dest, o *Outgoing) error {
 		}
 		address = t.Append(append(address, at...))
 	}
-	// The connection copies what is published at once, so the address needs no string of its own.
+	// nats.go copies its arguments before it returns, so the address need not be copied into a string.
 	reply := unsafe.String(unsafe.SliceData(address), len(address))
 	first := o.Kind.IsOneWay() && !pub.flushes.dirty.Load()
-	var number uint64 // of the connection
+	var number uint64 // identifies the current connection
 	if first || o.Kind == wire.KindFlush {
 		number = pub.nc.Stats().Reconnects
 	}
@@ -168,9 +170,9 @@ func (pub *Publisher) emit(d *Dest, o *Outgoing) error {
 	if int64(len(o.Data))+wire.HeaderLen(o.Header) > pub.maxPayload.Load() {
 		err = nats.ErrMaxPayload
 	} else if o.Kind == wire.KindFlush && pub.nc.Opts.NoEcho {
-		err = pub.nc.PublishRequest(reply, reply, o.Data) // nobody hears it: the server answers with a 503
+		err = pub.nc.PublishRequest(reply, reply, o.Data) // not delivered back to us, but the server replies with a 503
 	} else if o.Kind == wire.KindFlush || d.OneWayKind == wire.KindReply {
-		err = pub.nc.Publish(reply, o.Data) // the address is the subject, as nobody answers
+		err = pub.nc.Publish(reply, o.Data) // nobody replies to these, so the address is the subject
 	} else if len(o.Header) == 0 {
 		err = pub.nc.PublishRequest(d.Subject, reply, o.Data)
 	} else {
@@ -188,7 +190,7 @@ func (pub *Publisher) emit(d *Dest, o *Outgoing) error {
 	return nil
 }
 
-// message returns the message that is published for p, which must not be a link's parcel.
+// message returns the message to publish for p, which must not be a link packet.
 func (p *packet) message() Outgoing {
 	o := p.msg
 	o.Data = p.data
@@ -207,12 +209,12 @@ func (p *packet) idSteps() string {
 	return string(p.ids.AppendSteps(steps[:0]))
 }
 
-// reportFailures calls f with each message of p, which could not be published because of err. f is called once for
-// a frame of requests: its secret names them all.
+// reportFailures calls f for each message of p, which could not be published because of err. For a frame of
+// requests it calls f only once, because the frame's secret identifies all of them.
 func (p *packet) reportFailures(err error, f func(Failure)) {
 	all := Failure{To: p.dest.PID, Kind: p.msg.Kind, ID: p.msg.ID, Secret: p.msg.Secret, Err: err}
 	switch {
-	case p.msg.Kind == wire.KindProbe: // there will be another
+	case p.msg.Kind == wire.KindProbe: // the link will probe again
 	case p.n > 1 && p.msg.Kind.AwaitsReply():
 		all.Kind = wire.KindFrame
 		f(all)

@@ -8,21 +8,21 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// An offlineBuffer holds the parcels that wait for the connection. It does no I/O and reads no clock. The caller holds
-// Publisher.mu, but for waits.
+// An offlineBuffer holds packets while the connection is down, until their TTL expires. It does no I/O and
+// reads no clock. Publisher.mu guards all fields except active, which is atomic.
 type offlineBuffer struct {
 	maxMessages int
 	maxBytes    int64
 
 	packets []*packet
-	n       int   // messages
-	bytes   int64 // of them
-	// active is true while messages wait for the connection, and until the last of them has been published. It
-	// keeps Post from publishing a newer message before them.
+	n       int   // number of messages
+	bytes   int64 // their total size
+	// active is true from when a message is buffered until the last buffered message has been published. It
+	// keeps the lock-free path of Post from overtaking them.
 	active atomic.Bool
 }
 
-// put keeps p for later, if its message may wait and there is room.
+// put buffers p and returns true, if p may be buffered and there is space.
 func (b *offlineBuffer) put(p *packet, now time.Time) bool {
 	if p.msg.TTL <= 0 || p.msg.Kind.AwaitsReply() || p.msg.Kind == wire.KindFlush || p.link != nil ||
 		b.n+p.n > b.maxMessages || b.bytes+int64(p.queuedSize()) > b.maxBytes {
@@ -47,7 +47,7 @@ func (b *offlineBuffer) removeAll() []*packet {
 	return all
 }
 
-// removeExpired removes and returns what has waited too long.
+// removeExpired removes and returns the packets whose TTL has passed.
 func (b *offlineBuffer) removeExpired(now time.Time) (expired []*packet) {
 	b.packets = slices.DeleteFunc(b.packets, func(p *packet) bool {
 		if now.Before(p.expires) {

@@ -2,39 +2,40 @@ package publish
 
 import "time"
 
-// A probeTimer records how long a link has waited to hear from its receiver. It decides when the link asks, and
-// when the receiver is in doubt. It does no I/O and reads no clock.
+// A probeTimer decides when a link that expects an ack sends a probe, and when the receiver should be
+// suspected of being gone. It does no I/O and reads no clock.
 type probeTimer struct {
-	due      time.Time     // of the next probe
-	interval time.Duration // from that probe until the one after it
-	probes   int           // since the receiver was heard
+	due      time.Time     // when to send the next probe
+	interval time.Duration // the current backoff between probes
+	probes   int           // probes sent since the last ack
 	since    time.Time     // when the first of them was sent
-	bounced  bool          // the server knew no receiver for the last message or probe
-	changed  bool          // since the last look, the link has asked, or the server has known no receiver
+	bounced  bool          // the last message or probe had no subscriber
+	changed  bool          // there was a probe or a bounce since the last check
 }
 
-// These constants say how long a link waits.
 const (
-	// minProbeInterval is how long a link waits for an acknowledgement before it asks. Each further time it waits
-	// twice as long, up to lastProbe.
+	// minProbeInterval is how long a link waits for an ack before it probes. The interval doubles with each
+	// probe, up to maxProbeInterval.
 	minProbeInterval = 200 * time.Millisecond
 	maxProbeInterval = 2 * time.Second
-	// unreachableTimeout is how long a link tries to reach a process that is in the view, and for which the server
-	// knows no receiver.
+	// unreachableTimeout is how long a link keeps trying to reach a process that is in the view while its
+	// probes bounce.
 	unreachableTimeout = 10 * time.Second
-	// streamKeepaliveInterval is how often the writer of a stream shows that it is there.
+	// streamKeepaliveInterval is how often an idle stream probes, to show the reader that the writer is
+	// alive.
 	streamKeepaliveInterval = 5 * time.Second
 )
 
-// newProbeTimer returns the silence of a link that waits for its receiver from now on.
+// newProbeTimer returns the timer for a link that starts to expect an ack now.
 func newProbeTimer(now time.Time) probeTimer {
 	return probeTimer{due: now.Add(minProbeInterval), interval: minProbeInterval}
 }
 
-// handleAck notes a state of the receiver. progress says that the state accepts or grants something new, or that
-// messages are under way and the receiver does not hold them back. Without progress, the sender waits for
-// room or for a reader. When there is room, the receiver tells the sender. That message may be lost, so the
-// link goes on asking, less and less often.
+// handleAck records an ack. progress means that the ack confirms or grants something new, or that messages
+// are in flight and the receiver has not paused; it resets the backoff.
+//
+// Without progress, the sender is waiting for window space or for the reader. The receiver will send an ack
+// when that changes, but the ack may be lost, so probing continues with backoff.
 func (t *probeTimer) handleAck(now time.Time, progress bool) {
 	if progress {
 		*t = newProbeTimer(now)
@@ -43,21 +44,20 @@ func (t *probeTimer) handleAck(now time.Time, progress bool) {
 	*t = probeTimer{due: t.due, interval: t.interval}
 }
 
-// handleBounce notes that the server knew no receiver for a message or a probe.
+// handleBounce records that a message or probe had no subscriber.
 func (t *probeTimer) handleBounce() { t.bounced, t.changed = true, true }
 
-// A Suspicion describes a receiver that is silent.
+// A Suspicion describes a receiver that does not respond.
 type Suspicion struct {
-	Bounced         bool          // the server knew no receiver for the last message or probe
-	TimedOut        bool          // for too long, and the server knows no receiver
-	Responded       bool          // it has answered before
-	MayHaveReceived bool          // a message may have arrived
-	SilentFor       time.Duration // how long it has been asked
+	Bounced         bool          // the last message or probe had no subscriber
+	TimedOut        bool          // it bounced, and there has been no ack for unreachableTimeout
+	Responded       bool          // the receiver has sent an ack at some time
+	MayHaveReceived bool          // a message may have reached the receiver
+	SilentFor       time.Duration // time since the first unanswered probe
 }
 
-// check decides whether the link asks now, and whether the receiver is in doubt. If it is, the caller has to
-// find out what became of the receiver. The caller may have to read the bucket for it, so look does not
-// report the same doubt again without news.
+// check reports whether a probe is due, and whether the receiver is suspect. Investigating a suspect may
+// cost a read of the bucket, so check reports it again only after another probe or bounce.
 func (t *probeTimer) check(now time.Time) (probeDue, suspect bool, why Suspicion) {
 	bounced := t.bounced
 	suspect = t.changed && (bounced || t.probes >= 2)

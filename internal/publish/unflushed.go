@@ -6,27 +6,28 @@ import (
 	"sync/atomic"
 )
 
-// flushTracker knows which messages may be lost because a connection broke: those that await nothing and were
-// published on another connection than the flush marker behind them. Connections have numbers.
+// A flushTracker detects that a broken connection may have lost one-way messages. That is the case if they
+// were published on a different connection than the next flush marker. Connections are identified by
+// nats.go's reconnect count.
 type flushTracker struct {
-	dirty atomic.Bool // such messages were sent since the last marker
+	dirty atomic.Bool // one-way messages were sent since the last marker
 
 	mu        sync.Mutex // guards the fields below
-	firstConn uint64     // if some: the connection of the first of them
+	firstConn uint64     // if dirty, the connection of the first such message
 	markers   []flushMarker
 }
 
-// A flushMarker is a marker that was sent and is not answered.
+// A flushMarker is a marker that was sent and has not come back.
 type flushMarker struct {
 	id, conn  uint64
-	dirty     bool   // messages that await nothing were sent between the marker before and this one
-	firstConn uint64 // the connection of the first of them
+	dirty     bool   // one-way messages were sent between the previous marker and this one
+	firstConn uint64 // the connection of the first such message
 }
 
-// maxMarkers bounds the markers that are remembered.
+// maxMarkers limits the markers that are remembered.
 const maxMarkers = 1024
 
-// recordFirstSend notes the first message after a marker that awaits nothing.
+// recordFirstSend records the connection of the first one-way message after a marker.
 func (t *flushTracker) recordFirstSend(conn uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -36,8 +37,8 @@ func (t *flushTracker) recordFirstSend(conn uint64) {
 	}
 }
 
-// recordMarker notes that a marker is sent next. If there are more than maxMarks, the oldest is dropped. The
-// messages before it then count for the next marker.
+// recordMarker records a marker that is about to be sent. Beyond maxMarkers the oldest is dropped, and the
+// next marker takes over its messages.
 func (t *flushTracker) recordMarker(id, conn uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -51,8 +52,8 @@ func (t *flushTracker) recordMarker(id, conn uint64) {
 	}
 }
 
-// resolveMarker reports whether a connection broke between a message that awaits nothing and the marker with an
-// id. It forgets what was sent before that marker.
+// resolveMarker reports whether a connection broke between a one-way message and the marker with the given
+// id. It forgets that marker and all earlier ones.
 func (t *flushTracker) resolveMarker(id uint64) (broken bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -64,7 +65,7 @@ func (t *flushTracker) resolveMarker(id uint64) (broken bool) {
 	return broken
 }
 
-// hasUnflushed reports whether messages that await nothing have no answered marker behind them.
+// hasUnflushed reports whether any one-way message is not yet covered by a marker that came back.
 func (t *flushTracker) hasUnflushed() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -2,65 +2,66 @@ package window
 
 import "time"
 
-// An InflightLimit bounds the bytes that a sender has under way, by how fast they arrive. A grant only protects the
-// receiver's memory. On a narrow path, all that was granted would wait in a queue, and the renewals of leases
-// would wait behind it.
+// An InflightLimit is a link's congestion control: it limits the bytes in flight according to the measured
+// delivery rate. The receiver's grant protects only the receiver's memory. On a slow network, a full grant
+// would sit in a queue, and delay the lease renewals behind it.
 //
-// The Flight times one message after the other, until it is acknowledged. In that time, all bytes arrived that were
-// under way with it. So the Flight knows the rate, and allows what arrives at this rate within two round trips and
-// queueTime. Senders that share a path see each other's queues, and all hold back.
+// One message at a time is timed until its ack, as a sample. All bytes that were in flight with it have
+// arrived by then, which gives the rate. The limit is what that rate delivers in two round trips plus
+// queueAllowance. Senders that share a path are delayed by each other's queues, so all of them slow down.
 type InflightLimit struct {
 	limit       uint64
-	sent, acked uint64 // sums of sizes
+	sent, acked uint64 // total bytes
 
 	hasRTT bool
-	minRTT time.Duration // the shortest round trip, if heard
+	minRTT time.Duration // the shortest round trip; valid if hasRTT
 
-	// These fields describe the message that is timed.
-	sampleStart time.Time // when it was sent
-	sampleEnd   uint64    // sent, with it
-	sampleBytes uint64    // under way, with it; 0 if no message is timed
+	// These fields describe the current sample.
+	sampleStart time.Time // when the timed message was sent
+	sampleEnd   uint64    // the value of sent, including that message
+	sampleBytes uint64    // bytes in flight, including that message; 0 if there is no sample
 }
 
 const (
-	// minInflight may always be under way. A receiver acknowledges parts only when it has so many bytes.
+	// minInflight is the lowest limit, because a receiver acknowledges parts only after this many bytes.
 	minInflight = ackThreshold
 	// maxInflight is more than any receiver grants.
 	maxInflight = 64 << 20
-	// queueAllowance keeps a path full while one of the processes does not run for a moment.
+	// queueAllowance keeps the path busy while one of the processes is briefly not scheduled.
 	queueAllowance = 200 * time.Millisecond
-	// maxFlightTime bounds the time for which bytes are under way, however long a round trip seems. With the default
-	// lease, a renewal may take 2.9 s.
+	// maxFlightTime caps the time that bytes spend in flight, however long a round trip appears to be. With
+	// the default lease, a renewal must complete within 2.9 s.
 	maxFlightTime = 1500 * time.Millisecond
 )
 
-// Limit returns how many bytes may be under way. One message may exceed that.
+// Limit returns how many bytes may be in flight. The last message may exceed it.
 func (f *InflightLimit) Limit() uint64 { return max(f.limit, minInflight) }
 
-// Acked returns the sum of the sizes that were acknowledged.
+// Acked returns the total of acknowledged bytes.
 func (f *InflightLimit) Acked() uint64 { return f.acked }
 
 // HasRoom reports whether another message may be sent.
 func (f *InflightLimit) HasRoom() bool { return f.sent-f.acked < f.Limit() }
 
-// Sent notes a message. It calls now only if it times the message, because reading the clock is slow.
+// Sent records a sent message. It calls now only to start a sample, because reading the clock is slow.
 func (f *InflightLimit) Sent(size uint64, now func() time.Time) {
 	if f.sent += size; f.sampleBytes == 0 && size > 0 {
 		f.sampleStart, f.sampleEnd, f.sampleBytes = now(), f.sent, f.sent-f.acked
 	}
 }
 
-// DiscardSample notes that messages are sent again. The time of such a message says nothing about the rate.
+// DiscardSample must be called on a retransmission, because the sample then says nothing about the rate.
 func (f *InflightLimit) DiscardSample() { f.sampleBytes = 0 }
 
-// HandleAck notes a state of the receiver, which acknowledges further bytes or none.
+// HandleAck records an ack for bytes more bytes, which may be 0. It updates the limit if the sample is
+// complete.
 func (f *InflightLimit) HandleAck(bytes uint64, now time.Time) {
 	f.acked += bytes
 	if f.sampleBytes == 0 {
 		return
 	}
 	took := now.Sub(f.sampleStart)
-	if !f.hasRTT { // this state answers the probe that was sent before the first message
+	if !f.hasRTT { // this ack replies to the probe that preceded the first message
 		f.hasRTT, f.minRTT = true, took
 	}
 	if f.acked < f.sampleEnd {
@@ -70,7 +71,7 @@ func (f *InflightLimit) HandleAck(bytes uint64, now time.Time) {
 	allowed := min(2*f.minRTT+queueAllowance, maxFlightTime)
 	limit := uint64(min(float64(f.sampleBytes)*float64(allowed)/float64(max(took, 1)), maxInflight))
 	if took <= allowed {
-		limit = max(limit, f.limit) // a sender that has little to send learns nothing about the path
+		limit = max(limit, f.limit) // a sender with little to send has not tested the path's capacity
 	}
 	f.limit, f.sampleBytes = limit, 0
 }

@@ -1,67 +1,68 @@
-// Package window is the bookkeeping of one link, which carries numbered messages from one process to
-// another. The path between the processes may lose and repeat messages, and reorder them when a connection
-// is replaced. The package does no I/O and reads no clock.
+// Package window implements the sequencing and flow control of a link, which carries numbered messages from
+// one process to another. The network may lose and duplicate messages, and may reorder them across a
+// reconnect. The package does no I/O and reads no clock.
 //
-//	Sender                                      Receiver
-//	Take: number it, if the grant allows        Accept: take it in, in order, once
-//	  |-- messages, in the order of numbers ------>|
-//	  |<-- State: accepted up to, grant, ... ------|
-//	Heard: forget those, or send all again      Consume: the program took one
-//	  |-- Probe, behind the messages ------------->| State at once
+//	Sender                                       Receiver
+//	AssignSeq, if the grant allows               Check, Accepted: in order, once each
+//	  |-- messages, in sequence ------------------>|
+//	  |<-- State: the ack, with a new grant -------|
+//	HandleState: release, or retransmit all      Consume: the program received one
+//	  |-- Probe, after the messages -------------->| replies with a State at once
 //
-// A message is not sent again because it is late, but only when the receiver shows that it is lost. The
-// receiver shows that when it has got a later message, or a probe that was sent later. So a receiver that
-// stands still is not flooded, and a receiver that works gets nothing twice on a path that keeps its order.
+// There is no retransmission timeout. The sender retransmits only on proof of loss, namely when the
+// receiver has seen a later message or a later probe. So a paused receiver is not flooded, and on a path
+// that keeps its order, a working receiver gets no duplicates.
 //
-// Grants are absolute: they state the highest number and the sum of the sizes that may be sent in the life
-// of the link. So a State does no harm if it is late or repeated.
+// Grants are absolute: they give the highest sequence number and the total bytes that may be sent over the
+// link's lifetime. So a late or duplicated State is harmless.
 //
 // No type is safe for concurrent use.
 package window
 
-// A Grant bounds what may be sent in the life of a link.
+// A Grant limits what may be sent over the lifetime of a link.
 type Grant struct {
-	Seq   uint64 // the highest number
-	Bytes uint64 // the sum of the sizes
+	Seq   uint64 // the highest sequence number
+	Bytes uint64 // the total size of all messages
 }
 
-// A State is what a receiver tells its sender. Each State replaces those before it.
+// A State is an acknowledgement from the receiver. Each State supersedes all earlier ones.
 type State struct {
-	Acked         uint64 // all messages up to this number are accepted
+	Acked         uint64 // all messages up to this sequence number are accepted
 	Grant         Grant
-	MaxOutOfOrder uint64 // the highest number that came before its turn
-	Probe         uint64 // the newest probe that came
-	Paused        bool   // the receiver refuses messages for now, so do not send them again
-	Resumed       bool   // the receiver takes messages again: send those that it refused
+	MaxOutOfOrder uint64 // the highest sequence number that arrived out of order
+	Probe         uint64 // the number of the latest probe received
+	Paused        bool   // the receiver rejects messages for now, so do not retransmit
+	Resumed       bool   // the pause is over, so retransmit the rejected messages
 }
 
-// A Sender numbers messages and knows which of them are accepted.
+// A Sender numbers messages, and tracks which of them are acknowledged.
 type Sender struct {
-	next  uint64 // the number of the next message
-	acked uint64 // all messages up to this number are accepted
-	sent  uint64 // the sum of the sizes of all messages
+	next  uint64 // the sequence number of the next message
+	acked uint64 // all messages up to this sequence number are acknowledged
+	sent  uint64 // total bytes sent
 	grant Grant
 
-	lastProbe  uint64      // the number of the newest probe
-	probes     []sentProbe // the newest probes without an answer, but none from before messages were last sent again
-	lastResent uint64      // the highest number that was in use when messages were last sent again
+	lastProbe  uint64      // the number of the latest probe
+	probes     []sentProbe // the latest unanswered probes since the last retransmission
+	lastResent uint64      // the highest sequence number in use at the last retransmission
 }
 
-// A sentProbe has its own number, and the number that the next message had when the probe was sent.
+// A sentProbe is the number of a probe, and the value of Sender.next when it was sent.
 type sentProbe struct{ number, next uint64 }
 
-// maxProbes is how many probes are remembered. An answer to an older one is ignored.
+// maxProbes is how many probes are remembered. The reply to an older one does not trigger a retransmission.
 const maxProbes = 16
 
-// NewSender returns the sender of a new link. first is what it may send before it hears from the receiver.
+// NewSender returns the sender of a new link. first is the grant that applies until the first State
+// arrives.
 func NewSender(first Grant) *Sender { return &Sender{next: 1, grant: first} }
 
-// HasRoom reports whether the next message, with this size, may be sent.
+// HasRoom reports whether the grant allows another message of the given size.
 func (s *Sender) HasRoom(size uint64) bool {
 	return s.next <= s.grant.Seq && s.sent+size <= s.grant.Bytes
 }
 
-// AssignSeq returns the number of a message that is sent now.
+// AssignSeq returns the sequence number for a message that is about to be sent.
 func (s *Sender) AssignSeq(size uint64) (seq uint64) {
 	seq = s.next
 	s.next++
@@ -69,18 +70,18 @@ func (s *Sender) AssignSeq(size uint64) (seq uint64) {
 	return seq
 }
 
-// Next returns the number of the next message.
+// Next returns the sequence number of the next message.
 func (s *Sender) Next() uint64 { return s.next }
 
-// Acked returns the number up to which all messages are accepted.
+// Acked returns the sequence number up to which all messages are acknowledged.
 func (s *Sender) Acked() uint64 { return s.acked }
 
-// Idle reports whether all messages that were sent are accepted.
+// Idle reports whether all sent messages are acknowledged.
 func (s *Sender) Idle() bool { return s.acked+1 == s.next }
 
-// Probe returns the number of a probe that is sent now, and base, the number of the first message that is
-// not accepted. If the receiver does not know the link, it begins one if base is 1, and otherwise answers
-// that it has no such link.
+// Probe returns the number for a probe that is about to be sent, and base, the first unacknowledged
+// sequence number. A receiver that does not know the link opens it if base is 1, and otherwise replies "no
+// such link".
 func (s *Sender) Probe() (number, base uint64) {
 	s.lastProbe++
 	if len(s.probes) == maxProbes {
@@ -90,11 +91,11 @@ func (s *Sender) Probe() (number, base uint64) {
 	return s.lastProbe, s.acked + 1
 }
 
-// HandleState takes in a state. progress reports whether messages were accepted, or more may be sent. again
-// reports whether the caller must send all messages again that are not accepted.
+// HandleState applies a State. progress reports whether it acknowledged or granted anything new. retransmit
+// reports whether the caller must retransmit all unacknowledged messages.
 func (s *Sender) HandleState(st State) (progress, retransmit bool) {
 	if st.Acked >= s.next {
-		return false, false // nobody can accept what was not sent
+		return false, false // invalid: it acknowledges a message that was never sent
 	}
 	if st.Acked > s.acked {
 		s.acked, progress = st.Acked, true
@@ -108,45 +109,45 @@ func (s *Sender) HandleState(st State) (progress, retransmit bool) {
 		retransmit = s.probes[0].number == st.Probe && s.acked+1 < s.probes[0].next
 		s.probes = s.probes[1:]
 	}
-	// A message came before its turn. If it was sent before the others were sent again, it tells nothing
-	// new. If it was sent after them, they are lost once more.
+	// An out-of-order message proves a loss only if it was sent after the last retransmission. The gap
+	// before an older one has already been dealt with.
 	retransmit = retransmit || st.MaxOutOfOrder > s.acked+1 && st.MaxOutOfOrder > s.lastResent || st.Resumed
 	if retransmit = retransmit && !st.Paused && !s.Idle(); retransmit {
 		s.lastResent = s.next - 1
-		s.probes = nil // these probes were sent before, so their answers say nothing about what is sent now
+		s.probes = nil // these probes preceded the retransmission, so their replies say nothing about it
 	}
 	return progress, retransmit
 }
 
-// A Receiver accepts messages in order, each once.
+// A Receiver accepts messages in order, and each only once.
 type Receiver struct {
-	limit Grant // how much may be under way or not yet consumed
+	limit Grant // the window size: how much may be in flight or accepted but not consumed
 	acked uint64
-	bytes uint64 // the sum of the sizes of the accepted messages
+	bytes uint64 // total bytes accepted
 
-	consumed   Grant // what the program has taken
-	advertised Grant // what the last state has granted
+	consumed   Grant // what the program has received
+	advertised Grant // the grant in the last State
 
 	maxOutOfOrder, lastProbe uint64
 	paused, resumed          bool
 }
 
-// NewReceiver returns the receiver of a new link. limit bounds the messages that are under way, or accepted
-// and not consumed.
+// NewReceiver returns the receiver of a new link. limit is the window size: how much may be in flight, or
+// accepted but not consumed.
 func NewReceiver(limit Grant) *Receiver { return &Receiver{limit: limit, advertised: limit} }
 
-// A Verdict says what to do with a message that came.
+// A Verdict classifies an incoming message.
 type Verdict int
 
 const (
 	Accept Verdict = iota
 	Duplicate
 	OutOfOrder // an earlier message is missing
-	OverGrant  // the sender was not allowed to send it
+	OverGrant  // the message exceeds the sender's grant
 )
 
-// Check says what to do with a message. After Accept, the caller must call Accepted or Refuse before it
-// looks at the next message.
+// Check classifies an incoming message. After the verdict Accept, the caller must call Accepted or Pause
+// before it checks the next message.
 func (r *Receiver) Check(seq, size uint64) Verdict {
 	switch {
 	case seq <= r.acked:
@@ -160,39 +161,39 @@ func (r *Receiver) Check(seq, size uint64) Verdict {
 	return Accept
 }
 
-// Accepted notes that the caller has taken in the message that Look accepted.
+// Accepted records that the caller has stored the message that Check accepted.
 func (r *Receiver) Accepted(size uint64) {
 	r.acked++
 	r.bytes += size
 	r.paused = false
 }
 
-// Pause notes that the caller cannot take in the message that Look accepted. The sender waits until
+// Pause records that the caller cannot store the message that Check accepted. The sender then waits until
 // Resume.
 func (r *Receiver) Pause() { r.paused, r.resumed = true, false }
 
-// Resume notes that the caller can take in messages again.
+// Resume records that the caller can store messages again.
 func (r *Receiver) Resume() {
 	if r.paused {
 		r.paused, r.resumed = false, true
 	}
 }
 
-// Probed notes that a probe came. The next State answers it.
+// Probed records a probe, to which the next State replies.
 func (r *Receiver) Probed(number uint64) { r.lastProbe = max(r.lastProbe, number) }
 
-// Limit returns how much may be under way or not yet consumed.
+// Limit returns the window size.
 func (r *Receiver) Limit() Grant { return r.limit }
 
-// Widen raises the limit by so many bytes.
+// Widen enlarges the window by the given number of bytes.
 func (r *Receiver) Widen(bytes uint64) { r.limit.Bytes += bytes }
 
-// ackThreshold is the size of a part of a large message. The sender is told of so much room at once, even if
-// that is less than a quarter of the window. Otherwise it would stand still for too long.
+// ackThreshold is the amount of freed window that always triggers an ack, even if it is less than a quarter
+// of the window. It equals the size of one part, so that the sender of a large message does not stall.
 const ackThreshold = 256 << 10
 
-// Consume notes that the program took messages. It reports whether to tell the sender, because since the
-// last State a quarter of the window, or tellBytes, has become free.
+// Consume records that the program has received messages. It reports whether an ack is due, which is when a
+// quarter of the window or ackThreshold bytes have been freed since the last State.
 func (r *Receiver) Consume(messages, size uint64) bool {
 	r.consumed.Seq += messages
 	r.consumed.Bytes += size
@@ -207,13 +208,13 @@ func (r *Receiver) granted() Grant {
 	}
 }
 
-// Acked returns the number up to which all messages are accepted.
+// Acked returns the sequence number up to which all messages are accepted.
 func (r *Receiver) Acked() uint64 { return r.acked }
 
 // Waiting returns how many messages are accepted and not consumed.
 func (r *Receiver) Waiting() uint64 { return r.acked - r.consumed.Seq }
 
-// State returns what to tell the sender now.
+// State returns the ack to send now.
 func (r *Receiver) State() State {
 	r.advertised = r.granted()
 	st := State{Acked: r.acked, Grant: r.advertised, MaxOutOfOrder: r.maxOutOfOrder, Probe: r.lastProbe, Paused: r.paused, Resumed: r.resumed}

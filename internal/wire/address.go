@@ -50,9 +50,8 @@ func (s Subjects) ParseSignal(kind, subject string) (from string, ok bool) {
 	return tokenPID(rest, ok)
 }
 
-// ParseReply returns the sender of the message on subject, which ReplyAll matched, and the rest of the
-// subject: a tag, Presence or AnswerParts. If the message is the server's 503 to a message that went to
-// many, the sender is Nobody.
+// ParseReply splits a subject that ReplyAll matched into the sender and the rest, which is a tag, Presence
+// or ReplyParts. For the server's 503 to a multicast, the sender is Nobody.
 func (s Subjects) ParseReply(subject string) (from, rest string, ok bool) {
 	rest, ok = strings.CutPrefix(subject, s.replyPrefix)
 	if !ok {
@@ -66,8 +65,8 @@ func (s Subjects) ParseReply(subject string) (from, rest string, ok bool) {
 	return from, rest, true
 }
 
-// TagOf returns the tag in the reply subject of a message that was sent from one process to another, or
-// to Nobody if it went to many. It is not ok if the reply subject names other processes.
+// TagOf returns the tag in the reply subject of a message between two processes. For a multicast, to is
+// Nobody. ok is false if the reply subject names other processes.
 func (s Subjects) TagOf(reply string, from, to string) (t Tag, ok bool) {
 	if at, t, ok := ParseReturnAddress(reply); ok {
 		return t, at == to
@@ -79,8 +78,8 @@ func (s Subjects) TagOf(reply string, from, to string) (t Tag, ok bool) {
 	return t, ok && t.Kind.HasNonce()
 }
 
-// ParseUnknownTag returns the tag of a message of a kind that this level does not know. It reads only the parts
-// that every later level writes in the same way: the nonce, the id, and the secret if there is one.
+// ParseUnknownTag parses the tag of a message whose kind this build does not know. It reads only the fields
+// that all future levels must encode the same way: the nonce, the ID, and the secret if there is one.
 func (s Subjects) ParseUnknownTag(reply string, from, to string) (t Tag, ok bool) {
 	rest, back := strings.CutPrefix(reply, ReturnPrefix)
 	if back {
@@ -107,8 +106,8 @@ func (s Subjects) ParseUnknownTag(reply string, from, to string) (t Tag, ok bool
 	return t, true
 }
 
-// ParseReturnAddress parses a return address. It returns the receiver and the tag of the message. The receiver is
-// Nobody if the message went to many.
+// ParseReturnAddress returns the receiver and the tag of the message that a return address belongs to. For
+// a multicast, the receiver is Nobody.
 func ParseReturnAddress(address string) (to string, t Tag, ok bool) {
 	rest, ok := strings.CutPrefix(address, ReturnPrefix)
 	if !ok {
@@ -124,8 +123,8 @@ func ParseReturnAddress(address string) (to string, t Tag, ok bool) {
 }
 
 // CutReply returns the unparsed tag in the reply subject of a received message. The reply subject must be
-// in class r, and must name first from, the message's sender, and then to, its receiver. CutReply refuses
-// every other subject, however similar, because this node publishes the answer there, with its own rights.
+// in class r, and must name the sender from and then the receiver to. Every other subject is rejected,
+// because this node will publish its reply there with its own permissions.
 func (s Subjects) CutReply(reply string, from, to string) (rest string, ok bool) {
 	rest, ok = strings.CutPrefix(reply, s.Prefix+ClassReply)
 	if !ok {
@@ -151,8 +150,9 @@ func (s Subjects) peerOf(subject string) (to string, ok bool) {
 	return tokenPID(strings.CutSuffix(rest, "."+s.me))
 }
 
-// Target returns the receiver of the messages that this node publishes to subject: one process; Everyone
-// for broadcasts and topics; Nobody and a service; or External and a plain subject. ok is false for any other subject.
+// Target returns the receiver of the messages that this node publishes to subject. That is a PID; Everyone
+// for broadcasts and topics; Nobody, with the name of a service; or External, with a plain subject. ok is
+// false for any other subject.
 func (s Subjects) Target(subject string) (to, service string, ok bool) {
 	if to, ok = s.peerOf(subject); ok {
 		return to, "", true
@@ -175,8 +175,7 @@ func (s Subjects) ParseMail(subject string) (to, from string, ok bool) {
 	return parsePair(strings.CutPrefix(subject, s.Prefix+ClassMail))
 }
 
-// ParseDead returns the sender and the receiver of the parked message on subject. The sender may be
-// Nobody.
+// ParseDead returns the sender and the receiver of the dead letter on subject. The sender may be Nobody.
 func (s Subjects) ParseDead(subject string) (from, to string, ok bool) {
 	rest, ok := strings.CutPrefix(subject, s.Prefix+classDead+Nobody+".")
 	if ok {
@@ -194,8 +193,8 @@ func parsePair(rest string, ok bool) (a, b string, _ bool) {
 	return a, b, okA && okB
 }
 
-// tokenPID returns the PID that is written as name. Its parameters are the results of strings.CutPrefix
-// and similar functions. If ok is false, it returns false.
+// tokenPID decodes the PID in the subject token name. It takes the two results of strings.CutPrefix or a
+// similar function, and fails if ok is false.
 func tokenPID(name string, ok bool) (string, bool) {
 	if !ok {
 		return "", false
@@ -203,7 +202,7 @@ func tokenPID(name string, ok bool) (string, bool) {
 	return token.ReadPID(name)
 }
 
-// pidOrNobody returns the PID that is written as name, or Nobody.
+// pidOrNobody decodes a subject token that is a PID or Nobody.
 func pidOrNobody(name string) (string, bool) {
 	if name == Nobody {
 		return name, true
@@ -226,8 +225,8 @@ func (s Subjects) ParseChunk(subject string) (from, stream string, ok bool) {
 	return from, rest[dot+1:], ok && from != External
 }
 
-// IsInboxAddress reports whether reply is an address at which a plain NATS client awaits an answer. Such an
-// address begins with _INBOX., has no wildcards, and is not longer than maxInboxAddress.
+// IsInboxAddress reports whether reply is the reply inbox of a plain NATS client: it begins with _INBOX.,
+// has no wildcards, and is no longer than maxInboxAddress.
 func IsInboxAddress(reply string) bool {
 	rest, ok := strings.CutPrefix(reply, InboxPrefix)
 	if !ok || len(reply) > maxInboxAddress {
@@ -241,8 +240,8 @@ func IsInboxAddress(reply string) bool {
 	return true
 }
 
-// CheckPlain returns an error unless a program may have its node publish to subject, which is one of the program's own.
-// The subjects of fabrics, of the server and of answers are not.
+// CheckPlain returns an error unless subject is an application subject that a node may publish to. The
+// subjects of fabrics, of the server and of reply inboxes are reserved.
 func CheckPlain(subject string) error {
 	reason := ""
 	switch tokens := strings.Split(subject, "."); {
@@ -258,5 +257,5 @@ func CheckPlain(subject string) error {
 	return &token.Error{Field: "subject", Name: subject, Reason: reason}
 }
 
-// maxInboxAddress bounds the memory that a plain client's reply address can take.
+// maxInboxAddress limits the length of a plain client's reply subject, and so the memory that it takes.
 const maxInboxAddress = 512

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// maxIDLen is the length of the greatest id.
+// maxIDLen is the length of the largest ID in base 62.
 const maxIDLen = 11
 
 // AppendID appends id, written in base 62.
@@ -22,7 +22,7 @@ func AppendID(b []byte, id uint64) []byte {
 	}
 }
 
-// ParseID parses an id. It accepts what AppendID writes and nothing else; 0 is no id.
+// ParseID parses an ID. It accepts exactly what AppendID writes, except that 0 is not a valid ID.
 func ParseID(s string) (uint64, bool) {
 	if s == "" || s[0] == '0' || len(s) > maxIDLen {
 		return 0, false
@@ -43,7 +43,7 @@ func ParseID(s string) (uint64, bool) {
 
 const noDigit = 62
 
-// digitValue is the value of each byte as a digit in base 62, or noDigit.
+// digitValue maps each byte to its value as a base 62 digit, or to noDigit.
 var digitValue = func() (of [256]uint8) {
 	for b := range of {
 		of[b] = noDigit
@@ -67,14 +67,14 @@ func isBase62(s string) bool {
 	return true
 }
 
-// Random returns n characters of Base62 that nobody can guess.
+// Random returns n cryptographically random characters of Base62.
 func Random(n int) string {
 	out, in := make([]byte, n), make([]byte, max(n, 16))
 	for i := 0; i < n; {
 		in = in[:max(n-i, 16)]
 		_, _ = rand.Read(in) // never fails (crypto/rand)
 		for _, b := range in {
-			// 248 is 4*62. With the bytes above it, some letters would be likelier than others.
+			// 248 is 4*62. Larger bytes are rejected to avoid modulo bias.
 			if b < 248 && i < n {
 				out[i] = Base62[b%62]
 				i++

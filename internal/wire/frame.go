@@ -50,8 +50,8 @@ type Item struct {
 	Data   []byte
 }
 
-// MayContain reports whether an item may be in a frame that was published in class, with a tag of kind k. A
-// frame of a link may contain every item: the link's receiver checks each item against the one before.
+// MayContain reports whether an item is allowed in a frame of kind k that was published in class. A link's
+// frame may contain any item, because the link's receiver validates each item against the previous one.
 func (k Kind) MayContain(it *Item, class string) bool {
 	switch {
 	case k == KindLink:
@@ -68,10 +68,10 @@ func (k Kind) MayContain(it *Item, class string) bool {
 	return it.Kind == KindBroadcast
 }
 
-// MaxHead bounds the bytes before the data of an item that has no header.
+// MaxHead is the maximum number of bytes before the data of an item without a header.
 const MaxHead = 3 + maxType + 4*binary.MaxVarintLen64 + SecretLen + crc32.Size
 
-// MaxLen bounds the bytes that an item without a header takes in a frame.
+// MaxLen returns the maximum encoded size of an item without a header.
 func (it *Item) MaxLen() int { return MaxHead + len(it.Data) }
 
 // AppendItem appends an item to a frame.
@@ -138,12 +138,12 @@ func appendString(b []byte, s string) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
 
-// A FrameReader returns the items of a frame, one by one. It never allocates more bytes than the
-// frame has, whatever lengths the frame claims. It keeps an offset and does not reslice the frame:
-// while the garbage collector runs, writing a pointer costs more than all the rest.
+// A FrameReader iterates over the items of a frame. It never allocates more bytes than the frame has,
+// whatever lengths the frame claims. It advances an offset instead of reslicing, because during garbage
+// collection the write barrier for a pointer would cost more than the parsing.
 type FrameReader struct {
 	b   []byte
-	off int  // how much of b is read
+	off int  // bytes of b read so far
 	Bad bool // the frame is malformed; callers may set it, too
 }
 
@@ -184,8 +184,8 @@ func (r *FrameReader) Next(it *Item) bool {
 	return !r.Bad
 }
 
-// clear resets the fields that Next does not always set. It does not write a pointer that is already nil:
-// see FrameReader.
+// clear resets the fields that Next does not always set. It skips pointers that are already nil, to avoid
+// write barriers.
 func (it *Item) clear() {
 	it.ID, it.Total, it.CRC, it.Wait = 0, 0, 0, 0
 	if it.Type != "" {

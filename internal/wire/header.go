@@ -13,7 +13,7 @@ import (
 
 // TextLen returns how many bytes the keys and values of a header have. A key counts once for each value.
 func TextLen(h nats.Header) (n int) {
-	if len(h) == 0 { // most messages have none, and a loop over an empty map costs more
+	if len(h) == 0 { // fast path: most messages have no header, and ranging over an empty map is slower
 		return 0
 	}
 	for key, values := range h {
@@ -38,8 +38,8 @@ func HeaderLen(h nats.Header) int64 {
 	return int64(n)
 }
 
-// HeaderID is the header in which the server looks for the id of a message. A durable message has its
-// tag there: see doc.go.
+// HeaderID is the header by which JetStream deduplicates messages. It holds the tag of a durable message:
+// see the package comment.
 const HeaderID = "Nats-Msg-Id"
 
 // Headers that only the server or JetStream sets.
@@ -51,8 +51,8 @@ const (
 	headerSubject     = "Nats-Subject"
 )
 
-// MadeByServer reports whether a header shows that the server made the message, and not a process. Such a
-// header has a status line, or names the stream that the message is from.
+// MadeByServer reports whether a header shows that the server, not a process, generated the message. Such a
+// header has a status line, or names the JetStream stream that the message is from.
 func MadeByServer(h nats.Header) bool {
 	if len(h) == 0 {
 		return false
@@ -71,8 +71,8 @@ const (
 	HeaderErrorCode = "Nats-Service-Error-Code"
 )
 
-// IsStreamAck reports whether data is JetStream's acknowledgement of a message that a stream has stored, or its
-// refusal. It has no header that would show who made it.
+// IsStreamAck reports whether data is a JetStream publish acknowledgement, positive or negative. It has to
+// inspect the payload, because such a message has no distinctive header.
 func IsStreamAck(data []byte) bool {
 	return (bytes.HasPrefix(data, []byte(`{"stream":"`)) || bytes.HasPrefix(data, []byte(`{"error":{"code":`))) &&
 		bytes.Contains(data, []byte(`"stream":"`)) && bytes.Contains(data, []byte(`"seq":`))
@@ -105,7 +105,7 @@ func UserHeader(h nats.Header) nats.Header {
 	return h
 }
 
-// BadKey returns why a message may not have a key, or the empty string.
+// BadKey returns the reason why a header key is not allowed, or "" if it is allowed.
 func BadKey(key string) string {
 	if key == "" {
 		return "it is empty"

@@ -10,26 +10,26 @@ const (
 	KindHandle    Kind = 'h' // acknowledged when the receiver has handled it
 	KindBroadcast Kind = 'b' // also a message to a topic
 	KindSignal    Kind = 'y' // a signal of the fabric itself
-	KindMulti     Kind = 'm' // a frame of messages that await nothing: sends, or broadcasts
-	KindFrame     Kind = 'g' // a frame of requests and messages to be acknowledged, of answers, or of durable messages
+	KindMulti     Kind = 'm' // a frame of one-way messages: sends or broadcasts
+	KindFrame     Kind = 'g' // a frame of messages that await replies, of replies, or of durable messages
 	KindMail      Kind = 'd' // a durable message
 
 	KindReply Kind = 'a'
 	KindAck   Kind = 'k'
 	KindError Kind = 'e' // the handler's error
-	KindFull  Kind = 'i' // the inbox was full for a message that is to be answered or acknowledged
-	KindNack  Kind = 'n' // the inbox was full for a message that awaits nothing
+	KindFull  Kind = 'i' // inbox full, for a message that awaits a reply or an acknowledgement
+	KindNack  Kind = 'n' // inbox full, for a one-way message
 
 	KindLinked Kind = 'r' // one message on a link
 	KindLink   Kind = 'l' // a frame of messages, or parts, on a link
 	KindPart   Kind = '+' // a part of a message on a link: in a frame, or by itself
-	KindProbe  Kind = 'p' // asks a link's receiver for its state
-	KindState  Kind = 'w' // the state of a link's receiver
+	KindProbe  Kind = 'p' // requests a KindState from a link's receiver
+	KindState  Kind = 'w' // the acknowledgement of a link's receiver
 	KindNoLink Kind = 'x' // the receiver has no such link
 
 	KindFlush Kind = 'f' // a marker that a node sends to itself
 
-	KindVitals Kind = '0' // asks all members for their Vitals; also the answer
+	KindVitals Kind = '0' // a request for the Vitals of all members, or the reply
 )
 
 // HasSecret reports whether a tag of kind k ends with a secret.
@@ -42,11 +42,10 @@ func (k Kind) HasSecret() bool {
 	return false
 }
 
-// AwaitsReply reports whether the sender of a message of kind k waits for its receiver to answer or
-// acknowledge it.
+// AwaitsReply reports whether the sender of a message of kind k waits for a reply or an acknowledgement.
 func (k Kind) AwaitsReply() bool { return k == KindRequest || k == KindAccept || k == KindHandle }
 
-// CarriesTimeout reports whether a message of kind k may say for how long its sender waits.
+// CarriesTimeout reports whether a message of kind k may state its sender's timeout.
 func (k Kind) CarriesTimeout() bool { return k == KindRequest || k == KindHandle }
 
 // FitsClass reports whether a message of kind k may be published in a class. Do not call it for class r.
@@ -67,20 +66,20 @@ func (k Kind) FitsClass(class string) bool {
 // known reports whether this build knows kind k.
 func (k Kind) known() bool { return k.IsOneWay() || k == KindNack || k.HasSecret() }
 
-// IsOneWay reports whether the sender of a message of kind k is told of failures only: by the server's 503
-// at its return address, or by a KindNack.
+// IsOneWay reports whether a message of kind k gets no reply. Its sender learns only of failures: from the
+// server's 503 at its return address, or from a KindNack.
 func (k Kind) IsOneWay() bool {
 	return k == KindSend || k == KindBroadcast || k == KindMulti || k == KindSignal
 }
 
-// HasNonce reports whether a tag of kind k contains the nonce. In other addresses the nonce stands
-// before the tag.
+// HasNonce reports whether a tag of kind k contains the nonce. For other kinds, the nonce is a subject
+// token before the tag.
 func (k Kind) HasNonce() bool { return !k.IsOneWay() && k != KindFlush }
 
 // HasSeq reports whether a number follows the secret in a tag of kind k.
 func (k Kind) HasSeq() bool { return k == KindLinked || k == KindPart || k == KindProbe }
 
-// IsReply reports whether a message of kind k ends the call that waits for it.
+// IsReply reports whether a message of kind k completes the call that waits for it.
 func (k Kind) IsReply() bool {
 	return k == KindReply || k == KindError || k == KindAck || k == KindFull
 }

@@ -2,16 +2,16 @@ package wire
 
 import "strings"
 
-// MaxSteps bounds the text of the steps, in bytes, and so the length of a subject.
+// MaxSteps limits the encoded steps of an IDList, in bytes, and so the length of a subject.
 const MaxSteps = 180
 
-// An IDList is the list of the ids of a frame, as the frame's tag has it. With this list, the server's 503
-// names all messages that nobody received. The tag has the first id, and the steps from each id to
-// the next. Equal steps in a row form a run: the step is written once, with the number of times:
+// An IDList encodes the IDs of a frame's messages for the frame's tag, so that the server's 503 identifies
+// every message that was not received. The tag has the first ID, and then the differences between
+// consecutive IDs, called steps. The steps are run-length encoded:
 //
 //	steps = step [":" times] ["_" steps]
 //
-// step and times are numbers as in a tag.
+// step and times are base 62 numbers.
 type IDList struct {
 	First, last uint64
 	n           int
@@ -70,9 +70,9 @@ func (l *IDList) AppendSteps(b []byte) []byte {
 // MaxFrameItems bounds the messages of one frame.
 const MaxFrameItems = 4096
 
-// EachID calls f with each id of a series: with first, and with each id that the steps lead to. It returns
-// false if the steps are malformed or there are more than MaxFrameItems ids. Then f has already been called
-// for the ids before the fault.
+// EachID calls f with each ID of an encoded IDList, starting with first. It returns false if the steps are
+// malformed or there are more than MaxFrameItems IDs. In that case f has already been called for the IDs
+// before the error.
 func EachID(first uint64, steps string, f func(id uint64)) bool {
 	f(first)
 	id, n := first, 1

@@ -6,8 +6,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/window"
 )
 
-// The state of a link's receiver travels as a byte of flags and five uvarints: Cum, the two numbers of
-// Grant, Seen and Probe.
+// A window.State is encoded as a byte of flags and five uvarints: Acked, Grant.Seq, Grant.Bytes,
+// MaxOutOfOrder and Probe.
 const (
 	statePaused  = 1
 	stateResumed = 2

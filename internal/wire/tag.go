@@ -7,18 +7,19 @@ import (
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
-// Version is the version of the wire that docs/WIRE.md describes.
+// Version is the version of the wire format.
 const Version = "1"
 
-// Nonces and secrets are short on purpose. Each byte of a reply subject is parsed four times and copied four
-// times, which takes 1/400 of the time for a message of 1 KiB. For the same reason tags have no version, and
-// numbers are written in base 62.
+// Nonces and secrets are short on purpose. Each byte of a reply subject is parsed and copied four times,
+// which costs 0.25 % of the time for a message of 1 KiB. For the same reason, tags have no version, and
+// numbers are in base 62.
 const (
 	NonceLen  = 6 // 62^6 is 2^35
 	SecretLen = 10
 )
 
-// A Tag is the end of a reply subject: the kind of the message, and all that follows it.
+// A Tag is the end of a reply subject. It holds the kind of the message and the fields that the fabric adds
+// to it.
 type Tag struct {
 	Kind   Kind
 	Nonce  string
@@ -26,7 +27,7 @@ type Tag struct {
 	ID     uint64
 	Secret string // empty unless Kind.HasSecret
 	Seq    uint64 // 0 unless Kind.HasSeq
-	Wait   uint64 // for how many ms the sender waits; 0: unknown. Only if Kind.Expires
+	Wait   uint64 // the sender's timeout in ms, or 0 if unknown; only if Kind.CarriesTimeout
 	Steps  string // empty unless KindMulti
 }
 
@@ -71,7 +72,7 @@ func ParseTag(s string) (t Tag, ok bool) {
 	return t, ok
 }
 
-// Append appends t as it stands on the wire.
+// Append appends the encoding of t to b.
 func (t Tag) Append(b []byte) []byte {
 	b = append(b, byte(t.Kind))
 	if t.Kind.HasNonce() {
@@ -110,8 +111,8 @@ func CheckType(typ string) error {
 	return nil
 }
 
-// These codes say why the receiver refused a message. They are the types of nacks and of errors. A nack
-// without a type says that the inbox was full.
+// These codes say why a receiver rejected a message. They are sent as the Type of a nack or an error. A
+// nack without a Type means that the inbox was full.
 const (
 	// CodeTooLarge: the receiver will never have memory for the message.
 	CodeTooLarge = "TooLarge"

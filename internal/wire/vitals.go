@@ -2,16 +2,16 @@ package wire
 
 import "encoding/binary"
 
-// Vitals are the numbers that a node reports when it is asked with [KindVitals]. They are the payload of
-// the answer. Waiting, Limit, Bytes and LimitBytes describe the node's inbox. Lease and Left are in
-// milliseconds.
+// Vitals are the statistics that a node sends in reply to a [KindVitals] request. Waiting, Limit, Bytes and
+// LimitBytes describe its inbox. Lease and Left are in milliseconds.
 type Vitals struct {
 	Waiting, Limit, Bytes, LimitBytes                         uint64
 	Sent, Received, Rejected, Dropped, Expired, Undeliverable uint64
 	Links                                                     uint64
 	Lease, Left                                               uint64
 	Version                                                   string
-	// Trouble is why the node's renewals fail: a kv.Trouble. It follows the version, unless it is 0.
+	// Trouble is a kv.Trouble that says why the node's lease renewals fail. It is encoded after the
+	// version, unless it is 0.
 	Trouble uint8
 }
 
@@ -34,7 +34,7 @@ func (v Vitals) Append(b []byte) []byte {
 	return b
 }
 
-// ParseVitals reads what Append has written. A later level may have appended more.
+// ParseVitals parses what Append has written. It ignores trailing bytes, which a later level may add.
 func ParseVitals(data []byte) (v Vitals, ok bool) {
 	for _, n := range v.numbers() {
 		value, size := binary.Uvarint(data)
