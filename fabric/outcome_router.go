@@ -3,7 +3,6 @@ package fabric
 import (
 	"encoding/binary"
 	"fmt"
-	"maps"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -181,37 +180,4 @@ func (o *outcomeRouter) logDeniedReply(subject string) {
 	o.deniedReplyLog.do(func() {
 		o.log.Warn("the server refuses answers of this process: those who asked do not get them", "pid", o.cfg.pid, "err", err)
 	})
-}
-
-// expectedDenials counts the violations that the server has yet to report for publishes whose senders
-// already have their error.
-type expectedDenials struct {
-	n     int
-	until time.Time
-}
-
-// expectedDenialTTL is how long those reports are expected. It must be limited, because some never arrive
-// if the connection breaks.
-const expectedDenialTTL = 5 * time.Second
-
-// accountForDenial is called for each violation that the server reports for subject. failed is the number
-// of publishes to subject whose senders have just been given an error. It returns false if the violation is
-// not one of those, or of the ones counted earlier.
-func (r *bounceReporter) accountForDenial(subject string, failed int, now time.Time) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	maps.DeleteFunc(r.denials, func(_ string, due expectedDenials) bool { return !now.Before(due.until) })
-	n := r.denials[subject].n + failed
-	if n <= 0 {
-		return false
-	}
-	if r.denials == nil {
-		r.denials = make(map[string]expectedDenials)
-	}
-	if n--; n == 0 {
-		delete(r.denials, subject)
-	} else {
-		r.denials[subject] = expectedDenials{n, now.Add(expectedDenialTTL)}
-	}
-	return true
 }

@@ -1,13 +1,10 @@
 package fabric
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"fmt"
 	"time"
-
-	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/internal/call"
 	"github.com/natsfabric/natsfabric/internal/conn"
@@ -158,60 +155,4 @@ func timeoutMillis(ctx context.Context, kind wire.Kind) uint64 {
 		wait = time.Until(deadline)
 	}
 	return uint64(max(1, (wait + time.Millisecond - 1).Milliseconds()))
-}
-
-// A replier sends replies and acknowledgements.
-type replier struct {
-	*transportEnv
-	out      *publish.Publisher
-	links    *linkManager
-	outcomes *outcomeRouter // gets the replies to the node's requests to itself
-	draining *drainState
-	latency  *latencyEstimate // for messages that the program takes with Receive
-}
-
-// send sends the reply or acknowledgement that the sender of m waits for.
-func (r *replier) send(ctx context.Context, m *Message, k wire.Kind, typ string, data []byte) error {
-	if r.scope.Stopped() {
-		return ErrClosed
-	}
-	if m.From == External {
-		return r.sendExternal(m, k, data)
-	}
-	// These fields are safe to use in a subject: they were parsed from a valid tag, and the PIDs were
-	// validated.
-	rs := m.replyState()
-	o := &publish.Outgoing{Kind: k, Nonce: rs.nonce, ID: rs.id, Secret: rs.secret, Type: typ, Data: data}
-	if m.From == r.cfg.pid && o.Nonce == r.nonce {
-		r.outcomes.handleReply(m.From, wire.Tag{Kind: k, Nonce: o.Nonce, Type: typ, ID: o.ID, Secret: o.Secret}, bytes.Clone(data))
-		return nil
-	}
-	if !r.out.FitsOnePart(len(data)) {
-		return r.links.send(ctx, r.out.ReplyPartsTo(string(m.From)), o)
-	}
-	if err := conn.Online(r.nc); err != nil {
-		return err
-	}
-	return r.out.Post(r.out.RepliesTo(string(m.From)), o)
-}
-
-// sendExternal replies to a plain NATS client. An error goes in the headers that NATS services use.
-func (r *replier) sendExternal(m *Message, k wire.Kind, data []byte) error {
-	out := &nats.Msg{Subject: m.replyState().replyTo, Data: data}
-	if k != wire.KindReply {
-		text := string(data)
-		if k == wire.KindFull {
-			text = ErrInboxFull.Error()
-		}
-		out.Data = nil
-		out.Header = nats.Header{wire.HeaderError: {text}, wire.HeaderErrorCode: {"500"}}
-	}
-	err := nats.ErrMaxPayload
-	if int64(len(out.Data)) <= r.out.MaxPayload() {
-		err = r.nc.PublishMsg(out)
-	}
-	if err != nil {
-		return r.out.PublishError(err, len(data))
-	}
-	return nil
 }

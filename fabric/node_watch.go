@@ -1,0 +1,177 @@
+package fabric
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/natsfabric/natsfabric/internal/conn"
+	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/lease"
+)
+
+// start starts the goroutines that run until the node ends.
+func (n *Node) start() {
+	refused := func(err error) { n.events.add(Event{Kind: Disconnected, Err: err}) }
+	n.conn.OnError(n.asyncError)
+	n.conn.OnRefusal(refused)
+	n.wg.Go(func() { n.watchConn(n.conn) })
+	if n.control != n.conn {
+		n.control.OnError(n.asyncError)
+		n.control.OnRefusal(refused)
+		n.wg.Go(func() { n.watchConn(n.control) })
+	}
+	if !n.cfg.Passive {
+		n.wg.Go(n.watchSession)
+		n.wg.Go(n.watchBucketConfig)
+	}
+	n.cfg.Logger.Info("joined", "pid", n.cfg.PID, "cluster", n.cfg.Cluster, "env", n.cfg.Env, "rev", n.Incarnation())
+}
+
+// asyncError handles the asynchronous errors of the node's connections.
+func (n *Node) asyncError(err error, sub *nats.Subscription) {
+	switch {
+	case errors.Is(err, nats.ErrSlowConsumer):
+		if _, tap := n.taps.Load(sub); !tap { // a tap reports its own drops, in Traffic.Missed
+			n.overflowThrottle.do(func() {
+				n.cfg.Logger.Warn("subscription overflowed: reading again", "pid", n.cfg.PID, "subject", sub.Subject)
+				n.bucket.Nudge()
+			})
+		}
+	case errors.Is(err, nats.ErrMaxSubscriptionsExceeded):
+		n.cfg.Logger.Warn("the server takes no more subscriptions from this process: after a reconnect it may miss messages and lose its lease",
+			"pid", n.cfg.PID, "err", conn.ErrSubscriptions)
+	case errors.Is(err, nats.ErrPermissionViolation):
+		op, subject := conn.Violation(err)
+		if op == "subscribe" { // this can happen after a reconnect, when no call returns the error
+			n.cfg.Logger.Warn("the server refuses a subscription: this process does not get what is published there",
+				"pid", n.cfg.PID, "err", &PermissionError{Op: op, Subject: subject})
+		}
+		n.transport.outcomes.handleDenial(op, subject)
+	}
+}
+
+// watchConn reacts to status changes of one of the node's connections.
+func (n *Node) watchConn(cn *conn.Conn) {
+	changes := cn.NC.StatusChanged(nats.CONNECTED, nats.RECONNECTING, nats.CLOSED)
+	defer cn.NC.RemoveStatusListener(changes)
+	if cn.NC.IsClosed() { // closed before the listener was registered
+		n.onConnClosed()
+		return
+	}
+	down := false // nats.go reports RECONNECTING again after each attempt that a server refuses
+	for {
+		select {
+		case <-n.ctx.Done():
+			return
+		case status, ok := <-changes:
+			if !ok {
+				status = nats.CLOSED
+			}
+			switch status {
+			case nats.RECONNECTING:
+				if !down {
+					n.events.add(Event{Kind: Disconnected, Err: cn.NC.LastError()})
+				}
+				down = true
+			case nats.CONNECTED:
+				down = false
+				n.events.add(Event{Kind: Reconnected})
+				n.evidence.Reconnected()
+				n.transport.outcomes.handleReconnect()
+				n.session.Poke()
+				n.bucket.Nudge()
+			case nats.CLOSED:
+				n.onConnClosed()
+				return
+			}
+		}
+	}
+}
+
+// onConnClosed ends the node because its connection is permanently closed.
+func (n *Node) onConnClosed() {
+	if n.ctx.Err() == nil {
+		n.session.Fail(ErrConnClosed)
+		n.end(ErrConnClosed)
+	}
+}
+
+// watchSession emits the events Lost and Rejoined, and ends the node when its session has ended.
+func (n *Node) watchSession() {
+	inc := n.Incarnation() // 0 while the node has no lease
+	for {
+		st, changed := n.session.State()
+		switch {
+		case st.Ended && errors.Is(st.Err, lease.ErrLeft):
+			return
+		case st.Ended:
+			n.end(explain(st.Err))
+			return
+		case inc != 0 && st.Hold == nil:
+			inc = 0
+			n.events.add(Event{Kind: Lost, Err: explain(st.Err)})
+		case st.Hold != nil && st.Hold.Incarnation != inc:
+			if inc != 0 { // the lease was lost and regained between two checks
+				n.events.add(Event{Kind: Lost, Err: ErrLost})
+			}
+			inc = st.Hold.Incarnation
+			n.events.add(Event{Kind: Rejoined, Incarnation: inc})
+		}
+		select {
+		case <-changed:
+		case <-n.ctx.Done():
+			return
+		}
+	}
+}
+
+// A node checks the bucket's settings every bucketCheckInterval, but waits at least bucketCheckPerMember
+// for each member. So the whole fabric makes at most five checks per second.
+const (
+	bucketCheckInterval  = 30 * time.Second
+	bucketCheckPerMember = 200 * time.Millisecond
+)
+
+// watchBucketConfig reports changes that make the bucket's settings unsuitable for a fabric.
+func (n *Node) watchBucketConfig() {
+	ticker := time.NewTicker(bucketCheckInterval)
+	defer ticker.Stop()
+	checked := time.Now() // Join has just checked
+	var reported []*kv.ConfigError
+	for {
+		select {
+		case <-ticker.C:
+		case <-n.ctx.Done():
+			return
+		}
+		if time.Since(checked) < time.Duration(n.memberCount())*bucketCheckPerMember {
+			continue
+		}
+		checked = time.Now()
+		_, wrong, err := n.bucket.Inspect(n.ctx)
+		if err != nil { // the session detects a missing or unavailable bucket
+			continue
+		}
+		switch {
+		case slices.EqualFunc(wrong, reported, func(a, b *kv.ConfigError) bool { return a.Error() == b.Error() }):
+		case len(wrong) == 0:
+			n.cfg.Logger.Info("the bucket's settings are right again", "pid", n.cfg.PID)
+			n.events.add(Event{Kind: Mended})
+		default:
+			for _, w := range wrong {
+				n.cfg.Logger.Warn("the bucket's settings were changed", "pid", n.cfg.PID, "err", w)
+				n.events.add(Event{Kind: Misconfigured, Err: w})
+			}
+		}
+		reported = wrong
+	}
+}
+
+// reportForeign reports a record that natsfabric did not write.
+func (n *Node) reportForeign(err error) {
+	n.cfg.Logger.Warn("a record is not the fabric's", "pid", n.cfg.PID, "err", err)
+	n.events.add(Event{Kind: Foreign, Err: err})
+}

@@ -1,0 +1,95 @@
+package fabric
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/natsfabric/natsfabric/internal/call"
+	"github.com/natsfabric/natsfabric/internal/publish"
+	"github.com/natsfabric/natsfabric/internal/wire"
+)
+
+// postAcked sends o and waits for the receiver's acknowledgement. For a broadcast, it sends o to each other
+// member, and waits for all of them.
+func (s *outbound) postAcked(ctx context.Context, d *publish.Dest, ack Ack, o *publish.Outgoing) error {
+	switch ack {
+	case Accepted:
+		o.Kind = wire.KindAccept
+	case Handled:
+		o.Kind = wire.KindHandle
+	default:
+		return &ConfigError{"Ack", ack.String() + " is none"}
+	}
+	if !d.IsMulticast() {
+		return s.awaitAck(ctx, s.startAcked(ctx, d, o))
+	}
+	if !s.out.FitsOnePart(len(o.Data)) {
+		one := *o
+		return errors.Join(fanOut(s.cfg.peers.otherReceivers(), maxLargeFanout, func(pid PID) error { return s.postAckedCopy(ctx, pid, &one) })...)
+	}
+	ctx, cancel := withDefaultTimeout(ctx) // one timeout for all, because several may be silent
+	defer cancel()
+	var open []*ackWait
+	for _, pid := range s.cfg.peers.otherReceivers() {
+		d, err := s.out.To(string(pid))
+		if err != nil {
+			return err // cannot happen: the PIDs in a view are valid
+		}
+		open = append(open, s.startAcked(ctx, d, o))
+	}
+	var errs []error
+	for _, w := range open {
+		if err := s.awaitAck(ctx, w); err != nil {
+			errs = append(errs, Undeliverable{To: PID(w.call.From), ID: o.ID, Err: err})
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// postAckedCopy sends the broadcast o to one member, and waits for its acknowledgement.
+func (s *outbound) postAckedCopy(ctx context.Context, to PID, o *publish.Outgoing) error {
+	d, err := s.out.To(string(to))
+	if err == nil {
+		err = s.awaitAck(ctx, s.startAcked(ctx, d, o))
+	}
+	if err != nil {
+		return Undeliverable{To: to, ID: o.ID, Err: err}
+	}
+	return nil
+}
+
+// An ackWait is a sent message whose acknowledgement is outstanding.
+type ackWait struct {
+	call  *call.Call
+	began time.Time
+	err   error // why the message was not sent; nil if it was
+}
+
+// startAcked sends o, which awaits an acknowledgement. The caller must pass the result to awaitAck.
+func (s *outbound) startAcked(ctx context.Context, d *publish.Dest, o *publish.Outgoing) *ackWait {
+	w := &ackWait{began: time.Now(), call: s.calls.Open(o.ID, d.PID, "")}
+	sent := *o
+	sent.Secret, sent.Wait = w.call.Secret, timeoutMillis(ctx, o.Kind)
+	if w.err = s.postAwaited(ctx, d, &sent); w.err != nil {
+		s.calls.Remove(w.call)
+	}
+	return w
+}
+
+// awaitAck returns nil when the message of w is acknowledged.
+func (s *outbound) awaitAck(ctx context.Context, w *ackWait) error {
+	if w.err != nil {
+		return w.err
+	}
+	a, err := s.calls.Await(ctx, w.call, DefaultRequestTimeout)
+	if err != nil {
+		return fmt.Errorf("%w: no acknowledgement of message %d within %v: %w",
+			ErrUnknownOutcome, w.call.ID, time.Since(w.began).Round(time.Millisecond), err)
+	}
+	if a.Kind == wire.KindAck {
+		return nil
+	}
+	return s.resultError(ctx, PID(w.call.From), a)
+}
