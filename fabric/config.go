@@ -54,6 +54,8 @@ const (
 // [RoleMember] cannot lead, and a [RoleObserver] is always Passive. Every node can send messages and
 // receive the replies to its requests, if its permissions allow that.
 type Config struct {
+	// --- Identity ---
+
 	// Cluster names the fabric. It is required, and has at most 64 letters, digits, '_' and '-'. Processes
 	// with the same Cluster and Env on the same NATS server or NATS cluster form one fabric.
 	Cluster string
@@ -66,14 +68,15 @@ type Config struct {
 	// new nuid for each Join.
 	PID PID
 
+	// Meta is published to the other members. Its keys and values may total [MaxMeta] bytes. They must be
+	// text: bytes that are not valid UTF-8 arrive as U+FFFD.
+	Meta map[string]string
+
+	// --- Connection ---
+
 	// URL is the NATS server, or several separated by commas. Default [DefaultURL]. URL cannot be combined with
 	// Conn.
 	URL string
-
-	// NATS holds options for nats.Connect, such as credentials, TLS or a connection name. They are applied
-	// after the node's own options. Handlers set here are called in addition to the node's. NATS cannot be
-	// combined with Conn.
-	NATS []nats.Option
 
 	// Login finds the server and the credentials. Join, and every other function that connects with a
 	// Config, calls it first to fill in URL, NATS, Control and Domain. Package login has implementations
@@ -81,6 +84,11 @@ type Config struct {
 	// servers that this user has started, login.Context("prod") reads a NATS context, and login.Creds(path)
 	// reads a credentials file. Login cannot be combined with Conn.
 	Login func(Config) (Config, error)
+
+	// NATS holds options for nats.Connect, such as credentials, TLS or a connection name. They are applied
+	// after the node's own options. Handlers set here are called in addition to the node's. NATS cannot be
+	// combined with Conn.
+	NATS []nats.Option
 
 	// Conn is an existing connection for the node to use instead of dialing. The node never closes it. A
 	// shared connection has these disadvantages:
@@ -101,67 +109,7 @@ type Config struct {
 	// Domain is the JetStream domain, if the server is a leaf node of it.
 	Domain string
 
-	// Lease is how long the other members assume that this process is alive after its last renewal. A
-	// crashed member is replaced after that time. A member that is cut off from NATS gives up its terms and
-	// shares before that time. The node renews its lease every 3/8 of Lease.
-	//
-	// Default [DefaultLease]. Lease must be between [MinLease] and [MaxLease], and no longer than the
-	// fabric allows. A fabric allows DefaultLease, or the Lease of its first member if that is longer.
-	// [Lengthen] raises that limit.
-	//
-	// When the JetStream leader of a NATS cluster is killed, no write is accepted for 4 to 8 s. A lease is
-	// only certain to survive an outage of a little over half its length, so use 15 s to keep terms and
-	// shares through such a failover. With a shorter Lease they may end, and the node then acquires them
-	// again.
-	Lease time.Duration
-
-	// Replicas is the number of servers that store the fabric's bucket. It applies only if this Join
-	// creates the bucket. Default: 3 if JetStream has that many servers and the account allows it,
-	// otherwise 1.
-	Replicas int
-
-	// BucketBytes is the maximum size of the bucket. It applies only if this Join creates the bucket. When
-	// the bucket is full, members cannot renew their leases, so allow 4 KiB per member, plus three times
-	// the size of what leaders and groups store. Default: no limit. If the account requires a limit, the
-	// default is 64 MiB, or less if the account has less space.
-	BucketBytes int64
-
-	// Meta is published to the other members. Its keys and values may total [MaxMeta] bytes. They must be
-	// text: bytes that are not valid UTF-8 arrive as U+FFFD.
-	Meta map[string]string
-
-	// Mode is the delivery mode of messages that do not set their own. Default [Fast].
-	Mode Mode
-
-	// NoBatch publishes every message separately. By default, small messages to the same receiver that
-	// follow each other within microseconds may share one NATS publish, called a frame. That is several
-	// times faster, but a plain NATS subscriber sees the frame instead of the messages.
-	NoBatch bool
-
-	// System is an optional connection on which the node subscribes to the server's
-	// $SYS.ACCOUNT.*.DISCONNECT events. It must belong to the system account, or to an account that imports
-	// that subject. With System, all members see a crashed member as [Failed] 0.1 s after its connection
-	// ends, instead of a lease later. One node with System is enough for the whole fabric; a second one
-	// covers a crash of the first.
-	//
-	// This works only for members that dialed their own connection (no Conn) and kept its name (no
-	// nats.Name in NATS). The caller must close System after Leave.
-	System *nats.Conn
-
-	// LeaseOnly turns off early failure detection while this node is the coordinator, so that a member is
-	// declared failed only when its lease has expired. By default the coordinator also acts on evidence of
-	// a crash: the member's connection has ended (see System), or two probes of the member found no
-	// subscriber. Use the same value on every member.
-	LeaseOnly bool
-
-	// Offline buffers outgoing messages while the connection is down. Default: no buffer.
-	Offline Offline
-
-	// Inbox limits the incoming messages that wait to be received.
-	Inbox Inbox
-
-	// Mailbox says whether and how the node receives messages of Mode [Durable].
-	Mailbox Mailbox
+	// --- Kind of node ---
 
 	// Passive joins without becoming a member. The node can send, request and watch under its PID, but it
 	// is not in the view, holds no lease, and receives only replies. It does not claim its PID, and neither
@@ -180,6 +128,81 @@ type Config struct {
 	// which may do everything.
 	Role Role
 
+	// --- Lease and failure detection ---
+
+	// Lease is how long the other members assume that this process is alive after its last renewal. A
+	// crashed member is replaced after that time. A member that is cut off from NATS gives up its terms and
+	// shares before that time. The node renews its lease every 3/8 of Lease.
+	//
+	// Default [DefaultLease]. Lease must be between [MinLease] and [MaxLease], and no longer than the
+	// fabric allows. A fabric allows DefaultLease, or the Lease of its first member if that is longer.
+	// [Lengthen] raises that limit.
+	//
+	// When the JetStream leader of a NATS cluster is killed, no write is accepted for 4 to 8 s. A lease is
+	// only certain to survive an outage of a little over half its length, so use 15 s to keep terms and
+	// shares through such a failover. With a shorter Lease they may end, and the node then acquires them
+	// again.
+	Lease time.Duration
+
+	// System is an optional connection on which the node subscribes to the server's
+	// $SYS.ACCOUNT.*.DISCONNECT events. It must belong to the system account, or to an account that imports
+	// that subject. With System, all members see a crashed member as [Failed] 0.1 s after its connection
+	// ends, instead of a lease later. One node with System is enough for the whole fabric; a second one
+	// covers a crash of the first.
+	//
+	// This works only for members that dialed their own connection (no Conn) and kept its name (no
+	// nats.Name in NATS). The caller must close System after Leave.
+	System *nats.Conn
+
+	// LeaseOnly turns off early failure detection while this node is the coordinator, so that a member is
+	// declared failed only when its lease has expired. By default the coordinator also acts on evidence of
+	// a crash: the member's connection has ended (see System), or two probes of the member found no
+	// subscriber. Use the same value on every member.
+	LeaseOnly bool
+
+	// --- Messages ---
+
+	// Mode is the delivery mode of messages that do not set their own. Default [Fast].
+	Mode Mode
+
+	// Inbox limits the incoming messages that wait to be received.
+	Inbox Inbox
+
+	// Mailbox says whether and how the node receives messages of Mode [Durable].
+	Mailbox Mailbox
+
+	// Offline buffers outgoing messages while the connection is down. Default: no buffer.
+	Offline Offline
+
+	// NoBatch publishes every message separately. By default, small messages to the same receiver that
+	// follow each other within microseconds may share one NATS publish, called a frame. That is several
+	// times faster, but a plain NATS subscriber sees the frame instead of the messages.
+	NoBatch bool
+
+	// OnUndeliverable is called for each message that turns out to be undeliverable after Send has
+	// returned. Calls are made one at a time. The function must not block for long, and must not call Flush
+	// or Leave. Each such message is also counted in Stats and reported by the next Flush.
+	OnUndeliverable func(Undeliverable)
+
+	// --- Creating the bucket ---
+
+	// Replicas is the number of servers that store the fabric's bucket. It applies only if this Join
+	// creates the bucket. Default: 3 if JetStream has that many servers and the account allows it,
+	// otherwise 1.
+	Replicas int
+
+	// BucketBytes is the maximum size of the bucket. It applies only if this Join creates the bucket. When
+	// the bucket is full, members cannot renew their leases, so allow 4 KiB per member, plus three times
+	// the size of what leaders and groups store. Default: no limit. If the account requires a limit, the
+	// default is 64 MiB, or less if the account has less space.
+	BucketBytes int64
+
+	// --- Monitoring ---
+
+	// Logger receives state changes, and errors that no call returns. Its handler must not call the node,
+	// which may hold a lock while it logs. Default: discard.
+	Logger *slog.Logger
+
 	// Micro registers the node as a service of the NATS micro protocol, so that `nats micro ls`, info,
 	// stats and ping show the members. The service has the name fab-<cluster>, the ID <env>_<pid>, and the
 	// metadata cluster, env, pid, incarnation and epoch (as in [Message.Epoch]). Its endpoints are the
@@ -189,15 +212,6 @@ type Config struct {
 	// $SRV.STATS, each alone and followed by the name and the ID. Micro cannot be combined with Passive,
 	// because a passive node is not a member.
 	Micro bool
-
-	// OnUndeliverable is called for each message that turns out to be undeliverable after Send has
-	// returned. Calls are made one at a time. The function must not block for long, and must not call Flush
-	// or Leave. Each such message is also counted in Stats and reported by the next Flush.
-	OnUndeliverable func(Undeliverable)
-
-	// Logger receives state changes, and errors that no call returns. Its handler must not call the node,
-	// which may hold a lock while it logs. Default: discard.
-	Logger *slog.Logger
 
 	named bool // the caller has set PID
 }
@@ -327,7 +341,8 @@ func (c Config) withDefaults() (Config, error) {
 		return c, &ConfigError{"Inbox", fmt.Sprintf("OnFull %d is no policy", c.Inbox.OnFull)}
 	}
 	var err error
-	if c.Meta, err = checkMeta(c.Meta); err != nil {
+	c.Meta, err = checkMeta(c.Meta)
+	if err != nil {
 		return c, err
 	}
 	return c, c.checkConn()

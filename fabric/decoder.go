@@ -101,7 +101,8 @@ func (d *decoder) decode(m *nats.Msg) {
 	msg, ok := d.add(), false
 	msg.From, msg.To, msg.Topic, msg.Header, msg.Data = org.from, org.to, org.topic, m.Header, m.Data
 	msg.Type, msg.Mode, msg.source = org.typ, Fast, org.oneWaySource
-	if msg.ID, ok = wire.ParseID(id); !ok {
+	msg.ID, ok = wire.ParseID(id)
+	if !ok {
 		d.in.drop(m)
 	}
 	if !ok || org.own {

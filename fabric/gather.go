@@ -98,7 +98,8 @@ func (s *outbound) gather(ctx context.Context, q Query, data []byte, yield func(
 	g := &gatherLoop{outbound: s, opts: q, yield: yield}
 	var changed <-chan struct{}
 	if q.Topic == "" {
-		if g.waiting, changed = s.cfg.peers.receivers(); g.waiting == nil {
+		g.waiting, changed = s.cfg.peers.receivers()
+		if g.waiting == nil {
 			g.waiting = map[PID]uint64{}
 		}
 		delete(g.waiting, s.cfg.pid)

@@ -72,7 +72,8 @@ func (s *outbound) startAcked(ctx context.Context, d *publish.Dest, o *publish.O
 	w := &ackWait{began: time.Now(), call: s.calls.Open(o.ID, d.PID, "")}
 	sent := *o
 	sent.Secret, sent.Wait = w.call.Secret, timeoutMillis(ctx, o.Kind)
-	if w.err = s.postAwaited(ctx, d, &sent); w.err != nil {
+	w.err = s.postAwaited(ctx, d, &sent)
+	if w.err != nil {
 		s.calls.Remove(w.call)
 	}
 	return w

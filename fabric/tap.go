@@ -216,7 +216,8 @@ func (tr *Traffic) parseSubjects(s wire.Subjects, rest, reply string) (t wire.Ta
 		return wire.Tag{}, "its subject names no topic or service"
 	}
 	if class := tr.Class + "."; tr.From == External && (class == wire.ClassPeer || class == wire.ClassQueue) {
-		if tr.Kind = "external"; wire.IsInboxAddress(reply) {
+		tr.Kind = "external"
+		if wire.IsInboxAddress(reply) {
 			tr.Kind = "external request"
 		}
 		return wire.Tag{}, ""

@@ -230,7 +230,7 @@ func TestTapConnectionClosed(t *testing.T) {
 	}
 }
 
-// newTestCourier returns a courier of a node b that has no connection.
+// newTestCourier returns a transport of a node b that has no connection.
 func newTestCourier() *transport {
 	return assembleTransport(&transportEnv{
 		cfg:  transportConfig{pid: "b", peers: testPeers{view: &view{}, pid: "b"}},

@@ -120,7 +120,8 @@ func (t *topics) release(name string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	ts := t.subs[name]
-	if ts.users--; ts.users == 0 {
+	ts.users--
+	if ts.users == 0 {
 		delete(t.subs, name)
 		t.inbound.scope.Unsubscribe(ts.sub)
 	}

@@ -59,7 +59,7 @@ type view struct {
 	lives   map[PID]uint64
 }
 
-// receivers is what a courier asks for the view; every incarnation is 1, or as lives has it.
+// receivers is what a transport asks for the view; every incarnation is 1, or as lives has it.
 func (v *view) receivers() (map[PID]uint64, <-chan struct{}) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -90,7 +90,7 @@ func (v *view) isMember(pid PID) bool {
 	return v.here[pid]
 }
 
-// testPeers tells the courier of a process what is in a view.
+// testPeers tells the transport of a process what is in a view.
 type testPeers struct {
 	*view
 	test   string
@@ -308,11 +308,11 @@ func TestClose(t *testing.T) {
 	}
 }
 
-// messaging returns the stacks of the goroutines that couriers have started.
+// messaging returns the stacks of the goroutines that transports have started.
 func messaging() (running [][]byte) {
 	stacks := make([]byte, 1<<20)
 	for g := range bytes.SplitSeq(stacks[:runtime.Stack(stacks, true)], []byte("\n\n")) {
-		if bytes.Contains(g, []byte("fabric.(*courier)")) || bytes.Contains(g, []byte("fabric.(*clerk)")) {
+		if bytes.Contains(g, []byte("fabric.(*transport)")) || bytes.Contains(g, []byte("fabric.(*bounceReporter)")) {
 			running = append(running, g)
 		}
 	}

@@ -28,7 +28,8 @@ func (l *Link) updateAck() (first bool) {
 	l.links.ackMu.Lock()
 	defer l.links.ackMu.Unlock()
 	resumed := w.state.Resumed
-	if w.linkExists = l.win != nil; w.linkExists {
+	w.linkExists = l.win != nil
+	if w.linkExists {
 		w.state = l.win.State()
 		w.state.Resumed = w.state.Resumed || resumed && !w.state.Paused
 	}

@@ -54,7 +54,8 @@ func (l *Link) addPart(a *Arrival) (*partialMsg, error) {
 		}
 		return nil, nil
 	}
-	if p.size += int64(len(it.Data)); p.size > p.total {
+	p.size += int64(len(it.Data))
+	if p.size > p.total {
 		l.dropPartial()
 		return nil, fmt.Errorf("more than the %d bytes announced", p.total)
 	}
@@ -131,7 +132,8 @@ func (p *partialMsg) add(part []byte, pool *bufferPool) {
 			return
 		}
 		data, used := pool.borrow(int(p.total))
-		if p.item.Data = data; used {
+		p.item.Data = data
+		if used {
 			p.prefaulted = cap(data)
 		}
 		for _, before := range p.parts {

@@ -165,7 +165,8 @@ func (s *Stream) tryRead(p []byte) (n int, wait bool, err error) {
 	n = copy(p, s.parts[0])
 	s.read += int64(n)
 	messages := uint64(0)
-	if s.parts[0] = s.parts[0][n:]; len(s.parts[0]) == 0 {
+	s.parts[0] = s.parts[0][n:]
+	if len(s.parts[0]) == 0 {
 		s.parts[0] = nil
 		s.parts = s.parts[1:]
 		messages = 1

@@ -29,5 +29,5 @@
 // # Concurrency
 //
 // Store, Sender and Receiver are safe for concurrent use. A caller of Receiver.Deliver holds no lock. The order
-// of locks stands at courier in fabric/courier.go.
+// of locks is documented in fabric/transport.go.
 package mail

@@ -42,7 +42,8 @@ func (l *Link) handleAck(st window.State, now time.Time) {
 	l.inflight.HandleAck(bytes, now)
 	l.maxGranted = max(l.maxGranted, st.Grant.Bytes-min(st.Grant.Bytes, l.inflight.Acked()))
 	l.pub.ackedBytes.Add(int64(bytes))
-	if l.unacked = l.unacked[n:]; len(l.unacked) == 0 {
+	l.unacked = l.unacked[n:]
+	if len(l.unacked) == 0 {
 		l.unacked = nil
 	}
 	for len(l.unackedLarge) > 0 && l.unackedLarge[0].last != 0 && l.unackedLarge[0].last <= l.win.Acked() {

@@ -117,7 +117,8 @@ func (pub *Publisher) publishLinked(p *packet) {
 	case p.borrowed != nil:
 		p.borrowed.mu.Lock()
 		defer p.borrowed.mu.Unlock()
-		if o.Data = p.data; o.Data == nil {
+		o.Data = p.data
+		if o.Data == nil {
 			return // acknowledged meanwhile, or the link has failed
 		}
 	case p.n > 1 || o.Kind == wire.KindLink:

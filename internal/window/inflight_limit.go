@@ -45,7 +45,8 @@ func (f *InflightLimit) HasRoom() bool { return f.sent-f.acked < f.Limit() }
 
 // Sent records a sent message. It calls now only to start a sample, because reading the clock is slow.
 func (f *InflightLimit) Sent(size uint64, now func() time.Time) {
-	if f.sent += size; f.sampleBytes == 0 && size > 0 {
+	f.sent += size
+	if f.sampleBytes == 0 && size > 0 {
 		f.sampleStart, f.sampleEnd, f.sampleBytes = now(), f.sent, f.sent-f.acked
 	}
 }

@@ -48,12 +48,14 @@ func ParseTag(s string) (t Tag, ok bool) {
 		return Tag{}, false
 	}
 	n, rest, more := strings.Cut(id, "-")
-	if t.ID, ok = ParseID(n); !ok || more != (t.Kind.HasSecret() || t.Kind == KindMulti) {
+	t.ID, ok = ParseID(n)
+	if !ok || more != (t.Kind.HasSecret() || t.Kind == KindMulti) {
 		return Tag{}, false
 	}
 	switch {
 	case t.Kind == KindMulti:
-		if t.Steps = rest; strings.Trim(rest, Base62+":_") != "" { // EachID reads them
+		t.Steps = rest
+		if strings.Trim(rest, Base62+":_") != "" { // EachID reads them
 			return Tag{}, false
 		}
 	case t.Kind.HasSecret():

@@ -93,11 +93,13 @@ func (s Subjects) ParseUnknownTag(reply string, from, to string) (t Tag, ok bool
 	if !ok || !dot || head == "" || Kind(head[0]).known() {
 		return Tag{}, false
 	}
-	if t.Kind = Kind(head[0]); !back {
+	t.Kind = Kind(head[0])
+	if !back {
 		t.Nonce = head[1:min(len(head), 1+NonceLen)]
 	}
 	id, rest, _ = strings.Cut(id, "-")
-	if t.ID, ok = ParseID(id); !ok || len(t.Nonce) != NonceLen || !isBase62(t.Nonce) {
+	t.ID, ok = ParseID(id)
+	if !ok || len(t.Nonce) != NonceLen || !isBase62(t.Nonce) {
 		return Tag{}, false
 	}
 	if secret, _, _ := strings.Cut(rest, "-"); !back && len(secret) == SecretLen && isBase62(secret) {
