@@ -322,23 +322,23 @@ func (c Config) withDefaults() (Config, error) {
 	}
 	switch {
 	case c.Lease < MinLease || c.Lease > MaxLease:
-		return c, &ConfigError{"Lease", fmt.Sprintf("%v is not within %v and %v", c.Lease, MinLease, MaxLease)}
+		return c, &ConfigError{"Lease", fmt.Sprintf("%v is not between %v and %v", c.Lease, MinLease, MaxLease)}
 	case c.Role > RoleAdmin:
-		return c, &ConfigError{"Role", fmt.Sprintf("%d is none", c.Role)}
+		return c, &ConfigError{"Role", fmt.Sprintf("%d is not a valid Role", c.Role)}
 	case c.BucketBytes < 0 || c.BucketBytes > 0 && c.BucketBytes < 1<<20:
 		return c, &ConfigError{"BucketBytes", fmt.Sprintf("%d is less than 1 MiB", c.BucketBytes)}
 	case c.Replicas < 0 || c.Replicas > 5:
-		return c, &ConfigError{"Replicas", fmt.Sprintf("%d is not within 1 and 5", c.Replicas)}
+		return c, &ConfigError{"Replicas", fmt.Sprintf("%d is not between 1 and 5", c.Replicas)}
 	case !c.Mode.known():
-		return c, &ConfigError{"Mode", c.Mode.String() + " is none"}
+		return c, &ConfigError{"Mode", c.Mode.String() + " is not a valid Mode"}
 	case c.Micro && c.Passive:
-		return c, &ConfigError{"Micro", "a passive node is no member"}
+		return c, &ConfigError{"Micro", "it cannot be combined with Passive, because a passive node is not a member"}
 	case c.Inbox.Messages < 0 || c.Inbox.Bytes < 0 || c.Inbox.PerSender < 0:
-		return c, &ConfigError{"Inbox", "a bound is negative"}
+		return c, &ConfigError{"Inbox", "a limit is negative"}
 	case c.Offline.TTL < 0 || c.Offline.Messages < 0 || c.Offline.Bytes < 0:
-		return c, &ConfigError{"Offline", "a bound is negative"}
+		return c, &ConfigError{"Offline", "a limit is negative"}
 	case c.Inbox.OnFull > DropOldest:
-		return c, &ConfigError{"Inbox", fmt.Sprintf("OnFull %d is no policy", c.Inbox.OnFull)}
+		return c, &ConfigError{"Inbox", fmt.Sprintf("OnFull %d is not a valid Policy", c.Inbox.OnFull)}
 	}
 	var err error
 	c.Meta, err = checkMeta(c.Meta)
@@ -354,11 +354,11 @@ func (c *Config) checkConn() error {
 		case c.URL != "":
 			return &ConfigError{"URL", "it cannot be combined with Conn"}
 		case len(c.NATS) > 0:
-			return &ConfigError{"NATS", "options cannot be applied to a Conn that exists"}
+			return &ConfigError{"NATS", "it cannot be combined with Conn: set the options when you create Conn"}
 		case c.Control != nil:
-			return &ConfigError{"Control", "a node makes both connections or none"}
+			return &ConfigError{"Control", "it cannot be combined with Conn: use URL and NATS instead"}
 		case c.Login != nil:
-			return &ConfigError{"Login", "a Conn that exists has its credentials"}
+			return &ConfigError{"Login", "it cannot be combined with Conn, which already has its credentials"}
 		}
 		return nil
 	}
@@ -368,7 +368,7 @@ func (c *Config) checkConn() error {
 	}
 	c.URL = cmp.Or(list, DefaultURL)
 	if c.Control != nil && strings.Contains(c.URL, "@") {
-		return &ConfigError{"URL", "with Control, no server has a user in its URL: nats.go would take it for both connections"}
+		return &ConfigError{"URL", "with Control, put the user into the options instead of the URL, or nats.go would use it for both connections"}
 	}
 	return nil
 }

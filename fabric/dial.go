@@ -39,7 +39,7 @@ func dialAs(ctx context.Context, cfg Config, name string) (*conn.Conn, error) {
 func (n *Node) JetStream(ctx context.Context) (jetstream.JetStream, error) {
 	cfg := n.cfg
 	if cfg.Conn != nil {
-		return nil, &ConfigError{"Conn", "the node cannot make connections like one that it was given"}
+		return nil, &ConfigError{"Conn", "the node cannot dial a second connection: use URL and NATS instead of Conn"}
 	}
 	if cfg.Control != nil {
 		cfg.NATS = cfg.Control

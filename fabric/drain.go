@@ -84,10 +84,10 @@ func (e *DrainError) Error() string {
 func (e *DrainError) Unwrap() error { return e.Err }
 
 // errUnflushed is reported by a drain if the server has not confirmed the last messages.
-var errUnflushed = fmt.Errorf("%w: some of what was sent last may be lost", ErrUnknownOutcome)
+var errUnflushed = fmt.Errorf("%w: the server did not confirm the last messages, so they may be lost", ErrUnknownOutcome)
 
 // errNobodyReceives is reported by a drain that stopped waiting for messages because nothing receives them.
-var errNobodyReceives = errors.New("nobody receives messages: the program never did, or has cancelled the contexts of those who did")
+var errNobodyReceives = errors.New("nothing is receiving messages: keep Handle or Receive running until Drain returns")
 
 // errHandlersInterrupted is reported by a drain that made handlers fail.
 var errHandlersInterrupted = errors.New("handlers could not finish their messages")
@@ -217,7 +217,7 @@ func (tp *transport) drain(ctx context.Context) error {
 
 // logDrainState logs what a drain is waiting for.
 func (tp *transport) logDrainState() {
-	tp.log.Info("drain waits", "pid", tp.cfg.pid, "connected", tp.nc.IsConnected(), "unsent", tp.out.Buffered(),
+	tp.log.Info("drain is still waiting", "pid", tp.cfg.pid, "connected", tp.nc.IsConnected(), "unsent", tp.out.Buffered(),
 		"calls and streams to others", tp.inflight(), "unhandled messages and streams", tp.unhandled())
 }
 
@@ -321,7 +321,7 @@ func (tp *transport) rejectWaiting(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, leaveStepTimeout)
 	defer cancel()
 	if err := tp.stopIntake(ctx); err != nil {
-		tp.log.Debug("the server did not confirm that nothing more is wanted", "pid", tp.cfg.pid, "err", err)
+		tp.log.Debug("the server did not confirm the unsubscribe", "pid", tp.cfg.pid, "err", err)
 	}
 	for _, q := range append(tp.services.inboxes(), tp.inbound.inbox) {
 		for _, m := range q.rejectAwaited() {

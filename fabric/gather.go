@@ -86,7 +86,7 @@ type gatherLoop struct {
 // or nil if the query is complete or the caller has left the loop.
 func (s *outbound) gather(ctx context.Context, q Query, data []byte, yield func(*Message, error) bool) error {
 	if q.Count < 0 || q.Silence < 0 || q.Topic != "" && q.Count == 0 && q.Silence == 0 {
-		return &ConfigError{"Query", "it needs a Count or a Silence, neither negative, to ask a topic"}
+		return &ConfigError{"Query", "Count and Silence must not be negative, and a Topic requires one of them"}
 	}
 	d, err := s.destFor(ctx, &Message{To: Everyone, Topic: q.Topic})
 	if err == nil {
@@ -203,7 +203,7 @@ func (g *gatherLoop) failUnreachable() {
 	}
 }
 
-var errMemberGone = fmt.Errorf("%w: it left, or its lease ran out, before it answered", ErrNoPeer)
+var errMemberGone = fmt.Errorf("%w: it left, or its lease expired, before it replied", ErrNoPeer)
 
 // failDeparted queues a failure for each member that is no longer in the view. It uses a barrier, so that a
 // reply that reached the connection before the new view still counts.

@@ -120,7 +120,7 @@ func (s *queries) add(w *query, a call.Result) {
 		}
 		if size := int64(len(a.Data)); w.waiting >= s.maxMsgs || w.bytes+size > s.maxBytes {
 			s.refused.Add(1)
-			a = call.Result{From: a.From, Err: fmt.Errorf("%w: too many answers wait to be read", ErrInboxFull)}
+			a = call.Result{From: a.From, Err: fmt.Errorf("%w: too many replies are waiting to be read", ErrInboxFull)}
 		} else {
 			w.waiting++
 			w.bytes += size

@@ -110,7 +110,7 @@ func (w *handlerRunner) finish(m *Message, data []byte, err error) {
 		sent = m.Done(w.scope.Ctx, err)
 	}
 	if sent != nil && !errors.Is(sent, ErrReplied) {
-		w.log.Warn("answer not sent", "pid", w.cfg.pid, "to", m.From, "id", m.ID, "err", sent)
+		w.log.Warn("reply not sent", "pid", w.cfg.pid, "to", m.From, "id", m.ID, "err", sent)
 	}
 }
 

@@ -175,7 +175,7 @@ func TestDrainWithoutReceivers(t *testing.T) {
 func TestDrainSaysWhatItWaitsFor(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		told := make(chan string, 1)
-		n := join(t, s, "a", func(c *fabric.Config) { c.Logger = linesWith(told, "drain waits") })
+		n := join(t, s, "a", func(c *fabric.Config) { c.Logger = linesWith(told, "drain is still waiting") })
 		for range 2 {
 			mustSend(t, t.Context(), n, "a", nil)
 		}

@@ -129,7 +129,7 @@ func (lm *linkManager) expireIncoming(now time.Time) {
 		}
 	}
 	for _, from := range lm.intake.Expire(now, connected, incarnations) {
-		lm.log.Warn("message in parts does not continue", "pid", lm.cfg.pid, "from", from)
+		lm.log.Warn("dropped an incomplete large message, because its sender stopped sending", "pid", lm.cfg.pid, "from", from)
 	}
 }
 
@@ -148,6 +148,6 @@ func (lm *linkManager) sendAck(l *intake.Link) {
 	t := wire.Tag{Kind: k, Nonce: l.Nonce, ID: 1, Secret: l.Name}
 	subject := string(t.Append([]byte(lm.subj.Reply(l.From, string(lm.cfg.pid)))))
 	if err := lm.nc.Publish(subject, data); err != nil {
-		lm.log.Debug("link: state not told", "pid", lm.cfg.pid, "to", l.From, "err", err)
+		lm.log.Debug("link: ack not sent", "pid", lm.cfg.pid, "to", l.From, "err", err)
 	}
 }

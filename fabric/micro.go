@@ -101,7 +101,7 @@ func (n *Node) replyMicro(m *nats.Msg, who micro.ServiceIdentity, answer func(mi
 		err = n.transport.nc.Publish(m.Reply, data)
 	}
 	if err != nil {
-		n.cfg.Logger.Debug("question about the service not answered", "pid", n.cfg.PID, "err", err)
+		n.cfg.Logger.Debug("cannot reply to a micro request", "pid", n.cfg.PID, "err", err)
 	}
 }
 

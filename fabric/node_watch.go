@@ -36,17 +36,17 @@ func (n *Node) asyncError(err error, sub *nats.Subscription) {
 	case errors.Is(err, nats.ErrSlowConsumer):
 		if _, tap := n.taps.Load(sub); !tap { // a tap reports its own drops, in Traffic.Missed
 			n.overflowThrottle.do(func() {
-				n.cfg.Logger.Warn("subscription overflowed: reading again", "pid", n.cfg.PID, "subject", sub.Subject)
+				n.cfg.Logger.Warn("a subscription overflowed; rereading the bucket", "pid", n.cfg.PID, "subject", sub.Subject)
 				n.bucket.Nudge()
 			})
 		}
 	case errors.Is(err, nats.ErrMaxSubscriptionsExceeded):
-		n.cfg.Logger.Warn("the server takes no more subscriptions from this process: after a reconnect it may miss messages and lose its lease",
+		n.cfg.Logger.Warn("this process has reached the server's subscription limit, so after a reconnect it may miss messages and lose its lease",
 			"pid", n.cfg.PID, "err", conn.ErrSubscriptions)
 	case errors.Is(err, nats.ErrPermissionViolation):
 		op, subject := conn.Violation(err)
 		if op == "subscribe" { // this can happen after a reconnect, when no call returns the error
-			n.cfg.Logger.Warn("the server refuses a subscription: this process does not get what is published there",
+			n.cfg.Logger.Warn("the server refused a subscription, so this process misses its messages; check the user's permissions",
 				"pid", n.cfg.PID, "err", &PermissionError{Op: op, Subject: subject})
 		}
 		n.transport.outcomes.handleDenial(op, subject)
@@ -128,16 +128,16 @@ func (n *Node) watchSession() {
 	}
 }
 
-// A node checks the bucket's settings every bucketCheckInterval, but waits at least bucketCheckPerMember
+// A node checks the bucket's settings every configCheckInterval, but waits at least configCheckPerMember
 // for each member. So the whole fabric makes at most five checks per second.
 const (
-	bucketCheckInterval  = 30 * time.Second
-	bucketCheckPerMember = 200 * time.Millisecond
+	configCheckInterval  = 30 * time.Second
+	configCheckPerMember = 200 * time.Millisecond
 )
 
 // watchBucketConfig reports changes that make the bucket's settings unsuitable for a fabric.
 func (n *Node) watchBucketConfig() {
-	ticker := time.NewTicker(bucketCheckInterval)
+	ticker := time.NewTicker(configCheckInterval)
 	defer ticker.Stop()
 	checked := time.Now() // Join has just checked
 	var reported []*kv.ConfigError
@@ -147,7 +147,7 @@ func (n *Node) watchBucketConfig() {
 		case <-n.ctx.Done():
 			return
 		}
-		if time.Since(checked) < time.Duration(n.memberCount())*bucketCheckPerMember {
+		if time.Since(checked) < time.Duration(n.memberCount())*configCheckPerMember {
 			continue
 		}
 		checked = time.Now()
@@ -158,7 +158,7 @@ func (n *Node) watchBucketConfig() {
 		switch {
 		case slices.EqualFunc(wrong, reported, func(a, b *kv.ConfigError) bool { return a.Error() == b.Error() }):
 		case len(wrong) == 0:
-			n.cfg.Logger.Info("the bucket's settings are right again", "pid", n.cfg.PID)
+			n.cfg.Logger.Info("the bucket's settings are correct again", "pid", n.cfg.PID)
 			n.events.add(Event{Kind: Mended})
 		default:
 			for _, w := range wrong {
@@ -172,6 +172,6 @@ func (n *Node) watchBucketConfig() {
 
 // reportForeign reports a record that natsfabric did not write.
 func (n *Node) reportForeign(err error) {
-	n.cfg.Logger.Warn("a record is not the fabric's", "pid", n.cfg.PID, "err", err)
+	n.cfg.Logger.Warn("the bucket has a record that natsfabric did not write", "pid", n.cfg.PID, "err", err)
 	n.events.add(Event{Kind: Foreign, Err: err})
 }

@@ -88,7 +88,7 @@ func (q *noticeSender) run() { q.queue.Run(q.scope.Done, q.send) }
 // nack.
 func (q *noticeSender) send(batch []notice) {
 	if lost := q.dropped.Swap(0); lost > 0 {
-		q.log.Warn("too many senders to tell what became of their messages: some are not told", "pid", q.cfg.pid, "messages", lost)
+		q.log.Warn("too many acknowledgements and rejections are queued; some were dropped", "pid", q.cfg.pid, "messages", lost)
 	}
 	type peer struct {
 		pid   PID
@@ -116,13 +116,13 @@ func (q *noticeSender) send(batch []notice) {
 			nacks[p] = append(nacks[p], m.ID)
 		}
 		if err != nil && !errors.Is(err, ErrReplied) {
-			q.log.Debug("sender not told", "pid", q.cfg.pid, "to", batch[i].m.From, "err", err)
+			q.log.Debug("cannot notify the sender", "pid", q.cfg.pid, "to", batch[i].m.From, "err", err)
 		}
 	}
 	for p, ids := range nacks {
 		for ids := range slices.Chunk(ids, maxNackIDs) {
 			if err := q.nack(p.pid, p.nonce, p.code, ids); err != nil {
-				q.log.Debug("sender not told", "pid", q.cfg.pid, "to", p.pid, "err", err)
+				q.log.Debug("cannot notify the sender", "pid", q.cfg.pid, "to", p.pid, "err", err)
 			}
 		}
 	}

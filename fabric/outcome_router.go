@@ -103,7 +103,7 @@ func (o *outcomeRouter) handleFailure(f publish.Failure) {
 			o.queries.fail(t, f.Err)
 		}
 	case f.Kind.IsReply():
-		o.log.Warn("answer not sent", "pid", o.cfg.pid, "to", f.To, "id", f.ID, "err", f.Err)
+		o.log.Warn("reply not sent", "pid", o.cfg.pid, "to", f.To, "id", f.ID, "err", f.Err)
 	default:
 		o.bounces.add(bounceItem{to: PID(f.To), id: f.ID, err: f.Err})
 	}
@@ -125,7 +125,7 @@ func (o *outcomeRouter) handleNack(from PID, t wire.Tag, data []byte) bool {
 }
 
 // errConnBroke is the error of a flush whose marker was lost with its connection.
-var errConnBroke = fmt.Errorf("%w: some of what was sent before the connection broke may be lost: %w", ErrUnknownOutcome, ErrDisconnected)
+var errConnBroke = fmt.Errorf("%w: the connection broke, so earlier messages may be lost: %w", ErrUnknownOutcome, ErrDisconnected)
 
 // handleReconnect must be called after each reconnect.
 func (o *outcomeRouter) handleReconnect() {
@@ -178,6 +178,6 @@ func (o *outcomeRouter) logDeniedReply(subject string) {
 		return
 	}
 	o.deniedReplyLog.do(func() {
-		o.log.Warn("the server refuses answers of this process: those who asked do not get them", "pid", o.cfg.pid, "err", err)
+		o.log.Warn("the server refuses this process's replies, so requests to it time out; check the user's permissions", "pid", o.cfg.pid, "err", err)
 	})
 }

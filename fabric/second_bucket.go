@@ -25,7 +25,7 @@ func (n *Node) bucketChecker() bucketcheck.Checker {
 // refuseSecondBucket returns a [*kv.SecondBucketError] if this node is joining, and would be the first member of a
 // second bucket. If the check itself fails, the node joins, and watchForSecondBucket repeats the check.
 func (n *Node) refuseSecondBucket(ctx context.Context) error {
-	if n.holder.Load() != nil { // it has joined, and is replacing a lost bucket
+	if n.sessionPtr.Load() != nil { // it has joined, and is replacing a lost bucket
 		return nil
 	}
 	err := n.bucketChecker().CheckJoin(ctx)
@@ -66,12 +66,12 @@ func (n *Node) serveBucketChecks() error {
 // created while the leaf node had no link to its hub. watchForSecondBucket returns when the node ends.
 func (n *Node) watchForSecondBucket() {
 	checker := n.bucketChecker()
-	for pause.For(n.ctx, max(bucketCheckInterval, time.Duration(n.size())*bucketCheckPerMember)) == nil {
+	for pause.For(n.ctx, max(bucketCheckInterval, time.Duration(n.memberCount())*bucketCheckPerMember)) == nil {
 		err := checker.Check(n.ctx)
 		if _, second := errors.AsType[*kv.SecondBucketError](err); second {
 			n.cfg.Logger.Warn("the fabric has two buckets", "pid", n.cfg.PID, "err", err)
 		}
-		if n.conn.Refused(checker.Request()) != nil {
+		if n.conn.RequestDenied(checker.Request()) != nil {
 			return // the permissions were printed for release 0.1.0
 		}
 	}

@@ -86,7 +86,7 @@ func (s *outbound) destFor(ctx context.Context, m *Message) (*publish.Dest, erro
 		return s.dest(ctx, m.To)
 	}
 	if m.To != "" && m.To != Everyone && m.To != External {
-		return nil, &NameError{Field: "pid", Name: string(m.To), Reason: "a message to a topic goes to who has joined it"}
+		return nil, &NameError{Field: "pid", Name: string(m.To), Reason: "a message to a topic cannot also have a receiver"}
 	}
 	if err := s.draining.checkCanSend(ctx); err != nil {
 		return nil, err
@@ -137,7 +137,7 @@ func (s *outbound) sendInMode(ctx context.Context, d *publish.Dest, m *Message) 
 	mode := cmp.Or(m.Mode, s.cfg.mode, Fast)
 	switch {
 	case m.Topic != "" && m.Mode > Fast:
-		return &ConfigError{"Mode", "messages to a topic are fast: who has joined it is not known"}
+		return &ConfigError{"Mode", "a message to a topic must have mode Fast, because its receivers are not known"}
 	case m.Topic != "", mode == Fast && (s.out.FitsOnePart(len(o.Data)) || PID(d.PID) == s.cfg.pid):
 		return s.post(d, &o)
 	}
@@ -158,7 +158,7 @@ func (s *outbound) sendInMode(ctx context.Context, d *publish.Dest, m *Message) 
 	case mode == Reliable:
 		return s.postReliable(ctx, d, &o)
 	default:
-		return &ConfigError{"Mode", mode.String() + " is none"}
+		return &ConfigError{"Mode", mode.String() + " is not a valid Mode"}
 	}
 }
 

@@ -20,7 +20,7 @@ func (s *outbound) postAcked(ctx context.Context, d *publish.Dest, ack Ack, o *p
 	case Handled:
 		o.Kind = wire.KindHandle
 	default:
-		return &ConfigError{"Ack", ack.String() + " is none"}
+		return &ConfigError{"Ack", ack.String() + " is not a valid Ack"}
 	}
 	if !d.IsMulticast() {
 		return s.awaitAck(ctx, s.startAcked(ctx, d, o))

@@ -217,7 +217,7 @@ func (tp *transport) checkCanSubscribe(ctx context.Context) error {
 	case tp.cfg.passive:
 		return ErrPassive
 	case tp.inbound.off:
-		return &ConfigError{"Inbox.Off", "the node takes no messages"}
+		return &ConfigError{"Inbox.Off", "the node has no inbox, so it cannot receive messages"}
 	}
 	return tp.draining.checkCanSend(ctx)
 }
@@ -270,7 +270,7 @@ func (env *transportEnv) resultError(ctx context.Context, from PID, a call.Resul
 	case a.Kind == wire.KindFull:
 		return ErrInboxFull
 	}
-	return fmt.Errorf("%w: %s answered as to a message of another kind", ErrUnknownOutcome, from)
+	return fmt.Errorf("%w: %s sent a reply of the wrong kind", ErrUnknownOutcome, from)
 }
 
 // pollInterval is how often poll calls done.

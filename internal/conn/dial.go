@@ -59,7 +59,7 @@ func Dial(ctx context.Context, cfg Config) (*Conn, error) {
 		}
 		full := IsConnLimit(err)
 		if full {
-			err = fmt.Errorf("%w: no more connections: %w", errdefs.ErrLimit, err)
+			err = fmt.Errorf("%w: the connection limit is reached: %w", errdefs.ErrLimit, err)
 		}
 		// At the connection limit, the server may still be counting a process that has crashed, so retry
 		// for one lease.
@@ -68,7 +68,7 @@ func Dial(ctx context.Context, cfg Config) (*Conn, error) {
 		}
 		if time.Since(logged) > waitLogInterval {
 			logged = time.Now()
-			cfg.Logger.Info("not connected yet: trying again", "pid", cfg.Subjects.Me, "url", address.Hide(cfg.URL), "err", err)
+			cfg.Logger.Info("not connected yet; retrying", "pid", cfg.Subjects.Me, "url", address.Hide(cfg.URL), "err", err)
 		}
 		if waitErr := pause.For(ctx, connectBackoff(n)); waitErr != nil {
 			return nil, fmt.Errorf("%w to %s: %w: %w", errdefs.ErrConnect, address.Hide(cfg.URL), waitErr, err)

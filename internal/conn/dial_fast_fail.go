@@ -39,7 +39,7 @@ const shortDialTimeout = 250 * time.Millisecond
 const maxTrackedAddrs = 1000
 
 // errAddrDeferred is the error for an address that the dialer skips in this round.
-var errAddrDeferred = errors.New("the address has never answered: other servers are tried before it")
+var errAddrDeferred = errors.New("skipped, because the address has never responded and other servers are tried first")
 
 func newFastFailDialer(d net.Dialer) *fastFailDialer {
 	m := &fastFailDialer{Dialer: d, timeouts: map[string]int{}, responded: map[string]bool{}}

@@ -63,14 +63,14 @@ func WrapError(err error) error {
 // has no reconnect buffer.
 type disconnectedError struct{ err error }
 
-func (disconnectedError) Error() string   { return "the server is away" }
+func (disconnectedError) Error() string   { return "NATS is unreachable" }
 func (e disconnectedError) Unwrap() error { return e.err }
 
 // PublishError is [WrapError] for a message of size bytes that could not be published on nc. limit is the
 // server's max_payload. If the server refuses to let this process reconnect, the error includes the reason.
 func PublishError(nc *nats.Conn, err error, size int, limit int64) error {
 	if errors.Is(err, nats.ErrMaxPayload) {
-		return fmt.Errorf("%w: %d bytes and the header, the server takes %d", errdefs.ErrTooLarge, size, limit)
+		return fmt.Errorf("%w: %d bytes plus the header exceed the server's max_payload of %d", errdefs.ErrTooLarge, size, limit)
 	}
 	if err = WrapError(err); errors.Is(err, errdefs.ErrDisconnected) {
 		return WithRefusal(nc, err)

@@ -68,7 +68,7 @@ func (r *reconnectPolicy) checkRefusal(rounds int) {
 		return
 	}
 	r.logged[err.Error()] = true
-	r.log.Warn("the server refuses this process: trying again, at longer intervals", "err", err)
+	r.log.Warn("the server refuses this process; retrying with backoff", "err", err)
 	if onRefused := r.onRefused.Load(); onRefused != nil {
 		(*onRefused)(err)
 	}

@@ -229,7 +229,7 @@ func (l *Link) sendProbe() {
 	o := Outgoing{Kind: wire.KindProbe, ID: base, Secret: l.name, seq: number, Data: l.streamHeader}
 	if err := l.pub.publishAfterQueued(l.dest, o); err != nil {
 		l.unconfirmed.Add(-1)
-		l.pub.cfg.Logger.Debug("link: not asked", "pid", l.pub.cfg.PID, "to", l.dest.PID, "err", err)
+		l.pub.cfg.Logger.Debug("link: probe not sent", "pid", l.pub.cfg.PID, "to", l.dest.PID, "err", err)
 		return
 	}
 	l.probesSent++

@@ -16,7 +16,7 @@ import (
 // suspect is true, the caller should check whether the receiver is gone, and then call Fail.
 func (l *Link) Tick(now time.Time, incarnation uint64) (waits, suspect bool, why Suspicion) {
 	if l.oversized.Load() {
-		l.fail(fmt.Errorf("%w: %w for the server now", errdefs.ErrUnknownOutcome, errdefs.ErrTooLarge), !l.IsStream())
+		l.fail(fmt.Errorf("%w: %w for the server's current max_payload", errdefs.ErrUnknownOutcome, errdefs.ErrTooLarge), !l.IsStream())
 		return false, false, why
 	}
 	if !l.IsStream() && l.retireIfStale(incarnation, func() time.Time { return now }) {

@@ -183,10 +183,10 @@ func (pub *Publisher) HandleLinkState(from string, t wire.Tag, data []byte) bool
 	case l == nil: // the link is already closed
 		return true
 	case t.Kind == wire.KindNoLink && l.IsStream():
-		l.Fail(fmt.Errorf("%w: %s does not take it, or has aborted it", errdefs.ErrStreamAborted, from))
+		l.Fail(fmt.Errorf("%w: %s did not accept the stream, or has aborted it", errdefs.ErrStreamAborted, from))
 		return true
 	case t.Kind == wire.KindNoLink:
-		l.fail(fmt.Errorf("%w: %s has begun anew, or given up waiting", errdefs.ErrUnknownOutcome, from), true)
+		l.fail(fmt.Errorf("%w: %s has restarted, or timed out waiting for this node", errdefs.ErrUnknownOutcome, from), true)
 		return true
 	}
 	st, ok := wire.ParseState(data)
