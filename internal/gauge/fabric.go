@@ -10,7 +10,8 @@ import (
 	"github.com/natsfabric/natsfabric/status"
 )
 
-// These families are about the whole fabric, so they outlive the processes that they are about.
+// The metrics of the whole fabric. Any process can report them, so they remain available when the processes
+// that they describe are gone.
 var (
 	Readable    = &Family{Name: "status_readable", Help: "1 if this process could read the state of the whole fabric, else 0."}
 	Problems    = &Family{Name: "problems", Help: "Problems that fabric-node status shows, without those that follow from another.", Label: "severity"}
@@ -20,7 +21,7 @@ var (
 	MailWaiting = &Family{Name: "mail_waiting_messages", Help: "Durable messages that wait for their receivers."}
 	DeadLetters = &Family{Name: "dead_letters", Help: "Durable messages that no receiver could handle."}
 
-	// Prometheus has a label job of its own.
+	// The label is job_name, because Prometheus reserves the label job.
 	JobSuccess  = &Family{Name: "job_last_success_timestamp", Unit: "seconds", Help: "When the job last ended well, in Unix time.", Label: "job_name"}
 	JobDuration = &Family{Name: "job_last_duration", Unit: "seconds", Help: "How long the last run of the job took that has ended.", Label: "job_name"}
 	JobFailed   = &Family{Name: "job_failed", Help: "1 if the last run of the job failed, was given up or was missed.", Label: "job_name"}
@@ -35,7 +36,7 @@ var (
 	Skipped   = &Family{Name: "stream_skipped_messages", Help: "Messages that the present members of the group have given up.", Label: "group"}
 )
 
-// Mail are the families about durable messages, and Whole are all others about the whole fabric.
+// Mail lists the metrics of durable messages, and FabricWide all other metrics of the whole fabric.
 var (
 	Mail       = []*Family{MailWaiting, DeadLetters}
 	FabricWide = []*Family{
@@ -45,18 +46,19 @@ var (
 )
 
 const (
-	// maxFabricReaders is up to how many members each of them reads the whole fabric. In a larger fabric, that would keep
-	// the server busy.
+	// maxFabricReaders is the largest fabric in which every member reads the whole fabric on each scrape.
+	// In a larger one, that would overload the server.
 	maxFabricReaders = 32
-	// maxElectionSamples is how many elections that have a leader get a sample. Programs may use ever new names.
+	// maxElectionSamples limits the samples of elections that have a leader, because a program may use an
+	// unbounded number of names.
 	maxElectionSamples = 1000
-	// readTimeout bounds the reading of the fabric, and fresh is for how long its result is used.
+	// readTimeout limits one read of the fabric, and cacheTTL is how long its result is reused.
 	readTimeout = 3 * time.Second
 	cacheTTL    = time.Second
 )
 
-// ReadFabric measures the whole fabric, with the families of Mail and Whole. It asks the server. In a fabric with many
-// members, it returns nothing unless the process is the coordinator or only observes.
+// ReadFabric reads the state of the fabric from NATS, and returns the metrics in Mail and FabricWide. If
+// the fabric has more than maxFabricReaders members, only the coordinator and passive nodes return any.
 func (s *Source) ReadFabric(ctx context.Context) []Sample {
 	host := inside.Host(s.node)
 	view, _ := host.Members.View()
@@ -83,7 +85,7 @@ func (s *Source) ReadFabric(ctx context.Context) []Sample {
 	return s.fabricSamples
 }
 
-// SamplesOf returns the samples of a snapshot.
+// SamplesOf returns the metrics of a snapshot.
 func SamplesOf(f *status.Fabric) (all []Sample) {
 	add := func(f *Family, of string, v float64) { all = append(all, Sample{f, of, v}) }
 	add(Readable, "", 1)

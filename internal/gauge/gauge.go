@@ -1,5 +1,5 @@
-// Package gauge measures a process, and its fabric. Prometheus, OpenTelemetry and the probes all use its
-// values.
+// Package gauge defines the metrics of a process and of its fabric, and reads their values. The Prometheus
+// and OpenTelemetry exporters both use it, so that they report the same metrics.
 package gauge
 
 import (
@@ -13,7 +13,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// A Family is one metric. It has one value for each value of its label.
+// A Family describes one metric. The metric has one sample for each value of its label.
 type Family struct {
 	Name    string // without prefix and unit: "lease_remaining"
 	Unit    string // "seconds", or empty
@@ -22,7 +22,7 @@ type Family struct {
 	Counter bool   // the value only grows
 }
 
-// The families. All names begin with natsfabric_ in Prometheus, and all have the label fabric.
+// The metrics of one process. In Prometheus, every name has the prefix natsfabric_ and the label fabric.
 var (
 	Connected     = &Family{Name: "connected", Help: "1 while the process is connected to NATS, else 0."}
 	Lease         = &Family{Name: "lease", Unit: "seconds", Help: "How long the lease of the process is."}
@@ -40,32 +40,32 @@ var (
 	InboxLimit    = &Family{Name: "inbox_limit_messages", Help: "Messages that may wait in the inbox."}
 )
 
-// Process are the families that every process has, in the order in which Read returns them.
+// Process lists the metrics of one process, in the order in which Read returns them.
 var Process = []*Family{
 	Connected, Lease, Remaining, LeasesLost, Members, MemberChanges, Leader, GroupIndices, HeldIndices, Sent, Received, MessagesLost,
 	Inbox, InboxLimit,
 }
 
-// A Sample is a value of a family.
+// A Sample is one value of a metric.
 type Sample struct {
 	*Family
-	LabelValue string // the value of the label
+	LabelValue string
 	Value      float64
 }
 
-// A Source measures a process. It is safe for concurrent use.
+// A Source reads the metrics of a node. It is safe for concurrent use.
 type Source struct {
 	node *fabric.Node
 
 	mu      sync.Mutex // guards changes
 	changes memberChanges
 
-	readSem       chan struct{} // capacity 1: full while ReadFabric uses the fields below
+	readSem       chan struct{} // a semaphore of capacity 1 that guards the fields below
 	fabricSamples []Sample
 	readAt        time.Time
 }
 
-// New returns the source of node's values. It starts nothing.
+// New returns a Source for node. It starts no goroutine.
 func New(node *fabric.Node) *Source {
 	view, _ := inside.Host(node).Members.View()
 	return &Source{node: node, changes: memberChanges{last: view}, readSem: make(chan struct{}, 1)}
@@ -77,8 +77,8 @@ func (s *Source) Fabric() string { return Label(s.node.Cluster(), s.node.Env()) 
 // Label returns the value of the label fabric: "shop/production".
 func Label(cluster, env string) string { return cluster + "/" + env }
 
-// Read measures the process. It does no I/O. If the process has no lease or no inbox, the values about
-// that are left out.
+// Read returns the metrics of the process. It does no I/O. It omits the lease metrics of a passive node,
+// and the inbox metrics of a node without an inbox.
 func (s *Source) Read() (all []Sample) {
 	add := func(f *Family, of string, v float64) { all = append(all, Sample{f, of, v}) }
 	host, stats, inbox := inside.Host(s.node), s.node.Stats(), s.node.Inbox()
@@ -122,14 +122,14 @@ func boolValue(is bool) float64 {
 	return 0
 }
 
-// memberChanges counts the members that came and went.
+// memberChanges counts the members that joined, left and failed.
 type memberChanges struct {
 	last                 *roster.View // the view that was counted last
 	joined, left, failed uint64
 }
 
-// countMemberChanges adds what has changed since the last call. A view remembers the last departures, so that a
-// member is counted also if it came and went between two calls.
+// countMemberChanges adds the changes since the last call to the counters, and returns them. A view lists
+// recent departures, so a member that joined and left between two calls is counted too.
 func (s *Source) countMemberChanges(view *roster.View) memberChanges {
 	s.mu.Lock()
 	defer s.mu.Unlock()

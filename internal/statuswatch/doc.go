@@ -1,3 +1,4 @@
-// Package statuswatch follows a fabric with one watcher, for all who look at it. The watcher knows the newest snapshot and
-// the last hour. When nobody looks any more, it stops within an hour, unless [Config] says otherwise.
+// Package statuswatch shares one status.Watch among all viewers of a dashboard. A [Watcher] keeps the
+// latest snapshot of the fabric and the events of the last hour. Unless [Config].Always is set, it stops
+// reading at most an hour after the last viewer has left.
 package statuswatch

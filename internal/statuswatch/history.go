@@ -12,34 +12,34 @@ import (
 )
 
 const (
-	// maxEvents is how many events are kept.
+	// maxEvents limits the events that a History keeps.
 	maxEvents = 5000
-	// maxStoredMembers bounds the snapshots that are kept if the fabric has no recorder: it is the number of
-	// members in all of them together, and means about 50 MB.
+	// maxStoredMembers limits the snapshots that are kept for a fabric without a recorder. It counts the
+	// members in all of them together, and corresponds to about 50 MB.
 	maxStoredMembers = 50_000
-	// recorderPollInterval is how long a watcher waits before it looks again for a recorder.
+	// recorderPollInterval is how often a watcher checks whether a recorder has been created.
 	recorderPollInterval = 5 * time.Minute
-	// maxRecorderMisses is how often a watcher looks again, each second, for a recorder that it knows. While servers
-	// start, nobody answers for it.
+	// maxRecorderMisses is how many times a watcher retries, once a second, when a known recorder stops
+	// responding. The recorder has no responder while the servers start.
 	maxRecorderMisses = 60
 )
 
-// A History is what happened in the last hour. It comes from the fabric's recorder. Without a recorder it is
-// what the watcher has seen.
+// A History holds the events of the last hour. They come from the fabric's recorder or, if there is none,
+// from the snapshots that the watcher has seen.
 type History struct {
-	From     time.Time // the past is known from this moment on
+	From     time.Time // the history is complete from this time on
 	Recorded bool
 	Events   []status.Event // the oldest first; never modified
-	First    uint64         // number of the first event
+	First    uint64         // the running number of Events[0]
 
 	snapshots []*status.Fabric
 }
 
-// add adds events, and drops those that are too old or too many.
+// add appends events, and drops the oldest ones that exceed the age or count limit.
 func (h History) add(events ...status.Event) History {
 	all := append(h.Events[:len(h.Events):len(h.Events)], events...)
 	for i := len(h.Events); i < len(all); i++ {
-		all[i].Group = nil // events are kept without their groups, which are large; At returns the groups
+		all[i].Group = nil // groups are large, and At returns them on demand
 	}
 	drop := max(0, len(all)-maxEvents)
 	for drop < len(all) && time.Since(all[drop].Time) > 2*Window {
@@ -49,22 +49,22 @@ func (h History) add(events ...status.Event) History {
 	return h
 }
 
-// reset returns a past without events, which comes after h.
+// reset returns an empty history. Its numbering skips ahead of h's, so that viewers notice the reset.
 func (h History) reset() History { return History{First: h.First + uint64(len(h.Events)) + 1} }
 
-// Span returns how much of the past up to end is worth showing: an hour, or less if less is known.
+// Span returns the length of the timeline that ends at end: an hour, or less if the history is shorter.
 func (h History) Span(end time.Time) time.Duration {
 	return min(Window, max(5*time.Minute, end.Sub(h.From).Truncate(time.Minute)+time.Minute))
 }
 
-// followRecorder reads the past from the recorder, and then follows it, until ctx ends.
+// followRecorder keeps the history up to date from the recorder until ctx is canceled.
 func (w *Watcher) followRecorder(ctx context.Context) {
 	for ctx.Err() == nil {
 		err := w.loadAndFollow(ctx, time.Now().Add(-Window))
 		if errors.Is(err, status.ErrNoHistory) {
 			w.recorderMisses++
 			if !w.history.Get().Recorded || w.recorderMisses > maxRecorderMisses {
-				w.history.Update(func(h History) (History, bool) { return h.reset(), h.Recorded }) // the watcher remembers from now on
+				w.history.Update(func(h History) (History, bool) { return h.reset(), h.Recorded }) // recordLocally takes over
 				pause.For(ctx, recorderPollInterval)
 				continue
 			}
@@ -74,8 +74,9 @@ func (w *Watcher) followRecorder(ctx context.Context) {
 	}
 }
 
-// loadAndFollow reads what has happened since a moment, and then follows what happens. It returns nil when it has learned
-// of an outage: that may change what came before, so the caller reads all anew.
+// loadAndFollow loads the events since a time, and then appends new ones as they happen. It returns nil
+// when a lease lapse is recorded. A lapse can change earlier events, so the caller must load the history
+// again.
 func (w *Watcher) loadAndFollow(ctx context.Context, since time.Time) error {
 	cfg, from := w.cfg.Fabric, since
 	_, err := status.At(ctx, since, cfg)
@@ -101,7 +102,7 @@ func (w *Watcher) loadAndFollow(ctx context.Context, since time.Time) error {
 		from = time.Now()
 	}
 	w.recorderMisses = 0
-	w.history.Update(func(h History) (History, bool) { // the recorder knows more than the watcher has seen
+	w.history.Update(func(h History) (History, bool) { // the recorder's events replace those derived from snapshots
 		h = h.reset()
 		h.From, h.Recorded = from, true
 		return h.add(events...), true
@@ -121,15 +122,15 @@ func (w *Watcher) loadAndFollow(ctx context.Context, since time.Time) error {
 	return nil
 }
 
-// recordLocally keeps now as a part of the past, if the fabric has no recorder. before is the last snapshot, or
-// nil if the watcher did not look until now.
+// recordLocally adds the snapshot now to the history if the fabric has no recorder. before is the previous
+// snapshot, or nil if the watch has just started.
 func (w *Watcher) recordLocally(before, now *status.Fabric) {
 	w.history.Update(func(h History) (History, bool) {
 		if h.Recorded {
 			return h, false
 		}
 		if before == nil && len(h.snapshots) > 0 && now.Time.Sub(h.snapshots[len(h.snapshots)-1].Time) > lingerDelay {
-			h = h.reset() // the watcher has missed something
+			h = h.reset() // the watcher was paused, so the history has a hole
 		}
 		if h.From.IsZero() {
 			h.From = now.Time
@@ -160,7 +161,7 @@ func (w *Watcher) recordLocally(before, now *status.Fabric) {
 
 func sameGroup(a, b status.Group) bool { return a.Name == b.Name && a.Epoch == b.Epoch }
 
-// At returns what the fabric was like at a moment.
+// At returns the state of the fabric at a past moment.
 func (w *Watcher) At(ctx context.Context, moment time.Time) (*status.Fabric, error) {
 	h := w.history.Get()
 	if h.Recorded {
@@ -180,7 +181,7 @@ func (w *Watcher) At(ctx context.Context, moment time.Time) (*status.Fabric, err
 	return nil, status.ErrNoHistory
 }
 
-// diffEvents returns what happened between two snapshots.
+// diffEvents derives events from the differences between two snapshots.
 func diffEvents(before, now *status.Fabric) (events []status.Event) {
 	add := func(kind status.EventKind, e status.Event, format string, args ...any) {
 		e.Type, e.Time, e.Text = kind, now.Time, fmt.Sprintf(format, args...)

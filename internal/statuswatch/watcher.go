@@ -12,43 +12,44 @@ import (
 )
 
 const (
-	// vitalsTimeout is how long members may take to answer with their vitals.
+	// vitalsTimeout is how long members have to reply with their vitals.
 	vitalsTimeout = 2 * time.Second
-	// lingerDelay is how long a watcher goes on after the last viewer has gone. People reload pages.
+	// lingerDelay is how long a watcher keeps reading at full detail after the last viewer has left, so
+	// that reloading a page does not restart the watch.
 	lingerDelay = 10 * time.Second
-	// Window is for how long the past is kept.
+	// Window is how much history viewers can see.
 	Window = time.Hour
-	// retryDelay is how long a watcher waits after a failure before it begins anew.
+	// retryDelay is the delay before a failed watch is restarted.
 	retryDelay = time.Second
 )
 
-// Config says which fabric is followed, and when.
+// Config says which fabric to watch, and when.
 type Config struct {
 	Fabric status.Config
-	// Always: the fabric is followed even while nobody looks.
+	// Always keeps the watch running even while there are no viewers.
 	Always bool
 	Logger *slog.Logger
 }
 
-// A Detail is how closely the fabric is read.
+// A Detail says how much a watcher reads.
 type Detail uint8
 
 const (
 	Paused      Detail = iota
-	RecordsOnly        // the records of the bucket, when they change
-	WithVitals         // the records, and what only the members know
+	RecordsOnly        // the records of the bucket, whenever they change
+	WithVitals         // the records, and the vitals that members send on request
 )
 
-// A Snapshot is what viewers see at a moment.
+// A Snapshot is the state that viewers see at one moment.
 type Snapshot struct {
-	Number   uint64         // grows by one with each scene
-	Fabric   *status.Fabric // the newest; nil if there is none yet
-	Previous *status.Fabric // the snapshot of the scene before; nil if there was none, or if NATS was away then
-	Detail   Detail         // the effort with which Fabric was read
+	Number   uint64         // increases by one with each Snapshot
+	Fabric   *status.Fabric // the latest state that was read; nil if there is none yet
+	Previous *status.Fabric // Fabric of the previous Snapshot; nil if there was none, or during an outage
+	Detail   Detail         // the detail at which Fabric was read
 	Outage   *Outage        // set while the fabric cannot be read
 }
 
-// Outage says since when the fabric cannot be read, and why.
+// An Outage says since when the fabric cannot be read, and why.
 type Outage struct {
 	Since time.Time
 	Err   error
@@ -65,15 +66,15 @@ type Watcher struct {
 	current latest.Value[Snapshot]
 	history latest.Value[History]
 
-	recorderMisses int // how often in a row the recorder has not answered; only remember uses it
+	recorderMisses int // consecutive requests that found no recorder; used only by followRecorder
 
 	mu             sync.Mutex // guards the fields below
 	viewers        int
 	lastViewerLeft time.Time   // when the last viewer left
-	timer          *time.Timer // calls reconsider when the effort may be lowered; nil if that cannot happen
+	timer          *time.Timer // calls updateDetail when the detail may next be lowered; nil if it cannot be
 }
 
-// Start returns a watcher that ends with ctx, or Close.
+// Start returns a watcher that runs until ctx is canceled or Close is called.
 func Start(ctx context.Context, cfg Config) *Watcher {
 	if cfg.Fabric.Ask == 0 {
 		cfg.Fabric.Ask = vitalsTimeout
@@ -88,7 +89,7 @@ func Start(ctx context.Context, cfg Config) *Watcher {
 	return w
 }
 
-// Close ends the watcher. It returns when all its goroutines have ended.
+// Close stops the watcher and waits for its goroutines to exit.
 func (w *Watcher) Close() {
 	w.cancel()
 	w.wg.Wait()
@@ -99,13 +100,13 @@ func (w *Watcher) Close() {
 	}
 }
 
-// Done is closed when the watcher ends.
+// Done returns a channel that is closed when the watcher stops.
 func (w *Watcher) Done() <-chan struct{} { return w.ctx.Done() }
 
-// Current returns the newest scene, and a channel that is closed when there is a newer one.
+// Current returns the latest snapshot, and a channel that is closed when there is a newer one.
 func (w *Watcher) Current() (Snapshot, <-chan struct{}) { return w.current.Load() }
 
-// History returns the last hour, and a channel that is closed when there is more of it.
+// History returns the events of the last hour, and a channel that is closed when they change.
 func (w *Watcher) History() (History, <-chan struct{}) { return w.history.Load() }
 
 // Viewers returns the number of viewers.
@@ -115,7 +116,7 @@ func (w *Watcher) Viewers() int {
 	return w.viewers
 }
 
-// AddViewer counts a viewer until leave is called.
+// AddViewer registers a viewer until leave is called.
 func (w *Watcher) AddViewer() (leave func()) {
 	w.mu.Lock()
 	w.viewers++
@@ -130,7 +131,8 @@ func (w *Watcher) AddViewer() (leave func()) {
 	}
 }
 
-// updateDetail decides how closely to read the fabric, and when to decide anew.
+// updateDetail chooses the detail from the number of viewers and the time since the last one left. It sets
+// a timer for the moment at which that choice may change.
 func (w *Watcher) updateDetail() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -147,7 +149,7 @@ func (w *Watcher) updateDetail() {
 		next, then = WithVitals, lingerDelay-since
 	case w.cfg.Always:
 		next = RecordsOnly
-	case since < Window && !w.history.Get().Recorded: // a viewer who comes back within the hour wants to see it
+	case since < Window && !w.history.Get().Recorded: // without a recorder, only the watcher can collect the history for a viewer who returns
 		next, then = RecordsOnly, Window-since
 	}
 	if then > 0 && w.ctx.Err() == nil {
@@ -156,11 +158,11 @@ func (w *Watcher) updateDetail() {
 	w.detail.Update(func(now Detail) (Detail, bool) { return next, next != now })
 }
 
-// run reads the fabric until the watcher ends, always with the effort that reconsider has decided.
+// run reads the fabric until the watcher stops. It restarts the watch whenever the detail changes.
 func (w *Watcher) run() {
 	for w.ctx.Err() == nil {
 		detail, changed := w.detail.Load()
-		if detail == Paused { // the old scene is dropped, so that nobody is shown it later
+		if detail == Paused { // drop the snapshot, so that a later viewer does not see stale data
 			w.current.Update(func(s Snapshot) (Snapshot, bool) { return Snapshot{Number: s.Number + 1}, true })
 			select {
 			case <-changed:
@@ -183,7 +185,7 @@ func (w *Watcher) run() {
 	}
 }
 
-// watch shows what the fabric is like until ctx ends.
+// watch publishes snapshots of the fabric until ctx is canceled.
 func (w *Watcher) watch(ctx context.Context, detail Detail) {
 	cfg := w.cfg.Fabric
 	if detail != WithVitals {
@@ -200,11 +202,11 @@ func (w *Watcher) watch(ctx context.Context, detail Detail) {
 				w.publishSnapshot(f, detail)
 			}
 		}
-		pause.For(ctx, retryDelay) // the watch has ended, because the connection is closed for good or the configuration is wrong
+		pause.For(ctx, retryDelay) // the connection is closed permanently, or the configuration is invalid
 	}
 }
 
-// publishSnapshot makes f the newest snapshot.
+// publishSnapshot makes f the current snapshot.
 func (w *Watcher) publishSnapshot(f *status.Fabric, detail Detail) {
 	last := w.current.Get()
 	w.recordLocally(last.Fabric, f)
@@ -215,7 +217,7 @@ func (w *Watcher) publishSnapshot(f *status.Fabric, detail Detail) {
 	w.current.Store(next)
 }
 
-// publishOutage notes that the fabric cannot be read. The last snapshot stays.
+// publishOutage tells viewers that the fabric cannot be read. They keep the last snapshot.
 func (w *Watcher) publishOutage(err error) {
 	w.cfg.Logger.Debug("the fabric cannot be read", "err", err)
 	w.current.Update(func(s Snapshot) (Snapshot, bool) {

@@ -1,18 +1,18 @@
-// Package probe answers the questions that Kubernetes, a load balancer or a script asks a process of a
-// fabric over HTTP:
+// Package probe serves the HTTP health checks that Kubernetes, a load balancer or a script sends to a
+// process:
 //
 //	mux.Handle("/", probe.Handler(ctx, node))
 //
-//	/livez                      200 until the node has ended: if not, start the process anew
-//	/readyz                     200 while the process can do its work, else 503 with a reason a line
-//	/leader?election=billing    200 on the process that leads, 503 on all others
+//	/livez                      200 until the node is closed; after that, restart the process
+//	/readyz                     200 while the process can do its work, else 503 with one reason per line
+//	/leader?election=billing    200 on the leader, 503 on all other processes
 //
 // # Guarantees
 //
-// No answer needs NATS, and none waits. /livez does not depend on the server: an outage of the server does
-// not restart a whole fleet. /readyz depends on the lease, not on the connection: a short reconnect does
-// not take every process out of service at once.
+// Every check is answered from memory and never blocks. /livez does not depend on NATS, so an outage does
+// not restart the whole fleet. /readyz depends on the lease and not on the connection, so a short reconnect
+// does not take every process out of service at once.
 //
-// /leader is for finding the leader. It does not keep a second leader from writing. Tokens do that: see
-// election/fence.
+// Use /leader to route requests to the leader. It does not stop a former leader from writing; use the
+// fencing token of an election.Term for that.
 package probe

@@ -15,8 +15,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
 
-// Handler answers /livez, /readyz and /leader for node. The process is not ready once ctx has ended, so
-// pass a context that ends with the first TERM, such as that of signal.NotifyContext.
+// Handler serves /livez, /readyz and /leader for node. The process stops being ready when ctx is canceled,
+// so pass a context that the first SIGTERM cancels, such as that of signal.NotifyContext.
 func Handler(ctx context.Context, node *fabric.Node) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) {
@@ -44,7 +44,7 @@ func Handler(ctx context.Context, node *fabric.Node) http.Handler {
 	return mux
 }
 
-// writeResult writes 200 and "ok", or 503 and what is wrong.
+// writeResult responds with 200 and "ok", or with 503 and the reasons if there are any.
 func writeResult(w http.ResponseWriter, wrong []string) {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.Header().Set("Cache-Control", "no-store")
@@ -55,7 +55,7 @@ func writeResult(w http.ResponseWriter, wrong []string) {
 	fmt.Fprintln(w, cmp.Or(strings.Join(wrong, "\n"), "ok"))
 }
 
-// notReadyReasons returns why the process cannot do its work.
+// notReadyReasons returns the reasons why the process cannot do its work.
 func notReadyReasons(ctx context.Context, node *fabric.Node) (why []string) {
 	s := inside.Host(node).Session
 	if err := context.Cause(node.Context()); err != nil {
@@ -65,7 +65,7 @@ func notReadyReasons(ctx context.Context, node *fabric.Node) (why []string) {
 		return []string{"node: it is leaving"}
 	}
 	if st, _ := s.State(); errors.Is(st.Err, lease.ErrPassive) {
-		return nil // it holds nothing, ever
+		return nil // a passive node needs no lease
 	}
 	if node.LeaseLeft() == 0 {
 		why = append(why, fmt.Sprintf("lease: not renewed for %v", s.Unrenewed().Round(100*time.Millisecond)))

@@ -1,17 +1,17 @@
-// Package prom shows a process of a fabric to Prometheus. It is a package of its own, so that only programs
-// that import it link client_golang.
+// Package prom exports the metrics of a process and its fabric to Prometheus. It is a separate package so
+// that only programs that import it link client_golang.
 //
 // A program without metrics of its own needs one line:
 //
 //	mux.Handle("GET /metrics", prom.Handler(node))
 //
-// A program with a registry of its own adds collectors to it:
+// A program with its own registry adds collectors to it:
 //
 //	prometheus.MustRegister(prom.Collector(node), prom.Fabric(node))
 //
-// All names begin with natsfabric_. All values have a label fabric, such as "shop/production". Package
-// fabric/otelfabric reports the same values to OpenTelemetry. The folder deploy/monitoring has alerts and a
-// dashboard for them.
+// Every metric name begins with natsfabric_, and every sample has the label fabric, such as
+// "shop/production". Package fabric/otelfabric reports the same values to OpenTelemetry. The directory
+// deploy/monitoring has alert rules and a Grafana dashboard for them.
 //
-// The values are read when Prometheus asks. [Collector] reads them from memory, and [Fabric] from NATS.
+// Values are read on each scrape. [Collector] reads them from memory, and [Fabric] from NATS.
 package prom

@@ -14,21 +14,24 @@ import (
 	"github.com/natsfabric/natsfabric/status"
 )
 
-// Handler serves the metrics of node ([Collector]) and of its fabric ([Fabric]), those of more, and those of the Go
-// runtime and of the operating system's process.
+// Handler serves the metrics of node ([Collector]), of its fabric ([Fabric]), of the collectors in more,
+// and the standard Go runtime and process metrics.
 func Handler(node *fabric.Node, more ...prometheus.Collector) http.Handler {
 	r := prometheus.NewRegistry()
 	r.MustRegister(Collector(node), collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	r.MustRegister(more...)
-	if r.Register(Fabric(node)) != nil { // more has Mail, or Fabric itself
+	if r.Register(Fabric(node)) != nil { // more already contains Mail or Fabric
 		r.Register(fabricCollector(node, gauge.FabricWide))
 	}
 	return promhttp.HandlerFor(r, promhttp.HandlerOpts{})
 }
 
-// Fabric collects what [status.Read] says of the node's whole fabric: problems, elections, groups, jobs, streams and
-// durable messages. So an alert fires even if the processes that it is about are gone. Fabric asks NATS when
-// Prometheus asks, for 3 s at most. In a fabric of more than 32 members, only the coordinator and passive nodes do that.
+// Fabric collects the state of the whole fabric from [status.Read]: problems, elections, groups, jobs,
+// streams and durable messages. Any process can report these, so an alert fires even if the affected
+// processes are gone.
+//
+// Each scrape reads from NATS, with a timeout of 3 s. To limit the load on the server in a fabric of more
+// than 32 members, only the coordinator and passive nodes report these metrics there.
 func Fabric(node *fabric.Node) prometheus.Collector {
 	return fabricCollector(node, slices.Concat(gauge.FabricWide, gauge.Mail))
 }
@@ -38,16 +41,16 @@ func fabricCollector(node *fabric.Node, families []*gauge.Family) prometheus.Col
 	return newCollector(families, prometheus.Labels{"fabric": source.Fabric()}, func() (string, []gauge.Sample) { return "", source.ReadFabric(ctx) })
 }
 
-// Collector collects the metrics of node: its connection, its lease, its terms and shares, its messages,
-// and the members that it knows. They can still be read after the node has closed.
+// Collector collects the metrics of node: its connection, lease, terms, shares and messages, and its view
+// of the members. They remain readable after the node has closed.
 func Collector(node *fabric.Node) prometheus.Collector {
 	source := gauge.New(node)
 	// A constant label lets a program with nodes of several fabrics register all of them.
 	return newCollector(gauge.Process, prometheus.Labels{"fabric": source.Fabric()}, func() (string, []gauge.Sample) { return "", source.Read() })
 }
 
-// Mail collects the durable messages of the whole fabric from snapshots. last returns the newest one, or nil:
-// web.Page.Latest is such a function. [Fabric] has the same metrics, and needs no snapshots.
+// Mail collects the metrics of durable messages from snapshots. last returns the latest snapshot, or nil,
+// as web.Page.Latest does. [Fabric] includes the same metrics, and reads its own snapshots.
 func Mail(last func() *status.Fabric) prometheus.Collector {
 	return newCollector(gauge.Mail, nil, func() (string, []gauge.Sample) {
 		if f := last(); f != nil {
@@ -57,10 +60,10 @@ func Mail(last func() *status.Fabric) prometheus.Collector {
 	})
 }
 
-// A collector turns samples into metrics.
+// A collector adapts samples of package gauge to prometheus.Collector.
 type collector struct {
 	read        func() (fabric string, _ []gauge.Sample)
-	constLabels prometheus.Labels // either this has the label fabric, or read returns its value
+	constLabels prometheus.Labels // holds the label fabric; if nil, read returns that label's value
 	descs       map[*gauge.Family]*prometheus.Desc
 }
 
@@ -79,7 +82,7 @@ func newCollector(families []*gauge.Family, fixed prometheus.Labels, read func()
 	return c
 }
 
-// metricName returns the family's name in the form that Prometheus recommends.
+// metricName returns the family's name with the prefix and suffixes that Prometheus recommends.
 func metricName(f *gauge.Family) string {
 	name := prometheus.BuildFQName("natsfabric", "", f.Name)
 	if f.Unit != "" {

@@ -1,32 +1,32 @@
-// Package web is a page that shows a fabric to people: what is wrong, who leads, who holds what, the last
-// hour, and the members. It is live, and changes nothing.
+// Package web serves a live, read-only dashboard of a fabric: its problems, leaders, work assignments,
+// members, and the events of the last hour.
 //
 //	page, err := web.New(ctx, web.Config{Fabric: status.Config{Node: node}})
 //	...
 //	defer page.Close()
 //	mux.Handle("/fabric/", http.StripPrefix("/fabric", page))
 //
-// The command serves the same page: fabric-node web, or --http beside a member.
+// fabric-node web serves the same dashboard, and so does any member that is started with --http.
 //
-// It answers GET requests for
+// The handler answers GET requests for these paths:
 //
-//	/             the page
-//	status.json   a status.Fabric; with ?at=2026-12-21T14:42:07Z as it was then
-//	status.txt    the same for people without a browser
-//	events        what the page follows
+//	/             the dashboard
+//	status.json   a status.Fabric; with ?at=2026-12-21T14:42:07Z, the state at that time
+//	status.txt    the same as plain text
+//	events        the server-sent events that update the dashboard
 //
 // # Guarantees
 //
-// The page shows no content of messages, no credentials and no addresses of servers. It shows the names,
-// hosts and Meta of members, as text, whatever markup is in them.
+// The dashboard never shows message payloads, credentials or server addresses. It shows the names, hosts
+// and Meta of members as plain text, even if they contain markup.
 //
-// By default the page answers only requests that name this machine, and came to its loopback address. It
-// refuses others with 421: otherwise a foreign web site could read the page, by pointing its own name at
-// 127.0.0.1. [Config].Hosts allows other names, from anywhere: put something that asks for a password in
-// front of the page then.
+// By default, the handler accepts only requests that arrive on a loopback address and whose Host header
+// names this machine. It rejects others with 421, to prevent DNS rebinding: a web site could otherwise read
+// the dashboard by pointing its own name at 127.0.0.1. [Config].Hosts allows further names from any
+// address. The dashboard has no authentication, so put an authenticating proxy in front of it in that case.
 //
 // # Timing
 //
-// One watcher reads the fabric for all viewers. It reads only while somebody looks, unless
+// All viewers share one watch of the fabric. The watch runs only while there are viewers, unless
 // [Config].Always is set.
 package web

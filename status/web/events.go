@@ -17,28 +17,28 @@ import (
 )
 
 const (
-	// heartbeatInterval is how often the page's server tells each viewer that it is there.
+	// heartbeatInterval is how often each viewer gets a heartbeat, from which it detects a dead connection.
 	heartbeatInterval = 5 * time.Second
-	// writeTimeout is how long a viewer may take to read what was sent to it.
+	// writeTimeout limits how long a viewer may take to accept one event.
 	writeTimeout = 10 * time.Second
-	// readTimeout bounds how long a request waits for the fabric.
+	// readTimeout limits how long a request waits for a snapshot.
 	readTimeout = 8 * time.Second
-	// maxViewers is how many viewers may follow the events at the same time.
+	// maxViewers limits the concurrent event streams.
 	maxViewers = 200
 )
 
-// A viewer follows the events over one connection.
+// A viewer is one client of the event stream. It tracks what the client has been sent.
 type viewer struct {
 	page         *Page
 	w            http.ResponseWriter
 	control      *http.ResponseController
-	lastSnapshot uint64 // the number of the last scene that was sent
-	nextEvent    uint64 // the number of the next event
+	lastSnapshot uint64 // the number of the last snapshot that was sent
+	nextEvent    uint64 // the running number of the next history event
 	historyFrom  time.Time
-	historySent  bool // the viewer has been sent the past
+	historySent  bool
 }
 
-// serveEvents sends the fabric, and then what changes, until the viewer has gone.
+// serveEvents streams the current state and then its changes, until the client disconnects.
 func (p *Page) serveEvents(w http.ResponseWriter, r *http.Request) {
 	if p.watcher.Viewers() >= maxViewers {
 		http.Error(w, "too many people look at this page", http.StatusServiceUnavailable)
@@ -78,7 +78,8 @@ func heartbeat() []byte {
 	return fmt.Appendf(nil, `{"time":%q}`, time.Now().UTC().Format(time.RFC3339Nano))
 }
 
-// send sends one event. It replaces the server's timeouts, which are meant for answers that end.
+// send writes one server-sent event. It overrides the HTTP server's write timeout, which would end the
+// stream.
 func (v *viewer) send(name string, data []byte) error {
 	if err := v.control.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil && !errors.Is(err, http.ErrNotSupported) {
 		return err
@@ -89,7 +90,8 @@ func (v *viewer) send(name string, data []byte) error {
 	return v.control.Flush()
 }
 
-// sendSnapshot sends the part of s that the viewer has not seen.
+// sendSnapshot sends s as a diff if the viewer has the previous snapshot, and in full otherwise. It also
+// reports outages.
 func (v *viewer) sendSnapshot(s statuswatch.Snapshot) error {
 	last := v.lastSnapshot
 	if s.Number == last || s.Fabric == nil && s.Outage == nil {
@@ -111,7 +113,7 @@ func (v *viewer) sendSnapshot(s statuswatch.Snapshot) error {
 	return v.send("away", marshal(outageEvent{s.Outage.Since.UTC(), outageReason(s.Outage.Err), v.page.pid()}))
 }
 
-// outageEvent tells viewers since when the fabric cannot be read, and why.
+// An outageEvent tells viewers since when the fabric cannot be read, and why.
 type outageEvent struct {
 	Since  time.Time  `json:"since"`
 	Reason string     `json:"reason"`
@@ -126,7 +128,7 @@ func (p *Page) pid() fabric.PID {
 	return ""
 }
 
-// outageReason says why the fabric cannot be read. It does not name servers or their addresses.
+// outageReason describes why the fabric cannot be read, without revealing server names or addresses.
 func outageReason(err error) string {
 	switch {
 	case errors.Is(err, fabric.ErrDisconnected):
@@ -137,7 +139,7 @@ func outageReason(err error) string {
 	return "NATS does not answer"
 }
 
-// sendHistory sends the part of the past that the viewer does not know.
+// sendHistory sends the events that the viewer lacks, or the whole history if it was reset.
 func (v *viewer) sendHistory(h statuswatch.History) error {
 	end := h.First + uint64(len(h.Events))
 	if v.historySent && v.nextEvent >= h.First && v.historyFrom.Equal(h.From) {
@@ -160,7 +162,7 @@ func (v *viewer) sendHistory(h statuswatch.History) error {
 	}{h.From, h.Recorded, events}))
 }
 
-// awaitSnapshot waits for a snapshot that includes the answers of the members.
+// awaitSnapshot waits for a snapshot that includes the members' vitals.
 func (p *Page) awaitSnapshot(ctx context.Context) (*status.Fabric, error) {
 	defer p.watcher.AddViewer()()
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
@@ -183,8 +185,8 @@ func (p *Page) awaitSnapshot(ctx context.Context) (*status.Fabric, error) {
 	}
 }
 
-// requestedSnapshot returns a snapshot of the present, or of the moment that the request names. If there is none, it answers with
-// the reason, and returns nil.
+// requestedSnapshot returns the current snapshot, or the one for the query parameter at. If there is none,
+// it writes an error response and returns nil.
 func (p *Page) requestedSnapshot(w http.ResponseWriter, r *http.Request) *status.Fabric {
 	var f *status.Fabric
 	var err error
@@ -211,15 +213,15 @@ func (p *Page) requestedSnapshot(w http.ResponseWriter, r *http.Request) *status
 	return nil
 }
 
-// serveJSON answers with a snapshot for programs.
+// serveJSON responds with a snapshot in JSON.
 func (p *Page) serveJSON(w http.ResponseWriter, r *http.Request) {
 	if f := p.requestedSnapshot(w, r); f != nil {
 		w.Header().Set("Content-Type", "application/json")
-		w.Write(marshal(f)) // this fails only if the reader has gone
+		w.Write(marshal(f)) // fails only if the client has disconnected
 	}
 }
 
-// serveText answers with a snapshot for people.
+// serveText responds with a snapshot as plain text.
 func (p *Page) serveText(w http.ResponseWriter, r *http.Request) {
 	f := p.requestedSnapshot(w, r)
 	if f == nil {
@@ -231,7 +233,7 @@ func (p *Page) serveText(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintf(t, "%s/%s at %s; members: %d\n\n", f.Cluster, f.Env, f.Time.Format(time.DateTime), len(f.Members))
 	for cause, below := range f.Causes() {
 		fmt.Fprintf(t, "%s: %s", cause.Severity, stripControls(cause.Text))
-		if cause.Next != "" { // a problem of the past has none
+		if cause.Next != "" { // past problems have none
 			fmt.Fprintf(t, "; see: %s", stripControls(cause.Next))
 		}
 		fmt.Fprintln(t)
@@ -273,7 +275,7 @@ func (p *Page) serveText(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// stripControls returns text in one line that cannot control a terminal, because curl prints it as it is.
+// stripControls replaces control characters and line breaks, because curl passes them to the terminal.
 func stripControls(s string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.In(r, unicode.Cc, unicode.Bidi_Control, unicode.Zl, unicode.Zp) {

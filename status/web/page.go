@@ -27,19 +27,20 @@ var (
 
 // Config says what a [Page] shows, and to whom.
 type Config struct {
-	// Fabric names the fabric, by a Node or a connection.
+	// Fabric selects the fabric, by a Node or a connection.
 	Fabric status.Config
-	// Hosts are the names under which people open the page from other machines, as
-	// "status.example.com", without a port. Default: this machine only.
+	// Hosts are the host names under which the dashboard may be opened from other machines, such as
+	// "status.example.com", without a port. By default it is available only on this machine.
 	Hosts []string
-	// Always: the page reads the fabric all the time. By default it reads while somebody looks, and for an
-	// hour longer if the fabric has no recorder, so that it can show the last hour.
+	// Always keeps reading the fabric while there are no viewers. By default reading stops when the last
+	// viewer leaves, or an hour later if the fabric has no recorder, so that a returning viewer sees the
+	// last hour.
 	Always bool
 	// Logger gets state changes and swallowed errors. Default: discard.
 	Logger *slog.Logger
 }
 
-// A Page is an [http.Handler]. It is safe for concurrent use.
+// A Page is the [http.Handler] of the dashboard. It is safe for concurrent use.
 type Page struct {
 	cfg    Config
 	hosts  map[string]bool
@@ -48,11 +49,12 @@ type Page struct {
 
 	watcher *statuswatch.Watcher
 
-	mu      sync.Mutex      // guards frame
-	encoded encodedSnapshot // the frame of the newest scene that somebody has seen
+	mu      sync.Mutex      // guards encoded
+	encoded encodedSnapshot // the latest snapshot that was sent to a viewer
 }
 
-// New returns the page of a fabric. It does no I/O. The page ends when ctx ends or Close is called.
+// New returns the dashboard of a fabric. It does no I/O. The dashboard stops when ctx is canceled or Close
+// is called.
 func New(ctx context.Context, cfg Config) (*Page, error) {
 	if cfg.Fabric.Node == nil && cfg.Fabric.Conn == nil {
 		return nil, errors.Join(status.ErrConfig, errors.New("it has neither a Node nor a Conn"))
@@ -71,11 +73,12 @@ func New(ctx context.Context, cfg Config) (*Page, error) {
 	return p, nil
 }
 
-// Close ends the page, and waits until its goroutines have ended. Requests that are under way end soon
+// Close stops the dashboard and waits for its goroutines to exit. Requests that are in flight return soon
 // after.
 func (p *Page) Close() { p.watcher.Close() }
 
-// Latest returns the newest snapshot. It returns nil if nobody looks at the page, or if NATS is away.
+// Latest returns the latest snapshot. It returns nil while the fabric is not being read, or NATS is
+// unreachable.
 func (p *Page) Latest() *status.Fabric {
 	if now, _ := p.watcher.Current(); now.Outage == nil {
 		return now.Fabric
@@ -88,7 +91,8 @@ func cspHash(text string) string {
 	return "'sha256-" + base64.StdEncoding.EncodeToString(sum[:]) + "'"
 }
 
-// normalizeHost returns the host in a Host header or an address, always in the same spelling.
+// normalizeHost returns the host of a Host header or an address, in lower case and without port, brackets
+// or final dot.
 func normalizeHost(s string) string {
 	if h, _, err := net.SplitHostPort(s); err == nil {
 		s = h
@@ -96,8 +100,8 @@ func normalizeHost(s string) string {
 	return strings.ToLower(strings.TrimSuffix(strings.Trim(s, "[]"), "."))
 }
 
-// hostAllowed reports whether a request may be answered. It may if it names one of the page's Hosts, or if it
-// names this machine and came from it.
+// hostAllowed reports whether to serve r. Its Host header must be one of Config.Hosts, or else name this
+// machine in a request that arrived on a loopback address.
 func (p *Page) hostAllowed(r *http.Request) bool {
 	host := normalizeHost(r.Host)
 	if p.hosts[host] {
@@ -107,7 +111,7 @@ func (p *Page) hostAllowed(r *http.Request) bool {
 		return false
 	}
 	to, ok := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
-	return !ok || to.IP.IsLoopback() // another kind of address is a socket of this machine
+	return !ok || to.IP.IsLoopback() // any other kind of address is a local socket
 }
 
 func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -132,7 +136,7 @@ func (p *Page) route(w http.ResponseWriter, r *http.Request) {
 	switch strings.TrimPrefix(r.URL.Path, "/") {
 	case "":
 		w.Header().Set("Content-Type", "text/html; charset=utf-8")
-		w.Write(p.html) // this fails only if the reader has gone
+		w.Write(p.html) // fails only if the client has disconnected
 	case "events":
 		p.serveEvents(w, r)
 	case "status.json":

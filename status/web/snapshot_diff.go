@@ -13,18 +13,18 @@ import (
 
 // marshal returns v as JSON.
 func marshal(v any) []byte {
-	data, _ := json.Marshal(v) // cannot fail: v consists of texts, numbers and times
+	data, _ := json.Marshal(v) // cannot fail: v consists of strings, numbers and times
 	return data
 }
 
-// An encodedSnapshot is a scene in the form in which it is sent, encoded once for all viewers.
+// An encodedSnapshot is a snapshot in JSON. It is encoded on first use, and shared by all viewers.
 type encodedSnapshot struct {
 	number uint64
 	full   func() []byte // returns the whole fabric
-	diff   func() []byte // returns what is new since the scene before; nil if there was no scene to compare with
+	diff   func() []byte // returns a snapshotDiff; nil if there is no previous snapshot
 }
 
-// encode returns the frame of the newest scene.
+// encode returns the encoding of s, which it caches until the next snapshot.
 func (p *Page) encode(s statuswatch.Snapshot) encodedSnapshot {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -37,16 +37,16 @@ func (p *Page) encode(s statuswatch.Snapshot) encodedSnapshot {
 	return p.encoded
 }
 
-// A snapshotDiff is what a viewer of one snapshot needs in order to show the next.
+// A snapshotDiff turns one snapshot into the next. The dashboard's script depends on its JSON names.
 type snapshotDiff struct {
-	// Fabric is the new snapshot, but its Members are only those that look different.
+	// Fabric is the new snapshot, except that Members has only those that render differently.
 	Fabric  *status.Fabric `json:"fabric"`
-	Without []fabric.PID   `json:"without"` // those who are no longer members
-	Order   []fabric.PID   `json:"order"`   // the order of all members; null if it is as before
+	Without []fabric.PID   `json:"without"` // members that were removed
+	Order   []fabric.PID   `json:"order"`   // the order of all members; null if it is unchanged
 }
 
-// diffSnapshots returns the difference between two snapshots. It leaves out members that have only counted
-// on, because the page does not show their counters. So of 1000 members only few are sent.
+// diffSnapshots returns the difference between two snapshots. It omits members in which only counters
+// changed, because the dashboard does not show them. That keeps updates small in a fabric of 1000 members.
 func diffSnapshots(before, now *status.Fabric) snapshotDiff {
 	next := *now
 	next.Members = []status.Member{}
@@ -76,7 +76,7 @@ func diffSnapshots(before, now *status.Fabric) snapshotDiff {
 	return d
 }
 
-// rendersSame reports whether two states of a member look the same on the page.
+// rendersSame reports whether two states of a member look the same on the dashboard.
 func rendersSame(a, b *status.Member) bool {
 	if (a.Vitals == nil) != (b.Vitals == nil) || a.Vitals != nil && inboxPercent(a.Vitals) != inboxPercent(b.Vitals) {
 		return false
@@ -86,7 +86,7 @@ func rendersSame(a, b *status.Member) bool {
 	return reflect.DeepEqual(x, y)
 }
 
-// inboxPercent returns how full an inbox is, as the page shows it. Only a full inbox has 100.
+// inboxPercent returns how full an inbox is, rounded as on the dashboard. Only a full inbox has 100.
 func inboxPercent(v *status.Vitals) int {
 	if fill := v.Fill(); fill < 1 {
 		return min(int(math.Round(fill*100)), 99)

@@ -22,6 +22,7 @@ func Age(d time.Duration) string {
 	return fmt.Sprintf("%ds", int(d.Seconds()))
 }
 
+// Plural returns a count with its noun: "1 member", "2 members".
 func Plural(n int, noun string) string {
 	if n == 1 {
 		return "1 " + noun

@@ -1,5 +1,5 @@
-// Package screen writes for people: it keeps texts of others from acting on the terminal, and lays out tables that fit
-// it.
+// Package screen formats text for terminals. It escapes control characters in untrusted text, and lays out
+// tables and paragraphs to fit the terminal's width.
 package screen
 
 import (
@@ -15,18 +15,18 @@ import (
 	"golang.org/x/term"
 )
 
-// Text from other people is shown at a terminal only as text. A control code or a mark of direction in it is
-// shown in JSON's notation, so that an object keeps its meaning. OneLine does that for a single value,
-// including line breaks and tabs. A screen does it for everything that is written to a terminal, so that no
-// command can forget it.
+// Untrusted text must not control the terminal. Control characters and bidirectional marks are therefore
+// written as JSON escape sequences, which also keeps JSON output valid. OneLine does that for a single
+// value, including its line breaks and tabs. A Terminal does it for all output, so that no command can
+// forget to.
 
-// ControlChars are the characters that a terminal acts on instead of showing them.
+// ControlChars are the characters that a terminal interprets instead of showing.
 var ControlChars = []*unicode.RangeTable{unicode.Cc, unicode.Bidi_Control, unicode.Zl, unicode.Zp}
 
-// OneLine returns s in one line, without characters that a terminal acts on.
+// OneLine escapes all control characters in s, including line breaks.
 func OneLine(s string) string { return Escape(s, "") }
 
-// Escape escapes the characters that a terminal acts on, except those in kept.
+// Escape escapes the control characters in s, except those in kept.
 func Escape(s, kept string) string {
 	acts := func(r rune) bool { return unicode.In(r, ControlChars...) && !strings.ContainsRune(kept, r) }
 	if utf8.ValidString(s) && !strings.ContainsFunc(s, acts) {
@@ -52,13 +52,13 @@ func Escape(s, kept string) string {
 	return b.String()
 }
 
-// A Terminal writes to a terminal. It escapes everything that the terminal would act on.
+// A Terminal is a writer that escapes all control characters except line feeds and tabs.
 type Terminal struct {
 	w           io.Writer
 	partialRune []byte // the first bytes of a character that the next Write completes
 }
 
-// On returns w itself, unless it is a terminal.
+// On wraps w in a [Terminal] if w is a terminal, and returns w itself otherwise.
 func On(w io.Writer) io.Writer {
 	if IsTerminal(w) {
 		return &Terminal{w: w}
@@ -84,7 +84,7 @@ func (s *Terminal) Write(p []byte) (int, error) {
 // MaxShown is how many bytes of one message a terminal shows at most.
 const MaxShown = 4096
 
-// Excerpt returns the beginning of a message, and says how much more there is.
+// Excerpt truncates s to MaxShown bytes, and says how many bytes it omitted.
 func Excerpt(s string) string {
 	if len(s) <= MaxShown {
 		return s
@@ -96,8 +96,8 @@ func Excerpt(s string) string {
 	return fmt.Sprintf("%s… (%d bytes more; a pipe or a file gets all)", s[:end], len(s)-end)
 }
 
-// ErrorLines returns the lines of an error. Each error that errors.Join has joined gets one line, even if its
-// text has line breaks.
+// ErrorLines formats err as one line for each error that errors.Join combined. Line breaks within an error
+// are escaped.
 func ErrorLines(err error) []string {
 	text := err.Error()
 	if joined, ok := err.(interface{ Unwrap() []error }); ok {
@@ -127,10 +127,11 @@ func IsTerminal(f any) bool {
 	return is
 }
 
-// DefaultWidth is the width of a terminal that does not say how wide it is.
+// DefaultWidth is the width that is assumed if a terminal does not report its size.
 const DefaultWidth = 80
 
-// Width returns how many columns the terminal w has, or 0 if w is no terminal: then there is no limit.
+// Width returns the number of columns of the terminal w. It returns 0, which means no limit, if w is not a
+// terminal.
 func Width(w io.Writer) int {
 	s, ok := w.(*Terminal)
 	if !ok {
@@ -144,8 +145,8 @@ func Width(w io.Writer) int {
 	return columns
 }
 
-// OnDescriptor calls use with the descriptor of f, if f is a file. Unlike File.Fd, it leaves f such that
-// reads and writes can be interrupted.
+// OnDescriptor calls use with the descriptor of f, if f is a file. Unlike File.Fd, it does not switch f to
+// blocking mode, so reads and writes can still be interrupted.
 func OnDescriptor(f any, use func(fd int)) {
 	file, ok := f.(*os.File)
 	if !ok || file == nil {

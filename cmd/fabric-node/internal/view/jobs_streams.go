@@ -9,13 +9,12 @@ import (
 	"github.com/natsfabric/natsfabric/status"
 )
 
-// maxListedJobs is how many jobs are listed, unless all are asked for.
+// maxListedJobs is how many jobs are listed without --all.
 const maxListedJobs = 20
 
-// jobNeedsAttention reports whether a job needs a person.
 func jobNeedsAttention(j status.Job) bool { return j.Result.Bad() || j.Overdue }
 
-// jobsByUrgency returns the jobs, first those that need a person.
+// jobsByUrgency returns a copy of jobs, with those that need attention first.
 func jobsByUrgency(jobs []status.Job) []status.Job {
 	well := slices.DeleteFunc(slices.Clone(jobs), jobNeedsAttention)
 	return append(slices.DeleteFunc(slices.Clone(jobs), func(j status.Job) bool { return !jobNeedsAttention(j) }), well...)
@@ -40,7 +39,7 @@ func jobsTable(f *status.Fabric, all bool) *screen.Table {
 	return t
 }
 
-// nextRunText says when a job is due.
+// nextRunText says when a job is next due.
 func nextRunText(f *status.Fabric, j status.Job) string {
 	switch {
 	case j.Overdue:
@@ -78,7 +77,7 @@ func streamsTable(f *status.Fabric) *screen.Table {
 	return t
 }
 
-// maxListedStuckKeys is how many stuck keys of a group are listed, unless all are asked for.
+// maxListedStuckKeys is how many stuck keys of each group are listed without --all.
 const maxListedStuckKeys = 3
 
 func stuckKeysTable(f *status.Fabric, all bool) (t *screen.Table, rows int) {
@@ -94,12 +93,13 @@ func stuckKeysTable(f *status.Fabric, all bool) (t *screen.Table, rows int) {
 	return t, rows
 }
 
-// serviceElections returns the elections that somebody should lead all the time.
+// serviceElections returns the elections that should have a leader at all times, unlike those of jobs and
+// slots.
 func serviceElections(f *status.Fabric) []status.Election {
 	return slices.DeleteFunc(slices.Clone(f.Elections), func(e status.Election) bool { return e.Job || e.Seat })
 }
 
-// workloadLines returns at most most lines for top: one for each stream, limit and job.
+// workloadLines returns top's line for each consumer group, limit and job, up to most lines.
 func workloadLines(f *status.Fabric, width, most int) (lines []string) {
 	add := func(name, format string, args ...any) {
 		lines = append(lines, pad(name, 16)+" "+strings.TrimRight(pad(fmt.Sprintf(format, args...), width-17), " "))

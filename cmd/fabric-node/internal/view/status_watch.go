@@ -14,7 +14,7 @@ import (
 	"github.com/natsfabric/natsfabric/status"
 )
 
-// watchStatus shows the fabric until ctx ends.
+// watchStatus prints the status on every change until ctx is canceled.
 func watchStatus(ctx context.Context, a *cli.App, all bool) error {
 	return a.Glance(ctx, true, func(cfg status.Config) error {
 		enc, last, away := cli.NewEncoder(a.Stdout), (*status.Fabric)(nil), time.Time{}
@@ -22,7 +22,7 @@ func watchStatus(ctx context.Context, a *cli.App, all bool) error {
 			if ctx.Err() != nil {
 				return nil
 			}
-			// Without a first snapshot, or on a closed connection, there is no use in trying again.
+			// Fail if the very first read fails, or if the connection is closed permanently.
 			if err != nil && (last == nil || cfg.Conn.IsClosed()) {
 				return a.OrDoctor(err)
 			}
@@ -48,8 +48,9 @@ func watchStatus(ctx context.Context, a *cli.App, all bool) error {
 	})
 }
 
-// Redraw replaces what the terminal shows by f. If stdout is no terminal, it prints f below the rest. If the
-// fabric cannot be read now, why is the reason, and away is when that began.
+// Redraw replaces the contents of the terminal with the status of f. If stdout is not a terminal, it
+// appends the status instead. If the fabric cannot be read, why is the error, away is when that began, and
+// f is the last snapshot.
 func Redraw(a *cli.App, f *status.Fabric, all bool, away time.Time, why error) error {
 	shown := ""
 	if why != nil {
@@ -72,15 +73,14 @@ func Redraw(a *cli.App, f *status.Fabric, all bool, away time.Time, why error) e
 	return err
 }
 
-// wrappedRows returns how many rows a line takes on a terminal with so many columns.
+// wrappedRows returns how many rows line takes on a terminal of the given width.
 func wrappedRows(line string, columns int) int {
 	return 1 + max(text.StringWidth(line)-1, 0)/columns
 }
 
-// truncateToRows returns the lines if they fit into so many rows. Otherwise it returns the first ones, and a sign that
-// there are more.
+// truncateToRows returns lines if they fit into rows. Otherwise it returns the first lines and an ellipsis.
 func truncateToRows(lines []string, columns, rows int) []string {
-	used, fit := 0, 0 // fit is how many lines leave room for the sign
+	used, fit := 0, 0 // fit counts the lines that leave a row for the ellipsis
 	for i, line := range lines {
 		if used += wrappedRows(line, columns); used < rows {
 			fit = i + 1
@@ -92,7 +92,7 @@ func truncateToRows(lines []string, columns, rows int) []string {
 	return append(lines[:fit:fit], "…")
 }
 
-// terminalHeight returns how many lines the terminal w has, or 0 if that is not known.
+// terminalHeight returns the number of rows of the terminal w, or 0 if it is unknown.
 func terminalHeight(w any) (rows int) {
 	screen.OnDescriptor(w, func(fd int) { _, rows, _ = term.GetSize(fd) })
 	return rows
