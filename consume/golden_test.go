@@ -3,6 +3,7 @@ package consume
 import (
 	"encoding/json"
 	"testing"
+	"time"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
@@ -18,6 +19,7 @@ func TestGoldenLevel4(t *testing.T) {
 		"cursor":        inBucket,
 		"output-cursor": mark{cursor: inOutput, Nonce: "n", Group: "g"},
 		"output-claim":  outputClaim{"g", "BILLS", "bills.progress"},
+		"start":         start{Partitions: fewPartitions, Seq: 40, LastAt: time.Date(2026, 12, 24, 18, 0, 0, 0, time.UTC), Stream: "ORDERS", KeyToken: 2},
 	} {
 		g.JSON(name, natstest.Must(json.Marshal(record))(t))
 	}

@@ -46,13 +46,18 @@ type tap struct {
 	source
 	info    *jetstream.ConsumerInfo
 	release func() // frees the consumer's name
+	batch   int    // how many messages to request at a time
+	finite  bool   // the consumer is known to have a message, so pull fails if a request expires without one
 }
 
-// open makes a consumer that reads the stream after pos. The caller must close it. A counter may belong to a process
-// that does not hold its PID.
-func (s source) open(ctx context.Context, pos uint64, cfg jetstream.ConsumerConfig, counter bool) (*tap, error) {
+// open makes a consumer that reads the stream from cfg.OptStartSeq or cfg.OptStartTime. The caller must close it. A counter
+// may belong to a process that does not hold its PID.
+func (s source) open(ctx context.Context, cfg jetstream.ConsumerConfig, counter bool) (*tap, error) {
 	names := wire.ConsumersOf(s.node.Cluster(), s.node.Env(), string(s.node.PID()))
-	cfg.OptStartSeq, cfg.AckPolicy, cfg.DeliverPolicy = pos+1, jetstream.AckNonePolicy, jetstream.DeliverByStartSequencePolicy
+	cfg.AckPolicy, cfg.DeliverPolicy = jetstream.AckNonePolicy, jetstream.DeliverByStartSequencePolicy
+	if cfg.OptStartTime != nil {
+		cfg.DeliverPolicy = jetstream.DeliverByStartTimePolicy
+	}
 	cfg.InactiveThreshold, cfg.MemoryStorage, cfg.Replicas = cmp.Or(cfg.InactiveThreshold, forget), true, 1
 	cfg.Description = fmt.Sprintf("natsfabric: %s %s (%s)", s.node.PID(), cfg.Description, nuid.Next()) // no existing consumer passes for this one
 	for n := 0; ; n++ {
@@ -69,7 +74,7 @@ func (s source) open(ctx context.Context, pos uint64, cfg jetstream.ConsumerConf
 			info, err = s.create(ctx, cfg)
 		}
 		if err == nil {
-			return &tap{s, info, release}, nil
+			return &tap{source: s, info: info, release: release, batch: pullMessages}, nil
 		}
 		if release(); !counter || !errors.Is(err, jetstream.ErrConsumerExists) {
 			return nil, s.explain(err)
@@ -116,7 +121,7 @@ func (t *tap) pull(ctx context.Context, keyToken int, f func(m *Message, left ui
 	nc := t.js.Conn()
 	changes := nc.StatusChanged(nats.RECONNECTING, nats.CLOSED)
 	defer nc.RemoveStatusListener(changes)
-	msgs := make(chan *nats.Msg, 2*pullMessages) // if it is full, nats.go drops messages, and pull returns errGap
+	msgs := make(chan *nats.Msg, 2*t.batch+16) // if it is full, nats.go drops messages, and pull returns errGap
 	sub, err := nc.ChanSubscribe(nc.NewInbox(), msgs)
 	if err != nil {
 		return err
@@ -124,7 +129,8 @@ func (t *tap) pull(ctx context.Context, keyToken int, f func(m *Message, left ui
 	defer sub.Unsubscribe()
 	look := time.NewTicker(2 * heartbeat)
 	defer look.Stop()
-	d := newDemand(t.info.Config.MaxRequestBatch, int(nc.MaxPayload()))
+	d := newDemand(min(t.batch, cmp.Or(t.info.Config.MaxRequestBatch, t.batch)), int(nc.MaxPayload()))
+	expiredAt := uint64(1) // the value of next when a request last expired
 	for next, heard := uint64(1), false; err == nil && ctx.Err() == nil; {
 		if request := d.request(); request != nil {
 			if err := nc.PublishRequest(t.api("CONSUMER.MSG.NEXT")+"."+t.info.Name, sub.Subject, request); err != nil {
@@ -154,6 +160,12 @@ func (t *tap) pull(ctx context.Context, keyToken int, f func(m *Message, left ui
 		}
 		if heard = true; m.Reply == "" {
 			err = d.status(m.Header)
+			if t.finite && m.Header.Get("Status") == "408" {
+				if next == expiredAt { // its last messages were deleted in the meantime
+					return errSilent
+				}
+				expiredAt = next
+			}
 			continue
 		}
 		at := parseDelivery(m.Reply)
@@ -205,9 +217,9 @@ type demand struct {
 	asked         time.Time
 }
 
-func newDemand(maxBatch, maxPayload int) *demand {
+func newDemand(batch, maxPayload int) *demand {
 	least := maxPayload + 64<<10 // the server counts the subjects, too
-	return &demand{batch: min(cmp.Or(maxBatch, pullMessages), pullMessages), window: least, least: least}
+	return &demand{batch: batch, window: least, least: least}
 }
 
 // request returns the request to send now, or nil.
@@ -238,21 +250,25 @@ func (d *demand) status(h nats.Header) error {
 
 // headers calls f with the messages after pos, without their data, until f returns false or the stream ends.
 func (s source) headers(ctx context.Context, pos uint64, keyToken int, counter bool, f func(m *Message, left uint64) bool) error {
-	t, err := s.open(ctx, pos, jetstream.ConsumerConfig{Description: "looks for messages", HeadersOnly: true, InactiveThreshold: 2 * askFor}, counter)
+	t, err := s.openFinite(ctx, jetstream.ConsumerConfig{OptStartSeq: pos + 1, HeadersOnly: true}, counter)
 	if err != nil {
 		return err
 	}
 	defer t.close(ctx)
+	return t.pullPending(ctx, keyToken, f)
+}
+
+// openFinite is open for a consumer that does not wait for new messages.
+func (s source) openFinite(ctx context.Context, cfg jetstream.ConsumerConfig, counter bool) (*tap, error) {
+	cfg.Description, cfg.InactiveThreshold = "looks for messages", 2*askFor
+	return s.open(ctx, cfg, counter)
+}
+
+// pullPending is like pull, but also returns when the consumer has no more messages.
+func (t *tap) pullPending(ctx context.Context, keyToken int, f func(m *Message, left uint64) bool) error {
 	if t.info.NumPending == 0 {
 		return nil
 	}
-	// If the last messages are deleted meanwhile, only heartbeats come.
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	idle := time.AfterFunc(askFor, func() { cancel(errSilent) })
-	defer idle.Stop()
-	return t.pull(ctx, keyToken, func(m *Message, left uint64) bool {
-		idle.Reset(askFor)
-		return f(m, left) && left > 0
-	})
+	t.finite = true
+	return t.pull(ctx, keyToken, func(m *Message, left uint64) bool { return f(m, left) && left > 0 })
 }

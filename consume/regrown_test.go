@@ -80,8 +80,9 @@ func TestKept(t *testing.T) {
 		stream := natstest.Stream(t, b.js, "ORDERS")
 		natstest.Check(t, stream.DeleteMsg(t.Context(), 4))
 		prefixed := natstest.Must(jetstream.NewWithAPIPrefix(b.js.Conn(), "$JS.API"))(t)
+		node, info := b.node("a"), natstest.Must(stream.Info(t.Context()))(t)
 		for _, js := range []jetstream.JetStream{b.js, prefixed} {
-			in := source{js: js, name: "ORDERS"}
+			in := newLookup(source{node, js, "ORDERS"}, 0, false)
 			for _, tt := range []struct {
 				n    newest
 				want uint64
@@ -95,8 +96,8 @@ func TestKept(t *testing.T) {
 				{newest{20, at(8)}, 8},
 				{newest{20, at(10)}, math.MaxUint64},
 			} {
-				if got, err := in.kept(t.Context(), tt.n); got != tt.want || err != nil {
-					t.Errorf("kept(%d, second %v) = %d, %v, want %d", tt.n.Last, tt.n.LastAt.Sub(began), got, err, tt.want)
+				if got, err := in.kept(t.Context(), info, tt.n); got[tt.n] != tt.want || err != nil {
+					t.Errorf("kept(%d, second %v) = %d, %v, want %d", tt.n.Last, tt.n.LastAt.Sub(began), got[tt.n], err, tt.want)
 				}
 			}
 		}

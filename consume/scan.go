@@ -16,12 +16,15 @@ const (
 
 // fetch reads the message of a job from the stream. It returns nil if the stream does not have it.
 func (c *Consumer) fetch(j job) (*Message, error) {
-	m, err := c.in.message(c.ctx, j.seq, c.cfg.KeyToken)
-	if err != nil || m != nil && !m.restore(j.s.key) {
+	m, err := c.lookup.message(c.ctx, j.seq)
+	if err != nil {
 		return nil, err
 	}
-	if other, err := c.ofNextStream(j.s.l, m); other || err != nil {
+	if err := c.checkSameStream(j.s.l, m); err != nil {
 		return nil, err
+	}
+	if m != nil && !m.restore(j.s.key) {
+		return nil, nil
 	}
 	var next []uint64
 	c.mu.Lock()
@@ -43,7 +46,7 @@ func (c *Consumer) fetch(j job) (*Message, error) {
 		c.cfg.Logger.Warn("message was deleted: its key goes on", "stream", c.cfg.Stream, "seq", j.seq, "key", j.s.key)
 	}
 	each(next, func(seq uint64) {
-		if m, _ := c.in.message(c.ctx, seq, c.cfg.KeyToken); m != nil && m.restore(j.s.key) { // otherwise its own job finds out why
+		if m, _ := c.lookup.smallMessage(c.ctx, seq); m != nil && m.restore(j.s.key) { // otherwise its own job finds out why
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			c.lanes.fill(j.s, m)
@@ -52,17 +55,20 @@ func (c *Consumer) fetch(j job) (*Message, error) {
 	return m, nil
 }
 
-// ofNextStream reports whether m, which may be nil, is of a stream that has replaced the one of the lane. Only a message
-// that is newer than all that the readers have seen can be.
-func (c *Consumer) ofNextStream(l *lane, m *Message) (bool, error) {
+// checkSameStream returns errStreamChanged if m was read from a stream that has replaced the one of the lane. That can be
+// so only if m is nil, or is newer than all that the readers have seen. The readers then reload the partitions.
+func (c *Consumer) checkSameStream(l *lane, m *Message) error {
 	c.mu.Lock()
-	newer, created := m != nil && m.Time.After(c.newest.LastAt), l.record.Created
+	seen, created := m != nil && !m.Time.After(c.newest.LastAt), l.record.Created
 	c.mu.Unlock()
-	if !newer {
-		return false, nil
+	if seen {
+		return nil
 	}
 	info, err := c.in.info(c.ctx)
-	return err == nil && !info.Created.Equal(created), err
+	if err == nil && !info.Created.Equal(created) {
+		return errStreamChanged
+	}
+	return err
 }
 
 // A search is what a scan looks for and has found, for one key.
@@ -132,13 +138,18 @@ func (c *Consumer) search(ctx context.Context, lead *search, searches map[string
 		return to, err
 	}
 	// The consumer has no more messages. They were deleted, or its server is behind the leader.
-	next, err := c.in.get(ctx, map[string]any{"seq": to + 1, "next_by_subj": ">"})
+	if to >= lead.upto {
+		return to, nil
+	}
+	next, end, err := c.lookup.headerFrom(ctx, to+1)
 	switch {
 	case err != nil:
 		return to, err
-	case next.Seq > 0:
+	case next != nil:
 		pause.For(ctx, firstWait)
-		return next.Seq - 1, nil
+		return next.Sequence - 1, nil
+	case end < lead.upto:
+		return to, c.lookup.endsBefore(lead.upto, end)
 	}
-	return max(to, lead.upto), nil
+	return lead.upto, nil
 }

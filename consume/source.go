@@ -57,11 +57,7 @@ func (s source) api(verb string) string {
 // explain adds the reason to an error if the server has refused a request about the stream. The server does not answer
 // such a request.
 func (s source) explain(err error) error {
-	last := s.js.Conn().LastError()
-	if err == nil || !errors.Is(last, nats.ErrPermissionViolation) {
-		return err
-	}
-	if _, subject := conn.Violation(last); strings.Contains(subject+".", "."+s.name+".") {
+	if subject := s.refusedSubject(); err != nil && subject != "" {
 		role := fabric.RoleCandidate
 		if st, _ := inside.Host(s.node).Session.State(); errors.Is(st.Err, lease.ErrPassive) { // a passive node only reads how far the group is behind
 			role = fabric.RoleObserver
@@ -72,7 +68,19 @@ func (s source) explain(err error) error {
 	return err
 }
 
-// info reads the settings and the state of the stream.
+// refusedSubject returns the subject of a request about the stream that the server has refused, or "".
+func (s source) refusedSubject() string {
+	last := s.js.Conn().LastError()
+	if !errors.Is(last, nats.ErrPermissionViolation) {
+		return ""
+	}
+	if _, subject := conn.Violation(last); strings.Contains(subject+".", "."+s.name+".") {
+		return subject
+	}
+	return ""
+}
+
+// info reads the settings and the state of the stream from its leader. A deposed leader can still reply: see confirmedInfo.
 func (s source) info(ctx context.Context) (*jetstream.StreamInfo, error) {
 	ctx, cancel := context.WithTimeout(ctx, askFor)
 	defer cancel()
@@ -83,7 +91,11 @@ func (s source) info(ctx context.Context) (*jetstream.StreamInfo, error) {
 	if err != nil {
 		return nil, s.explain(err)
 	}
-	return stream.CachedInfo(), nil
+	info := stream.CachedInfo()
+	if isReplicated(info) && info.Cluster.Leader == "" { // while there is no leader, the followers reply
+		return nil, fmt.Errorf("%w: stream %s has no leader", errStaleRead, s.name)
+	}
+	return info, nil
 }
 
 // A stored is a message as the stream's leader returns it. It is zero if there is no such message.
@@ -96,7 +108,7 @@ type stored struct {
 }
 
 // get asks the stream's leader for a message. The client of nats.go would ask any server that has the stream, and that
-// one may be behind.
+// one may be behind. The caller must know that the message is small: see lookup.
 func (s source) get(ctx context.Context, which map[string]any) (stored, error) {
 	question, err := json.Marshal(which)
 	if err != nil {
@@ -146,15 +158,10 @@ func (s source) drain(ctx context.Context) error {
 	return s.js.Conn().FlushWithContext(ctx)
 }
 
-// message returns the message with a sequence, or nil if the stream does not have it.
-func (s source) message(ctx context.Context, seq uint64, keyToken int) (*Message, error) {
-	got, err := s.get(ctx, map[string]any{"seq": seq})
-	if err != nil || got.Seq == 0 {
-		return nil, err
-	}
+func (got stored) message(keyToken int) *Message {
 	m := &Message{Subject: got.Subject, Key: keyOf(got.Subject, keyToken), Data: got.Data, Sequence: got.Seq, Time: got.Time.Local()}
 	if len(got.Header) > 0 {
 		m.Header, _ = nats.DecodeHeadersMsg(got.Header) // a reader, too, gets a message with bad headers without them
 	}
-	return m, nil
+	return m
 }

@@ -38,6 +38,11 @@ type start struct {
 	// A partition without a cursor begins after Seq, in the stream that was created then.
 	Created time.Time `json:"created"`
 	Seq     uint64    `json:"seq,omitempty"`
+	// LastAt is the time of the stream's newest message when the group began. It tells a restored stream from a recreated one.
+	LastAt time.Time `json:"last_at,omitzero"`
+	// Stream and KeyToken are what the members must agree on. Releases before 0.4.0 store them only in cursors.
+	Stream   string `json:"stream,omitempty"`
+	KeyToken int    `json:"key_token,omitempty"`
 
 	fresh bool // this member has found the group without progress
 }
@@ -53,7 +58,7 @@ func (c *Consumer) found(ctx context.Context, info *jetstream.StreamInfo) (s sta
 			if json.Unmarshal(old, &s) != nil || s.Partitions != manyPartitions && s.Partitions != fewPartitions {
 				return nil, fmt.Errorf("%w: record %s is not its start", ErrMismatch, key)
 			}
-			return old, nil
+			return old, c.checkStart(ctx, s)
 		}
 		if s, err = c.propose(ctx, info); err != nil {
 			return nil, err
@@ -63,14 +68,35 @@ func (c *Consumer) found(ctx context.Context, info *jetstream.StreamInfo) (s sta
 	return s, err
 }
 
+// checkStart returns ErrMismatch if a group with the start s reads other messages than this member, or by another key.
+func (c *Consumer) checkStart(ctx context.Context, s start) error {
+	if s.Stream == "" {
+		r, ok, err := c.anyCursor(ctx)
+		if !ok || err != nil {
+			return err
+		}
+		s.Stream, s.KeyToken = r.Stream, r.KeyToken
+	}
+	if s.Stream != c.cfg.Stream || s.KeyToken != c.cfg.KeyToken {
+		return fmt.Errorf("%w: group %s reads stream %s with key token %d; use these settings, or another group name",
+			ErrMismatch, c.cfg.Group, s.Stream, s.KeyToken)
+	}
+	return nil
+}
+
 // propose returns the start for a group that has none. The group may be from release 0.2.0, or have outlived the bucket.
 func (c *Consumer) propose(ctx context.Context, info *jetstream.StreamInfo) (start, error) {
-	s := start{Partitions: manyPartitions, Created: info.Created}
-	if r, ok, err := c.anyCursor(ctx); err != nil || ok {
+	s := start{Partitions: manyPartitions, Created: info.Created, Stream: c.cfg.Stream, KeyToken: c.cfg.KeyToken}
+	r, ok, err := c.anyCursor(ctx)
+	if err != nil {
+		return s, err
+	}
+	if ok {
 		if r.Partitions == fewPartitions {
 			s.Partitions = fewPartitions
 		}
-		return s, err
+		s.Stream, s.KeyToken = r.Stream, r.KeyToken
+		return s, c.checkStart(ctx, s)
 	}
 	e, err := c.bucket.Get(ctx, lease.KeyView(lease.RosterGroup(c.cfg.Group)))
 	if err != nil {
@@ -87,13 +113,15 @@ func (c *Consumer) propose(ctx context.Context, info *jetstream.StreamInfo) (sta
 	if units == fewPartitions || units == 0 && c.bucket.Level() >= levelOpen {
 		s.Partitions = fewPartitions
 	}
+	// Messages that were deleted before the group began are not lost to it.
+	s.Seq, s.LastAt = max(info.State.FirstSeq, 1)-1, info.State.LastTime
 	if c.cfg.Start != (Start{}) {
 		s.Seq = info.State.LastSeq
 	}
 	if at := c.cfg.Start.At; !at.IsZero() {
-		m, err := c.in.get(ctx, map[string]any{"start_time": at})
-		if m.Seq > 0 {
-			s.Seq = m.Seq - 1
+		m, err := c.lookup.headerSince(ctx, at)
+		if m != nil {
+			s.Seq = m.Sequence - 1
 		}
 		return s, err
 	}

@@ -6,7 +6,8 @@ type Stats struct {
 	Failures uint64 // errors that handlers returned
 	Skipped  uint64 // messages that were given up
 	// Lost counts sequences that were missing from the stream when this member came to them. The stream's
-	// limits or a person had deleted them, or newer messages had replaced them.
+	// limits or a person had deleted them, or newer messages had replaced them. Messages that were deleted before
+	// the group began do not count. In a mirror with a filter, gaps are normal and do not count either.
 	Lost uint64
 }
 

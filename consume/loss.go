@@ -1,0 +1,54 @@
+package consume
+
+import (
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+)
+
+// lossLogInterval limits how often a member logs that messages are lost. A stream at its limits loses some all the time.
+const lossLogInterval = 10 * time.Second
+
+// unusedSequences returns the highest of the sequences at the beginning of a stream that never had a message.
+func unusedSequences(cfg jetstream.StreamConfig) uint64 {
+	first := max(cfg.FirstSeq, 1)
+	if cfg.Mirror != nil {
+		first = max(first, cfg.Mirror.OptStartSeq)
+	}
+	return first - 1
+}
+
+// skipsSequences reports whether a stream has gaps that never were messages. A mirror keeps the sequences of its origin,
+// so a mirror with a filter leaves out those of the other subjects.
+func skipsSequences(cfg jetstream.StreamConfig) bool {
+	m := cfg.Mirror
+	if m == nil {
+		return false
+	}
+	for _, t := range m.SubjectTransforms {
+		if t.Source == "" || t.Source == ">" {
+			return false
+		}
+	}
+	return len(m.SubjectTransforms) > 0 || m.FilterSubject != "" && m.FilterSubject != ">"
+}
+
+// logLosses logs how many messages were found missing since the last line, until the consumer ends.
+func (c *Consumer) logLosses() {
+	var logged uint64
+	var loggedAt time.Time
+	log := func() {
+		if lost := c.Stats().Lost; lost > logged {
+			c.cfg.Logger.Warn("messages were deleted from the stream before the group had handled them; "+
+				"if that is not intended, raise the stream's limits or add members",
+				"stream", c.cfg.Stream, "group", c.cfg.Group, "lost", lost-logged)
+			logged, loggedAt = lost, time.Now()
+		}
+	}
+	c.every(time.Second, func() {
+		if time.Since(loggedAt) >= lossLogInterval {
+			log()
+		}
+	})
+	log()
+}

@@ -1,0 +1,70 @@
+package consume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/internal/pause"
+)
+
+// leaderCheckDelay is how long confirmedInfo gives a leader to hear from its followers, which reply to a heartbeat
+// every second.
+const leaderCheckDelay = 2 * time.Second
+
+// errStaleRead means that the server which replied may lack the newest messages of the stream. The caller retries.
+var errStaleRead = errors.New("the server that replied is not known to be up to date")
+
+// leaderOf returns the server that leads a stream or a consumer. It is empty if there is no leader, or no cluster.
+func leaderOf(cluster *jetstream.ClusterInfo) string {
+	if cluster == nil {
+		return ""
+	}
+	return cluster.Leader
+}
+
+func isReplicated(info *jetstream.StreamInfo) bool {
+	return info.Cluster != nil && len(info.Cluster.Replicas) > 0
+}
+
+// confirmedInfo is like info, for a caller that moves cursors back if the stream is shorter than expected, or is
+// another stream. A leader that is cut off from its followers goes on replying with its old state for up to 20 s. So if
+// expected rejects the reply, confirmedInfo requests it again, and returns it only if a majority of the replicas has
+// been in contact with the leader in between.
+func (s source) confirmedInfo(ctx context.Context, expected func(*jetstream.StreamInfo) bool) (*jetstream.StreamInfo, error) {
+	info, err := s.info(ctx)
+	if err != nil || !isReplicated(info) || expected(info) {
+		return info, err
+	}
+	if err := pause.For(ctx, leaderCheckDelay); err != nil {
+		return nil, err
+	}
+	if info, err = s.info(ctx); err != nil || !isReplicated(info) || expected(info) {
+		return info, err
+	}
+	inContact := 1 // the leader itself
+	for _, peer := range info.Cluster.Replicas {
+		if 0 < peer.Active && peer.Active < leaderCheckDelay { // 0 means that the peer was never seen
+			inContact++
+		}
+	}
+	if inContact <= (len(info.Cluster.Replicas)+1)/2 {
+		return nil, fmt.Errorf("%w: %s has lost contact with the other replicas of stream %s", errStaleRead, info.Cluster.Leader, s.name)
+	}
+	return info, nil
+}
+
+// wasRestored reports whether a stream was restored from a snapshot of the stream that had a message at the time seen.
+// A restore gives a stream a new creation time, but its messages keep their sequences and timestamps. A recreated
+// stream has no message that is older than itself, and none as old as a message of its predecessor. A zero seen stands
+// for an unknown time.
+//
+// If the restored stream no longer has any message that old, it counts as recreated. That is harmless, because the
+// group has handled none of its messages.
+func wasRestored(info *jetstream.StreamInfo, seen time.Time) bool {
+	first := info.State.FirstTime
+	return info.State.Msgs > 0 && first.Before(info.Created) && (seen.IsZero() || !first.After(seen))
+}
