@@ -9,6 +9,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/roster"
+	"github.com/natsfabric/natsfabric/internal/seat"
 	"github.com/natsfabric/natsfabric/internal/token"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
@@ -52,13 +53,20 @@ func (r *Role) UnmarshalText(text []byte) error {
 	return nil
 }
 
+// DefaultAtMost is the default of Scope.AtMost.
+const DefaultAtMost = 10
+
 // A Scope narrows what a role may do. The zero value of a list means all of them,
 // and so does "*".
 type Scope struct {
 	Role      Role     // required
 	Groups    []string // balance groups
 	Elections []string
-	Topics    []string
+	// AtMost is the highest N with which the process may run "fabric-node lead NAME --at-most N" for the names in
+	// Elections. Each of the N slots is an election and needs a subject of its own, which makes a JWT longer.
+	// The default is [DefaultAtMost], and the limit is 100.
+	AtMost int
+	Topics []string
 	// Services are those that the process may ask and serve. It gets its share of the
 	// requests to them, never a copy of a request that another process gets.
 	Services []string
@@ -169,6 +177,9 @@ func permissionsOf(c Config, s Scope) (p Permissions, err error) {
 	if s.Role < RoleObserver || s.Role > RoleAdmin {
 		return p, &ConfigError{"Role", fmt.Sprintf("%d is none", s.Role)}
 	}
+	if s.AtMost < 0 || s.AtMost > seat.Max {
+		return p, &ConfigError{"AtMost", fmt.Sprintf("%d is not between 1 and %d", s.AtMost, seat.Max)}
+	}
 	if s.Micro && s.Role == RoleObserver {
 		return p, &ConfigError{"Micro", "a passive node is no member"}
 	}
@@ -224,6 +235,20 @@ func join(lists ...[]string) (out []string) {
 	return out
 }
 
+// slotElections returns the elections behind "lead --at-most" for each of s.Elections. They are listed one by one,
+// because a wildcard cannot match part of a subject token.
+func (s Scope) slotElections() (names []string) {
+	for _, name := range s.Elections {
+		if _, _, isSlot := seat.Parse(name); isSlot || name == "*" {
+			continue
+		}
+		for number := range cmp.Or(s.AtMost, DefaultAtMost) {
+			names = append(names, seat.Election(name, number+1))
+		}
+	}
+	return names
+}
+
 // messages are the subjects of a connection that carries messages.
 func (s Scope) messages(c Config, of wire.Subjects) (p Subjects) {
 	p.Publish = slices.Concat(
@@ -277,6 +302,7 @@ func (s Scope) control(c Config, of wire.Subjects) (p Subjects) {
 		write(kv.KeyOpen, lease.KeyPID("*"), lease.KeyLater(lease.Everybody), kv.KeyPages("*"))
 		rosters := append([]string{lease.RosterMembers}, each(s.Groups, lease.RosterGroup)...)
 		write(each(s.Elections, lease.KeyElection)...)
+		write(each(s.slotElections(), lease.KeyElection)...)
 		write(each(s.Elections, func(e string) string { return lease.KeyEntry(e, "*") })...)
 		write(each(rosters, lease.KeyRoster)...)
 		write(each(rosters, lease.KeyView)...)
