@@ -6,6 +6,7 @@ import (
 	"bufio"
 	"errors"
 	"fmt"
+	"maps"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -13,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
@@ -168,5 +170,25 @@ func TestPipeConsumerExamples(t *testing.T) {
 				t.Error("the first order of ada was not billed once before the second")
 			}
 		})
+	}
+}
+
+// Keys, subjects and headers that are not UTF-8 reach the program unchanged.
+func TestPipeKeepsBinaryKeysDistinct(t *testing.T) {
+	t.Parallel()
+	s := natstest.Start(t)
+	js := ordersAt(t, s, "ada apple")
+	natstest.Must(js.PublishMsg(t.Context(), &nats.Msg{Subject: "orders.caf\xe9.new", Header: nats.Header{"City": {"K\xf6ln"}}}))(t)
+	p := startPipe(t, s.URL(), "--ttl", "1m")
+	p.says(`{"op":"consume","stream":"ORDERS","key_token":2}`)
+	got := map[any]string{}
+	for range 2 {
+		m := p.gets(fields{"type": "message"})
+		got[m["seq"]] = fmt.Sprint(m["key_base64"], " ", m["subject_base64"], " ", m["header_base64"])
+		p.says(`{"op":"done","re":%v}`, m["re"])
+	}
+	want := map[any]string{1.0: "<nil> <nil> <nil>", 2.0: "Y2Fm6Q== b3JkZXJzLmNhZukubmV3 map[Q2l0eQ==:[S/Zsbg==]]"}
+	if !maps.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }

@@ -3,9 +3,12 @@ package pipe
 import (
 	"cmp"
 	"context"
+	"encoding/base64"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
+	"unicode/utf8"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/events"
@@ -95,8 +98,36 @@ func (p *piper) feed(ctx context.Context, t *part, m *consume.Message, d *debt) 
 		p.emit(StreamEvent{
 			Type: "message", Re: d.re, Stream: t.stream, Group: t.name, Subject: m.Subject, Key: m.Key, Sequence: m.Sequence,
 			Time: m.Time.UTC(), Attempt: m.Attempt, Token: m.Token, Header: m.Header, Payload: events.NewPayload(m.Data),
+			SubjectBase64: base64IfBinary(m.Subject), KeyBase64: base64IfBinary(m.Key), HeaderBase64: headerBase64IfBinary(m.Header),
 		})
 	}
+}
+
+// base64IfBinary returns s in base64, or "" if s is UTF-8.
+func base64IfBinary(s string) string {
+	if utf8.ValidString(s) {
+		return ""
+	}
+	return base64.StdEncoding.EncodeToString([]byte(s))
+}
+
+// headerBase64IfBinary returns header with its names and values in base64, or nil if all of them are UTF-8.
+func headerBase64IfBinary(header map[string][]string) map[string][]string {
+	binary := false
+	for name, values := range header {
+		binary = binary || !utf8.ValidString(name) || slices.ContainsFunc(values, func(v string) bool { return !utf8.ValidString(v) })
+	}
+	if !binary {
+		return nil
+	}
+	encoded := map[string][]string{}
+	for name, values := range header {
+		name = base64.StdEncoding.EncodeToString([]byte(name))
+		for _, v := range values {
+			encoded[name] = append(encoded[name], base64.StdEncoding.EncodeToString([]byte(v)))
+		}
+	}
+	return encoded
 }
 
 // awaitDone returns when d is settled. If the program should give the message up before, awaitDone tells it so.
