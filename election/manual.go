@@ -74,6 +74,7 @@ func (e *Election) AskRun(ctx context.Context) (Run, error) {
 	}
 	// The signal names the last run, so only one of the processes follows it.
 	signal := []byte(before.Began.Format(time.RFC3339Nano))
+	stored := false
 	for began, led := time.Now(), time.Now(); ; {
 		run, err := e.lastRun(ctx)
 		switch {
@@ -91,6 +92,13 @@ func (e *Election) AskRun(ctx context.Context) (Run, error) {
 		case time.Since(began) > askFor:
 			return Run{}, fmt.Errorf("election %s: %w: no process follows the schedule", e.cfg.Name, ErrNoCandidate)
 		default:
+			if !stored {
+				err := e.host.Session.StoreRunRequest(ctx, e.cfg.Name, signal)
+				if errors.Is(err, fabric.ErrPermission) {
+					return Run{}, e.explain(err)
+				}
+				stored = err == nil // after any other error, the next round retries
+			}
 			if err := e.host.Signals.Signal(askKind(e.cfg.Name), signal); err != nil {
 				return Run{}, e.explain(err)
 			}
@@ -112,17 +120,3 @@ func (e *Election) lastRun(ctx context.Context) (Run, error) {
 
 // askKind returns the kind of the signal by which AskRun asks for the job name.
 func askKind(name string) string { return "job-" + name }
-
-// asks returns a channel for what AskRun sends: the beginning of the run after which the job is to be done again.
-func (e *Election) asks() (_ <-chan time.Time, stop func(), err error) {
-	asked := make(chan time.Time, 1) // capacity 1: AskRun repeats a signal that was dropped
-	stop, err = e.host.Signals.OnSignal(askKind(e.cfg.Name), func(_ string, data []byte) {
-		if after, err := time.Parse(time.RFC3339Nano, string(data)); err == nil {
-			select {
-			case asked <- after:
-			default:
-			}
-		}
-	})
-	return asked, stop, err
-}

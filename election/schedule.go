@@ -43,7 +43,7 @@ type Schedule interface {
 // lead, the error of Each wraps [fabric.ErrPassive], [fabric.ErrNotCandidate] or
 // [fabric.ErrPermission]. After other errors, Each logs a warning and tries again each second.
 func (e *Election) Each(ctx context.Context, s Schedule, f func(ctx context.Context, t *Term, due time.Time) error) error {
-	asks, stop, err := e.asks()
+	asks, stop, err := e.runRequests()
 	if err != nil {
 		return e.explain(err)
 	}

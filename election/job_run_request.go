@@ -1,0 +1,68 @@
+package election
+
+import (
+	"bytes"
+	"context"
+	"sync"
+	"time"
+)
+
+// storedRequestLevel is the protocol level from which every process stores a run request before it signals it.
+const storedRequestLevel = 4
+
+// runRequests returns a channel for the requests of [Election.AskRun]. Each is the start time of the run after which
+// the job should run again.
+func (e *Election) runRequests() (_ <-chan time.Time, stop func(), err error) {
+	// Both channels drop a request when they are full, because AskRun repeats its signal.
+	signaled, accepted := make(chan []byte, 1), make(chan time.Time, 1)
+	unsubscribe, err := e.host.Signals.OnSignal(askKind(e.cfg.Name), func(_ string, payload []byte) {
+		select {
+		case signaled <- bytes.Clone(payload):
+		default:
+		}
+	})
+	if err != nil {
+		return nil, nil, err
+	}
+	ctx, cancel := context.WithCancel(e.node.Context())
+	var verifier sync.WaitGroup
+	verifier.Go(func() {
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case payload := <-signaled:
+				after, err := time.Parse(time.RFC3339Nano, string(payload))
+				if err != nil || !e.runRequestPermitted(ctx, payload) {
+					continue
+				}
+				select {
+				case accepted <- after:
+				default:
+				}
+			}
+		}
+	})
+	return accepted, func() {
+		unsubscribe()
+		cancel()
+		verifier.Wait()
+	}, nil
+}
+
+// runRequestPermitted reports whether a signaled request is also in the bucket, which proves that its sender has the
+// permissions of this election. Below storedRequestLevel it accepts any request, because earlier releases only signal.
+func (e *Election) runRequestPermitted(ctx context.Context, payload []byte) bool {
+	session := e.host.Session
+	if session.Bucket().Level() < storedRequestLevel {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	stored, err := session.RunRequest(ctx, e.cfg.Name)
+	if err != nil || !bytes.Equal(stored, payload) {
+		e.cfg.Logger.Debug("ignored a run request that is not in the bucket", "election", e.cfg.Name, "err", err)
+		return false
+	}
+	return true
+}
