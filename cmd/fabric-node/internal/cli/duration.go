@@ -46,21 +46,8 @@ func (v withDays) Set(text string) error {
 	return v.Value.Set(d.String())
 }
 
-// TakeDays makes every duration flag of root and its commands take what [parseDuration] takes.
-func TakeDays(root *cobra.Command) {
-	takeDays(root)
-	help := root.HelpFunc()
-	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
-		cmd.Flags().VisitAll(func(f *pflag.Flag) {
-			if f.DefValue == "0s" { // pflag shows this default, unless the value is of its own type
-				f.DefValue = "0"
-			}
-		})
-		help(cmd, args)
-	})
-}
-
-func takeDays(cmd *cobra.Command) {
+// AllowDays makes every duration flag of cmd and its subcommands accept days, as [parseDuration] does.
+func AllowDays(cmd *cobra.Command) {
 	for _, fs := range []*pflag.FlagSet{cmd.Flags(), cmd.PersistentFlags()} {
 		fs.VisitAll(func(f *pflag.Flag) {
 			if _, done := f.Value.(withDays); !done && f.Value.Type() == "duration" {
@@ -69,6 +56,6 @@ func takeDays(cmd *cobra.Command) {
 		})
 	}
 	for _, sub := range cmd.Commands() {
-		takeDays(sub)
+		AllowDays(sub)
 	}
 }

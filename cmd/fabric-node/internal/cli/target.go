@@ -30,7 +30,7 @@ func (a *App) Command(template string, args ...any) string {
 func (a *App) ListFabricsCommand() string {
 	t := a.Target()
 	t.Cluster, t.Env = "", ""
-	return t.Command("fabrics")
+	return t.Command("fabric list")
 }
 
 // CompleteAdvice adds the server of this invocation to the commands in a library's text, such as the fix of a problem.

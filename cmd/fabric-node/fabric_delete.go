@@ -19,28 +19,28 @@ import (
 	"github.com/natsfabric/natsfabric/status"
 )
 
-func newRemoveFabric(a *cli.App) *cobra.Command {
-	yes := false
+func newFabricDelete(a *cli.App) *cobra.Command {
+	var confirm cli.Confirmation
 	cmd := &cobra.Command{
-		Use:   "remove",
-		Short: "Delete a fabric without members, with everything that it stored",
-		Long: `Delete all streams of the fabric that -k and -e name: the terms and tokens of its
-elections, the state of its groups, its durable messages, dead letters and history. The
-command refuses that while the fabric has a member, or a process of a job. It asks first;
-if it cannot ask, --yes is needed. fabric-node fabrics lists the fabrics of a server.
-The user must be allowed to delete all its streams ($JS.API.STREAM.DELETE.>). No role of
-fabric-node permissions may: add an unrestricted user to the fabric's account.`,
-		Example: `  fabric-node remove -k shpo                   # a name that was mistyped once
-  fabric-node remove -k ci-4711 -e dev --yes`,
+		Use:   "delete -k NAME",
+		Short: "Delete a fabric with everything that it has stored",
+		Long: `Delete all streams of the fabric that -k and -e name: its elections and their fencing
+tokens, its jobs, groups, durable messages, dead letters and history. The command refuses
+while the fabric has a member or a job process, and asks for confirmation.
+
+The user needs the permission to delete streams ($JS.API.STREAM.DELETE.>). No role of
+fabric-node permissions has it, so use an unrestricted user of the fabric's account.`,
+		Example: `  fabric-node fabric delete -k shpo   # a name that was mistyped once
+  fabric-node fabric delete -k ci-4711 -e dev --yes`,
 		Args: cli.Exactly(0, 0, "-k NAME [-e NAME] [--yes]"),
 	}
 	cmd.RunE = a.OneShot(func(ctx context.Context, _ []string) error {
 		if !cmd.Flags().Changed("cluster") {
 			return exit.Usagef("name the fabric: -k NAME; see which there are: %s", a.ListFabricsCommand())
 		}
-		return a.Glance(ctx, false, func(cfg status.Config) error { return remove(ctx, a, cfg, yes) })
+		return a.Glance(ctx, false, func(cfg status.Config) error { return deleteFabric(ctx, a, cfg, confirm) })
 	})
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask")
+	confirm.Bind(cmd.Flags())
 	return cmd
 }
 
@@ -48,16 +48,17 @@ type removeObject struct {
 	Cluster string   `json:"cluster"`
 	Env     string   `json:"env"`
 	Removed []string `json:"removed"` // the names of the streams
+	DryRun  bool     `json:"dry_run,omitempty"`
 }
 
-func remove(ctx context.Context, a *cli.App, cfg status.Config, yes bool) error {
+func deleteFabric(ctx context.Context, a *cli.App, cfg status.Config, confirm cli.Confirmation) error {
 	f, err := a.Look(ctx, cfg)
 	if err != nil {
 		return err
 	}
 	name := a.Opts.Cluster + "/" + a.Opts.Env
-	if n := len(f.Members); n > 0 {
-		return (&exit.Error{Code: exit.Failed, Err: fmt.Errorf("%s has %s: stop them first", name, screen.Plural(n, "member"))}).See(a.Command("members"))
+	if len(f.Members) > 0 {
+		return cli.InUse("fabric", name, knownPIDs(f)[:len(f.Members)])
 	}
 	if err := noGuests(ctx, a, cfg); err != nil {
 		return err
@@ -83,12 +84,14 @@ func remove(ctx context.Context, a *cli.App, cfg status.Config, yes bool) error 
 	if len(streams) == 0 {
 		return a.NoFabric(ctx)
 	}
-	if !yes {
-		if err := cli.Confirm(ctx, a, fmt.Sprintf("Delete %s with %s? Nothing brings it back.", name, contentsOf(f)), errors.New("nothing was deleted")); err != nil {
-			return err
-		}
+	what := fmt.Sprintf("fabric %s with %s", name, contentsOf(f))
+	if err := confirm.Ask(ctx, a, what); err != nil {
+		return err
 	}
-	o := removeObject{Cluster: a.Opts.Cluster, Env: a.Opts.Env, Removed: []string{}}
+	o := removeObject{Cluster: a.Opts.Cluster, Env: a.Opts.Env, Removed: streams, DryRun: confirm.DryRun}
+	if confirm.DryRun {
+		return confirm.Report(a, what, o)
+	}
 	for _, stream := range streams { // the bucket is last: until it is gone, the command can be repeated
 		limited, cancel := context.WithTimeout(ctx, a.Opts.Timeout)
 		nc.SetErrorHandler(func(*nats.Conn, *nats.Subscription, error) { cancel() }) // a refused request has no answer
@@ -100,13 +103,8 @@ func remove(ctx context.Context, a *cli.App, cfg status.Config, yes bool) error 
 		if err != nil && !errors.Is(err, jetstream.ErrStreamNotFound) {
 			return fmt.Errorf("delete the stream %s: %w", stream, err)
 		}
-		o.Removed = append(o.Removed, stream)
 	}
-	if !a.Table() {
-		return a.Object(o)
-	}
-	a.Note("%s is deleted", name)
-	return nil
+	return confirm.Report(a, what, o)
 }
 
 // noGuests returns an error if the process of a job is connected. It would make the fabric anew.
@@ -119,8 +117,7 @@ func noGuests(ctx context.Context, a *cli.App, cfg status.Config) error {
 		return fmt.Errorf("look for processes of jobs: %w", err)
 	}
 	if len(r.Guests) > 0 {
-		return &exit.Error{Code: exit.Failed, Err: fmt.Errorf("%s/%s has %s: stop them first; one that was killed counts until its lease has run out",
-			cfg.Cluster, cfg.Env, r.GuestsText())}
+		return cli.InUse("fabric", cfg.Cluster+"/"+cfg.Env, r.Guests)
 	}
 	return nil
 }

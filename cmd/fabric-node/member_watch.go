@@ -11,17 +11,18 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 )
 
-func newWatch(a *cli.App) *cobra.Command {
+func newMemberWatch(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "watch",
-		Short: "Follow who joins, leaves, fails and changes",
-		Long: `Print the present members as joins, and then every change, until INT or TERM. leave
-means that a member has said goodbye. fail means that it has not: its lease has run out,
-or there was earlier evidence, because its connection was closed or dropped, or it
-cannot be reached. Before a fail comes a suspect. If the suspicion was wrong, an alive
-follows instead.`,
-		Example: `  fabric-node watch -k shop
-  fabric-node watch -k shop -o ndjson | jq -r 'select(.type == "fail").pid'`,
+		Short: "Print members as they join, leave and fail",
+		Long: `Print a join event for each current member, and then every change, until SIGINT or
+SIGTERM.
+
+A member that shuts down normally causes a leave event. A member whose lease expires,
+whose connection is closed or that cannot be reached causes a suspect event and then a
+fail event. If the suspicion was wrong, an alive event follows instead.`,
+		Example: `  fabric-node member watch -k shop
+  fabric-node member watch -k shop -o ndjson | jq -r 'select(.type == "fail").pid'`,
 		Args: cli.Exactly(0, 0, ""),
 		RunE: a.Follows(func(ctx context.Context, _ []string) error {
 			return a.Observe(ctx, func(node *fabric.Node) error {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/nats-io/nats.go"
@@ -17,49 +16,15 @@ import (
 	"github.com/natsfabric/natsfabric/status"
 )
 
-// awaitGroup waits until somebody has joined the balance group. It creates nothing.
-func awaitGroup(ctx context.Context, a *cli.App) error {
-	ep, err := a.Endpoint()
-	if err == nil {
-		err = a.Probe(ctx, a.Config(ep, false)) // the server may start later than this process
-	}
-	if err != nil {
-		return err
-	}
-	return a.Glance(ctx, true, func(cfg status.Config) error {
-		cfg.Ask = 0
-		told := false
-		for f, err := range status.Watch(ctx, cfg) {
-			switch {
-			case ctx.Err() != nil:
-				return nil
-			case err != nil && (!told || cfg.Conn.IsClosed()):
-				return err
-			case err != nil:
-				a.Note("cannot read the fabric, trying again: %v", err)
-			case slices.ContainsFunc(f.Groups, func(g status.Group) bool { return g.Name == a.Opts.Group }):
-				return nil
-			case !told && f.Epoch == 0:
-				a.Note("there is no fabric %s/%s yet: waiting until a process joins it; see which there are: %s", a.Opts.Cluster, a.Opts.Env, a.ListFabricsCommand())
-				told = true
-			case !told:
-				a.Note("there is no group %s in %s/%s yet: waiting until a process joins it; see which there are: %s", a.Opts.Group, a.Opts.Cluster, a.Opts.Env, a.ListFabricsCommand())
-				told = true
-			}
-		}
-		return nil
-	})
-}
-
-func newFabrics(a *cli.App) *cobra.Command {
+func newFabricList(a *cli.App) *cobra.Command {
 	return &cobra.Command{
-		Use:   "fabrics",
+		Use:   "list",
 		Short: "List the fabrics of a server, with their groups and elections",
 		Long: `List every fabric in the user's account, with the number of its members, its balance
 groups and its elections. The user needs the permission to list streams
 ($JS.API.STREAM.NAMES), and to read each fabric.`,
-		Example: `  fabric-node fabrics
-  fabric-node fabrics -o json | jq -r '.fabrics[] | select(.members == 0).cluster'`,
+		Example: `  fabric-node fabric list
+  fabric-node fabric list -o json | jq -r '.fabrics[] | select(.members == 0).cluster'`,
 		Args: cli.Exactly(0, 0, ""),
 		RunE: a.OneShot(func(ctx context.Context, _ []string) error {
 			return a.Glance(ctx, false, func(cfg status.Config) error { return listFabrics(ctx, a, cfg) })

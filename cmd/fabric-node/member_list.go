@@ -16,18 +16,18 @@ import (
 	"github.com/natsfabric/natsfabric/internal/inside"
 )
 
-func newMembers(a *cli.App) *cobra.Command {
+func newMemberList(a *cli.App) *cobra.Command {
 	var wait int
 	cmd := &cobra.Command{
-		Use:   "members",
-		Short: "List who is in the fabric",
-		Long: `List the members of the fabric, once. This command creates nothing: for a fabric that
-nobody has ever joined, it prints an empty list. With --wait N it prints the list when
-there are at least N members. If there are not so many within --timeout, the exit code
-is 5.`,
-		Example: `  fabric-node members -k shop
-  fabric-node members -k shop --wait 5 --timeout 1m
-  fabric-node members -k shop -o json | jq -r '.members[].pid'`,
+		Use:   "list",
+		Short: "List the members of the fabric",
+		Long: `List the members of the fabric. The list is empty if the fabric does not exist.
+
+With --wait N, print the list once there are at least N members. The exit code is 5 if
+that does not happen within --timeout.`,
+		Example: `  fabric-node member list -k shop
+  fabric-node member list -k shop --wait 5 --timeout 1m
+  fabric-node member list -k shop -o json | jq -r '.members[].pid'`,
 		Args: cli.Exactly(0, 0, ""),
 		RunE: a.OneShot(func(ctx context.Context, _ []string) error {
 			if wait < 0 {

@@ -1,0 +1,63 @@
+package main
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
+)
+
+func newFabric(a *cli.App) *cobra.Command {
+	return cli.NewNoun("fabric", "List, configure, repair and delete fabrics",
+		`A fabric is a set of processes that share a name (-k) and an environment (-e). It keeps
+its state in a JetStream key-value bucket, which its first member creates.`,
+		newFabricList(a), newFabricEdit(a), newFabricRepair(a), newFabricPrune(a), newFabricDelete(a))
+}
+
+func newFabricEdit(a *cli.App) *cobra.Command {
+	var f repairFlags
+	cmd := &cobra.Command{
+		Use:   "edit",
+		Short: "Change the settings of a fabric",
+		Long: `Change the settings of a fabric while its members keep running. The command also corrects
+wrong bucket settings, as fabric repair does. The user needs the permissions of an admin.
+
+Raising --level cannot be undone: releases that do not support the level can no longer
+join.`,
+		Example: `  fabric-node fabric edit -k shop --replicas 3   # the server became a cluster
+  fabric-node fabric edit -k shop --lease 15s
+  fabric-node fabric edit -k shop --history-size 256`,
+		Args: cli.Exactly(0, 0, ""),
+		RunE: a.OneShot(func(ctx context.Context, _ []string) error {
+			if f.replicas == 0 && f.lease == 0 && f.level == 0 && !f.history && f.historyMiB == 0 {
+				return exit.Usagef("nothing to change: use --replicas, --lease, --level, --history or --history-size")
+			}
+			return repair(ctx, a, f)
+		}),
+	}
+	f.bindDryRun(cmd.Flags())
+	f.bindSettings(cmd.Flags())
+	return cmd
+}
+
+func newFabricRepair(a *cli.App) *cobra.Command {
+	var f repairFlags
+	cmd := &cobra.Command{
+		Use:   "repair",
+		Short: "Correct the settings of a fabric's bucket and streams",
+		Long: `Compare the settings of the fabric's bucket and streams with those that a fabric needs,
+and correct them. Members may keep running. The user needs the permissions of an admin.
+
+Use --mail if doctor advises it. The command then waits up to --timeout until all durable
+messages have been handled.`,
+		Example: `  fabric-node fabric repair -k shop --dry-run
+  fabric-node fabric repair -k shop --mail --timeout 10m`,
+		Args: cli.Exactly(0, 0, ""),
+		RunE: a.OneShot(func(ctx context.Context, _ []string) error { return repair(ctx, a, f) }),
+	}
+	f.bindDryRun(cmd.Flags())
+	f.bindMail(cmd.Flags())
+	return cmd
+}

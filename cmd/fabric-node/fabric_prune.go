@@ -1,0 +1,123 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/screen"
+	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/lease"
+)
+
+func newFabricPrune(a *cli.App) *cobra.Command {
+	var confirm cli.Confirmation
+	var olderThan time.Duration
+	cmd := &cobra.Command{
+		Use:   "prune --older-than DURATION",
+		Short: "Delete the jobs, elections and groups that have not been used for a while",
+		Long: `Delete the jobs, elections and groups that nobody has used for --older-than, such as those
+whose names contain a release number. Everything that they have stored is deleted too, so
+a job that has run can run again. Fencing tokens still rise if a name is used again.
+
+If the last leader of an election crashed, the first prune only ends its term, and the
+election counts as used at that time. To delete one object by name, use its delete
+command, such as job delete.`,
+		Example: `  fabric-node fabric prune -k shop --older-than 90d --dry-run
+  fabric-node fabric prune -k shop --older-than 90d --yes`,
+		Args: cli.Exactly(0, 0, ""),
+		RunE: a.OneShot(func(ctx context.Context, _ []string) error {
+			if olderThan <= 0 {
+				return exit.Usagef("--older-than needs a positive duration, such as 90d")
+			}
+			return prune(ctx, a, olderThan, confirm)
+		}),
+	}
+	cmd.Flags().DurationVar(&olderThan, "older-than", 0, "delete what has not been used for `DURATION`, such as 90d")
+	confirm.Bind(cmd.Flags())
+	return cmd
+}
+
+// prunedNames are the elections and groups that were pruned, or would be. Jobs count as elections.
+type prunedNames struct {
+	Elections []string `json:"elections"`
+	Groups    []string `json:"groups"`
+}
+
+type pruneObject struct {
+	DryRun bool `json:"dry_run"`
+	prunedNames
+}
+
+func prune(ctx context.Context, a *cli.App, olderThan time.Duration, confirm cli.Confirmation) error {
+	if err := a.RequireFabric(ctx); err != nil { // joining would create it
+		return err
+	}
+	if !confirm.Yes && !confirm.DryRun {
+		unused, err := pruneUnused(ctx, a, olderThan, true)
+		if err != nil {
+			return err
+		}
+		if len(unused.Elections)+len(unused.Groups) > 0 {
+			fmt.Fprint(a.Stderr, unused.text(true))
+			what := screen.Plural(len(unused.Elections), "election") + " and " + screen.Plural(len(unused.Groups), "group")
+			if err := confirm.Ask(ctx, a, what); err != nil {
+				return err
+			}
+		}
+	}
+	pruned, err := pruneUnused(ctx, a, olderThan, confirm.DryRun)
+	if !a.Table() {
+		pruned = prunedNames{append([]string{}, pruned.Elections...), append([]string{}, pruned.Groups...)} // [] and not null
+		return errors.Join(err, a.Object(pruneObject{confirm.DryRun, pruned}))
+	}
+	if err == nil && len(pruned.Elections)+len(pruned.Groups) == 0 {
+		a.Note("nothing has been unused for that long")
+	}
+	_, writeErr := fmt.Fprint(a.Stdout, pruned.text(confirm.DryRun))
+	return errors.Join(err, writeErr)
+}
+
+// pruneUnused deletes the elections and groups that nobody has used for olderThan. It joins the fabric, because it must
+// claim each name before it deletes it. After an error or a signal, it returns what it has deleted until then.
+func pruneUnused(ctx context.Context, a *cli.App, olderThan time.Duration, dryRun bool) (pruned prunedNames, err error) {
+	ep, err := a.Endpoint()
+	if err != nil {
+		return pruned, err
+	}
+	a.Graceful.Store(!dryRun)
+	node, err := a.Join(ctx, a.Config(ep, dryRun))
+	if err != nil {
+		return pruned, err
+	}
+	defer func() { err = errors.Join(err, a.Leave(ctx, node, a.Opts.Timeout)) }()
+	defer a.IfSlow("looking for unused elections and groups")()
+	session := inside.Host(node).Session
+	pruned.Elections, err = session.Forget(ctx, lease.Elections, olderThan, dryRun)
+	if err == nil {
+		pruned.Groups, err = session.Forget(ctx, lease.Groups, olderThan, dryRun)
+	}
+	return pruned, a.OrDoctor(err)
+}
+
+// text returns a line for each name.
+func (p prunedNames) text(dryRun bool) string {
+	verb := "deleted"
+	if dryRun {
+		verb = "would delete"
+	}
+	var b strings.Builder
+	for _, name := range p.Elections {
+		fmt.Fprintf(&b, "%s election %s\n", verb, name)
+	}
+	for _, name := range p.Groups {
+		fmt.Fprintf(&b, "%s group %s\n", verb, name)
+	}
+	return b.String()
+}

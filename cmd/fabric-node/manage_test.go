@@ -1,0 +1,89 @@
+package main
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// inShop returns a function that runs a command line against the fabric shop, and checks its exit code.
+func inShop(t *testing.T, url string) func(code int, line string) outcome {
+	return func(code int, line string) outcome {
+		t.Helper()
+		return expect(t, code, append([]string{"-k", "shop", "-s", url}, strings.Fields(line)...)...)
+	}
+}
+
+func TestMemberVerbs(t *testing.T) {
+	t.Parallel()
+	s := natstest.Start(t)
+	shop := inShop(t, s.URL())
+	joinShop(t, s.URL(), "web-1")
+	natstest.Check(t, joinShop(t, s.URL(), "worker").Leave(t.Context()))
+	untilPrinted(t, `"gone":\[\{"pid":"worker"`, "status", "-k", "shop", "-s", s.URL(), "-o", "ndjson")
+
+	if now, old := shop(exit.OK, "member ls -o json").stdout("web-1").out, shop(exit.OK, "members -o json").out; now != old {
+		t.Errorf("member list prints\n%s\nand members prints\n%s", now, old)
+	}
+	shop(exit.Failed, "member remove web-1").stderr("in use by a process on")
+	shop(exit.NotFound, "member rm wroker").stderr("did you mean worker?", "fabric-node member list -k shop")
+	shop(exit.NotFound, "repair --retire wroker").stderr("did you mean worker?")
+	shop(exit.OK, "member remove worker -o ndjson").stdout(`"removed":[]`).stderr("left normally")
+	shop(exit.Usage, "member lisd").stderr("did you mean list?")
+}
+
+func TestFabricVerbs(t *testing.T) {
+	t.Parallel()
+	s := natstest.Start(t)
+	shop := inShop(t, s.URL())
+	shop(exit.NotFound, "fabric prune --older-than 1ns --yes")
+	if streams := streamNames(t, s.URL()); streams != "" {
+		t.Fatalf("prune created %s", streams)
+	}
+	shop(exit.OK, "lead nightly -- true")
+	node := joinShop(t, s.URL(), "web-1")
+	lead(t, node, "billing")
+
+	shop(exit.OK, "fabric edit --lease 20s").stderr("20s")
+	shop(exit.OK, "fabric prune --older-than 1ns --dry-run").stdout("would delete election nightly").nowhere("billing")
+	shop(exit.Usage, "fabric prune --older-than 1ns").stderr("nightly", "use --yes")
+	shop(exit.OK, "fabric prune --older-than 1ns --yes -o ndjson").stdout(`{"dry_run":false,"elections":["nightly"],"groups":[]}`)
+
+	shop(exit.Failed, "fabric delete --yes").stderr("in use by web-1")
+	natstest.Check(t, node.Leave(context.WithoutCancel(t.Context())))
+	untilPrinted(t, "would delete fabric shop/production", "fabric", "delete", "--dry-run", "-k", "shop", "-s", s.URL())
+	shop(exit.NotFound, "fabric delete -k shpo --yes").stderr("did you mean shop/production?")
+	shop(exit.Usage, "fabric delete").stderr("use --yes")
+	shop(exit.OK, "fabric list").stdout("shop")
+	shop(exit.OK, "fabric rm --yes").stdout("deleted fabric shop/production")
+	shop(exit.OK, "fabric list -o ndjson").stdout(`{"fabrics":[]}`)
+}
+
+func TestHelp(t *testing.T) {
+	t.Parallel()
+	main := expect(t, exit.OK, "--help").stdout("\n  member ", "\n  exit-codes ").out
+	for _, c := range commandsBelow(newRoot(&cli.App{})) {
+		if cli.Replacement(c) != "" && strings.Contains(main, "\n  "+c.Name()+" ") {
+			t.Errorf("the main help lists the old form %s", c.Name())
+		}
+		help := cli.Help(c, 80)
+		for line := range strings.SplitSeq(strings.Replace(help, c.Example, "", 1), "\n") {
+			if len([]rune(line)) > 80 {
+				t.Errorf("%s: this line of the help is too long: %s", c.CommandPath(), line)
+			}
+		}
+	}
+	expect(t, exit.OK, "members", "--help").stdout("replaced by: member list")
+	expect(t, exit.OK, "help", "environment").stdout("FABRIC_SERVER", "NATS_CREDS")
+	lead := expect(t, exit.OK, "lead", "--help").out
+	if own, embedded, _ := strings.Cut(lead, "Flags for an embedded server:"); strings.Contains(own, "  --store ") || !strings.Contains(embedded, "  --store ") {
+		t.Errorf("--store is not among the flags of the embedded server:\n%s", lead)
+	}
+	if got, want := expect(t, exit.OK, "--version").out, expect(t, exit.OK, "version").out; got != want {
+		t.Errorf("--version prints %q, want %q", got, want)
+	}
+}
