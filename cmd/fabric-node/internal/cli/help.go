@@ -89,7 +89,7 @@ func Help(cmd *cobra.Command, width int) string {
 		h.paragraphs(cmd.Long)
 		return strings.TrimPrefix(h.String(), "\n")
 	}
-	h.WriteString(screen.Wrapped(cmd.Short+".", h.width) + "\n")
+	h.WriteString(screen.Wrap(cmd.Short+".", h.width) + "\n")
 	if replacement := Replacement(cmd); replacement != "" {
 		h.paragraphs("This form keeps working, but has been replaced by: " + replacement)
 	}
@@ -122,7 +122,7 @@ func (h *helpWriter) paragraphs(text string) {
 	}
 	for p := range strings.SplitSeq(strings.TrimRight(text, "\n"), "\n\n") {
 		if !IsPreformatted(p) {
-			p = screen.Wrapped(strings.ReplaceAll(p, "\n", " "), h.width)
+			p = screen.Wrap(strings.ReplaceAll(p, "\n", " "), h.width)
 		}
 		h.WriteString("\n" + p + "\n")
 	}
