@@ -17,7 +17,7 @@ func awaitGroup(ctx context.Context, a *cli.App) error {
 	if err != nil {
 		return err
 	}
-	return a.Glance(ctx, true, func(cfg status.Config) error {
+	return a.WithStatusConfig(ctx, true, func(cfg status.Config) error {
 		cfg.Ask = 0
 		told := false
 		for f, err := range status.Watch(ctx, cfg) {

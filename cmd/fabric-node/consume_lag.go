@@ -17,7 +17,7 @@ import (
 
 // tendGroup prints how far a group is behind, or asks it to skip or to retry a message.
 func tendGroup(ctx context.Context, a *cli.App, f *consumeFlags, stream string) error {
-	if err := cli.Legal("group", a.Opts.Group); err != nil {
+	if err := cli.CheckNames("group", a.Opts.Group); err != nil {
 		return err
 	}
 	return a.Observe(ctx, func(node *fabric.Node) error {

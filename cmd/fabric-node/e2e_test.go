@@ -106,7 +106,7 @@ func launch(ts *testscript.TestScript, argv []string, out, errs string) *scriptP
 	for _, name := range []string{"PATH", "HOME", "TMPDIR", "WORK", "XDG_CONFIG_HOME", "GOCOVERDIR"} {
 		cmd.Env = append(cmd.Env, name+"="+ts.Getenv(name))
 	}
-	for _, tw := range cli.Twins {
+	for _, tw := range cli.FlagVariables {
 		cmd.Env = append(cmd.Env, tw.Env+"="+ts.Getenv(tw.Env))
 	}
 	cmd.Env = slices.DeleteFunc(cmd.Env, func(s string) bool { return strings.HasSuffix(s, "=") })

@@ -38,7 +38,7 @@ fabric-node permissions has it, so use an unrestricted user of the fabric's acco
 		if !cmd.Flags().Changed("cluster") {
 			return exit.Usagef("name the fabric: -k NAME; see which there are: %s", a.ListFabricsCommand())
 		}
-		return a.Glance(ctx, false, func(cfg status.Config) error { return deleteFabric(ctx, a, cfg, confirm) })
+		return a.WithStatusConfig(ctx, false, func(cfg status.Config) error { return deleteFabric(ctx, a, cfg, confirm) })
 	})
 	confirm.Bind(cmd.Flags())
 	return cmd
@@ -52,7 +52,7 @@ type removeObject struct {
 }
 
 func deleteFabric(ctx context.Context, a *cli.App, cfg status.Config, confirm cli.Confirmation) error {
-	f, err := a.Look(ctx, cfg)
+	f, err := a.ReadStatus(ctx, cfg)
 	if err != nil {
 		return err
 	}

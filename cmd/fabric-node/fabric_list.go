@@ -27,7 +27,7 @@ groups and its elections. The user needs the permission to list streams
   fabric-node fabric list -o json | jq -r '.fabrics[] | select(.members == 0).cluster'`,
 		Args: cli.Exactly(0, 0, ""),
 		RunE: a.OneShot(func(ctx context.Context, _ []string) error {
-			return a.Glance(ctx, false, func(cfg status.Config) error { return listFabrics(ctx, a, cfg) })
+			return a.WithStatusConfig(ctx, false, func(cfg status.Config) error { return listFabrics(ctx, a, cfg) })
 		}),
 	}
 }
@@ -61,7 +61,7 @@ func listFabrics(ctx context.Context, a *cli.App, cfg status.Config) error {
 	for _, s := range all {
 		cfg.Cluster, cfg.Env = s.Cluster, s.Env
 		one := fabricObject{Cluster: s.Cluster, Env: s.Env, Groups: []string{}, Elections: []string{}}
-		f, err := a.Look(ctx, cfg)
+		f, err := a.ReadStatus(ctx, cfg)
 		if err != nil {
 			one.Error = err.Error()
 		} else {

@@ -34,7 +34,7 @@ code. doctor has codes of its own, which its help lists.`,
 
 func newEnvironmentTopic() *cobra.Command {
 	var flags strings.Builder
-	for _, v := range cli.Twins {
+	for _, v := range cli.FlagVariables {
 		fmt.Fprintf(&flags, "  %-24s  --%s\n", v.Env, v.Flag)
 	}
 	return &cobra.Command{

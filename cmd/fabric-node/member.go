@@ -34,10 +34,10 @@ The exit code is 1 if the member is still running, and 4 if there is no such mem
 		Example: `  fabric-node member remove -k shop web-3`,
 		Args:    cli.AtLeastOne("PID..."),
 		RunE: a.OneShot(func(ctx context.Context, args []string) error {
-			if err := cmp.Or(a.CheckSpace(ctx), cli.Legal("pid", args...)); err != nil {
+			if err := cmp.Or(a.CheckFabricName(ctx), cli.CheckNames("pid", args...)); err != nil {
 				return err
 			}
-			f, err := a.LookOnce(ctx)
+			f, err := a.ReadStatusOnce(ctx)
 			if err != nil {
 				return err
 			}
@@ -118,7 +118,7 @@ func joinAndLeave(ctx context.Context, a *cli.App, pid fabric.PID) error {
 	ctx, cancel := context.WithTimeout(ctx, a.Opts.Timeout)
 	defer cancel()
 	for attempt := 0; ; attempt++ {
-		if f, err := a.LookOnce(ctx); err != nil || f.Member(pid) == nil {
+		if f, err := a.ReadStatusOnce(ctx); err != nil || f.Member(pid) == nil {
 			return err
 		}
 		if err := pause.Backoff(ctx, attempt); err != nil {

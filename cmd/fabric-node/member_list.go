@@ -49,7 +49,7 @@ that does not happen within --timeout.`,
 				if err := printMembers(a, view, r); err != nil || len(view.Members) > 0 || !a.Table() {
 					return err
 				}
-				a.TellFabrics(ctx)
+				a.NoteOtherFabrics(ctx)
 				return nil
 			})
 		}),
@@ -66,23 +66,23 @@ func awaitMembers(ctx context.Context, a *cli.App, node *fabric.Node, members in
 }
 
 type membersObject struct {
-	Cluster string           `json:"cluster"`
-	Env     string           `json:"env"`
-	Epoch   uint64           `json:"epoch"`
-	Level   int              `json:"level,omitempty"` // the level that the fabric speaks
-	Members []events.Present `json:"members"`
+	Cluster string                `json:"cluster"`
+	Env     string                `json:"env"`
+	Epoch   uint64                `json:"epoch"`
+	Level   int                   `json:"level,omitempty"` // the level that the fabric speaks
+	Members []events.MemberObject `json:"members"`
 }
 
 func printMembers(a *cli.App, view fabric.View, r doctor.Releases) error {
 	if a.Table() {
 		return membersTable(a, view, r, time.Now())
 	}
-	o := membersObject{a.Opts.Cluster, a.Opts.Env, view.Epoch, 0, []events.Present{}}
+	o := membersObject{a.Opts.Cluster, a.Opts.Env, view.Epoch, 0, []events.MemberObject{}}
 	if len(view.Members) > 0 {
 		o.Level = r.Fabric
 	}
 	for _, m := range view.Members {
-		member := events.NewPresent(m)
+		member := events.NewMemberObject(m)
 		member.Level, member.Version = max(m.Level, r.Levels[string(m.PID)]), r.Version[string(m.PID)]
 		o.Members = append(o.Members, member)
 	}

@@ -57,7 +57,7 @@ func TestReport(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var stdout, stderr bytes.Buffer
-			a := &cli.App{Stdout: &stdout, Stderr: &stderr, Told: &stderr, Started: true, HideJSON: tt.hideJSON}
+			a := &cli.App{Stdout: &stdout, Stderr: &stderr, AsyncStderr: &stderr, Started: true, HideJSON: tt.hideJSON}
 			a.Opts = cli.Options{Cluster: "shop", Env: "dev", Output: tt.output}
 			if got, want := a.Report(tt.err, nil), exit.Code(tt.err); got != want {
 				t.Errorf("code %d, want %d", got, want)

@@ -58,7 +58,7 @@ the member leaves in order. A second signal ends the process at once.`,
 	fs.BoolVar(&f.echo, "echo", false, "answer each request with its own data")
 	fs.BoolVar(&f.mailbox, "mailbox", false, "receive messages of --mode durable, even those that were sent while no process had this --pid")
 	fs.BoolVar(&f.micro, "micro", false, "let nats micro ls show this member, as a service of NATS's micro protocol")
-	a.Front.Bind(fs)
+	a.HTTP.Bind(fs)
 	f.master.BindEmbedded(fs)
 	return cmd
 }
@@ -67,7 +67,7 @@ func runMember(ctx context.Context, a *cli.App, f *runFlags, fs *pflag.FlagSet) 
 	if f.workers < 0 {
 		return exit.Usagef("-n %d: the number of workers cannot be negative", f.workers)
 	}
-	err := cmp.Or(cli.Legal("election", f.elect...), cli.Legal("topic", f.topics...), cli.Legal("service", f.services...))
+	err := cmp.Or(cli.CheckNames("election", f.elect...), cli.CheckNames("topic", f.topics...), cli.CheckNames("service", f.services...))
 	if f.workers > 0 {
 		err = cmp.Or(err, cli.CheckGroup(ctx, balance.Config{Group: a.Opts.Group, Workers: f.workers}))
 	}

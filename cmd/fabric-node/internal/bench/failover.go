@@ -175,7 +175,7 @@ func (s *Stage) standNode(ctx context.Context, name, pid string) (*contender, er
 	}
 	c := &contender{won: make(chan error, 1), cut: nc.Close}
 	c.end = func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), events.LostPatience)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), events.LeaveTimeoutAfterLoss)
 		defer cancel()
 		node.Leave(ctx) // it fails: the connection is closed
 	}

@@ -49,9 +49,9 @@ func (a *App) Follows(f command) func(*cobra.Command, []string) error {
 	})
 }
 
-// TellOutages prints when the connection is lost and when it is back, until stop is called. In between, the
+// NoteOutages prints when the connection is lost and when it is back, until stop is called. In between, the
 // output of a command that follows something is out of date, and a command that waits for its turn waits in vain.
-func (a *App) TellOutages(ctx context.Context, node *fabric.Node) (stop func()) {
+func (a *App) NoteOutages(ctx context.Context, node *fabric.Node) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var telling sync.WaitGroup
 	telling.Go(func() {
@@ -80,8 +80,8 @@ func (a *App) TellOutages(ctx context.Context, node *fabric.Node) (stop func()) 
 // Watch runs f, which prints what happens to the fabric of a passive node. It tells of outages, and of a fabric without
 // members. The end of ctx is no error.
 func (a *App) Watch(ctx context.Context, node *fabric.Node, f func() error) error {
-	defer a.TellOutages(ctx, node)()
-	a.TellEmpty(ctx, node, "waiting for the first member")
+	defer a.NoteOutages(ctx, node)()
+	a.NoteIfEmpty(ctx, node, "waiting for the first member")
 	if err := f(); ctx.Err() == nil {
 		return err
 	}

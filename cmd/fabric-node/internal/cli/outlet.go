@@ -12,15 +12,15 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/screen"
 )
 
-// OutletRoom is how many bytes should wait for a slow reader at most.
-const OutletRoom = 256 << 10
+// MaxBuffered is how many bytes should wait for a slow reader at most.
+const MaxBuffered = 256 << 10
 
 // FlushTime bounds how long the end of the process waits for a reader of lines that it may lose.
 const FlushTime = time.Second
 
-// An Outlet passes lines on to a writer that may stall, as a pipe does that nobody reads. Write never waits. An Outlet
+// An AsyncWriter passes lines on to a writer that may stall, as a pipe does that nobody reads. Write never waits. An Outlet
 // is safe for concurrent use.
-type Outlet struct {
+type AsyncWriter struct {
 	w    io.Writer                  // used only by the goroutine that runs pass
 	lost func(lines int, err error) // nil: no line may be lost
 
@@ -32,40 +32,40 @@ type Outlet struct {
 	news    chan struct{} // closed when one of the fields above has changed
 }
 
-// NewOutlet returns an Outlet to w. The caller must close it.
+// NewAsyncWriter returns an Outlet to w. The caller must close it.
 //
 // If lost is nil, the Outlet keeps all lines, and the caller must call Await to bound them. After an error of w, Write
 // fails. Otherwise Write never fails, and drops lines while OutletRoom bytes wait. Then lost learns how many lines were
 // dropped, or the error of w. Only lost may write to w beside the Outlet.
-func NewOutlet(w io.Writer, lost func(lines int, err error)) *Outlet {
-	o := &Outlet{w: w, lost: lost, news: make(chan struct{})}
+func NewAsyncWriter(w io.Writer, lost func(lines int, err error)) *AsyncWriter {
+	o := &AsyncWriter{w: w, lost: lost, news: make(chan struct{})}
 	go o.pass()
 	return o
 }
 
 // stderrOutlet returns an Outlet to stderr that says how many lines it has dropped. There is no place to report that
 // stderr fails.
-func stderrOutlet(w io.Writer) *Outlet {
-	return NewOutlet(w, func(lines int, err error) {
+func stderrOutlet(w io.Writer) *AsyncWriter {
+	return NewAsyncWriter(w, func(lines int, err error) {
 		if err == nil {
 			fmt.Fprintf(w, "fabric-node: %s dropped: stderr was not read\n", screen.Plural(lines, "line"))
 		}
 	})
 }
 
-func (o *Outlet) changed() {
+func (o *AsyncWriter) changed() {
 	close(o.news)
 	o.news = make(chan struct{})
 }
 
 // Write queues a line.
-func (o *Outlet) Write(p []byte) (int, error) {
+func (o *AsyncWriter) Write(p []byte) (int, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	switch {
 	case o.err != nil && o.lost == nil:
 		return 0, o.err
-	case o.err != nil, o.lost != nil && len(o.waiting) >= OutletRoom:
+	case o.err != nil, o.lost != nil && len(o.waiting) >= MaxBuffered:
 		o.dropped++
 	default:
 		o.waiting = append(o.waiting, p...)
@@ -76,7 +76,7 @@ func (o *Outlet) Write(p []byte) (int, error) {
 
 // pass writes the queued lines until Close. Nobody waits for pass to end, because a write to a pipe that nobody reads
 // cannot be interrupted.
-func (o *Outlet) pass() {
+func (o *AsyncWriter) pass() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for o.err == nil {
@@ -96,7 +96,7 @@ func (o *Outlet) pass() {
 }
 
 // write writes lines, behind which so many were dropped.
-func (o *Outlet) write(lines []byte, dropped int) error {
+func (o *AsyncWriter) write(lines []byte, dropped int) error {
 	if o.lost == nil {
 		_, err := o.w.Write(lines)
 		return err
@@ -113,7 +113,7 @@ func (o *Outlet) write(lines []byte, dropped int) error {
 }
 
 // Await returns when at most atMost bytes wait, when a write has failed, or when ctx ends.
-func (o *Outlet) Await(ctx context.Context, atMost int) error {
+func (o *AsyncWriter) Await(ctx context.Context, atMost int) error {
 	for {
 		o.mu.Lock()
 		left, err, news := len(o.waiting)+o.writing, o.err, o.news
@@ -130,7 +130,7 @@ func (o *Outlet) Await(ctx context.Context, atMost int) error {
 }
 
 // Close returns nil when everything is written. It waits for limit at most. Nothing is written after that.
-func (o *Outlet) Close(limit time.Duration) error {
+func (o *AsyncWriter) Close(limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	err := o.Await(ctx, 0)

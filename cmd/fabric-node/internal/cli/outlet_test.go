@@ -28,11 +28,11 @@ func TestOutletDrops(t *testing.T) {
 		fmt.Fprintln(o, "first")
 		synctest.Wait() // it is being written
 		line := strings.Repeat("x", 1023) + "\n"
-		for range OutletRoom/len(line) + 2 {
+		for range MaxBuffered/len(line) + 2 {
 			fmt.Fprint(o, line)
 		}
 		close(g.open)
-		want := "first\n" + strings.Repeat(line, OutletRoom/len(line)) + "fabric-node: 2 lines dropped: stderr was not read\n"
+		want := "first\n" + strings.Repeat(line, MaxBuffered/len(line)) + "fabric-node: 2 lines dropped: stderr was not read\n"
 		if err := o.Close(FlushTime); err != nil || g.String() != want {
 			t.Errorf("got %d bytes, %v; want %d", g.Len(), err, len(want))
 		}

@@ -24,8 +24,8 @@ func (d *doctor) problems(ctx context.Context) {
 	}
 	d.twins(ctx)
 	var f *status.Fabric
-	err := d.App.GlanceAs(ctx, d.pid, false, func(cfg status.Config) (err error) {
-		f, err = d.App.Look(ctx, cfg)
+	err := d.App.WithStatusConfigAs(ctx, d.pid, false, func(cfg status.Config) (err error) {
+		f, err = d.App.ReadStatus(ctx, cfg)
 		return err
 	})
 	var found findings

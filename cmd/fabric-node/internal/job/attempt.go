@@ -112,7 +112,7 @@ func (w *wrapper) runCommand(ctx context.Context, term *election.Term, name stri
 		stdin = w.a.Stdin
 	}
 	env := append(os.Environ(), // if a name occurs twice, the last value counts
-		"FABRIC_PID="+string(w.m.Member().PID()),
+		"FABRIC_PID="+string(w.m.Node().PID()),
 		"FABRIC_LEADER_NAME="+name,
 		fmt.Sprintf("FABRIC_LEADER_TERM=%d", term.Number()),
 		fmt.Sprintf("FABRIC_LEADER_TOKEN=%d", term.Token()))

@@ -26,7 +26,7 @@ type runsObject struct {
 
 // readJobs returns the jobs that keep accepts, and their problems.
 func readJobs(ctx context.Context, a *cli.App, keep func(name string) bool) (o jobsObject, err error) {
-	f, err := a.LookOnce(ctx)
+	f, err := a.ReadStatusOnce(ctx)
 	if err != nil {
 		return o, err
 	}

@@ -100,7 +100,7 @@ func (w *wrapper) check(fs *pflag.FlagSet) error {
 	case w.stdin && screen.IsTerminal(w.a.Stdin):
 		return exit.Usagef("--stdin: a terminal cannot be passed on to another process group; use a file or a pipe")
 	}
-	return cmp.Or(cli.Legal("election", w.name), cli.Legal("election", w.names()...), process.Look(w.argv[0]))
+	return cmp.Or(cli.CheckNames("election", w.name), cli.CheckNames("election", w.names()...), process.Look(w.argv[0]))
 }
 
 // names returns the names of the elections that this process stands in.
@@ -138,7 +138,7 @@ func (w *wrapper) run(ctx context.Context, fs *pflag.FlagSet, work func(context.
 		}
 		defer file.Close()
 		lost := sync.OnceFunc(func() { w.a.Log.Error("events are lost: --events is not read, or cannot be written") })
-		lines := cli.NewOutlet(file, func(int, error) { lost() })
+		lines := cli.NewAsyncWriter(file, func(int, error) { lost() })
 		defer func() {
 			if lines.Close(cli.FlushTime) != nil {
 				lost()
@@ -173,7 +173,7 @@ func (w *wrapper) joined(ctx context.Context, ep cli.Endpoint, out *events.Strea
 	if err != nil {
 		return exit.Interrupted(ctx, err)
 	}
-	defer w.a.TellOutages(ctx, node)()
+	defer w.a.NoteOutages(ctx, node)()
 	w.m = events.NewMember(ctx, w.a, node, out)
 	w.m.Emit(w.m.Joined(node.Incarnation()))
 	w.m.WatchNode()
@@ -205,7 +205,7 @@ func (w *wrapper) stand() error {
 		cfg.Command = w.command()
 	}
 	for _, cfg.Name = range w.names() {
-		e, err := election.New(w.m.Member(), cfg)
+		e, err := election.New(w.m.Node(), cfg)
 		if err != nil {
 			return err
 		}

@@ -87,7 +87,7 @@ func (p *piper) feed(ctx context.Context, t *part, m *consume.Message, d *debt) 
 	case <-ctx.Done():
 		return
 	}
-	_ = p.outlet.Await(ctx, cli.OutletRoom) // run notices if the program no longer reads
+	_ = p.outlet.Await(ctx, cli.MaxBuffered) // run notices if the program no longer reads
 	hold := p.hold()
 	p.record(func(l *ledger) {
 		if !t.resigned && hold != nil && hold.Left() > 0 && ctx.Err() == nil {

@@ -16,7 +16,7 @@ import (
 
 // watchStatus prints the status on every change until ctx is canceled.
 func watchStatus(ctx context.Context, a *cli.App, all bool) error {
-	return a.Glance(ctx, true, func(cfg status.Config) error {
+	return a.WithStatusConfig(ctx, true, func(cfg status.Config) error {
 		enc, last, away := cli.NewEncoder(a.Stdout), (*status.Fabric)(nil), time.Time{}
 		for f, err := range status.Watch(ctx, cfg) {
 			if ctx.Err() != nil {

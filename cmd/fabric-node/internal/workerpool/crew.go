@@ -406,7 +406,7 @@ func Work(ctx context.Context, a *cli.App, ep cli.Endpoint, cfg balance.Config, 
 	if err != nil {
 		return exit.Interrupted(ctx, err)
 	}
-	defer a.TellOutages(ctx, node)()
+	defer a.NoteOutages(ctx, node)()
 	c := &crew{
 		app: a, flags: f, signal: signal, argv: argv, pid: node.PID(), until: ctx, base: context.WithoutCancel(ctx),
 		env: append(os.Environ(), "FABRIC_PID="+string(node.PID())), ended: make(chan error, 1),

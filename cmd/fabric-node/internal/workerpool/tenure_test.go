@@ -23,7 +23,7 @@ import (
 func newCrew(t *testing.T, dir string, grace time.Duration) (*crew, *atomic.Pointer[balance.Share]) {
 	var share atomic.Pointer[balance.Share]
 	c := &crew{
-		app:   &cli.App{Stdout: io.Discard, Stderr: io.Discard, Told: io.Discard, Log: slog.New(slog.DiscardHandler)},
+		app:   &cli.App{Stdout: io.Discard, Stderr: io.Discard, AsyncStderr: io.Discard, Log: slog.New(slog.DiscardHandler)},
 		flags: &Flags{onChange: ChangeRestart, policy: policyAlways, grace: grace},
 		argv:  []string{"sh", "-c", `trap "" TERM; : >"` + dir + `/$FABRIC_WORKER_INDEX"; exec sleep 1000`},
 		env:   os.Environ(), until: t.Context(), base: context.WithoutCancel(t.Context()), joined: make(chan struct{}),
