@@ -95,6 +95,11 @@ type Config struct {
 	// stay the same then. At most [MaxPartitions].
 	Partitions int
 
+	// FixedPartitions keeps the number of partitions from growing: an active member that asks for
+	// another number than Partitions is not admitted ([ErrMismatch]). Set it if data is stored per
+	// partition. The group uses the coordinator's setting, so set it on every member.
+	FixedPartitions bool
+
 	// Weight is how many partitions a worker of this member gets, relative to the workers of
 	// other members. Default 1, at most [MaxWeight].
 	Weight int
@@ -220,6 +225,8 @@ func (c Config) checkDivision() error {
 		return outside("Partitions", c.Partitions, 0, MaxPartitions)
 	case c.Partitions > 0 && c.Layout != Contiguous:
 		return &ConfigError{"Layout", "a group with partitions has contiguous indices"}
+	case c.FixedPartitions && c.Partitions == 0:
+		return &ConfigError{"FixedPartitions", "it is about Partitions, and there are none"}
 	case c.PerZone && c.Partitions == 0:
 		return &ConfigError{"PerZone", "it is about Partitions, and there are none"}
 	case c.PerZone && c.Zone == "" && !c.Passive:

@@ -34,6 +34,8 @@ type poll struct {
 	bound time.Duration
 	// budget returns how many partitions may move in one view; a negative number means no limit.
 	budget func(parts int) int
+	// fixedPartitions, if not 0, is the only number of partitions that a member may ask for.
+	fixedPartitions int
 }
 
 // plan fills in what each member of next is given. It changes nothing but next. before is
@@ -118,10 +120,12 @@ func voters(members []*roster.Member) []*roster.Member {
 	return members
 }
 
-// mark refuses the members that disagree with the group's kind, except for passive ones.
+// mark refuses the members that disagree with the group's kind or its fixed number of partitions,
+// except for passive ones.
 func (p poll) mark(next *roster.View) {
 	for _, m := range next.Members {
-		if m.Kind != next.Kind && !m.Passive {
+		otherCount := p.fixedPartitions > 0 && m.Parts > 0 && m.Parts != p.fixedPartitions
+		if (m.Kind != next.Kind || otherCount) && !m.Passive {
 			m.Refused = true
 		}
 	}
@@ -185,7 +189,7 @@ func (p poll) units(before, next *roster.View, k kind) int {
 	if !validParts(units) || before.Kind != next.Kind || !slices.ContainsFunc(before.Members, func(m *roster.Member) bool { return !m.Passive && !m.Refused }) {
 		units = 0 // the group begins anew, also if it had no active member
 	}
-	voters := voters(next.Members)
+	voters := slices.DeleteFunc(slices.Clone(voters(next.Members)), func(m *roster.Member) bool { return m.Refused })
 	for _, m := range voters {
 		if units == 0 && m.Kind == next.Kind && validParts(m.Parts) {
 			units = m.Parts

@@ -243,6 +243,19 @@ func TestPlanUnits(t *testing.T) {
 	}
 }
 
+// With a fixed number of partitions, a member that asks for more is refused, and the group keeps its number.
+func TestPlanFixedPartitions(t *testing.T) {
+	k := kind{parts: true, mode: StrictIndex}.String()
+	next := &roster.View{Epoch: 1, Members: []*roster.Member{
+		{PID: "a", Inc: 1, Ask: roster.Ask{Workers: 1, Kind: k, Parts: 32}},
+		{PID: "b", Inc: 2, Ask: roster.Ask{Workers: 1, Kind: k, Parts: 8}},
+	}}
+	poll{fixedPartitions: 8}.plan(&roster.View{}, next)
+	if a, b := next.Members[0], next.Members[1]; next.Units != 8 || !a.Refused || b.Slots != "0-7" {
+		t.Errorf("the group has %d partitions, and the members %+v and %+v", next.Units, a, b)
+	}
+}
+
 // If a member leaves, only its own indices or partitions move, in all modes. This also holds where all
 // members pause meanwhile.
 func TestPlanKeepsPlaces(t *testing.T) {
