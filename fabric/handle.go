@@ -46,6 +46,12 @@ type handlerRunner struct {
 
 // handle implements Handle for the messages in q.
 func (w *handlerRunner) handle(ctx context.Context, q *inbox, workers int, f handler) error {
+	return w.run(ctx, workers, func(ctx context.Context) error { return w.worker(ctx, q, f) })
+}
+
+// run calls worker in that many goroutines, including the caller's, and waits for all of them. Their context also ends
+// when the node closes.
+func (w *handlerRunner) run(ctx context.Context, workers int, worker func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	stop := context.AfterFunc(w.scope.Ctx, func() { cancel(ErrClosed) })
@@ -53,9 +59,9 @@ func (w *handlerRunner) handle(ctx context.Context, q *inbox, workers int, f han
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for range workers - 1 {
-		wg.Go(func() { _ = w.worker(ctx, q, f) })
+		wg.Go(func() { _ = worker(ctx) })
 	}
-	return w.worker(ctx, q, f)
+	return worker(ctx)
 }
 
 // worker handles messages from q, one at a time. When the node closes, it leaves the remaining messages in
@@ -71,21 +77,27 @@ func (w *handlerRunner) worker(ctx context.Context, q *inbox, f handler) error {
 		if err != nil {
 			return err
 		}
-		if began, late := w.dropIfLate(q, m); !late {
-			state.busy.Store(true)
-			data, err := f(ctx, m)
-			state.busy.Store(false)
-			q.latency.record(began)
-			w.draining.countInterrupted(m, err)
-			if err != nil && ctx.Err() != nil && m.isMail() {
-				m.returnMail() // the handler was interrupted, so this was not a failed attempt
-			} else {
-				w.finish(m, data, err)
-			}
+		w.callHandler(ctx, state, q, m, f)
+	}
+}
+
+// callHandler calls f with m, which a worker took from q, and reports the result to the sender. It drops m if the sender
+// has stopped waiting.
+func (w *handlerRunner) callHandler(ctx context.Context, state *workerState, q *inbox, m *Message, f handler) {
+	if began, late := w.dropIfLate(q, m); !late {
+		state.busy.Store(true)
+		data, err := f(ctx, m)
+		state.busy.Store(false)
+		q.latency.record(began)
+		w.draining.countInterrupted(m, err)
+		if err != nil && ctx.Err() != nil && m.isMail() {
+			m.returnMail() // the handler was interrupted, so this was not a failed attempt
+		} else {
+			w.finish(m, data, err)
 		}
-		if !m.isMail() {
-			q.handling.Add(-1)
-		}
+	}
+	if !m.isMail() {
+		q.handling.Add(-1)
 	}
 }
 

@@ -80,7 +80,7 @@ type transportConfig struct {
 //	mail: Receiver.storing -> Receiver.mu, Conn.mu of conn, the locks of internal/kv
 //	mail: queue.mu -> Scope.mu of conn
 //
-// No lock is acquired under these: throttle.mu and that of a wake.Queue; in publish, destCache.mu and
+// No lock is acquired under these: throttle.mu, keyQueues.mu and that of a wake.Queue; in publish, destCache.mu and
 // linkTable.mu; in mail, Sender.mu and window.mu; in conn, Gate.mu and fastFailDialer.mu.
 //
 // The locks of nats.go come last. Their holder may block until the server reads, so every lock under which

@@ -1,0 +1,125 @@
+package fabric
+
+import (
+	"context"
+	"sync"
+
+	"github.com/natsfabric/natsfabric/internal/wake"
+)
+
+// maxKeyBacklog limits the bytes of the messages that HandleByKey has taken from the inbox and that wait for their key.
+const maxKeyBacklog = 16 << 20
+
+// HandleByKey is like [Node.Handle], but calls f for one message per key at a time, in the order in which the messages
+// arrived. Different keys run in parallel. key returns the key of a message, and must not block. Messages with the key
+// "" are not ordered.
+//
+// A message that waits for its key occupies no worker, so a busy key does not delay the others. If 16 MiB of messages
+// wait that way, further messages of all keys stay in the inbox until there is room.
+//
+// f may send a request to another key of the same node, as long as a worker is free to handle it. Keys must not wait for
+// each other, and f must not wait for its own key: such requests block until they time out.
+//
+// When ctx ends, messages that wait for their key are still passed to f, with the ended context. [Node.Drain] waits for
+// them. [Node.Leave] does not, so their senders get no reply.
+func (n *Node) HandleByKey(ctx context.Context, workers int, key func(*Message) string, f func(context.Context, *Message) ([]byte, error)) error {
+	k := &keyQueues{
+		workers: &n.transport.handlers, key: key, waiting: map[string][]*Message{},
+		takeSem: make(chan struct{}, 1), shrunk: wake.NewSignal(),
+	}
+	return k.workers.run(ctx, workers, func(ctx context.Context) error { return k.work(ctx, f) })
+}
+
+// keyQueues is the state of one call of HandleByKey. The worker that starts a key also handles all messages that queue
+// up behind it.
+type keyQueues struct {
+	workers *handlerRunner
+	key     func(*Message) string
+
+	takeSem chan struct{} // capacity 1: held while a worker takes and queues a message, which preserves the order
+	shrunk  wake.Signal   // set when bytes has decreased
+
+	mu      sync.Mutex            // guards the fields below
+	waiting map[string][]*Message // has an entry for each key whose handler is running
+	bytes   int64                 // of all messages in waiting
+}
+
+// work is the loop of one worker.
+func (k *keyQueues) work(ctx context.Context, f handler) error {
+	w := k.workers
+	state := &workerState{owner: w.draining}
+	ctx = context.WithValue(ctx, workerKey{}, state)
+	for {
+		m, key, err := k.takeRunnable(ctx)
+		if err != nil {
+			return err
+		}
+		for ; m != nil; m = k.next(key) {
+			if w.scope.Stopped() {
+				return ErrClosed
+			}
+			w.callHandler(ctx, state, w.inbox, m, f)
+		}
+	}
+}
+
+// takeRunnable takes messages from the inbox until it finds one whose key is free, and queues the others.
+func (k *keyQueues) takeRunnable(ctx context.Context) (*Message, string, error) {
+	k.takeSem <- struct{}{} // its holder returns when ctx ends
+	defer func() { <-k.takeSem }()
+	for {
+		if k.workers.scope.Stopped() {
+			return nil, "", ErrClosed
+		}
+		if k.full() && ctx.Err() == nil {
+			select {
+			case <-k.shrunk:
+			case <-ctx.Done():
+			}
+			continue
+		}
+		m, err := k.workers.inbox.take(ctx, k.workers.scope.Done, nil, true)
+		if err != nil {
+			return nil, "", err
+		}
+		if key := k.key(m); key == "" || k.startOrQueue(key, m) {
+			return m, key, nil
+		}
+	}
+}
+
+func (k *keyQueues) full() bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.bytes >= maxKeyBacklog
+}
+
+// startOrQueue marks key as running and returns true. If the key is running already, it queues m and returns false.
+func (k *keyQueues) startOrQueue(key string, m *Message) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	queue, running := k.waiting[key]
+	if running {
+		queue = append(queue, m)
+		k.bytes += m.footprint()
+	}
+	k.waiting[key] = queue
+	return !running
+}
+
+// next returns the oldest message that waits for key. If there is none, it frees the key and returns nil.
+func (k *keyQueues) next(key string) *Message {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	queue := k.waiting[key]
+	if len(queue) == 0 {
+		delete(k.waiting, key)
+		return nil
+	}
+	m := queue[0]
+	queue[0] = nil
+	k.waiting[key] = queue[1:]
+	k.bytes -= m.footprint()
+	k.shrunk.Set()
+	return m
+}
