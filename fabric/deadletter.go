@@ -47,16 +47,14 @@ func (n *Node) DeadLetters(ctx context.Context) iter.Seq2[*DeadLetter, error] {
 			}
 			return
 		}
-		for seq := uint64(0); ; {
-			m, err := tp.cfg.mail.Dead(ctx, seq)
+		for m, err := range tp.cfg.mail.DeadLetters(ctx, 0) {
 			if err != nil {
 				yield(nil, explain(err))
 				return
 			}
-			if m == nil || !yield(deadLetter(mail.ReadDead(tp.subj, m)), nil) {
+			if !yield(deadLetter(mail.ReadDead(tp.subj, m)), nil) {
 				return
 			}
-			seq = m.Sequence + 1
 		}
 	}
 }

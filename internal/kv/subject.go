@@ -103,7 +103,7 @@ type MailNeeds struct {
 	Take   []string // take the messages from the process's own mailbox, and acknowledge them
 	Fetch  string   // the subject in Take whose answer is many messages
 	Create []string // make the streams
-	Repair []string // change them, make and remove mailboxes, read dead letters
+	Repair []string // change them, make and remove mailboxes, read and delete dead letters
 }
 
 // MailNeedsOf returns the needs of the mail that belongs to a bucket. Every process has
@@ -125,6 +125,8 @@ func MailNeedsOf(bucket, domain, pid string) MailNeeds {
 			api + verbUpdate + stream, api + verbUpdate + dead, api + verbGet + dead,
 			api + verbDelete + stream, api + verbDelete + dead,
 			api + "CONSUMER.CREATE." + stream + ".>", api + "CONSUMER.DELETE." + stream + ".*",
+			api + "CONSUMER.CREATE." + dead + ".*", api + verbNext + dead + ".*", api + "CONSUMER.DELETE." + dead + ".*",
+			api + "STREAM.PURGE." + dead, api + "STREAM.MSG.DELETE." + dead,
 		},
 	}
 }

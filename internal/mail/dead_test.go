@@ -2,6 +2,7 @@ package mail
 
 import (
 	"encoding/json"
+	"maps"
 	"reflect"
 	"testing"
 
@@ -29,5 +30,17 @@ func TestLevelDeadLetter(t *testing.T) {
 	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("a dead letter of level 1 is read as %+v, want %+v", got, want)
+	}
+}
+
+func TestLevelEscapedHeader(t *testing.T) {
+	g := natstest.OpenGolden(t, "level4/mail.txt")
+	sent := nats.Header{"app/tenant": {"a&b", "c"}, "K": {"v"}}
+	header := maps.Clone(sent)
+	escapeUnwritable(header)
+	var stored nats.Header
+	natstest.Check(t, json.Unmarshal(g.JSON("escaped-header", natstest.Must(json.Marshal(header))(t)), &stored))
+	if got := ReadDead(wire.NewSubjects("c1", "test", "x"), &jetstream.RawStreamMsg{Header: stored}).Header; !reflect.DeepEqual(got, sent) {
+		t.Errorf("the header is read as %v, want %v", got, sent)
 	}
 }

@@ -1,9 +1,11 @@
 package mail
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"strings"
 	"time"
 
@@ -198,11 +200,48 @@ func (s *Store) Waiting(ctx context.Context) (map[string]uint64, error) {
 	if err != nil {
 		return nil, err
 	}
-	info, err := mail.Info(ctx, jetstream.WithSubjectFilter(s.cfg.Mail))
+	info, err := s.infoWithSubjects(ctx, mail)
 	if err := s.denied("STREAM.INFO."+s.mailName(), err); err != nil {
 		return nil, fmt.Errorf("count mail: %w", category(err))
 	}
 	return info.State.Subjects, nil
+}
+
+// infoWithSubjects returns the state of the mail stream, with the number of records on each subject.
+//
+// A leaf node drops its connection if a reply exceeds max_payload, and JetStream offers no smaller pages than 100,000
+// subjects. So a long list is read one mailbox at a time. Only if that misses subjects, because mail waits for PIDs
+// without a mailbox, is the list read in one piece.
+func (s *Store) infoWithSubjects(ctx context.Context, mail jetstream.Stream) (*jetstream.StreamInfo, error) {
+	info, err := mail.Info(ctx)
+	if err != nil {
+		return nil, err
+	}
+	perSubject := uint64(len(s.cfg.Mail) + 2*token.MaxLen + len(`"":1000000,`))
+	if info.State.NumSubjects*perSubject+replyOverhead <= uint64(s.nc.MaxPayload()) {
+		return mail.Info(ctx, jetstream.WithSubjectFilter(s.cfg.Mail))
+	}
+	subjects, fewest := map[string]uint64{}, info.State.NumSubjects
+	names := mail.ConsumerNames(ctx)
+	for name := range names.Name() { // read to the end even after an error, so that the goroutine of nats.go exits
+		pid, isMailbox := strings.CutPrefix(name, boxPrefix)
+		if !isMailbox || err != nil {
+			continue
+		}
+		info, err = mail.Info(ctx, jetstream.WithSubjectFilter(strings.TrimSuffix(s.cfg.Mail, "*.*")+pid+".*"))
+		if err == nil {
+			maps.Copy(subjects, info.State.Subjects)
+			fewest = min(fewest, info.State.NumSubjects)
+		}
+	}
+	if err := cmp.Or(err, names.Err()); err != nil {
+		return nil, err
+	}
+	if uint64(len(subjects)) < fewest {
+		return mail.Info(ctx, jetstream.WithSubjectFilter(s.cfg.Mail))
+	}
+	info.State.Subjects = subjects
+	return info, nil
 }
 
 // Quota returns how many records lie in the mail stream under subject, and how many there may be.
@@ -216,20 +255,4 @@ func (s *Store) Quota(ctx context.Context, subject string) (records, limit int, 
 		return 0, 0, s.denied("STREAM.INFO."+s.mailName(), err)
 	}
 	return int(info.State.Subjects[subject]), int(info.Config.MaxMsgsPerSubject), nil
-}
-
-// Dead returns the first dead letter with at least the sequence seq, or nil if there is none.
-func (s *Store) Dead(ctx context.Context, seq uint64) (*jetstream.RawStreamMsg, error) {
-	_, dead, err := s.streams()
-	if err != nil {
-		return nil, err
-	}
-	m, err := dead.GetMsg(ctx, max(seq, 1), jetstream.WithGetMsgSubject(s.cfg.Dead))
-	if errors.Is(err, jetstream.ErrMsgNotFound) {
-		return nil, nil
-	}
-	if err := s.denied("STREAM.MSG.GET."+s.deadName(), err); err != nil {
-		return nil, fmt.Errorf("read dead letters: %w", category(err))
-	}
-	return m, nil
 }

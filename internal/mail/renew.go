@@ -138,16 +138,17 @@ func (s *Store) renew(ctx context.Context, name string, first uint64, up func(co
 	}
 }
 
-// contents returns the state of a stream, with the subjects of its messages.
+// contents returns the state of a stream. That of the mail stream includes the subjects of its messages.
 func (s *Store) contents(ctx context.Context, name string) (*jetstream.StreamInfo, error) {
 	st, err := s.js.Stream(ctx, name)
-	if err == nil {
-		var info *jetstream.StreamInfo
-		if info, err = st.Info(ctx, jetstream.WithSubjectFilter(">")); err == nil {
-			return info, nil
-		}
+	if err != nil {
+		return nil, s.denied("STREAM.INFO."+name, err)
 	}
-	return nil, s.denied("STREAM.INFO."+name, err)
+	if name != s.mailName() {
+		return st.CachedInfo(), nil
+	}
+	info, err := s.infoWithSubjects(ctx, st)
+	return info, s.denied("STREAM.INFO."+name, err)
 }
 
 // absent returns the receivers of messages in the mail stream who are not alive. It leaves out wire.Nobody: a

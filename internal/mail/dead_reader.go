@@ -1,0 +1,124 @@
+package mail
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+	"github.com/nats-io/nuid"
+
+	"github.com/natsfabric/natsfabric/internal/kv"
+)
+
+// replyOverhead is an upper bound for the bytes that a reply of the JetStream API needs besides the requested data.
+const replyOverhead = 8 << 10
+
+// deadReaderTTL is how long the server keeps the consumer of a deadReader that is not used.
+const deadReaderTTL = time.Minute
+
+// DeadLetters iterates over the dead letters whose sequence is at least first, in order. It ends after the last one, or
+// with an error.
+func (s *Store) DeadLetters(ctx context.Context, first uint64) iter.Seq2[*jetstream.RawStreamMsg, error] {
+	return func(yield func(*jetstream.RawStreamMsg, error) bool) {
+		r := &deadReader{store: s, next: max(first, 1)}
+		defer r.close(ctx)
+		for {
+			var m *jetstream.RawStreamMsg
+			err := s.until(ctx, func(ctx context.Context) (err error) {
+				m, err = r.read(ctx)
+				return err
+			})
+			if err != nil {
+				yield(nil, fmt.Errorf("read dead letters: %w", err))
+				return
+			}
+			if m == nil || !yield(m, nil) {
+				return
+			}
+			r.next = m.Sequence + 1
+		}
+	}
+}
+
+// A deadReader reads the stream of dead letters.
+//
+// STREAM.MSG.GET returns a message in base64, so its reply can exceed max_payload, and a leaf node drops its connection
+// on such a reply. A consumer delivers the message as it is. The reader uses MSG.GET only while the whole stream is small
+// enough for one reply, or if its credentials do not allow a consumer.
+type deadReader struct {
+	store *Store
+	next  uint64 // the lowest sequence that has not been returned
+
+	consumer   jetstream.Consumer // positioned at next; nil if there is none
+	pending    uint64             // the number of messages that consumer has yet to deliver
+	noConsumer bool               // the server has refused to create one
+}
+
+// read returns the first dead letter from r.next on, or nil if there is none.
+func (r *deadReader) read(ctx context.Context) (*jetstream.RawStreamMsg, error) {
+	s, name := r.store, r.store.deadName()
+	if r.consumer != nil {
+		return r.fetch(ctx)
+	}
+	stream, err := s.js.Stream(ctx, name)
+	if err != nil {
+		return nil, s.denied("STREAM.INFO."+name, err)
+	}
+	if r.noConsumer || stream.CachedInfo().State.Bytes*4/3+replyOverhead <= uint64(s.nc.MaxPayload()) {
+		m, err := stream.GetMsg(ctx, r.next, jetstream.WithGetMsgSubject(s.cfg.Dead))
+		if errors.Is(err, jetstream.ErrMsgNotFound) {
+			return nil, nil
+		}
+		return m, s.denied("STREAM.MSG.GET."+name, err)
+	}
+	cfg := jetstream.ConsumerConfig{
+		Name: "read-" + nuid.Next(), DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: r.next,
+		AckPolicy: jetstream.AckNonePolicy, MemoryStorage: true, Replicas: 1, InactiveThreshold: deadReaderTTL,
+	}
+	consumer, err := stream.CreateConsumer(ctx, cfg)
+	if errors.Is(s.denied("CONSUMER.CREATE."+name+"."+cfg.Name, err), kv.ErrPermission) || refusedWith(err, codeTooManyConsumers) {
+		r.noConsumer = true
+		return nil, errRetryWithoutConsumer
+	}
+	if err != nil {
+		return nil, err
+	}
+	r.consumer, r.pending = consumer, consumer.CachedInfo().NumPending
+	return r.fetch(ctx)
+}
+
+var errRetryWithoutConsumer = errors.New("the server has refused to create a consumer")
+
+// fetch returns the consumer's next message. After an error it drops the consumer, because the server may have delivered
+// a message that was lost. The next read then creates another one at r.next.
+func (r *deadReader) fetch(ctx context.Context) (*jetstream.RawStreamMsg, error) {
+	if r.pending == 0 {
+		return nil, nil
+	}
+	var meta *jetstream.MsgMetadata
+	m, err := r.consumer.Next(jetstream.FetchContext(ctx))
+	if err == nil {
+		meta, err = m.Metadata()
+	}
+	if err != nil {
+		err = r.store.denied("CONSUMER.MSG.NEXT."+r.store.deadName()+"."+r.consumer.CachedInfo().Name, err)
+		r.close(ctx)
+		return nil, err
+	}
+	r.pending = meta.NumPending
+	return &jetstream.RawStreamMsg{Subject: m.Subject(), Sequence: meta.Sequence.Stream, Header: m.Headers(), Data: m.Data(), Time: meta.Timestamp}, nil
+}
+
+// close deletes the consumer, if there is one. If that fails, the server deletes it after deadReaderTTL.
+func (r *deadReader) close(ctx context.Context) {
+	if r.consumer == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestTime)
+	defer cancel()
+	_ = r.store.js.DeleteConsumer(ctx, r.store.deadName(), r.consumer.CachedInfo().Name)
+	r.consumer = nil
+}
