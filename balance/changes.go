@@ -4,6 +4,7 @@ import (
 	"context"
 	"iter"
 	"maps"
+	"slices"
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
@@ -24,7 +25,8 @@ type Change struct {
 // First it reports each present member as Joined, then Synced, then every change in the
 // order of the views. Each change has the epoch of its view and the incarnation of its
 // member. Updated means that the member asks for something else, or has another Standing.
-// Changes does not report that a member's indices moved only because others came or went.
+// In a strict mode the indices may come some views later; Updated then also reports that the
+// member has them all. Changes does not report that a member's indices moved only because others came or went.
 //
 // For the member itself, Stale says that its Share has become stale, and Alive that it no
 // longer is. If the member loses its indices instead, Shares reports that. Changes follows
@@ -40,7 +42,8 @@ func (g *Group) Changes(ctx context.Context) iter.Seq2[Change, error] {
 	return func(yield func(Change, error) bool) {
 		nobody := &scene{view: &roster.View{}}
 		told := g.look(nobody)
-		if !nobody.lead(told, yield) || !yield(Change{Kind: fabric.Synced, Epoch: told.view.Epoch}, nil) {
+		incomplete := map[fabric.PID]bool{}
+		if !nobody.lead(told, incomplete, yield) || !yield(Change{Kind: fabric.Synced, Epoch: told.view.Epoch}, nil) {
 			return
 		}
 		for stale := false; ; {
@@ -50,7 +53,7 @@ func (g *Group) Changes(ctx context.Context) iter.Seq2[Change, error] {
 				return
 			}
 			next := g.look(told)
-			if !told.lead(next, yield) {
+			if !told.lead(next, incomplete, yield) {
 				return
 			}
 			told = next
@@ -68,9 +71,10 @@ func (g *Group) Changes(ctx context.Context) iter.Seq2[Change, error] {
 	}
 }
 
-// lead yields the changes from s to the next scene. It returns false if the caller left the
-// loop.
-func (s *scene) lead(next *scene, yield func(Change, error) bool) bool {
+// lead yields the changes from s to next. It returns false if the caller left the loop.
+// incomplete has the members that were last reported with fewer indices than they are due;
+// lead keeps it up to date.
+func (s *scene) lead(next *scene, incomplete map[fabric.PID]bool, yield func(Change, error) bool) bool {
 	if next.view == s.view {
 		return true
 	}
@@ -79,7 +83,23 @@ func (s *scene) lead(next *scene, yield func(Change, error) bool) bool {
 		if step.Kind == roster.Departed {
 			of = s
 		}
-		if !yield(of.change(inside.Change[fabric.Change](step, next.view.Epoch)), nil) {
+		c := of.change(inside.Change[fabric.Change](step, next.view.Epoch))
+		if step.Kind != roster.Departed && c.Member.Workers < wantOf(step.Member).granted() {
+			incomplete[c.Member.PID] = true
+		} else {
+			delete(incomplete, c.Member.PID)
+		}
+		if !yield(c, nil) {
+			return false
+		}
+	}
+	for _, pid := range slices.Sorted(maps.Keys(incomplete)) {
+		m, _ := next.view.Find(string(pid))
+		if next.placed[pid].Workers < wantOf(m).granted() {
+			continue
+		}
+		delete(incomplete, pid)
+		if !yield(Change{Kind: fabric.Updated, Member: next.placed[pid], Epoch: next.view.Epoch}, nil) {
 			return false
 		}
 	}
@@ -102,14 +122,13 @@ type scene struct {
 
 // look returns the newest scene. before is the previous one.
 func (g *Group) look(before *scene) *scene {
-	m := g.member
-	if m == nil {
+	if g.node == nil {
 		return g.alone()
 	}
 	s := new(scene)
 	var group, nodes *roster.View
-	group, s.group = m.roster.View()
-	nodes, s.nodes = m.host.Members.View()
+	group, s.group = g.views.View()
+	nodes, s.nodes = inside.Host(g.node).Members.View()
 	suspects := suspects(group, nodes, before.view.Suspects)
 	if group == before.base && maps.Equal(suspects, before.view.Suspects) {
 		s.base, s.view, s.placed = group, before.view, before.placed
@@ -117,9 +136,17 @@ func (g *Group) look(before *scene) *scene {
 	}
 	v := *group
 	v.Suspects = suspects
-	placed, _ := placements(string(m.node.PID()), group)
+	placed, _ := placements(g.self(), group)
 	s.base, s.view, s.placed = group, &v, byPID(placed)
 	return s
+}
+
+// self returns the PID of the member, or "" if the group did not come from Join.
+func (g *Group) self() string {
+	if g.member == nil {
+		return ""
+	}
+	return string(g.node.PID())
 }
 
 func byPID(placed []Placed) map[fabric.PID]Placed {

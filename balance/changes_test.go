@@ -186,6 +186,23 @@ func TestClusterChanges(t *testing.T) {
 	})
 }
 
+// In a strict mode a member gets its indices some views after its standing has changed. Changes reports that, too.
+func TestChangesReportLateIndices(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		cfg := Config{Mode: StrictIndex, Workers: 2}
+		a, _ := in(t, s, "a", cfg), in(t, s, "b", cfg)
+		time.Sleep(2 * time.Second)
+		d := keep(t, a.Group)
+		d.next("join a", "join b")
+		natstest.Check(t, Evict(within(t, time.Minute), a.node, "g", "a", nil))
+		d.next("update a evicted 0")
+		time.Sleep(2 * time.Second)
+		natstest.Check(t, Restore(within(t, time.Minute), a.node, "g", "a"))
+		d.next("update a active 0", "update a active 2") // b moves, and that is no change
+		withdraw(t, a)
+	})
+}
+
 // If there are signs that a member has ended, it is suspected until it is gone from the group's view. The
 // fabric's view may drop the member earlier.
 func TestSuspectsOfAGroup(t *testing.T) {

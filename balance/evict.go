@@ -82,14 +82,11 @@ func evict(ctx context.Context, node *fabric.Node, group string, pid fabric.PID,
 		return err
 	}
 	host := inside.Host(node)
-	r, err := roster.Start(ctx, roster.Config{Name: "g." + group, Session: host.Session, Signals: host.Signals, Logger: host.Logger})
+	r, err := followViews(ctx, node, group)
 	if err != nil {
 		return fmt.Errorf("balance: evict %s: %w", pid, err)
 	}
 	defer r.Close()
-	if err := r.Sync(ctx); err != nil {
-		return fmt.Errorf("balance: evict %s: %w", pid, err)
-	}
 	v, _ := r.View()
 	m, ok := v.Find(string(pid))
 	if !ok {

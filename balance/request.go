@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"net/url"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/inside"
 )
 
 const (
@@ -23,8 +23,8 @@ const (
 
 // Request sends data to the member that has the partition of key, and waits for the answer. That member answers with
 // [Group.Handler]; it may be this one. While the partition moves or has no owner, Request waits, and then asks the next
-// owner. It never sends a request again that a handler may have begun. A process that only asks joins as Passive. With
-// [Config.PerZone], the request goes to the owner in this member's zone.
+// owner. It never sends a request again that a handler may have begun. A process that only sends requests joins as
+// Passive, or uses [Observe]. With [Config.PerZone], the request goes to the owner in this member's zone.
 //
 // If ctx has no deadline, Request waits for [fabric.DefaultRequestTimeout] and this node's lease, so that it outlasts
 // the crash of an owner. Errors:
@@ -35,23 +35,28 @@ const (
 //   - [*ConfigError]: the group has no partitions.
 //   - the cause of the group's end, such as [ErrClosed].
 func (g *Group) Request(ctx context.Context, key string, data []byte) (*fabric.Message, error) {
-	if g.member == nil || g.cfg.Partitions == 0 && !g.cfg.Passive {
+	if g.node == nil || g.cfg.Partitions == 0 && !g.cfg.Passive {
 		return nil, &ConfigError{"Partitions", "Request needs a group with partitions"}
 	}
 	if _, ok := ctx.Deadline(); !ok {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, fabric.DefaultRequestTimeout+g.member.host.Session.Lease())
+		ctx, cancel = context.WithTimeout(ctx, fabric.DefaultRequestTimeout+g.node.Lease())
 		defer cancel()
 	}
 	header := nats.Header{headerKey: {g.cfg.Group + "/" + url.PathEscape(key)}}
+	began := time.Now()
 	for n := 0; ; n++ {
 		st := g.state.Load()
 		if st.ended != nil {
 			return nil, st.ended
 		}
 		why := "no member has its partition"
-		if owner := g.Partitions().Owner(key); owner != "" {
-			answer, err := g.member.node.RequestMsg(ctx, &fabric.Message{To: owner, Header: header, Data: data})
+		owner := g.Partitions().Owner(key)
+		if owner == "" && time.Since(began) >= handoverPauses[0] {
+			owner = g.outgoingOwner(key)
+		}
+		if owner != "" {
+			answer, err := g.node.RequestMsg(ctx, &fabric.Message{To: owner, Header: header, Data: data})
 			if !unhandled(err) {
 				return answer, err
 			}
@@ -66,6 +71,24 @@ func (g *Group) Request(ctx context.Context, key string, data []byte) (*fabric.M
 			return nil, fmt.Errorf("request in %s: %w: %s: %w", g.cfg.Group, ErrNoOwner, why, context.Cause(ctx))
 		}
 	}
+}
+
+// outgoingOwner returns the member that has yet to give up the partition of key, or "" if there is none. That member
+// still serves the key if a slow handler delays the handover. A member that seems to have failed is not returned,
+// because a request to it could be lost, while waiting for the next owner is safe.
+func (g *Group) outgoingOwner(key string) fabric.PID {
+	view, _ := g.views.View()
+	nodes, _ := inside.Host(g.node).Members.View()
+	k, partition := parseKind(view.Kind), (&Partitions{count: view.Units}).Of(key)
+	for _, m := range view.Members {
+		if !k.parts || !slots(m.Going).has(partition) || k.zoned && m.Zone != g.cfg.Zone {
+			continue
+		}
+		if n, _ := nodes.Find(m.PID); n.Inc == m.Inc && nodes.Suspects[m.PID] != m.Inc {
+			return fabric.PID(m.PID)
+		}
+	}
+	return ""
 }
 
 // unhandled reports whether err proves that no handler has begun the request.
@@ -86,8 +109,15 @@ func unhandled(err error) bool {
 //
 // f is called for a partition only after OnAssign has returned for it. OnRevoke is called only after the last f for its
 // partitions has returned. So in a strict mode, two members never handle one key at the same time. There, the context of f
-// also ends when the lease is in doubt, and f must return within the Grace. If Handle has several workers, f may run
-// several times at once for one key. f must not wait for Leave or Drain.
+// also ends when the lease is in doubt, and f must return within the Grace. f must not wait for Leave or Drain.
+//
+// If a slow f delays OnRevoke, the member goes on serving its other keys in the meantime, as long as no other member can
+// have them. So f may be called for a key that [Group.Partitions] no longer lists, but never after its OnRevoke has
+// begun. In [StrictEpoch] the other members still wait for the slow f.
+//
+// With one worker, [fabric.Node.Handle] runs one f at a time, so an f that sends a request to another key of the same
+// process waits until it times out. With several workers, f may run several times at once for one key. To run one f per
+// key at a time on many workers, use [fabric.Node.HandleByKey] with [RequestKey].
 func (g *Group) Handler(
 	f func(ctx context.Context, key string, m *fabric.Message) ([]byte, error),
 	next func(context.Context, *fabric.Message) ([]byte, error),
@@ -113,60 +143,7 @@ func (g *Group) Handler(
 	}
 }
 
-// requests keeps the handlers of a member between its OnAssign and its OnRevoke.
-type requests struct {
-	mu      sync.Mutex     // guards the fields below
-	ended   sync.Cond      // signalled when a key has no handler any more
-	ready   slots          // the partitions whose OnAssign has returned, and whose OnRevoke has not begun
-	losses  uint64         // of the state that ready is from
-	running map[string]int // by key
-}
-
-// begin counts a handler for key, if the member may run one. Call end then.
-func (r *requests) begin(g *Group, key string) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	parts := g.Partitions()
-	assigned := r.losses == g.state.Load().losses && r.ready.has(parts.Of(key))
-	if !parts.Has(key) || g.cfg.calls() && !assigned {
-		return false
-	}
-	r.running[key]++
-	return true
-}
-
-func (r *requests) end(key string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.running[key]--; r.running[key] == 0 {
-		delete(r.running, key)
-		r.ended.Signal()
-	}
-}
-
-// revoke admits no more requests beyond the partitions in keep, and waits for the handlers beyond them. It goes by keys,
-// because the number of partitions may have grown since a handler began.
-func (r *requests) revoke(st *state, keep slots) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.ready = r.ready.both(keep)
-	for r.runBeyond(st.parts, keep) {
-		r.ended.Wait()
-	}
-}
-
-func (r *requests) runBeyond(parts *Partitions, keep slots) bool {
-	for key := range r.running {
-		if parts == nil || !keep.has(parts.Of(key)) {
-			return true
-		}
-	}
-	return false
-}
-
-// assign admits requests for the partitions in ready.
-func (r *requests) assign(st *state, ready slots) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.ready, r.losses = ready, st.losses
-}
+// RequestKey returns a string that is equal for two messages if [Group.Request] sent both to the same key of the same
+// group, and "" for all other messages. Pass it to [fabric.Node.HandleByKey] to handle each key's requests one at a
+// time, and different keys in parallel.
+func RequestKey(m *fabric.Message) string { return m.Header.Get(headerKey) }

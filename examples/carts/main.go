@@ -74,7 +74,8 @@ func open(ctx context.Context, cfg fabric.Config) (*shop, error) {
 	if err != nil {
 		return nil, errors.Join(err, s.node.Leave(ctx))
 	}
-	go s.node.Handle(s.node.Context(), 1, s.group.Handler(s.handle, nil))
+	// The requests for one cart are handled in order, and different carts in parallel.
+	go s.node.HandleByKey(s.node.Context(), 16, balance.RequestKey, s.group.Handler(s.handle, nil))
 	return s, nil
 }
 

@@ -1,0 +1,67 @@
+package balance
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// A passive node cannot join a group, but it can follow the group and send requests to the owners of keys.
+func TestObserve(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		nodeOn(t, s.Link(), "first")
+		node := nodeOn(t, s.Link(), "observer", passive)
+		if _, err := Join(t.Context(), node, Config{Group: "g", Passive: true}); !errors.Is(err, fabric.ErrPassive) || !strings.Contains(err.Error(), "Observe") {
+			t.Errorf("Join: %v, want ErrPassive and a hint at Observe", err)
+		}
+		g := natstest.Must(Observe(t.Context(), node, Config{Group: "g"}))(t)
+		if len(g.Members()) != 0 || g.Share().First != -1 {
+			t.Errorf("before anybody has joined: %v, %v", g.Members(), g.Share())
+		}
+		changes := keep(t, g)
+		reply := func(context.Context, string, *fabric.Message) ([]byte, error) { return nil, nil }
+		a := in(t, s, "a", Config{Mode: StrictIndex, Partitions: 1})
+		changes.next("join a")
+		b := in(t, s, "b", Config{Mode: StrictIndex, Partitions: 1})
+		changes.next("join b")
+		a.answers(reply)
+		b.answers(reply)
+		for _, owner := range []*seen{a, b} {
+			if answer, err := g.Request(t.Context(), "k", nil); err != nil || answer.From != owner.node.PID() {
+				t.Errorf("%+v, %v, want a reply from %s", answer, err, owner.node.PID())
+			}
+			if got := len(owner.Members()); got != len(g.Members()) {
+				t.Errorf("the observer sees %v, and the owner %d members", g.Members(), got)
+			}
+			leaveFabric(t, owner.node)
+			time.Sleep(time.Second)
+		}
+		if err := g.SetWorkers(t.Context(), 1); !errors.Is(err, ErrConfig) {
+			t.Errorf("SetWorkers: %v, want ErrConfig", err)
+		}
+		natstest.Check(t, g.Leave(t.Context()))
+
+		g = natstest.Must(Observe(t.Context(), node, Config{Group: "g"}))(t)
+		leaveFabric(t, node)
+		<-g.Context().Done()
+		if err := context.Cause(g.Context()); !errors.Is(err, fabric.ErrClosed) {
+			t.Errorf("after the node has left: %v, want fabric.ErrClosed", err)
+		}
+	})
+}
+
+// Nobody updates the view when the last member leaves, but an observer still learns of it.
+func TestObserveTheLastMemberLeave(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a := in(t, s, "a", Config{})
+		changes := keep(t, natstest.Must(Observe(t.Context(), nodeOn(t, s.Link(), "observer", passive), Config{Group: "g"}))(t))
+		changes.next("join a")
+		withdraw(t, a) // its node stays in the fabric
+		changes.next("leave a")
+	})
+}

@@ -1,0 +1,120 @@
+package balance
+
+import (
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/wake"
+)
+
+// handoverPauses are the times for which a member refuses requests for revoked partitions, so that their running
+// handlers can finish. After each pause it serves those partitions again until the slow handlers have returned. The
+// first pause is enough for ordinary handlers. The second is half of the default request timeout, so the refused
+// requests survive it. After that the member refuses requests until all handlers have returned: otherwise overlapping
+// slow requests could postpone the handover indefinitely.
+var handoverPauses = [...]time.Duration{250 * time.Millisecond, 5 * time.Second}
+
+// A requestGate ensures that request handlers run only between the OnAssign and the OnRevoke of their partition.
+type requestGate struct {
+	finished wake.Signal // set when the last handler of a key has returned
+
+	mu      sync.Mutex     // guards the fields below
+	running map[string]int // the number of running handlers, by key
+	ready   slots          // the partitions whose OnAssign has returned and that have not been revoked
+	losses  uint64         // of the state that ready comes from
+	hold    *lease.Hold    // of that state
+
+	// While slow handlers delay OnRevoke, outgoing has the revoked partitions that are still served, and slow has the
+	// keys of those handlers. Both are empty at other times.
+	outgoing slots
+	slow     map[string]int
+}
+
+// begin registers a handler for key, and reports whether it may run. If so, the caller must call end.
+func (r *requestGate) begin(g *Group, key string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	parts := g.Partitions()
+	partition := parts.Of(key)
+	assigned := !g.cfg.calls() || r.losses == g.state.Load().losses && r.ready.has(partition)
+	owned := assigned && parts.Has(key)
+	outgoing := r.outgoing.has(partition) && r.slow[key] == 0 && g.member.stillHolds(partition, r.hold)
+	if !owned && !outgoing {
+		return false
+	}
+	r.running[key]++
+	return true
+}
+
+func (r *requestGate) end(key string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.running[key]--
+	if r.running[key] == 0 {
+		delete(r.running, key)
+		delete(r.slow, key)
+		r.finished.Set()
+	}
+}
+
+// revoke closes the gate for all partitions but keep, and returns when their handlers have returned. It finds those
+// handlers by key, because the number of partitions may have grown since they began.
+func (r *requestGate) revoke(st *state, keep slots) {
+	kept := func(key string, _ int) bool { return st.parts != nil && keep.has(st.parts.Of(key)) }
+	idle := func() bool {
+		for key, n := range r.running {
+			if !kept(key, n) {
+				return false
+			}
+		}
+		return true
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	revoked := r.ready.without(keep)
+	r.ready = r.ready.both(keep)
+	for _, pause := range handoverPauses {
+		if idle() || r.await(idle, time.After(pause)) {
+			return
+		}
+		r.outgoing, r.slow = revoked, maps.Clone(r.running)
+		maps.DeleteFunc(r.slow, kept)
+		r.await(func() bool { return len(r.slow) == 0 }, nil)
+		r.outgoing = ""
+	}
+	r.await(idle, nil)
+}
+
+// await waits until done returns true or timeout fires, and returns the last result of done. The caller holds r.mu,
+// which await releases while it waits.
+func (r *requestGate) await(done func() bool, timeout <-chan time.Time) bool {
+	for timedOut := false; !timedOut && !done(); {
+		r.mu.Unlock()
+		select {
+		case <-r.finished:
+		case <-timeout:
+			timedOut = true
+		}
+		r.mu.Lock()
+	}
+	return done()
+}
+
+// assign opens the gate for the partitions in ready.
+func (r *requestGate) assign(st *state, ready slots) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.ready, r.losses, r.hold = ready, st.losses, st.hold
+}
+
+// stillHolds reports whether no other member can have a revoked partition yet: the lease under which this member got
+// the partition is still valid, and the newest view has given it to nobody else. The result stays true in a strict mode
+// until the member has acknowledged the revocation, which it does only after OnRevoke.
+func (m *member) stillHolds(partition int, hold *lease.Hold) bool {
+	view, _ := m.roster.View()
+	self, _ := view.Find(string(m.node.PID()))
+	listed := slots(self.Slots).has(partition) || slots(self.Going).has(partition)
+	return listed && hold != nil && hold.Valid(m.cfg.Grace) && self.Inc == hold.Incarnation
+}
