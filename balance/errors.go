@@ -2,7 +2,10 @@ package balance
 
 import (
 	"errors"
+	"fmt"
+	"strings"
 
+	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
@@ -24,6 +27,10 @@ var (
 	ErrNoOwner = errors.New("balance: no owner has taken the request")
 	// ErrNoMember: the group has no member with that PID.
 	ErrNoMember = errors.New("balance: no such member of the group")
+	// ErrNoGroup: the fabric has no group with that name.
+	ErrNoGroup = errors.New("balance: no such group")
+	// ErrInUse: the group cannot be deleted, because it has members. See [InUseError].
+	ErrInUse = errors.New("balance: the group is in use")
 	// ErrNotStrict: the group is not in a strict mode, so the call cannot give its guarantee.
 	ErrNotStrict = errors.New("balance: the group is not in a strict mode")
 	// ErrInCallback: Leave or Drain was called from inside OnChange, OnRevoke or OnAssign. It would
@@ -47,3 +54,24 @@ type ConfigError struct {
 
 func (e *ConfigError) Error() string { return "balance: " + e.Field + ": " + e.Reason }
 func (e *ConfigError) Unwrap() error { return ErrConfig }
+
+// An InUseError says which members keep a group from being deleted. It wraps [ErrInUse].
+type InUseError struct {
+	Group   string
+	Members []fabric.PID // sorted
+}
+
+func (e *InUseError) Error() string {
+	const maxNames = 10
+	var names []string
+	for _, pid := range e.Members[:min(len(e.Members), maxNames)] {
+		names = append(names, string(pid))
+	}
+	list := strings.Join(names, ", ")
+	if more := len(e.Members) - maxNames; more > 0 {
+		list += fmt.Sprintf(" and %d more", more)
+	}
+	return fmt.Sprintf("balance: group %s is in use by %s; stop its members first", e.Group, list)
+}
+
+func (e *InUseError) Unwrap() error { return ErrInUse }
