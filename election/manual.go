@@ -77,6 +77,7 @@ func (e *Election) AskRun(ctx context.Context) (Run, error) {
 	stored := false
 	for began, led := time.Now(), time.Now(); ; {
 		run, err := e.lastRun(ctx)
+		denied := e.host.SignalDenied(askKind(e.cfg.Name))
 		switch {
 		case err != nil && time.Since(began) < askFor:
 			return Run{}, err
@@ -89,6 +90,8 @@ func (e *Election) AskRun(ctx context.Context) (Run, error) {
 			} else if time.Since(led) > JobLease+askFor { // its process has died, and no other goes on
 				return run, nil
 			}
+		case denied != nil:
+			return Run{}, e.explain(denied)
 		case time.Since(began) > askFor:
 			return Run{}, fmt.Errorf("election %s: %w: no process follows the schedule", e.cfg.Name, ErrNoCandidate)
 		default:

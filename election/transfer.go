@@ -205,6 +205,9 @@ func (e *Election) demand(ctx context.Context, now Leader, m message, done func(
 			<-again.C
 		case <-again.C: // the leader has agreed, or is far away
 			since = time.Time{}
+			if err := e.host.SignalDenied(postKind(string(now.PID))); err != nil {
+				return Leader{}, err
+			}
 		}
 	}
 }
