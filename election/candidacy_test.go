@@ -76,11 +76,13 @@ func TestPreemptionOfOneThatIsOver(t *testing.T) {
 		time.Sleep(time.Second)
 		m := message{Op: opStand, Name: "x", Inc: b.node.Incarnation() - 1, Priority: 1, Preempt: true}
 		term.queue.enter("b", m)
+		time.Sleep(time.Second)
 		if !term.Valid() || term.queue.has("b") {
 			t.Errorf("an incarnation that is over stands: %t, valid %t", term.queue.has("b"), term.Valid())
 		}
 		m.Inc++
 		term.queue.enter("b", m)
+		time.Sleep(time.Second)
 		if term.Valid() {
 			t.Error("the term holds against a candidate that preempts")
 		}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"time"
+	"unicode/utf8"
 
 	"github.com/natsfabric/natsfabric/internal/token"
 )
@@ -37,6 +38,10 @@ type Config struct {
 
 	// Preempt asks a leader with a lower Priority to hand over to this node, while this node
 	// campaigns. The leader stops its work first. Try does not ask.
+	//
+	// If the leadership falls back to a lower Priority within a minute of a preemption, the next preemption
+	// is delayed by 10 s. The delay doubles with each such short term, up to an hour, so that a preferred
+	// process that keeps failing does not keep stopping a healthy one. [Election.AskTransfer] is never delayed.
 	Preempt bool
 
 	// Command names what does the job of [Election.Once] and [Election.Each]: a program, or a function. It has up to
@@ -83,6 +88,9 @@ func (c Config) complete(lease time.Duration) (Config, error) {
 	}
 	if len(c.Command) > maxText {
 		return c, &ConfigError{"Command", fmt.Sprintf("it has %d bytes, and may have %d", len(c.Command), maxText)}
+	}
+	if !utf8.ValidString(c.Command) {
+		return c, &ConfigError{"Command", fmt.Sprintf("%q is not valid UTF-8", c.Command)}
 	}
 	if c.MaxLate < 0 {
 		return c, &ConfigError{"MaxLate", fmt.Sprintf("%v is negative", c.MaxLate)}

@@ -25,8 +25,9 @@ type queue struct {
 	o    *post
 	term *Term
 
-	mu         sync.Mutex // guards candidates
+	mu         sync.Mutex // guards the fields below
 	candidates map[string]*candidate
+	preempting bool // Term.servePreemption is running, or has chosen a candidate
 }
 
 // A candidate is a node in a queue.
@@ -34,6 +35,7 @@ type candidate struct {
 	pid      string
 	inc      uint64 // the incarnation under which it stands
 	priority int
+	preempts bool // it has Config.Preempt and a higher priority than the leader
 	guest    bool // it is never in the view
 	heard    time.Time
 	missed   time.Time // since when it is not in the members' view; zero: it is
@@ -55,12 +57,33 @@ func (q *queue) enter(pid string, m message) {
 	}
 	s.inc, s.priority, s.told = m.Inc, m.Priority, -1 // -1: it wants an answer
 	s.heard, s.missed, s.guest = time.Now(), time.Time{}, m.Guest
+	s.preempts = m.Preempt && m.Priority > q.term.e.cfg.Priority
 	q.rank()
-	stands := q.candidates[pid] != nil
+	start := s.preempts && !q.preempting
+	q.preempting = q.preempting || start
 	q.mu.Unlock()
-	if stands && m.Preempt && m.Priority > q.term.e.cfg.Priority {
-		q.term.ask(pid)
+	if start {
+		exit := q.o.host.Session.Enter() // Leave waits for the goroutine, which ends with the term
+		go func() {
+			defer exit()
+			q.term.servePreemption()
+		}()
 	}
+}
+
+// takePreemptor returns the best candidate that wants to preempt the leader. If there is none, the next request to
+// preempt starts [Term.servePreemption] again.
+func (q *queue) takePreemptor() (next candidate, ok bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.prune()
+	for _, s := range q.order() {
+		if s.preempts {
+			return *s, true
+		}
+	}
+	q.preempting = false
+	return candidate{}, false
 }
 
 func (q *queue) remove(pid string) {
