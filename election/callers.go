@@ -150,7 +150,7 @@ func (d *diary) unknown(v visit) bool {
 // callerName returns the name under which this process comes again: its PID if somebody chose that, or else its host.
 func (e *Election) callerName() string {
 	if host, err := os.Hostname(); err == nil && !e.host.Named {
-		return host
+		return strings.ToValidUTF8(host, "?") // the name must be the same after it was stored as JSON
 	}
 	return string(e.node.PID())
 }

@@ -17,6 +17,9 @@ import (
 type Job struct {
 	// Since is when the schedule began, or when its times were changed. It is zero if the job has no schedule.
 	Since time.Time `json:"since,omitzero"`
+	// Schedule identifies the schedule that is in effect: see [Schedule]. It is empty if the job has no schedule, or if
+	// a release before 0.4.0 wrote the record last.
+	Schedule string `json:"schedule,omitempty"`
 	// Next is the next time of the schedule after the last run.
 	Next time.Time `json:"next,omitzero"`
 	// Period is that of the last call of [Election.Once] that did the job.
@@ -38,6 +41,9 @@ type diary struct {
 	Callers []caller `json:"callers,omitempty"` // the one that came first is the first
 	// Was is the job before correct changed it, if no run has begun since.
 	Was *Job `json:"was,omitempty"`
+	// Inherited is the time that was due next when the last follower of the previous schedule stopped. The job runs once
+	// at that time, so that the change to another schedule does not lose a run.
+	Inherited time.Time `json:"inherited,omitzero"`
 
 	changed bool // it is to be stored, even if nothing is due
 	news    bool // the last run was found to be missed or given up
@@ -49,6 +55,17 @@ func (j *Job) last() *Run {
 		return nil
 	}
 	return &j.Runs[len(j.Runs)-1]
+}
+
+// Resumable reports whether the last run has not ended, and would be resumed by the next leader if its process stopped.
+// A manual run is resumed only if it continues a regular one. Otherwise it was a trial, and resuming it would repeat a
+// job that is done.
+func (j *Job) Resumable() bool {
+	last := j.last()
+	if last == nil || !last.Ended.IsZero() || last.spent() {
+		return false
+	}
+	return !last.Manual || slices.ContainsFunc(j.Runs, func(r Run) bool { return !r.Manual && r.First().Equal(last.First()) })
 }
 
 // abandoned returns the last run if it was the last attempt, and no leader has noted yet that the job was given up.
@@ -76,7 +93,8 @@ func (d *diary) correct(now time.Time) (wrong bool) {
 		}
 	}
 	if wrong {
-		d.Was, d.changed, d.Next = cmp.Or(d.Was, &was), true, time.Time{}
+		d.Was, d.changed = cmp.Or(d.Was, &was), true
+		d.Next, d.Inherited = time.Time{}, time.Time{}
 	}
 	return wrong
 }

@@ -3,8 +3,12 @@ package election
 import (
 	"encoding/json"
 	"testing"
+	"time"
 
+	"github.com/natsfabric/natsfabric/internal/follower"
+	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/preempt"
 )
 
 // TestLevelElections holds what candidates and leaders tell each other, and the record that
@@ -27,12 +31,25 @@ func TestLevelElections(t *testing.T) {
 	holds(t, g, "stream-fence", fenceRecord{Election: "boss", PID: "a", Term: 4, Token: token, Nonce: "n1"})
 }
 
+// TestLevel4Elections holds the records of a job's followers and of preemptions, and the schedule in a job's record.
+func TestLevel4Elections(t *testing.T) {
+	g := natstest.OpenGolden(t, "level4/election.txt")
+	at := time.Date(2027, 3, 1, 3, 0, 0, 0, time.UTC)
+	const schedule = "CRON_TZ=Europe/Berlin 0 3 * * *"
+	holds(t, g, "follower", follower.Record{
+		Key: follower.Key("a", "backup"), PID: "a", Inc: 1017, Host: "h1", Job: "backup", Schedule: schedule, Since: at, Changed: true, Stopped: true,
+	})
+	g.Bytes("preemption-key", []byte(lease.KeyEntry("boss", preempt.Key)))
+	holds(t, g, "preemption", preempt.Record{PID: "a", Priority: 10, At: at, ShortTerms: 2, NotBefore: at.Add(20 * time.Second)})
+	g.JSON("job", natstest.Must(json.Marshal(diary{Job: Job{Schedule: schedule, Runs: []Run{}}, Inherited: at}))(t))
+}
+
 // holds checks that record is written and read as at the level.
 func holds[R comparable](t *testing.T, g *natstest.Golden, name string, record R) {
 	t.Helper()
 	data := natstest.Must(json.Marshal(record))(t)
 	var got R
 	if err := json.Unmarshal(g.JSON(name, data), &got); err != nil || got != record {
-		t.Errorf("%s of level 1 is read as %+v, %v, want %+v", name, got, err, record)
+		t.Errorf("%s is read as %+v, %v, want %+v", name, got, err, record)
 	}
 }

@@ -90,9 +90,12 @@ func (e *Election) done(ctx context.Context, called time.Time, period time.Durat
 	if err != nil || d.last() == nil {
 		return Run{}, false
 	}
-	_, due, err := periodicAt(called, period)(&d, now)
+	run, due, err := periodicAt(called, period)(&d, now)
+	if due {
+		run = *d.last()
+	}
 	v := e.visit(call{came: called}, now)
-	return *d.last(), !due && err == nil && !d.changed && !d.unknown(v) && !d.rival(v, now)
+	return run, !due && err == nil && !d.changed && !d.unknown(v) && !d.rival(v, now)
 }
 
 // lookFor is how long Done waits for the end of a run. Other candidates take over sooner from a leader that has died, so

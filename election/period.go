@@ -37,10 +37,15 @@ func (d *diary) periodic(now, called time.Time, period time.Duration) (run Run, 
 		return *last, false, nil
 	case last.spent():
 		return *last, false, last.givenUp()
+	case !d.Resumable(): // a trial, which does not count
+		if regular := d.regular(); !regular.Began.IsZero() {
+			return regular, false, nil
+		}
+		return *last, false, nil
 	default:
 		run = last.again(now)
 	}
-	d.Period, d.Since, d.Next = period, time.Time{}, time.Time{}
+	d.Period, d.Schedule, d.Since, d.Next = period, "", time.Time{}, time.Time{}
 	return run, true, nil
 }
 

@@ -242,7 +242,7 @@ func reportOf(r Run) lease.JobReport {
 // before the term is given up. Otherwise the next leader begins the job anew. If the error wraps [ErrNotBegun], the next
 // leader does so, too.
 func (t *Term) End(ctx context.Context, run Run, result error) (Run, error) {
-	return t.update(ctx, run, func(d *diary, run *Run, now time.Time) {
+	run, err := t.update(ctx, run, func(d *diary, run *Run, now time.Time) {
 		if result != nil {
 			text := cmp.Or(result.Error(), "an error without a text")
 			run.Failure = strings.ToValidUTF8(text[:min(len(text), maxText)], "?")
@@ -256,6 +256,10 @@ func (t *Term) End(ctx context.Context, run Run, result error) (Run, error) {
 			run.Ended = now
 		}
 	})
+	if err == nil && result == nil { // in this order, because a crash in between must not repeat finished steps
+		t.deleteProgress(ctx, run)
+	}
+	return run, err
 }
 
 // Interrupt stores that the job of run was stopped in the middle, because this process was told to end. The next

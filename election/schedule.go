@@ -19,6 +19,11 @@ import (
 // The given time is in UTC on every host. So a schedule that has no time zone of its own, such as
 // that of "0 3 * * *", is in UTC, too. With most cron libraries, you choose another one like this:
 // "CRON_TZ=Europe/Berlin 0 3 * * *".
+//
+// Processes compare their schedules, so that only one applies to a job. If a Schedule has a String method,
+// they compare its result, which should have up to 256 bytes, and package status shows it. Otherwise they compare
+// a checksum of the results of Next for some hundred times in 2024. So a schedule that adds random jitter
+// needs a String method.
 type Schedule interface {
 	Next(time.Time) time.Time
 }
@@ -31,10 +36,13 @@ type Schedule interface {
 // them. If they pass while there is no process, the same holds for those within the last Config.MaxLate. Earlier ones
 // are missed, and a run says so.
 //
-// The schedule begins when Each is first called. If a process comes with another schedule, that one counts from then
-// on. The schedule follows the server's clock, so the clocks of
-// the processes do not matter. If it is set back by more than a day, the schedule goes on from there.
-// Give all processes the same schedule, in the same time zone.
+// The schedule begins when Each is first called, and follows the server's clock, so the clocks of the processes do
+// not matter. If that clock is set back by more than a day, the schedule continues from there.
+//
+// Give all processes the same schedule, in the same time zone. If they differ, the schedule of the process that
+// called Each last applies from then on. The other processes stand by: they resume interrupted runs, and one of their
+// schedules takes effect when the last process with the applied schedule has gone. Package status
+// reports a disagreement that lasts. Releases before 0.4.0 do not stand by.
 //
 // f gets the time for which the job is due. It ends as in [Election.Once]. An error of f is stored and logged, and Each
 // goes on. After an error that wraps [ErrNotBegun], this process leaves the job to others for a minute.
@@ -48,7 +56,9 @@ func (e *Election) Each(ctx context.Context, s Schedule, f func(ctx context.Cont
 		return e.explain(err)
 	}
 	defer stop()
-	p := plan{Schedule: s, first: true, since: time.Now()}
+	p := plan{Schedule: s, id: scheduleID(s), first: true, since: time.Now()}
+	p.followed = e.followedCheck(ctx, p.id)
+	defer e.announceFollower(ctx, p.id)()
 	for led := false; ; { // this node has led, so its permissions were right
 		p.late = max(e.cfg.MaxLate, time.Since(p.since))
 		next, err := e.follow(ctx, &p, f, &led)
@@ -128,11 +138,17 @@ const (
 	lookAgain = 10 * time.Minute
 	// leaveToOthers is how long a process that could not begin the job does not try again.
 	leaveToOthers = time.Minute
+	// standbyInterval is how often a process with another schedule checks whether the one in effect still has a follower.
+	standbyInterval = 30 * time.Second
 )
 
 // A plan is a schedule as one process follows it.
 type plan struct {
 	Schedule
+	id string // identifies the schedule; empty for BeginNext, which does not compare schedules
+	// followed reports whether a running process follows the schedule with this ID. It reads the bucket.
+	followed func(id string) bool
+
 	first bool          // the process has just come, and may have another schedule than those before it
 	late  time.Duration // how long after its time a job may begin
 	since time.Time     // when the process came, on its own clock
@@ -177,24 +193,73 @@ func (e *Election) idle(ctx context.Context, p plan) (time.Duration, error) {
 // Wait returns how long to wait before the next call of BeginNext, if nothing was due.
 func (r Run) Wait() time.Duration { return r.wait }
 
-// scheduled decides whether a job is due at now, and notes what was missed. It does no I/O.
+// selectSchedule decides whose schedule is in effect, and reports whether it is that of p. A process that has just
+// started brings its schedule into effect, because that is how a schedule is changed. Any other process does so only
+// if the schedule in effect has no follower left.
+func (d *diary) selectSchedule(now time.Time, p plan) (own bool) {
+	switch {
+	case p.id == "" || p.id == d.Schedule:
+		return true
+	case d.Schedule == "": // a new job, or a record of an older release: scheduled compares Next instead
+		d.changed = d.changed || p.first
+	case p.first:
+		d.Inherited, d.changed = time.Time{}, true
+		if next, err := d.next(p); err != nil || !next.Equal(d.Next) {
+			d.Since = now
+		}
+	case p.followed(d.Schedule):
+		return false
+	default:
+		// The process may have woken up for a time of its own schedule, which has then just passed.
+		d.Since, d.Inherited, d.changed = newest(d.Since, now.Add(-standbyInterval)), time.Time{}, true
+		if next, err := d.next(p); !d.Next.IsZero() && (err != nil || d.Next.Before(next)) {
+			d.Inherited = d.Next
+		} else {
+			d.Next = next
+		}
+	}
+	d.Schedule = p.id
+	return true
+}
+
+// standBy is scheduled for a process whose schedule is not in effect. It starts only a run that AskRun asks for. It
+// checks again just after the next time, so that it is a candidate while the job runs.
+func (d *diary) standBy(now time.Time, p plan, lastBegan time.Time) (run Run, due bool) {
+	if d.Next.After(now) && p.asked != nil && p.asked.Equal(lastBegan) {
+		return d.manual(now), true
+	}
+	if d.Next.After(now) {
+		return Run{wait: min(d.Next.Sub(now)+time.Second, standbyInterval)}, false
+	}
+	return Run{wait: min(now.Sub(d.Next)+time.Second, standbyInterval)}, false
+}
+
+// scheduled decides whether a job is due at now, and notes what was missed. Only p.followed does I/O.
 func (d *diary) scheduled(now time.Time, p plan) (run Run, due bool, err error) {
 	if d.Since.IsZero() {
 		d.Since, d.changed = now, true
 	}
+	own := d.selectSchedule(now, p)
 	intime := now.Add(-p.late) // what was due before is missed
 	free := time.Time{}        // when the last run has ended
 	var began time.Time        // when it began
 	if last := d.last(); last != nil {
 		free, began = last.Ended, last.Began
-		if last.Ended.IsZero() && !last.spent() {
+		if d.Resumable() {
 			seen := newest(last.Due, last.Began, last.Interrupted)
 			if next := p.Next(seen.UTC()); !seen.Before(intime) || next.IsZero() || next.After(now) {
-				d.Next = p.Next(now.UTC())
-				return last.again(now), true, nil
+				run = last.again(now)
+				if own {
+					d.Next = p.Next(newest(d.Since, run.covers()).UTC())
+				}
+				return run, true, nil
 			}
 			last.Ended, last.Failure, d.changed, d.news = now, "its process ended in the middle, and none came in time to go on", true, true
 		}
+	}
+	if !own {
+		run, due = d.standBy(now, p, began)
+		return run, due, nil
 	}
 	next, err := d.next(p)
 	if p.first && err == nil && !next.Equal(d.Next) {
@@ -228,12 +293,26 @@ func (d *diary) scheduled(now time.Time, p plan) (run Run, due bool, err error) 
 	return Run{Began: now, Due: next, Attempt: 1}, true, nil
 }
 
-// next returns the first time of the schedule that no run stands for. A run stands for all times before it began.
-func (d *diary) next(s Schedule) (time.Time, error) {
-	after := d.Since
-	if last := d.last(); last != nil {
-		after = newest(after, last.Due, last.Began)
+// covers returns the time up to which r counts for all times of the schedule. That is when its first attempt began: a
+// resumed run skips the finished steps, so it cannot count for a time that has passed since. A manual run counts from
+// its own start, because it may continue a job that failed days ago.
+func (r Run) covers() time.Time {
+	if r.Manual {
+		return newest(r.Due, r.Began)
 	}
+	return newest(r.Due, r.First())
+}
+
+// next returns the first time of the schedule that no run covers.
+func (d *diary) next(s Schedule) (time.Time, error) {
+	var covered time.Time
+	if last := d.last(); last != nil {
+		covered = last.covers()
+	}
+	if d.Inherited.After(covered) {
+		return d.Inherited, nil
+	}
+	after := newest(d.Since, covered)
 	next := s.Next(after.UTC())
 	switch {
 	case next.IsZero():

@@ -131,6 +131,9 @@ type asked struct {
 	calls *int
 }
 
+// String keeps Each from calling Next for a checksum.
+func (asked) String() string { return "asked" }
+
 func (a asked) Next(t time.Time) time.Time {
 	if *a.calls++; *a.calls == 2 {
 		a.ask()
@@ -254,6 +257,9 @@ type ending struct {
 	every
 	end func()
 }
+
+// String keeps Each from calling Next for a checksum.
+func (ending) String() string { return "ending" }
 
 func (s ending) Next(t time.Time) time.Time {
 	s.end()

@@ -9,6 +9,8 @@ import (
 	"runtime/debug"
 	"slices"
 	"time"
+
+	"github.com/natsfabric/natsfabric/internal/lease"
 )
 
 // keySteps is the key, among the values of an election, of the progress of its job.
@@ -160,6 +162,29 @@ func (t *Term) advance(ctx context.Context, change func(*progress)) error {
 	}
 	return err
 }
+
+// deleteProgress removes the step results and checkpoints after run has succeeded, including those that an earlier failed
+// job left behind. Nothing needs them any more, they may hold secrets, and every observer can read them.
+func (t *Term) deleteProgress(ctx context.Context, run Run) {
+	ctx, cancel := context.WithTimeout(ctx, concludeFor)
+	defer cancel()
+	if t.walk == nil || t.walk.empty() {
+		var stored progress
+		value, err := t.e.host.Session.Entry(ctx, lease.KeyEntry(t.e.cfg.Name, keySteps))
+		if err == nil && (json.Unmarshal(value, &stored) != nil || stored.empty()) {
+			return
+		}
+	}
+	value, err := json.Marshal(progress{Job: run.First()})
+	if err == nil {
+		err = t.Put(ctx, keySteps, value)
+	}
+	if err != nil {
+		t.e.cfg.Logger.Warn("cannot delete the job's checkpoints; the next successful run will", "election", t.e.cfg.Name, "err", err)
+	}
+}
+
+func (p *progress) empty() bool { return len(p.Steps) == 0 && len(p.Notes) == 0 }
 
 // tellSkipped logs the finished steps that a run has not asked for, although it has succeeded.
 func (t *Term) tellSkipped() {

@@ -1,0 +1,174 @@
+package election
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"os"
+	"slices"
+	"sync"
+	"time"
+	"unicode/utf8"
+
+	"github.com/natsfabric/natsfabric/internal/follower"
+	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/pause"
+)
+
+const (
+	// followerTimeout limits one attempt to store or read follower records.
+	followerTimeout = 2 * time.Second
+	// followerRetryDelay is the delay after a follower record could not be stored.
+	followerRetryDelay = 5 * time.Second
+)
+
+// scheduleID returns the text by which processes compare their schedules: see [Schedule].
+func scheduleID(s Schedule) string {
+	if named, ok := s.(fmt.Stringer); ok {
+		text := named.String()
+		if text != "" && len(text) <= maxText && utf8.ValidString(text) {
+			return text
+		}
+	}
+	// The samples lie in a past year, so that hosts with different versions of the time zone database agree. The step
+	// shares no factor with an hour or a day, so the samples cover all times of the day and all days of the week.
+	sum := sha256.New()
+	const step = 22*time.Hour + 7*time.Minute + time.Second
+	for at := time.Date(2024, 1, 1, 0, 0, 0, 0, time.UTC); at.Year() == 2024; at = at.Add(step) {
+		fmt.Fprintln(sum, s.Next(at).Unix())
+	}
+	return fmt.Sprintf("checksum %x", sum.Sum(nil)[:4])
+}
+
+// A followerWriter keeps this process's follower record of one job up to date. One goroutine at a time uses it.
+type followerWriter struct {
+	e      *Election
+	record follower.Record // Inc is that of the last successful write
+}
+
+// announceFollower stores that this process follows the schedule id, until stop is called. The first write comes before
+// the return, so that other followers already see this one when it makes its schedule the job's. If a write fails, the
+// job runs all the same, and the write is retried in the background.
+func (e *Election) announceFollower(ctx context.Context, id string) (stop func()) {
+	if !e.host.Session.Candidate() {
+		return func() {}
+	}
+	pid := e.host.Session.PID()
+	w := &followerWriter{e, follower.Record{Key: follower.Key(pid, e.cfg.Name), PID: pid, Job: e.cfg.Name, Schedule: id}}
+	w.record.Host, _ = os.Hostname() // empty if it is unknown
+	stored := w.refresh(ctx)
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() { w.run(ctx, stored) })
+	return func() {
+		cancel()
+		wg.Wait()
+		if e.host.Session.Leaving().Err() == nil && e.host.Control.IsConnected() { // otherwise the lease tells that it has gone
+			w.record.Stopped = true
+			w.refresh(context.WithoutCancel(ctx))
+		}
+	}
+}
+
+// run rewrites the record before it expires, and at once when the node has a new incarnation. stored says whether the
+// last write succeeded.
+func (w *followerWriter) run(ctx context.Context, stored bool) {
+	for {
+		if stored {
+			wait, cancel := context.WithTimeout(ctx, follower.RefreshInterval)
+			w.awaitNewIncarnation(wait)
+			cancel()
+		} else {
+			_ = pause.For(ctx, followerRetryDelay)
+		}
+		if ctx.Err() != nil {
+			return
+		}
+		stored = w.refresh(ctx)
+	}
+}
+
+// awaitNewIncarnation returns when the node has an incarnation that the stored record does not name, or when ctx is done.
+func (w *followerWriter) awaitNewIncarnation(ctx context.Context) {
+	for ctx.Err() == nil {
+		state, changed := w.e.host.Session.State()
+		if inc := incarnation(state); inc != 0 && inc != w.record.Inc {
+			return
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// refresh tries once to store the record, and reports whether it succeeded.
+func (w *followerWriter) refresh(ctx context.Context) bool {
+	err := w.write(ctx)
+	if err != nil {
+		w.e.cfg.Logger.Debug("cannot store that this process follows the schedule", "election", w.record.Job, "pid", w.record.PID, "err", err)
+	}
+	return err == nil
+}
+
+func (w *followerWriter) write(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, followerTimeout)
+	defer cancel()
+	bucket := w.e.host.Session.Bucket()
+	hold, err := w.e.host.Session.Held(ctx)
+	if err != nil {
+		return err
+	}
+	previous, err := bucket.Get(ctx, w.record.Key)
+	if err != nil {
+		return err
+	}
+	if w.record.Since.IsZero() {
+		old, ok := follower.Parse(previous)
+		w.record.Changed = ok && old.Schedule != w.record.Schedule
+		if w.record.Since, err = bucket.Clock(ctx); err != nil {
+			return err
+		}
+	}
+	record := w.record
+	record.Inc = hold.Incarnation
+	value, err := json.Marshal(record)
+	if err != nil {
+		return err
+	}
+	if _, err := bucket.Put(ctx, kv.Write{Key: record.Key, Value: value, GuardRev: previous.Rev, TTL: follower.TTL}); err != nil {
+		return err
+	}
+	w.record = record
+	return nil
+}
+
+// activeFollowers reads the processes that follow the job's schedule now.
+func (e *Election) activeFollowers(ctx context.Context) ([]follower.Follower, error) {
+	bucket := e.host.Session.Bucket()
+	now, err := bucket.Clock(ctx)
+	if err != nil {
+		return nil, err
+	}
+	all, err := follower.List(ctx, bucket, e.cfg.Name, now)
+	return slices.DeleteFunc(all, func(f follower.Follower) bool { return !f.Active() }), err
+}
+
+// followedCheck returns the function for plan.followed of a process whose schedule is own. If the followers cannot be
+// read, the function reports true: a delayed takeover does less harm than a job that runs on two schedules.
+func (e *Election) followedCheck(ctx context.Context, own string) func(id string) bool {
+	logged := ""
+	return func(id string) bool {
+		ctx, cancel := context.WithTimeout(ctx, followerTimeout)
+		defer cancel()
+		active, err := e.activeFollowers(ctx)
+		followed := err != nil || slices.ContainsFunc(active, func(f follower.Follower) bool { return f.Schedule == id })
+		if followed && logged != id {
+			logged = id
+			e.cfg.Logger.Warn("standing by, because a process that started later follows another schedule; give all hosts the same one",
+				"election", e.cfg.Name, "pid", e.node.PID(), "schedule", own, "in_effect", id)
+		}
+		return followed
+	}
+}

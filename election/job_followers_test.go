@@ -1,0 +1,65 @@
+package election_test
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// atMinute is a schedule: every five minutes, with this offset in minutes.
+type atMinute int
+
+func (m atMinute) Next(t time.Time) time.Time {
+	offset := time.Duration(m) * time.Minute
+	return every(5 * time.Minute).Next(t.Add(-offset)).Add(offset)
+}
+
+// Hosts follow one job with different schedules. The schedule of the host that started last applies while that host is there.
+func TestOneScheduleApplies(t *testing.T) {
+	type host struct {
+		schedule atMinute
+		from, to time.Duration // in seconds after midnight
+	}
+	for name, tt := range map[string]struct {
+		hosts []host
+		want  []time.Duration // the due times, in minutes
+	}{
+		"a host missed the deployment":    {[]host{{1, 0, 900}, {3, 30, 900}}, []time.Duration{3, 8, 13}},
+		"a rolling change":                {[]host{{1, 0, 100}, {1, 5, 400}, {3, 101, 900}, {3, 401, 900}}, []time.Duration{1, 3, 8, 13}},
+		"the odd host is stopped":         {[]host{{1, 0, 900}, {3, 30, 200}}, []time.Duration{3, 6, 11}},
+		"it stops before anybody notices": {[]host{{1, 0, 400}, {3, 30, 40}}, []time.Duration{1, 6}},
+		"it stops just before its run":    {[]host{{1, 0, 900}, {3, 30, 400}}, []time.Duration{3, 8, 11}},
+	} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			midnight := time.Now()
+			dues := make(chan time.Duration, 100) // more than the test can fill
+			var ended []<-chan error
+			for i, h := range tt.hosts {
+				e := jobOf(t, s, string(rune('a'+i)), election.Config{})
+				ctx := within(t, h.to*time.Second)
+				ended = append(ended, natstest.Go(func() error {
+					time.Sleep(h.from * time.Second)
+					return e.Each(ctx, h.schedule, func(_ context.Context, _ *election.Term, due time.Time) error {
+						dues <- due.Sub(midnight).Round(time.Minute) / time.Minute
+						return nil
+					})
+				}))
+			}
+			for _, host := range ended {
+				<-host
+			}
+			close(dues)
+			var got []time.Duration
+			for due := range dues {
+				got = append(got, due)
+			}
+			if !slices.Equal(got, tt.want) {
+				t.Errorf("the job ran for the minutes %d, want %d", got, tt.want)
+			}
+		})
+	}
+}
