@@ -185,6 +185,8 @@ type Election struct {
 	Lost fabric.PID `json:"lost,omitempty"`
 	// Ended is since when nobody leads, on the server's clock, if that is known.
 	Ended time.Time `json:"ended,omitzero"`
+	// PreemptionLoop is set while a preferred candidate keeps taking over and failing.
+	PreemptionLoop *PreemptionLoop `json:"preemption_loop,omitempty"`
 }
 
 // Idle reports whether nobody leads because a job is not due.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"iter"
 	"regexp"
 	"slices"
 	"strings"
@@ -42,6 +43,20 @@ type Job struct {
 	LastTook time.Duration `json:"last_took,omitempty"`
 	// Rivals are the commands of other jobs that have the same name by mistake. They are not done.
 	Rivals []string `json:"rivals,omitempty"`
+
+	// Schedule is the schedule in effect, such as "0 3 * * *", and TimeZone is the zone in which it is read. For a schedule
+	// of a Go program, see [election.Schedule]. Both are empty for a job without a schedule, and if a release before 0.4.0
+	// ran it last. Do not trust them as markup.
+	Schedule string `json:"schedule,omitempty"`
+	TimeZone string `json:"time_zone,omitempty"`
+	// Hosts are the processes that follow the schedule, in the order of their PIDs. Those of releases before 0.4.0 are missing.
+	Hosts []JobHost `json:"hosts,omitempty"`
+	// NoHost is set if the job has a schedule that no process follows.
+	NoHost bool `json:"no_host,omitempty"`
+	// ScheduleConflict is set if the hosts have different schedules, and no deployment seems to be in progress.
+	ScheduleConflict bool `json:"schedule_conflict,omitempty"`
+
+	resumable bool // see [election.Job.Resumable]
 }
 
 // A Result says how a run of a [Job] went.
@@ -104,23 +119,37 @@ func (r *reader) readJobs(ctx context.Context, s *snapshot) error {
 	return nil
 }
 
+// storedJobs yields the record of each job under its name.
+func (s *snapshot) storedJobs() iter.Seq2[string, *election.Job] {
+	return func(yield func(string, *election.Job) bool) {
+		for _, e := range s.jobs {
+			var stored election.Job
+			value, err := lease.ValueOf(e)
+			if err != nil || json.Unmarshal(value, &stored) != nil || len(stored.Runs) == 0 && stored.Next.IsZero() {
+				continue
+			}
+			if !yield(strings.Split(e.Key, ".")[1], &stored) {
+				return
+			}
+		}
+	}
+}
+
 // addJobs adds the jobs. It needs the elections.
 func (s *snapshot) addJobs(f *Fabric) {
 	if s.past { // the runs are those of today
 		return
 	}
-	for _, e := range s.jobs {
-		var stored election.Job
-		name := strings.Split(e.Key, ".")[1]
-		value, err := lease.ValueOf(e)
-		if err == nil {
-			err = json.Unmarshal(value, &stored)
-		}
+	for name, stored := range s.storedJobs() {
 		i := slices.IndexFunc(f.Elections, func(e Election) bool { return e.Name == name })
-		if err != nil || i < 0 || len(stored.Runs) == 0 && stored.Next.IsZero() {
+		if i < 0 {
 			continue
 		}
-		f.Jobs = append(f.Jobs, jobOf(name, &stored, f.Elections[i].PID, f.Time))
+		j := jobOf(name, stored, f.Elections[i].PID, f.Time)
+		if !stored.Since.IsZero() {
+			j.setHosts(stored.Schedule, s.followers.byJob[name], s.followers.complete, f.Time)
+		}
+		f.Jobs = append(f.Jobs, j)
 	}
 	slices.SortFunc(f.Jobs, func(a, b Job) int { return strings.Compare(a.Name, b.Name) })
 }
@@ -135,6 +164,7 @@ func jobOf(name string, stored *election.Job, leader fabric.PID, now time.Time) 
 		Name: name, Result: Result(last.Result()), Failure: last.Failure, Command: last.Command,
 		PID: last.PID, Host: last.Host, By: cmp.Or(last.By, last.Host), Began: last.Began, Ended: newest(last.Ended, last.Interrupted),
 		Attempt: last.Attempt, Due: last.Due, Next: stored.Next, Success: stored.Success, Rivals: stored.Rivals,
+		resumable: stored.Resumable(),
 	}
 	if j.Ended.IsZero() && j.Failure == "" && leader == last.PID {
 		j.Result = Running
@@ -221,11 +251,12 @@ func (f *Fabric) judgeJobs() {
 			continue
 		}
 		f.judgeRun(j)
+		f.judgeHosts(j)
 		p, look := Problem{Severity: Warning, Election: j.Name}, f.command("cron %s", j.Name)
 		if j.Overdue && j.Result == Running {
 			p.Fix = "if it hangs, end it: " + f.command("resign %s", j.Name)
 			f.add(CodeJobOverrunning, p, look, "%s has been running%s for %s, and is due again", j.Name, on(j.By), ago(f.Time.Sub(j.Began)))
-		} else if j.Overdue && j.Result != Crashed && j.Result != Interrupted {
+		} else if j.Overdue && !j.resumable {
 			p.Fix = "see whether its hosts are up and still call it; if the job is gone for good, see --forget in fabric-node repair --help"
 			if j.Result == NotRunYet {
 				f.add(CodeJobOverdue, p, look, "%s is overdue: its first run was due %s ago", j.Name, ago(f.Time.Sub(j.Next)))
@@ -263,7 +294,7 @@ func (f *Fabric) judgeRun(j *Job) {
 		f.add(CodeJobMissed, p, look, "%s was missed %s ago: no process was there in time", j.Name, since(j.Due))
 	case j.Result == Interrupted && j.Failure != "":
 		f.add(CodeJobNotStarted, p, look, "%s could not be begun%s %s ago, and nobody else has done it", j.Name, on(j.By), since(j.Ended))
-	case (j.Result == Interrupted || j.Result == Crashed) && f.Time.Sub(newest(j.Began, j.Ended)) > jobPatience:
+	case j.resumable && j.Result != Running && f.Time.Sub(newest(j.Began, j.Ended)) > jobPatience:
 		f.add(CodeJobInterrupted, p, look, "%s was broken off%s, and nobody goes on with it", j.Name, on(j.By))
 	}
 }

@@ -55,6 +55,7 @@ func TestJobs(t *testing.T) {
 			"nobody goes on", election.Job{Runs: run(func(r *election.Run) { r.Interrupted = at(2, 4) })}, "", at(2, 9),
 			Interrupted, "x was broken off on ams, and nobody goes on with it",
 		},
+		{"a trial was stopped", election.Job{Runs: run(func(r *election.Run) { r.Interrupted, r.Manual = at(2, 4), true })}, "", at(2, 9), Interrupted, ""},
 		{
 			"no program", election.Job{Runs: run(func(r *election.Run) { r.Interrupted, r.Failure = at(2, 3), "not found" })}, "", at(2, 4),
 			Interrupted, "x could not be begun on ams 1h ago, and nobody else has done it",
@@ -224,7 +225,7 @@ func TestNewJobIsListed(t *testing.T) {
 		ctx := natstest.Within(t, 10*time.Second)
 		_ = e.Each(ctx, hourly{}, func(context.Context, *election.Term, time.Time) error { return nil })
 		natstest.Check(t, node.Leave(t.Context()))
-		for _, want := range []string{"", "x is overdue: its first run was due 1h ago"} {
+		for _, want := range []string{"no host follows the schedule of x, so it will not run", "x is overdue: its first run was due 1h ago"} {
 			f := natstest.Must(Read(t.Context(), Config{Cluster: "c", Conn: s.Connect()}))(t)
 			got := ""
 			for _, p := range f.Problems {

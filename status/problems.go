@@ -39,6 +39,7 @@ func (f *Fabric) judge() {
 		f.judgeMember(&f.Members[i])
 	}
 	f.judgeJobs()
+	f.judgePreemptionLoops()
 	f.judgeStreams(f.Streams)
 	for _, m := range f.Mail {
 		f.judgeMail(m)

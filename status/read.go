@@ -117,7 +117,10 @@ func (r *reader) records(ctx context.Context, s *snapshot, rosters func(context.
 		}
 		return err
 	}
-	return cmp.Or(r.lives(ctx, s), r.readJobs(ctx, s))
+	if err := cmp.Or(r.lives(ctx, s), r.readJobs(ctx, s)); err != nil {
+		return err
+	}
+	return cmp.Or(r.readFollowers(ctx, s), r.readPreemptions(ctx, s))
 }
 
 // clock reads the server's clock, and when the bucket took its last write.

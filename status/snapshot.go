@@ -19,14 +19,16 @@ import (
 
 // A snapshot is what was read of the bucket. Its parts are from one moment, or nearly so.
 type snapshot struct {
-	now       time.Time // by the server's clock
-	written   time.Time // when the bucket took its last write
-	open      kv.Entry
-	views     []kv.Entry
-	elections []kv.Entry
-	jobs      []kv.Entry // the runs of the elections that are jobs
-	reports   []kv.Entry // what the members of the groups of package consume say
-	keeper    kv.Entry   // the claim of the members' coordinator
+	now         time.Time // by the server's clock
+	written     time.Time // when the bucket took its last write
+	open        kv.Entry
+	views       []kv.Entry
+	elections   []kv.Entry
+	jobs        []kv.Entry // the runs of the elections that are jobs
+	reports     []kv.Entry // what the members of the groups of package consume say
+	followers   jobFollowers
+	preemptions []kv.Entry // the records of package preempt
+	keeper      kv.Entry   // the claim of the members' coordinator
 	// claims and sessions are those of the PIDs that matter; if sift is set, of all PIDs.
 	claims, sessions map[string]kv.Entry
 	led              map[string]bool // the claims of coordinators of groups that a member holds, by key
@@ -193,6 +195,7 @@ func (s *snapshot) fabric(cfg Config) *Fabric {
 	s.gone(f)
 	s.leaders(f)
 	s.addJobs(f)
+	s.addPreemptionLoops(f)
 	s.divisions(f)
 	f.Limits, f.Streams = limitsOf(f), f.streamsOf(s.reports)
 	return f

@@ -1,0 +1,65 @@
+package status
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/preempt"
+	"github.com/natsfabric/natsfabric/internal/token"
+)
+
+// A PreemptionLoop describes a candidate with election.Config.Preempt that repeatedly takes over an [Election] and then
+// stops leading within a minute, usually because its program fails at startup.
+type PreemptionLoop struct {
+	PID        fabric.PID `json:"pid"`                 // the candidate that took over last
+	ShortTerms int        `json:"short_terms"`         // how often in a row that has happened
+	NotBefore  time.Time  `json:"not_before,omitzero"` // the next preemption is delayed until then
+}
+
+// minShortTerms is the number of short terms that make a loop. One may be a restart during a deployment.
+const minShortTerms = 2
+
+// readPreemptions reads the records of the last preemptions, if an election has had enough terms for a loop: each short
+// term is followed by one of another leader.
+func (r *reader) readPreemptions(ctx context.Context, s *snapshot) (err error) {
+	if slices.ContainsFunc(s.votes, func(v vote) bool { return v.claim.Job == nil && v.claim.Term > 2*minShortTerms }) {
+		s.preemptions, err = r.bucket.List(ctx, lease.KeyEntry("*", preempt.Key))
+	}
+	return err
+}
+
+// addPreemptionLoops marks the elections of f that are in a loop. A loop is over when the preferred candidate leads, or
+// has let its next chance to preempt pass.
+func (s *snapshot) addPreemptionLoops(f *Fabric) {
+	for _, entry := range s.preemptions {
+		var record preempt.Record
+		value, err := lease.ValueOf(entry)
+		if err != nil || json.Unmarshal(value, &record) != nil || record.ShortTerms < minShortTerms || token.CheckPID(record.PID) != nil {
+			continue
+		}
+		name := strings.Split(entry.Key, ".")[1]
+		i := slices.IndexFunc(f.Elections, func(e Election) bool { return e.Name == name })
+		if i < 0 || f.Elections[i].PID != "" && f.Elections[i].Priority >= record.Priority {
+			continue
+		}
+		if f.Time.Sub(newest(record.At, record.NotBefore)) < preempt.ShortTerm {
+			f.Elections[i].PreemptionLoop = &PreemptionLoop{fabric.PID(record.PID), record.ShortTerms, record.NotBefore.UTC()}
+		}
+	}
+}
+
+func (f *Fabric) judgePreemptionLoops() {
+	for _, e := range f.Elections {
+		if loop := e.PreemptionLoop; loop != nil && token.Check("election", e.Name) == nil {
+			p := Problem{Severity: Warning, Election: e.Name}
+			p.Fix = "fix its program, then hand over without waiting: " + f.command("transfer %s", e.Name)
+			f.add(CodePreemptionLoop, p, f.command("history %s", e.Name),
+				"%s took over %s %d times and stopped leading within a minute each time; its next takeover is delayed", loop.PID, e.Name, loop.ShortTerms)
+		}
+	}
+}
