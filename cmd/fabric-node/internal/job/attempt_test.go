@@ -1,10 +1,15 @@
 package job
 
 import (
+	"os"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/spf13/pflag"
+
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 	"github.com/natsfabric/natsfabric/election"
 )
 
@@ -18,5 +23,13 @@ func TestLeaseOfAJob(t *testing.T) {
 		if w.asJob(tt.period); w.a.Opts.TTL != tt.want {
 			t.Errorf("period %v, --ttl %v: the lease is %v, want %v", tt.period, tt.given, w.a.Opts.TTL, tt.want)
 		}
+	}
+}
+
+func TestLabelMustBeUTF8(t *testing.T) {
+	w := &wrapper{a: &cli.App{}, flags: flags{label: "caf\xe9"}, name: "x", argv: []string{os.Args[0]}}
+	w.asJob(time.Hour)
+	if err := w.check(pflag.NewFlagSet("lead", pflag.ContinueOnError)); exit.Code(err) != exit.Usage || !strings.Contains(err.Error(), "UTF-8") {
+		t.Errorf("check = %v, want exit code 2 because of the label", err)
 	}
 }

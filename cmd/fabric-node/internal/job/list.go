@@ -125,6 +125,12 @@ func tellJob(a *cli.App, j *status.Job, problems []status.Problem) {
 	if j.Command != "" {
 		a.Note("command: %s", j.Command)
 	}
+	if j.Schedule != "" {
+		a.Note("schedule: %s", strings.TrimSpace(j.Schedule+" "+j.TimeZone))
+	}
+	for _, h := range j.Hosts {
+		a.Note("host: %s on %s, with the schedule %s", h.PID, h.Host, strings.TrimSpace(h.Schedule+" "+h.TimeZone))
+	}
 	if !j.Next.IsZero() {
 		a.Note("next run: %s", stamp(j.Next, time.DateTime+" MST"))
 	}

@@ -20,6 +20,9 @@ const (
 	noteEvery = 50 * time.Millisecond
 	// maxNote is the size of the largest note that is stored.
 	maxNote = 16 << 10
+	// emptyNoteDelay is how long the file must stay empty before that clears the checkpoint. A shell truncates a file
+	// before it writes to it.
+	emptyNoteDelay = time.Second
 )
 
 // openNote makes the file of FABRIC_NOTE, with the last note of the job that term continues. Until stop is called, it
@@ -36,12 +39,19 @@ func openNote(term *election.Term, log *slog.Logger) (path string, stop func(), 
 	} else if err != nil {
 		return "", nil, fmt.Errorf("write the job's note: %w; set TMPDIR", err)
 	}
-	store := func() {
-		now := readNote(path)
-		if len(now) == 0 || bytes.Equal(now, note) { // a shell empties the file before it writes
+	lastFilled := time.Now()
+	store := func(exited bool) {
+		content := readNote(path)
+		if len(content) > 0 {
+			lastFilled = time.Now()
+		} else if content == nil || !exited && time.Since(lastFilled) < emptyNoteDelay {
 			return
 		}
-		if note = now; len(note) > maxNote {
+		if bytes.Equal(content, note) {
+			return
+		}
+		note = content
+		if len(note) > maxNote {
 			log.Error("the note is not stored: keep FABRIC_NOTE below 16 KiB")
 		} else if err := term.Note(ctx, note); err != nil {
 			log.Warn("the note is not stored: the next attempt gets the one before", "err", err)
@@ -51,10 +61,10 @@ func openNote(term *election.Term, log *slog.Logger) (path string, stop func(), 
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for pause.For(ticking, noteEvery) == nil {
-			store()
+			store(false)
 		}
 	})
-	return path, func() { cancel(); wg.Wait(); store(); os.Remove(path) }, nil
+	return path, func() { cancel(); wg.Wait(); store(true); os.Remove(path) }, nil
 }
 
 // writeTemp returns the path of a new file with data, which only this user can read.

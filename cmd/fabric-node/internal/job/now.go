@@ -9,7 +9,9 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/spf13/pflag"
 
@@ -111,6 +113,10 @@ func linePath(a *cli.App, name string) (string, error) {
 func (w *wrapper) remember() {
 	path, err := linePath(w.a, w.name)
 	dir, dirErr := os.Getwd()
+	if !utf8.ValidString(dir + strings.Join(w.argv, " ")) { // JSON would store a different command
+		_ = os.Remove(path)
+		return
+	}
 	data, _ := json.Marshal(line{dir, w.label, w.argv})
 	if err = cmp.Or(err, dirErr); err == nil {
 		if old, _ := os.ReadFile(path); slices.Equal(old, data) {

@@ -9,11 +9,11 @@ import (
 	"github.com/netresearch/go-cron"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
-	"github.com/natsfabric/natsfabric/election"
 )
 
 // A crontab is a schedule in a time zone.
 type crontab struct {
+	text   string // the normalized expression
 	spec   cron.Schedule
 	zone   *time.Location
 	hourly bool // it comes in every hour: a time that comes twice counts twice
@@ -28,33 +28,33 @@ var (
 	lastWeekday = regexp.MustCompile(`(?i)^(\d|[a-z]{3})L$`)
 )
 
-func parseSchedule(expression, zone string) (election.Schedule, error) {
+func parseSchedule(expression, zone string) (crontab, error) {
 	location, err := time.LoadLocation(zone)
 	switch {
 	case zone == "Local":
-		return nil, exit.Usagef("--timezone Local may differ between the hosts: name the zone, as Europe/Berlin")
+		return crontab{}, exit.Usagef("--timezone Local may differ between the hosts: name the zone, as Europe/Berlin")
 	case err != nil:
-		return nil, exit.Usagef("--timezone %q is unknown: take a name as Europe/Berlin", zone)
+		return crontab{}, exit.Usagef("--timezone %q is unknown: take a name as Europe/Berlin", zone)
 	}
 	text := strings.Trim(expression, ` "'`) // where no shell removes the quotes
 	fields := strings.Fields(longNames.ReplaceAllStringFunc(text, func(name string) string { return name[:3] }))
 	if err := refuse(expression, fields); err != nil {
-		return nil, err
+		return crontab{}, err
 	}
 	if len(fields) == 5 {
 		fields[4] = lastWeekday.ReplaceAllString(fields[4], "$1#L")
 	}
 	spec, err := cron.MustNewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Descriptor | cron.Extended).Parse(strings.Join(fields, " "))
 	if err != nil {
-		return nil, exit.Usagef("%q is no schedule: %w", expression, err)
+		return crontab{}, exit.Usagef("%q is no schedule: %w", expression, err)
 	}
 	hourly := fields[0] == "@hourly" || strings.HasPrefix(fields[0], "@every")
 	if len(fields) == 5 {
 		hourly = fields[1] == "*" || fields[1] == "*/1" || fields[1] == "?" || fields[1] == "0-23"
 	}
-	c := crontab{spec, location, hourly}
+	c := crontab{strings.Join(fields, " "), spec, location, hourly}
 	if c.Next(time.Now()).IsZero() {
-		return nil, exit.Usagef("%q never comes", expression)
+		return crontab{}, exit.Usagef("%q never comes", expression)
 	}
 	return c, nil
 }
@@ -79,6 +79,15 @@ func refuse(expression string, fields []string) error {
 	return nil
 }
 
+// String returns the expression with its time zone, in the form that cron libraries read. Hosts compare their schedules
+// by this text, so it leaves out the zone of an interval, where it makes no difference.
+func (c crontab) String() string {
+	if strings.HasPrefix(c.text, "@every") {
+		return c.text
+	}
+	return "CRON_TZ=" + c.zone.String() + " " + c.text
+}
+
 // Next returns the next time after t. If the clocks are put back, a time that comes twice counts once,
 // unless c is hourly.
 func (c crontab) Next(t time.Time) time.Time {
@@ -100,13 +109,13 @@ func repeated(t time.Time) bool {
 // An announced schedule prints each of its times once, before the command runs for it. It does not ask the clock of this
 // host, which may be wrong.
 type announced struct {
-	election.Schedule
+	crontab
 	note func(next time.Time)
 	told time.Time
 }
 
 func (s *announced) Next(t time.Time) time.Time {
-	next := s.Schedule.Next(t)
+	next := s.crontab.Next(t)
 	if next.After(s.told) {
 		s.told = next
 		s.note(next)

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"syscall"
 	"time"
+	"unicode/utf8"
 
 	"github.com/spf13/pflag"
 
@@ -95,6 +96,8 @@ func (w *wrapper) check(fs *pflag.FlagSet) error {
 		return exit.Usagef("--preempt would break off the running command of --once or --at-most: leave it out")
 	case len(w.label) > maxCommand || w.label != "" && !w.job:
 		return exit.Usagef("--label is for jobs (--once, cron), and has at most %d bytes", maxCommand)
+	case !utf8.ValidString(w.label):
+		return exit.Usagef("--label %q is not valid UTF-8: convert it, or use ASCII", w.label)
 	case w.retry && w.stdin:
 		return exit.Usagef("--retry and --stdin: the input can be read once only")
 	case w.stdin && screen.IsTerminal(w.a.Stdin):

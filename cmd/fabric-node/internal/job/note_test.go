@@ -1,0 +1,40 @@
+package job
+
+import (
+	"context"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// A checkpoint file that stays empty clears the checkpoint. One that is empty for a moment, while a shell rewrites it, does not.
+func TestEmptiedCheckpoint(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		_, err := electionsOf(t, s, "a", "x")[0].Once(t.Context(), time.Hour, func(ctx context.Context, term *election.Term) error {
+			path, stop, err := openNote(term, natstest.Logger(t, "a"))
+			natstest.Check(t, err)
+			check := func(when, want string) {
+				var got []byte
+				if err := term.Last(ctx, &got); err != nil || string(got) != want {
+					t.Errorf("%s, the checkpoint is %q, %v, want %q", when, got, err, want)
+				}
+			}
+			for _, tt := range []struct {
+				content string
+				wait    time.Duration
+				want    string
+			}{{"one", 125, "one"}, {"", 200, "one"}, {"", 2000, ""}, {"two", 100, "two"}, {"", 0, "two"}} {
+				natstest.Check(t, os.WriteFile(path, []byte(tt.content), 0o600))
+				time.Sleep(tt.wait * time.Millisecond)
+				check((tt.wait*time.Millisecond).String()+" after a write", tt.want)
+			}
+			stop()
+			check("after the command has exited", "")
+			return nil
+		})
+		natstest.Check(t, err)
+	})
+}
