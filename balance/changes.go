@@ -8,6 +8,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/placement"
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
@@ -84,7 +85,7 @@ func (s *scene) lead(next *scene, incomplete map[fabric.PID]bool, yield func(Cha
 			of = s
 		}
 		c := of.change(inside.Change[fabric.Change](step, next.view.Epoch))
-		if step.Kind != roster.Departed && c.Member.Workers < wantOf(step.Member).granted() {
+		if step.Kind != roster.Departed && c.Member.Workers < placement.Workers(step.Member) {
 			incomplete[c.Member.PID] = true
 		} else {
 			delete(incomplete, c.Member.PID)
@@ -95,7 +96,7 @@ func (s *scene) lead(next *scene, incomplete map[fabric.PID]bool, yield func(Cha
 	}
 	for _, pid := range slices.Sorted(maps.Keys(incomplete)) {
 		m, _ := next.view.Find(string(pid))
-		if next.placed[pid].Workers < wantOf(m).granted() {
+		if next.placed[pid].Workers < placement.Workers(m) {
 			continue
 		}
 		delete(incomplete, pid)

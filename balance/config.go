@@ -8,6 +8,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/placement"
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
@@ -263,8 +264,8 @@ func (c Config) under(lease time.Duration) (Config, error) {
 }
 
 // kind returns how the member expects the group to divide its work.
-func (c Config) kind() kind {
-	return kind{sticky: c.Layout == Sticky, parts: c.Partitions > 0, zoned: c.PerZone, mode: c.Mode}
+func (c Config) kind() placement.Kind {
+	return placement.Kind{Sticky: c.Layout == Sticky, Partitioned: c.Partitions > 0, PerZone: c.PerZone, Mode: placement.Mode(c.Mode)}
 }
 
 // calls reports whether c has any callback.

@@ -428,7 +428,7 @@ func TestClusterEvict(t *testing.T) {
 	for _, cfg := range []Config{{Workers: 2}, {Workers: 2, Mode: StrictIndex}, {Workers: 2, Partitions: 40, MoveBudget: 4}} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 			h := &holdings{by: map[int]string{}}
-			if cfg.kind().strict() {
+			if cfg.kind().Strict() {
 				h.t = t
 			}
 			a := in(t, s, "a", h.config(cfg, "a", 500*time.Millisecond))

@@ -11,7 +11,7 @@ import (
 func (m *member) duty() lease.Duty {
 	st := m.group.state.Load()
 	share := m.group.trusted(st)
-	d := lease.Duty{Group: m.cfg.Group, Held: share.units().count(), Total: share.Total}
+	d := lease.Duty{Group: m.cfg.Group, Held: share.units().Count(), Total: share.Total}
 	wants, unit := 0, "indices"
 	m.mu.Lock()
 	if !m.ask.Passive && !m.ask.Idle {
@@ -20,7 +20,7 @@ func (m *member) duty() lease.Duty {
 	m.mu.Unlock()
 	if st.parts != nil && st.parts.Count() > 0 {
 		unit = "partitions"
-		d.Held, d.Total = st.parts.mine().count(), st.parts.Count()
+		d.Held, d.Total = st.parts.mine().Count(), st.parts.Count()
 		wants = min(wants, 1)
 		if len(st.members()) > d.Total { // there may be no partition for this member
 			wants = 0

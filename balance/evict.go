@@ -13,6 +13,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/pause"
+	"github.com/natsfabric/natsfabric/internal/placement"
 	"github.com/natsfabric/natsfabric/internal/roster"
 	"github.com/natsfabric/natsfabric/internal/token"
 )
@@ -147,9 +148,9 @@ func (x eviction) write(ctx context.Context, b *kv.Bucket) error {
 // unitsIn returns how many indices or partitions a member has in a view, including those
 // that it still has to give up.
 func unitsIn(v *roster.View, m *roster.Member) int {
-	k := parseKind(v.Kind)
-	if k.granted() || k.parts {
-		return slots(m.Slots).and(slots(m.Going)).count()
+	k := placement.ParseKind(v.Kind)
+	if k.ListsIndices() || k.Partitioned {
+		return placement.Set(m.Slots).Union(placement.Set(m.Going)).Count()
 	}
-	return wantOf(m).granted()
+	return placement.Workers(m)
 }

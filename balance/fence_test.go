@@ -12,6 +12,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/placement"
 )
 
 // A deposed server answers from the past for a while. Get waits until it knows better.
@@ -136,7 +137,7 @@ func TestLateFences(t *testing.T) {
 			}
 		}
 		st, _ := a.member.host.Session.State()
-		a.member.strict.use(newSlots([]span{{0, parts}}), st.Hold) // a believes that it still has them
+		a.member.strict.use(placement.Range(0, parts), st.Hold) // a believes that it still has them
 		for i := range 3 {
 			if err := put(a, i); !errors.Is(err, ErrNotHeld) {
 				t.Errorf("Put of the former holder for partition %d = %v, want ErrNotHeld", i, err)

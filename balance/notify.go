@@ -109,7 +109,7 @@ func (g *Group) show(share Share, st *state, changed bool) {
 	lost, got := g.tell(units, false)
 	if lost != "" && g.cfg.OnRevoke != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(g.ctx), g.cfg.RevokeTimeout)
-		g.cfg.OnRevoke(ctx, slices.Collect(lost.all()))
+		g.cfg.OnRevoke(ctx, slices.Collect(lost.All()))
 		cancel()
 	}
 	if g.cfg.Mode != Default && g.cfg.OnRevoke == nil { // then OnChange has to stop the work, also on partitions
@@ -119,7 +119,7 @@ func (g *Group) show(share Share, st *state, changed bool) {
 		g.cfg.OnChange(share)
 	}
 	if got != "" && g.cfg.OnAssign != nil {
-		g.cfg.OnAssign(g.ctx, slices.Collect(got.all()))
+		g.cfg.OnAssign(g.ctx, slices.Collect(got.All()))
 	}
 }
 

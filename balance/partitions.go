@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/placement"
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
@@ -19,7 +20,7 @@ type Partitions struct {
 	count  int
 	zone   string                  // this member's zone; "" without Config.PerZone
 	owners map[string][]fabric.PID // by zone and partition; "" if nobody has the partition
-	own    slots
+	own    placement.Set
 }
 
 // Count returns the number of partitions. Once a group has partitions, the number changes
@@ -70,15 +71,15 @@ func (p *Partitions) OwnersOf(i int) iter.Seq2[string, fabric.PID] {
 // Mine returns the partitions that this member has, in ascending order. In a strict mode the
 // member has them as long as its lease holds, and nobody else has them; with
 // [Config.PerZone], nobody else in its zone.
-func (p *Partitions) Mine() []int { return slices.Collect(p.own.all()) }
+func (p *Partitions) Mine() []int { return slices.Collect(p.own.All()) }
 
 // Has reports whether this member has the partition of key.
 func (p *Partitions) Has(key string) bool {
 	i := p.Of(key)
-	return i >= 0 && p.own.has(i)
+	return i >= 0 && p.own.Has(i)
 }
 
-func (p *Partitions) mine() slots {
+func (p *Partitions) mine() placement.Set {
 	if p == nil {
 		return ""
 	}
@@ -92,7 +93,7 @@ func (p *Partitions) withoutSelf() *Partitions {
 	}
 	q := &Partitions{Epoch: p.Epoch, count: p.count, zone: p.zone, owners: maps.Clone(p.owners)}
 	owners := slices.Clone(p.owners[p.zone])
-	for i := range p.own.all() {
+	for i := range p.own.All() {
 		if i < len(owners) {
 			owners[i] = ""
 		}
@@ -103,20 +104,20 @@ func (p *Partitions) withoutSelf() *Partitions {
 
 // partitionsOf returns the partitions of a view, or nil if it has none. own are the
 // partitions that the member self acts on, and zone is its zone.
-func partitionsOf(self, zone string, v *roster.View, own slots) *Partitions {
-	k := parseKind(v.Kind)
-	if !k.parts || v.Units < 1 || v.Units > MaxPartitions {
+func partitionsOf(self, zone string, v *roster.View, own placement.Set) *Partitions {
+	k := placement.ParseKind(v.Kind)
+	if !k.Partitioned || v.Units < 1 || v.Units > MaxPartitions {
 		return nil
 	}
-	if !k.zoned {
+	if !k.PerZone {
 		zone = ""
 	}
 	p := &Partitions{Epoch: v.Epoch, count: v.Units, zone: zone, owners: map[string][]fabric.PID{}, own: own}
-	set := func(zone, pid string, s slots) {
+	set := func(zone, pid string, s placement.Set) {
 		if s != "" && p.owners[zone] == nil {
 			p.owners[zone] = make([]fabric.PID, v.Units)
 		}
-		for i := range s.all() {
+		for i := range s.All() {
 			if i < v.Units {
 				p.owners[zone][i] = fabric.PID(pid)
 			}
@@ -124,7 +125,7 @@ func partitionsOf(self, zone string, v *roster.View, own slots) *Partitions {
 	}
 	for _, m := range v.Members {
 		if m.PID != self && !m.Away {
-			set(k.zone(m), m.PID, slots(m.Slots))
+			set(k.Zone(m), m.PID, placement.Set(m.Slots))
 		}
 	}
 	set(zone, self, own)

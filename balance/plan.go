@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/placement"
 	"github.com/natsfabric/natsfabric/internal/roster"
 	"github.com/natsfabric/natsfabric/internal/token"
 )
@@ -54,8 +55,8 @@ func (p poll) plan(before, next *roster.View) (soon bool) {
 	next.Kind = p.commonKind(before, next.Members)
 	p.mark(next)
 	p.admit(before, next)
-	k := parseKind(next.Kind)
-	if k == (kind{}) {
+	k := placement.ParseKind(next.Kind)
+	if k == (placement.Kind{}) {
 		return false
 	}
 	if before.Kind == next.Kind { // after a change of kind, what the members had means nothing
@@ -71,10 +72,10 @@ func (p poll) plan(before, next *roster.View) (soon bool) {
 	slices.SortFunc(next.Members, func(a, b *roster.Member) int { return order(a.PID, b.PID) })
 	next.Units = p.units(before, next, k)
 	target, units := p.target(next, k)
-	switch k.mode {
-	case StrictIndex:
+	switch k.Mode {
+	case placement.StrictIndex:
 		p.hand(next, k, target, units)
-	case StrictEpoch:
+	case placement.StrictEpoch:
 		p.stopAndGo(before, next, target, units)
 	default:
 		for i, m := range next.Members {
@@ -82,7 +83,7 @@ func (p poll) plan(before, next *roster.View) (soon bool) {
 		}
 		next.Units = units
 	}
-	return k.strict() && slices.ContainsFunc(before.Members, func(m *roster.Member) bool { return m.Going != "" })
+	return k.Strict() && slices.ContainsFunc(before.Members, func(m *roster.Member) bool { return m.Going != "" })
 }
 
 // commonKind returns the group's kind. The kind stays as it was as long as a member agrees
@@ -91,7 +92,7 @@ func (p poll) plan(before, next *roster.View) (soon bool) {
 // is an active one.
 func (p poll) commonKind(before *roster.View, members []*roster.Member) string {
 	for _, m := range before.Members {
-		if parseKind(before.Kind).strict() && (m.Slots != "" || m.Going != "") && !p.ended[identityOf(m)] {
+		if placement.ParseKind(before.Kind).Strict() && (m.Slots != "" || m.Going != "") && !p.ended[identityOf(m)] {
 			return before.Kind
 		}
 	}
@@ -133,7 +134,7 @@ func (p poll) mark(next *roster.View) {
 
 // inherit gives each member what it had. In strict kinds, a member that has gone and is not
 // known to be over stays in the view with what it may still hold.
-func (p poll) inherit(before, next *roster.View, k kind) {
+func (p poll) inherit(before, next *roster.View, k placement.Kind) {
 	here := make(map[string]int, len(next.Members))
 	for i, m := range next.Members {
 		here[m.PID] = i
@@ -141,7 +142,7 @@ func (p poll) inherit(before, next *roster.View, k kind) {
 	for _, old := range before.Members {
 		i, ok := here[old.PID]
 		same := ok && identityOf(next.Members[i]) == identityOf(old)
-		if k.strict() && !same && !p.ended[identityOf(old)] {
+		if k.Strict() && !same && !p.ended[identityOf(old)] {
 			if old.Slots == "" && old.Going == "" {
 				continue
 			}
@@ -158,16 +159,16 @@ func (p poll) inherit(before, next *roster.View, k kind) {
 			continue
 		}
 		m := next.Members[i]
-		if k.strict() && same && old.Slots+old.Going != "" { // it keeps its zone, whatever its wish says
+		if k.Strict() && same && old.Slots+old.Going != "" { // it keeps its zone, whatever its wish says
 			m.Zone = old.Zone
 		}
-		if k.zone(m) != k.zone(old) {
+		if k.Zone(m) != k.Zone(old) {
 			continue
 		}
 		m.Slots, m.Going, m.Mark = old.Slots, old.Going, old.Mark
 		// In StrictEpoch, Going stays until no member has anything, because the members are to get
 		// the same again.
-		if !k.strict() || !same || k.mode != StrictEpoch && p.given(old) {
+		if !k.Strict() || !same || k.Mode != placement.StrictEpoch && p.given(old) {
 			m.Going, m.Mark = "", 0
 		}
 	}
@@ -181,8 +182,8 @@ func (p poll) given(m *roster.Member) bool {
 // units returns the number of partitions. Once a group has a number, it is only doubled,
 // once or several times, when a member asks for that. A number that no group can have counts
 // as none, whatever its source.
-func (p poll) units(before, next *roster.View, k kind) int {
-	if !k.parts {
+func (p poll) units(before, next *roster.View, k placement.Kind) int {
+	if !k.Partitioned {
 		return before.Units
 	}
 	units := before.Units
@@ -204,8 +205,8 @@ func (p poll) units(before, next *roster.View, k kind) int {
 			continue
 		}
 		for _, o := range next.Members {
-			o.Slots = string(slots(o.Slots).double(units, factor))
-			o.Going = string(slots(o.Going).double(units, factor))
+			o.Slots = string(placement.Set(o.Slots).Split(units, factor))
+			o.Going = string(placement.Set(o.Going).Split(units, factor))
 		}
 		units = m.Parts
 	}
@@ -216,77 +217,74 @@ func validParts(n int) bool { return n >= 1 && n <= MaxPartitions }
 
 // target returns what each member should have in the end, and the total number of indices or
 // partitions.
-func (p poll) target(next *roster.View, k kind) (given []slots, units int) {
-	hs := make([]holder, len(next.Members))
+func (p poll) target(next *roster.View, k placement.Kind) (given []placement.Set, units int) {
+	hs := make([]placement.Holder, len(next.Members))
 	for i, m := range next.Members {
-		n := wantOf(m).granted()
-		hs[i] = holder{pid: m.PID, workers: n, weight: n * min(max(m.Weight, 1), MaxWeight), zone: m.Zone, has: slots(m.Slots)}
-		if k.mode == StrictEpoch { // what the member had before the pause counts, too
-			hs[i].has = hs[i].has.and(slots(m.Going))
+		n := placement.Workers(m)
+		hs[i] = placement.Holder{PID: m.PID, Workers: n, Weight: n * min(max(m.Weight, 1), MaxWeight), Zone: m.Zone, Has: placement.Set(m.Slots)}
+		if k.Mode == placement.StrictEpoch { // what the member had before the pause counts, too
+			hs[i].Has = hs[i].Has.Union(placement.Set(m.Going))
 		}
 	}
 	switch {
-	case k.parts:
+	case k.Partitioned:
 		budget := -1
-		if p.budget != nil && k.mode != StrictEpoch { // StrictEpoch stops everyone, so all move in one view
+		if p.budget != nil && k.Mode != placement.StrictEpoch { // StrictEpoch stops everyone, so all move in one view
 			budget = p.budget(next.Units)
 		}
-		return assignZones(next.Members, k, hs, next.Units, budget), next.Units
-	case k.sticky:
-		return assignSticky(hs)
+		return placement.AssignPartitions(next.Members, k, hs, next.Units, budget), next.Units
+	case k.Sticky:
+		return placement.AssignSticky(hs)
 	}
-	given = make([]slots, len(hs))
+	given = make([]placement.Set, len(hs))
 	for i, h := range hs {
-		if h.workers > 0 && h.workers <= MaxTotal-units {
-			given[i] = newSlots([]span{{units, h.workers}})
-			units += h.workers
-		}
+		given[i] = placement.Range(placement.NextRange(h.Workers, &units))
 	}
 	return given, units
 }
 
 // hand takes from each member what it should not have, and gives out what nobody has any
 // more.
-func (p poll) hand(next *roster.View, k kind, target []slots, units int) {
+func (p poll) hand(next *roster.View, k placement.Kind, target []placement.Set, units int) {
 	next.Units = units
 	for i, m := range next.Members {
-		p.take(m, slots(m.Slots).without(target[i]), next.Epoch)
+		p.take(m, placement.Set(m.Slots).Without(target[i]), next.Epoch)
 	}
-	taken := map[string][]span{} // by zone: what members have, or still have to give up
+	taken := map[string][]placement.Set{} // by zone: what members have, or still have to give up
 	for _, m := range next.Members {
-		z := k.zone(m)
-		taken[z] = append(append(taken[z], slots(m.Slots).spans()...), slots(m.Going).spans()...)
+		z := k.Zone(m)
+		taken[z] = append(taken[z], placement.Set(m.Slots), placement.Set(m.Going))
 	}
-	busy := map[string]slots{}
-	for z, spans := range taken {
-		busy[z] = newSlots(spans)
+	busy := map[string]placement.Set{}
+	for z, sets := range taken {
+		busy[z] = placement.UnionOf(sets)
 	}
 	for i, m := range next.Members {
-		m.Slots = string(slots(m.Slots).and(target[i].without(busy[k.zone(m)])))
+		m.Slots = string(placement.Set(m.Slots).Union(target[i].Without(busy[k.Zone(m)])))
 	}
 }
 
 // take takes lost from m. Nobody else gets it until m has given it up, unless m's membership
 // is over.
-func (p poll) take(m *roster.Member, lost slots, epoch uint64) {
+func (p poll) take(m *roster.Member, lost placement.Set, epoch uint64) {
 	if lost == "" {
 		return
 	}
-	m.Slots = string(slots(m.Slots).without(lost))
+	m.Slots = string(placement.Set(m.Slots).Without(lost))
 	if p.ended[identityOf(m)] {
 		return
 	}
-	m.Going, m.Mark = string(slots(m.Going).and(lost)), epoch
+	m.Going, m.Mark = string(placement.Set(m.Going).Union(lost)), epoch
 }
 
 // stopAndGo takes everything from all members when anything changes. When no member has
 // anything any more, it gives out all new places at once. Until then, Going has what each
 // member had, so that no more moves than without the pause.
-func (p poll) stopAndGo(before, next *roster.View, target []slots, units int) {
+func (p poll) stopAndGo(before, next *roster.View, target []placement.Set, units int) {
 	same := units == before.Units
 	idle := true
 	for i, m := range next.Members {
-		same = same && slots(m.Slots) == target[i]
+		same = same && placement.Set(m.Slots) == target[i]
 		idle = idle && m.Slots == "" && p.given(m)
 	}
 	switch {
@@ -298,7 +296,7 @@ func (p poll) stopAndGo(before, next *roster.View, target []slots, units int) {
 		}
 	default:
 		for _, m := range next.Members {
-			p.take(m, slots(m.Slots), next.Epoch)
+			p.take(m, placement.Set(m.Slots), next.Epoch)
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/natsfabric/natsfabric/internal/placement"
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
@@ -15,14 +16,14 @@ import (
 type planner struct {
 	t    *testing.T
 	r    *rand.Rand
-	k    kind
+	k    placement.Kind
 	view *roster.View
 	here map[string]roster.Member
 	poll poll
 	inc  uint64
 }
 
-func newPlanner(t *testing.T, seed uint64, k kind) *planner {
+func newPlanner(t *testing.T, seed uint64, k placement.Kind) *planner {
 	return &planner{
 		t: t, r: rand.New(rand.NewPCG(seed, 3)), k: k, view: &roster.View{}, here: map[string]roster.Member{},
 		poll: poll{acked: map[identity]uint64{}, ended: map[identity]bool{}},
@@ -37,10 +38,10 @@ func (p *planner) churn() {
 	case !ok:
 		p.inc++
 		p.here[pid] = roster.Member{PID: pid, Inc: p.inc, Ask: roster.Ask{
-			Passive: p.r.IntN(6) == 0, Workers: 1 + p.r.IntN(3), Stay: p.r.Uint64(), Kind: p.k.String(), Parts: 16 << p.r.IntN(2) * bit(p.k.parts), Zone: fmt.Sprint("z", p.r.IntN(3)),
+			Passive: p.r.IntN(6) == 0, Workers: 1 + p.r.IntN(3), Stay: p.r.Uint64(), Kind: p.k.String(), Parts: 16 << p.r.IntN(2) * bit(p.k.Partitioned), Zone: fmt.Sprint("z", p.r.IntN(3)),
 		}}
 		if m = p.here[pid]; m.Passive { // it does not matter what it thinks
-			m.Kind, m.Parts = kinds[p.r.IntN(len(kinds))].String(), 48
+			m.Kind, m.Parts = placement.Kinds[p.r.IntN(len(placement.Kinds))].String(), 48
 			p.here[pid] = m
 		}
 		return
@@ -118,26 +119,26 @@ func (p *planner) check(next *roster.View) {
 		}
 	}
 	for _, m := range next.Members {
-		for i := range slots(m.Slots).and(slots(m.Going)).all() {
-			at := place{p.k.zone(m), i}
+		for i := range placement.Set(m.Slots).Union(placement.Set(m.Going)).All() {
+			at := place{p.k.Zone(m), i}
 			if other, ok := holder[at]; ok {
 				p.t.Fatalf("%d is %v's and %v's in %+v", i, other, identityOf(m), next)
 			}
 			holder[at] = identityOf(m)
 		}
-		if slots(m.Slots).both(slots(m.Going)) != "" || m.Mark > next.Epoch {
+		if placement.Set(m.Slots).Intersect(placement.Set(m.Going)) != "" || m.Mark > next.Epoch {
 			p.t.Fatalf("%+v has what it is giving up", m)
 		}
 	}
-	if !p.k.strict() {
+	if !p.k.Strict() {
 		return
 	}
 	for _, m := range p.view.Members {
 		id := identityOf(m)
 		free := p.poll.ended[id]
-		for i := range slots(m.Slots).and(slots(m.Going)).all() {
-			given := slots(m.Going).has(i) && p.poll.acked[id] >= m.Mark
-			if now := holder[place{p.k.zone(m), i}]; now != id && !free && !given {
+		for i := range placement.Set(m.Slots).Union(placement.Set(m.Going)).All() {
+			given := placement.Set(m.Going).Has(i) && p.poll.acked[id] >= m.Mark
+			if now := holder[place{p.k.Zone(m), i}]; now != id && !free && !given {
 				p.t.Fatalf("%d was %v's, who may have it still, and is %v's:\n%+v\n%+v", i, id, now, p.view, next)
 			}
 		}
@@ -148,12 +149,12 @@ func (p *planner) check(next *roster.View) {
 // which the coordinator learns of events does not matter. When nothing happens any more, all members have
 // what they asked for.
 func FuzzPlan(f *testing.F) {
-	for i := range kinds {
+	for i := range placement.Kinds {
 		f.Add(uint64(i), uint8(i), 60)
 	}
 	f.Add(uint64(103), uint8('9'), 60) // in the end all are passive
 	f.Fuzz(func(t *testing.T, seed uint64, which uint8, steps int) {
-		k := kinds[int(which)%len(kinds)]
+		k := placement.Kinds[int(which)%len(placement.Kinds)]
 		p := newPlanner(t, seed, k)
 		for range min(max(steps, 0), 80) {
 			p.churn()
@@ -177,25 +178,25 @@ func FuzzPlan(f *testing.F) {
 			if m.Going != "" || len(p.view.Members) != len(p.here) {
 				t.Fatalf("at rest, and still: %+v", p.view)
 			}
-			placed[m.PID] = slots(m.Slots).count()
+			placed[m.PID] = placement.Set(m.Slots).Count()
 			if m.Refused {
 				t.Fatalf("%s is refused: %+v", m.PID, p.view)
 			}
 			if !m.Idle && !m.Passive {
-				zones[k.zone(m)] += slots(m.Slots).count()
+				zones[k.Zone(m)] += placement.Set(m.Slots).Count()
 			}
 		}
 		for zone, n := range zones {
-			if k.parts && n != p.view.Units {
+			if k.Partitioned && n != p.view.Units {
 				t.Errorf("in zone %q there are %d partitions of %d", zone, n, p.view.Units)
 			}
 		}
 		for pid, m := range p.here {
-			if n := placed[pid]; (k.granted() && n != m.Workers*bit(!m.Idle && !m.Passive)) || k.parts && m.Idle && n > 0 {
+			if n := placed[pid]; (k.ListsIndices() && n != m.Workers*bit(!m.Idle && !m.Passive)) || k.Partitioned && m.Idle && n > 0 {
 				t.Errorf("%s asked for %d (idle: %v) and has %d", pid, m.Workers, m.Idle, n)
 			}
 		}
-		if k.granted() && p.view.Kind == k.String() && p.view.Units != want {
+		if k.ListsIndices() && p.view.Kind == k.String() && p.view.Units != want {
 			t.Errorf("the total is %d, want %d", p.view.Units, want)
 		}
 	})
@@ -203,7 +204,7 @@ func FuzzPlan(f *testing.F) {
 
 // The plan does not depend on the order in which members are counted.
 func TestPlanOrder(t *testing.T) {
-	for _, k := range kinds {
+	for _, k := range placement.Kinds {
 		a, b := newPlanner(t, 1, k), newPlanner(t, 1, k)
 		for range 30 {
 			a.churn()
@@ -221,7 +222,7 @@ func TestPlanOrder(t *testing.T) {
 
 // A number of partitions that no group can have is ignored, whether a member asks for it or a view has it.
 func TestPlanUnits(t *testing.T) {
-	for _, k := range []kind{{parts: true}, {parts: true, mode: StrictIndex}, {parts: true, zoned: true}} {
+	for _, k := range []placement.Kind{{Partitioned: true}, {Partitioned: true, Mode: placement.StrictIndex}, {Partitioned: true, PerZone: true}} {
 		for _, wrong := range []int{MaxPartitions + 1, 1 << 40, 0, -8} {
 			line := func(pid string, inc uint64, parts int) *roster.Member {
 				return &roster.Member{PID: pid, Inc: inc, Ask: roster.Ask{Workers: 1, Kind: k.String(), Parts: parts}}
@@ -231,9 +232,9 @@ func TestPlanUnits(t *testing.T) {
 			} {
 				next := &roster.View{Epoch: before.Epoch + 1, Kind: before.Kind, Units: before.Units, Members: []*roster.Member{line("a", 1, wrong), line("b", 2, 8)}}
 				poll{}.plan(before, next)
-				var all slots
+				var all placement.Set
 				for _, m := range next.Members {
-					all = all.and(slots(m.Slots))
+					all = all.Union(placement.Set(m.Slots))
 				}
 				if next.Units != 8 || all != "0-7" {
 					t.Errorf("kind %q, %d after %d: %d partitions, %q of them given", k, wrong, before.Units, next.Units, all)
@@ -245,7 +246,7 @@ func TestPlanUnits(t *testing.T) {
 
 // With a fixed number of partitions, a member that asks for more is refused, and the group keeps its number.
 func TestPlanFixedPartitions(t *testing.T) {
-	k := kind{parts: true, mode: StrictIndex}.String()
+	k := placement.Kind{Partitioned: true, Mode: placement.StrictIndex}.String()
 	next := &roster.View{Epoch: 1, Members: []*roster.Member{
 		{PID: "a", Inc: 1, Ask: roster.Ask{Workers: 1, Kind: k, Parts: 32}},
 		{PID: "b", Inc: 2, Ask: roster.Ask{Workers: 1, Kind: k, Parts: 8}},
@@ -259,8 +260,8 @@ func TestPlanFixedPartitions(t *testing.T) {
 // If a member leaves, only its own indices or partitions move, in all modes. This also holds where all
 // members pause meanwhile.
 func TestPlanKeepsPlaces(t *testing.T) {
-	for _, k := range kinds {
-		if !k.sticky && !k.parts {
+	for _, k := range placement.Kinds {
+		if !k.Sticky && !k.Partitioned {
 			continue
 		}
 		t.Run(k.String(), func(t *testing.T) {
@@ -274,12 +275,12 @@ func TestPlanKeepsPlaces(t *testing.T) {
 			for i := range 5 {
 				p.inc++
 				pid := fmt.Sprint("m", i)
-				p.here[pid] = roster.Member{PID: pid, Inc: p.inc, Ask: roster.Ask{Workers: 2, Stay: p.inc, Kind: k.String(), Parts: 60 * bit(k.parts)}}
+				p.here[pid] = roster.Member{PID: pid, Inc: p.inc, Ask: roster.Ask{Workers: 2, Stay: p.inc, Kind: k.String(), Parts: 60 * bit(k.Partitioned)}}
 				rest()
 			}
-			had := map[string]slots{}
+			had := map[string]placement.Set{}
 			for _, m := range p.view.Members {
-				had[m.PID] = slots(m.Slots)
+				had[m.PID] = placement.Set(m.Slots)
 			}
 			const leaver = "m1"
 			delete(p.here, leaver)
@@ -298,11 +299,11 @@ func TestPlanKeepsPlaces(t *testing.T) {
 			for _, m := range p.view.Members {
 				// If the group has indices, those at or above the new total move as well.
 				stay := had[m.PID]
-				if k.sticky {
-					stay = stay.both(newSlots(all(p.view.Units)))
+				if k.Sticky {
+					stay = stay.Intersect(placement.Range(0, p.view.Units))
 				}
-				if gone := stay.without(slots(m.Slots)); gone != "" {
-					t.Errorf("%s had %v and has %v", m.PID, had[m.PID].spans(), slots(m.Slots).spans())
+				if gone := stay.Without(placement.Set(m.Slots)); gone != "" {
+					t.Errorf("%s had %q and has %q", m.PID, had[m.PID], m.Slots)
 				}
 			}
 		})
@@ -311,7 +312,7 @@ func TestPlanKeepsPlaces(t *testing.T) {
 
 // If a change stops all members, all partitions that have to move do so in that change.
 func TestPlanPausesOnce(t *testing.T) {
-	p := newPlanner(t, 1, kind{parts: true, mode: StrictEpoch})
+	p := newPlanner(t, 1, placement.Kind{Partitioned: true, Mode: placement.StrictEpoch})
 	p.poll.budget = func(int) int { return 1 }
 	for i := range 2 {
 		p.inc++
@@ -323,7 +324,7 @@ func TestPlanPausesOnce(t *testing.T) {
 		}
 	}
 	for _, m := range p.view.Members {
-		if n := slots(m.Slots).count(); n != 30 {
+		if n := placement.Set(m.Slots).Count(); n != 30 {
 			t.Errorf("%s has %d of 60 after one pause, want 30", m.PID, n)
 		}
 	}

@@ -3,6 +3,7 @@ package balance
 import (
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/placement"
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
@@ -101,7 +102,7 @@ func (p poll) admit(before, next *roster.View) {
 		}
 		return
 	}
-	k, past := parseKind(next.Kind), pastOf(before)
+	k, past := placement.ParseKind(next.Kind), pastOf(before)
 	others := map[string]bool{} // the zones in which a member does the work
 	for _, m := range next.Members {
 		old := past.members[m.PID]
@@ -116,12 +117,12 @@ func (p poll) admit(before, next *roster.View) {
 		if m.Away { // an absent member cannot be admitted
 			m.Probation = goesOn && old.Probation
 		}
-		if !m.Away && wantOf(m).granted() > 0 {
-			others[k.zone(m)] = true
+		if !m.Away && placement.Workers(m) > 0 {
+			others[k.Zone(m)] = true
 		}
 	}
 	for _, m := range next.Members {
-		m.Probation = m.Probation && others[k.zone(m)]
+		m.Probation = m.Probation && others[k.Zone(m)]
 	}
 }
 

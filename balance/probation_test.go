@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/placement"
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
@@ -32,7 +33,7 @@ func TestProbation(t *testing.T) {
 // and keeps account of what they have deserved.
 type probationer struct {
 	t     *testing.T
-	k     kind
+	k     placement.Kind
 	view  *roster.View
 	here  map[string]roster.Member
 	fails map[string]int // in a row, by PID, those that changed something for others
@@ -123,7 +124,7 @@ func (p *probationer) check(next *roster.View) {
 			p.t.Fatalf("%s is on probation after %v", m.PID, up)
 		case m.Probation && goesOn && !old.Probation:
 			p.t.Fatalf("%s was admitted and is on probation", m.PID)
-		case m.Probation && wantOf(m).granted() > 0:
+		case m.Probation && placement.Workers(m) > 0:
 			p.t.Fatalf("%s is on probation and gets something", m.PID)
 		}
 		if m.Probation {
@@ -153,7 +154,7 @@ func FuzzProbation(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, seed uint64, which uint8, steps int) {
 		r := rand.New(rand.NewPCG(seed, 5))
-		ks := []kind{{}, {sticky: true}, {mode: StrictIndex}, {parts: true}}
+		ks := []placement.Kind{{}, {Sticky: true}, {Mode: placement.StrictIndex}, {Partitioned: true}}
 		p := &probationer{
 			t: t, k: ks[int(which)%len(ks)], view: &roster.View{}, here: map[string]roster.Member{}, fails: map[string]int{},
 			up: map[string]time.Duration{}, ended: map[identity]bool{}, kept: map[identity]bool{},
@@ -285,7 +286,7 @@ func TestClusterWithoutProbation(t *testing.T) {
 func TestClusterProbationStrict(t *testing.T) {
 	for _, cfg := range []Config{{Mode: StrictIndex}, {Mode: StrictIndex, Partitions: 16, MoveBudget: -1}} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-			units := func(m *seen) int { return m.state.Load().units().count() }
+			units := func(m *seen) int { return m.state.Load().units().Count() }
 			all := max(cfg.Partitions, 2) // of two members
 			a, b := in(t, s, "a", cfg), in(t, s, "b", cfg)
 			var over []*seen

@@ -12,6 +12,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/placement"
 )
 
 const (
@@ -79,9 +80,9 @@ func (g *Group) Request(ctx context.Context, key string, data []byte) (*fabric.M
 func (g *Group) outgoingOwner(key string) fabric.PID {
 	view, _ := g.views.View()
 	nodes, _ := inside.Host(g.node).Members.View()
-	k, partition := parseKind(view.Kind), (&Partitions{count: view.Units}).Of(key)
+	k, partition := placement.ParseKind(view.Kind), (&Partitions{count: view.Units}).Of(key)
 	for _, m := range view.Members {
-		if !k.parts || !slots(m.Going).has(partition) || k.zoned && m.Zone != g.cfg.Zone {
+		if !k.Partitioned || !placement.Set(m.Going).Has(partition) || k.PerZone && m.Zone != g.cfg.Zone {
 			continue
 		}
 		if n, _ := nodes.Find(m.PID); n.Inc == m.Inc && nodes.Suspects[m.PID] != m.Inc {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/placement"
 	"github.com/natsfabric/natsfabric/internal/wake"
 )
 
@@ -22,13 +23,13 @@ type requestGate struct {
 
 	mu      sync.Mutex     // guards the fields below
 	running map[string]int // the number of running handlers, by key
-	ready   slots          // the partitions whose OnAssign has returned and that have not been revoked
+	ready   placement.Set  // the partitions whose OnAssign has returned and that have not been revoked
 	losses  uint64         // of the state that ready comes from
 	hold    *lease.Hold    // of that state
 
 	// While slow handlers delay OnRevoke, outgoing has the revoked partitions that are still served, and slow has the
 	// keys of those handlers. Both are empty at other times.
-	outgoing slots
+	outgoing placement.Set
 	slow     map[string]int
 }
 
@@ -38,9 +39,9 @@ func (r *requestGate) begin(g *Group, key string) bool {
 	defer r.mu.Unlock()
 	parts := g.Partitions()
 	partition := parts.Of(key)
-	assigned := !g.cfg.calls() || r.losses == g.state.Load().losses && r.ready.has(partition)
+	assigned := !g.cfg.calls() || r.losses == g.state.Load().losses && r.ready.Has(partition)
 	owned := assigned && parts.Has(key)
-	outgoing := r.outgoing.has(partition) && r.slow[key] == 0 && g.member.stillHolds(partition, r.hold)
+	outgoing := r.outgoing.Has(partition) && r.slow[key] == 0 && g.member.stillHolds(partition, r.hold)
 	if !owned && !outgoing {
 		return false
 	}
@@ -61,8 +62,8 @@ func (r *requestGate) end(key string) {
 
 // revoke closes the gate for all partitions but keep, and returns when their handlers have returned. It finds those
 // handlers by key, because the number of partitions may have grown since they began.
-func (r *requestGate) revoke(st *state, keep slots) {
-	kept := func(key string, _ int) bool { return st.parts != nil && keep.has(st.parts.Of(key)) }
+func (r *requestGate) revoke(st *state, keep placement.Set) {
+	kept := func(key string, _ int) bool { return st.parts != nil && keep.Has(st.parts.Of(key)) }
 	idle := func() bool {
 		for key, n := range r.running {
 			if !kept(key, n) {
@@ -73,8 +74,8 @@ func (r *requestGate) revoke(st *state, keep slots) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	revoked := r.ready.without(keep)
-	r.ready = r.ready.both(keep)
+	revoked := r.ready.Without(keep)
+	r.ready = r.ready.Intersect(keep)
 	for _, pause := range handoverPauses {
 		if idle() || r.await(idle, time.After(pause)) {
 			return
@@ -103,7 +104,7 @@ func (r *requestGate) await(done func() bool, timeout <-chan time.Time) bool {
 }
 
 // assign opens the gate for the partitions in ready.
-func (r *requestGate) assign(st *state, ready slots) {
+func (r *requestGate) assign(st *state, ready placement.Set) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.ready, r.losses, r.hold = ready, st.losses, st.hold
@@ -115,6 +116,6 @@ func (r *requestGate) assign(st *state, ready slots) {
 func (m *member) stillHolds(partition int, hold *lease.Hold) bool {
 	view, _ := m.roster.View()
 	self, _ := view.Find(string(m.node.PID()))
-	listed := slots(self.Slots).has(partition) || slots(self.Going).has(partition)
+	listed := placement.Set(self.Slots).Has(partition) || placement.Set(self.Going).Has(partition)
 	return listed && hold != nil && hold.Valid(m.cfg.Grace) && self.Inc == hold.Incarnation
 }

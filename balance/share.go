@@ -5,6 +5,7 @@ import (
 	"iter"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/placement"
 )
 
 // A Share is what one member has of the group's work in one view: the indices First to
@@ -27,13 +28,13 @@ type Share struct {
 	// newer views. If it cannot renew the lease before its end, it loses its indices.
 	Stale bool
 
-	slots slots // the indices, if they are no range
+	slots placement.Set // the indices, if they are no range
 }
 
 // Indices returns the indices of the share in ascending order; none if First is -1.
 func (s Share) Indices() iter.Seq[int] {
 	if s.slots != "" {
-		return s.slots.all()
+		return s.slots.All()
 	}
 	return func(yield func(int) bool) {
 		if s.First < 0 {
@@ -50,7 +51,7 @@ func (s Share) Indices() iter.Seq[int] {
 // Has reports whether the index i is in the share.
 func (s Share) Has(i int) bool {
 	if s.slots != "" {
-		return s.slots.has(i)
+		return s.slots.Has(i)
 	}
 	return s.First >= 0 && i >= s.First && i-s.First < s.Workers
 }
@@ -86,7 +87,7 @@ type Placed struct {
 	Incarnation uint64
 	Standing    Standing
 
-	slots slots // the indices, if they are no range
+	slots placement.Set // the indices, if they are no range
 }
 
 // Indices returns the member's indices in ascending order.
@@ -95,33 +96,30 @@ func (p Placed) Indices() iter.Seq[int] {
 }
 
 // placedAt returns the place of a member that has the indices s.
-func placedAt(pid string, s slots) Placed {
+func placedAt(pid string, s placement.Set) Placed {
 	sh := shareOf(s)
 	return Placed{PID: fabric.PID(pid), First: sh.First, Workers: sh.Workers, slots: sh.slots}
 }
 
 // shareOf returns the share with the indices s. Its slots are empty if the indices are a
 // range.
-func shareOf(s slots) Share {
-	spans := s.spans()
-	switch len(spans) {
-	case 0:
-		return Share{First: -1}
-	case 1:
-		return Share{First: spans[0].first, Workers: spans[0].n}
+func shareOf(s placement.Set) Share {
+	first, count, contiguous := s.Bounds()
+	if contiguous {
+		return Share{First: first, Workers: count}
 	}
-	return Share{First: spans[0].first, Workers: countOf(spans), slots: s}
+	return Share{First: first, Workers: count, slots: s}
 }
 
 // units returns the indices of the share as a set.
-func (s Share) units() slots {
+func (s Share) units() placement.Set {
 	switch {
 	case s.First < 0 || s.Workers <= 0:
 		return ""
 	case s.slots != "":
 		return s.slots
 	}
-	return newSlots([]span{{s.First, s.Workers}})
+	return placement.Range(s.First, s.Workers)
 }
 
 // shareIn returns the share of the member in placed that is Self. If there is none, the

@@ -1,6 +1,9 @@
 package balance
 
-import "github.com/natsfabric/natsfabric/internal/roster"
+import (
+	"github.com/natsfabric/natsfabric/internal/placement"
+	"github.com/natsfabric/natsfabric/internal/roster"
+)
 
 // A Standing says how a member stands in its group, and so why it may have no index.
 type Standing uint8
@@ -25,31 +28,11 @@ const (
 	Mismatched
 )
 
-var standingNames = [...]string{
-	Active: "active", Watching: "passive", NotReady: "not ready", OnProbation: "probation", Away: "away", Evicted: "evicted", Mismatched: "mismatch",
-}
-
 // String returns the standing in lower case: "active", "passive", "not ready",
 // "probation", "away", "evicted" or "mismatch".
-func (s Standing) String() string { return standingNames[s] }
+func (s Standing) String() string { return placement.Standing(s).String() }
 
-func standingOf(m *roster.Member) Standing {
-	switch {
-	case m.Refused:
-		return Mismatched
-	case m.Away:
-		return Away
-	case m.Passive:
-		return Watching
-	case m.Evicted:
-		return Evicted
-	case m.Idle:
-		return NotReady
-	case m.Probation:
-		return OnProbation
-	}
-	return Active
-}
+func standingOf(m *roster.Member) Standing { return Standing(placement.StandingOf(m)) }
 
 // empty reports whether a member of the group is to have nothing for now.
 func empty(m *roster.Member) bool { return m.Idle || m.Evicted || m.Probation }

@@ -5,6 +5,8 @@ import (
 	"context"
 	"fmt"
 	"sync"
+
+	"github.com/natsfabric/natsfabric/internal/placement"
 )
 
 // Static returns a group of fixed shape, without a server. This member has the indices first
@@ -33,7 +35,7 @@ func Static(ctx context.Context, first, workers, total int, cfg Config) (*Group,
 	if total < 1 || total > MaxTotal {
 		return nil, &ConfigError{"total", fmt.Sprintf("%d is outside 1 to %d", total, MaxTotal)}
 	}
-	if cfg.kind() != (kind{}) || cfg.NotReady {
+	if cfg.kind() != (placement.Kind{}) || cfg.NotReady {
 		return nil, &ConfigError{"Layout", "a static group has contiguous indices, and nothing else"}
 	}
 	s := &static{first: first, total: total}

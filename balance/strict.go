@@ -1,6 +1,9 @@
 package balance
 
-import "github.com/natsfabric/natsfabric/internal/roster"
+import (
+	"github.com/natsfabric/natsfabric/internal/placement"
+	"github.com/natsfabric/natsfabric/internal/roster"
+)
 
 // A keeper is the member's side of a strict kind. It decides what one membership may act on.
 // It does no I/O: its owner tells it what happens. The coordinator's side is [poll.plan].
@@ -14,23 +17,23 @@ import "github.com/natsfabric/natsfabric/internal/roster"
 // next incarnation has a new one.
 type keeper struct {
 	id    identity
-	epoch uint64 // of the newest view
-	may   slots  // what that view lets the member have
-	mark  uint64 // the epoch at which that view took something, 0 if nothing is open
-	held  slots  // what the member acts on, always a subset of may
-	acked uint64 // the newest epoch that the member has acknowledged
+	epoch uint64        // of the newest view
+	may   placement.Set // what that view lets the member have
+	mark  uint64        // the epoch at which that view took something, 0 if nothing is open
+	held  placement.Set // what the member acts on, always a subset of may
+	acked uint64        // the newest epoch that the member has acknowledged
 }
 
 // see notes the newest view, if the view has this very membership. It returns what the
 // member must not act on any more.
-func (k *keeper) see(v *roster.View) (lost slots) {
+func (k *keeper) see(v *roster.View) (lost placement.Set) {
 	self, ok := v.Find(k.id.pid)
 	if v.Epoch <= k.epoch || !ok || identityOf(self) != k.id {
 		return ""
 	}
-	k.epoch, k.may, k.mark = v.Epoch, slots(self.Slots), self.Mark
-	lost = k.held.without(k.may)
-	k.held = k.held.both(k.may)
+	k.epoch, k.may, k.mark = v.Epoch, placement.Set(self.Slots), self.Mark
+	lost = k.held.Without(k.may)
+	k.held = k.held.Intersect(k.may)
 	return lost
 }
 
@@ -51,7 +54,7 @@ func (k *keeper) open() bool { return k.mark != 0 && k.mark <= k.acked }
 func (k *keeper) acknowledged(epoch uint64) { k.acked = max(k.acked, epoch) }
 
 // wanted returns what the member may hold and does not hold yet.
-func (k *keeper) wanted() slots { return k.may.without(k.held) }
+func (k *keeper) wanted() placement.Set { return k.may.Without(k.held) }
 
 // fenced lets the member act on s, as far as the newest view still allows it.
-func (k *keeper) fenced(s slots) { k.held = k.held.and(s.both(k.may)) }
+func (k *keeper) fenced(s placement.Set) { k.held = k.held.Union(s.Intersect(k.may)) }

@@ -18,6 +18,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/placement"
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
@@ -350,7 +351,7 @@ func TestClusterReadsAfterAReconnect(t *testing.T) {
 // If an incarnation is over while its indices are being taken away, these have no holder. This also holds
 // if its place is kept for the next incarnation.
 func TestPlanFreesWhatAKeptPlaceWasGivingUp(t *testing.T) {
-	k := kind{mode: StrictIndex, sticky: true}
+	k := placement.Kind{Mode: placement.StrictIndex, Sticky: true}
 	line := func(pid string, inc uint64) *roster.Member {
 		return &roster.Member{PID: pid, Inc: inc, Ask: roster.Ask{Workers: 1, Stay: inc, Kind: k.String()}}
 	}

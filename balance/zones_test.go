@@ -11,6 +11,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/placement"
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
@@ -22,7 +23,7 @@ func FuzzZones(f *testing.F) {
 	}
 	f.Add(uint64(256), uint8(43), uint8(1)) // one on probation is alone in its zone
 	f.Fuzz(func(t *testing.T, seed uint64, steps, parts uint8) {
-		p := newPlanner(t, seed, kind{parts: true, zoned: true})
+		p := newPlanner(t, seed, placement.Kind{Partitioned: true, PerZone: true})
 		units := max(1, int(parts))
 		alone := map[string]*roster.View{}
 		p.poll.bound, p.poll.up = DefaultProbation, map[identity]time.Duration{}
@@ -44,7 +45,7 @@ func FuzzZones(f *testing.F) {
 				if alone[zone] == nil {
 					alone[zone] = &roster.View{}
 				}
-				next := &roster.View{Epoch: alone[zone].Epoch + 1, Kind: kind{parts: true}.String(), Units: units}
+				next := &roster.View{Epoch: alone[zone].Epoch + 1, Kind: placement.Kind{Partitioned: true}.String(), Units: units}
 				for _, m := range members {
 					alike := *m
 					alike.Given, alike.Kind = roster.Given{}, next.Kind
@@ -66,7 +67,7 @@ func FuzzZones(f *testing.F) {
 					if next.Members[i].Slots != m.Slots && units == p.view.Units {
 						t.Fatalf("%s has %q in zone %s, and would have %q without the other zones:\n%+v", m.PID, m.Slots, zone, next.Members[i].Slots, p.view)
 					}
-					sum += slots(m.Slots).count()
+					sum += placement.Set(m.Slots).Count()
 					able = able || !m.Passive && !m.Idle
 				}
 				if sum != 0 && sum != p.view.Units || able && sum == 0 {
@@ -84,7 +85,7 @@ func FuzzZones(f *testing.F) {
 
 // A member that has failed again and again is held back only if others in its own zone can do the work.
 func TestProbationByZone(t *testing.T) {
-	k := kind{parts: true, zoned: true}
+	k := placement.Kind{Partitioned: true, PerZone: true}
 	line := func(pid, zone string, inc uint64, strikes int) *roster.Member {
 		m := &roster.Member{PID: pid, Inc: inc, Ask: roster.Ask{Workers: 1, Kind: k.String(), Parts: 8, Zone: zone}}
 		m.Strikes = strikes
@@ -95,7 +96,7 @@ func TestProbationByZone(t *testing.T) {
 		next := &roster.View{Epoch: 6, Kind: k.String(), Units: 8, Members: []*roster.Member{line("a", "a", 1, 0), line("c", zone, 3, 0)}}
 		poll{bound: DefaultProbation, up: map[identity]time.Duration{{"a", 1, 0}: time.Hour}}.plan(before, next)
 		c, _ := next.Find("c")
-		if got := slots(c.Slots).count(); c.Strikes != 3 || c.Probation != held || got != 8*bit(!held) {
+		if got := placement.Set(c.Slots).Count(); c.Strikes != 3 || c.Probation != held || got != 8*bit(!held) {
 			t.Errorf("in zone %s, beside one in a, c has %d strikes, probation %v and %d partitions", zone, c.Strikes, c.Probation, got)
 		}
 	}

@@ -7,12 +7,11 @@ import (
 	"strings"
 	"time"
 
-	_ "github.com/natsfabric/natsfabric/balance" // for inside.DivisionOf
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/level"
+	"github.com/natsfabric/natsfabric/internal/placement"
 	"github.com/natsfabric/natsfabric/internal/roster"
 	"github.com/natsfabric/natsfabric/internal/token"
 )
@@ -335,7 +334,7 @@ func (s *snapshot) divisions(f *Fabric) {
 		if s.sift {
 			v.Members = slices.DeleteFunc(v.Members, func(m *roster.Member) bool { return !s.alive(m.PID, m.Inc) })
 		}
-		f.Groups = append(f.Groups, groupOf(name, inside.DivisionOf(v)))
+		f.Groups = append(f.Groups, groupOf(name, placement.DivisionOf(v)))
 	}
 	slices.SortFunc(f.Groups, func(a, b Group) int { return strings.Compare(a.Name, b.Name) })
 	for _, g := range f.Groups {
@@ -355,7 +354,7 @@ func (s *snapshot) divisions(f *Fabric) {
 // deserted returns a group whose members have all gone. Nobody was left to write that into its view. If one of
 // them failed, the group still has work that nobody does.
 func (s *snapshot) deserted(name string, v *roster.View) Group {
-	g := groupOf(name, inside.DivisionOf(v))
+	g := groupOf(name, placement.DivisionOf(v))
 	g.Held, g.Members = 0, []Holder{}
 	if i := slices.IndexFunc(v.Members, s.failed); i >= 0 {
 		g.lost = fabric.PID(v.Members[i].PID)
@@ -383,7 +382,7 @@ func (s *snapshot) failed(m *roster.Member) bool {
 	return err == nil && !r.Left() && r.Inc == m.Inc
 }
 
-func groupOf(name string, d inside.Division) Group {
+func groupOf(name string, d placement.Division) Group {
 	g := Group{
 		Name: name, Epoch: d.Epoch, Partitions: d.Partitions, PerZone: d.PerZone, Strict: d.Strict, Total: d.Total, Held: d.Held,
 		Members: []Holder{},

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/placement"
 	"github.com/natsfabric/natsfabric/internal/roster"
 	"github.com/natsfabric/natsfabric/internal/seat"
 )
@@ -305,7 +305,7 @@ func (t *tale) divide(name string, p kv.Past) []Event {
 	if err != nil {
 		return nil
 	}
-	g := groupOf(name, inside.DivisionOf(v))
+	g := groupOf(name, placement.DivisionOf(v))
 	before := t.groups[name]
 	t.groups[name] = g
 	has := func(a, b Holder) bool { return a.PID == b.PID && a.Indices == b.Indices }

@@ -1,4 +1,4 @@
-package balance
+package placement
 
 import (
 	"cmp"
@@ -7,7 +7,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// assignParts gives each of the partitions 0 to parts-1 to one of the holders, by weight,
+// assignZone gives each of the partitions 0 to parts-1 to one of the holders, by weight,
 // and moves as few as possible. If a holder's fair part is not a whole number, the holder
 // gets that number rounded down or up, and never more. Among all such assignments,
 // assignParts chooses one that takes the fewest partitions from their holders. It also gives
@@ -19,20 +19,20 @@ import (
 //
 // hs must be sorted. If two holders have the same partition, the first one keeps it. If no
 // holder has any weight, nobody gets a partition.
-func assignParts(hs []holder, parts, budget int) []slots {
-	rest := all(parts)
+func assignZone(hs []Holder, parts, budget int) []Set {
+	rest := spansBelow(parts)
 	has := make([][]span, len(hs))
 	for i, h := range hs {
-		has[i] = minus(rest, minus(rest, h.has.spans()))
-		rest = minus(rest, has[i])
+		has[i] = subtractSpans(rest, subtractSpans(rest, h.Has.spans()))
+		rest = subtractSpans(rest, has[i])
 	}
 	want := quotas(hs, has, parts)
 	if want == nil {
-		return make([]slots, len(hs))
+		return make([]Set, len(hs))
 	}
 	// A holder with too many partitions gives up its highest ones, as far as the budget allows.
 	for i := range hs {
-		over := countOf(has[i]) - want[i]
+		over := countSpans(has[i]) - want[i]
 		if budget >= 0 {
 			over = min(over, budget)
 		}
@@ -41,33 +41,33 @@ func assignParts(hs []holder, parts, budget int) []slots {
 				budget -= over
 			}
 			var gives []span
-			has[i], gives = firstOf(has[i], countOf(has[i])-over)
-			rest = joined(append(rest, gives...))
+			has[i], gives = cutSpans(has[i], countSpans(has[i])-over)
+			rest = mergeSpans(append(rest, gives...))
 		}
 	}
-	given := make([]slots, len(hs))
+	given := make([]Set, len(hs))
 	for i := range hs {
 		var more []span
-		more, rest = firstOf(rest, want[i]-countOf(has[i]))
-		given[i] = newSlots(append(has[i], more...))
+		more, rest = cutSpans(rest, want[i]-countSpans(has[i]))
+		given[i] = setOfSpans(append(has[i], more...))
 	}
 	return given
 }
 
-// assignZones gives out all partitions in each zone separately. members and hs describe the
+// AssignPartitions gives out all partitions in each zone separately. members and hs describe the
 // same members in the same order.
-func assignZones(members []*roster.Member, k kind, hs []holder, parts, budget int) []slots {
+func AssignPartitions(members []*roster.Member, k Kind, hs []Holder, parts, budget int) []Set {
 	zones := map[string][]int{}
 	for i, m := range members {
-		zones[k.zone(m)] = append(zones[k.zone(m)], i)
+		zones[k.Zone(m)] = append(zones[k.Zone(m)], i)
 	}
-	given := make([]slots, len(hs))
+	given := make([]Set, len(hs))
 	for _, list := range zones {
-		some := make([]holder, len(list))
+		some := make([]Holder, len(list))
 		for j, i := range list {
 			some[j] = hs[i]
 		}
-		for j, s := range assignParts(some, parts, budget) {
+		for j, s := range assignZone(some, parts, budget) {
 			given[list[j]] = s
 		}
 	}
@@ -79,34 +79,34 @@ func assignZones(members []*roster.Member, k kind, hs []holder, parts, budget in
 // partitions go first to holders that already have one more, then to those with the largest
 // remainder, then to the zone that has the least so far. quotas returns nil if nobody has
 // any weight.
-func quotas(hs []holder, has [][]span, parts int) []int {
+func quotas(hs []Holder, has [][]span, parts int) []int {
 	var sum int64
 	for _, h := range hs {
-		sum += int64(h.weight)
+		sum += int64(h.Weight)
 	}
 	if sum == 0 {
 		return nil
 	}
 	want := make([]int, len(hs))
 	left := parts
-	var up []fraction
+	var up []roundUpCandidate
 	zones := map[string]int64{} // how much more than its exact part a zone has, times sum
 	for i, h := range hs {
-		exact := int64(parts) * int64(h.weight)
+		exact := int64(parts) * int64(h.Weight)
 		want[i] = int(exact / sum)
 		left -= want[i]
-		zones[h.zone] -= exact % sum
+		zones[h.Zone] -= exact % sum
 		if r := exact % sum; r > 0 {
-			up = append(up, fraction{i, h.zone, r, countOf(has[i]) > want[i]})
+			up = append(up, roundUpCandidate{i, h.Zone, r, countSpans(has[i]) > want[i]})
 		}
 	}
-	slices.SortStableFunc(up, fraction.before)
+	slices.SortStableFunc(up, roundUpCandidate.compare)
 	for len(up) > 0 && left > 0 {
 		equal := 1 // among holders with the same claim to one more, the zones decide
-		for equal < len(up) && up[0].before(up[equal]) == 0 {
+		for equal < len(up) && up[0].compare(up[equal]) == 0 {
 			equal++
 		}
-		queues := map[string][]fraction{}
+		queues := map[string][]roundUpCandidate{}
 		var names []string
 		for _, f := range up[:equal] {
 			if queues[f.zone] == nil {
@@ -117,9 +117,9 @@ func quotas(hs []holder, has [][]span, parts int) []int {
 		for range min(equal, left) {
 			names = slices.DeleteFunc(names, func(z string) bool { return len(queues[z]) == 0 })
 			z := slices.MinFunc(names, func(a, b string) int {
-				return cmp.Or(cmp.Compare(zones[a], zones[b]), cmp.Compare(queues[a][0].i, queues[b][0].i))
+				return cmp.Or(cmp.Compare(zones[a], zones[b]), cmp.Compare(queues[a][0].holder, queues[b][0].holder))
 			})
-			want[queues[z][0].i]++
+			want[queues[z][0].holder]++
 			zones[z] += sum
 			queues[z] = queues[z][1:]
 			left--
@@ -129,32 +129,20 @@ func quotas(hs []holder, has [][]span, parts int) []int {
 	return want
 }
 
-// A fraction is a holder whose fair part is not a whole number.
-type fraction struct {
-	i         int
+// A roundUpCandidate is a holder whose fair part is not a whole number.
+type roundUpCandidate struct {
+	holder    int
 	zone      string
 	remainder int64
-	keeps     bool // the holder already has more than its part rounded down
+	hasExtra  bool // the holder already has more than its part rounded down
 }
 
-func (f fraction) before(o fraction) int {
-	if f.keeps != o.keeps {
-		if f.keeps {
+func (f roundUpCandidate) compare(o roundUpCandidate) int {
+	if f.hasExtra != o.hasExtra {
+		if f.hasExtra {
 			return -1
 		}
 		return 1
 	}
 	return cmp.Compare(o.remainder, f.remainder)
-}
-
-// double returns s for a number of partitions that is factor times as large. Each partition
-// p becomes p, p+parts, p+2*parts and so on, so that every key keeps its holder.
-func (s slots) double(parts, factor int) slots {
-	var out []span
-	for k := range factor {
-		for sp := range s.each() {
-			out = append(out, span{sp.first + k*parts, sp.n})
-		}
-	}
-	return newSlots(out)
 }

@@ -1,4 +1,4 @@
-package balance
+package placement
 
 import (
 	"fmt"
@@ -12,11 +12,11 @@ import (
 )
 
 // owners returns which holder has each of n units, or -1 if none has it. It fails the test if two have it.
-func owners(t *testing.T, given []slots, n int) []int {
+func owners(t *testing.T, given []Set, n int) []int {
 	t.Helper()
 	list := slices.Repeat([]int{-1}, n)
 	for i, g := range given {
-		for u := range g.all() {
+		for u := range g.All() {
 			switch {
 			case u >= n:
 				t.Fatalf("holder %d has %d of %d", i, u, n)
@@ -30,22 +30,22 @@ func owners(t *testing.T, given []slots, n int) []int {
 }
 
 func TestAssignSticky(t *testing.T) {
-	h := func(pid string, workers int, has slots) holder { return holder{pid: pid, workers: workers, has: has} }
+	h := func(pid string, workers int, has Set) Holder { return Holder{PID: pid, Workers: workers, Has: has} }
 	for _, tt := range []struct {
 		name  string
-		hs    []holder
-		want  []slots
+		hs    []Holder
+		want  []Set
 		total int
 	}{
-		{"nobody", nil, []slots{}, 0},
-		{"at first in order", []holder{h("a", 2, ""), h("b", 3, "")}, []slots{"0-1", "2-4"}, 5},
-		{"a join moves nothing", []holder{h("a", 2, "3-4"), h("b", 3, "0-2"), h("c", 2, "")}, []slots{"3-4", "0-2", "5-6"}, 7},
-		{"a leave moves what is above the total", []holder{h("a", 2, "0-1"), h("c", 2, "5-6")}, []slots{"0-1", "2-3"}, 4},
-		{"fewer workers", []holder{h("a", 1, "0-1"), h("b", 2, "2-3")}, []slots{"0", "1-2"}, 3},
-		{"no workers", []holder{h("a", 0, "0-1"), h("b", 2, "2-3")}, []slots{"", "0-1"}, 2},
-		{"a view that is not ours", []holder{h("a", 2, "0-9"), h("b", 2, "0,5"), h("c", 1, "x")}, []slots{"0-1", "2-3", "4"}, 5},
+		{"nobody", nil, []Set{}, 0},
+		{"at first in order", []Holder{h("a", 2, ""), h("b", 3, "")}, []Set{"0-1", "2-4"}, 5},
+		{"a join moves nothing", []Holder{h("a", 2, "3-4"), h("b", 3, "0-2"), h("c", 2, "")}, []Set{"3-4", "0-2", "5-6"}, 7},
+		{"a leave moves what is above the total", []Holder{h("a", 2, "0-1"), h("c", 2, "5-6")}, []Set{"0-1", "2-3"}, 4},
+		{"fewer workers", []Holder{h("a", 1, "0-1"), h("b", 2, "2-3")}, []Set{"0", "1-2"}, 3},
+		{"no workers", []Holder{h("a", 0, "0-1"), h("b", 2, "2-3")}, []Set{"", "0-1"}, 2},
+		{"a view that is not ours", []Holder{h("a", 2, "0-9"), h("b", 2, "0,5"), h("c", 1, "x")}, []Set{"0-1", "2-3", "4"}, 5},
 	} {
-		got, total := assignSticky(tt.hs)
+		got, total := AssignSticky(tt.hs)
 		if !slices.Equal(got, tt.want) || total != tt.total {
 			t.Errorf("%s: %q of %d, want %q of %d", tt.name, got, total, tt.want, tt.total)
 		}
@@ -59,48 +59,48 @@ func FuzzAssignSticky(f *testing.F) {
 	f.Add(uint64(1), 40)
 	f.Fuzz(func(t *testing.T, seed uint64, steps int) {
 		r := rand.New(rand.NewPCG(seed, 0))
-		members := map[string]*holder{}
+		members := map[string]*Holder{}
 		for step := range min(max(steps, 0), 60) {
 			change(r, members)
 			hs := sorted(members)
-			given, total := assignSticky(hs)
+			given, total := AssignSticky(hs)
 			list := owners(t, given, total)
 			if slices.Contains(list, -1) {
 				t.Fatalf("step %d: %v does not tile %d", step, given, total)
 			}
 			for i, h := range hs {
-				if got := given[i].count(); got != h.workers {
-					t.Fatalf("step %d: %s has %q, want %d", step, h.pid, given[i], h.workers)
+				if got := given[i].Count(); got != h.Workers {
+					t.Fatalf("step %d: %s has %q, want %d", step, h.PID, given[i], h.Workers)
 				}
-				below := h.has.both(newSlots(all(total))).count()
-				if kept := h.has.both(given[i]).count(); kept != min(h.workers, below) {
-					t.Fatalf("step %d: %s had %q and keeps %d in %q of %d", step, h.pid, h.has, kept, given[i], total)
+				below := h.Has.Intersect(setOfSpans(spansBelow(total))).Count()
+				if kept := h.Has.Intersect(given[i]).Count(); kept != min(h.Workers, below) {
+					t.Fatalf("step %d: %s had %q and keeps %d in %q of %d", step, h.PID, h.Has, kept, given[i], total)
 				}
-				members[h.pid].has = given[i]
+				members[h.PID].Has = given[i]
 			}
 		}
 	})
 }
 
 // change lets a random member join, leave, change its workers or weight, or move.
-func change(r *rand.Rand, members map[string]*holder) {
+func change(r *rand.Rand, members map[string]*Holder) {
 	pid := fmt.Sprint("m", r.IntN(40))
 	m, here := members[pid]
 	switch {
 	case !here:
-		members[pid] = &holder{pid: pid, workers: r.IntN(6), weight: r.IntN(9), zone: fmt.Sprint(r.IntN(3))}
+		members[pid] = &Holder{PID: pid, Workers: r.IntN(6), Weight: r.IntN(9), Zone: fmt.Sprint(r.IntN(3))}
 	case r.IntN(3) == 0:
 		delete(members, pid)
 	case r.IntN(2) == 0:
-		m.workers = r.IntN(6)
-		m.weight = r.IntN(9)
+		m.Workers = r.IntN(6)
+		m.Weight = r.IntN(9)
 	default:
-		m.zone = fmt.Sprint(r.IntN(3))
+		m.Zone = fmt.Sprint(r.IntN(3))
 	}
 }
 
-func sorted(members map[string]*holder) []holder {
-	var hs []holder
+func sorted(members map[string]*Holder) []Holder {
+	var hs []Holder
 	for _, m := range members {
 		hs = append(hs, *m)
 	}
@@ -110,10 +110,10 @@ func sorted(members map[string]*holder) []holder {
 
 // leastMoved is how many partitions must at least change their holder, found by trying
 // all ways to round parts up and down.
-func leastMoved(hs []holder, parts int) int {
+func leastMoved(hs []Holder, parts int) int {
 	sum := 0
 	for _, h := range hs {
-		sum += h.weight
+		sum += h.Weight
 	}
 	if sum == 0 {
 		return 0
@@ -123,14 +123,14 @@ func leastMoved(hs []holder, parts int) int {
 	most := map[int]int{0: 0}
 	low := 0
 	for _, h := range hs {
-		floor := parts * h.weight / sum
+		floor := parts * h.Weight / sum
 		low += floor
-		has := h.has.count()
+		has := h.Has.Count()
 		held += has
 		next := map[int]int{}
 		for k, kept := range most {
 			next[k] = max(next[k], kept+min(floor, has))
-			if parts*h.weight%sum > 0 {
+			if parts*h.Weight%sum > 0 {
 				next[k+1] = max(next[k+1], kept+min(floor+1, has))
 			}
 		}
@@ -150,38 +150,38 @@ func TestPartitionsMoveTheLeast(t *testing.T) {
 }
 
 // walkParts takes random steps, and checks each. It returns the holders in the end, and how many partitions have moved.
-func walkParts(t *testing.T, r *rand.Rand, parts, steps int) (last []holder, moved int) {
-	members := map[string]*holder{}
+func walkParts(t *testing.T, r *rand.Rand, parts, steps int) (last []Holder, moved int) {
+	members := map[string]*Holder{}
 	for step := range steps {
 		change(r, members)
 		hs := sorted(members)
-		given := assignParts(hs, parts, -1)
+		given := assignZone(hs, parts, -1)
 		moved += checkParts(t, hs, given, parts)
 		if t.Failed() {
 			t.Fatalf("step %d", step)
 		}
 		for i, h := range hs {
-			members[h.pid].has = given[i]
+			members[h.PID].Has = given[i]
 		}
 	}
 	return sorted(members), moved
 }
 
-func checkParts(t *testing.T, hs []holder, given []slots, parts int) (moved int) {
+func checkParts(t *testing.T, hs []Holder, given []Set, parts int) (moved int) {
 	list := owners(t, given, parts)
 	sum := 0
 	for _, h := range hs {
-		sum += h.weight
+		sum += h.Weight
 	}
 	if (sum > 0) == slices.Contains(list, -1) && len(hs) > 0 {
 		t.Errorf("with weight %d: %v", sum, list)
 	}
 	for i, h := range hs {
-		got := given[i].count()
-		if sum > 0 && got > (parts*h.weight+sum-1)/sum || sum > 0 && got < parts*h.weight/sum {
-			t.Errorf("%s with weight %d of %d has %d of %d", h.pid, h.weight, sum, got, parts)
+		got := given[i].Count()
+		if sum > 0 && got > (parts*h.Weight+sum-1)/sum || sum > 0 && got < parts*h.Weight/sum {
+			t.Errorf("%s with weight %d of %d has %d of %d", h.PID, h.Weight, sum, got, parts)
 		}
-		moved += h.has.without(given[i]).count()
+		moved += h.Has.Without(given[i]).Count()
 	}
 	if least := leastMoved(hs, parts); sum > 0 && moved != least {
 		t.Errorf("%d moved, %d would do", moved, least)
@@ -202,9 +202,9 @@ func FuzzAssignParts(f *testing.F) {
 			return
 		}
 		for i := range hs { // nonsense
-			hs[i].has = slots(fmt.Sprintf("%d-%d", r.IntN(parts), r.IntN(2*parts)))
+			hs[i].Has = Set(fmt.Sprintf("%d-%d", r.IntN(parts), r.IntN(2*parts)))
 		}
-		owners(t, assignParts(hs, parts, -1), parts)
+		owners(t, assignZone(hs, parts, -1), parts)
 	})
 }
 
@@ -212,19 +212,19 @@ func FuzzAssignParts(f *testing.F) {
 // so many at a time, until the parts are even.
 func TestPartitionsMoveWithinTheBudget(t *testing.T) {
 	r := rand.New(rand.NewPCG(7, 7))
-	members := map[string]*holder{}
+	members := map[string]*Holder{}
 	const parts, budget = 256, 12
 	for range 200 {
 		change(r, members)
 		for round := 0; ; round++ {
 			hs := sorted(members)
-			given := assignParts(hs, parts, budget)
+			given := assignZone(hs, parts, budget)
 			owners(t, given, parts)
 			moved, sum := 0, 0
 			for i, h := range hs {
-				moved += h.has.without(given[i]).count()
-				members[h.pid].has = given[i]
-				sum += h.weight
+				moved += h.Has.Without(given[i]).Count()
+				members[h.PID].Has = given[i]
+				sum += h.Weight
 			}
 			if sum > 0 && moved > budget {
 				t.Fatalf("%d moved at once, the budget is %d", moved, budget)
@@ -244,14 +244,14 @@ func TestPartitionsMoveWithinTheBudget(t *testing.T) {
 
 // Twice as many partitions move nothing: what a key belongs to keeps its holder.
 func TestDoublingMovesNothing(t *testing.T) {
-	hs := []holder{{pid: "a", weight: 1}, {pid: "b", weight: 2}, {pid: "c", weight: 5}}
+	hs := []Holder{{PID: "a", Weight: 1}, {PID: "b", Weight: 2}, {PID: "c", Weight: 5}}
 	const parts = 24
-	given := assignParts(hs, parts, -1)
+	given := assignZone(hs, parts, -1)
 	before := owners(t, given, parts)
 	for i := range hs {
-		hs[i].has = given[i].double(parts, 4)
+		hs[i].Has = given[i].Split(parts, 4)
 	}
-	again := assignParts(hs, 4*parts, -1)
+	again := assignZone(hs, 4*parts, -1)
 	after := owners(t, again, 4*parts)
 	for p, owner := range after {
 		if owner != before[p%parts] {
@@ -263,21 +263,21 @@ func TestDoublingMovesNothing(t *testing.T) {
 // A partition is tied to no zone; between members with the same claim to one more, the
 // zone with less goes first.
 func TestPartitionsAreEvenBetweenZones(t *testing.T) {
-	hs := []holder{{pid: "a", weight: 1, zone: "x"}, {pid: "b", weight: 1, zone: "x"}, {pid: "c", weight: 1, zone: "y"}, {pid: "d", weight: 1, zone: "y"}}
-	given := assignParts(hs, 6, -1)
-	if x, y := given[0].count()+given[1].count(), given[2].count()+given[3].count(); x != 3 || y != 3 {
+	hs := []Holder{{PID: "a", Weight: 1, Zone: "x"}, {PID: "b", Weight: 1, Zone: "x"}, {PID: "c", Weight: 1, Zone: "y"}, {PID: "d", Weight: 1, Zone: "y"}}
+	given := assignZone(hs, 6, -1)
+	if x, y := given[0].Count()+given[1].Count(), given[2].Count()+given[3].Count(); x != 3 || y != 3 {
 		t.Errorf("zone x has %d, y has %d, want 3 and 3: %q", x, y, given)
 	}
 }
 
 // sortHolders brings hs into the order in which ties are decided.
-func sortHolders(hs []holder) {
+func sortHolders(hs []Holder) {
 	order := token.Order(func(yield func(string) bool) {
 		for _, h := range hs {
-			if !yield(h.pid) {
+			if !yield(h.PID) {
 				return
 			}
 		}
 	})
-	slices.SortStableFunc(hs, func(a, b holder) int { return order(a.pid, b.pid) })
+	slices.SortStableFunc(hs, func(a, b Holder) int { return order(a.PID, b.PID) })
 }

@@ -1,0 +1,44 @@
+package placement
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/natsfabric/natsfabric/internal/roster"
+)
+
+func TestDivisionOf(t *testing.T) {
+	member := func(pid, zone string, workers int, given roster.Given) *roster.Member {
+		return &roster.Member{PID: pid, Ask: roster.Ask{Workers: workers, Zone: zone}, Given: given}
+	}
+	for _, tt := range []struct {
+		name, kind string
+		units      int
+		members    []*roster.Member
+		want       string
+	}{
+		{"no members", "", 0, nil, "0 of 0 held, 0 reserved: []"},
+		{"contiguous", "", 0, []*roster.Member{
+			member("a", "", 2, roster.Given{}), member("b", "", 5, roster.Given{Evicted: true}), member("c", "", 0, roster.Given{}),
+		}, "3 of 3 held, 0 reserved: [0-1  2]"},
+		{"a member is away", "", 0, []*roster.Member{
+			member("a", "", 2, roster.Given{Away: true}), member("b", "", 1, roster.Given{}),
+		}, "1 of 3 held, 2 reserved: [0-1 2]"},
+		{"an index is moving", "strict", 3, []*roster.Member{
+			member("a", "", 1, roster.Given{Slots: "0", Going: "1"}), member("b", "", 2, roster.Given{Slots: "2", Away: true}),
+		}, "1 of 3 held, 1 reserved: [0 2]"},
+		{"the worst zone counts", "zones", 4, []*roster.Member{
+			member("a", "x", 1, roster.Given{Slots: "0-3"}), member("b", "y", 1, roster.Given{Slots: "0-2"}),
+			member("c", "y", 1, roster.Given{Slots: "3", Away: true}), member("d", "y", 1, roster.Given{Slots: "garbage"}),
+		}, "3 of 4 held, 1 reserved: [0-3 0-2 3 ]"},
+	} {
+		d := DivisionOf(&roster.View{Kind: tt.kind, Units: tt.units, Members: tt.members})
+		var indices []string
+		for _, p := range d.Parts {
+			indices = append(indices, p.Indices)
+		}
+		if got := fmt.Sprintf("%d of %d held, %d reserved: %v", d.Held, d.Total, d.Reserved, indices); got != tt.want {
+			t.Errorf("%s: got %s, want %s", tt.name, got, tt.want)
+		}
+	}
+}
