@@ -33,8 +33,8 @@ func (cfg Config) domain() string {
 	return cmp.Or(cfg.Domain, defaultDomain)
 }
 
-// cluster sets the options of a member of a cluster.
-func (cfg Config) cluster(o *server.Options) error {
+// setClusterOptions sets the options of a member of a cluster.
+func (cfg Config) setClusterOptions(o *server.Options) error {
 	switch n := len(cfg.Routes); {
 	case n == 0 && cfg.Listen == "":
 		return nil
@@ -51,7 +51,7 @@ func (cfg Config) cluster(o *server.Options) error {
 	case cfg.Listen == "":
 		return fmt.Errorf("%w: a member of a cluster needs Listen, an address that is among its Routes", ErrConfig)
 	}
-	host, port, err := listen("Listen", cfg.Listen)
+	host, port, err := parseListenAddr("Listen", cfg.Listen)
 	if err != nil {
 		return err
 	}
@@ -64,11 +64,11 @@ func (cfg Config) cluster(o *server.Options) error {
 	}
 	o.Cluster = server.ClusterOpts{Name: cmp.Or(cfg.Cluster, defaultCluster), Host: host, Port: port}
 	if cfg.TLS != nil {
-		o.Cluster.TLSConfig = between(cfg.TLS)
+		o.Cluster.TLSConfig = serverToServerTLS(cfg.TLS)
 		o.Cluster.TLSTimeout = authTimeout.Seconds()
 	}
 	for _, r := range cfg.Routes {
-		u, err := remote("nats-route", r)
+		u, err := remoteURL("nats-route", r)
 		if err != nil {
 			return err
 		}
@@ -77,20 +77,20 @@ func (cfg Config) cluster(o *server.Options) error {
 	return nil
 }
 
-// leaf sets the options of leaf nodes, and of the servers that leaf nodes connect to.
-func (cfg Config) leaf(o *server.Options) error {
+// setLeafOptions sets the options of leaf nodes, and of the servers that leaf nodes connect to.
+func (cfg Config) setLeafOptions(o *server.Options) error {
 	o.JetStreamDomain = cfg.domain()
 	if cfg.Leafs != "" {
 		if len(cfg.Hub) > 0 {
 			return fmt.Errorf("%w: a leaf node of a Hub takes no Leafs itself", ErrConfig)
 		}
-		host, port, err := listen("Leafs", cfg.Leafs)
+		host, port, err := parseListenAddr("Leafs", cfg.Leafs)
 		if err != nil {
 			return err
 		}
 		o.LeafNode.Host, o.LeafNode.Port = host, port
 		if cfg.TLS != nil {
-			o.LeafNode.TLSConfig = between(cfg.TLS)
+			o.LeafNode.TLSConfig = serverToServerTLS(cfg.TLS)
 			o.LeafNode.TLSTimeout = authTimeout.Seconds()
 		}
 	}
@@ -101,22 +101,22 @@ func (cfg Config) leaf(o *server.Options) error {
 	o.LeafNode.ReconnectInterval = leafReconnect
 	hub := &server.RemoteLeafOpts{}
 	for _, h := range cfg.Hub {
-		u, err := remote("nats-leaf", h)
+		u, err := remoteURL("nats-leaf", h)
 		if err != nil {
 			return err
 		}
 		hub.URLs = append(hub.URLs, u)
 	}
 	if cfg.TLS != nil {
-		hub.TLS, hub.TLSConfig, hub.TLSTimeout = true, between(cfg.TLS), authTimeout.Seconds()
+		hub.TLS, hub.TLSConfig, hub.TLSTimeout = true, serverToServerTLS(cfg.TLS), authTimeout.Seconds()
 	}
 	o.LeafNode.Remotes = []*server.RemoteLeafOpts{hub}
 	return nil
 }
 
-// remote returns the URL of another server at HOST:PORT.
-func remote(scheme, addr string) (*url.URL, error) {
-	if _, port, err := listen("address", addr); err != nil {
+// remoteURL returns the URL of another server at HOST:PORT.
+func remoteURL(scheme, addr string) (*url.URL, error) {
+	if _, port, err := parseListenAddr("address", addr); err != nil {
 		return nil, err
 	} else if port == server.RANDOM_PORT {
 		return nil, fmt.Errorf("%w: address %q has no port", ErrConfig, addr)
@@ -124,9 +124,9 @@ func remote(scheme, addr string) (*url.URL, error) {
 	return &url.URL{Scheme: scheme, Host: addr}, nil
 }
 
-// between returns the TLS configuration for connections between servers. Both sides must show a
+// serverToServerTLS returns the TLS configuration for connections between servers. Both sides must show a
 // certificate.
-func between(c *tls.Config) *tls.Config {
+func serverToServerTLS(c *tls.Config) *tls.Config {
 	c = c.Clone()
 	c.ClientAuth = tls.RequireAndVerifyClientCert
 	either := func(a, b *x509.CertPool) *x509.CertPool {

@@ -154,19 +154,19 @@ func (cfg Config) options() (*server.Options, error) {
 		o.Port = server.RANDOM_PORT
 	default:
 		var err error
-		if o.Host, o.Port, err = listen("address", cfg.Addr); err != nil {
+		if o.Host, o.Port, err = parseListenAddr("address", cfg.Addr); err != nil {
 			return nil, err
 		}
 	}
 	if cfg.TLS != nil {
 		o.TLSConfig = cfg.TLS.Clone()
 		o.TLSTimeout = authTimeout.Seconds()
-		o.TLSVerify = mutual(o.TLSConfig)
+		o.TLSVerify = requiresClientCert(o.TLSConfig)
 	}
-	if err := cfg.cluster(o); err != nil {
+	if err := cfg.setClusterOptions(o); err != nil {
 		return nil, err
 	}
-	if err := cfg.leaf(o); err != nil {
+	if err := cfg.setLeafOptions(o); err != nil {
 		return nil, err
 	}
 	if cfg.Options != nil {
@@ -181,8 +181,8 @@ func (cfg Config) options() (*server.Options, error) {
 	return o, nil
 }
 
-// listen splits HOST:PORT. An empty host means all interfaces, and port 0 means a free port.
-func listen(what, addr string) (string, int, error) {
+// parseListenAddr splits HOST:PORT. An empty host means all interfaces, and port 0 means a free port.
+func parseListenAddr(what, addr string) (string, int, error) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		return "", 0, fmt.Errorf("%w: %s %q is not of the form HOST:PORT, as %s:4222", ErrConfig, what, addr, loopback)

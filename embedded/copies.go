@@ -10,63 +10,65 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// settleCopies makes copies of a restored stream that are alike. At first they differ: the restored
+// replicateRestored makes copies of a restored stream that are alike. At first they differ: the restored
 // copy says that the stream is as old as before, and later copies say that it is new. After a
 // change of leader, a fabric would then believe that its bucket was lost. So settleCopies makes
 // another copy the leader, and makes the first one anew.
-func settleCopies(ctx context.Context, nc *nats.Conn, name string, replicas int) error {
-	if err := scale(ctx, nc, name, replicas); err != nil {
+func replicateRestored(ctx context.Context, nc *nats.Conn, name string, replicas int) error {
+	if err := setReplicas(ctx, nc, name, replicas); err != nil {
 		return err
 	}
-	first, err := currentLeader(ctx, nc, name, replicas)
+	first, err := awaitCurrentLeader(ctx, nc, name, replicas)
 	if err != nil {
 		return err
 	}
 	for leader := first; leader == first; {
-		if err := ask(ctx, nc, fmt.Sprintf(server.JSApiStreamLeaderStepDownT, name), nil, nil); err != nil {
+		if err := requestAPI(ctx, nc, fmt.Sprintf(server.JSApiStreamLeaderStepDownT, name), nil, nil); err != nil {
 			return fmt.Errorf("leader steps down: %w", err)
 		}
-		if leader, err = currentLeader(ctx, nc, name, replicas); err != nil {
+		if leader, err = awaitCurrentLeader(ctx, nc, name, replicas); err != nil {
 			return err
 		}
 	}
 	for _, n := range []int{1, replicas} {
-		if err := scale(ctx, nc, name, n); err != nil {
+		if err := setReplicas(ctx, nc, name, n); err != nil {
 			return err
 		}
-		if _, err := currentLeader(ctx, nc, name, n); err != nil {
+		if _, err := awaitCurrentLeader(ctx, nc, name, n); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// scale changes the number of copies of a stream.
-func scale(ctx context.Context, nc *nats.Conn, name string, replicas int) error {
+// setReplicas changes the number of copies of a stream.
+func setReplicas(ctx context.Context, nc *nats.Conn, name string, replicas int) error {
 	var info struct {
 		Config map[string]any `json:"config"`
 	}
-	if err := ask(ctx, nc, fmt.Sprintf(server.JSApiStreamInfoT, name), nil, &info); err != nil {
+	if err := requestAPI(ctx, nc, fmt.Sprintf(server.JSApiStreamInfoT, name), nil, &info); err != nil {
 		return err
 	}
 	info.Config["num_replicas"] = replicas
-	err := placed(ctx, func() error { return ask(ctx, nc, fmt.Sprintf(server.JSApiStreamUpdateT, name), info.Config, nil) })
+	err := retryPlacement(ctx, func() error {
+		return requestAPI(ctx, nc, fmt.Sprintf(server.JSApiStreamUpdateT, name), info.Config, nil)
+	})
 	if err != nil {
 		return fmt.Errorf("%d replicas: %w", replicas, err)
 	}
 	return nil
 }
 
-// copies are the servers that keep a stream, or the position of a consumer.
-type copies struct {
+// replicaSet are the servers that keep a stream, or the position of a consumer.
+type replicaSet struct {
 	Leader   string `json:"leader"`
 	Replicas []struct {
 		Current bool `json:"current"`
 	} `json:"replicas"`
 }
 
-// current returns how many copies are complete, the leader's included.
-func (c copies) current() int {
+// countCurrent returns how many copies are complete, the leader's included.
+func (c replicaSet) countCurrent() int {
 	current := 1
 	for _, r := range c.Replicas {
 		if r.Current {
@@ -76,24 +78,24 @@ func (c copies) current() int {
 	return current
 }
 
-func (c copies) complete(replicas int) bool {
-	return c.Leader != "" && c.current() == replicas && len(c.Replicas) == replicas-1
+func (c replicaSet) complete(replicas int) bool {
+	return c.Leader != "" && c.countCurrent() == replicas && len(c.Replicas) == replicas-1
 }
 
-// currentLeader waits until the stream has a leader and all copies of the stream and of its
+// awaitCurrentLeader waits until the stream has a leader and all copies of the stream and of its
 // consumers are complete. If an incomplete copy became the only one, data would be lost.
-func currentLeader(ctx context.Context, nc *nats.Conn, name string, replicas int) (string, error) {
-	tick := time.NewTicker(settlePoll)
+func awaitCurrentLeader(ctx context.Context, nc *nats.Conn, name string, replicas int) (string, error) {
+	tick := time.NewTicker(retryInterval)
 	defer tick.Stop()
 	for {
 		var info struct {
-			Cluster copies `json:"cluster"`
+			Cluster replicaSet `json:"cluster"`
 		}
-		try, cancel := context.WithTimeout(ctx, answerTimeout) // without a leader nobody answers
-		err := ask(try, nc, fmt.Sprintf(server.JSApiStreamInfoT, name), nil, &info)
+		try, cancel := context.WithTimeout(ctx, replyTimeout) // without a leader nobody answers
+		err := requestAPI(try, nc, fmt.Sprintf(server.JSApiStreamInfoT, name), nil, &info)
 		complete := err == nil && info.Cluster.complete(replicas)
 		if complete {
-			complete, err = currentConsumers(try, nc, name, replicas)
+			complete, err = consumersAreCurrent(try, nc, name, replicas)
 		}
 		cancel()
 		if complete {
@@ -102,15 +104,15 @@ func currentLeader(ctx context.Context, nc *nats.Conn, name string, replicas int
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			return "", fmt.Errorf("%d of %d copies are current: %w", info.Cluster.current(), replicas, errors.Join(context.Cause(ctx), err))
+			return "", fmt.Errorf("%d of %d copies are current: %w", info.Cluster.countCurrent(), replicas, errors.Join(context.Cause(ctx), err))
 		}
 	}
 }
 
-// currentConsumers reports whether every consumer of a stream has a leader, and all its copies are
+// consumersAreCurrent reports whether every consumer of a stream has a leader, and all its copies are
 // complete. A consumer has as many copies as the stream, unless its configuration asks for fewer.
-func currentConsumers(ctx context.Context, nc *nats.Conn, stream string, replicas int) (bool, error) {
-	return eachConsumer(ctx, nc, stream, func(c consumer) bool {
+func consumersAreCurrent(ctx context.Context, nc *nats.Conn, stream string, replicas int) (bool, error) {
+	return allConsumers(ctx, nc, stream, func(c consumerInfo) bool {
 		want := replicas
 		if c.Config.Replicas > 0 {
 			want = min(c.Config.Replicas, replicas)
@@ -119,8 +121,8 @@ func currentConsumers(ctx context.Context, nc *nats.Conn, stream string, replica
 	})
 }
 
-// A consumer has the parts of the server's consumer info that are used here.
-type consumer struct {
+// A consumerInfo has the parts of the server's consumer info that are used here.
+type consumerInfo struct {
 	Name   string `json:"name"`
 	Config struct {
 		Durable  string `json:"durable_name"`
@@ -129,18 +131,18 @@ type consumer struct {
 	AckFloor struct {
 		Stream uint64 `json:"stream_seq"`
 	} `json:"ack_floor"`
-	Cluster copies `json:"cluster"`
+	Cluster replicaSet `json:"cluster"`
 }
 
-// eachConsumer reports whether all consumers of a stream answer, and ok accepts each of them.
-func eachConsumer(ctx context.Context, nc *nats.Conn, stream string, ok func(consumer) bool) (bool, error) {
+// allConsumers reports whether all consumers of a stream answer, and ok accepts each of them.
+func allConsumers(ctx context.Context, nc *nats.Conn, stream string, ok func(consumerInfo) bool) (bool, error) {
 	var list struct {
-		Total     int        `json:"total"`
-		Consumers []consumer `json:"consumers"`
+		Total     int            `json:"total"`
+		Consumers []consumerInfo `json:"consumers"`
 	}
 	for offset := 0; offset == 0 || offset < list.Total; offset += len(list.Consumers) {
 		list.Consumers = nil
-		if err := ask(ctx, nc, fmt.Sprintf(server.JSApiConsumerListT, stream), map[string]any{"offset": offset}, &list); err != nil {
+		if err := requestAPI(ctx, nc, fmt.Sprintf(server.JSApiConsumerListT, stream), map[string]any{"offset": offset}, &list); err != nil {
 			return false, err
 		}
 		if len(list.Consumers) == 0 {
@@ -155,10 +157,10 @@ func eachConsumer(ctx context.Context, nc *nats.Conn, stream string, ok func(con
 	return true, nil
 }
 
-// positions returns up to where each durable consumer of a stream has acknowledged everything.
-func positions(ctx context.Context, nc *nats.Conn, stream string) (map[string]uint64, error) {
+// ackFloors returns up to where each durable consumer of a stream has acknowledged everything.
+func ackFloors(ctx context.Context, nc *nats.Conn, stream string) (map[string]uint64, error) {
 	all := map[string]uint64{}
-	complete, err := eachConsumer(ctx, nc, stream, func(c consumer) bool {
+	complete, err := allConsumers(ctx, nc, stream, func(c consumerInfo) bool {
 		if c.Config.Durable != "" { // other consumers may end at any time
 			all[c.Name] = c.AckFloor.Stream
 		}

@@ -52,7 +52,7 @@ func (c *credentials) userInfo() *url.Userinfo {
 func openCredentials(path string) (*credentials, error) {
 	c, err := readCredentials(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		if err = makeCredentials(path); err == nil || errors.Is(err, fs.ErrExist) {
+		if err = createCredentials(path); err == nil || errors.Is(err, fs.ErrExist) {
 			c, err = readCredentials(path)
 		}
 	}
@@ -89,9 +89,9 @@ func readCredentials(path string) (*credentials, error) {
 	return c, nil
 }
 
-// makeCredentials writes a file with random passwords. The file appears complete or not at all,
+// createCredentials writes a file with random passwords. The file appears complete or not at all,
 // even after a power cut.
-func makeCredentials(path string) error {
+func createCredentials(path string) error {
 	text, err := json.MarshalIndent(credentials{clientUser, rand.Text(), rand.Text(), rand.Text()}, "", "  ")
 	if err != nil {
 		return err
@@ -118,9 +118,9 @@ func makeCredentials(path string) error {
 	return dir.Close()
 }
 
-// protect makes the server ask for credentials, unless Options have set up other authentication. It
+// requireCredentials makes the server ask for credentials, unless Options have set up other authentication. It
 // returns nil if the server does not use our credentials.
-func (cfg Config) protect(o *server.Options, dir string) (*credentials, error) {
+func (cfg Config) requireCredentials(o *server.Options, dir string) (*credentials, error) {
 	if hasAuthentication(o) || cfg.Insecure && cfg.Credentials == "" {
 		return nil, nil
 	}
@@ -128,7 +128,7 @@ func (cfg Config) protect(o *server.Options, dir string) (*credentials, error) {
 	if err != nil {
 		return nil, err
 	}
-	o.CustomClientAuthentication = &guard{want: c}
+	o.CustomClientAuthentication = &authenticator{want: c}
 	if o.Cluster.Port != 0 && o.Cluster.Username == "" {
 		o.Cluster.Username, o.Cluster.Password = clusterUser, c.Cluster
 		for _, r := range o.Routes {
@@ -148,30 +148,30 @@ func (cfg Config) protect(o *server.Options, dir string) (*credentials, error) {
 	return c, nil
 }
 
-// A guard lets in clients that are inside the process or show the credentials.
-type guard struct {
+// An authenticator lets in clients that are inside the process or show the credentials.
+type authenticator struct {
 	want   *credentials
 	system atomic.Pointer[server.Server] // the server that runs
 }
 
-var _ server.Authentication = (*guard)(nil)
+var _ server.Authentication = (*authenticator)(nil)
 
 // Check implements [server.Authentication].
-func (g *guard) Check(c server.ClientAuthentication) bool {
+func (g *authenticator) Check(c server.ClientAuthentication) bool {
 	opts := c.GetOpts()
 	addr := c.RemoteAddress()
 	inside := addr != nil && addr.Network() == "pipe"
 	switch {
-	case opts.Username == systemUser && (inside && opts.Password == "" || same(opts.Password, g.want.System)):
+	case opts.Username == systemUser && (inside && opts.Password == "" || equalSecret(opts.Password, g.want.System)):
 		c.RegisterUser(&server.User{Username: systemUser, Account: g.system.Load().SystemAccount()})
 		return true
 	case inside:
 		return true
 	}
-	return opts.Username == g.want.User && same(opts.Password, g.want.Password)
+	return opts.Username == g.want.User && equalSecret(opts.Password, g.want.Password)
 }
 
-// same compares in constant time.
-func same(got, want string) bool {
+// equalSecret compares in constant time.
+func equalSecret(got, want string) bool {
 	return subtle.ConstantTimeCompare([]byte(got), []byte(want)) == 1
 }

@@ -21,13 +21,13 @@ func TestStreamsFollowTheDisk(t *testing.T) {
 	natstest.CreateStream(t, js, mail)
 	natstest.CreateStream(t, js, bucket)
 
-	f, free := s.run.disk, int64(0)
+	f, free := s.instance.disk, int64(0)
 	f.free = func() (int64, error) { return free, nil }
 	for _, want := range []bool{false, true, false, true} { // takes mail
 		if free = 0; want {
 			free = 1 << 40
 		}
-		f.look(ctx)
+		f.checkDisk(ctx)
 		if _, err := js.Publish(ctx, "mail", []byte("letter")); (err == nil) != want || err != nil && !strings.Contains(err.Error(), "maximum bytes") {
 			t.Errorf("with %d bytes free, mail is refused with %v, want it taken: %v", free, err, want)
 		}
@@ -43,8 +43,8 @@ func TestStreamsFollowTheDisk(t *testing.T) {
 	if _, err := js.CreateStream(ctx, large); err == nil {
 		t.Error("a stream is larger than the disk")
 	}
-	f.room, f.grown = func() int64 { return 2 * large.MaxBytes }, time.Time{}
-	f.look(ctx)
+	f.capacity, f.lastGrowCheck = func() int64 { return 2 * large.MaxBytes }, time.Time{}
+	f.checkDisk(ctx)
 	if _, err := js.CreateStream(ctx, large); err != nil {
 		t.Errorf("with more room: %v", err)
 	}
@@ -55,15 +55,15 @@ func TestStreamsFollowTheDisk(t *testing.T) {
 // member with a nearly full disk marks a stream again that another has released.
 func TestMarksOfOtherMembers(t *testing.T) {
 	ctx, s, js := withOwnDisk(t, Config{Name: "self"})
-	f, free, up := s.run.disk, int64(1<<40), true
+	f, free, up := s.instance.disk, int64(1<<40), true
 	f.opts.Cluster.Port = 1
-	f.free, f.up = func() (int64, error) { return free, nil }, func(string) bool { return up }
+	f.free, f.peerIsUp = func() (int64, error) { return free, nil }, func(string) bool { return up }
 	mail := jetstream.StreamConfig{Name: "mail", Subjects: []string{"mail"}, MaxBytes: 1, Discard: jetstream.DiscardNew, Metadata: map[string]string{heldKey: "other 1048576"}}
 	natstest.CreateStream(t, js, mail)
 	look := func(when, mark string, bytes int64) {
 		t.Helper()
-		f.marked = time.Time{} // it is time to look at the marks
-		f.look(ctx)
+		f.lastHoldCheck = time.Time{} // it is time to look at the marks
+		f.checkDisk(ctx)
 		if cfg := natstest.Stream(t, js, "mail").CachedInfo().Config; cfg.Metadata[heldKey] != mark || cfg.MaxBytes != bytes {
 			t.Errorf("%s: the stream takes %d bytes and is marked %q, want %d and %q", when, cfg.MaxBytes, cfg.Metadata[heldKey], bytes, mark)
 		}
@@ -88,6 +88,6 @@ func withOwnDisk(t *testing.T, cfg Config) (context.Context, *Server, jetstream.
 	ctx := natstest.Within(t, time.Minute)
 	s := natstest.Must(Start(ctx, cfg))(t)
 	t.Cleanup(func() { s.Shutdown(context.WithoutCancel(ctx)) })
-	s.run.disk.end()
+	s.instance.disk.close()
 	return ctx, s, natstest.JetStream(t, natstest.Dial(t, "", nats.InProcessServer(s)))
 }

@@ -14,10 +14,10 @@ import (
 )
 
 const (
-	formationPoll = 50 * time.Millisecond
-	// formationNote is how often a waiting server logs which servers it waits for.
-	formationNote = 5 * time.Second
-	dialLimit     = 500 * time.Millisecond
+	formationPollInterval = 50 * time.Millisecond
+	// formationLogInterval is how often a waiting server logs which servers it waits for.
+	formationLogInterval = 5 * time.Second
+	dialTimeout          = 500 * time.Millisecond
 )
 
 // AwaitCluster returns when the other servers that this one needs are there. A member of a cluster
@@ -25,7 +25,7 @@ const (
 // first formation needs all members. While AwaitCluster waits, it logs a warning with the members
 // that do not answer. If ctx ends first, the error names them, too, and wraps [ErrNotFormed].
 func (s *Server) AwaitCluster(ctx context.Context) error {
-	tick := time.NewTicker(formationPoll)
+	tick := time.NewTicker(formationPollInterval)
 	defer tick.Stop()
 	began := time.Now()
 	noted := began
@@ -37,19 +37,19 @@ func (s *Server) AwaitCluster(ctx context.Context) error {
 		if !srv.Running() {
 			return ErrClosed
 		}
-		if time.Since(noted) > formationNote {
+		if time.Since(noted) > formationLogInterval {
 			noted = time.Now()
 			if s.cfg.Logger != nil {
 				s.cfg.Logger.Warn("embedded: waiting for the cluster", slog.Duration("since", time.Since(began).Round(time.Second)),
-					slog.String("for", s.awaited(ctx, srv)))
+					slog.String("for", s.describeMissing(ctx, srv)))
 			}
 		}
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			ask, cancel := context.WithTimeout(context.WithoutCancel(ctx), dialLimit)
+			ask, cancel := context.WithTimeout(context.WithoutCancel(ctx), dialTimeout)
 			defer cancel()
-			return fmt.Errorf("%w: waiting for %s: %w", ErrNotFormed, s.awaited(ask, srv), context.Cause(ctx))
+			return fmt.Errorf("%w: waiting for %s: %w", ErrNotFormed, s.describeMissing(ask, srv), context.Cause(ctx))
 		}
 	}
 }
@@ -65,13 +65,13 @@ func (s *Server) formed(srv *server.Server) bool {
 	return err == nil && info.Meta != nil && info.Meta.Leader != ""
 }
 
-// awaited describes what the server waits for. If some addresses do not answer, it names them.
-func (s *Server) awaited(ctx context.Context, srv *server.Server) string {
+// describeMissing describes what the server waits for. If some addresses do not answer, it names them.
+func (s *Server) describeMissing(ctx context.Context, srv *server.Server) string {
 	addrs, what := s.cfg.Routes, "members"
 	if len(s.cfg.Hub) > 0 {
 		addrs, what = s.cfg.Hub, "a hub"
 	}
-	silent := silent(ctx, addrs)
+	silent := unreachableAddrs(ctx, addrs)
 	var here []string
 	if routes, err := srv.Routez(nil); err == nil {
 		for _, r := range routes.Routes {
@@ -94,9 +94,9 @@ func (s *Server) awaited(ctx context.Context, srv *server.Server) string {
 	return "an election among the members, who are all here"
 }
 
-// silent returns the addresses at which nobody listens.
-func silent(ctx context.Context, addrs []string) []string {
-	ctx, cancel := context.WithTimeout(ctx, dialLimit)
+// unreachableAddrs returns the addresses at which nobody listens.
+func unreachableAddrs(ctx context.Context, addrs []string) []string {
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	found := make([]bool, len(addrs))
 	var wg sync.WaitGroup

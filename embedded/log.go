@@ -9,24 +9,24 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// logger passes the server's log on to slog. The server's notices become Info, and its traces
+// serverLogger passes the server's log on to slog. The server's notices become Info, and its traces
 // Debug. Until the server is up, its first fatal error goes to the channel fatal instead, because
 // nats-server has no other way to report that it could not start.
-type logger struct {
+type serverLogger struct {
 	log   *slog.Logger
 	up    atomic.Bool
 	full  atomic.Bool // a write has failed because the disk was full
 	fatal chan error  // capacity 1; later errors are logged
 }
 
-var _ server.Logger = (*logger)(nil)
+var _ server.Logger = (*serverLogger)(nil)
 
-func (l *logger) Noticef(format string, v ...any) { l.log.Info(fmt.Sprintf(format, v...)) }
-func (l *logger) Debugf(format string, v ...any)  { l.log.Debug(fmt.Sprintf(format, v...)) }
-func (l *logger) Tracef(format string, v ...any)  { l.log.Debug(fmt.Sprintf(format, v...)) }
+func (l *serverLogger) Noticef(format string, v ...any) { l.log.Info(fmt.Sprintf(format, v...)) }
+func (l *serverLogger) Debugf(format string, v ...any)  { l.log.Debug(fmt.Sprintf(format, v...)) }
+func (l *serverLogger) Tracef(format string, v ...any)  { l.log.Debug(fmt.Sprintf(format, v...)) }
 
 // Warnf says of the server's scan of its store that it is routine: it follows each end by a kill.
-func (l *logger) Warnf(format string, v ...any) {
+func (l *serverLogger) Warnf(format string, v ...any) {
 	text := fmt.Sprintf(format, v...)
 	if strings.Contains(text, "state is outdated; attempting to recover") || strings.Contains(text, "Stream state outdated") ||
 		strings.HasSuffix(text, "errored: prior state file") {
@@ -37,9 +37,9 @@ func (l *logger) Warnf(format string, v ...any) {
 
 // Errorf is the only way in which nats-server reports that the disk is full. Some of its errors have only the text of
 // errFull.
-func (l *logger) Errorf(format string, v ...any) {
+func (l *serverLogger) Errorf(format string, v ...any) {
 	for _, arg := range v {
-		if err, ok := arg.(error); ok && strings.Contains(err.Error(), errFull.Error()) {
+		if err, ok := arg.(error); ok && strings.Contains(err.Error(), errDiskFull.Error()) {
 			l.full.Store(true)
 		}
 	}
@@ -47,7 +47,7 @@ func (l *logger) Errorf(format string, v ...any) {
 }
 
 // Fatalf is called with locks of the server held.
-func (l *logger) Fatalf(format string, v ...any) {
+func (l *serverLogger) Fatalf(format string, v ...any) {
 	err := &fatalError{text: fmt.Sprintf(format, v...)}
 	for _, arg := range v {
 		if cause, ok := arg.(error); ok {

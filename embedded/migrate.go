@@ -18,14 +18,14 @@ import (
 const (
 	// chunkTimeout bounds the wait for one piece of a stream.
 	chunkTimeout = 30 * time.Second
-	// answerTimeout bounds the wait for an answer that may never come.
-	answerTimeout = time.Second
-	settlePoll    = 100 * time.Millisecond
-	// placeTimeout is how long servers may wrongly believe that other servers are offline.
-	placeTimeout = 10 * time.Second
-	// moves is how often a stream is copied, if its consumers lose their positions each time.
-	moves   = 3
-	noPeers = jetstream.ErrorCode(server.JSClusterNoPeersErrF)
+	// replyTimeout bounds the wait for an answer that may never come.
+	replyTimeout  = time.Second
+	retryInterval = 100 * time.Millisecond
+	// placementTimeout is how long servers may wrongly believe that other servers are offline.
+	placementTimeout = 10 * time.Second
+	// maxCopyAttempts is how often a stream is copied, if its consumers lose their positions each time.
+	maxCopyAttempts = 3
+	codeNoPeers     = jetstream.ErrorCode(server.JSClusterNoPeersErrF)
 )
 
 // Migrate copies every stream in the store of a server by itself to other servers. to is a
@@ -44,7 +44,7 @@ const (
 // If a stream exists already at the destination, Migrate returns an error and does not change that
 // stream. To try again after an error, first delete the streams that were copied.
 func Migrate(ctx context.Context, store string, to *nats.Conn, replicas int) (names []string, err error) {
-	kept, err := keptIn(store)
+	kept, err := storedStreams(store)
 	if err != nil {
 		return nil, err
 	}
@@ -62,11 +62,11 @@ func Migrate(ctx context.Context, store string, to *nats.Conn, replicas int) (na
 	if err != nil {
 		return nil, err
 	}
-	all, err := recovered(ctx, js, store, kept)
+	all, err := recoveredStreams(ctx, js, store, kept)
 	if err != nil {
 		return nil, err
 	}
-	if err := awaitAnswers(ctx, to); err != nil {
+	if err := awaitJetStream(ctx, to); err != nil {
 		return nil, err
 	}
 	for _, name := range all {
@@ -78,24 +78,24 @@ func Migrate(ctx context.Context, store string, to *nats.Conn, replicas int) (na
 	return names, nil
 }
 
-// keptIn returns the streams in a store, or an error if there are none.
-func keptIn(store string) ([]stored, error) {
+// storedStreams returns the streams in a store, or an error if there are none.
+func storedStreams(store string) ([]storedStream, error) {
 	if store == "" {
 		return nil, fmt.Errorf("%w: no directory to migrate from", ErrStore)
 	}
 	if _, err := os.Stat(store); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrStore, err)
 	}
-	kept, _, err := inStore(store)
+	kept, _, err := inspectStore(store)
 	if err == nil && len(kept) == 0 {
 		err = fmt.Errorf("%w: %s has no streams: it is not the store of a server, or was never used", ErrStore, store)
 	}
 	return kept, err
 }
 
-// recovered returns the names of the streams that the server on a store has found. It returns an
+// recoveredStreams returns the names of the streams that the server on a store has found. It returns an
 // error if one of the streams in kept is missing.
-func recovered(ctx context.Context, js jetstream.JetStream, store string, kept []stored) ([]string, error) {
+func recoveredStreams(ctx context.Context, js jetstream.JetStream, store string, kept []storedStream) ([]string, error) {
 	names := js.StreamNames(ctx)
 	var all []string
 	for name := range names.Name() {
@@ -124,13 +124,13 @@ func recovered(ctx context.Context, js jetstream.JetStream, store string, kept [
 	return all, nil
 }
 
-// awaitAnswers returns when the servers answer on this connection. If servers have just connected
+// awaitJetStream returns when the servers answer on this connection. If servers have just connected
 // to each other, one may answer before it knows the way back to the client, and the answer is lost.
 // The answer to a restore must not be lost, because a restore cannot be requested twice.
-func awaitAnswers(ctx context.Context, nc *nats.Conn) error {
+func awaitJetStream(ctx context.Context, nc *nats.Conn) error {
 	for {
-		try, cancel := context.WithTimeout(ctx, answerTimeout)
-		err := ask(try, nc, server.JSApiAccountInfo, nil, nil)
+		try, cancel := context.WithTimeout(ctx, replyTimeout)
+		err := requestAPI(try, nc, server.JSApiAccountInfo, nil, nil)
 		cancel()
 		switch {
 		case err == nil:
@@ -145,19 +145,19 @@ func awaitAnswers(ctx context.Context, nc *nats.Conn) error {
 // may lose the positions when they make copies. In that case moveStream deletes the copy and starts
 // again.
 func moveStream(ctx context.Context, name string, from, to *nats.Conn, replicas int) error {
-	before, err := positions(ctx, from, name)
+	before, err := ackFloors(ctx, from, name)
 	if err != nil {
 		return err
 	}
 	for n := 1; ; n++ {
-		err := placed(ctx, func() error { return copyStream(ctx, name, from, to) })
+		err := retryPlacement(ctx, func() error { return copyStream(ctx, name, from, to) })
 		if err == nil && replicas > 1 {
-			err = settleCopies(ctx, to, name, replicas)
+			err = replicateRestored(ctx, to, name, replicas)
 		}
 		if err != nil {
 			return err
 		}
-		after, err := positions(ctx, to, name)
+		after, err := ackFloors(ctx, to, name)
 		if err != nil {
 			return err
 		}
@@ -170,10 +170,10 @@ func moveStream(ctx context.Context, name string, from, to *nats.Conn, replicas 
 		switch {
 		case lost == "":
 			return nil
-		case n == moves:
+		case n == maxCopyAttempts:
 			return errors.New(lost)
 		}
-		if err := ask(ctx, to, fmt.Sprintf(server.JSApiStreamDeleteT, name), nil, nil); err != nil {
+		if err := requestAPI(ctx, to, fmt.Sprintf(server.JSApiStreamDeleteT, name), nil, nil); err != nil {
 			return fmt.Errorf("%s; delete it to copy it again: %w", lost, err)
 		}
 	}
@@ -190,20 +190,20 @@ func copyStream(ctx context.Context, name string, from, to *nats.Conn) error {
 		Config map[string]any `json:"config"`
 		State  map[string]any `json:"state"`
 	}
-	if err := ask(ctx, from, fmt.Sprintf(server.JSApiStreamSnapshotT, name), map[string]any{"deliver_subject": pieces.Subject}, &snapshot); err != nil {
+	if err := requestAPI(ctx, from, fmt.Sprintf(server.JSApiStreamSnapshotT, name), map[string]any{"deliver_subject": pieces.Subject}, &snapshot); err != nil {
 		return fmt.Errorf("snapshot: %w", err)
 	}
 	// A server may block for good if it restores several copies at once. settleCopies adds them later.
 	snapshot.Config["num_replicas"] = 1
-	release(snapshot.Config)
+	removeHold(snapshot.Config)
 	var restore struct {
 		Subject string `json:"deliver_subject"`
 	}
-	if err := ask(ctx, to, fmt.Sprintf(server.JSApiStreamRestoreT, name), snapshot, &restore); err != nil {
+	if err := requestAPI(ctx, to, fmt.Sprintf(server.JSApiStreamRestoreT, name), snapshot, &restore); err != nil {
 		return fmt.Errorf("restore: %w", err)
 	}
 	for {
-		piece, err := next(ctx, pieces)
+		piece, err := nextChunk(ctx, pieces)
 		if err != nil {
 			return fmt.Errorf("snapshot: %w", err)
 		}
@@ -213,7 +213,7 @@ func copyStream(ctx context.Context, name string, from, to *nats.Conn) error {
 			}
 			break
 		}
-		if err := deliver(ctx, to, restore.Subject, piece.Data); err != nil {
+		if err := sendChunk(ctx, to, restore.Subject, piece.Data); err != nil {
 			return fmt.Errorf("restore: %w", err)
 		}
 		if piece.Reply != "" {
@@ -222,23 +222,23 @@ func copyStream(ctx context.Context, name string, from, to *nats.Conn) error {
 			}
 		}
 	}
-	if err := deliver(ctx, to, restore.Subject, []byte{}); err != nil {
+	if err := sendChunk(ctx, to, restore.Subject, []byte{}); err != nil {
 		return fmt.Errorf("restore: %w", err)
 	}
 	return nil
 }
 
-// placed calls f again while the servers refuse to place a stream because they believe that other
+// retryPlacement calls f again while the servers refuse to place a stream because they believe that other
 // servers are offline. They believe that for a moment after they have connected to each other.
-func placed(ctx context.Context, f func() error) error {
-	limit := time.NewTimer(placeTimeout)
+func retryPlacement(ctx context.Context, f func() error) error {
+	limit := time.NewTimer(placementTimeout)
 	defer limit.Stop()
-	tick := time.NewTicker(settlePoll)
+	tick := time.NewTicker(retryInterval)
 	defer tick.Stop()
 	for {
 		err := f()
 		refused, ok := errors.AsType[*jetstream.APIError](err)
-		if !ok || refused.ErrorCode != noPeers || !strings.Contains(refused.Description, "offline") {
+		if !ok || refused.ErrorCode != codeNoPeers || !strings.Contains(refused.Description, "offline") {
 			return err
 		}
 		select {
@@ -251,16 +251,16 @@ func placed(ctx context.Context, f func() error) error {
 	}
 }
 
-// deliver sends a piece to the server that restores. That server's answer names the subject for the
+// sendChunk sends a piece to the server that restores. That server's answer names the subject for the
 // pieces. In a cluster, the answer may arrive before the news that somebody listens on the subject.
 // Then nobody has received the piece, and deliver sends it again.
-func deliver(ctx context.Context, to *nats.Conn, subject string, piece []byte) error {
+func sendChunk(ctx context.Context, to *nats.Conn, subject string, piece []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, chunkTimeout)
 	defer cancel()
-	tick := time.NewTicker(settlePoll)
+	tick := time.NewTicker(retryInterval)
 	defer tick.Stop()
 	for {
-		err := ask(ctx, to, subject, piece, nil)
+		err := requestAPI(ctx, to, subject, piece, nil)
 		if !errors.Is(err, nats.ErrNoResponders) {
 			return err
 		}
@@ -272,14 +272,14 @@ func deliver(ctx context.Context, to *nats.Conn, subject string, piece []byte) e
 	}
 }
 
-func next(ctx context.Context, sub *nats.Subscription) (*nats.Msg, error) {
+func nextChunk(ctx context.Context, sub *nats.Subscription) (*nats.Msg, error) {
 	ctx, cancel := context.WithTimeout(ctx, chunkTimeout)
 	defer cancel()
 	return sub.NextMsgWithContext(ctx)
 }
 
-// ask sends a request to JetStream's API, or raw bytes, and decodes the answer.
-func ask(ctx context.Context, nc *nats.Conn, subject string, request, answer any) error {
+// requestAPI sends a request to JetStream's API, or raw bytes, and decodes the answer.
+func requestAPI(ctx context.Context, nc *nats.Conn, subject string, request, answer any) error {
 	ctx, cancel := context.WithTimeout(ctx, chunkTimeout)
 	defer cancel()
 	data, raw := request.([]byte)

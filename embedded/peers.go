@@ -22,9 +22,9 @@ func SystemUser(path string) (nats.Option, error) {
 	return nats.UserInfo(systemUser, c.System), nil
 }
 
-// removeAttempt bounds the wait for one answer to RemovePeer, because nobody answers while the
+// removeTimeout bounds the wait for one answer to RemovePeer, because nobody answers while the
 // servers elect a leader.
-const removeAttempt = 2 * time.Second
+const removeTimeout = 2 * time.Second
 
 // RemovePeer removes the member called name from the cluster for good. nc must be a connection of
 // the system user. The streams that the member kept get a copy on another member, if there is one
@@ -40,7 +40,7 @@ const removeAttempt = 2 * time.Second
 //	...
 //	err = embedded.RemovePeer(ctx, nc, "c")
 func RemovePeer(ctx context.Context, nc *nats.Conn, name string) error {
-	tick := time.NewTicker(settlePoll)
+	tick := time.NewTicker(retryInterval)
 	defer tick.Stop()
 	for asked := false; ; {
 		err := removePeer(ctx, nc, name)
@@ -66,12 +66,12 @@ func RemovePeer(ctx context.Context, nc *nats.Conn, name string) error {
 }
 
 func removePeer(ctx context.Context, nc *nats.Conn, name string) error {
-	ctx, cancel := context.WithTimeout(ctx, removeAttempt)
+	ctx, cancel := context.WithTimeout(ctx, removeTimeout)
 	defer cancel()
 	var answer struct {
 		Success bool `json:"success"`
 	}
-	err := ask(ctx, nc, server.JSApiRemoveServer, map[string]string{"peer": name}, &answer)
+	err := requestAPI(ctx, nc, server.JSApiRemoveServer, map[string]string{"peer": name}, &answer)
 	if err == nil && !answer.Success {
 		err = errors.New("the cluster has not confirmed it")
 	}

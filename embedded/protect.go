@@ -10,46 +10,46 @@ import (
 )
 
 // hasAuthentication reports whether the options already say which clients the server lets in.
-func hasAuthentication(o *server.Options) bool { return asksClients(o) || o.NoAuthUser != "" }
+func hasAuthentication(o *server.Options) bool { return requiresAuth(o) || o.NoAuthUser != "" }
 
-// asksClients reports whether the server refuses a client without credentials or a certificate.
-func asksClients(o *server.Options) bool {
+// requiresAuth reports whether the server refuses a client without credentials or a certificate.
+func requiresAuth(o *server.Options) bool {
 	return o.NoAuthUser == "" && (o.Username != "" || o.Authorization != "" ||
 		len(o.Users) > 0 || len(o.Nkeys) > 0 || len(o.TrustedOperators) > 0 || len(o.TrustedKeys) > 0 ||
 		o.AuthCallout != nil || o.CustomClientAuthentication != nil ||
-		mutual(o.TLSConfig) && !o.AllowNonTLS)
+		requiresClientCert(o.TLSConfig) && !o.AllowNonTLS)
 }
 
 // A listener is one address at which a server accepts connections.
 type listener struct {
-	what  string
-	on    bool
-	host  string
-	asks  bool        // whether it demands credentials or a certificate
-	tls   *tls.Config // nil: the traffic can be read on its way
-	never bool        // must stay on loopback, even with credentials
+	name         string
+	enabled      bool
+	host         string
+	requiresAuth bool        // whether it demands credentials or a certificate
+	tls          *tls.Config // nil: the traffic can be read on its way
+	loopbackOnly bool        // must stay on loopback, even with credentials
 }
 
 func listeners(o *server.Options) []listener {
-	clients := asksClients(o)
+	clients := requiresAuth(o)
 	client := o.TLSConfig
 	if o.AllowNonTLS {
 		client = nil
 	}
 	web, mqtt := &o.Websocket, &o.MQTT
-	webAsks := clients || web.Username != "" || web.Token != "" || mutual(web.TLSConfig)
-	mqttAsks := clients || mqtt.Username != "" || mqtt.Token != "" || mutual(mqtt.TLSConfig)
+	webAsks := clients || web.Username != "" || web.Token != "" || requiresClientCert(web.TLSConfig)
+	mqttAsks := clients || mqtt.Username != "" || mqtt.Token != "" || requiresClientCert(mqtt.TLSConfig)
 	leafAsks := clients || o.LeafNode.Username != "" || len(o.LeafNode.Users) > 0 ||
-		o.LeafNode.Nkey != "" || mutual(o.LeafNode.TLSConfig)
+		o.LeafNode.Nkey != "" || requiresClientCert(o.LeafNode.TLSConfig)
 	return []listener{
 		{"client", !o.DontListen, o.Host, clients, client, false},
 		{"websocket", web.Port != 0, web.Host, webAsks && web.NoAuthUser == "", web.TLSConfig, false},
 		{"mqtt", mqtt.Port != 0, mqtt.Host, mqttAsks && mqtt.NoAuthUser == "", mqtt.TLSConfig, false},
 		{"leaf node", o.LeafNode.Port != 0, o.LeafNode.Host, leafAsks, o.LeafNode.TLSConfig, false},
-		{"cluster", o.Cluster.Port != 0, o.Cluster.Host, o.Cluster.Username != "" || mutual(o.Cluster.TLSConfig), o.Cluster.TLSConfig, false},
-		{"gateway", o.Gateway.Port != 0, o.Gateway.Host, o.Gateway.Username != "" || mutual(o.Gateway.TLSConfig), o.Gateway.TLSConfig, false},
+		{"cluster", o.Cluster.Port != 0, o.Cluster.Host, o.Cluster.Username != "" || requiresClientCert(o.Cluster.TLSConfig), o.Cluster.TLSConfig, false},
+		{"gateway", o.Gateway.Port != 0, o.Gateway.Host, o.Gateway.Username != "" || requiresClientCert(o.Gateway.TLSConfig), o.Gateway.TLSConfig, false},
 		{"monitoring", o.HTTPPort != 0, o.HTTPHost, false, nil, true},
-		{"monitoring", o.HTTPSPort != 0, o.HTTPHost, mutual(o.TLSConfig), o.TLSConfig, false},
+		{"monitoring", o.HTTPSPort != 0, o.HTTPHost, requiresClientCert(o.TLSConfig), o.TLSConfig, false},
 		{"profiling", o.ProfPort != 0, o.Host, false, nil, true},
 	}
 }
@@ -57,30 +57,30 @@ func listeners(o *server.Options) []listener {
 // checkProtected refuses listeners beyond loopback that lack authentication or TLS.
 func checkProtected(ctx context.Context, o *server.Options) error {
 	for _, l := range listeners(o) {
-		if !l.on || l.asks && l.tls != nil && !l.never {
+		if !l.enabled || l.requiresAuth && l.tls != nil && !l.loopbackOnly {
 			continue
 		}
 		local, err := isLoopback(ctx, l.host)
 		if err != nil {
-			return fmt.Errorf("%w: %s address: %w", ErrConfig, l.what, err)
+			return fmt.Errorf("%w: %s address: %w", ErrConfig, l.name, err)
 		}
 		if local {
 			continue
 		}
 		lacks := "asks for no credentials"
 		switch {
-		case l.never:
+		case l.loopbackOnly:
 			lacks = "belongs on loopback"
-		case l.asks:
+		case l.requiresAuth:
 			lacks = "has no TLS"
 		}
-		return fmt.Errorf("%w: the %s listener on %q %s", ErrUnprotected, l.what, l.host, lacks)
+		return fmt.Errorf("%w: the %s listener on %q %s", ErrUnprotected, l.name, l.host, lacks)
 	}
 	return nil
 }
 
-// mutual reports whether every client must show a certificate.
-func mutual(c *tls.Config) bool {
+// requiresClientCert reports whether every client must show a certificate.
+func requiresClientCert(c *tls.Config) bool {
 	return c != nil && c.ClientAuth == tls.RequireAndVerifyClientCert
 }
 

@@ -6,10 +6,10 @@ import (
 	"path/filepath"
 )
 
-// smallRoom is the room that a fabric needs to run without a limit of time. The files of its
+// minDiskSpace is the room that a fabric needs to run without a limit of time. The files of its
 // streams are larger than the messages in them: nats-server writes up to 8 MiB into a file before
 // it removes deleted messages from it.
-const smallRoom = 64 << 20
+const minDiskSpace = 64 << 20
 
 // capacity returns how many bytes streams may hold, so that they do not fill the disk. If the disk
 // is full, a stream takes no writes until the server starts again. The capacity is half of the
@@ -21,15 +21,15 @@ func capacity(dir string, log *slog.Logger) int64 {
 		log.Debug("the room on the disk is not known", "store", dir, "err", err)
 		return maxStore
 	}
-	room := free + filesIn(filepath.Join(dir, jetstreamDir))
-	if room < smallRoom {
-		log.Warn("the disk of the store is nearly full, or small: streams can stop taking writes", "store", dir, "bytes", room, "want", smallRoom)
+	room := free + totalFileSize(filepath.Join(dir, jetstreamDir))
+	if room < minDiskSpace {
+		log.Warn("the disk of the store is nearly full, or small: streams can stop taking writes", "store", dir, "bytes", room, "want", minDiskSpace)
 	}
 	return max(room/2, 1)
 }
 
-// filesIn returns the size of all files below dir, as far as they can be read.
-func filesIn(dir string) (sum int64) {
+// totalFileSize returns the size of all files below dir, as far as they can be read.
+func totalFileSize(dir string) (sum int64) {
 	_ = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() {
 			return nil

@@ -17,13 +17,13 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// readyPoll is how often a starting server is asked whether it is ready.
-const readyPoll = 20 * time.Millisecond
+// readyPollInterval is how often a starting server is asked whether it is ready.
+const readyPollInterval = 20 * time.Millisecond
 
-// lingering is how long the address of a server that has ended may stay in use. If this process
+// addrInUseTimeout is how long the address of a server that has ended may stay in use. If this process
 // starts another one at that time, the new process also has the server's listeners, from fork to
 // exec.
-const lingering = 5 * time.Second
+const addrInUseTimeout = 5 * time.Second
 
 // Server is a NATS server in this process, from [Start] to [Server.Shutdown]. It is
 // safe for concurrent use.
@@ -40,20 +40,20 @@ type Server struct {
 	down chan struct{} // closed when the server is down and err is set
 	err  error
 
-	restart sync.Mutex // one Restart at a time
-	resumed time.Time  // when the server restarted itself last; only the follower of the present run uses it
+	restartMu       sync.Mutex // one Restart at a time
+	lastSelfRestart time.Time  // when the server restarted itself last; only the follower of the present run uses it
 
-	mu     sync.Mutex // guards the fields below
-	run    *run
-	ending bool // Shutdown was called
+	mu       sync.Mutex // guards the fields below
+	instance *instance
+	closing  bool // Shutdown was called
 }
 
-// A run is the server between two restarts.
-type run struct {
+// An instance is the server between two restarts.
+type instance struct {
 	srv     *server.Server
 	opts    *server.Options // with which srv was started
-	disk    *follower       // nil: the streams do not follow the disk
-	log     *logger
+	disk    *diskMonitor    // nil: the streams do not follow the disk
+	log     *serverLogger
 	member  bool          // of a cluster
 	started chan struct{} // closed when srv.Start has returned
 }
@@ -109,30 +109,30 @@ func start(ctx context.Context, cfg Config, opts *server.Options, st *store) (*S
 		return nil, err
 	}
 	var err error
-	if s.creds, err = cfg.protect(opts, st.dir); err != nil {
+	if s.creds, err = cfg.requireCredentials(opts, st.dir); err != nil {
 		return nil, err
 	}
 	if err := cfg.checkListeners(ctx, opts); err != nil {
 		return nil, err
 	}
-	if s.run, err = s.begin(ctx); err != nil {
+	if s.instance, err = s.startInstance(ctx); err != nil {
 		return nil, err
 	}
-	if err := s.run.ready(ctx); err != nil {
+	if err := s.instance.awaitReady(ctx); err != nil {
 		// If ctx has ended, the store may be closed later, in the background.
 		return s, errors.Join(err, s.Shutdown(ctx))
 	}
-	s.run.log.up.Store(true)
+	s.instance.log.up.Store(true)
 	if !opts.DontListen {
-		s.keepPort()
+		s.pinPort()
 		s.url = s.clientURL()
 	}
-	s.run.disk = s.follow(ctx, s.run)
+	s.instance.disk = s.startDiskMonitor(ctx, s.instance)
 	return s, nil
 }
 
-// begin makes a server and starts it in the background.
-func (s *Server) begin(ctx context.Context) (*run, error) {
+// startInstance makes a server and starts it in the background.
+func (s *Server) startInstance(ctx context.Context) (*instance, error) {
 	log := s.cfg.logger()
 	opts := s.opts.Clone()
 	if opts.JetStream && opts.JetStreamMaxStore == maxStore { // Options have set no other limit
@@ -142,13 +142,13 @@ func (s *Server) begin(ctx context.Context) (*run, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
-	if g, ok := s.opts.CustomClientAuthentication.(*guard); ok {
+	if g, ok := s.opts.CustomClientAuthentication.(*authenticator); ok {
 		g.system.Store(srv)
 	}
-	r := &run{
+	r := &instance{
 		srv:     srv,
 		opts:    opts,
-		log:     &logger{log: log, fatal: make(chan error, 1)},
+		log:     &serverLogger{log: log, fatal: make(chan error, 1)},
 		member:  s.opts.Cluster.Port != 0,
 		started: make(chan struct{}),
 	}
@@ -161,26 +161,26 @@ func (s *Server) begin(ctx context.Context) (*run, error) {
 }
 
 // current returns the server that runs now, or the last one that ran.
-func (s *Server) current() *run {
+func (s *Server) current() *instance {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.run
+	return s.instance
 }
 
-// keepPort makes a restarted server listen on the port that clients know.
-func (s *Server) keepPort() {
-	if a, ok := s.run.srv.Addr().(*net.TCPAddr); ok {
+// pinPort makes a restarted server listen on the port that clients know.
+func (s *Server) pinPort() {
+	if a, ok := s.instance.srv.Addr().(*net.TCPAddr); ok {
 		s.opts.Port = a.Port
 	}
 }
 
-// ready waits until the server accepts connections or has failed.
-func (r *run) ready(ctx context.Context) error {
+// awaitReady waits until the server accepts connections or has failed.
+func (r *instance) awaitReady(ctx context.Context) error {
 	select {
 	case <-r.started:
 	case <-ctx.Done():
 	}
-	tick := time.NewTicker(readyPoll)
+	tick := time.NewTicker(readyPollInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -254,7 +254,7 @@ func (s *Server) InProcessConn() (net.Conn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrClosed, err)
 	}
-	return &conn{Conn: c}, nil
+	return &pipeConn{Conn: c}, nil
 }
 
 // Connect returns a client connection inside the process. The caller must close it. If Options set
@@ -271,18 +271,18 @@ func (s *Server) Connect(opts ...nats.Option) (*nats.Conn, error) {
 // address. Clients reconnect by themselves, also those inside the process. If the server does not
 // start again, the error says why, and the Server is shut down.
 func (s *Server) Restart(ctx context.Context) error {
-	err := s.again(ctx)
+	err := s.restartInstance(ctx)
 	if err != nil && !errors.Is(err, ErrClosed) {
 		return errors.Join(err, s.Shutdown(ctx))
 	}
 	return err
 }
 
-func (s *Server) again(ctx context.Context) error {
-	s.restart.Lock()
-	defer s.restart.Unlock()
+func (s *Server) restartInstance(ctx context.Context) error {
+	s.restartMu.Lock()
+	defer s.restartMu.Unlock()
 	s.mu.Lock()
-	ending, old := s.ending, s.run
+	ending, old := s.closing, s.instance
 	s.mu.Unlock()
 	if ending {
 		return ErrClosed
@@ -290,7 +290,7 @@ func (s *Server) again(ctx context.Context) error {
 	done := make(chan struct{})
 	go func() { // goes on if ctx ends; Shutdown then waits for the same server
 		defer close(done)
-		old.end()
+		old.shutdown()
 	}()
 	select {
 	case <-done:
@@ -298,20 +298,20 @@ func (s *Server) again(ctx context.Context) error {
 		return fmt.Errorf("embedded: restart: %w", context.Cause(ctx))
 	}
 	for began := time.Now(); ; {
-		r, err := s.begin(ctx)
+		r, err := s.startInstance(ctx)
 		if err != nil {
 			return err
 		}
 		s.mu.Lock()
-		s.run = r
+		s.instance = r
 		s.mu.Unlock()
-		err = r.ready(ctx)
+		err = r.awaitReady(ctx)
 		if err == nil {
 			r.log.up.Store(true)
-			r.disk = s.follow(ctx, r)
+			r.disk = s.startDiskMonitor(ctx, r)
 			return nil
 		}
-		if !errors.Is(err, ErrAddrInUse) || time.Since(began) > lingering {
+		if !errors.Is(err, ErrAddrInUse) || time.Since(began) > addrInUseTimeout {
 			return err
 		}
 		r.srv.Shutdown()
@@ -319,11 +319,11 @@ func (s *Server) again(ctx context.Context) error {
 	}
 }
 
-// end stops the server and returns when it is down. A member of a cluster first hands over what it
+// shutdown stops the server and returns when it is down. A member of a cluster first hands over what it
 // leads, so that writes go on, and asks its clients to connect to another server.
-func (r *run) end() {
+func (r *instance) shutdown() {
 	<-r.started
-	r.disk.end()
+	r.disk.close()
 	if r.member {
 		r.srv.LameDuckShutdown()
 	}
@@ -331,8 +331,8 @@ func (r *run) end() {
 	r.srv.WaitForShutdown()
 }
 
-// partingTime is the longest time that Shutdown takes if its context has ended before the call.
-const partingTime = 5 * time.Second
+// shutdownTimeout is the longest time that Shutdown takes if its context has ended before the call.
+const shutdownTimeout = 5 * time.Second
 
 // Shutdown stops the server and returns when it is down. Then the connections and listeners are
 // closed, the data is on the disk, and the store directory is released, or removed if it is
@@ -346,18 +346,18 @@ const partingTime = 5 * time.Second
 func (s *Server) Shutdown(ctx context.Context) error {
 	if ctx.Err() != nil {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), partingTime)
+		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), shutdownTimeout)
 		defer cancel()
 	}
 	s.stop.Do(func() {
 		s.mu.Lock()
-		s.ending = true
+		s.closing = true
 		s.mu.Unlock()
 		go func() { // every Shutdown waits for this goroutine, through down
 			defer close(s.down)
-			s.restart.Lock() // waits for a Restart under way; no other follows
-			defer s.restart.Unlock()
-			s.current().end()
+			s.restartMu.Lock() // waits for a Restart under way; no other follows
+			defer s.restartMu.Unlock()
+			s.current().shutdown()
 			s.err = s.store.close()
 		}()
 	})

@@ -74,7 +74,7 @@ func (st *store) remove() error {
 // server would make on a member's store. Such a server would also write to streams that the other
 // members have written to in the meantime.
 func (st *store) checkMode(clustered bool) error {
-	streams, member, err := inStore(st.dir)
+	streams, member, err := inspectStore(st.dir)
 	if err != nil {
 		return err
 	}
@@ -89,38 +89,38 @@ func (st *store) checkMode(clustered bool) error {
 	return nil
 }
 
-// A stored stream is one that has a directory in a store.
-type stored struct{ account, stream string }
+// A storedStream stream is one that has a directory in a store.
+type storedStream struct{ account, stream string }
 
-// inStore returns the streams of a store, and whether a member of a cluster made it.
-func inStore(dir string) (streams []stored, member bool, err error) {
+// inspectStore returns the streams of a store, and whether a member of a cluster made it.
+func inspectStore(dir string) (streams []storedStream, member bool, err error) {
 	root := filepath.Join(dir, jetstreamDir)
-	accounts, err := list(root)
+	accounts, err := listSubdirs(root)
 	if err != nil {
 		return nil, false, err
 	}
 	for _, account := range accounts {
-		meta, err := list(filepath.Join(root, account, filepath.FromSlash(metaDir)))
+		meta, err := listSubdirs(filepath.Join(root, account, filepath.FromSlash(metaDir)))
 		if err != nil {
 			return nil, false, err
 		}
 		member = member || meta != nil
-		names, err := list(filepath.Join(root, account, streamsDir))
+		names, err := listSubdirs(filepath.Join(root, account, streamsDir))
 		if err != nil {
 			return nil, false, err
 		}
 		for _, name := range names {
 			if !strings.HasPrefix(name, ".") { // the stream is being deleted
-				streams = append(streams, stored{account, name})
+				streams = append(streams, storedStream{account, name})
 			}
 		}
 	}
 	return streams, member, nil
 }
 
-// list returns the names in a directory, without regular files. It returns nil if there is no
+// listSubdirs returns the names in a directory, without regular files. It returns nil if there is no
 // directory.
-func list(dir string) ([]string, error) {
+func listSubdirs(dir string) ([]string, error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
 		return nil, nil
