@@ -20,14 +20,14 @@ func readContext(name string) (settings, error) {
 	if err != nil {
 		return settings{}, &Error{fmt.Sprintf("NATS context %q", name), err}
 	}
-	return readFile(path)
+	return readContextFile(path)
 }
 
 // contextPath returns the path of the context that is called name. A name with a separator in it is a path
 // itself.
 func contextPath(name string) (string, error) {
 	if strings.ContainsAny(name, `/\`) {
-		return find(name, ""), nil
+		return resolvePath(name, ""), nil
 	}
 	dirs := configDirs()
 	for _, dir := range dirs {
@@ -48,7 +48,7 @@ func configDirs() []string {
 	if dir := os.Getenv("XDG_CONFIG_HOME"); dir != "" {
 		return []string{dir}
 	}
-	dirs := homes()
+	dirs := homeDirs()
 	for i := range dirs {
 		dirs[i] = filepath.Join(dirs[i], ".config")
 	}
@@ -85,9 +85,9 @@ func readFields(path string) (map[string]json.RawMessage, error) {
 	return fields, nil
 }
 
-// readFile reads a context file. It refuses a field that it does not support, unless the field is empty or
+// readContextFile reads a context file. It refuses a field that it does not support, unless the field is empty or
 // has nothing to do with the connection.
-func readFile(path string) (settings, error) {
+func readContextFile(path string) (settings, error) {
 	from := fmt.Sprintf("NATS context %q", path)
 	fields, err := readFields(path)
 	if err != nil {
@@ -113,7 +113,7 @@ func readFile(path string) (settings, error) {
 		case text != nil:
 			err = json.Unmarshal(raw, text)
 		case ref != nil:
-			*ref = reference{from: from + ": " + name, in: path, key: name}
+			*ref = reference{origin: from + ": " + name, contextFile: path, key: name}
 			err = json.Unmarshal(raw, &ref.text)
 		case name == "tls_first":
 			err = json.Unmarshal(raw, &s.TLSFirst)
@@ -125,11 +125,11 @@ func readFile(path string) (settings, error) {
 			return s, &Error{from, fmt.Errorf("%s has a value of another kind", name)}
 		}
 	}
-	return s, s.complete(from, nsc, prefix)
+	return s, s.deriveAndCheck(from, nsc, prefix)
 }
 
-// complete sets the fields that follow from nsc and prefix. It refuses settings of which a part is missing.
-func (s *settings) complete(from, nsc, prefix string) error {
+// deriveAndCheck sets the fields that follow from nsc and prefix. It refuses settings of which a part is missing.
+func (s *settings) deriveAndCheck(from, nsc, prefix string) error {
 	domain, plain := kv.DomainOf(prefix)
 	if prefix != "" && s.Domain == "" {
 		s.Domain = domain
@@ -145,12 +145,12 @@ func (s *settings) complete(from, nsc, prefix string) error {
 	if nsc == "" {
 		return nil
 	}
-	p, err := askNSC(nsc)
+	p, err := nscProfile(nsc)
 	if err != nil {
 		return &Error{from + ": nsc", err}
 	}
 	if s.Creds.text == "" {
-		s.Creds = reference{from: from + ": nsc", text: p.Creds}
+		s.Creds = reference{origin: from + ": nsc", text: p.Creds}
 	}
 	if s.URL == "" {
 		s.URL = strings.Join(p.Operator.Service, ",")

@@ -62,20 +62,20 @@ func (s Source) Find(cfg fabric.Config) (fabric.Config, error) {
 	if err != nil {
 		return cfg, &Error{"server", err}
 	}
-	given, err := environment(func(name string) string { return name })
+	given, err := readEnvironment(func(name string) string { return name })
 	if err != nil {
 		return cfg, err
 	}
 	if s.Creds != "" {
-		given.identity = identity{Creds: reference{from: "credentials", text: s.Creds}}
+		given.identity = identity{Creds: reference{origin: "credentials", text: s.Creds}}
 	}
 	nameless := name == "" && given == (settings{})
-	if path := ownLogin(list); path != "" && nameless {
-		if own, err = readFile(path); err != nil {
+	if path := savedLoginForAll(list); path != "" && nameless {
+		if own, err = readContextFile(path); err != nil {
 			return cfg, err
 		}
 	}
-	own.replace(given)
+	own.override(given)
 	options, err := own.options()
 	if err != nil {
 		return cfg, err
@@ -90,21 +90,21 @@ func (s Source) Find(cfg fabric.Config) (fabric.Config, error) {
 		}
 	}
 	if nameless && own == (settings{}) { // the server may start later, and write its login then
-		options = append(options, func(o *nats.Options) error { return ownLater(list, o) })
+		options = append(options, func(o *nats.Options) error { return applySavedLogin(list, o) })
 	}
 	cfg.URL, cfg.Domain = list, cmp.Or(cfg.Domain, own.Domain)
-	cfg.NATS = slices.Concat(options, cfg.NATS, token, []nats.Option{preferGiven})
+	cfg.NATS = slices.Concat(options, cfg.NATS, token, []nats.Option{preferProgramUser})
 	return cfg, nil
 }
 
 // controlOptions returns the options for the control connection: those of base, overridden by the
 // FABRIC_CONTROL_ variables. It returns nil if none of these variables is set.
 func controlOptions(base settings, urls string) ([]nats.Option, error) {
-	control, err := environment(controlName)
+	control, err := readEnvironment(controlName)
 	if err != nil || control == (settings{}) {
 		return nil, err
 	}
-	base.replace(control)
+	base.override(control)
 	options, err := base.options()
 	if err != nil {
 		return nil, err
@@ -113,13 +113,13 @@ func controlOptions(base settings, urls string) ([]nats.Option, error) {
 	return append(options, token...), err
 }
 
-// ownLater applies the login that Save has written for the servers in list, if there is one by now.
-func ownLater(list string, o *nats.Options) error {
-	path := ownLogin(list)
+// applySavedLogin applies the login that Save has written for the servers in list, if there is one by now.
+func applySavedLogin(list string, o *nats.Options) error {
+	path := savedLoginForAll(list)
 	if path == "" {
 		return nil
 	}
-	own, err := readFile(path)
+	own, err := readContextFile(path)
 	if err != nil {
 		return err
 	}
@@ -130,8 +130,8 @@ func ownLater(list string, o *nats.Options) error {
 	return err
 }
 
-// preferGiven drops the handler for the context's user if the program has set another user.
-func preferGiven(o *nats.Options) error {
+// preferProgramUser drops the handler for the context's user if the program has set another user.
+func preferProgramUser(o *nats.Options) error {
 	if o.User != "" || o.Password != "" {
 		o.UserInfo = nil
 	}

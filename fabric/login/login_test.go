@@ -330,7 +330,7 @@ func TestPasswordOfAProgram(t *testing.T) {
 		t.Errorf("op was called %d times, %v, want once", len(text), err)
 	}
 	natstest.Check(t, os.Remove(calls))
-	password := natstest.Must(reference{text: "op://vault/nats/password"}.newest(100 * time.Millisecond))(t)
+	password := natstest.Must(reference{text: "op://vault/nats/password"}.refreshing(100 * time.Millisecond))(t)
 	write(t, filepath.Join(home, "password"), "second\n")
 	natstest.Eventually(t, "the new password", func() bool { return password() == "second" })
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// saved is the context that [Save] writes.
-type saved struct {
+// savedContext is the context that [Save] writes.
+type savedContext struct {
 	Description string `json:"description"`
 	URL         string `json:"url"`
 	User        string `json:"user,omitempty"`
@@ -34,7 +34,7 @@ func loginDirs() (dirs []string) {
 	} else { // HOME is not set, as in some containers
 		dirs = append(dirs, filepath.Join(os.TempDir(), "cache-"+strconv.Itoa(os.Getuid())))
 	}
-	for _, home := range homes() {
+	for _, home := range homeDirs() {
 		dirs = append(dirs, filepath.Join(home, ".cache"))
 	}
 	return dirs
@@ -57,7 +57,7 @@ func loginFile(addr string) (string, error) {
 // urls are the server's URLs, with user and password. domain is its JetStream domain, and ca the file of
 // the authority that has signed its certificate; both may be "". Remove the file when the server stops.
 func Save(addr, urls, domain, ca string) (path string, err error) {
-	l := saved{Description: "started by this user's " + filepath.Base(os.Args[0]), Domain: domain}
+	l := savedContext{Description: "started by this user's " + filepath.Base(os.Args[0]), Domain: domain}
 	var plain []string
 	for one := range strings.SplitSeq(urls, ",") {
 		u, err := url.Parse(one)
@@ -102,11 +102,11 @@ func Save(addr, urls, domain, ca string) (path string, err error) {
 	return path, nil
 }
 
-// ownLogin returns the path of a login that Save has written, for the servers in list. Each of them must have one:
+// savedLoginForAll returns the path of a login that Save has written, for the servers in list. Each of them must have one:
 // otherwise another user's process could listen at an address in the list, and learn the password.
-func ownLogin(list string) (path string) {
+func savedLoginForAll(list string) (path string) {
 	for one := range strings.SplitSeq(list, ",") {
-		own := loginOf(one)
+		own := savedLoginFor(one)
 		if own == "" {
 			return ""
 		}
@@ -115,9 +115,9 @@ func ownLogin(list string) (path string) {
 	return path
 }
 
-// loginOf returns the path of the login that Save has written for a server. There is none if server is not a
+// savedLoginFor returns the path of the login that Save has written for a server. There is none if server is not a
 // loopback address without credentials. A file that other users could have written or read does not count.
-func loginOf(server string) string {
+func savedLoginFor(server string) string {
 	if !strings.Contains(server, "://") {
 		server = "nats://" + server
 	}
@@ -138,7 +138,7 @@ func loginOf(server string) string {
 	}
 	for _, dir := range loginDirs() {
 		path := filepath.Join(dir, file)
-		if st, err := os.Lstat(path); err == nil && st.Mode().IsRegular() && (runtime.GOOS == "windows" || st.Mode().Perm()&0o077 == 0 && mine(st)) {
+		if st, err := os.Lstat(path); err == nil && st.Mode().IsRegular() && (runtime.GOOS == "windows" || st.Mode().Perm()&0o077 == 0 && ownedByUser(st)) {
 			return path
 		}
 	}

@@ -18,11 +18,11 @@ import (
 
 // A reference is a value, or says where to find it: file://, env://, data:, nsc:// or op://.
 type reference struct {
-	from string // the field or variable with the reference, for errors
-	text string
-	in   string // the context file that has the field; it is read again for each connection
-	key  string // the name of the field in that file
-	path bool   // a text without a scheme is the path of a file with the value
+	origin      string // the field or variable with the reference, for errors
+	text        string
+	contextFile string // the context file that has the field; it is read again for each connection
+	key         string // the name of the field in that file
+	isPath      bool   // a text without a scheme is the path of a file with the value
 }
 
 // scheme returns the scheme that says where the value is, or "".
@@ -38,23 +38,23 @@ func (r reference) scheme() string {
 // file returns the path of the file, and an error if there is no such file.
 func (r reference) file() (string, error) {
 	if r.scheme() != "" && r.scheme() != "file" {
-		return "", &Error{r.from, fmt.Errorf("%s: is not supported here, only the path of a file is", r.scheme())}
+		return "", &Error{r.origin, fmt.Errorf("%s: is not supported here, only the path of a file is", r.scheme())}
 	}
 	path := r.text
 	if r.scheme() == "file" {
 		path = path[len("file://"):]
 	}
-	path = find(path, filepath.Dir(r.in))
+	path = resolvePath(path, filepath.Dir(r.contextFile))
 	if _, err := os.Stat(path); err != nil {
-		return "", &Error{r.from, err}
+		return "", &Error{r.origin, err}
 	}
 	return path, nil
 }
 
 // value looks the value up, each time anew.
 func (r reference) value() (string, error) {
-	if r.in != "" { // the field may have another value by now
-		if text, err := readFields(r.in); err == nil {
+	if r.contextFile != "" { // the field may have another value by now
+		if text, err := readFields(r.contextFile); err == nil {
 			var now string
 			if json.Unmarshal(text[r.key], &now) == nil && now != "" {
 				r.text = now
@@ -64,7 +64,7 @@ func (r reference) value() (string, error) {
 	var text []byte
 	var err error
 	scheme := r.scheme()
-	if r.path && scheme == "" {
+	if r.isPath && scheme == "" {
 		scheme = "file"
 	}
 	switch scheme {
@@ -84,40 +84,40 @@ func (r reference) value() (string, error) {
 	case "data":
 		head, body, _ := strings.Cut(r.text, ",")
 		if !strings.HasSuffix(head, ";base64") {
-			return "", &Error{r.from, errors.New("what follows data: is not of the form ;base64,TEXT")}
+			return "", &Error{r.origin, errors.New("what follows data: is not of the form ;base64,TEXT")}
 		}
 		if text, err = base64.StdEncoding.DecodeString(body); err != nil {
 			err = errors.New("what follows data: is no base64")
 		}
 	case "nsc":
 		var p profile
-		if p, err = askNSC(r.text); err == nil {
+		if p, err = nscProfile(r.text); err == nil {
 			text, err = smallfile.ReadText(p.Creds)
 		}
 	case "op":
-		text, err = output("op", "read", r.text)
+		text, err = runSecretCommand("op", "read", r.text)
 	}
 	if err != nil {
-		return "", &Error{r.from, err}
+		return "", &Error{r.origin, err}
 	}
 	return strings.TrimRight(string(text), "\r\n"), nil
 }
 
-// inFile returns r for a field whose text is a path, unless it has a scheme.
-func (r reference) inFile() reference {
-	r.path = true
+// asPath returns r for a field whose text is a path, unless it has a scheme.
+func (r reference) asPath() reference {
+	r.isPath = true
 	return r
 }
 
 // getenv returns a variable without the line break that echo, or a file of Windows, has left at its end.
 func getenv(name string) string { return strings.TrimRight(os.Getenv(name), "\r\n") }
 
-// find expands ~ and variables in a path. It looks for a relative path in the working directory, as the
+// resolvePath expands ~ and variables in a path. It looks for a relative path in the working directory, as the
 // nats command does, and then in dir.
-func find(path, dir string) string {
+func resolvePath(path, dir string) string {
 	path = os.ExpandEnv(path)
 	if rest, ok := strings.CutPrefix(path, "~"); ok {
-		all := homes()
+		all := homeDirs()
 		for _, home := range all {
 			if p := filepath.Join(home, rest); exists(p) {
 				return p
@@ -133,9 +133,9 @@ func find(path, dir string) string {
 	return path
 }
 
-// homes returns this user's home directories: that of the environment, and that of the system, which the
+// homeDirs returns this user's home directories: that of the environment, and that of the system, which the
 // nats command uses. The two differ under sudo and in some services.
-func homes() (all []string) {
+func homeDirs() (all []string) {
 	if home, err := os.UserHomeDir(); err == nil {
 		all = append(all, home)
 	}
@@ -158,11 +158,11 @@ type profile struct {
 	} `json:"operator"`
 }
 
-func askNSC(ref string) (p profile, err error) {
+func nscProfile(ref string) (p profile, err error) {
 	if !strings.HasPrefix(strings.ToLower(ref), "nsc://") {
 		ref = "nsc://" + ref
 	}
-	text, err := output("nsc", "generate", "profile", ref)
+	text, err := runSecretCommand("nsc", "generate", "profile", ref)
 	if err != nil {
 		return p, err
 	}
@@ -172,17 +172,17 @@ func askNSC(ref string) (p profile, err error) {
 	return p, nil
 }
 
-// askWithin limits how long nsc and op may take.
-const askWithin = 30 * time.Second
+// secretCommandTimeout limits how long nsc and op may take.
+const secretCommandTimeout = 30 * time.Second
 
-// output runs a program that keeps secrets, and returns its output.
-func output(name string, args ...string) ([]byte, error) {
+// runSecretCommand runs a program that keeps secrets, and returns its output.
+func runSecretCommand(name string, args ...string) ([]byte, error) {
 	var out, errs bytes.Buffer
 	cmd := exec.Command(name, args...)
 	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &out, &errs, time.Second
 	err := cmd.Start()
 	if err == nil {
-		timer := time.AfterFunc(askWithin, func() { cmd.Process.Kill() }) // this fails if the program has ended
+		timer := time.AfterFunc(secretCommandTimeout, func() { cmd.Process.Kill() }) // this fails if the program has ended
 		err = cmd.Wait()
 		timer.Stop()
 	}

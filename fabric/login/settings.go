@@ -36,8 +36,8 @@ type identity struct {
 	JWT, Seed      reference
 }
 
-// replace replaces the parts of s that over also has.
-func (s *settings) replace(over settings) {
+// override replaces the parts of s that over also has.
+func (s *settings) override(over settings) {
 	if over.identity != (identity{}) {
 		s.identity = over.identity
 	}
@@ -58,12 +58,12 @@ func controlName(name string) string {
 	return "FABRIC_CONTROL_" + strings.TrimPrefix(name, "NATS_")
 }
 
-// environment reads the variables that the nats command uses for credentials. rename changes their names
+// readEnvironment reads the variables that the nats command uses for credentials. rename changes their names
 // before they are read.
-func environment(rename func(string) string) (settings, error) {
+func readEnvironment(rename func(string) string) (settings, error) {
 	get := func(name string) reference {
 		if text := getenv(rename(name)); text != "" {
-			return reference{from: rename(name), text: text}
+			return reference{origin: rename(name), text: text}
 		}
 		return reference{}
 	}
@@ -129,31 +129,31 @@ func (s settings) options() ([]nats.Option, error) {
 func (id identity) options() ([]nats.Option, error) {
 	switch {
 	case id.User.text != "":
-		name, err := id.User.newest(askAgain)
+		name, err := id.User.refreshing(secretRefreshInterval)
 		if err != nil {
 			return nil, err
 		}
-		password, err := id.Password.newest(askAgain)
+		password, err := id.Password.refreshing(secretRefreshInterval)
 		if err != nil {
 			return nil, err
 		}
 		return []nats.Option{nats.UserInfoHandler(func() (string, string) { return name(), password() })}, nil
 	case id.Creds.text != "":
-		return id.Creds.inFile().credentials()
+		return id.Creds.asPath().credsOptions()
 	case id.NKey.text != "":
-		return id.NKey.inFile().nkey()
+		return id.NKey.asPath().nkeyOptions()
 	case id.JWT.text != "":
-		jwt, err := id.JWT.newest(askAgain)
+		jwt, err := id.JWT.refreshing(secretRefreshInterval)
 		if err != nil {
 			return nil, err
 		}
 		sign := func([]byte) ([]byte, error) { return nil, nil }
 		if id.Seed.text != "" { // otherwise the JWT is a bearer token
-			seed, err := id.Seed.newest(askAgain)
+			seed, err := id.Seed.refreshing(secretRefreshInterval)
 			if err != nil {
 				return nil, err
 			}
-			sign = func(nonce []byte) ([]byte, error) { return signed(seed(), nonce) }
+			sign = func(nonce []byte) ([]byte, error) { return signNonce(seed(), nonce) }
 		}
 		return []nats.Option{nats.UserJWT(func() (string, error) { return jwt(), nil }, sign)}, nil
 	}
@@ -167,7 +167,7 @@ func (id identity) tokenOptions(urls string) ([]nats.Option, error) {
 	if id.Token.text == "" || id.User.text != "" || id.Creds.text != "" || id.NKey.text != "" || id.JWT.text != "" {
 		return nil, nil
 	}
-	token, err := id.Token.newest(askAgain)
+	token, err := id.Token.refreshing(secretRefreshInterval)
 	if err != nil {
 		return nil, err
 	}
@@ -183,13 +183,13 @@ func (id identity) tokenOptions(urls string) ([]nats.Option, error) {
 	}}, nil
 }
 
-// askAgain is how long an answer of a program that keeps secrets is taken for the newest.
-const askAgain = time.Minute
+// secretRefreshInterval is how long an answer of a program that keeps secrets is taken for the newest.
+const secretRefreshInterval = time.Minute
 
-// newest returns a function that looks the value up each time anew. If that fails, the function returns the last
+// refreshing returns a function that looks the value up each time anew. If that fails, the function returns the last
 // value. nats.go calls the function with its connection locked, so it must not wait for a program. If the last answer
 // of the program is older than again, the program is asked in the background. The next attempt to connect has its answer.
-func (r reference) newest(again time.Duration) (func() string, error) {
+func (r reference) refreshing(again time.Duration) (func() string, error) {
 	last, err := r.value()
 	if err != nil {
 		return nil, err
@@ -229,8 +229,8 @@ func trimLines(text string) []byte {
 	return trimmed
 }
 
-// signed signs the server's nonce with a seed, which may stand in the text of a credentials file.
-func signed(seed string, nonce []byte) ([]byte, error) {
+// signNonce signs the server's nonce with a seed, which may stand in the text of a credentials file.
+func signNonce(seed string, nonce []byte) ([]byte, error) {
 	pair, err := nkeys.ParseDecoratedNKey(trimLines(seed))
 	if err != nil {
 		return nil, err
@@ -239,22 +239,22 @@ func signed(seed string, nonce []byte) ([]byte, error) {
 	return pair.Sign(nonce)
 }
 
-// credentials returns the option for a JWT and a seed. Each connection reads them anew.
-func (r reference) credentials() ([]nats.Option, error) {
-	text, err := r.newest(askAgain)
+// credsOptions returns the option for a JWT and a seed. Each connection reads them anew.
+func (r reference) credsOptions() ([]nats.Option, error) {
+	text, err := r.refreshing(secretRefreshInterval)
 	if err != nil {
 		return nil, err
 	}
 	if _, err := nkeys.ParseDecoratedNKey(trimLines(text())); err != nil {
-		return nil, &Error{r.from, errors.New("it holds no credentials")}
+		return nil, &Error{r.origin, errors.New("it holds no credentials")}
 	}
 	jwt := func() (string, error) { return nkeys.ParseDecoratedJWT(trimLines(text())) }
-	return []nats.Option{nats.UserJWT(jwt, func(nonce []byte) ([]byte, error) { return signed(text(), nonce) })}, nil
+	return []nats.Option{nats.UserJWT(jwt, func(nonce []byte) ([]byte, error) { return signNonce(text(), nonce) })}, nil
 }
 
-// nkey returns the option for the seed of a key.
-func (r reference) nkey() ([]nats.Option, error) {
-	bad := &Error{r.from, errors.New("it holds no seed of a user")}
+// nkeyOptions returns the option for the seed of a key.
+func (r reference) nkeyOptions() ([]nats.Option, error) {
+	bad := &Error{r.origin, errors.New("it holds no seed of a user")}
 	text, err := r.value()
 	if err != nil {
 		return nil, err

@@ -93,13 +93,13 @@ func (d Dedup) Handler(next Handler) Handler {
 			return ""
 		}
 	}
-	s := &seen{window: cmp.Or(d.Window, DefaultWindow), keys: cmp.Or(d.Keys, DefaultKeys), m: make(map[origin]*once)}
+	s := &dedupCache{window: cmp.Or(d.Window, DefaultWindow), maxKeys: cmp.Or(d.Keys, DefaultKeys), entries: make(map[dedupKey]*dedupEntry)}
 	return func(ctx context.Context, m *fabric.Message) ([]byte, error) {
 		key := d.Key(m)
 		if key == "" {
 			return next(ctx, m)
 		}
-		o, first, err := s.begin(ctx, origin{m.From, key})
+		o, first, err := s.begin(ctx, dedupKey{m.From, key})
 		switch {
 		case err != nil:
 			return nil, err
@@ -113,50 +113,50 @@ func (d Dedup) Handler(next Handler) Handler {
 			d.OnDuplicate(m)
 		}
 		if m.IsRequest() {
-			return nil, encode(ErrDuplicate, ErrDuplicate)
+			return nil, withCode(ErrDuplicate, ErrDuplicate)
 		}
 		return nil, nil
 	}
 }
 
-type origin struct {
+type dedupKey struct {
 	from fabric.PID
 	key  string
 }
 
-// once stands for one message, however often it was sent.
-type once struct {
-	origin  origin
+// dedupEntry stands for one message, however often it was sent.
+type dedupEntry struct {
+	key     dedupKey
 	since   time.Time
 	done    chan struct{} // closed when the first of these messages was handled
 	handled bool          // the first was handled without an error; written before done is closed
 
 	// The fields below are guarded by seen.mu.
 	running bool // the first is being handled
-	old     bool // it is forgotten as soon as running is false
+	evicted bool // it is forgotten as soon as running is false
 }
 
-type seen struct {
-	window time.Duration
-	keys   int
+type dedupCache struct {
+	window  time.Duration
+	maxKeys int
 
-	mu    sync.Mutex // guards the fields below
-	m     map[origin]*once
-	order []*once // the ones that are not old, in the order of since
+	mu      sync.Mutex // guards the fields below
+	entries map[dedupKey]*dedupEntry
+	order   []*dedupEntry // the ones that are not old, in the order of since
 }
 
 // begin returns the once of a message. If first is true, the caller must handle the message, and then call
 // end. Otherwise the message was handled before.
-func (s *seen) begin(ctx context.Context, from origin) (o *once, first bool, err error) {
+func (s *dedupCache) begin(ctx context.Context, from dedupKey) (o *dedupEntry, first bool, err error) {
 	for {
 		s.mu.Lock()
 		now := time.Now()
-		o := s.m[from]
+		o := s.entries[from]
 		if o == nil || !o.running && now.Sub(o.since) >= s.window {
-			o = &once{origin: from, since: now, done: make(chan struct{}), running: true}
-			s.m[from] = o
+			o = &dedupEntry{key: from, since: now, done: make(chan struct{}), running: true}
+			s.entries[from] = o
 			s.order = append(s.order, o)
-			s.forget(now)
+			s.evictOld(now)
 			s.mu.Unlock()
 			return o, true, nil
 		}
@@ -173,36 +173,36 @@ func (s *seen) begin(ctx context.Context, from origin) (o *once, first bool, err
 }
 
 // end wakes the goroutines that wait for o.
-func (s *seen) end(o *once) {
+func (s *dedupCache) end(o *dedupEntry) {
 	s.mu.Lock()
-	if !o.handled && !o.old { // after a failure the message is forgotten, so that it does not use up a place
+	if !o.handled && !o.evicted { // after a failure the message is forgotten, so that it does not use up a place
 		i := len(s.order) - 1
 		for s.order[i] != o {
 			i--
 		}
 		s.order = slices.Delete(s.order, i, i+1)
 	}
-	if o.running = false; !o.handled || o.old {
-		s.drop(o)
+	if o.running = false; !o.handled || o.evicted {
+		s.evict(o)
 	}
 	s.mu.Unlock()
 	close(o.done)
 }
 
-// forget drops messages that are too old or too many. The caller holds s.mu.
-func (s *seen) forget(now time.Time) {
+// evictOld drops messages that are too old or too many. The caller holds s.mu.
+func (s *dedupCache) evictOld(now time.Time) {
 	n := 0
-	for n < len(s.order) && (len(s.order)-n > s.keys || now.Sub(s.order[n].since) >= s.window) {
-		s.drop(s.order[n])
+	for n < len(s.order) && (len(s.order)-n > s.maxKeys || now.Sub(s.order[n].since) >= s.window) {
+		s.evict(s.order[n])
 		n++
 	}
 	clear(s.order[:n]) // append has left old pointers there, which would keep the messages in memory
 	s.order = s.order[n:]
 }
 
-// drop forgets o, as soon as it is not being handled. The caller holds s.mu.
-func (s *seen) drop(o *once) {
-	if o.old = true; s.m[o.origin] == o && !o.running {
-		delete(s.m, o.origin)
+// evict forgets o, as soon as it is not being handled. The caller holds s.mu.
+func (s *dedupCache) evict(o *dedupEntry) {
+	if o.evicted = true; s.entries[o.key] == o && !o.running {
+		delete(s.entries, o.key)
 	}
 }

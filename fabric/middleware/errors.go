@@ -53,22 +53,22 @@ func (e *PanicError) Unwrap() []error {
 	return []error{ErrPanic}
 }
 
-// coded adds a code to err, by which the other process recognises the error. Its text is that of err.
-type coded struct {
+// codedError adds a code to err, by which the other process recognises the error. Its text is that of err.
+type codedError struct {
 	err  error
 	code string
 }
 
-func (c coded) Error() string { return c.err.Error() }
-func (c coded) Unwrap() []error {
+func (c codedError) Error() string { return c.err.Error() }
+func (c codedError) Unwrap() []error {
 	return []error{&fabric.RemoteError{Code: c.code, Message: c.err.Error()}, c.err}
 }
 
-// encode adds the code of category to err, which wraps category.
-func encode(err, category error) error { return coded{err, codes[category]} }
+// withCode adds the code of category to err, which wraps category.
+func withCode(err, category error) error { return codedError{err, codes[category]} }
 
-// explain adds the category of an answered error in front of err.
-func explain(err error) error {
+// restoreSentinel adds the category of an answered error in front of err.
+func restoreSentinel(err error) error {
 	if e, ok := errors.AsType[*fabric.RemoteError](err); ok && e.PID != "" {
 		for category, code := range codes {
 			if code == e.Code {
@@ -79,13 +79,13 @@ func explain(err error) error {
 	return err
 }
 
-// relayed removes the code of an error that a third process has answered to the handler. That code is about
+// stripRelayedCode removes the code of an error that a third process has answered to the handler. That code is about
 // the handler's own message, and not about the message that is being handled.
-func relayed(err error) error {
+func stripRelayedCode(err error) error {
 	if e, ok := errors.AsType[*fabric.RemoteError](err); ok && e.PID != "" {
 		for _, code := range codes {
 			if code == e.Code {
-				return coded{err, ""}
+				return codedError{err, ""}
 			}
 		}
 	}

@@ -21,9 +21,9 @@ type Outbound interface{ Sender(next Sender) Sender }
 
 // Handle returns h with the middleware around it. The first one is the outermost.
 func Handle(h Handler, ms ...Inbound) Handler {
-	h = in(h, func(ctx context.Context, _ *fabric.Message, f step[[]byte]) ([]byte, error) {
+	h = wrapHandler(h, func(ctx context.Context, _ *fabric.Message, f nextFunc[[]byte]) ([]byte, error) {
 		data, err := f(ctx)
-		return data, relayed(err)
+		return data, stripRelayedCode(err)
 	})
 	for i := len(ms) - 1; i >= 0; i-- {
 		h = ms[i].Handler(h)
@@ -50,7 +50,7 @@ func Wrap(n Node, ms ...Outbound) *Peer {
 			err = n.SendMsg(ctx, m)
 		}
 		if err != nil {
-			return nil, explain(err)
+			return nil, restoreSentinel(err)
 		}
 		return answer, nil
 	})
@@ -86,18 +86,18 @@ func (p *Peer) Request(ctx context.Context, to fabric.PID, data []byte) (*fabric
 	return p.RequestMsg(ctx, &fabric.Message{To: to, Data: data})
 }
 
-// A step calls the next middleware, or in the end the handler or the node.
-type step[R any] func(ctx context.Context) (R, error)
+// A nextFunc calls the next middleware, or in the end the handler or the node.
+type nextFunc[R any] func(ctx context.Context) (R, error)
 
-// in makes a Handler of around, a function that works for both directions.
-func in(next Handler, around func(context.Context, *fabric.Message, step[[]byte]) ([]byte, error)) Handler {
+// wrapHandler makes a Handler of around, a function that works for both directions.
+func wrapHandler(next Handler, around func(context.Context, *fabric.Message, nextFunc[[]byte]) ([]byte, error)) Handler {
 	return func(ctx context.Context, m *fabric.Message) ([]byte, error) {
 		return around(ctx, m, func(ctx context.Context) ([]byte, error) { return next(ctx, m) })
 	}
 }
 
-// out makes a Sender of around, in the same way.
-func out(next Sender, around func(context.Context, *fabric.Message, step[*fabric.Message]) (*fabric.Message, error)) Sender {
+// wrapSender makes a Sender of around, in the same way.
+func wrapSender(next Sender, around func(context.Context, *fabric.Message, nextFunc[*fabric.Message]) (*fabric.Message, error)) Sender {
 	return func(ctx context.Context, m *fabric.Message, request bool) (*fabric.Message, error) {
 		return around(ctx, m, func(ctx context.Context) (*fabric.Message, error) { return next(ctx, m, request) })
 	}

@@ -18,10 +18,10 @@ type Recover struct {
 
 // Handler recovers the panics of next.
 func (r Recover) Handler(next Handler) Handler {
-	return in(next, func(ctx context.Context, m *fabric.Message, f step[[]byte]) ([]byte, error) {
-		data, err := recovered(ctx, r.Logger, m, f)
+	return wrapHandler(next, func(ctx context.Context, m *fabric.Message, f nextFunc[[]byte]) ([]byte, error) {
+		data, err := callWithRecover(ctx, r.Logger, m, f)
 		if e, ok := err.(*PanicError); ok {
-			err = encode(e, ErrPanic)
+			err = withCode(e, ErrPanic)
 		}
 		return data, err
 	})
@@ -29,12 +29,12 @@ func (r Recover) Handler(next Handler) Handler {
 
 // Sender recovers the panics of next, which can only come from other middleware.
 func (r Recover) Sender(next Sender) Sender {
-	return out(next, func(ctx context.Context, m *fabric.Message, f step[*fabric.Message]) (*fabric.Message, error) {
-		return recovered(ctx, r.Logger, m, f)
+	return wrapSender(next, func(ctx context.Context, m *fabric.Message, f nextFunc[*fabric.Message]) (*fabric.Message, error) {
+		return callWithRecover(ctx, r.Logger, m, f)
 	})
 }
 
-func recovered[R any](ctx context.Context, l *slog.Logger, m *fabric.Message, f step[R]) (r R, err error) {
+func callWithRecover[R any](ctx context.Context, l *slog.Logger, m *fabric.Message, f nextFunc[R]) (r R, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			e := &PanicError{p, debug.Stack()}

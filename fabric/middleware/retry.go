@@ -57,7 +57,7 @@ func Unanswered(err error) bool {
 	return NotArrived(err) || errors.Is(err, fabric.ErrUnknownOutcome) || errors.Is(err, context.DeadlineExceeded)
 }
 
-func notFinal(err error) bool {
+func isRetryable(err error) bool {
 	e, ok := errors.AsType[*fabric.RemoteError](err)
 	return !ok || e.Code == "" || errors.Is(err, ErrTimeout)
 }
@@ -65,10 +65,10 @@ func notFinal(err error) bool {
 // Handler calls next again after an error. Until it returns, its worker handles no other message.
 func (r Retry) Handler(next Handler) Handler {
 	if r.If == nil {
-		r.If = notFinal
+		r.If = isRetryable
 	}
-	return in(next, func(ctx context.Context, _ *fabric.Message, f step[[]byte]) ([]byte, error) {
-		return tried(ctx, r, f)
+	return wrapHandler(next, func(ctx context.Context, _ *fabric.Message, f nextFunc[[]byte]) ([]byte, error) {
+		return callWithRetry(ctx, r, f)
 	})
 }
 
@@ -77,14 +77,14 @@ func (r Retry) Sender(next Sender) Sender {
 	if r.If == nil {
 		r.If = NotArrived
 	}
-	return out(next, func(ctx context.Context, _ *fabric.Message, f step[*fabric.Message]) (*fabric.Message, error) {
-		return tried(ctx, r, f)
+	return wrapSender(next, func(ctx context.Context, _ *fabric.Message, f nextFunc[*fabric.Message]) (*fabric.Message, error) {
+		return callWithRetry(ctx, r, f)
 	})
 }
 
-// tried returns the result of the last try. If there was only one try, it returns the error unchanged, so
+// callWithRetry returns the result of the last try. If there was only one try, it returns the error unchanged, so
 // that the sender gets exactly the handler's error.
-func tried[R any](ctx context.Context, c Retry, f step[R]) (R, error) {
+func callWithRetry[R any](ctx context.Context, c Retry, f nextFunc[R]) (R, error) {
 	tries, wait := cmp.Or(c.Tries, DefaultTries), cmp.Or(c.Wait, DefaultWait)
 	longest := cmp.Or(c.MaxWait, max(wait, DefaultMaxWait))
 	for n := 1; ; n++ {

@@ -21,19 +21,19 @@ type Slow struct {
 
 // Handler logs slow handling.
 func (s Slow) Handler(next Handler) Handler {
-	return in(next, func(ctx context.Context, m *fabric.Message, f step[[]byte]) ([]byte, error) {
-		return timed(ctx, s, "handling is slow", m, f)
+	return wrapHandler(next, func(ctx context.Context, m *fabric.Message, f nextFunc[[]byte]) ([]byte, error) {
+		return callWithSlowLog(ctx, s, "handling is slow", m, f)
 	})
 }
 
 // Sender logs slow sends and requests.
 func (s Slow) Sender(next Sender) Sender {
-	return out(next, func(ctx context.Context, m *fabric.Message, f step[*fabric.Message]) (*fabric.Message, error) {
-		return timed(ctx, s, "sending is slow", m, f)
+	return wrapSender(next, func(ctx context.Context, m *fabric.Message, f nextFunc[*fabric.Message]) (*fabric.Message, error) {
+		return callWithSlowLog(ctx, s, "sending is slow", m, f)
 	})
 }
 
-func timed[R any](ctx context.Context, s Slow, text string, m *fabric.Message, f step[R]) (R, error) {
+func callWithSlowLog[R any](ctx context.Context, s Slow, text string, m *fabric.Message, f nextFunc[R]) (R, error) {
 	began, over := time.Now(), cmp.Or(s.Over, DefaultSlow)
 	from, to, id, typ, size := m.From, m.To, m.ID, m.Type, len(m.Data) // after this line, f may change m
 	warn := func(args ...any) {

@@ -29,9 +29,9 @@ type Throttle struct {
 func (t Throttle) Handler(next Handler) Handler {
 	l := newLimiter(t)
 	return func(ctx context.Context, m *fabric.Message) ([]byte, error) {
-		switch err := l.pass(ctx, m.From); {
+		switch err := l.wait(ctx, m.From); {
 		case err == ErrThrottled:
-			return nil, encode(err, ErrThrottled)
+			return nil, withCode(err, ErrThrottled)
 		case err != nil:
 			return nil, err
 		}
@@ -43,7 +43,7 @@ func (t Throttle) Handler(next Handler) Handler {
 func (t Throttle) Sender(next Sender) Sender {
 	l := newLimiter(t)
 	return func(ctx context.Context, m *fabric.Message, request bool) (*fabric.Message, error) {
-		if err := l.pass(ctx, m.To); err != nil {
+		if err := l.wait(ctx, m.To); err != nil {
 			return nil, fmt.Errorf("send to %s: %w", m.To, err)
 		}
 		return next(ctx, m, request)
@@ -56,39 +56,41 @@ const maxPeers = 4096
 
 // A limiter has a line for each peer.
 type limiter struct {
-	cfg   Throttle
-	every time.Duration // 0: no bound
-	ahead time.Duration // how far ahead of the rate a whole burst is
+	cfg            Throttle
+	interval       time.Duration // 0: no bound
+	burstAllowance time.Duration // how far ahead of the rate a whole burst is
 
-	mu    sync.Mutex // guards lines
-	lines map[fabric.PID]*line
+	mu     sync.Mutex // guards lines
+	queues map[fabric.PID]*peerQueue
 }
 
 // In a line, the messages of one peer wait. The first of them waits until it may pass, and the others wait
 // for the first. A message whose context ends leaves the line, and delays nobody.
-type line struct {
-	users int           // how many messages are in the line or are passing; guarded by limiter.mu
-	first chan struct{} // capacity 1: the message that has filled it is the first, and guards due
+type peerQueue struct {
+	users   int           // how many messages are in the line or are passing; guarded by limiter.mu
+	headSem chan struct{} // capacity 1: the message that has filled it is the first, and guards due
 	// due is the time at which the last message would have passed at exactly the rate. A message may pass
 	// earlier, by up to a whole burst.
 	due time.Time
 }
 
 func newLimiter(t Throttle) *limiter {
-	l := &limiter{cfg: t, lines: make(map[fabric.PID]*line)}
+	l := &limiter{cfg: t, queues: make(map[fabric.PID]*peerQueue)}
 	if t.Rate > 0 {
-		l.every = max(time.Nanosecond, bounded(float64(time.Second)/t.Rate))
-		l.ahead = bounded(float64(max(1, t.Burst)) * float64(l.every))
+		l.interval = max(time.Nanosecond, clampDuration(float64(time.Second)/t.Rate))
+		l.burstAllowance = clampDuration(float64(max(1, t.Burst)) * float64(l.interval))
 	}
 	return l
 }
 
-// bounded returns ns as a duration of at most a century.
-func bounded(ns float64) time.Duration { return time.Duration(min(ns, 100*365*24*float64(time.Hour))) }
+// clampDuration returns ns as a duration of at most a century.
+func clampDuration(ns float64) time.Duration {
+	return time.Duration(min(ns, 100*365*24*float64(time.Hour)))
+}
 
-// pass waits until a message of the peer, or to the peer, may pass.
-func (l *limiter) pass(ctx context.Context, peer fabric.PID) error {
-	if l.every == 0 {
+// wait waits until a message of the peer, or to the peer, may pass.
+func (l *limiter) wait(ctx context.Context, peer fabric.PID) error {
+	if l.interval == 0 {
 		return nil
 	}
 	if !l.cfg.PerPeer {
@@ -97,22 +99,22 @@ func (l *limiter) pass(ctx context.Context, peer fabric.PID) error {
 	q := l.enter(peer)
 	defer l.leave(q)
 	select {
-	case q.first <- struct{}{}: // this is tried first, so that it works even if ctx has ended
+	case q.headSem <- struct{}{}: // this is tried first, so that it works even if ctx has ended
 	default:
 		select {
-		case q.first <- struct{}{}:
+		case q.headSem <- struct{}{}:
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
 	}
-	defer func() { <-q.first }()
+	defer func() { <-q.headSem }()
 	now := time.Now()
 	due := q.due
 	if due.Before(now) {
 		due = now
 	}
-	due = due.Add(l.every)
-	if wait := due.Add(-l.ahead).Sub(now); wait > 0 {
+	due = due.Add(l.interval)
+	if wait := due.Add(-l.burstAllowance).Sub(now); wait > 0 {
 		if l.cfg.Reject {
 			return ErrThrottled
 		}
@@ -124,23 +126,23 @@ func (l *limiter) pass(ctx context.Context, peer fabric.PID) error {
 	return nil
 }
 
-func (l *limiter) enter(peer fabric.PID) *line {
+func (l *limiter) enter(peer fabric.PID) *peerQueue {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	q := l.lines[peer]
+	q := l.queues[peer]
 	if q == nil {
-		if len(l.lines) >= maxPeers {
+		if len(l.queues) >= maxPeers {
 			now := time.Now()
-			maps.DeleteFunc(l.lines, func(_ fabric.PID, q *line) bool { return q.users == 0 && !q.due.After(now) })
+			maps.DeleteFunc(l.queues, func(_ fabric.PID, q *peerQueue) bool { return q.users == 0 && !q.due.After(now) })
 		}
-		q = &line{first: make(chan struct{}, 1)}
-		l.lines[peer] = q
+		q = &peerQueue{headSem: make(chan struct{}, 1)}
+		l.queues[peer] = q
 	}
 	q.users++
 	return q
 }
 
-func (l *limiter) leave(q *line) {
+func (l *limiter) leave(q *peerQueue) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	q.users--

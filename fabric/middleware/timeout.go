@@ -21,10 +21,10 @@ type Timeout struct {
 
 // Handler limits the time of each call of next.
 func (t Timeout) Handler(next Handler) Handler {
-	return in(next, func(ctx context.Context, _ *fabric.Message, f step[[]byte]) ([]byte, error) {
-		data, late, err := limited(ctx, t.After, f)
+	return wrapHandler(next, func(ctx context.Context, _ *fabric.Message, f nextFunc[[]byte]) ([]byte, error) {
+		data, late, err := callWithTimeout(ctx, t.After, f)
 		if late {
-			err = encode(err, ErrTimeout)
+			err = withCode(err, ErrTimeout)
 		}
 		return data, err
 	})
@@ -33,15 +33,15 @@ func (t Timeout) Handler(next Handler) Handler {
 // Sender limits the time of each call of next. Outside a [Retry], that is the time for all tries; inside
 // it, the time for each try.
 func (t Timeout) Sender(next Sender) Sender {
-	return out(next, func(ctx context.Context, _ *fabric.Message, f step[*fabric.Message]) (*fabric.Message, error) {
-		answer, _, err := limited(ctx, t.After, f)
+	return wrapSender(next, func(ctx context.Context, _ *fabric.Message, f nextFunc[*fabric.Message]) (*fabric.Message, error) {
+		answer, _, err := callWithTimeout(ctx, t.After, f)
 		return answer, err
 	})
 }
 
-// limited calls f with a time limit. late reports whether f has failed after the limit. Then err wraps
+// callWithTimeout calls f with a time limit. late reports whether f has failed after the limit. Then err wraps
 // ErrTimeout.
-func limited[R any](ctx context.Context, d time.Duration, f step[R]) (r R, late bool, err error) {
+func callWithTimeout[R any](ctx context.Context, d time.Duration, f nextFunc[R]) (r R, late bool, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, cmp.Or(d, DefaultTimeout), ErrTimeout)
 	defer cancel()
 	if r, err = f(ctx); err == nil || ctx.Err() == nil || context.Cause(ctx) != ErrTimeout {

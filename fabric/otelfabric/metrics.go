@@ -28,11 +28,11 @@ func Observe(node *fabric.Node, provider metric.MeterProvider) (metric.Registrat
 		provider = otel.GetMeterProvider()
 	}
 	meter := provider.Meter(scope)
-	var all []observed
+	var all []statsInstrument
 	var observables []metric.Observable
 	for _, f := range reflect.VisibleFields(reflect.TypeFor[fabric.Stats]()) {
-		o := observed{field: f.Index}
-		name, unit := "fabric.node."+snake(f.Name), metric.WithUnit("{count}")
+		o := statsInstrument{field: f.Index}
+		name, unit := "fabric.node."+snakeCase(f.Name), metric.WithUnit("{count}")
 		if f.Name == "Assembling" {
 			unit = metric.WithUnit("By")
 		}
@@ -50,7 +50,7 @@ func Observe(node *fabric.Node, provider metric.MeterProvider) (metric.Registrat
 		}
 		all, observables = append(all, o), append(observables, o.instrument)
 	}
-	same, err := newSame(meter, node)
+	same, err := newSharedMetrics(meter, node)
 	if err != nil {
 		return nil, err
 	}
@@ -63,28 +63,28 @@ func Observe(node *fabric.Node, provider metric.MeterProvider) (metric.Registrat
 	return meter.RegisterCallback(func(ctx context.Context, to metric.Observer) error {
 		stats := reflect.ValueOf(node.Stats())
 		for _, o := range all {
-			to.ObserveInt64(o.instrument, integer(stats.FieldByIndex(o.field)), attributes)
+			to.ObserveInt64(o.instrument, toInt64(stats.FieldByIndex(o.field)), attributes)
 		}
 		same.observe(ctx, to)
 		return nil
 	}, observables...)
 }
 
-// An observed value is a field of Stats with its instrument.
-type observed struct {
+// A statsInstrument value is a field of Stats with its instrument.
+type statsInstrument struct {
 	field      []int
 	instrument metric.Int64Observable
 }
 
-func integer(v reflect.Value) int64 {
+func toInt64(v reflect.Value) int64 {
 	if v.CanUint() {
 		return int64(v.Uint())
 	}
 	return v.Int()
 }
 
-// snake returns a Go name in lower case, with underscores between its words.
-func snake(name string) string {
+// snakeCase returns a Go name in lower case, with underscores between its words.
+func snakeCase(name string) string {
 	var b strings.Builder
 	for i, r := range name {
 		if unicode.IsUpper(r) && i > 0 {

@@ -305,8 +305,8 @@ func TestObserve(t *testing.T) {
 			t.Errorf("%d counters for %d fields: %v", len(got), fields.NumField(), got)
 		}
 		for f := range fields.Fields() {
-			want := integer(reflect.ValueOf(a.Stats()).FieldByIndex(f.Index))
-			if v, ok := got["fabric.node."+snake(f.Name)]; !ok || v != want {
+			want := toInt64(reflect.ValueOf(a.Stats()).FieldByIndex(f.Index))
+			if v, ok := got["fabric.node."+snakeCase(f.Name)]; !ok || v != want {
 				t.Errorf("%s counts %d (%v), want %d", f.Name, v, ok, want)
 			}
 		}

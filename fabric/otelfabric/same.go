@@ -11,15 +11,15 @@ import (
 	"github.com/natsfabric/natsfabric/internal/gauge"
 )
 
-// same has the metrics that package status/prom also reports.
-type same struct {
+// sharedMetrics has the metrics that package status/prom also reports.
+type sharedMetrics struct {
 	source      *gauge.Source
 	all         []metric.Observable
 	instruments map[*gauge.Family]metric.Float64Observable
 }
 
-func newSame(meter metric.Meter, node *fabric.Node) (*same, error) {
-	s := &same{source: gauge.New(node), instruments: map[*gauge.Family]metric.Float64Observable{}}
+func newSharedMetrics(meter metric.Meter, node *fabric.Node) (*sharedMetrics, error) {
+	s := &sharedMetrics{source: gauge.New(node), instruments: map[*gauge.Family]metric.Float64Observable{}}
 	for _, f := range slices.Concat(gauge.Process, gauge.FabricWide, gauge.Mail) {
 		name, help, unit := "natsfabric."+f.Name, metric.WithDescription(f.Help), metric.WithUnit("")
 		if f.Unit == "seconds" {
@@ -41,7 +41,7 @@ func newSame(meter metric.Meter, node *fabric.Node) (*same, error) {
 	return s, nil
 }
 
-func (s *same) observe(ctx context.Context, to metric.Observer) {
+func (s *sharedMetrics) observe(ctx context.Context, to metric.Observer) {
 	of := attribute.String("fabric", s.source.Fabric())
 	for _, sample := range append(s.source.Read(), s.source.ReadFabric(ctx)...) {
 		attributes := []attribute.KeyValue{of}

@@ -53,13 +53,13 @@ func (t Trace) Handler(next middleware.Handler) middleware.Handler {
 	return func(ctx context.Context, m *fabric.Message) ([]byte, error) {
 		ctx = trace.ContextWithSpanContext(ctx, trace.SpanContext{}) // drop the span of the program that called Node.Handle
 		if len(m.Header) > 0 {
-			ctx = propagator.Extract(ctx, carrier(m.Header))
+			ctx = propagator.Extract(ctx, headerCarrier(m.Header))
 		}
 		kind := trace.SpanKindConsumer
 		if m.IsRequest() {
 			kind = trace.SpanKindServer
 		}
-		ctx, span := tracer.Start(ctx, "fabric handle", trace.WithSpanKind(kind), trace.WithAttributes(describe(m, "process", "handle")...))
+		ctx, span := tracer.Start(ctx, "fabric handle", trace.WithSpanKind(kind), trace.WithAttributes(spanAttributes(m, "process", "handle")...))
 		defer span.End()
 		returned := false
 		defer func() {
@@ -70,7 +70,7 @@ func (t Trace) Handler(next middleware.Handler) middleware.Handler {
 		}()
 		data, err := next(ctx, m)
 		returned = true
-		failed(span, err)
+		recordError(span, err)
 		return data, err
 	}
 }
@@ -90,28 +90,28 @@ func (t Trace) Sender(next middleware.Sender) middleware.Sender {
 			name = "broadcast"
 		}
 		// Samplers see only the attributes with which a span starts.
-		ctx, span := tracer.Start(ctx, "fabric "+name, trace.WithSpanKind(kind), trace.WithAttributes(describe(m, "send", name)...))
+		ctx, span := tracer.Start(ctx, "fabric "+name, trace.WithSpanKind(kind), trace.WithAttributes(spanAttributes(m, "send", name)...))
 		defer span.End()
-		own := carrier{}
+		own := headerCarrier{}
 		if propagator.Inject(ctx, own); len(own) > 0 {
 			traced := *m
 			traced.Header = make(nats.Header, len(m.Header)+len(own))
 			maps.Copy(traced.Header, m.Header)
 			for _, key := range propagator.Fields() {
-				carrier(traced.Header).remove(key) // this header belongs to another trace
+				headerCarrier(traced.Header).remove(key) // this header belongs to another trace
 			}
 			maps.Copy(traced.Header, own)
 			m = &traced
 		}
 		answer, err := next(ctx, m, request)
-		failed(span, err)
+		recordError(span, err)
 		return answer, err
 	}
 }
 
-// describe returns the attributes of a message's span. They have the names of OpenTelemetry's conventions
+// spanAttributes returns the attributes of a message's span. They have the names of OpenTelemetry's conventions
 // for messaging, where these have a name.
-func describe(m *fabric.Message, operation, name string) []attribute.KeyValue {
+func spanAttributes(m *fabric.Message, operation, name string) []attribute.KeyValue {
 	kvs := []attribute.KeyValue{
 		attribute.String("messaging.system", "nats"),
 		attribute.String("messaging.operation.type", operation),
@@ -134,7 +134,7 @@ func describe(m *fabric.Message, operation, name string) []attribute.KeyValue {
 	return kvs
 }
 
-func failed(span trace.Span, err error) {
+func recordError(span trace.Span, err error) {
 	if err != nil {
 		span.RecordError(err)
 		span.SetStatus(codes.Error, err.Error())
@@ -159,15 +159,15 @@ func errorType(err error) string {
 	return "_OTHER" // OpenTelemetry's word
 }
 
-// A carrier gives a propagator access to a header. It writes keys in lower case, and reads them in any
+// A headerCarrier gives a propagator access to a header. It writes keys in lower case, and reads them in any
 // case.
-type carrier nats.Header
+type headerCarrier nats.Header
 
 // Get returns the values of key as one. W3C Trace Context allows to split "tracestate" into several headers.
-func (c carrier) Get(key string) string { return strings.Join(c.Values(key), ",") }
+func (c headerCarrier) Get(key string) string { return strings.Join(c.Values(key), ",") }
 
 // Values returns all values of key. It prefers the key in exactly this case.
-func (c carrier) Values(key string) []string {
+func (c headerCarrier) Values(key string) []string {
 	if v := c[key]; len(v) > 0 {
 		return v
 	}
@@ -180,17 +180,17 @@ func (c carrier) Values(key string) []string {
 }
 
 // Set replaces all values of key, in whatever case the key is.
-func (c carrier) Set(key, value string) {
+func (c headerCarrier) Set(key, value string) {
 	c.remove(key)
 	c[strings.ToLower(key)] = []string{value}
 }
 
-func (c carrier) remove(key string) {
+func (c headerCarrier) remove(key string) {
 	maps.DeleteFunc(c, func(k string, _ []string) bool { return strings.EqualFold(k, key) })
 }
 
 // Keys returns the keys in their own case.
-func (c carrier) Keys() []string {
+func (c headerCarrier) Keys() []string {
 	keys := make([]string, 0, len(c))
 	for k := range c {
 		keys = append(keys, k)

@@ -75,7 +75,7 @@ type JSON struct{}
 func (JSON) ID() byte { return 'J' }
 
 // TypeName accepts all types that can be data. If a field cannot be data, only Marshal finds that out.
-func (JSON) TypeName(t reflect.Type) (string, bool) { return GoName(t), concrete(t) }
+func (JSON) TypeName(t reflect.Type) (string, bool) { return GoName(t), isDataType(t) }
 
 // Marshal is json.Marshal.
 func (JSON) Marshal(v any) ([]byte, error) { return json.Marshal(v) }
@@ -93,7 +93,7 @@ func (Gob) ID() byte { return 'G' }
 
 // TypeName accepts the types that gob can encode as a whole value. A struct needs exported fields.
 func (Gob) TypeName(t reflect.Type) (string, bool) {
-	if !concrete(t) || t.Kind() == reflect.Struct && !hasExported(t) && !encodesItself(t) {
+	if !isDataType(t) || t.Kind() == reflect.Struct && !hasExported(t) && !encodesItself(t) {
 		return "", false
 	}
 	return GoName(t), true
@@ -120,8 +120,8 @@ func (Gob) Unmarshal(data []byte, v any) error {
 	return nil
 }
 
-// concrete reports whether a value of type t is data: it is no pointer, interface, function or channel.
-func concrete(t reflect.Type) bool {
+// isDataType reports whether a value of type t is data: it is no pointer, interface, function or channel.
+func isDataType(t reflect.Type) bool {
 	switch t.Kind() {
 	case reflect.Pointer, reflect.Interface, reflect.Func, reflect.Chan, reflect.UnsafePointer:
 		return false
@@ -143,19 +143,19 @@ func encodesItself(t reflect.Type) bool {
 	return p.Implements(reflect.TypeFor[gob.GobEncoder]()) || p.Implements(reflect.TypeFor[encoding.BinaryMarshaler]())
 }
 
-// builtin are the codecs that every receiver accepts, in the order in which senders choose them.
-var builtin = []Codec{Raw{}, JSON{}}
+// builtinCodecs are the codecs that every receiver accepts, in the order in which senders choose them.
+var builtinCodecs = []Codec{Raw{}, JSON{}}
 
-// choose returns the codec for a type, and the type's name. It returns preferred if that is set and can
+// chooseCodec returns the codec for a type, and the type's name. It returns preferred if that is set and can
 // carry the type. Otherwise it returns the first codec of builtin that can. If strict is set, only
 // preferred counts.
-func choose(t reflect.Type, preferred Codec, strict bool) (c Codec, name string, ok bool) {
+func chooseCodec(t reflect.Type, preferred Codec, strict bool) (c Codec, name string, ok bool) {
 	if preferred != nil {
 		if name, ok := preferred.TypeName(t); ok || strict {
 			return preferred, name, ok
 		}
 	}
-	for _, c := range builtin {
+	for _, c := range builtinCodecs {
 		if name, ok := c.TypeName(t); ok {
 			return c, name, true
 		}
@@ -164,18 +164,18 @@ func choose(t reflect.Type, preferred Codec, strict bool) (c Codec, name string,
 }
 
 func marshal(c Codec, v any) (data []byte, err error) {
-	defer recovered(&err)
+	defer recoverAsError(&err)
 	return c.Marshal(v)
 }
 
 func unmarshal(c Codec, data []byte, v any) (err error) {
-	defer recovered(&err)
+	defer recoverAsError(&err)
 	return c.Unmarshal(data, v)
 }
 
-// recovered turns a panic in a codec, or in a method of a value, into an error. A message that arrives, or
+// recoverAsError turns a panic in a codec, or in a method of a value, into an error. A message that arrives, or
 // the answer to it, must not end the process.
-func recovered(err *error) {
+func recoverAsError(err *error) {
 	if p := recover(); p != nil {
 		*err = fmt.Errorf("panic: %v", p)
 	}

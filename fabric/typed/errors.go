@@ -49,32 +49,32 @@ type TypeError struct {
 // Error names the type and the reason.
 func (e *TypeError) Error() string { return fmt.Sprintf("typed: type %v: %s", e.Type, e.Reason) }
 
-// A refusal is an error of this package that is sent with its code. Its text does not repeat what the code
+// A refusalError is an error of this package that is sent with its code. Its text does not repeat what the code
 // says.
-type refusal struct {
+type refusalError struct {
 	category error
 	remote   fabric.RemoteError
 }
 
 func refuse(category error, format string, args ...any) error {
-	return &refusal{category, fabric.RemoteError{Code: codes[category], Message: fmt.Sprintf(format, args...)}}
+	return &refusalError{category, fabric.RemoteError{Code: codes[category], Message: fmt.Sprintf(format, args...)}}
 }
 
-func (r *refusal) Error() string   { return r.remote.Message }
-func (r *refusal) Unwrap() []error { return []error{r.category, &r.remote} }
+func (r *refusalError) Error() string   { return r.remote.Message }
+func (r *refusalError) Unwrap() []error { return []error{r.category, &r.remote} }
 
-// A relayed error comes from a third process that the handler has asked. It is passed on without its code,
+// A relayedError error comes from a third process that the handler has asked. It is passed on without its code,
 // because that code is about the handler's own request, and not about the message that is being handled.
-type relayed struct{ err error }
+type relayedError struct{ err error }
 
-func (r relayed) Error() string { return r.err.Error() }
-func (r relayed) Unwrap() []error {
+func (r relayedError) Error() string { return r.err.Error() }
+func (r relayedError) Unwrap() []error {
 	return []error{&fabric.RemoteError{Message: r.err.Error()}, r.err}
 }
 
-func relay(err error) error {
+func stripRelayedCode(err error) error {
 	if e, ok := errors.AsType[*fabric.RemoteError](err); ok && e.PID != "" && categoryOf(e.Code) != nil {
-		return relayed{err}
+		return relayedError{err}
 	}
 	return err
 }
@@ -89,8 +89,8 @@ func categoryOf(code string) error {
 	return nil
 }
 
-// explain adds the category of an answered error in front of err. name is the type that err is about.
-func explain(err error, name string) error {
+// restoreSentinel adds the category of an answered error in front of err. name is the type that err is about.
+func restoreSentinel(err error, name string) error {
 	if e, ok := errors.AsType[*fabric.RemoteError](err); ok {
 		if category := categoryOf(e.Code); category != nil {
 			return fmt.Errorf("%w: %s: %w", category, name, err)
@@ -99,9 +99,9 @@ func explain(err error, name string) error {
 	return err
 }
 
-// local turns a refusal into an error for this process.
-func local(err error, name string) error {
-	if r, ok := errors.AsType[*refusal](err); ok {
+// asLocalError turns a refusal into an error for this process.
+func asLocalError(err error, name string) error {
+	if r, ok := errors.AsType[*refusalError](err); ok {
 		return fmt.Errorf("%w: %s: %s", r.category, name, r.remote.Message)
 	}
 	return err

@@ -60,7 +60,7 @@ type route struct {
 func NewMux(cfg Config) *Mux {
 	x := &Mux{cfg: cfg, routes: make(map[string]route)}
 	taken := make(map[byte]bool)
-	for _, list := range [...][]Codec{cfg.Codecs, builtin} {
+	for _, list := range [...][]Codec{cfg.Codecs, builtinCodecs} {
 		for _, c := range list {
 			if !taken[c.ID()] {
 				taken[c.ID()] = true
@@ -83,21 +83,21 @@ func Handle[T any](x *Mux, f func(context.Context, *Message[T]) error) error {
 // otherwise the default codec. It is sent even if the context of f has ended. HandleCall returns a
 // [*TypeError] for the same reasons as [Handle].
 func HandleCall[Req, Resp any](x *Mux, f func(context.Context, *Message[Req]) (Resp, error)) error {
-	t, _ := base[Req]()
-	resp, _ := base[Resp]()
+	t, _ := derefType[Req]()
+	resp, _ := derefType[Resp]()
 	serve := func(ctx context.Context, m *fabric.Message, c Codec) ([]byte, error) {
 		v, err := decode[Req](c, m.Data)
 		if err != nil {
-			return nil, x.refused(m, err)
+			return nil, x.reportRefusal(m, err)
 		}
 		x.handled.Add(1)
 		answer, err := f(ctx, &Message[Req]{Message: m, Value: v, Codec: c})
 		if err != nil || !m.IsRequest() {
-			return nil, relay(err)
+			return nil, stripRelayedCode(err)
 		}
 		out := &fabric.Message{}
 		if out.Type, out.Data, err = encode(c, false, answer); err != nil {
-			return nil, x.refused(m, err)
+			return nil, x.reportRefusal(m, err)
 		}
 		// Like an answer in bytes, this one may be sent until the node closes. f has not failed if the
 		// answer cannot be sent, or if f has answered by itself. The node notices both when it gets the
@@ -121,7 +121,7 @@ func HandleCall[Req, Resp any](x *Mux, f func(context.Context, *Message[Req]) (R
 	if len(routes) == 0 {
 		return &TypeError{t, "no codec carries it"}
 	}
-	if _, _, ok := choose(resp, nil, false); !ok {
+	if _, _, ok := chooseCodec(resp, nil, false); !ok {
 		return &TypeError{resp, "no codec carries it as an answer"}
 	}
 	for typ := range routes {
@@ -146,7 +146,7 @@ func (x *Mux) Serve(ctx context.Context, m *fabric.Message) ([]byte, error) {
 	if x.cfg.Fallback != nil {
 		return x.cfg.Fallback(ctx, m)
 	}
-	_, err := find(m.Type, x.codecs...)
+	_, err := findCodec(m.Type, x.codecs...)
 	if !errors.Is(err, ErrUnknownCodec) {
 		what := "type " + m.Type
 		if m.Type == "" {
@@ -154,11 +154,11 @@ func (x *Mux) Serve(ctx context.Context, m *fabric.Message) ([]byte, error) {
 		}
 		err = refuse(ErrUnknownType, "no handler for %s; the handlers take %s", what, cmp.Or(strings.Join(names, ", "), "nothing"))
 	}
-	return nil, x.refused(m, err)
+	return nil, x.reportRefusal(m, err)
 }
 
-// refused counts a refused message, passes it to OnRefused, and returns the error.
-func (x *Mux) refused(m *fabric.Message, err error) error {
+// reportRefusal counts a refused message, passes it to OnRefused, and returns the error.
+func (x *Mux) reportRefusal(m *fabric.Message, err error) error {
 	switch {
 	case errors.Is(err, ErrUnknownType):
 		x.unknownType.Add(1)

@@ -31,12 +31,12 @@ func Publish[T any](ctx context.Context, n Sender, topic string, v T) error {
 // SendMsg is like [Send], with all fields that a message can have. If To is [fabric.Everyone], it is a
 // [Broadcast]. It does not change m.
 func SendMsg[T any](ctx context.Context, n Sender, m *Message[T]) error {
-	out, err := m.outgoing()
+	out, err := m.encodeMessage()
 	if err != nil {
 		return err
 	}
 	if err := n.SendMsg(ctx, out); err != nil {
-		return explain(err, nameOf[T]())
+		return restoreSentinel(err, nameOf[T]())
 	}
 	return nil
 }
@@ -73,35 +73,35 @@ func Anycast[Req, Resp any](ctx context.Context, n Anycaster, service string, re
 
 func call[Req, Resp any](ctx context.Context, m *Message[Req], ask func(context.Context, *fabric.Message) (*fabric.Message, error)) (Resp, error) {
 	var zero Resp
-	out, err := m.outgoing()
+	out, err := m.encodeMessage()
 	if err != nil {
 		return zero, err
 	}
 	answer, err := ask(ctx, out)
 	if err != nil {
-		return zero, explain(err, nameOf[Req]())
+		return zero, restoreSentinel(err, nameOf[Req]())
 	}
 	v, err := Decode[Resp](answer, m.Codec)
 	if err != nil {
-		return zero, local(err, "answer of "+string(answer.From))
+		return zero, asLocalError(err, "answer of "+string(answer.From))
 	}
 	return v, nil
 }
 
-// outgoing returns the message with its value encoded.
-func (m *Message[T]) outgoing() (*fabric.Message, error) {
+// encodeMessage returns the message with its value encoded.
+func (m *Message[T]) encodeMessage() (*fabric.Message, error) {
 	out := &fabric.Message{}
 	if m.Message != nil {
 		*out = *m.Message
 	}
 	var err error
 	if out.Type, out.Data, err = encode(m.Codec, true, m.Value); err != nil {
-		return nil, local(err, nameOf[T]())
+		return nil, asLocalError(err, nameOf[T]())
 	}
 	return out, nil
 }
 
 func nameOf[T any]() string {
-	t, _ := base[T]()
+	t, _ := derefType[T]()
 	return GoName(t)
 }

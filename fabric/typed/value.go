@@ -17,8 +17,8 @@ type Message[T any] struct {
 	Codec Codec
 }
 
-// base returns the type T, or the type to which T points.
-func base[T any]() (t reflect.Type, pointer bool) {
+// derefType returns the type T, or the type to which T points.
+func derefType[T any]() (t reflect.Type, pointer bool) {
 	t = reflect.TypeFor[T]()
 	if t.Kind() == reflect.Pointer {
 		return t.Elem(), true
@@ -29,8 +29,8 @@ func base[T any]() (t reflect.Type, pointer bool) {
 // encode returns v as the Type and Data of a message. It uses the codec that choose returns for c and
 // strict.
 func encode[T any](c Codec, strict bool, v T) (typ string, data []byte, err error) {
-	t, pointer := base[T]()
-	chosen, name, ok := choose(t, c, strict)
+	t, pointer := derefType[T]()
+	chosen, name, ok := chooseCodec(t, c, strict)
 	if !ok {
 		return "", nil, refuse(ErrEncode, "no codec carries the type %v", t)
 	}
@@ -48,7 +48,7 @@ func encode[T any](c Codec, strict bool, v T) (typ string, data []byte, err erro
 
 // decode returns the value that c reads from data.
 func decode[T any](c Codec, data []byte) (v T, err error) {
-	t, pointer := base[T]()
+	t, pointer := derefType[T]()
 	p := any(&v)
 	if pointer {
 		p = reflect.New(t).Interface()
@@ -61,12 +61,12 @@ func decode[T any](c Codec, data []byte) (v T, err error) {
 	return v, nil
 }
 
-// find returns the codec that a message's Type names, if it is one of codecs or a built-in one.
-func find(typ string, codecs ...Codec) (Codec, error) {
+// findCodec returns the codec that a message's Type names, if it is one of codecs or a built-in one.
+func findCodec(typ string, codecs ...Codec) (Codec, error) {
 	if len(typ) != labelLen {
 		return nil, refuse(ErrUnknownType, "type %q is none of this package's", typ)
 	}
-	for _, list := range [...][]Codec{codecs, builtin} {
+	for _, list := range [...][]Codec{codecs, builtinCodecs} {
 		for _, c := range list {
 			if c != nil && c.ID() == typ[0] {
 				return c, nil
@@ -82,11 +82,11 @@ func find(typ string, codecs ...Codec) (Codec, error) {
 // gets it. A []byte may share its memory with m.Data.
 func Decode[T any](m *fabric.Message, codecs ...Codec) (T, error) {
 	var zero T
-	c, err := find(m.Type, codecs...)
+	c, err := findCodec(m.Type, codecs...)
 	if err != nil {
 		return zero, err
 	}
-	t, _ := base[T]()
+	t, _ := derefType[T]()
 	if name, ok := c.TypeName(t); !ok || Label(c, name) != m.Type {
 		return zero, refuse(ErrUnknownType, "type %s is not %v", m.Type, t)
 	}

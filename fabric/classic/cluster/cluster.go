@@ -75,16 +75,16 @@ type Config struct {
 type Node struct {
 	Inbox <-chan *Message
 
-	node   *fabric.Node
-	cfg    Config
-	ctx    context.Context
-	cancel context.CancelFunc
-	wg     sync.WaitGroup
-	calls  sync.WaitGroup // waits for the goroutine that calls the callbacks
-	watch  watch
-	leave  func(context.Context) error // nil if the fabric's node belongs to the program
-	once   sync.Once
-	err    error // the result of Close; read it only after once
+	node    *fabric.Node
+	cfg     Config
+	ctx     context.Context
+	cancel  context.CancelFunc
+	wg      sync.WaitGroup
+	calls   sync.WaitGroup // waits for the goroutine that calls the callbacks
+	tracker remoteTracker
+	leave   func(context.Context) error // nil if the fabric's node belongs to the program
+	once    sync.Once
+	err     error // the result of Close; read it only after once
 }
 
 // CodeNoRequests is the Code of the error with which requests are answered.
@@ -103,11 +103,11 @@ func New(node *fabric.Node, cfg Config) (*Node, error) {
 	inbox := make(chan *Message, cfg.Capacity) // if it is full, messages stay in the node's inbox
 	n := &Node{Inbox: inbox, node: node, cfg: cfg}
 	n.ctx, n.cancel = context.WithCancel(node.Context())
-	n.watch.init()
+	n.tracker.init()
 	n.wg.Go(func() { n.receive(inbox) })
-	n.calls.Go(func() { n.watch.run(n.ctx) })
+	n.calls.Go(func() { n.tracker.runCallbacks(n.ctx) })
 	synced := make(chan struct{})
-	n.wg.Go(func() { n.watch.follow(n.ctx, n.node, synced) })
+	n.wg.Go(func() { n.tracker.trackMembers(n.ctx, n.node, synced) })
 	select {
 	case <-synced: // this happens at once, because the view is there
 	case <-n.ctx.Done():
@@ -148,7 +148,7 @@ func (n *Node) Add(remote string) error {
 	ctx, cancel := context.WithTimeout(n.ctx, n.cfg.Timeout)
 	defer cancel()
 	for {
-		known, joined := n.watch.knows(Remote(remote))
+		known, joined := n.tracker.lookUp(Remote(remote))
 		if known || Remote(remote) == n.Addr() {
 			return nil
 		}
@@ -162,9 +162,9 @@ func (n *Node) Add(remote string) error {
 
 // Remotes returns all remotes, sorted by bytes. It does no I/O.
 func (n *Node) Remotes() []Remote {
-	n.watch.mu.Lock()
-	defer n.watch.mu.Unlock()
-	return n.watch.remotes()
+	n.tracker.mu.Lock()
+	defer n.tracker.mu.Unlock()
+	return n.tracker.remotes()
 }
 
 // Send sends data to a remote. If there is no such remote, the error wraps [fabric.ErrNoPeer], but in mode
@@ -173,7 +173,7 @@ func (n *Node) Remotes() []Remote {
 // fabric's node reports and counts that: see its methods Flush and Stats, and OnUndeliverable.
 func (n *Node) Send(to Remote, data []byte) error {
 	mode := n.cfg.Mode
-	if known, _ := n.watch.knows(to); !known && mode != fabric.Durable && to != n.Addr() {
+	if known, _ := n.tracker.lookUp(to); !known && mode != fabric.Durable && to != n.Addr() {
 		mode = fabric.Acked // the remote may have just come, and its first message can arrive before the news of it
 	}
 	return n.send(fabric.PID(to), mode, data)
@@ -182,7 +182,7 @@ func (n *Node) Send(to Remote, data []byte) error {
 // Broadcast sends data to every remote. Config.OnError gets the error.
 func (n *Node) Broadcast(data []byte) {
 	if err := n.send(fabric.Everyone, n.cfg.Mode, data); err != nil {
-		n.tell(err)
+		n.reportError(err)
 	}
 }
 
@@ -192,7 +192,7 @@ func (n *Node) send(to fabric.PID, mode fabric.Mode, data []byte) error {
 	return n.node.SendMsg(ctx, &fabric.Message{To: to, Mode: mode, Data: data})
 }
 
-func (n *Node) tell(err error) {
+func (n *Node) reportError(err error) {
 	if n.cfg.OnError != nil {
 		n.cfg.OnError(err)
 	}
@@ -205,7 +205,7 @@ func (n *Node) receive(inbox chan<- *Message) {
 	defer close(inbox)
 	_ = n.node.Handle(n.ctx, 1, func(ctx context.Context, m *fabric.Message) ([]byte, error) {
 		if m.IsRequest() {
-			n.tell(fmt.Errorf("request %d from %s: %w", m.ID, m.From, errRequest))
+			n.reportError(fmt.Errorf("request %d from %s: %w", m.ID, m.From, errRequest))
 			return nil, &fabric.RemoteError{Code: CodeNoRequests, Message: errRequest.Error()}
 		}
 		select {
@@ -237,7 +237,7 @@ func (n *Node) close() error {
 	n.wg.Wait()
 	if n.leave != nil {
 		err = errors.Join(err, n.leave(ctx))
-		n.watch.forget()
+		n.tracker.clearRemotes()
 	}
 	return err
 }

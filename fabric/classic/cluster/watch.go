@@ -9,9 +9,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/inside"
 )
 
-// A watch knows the remotes and calls the callbacks. One goroutine follows the members, and another calls
+// A remoteTracker knows the remotes and calls the callbacks. One goroutine follows the members, and another calls
 // the callbacks. So the list of remotes stays up to date while a callback blocks.
-type watch struct {
+type remoteTracker struct {
 	wake chan struct{} // capacity 1: has a token if calls are due
 
 	mu    sync.Mutex // guards the fields below
@@ -25,7 +25,7 @@ type watch struct {
 	changed *func([]Remote)
 }
 
-func (w *watch) init() {
+func (w *remoteTracker) init() {
 	w.wake = make(chan struct{}, 1)
 	w.known = make(map[Remote]struct{})
 	w.joined = make(chan struct{})
@@ -34,13 +34,13 @@ func (w *watch) init() {
 // RemoteAdded sets a callback for remotes that come. f is first called for each remote that is here. It
 // replaces the former callback. If f is nil, there is none.
 func (n *Node) RemoteAdded(f func(Remote)) {
-	w := &n.watch
+	w := &n.tracker
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.added = nil; f != nil {
 		w.added = &f
 		for _, r := range w.remotes() {
-			w.tellAdded(r)
+			w.notifyAdded(r)
 		}
 	}
 }
@@ -48,7 +48,7 @@ func (n *Node) RemoteAdded(f func(Remote)) {
 // RemoteRemoved sets a callback for remotes that leave or fail. It replaces the former callback. If f is
 // nil, there is none.
 func (n *Node) RemoteRemoved(f func(Remote)) {
-	w := &n.watch
+	w := &n.tracker
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.removed = nil; f != nil {
@@ -59,19 +59,19 @@ func (n *Node) RemoteRemoved(f func(Remote)) {
 // RemoteChanged sets a callback that gets all remotes after each change. If there are remotes, f is first
 // called with them. It replaces the former callback. If f is nil, there is none.
 func (n *Node) RemoteChanged(f func([]Remote)) {
-	w := &n.watch
+	w := &n.tracker
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.changed = nil; f != nil {
 		w.changed = &f
 		if len(w.known) > 0 {
-			w.tellChanged()
+			w.notifyChanged()
 		}
 	}
 }
 
-// follow keeps known up to date. It closes synced when known has all remotes that were here at the start.
-func (w *watch) follow(ctx context.Context, node *fabric.Node, synced chan<- struct{}) {
+// trackMembers keeps known up to date. It closes synced when known has all remotes that were here at the start.
+func (w *remoteTracker) trackMembers(ctx context.Context, node *fabric.Node, synced chan<- struct{}) {
 	for c, err := range node.Changes(ctx) {
 		r := Remote(c.Member.PID)
 		switch {
@@ -85,21 +85,21 @@ func (w *watch) follow(ctx context.Context, node *fabric.Node, synced chan<- str
 			w.known[r] = struct{}{}
 			close(w.joined)
 			w.joined = make(chan struct{})
-			w.tellAdded(r)
-			w.tellChanged()
+			w.notifyAdded(r)
+			w.notifyChanged()
 			w.mu.Unlock()
 		case c.Kind == fabric.Left, c.Kind == fabric.Failed:
 			w.mu.Lock()
 			delete(w.known, r)
-			w.tellRemoved(r)
-			w.tellChanged()
+			w.notifyRemoved(r)
+			w.notifyChanged()
 			w.mu.Unlock()
 		}
 	}
 }
 
-// forget removes all remotes, because the node has left.
-func (w *watch) forget() {
+// clearRemotes removes all remotes, because the node has left.
+func (w *remoteTracker) clearRemotes() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	clear(w.known)
@@ -107,27 +107,27 @@ func (w *watch) forget() {
 
 // The caller of tellAdded, tellRemoved, tellChanged, call and remotes holds w.mu.
 
-func (w *watch) tellAdded(r Remote) {
+func (w *remoteTracker) notifyAdded(r Remote) {
 	if f := w.added; f != nil {
-		w.call(func() bool { return w.added == f }, func() { (*f)(r) })
+		w.queueCallback(func() bool { return w.added == f }, func() { (*f)(r) })
 	}
 }
 
-func (w *watch) tellRemoved(r Remote) {
+func (w *remoteTracker) notifyRemoved(r Remote) {
 	if f := w.removed; f != nil {
-		w.call(func() bool { return w.removed == f }, func() { (*f)(r) })
+		w.queueCallback(func() bool { return w.removed == f }, func() { (*f)(r) })
 	}
 }
 
-func (w *watch) tellChanged() {
+func (w *remoteTracker) notifyChanged() {
 	if f := w.changed; f != nil {
 		all := w.remotes()
-		w.call(func() bool { return w.changed == f }, func() { (*f)(all) })
+		w.queueCallback(func() bool { return w.changed == f }, func() { (*f)(all) })
 	}
 }
 
-// call adds a call of f, which is left out if valid returns false when its turn comes.
-func (w *watch) call(valid func() bool, f func()) {
+// queueCallback adds a call of f, which is left out if valid returns false when its turn comes.
+func (w *remoteTracker) queueCallback(valid func() bool, f func()) {
 	w.calls = append(w.calls, func() {
 		w.mu.Lock()
 		ok := valid()
@@ -142,7 +142,7 @@ func (w *watch) call(valid func() bool, f func()) {
 	}
 }
 
-func (w *watch) remotes() []Remote {
+func (w *remoteTracker) remotes() []Remote {
 	all := make([]Remote, 0, len(w.known))
 	for r := range w.known {
 		all = append(all, r)
@@ -151,11 +151,11 @@ func (w *watch) remotes() []Remote {
 	return all
 }
 
-// run makes the calls that are due, until ctx ends.
-func (w *watch) run(ctx context.Context) {
+// runCallbacks makes the calls that are due, until ctx ends.
+func (w *remoteTracker) runCallbacks(ctx context.Context) {
 	me := inside.Goroutine()
-	callers.Store(me, nil)
-	defer callers.Delete(me)
+	callbackGoroutines.Store(me, nil)
+	defer callbackGoroutines.Delete(me)
 	for {
 		select {
 		case <-w.wake:
@@ -174,19 +174,19 @@ func (w *watch) run(ctx context.Context) {
 	}
 }
 
-// callers has the numbers of the goroutines that call callbacks. All nodes share it, because their callbacks may close
+// callbackGoroutines has the numbers of the goroutines that call callbacks. All nodes share it, because their callbacks may close
 // each other's nodes.
-var callers sync.Map
+var callbackGoroutines sync.Map
 
 // inCallback reports whether a callback of any node has called the caller.
 func inCallback() bool {
 	n := inside.Goroutine()
-	_, ok := callers.Load(n)
+	_, ok := callbackGoroutines.Load(n)
 	return ok && n != 0
 }
 
-// knows reports whether r is a remote, and returns a channel that is closed when the next remote joins.
-func (w *watch) knows(r Remote) (known bool, joined <-chan struct{}) {
+// lookUp reports whether r is a remote, and returns a channel that is closed when the next remote joins.
+func (w *remoteTracker) lookUp(r Remote) (known bool, joined <-chan struct{}) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	_, known = w.known[r]

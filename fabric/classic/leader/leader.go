@@ -91,11 +91,11 @@ type Member struct {
 	cfg      Config
 	node     *fabric.Node
 	election *election.Election
-	links    links
+	links    faultDialer
 	errs     chan bool
 	stopped  chan bool // capacity 1: the value of ServerStopped
 
-	life    context.Context // the context in which the server takes part in the election
+	ctx     context.Context // the context in which the server takes part in the election
 	cancel  context.CancelFunc
 	wg      sync.WaitGroup
 	signals *own.Watch
@@ -130,22 +130,22 @@ func Open(ctx context.Context, f fabric.Config, cfg Config) (*Member, error) {
 	if m.election, err = election.New(m.node, election.Config{Name: m.cfg.Name, Logger: f.Logger}); err != nil {
 		return nil, errors.Join(err, m.node.Leave(ctx))
 	}
-	m.life, m.cancel = context.WithCancel(context.WithoutCancel(ctx))
+	m.ctx, m.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	m.wg.Go(func() {
-		_ = m.election.Lead(m.life, func(ctx context.Context, _ *election.Term) error { // this ends with life, or with the node
+		_ = m.election.Lead(m.ctx, func(ctx context.Context, _ *election.Term) error { // this ends with life, or with the node
 			<-ctx.Done()
 			return nil
 		})
 	})
-	m.wg.Go(m.follow)
+	m.wg.Go(m.trackLeader)
 	m.signals.Start(ctx, m.node.Lease(), m.Close)
-	go m.await()
+	go m.closeOnRequest()
 	return m, nil
 }
 
-// follow keeps leader up to date.
-func (m *Member) follow() {
-	for l, err := range m.election.Leaders(m.life) {
+// trackLeader keeps leader up to date.
+func (m *Member) trackLeader() {
+	for l, err := range m.election.Leaders(m.ctx) {
 		if err != nil {
 			return
 		}
@@ -156,15 +156,15 @@ func (m *Member) follow() {
 	}
 }
 
-// await closes the server when something is sent to the channel of Error, or when the node has ended by itself.
-func (m *Member) await() {
+// closeOnRequest closes the server when something is sent to the channel of Error, or when the node has ended by itself.
+func (m *Member) closeOnRequest() {
 	select {
 	case <-m.errs:
 	case <-m.node.Context().Done():
-	case <-m.life.Done():
+	case <-m.ctx.Done():
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(m.life), m.node.Lease())
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(m.ctx), m.node.Lease())
 	defer cancel()
 	_ = m.Close(ctx) // if this fails, the lease runs out
 }
@@ -215,7 +215,7 @@ func (m *Member) Leader() int {
 
 // State returns the server's state at this moment.
 func (m *Member) State() int {
-	if m.life.Err() != nil || m.node.Context().Err() != nil {
+	if m.ctx.Err() != nil || m.node.Context().Err() != nil {
 		return CLOSEDSTATE
 	}
 	switch m.election.State() {
@@ -237,7 +237,7 @@ func (m *Member) ServerStopped() chan bool { return m.stopped }
 func (m *Member) PartitionArray() []bool {
 	all := make([]bool, slices.Max(append(m.Peers(), m.pid))+1)
 	for pid := range all {
-		all[pid] = !m.links.broken(pid)
+		all[pid] = !m.links.isCut(pid)
 	}
 	return all
 }

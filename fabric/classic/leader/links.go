@@ -13,22 +13,22 @@ const maxConns = 8
 
 var errCut = errors.New("leader: cut off by UnsetPartitionValue")
 
-// links are the connections to NATS, which a test can break.
-type links struct {
-	mu    sync.Mutex // guards the fields below
-	cut   map[int]bool
-	off   bool // most links are cut, so the server is cut off
-	conns []net.Conn
+// faultDialer are the connections to NATS, which a test can break.
+type faultDialer struct {
+	mu       sync.Mutex // guards the fields below
+	cut      map[int]bool
+	isolated bool // most links are cut, so the server is cut off
+	conns    []net.Conn
 }
 
-func (l *links) broken(pid int) bool {
+func (l *faultDialer) isCut(pid int) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.cut[pid]
 }
 
 // set breaks or restores the link to one of the peers. peers is their number.
-func (l *links) set(pid int, cut bool, peers int) {
+func (l *faultDialer) set(pid int, cut bool, peers int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.cut == nil {
@@ -37,7 +37,7 @@ func (l *links) set(pid int, cut bool, peers int) {
 	if l.cut[pid] = cut; !cut {
 		delete(l.cut, pid)
 	}
-	if l.off = len(l.cut) > peers/2; l.off {
+	if l.isolated = len(l.cut) > peers/2; l.isolated {
 		for _, c := range l.conns {
 			c.Close()
 		}
@@ -46,14 +46,14 @@ func (l *links) set(pid int, cut bool, peers int) {
 }
 
 // Dial makes nats.go's connections.
-func (l *links) Dial(network, address string) (net.Conn, error) {
+func (l *faultDialer) Dial(network, address string) (net.Conn, error) {
 	c, err := net.DialTimeout(network, address, nats.DefaultTimeout)
 	if err != nil {
 		return nil, err
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.off {
+	if l.isolated {
 		c.Close()
 		return nil, errCut
 	}

@@ -60,30 +60,30 @@ type Server[E any] struct {
 	outbox chan *E
 	inbox  chan *E
 
-	ctx    context.Context
-	cancel context.CancelFunc
-	wg     sync.WaitGroup
-	close  sync.Once
-	ending chan struct{} // closed by Close
-	empty  chan struct{} // closed when nobody reads the outbox any more
-	deaf   chan struct{} // closed when nothing more comes into the inbox
+	ctx         context.Context
+	cancel      context.CancelFunc
+	wg          sync.WaitGroup
+	close       sync.Once
+	closing     chan struct{} // closed by Close
+	sendDone    chan struct{} // closed when nobody reads the outbox any more
+	receiveDone chan struct{} // closed when nothing more comes into the inbox
 
 	leave   func(context.Context) error // nil if the node belongs to the program
-	leaving sync.Mutex                  // held by the goroutine that leaves; guards left
+	leaveMu sync.Mutex                  // held by the goroutine that leaves; guards left
 	left    bool
 
 	errMu sync.Mutex // held while OnError runs: one call at a time
 
-	awaited sync.WaitGroup    // waits for the goroutines of queues
-	queueMu sync.Mutex        // guards queues
-	queues  map[int]*queue[E] // of the peers that are not there, or have just come
+	forwarders sync.WaitGroup        // waits for the goroutines of queues
+	queueMu    sync.Mutex            // guards queues
+	queues     map[int]*peerQueue[E] // of the peers that are not there, or have just come
 
 	sent, received, failed, foreign atomic.Uint64
 }
 
 // New starts a server. It does not close node.
 func New[E any](node *fabric.Node, cfg Config[E]) (*Server[E], error) {
-	pid, ok := number(node.PID())
+	pid, ok := parsePID(node.PID())
 	if !ok {
 		return nil, &fabric.ConfigError{Field: "PID", Reason: fmt.Sprintf("%q is no integer in decimal", node.PID())}
 	}
@@ -94,18 +94,18 @@ func New[E any](node *fabric.Node, cfg Config[E]) (*Server[E], error) {
 	}
 	s := &Server[E]{
 		node: node, cfg: cfg, pid: pid,
-		outbox: make(chan *E, cfg.Capacity), // if it is full, the program waits
-		inbox:  make(chan *E, cfg.Capacity), // if it is full, messages stay in the node's inbox
-		ending: make(chan struct{}), empty: make(chan struct{}), deaf: make(chan struct{}), queues: map[int]*queue[E]{},
+		outbox:  make(chan *E, cfg.Capacity), // if it is full, the program waits
+		inbox:   make(chan *E, cfg.Capacity), // if it is full, messages stay in the node's inbox
+		closing: make(chan struct{}), sendDone: make(chan struct{}), receiveDone: make(chan struct{}), queues: map[int]*peerQueue[E]{},
 	}
 	s.ctx, s.cancel = context.WithCancel(node.Context())
-	s.wg.Go(s.send)
-	s.wg.Go(s.receive)
+	s.wg.Go(s.sendLoop)
+	s.wg.Go(s.receiveLoop)
 	return s, nil
 }
 
-// number returns the PID as an integer, if it is one.
-func number(pid fabric.PID) (int, bool) {
+// parsePID returns the PID as an integer, if it is one.
+func parsePID(pid fabric.PID) (int, bool) {
 	n, err := strconv.Atoi(string(pid))
 	return n, err == nil && n >= 0 && strconv.Itoa(n) == string(pid)
 }
@@ -120,7 +120,7 @@ func (s *Server[E]) Peers() []int {
 		pids = slices.Clone(s.cfg.Peers)
 	} else {
 		for _, m := range s.node.View().Members {
-			if n, ok := number(m.PID); ok {
+			if n, ok := parsePID(m.PID); ok {
 				pids = append(pids, n)
 			}
 		}
@@ -146,25 +146,25 @@ func (s *Server[E]) Stats() Stats {
 // Close sends the envelopes in the outbox, waits until they have arrived, and closes the inbox. Envelopes
 // that still wait when ctx ends are not sent. If the server owns its node, the node leaves.
 func (s *Server[E]) Close(ctx context.Context) error {
-	s.close.Do(func() { close(s.ending) })
+	s.close.Do(func() { close(s.closing) })
 	if s.leave == nil {
-		return s.shut(ctx)
+		return s.flushAndStop(ctx)
 	}
-	s.leaving.Lock()
-	defer s.leaving.Unlock()
+	s.leaveMu.Lock()
+	defer s.leaveMu.Unlock()
 	if s.left {
 		return nil // the first call of Close has returned the error
 	}
-	err := s.shut(ctx)
+	err := s.flushAndStop(ctx)
 	leaveErr := s.leave(ctx)
 	s.left = leaveErr == nil
 	return errors.Join(err, leaveErr)
 }
 
-func (s *Server[E]) shut(ctx context.Context) error {
+func (s *Server[E]) flushAndStop(ctx context.Context) error {
 	var err error
 	select {
-	case <-s.empty:
+	case <-s.sendDone:
 		err = s.node.Flush(ctx)
 	case <-ctx.Done():
 		err = context.Cause(ctx)
@@ -185,34 +185,34 @@ func (s *Server[E]) Own(ctx context.Context) {
 	signals.Start(ctx, s.node.Lease(), s.Close)
 	ctx = context.WithoutCancel(ctx)
 	go func() { // ends with Close, or with the node
-		<-s.empty
-		<-s.deaf
+		<-s.sendDone
+		<-s.receiveDone
 		ctx, cancel := context.WithTimeout(ctx, s.node.Lease())
 		defer cancel()
 		_ = s.Close(ctx) // there is nobody to get the error
 	}()
 }
 
-// send sends the envelopes in the outbox.
-func (s *Server[E]) send() {
-	defer close(s.empty)
-	defer s.awaited.Wait()
+// sendLoop sends the envelopes in the outbox.
+func (s *Server[E]) sendLoop() {
+	defer close(s.sendDone)
+	defer s.forwarders.Wait()
 	for {
 		select {
 		case e, ok := <-s.outbox:
 			if !ok {
 				return
 			}
-			s.post(e)
+			s.sendEnvelope(e)
 		case <-s.ctx.Done():
 			return
-		case <-s.ending:
+		case <-s.closing:
 			for range len(s.outbox) { // envelopes that the program adds after this moment are not sent
 				e, ok := <-s.outbox
 				if !ok || s.ctx.Err() != nil {
 					return
 				}
-				s.post(e)
+				s.sendEnvelope(e)
 			}
 			return
 		}
@@ -221,8 +221,8 @@ func (s *Server[E]) send() {
 
 var errNil = errors.New("the envelope is nil")
 
-// post sends one envelope.
-func (s *Server[E]) post(e *E) {
+// sendEnvelope sends one envelope.
+func (s *Server[E]) sendEnvelope(e *E) {
 	if e == nil {
 		s.fail(e, errNil)
 		return
@@ -233,15 +233,15 @@ func (s *Server[E]) post(e *E) {
 		s.fail(e, err)
 		return
 	}
-	m := &fabric.Message{Type: tag{l.Peer == Everyone, kind, l.ID}.String(), Mode: s.cfg.Mode, Data: data}
+	m := &fabric.Message{Type: envelopeType{l.Peer == Everyone, kind, l.ID}.String(), Mode: s.cfg.Mode, Data: data}
 	switch {
 	case l.Peer != Everyone:
-		err = s.toEach([]int{l.Peer}, m, e)
+		err = s.sendToEach([]int{l.Peer}, m, e)
 	case s.cfg.Peers == nil:
 		m.To = fabric.Everyone
 		err = s.node.SendMsg(s.ctx, m)
 	default:
-		err = s.toEach(s.others(), m, e)
+		err = s.sendToEach(s.others(), m, e)
 	}
 	if err != nil {
 		s.fail(e, err)
@@ -255,15 +255,15 @@ func (s *Server[E]) others() []int {
 	return slices.DeleteFunc(s.Peers(), func(n int) bool { return n == s.pid })
 }
 
-// toEach sends m to each peer. m is the message of e. If one peer delays its message, the others still get
+// sendToEach sends m to each peer. m is the message of e. If one peer delays its message, the others still get
 // theirs.
-func (s *Server[E]) toEach(pids []int, m *fabric.Message, e *E) error {
+func (s *Server[E]) sendToEach(pids []int, m *fabric.Message, e *E) error {
 	errs := make([]error, len(pids))
 	var wg sync.WaitGroup
 	for i, pid := range pids {
 		one := *m
 		one.To = fabric.PID(strconv.Itoa(pid))
-		if s.cfg.Await && pid != s.pid && s.keep(pid, &one, e) {
+		if s.cfg.Await && pid != s.pid && s.queueIfAbsent(pid, &one, e) {
 			continue
 		}
 		if len(pids) == 1 {
@@ -277,10 +277,10 @@ func (s *Server[E]) toEach(pids []int, m *fabric.Message, e *E) error {
 
 func (s *Server[E]) fail(e *E, err error) {
 	s.failed.Add(1)
-	s.tell(e, err)
+	s.reportError(e, err)
 }
 
-func (s *Server[E]) tell(e *E, err error) {
+func (s *Server[E]) reportError(e *E, err error) {
 	if s.cfg.OnError != nil {
 		s.errMu.Lock()
 		defer s.errMu.Unlock()
@@ -292,9 +292,9 @@ func (s *Server[E]) tell(e *E, err error) {
 // answer.
 const CodeNoRequests = "NoRequests"
 
-// receive puts messages into the inbox.
-func (s *Server[E]) receive() {
-	defer close(s.deaf)
+// receiveLoop puts messages into the inbox.
+func (s *Server[E]) receiveLoop() {
+	defer close(s.receiveDone)
 	if !s.cfg.Unclosed {
 		defer close(s.inbox)
 	}
@@ -318,16 +318,16 @@ func (s *Server[E]) receive() {
 	_ = s.node.Handle(ctx, 1, func(ctx context.Context, m *fabric.Message) ([]byte, error) {
 		tell(true)
 		defer tell(false)
-		return nil, s.take(ctx, m)
+		return nil, s.deliver(ctx, m)
 	})
 }
 
-// take puts m into the inbox. If its sender waits for an acknowledgement, it gets the error.
-func (s *Server[E]) take(ctx context.Context, m *fabric.Message) error {
-	e, err := s.read(m)
+// deliver puts m into the inbox. If its sender waits for an acknowledgement, it gets the error.
+func (s *Server[E]) deliver(ctx context.Context, m *fabric.Message) error {
+	e, err := s.decodeEnvelope(m)
 	if err != nil {
 		s.foreign.Add(1)
-		s.tell(nil, fmt.Errorf("message %d of type %q from %s: %w", m.ID, m.Type, m.From, err))
+		s.reportError(nil, fmt.Errorf("message %d of type %q from %s: %w", m.ID, m.Type, m.From, err))
 		return err
 	}
 	select {
@@ -339,11 +339,11 @@ func (s *Server[E]) take(ctx context.Context, m *fabric.Message) error {
 	}
 }
 
-func (s *Server[E]) read(m *fabric.Message) (*E, error) {
+func (s *Server[E]) decodeEnvelope(m *fabric.Message) (*E, error) {
 	if m.IsRequest() {
 		return nil, &fabric.RemoteError{Code: CodeNoRequests, Message: "requests are not answered here"}
 	}
-	from, ok := number(m.From)
+	from, ok := parsePID(m.From)
 	if !ok {
 		return nil, errors.New("the sender's PID is no integer in decimal")
 	}

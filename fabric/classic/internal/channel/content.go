@@ -32,9 +32,9 @@ const (
 	kindJSON   = 'j'
 )
 
-// basics are the types that arrive unchanged without being registered, as in gob. Their places in this list
+// basicTypes are the types that arrive unchanged without being registered, as in gob. Their places in this list
 // are sent on the wire, so new types go to the end. There may be at most 36.
-var basics = [...]reflect.Type{
+var basicTypes = [...]reflect.Type{
 	reflect.TypeFor[bool](), reflect.TypeFor[int](), reflect.TypeFor[int8](), reflect.TypeFor[int16](),
 	reflect.TypeFor[int32](), reflect.TypeFor[int64](), reflect.TypeFor[uint](), reflect.TypeFor[uint8](),
 	reflect.TypeFor[uint16](), reflect.TypeFor[uint32](), reflect.TypeFor[uint64](), reflect.TypeFor[float32](),
@@ -54,8 +54,8 @@ type Content struct {
 }
 
 var (
-	errType = errors.New("a value of this type cannot be sent")
-	errPart = errors.New("JSON does not carry something in it; Config.Gob allows it")
+	errType      = errors.New("a value of this type cannot be sent")
+	errLossyJSON = errors.New("JSON does not carry something in it; Config.Gob allows it")
 )
 
 // encode returns the kind of msg, and its bytes.
@@ -75,12 +75,12 @@ func (c Content) encode(msg any) (kind byte, data []byte, err error) {
 		return kindJSON, data, err
 	}
 	t := reflect.TypeOf(msg)
-	for i, b := range basics {
+	for i, b := range basicTypes {
 		if b != t {
 			continue
 		}
-		if data, err = json.Marshal(msg); err == nil && !whole(msg) {
-			err = errPart
+		if data, err = json.Marshal(msg); err == nil && !survivesJSON(msg) {
+			err = errLossyJSON
 		}
 		if err == nil || !c.Gob {
 			return base62[i], data, err
@@ -94,29 +94,29 @@ func (c Content) encode(msg any) (kind byte, data []byte, err error) {
 	return kindGob, b.Bytes(), err
 }
 
-// whole reports whether JSON carries all of msg. JSON replaces strings that are not UTF-8. It turns byte
+// survivesJSON reports whether JSON carries all of msg. JSON replaces strings that are not UTF-8. It turns byte
 // slices into strings, and structs into maps.
-func whole(msg any) bool {
+func survivesJSON(msg any) bool {
 	switch v := msg.(type) {
 	case string:
 		return utf8.ValidString(v)
 	case []string:
-		return allWhole(slices.Values(v))
+		return allSurviveJSON(slices.Values(v))
 	case []any:
-		return allWhole(slices.Values(v))
+		return allSurviveJSON(slices.Values(v))
 	case map[string]int:
-		return allWhole(maps.Keys(v))
+		return allSurviveJSON(maps.Keys(v))
 	case map[string]string:
-		return allWhole(maps.Keys(v)) && allWhole(maps.Values(v))
+		return allSurviveJSON(maps.Keys(v)) && allSurviveJSON(maps.Values(v))
 	case map[string]any:
-		return allWhole(maps.Keys(v)) && allWhole(maps.Values(v))
+		return allSurviveJSON(maps.Keys(v)) && allSurviveJSON(maps.Values(v))
 	}
-	return msg == nil || slices.Contains(basics[:], reflect.TypeOf(msg))
+	return msg == nil || slices.Contains(basicTypes[:], reflect.TypeOf(msg))
 }
 
-func allWhole[T any](msgs iter.Seq[T]) bool {
+func allSurviveJSON[T any](msgs iter.Seq[T]) bool {
 	for msg := range msgs {
-		if !whole(msg) {
+		if !survivesJSON(msg) {
 			return false
 		}
 	}
@@ -151,25 +151,25 @@ func (c Content) decode(kind byte, data []byte) (msg any, err error) {
 		return msg, err
 	}
 	i := strings.IndexByte(base62, kind)
-	if i < 0 || i >= len(basics) {
+	if i < 0 || i >= len(basicTypes) {
 		return nil, fmt.Errorf("%w: kind %q", errType, kind)
 	}
-	v := reflect.New(basics[i])
+	v := reflect.New(basicTypes[i])
 	if err := json.Unmarshal(data, v.Interface()); err != nil {
 		return nil, err
 	}
 	return v.Elem().Interface(), nil
 }
 
-// A tag is the content of a message's Type.
-type tag struct {
+// An envelopeType is the content of a message's Type.
+type envelopeType struct {
 	all  bool
 	kind byte
 	id   int64
 }
 
 // String returns the tag as the Type of a message.
-func (t tag) String() string {
+func (t envelopeType) String() string {
 	n := uint64(t.id)<<1 ^ uint64(t.id>>63)
 	var b [13]byte
 	i := len(b)
@@ -185,20 +185,20 @@ func (t tag) String() string {
 }
 
 // parseType reads what tag.String has written. It also accepts the empty string, and nothing else.
-func parseType(s string) (t tag, ok bool) {
+func parseType(s string) (t envelopeType, ok bool) {
 	if s == "" {
-		return tag{kind: kindBytes}, true
+		return envelopeType{kind: kindBytes}, true
 	}
 	if len(s) < 2 || len(s) > 13 || s[0] != toOne && s[0] != toAll || len(s) > 2 && s[2] == '0' {
-		return tag{}, false
+		return envelopeType{}, false
 	}
 	var n uint64
 	for i := 2; i < len(s); i++ {
 		d := strings.IndexByte(base62, s[i])
 		if d < 0 || n > (1<<64-1-uint64(d))/62 {
-			return tag{}, false
+			return envelopeType{}, false
 		}
 		n = n*62 + uint64(d)
 	}
-	return tag{s[0] == toAll, s[1], int64(n>>1) ^ -int64(n&1)}, true
+	return envelopeType{s[0] == toAll, s[1], int64(n>>1) ^ -int64(n&1)}, true
 }

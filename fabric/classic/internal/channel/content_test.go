@@ -73,7 +73,7 @@ func TestContent(t *testing.T) {
 func TestType(t *testing.T) {
 	for id, want := range map[int64]string{0: "s", 1: "s2", -1: "s1", 31: "s10", math.MaxInt64: "sLygHa16AHYE", math.MinInt64: "sLygHa16AHYF"} {
 		for _, all := range []bool{false, true} {
-			in := tag{all, 's', id}
+			in := envelopeType{all, 's', id}
 			if got := in.String(); got[1:] != want || (got[0] == toAll) != all {
 				t.Errorf("the Type of %v is %s, want _%s", in, got, want)
 			}
@@ -98,7 +98,7 @@ func FuzzDecode(f *testing.F) {
 			if err != nil {
 				f.Fatal(err)
 			}
-			f.Add(tag{kind: kind, id: 7}.String(), data)
+			f.Add(envelopeType{kind: kind, id: 7}.String(), data)
 		}
 	}
 	f.Add("", []byte("plain"))

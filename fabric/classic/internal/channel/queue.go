@@ -11,62 +11,62 @@ import (
 // maxQueue is how many messages may wait for a peer that is not there. If there are more, the outbox waits.
 const maxQueue = 1000
 
-// A queue has the messages that wait for one peer.
-type queue[E any] struct {
-	posts []post[E]     // guarded by Server.queueMu
-	moved chan struct{} // capacity 1: has a token if there may be room again
+// A peerQueue has the messages that wait for one peer.
+type peerQueue[E any] struct {
+	msgs       []queuedMsg[E] // guarded by Server.queueMu
+	spaceFreed chan struct{}  // capacity 1: has a token if there may be room again
 }
 
-// A post is a message, and the envelope that it was made from.
-type post[E any] struct {
+// A queuedMsg is a message, and the envelope that it was made from.
+type queuedMsg[E any] struct {
 	m        *fabric.Message
 	envelope *E
 }
 
-// keep queues m if its peer is not there, or if other messages to the peer wait. It returns false if m can
+// queueIfAbsent queues m if its peer is not there, or if other messages to the peer wait. It returns false if m can
 // be sent at once. Only the goroutine that reads the outbox may call it.
-func (s *Server[E]) keep(pid int, m *fabric.Message, e *E) bool {
+func (s *Server[E]) queueIfAbsent(pid int, m *fabric.Message, e *E) bool {
 	for {
 		s.queueMu.Lock()
 		q := s.queues[pid]
 		if q == nil {
-			if s.here(pid) {
+			if s.isMember(pid) {
 				s.queueMu.Unlock()
 				return false
 			}
-			q = &queue[E]{moved: make(chan struct{}, 1)}
+			q = &peerQueue[E]{spaceFreed: make(chan struct{}, 1)}
 			s.queues[pid] = q
-			s.awaited.Go(func() { s.forward(pid, q) })
+			s.forwarders.Go(func() { s.forwardQueue(pid, q) })
 		}
-		if len(q.posts) < maxQueue {
-			q.posts = append(q.posts, post[E]{m, e})
+		if len(q.msgs) < maxQueue {
+			q.msgs = append(q.msgs, queuedMsg[E]{m, e})
 			s.queueMu.Unlock()
 			return true
 		}
 		s.queueMu.Unlock()
 		select {
-		case <-q.moved:
+		case <-q.spaceFreed:
 		case <-s.ctx.Done():
 			return false
 		}
 	}
 }
 
-// forward waits until the peer is there, and sends the messages in q in their order. It ends when q is
+// forwardQueue waits until the peer is there, and sends the messages in q in their order. It ends when q is
 // empty.
-func (s *Server[E]) forward(pid int, q *queue[E]) {
-	come := s.meet(pid) || s.here(pid)
+func (s *Server[E]) forwardQueue(pid int, q *peerQueue[E]) {
+	come := s.awaitPeer(pid) || s.isMember(pid)
 	for {
 		s.queueMu.Lock()
-		posts := q.posts
-		if q.posts = nil; len(posts) == 0 {
+		posts := q.msgs
+		if q.msgs = nil; len(posts) == 0 {
 			delete(s.queues, pid)
 			s.queueMu.Unlock()
 			return
 		}
 		s.queueMu.Unlock()
 		select {
-		case q.moved <- struct{}{}:
+		case q.spaceFreed <- struct{}{}:
 		default:
 		}
 		for _, p := range posts {
@@ -81,13 +81,13 @@ func (s *Server[E]) forward(pid int, q *queue[E]) {
 	}
 }
 
-// meet waits until a peer has joined. It returns false if the server closes first.
-func (s *Server[E]) meet(pid int) bool {
+// awaitPeer waits until a peer has joined. It returns false if the server closes first.
+func (s *Server[E]) awaitPeer(pid int) bool {
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
 	go func() {
 		select {
-		case <-s.ending:
+		case <-s.closing:
 			cancel()
 		case <-ctx.Done():
 		}
@@ -96,17 +96,17 @@ func (s *Server[E]) meet(pid int) bool {
 		if err != nil {
 			return false
 		}
-		if n, ok := number(c.Member.PID); ok && n == pid && c.Kind == fabric.Joined {
+		if n, ok := parsePID(c.Member.PID); ok && n == pid && c.Kind == fabric.Joined {
 			return true
 		}
 	}
 	return false
 }
 
-// here reports whether a peer is in the view.
-func (s *Server[E]) here(pid int) bool {
+// isMember reports whether a peer is in the view.
+func (s *Server[E]) isMember(pid int) bool {
 	return slices.ContainsFunc(s.node.View().Members, func(m fabric.Member) bool {
-		n, ok := number(m.PID)
+		n, ok := parsePID(m.PID)
 		return ok && n == pid
 	})
 }

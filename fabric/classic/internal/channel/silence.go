@@ -34,7 +34,7 @@ func (s *Server[E]) awaitSilence(ctx context.Context, heard <-chan bool) {
 		case <-changed:
 			switch {
 			case begun:
-			case !s.complete():
+			case !s.allPeersJoined():
 				silence = nil
 			case silence == nil:
 				silence = time.After(limit)
@@ -47,8 +47,8 @@ func (s *Server[E]) awaitSilence(ctx context.Context, heard <-chan bool) {
 	}
 }
 
-// complete reports whether all of Config.Peers are members.
-func (s *Server[E]) complete() bool {
+// allPeersJoined reports whether all of Config.Peers are members.
+func (s *Server[E]) allPeersJoined() bool {
 	members := s.node.View().Members
 	return !slices.ContainsFunc(s.cfg.Peers, func(pid int) bool {
 		return !slices.ContainsFunc(members, func(m fabric.Member) bool { return string(m.PID) == strconv.Itoa(pid) })
