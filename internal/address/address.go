@@ -12,9 +12,9 @@ import (
 	"strings"
 )
 
-// form is what an element of a list looks like. It holds neither an '@' nor brackets, so that
+// urlForm is what an element of a list looks like. It holds neither an '@' nor brackets, so that
 // [HideIn] leaves it as it is.
-const form = "nats://host:4222 (or tls, ws, wss)"
+const urlForm = "nats://host:4222 (or tls, ws, wss)"
 
 // Parse checks a list of servers and returns it in the form that nats.go takes. It accepts harmless
 // mistakes: blanks, quotes around an element or the list, empty elements, and tcp:// for nats://. Its
@@ -32,7 +32,7 @@ func Parse(list string) (string, error) {
 		if rest, ok := strings.CutPrefix(one, "tcp://"); ok {
 			one = "nats://" + rest
 		}
-		if err := check(one); err != nil {
+		if err := checkServer(one); err != nil {
 			shown := one
 			if strings.Contains(list, "@") { // a password with a comma in it looks like two elements
 				shown = list
@@ -42,9 +42,9 @@ func Parse(list string) (string, error) {
 		servers = append(servers, one)
 	}
 	if servers == nil {
-		return "", fmt.Errorf("server list %q has no element of the form %s", list, form)
+		return "", fmt.Errorf("server list %q has no element of the form %s", list, urlForm)
 	}
-	if err := checkMix(servers); err != nil {
+	if err := checkWebsocketMix(servers); err != nil {
 		return "", err
 	}
 	return strings.Join(servers, ","), nil
@@ -63,8 +63,8 @@ func trim(s string) string {
 	return s
 }
 
-// check says what is wrong with one server.
-func check(one string) error {
+// checkServer says what is wrong with one server.
+func checkServer(one string) error {
 	scheme, rest, ok := strings.Cut(one, "://")
 	if !ok {
 		scheme, rest = "nats", one
@@ -74,13 +74,13 @@ func check(one string) error {
 	}
 	u, err := url.Parse(scheme + "://" + rest)
 	if err != nil || u.Hostname() == "" || u.Port() != "" && !isPort(u.Port()) || !isScheme(u.Scheme) {
-		return errors.New("is not of the form " + form)
+		return errors.New("is not of the form " + urlForm)
 	}
 	return nil
 }
 
-// checkMix refuses websockets beside other connections, as nats.go does each time it dials.
-func checkMix(servers []string) error {
+// checkWebsocketMix refuses websockets beside other connections, as nats.go does each time it dials.
+func checkWebsocketMix(servers []string) error {
 	web := 0
 	for _, one := range servers {
 		if strings.HasPrefix(one, "ws") && strings.Contains(one, "://") {

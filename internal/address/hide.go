@@ -11,9 +11,9 @@ const Hidden = "***"
 
 var (
 	// A run of text from one scheme to the next one, to a blank or to a quote.
-	schemeRun = regexp.MustCompile(`[A-Za-z][A-Za-z0-9+.-]*://`)
+	schemePattern = regexp.MustCompile(`[A-Za-z][A-Za-z0-9+.-]*://`)
 	// A colon that no port follows, as in user:password without a host.
-	noPort = regexp.MustCompile(`:([^0-9/:\],][^/,\s"]*|[0-9]+[^0-9/:,\s"][^/,\s"]*)`)
+	nonPortPattern = regexp.MustCompile(`:([^0-9/:\],][^/,\s"]*|[0-9]+[^0-9/:,\s"][^/,\s"]*)`)
 )
 
 // Hide shows a list of servers by their schemes, hosts and ports. If an element may be a piece of a
@@ -24,7 +24,7 @@ func Hide(list string) string {
 	for one := range strings.SplitSeq(trim(list), ",") {
 		one = trim(one)
 		scheme, rest, ok := strings.Cut(one, "://")
-		if secret && (!ok || check(one) != nil) {
+		if secret && (!ok || checkServer(one) != nil) {
 			return hideUsers(list)
 		}
 		if !ok {
@@ -52,7 +52,7 @@ func Hide(list string) string {
 
 // hideUsers returns the first scheme of a list, and what follows its last '@'. It hides everything between.
 func hideUsers(list string) string {
-	scheme := schemeRun.FindString(list)
+	scheme := schemePattern.FindString(list)
 	if !strings.HasPrefix(list, scheme) {
 		scheme = ""
 	}
@@ -76,7 +76,7 @@ func hidePassword(host string) (shown string, isHost bool) {
 // HideIn hides the user part of every URL in a text, in malformed URLs and lists of them, too. In doubt it
 // hides a host as well, rather than show a piece of a password.
 func HideIn(text string) string {
-	starts := schemeRun.FindAllStringIndex(text, -1)
+	starts := schemePattern.FindAllStringIndex(text, -1)
 	if starts == nil {
 		return text
 	}
@@ -110,5 +110,5 @@ func redactPort(s string) string {
 			return s[:end+1] + redactPort(s[end+1:])
 		}
 	}
-	return noPort.ReplaceAllString(s, ":"+Hidden)
+	return nonPortPattern.ReplaceAllString(s, ":"+Hidden)
 }

@@ -31,18 +31,18 @@ type Error struct {
 }
 
 func (e *Error) Error() string {
-	return fmt.Sprintf("illegal %s %q: %s", e.Field, clip(e.Name), e.Reason)
+	return fmt.Sprintf("illegal %s %q: %s", e.Field, truncate(e.Name), e.Reason)
 }
 
 // The signs that are allowed in a name after its first byte, as error messages show them.
 const (
-	signs    = "'_' and '-'"
-	pidSigns = "'_', '-' and '.'"
+	namePunctuation = "'_' and '-'"
+	pidPunctuation  = "'_', '-' and '.'"
 )
 
 // Check reports whether name may be used for field: a letter or digit, then up
 // to 63 letters, digits, '_' or '-'.
-func Check(field, name string) error { return check(field, name, signs) }
+func Check(field, name string) error { return check(field, name, namePunctuation) }
 
 // CheckSpace is [Check] for cluster and environment names. These become parts of the names of streams,
 // where each '_' takes two bytes.
@@ -50,15 +50,15 @@ func CheckSpace(field, name string) error {
 	if err := Check(field, name); err != nil {
 		return err
 	}
-	if n := len(escape(name)); n > maxSpace {
-		return &Error{field, name, fmt.Sprintf("it has too many underscores: each counts twice, and at most %d bytes are allowed", maxSpace)}
+	if n := len(escape(name)); n > maxEscapedLen {
+		return &Error{field, name, fmt.Sprintf("it has too many underscores: each counts twice, and at most %d bytes are allowed", maxEscapedLen)}
 	}
 	return nil
 }
 
-// maxSpace bounds a cluster or environment name as it is written in a stream's name, in bytes. Two such
+// maxEscapedLen bounds a cluster or environment name as it is written in a stream's name, in bytes. Two such
 // names, and what the fabric adds, must fit into the 255 bytes of a stream's name.
-const maxSpace = 120
+const maxEscapedLen = 120
 
 func check(field, name, signs string) error {
 	if name == "" {
@@ -82,7 +82,7 @@ func check(field, name, signs string) error {
 
 // CheckPID is [Check] for PIDs, which may have dots as host names have. [External] is reserved.
 func CheckPID(name string) error {
-	if err := check("pid", name, pidSigns); err != nil {
+	if err := check("pid", name, pidPunctuation); err != nil {
 		return err
 	}
 	if name == External {
@@ -187,7 +187,7 @@ func IsNumber(s string) bool {
 	return s != "" && (s[0] != '0' || len(s) == 1)
 }
 
-func clip(s string) string {
+func truncate(s string) string {
 	if len(s) > MaxLen {
 		return s[:MaxLen] + "..."
 	}

@@ -27,9 +27,9 @@ const (
 	maxSize       = 8 << 10 // on every server it fits a NATS message, alone or in a frame
 	// benchLease is the lease of the members and leaders in a benchmark, unless --ttl is given.
 	benchLease = 2 * time.Second
-	// benchGarbage is the argument of debug.SetGCPercent during a benchmark. With it the garbage collector
+	// benchGCPercent is the argument of debug.SetGCPercent during a benchmark. With it the garbage collector
 	// runs as seldom as in a program that has some live memory.
-	benchGarbage = 400
+	benchGCPercent = 400
 )
 
 // A benchmark is a kind of work that both the fabric and plain nats.go can do.
@@ -37,10 +37,10 @@ type benchmark struct {
 	Name  string
 	unit  string // a rate per second, or perPiece: milliseconds for each piece of work
 	scale float64
-	begin func(*Stage, context.Context) (*duel, error)
+	setUp func(*Stage, context.Context) (*comparison, error)
 }
 
-const perPiece = "ms"
+const msPerOp = "ms"
 
 var Benchmarks = []benchmark{
 	{"send", "messages/s", 1, send(fabric.Fast)},
@@ -49,8 +49,8 @@ var Benchmarks = []benchmark{
 	{"reliable", "messages/s", 1, send(fabric.Reliable)},
 	{"durable", "messages/s", 1, (*Stage).Durable},
 	{"large", "MB/s", largeSize / 1e6, (*Stage).large},
-	{"failover", perPiece, 1, (*Stage).failover},
-	{"rebalance", perPiece, 1, (*Stage).rebalance},
+	{"failover", msPerOp, 1, (*Stage).failover},
+	{"rebalance", msPerOp, 1, (*Stage).rebalance},
 }
 
 func benchmarkNames() (names []string) {
@@ -110,8 +110,8 @@ deleted at the end. Before a server on another machine is loaded, fabric-node as
 	return cmd
 }
 
-// chosen returns the benchmarks with these names, or all benchmarks if there are no names.
-func chosen(names []string) (found []benchmark, err error) {
+// selectBenchmarks returns the benchmarks with these names, or all benchmarks if there are no names.
+func selectBenchmarks(names []string) (found []benchmark, err error) {
 	if len(names) == 0 {
 		return Benchmarks, nil
 	}
@@ -126,7 +126,7 @@ func chosen(names []string) (found []benchmark, err error) {
 }
 
 func bench(ctx context.Context, a *cli.App, f *benchFlags, fs *pflag.FlagSet, names []string) (err error) {
-	work, err := chosen(names)
+	work, err := selectBenchmarks(names)
 	switch {
 	case err != nil:
 		return err
@@ -149,7 +149,7 @@ func bench(ctx context.Context, a *cli.App, f *benchFlags, fs *pflag.FlagSet, na
 	if err != nil {
 		return err
 	}
-	defer debug.SetGCPercent(debug.SetGCPercent(benchGarbage))
+	defer debug.SetGCPercent(debug.SetGCPercent(benchGCPercent))
 	result, err := measure(ctx, a, s, work, f)
 	result.OwnServer = own
 	if !own && (len(result.Results) > 0 || !errors.Is(err, fabric.ErrConnect)) { // else nothing was made there
@@ -197,26 +197,26 @@ func measure(ctx context.Context, a *cli.App, s *Stage, work []benchmark, f *ben
 }
 
 // Rounds measures one benchmark, and returns the rounds that were finished.
-func (s *Stage) Rounds(ctx context.Context, b benchmark, n int, show *StatusLine) (done []pair, err error) {
+func (s *Stage) Rounds(ctx context.Context, b benchmark, n int, show *StatusLine) (done []timing, err error) {
 	s.Fabric = s.Name + "-" + b.Name
 	defer s.Close(ctx)
 	show.line("%s: preparing", b.Name)
-	patience := s.App.Opts.Timeout + 3*s.Lease + s.Length
+	timeout := s.App.Opts.Timeout + 3*s.Lease + s.Length
 	within := func(f func(context.Context) error) error {
-		ctx, cancel := context.WithTimeout(ctx, patience)
+		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		return f(ctx)
 	}
-	var d *duel
+	var d *comparison
 	burst := 0
-	err = within(func(ctx context.Context) (err error) { d, err = b.begin(s, ctx); return err })
+	err = within(func(ctx context.Context) (err error) { d, err = b.setUp(s, ctx); return err })
 	if err == nil {
 		d.length, d.now = s.Length, time.Now
 		err = within(func(ctx context.Context) (err error) { burst, err = d.calibrate(ctx); return err })
 	}
 	for err == nil && len(done) < n {
 		if len(done) > 0 {
-			show.line("%s: round %d of %d, %.2f times nats.go so far", b.Name, len(done)+1, n, judge(done).ratio)
+			show.line("%s: round %d of %d, %.2f times nats.go so far", b.Name, len(done)+1, n, summarize(done).ratio)
 		} else {
 			show.line("%s: round 1 of %d", b.Name, n)
 		}

@@ -20,7 +20,7 @@ func TestBenchFigures(t *testing.T) {
 		0.5268: {"0.53", "0.53"}, 5.17: {"5.17", "5.17"}, 12.345: {"12.3", "12.3"}, 861.2: {"861", "861"},
 		1727: {"1.73k", "1727"}, 1_490_000: {"1.49M", "1490000"},
 	} {
-		rate, each := (Result{Unit: "messages/s"}).Short(x), (Result{Unit: perPiece}).Short(x)
+		rate, each := (Result{Unit: "messages/s"}).Short(x), (Result{Unit: msPerOp}).Short(x)
 		if rate != want[0] || each != want[1] {
 			t.Errorf("%v is shown as %s and %s, want %s and %s", x, rate, each, want[0], want[1])
 		}

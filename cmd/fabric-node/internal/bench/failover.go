@@ -20,53 +20,53 @@ import (
 )
 
 const (
-	// successions is how many leaders are cut off at once.
-	successions = 4
-	// standing is the time that a new candidate gets to take its place, before the leader may be cut off.
-	standing = 150 * time.Millisecond
-	// maxLapses is how many leaders in a row may lose their leases before anybody cuts them off. After that
+	// parallelFailovers is how many leaders are cut off at once.
+	parallelFailovers = 4
+	// candidateWarmup is the time that a new candidate gets to take its place, before the leader may be cut off.
+	candidateWarmup = 150 * time.Millisecond
+	// maxLostLeases is how many leaders in a row may lose their leases before anybody cuts them off. After that
 	// the benchmark fails with errBusy.
-	maxLapses = 5
+	maxLostLeases = 5
 )
 
 var errBusy = errors.New("leaders lose their leases without a reason: this machine is too busy, or --ttl too short")
 
-// A contender is a leader, or waits to become one.
-type contender struct {
-	won chan error // capacity 1: receives nil when it leads, or the error
-	cut func()     // closes its connection without leaving first
-	end func()     // frees what remains after cut
+// A candidate is a leader, or waits to become one.
+type candidate struct {
+	won     chan error // capacity 1: receives nil when it leads, or the error
+	cut     func()     // closes its connection without leaving first
+	cleanup func()     // frees what remains after cut
 }
 
 // failover compares how long nobody leads after the leader's connection has ended. The fabric uses an
 // election, and plain nats.go a key that lives for a lease. Several leaders are cut off in each burst,
 // because how long a lease still lasts is a matter of luck.
-func (s *Stage) failover(ctx context.Context) (*duel, error) {
+func (s *Stage) failover(ctx context.Context) (*comparison, error) {
 	bucket, err := s.plainBucket(ctx)
 	if err != nil {
 		return nil, err
 	}
-	var plain, nodes []side
-	for i := range successions {
+	var plain, nodes []workload
+	for i := range parallelFailovers {
 		key := "leader-" + strconv.Itoa(i+1)
-		p, err := s.succession(ctx, i, func(ctx context.Context, _ int) (*contender, error) { return s.standPlain(ctx, bucket, key) })
+		p, err := s.failoverWorkload(ctx, i, func(ctx context.Context, _ int) (*candidate, error) { return s.plainCandidate(ctx, bucket, key) })
 		if err != nil {
 			return nil, err
 		}
-		n, err := s.succession(ctx, i, func(ctx context.Context, number int) (*contender, error) {
-			return s.standNode(ctx, key, fmt.Sprintf("%s-%d", key, number))
+		n, err := s.failoverWorkload(ctx, i, func(ctx context.Context, number int) (*candidate, error) {
+			return s.fabricCandidate(ctx, key, fmt.Sprintf("%s-%d", key, number))
 		})
 		if err != nil {
 			return nil, err
 		}
 		plain, nodes = append(plain, p), append(nodes, n)
 	}
-	return &duel{plain: together(plain), fabric: together(nodes), least: successions, most: successions}, nil
+	return &comparison{plain: inParallel(plain), fabric: inParallel(nodes), minOps: parallelFailovers, maxOps: parallelFailovers}, nil
 }
 
-// together returns a side that divides its work among sides. They work at the same time, and the result is
+// inParallel returns a side that divides its work among sides. They work at the same time, and the result is
 // the sum of their times.
-func together(sides []side) side {
+func inParallel(sides []workload) workload {
 	return func(ctx context.Context, n int) (sum time.Duration, err error) {
 		took, errs := make([]time.Duration, len(sides)), make([]error, len(sides))
 		var wg sync.WaitGroup
@@ -81,19 +81,19 @@ func together(sides []side) side {
 	}
 }
 
-// succession prepares a contender that leads. In each piece of work, another contender begins to wait, and
+// failoverWorkload prepares a contender that leads. In each piece of work, another contender begins to wait, and
 // the leader is cut off. The measured time ends when the other one leads.
-func (s *Stage) succession(ctx context.Context, which int, stand func(context.Context, int) (*contender, error)) (side, error) {
+func (s *Stage) failoverWorkload(ctx context.Context, which int, stand func(context.Context, int) (*candidate, error)) (workload, error) {
 	number := 0
-	var leader *contender
-	next := func(ctx context.Context) (*contender, error) {
+	var leader *candidate
+	next := func(ctx context.Context) (*candidate, error) {
 		number++
 		return stand(ctx, number)
 	}
-	s.atEnd(func(context.Context) {
+	s.onClose(func(context.Context) {
 		if leader != nil {
 			leader.cut()
-			leader.end()
+			leader.cleanup()
 		}
 	})
 	var err error
@@ -104,27 +104,27 @@ func (s *Stage) succession(ctx context.Context, which int, stand func(context.Co
 		return nil, err
 	}
 	once := func(ctx context.Context) (time.Duration, error) {
-		for range maxLapses {
-			heir, err := next(ctx)
+		for range maxLostLeases {
+			successor, err := next(ctx)
 			if err != nil {
 				return 0, err
 			}
 			lapsed := false
 			select {
-			case err = <-heir.won: // the leader has lost its lease, although nobody has cut it off
+			case err = <-successor.won: // the leader has lost its lease, although nobody has cut it off
 				lapsed = true
-			case <-time.After(standing + crashAfter(which+successions*number, s.Lease)):
+			case <-time.After(candidateWarmup + crashAfter(which+parallelFailovers*number, s.Lease)):
 			case <-ctx.Done():
 				err = context.Cause(ctx)
 			}
 			began := time.Now()
 			leader.cut()
 			if err == nil && !lapsed {
-				err = heir.wait(ctx)
+				err = successor.wait(ctx)
 			}
 			took := time.Since(began)
-			leader.end()
-			leader = heir
+			leader.cleanup()
+			leader = successor
 			if err != nil || !lapsed {
 				return took, err
 			}
@@ -150,7 +150,7 @@ func crashAfter(number int, lease time.Duration) time.Duration {
 	return time.Duration(part * float64(lease) * 3 / 4)
 }
 
-func (c *contender) wait(ctx context.Context) error {
+func (c *candidate) wait(ctx context.Context) error {
 	select {
 	case err := <-c.won:
 		return err
@@ -159,8 +159,8 @@ func (c *contender) wait(ctx context.Context) error {
 	}
 }
 
-// standNode makes a node that stands for election.
-func (s *Stage) standNode(ctx context.Context, name, pid string) (*contender, error) {
+// fabricCandidate makes a node that stands for election.
+func (s *Stage) fabricCandidate(ctx context.Context, name, pid string) (*candidate, error) {
 	nc, err := s.connect()
 	if err != nil {
 		return nil, err
@@ -173,16 +173,16 @@ func (s *Stage) standNode(ctx context.Context, name, pid string) (*contender, er
 		nc.Close()
 		return nil, err
 	}
-	c := &contender{won: make(chan error, 1), cut: nc.Close}
-	c.end = func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), events.LeaveTimeoutAfterLoss)
+	c := &candidate{won: make(chan error, 1), cut: nc.Close}
+	c.cleanup = func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), events.LostPatience)
 		defer cancel()
 		node.Leave(ctx) // it fails: the connection is closed
 	}
 	e, err := election.New(node, election.Config{Name: name, Logger: cfg.Logger})
 	if err != nil {
 		c.cut()
-		c.end()
+		c.cleanup()
 		return nil, err
 	}
 	go func() {
@@ -194,7 +194,7 @@ func (s *Stage) standNode(ctx context.Context, name, pid string) (*contender, er
 
 // plainBucket makes a bucket whose keys live for a lease.
 func (s *Stage) plainBucket(ctx context.Context) (string, error) {
-	js, err := s.streams()
+	js, err := s.openJetStream()
 	if err != nil {
 		return "", err
 	}
@@ -203,15 +203,15 @@ func (s *Stage) plainBucket(ctx context.Context) (string, error) {
 	return name, err
 }
 
-// standPlain makes a plain connection that waits until it can create the leader's key.
-func (s *Stage) standPlain(ctx context.Context, bucket, key string) (*contender, error) {
+// plainCandidate makes a plain connection that waits until it can create the leader's key.
+func (s *Stage) plainCandidate(ctx context.Context, bucket, key string) (*candidate, error) {
 	nc, err := s.connect(s.Ep.Control...)
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	done := make(chan struct{})
-	c := &contender{won: make(chan error, 1), cut: nc.Close, end: func() { cancel(); <-done }}
+	c := &candidate{won: make(chan error, 1), cut: nc.Close, cleanup: func() { cancel(); <-done }}
 	kv, err := keyValue(ctx, nc, s.Ep.Domain, bucket)
 	if err != nil {
 		cancel()

@@ -24,8 +24,8 @@ const (
 	partSize = 256 << 10
 )
 
-// flood sends n messages, and returns when every inlet has them all.
-func flood(ctx context.Context, n int, from *stamper, to []*inlet, send func([]byte) error) (time.Duration, error) {
+// sendBurst sends n messages, and returns when every inlet has them all.
+func sendBurst(ctx context.Context, n int, from *payloadGenerator, to []*sink, send func([]byte) error) (time.Duration, error) {
 	for _, i := range to {
 		i.expect(n)
 	}
@@ -43,114 +43,114 @@ func flood(ctx context.Context, n int, from *stamper, to []*inlet, send func([]b
 	return time.Since(began), nil
 }
 
-// flow prepares one side. Each message that send gets must arrive at all inlets.
-func (s *Stage) flow(ctx context.Context, size int, to []*inlet, send func(context.Context, []byte) error) (side, error) {
-	from := newStamper(0, size)
+// sendWorkload prepares one side. Each message that send gets must arrive at all inlets.
+func (s *Stage) sendWorkload(ctx context.Context, size int, to []*sink, send func(context.Context, []byte) error) (workload, error) {
+	from := newPayloadGenerator(0, size)
 	for _, i := range to {
-		if err := i.await(ctx, func(data []byte) error { return send(ctx, data) }); err != nil {
+		if err := i.awaitReachable(ctx, func(data []byte) error { return send(ctx, data) }); err != nil {
 			return nil, err
 		}
 	}
 	return func(ctx context.Context, n int) (time.Duration, error) {
-		return flood(ctx, n, from, to, func(data []byte) error { return send(ctx, data) })
+		return sendBurst(ctx, n, from, to, func(data []byte) error { return send(ctx, data) })
 	}, nil
 }
 
-// plainFlow prepares the plain side: one connection publishes, and several receivers subscribe.
-func (s *Stage) plainFlow(ctx context.Context, receivers int) (side, error) {
+// plainSendWorkload prepares the plain side: one connection publishes, and several receivers subscribe.
+func (s *Stage) plainSendWorkload(ctx context.Context, receivers int) (workload, error) {
 	tx, err := s.open()
 	if err != nil {
 		return nil, err
 	}
 	subject := s.Fabric + ".plain"
-	var to []*inlet
+	var to []*sink
 	for range receivers {
 		rx, err := s.open()
 		if err != nil {
 			return nil, err
 		}
-		i := newInlet(1)
-		if err := subscribe(rx, subject, func(m *nats.Msg) { i.take(m.Data) }); err != nil {
+		i := newSink(1)
+		if err := subscribe(rx, subject, func(m *nats.Msg) { i.receive(m.Data) }); err != nil {
 			return nil, err
 		}
 		to = append(to, i)
 	}
-	return s.flow(ctx, s.Size, to, func(_ context.Context, data []byte) error { return tx.Publish(subject, data) })
+	return s.sendWorkload(ctx, s.Size, to, func(_ context.Context, data []byte) error { return tx.Publish(subject, data) })
 }
 
-// nodeFlow prepares the fabric's side: one member sends with send, and several receivers get the messages.
-func (s *Stage) nodeFlow(ctx context.Context, receivers, size int, send func(context.Context, *fabric.Node, []byte) error) (side, error) {
+// fabricSendWorkload prepares the fabric's side: one member sends with send, and several receivers get the messages.
+func (s *Stage) fabricSendWorkload(ctx context.Context, receivers, size int, send func(context.Context, *fabric.Node, []byte) error) (workload, error) {
 	from, err := s.join(ctx, s.config("sender"))
 	if err != nil {
 		return nil, err
 	}
-	var to []*inlet
+	var to []*sink
 	for n := range receivers {
 		node, err := s.join(ctx, s.config(receiver(n)))
 		if err != nil {
 			return nil, err
 		}
-		i := newInlet(1)
-		s.read(node, i.take)
+		i := newSink(1)
+		s.receiveAll(node, i.receive)
 		to = append(to, i)
 	}
-	return s.flow(ctx, size, to, func(ctx context.Context, data []byte) error { return send(ctx, from, data) })
+	return s.sendWorkload(ctx, size, to, func(ctx context.Context, data []byte) error { return send(ctx, from, data) })
 }
 
 // receiver is the PID of the n-th receiver, from 0.
 func receiver(n int) string { return "receiver-" + strconv.Itoa(n+1) }
 
-// burstOf is how many messages of this size make the largest burst.
-func burstOf(size int) int { return max(1, min(maxBurst, maxBurstBytes/size)) }
+// maxBurstFor is how many messages of this size make the largest burst.
+func maxBurstFor(size int) int { return max(1, min(maxBurst, maxBurstBytes/size)) }
 
 // send compares messages of a mode, sent to one member, with plain publishes.
-func send(mode fabric.Mode) func(*Stage, context.Context) (*duel, error) {
-	return func(s *Stage, ctx context.Context) (*duel, error) {
-		plain, err := s.plainFlow(ctx, 1)
+func send(mode fabric.Mode) func(*Stage, context.Context) (*comparison, error) {
+	return func(s *Stage, ctx context.Context) (*comparison, error) {
+		plain, err := s.plainSendWorkload(ctx, 1)
 		if err != nil {
 			return nil, err
 		}
-		node, err := s.nodeFlow(ctx, 1, s.Size, func(ctx context.Context, from *fabric.Node, data []byte) error {
+		node, err := s.fabricSendWorkload(ctx, 1, s.Size, func(ctx context.Context, from *fabric.Node, data []byte) error {
 			if mode == fabric.Fast {
 				return from.Send(ctx, fabric.PID(receiver(0)), data)
 			}
 			return from.SendMsg(ctx, &fabric.Message{To: fabric.PID(receiver(0)), Mode: mode, Data: data})
 		})
-		return &duel{plain: plain, fabric: node, most: burstOf(s.Size)}, err
+		return &comparison{plain: plain, fabric: node, maxOps: maxBurstFor(s.Size)}, err
 	}
 }
 
 // broadcast compares messages to all members with plain publishes to as many subscribers.
-func (s *Stage) broadcast(ctx context.Context) (*duel, error) {
-	plain, err := s.plainFlow(ctx, broadcastTo)
+func (s *Stage) broadcast(ctx context.Context) (*comparison, error) {
+	plain, err := s.plainSendWorkload(ctx, broadcastTo)
 	if err != nil {
 		return nil, err
 	}
-	node, err := s.nodeFlow(ctx, broadcastTo, s.Size, func(ctx context.Context, from *fabric.Node, data []byte) error {
+	node, err := s.fabricSendWorkload(ctx, broadcastTo, s.Size, func(ctx context.Context, from *fabric.Node, data []byte) error {
 		return from.Broadcast(ctx, data)
 	})
-	return &duel{plain: plain, fabric: node, most: burstOf(s.Size)}, err
+	return &comparison{plain: plain, fabric: node, maxOps: maxBurstFor(s.Size)}, err
 }
 
 // large compares messages of 10 MB with plain publishes of their parts. The receiver puts the parts
 // together.
-func (s *Stage) large(ctx context.Context) (*duel, error) {
-	tx, rx, err := s.link()
+func (s *Stage) large(ctx context.Context) (*comparison, error) {
+	tx, rx, err := s.openPair()
 	if err != nil {
 		return nil, err
 	}
-	subject, to := s.Fabric+".plain", newInlet(1)
+	subject, to := s.Fabric+".plain", newSink(1)
 	var whole []byte
 	err = subscribe(rx, subject, func(m *nats.Msg) {
-		if string(m.Data) == knock {
-			to.take(m.Data)
+		if string(m.Data) == probePayload {
+			to.receive(m.Data)
 			return
 		}
 		if whole == nil {
 			whole = make([]byte, 0, largeSize)
 		}
 		if whole = append(whole, m.Data...); len(whole) >= largeSize {
-			to.take(whole)
+			to.receive(whole)
 			whole = nil
 		}
 	})
@@ -158,7 +158,7 @@ func (s *Stage) large(ctx context.Context) (*duel, error) {
 		return nil, err
 	}
 	part := min(partSize, int(tx.MaxPayload()))
-	plain, err := s.flow(ctx, largeSize, []*inlet{to}, func(_ context.Context, data []byte) error {
+	plain, err := s.sendWorkload(ctx, largeSize, []*sink{to}, func(_ context.Context, data []byte) error {
 		for len(data) > 0 {
 			n := min(part, len(data))
 			if err := tx.Publish(subject, data[:n]); err != nil {
@@ -171,8 +171,8 @@ func (s *Stage) large(ctx context.Context) (*duel, error) {
 	if err != nil {
 		return nil, err
 	}
-	node, err := s.nodeFlow(ctx, 1, largeSize, func(ctx context.Context, from *fabric.Node, data []byte) error {
+	node, err := s.fabricSendWorkload(ctx, 1, largeSize, func(ctx context.Context, from *fabric.Node, data []byte) error {
 		return from.SendMsg(ctx, &fabric.Message{To: fabric.PID(receiver(0)), Mode: fabric.Reliable, Data: data})
 	})
-	return &duel{plain: plain, fabric: node, most: 4}, err
+	return &comparison{plain: plain, fabric: node, maxOps: 4}, err
 }

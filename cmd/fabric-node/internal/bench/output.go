@@ -35,7 +35,7 @@ type Result struct {
 	Error   string  `json:"error,omitempty"`
 }
 
-func newBenchResult(b benchmark, rounds []pair, want int, err error) Result {
+func newBenchResult(b benchmark, rounds []timing, want int, err error) Result {
 	r := Result{What: b.Name, Unit: b.unit, Rounds: len(rounds), Partial: len(rounds) < want}
 	if err != nil {
 		r.Error = err.Error()
@@ -43,15 +43,15 @@ func newBenchResult(b benchmark, rounds []pair, want int, err error) Result {
 	if len(rounds) == 0 {
 		return r
 	}
-	v := judge(rounds)
-	r.Plain, r.Fabric = b.figure(v.plain), b.figure(v.fabric)
+	v := summarize(rounds)
+	r.Plain, r.Fabric = b.toUnit(v.plain), b.toUnit(v.fabric)
 	r.Ratio, r.Lowest, r.Highest, r.Noisy = rounded(v.ratio), rounded(v.lowest), rounded(v.highest), v.noisy
 	return r
 }
 
-// figure converts the time for one piece of work to the benchmark's unit.
-func (b benchmark) figure(each time.Duration) float64 {
-	if b.unit == perPiece {
+// toUnit converts the time for one piece of work to the benchmark's unit.
+func (b benchmark) toUnit(each time.Duration) float64 {
+	if b.unit == msPerOp {
 		return rounded(screen.Milliseconds(each))
 	}
 	return rounded(b.scale / each.Seconds())
@@ -108,7 +108,7 @@ func (r Result) note(rounds int) string {
 func (r Result) Short(x float64) string {
 	thousands := ""
 	for _, letter := range []string{"k", "M", "G"} {
-		if x >= 999.5 && r.Unit != perPiece {
+		if x >= 999.5 && r.Unit != msPerOp {
 			x, thousands = x/1000, letter
 		}
 	}

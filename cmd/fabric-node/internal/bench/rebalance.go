@@ -15,11 +15,11 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 )
 
-// sharers is how many members share the indices.
-const sharers = 5
+// groupSize is how many members share the indices.
+const groupSize = 5
 
-// A sharer is one of several members that divide the indices among themselves.
-type sharer struct {
+// A groupMember is one of several members that divide the indices among themselves.
+type groupMember struct {
 	join, leave func(context.Context) error
 	// share waits until there are total indices, and returns the sharer's share of them.
 	share func(ctx context.Context, total int) (balance.Share, error)
@@ -28,9 +28,9 @@ type sharer struct {
 // rebalance compares how long it takes, after one member has left, until all others have their new share.
 // The fabric uses a balance group, and plain nats.go uses keys that every member watches and counts. By
 // default a group waits for further changes; here neither side does.
-func (s *Stage) rebalance(ctx context.Context) (*duel, error) {
-	var nodes, plain []sharer
-	js, err := s.streams()
+func (s *Stage) rebalance(ctx context.Context) (*comparison, error) {
+	var nodes, plain []groupMember
+	js, err := s.openJetStream()
 	if err != nil {
 		return nil, err
 	}
@@ -38,33 +38,33 @@ func (s *Stage) rebalance(ctx context.Context) (*duel, error) {
 	if _, err := js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: bucket}); err != nil {
 		return nil, err
 	}
-	for i := range sharers {
-		n, err := s.nodeSharer(ctx, i)
+	for i := range groupSize {
+		n, err := s.fabricMember(ctx, i)
 		if err != nil {
 			return nil, err
 		}
-		p, err := s.plainSharer(ctx, bucket, i)
+		p, err := s.plainMember(ctx, bucket, i)
 		if err != nil {
 			return nil, err
 		}
 		nodes, plain = append(nodes, n), append(plain, p)
 	}
-	d := &duel{most: 4}
-	if d.plain, err = rotation(ctx, plain); err == nil {
-		d.fabric, err = rotation(ctx, nodes)
+	d := &comparison{maxOps: 4}
+	if d.plain, err = rebalanceWorkload(ctx, plain); err == nil {
+		d.fabric, err = rebalanceWorkload(ctx, nodes)
 	}
 	return d, err
 }
 
-// rotation lets all sharers join. In each piece of work one of them leaves, and joins again. The measured
+// rebalanceWorkload lets all sharers join. In each piece of work one of them leaves, and joins again. The measured
 // time ends when the others have their new shares.
-func rotation(ctx context.Context, all []sharer) (side, error) {
+func rebalanceWorkload(ctx context.Context, all []groupMember) (workload, error) {
 	for _, w := range all {
 		if err := w.join(ctx); err != nil {
 			return nil, err
 		}
 	}
-	if err := settled(ctx, all); err != nil {
+	if err := awaitShares(ctx, all); err != nil {
 		return nil, err
 	}
 	turn := 0
@@ -77,14 +77,14 @@ func rotation(ctx context.Context, all []sharer) (side, error) {
 			if err := leaver.leave(ctx); err != nil {
 				return 0, err
 			}
-			if err := settled(ctx, others); err != nil {
+			if err := awaitShares(ctx, others); err != nil {
 				return 0, err
 			}
 			sum += time.Since(began)
 			if err := leaver.join(ctx); err != nil {
 				return 0, err
 			}
-			if err := settled(ctx, all); err != nil {
+			if err := awaitShares(ctx, all); err != nil {
 				return 0, err
 			}
 		}
@@ -92,9 +92,9 @@ func rotation(ctx context.Context, all []sharer) (side, error) {
 	}, nil
 }
 
-// settled waits until there are as many indices as sharers, and each sharer has its share. It fails if the
+// awaitShares waits until there are as many indices as sharers, and each sharer has its share. It fails if the
 // shares leave an index out, or give it twice.
-func settled(ctx context.Context, all []sharer) error {
+func awaitShares(ctx context.Context, all []groupMember) error {
 	var shares []balance.Share
 	for _, w := range all {
 		share, err := w.share(ctx, len(all))
@@ -103,14 +103,14 @@ func settled(ctx context.Context, all []sharer) error {
 		}
 		shares = append(shares, share)
 	}
-	if !tile(shares) {
+	if !coverExactly(shares) {
 		return fmt.Errorf("the shares %v leave an index out, or give it twice", shares)
 	}
 	return nil
 }
 
-// tile reports whether each index is in exactly one of the shares.
-func tile(shares []balance.Share) bool {
+// coverExactly reports whether each index is in exactly one of the shares.
+func coverExactly(shares []balance.Share) bool {
 	slices.SortFunc(shares, func(a, b balance.Share) int { return a.First - b.First })
 	next := 0
 	for _, s := range shares {
@@ -122,7 +122,7 @@ func tile(shares []balance.Share) bool {
 	return len(shares) > 0 && next == shares[0].Total
 }
 
-func (s *Stage) nodeSharer(ctx context.Context, i int) (w sharer, err error) {
+func (s *Stage) fabricMember(ctx context.Context, i int) (w groupMember, err error) {
 	cfg := s.config("member-" + strconv.Itoa(i))
 	cfg.Inbox = fabric.Inbox{Off: true}
 	node, err := s.join(ctx, cfg)
@@ -141,7 +141,7 @@ func (s *Stage) nodeSharer(ctx context.Context, i int) (w sharer, err error) {
 	return w, nil
 }
 
-func (s *Stage) plainSharer(ctx context.Context, bucket string, i int) (w sharer, err error) {
+func (s *Stage) plainMember(ctx context.Context, bucket string, i int) (w groupMember, err error) {
 	nc, err := s.open(s.Ep.Control...)
 	if err != nil {
 		return w, err
@@ -154,7 +154,7 @@ func (s *Stage) plainSharer(ctx context.Context, bucket string, i int) (w sharer
 	if err != nil {
 		return w, err
 	}
-	s.atEnd(func(context.Context) { watcher.Stop() })
+	s.onClose(func(context.Context) { watcher.Stop() })
 	key, here := strconv.Itoa(i), map[string]bool{}
 	w.join = func(ctx context.Context) error { _, err := kv.Put(ctx, key, nil); return err }
 	w.leave = func(ctx context.Context) error { return kv.Delete(ctx, key) }

@@ -14,37 +14,37 @@ const (
 	// burstTime is how long the faster side works at least before it is the other's turn. Only a burst with
 	// the most pieces that are allowed may be shorter.
 	burstTime = 50 * time.Millisecond
-	// noisyAt is a limit: if the highest ratio is so many times the lowest, the median says little.
-	noisyAt = 1.5
+	// noisySpread is a limit: if the highest ratio is so many times the lowest, the median says little.
+	noisySpread = 1.5
 )
 
-// A side does n pieces of work in its way, and checks their outcome. It returns how long the work took,
+// A workload does n pieces of work in its way, and checks their outcome. It returns how long the work took,
 // without the time for preparations.
-type side func(ctx context.Context, n int) (time.Duration, error)
+type workload func(ctx context.Context, n int) (time.Duration, error)
 
-// A duel lets plain nats.go and the fabric do the same work.
-type duel struct {
-	plain, fabric side
-	least, most   int           // pieces in one burst
-	length        time.Duration // of a round, at least
-	now           func() time.Time
-	turns         int // bursts of each side so far
+// A comparison lets plain nats.go and the fabric do the same work.
+type comparison struct {
+	plain, fabric  workload
+	minOps, maxOps int           // pieces in one burst
+	length         time.Duration // of a round, at least
+	now            func() time.Time
+	bursts         int // bursts of each side so far
 }
 
-// A pair is how long the two sides took for the same number of pieces.
-type pair struct {
-	pieces        int
+// A timing is how long the two sides took for the same number of pieces.
+type timing struct {
+	ops           int
 	Plain, Fabric time.Duration
 }
 
 // ratio is how many times as fast as plain nats.go the fabric was.
-func (p pair) ratio() float64 { return float64(p.Plain) / float64(p.Fabric) }
+func (p timing) ratio() float64 { return float64(p.Plain) / float64(p.Fabric) }
 
-// turn has each side do n pieces. The side that begins changes each time.
-func (d *duel) turn(ctx context.Context, n int) (p pair, err error) {
-	p.pieces = n
-	d.turns++
-	if d.turns%2 == 0 {
+// runBurst has each side do n pieces. The side that begins changes each time.
+func (d *comparison) runBurst(ctx context.Context, n int) (p timing, err error) {
+	p.ops = n
+	d.bursts++
+	if d.bursts%2 == 0 {
 		if p.Fabric, err = d.fabric(ctx, n); err != nil {
 			return p, err
 		}
@@ -52,59 +52,59 @@ func (d *duel) turn(ctx context.Context, n int) (p pair, err error) {
 	if p.Plain, err = d.plain(ctx, n); err != nil {
 		return p, err
 	}
-	if d.turns%2 == 1 {
+	if d.bursts%2 == 1 {
 		p.Fabric, err = d.fabric(ctx, n)
 	}
 	return p, err
 }
 
 // calibrate warms both sides up, and returns how many pieces make a burst.
-func (d *duel) calibrate(ctx context.Context) (int, error) {
-	if d.least == d.most {
-		return d.most, nil
+func (d *comparison) calibrate(ctx context.Context) (int, error) {
+	if d.minOps == d.maxOps {
+		return d.maxOps, nil
 	}
-	for n := min(d.most, max(d.least, 64)); ; n = min(d.most, 2*n) {
-		p, err := d.turn(ctx, n)
-		if err != nil || n == d.most || min(p.Plain, p.Fabric) >= burstTime {
+	for n := min(d.maxOps, max(d.minOps, 64)); ; n = min(d.maxOps, 2*n) {
+		p, err := d.runBurst(ctx, n)
+		if err != nil || n == d.maxOps || min(p.Plain, p.Fabric) >= burstTime {
 			return n, err
 		}
 	}
 }
 
 // round lets both sides take turns, with n pieces each time, until d.length has passed.
-func (d *duel) round(ctx context.Context, n int) (sum pair, err error) {
+func (d *comparison) round(ctx context.Context, n int) (sum timing, err error) {
 	for began := d.now(); d.now().Sub(began) < d.length; {
-		p, err := d.turn(ctx, n)
+		p, err := d.runBurst(ctx, n)
 		if err != nil {
 			return sum, err
 		}
-		sum.pieces += p.pieces
+		sum.ops += p.ops
 		sum.Plain += p.Plain
 		sum.Fabric += p.Fabric
 	}
 	return sum, nil
 }
 
-// A verdict is the result of several rounds.
-type verdict struct {
+// A summary is the result of several rounds.
+type summary struct {
 	ratio, lowest, highest float64       // ratio is the median
 	plain, fabric          time.Duration // for one piece, medians
 	noisy                  bool          // the rounds differ too much for the median to say much
 }
 
-// judge returns the result of rounds. There must be at least one.
-func judge(rounds []pair) verdict {
+// summarize returns the result of rounds. There must be at least one.
+func summarize(rounds []timing) summary {
 	var ratios, plain, fabric []float64
 	for _, p := range rounds {
 		ratios = append(ratios, p.ratio())
-		plain = append(plain, float64(p.Plain)/float64(p.pieces))
-		fabric = append(fabric, float64(p.Fabric)/float64(p.pieces))
+		plain = append(plain, float64(p.Plain)/float64(p.ops))
+		fabric = append(fabric, float64(p.Fabric)/float64(p.ops))
 	}
-	v := verdict{
+	v := summary{
 		ratio: median(ratios), lowest: slices.Min(ratios), highest: slices.Max(ratios),
 		plain: time.Duration(median(plain)), fabric: time.Duration(median(fabric)),
 	}
-	v.noisy = v.highest >= noisyAt*v.lowest
+	v.noisy = v.highest >= noisySpread*v.lowest
 	return v
 }
 

@@ -9,16 +9,16 @@ import (
 )
 
 // fakeDuel returns a duel with a clock of its own. Its sides take the given times for one piece of work.
-func fakeDuel(most int, plain, fabric time.Duration) (*duel, *[]string) {
+func fakeDuel(most int, plain, fabric time.Duration) (*comparison, *[]string) {
 	now, order := time.Unix(0, 0), new([]string)
-	work := func(name string, each time.Duration) side {
+	work := func(name string, each time.Duration) workload {
 		return func(_ context.Context, n int) (time.Duration, error) {
 			*order = append(*order, name)
 			now = now.Add(time.Duration(n) * each)
 			return time.Duration(n) * each, nil
 		}
 	}
-	return &duel{plain: work("plain", plain), fabric: work("fabric", fabric), most: most, length: roundTime, now: func() time.Time { return now }}, order
+	return &comparison{plain: work("plain", plain), fabric: work("fabric", fabric), maxOps: most, length: roundTime, now: func() time.Time { return now }}, order
 }
 
 func TestRound(t *testing.T) {
@@ -35,7 +35,7 @@ func TestRound(t *testing.T) {
 	if got := p.Plain + p.Fabric; got < roundTime || got > 2*roundTime {
 		t.Errorf("a round took %v, want little more than %v", got, roundTime)
 	}
-	if math.Abs(p.ratio()-3) > 1e-9 || p.pieces%burst != 0 {
+	if math.Abs(p.ratio()-3) > 1e-9 || p.ops%burst != 0 {
 		t.Errorf("got %+v with a ratio of %v, want 3", p, p.ratio())
 	}
 	for i := 2; i < len(*order); i += 2 {
@@ -53,7 +53,7 @@ func TestRoundOfLongWork(t *testing.T) {
 		t.Fatalf("a burst has %d pieces, %v", burst, err)
 	}
 	*order = nil
-	if p, err := d.round(t.Context(), burst); err != nil || p != (pair{1, 2 * roundTime, roundTime}) || len(*order) != 2 {
+	if p, err := d.round(t.Context(), burst); err != nil || p != (timing{1, 2 * roundTime, roundTime}) || len(*order) != 2 {
 		t.Errorf("got %+v, %v", p, err)
 	}
 }
@@ -71,24 +71,24 @@ func TestRoundFails(t *testing.T) {
 }
 
 func TestJudge(t *testing.T) {
-	of := func(ratios ...float64) (rounds []pair) {
+	of := func(ratios ...float64) (rounds []timing) {
 		for _, r := range ratios {
-			rounds = append(rounds, pair{10, time.Duration(r * 1e6), 1e6})
+			rounds = append(rounds, timing{10, time.Duration(r * 1e6), 1e6})
 		}
 		return rounds
 	}
 	for _, tt := range []struct {
 		name   string
-		rounds []pair
-		want   verdict
+		rounds []timing
+		want   summary
 	}{
-		{"one", of(2), verdict{2, 2, 2, 200_000, 100_000, false}},
-		{"odd", of(3, 2.5, 2.2), verdict{2.5, 2.2, 3, 250_000, 100_000, false}},
-		{"even", of(2, 1.5, 1, 1.25), verdict{1.375, 1, 2, 137_500, 100_000, true}},
-		{"differ by half", of(1.5, 1), verdict{1.25, 1, 1.5, 125_000, 100_000, true}},
-		{"by less", of(1.49, 1), verdict{1.245, 1, 1.49, 124_500, 100_000, false}},
+		{"one", of(2), summary{2, 2, 2, 200_000, 100_000, false}},
+		{"odd", of(3, 2.5, 2.2), summary{2.5, 2.2, 3, 250_000, 100_000, false}},
+		{"even", of(2, 1.5, 1, 1.25), summary{1.375, 1, 2, 137_500, 100_000, true}},
+		{"differ by half", of(1.5, 1), summary{1.25, 1, 1.5, 125_000, 100_000, true}},
+		{"by less", of(1.49, 1), summary{1.245, 1, 1.49, 124_500, 100_000, false}},
 	} {
-		got := judge(tt.rounds)
+		got := summarize(tt.rounds)
 		if got != tt.want {
 			t.Errorf("%s: got %+v, want %+v", tt.name, got, tt.want)
 		}

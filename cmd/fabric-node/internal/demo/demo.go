@@ -96,7 +96,7 @@ func runDemo(ctx context.Context, a *cli.App) (err error) {
 			err = d.finish(time.Since(start))
 		}
 	}()
-	d.say("server", "nats://%s, in this process", srv.Addr())
+	d.printStep("server", "nats://%s, in this process", srv.Addr())
 	for _, step := range []func(context.Context) error{
 		func(ctx context.Context) error { return d.join(ctx, srv) },
 		d.message, d.broadcast, d.request, d.elect, d.balance, d.failover,
@@ -118,8 +118,8 @@ func (d *demo) finish(took time.Duration) error {
 	return err
 }
 
-// claim checks one claim of the story.
-func (d *demo) claim(holds bool, format string, args ...any) error {
+// check checks one claim of the story.
+func (d *demo) check(holds bool, format string, args ...any) error {
 	if !holds {
 		return fmt.Errorf("this did not hold: "+format, args...)
 	}
@@ -127,8 +127,8 @@ func (d *demo) claim(holds bool, format string, args ...any) error {
 	return nil
 }
 
-// say prints a line of the story. The caller has checked the claims in it.
-func (d *demo) say(what, format string, args ...any) {
+// printStep prints a line of the story. The caller has checked the claims in it.
+func (d *demo) printStep(what, format string, args ...any) {
 	if d.app.Table() {
 		io.WriteString(d.app.Stdout, screen.Hanging(fmt.Sprintf("%-10s ", what), fmt.Sprintf(format, args...), screen.Width(d.app.Stdout)))
 	}

@@ -56,7 +56,7 @@ func (d *demo) join(ctx context.Context, srv *embedded.Server) error {
 			return err
 		}
 	}
-	d.say("joined", "node1, node2, node3; each sees all three after %.0f ms", screen.Milliseconds(time.Since(start)))
+	d.printStep("joined", "node1, node2, node3; each sees all three after %.0f ms", screen.Milliseconds(time.Since(start)))
 	return nil
 }
 
@@ -72,7 +72,7 @@ func (d *demo) awaitMembers(ctx context.Context, n *demoNode, want string) error
 			pids = append(pids, string(m.PID))
 		}
 		if seen = strings.Join(pids, " "); seen == want {
-			return d.claim(true, "")
+			return d.check(true, "")
 		}
 	}
 	return fmt.Errorf("%s sees the members %q, want %q: %w", n.PID(), seen, want, context.Cause(ctx))
@@ -83,20 +83,20 @@ func (d *demo) message(ctx context.Context) error {
 	if err := d.nodes[2].Send(ctx, "node1", []byte("hello")); err != nil {
 		return err
 	}
-	if err := d.receives(ctx, d.nodes[0], "node3", "node1", "hello"); err != nil {
+	if err := d.expectMessage(ctx, d.nodes[0], "node3", "node1", "hello"); err != nil {
 		return err
 	}
-	d.say("message", `node3 to node1: "hello", after %.2f ms`, screen.Milliseconds(time.Since(start)))
+	d.printStep("message", `node3 to node1: "hello", after %.2f ms`, screen.Milliseconds(time.Since(start)))
 	return nil
 }
 
-// receives checks the next message of n.
-func (d *demo) receives(ctx context.Context, n *demoNode, from, to fabric.PID, data string) error {
+// expectMessage checks the next message of n.
+func (d *demo) expectMessage(ctx context.Context, n *demoNode, from, to fabric.PID, data string) error {
 	m, err := n.Receive(ctx)
 	if err != nil {
 		return fmt.Errorf("%s receives: %w", n.PID(), err)
 	}
-	return d.claim(m.From == from && m.To == to && string(m.Data) == data,
+	return d.check(m.From == from && m.To == to && string(m.Data) == data,
 		"%s receives %q from %s to %s (it was %q from %s to %s)", n.PID(), data, from, to, m.Data, m.From, m.To)
 }
 
@@ -114,15 +114,15 @@ func (d *demo) broadcast(ctx context.Context) error {
 	}
 	for _, n := range d.nodes {
 		if n != sender {
-			if err := d.receives(ctx, n, sender.PID(), fabric.Everyone, "news"); err != nil {
+			if err := d.expectMessage(ctx, n, sender.PID(), fabric.Everyone, "news"); err != nil {
 				return err
 			}
 		}
-		if err := d.receives(ctx, n, sender.PID(), n.PID(), "after"); err != nil {
+		if err := d.expectMessage(ctx, n, sender.PID(), n.PID(), "after"); err != nil {
 			return err
 		}
 	}
-	d.say("broadcast", `node2 to all: "news", once at node1 and node3, not at node2`)
+	d.printStep("broadcast", `node2 to all: "news", once at node1 and node3, not at node2`)
 	return nil
 }
 
@@ -142,10 +142,10 @@ func (d *demo) request(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := d.claim(reply.From == "node2" && string(reply.Data) == "re: status", "node2 answers (it was %q from %s)", reply.Data, reply.From); err != nil {
+	if err := d.check(reply.From == "node2" && string(reply.Data) == "re: status", "node2 answers (it was %q from %s)", reply.Data, reply.From); err != nil {
 		return err
 	}
-	d.say("request", `node1 to node2: "status", answered %q after %.2f ms`, reply.Data, screen.Milliseconds(rtt))
+	d.printStep("request", `node1 to node2: "status", answered %q after %.2f ms`, reply.Data, screen.Milliseconds(rtt))
 	return nil
 }
 
@@ -168,12 +168,12 @@ func (d *demo) elect(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("%s waits to see node1 lead: %w", n.PID(), err)
 		}
-		if err := d.claim(l.Term == term.Number() && l.Token == term.Token(),
+		if err := d.check(l.Term == term.Number() && l.Token == term.Token(),
 			"%s sees node1's term %d with token %d (it was %d, %d)", n.PID(), term.Number(), term.Token(), l.Term, l.Token); err != nil {
 			return err
 		}
 	}
-	d.say("leader", "node1, term %d, fencing token %d; all three agree", term.Number(), term.Token())
+	d.printStep("leader", "node1, term %d, fencing token %d; all three agree", term.Number(), term.Token())
 	return nil
 }
 
@@ -191,7 +191,7 @@ func (d *demo) balance(ctx context.Context) error {
 		return err
 	}
 	d.result.Nodes = shares
-	d.say("indices", "7 for 3 nodes with 2, 1 and 4 workers; each exactly once")
+	d.printStep("indices", "7 for 3 nodes with 2, 1 and 4 workers; each exactly once")
 	d.showIndices(shares)
 	return nil
 }
@@ -209,12 +209,12 @@ func (d *demo) awaitShares(ctx context.Context, nodes []*demoNode, total int) ([
 	}
 	next := 0
 	for _, s := range slices.SortedFunc(slices.Values(shares), func(a, b demoShare) int { return a.First - b.First }) {
-		if err := d.claim(s.First == next, "%s begins at %d (it was %d)", s.PID, next, s.First); err != nil {
+		if err := d.check(s.First == next, "%s begins at %d (it was %d)", s.PID, next, s.First); err != nil {
 			return nil, err
 		}
 		next += s.Workers
 	}
-	return shares, d.claim(next == total, "the shares add up to %d (it was %d)", total, next)
+	return shares, d.check(next == total, "the shares add up to %d (it was %d)", total, next)
 }
 
 // leave makes all nodes leave. A node that cannot leave any more is ignored.

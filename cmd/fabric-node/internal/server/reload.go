@@ -17,7 +17,7 @@ func catchHangup() (hangup <-chan os.Signal, stop func()) {
 }
 
 // reloadOnHangup reloads the TLS certificate for each signal, until ctx ends.
-func (ms *masters) reloadOnHangup(ctx context.Context, hangup <-chan os.Signal) {
+func (set *serverSet) reloadOnHangup(ctx context.Context, hangup <-chan os.Signal) {
 	for {
 		select {
 		case <-hangup:
@@ -25,13 +25,13 @@ func (ms *masters) reloadOnHangup(ctx context.Context, hangup <-chan os.Signal) 
 			return
 		}
 		var err error
-		for _, srv := range ms.servers {
+		for _, srv := range set.servers {
 			err = errors.Join(err, srv.ReloadCertificate())
 		}
 		if err != nil {
-			ms.app.Log.Warn("reload failed, so the previous TLS certificate stays in use; check --tls-cert and --tls-key", "err", err)
+			set.app.Log.Warn("reload failed, so the previous TLS certificate stays in use; check --tls-cert and --tls-key", "err", err)
 			continue
 		}
-		ms.app.Note("reloaded; only --tls-cert and --tls-key are read again, other changes need a restart")
+		set.app.Note("reloaded; only --tls-cert and --tls-key are read again, other changes need a restart")
 	}
 }

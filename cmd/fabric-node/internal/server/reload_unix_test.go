@@ -18,7 +18,7 @@ import (
 // SIGHUP reloads. Without a handler, it would kill this test's process.
 func TestHangupReloads(t *testing.T) {
 	stderr, w := io.Pipe()
-	ms := &masters{app: &cli.App{Log: slog.New(slog.DiscardHandler), AsyncStderr: w}}
+	ms := &serverSet{app: &cli.App{Log: slog.New(slog.DiscardHandler), Told: w}}
 	hangup, stop := catchHangup()
 	defer stop()
 	ctx, cancel := context.WithCancel(t.Context())
