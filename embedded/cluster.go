@@ -17,8 +17,8 @@ const (
 	defaultDomain  = "hub"
 	clusterUser    = "cluster"
 
-	// A member that stops gives the other members lameDuckGrace to learn of it. Then it closes its
-	// clients' connections one by one within lameDuckDuration.
+	// A member that shuts down gives the other members lameDuckGrace to notice. Then it closes its clients'
+	// connections one by one, within lameDuckDuration.
 	lameDuckGrace    = 200 * time.Millisecond
 	lameDuckDuration = time.Second
 
@@ -41,7 +41,7 @@ func (cfg Config) setClusterOptions(o *server.Options) error {
 	case n == 0:
 		return fmt.Errorf("%w: Listen needs Routes: the Listen addresses of all members, this one included", ErrConfig)
 	case n == 1:
-		return nil // the only route is its own: a server by itself needs no elections
+		return nil // the only route is its own, so this is a standalone server
 	case len(cfg.Hub) > 0:
 		return fmt.Errorf("%w: Routes make a full member, Hub makes a leaf node: choose one", ErrConfig)
 	case n != 3 && n != 5:
@@ -124,8 +124,8 @@ func remoteURL(scheme, addr string) (*url.URL, error) {
 	return &url.URL{Scheme: scheme, Host: addr}, nil
 }
 
-// serverToServerTLS returns the TLS configuration for connections between servers. Both sides must show a
-// certificate.
+// serverToServerTLS returns the TLS configuration for routes and leaf connections, on which both sides must
+// present a certificate.
 func serverToServerTLS(c *tls.Config) *tls.Config {
 	c = c.Clone()
 	c.ClientAuth = tls.RequireAndVerifyClientCert

@@ -25,20 +25,20 @@ const loopback = "127.0.0.1"
 // Default limits for the clients of a server. Options may change them.
 const (
 	maxConnections   = 4096
-	maxSubscriptions = 65_536 // of one connection
+	maxSubscriptions = 65_536 // per connection
 	maxPending       = 64 << 20
 	maxMemory        = 256 << 20
-	maxStore         = 4 << 30 // if the free space of the disk is not known
+	maxStore         = 4 << 30 // used if the free disk space is unknown
 	authTimeout      = 2 * time.Second
 	pingInterval     = 5 * time.Second
-	// reconnectReports is how many attempts to reach another server there are for each one that is
-	// logged. The server makes one attempt a second.
+	// reconnectReports makes the server log only every 60th failed attempt to reach another server. It
+	// tries once a second.
 	reconnectReports = 60
 )
 
-// Config says where a server listens, where it keeps its data, which clients it lets in, and with
-// which servers it forms a cluster. The zero value is a server for this process, and for others
-// that know its ClientURL. Such a server forgets everything when it is shut down.
+// Config says where a server listens, where it stores its data, which clients it accepts, and with which
+// servers it forms a cluster. The zero value is a standalone server for this process and for others that
+// know its ClientURL. That server loses all data when it shuts down.
 type Config struct {
 	// Addr is HOST:PORT for clients. Default: a free port of 127.0.0.1. Port 0 is a free port, too. An
 	// empty host means all interfaces. With [None] there is no listener. An address beyond loopback
@@ -49,9 +49,8 @@ type Config struct {
 	// private temporary directory, which Shutdown removes.
 	StoreDir string
 
-	// Name is the server's name, without spaces. Default: a random one. A member of a cluster needs a
-	// name that no other member ever has: the name of a member that was removed must never be used
-	// again.
+	// Name is the server's name, without spaces. Default: a random name. A member of a cluster needs a
+	// unique name, and the name of a member that was removed must never be used again.
 	Name string
 
 	// Cluster is the name of the cluster. Default "fabric". Servers with different cluster names
@@ -61,35 +60,33 @@ type Config struct {
 	// Listen is HOST:PORT for the other members of the cluster.
 	Listen string
 
-	// Routes are the Listen addresses of all members of the cluster, this one included. A server by
-	// itself has none or one, and a cluster has three or five. For the first start, all members must
-	// be there. After that, a majority is enough. A server by itself cannot become a member later
-	// without a migration of its store.
+	// Routes are the Listen addresses of all members of the cluster, including this one. A standalone
+	// server has at most one, and a cluster has three or five. All members must be running for the first
+	// start; after that, a majority is enough. To turn a standalone server into a cluster, use [Migrate].
 	Routes []string
 
 	// Leafs is HOST:PORT for leaf nodes. If it is set, the server's JetStream has the name Domain.
 	Leafs string
 
-	// Hub makes the server a leaf node. Hub has the Leafs addresses of other servers. A leaf node
-	// stores nothing: it passes the messages of its clients on to those servers. Leaf nodes may come
-	// and go, and there may be any number of them.
+	// Hub makes the server a leaf node, and lists the Leafs addresses of the servers to connect to. A leaf
+	// node stores nothing: it forwards its clients' messages to those servers. Any number of leaf nodes may
+	// join and leave.
 	Hub []string
 
 	// Domain is the JetStream domain of a server with Leafs or Hub. Default "hub".
 	// Clients of a leaf node need it: see [Server.Domain].
 	Domain string
 
-	// Credentials is the path of a JSON file. It has the user and password that clients must show, and
-	// the passwords of the user "system" and of the other servers. If the file does not exist, the
-	// server makes it, with random passwords, and only this user can read it. A file that others may
-	// read is refused. The servers of a cluster and its leaf nodes need the same file. Default:
-	// credentials.json in StoreDir. Connections inside the process need no credentials. The file is
-	// not used if Options set up authentication.
+	// Credentials is the path of a JSON file with the user and password for clients, and the passwords of
+	// the user "system" and of the other servers. If the file does not exist, the server creates it with
+	// random passwords, readable only by the current user. A file that other users can read is refused. The
+	// servers of a cluster and its leaf nodes need the same file. Default: credentials.json in StoreDir.
+	// In-process connections need no credentials. The file is not used if Options sets up authentication.
 	Credentials string
 
-	// TLS is used by every listener. Between servers, both sides must show a certificate, which is
-	// checked with ClientCAs and RootCAs. If only one of the two is set, it is used for both. Clients
-	// must show a certificate if ClientAuth says so.
+	// TLS is used by every listener. Between servers, both sides must present a certificate, which is
+	// verified with ClientCAs and RootCAs. If only one of the two is set, it is used for both. Clients must
+	// present a certificate if ClientAuth requires it.
 	TLS *tls.Config
 
 	// CertFile and KeyFile are the paths of the server's certificate and key, in PEM format. Setting them
@@ -98,18 +95,19 @@ type Config struct {
 	// the previous certificate and logs a warning.
 	CertFile, KeyFile string
 
-	// Insecure turns off the check of credentials, unless Credentials or Options ask for one. It also
-	// allows listeners beyond loopback without credentials and without TLS. Everybody who reaches such
-	// a server can do everything.
+	// Insecure turns off authentication, unless Credentials or Options sets it up. It also allows listeners
+	// beyond loopback without credentials and without TLS. Anyone who can reach such a server has full
+	// access.
 	Insecure bool
 
 	// Logger receives the server's log. Debug messages are on if the logger has them enabled when the
 	// server starts. Default: none.
 	Logger *slog.Logger
 
-	// Options is called last and may change all options of the server: authentication, TLS, limits. To
-	// read a nats-server configuration file, call o.ProcessConfigFile. Listeners that Options add are
-	// on loopback unless they have a host. Signal handling stays off, and a temporary store is never synced.
+	// Options is called last and may change any option of the server, such as authentication, TLS and
+	// limits. To read a nats-server configuration file, call o.ProcessConfigFile. A listener that Options
+	// adds is on loopback unless it has a host. Signal handling stays off, and a temporary store is never
+	// synced.
 	Options func(o *server.Options)
 }
 

@@ -6,20 +6,19 @@ import (
 	"sync"
 )
 
-// handshakeWrites is how often nats.go writes before it reads an answer: once for CONNECT, once for
-// PING.
+// handshakeWrites is the number of writes that nats.go makes before it reads a reply: CONNECT and PING.
 const handshakeWrites = 2
 
-// pipeConn is a client's end of a connection inside the process. Its first writes do not wait until the
-// server reads them, because a pipe has no buffer. Without this, a server that refuses the client
-// writes the reason while the client still writes, and neither of them reads. After ten seconds the
-// server gives up, and the reason is lost.
+// A pipeConn is the client's end of an in-process connection. It makes the handshake writes asynchronous,
+// because a net.Pipe has no buffer. Otherwise a server that rejects the client would write the reason while
+// the client is still writing, and both would block. The server would give up after ten seconds, and the
+// reason would be lost.
 type pipeConn struct {
 	net.Conn
 
 	mu          sync.Mutex // guards the fields below
-	asyncWrites int        // writes that did not wait
-	last        chan error // gets the outcome of the last early write; nil once it is known
+	asyncWrites int        // number of asynchronous writes so far
+	last        chan error // receives the result of the last asynchronous write; nil once it has been read
 }
 
 // Write writes b, in the background during the handshake. If an earlier write has failed, Write
@@ -32,7 +31,7 @@ func (c *pipeConn) Write(b []byte) (int, error) {
 		before, last := c.last, make(chan error, 1)
 		c.last = last
 		b := bytes.Clone(b)
-		go func() { // ends at the latest when the connection is closed
+		go func() { // exits when the connection closes, at the latest
 			last <- c.writeAfter(before, b)
 		}()
 		return len(b), nil
@@ -47,7 +46,7 @@ func (c *pipeConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// writeAfter writes b after the write before it has succeeded.
+// writeAfter waits for the result of the previous write, and writes b if that write succeeded.
 func (c *pipeConn) writeAfter(before chan error, b []byte) error {
 	if before != nil {
 		if err := <-before; err != nil {

@@ -10,10 +10,11 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// replicateRestored makes copies of a restored stream that are alike. At first they differ: the restored
-// copy says that the stream is as old as before, and later copies say that it is new. After a
-// change of leader, a fabric would then believe that its bucket was lost. So settleCopies makes
-// another copy the leader, and makes the first one anew.
+// replicateRestored scales a restored stream up to replicas, and makes all replicas report the same
+// creation time. The restored replica keeps the stream's original creation time, but new replicas report
+// the current time. After a leader change, a fabric would conclude that its bucket was recreated. So
+// replicateRestored moves the leadership to a new replica, and then replaces the restored one by scaling
+// down and up again.
 func replicateRestored(ctx context.Context, nc *nats.Conn, name string, replicas int) error {
 	if err := setReplicas(ctx, nc, name, replicas); err != nil {
 		return err
@@ -41,7 +42,7 @@ func replicateRestored(ctx context.Context, nc *nats.Conn, name string, replicas
 	return nil
 }
 
-// setReplicas changes the number of copies of a stream.
+// setReplicas changes the number of replicas of a stream.
 func setReplicas(ctx context.Context, nc *nats.Conn, name string, replicas int) error {
 	var info struct {
 		Config map[string]any `json:"config"`
@@ -59,7 +60,7 @@ func setReplicas(ctx context.Context, nc *nats.Conn, name string, replicas int) 
 	return nil
 }
 
-// replicaSet are the servers that keep a stream, or the position of a consumer.
+// A replicaSet describes the servers that replicate a stream or a consumer.
 type replicaSet struct {
 	Leader   string `json:"leader"`
 	Replicas []struct {
@@ -67,7 +68,7 @@ type replicaSet struct {
 	} `json:"replicas"`
 }
 
-// countCurrent returns how many copies are complete, the leader's included.
+// countCurrent returns the number of replicas that are up to date, including the leader.
 func (c replicaSet) countCurrent() int {
 	current := 1
 	for _, r := range c.Replicas {
@@ -82,8 +83,9 @@ func (c replicaSet) complete(replicas int) bool {
 	return c.Leader != "" && c.countCurrent() == replicas && len(c.Replicas) == replicas-1
 }
 
-// awaitCurrentLeader waits until the stream has a leader and all copies of the stream and of its
-// consumers are complete. If an incomplete copy became the only one, data would be lost.
+// awaitCurrentLeader waits until the stream has a leader and all replicas of the stream and its consumers
+// are up to date, and returns the leader's name. Scaling down any earlier could keep a replica that lacks
+// data.
 func awaitCurrentLeader(ctx context.Context, nc *nats.Conn, name string, replicas int) (string, error) {
 	tick := time.NewTicker(retryInterval)
 	defer tick.Stop()
@@ -91,7 +93,7 @@ func awaitCurrentLeader(ctx context.Context, nc *nats.Conn, name string, replica
 		var info struct {
 			Cluster replicaSet `json:"cluster"`
 		}
-		try, cancel := context.WithTimeout(ctx, replyTimeout) // without a leader nobody answers
+		try, cancel := context.WithTimeout(ctx, replyTimeout) // there is no reply while there is no leader
 		err := requestAPI(try, nc, fmt.Sprintf(server.JSApiStreamInfoT, name), nil, &info)
 		complete := err == nil && info.Cluster.complete(replicas)
 		if complete {
@@ -109,8 +111,8 @@ func awaitCurrentLeader(ctx context.Context, nc *nats.Conn, name string, replica
 	}
 }
 
-// consumersAreCurrent reports whether every consumer of a stream has a leader, and all its copies are
-// complete. A consumer has as many copies as the stream, unless its configuration asks for fewer.
+// consumersAreCurrent reports whether every consumer of a stream has a leader and all its replicas are up
+// to date. A consumer has as many replicas as the stream, unless it is configured with fewer.
 func consumersAreCurrent(ctx context.Context, nc *nats.Conn, stream string, replicas int) (bool, error) {
 	return allConsumers(ctx, nc, stream, func(c consumerInfo) bool {
 		want := replicas
@@ -121,7 +123,7 @@ func consumersAreCurrent(ctx context.Context, nc *nats.Conn, stream string, repl
 	})
 }
 
-// A consumerInfo has the parts of the server's consumer info that are used here.
+// consumerInfo has the fields of the server's consumer info that this package uses.
 type consumerInfo struct {
 	Name   string `json:"name"`
 	Config struct {
@@ -134,7 +136,7 @@ type consumerInfo struct {
 	Cluster replicaSet `json:"cluster"`
 }
 
-// allConsumers reports whether all consumers of a stream answer, and ok accepts each of them.
+// allConsumers reports whether the server lists every consumer of a stream, and ok returns true for each.
 func allConsumers(ctx context.Context, nc *nats.Conn, stream string, ok func(consumerInfo) bool) (bool, error) {
 	var list struct {
 		Total     int            `json:"total"`
@@ -146,7 +148,7 @@ func allConsumers(ctx context.Context, nc *nats.Conn, stream string, ok func(con
 			return false, err
 		}
 		if len(list.Consumers) == 0 {
-			return list.Total == offset, nil // the other consumers do not answer
+			return list.Total == offset, nil // the server omits consumers that do not reply
 		}
 		for _, c := range list.Consumers {
 			if !ok(c) {
@@ -157,11 +159,12 @@ func allConsumers(ctx context.Context, nc *nats.Conn, stream string, ok func(con
 	return true, nil
 }
 
-// ackFloors returns up to where each durable consumer of a stream has acknowledged everything.
+// ackFloors returns, for each durable consumer of a stream, the stream sequence up to which it has
+// acknowledged every message.
 func ackFloors(ctx context.Context, nc *nats.Conn, stream string) (map[string]uint64, error) {
 	all := map[string]uint64{}
 	complete, err := allConsumers(ctx, nc, stream, func(c consumerInfo) bool {
-		if c.Config.Durable != "" { // other consumers may end at any time
+		if c.Config.Durable != "" { // ephemeral consumers can disappear at any time
 			all[c.Name] = c.AckFloor.Stream
 		}
 		return true

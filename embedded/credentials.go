@@ -24,12 +24,12 @@ const (
 	credentialsName = "credentials.json"
 	clientUser      = "fabric"
 	systemUser      = "system"
-	// maxCredentials bounds the size of the file, because a person may have written it.
+	// maxCredentials limits the size of the file, because the path may name the wrong file.
 	maxCredentials = 64 << 10
 )
 
-// credentials are what a server demands from clients and other servers. Printing them shows no
-// secrets.
+// credentials are the passwords that a server requires from clients and other servers. Printing them shows
+// no secrets.
 type credentials struct {
 	User     string `json:"user"`
 	Password string `json:"password"`
@@ -48,7 +48,7 @@ func (c *credentials) userInfo() *url.Userinfo {
 	return url.UserPassword(c.User, c.Password)
 }
 
-// openCredentials reads the file at path. If there is none, it makes the file first.
+// openCredentials reads the file at path, and creates it first if it does not exist.
 func openCredentials(path string) (*credentials, error) {
 	c, err := readCredentials(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -89,8 +89,7 @@ func readCredentials(path string) (*credentials, error) {
 	return c, nil
 }
 
-// createCredentials writes a file with random passwords. The file appears complete or not at all,
-// even after a power cut.
+// createCredentials writes a file with random passwords. The write is atomic, even across a power failure.
 func createCredentials(path string) error {
 	text, err := json.MarshalIndent(credentials{clientUser, rand.Text(), rand.Text(), rand.Text()}, "", "  ")
 	if err != nil {
@@ -105,7 +104,7 @@ func createCredentials(path string) error {
 	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	if err := os.Link(f.Name(), path); err != nil { // if two servers begin at once, only one makes the file
+	if err := os.Link(f.Name(), path); err != nil { // Link fails if the file exists, so only one of two starting servers creates it
 		return err
 	}
 	dir, err := os.Open(filepath.Dir(path))
@@ -118,8 +117,8 @@ func createCredentials(path string) error {
 	return dir.Close()
 }
 
-// requireCredentials makes the server ask for credentials, unless Options have set up other authentication. It
-// returns nil if the server does not use our credentials.
+// requireCredentials turns on authentication, unless Options has set up its own. It returns nil if the
+// server does not use this package's credentials.
 func (cfg Config) requireCredentials(o *server.Options, dir string) (*credentials, error) {
 	if hasAuthentication(o) || cfg.Insecure && cfg.Credentials == "" {
 		return nil, nil
@@ -148,10 +147,10 @@ func (cfg Config) requireCredentials(o *server.Options, dir string) (*credential
 	return c, nil
 }
 
-// An authenticator lets in clients that are inside the process or show the credentials.
+// An authenticator accepts in-process clients, and other clients that present the credentials.
 type authenticator struct {
 	want   *credentials
-	system atomic.Pointer[server.Server] // the server that runs
+	system atomic.Pointer[server.Server] // the running server, for its system account
 }
 
 var _ server.Authentication = (*authenticator)(nil)

@@ -4,7 +4,8 @@ package embedded
 
 import "errors"
 
-// errFull matches no failed write: a server that does not know the free space cannot wait for it.
+// errDiskFull matches no failed write, because a server that cannot measure free space cannot tell when to
+// recover.
 var errFull = errors.ErrUnsupported
 
 // diskFree always fails, because the free space is not known on this system.

@@ -8,25 +8,26 @@ import (
 
 // Errors of this package, for errors.Is.
 var (
-	// ErrConfig: the Config is not valid, or its Options made it so.
+	// ErrConfig means that the Config is invalid, or that its Options function made it invalid.
 	ErrConfig = errdefs.ErrServerConfig
-	// ErrUnprotected: a listener beyond loopback lacks authentication or TLS.
+	// ErrUnprotected means that a listener beyond loopback lacks authentication or TLS.
 	ErrUnprotected = errdefs.ErrUnprotected
-	// ErrStore: the store directory cannot be used. For example, it is no directory, or is not
-	// writable.
+	// ErrStore means that the store directory cannot be used, for example because it is not a directory or
+	// is not writable.
 	ErrStore = errdefs.ErrStore
-	// ErrStoreInUse: another server uses the store directory.
+	// ErrStoreInUse means that another server is using the store directory.
 	ErrStoreInUse = errdefs.ErrStoreInUse
-	// ErrStoreMode: the store was made by a server by itself, and this server is to be a member of a
-	// cluster, or the other way round. If the server started, streams would be deleted: those in the
-	// store, or those made there later. Move the streams with a backup.
+	// ErrStoreMode means that a cluster member was given the store of a standalone server, or the other way
+	// round. Starting would delete streams: either those in the store, or those created there later.
+	// [Migrate] copies a standalone server's streams to a cluster.
 	ErrStoreMode = errdefs.ErrStoreMode
-	// ErrAddrInUse: something else listens on the address.
+	// ErrAddrInUse means that another program listens on the address.
 	ErrAddrInUse = errdefs.ErrAddrInUse
-	// ErrStart: the server did not start, or not in time.
+	// ErrStart means that the server failed to start, or that the context ended first.
 	ErrStart = errors.New("embedded: server did not start")
-	// ErrNotFormed: the cluster, or the connection to the hub, was not there in time.
+	// ErrNotFormed means that the context ended before the cluster had formed, or before a leaf node had
+	// reached its hub.
 	ErrNotFormed = errors.New("embedded: cluster not formed")
-	// ErrClosed: the server is shut down.
+	// ErrClosed means that the server has been shut down.
 	ErrClosed = errors.New("embedded: server is shut down")
 )

@@ -17,47 +17,49 @@ import (
 )
 
 const (
-	// diskCheckInterval is how often a server looks at its disk.
+	// diskCheckInterval is how often a server checks its free disk space.
 	diskCheckInterval = 2 * time.Second
-	// growCheckInterval is how often it checks whether streams may hold more. The check looks at every file.
+	// growCheckInterval is how often it checks whether the storage limit can be raised. That check stats
+	// every file, so it runs less often.
 	growCheckInterval = time.Minute
-	// holdCheckInterval is how often a server with a nearly full disk marks streams again: there may be new ones, or
-	// another server may have released one.
+	// holdCheckInterval is how often a server with a nearly full disk checks that all streams are on hold.
+	// A stream may be new, or another server may have released it.
 	holdCheckInterval = 10 * time.Second
-	// minRestartInterval is how often a server restarts itself at most. A disk can refuse writes although it seems to have room,
-	// and then a restart does not help.
+	// minRestartInterval limits how often a server restarts itself. A disk can refuse writes although it
+	// reports free space, and then restarting does not help.
 	minRestartInterval = 5 * time.Minute
-	// heldKey marks a stream that takes no more messages because the disk is nearly full. Its value is
-	// the name of the server that marked the stream, and the size limit that the stream had before.
+	// heldKey is the metadata key of a stream that is on hold: its size limit was lowered to its current
+	// size because the disk is nearly full. The value is the name of the server that did so, and the
+	// previous limit.
 	heldKey = "natsfabric_held"
 )
 
-// A diskMonitor adapts the limits of a server's streams to the free space on its disk. If other data
-// has nearly filled the disk, streams with a size limit take no more messages until there is room
-// again. Senders of durable messages are then refused, but streams without a size limit go on, and
-// members stay in the fabric. If the disk has more room than at the start, streams may hold more.
+// A diskMonitor adapts the limits of a server's streams to the free space on its disk. If other data has
+// nearly filled the disk, it puts the streams that have a size limit on hold until space is freed. Durable
+// messages are then refused, but streams without a size limit keep working, so members keep their leases.
+// If the disk has more space than at startup, the monitor raises the server's storage limit.
 type diskMonitor struct {
 	srv      *server.Server
-	opts     *server.Options // with which srv was started
+	opts     *server.Options // the options that srv currently has
 	log      *serverLogger
 	free     func() (int64, error)
-	capacity func() int64 // how many bytes streams may hold
+	capacity func() int64 // the number of bytes that streams may use
 	connect  func() (*nats.Conn, error)
 	peerIsUp func(name string) bool // whether another member of the cluster is up
 
-	reserve       int64 // with less free space, the disk is nearly full
+	reserve       int64 // the disk counts as nearly full below this many free bytes
 	low           bool
-	holdsKnown    bool      // whether it is known if streams are marked
-	lastHoldCheck time.Time // when that was known last
+	holdsKnown    bool      // whether the holds have been set or cleared at least once
+	lastHoldCheck time.Time // when that was last done
 	lastGrowCheck time.Time
 
 	stop context.CancelFunc
 	wg   sync.WaitGroup
 }
 
-// startDiskMonitor starts to watch the disk of s, until end is called. It returns nil if there is nothing to
-// do: the server keeps no streams, Options have set how much they may hold, or the server does not
-// let this process in.
+// startDiskMonitor monitors the disk of s until the result is closed. It returns nil if there is nothing to
+// do: the server stores no streams, Options has set a storage limit, or this process has no credentials for
+// the server.
 func (s *Server) startDiskMonitor(ctx context.Context, r *instance) *diskMonitor {
 	if !s.opts.JetStream || s.opts.JetStreamMaxStore != maxStore || s.creds == nil && requiresAuth(s.opts) {
 		return nil
@@ -78,7 +80,7 @@ func (s *Server) startDiskMonitor(ctx context.Context, r *instance) *diskMonitor
 			case <-tick.C:
 				if f.checkDisk(ctx); time.Since(s.lastSelfRestart) >= minRestartInterval && f.needsRestart() {
 					s.lastSelfRestart = time.Now()
-					go s.restartAfterFullDisk(context.WithoutCancel(ctx)) // a restart waits for this goroutine, and Shutdown for the restart
+					go s.restartAfterFullDisk(context.WithoutCancel(ctx)) // a restart waits for this goroutine, so it needs its own; Shutdown waits for the restart
 					return
 				}
 			case <-ctx.Done():
@@ -89,7 +91,7 @@ func (s *Server) startDiskMonitor(ctx context.Context, r *instance) *diskMonitor
 	return f
 }
 
-// needsRestart reports whether a full disk has stopped streams that could go on, because there is room again.
+// needsRestart reports whether a full disk has stopped streams, and has enough free space again.
 func (m *diskMonitor) needsRestart() bool {
 	if !m.log.full.Load() {
 		return false
@@ -104,8 +106,9 @@ func (m *diskMonitor) needsRestart() bool {
 	return true
 }
 
-// restartAfterFullDisk restarts the server, because nats-server has no other way to make a stream go on after a failed write. If the
-// server does not start, perhaps because the disk is full again, resume tries again until Shutdown is called.
+// restartAfterFullDisk restarts the server, because that is the only way to make nats-server resume a
+// stream after a failed write. If the server does not start, perhaps because the disk is full again, it
+// retries until Shutdown is called.
 func (s *Server) restartAfterFullDisk(ctx context.Context) {
 	log := s.current().log.log
 	log.Warn("restarting the server: a full disk has stopped streams, and has room again")
@@ -123,7 +126,7 @@ func (s *Server) restartAfterFullDisk(ctx context.Context) {
 	}
 }
 
-// close stops the follower and waits for its goroutine. It does nothing if f is nil.
+// close stops the monitor and waits for its goroutine. It does nothing if m is nil.
 func (m *diskMonitor) close() {
 	if m != nil {
 		m.stop()
@@ -131,7 +134,7 @@ func (m *diskMonitor) close() {
 	}
 }
 
-// checkDisk compares the free space on the disk with the limits of the streams, and adapts the limits.
+// checkDisk measures the free disk space and adapts the limits to it.
 func (m *diskMonitor) checkDisk(ctx context.Context) {
 	free, err := m.free()
 	if err != nil {
@@ -154,8 +157,9 @@ func (m *diskMonitor) checkDisk(ctx context.Context) {
 	}
 }
 
-// holdCheckDue reports whether it is time to look at the marks again. Without a cluster, nobody else marks
-// streams, so only those matter that were made while the disk was nearly full.
+// holdCheckDue reports whether the holds should be checked again. While the disk is nearly full, new
+// streams need a hold. Otherwise only a cluster member checks, for holds that another member has left
+// behind.
 func (m *diskMonitor) holdCheckDue() bool {
 	if m.low {
 		return time.Since(m.lastHoldCheck) >= holdCheckInterval
@@ -167,15 +171,14 @@ func (m *diskMonitor) holdCheckDue() bool {
 func isUp(srv *server.Server, name string) bool {
 	info, err := srv.Jsz(nil)
 	if err != nil || info.Meta == nil {
-		return true // nobody knows
+		return true // unknown, so assume that it is up
 	}
 	return slices.ContainsFunc(info.Meta.Replicas, func(p *server.PeerInfo) bool { return p.Name == name && !p.Offline })
 }
 
-// raiseStoreLimit lets streams hold more if the disk has more room than the server knows of. A running
-// nats-server cannot be told that there is less room. To learn of more room, it must reload all its
-// options. Servers with TLS, members of a cluster and servers with leaf nodes do not reload: they
-// learn of more room when they are restarted.
+// raiseStoreLimit raises the server's storage limit if the disk has at least a quarter more capacity than
+// that limit. A running nats-server cannot lower the limit, and must reload all its options to raise it.
+// Servers with TLS, routes or leaf nodes are not reloaded; they get the higher limit when they restart.
 func (m *diskMonitor) raiseStoreLimit() {
 	if m.opts.TLSConfig != nil || m.opts.Cluster.Port != 0 || m.opts.LeafNode.Port != 0 {
 		return
@@ -193,8 +196,8 @@ func (m *diskMonitor) raiseStoreLimit() {
 	m.opts = next
 }
 
-// setHolds stops streams with a size limit from taking messages if low is true. Otherwise it restores
-// their limits.
+// setHolds puts the streams that have a size limit on hold if low is true, and otherwise restores their
+// limits.
 func (m *diskMonitor) setHolds(ctx context.Context, low bool) error {
 	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
@@ -225,9 +228,8 @@ func (m *diskMonitor) setHolds(ctx context.Context, low bool) error {
 	return nil
 }
 
-// configWithHold returns the settings that a stream should have, and whether they differ from its present
-// ones. It does not change streams that replace their messages, as buckets do, or that drop old
-// messages.
+// configWithHold returns the configuration that a stream should have, and whether that is a change. It
+// leaves alone streams that replace their messages, as buckets do, and streams that discard old messages.
 func (m *diskMonitor) configWithHold(info *jetstream.StreamInfo, low bool) (cfg jetstream.StreamConfig, change bool) {
 	cfg = info.Config
 	by, bytes, marked := parseHold(cfg.Metadata[heldKey])
@@ -242,7 +244,7 @@ func (m *diskMonitor) configWithHold(info *jetstream.StreamInfo, low bool) (cfg 
 		cfg.Metadata, cfg.MaxBytes = metadata, max(int64(info.State.Bytes), 1)
 		return cfg, true
 	}
-	if !marked || by != m.srv.Name() && m.opts.Cluster.Port != 0 && m.peerIsUp(by) { // another member's mark
+	if !marked || by != m.srv.Name() && m.opts.Cluster.Port != 0 && m.peerIsUp(by) { // another running member has set the hold
 		return cfg, false
 	}
 	delete(cfg.Metadata, heldKey)
@@ -250,15 +252,15 @@ func (m *diskMonitor) configWithHold(info *jetstream.StreamInfo, low bool) (cfg 
 	return cfg, true
 }
 
-// parseHold reads the value of heldKey.
+// parseHold parses the value of heldKey.
 func parseHold(value string) (by string, bytes int64, ok bool) {
 	by, size, _ := strings.Cut(value, " ")
 	bytes, err := strconv.ParseInt(size, 10, 64)
 	return by, bytes, err == nil
 }
 
-// removeHold restores the limit of a stream in its settings, if the stream is marked. The stream goes to
-// another disk.
+// removeHold restores the size limit in the configuration of a stream that is on hold, before the stream is
+// copied to another disk.
 func removeHold(cfg map[string]any) {
 	metadata, _ := cfg["metadata"].(map[string]any)
 	value, _ := metadata[heldKey].(string)

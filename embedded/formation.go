@@ -15,15 +15,15 @@ import (
 
 const (
 	formationPollInterval = 50 * time.Millisecond
-	// formationLogInterval is how often a waiting server logs which servers it waits for.
+	// formationLogInterval is how often a waiting server logs which servers are missing.
 	formationLogInterval = 5 * time.Second
 	dialTimeout          = 500 * time.Millisecond
 )
 
-// AwaitCluster returns when the other servers that this one needs are there. A member of a cluster
-// needs a leader of JetStream, a leaf node needs its hub, and a server by itself needs nothing. The
-// first formation needs all members. While AwaitCluster waits, it logs a warning with the members
-// that do not answer. If ctx ends first, the error names them, too, and wraps [ErrNotFormed].
+// AwaitCluster waits until the servers that this one depends on are available. A cluster member needs a
+// JetStream leader, a leaf node needs its hub, and a standalone server needs nothing. A new cluster needs
+// all its members. While AwaitCluster waits, it logs a warning that names the unreachable members. If ctx
+// ends first, the error names them too, and wraps [ErrNotFormed].
 func (s *Server) AwaitCluster(ctx context.Context) error {
 	tick := time.NewTicker(formationPollInterval)
 	defer tick.Stop()
@@ -65,7 +65,7 @@ func (s *Server) formed(srv *server.Server) bool {
 	return err == nil && info.Meta != nil && info.Meta.Leader != ""
 }
 
-// describeMissing describes what the server waits for. If some addresses do not answer, it names them.
+// describeMissing describes what the server is waiting for, and names the addresses that are unreachable.
 func (s *Server) describeMissing(ctx context.Context, srv *server.Server) string {
 	addrs, what := s.cfg.Routes, "members"
 	if len(s.cfg.Hub) > 0 {
@@ -94,7 +94,7 @@ func (s *Server) describeMissing(ctx context.Context, srv *server.Server) string
 	return "an election among the members, who are all here"
 }
 
-// unreachableAddrs returns the addresses at which nobody listens.
+// unreachableAddrs returns the addresses that do not accept a TCP connection.
 func unreachableAddrs(ctx context.Context, addrs []string) []string {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()

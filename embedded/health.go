@@ -5,9 +5,8 @@ import (
 	"fmt"
 )
 
-// Health returns nil while the server, its JetStream and all its copies of streams work. Otherwise
-// the error says why they do not. Restart the next server of a cluster only when this one is
-// healthy.
+// Health returns nil if the server, its JetStream and all its stream replicas are working, and otherwise
+// the reason. In a rolling restart, restart the next server only when this one is healthy.
 func (s *Server) Health() error {
 	r := s.current()
 	if !r.srv.Running() {

@@ -9,9 +9,9 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// serverLogger passes the server's log on to slog. The server's notices become Info, and its traces
-// Debug. Until the server is up, its first fatal error goes to the channel fatal instead, because
-// nats-server has no other way to report that it could not start.
+// A serverLogger forwards the server's log to slog: notices at level Info, and traces at level Debug. Until
+// the server is up, its first fatal error goes to the channel fatal instead, because nats-server has no
+// other way to report that it could not start.
 type serverLogger struct {
 	log   *slog.Logger
 	up    atomic.Bool
@@ -25,7 +25,7 @@ func (l *serverLogger) Noticef(format string, v ...any) { l.log.Info(fmt.Sprintf
 func (l *serverLogger) Debugf(format string, v ...any)  { l.log.Debug(fmt.Sprintf(format, v...)) }
 func (l *serverLogger) Tracef(format string, v ...any)  { l.log.Debug(fmt.Sprintf(format, v...)) }
 
-// Warnf says of the server's scan of its store that it is routine: it follows each end by a kill.
+// Warnf adds to the server's warnings about recovering its store that they are expected after a crash.
 func (l *serverLogger) Warnf(format string, v ...any) {
 	text := fmt.Sprintf(format, v...)
 	if strings.Contains(text, "state is outdated; attempting to recover") || strings.Contains(text, "Stream state outdated") ||
@@ -35,8 +35,8 @@ func (l *serverLogger) Warnf(format string, v ...any) {
 	l.log.Warn(text)
 }
 
-// Errorf is the only way in which nats-server reports that the disk is full. Some of its errors have only the text of
-// errFull.
+// Errorf also detects a full disk, because nats-server reports that only in its log. It compares texts,
+// because some of the server's errors do not wrap errDiskFull.
 func (l *serverLogger) Errorf(format string, v ...any) {
 	for _, arg := range v {
 		if err, ok := arg.(error); ok && strings.Contains(err.Error(), errDiskFull.Error()) {

@@ -16,33 +16,32 @@ import (
 )
 
 const (
-	// chunkTimeout bounds the wait for one piece of a stream.
+	// chunkTimeout limits the wait for one chunk of a snapshot.
 	chunkTimeout = 30 * time.Second
-	// replyTimeout bounds the wait for an answer that may never come.
+	// replyTimeout limits the wait for a reply that may never come.
 	replyTimeout  = time.Second
 	retryInterval = 100 * time.Millisecond
-	// placementTimeout is how long servers may wrongly believe that other servers are offline.
+	// placementTimeout is how long to retry while servers wrongly consider their peers offline.
 	placementTimeout = 10 * time.Second
-	// maxCopyAttempts is how often a stream is copied, if its consumers lose their positions each time.
+	// maxCopyAttempts is how often a stream is copied if its consumers lose their positions each time.
 	maxCopyAttempts = 3
 	codeNoPeers     = jetstream.ErrorCode(server.JSClusterNoPeersErrF)
 )
 
-// Migrate copies every stream in the store of a server by itself to other servers. to is a
-// connection to those servers. Each stream gets replicas copies there. Messages keep their
-// sequences, and consumers keep their positions. Migrate returns the names of the streams that it
-// has copied.
+// Migrate copies every stream in the store of a standalone server to the servers that to is connected to,
+// with the given number of replicas. Messages keep their sequence numbers, and consumers keep their
+// positions. Migrate returns the names of the streams that it copied.
 //
-// Migrate reads the store with a server that nobody else can reach. The store stays as it is, and
-// is the backup. No other server may use it, and no member of a fabric may run.
+// Migrate reads the store through a private in-process server. The store is not modified, and serves as the
+// backup. No other server may use it meanwhile, and no member of a fabric may be running.
 //
-// The error wraps [ErrStore] if store is not a directory with streams. The server may not find some
-// of the streams, because they belong to other accounts or cannot be recovered. Then the error
-// names them, and nothing is copied. If a durable consumer has lost its position in the copy, the
-// stream is copied again. The third time, that is an error, and the copy stays.
+// The error wraps [ErrStore] if store is not a directory with streams. If some streams cannot be read,
+// because they belong to other accounts or are damaged, the error names them and nothing is copied. If a
+// durable consumer has lost its position in the copy, the stream is copied again. After the third attempt
+// Migrate returns an error, and leaves the copy in place.
 //
-// If a stream exists already at the destination, Migrate returns an error and does not change that
-// stream. To try again after an error, first delete the streams that were copied.
+// If a stream already exists at the destination, Migrate returns an error and does not change that stream.
+// To retry after an error, first delete the streams that were copied.
 func Migrate(ctx context.Context, store string, to *nats.Conn, replicas int) (names []string, err error) {
 	kept, err := storedStreams(store)
 	if err != nil {
@@ -93,8 +92,8 @@ func storedStreams(store string) ([]storedStream, error) {
 	return kept, err
 }
 
-// recoveredStreams returns the names of the streams that the server on a store has found. It returns an
-// error if one of the streams in kept is missing.
+// recoveredStreams returns the names of the streams that the server has recovered from the store. It
+// returns an error if one of the streams in kept is missing.
 func recoveredStreams(ctx context.Context, js jetstream.JetStream, store string, kept []storedStream) ([]string, error) {
 	names := js.StreamNames(ctx)
 	var all []string
@@ -124,9 +123,9 @@ func recoveredStreams(ctx context.Context, js jetstream.JetStream, store string,
 	return all, nil
 }
 
-// awaitJetStream returns when the servers answer on this connection. If servers have just connected
-// to each other, one may answer before it knows the way back to the client, and the answer is lost.
-// The answer to a restore must not be lost, because a restore cannot be requested twice.
+// awaitJetStream waits until JetStream replies on this connection. Just after servers have connected to
+// each other, one may reply before it has a route back to the client, and the reply is lost. That must not
+// happen to a restore request, which cannot be repeated.
 func awaitJetStream(ctx context.Context, nc *nats.Conn) error {
 	for {
 		try, cancel := context.WithTimeout(ctx, replyTimeout)
@@ -141,9 +140,8 @@ func awaitJetStream(ctx context.Context, nc *nats.Conn) error {
 	}
 }
 
-// moveStream copies a stream and checks that its consumers have kept their positions. The servers
-// may lose the positions when they make copies. In that case moveStream deletes the copy and starts
-// again.
+// moveStream copies a stream and checks that its consumers have kept their positions. The servers can lose
+// the positions while they add replicas. In that case moveStream deletes the copy and retries.
 func moveStream(ctx context.Context, name string, from, to *nats.Conn, replicas int) error {
 	before, err := ackFloors(ctx, from, name)
 	if err != nil {
@@ -179,7 +177,7 @@ func moveStream(ctx context.Context, name string, from, to *nats.Conn, replicas 
 	}
 }
 
-// copyStream passes the pieces of a snapshot to the restoring server, one at a time.
+// copyStream forwards the chunks of a snapshot to the restoring server, one at a time.
 func copyStream(ctx context.Context, name string, from, to *nats.Conn) error {
 	pieces, err := from.SubscribeSync(from.NewInbox())
 	if err != nil {
@@ -193,7 +191,7 @@ func copyStream(ctx context.Context, name string, from, to *nats.Conn) error {
 	if err := requestAPI(ctx, from, fmt.Sprintf(server.JSApiStreamSnapshotT, name), map[string]any{"deliver_subject": pieces.Subject}, &snapshot); err != nil {
 		return fmt.Errorf("snapshot: %w", err)
 	}
-	// A server may block for good if it restores several copies at once. settleCopies adds them later.
+	// A server can hang if it restores several replicas at once, so replicateRestored adds them later.
 	snapshot.Config["num_replicas"] = 1
 	removeHold(snapshot.Config)
 	var restore struct {
@@ -228,8 +226,8 @@ func copyStream(ctx context.Context, name string, from, to *nats.Conn) error {
 	return nil
 }
 
-// retryPlacement calls f again while the servers refuse to place a stream because they believe that other
-// servers are offline. They believe that for a moment after they have connected to each other.
+// retryPlacement retries f while the servers refuse to place a stream because they consider their peers
+// offline. That happens for a moment after they have connected to each other.
 func retryPlacement(ctx context.Context, f func() error) error {
 	limit := time.NewTimer(placementTimeout)
 	defer limit.Stop()
@@ -251,9 +249,9 @@ func retryPlacement(ctx context.Context, f func() error) error {
 	}
 }
 
-// sendChunk sends a piece to the server that restores. That server's answer names the subject for the
-// pieces. In a cluster, the answer may arrive before the news that somebody listens on the subject.
-// Then nobody has received the piece, and deliver sends it again.
+// sendChunk sends a chunk to the restoring server. In a cluster, that server's reply with the subject for
+// the chunks can arrive before its subscription has propagated. The chunk then has no responder, and
+// sendChunk retries.
 func sendChunk(ctx context.Context, to *nats.Conn, subject string, piece []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, chunkTimeout)
 	defer cancel()
@@ -278,7 +276,7 @@ func nextChunk(ctx context.Context, sub *nats.Subscription) (*nats.Msg, error) {
 	return sub.NextMsgWithContext(ctx)
 }
 
-// requestAPI sends a request to JetStream's API, or raw bytes, and decodes the answer.
+// requestAPI sends a JetStream API request, or raw bytes, and decodes the reply.
 func requestAPI(ctx context.Context, nc *nats.Conn, subject string, request, answer any) error {
 	ctx, cancel := context.WithTimeout(ctx, chunkTimeout)
 	defer cancel()

@@ -11,9 +11,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// SystemUser returns the option to connect as the user "system". path is the Credentials file of
-// the servers. Inside the process of a server no password is needed:
-// srv.Connect(nats.UserInfo("system", "")).
+// SystemUser returns the option to connect as the user "system". path is the servers' Credentials file. An
+// in-process connection needs no password: srv.Connect(nats.UserInfo("system", "")).
 func SystemUser(path string) (nats.Option, error) {
 	c, err := readCredentials(path)
 	if err != nil {
@@ -22,17 +21,16 @@ func SystemUser(path string) (nats.Option, error) {
 	return nats.UserInfo(systemUser, c.System), nil
 }
 
-// removeTimeout bounds the wait for one answer to RemovePeer, because nobody answers while the
-// servers elect a leader.
+// removeTimeout limits one attempt of RemovePeer, because there is no reply while the servers elect a
+// leader.
 const removeTimeout = 2 * time.Second
 
-// RemovePeer removes the member called name from the cluster for good. nc must be a connection of
-// the system user. The streams that the member kept get a copy on another member, if there is one
-// to spare. The member must be down and stay down: a server with a removed name must never come
-// back, and a new server needs a new name.
+// RemovePeer permanently removes the named member from the cluster. nc must be a connection of the system
+// user. The member's replicas move to another member, if one is available. The member must be down and stay
+// down: a removed name must never be used again, so a replacement needs a new name.
 //
-// RemovePeer needs a majority of the members, and a leader that they have elected. It waits for
-// both until ctx ends. If no member has the name, it returns an error.
+// RemovePeer needs a majority of the members and an elected leader, and waits for both until ctx ends. It
+// returns an error if no member has the name.
 //
 //	system, err := embedded.SystemUser("credentials.json")
 //	...
@@ -50,7 +48,7 @@ func RemovePeer(ctx context.Context, nc *nats.Conn, name string) error {
 		api, _ := errors.AsType[*jetstream.APIError](err)
 		switch {
 		case api == nil && ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded):
-			asked = true // the servers have no leader yet, or the answer was lost
+			asked = true // the servers have no leader yet, or the reply was lost
 		case api != nil && api.ErrorCode == jetstream.ErrorCode(server.JSClusterServerMemberChangeInflightErr):
 		case api != nil && api.ErrorCode == jetstream.ErrorCode(server.JSClusterServerNotMemberErr) && asked:
 			return nil

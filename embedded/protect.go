@@ -9,7 +9,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// hasAuthentication reports whether the options already say which clients the server lets in.
+// hasAuthentication reports whether the options already say which clients the server accepts.
 func hasAuthentication(o *server.Options) bool { return requiresAuth(o) || o.NoAuthUser != "" }
 
 // requiresAuth reports whether the server refuses a client without credentials or a certificate.
@@ -25,8 +25,8 @@ type listener struct {
 	name         string
 	enabled      bool
 	host         string
-	requiresAuth bool        // whether it demands credentials or a certificate
-	tls          *tls.Config // nil: the traffic can be read on its way
+	requiresAuth bool        // requires credentials or a certificate
+	tls          *tls.Config // nil if the traffic is not encrypted
 	loopbackOnly bool        // must stay on loopback, even with credentials
 }
 
@@ -79,7 +79,7 @@ func checkProtected(ctx context.Context, o *server.Options) error {
 	return nil
 }
 
-// requiresClientCert reports whether every client must show a certificate.
+// requiresClientCert reports whether every client must present a certificate.
 func requiresClientCert(c *tls.Config) bool {
 	return c != nil && c.ClientAuth == tls.RequireAndVerifyClientCert
 }

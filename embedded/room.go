@@ -6,15 +6,14 @@ import (
 	"path/filepath"
 )
 
-// minDiskSpace is the room that a fabric needs to run without a limit of time. The files of its
-// streams are larger than the messages in them: nats-server writes up to 8 MiB into a file before
-// it removes deleted messages from it.
+// minDiskSpace is the disk space that a fabric needs to run indefinitely. Stream files are larger than the
+// messages in them, because nats-server writes up to 8 MiB to a file before it compacts it.
 const minDiskSpace = 64 << 20
 
-// capacity returns how many bytes streams may hold, so that they do not fill the disk. If the disk
-// is full, a stream takes no writes until the server starts again. The capacity is half of the
-// room, because files hold deleted messages for a while. The room includes the files that streams
-// have already.
+// capacity returns the number of bytes that streams may use without filling the disk. After a write has
+// failed on a full disk, a stream accepts no more writes until the server restarts. The capacity is half of
+// the available space, because files keep deleted messages for a while. The available space includes the
+// existing stream files.
 func capacity(dir string, log *slog.Logger) int64 {
 	free, err := diskFree(dir)
 	if err != nil {
@@ -28,7 +27,7 @@ func capacity(dir string, log *slog.Logger) int64 {
 	return max(room/2, 1)
 }
 
-// totalFileSize returns the size of all files below dir, as far as they can be read.
+// totalFileSize returns the size of all readable files below dir.
 func totalFileSize(dir string) (sum int64) {
 	_ = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() {

@@ -17,19 +17,18 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// readyPollInterval is how often a starting server is asked whether it is ready.
+// readyPollInterval is how often a starting server is checked for readiness.
 const readyPollInterval = 20 * time.Millisecond
 
-// addrInUseTimeout is how long the address of a server that has ended may stay in use. If this process
-// starts another one at that time, the new process also has the server's listeners, from fork to
-// exec.
+// addrInUseTimeout is how long a restart retries while the old address is still in use. If this process
+// starts a child at that moment, the child holds copies of the server's listeners between fork and exec.
 const addrInUseTimeout = 5 * time.Second
 
 // Server is a NATS server in this process, from [Start] to [Server.Shutdown]. It is
 // safe for concurrent use.
 type Server struct {
 	cfg   Config
-	opts  *server.Options // of every run
+	opts  *server.Options // the options for every instance
 	creds *credentials    // nil: the server does not use our credentials
 	store *store
 	url   string
@@ -40,31 +39,30 @@ type Server struct {
 	down chan struct{} // closed when the server is down and err is set
 	err  error
 
-	restartMu       sync.Mutex // one Restart at a time
-	lastSelfRestart time.Time  // when the server restarted itself last; only the follower of the present run uses it
+	restartMu       sync.Mutex // serializes restarts
+	lastSelfRestart time.Time  // used only by the current instance's diskMonitor
 
 	mu       sync.Mutex // guards the fields below
 	instance *instance
 	closing  bool // Shutdown was called
 }
 
-// An instance is the server between two restarts.
+// An instance is one nats-server, from a start or restart until the next restart or the shutdown.
 type instance struct {
 	srv     *server.Server
-	opts    *server.Options // with which srv was started
-	disk    *diskMonitor    // nil: the streams do not follow the disk
+	opts    *server.Options // the options that srv was started with
+	disk    *diskMonitor    // nil if the disk is not monitored
 	log     *serverLogger
-	member  bool          // of a cluster
+	member  bool          // whether it is a member of a cluster
 	started chan struct{} // closed when srv.Start has returned
 }
 
 var _ nats.InProcessConnProvider = (*Server)(nil)
 
-// Start starts a server and returns when it accepts connections. The caller must call
-// [Server.Shutdown] when it is done with the server. The context bounds Start alone. If it ends
-// while the server is still reading its store, the server is stopped in the background, and its
-// directory stays locked until then. A member of a cluster accepts connections before the cluster
-// has formed: see [Server.AwaitCluster].
+// Start starts a server and returns when it accepts connections. The caller must call [Server.Shutdown]
+// when it is done with the server. The context limits only Start. If it ends while the server is still
+// reading its store, the server is stopped in the background, and its directory stays locked until then. A
+// cluster member accepts connections before the cluster has formed: see [Server.AwaitCluster].
 //
 // The error wraps one of this package's errors.
 func Start(ctx context.Context, cfg Config) (*Server, error) {
@@ -86,7 +84,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	if st.temp { // nobody opens it after a power cut
+	if st.temp { // a temporary store need not survive a power failure
 		opts.SyncAlways = false
 	}
 	s, err := start(ctx, cfg, opts, st)
@@ -131,11 +129,11 @@ func start(ctx context.Context, cfg Config, opts *server.Options, st *store) (*S
 	return s, nil
 }
 
-// startInstance makes a server and starts it in the background.
+// startInstance creates a nats-server and starts it in the background.
 func (s *Server) startInstance(ctx context.Context) (*instance, error) {
 	log := s.cfg.logger()
 	opts := s.opts.Clone()
-	if opts.JetStream && opts.JetStreamMaxStore == maxStore { // Options have set no other limit
+	if opts.JetStream && opts.JetStreamMaxStore == maxStore { // Options has not set a limit
 		opts.JetStreamMaxStore = capacity(s.store.dir, log)
 	}
 	srv, err := server.NewServer(opts)
@@ -153,21 +151,21 @@ func (s *Server) startInstance(ctx context.Context) (*instance, error) {
 		started: make(chan struct{}),
 	}
 	srv.SetLoggerV2(r.log, s.opts.Debug || log.Enabled(ctx, slog.LevelDebug), s.opts.Trace, s.opts.TraceVerbose)
-	go func() { // end waits for this goroutine, through started
+	go func() { // shutdown waits for this goroutine, through started
 		defer close(r.started)
 		srv.Start()
 	}()
 	return r, nil
 }
 
-// current returns the server that runs now, or the last one that ran.
+// current returns the running instance, or the last one that ran.
 func (s *Server) current() *instance {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.instance
 }
 
-// pinPort makes a restarted server listen on the port that clients know.
+// pinPort makes a restarted server listen on the port that clients already know.
 func (s *Server) pinPort() {
 	if a, ok := s.instance.srv.Addr().(*net.TCPAddr); ok {
 		s.opts.Port = a.Port
@@ -246,9 +244,9 @@ func (s *Server) Domain() string {
 	return s.cfg.domain()
 }
 
-// InProcessConn returns one end of a connection to the server that does not use the network. So the
-// Server is a provider for [nats.InProcessServer]. The error wraps [ErrClosed] while the server
-// restarts, and after Shutdown was called.
+// InProcessConn returns the client's end of an in-process connection, which makes the Server a provider for
+// [nats.InProcessServer]. The error wraps [ErrClosed] while the server restarts, and after Shutdown was
+// called.
 func (s *Server) InProcessConn() (net.Conn, error) {
 	c, err := s.current().srv.InProcessConn()
 	if err != nil {
@@ -257,8 +255,8 @@ func (s *Server) InProcessConn() (net.Conn, error) {
 	return &pipeConn{Conn: c}, nil
 }
 
-// Connect returns a client connection inside the process. The caller must close it. If Options set
-// up authentication, opts must contain the credentials.
+// Connect returns an in-process client connection. The caller must close it. If Options sets up
+// authentication, opts must contain the credentials.
 func (s *Server) Connect(opts ...nats.Option) (*nats.Conn, error) {
 	nc, err := nats.Connect(s.Addr(), append(slices.Clone(opts), nats.InProcessServer(s))...)
 	if err != nil {
@@ -267,9 +265,9 @@ func (s *Server) Connect(opts ...nats.Option) (*nats.Conn, error) {
 	return nc, nil
 }
 
-// Restart stops the server as Shutdown does, and starts it again on the same store and the same
-// address. Clients reconnect by themselves, also those inside the process. If the server does not
-// start again, the error says why, and the Server is shut down.
+// Restart stops the server as Shutdown does, and starts it again with the same store and address. All
+// clients reconnect automatically. If the server does not start again, Restart returns the reason and the
+// Server is shut down.
 func (s *Server) Restart(ctx context.Context) error {
 	err := s.restartInstance(ctx)
 	if err != nil && !errors.Is(err, ErrClosed) {
@@ -288,7 +286,7 @@ func (s *Server) restartInstance(ctx context.Context) error {
 		return ErrClosed
 	}
 	done := make(chan struct{})
-	go func() { // goes on if ctx ends; Shutdown then waits for the same server
+	go func() { // continues if ctx ends; Shutdown then waits for the same instance
 		defer close(done)
 		old.shutdown()
 	}()
@@ -319,8 +317,8 @@ func (s *Server) restartInstance(ctx context.Context) error {
 	}
 }
 
-// shutdown stops the server and returns when it is down. A member of a cluster first hands over what it
-// leads, so that writes go on, and asks its clients to connect to another server.
+// shutdown stops the server and waits until it is down. A cluster member first enters lame duck mode: it
+// transfers its leaderships, so that writes continue, and asks its clients to connect to another server.
 func (r *instance) shutdown() {
 	<-r.started
 	r.disk.close()
@@ -331,18 +329,16 @@ func (r *instance) shutdown() {
 	r.srv.WaitForShutdown()
 }
 
-// shutdownTimeout is the longest time that Shutdown takes if its context has ended before the call.
+// shutdownTimeout limits a call of Shutdown whose context had already ended.
 const shutdownTimeout = 5 * time.Second
 
-// Shutdown stops the server and returns when it is down. Then the connections and listeners are
-// closed, the data is on the disk, and the store directory is released, or removed if it is
-// temporary. A member of a cluster first hands over what it leads, which takes one to three
-// seconds. The cluster goes on meanwhile.
+// Shutdown stops the server and waits until it is down. Connections and listeners are then closed, the data
+// is on disk, and the store directory is unlocked, or removed if it is temporary. A cluster member first
+// transfers its leaderships, which takes one to three seconds; the cluster keeps working meanwhile.
 //
-// If the context ends during the call, Shutdown returns an error and the server goes on stopping:
-// another call waits again. If the context has ended before the call, Shutdown ignores that and
-// waits for 5 s at most. A context of signal.NotifyContext, for example, has ended after a signal.
-// Shutdown may be called any number of times.
+// If the context ends during the call, Shutdown returns an error and the server continues to stop; another
+// call waits again. If the context had already ended, as that of signal.NotifyContext has after a signal,
+// Shutdown ignores it and waits for up to 5 s. Shutdown may be called any number of times.
 func (s *Server) Shutdown(ctx context.Context) error {
 	if ctx.Err() != nil {
 		var cancel context.CancelFunc
@@ -355,7 +351,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 		s.mu.Unlock()
 		go func() { // every Shutdown waits for this goroutine, through down
 			defer close(s.down)
-			s.restartMu.Lock() // waits for a Restart under way; no other follows
+			s.restartMu.Lock() // waits for a running Restart; no other can start
 			defer s.restartMu.Unlock()
 			s.current().shutdown()
 			s.err = s.store.close()

@@ -33,7 +33,7 @@ type store struct {
 	lock *os.File
 }
 
-// openStore makes and locks dir, or a private temporary directory if dir is empty.
+// openStore creates and locks dir, or a private temporary directory if dir is empty.
 func openStore(dir string) (*store, error) {
 	st := &store{dir: dir, temp: dir == ""}
 	if st.temp {
@@ -69,10 +69,10 @@ func (st *store) remove() error {
 	return os.RemoveAll(st.dir)
 }
 
-// checkMode refuses a store of the other kind of server. A member of a cluster deletes streams that
-// the cluster does not know. These are the streams of a server by itself, and those that such a
-// server would make on a member's store. Such a server would also write to streams that the other
-// members have written to in the meantime.
+// checkMode refuses a store that the other kind of server has created. A cluster member deletes streams
+// that the cluster does not know, which includes every stream that a standalone server has created. A
+// standalone server on a member's store would also write to streams that the other members have changed in
+// the meantime.
 func (st *store) checkMode(clustered bool) error {
 	streams, member, err := inspectStore(st.dir)
 	if err != nil {
@@ -89,10 +89,10 @@ func (st *store) checkMode(clustered bool) error {
 	return nil
 }
 
-// A storedStream stream is one that has a directory in a store.
+// A storedStream is a stream that has a directory in a store.
 type storedStream struct{ account, stream string }
 
-// inspectStore returns the streams of a store, and whether a member of a cluster made it.
+// inspectStore returns the streams in a store, and whether a cluster member created the store.
 func inspectStore(dir string) (streams []storedStream, member bool, err error) {
 	root := filepath.Join(dir, jetstreamDir)
 	accounts, err := listSubdirs(root)
@@ -118,8 +118,8 @@ func inspectStore(dir string) (streams []storedStream, member bool, err error) {
 	return streams, member, nil
 }
 
-// listSubdirs returns the names in a directory, without regular files. It returns nil if there is no
-// directory.
+// listSubdirs returns the names in a directory, except those of regular files. It returns nil if the
+// directory does not exist.
 func listSubdirs(dir string) ([]string, error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {

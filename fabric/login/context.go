@@ -85,8 +85,8 @@ func readFields(path string) (map[string]json.RawMessage, error) {
 	return fields, nil
 }
 
-// readContextFile reads a context file. It refuses a field that it does not support, unless the field is empty or
-// has nothing to do with the connection.
+// readContextFile reads a context file. It refuses a field that it does not support, unless the field is
+// empty or does not affect the connection.
 func readContextFile(path string) (settings, error) {
 	from := fmt.Sprintf("NATS context %q", path)
 	fields, err := readFields(path)
@@ -128,7 +128,7 @@ func readContextFile(path string) (settings, error) {
 	return s, s.deriveAndCheck(from, nsc, prefix)
 }
 
-// deriveAndCheck sets the fields that follow from nsc and prefix. It refuses settings of which a part is missing.
+// deriveAndCheck sets the fields that follow from nsc and prefix, and refuses incomplete settings.
 func (s *settings) deriveAndCheck(from, nsc, prefix string) error {
 	domain, plain := kv.DomainOf(prefix)
 	if prefix != "" && s.Domain == "" {

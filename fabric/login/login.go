@@ -11,8 +11,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/address"
 )
 
-// A Source says where to look for the server and the credentials. The zero Source looks into the
-// environment.
+// A Source says where to look for the server and the credentials. The zero Source reads the environment.
 type Source struct {
 	// Context is a NATS context: its name, or the path of its file. Default NATS_CONTEXT.
 	Context string
@@ -89,7 +88,7 @@ func (s Source) Find(cfg fabric.Config) (fabric.Config, error) {
 			return cfg, err
 		}
 	}
-	if nameless && own == (settings{}) { // the server may start later, and write its login then
+	if nameless && own == (settings{}) { // the server may start, and save its login, after this call
 		options = append(options, func(o *nats.Options) error { return applySavedLogin(list, o) })
 	}
 	cfg.URL, cfg.Domain = list, cmp.Or(cfg.Domain, own.Domain)
@@ -130,7 +129,7 @@ func applySavedLogin(list string, o *nats.Options) error {
 	return err
 }
 
-// preferProgramUser drops the handler for the context's user if the program has set another user.
+// preferProgramUser removes the handler for the context's user if the program has set a user itself.
 func preferProgramUser(o *nats.Options) error {
 	if o.User != "" || o.Password != "" {
 		o.UserInfo = nil

@@ -4,5 +4,5 @@ package login
 
 import "io/fs"
 
-// mine always returns true: only this user can write to the directory.
+// ownedByUser always returns true, because only this user can write to the cache directory.
 func mine(fs.FileInfo) bool { return true }

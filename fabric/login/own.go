@@ -52,10 +52,11 @@ func loginFile(addr string) (string, error) {
 	return filepath.Join("natsfabric", strings.ReplaceAll(host, ":", "_")+"_"+port+".json"), nil
 }
 
-// Save writes a NATS context for the server at addr, and returns its path. This user's other processes on
-// this machine then find the server, because [Find], fabric-node and the nats command read the context.
-// urls are the server's URLs, with user and password. domain is its JetStream domain, and ca the file of
-// the authority that has signed its certificate; both may be "". Remove the file when the server stops.
+// Save writes a NATS context for the server at addr, and returns its path. The same user's other processes
+// on this machine then find the server's credentials, because [Find], fabric-node and the nats command read
+// the context. urls are the server's URLs, with user and password. domain is its JetStream domain, and ca
+// is the file of the certificate authority that signed its certificate; both may be "". Remove the file
+// when the server stops.
 func Save(addr, urls, domain, ca string) (path string, err error) {
 	l := savedContext{Description: "started by this user's " + filepath.Base(os.Args[0]), Domain: domain}
 	var plain []string
@@ -102,8 +103,8 @@ func Save(addr, urls, domain, ca string) (path string, err error) {
 	return path, nil
 }
 
-// savedLoginForAll returns the path of a login that Save has written, for the servers in list. Each of them must have one:
-// otherwise another user's process could listen at an address in the list, and learn the password.
+// savedLoginForAll returns the path of a saved login for the servers in list. Every server must have one,
+// because otherwise another user's process could listen at an address in the list and learn the password.
 func savedLoginForAll(list string) (path string) {
 	for one := range strings.SplitSeq(list, ",") {
 		own := savedLoginFor(one)
@@ -115,8 +116,8 @@ func savedLoginForAll(list string) (path string) {
 	return path
 }
 
-// savedLoginFor returns the path of the login that Save has written for a server. There is none if server is not a
-// loopback address without credentials. A file that other users could have written or read does not count.
+// savedLoginFor returns the path of the login that Save has written for a server, or "". Only a loopback
+// address without credentials can have one. A file that other users could have written or read is ignored.
 func savedLoginFor(server string) string {
 	if !strings.Contains(server, "://") {
 		server = "nats://" + server

@@ -51,9 +51,9 @@ func (r reference) file() (string, error) {
 	return path, nil
 }
 
-// value looks the value up, each time anew.
+// value resolves the reference. It reads the source again on every call.
 func (r reference) value() (string, error) {
-	if r.contextFile != "" { // the field may have another value by now
+	if r.contextFile != "" { // the context file may have changed
 		if text, err := readFields(r.contextFile); err == nil {
 			var now string
 			if json.Unmarshal(text[r.key], &now) == nil && now != "" {
@@ -103,17 +103,17 @@ func (r reference) value() (string, error) {
 	return strings.TrimRight(string(text), "\r\n"), nil
 }
 
-// asPath returns r for a field whose text is a path, unless it has a scheme.
+// asPath returns r for a field whose text is a file path, unless it has a scheme.
 func (r reference) asPath() reference {
 	r.isPath = true
 	return r
 }
 
-// getenv returns a variable without the line break that echo, or a file of Windows, has left at its end.
+// getenv returns a variable without the trailing line break that echo or a Windows file may have left.
 func getenv(name string) string { return strings.TrimRight(os.Getenv(name), "\r\n") }
 
-// resolvePath expands ~ and variables in a path. It looks for a relative path in the working directory, as the
-// nats command does, and then in dir.
+// resolvePath expands ~ and variables in a path. It looks for a relative path in the working directory, as
+// the nats command does, and then in dir.
 func resolvePath(path, dir string) string {
 	path = os.ExpandEnv(path)
 	if rest, ok := strings.CutPrefix(path, "~"); ok {
@@ -172,17 +172,17 @@ func nscProfile(ref string) (p profile, err error) {
 	return p, nil
 }
 
-// secretCommandTimeout limits how long nsc and op may take.
+// secretCommandTimeout limits how long the commands nsc and op may run.
 const secretCommandTimeout = 30 * time.Second
 
-// runSecretCommand runs a program that keeps secrets, and returns its output.
+// runSecretCommand runs a secret manager and returns its output.
 func runSecretCommand(name string, args ...string) ([]byte, error) {
 	var out, errs bytes.Buffer
 	cmd := exec.Command(name, args...)
 	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &out, &errs, time.Second
 	err := cmd.Start()
 	if err == nil {
-		timer := time.AfterFunc(secretCommandTimeout, func() { cmd.Process.Kill() }) // this fails if the program has ended
+		timer := time.AfterFunc(secretCommandTimeout, func() { cmd.Process.Kill() }) // Kill fails if the command has already exited
 		err = cmd.Wait()
 		timer.Stop()
 	}

@@ -18,7 +18,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/smallfile"
 )
 
-// settings are what a context, or the environment, says about a connection.
+// settings are the connection settings from a context or from the environment.
 type settings struct {
 	URL, Domain string
 	identity
@@ -36,7 +36,7 @@ type identity struct {
 	JWT, Seed      reference
 }
 
-// override replaces the parts of s that over also has.
+// override replaces the parts of s that are set in over.
 func (s *settings) override(over settings) {
 	if over.identity != (identity{}) {
 		s.identity = over.identity
@@ -52,8 +52,7 @@ func (s *settings) override(over settings) {
 	}
 }
 
-// controlName returns the name of the variable that sets for the second connection what name sets for the
-// first.
+// controlName returns the variable that corresponds to name for the control connection.
 func controlName(name string) string {
 	return "FABRIC_CONTROL_" + strings.TrimPrefix(name, "NATS_")
 }
@@ -183,18 +182,19 @@ func (id identity) tokenOptions(urls string) ([]nats.Option, error) {
 	}}, nil
 }
 
-// secretRefreshInterval is how long an answer of a program that keeps secrets is taken for the newest.
+// secretRefreshInterval is how long the output of a secret manager is cached.
 const secretRefreshInterval = time.Minute
 
-// refreshing returns a function that looks the value up each time anew. If that fails, the function returns the last
-// value. nats.go calls the function with its connection locked, so it must not wait for a program. If the last answer
-// of the program is older than again, the program is asked in the background. The next attempt to connect has its answer.
+// refreshing returns a function that resolves the reference on every call, and falls back to the last value
+// if that fails. nats.go calls the function with its connection locked, so the function must not wait for a
+// secret manager. Instead, it refreshes such a value in the background once it is older than again, and the
+// next connection attempt gets the result.
 func (r reference) refreshing(again time.Duration) (func() string, error) {
 	last, err := r.value()
 	if err != nil {
 		return nil, err
 	}
-	var mu sync.Mutex // guards last and asked: several connections may have the option
+	var mu sync.Mutex // guards last and asked, because several connections may share the option
 	asked := time.Now()
 	look := func() {
 		now, err := r.value()
@@ -213,7 +213,7 @@ func (r reference) refreshing(again time.Duration) (func() string, error) {
 		defer mu.Unlock()
 		if program && time.Since(asked) > again {
 			asked = time.Now()
-			go look() // ends after askWithin at the latest
+			go look() // exits within secretCommandTimeout
 		}
 		return last
 	}, nil
@@ -229,7 +229,7 @@ func trimLines(text string) []byte {
 	return trimmed
 }
 
-// signNonce signs the server's nonce with a seed, which may stand in the text of a credentials file.
+// signNonce signs the server's nonce with a seed, which may be embedded in the text of a credentials file.
 func signNonce(seed string, nonce []byte) ([]byte, error) {
 	pair, err := nkeys.ParseDecoratedNKey(trimLines(seed))
 	if err != nil {
@@ -239,7 +239,8 @@ func signNonce(seed string, nonce []byte) ([]byte, error) {
 	return pair.Sign(nonce)
 }
 
-// credsOptions returns the option for a JWT and a seed. Each connection reads them anew.
+// credsOptions returns the option for a credentials file with a JWT and a seed, which is read again for
+// each connection.
 func (r reference) credsOptions() ([]nats.Option, error) {
 	text, err := r.refreshing(secretRefreshInterval)
 	if err != nil {

@@ -6,9 +6,8 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 )
 
-// Awaited ends the context of a handler when the sender of the message stops waiting. It knows that time
-// only if the sender has stated it: see [fabric.Message.Deadline]. Awaited is for handlers that can stop
-// half-way.
+// Awaited cancels a handler's context when the sender stops waiting. That time is known only if the sender
+// has included it: see [fabric.Message.Deadline]. Use Awaited with handlers that can safely stop halfway.
 type Awaited struct{}
 
 // Handler limits the context of next.

@@ -22,25 +22,25 @@ const (
 	DefaultKeys        = 65_536
 )
 
-// Dedup handles a message only once, even if it is sent several times. It recognises repetitions by a
-// [Retry] inside the sender's Dedup, and by programs that set the key themselves and repeat a message after
-// a crash. Dedup is needed only if messages are sent again after errors that leave open whether the message
-// has arrived.
+// Dedup handles a message only once, even if it is sent several times. It recognizes duplicates that come
+// from a [Retry] inside the sender's Dedup, and from programs that set the key themselves and resend a
+// message after a crash. You need Dedup only if messages are resent after errors that leave open whether
+// they arrived.
 //
-// If a message was handled without an error, a repetition is not handled. A repeated request is answered
-// with [ErrDuplicate], and any other repetition counts as handled. If the handler returned an error, a
-// repetition is handled. A repetition that comes while the first message is being handled waits.
+// If a message was handled successfully, its duplicates are not handled: a duplicate request gets
+// [ErrDuplicate], and any other duplicate counts as handled. If the handler returned an error, the next
+// duplicate is handled. A duplicate that arrives while the first message is being handled waits for the
+// result.
 //
-// The wrapped handler remembers messages in memory, within the limits of Window and Keys. A message that is
-// being handled is always remembered. Other processes do not know these messages, nor does this one after a
-// restart.
+// The keys are kept in memory, within the limits of Window and Keys, so they are not shared with other
+// processes and do not survive a restart. The key of a message that is being handled is never evicted.
 type Dedup struct {
 	// Header is the name of the header with the key. A sender sets it, unless the message has it already. A
 	// message without the header is always handled. Default [DefaultDedupHeader].
 	Header string
 	// Key returns the key of a message, for a handler that does not use Header. The same key from two
-	// senders counts as two keys. An empty key means that the message has none. [ByID] needs no header. Do
-	// not use Message.ID alone as the key, because a process that starts again begins with 1.
+	// senders counts as two keys. An empty key turns off deduplication for the message. [ByID] needs no
+	// header. Do not use Message.ID alone as the key, because a restarted process counts from 1 again.
 	Key func(*fabric.Message) string
 	// Window is how long a key is remembered after the first message with it. Default [DefaultWindow].
 	Window time.Duration
@@ -51,10 +51,10 @@ type Dedup struct {
 	OnDuplicate func(*fabric.Message)
 }
 
-// ByID is a function for Dedup.Key. The key is the message's ID, together with the life of the sender. If a
-// program sends a message again, it must give it the same ID, and must not use that ID for another message.
-// So a program must either choose all of its IDs ([fabric.Message].ID), or choose only IDs that the node
-// will never reach by itself, such as those from 2^32.
+// ByID is a function for Dedup.Key. The key is the message's ID together with an identifier of the sending
+// process. A program that resends a message must give it the same ID, and must not use that ID for another
+// message. So it must either choose all of its IDs ([fabric.Message].ID), or choose only IDs that the node
+// will never assign itself, such as those from 2^32 up.
 func ByID(m *fabric.Message) string {
 	if m.Epoch() == "" {
 		return ""
@@ -124,16 +124,16 @@ type dedupKey struct {
 	key  string
 }
 
-// dedupEntry stands for one message, however often it was sent.
+// A dedupEntry represents a message and all its duplicates.
 type dedupEntry struct {
 	key     dedupKey
 	since   time.Time
-	done    chan struct{} // closed when the first of these messages was handled
-	handled bool          // the first was handled without an error; written before done is closed
+	done    chan struct{} // closed when the first message has been handled
+	handled bool          // the handler succeeded; written before done is closed
 
-	// The fields below are guarded by seen.mu.
-	running bool // the first is being handled
-	evicted bool // it is forgotten as soon as running is false
+	// The fields below are guarded by dedupCache.mu.
+	running bool // the first message is being handled
+	evicted bool // the entry is deleted as soon as running is false
 }
 
 type dedupCache struct {
@@ -142,11 +142,11 @@ type dedupCache struct {
 
 	mu      sync.Mutex // guards the fields below
 	entries map[dedupKey]*dedupEntry
-	order   []*dedupEntry // the ones that are not old, in the order of since
+	order   []*dedupEntry // the entries that are not evicted, oldest first
 }
 
-// begin returns the once of a message. If first is true, the caller must handle the message, and then call
-// end. Otherwise the message was handled before.
+// begin returns the entry for a key. If first is true, the caller must handle the message and then call
+// end. Otherwise the message is a duplicate.
 func (s *dedupCache) begin(ctx context.Context, from dedupKey) (o *dedupEntry, first bool, err error) {
 	for {
 		s.mu.Lock()
@@ -175,34 +175,36 @@ func (s *dedupCache) begin(ctx context.Context, from dedupKey) (o *dedupEntry, f
 // end wakes the goroutines that wait for o.
 func (s *dedupCache) end(o *dedupEntry) {
 	s.mu.Lock()
-	if !o.handled && !o.evicted { // after a failure the message is forgotten, so that it does not use up a place
+	if !o.handled && !o.evicted { // remove a failed message, so that it does not count toward maxKeys
 		i := len(s.order) - 1
 		for s.order[i] != o {
 			i--
 		}
 		s.order = slices.Delete(s.order, i, i+1)
 	}
-	if o.running = false; !o.handled || o.evicted {
+	o.running = false
+	if !o.handled || o.evicted {
 		s.evict(o)
 	}
 	s.mu.Unlock()
 	close(o.done)
 }
 
-// evictOld drops messages that are too old or too many. The caller holds s.mu.
+// evictOld evicts the entries that are outside the window or beyond maxKeys. The caller holds s.mu.
 func (s *dedupCache) evictOld(now time.Time) {
 	n := 0
 	for n < len(s.order) && (len(s.order)-n > s.maxKeys || now.Sub(s.order[n].since) >= s.window) {
 		s.evict(s.order[n])
 		n++
 	}
-	clear(s.order[:n]) // append has left old pointers there, which would keep the messages in memory
+	clear(s.order[:n]) // the backing array would otherwise keep the entries in memory
 	s.order = s.order[n:]
 }
 
-// evict forgets o, as soon as it is not being handled. The caller holds s.mu.
+// evict deletes o, or marks it for deletion if its message is still being handled. The caller holds s.mu.
 func (s *dedupCache) evict(o *dedupEntry) {
-	if o.evicted = true; s.entries[o.key] == o && !o.running {
+	o.evicted = true
+	if s.entries[o.key] == o && !o.running {
 		delete(s.entries, o.key)
 	}
 }

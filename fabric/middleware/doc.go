@@ -1,4 +1,5 @@
-// Package middleware adds behaviour around the functions that handle or send messages.
+// Package middleware adds retries, timeouts, deduplication and other behaviour to the functions that handle
+// or send messages.
 //
 //	err := node.Handle(ctx, 4, middleware.Handle(serve,
 //		middleware.Recover{},
@@ -9,25 +10,25 @@
 //	err := peer.SendMsg(ctx, m)
 //	v, err := typed.Call[Query, Stock](ctx, peer, "stock", q)
 //
-// Each middleware is a struct whose fields say what it does, and whose zero value is usable. The first one
-// in a list is the outermost. So in the second example the time limit holds for each try. In the first one,
-// Recover recovers the panics of all the others. A usual order is Recover, tracing, Slow, Dedup, Throttle,
-// Retry, Timeout, Awaited.
+// Each middleware is a struct whose zero value is usable. The first one in a list is the outermost. So in
+// the first example Recover recovers from the panics of all the others, and in the second the timeout
+// applies to each attempt. A usual order is Recover, tracing, Slow, Dedup, Throttle, Retry, Timeout,
+// Awaited.
 //
 // To write your own middleware, define a type with the method Handler ([Inbound]), the method Sender
-// ([Outbound]) or both. Package otelfabric does that.
+// ([Outbound]) or both. Package otelfabric is an example.
 //
 // # State
 //
-// [Dedup] and [Throttle] keep state in the value that [Handle] or [Wrap] returns. So call Wrap once, and
-// use its result everywhere. Otherwise each result counts for itself.
+// [Dedup] and [Throttle] keep their state in the value that [Handle] or [Wrap] returns. So call Wrap once
+// and share its result; otherwise each result has its own keys and limits.
 //
 // # Failure handling
 //
-// If a sender waits for an answer or an acknowledgement, it gets the handler's error as a
-// [*fabric.RemoteError]. The errors of this package have a Code, by which a [Peer] at the sender recognises
-// them: errors.Is(err, [ErrThrottled]) is true there, too. If the handler returns an error that it has got
-// from a third process, that error is passed on without its Code.
+// A sender that waits for a reply or an acknowledgement gets the handler's error as a
+// [*fabric.RemoteError]. The errors of this package carry a Code, by which a [Peer] at the sender
+// recognizes them, so errors.Is(err, [ErrThrottled]) works there too. If the handler returns an error that
+// it received from a third process, that error is passed on without its Code.
 //
 // # Concurrency
 //

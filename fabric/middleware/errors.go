@@ -10,13 +10,14 @@ import (
 
 // Errors that callers branch on with errors.Is.
 var (
-	// ErrPanic: a handler, or middleware of a sender, panicked. See [PanicError].
+	// ErrPanic means that a handler, or a sender's middleware, panicked. See [PanicError].
 	ErrPanic = errors.New("middleware: panic")
-	// ErrTimeout: the time of a [Timeout] was over. The error also wraps context.DeadlineExceeded.
+	// ErrTimeout means that a [Timeout] expired. It wraps context.DeadlineExceeded.
 	ErrTimeout = fmt.Errorf("middleware: time limit: %w", context.DeadlineExceeded)
-	// ErrThrottled: a [Throttle] with Reject refused the message.
+	// ErrThrottled means that a [Throttle] with Reject refused the message.
 	ErrThrottled = errors.New("middleware: throttled")
-	// ErrDuplicate: [Dedup] has found that the request was handled before. The earlier answer is not kept.
+	// ErrDuplicate means that [Dedup] found that the request was already handled. The earlier reply is not
+	// stored.
 	ErrDuplicate = errors.New("middleware: duplicate")
 )
 
@@ -53,7 +54,7 @@ func (e *PanicError) Unwrap() []error {
 	return []error{ErrPanic}
 }
 
-// codedError adds a code to err, by which the other process recognises the error. Its text is that of err.
+// A codedError adds a code to err, by which the sender recognizes the error. Its text is that of err.
 type codedError struct {
 	err  error
 	code string
@@ -67,7 +68,7 @@ func (c codedError) Unwrap() []error {
 // withCode adds the code of category to err, which wraps category.
 func withCode(err, category error) error { return codedError{err, codes[category]} }
 
-// restoreSentinel adds the category of an answered error in front of err.
+// restoreSentinel wraps a remote error in the sentinel error that its code stands for.
 func restoreSentinel(err error) error {
 	if e, ok := errors.AsType[*fabric.RemoteError](err); ok && e.PID != "" {
 		for category, code := range codes {
@@ -79,8 +80,8 @@ func restoreSentinel(err error) error {
 	return err
 }
 
-// stripRelayedCode removes the code of an error that a third process has answered to the handler. That code is about
-// the handler's own message, and not about the message that is being handled.
+// stripRelayedCode removes the code from an error that the handler received from a third process. That code
+// describes the handler's own request, not the message that is being handled.
 func stripRelayedCode(err error) error {
 	if e, ok := errors.AsType[*fabric.RemoteError](err); ok && e.PID != "" {
 		for _, code := range codes {

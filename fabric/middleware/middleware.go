@@ -9,8 +9,8 @@ import (
 // A Handler handles messages. It is what [fabric.Node.Handle] calls.
 type Handler func(ctx context.Context, m *fabric.Message) ([]byte, error)
 
-// A Sender sends m. If request is true, it waits for the answer and returns it; otherwise it returns nil.
-// It does not change m.
+// A Sender sends m. If request is true, it waits for the reply and returns it; otherwise it returns nil. It
+// does not modify m.
 type Sender func(ctx context.Context, m *fabric.Message, request bool) (*fabric.Message, error)
 
 // An Inbound is middleware for messages that are received.
@@ -31,7 +31,7 @@ func Handle(h Handler, ms ...Inbound) Handler {
 	return h
 }
 
-// A Node sends the messages in the end. It is a [*fabric.Node] or another [*Peer].
+// A Node is what a [Peer] sends its messages through: a [*fabric.Node] or another [*Peer].
 type Node interface {
 	SendMsg(ctx context.Context, m *fabric.Message) error
 	RequestMsg(ctx context.Context, m *fabric.Message) (*fabric.Message, error)
@@ -86,17 +86,17 @@ func (p *Peer) Request(ctx context.Context, to fabric.PID, data []byte) (*fabric
 	return p.RequestMsg(ctx, &fabric.Message{To: to, Data: data})
 }
 
-// A nextFunc calls the next middleware, or in the end the handler or the node.
+// A nextFunc calls the next middleware, or finally the handler or the node.
 type nextFunc[R any] func(ctx context.Context) (R, error)
 
-// wrapHandler makes a Handler of around, a function that works for both directions.
+// wrapHandler builds a Handler from around, a function that is written to work in both directions.
 func wrapHandler(next Handler, around func(context.Context, *fabric.Message, nextFunc[[]byte]) ([]byte, error)) Handler {
 	return func(ctx context.Context, m *fabric.Message) ([]byte, error) {
 		return around(ctx, m, func(ctx context.Context) ([]byte, error) { return next(ctx, m) })
 	}
 }
 
-// wrapSender makes a Sender of around, in the same way.
+// wrapSender builds a Sender from around, in the same way.
 func wrapSender(next Sender, around func(context.Context, *fabric.Message, nextFunc[*fabric.Message]) (*fabric.Message, error)) Sender {
 	return func(ctx context.Context, m *fabric.Message, request bool) (*fabric.Message, error) {
 		return around(ctx, m, func(ctx context.Context) (*fabric.Message, error) { return next(ctx, m, request) })

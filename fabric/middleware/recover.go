@@ -10,7 +10,7 @@ import (
 )
 
 // Recover turns a panic into a [*PanicError], so that other messages are still handled. Without Recover, a
-// panic ends the process.
+// panic crashes the process.
 type Recover struct {
 	// Logger gets each panic with its stack. Default: slog.Default().
 	Logger *slog.Logger

@@ -20,26 +20,25 @@ const (
 	DefaultMaxWait = 2 * time.Second
 )
 
-// Retry tries again after an error that may be temporary.
+// Retry retries after an error that may be temporary, with exponential backoff.
 type Retry struct {
-	// Tries is the largest number of tries, with the first one. Default [DefaultTries].
+	// Tries is the maximum number of attempts, including the first. Default [DefaultTries].
 	Tries int
-	// Wait is the pause after the first try. Each further pause is twice as long, up to MaxWait. A random
-	// part of each pause, at most half of it, is left out. So senders that have failed together do not all
-	// come back at the same time. Defaults: [DefaultWait], and for MaxWait the longer of [DefaultMaxWait]
-	// and Wait.
+	// Wait is the delay after the first attempt. Each further delay is twice as long, up to MaxWait. Jitter
+	// shortens each delay by up to half, so that senders that failed together do not retry together.
+	// Defaults: [DefaultWait], and for MaxWait the longer of [DefaultMaxWait] and Wait.
 	Wait, MaxWait time.Duration
-	// If reports whether to try again after an error. The default for sending is [NotArrived], which never
-	// lets a message arrive twice. By default, handling is tried again after every error, unless the
-	// handler has returned a [fabric.RemoteError] with a Code: that error is meant to be final. The error
-	// of a [Timeout] inside Retry has a Code, too, but is not final.
+	// If reports whether to retry after an error. The default for sending is [NotArrived], which never lets
+	// a message arrive twice. The default for handling is to retry every error except a
+	// [fabric.RemoteError] with a Code, which is meant to be final. The error of a [Timeout] inside Retry
+	// has a Code too, but is retried.
 	If func(error) bool
 }
 
-// NotArrived reports whether an error of a send or request may be temporary, and says that nobody got the
-// message. NotArrived returns true if the node is disconnected, the receiver cannot be reached, its inbox
-// or mailbox is full, the mail stream is away, or nobody serves the service or has joined the topic. It
-// returns false if a broadcast has reached some members.
+// NotArrived reports whether the error of a send or request may be temporary and proves that nobody
+// received the message. That is the case if the node is disconnected, the receiver is unreachable, its
+// inbox or mailbox is full, the stream for durable messages is unavailable, or the service or topic has no
+// subscriber. NotArrived returns false if a broadcast has reached some members.
 func NotArrived(err error) bool {
 	if _, some := errors.AsType[fabric.Undeliverable](err); some || errors.Is(err, fabric.ErrUnknownOutcome) {
 		return false
@@ -50,9 +49,10 @@ func NotArrived(err error) bool {
 	}, func(passing error) bool { return errors.Is(err, passing) })
 }
 
-// Unanswered accepts the errors of [NotArrived], and those after which the message may have arrived: its receiver has
-// died, or is slow. With it, a [Retry] outlasts the crash of a service's replica, but a message may arrive twice. If the
-// caller's context has a deadline, put a [Timeout] inside Retry, or the first try takes all the time.
+// Unanswered accepts the errors of [NotArrived], and also those after which the message may have arrived,
+// because its receiver crashed or is slow. With it, a [Retry] survives the crash of a service's replica,
+// but a message may arrive twice. If the caller's context has a deadline, put a [Timeout] inside Retry,
+// because otherwise the first attempt uses up all the time.
 func Unanswered(err error) bool {
 	return NotArrived(err) || errors.Is(err, fabric.ErrUnknownOutcome) || errors.Is(err, context.DeadlineExceeded)
 }
@@ -62,7 +62,7 @@ func isRetryable(err error) bool {
 	return !ok || e.Code == "" || errors.Is(err, ErrTimeout)
 }
 
-// Handler calls next again after an error. Until it returns, its worker handles no other message.
+// Handler retries next after an error. Its worker handles no other message meanwhile.
 func (r Retry) Handler(next Handler) Handler {
 	if r.If == nil {
 		r.If = isRetryable
@@ -72,7 +72,7 @@ func (r Retry) Handler(next Handler) Handler {
 	})
 }
 
-// Sender sends again after an error. A message without an ID gets a new ID for each try.
+// Sender resends after an error. A message without an ID gets a new ID for each attempt.
 func (r Retry) Sender(next Sender) Sender {
 	if r.If == nil {
 		r.If = NotArrived
@@ -82,8 +82,8 @@ func (r Retry) Sender(next Sender) Sender {
 	})
 }
 
-// callWithRetry returns the result of the last try. If there was only one try, it returns the error unchanged, so
-// that the sender gets exactly the handler's error.
+// callWithRetry returns the result of the last attempt. After a single attempt it returns the error
+// unchanged, so that the sender gets exactly the handler's error.
 func callWithRetry[R any](ctx context.Context, c Retry, f nextFunc[R]) (R, error) {
 	tries, wait := cmp.Or(c.Tries, DefaultTries), cmp.Or(c.Wait, DefaultWait)
 	longest := cmp.Or(c.MaxWait, max(wait, DefaultMaxWait))

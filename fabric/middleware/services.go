@@ -7,9 +7,8 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 )
 
-// Services is a [Node] that sends each request to a service ([fabric.Node.Anycast]): To is the name of the
-// service, and one of the nodes that serve it answers. In this way, such requests can go through
-// middleware:
+// Services is a [Node] that sends each request to a service ([fabric.Node.Anycast]). To is the name of the
+// service, and one of the nodes that serve it replies. That lets such requests go through middleware:
 //
 //	services := middleware.Wrap(middleware.Services{Node: node}, middleware.Retry{})
 //	stock, err := typed.Call[Query, Stock](ctx, services, "stock", q)

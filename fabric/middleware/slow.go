@@ -12,8 +12,8 @@ import (
 // DefaultSlow is the default of Slow.Over.
 const DefaultSlow = time.Second
 
-// Slow logs slow calls at level Warn: once while the call still runs, so that endless calls are seen, and
-// once when it has ended.
+// Slow logs slow calls at level Warn: once while the call is still running, so that a call that hangs is
+// noticed, and once when it returns.
 type Slow struct {
 	Over   time.Duration // default DefaultSlow
 	Logger *slog.Logger  // default slog.Default()

@@ -11,9 +11,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// Throttle limits how many messages pass per second. Further messages wait for their turn, or are refused
-// with [ErrThrottled] if Reject is set. While a handler waits, its worker handles no other messages, which
-// then queue in the node's inbox.
+// Throttle limits the number of messages per second. Further messages wait, or are refused with
+// [ErrThrottled] if Reject is set. While a handler waits, its worker handles no other messages, so these
+// queue up in the node's inbox.
 type Throttle struct {
 	// Rate is the average number of messages per second. If it is zero or less, there is no limit.
 	Rate float64
@@ -50,25 +50,26 @@ func (t Throttle) Sender(next Sender) Sender {
 	}
 }
 
-// maxPeers is how many peers a limiter keeps. With more, it forgets the peers that may send a full burst
-// again, because nothing is known about them. It keeps all others.
+// maxPeers is the number of peers at which a limiter starts to drop idle ones. It drops only peers that may
+// send a full burst again, because they are indistinguishable from new peers.
 const maxPeers = 4096
 
-// A limiter has a line for each peer.
+// A limiter is a rate limiter with one queue for each peer.
 type limiter struct {
 	cfg            Throttle
-	interval       time.Duration // 0: no bound
-	burstAllowance time.Duration // how far ahead of the rate a whole burst is
+	interval       time.Duration // time between messages at the configured rate; 0 means no limit
+	burstAllowance time.Duration // how far a full burst may run ahead of the rate
 
-	mu     sync.Mutex // guards lines
+	mu     sync.Mutex // guards queues
 	queues map[fabric.PID]*peerQueue
 }
 
-// In a line, the messages of one peer wait. The first of them waits until it may pass, and the others wait
-// for the first. A message whose context ends leaves the line, and delays nobody.
+// A peerQueue holds the waiting messages of one peer. The message at the head waits until the rate allows
+// it, and the others wait for the head. A message whose context ends leaves the queue without delaying the
+// others.
 type peerQueue struct {
-	users   int           // how many messages are in the line or are passing; guarded by limiter.mu
-	headSem chan struct{} // capacity 1: the message that has filled it is the first, and guards due
+	users   int           // number of messages in the queue, including the head; guarded by limiter.mu
+	headSem chan struct{} // a semaphore held by the message at the head; it guards due
 	// due is the time at which the last message would have passed at exactly the rate. A message may pass
 	// earlier, by up to a whole burst.
 	due time.Time
@@ -88,7 +89,7 @@ func clampDuration(ns float64) time.Duration {
 	return time.Duration(min(ns, 100*365*24*float64(time.Hour)))
 }
 
-// wait waits until a message of the peer, or to the peer, may pass.
+// wait blocks until the rate allows a message from or to peer.
 func (l *limiter) wait(ctx context.Context, peer fabric.PID) error {
 	if l.interval == 0 {
 		return nil
@@ -99,7 +100,7 @@ func (l *limiter) wait(ctx context.Context, peer fabric.PID) error {
 	q := l.enter(peer)
 	defer l.leave(q)
 	select {
-	case q.headSem <- struct{}{}: // this is tried first, so that it works even if ctx has ended
+	case q.headSem <- struct{}{}: // tried first, so that it succeeds even if ctx has ended
 	default:
 		select {
 		case q.headSem <- struct{}{}:

@@ -13,8 +13,9 @@ import (
 // DefaultTimeout is the default of Timeout.After.
 const DefaultTimeout = 5 * time.Second
 
-// Timeout ends the context of the calls that it wraps, but still waits for them. If a handler ignores its
-// context and returns no error, its result counts. An error that comes after the limit wraps [ErrTimeout].
+// Timeout cancels the context of the calls that it wraps, but still waits for them to return. If a handler
+// ignores its context and succeeds, its result is used. An error that is returned after the timeout wraps
+// [ErrTimeout].
 type Timeout struct {
 	After time.Duration // default DefaultTimeout
 }
@@ -30,8 +31,8 @@ func (t Timeout) Handler(next Handler) Handler {
 	})
 }
 
-// Sender limits the time of each call of next. Outside a [Retry], that is the time for all tries; inside
-// it, the time for each try.
+// Sender limits the duration of each call of next. Outside a [Retry], that limits all attempts together;
+// inside it, each attempt.
 func (t Timeout) Sender(next Sender) Sender {
 	return wrapSender(next, func(ctx context.Context, _ *fabric.Message, f nextFunc[*fabric.Message]) (*fabric.Message, error) {
 		answer, _, err := callWithTimeout(ctx, t.After, f)
@@ -39,8 +40,8 @@ func (t Timeout) Sender(next Sender) Sender {
 	})
 }
 
-// callWithTimeout calls f with a time limit. late reports whether f has failed after the limit. Then err wraps
-// ErrTimeout.
+// callWithTimeout calls f with a timeout. late reports whether f failed after the timeout had expired; err
+// then wraps ErrTimeout.
 func callWithTimeout[R any](ctx context.Context, d time.Duration, f nextFunc[R]) (r R, late bool, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, cmp.Or(d, DefaultTimeout), ErrTimeout)
 	defer cancel()

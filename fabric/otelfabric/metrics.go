@@ -43,7 +43,7 @@ func Observe(node *fabric.Node, provider metric.MeterProvider) (metric.Registrat
 		case f.Type.Kind() == reflect.Int:
 			o.instrument, err = meter.Int64ObservableGauge(name, unit)
 		default:
-			continue // a struct is its fields
+			continue // VisibleFields also lists the fields of an embedded struct
 		}
 		if err != nil {
 			return nil, err
@@ -70,7 +70,7 @@ func Observe(node *fabric.Node, provider metric.MeterProvider) (metric.Registrat
 	}, observables...)
 }
 
-// A statsInstrument value is a field of Stats with its instrument.
+// A statsInstrument is a field of Stats with its instrument.
 type statsInstrument struct {
 	field      []int
 	instrument metric.Int64Observable

@@ -22,8 +22,8 @@ import (
 // scope is the name of the tracer and of the meter.
 const scope = "github.com/natsfabric/natsfabric/fabric/otelfabric"
 
-// Trace is middleware for both directions. It makes spans, and passes their context from process to
-// process. The zero value is usable.
+// Trace is middleware for both directions. It creates spans and propagates their context between processes.
+// The zero value is usable.
 type Trace struct {
 	// Provider makes the spans. Default: the provider that is global when the middleware is applied.
 	Provider trace.TracerProvider
@@ -142,7 +142,7 @@ func recordError(span trace.Span, err error) {
 	}
 }
 
-// errorType returns one of a few words for err, so that failures can be counted by their kind.
+// errorType maps err to one of a few fixed words, so that failures can be counted by kind.
 func errorType(err error) string {
 	for _, known := range []struct {
 		err  error
@@ -156,7 +156,7 @@ func errorType(err error) string {
 			return known.name
 		}
 	}
-	return "_OTHER" // OpenTelemetry's word
+	return "_OTHER" // the fallback value that OpenTelemetry defines
 }
 
 // A headerCarrier gives a propagator access to a header. It writes keys in lower case, and reads them in any

@@ -16,7 +16,7 @@ type Codec interface {
 	// it. R, J, G and P are taken.
 	ID() byte
 	// TypeName returns the name of the type on the wire, which is [GoName] for most codecs. It returns
-	// false if the codec cannot carry the type. t is never a pointer type.
+	// false if the codec cannot encode the type. t is never a pointer type.
 	TypeName(t reflect.Type) (name string, ok bool)
 	// Marshal encodes the value to which v points. v is never nil, and its type is one that TypeName
 	// accepts.
@@ -26,7 +26,7 @@ type Codec interface {
 	Unmarshal(data []byte, v any) error
 }
 
-// Raw carries strings, byte slices, and types that are defined as one of them. Their bytes travel
+// Raw encodes strings, byte slices, and types that are defined as one of them. It sends their bytes
 // unchanged.
 type Raw struct{}
 
@@ -74,7 +74,8 @@ type JSON struct{}
 // ID returns 'J'.
 func (JSON) ID() byte { return 'J' }
 
-// TypeName accepts all types that can be data. If a field cannot be data, only Marshal finds that out.
+// TypeName accepts all types except pointers, interfaces, functions and channels. Only Marshal detects a
+// field that cannot be encoded.
 func (JSON) TypeName(t reflect.Type) (string, bool) { return GoName(t), isDataType(t) }
 
 // Marshal is json.Marshal.
@@ -83,9 +84,10 @@ func (JSON) Marshal(v any) ([]byte, error) { return json.Marshal(v) }
 // Unmarshal is json.Unmarshal.
 func (JSON) Unmarshal(data []byte, v any) error { return json.Unmarshal(data, v) }
 
-// Gob is encoding/gob. Every message has the description of its type, which makes Gob slower than JSON. Use
-// it only with peers that you trust with the process, because gob is not protected against hostile input: a
-// message of 30 bytes can claim to be a map of a billion entries, and take the memory for them.
+// Gob is encoding/gob. Every message includes a description of its type, which makes Gob slower than JSON.
+// Use it only with peers that you fully trust, because gob is not hardened against hostile input: a message
+// of 30 bytes can claim to be a map of a billion entries, and make the receiver allocate the memory for
+// them.
 type Gob struct{}
 
 // ID returns 'G'.
@@ -146,9 +148,9 @@ func encodesItself(t reflect.Type) bool {
 // builtinCodecs are the codecs that every receiver accepts, in the order in which senders choose them.
 var builtinCodecs = []Codec{Raw{}, JSON{}}
 
-// chooseCodec returns the codec for a type, and the type's name. It returns preferred if that is set and can
-// carry the type. Otherwise it returns the first codec of builtin that can. If strict is set, only
-// preferred counts.
+// chooseCodec returns the codec for a type, and the type's name. It returns preferred if that is set and
+// can encode the type, and otherwise the first built-in codec that can. If strict is set, there is no
+// fallback from preferred.
 func chooseCodec(t reflect.Type, preferred Codec, strict bool) (c Codec, name string, ok bool) {
 	if preferred != nil {
 		if name, ok := preferred.TypeName(t); ok || strict {
@@ -173,8 +175,8 @@ func unmarshal(c Codec, data []byte, v any) (err error) {
 	return c.Unmarshal(data, v)
 }
 
-// recoverAsError turns a panic in a codec, or in a method of a value, into an error. A message that arrives, or
-// the answer to it, must not end the process.
+// recoverAsError turns a panic in a codec, or in a method of a value, into an error, because an incoming
+// message or the reply to it must not crash the process.
 func recoverAsError(err *error) {
 	if p := recover(); p != nil {
 		*err = fmt.Errorf("panic: %v", p)

@@ -11,16 +11,16 @@ import (
 // Callers branch on these errors with errors.Is. If the other process has refused the value, the error also
 // wraps a [*fabric.RemoteError] with the Code that belongs to it.
 var (
-	// ErrUnknownType: the receiver has no handler for the type, or the answer has another type than the
-	// caller expects.
+	// ErrUnknownType means that the receiver has no handler for the type, or that the reply is not of the
+	// type that the caller expects.
 	ErrUnknownType = errors.New("typed: unknown type")
-	// ErrUnknownCodec: the receiver does not accept the codec, or the caller does not accept the codec of
-	// the answer.
+	// ErrUnknownCodec means that the receiver does not accept the codec, or that the caller does not accept
+	// the codec of the reply.
 	ErrUnknownCodec = errors.New("typed: unknown codec")
-	// ErrDecode: the bytes do not encode a value of the type.
+	// ErrDecode means that the bytes do not encode a value of the type.
 	ErrDecode = errors.New("typed: cannot decode")
-	// ErrEncode: the value cannot be encoded. If the error has a Code, the request was handled, and its
-	// answer could not be encoded. Otherwise nothing was sent.
+	// ErrEncode means that the value cannot be encoded. If the error has a Code, the request was handled
+	// and its reply could not be encoded. Otherwise nothing was sent.
 	ErrEncode = errors.New("typed: cannot encode")
 )
 
@@ -49,8 +49,8 @@ type TypeError struct {
 // Error names the type and the reason.
 func (e *TypeError) Error() string { return fmt.Sprintf("typed: type %v: %s", e.Type, e.Reason) }
 
-// A refusalError is an error of this package that is sent with its code. Its text does not repeat what the code
-// says.
+// A refusalError is an error of this package that is sent to the peer with its code. Its text leaves out
+// what the code already says.
 type refusalError struct {
 	category error
 	remote   fabric.RemoteError
@@ -63,8 +63,8 @@ func refuse(category error, format string, args ...any) error {
 func (r *refusalError) Error() string   { return r.remote.Message }
 func (r *refusalError) Unwrap() []error { return []error{r.category, &r.remote} }
 
-// A relayedError error comes from a third process that the handler has asked. It is passed on without its code,
-// because that code is about the handler's own request, and not about the message that is being handled.
+// A relayedError is an error that the handler received from a third process. It is passed on without its
+// code, because that code describes the handler's own request, not the message that is being handled.
 type relayedError struct{ err error }
 
 func (r relayedError) Error() string { return r.err.Error() }
@@ -89,7 +89,8 @@ func categoryOf(code string) error {
 	return nil
 }
 
-// restoreSentinel adds the category of an answered error in front of err. name is the type that err is about.
+// restoreSentinel wraps a remote error in the sentinel error that its code stands for. name is the type
+// that was sent.
 func restoreSentinel(err error, name string) error {
 	if e, ok := errors.AsType[*fabric.RemoteError](err); ok {
 		if category := categoryOf(e.Code); category != nil {
@@ -99,7 +100,7 @@ func restoreSentinel(err error, name string) error {
 	return err
 }
 
-// asLocalError turns a refusal into an error for this process.
+// asLocalError turns a refusalError into an error for a caller in this process.
 func asLocalError(err error, name string) error {
 	if r, ok := errors.AsType[*refusalError](err); ok {
 		return fmt.Errorf("%w: %s: %s", r.category, name, r.remote.Message)

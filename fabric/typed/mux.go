@@ -33,7 +33,7 @@ type Stats struct {
 	Handled uint64
 	// UnknownType, UnknownCodec and Undecodable count messages that were refused for that reason.
 	UnknownType, UnknownCodec, Undecodable uint64
-	// Unencodable counts requests that were handled, but whose answer could not be encoded.
+	// Unencodable counts requests that were handled, but whose reply could not be encoded.
 	Unencodable uint64
 }
 
@@ -72,16 +72,16 @@ func NewMux(cfg Config) *Mux {
 }
 
 // Handle registers f for messages with a value of type T or *T. If f returns an error, a sender that waits
-// for an answer or an acknowledgement gets it. A request is answered with struct{}{}. Handle returns a
-// [*TypeError] if T has a handler already, or if no codec can carry it.
+// for a reply or an acknowledgement gets it. The reply to a request is struct{}{}. Handle returns a
+// [*TypeError] if T already has a handler, or if no codec can encode it.
 func Handle[T any](x *Mux, f func(context.Context, *Message[T]) error) error {
 	return HandleCall(x, func(ctx context.Context, m *Message[T]) (struct{}, error) { return struct{}{}, f(ctx, m) })
 }
 
-// HandleCall registers f for messages with a value of type Req or *Req. If a message is a request, it is
-// answered with the result of f. The answer uses the codec of the request if that can carry it, and
-// otherwise the default codec. It is sent even if the context of f has ended. HandleCall returns a
-// [*TypeError] for the same reasons as [Handle].
+// HandleCall registers f for messages with a value of type Req or *Req. If a message is a request, the
+// result of f is the reply. The reply uses the codec of the request if that can encode it, and otherwise
+// the default codec. It is sent even if the context of f has ended. HandleCall returns a [*TypeError] for
+// the same reasons as [Handle].
 func HandleCall[Req, Resp any](x *Mux, f func(context.Context, *Message[Req]) (Resp, error)) error {
 	t, _ := derefType[Req]()
 	resp, _ := derefType[Resp]()
@@ -99,9 +99,9 @@ func HandleCall[Req, Resp any](x *Mux, f func(context.Context, *Message[Req]) (R
 		if out.Type, out.Data, err = encode(c, false, answer); err != nil {
 			return nil, x.reportRefusal(m, err)
 		}
-		// Like an answer in bytes, this one may be sent until the node closes. f has not failed if the
-		// answer cannot be sent, or if f has answered by itself. The node notices both when it gets the
-		// bytes.
+		// Like an untyped reply, this one may be sent until the node closes. If it cannot be sent, or if f
+		// has already replied itself, that is not an error of f. Returning the bytes lets the node detect
+		// both cases.
 		if m.ReplyMsg(context.WithoutCancel(ctx), out) != nil {
 			return out.Data, nil
 		}
@@ -113,7 +113,7 @@ func HandleCall[Req, Resp any](x *Mux, f func(context.Context, *Message[Req]) (R
 	for _, c := range x.codecs {
 		if name, ok := c.TypeName(t); ok {
 			routes[Label(c, name)] = route{c, serve}
-			if shown == "" || c.ID() == (JSON{}).ID() { // people who have to type a message write JSON
+			if shown == "" || c.ID() == (JSON{}).ID() { // prefer the JSON name, because messages that are typed by hand use JSON
 				shown = name
 			}
 		}

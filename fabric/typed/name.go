@@ -8,9 +8,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// A Namer is a type that states its name on the wire. It needs that if programs have the type in different
-// packages or under different names. FabricType must not use the value. A struct that embeds a Namer has
-// the Namer's name, unless it has a method of its own.
+// A Namer is a type that chooses its own name on the wire. That is needed if programs have the type in
+// different packages or under different names. FabricType must not depend on the value. A struct that
+// embeds a Namer has the Namer's name, unless it has the method itself.
 type Namer interface{ FabricType() string }
 
 var namer = reflect.TypeFor[Namer]()
@@ -46,7 +46,7 @@ func GoName(t reflect.Type) string {
 		b.WriteString("}")
 		return b.String()
 	}
-	return t.String() // this is no data, so every codec refuses it
+	return t.String() // every codec refuses such a type
 }
 
 const (
@@ -55,8 +55,8 @@ const (
 	labelLen = 1 + hashLen
 )
 
-// Label returns the Type of a message whose value has the type with a name, for senders that do not have that type. It
-// is the ID of the codec, and the FNV-1a hash of the name in base 62.
+// Label returns the Type of a message that holds a value of the named type, for senders that do not have
+// that Go type. It is the ID of the codec, followed by the FNV-1a hash of the name in base 62.
 func Label(c Codec, name string) string {
 	h := uint64(14695981039346656037)
 	for i := range len(name) {

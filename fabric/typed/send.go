@@ -41,9 +41,9 @@ func SendMsg[T any](ctx context.Context, n Sender, m *Message[T]) error {
 	return nil
 }
 
-// Call sends req to the process named to, and waits for the answer. It returns the errors of
+// Call sends req to the process named to, and waits for the reply. It returns the errors of
 // [fabric.Node.RequestMsg], and [ErrEncode], [ErrUnknownType], [ErrUnknownCodec] and [ErrDecode]. If one of
-// these also wraps a [*fabric.RemoteError], it is about the request, and otherwise about the answer. For a
+// these also wraps a [*fabric.RemoteError], it is about the request, and otherwise about the reply. For a
 // handler that returns no value, as with [Handle], Resp is struct{}.
 func Call[Req, Resp any](ctx context.Context, n Sender, to fabric.PID, req Req) (Resp, error) {
 	return CallMsg[Req, Resp](ctx, n, &Message[Req]{Message: &fabric.Message{To: to}, Value: req})

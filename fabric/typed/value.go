@@ -12,8 +12,8 @@ type Message[T any] struct {
 	// message has all of them. The codec sets Data and Type.
 	*fabric.Message
 	Value T
-	// Codec encodes Value, and is also accepted for the answer. Default: [Raw] for strings and byte slices,
-	// [JSON] for everything else. In a received message, Codec is the one that has decoded it.
+	// Codec encodes Value, and is also accepted for the reply. Default: [Raw] for strings and byte slices,
+	// and [JSON] for everything else. In a received message, Codec is the codec that decoded it.
 	Codec Codec
 }
 
@@ -26,7 +26,7 @@ func derefType[T any]() (t reflect.Type, pointer bool) {
 	return t, false
 }
 
-// encode returns v as the Type and Data of a message. It uses the codec that choose returns for c and
+// encode returns v as the Type and Data of a message. It uses the codec that chooseCodec returns for c and
 // strict.
 func encode[T any](c Codec, strict bool, v T) (typ string, data []byte, err error) {
 	t, pointer := derefType[T]()

@@ -1,6 +1,5 @@
-// Package address reads lists of NATS servers as they stand in flags, environment variables
-// and configuration files. It also shows such lists, and texts that quote them, without the
-// passwords and tokens in them.
+// Package address parses lists of NATS servers from flags, environment variables and configuration files.
+// It also redacts the passwords and tokens in such lists, and in texts that quote them.
 package address
 
 import (
@@ -12,13 +11,13 @@ import (
 	"strings"
 )
 
-// urlForm is what an element of a list looks like. It holds neither an '@' nor brackets, so that
-// [HideIn] leaves it as it is.
+// urlForm describes a server URL in error messages. It contains neither '@' nor brackets, so that [HideIn]
+// does not redact it.
 const urlForm = "nats://host:4222 (or tls, ws, wss)"
 
 // Parse checks a list of servers and returns it in the form that nats.go takes. It accepts harmless
-// mistakes: blanks, quotes around an element or the list, empty elements, and tcp:// for nats://. Its
-// errors name the wrong element, but no secret.
+// mistakes: spaces, quotes around an element or the list, empty elements, and tcp:// for nats://. Its
+// errors name the invalid element without revealing secrets.
 func Parse(list string) (string, error) {
 	list = trim(list)
 	if list == "" {
@@ -79,7 +78,8 @@ func checkServer(one string) error {
 	return nil
 }
 
-// checkWebsocketMix refuses websockets beside other connections, as nats.go does each time it dials.
+// checkWebsocketMix refuses a list that mixes websocket and other URLs, which nats.go would refuse on every
+// dial.
 func checkWebsocketMix(servers []string) error {
 	web := 0
 	for _, one := range servers {

@@ -6,18 +6,19 @@ import (
 	"strings"
 )
 
-// Hidden stands where a secret was.
+// Hidden replaces a secret.
 const Hidden = "***"
 
 var (
-	// A run of text from one scheme to the next one, to a blank or to a quote.
+	// schemePattern matches the scheme at the start of a URL.
 	schemePattern = regexp.MustCompile(`[A-Za-z][A-Za-z0-9+.-]*://`)
-	// A colon that no port follows, as in user:password without a host.
+	// nonPortPattern matches a colon followed by something other than a port, as in user:password without a
+	// host.
 	nonPortPattern = regexp.MustCompile(`:([^0-9/:\],][^/,\s"]*|[0-9]+[^0-9/:,\s"][^/,\s"]*)`)
 )
 
-// Hide shows a list of servers by their schemes, hosts and ports. If an element may be a piece of a
-// password, Hide hides that element and others beside it.
+// Hide redacts a list of servers, leaving only schemes, hosts and ports. If an element may be part of a
+// password, Hide redacts that element and its neighbours.
 func Hide(list string) string {
 	secret := strings.Contains(list, "@")
 	var clear []string
@@ -59,8 +60,8 @@ func hideUsers(list string) string {
 	return scheme + Hidden + list[strings.LastIndexByte(list, '@'):]
 }
 
-// hidePassword hides what stands in the place of a port but is not a port, as in user:password without a
-// host. isHost is false if it hid something.
+// hidePassword redacts whatever follows the colon if it is not a port, as in user:password without a host.
+// isHost is false if it redacted something.
 func hidePassword(host string) (shown string, isHost bool) {
 	if net.ParseIP(host) != nil {
 		return host, true
@@ -73,8 +74,8 @@ func hidePassword(host string) (shown string, isHost bool) {
 	return host[:start+colon] + ":" + Hidden, false
 }
 
-// HideIn hides the user part of every URL in a text, in malformed URLs and lists of them, too. In doubt it
-// hides a host as well, rather than show a piece of a password.
+// HideIn redacts the user information of every URL in a text, including malformed URLs and lists. If a URL
+// is ambiguous, it redacts the host too, rather than reveal part of a password.
 func HideIn(text string) string {
 	starts := schemePattern.FindAllStringIndex(text, -1)
 	if starts == nil {
@@ -102,8 +103,8 @@ func HideIn(text string) string {
 	return b.String()
 }
 
-// redactPort hides what stands in the place of a port but is not a port. A text such as "nats://host:4222:
-// connection refused" ends its URL with a colon.
+// redactPort redacts whatever follows a colon if it is not a port. It allows for a colon that ends the URL,
+// as in "nats://host:4222: connection refused".
 func redactPort(s string) string {
 	if strings.HasPrefix(s, "[") { // an IPv6 address
 		if end := strings.IndexByte(s, ']'); end >= 0 {

@@ -1,5 +1,5 @@
 package address
 
-// OwnServer begins the name of a server of package embedded that belongs to no cluster. By the name, doctor knows that
-// the server syncs each write.
+// OwnServer is the name prefix of a standalone server of package embedded. From it, doctor knows that the
+// server syncs every write.
 const OwnServer = "natsfabric-"

@@ -31,8 +31,7 @@ func (l *Value[T]) Get() T {
 // Store replaces the value and wakes everyone who waits for a change.
 func (l *Value[T]) Store(v T) { l.Update(func(T) (T, bool) { return v, true }) }
 
-// Update replaces the value by what f makes of it, unless f reports false. f must
-// not use l.
+// Update replaces the value with the result of f, unless f returns false. f must not use l.
 func (l *Value[T]) Update(f func(T) (T, bool)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -1,8 +1,8 @@
-// Package lockfile opens files that only one process at a time can have open. The lock ends with the
-// process at the latest. On systems without such locks, the package only opens the file.
+// Package lockfile opens files that only one process at a time can have open. The lock is released when the
+// process exits, at the latest. On systems without such locks, the package only opens the file.
 package lockfile
 
 import "errors"
 
-// ErrHeld: another process has the file open.
+// ErrHeld means that another process has the file open.
 var ErrHeld = errors.New("it is locked")

@@ -1,12 +1,11 @@
-// Package token says which names are legal in a fabric. Every name that can
-// reach a subject or a bucket key (cluster, environment, PID, election, group)
-// passes through here once, at the entry where a caller handed it over, so no
-// other package has to think about dots, wildcards or control bytes. NATS itself
-// does not protect us: nats.go publishes to "a.*" without complaint.
+// Package token validates and escapes the names in a fabric. Every name that can become part of a subject
+// or a bucket key (cluster, environment, PID, election, group) is checked here once, at the API boundary,
+// so that no other package has to handle dots, wildcards or control bytes. NATS does not check for us:
+// nats.go publishes to "a.*" without an error.
 //
-// A PID may have dots, and the name of a cluster or an environment may have underscores. In subjects and in
-// the names of streams, these characters separate names. So [WritePID] and [WriteSpace] write them in
-// another way there, and no other package does.
+// A PID may contain dots, and the name of a cluster or an environment may contain underscores. These
+// characters are separators in subjects and stream names, so [WritePID] and [WriteSpace] escape them. No
+// other package does that.
 package token
 
 import (
@@ -34,7 +33,7 @@ func (e *Error) Error() string {
 	return fmt.Sprintf("illegal %s %q: %s", e.Field, truncate(e.Name), e.Reason)
 }
 
-// The signs that are allowed in a name after its first byte, as error messages show them.
+// The punctuation that is allowed in a name after its first byte, as error messages list it.
 const (
 	namePunctuation = "'_' and '-'"
 	pidPunctuation  = "'_', '-' and '.'"
@@ -56,8 +55,8 @@ func CheckSpace(field, name string) error {
 	return nil
 }
 
-// maxEscapedLen bounds a cluster or environment name as it is written in a stream's name, in bytes. Two such
-// names, and what the fabric adds, must fit into the 255 bytes of a stream's name.
+// maxEscapedLen limits an escaped cluster or environment name, in bytes. Two such names and the fabric's
+// prefix and suffix must fit into the 255 bytes of a stream's name.
 const maxEscapedLen = 120
 
 func check(field, name, signs string) error {
@@ -118,7 +117,7 @@ func ReadPID(s string) (pid string, ok bool) {
 	return pid, true
 }
 
-// ShowPID returns s in the form that people are shown: each PID that [WritePID] wrote has its dots again.
+// ShowPID undoes [WritePID] for every PID in s, for display.
 func ShowPID(s string) string {
 	if strings.IndexByte(s, '=') < 0 {
 		return s

@@ -1,9 +1,9 @@
-// Package wake lets one goroutine sleep until others have work for it. Those others never wait.
+// Package wake lets one goroutine sleep until other goroutines have work for it. The others never block.
 package wake
 
 import "sync"
 
-// A Signal wakes the goroutine that receives from it. That goroutine then looks at what has changed.
+// A Signal wakes the goroutine that receives from it, which then checks what has changed.
 type Signal chan struct{}
 
 // NewSignal returns a Signal that is not set.
@@ -32,7 +32,7 @@ func NewQueue[T any]() *Queue[T] { return &Queue[T]{added: NewSignal()} }
 // Add appends v.
 func (q *Queue[T]) Add(v T) { q.Offer(v, -1) }
 
-// Offer appends v, or returns false if limit values wait already. A negative limit is none.
+// Offer appends v, or returns false if limit values are already queued. A negative limit means no limit.
 func (q *Queue[T]) Offer(v T, limit int) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -44,7 +44,7 @@ func (q *Queue[T]) Offer(v T, limit int) bool {
 	return true
 }
 
-// Run calls f with all values that wait, in their order, again and again until done is closed.
+// Run repeatedly calls f with all queued values, in order, until done is closed.
 func (q *Queue[T]) Run(done <-chan struct{}, f func([]T)) {
 	for {
 		select {

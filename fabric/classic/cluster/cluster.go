@@ -5,7 +5,7 @@
 //
 //	n, err := cluster.Open(ctx, fabric.Config{Cluster: "shop", URL: url}, cluster.Config{})
 //
-// If main just returns without Close, the others see the node until its lease has run out, 5 s by default. A program
+// If main just returns without Close, the others see the node until its lease has expired, 5 s by default. A program
 // with a node of its own uses [New]. [fabric.Config] and [Config] take the place of SetReconnectInterval,
 // SetHealthyInterval, SetNetworkTimeout and SetDebug. Add takes the Addr of a remote, which is its PID, and only waits
 // until it is there. There is no CloseRemote, because every member of the fabric is a remote.
@@ -60,13 +60,13 @@ type Config struct {
 	// Mode is the mode of the messages. Default [DefaultMode].
 	Mode fabric.Mode
 	// Capacity is the capacity of Inbox. Default [DefaultCapacity]. If Inbox is full, messages wait in the
-	// node's own inbox. A message in Inbox counts as handled: after a crash, [fabric.Durable] messages from
-	// there do not come again.
+	// node's own inbox. A message in Inbox counts as handled, so [fabric.Durable] messages there are not
+	// redelivered after a crash.
 	Capacity int
 	// Timeout limits how long Send, Broadcast and Add may take. Default [DefaultTimeout].
 	Timeout time.Duration
-	// OnError is called with the error of a broadcast that failed. It is also called for each request that
-	// comes, because this package cannot answer requests. Several goroutines may call it at the same time.
+	// OnError is called with the error of a failed broadcast. It is also called for each incoming request,
+	// because this package cannot reply to requests. Several goroutines may call it at the same time.
 	OnError func(error)
 }
 
@@ -109,15 +109,15 @@ func New(node *fabric.Node, cfg Config) (*Node, error) {
 	synced := make(chan struct{})
 	n.wg.Go(func() { n.tracker.trackMembers(n.ctx, n.node, synced) })
 	select {
-	case <-synced: // this happens at once, because the view is there
+	case <-synced: // does not block, because the node already has a view
 	case <-n.ctx.Done():
 	}
 	return n, nil
 }
 
-// Open joins the fabric for a program that calls only Close at its end. The result owns the fabric's node.
-// The others see it removed after Close, and when an INT or a TERM ends the process. If the program ends in
-// another way, the others see it until its lease has run out.
+// Open joins the fabric for a program that calls only Close before it exits. The result owns the fabric's
+// node. The others see it removed after Close, and when the process receives SIGINT or SIGTERM. If the
+// program exits in another way, the others see it until its lease expires.
 func Open(ctx context.Context, f fabric.Config, cfg Config) (*Node, error) {
 	node, err := fabric.Join(ctx, f)
 	if err != nil {
@@ -174,7 +174,7 @@ func (n *Node) Remotes() []Remote {
 func (n *Node) Send(to Remote, data []byte) error {
 	mode := n.cfg.Mode
 	if known, _ := n.tracker.lookUp(to); !known && mode != fabric.Durable && to != n.Addr() {
-		mode = fabric.Acked // the remote may have just come, and its first message can arrive before the news of it
+		mode = fabric.Acked // the remote may have just joined, and its first message can arrive before the view that lists it
 	}
 	return n.send(fabric.PID(to), mode, data)
 }

@@ -9,16 +9,16 @@ import (
 	"github.com/natsfabric/natsfabric/internal/inside"
 )
 
-// A remoteTracker knows the remotes and calls the callbacks. One goroutine follows the members, and another calls
-// the callbacks. So the list of remotes stays up to date while a callback blocks.
+// A remoteTracker keeps the list of remotes and calls the callbacks. One goroutine tracks the members and
+// another calls the callbacks, so the list stays up to date while a callback blocks.
 type remoteTracker struct {
-	wake chan struct{} // capacity 1: has a token if calls are due
+	wake chan struct{} // signals that calls is not empty; one pending signal is enough
 
 	mu    sync.Mutex // guards the fields below
 	known map[Remote]struct{}
 	// joined is closed when the next remote joins.
 	joined chan struct{}
-	// calls are the calls that are due. Their number grows while a callback blocks and remotes come and go.
+	// calls are the pending callbacks. The list grows while a callback blocks and remotes join and leave.
 	calls   []func()
 	added   *func(Remote) // pointers, so that a call can tell whether its callback is still set
 	removed *func(Remote)
@@ -37,7 +37,8 @@ func (n *Node) RemoteAdded(f func(Remote)) {
 	w := &n.tracker
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.added = nil; f != nil {
+	w.added = nil
+	if f != nil {
 		w.added = &f
 		for _, r := range w.remotes() {
 			w.notifyAdded(r)
@@ -51,7 +52,8 @@ func (n *Node) RemoteRemoved(f func(Remote)) {
 	w := &n.tracker
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.removed = nil; f != nil {
+	w.removed = nil
+	if f != nil {
 		w.removed = &f
 	}
 }
@@ -62,7 +64,8 @@ func (n *Node) RemoteChanged(f func([]Remote)) {
 	w := &n.tracker
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.changed = nil; f != nil {
+	w.changed = nil
+	if f != nil {
 		w.changed = &f
 		if len(w.known) > 0 {
 			w.notifyChanged()
@@ -105,7 +108,7 @@ func (w *remoteTracker) clearRemotes() {
 	clear(w.known)
 }
 
-// The caller of tellAdded, tellRemoved, tellChanged, call and remotes holds w.mu.
+// The callers of the notify methods, queueCallback and remotes hold w.mu.
 
 func (w *remoteTracker) notifyAdded(r Remote) {
 	if f := w.added; f != nil {
@@ -126,7 +129,7 @@ func (w *remoteTracker) notifyChanged() {
 	}
 }
 
-// queueCallback adds a call of f, which is left out if valid returns false when its turn comes.
+// queueCallback queues a call of f, which is skipped if valid returns false by then.
 func (w *remoteTracker) queueCallback(valid func() bool, f func()) {
 	w.calls = append(w.calls, func() {
 		w.mu.Lock()
@@ -151,7 +154,7 @@ func (w *remoteTracker) remotes() []Remote {
 	return all
 }
 
-// runCallbacks makes the calls that are due, until ctx ends.
+// runCallbacks runs the queued callbacks until ctx ends.
 func (w *remoteTracker) runCallbacks(ctx context.Context) {
 	me := inside.Goroutine()
 	callbackGoroutines.Store(me, nil)
@@ -174,11 +177,11 @@ func (w *remoteTracker) runCallbacks(ctx context.Context) {
 	}
 }
 
-// callbackGoroutines has the numbers of the goroutines that call callbacks. All nodes share it, because their callbacks may close
-// each other's nodes.
+// callbackGoroutines holds the IDs of the goroutines that run callbacks. All nodes share it, because their
+// callbacks may close each other's nodes.
 var callbackGoroutines sync.Map
 
-// inCallback reports whether a callback of any node has called the caller.
+// inCallback reports whether the caller is running inside a callback of any node.
 func inCallback() bool {
 	n := inside.Goroutine()
 	_, ok := callbackGoroutines.Load(n)

@@ -7,13 +7,13 @@
 //
 //	server, err := cluster.Open(ctx, fabric.Config{Cluster: "talk", PID: "1", URL: url}, cluster.Config{Self: true})
 //
-// If main just returns, the pid stays taken until the lease has run out, 5 s by default, and the next start waits for
+// If main just returns, the pid stays taken until the lease has expired, 5 s by default, and the next start waits for
 // that, except on the same Linux machine. So add "defer server.Close(ctx)". A program with a node of its own uses [New].
 //
 // # Guarantees
 //
 // Envelopes arrive once and in the order of the outbox, as long as both processes live. ClusterTalk may
-// lose some of them in silence; here [DefaultMode] promises that none is lost, even over reconnects and
+// drop some of them silently; here [DefaultMode] promises that none is lost, even over reconnects and
 // restarts of the NATS server. If a receiver does not empty its inbox, the outbox of its sender fills up.
 // Envelopes that cannot be sent are counted in [Member.Stats] and passed to Config.OnError. If the receiver
 // leaves or fails before an envelope has arrived, [Member.Close] or the node's OnUndeliverable reports
@@ -74,20 +74,19 @@ type Server interface {
 type Config struct {
 	// Mode is the mode of the messages. Default [DefaultMode].
 	Mode fabric.Mode
-	// Capacity is the capacity of each channel, in envelopes of any size, so a thousand large ones may need
-	// more memory than there is. Default [DefaultCapacity], as in ClusterTalk. If it is less than 0, the
-	// channels have no buffer. If the inbox is full, messages wait in the node's own inbox, which also
-	// limits bytes. A message in the inbox counts as handled: after a crash, [fabric.Durable] messages from
-	// there do not come again.
+	// Capacity is the capacity of each channel, in envelopes of any size, so many large envelopes can
+	// exhaust memory. Default [DefaultCapacity], as in ClusterTalk. If it is negative, the channels are
+	// unbuffered. If the inbox is full, messages wait in the node's own inbox, which also limits bytes. A
+	// message in the inbox counts as handled, so [fabric.Durable] messages there are not redelivered after
+	// a crash.
 	Capacity int
-	// Self: Peers also returns the server's own pid, as in ClusterTalk.
+	// Self makes Peers include the server's own pid, as in ClusterTalk.
 	Self bool
-	// Gob: values of other types are encoded and decoded by encoding/gob. Use it only with peers that you
-	// trust, because gob is not protected against hostile input.
+	// Gob allows values of other types, encoded with encoding/gob. Use it only with peers that you trust,
+	// because gob is not hardened against hostile input.
 	Gob bool
-	// OnError is called with each envelope that could not be sent. It is called with nil for each message
-	// that is no envelope. Calls come one at a time. While one runs, nothing is sent, or nothing is
-	// received.
+	// OnError is called with each envelope that could not be sent, and with nil for each received message
+	// that is not an envelope. Calls are serialized, and block sending or receiving while they run.
 	OnError func(*Envelope, error)
 }
 
@@ -96,10 +95,10 @@ type Stats struct {
 	Sent     uint64 // envelopes that were given to the node
 	Received uint64 // envelopes that were put into the inbox
 	Failed   uint64 // envelopes that could not be sent
-	Foreign  uint64 // messages that are no envelopes, and were dropped
+	Foreign  uint64 // messages that were dropped because they are not envelopes
 }
 
-// A Member is a [Server] with a node behind it.
+// A Member is a [Server] that is backed by a node.
 type Member struct{ s *channel.Server[Envelope] }
 
 // New gives node the interface of ClusterTalk. The result receives all messages to node. The caller still
@@ -122,11 +121,11 @@ func start(node *fabric.Node, cfg Config, unclosed bool) (*Member, error) {
 	return &Member{s}, nil
 }
 
-// Open joins the fabric for a program that never leaves it. The member owns its node. It gives its pid back
-// with Close, and when an INT or a TERM ends the process. If the program ends in another way, its pid stays
-// taken until its lease has run out.
+// Open joins the fabric for a program that never leaves it explicitly. The member owns its node. It
+// releases its pid on Close, and when the process receives SIGINT or SIGTERM. If the program exits in
+// another way, its pid stays in use until its lease expires.
 //
-// The inbox is never closed, because ClusterTalk does not close it, and its programs do not check for that.
+// The inbox is never closed, because ClusterTalk does not close it and its programs do not check for that.
 func Open(ctx context.Context, f fabric.Config, cfg Config) (*Member, error) {
 	node, err := fabric.Join(ctx, f)
 	if err != nil {

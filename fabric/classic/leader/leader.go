@@ -7,7 +7,7 @@
 //
 //	server, err := Raft.Open(ctx, fabric.Config{Cluster: "leader", PID: "1", URL: url}, Raft.Config{Peers: pids})
 //
-// If main just returns without Close, the next start waits until the lease has run out, except on the same Linux machine.
+// If main just returns without Close, the next start waits until the lease has expired, except on the same Linux machine.
 // New programs should use package election: its leader gets a context that ends before another process can lead, and
 // terms that survive restarts.
 //
@@ -19,7 +19,7 @@
 // # Timing
 //
 // If a leader is closed, another one follows within milliseconds. If it crashes, another one follows when
-// its lease has run out. The lease is [DefaultLease], unless the fabric.Config has another.
+// its lease has expired. The lease is [DefaultLease], unless the fabric.Config has another.
 //
 // Inbox and Outbox are missing, because they carried votes. Package fabric/classic/raft has both for
 // messages.
@@ -85,7 +85,7 @@ type Config struct {
 	Name string
 }
 
-// A Member is a [Server] with a node behind it.
+// A Member is a [Server] that is backed by a node.
 type Member struct {
 	pid      int
 	cfg      Config
@@ -95,7 +95,7 @@ type Member struct {
 	errs     chan bool
 	stopped  chan bool // capacity 1: the value of ServerStopped
 
-	ctx     context.Context // the context in which the server takes part in the election
+	ctx     context.Context // ends when the server stops taking part in the election
 	cancel  context.CancelFunc
 	wg      sync.WaitGroup
 	signals *own.Watch
@@ -107,8 +107,8 @@ type Member struct {
 }
 
 // Open joins the fabric with the PID of f, which must be an integer, and takes part in the election. The
-// member owns its node. It gives its pid back with Close, when something is sent to the channel of Error,
-// and when an INT or a TERM ends the process.
+// member owns its node. It releases its pid on Close, when a value is sent to the channel of Error, and
+// when the process receives SIGINT or SIGTERM.
 func Open(ctx context.Context, f fabric.Config, cfg Config) (*Member, error) {
 	pid, err := strconv.Atoi(string(f.PID))
 	if err != nil || pid < 1 {
@@ -132,7 +132,7 @@ func Open(ctx context.Context, f fabric.Config, cfg Config) (*Member, error) {
 	}
 	m.ctx, m.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	m.wg.Go(func() {
-		_ = m.election.Lead(m.ctx, func(ctx context.Context, _ *election.Term) error { // this ends with life, or with the node
+		_ = m.election.Lead(m.ctx, func(ctx context.Context, _ *election.Term) error { // returns when m.ctx or the node ends
 			<-ctx.Done()
 			return nil
 		})
@@ -156,7 +156,8 @@ func (m *Member) trackLeader() {
 	}
 }
 
-// closeOnRequest closes the server when something is sent to the channel of Error, or when the node has ended by itself.
+// closeOnRequest closes the server when a value is sent to the channel of Error, or when the node has
+// closed.
 func (m *Member) closeOnRequest() {
 	select {
 	case <-m.errs:
@@ -166,7 +167,7 @@ func (m *Member) closeOnRequest() {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(m.ctx), m.node.Lease())
 	defer cancel()
-	_ = m.Close(ctx) // if this fails, the lease runs out
+	_ = m.Close(ctx) // if this fails, the lease expires instead
 }
 
 // RandomTimer returns a channel that gets the time after between one and two times d.

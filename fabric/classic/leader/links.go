@@ -13,11 +13,12 @@ const maxConns = 8
 
 var errCut = errors.New("leader: cut off by UnsetPartitionValue")
 
-// faultDialer are the connections to NATS, which a test can break.
+// A faultDialer dials the connections to NATS, and lets a test simulate a network partition by closing
+// them.
 type faultDialer struct {
 	mu       sync.Mutex // guards the fields below
 	cut      map[int]bool
-	isolated bool // most links are cut, so the server is cut off
+	isolated bool // most links are cut, so all connections are closed and refused
 	conns    []net.Conn
 }
 
@@ -34,10 +35,12 @@ func (l *faultDialer) set(pid int, cut bool, peers int) {
 	if l.cut == nil {
 		l.cut = map[int]bool{}
 	}
-	if l.cut[pid] = cut; !cut {
+	l.cut[pid] = cut
+	if !cut {
 		delete(l.cut, pid)
 	}
-	if l.isolated = len(l.cut) > peers/2; l.isolated {
+	l.isolated = len(l.cut) > peers/2
+	if l.isolated {
 		for _, c := range l.conns {
 			c.Close()
 		}
@@ -45,7 +48,7 @@ func (l *faultDialer) set(pid int, cut bool, peers int) {
 	}
 }
 
-// Dial makes nats.go's connections.
+// Dial implements nats.CustomDialer.
 func (l *faultDialer) Dial(network, address string) (net.Conn, error) {
 	c, err := net.DialTimeout(network, address, nats.DefaultTimeout)
 	if err != nil {

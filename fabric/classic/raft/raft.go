@@ -10,7 +10,7 @@
 //	server, err := cluster.Open(ctx, fabric.Config{Cluster: "raft", PID: "1", URL: url},
 //		cluster.Config{Peers: pids, Await: true, Silence: 2 * time.Second})
 //
-// If main just returns, the pid stays taken until the lease has run out, 5 s by default, and the next start waits for
+// If main just returns, the pid stays taken until the lease has expired, 5 s by default, and the next start waits for
 // that, except on the same Linux machine. So add "defer server.Close(ctx)". A program with a node of its own uses [New].
 //
 // # Guarantees
@@ -85,8 +85,8 @@ type Config struct {
 	// among them. A broadcast goes to each of the others. Default: the members of the fabric, as they come
 	// and go.
 	Peers []int
-	// Await: envelopes to servers that have not joined wait in this process, up to 1000 for each server, as
-	// in vibhor1403/Raft. They are sent when the server has joined. Close drops them.
+	// Await makes envelopes to servers that have not joined wait in this process, up to 1000 for each
+	// server, as in vibhor1403/Raft. They are sent when the server has joined. Close drops them.
 	Await bool
 	// Mode is the mode of the messages. Default [DefaultMode].
 	Mode fabric.Mode
@@ -94,13 +94,12 @@ type Config struct {
 	// seconds. The time begins with the first envelope, or a lease after all servers of Peers have joined.
 	// Default: never.
 	Silence time.Duration
-	// OnError is called with each envelope that could not be sent. It is called with nil for each message
-	// that is no envelope. Calls come one at a time. While one runs, nothing is sent, or nothing is
-	// received.
+	// OnError is called with each envelope that could not be sent, and with nil for each received message
+	// that is not an envelope. Calls are serialized, and block sending or receiving while they run.
 	OnError func(*Envelope, error)
 }
 
-// A Member is a [Server] with a node behind it.
+// A Member is a [Server] that is backed by a node.
 type Member struct{ s *channel.Server[Envelope] }
 
 // New gives node the interface of vibhor1403/Raft. The result receives all messages to node. The caller
@@ -122,10 +121,10 @@ func New(node *fabric.Node, cfg Config) (*Member, error) {
 	return m, nil
 }
 
-// Open joins the fabric for a program that never leaves it. The member owns its node. It gives its pid back
-// with Close, when the program has closed the outbox and the inbox is closed, too, and when an INT or a
-// TERM ends the process. If the program ends in another way, its pid stays taken until its lease has run
-// out.
+// Open joins the fabric for a program that never leaves it explicitly. The member owns its node. It
+// releases its pid on Close, when both the outbox and the inbox have been closed, and when the process
+// receives SIGINT or SIGTERM. If the program exits in another way, its pid stays in use until its lease
+// expires.
 func Open(ctx context.Context, f fabric.Config, cfg Config) (*Member, error) {
 	node, err := fabric.Join(ctx, f)
 	if err != nil {
@@ -184,7 +183,7 @@ func (m *Member) MsgSent() int { return int(m.s.Stats().Sent) }
 // MsgFailed returns how many envelopes could not be sent.
 func (m *Member) MsgFailed() int { return int(m.s.Stats().Failed) }
 
-// MsgForeign returns how many messages were no envelopes, and were dropped.
+// MsgForeign returns how many messages were dropped because they were not envelopes.
 func (m *Member) MsgForeign() int { return int(m.s.Stats().Foreign) }
 
 // Close sends the envelopes in the outbox, waits until they have arrived, and closes the inbox. It returns

@@ -22,7 +22,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric/typed"
 )
 
-// Codec carries generated protocol buffers, in the binary form. It is a
+// Codec encodes generated protocol buffers, in the binary form. It is a
 // [typed.Codec].
 type Codec struct{}
 

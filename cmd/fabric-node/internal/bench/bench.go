@@ -1,4 +1,4 @@
-// Package bench compares a fabric with plain nats.go on a server of the user.
+// Package bench implements "fabric-node bench", which compares a fabric with plain nats.go.
 package bench
 
 import (
@@ -24,18 +24,18 @@ import (
 const (
 	defaultRounds = 5
 	DefaultSize   = 128
-	maxSize       = 8 << 10 // on every server it fits a NATS message, alone or in a frame
+	maxSize       = 8 << 10 // fits into one NATS message on every server, alone or in a frame
 	// benchLease is the lease of the members and leaders in a benchmark, unless --ttl is given.
 	benchLease = 2 * time.Second
-	// benchGCPercent is the argument of debug.SetGCPercent during a benchmark. With it the garbage collector
-	// runs as seldom as in a program that has some live memory.
+	// benchGCPercent is passed to debug.SetGCPercent during a benchmark, so that the garbage collector runs
+	// as rarely as in a program with some live heap.
 	benchGCPercent = 400
 )
 
 // A benchmark is a kind of work that both the fabric and plain nats.go can do.
 type benchmark struct {
 	Name  string
-	unit  string // a rate per second, or perPiece: milliseconds for each piece of work
+	unit  string // a rate per second, or msPerOp
 	scale float64
 	setUp func(*Stage, context.Context) (*comparison, error)
 }
@@ -152,7 +152,7 @@ func bench(ctx context.Context, a *cli.App, f *benchFlags, fs *pflag.FlagSet, na
 	defer debug.SetGCPercent(debug.SetGCPercent(benchGCPercent))
 	result, err := measure(ctx, a, s, work, f)
 	result.OwnServer = own
-	if !own && (len(result.Results) > 0 || !errors.Is(err, fabric.ErrConnect)) { // else nothing was made there
+	if !own && (len(result.Results) > 0 || !errors.Is(err, fabric.ErrConnect)) { // otherwise nothing was created there
 		if gone := s.Remove(ctx); gone != nil {
 			err = errors.Join(err, fmt.Errorf("delete the streams of %s: %w", s.Name, gone))
 		}

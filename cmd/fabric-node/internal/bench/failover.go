@@ -20,27 +20,28 @@ import (
 )
 
 const (
-	// parallelFailovers is how many leaders are cut off at once.
+	// parallelFailovers is the number of leaders that are disconnected at once.
 	parallelFailovers = 4
-	// candidateWarmup is the time that a new candidate gets to take its place, before the leader may be cut off.
+	// candidateWarmup is the time that a new candidate gets to start waiting, before the leader is
+	// disconnected.
 	candidateWarmup = 150 * time.Millisecond
-	// maxLostLeases is how many leaders in a row may lose their leases before anybody cuts them off. After that
-	// the benchmark fails with errBusy.
+	// maxLostLeases is how many leaders in a row may lose their leases before they are disconnected. After
+	// that, the benchmark fails with errBusy.
 	maxLostLeases = 5
 )
 
 var errBusy = errors.New("leaders lose their leases without a reason: this machine is too busy, or --ttl too short")
 
-// A candidate is a leader, or waits to become one.
+// A candidate is a leader, or is waiting to become one.
 type candidate struct {
 	won     chan error // capacity 1: receives nil when it leads, or the error
 	cut     func()     // closes its connection without leaving first
 	cleanup func()     // frees what remains after cut
 }
 
-// failover compares how long nobody leads after the leader's connection has ended. The fabric uses an
-// election, and plain nats.go a key that lives for a lease. Several leaders are cut off in each burst,
-// because how long a lease still lasts is a matter of luck.
+// failover compares how long there is no leader after the leader's connection has closed. The fabric uses
+// an election, and plain nats.go uses a key with the lease as its TTL. Each burst disconnects several
+// leaders, because the remaining lease time varies from one to the next.
 func (s *Stage) failover(ctx context.Context) (*comparison, error) {
 	bucket, err := s.plainBucket(ctx)
 	if err != nil {
@@ -64,8 +65,8 @@ func (s *Stage) failover(ctx context.Context) (*comparison, error) {
 	return &comparison{plain: inParallel(plain), fabric: inParallel(nodes), minOps: parallelFailovers, maxOps: parallelFailovers}, nil
 }
 
-// inParallel returns a side that divides its work among sides. They work at the same time, and the result is
-// the sum of their times.
+// inParallel returns a workload that divides its operations among several that run concurrently. The result
+// is the sum of their times.
 func inParallel(sides []workload) workload {
 	return func(ctx context.Context, n int) (sum time.Duration, err error) {
 		took, errs := make([]time.Duration, len(sides)), make([]error, len(sides))
@@ -81,8 +82,8 @@ func inParallel(sides []workload) workload {
 	}
 }
 
-// failoverWorkload prepares a contender that leads. In each piece of work, another contender begins to wait, and
-// the leader is cut off. The measured time ends when the other one leads.
+// failoverWorkload starts a leader. Each operation starts another candidate and disconnects the leader. The
+// measured time ends when the other candidate leads.
 func (s *Stage) failoverWorkload(ctx context.Context, which int, stand func(context.Context, int) (*candidate, error)) (workload, error) {
 	number := 0
 	var leader *candidate
@@ -111,7 +112,7 @@ func (s *Stage) failoverWorkload(ctx context.Context, which int, stand func(cont
 			}
 			lapsed := false
 			select {
-			case err = <-successor.won: // the leader has lost its lease, although nobody has cut it off
+			case err = <-successor.won: // the leader lost its lease before it was disconnected
 				lapsed = true
 			case <-time.After(candidateWarmup + crashAfter(which+parallelFailovers*number, s.Lease)):
 			case <-ctx.Done():
@@ -159,7 +160,7 @@ func (c *candidate) wait(ctx context.Context) error {
 	}
 }
 
-// fabricCandidate makes a node that stands for election.
+// fabricCandidate starts a node that campaigns in an election.
 func (s *Stage) fabricCandidate(ctx context.Context, name, pid string) (*candidate, error) {
 	nc, err := s.connect()
 	if err != nil {
@@ -192,7 +193,7 @@ func (s *Stage) fabricCandidate(ctx context.Context, name, pid string) (*candida
 	return c, nil
 }
 
-// plainBucket makes a bucket whose keys live for a lease.
+// plainBucket creates a bucket whose keys expire after a lease.
 func (s *Stage) plainBucket(ctx context.Context) (string, error) {
 	js, err := s.openJetStream()
 	if err != nil {
@@ -203,7 +204,7 @@ func (s *Stage) plainBucket(ctx context.Context) (string, error) {
 	return name, err
 }
 
-// plainCandidate makes a plain connection that waits until it can create the leader's key.
+// plainCandidate opens a plain connection that waits until it can create the leader's key.
 func (s *Stage) plainCandidate(ctx context.Context, bucket, key string) (*candidate, error) {
 	nc, err := s.connect(s.Ep.Control...)
 	if err != nil {

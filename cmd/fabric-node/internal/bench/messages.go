@@ -24,7 +24,7 @@ const (
 	partSize = 256 << 10
 )
 
-// sendBurst sends n messages, and returns when every inlet has them all.
+// sendBurst sends n messages, and returns when every sink has received them all.
 func sendBurst(ctx context.Context, n int, from *payloadGenerator, to []*sink, send func([]byte) error) (time.Duration, error) {
 	for _, i := range to {
 		i.expect(n)
@@ -43,7 +43,7 @@ func sendBurst(ctx context.Context, n int, from *payloadGenerator, to []*sink, s
 	return time.Since(began), nil
 }
 
-// sendWorkload prepares one side. Each message that send gets must arrive at all inlets.
+// sendWorkload prepares one side of a comparison. Each message passed to send must arrive at all sinks.
 func (s *Stage) sendWorkload(ctx context.Context, size int, to []*sink, send func(context.Context, []byte) error) (workload, error) {
 	from := newPayloadGenerator(0, size)
 	for _, i := range to {
@@ -100,7 +100,7 @@ func (s *Stage) fabricSendWorkload(ctx context.Context, receivers, size int, sen
 // receiver is the PID of the n-th receiver, from 0.
 func receiver(n int) string { return "receiver-" + strconv.Itoa(n+1) }
 
-// maxBurstFor is how many messages of this size make the largest burst.
+// maxBurstFor returns the number of messages of this size in the largest burst.
 func maxBurstFor(size int) int { return max(1, min(maxBurst, maxBurstBytes/size)) }
 
 // send compares messages of a mode, sent to one member, with plain publishes.

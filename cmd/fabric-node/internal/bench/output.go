@@ -11,7 +11,7 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/screen"
 )
 
-// An Object is what bench prints for programs.
+// An Object is the JSON output of bench.
 type Object struct {
 	Server    string   `json:"server"` // its version
 	OwnServer bool     `json:"own_server"`
@@ -49,7 +49,7 @@ func newBenchResult(b benchmark, rounds []timing, want int, err error) Result {
 	return r
 }
 
-// toUnit converts the time for one piece of work to the benchmark's unit.
+// toUnit converts the time for one operation to the benchmark's unit.
 func (b benchmark) toUnit(each time.Duration) float64 {
 	if b.unit == msPerOp {
 		return rounded(screen.Milliseconds(each))
@@ -137,8 +137,7 @@ func newStatusLine(a *cli.App) *StatusLine {
 	return &StatusLine{w: a.RawErr}
 }
 
-// line shows a text. The text must be this program's own: without line breaks, and without words from
-// elsewhere.
+// line shows a text. It does no escaping, so the text must contain no line breaks and no user input.
 func (p *StatusLine) line(format string, args ...any) {
 	if p.w == nil {
 		return

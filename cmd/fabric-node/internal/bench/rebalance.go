@@ -21,7 +21,7 @@ const groupSize = 5
 // A groupMember is one of several members that divide the indices among themselves.
 type groupMember struct {
 	join, leave func(context.Context) error
-	// share waits until there are total indices, and returns the sharer's share of them.
+	// share waits until there are total indices, and returns this member's share of them.
 	share func(ctx context.Context, total int) (balance.Share, error)
 }
 
@@ -56,7 +56,7 @@ func (s *Stage) rebalance(ctx context.Context) (*comparison, error) {
 	return d, err
 }
 
-// rebalanceWorkload lets all sharers join. In each piece of work one of them leaves, and joins again. The measured
+// rebalanceWorkload joins all members. In each operation, one of them leaves and joins again. The measured
 // time ends when the others have their new shares.
 func rebalanceWorkload(ctx context.Context, all []groupMember) (workload, error) {
 	for _, w := range all {
@@ -92,8 +92,8 @@ func rebalanceWorkload(ctx context.Context, all []groupMember) (workload, error)
 	}, nil
 }
 
-// awaitShares waits until there are as many indices as sharers, and each sharer has its share. It fails if the
-// shares leave an index out, or give it twice.
+// awaitShares waits until there are as many indices as members, and each member has its share. It fails if
+// the shares omit an index or assign one twice.
 func awaitShares(ctx context.Context, all []groupMember) error {
 	var shares []balance.Share
 	for _, w := range all {

@@ -6,32 +6,32 @@ import (
 	"time"
 )
 
-// In a benchmark both sides take turns in short bursts. On a busy machine, the ratio of two figures from
-// the same moment says more than each figure alone.
+// The two sides of a benchmark alternate in short bursts, because on a busy machine the ratio of two
+// figures from the same moment is more reliable than either figure.
 const (
-	// roundTime is how long a round takes at least, both sides together.
+	// roundTime is the minimum duration of a round, for both sides together.
 	roundTime = 2 * time.Second
-	// burstTime is how long the faster side works at least before it is the other's turn. Only a burst with
-	// the most pieces that are allowed may be shorter.
+	// burstTime is the minimum duration of the faster side's burst, unless the burst already has the
+	// maximum number of operations.
 	burstTime = 50 * time.Millisecond
-	// noisySpread is a limit: if the highest ratio is so many times the lowest, the median says little.
+	// noisySpread is the quotient of the highest and lowest ratio at which a result is marked as noisy.
 	noisySpread = 1.5
 )
 
-// A workload does n pieces of work in its way, and checks their outcome. It returns how long the work took,
-// without the time for preparations.
+// A workload performs n operations and checks their results. It returns how long they took, excluding
+// setup.
 type workload func(ctx context.Context, n int) (time.Duration, error)
 
-// A comparison lets plain nats.go and the fabric do the same work.
+// A comparison has plain nats.go and the fabric do the same work.
 type comparison struct {
 	plain, fabric  workload
-	minOps, maxOps int           // pieces in one burst
-	length         time.Duration // of a round, at least
+	minOps, maxOps int           // operations in one burst
+	length         time.Duration // minimum duration of a round
 	now            func() time.Time
 	bursts         int // bursts of each side so far
 }
 
-// A timing is how long the two sides took for the same number of pieces.
+// A timing is how long the two sides took for the same number of operations.
 type timing struct {
 	ops           int
 	Plain, Fabric time.Duration
@@ -40,7 +40,7 @@ type timing struct {
 // ratio is how many times as fast as plain nats.go the fabric was.
 func (p timing) ratio() float64 { return float64(p.Plain) / float64(p.Fabric) }
 
-// runBurst has each side do n pieces. The side that begins changes each time.
+// runBurst has each side perform n operations. The sides alternate in going first.
 func (d *comparison) runBurst(ctx context.Context, n int) (p timing, err error) {
 	p.ops = n
 	d.bursts++
@@ -58,7 +58,7 @@ func (d *comparison) runBurst(ctx context.Context, n int) (p timing, err error) 
 	return p, err
 }
 
-// calibrate warms both sides up, and returns how many pieces make a burst.
+// calibrate warms up both sides, and returns the number of operations for a burst.
 func (d *comparison) calibrate(ctx context.Context) (int, error) {
 	if d.minOps == d.maxOps {
 		return d.maxOps, nil
@@ -71,7 +71,7 @@ func (d *comparison) calibrate(ctx context.Context) (int, error) {
 	}
 }
 
-// round lets both sides take turns, with n pieces each time, until d.length has passed.
+// round runs bursts of n operations until d.length has passed.
 func (d *comparison) round(ctx context.Context, n int) (sum timing, err error) {
 	for began := d.now(); d.now().Sub(began) < d.length; {
 		p, err := d.runBurst(ctx, n)
@@ -88,7 +88,7 @@ func (d *comparison) round(ctx context.Context, n int) (sum timing, err error) {
 // A summary is the result of several rounds.
 type summary struct {
 	ratio, lowest, highest float64       // ratio is the median
-	plain, fabric          time.Duration // for one piece, medians
+	plain, fabric          time.Duration // medians for one operation
 	noisy                  bool          // the rounds differ too much for the median to say much
 }
 

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// demoLease makes the failover quick to watch, and leaves a busy machine time to renew.
+	// demoLease is short enough to watch a failover, and long enough for a busy machine to renew.
 	demoLease = 2 * time.Second
 	// demoTimeout limits the demo, which takes a third of this time.
 	demoTimeout = 15 * time.Second
@@ -38,14 +38,14 @@ them are true. Nothing is left behind.`,
 		RunE: a.UntilSignal(func(ctx context.Context, _ []string) error {
 			err := runDemo(ctx, a)
 			if err != nil && ctx.Err() != nil {
-				return context.Cause(ctx) // stopped before its end, but in order
+				return context.Cause(ctx) // interrupted by a signal, and cleaned up
 			}
 			return err
 		}),
 	}
 }
 
-// A demo tells the story and counts the claims that it checked.
+// A demo runs the steps of the demonstration, and counts the checks that have passed.
 type demo struct {
 	app    *cli.App
 	nodes  []*demoNode
@@ -118,7 +118,7 @@ func (d *demo) finish(took time.Duration) error {
 	return err
 }
 
-// check checks one claim of the story.
+// check counts a check that has passed, or returns an error that describes the failed one.
 func (d *demo) check(holds bool, format string, args ...any) error {
 	if !holds {
 		return fmt.Errorf("this did not hold: "+format, args...)
@@ -127,7 +127,7 @@ func (d *demo) check(holds bool, format string, args ...any) error {
 	return nil
 }
 
-// printStep prints a line of the story. The caller has checked the claims in it.
+// printStep prints the result of a step. The caller has checked what it says.
 func (d *demo) printStep(what, format string, args ...any) {
 	if d.app.Table() {
 		io.WriteString(d.app.Stdout, screen.Hanging(fmt.Sprintf("%-10s ", what), fmt.Sprintf(format, args...), screen.Width(d.app.Stdout)))

@@ -22,24 +22,24 @@ const Everyone = -1
 // order. If a receiver is too slow, the sender's outbox fills up.
 const DefaultMode = fabric.Reliable
 
-// Config has the common parts of the packages' Configs. E is the type of their envelopes.
+// Config has the settings that the adapter packages share. E is the type of their envelopes.
 type Config[E any] struct {
 	Content
 	Mode     fabric.Mode   // default DefaultMode
 	Peers    []int         // default: the members, as they come and go
-	Await    bool          // envelopes to a peer that is not there wait until it is
+	Await    bool          // queue envelopes for a peer until it has joined
 	Self     bool          // the server is one of its own peers
 	Capacity int           // of both channels
 	Silence  time.Duration // the inbox is closed after this time without a message; 0: never. See awaitSilence
 	Unclosed bool          // the inbox is never closed
 	OnError  func(*E, error)
 
-	// Open reads an envelope, and Seal makes one.
+	// Open converts an envelope to a Letter, and Seal converts back.
 	Open func(*E) Letter
 	Seal func(Letter) *E
 }
 
-// A Letter has the parts that all envelopes have.
+// A Letter has the fields that all envelope types share.
 type Letter struct {
 	Peer int // the receiver or Everyone; in a received letter the sender
 	To   int // in a received letter: this server or Everyone
@@ -52,7 +52,7 @@ type Stats struct {
 	Sent, Received, Failed, Foreign uint64
 }
 
-// A Server is a node behind two channels.
+// A Server exposes a node as an inbox and an outbox channel.
 type Server[E any] struct {
 	node   *fabric.Node
 	cfg    Config[E]
@@ -65,8 +65,8 @@ type Server[E any] struct {
 	wg          sync.WaitGroup
 	close       sync.Once
 	closing     chan struct{} // closed by Close
-	sendDone    chan struct{} // closed when nobody reads the outbox any more
-	receiveDone chan struct{} // closed when nothing more comes into the inbox
+	sendDone    chan struct{} // closed when sendLoop has returned
+	receiveDone chan struct{} // closed when receiveLoop has returned
 
 	leave   func(context.Context) error // nil if the node belongs to the program
 	leaveMu sync.Mutex                  // held by the goroutine that leaves; guards left
@@ -74,9 +74,9 @@ type Server[E any] struct {
 
 	errMu sync.Mutex // held while OnError runs: one call at a time
 
-	forwarders sync.WaitGroup        // waits for the goroutines of queues
+	forwarders sync.WaitGroup        // the goroutines that run forwardQueue
 	queueMu    sync.Mutex            // guards queues
-	queues     map[int]*peerQueue[E] // of the peers that are not there, or have just come
+	queues     map[int]*peerQueue[E] // for peers that have not joined, or whose queue is still being sent
 
 	sent, received, failed, foreign atomic.Uint64
 }
@@ -184,7 +184,7 @@ func (s *Server[E]) Own(ctx context.Context) {
 	}
 	signals.Start(ctx, s.node.Lease(), s.Close)
 	ctx = context.WithoutCancel(ctx)
-	go func() { // ends with Close, or with the node
+	go func() { // exits after Close, or when the node closes
 		<-s.sendDone
 		<-s.receiveDone
 		ctx, cancel := context.WithTimeout(ctx, s.node.Lease())
@@ -255,8 +255,7 @@ func (s *Server[E]) others() []int {
 	return slices.DeleteFunc(s.Peers(), func(n int) bool { return n == s.pid })
 }
 
-// sendToEach sends m to each peer. m is the message of e. If one peer delays its message, the others still get
-// theirs.
+// sendToEach sends m, the message of e, to each peer. A slow peer does not delay the message to the others.
 func (s *Server[E]) sendToEach(pids []int, m *fabric.Message, e *E) error {
 	errs := make([]error, len(pids))
 	var wg sync.WaitGroup
@@ -288,8 +287,8 @@ func (s *Server[E]) reportError(e *E, err error) {
 	}
 }
 
-// CodeNoRequests is the Code of the error with which requests are answered, because a channel cannot
-// answer.
+// CodeNoRequests is the Code of the error that is sent in reply to requests, because a channel cannot
+// reply.
 const CodeNoRequests = "NoRequests"
 
 // receiveLoop puts messages into the inbox.
@@ -300,7 +299,7 @@ func (s *Server[E]) receiveLoop() {
 	}
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
-	heard := make(chan bool) // true when a message has come, false when the program has taken it
+	heard := make(chan bool) // true when a message has arrived, false when the program has received it
 	if s.cfg.Silence > 0 {
 		s.wg.Go(func() {
 			defer cancel()

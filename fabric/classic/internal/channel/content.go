@@ -32,8 +32,8 @@ const (
 	kindJSON   = 'j'
 )
 
-// basicTypes are the types that arrive unchanged without being registered, as in gob. Their places in this list
-// are sent on the wire, so new types go to the end. There may be at most 36.
+// basicTypes are the types that arrive unchanged without registration, as in gob. Their indices in this
+// list are sent on the wire, so new types must be appended. There may be at most 36.
 var basicTypes = [...]reflect.Type{
 	reflect.TypeFor[bool](), reflect.TypeFor[int](), reflect.TypeFor[int8](), reflect.TypeFor[int16](),
 	reflect.TypeFor[int32](), reflect.TypeFor[int64](), reflect.TypeFor[uint](), reflect.TypeFor[uint8](),
@@ -47,9 +47,9 @@ var basicTypes = [...]reflect.Type{
 
 // A Content says how values are encoded.
 type Content struct {
-	// Untyped: all values except strings are encoded in JSON, and decoded without a type.
+	// Untyped encodes all values except strings as JSON, and decodes them without a type.
 	Untyped bool
-	// Gob: values of other types than basics are encoded in gob, where programs register their types.
+	// Gob encodes values that are not of the basicTypes with gob, with which programs register their types.
 	Gob bool
 }
 
@@ -94,8 +94,8 @@ func (c Content) encode(msg any) (kind byte, data []byte, err error) {
 	return kindGob, b.Bytes(), err
 }
 
-// survivesJSON reports whether JSON carries all of msg. JSON replaces strings that are not UTF-8. It turns byte
-// slices into strings, and structs into maps.
+// survivesJSON reports whether msg is unchanged by a round trip through JSON. JSON alters strings that are
+// not UTF-8, turns byte slices into strings, and turns structs into maps.
 func survivesJSON(msg any) bool {
 	switch v := msg.(type) {
 	case string:
@@ -184,7 +184,8 @@ func (t envelopeType) String() string {
 	return string(append(head, b[i:]...))
 }
 
-// parseType reads what tag.String has written. It also accepts the empty string, and nothing else.
+// parseType parses the result of envelopeType.String. The only other input that it accepts is the empty
+// string.
 func parseType(s string) (t envelopeType, ok bool) {
 	if s == "" {
 		return envelopeType{kind: kindBytes}, true

@@ -8,13 +8,14 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 )
 
-// maxQueue is how many messages may wait for a peer that is not there. If there are more, the outbox waits.
+// maxQueue is the number of messages that may wait for a peer that has not joined. At that limit, the
+// outbox blocks.
 const maxQueue = 1000
 
 // A peerQueue has the messages that wait for one peer.
 type peerQueue[E any] struct {
 	msgs       []queuedMsg[E] // guarded by Server.queueMu
-	spaceFreed chan struct{}  // capacity 1: has a token if there may be room again
+	spaceFreed chan struct{}  // signals that msgs may have room again; one pending signal is enough
 }
 
 // A queuedMsg is a message, and the envelope that it was made from.
@@ -23,8 +24,8 @@ type queuedMsg[E any] struct {
 	envelope *E
 }
 
-// queueIfAbsent queues m if its peer is not there, or if other messages to the peer wait. It returns false if m can
-// be sent at once. Only the goroutine that reads the outbox may call it.
+// queueIfAbsent queues m if its peer has not joined, or if earlier messages to the peer are still queued.
+// It returns false if m can be sent at once. Only sendLoop may call it.
 func (s *Server[E]) queueIfAbsent(pid int, m *fabric.Message, e *E) bool {
 	for {
 		s.queueMu.Lock()
@@ -52,14 +53,15 @@ func (s *Server[E]) queueIfAbsent(pid int, m *fabric.Message, e *E) bool {
 	}
 }
 
-// forwardQueue waits until the peer is there, and sends the messages in q in their order. It ends when q is
+// forwardQueue waits until the peer has joined, and sends the messages in q in order. It returns when q is
 // empty.
 func (s *Server[E]) forwardQueue(pid int, q *peerQueue[E]) {
 	come := s.awaitPeer(pid) || s.isMember(pid)
 	for {
 		s.queueMu.Lock()
-		posts := q.msgs
-		if q.msgs = nil; len(posts) == 0 {
+		msgs := q.msgs
+		q.msgs = nil
+		if len(msgs) == 0 {
 			delete(s.queues, pid)
 			s.queueMu.Unlock()
 			return
@@ -69,7 +71,7 @@ func (s *Server[E]) forwardQueue(pid int, q *peerQueue[E]) {
 		case q.spaceFreed <- struct{}{}:
 		default:
 		}
-		for _, p := range posts {
+		for _, p := range msgs {
 			err := fmt.Errorf("send to %d: %w: it has not come", pid, fabric.ErrNoPeer)
 			if come {
 				err = s.node.SendMsg(s.ctx, p.m)

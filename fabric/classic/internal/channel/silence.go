@@ -11,7 +11,7 @@ import (
 
 // awaitSilence returns when no message has come for Config.Silence. Servers can start one after the other: the
 // time begins with the first message, or a lease after all peers have joined. Until then, a peer can be a
-// process of an earlier run, whose lease has not run out.
+// process of an earlier run, whose lease has not expired.
 func (s *Server[E]) awaitSilence(ctx context.Context, heard <-chan bool) {
 	changed := make(chan struct{}, 1) // one is enough, because the reader looks at the newest view
 	s.wg.Go(func() {

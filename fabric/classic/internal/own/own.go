@@ -1,5 +1,5 @@
-// Package own ends the nodes of programs that do not end them themselves. In the older projects, a program
-// had nothing to give back at its end, so programs written for them do not say when they end.
+// Package own makes a node leave the fabric when the process receives SIGINT or SIGTERM. Programs written
+// for the older projects had nothing to release on exit, so they never call Leave themselves.
 package own
 
 import (
@@ -20,11 +20,11 @@ type Watch struct {
 // New returns a Watch that has not started.
 func New() *Watch { return &Watch{stopped: make(chan struct{})} }
 
-// Stop ends the Watch, or prevents that it starts. The function that Start calls may call Stop.
+// Stop ends the Watch, or keeps it from starting. The function passed to Start may call Stop.
 func (w *Watch) Stop() { w.once.Do(func() { close(w.stopped) }) }
 
-// Start calls leave when an INT or a TERM comes. leave may take as long as limit. After that, the signal
-// has its usual effect.
+// Start calls leave on SIGINT or SIGTERM, with limit as its timeout. Afterwards the signal has its usual
+// effect.
 func (w *Watch) Start(ctx context.Context, limit time.Duration, leave func(context.Context) error) {
 	signals := make(chan os.Signal, 1) // the first is enough
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
@@ -36,7 +36,7 @@ func (w *Watch) Start(ctx context.Context, limit time.Duration, leave func(conte
 		case s := <-signals:
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
 			defer cancel()
-			_ = leave(ctx) // if leave fails, the lease runs out, and the process ends in any case
+			_ = leave(ctx) // if leave fails, the lease expires instead; the process exits either way
 			signal.Stop(signals)
 			raise(s)
 		}
