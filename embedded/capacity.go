@@ -17,12 +17,12 @@ const minDiskSpace = 64 << 20
 func capacity(dir string, log *slog.Logger) int64 {
 	free, err := diskFree(dir)
 	if err != nil {
-		log.Debug("the room on the disk is not known", "store", dir, "err", err)
+		log.Debug("cannot measure the free disk space", "store", dir, "err", err)
 		return maxStore
 	}
 	room := free + totalFileSize(filepath.Join(dir, jetstreamDir))
 	if room < minDiskSpace {
-		log.Warn("the disk of the store is nearly full, or small: streams can stop taking writes", "store", dir, "bytes", room, "want", minDiskSpace)
+		log.Warn("the disk of the store is nearly full, or small: streams may stop accepting writes", "store", dir, "bytes", room, "want", minDiskSpace)
 	}
 	return max(room/2, 1)
 }

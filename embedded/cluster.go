@@ -47,7 +47,7 @@ func (cfg Config) setClusterOptions(o *server.Options) error {
 	case n != 3 && n != 5:
 		return fmt.Errorf("%w: %d routes: a cluster has 1, 3 or 5 full members, and every other server is a leaf node", ErrConfig, n)
 	case cfg.Name == "":
-		return fmt.Errorf("%w: a member of a cluster needs a Name that is its own for good", ErrConfig)
+		return fmt.Errorf("%w: a member of a cluster needs a permanent Name that no other server has", ErrConfig)
 	case cfg.Listen == "":
 		return fmt.Errorf("%w: a member of a cluster needs Listen, an address that is among its Routes", ErrConfig)
 	}
@@ -60,7 +60,7 @@ func (cfg Config) setClusterOptions(o *server.Options) error {
 	}
 	sorted := slices.Sorted(slices.Values(cfg.Routes))
 	if len(slices.Compact(sorted)) != len(cfg.Routes) {
-		return fmt.Errorf("%w: an address is twice among the Routes", ErrConfig)
+		return fmt.Errorf("%w: an address occurs twice in Routes", ErrConfig)
 	}
 	o.Cluster = server.ClusterOpts{Name: cmp.Or(cfg.Cluster, defaultCluster), Host: host, Port: port}
 	if cfg.TLS != nil {
@@ -82,7 +82,7 @@ func (cfg Config) setLeafOptions(o *server.Options) error {
 	o.JetStreamDomain = cfg.domain()
 	if cfg.Leafs != "" {
 		if len(cfg.Hub) > 0 {
-			return fmt.Errorf("%w: a leaf node of a Hub takes no Leafs itself", ErrConfig)
+			return fmt.Errorf("%w: a leaf node of a Hub cannot accept Leafs itself", ErrConfig)
 		}
 		host, port, err := parseListenAddr("Leafs", cfg.Leafs)
 		if err != nil {

@@ -248,7 +248,7 @@ func TestRestartWhileItsAddressIsHeld(t *testing.T) {
 	connect(t, srv)
 }
 
-// TestStoreOfAnotherKind: a member would delete the streams of a server by itself.
+// TestStoreOfAnotherKind: a member would delete the streams of a standalone server.
 // They survive the refusal.
 func TestStoreOfAnotherKind(t *testing.T) {
 	natstest.Slow(t)
@@ -261,7 +261,7 @@ func TestStoreOfAnotherKind(t *testing.T) {
 	cfgs := memberConfigs(t)
 	member := cfgs[0]
 	member.StoreDir = dir
-	if text := refuses(t, "a member on the store of a server by itself", member, embedded.ErrStoreMode); !strings.Contains(text, "back them up") {
+	if text := refuses(t, "a member on the store of a standalone server", member, embedded.ErrStoreMode); !strings.Contains(text, "back them up") {
 		t.Errorf("the error names no way out: %s", text)
 	}
 	hasValue(t, connect(t, start(t, alone)), "after the refusal")
@@ -269,10 +269,10 @@ func TestStoreOfAnotherKind(t *testing.T) {
 	srvs := startAll(t, cfgs)
 	put(t, replicated(t, dial(t, urls(srvs))), "v")
 	shutdown(t, srvs[0])
-	refuses(t, "a server by itself on a member's store", embedded.Config{StoreDir: cfgs[0].StoreDir}, embedded.ErrStoreMode)
+	refuses(t, "a standalone server on a member's store", embedded.Config{StoreDir: cfgs[0].StoreDir}, embedded.ErrStoreMode)
 }
 
-// TestStoreOfAMemberWithoutStreams: a server by itself may not use the store of a member, because the
+// TestStoreOfAMemberWithoutStreams: a standalone server may not use the store of a member, because the
 // cluster would delete the streams that it makes there.
 func TestStoreOfAMemberWithoutStreams(t *testing.T) {
 	natstest.Slow(t)
@@ -281,7 +281,7 @@ func TestStoreOfAMemberWithoutStreams(t *testing.T) {
 	for _, srv := range startAll(t, cfgs) {
 		shutdown(t, srv)
 	}
-	refuses(t, "a server by itself on a member's store", embedded.Config{StoreDir: cfgs[0].StoreDir}, embedded.ErrStoreMode)
+	refuses(t, "a standalone server on a member's store", embedded.Config{StoreDir: cfgs[0].StoreDir}, embedded.ErrStoreMode)
 	startAll(t, cfgs)
 }
 

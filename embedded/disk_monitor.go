@@ -111,13 +111,13 @@ func (m *diskMonitor) needsRestart() bool {
 // retries until Shutdown is called.
 func (s *Server) restartAfterFullDisk(ctx context.Context) {
 	log := s.current().log.log
-	log.Warn("restarting the server: a full disk has stopped streams, and has room again")
+	log.Warn("restarting the server to resume streams that a full disk had stopped")
 	for {
 		err := s.restartInstance(ctx)
 		if err == nil || errors.Is(err, ErrClosed) {
 			return
 		}
-		log.Error("the server does not start: trying again", "err", err)
+		log.Error("the server failed to start; retrying", "err", err)
 		select {
 		case <-time.After(diskCheckInterval):
 		case <-s.down:
@@ -143,11 +143,11 @@ func (m *diskMonitor) checkDisk(ctx context.Context) {
 	low := free < m.reserve || m.low && free < 2*m.reserve
 	if low != m.low || !m.holdsKnown || m.holdCheckDue() {
 		if err := m.setHolds(ctx, low); err != nil {
-			m.log.log.Debug("streams do not follow the disk yet", "err", err)
+			m.log.log.Debug("cannot adapt the stream limits to the free disk space yet", "err", err)
 			return
 		}
 		if low != m.low {
-			m.log.log.Warn("room on the disk of the store", "free", free, "nearly_full", low)
+			m.log.log.Warn("free space on the disk of the store has changed", "free", free, "nearly_full", low)
 		}
 		m.low, m.holdsKnown, m.lastHoldCheck = low, true, time.Now()
 	}
@@ -190,7 +190,7 @@ func (m *diskMonitor) raiseStoreLimit() {
 	next := m.opts.Clone()
 	next.JetStreamMaxStore = room
 	if err := m.srv.ReloadOptions(next.Clone()); err != nil {
-		m.log.log.Debug("streams may not hold more", "err", err)
+		m.log.log.Debug("cannot raise the storage limit", "err", err)
 		return
 	}
 	m.opts = next

@@ -84,7 +84,7 @@ func (s *Server) describeMissing(ctx context.Context, srv *server.Server) string
 	case len(s.cfg.Hub) > 0 && len(silent) == len(addrs):
 		return what + " at " + strings.Join(silent, ", ")
 	case len(s.cfg.Hub) > 0:
-		return "the hub to let this leaf node in"
+		return "the hub to accept this leaf node"
 	case len(silent) > 0:
 		return fmt.Sprintf("%s at %s (here: %s)", what, strings.Join(silent, ", "), strings.Join(append(here, s.opts.ServerName), ", "))
 	case len(here)+1 < len(addrs):

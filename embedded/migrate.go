@@ -105,7 +105,7 @@ func recoveredStreams(ctx context.Context, js jetstream.JetStream, store string,
 	}
 	var missing, advice []string
 	for _, k := range kept {
-		why := "look why in the log of a server on this store, or delete the directory of a stream to give it up"
+		why := "start a server on this store and check its log, or delete a stream's directory to skip that stream"
 		if k.account != server.DEFAULT_GLOBAL_ACCOUNT {
 			why = "move the accounts from a server that has them, with: nats account backup, nats account restore"
 		} else if slices.Contains(all, k.stream) {

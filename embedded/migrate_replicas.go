@@ -106,7 +106,7 @@ func awaitCurrentLeader(ctx context.Context, nc *nats.Conn, name string, replica
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			return "", fmt.Errorf("%d of %d copies are current: %w", info.Cluster.countCurrent(), replicas, errors.Join(context.Cause(ctx), err))
+			return "", fmt.Errorf("%d of %d replicas are current: %w", info.Cluster.countCurrent(), replicas, errors.Join(context.Cause(ctx), err))
 		}
 	}
 }
@@ -170,7 +170,7 @@ func ackFloors(ctx context.Context, nc *nats.Conn, stream string) (map[string]ui
 		return true
 	})
 	if err == nil && !complete {
-		err = errors.New("not all consumers answer")
+		err = errors.New("not all consumers reply")
 	}
 	return all, err
 }

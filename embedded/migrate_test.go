@@ -19,7 +19,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// TestMigrate moves a bucket and a stream with a consumer from a server by itself to
+// TestMigrate moves a bucket and a stream with a consumer from a standalone server to
 // a cluster: values, sequences and the consumer's position stay.
 func TestMigrate(t *testing.T) {
 	natstest.Slow(t)

@@ -80,8 +80,8 @@ func (st *store) checkMode(clustered bool) error {
 	}
 	switch {
 	case clustered && len(streams) > 0 && !member:
-		return fmt.Errorf("%w: %s holds %d streams of a server by itself, which a member of a cluster would delete; "+
-			"back them up from that server, start the cluster on an empty store, and restore them there",
+		return fmt.Errorf("%w: %s holds %d streams of a standalone server, which a member of a cluster would delete; "+
+			"start the cluster on empty stores, and copy the streams with Migrate or fabric-node server migrate",
 			ErrStoreMode, st.dir, len(streams))
 	case !clustered && member:
 		return fmt.Errorf("%w: %s is the store of a member of a cluster: start it with its routes", ErrStoreMode, st.dir)

@@ -80,7 +80,7 @@ func readFields(path string) (map[string]json.RawMessage, error) {
 	}
 	fields := map[string]json.RawMessage{}
 	if err := json.Unmarshal(text, &fields); err != nil {
-		return nil, fmt.Errorf("%s is no JSON: %w", path, err)
+		return nil, fmt.Errorf("%s is not valid JSON: %w", path, err)
 	}
 	return fields, nil
 }
@@ -122,7 +122,7 @@ func readContextFile(path string) (settings, error) {
 			return s, &Error{from, fmt.Errorf("%s is not supported here", name)}
 		}
 		if err != nil {
-			return s, &Error{from, fmt.Errorf("%s has a value of another kind", name)}
+			return s, &Error{from, fmt.Errorf("%s has a value of the wrong type", name)}
 		}
 	}
 	return s, s.deriveAndCheck(from, nsc, prefix)
@@ -138,7 +138,7 @@ func (s *settings) deriveAndCheck(from, nsc, prefix string) error {
 	case prefix != "" && (!plain || domain != "" && domain != s.Domain):
 		return &Error{from, errors.New("jetstream_api_prefix is not supported here; name a jetstream_domain")}
 	case (s.Cert.text == "") != (s.Key.text == ""):
-		return &Error{from, errors.New("cert and key belong together; one is not set")}
+		return &Error{from, errors.New("cert and key must be set together")}
 	case s.Seed.text != "" && s.JWT.text == "":
 		return &Error{from, errors.New("user_seed is set, user_jwt is not")}
 	}

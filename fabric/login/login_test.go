@@ -130,7 +130,7 @@ func TestContextsThatAreRefused(t *testing.T) {
 	for text, want := range map[string]string{
 		`{"url":"nats://a:1","windows_cert_store":"user"}`:          "windows_cert_store is not supported",
 		`{"url":"nats://a:1","vault":"secret"}`:                     "vault is not supported",
-		`{"url":"nats://a:1","password":["secret"]}`:                "password has a value of another kind",
+		`{"url":"nats://a:1","password":["secret"]}`:                "password has a value of the wrong type",
 		`{"url":"nats://a:1","creds":"/no/such/file"}`:              "creds: stat /no/such/file",
 		`{"url":"nats://a:1","creds":"env://NO_SUCH_VARIABLE"}`:     "creds: the variable NO_SUCH_VARIABLE is not set",
 		`{"url":"nats://a:1","creds":"data:;base64,c2VjcmV0"}`:      "creds: it holds no credentials",
@@ -140,7 +140,7 @@ func TestContextsThatAreRefused(t *testing.T) {
 		`{"url":"nats://a:1","jetstream_api_prefix":"js.from.hub"}`: "jetstream_api_prefix is not supported",
 		`{"url":"nats://a:1","socks_proxy":"gopher://u:secret@h"}`:  "SOCKS proxy",
 		`{"url":"nats://u:secret@a:x"}`:                             "is not of the form",
-		`{"url":"nats://a:1",`:                                      "is no JSON",
+		`{"url":"nats://a:1",`:                                      "is not valid JSON",
 		`{"nsc":"nsc://no/such/user"}`:                              "nsc: ",
 	} {
 		write(t, filepath.Join(home, ".config", "nats", "context", "prod.json"), text)
@@ -201,7 +201,7 @@ func TestPrecedence(t *testing.T) {
 		env  string
 		want who
 	}{
-		{"nothing; a selected context is not taken", Find, "", "", who{url: fabric.DefaultURL}},
+		{"nothing; a selected context is not accepted", Find, "", "", who{url: fabric.DefaultURL}},
 		{"a context", Context("prod"), "", "", prod},
 		{"a context in the environment", Find, "", "NATS_CONTEXT=prod", prod},
 		{"a context beside other servers", Context("prod"), "", "FABRIC_SERVER=other NATS_URL=other", prod},

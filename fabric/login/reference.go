@@ -87,7 +87,7 @@ func (r reference) value() (string, error) {
 			return "", &Error{r.origin, errors.New("what follows data: is not of the form ;base64,TEXT")}
 		}
 		if text, err = base64.StdEncoding.DecodeString(body); err != nil {
-			err = errors.New("what follows data: is no base64")
+			err = errors.New("what follows data: is not valid base64")
 		}
 	case "nsc":
 		var p profile

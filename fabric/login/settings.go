@@ -77,7 +77,7 @@ func readEnvironment(rename func(string) string) (settings, error) {
 	for i, pair := range [][2]string{{"NATS_USER", "NATS_PASSWORD"}, {"NATS_JWT", "NATS_SEED"}, {"NATS_CERT", "NATS_KEY"}} {
 		one, other := get(pair[0]).text != "", get(pair[1]).text != ""
 		if userAlone := i == 0 && one; one != other && !userAlone {
-			return s, &Error{"environment", fmt.Errorf("%s and %s belong together; one is not set", rename(pair[0]), rename(pair[1]))}
+			return s, &Error{"environment", fmt.Errorf("%s and %s must be set together", rename(pair[0]), rename(pair[1]))}
 		}
 	}
 	return s, nil

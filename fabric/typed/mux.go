@@ -119,10 +119,10 @@ func HandleCall[Req, Resp any](x *Mux, f func(context.Context, *Message[Req]) (R
 		}
 	}
 	if len(routes) == 0 {
-		return &TypeError{t, "no codec carries it"}
+		return &TypeError{t, "no codec can encode it"}
 	}
 	if _, _, ok := chooseCodec(resp, nil, false); !ok {
-		return &TypeError{resp, "no codec carries it as an answer"}
+		return &TypeError{resp, "no codec can encode it as an answer"}
 	}
 	for typ := range routes {
 		if _, ok := x.routes[typ]; ok {

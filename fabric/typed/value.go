@@ -32,7 +32,7 @@ func encode[T any](c Codec, strict bool, v T) (typ string, data []byte, err erro
 	t, pointer := derefType[T]()
 	chosen, name, ok := chooseCodec(t, c, strict)
 	if !ok {
-		return "", nil, refuse(ErrEncode, "no codec carries the type %v", t)
+		return "", nil, refuse(ErrEncode, "no codec can encode the type %v", t)
 	}
 	p := any(&v)
 	if pointer {
@@ -73,7 +73,7 @@ func findCodec(typ string, codecs ...Codec) (Codec, error) {
 			}
 		}
 	}
-	return nil, refuse(ErrUnknownCodec, "codec %q is not taken", typ[:1])
+	return nil, refuse(ErrUnknownCodec, "codec %q is not accepted", typ[:1])
 }
 
 // Decode returns the value of a message that was not received through a [Mux]. The message must have been

@@ -102,7 +102,7 @@ type Stats struct {
 type Member struct{ s *channel.Server[Envelope] }
 
 // New gives node the interface of ClusterTalk. The result receives all messages to node. The caller still
-// owns node: call [Member.Close], and then [fabric.Node.Leave]. If the PID is no integer, the error is a
+// owns node: call [Member.Close], and then [fabric.Node.Leave]. If the PID is not an integer, the error is a
 // [fabric.ConfigError].
 func New(node *fabric.Node, cfg Config) (*Member, error) { return start(node, cfg, false) }
 

@@ -112,7 +112,7 @@ type Member struct {
 func Open(ctx context.Context, f fabric.Config, cfg Config) (*Member, error) {
 	pid, err := strconv.Atoi(string(f.PID))
 	if err != nil || pid < 1 {
-		return nil, &fabric.ConfigError{Field: "PID", Reason: fmt.Sprintf("%q is no positive integer", f.PID)}
+		return nil, &fabric.ConfigError{Field: "PID", Reason: fmt.Sprintf("%q is not a positive integer", f.PID)}
 	}
 	m := &Member{pid: pid, cfg: cfg, errs: make(chan bool, 1), stopped: make(chan bool, 1), signals: own.New()}
 	if m.cfg.Name == "" {
@@ -149,7 +149,7 @@ func (m *Member) trackLeader() {
 		if err != nil {
 			return
 		}
-		pid, _ := strconv.Atoi(string(l.PID)) // 0 if nobody leads, or if the leader's PID is no integer
+		pid, _ := strconv.Atoi(string(l.PID)) // 0 if nobody leads, or if the leader's PID is not an integer
 		m.mu.Lock()
 		m.leader = pid
 		m.mu.Unlock()

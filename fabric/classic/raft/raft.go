@@ -103,7 +103,7 @@ type Config struct {
 type Member struct{ s *channel.Server[Envelope] }
 
 // New gives node the interface of vibhor1403/Raft. The result receives all messages to node. The caller
-// still owns node: call [Member.Close], and then [fabric.Node.Leave]. If the PID is no integer, the error
+// still owns node: call [Member.Close], and then [fabric.Node.Leave]. If the PID is not an integer, the error
 // is a [fabric.ConfigError].
 func New(node *fabric.Node, cfg Config) (*Member, error) {
 	m := &Member{}

@@ -70,32 +70,27 @@ func New(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "bench [WHAT]...",
 		Short: "Measure how fast the fabric is, compared with plain nats.go",
-		Long: `Measure how fast the fabric is on this machine, or on the server that -s or --context
-names. Plain nats.go does the same work, and both take turns in each round. The ratio
-says how many times as fast the fabric was: the median of the rounds, the lowest and
-the highest. If the highest is half as much again as the lowest, the line says noisy:
-other programs use the processors, or the network.
+		Long: `Compare the fabric with plain nats.go, on this machine or on the server that -s or
+--context names. Both do the same work in alternating bursts. The ratio says how many times
+as fast the fabric was. A result is marked noisy if its highest ratio is 1.5 times its
+lowest, which means that other programs were using the processors or the network.
 
-WHAT is one or more of the following; without it, all are measured, which takes two
-minutes:
+WHAT is one or more of these. Without it, all are measured, which takes two minutes.
 
-send: messages to one member. broadcast: messages to four. request: requests, 64 at
-once. reliable: messages that are sent again if they are lost. durable: messages that
-the server keeps. large: messages of 10 MB. failover: the time without a leader after
-the leader's connection has ended, with a lease of --ttl or 2s. rebalance: the time
-until four members have new shares when the fifth has left.
+  send       messages to one member
+  broadcast  messages to four members
+  request    requests, 64 at a time
+  reliable   retransmitted messages; nats.go only publishes
+  durable    stored messages; nats.go uses PublishAsync and Consume
+  large      messages of 10 MB; nats.go publishes parts of 256 KiB
+  failover   time without a leader after a crash, with a lease of --ttl or 2s;
+             nats.go uses a key with a TTL, and does not stop the old leader
+  rebalance  time until four members have new shares after a fifth has left;
+             nats.go counts keys, so two members can briefly share an index
 
-Plain nats.go does less. For reliable, it publishes, and sends nothing again. For
-durable, it uses PublishAsync and Consume, with the same settings. For large, it
-publishes 256 KiB at a time, which the subscriber joins. For failover, it has a key that
-lives for a lease, and nothing stops the former leader. For rebalance, all members watch
-and count keys, and two may have the same index for a moment.
-
-Each message has a number and a checksum, and the receiver checks count, order and
-content. Sender and receiver are in this process, and so is the server, unless -s or
---context names another. The benchmark makes a fabric there under a new name, which is
-deleted at the end. Before a server on another machine is loaded, fabric-node asks;
---yes answers.`,
+The receiver checks the count, order and checksum of all messages. Sender and receiver run
+in this process, and so does the server unless you name one. The benchmark creates a fabric
+under a new name and deletes it afterwards. It asks before it loads a remote server.`,
 		Example: `  fabric-node bench
   fabric-node bench send request --size 1024
   fabric-node bench durable -s nats://127.0.0.1:4222 -o json | jq '.results[0].ratio'`,
@@ -106,7 +101,7 @@ deleted at the end. Before a server on another machine is loaded, fabric-node as
 	fs := cmd.Flags()
 	fs.IntVar(&f.rounds, "rounds", defaultRounds, "measure each `N` times, a second or more each")
 	fs.IntVar(&f.size, "size", DefaultSize, "`bytes` of a message")
-	fs.BoolVar(&f.yes, "yes", false, "load a server on another machine without a question")
+	fs.BoolVar(&f.yes, "yes", false, "load a server on another machine without asking")
 	return cmd
 }
 
@@ -131,7 +126,7 @@ func bench(ctx context.Context, a *cli.App, f *benchFlags, fs *pflag.FlagSet, na
 	case err != nil:
 		return err
 	case f.rounds < 1:
-		return exit.Usagef("--rounds %d: there must be one", f.rounds)
+		return exit.Usagef("--rounds %d: at least one round is needed", f.rounds)
 	case f.size < minPayload || f.size > maxSize:
 		return exit.Usagef("--size %d: choose between %d and %d", f.size, minPayload, maxSize)
 	}

@@ -30,7 +30,7 @@ const (
 	maxLostLeases = 5
 )
 
-var errBusy = errors.New("leaders lose their leases without a reason: this machine is too busy, or --ttl too short")
+var errBusy = errors.New("leaders keep losing their leases: this machine is too busy, or --ttl too short")
 
 // A candidate is a leader, or is waiting to become one.
 type candidate struct {

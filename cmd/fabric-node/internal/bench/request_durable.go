@@ -32,7 +32,7 @@ const (
 	maxMail = fabric.DefaultMailQuota / 2
 )
 
-var errWrongReply = errors.New("the answer is not that to the request")
+var errWrongReply = errors.New("the reply does not match the request")
 
 // callConcurrently makes n calls in total, from one goroutine for each generator. It returns how long that
 // took, and the first error.

@@ -41,9 +41,9 @@ func MayLoad(ctx context.Context, a *cli.App, list string, yes bool) error {
 	}
 	load := screen.OneLine(address.Hide(list)) + " is not on this machine, and a benchmark loads it for a minute or more"
 	if !screen.IsTerminal(a.Stdin) {
-		return exit.Usagef("%s: say --yes if it may", load)
+		return exit.Usagef("%s: use --yes to allow that", load)
 	}
-	return cli.Confirm(ctx, a, load+". Go on?", errors.New("nothing was measured"))
+	return cli.Confirm(ctx, a, load+". Continue?", errors.New("nothing was measured"))
 }
 
 // onLoopback reports whether all servers of a list are on this machine, as far as their

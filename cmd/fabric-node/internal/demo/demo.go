@@ -114,14 +114,14 @@ func (d *demo) finish(took time.Duration) error {
 	if !d.app.Table() {
 		return d.app.Object(d.result)
 	}
-	_, err := fmt.Fprintf(d.app.Stdout, "\nok: %d claims checked in %.1f s\n", d.result.Claims, took.Seconds())
+	_, err := fmt.Fprintf(d.app.Stdout, "\nok: %d checks passed in %.1f s\n", d.result.Claims, took.Seconds())
 	return err
 }
 
 // check counts a check that has passed, or returns an error that describes the failed one.
 func (d *demo) check(holds bool, format string, args ...any) error {
 	if !holds {
-		return fmt.Errorf("this did not hold: "+format, args...)
+		return fmt.Errorf("check failed: "+format, args...)
 	}
 	d.result.Claims++
 	return nil

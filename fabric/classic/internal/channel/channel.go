@@ -85,7 +85,7 @@ type Server[E any] struct {
 func New[E any](node *fabric.Node, cfg Config[E]) (*Server[E], error) {
 	pid, ok := parsePID(node.PID())
 	if !ok {
-		return nil, &fabric.ConfigError{Field: "PID", Reason: fmt.Sprintf("%q is no integer in decimal", node.PID())}
+		return nil, &fabric.ConfigError{Field: "PID", Reason: fmt.Sprintf("%q is not an integer in decimal", node.PID())}
 	}
 	cfg.Mode = cmp.Or(cfg.Mode, DefaultMode)
 	cfg.Peers = slices.Clone(cfg.Peers)
@@ -344,11 +344,11 @@ func (s *Server[E]) decodeEnvelope(m *fabric.Message) (*E, error) {
 	}
 	from, ok := parsePID(m.From)
 	if !ok {
-		return nil, errors.New("the sender's PID is no integer in decimal")
+		return nil, errors.New("the sender's PID is not an integer in decimal")
 	}
 	t, ok := parseType(m.Type)
 	if !ok {
-		return nil, errors.New("it is no envelope")
+		return nil, errors.New("it is not an envelope")
 	}
 	msg, err := s.cfg.decode(t.kind, m.Data)
 	if err != nil {
