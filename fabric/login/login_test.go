@@ -135,7 +135,7 @@ func TestContextsThatAreRefused(t *testing.T) {
 		`{"url":"nats://a:1","creds":"env://NO_SUCH_VARIABLE"}`:     "creds: the variable NO_SUCH_VARIABLE is not set",
 		`{"url":"nats://a:1","creds":"data:;base64,c2VjcmV0"}`:      "creds: it holds no credentials",
 		`{"url":"nats://a:1","ca":"env://CA"}`:                      "ca: env: is not supported here",
-		`{"url":"nats://a:1","cert":"/a"}`:                          "cert and key belong together",
+		`{"url":"nats://a:1","cert":"/a"}`:                          "cert and key must be set together",
 		`{"url":"nats://a:1","user_seed":"secret"}`:                 "user_jwt is not",
 		`{"url":"nats://a:1","jetstream_api_prefix":"js.from.hub"}`: "jetstream_api_prefix is not supported",
 		`{"url":"nats://a:1","socks_proxy":"gopher://u:secret@h"}`:  "SOCKS proxy",
@@ -337,10 +337,10 @@ func TestPasswordOfAProgram(t *testing.T) {
 
 func TestEnvironmentThatIsRefused(t *testing.T) {
 	for env, want := range map[string]string{
-		"NATS_PASSWORD=secret":                   "NATS_USER and NATS_PASSWORD belong together",
-		"NATS_JWT=secret":                        "belong together",
-		"NATS_SEED=secret":                       "belong together",
-		"NATS_CERT=" + os.DevNull:                "belong together",
+		"NATS_PASSWORD=secret":                   "NATS_USER and NATS_PASSWORD must be set together",
+		"NATS_JWT=secret":                        "must be set together",
+		"NATS_SEED=secret":                       "must be set together",
+		"NATS_CERT=" + os.DevNull:                "must be set together",
 		"NATS_CREDS=/no/such/file":               "NATS_CREDS: stat /no/such/file",
 		"NATS_CA=/no/such/file":                  "NATS_CA",
 		"NATS_NKEY=" + os.DevNull:                "NATS_NKEY",

@@ -176,7 +176,7 @@ func (s *Stage) fabricCandidate(ctx context.Context, name, pid string) (*candida
 	}
 	c := &candidate{won: make(chan error, 1), cut: nc.Close}
 	c.cleanup = func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), events.LostPatience)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), events.LeaveTimeoutAfterLoss)
 		defer cancel()
 		node.Leave(ctx) // it fails: the connection is closed
 	}

@@ -18,12 +18,12 @@ import (
 // SIGHUP reloads. Without a handler, it would kill this test's process.
 func TestHangupReloads(t *testing.T) {
 	stderr, w := io.Pipe()
-	ms := &serverSet{app: &cli.App{Log: slog.New(slog.DiscardHandler), Told: w}}
+	set := &serverSet{app: &cli.App{Log: slog.New(slog.DiscardHandler), AsyncStderr: w}}
 	hangup, stop := catchHangup()
 	defer stop()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	go ms.reloadOnHangup(ctx, hangup)
+	go set.reloadOnHangup(ctx, hangup)
 	natstest.Check(t, syscall.Kill(os.Getpid(), syscall.SIGHUP))
 	line := make([]byte, 1024)
 	if got := string(line[:natstest.Must(stderr.Read(line))(t)]); !strings.Contains(got, "reloaded") {
