@@ -16,7 +16,7 @@ linters:
     - fatcontext   # a context that grows in a loop leaks
     - sloglint     # log keys are the ones in CONTRIBUTING.md, not mixed styles
     - nolintlint   # an exception carries its reason
-    - depguard     # the arrows between packages, docs/DESIGN.md
+    - depguard     # the arrows between packages, docs/internals/design.md
     - forbidigo    # what library code never does
   settings:
     govet:

@@ -23,7 +23,7 @@ type Message struct {
 	// process is known to have crashed with it, whichever member that was.
 	Attempt int
 	// Token grows with each member that gets the key. Pass it to the system that the handler writes to, and
-	// let that system refuse lower tokens: see docs/FENCING.md.
+	// let that system refuse lower tokens: see docs/fencing.md.
 	Token uint64
 
 	outputs []*nats.Msg // what the handler has published in this attempt

@@ -21,7 +21,7 @@
 //
 // A valid term does not prove that an effect comes in time: a process may be stopped between its
 // check and its effect, for longer than the lease. If two processes must never do the same thing,
-// fence it: see docs/FENCING.md. [Term.Put] keeps small state, which the server accepts from the
+// fence it: see docs/fencing.md. [Term.Put] keeps small state, which the server accepts from the
 // leader only. [FenceStream] publishes to a stream from which a later term shuts this one out.
 // Package fence is a gate for anything else. If a resource can compare tokens, send it
 // [Term.Token].

@@ -17,7 +17,7 @@ type Fabric struct {
 	Time time.Time `json:"time"`
 	// Epoch numbers the list of members. It is 0 in a fabric that nobody ever joined.
 	Epoch uint64 `json:"epoch"`
-	// Level is the level that the fabric speaks, see docs/UPGRADES.md. It is 0 if there is no bucket.
+	// Level is the level that the fabric speaks, see docs/upgrading.md. It is 0 if there is no bucket.
 	Level int `json:"level,omitempty"`
 
 	// Stalled: the server takes no writes, or was away at that time. So leases run out, although the processes live.

@@ -238,7 +238,7 @@ func selects(source, kind, pattern string) []string {
 	return []string{pattern + " selects nothing"}
 }
 
-// leaving surrounds the Go lines of docs/LEAVING.md, which use nothing of this module.
+// leaving surrounds the Go lines of docs/migrating-away.md, which use nothing of this module.
 const leaving = `package main
 
 import (
@@ -265,15 +265,15 @@ func main() {
 }
 `
 
-// TestLeavingReadsTheStore runs the Go lines of docs/LEAVING.md, for a short value and for one that is stored in
+// TestLeavingReadsTheStore runs the Go lines of docs/migrating-away.md, for a short value and for one that is stored in
 // pages.
 func TestLeavingReadsTheStore(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
-	all := blocks(read(t, "docs/LEAVING.md"))
+	all := blocks(read(t, "docs/migrating-away.md"))
 	i := slices.IndexFunc(all, func(b block) bool { return b.lang == "go" })
 	if i < 0 {
-		t.Fatal("docs/LEAVING.md has no Go lines")
+		t.Fatal("docs/migrating-away.md has no Go lines")
 	}
 	dir := t.TempDir()
 	work(t, dir)

@@ -224,9 +224,9 @@ func anchors(doc string) (all []string) {
 // examples/README.md names every example. TestPackageComments has the packages, which DESIGN.md has printed.
 func TestFileMap(t *testing.T) {
 	named := regexp.MustCompile("`((?:[\\w.-]+/)*[\\w.-]+(?:/|\\.(?:go|md|yml|txtar)))`")
-	for _, m := range named.FindAllStringSubmatch(read(t, "docs/DESIGN.md"), -1) {
+	for _, m := range named.FindAllStringSubmatch(read(t, "docs/internals/design.md"), -1) {
 		if _, err := os.Stat(filepath.Join(root, m[1])); err != nil {
-			t.Errorf("docs/DESIGN.md names %s: %v", m[1], err)
+			t.Errorf("docs/internals/design.md names %s: %v", m[1], err)
 		}
 	}
 	programs, err := filepath.Glob(filepath.Join(root, "examples", "*", "main.go"))
@@ -247,7 +247,7 @@ func TestDecisions(t *testing.T) {
 	if err != nil || len(paths) == 0 {
 		t.Fatal("no decision records: ", err)
 	}
-	design := read(t, "docs/DESIGN.md")
+	design := read(t, "docs/internals/design.md")
 	for _, path := range paths {
 		name := filepath.Base(path)
 		text := read(t, filepath.Join("docs", "adr", name))
@@ -262,14 +262,14 @@ func TestDecisions(t *testing.T) {
 			t.Errorf("%s has %d lines, want a page: at most 60", name, n)
 		}
 		if !strings.Contains(design, "(adr/"+name+")") {
-			t.Errorf("docs/DESIGN.md does not link to %s", name)
+			t.Errorf("docs/internals/design.md does not link to %s", name)
 		}
 	}
 }
 
 // TestLengths keeps what is read first short, and pages such that one finds something there.
 func TestLengths(t *testing.T) {
-	limits := map[string]int{"README.md": 116, "CONTRIBUTING.md": 80, "docs/WIRE.md": 300}
+	limits := map[string]int{"README.md": 116, "CONTRIBUTING.md": 80, "docs/internals/wire-format.md": 300}
 	for _, path := range documents(t) {
 		limit := limits[path]
 		if limit == 0 && filepath.Dir(path) == "docs" {
@@ -286,7 +286,7 @@ func TestLengths(t *testing.T) {
 func TestGuaranteesAreTested(t *testing.T) {
 	name := regexp.MustCompile("`(Test[A-Z]\\w+)`")
 	rows := 0
-	for row := range strings.Lines(read(t, "docs/GUARANTEES.md")) {
+	for row := range strings.Lines(read(t, "docs/reference/guarantees.md")) {
 		if !strings.HasPrefix(row, "| ") || strings.HasPrefix(row, "| promise ") {
 			continue
 		}
@@ -296,7 +296,7 @@ func TestGuaranteesAreTested(t *testing.T) {
 		}
 	}
 	if rows < 20 {
-		t.Errorf("docs/GUARANTEES.md has %d guarantees", rows)
+		t.Errorf("docs/reference/guarantees.md has %d guarantees", rows)
 	}
 	tests := map[string]bool{}
 	for _, f := range goFiles(t) {

@@ -10,7 +10,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// sharedEvents is what docs/BALANCE.md says of servers of one's own.
+// sharedEvents is what docs/balancing.md says of servers of one's own.
 const sharedEvents = `
 accounts {
   SYS:  { users: [{user: sys, password: x}],

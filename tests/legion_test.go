@@ -121,7 +121,7 @@ func (c *century) said() (line string) {
 }
 
 // TestLegion has thousands of members join that only renew their leases and follow the views, and tells what
-// that costs: docs/BENCHMARKS.md has the results.
+// that costs: docs/reference/benchmarks.md has the results.
 func TestLegion(t *testing.T) {
 	if *legion == 0 {
 		t.Skip("SKIPPED: -legion says how many members are to join")

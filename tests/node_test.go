@@ -1,6 +1,6 @@
 // Package tests is what no single package can test: loads, server clusters, real
 // processes, and the architecture itself. It runs in real time, against real
-// servers, on the loopback interface. docs/TESTING.md says how to run the tests that
+// servers, on the loopback interface. docs/internals/testing.md says how to run the tests that
 // take long.
 package tests
 

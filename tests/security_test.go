@@ -25,7 +25,7 @@ import (
 
 // A realm is a server whose users are the processes of the fabric t/production,
 // each with the permissions of its role and no more, in one of the layouts of
-// docs/SECURITY.md.
+// docs/permissions.md.
 type realm struct {
 	t      *testing.T
 	layout permission.Layout

@@ -20,10 +20,10 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// TestWireIsDocumented checks that docs/WIRE.md has every kind of message and every field
+// TestWireIsDocumented checks that docs/internals/wire-format.md has every kind of message and every field
 // of the bucket's records.
 func TestWireIsDocumented(t *testing.T) {
-	page := read(t, "docs/WIRE.md")
+	page := read(t, "docs/internals/wire-format.md")
 	grammar := regexp.MustCompile(`(?s)    announcement = .*?\n\n`).FindString(page)
 	kinds, fields := 0, 0
 	for _, f := range goFiles(t) {
@@ -34,7 +34,7 @@ func TestWireIsDocumented(t *testing.T) {
 			kinds++
 			// As a tag by itself, or as one in a reply subject.
 			if !regexp.MustCompile("`" + regexp.QuoteMeta(letter) + "`|\\." + regexp.QuoteMeta(letter) + "(<|\\.)").MatchString(page) {
-				t.Errorf("docs/WIRE.md does not have messages of kind %q (%s)", letter, f.name)
+				t.Errorf("docs/internals/wire-format.md does not have messages of kind %q (%s)", letter, f.name)
 			}
 		}
 		if strings.HasPrefix(f.name, "cmd/") || strings.HasPrefix(f.name, "consume/") {
@@ -43,7 +43,7 @@ func TestWireIsDocumented(t *testing.T) {
 		for _, field := range recordFields(f.ast) {
 			fields++
 			if !strings.Contains(page, "`"+field+"`") && !regexp.MustCompile(`\b`+field+`\b`).MatchString(grammar) {
-				t.Errorf("docs/WIRE.md does not have the field %q (%s)", field, f.name)
+				t.Errorf("docs/internals/wire-format.md does not have the field %q (%s)", field, f.name)
 			}
 		}
 	}
@@ -87,10 +87,10 @@ func recordFields(f *ast.File) (fields []string) {
 	return fields
 }
 
-// wireExamples returns the records that docs/WIRE.md shows, by key. The fabric must take each for its own.
+// wireExamples returns the records that docs/internals/wire-format.md shows, by key. The fabric must take each for its own.
 func wireExamples(t *testing.T) map[string]string {
 	t.Helper()
-	all := blocks(read(t, "docs/WIRE.md"))
+	all := blocks(read(t, "docs/internals/wire-format.md"))
 	examples := map[string]string{}
 	for line := range strings.Lines(all[slices.IndexFunc(all, func(b block) bool { return b.lang == "json" })].text) {
 		var r struct{ Key string }
@@ -106,7 +106,7 @@ func wireExamples(t *testing.T) map[string]string {
 	return examples
 }
 
-// TestSmallestMember follows the steps of docs/WIRE.md with a plain client and the records of that page.
+// TestSmallestMember follows the steps of docs/internals/wire-format.md with a plain client and the records of that page.
 func TestSmallestMember(t *testing.T) {
 	t.Parallel()
 	examples := wireExamples(t)

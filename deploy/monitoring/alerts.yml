@@ -1,5 +1,5 @@
 # Alerts for Prometheus: name this file in rule_files of its configuration.
-# docs/MONITORING.md says how processes show these metrics.
+# docs/monitoring.md says how processes show these metrics.
 groups:
   - name: natsfabric
     rules:

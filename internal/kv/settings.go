@@ -8,7 +8,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// config returns the settings of the bucket. docs/WIRE.md, "The bucket", has the reasons.
+// config returns the settings of the bucket. docs/internals/wire-format.md, "The bucket", has the reasons.
 func (b *Bucket) config(replicas int, now time.Time) jetstream.StreamConfig {
 	b.mu.Lock()
 	highest := b.highest

@@ -4,7 +4,7 @@
 //
 // Builds of level 2 and later work together on one fabric. When a node sends to one process, it uses the
 // lower of their two levels. When it sends to many, it uses the fabric's level, which is stored in key b of
-// the bucket and never decreases. docs/UPGRADES.md lists what each level added.
+// the bucket and never decreases. docs/upgrading.md lists what each level added.
 package level
 
 const (

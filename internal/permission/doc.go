@@ -2,5 +2,5 @@
 // configuration file, as the permissions of a JWT, and as the accounts of each [Layout]. Config.Permissions
 // of package fabric decides which permissions a process needs.
 //
-// docs/SECURITY.md says what each layout protects, and what it does not.
+// docs/permissions.md says what each layout protects, and what it does not.
 package permission

@@ -11,7 +11,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/window"
 )
 
-// TestLevelWire holds the rows of the table in docs/WIRE.md as releases of level 1 write
+// TestLevelWire holds the rows of the table in docs/internals/wire-format.md as releases of level 1 write
 // them, each as the subject and the reply subject: process a sends to b, or answers it.
 func TestLevelWire(t *testing.T) {
 	const nonce, secret, link = "n0NcE5", "sEcReT0123", "lInK456789"

@@ -12,5 +12,5 @@
 // says so. The directory of the servers' stores is made in TMPDIR: it should be on a
 // disk, since every server here syncs each write to it.
 //
-// What was measured, and what is unfair to whom, is in docs/BENCHMARKS.md.
+// What was measured, and what is unfair to whom, is in docs/reference/benchmarks.md.
 package peers
