@@ -1,0 +1,130 @@
+package balance
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/pause"
+	"github.com/natsfabric/natsfabric/internal/token"
+)
+
+func valueKey(group, key string) string { return lease.KeyValue(group, token.WritePID(key)) }
+
+// checkKey returns a [*NameError] unless key follows the rules for PIDs. No key is reserved, though.
+func checkKey(key string) error {
+	if bad, ok := errors.AsType[*NameError](token.CheckPID(key)); ok && key != token.External {
+		return &NameError{Field: "key", Name: key, Reason: bad.Reason}
+	}
+	return nil
+}
+
+// Put stores value under key in the fabric's bucket, if the member has the index, or
+// partition. Once the index has been granted to another member, the server refuses the
+// write, however long the request was on its way and whatever this process believes. Put
+// then returns an error wrapping [ErrNotHeld]. Keys follow the rules for PIDs, and belong to
+// the group. The caller decides which index guards which key. After an error that wraps
+// neither ErrNotHeld nor [ErrNotStrict], value may have been stored, or may still be stored
+// later. Values are for checkpoints and the like, at most some 100 KiB.
+func (g *Group) Put(ctx context.Context, index int, key string, value []byte) error {
+	return g.put(ctx, index, nil, key, value)
+}
+
+// PutWithToken is like [Group.Put], but stores value only while the member has the index under this fencing token.
+// Otherwise it returns an error wrapping [ErrNotHeld]. Use it for a value that was computed earlier: the member may have
+// lost the index since then and got it back, and Put would overwrite what another member stored in between.
+func (g *Group) PutWithToken(ctx context.Context, index int, token uint64, key string, value []byte) error {
+	return g.put(ctx, index, &token, key, value)
+}
+
+// put stores value under the given token or, if that is nil, under whichever token the member has.
+func (g *Group) put(ctx context.Context, index int, token *uint64, key string, value []byte) error {
+	m := g.member
+	if g.strict() == nil {
+		return ErrNotStrict
+	}
+	if err := checkKey(key); err != nil {
+		return err
+	}
+	var refused time.Time // the first refusal in a row
+	for n := 0; ; n++ {
+		rev, err := m.strict.guard(ctx, index)
+		if err != nil {
+			return err
+		}
+		// Tokens only rise. So if the token is unchanged now, rev belongs to it.
+		if current, _ := g.Token(index); token != nil && current != *token {
+			return fmt.Errorf("put %s: %w: token %d of %d is outdated", key, ErrNotHeld, *token, index)
+		}
+		fence := m.cfg.fenceKey(index)
+		_, err = m.host.Session.Bucket().Put(ctx, kv.Write{
+			Key: valueKey(m.cfg.Group, key), Value: value, GuardKey: fence, GuardRev: rev,
+		})
+		switch {
+		case err == nil:
+			return nil
+		case errors.Is(err, kv.ErrRefused):
+			// A server that was deposed may not know our fence, and refuse the write for that reason. So a
+			// refusal counts only if there is a newer fence, or if the refusals go on for two leases.
+			if refused.IsZero() {
+				refused = time.Now()
+			}
+			e, readErr := m.host.Session.Bucket().Get(ctx, fence)
+			if readErr == nil && e.Rev > rev || time.Since(refused) > 2*m.node.Lease() {
+				return fmt.Errorf("put %s: %w: %d was granted to another member", key, ErrNotHeld, index)
+			}
+		case errors.Is(err, kv.ErrBusy):
+			refused = time.Time{}
+		default:
+			return fmt.Errorf("balance: put %s: %w", key, err)
+		}
+		if waitErr := pause.Backoff(ctx, n); waitErr != nil {
+			return fmt.Errorf("balance: put %s: %w", key, waitErr)
+		}
+	}
+}
+
+// Get returns the value that any member stored last under key with Put, or nil if there is none.
+// It never returns an older value, so a member can continue from what the holder before it has
+// left. Get costs a write: it stores the value again, and the server accepts this only if the
+// value is still the newest.
+func (g *Group) Get(ctx context.Context, key string) ([]byte, error) {
+	m := g.member
+	if g.strict() == nil {
+		return nil, ErrNotStrict
+	}
+	if err := checkKey(key); err != nil {
+		return nil, err
+	}
+	value, err := newest(ctx, m.host.Session.Bucket(), valueKey(m.cfg.Group, key))
+	if err != nil {
+		return nil, fmt.Errorf("balance: get %s: %w", key, err)
+	}
+	return value, nil
+}
+
+// newest reads the value of a key, and makes sure that no newer value exists. A write whose
+// outcome is unknown does no harm, because it can only replace the value that it repeats.
+func newest(ctx context.Context, b *kv.Bucket, key string) ([]byte, error) {
+	for n := 0; ; n++ {
+		e, err := b.Get(ctx, key)
+		if e.Foreign {
+			return nil, &kv.ForeignError{Key: key}
+		}
+		if err == nil {
+			_, err = b.Put(ctx, kv.Write{Key: key, Value: e.Value, GuardRev: e.Rev, Absent: e.Value == nil})
+		}
+		switch {
+		case err == nil:
+			return e.Value, nil
+		case !errors.Is(err, kv.ErrRefused) && !errors.Is(err, kv.ErrBusy) && !errors.Is(err, kv.ErrUnknown):
+			return nil, err
+		}
+		if waitErr := pause.Backoff(ctx, n); waitErr != nil {
+			return nil, fmt.Errorf("%w: %v", waitErr, err)
+		}
+	}
+}
