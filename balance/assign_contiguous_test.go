@@ -13,48 +13,48 @@ import (
 func TestAssign(t *testing.T) {
 	tests := []struct {
 		name  string
-		wants []want
+		wants []workerRequest
 		want  []Placed
 		total int
 	}{
 		{"nobody", nil, []Placed{}, 0},
-		{"one", []want{{"a", 1, false}}, []Placed{{PID: "a", First: 0, Workers: 1}}, 1},
-		{"zero workers mean one", []want{{"a", 0, false}}, []Placed{{PID: "a", First: 0, Workers: 1}}, 1},
+		{"one", []workerRequest{{"a", 1, false}}, []Placed{{PID: "a", First: 0, Workers: 1}}, 1},
+		{"zero workers mean one", []workerRequest{{"a", 0, false}}, []Placed{{PID: "a", First: 0, Workers: 1}}, 1},
 		{
 			"libcluster's README",
-			[]want{{"node3", 4, false}, {"node1", 2, false}, {"node2", 1, false}},
+			[]workerRequest{{"node3", 4, false}, {"node1", 2, false}, {"node2", 1, false}},
 			[]Placed{{PID: "node1", First: 0, Workers: 2}, {PID: "node2", First: 2, Workers: 1}, {PID: "node3", First: 3, Workers: 4}}, 7,
 		},
 		{
 			"numbers sort as numbers",
-			[]want{{"10", 1, false}, {"9", 2, false}},
+			[]workerRequest{{"10", 1, false}, {"9", 2, false}},
 			[]Placed{{PID: "9", First: 0, Workers: 2}, {PID: "10", First: 2, Workers: 1}}, 3,
 		},
 		{
 			"bytewise as soon as one is no number",
-			[]want{{"9", 1, false}, {"10", 1, false}, {"x", 1, false}},
+			[]workerRequest{{"9", 1, false}, {"10", 1, false}, {"x", 1, false}},
 			[]Placed{{PID: "10", First: 0, Workers: 1}, {PID: "9", First: 1, Workers: 1}, {PID: "x", First: 2, Workers: 1}}, 3,
 		},
 		{
 			"passive adds nothing",
-			[]want{{"c", 1, false}, {"b", 8, true}, {"a", 2, false}},
+			[]workerRequest{{"c", 1, false}, {"b", 8, true}, {"a", 2, false}},
 			[]Placed{{PID: "a", First: 0, Workers: 2}, {PID: "b", First: -1, Workers: 0}, {PID: "c", First: 2, Workers: 1}}, 3,
 		},
-		{"only passive", []want{{"a", 1, true}}, []Placed{{PID: "a", First: -1, Workers: 0}}, 0},
+		{"only passive", []workerRequest{{"a", 1, true}}, []Placed{{PID: "a", First: -1, Workers: 0}}, 0},
 		{
 			"self is marked",
-			[]want{{"self", 1, false}, {"a", 1, false}},
+			[]workerRequest{{"self", 1, false}, {"a", 1, false}},
 			[]Placed{{PID: "a", First: 0, Workers: 1}, {PID: "self", First: 1, Workers: 1, Self: true}}, 2,
 		},
 		{
 			"foreign records are brought into range",
-			[]want{{"a", -5, false}, {"b", MaxWorkers + 1, false}},
+			[]workerRequest{{"a", -5, false}, {"b", MaxWorkers + 1, false}},
 			[]Placed{{PID: "a", First: 0, Workers: 1}, {PID: "b", First: 1, Workers: MaxWorkers}}, MaxWorkers + 1,
 		},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			got, total := assign("self", tt.wants)
+			got, total := assignContiguous("self", tt.wants)
 			if !slices.Equal(got, tt.want) || total != tt.total {
 				t.Errorf("assign(%v) = %v, %d, want %v, %d", tt.wants, got, total, tt.want, tt.total)
 			}
@@ -64,12 +64,12 @@ func TestAssign(t *testing.T) {
 
 func TestAssignMaxTotal(t *testing.T) {
 	const full = MaxTotal / MaxWorkers // members that get all they want
-	var wants []want
+	var wants []workerRequest
 	for i := range full + 2 {
-		wants = append(wants, want{pid: strconv.Itoa(i), workers: MaxWorkers})
+		wants = append(wants, workerRequest{pid: strconv.Itoa(i), workers: MaxWorkers})
 	}
-	wants = append(wants, want{pid: strconv.Itoa(full + 2), workers: MaxTotal % MaxWorkers})
-	placed, total := assign("", wants)
+	wants = append(wants, workerRequest{pid: strconv.Itoa(full + 2), workers: MaxTotal % MaxWorkers})
+	placed, total := assignContiguous("", wants)
 	if total != MaxTotal {
 		t.Errorf("total = %d, want %d", total, MaxTotal)
 	}
@@ -92,14 +92,14 @@ func FuzzAssign(f *testing.F) {
 	f.Add([]byte{9, 1, 0, 9, 5, 0, 9, 3, 0, 9, 4, 0}, uint64(3)) // a view that is broken
 	f.Fuzz(func(t *testing.T, data []byte, seed uint64) {
 		wants := decodeWants(data)
-		placed, total := assign("7", wants)
+		placed, total := assignContiguous("7", wants)
 		checkPlaced(t, wants, placed, total)
 
 		shuffled := slices.Clone(wants)
 		rand.New(rand.NewPCG(seed, 0)).Shuffle(len(shuffled), func(i, j int) {
 			shuffled[i], shuffled[j] = shuffled[j], shuffled[i]
 		})
-		again, totalAgain := assign("7", shuffled)
+		again, totalAgain := assignContiguous("7", shuffled)
 		if !slices.Equal(again, placed) || totalAgain != total {
 			t.Errorf("assign(%v) = %v, %d, in another order %v, %d", wants, placed, total, again, totalAgain)
 		}
@@ -108,13 +108,13 @@ func FuzzAssign(f *testing.F) {
 
 // decodeWants turns each three bytes into a member: numbers and names as PIDs,
 // sensible and senseless numbers of workers.
-func decodeWants(data []byte) []want {
-	var wants []want
+func decodeWants(data []byte) []workerRequest {
+	var wants []workerRequest
 	for b := range slices.Chunk(data, 3) {
 		if len(b) < 3 {
 			break
 		}
-		w := want{pid: strconv.Itoa(int(b[0])), workers: int(b[1]), passive: b[2]&1 == 1}
+		w := workerRequest{pid: strconv.Itoa(int(b[0])), workers: int(b[1]), passive: b[2]&1 == 1}
 		if b[2]&128 != 0 {
 			w.pid = "n" + w.pid
 		}
@@ -126,7 +126,7 @@ func decodeWants(data []byte) []want {
 	return wants
 }
 
-func checkPlaced(t *testing.T, wants []want, placed []Placed, total int) {
+func checkPlaced(t *testing.T, wants []workerRequest, placed []Placed, total int) {
 	t.Helper()
 	if len(placed) != len(wants) {
 		t.Fatalf("%d placed of %d", len(placed), len(wants))

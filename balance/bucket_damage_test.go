@@ -24,7 +24,7 @@ func TestStrictAfterARollback(t *testing.T) {
 	natstest.Slow(t)
 	for _, cfg := range []Config{{Mode: StrictIndex}, {Mode: StrictEpoch, Layout: Sticky}} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-			a, b, c := in(t, s, "a", cfg), in(t, s, "b", cfg), in(t, s, "c", cfg)
+			a, b, c := joinGroup(t, s, "a", cfg), joinGroup(t, s, "b", cfg), joinGroup(t, s, "c", cfg)
 			a.awaitShare(t, time.Minute, 0, 1, 3)
 			withdraw(t, c)
 			leaveFabric(t, c.node)
@@ -32,7 +32,7 @@ func TestStrictAfterARollback(t *testing.T) {
 			s.Stop()
 			natstest.Check(t, os.CopyFS(old, os.DirFS(s.StoreDir())))
 			s.Start()
-			c = in(t, s, "c", cfg)
+			c = joinGroup(t, s, "c", cfg)
 			time.Sleep(time.Minute)
 			s.Stop()
 			c.link.Sever()
@@ -62,7 +62,7 @@ func TestStrictAfterARollback(t *testing.T) {
 func TestWishIsRemovedBeforeAView(t *testing.T) {
 	for _, mode := range []Mode{Default, StrictIndex} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-			a, nc := in(t, s, "a", Config{Mode: mode}), s.Connect()
+			a, nc := joinGroup(t, s, "a", Config{Mode: mode}), s.Connect()
 			var wishes atomic.Int64
 			natstest.Subscribe(t, nc, "fab.c.production.kv.g.g.b", func(m *nats.Msg) {
 				if len(m.Data) == 0 || wishes.Add(1) > 1 {
@@ -72,7 +72,7 @@ func TestWishIsRemovedBeforeAView(t *testing.T) {
 				wipe.Header.Set("KV-Operation", "DEL")
 				nc.PublishMsg(wipe)
 			})
-			in(t, s, "b", Config{Mode: mode})
+			joinGroup(t, s, "b", Config{Mode: mode})
 			time.Sleep(time.Minute)
 			a.awaitShare(t, time.Minute, 0, 1, 2)
 			if n := wishes.Load(); n < 2 {
@@ -118,10 +118,10 @@ func TestForgetGroup(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const age = 3 * time.Minute
-		next, joined := nodeOn(t, s.Link(), "b"), make(chan *seen, 1)
+		next, joined := nodeOn(t, s.Link(), "b"), make(chan *testMember, 1)
 		s.Desk(func(m *nats.Msg) bool {
 			if strings.HasSuffix(m.Subject, ".d.g.cart") { // while Forget removes the group, a process joins it
-				go func() { joined <- inBy(t, next, nil, Config{Mode: StrictIndex}) }()
+				go func() { joined <- joinGroupOn(t, next, nil, Config{Mode: StrictIndex}) }()
 				for wish := (kv.Entry{}); wish.Value == nil; time.Sleep(time.Millisecond) {
 					wish, _ = inside.Host(next).Session.Bucket().Get(t.Context(), lease.KeyWish("g", "b"))
 				}
@@ -139,10 +139,10 @@ func TestForgetGroup(t *testing.T) {
 				t.Errorf("%s, Forget, dry: %v = %q, %v, want %q", when, dry, got, err, want)
 			}
 		}
-		a := in(t, s, "a", Config{Mode: StrictIndex})
+		a := joinGroup(t, s, "a", Config{Mode: StrictIndex})
 		link := s.Link()
 		n := nodeOn(t, link, "w", func(c *fabric.Config) { c.Role = fabric.RoleMember })
-		w := inBy(t, n, link, Config{Mode: StrictIndex})
+		w := joinGroupOn(t, n, link, Config{Mode: StrictIndex})
 		w.awaitShare(t, time.Minute, 1, 1, 2)
 		natstest.Check(t, w.Put(within(t, time.Minute), 1, "cart", []byte("apple")))
 		token := natstest.Must(w.Token(1))(t)

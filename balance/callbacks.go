@@ -7,11 +7,11 @@ import (
 	"github.com/natsfabric/natsfabric/internal/inside"
 )
 
-// A cursor records how far one reader of a group's states has come. There are two kinds of
+// A shareCursor records how far one reader of a group's states has come. There are two kinds of
 // reader, OnChange and Shares. Only the cursor decides which states they may skip.
-type cursor struct {
+type shareCursor struct {
 	begun  bool
-	shown  Share
+	last   Share
 	losses uint64
 	moves  uint64
 }
@@ -19,17 +19,17 @@ type cursor struct {
 // next returns the share to show next, given that st is the newest state. It returns false
 // if the reader is up to date. Call it until it returns false: a reader that was shown an
 // index, and missed its loss, is first told of the loss.
-func (c *cursor) next(st *state) (Share, bool) {
+func (c *shareCursor) next(st *groupState) (Share, bool) {
 	share := st.share
 	switch {
-	case !st.begun || c.begun && share == c.shown && st.losses == c.losses && st.moves == c.moves:
+	case !st.placed || c.begun && share == c.last && st.losses == c.losses && st.moves == c.moves:
 		return Share{}, false
-	case c.begun && c.shown.First >= 0 && st.losses != c.losses:
-		share = st.loss
-	case c.begun && c.shown.First < 0 && share.First < 0 && st.losses > 0 && st.ended != nil:
+	case c.begun && c.last.First >= 0 && st.losses != c.losses:
+		share = st.lossShare
+	case c.begun && c.last.First < 0 && share.First < 0 && st.losses > 0 && st.ended != nil:
 		return Share{}, false // the reader knows already that the member has nothing
 	}
-	*c = cursor{begun: true, shown: share, losses: st.losses, moves: st.moves}
+	*c = shareCursor{begun: true, last: share, losses: st.losses, moves: st.moves}
 	return share, true
 }
 
@@ -41,72 +41,72 @@ func (g *Group) start(ctx context.Context) error {
 		st := g.state.Load()
 		switch {
 		case st.ended != nil:
-			close(g.done)
+			close(g.callbacksDone)
 			return st.ended
-		case st.begun:
-			g.notify(st)
+		case st.placed:
+			g.startCallbacks(st)
 			return nil
 		}
 		if err := wait(ctx, st.newer); err != nil {
 			g.end(ErrClosed)
-			close(g.done)
+			close(g.callbacksDone)
 			return err
 		}
 	}
 }
 
-// notify shows the share of st to the callbacks, then starts the goroutine that shows them
+// startCallbacks shows the share of st to the callbacks, then starts the goroutine that shows them
 // each later share. The goroutine ends with the group; Leave waits for it.
-func (g *Group) notify(st *state) {
-	if !g.cfg.calls() {
-		close(g.done)
+func (g *Group) startCallbacks(st *groupState) {
+	if !g.cfg.hasCallbacks() {
+		close(g.callbacksDone)
 		return
 	}
-	var c cursor
+	var c shareCursor
 	share, _ := c.next(st)
-	g.show(share, st, true)
+	g.runCallbacks(share, st, true)
 	go func() {
-		defer close(g.done)
-		g.caller.Store(inside.Goroutine())
-		g.follow(c)
+		defer close(g.callbacksDone)
+		g.callbackGoroutine.Store(inside.Goroutine())
+		g.callbackLoop(c)
 	}()
 }
 
-// follow shows each share after the one that c has shown, until the group has ended and its
+// callbackLoop shows each share after the one that c has shown, until the group has ended and its
 // final share was shown.
-func (g *Group) follow(c cursor) {
+func (g *Group) callbackLoop(c shareCursor) {
 	for {
-		st, before := g.state.Load(), c.shown
+		st, before := g.state.Load(), c.last
 		share, ok := c.next(st)
 		switch {
 		case ok:
-			g.show(share, st, !share.same(before))
-		case g.owes(st): // partitions have changed, or an index came and went unseen
-			g.show(st.share, st, false)
+			g.runCallbacks(share, st, !share.sameWork(before))
+		case g.callbacksPending(st): // partitions have changed, or an index came and went unseen
+			g.runCallbacks(st.share, st, false)
 		case st.ended != nil:
 			return
 		default:
-			g.handled.Store(st.number)
+			g.handled.Store(st.version)
 			<-st.newer
 		}
 	}
 }
 
-// owes reports whether OnRevoke or OnAssign have to be called for st.
-func (g *Group) owes(st *state) bool {
-	lost, got := g.tell(st.units(), true)
+// callbacksPending reports whether OnRevoke or OnAssign have to be called for st.
+func (g *Group) callbacksPending(st *groupState) bool {
+	lost, got := g.diffForCallbacks(st.held(), true)
 	return lost != "" || got != ""
 }
 
-// show calls the callbacks for share, which a cursor has returned for st.
-func (g *Group) show(share Share, st *state, changed bool) {
-	units := st.units()
+// runCallbacks calls the callbacks for share, which a cursor has returned for st.
+func (g *Group) runCallbacks(share Share, st *groupState, changed bool) {
+	units := st.held()
 	if share != st.share { // share is an earlier loss; st already has a newer share
 		units = ""
 	}
 	g.requests.revoke(st, units)
 	defer g.requests.assign(st, units)
-	lost, got := g.tell(units, false)
+	lost, got := g.diffForCallbacks(units, false)
 	if lost != "" && g.cfg.OnRevoke != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(g.ctx), g.cfg.RevokeTimeout)
 		g.cfg.OnRevoke(ctx, slices.Collect(lost.All()))

@@ -15,7 +15,7 @@ import (
 
 func TestOnChangeNewestWins(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		h := newHub()
+		h := newFakeCoordinator()
 		var calls []Share
 		release := make(chan struct{})
 		a := h.join(t, "a", Config{OnChange: func(s Share) {
@@ -38,7 +38,7 @@ func TestOnChangeNewestWins(t *testing.T) {
 // A loss is shown even if the index was found again while a call was running.
 func TestOnChangeNeverSkipsALoss(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		h := newHub()
+		h := newFakeCoordinator()
 		var calls []Share
 		release := make(chan struct{})
 		a := h.join(t, "a", Config{OnChange: func(s Share) {
@@ -50,7 +50,7 @@ func TestOnChangeNeverSkipsALoss(t *testing.T) {
 		h.publish()
 		synctest.Wait()
 		for range 3 {
-			a.g.lose()
+			a.g.loseShare()
 			h.publish()
 			synctest.Wait()
 		}
@@ -63,7 +63,7 @@ func TestOnChangeNeverSkipsALoss(t *testing.T) {
 
 func TestEpochAloneIsNoChange(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		h := newHub()
+		h := newFakeCoordinator()
 		var calls, shares []Share
 		a := h.join(t, "a", Config{OnChange: record(&calls)})
 		var loop sync.WaitGroup
@@ -80,8 +80,8 @@ func TestEpochAloneIsNoChange(t *testing.T) {
 			h.publish()
 		}
 		synctest.Wait()
-		a.g.deliver(Share{First: 5, Workers: 5, Total: 10, Epoch: 2}, nil) // an old view, late
-		a.g.deliver(Share{First: 5, Workers: 5, Total: 10, Epoch: 3}, nil) // one that is known
+		a.g.applyPlacements(Share{First: 5, Workers: 5, Total: 10, Epoch: 2}, nil) // an old view, late
+		a.g.applyPlacements(Share{First: 5, Workers: 5, Total: 10, Epoch: 3}, nil) // one that is known
 		leave(t, a)
 		loop.Wait()
 		wantCalls(t, calls, []Share{{First: 0, Workers: 1, Total: 1, Epoch: 1}, {First: -1, Workers: 0, Total: 0, Epoch: 3}})
@@ -93,7 +93,7 @@ func TestEpochAloneIsNoChange(t *testing.T) {
 
 func TestSharesEndsWithItsContext(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		h := newHub()
+		h := newFakeCoordinator()
 		a := h.join(t, "a", Config{})
 		ctx := within(t, time.Second)
 		var got []error
@@ -110,13 +110,13 @@ func TestSharesEndsWithItsContext(t *testing.T) {
 func TestStartEndsWithoutAShare(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		cfg := Config{OnChange: func(s Share) { t.Errorf("OnChange(%v)", s) }}
-		a := newHub().seat(t, "a", cfg)
+		a := newFakeCoordinator().seat(t, "a", cfg)
 		ctx := within(t, time.Second)
 		if err := a.g.start(ctx); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("start without a view: %v, want the context's error", err)
 		}
-		b := newHub().seat(t, "b", cfg)
-		b.g.deliver(Share{First: 0, Workers: 1, Total: 1, Epoch: 1}, nil)
+		b := newFakeCoordinator().seat(t, "b", cfg)
+		b.g.applyPlacements(Share{First: 0, Workers: 1, Total: 1, Epoch: 1}, nil)
 		b.g.end(errors.New("node ended"))
 		if err := b.g.start(t.Context()); err == nil || err.Error() != "node ended" {
 			t.Errorf("start of an ended group: %v, want its cause", err)
@@ -130,7 +130,7 @@ func TestStartEndsWithoutAShare(t *testing.T) {
 
 func TestLeaveWaitsForOnChange(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		h := newHub()
+		h := newFakeCoordinator()
 		var calls []Share
 		working := false // the work of the share, under the race detector
 		a := h.join(t, "a", Config{OnChange: func(s Share) {
@@ -159,8 +159,8 @@ func TestLeaveWaitsForOnChange(t *testing.T) {
 
 func TestLeaveInsideOnChange(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		h := newHub()
-		var a, b *seat
+		h := newFakeCoordinator()
+		var a, b *fakeSource
 		var inside, drained, other error
 		a = h.join(t, "a", Config{OnChange: func(s Share) {
 			if s.Total == 2 {
@@ -171,7 +171,7 @@ func TestLeaveInsideOnChange(t *testing.T) {
 		}})
 		b = h.seat(t, "b", Config{OnChange: func(Share) {}})
 		h.add(b)
-		b.g.deliver(Share{First: 1, Workers: 1, Total: 2, Epoch: 2}, nil)
+		b.g.applyPlacements(Share{First: 1, Workers: 1, Total: 2, Epoch: 2}, nil)
 		natstest.Check(t, b.g.start(t.Context()))
 		h.publish()
 		synctest.Wait()
@@ -187,7 +187,7 @@ func TestLeaveInsideOnChange(t *testing.T) {
 
 func TestLeaveIsIdempotent(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		h := newHub()
+		h := newFakeCoordinator()
 		refused := errors.New("no server")
 		var calls []Share
 		a := h.join(t, "a", Config{OnChange: record(&calls)})
@@ -218,8 +218,8 @@ func TestLeaveIsIdempotent(t *testing.T) {
 func TestCursor(t *testing.T) {
 	for seed := range uint64(2000) {
 		rnd := rand.New(rand.NewPCG(seed, 0))
-		s := newHub().seat(t, "a", Config{})
-		var c cursor
+		s := newFakeCoordinator().seat(t, "a", Config{})
+		var c shareCursor
 		var shown []Share
 		var epoch uint64
 		ended := false
@@ -237,20 +237,20 @@ func TestCursor(t *testing.T) {
 				}
 				shown = append(shown, share)
 			}
-			if st := s.g.state.Load(); st.begun && (c.shown.First != st.share.First || c.shown != st.share && !ended) {
-				t.Fatalf("seed %d: up to date with %v, but Share() = %v", seed, c.shown, st.share)
+			if st := s.g.state.Load(); st.placed && (c.last.First != st.share.First || c.last != st.share && !ended) {
+				t.Fatalf("seed %d: up to date with %v, but Share() = %v", seed, c.last, st.share)
 			}
 		}
 		for range 30 {
 			switch epoch++; rnd.IntN(6) {
 			case 0, 1:
-				s.g.deliver(Share{First: rnd.IntN(2), Workers: 1, Total: 2, Epoch: epoch}, nil)
+				s.g.applyPlacements(Share{First: rnd.IntN(2), Workers: 1, Total: 2, Epoch: epoch}, nil)
 			case 2:
-				s.g.deliver(Share{First: -1, Workers: 0, Total: 2, Epoch: epoch}, nil)
+				s.g.applyPlacements(Share{First: -1, Workers: 0, Total: 2, Epoch: epoch}, nil)
 			case 3:
-				s.g.lose()
+				s.g.loseShare()
 			case 4:
-				s.g.accept(delivery{share: Share{First: -1, Total: rnd.IntN(3), Epoch: epoch}, members: func() []Placed { return nil }, stands: true})
+				s.g.applyUpdate(viewUpdate{share: Share{First: -1, Total: rnd.IntN(3), Epoch: epoch}, members: func() []Placed { return nil }, inView: true})
 			case 5:
 				look()
 			}
@@ -279,7 +279,7 @@ func TestNodeLeaveWaitsForOnChange(t *testing.T) {
 			}
 		}})
 		natstest.Check(t, err)
-		gb := in(t, s, "b", Config{})
+		gb := joinGroup(t, s, "b", Config{})
 		alone := make(chan time.Time, 1)
 		go func() {
 			for s, err := range gb.Shares(within(t, time.Minute)) {

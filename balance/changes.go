@@ -41,10 +41,10 @@ type Change struct {
 // leaves the loop.
 func (g *Group) Changes(ctx context.Context) iter.Seq2[Change, error] {
 	return func(yield func(Change, error) bool) {
-		nobody := &scene{view: &roster.View{}}
-		told := g.look(nobody)
+		empty := &viewSnapshot{view: &roster.View{}}
+		reported := g.snapshot(empty)
 		incomplete := map[fabric.PID]bool{}
-		if !nobody.lead(told, incomplete, yield) || !yield(Change{Kind: fabric.Synced, Epoch: told.view.Epoch}, nil) {
+		if !empty.yieldChanges(reported, incomplete, yield) || !yield(Change{Kind: fabric.Synced, Epoch: reported.view.Epoch}, nil) {
 			return
 		}
 		for stale := false; ; {
@@ -53,18 +53,18 @@ func (g *Group) Changes(ctx context.Context) iter.Seq2[Change, error] {
 				yield(Change{}, st.ended)
 				return
 			}
-			next := g.look(told)
-			if !told.lead(next, incomplete, yield) {
+			next := g.snapshot(reported)
+			if !reported.yieldChanges(next, incomplete, yield) {
 				return
 			}
-			told = next
+			reported = next
 			if now := st.share.Stale; now != stale {
 				stale = now
-				if c, ok := told.aging(st); ok && !yield(c, nil) {
+				if c, ok := reported.stalenessChange(st); ok && !yield(c, nil) {
 					return
 				}
 			}
-			if err := told.wait(ctx, st); err != nil {
+			if err := reported.wait(ctx, st); err != nil {
 				yield(Change{}, err)
 				return
 			}
@@ -72,19 +72,19 @@ func (g *Group) Changes(ctx context.Context) iter.Seq2[Change, error] {
 	}
 }
 
-// lead yields the changes from s to next. It returns false if the caller left the loop.
+// yieldChanges yields the changes from s to next. It returns false if the caller left the loop.
 // incomplete has the members that were last reported with fewer indices than they are due;
 // lead keeps it up to date.
-func (s *scene) lead(next *scene, incomplete map[fabric.PID]bool, yield func(Change, error) bool) bool {
+func (s *viewSnapshot) yieldChanges(next *viewSnapshot, incomplete map[fabric.PID]bool, yield func(Change, error) bool) bool {
 	if next.view == s.view {
 		return true
 	}
-	for step := range roster.Steps(s.view, next.view, changed) {
+	for step := range roster.Steps(s.view, next.view, memberUpdated) {
 		of := next
 		if step.Kind == roster.Departed {
 			of = s
 		}
-		c := of.change(inside.Change[fabric.Change](step, next.view.Epoch))
+		c := of.withPlacement(inside.Change[fabric.Change](step, next.view.Epoch))
 		if step.Kind != roster.Departed && c.Member.Workers < placement.Workers(step.Member) {
 			incomplete[c.Member.PID] = true
 		} else {
@@ -107,29 +107,29 @@ func (s *scene) lead(next *scene, incomplete map[fabric.PID]bool, yield func(Cha
 	return true
 }
 
-// changed reports whether a member asks for something else, or has another Standing.
-func changed(old, m *roster.Member) bool {
+// memberUpdated reports whether a member asks for something else, or has another Standing.
+func memberUpdated(old, m *roster.Member) bool {
 	return old.Ask != m.Ask || standingOf(old) != standingOf(m)
 }
 
-// A scene is a view of the group, together with the members that the fabric suspects to have
+// A viewSnapshot is a view of the group, together with the members that the fabric suspects to have
 // ended. Its channels are closed when there is a newer view.
-type scene struct {
-	base         *roster.View // the group's view
-	view         *roster.View // the same, with the suspects
-	placed       map[fabric.PID]Placed
-	group, nodes <-chan struct{}
+type viewSnapshot struct {
+	base                       *roster.View // the group's view
+	view                       *roster.View // the same, with the suspects
+	placed                     map[fabric.PID]Placed
+	groupChanged, nodesChanged <-chan struct{}
 }
 
-// look returns the newest scene. before is the previous one.
-func (g *Group) look(before *scene) *scene {
+// snapshot returns the newest scene. before is the previous one.
+func (g *Group) snapshot(before *viewSnapshot) *viewSnapshot {
 	if g.node == nil {
-		return g.alone()
+		return g.staticSnapshot()
 	}
-	s := new(scene)
+	s := new(viewSnapshot)
 	var group, nodes *roster.View
-	group, s.group = g.views.View()
-	nodes, s.nodes = inside.Host(g.node).Members.View()
+	group, s.groupChanged = g.views.View()
+	nodes, s.nodesChanged = inside.Host(g.node).Members.View()
 	suspects := suspects(group, nodes, before.view.Suspects)
 	if group == before.base && maps.Equal(suspects, before.view.Suspects) {
 		s.base, s.view, s.placed = group, before.view, before.placed
@@ -137,13 +137,13 @@ func (g *Group) look(before *scene) *scene {
 	}
 	v := *group
 	v.Suspects = suspects
-	placed, _ := placements(g.self(), group)
+	placed, _ := placements(g.selfPID(), group)
 	s.base, s.view, s.placed = group, &v, byPID(placed)
 	return s
 }
 
-// self returns the PID of the member, or "" if the group did not come from Join.
-func (g *Group) self() string {
+// selfPID returns the PID of the member, or "" if the group did not come from Join.
+func (g *Group) selfPID() string {
 	if g.member == nil {
 		return ""
 	}
@@ -158,14 +158,14 @@ func byPID(placed []Placed) map[fabric.PID]Placed {
 	return m
 }
 
-// alone returns the scene of a static group.
-func (g *Group) alone() *scene {
+// staticSnapshot returns the scene of a static group.
+func (g *Group) staticSnapshot() *viewSnapshot {
 	st := g.state.Load()
 	v := &roster.View{Epoch: st.share.Epoch}
 	for _, p := range st.members() {
 		v.Members = append(v.Members, &roster.Member{Inc: 1, Ask: roster.Ask{Workers: p.Workers}})
 	}
-	return &scene{base: v, view: v, placed: byPID(st.members())}
+	return &viewSnapshot{base: v, view: v, placed: byPID(st.members())}
 }
 
 // suspects returns the members of a group that show signs of having ended. A member that was
@@ -188,14 +188,14 @@ func suspects(group, nodes *roster.View, before map[string]uint64) map[string]ui
 	return now
 }
 
-// change adds the member's place to c.
-func (s *scene) change(c fabric.Change) Change {
+// withPlacement adds the member's place to c.
+func (s *viewSnapshot) withPlacement(c fabric.Change) Change {
 	return Change{Kind: c.Kind, Member: s.placed[c.Member.PID], Epoch: c.Epoch, Reason: c.Reason}
 }
 
-// aging returns the change that says that this member's share has become stale, or no longer
+// stalenessChange returns the change that says that this member's share has become stale, or no longer
 // is.
-func (s *scene) aging(st *state) (c Change, ok bool) {
+func (s *viewSnapshot) stalenessChange(st *groupState) (c Change, ok bool) {
 	for _, p := range s.placed {
 		if p.Self && st.share.Stale {
 			return Change{Kind: fabric.Stale, Member: p, Epoch: s.view.Epoch}, true
@@ -208,10 +208,10 @@ func (s *scene) aging(st *state) (c Change, ok bool) {
 }
 
 // wait waits until there may be another scene, or st is no longer the group's state.
-func (s *scene) wait(ctx context.Context, st *state) error {
+func (s *viewSnapshot) wait(ctx context.Context, st *groupState) error {
 	select {
-	case <-s.group:
-	case <-s.nodes:
+	case <-s.groupChanged:
+	case <-s.nodesChanged:
 	case <-st.newer:
 	case <-ctx.Done():
 		return context.Cause(ctx)

@@ -15,8 +15,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// A diary is what one reader of Changes was told. It checks what always holds.
-type diary struct {
+// A changeLog is what one reader of Changes was told. It checks what always holds.
+type changeLog struct {
 	t      *testing.T
 	mu     sync.Mutex // guards the fields below
 	kinds  []string   // "join a", "fail a by lease"
@@ -27,8 +27,8 @@ type diary struct {
 	news   chan struct{}
 }
 
-func keep(t *testing.T, g *Group) *diary {
-	d := &diary{t: t, here: map[fabric.PID]Placed{}, news: make(chan struct{}, 1)}
+func recordChanges(t *testing.T, g *Group) *changeLog {
+	d := &changeLog{t: t, here: map[fabric.PID]Placed{}, news: make(chan struct{}, 1)}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
 	done := make(chan struct{})
 	go func() {
@@ -41,7 +41,7 @@ func keep(t *testing.T, g *Group) *diary {
 	return d
 }
 
-func (d *diary) note(c Change, err error) {
+func (d *changeLog) note(c Change, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	defer func() {
@@ -93,7 +93,7 @@ func (d *diary) note(c Change, err error) {
 }
 
 // next waits for the changes and takes them off.
-func (d *diary) next(want ...string) {
+func (d *changeLog) next(want ...string) {
 	d.t.Helper()
 	ctx := within(d.t, time.Minute)
 	for {
@@ -117,11 +117,11 @@ func (d *diary) next(want ...string) {
 
 func TestClusterChanges(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := in(t, s, "a", Config{}), in(t, s, "b", Config{Workers: 2})
+		a, b := joinGroup(t, s, "a", Config{}), joinGroup(t, s, "b", Config{Workers: 2})
 		b.awaitShare(t, time.Minute, 1, 2, 3)
-		d := keep(t, b.Group)
+		d := recordChanges(t, b.Group)
 		d.next("join a", "join b")
-		c := in(t, s, "c", Config{NotReady: true, Workers: 3})
+		c := joinGroup(t, s, "c", Config{NotReady: true, Workers: 3})
 		d.next("join c not ready 0")
 		c.getReady(t)
 		d.next("update c active 3")
@@ -136,7 +136,7 @@ func TestClusterChanges(t *testing.T) {
 		leaveFabric(t, c.node)
 
 		// A member that cannot be reached is suspected. Then it is found again, or its lease runs out.
-		c = in(t, s, "c", Config{Workers: 3})
+		c = joinGroup(t, s, "c", Config{Workers: 3})
 		d.next("join c")
 		time.Sleep(10 * time.Second) // the view is quiet
 		for _, away := range []time.Duration{100 * time.Millisecond, time.Second} {
@@ -190,9 +190,9 @@ func TestClusterChanges(t *testing.T) {
 func TestChangesReportLateIndices(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		cfg := Config{Mode: StrictIndex, Workers: 2}
-		a, _ := in(t, s, "a", cfg), in(t, s, "b", cfg)
+		a, _ := joinGroup(t, s, "a", cfg), joinGroup(t, s, "b", cfg)
 		time.Sleep(2 * time.Second)
-		d := keep(t, a.Group)
+		d := recordChanges(t, a.Group)
 		d.next("join a", "join b")
 		natstest.Check(t, Evict(within(t, time.Minute), a.node, "g", "a", nil))
 		d.next("update a evicted 0")

@@ -54,7 +54,7 @@ func checkMembership(m membership, views map[uint64]*roster.View) (wrong []strin
 				}
 				continue // lost or left: the total is what the others have, as far as it knows
 			}
-			if i > 0 && kind == "call" && list[i-1].same(s) {
+			if i > 0 && kind == "call" && list[i-1].sameWork(s) {
 				complain("%s %d is no change: %v", kind, i, s)
 			}
 			v := views[s.Epoch]
@@ -63,7 +63,7 @@ func checkMembership(m membership, views map[uint64]*roster.View) (wrong []strin
 				continue
 			}
 			s.Stale = false
-			placed, total := assign(m.pid, wantsOf(v))
+			placed, total := assignContiguous(m.pid, requestsOf(v))
 			if want := shareIn(placed, total, s.Epoch); s != want && !(m.passive && i == len(list)-1 && m.ended) {
 				complain("%s %d is %v, the view says %v", kind, i, s, want)
 			}
@@ -88,7 +88,7 @@ func onProbation(v *roster.View, pid string) bool {
 // two views, a token that falls, ranges that do not tile.
 func checkViews(list []*roster.View) (wrong []string) {
 	for i, v := range list {
-		placed, total := assign("", wantsOf(v))
+		placed, total := assignContiguous("", requestsOf(v))
 		next := 0
 		for _, p := range placed {
 			if p.Workers > 0 && p.First != next {
@@ -138,8 +138,8 @@ func TestCheckMembershipFindsWhatIsPlanted(t *testing.T) {
 	}
 }
 
-// A churned is the state of a churn test.
-type churned struct {
+// A churnRun is the state of a churn test.
+type churnRun struct {
 	t    *testing.T
 	s    *natstest.Server
 	span time.Duration // how long faults happen
@@ -153,7 +153,7 @@ type churned struct {
 }
 
 // live runs one PID until ctx ends.
-func (w *churned) live(ctx context.Context, i int, r *rand.Rand) {
+func (w *churnRun) live(ctx context.Context, i int, r *rand.Rand) {
 	pid := fmt.Sprint("p", i)
 	for ctx.Err() == nil {
 		life, crash := context.WithCancel(ctx)
@@ -185,7 +185,7 @@ func (w *churned) live(ctx context.Context, i int, r *rand.Rand) {
 }
 
 // member runs one membership.
-func (w *churned) member(ctx context.Context, node *fabric.Node, r *rand.Rand) {
+func (w *churnRun) member(ctx context.Context, node *fabric.Node, r *rand.Rand) {
 	m := membership{pid: string(node.PID()), passive: r.IntN(8) == 0}
 	var mu sync.Mutex // guards m's lists
 	cfg := Config{Group: "g", Passive: m.passive, Workers: 1 + r.IntN(4), OnChange: func(s Share) {
@@ -248,7 +248,7 @@ func (w *churned) member(ctx context.Context, node *fabric.Node, r *rand.Rand) {
 }
 
 // viewWritten takes a view off the feed, or out of the bucket.
-func (w *churned) viewWritten(data []byte) {
+func (w *churnRun) viewWritten(data []byte) {
 	v, err := roster.ParseView(kv.Entry{Key: "v.g.g", Value: data})
 	if err != nil {
 		w.t.Errorf("a view cannot be read: %v", err)
@@ -264,7 +264,7 @@ func (w *churned) viewWritten(data []byte) {
 // observe reads every view that is written from now on from the feed. Its connection is inside the server's
 // process, and ends with the server. A connection that is made anew could come later than those of the
 // members.
-func (w *churned) observe() {
+func (w *churnRun) observe() {
 	nc := w.s.Connect(nats.NoReconnect())
 	if _, err := nc.Subscribe("fab.c.production.kv.v.g.g", func(m *nats.Msg) { w.viewWritten(m.Data) }); err != nil {
 		w.t.Error(err)
@@ -284,7 +284,7 @@ func (w *churned) observe() {
 	}
 }
 
-func (w *churned) fault(r *rand.Rand) {
+func (w *churnRun) fault(r *rand.Rand) {
 	w.mu.Lock()
 	i := r.IntN(len(w.links))
 	link, crash := w.links[i], w.crashes[i]
@@ -323,7 +323,7 @@ func TestClusterChurn(t *testing.T) {
 	t.Logf("seed: -churn.seed %d", seed)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const procs = 6
-		w := &churned{t: t, s: s, links: make([]*natstest.Link, procs), crashes: make([]context.CancelFunc, procs), now: map[string]*Group{}}
+		w := &churnRun{t: t, s: s, links: make([]*natstest.Link, procs), crashes: make([]context.CancelFunc, procs), now: map[string]*Group{}}
 		w.span = cmp.Or(*churnFor, natstest.Fewer(time.Hour))
 		w.observe()
 		ctx, stop := context.WithCancel(t.Context())
@@ -346,7 +346,7 @@ func TestClusterChurn(t *testing.T) {
 }
 
 // converged checks that everyone who is in the group has the newest view.
-func (w *churned) converged() {
+func (w *churnRun) converged() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	newest := w.views[len(w.views)-1]
@@ -357,7 +357,7 @@ func (w *churned) converged() {
 	}
 }
 
-func (w *churned) check() {
+func (w *churnRun) check() {
 	var list []*roster.View
 	views := map[uint64]*roster.View{}
 	shown := 0

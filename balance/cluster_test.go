@@ -40,8 +40,8 @@ func passive(c *fabric.Config) { c.Passive = true }
 
 func byDesk(c *fabric.Config) { c.Domain = natstest.DeskDomain }
 
-// inCrowd makes a node cheap for the test.
-func inCrowd(c *fabric.Config) {
+// lightweight makes a node cheap for the test.
+func lightweight(c *fabric.Config) {
 	c.NATS, c.Inbox.Off, c.Logger = c.NATS[len(natstest.FastOptions()):], true, nil
 }
 
@@ -52,8 +52,8 @@ func leaveFabric(t *testing.T, n *fabric.Node) {
 	}
 }
 
-// A seen is what one member of a group was told.
-type seen struct {
+// A testMember is what one member of a group was told.
+type testMember struct {
 	*Group
 	node *fabric.Node
 	link *natstest.Link
@@ -62,22 +62,22 @@ type seen struct {
 	calls []Share
 }
 
-func (m *seen) told() []Share {
+func (m *testMember) sharesSeen() []Share {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return slices.Clone(m.calls)
 }
 
-// in joins the group g under pid.
-func in(t *testing.T, s *natstest.Server, pid string, cfg Config) *seen {
+// joinGroup joins the group g under pid.
+func joinGroup(t *testing.T, s *natstest.Server, pid string, cfg Config) *testMember {
 	t.Helper()
 	l := s.Link()
-	return inBy(t, nodeOn(t, l, pid), l, cfg)
+	return joinGroupOn(t, nodeOn(t, l, pid), l, cfg)
 }
 
-func inBy(t *testing.T, n *fabric.Node, l *natstest.Link, cfg Config) *seen {
+func joinGroupOn(t *testing.T, n *fabric.Node, l *natstest.Link, cfg Config) *testMember {
 	t.Helper()
-	m := &seen{node: n, link: l}
+	m := &testMember{node: n, link: l}
 	cfg.Group = "g"
 	cfg.Logger = natstest.Logger(t, string(n.PID()))
 	cfg.OnChange = func(s Share) {
@@ -94,7 +94,7 @@ func inBy(t *testing.T, n *fabric.Node, l *natstest.Link, cfg Config) *seen {
 }
 
 // awaitShare waits until m's share is First, Workers of Total.
-func (m *seen) awaitShare(t *testing.T, most time.Duration, first, workers, total int) time.Duration {
+func (m *testMember) awaitShare(t *testing.T, most time.Duration, first, workers, total int) time.Duration {
 	t.Helper()
 	began := time.Now()
 	for s, err := range m.Shares(within(t, most)) {
@@ -108,7 +108,7 @@ func (m *seen) awaitShare(t *testing.T, most time.Duration, first, workers, tota
 	return time.Since(began)
 }
 
-func withdraw(t *testing.T, members ...*seen) {
+func withdraw(t *testing.T, members ...*testMember) {
 	t.Helper()
 	for _, m := range members {
 		if err := m.Leave(within(t, 10*time.Second)); err != nil {
@@ -117,12 +117,12 @@ func withdraw(t *testing.T, members ...*seen) {
 	}
 }
 
-func (m *seen) resize(t *testing.T, workers int) {
+func (m *testMember) resize(t *testing.T, workers int) {
 	t.Helper()
 	natstest.Check(t, m.SetWorkers(within(t, time.Minute), workers))
 }
 
-func (m *seen) getReady(t *testing.T) {
+func (m *testMember) getReady(t *testing.T) {
 	t.Helper()
 	natstest.Check(t, m.SetReady(within(t, time.Minute), true))
 }
@@ -130,11 +130,11 @@ func (m *seen) getReady(t *testing.T) {
 // Defect 1: a passive member counted as a worker.
 func TestClusterPassiveAddsNoWorkers(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		p := in(t, s, "a", Config{Passive: true})
+		p := joinGroup(t, s, "a", Config{Passive: true})
 		if got := p.Share(); got.First != -1 || got.Total != 0 {
 			t.Errorf("share of a passive member alone = %v, want none of 0", got)
 		}
-		b := in(t, s, "b", Config{Workers: 3})
+		b := joinGroup(t, s, "b", Config{Workers: 3})
 		if got := b.Share(); got.First != 0 || got.Workers != 3 || got.Total != 3 {
 			t.Errorf("share = %v, want 0..2 of 3", got)
 		}
@@ -152,26 +152,26 @@ func TestClusterPassiveAddsNoWorkers(t *testing.T) {
 // Defect 2: once passive, passive for ever.
 func TestClusterLeaveResets(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		p := in(t, s, "a", Config{Passive: true})
+		p := joinGroup(t, s, "a", Config{Passive: true})
 		withdraw(t, p)
-		a := inBy(t, p.node, p.link, Config{Workers: 2})
+		a := joinGroupOn(t, p.node, p.link, Config{Workers: 2})
 		if got := a.Share(); got.First != 0 || got.Workers != 2 || got.Total != 2 {
 			t.Errorf("share after a passive membership = %v, want 0..1 of 2", got)
 		}
 		withdraw(t, a)
-		a = inBy(t, a.node, a.link, Config{})
+		a = joinGroupOn(t, a.node, a.link, Config{})
 		a.awaitShare(t, time.Minute, 0, 1, 1) // not the two workers of before
 		withdraw(t, a)
 		for range 5 { // and passive again, where the view has it as active still
-			p = inBy(t, a.node, a.link, Config{Passive: true})
+			p = joinGroupOn(t, a.node, a.link, Config{Passive: true})
 			time.Sleep(time.Second)
 			withdraw(t, p)
-			for _, s := range p.told() {
+			for _, s := range p.sharesSeen() {
 				if s.First >= 0 {
 					t.Errorf("a passive member was told %v", s)
 				}
 			}
-			a = inBy(t, p.node, p.link, Config{Workers: 2})
+			a = joinGroupOn(t, p.node, p.link, Config{Workers: 2})
 			withdraw(t, a)
 		}
 	})
@@ -181,13 +181,13 @@ func TestClusterLeaveResets(t *testing.T) {
 // number of workers and the old index.
 func TestClusterSharesAreWhole(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b, c := in(t, s, "a", Config{Workers: 2}), in(t, s, "b", Config{}), in(t, s, "c", Config{})
+		a, b, c := joinGroup(t, s, "a", Config{Workers: 2}), joinGroup(t, s, "b", Config{}), joinGroup(t, s, "c", Config{})
 		a.awaitShare(t, time.Minute, 0, 2, 4) // each hears of it by itself
 		b.awaitShare(t, time.Minute, 2, 1, 4)
 		c.awaitShare(t, time.Minute, 3, 1, 4)
 		stop := make(chan struct{})
 		var wg sync.WaitGroup
-		for _, m := range []*seen{a, b, c} {
+		for _, m := range []*testMember{a, b, c} {
 			wg.Go(func() {
 				for {
 					if got := m.Share(); got.First >= 0 && got.First+got.Workers > got.Total {
@@ -204,7 +204,7 @@ func TestClusterSharesAreWhole(t *testing.T) {
 		for _, n := range []int{7, 1, 4} {
 			before := a.Share()
 			a.resize(t, n)
-			if got := a.Share(); !got.same(before) {
+			if got := a.Share(); !got.sameWork(before) {
 				t.Errorf("share = %v right after SetWorkers(%d), want the former until a view grants it", got, n)
 			}
 			a.awaitShare(t, time.Minute, 0, n, n+2)
@@ -214,8 +214,8 @@ func TestClusterSharesAreWhole(t *testing.T) {
 		close(stop)
 		wg.Wait()
 		time.Sleep(time.Second)
-		for _, m := range []*seen{a, b, c} {
-			if calls := m.told(); !calls[len(calls)-1].same(m.Share()) {
+		for _, m := range []*testMember{a, b, c} {
+			if calls := m.sharesSeen(); !calls[len(calls)-1].sameWork(m.Share()) {
 				t.Errorf("%s was told %v last, Share says %v", m.node.PID(), calls[len(calls)-1], m.Share())
 			}
 			withdraw(t, m)
@@ -227,7 +227,7 @@ func TestClusterSharesAreWhole(t *testing.T) {
 // were missed. Here every member sees all changes within a settle window.
 func TestClusterChangesAreSeenAtOnce(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := in(t, s, "a", Config{}), in(t, s, "b", Config{})
+		a, b := joinGroup(t, s, "a", Config{}), joinGroup(t, s, "b", Config{})
 		a.awaitShare(t, time.Minute, 0, 1, 2)
 		for i := range 20 {
 			time.Sleep(time.Duration(i) * 37 * time.Millisecond)
@@ -245,7 +245,7 @@ func TestClusterChangesAreSeenAtOnce(t *testing.T) {
 // Defects 6 and 8: a member that was cut off kept its index, and never came back.
 func TestClusterCutMemberLosesItsIndexAndComesBack(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := in(t, s, "a", Config{Workers: 2}), in(t, s, "b", Config{})
+		a, b := joinGroup(t, s, "a", Config{Workers: 2}), joinGroup(t, s, "b", Config{})
 		b.awaitShare(t, time.Minute, 2, 1, 3)
 		inc := a.node.Incarnation()
 		a.link.Cut()
@@ -265,13 +265,13 @@ func TestClusterCutMemberLosesItsIndexAndComesBack(t *testing.T) {
 			t.Error("a came back under its old incarnation")
 		}
 		none := 0
-		for _, c := range a.told() {
+		for _, c := range a.sharesSeen() {
 			if c.First < 0 {
 				none++
 			}
 		}
 		if none != 1 {
-			t.Errorf("a was told %v: -1 %d times, want once", a.told(), none)
+			t.Errorf("a was told %v: -1 %d times, want once", a.sharesSeen(), none)
 		}
 		withdraw(t, a, b)
 	})
@@ -280,13 +280,13 @@ func TestClusterCutMemberLosesItsIndexAndComesBack(t *testing.T) {
 // Defect 9: two processes under one id had one index.
 func TestClusterDuplicates(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a := in(t, s, "a", Config{})
+		a := joinGroup(t, s, "a", Config{})
 		if _, err := Join(within(t, time.Minute), a.node, Config{Group: "g"}); !errors.Is(err, ErrJoined) {
 			t.Errorf("the same node again = %v, want ErrJoined", err)
 		}
 		// Another process takes the PID while the first is cut off.
 		a.link.Cut()
-		a2 := in(t, s, "a", Config{Workers: 4})
+		a2 := joinGroup(t, s, "a", Config{Workers: 4})
 		if got := a.Share(); got.First != -1 {
 			t.Errorf("the first has %v when another process has the PID", got)
 		}
@@ -307,7 +307,7 @@ func TestClusterDuplicates(t *testing.T) {
 // once, and nothing after that.
 func TestClusterLeaveTellsOnce(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := in(t, s, "a", Config{}), in(t, s, "b", Config{Workers: 2})
+		a, b := joinGroup(t, s, "a", Config{}), joinGroup(t, s, "b", Config{Workers: 2})
 		a.awaitShare(t, time.Minute, 0, 1, 3)
 		began := time.Now()
 		withdraw(t, a) // it coordinates the group
@@ -321,8 +321,8 @@ func TestClusterLeaveTellsOnce(t *testing.T) {
 			t.Errorf("b's group ends with %v, want fabric.ErrClosed", cause)
 		}
 		time.Sleep(time.Minute)
-		for _, m := range []*seen{a, b} {
-			calls := m.told()
+		for _, m := range []*testMember{a, b} {
+			calls := m.sharesSeen()
 			if n := len(calls); n < 2 || calls[n-1].First != -1 || calls[n-2].First < 0 {
 				t.Errorf("%s was told %v, want -1 once, at the end", m.node.PID(), calls)
 			}
@@ -333,7 +333,7 @@ func TestClusterLeaveTellsOnce(t *testing.T) {
 // Something overwrites a member's wish. The member is still there, and must get its index again.
 func TestClusterGarbageOverAWish(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b, p := in(t, s, "a", Config{}), in(t, s, "b", Config{Workers: 2}), in(t, s, "p", Config{Passive: true})
+		a, b, p := joinGroup(t, s, "a", Config{}), joinGroup(t, s, "b", Config{Workers: 2}), joinGroup(t, s, "p", Config{Passive: true})
 		nc := s.Connect()
 		for _, garbage := range []string{"garbage", "{}", "", `{"key":"g.g.a","pid":"a","inc":1,"workers":9}`, `{"key":"g.g.a","pid":"b","inc":1,"workers":9}`} {
 			for _, pid := range []string{"a", "p", "zz"} {
@@ -341,7 +341,7 @@ func TestClusterGarbageOverAWish(t *testing.T) {
 			}
 			time.Sleep(10 * time.Second)
 			for _, m := range []struct {
-				*seen
+				*testMember
 				first, workers int
 			}{{a, 0, 1}, {b, 1, 2}, {p, -1, 0}} {
 				if got := m.Share(); got.First != m.first || got.Workers != m.workers || got.Total != 3 {
@@ -362,7 +362,7 @@ func TestClusterCutWhileRepeatingAWish(t *testing.T) {
 				link.Cut()
 			}
 		}), "a")
-		a := inBy(t, n, link, Config{})
+		a := joinGroupOn(t, n, link, Config{})
 		link.CutReplies()
 		if err := a.SetWorkers(within(t, 100*time.Millisecond), 5); err == nil {
 			t.Fatal("SetWorkers succeeded without an answer")
@@ -388,12 +388,12 @@ func TestClusterCutWhileRepeatingAWish(t *testing.T) {
 func TestClusterManyJoinsMakeFewViews(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		first := in(t, s, "first", Config{})
+		first := joinGroup(t, s, "first", Config{})
 		const n = 100
 		nodes := make([]*fabric.Node, n)
 		var wg sync.WaitGroup
 		for i := range n {
-			wg.Go(func() { nodes[i] = nodeOn(t, s.Link(), fmt.Sprint("n", i), inCrowd) })
+			wg.Go(func() { nodes[i] = nodeOn(t, s.Link(), fmt.Sprint("n", i), lightweight) })
 		}
 		wg.Wait()
 		if t.Failed() {

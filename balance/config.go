@@ -186,9 +186,9 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// complete returns c with its defaults filled in, or an error that says what is wrong with
+// withDefaults returns c with its defaults filled in, or an error that says what is wrong with
 // c. It does not check the group's name, because Static needs none.
-func (c Config) complete() (Config, error) {
+func (c Config) withDefaults() (Config, error) {
 	workers, err := checkWorkers(c.Workers)
 	if err != nil {
 		return c, err
@@ -250,8 +250,8 @@ func (c Config) checkDivision() error {
 	return nil
 }
 
-// under fills in the defaults that depend on the node's lease.
-func (c Config) under(lease time.Duration) (Config, error) {
+// withLeaseDefaults fills in the defaults that depend on the node's lease.
+func (c Config) withLeaseDefaults(lease time.Duration) (Config, error) {
 	switch {
 	case c.Mode == Default:
 		c.Grace = 0
@@ -268,11 +268,13 @@ func (c Config) kind() placement.Kind {
 	return placement.Kind{Sticky: c.Layout == Sticky, Partitioned: c.Partitions > 0, PerZone: c.PerZone, Mode: placement.Mode(c.Mode)}
 }
 
-// calls reports whether c has any callback.
-func (c Config) calls() bool { return c.OnChange != nil || c.OnRevoke != nil || c.OnAssign != nil }
+// hasCallbacks reports whether c has any callback.
+func (c Config) hasCallbacks() bool {
+	return c.OnChange != nil || c.OnRevoke != nil || c.OnAssign != nil
+}
 
-// budget returns how many partitions may move in one view.
-func (c Config) budget(parts int) int {
+// moveBudget returns how many partitions may move in one view.
+func (c Config) moveBudget(parts int) int {
 	return cmp.Or(c.MoveBudget, max(1, parts/20))
 }
 

@@ -13,7 +13,7 @@ func TestJoinThatFailedCanBeRepeated(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		link := s.Link()
 		a := nodeOn(t, link, "a")
-		gb := in(t, s, "b", Config{})
+		gb := joinGroup(t, s, "b", Config{})
 		link.CutReplies()
 		began := time.Now()
 		if _, err := Join(within(t, time.Second), a, Config{Group: "g"}); err == nil {
@@ -27,7 +27,7 @@ func TestJoinThatFailedCanBeRepeated(t *testing.T) {
 		if s := gb.Share(); s.Total != 1 {
 			t.Errorf("share %v: a member that did not join has indices", s)
 		}
-		withdraw(t, inBy(t, a, link, Config{})) // the name is free
+		withdraw(t, joinGroupOn(t, a, link, Config{})) // the name is free
 	})
 }
 
@@ -35,7 +35,7 @@ func TestJoinThatFailedCanBeRepeated(t *testing.T) {
 // Otherwise all members would stand by for its claim.
 func TestBeaconWhileTheFabricChanges(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		in(t, s, "a", Config{})
+		joinGroup(t, s, "a", Config{})
 		time.Sleep(10 * time.Second)
 		nc := s.Connect()
 		beacons := natstest.Must(nc.SubscribeSync("fab.c.production.y.view-g-g.*"))(t)
@@ -64,7 +64,7 @@ func TestCoordinatorKilled(t *testing.T) {
 		{StrictIndex, 2 * time.Second, ttl * 5 / 8, 2 * ttl},
 	} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-			a, b := in(t, s, "a", Config{Mode: tt.mode}), in(t, s, "b", Config{Mode: tt.mode})
+			a, b := joinGroup(t, s, "a", Config{Mode: tt.mode}), joinGroup(t, s, "b", Config{Mode: tt.mode})
 			b.awaitShare(t, time.Minute, 1, 1, 2)
 			time.Sleep(tt.after)
 			a.link.Sever()

@@ -18,7 +18,7 @@ func TestDelete(t *testing.T) {
 				t.Errorf("before the group exists: %v, want ErrNoGroup", err)
 			}
 			cfg := Config{Mode: StrictIndex}
-			a, b := in(t, s, "a", cfg), in(t, s, "b", cfg)
+			a, b := joinGroup(t, s, "a", cfg), joinGroup(t, s, "b", cfg)
 			natstest.Check(t, Evict(ctx, admin, "g", "b", nil))
 			a.awaitShare(t, time.Minute, 0, 1, 1)
 			natstest.Check(t, a.Put(ctx, 0, "cart", []byte("apple")))
@@ -45,7 +45,7 @@ func TestDelete(t *testing.T) {
 				t.Errorf("afterwards: %v, want ErrNoGroup", err)
 			}
 
-			b = inBy(t, b.node, b.link, cfg)
+			b = joinGroupOn(t, b.node, b.link, cfg)
 			b.awaitShare(t, time.Minute, 0, 1, 1) // its eviction is gone
 			if next, err := b.Token(0); next <= token {
 				t.Errorf("in the new group the token is %d, %v, want more than %d", next, err, token)

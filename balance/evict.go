@@ -34,21 +34,21 @@ type eviction struct {
 
 func evictionKey(group, pid string) string { return "x." + group + "." + token.WritePID(pid) }
 
-// keepEviction is the server's TTL of an eviction. After that, the group's view still says
+// evictionTTL is the server's TTL of an eviction. After that, the group's view still says
 // that the member is evicted, and coordinators go by the view.
-const keepEviction = 7 * 24 * time.Hour
+const evictionTTL = 7 * 24 * time.Hour
 
 func parseEviction(e kv.Entry) (x eviction, ok bool) {
 	err := json.Unmarshal(e.Value, &x)
 	return x, err == nil && x.Key == e.Key && e.Key != "" && x.PID != ""
 }
 
-// evict sets whether m, which has the wish w, is evicted. The newest eviction of the PID
+// markEvicted sets whether m, which has the wish w, is evicted. The newest eviction of the PID
 // decides. If the server has forgotten that record, the view decides. For an evicted member
 // the view also keeps the time at which its node joined, for coordinators that have no record
 // of the eviction.
-func (c *counter) evict(m *roster.Member, w wish, view past) {
-	x, known := c.evicted[w.PID]
+func (t *memberTracker) markEvicted(m *roster.Member, w memberRecord, view viewIndex) {
+	x, known := t.evictions[w.PID]
 	if old := view.members[w.PID]; !known && old != nil && old.Evicted {
 		x = eviction{Inc: old.Inc, Node: old.Since}
 	}
@@ -69,16 +69,16 @@ func (c *counter) evict(m *roster.Member, w wish, view past) {
 // node need not be in the group, and may be passive. Evict returns an error wrapping
 // [ErrNoMember] if pid is not in the group.
 func Evict(ctx context.Context, node *fabric.Node, group string, pid fabric.PID, progress func(left int)) error {
-	return evict(ctx, node, group, pid, true, progress)
+	return setEvicted(ctx, node, group, pid, true, progress)
 }
 
 // Restore takes an Evict back. It returns when the group's view no longer shows the member
 // as evicted.
 func Restore(ctx context.Context, node *fabric.Node, group string, pid fabric.PID) error {
-	return evict(ctx, node, group, pid, false, nil)
+	return setEvicted(ctx, node, group, pid, false, nil)
 }
 
-func evict(ctx context.Context, node *fabric.Node, group string, pid fabric.PID, out bool, progress func(left int)) error {
+func setEvicted(ctx context.Context, node *fabric.Node, group string, pid fabric.PID, evicted bool, progress func(left int)) error {
 	if err := checkGroup(group); err != nil {
 		return err
 	}
@@ -94,13 +94,13 @@ func evict(ctx context.Context, node *fabric.Node, group string, pid fabric.PID,
 		return fmt.Errorf("balance: evict %s: %w", pid, ErrNoMember)
 	}
 	x := eviction{Key: evictionKey(group, string(pid)), PID: string(pid), Since: time.Now().UTC(), Nonce: nuid.Next()}
-	if out {
-		e, err := host.Session.Bucket().Get(ctx, groupKey(group, x.PID))
+	if evicted {
+		e, err := host.Session.Bucket().Get(ctx, memberKey(group, x.PID))
 		if err != nil {
 			return fmt.Errorf("balance: evict %s: %w", pid, err)
 		}
 		x.Inc = m.Inc
-		if w, ok := parseWish(e); ok && w.Inc == m.Inc {
+		if w, ok := parseMemberRecord(e); ok && w.Inc == m.Inc {
 			x.Node = w.Since
 		}
 	}
@@ -112,13 +112,13 @@ func evict(ctx context.Context, node *fabric.Node, group string, pid fabric.PID,
 		m, ok := v.Find(string(pid))
 		left := 0
 		if ok {
-			left = unitsIn(v, m)
+			left = countHeld(v, m)
 		}
 		if left != last && progress != nil {
 			progress(left)
 		}
 		last = left
-		return !ok || m.Evicted == out && (left == 0 || !out), nil, nil
+		return !ok || m.Evicted == evicted && (left == 0 || !evicted), nil, nil
 	})
 	if err != nil {
 		return fmt.Errorf("balance: evict %s: %w", pid, err)
@@ -135,7 +135,7 @@ func (x eviction) write(ctx context.Context, b *kv.Bucket) error {
 	for n := 0; ; n++ {
 		e, err := b.Get(ctx, x.Key)
 		if err == nil {
-			if _, err = b.Settle(ctx, x.Key, e.Rev, value, keepEviction); err == nil || !errors.Is(err, kv.ErrRefused) {
+			if _, err = b.Settle(ctx, x.Key, e.Rev, value, evictionTTL); err == nil || !errors.Is(err, kv.ErrRefused) {
 				return err
 			}
 		}
@@ -145,9 +145,9 @@ func (x eviction) write(ctx context.Context, b *kv.Bucket) error {
 	}
 }
 
-// unitsIn returns how many indices or partitions a member has in a view, including those
+// countHeld returns how many indices or partitions a member has in a view, including those
 // that it still has to give up.
-func unitsIn(v *roster.View, m *roster.Member) int {
+func countHeld(v *roster.View, m *roster.Member) int {
 	k := placement.ParseKind(v.Kind)
 	if k.ListsIndices() || k.Partitioned {
 		return placement.Set(m.Slots).Union(placement.Set(m.Going)).Count()

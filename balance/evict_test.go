@@ -9,7 +9,7 @@ import (
 )
 
 // incarnation returns the incarnation of a PID, according to m.
-func incarnation(m *seen, pid string) uint64 {
+func incarnation(m *testMember, pid string) uint64 {
 	for _, p := range m.Members() {
 		if string(p.PID) == pid {
 			return p.Incarnation
@@ -28,7 +28,7 @@ func TestClusterEvictAndRejoin(t *testing.T) {
 			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 				cfg := cfg
 				cfg.Rejoin = time.Minute
-				a, b, person := in(t, s, "a", cfg), in(t, s, "b", cfg), nodeOn(t, s.Link(), "person", passive)
+				a, b, person := joinGroup(t, s, "a", cfg), joinGroup(t, s, "b", cfg), nodeOn(t, s.Link(), "person", passive)
 				b.await(t, "a share", func() bool { return b.Share().Total == 4 && b.Share().First >= 0 })
 				crash := func() {
 					t.Helper()
@@ -58,7 +58,7 @@ func TestClusterEvictAndRejoin(t *testing.T) {
 				}
 				leaveFabric(t, a.node)
 				time.Sleep(time.Second)
-				a = in(t, s, "a", cfg) // another one
+				a = joinGroup(t, s, "a", cfg) // another one
 				a.await(t, "its place", func() bool { return a.Share().Workers == 2 && a.Share().Total == 4 })
 				withdraw(t, a, b)
 			})
@@ -70,7 +70,7 @@ func TestClusterEvictAndRejoin(t *testing.T) {
 // seen that member before.
 func TestClusterEvictAndLoseTheLease(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		first, a, b, person := in(t, s, "f", Config{}), in(t, s, "a", Config{}), in(t, s, "b", Config{}), nodeOn(t, s.Link(), "person", passive)
+		first, a, b, person := joinGroup(t, s, "f", Config{}), joinGroup(t, s, "a", Config{}), joinGroup(t, s, "b", Config{}), nodeOn(t, s.Link(), "person", passive)
 		b.await(t, "a share", func() bool { return b.Share().Total == 3 })
 		natstest.Check(t, Evict(within(t, time.Minute), person, "g", "a", nil))
 		a.link.Cut()
@@ -110,14 +110,14 @@ func TestEvictionOutlastsItsRecord(t *testing.T) {
 		"restored, and it was another": {[]eviction{{PID: "b"}}, roster.Member{PID: "a", Inc: 7, Given: roster.Given{Evicted: true}}, true},
 	} {
 		view := &roster.View{Key: "v", Epoch: 3, Members: []*roster.Member{&tt.old}}
-		c := counter{
-			m: &member{}, away: map[string]time.Time{}, evicted: map[string]eviction{},
-			wishes: map[string]wish{"w": {Key: "w", PID: "a", Inc: 7, Since: node}},
+		c := memberTracker{
+			m: &member{}, reservedUntil: map[string]time.Time{}, evictions: map[string]eviction{},
+			records: map[string]memberRecord{"w": {Key: "w", PID: "a", Inc: 7, Since: node}},
 		}
 		for _, x := range tt.records {
-			c.evicted[x.PID] = x
+			c.evictions[x.PID] = x
 		}
-		_, count := c.count(t.Context(), &roster.View{Members: []*roster.Member{{PID: "a", Inc: 7}}}, view, time.Now())
+		_, count := c.currentMembers(t.Context(), &roster.View{Members: []*roster.Member{{PID: "a", Inc: 7}}}, view, time.Now())
 		if len(count.Members) != 1 || count.Members[0].Evicted != tt.want {
 			t.Errorf("%s: %v, want Evicted %v", name, count.Members, tt.want)
 		}

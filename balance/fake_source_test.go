@@ -11,40 +11,40 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// A hub places members and delivers the views, as the coordinator of a roster does,
+// A fakeCoordinator places members and delivers the views, as the coordinator of a roster does,
 // but at once and only when told to.
-type hub struct {
+type fakeCoordinator struct {
 	mu    sync.Mutex // guards the fields below, and a seat's want
 	epoch uint64
-	seats map[string]*seat
+	seats map[string]*fakeSource
 	// views are all that were ever delivered, by epoch.
 	views map[uint64][]Placed
 }
 
-// A seat is the source of one member's group.
-type seat struct {
-	hub       *hub
+// A fakeSource is the source of one member's group.
+type fakeSource struct {
+	hub       *fakeCoordinator
 	g         *Group
-	want      want
+	want      workerRequest
 	leaves    int     // how often leave was called
 	leaveErrs []error // what its first calls return
 }
 
-func newHub() *hub {
-	return &hub{seats: map[string]*seat{}, views: map[uint64][]Placed{}}
+func newFakeCoordinator() *fakeCoordinator {
+	return &fakeCoordinator{seats: map[string]*fakeSource{}, views: map[uint64][]Placed{}}
 }
 
 // seat returns a member that stands in no view yet.
-func (h *hub) seat(t *testing.T, pid string, cfg Config) *seat {
+func (h *fakeCoordinator) seat(t *testing.T, pid string, cfg Config) *fakeSource {
 	t.Helper()
-	cfg = natstest.Must(cfg.complete())(t)
-	s := &seat{hub: h, want: want{pid, cfg.Workers, cfg.Passive}}
+	cfg = natstest.Must(cfg.withDefaults())(t)
+	s := &fakeSource{hub: h, want: workerRequest{pid, cfg.Workers, cfg.Passive}}
 	s.g = newGroup(t.Context(), cfg, s)
 	return s
 }
 
 // join returns a member that has its first share, like Join.
-func (h *hub) join(t *testing.T, pid string, cfg Config) *seat {
+func (h *fakeCoordinator) join(t *testing.T, pid string, cfg Config) *fakeSource {
 	t.Helper()
 	s := h.seat(t, pid, cfg)
 	h.add(s)
@@ -53,44 +53,44 @@ func (h *hub) join(t *testing.T, pid string, cfg Config) *seat {
 	return s
 }
 
-func (h *hub) add(s *seat) {
+func (h *fakeCoordinator) add(s *fakeSource) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.seats[s.want.pid] = s
 }
 
-func (h *hub) remove(s *seat) {
+func (h *fakeCoordinator) remove(s *fakeSource) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	delete(h.seats, s.want.pid)
 }
 
 // publish writes the next view and delivers it to those who stand in it.
-func (h *hub) publish() {
+func (h *fakeCoordinator) publish() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.epoch++
-	var wants []want
+	var wants []workerRequest
 	for _, s := range h.seats {
 		wants = append(wants, s.want)
 	}
 	for s := range maps.Values(h.seats) {
-		placed, total := assign(s.want.pid, wants)
+		placed, total := assignContiguous(s.want.pid, wants)
 		h.views[h.epoch] = placed
-		s.g.deliver(shareIn(placed, total, h.epoch), placed)
+		s.g.applyPlacements(shareIn(placed, total, h.epoch), placed)
 	}
 }
 
-func (s *seat) setWorkers(_ context.Context, n int) error {
+func (s *fakeSource) setWorkers(_ context.Context, n int) error {
 	s.hub.mu.Lock()
 	defer s.hub.mu.Unlock()
 	s.want.workers = n
 	return nil
 }
 
-func (s *seat) setReady(context.Context, bool) error { return nil }
+func (s *fakeSource) setReady(context.Context, bool) error { return nil }
 
-func (s *seat) leave(ctx context.Context) error {
+func (s *fakeSource) leave(ctx context.Context) error {
 	s.leaves++
 	if err := ctx.Err(); err != nil {
 		return err
@@ -105,7 +105,7 @@ func (s *seat) leave(ctx context.Context) error {
 	return nil
 }
 
-func leave(t *testing.T, seats ...*seat) {
+func leave(t *testing.T, seats ...*fakeSource) {
 	t.Helper()
 	for _, s := range seats {
 		if err := s.g.Leave(t.Context()); err != nil {
@@ -116,12 +116,12 @@ func leave(t *testing.T, seats ...*seat) {
 
 // checkCalls reports what OnChange must never be given: the same share twice in a
 // row, an epoch that goes back, a share that is not its view's.
-func (h *hub) checkCalls(t *testing.T, pid string, calls []Share) {
+func (h *fakeCoordinator) checkCalls(t *testing.T, pid string, calls []Share) {
 	t.Helper()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for i, s := range calls {
-		if i > 0 && (s.same(calls[i-1]) || s.Epoch < calls[i-1].Epoch) {
+		if i > 0 && (s.sameWork(calls[i-1]) || s.Epoch < calls[i-1].Epoch) {
 			t.Errorf("%s: %v after %v", pid, s, calls[i-1])
 		}
 		if s.First >= 0 && !slices.ContainsFunc(h.views[s.Epoch], func(p Placed) bool {
@@ -134,9 +134,9 @@ func (h *hub) checkCalls(t *testing.T, pid string, calls []Share) {
 
 // In every view the ranges of all members tile 0 to total-1.
 func TestViewsTile(t *testing.T) {
-	h := newHub()
+	h := newFakeCoordinator()
 	calls := map[string]*[]Share{}
-	var seats []*seat
+	var seats []*fakeSource
 	for i := range 12 {
 		pid := fmt.Sprint(i)
 		calls[pid] = new([]Share)

@@ -18,7 +18,7 @@ import (
 // A deposed server answers from the past for a while. Get waits until it knows better.
 func TestGetIsNeverOfThePast(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		g := in(t, s, "a", Config{Mode: StrictIndex})
+		g := joinGroup(t, s, "a", Config{Mode: StrictIndex})
 		const read = "$JS.API.STREAM.MSG.GET.KV_fab_c_production"
 		nc := s.Connect()
 		for _, key := range []string{"cart", "nothing", "nothing"} {
@@ -52,7 +52,7 @@ func TestGetIsNeverOfThePast(t *testing.T) {
 func TestPutRefusedByADeposedServer(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		refusals := 0
-		g := inByDesk(t, s, "a", Config{Mode: StrictIndex}, func(m *nats.Msg) bool {
+		g := joinGroupIntercepted(t, s, "a", Config{Mode: StrictIndex}, func(m *nats.Msg) bool {
 			if !strings.HasSuffix(m.Subject, ".d.g.cart") || refusals == 0 {
 				return false
 			}
@@ -68,7 +68,7 @@ func TestPutRefusedByADeposedServer(t *testing.T) {
 			t.Errorf("Get = %q, %v", got, err)
 		}
 		b := inside.Host(g.node).Session.Bucket()
-		natstest.Must(b.Put(within(t, time.Minute), kv.Write{Key: g.member.cfg.fenceKey(0), Value: []byte("{}"), GuardRev: g.member.strict.grants[0].rev}))(t)
+		natstest.Must(b.Put(within(t, time.Minute), kv.Write{Key: g.member.cfg.fenceKey(0), Value: []byte("{}"), GuardRev: g.member.reconciler.grants[0].rev}))(t)
 		began := time.Now()
 		if err := g.Put(within(t, time.Minute), 0, "cart", nil); !errors.Is(err, ErrNotHeld) || time.Since(began) > time.Second {
 			t.Errorf("Put of another member's index = %v after %v, want ErrNotHeld at once", err, time.Since(began))
@@ -80,7 +80,7 @@ func TestPutRefusedByADeposedServer(t *testing.T) {
 // Keys follow the rules for PIDs, so they may have dots.
 func TestKeys(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		g := in(t, s, "a", Config{Mode: StrictIndex})
+		g := joinGroup(t, s, "a", Config{Mode: StrictIndex})
 		legal := []string{"example.com", "example", "example-com", "ext"}
 		for _, key := range legal {
 			if err := g.Put(within(t, time.Minute), 0, key, []byte(key)); err != nil {
@@ -111,9 +111,9 @@ func TestKeys(t *testing.T) {
 // former holder, whether it has written before or not.
 func TestLateFences(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		const parts = 2 * manyFences
+		const parts = 2 * minLazyFences
 		cfg := Config{Mode: StrictIndex, Partitions: parts}
-		tokens := func(m *seen) (list []uint64) {
+		tokens := func(m *testMember) (list []uint64) {
 			time.Sleep(5 * time.Second)
 			for i := range parts {
 				token, _ := m.Token(i)
@@ -121,8 +121,10 @@ func TestLateFences(t *testing.T) {
 			}
 			return list
 		}
-		put := func(m *seen, i int) error { return m.Put(within(t, time.Minute), i, "cart", []byte(m.node.PID())) }
-		a := in(t, s, "a", cfg)
+		put := func(m *testMember, i int) error {
+			return m.Put(within(t, time.Minute), i, "cart", []byte(m.node.PID()))
+		}
+		a := joinGroup(t, s, "a", cfg)
 		first := tokens(a)
 		natstest.Check(t, put(a, 1))
 		fences, err := a.member.host.Session.Bucket().Keys(t.Context(), lease.KeyFence("g", "*"))
@@ -130,14 +132,14 @@ func TestLateFences(t *testing.T) {
 			t.Errorf("after one Put the fences are %q, %v, and the token is %d, want two fences and %d", fences, err, token, first[1])
 		}
 		natstest.Check(t, a.Drain(within(t, time.Minute), nil))
-		b := in(t, s, "b", cfg)
+		b := joinGroup(t, s, "b", cfg)
 		for i, token := range tokens(b) {
 			if token <= first[i] {
 				t.Errorf("partition %d has token %d after %d", i, token, first[i])
 			}
 		}
 		st, _ := a.member.host.Session.State()
-		a.member.strict.use(placement.Range(0, parts), st.Hold) // a believes that it still has them
+		a.member.reconciler.setWritable(placement.Range(0, parts), st.Hold) // a believes that it still has them
 		for i := range 3 {
 			if err := put(a, i); !errors.Is(err, ErrNotHeld) {
 				t.Errorf("Put of the former holder for partition %d = %v, want ErrNotHeld", i, err)

@@ -19,11 +19,11 @@ func TestLevelGroups(t *testing.T) {
 	cfg := Config{Group: "g1"}
 	zoned := Config{Group: "g1", Zone: "eu", PerZone: true}
 
-	w := wish{
-		Key: groupKey("g1", "a"), PID: "a", Inc: inc, Acked: 7, RejoinMS: 30000, Gone: true, Since: since,
+	w := memberRecord{
+		Key: memberKey("g1", "a"), PID: "a", Inc: inc, Acked: 7, RejoinMS: 30000, Gone: true, Since: since,
 		Ask: roster.Ask{Workers: 2, Passive: true, Idle: true, Weight: 3, Zone: "eu", Kind: "sticky", Parts: 9, Stay: 5},
 	}
-	if got, ok := parseWish(kv.Entry{Key: w.Key, Value: g.JSON("wish", encoded(t, w))}); !ok || got != w {
+	if got, ok := parseMemberRecord(kv.Entry{Key: w.Key, Value: g.JSON("wish", encoded(t, w))}); !ok || got != w {
 		t.Errorf("the wish of level 1 is read as %+v, %v, want %+v", got, ok, w)
 	}
 	x := eviction{Key: evictionKey("g1", "a"), PID: "a", Inc: inc, Since: since, Nonce: nonce, Node: since}

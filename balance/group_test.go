@@ -18,8 +18,8 @@ import (
 // state, and was called under a lock.
 func TestOnChangeSeesTheSameShare(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		h := newHub()
-		var a *seat
+		h := newFakeCoordinator()
+		var a *fakeSource
 		var calls []Share
 		a = h.join(t, "a", Config{OnChange: func(s Share) {
 			if calls = append(calls, s); len(calls) == 1 {
@@ -54,14 +54,14 @@ func TestOnChangeSeesTheSameShare(t *testing.T) {
 // and never joined again.
 func TestLossAndRejoin(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		h := newHub()
+		h := newFakeCoordinator()
 		var calls []Share
 		a := h.join(t, "a", Config{OnChange: record(&calls)})
 		b := h.join(t, "b", Config{Workers: 2})
 		synctest.Wait()
 
-		a.g.lose()
-		a.g.lose()
+		a.g.loseShare()
+		a.g.loseShare()
 		if got, want := a.g.Share(), (Share{First: -1, Workers: 0, Total: 2, Epoch: 2}); got != want {
 			t.Errorf("without a lease, Share() = %v, want %v", got, want)
 		}
@@ -88,7 +88,7 @@ func TestLossAndRejoin(t *testing.T) {
 // Defect 7 of libcluster: changes between a read and the next wait were missed.
 func TestNoFinalStateIsMissed(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		h := newHub()
+		h := newFakeCoordinator()
 		var calls []Share
 		m := h.join(t, "m", Config{OnChange: record(&calls)})
 		const epochs = 400
@@ -134,21 +134,21 @@ func readUntil(t *testing.T, g *Group, epoch uint64) {
 func TestExpelledByAView(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		var calls []Share
-		s := newHub().seat(t, "a", Config{OnChange: record(&calls)})
+		s := newFakeCoordinator().seat(t, "a", Config{OnChange: record(&calls)})
 		others := []Placed{{PID: "b", First: 0, Workers: 1}}
-		s.g.deliver(shareIn(others, 1, 1), others) // not placed yet
-		s.g.deliver(Share{First: 1, Workers: 1, Total: 2, Epoch: 2}, append(others, Placed{PID: "a", First: 1, Workers: 1, Self: true}))
+		s.g.applyPlacements(shareIn(others, 1, 1), others) // not placed yet
+		s.g.applyPlacements(Share{First: 1, Workers: 1, Total: 2, Epoch: 2}, append(others, Placed{PID: "a", First: 1, Workers: 1, Self: true}))
 		natstest.Check(t, s.g.start(t.Context()))
 		for epoch := uint64(3); epoch < 6; epoch++ {
-			s.g.deliver(shareIn(others, int(epoch), epoch), others)
+			s.g.applyPlacements(shareIn(others, int(epoch), epoch), others)
 			synctest.Wait()
 		}
 		if got, want := s.g.Share(), (Share{First: -1, Workers: 0, Total: 3, Epoch: 3}); got != want {
 			t.Errorf("expelled, Share() = %v, want %v", got, want)
 		}
-		s.g.deliver(Share{First: 0, Workers: 1, Total: 1, Epoch: 6}, nil)
+		s.g.applyPlacements(Share{First: 0, Workers: 1, Total: 1, Epoch: 6}, nil)
 		synctest.Wait()
-		s.g.deliver(shareIn(others, 1, 7), others)
+		s.g.applyPlacements(shareIn(others, 1, 7), others)
 		leave(t, s)
 		wantCalls(t, calls, []Share{{First: 1, Workers: 1, Total: 2, Epoch: 2}, {First: -1, Workers: 0, Total: 3, Epoch: 3}, {First: 0, Workers: 1, Total: 1, Epoch: 6}, {First: -1, Workers: 0, Total: 1, Epoch: 7}})
 	})
@@ -158,13 +158,13 @@ func TestExpelledByAView(t *testing.T) {
 func TestNodeEnds(t *testing.T) {
 	for _, cause := range []error{fabric.ErrLost, fabric.ErrClosed, &fabric.PIDInUseError{PID: "a"}} {
 		natstest.FakeTime(t, func(t *testing.T) {
-			h := newHub()
+			h := newFakeCoordinator()
 			var calls []Share
 			a := h.join(t, "a", Config{OnChange: record(&calls)})
 			a.g.end(fmt.Errorf("node ended: %w", cause))
 			a.g.end(ErrClosed) // too late to be the cause
 			h.publish()
-			a.g.lose()
+			a.g.loseShare()
 			if got, want := a.g.Share(), (Share{First: -1, Workers: 0, Total: 0, Epoch: 1}); got != want {
 				t.Errorf("ended, Share() = %v, want %v", got, want)
 			}

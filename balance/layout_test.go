@@ -14,7 +14,7 @@ import (
 )
 
 // await waits until ok, asked again at every change of m's share.
-func (m *seen) await(t *testing.T, what string, ok func() bool) time.Duration {
+func (m *testMember) await(t *testing.T, what string, ok func() bool) time.Duration {
 	t.Helper()
 	began := time.Now()
 	for _, err := range m.Shares(within(t, time.Minute)) {
@@ -28,25 +28,25 @@ func (m *seen) await(t *testing.T, what string, ok func() bool) time.Duration {
 	return time.Since(began)
 }
 
-func indices(m *seen) []int { return slices.Collect(m.Share().Indices()) }
+func indices(m *testMember) []int { return slices.Collect(m.Share().Indices()) }
 
 func TestClusterSticky(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a := in(t, s, "c", Config{Workers: 2, Layout: Sticky})
-		b := in(t, s, "b", Config{Workers: 2, Layout: Sticky})
-		c := in(t, s, "a", Config{Workers: 2, Layout: Sticky}) // the first by PID, and still the last
-		for m, want := range map[*seen][]int{a: {0, 1}, b: {2, 3}, c: {4, 5}} {
+		a := joinGroup(t, s, "c", Config{Workers: 2, Layout: Sticky})
+		b := joinGroup(t, s, "b", Config{Workers: 2, Layout: Sticky})
+		c := joinGroup(t, s, "a", Config{Workers: 2, Layout: Sticky}) // the first by PID, and still the last
+		for m, want := range map[*testMember][]int{a: {0, 1}, b: {2, 3}, c: {4, 5}} {
 			m.await(t, "six indices", func() bool { return m.Share().Total == 6 })
 			if got := indices(m); !slices.Equal(got, want) {
 				t.Errorf("%s has %v, want %v", m.node.PID(), got, want)
 			}
 		}
 		time.Sleep(time.Second)
-		told := len(b.told())
+		told := len(b.sharesSeen())
 		withdraw(t, a)
 		b.await(t, "four indices", func() bool { return b.Share().Total == 4 })
 		c.await(t, "four indices", func() bool { return c.Share().Total == 4 })
-		if got := indices(b); !slices.Equal(got, []int{2, 3}) || len(b.told()) > told+1 {
+		if got := indices(b); !slices.Equal(got, []int{2, 3}) || len(b.sharesSeen()) > told+1 {
 			t.Errorf("b has %v, want the indices that it had", got)
 		}
 		if got := indices(c); !slices.Equal(got, []int{0, 1}) {
@@ -58,7 +58,7 @@ func TestClusterSticky(t *testing.T) {
 		if got := indices(b); !slices.Equal(got, []int{2}) {
 			t.Errorf("b has %v, want the lowest of its indices", got)
 		}
-		d := in(t, s, "d", Config{Workers: 2, Layout: Sticky})
+		d := joinGroup(t, s, "d", Config{Workers: 2, Layout: Sticky})
 		c.await(t, "five indices", func() bool { return c.Share().Total == 5 })
 		if got := indices(d); !slices.Equal(got, []int{3, 4}) {
 			t.Errorf("d has %v, want the new indices", got)
@@ -73,7 +73,7 @@ func TestClusterSticky(t *testing.T) {
 // A member that expects another kind of group is not admitted, and the present members notice nothing.
 func TestClusterMismatch(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a := in(t, s, "a", Config{Layout: Sticky})
+		a := joinGroup(t, s, "a", Config{Layout: Sticky})
 		n := nodeOn(t, s.Link(), "b")
 		for _, cfg := range []Config{{}, {Partitions: 64}, {Mode: StrictIndex, OnChange: func(Share) {}}} {
 			cfg.Group = "g"
@@ -88,7 +88,7 @@ func TestClusterMismatch(t *testing.T) {
 			natstest.Check(t, g.Leave(within(t, time.Minute)))
 		}
 		time.Sleep(time.Minute)
-		if got := a.told(); len(got) != 1 || len(a.Members()) != 1 {
+		if got := a.sharesSeen(); len(got) != 1 || len(a.Members()) != 1 {
 			t.Errorf("a was told %v, and sees %v", got, a.Members())
 		}
 		withdraw(t, a)
@@ -160,12 +160,12 @@ func TestClusterPartitions(t *testing.T) {
 		h := &holdings{by: map[int]string{}}
 		const parts = 60
 		cfg := Config{Partitions: parts, MoveBudget: -1}
-		a := in(t, s, "a", h.config(cfg, "a", 0))
-		b := in(t, s, "b", h.config(cfg, "b", 0))
+		a := joinGroup(t, s, "a", h.config(cfg, "a", 0))
+		b := joinGroup(t, s, "b", h.config(cfg, "b", 0))
 		weighty := cfg
 		weighty.Workers, weighty.Weight, weighty.Zone = 2, 2, "x"
-		c := in(t, s, "c", h.config(weighty, "c", 0))
-		members := map[string]*seen{"a": a, "b": b, "c": c}
+		c := joinGroup(t, s, "c", h.config(weighty, "c", 0))
+		members := map[string]*testMember{"a": a, "b": b, "c": c}
 		agree := func(n int, want map[string]int) {
 			t.Helper()
 			for pid, m := range members {
@@ -216,7 +216,7 @@ func TestClusterPartitions(t *testing.T) {
 		double.Partitions = 2 * parts
 		double.NotReady = true
 		before = a.Partitions()
-		d := in(t, s, "d", h.config(double, "d", 0))
+		d := joinGroup(t, s, "d", h.config(double, "d", 0))
 		members["d"] = d
 		agree(2*parts, map[string]int{"a": 24, "c": 96})
 		for i := range 2 * parts {
@@ -245,7 +245,7 @@ func TestClusterMoveBudget(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const parts, budget = 64, 5
 		cfg := Config{Partitions: parts, MoveBudget: budget}
-		a, b := in(t, s, "a", cfg), in(t, s, "b", cfg)
+		a, b := joinGroup(t, s, "a", cfg), joinGroup(t, s, "b", cfg)
 		last, steps := len(b.Partitions().Mine()), 0
 		b.await(t, "half of the partitions", func() bool {
 			n := len(b.Partitions().Mine())
@@ -273,9 +273,9 @@ func TestClusterRejoin(t *testing.T) {
 	for _, layout := range []Layout{Contiguous, Sticky} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 			cfg := Config{Workers: 2, Rejoin: 30 * time.Second, Layout: layout}
-			var members []*seen
+			var members []*testMember
 			for i := range 4 {
-				members = append(members, in(t, s, fmt.Sprint(i), cfg))
+				members = append(members, joinGroup(t, s, fmt.Sprint(i), cfg))
 			}
 			for _, m := range members {
 				m.await(t, "all", func() bool { return m.Share().Total == 8 })
@@ -283,7 +283,7 @@ func TestClusterRejoin(t *testing.T) {
 			time.Sleep(time.Second)
 			told := map[int]int{}
 			for i, m := range members {
-				told[i] = len(m.told())
+				told[i] = len(m.sharesSeen())
 			}
 			for i, m := range members {
 				before := m.Share()
@@ -293,15 +293,15 @@ func TestClusterRejoin(t *testing.T) {
 					m.link.Cut() // killed
 				}
 				time.Sleep(8 * time.Second)
-				members[i] = in(t, s, fmt.Sprint(i), cfg)
+				members[i] = joinGroup(t, s, fmt.Sprint(i), cfg)
 				m.link.Heal()
 				<-m.Context().Done() // the old process has found out that it is over
-				if got := members[i].Share(); !got.same(before) {
+				if got := members[i].Share(); !got.sameWork(before) {
 					t.Errorf("%d had %v, and got %v", i, before, got)
 				}
 				told[i] = 1
 				for j, o := range members {
-					if got := o.told(); len(got) != told[j] {
+					if got := o.sharesSeen(); len(got) != told[j] {
 						t.Errorf("while %d was restarted %d was told %v", i, j, got[told[j]:])
 						told[j] = len(got)
 					}
@@ -323,11 +323,11 @@ func TestClusterRejoin(t *testing.T) {
 
 func TestClusterNotReady(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a := in(t, s, "a", Config{Workers: 2, NotReady: true})
+		a := joinGroup(t, s, "a", Config{Workers: 2, NotReady: true})
 		if got := a.Share(); got.First != -1 || got.Total != 0 {
 			t.Errorf("not ready, it has %v", got)
 		}
-		b := in(t, s, "b", Config{})
+		b := joinGroup(t, s, "b", Config{})
 		a.await(t, "the other's index", func() bool { return a.Share().Total == 1 })
 		a.getReady(t)
 		a.awaitShare(t, time.Minute, 0, 2, 3)
@@ -335,7 +335,7 @@ func TestClusterNotReady(t *testing.T) {
 		natstest.Check(t, a.Drain(within(t, time.Minute), nil))
 		b.awaitShare(t, time.Minute, 0, 1, 1)
 		time.Sleep(time.Second)
-		if got := a.told(); len(got) != 4 || got[3].First != -1 {
+		if got := a.sharesSeen(); len(got) != 4 || got[3].First != -1 {
 			t.Errorf("a was told %v", got)
 		}
 		read := make(chan Share, 16) // capacity: more than there are views
@@ -348,16 +348,16 @@ func TestClusterNotReady(t *testing.T) {
 		if got := <-read; got != a.Share() {
 			t.Errorf("Shares begins with %v, want %v", got, a.Share())
 		}
-		c := in(t, s, "c", Config{})
+		c := joinGroup(t, s, "c", Config{})
 		time.Sleep(time.Second)
-		if got := a.told(); len(got) != 5 || !got[4].same(Share{First: -1, Total: 2}) {
+		if got := a.sharesSeen(); len(got) != 5 || !got[4].sameWork(Share{First: -1, Total: 2}) {
 			t.Errorf("a has nothing, and another came: it was told %v", got)
 		}
-		if len(read) != 1 || !(<-read).same(Share{First: -1, Total: 2}) {
+		if len(read) != 1 || !(<-read).sameWork(Share{First: -1, Total: 2}) {
 			t.Errorf("Shares gave something else than the new total, or %d more", len(read))
 		}
 		withdraw(t, a)
-		if got := a.told(); len(got) != 5 {
+		if got := a.sharesSeen(); len(got) != 5 {
 			t.Errorf("a has left, and was told %v", got)
 		}
 		withdraw(t, b, c)
@@ -367,7 +367,7 @@ func TestClusterNotReady(t *testing.T) {
 // A member that is cut off knows that its share may be outdated, before it loses it.
 func TestClusterStale(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a := in(t, s, "a", Config{})
+		a := joinGroup(t, s, "a", Config{})
 		a.link.Cut()
 		took := a.await(t, "stale", func() bool { return a.Share().Stale })
 		if took < ttl/4 || took > ttl*7/10 {
@@ -390,7 +390,7 @@ func TestClusterStale(t *testing.T) {
 			t.Error("the pin is valid again after a loss")
 		}
 		time.Sleep(time.Second)
-		if got := a.told(); len(got) != 3 {
+		if got := a.sharesSeen(); len(got) != 3 {
 			t.Errorf("it was told %v", got)
 		}
 		withdraw(t, a)
@@ -398,7 +398,7 @@ func TestClusterStale(t *testing.T) {
 }
 
 func TestPin(t *testing.T) {
-	h := newHub()
+	h := newFakeCoordinator()
 	a := h.join(t, "b", Config{})
 	pin := a.g.Pin()
 	h.publish()
@@ -431,8 +431,8 @@ func TestClusterEvict(t *testing.T) {
 			if cfg.kind().Strict() {
 				h.t = t
 			}
-			a := in(t, s, "a", h.config(cfg, "a", 500*time.Millisecond))
-			b := in(t, s, "b", h.config(cfg, "b", 0))
+			a := joinGroup(t, s, "a", h.config(cfg, "a", 500*time.Millisecond))
+			b := joinGroup(t, s, "b", h.config(cfg, "b", 0))
 			person := nodeOn(t, s.Link(), "person", passive)
 			b.await(t, "a share", func() bool { return b.Share().Total == 4 && b.Share().First >= 0 })
 			if err := Evict(within(t, time.Minute), person, "g", "nobody", nil); !errors.Is(err, ErrNoMember) {

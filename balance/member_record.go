@@ -13,13 +13,13 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// stays numbers the memberships of this process. If an old wish of the same incarnation is
+// membershipCounter numbers the memberships of this process. If an old wish of the same incarnation is
 // stored late, its lower number shows that it is old. Nothing else orders the writes that
 // one process sent over two servers.
-var stays atomic.Uint64
+var membershipCounter atomic.Uint64
 
-// A wish is what a member asks of its group, as the bucket holds it.
-type wish struct {
+// A memberRecord is what a member asks of its group, as the bucket holds it.
+type memberRecord struct {
 	Key string `json:"key"`
 	PID string `json:"pid"`
 	Inc uint64 `json:"inc"`
@@ -33,21 +33,21 @@ type wish struct {
 	Since time.Time `json:"since,omitzero"`
 }
 
-func groupKey(group, pid string) string { return lease.KeyWish(group, pid) }
+func memberKey(group, pid string) string { return lease.KeyWish(group, pid) }
 
-// keepGone is the server's TTL of a wish that is over.
-const keepGone = time.Minute
+// goneRecordTTL is the server's TTL of a wish that is over.
+const goneRecordTTL = time.Minute
 
 func (m *member) setWorkers(ctx context.Context, n int) error {
-	return m.wish(ctx, func(a *roster.Ask) { a.Workers = n })
+	return m.updateRecord(ctx, func(a *roster.Ask) { a.Workers = n })
 }
 
 func (m *member) setReady(ctx context.Context, ready bool) error {
-	return m.wish(ctx, func(a *roster.Ask) { a.Idle = !ready })
+	return m.updateRecord(ctx, func(a *roster.Ask) { a.Idle = !ready })
 }
 
-// wish changes what the member asks for, and writes the wish.
-func (m *member) wish(ctx context.Context, change func(*roster.Ask)) error {
+// updateRecord changes what the member asks for, and writes the wish.
+func (m *member) updateRecord(ctx context.Context, change func(*roster.Ask)) error {
 	for {
 		hold, err := m.host.Session.Held(ctx)
 		if err != nil {
@@ -56,7 +56,7 @@ func (m *member) wish(ctx context.Context, change func(*roster.Ask)) error {
 		m.mu.Lock()
 		change(&m.ask)
 		m.mu.Unlock()
-		err = m.write(ctx, hold.Incarnation, false)
+		err = m.writeRecord(ctx, hold.Incarnation, false)
 		if err == nil || !errors.Is(err, kv.ErrRefused) {
 			return err
 		}
@@ -66,12 +66,12 @@ func (m *member) wish(ctx context.Context, change func(*roster.Ask)) error {
 	}
 }
 
-// write stores the wish for one incarnation. If another write is running, it waits, and then
+// writeRecord stores the wish for one incarnation. If another write is running, it waits, and then
 // stores what is wanted at that time.
-func (m *member) write(ctx context.Context, inc uint64, gone bool) error {
+func (m *member) writeRecord(ctx context.Context, inc uint64, gone bool) error {
 	select {
-	case m.writing <- struct{}{}:
-		defer func() { <-m.writing }()
+	case m.writeSem <- struct{}{}:
+		defer func() { <-m.writeSem }()
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
@@ -83,8 +83,8 @@ func (m *member) write(ctx context.Context, inc uint64, gone bool) error {
 			m.since = self.Since
 		}
 	}
-	w := wish{
-		Key: groupKey(m.cfg.Group, string(m.node.PID())), PID: string(m.node.PID()), Inc: inc,
+	w := memberRecord{
+		Key: memberKey(m.cfg.Group, string(m.node.PID())), PID: string(m.node.PID()), Inc: inc,
 		Ask: m.ask, Acked: m.acked, RejoinMS: m.cfg.Rejoin.Milliseconds(), Gone: gone,
 		Since: m.since,
 	}
@@ -95,16 +95,16 @@ func (m *member) write(ctx context.Context, inc uint64, gone bool) error {
 		// The last members of a strict group leave nobody who could note in the view that they have left. As long as
 		// their processes live, only these wishes tell it to the next members. A coordinator removes them: see forget.
 	case gone:
-		ttl = keepGone + m.cfg.Rejoin
+		ttl = goneRecordTTL + m.cfg.Rejoin
 	}
 	value, err := json.Marshal(w)
 	if err != nil {
 		return err
 	}
 	if !gone {
-		defer time.AfterFunc(wishAgain, func() {
+		defer time.AfterFunc(recordRetryInterval, func() {
 			select {
-			case m.check <- struct{}{}:
+			case m.recheck <- struct{}{}:
 			default:
 			}
 		})
@@ -112,57 +112,57 @@ func (m *member) write(ctx context.Context, inc uint64, gone bool) error {
 	return m.host.Session.Want(ctx, w.Key, inc, value, ttl)
 }
 
-// wishAgain is how long a member waits for a view that has it, with what it asks for, before it writes its wish again.
+// recordRetryInterval is how long a member waits for a view that has it, with what it asks for, before it writes its wish again.
 // Somebody may have removed the wish before a coordinator read it, or an earlier wish was stored after it.
-const wishAgain = 10 * time.Second
+const recordRetryInterval = 10 * time.Second
 
-// unseen returns a channel that fires when v, the newest view, has not had this membership for wishAgain.
-func (m *member) unseen(v *roster.View, hold *lease.Hold) <-chan time.Time {
+// missingFromView returns a channel that fires when v, the newest view, has not had this membership for wishAgain.
+func (m *member) missingFromView(v *roster.View, hold *lease.Hold) <-chan time.Time {
 	self, _ := v.Find(string(m.node.PID()))
 	if hold == nil || self.Inc == hold.Incarnation && self.Stay == m.ask.Stay { // Stay never changes
-		m.due = time.Time{}
+		m.rewriteAt = time.Time{}
 		return nil
 	}
-	if m.due.IsZero() {
-		m.due = time.Now().Add(wishAgain)
+	if m.rewriteAt.IsZero() {
+		m.rewriteAt = time.Now().Add(recordRetryInterval)
 	}
-	return time.After(time.Until(m.due))
+	return time.After(time.Until(m.rewriteAt))
 }
 
-// repeat writes the wish once more, in a goroutine. Meanwhile the feeder still passes on
+// rewriteInBackground writes the wish once more, in a goroutine. Meanwhile the feeder still passes on
 // views, because they count whatever becomes of the wish. Only the feeder calls repeat, so
 // that waiting for wg waits for this goroutine, too.
-func (m *member) repeat(hold *lease.Hold) {
+func (m *member) rewriteInBackground(hold *lease.Hold) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.again = hold
-	if m.repeating {
+	m.rewriteHold = hold
+	if m.rewriting {
 		return
 	}
-	m.repeating = true
+	m.rewriting = true
 	m.wg.Go(func() {
 		for {
 			m.mu.Lock()
-			hold, acked := m.again, m.acked
-			m.again, m.repeating = nil, hold != nil
+			hold, acked := m.rewriteHold, m.acked
+			m.rewriteHold, m.rewriting = nil, hold != nil
 			m.mu.Unlock()
 			if hold == nil {
 				return
 			}
-			if m.rewrite(hold) {
-				m.strict.wrote(hold.Incarnation, acked)
+			if m.rewriteRecord(hold) {
+				m.reconciler.noteAckStored(hold.Incarnation, acked)
 			}
 		}
 	})
 }
 
-// rewrite writes the wish once more, and gives up when the hold ends: the share must end
+// rewriteRecord writes the wish once more, and gives up when the hold ends: the share must end
 // with the hold, whatever becomes of the wish.
-func (m *member) rewrite(hold *lease.Hold) bool {
+func (m *member) rewriteRecord(hold *lease.Hold) bool {
 	ctx, cancel := context.WithCancel(m.stop)
 	defer cancel()
 	defer context.AfterFunc(hold.Context(m.cfg.Grace), cancel)()
-	err := m.write(ctx, hold.Incarnation, false)
+	err := m.writeRecord(ctx, hold.Incarnation, false)
 	if err != nil {
 		m.cfg.Logger.Debug("wish not repeated", "group", m.cfg.Group, "err", err)
 	}

@@ -22,28 +22,28 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// inByDesk joins the group g under pid, and asks JetStream by way of a desk that hands on
+// joinGroupIntercepted joins the group g under pid, and asks JetStream by way of a desk that hands on
 // what is not to be withheld.
-func inByDesk(t *testing.T, s *natstest.Server, pid string, cfg Config, withhold func(*nats.Msg) bool) *seen {
+func joinGroupIntercepted(t *testing.T, s *natstest.Server, pid string, cfg Config, withhold func(*nats.Msg) bool) *testMember {
 	t.Helper()
 	s.Desk(withhold)
-	return inBy(t, nodeOn(t, s.Link(), pid, byDesk), nil, cfg)
+	return joinGroupOn(t, nodeOn(t, s.Link(), pid, byDesk), nil, cfg)
 }
 
 // A coordinator keeps nothing about wishes that are gone. In a group of pods, each PID comes only once.
 func TestCounterForgetsWishes(t *testing.T) {
-	c := counter{wishes: map[string]wish{}, records: map[string]kv.Entry{}}
+	c := memberTracker{records: map[string]memberRecord{}, entries: map[string]kv.Entry{}}
 	for i := range 100 {
-		w := wish{Key: groupKey("g", fmt.Sprint("pod-", i)), PID: fmt.Sprint("pod-", i), Inc: 1}
+		w := memberRecord{Key: memberKey("g", fmt.Sprint("pod-", i)), PID: fmt.Sprint("pod-", i), Inc: 1}
 		value := encoded(t, w)
-		c.take(kv.Entry{Key: w.Key, Rev: 2, Value: value})
-		if len(c.wishes) != 1 {
-			t.Fatalf("%d wishes, want that of %s", len(c.wishes), w.PID)
+		c.applyRecord(kv.Entry{Key: w.Key, Rev: 2, Value: value})
+		if len(c.records) != 1 {
+			t.Fatalf("%d wishes, want that of %s", len(c.records), w.PID)
 		}
-		c.take(kv.Entry{Key: w.Key})
+		c.applyRecord(kv.Entry{Key: w.Key})
 	}
-	if len(c.wishes)+len(c.records) > 0 {
-		t.Errorf("%d wishes and %d records are left", len(c.wishes), len(c.records))
+	if len(c.records)+len(c.entries) > 0 {
+		t.Errorf("%d wishes and %d records are left", len(c.records), len(c.entries))
 	}
 }
 
@@ -51,29 +51,29 @@ func TestCounterForgetsWishes(t *testing.T) {
 // record.
 func TestCounterForgetsMembers(t *testing.T) {
 	here := &roster.Member{PID: "here", Inc: 7}
-	gone := identity{"gone", 5, 0}
-	c := counter{
-		over:    map[identity]bool{identityOf(here): true, {"here", 3, 0}: true, gone: true},
-		away:    map[string]time.Time{"here": {}, "gone": {}},
-		evicted: map[string]eviction{},
+	gone := membershipID{"gone", 5, 0}
+	c := memberTracker{
+		endedCache:    map[membershipID]bool{membershipOf(here): true, {"here", 3, 0}: true, gone: true},
+		reservedUntil: map[string]time.Time{"here": {}, "gone": {}},
+		evictions:     map[string]eviction{},
 	}
-	c.forget(&roster.View{}, &roster.View{Members: []*roster.Member{here}})
-	if len(c.over) != 1 || !c.over[identityOf(here)] {
-		t.Errorf("the coordinator keeps the ends of %v", c.over)
+	c.pruneDeparted(&roster.View{}, &roster.View{Members: []*roster.Member{here}})
+	if len(c.endedCache) != 1 || !c.endedCache[membershipOf(here)] {
+		t.Errorf("the coordinator keeps the ends of %v", c.endedCache)
 	}
-	if _, ok := c.away["here"]; !ok || len(c.away) != 1 {
-		t.Errorf("the coordinator keeps the places of %v", c.away)
+	if _, ok := c.reservedUntil["here"]; !ok || len(c.reservedUntil) != 1 {
+		t.Errorf("the coordinator keeps the places of %v", c.reservedUntil)
 	}
 	x := eviction{Key: evictionKey("g", "gone"), PID: "gone", Inc: 5}
 	value := encoded(t, x)
-	c.takeEviction(kv.Entry{Key: x.Key, Rev: 2, Value: value})
-	c.takeEviction(kv.Entry{Key: x.Key, Rev: 3, Value: []byte("foreign")})
-	if c.evicted["gone"] != x {
-		t.Errorf("the coordinator knows the evictions %v", c.evicted)
+	c.applyEviction(kv.Entry{Key: x.Key, Rev: 2, Value: value})
+	c.applyEviction(kv.Entry{Key: x.Key, Rev: 3, Value: []byte("foreign")})
+	if c.evictions["gone"] != x {
+		t.Errorf("the coordinator knows the evictions %v", c.evictions)
 	}
-	c.takeEviction(kv.Entry{Key: x.Key})
-	if len(c.evicted) > 0 {
-		t.Errorf("the coordinator keeps the evictions %v", c.evicted)
+	c.applyEviction(kv.Entry{Key: x.Key})
+	if len(c.evictions) > 0 {
+		t.Errorf("the coordinator keeps the evictions %v", c.evictions)
 	}
 }
 
@@ -83,8 +83,8 @@ func TestClusterFollowsWhileItsWishIsNotWritten(t *testing.T) {
 		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
 			var denied atomic.Bool
 			cfg := Config{Mode: mode}
-			z := in(t, s, "z", cfg) // coordinates
-			a := inByDesk(t, s, "a", cfg, func(m *nats.Msg) bool {
+			z := joinGroup(t, s, "z", cfg) // coordinates
+			a := joinGroupIntercepted(t, s, "a", cfg, func(m *nats.Msg) bool {
 				return denied.Load() && strings.HasSuffix(m.Subject, ".g.g.a")
 			})
 			a.awaitShare(t, time.Minute, 0, 1, 2)
@@ -92,9 +92,9 @@ func TestClusterFollowsWhileItsWishIsNotWritten(t *testing.T) {
 			if err := a.SetWorkers(within(t, time.Second), 3); err == nil {
 				t.Fatal("SetWorkers succeeded without an answer")
 			}
-			var more []*seen
+			var more []*testMember
 			for i, pid := range []string{"b", "c", "d"} {
-				more = append(more, in(t, s, pid, cfg))
+				more = append(more, joinGroup(t, s, pid, cfg))
 				a.await(t, "the others", func() bool { return a.Share().Total == 3+i })
 			}
 			denied.Store(false)
@@ -113,21 +113,21 @@ func TestClusterSweepsBesideTheCensus(t *testing.T) {
 		var asked atomic.Int64
 		var denied atomic.Bool
 		began := time.Now()
-		z := inByDesk(t, s, "z", Config{}, func(m *nats.Msg) bool { // coordinates
+		z := joinGroupIntercepted(t, s, "z", Config{}, func(m *nats.Msg) bool { // coordinates
 			if !denied.Load() || !bytes.Contains(m.Data, []byte(".c.p.dead")) {
 				return false
 			}
 			asked.Add(1)
 			return true
 		})
-		var dead []*seen
+		var dead []*testMember
 		for i := range 8 {
-			dead = append(dead, in(t, s, fmt.Sprint("dead", i), Config{}))
+			dead = append(dead, joinGroup(t, s, fmt.Sprint("dead", i), Config{}))
 			dead[i].link.Cut()
 		}
-		a := in(t, s, "a", Config{})
+		a := joinGroup(t, s, "a", Config{})
 		a.awaitShare(t, time.Minute, 0, 1, 2)
-		time.Sleep(sweep - 5*time.Second - time.Since(began))
+		time.Sleep(sweepInterval - 5*time.Second - time.Since(began))
 		denied.Store(true)
 		for i := range 100 {
 			n := 2 + i%2
@@ -136,7 +136,7 @@ func TestClusterSweepsBesideTheCensus(t *testing.T) {
 				t.Errorf("a change was seen after %v", took)
 			}
 		}
-		time.Sleep(sweep)
+		time.Sleep(sweepInterval)
 		if n := asked.Load(); n < 8 {
 			t.Errorf("%d of 8 dead members were asked for", n)
 		}
@@ -155,9 +155,9 @@ func TestWishesOfShortJobs(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		reader := inside.Host(nodeOn(t, s.Link(), "reader")).Session.Bucket()
 		for run := range 10 {
-			var pods []*seen
+			var pods []*testMember
 			for i := range 3 {
-				pods = append(pods, in(t, s, fmt.Sprintf("pod-%d-%d", run, i), Config{Mode: StrictIndex}))
+				pods = append(pods, joinGroup(t, s, fmt.Sprintf("pod-%d-%d", run, i), Config{Mode: StrictIndex}))
 			}
 			time.Sleep(30 * time.Second)
 			for _, p := range pods {
@@ -166,7 +166,7 @@ func TestWishesOfShortJobs(t *testing.T) {
 			}
 			time.Sleep(5 * time.Minute)
 		}
-		wishes, err := reader.List(t.Context(), groupKey("g", "*"))
+		wishes, err := reader.List(t.Context(), memberKey("g", "*"))
 		if err != nil || len(wishes) > 3 {
 			t.Errorf("%d wishes are left, %v; want those of the last job at most", len(wishes), err)
 		}
@@ -179,25 +179,25 @@ func TestPlacesOfALongTimeAgo(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		cfg := Config{Mode: StrictIndex, Rejoin: 5 * time.Minute}
-		a, b := in(t, s, "a", cfg), in(t, s, "b", cfg)
+		a, b := joinGroup(t, s, "a", cfg), joinGroup(t, s, "b", cfg)
 		a.awaitShare(t, time.Minute, 0, 1, 2)
 		withdraw(t, a, b)
 		time.Sleep(time.Hour)
-		in(t, s, "c", cfg).awaitShare(t, 20*time.Second, 0, 1, 1)
+		joinGroup(t, s, "c", cfg).awaitShare(t, 20*time.Second, 0, 1, 1)
 	})
 }
 
-// wishOf reads what a member asks for, as the bucket holds it.
-func wishOf(t *testing.T, m *seen) (w wish) {
+// recordOf reads what a member asks for, as the bucket holds it.
+func recordOf(t *testing.T, m *testMember) (w memberRecord) {
 	t.Helper()
-	e, err := inside.Host(m.node).Session.Bucket().Get(within(t, time.Minute), groupKey("g", string(m.node.PID())))
+	e, err := inside.Host(m.node).Session.Bucket().Get(within(t, time.Minute), memberKey("g", string(m.node.PID())))
 	natstest.Check(t, err)
 	natstest.Check(t, json.Unmarshal(e.Value, &w))
 	return w
 }
 
-// landLate writes a wish of m's as if it had been on its way for long.
-func landLate(t *testing.T, m *seen, w wish) {
+// storeLate writes a wish of m's as if it had been on its way for long.
+func storeLate(t *testing.T, m *testMember, w memberRecord) {
 	t.Helper()
 	natstest.Check(t, inside.Host(m.node).Session.Want(within(t, time.Minute), w.Key, w.Inc, encoded(t, w), 0))
 }
@@ -208,9 +208,9 @@ func TestClusterStrictLateWish(t *testing.T) {
 	for name, gone := range map[string]bool{"of leaving": true, "of joining": false} {
 		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
 			cfg := Config{Mode: StrictIndex, Layout: Sticky, Workers: 2}
-			a, b := in(t, s, "a", cfg), in(t, s, "b", cfg)
+			a, b := joinGroup(t, s, "a", cfg), joinGroup(t, s, "b", cfg)
 			a.await(t, "two of four", func() bool { return len(indices(a)) == 2 && a.Share().Total == 4 })
-			late := wishOf(t, a)
+			late := recordOf(t, a)
 			late.Gone = gone
 			withdraw(t, a)
 			var stopped atomic.Bool
@@ -221,10 +221,10 @@ func TestClusterStrictLateWish(t *testing.T) {
 				}
 				stopped.Store(true)
 			}
-			a = inBy(t, a.node, a.link, cfg)
+			a = joinGroupOn(t, a.node, a.link, cfg)
 			a.await(t, "two of four again", func() bool { return len(indices(a)) == 2 && a.Share().Total == 4 })
 			mine := indices(a)
-			landLate(t, a, late)
+			storeLate(t, a, late)
 			for range 1000 {
 				for _, i := range mine {
 					if !stopped.Load() && slices.Contains(indices(b), i) {
@@ -234,7 +234,7 @@ func TestClusterStrictLateWish(t *testing.T) {
 				time.Sleep(10 * time.Millisecond)
 			}
 			a.await(t, "two of four at last", func() bool { return len(indices(a)) == 2 && a.Share().Total == 4 })
-			if got := wishOf(t, a); got.Gone {
+			if got := recordOf(t, a); got.Gone {
 				t.Errorf("the wish is %+v", got)
 			}
 			withdraw(t, a, b)
@@ -247,11 +247,11 @@ func TestClusterStrictLateWish(t *testing.T) {
 func TestClusterLateWishHidesANewerOne(t *testing.T) {
 	for _, mode := range []Mode{Default, StrictIndex, StrictEpoch} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-			coordinator, b := in(t, s, "z", Config{Mode: mode, Passive: true}), in(t, s, "b", Config{Mode: mode, NotReady: true})
-			late := wishOf(t, b)
+			coordinator, b := joinGroup(t, s, "z", Config{Mode: mode, Passive: true}), joinGroup(t, s, "b", Config{Mode: mode, NotReady: true})
+			late := recordOf(t, b)
 			coordinator.link.CutReplies() // it learns of both wishes at once
 			b.getReady(t)
-			landLate(t, b, late)
+			storeLate(t, b, late)
 			coordinator.link.Heal()
 			b.awaitShare(t, time.Minute, 0, 1, 1)
 			withdraw(t, b, coordinator)
@@ -269,26 +269,26 @@ func TestClusterStrictLateAcknowledgement(t *testing.T) {
 
 func lateAcknowledgement(t *testing.T, s *natstest.Server, restless bool) {
 	cfg := Config{Mode: StrictIndex, Workers: 2}
-	coordinator := in(t, s, "z", Config{Mode: StrictIndex, Passive: true})
-	other := in(t, s, "y", Config{Mode: StrictIndex, NotReady: true})
+	coordinator := joinGroup(t, s, "z", Config{Mode: StrictIndex, Passive: true})
+	other := joinGroup(t, s, "y", Config{Mode: StrictIndex, NotReady: true})
 	stopping, stop := make(chan struct{}), make(chan struct{})
 	var once sync.Once
 	cfg.OnRevoke = func(ctx context.Context, _ []int) {
 		once.Do(func() { close(stopping) })
 		<-stop
 	}
-	b := in(t, s, "b", cfg)
-	late := wishOf(t, b)
+	b := joinGroup(t, s, "b", cfg)
+	late := recordOf(t, b)
 	cfg.OnRevoke = nil
-	node, done := nodeOn(t, s.Link(), "a"), make(chan *seen)
-	go func() { done <- inBy(t, node, nil, cfg) }()
+	node, done := nodeOn(t, s.Link(), "a"), make(chan *testMember)
+	go func() { done <- joinGroupOn(t, node, nil, cfg) }()
 	<-stopping
 	coordinator.link.CutReplies() // it learns of two wishes at once
 	close(stop)
-	natstest.Eventually(t, "the acknowledgement", func() bool { return wishOf(t, b).Acked != 0 })
-	landLate(t, b, late)
+	natstest.Eventually(t, "the acknowledgement", func() bool { return recordOf(t, b).Acked != 0 })
+	storeLate(t, b, late)
 	coordinator.link.Heal()
-	var a *seen
+	var a *testMember
 	for n := 1; a == nil; n++ {
 		if n > 10 {
 			t.Fatal("a has not joined after 10 s")
@@ -311,21 +311,21 @@ func lateAcknowledgement(t *testing.T, s *natstest.Server, restless bool) {
 func TestClusterStrictForgetsWhatItAcknowledged(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		cfg := Config{Mode: StrictIndex, Workers: 2}
-		b := in(t, s, "b", cfg)
+		b := joinGroup(t, s, "b", cfg)
 		for range 3 {
-			a := in(t, s, "a", cfg)
+			a := joinGroup(t, s, "a", cfg)
 			b.await(t, "2 and 3", func() bool { return slices.Contains(indices(b), 2) })
 			withdraw(t, a)
 			leaveFabric(t, a.node)
 			b.await(t, "0 and 1", func() bool { return slices.Contains(indices(b), 0) })
 		}
-		if wishOf(t, b).Acked == 0 {
+		if recordOf(t, b).Acked == 0 {
 			t.Fatal("b has given nothing up")
 		}
 		inc := b.node.Incarnation()
 		natstest.Request(t, s.Connect(), "$JS.API.STREAM.DELETE.KV_fab_c_production", nil)
 		natstest.Eventually(t, "a share in the new bucket", func() bool { return b.node.Incarnation() != inc && b.Share().First >= 0 })
-		if w := wishOf(t, b); w.Acked != 0 || w.Inc == inc {
+		if w := recordOf(t, b); w.Acked != 0 || w.Inc == inc {
 			t.Errorf("in the new bucket b says %+v", w)
 		}
 		withdraw(t, b)
@@ -336,9 +336,9 @@ func TestClusterStrictForgetsWhatItAcknowledged(t *testing.T) {
 // wait for the next beacon.
 func TestClusterReadsAfterAReconnect(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := in(t, s, "a", Config{}), in(t, s, "b", Config{})
+		a, b := joinGroup(t, s, "a", Config{}), joinGroup(t, s, "b", Config{})
 		b.link.Sever()
-		c := in(t, s, "c", Config{})
+		c := joinGroup(t, s, "c", Config{})
 		a.awaitShare(t, time.Minute, 0, 1, 3)
 		b.link.Heal()
 		if took := b.awaitShare(t, time.Minute, 1, 1, 3); took > time.Second {
@@ -361,7 +361,7 @@ func TestPlanFreesWhatAKeptPlaceWasGivingUp(t *testing.T) {
 	away := line("x", 1)
 	away.Away = true
 	next := &roster.View{Epoch: 6, Kind: k.String(), Units: 2, Members: []*roster.Member{away, line("y", 2)}}
-	poll{ended: map[identity]bool{identityOf(x): true}, acked: map[identity]uint64{}}.plan(before, next)
+	viewPlanner{ended: map[membershipID]bool{membershipOf(x): true}, acked: map[membershipID]uint64{}}.plan(before, next)
 	if x, _ := next.Find("x"); x.Slots != "0" || x.Going != "" {
 		t.Errorf("x has %q, and is giving up %q", x.Slots, x.Going)
 	}
@@ -376,7 +376,7 @@ func TestStrictAfterAllHaveLeft(t *testing.T) {
 	natstest.Slow(t)
 	for _, cfg := range []Config{{Mode: StrictIndex}, {Mode: StrictEpoch, Layout: Sticky}} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-			a, b, n := in(t, s, "a", cfg), in(t, s, "b", cfg), nodeOn(t, s.Link(), "c")
+			a, b, n := joinGroup(t, s, "a", cfg), joinGroup(t, s, "b", cfg), nodeOn(t, s.Link(), "c")
 			a.awaitShare(t, time.Minute, 0, 1, 2)
 			var wg sync.WaitGroup
 			wg.Go(func() { withdraw(t, a) })
@@ -387,10 +387,10 @@ func TestStrictAfterAllHaveLeft(t *testing.T) {
 			if err != nil || !slices.Equal(names, []string{"g"}) {
 				t.Errorf("%v could be forgotten, %v; want g", names, err)
 			}
-			c := inBy(t, n, nil, cfg)
+			c := joinGroupOn(t, n, nil, cfg)
 			c.awaitShare(t, time.Minute, 0, 1, 1)
 			time.Sleep(5 * time.Minute)
-			wishes, err := inside.Host(n).Session.Bucket().List(t.Context(), groupKey("g", "*"))
+			wishes, err := inside.Host(n).Session.Bucket().List(t.Context(), memberKey("g", "*"))
 			if err != nil || len(wishes) != 1 {
 				t.Errorf("%d wishes are left, %v; want that of c", len(wishes), err)
 			}

@@ -6,12 +6,12 @@ import (
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
 
-// duty returns what the member has in the group at this moment, and what it lacks of what it
+// groupStatus returns what the member has in the group at this moment, and what it lacks of what it
 // asks for.
-func (m *member) duty() lease.Duty {
+func (m *member) groupStatus() lease.Duty {
 	st := m.group.state.Load()
-	share := m.group.trusted(st)
-	d := lease.Duty{Group: m.cfg.Group, Held: share.units().Count(), Total: share.Total}
+	share := m.group.leaseCheckedShare(st)
+	d := lease.Duty{Group: m.cfg.Group, Held: share.indexSet().Count(), Total: share.Total}
 	wants, unit := 0, "indices"
 	m.mu.Lock()
 	if !m.ask.Passive && !m.ask.Idle {
@@ -27,7 +27,7 @@ func (m *member) duty() lease.Duty {
 		}
 	}
 	switch {
-	case !st.begun && !m.cfg.Passive:
+	case !st.placed && !m.cfg.Passive:
 		d.Lacks = "it waits for its place in the group"
 	case d.Held < wants:
 		d.Lacks = fmt.Sprintf("it has %d %s and wants %d", d.Held, unit, wants)

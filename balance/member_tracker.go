@@ -13,17 +13,17 @@ import (
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
-// sweep is how often a coordinator looks for wishes that are over. It looks for the first time after firstSweep, because
+// sweepInterval is how often a coordinator looks for wishes that are over. It looks for the first time after firstSweep, because
 // the members of short jobs do not stay for longer.
 const (
-	sweep      = time.Minute
-	firstSweep = 5 * time.Second
+	sweepInterval   = time.Minute
+	firstSweepDelay = 5 * time.Second
 )
 
-// census reports who is in the group: each PID that has a wish and is a member of the fabric
+// trackMembers reports who is in the group: each PID that has a wish and is a member of the fabric
 // under the same incarnation. So only the fabric's roster decides who is alive.
-func (m *member) census(ctx context.Context, before *roster.View, report func(roster.Count)) error {
-	watch, err := m.host.Session.Bucket().Watch(ctx, groupKey(m.cfg.Group, "*"))
+func (m *member) trackMembers(ctx context.Context, before *roster.View, report func(roster.Count)) error {
+	watch, err := m.host.Session.Bucket().Watch(ctx, memberKey(m.cfg.Group, "*"))
 	if err != nil {
 		return err
 	}
@@ -33,25 +33,25 @@ func (m *member) census(ctx context.Context, before *roster.View, report func(ro
 		return err
 	}
 	defer evictions.Close()
-	ticker := time.NewTicker(firstSweep)
+	ticker := time.NewTicker(firstSweepDelay)
 	defer ticker.Stop()
-	swept := make(chan struct{}, 1) // capacity 1: full while no sweep is under way
-	swept <- struct{}{}
-	defer func() { <-swept }()
+	sweepSem := make(chan struct{}, 1) // capacity 1: full while no sweep is under way
+	sweepSem <- struct{}{}
+	defer func() { <-sweepSem }()
 	select {
 	case <-m.started: // m.roster is there
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	c := counter{m: m, before: before, wishes: map[string]wish{}, records: map[string]kv.Entry{}, away: map[string]time.Time{}, over: map[identity]bool{}, evicted: map[string]eviction{}}
-	wishesRead, evictionsRead := false, false
+	t := memberTracker{m: m, initialView: before, records: map[string]memberRecord{}, entries: map[string]kv.Entry{}, reservedUntil: map[string]time.Time{}, endedCache: map[membershipID]bool{}, evictions: map[string]eviction{}}
+	recordsRead, evictionsRead := false, false
 	for {
 		fabric, changed := m.host.Members.View()
 		timer := time.NewTimer(time.Hour)
-		if wishesRead && evictionsRead {
-			again, count := c.count(ctx, fabric, c.view(), time.Now())
+		if recordsRead && evictionsRead {
+			recheck, count := t.currentMembers(ctx, fabric, t.newestView(), time.Now())
 			report(count)
-			timer.Reset(again)
+			timer.Reset(recheck)
 		}
 		select {
 		case <-ctx.Done():
@@ -60,164 +60,164 @@ func (m *member) census(ctx context.Context, before *roster.View, report func(ro
 		case <-changed:
 		case <-timer.C:
 		case <-ticker.C:
-			ticker.Reset(sweep)
-			strays := c.forget(fabric, c.view())
+			ticker.Reset(sweepInterval)
+			stale := t.pruneDeparted(fabric, t.newestView())
 			select {
-			case <-swept:
-				go func() { m.sweep(ctx, strays); swept <- struct{}{} }()
+			case <-sweepSem:
+				go func() { m.sweepRecords(ctx, stale); sweepSem <- struct{}{} }()
 			default: // the last sweep is still running
 			}
 		case <-watch.Changed():
 			var entries []kv.Entry
-			entries, wishesRead = watch.Take()
+			entries, recordsRead = watch.Take()
 			for _, e := range entries {
-				c.take(e)
+				t.applyRecord(e)
 			}
 		case <-evictions.Changed():
 			var entries []kv.Entry
 			entries, evictionsRead = evictions.Take()
 			for _, e := range entries {
-				c.takeEviction(e)
+				t.applyEviction(e)
 			}
 		}
 		timer.Stop()
 	}
 }
 
-// A counter is what a coordinator knows of its group.
-type counter struct {
-	m       *member
-	before  *roster.View
-	wishes  map[string]wish        // by key
-	records map[string]kv.Entry    // of the wishes, by key
-	away    map[string]time.Time   // until when a place is kept, by PID
-	over    map[identity]bool      // memberships whose incarnation is over, by its record
-	since   map[identity]time.Time // when each present member was first seen
-	evicted map[string]eviction    // the newest, by PID
-	influx  influx
+// A memberTracker is what a coordinator knows of its group.
+type memberTracker struct {
+	m             *member
+	initialView   *roster.View
+	records       map[string]memberRecord    // by key
+	entries       map[string]kv.Entry        // of the wishes, by key
+	reservedUntil map[string]time.Time       // until when a place is kept, by PID
+	endedCache    map[membershipID]bool      // memberships whose incarnation is over, by its record
+	firstSeen     map[membershipID]time.Time // when each present member was first seen
+	evictions     map[string]eviction        // the newest, by PID
+	recentJoins   recentJoins
 }
 
-// A stray is a wish that is over, or whose incarnation is not in the fabric, and the revision of that wish.
-type stray struct {
-	wish
+// A staleRecord is a wish that is over, or whose incarnation is not in the fabric, and the revision of that wish.
+type staleRecord struct {
+	memberRecord
 	rev uint64
 }
 
-// take notes a changed wish.
-func (c *counter) take(e kv.Entry) {
-	if w, ok := parseWish(e); ok {
-		was, known := c.wishes[e.Key]
+// applyRecord notes a changed wish.
+func (t *memberTracker) applyRecord(e kv.Entry) {
+	if w, ok := parseMemberRecord(e); ok {
+		was, known := t.records[e.Key]
 		if w.Gone && placement.ParseKind(w.Kind).Strict() && (was.Gone || !known) {
-			e.Seen = c.records[e.Key].Seen // zero if this coordinator has never counted the member
+			e.Seen = t.entries[e.Key].Seen // zero if this coordinator has never counted the member
 		}
-		c.wishes[e.Key], c.records[e.Key] = w, e
+		t.records[e.Key], t.entries[e.Key] = w, e
 	} else {
-		delete(c.wishes, e.Key)
-		delete(c.records, e.Key)
+		delete(t.records, e.Key)
+		delete(t.entries, e.Key)
 	}
 }
 
-// takeEviction notes a changed eviction. Without a record of one, the view decides.
-func (c *counter) takeEviction(e kv.Entry) {
+// applyEviction notes a changed eviction. Without a record of one, the view decides.
+func (t *memberTracker) applyEviction(e kv.Entry) {
 	if x, ok := parseEviction(e); ok {
-		c.evicted[x.PID] = x
+		t.evictions[x.PID] = x
 	} else if e.Value == nil {
-		maps.DeleteFunc(c.evicted, func(_ string, x eviction) bool { return x.Key == e.Key })
+		maps.DeleteFunc(t.evictions, func(_ string, x eviction) bool { return x.Key == e.Key })
 	}
 }
 
-// parseWish reads a wish. ok is false if there is none, or if this package did not write it.
-func parseWish(e kv.Entry) (w wish, ok bool) {
+// parseMemberRecord reads a wish. ok is false if there is none, or if this package did not write it.
+func parseMemberRecord(e kv.Entry) (w memberRecord, ok bool) {
 	err := json.Unmarshal(e.Value, &w)
 	// A member may write only its own wish. A wish that names another member is ignored.
 	return w, err == nil && w.Key == e.Key && strings.HasSuffix(w.Key, "."+token.WritePID(w.PID)) && w.Inc != 0 &&
 		len(w.Zone) <= token.MaxLen && len(w.Kind) <= token.MaxLen
 }
 
-func (w wish) identity() identity { return identity{w.PID, w.Inc, w.Stay} }
+func (w memberRecord) membership() membershipID { return membershipID{w.PID, w.Inc, w.Stay} }
 
-// count returns the group's members and when to count again. The members are those of fabric
+// currentMembers returns the group's members and when to count again. The members are those of fabric
 // that have a wish, and those of view whose place is kept.
-func (c *counter) count(ctx context.Context, fabric, view *roster.View, now time.Time) (again time.Duration, count roster.Count) {
-	again = time.Hour
-	here := make(map[string]uint64, len(fabric.Members))
+func (t *memberTracker) currentMembers(ctx context.Context, fabric, view *roster.View, now time.Time) (recheck time.Duration, count roster.Count) {
+	recheck = time.Hour
+	inFabric := make(map[string]uint64, len(fabric.Members))
 	for _, m := range fabric.Members {
-		here[m.PID] = m.Inc
+		inFabric[m.PID] = m.Inc
 	}
-	p := poll{
-		acked: map[identity]uint64{}, ended: map[identity]bool{}, budget: c.m.cfg.budget, failed: failedIn(fabric),
-		kept: map[identity]bool{}, bound: c.m.cfg.Probation,
+	p := viewPlanner{
+		acked: map[membershipID]uint64{}, ended: map[membershipID]bool{}, moveBudget: t.m.cfg.moveBudget, failed: failureLookup(fabric),
+		rejoined: map[membershipID]bool{}, maxProbation: t.m.cfg.Probation,
 	}
-	if c.m.cfg.FixedPartitions {
-		p.fixedPartitions = c.m.cfg.Partitions
+	if t.m.cfg.FixedPartitions {
+		p.fixedPartitions = t.m.cfg.Partitions
 	}
-	past := pastOf(view)
+	index := indexView(view)
 	var members []*roster.Member
-	standing := map[string]identity{}
-	for _, w := range c.wishes {
-		p.acked[w.identity()] = w.Acked
-		if here[w.PID] == w.Inc && !w.Gone {
+	present := map[string]membershipID{}
+	for _, w := range t.records {
+		p.acked[w.membership()] = w.Acked
+		if inFabric[w.PID] == w.Inc && !w.Gone {
 			o, _ := fabric.Find(w.PID)
 			m := &roster.Member{PID: w.PID, Inc: w.Inc, OwnOnly: o.OwnOnly, Ask: w.Ask}
-			c.evict(m, w, past)
+			t.markEvicted(m, w, index)
 			members = append(members, m)
-			standing[w.PID] = w.identity()
-			delete(c.away, w.PID)
+			present[w.PID] = w.membership()
+			delete(t.reservedUntil, w.PID)
 		}
 	}
-	p.up = c.seen(standing, now)
-	c.influx.see(fabric, now)
-	coming, until := c.influx.coming(now, func(pid string) bool { _, in := standing[pid]; return in })
+	p.uptime = t.trackUptimes(present, now)
+	t.recentJoins.observe(fabric, now)
+	coming, until := t.recentJoins.expected(now, func(pid string) bool { _, in := present[pid]; return in })
 	strict := placement.ParseKind(view.Kind).Strict()
 	for _, o := range view.Members {
-		id, stands := standing[o.PID]
-		if strict && !(stands && id == identityOf(o)) {
-			if c.ended(ctx, o) {
-				p.ended[identityOf(o)] = true
+		id, isPresent := present[o.PID]
+		if strict && !(isPresent && id == membershipOf(o)) {
+			if t.membershipEnded(ctx, o) {
+				p.ended[membershipOf(o)] = true
 			} else {
-				again = min(again, time.Second)
+				recheck = min(recheck, time.Second)
 			}
 		}
-		if stands {
-			if id.inc != o.Inc && c.wishes[groupKey(c.m.cfg.Group, o.PID)].RejoinMS > 0 {
-				p.kept[identityOf(o)] = true
+		if isPresent {
+			if id.inc != o.Inc && t.records[memberKey(t.m.cfg.Group, o.PID)].RejoinMS > 0 {
+				p.rejoined[membershipOf(o)] = true
 			}
 			continue
 		}
-		if left := c.kept(ctx, o, now); left > 0 {
+		if left := t.reservationLeft(ctx, o, now); left > 0 {
 			m := *o
 			m.Given = roster.Given{Away: true}
-			c.evict(&m, c.wishes[groupKey(c.m.cfg.Group, o.PID)], past)
+			t.markEvicted(&m, t.records[memberKey(t.m.cfg.Group, o.PID)], index)
 			members = append(members, &m)
-			again = min(again, left)
+			recheck = min(recheck, left)
 		}
 	}
 	for _, m := range members {
-		if wait := p.patience(p.strikes(past, m), p.up[identityOf(m)]); wait > 0 {
-			again = min(again, wait)
+		if wait := p.nextProbationChange(p.strikes(index, m), p.uptime[membershipOf(m)]); wait > 0 {
+			recheck = min(recheck, wait)
 		}
 	}
-	return again, roster.Count{Members: members, Coming: coming, Until: until, Plan: p.plan, Ended: p.depart}
+	return recheck, roster.Count{Members: members, Coming: coming, Until: until, Plan: p.plan, Ended: p.departureOf}
 }
 
-// seen returns how long each membership has been present without a break.
-func (c *counter) seen(standing map[string]identity, now time.Time) map[identity]time.Duration {
-	since, up := map[identity]time.Time{}, map[identity]time.Duration{}
-	for _, id := range standing {
-		first, known := c.since[id]
+// trackUptimes returns how long each membership has been present without a break.
+func (t *memberTracker) trackUptimes(present map[string]membershipID, now time.Time) map[membershipID]time.Duration {
+	since, up := map[membershipID]time.Time{}, map[membershipID]time.Duration{}
+	for _, id := range present {
+		first, known := t.firstSeen[id]
 		if !known {
 			first = now
 		}
 		since[id], up[id] = first, now.Sub(first)
 	}
-	c.since = since
+	t.firstSeen = since
 	return up
 }
 
-// failedIn returns a function that tells whether a member failed, and by which sign. If the
+// failureLookup returns a function that tells whether a member failed, and by which sign. If the
 // member's node is still in the fabric, the member only left the group, and did not fail.
 // Otherwise the fabric's record of the node's end decides.
-func failedIn(fabric *roster.View) func(*roster.Member) (bool, roster.Sign) {
+func failureLookup(fabric *roster.View) func(*roster.Member) (bool, roster.Sign) {
 	return func(m *roster.Member) (bool, roster.Sign) {
 		if f, here := fabric.Find(m.PID); here && f.Inc == m.Inc {
 			return false, 0
@@ -227,97 +227,97 @@ func failedIn(fabric *roster.View) func(*roster.Member) (bool, roster.Sign) {
 	}
 }
 
-// view returns the newest view: the one that the coordinator began with, or a later one.
-func (c *counter) view() *roster.View {
-	v, _ := c.m.roster.View()
-	if v.Token < c.before.Token || v.Token == c.before.Token && v.Epoch < c.before.Epoch {
-		return c.before
+// newestView returns the newest view: the one that the coordinator began with, or a later one.
+func (t *memberTracker) newestView() *roster.View {
+	v, _ := t.m.roster.View()
+	if v.Token < t.initialView.Token || v.Token == t.initialView.Token && v.Epoch < t.initialView.Epoch {
+		return t.initialView
 	}
 	return v
 }
 
-// kept returns how much longer the place of an absent member is kept.
-func (c *counter) kept(ctx context.Context, o *roster.Member, now time.Time) time.Duration {
-	w, known := c.wishes[groupKey(c.m.cfg.Group, o.PID)]
+// reservationLeft returns how much longer the place of an absent member is kept.
+func (t *memberTracker) reservationLeft(ctx context.Context, o *roster.Member, now time.Time) time.Duration {
+	w, known := t.records[memberKey(t.m.cfg.Group, o.PID)]
 	if !known || w.Inc != o.Inc || w.RejoinMS <= 0 {
 		return 0
 	}
-	until, begun := c.away[o.PID]
+	until, begun := t.reservedUntil[o.PID]
 	if !begun {
-		if until = now; !c.longOver(ctx, w) {
-			until = now.Add(w.rejoin())
+		if until = now; !t.leftLongAgo(ctx, w) {
+			until = now.Add(w.rejoinWindow())
 		}
-		c.away[o.PID] = until
+		t.reservedUntil[o.PID] = until
 	}
 	return until.Sub(now)
 }
 
-// longOver reports whether w, a wish that has no TTL, was over long before this coordinator read it. The
+// leftLongAgo reports whether w, a wish that has no TTL, was over long before this coordinator read it. The
 // server's clock decides only whether a place is kept, and never who may work.
-func (c *counter) longOver(ctx context.Context, w wish) bool {
-	stored := c.records[w.Key].Stored
+func (t *memberTracker) leftLongAgo(ctx context.Context, w memberRecord) bool {
+	stored := t.entries[w.Key].Stored
 	if !w.Gone || stored.IsZero() {
 		return false
 	}
-	clock, err := c.m.host.Session.Bucket().Clock(ctx)
-	return err == nil && clock.Sub(stored) > keepGone+w.rejoin()
+	clock, err := t.m.host.Session.Bucket().Clock(ctx)
+	return err == nil && clock.Sub(stored) > goneRecordTTL+w.rejoinWindow()
 }
 
-func (w wish) rejoin() time.Duration {
+func (w memberRecord) rejoinWindow() time.Duration {
 	return min(time.Duration(w.RejoinMS)*time.Millisecond, MaxRejoin)
 }
 
-// ended reports whether a membership is over for good. Either the member's own wish says
+// membershipEnded reports whether a membership is over for good. Either the member's own wish says
 // that it has left or joined again, or the record that decides about its incarnation says
 // that the incarnation is over.
-func (c *counter) ended(ctx context.Context, o *roster.Member) bool {
-	w, known := c.wishes[groupKey(c.m.cfg.Group, o.PID)]
+func (t *memberTracker) membershipEnded(ctx context.Context, o *roster.Member) bool {
+	w, known := t.records[memberKey(t.m.cfg.Group, o.PID)]
 	if known && w.Inc == o.Inc && (w.Gone && w.Stay == o.Stay || w.Stay > o.Stay) {
 		return true
 	}
-	id := identityOf(o)
-	if !c.over[id] {
-		over, err := c.m.host.Session.Conclude(ctx, o.PID, o.Inc)
-		c.over[id] = err == nil && over
+	id := membershipOf(o)
+	if !t.endedCache[id] {
+		over, err := t.m.host.Session.Conclude(ctx, o.PID, o.Inc)
+		t.endedCache[id] = err == nil && over
 	}
-	return c.over[id]
+	return t.endedCache[id]
 }
 
-// forget drops what is known of members that have left the view. It returns the wishes whose
+// pruneDeparted drops what is known of members that have left the view. It returns the wishes whose
 // incarnation is not in the fabric, and those that have been over for keepGone and that the view
 // does not need any more. sweep removes them.
-func (c *counter) forget(fabric, view *roster.View) (list []stray) {
-	maps.DeleteFunc(c.over, func(id identity, _ bool) bool {
+func (t *memberTracker) pruneDeparted(fabric, view *roster.View) (list []staleRecord) {
+	maps.DeleteFunc(t.endedCache, func(id membershipID, _ bool) bool {
 		m, placed := view.Find(id.pid)
-		return !placed || identityOf(m) != id
+		return !placed || membershipOf(m) != id
 	})
-	maps.DeleteFunc(c.away, func(pid string, _ time.Time) bool {
+	maps.DeleteFunc(t.reservedUntil, func(pid string, _ time.Time) bool {
 		_, placed := view.Find(pid)
 		return !placed
 	})
-	for key, w := range c.wishes {
-		r := c.records[key]
+	for key, w := range t.records {
+		r := t.entries[key]
 		_, placed := view.Find(w.PID)
 		f, ok := fabric.Find(w.PID)
-		if w.Gone && !placed && time.Since(r.Seen) > keepGone || !w.Gone && (!ok || f.Inc != w.Inc) {
-			list = append(list, stray{w, r.Rev})
+		if w.Gone && !placed && time.Since(r.Seen) > goneRecordTTL || !w.Gone && (!ok || f.Inc != w.Inc) {
+			list = append(list, staleRecord{w, r.Rev})
 		}
 	}
 	return list
 }
 
-// sweep removes strays. Those whose incarnation is over expire. Each wish takes up to two round
+// sweepRecords removes strays. Those whose incarnation is over expire. Each wish takes up to two round
 // trips, so census does not wait for sweep.
-func (m *member) sweep(ctx context.Context, strays []stray) {
-	for _, s := range strays {
+func (m *member) sweepRecords(ctx context.Context, stale []staleRecord) {
+	for _, s := range stale {
 		w := kv.Write{Key: s.Key, GuardRev: s.rev, Absent: true, TTL: time.Second}
 		if !s.Gone {
 			if over, err := m.host.Session.Conclude(ctx, s.PID, s.Inc); err != nil || !over {
 				continue
 			}
 			s.Gone = true
-			value, _ := json.Marshal(s.wish) // cannot fail: it was JSON before
-			w = kv.Write{Key: s.Key, Value: value, GuardRev: s.rev, TTL: keepGone + s.rejoin()}
+			value, _ := json.Marshal(s.memberRecord) // cannot fail: it was JSON before
+			w = kv.Write{Key: s.Key, Value: value, GuardRev: s.rev, TTL: goneRecordTTL + s.rejoinWindow()}
 		}
 		if _, err := m.host.Session.Bucket().Put(ctx, w); err != nil {
 			m.cfg.Logger.Debug("old wish kept", "group", m.cfg.Group, "pid", s.PID, "err", err)

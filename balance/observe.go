@@ -19,7 +19,7 @@ import (
 // Logger apply. A group that does not exist has no members until somebody joins it. The caller must call Leave, or close
 // the node.
 func Observe(ctx context.Context, node *fabric.Node, cfg Config) (*Group, error) {
-	cfg, err := Config{Group: cfg.Group, Zone: cfg.Zone, OnChange: cfg.OnChange, Logger: cfg.Logger, Passive: true}.complete()
+	cfg, err := Config{Group: cfg.Group, Zone: cfg.Zone, OnChange: cfg.OnChange, Logger: cfg.Logger, Passive: true}.withDefaults()
 	if err != nil {
 		return nil, err
 	}
@@ -67,14 +67,14 @@ func (o *observer) follow(g *Group) {
 	defer g.views.Close()
 	for {
 		v, changed := g.views.View()
-		g.lose() // accept the view whatever its epoch, because epochs restart when a group is recreated
-		g.accept(delivery{
+		g.loseShare() // accept the view whatever its epoch, because epochs restart when a group is recreated
+		g.applyUpdate(viewUpdate{
 			share: shareInView("", v), parts: partitionsOf("", g.cfg.Zone, v, ""),
 			members: sync.OnceValue(func() []Placed {
 				placed, _ := placements("", v)
 				return placed
 			}),
-			more: true,
+			force: true,
 		})
 		select {
 		case <-changed:

@@ -23,15 +23,15 @@ func TestObserve(t *testing.T) {
 		if len(g.Members()) != 0 || g.Share().First != -1 {
 			t.Errorf("before anybody has joined: %v, %v", g.Members(), g.Share())
 		}
-		changes := keep(t, g)
+		changes := recordChanges(t, g)
 		reply := func(context.Context, string, *fabric.Message) ([]byte, error) { return nil, nil }
-		a := in(t, s, "a", Config{Mode: StrictIndex, Partitions: 1})
+		a := joinGroup(t, s, "a", Config{Mode: StrictIndex, Partitions: 1})
 		changes.next("join a")
-		b := in(t, s, "b", Config{Mode: StrictIndex, Partitions: 1})
+		b := joinGroup(t, s, "b", Config{Mode: StrictIndex, Partitions: 1})
 		changes.next("join b")
 		a.answers(reply)
 		b.answers(reply)
-		for _, owner := range []*seen{a, b} {
+		for _, owner := range []*testMember{a, b} {
 			if answer, err := g.Request(t.Context(), "k", nil); err != nil || answer.From != owner.node.PID() {
 				t.Errorf("%+v, %v, want a reply from %s", answer, err, owner.node.PID())
 			}
@@ -58,8 +58,8 @@ func TestObserve(t *testing.T) {
 // Nobody updates the view when the last member leaves, but an observer still learns of it.
 func TestObserveTheLastMemberLeave(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a := in(t, s, "a", Config{})
-		changes := keep(t, natstest.Must(Observe(t.Context(), nodeOn(t, s.Link(), "observer", passive), Config{Group: "g"}))(t))
+		a := joinGroup(t, s, "a", Config{})
+		changes := recordChanges(t, natstest.Must(Observe(t.Context(), nodeOn(t, s.Link(), "observer", passive), Config{Group: "g"}))(t))
 		changes.next("join a")
 		withdraw(t, a) // its node stays in the fabric
 		changes.next("leave a")

@@ -43,9 +43,9 @@ func (p *Partitions) Of(key string) int {
 func (p *Partitions) Owner(key string) fabric.PID { return p.OwnerOf(p.Of(key)) }
 
 // OwnerOf returns the member that has the partition i, as Owner does for a key.
-func (p *Partitions) OwnerOf(i int) fabric.PID { return p.in(p.zone, i) }
+func (p *Partitions) OwnerOf(i int) fabric.PID { return p.ownerIn(p.zone, i) }
 
-func (p *Partitions) in(zone string, i int) fabric.PID {
+func (p *Partitions) ownerIn(zone string, i int) fabric.PID {
 	if owners := p.owners[zone]; i >= 0 && i < len(owners) {
 		return owners[i]
 	}
@@ -61,7 +61,7 @@ func (p *Partitions) Owners(key string) iter.Seq2[string, fabric.PID] { return p
 func (p *Partitions) OwnersOf(i int) iter.Seq2[string, fabric.PID] {
 	return func(yield func(string, fabric.PID) bool) {
 		for _, zone := range slices.Sorted(maps.Keys(p.owners)) {
-			if pid := p.in(zone, i); pid != "" && !yield(zone, pid) {
+			if pid := p.ownerIn(zone, i); pid != "" && !yield(zone, pid) {
 				return
 			}
 		}

@@ -14,7 +14,7 @@ type Pin struct {
 // Pin returns the current share and partitions, for one unit of work.
 func (g *Group) Pin() *Pin {
 	st := g.state.Load()
-	p := &Pin{Share: g.trusted(st), Partitions: st.parts, g: g, moves: st.moves, losses: st.losses}
+	p := &Pin{Share: g.leaseCheckedShare(st), Partitions: st.parts, g: g, moves: st.moves, losses: st.losses}
 	if p.Partitions == nil {
 		p.Partitions = &Partitions{}
 	}
@@ -28,5 +28,5 @@ func (g *Group) Pin() *Pin {
 // mode [Default] it also says nothing about what other members believe.
 func (p *Pin) Valid() bool {
 	st := p.g.state.Load()
-	return p.Share.First >= 0 && st.moves == p.moves && st.losses == p.losses && p.g.trusted(st).same(p.Share)
+	return p.Share.First >= 0 && st.moves == p.moves && st.losses == p.losses && p.g.leaseCheckedShare(st).sameWork(p.Share)
 }

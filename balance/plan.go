@@ -9,32 +9,32 @@ import (
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
-// An identity is one membership: an incarnation of a PID can join, leave and join again, and
+// A membershipID is one membership: an incarnation of a PID can join, leave and join again, and
 // each time it has another identity.
-type identity struct {
+type membershipID struct {
 	pid       string
 	inc, stay uint64
 }
 
-func identityOf(m *roster.Member) identity { return identity{m.PID, m.Inc, m.Stay} }
+func membershipOf(m *roster.Member) membershipID { return membershipID{m.PID, m.Inc, m.Stay} }
 
-// A poll is what a coordinator has to know, besides the members, to plan a view.
-type poll struct {
+// A viewPlanner is what a coordinator has to know, besides the members, to plan a view.
+type viewPlanner struct {
 	// acked: the member has given up all that a view up to this epoch took from it.
-	acked map[identity]uint64
+	acked map[membershipID]uint64
 	// ended: the membership is over for good, and holds nothing any more. The map has only
 	// memberships for which this was verified.
-	ended map[identity]bool
+	ended map[membershipID]bool
 	// failed tells whether a member that is no longer there failed, rather than left, and by
 	// which sign. kept has the memberships whose place goes to the next incarnation.
-	failed func(*roster.Member) (bool, roster.Sign)
-	kept   map[identity]bool
-	// up is how long the coordinator has seen each membership without a break. bound is the
+	failed   func(*roster.Member) (bool, roster.Sign)
+	rejoined map[membershipID]bool
+	// uptime is how long the coordinator has seen each membership without a break. bound is the
 	// longest probation.
-	up    map[identity]time.Duration
-	bound time.Duration
-	// budget returns how many partitions may move in one view; a negative number means no limit.
-	budget func(parts int) int
+	uptime       map[membershipID]time.Duration
+	maxProbation time.Duration
+	// moveBudget returns how many partitions may move in one view; a negative number means no limit.
+	moveBudget func(parts int) int
 	// fixedPartitions, if not 0, is the only number of partitions that a member may ask for.
 	fixedPartitions int
 }
@@ -51,16 +51,16 @@ type poll struct {
 //	  |  or is over (ended)                                      | have it
 //	  +----------------------- Going of the member <-------------+
 //	                            (strict kinds only)
-func (p poll) plan(before, next *roster.View) (soon bool) {
+func (p viewPlanner) plan(before, next *roster.View) (soon bool) {
 	next.Kind = p.commonKind(before, next.Members)
-	p.mark(next)
-	p.admit(before, next)
+	p.refuseMismatched(next)
+	p.applyProbation(before, next)
 	k := placement.ParseKind(next.Kind)
 	if k == (placement.Kind{}) {
 		return false
 	}
 	if before.Kind == next.Kind { // after a change of kind, what the members had means nothing
-		p.inherit(before, next, k)
+		p.carryOver(before, next, k)
 	}
 	order := token.Order(func(yield func(string) bool) {
 		for _, m := range next.Members {
@@ -70,13 +70,13 @@ func (p poll) plan(before, next *roster.View) (soon bool) {
 		}
 	})
 	slices.SortFunc(next.Members, func(a, b *roster.Member) int { return order(a.PID, b.PID) })
-	next.Units = p.units(before, next, k)
-	target, units := p.target(next, k)
+	next.Units = p.partitionCount(before, next, k)
+	target, units := p.targetAssignment(next, k)
 	switch k.Mode {
 	case placement.StrictIndex:
-		p.hand(next, k, target, units)
+		p.planStrictIndex(next, k, target, units)
 	case placement.StrictEpoch:
-		p.stopAndGo(before, next, target, units)
+		p.planStrictEpoch(before, next, target, units)
 	default:
 		for i, m := range next.Members {
 			m.Slots, m.Going, m.Mark = string(target[i]), "", 0
@@ -90,14 +90,14 @@ func (p poll) plan(before, next *roster.View) (soon bool) {
 // with it, or may still hold something of a strict kind. Otherwise it is the kind of the
 // member that has been there for the longest time. Passive members have no say while there
 // is an active one.
-func (p poll) commonKind(before *roster.View, members []*roster.Member) string {
+func (p viewPlanner) commonKind(before *roster.View, members []*roster.Member) string {
 	for _, m := range before.Members {
-		if placement.ParseKind(before.Kind).Strict() && (m.Slots != "" || m.Going != "") && !p.ended[identityOf(m)] {
+		if placement.ParseKind(before.Kind).Strict() && (m.Slots != "" || m.Going != "") && !p.ended[membershipOf(m)] {
 			return before.Kind
 		}
 	}
 	oldest := -1
-	members = voters(members)
+	members = decidingMembers(members)
 	for i, m := range members {
 		if m.Kind == before.Kind && before.Epoch > 0 {
 			return before.Kind
@@ -112,8 +112,8 @@ func (p poll) commonKind(before *roster.View, members []*roster.Member) string {
 	return members[oldest].Kind
 }
 
-// voters returns the members that have a say in how the group divides its work.
-func voters(members []*roster.Member) []*roster.Member {
+// decidingMembers returns the members that have a say in how the group divides its work.
+func decidingMembers(members []*roster.Member) []*roster.Member {
 	active := slices.DeleteFunc(slices.Clone(members), func(m *roster.Member) bool { return m.Passive })
 	if len(active) > 0 {
 		return active
@@ -121,9 +121,9 @@ func voters(members []*roster.Member) []*roster.Member {
 	return members
 }
 
-// mark refuses the members that disagree with the group's kind or its fixed number of partitions,
+// refuseMismatched refuses the members that disagree with the group's kind or its fixed number of partitions,
 // except for passive ones.
-func (p poll) mark(next *roster.View) {
+func (p viewPlanner) refuseMismatched(next *roster.View) {
 	for _, m := range next.Members {
 		otherCount := p.fixedPartitions > 0 && m.Parts > 0 && m.Parts != p.fixedPartitions
 		if (m.Kind != next.Kind || otherCount) && !m.Passive {
@@ -132,17 +132,17 @@ func (p poll) mark(next *roster.View) {
 	}
 }
 
-// inherit gives each member what it had. In strict kinds, a member that has gone and is not
+// carryOver gives each member what it had. In strict kinds, a member that has gone and is not
 // known to be over stays in the view with what it may still hold.
-func (p poll) inherit(before, next *roster.View, k placement.Kind) {
+func (p viewPlanner) carryOver(before, next *roster.View, k placement.Kind) {
 	here := make(map[string]int, len(next.Members))
 	for i, m := range next.Members {
 		here[m.PID] = i
 	}
 	for _, old := range before.Members {
 		i, ok := here[old.PID]
-		same := ok && identityOf(next.Members[i]) == identityOf(old)
-		if k.Strict() && !same && !p.ended[identityOf(old)] {
+		same := ok && membershipOf(next.Members[i]) == membershipOf(old)
+		if k.Strict() && !same && !p.ended[membershipOf(old)] {
 			if old.Slots == "" && old.Going == "" {
 				continue
 			}
@@ -168,36 +168,36 @@ func (p poll) inherit(before, next *roster.View, k placement.Kind) {
 		m.Slots, m.Going, m.Mark = old.Slots, old.Going, old.Mark
 		// In StrictEpoch, Going stays until no member has anything, because the members are to get
 		// the same again.
-		if !k.Strict() || !same || k.Mode != placement.StrictEpoch && p.given(old) {
+		if !k.Strict() || !same || k.Mode != placement.StrictEpoch && p.hasReleased(old) {
 			m.Going, m.Mark = "", 0
 		}
 	}
 }
 
-// given reports whether m has given up everything that was taken from it.
-func (p poll) given(m *roster.Member) bool {
-	return p.ended[identityOf(m)] || p.acked[identityOf(m)] >= m.Mark
+// hasReleased reports whether m has given up everything that was taken from it.
+func (p viewPlanner) hasReleased(m *roster.Member) bool {
+	return p.ended[membershipOf(m)] || p.acked[membershipOf(m)] >= m.Mark
 }
 
-// units returns the number of partitions. Once a group has a number, it is only doubled,
+// partitionCount returns the number of partitions. Once a group has a number, it is only doubled,
 // once or several times, when a member asks for that. A number that no group can have counts
 // as none, whatever its source.
-func (p poll) units(before, next *roster.View, k placement.Kind) int {
+func (p viewPlanner) partitionCount(before, next *roster.View, k placement.Kind) int {
 	if !k.Partitioned {
 		return before.Units
 	}
 	units := before.Units
-	if !validParts(units) || before.Kind != next.Kind || !slices.ContainsFunc(before.Members, func(m *roster.Member) bool { return !m.Passive && !m.Refused }) {
+	if !validPartitionCount(units) || before.Kind != next.Kind || !slices.ContainsFunc(before.Members, func(m *roster.Member) bool { return !m.Passive && !m.Refused }) {
 		units = 0 // the group begins anew, also if it had no active member
 	}
-	voters := slices.DeleteFunc(slices.Clone(voters(next.Members)), func(m *roster.Member) bool { return m.Refused })
-	for _, m := range voters {
-		if units == 0 && m.Kind == next.Kind && validParts(m.Parts) {
+	deciding := slices.DeleteFunc(slices.Clone(decidingMembers(next.Members)), func(m *roster.Member) bool { return m.Refused })
+	for _, m := range deciding {
+		if units == 0 && m.Kind == next.Kind && validPartitionCount(m.Parts) {
 			units = m.Parts
 		}
 	}
-	for _, m := range voters {
-		if m.Kind != next.Kind || m.Parts <= units || !validParts(m.Parts) || units <= 0 || m.Parts%units != 0 {
+	for _, m := range deciding {
+		if m.Kind != next.Kind || m.Parts <= units || !validPartitionCount(m.Parts) || units <= 0 || m.Parts%units != 0 {
 			continue
 		}
 		factor := m.Parts / units
@@ -213,11 +213,11 @@ func (p poll) units(before, next *roster.View, k placement.Kind) int {
 	return units
 }
 
-func validParts(n int) bool { return n >= 1 && n <= MaxPartitions }
+func validPartitionCount(n int) bool { return n >= 1 && n <= MaxPartitions }
 
-// target returns what each member should have in the end, and the total number of indices or
+// targetAssignment returns what each member should have in the end, and the total number of indices or
 // partitions.
-func (p poll) target(next *roster.View, k placement.Kind) (given []placement.Set, units int) {
+func (p viewPlanner) targetAssignment(next *roster.View, k placement.Kind) (given []placement.Set, units int) {
 	hs := make([]placement.Holder, len(next.Members))
 	for i, m := range next.Members {
 		n := placement.Workers(m)
@@ -229,8 +229,8 @@ func (p poll) target(next *roster.View, k placement.Kind) (given []placement.Set
 	switch {
 	case k.Partitioned:
 		budget := -1
-		if p.budget != nil && k.Mode != placement.StrictEpoch { // StrictEpoch stops everyone, so all move in one view
-			budget = p.budget(next.Units)
+		if p.moveBudget != nil && k.Mode != placement.StrictEpoch { // StrictEpoch stops everyone, so all move in one view
+			budget = p.moveBudget(next.Units)
 		}
 		return placement.AssignPartitions(next.Members, k, hs, next.Units, budget), next.Units
 	case k.Sticky:
@@ -243,12 +243,12 @@ func (p poll) target(next *roster.View, k placement.Kind) (given []placement.Set
 	return given, units
 }
 
-// hand takes from each member what it should not have, and gives out what nobody has any
+// planStrictIndex takes from each member what it should not have, and gives out what nobody has any
 // more.
-func (p poll) hand(next *roster.View, k placement.Kind, target []placement.Set, units int) {
+func (p viewPlanner) planStrictIndex(next *roster.View, k placement.Kind, target []placement.Set, units int) {
 	next.Units = units
 	for i, m := range next.Members {
-		p.take(m, placement.Set(m.Slots).Without(target[i]), next.Epoch)
+		p.revoke(m, placement.Set(m.Slots).Without(target[i]), next.Epoch)
 	}
 	taken := map[string][]placement.Set{} // by zone: what members have, or still have to give up
 	for _, m := range next.Members {
@@ -264,28 +264,28 @@ func (p poll) hand(next *roster.View, k placement.Kind, target []placement.Set, 
 	}
 }
 
-// take takes lost from m. Nobody else gets it until m has given it up, unless m's membership
+// revoke takes lost from m. Nobody else gets it until m has given it up, unless m's membership
 // is over.
-func (p poll) take(m *roster.Member, lost placement.Set, epoch uint64) {
+func (p viewPlanner) revoke(m *roster.Member, lost placement.Set, epoch uint64) {
 	if lost == "" {
 		return
 	}
 	m.Slots = string(placement.Set(m.Slots).Without(lost))
-	if p.ended[identityOf(m)] {
+	if p.ended[membershipOf(m)] {
 		return
 	}
 	m.Going, m.Mark = string(placement.Set(m.Going).Union(lost)), epoch
 }
 
-// stopAndGo takes everything from all members when anything changes. When no member has
+// planStrictEpoch takes everything from all members when anything changes. When no member has
 // anything any more, it gives out all new places at once. Until then, Going has what each
 // member had, so that no more moves than without the pause.
-func (p poll) stopAndGo(before, next *roster.View, target []placement.Set, units int) {
+func (p viewPlanner) planStrictEpoch(before, next *roster.View, target []placement.Set, units int) {
 	same := units == before.Units
 	idle := true
 	for i, m := range next.Members {
 		same = same && placement.Set(m.Slots) == target[i]
-		idle = idle && m.Slots == "" && p.given(m)
+		idle = idle && m.Slots == "" && p.hasReleased(m)
 	}
 	switch {
 	case same && !idle:
@@ -296,7 +296,7 @@ func (p poll) stopAndGo(before, next *roster.View, target []placement.Set, units
 		}
 	default:
 		for _, m := range next.Members {
-			p.take(m, placement.Set(m.Slots), next.Epoch)
+			p.revoke(m, placement.Set(m.Slots), next.Epoch)
 		}
 	}
 }

@@ -19,14 +19,14 @@ type planner struct {
 	k    placement.Kind
 	view *roster.View
 	here map[string]roster.Member
-	poll poll
+	poll viewPlanner
 	inc  uint64
 }
 
 func newPlanner(t *testing.T, seed uint64, k placement.Kind) *planner {
 	return &planner{
 		t: t, r: rand.New(rand.NewPCG(seed, 3)), k: k, view: &roster.View{}, here: map[string]roster.Member{},
-		poll: poll{acked: map[identity]uint64{}, ended: map[identity]bool{}},
+		poll: viewPlanner{acked: map[membershipID]uint64{}, ended: map[membershipID]bool{}},
 	}
 }
 
@@ -72,8 +72,8 @@ func bit(v bool) int {
 // members give up what was taken from them; all of them if all is set.
 func (p *planner) learn(all bool) {
 	for _, m := range p.view.Members {
-		id := identityOf(m)
-		if now, ok := p.here[m.PID]; (!ok || identityOf(&now) != id) && (all || p.r.IntN(3) == 0) {
+		id := membershipOf(m)
+		if now, ok := p.here[m.PID]; (!ok || membershipOf(&now) != id) && (all || p.r.IntN(3) == 0) {
 			p.poll.ended[id] = true
 		}
 		if all || p.r.IntN(2) == 0 {
@@ -96,7 +96,7 @@ func (p *planner) step() (changed bool) {
 	slices.SortFunc(next.Members, func(a, b *roster.Member) int { return strings.Compare(a.PID, b.PID) }) // as the roster does
 	p.check(next)
 	changed = next.Units != p.view.Units || next.Kind != p.view.Kind || !slices.EqualFunc(p.view.Members, next.Members, func(a, b *roster.Member) bool {
-		return identityOf(a) == identityOf(b) && a.Ask == b.Ask && a.Given == b.Given
+		return membershipOf(a) == membershipOf(b) && a.Ask == b.Ask && a.Given == b.Given
 	})
 	if changed {
 		p.view = next
@@ -112,7 +112,7 @@ func (p *planner) check(next *roster.View) {
 		zone string
 		i    int
 	}
-	holder := map[place]identity{}
+	holder := map[place]membershipID{}
 	for _, m := range next.Members {
 		if !m.Passive && m.Kind == p.k.String() && next.Kind != m.Kind {
 			p.t.Fatalf("the kind is %q, of %+v", next.Kind, next)
@@ -122,9 +122,9 @@ func (p *planner) check(next *roster.View) {
 		for i := range placement.Set(m.Slots).Union(placement.Set(m.Going)).All() {
 			at := place{p.k.Zone(m), i}
 			if other, ok := holder[at]; ok {
-				p.t.Fatalf("%d is %v's and %v's in %+v", i, other, identityOf(m), next)
+				p.t.Fatalf("%d is %v's and %v's in %+v", i, other, membershipOf(m), next)
 			}
-			holder[at] = identityOf(m)
+			holder[at] = membershipOf(m)
 		}
 		if placement.Set(m.Slots).Intersect(placement.Set(m.Going)) != "" || m.Mark > next.Epoch {
 			p.t.Fatalf("%+v has what it is giving up", m)
@@ -134,7 +134,7 @@ func (p *planner) check(next *roster.View) {
 		return
 	}
 	for _, m := range p.view.Members {
-		id := identityOf(m)
+		id := membershipOf(m)
 		free := p.poll.ended[id]
 		for i := range placement.Set(m.Slots).Union(placement.Set(m.Going)).All() {
 			given := placement.Set(m.Going).Has(i) && p.poll.acked[id] >= m.Mark
@@ -231,7 +231,7 @@ func TestPlanUnits(t *testing.T) {
 				{}, {Epoch: 1, Kind: k.String(), Units: wrong, Members: []*roster.Member{line("a", 1, wrong)}},
 			} {
 				next := &roster.View{Epoch: before.Epoch + 1, Kind: before.Kind, Units: before.Units, Members: []*roster.Member{line("a", 1, wrong), line("b", 2, 8)}}
-				poll{}.plan(before, next)
+				viewPlanner{}.plan(before, next)
 				var all placement.Set
 				for _, m := range next.Members {
 					all = all.Union(placement.Set(m.Slots))
@@ -251,7 +251,7 @@ func TestPlanFixedPartitions(t *testing.T) {
 		{PID: "a", Inc: 1, Ask: roster.Ask{Workers: 1, Kind: k, Parts: 32}},
 		{PID: "b", Inc: 2, Ask: roster.Ask{Workers: 1, Kind: k, Parts: 8}},
 	}}
-	poll{fixedPartitions: 8}.plan(&roster.View{}, next)
+	viewPlanner{fixedPartitions: 8}.plan(&roster.View{}, next)
 	if a, b := next.Members[0], next.Members[1]; next.Units != 8 || !a.Refused || b.Slots != "0-7" {
 		t.Errorf("the group has %d partitions, and the members %+v and %+v", next.Units, a, b)
 	}
@@ -287,13 +287,13 @@ func TestPlanKeepsPlaces(t *testing.T) {
 			p.step()
 			for len(p.view.Members) > len(p.here) || p.view.Members[0].Slots == "" { // one after the other gives up
 				for _, m := range p.view.Members {
-					if id := identityOf(m); p.poll.acked[id] < p.view.Epoch {
+					if id := membershipOf(m); p.poll.acked[id] < p.view.Epoch {
 						p.poll.acked[id] = p.view.Epoch
 						break
 					}
 				}
 				p.step()
-				p.poll.ended[identity{leaver, 2, 2}] = true
+				p.poll.ended[membershipID{leaver, 2, 2}] = true
 			}
 			rest()
 			for _, m := range p.view.Members {
@@ -313,7 +313,7 @@ func TestPlanKeepsPlaces(t *testing.T) {
 // If a change stops all members, all partitions that have to move do so in that change.
 func TestPlanPausesOnce(t *testing.T) {
 	p := newPlanner(t, 1, placement.Kind{Partitioned: true, Mode: placement.StrictEpoch})
-	p.poll.budget = func(int) int { return 1 }
+	p.poll.moveBudget = func(int) int { return 1 }
 	for i := range 2 {
 		p.inc++
 		pid := fmt.Sprint("m", i)

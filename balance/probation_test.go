@@ -23,35 +23,35 @@ func TestProbation(t *testing.T) {
 		{7, DefaultProbation, 16 * time.Second}, {8, DefaultProbation, 30 * time.Second}, {maxStrikes, MaxProbation, MaxProbation},
 		{3, 500 * time.Millisecond, 500 * time.Millisecond}, {9, -1, 0}, {9, 0, 0}, {-1, DefaultProbation, 0},
 	} {
-		if got := (poll{bound: tt.bound}).probation(tt.strikes); got != tt.want {
+		if got := (viewPlanner{maxProbation: tt.bound}).probationTime(tt.strikes); got != tt.want {
 			t.Errorf("probation(%d), at most %v = %v, want %v", tt.strikes, tt.bound, got, tt.want)
 		}
 	}
 }
 
-// A probationer drives plans with members that come, crash, leave and are left alone,
+// A probationModel drives plans with members that come, crash, leave and are left alone,
 // and keeps account of what they have deserved.
-type probationer struct {
+type probationModel struct {
 	t     *testing.T
 	k     placement.Kind
 	view  *roster.View
 	here  map[string]roster.Member
 	fails map[string]int // in a row, by PID, those that changed something for others
 	up    map[string]time.Duration
-	ended map[identity]bool // whether it failed
-	kept  map[identity]bool
+	ended map[membershipID]bool // whether it failed
+	kept  map[membershipID]bool
 	inc   uint64
 }
 
-func (p *probationer) join(pid string) {
+func (p *probationModel) join(pid string) {
 	p.inc++
 	p.here[pid] = roster.Member{PID: pid, Inc: p.inc, Ask: roster.Ask{Workers: 1, Stay: p.inc, Kind: p.k.String()}}
 	p.up[pid] = 0
 }
 
-func (p *probationer) end(pid string, failed, kept bool) {
+func (p *probationModel) end(pid string, failed, kept bool) {
 	m := p.here[pid]
-	p.ended[identityOf(&m)], p.kept[identityOf(&m)] = failed, kept
+	p.ended[membershipOf(&m)], p.kept[membershipOf(&m)] = failed, kept
 	delete(p.here, pid)
 	switch {
 	case !failed:
@@ -65,11 +65,11 @@ func (p *probationer) end(pid string, failed, kept bool) {
 }
 
 // step plans and writes the next view, and checks it.
-func (p *probationer) step() {
+func (p *probationModel) step() {
 	p.t.Helper()
-	po := poll{
-		acked: map[identity]uint64{}, ended: map[identity]bool{}, kept: p.kept, bound: DefaultProbation, up: map[identity]time.Duration{},
-		failed: func(m *roster.Member) (bool, roster.Sign) { return p.ended[identityOf(m)], 0 },
+	po := viewPlanner{
+		acked: map[membershipID]uint64{}, ended: map[membershipID]bool{}, rejoined: p.kept, maxProbation: DefaultProbation, uptime: map[membershipID]time.Duration{},
+		failed: func(m *roster.Member) (bool, roster.Sign) { return p.ended[membershipOf(m)], 0 },
 	}
 	for id := range p.ended {
 		po.ended[id] = true
@@ -78,13 +78,13 @@ func (p *probationer) step() {
 	for _, pid := range slices.Sorted(maps.Keys(p.here)) {
 		m := p.here[pid]
 		next.Members = append(next.Members, &m)
-		po.up[identityOf(&m)] = p.up[pid]
+		po.uptime[membershipOf(&m)] = p.up[pid]
 	}
 	po.plan(p.view, next)
 	next.Gone = slices.Clone(p.view.Gone)
 	for _, old := range p.view.Members {
 		if m, ok := next.Find(old.PID); !ok || m.Inc != old.Inc {
-			next.Gone = append(next.Gone, po.depart(old))
+			next.Gone = append(next.Gone, po.departureOf(old))
 		}
 	}
 	p.check(next)
@@ -103,22 +103,22 @@ func (p *probationer) step() {
 	p.view = next
 }
 
-func (p *probationer) check(next *roster.View) {
+func (p *probationModel) check(next *roster.View) {
 	p.t.Helper()
 	work, held := 0, 0
 	for _, m := range next.Members {
 		up, fails := p.up[m.PID], min(p.fails[m.PID], maxStrikes)
-		wait := (poll{bound: DefaultProbation}).probation(fails)
-		if up >= wait+calm {
+		wait := (viewPlanner{maxProbation: DefaultProbation}).probationTime(fails)
+		if up >= wait+strikeTTL {
 			fails, p.fails[m.PID] = 0, 0
 		}
 		if m.Strikes != fails {
 			p.t.Fatalf("%s failed %d times in a row and has %d strikes, after %v: %+v", m.PID, fails, m.Strikes, up, next)
 		}
 		old, ok := p.view.Find(m.PID)
-		goesOn := ok && (identityOf(old) == identityOf(m) || p.kept[identityOf(old)])
+		goesOn := ok && (membershipOf(old) == membershipOf(m) || p.kept[membershipOf(old)])
 		switch {
-		case m.Probation && fails < flapping:
+		case m.Probation && fails < probationStrikes:
 			p.t.Fatalf("%s is on probation after %d failures", m.PID, fails)
 		case m.Probation && up >= DefaultProbation:
 			p.t.Fatalf("%s is on probation after %v", m.PID, up)
@@ -135,8 +135,8 @@ func (p *probationer) check(next *roster.View) {
 	}
 	for _, m := range next.Members { // held back as long as it must be
 		old, ok := p.view.Find(m.PID)
-		fresh := !ok || identityOf(old) != identityOf(m) && !p.kept[identityOf(old)]
-		if wait := (poll{bound: DefaultProbation}).probation(m.Strikes); fresh && !m.Probation && p.up[m.PID] < wait && work > len(next.Members)-held {
+		fresh := !ok || membershipOf(old) != membershipOf(m) && !p.kept[membershipOf(old)]
+		if wait := (viewPlanner{maxProbation: DefaultProbation}).probationTime(m.Strikes); fresh && !m.Probation && p.up[m.PID] < wait && work > len(next.Members)-held {
 			p.t.Fatalf("%s with %d strikes is admitted at once: %+v", m.PID, m.Strikes, next)
 		}
 	}
@@ -155,9 +155,9 @@ func FuzzProbation(f *testing.F) {
 	f.Fuzz(func(t *testing.T, seed uint64, which uint8, steps int) {
 		r := rand.New(rand.NewPCG(seed, 5))
 		ks := []placement.Kind{{}, {Sticky: true}, {Mode: placement.StrictIndex}, {Partitioned: true}}
-		p := &probationer{
+		p := &probationModel{
 			t: t, k: ks[int(which)%len(ks)], view: &roster.View{}, here: map[string]roster.Member{}, fails: map[string]int{},
-			up: map[string]time.Duration{}, ended: map[identity]bool{}, kept: map[identity]bool{},
+			up: map[string]time.Duration{}, ended: map[membershipID]bool{}, kept: map[membershipID]bool{},
 		}
 		for range min(max(steps, 0), 300) {
 			pid := fmt.Sprint("m", r.IntN(4))
@@ -185,7 +185,7 @@ func FuzzProbation(f *testing.F) {
 }
 
 // standing returns how o stands, as m sees it.
-func (m *seen) standing(pid string) string {
+func (m *testMember) standing(pid string) string {
 	for _, p := range m.Members() {
 		if string(p.PID) == pid {
 			return p.Standing.String()
@@ -198,14 +198,14 @@ func (m *seen) standing(pid string) string {
 // it has been up for a while. A member that leaves, or whose place is kept, is never held back.
 func TestClusterProbation(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := in(t, s, "a", Config{}), in(t, s, "b", Config{})
-		c := in(t, s, "c", Config{Workers: 2})
-		var over []*seen
+		a, b := joinGroup(t, s, "a", Config{}), joinGroup(t, s, "b", Config{})
+		c := joinGroup(t, s, "c", Config{Workers: 2})
+		var over []*testMember
 		crash := func() {
 			t.Helper()
 			c.link.Cut()
-			over = append(over, c)                // its node finds that out at the end
-			c = in(t, s, "c", Config{Workers: 2}) // waits for the lease
+			over = append(over, c)                       // its node finds that out at the end
+			c = joinGroup(t, s, "c", Config{Workers: 2}) // waits for the lease
 		}
 		for i := range 2 {
 			crash()
@@ -213,7 +213,7 @@ func TestClusterProbation(t *testing.T) {
 				t.Errorf("c has %v after %d crashes", got, i+1)
 			}
 		}
-		held := func(want time.Duration, total int, others *seen) {
+		held := func(want time.Duration, total int, others *testMember) {
 			t.Helper()
 			if got := c.Share(); got.First != -1 {
 				t.Errorf("c has %v, and is to be on probation", got)
@@ -239,7 +239,7 @@ func TestClusterProbation(t *testing.T) {
 		leaveFabric(t, a.node)
 		b.awaitShare(t, time.Minute, 0, 1, 1)
 		held(2*time.Second, 1, b)
-		time.Sleep(calm + 5*time.Second)
+		time.Sleep(strikeTTL + 5*time.Second)
 		crash()
 		if got := c.Share(); got.First < 0 {
 			t.Errorf("c crashed once after a quiet minute and has %v", got)
@@ -250,7 +250,7 @@ func TestClusterProbation(t *testing.T) {
 		}
 		for range 6 { // restarts
 			leaveFabric(t, c.node)
-			if c = in(t, s, "c", Config{Workers: 2}); c.Share().First < 0 {
+			if c = joinGroup(t, s, "c", Config{Workers: 2}); c.Share().First < 0 {
 				t.Fatalf("c left, came back and has %v", c.Share())
 			}
 		}
@@ -262,20 +262,20 @@ func TestClusterProbation(t *testing.T) {
 func TestClusterWithoutProbation(t *testing.T) {
 	for _, cfg := range []Config{{Probation: -1}, {Rejoin: time.Minute}} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-			a, b := in(t, s, "a", Config{Probation: cfg.Probation}), in(t, s, "b", cfg)
+			a, b := joinGroup(t, s, "a", Config{Probation: cfg.Probation}), joinGroup(t, s, "b", cfg)
 			a.awaitShare(t, time.Minute, 0, 1, 2)
 			for range 5 {
 				old := b
 				old.link.Cut()
-				b = in(t, s, "b", cfg)
+				b = joinGroup(t, s, "b", cfg)
 				old.link.Heal()
 				<-old.Context().Done()
 				if got := b.Share(); got.First != 1 {
 					t.Fatalf("%+v: b has %v", cfg, got)
 				}
 			}
-			if cfg.Rejoin > 0 && (len(a.told()) > 2 || a.standing("b") != "active") {
-				t.Errorf("a was told %v, and b is %s", a.told(), a.standing("b"))
+			if cfg.Rejoin > 0 && (len(a.sharesSeen()) > 2 || a.standing("b") != "active") {
+				t.Errorf("a was told %v, and b is %s", a.sharesSeen(), a.standing("b"))
 			}
 			withdraw(t, a, b)
 		})
@@ -286,15 +286,15 @@ func TestClusterWithoutProbation(t *testing.T) {
 func TestClusterProbationStrict(t *testing.T) {
 	for _, cfg := range []Config{{Mode: StrictIndex}, {Mode: StrictIndex, Partitions: 16, MoveBudget: -1}} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-			units := func(m *seen) int { return m.state.Load().units().Count() }
+			units := func(m *testMember) int { return m.state.Load().held().Count() }
 			all := max(cfg.Partitions, 2) // of two members
-			a, b := in(t, s, "a", cfg), in(t, s, "b", cfg)
-			var over []*seen
-			for range flapping {
+			a, b := joinGroup(t, s, "a", cfg), joinGroup(t, s, "b", cfg)
+			var over []*testMember
+			for range probationStrikes {
 				b.until(t, "its half", func() bool { return units(b) == all/2 })
 				b.link.Cut()
 				over = append(over, b)
-				b = in(t, s, "b", cfg)
+				b = joinGroup(t, s, "b", cfg)
 			}
 			if got := b.standing("b"); got != "probation" || units(b) != 0 {
 				t.Errorf("b is %q and has %d", got, units(b))

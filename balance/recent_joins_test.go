@@ -15,12 +15,12 @@ import (
 // makes one view. A member that leaves does not wait for the crowd.
 func TestClusterCrowdOnItsWay(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		first, second := in(t, s, "first", Config{}), in(t, s, "second", Config{})
+		first, second := joinGroup(t, s, "first", Config{}), joinGroup(t, s, "second", Config{})
 		first.awaitShare(t, time.Minute, 0, 1, 2)
 		var wg sync.WaitGroup
 		crowd := func(name string, n int, then func(i int, node *fabric.Node)) {
 			for i := range n {
-				wg.Go(func() { then(i, nodeOn(t, s.Link(), fmt.Sprint(name, i), inCrowd)) })
+				wg.Go(func() { then(i, nodeOn(t, s.Link(), fmt.Sprint(name, i), lightweight)) })
 			}
 			wg.Wait()
 		}
@@ -57,7 +57,7 @@ func TestInflux(t *testing.T) {
 		return v
 	}
 	const ms = time.Millisecond
-	var x influx
+	var x recentJoins
 	start := time.Now()
 	in := map[string]bool{"c": true}
 	for _, step := range []struct {
@@ -78,14 +78,14 @@ func TestInflux(t *testing.T) {
 		{4000 * ms, view(2, "a", "c", "e", "f", "g", "h"), 1, 5000 * ms}, //
 	} {
 		now := start.Add(step.after)
-		x.see(step.view, now)
-		n, until := x.coming(now, func(pid string) bool { return in[pid] })
+		x.observe(step.view, now)
+		n, until := x.expected(now, func(pid string) bool { return in[pid] })
 		if n != step.want || n > 0 && !until.Equal(start.Add(step.until)) || n == 0 && !until.IsZero() {
 			t.Errorf("after %v %d are coming until %v, want %d until %v", step.after, n, until.Sub(start), step.want, step.until)
 		}
 	}
-	if len(x.came) != 1 {
-		t.Errorf("kept: %v", x.came)
+	if len(x.joinedAt) != 1 {
+		t.Errorf("kept: %v", x.joinedAt)
 	}
 }
 

@@ -58,7 +58,7 @@ func (g *Group) Request(ctx context.Context, key string, data []byte) (*fabric.M
 		}
 		if owner != "" {
 			answer, err := g.node.RequestMsg(ctx, &fabric.Message{To: owner, Header: header, Data: data})
-			if !unhandled(err) {
+			if !provesUnhandled(err) {
 				return answer, err
 			}
 			why = err.Error() // only the text: a handler that returns this error must not seem to refuse its own request
@@ -92,8 +92,8 @@ func (g *Group) outgoingOwner(key string) fabric.PID {
 	return ""
 }
 
-// unhandled reports whether err proves that no handler has begun the request.
-func unhandled(err error) bool {
+// provesUnhandled reports whether err proves that no handler has begun the request.
+func provesUnhandled(err error) bool {
 	if remote, ok := errors.AsType[*fabric.RemoteError](err); ok {
 		return remote.Code == codeNotOwner
 	}
@@ -135,7 +135,7 @@ func (g *Group) Handler(
 			return nil, &fabric.RemoteError{Code: codeNotOwner, Message: "this member does not have the key's partition at the moment"}
 		}
 		defer g.requests.end(key)
-		if s := g.strict(); s != nil {
+		if s := g.strictReconciler(); s != nil {
 			var cancel context.CancelFunc
 			ctx, cancel = s.whileHeld(ctx)
 			defer cancel()

@@ -39,7 +39,7 @@ func (r *requestGate) begin(g *Group, key string) bool {
 	defer r.mu.Unlock()
 	parts := g.Partitions()
 	partition := parts.Of(key)
-	assigned := !g.cfg.calls() || r.losses == g.state.Load().losses && r.ready.Has(partition)
+	assigned := !g.cfg.hasCallbacks() || r.losses == g.state.Load().losses && r.ready.Has(partition)
 	owned := assigned && parts.Has(key)
 	outgoing := r.outgoing.Has(partition) && r.slow[key] == 0 && g.member.stillHolds(partition, r.hold)
 	if !owned && !outgoing {
@@ -62,7 +62,7 @@ func (r *requestGate) end(key string) {
 
 // revoke closes the gate for all partitions but keep, and returns when their handlers have returned. It finds those
 // handlers by key, because the number of partitions may have grown since they began.
-func (r *requestGate) revoke(st *state, keep placement.Set) {
+func (r *requestGate) revoke(st *groupState, keep placement.Set) {
 	kept := func(key string, _ int) bool { return st.parts != nil && keep.Has(st.parts.Of(key)) }
 	idle := func() bool {
 		for key, n := range r.running {
@@ -104,7 +104,7 @@ func (r *requestGate) await(done func() bool, timeout <-chan time.Time) bool {
 }
 
 // assign opens the gate for the partitions in ready.
-func (r *requestGate) assign(st *state, ready placement.Set) {
+func (r *requestGate) assign(st *groupState, ready placement.Set) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.ready, r.losses, r.hold = ready, st.losses, st.hold

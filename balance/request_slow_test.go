@@ -25,7 +25,7 @@ func keysOf(p *Partitions, pid fabric.PID, n int) (keys []string) {
 
 // sleepsAsAsked makes m answer requests after the duration that each request names. It fails the test if m handles
 // a key after revoked has been set.
-func (m *seen) sleepsAsAsked(t *testing.T, revoked *atomic.Bool) {
+func (m *testMember) sleepsAsAsked(t *testing.T, revoked *atomic.Bool) {
 	go m.node.Handle(m.node.Context(), 16, m.Handler(func(_ context.Context, key string, msg *fabric.Message) ([]byte, error) {
 		d, _ := time.ParseDuration(string(msg.Data))
 		time.Sleep(d)
@@ -38,18 +38,18 @@ func (m *seen) sleepsAsAsked(t *testing.T, revoked *atomic.Bool) {
 
 // While one slow handler delays the handover of a member's partitions, requests for its other keys are answered.
 func TestSlowRequestDoesNotBlockOtherKeys(t *testing.T) {
-	for name, giveUp := range map[string]func(context.Context, *seen) error{
-		"Node.Leave":  func(ctx context.Context, m *seen) error { return m.node.Leave(ctx) },
-		"Group.Leave": func(ctx context.Context, m *seen) error { return m.Leave(ctx) },
-		"Drain":       func(ctx context.Context, m *seen) error { return m.Drain(ctx, nil) },
+	for name, giveUp := range map[string]func(context.Context, *testMember) error{
+		"Node.Leave":  func(ctx context.Context, m *testMember) error { return m.node.Leave(ctx) },
+		"Group.Leave": func(ctx context.Context, m *testMember) error { return m.Leave(ctx) },
+		"Drain":       func(ctx context.Context, m *testMember) error { return m.Drain(ctx, nil) },
 	} {
 		for _, mode := range []Mode{Default, StrictIndex} {
 			natstest.RunBubble(t, fmt.Sprint(name, " in mode ", mode), func(t *testing.T, s *natstest.Server) {
 				var armed, revoked atomic.Bool
 				cfg := Config{Mode: mode, Partitions: 8, MoveBudget: -1}
-				b := in(t, s, "b", cfg)
+				b := joinGroup(t, s, "b", cfg)
 				cfg.OnRevoke = func(context.Context, []int) { revoked.Store(armed.Load()) }
-				a := in(t, s, "a", cfg)
+				a := joinGroup(t, s, "a", cfg)
 				a.sleepsAsAsked(t, &revoked)
 				b.sleepsAsAsked(t, new(atomic.Bool))
 				time.Sleep(2 * time.Second)
@@ -87,8 +87,8 @@ func TestSlowRequestDoesNotBlockOtherKeys(t *testing.T) {
 // Slow requests that always overlap must not postpone a handover indefinitely.
 func TestOverlappingSlowRequestsDoNotPreventLeave(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a := in(t, s, "a", Config{Mode: StrictIndex, Partitions: 8})
-		asker := in(t, s, "asker", Config{Passive: true})
+		a := joinGroup(t, s, "a", Config{Mode: StrictIndex, Partitions: 8})
+		asker := joinGroup(t, s, "asker", Config{Passive: true})
 		a.sleepsAsAsked(t, new(atomic.Bool))
 		ctx, stop := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
@@ -111,7 +111,7 @@ func TestOverlappingSlowRequestsDoNotPreventLeave(t *testing.T) {
 func TestSlowRequestDoesNotOutliveTheLease(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		cfg := Config{Mode: StrictIndex, Partitions: 1}
-		a, b := in(t, s, "a", cfg), in(t, s, "b", cfg)
+		a, b := joinGroup(t, s, "a", cfg), joinGroup(t, s, "b", cfg)
 		a.sleepsAsAsked(t, new(atomic.Bool))
 		slow := natstest.Go(func() error { _, err := b.Request(within(t, time.Minute), "slow", []byte("40s")); return err })
 		synctest.Wait()

@@ -18,18 +18,18 @@ import (
 )
 
 // answers makes m answer requests with f, and other messages with "other".
-func (m *seen) answers(f func(ctx context.Context, key string, m *fabric.Message) ([]byte, error)) {
+func (m *testMember) answers(f func(ctx context.Context, key string, m *fabric.Message) ([]byte, error)) {
 	other := func(context.Context, *fabric.Message) ([]byte, error) { return []byte("other"), nil }
 	go m.node.Handle(m.node.Context(), 4, m.Handler(f, other))
 }
 
 func TestRequest(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		asker := in(t, s, "asker", Config{Passive: true})
+		asker := joinGroup(t, s, "asker", Config{Passive: true})
 		if _, err := asker.Request(t.Context(), "k", nil); !errors.Is(err, ErrNoOwner) || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("without an owner: %v, want ErrNoOwner and the deadline", err)
 		}
-		a := in(t, s, "a", Config{Partitions: 4})
+		a := joinGroup(t, s, "a", Config{Partitions: 4})
 		calls := 0
 		a.answers(func(_ context.Context, key string, m *fabric.Message) ([]byte, error) {
 			if calls++; len(m.Data) == 0 {
@@ -38,7 +38,7 @@ func TestRequest(t *testing.T) {
 			return []byte(key), nil
 		})
 		for _, key := range []string{"ada", "", " a/b%\r\n", "\xff\x00ü"} {
-			for _, from := range []*seen{asker, a} {
+			for _, from := range []*testMember{asker, a} {
 				if answer, err := from.Request(t.Context(), key, []byte("x")); err != nil || string(answer.Data) != key || answer.From != "a" {
 					t.Errorf("%s asks for %q: %+v, %v", from.node.PID(), key, answer, err)
 				}
@@ -65,11 +65,11 @@ func TestRequest(t *testing.T) {
 // A caller without a deadline outlasts the crash of the owner, whose partitions move only after its lease.
 func TestRequestOutlastsACrash(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		member := func(pid fabric.PID, nc *nats.Conn) *seen {
+		member := func(pid fabric.PID, nc *nats.Conn) *testMember {
 			n, err := fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: pid, Conn: nc, Lease: 2 * fabric.DefaultRequestTimeout})
 			natstest.Check(t, err)
 			t.Cleanup(func() { n.Leave(within(t, time.Second)) })
-			return inBy(t, n, nil, Config{Mode: StrictIndex, Partitions: 1})
+			return joinGroupOn(t, n, nil, Config{Mode: StrictIndex, Partitions: 1})
 		}
 		owner := s.Connect()
 		member("a", owner)
@@ -89,7 +89,7 @@ func TestUnhandled(t *testing.T) {
 		errors.Join(fabric.ErrUnknownOutcome, fabric.ErrNoPeer): false,
 		fabric.ErrNoPeer: true, fabric.ErrInboxFull: true, &fabric.RemoteError{Code: codeNotOwner}: true,
 	} {
-		if got := unhandled(err); got != want {
+		if got := provesUnhandled(err); got != want {
 			t.Errorf("unhandled(%v) = %v, want %v", err, got, want)
 		}
 	}
@@ -109,7 +109,7 @@ func TestRequestsHoldTheirPartition(t *testing.T) {
 				events = append(events, what)
 			}
 			cfg := Config{Mode: StrictIndex, Partitions: 2, MoveBudget: -1}
-			a := in(t, s, "a", cfg)
+			a := joinGroup(t, s, "a", cfg)
 			time.Sleep(time.Second)
 			moving := "k"
 			for i := 0; (&Partitions{count: parts}).Of(moving) != parts-1; i++ { // a gives up its highest partitions
@@ -128,7 +128,7 @@ func TestRequestsHoldTheirPartition(t *testing.T) {
 			wg.Go(func() { ask("a") })
 			synctest.Wait()
 			cfg.Partitions, cfg.OnAssign = parts, func(context.Context, []int) { slowly("b has loaded", time.Second) }
-			in(t, s, "b", cfg).answers(func(context.Context, string, *fabric.Message) ([]byte, error) {
+			joinGroup(t, s, "b", cfg).answers(func(context.Context, string, *fabric.Message) ([]byte, error) {
 				slowly("b has handled", 0)
 				return nil, nil
 			})
@@ -145,8 +145,8 @@ func TestRequestsHoldTheirPartition(t *testing.T) {
 // A strict owner that is cut off ends its handlers before another member gets the key.
 func TestRequestEndsWithTheLease(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a := in(t, s, "a", Config{Mode: StrictIndex, Partitions: 1})
-		b := in(t, s, "b", Config{Mode: StrictIndex, Partitions: 1})
+		a := joinGroup(t, s, "a", Config{Mode: StrictIndex, Partitions: 1})
+		b := joinGroup(t, s, "b", Config{Mode: StrictIndex, Partitions: 1})
 		var running atomic.Int32
 		a.answers(func(ctx context.Context, _ string, _ *fabric.Message) ([]byte, error) {
 			running.Add(1)
@@ -177,15 +177,15 @@ func TestAMillionRequests(t *testing.T) {
 	rollingRequests(t, 1_000_000, 100)
 }
 
-// A tally is what the owners and the askers of rollingRequests have done.
-type tally struct {
+// A requestLog is what the owners and the askers of rollingRequests have done.
+type requestLog struct {
 	t       *testing.T
 	owners  [16]atomic.Pointer[fabric.PID] // by partition: from OnAssign to OnRevoke
 	handled sync.Map                       // the numbers of the requests
 }
 
 // serve starts an owner.
-func (y *tally) serve(ctx context.Context, url string, pid fabric.PID, cfg Config) (*fabric.Node, *Group) {
+func (y *requestLog) serve(ctx context.Context, url string, pid fabric.PID, cfg Config) (*fabric.Node, *Group) {
 	node := natstest.Must(fabric.Join(ctx, fabric.Config{Cluster: "c", PID: pid, URL: url, Lease: 30 * time.Second}))(y.t)
 	swap := func(from, to *fabric.PID) func(context.Context, []int) {
 		return func(_ context.Context, parts []int) {
@@ -212,7 +212,7 @@ func (y *tally) serve(ctx context.Context, url string, pid fabric.PID, cfg Confi
 
 // rollingRequests restarts three owners, one after the other, until there were so many requests and restarts.
 func rollingRequests(t *testing.T, requests, least int64) {
-	ctx, url, y := within(t, 30*time.Minute), natstest.Start(t).URL(), &tally{t: t}
+	ctx, url, y := within(t, 30*time.Minute), natstest.Start(t).URL(), &requestLog{t: t}
 	var nodes [3]*fabric.Node
 	for i := range nodes {
 		nodes[i], _ = y.serve(ctx, url, fabric.PID(strconv.Itoa(i)), Config{})
@@ -245,7 +245,7 @@ func rollingRequests(t *testing.T, requests, least int64) {
 		}
 		var g *Group
 		nodes[i], g = y.serve(ctx, url, fabric.PID(strconv.Itoa(i)), Config{})
-		for st := g.state.Load(); st.units() == "" && wait(ctx, st.newer) == nil; {
+		for st := g.state.Load(); st.held() == "" && wait(ctx, st.newer) == nil; {
 			st = g.state.Load()
 		}
 		for due := restarts.Add(1) * requests / least; sent.Load() < due && !done(); {

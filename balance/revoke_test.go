@@ -16,7 +16,7 @@ func TestClusterRevokeTimeout(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const patience, overtime = 2 * time.Second, 20 * time.Second
 		told := make(chan time.Duration, 1)
-		b := in(t, s, "b", Config{Mode: StrictIndex, RevokeTimeout: patience, OnRevoke: func(ctx context.Context, _ []int) {
+		b := joinGroup(t, s, "b", Config{Mode: StrictIndex, RevokeTimeout: patience, OnRevoke: func(ctx context.Context, _ []int) {
 			if len(told) > 0 { // the last one, of withdraw
 				return
 			}
@@ -29,7 +29,7 @@ func TestClusterRevokeTimeout(t *testing.T) {
 			time.Sleep(overtime)
 		}})
 		began := time.Now()
-		a := in(t, s, "a", Config{Mode: StrictIndex}) // 0 is its now
+		a := joinGroup(t, s, "a", Config{Mode: StrictIndex}) // 0 is its now
 		a.await(t, "0", func() bool { return slices.Equal(indices(a), []int{0}) })
 		if took := time.Since(began); took < patience+overtime || took > patience+overtime+time.Second {
 			t.Errorf("a has the index after %v, want when OnRevoke has returned: %v", took, patience+overtime)
@@ -52,12 +52,12 @@ func TestClusterRevokeTimeout(t *testing.T) {
 func TestClusterStrictIgnoresEvidence(t *testing.T) {
 	for _, mode := range []Mode{StrictIndex, StrictEpoch} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-			a := in(t, s, "a", Config{Mode: mode, Layout: Sticky, NotReady: true}) // coordinates
-			b := in(t, s, "b", Config{Mode: mode, Layout: Sticky})
+			a := joinGroup(t, s, "a", Config{Mode: mode, Layout: Sticky, NotReady: true}) // coordinates
+			b := joinGroup(t, s, "b", Config{Mode: mode, Layout: Sticky})
 			a.getReady(t)
 			a.await(t, "1", func() bool { return slices.Equal(indices(a), []int{1}) })
 			b.await(t, "0", func() bool { return slices.Equal(indices(b), []int{0}) && b.Share().Total == 2 })
-			d := keep(t, a.Group)
+			d := recordChanges(t, a.Group)
 			d.next("join a", "join b")
 			time.Sleep(10 * time.Second) // the view is quiet
 			b.link.Sever()
@@ -89,19 +89,19 @@ func TestClusterStrictIgnoresEvidence(t *testing.T) {
 func TestClusterStrictShareGoesByTheClock(t *testing.T) {
 	for _, parts := range []int{0, 1} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-			a := in(t, s, "a", Config{Mode: StrictIndex, Partitions: parts})
+			a := joinGroup(t, s, "a", Config{Mode: StrictIndex, Partitions: parts})
 			has := func() bool { return slices.Equal(indices(a), []int{0}) && len(a.Partitions().Mine()) == parts }
 			a.await(t, "0", has)
-			strict := a.strict()
-			held, hold := strict.usable, strict.hold
-			strict.use(held, nil) // as a hold that has run out
+			strict := a.strictReconciler()
+			held, hold := strict.writable, strict.hold
+			strict.setWritable(held, nil) // as a hold that has run out
 			if got := a.Share(); got.First != -1 || got.Total != 1 {
 				t.Errorf("the lease has run out, and it has %v", got)
 			}
 			if p := a.Partitions(); p.Has("key") || p.Count() != parts || p.Owner("key") != "" {
 				t.Errorf("the lease has run out, and it has the partitions %v of %d", p.Mine(), p.Count())
 			}
-			strict.use(held, hold)
+			strict.setWritable(held, hold)
 			if !has() {
 				t.Errorf("it has lost %v, %v", a.Share(), a.Partitions().Mine())
 			}

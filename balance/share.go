@@ -28,13 +28,13 @@ type Share struct {
 	// newer views. If it cannot renew the lease before its end, it loses its indices.
 	Stale bool
 
-	slots placement.Set // the indices, if they are no range
+	indices placement.Set // the indices, if they are no range
 }
 
 // Indices returns the indices of the share in ascending order; none if First is -1.
 func (s Share) Indices() iter.Seq[int] {
-	if s.slots != "" {
-		return s.slots.All()
+	if s.indices != "" {
+		return s.indices.All()
 	}
 	return func(yield func(int) bool) {
 		if s.First < 0 {
@@ -50,8 +50,8 @@ func (s Share) Indices() iter.Seq[int] {
 
 // Has reports whether the index i is in the share.
 func (s Share) Has(i int) bool {
-	if s.slots != "" {
-		return s.slots.Has(i)
+	if s.indices != "" {
+		return s.indices.Has(i)
 	}
 	return s.First >= 0 && i >= s.First && i-s.First < s.Workers
 }
@@ -62,18 +62,18 @@ func (s Share) String() string {
 	switch {
 	case s.First < 0 || s.Workers <= 0:
 		return fmt.Sprintf("none of %d (epoch %d)", s.Total, s.Epoch)
-	case s.slots != "":
-		return fmt.Sprintf("%s of %d (epoch %d)", s.slots, s.Total, s.Epoch)
+	case s.indices != "":
+		return fmt.Sprintf("%s of %d (epoch %d)", s.indices, s.Total, s.Epoch)
 	case s.Workers == 1:
 		return fmt.Sprintf("%d of %d (epoch %d)", s.First, s.Total, s.Epoch)
 	}
 	return fmt.Sprintf("%d..%d of %d (epoch %d)", s.First, s.First+s.Workers-1, s.Total, s.Epoch)
 }
 
-// same reports whether s and o mean the same work. Only the epoch may differ, or whether the
+// sameWork reports whether s and o mean the same work. Only the epoch may differ, or whether the
 // share is stale.
-func (s Share) same(o Share) bool {
-	return s.First == o.First && s.Workers == o.Workers && s.Total == o.Total && s.slots == o.slots
+func (s Share) sameWork(o Share) bool {
+	return s.First == o.First && s.Workers == o.Workers && s.Total == o.Total && s.indices == o.indices
 }
 
 // A Placed is one member of a group and its place in the view.
@@ -87,18 +87,18 @@ type Placed struct {
 	Incarnation uint64
 	Standing    Standing
 
-	slots placement.Set // the indices, if they are no range
+	indices placement.Set // the indices, if they are no range
 }
 
 // Indices returns the member's indices in ascending order.
 func (p Placed) Indices() iter.Seq[int] {
-	return Share{First: p.First, Workers: p.Workers, slots: p.slots}.Indices()
+	return Share{First: p.First, Workers: p.Workers, indices: p.indices}.Indices()
 }
 
 // placedAt returns the place of a member that has the indices s.
 func placedAt(pid string, s placement.Set) Placed {
 	sh := shareOf(s)
-	return Placed{PID: fabric.PID(pid), First: sh.First, Workers: sh.Workers, slots: sh.slots}
+	return Placed{PID: fabric.PID(pid), First: sh.First, Workers: sh.Workers, indices: sh.indices}
 }
 
 // shareOf returns the share with the indices s. Its slots are empty if the indices are a
@@ -108,16 +108,16 @@ func shareOf(s placement.Set) Share {
 	if contiguous {
 		return Share{First: first, Workers: count}
 	}
-	return Share{First: first, Workers: count, slots: s}
+	return Share{First: first, Workers: count, indices: s}
 }
 
-// units returns the indices of the share as a set.
-func (s Share) units() placement.Set {
+// indexSet returns the indices of the share as a set.
+func (s Share) indexSet() placement.Set {
 	switch {
 	case s.First < 0 || s.Workers <= 0:
 		return ""
-	case s.slots != "":
-		return s.slots
+	case s.indices != "":
+		return s.indices
 	}
 	return placement.Range(s.First, s.Workers)
 }
@@ -127,7 +127,7 @@ func (s Share) units() placement.Set {
 func shareIn(placed []Placed, total int, epoch uint64) Share {
 	for _, p := range placed {
 		if p.Self {
-			return Share{First: p.First, Workers: p.Workers, Total: total, Epoch: epoch, slots: p.slots}
+			return Share{First: p.First, Workers: p.Workers, Total: total, Epoch: epoch, indices: p.indices}
 		}
 	}
 	return Share{First: -1, Total: total, Epoch: epoch}

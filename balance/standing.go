@@ -34,5 +34,5 @@ func (s Standing) String() string { return placement.Standing(s).String() }
 
 func standingOf(m *roster.Member) Standing { return Standing(placement.StandingOf(m)) }
 
-// empty reports whether a member of the group is to have nothing for now.
-func empty(m *roster.Member) bool { return m.Idle || m.Evicted || m.Probation }
+// isSidelined reports whether a member of the group is to have nothing for now.
+func isSidelined(m *roster.Member) bool { return m.Idle || m.Evicted || m.Probation }

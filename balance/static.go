@@ -28,7 +28,7 @@ func Static(ctx context.Context, first, workers, total int, cfg Config) (*Group,
 		return nil, &ConfigError{"Workers", fmt.Sprintf("%d in Config, %d as argument", cfg.Workers, workers)}
 	}
 	cfg.Workers = cmp.Or(workers, cfg.Workers)
-	cfg, err := cfg.complete()
+	cfg, err := cfg.withDefaults()
 	if err != nil {
 		return nil, err
 	}
@@ -38,24 +38,24 @@ func Static(ctx context.Context, first, workers, total int, cfg Config) (*Group,
 	if cfg.kind() != (placement.Kind{}) || cfg.NotReady {
 		return nil, &ConfigError{"Layout", "a static group has contiguous indices, and nothing else"}
 	}
-	s := &static{first: first, total: total}
+	s := &staticSource{first: first, total: total}
 	if cfg.Passive {
 		s.first, cfg.Workers = -1, 0
-	} else if err := s.check(cfg.Workers); err != nil {
+	} else if err := s.checkRange(cfg.Workers); err != nil {
 		return nil, err
 	}
 	g := newGroup(ctx, cfg, s)
-	g.fixed = true
+	g.fixedTotal = true
 	s.g = g
-	s.grant(cfg.Workers)
+	s.publishView(cfg.Workers)
 	if err := g.start(ctx); err != nil {
 		return nil, err
 	}
 	return g, nil
 }
 
-// A static is the source of a group that was made by Static. It knows no other members.
-type static struct {
+// A staticSource is the source of a group that was made by Static. It knows no other members.
+type staticSource struct {
 	g            *Group
 	first, total int
 
@@ -63,8 +63,8 @@ type static struct {
 	epoch uint64
 }
 
-// check returns an error unless n workers, beginning at first, lie inside the total.
-func (s *static) check(n int) error {
+// checkRange returns an error unless n workers, beginning at first, lie inside the total.
+func (s *staticSource) checkRange(n int) error {
 	switch {
 	case s.first < 0 || s.first >= s.total:
 		return &ConfigError{"first", fmt.Sprintf("%d is outside 0 to %d, for a total of %d", s.first, s.total-1, s.total)}
@@ -74,30 +74,30 @@ func (s *static) check(n int) error {
 	return nil
 }
 
-// grant makes n workers the group's next view.
-func (s *static) grant(n int) {
+// publishView makes n workers the group's next view.
+func (s *staticSource) publishView(n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.epoch++
 	placed := []Placed{{First: s.first, Workers: n, Self: true}}
-	s.g.deliver(shareIn(placed, s.total, s.epoch), placed)
+	s.g.applyPlacements(shareIn(placed, s.total, s.epoch), placed)
 }
 
-func (s *static) setWorkers(_ context.Context, n int) error {
-	if err := s.check(n); err != nil {
+func (s *staticSource) setWorkers(_ context.Context, n int) error {
+	if err := s.checkRange(n); err != nil {
 		return err
 	}
-	s.grant(n)
+	s.publishView(n)
 	return nil
 }
 
 // setReady refuses false, because a group of fixed shape has no place for members that are
 // not ready.
-func (s *static) setReady(_ context.Context, ready bool) error {
+func (s *staticSource) setReady(_ context.Context, ready bool) error {
 	if !ready {
 		return &ConfigError{"NotReady", "the place of a static member is fixed"}
 	}
 	return nil
 }
 
-func (s *static) leave(context.Context) error { return nil }
+func (s *staticSource) leave(context.Context) error { return nil }

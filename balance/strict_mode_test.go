@@ -23,7 +23,7 @@ func TestClusterStrictHandsOver(t *testing.T) {
 		h := &holdings{t: t, by: map[int]string{}}
 		cfg := Config{Mode: StrictIndex, Workers: 2}
 		const stopping = 3 * time.Second
-		b := in(t, s, "b", h.config(cfg, "b", stopping))
+		b := joinGroup(t, s, "b", h.config(cfg, "b", stopping))
 		if got := indices(b); !slices.Equal(got, []int{0, 1}) {
 			t.Errorf("b has %v", got)
 		}
@@ -33,7 +33,7 @@ func TestClusterStrictHandsOver(t *testing.T) {
 		}
 		// Contiguous: a has 0 and 1, b has 2 and 3 from now on.
 		began := time.Now()
-		a := in(t, s, "a", h.config(cfg, "a", stopping))
+		a := joinGroup(t, s, "a", h.config(cfg, "a", stopping))
 		if took := time.Since(began); took < stopping || took > stopping+time.Second {
 			t.Errorf("a has indices after %v, want when b has stopped: %v", took, stopping)
 		}
@@ -47,8 +47,8 @@ func TestClusterStrictHandsOver(t *testing.T) {
 		}
 		_, revoked := h.counts()
 		withdraw(t, b)
-		if _, now := h.counts(); now != revoked+2 || len(a.told()) > 4 {
-			t.Errorf("%d indices moved when b left, a was told %v", now-revoked, a.told())
+		if _, now := h.counts(); now != revoked+2 || len(a.sharesSeen()) > 4 {
+			t.Errorf("%d indices moved when b left, a was told %v", now-revoked, a.sharesSeen())
 		}
 		a.await(t, "two indices", func() bool { return a.Share().Total == 2 && len(indices(a)) == 2 })
 		withdraw(t, a)
@@ -58,11 +58,11 @@ func TestClusterStrictHandsOver(t *testing.T) {
 // All members leave, and the next one comes when the server has forgotten their PIDs. It gets their indices.
 func TestClusterStrictAfterALongPause(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a := in(t, s, "a", Config{Mode: StrictIndex, Workers: 2})
+		a := joinGroup(t, s, "a", Config{Mode: StrictIndex, Workers: 2})
 		leaveFabric(t, a.node)
 		time.Sleep(2 * time.Hour)
 		began := time.Now()
-		b := in(t, s, "b", Config{Mode: StrictIndex, Workers: 2})
+		b := joinGroup(t, s, "b", Config{Mode: StrictIndex, Workers: 2})
 		if took := time.Since(began); took > ttl+2*time.Second {
 			t.Errorf("b has indices after %v, want about a lease", took)
 		}
@@ -77,8 +77,8 @@ func TestClusterStrictWaitsForTheLease(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		h := &holdings{t: t, by: map[int]string{}}
 		cfg := Config{Mode: StrictIndex, Layout: Sticky, Workers: 2, Grace: time.Second}
-		a := in(t, s, "a", h.config(cfg, "a", 900*time.Millisecond))
-		b := in(t, s, "b", h.config(cfg, "b", 0))
+		a := joinGroup(t, s, "a", h.config(cfg, "a", 900*time.Millisecond))
+		b := joinGroup(t, s, "b", h.config(cfg, "b", 0))
 		a.await(t, "all", func() bool { return a.Share().Total == 4 })
 		natstest.Check(t, a.Put(within(t, time.Minute), 0, "at", []byte("a was here")))
 		if err := a.Put(within(t, time.Minute), 2, "at", nil); !errors.Is(err, ErrNotHeld) {
@@ -141,10 +141,10 @@ func TestClusterStrictEpoch(t *testing.T) {
 				delete(totals, pid)
 			}}
 		}
-		var members []*seen
+		var members []*testMember
 		for i := range 4 {
 			pid := fmt.Sprint(i)
-			members = append(members, in(t, s, pid, config(pid)))
+			members = append(members, joinGroup(t, s, pid, config(pid)))
 			check := members[i]
 			go func() {
 				for s, err := range check.Shares(context.WithoutCancel(t.Context())) {
@@ -287,10 +287,10 @@ func TestClusterStrictComesToRest(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		h := &holdings{t: t, by: map[int]string{}}
 		cfg := Config{Mode: StrictIndex, Workers: 2}
-		var members []*seen
+		var members []*testMember
 		for i := range 4 {
 			pid := fmt.Sprint(i)
-			members = append(members, in(t, s, pid, h.config(cfg, pid, 100*time.Millisecond)))
+			members = append(members, joinGroup(t, s, pid, h.config(cfg, pid, 100*time.Millisecond)))
 		}
 		for round := range 6 {
 			for i, m := range members {
@@ -319,13 +319,13 @@ func TestClusterKindsFollowEachOther(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		for round := range 3 {
 			for _, cfg := range []Config{{Mode: StrictIndex, Workers: 2}, {Partitions: 64}, {}, {Mode: StrictIndex, Layout: Sticky}, {Mode: StrictEpoch}, {Mode: StrictIndex, Partitions: 8}} {
-				a := in(t, s, fmt.Sprint("a", round), cfg)
-				b := in(t, s, fmt.Sprint("b", round), cfg)
+				a := joinGroup(t, s, fmt.Sprint("a", round), cfg)
+				b := joinGroup(t, s, fmt.Sprint("b", round), cfg)
 				watcher := cfg
 				watcher.Passive = true
-				w := in(t, s, "w", watcher)
+				w := joinGroup(t, s, "w", watcher)
 				a.await(t, "a share", func() bool { return a.Share().First >= 0 && a.Share().Total == 2*a.Share().Workers })
-				for _, m := range []*seen{a, b, w} {
+				for _, m := range []*testMember{a, b, w} {
 					leaveFabric(t, m.node)
 				}
 			}

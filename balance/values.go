@@ -43,7 +43,7 @@ func (g *Group) PutWithToken(ctx context.Context, index int, token uint64, key s
 // put stores value under the given token or, if that is nil, under whichever token the member has.
 func (g *Group) put(ctx context.Context, index int, token *uint64, key string, value []byte) error {
 	m := g.member
-	if g.strict() == nil {
+	if g.strictReconciler() == nil {
 		return ErrNotStrict
 	}
 	if err := checkKey(key); err != nil {
@@ -51,7 +51,7 @@ func (g *Group) put(ctx context.Context, index int, token *uint64, key string, v
 	}
 	var refused time.Time // the first refusal in a row
 	for n := 0; ; n++ {
-		rev, err := m.strict.guard(ctx, index)
+		rev, err := m.reconciler.fenceRevision(ctx, index)
 		if err != nil {
 			return err
 		}
@@ -93,22 +93,22 @@ func (g *Group) put(ctx context.Context, index int, token *uint64, key string, v
 // value is still the newest.
 func (g *Group) Get(ctx context.Context, key string) ([]byte, error) {
 	m := g.member
-	if g.strict() == nil {
+	if g.strictReconciler() == nil {
 		return nil, ErrNotStrict
 	}
 	if err := checkKey(key); err != nil {
 		return nil, err
 	}
-	value, err := newest(ctx, m.host.Session.Bucket(), valueKey(m.cfg.Group, key))
+	value, err := readNewest(ctx, m.host.Session.Bucket(), valueKey(m.cfg.Group, key))
 	if err != nil {
 		return nil, fmt.Errorf("balance: get %s: %w", key, err)
 	}
 	return value, nil
 }
 
-// newest reads the value of a key, and makes sure that no newer value exists. A write whose
+// readNewest reads the value of a key, and makes sure that no newer value exists. A write whose
 // outcome is unknown does no harm, because it can only replace the value that it repeats.
-func newest(ctx context.Context, b *kv.Bucket, key string) ([]byte, error) {
+func readNewest(ctx context.Context, b *kv.Bucket, key string) ([]byte, error) {
 	for n := 0; ; n++ {
 		e, err := b.Get(ctx, key)
 		if e.Foreign {

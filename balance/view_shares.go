@@ -8,7 +8,7 @@ import (
 // placements returns the places of all members in the view, and the total.
 func placements(self string, v *roster.View) (placed []Placed, total int) {
 	if !placement.ParseKind(v.Kind).ListsIndices() {
-		placed, total = assign(self, wantsOf(v))
+		placed, total = assignContiguous(self, requestsOf(v))
 	} else {
 		placed, total = make([]Placed, len(v.Members)), v.Units
 		for i, m := range v.Members { // sorted by PID already
@@ -41,12 +41,12 @@ func shareInView(self string, v *roster.View) Share {
 	return s
 }
 
-// wantsOf returns what each member of a view asks for. A member that may get nothing now
+// requestsOf returns what each member of a view asks for. A member that may get nothing now
 // counts as passive.
-func wantsOf(v *roster.View) []want {
-	wants := make([]want, len(v.Members))
+func requestsOf(v *roster.View) []workerRequest {
+	wants := make([]workerRequest, len(v.Members))
 	for i, m := range v.Members {
-		wants[i] = want{m.PID, m.Workers, !placement.Eligible(m)}
+		wants[i] = workerRequest{m.PID, m.Workers, !placement.Eligible(m)}
 	}
 	return wants
 }

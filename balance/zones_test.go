@@ -26,14 +26,14 @@ func FuzzZones(f *testing.F) {
 		p := newPlanner(t, seed, placement.Kind{Partitioned: true, PerZone: true})
 		units := max(1, int(parts))
 		alone := map[string]*roster.View{}
-		p.poll.bound, p.poll.up = DefaultProbation, map[identity]time.Duration{}
+		p.poll.maxProbation, p.poll.uptime = DefaultProbation, map[membershipID]time.Duration{}
 		p.poll.failed = func(*roster.Member) (bool, roster.Sign) { return true, 0 }
 		for range min(int(steps), 60) {
 			p.churn()
 			for pid, m := range p.here {
 				m.Parts = units
 				p.here[pid] = m
-				p.poll.up[identityOf(&m)] += time.Duration(p.r.IntN(1+60*p.r.IntN(2))) * time.Second
+				p.poll.uptime[membershipOf(&m)] += time.Duration(p.r.IntN(1+60*p.r.IntN(2))) * time.Second
 			}
 			before := p.view
 			p.step()
@@ -94,7 +94,7 @@ func TestProbationByZone(t *testing.T) {
 	for held, zone := range map[bool]string{false: "b", true: "a"} {
 		before := &roster.View{Epoch: 5, Kind: k.String(), Units: 8, Members: []*roster.Member{line("a", "a", 1, 0)}, Gone: []roster.Departure{{PID: "c", Inc: 2, Failed: true, Strikes: 3}}}
 		next := &roster.View{Epoch: 6, Kind: k.String(), Units: 8, Members: []*roster.Member{line("a", "a", 1, 0), line("c", zone, 3, 0)}}
-		poll{bound: DefaultProbation, up: map[identity]time.Duration{{"a", 1, 0}: time.Hour}}.plan(before, next)
+		viewPlanner{maxProbation: DefaultProbation, uptime: map[membershipID]time.Duration{{"a", 1, 0}: time.Hour}}.plan(before, next)
 		c, _ := next.Find("c")
 		if got := placement.Set(c.Slots).Count(); c.Strikes != 3 || c.Probation != held || got != 8*bit(!held) {
 			t.Errorf("in zone %s, beside one in a, c has %d strikes, probation %v and %d partitions", zone, c.Strikes, c.Probation, got)
@@ -109,7 +109,7 @@ func TestZoneConfig(t *testing.T) {
 		"not a name":    {PerZone: true, Partitions: 8, Zone: "eu.west"},
 		"passive":       {PerZone: true, Partitions: 8, Zone: "eu.west", Passive: true},
 	} {
-		if _, err := cfg.complete(); !errors.Is(err, ErrConfig) {
+		if _, err := cfg.withDefaults(); !errors.Is(err, ErrConfig) {
 			t.Errorf("%s: %v, want ErrConfig", name, err)
 		}
 	}
@@ -118,7 +118,7 @@ func TestZoneConfig(t *testing.T) {
 		"passive, without a zone": {PerZone: true, Partitions: 8, Passive: true},
 		"spread only":             {Partitions: 8, Zone: "eu.west"},
 	} {
-		if _, err := cfg.complete(); err != nil {
+		if _, err := cfg.withDefaults(); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -136,7 +136,7 @@ func TestZoneConfig(t *testing.T) {
 
 // until waits until ok, asked again whatever changes of m's group: partitions come to a
 // strict member after their view.
-func (m *seen) until(t *testing.T, what string, ok func() bool) {
+func (m *testMember) until(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	ctx := within(t, time.Minute)
 	for {
@@ -157,16 +157,16 @@ func TestClusterZones(t *testing.T) {
 		const parts = 12
 		zones := map[string]*holdings{} // nobody is assigned what another member of its zone has
 		cfg := Config{Partitions: parts, PerZone: true, Mode: StrictIndex, MoveBudget: -1}
-		join := func(pid, zone string) *seen {
+		join := func(pid, zone string) *testMember {
 			c := cfg
 			c.Zone = zone
 			if zones[zone] == nil {
 				zones[zone] = &holdings{t: t, by: map[int]string{}}
 			}
-			return in(t, s, pid, zones[zone].config(c, pid, 50*time.Millisecond))
+			return joinGroup(t, s, pid, zones[zone].config(c, pid, 50*time.Millisecond))
 		}
-		members := map[string]*seen{"a1": join("a1", "a"), "b1": join("b1", "b"), "c1": join("c1", "c"), "a2": join("a2", "a")}
-		observer := in(t, s, "o", Config{Partitions: parts, PerZone: true, Mode: StrictIndex, Passive: true})
+		members := map[string]*testMember{"a1": join("a1", "a"), "b1": join("b1", "b"), "c1": join("c1", "c"), "a2": join("a2", "a")}
+		observer := joinGroup(t, s, "o", Config{Partitions: parts, PerZone: true, Mode: StrictIndex, Passive: true})
 		have := func(want map[string]int) {
 			t.Helper()
 			for pid, n := range want {

@@ -22,7 +22,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-var troopLease = flag.Duration("balance.lease", fabric.DefaultLease, "the `lease` of the members that the benchmarks of balance measure, but for BalanceIdle")
+var benchGroupLease = flag.Duration("balance.lease", fabric.DefaultLease, "the `lease` of the members that the benchmarks of balance measure, but for BalanceIdle")
 
 // victimEnv has the test binary be a member of the group instead of running tests,
 // until it is killed: its URL, its environment of the fabric, its PID, its lease.
@@ -49,15 +49,15 @@ func beVictim(text string) error {
 // startVictim returns once the process is in the group.
 func startVictim(b *testing.B, url, env, pid string) *spawned {
 	b.Helper()
-	cmd := child(os.Args[0], victimEnv, fmt.Sprintf("%s %s %s %d", url, env, pid, *troopLease))
+	cmd := child(os.Args[0], victimEnv, fmt.Sprintf("%s %s %s %d", url, env, pid, *benchGroupLease))
 	in := false
 	s := spawn(b, pid, cmd, func(line []byte) { in = string(line) == "in" })
 	s.until("in the group", func() bool { return in })
 	return s
 }
 
-// A troop is many members of one group in this process, each with a connection.
-type troop struct {
+// A benchGroup is many members of one group in this process, each with a connection.
+type benchGroup struct {
 	b     *testing.B
 	url   string
 	env   string
@@ -92,66 +92,66 @@ func keepViews(b *testing.B, percent int) {
 // thousand at once are more than a busy machine takes, and then leases run out.
 const wave = 50
 
-// newTroop returns a troop that nobody is in.
-func newTroop(b *testing.B, lease time.Duration, url, env string, size int) *troop {
-	tr := &troop{b: b, url: url, env: env, lease: lease, nodes: make([]*fabric.Node, size), calls: make([]atomic.Int64, size),
+// newBenchGroup returns a group without members.
+func newBenchGroup(b *testing.B, lease time.Duration, url, env string, size int) *benchGroup {
+	tr := &benchGroup{b: b, url: url, env: env, lease: lease, nodes: make([]*fabric.Node, size), calls: make([]atomic.Int64, size),
 		place: make([]atomic.Int64, size), group: make([]*balance.Group, size), tally: natstest.NewTally(size), first: make(chan time.Time, 1)}
-	b.Cleanup(tr.dismiss)
+	b.Cleanup(tr.leaveAll)
 	return tr
 }
 
-// enlist has all members join, so many at once. The first two have the system connection.
-func (tr *troop) enlist(system *nats.Conn, rejoin time.Duration, atOnce int) *troop {
-	b, size := tr.b, len(tr.nodes)
+// joinAll has all members join, so many at once. The first two have the system connection.
+func (bg *benchGroup) joinAll(system *nats.Conn, rejoin time.Duration, atOnce int) *benchGroup {
+	b, size := bg.b, len(bg.nodes)
 	b.Helper()
 	told := time.Now()
 	for first := 0; first < size; first += atOnce {
 		if time.Since(told) > 10*time.Second {
 			told = time.Now()
-			fmt.Fprintf(os.Stderr, "%s: %d of %d members have joined; %d leases ran out\n", b.Name(), first, size, tr.lapses.Load())
+			fmt.Fprintf(os.Stderr, "%s: %d of %d members have joined; %d leases ran out\n", b.Name(), first, size, bg.lapses.Load())
 		}
-		natstest.Check(b, each(min(atOnce, size-first), func(i int) error { return tr.join(first+i, system, rejoin) }))
+		natstest.Check(b, each(min(atOnce, size-first), func(i int) error { return bg.join(first+i, system, rejoin) }))
 	}
-	return tr
+	return bg
 }
 
-// dismiss has all leave who have not. A thousand that stay for the next measurement
+// leaveAll has all leave who have not. A thousand that stay for the next measurement
 // would be in its way.
-func (tr *troop) dismiss() {
-	leave(tr.b, tr.nodes...)
-	clear(tr.nodes)
+func (bg *benchGroup) leaveAll() {
+	leave(bg.b, bg.nodes...)
+	clear(bg.nodes)
 }
 
-// disband dismisses the troop, and has the server forget it: some thousand records of which
+// deleteFabric calls leaveAll and deletes the bucket: it has some thousand records of which
 // each would end by itself later, in the time of another measurement.
-func (tr *troop) disband() {
-	tr.b.Helper()
-	tr.dismiss()
-	clear(tr.group) // half a gigabyte
-	nc := natstest.Dial(tr.b, tr.url)
+func (bg *benchGroup) deleteFabric() {
+	bg.b.Helper()
+	bg.leaveAll()
+	clear(bg.group) // half a gigabyte
+	nc := natstest.Dial(bg.b, bg.url)
 	defer nc.Close()
-	natstest.DeleteStream(tr.b, natstest.JetStream(tr.b, nc), "KV_fab_t_"+tr.env)
+	natstest.DeleteStream(bg.b, natstest.JetStream(bg.b, nc), "KV_fab_t_"+bg.env)
 }
 
-func (tr *troop) join(i int, system *nats.Conn, rejoin time.Duration) error {
-	if err := tr.enter(i, system); err != nil {
+func (bg *benchGroup) join(i int, system *nats.Conn, rejoin time.Duration) error {
+	if err := bg.joinFabric(i, system); err != nil {
 		return err
 	}
-	return tr.share(i, rejoin)
+	return bg.joinGroup(i, rejoin)
 }
 
-// enter makes i a member of the fabric.
-func (tr *troop) enter(i int, system *nats.Conn) (err error) {
-	ctx, cancel := context.WithTimeout(tr.b.Context(), 2*patience)
+// joinFabric makes i a member of the fabric.
+func (bg *benchGroup) joinFabric(i int, system *nats.Conn) (err error) {
+	ctx, cancel := context.WithTimeout(bg.b.Context(), 2*patience)
 	defer cancel()
-	cfg := fabric.Config{Cluster: "t", Env: tr.env, PID: number(i), URL: tr.url, Lease: tr.lease, Inbox: fabric.Inbox{Off: true}}
+	cfg := fabric.Config{Cluster: "t", Env: bg.env, PID: number(i), URL: bg.url, Lease: bg.lease, Inbox: fabric.Inbox{Off: true}}
 	if i < 2 {
 		cfg.System = system
 	}
-	if tr.nodes[i], err = fabric.Join(ctx, cfg); err != nil {
+	if bg.nodes[i], err = fabric.Join(ctx, cfg); err != nil {
 		return err
 	}
-	go countLapses(tr.b.Context(), tr.nodes[i], &tr.lapses)
+	go countLapses(bg.b.Context(), bg.nodes[i], &bg.lapses)
 	return nil
 }
 
@@ -164,33 +164,33 @@ func countLapses(ctx context.Context, n *fabric.Node, lapses *atomic.Int64) {
 	}
 }
 
-// share makes i, a member of the fabric, one of the group.
-func (tr *troop) share(i int, rejoin time.Duration) (err error) {
-	ctx, cancel := context.WithTimeout(tr.b.Context(), 2*patience)
+// joinGroup makes i, a member of the fabric, one of the group.
+func (bg *benchGroup) joinGroup(i int, rejoin time.Duration) (err error) {
+	ctx, cancel := context.WithTimeout(bg.b.Context(), 2*patience)
 	defer cancel()
-	tr.group[i], err = balance.Join(ctx, tr.nodes[i], balance.Config{Group: "g", Rejoin: rejoin, OnChange: func(s balance.Share) {
-		tr.calls[i].Add(1)
-		tr.place[i].Store(int64(s.First))
+	bg.group[i], err = balance.Join(ctx, bg.nodes[i], balance.Config{Group: "g", Rejoin: rejoin, OnChange: func(s balance.Share) {
+		bg.calls[i].Add(1)
+		bg.place[i].Store(int64(s.First))
 		if s.First < 0 { // it lost its lease, or leaves: its total is only what it expects
-			tr.tally.Saw(i, 0)
+			bg.tally.Saw(i, 0)
 			return
 		}
-		if tr.total.Swap(int64(s.Total)) != int64(s.Total) {
+		if bg.total.Swap(int64(s.Total)) != int64(s.Total) {
 			select {
-			case tr.first <- time.Now():
+			case bg.first <- time.Now():
 			default:
 			}
 		}
-		tr.tally.Saw(i, s.Total)
+		bg.tally.Saw(i, s.Total)
 	}})
 	return err
 }
 
 // await returns when so many members were told the total last. It tells of its progress,
 // since a thousand members take a while on a busy machine.
-func (tr *troop) await(total, members int) {
-	tr.b.Helper()
-	all := tr.tally.Agreed(total, members)
+func (bg *benchGroup) await(total, members int) {
+	bg.b.Helper()
+	all := bg.tally.Agreed(total, members)
 	progress := time.NewTicker(10 * time.Second)
 	defer progress.Stop()
 	deadline := time.After(4 * patience)
@@ -199,9 +199,9 @@ func (tr *troop) await(total, members int) {
 		case <-all:
 			return
 		case <-progress.C:
-			fmt.Fprintf(os.Stderr, "%s: %d members are to have the total %d: %v; %d leases ran out\n", tr.b.Name(), members, total, tr.tally, tr.lapses.Load())
+			fmt.Fprintf(os.Stderr, "%s: %d members are to have the total %d: %v; %d leases ran out\n", bg.b.Name(), members, total, bg.tally, bg.lapses.Load())
 		case <-deadline:
-			tr.b.Fatalf("%d members never have the total %d: %v; %d leases ran out", members, total, tr.tally, tr.lapses.Load())
+			bg.b.Fatalf("%d members never have the total %d: %v; %d leases ran out", members, total, bg.tally, bg.lapses.Load())
 		}
 	}
 }

@@ -82,8 +82,8 @@ func timeJoin(b *testing.B, url string, pid fabric.PID) time.Duration {
 // new shares. They send nothing, and have no system connection.
 func timeShares(b *testing.B, url string) time.Duration {
 	victim := startVictim(b, url, "crash", string(number(2)))
-	tr := newTroop(b, *troopLease, url, "crash", 2).enlist(nil, 0, 1)
-	defer tr.dismiss()
+	tr := newBenchGroup(b, *benchGroupLease, url, "crash", 2).joinAll(nil, 0, 1)
+	defer tr.leaveAll()
 	tr.await(3, 2)
 	<-time.After(time.Second + rand.N(time.Second))
 	began := time.Now()
