@@ -22,7 +22,7 @@ const (
 
 // trackMembers reports who is in the group: each PID that has a wish and is a member of the fabric
 // under the same incarnation. So only the fabric's roster decides who is alive.
-func (m *member) trackMembers(ctx context.Context, before *roster.View, report func(roster.Count)) error {
+func (m *member) trackMembers(ctx context.Context, before *roster.View, report func(roster.Membership)) error {
 	watch, err := m.host.Session.Bucket().Watch(ctx, memberKey(m.cfg.Group, "*"))
 	if err != nil {
 		return err
@@ -138,7 +138,7 @@ func (w memberRecord) membership() membershipID { return membershipID{w.PID, w.I
 
 // currentMembers returns the group's members and when to count again. The members are those of fabric
 // that have a wish, and those of view whose place is kept.
-func (t *memberTracker) currentMembers(ctx context.Context, fabric, view *roster.View, now time.Time) (recheck time.Duration, count roster.Count) {
+func (t *memberTracker) currentMembers(ctx context.Context, fabric, view *roster.View, now time.Time) (recheck time.Duration, count roster.Membership) {
 	recheck = time.Hour
 	inFabric := make(map[string]uint64, len(fabric.Members))
 	for _, m := range fabric.Members {
@@ -197,7 +197,7 @@ func (t *memberTracker) currentMembers(ctx context.Context, fabric, view *roster
 			recheck = min(recheck, wait)
 		}
 	}
-	return recheck, roster.Count{Members: members, Coming: coming, Until: until, Plan: p.plan, Ended: p.departureOf}
+	return recheck, roster.Membership{Members: members, Expected: coming, ExpectedBy: until, Plan: p.plan, Ended: p.departureOf}
 }
 
 // trackUptimes returns how long each membership has been present without a break.

@@ -19,7 +19,7 @@ func (j *recentJoins) observe(v *roster.View, now time.Time) {
 	if j.last == nil { // nobody knows since when the present nodes have been there
 		j.last, j.joinedAt = v, map[string]time.Time{}
 	}
-	_, olds, news := roster.Differing(j.last, v)
+	_, olds, news := roster.ChangedRange(j.last, v)
 	j.last = v
 	gone := make(map[string]uint64, len(olds))
 	for _, m := range olds {
@@ -40,7 +40,7 @@ func (j *recentJoins) observe(v *roster.View, now time.Time) {
 // last of them is likely to join.
 func (j *recentJoins) expected(now time.Time, in func(pid string) bool) (n int, until time.Time) {
 	for pid, came := range j.joinedAt {
-		switch by := came.Add(roster.Soon); {
+		switch by := came.Add(roster.ExpectedJoinDelay); {
 		case now.After(by):
 			delete(j.joinedAt, pid)
 		case !in(pid):

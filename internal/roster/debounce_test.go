@@ -38,9 +38,9 @@ func views(quiet, ceiling time.Duration, list []arrival) (all []closed) {
 			continue
 		}
 		opened, missed := list[0].at, time.Duration(-1)
-		w := window{quiet: quiet, ceiling: ceiling, opened: start.Add(opened)}
+		w := debounce{quiet: quiet, ceiling: ceiling, opened: start.Add(opened)}
 		var members []*Member
-		for len(list) > 0 && (w.changed.IsZero() || !w.end().Before(start.Add(list[0].at))) {
+		for len(list) > 0 && (w.changed.IsZero() || !w.deadline().Before(start.Add(list[0].at))) {
 			a := list[0]
 			list = list[1:]
 			if a.near {
@@ -57,17 +57,17 @@ func views(quiet, ceiling time.Duration, list []arrival) (all []closed) {
 			for _, m := range here {
 				members = append(members, m)
 			}
-			c := &Count{Members: members}
+			c := &Membership{Members: members}
 			for pid, came := range near {
-				if by := came + Soon; here[pid] == nil && by > a.at {
-					c.Coming++
-					c.Until = later(c.Until, start.Add(by))
+				if by := came + ExpectedJoinDelay; here[pid] == nil && by > a.at {
+					c.Expected++
+					c.ExpectedBy = later(c.ExpectedBy, start.Add(by))
 				}
 			}
 			w.changed = start.Add(a.at)
-			w.wait(base, c)
+			w.adaptToJoins(base, c)
 		}
-		at := w.end().Sub(start)
+		at := w.deadline().Sub(start)
 		if changed := w.changed.Sub(start); at < changed { // somebody is gone, when it had waited long enough
 			at = changed
 		}
@@ -76,7 +76,7 @@ func views(quiet, ceiling time.Duration, list []arrival) (all []closed) {
 			v.missed = at - missed
 		}
 		all = append(all, v)
-		base = base.next(announcement{Epoch: base.Epoch + 1, Set: members, Gone: gone(base, here)})
+		base = base.apply(announcement{Epoch: base.Epoch + 1, Set: members, Gone: gone(base, here)})
 	}
 	return all
 }
@@ -139,7 +139,7 @@ func TestWindow(t *testing.T) {
 		{"five hundred come, with longer pauses", slow, 6, 3 * quiet},
 		{"five hundred come, with longer pauses, and are seen before", append(seen(500*time.Millisecond, slow), slow...), 2, 3 * quiet},
 		{"one comes, and fifteen are seen that do not", append(seen(0, others[:15]), batches(time.Minute, "a", []int{1}, every(0))...), 2, 2 * quiet},
-		{"one comes, and sixteen are seen that do not", append(seen(0, others[:16]), batches(time.Minute, "a", []int{1}, every(0))...), 2, Soon},
+		{"one comes, and sixteen are seen that do not", append(seen(0, others[:16]), batches(time.Minute, "a", []int{1}, every(0))...), 2, ExpectedJoinDelay},
 		{"one goes, and a crowd is seen that does not come", append(seen(0, others), arrival{at: time.Minute, pid: "h0-3", gone: true}), 2, quiet},
 		{"one goes while a crowd comes", append(batches(time.Minute, "a", hundreds, every(200*time.Millisecond)),
 			arrival{time.Minute + 450*time.Millisecond, "h0-3", true, false}), 3, 3 * quiet},
@@ -167,17 +167,17 @@ func TestWindowShort(t *testing.T) {
 		gone       bool
 		want       time.Duration
 	}{
-		{false, false, few + 1, 0, false, quiet},
-		{true, false, few + 1, 0, false, quiet / 10},
-		{true, false, few + 1, crowdStep, false, Soon},
-		{false, true, few + 1, 0, false, quiet / 10},
-		{false, true, few + 1, crowdStep, false, quiet / 10},
-		{false, false, few, 0, false, quiet / 10},
-		{false, false, few, 0, true, quiet},
-		{false, false, few, 1, false, quiet},
-		{false, false, few, crowdStep, false, Soon},
+		{false, false, maxUndelayedMembers + 1, 0, false, quiet},
+		{true, false, maxUndelayedMembers + 1, 0, false, quiet / 10},
+		{true, false, maxUndelayedMembers + 1, burstSize, false, ExpectedJoinDelay},
+		{false, true, maxUndelayedMembers + 1, 0, false, quiet / 10},
+		{false, true, maxUndelayedMembers + 1, burstSize, false, quiet / 10},
+		{false, false, maxUndelayedMembers, 0, false, quiet / 10},
+		{false, false, maxUndelayedMembers, 0, true, quiet},
+		{false, false, maxUndelayedMembers, 1, false, quiet},
+		{false, false, maxUndelayedMembers, burstSize, false, ExpectedJoinDelay},
 	} {
-		w := window{quiet: quiet, ceiling: ceiling, opened: now, changed: now, calm: c.calm, soon: c.soon}
+		w := debounce{quiet: quiet, ceiling: ceiling, opened: now, changed: now, afterIdle: c.calm, followUp: c.soon}
 		before, members := &View{}, []*Member{}
 		for i := range c.here {
 			members = append(members, &Member{PID: fmt.Sprint("m", i), Inc: 1})
@@ -185,12 +185,12 @@ func TestWindowShort(t *testing.T) {
 		if c.gone {
 			before.Members = []*Member{{PID: "a", Inc: 1}}
 		}
-		w.wait(before, &Count{Members: members, Coming: c.coming, Until: now.Add(Soon)})
-		if got := w.end().Sub(now); got != c.want {
+		w.adaptToJoins(before, &Membership{Members: members, Expected: c.coming, ExpectedBy: now.Add(ExpectedJoinDelay)})
+		if got := w.deadline().Sub(now); got != c.want {
 			t.Errorf("%+v: a window of %v", c, got)
 		}
 		w.changed = now.Add(time.Minute) // again and again
-		if got := w.end().Sub(now); got > crowdMost*ceiling {
+		if got := w.deadline().Sub(now); got > maxBurstFactor*ceiling {
 			t.Errorf("%+v: a window of %v while something changes all the time", c, got)
 		}
 	}
@@ -204,21 +204,21 @@ func TestWindowBounds(t *testing.T) {
 	for seed := range uint64(100) {
 		r := rand.New(rand.NewPCG(seed, 7))
 		var list []arrival
-		likely := time.Duration(seed%2) * Soon
+		likely := time.Duration(seed%2) * ExpectedJoinDelay
 		at, apart := time.Duration(0), float64(1+r.IntN(60))*float64(time.Millisecond)
 		for i := range 30 + r.IntN(400) {
 			at += time.Duration(r.ExpFloat64() * apart)
 			pid := fmt.Sprint("m", i)
 			list = append(list, arrival{at: at, pid: pid})
 			if likely > 0 {
-				list = append(list, arrival{at: at - time.Duration(r.Int64N(int64(2*Soon))), pid: pid, near: true})
+				list = append(list, arrival{at: at - time.Duration(r.Int64N(int64(2*ExpectedJoinDelay))), pid: pid, near: true})
 			}
 			if r.IntN(50) == 0 {
 				list = append(list, arrival{at + time.Duration(r.Int64N(int64(3*time.Second))), pid, true, false})
 			}
 		}
 		for _, v := range views(quiet, ceiling, list) {
-			if v.waited > crowdMost*ceiling || v.quiet > max(crowdMost*quiet, likely) || v.missed > ceiling {
+			if v.waited > maxBurstFactor*ceiling || v.quiet > max(maxBurstFactor*quiet, likely) || v.missed > ceiling {
 				t.Fatalf("seed %d: a view %+v", seed, v)
 			}
 		}

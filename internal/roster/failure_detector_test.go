@@ -16,69 +16,69 @@ func TestDoubts(t *testing.T) {
 	id := incarnation{"a", 7}
 	type step struct {
 		at   time.Duration
-		do   func(*doubts, time.Time)
-		want doubtState
+		do   func(*failureDetector, time.Time)
+		want suspicionState
 	}
-	see := func(s Sign) func(*doubts, time.Time) {
-		return func(d *doubts, now time.Time) { d.see(now, id, s, 100) }
+	see := func(s Sign) func(*failureDetector, time.Time) {
+		return func(d *failureDetector, now time.Time) { d.observeSign(now, id, s, 100) }
 	}
-	asked := func(f finding) func(*doubts, time.Time) {
-		return func(d *doubts, now time.Time) {
-			if ask, _ := d.due(now); len(ask) == 1 && ask[0] == id {
-				d.found(now, id, f)
+	asked := func(f probeResult) func(*failureDetector, time.Time) {
+		return func(d *failureDetector, now time.Time) {
+			if ask, _ := d.dueProbes(now); len(ask) == 1 && ask[0] == id {
+				d.observeProbe(now, id, f)
 			}
 		}
 	}
-	renewed := func(d *doubts, now time.Time) { d.renewed(now, id) }
-	hold := func(d *doubts, now time.Time) { d.hold(now, time.Second) }
+	renewed := func(d *failureDetector, now time.Time) { d.observeRenewal(now, id) }
+	hold := func(d *failureDetector, now time.Time) { d.ignoreSigns(now, time.Second) }
 	const ms = time.Millisecond
 	for _, test := range []struct {
 		name  string
 		steps []step
 	}{
 		{"its connection is closed", []step{
-			{0, see(Closed), inDoubt}, {19 * ms, asked(nobody), inDoubt}, {20 * ms, asked(nobody), suspected},
-			{99 * ms, asked(nobody), suspected}, {100 * ms, asked(nobody), failed}}},
+			{0, see(Closed), reported}, {19 * ms, asked(noResponder), reported}, {20 * ms, asked(noResponder), suspected},
+			{99 * ms, asked(noResponder), suspected}, {100 * ms, asked(noResponder), failed}}},
 		{"the server closed it", []step{
-			{0, see(Dropped), inDoubt}, {20 * ms, asked(nobody), suspected}, {2019 * ms, asked(nobody), suspected}, {2020 * ms, asked(nobody), failed}}},
+			{0, see(Dropped), reported}, {20 * ms, asked(noResponder), suspected}, {2019 * ms, asked(noResponder), suspected}, {2020 * ms, asked(noResponder), failed}}},
 		{"nobody took a message", []step{
-			{0, see(Unheard), inDoubt}, {0, asked(nobody), suspected}, {249 * ms, asked(nobody), suspected}, {250 * ms, asked(nobody), failed}}},
+			{0, see(Unheard), reported}, {0, asked(noResponder), suspected}, {249 * ms, asked(noResponder), suspected}, {250 * ms, asked(noResponder), failed}}},
 		{"it is there", []step{
-			{0, see(Closed), inDoubt}, {20 * ms, asked(somebody), inDoubt}, {100 * ms, asked(somebody), trusted},
-			{900 * ms, see(Unheard), trusted}, {1100 * ms, see(Unheard), inDoubt}, {1100 * ms, asked(somebody), trusted}}},
+			{0, see(Closed), reported}, {20 * ms, asked(hasResponder), reported}, {100 * ms, asked(hasResponder), trusted},
+			{900 * ms, see(Unheard), trusted}, {1100 * ms, see(Unheard), reported}, {1100 * ms, asked(hasResponder), trusted}}},
 		{"the server has not noticed yet", []step{
-			{0, see(Closed), inDoubt}, {20 * ms, asked(somebody), inDoubt}, {100 * ms, asked(nobody), suspected}, {180 * ms, asked(nobody), failed}}},
+			{0, see(Closed), reported}, {20 * ms, asked(hasResponder), reported}, {100 * ms, asked(noResponder), suspected}, {180 * ms, asked(noResponder), failed}}},
 		{"it comes back in time", []step{
-			{0, see(Closed), inDoubt}, {20 * ms, asked(nobody), suspected}, {100 * ms, asked(somebody), trusted}}},
+			{0, see(Closed), reported}, {20 * ms, asked(noResponder), suspected}, {100 * ms, asked(hasResponder), trusted}}},
 		{"a renewal under way when it ended", []step{
-			{0, see(Closed), inDoubt}, {1 * ms, renewed, inDoubt}, {20 * ms, asked(nobody), suspected}, {21 * ms, renewed, suspected}, {100 * ms, asked(nobody), failed}}},
+			{0, see(Closed), reported}, {1 * ms, renewed, reported}, {20 * ms, asked(noResponder), suspected}, {21 * ms, renewed, suspected}, {100 * ms, asked(noResponder), failed}}},
 		{"it was wronged", []step{
-			{0, see(Unheard), inDoubt}, {0, asked(nobody), suspected}, {250 * ms, asked(nobody), failed}, {251 * ms, see(Closed), failed},
-			{time.Second, renewed, failed}, {time.Second, asked(somebody), trusted},
-			{60 * time.Second, see(Closed), trusted}, {61 * time.Second, see(Closed), inDoubt}}},
+			{0, see(Unheard), reported}, {0, asked(noResponder), suspected}, {250 * ms, asked(noResponder), failed}, {251 * ms, see(Closed), failed},
+			{time.Second, renewed, failed}, {time.Second, asked(hasResponder), trusted},
+			{60 * time.Second, see(Closed), trusted}, {61 * time.Second, see(Closed), reported}}},
 		{"it was wronged, and cannot be asked for", []step{
-			{0, see(Unheard), inDoubt}, {0, asked(nobody), suspected}, {250 * ms, asked(nobody), failed},
-			{time.Second, renewed, failed}, {time.Second, asked(unclear), failed}, {2 * time.Second, renewed, trusted}}},
+			{0, see(Unheard), reported}, {0, asked(noResponder), suspected}, {250 * ms, asked(noResponder), failed},
+			{time.Second, renewed, failed}, {time.Second, asked(probeFailed), failed}, {2 * time.Second, renewed, trusted}}},
 		{"a renewal that comes very late", []step{
-			{0, see(Closed), inDoubt}, {20 * ms, asked(nobody), suspected}, {100 * ms, asked(nobody), failed},
-			{400 * ms, renewed, failed}, {400 * ms, asked(nobody), failed}}},
+			{0, see(Closed), reported}, {20 * ms, asked(noResponder), suspected}, {100 * ms, asked(noResponder), failed},
+			{400 * ms, renewed, failed}, {400 * ms, asked(noResponder), failed}}},
 		{"the coordinator reconnects", []step{
-			{0, see(Closed), inDoubt}, {20 * ms, asked(nobody), suspected}, {30 * ms, hold, toLease}, {100 * ms, asked(nobody), toLease},
-			{500 * ms, see(Closed), toLease}, {2 * time.Second, renewed, trusted}}},
+			{0, see(Closed), reported}, {20 * ms, asked(noResponder), suspected}, {30 * ms, hold, leftToLease}, {100 * ms, asked(noResponder), leftToLease},
+			{500 * ms, see(Closed), leftToLease}, {2 * time.Second, renewed, trusted}}},
 		{"a sign while it reconnects", []step{
-			{0, hold, trusted}, {999 * ms, see(Closed), trusted}, {time.Second, see(Closed), inDoubt}}},
+			{0, hold, trusted}, {999 * ms, see(Closed), trusted}, {time.Second, see(Closed), reported}}},
 		{"it cannot be asked for", []step{
-			{0, see(Closed), inDoubt}, {20 * ms, asked(unclear), trusted}, {30 * ms, see(Closed), inDoubt}, {50 * ms, asked(nobody), suspected},
-			{130 * ms, asked(unclear), toLease}}},
+			{0, see(Closed), reported}, {20 * ms, asked(probeFailed), trusted}, {30 * ms, see(Closed), reported}, {50 * ms, asked(noResponder), suspected},
+			{130 * ms, asked(probeFailed), leftToLease}}},
 		{"it is over by the records", []step{
-			{0, see(Closed), inDoubt}, {20 * ms, asked(nobody), suspected}, {30 * ms, func(d *doubts, _ time.Time) { d.forget("a", 8) }, trusted}}},
+			{0, see(Closed), reported}, {20 * ms, asked(noResponder), suspected}, {30 * ms, func(d *failureDetector, _ time.Time) { d.forgetOthers("a", 8) }, trusted}}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			d, began := newDoubts(), time.Unix(1000, 0)
+			d, began := newFailureDetector(), time.Unix(1000, 0)
 			for i, s := range test.steps {
 				s.do(d, began.Add(s.at))
 				got := trusted
-				if x := d.of[id]; x != nil {
+				if x := d.suspicions[id]; x != nil {
 					got = x.state
 				}
 				if got != s.want {
@@ -127,7 +127,7 @@ func simulateDoubts(t *testing.T, r *rand.Rand) (failed int) {
 		id := incarnation{string(rune('A' + i)), uint64(i + 1)}
 		lives[id.pid] = &life{id: id, alive: true, there: true, renewed: now.Add(-time.Duration(r.IntN(1667)) * time.Millisecond)}
 	}
-	d := newDoubts()
+	d := newFailureDetector()
 	type pending struct {
 		at time.Time
 		f  func()
@@ -145,16 +145,16 @@ func simulateDoubts(t *testing.T, r *rand.Rand) (failed int) {
 			if l.alive && l.there && now.Sub(l.renewed) > 1667*time.Millisecond {
 				l.renewed = now
 				later(400*time.Millisecond, func() {
-					if d.failed(l.id) != 0 {
+					if d.failedBy(l.id) != 0 {
 						l.unjust++
 					} else {
 						l.unjust = 0
 					}
-					d.renewed(now, l.id)
+					d.observeRenewal(now, l.id)
 					switch {
-					case l.unjust > 1 && d.failed(l.id) != 0:
+					case l.unjust > 1 && d.failedBy(l.id) != 0:
 						t.Fatalf("%v renewed twice and is held to have failed", l.id)
-					case l.unjust == 1 && !l.alive && d.failed(l.id) == 0: // two show that it lived on
+					case l.unjust == 1 && !l.alive && d.failedBy(l.id) == 0: // two show that it lived on
 						t.Fatalf("%v is dead and was cleared", l.id)
 					}
 				})
@@ -183,15 +183,15 @@ func simulateDoubts(t *testing.T, r *rand.Rand) (failed int) {
 			if r.IntN(2) == 0 {
 				l.alive, l.died = false, now
 			}
-			s := Sign(1 + r.IntN(int(signs)-1))
-			later(15*time.Millisecond, func() { d.see(now, l.id, s, members) })
+			s := Sign(1 + r.IntN(int(numSigns)-1))
+			later(15*time.Millisecond, func() { d.observeSign(now, l.id, s, members) })
 		}
 		if r.IntN(3000) == 0 {
-			d.hold(now, reconnecting)
+			d.ignoreSigns(now, reconnectGrace)
 		}
 		if r.IntN(50) == 0 { // a lie
 			for _, l := range lives {
-				d.see(now, l.id, Unheard, members)
+				d.observeSign(now, l.id, Unheard, members)
 				break
 			}
 		}
@@ -208,36 +208,36 @@ func simulateDoubts(t *testing.T, r *rand.Rand) (failed int) {
 		for _, p := range due {
 			p.f()
 		}
-		ask, _ := d.due(now)
+		ask, _ := d.dueProbes(now)
 		for _, id := range ask {
 			l := lives[id.pid]
 			later(10*time.Millisecond, func() {
-				f, was := nobody, d.failed(id)
+				f, was := noResponder, d.failedBy(id)
 				switch {
 				case r.IntN(50) == 0:
-					f = unclear
+					f = probeFailed
 				case l.alive && l.there:
-					f = somebody
+					f = hasResponder
 				}
 				sign := Sign(0)
-				if x := d.of[id]; x != nil {
+				if x := d.suspicions[id]; x != nil {
 					sign = x.sign
 				}
-				d.found(now, id, f)
-				if f == nobody {
+				d.observeProbe(now, id, f)
+				if f == noResponder {
 					misses[id] = append(misses[id], now)
-				} else if f == somebody {
+				} else if f == hasResponder {
 					misses[id] = nil
 				}
-				if was != 0 && d.failed(id) == 0 && f != somebody {
+				if was != 0 && d.failedBy(id) == 0 && f != hasResponder {
 					t.Fatalf("%v was cleared, having not been found", id)
 				}
-				if was == 0 && d.failed(id) != 0 {
+				if was == 0 && d.failedBy(id) != 0 {
 					m := misses[id]
-					if len(m) < 2 || m[len(m)-1].Sub(m[len(m)-2]) < ladder[sign].second {
+					if len(m) < 2 || m[len(m)-1].Sub(m[len(m)-2]) < probeDelays[sign].second {
 						t.Fatalf("%v failed by %d, having been missed at %v", id, sign, m)
 					}
-					if now.Before(d.shy) {
+					if now.Before(d.ignoreUntil) {
 						t.Fatalf("%v failed while no sign counts", id)
 					}
 					fails = append(fails, now)
@@ -253,14 +253,14 @@ func simulateDoubts(t *testing.T, r *rand.Rand) (failed int) {
 	for i := range fails {
 		within := 0
 		for _, at := range fails[i:] {
-			if at.Sub(fails[i]) < ladder[Closed].second {
+			if at.Sub(fails[i]) < probeDelays[Closed].second {
 				within++
 			}
 		}
 		// In each of the two seconds in which these began, there may have been as many signs as the brake
 		// allows.
-		if limit := 2 * max(brakeCount, members/brakeShare); within > limit {
-			t.Fatalf("%d of %d failed within %v, want at most %d", within, members, ladder[Closed].second, limit)
+		if limit := 2 * max(massFailureCount, members/massFailureDivisor); within > limit {
+			t.Fatalf("%d of %d failed within %v, want at most %d", within, members, probeDelays[Closed].second, limit)
 		}
 	}
 	return len(fails)
@@ -268,24 +268,24 @@ func simulateDoubts(t *testing.T, r *rand.Rand) (failed int) {
 
 // A process that dies while nothing else happens fails within the time of the ladder.
 func TestDoubtsFindTheDead(t *testing.T) {
-	for s := Closed; s < signs; s++ {
-		d, now := newDoubts(), time.Unix(1000, 0)
+	for s := Closed; s < numSigns; s++ {
+		d, now := newFailureDetector(), time.Unix(1000, 0)
 		id := incarnation{"a", 1}
-		d.see(now, id, s, 10)
-		end := now.Add(ladder[s].first + ladder[s].second)
-		for d.failed(id) == 0 && !now.After(end) {
-			ask, next := d.due(now)
+		d.observeSign(now, id, s, 10)
+		end := now.Add(probeDelays[s].first + probeDelays[s].second)
+		for d.failedBy(id) == 0 && !now.After(end) {
+			ask, next := d.dueProbes(now)
 			switch {
 			case len(ask) == 1:
-				d.found(now, id, nobody)
+				d.observeProbe(now, id, noResponder)
 			case next.After(now):
 				now = next
 			default:
 				t.Fatalf("sign %d: nothing is due at %v", s, now)
 			}
 		}
-		if d.failed(id) != s || len(d.suspects()) != 0 {
-			t.Errorf("sign %d: failed(%v) = %d after %v", s, id, d.failed(id), end)
+		if d.failedBy(id) != s || len(d.suspects()) != 0 {
+			t.Errorf("sign %d: failed(%v) = %d after %v", s, id, d.failedBy(id), end)
 		}
 	}
 }
@@ -294,22 +294,22 @@ func TestDoubtsFindTheDead(t *testing.T) {
 func TestDoubtsBrake(t *testing.T) {
 	for members, limit := range map[int]int{5: 3, 39: 3, 40: 4, 1000: 100} {
 		for n := limit; n <= limit+1; n++ {
-			d, now := newDoubts(), time.Unix(1000, 0)
+			d, now := newFailureDetector(), time.Unix(1000, 0)
 			ids := make([]incarnation, n)
 			for i := range ids {
 				ids[i] = incarnation{string(rune('a' + i)), 1}
-				d.see(now.Add(time.Duration(i)*10*time.Millisecond/time.Duration(n)), ids[i], Closed, members)
+				d.observeSign(now.Add(time.Duration(i)*10*time.Millisecond/time.Duration(n)), ids[i], Closed, members)
 			}
 			for range 60 {
 				now = now.Add(5 * time.Millisecond)
-				ask, _ := d.due(now)
+				ask, _ := d.dueProbes(now)
 				for _, id := range ask {
-					d.found(now, id, nobody)
+					d.observeProbe(now, id, noResponder)
 				}
 			}
 			count := 0
 			for _, id := range ids {
-				if d.failed(id) != 0 {
+				if d.failedBy(id) != 0 {
 					count++
 				}
 			}
@@ -330,27 +330,27 @@ func TestBrakeCountsWhoIsHere(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) { // all signs come at one moment
 		for held, limit := range map[int]int{5: 3, 40: 4} {
 			for n := limit; n <= limit+1; n++ {
-				c := &living{
-					Survey: Survey{Session: new(lease.Session), Logger: slog.New(slog.DiscardHandler)},
-					people: map[string]*person{}, doubts: newDoubts(),
+				c := &memberTracker{
+					TrackerConfig: TrackerConfig{Session: new(lease.Session), Logger: slog.New(slog.DiscardHandler)},
+					peers:         map[string]*peerState{}, detector: newFailureDetector(),
 				}
 				var ids []incarnation
 				for i := range held + 400 {
 					id := incarnation{fmt.Sprint("p", i), uint64(i + 1)}
-					p := &person{inc: id.inc, held: i < held, left: i >= held, member: &Member{PID: id.pid, Inc: id.inc}}
-					c.people[id.pid] = p
+					p := &peerState{inc: id.inc, held: i < held, left: i >= held, member: &Member{PID: id.pid, Inc: id.inc}}
+					c.peers[id.pid] = p
 					ids = append(ids, id)
 				}
-				c.people["young"] = &person{inc: 9999, held: true, member: &absent} // its session was not seen
+				c.peers["young"] = &peerState{inc: 9999, held: true, member: &zeroMember} // its session was not seen
 				if got := len(c.members()); got != held {
 					t.Fatalf("%d members, want %d", got, held)
 				}
 				for _, id := range ids[:n] {
-					c.consider(report{incarnation: id, sign: Unheard})
+					c.handleReport(report{incarnation: id, sign: Unheard})
 				}
 				count := 0
 				for _, id := range ids[:n] {
-					if x := c.doubts.of[id]; x != nil && x.state == inDoubt {
+					if x := c.detector.suspicions[id]; x != nil && x.state == reported {
 						count++
 					}
 				}
@@ -364,23 +364,23 @@ func TestBrakeCountsWhoIsHere(t *testing.T) {
 
 // Many signs about one member count as one, and do not keep the brake on.
 func TestBrakeCountsEachOnce(t *testing.T) {
-	d, began := newDoubts(), time.Unix(1000, 0)
+	d, began := newFailureDetector(), time.Unix(1000, 0)
 	id := incarnation{"a", 1}
-	d.hold(began, brakeTime)
+	d.ignoreSigns(began, massFailureWindow)
 	for i := range 40 {
 		now := began.Add(time.Duration(i) * 250 * time.Millisecond)
-		d.see(now, id, Unheard, 5)
-		if got, want := d.of[id] != nil, !now.Before(began.Add(brakeTime)); got != want {
+		d.observeSign(now, id, Unheard, 5)
+		if got, want := d.suspicions[id] != nil, !now.Before(began.Add(massFailureWindow)); got != want {
 			t.Fatalf("%v after the brake: in doubt is %v, want %v", now.Sub(began), got, want)
 		}
 	}
-	d.forget("a", 2)
+	d.forgetOthers("a", 2)
 	now := began.Add(10 * time.Second)
 	for i := range 3 { // with the one above
 		now = now.Add(10 * time.Millisecond)
-		d.see(now, incarnation{string(rune('b' + i)), 1}, Unheard, 5)
+		d.observeSign(now, incarnation{string(rune('b' + i)), 1}, Unheard, 5)
 	}
-	if len(d.of) != 3 {
-		t.Errorf("%d in doubt of three others, want all", len(d.of))
+	if len(d.suspicions) != 3 {
+		t.Errorf("%d in doubt of three others, want all", len(d.suspicions))
 	}
 }

@@ -16,16 +16,16 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// A desk passes on requests to JetStream in the domain "desk". It counts and withholds those that are about
+// A reportQueue passes on requests to JetStream in the domain "desk". It counts and withholds those that are about
 // the view.
-type desk struct {
+type reportQueue struct {
 	reads        atomic.Int64 // of the view
 	silent, down atomic.Bool  // the view is not answered for, or with an error
 	writeless    atomic.Bool  // the view is not written
 }
 
-func newDesk(t *testing.T, s *natstest.Server) *desk {
-	d := new(desk)
+func newDesk(t *testing.T, s *natstest.Server) *reportQueue {
+	d := new(reportQueue)
 	s.Desk(func(m *nats.Msg) bool {
 		if strings.Contains(m.Subject, "STREAM.MSG.GET") && bytes.Contains(m.Data, []byte(`.v.x"`)) {
 			d.reads.Add(1)

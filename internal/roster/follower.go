@@ -11,54 +11,54 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// hear passes an announcement on to the follower.
-func (r *Roster) hear(from string, data []byte) {
+// onAnnouncement passes an announcement on to the follower.
+func (r *Roster) onAnnouncement(from string, data []byte) {
 	a, err := decodeOnce(data)
 	if err != nil || a.PID != from { // a coordinator can speak only for itself
 		return
 	}
 	select {
-	case r.heard <- a:
+	case r.announcements <- a:
 	default:
-		r.reread()
+		r.requestRead()
 	}
 }
 
 // follow keeps the view up to date until ctx ends.
 func (r *Roster) follow(ctx context.Context) {
-	r.reread()
+	r.requestRead()
 	var want View // a view that was announced and has not been read
-	nudged := r.b.Nudged()
+	nudged := r.bucket.Nudged()
 	for n := 0; ctx.Err() == nil; { // n: how many reads have failed
-		every := often(len(r.view.Get().Members))
+		every := idleBeaconInterval(len(r.view.Get().Members))
 		timer := time.NewTimer(2*every + rand.N(every))
 		silent := false
 		select {
 		case <-ctx.Done():
 			timer.Stop()
 			return
-		case a := <-r.heard:
+		case a := <-r.announcements:
 			timer.Stop()
-			if r.take(a) {
-				if r.healed(a, &want) {
+			if r.applyAnnouncement(a) {
+				if r.caughtUp(a, &want) {
 					n = 0
 				}
 				continue
 			}
 			want = View{Token: a.Token, Epoch: a.Epoch}
-		case <-r.again:
+		case <-r.readRequests:
 		case <-nudged: // the connection was interrupted
-			nudged = r.b.Nudged()
+			nudged = r.bucket.Nudged()
 		case <-timer.C:
 			silent = true
 		}
 		timer.Stop()
-		if !silent && r.linger(ctx, n, &want) {
+		if !silent && r.delayRead(ctx, n, &want) {
 			n = 0
 			continue
 		}
-		r.asked() // this read answers all requests until now
-		err := r.read(ctx, &want, silent)
+		r.clearReadRequests() // this read answers all requests until now
+		err := r.refreshView(ctx, &want, silent)
 		if err == nil {
 			n, want = 0, View{}
 			continue
@@ -66,18 +66,18 @@ func (r *Roster) follow(ctx context.Context) {
 		if n == 0 {
 			r.cfg.Logger.Debug("view not read: trying again", "roster", r.cfg.Name, "err", err)
 		}
-		if n++; n >= believed {
+		if n++; n >= maxStaleReads {
 			want = View{} // give up, because anybody can send an announcement
 		}
-		r.reread()
+		r.requestRead()
 	}
 }
 
-// linger waits before a read, because all followers of a large view may have missed the same announcement.
+// delayRead waits before a read, because all followers of a large view may have missed the same announcement.
 // The more members there are, the longer it may wait. Meanwhile it handles announcements. It returns true
 // if nothing is left to be read, or if ctx has ended. n is how many reads have failed.
-func (r *Roster) linger(ctx context.Context, n int, want *View) bool {
-	d := r.spread(time.Millisecond, time.Second)
+func (r *Roster) delayRead(ctx context.Context, n int, want *View) bool {
+	d := r.jitter(time.Millisecond, time.Second)
 	if n > 0 {
 		d += pause.BackoffDelay(n - 1)
 	}
@@ -92,76 +92,76 @@ func (r *Roster) linger(ctx context.Context, n int, want *View) bool {
 			return true
 		case <-timer.C:
 			return false
-		case a := <-r.heard:
-			if !r.take(a) {
+		case a := <-r.announcements:
+			if !r.applyAnnouncement(a) {
 				*want = View{Token: a.Token, Epoch: a.Epoch}
-			} else if r.healed(a, want) {
+			} else if r.caughtUp(a, want) {
 				return true
 			}
 		}
 	}
 }
 
-// spread returns a random time, so that the followers do not all do something at the same moment. Its limit
+// jitter returns a random time, so that the followers do not all do something at the same moment. Its limit
 // is each for every member, but never more than most. For few members it returns 0.
-func (r *Roster) spread(each, most time.Duration) time.Duration {
+func (r *Roster) jitter(each, most time.Duration) time.Duration {
 	members := len(r.view.Get().Members)
-	if members <= allStandBy {
+	if members <= smallRosterSize {
 		return 0
 	}
 	return rand.N(min(time.Duration(members)*each, most))
 }
 
-// healed reports whether the view is the one that a names, after a was taken. Then a read is not needed any
+// caughtUp reports whether the view is the one that a names, after a was taken. Then a read is not needed any
 // more.
-func (r *Roster) healed(a *announcement, want *View) bool {
+func (r *Roster) caughtUp(a *announcement, want *View) bool {
 	v := r.view.Get()
-	if v.Token != a.Token || v.Epoch != a.Epoch || v.before(want) {
+	if v.Token != a.Token || v.Epoch != a.Epoch || v.olderThan(want) {
 		return false // this announcement is old
 	}
 	*want = View{}
-	r.asked()
+	r.clearReadRequests()
 	return true
 }
 
-// believed is how often to look for a view that was announced but is not there. A deposed server may give
+// maxStaleReads is how often to look for a view that was announced but is not there. A deposed server may give
 // old answers.
-const believed = 20
+const maxStaleReads = 20
 
-// take applies a. It returns false if the view must be read instead.
-func (r *Roster) take(a *announcement) bool {
-	r.heardOne()
+// applyAnnouncement applies a. It returns false if the view must be read instead.
+func (r *Roster) applyAnnouncement(a *announcement) bool {
+	r.noteCoordinatorHeard()
 	v := r.view.Get()
 	switch {
-	case v.sifted:
+	case v.filtered:
 		return false // there is a coordinator, whose view may be right
 	case a.Token == v.Token && a.Epoch == v.Epoch:
-		r.suspect(*a)
+		r.setSuspects(*a)
 		return true
 	case a.Token < v.Token, a.Token == v.Token && a.Epoch < v.Epoch:
 		return true // this announcement is old
 	case a.After != v.Token, a.Prev != v.Epoch, a.Prev == a.Epoch:
 		return false // an announcement was missed, or the bucket is new
 	}
-	r.advance(v.next(*a))
+	r.advance(v.apply(*a))
 	return true
 }
 
-// before reports whether o is newer than v. The token counts first, because epochs begin again in a bucket
+// olderThan reports whether o is newer than v. The token counts first, because epochs begin again in a bucket
 // that was lost and made anew.
-func (v *View) before(o *View) bool {
+func (v *View) olderThan(o *View) bool {
 	return v.Token < o.Token || v.Token == o.Token && v.Epoch < o.Epoch
 }
 
 // advance replaces the view by v, unless the view is newer.
 func (r *Roster) advance(v *View) {
 	r.view.Update(func(old *View) (*View, bool) {
-		return v, old.before(v)
+		return v, old.olderThan(v)
 	})
 }
 
-// suspect notes which members of the view that a names are suspected.
-func (r *Roster) suspect(a announcement) {
+// setSuspects notes which members of the view that a names are suspected.
+func (r *Roster) setSuspects(a announcement) {
 	r.view.Update(func(v *View) (*View, bool) {
 		if v.Token != a.Token || v.Epoch != a.Epoch || maps.Equal(v.Suspects, a.Suspects) {
 			return v, false
@@ -175,24 +175,24 @@ func (r *Roster) suspect(a announcement) {
 // errBehind: a read has returned an older view than the one that was announced.
 var errBehind = errors.New("the view read is older than the one announced")
 
-// read reads the view. It returns errBehind if the view is older than want. A node that only follows leaves out members that
+// refreshView reads the view. It returns errBehind if the view is older than want. A node that only follows leaves out members that
 // are gone: after a silence, and until a coordinator has done the same. The first views of a new one may still have them.
-func (r *Roster) read(ctx context.Context, want *View, silent bool) (err error) {
+func (r *Roster) refreshView(ctx context.Context, want *View, silent bool) (err error) {
 	var v *View
-	if r.cfg.Census == nil && (silent && want.Token == 0 || r.view.Get().sifted) {
+	if r.cfg.Source == nil && (silent && want.Token == 0 || r.view.Get().filtered) {
 		err = r.sync(ctx)
-	} else if v, err = r.stored(ctx); err == nil {
+	} else if v, err = r.readStoredView(ctx); err == nil {
 		r.advance(v)
 	}
-	if err == nil && r.view.Get().before(want) {
+	if err == nil && r.view.Get().olderThan(want) {
 		return errBehind
 	}
 	return err
 }
 
-// stored returns the view in the bucket.
-func (r *Roster) stored(ctx context.Context) (*View, error) {
-	e, err := r.b.Get(ctx, r.key)
+// readStoredView returns the view in the bucket.
+func (r *Roster) readStoredView(ctx context.Context) (*View, error) {
+	e, err := r.bucket.Get(ctx, r.key)
 	if err != nil && !errors.Is(err, kv.ErrNoBucket) {
 		return nil, err
 	}

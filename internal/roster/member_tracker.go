@@ -12,8 +12,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
 
-// A Survey has what the census of a fabric needs.
-type Survey struct {
+// A TrackerConfig has what the census of a fabric needs.
+type TrackerConfig struct {
 	Session *lease.Session
 	// Foreign is called for each record that is not the fabric's, once for each revision.
 	Foreign func(error)
@@ -23,14 +23,14 @@ type Survey struct {
 	Logger   *slog.Logger
 }
 
-// Living returns the census of a fabric. It counts every PID whose claim is held and whose session was seen
+// TrackMembers returns the census of a fabric. It counts every PID whose claim is held and whose session was seen
 // under that incarnation. It leaves out members that have failed according to evidence. The census also
 // ends the sessions whose lease has run out, because only the census follows all sessions. Evidence ends no
 // session: a member that seems to have failed keeps everything that its lease gives it. It is counted again
 // when it has renewed its lease and is found, or has renewed it twice.
-func Living(v Survey) Census {
-	return func(ctx context.Context, before *View, report func(Count)) error {
-		sessions, err := v.Session.Bucket().Watch(ctx, lease.Sessions)
+func TrackMembers(cfg TrackerConfig) MemberSource {
+	return func(ctx context.Context, before *View, report func(Membership)) error {
+		sessions, err := cfg.Session.Bucket().Watch(ctx, lease.Sessions)
 		if err != nil {
 			return err
 		}
@@ -42,7 +42,7 @@ func Living(v Survey) Census {
 		}
 		// Most claims may be of names that never come again. A process that is here has a session, or was
 		// here before.
-		pids, err := v.Session.Bucket().WatchSome(ctx, lease.PIDs, func(key string) bool {
+		pids, err := cfg.Session.Bucket().WatchSome(ctx, lease.PIDs, func(key string) bool {
 			pid := lease.PIDOf(key)
 			_, here := before.Find(pid)
 			return here || sessions.Has(lease.KeySession(pid))
@@ -51,21 +51,21 @@ func Living(v Survey) Census {
 			return err
 		}
 		defer pids.Close()
-		c := &living{Survey: v, before: before, ask: pids.Ask, people: map[string]*person{}, doubts: newDoubts(), answers: make(chan answer)}
-		if v.Evidence == nil {
-			return c.run(ctx, pids, sessions, &desk{}, report)
+		t := &memberTracker{TrackerConfig: cfg, initialView: before, readClaim: pids.Ask, peers: map[string]*peerState{}, detector: newFailureDetector(), probeResults: make(chan completedProbe)}
+		if cfg.Evidence == nil {
+			return t.run(ctx, pids, sessions, &reportQueue{}, report)
 		}
-		desk, done, err := v.Evidence.open()
+		reports, done, err := cfg.Evidence.openQueue()
 		if err != nil {
 			return err
 		}
 		defer done()
-		return c.run(ctx, pids, sessions, desk, report)
+		return t.run(ctx, pids, sessions, reports, report)
 	}
 }
 
-// A person is what the census knows of one PID.
-type person struct {
+// A peerState is what the census knows of one PID.
+type peerState struct {
 	held       bool
 	guest      bool          // the session says that the process is no member
 	left       bool          // the last incarnation that ended left by itself
@@ -77,30 +77,30 @@ type person struct {
 	challenger *lease.Challenger
 }
 
-type living struct {
-	Survey
-	crowded bool // the last count left members out, because there were too many
-	room    int  // the size of the members in a record, when it was last computed
-	grown   int  // by how many bytes the record has grown since, at most
-	here    int  // the number of members in the last count, with those that have failed by evidence
-	before  *View
-	ask     func(key string) // reads a claim
-	people  map[string]*person
-	next    time.Time // when the first lease may run out; renewals only put this off
+type memberTracker struct {
+	TrackerConfig
+	truncated   bool // the last count left members out, because there were too many
+	recordSize  int  // the size of the members in a record, when it was last computed
+	maxGrowth   int  // by how many bytes the record has grown since, at most
+	memberCount int  // the number of members in the last count, with those that have failed by evidence
+	initialView *View
+	readClaim   func(key string) // reads a claim
+	peers       map[string]*peerState
+	nextExpiry  time.Time // when the first lease may run out; renewals only put this off
 
-	doubts  *doubts
-	asking  sync.WaitGroup
-	answers chan answer
+	detector     *failureDetector
+	probes       sync.WaitGroup
+	probeResults chan completedProbe
 }
 
-// An answer is the result of asking for an incarnation.
-type answer struct {
+// A completedProbe is the result of asking for an incarnation.
+type completedProbe struct {
 	incarnation
-	finding finding
+	result probeResult
 }
 
-func (c *living) run(ctx context.Context, pids, sessions *kv.Watch, desk *desk, report func(Count)) error {
-	defer c.asking.Wait()
+func (t *memberTracker) run(ctx context.Context, pids, sessions *kv.Watch, queue *reportQueue, report func(Membership)) error {
+	defer t.probes.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	timer := time.NewTimer(time.Hour)
@@ -113,106 +113,106 @@ func (c *living) run(ctx context.Context, pids, sessions *kv.Watch, desk *desk, 
 		case <-timer.C:
 		case <-pids.Changed():
 		case <-sessions.Changed():
-		case r := <-desk.reports:
-			c.consider(r)
-		case <-desk.reconnected:
-			c.doubts.hold(time.Now(), reconnecting)
-		case a := <-c.answers:
-			changed = c.conclude(a) || changed
+		case r := <-queue.reports:
+			t.handleReport(r)
+		case <-queue.reconnected:
+			t.detector.ignoreSigns(time.Now(), reconnectGrace)
+		case a := <-t.probeResults:
+			changed = t.handleProbeResult(a) || changed
 		}
 		claims, claimsRead := pids.Take()
-		changed = c.claims(claims) || changed
+		changed = t.applyClaims(claims) || changed
 		seen, sessionsRead := sessions.Take()
-		changed = c.sessions(seen) || changed
+		changed = t.applySessions(seen) || changed
 		if !claimsRead || !sessionsRead {
 			continue
 		}
 		if !reported {
-			c.lookAround(ctx, desk)
+			t.probeAfterTakeover(ctx, queue)
 		}
 		if changed || !reported {
 			reported, changed = true, false
-			coming, until := c.coming(time.Now())
-			report(Count{Members: c.members(), Coming: coming, Until: until, Ended: c.ended(), Suspects: c.doubts.suspects()})
+			coming, until := t.expectedMembers(time.Now())
+			report(Membership{Members: t.members(), Expected: coming, ExpectedBy: until, Ended: t.departureLookup(), Suspects: t.detector.suspects()})
 		}
-		if !time.Now().Before(c.next) {
-			c.next = time.Now().Add(c.challenge(ctx))
+		if !time.Now().Before(t.nextExpiry) {
+			t.nextExpiry = time.Now().Add(t.expireLeases(ctx))
 		}
-		timer.Reset(time.Until(c.inquire(ctx)))
+		timer.Reset(time.Until(t.startDueProbes(ctx)))
 	}
 }
 
-// consider takes a report into account, if it is about a member that is here.
-func (c *living) consider(r report) {
-	if p := c.people[r.pid]; p != nil && p.held && p.inc == r.inc && r.pid != c.Session.PID() {
-		c.doubts.see(time.Now(), r.incarnation, r.sign, c.here)
+// handleReport takes a report into account, if it is about a member that is here.
+func (t *memberTracker) handleReport(r report) {
+	if p := t.peers[r.pid]; p != nil && p.held && p.inc == r.inc && r.pid != t.Session.PID() {
+		t.detector.observeSign(time.Now(), r.incarnation, r.sign, t.memberCount)
 	}
 }
 
-// inquire asks the server for the members whose turn it is. It returns when to call it again.
-func (c *living) inquire(ctx context.Context) time.Time {
-	ask, next := c.doubts.due(time.Now())
+// startDueProbes asks the server for the members whose turn it is. It returns when to call it again.
+func (t *memberTracker) startDueProbes(ctx context.Context) time.Time {
+	ask, next := t.detector.dueProbes(time.Now())
 	for _, id := range ask {
-		c.asking.Go(func() {
-			a := answer{id, c.Probe.ask(ctx, id.pid)}
+		t.probes.Go(func() {
+			a := completedProbe{id, t.Probe.run(ctx, id.pid)}
 			select {
-			case c.answers <- a:
+			case t.probeResults <- a:
 			case <-ctx.Done():
 			}
 		})
 	}
-	if next.IsZero() || c.next.Before(next) {
-		return c.next
+	if next.IsZero() || t.nextExpiry.Before(next) {
+		return t.nextExpiry
 	}
 	return next
 }
 
-// conclude uses the result of asking. It reports whether this changes the count.
-func (c *living) conclude(a answer) (changed bool) {
-	changed = c.doubts.found(time.Now(), a.incarnation, a.finding)
-	if s := c.doubts.failed(a.incarnation); changed && s != 0 {
-		c.Logger.Info("a member failed before its lease ran out", "pid", a.pid, "rev", a.inc, "sign", s)
+// handleProbeResult uses the result of asking. It reports whether this changes the count.
+func (t *memberTracker) handleProbeResult(a completedProbe) (changed bool) {
+	changed = t.detector.observeProbe(time.Now(), a.incarnation, a.result)
+	if s := t.detector.failedBy(a.incarnation); changed && s != 0 {
+		t.Logger.Info("a member failed before its lease ran out", "pid", a.pid, "rev", a.inc, "sign", s)
 	}
 	return changed
 }
 
-func (c *living) of(pid string) *person {
-	p, ok := c.people[pid]
+func (t *memberTracker) peer(pid string) *peerState {
+	p, ok := t.peers[pid]
 	if !ok {
-		p = &person{session: kv.Entry{Key: lease.KeySession(pid), Seen: time.Now()}, member: &absent}
-		c.people[pid] = p
+		p = &peerState{session: kv.Entry{Key: lease.KeySession(pid), Seen: time.Now()}, member: &zeroMember}
+		t.peers[pid] = p
 	}
 	return p
 }
 
-// claims handles changed claims of PIDs.
-func (c *living) claims(entries []kv.Entry) (changed bool) {
+// applyClaims handles changed claims of PIDs.
+func (t *memberTracker) applyClaims(entries []kv.Entry) (changed bool) {
 	for _, e := range entries {
 		r, err := lease.ParsePID(e)
 		if err != nil { // the record is foreign or absent, which neither grants nor revokes anything
-			c.report(e, err)
+			t.reportForeign(e, err)
 			pid := lease.PIDOf(e.Key)
-			if p, ok := c.people[pid]; ok && e.Value == nil && !p.held {
-				delete(c.people, pid)
+			if p, ok := t.peers[pid]; ok && e.Value == nil && !p.held {
+				delete(t.peers, pid)
 			}
 			continue
 		}
-		p := c.of(r.PID)
+		p := t.peer(r.PID)
 		p.held, p.left, p.inc, p.since, p.challenger = r.Held(), r.Left(), e.Rev, e.Seen, nil
-		c.doubts.forget(r.PID, e.Rev)
+		t.detector.forgetOthers(r.PID, e.Rev)
 		if p.held {
-			if _, here := c.before.Find(r.PID); !here && c.Evidence != nil {
-				if d := c.before.Ended(r.PID, e.Rev); d.Failed && d.By != 0 {
-					c.doubts.adopt(incarnation{r.PID, e.Rev}, d.By)
+			if _, here := t.initialView.Find(r.PID); !here && t.Evidence != nil {
+				if d := t.initialView.Ended(r.PID, e.Rev); d.Failed && d.By != 0 {
+					t.detector.markFailed(incarnation{r.PID, e.Rev}, d.By)
 				}
 			}
-			c.next = time.Time{}
-			p.challenger = c.Session.Challenger(r.PID, e.Rev)
+			t.nextExpiry = time.Time{}
+			p.challenger = t.Session.Challenger(r.PID, e.Rev)
 			p.challenger.See(p.session)
 			// The session of a member may be missing at the moment. A missing session does not prove that the member
 			// has ended.
-			if m, ok := c.before.Find(r.PID); ok && m.Inc == e.Rev && p.member.Inc == 0 {
-				c.show(p, m)
+			if m, ok := t.initialView.Find(r.PID); ok && m.Inc == e.Rev && p.member.Inc == 0 {
+				t.setMember(p, m)
 			}
 		}
 		changed = true
@@ -220,86 +220,86 @@ func (c *living) claims(entries []kv.Entry) (changed bool) {
 	return changed
 }
 
-// sessions handles changed sessions.
-func (c *living) sessions(entries []kv.Entry) (changed bool) {
+// applySessions handles changed sessions.
+func (t *memberTracker) applySessions(entries []kv.Entry) (changed bool) {
 	for _, e := range entries {
-		p := c.of(lease.PIDOf(e.Key))
-		anew := p.session.Rev != 0 && e.Rev > p.session.Rev // the session was renewed: this is not the first record that was read
+		p := t.peer(lease.PIDOf(e.Key))
+		renewed := p.session.Rev != 0 && e.Rev > p.session.Rev // the session was renewed: this is not the first record that was read
 		p.session = e
 		if p.inc == 0 && e.Value != nil {
-			c.ask(lease.KeyPID(lease.PIDOf(e.Key)))
+			t.readClaim(lease.KeyPID(lease.PIDOf(e.Key)))
 		}
 		if p.challenger != nil {
 			p.challenger.See(e)
 		}
 		r, err := lease.ParseSession(e)
 		if err != nil {
-			c.report(e, err)
+			t.reportForeign(e, err)
 			p.lease = 0
 			continue
 		}
 		if p.member.Inc != r.Inc || p.lease == 0 || r.Lease() < p.lease { // more than the renewal has changed
-			c.next = time.Time{}
+			t.nextExpiry = time.Time{}
 		}
 		p.lease, p.guest = r.Lease(), r.Guest
-		if anew && c.doubts.renewed(time.Now(), incarnation{r.PID, r.Inc}) {
+		if renewed && t.detector.observeRenewal(time.Now(), incarnation{r.PID, r.Inc}) {
 			changed = true
 		}
 		m := &Member{PID: r.PID, Inc: r.Inc, Host: r.Host, Since: r.Since, Meta: r.Meta, NoInbox: r.NoInbox, OwnOnly: r.OwnOnly, Level: r.Level, More: r.More}
 		if !p.member.equal(m) {
-			c.show(p, m)
+			t.setMember(p, m)
 			changed = true
 		}
 	}
 	return changed
 }
 
-// show stores what a session says about a member.
-func (c *living) show(p *person, m *Member) {
+// setMember stores what a session says about a member.
+func (t *memberTracker) setMember(p *peerState, m *Member) {
 	p.member = m
-	c.grown += m.size()
+	t.maxGrowth += m.size()
 }
 
-// report passes on a record that exists, but is not the fabric's.
-func (c *living) report(e kv.Entry, err error) {
+// reportForeign passes on a record that exists, but is not the fabric's.
+func (t *memberTracker) reportForeign(e kv.Entry, err error) {
 	if e.Value != nil {
-		c.Foreign(err)
+		t.Foreign(err)
 	}
 }
 
 // members returns all members that are here. If there are too many, it returns the oldest, so that a member
 // keeps its place, whoever joins.
-func (c *living) members() (list []*Member) {
-	c.here = 0
-	for _, p := range c.people {
+func (t *memberTracker) members() (list []*Member) {
+	t.memberCount = 0
+	for _, p := range t.peers {
 		if !p.held || p.member.Inc != p.inc || p.guest {
 			continue
 		}
-		c.here++
-		if c.doubts.failed(incarnation{p.member.PID, p.inc}) == 0 {
+		t.memberCount++
+		if t.detector.failedBy(incarnation{p.member.PID, p.inc}) == 0 {
 			list = append(list, p.member)
 		}
 	}
-	if c.room+c.grown <= maxMembers && !c.crowded {
+	if t.recordSize+t.maxGrowth <= maxMemberBytes && !t.truncated {
 		return list
 	}
 	slices.SortFunc(list, func(a, b *Member) int { return cmp.Compare(a.Inc, b.Inc) })
 	all := len(list)
-	list, c.room = fitting(list)
-	c.grown = 0
+	list, t.recordSize = truncateToFit(list)
+	t.maxGrowth = 0
 	crowded := len(list) < all
-	if crowded && !c.crowded {
-		c.Logger.Warn("more members than a view holds: those who came last are left out", "members", all, "kept", len(list))
+	if crowded && !t.truncated {
+		t.Logger.Warn("more members than a view holds: those who came last are left out", "members", all, "kept", len(list))
 	}
-	c.crowded = crowded
+	t.truncated = crowded
 	return list
 }
 
-// coming returns how many processes have lately claimed a PID, and are not members yet because their
+// expectedMembers returns how many processes have lately claimed a PID, and are not members yet because their
 // session is missing. until is when the last of them will probably be one.
-func (c *living) coming(now time.Time) (n int, until time.Time) {
-	for _, p := range c.people {
-		if by := p.since.Add(Soon); p.held && p.member.Inc != p.inc && now.Before(by) {
+func (t *memberTracker) expectedMembers(now time.Time) (n int, until time.Time) {
+	for _, p := range t.peers {
+		if by := p.since.Add(ExpectedJoinDelay); p.held && p.member.Inc != p.inc && now.Before(by) {
 			n++
 			if by.After(until) {
 				until = by
@@ -309,16 +309,16 @@ func (c *living) coming(now time.Time) (n int, until time.Time) {
 	return n, until
 }
 
-// ended returns a function that tells how a member ended. The member has failed if its claim says so, or if
+// departureLookup returns a function that tells how a member ended. The member has failed if its claim says so, or if
 // there is evidence. If there is no claim any more, the member left long ago: the server keeps the claims of
 // those that failed for much longer.
-func (c *living) ended() func(*Member) Departure {
-	died := make(map[string]bool, len(c.people))
+func (t *memberTracker) departureLookup() func(*Member) Departure {
+	died := make(map[string]bool, len(t.peers))
 	signs := make(map[incarnation]Sign)
-	for pid, p := range c.people {
+	for pid, p := range t.peers {
 		died[pid] = !p.left && !(p.held && p.guest) // a coordinator of 0.2.0 lists guests
-		if id := (incarnation{pid, p.inc}); c.doubts.failed(id) != 0 {
-			signs[id] = c.doubts.failed(id)
+		if id := (incarnation{pid, p.inc}); t.detector.failedBy(id) != 0 {
+			signs[id] = t.detector.failedBy(id)
 		}
 	}
 	return func(m *Member) Departure {
@@ -327,10 +327,10 @@ func (c *living) ended() func(*Member) Departure {
 	}
 }
 
-// challenge ends the sessions whose lease has run out, and returns when to look again.
-func (c *living) challenge(ctx context.Context) time.Duration {
+// expireLeases ends the sessions whose lease has run out, and returns when to look again.
+func (t *memberTracker) expireLeases(ctx context.Context) time.Duration {
 	next := time.Hour
-	for _, p := range c.people {
+	for _, p := range t.peers {
 		if p.challenger == nil {
 			continue
 		}

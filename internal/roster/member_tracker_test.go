@@ -23,10 +23,10 @@ func TestLivingKnowsWhoLeftLongAgo(t *testing.T) {
 			a.Close()
 			time.Sleep(pause)
 			b := take(t, s, h, "b", false)
-			census := roster.Living(roster.Survey{Session: b.session, Foreign: func(err error) { t.Error(err) }, Logger: slog.New(slog.DiscardHandler)})
+			census := roster.TrackMembers(roster.TrackerConfig{Session: b.session, Foreign: func(err error) { t.Error(err) }, Logger: slog.New(slog.DiscardHandler)})
 			ctx, stop := context.WithCancel(t.Context())
 			defer stop()
-			census(ctx, &roster.View{Members: []*roster.Member{last}}, func(c roster.Count) {
+			census(ctx, &roster.View{Members: []*roster.Member{last}}, func(c roster.Membership) {
 				if len(c.Members) != 1 || c.Ended(last).Failed {
 					t.Errorf("after %v: members %v, and a ended as %+v", pause, c.Members, c.Ended(last))
 				}

@@ -18,7 +18,7 @@ func TestSilence(t *testing.T) {
 		{1000, 5 * time.Second, 20 * time.Second, 24840 * time.Millisecond},
 		{3000, time.Minute, 86 * time.Second, 91 * time.Second},
 	} {
-		first, last := turnout{}.silence(c.members, c.lease), turnout{late: 1}.silence(c.members, c.lease)
+		first, last := standbyState{}.silenceTimeout(c.members, c.lease), standbyState{jitter: 1}.silenceTimeout(c.members, c.lease)
 		if first != c.first || last != c.last {
 			t.Errorf("%d members with a lease of %v: %v to %v, want %v to %v", c.members, c.lease, first, last, c.first, c.last)
 		}

@@ -28,7 +28,7 @@ type Step struct {
 // a difference within one incarnation counts as a step. If both views have the same *Member, there is none.
 func Steps(from, to *View, changed func(old, m *Member) bool) iter.Seq[Step] {
 	return func(yield func(Step) bool) {
-		_, olds, news := Differing(from, to)
+		_, olds, news := ChangedRange(from, to)
 		now := make(map[string]uint64, len(news))
 		for _, m := range news {
 			now[m.PID] = m.Inc
@@ -41,7 +41,7 @@ func Steps(from, to *View, changed func(old, m *Member) bool) iter.Seq[Step] {
 			}
 		}
 		for _, m := range news {
-			old := cmp.Or(before[m.PID], &absent)
+			old := cmp.Or(before[m.PID], &zeroMember)
 			was, is := from.Suspects[m.PID] == m.Inc, to.Suspects[m.PID] == m.Inc
 			if old.Inc != m.Inc {
 				was = false
@@ -58,10 +58,10 @@ func Steps(from, to *View, changed func(old, m *Member) bool) iter.Seq[Step] {
 	}
 }
 
-// Differing returns the members of two views without those that both have at the beginning and at the end.
+// ChangedRange returns the members of two views without those that both have at the beginning and at the end.
 // first is how many there are at the beginning. A step changes only few of a thousand members, and each
 // node looks at every step.
-func Differing(from, to *View) (first int, olds, news []*Member) {
+func ChangedRange(from, to *View) (first int, olds, news []*Member) {
 	olds, news = from.Members, to.Members
 	none := len(from.Suspects) == 0 && len(to.Suspects) == 0
 	same := func(a, b *Member) bool {

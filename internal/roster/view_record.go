@@ -16,18 +16,18 @@ import (
 // is the announcement that leads from an empty view to this one. A member needs a sixth of its size in
 // JSON, or less. Release 0.1.0 stored them as JSON, which ParseView reads, too.
 
-// maxRatio limits the unpacked size of the members and departures: it may be maxRatio times the size of a
+// maxCompressionRatio limits the unpacked size of the members and departures: it may be maxRatio times the size of a
 // record. A reader never allocates more, whatever the record says.
-const maxRatio = 16
+const maxCompressionRatio = 16
 
-// presses keeps the writers that compress, because each takes more than a megabyte.
-var presses = sync.Pool{New: func() any {
+// compressors keeps the writers that compress, because each takes more than a megabyte.
+var compressors = sync.Pool{New: func() any {
 	w, _ := flate.NewWriter(nil, flate.BestSpeed) // this fails only for unknown levels
 	return w
 }}
 
-// record returns the view as it is stored in the bucket.
-func (v *View) record() ([]byte, error) {
+// encodeRecord returns the view as it is stored in the bucket.
+func (v *View) encodeRecord() ([]byte, error) {
 	r := *v
 	r.Members, r.Gone = nil, nil
 	r.Packed = compress(announcement{PID: v.PID, Set: v.Members, Gone: v.Gone}.encode())
@@ -39,7 +39,7 @@ func (v *View) unpack() error {
 	if v.Packed == nil {
 		return nil
 	}
-	data, err := expand(v.Packed)
+	data, err := decompress(v.Packed)
 	if err != nil {
 		return err
 	}
@@ -49,8 +49,8 @@ func (v *View) unpack() error {
 }
 
 func compress(data []byte) []byte {
-	w := presses.Get().(*flate.Writer)
-	defer presses.Put(w)
+	w := compressors.Get().(*flate.Writer)
+	defer compressors.Put(w)
 	var out bytes.Buffer
 	w.Reset(&out)
 	_, _ = w.Write(data) // a write into memory cannot fail
@@ -58,28 +58,28 @@ func compress(data []byte) []byte {
 	return out.Bytes()
 }
 
-func expand(packed []byte) ([]byte, error) {
-	data, err := io.ReadAll(io.LimitReader(flate.NewReader(bytes.NewReader(packed)), maxRatio*kv.MaxRecord+1))
-	if err == nil && len(data) > maxRatio*kv.MaxRecord {
+func decompress(packed []byte) ([]byte, error) {
+	data, err := io.ReadAll(io.LimitReader(flate.NewReader(bytes.NewReader(packed)), maxCompressionRatio*kv.MaxRecord+1))
+	if err == nil && len(data) > maxCompressionRatio*kv.MaxRecord {
 		err = errWire
 	}
 	return data, err
 }
 
-// room returns how many bytes the members take in a record.
-func room(members []*Member) int {
+// encodedSize returns how many bytes the members take in a record.
+func encodedSize(members []*Member) int {
 	data := announcement{Set: members}.encode()
-	return max(base64.StdEncoding.EncodedLen(len(compress(data))), len(data)/maxRatio) // either size can be too large
+	return max(base64.StdEncoding.EncodedLen(len(compress(data))), len(data)/maxCompressionRatio) // either size can be too large
 }
 
-// fitting returns the members that fit into a record, counted from the first, and their size in it.
-func fitting(members []*Member) ([]*Member, int) {
-	total := room(members)
-	if total <= maxMembers {
+// truncateToFit returns the members that fit into a record, counted from the first, and their size in it.
+func truncateToFit(members []*Member) ([]*Member, int) {
+	total := encodedSize(members)
+	if total <= maxMemberBytes {
 		return members, total
 	}
-	n := sort.Search(len(members), func(i int) bool { return room(members[:i+1]) > maxMembers })
-	return members[:n], maxMembers
+	n := sort.Search(len(members), func(i int) bool { return encodedSize(members[:i+1]) > maxMemberBytes })
+	return members[:n], maxMemberBytes
 }
 
 // Full reports whether a view has no room for another member as large as the largest.
@@ -88,5 +88,5 @@ func (v *View) Full() bool {
 	for _, m := range v.Members {
 		largest = max(largest, m.size())
 	}
-	return room(v.Members)+largest > maxMembers
+	return encodedSize(v.Members)+largest > maxMemberBytes
 }

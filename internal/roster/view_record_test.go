@@ -44,13 +44,13 @@ var names = map[string]func(i int) (pid, host string){
 func TestRoom(t *testing.T) {
 	for name, f := range names {
 		v := crowd(10_000, f)
-		if got, _ := fitting(v.Members); len(got) != len(v.Members) || v.Full() {
+		if got, _ := truncateToFit(v.Members); len(got) != len(v.Members) || v.Full() {
 			t.Errorf("%s: %d of %d members fit, full %v", name, len(got), len(v.Members), v.Full())
 		}
-		if record, err := v.record(); err != nil || len(record) > kv.MaxRecord {
+		if record, err := v.encodeRecord(); err != nil || len(record) > kv.MaxRecord {
 			t.Errorf("%s: a record of %d bytes, %v", name, len(record), err)
 		}
-		if record, err := crowd(100, f).record(); err != nil || len(record) > 4<<10 {
+		if record, err := crowd(100, f).encodeRecord(); err != nil || len(record) > 4<<10 {
 			t.Errorf("%s: 100 members take %d bytes, want at most 4 KiB; %v", name, len(record), err)
 		}
 	}
@@ -71,8 +71,8 @@ func TestFitting(t *testing.T) {
 			m.Meta[""] = strings.Repeat("\x01", lease.MaxMeta) // six bytes each in JSON
 		}
 	}
-	v.Members, _ = fitting(v.Members)
-	record, err := v.record()
+	v.Members, _ = truncateToFit(v.Members)
+	record, err := v.encodeRecord()
 	if err != nil || len(record) > kv.MaxRecord || len(record) < kv.MaxRecord*3/4 || !v.Full() {
 		t.Errorf("%d members fit, in a record of %d bytes, %v; full %v", len(v.Members), len(record), err, v.Full())
 	}
@@ -80,13 +80,13 @@ func TestFitting(t *testing.T) {
 
 // TestUnpackIsBounded: a record that would need much memory is refused as foreign.
 func TestUnpackIsBounded(t *testing.T) {
-	const most = maxRatio * kv.MaxRecord
+	const most = maxCompressionRatio * kv.MaxRecord
 	zeros := make([]byte, most+100)
 	large := compress(zeros)
-	if data, err := expand(compress(zeros[:most])); err != nil || len(data) != most {
+	if data, err := decompress(compress(zeros[:most])); err != nil || len(data) != most {
 		t.Errorf("of %d bytes %d were unpacked, %v", most, len(data), err)
 	}
-	if data, err := expand(large); err == nil || len(data) > most+1 {
+	if data, err := decompress(large); err == nil || len(data) > most+1 {
 		t.Errorf("of %d bytes %d were unpacked, %v", len(zeros), len(data), err)
 	}
 	for name, packed := range map[string][]byte{"large": large, "garbage": bytes.Repeat([]byte{7}, 100)} {

@@ -50,7 +50,7 @@ func TestNext(t *testing.T) {
 			delete(want, "not-a-number")
 		}
 		before := lines(v)
-		next := v.next(a)
+		next := v.apply(a)
 		if !reflect.DeepEqual(lines(v), before) {
 			t.Fatalf("epoch %d: the view before has changed", epoch)
 		}
@@ -85,15 +85,15 @@ func TestStepKeepsNoCopies(t *testing.T) {
 	for i := range 100 {
 		list = append(list, &Member{PID: fmt.Sprint(i), Inc: 1})
 	}
-	a, _, _ := v.step(&Count{Members: list})
-	v = v.next(a)
+	a, _, _ := v.planStep(&Membership{Members: list})
+	v = v.apply(a)
 	var copied weak.Pointer[Member]
-	a, _, _ = v.step(&Count{Members: list, Plan: func(_, next *View) bool {
+	a, _, _ = v.planStep(&Membership{Members: list, Plan: func(_, next *View) bool {
 		next.Members[3].Slots = "7"
 		copied = weak.Make(next.Members[5])
 		return false
 	}})
-	v = v.next(a)
+	v = v.apply(a)
 	runtime.GC()
 	if copied.Value() != nil {
 		t.Error("the view keeps all that the plan worked on")
@@ -123,7 +123,7 @@ func FuzzView(f *testing.F) {
 	} {
 		data := natstest.Must(json.Marshal(v))(f)
 		f.Add(key, data)
-		data = natstest.Must(v.record())(f)
+		data = natstest.Must(v.encodeRecord())(f)
 		f.Add(key, data)
 	}
 	f.Add(key, []byte(`{"stream":"KV_fab_t_production","seq":7}`))
@@ -155,7 +155,7 @@ func FuzzView(f *testing.F) {
 		if err != nil || !reflect.DeepEqual(twice, written) {
 			t.Errorf("%s became %s, %v", written, twice, err)
 		}
-		packed, err := v.record()
+		packed, err := v.encodeRecord()
 		if err != nil {
 			t.Fatalf("%+v: %v", v, err)
 		}
@@ -173,7 +173,7 @@ func FuzzView(f *testing.F) {
 		if len(set) > 0 || len(gone) > 0 {
 			t.Errorf("from %s to its own members: %v, %v", written, set, gone)
 		}
-		if n := v.next(announcement{Epoch: v.Epoch}); len(n.Members) != len(v.Members) {
+		if n := v.apply(announcement{Epoch: v.Epoch}); len(n.Members) != len(v.Members) {
 			t.Errorf("the next view of %s has %d members", written, len(n.Members))
 		}
 	})

@@ -38,7 +38,7 @@ func (a announcement) encode() []byte {
 		for k, v := range m.Meta {
 			b = appendString(appendString(b, k), v)
 		}
-		b = append(b, flag(m.NoInbox, 1)|byte(min(max(m.Level-1, 0), 63))<<1|flag(m.OwnOnly, 128))
+		b = append(b, bitIf(m.NoInbox, 1)|byte(min(max(m.Level-1, 0), 63))<<1|bitIf(m.OwnOnly, 128))
 		b = appendAsk(b, m.Ask)
 		b = appendGiven(b, m.Given)
 	}
@@ -46,13 +46,13 @@ func (a announcement) encode() []byte {
 	for _, d := range a.Gone {
 		b = appendString(b, d.PID)
 		b = binary.AppendUvarint(b, d.Inc)
-		b = binary.AppendUvarint(append(b, flag(d.Failed, 1)|byte(d.By)<<1), uint64(max(d.Strikes, 0)))
+		b = binary.AppendUvarint(append(b, bitIf(d.Failed, 1)|byte(d.By)<<1), uint64(max(d.Strikes, 0)))
 	}
 	b = binary.AppendUvarint(b, uint64(len(a.Suspects)))
 	for pid, inc := range a.Suspects {
 		b = binary.AppendUvarint(appendString(b, pid), inc)
 	}
-	if !a.more() {
+	if !a.hasUnknownFields() {
 		return b
 	}
 	for _, m := range a.Set {
@@ -61,8 +61,8 @@ func (a announcement) encode() []byte {
 	return b
 }
 
-// more reports whether a member has fields of a later level. Otherwise the announcement ends after the suspects.
-func (a announcement) more() bool {
+// hasUnknownFields reports whether a member has fields of a later level. Otherwise the announcement ends after the suspects.
+func (a announcement) hasUnknownFields() bool {
 	return slices.ContainsFunc(a.Set, func(m *Member) bool { return len(m.More) > 0 })
 }
 
@@ -72,7 +72,7 @@ func appendAsk(b []byte, a Ask) []byte {
 	if a == (Ask{}) {
 		return append(b, 0)
 	}
-	b = append(b, 1|flag(a.Passive, 2)|flag(a.Idle, 4))
+	b = append(b, 1|bitIf(a.Passive, 2)|bitIf(a.Idle, 4))
 	b = binary.AppendUvarint(b, uint64(max(a.Workers, 0)))
 	b = binary.AppendUvarint(b, uint64(max(a.Weight, 0)))
 	b = binary.AppendUvarint(b, uint64(max(a.Parts, 0)))
@@ -83,12 +83,12 @@ func appendGiven(b []byte, g Given) []byte {
 	if g == (Given{}) {
 		return append(b, 0)
 	}
-	b = append(b, 1|flag(g.Away, 2)|flag(g.Refused, 4)|flag(g.Evicted, 8)|flag(g.Probation, 16))
+	b = append(b, 1|bitIf(g.Away, 2)|bitIf(g.Refused, 4)|bitIf(g.Evicted, 8)|bitIf(g.Probation, 16))
 	b = binary.AppendUvarint(appendString(appendString(b, g.Slots), g.Going), g.Mark)
 	return binary.AppendUvarint(b, uint64(max(g.Strikes, 0)))
 }
 
-func flag(v bool, bit byte) byte {
+func bitIf(v bool, bit byte) byte {
 	if v {
 		return bit
 	}
@@ -102,7 +102,7 @@ func appendString(b []byte, s string) []byte {
 // decodeAnnouncement reads what encode has written. The strings share the memory of data, so the caller
 // must not change data after this.
 func decodeAnnouncement(data []byte) (a announcement, err error) {
-	r := reader{data: data, text: unsafe.String(unsafe.SliceData(data), len(data))}
+	r := wireReader{data: data, text: unsafe.String(unsafe.SliceData(data), len(data))}
 	if r.byte() != wireVersion {
 		return a, errWire
 	}
@@ -162,7 +162,7 @@ func decodeAnnouncement(data []byte) (a announcement, err error) {
 	return a, nil
 }
 
-func (r *reader) ask() (a Ask) {
+func (r *wireReader) ask() (a Ask) {
 	if flags := r.byte(); flags != 0 {
 		a = Ask{Passive: flags&2 != 0, Idle: flags&4 != 0}
 		a.Workers, a.Weight, a.Parts = r.int32(), r.int32(), r.int32()
@@ -171,7 +171,7 @@ func (r *reader) ask() (a Ask) {
 	return a
 }
 
-func (r *reader) given() (g Given) {
+func (r *wireReader) given() (g Given) {
 	if flags := r.byte(); flags != 0 {
 		g.Away, g.Refused, g.Evicted, g.Probation = flags&2 != 0, flags&4 != 0, flags&8 != 0, flags&16 != 0
 		g.Slots, g.Going, g.Mark, g.Strikes = r.string(), r.string(), r.uint(), r.int32()
@@ -179,15 +179,15 @@ func (r *reader) given() (g Given) {
 	return g
 }
 
-// A reader takes values from data. If a value is missing, the reader is bad from then on, and returns
+// A wireReader takes values from data. If a value is missing, the reader is bad from then on, and returns
 // zeros.
-type reader struct {
+type wireReader struct {
 	data []byte
 	text string // the original data as one string
 	bad  bool
 }
 
-func (r *reader) take(n int) {
+func (r *wireReader) skip(n int) {
 	if n <= 0 {
 		r.bad, r.data = true, nil
 		return
@@ -195,33 +195,33 @@ func (r *reader) take(n int) {
 	r.data = r.data[n:]
 }
 
-func (r *reader) byte() byte {
+func (r *wireReader) byte() byte {
 	if len(r.data) == 0 {
-		r.take(0)
+		r.skip(0)
 		return 0
 	}
 	b := r.data[0]
-	r.take(1)
+	r.skip(1)
 	return b
 }
 
-func (r *reader) uint() uint64 {
+func (r *wireReader) uint() uint64 {
 	v, n := binary.Uvarint(r.data)
-	r.take(n)
+	r.skip(n)
 	return v
 }
 
 // int32 returns a number that fits an int on every machine.
-func (r *reader) int32() int { return int(min(r.uint(), math.MaxInt32)) }
+func (r *wireReader) int32() int { return int(min(r.uint(), math.MaxInt32)) }
 
-func (r *reader) int() int64 {
+func (r *wireReader) int() int64 {
 	v, n := binary.Varint(r.data)
-	r.take(n)
+	r.skip(n)
 	return v
 }
 
 // time returns a time. The zero time, which members without a time have, is also sent as a number.
-func (r *reader) time() time.Time {
+func (r *wireReader) time() time.Time {
 	n := r.int()
 	if n == (time.Time{}).UnixNano() {
 		return time.Time{}
@@ -231,21 +231,21 @@ func (r *reader) time() time.Time {
 
 // count returns how many elements follow, each of at least size bytes. So the memory that is allocated for
 // them is limited by the data that has arrived.
-func (r *reader) count(size int) int {
+func (r *wireReader) count(size int) int {
 	n := r.uint()
 	if n > uint64(len(r.data)/size) {
-		r.take(0)
+		r.skip(0)
 		return 0
 	}
 	return int(n)
 }
 
-func (r *reader) string() string {
+func (r *wireReader) string() string {
 	n := r.count(1)
 	if n == 0 {
 		return ""
 	}
 	at := len(r.text) - len(r.data)
-	r.take(n)
+	r.skip(n)
 	return r.text[at : at+n]
 }
