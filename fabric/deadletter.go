@@ -41,7 +41,7 @@ type DeadLetter struct {
 func (n *Node) DeadLetters(ctx context.Context) iter.Seq2[*DeadLetter, error] {
 	return func(yield func(*DeadLetter, error) bool) {
 		tp := n.transport
-		if err := tp.mail.Look(ctx); err != nil {
+		if err := tp.mail.CheckStreams(ctx); err != nil {
 			if !errors.Is(err, ErrNoMail) {
 				yield(nil, err)
 			}
@@ -79,7 +79,7 @@ type MailCount struct {
 // the PIDs. The result is empty if nobody has ever used that Mode.
 func (n *Node) Mail(ctx context.Context) ([]MailCount, error) {
 	tp := n.transport
-	if err := tp.mail.Look(ctx); err != nil {
+	if err := tp.mail.CheckStreams(ctx); err != nil {
 		if errors.Is(err, ErrNoMail) {
 			return nil, nil
 		}

@@ -337,7 +337,7 @@ func (tp *transport) rejectWaiting(ctx context.Context) {
 func (tp *transport) unhandled() int {
 	n := tp.inbound.inbox.unhandled() + tp.services.unhandled() + tp.links.intake.OpenStreams()
 	if tp.mailbox != nil {
-		n += tp.mailbox.InHand()
+		n += tp.mailbox.InFlight()
 	}
 	return n
 }

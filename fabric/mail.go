@@ -29,16 +29,16 @@ func newMailStore(cfg Config, cn *conn.Conn, s wire.Subjects) *mail.Store {
 // lost with a connection or a leader, the server delivers nothing else during that time.
 const maxAckWait = DefaultLease
 
-// endedIdle is how long the server keeps a mailbox with [Mailbox].Ends if nobody removes it when its
+// temporaryMailboxTTL is how long the server keeps a mailbox with [Mailbox].Ends if nobody removes it when its
 // process ends. A process that was cut off for longer creates its mailbox again.
-const endedIdle = 5 * time.Minute
+const temporaryMailboxTTL = 5 * time.Minute
 
 // boxOf describes the mailbox of the process to which the subjects s belong.
 func boxOf(s wire.Subjects, cfg Mailbox, lease time.Duration) mail.Box {
 	cfg = cfg.withDefaults()
 	idle := cmp.Or(cfg.Age, DefaultMailAge)
 	if cfg.Ends {
-		idle = min(idle, max(endedIdle, 2*lease))
+		idle = min(idle, max(temporaryMailboxTTL, 2*lease))
 	}
 	return mail.Box{
 		PID: s.Me, Subjects: s.MailTo(s.Me), AckWait: min(lease, maxAckWait),
@@ -49,16 +49,16 @@ func boxOf(s wire.Subjects, cfg Mailbox, lease time.Duration) mail.Box {
 // openMail makes the sender of durable messages and, if the node has a mailbox, its receiver.
 func (tp *transport) openMail() {
 	cfg := &tp.cfg
-	tp.mail = mail.NewSender(tp.scope.Ctx, mail.Home{
+	tp.mail = mail.NewSender(tp.scope.Ctx, mail.Env{
 		Store: cfg.mail, PID: string(cfg.pid), Subjects: tp.subj, Nonce: tp.nonce,
 		Create: !cfg.passive && !cfg.mailProvisioned, Logger: tp.log,
-		Limit: DefaultRequestTimeout, Backlog: cfg.lease / 5, MaxPayload: tp.mailPayload, Go: tp.scope.Go, Explain: explain,
+		Timeout: DefaultRequestTimeout, MaxQueueDelay: cfg.lease / 5, MaxPayload: tp.mailPayload, Go: tp.scope.Go, WrapError: explain,
 	})
 	if cfg.mailbox.On && !cfg.passive && cfg.mail != nil {
 		box := cfg.mailbox.withDefaults()
 		tp.mailbox = mail.NewReceiver(tp.mail, mail.Options{
 			Box: boxOf(tp.subj, box, cfg.lease), Attempts: box.Attempts, Backoff: box.Backoff, Deliver: tp.inbound.deliverMail,
-			Bucket: cfg.bucket, SparedKey: lease.KeySpared(string(cfg.pid)),
+			Bucket: cfg.bucket, UncountedKey: lease.KeySpared(string(cfg.pid)),
 		})
 	}
 }
@@ -79,7 +79,7 @@ func (tp *transport) listenMail() error {
 		return nil
 	}
 	_, err := tp.scope.SubscribeOn(tp.cfg.mail.Conn(), tp.mail.Listen(), "", func(m *nats.Msg) {
-		if !tp.mail.Heard(m) {
+		if !tp.mail.HandleReply(m) {
 			tp.inbound.drop(m)
 		}
 	}, func() {})

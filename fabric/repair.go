@@ -96,7 +96,7 @@ func CreateMailboxes(ctx context.Context, cfg Config, pids ...PID) error {
 	return administer(ctx, cfg, "mailboxes of", pids, func(a admin) error {
 		err := a.store.Open(ctx, true)
 		for i := 0; i < len(pids) && err == nil; i++ {
-			err = a.store.Provide(ctx, a.box(string(pids[i])))
+			err = a.store.CreateMailbox(ctx, a.box(string(pids[i])))
 		}
 		return err
 	})
@@ -158,10 +158,10 @@ func (a admin) repair(ctx context.Context, replicas int, dry bool) (changes []Bu
 	if changes = bucketChanges(found); err != nil {
 		return changes, err
 	}
-	wider, err := a.store.Widen(ctx, dry)
+	wider, err := a.store.RaiseMailboxLimit(ctx, dry)
 	if changes = append(changes, mailChanges(wider)...); err == nil && replicas != 0 {
 		var copied []*mail.ConfigError
-		copied, err = a.store.Copy(ctx, replicas, dry)
+		copied, err = a.store.SetReplicas(ctx, replicas, dry)
 		changes = append(changes, mailChanges(copied)...)
 	}
 	if err != nil {
@@ -212,7 +212,7 @@ func RenewMail(ctx context.Context, cfg Config, dry bool) (changes []BucketChang
 		}
 		provide := func(ctx context.Context) (err error) {
 			for i := 0; i < len(owners) && err == nil; i++ {
-				err = a.store.Provide(ctx, a.box(owners[i]))
+				err = a.store.CreateMailbox(ctx, a.box(owners[i]))
 			}
 			return err
 		}
@@ -222,7 +222,7 @@ func RenewMail(ctx context.Context, cfg Config, dry bool) (changes []BucketChang
 			}
 		}
 		owners = append(owners, more...)
-		found, err := a.store.Renew(ctx, dry, a.up, provide)
+		found, err := a.store.Recreate(ctx, dry, a.up, provide)
 		if len(found) > 0 {
 			changes = mailChanges(found)
 		}

@@ -9,17 +9,17 @@ import (
 	"github.com/natsfabric/natsfabric/internal/kv"
 )
 
-// firstSpan bounds the number at which a new stream begins.
-const firstSpan = 1 << 16
+// maxFirstSeq bounds the number at which a new stream begins.
+const maxFirstSeq = 1 << 16
 
 // firstSeq returns the number at which a stream that is made now begins to count. The number is low because
 // of full disks: when a disk takes only a part of the first message in one of a stream's files, nats-server
 // lists every number from 1 up to that message as lost, in memory. The number differs from one stream to the
 // next, because a process may still have messages of a stream that was lost.
-func firstSeq(now time.Time) uint64 { return 1 + uint64(now.UnixMicro())%firstSpan }
+func firstSeq(now time.Time) uint64 { return 1 + uint64(now.UnixMicro())%maxFirstSeq }
 
-// leastBytes is the smallest size with which a stream is made.
-const leastBytes = 256 << 10
+// minStreamBytes is the smallest size with which a stream is made.
+const minStreamBytes = 256 << 10
 
 // MaxBoxes is how many mailboxes there can be. If neither the stream nor its account states a number,
 // nats-server 2.15 and later takes 1000.
@@ -34,7 +34,7 @@ func (s *Store) create(ctx context.Context, cfg jetstream.StreamConfig) (jetstre
 		cfg.MaxConsumers = MaxBoxes
 	}
 	var st jetstream.Stream
-	_, err := kv.CreateStream(cfg, leastBytes, func(next jetstream.StreamConfig) (err error) {
+	_, err := kv.CreateStream(cfg, minStreamBytes, func(next jetstream.StreamConfig) (err error) {
 		cfg.Replicas, cfg.MaxBytes = next.Replicas, next.MaxBytes
 		st, err = s.js.CreateStream(ctx, cfg)
 		if refusedWith(err, codeTooManyConsumers) {
@@ -51,7 +51,7 @@ func (s *Store) create(ctx context.Context, cfg jetstream.StreamConfig) (jetstre
 		return nil, err
 	}
 	if cfg.MaxBytes < want {
-		cfg.MaxBytes = max(cfg.MaxBytes/2, leastBytes)
+		cfg.MaxBytes = max(cfg.MaxBytes/2, minStreamBytes)
 		if smaller, err := s.js.UpdateStream(ctx, cfg); err == nil {
 			st = smaller
 		}

@@ -39,8 +39,8 @@ func opened(t *testing.T, s *natstest.Server) (*Store, map[string]*jetstream.Str
 func TestNewStreamsHaveLowNumbers(t *testing.T) {
 	_, infos := opened(t, natstest.Start(t))
 	for name, info := range infos {
-		if got := info.Config.FirstSeq; got < 1 || got > firstSpan || HighNumbers(info) {
-			t.Errorf("%s begins at %d, want 1 to %d", name, got, firstSpan)
+		if got := info.Config.FirstSeq; got < 1 || got > maxFirstSeq || HighNumbers(info) {
+			t.Errorf("%s begins at %d, want 1 to %d", name, got, maxFirstSeq)
 		}
 	}
 }
@@ -51,8 +51,8 @@ func TestMailInSmallStore(t *testing.T) {
 	_, infos := opened(t, natstest.Start(t, func(o *server.Options) { o.JetStreamMaxStore = store }))
 	var sum int64
 	for name, info := range infos {
-		if info.Config.MaxBytes < leastBytes {
-			t.Errorf("%s has %d bytes, want at least %d", name, info.Config.MaxBytes, leastBytes)
+		if info.Config.MaxBytes < minStreamBytes {
+			t.Errorf("%s has %d bytes, want at least %d", name, info.Config.MaxBytes, minStreamBytes)
 		}
 		sum += info.Config.MaxBytes
 	}
@@ -78,11 +78,11 @@ func TestRenew(t *testing.T) {
 		renew := func(limit time.Duration) ([]*ConfigError, error) {
 			ctx, cancel := context.WithTimeout(t.Context(), limit)
 			defer cancel()
-			return o.Renew(ctx, false, func(context.Context) (map[string]bool, error) { return alive, nil }, func(context.Context) error { provided++; return nil })
+			return o.Recreate(ctx, false, func(context.Context) (map[string]bool, error) { return alive, nil }, func(context.Context) error { provided++; return nil })
 		}
 		found, err := renew(500 * time.Millisecond)
 		waiting, ok := errors.AsType[*WaitingError](err)
-		if !ok || !reflect.DeepEqual(waiting.Left, []Left{{"fab_c_e_mail", 1, []string{"a"}}}) || provided != 0 || len(found) != 1 {
+		if !ok || !reflect.DeepEqual(waiting.Left, []Leftover{{"fab_c_e_mail", 1, []string{"a"}}}) || provided != 0 || len(found) != 1 {
 			t.Errorf("with a message, Renew = %v, %v, provided %d times; want an error that counts it", found, err, provided)
 		}
 		st := natstest.Stream(t, js, "fab_c_e_mail")

@@ -98,15 +98,15 @@ func newDeadLetter(s wire.Subjects, m *nats.Msg, attempts int, reason string) *d
 	return &deadLetter{from: from, header: header, data: bytes.Clone(m.Data), reason: reason, attempts: attempts}
 }
 
-// parkLocked queues m, which is held, to become a dead letter. The caller holds r.mu.
-func (r *Receiver) parkLocked(m *Received, reason string) {
-	m.become(parked)
+// queueDeadLetter queues m, which is held, to become a dead letter. The caller holds r.mu.
+func (r *Receiver) queueDeadLetter(m *Received, reason string) {
+	m.setState(parked)
 	m.dead.message, m.dead.reason = m, reason
-	r.toPark.Add(m.dead) // at most InFlight: the server then delivers no more
+	r.deadLetters.Add(m.dead) // at most InFlight: the server then delivers no more
 }
 
-// park stores dead letters, one after the other. A message is finished only when its dead letter is stored.
-func (r *Receiver) park(all []*deadLetter) {
+// storeDeadLetters stores dead letters, one after the other. A message is finished only when its dead letter is stored.
+func (r *Receiver) storeDeadLetters(all []*deadLetter) {
 	for _, d := range all {
 		if !r.storeDead(d) {
 			return
@@ -115,12 +115,12 @@ func (r *Receiver) park(all []*deadLetter) {
 		r.Logger.Warn("message became a dead letter", "pid", r.PID, "from", d.from, "attempts", d.attempts, "reason", d.reason)
 		r.mu.Lock()
 		if rec := d.message.rec; rec.batch == nil {
-			if len(r.deadAt) >= maxSeen {
-				clear(r.deadAt)
+			if len(r.deadLetterSeqs) >= idsPerGeneration {
+				clear(r.deadLetterSeqs)
 			}
-			r.deadAt[rec.key] = rec.seq
+			r.deadLetterSeqs[rec.key] = rec.seq
 		}
-		d.message.become(finished)
+		d.message.setState(finished)
 		r.mu.Unlock()
 	}
 }
@@ -128,7 +128,7 @@ func (r *Receiver) park(all []*deadLetter) {
 // storeDead tries to store d until it succeeds. It returns false if the node closes before.
 func (r *Receiver) storeDead(d *deadLetter) bool {
 	for try := 0; ; try++ {
-		err := r.s.storeDead(r.ctx, d)
+		err := r.sender.storeDead(r.ctx, d)
 		if err == nil || r.ctx.Err() != nil {
 			return r.ctx.Err() == nil
 		}
@@ -162,7 +162,7 @@ func (s *Sender) storeDead(ctx context.Context, d *deadLetter) error {
 		data = data[:max(room-64, 0)]
 	}
 	m := nats.Msg{Subject: s.Subjects.Dead(d.from), Header: d.header, Data: data}
-	return s.store(ctx, &write{Msg: m, stream: s.Store.deadName(), to: s.PID, id: s.ids.Add(1)})
+	return s.store(ctx, &pendingWrite{Msg: m, stream: s.Store.deadName(), to: s.PID, id: s.ids.Add(1)})
 }
 
 // escapeUnwritable moves the headers whose names nats.go refuses to write into headerEscaped. NATS allows such names, so

@@ -27,7 +27,7 @@ func (s *Store) DeadLetters(ctx context.Context, first uint64) iter.Seq2[*jetstr
 		defer r.close(ctx)
 		for {
 			var m *jetstream.RawStreamMsg
-			err := s.until(ctx, func(ctx context.Context) (err error) {
+			err := s.retry(ctx, func(ctx context.Context) (err error) {
 				m, err = r.read(ctx)
 				return err
 			})
@@ -65,21 +65,21 @@ func (r *deadReader) read(ctx context.Context) (*jetstream.RawStreamMsg, error) 
 	}
 	stream, err := s.js.Stream(ctx, name)
 	if err != nil {
-		return nil, s.denied("STREAM.INFO."+name, err)
+		return nil, s.explainDenied("STREAM.INFO."+name, err)
 	}
 	if r.noConsumer || stream.CachedInfo().State.Bytes*4/3+replyOverhead <= uint64(s.nc.MaxPayload()) {
 		m, err := stream.GetMsg(ctx, r.next, jetstream.WithGetMsgSubject(s.cfg.Dead))
 		if errors.Is(err, jetstream.ErrMsgNotFound) {
 			return nil, nil
 		}
-		return m, s.denied("STREAM.MSG.GET."+name, err)
+		return m, s.explainDenied("STREAM.MSG.GET."+name, err)
 	}
 	cfg := jetstream.ConsumerConfig{
 		Name: "read-" + nuid.Next(), DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: r.next,
 		AckPolicy: jetstream.AckNonePolicy, MemoryStorage: true, Replicas: 1, InactiveThreshold: deadReaderTTL,
 	}
 	consumer, err := stream.CreateConsumer(ctx, cfg)
-	if errors.Is(s.denied("CONSUMER.CREATE."+name+"."+cfg.Name, err), kv.ErrPermission) || refusedWith(err, codeTooManyConsumers) {
+	if errors.Is(s.explainDenied("CONSUMER.CREATE."+name+"."+cfg.Name, err), kv.ErrPermission) || refusedWith(err, codeTooManyConsumers) {
 		r.noConsumer = true
 		return nil, errRetryWithoutConsumer
 	}
@@ -104,7 +104,7 @@ func (r *deadReader) fetch(ctx context.Context) (*jetstream.RawStreamMsg, error)
 		meta, err = m.Metadata()
 	}
 	if err != nil {
-		err = r.store.denied("CONSUMER.MSG.NEXT."+r.store.deadName()+"."+r.consumer.CachedInfo().Name, err)
+		err = r.store.explainDenied("CONSUMER.MSG.NEXT."+r.store.deadName()+"."+r.consumer.CachedInfo().Name, err)
 		r.close(ctx)
 		return nil, err
 	}
@@ -117,7 +117,7 @@ func (r *deadReader) close(ctx context.Context) {
 	if r.consumer == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, requestTime)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	_ = r.store.js.DeleteConsumer(ctx, r.store.deadName(), r.consumer.CachedInfo().Name)
 	r.consumer = nil

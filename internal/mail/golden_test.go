@@ -21,7 +21,7 @@ func TestLevelStreams(t *testing.T) {
 		settings := natstest.Must(json.Marshal(now))(t)
 		var old jetstream.StreamConfig
 		natstest.Check(t, json.Unmarshal(g.JSON(name, settings), &old))
-		if err := check(now, old); err != nil {
+		if err := checkStream(now, old); err != nil {
 			t.Errorf("the stream of level 1 is refused: %v", err)
 		}
 	}

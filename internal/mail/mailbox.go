@@ -45,9 +45,9 @@ func (b Box) config() jetstream.ConsumerConfig {
 	}
 }
 
-// fit calls create. As long as the server, the account or the stream allows fewer messages in flight than cfg
+// createWithinLimits calls create. As long as the server, the account or the stream allows fewer messages in flight than cfg
 // asks for, fit halves the number and calls create again.
-func fit(cfg jetstream.ConsumerConfig, create func(jetstream.ConsumerConfig) error) error {
+func createWithinLimits(cfg jetstream.ConsumerConfig, create func(jetstream.ConsumerConfig) error) error {
 	for {
 		err := create(cfg)
 		if !refusedWith(err, codeTooManyPending) || cfg.MaxAckPending <= 1 {
@@ -57,18 +57,18 @@ func fit(cfg jetstream.ConsumerConfig, create func(jetstream.ConsumerConfig) err
 	}
 }
 
-// Provide makes the mailbox b. It does not change a mailbox that exists: the process may be up, and relies on
+// CreateMailbox makes the mailbox b. It does not change a mailbox that exists: the process may be up, and relies on
 // the AckWait that it found.
-func (s *Store) Provide(ctx context.Context, b Box) error {
-	err := s.until(ctx, func(ctx context.Context) error {
-		err := fit(b.config(), func(cfg jetstream.ConsumerConfig) error {
+func (s *Store) CreateMailbox(ctx context.Context, b Box) error {
+	err := s.retry(ctx, func(ctx context.Context) error {
+		err := createWithinLimits(b.config(), func(cfg jetstream.ConsumerConfig) error {
 			_, err := s.js.CreateConsumer(ctx, s.mailName(), cfg)
 			return err
 		})
 		if errors.Is(err, jetstream.ErrConsumerExists) {
 			return nil
 		}
-		return s.denied("CONSUMER.CREATE."+s.mailName()+"."+b.Name()+"."+b.Subjects, err)
+		return s.explainDenied("CONSUMER.CREATE."+s.mailName()+"."+b.Name()+"."+b.Subjects, err)
 	})
 	if err != nil {
 		return fmt.Errorf("mailbox %s: %w", b.Name(), err)
@@ -82,7 +82,7 @@ func (s *Store) Provide(ctx context.Context, b Box) error {
 func (s *Store) Mailbox(ctx context.Context, b Box, create bool) (jetstream.Consumer, error) {
 	cfg := b.config()
 	var cons jetstream.Consumer
-	err := s.until(ctx, func(ctx context.Context) (err error) {
+	err := s.retry(ctx, func(ctx context.Context) (err error) {
 		if !create {
 			cons, err = s.js.Consumer(ctx, s.mailName(), b.Name())
 			if errors.Is(err, jetstream.ErrConsumerNotFound) {
@@ -91,13 +91,13 @@ func (s *Store) Mailbox(ctx context.Context, b Box, create bool) (jetstream.Cons
 			if err == nil {
 				err = s.checkBox(cfg, cons.CachedInfo().Config)
 			}
-			return s.denied("CONSUMER.INFO."+s.mailName()+"."+b.Name(), err)
+			return s.explainDenied("CONSUMER.INFO."+s.mailName()+"."+b.Name(), err)
 		}
-		err = fit(cfg, func(cfg jetstream.ConsumerConfig) (err error) {
+		err = createWithinLimits(cfg, func(cfg jetstream.ConsumerConfig) (err error) {
 			cons, err = s.js.CreateOrUpdateConsumer(ctx, s.mailName(), cfg)
 			return err
 		})
-		return s.denied("CONSUMER.CREATE."+s.mailName()+"."+b.Name()+"."+b.Subjects, err)
+		return s.explainDenied("CONSUMER.CREATE."+s.mailName()+"."+b.Name()+"."+b.Subjects, err)
 	})
 	if err != nil {
 		return nil, fmt.Errorf("mailbox %s: %w", b.Name(), err)
@@ -110,23 +110,23 @@ var ErrInUse = errors.New("its process is up")
 
 // Remove removes a mailbox, if there is one, and the messages that wait for its process.
 func (s *Store) Remove(ctx context.Context, b Box) error {
-	err := s.until(ctx, func(ctx context.Context) error {
+	err := s.retry(ctx, func(ctx context.Context) error {
 		cons, err := s.js.Consumer(ctx, s.mailName(), b.Name())
 		switch {
 		case errors.Is(err, jetstream.ErrConsumerNotFound):
 		case err != nil:
-			return s.denied("CONSUMER.INFO."+s.mailName()+"."+b.Name(), err)
+			return s.explainDenied("CONSUMER.INFO."+s.mailName()+"."+b.Name(), err)
 		case cons.CachedInfo().NumWaiting > 0:
 			return ErrInUse
 		}
-		if err := s.End(ctx, b); err != nil {
+		if err := s.DeleteConsumer(ctx, b); err != nil {
 			return err
 		}
 		mail, err := s.js.Stream(ctx, s.mailName())
 		if err != nil {
-			return s.denied("STREAM.INFO."+s.mailName(), err)
+			return s.explainDenied("STREAM.INFO."+s.mailName(), err)
 		}
-		return s.denied("STREAM.PURGE."+s.mailName(), mail.Purge(ctx, jetstream.WithPurgeSubject(b.Subjects)))
+		return s.explainDenied("STREAM.PURGE."+s.mailName(), mail.Purge(ctx, jetstream.WithPurgeSubject(b.Subjects)))
 	})
 	if err != nil {
 		return fmt.Errorf("mailbox %s: %w", b.Name(), err)
@@ -134,13 +134,13 @@ func (s *Store) Remove(ctx context.Context, b Box) error {
 	return nil
 }
 
-// End removes a mailbox, if there is one. The messages that wait for its process stay.
-func (s *Store) End(ctx context.Context, b Box) error {
+// DeleteConsumer removes a mailbox, if there is one. The messages that wait for its process stay.
+func (s *Store) DeleteConsumer(ctx context.Context, b Box) error {
 	err := s.js.DeleteConsumer(ctx, s.mailName(), b.Name())
 	if errors.Is(err, jetstream.ErrConsumerNotFound) {
 		return nil
 	}
-	return s.denied("CONSUMER.DELETE."+s.mailName()+"."+b.Name(), err)
+	return s.explainDenied("CONSUMER.DELETE."+s.mailName()+"."+b.Name(), err)
 }
 
 // checkBox returns an error if an existing mailbox has a setting with which the package cannot keep its
@@ -188,8 +188,8 @@ func (s *Store) Owners(ctx context.Context) ([]string, error) {
 			pids = append(pids, token.ShowPID(pid))
 		}
 	}
-	if err := s.denied("CONSUMER.NAMES."+s.mailName(), names.Err()); err != nil {
-		return nil, fmt.Errorf("list mailboxes: %w", category(err))
+	if err := s.explainDenied("CONSUMER.NAMES."+s.mailName(), names.Err()); err != nil {
+		return nil, fmt.Errorf("list mailboxes: %w", classify(err))
 	}
 	return pids, nil
 }
@@ -201,8 +201,8 @@ func (s *Store) Waiting(ctx context.Context) (map[string]uint64, error) {
 		return nil, err
 	}
 	info, err := s.infoWithSubjects(ctx, mail)
-	if err := s.denied("STREAM.INFO."+s.mailName(), err); err != nil {
-		return nil, fmt.Errorf("count mail: %w", category(err))
+	if err := s.explainDenied("STREAM.INFO."+s.mailName(), err); err != nil {
+		return nil, fmt.Errorf("count mail: %w", classify(err))
 	}
 	return info.State.Subjects, nil
 }
@@ -252,7 +252,7 @@ func (s *Store) Quota(ctx context.Context, subject string) (records, limit int, 
 	}
 	info, err := mail.Info(ctx, jetstream.WithSubjectFilter(subject))
 	if err != nil {
-		return 0, 0, s.denied("STREAM.INFO."+s.mailName(), err)
+		return 0, 0, s.explainDenied("STREAM.INFO."+s.mailName(), err)
 	}
 	return int(info.State.Subjects[subject]), int(info.Config.MaxMsgsPerSubject), nil
 }

@@ -9,53 +9,55 @@ import (
 // server that it has them. If they waited in nats.go instead, the server would deliver them again every few seconds,
 // and the next process could not tell these deliveries from attempts.
 
-// waiting counts what was fetched and is not handed out.
-type waiting struct {
+// prefetchCounts counts what was fetched and is not handed out.
+type prefetchCounts struct {
 	records int // including the one that is being handed out
 	singles int // records that are no batches
 	bytes   int
 }
 
-// add has d handed out after all that was fetched before. It waits while too many bytes wait for that.
-func (r *Receiver) add(d Delivery) {
+// enqueue has d handed out after all that was fetched before. It waits while too many bytes wait for that.
+func (r *Receiver) enqueue(d Delivery) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.waiting.records++
-	r.waiting.bytes += len(d.Data)
+	r.prefetched.records++
+	r.prefetched.bytes += len(d.Data)
 	if d.batch == nil {
-		r.waiting.singles++
+		r.prefetched.singles++
 	}
 	r.fetched.Add(d)
-	r.await(func() bool { return r.waiting.bytes <= fetchBytes })
+	r.await(func() bool { return r.prefetched.bytes <= fetchBytes })
 }
 
-// handOut hands out the messages of these records. It waits while more messages than may be in flight are not done:
+// deliverPrefetched hands out the messages of these records. It waits while more messages than may be in flight are not done:
 // the server counts a batch as one message.
-func (r *Receiver) handOut(all []Delivery) {
+func (r *Receiver) deliverPrefetched(all []Delivery) {
 	for i, d := range all {
 		all[i] = Delivery{} // the others may wait for long
 		r.mu.Lock()
-		r.waiting.bytes -= len(d.Data)
+		r.prefetched.bytes -= len(d.Data)
 		r.wake()
 		if d.batch == nil {
-			r.waiting.singles--
-			r.await(func() bool { return r.batched == 0 || r.unsettled() <= r.inFlight })
+			r.prefetched.singles--
+			r.await(func() bool { return r.batched == 0 || r.unsettled() <= r.maxInFlight })
 		}
 		r.mu.Unlock()
 		if d.batch == nil {
 			r.Deliver([]Delivery{d})
 		} else {
-			d.batch.hand()
+			d.batch.deliverAll()
 		}
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.waiting.records -= len(all)
+	r.prefetched.records -= len(all)
 	r.wake()
 }
 
 // unsettled returns how many messages were handed out and are not done. The caller holds r.mu.
-func (r *Receiver) unsettled() int { return len(r.records) - r.batches + r.batched - r.waiting.singles }
+func (r *Receiver) unsettled() int {
+	return len(r.records) - r.batches + r.batched - r.prefetched.singles
+}
 
 // flush waits until all that was fetched is handed out, or the node closes, for a second at most: the program may have
 // no room.
@@ -64,5 +66,5 @@ func (r *Receiver) flush() {
 	defer cancel()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.awaitWithin(ctx, func() bool { return r.waiting.records == 0 })
+	r.awaitWithin(ctx, func() bool { return r.prefetched.records == 0 })
 }

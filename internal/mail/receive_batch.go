@@ -23,19 +23,19 @@ type inBatch struct {
 	from   *origin
 	tag    wire.Tag
 	reader wire.FrameReader // of the record's data, whose memory programs get
-	*memory
-	next  int  // the first message that was never handed out
-	held  int  // messages that the program has
-	left  int  // messages that are not finished
-	first bool // no process had the batch before
+	*batchBuffers
+	next          int  // the first message that was never handed out
+	held          int  // messages that the program has
+	unfinished    int  // messages that are not finished
+	firstDelivery bool // no process had the batch before
 	// suspect says that a process ended while it had the batch, without giving it back. One of the messages may
 	// be the reason. So they are handed out one at a time, and only the one that a process has when it ends
 	// loses an attempt.
 	suspect bool
 }
 
-// memory is the part of an inBatch that is used again.
-type memory struct {
+// batchBuffers is the part of an inBatch that is used again.
+type batchBuffers struct {
 	data     []byte // a copy of the record's data: programs may change what they get
 	messages []Received
 }
@@ -49,40 +49,40 @@ func (r *Receiver) openBatch(from *origin, t wire.Tag, data []byte) *inBatch {
 		if it.Kind != wire.KindSend || it.More || it.HasCRC || it.Wait != 0 {
 			return nil
 		}
-		b.left++
+		b.unfinished++
 	}
-	if reader.Bad || b.left == 0 {
+	if reader.Bad || b.unfinished == 0 {
 		return nil
 	}
 	return b
 }
 
-// admit makes the messages of rec. s is what the process before has stored about them. The caller holds r.mu.
-func (b *inBatch) admit(rec *record, s spared) {
+// initMessages makes the messages of rec. s is what the process before has stored about them. The caller holds r.mu.
+func (b *inBatch) initMessages(rec *record, s uncounted) {
 	b.rec, rec.batch = rec, b
 	var used bool
-	if b.memory, used = b.r.memories.Get().(*memory); !used {
-		b.memory = new(memory)
+	if b.batchBuffers, used = b.r.bufferPool.Get().(*batchBuffers); !used {
+		b.batchBuffers = new(batchBuffers)
 	}
 	b.data = append(b.data[:0], b.reader.Rest()...)
-	b.messages = slices.Grow(b.messages[:0], b.left)[:b.left]
-	b.first, b.suspect = rec.delivered == 1, rec.delivered-s.N > 1
+	b.messages = slices.Grow(b.messages[:0], b.unfinished)[:b.unfinished]
+	b.firstDelivery, b.suspect = rec.delivered == 1, rec.delivered-s.N > 1
 	for i := range b.messages {
 		m := &b.messages[i]
-		tried, done := s.tried(i)
+		tried, done := s.attemptsOf(i)
 		tries := tried + rec.delivered - s.N
 		attempt := max(rec.delivered, tries)
-		*m = Received{r: b.r, rec: rec, state: unread, attempt: attempt, spared: attempt - tries}
+		*m = Received{r: b.r, rec: rec, state: unread, attempt: attempt, uncounted: attempt - tries}
 		if done {
 			m.state = finished
-			b.left--
+			b.unfinished--
 		}
 	}
 	b.r.batches++
 }
 
-// changed keeps the counts when a message has changed its state. The caller holds r.mu.
-func (b *inBatch) changed(before, now state) {
+// updateCounts keeps the counts when a message has changed its state. The caller holds r.mu.
+func (b *inBatch) updateCounts(before, now messageState) {
 	r := b.r
 	switch before {
 	case unread:
@@ -95,60 +95,60 @@ func (b *inBatch) changed(before, now state) {
 		b.held++
 		return
 	case finished:
-		b.left--
+		b.unfinished--
 		r.batched--
 	}
 	if b.held == 0 && b.next == len(b.messages) {
 		r.setBusy(b.rec, false)
 	}
-	if b.left == 0 && r.has(b.rec) {
+	if b.unfinished == 0 && r.tracks(b.rec) {
 		r.settle(b.rec)
-		if b.first { // if not, messages that were done before may follow, and read looks at them
-			r.memories.Put(b.memory)
+		if b.firstDelivery { // if not, messages that were done before may follow, and read looks at them
+			r.bufferPool.Put(b.batchBuffers)
 		}
 	}
 	r.wake()
 }
 
-// hand hands out the messages. It waits while as many messages as may be in flight are not done. When the fetching
+// deliverAll hands out the messages. It waits while as many messages as may be in flight are not done. When the fetching
 // ends, the rest stays, and close gives it back.
-func (b *inBatch) hand() {
+func (b *inBatch) deliverAll() {
 	r := b.r
 	for {
 		r.mu.Lock()
-		if !r.await(func() bool { return r.unsettled() < r.inFlight && (!b.suspect || b.held == 0) }) {
+		if !r.await(func() bool { return r.unsettled() < r.maxInFlight && (!b.suspect || b.held == 0) }) {
 			r.mu.Unlock()
 			return
 		}
-		room := r.inFlight - r.unsettled()
+		free := r.maxInFlight - r.unsettled()
 		if b.suspect {
-			room = 1
+			free = 1
 		}
 		from := b.next
-		for ; room > 0 && b.next < len(b.messages); b.next++ {
+		for ; free > 0 && b.next < len(b.messages); b.next++ {
 			if m := &b.messages[b.next]; m.state == unread {
-				m.become(held)
-				room--
+				m.setState(held)
+				free--
 			}
 		}
 		some, all := b.messages[from:b.next], b.next == len(b.messages)
-		if all && b.left == 0 { // an earlier process was done with all messages, and ended before it acknowledged them
+		if all && b.unfinished == 0 { // an earlier process was done with all messages, and ended before it acknowledged them
 			r.settle(b.rec)
 		} else if all && b.held == 0 {
 			r.setBusy(b.rec, false)
 		}
 		r.mu.Unlock()
-		b.read(some)
+		b.parseAndDeliver(some)
 		if all {
 			return
 		}
 	}
 }
 
-// read reads the next messages, and hands out those that are held.
-func (b *inBatch) read(messages []Received) {
+// parseAndDeliver reads the next messages, and hands out those that are held.
+func (b *inBatch) parseAndDeliver(messages []Received) {
 	var (
-		some [AtOnce]Delivery
+		some [MaxDeliveryBatch]Delivery
 		n    int
 		it   wire.Item
 	)
@@ -157,8 +157,8 @@ func (b *inBatch) read(messages []Received) {
 		if b.reader.Next(&it); m.state != held { // nobody else has m yet
 			continue
 		}
-		m.at = at
-		if !b.ready(m, &it, &some[n]) {
+		m.offset = at
+		if !b.prepareDelivery(m, &it, &some[n]) {
 			continue
 		}
 		if n++; n == len(some) {
@@ -171,15 +171,15 @@ func (b *inBatch) read(messages []Received) {
 	}
 }
 
-// ready makes a delivery of m, which is held, with the contents it. If a process ended during the last attempt, ready
+// prepareDelivery makes a delivery of m, which is held, with the contents it. If a process ended during the last attempt, ready
 // makes m a dead letter instead, and returns false.
-func (b *inBatch) ready(m *Received, it *wire.Item, d *Delivery) bool {
+func (b *inBatch) prepareDelivery(m *Received, it *wire.Item, d *Delivery) bool {
 	r := b.r
-	if tries := m.tries(); r.attempts().spent(tries) {
+	if tries := m.countedAttempts(); r.retryPolicy().exhausted(tries) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		m.dead = b.deadLetter(m, tries-1)
-		r.parkLocked(m, fmt.Sprintf("the process ended during attempt %d", tries-1))
+		r.queueDeadLetter(m, fmt.Sprintf("the process ended during attempt %d", tries-1))
 		return false
 	}
 	if b.suspect {
@@ -194,7 +194,7 @@ func (b *inBatch) ready(m *Received, it *wire.Item, d *Delivery) bool {
 
 // item parses m anew.
 func (b *inBatch) item(m *Received) (it wire.Item) {
-	reader := wire.NewFrameReader(b.data[m.at:])
+	reader := wire.NewFrameReader(b.data[m.offset:])
 	reader.Next(&it)
 	return it
 }
@@ -210,8 +210,8 @@ func (b *inBatch) deadLetter(m *Received, attempts int) *deadLetter {
 	return &deadLetter{from: b.from.from, header: header, data: it.Data, attempts: attempts}
 }
 
-// inHand returns how many messages were handed out and neither are done nor have failed. The caller holds r.mu.
-func (b *inBatch) inHand() (n int) {
+// inFlight returns how many messages were handed out and neither are done nor have failed. The caller holds r.mu.
+func (b *inBatch) inFlight() (n int) {
 	for i := range b.messages {
 		if s := b.messages[i].state; s == held || s == parked {
 			n++
@@ -220,8 +220,8 @@ func (b *inBatch) inHand() (n int) {
 	return n
 }
 
-// retry hands out the messages of batches again that have failed, each when it is due.
-func (r *Receiver) retry() {
+// retryLoop hands out the messages of batches again that have failed, each when it is due.
+func (r *Receiver) retryLoop() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -238,7 +238,7 @@ func (r *Receiver) retry() {
 			if m.due.After(now) {
 				return false
 			}
-			m.become(held)
+			m.setState(held)
 			m.attempt++
 			due = append(due, m)
 			return true
@@ -252,7 +252,7 @@ func (r *Receiver) retry() {
 			it := m.rec.batch.item(m)
 			it.Data = bytes.Clone(it.Data)
 			var d [1]Delivery
-			if m.rec.batch.ready(m, &it, &d[0]) {
+			if m.rec.batch.prepareDelivery(m, &it, &d[0]) {
 				r.Deliver(d[:])
 			}
 		}

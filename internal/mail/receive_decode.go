@@ -11,15 +11,15 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// deliver takes a message from the stream, and has it handed out. It waits while too many bytes wait for that.
-func (r *Receiver) deliver(m *nats.Msg) {
-	if d, ok := r.admit(m); ok {
-		r.add(d)
+// receiveRecord takes a message from the stream, and has it handed out. It waits while too many bytes wait for that.
+func (r *Receiver) receiveRecord(m *nats.Msg) {
+	if d, ok := r.acceptRecord(m); ok {
+		r.enqueue(d)
 	}
 }
 
-// admit takes a record from the stream, and returns what is to be handed out, if anything is.
-func (r *Receiver) admit(m *nats.Msg) (d Delivery, ok bool) {
+// acceptRecord takes a record from the stream, and returns what is to be handed out, if anything is.
+func (r *Receiver) acceptRecord(m *nats.Msg) (d Delivery, ok bool) {
 	meta, err := m.Metadata()
 	if err != nil || !r.Store.Delivered(meta, r.Box) {
 		r.invalid.Add(1) // it is not from the stream
@@ -30,49 +30,49 @@ func (r *Receiver) admit(m *nats.Msg) (d Delivery, ok bool) {
 	if id == "" { // the time is there because a stream that was made anew uses numbers again
 		id = fmt.Sprintf("#%d.%d", meta.Sequence.Stream, meta.Timestamp.UnixNano())
 	}
-	var s spared
-	if meta.NumDelivered > 1 && !r.knows(meta.Sequence.Stream) {
-		s = r.sparedOf(meta)
+	var s uncounted
+	if meta.NumDelivered > 1 && !r.tracksSeq(meta.Sequence.Stream) {
+		s = r.uncountedOf(meta)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	rec := r.recordOf(m, meta, id, d.batch, s)
+	rec := r.trackRecord(m, meta, id, d.batch, s)
 	if rec == nil || r.ctx.Err() != nil { // close gives rec back
 		return d, false
 	}
 	if rec.batch != nil {
 		return d, true
 	}
-	only := &rec.only
-	if reason != "" || r.attempts().last(only.tries()) {
-		only.dead = newDeadLetter(r.Subjects, m, only.tries(), reason)
+	single := &rec.single
+	if reason != "" || r.retryPolicy().isLast(single.countedAttempts()) {
+		single.dead = newDeadLetter(r.Subjects, m, single.countedAttempts(), reason)
 	}
-	if reason == "" && r.attempts().spent(only.tries()) {
-		reason = fmt.Sprintf("the process ended during attempt %d", only.tries()-1)
-		only.dead.attempts--
+	if reason == "" && r.retryPolicy().exhausted(single.countedAttempts()) {
+		reason = fmt.Sprintf("the process ended during attempt %d", single.countedAttempts()-1)
+		single.dead.attempts--
 	}
 	if reason != "" {
-		r.parkLocked(only, reason)
+		r.queueDeadLetter(single, reason)
 		return d, false
 	}
-	d.Received, d.Attempt = only, only.attempt
+	d.Received, d.Attempt = single, single.attempt
 	return d, true
 }
 
-// knows reports whether the record at a place in the stream was delivered to this process and is not settled.
-func (r *Receiver) knows(seq uint64) bool {
+// tracksSeq reports whether the record at a place in the stream was delivered to this process and is not settled.
+func (r *Receiver) tracksSeq(seq uint64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.records[seq] != nil
 }
 
-// recordOf returns the record of m, and notes that this process holds it. It returns nil if m is not to be handed out,
+// trackRecord returns the record of m, and notes that this process holds it. It returns nil if m is not to be handed out,
 // because this process has the record already, is done with it, or is ending. recordOf then tells the server so, if the
 // server has to know. batch is nil unless m is one. s is what the process before has stored about m. The caller holds
 // r.mu.
-func (r *Receiver) recordOf(m *nats.Msg, meta *nats.MsgMetadata, key string, batch *inBatch, s spared) *record {
+func (r *Receiver) trackRecord(m *nats.Msg, meta *nats.MsgMetadata, key string, batch *inBatch, s uncounted) *record {
 	if r.closed {
-		r.ack(m.Reply, ackAgain(handOver))
+		r.ack(m.Reply, nakAfter(redeliveryDelay))
 		return nil
 	}
 	seq, delivered := meta.Sequence.Stream, int(meta.NumDelivered)
@@ -82,43 +82,43 @@ func (r *Receiver) recordOf(m *nats.Msg, meta *nats.MsgMetadata, key string, bat
 		rec = nil
 	}
 	switch {
-	case rec == nil && !r.seen.add(key) && !r.sentAgain(key, seq):
-		r.repeated.Add(1)
+	case rec == nil && !r.seen.add(key) && !r.isResentDeadLetter(key, seq):
+		r.duplicates.Add(1)
 		r.ack(m.Reply, ackDone)
 		return nil
 	case rec == nil:
 		rec = &record{seq: seq, key: key, delivered: delivered, stored: meta.Timestamp}
 		r.records[seq] = rec
 		if batch != nil {
-			batch.admit(rec, s)
+			batch.initMessages(rec, s)
 		} else {
-			rec.only = Received{r: r, rec: rec, state: held, attempt: delivered, spared: s.N}
+			rec.single = Received{r: r, rec: rec, state: held, attempt: delivered, uncounted: s.N}
 		}
-	case !rec.returned(): // the server delivers it again although this process still has it
-		rec.ack, rec.delivered = m.Reply, delivered
+	case !rec.awaitsRedelivery(): // the server delivers it again although this process still has it
+		rec.ackSubject, rec.delivered = m.Reply, delivered
 		return nil
-	case time.Until(rec.only.due) > handOver: // it was delivered before it failed, or the server missed Done's answer
+	case time.Until(rec.single.due) > redeliveryDelay: // it was delivered before it failed, or the server missed Done's answer
 		rec.delivered = delivered
-		r.ack(m.Reply, ackAgain(time.Until(rec.only.due)))
+		r.ack(m.Reply, nakAfter(time.Until(rec.single.due)))
 		return nil
 	default:
 		r.seen.add(key)
-		rec.only.attempt++
-		rec.only.state = held
+		rec.single.attempt++
+		rec.single.state = held
 	}
-	rec.ack, rec.delivered = m.Reply, delivered
+	rec.ackSubject, rec.delivered = m.Reply, delivered
 	r.setBusy(rec, true)
 	return rec
 }
 
-// sentAgain reports whether the message at a place in the stream became a dead letter earlier, and was
+// isResentDeadLetter reports whether the message at a place in the stream became a dead letter earlier, and was
 // sent anew. A person who sends a dead letter anew wants it to be handled. The caller holds r.mu.
-func (r *Receiver) sentAgain(key string, seq uint64) bool {
-	place, dead := r.deadAt[key]
+func (r *Receiver) isResentDeadLetter(key string, seq uint64) bool {
+	place, dead := r.deadLetterSeqs[key]
 	if !dead || place == seq {
 		return false
 	}
-	delete(r.deadAt, key)
+	delete(r.deadLetterSeqs, key)
 	return true
 }
 
@@ -130,14 +130,14 @@ func (r *Receiver) decode(m *nats.Msg) (d Delivery, id, reason string) {
 			r.invalid.Add(1)
 		}
 	}()
-	w := r.last.Load()
+	w := r.lastOrigin.Load()
 	if w == nil || w.subject != m.Subject {
 		_, from, ok := r.Subjects.ParseMail(m.Subject)
 		if !ok {
 			return d, "", "the sender in the subject is no PID"
 		}
 		w = &origin{subject: m.Subject, from: from, written: token.WritePID(from)}
-		r.last.Store(w)
+		r.lastOrigin.Store(w)
 	}
 	h := m.Header
 	if wire.MadeByServer(h) {
@@ -169,9 +169,9 @@ func (r *Receiver) decode(m *nats.Msg) (d Delivery, id, reason string) {
 // An origin is the sender that a subject names, and its PID as it is written.
 type origin struct{ subject, from, written string }
 
-// muteTrace is the name that servers before 2.15 give to the header "traceparent" when they store a message
+// renamedTraceHeader is the name that servers before 2.15 give to the header "traceparent" when they store a message
 // that they trace themselves.
-const muteTrace = "Xraceparent"
+const renamedTraceHeader = "Xraceparent"
 
 // userHeader returns the part of a stored header that the sender's caller chose, nil if there is none.
 func userHeader(h nats.Header) nats.Header {
@@ -183,7 +183,7 @@ func userHeader(h nats.Header) nats.Header {
 		if wire.BadKey(key) != "" {
 			continue
 		}
-		if key == muteTrace {
+		if key == renamedTraceHeader {
 			key = "traceparent"
 		}
 		if out == nil {

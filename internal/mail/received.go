@@ -24,42 +24,42 @@ type Delivery struct {
 	batch *inBatch // if it is set, the Delivery stands for all messages of the batch, and has not been handed out
 }
 
-// AtOnce is how many messages are handed out at once at most.
-const AtOnce = 16
+// MaxDeliveryBatch is how many messages are handed out at once at most.
+const MaxDeliveryBatch = 16
 
 // A Received is a durable message of a record that is not settled. Receiver.mu guards the fields.
 type Received struct {
-	r       *Receiver
-	rec     *record
-	at      int // where it begins in its batch
-	attempt int // how often it was handed out
-	spared  int // how many times it was handed out without an attempt to handle it
-	state   state
-	due     time.Time   // when it comes again, if it has failed
-	dead    *deadLetter // of the last attempt
+	r         *Receiver
+	rec       *record
+	offset    int // where it begins in its batch
+	attempt   int // how often it was handed out
+	uncounted int // how many times it was handed out without an attempt to handle it
+	state     messageState
+	due       time.Time   // when it comes again, if it has failed
+	dead      *deadLetter // of the last attempt
 }
 
-// tries returns how many attempts there were to handle m, this one included.
-func (m *Received) tries() int { return m.attempt - m.spared }
+// countedAttempts returns how many attempts there were to handle m, this one included.
+func (m *Received) countedAttempts() int { return m.attempt - m.uncounted }
 
-// A state says how far a message is.
-type state uint8
+// A messageState says how far a message is.
+type messageState uint8
 
 const (
-	unread   state = iota // it is in a batch, and was never handed out
-	held                  // it was handed out, or waits for room
-	failed                // it comes again
-	parked                // it is on its way to the dead letters
-	finished              // it is done, or stored as a dead letter
+	unread   messageState = iota // it is in a batch, and was never handed out
+	held                         // it was handed out, or waits for room
+	failed                       // it comes again
+	parked                       // it is on its way to the dead letters
+	finished                     // it is done, or stored as a dead letter
 )
 
-// become changes the state of m, and settles its record after the last message. The caller holds r.mu.
-func (m *Received) become(next state) {
+// setState changes the state of m, and settles its record after the last message. The caller holds r.mu.
+func (m *Received) setState(next messageState) {
 	before := m.state
 	m.state = next
 	switch b := m.rec.batch; {
 	case b != nil:
-		b.changed(before, next)
+		b.updateCounts(before, next)
 	case next == finished:
 		m.r.settle(m.rec)
 	default:
@@ -80,20 +80,20 @@ func (m *Received) Done(err error) error {
 	switch {
 	case r.closed, err != nil && r.ctx.Err() != nil: // the handler was told to end
 		return errdefs.ErrClosed
-	case !r.has(m.rec):
-		m.become(finished)
+	case !r.tracks(m.rec):
+		m.setState(finished)
 		return nil
 	}
-	switch fate, pause := r.attempts().after(m.tries(), err); fate {
-	case finish:
-		m.become(finished)
-	case park:
+	switch next, pause := r.retryPolicy().decide(m.countedAttempts(), err); next {
+	case outcomeDone:
+		m.setState(finished)
+	case outcomeDeadLetter:
 		if b := m.rec.batch; b != nil {
-			m.dead = b.deadLetter(m, m.tries())
+			m.dead = b.deadLetter(m, m.countedAttempts())
 		}
-		r.parkLocked(m, err.Error())
-	case tryMore:
-		m.again(pause)
+		r.queueDeadLetter(m, err.Error())
+	case outcomeRetry:
+		m.scheduleRetry(pause)
 	}
 	return nil
 }
@@ -106,23 +106,23 @@ func (m *Received) GiveBack() {
 	defer r.mu.Unlock()
 	switch {
 	case r.closed, r.ctx.Err() != nil: // close does it
-	case !r.has(m.rec):
-		m.become(finished)
+	case !r.tracks(m.rec):
+		m.setState(finished)
 	default:
-		m.spared++
+		m.uncounted++
 		m.dead = nil
-		m.again(handOver)
+		m.scheduleRetry(redeliveryDelay)
 	}
 }
 
-// again has m come once more after a pause. The server delivers it again, unless it is in a batch: then retry hands it
+// scheduleRetry has m come once more after a pause. The server delivers it again, unless it is in a batch: then retry hands it
 // out. The caller holds r.mu.
-func (m *Received) again(pause time.Duration) {
+func (m *Received) scheduleRetry(pause time.Duration) {
 	r := m.r
-	m.become(failed)
+	m.setState(failed)
 	m.due = time.Now().Add(pause)
 	if m.rec.batch == nil {
-		r.ack(m.rec.ack, ackAgain(pause))
+		r.ack(m.rec.ackSubject, nakAfter(pause))
 		return
 	}
 	r.retries = append(r.retries, m)

@@ -23,8 +23,8 @@ type Options struct {
 	Attempts int           // how often a message is handed out before it becomes a dead letter
 	Backoff  time.Duration // after the first attempt
 	// Bucket has the record SparedKey, see spared.go. Nil: all deliveries count as attempts.
-	Bucket    *kv.Bucket
-	SparedKey string
+	Bucket       *kv.Bucket
+	UncountedKey string
 	// Deliver hands out 1 to AtOnce messages. It waits while there is no room, until the node closes.
 	Deliver func([]Delivery)
 }
@@ -49,68 +49,70 @@ type Options struct {
 // finished, parked or have failed. If one of these messages crashes its receivers, the others do not lose
 // attempts.
 type Receiver struct {
-	Home
+	Env
 	Options
-	ctx  context.Context // ends with the node
-	s    *Sender
-	cons jetstream.Consumer // for the next pull; only run uses it
-	tick *time.Ticker       // three times within the server's AckWait
+	ctx    context.Context // ends with the node
+	sender *Sender
+	cons   jetstream.Consumer // for the next pull; only run uses it
+	tick   *time.Ticker       // three times within the server's AckWait
 
-	fetching context.Context    // ends when nothing more is to be handed out; set before stop
-	stop     context.CancelFunc // ends the fetching; nil before it begins
-	stopped  chan struct{}      // closed when nothing is fetched any more
-	fetched  *wake.Queue[Delivery]
-	toPark   *wake.Queue[*deadLetter]
-	retrying wake.Signal            // a message was added to retries
-	last     atomic.Pointer[origin] // of the last message
+	fetching    context.Context    // ends when nothing more is to be handed out; set before stop
+	stop        context.CancelFunc // ends the fetching; nil before it begins
+	stopped     chan struct{}      // closed when nothing is fetched any more
+	fetched     *wake.Queue[Delivery]
+	deadLetters *wake.Queue[*deadLetter]
+	retrying    wake.Signal            // a message was added to retries
+	lastOrigin  atomic.Pointer[origin] // of the last message
 
-	parked, repeated, invalid atomic.Uint64
-	storing                   sync.Mutex // held while the record of spared attempts is read and written
-	memories                  sync.Pool  // of settled batches, to be used again
+	parked, duplicates, invalid atomic.Uint64
+	uncountedMu                 sync.Mutex // held while the record of spared attempts is read and written
+	bufferPool                  sync.Pool  // of settled batches, to be used again
 
-	mu       sync.Mutex         // guards the fields below
-	ackWait  time.Duration      // the server's, which the creator of the mailbox chose
-	inFlight int                // how many messages may be handed out and not be done
-	settled  uint64             // when the mailbox was opened, all its messages up to this place were done
-	records  map[uint64]*record // delivered and not settled, by their place in the stream
-	busy     int                // how many of them are busy
-	batches  int                // how many of them are batches
-	batched  int                // messages of batches that were handed out and are not finished
-	retries  []*Received        // messages of batches that failed
-	waiting  waiting
-	changed  chan struct{} // closed when one of the fields above has changed; nil: nobody waits for that
-	seen     seen
-	deadAt   map[string]uint64 // by id, the places of messages in seen that became dead letters
-	closed   bool
-	unheard  time.Time // until then, storeAttempt stores nothing
-	warned   map[string]time.Time
+	mu             sync.Mutex         // guards the fields below
+	ackWait        time.Duration      // the server's, which the creator of the mailbox chose
+	maxInFlight    int                // how many messages may be handed out and not be done
+	ackFloor       uint64             // when the mailbox was opened, all its messages up to this place were done
+	records        map[uint64]*record // delivered and not settled, by their place in the stream
+	busy           int                // how many of them are busy
+	batches        int                // how many of them are batches
+	batched        int                // messages of batches that were handed out and are not finished
+	retries        []*Received        // messages of batches that failed
+	prefetched     prefetchCounts
+	changed        chan struct{} // closed when one of the fields above has changed; nil: nobody waits for that
+	seen           recentIDs
+	deadLetterSeqs map[string]uint64 // by id, the places of messages in seen that became dead letters
+	closed         bool
+	skipStoreUntil time.Time // until then, storeAttempt stores nothing
+	warned         map[string]time.Time
 }
 
-func (o *Options) attempts() attempts { return attempts{most: o.Attempts, backoff: o.Backoff} }
+func (o *Options) retryPolicy() retryPolicy {
+	return retryPolicy{maxAttempts: o.Attempts, backoff: o.Backoff}
+}
 
 // NewReceiver returns a receiver for the node of s. It does no I/O.
 func NewReceiver(s *Sender, o Options) *Receiver {
 	return &Receiver{
-		Home: s.Home, Options: o, ctx: s.ctx, s: s, stopped: make(chan struct{}),
-		fetched: wake.NewQueue[Delivery](), toPark: wake.NewQueue[*deadLetter](), retrying: wake.NewSignal(),
-		records: make(map[uint64]*record), deadAt: make(map[string]uint64), warned: make(map[string]time.Time),
+		Env: s.Env, Options: o, ctx: s.ctx, sender: s, stopped: make(chan struct{}),
+		fetched: wake.NewQueue[Delivery](), deadLetters: wake.NewQueue[*deadLetter](), retrying: wake.NewSignal(),
+		records: make(map[uint64]*record), deadLetterSeqs: make(map[string]uint64), warned: make(map[string]time.Time),
 	}
 }
 
 // Begin opens the mailbox and starts to receive. The node must hold its PID.
 func (r *Receiver) Begin(ctx context.Context) error {
-	if err := r.s.open(ctx); err != nil {
+	if err := r.sender.open(ctx); err != nil {
 		return err
 	}
 	if err := r.open(ctx); err != nil {
-		return r.Explain(err)
+		return r.WrapError(err)
 	}
 	fetching, stop := context.WithCancel(r.ctx)
 	r.fetching, r.stop = fetching, stop
 	for _, f := range []func(){
-		func() { r.run(fetching) }, r.keep, r.retry,
-		func() { r.fetched.Run(r.ctx.Done(), r.handOut) },
-		func() { r.toPark.Run(r.ctx.Done(), r.park) },
+		func() { r.run(fetching) }, r.extendAckDeadlines, r.retryLoop,
+		func() { r.fetched.Run(r.ctx.Done(), r.deliverPrefetched) },
+		func() { r.deadLetters.Run(r.ctx.Done(), r.storeDeadLetters) },
 	} {
 		if !r.Go(f) {
 			stop()
@@ -130,9 +132,9 @@ func (r *Receiver) open(ctx context.Context) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.ackWait = max(cons.CachedInfo().Config.AckWait, minAckWait)
-	r.settled = cons.CachedInfo().AckFloor.Stream
-	if r.inFlight = cons.CachedInfo().Config.MaxAckPending; r.inFlight <= 0 {
-		r.inFlight = math.MaxInt
+	r.ackFloor = cons.CachedInfo().AckFloor.Stream
+	if r.maxInFlight = cons.CachedInfo().Config.MaxAckPending; r.maxInFlight <= 0 {
+		r.maxInFlight = math.MaxInt
 	}
 	if r.tick == nil {
 		r.tick = time.NewTicker(r.ackWait / 3)
@@ -155,14 +157,14 @@ func (r *Receiver) Stop(ctx context.Context) error {
 	}
 }
 
-// InHand returns how many messages were fetched, are not settled, and will not be delivered again.
-func (r *Receiver) InHand() (n int) {
+// InFlight returns how many messages were fetched, are not settled, and will not be delivered again.
+func (r *Receiver) InFlight() (n int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, rec := range r.records {
 		if rec.batch != nil {
-			n += rec.batch.inHand()
-		} else if !rec.returned() {
+			n += rec.batch.inFlight()
+		} else if !rec.awaitsRedelivery() {
 			n++
 		}
 	}
@@ -172,7 +174,7 @@ func (r *Receiver) InHand() (n int) {
 // Counts returns how many messages became dead letters, were delivered a second time and dropped, and
 // were invalid.
 func (r *Receiver) Counts() (parked, repeated, invalid uint64) {
-	return r.parked.Load(), r.repeated.Load(), r.invalid.Load()
+	return r.parked.Load(), r.duplicates.Load(), r.invalid.Load()
 }
 
 // run receives until ctx ends. When the node closes, it gives back what is held.
@@ -188,15 +190,15 @@ func (r *Receiver) run(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), time.Second)
 	defer cancel()
-	if err := r.Store.End(ctx, r.Box); err != nil { // the server removes it after Box.Idle
+	if err := r.Store.DeleteConsumer(ctx, r.Box); err != nil { // the server removes it after Box.Idle
 		r.Logger.Debug("mailbox not removed yet", "pid", r.PID, "err", err)
 	}
 }
 
 // fetch receives until ctx ends. When the mailbox was lost, it opens the mailbox again.
 func (r *Receiver) fetch(ctx context.Context) {
-	t := takeover{r: r, last: r.cons.CachedInfo().Delivered.Stream}
-	defer t.hand()
+	t := takeover{r: r, lastDelivered: r.cons.CachedInfo().Delivered.Stream}
+	defer t.releaseFresh()
 	var err error
 	for try := 0; ctx.Err() == nil; {
 		if err == nil {
@@ -213,8 +215,8 @@ func (r *Receiver) fetch(ctx context.Context) {
 			return
 		}
 		try++
-		err = r.s.lookAfter(ctx, func(ctx context.Context) error {
-			if err := r.s.open(ctx); err != nil {
+		err = r.sender.reopen(ctx, func(ctx context.Context) error {
+			if err := r.sender.open(ctx); err != nil {
 				return err
 			}
 			return r.open(ctx)
@@ -286,16 +288,16 @@ func (r *Receiver) warn(what string, err error) {
 	}
 }
 
-// handOver is the delay after which the server delivers again what a process gives back as it ends. The
+// redeliveryDelay is the delay after which the server delivers again what a process gives back as it ends. The
 // server then delivers it in the order in which it was given back. Without the delay, a server that still
 // has an old request to fetch would put the first message last.
-const handOver = 50 * time.Millisecond
+const redeliveryDelay = 50 * time.Millisecond
 
 // close gives back what is held, so that the next process need not wait for it.
 func (r *Receiver) close() {
-	r.spare()
-	if r.known() > 1 && r.s.nc.IsConnected() { // the server drops the old requests to fetch when it is asked for the mailbox
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), 4*handOver)
+	r.storeUnsettled()
+	if r.recordCount() > 1 && r.sender.nc.IsConnected() { // the server drops the old requests to fetch when it is asked for the mailbox
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), 4*redeliveryDelay)
 		defer cancel()
 		_, _ = r.cons.Info(ctx) // without an answer, only the order is at stake
 	}
@@ -303,8 +305,8 @@ func (r *Receiver) close() {
 	defer r.mu.Unlock()
 	r.closed = true
 	for _, seq := range slices.Sorted(maps.Keys(r.records)) { // each delay counts from its own message
-		if rec := r.records[seq]; !rec.returned() {
-			r.ack(rec.ack, ackAgain(handOver))
+		if rec := r.records[seq]; !rec.awaitsRedelivery() {
+			r.ack(rec.ackSubject, nakAfter(redeliveryDelay))
 		}
 	}
 }

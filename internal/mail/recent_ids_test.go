@@ -11,13 +11,13 @@ import (
 // TestSeen: the newest 65 536 ids are known, whatever came before, and not twice as many
 // and more are kept.
 func TestSeen(t *testing.T) {
-	var s seen
+	var s recentIDs
 	const total, newest = 200_000, 65_536
 	for i := range total {
 		if !s.add(strconv.Itoa(i)) {
 			t.Fatalf("%d is not new", i)
 		}
-		if n := len(s.now) + len(s.before); n > 2*newest {
+		if n := len(s.current) + len(s.previous); n > 2*newest {
 			t.Fatalf("%d ids are kept", n)
 		}
 	}
@@ -38,12 +38,12 @@ func TestSeen(t *testing.T) {
 // One of the newest ids is known when it comes again, also just before and just after a
 // generation is full.
 func TestSeenWhereItIsFull(t *testing.T) {
-	for _, total := range []int{1, maxSeen - 1, maxSeen, maxSeen + 1, 2*maxSeen - 1, 2 * maxSeen, 2*maxSeen + 1} {
-		for _, age := range []int{1, maxSeen / 2, maxSeen} { // of the one that comes again
+	for _, total := range []int{1, idsPerGeneration - 1, idsPerGeneration, idsPerGeneration + 1, 2*idsPerGeneration - 1, 2 * idsPerGeneration, 2*idsPerGeneration + 1} {
+		for _, age := range []int{1, idsPerGeneration / 2, idsPerGeneration} { // of the one that comes again
 			if age > total {
 				continue
 			}
-			var s seen
+			var s recentIDs
 			for i := range total {
 				if !s.add(strconv.Itoa(i)) {
 					t.Fatalf("%d is not new", i)
@@ -69,7 +69,7 @@ func TestSeenKeepsIDsOnly(t *testing.T) {
 		runtime.ReadMemStats(&m)
 		return int64(m.HeapAlloc)
 	}
-	var s seen
+	var s recentIDs
 	before := heap()
 	for i := range 1000 {
 		headers := fmt.Sprintf("%08d", i) + strings.Repeat("x", 32<<10)

@@ -27,10 +27,10 @@ func HighNumbers(info *jetstream.StreamInfo) bool {
 }
 
 // A WaitingError says why streams cannot be renewed: messages are in them, and would be lost.
-type WaitingError struct{ Left []Left }
+type WaitingError struct{ Left []Leftover }
 
-// Left says what is still in a stream.
-type Left struct {
+// Leftover says what is still in a stream.
+type Leftover struct {
 	Stream   string
 	Messages uint64
 	// Absent has the PIDs of receivers of these messages whose processes are not up. It is empty for dead
@@ -50,38 +50,38 @@ func (e *WaitingError) Error() string {
 	return strings.Join(texts, "; ")
 }
 
-// Renew replaces each stream with high numbers by one with low numbers, as soon as the stream is empty. After
+// Recreate replaces each stream with high numbers by one with low numbers, as soon as the stream is empty. After
 // it has replaced the mail stream, it calls provide to make the mailboxes again. If ctx ends before a stream
 // is empty, the error wraps a [WaitingError]. Renew returns which streams it renewed. If dry is true, it
 // changes nothing, and returns which streams it would renew.
 //
 // If all messages that wait are for processes that are up, the mail stream takes no new messages until they
 // have handled those, for drainFor at most at a time. Meanwhile senders are told that the mailbox is full.
-func (s *Store) Renew(ctx context.Context, dry bool, up func(context.Context) (map[string]bool, error), provide func(context.Context) error) (renewed []*ConfigError, err error) {
+func (s *Store) Recreate(ctx context.Context, dry bool, up func(context.Context) (map[string]bool, error), provide func(context.Context) error) (recreated []*ConfigError, err error) {
 	found, err := s.Streams(ctx)
 	if err != nil {
 		return nil, err
 	}
 	found = slices.DeleteFunc(found, func(info *jetstream.StreamInfo) bool { return !HighNumbers(info) })
 	for _, info := range found {
-		renewed = append(renewed, &ConfigError{Stream: info.Config.Name, Field: "first_seq", Want: firstSeq(time.Now()), Got: info.State.FirstSeq})
+		recreated = append(recreated, &ConfigError{Stream: info.Config.Name, Field: "first_seq", Want: firstSeq(time.Now()), Got: info.State.FirstSeq})
 	}
 	if dry {
-		return renewed, nil
+		return recreated, nil
 	}
-	left, errs := make([]*Left, len(found)), make([]error, len(found))
+	left, errs := make([]*Leftover, len(found)), make([]error, len(found))
 	var wg sync.WaitGroup // an empty stream does not wait for the other
-	for i, change := range renewed {
+	for i, change := range recreated {
 		wg.Go(func() {
-			left[i], errs[i] = s.renew(ctx, change.Stream, change.Want.(uint64), up)
+			left[i], errs[i] = s.recreateWhenEmpty(ctx, change.Stream, change.Want.(uint64), up)
 			if errs[i] == nil && left[i] == nil && change.Stream == s.mailName() {
 				errs[i] = provide(ctx)
 			}
 		})
 	}
 	wg.Wait()
-	done, waiting := renewed[:0], &WaitingError{}
-	for i, change := range renewed {
+	done, waiting := recreated[:0], &WaitingError{}
+	for i, change := range recreated {
 		switch {
 		case errs[i] != nil:
 			err = errors.Join(err, fmt.Errorf("renew %s: %w", change.Stream, errs[i]))
@@ -97,10 +97,10 @@ func (s *Store) Renew(ctx context.Context, dry bool, up func(context.Context) (m
 	return done, err
 }
 
-// renew replaces a stream by one that begins at first, as soon as the stream is empty. If ctx ends before, it
+// recreateWhenEmpty replaces a stream by one that begins at first, as soon as the stream is empty. If ctx ends before, it
 // returns what is left in the stream.
-func (s *Store) renew(ctx context.Context, name string, first uint64, up func(context.Context) (map[string]bool, error)) (*Left, error) {
-	var left *Left
+func (s *Store) recreateWhenEmpty(ctx context.Context, name string, first uint64, up func(context.Context) (map[string]bool, error)) (*Leftover, error) {
+	var left *Leftover
 	var drained time.Time
 	for n := 0; ; n++ {
 		info, err := s.contents(ctx, name)
@@ -116,18 +116,18 @@ func (s *Store) renew(ctx context.Context, name string, first uint64, up func(co
 				info.Config.MaxBytes = s.mailConfig().MaxBytes
 			}
 		}
-		left = &Left{Stream: name, Messages: info.State.Msgs}
+		left = &Leftover{Stream: name, Messages: info.State.Msgs}
 		busy := info.State.Msgs > 0
 		if busy && name == s.mailName() {
 			alive, err := up(ctx)
 			if err != nil && ctx.Err() == nil {
 				return nil, err
 			}
-			left.Absent = s.absent(info.State.Subjects, alive)
-			busy = len(left.Absent) > 0 || time.Since(drained) < 2*drainFor // in between, senders have their turn
+			left.Absent = s.absentReceivers(info.State.Subjects, alive)
+			busy = len(left.Absent) > 0 || time.Since(drained) < 2*drainTimeout // in between, senders have their turn
 		}
 		if !busy {
-			done, err := s.replace(ctx, info.Config, first)
+			done, err := s.drainAndReplace(ctx, info.Config, first)
 			if drained = time.Now(); done || err != nil && ctx.Err() == nil {
 				return nil, err
 			}
@@ -142,18 +142,18 @@ func (s *Store) renew(ctx context.Context, name string, first uint64, up func(co
 func (s *Store) contents(ctx context.Context, name string) (*jetstream.StreamInfo, error) {
 	st, err := s.js.Stream(ctx, name)
 	if err != nil {
-		return nil, s.denied("STREAM.INFO."+name, err)
+		return nil, s.explainDenied("STREAM.INFO."+name, err)
 	}
 	if name != s.mailName() {
 		return st.CachedInfo(), nil
 	}
 	info, err := s.infoWithSubjects(ctx, st)
-	return info, s.denied("STREAM.INFO."+name, err)
+	return info, s.explainDenied("STREAM.INFO."+name, err)
 }
 
-// absent returns the receivers of messages in the mail stream who are not alive. It leaves out wire.Nobody: a
+// absentReceivers returns the receivers of messages in the mail stream who are not alive. It leaves out wire.Nobody: a
 // doctor tests the stream with messages to nobody, which expire after a second.
-func (s *Store) absent(subjects map[string]uint64, alive map[string]bool) (pids []string) {
+func (s *Store) absentReceivers(subjects map[string]uint64, alive map[string]bool) (pids []string) {
 	for subject := range subjects {
 		to, _, _ := strings.Cut(strings.TrimPrefix(subject, strings.TrimSuffix(s.cfg.Mail, "*.*")), ".")
 		if pid := token.ShowPID(to); pid != wire.Nobody && !alive[pid] && !slices.Contains(pids, pid) {
@@ -164,36 +164,36 @@ func (s *Store) absent(subjects map[string]uint64, alive map[string]bool) (pids 
 	return pids
 }
 
-// drainFor bounds how long a stream takes nothing new while its receivers handle what is in it.
-const drainFor = 10 * time.Second
+// drainTimeout bounds how long a stream takes nothing new while its receivers handle what is in it.
+const drainTimeout = 10 * time.Second
 
-// settleReplace is how long a stream that takes no new messages is watched before it is removed. By then, the
+// drainPollInterval is how long a stream that takes no new messages is watched before it is removed. By then, the
 // stream has all messages that a cluster had accepted before.
-const settleReplace = 300 * time.Millisecond
+const drainPollInterval = 300 * time.Millisecond
 
 // closedBytes is the size of a stream that takes no new messages: no message is as small.
 const closedBytes = 1
 
-// replace makes a stream take no new messages, and waits until it is empty, for drainFor at most. Then it
+// drainAndReplace makes a stream take no new messages, and waits until it is empty, for drainFor at most. Then it
 // removes the stream and makes it anew. If the stream did not become empty, replace opens it again and
 // returns false.
-func (s *Store) replace(ctx context.Context, cfg jetstream.StreamConfig, first uint64) (done bool, err error) {
+func (s *Store) drainAndReplace(ctx context.Context, cfg jetstream.StreamConfig, first uint64) (done bool, err error) {
 	closed := cfg
 	closed.MaxBytes = closedBytes
 	if _, err := s.js.UpdateStream(ctx, closed); err != nil {
-		return false, s.denied("STREAM.UPDATE."+cfg.Name, err)
+		return false, s.explainDenied("STREAM.UPDATE."+cfg.Name, err)
 	}
 	defer func() {
 		if !done {
-			again, cancel := context.WithTimeout(context.WithoutCancel(ctx), maxRequestTime)
+			again, cancel := context.WithTimeout(context.WithoutCancel(ctx), maxRequestTimeout)
 			defer cancel()
 			_, openErr := s.js.UpdateStream(again, cfg)
 			err = errors.Join(err, openErr)
 		}
 	}()
-	tick := time.NewTicker(settleReplace)
+	tick := time.NewTicker(drainPollInterval)
 	defer tick.Stop()
-	for until := time.Now().Add(drainFor); ; {
+	for until := time.Now().Add(drainTimeout); ; {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
@@ -208,10 +208,10 @@ func (s *Store) replace(ctx context.Context, cfg jetstream.StreamConfig, first u
 		}
 	}
 	if err := s.js.DeleteStream(ctx, cfg.Name); err != nil {
-		return false, s.denied("STREAM.DELETE."+cfg.Name, err)
+		return false, s.explainDenied("STREAM.DELETE."+cfg.Name, err)
 	}
 	cfg.FirstSeq = first
-	again, cancel := context.WithTimeout(context.WithoutCancel(ctx), maxRequestTime)
+	again, cancel := context.WithTimeout(context.WithoutCancel(ctx), maxRequestTimeout)
 	defer cancel()
 	_, err = s.js.CreateStream(again, cfg)
 	if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // a process that missed the stream was faster

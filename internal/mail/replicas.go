@@ -9,20 +9,20 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// Copy sets the number of copies of each stream that exists to replicas, and returns when all copies are
+// SetReplicas sets the number of copies of each stream that exists to replicas, and returns when all copies are
 // current. It returns the differences that it found. If dry is true, it changes nothing.
-func (s *Store) Copy(ctx context.Context, replicas int, dry bool) (found []*ConfigError, err error) {
+func (s *Store) SetReplicas(ctx context.Context, replicas int, dry bool) (found []*ConfigError, err error) {
 	for _, name := range []string{s.mailName(), s.deadName()} {
 		had := replicas
-		err := s.until(ctx, func(ctx context.Context) error {
-			have, current, config, err := s.copies(ctx, name)
+		err := s.retry(ctx, func(ctx context.Context) error {
+			have, current, config, err := s.replicaState(ctx, name)
 			if errors.Is(err, jetstream.ErrStreamNotFound) {
 				return nil
 			}
 			if err == nil && have != replicas {
 				had = have
 				if !dry {
-					err = s.setCopies(ctx, name, replicas, config)
+					err = s.updateReplicas(ctx, name, replicas, config)
 				}
 			}
 			if err == nil && !dry && current < replicas {
@@ -40,20 +40,20 @@ func (s *Store) Copy(ctx context.Context, replicas int, dry bool) (found []*Conf
 	return found, nil
 }
 
-// Widen makes the mail stream take [MaxBoxes] mailboxes if the stream states no number. It returns the
+// RaiseMailboxLimit makes the mail stream take [MaxBoxes] mailboxes if the stream states no number. It returns the
 // difference that it found. If dry is true, it changes nothing.
-func (s *Store) Widen(ctx context.Context, dry bool) (found []*ConfigError, err error) {
+func (s *Store) RaiseMailboxLimit(ctx context.Context, dry bool) (found []*ConfigError, err error) {
 	name := s.mailName()
-	err = s.until(ctx, func(ctx context.Context) error {
-		_, _, config, err := s.copies(ctx, name)
+	err = s.retry(ctx, func(ctx context.Context) error {
+		_, _, config, err := s.replicaState(ctx, name)
 		if errors.Is(err, jetstream.ErrStreamNotFound) {
 			return nil
 		}
-		most := 0
+		limit := 0
 		if err == nil {
-			err = json.Unmarshal(config["max_consumers"], &most)
+			err = json.Unmarshal(config["max_consumers"], &limit)
 		}
-		if err != nil || most > 0 {
+		if err != nil || limit > 0 {
 			return err
 		}
 		if !dry {
@@ -64,7 +64,7 @@ func (s *Store) Widen(ctx context.Context, dry bool) (found []*ConfigError, err 
 			}
 		}
 		if err == nil {
-			found = []*ConfigError{{Stream: name, Field: "max_consumers", Want: MaxBoxes, Got: most}}
+			found = []*ConfigError{{Stream: name, Field: "max_consumers", Want: MaxBoxes, Got: limit}}
 		}
 		return err
 	})
@@ -77,7 +77,7 @@ func (s *Store) Widen(ctx context.Context, dry bool) (found []*ConfigError, err 
 // Streams returns the state of the two streams. It leaves out a stream that does not exist.
 func (s *Store) Streams(ctx context.Context) (found []*jetstream.StreamInfo, err error) {
 	for _, name := range []string{s.mailName(), s.deadName()} {
-		err := s.until(ctx, func(ctx context.Context) error {
+		err := s.retry(ctx, func(ctx context.Context) error {
 			st, err := s.js.Stream(ctx, name)
 			if err == nil {
 				found = append(found, st.CachedInfo())
@@ -85,7 +85,7 @@ func (s *Store) Streams(ctx context.Context) (found []*jetstream.StreamInfo, err
 			if errors.Is(err, jetstream.ErrStreamNotFound) {
 				return nil
 			}
-			return s.denied("STREAM.INFO."+name, err)
+			return s.explainDenied("STREAM.INFO."+name, err)
 		})
 		if err != nil {
 			return found, fmt.Errorf("stream %s: %w", name, err)
@@ -94,14 +94,14 @@ func (s *Store) Streams(ctx context.Context) (found []*jetstream.StreamInfo, err
 	return found, nil
 }
 
-// copies returns how many copies a stream is to have, how many of them are current, and the stream's
+// replicaState returns how many copies a stream is to have, how many of them are current, and the stream's
 // settings. The settings are JSON text, so that an update keeps those that this version does not know.
-func (s *Store) copies(ctx context.Context, name string) (have, current int, config map[string]json.RawMessage, err error) {
+func (s *Store) replicaState(ctx context.Context, name string) (have, current int, config map[string]json.RawMessage, err error) {
 	var info struct {
 		Config  map[string]json.RawMessage `json:"config"`
 		Cluster *jetstream.ClusterInfo     `json:"cluster"`
 	}
-	if err := s.call(ctx, "STREAM.INFO."+name, nil, &info); err != nil {
+	if err := s.apiRequest(ctx, "STREAM.INFO."+name, nil, &info); err != nil {
 		return 0, 0, nil, err
 	}
 	current = 1
@@ -115,7 +115,7 @@ func (s *Store) copies(ctx context.Context, name string) (have, current int, con
 	return have, current, info.Config, json.Unmarshal(info.Config["num_replicas"], &have)
 }
 
-func (s *Store) setCopies(ctx context.Context, name string, replicas int, config map[string]json.RawMessage) error {
+func (s *Store) updateReplicas(ctx context.Context, name string, replicas int, config map[string]json.RawMessage) error {
 	config["num_replicas"] = fmt.Append(nil, replicas)
 	return s.update(ctx, name, config)
 }
@@ -125,14 +125,14 @@ func (s *Store) update(ctx context.Context, name string, config map[string]json.
 	if err != nil {
 		return err
 	}
-	return s.call(ctx, "STREAM.UPDATE."+name, req, new(struct{}))
+	return s.apiRequest(ctx, "STREAM.UPDATE."+name, req, new(struct{}))
 }
 
-// call asks JetStream's API and reads the answer into resp.
-func (s *Store) call(ctx context.Context, verb string, req []byte, resp any) error {
+// apiRequest asks JetStream's API and reads the answer into resp.
+func (s *Store) apiRequest(ctx context.Context, verb string, req []byte, resp any) error {
 	m, err := s.nc.RequestWithContext(ctx, s.api+verb, req)
 	if err != nil {
-		return s.denied(verb, err)
+		return s.explainDenied(verb, err)
 	}
 	var refused struct {
 		Error *jetstream.APIError `json:"error"`

@@ -21,34 +21,34 @@ import (
 // batch. When all is stored, the queue is free again.
 func TestQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := new(Sender).queueTo("b")
+		q := new(Sender).batcherFor("b")
 		var left []*outBatch
 		add := func(m *Message, until time.Time) *outBatch {
 			b, isNew := q.add(m, until, new(sync.Pool))
-			if isNew && q.start(b, nil) {
+			if isNew && q.sendOrDefer(b, nil) {
 				left = append(left, b)
 			}
 			return b
 		}
 		small := func(id int) *Message { return &Message{ID: uint64(id), Data: fmt.Append(nil, id)} }
-		for i := range few {
+		for i := range maxUnbatchedMessages {
 			if add(small(i), time.Time{}); len(left) != i+1 {
 				t.Fatalf("message %d waits, and %d are under way", i, i)
 			}
 		}
 		first := add(small(1), time.Unix(2, 0))
-		for i := 2; i <= maxItems; i++ {
+		for i := 2; i <= maxBatchMessages; i++ {
 			if add(small(i), time.Unix(1, 0)) != first {
 				t.Fatalf("message %d is in another batch", i)
 			}
 		}
-		second := add(small(maxItems+1), time.Unix(1, 0))
-		if second == first || first.count != maxItems || !first.until.Equal(time.Unix(2, 0)) || first.first != 1 {
+		second := add(small(maxBatchMessages+1), time.Unix(1, 0))
+		if second == first || first.count != maxBatchMessages || !first.deadline.Equal(time.Unix(2, 0)) || first.first != 1 {
 			t.Errorf("the first batch is %+v", first)
 		}
-		for add(&Message{ID: 100, Data: make([]byte, maxItem)}, time.Unix(1, 0)) == second {
+		for add(&Message{ID: 100, Data: make([]byte, maxBatchedSize)}, time.Unix(1, 0)) == second {
 		}
-		if n := len(*second.data); n < maxBatch || n > maxBatch+maxItem+wire.MaxHead {
+		if n := len(*second.data); n < maxBatchBytes || n > maxBatchBytes+maxBatchedSize+wire.MaxHead {
 			t.Errorf("the second batch has %d bytes", n)
 		}
 		want := 1
@@ -58,17 +58,17 @@ func TestQueue(t *testing.T) {
 				t.Errorf("message %d is %+v", want, it)
 			}
 		}
-		if want != maxItems+1 || reader.Bad {
+		if want != maxBatchMessages+1 || reader.Bad {
 			t.Errorf("the first batch has %d messages, bad %v", want-1, reader.Bad)
 		}
 		for i := 0; i < len(left); i++ {
-			if next := q.stored(left[i].count); next != nil {
-				if left = append(left, next); i < few-maxRecords {
+			if next := q.finishRecord(left[i].count); next != nil {
+				if left = append(left, next); i < maxUnbatchedMessages-maxRecordsInFlight {
 					t.Errorf("a batch leaves when %d records are stored", i+1)
 				}
 			}
 		}
-		if len(left) != few+3 || left[few] != first || left[few+1] != second || q.records != 0 || q.messages != 0 {
+		if len(left) != maxUnbatchedMessages+3 || left[maxUnbatchedMessages] != first || left[maxUnbatchedMessages+1] != second || q.records != 0 || q.messages != 0 {
 			t.Errorf("%d batches have left; %d records with %d messages are still under way", len(left), q.records, q.messages)
 		}
 	})
@@ -76,14 +76,14 @@ func TestQueue(t *testing.T) {
 
 // When the callers of a record are all back, whoever has stored it stores their next batch, and nobody else does.
 func TestQueueHandsOn(t *testing.T) {
-	q := new(Sender).queueTo("b")
+	q := new(Sender).batcherFor("b")
 	q.messages, q.records = 4, 2 // two records of two callers each are under way
 	b, _ := q.add(&Message{}, time.Time{}, new(sync.Pool))
-	if q.stored(2) != nil {
+	if q.finishRecord(2) != nil {
 		t.Error("a batch leaves to which one of two callers is back")
 	}
 	q.add(&Message{}, time.Time{}, new(sync.Pool))
-	if q.stored(2) != b || q.start(b, nil) || b.late != nil || q.records != 1 {
+	if q.finishRecord(2) != b || q.sendOrDefer(b, nil) || b.flushTimer != nil || q.records != 1 {
 		t.Errorf("the batch %+v did not leave once: %d records are under way", b, q.records)
 	}
 }
@@ -91,13 +91,13 @@ func TestQueueHandsOn(t *testing.T) {
 // The queues to many processes take no more and more memory.
 func TestQueuesAreFew(t *testing.T) {
 	var s Sender
-	for i := range 10 * maxQueues {
-		s.queueTo(fmt.Sprint(i))
+	for i := range 10 * maxBatchers {
+		s.batcherFor(fmt.Sprint(i))
 	}
-	if n := len(s.queues); n > maxQueues {
+	if n := len(s.batchers); n > maxBatchers {
 		t.Errorf("%d queues are kept", n)
 	}
-	if first := s.queueTo("x"); s.queueTo("x") != first {
+	if first := s.batcherFor("x"); s.batcherFor("x") != first {
 		t.Error("there are two queues to one process")
 	}
 }
@@ -136,11 +136,11 @@ func frameOf(texts ...string) (b []byte) {
 // The next process continues with what the one before has stored about a frame: done messages do not come again, and
 // failed attempts count. What was held had an attempt only if the process did not give it back.
 func TestSparedOfBatch(t *testing.T) {
-	states := []state{finished, held, failed, parked, unread, unread}
+	states := []messageState{finished, held, failed, parked, unread, unread}
 	for _, givenBack := range []bool{true, false} {
 		r := &Receiver{Options: Options{Attempts: 3}}
 		e := r.openBatch(&origin{}, wire.Tag{}, frameOf("1", "2", "3", "4", "5", "6"))
-		e.admit(&record{delivered: 1}, spared{})
+		e.initMessages(&record{delivered: 1}, uncounted{})
 		if e.suspect {
 			t.Error("a frame is suspect when it comes first")
 		}
@@ -149,12 +149,12 @@ func TestSparedOfBatch(t *testing.T) {
 		}
 		e.messages[2].attempt = 2
 		e.messages[3].attempt = 3
-		s := e.spared(givenBack)
+		s := e.uncounted(givenBack)
 
 		next := r.openBatch(&origin{}, wire.Tag{}, frameOf("1", "2", "3", "4", "5", "6"))
-		next.admit(&record{delivered: 2}, s)
-		if next.left != 5 || next.suspect {
-			t.Errorf("%q: %d messages are left, suspect %v", s.Tried, next.left, next.suspect)
+		next.initMessages(&record{delivered: 2}, s)
+		if next.unfinished != 5 || next.suspect {
+			t.Errorf("%q: %d messages are left, suspect %v", s.Tried, next.unfinished, next.suspect)
 		}
 		tries := []int{0, 1 + btoi(!givenBack), 3, 4, 1, 1}
 		for i := range next.messages {
@@ -162,15 +162,15 @@ func TestSparedOfBatch(t *testing.T) {
 			if want := i == 0; (l.state == finished) != want {
 				t.Errorf("%q: message %d has the state %d", s.Tried, i, l.state)
 			}
-			if i > 0 && (l.tries() != tries[i] || l.attempt < 2) {
-				t.Errorf("%q, given back %v: message %d has attempt %d, try %d, want try %d", s.Tried, givenBack, i, l.attempt, l.tries(), tries[i])
+			if i > 0 && (l.countedAttempts() != tries[i] || l.attempt < 2) {
+				t.Errorf("%q, given back %v: message %d has attempt %d, try %d, want try %d", s.Tried, givenBack, i, l.attempt, l.countedAttempts(), tries[i])
 			}
 		}
 
 		again := r.openBatch(&origin{}, wire.Tag{}, frameOf("1", "2", "3", "4", "5", "6"))
-		again.admit(&record{delivered: 3}, s) // the process in between ended without a word
-		if !again.suspect || again.messages[5].tries() != 2 {
-			t.Errorf("after a crash: suspect %v, try %d", again.suspect, again.messages[5].tries())
+		again.initMessages(&record{delivered: 3}, s) // the process in between ended without a word
+		if !again.suspect || again.messages[5].countedAttempts() != 2 {
+			t.Errorf("after a crash: suspect %v, try %d", again.suspect, again.messages[5].countedAttempts())
 		}
 	}
 }
@@ -195,7 +195,7 @@ func FuzzOpenBatch(f *testing.F) {
 		for ; reader.Next(&it); n++ {
 			sends = sends && it.Kind == wire.KindSend && !it.More && !it.HasCRC && it.Wait == 0
 		}
-		if whole := n > 0 && sends && !reader.Bad; whole != (e != nil) || whole && e.left != n {
+		if whole := n > 0 && sends && !reader.Bad; whole != (e != nil) || whole && e.unfinished != n {
 			t.Errorf("openBatch(%q) = %+v, and it has %d messages", data, e, n)
 		}
 	})
@@ -204,18 +204,18 @@ func FuzzOpenBatch(f *testing.F) {
 // TestLevelFrame holds a record with several messages, and its id.
 func TestLevelFrame(t *testing.T) {
 	g := natstest.OpenGolden(t, "level2/mail.txt")
-	q := new(Sender).queueTo("b")
+	q := new(Sender).batcherFor("b")
 	q.add(&Message{ID: 7, Type: "T", Data: []byte("seven")}, time.Time{}, new(sync.Pool))
 	b, _ := q.add(&Message{ID: 300, Header: nats.Header{"K": {"v"}}}, time.Time{}, new(sync.Pool))
 	old := g.Bytes("frame", *b.data)
-	if e := new(Receiver).openBatch(&origin{}, wire.Tag{}, old); e == nil || e.left != 2 {
+	if e := new(Receiver).openBatch(&origin{}, wire.Tag{}, old); e == nil || e.unfinished != 2 {
 		t.Errorf("the frame of level 2 is refused: %+v", e)
 	}
 	id := wire.Tag{Kind: wire.KindFrame, Nonce: "n0NcE5", ID: 7, Secret: "sEcReT0123"}
 	if old := g.Bytes("id-of-a-frame", id.Append([]byte("a."))); !bytes.HasPrefix(old, []byte("a.g")) {
 		t.Errorf("the id of level 2 is %s", old)
 	}
-	record := natstest.Must(json.Marshal(sparedRecord{Key: "n.b.mail", Spared: map[uint64]spared{5: {N: 1, At: 2, Tried: "-102"}}}))(t)
+	record := natstest.Must(json.Marshal(uncountedRecord{Key: "n.b.mail", BySeq: map[uint64]uncounted{5: {N: 1, At: 2, Tried: "-102"}}}))(t)
 	g.JSON("spared", record)
 }
 
@@ -224,12 +224,12 @@ func TestBatchWithoutDeadline(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		p := startSender(t, s, "a")
 		natstest.Check(t, p.send(t.Context(), "b", nil, nil))
-		p.count(p.queueTo("b"), make(chan struct{}))
+		p.refreshQuota(p.batcherFor("b"), make(chan struct{}))
 		s.Leaderless("fab_c1_test_mail", p.Subjects.MailAll())
 		patient, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		var wg sync.WaitGroup
-		for i := range few + 20 {
+		for i := range maxUnbatchedMessages + 20 {
 			ctx := t.Context()
 			if i%2 == 1 {
 				ctx = patient
@@ -237,7 +237,7 @@ func TestBatchWithoutDeadline(t *testing.T) {
 			wg.Go(func() {
 				began := time.Now()
 				err := p.Post(ctx, "b", &Message{ID: uint64(i + 2)})
-				if took := time.Since(began); ctx != patient && (err == nil || took > p.Limit+2*time.Second) {
+				if took := time.Since(began); ctx != patient && (err == nil || took > p.Timeout+2*time.Second) {
 					t.Errorf("message %d: %v after %v", i, err, took)
 				}
 			})

@@ -9,12 +9,12 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wake"
 )
 
-// A window bounds the bytes of large records that are on their way to the server. The connection also carries the
+// A sendWindow bounds the bytes of large records that are on their way to the server. The connection also carries the
 // renewals of the lease, and they wait behind these bytes. So the window has as many bytes as the connection has
 // lately carried in Home.Backlog. One record may always be on its way.
-type window struct {
-	turn chan struct{} // capacity 1: the record that has put a token in is the next to enter
-	left wake.Signal   // a record has left
+type sendWindow struct {
+	enterSem chan struct{} // capacity 1: the record that has put a token in is the next to enter
+	freed    wake.Signal   // a record has left
 
 	mu      sync.Mutex // guards the fields below
 	bytes   int
@@ -28,21 +28,21 @@ const minWindow = 256 << 10
 // slowestRate is how many bytes a second a connection must carry if callers have no deadline.
 const slowestRate = 32 << 10
 
-// limitFor returns how long a caller without a deadline waits for a record of that size.
-func (s *Sender) limitFor(size int) time.Duration {
-	return s.Limit + time.Duration(size/slowestRate)*time.Second
+// timeoutFor returns how long a caller without a deadline waits for a record of that size.
+func (s *Sender) timeoutFor(size int) time.Duration {
+	return s.Timeout + time.Duration(size/slowestRate)*time.Second
 }
 
-// enter waits until the window has room for a record. The caller must call leave when the record has reached the server,
+// enterWindow waits until the window has room for a record. The caller must call leave when the record has reached the server,
 // or when it no longer waits for that. If ctx has no deadline, enter waits for as long as other records arrive.
-func (s *Sender) enter(ctx context.Context, size int) (leave func(arrived bool), err error) {
-	if size <= maxItem {
+func (s *Sender) enterWindow(ctx context.Context, size int) (leave func(arrived bool), err error) {
+	if size <= maxBatchedSize {
 		return func(bool) {}, nil
 	}
 	w, began := &s.window, time.Now()
 	select {
-	case w.turn <- struct{}{}:
-		defer func() { <-w.turn }()
+	case w.enterSem <- struct{}{}:
+		defer func() { <-w.enterSem }()
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
@@ -56,14 +56,14 @@ func (s *Sender) enter(ctx context.Context, size int) (leave func(arrived bool),
 		w.mu.Unlock()
 		if fits {
 			entered := time.Now()
-			return func(arrived bool) { s.leave(size, ahead+size, time.Since(entered), arrived) }, nil
+			return func(arrived bool) { s.leaveWindow(size, ahead+size, time.Since(entered), arrived) }, nil
 		}
 		var late <-chan time.Time
 		if _, bounded := ctx.Deadline(); !bounded {
-			late = time.After(s.limitFor(ahead) - idle)
+			late = time.After(s.timeoutFor(ahead) - idle)
 		}
 		select {
-		case <-w.left:
+		case <-w.freed:
 		case <-late:
 			return nil, context.DeadlineExceeded
 		case <-ctx.Done():
@@ -74,15 +74,15 @@ func (s *Sender) enter(ctx context.Context, size int) (leave func(arrived bool),
 	}
 }
 
-// leave takes a record out of the window. If it has arrived, the connection has carried so many bytes in that time.
-func (s *Sender) leave(size, carried int, took time.Duration, arrived bool) {
+// leaveWindow takes a record out of the window. If it has arrived, the connection has carried so many bytes in that time.
+func (s *Sender) leaveWindow(size, carried int, took time.Duration, arrived bool) {
 	w := &s.window
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.bytes -= size
 	if arrived {
 		w.arrived = time.Now()
-		w.limit = int(min(float64(carried)*float64(s.Backlog)/float64(max(took, 1)), 1<<30))
+		w.limit = int(min(float64(carried)*float64(s.MaxQueueDelay)/float64(max(took, 1)), 1<<30))
 	}
-	w.left.Set()
+	w.freed.Set()
 }

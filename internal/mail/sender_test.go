@@ -19,17 +19,17 @@ func startSender(t *testing.T, srv *natstest.Server, pid string) *Sender {
 	nc, subj := srv.Connect(), wire.NewSubjects("c1", "test", pid)
 	ctx, stop := context.WithCancel(context.WithoutCancel(t.Context()))
 	var wg sync.WaitGroup
-	s := NewSender(ctx, Home{
+	s := NewSender(ctx, Env{
 		Store: New(nc, Config{
 			Name: "fab_c1_test", Mail: subj.MailAll(), Dead: subj.DeadAll(), Quota: 10_000, Bytes: 256 << 20, Age: time.Hour,
 			Logger: slog.New(slog.DiscardHandler),
 		}),
 		PID: pid, Subjects: subj, Nonce: wire.Random(wire.NonceLen), Create: true, Logger: slog.New(slog.DiscardHandler),
-		Limit: 10 * time.Second, Backlog: time.Second, MaxPayload: nc.MaxPayload,
-		Go:      func(f func()) bool { wg.Go(f); return true },
-		Explain: func(err error) error { return err },
+		Timeout: 10 * time.Second, MaxQueueDelay: time.Second, MaxPayload: nc.MaxPayload,
+		Go:        func(f func()) bool { wg.Go(f); return true },
+		WrapError: func(err error) error { return err },
 	})
-	natstest.Subscribe(t, nc, s.Listen(), func(m *nats.Msg) { s.Heard(m) })
+	natstest.Subscribe(t, nc, s.Listen(), func(m *nats.Msg) { s.HandleReply(m) })
 	t.Cleanup(func() {
 		stop()
 		s.Close()

@@ -55,7 +55,7 @@ type Store struct {
 	cfg Config
 	api string // begins the subjects of the API
 
-	found atomic.Pointer[streams] // nil until Open has succeeded
+	handles atomic.Pointer[streams] // nil until Open has succeeded
 }
 
 // streams are handles to the two streams.
@@ -85,7 +85,7 @@ func (s *Store) deadName() string { return s.cfg.Name + "_dead" }
 // Open returns when both streams are there and as they must be. If create is false,
 // a stream that is missing is an error that wraps [ErrNoStream].
 func (s *Store) Open(ctx context.Context, create bool) error {
-	return s.until(ctx, func(ctx context.Context) error {
+	return s.retry(ctx, func(ctx context.Context) error {
 		mail, err := s.open(ctx, s.mailConfig(), create)
 		if err != nil {
 			return err
@@ -94,14 +94,14 @@ func (s *Store) Open(ctx context.Context, create bool) error {
 		if err != nil {
 			return err
 		}
-		s.found.Store(&streams{mail, dead})
+		s.handles.Store(&streams{mail, dead})
 		return nil
 	})
 }
 
 // streams returns the handles, or an error if Open has not succeeded.
 func (s *Store) streams() (mail, dead jetstream.Stream, err error) {
-	if found := s.found.Load(); found != nil {
+	if found := s.handles.Load(); found != nil {
 		return found.mail, found.dead, nil
 	}
 	return nil, nil, ErrNoStream
@@ -109,17 +109,17 @@ func (s *Store) streams() (mail, dead jetstream.Stream, err error) {
 
 // A request to JetStream is given up after requestTime. The limit doubles with each further try, up to maxRequestTime.
 const (
-	requestTime    = 2 * time.Second
-	maxRequestTime = 8 * time.Second
+	requestTimeout    = 2 * time.Second
+	maxRequestTimeout = 8 * time.Second
 )
 
-// until calls f until it succeeds, ctx ends, or trying again cannot help.
-func (s *Store) until(ctx context.Context, f func(context.Context) error) error {
+// retry calls f until it succeeds, ctx ends, or trying again cannot help.
+func (s *Store) retry(ctx context.Context, f func(context.Context) error) error {
 	for n := 0; ; n++ {
-		try, cancel := context.WithTimeout(ctx, min(requestTime<<min(n, 2), maxRequestTime))
-		err := category(f(try))
+		try, cancel := context.WithTimeout(ctx, min(requestTimeout<<min(n, 2), maxRequestTimeout))
+		err := classify(f(try))
 		cancel()
-		if err == nil || final(err) {
+		if err == nil || isPermanent(err) {
 			return err
 		}
 		s.cfg.Logger.Debug("mail not reached yet", "err", err)
@@ -129,9 +129,9 @@ func (s *Store) until(ctx context.Context, f func(context.Context) error) error 
 	}
 }
 
-// denied returns the violation that explains why a call to an API subject failed, or
+// explainDenied returns the violation that explains why a call to an API subject failed, or
 // err.
-func (s *Store) denied(verb string, err error) error {
+func (s *Store) explainDenied(verb string, err error) error {
 	if err != nil && s.cfg.Denied != nil {
 		if d := s.cfg.Denied(s.api + verb); d != nil {
 			return d
@@ -141,31 +141,31 @@ func (s *Store) denied(verb string, err error) error {
 }
 
 // errUnseen: another process has just made the stream, and the server that was asked does not know it yet.
-var errUnseen = errors.New("it is there and not found yet")
+var errNotVisibleYet = errors.New("it is there and not found yet")
 
 func (s *Store) open(ctx context.Context, cfg jetstream.StreamConfig, create bool) (jetstream.Stream, error) {
 	st, err := s.js.Stream(ctx, cfg.Name)
 	if errors.Is(err, jetstream.ErrStreamNotFound) && create {
-		cfg.Replicas = s.replicas(ctx)
+		cfg.Replicas = s.defaultReplicas(ctx)
 		st, err = s.create(ctx, cfg)
 		if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // somebody was first
 			st, err = s.js.Stream(ctx, cfg.Name)
 		}
-		err = s.denied("STREAM.CREATE."+cfg.Name, err)
+		err = s.explainDenied("STREAM.CREATE."+cfg.Name, err)
 	}
 	if errors.Is(err, jetstream.ErrStreamNotFound) && create {
-		err = errUnseen
+		err = errNotVisibleYet
 	}
-	if err = s.denied("STREAM.INFO."+cfg.Name, err); err != nil {
+	if err = s.explainDenied("STREAM.INFO."+cfg.Name, err); err != nil {
 		return nil, fmt.Errorf("stream %s: %w", cfg.Name, err)
 	}
-	return st, check(cfg, st.CachedInfo().Config)
+	return st, checkStream(cfg, st.CachedInfo().Config)
 }
 
-// replicas returns how many replicas a new stream gets: as many as the fabric's bucket has, if that can be
+// defaultReplicas returns how many replicas a new stream gets: as many as the fabric's bucket has, if that can be
 // read. 0 leaves the choice to kv.CreateStream.
-func (s *Store) replicas(ctx context.Context) int {
-	ctx, cancel := context.WithTimeout(ctx, requestTime/2) // a missing permission shows by silence
+func (s *Store) defaultReplicas(ctx context.Context) int {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout/2) // a missing permission shows by silence
 	defer cancel()
 	bucket, err := s.js.Stream(ctx, kv.StreamOf(s.cfg.Name))
 	if err != nil {
@@ -219,21 +219,21 @@ func (s *Store) deadConfig() jetstream.StreamConfig {
 	}
 }
 
-// heldKey marks a stream whose limit package embedded has lowered to its size, because the disk is nearly full.
-const heldKey = "natsfabric_held"
+// diskLimitedKey marks a stream whose limit package embedded has lowered to its size, because the disk is nearly full.
+const diskLimitedKey = "natsfabric_held"
 
 // Full returns which part of the room in a stream is taken. It is 0 if the stream has no limit of its own.
 func Full(info *jetstream.StreamInfo) float64 {
-	if _, held := info.Config.Metadata[heldKey]; held || info.Config.MaxBytes <= 0 {
+	if _, held := info.Config.Metadata[diskLimitedKey]; held || info.Config.MaxBytes <= 0 {
 		return 0
 	}
 	return float64(info.State.Bytes) / float64(info.Config.MaxBytes)
 }
 
-// check returns an error if an existing stream has a setting with which the package cannot keep its
+// checkStream returns an error if an existing stream has a setting with which the package cannot keep its
 // guarantees. The creator and the operator choose the replicas and the limits, but there must be a limit per
 // subject.
-func check(want, got jetstream.StreamConfig) error {
+func checkStream(want, got jetstream.StreamConfig) error {
 	for _, c := range []struct {
 		field     string
 		want, got any

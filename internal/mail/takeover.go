@@ -12,17 +12,17 @@ import (
 // A takeover gets the messages that the process before had and did not settle. The process before is the one
 // that had this mailbox earlier.
 type takeover struct {
-	r      *Receiver
-	last   uint64     // the place in the stream of the newest message that the process before got
-	fresh  []Delivery // messages that it never got, held back
-	waited time.Duration
-	done   bool
+	r             *Receiver
+	lastDelivered uint64     // the place in the stream of the newest message that the process before got
+	fresh         []Delivery // messages that it never got, held back
+	waited        time.Duration
+	done          bool
 }
 
-// hand hands out what was held back.
-func (t *takeover) hand() {
+// releaseFresh hands out what was held back.
+func (t *takeover) releaseFresh() {
 	for _, d := range t.fresh {
-		t.r.add(d)
+		t.r.enqueue(d)
 	}
 	t.fresh = nil
 }
@@ -34,15 +34,15 @@ func (t *takeover) hand() {
 func (t *takeover) run(ctx context.Context, p *puller) error {
 	r := t.r
 	info := r.cons.CachedInfo()
-	for began := time.Now(); info.AckFloor.Stream < t.last && info.NumAckPending > r.known(); {
-		late := time.Since(began) > info.Config.AckWait+handOver // by now the server delivers what that process had first
-		m, err := p.one(ctx)
+	for began := time.Now(); info.AckFloor.Stream < t.lastDelivered && info.NumAckPending > r.recordCount(); {
+		late := time.Since(began) > info.Config.AckWait+redeliveryDelay // by now the server delivers what that process had first
+		m, err := p.fetchOne(ctx)
 		switch {
 		case err != nil:
 			return err
 		case m != nil:
 			if meta, err := m.Metadata(); err == nil && meta.NumDelivered == 1 {
-				if d, ok := r.admit(m); ok {
+				if d, ok := r.acceptRecord(m); ok {
 					t.fresh = append(t.fresh, d)
 				}
 				if err := t.wait(ctx); err != nil {
@@ -51,7 +51,7 @@ func (t *takeover) run(ctx context.Context, p *puller) error {
 				break
 			}
 			late = false
-			r.deliver(m)
+			r.receiveRecord(m)
 			if err := r.awaitBusy(ctx, len(t.fresh)); err != nil {
 				return err
 			}
@@ -59,12 +59,12 @@ func (t *takeover) run(ctx context.Context, p *puller) error {
 		if late {
 			break
 		}
-		if info, err = r.info(ctx); err != nil {
+		if info, err = r.consumerInfo(ctx); err != nil {
 			return err
 		}
 	}
 	t.done = true
-	t.hand()
+	t.releaseFresh()
 	return nil
 }
 
@@ -72,20 +72,20 @@ func (t *takeover) run(ctx context.Context, p *puller) error {
 // messages that were given back come soon. All waits together take no longer than the server's AckWait.
 func (t *takeover) wait(ctx context.Context) error {
 	ackWait := t.r.cons.CachedInfo().Config.AckWait
-	d := min(max(t.waited, handOver), max(ackWait-t.waited, 0))
+	d := min(max(t.waited, redeliveryDelay), max(ackWait-t.waited, 0))
 	t.waited += d
 	return pause.For(ctx, d)
 }
 
-func (r *Receiver) info(ctx context.Context) (*jetstream.ConsumerInfo, error) {
+func (r *Receiver) consumerInfo(ctx context.Context) (*jetstream.ConsumerInfo, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	return r.cons.Info(ctx)
 }
 
-// known returns how many records were delivered to this process and are not settled. If the server waits for
+// recordCount returns how many records were delivered to this process and are not settled. If the server waits for
 // no other acknowledgements, it has nothing more of the process before to deliver.
-func (r *Receiver) known() int {
+func (r *Receiver) recordCount() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return len(r.records)

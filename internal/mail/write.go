@@ -23,42 +23,42 @@ import (
 // has a leader again, it does not answer the earlier attempts either, so they must be repeated. On a narrow link, an
 // attempt is repeated no sooner than storeTime after it has reached the server.
 const (
-	repeatAfter = time.Second
-	repeatEvery = 2 * time.Second
-	repeatUntil = MinWindow * 3 / 4
-	storeTime   = repeatAfter / 2
+	firstRetryDelay = time.Second
+	retryInterval   = 2 * time.Second
+	retryTimeout    = MinWindow * 3 / 4
+	minStoreWait    = firstRetryDelay / 2
 )
 
-// repeatCost is by how much each record that waits delays the repetitions of all records. So a stream that
+// retryDelayPerRecord is by how much each record that waits delays the repetitions of all records. So a stream that
 // is slow because of many callers gets at most 5000 repetitions a second.
-const repeatCost = time.Second / 5000
+const retryDelayPerRecord = time.Second / 5000
 
-// A write is a record on its way into a stream. All its attempts have the same id, so the server stores it once. They
+// A pendingWrite is a record on its way into a stream. All its attempts have the same id, so the server stores it once. They
 // are acknowledged at the same address, which no other write has.
-type write struct {
+type pendingWrite struct {
 	nats.Msg
 	stream   string
 	to       string // the PID that the address of the acknowledgement names
 	id       uint64
 	messages int // 0 for a dead letter
 
-	call    *call.Call   // ends with the next answer
-	answer  *call.Result // that wait has got, and judge has not seen yet
-	began   time.Time    // of the first attempt
-	until   time.Time    // when a caller without a deadline gives up; otherwise zero
-	tries   int
-	open    int   // attempts without an answer: they may have been stored
-	refused bool  // an attempt was refused while another was open
-	err     error // of the last attempt
+	call       *call.Call   // ends with the next answer
+	reply      *call.Result // that wait has got, and judge has not seen yet
+	began      time.Time    // of the first attempt
+	deadline   time.Time    // when a caller without a deadline gives up; otherwise zero
+	tries      int
+	unanswered int   // attempts without an answer: they may have been stored
+	refused    bool  // an attempt was refused while another was open
+	err        error // of the last attempt
 }
 
 // newWrite returns the write of a record with so many messages for the process named to.
-func (s *Sender) newWrite(to string, id wire.Tag, messages int, header nats.Header, data []byte) *write {
+func (s *Sender) newWrite(to string, id wire.Tag, messages int, header nats.Header, data []byte) *pendingWrite {
 	full := make(nats.Header, len(header)+1)
 	maps.Copy(full, header)
 	var buf [128]byte
 	full[wire.HeaderID] = []string{string(id.Append(append(append(buf[:0], token.WritePID(s.PID)...), '.')))}
-	return &write{
+	return &pendingWrite{
 		Msg:    nats.Msg{Subject: s.Subjects.Mail(to), Header: full, Data: data},
 		stream: s.stream, to: to, id: id.ID, messages: messages,
 	}
@@ -66,77 +66,77 @@ func (s *Sender) newWrite(to string, id wire.Tag, messages int, header nats.Head
 
 // store returns nil when w is stored. It repeats w until then, until ctx ends or, if ctx has no deadline, until
 // limitFor has passed. An error wraps errdefs.ErrUnknownOutcome, or says that the record was not stored.
-func (s *Sender) store(ctx context.Context, w *write) error {
+func (s *Sender) store(ctx context.Context, w *pendingWrite) error {
 	w.call = s.calls.Open(w.id, w.to, "")
 	defer s.calls.Remove(w.call)
 	var buf [160]byte
 	tag := wire.Tag{Kind: wire.KindMail, Nonce: s.Nonce, ID: w.id, Secret: w.call.Secret}
-	w.Reply = string(tag.Append(append(buf[:0], s.awaitedAt(w.to)...)))
+	w.Reply = string(tag.Append(append(buf[:0], s.ackPrefixFor(w.to)...)))
 	for {
 		end := s.attempt(ctx, w)
-		if w.answer != nil {
-			if final, err := w.judge(); final {
+		if w.reply != nil {
+			if final, err := w.evaluateReply(); final {
 				return err
 			}
 			s.calls.Add(w.call)
-			end = s.prepare(ctx, w)
+			end = s.backOff(ctx, w)
 		}
 		if end != nil {
-			return w.givenUp(end)
+			return w.abandonedError(end)
 		}
 	}
 }
 
 // attempt publishes w, and waits for an answer until the next attempt is due. It returns an error if there is to be no
 // further attempt.
-func (s *Sender) attempt(ctx context.Context, w *write) error {
+func (s *Sender) attempt(ctx context.Context, w *pendingWrite) error {
 	if s.ctx.Err() != nil { // Close may not have seen the call
 		return errdefs.ErrClosed
 	}
-	leave, err := s.enter(ctx, len(w.Data))
+	leave, err := s.enterWindow(ctx, len(w.Data))
 	if err != nil {
 		return err
 	}
-	if w.open > 0 && time.Since(w.began) >= repeatUntil { // it would be stored twice
+	if w.unanswered > 0 && time.Since(w.began) >= retryTimeout { // it would be stored twice
 		leave(false)
 		if w.err != nil && !errors.Is(w.err, errdefs.ErrDisconnected) {
 			return fmt.Errorf("too late to repeat it: %v", w.err)
 		}
 		return w.wait(ctx, nil, nil)
 	}
-	pause := repeatAfter
+	pause := firstRetryDelay
 	if w.tries++; w.tries == 1 {
 		w.began = time.Now()
 		if _, bounded := ctx.Deadline(); !bounded {
-			w.until = w.began.Add(s.limitFor(len(w.Data)))
+			w.deadline = w.began.Add(s.timeoutFor(len(w.Data)))
 		}
 	} else {
-		pause = max(repeatEvery, time.Duration(s.calls.Len())*repeatCost)
+		pause = max(retryInterval, time.Duration(s.calls.Len())*retryDelayPerRecord)
 	}
 	if w.err = s.publish(w); w.err != nil && w.tries == 1 {
 		leave(false)
 		err, w.err = w.err, nil
 		return err
 	}
-	if err = w.wait(ctx, time.After(pause-storeTime), nil); err == nil && w.answer == nil {
+	if err = w.wait(ctx, time.After(pause-minStoreWait), nil); err == nil && w.reply == nil {
 		err = s.awaitArrival(ctx, w)
 	}
 	leave(err == nil && w.err == nil)
-	if err == nil && w.answer == nil {
-		err = w.wait(ctx, time.After(storeTime), nil)
+	if err == nil && w.reply == nil {
+		err = w.wait(ctx, time.After(minStoreWait), nil)
 	}
 	return err
 }
 
 // publish hands w to the connection.
-func (s *Sender) publish(w *write) error {
+func (s *Sender) publish(w *pendingWrite) error {
 	if err := conn.Online(s.nc); err != nil {
 		return err // otherwise the buffer of a borrowed connection would take it
 	}
 	if err := s.nc.PublishMsg(&w.Msg); err != nil {
 		return conn.PublishError(s.nc, err, len(w.Data), s.MaxPayload())
 	}
-	if w.open++; w.tries == 1 {
+	if w.unanswered++; w.tries == 1 {
 		s.sent.Add(uint64(w.messages))
 	}
 	return nil
@@ -144,11 +144,11 @@ func (s *Sender) publish(w *write) error {
 
 // awaitArrival is wait, until the server has read the last attempt or the connection has broken. The server answers a
 // ping only after it has read all that came before.
-func (s *Sender) awaitArrival(ctx context.Context, w *write) error {
+func (s *Sender) awaitArrival(ctx context.Context, w *pendingWrite) error {
 	if conn.Online(s.nc) != nil {
 		return nil
 	}
-	ping, done := context.WithTimeout(s.ctx, s.limitFor(len(w.Data))+repeatUntil)
+	ping, done := context.WithTimeout(s.ctx, s.timeoutFor(len(w.Data))+retryTimeout)
 	defer done()
 	s.Go(func() { // a writer that waits for the server may hold the lock of nats.go
 		defer done()
@@ -158,14 +158,14 @@ func (s *Sender) awaitArrival(ctx context.Context, w *write) error {
 }
 
 // wait returns nil when w is answered, or when due or event is ready. It returns an error if the caller gives up before.
-func (w *write) wait(ctx context.Context, due <-chan time.Time, event <-chan struct{}) (err error) {
+func (w *pendingWrite) wait(ctx context.Context, due <-chan time.Time, event <-chan struct{}) (err error) {
 	var late <-chan time.Time
-	if !w.until.IsZero() && (w.tries > 1 || due == nil) { // the first pause is shorter than any limit
-		late = time.After(time.Until(w.until))
+	if !w.deadline.IsZero() && (w.tries > 1 || due == nil) { // the first pause is shorter than any limit
+		late = time.After(time.Until(w.deadline))
 	}
 	select {
 	case a := <-w.call.Result:
-		w.answer = &a
+		w.reply = &a
 		return nil
 	case <-due:
 	case <-event:
@@ -175,19 +175,19 @@ func (w *write) wait(ctx context.Context, due <-chan time.Time, event <-chan str
 		err = context.Cause(ctx)
 	}
 	if len(w.call.Result) > 0 { // it came at the same moment
-		w.answer = new(<-w.call.Result)
+		w.reply = new(<-w.call.Result)
 		return nil
 	}
 	return err
 }
 
-// judge says what the answer to w means. If it is final, w is stored, or err says why not.
-func (w *write) judge() (final bool, err error) {
-	a := w.answer
-	w.answer = nil
+// evaluateReply says what the answer to w means. If it is final, w is stored, or err says why not.
+func (w *pendingWrite) evaluateReply() (final bool, err error) {
+	a := w.reply
+	w.reply = nil
 	switch a.Err {
 	case errdefs.ErrClosed:
-		return true, w.givenUp(a.Err)
+		return true, w.abandonedError(a.Err)
 	case call.ErrBounced: // no stream takes this subject
 		w.err = errdefs.ErrNoMail
 	case nil:
@@ -198,7 +198,7 @@ func (w *write) judge() (final bool, err error) {
 	if errors.Is(w.err, ErrForeign) { // our stream's own answer is still to come
 		return false, nil
 	}
-	w.open = max(w.open-1, 0)
+	w.unanswered = max(w.unanswered-1, 0)
 	switch {
 	case w.err == nil:
 		return true, nil
@@ -210,7 +210,7 @@ func (w *write) judge() (final bool, err error) {
 		w.err = fmt.Errorf("%w: %w", errdefs.ErrTooLarge, w.err)
 	}
 	switch {
-	case w.open == 0:
+	case w.unanswered == 0:
 		return true, w.err
 	case a.Err != nil:
 		return true, fmt.Errorf("%w: message %d: an attempt was not answered, another: %w", errdefs.ErrUnknownOutcome, w.id, w.err)
@@ -222,11 +222,11 @@ func (w *write) judge() (final bool, err error) {
 	return true, fmt.Errorf("%w: message %d: an attempt was not answered, another: %v", errdefs.ErrUnknownOutcome, w.id, w.err)
 }
 
-// prepare waits before the next attempt. If there was no stream, it then opens the streams again.
-func (s *Sender) prepare(ctx context.Context, w *write) error {
-	if !w.until.IsZero() {
+// backOff waits before the next attempt. If there was no stream, it then opens the streams again.
+func (s *Sender) backOff(ctx context.Context, w *pendingWrite) error {
+	if !w.deadline.IsZero() {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithDeadline(ctx, w.until)
+		ctx, cancel = context.WithDeadline(ctx, w.deadline)
 		defer cancel()
 	}
 	if err := pause.Backoff(ctx, w.tries); err != nil {
@@ -235,15 +235,15 @@ func (s *Sender) prepare(ctx context.Context, w *write) error {
 	if w.err != errdefs.ErrNoMail {
 		return nil
 	}
-	return s.lookAfter(ctx, s.open)
+	return s.reopen(ctx, s.open)
 }
 
-// lookAfter calls open after a stream or a mailbox was not found, because it may have to be made. A stream
+// reopen calls open after a stream or a mailbox was not found, because it may have to be made. A stream
 // without a leader does not answer, and does not answer later either, when it has one. Then lookAfter returns
 // nil after the time between two attempts, and the next attempt finds out.
-func (s *Sender) lookAfter(ctx context.Context, open func(context.Context) error) error {
+func (s *Sender) reopen(ctx context.Context, open func(context.Context) error) error {
 	s.opened.Store(false)
-	soon, cancel := context.WithTimeout(ctx, repeatEvery)
+	soon, cancel := context.WithTimeout(ctx, retryInterval)
 	defer cancel()
 	err := open(soon)
 	switch {
@@ -255,11 +255,11 @@ func (s *Sender) lookAfter(ctx context.Context, open func(context.Context) error
 	return err
 }
 
-// givenUp returns the error of a write that was given up because of end.
-func (w *write) givenUp(end error) error {
+// abandonedError returns the error of a write that was given up because of end.
+func (w *pendingWrite) abandonedError(end error) error {
 	waited := time.Since(w.began).Round(time.Millisecond)
 	switch {
-	case w.open > 0:
+	case w.unanswered > 0:
 		return fmt.Errorf("%w: message %d was not acknowledged as stored within %v: %w", errdefs.ErrUnknownOutcome, w.id, waited, end)
 	case w.err != nil && !errors.Is(end, errdefs.ErrNoMail):
 		return fmt.Errorf("message %d was not stored within %v: %w: %w", w.id, waited, w.err, end)

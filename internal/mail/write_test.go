@@ -116,7 +116,7 @@ func TestMessagesStayApart(t *testing.T) {
 
 // TestTraceGoesOn: a trace goes on behind a server that traced the message itself, and renamed the header.
 func TestTraceGoesOn(t *testing.T) {
-	h := userHeader(nats.Header{muteTrace: {"00-1-2-01"}, "Nats-Msg-Id": {"x"}})
+	h := userHeader(nats.Header{renamedTraceHeader: {"00-1-2-01"}, "Nats-Msg-Id": {"x"}})
 	if len(h) != 1 || len(h["traceparent"]) != 1 || h["traceparent"][0] != "00-1-2-01" {
 		t.Errorf("the program gets %v", h)
 	}
