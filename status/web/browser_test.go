@@ -16,8 +16,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// patience is how long a test waits for what takes milliseconds when the machine is not busy.
-const patience = time.Minute
+// waitTimeout is how long a test waits for what takes milliseconds when the machine is not busy.
+const waitTimeout = time.Minute
 
 // A browser is one tab of a headless chromium, driven over a pipe.
 type browser struct {
@@ -53,7 +53,7 @@ func open(t *testing.T, url string) *browser {
 	t.Cleanup(func() {
 		b.session = ""
 		fmt.Fprintf(in, `{"id":0,"method":"Browser.close"}`+"\x00")
-		kill := time.AfterFunc(patience, func() { cmd.Process.Kill() })
+		kill := time.AfterFunc(waitTimeout, func() { cmd.Process.Kill() })
 		defer kill.Stop()
 		cmd.Wait()
 		in.Close()
@@ -136,7 +136,7 @@ func (b *browser) until(selector, part string) string {
 // becomes waits until the value of an expression has a part, and returns it.
 func (b *browser) becomes(script, part string) string {
 	b.t.Helper()
-	for deadline := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
+	for deadline := time.Now().Add(waitTimeout); ; time.Sleep(20 * time.Millisecond) {
 		text := b.eval(script)
 		if strings.Contains(text, part) {
 			return text
@@ -147,8 +147,8 @@ func (b *browser) becomes(script, part string) string {
 	}
 }
 
-// quiet checks that the console has said nothing.
-func (b *browser) quiet() {
+// checkConsole checks that the console has said nothing.
+func (b *browser) checkConsole() {
 	b.t.Helper()
 	if len(b.faults) > 0 {
 		b.t.Errorf("the console says %q", b.faults)
@@ -163,8 +163,8 @@ func (b *browser) press(key string, code int) {
 	}
 }
 
-// look sets the size of the window, and the colours.
-func (b *browser) look(width, height int, scheme string) {
+// setViewport sets the size of the window, and the colours.
+func (b *browser) setViewport(width, height int, scheme string) {
 	b.t.Helper()
 	b.call("Emulation.setDeviceMetricsOverride", map[string]any{"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 500}, nil)
 	b.call("Emulation.setEmulatedMedia", map[string]any{"features": []map[string]string{{"name": "prefers-color-scheme", "value": scheme}}}, nil)

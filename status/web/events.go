@@ -41,7 +41,7 @@ type viewer struct {
 // serveEvents streams the current state and then its changes, until the client disconnects.
 func (p *Page) serveEvents(w http.ResponseWriter, r *http.Request) {
 	if p.watcher.Viewers() >= maxViewers {
-		http.Error(w, "too many people look at this page", http.StatusServiceUnavailable)
+		http.Error(w, "the dashboard has too many viewers; try again later", http.StatusServiceUnavailable)
 		return
 	}
 	defer p.watcher.AddViewer()()
@@ -71,7 +71,7 @@ func (p *Page) serveEvents(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	p.cfg.Logger.Debug("a viewer has gone", "err", err)
+	p.cfg.Logger.Debug("viewer disconnected", "err", err)
 }
 
 func heartbeat() []byte {
@@ -132,11 +132,11 @@ func (p *Page) pid() fabric.PID {
 func outageReason(err error) string {
 	switch {
 	case errors.Is(err, fabric.ErrDisconnected):
-		return "the connection to NATS is lost"
+		return "the connection to NATS was lost"
 	case errors.Is(err, fabric.ErrConnClosed):
 		return "this process has left the fabric"
 	}
-	return "NATS does not answer"
+	return "NATS does not respond"
 }
 
 // sendHistory sends the events that the viewer lacks, or the whole history if it was reset.
@@ -178,9 +178,9 @@ func (p *Page) awaitSnapshot(ctx context.Context) (*status.Fabric, error) {
 		select {
 		case <-changed:
 		case <-p.watcher.Done():
-			return nil, errors.New("this process is about to end")
+			return nil, errors.New("this process is shutting down")
 		case <-ctx.Done():
-			return nil, errors.New("the fabric cannot be read in time")
+			return nil, errors.New("reading the fabric timed out")
 		}
 	}
 }
@@ -195,7 +195,7 @@ func (p *Page) requestedSnapshot(w http.ResponseWriter, r *http.Request) *status
 	} else {
 		moment, parseErr := time.Parse(time.RFC3339, at)
 		if parseErr != nil {
-			http.Error(w, "at is no time as 2026-12-21T14:42:07Z", http.StatusBadRequest)
+			http.Error(w, "at must be a time in RFC 3339, such as 2026-12-21T14:42:07Z", http.StatusBadRequest)
 			return nil
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), readTimeout)
@@ -204,7 +204,7 @@ func (p *Page) requestedSnapshot(w http.ResponseWriter, r *http.Request) *status
 	}
 	switch {
 	case errors.Is(err, status.ErrNoHistory):
-		http.Error(w, "nobody recorded the fabric then", http.StatusNotFound)
+		http.Error(w, "there is no history for that time", http.StatusNotFound)
 	case err != nil:
 		http.Error(w, stripControls(err.Error()), http.StatusServiceUnavailable)
 	default:
@@ -246,7 +246,7 @@ func (p *Page) serveText(w http.ResponseWriter, r *http.Request) {
 	}
 	for _, e := range f.Elections {
 		if !e.Job && !e.Seat {
-			fmt.Fprintf(t, "%s\t%s\n", e.Name, cmp.Or(string(e.PID), "nobody leads"))
+			fmt.Fprintf(t, "%s\t%s\n", e.Name, cmp.Or(string(e.PID), "no leader"))
 		}
 	}
 	for _, j := range f.Jobs {
@@ -266,12 +266,12 @@ func (p *Page) serveText(w http.ResponseWriter, r *http.Request) {
 		}
 		silent := ""
 		if m.Silent {
-			silent = "\tno answer"
+			silent = "\tno reply"
 		}
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s%s\n", m.PID, stripControls(m.Host), strings.Join(m.Leads, ", "), strings.Join(holds, ", "), silent)
 	}
 	for _, d := range f.Gone {
-		fmt.Fprintf(t, "%s\t%s\t%s\n", d.PID, stripControls(d.Host), cmp.Or(stripControls(d.Reason), "it left"))
+		fmt.Fprintf(t, "%s\t%s\t%s\n", d.PID, stripControls(d.Host), cmp.Or(stripControls(d.Reason), "left"))
 	}
 }
 

@@ -23,8 +23,8 @@ import (
 	"github.com/natsfabric/natsfabric/status/web"
 )
 
-// A town is a fabric of many members with elections, a group, a job and a stream. web-1 serves the page.
-type town struct {
+// A busyFabric is a fabric of many members with elections, a group, a job and a stream. web-1 serves the page.
+type busyFabric struct {
 	*testing.T
 	s     *natstest.Server
 	nodes []*fabric.Node
@@ -32,8 +32,8 @@ type town struct {
 	url   string
 }
 
-func newTown(t *testing.T, members int) *town {
-	w := &town{T: t, s: natstest.Start(t), nodes: make([]*fabric.Node, members), conns: make([]*nats.Conn, members)}
+func newBusyFabric(t *testing.T, members int) *busyFabric {
+	w := &busyFabric{T: t, s: natstest.Start(t), nodes: make([]*fabric.Node, members), conns: make([]*nats.Conn, members)}
 	for i := range w.conns {
 		w.conns[i] = w.s.Connect(nats.MaxReconnects(-1), nats.ReconnectWait(100*time.Millisecond))
 	}
@@ -78,25 +78,25 @@ func newTown(t *testing.T, members int) *town {
 	return w
 }
 
-func (w *town) election(member int, name string) *election.Election {
+func (w *busyFabric) election(member int, name string) *election.Election {
 	return natstest.Must(election.New(w.nodes[member], election.Config{Name: name}))(w)
 }
 
 // report says for web-5 how far the group has come in a stream.
-func (w *town) report(stuck ...wire.Stuck) {
+func (w *busyFabric) report(stuck ...wire.Stuck) {
 	data, _ := json.Marshal(wire.Report{
 		PID: "web-5", Inc: w.nodes[4].Incarnation(), Group: "crawl", Stream: "PAGES", Behind: 1204, Oldest: time.Now(), Keys: len(stuck), Stuck: stuck,
 	})
 	m := &nats.Msg{Subject: "$KV.fab_shop_production." + wire.KeyReport("web-5", "crawl"), Data: data, Header: nats.Header{"Fab-Guard": {"0"}}}
-	natstest.Must(w.conns[4].RequestMsg(m, patience))(w)
+	natstest.Must(w.conns[4].RequestMsg(m, waitTimeout))(w)
 }
 
 // The page names one cause in each trouble, and fits a phone. With -pictures, people can look at it.
-func TestScenes(t *testing.T) {
+func TestIncidents(t *testing.T) {
 	for _, members := range []int{8, 60} {
 		t.Run(fmt.Sprint(members), func(t *testing.T) {
 			natstest.Campaign(t)
-			w := newTown(t, members)
+			w := newBusyFabric(t, members)
 			w.election(5, "backup").Once(t.Context(), time.Hour, func(context.Context, *election.Term) error { return nil })
 			w.report()
 			b := open(t, w.url)
@@ -107,7 +107,7 @@ func TestScenes(t *testing.T) {
 				b.pictures(fmt.Sprintf("%d-%s", members, name))
 			}
 			b.until("#sums", "3 of 3")
-			b.until("#jobs", "backupok")
+			b.until("#jobs", "backupsucceeded")
 			b.until("#streams", "1,204")
 			if members > 8 {
 				b.until("#log", " members joined: web-")
@@ -144,15 +144,15 @@ func TestScenes(t *testing.T) {
 			b.until("#jobs", "failed: "+markup)
 
 			w.s.Stop()
-			b.until("#problems", "nobody has led since")
-			ages := b.until("#leaders", "second")
+			b.until("#problems", "their leases expired by")
+			ages := b.until("#leaders", "\u00a0")
 			scene("away", "web-1 has not reached NATS for ", "is-away")
 			time.Sleep(time.Second)
 			b.eval("dispatchEvent(new Event('resize')), new Promise(requestAnimationFrame)")
-			if now := b.until("#leaders", "second"); now != ages {
+			if now := b.until("#leaders", "\u00a0"); now != ages {
 				t.Errorf("the page has heard nothing, and the terms have grown from %q to %q", ages, now)
 			}
-			b.quiet()
+			b.checkConsole()
 		})
 	}
 }

@@ -3,9 +3,10 @@ package web
 import (
 	"context"
 	"crypto/sha256"
-	_ "embed" // of the files below
+	"embed"
 	"encoding/base64"
 	"errors"
+	"io/fs"
 	"log/slog"
 	"net"
 	"net/http"
@@ -21,9 +22,20 @@ var (
 	markup string
 	//go:embed page.css
 	style string
-	//go:embed page.js
-	script string
+	//go:embed script/*.js
+	scriptFiles embed.FS
 )
+
+// joinScript concatenates the files of the script in the order of their names.
+func joinScript() string {
+	var script strings.Builder
+	names, _ := fs.Glob(scriptFiles, "script/*.js") // cannot fail: the pattern is valid
+	for _, name := range names {
+		data, _ := scriptFiles.ReadFile(name) // cannot fail: the file is embedded
+		script.Write(data)
+	}
+	return script.String()
+}
 
 // Config says what a [Page] shows, and to whom.
 type Config struct {
@@ -57,7 +69,7 @@ type Page struct {
 // is called.
 func New(ctx context.Context, cfg Config) (*Page, error) {
 	if cfg.Fabric.Node == nil && cfg.Fabric.Conn == nil {
-		return nil, errors.Join(status.ErrConfig, errors.New("it has neither a Node nor a Conn"))
+		return nil, errors.Join(status.ErrConfig, errors.New("set Fabric.Node or Fabric.Conn"))
 	}
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
@@ -66,6 +78,7 @@ func New(ctx context.Context, cfg Config) (*Page, error) {
 	for _, h := range cfg.Hosts {
 		p.hosts[normalizeHost(h)] = true
 	}
+	script := joinScript()
 	p.html = []byte(strings.NewReplacer("{{style}}", style, "{{script}}", script).Replace(markup))
 	p.policy = "default-src 'none'; style-src " + cspHash(style) + "; script-src " + cspHash(script) +
 		"; connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
@@ -123,10 +136,10 @@ func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.Set("Content-Security-Policy", p.policy)
 	switch {
 	case !p.hostAllowed(r):
-		http.Error(w, "This page is not served under that name, or not from outside of its machine: see Config.Hosts, and --http-host of fabric-node.", http.StatusMisdirectedRequest)
+		http.Error(w, "The dashboard is not served under that host name, or not to other machines. Allow the name with --http-host, or with Config.Hosts in Go.", http.StatusMisdirectedRequest)
 	case r.Method != http.MethodGet && r.Method != http.MethodHead:
 		h.Set("Allow", "GET, HEAD")
-		http.Error(w, "this page is for reading", http.StatusMethodNotAllowed)
+		http.Error(w, "the dashboard is read-only", http.StatusMethodNotAllowed)
 	default:
 		p.route(w, r)
 	}

@@ -33,8 +33,8 @@ var pictures = flag.String("pictures", "", "write what the browser shows into th
 // markup is what a member says of itself. It would change the page's title if it were taken for markup.
 const markup = `<img src=x onerror="document.title='FORGED'"><b>bold</b>`
 
-// A crew is some members, and the page of an observer.
-type crew struct {
+// A testFabric is some members, and the page of an observer.
+type testFabric struct {
 	t     *testing.T
 	s     *natstest.Server
 	link  *natstest.Link // of the observer
@@ -49,10 +49,10 @@ const lease = time.Second
 // answerTime is how long the page's server may take for an answer.
 const answerTime = 5 * time.Second
 
-func newCrew(t *testing.T, cfg web.Config, pids ...fabric.PID) *crew {
+func newTestFabric(t *testing.T, cfg web.Config, pids ...fabric.PID) *testFabric {
 	t.Helper()
 	s := natstest.Start(t)
-	c := &crew{t: t, s: s, link: s.Link(), conns: map[fabric.PID]*nats.Conn{}}
+	c := &testFabric{t: t, s: s, link: s.Link(), conns: map[fabric.PID]*nats.Conn{}}
 	for _, pid := range pids {
 		c.join(pid)
 	}
@@ -79,7 +79,7 @@ func newCrew(t *testing.T, cfg web.Config, pids ...fabric.PID) *crew {
 	return c
 }
 
-func (c *crew) join(pid fabric.PID) *fabric.Node {
+func (c *testFabric) join(pid fabric.PID) *fabric.Node {
 	c.t.Helper()
 	nc := c.s.Connect()
 	node, err := fabric.Join(c.t.Context(), fabric.Config{Cluster: "shop", PID: pid, Conn: nc, Lease: lease, Meta: map[string]string{"note": markup}})
@@ -90,14 +90,14 @@ func (c *crew) join(pid fabric.PID) *fabric.Node {
 	return node
 }
 
-// stand starts a campaign of a member in the background.
-func (c *crew) stand(n *fabric.Node, name string) {
+// campaign starts a campaign of a member in the background.
+func (c *testFabric) campaign(n *fabric.Node, name string) {
 	e := natstest.Must(election.New(n, election.Config{Name: name}))(c.t)
 	go e.Lead(c.t.Context(), func(ctx context.Context, _ *election.Term) error { <-ctx.Done(); return nil })
 }
 
 // fetch gets a page under the name of a host, and returns the answer.
-func (c *crew) fetch(method, path, host string) (int, http.Header, string) {
+func (c *testFabric) fetch(method, path, host string) (int, http.Header, string) {
 	c.t.Helper()
 	r := natstest.Must(http.NewRequestWithContext(c.t.Context(), method, c.url+path, nil))(c.t)
 	r.Host = host // if it is empty, the URL names the host
@@ -109,7 +109,7 @@ func (c *crew) fetch(method, path, host string) (int, http.Header, string) {
 
 func TestRequests(t *testing.T) {
 	t.Parallel()
-	c := newCrew(t, web.Config{Hosts: []string{"status.example.com"}}, "a")
+	c := newTestFabric(t, web.Config{Hosts: []string{"status.example.com"}}, "a")
 	for _, q := range []struct {
 		method, path, host string
 		code               int
@@ -119,17 +119,17 @@ func TestRequests(t *testing.T) {
 		{"GET", "", "localhost:8223", 200, "<!doctype html>"},
 		{"GET", "", "[::1]:8223", 200, "<!doctype html>"},
 		{"GET", "", "Status.Example.com", 200, "<!doctype html>"},
-		{"GET", "", "rebound.example.net", 421, "not served under that name"},
+		{"GET", "", "rebound.example.net", 421, "not served under that host name"},
 		{"GET", "status.json", "rebound.example.net", 421, "not served"},
 		{"GET", "events", "127.0.0.1.example.net", 421, "not served"},
 		{"GET", "", "192.0.2.1", 421, "not served"},
-		{"POST", "", "", 405, "for reading"},
+		{"POST", "", "", 405, "read-only"},
 		{"GET", "nothing", "", 404, ""},
 		{"GET", "status.json", "", 200, `"cluster":"shop"`},
-		{"GET", "status.json?at=yesterday", "", 400, "at is no time"},
-		{"GET", "status.json?at=2001-02-03T04:05:06Z", "", 404, "nobody recorded"},
+		{"GET", "status.json?at=yesterday", "", 400, "at must be a time"},
+		{"GET", "status.json?at=2001-02-03T04:05:06Z", "", 404, "no history"},
 		{"GET", "status.txt", "", 200, "shop/production"},
-		{"GET", "status.txt?at=2001-02-03T04:05:06Z", "", 404, "nobody recorded"},
+		{"GET", "status.txt?at=2001-02-03T04:05:06Z", "", 404, "no history"},
 	} {
 		code, header, text := c.fetch(q.method, q.path, q.host)
 		if code != q.code || !strings.Contains(text, q.part) {
@@ -149,7 +149,7 @@ func TestRequests(t *testing.T) {
 func TestEventsOutliveTimeouts(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
-	c := newCrew(t, web.Config{}, "a")
+	c := newTestFabric(t, web.Config{}, "a")
 	answer := natstest.Must(http.Get(c.url + "events"))(t)
 	defer answer.Body.Close()
 	began := time.Now()
@@ -169,12 +169,12 @@ func TestEventsOutliveTimeouts(t *testing.T) {
 func TestPage(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
-	c := newCrew(t, web.Config{})
+	c := newTestFabric(t, web.Config{})
 	a := c.join("a")
-	c.stand(a, "billing")
+	c.campaign(a, "billing")
 	b := open(t, c.url)
 	b.until("#leaders", "a")
-	c.stand(c.join("b"), "billing")
+	c.campaign(c.join("b"), "billing")
 	c.join("c")
 	b.until("#sums", "3")
 	b.until("#headline", "All is well")
@@ -190,12 +190,12 @@ func TestPage(t *testing.T) {
 	b.until("#leaders", "billingb")
 	b.until("#log", "a failed: ")
 	b.until("#headline", "a failed ")
-	b.until("#sums", "8 of 8")
+	b.until("#groups", "crawl 8 indices")
 
 	// The slider goes back by keys, and shows how it was.
 	b.eval("document.querySelector('.then').focus()")
 	b.press("ArrowLeft", 37)
-	b.until("#headline", "This was at ")
+	b.until("#headline", "As it was at ")
 	if at := b.eval("document.activeElement.className + ': ' + document.activeElement.ariaValueText"); !strings.HasPrefix(at, "then: at ") || !strings.Contains(at, "billing: ") {
 		t.Errorf("a screen reader hears %q", at)
 	}
@@ -211,40 +211,42 @@ func TestPage(t *testing.T) {
 	b.pictures("page")
 
 	c.link.Cut()
-	b.until("#headline", "This page’s server has not reached NATS for ")
-	b.until("#problems", "If NATS is away for all members, nobody ")
+	b.until("#headline", "The dashboard’s server has not reached NATS for ")
+	b.until("#problems", "If the members cannot reach NATS either, their leases expire")
 	b.until("#sums", "2") // the last snapshot stays
 	c.link.Heal()
 	b.until("#headline", "a failed ")
-	b.quiet()
+	b.checkConsole()
 	c.stop()
-	b.until("#headline", "This page's server has not answered for ")
+	b.until("#headline", "The dashboard’s server has not responded for ")
 }
 
-// A group that all its members have left is shown as such. The headline is not green while an election has no leader.
+// A group or an election that its members have left in good order is shown as idle, and is not a problem.
 func TestPageOfALeftGroup(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
-	c := newCrew(t, web.Config{}, "a")
+	c := newTestFabric(t, web.Config{}, "a")
 	gone := natstest.Must(fabric.Join(t.Context(), fabric.Config{Cluster: "shop", PID: "gone", Conn: c.s.Connect()}))(t)
 	natstest.Must(balance.Join(t.Context(), gone, balance.Config{Group: "parts", Partitions: 8}))(t)
 	b := open(t, c.url)
-	b.until("#groups", "8 partitions, each with one owner")
-	c.stand(gone, "billing")
+	b.until("#groups", "parts 8 partitions")
+	c.campaign(gone, "billing")
 	b.until("#sums", "1 of 1")
 	gone.Leave(t.Context())
-	b.until("#groups", "parts nobody takes part")
-	b.until("#headline", "Nobody leads billing")
-	b.becomes("document.body.className", "is-empty")
-	b.until("#sums", "4 of 4")
-	b.quiet()
+	b.until("#groups", "parts no workers")
+	b.until("#leaders", "billingidle")
+	b.until("#headline", "All is well")
+	b.becomes("document.body.className", "is-well")
+	b.becomes("document.querySelectorAll('#timeline .gap').length", "0")
+	b.until("#sums", "groups fully assigned1 of 1")
+	b.checkConsole()
 }
 
 // pictures writes pictures of the page to files, if the user has asked for them.
 func (b *browser) pictures(name string) {
 	for _, scheme := range []string{"light", "dark"} {
 		for _, width := range []int{1280, 390} {
-			b.look(width, 1400, scheme)
+			b.setViewport(width, 1400, scheme)
 			b.eval("new Promise(done => requestAnimationFrame(() => requestAnimationFrame(done)))")
 			if wide := b.eval("String(document.documentElement.scrollWidth)"); wide != fmt.Sprint(width) {
 				b.t.Errorf("at %d pixels the page is %s wide", width, wide)
@@ -266,12 +268,12 @@ func (b *browser) pictures(name string) {
 func TestPageKeepsTextDirection(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
-	c := newCrew(t, web.Config{})
+	c := newTestFabric(t, web.Config{})
 	a := c.join("a")
 	stuck := []wire.Stuck{{Key: "order\u202e1", Sequence: 4711, Attempts: 2, Failure: "no\u2066 such\x1b row"}, {Key: "שלום", Sequence: 4712, Attempts: 1}}
 	report := natstest.Must(json.Marshal(wire.Report{PID: "a", Inc: a.Incarnation(), Group: "crawl", Stream: "PAGES", Keys: 2, Stuck: stuck}))(t)
 	m := &nats.Msg{Subject: "$KV.fab_shop_production." + wire.KeyReport("a", "crawl"), Data: report, Header: nats.Header{"Fab-Guard": {"0"}}}
-	natstest.Must(c.conns["a"].RequestMsg(m, patience))(t)
+	natstest.Must(c.conns["a"].RequestMsg(m, waitTimeout))(t)
 	b := open(t, c.url)
 	got := b.until("#streams", "message 4712")
 	if !strings.Contains(got, `order\u202e1: message 4711`) || !strings.Contains(got, `no\u2066 such\u001b row`) {
@@ -280,4 +282,24 @@ func TestPageKeepsTextDirection(t *testing.T) {
 	if got := b.eval("[...document.querySelectorAll('#streams bdi')].map(e => e.textContent).join()"); !strings.Contains(got, "שלום") {
 		t.Errorf("the isolated texts are %+q, want the right-to-left key among them", got)
 	}
+}
+
+// Members whose names hash to the same colour get different ones, and a large group takes no more height than a small one.
+func TestPageOfALargeGroup(t *testing.T) {
+	natstest.Slow(t)
+	t.Parallel()
+	c := newTestFabric(t, web.Config{})
+	for _, pid := range []fabric.PID{"web-1", "web-13"} {
+		natstest.Must(balance.Join(t.Context(), c.join(pid), balance.Config{Group: "orders", Partitions: 1024}))(t)
+	}
+	b := open(t, c.url)
+	b.setViewport(390, 800, "light")
+	b.until("#groups", "web-13512 partitions")
+	if got := b.eval("new Set([...document.querySelectorAll('#rows button')].map(e => e.className)).size"); got != "2" {
+		t.Errorf("two members have %s colours", got)
+	}
+	if got := b.eval("document.querySelector('#groups [data-key=orders]').offsetHeight < 160"); got != "true" {
+		t.Error("the group of 1024 partitions is 160 pixels high or more")
+	}
+	b.checkConsole()
 }

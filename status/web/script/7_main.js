@@ -1,0 +1,165 @@
+// Rendering, user input and the connection to the server.
+
+let pendingFrame = 0, renderedAt = 0
+
+function render() {
+  pendingFrame = 0
+  renderedAt = Date.now()
+  const f = shownFabric()
+  if (!f) {
+    renderWithoutData()
+    return
+  }
+  assignColors(state.current)
+  renderProblems(f)
+  renderTotals(f)
+  renderLeadersAndGroups(f)
+  renderTable('jobs', jobRows(f))
+  renderTable('streams', consumerRows(f))
+  renderTimeline()
+  renderLog()
+  patchChildren($('rows'), memberRows(f))
+  hideClippedLabels()
+}
+
+// renderWithoutData says why the first snapshot has not arrived.
+function renderWithoutData() {
+  let headline = '', freshness = 'connecting'
+  if (state.disconnectedAt) [headline, freshness] = ['The dashboard’s server does not respond', 'retrying']
+  else if (state.outage) [headline, freshness] = [`${outageTexts(null)[0]} for ${formatDuration(serverNow() - staleSince())}`, 'NATS is unreachable']
+  $('headline').textContent = headline
+  $('beat').textContent = freshness
+}
+
+const scheduleRender = () => { pendingFrame ||= requestAnimationFrame(render) }
+
+// loadPast fetches the state at state.pastTime. Only one request is in flight; if the slider has moved meanwhile, the
+// next request is for its latest position.
+let loadingPast = false
+async function loadPast() {
+  if (loadingPast) return
+  loadingPast = true
+  while (state.pastTime) {
+    const at = state.pastTime, f = at < state.history.from ? null : await fetchPast(at)
+    state.pastUnknown = !f
+    if (state.pastTime && f) state.pastFabric = f
+    scheduleRender()
+    if (state.pastTime === at) break
+  }
+  loadingPast = false
+}
+
+// fetchPast returns the Fabric at a time, or null if it is unavailable.
+async function fetchPast(at) {
+  try {
+    const response = await fetch('status.json?at=' + encodeURIComponent(new Date(at).toISOString()))
+    return response.ok ? await response.json() : null
+  } catch {
+    return null
+  }
+}
+
+// rewindTo shows the state at an offset from the end of the timeline, in negative seconds. 0 returns to the live view.
+function rewindTo(seconds) {
+  if (!state.pastTime) state.timelineEnd = serverNow()
+  state.pastTime = seconds < 0 ? state.timelineEnd + seconds * 1000 : null
+  slider.value = seconds
+  if (!state.pastTime) state.pastFabric = null
+  scheduleRender()
+  loadPast()
+}
+
+function toggleSelection(pid) {
+  state.selected = state.selected === pid ? null : pid
+  scheduleRender()
+}
+
+slider.addEventListener('input', () => rewindTo(Number(slider.value)))
+$('find').addEventListener('input', scheduleRender)
+addEventListener('resize', scheduleRender)
+
+document.addEventListener('click', event => {
+  const button = event.target.closest('button, .cells li')
+  if (!button) return
+  if (button.dataset.pid) toggleSelection(button.dataset.pid)
+  if (button.id.startsWith('everybody')) state.allMembers = true
+  if (button.id === 'elections') state.allElections = true
+  if (button.id === 'now') {
+    rewindTo(0)
+    slider.focus()
+  }
+  scheduleRender()
+})
+
+document.addEventListener('keydown', event => {
+  if (event.key !== 'Escape') return
+  if (state.selected) toggleSelection(state.selected)
+  else if (state.pastTime) rewindTo(0)
+})
+
+// eventHandlers apply the server-sent events to the state, by their name.
+const eventHandlers = {
+  fabric(f) {
+    state.current = f
+    state.outage = null
+  },
+  change(diff) {
+    const members = new Map(state.current.members.map(m => [m.pid, m]))
+    for (const pid of diff.without) members.delete(pid)
+    for (const m of diff.fabric.members) members.set(m.pid, m)
+    state.current = { ...diff.fabric, members: diff.order ? diff.order.map(pid => members.get(pid)) : [...members.values()] }
+    state.outage = null
+  },
+  past(history) { state.history = { ...history, from: Date.parse(history.from) } },
+  happened(events) {
+    const from = serverNow() - 2 * hour
+    state.history.events = [...state.history.events, ...events].filter(e => eventTime(e) > from).sort(byTime).slice(-5000)
+  },
+  away(outage) { state.outage = outage },
+  beat(heartbeat) { state.clockOffset = Date.parse(heartbeat.time) - Date.now() },
+}
+
+const reconnectDelay = 2e3, heartbeatTimeout = 15e3
+let eventSource = null, reconnectTimer = 0, lastEventAt = 0
+
+// connect opens the event stream. A hidden tab has none, because browsers allow only six connections to one server.
+function connect() {
+  clearTimeout(reconnectTimer)
+  if (document.hidden || eventSource) return
+  lastEventAt = Date.now()
+  eventSource = new EventSource('events')
+  eventSource.onerror = handleDisconnect
+  for (const [name, handle] of Object.entries(eventHandlers)) {
+    eventSource.addEventListener(name, event => {
+      lastEventAt = Date.now()
+      state.disconnectedAt = null
+      handle(JSON.parse(event.data))
+      scheduleRender()
+    })
+  }
+}
+
+function disconnect() {
+  eventSource?.close()
+  eventSource = null
+}
+
+function handleDisconnect() {
+  state.disconnectedAt ??= lastEventAt
+  disconnect()
+  reconnectTimer = setTimeout(connect, reconnectDelay)
+  scheduleRender()
+}
+
+document.addEventListener('visibilitychange', () => document.hidden ? disconnect() : connect())
+
+// Every second, detect a dead connection and advance the clock. A full redraw to update the ages is needed less often.
+setInterval(() => {
+  if (eventSource && Date.now() - lastEventAt > heartbeatTimeout) handleDisconnect()
+  if (document.hidden) return
+  const f = shownFabric()
+  if (f && Date.now() - renderedAt < (staleSince() || f.problems.length ? 2e3 : 10e3)) renderProblems(f)
+  else scheduleRender()
+}, 1000)
+
+connect()
