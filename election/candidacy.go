@@ -12,23 +12,23 @@ import (
 
 // Delays of candidates.
 const (
-	// turnEvery is how much later each rank takes a free claim than the rank before it.
-	turnEvery = 5 * time.Millisecond
-	// spread is the extra delay for each candidate that competes without a rank. With it, if a
+	// rankDelay is how much later each rank takes a free claim than the rank before it.
+	rankDelay = 5 * time.Millisecond
+	// jitterPerCandidate is the extra delay for each candidate that competes without a rank. With it, if a
 	// thousand compete, about ten of them try before the winner is known.
-	spread = 125 * time.Microsecond
-	// maxSpread is the largest number of candidates that a rank's delay counts, whatever the leader
+	jitterPerCandidate = 125 * time.Microsecond
+	// maxJitterCandidates is the largest number of candidates that a rank's delay counts, whatever the leader
 	// says.
-	maxSpread = 100_000
-	// crowd is the number of members above which candidates without a rank wait for a random time.
-	crowd = 32
+	maxJitterCandidates = 100_000
+	// largeFabricSize is the number of members above which candidates without a rank wait for a random time.
+	largeFabricSize = 32
 	// A candidate without an answer tells the leader again that it stands: first after askAgain, then
 	// after longer and longer waits, up to askSeldom.
-	askAgain, askSeldom = time.Second, 10 * time.Second
+	standRetryDelay, maxStandRetryDelay = time.Second, 10 * time.Second
 )
 
-// A place is what a candidate knows of its rank. The zero place means that it knows nothing.
-type place struct {
+// A rankInfo is what a candidate knows of its rank. The zero place means that it knows nothing.
+type rankInfo struct {
 	token uint64 // of the term whose leader sent the rank
 	inc   uint64 // the incarnation of this node that the rank is for
 	rank  int
@@ -37,52 +37,52 @@ type place struct {
 
 // A candidacy is one node's part in one election, while it campaigns or tries.
 type candidacy struct {
-	o    *post
-	name string
+	router *signalRouter
+	name   string
 
-	count int                // campaigns and tries; o.mu guards count and early
-	early map[string]message // opStand messages that came before this node's term began
+	refs            int                   // campaigns and tries; o.mu guards count and early
+	earlyCandidates map[string]controlMsg // opStand messages that came before this node's term began
 
 	cfg    latest.Value[Config] // of the newest campaign; the zero Config: none yet
 	holder latest.Value[lease.Holder]
-	place  latest.Value[place]
+	rank   latest.Value[rankInfo]
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 }
 
-// stand begins a candidacy, or joins the one that exists. The candidacy lasts until leave is
+// joinCandidacy begins a candidacy, or joins the one that exists. The candidacy lasts until leave is
 // called.
-func (o *post) stand(ctx context.Context, e *Election) (s *candidacy, leave func()) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	s = o.candidacies[e.cfg.Name]
-	if s == nil {
-		s = &candidacy{o: o, name: e.cfg.Name, early: map[string]message{}}
-		ctx, s.cancel = context.WithCancel(context.WithoutCancel(ctx))
-		o.candidacies[s.name] = s
-		s.wg.Go(func() { s.run(ctx) })
+func (router *signalRouter) joinCandidacy(ctx context.Context, e *Election) (c *candidacy, leave func()) {
+	router.mu.Lock()
+	defer router.mu.Unlock()
+	c = router.candidacies[e.cfg.Name]
+	if c == nil {
+		c = &candidacy{router: router, name: e.cfg.Name, earlyCandidates: map[string]controlMsg{}}
+		ctx, c.cancel = context.WithCancel(context.WithoutCancel(ctx))
+		router.candidacies[c.name] = c
+		c.wg.Go(func() { c.run(ctx) })
 	}
-	s.count++
-	return s, func() {
-		o.mu.Lock()
-		s.count--
-		last := s.count == 0
+	c.refs++
+	return c, func() {
+		router.mu.Lock()
+		c.refs--
+		last := c.refs == 0
 		if last {
-			delete(o.candidacies, s.name)
+			delete(router.candidacies, c.name)
 		}
-		o.mu.Unlock()
+		router.mu.Unlock()
 		if last {
-			s.cancel()
-			s.wg.Wait()
+			c.cancel()
+			c.wg.Wait()
 		}
 	}
 }
 
-// message returns the message that this node stands.
-func (s *candidacy) message() message {
-	cfg := s.cfg.Get()
-	st, _ := s.o.host.Session.State()
-	return message{Op: opStand, Name: s.name, Inc: incarnation(st), Priority: cfg.Priority, Preempt: cfg.Preempt, Guest: s.o.host.Session.Guest()}
+// standMsg returns the message that this node stands.
+func (c *candidacy) standMsg() controlMsg {
+	cfg := c.cfg.Get()
+	st, _ := c.router.host.Session.State()
+	return controlMsg{Op: opStand, Name: c.name, Inc: incarnation(st), Priority: cfg.Priority, Preempt: cfg.Preempt, Guest: c.router.host.Session.Guest()}
 }
 
 // incarnation returns the incarnation that the session holds, or 0.
@@ -97,31 +97,31 @@ func incarnation(st lease.State) uint64 {
 // answer counts even if it comes from a later term than the one known here. run also tells the
 // leader again when this node has a new incarnation, because a leader forgets the candidates whose
 // incarnation is over. At the end run tells the last leader that this node no longer stands.
-func (s *candidacy) run(ctx context.Context) {
+func (c *candidacy) run(ctx context.Context) {
 	var h lease.Holder
 	var inc uint64 // the incarnation that the leader h was told
 	var again <-chan time.Time
-	due, wait := false, askAgain
+	due, wait := false, standRetryDelay
 	for {
-		holder, changed := s.holder.Load()
-		at, answered := s.place.Load()
-		st, session := s.o.host.Session.State()
+		holder, changed := c.holder.Load()
+		at, answered := c.rank.Load()
+		st, session := c.router.host.Session.State()
 		if now := incarnation(st); holder.Token != h.Token || now != 0 && now != inc {
-			h, inc, due, wait = holder, now, true, askAgain
+			h, inc, due, wait = holder, now, true, standRetryDelay
 		}
 		switch {
-		case h.PID == "" || h.PID == s.o.me || at.token >= h.Token && at.inc == inc:
+		case h.PID == "" || h.PID == c.router.pid || at.token >= h.Token && at.inc == inc:
 			again = nil
 		case due:
-			s.o.tell(h.PID, s.message())
+			c.router.send(h.PID, c.standMsg())
 			again = time.After(wait)
-			wait = min(2*wait, askSeldom)
+			wait = min(2*wait, maxStandRetryDelay)
 		}
 		due = false
 		select {
 		case <-ctx.Done():
-			if h.PID != "" && h.PID != s.o.me {
-				s.o.tell(h.PID, message{Op: opWithdraw, Name: s.name})
+			if h.PID != "" && h.PID != c.router.pid {
+				c.router.send(h.PID, controlMsg{Op: opWithdraw, Name: c.name})
 			}
 			return
 		case <-changed:
@@ -133,65 +133,65 @@ func (s *candidacy) run(ctx context.Context) {
 	}
 }
 
-// ranked stores the rank in m, unless one from a later leader is known.
-func (s *candidacy) ranked(m message) {
-	s.place.Update(func(p place) (place, bool) { return place{m.Token, m.Inc, m.Rank, m.Of}, m.Token >= p.token })
+// storeRank stores the rank in m, unless one from a later leader is known.
+func (c *candidacy) storeRank(m controlMsg) {
+	c.rank.Update(func(p rankInfo) (rankInfo, bool) { return rankInfo{m.Token, m.Inc, m.Rank, m.Of}, m.Token >= p.token })
 }
 
 // policy completes p for a campaign of this candidacy under cfg, or for a try. A try does not wait
 // for a leader, so it tells no leader that this node stands.
-func (s *candidacy) policy(p lease.Policy, cfg Config) lease.Policy {
-	p.Near = s.near
+func (c *candidacy) policy(p lease.Policy, cfg Config) lease.Policy {
+	p.Near = c.watchesLeader
 	if own := p.Delay; own != nil {
-		p.Delay = func() time.Duration { return max(own(), s.delay()) }
+		p.Delay = func() time.Duration { return max(own(), c.claimDelay()) }
 	} else {
-		p.Delay = s.delay
+		p.Delay = c.claimDelay
 	}
 	if !p.Free {
-		s.cfg.Store(cfg)
-		p.Seen = s.holder.Store
+		c.cfg.Store(cfg)
+		p.Seen = c.holder.Store
 	}
 	return p
 }
 
-// delay returns how long this candidate leaves a free claim to the candidates before it.
-func (s *candidacy) delay() time.Duration {
-	members := len(s.members())
-	switch at := s.place.Get(); {
-	case at.token == 0 && members > crowd:
-		return rand.N(time.Duration(members) * spread)
-	case at.token == 0 && s.holder.Get().PID == "":
+// claimDelay returns how long this candidate leaves a free claim to the candidates before it.
+func (c *candidacy) claimDelay() time.Duration {
+	members := len(c.memberPIDs())
+	switch at := c.rank.Get(); {
+	case at.token == 0 && members > largeFabricSize:
+		return rand.N(time.Duration(members) * jitterPerCandidate)
+	case at.token == 0 && c.holder.Get().PID == "":
 		return 0
 	case at.token == 0: // others may have a rank
-		return standbys * turnEvery
+		return maxStandbys * rankDelay
 	default:
-		return at.turn()
+		return at.claimDelay()
 	}
 }
 
-// turn returns how long a candidate with this place leaves a free claim to those with a lower rank.
-func (p place) turn() time.Duration {
-	if p.rank < standbys {
-		return time.Duration(max(p.rank, 0)) * turnEvery
+// claimDelay returns how long a candidate with this place leaves a free claim to those with a lower rank.
+func (p rankInfo) claimDelay() time.Duration {
+	if p.rank < maxStandbys {
+		return time.Duration(max(p.rank, 0)) * rankDelay
 	}
-	return standbys*turnEvery + rand.N(time.Duration(min(max(p.of, 1), maxSpread))*spread)
+	return maxStandbys*rankDelay + rand.N(time.Duration(min(max(p.of, 1), maxJitterCandidates))*jitterPerCandidate)
 }
 
-// near reports whether this candidate watches the leader itself. The other candidates may be many:
+// watchesLeader reports whether this candidate watches the leader itself. The other candidates may be many:
 // they leave that to the standbys and to the coordinator of the members.
-func (s *candidacy) near() (bool, <-chan struct{}) {
-	at, changed := s.place.Load()
-	if s.o.host.Session.Guest() { // there may be no coordinator
+func (c *candidacy) watchesLeader() (bool, <-chan struct{}) {
+	at, changed := c.rank.Load()
+	if c.router.host.Session.Guest() { // there may be no coordinator
 		return true, changed
 	}
 	if at.token == 0 {
-		return len(s.members()) <= crowd, changed
+		return len(c.memberPIDs()) <= largeFabricSize, changed
 	}
-	return at.rank < standbys, changed
+	return at.rank < maxStandbys, changed
 }
 
-func (s *candidacy) members() (pids []string) {
-	v, _ := s.o.host.Members.View()
+func (c *candidacy) memberPIDs() (pids []string) {
+	v, _ := c.router.host.Members.View()
 	for _, m := range v.Members {
 		pids = append(pids, m.PID)
 	}

@@ -32,8 +32,8 @@ func TestStandBehindTheTimes(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		var asked atomic.Int64
 		term, b := leading(t, s), joined(t, s, "b")
-		o := natstest.Must(postOf(b.node, b.host))(t)
-		st, leave := o.stand(t.Context(), b)
+		router := natstest.Must(routerOf(b.node, b.host))(t)
+		st, leave := router.joinCandidacy(t.Context(), b)
 		defer leave()
 		natstest.Subscribe(t, s.Connect(natstest.FastOptions()...), "fab.c.production.y.elect-a.b", func(*nats.Msg) {
 			if asked.Add(1) == 1000 { // in fake time it would go on for good
@@ -46,7 +46,7 @@ func TestStandBehindTheTimes(t *testing.T) {
 		if n := asked.Load(); n == 0 || n > 10 {
 			t.Errorf("b told %d times in a minute that it stands", n)
 		}
-		if at := st.place.Get(); at.token != term.Token() || at.rank != 0 {
+		if at := st.rank.Get(); at.token != term.Token() || at.rank != 0 {
 			t.Errorf("b's place is %+v, want the first of term %d", at, term.Token())
 		}
 	})
@@ -54,16 +54,16 @@ func TestStandBehindTheTimes(t *testing.T) {
 
 // TestForgedRank: anybody can send a candidate a rank. A false one does no harm.
 func TestForgedRank(t *testing.T) {
-	s := &candidacy{name: "x", o: &post{candidacies: map[string]*candidacy{}, queues: map[string]*queue{}}}
-	s.o.candidacies[s.name] = s
+	c := &candidacy{name: "x", router: &signalRouter{candidacies: map[string]*candidacy{}, queues: map[string]*candidateQueue{}}}
+	c.router.candidacies[c.name] = c
 	for _, message := range []string{
 		`{"op":"rank","name":"x","token":18446744073709551615,"rank":9}`,
 		`{"op":"rank","name":"x","token":18446744073709551615,"rank":9,"of":-1}`,
 		`{"op":"rank","name":"x","token":18446744073709551615,"rank":9,"of":9223372036854775807}`,
 		`{"op":"rank","name":"x","token":18446744073709551615,"rank":-9223372036854775808,"of":1}`,
 	} {
-		s.o.hear("b", []byte(message))
-		if d := s.place.Get().turn(); d < 0 || d > time.Minute {
+		c.router.receive("b", []byte(message))
+		if d := c.rank.Get().claimDelay(); d < 0 || d > time.Minute {
 			t.Errorf("%s: it waits %v", message, d)
 		}
 	}
@@ -74,14 +74,14 @@ func TestPreemptionOfOneThatIsOver(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		term, b := leading(t, s), joined(t, s, "b")
 		time.Sleep(time.Second)
-		m := message{Op: opStand, Name: "x", Inc: b.node.Incarnation() - 1, Priority: 1, Preempt: true}
-		term.queue.enter("b", m)
+		m := controlMsg{Op: opStand, Name: "x", Inc: b.node.Incarnation() - 1, Priority: 1, Preempt: true}
+		term.queue.add("b", m)
 		time.Sleep(time.Second)
 		if !term.Valid() || term.queue.has("b") {
 			t.Errorf("an incarnation that is over stands: %t, valid %t", term.queue.has("b"), term.Valid())
 		}
 		m.Inc++
-		term.queue.enter("b", m)
+		term.queue.add("b", m)
 		time.Sleep(time.Second)
 		if term.Valid() {
 			t.Error("the term holds against a candidate that preempts")
@@ -95,9 +95,9 @@ func TestCandidateThatReturnsAfterAnHourStands(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		c := leading(t, s).queue
-		c.enter("b", message{Op: opStand, Name: "x", Inc: 1})
-		time.Sleep(missedFor + time.Minute)
-		c.enter("b", message{Op: opStand, Name: "x", Inc: 2})
+		c.add("b", controlMsg{Op: opStand, Name: "x", Inc: 1})
+		time.Sleep(missingCandidateTTL + time.Minute)
+		c.add("b", controlMsg{Op: opStand, Name: "x", Inc: 2})
 		if !c.has("b") {
 			t.Error("b does not stand")
 		}

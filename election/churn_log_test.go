@@ -9,9 +9,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// A diary keeps what the nodes of a test log. It is shown when something went wrong. Another run of the test
+// A jobRecord keeps what the nodes of a test log. It is shown when something went wrong. Another run of the test
 // would not show the same, because goroutines run in another order.
-type diary struct {
+type jobRecord struct {
 	mu    sync.Mutex // guards lines
 	lines []diaryLine
 }
@@ -22,16 +22,16 @@ type diaryLine struct {
 }
 
 // Write takes one record of a handler of slog's.
-func (d *diary) Write(text []byte) (int, error) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.lines = append(d.lines, diaryLine{time.Now(), string(text)})
+func (rec *jobRecord) Write(text []byte) (int, error) {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	rec.lines = append(rec.lines, diaryLine{time.Now(), string(text)})
 	return len(text), nil
 }
 
 // of returns a logger for a node.
-func (d *diary) of(node string) *slog.Logger {
-	return slog.New(slog.NewTextHandler(d, &slog.HandlerOptions{
+func (rec *jobRecord) of(node string) *slog.Logger {
+	return slog.New(slog.NewTextHandler(rec, &slog.HandlerOptions{
 		Level: slog.LevelDebug,
 		ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
 			if a.Key == slog.TimeKey {
@@ -43,15 +43,15 @@ func (d *diary) of(node string) *slog.Logger {
 }
 
 // show prints what was logged before the first thing that is wrong with the history.
-func (d *diary) show(t *testing.T, history []natstest.Belief) {
+func (rec *jobRecord) show(t *testing.T, history []natstest.Belief) {
 	byStart := natstest.InOrder(history)
 	for i, b := range byStart {
 		if len(natstest.CheckBeliefs(byStart[:i+1])) == 0 {
 			continue
 		}
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		for _, l := range d.lines {
+		rec.mu.Lock()
+		defer rec.mu.Unlock()
+		for _, l := range rec.lines {
 			if l.at.After(b.From.Add(-20*time.Second)) && l.at.Before(b.From.Add(time.Second)) {
 				t.Log(l.text)
 			}

@@ -37,7 +37,7 @@ type world struct {
 	t     *testing.T
 	s     *natstest.Server
 	rand  *rand.Rand // of the nemesis
-	diary diary      // of the nodes and the nemesis
+	diary jobRecord  // of the nodes and the nemesis
 
 	mu      sync.Mutex // guards the fields below
 	procs   []*process

@@ -76,7 +76,7 @@ const (
 	Proof
 )
 
-func (c Config) complete(lease time.Duration) (Config, error) {
+func (c Config) withDefaults(lease time.Duration) (Config, error) {
 	if err := token.Check("election", c.Name); err != nil {
 		return c, err
 	}
@@ -86,8 +86,8 @@ func (c Config) complete(lease time.Duration) (Config, error) {
 	if c.Failover > Proof {
 		return c, &ConfigError{"Failover", fmt.Sprintf("%d is neither Lease nor Proof", c.Failover)}
 	}
-	if len(c.Command) > maxText {
-		return c, &ConfigError{"Command", fmt.Sprintf("it has %d bytes, and may have %d", len(c.Command), maxText)}
+	if len(c.Command) > maxTextBytes {
+		return c, &ConfigError{"Command", fmt.Sprintf("it has %d bytes, and may have %d", len(c.Command), maxTextBytes)}
 	}
 	if !utf8.ValidString(c.Command) {
 		return c, &ConfigError{"Command", fmt.Sprintf("%q is not valid UTF-8", c.Command)}

@@ -38,13 +38,13 @@ type Leader struct {
 	Successor fabric.PID
 }
 
-// backAfter is how long Lead does not campaign after it was asked to resign.
-const backAfter = time.Second
+// resignCooldown is how long Lead does not campaign after it was asked to resign.
+const resignCooldown = time.Second
 
 // New returns node's part in the election cfg.Name. It does no I/O and starts
 // nothing. On a passive node only Leader and Leaders work.
 func New(node *fabric.Node, cfg Config) (*Election, error) {
-	cfg, err := cfg.complete(node.Lease())
+	cfg, err := cfg.withDefaults(node.Lease())
 	if err != nil {
 		return nil, err
 	}
@@ -91,29 +91,29 @@ func (e *Election) Try(ctx context.Context) (*Term, error) {
 func (e *Election) acquire(ctx context.Context, p lease.Policy) (*Term, error) {
 	p.Grace, p.Lasting, p.Priority = e.cfg.Grace, e.cfg.HoldOnSuspend, e.cfg.Priority
 	p.Proof = e.cfg.Failover == Proof
-	o, err := postOf(e.node, e.host)
+	router, err := routerOf(e.node, e.host)
 	if err != nil {
-		return nil, e.explain(err)
+		return nil, e.publicError(err)
 	}
-	s, leave := o.stand(ctx, e)
+	c, leave := router.joinCandidacy(ctx, e)
 	defer leave()
 	if e.cfg.Command != "" && p.Job == nil {
 		p.Job = e.jobPolicy(nil).Job
 	}
 	var g *lease.Grant
 	for {
-		if g, err = e.claim.AcquireBy(ctx, s.policy(p, e.cfg)); err != nil {
-			return nil, e.explain(err)
+		if g, err = e.claim.AcquireBy(ctx, c.policy(p, e.cfg)); err != nil {
+			return nil, e.publicError(err)
 		}
-		if e.outlastGuests(ctx, g) == nil {
+		if e.awaitGuestExpiry(ctx, g) == nil {
 			break
 		}
 		_ = g.Release(ctx) // goes on in the background
 		if ctx.Err() != nil {
-			return nil, e.explain(context.Cause(ctx))
+			return nil, e.publicError(context.Cause(ctx))
 		}
 	}
-	t := newTerm(e, o, g)
+	t := newTerm(e, router, g)
 	e.cfg.Logger.Info("elected", "election", e.cfg.Name, "pid", e.node.PID(), "term", t.Number(), "rev", t.Token())
 	return t, nil
 }
@@ -129,34 +129,34 @@ func (e *Election) acquire(ctx context.Context, p lease.Policy) (*Term, error) {
 //
 // When ctx ends before that, Lead returns the cause of ctx. When the node ends, Lead returns why it ended.
 func (e *Election) Lead(ctx context.Context, f func(context.Context, *Term) error) error {
-	return e.leadBy(ctx, lease.Policy{}, f)
+	return e.leadWithPolicy(ctx, lease.Policy{}, f)
 }
 
-func (e *Election) leadBy(ctx context.Context, p lease.Policy, f func(context.Context, *Term) error) error {
+func (e *Election) leadWithPolicy(ctx context.Context, p lease.Policy, f func(context.Context, *Term) error) error {
 	defer e.host.Session.Enter()()
 	for {
 		t, err := e.acquire(ctx, p)
 		if err != nil {
 			return err
 		}
-		done, err := e.lead(ctx, t, f)
+		done, err := e.leadOneTerm(ctx, t, f)
 		if done {
 			return err
 		}
 	}
 }
 
-// lead runs f for one term. It reports whether Lead is done.
-func (e *Election) lead(ctx context.Context, t *Term, f func(context.Context, *Term) error) (done bool, err error) {
+// leadOneTerm runs f for one term. It reports whether Lead is done.
+func (e *Election) leadOneTerm(ctx context.Context, t *Term, f func(context.Context, *Term) error) (done bool, err error) {
 	term, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(t.Context(), func() { cancel(context.Cause(t.Context())) })
-	t.caller = ctx
-	err = t.do(term, f)
+	t.leadCtx = ctx
+	err = t.callGuarded(term, f)
 	stop()
 	// Valid reads the clock, which may have ended the term before any timer did.
 	cause := context.Cause(t.Context())
 	held := ctx.Err() == nil && cause == nil && (e.cfg.HoldOnSuspend || t.Valid())
-	asked, to := t.wanted()
+	asked, to := t.handoverRequest()
 	cancel(nil)
 	// The work has stopped. The claim is given back even if ctx has ended; that may take one lease at
 	// most.
@@ -171,17 +171,17 @@ func (e *Election) lead(ctx context.Context, t *Term, f func(context.Context, *T
 	case ctx.Err() != nil:
 		return true, context.Cause(ctx)
 	case e.host.Session.Leaving().Err() != nil:
-		return true, e.explain(context.Cause(e.host.Session.Leaving()))
+		return true, e.publicError(context.Cause(e.host.Session.Leaving()))
 	case !asked && (errors.Is(cause, ErrResigned) || errors.Is(cause, ErrHandOver)):
 		return true, err // f itself has ended the term
 	case asked && to == "":
-		e.standBack(ctx)
+		e.awaitCooldown(ctx)
 	}
 	return false, nil
 }
 
-// do calls f. If f panics, do gives the term up, because the program may recover and go on.
-func (t *Term) do(ctx context.Context, f func(context.Context, *Term) error) error {
+// callGuarded calls f. If f panics, do gives the term up, because the program may recover and go on.
+func (t *Term) callGuarded(ctx context.Context, f func(context.Context, *Term) error) error {
 	returned := false
 	defer func() {
 		if !returned {
@@ -195,10 +195,10 @@ func (t *Term) do(ctx context.Context, f func(context.Context, *Term) error) err
 	return err
 }
 
-// standBack leaves the election to others for a while, after another process asked this one to
+// awaitCooldown leaves the election to others for a while, after another process asked this one to
 // resign.
-func (e *Election) standBack(ctx context.Context) {
-	timer := time.NewTimer(backAfter)
+func (e *Election) awaitCooldown(ctx context.Context) {
+	timer := time.NewTimer(resignCooldown)
 	defer timer.Stop()
 	select {
 	case <-timer.C:

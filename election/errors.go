@@ -73,8 +73,8 @@ type ConfigError struct {
 func (e *ConfigError) Error() string { return "election: Config." + e.Field + ": " + e.Reason }
 func (e *ConfigError) Unwrap() error { return ErrConfig }
 
-// explain turns an internal error into the public one.
-func (e *Election) explain(err error) error {
+// publicError turns an internal error into the public one.
+func (e *Election) publicError(err error) error {
 	if err == nil {
 		return nil
 	}

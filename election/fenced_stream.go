@@ -19,8 +19,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// tryFor bounds one attempt to publish.
-const tryFor = 2 * time.Second
+// attemptTimeout bounds one attempt to publish.
+const attemptTimeout = 2 * time.Second
 
 // Error codes of JetStream that a guarded write meets.
 const (
@@ -41,17 +41,17 @@ type fenceRecord struct {
 // A StreamPublisher publishes to one stream as long as no later term has fenced it. It
 // is safe for concurrent use.
 type StreamPublisher struct {
-	js      jetstream.JetStream
-	term    *Term
-	stream  jetstream.Stream
-	name    string
-	subject string        // of the fence
-	window  time.Duration // in which the stream recognises a duplicate
-	serial  bool          // one write at a time
-	turn    chan struct{} // capacity 1: full means that somebody writes, if serial
+	js              jetstream.JetStream
+	term            *Term
+	stream          jetstream.Stream
+	name            string
+	fenceSubject    string        // of the fence
+	duplicateWindow time.Duration // in which the stream recognises a duplicate
+	serial          bool          // one write at a time
+	writeSem        chan struct{} // capacity 1: full means that somebody writes, if serial
 
 	mu       sync.Mutex // guards the fields below
-	rev      uint64     // sequence of our fence
+	fenceSeq uint64     // sequence of our fence
 	subjects []string   // of the stream, as far as we know
 }
 
@@ -72,10 +72,10 @@ type StreamPublisher struct {
 // Duplicates, it could be stored a second time. Publish has then returned an error that wraps
 // [ErrUnknown].
 func FenceStream(ctx context.Context, js jetstream.JetStream, term *Term, stream, subject string) (*StreamPublisher, error) {
-	p := &StreamPublisher{js: js, term: term, name: stream, subject: subject, turn: make(chan struct{}, 1)}
-	err := p.open(ctx)
+	p := &StreamPublisher{js: js, term: term, name: stream, fenceSubject: subject, writeSem: make(chan struct{}, 1)}
+	err := p.checkStream(ctx)
 	if err == nil {
-		err = p.take(ctx)
+		err = p.writeFence(ctx)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("election %s: fence %s of stream %s: %w", term.e.cfg.Name, subject, stream, err)
@@ -83,9 +83,9 @@ func FenceStream(ctx context.Context, js jetstream.JetStream, term *Term, stream
 	return p, nil
 }
 
-// open checks that the stream can be fenced.
-func (p *StreamPublisher) open(ctx context.Context) error {
-	if p.subject == "" || strings.ContainsAny(p.subject, "*> \t\r\n") {
+// checkStream checks that the stream can be fenced.
+func (p *StreamPublisher) checkStream(ctx context.Context) error {
+	if p.fenceSubject == "" || strings.ContainsAny(p.fenceSubject, "*> \t\r\n") {
 		return &ConfigError{"subject", "a fence has one subject without wildcards"}
 	}
 	s, err := p.js.Stream(ctx, p.name)
@@ -102,13 +102,13 @@ func (p *StreamPublisher) open(ctx context.Context) error {
 	case cfg.SubjectTransform != nil:
 		return &ConfigError{"stream", "it renames subjects, and so the fence's"}
 	}
-	p.window, p.serial, p.subjects = cfg.Duplicates, cfg.Replicas > 1, cfg.Subjects
-	return covered(p.subject, p.subjects)
+	p.duplicateWindow, p.serial, p.subjects = cfg.Duplicates, cfg.Replicas > 1, cfg.Subjects
+	return checkSubject(p.fenceSubject, p.subjects)
 }
 
-// take stores our fence over the existing one. Then it makes sure that the term still holds,
+// writeFence stores our fence over the existing one. Then it makes sure that the term still holds,
 // because every later leader stores its fence over ours.
-func (p *StreamPublisher) take(ctx context.Context) error {
+func (p *StreamPublisher) writeFence(ctx context.Context) error {
 	t := p.term
 	r := fenceRecord{Election: t.e.cfg.Name, PID: t.e.node.PID(), Term: t.Number(), Token: t.Token(), Nonce: nuid.Next()}
 	data, err := json.Marshal(r)
@@ -116,29 +116,29 @@ func (p *StreamPublisher) take(ctx context.Context) error {
 		return err
 	}
 	for n := 0; ; n++ {
-		last, rev, err := p.fence(ctx)
+		last, rev, err := p.readFence(ctx)
 		switch {
 		case err != nil:
 		case last.Token > r.Token:
 			return ErrFenced
 		case last.Nonce == r.Nonce:
-			if err = p.hold(ctx); err == nil {
-				p.set(rev)
+			if err = p.confirmTerm(ctx); err == nil {
+				p.advanceFenceSeq(rev)
 			}
 			return err
 		default:
-			m := &nats.Msg{Subject: p.subject, Data: data, Header: nats.Header{}}
+			m := &nats.Msg{Subject: p.fenceSubject, Data: data, Header: nats.Header{}}
 			// The next round reads the outcome: either our record is the last one, or another came.
-			_, _, err = p.send(ctx, m, rev)
+			_, _, err = p.sendGuarded(ctx, m, rev)
 		}
 		if api, ok := errors.AsType[*jetstream.APIError](err); ok && api.ErrorCode != codeWrongLast && api.ErrorCode != codeInFlight {
 			return err
 		}
-		if errors.Is(err, ErrForeign) || isHopeless(err) {
+		if errors.Is(err, ErrForeign) || isPermanentSendError(err) {
 			return err
 		}
 		if errors.Is(err, jetstream.ErrNoStreamResponse) {
-			if lost := p.lost(ctx, n, p.subject); lost != nil {
+			if lost := p.checkStreamGone(ctx, n, p.fenceSubject); lost != nil {
 				return lost
 			}
 		}
@@ -150,8 +150,8 @@ func (p *StreamPublisher) take(ctx context.Context) error {
 	}
 }
 
-// hold returns nil if the term holds now. If the term is suspended, hold may wait until it resumes.
-func (p *StreamPublisher) hold(ctx context.Context) error {
+// confirmTerm returns nil if the term holds now. If the term is suspended, hold may wait until it resumes.
+func (p *StreamPublisher) confirmTerm(ctx context.Context) error {
 	err := p.term.grant.Confirm(ctx)
 	if err != nil && p.term.grant.Context().Err() != nil {
 		return fmt.Errorf("%w: %w", ErrFenced, err)
@@ -159,11 +159,11 @@ func (p *StreamPublisher) hold(ctx context.Context) error {
 	return err
 }
 
-// fence reads the newest record of the fence. If there is none, rev is 0.
-func (p *StreamPublisher) fence(ctx context.Context) (r fenceRecord, rev uint64, err error) {
-	ctx, cancel := context.WithTimeout(ctx, tryFor)
+// readFence reads the newest record of the fence. If there is none, rev is 0.
+func (p *StreamPublisher) readFence(ctx context.Context) (r fenceRecord, rev uint64, err error) {
+	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
-	m, err := p.stream.GetLastMsgForSubject(ctx, p.subject)
+	m, err := p.stream.GetLastMsgForSubject(ctx, p.fenceSubject)
 	if errors.Is(err, jetstream.ErrMsgNotFound) {
 		return r, 0, nil
 	}
@@ -171,38 +171,38 @@ func (p *StreamPublisher) fence(ctx context.Context) (r fenceRecord, rev uint64,
 		return r, 0, err
 	}
 	if err := json.Unmarshal(m.Data, &r); err != nil || r.Election != p.term.e.cfg.Name || r.Token == 0 {
-		return r, 0, fmt.Errorf("%w: message %d under %s", ErrForeign, m.Sequence, p.subject)
+		return r, 0, fmt.Errorf("%w: message %d under %s", ErrForeign, m.Sequence, p.fenceSubject)
 	}
 	return r, m.Sequence, nil
 }
 
-// send tries once to store m, on condition that the fence's sequence is rev. It reports whether m
+// sendGuarded tries once to store m, on condition that the fence's sequence is rev. It reports whether m
 // may have been sent.
-func (p *StreamPublisher) send(ctx context.Context, m *nats.Msg, rev uint64) (ack *jetstream.PubAck, sent bool, err error) {
-	if err := p.ready(ctx); err != nil {
+func (p *StreamPublisher) sendGuarded(ctx context.Context, m *nats.Msg, rev uint64) (ack *jetstream.PubAck, sent bool, err error) {
+	if err := p.checkConnected(ctx); err != nil {
 		return nil, false, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, tryFor)
+	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
 	m.Header.Set("Nats-Expected-Stream", p.name)
 	m.Header.Set("Nats-Expected-Last-Subject-Sequence", strconv.FormatUint(rev, 10))
-	if m.Subject != p.subject {
-		m.Header.Set("Nats-Expected-Last-Subject-Sequence-Subject", p.subject)
+	if m.Subject != p.fenceSubject {
+		m.Header.Set("Nats-Expected-Last-Subject-Sequence-Subject", p.fenceSubject)
 	}
 	ack, err = p.js.PublishMsg(ctx, m, jetstream.WithRetryAttempts(0))
 	return ack, !isUnsent(err), err
 }
 
-func (p *StreamPublisher) set(rev uint64) {
+func (p *StreamPublisher) advanceFenceSeq(rev uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.rev = max(p.rev, rev)
+	p.fenceSeq = max(p.fenceSeq, rev)
 }
 
-func (p *StreamPublisher) last() uint64 {
+func (p *StreamPublisher) currentFenceSeq() uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.rev
+	return p.fenceSeq
 }
 
 // Publish stores data under subject, which must be one of the stream's. If a later term has fenced
@@ -236,7 +236,7 @@ func (p *StreamPublisher) PublishMsg(ctx context.Context, msg *nats.Msg) (*jetst
 }
 
 func (p *StreamPublisher) publish(ctx context.Context, msg *nats.Msg) (*jetstream.PubAck, error) {
-	if err := p.admit(ctx, msg); err != nil {
+	if err := p.validate(ctx, msg); err != nil {
 		return nil, err
 	}
 	m := &nats.Msg{Subject: msg.Subject, Data: msg.Data, Header: nats.Header{}}
@@ -246,69 +246,69 @@ func (p *StreamPublisher) publish(ctx context.Context, msg *nats.Msg) (*jetstrea
 	}
 	if p.serial {
 		select {
-		case p.turn <- struct{}{}:
-			defer func() { <-p.turn }()
+		case p.writeSem <- struct{}{}:
+			defer func() { <-p.writeSem }()
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
 		}
 	}
 	var began time.Time // when the first attempt began that may have been stored
-	doubt := false
+	maybeStored := false
 	for n := 0; ; n++ {
 		if p.term.grant.Released() {
-			return nil, inDoubt(ErrFenced, doubt)
+			return nil, wrapUnknown(ErrFenced, maybeStored)
 		}
-		if !doubt {
+		if !maybeStored {
 			began = time.Now()
 		}
-		rev := p.last()
-		ack, sent, err := p.send(ctx, m, rev)
+		rev := p.currentFenceSeq()
+		ack, sent, err := p.sendGuarded(ctx, m, rev)
 		if err == nil {
 			return ack, nil
 		}
 		api, definite := errors.AsType[*jetstream.APIError](err)
 		switch {
-		case isHopeless(err), !sent && ctx.Err() != nil:
-			return nil, inDoubt(err, doubt || sent)
+		case isPermanentSendError(err), !sent && ctx.Err() != nil:
+			return nil, wrapUnknown(err, maybeStored || sent)
 		case !sent: // the connection may be back soon
 		case errors.Is(err, jetstream.ErrNoStreamResponse): // nobody received the message
-			if lost := p.lost(ctx, n, m.Subject); lost != nil {
-				return nil, inDoubt(lost, doubt)
+			if lost := p.checkStreamGone(ctx, n, m.Subject); lost != nil {
+				return nil, wrapUnknown(lost, maybeStored)
 			}
 		case !definite:
-			doubt = true
+			maybeStored = true
 		case api.ErrorCode == codeWrongLast:
-			err = p.refused(ctx, rev)
+			err = p.handleGuardFailure(ctx, rev)
 			if errors.Is(err, ErrFenced) || errors.Is(err, ErrForeign) {
-				return nil, inDoubt(err, doubt)
+				return nil, wrapUnknown(err, maybeStored)
 			}
 		case api.ErrorCode != codeInFlight && api.ErrorCode != codeInProcess:
-			return nil, inDoubt(err, doubt)
+			return nil, wrapUnknown(err, maybeStored)
 		}
-		if doubt && time.Since(began)+tryFor > p.window {
-			return nil, inDoubt(err, doubt) // a repetition could be stored twice
+		if maybeStored && time.Since(began)+attemptTimeout > p.duplicateWindow {
+			return nil, wrapUnknown(err, maybeStored) // a repetition could be stored twice
 		}
 		if waitErr := pause.Backoff(ctx, n); waitErr != nil {
-			return nil, inDoubt(errors.Join(waitErr, err), doubt)
+			return nil, wrapUnknown(errors.Join(waitErr, err), maybeStored)
 		}
 	}
 }
 
-// refused finds out why the server refused a write that was guarded by rev.
-func (p *StreamPublisher) refused(ctx context.Context, rev uint64) error {
-	r, last, err := p.fence(ctx)
+// handleGuardFailure finds out why the server refused a write that was guarded by rev.
+func (p *StreamPublisher) handleGuardFailure(ctx context.Context, rev uint64) error {
+	r, last, err := p.readFence(ctx)
 	switch {
 	case err != nil:
 		return err
 	case r.Token > p.term.Token():
 		return ErrFenced
 	case r.Token == p.term.Token() && last >= rev: // the same term has fenced it again
-		if err = p.hold(ctx); err == nil {
-			p.set(last)
+		if err = p.confirmTerm(ctx); err == nil {
+			p.advanceFenceSeq(last)
 		}
 		return err
 	case last < rev && last != 0:
 		return nil // the server that answered is behind
 	}
-	return p.take(ctx) // the fence was removed
+	return p.writeFence(ctx) // the fence was removed
 }

@@ -9,9 +9,9 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// isHopeless reports whether nats.go will never send the message. An earlier attempt may have been
+// isPermanentSendError reports whether nats.go will never send the message. An earlier attempt may have been
 // sent all the same.
-func isHopeless(err error) bool {
+func isPermanentSendError(err error) bool {
 	return slices.ContainsFunc([]error{
 		nats.ErrMaxPayload, nats.ErrBadSubject, nats.ErrBadHeaderMsg, nats.ErrHeadersNotSupported,
 		nats.ErrConnectionDraining, nats.ErrConnectionClosed,
@@ -25,13 +25,13 @@ func isUnsent(err error) bool {
 	if errors.Is(err, nats.ErrConnectionClosed) {
 		return false
 	}
-	return isHopeless(err) || errors.Is(err, nats.ErrReconnectBufExceeded)
+	return isPermanentSendError(err) || errors.Is(err, nats.ErrReconnectBufExceeded)
 }
 
-// ready returns the reason if nothing can be sent now. While the connection is broken, nats.go
+// checkConnected returns the reason if nothing can be sent now. While the connection is broken, nats.go
 // would keep a message in its buffer. The message might then be stored when the stream no longer
 // recognises it as a duplicate.
-func (p *StreamPublisher) ready(ctx context.Context) error {
+func (p *StreamPublisher) checkConnected(ctx context.Context) error {
 	nc := p.js.Conn()
 	switch {
 	case ctx.Err() != nil:
@@ -44,9 +44,9 @@ func (p *StreamPublisher) ready(ctx context.Context) error {
 	return nil
 }
 
-// inDoubt makes err wrap [ErrUnknown] if doubt is true: an attempt may have been stored.
-func inDoubt(err error, doubt bool) error {
-	if doubt {
+// wrapUnknown makes err wrap [ErrUnknown] if doubt is true: an attempt may have been stored.
+func wrapUnknown(err error, maybeStored bool) error {
+	if maybeStored {
 		return fmt.Errorf("%w: %w", ErrUnknown, err)
 	}
 	return err

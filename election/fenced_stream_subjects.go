@@ -15,37 +15,37 @@ import (
 // Only the publisher itself sets headers that begin with expected: they are its guard. The header
 // rollup would remove the fence's record.
 const (
-	expected = "nats-expected-"
-	rollup   = "nats-rollup"
+	expectedHeaderPrefix = "nats-expected-"
+	rollupHeader         = "nats-rollup"
 )
 
-// lookAfter is the number of attempts without a receiver after which the publisher looks at the
+// streamCheckAttempts is the number of attempts without a receiver after which the publisher looks at the
 // stream. By then a change of the stream's leader, during which nobody answers, is mostly over.
-const lookAfter = 8
+const streamCheckAttempts = 8
 
-// admit returns an error if m can never be stored. The stream's subjects may have changed, so admit
+// validate returns an error if m can never be stored. The stream's subjects may have changed, so admit
 // asks the server before it refuses a subject.
-func (p *StreamPublisher) admit(ctx context.Context, m *nats.Msg) error {
-	if m.Subject == p.subject {
+func (p *StreamPublisher) validate(ctx context.Context, m *nats.Msg) error {
+	if m.Subject == p.fenceSubject {
 		return &ConfigError{"subject", "it is the fence's"}
 	}
 	for key := range m.Header {
-		if key := strings.ToLower(key); strings.HasPrefix(key, expected) || key == rollup {
+		if key := strings.ToLower(key); strings.HasPrefix(key, expectedHeaderPrefix) || key == rollupHeader {
 			return &ConfigError{"header", key + " is not for a fenced stream"}
 		}
 	}
 	p.mu.Lock()
 	subjects := p.subjects
 	p.mu.Unlock()
-	if covered(m.Subject, subjects) == nil {
+	if checkSubject(m.Subject, subjects) == nil {
 		return nil
 	}
-	return p.look(ctx, m.Subject)
+	return p.refreshSubjects(ctx, m.Subject)
 }
 
-// look asks the server whether subject is one of the stream's.
-func (p *StreamPublisher) look(ctx context.Context, subject string) error {
-	ctx, cancel := context.WithTimeout(ctx, tryFor)
+// refreshSubjects asks the server whether subject is one of the stream's.
+func (p *StreamPublisher) refreshSubjects(ctx context.Context, subject string) error {
+	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
 	s, err := p.js.Stream(ctx, p.name)
 	if err != nil {
@@ -55,24 +55,24 @@ func (p *StreamPublisher) look(ctx context.Context, subject string) error {
 	p.mu.Lock()
 	p.subjects = subjects
 	p.mu.Unlock()
-	return covered(subject, subjects)
+	return checkSubject(subject, subjects)
 }
 
-// lost returns an error if nobody received attempt n because the stream, or its subject, is gone.
+// checkStreamGone returns an error if nobody received attempt n because the stream, or its subject, is gone.
 // If it returns nil, the stream may have no leader for a moment.
-func (p *StreamPublisher) lost(ctx context.Context, n int, subject string) error {
-	if n%lookAfter != lookAfter-1 {
+func (p *StreamPublisher) checkStreamGone(ctx context.Context, n int, subject string) error {
+	if n%streamCheckAttempts != streamCheckAttempts-1 {
 		return nil
 	}
-	err := p.look(ctx, subject)
+	err := p.refreshSubjects(ctx, subject)
 	if errors.Is(err, ErrConfig) || errors.Is(err, jetstream.ErrStreamNotFound) {
 		return err
 	}
 	return nil
 }
 
-// covered returns an error unless subject has no wildcards and matches one of filters.
-func covered(subject string, filters []string) error {
+// checkSubject returns an error unless subject has no wildcards and matches one of filters.
+func checkSubject(subject string, filters []string) error {
 	if !token.Literal(subject) {
 		return &ConfigError{"subject", fmt.Sprintf("%q is none to publish to", subject)}
 	}

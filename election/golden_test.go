@@ -16,8 +16,8 @@ import (
 func TestLevelElections(t *testing.T) {
 	g := natstest.OpenGolden(t, "level1/election.txt")
 	const token = 1<<50 + 7
-	g.Bytes("signal", []byte(postKind("a")))
-	for _, m := range []message{
+	g.Bytes("signal", []byte(routerSignalKind("a")))
+	for _, m := range []controlMsg{
 		{Op: opStand, Name: "boss", Token: token, Inc: 1 << 50, Priority: 2, Preempt: true},
 		{Op: opWithdraw, Name: "boss", Inc: 1 << 50},
 		{Op: opRank, Name: "boss", Token: token, Inc: 1 << 50, Rank: 1, Of: 3},
@@ -41,7 +41,7 @@ func TestLevel4Elections(t *testing.T) {
 	})
 	g.Bytes("preemption-key", []byte(lease.KeyEntry("boss", preempt.Key)))
 	holds(t, g, "preemption", preempt.Record{PID: "a", Priority: 10, At: at, ShortTerms: 2, NotBefore: at.Add(20 * time.Second)})
-	g.JSON("job", natstest.Must(json.Marshal(diary{Job: Job{Schedule: schedule, Runs: []Run{}}, Inherited: at}))(t))
+	g.JSON("job", natstest.Must(json.Marshal(jobRecord{Job: Job{Schedule: schedule, Runs: []Run{}}, Inherited: at}))(t))
 }
 
 // holds checks that record is written and read as at the level.

@@ -27,7 +27,7 @@ const (
 func scheduleID(s Schedule) string {
 	if named, ok := s.(fmt.Stringer); ok {
 		text := named.String()
-		if text != "" && len(text) <= maxText && utf8.ValidString(text) {
+		if text != "" && len(text) <= maxTextBytes && utf8.ValidString(text) {
 			return text
 		}
 	}

@@ -13,10 +13,10 @@ import (
 // when the server goes away. So a job needs this lease to outlast an outage of a minute.
 const JobLease = 2 * time.Minute
 
-// outlastGuests waits until no guest can still trust a term from before the bucket was opened. A bucket that was lost,
+// awaitGuestExpiry waits until no guest can still trust a term from before the bucket was opened. A bucket that was lost,
 // or went back in time, stays closed for the longest lease that it admits. A guest may have a longer one. The members
 // do not wait for that: the guests do it themselves.
-func (e *Election) outlastGuests(ctx context.Context, g *lease.Grant) error {
+func (e *Election) awaitGuestExpiry(ctx context.Context, g *lease.Grant) error {
 	b := e.host.Session.Bucket()
 	if e.node.Lease() <= b.Longest() {
 		return nil

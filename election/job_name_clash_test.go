@@ -31,7 +31,7 @@ func TestRival(t *testing.T) {
 		"an update forgets a host":       {"a:1 b:1", "a:2 b:1", "a:2", "a:2", "a:2", "a:2", "a:2", "a:2", "a:2 b:1!"},
 		"a date in the command":          {"a:sh#1 + a:sh#2? + a:sh#3 + a:sh#4", "a:sh#5 + a:sh#6"},
 	} {
-		var d diary
+		var rec jobRecord
 		for i, night := range nights {
 			now := time.Date(2027, 3, 1+i, 3, 0, 0, 0, time.UTC)
 			for j, call := range strings.Fields(night) {
@@ -40,16 +40,16 @@ func TestRival(t *testing.T) {
 					continue
 				}
 				name, command, _ := strings.Cut(strings.TrimRight(call, "!?"), ":")
-				v, got := visit{name: name, command: strings.Replace(command, "#", " ... (", 1), came: now}, name+":"+command
+				info, got := callerInfo{name: name, command: strings.Replace(command, "#", " ... (", 1), calledAt: now}, name+":"+command
 				switch {
 				case j == 0:
-				case d.rival(v, now):
-					got, d.Rivals = got+"!", append(d.Rivals, v.command)
-				case d.doubtful(v):
+				case rec.isNameClash(info, now):
+					got, rec.Rivals = got+"!", append(rec.Rivals, info.command)
+				case rec.isUnexplainedChange(info):
 					got += "?"
 				}
-				if d.meet(v, now); j == 0 {
-					d.Runs, d.Rivals, d.Period = append(d.Runs, Run{By: name, Command: v.command, Began: now, Ended: now}), nil, 12*time.Hour
+				if rec.recordCaller(info, now); j == 0 {
+					rec.Runs, rec.Rivals, rec.Period = append(rec.Runs, Run{By: name, Command: info.command, Began: now, Ended: now}), nil, 12*time.Hour
 				}
 				if got != call {
 					t.Errorf("%s, night %d: got %s, want %s", about, i+1, got, call)

@@ -42,79 +42,79 @@ func (e *Election) Once(ctx context.Context, period time.Duration, f func(contex
 func (e *Election) OnceAt(ctx context.Context, due time.Time, period time.Duration, f func(context.Context, *Term) error) (Run, error) {
 	wait, end := context.WithCancelCause(ctx)
 	defer end(nil)
-	stop := e.limitWait(wait, period, due, end)
+	stop := e.startPeriodTimeout(wait, period, due, end)
 	defer func() { stop() }()
 	var run Run
 	var mine *Run    // the run in which f has returned, if that is stored
 	var result error // of f in that run
-	ifDue := e.jobPolicy(func() time.Duration {
-		last, done := e.done(wait, due, period)
+	policy := e.jobPolicy(func() time.Duration {
+		last, done := e.peekDone(wait, due, period)
 		if !done {
 			return 0
 		}
 		run = last
-		end(errIdle)
-		return lookAgain
+		end(errNothingDue)
+		return clockCheckInterval
 	})
-	err := e.leadBy(wait, ifDue, func(ctx context.Context, t *Term) (err error) {
+	err := e.leadWithPolicy(wait, policy, func(ctx context.Context, t *Term) (err error) {
 		stop()
-		defer func() { stop = e.limitWait(wait, period, time.Now(), end) }() // if the term is lost, Once waits again
+		defer func() { stop = e.startPeriodTimeout(wait, period, time.Now(), end) }() // if the term is lost, Once waits again
 		var begun bool
-		if run, begun, err = t.begin(ctx, call{function: nameOf(f), decide: periodicAt(due, period), came: due}); err != nil || !begun {
+		if run, begun, err = t.beginRun(ctx, runRequest{function: funcName(f), decide: periodicDueFunc(due, period), calledAt: due}); err != nil || !begun {
 			return err
 		}
 		failed := f(ctx, t)
-		if run, err = t.finish(ctx, failed); err == nil {
+		if run, err = t.finishRun(ctx, failed); err == nil {
 			mine, result = new(run), failed
 		}
-		if err == errBrokenOff {
+		if err == errInterrupted {
 			return failed
 		}
 		return errors.Join(failed, err)
 	})
 	switch {
-	case mine != nil && run.same(*mine):
+	case mine != nil && run.isSameRun(*mine):
 		return run, result // Lead has discarded it if the term has ended meanwhile
-	case errors.Is(err, errIdle):
+	case errors.Is(err, errNothingDue):
 		return run, nil
 	}
 	return run, err
 }
 
-// done reads the last run, and reports whether it settles a call, and no leader has to write anything. This node need not
+// peekDone reads the last run, and reports whether it settles a call, and no leader has to write anything. This node need not
 // lead. So what done reads may be old, but a run that has ended stays ended.
-func (e *Election) done(ctx context.Context, called time.Time, period time.Duration) (Run, bool) {
-	ctx, cancel := context.WithTimeout(ctx, concludeFor)
+func (e *Election) peekDone(ctx context.Context, called time.Time, period time.Duration) (Run, bool) {
+	ctx, cancel := context.WithTimeout(ctx, minResultTimeout)
 	defer cancel()
-	d, now, err := e.look(ctx)
-	if err != nil || d.last() == nil {
+	rec, now, err := e.peekJobRecord(ctx)
+	if err != nil || rec.lastRun() == nil {
 		return Run{}, false
 	}
-	run, due, err := periodicAt(called, period)(&d, now)
+	run, due, err := periodicDueFunc(called, period)(&rec, now)
 	if due {
-		run = *d.last()
+		run = *rec.lastRun()
 	}
-	v := e.visit(call{came: called}, now)
-	return run, !due && err == nil && !d.changed && !d.unknown(v) && !d.rival(v, now)
+	info := e.describeCaller(runRequest{calledAt: called}, now)
+	return run, !due && err == nil && !rec.changed && !rec.isNewCaller(info) && !rec.isNameClash(info, now)
 }
 
-// lookFor is how long Done waits for the end of a run. Other candidates take over sooner from a leader that has died, so
+// maxPassiveWait is how long Done waits for the end of a run. Other candidates take over sooner from a leader that has died, so
 // only short jobs are awaited like this. Only they can be frequent enough to fill the history.
-const lookFor = 5 * time.Minute
+const maxPassiveWait = 5 * time.Minute
 
 // Done reports whether [Election.OnceAt] would have nothing to do, and returns the run of the period then. It works on a
 // passive node, which writes nothing: so a program that only looks costs the history nothing. Hosts call at the same time,
 // so Done waits for another one: up to a second for the host that did the job last to begin it. Then it waits for the end
 // while that host renews its lease, for at most the period or five minutes.
 func (e *Election) Done(ctx context.Context, due time.Time, period time.Duration) (Run, bool) {
-	for began, patience := time.Now(), time.Now().Add(min(time.Second, period/4)); ; {
-		last, done := e.done(ctx, due, period)
+	for began, startDeadline := time.Now(), time.Now().Add(min(time.Second, period/4)); ; {
+		last, done := e.peekDone(ctx, due, period)
 		if done || last.By == "" || last.By == e.callerName() {
 			return last, done
 		}
-		if time.Now().After(patience) {
-			if pid, _ := e.livingLeader(ctx); pid == "" || time.Since(due) >= min(period, lookFor) {
-				return e.done(ctx, due, period) // the run may have ended just now
+		if time.Now().After(startDeadline) {
+			if pid, _ := e.liveLeader(ctx); pid == "" || time.Since(due) >= min(period, maxPassiveWait) {
+				return e.peekDone(ctx, due, period) // the run may have ended just now
 			}
 		}
 		if pause.For(ctx, 50*time.Millisecond+min(time.Since(began)/10, 2*time.Second)) != nil {
@@ -123,9 +123,9 @@ func (e *Election) Done(ctx context.Context, due time.Time, period time.Duration
 	}
 }
 
-// limitWait ends the wait of a call when its period is over, until stop is called. The call waits on while the leader
+// startPeriodTimeout ends the wait of a call when its period is over, until stop is called. The call waits on while the leader
 // seems to be dead: otherwise no call with a short period would ever outlive that leader's lease.
-func (e *Election) limitWait(ctx context.Context, period time.Duration, since time.Time, end context.CancelCauseFunc) (stop func()) {
+func (e *Election) startPeriodTimeout(ctx context.Context, period time.Duration, since time.Time, end context.CancelCauseFunc) (stop func()) {
 	if period <= 0 {
 		return func() {}
 	}
@@ -134,7 +134,7 @@ func (e *Election) limitWait(ctx context.Context, period time.Duration, since ti
 	go func() {
 		defer close(done)
 		for wait := period - time.Since(since); pause.For(ctx, max(wait, time.Second)) == nil; wait = 0 {
-			pid, err := e.livingLeader(ctx)
+			pid, err := e.liveLeader(ctx)
 			switch {
 			case ctx.Err() != nil:
 			case err != nil:
@@ -147,9 +147,9 @@ func (e *Election) limitWait(ctx context.Context, period time.Duration, since ti
 	return func() { cancel(); <-done }
 }
 
-// livingLeader returns the PID of another process that leads and has renewed its lease in time, or "".
-func (e *Election) livingLeader(ctx context.Context) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, concludeFor)
+// liveLeader returns the PID of another process that leads and has renewed its lease in time, or "".
+func (e *Election) liveLeader(ctx context.Context) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, minResultTimeout)
 	defer cancel()
 	s := e.host.Session
 	h, err := s.Holder(ctx, e.key)
@@ -174,5 +174,5 @@ func (e *Election) livingLeader(ctx context.Context) (string, error) {
 // [ErrFenced] if another leads.
 func (t *Term) Begin(ctx context.Context, period time.Duration) (run Run, due bool, err error) {
 	called := time.Now()
-	return t.begin(ctx, call{decide: periodicAt(called, period), came: called})
+	return t.beginRun(ctx, runRequest{decide: periodicDueFunc(called, period), calledAt: called})
 }

@@ -7,8 +7,8 @@ import (
 
 const (
 	day = 24 * time.Hour
-	// keepPauses is how many days have their pause kept: enough to reach back a week.
-	keepPauses = 9
+	// maxStoredPauses is how many days have their pause kept: enough to reach back a week.
+	maxStoredPauses = 9
 )
 
 // A Pause is a time in which no call of [Election.Once] did the job.
@@ -17,53 +17,53 @@ type Pause struct {
 	For  time.Duration `json:"for"`
 }
 
-// jitter returns by how much the calls of one time of a crontab may differ.
-func jitter(period time.Duration) time.Duration { return min(period/20, 30*time.Second) }
+// crontabJitter returns by how much the calls of one time of a crontab may differ.
+func crontabJitter(period time.Duration) time.Duration { return min(period/20, 30*time.Second) }
 
-// periodicAt returns how to decide for a call that was due at a time of this host's clock.
-func periodicAt(due time.Time, period time.Duration) decider {
-	return func(d *diary, now time.Time) (Run, bool, error) {
-		return d.periodic(now, now.Add(-max(time.Since(due), 0)).Local(), period)
+// periodicDueFunc returns how to decide for a call that was due at a time of this host's clock.
+func periodicDueFunc(due time.Time, period time.Duration) dueFunc {
+	return func(rec *jobRecord, now time.Time) (Run, bool, error) {
+		return rec.decidePeriodic(now, now.Add(-max(time.Since(due), 0)).Local(), period)
 	}
 }
 
-// periodic decides at now whether a job is due for a call at the time called, in the crontab's time zone. It does no I/O.
-func (d *diary) periodic(now, called time.Time, period time.Duration) (run Run, due bool, err error) {
-	switch last := d.last(); {
-	case last == nil || period <= 0 || !called.Before(d.periodEnd(period, called)):
+// decidePeriodic decides at now whether a job is due for a call at the time called, in the crontab's time zone. It does no I/O.
+func (rec *jobRecord) decidePeriodic(now, called time.Time, period time.Duration) (run Run, due bool, err error) {
+	switch last := rec.lastRun(); {
+	case last == nil || period <= 0 || !called.Before(rec.periodEnd(period, called)):
 		run = Run{Began: now, Due: called.UTC(), Attempt: 1}
-		d.notePause(run.Due)
+		rec.recordPause(run.Due)
 	case !last.Ended.IsZero():
 		return *last, false, nil
-	case last.spent():
-		return *last, false, last.givenUp()
-	case !d.Resumable(): // a trial, which does not count
-		if regular := d.regular(); !regular.Began.IsZero() {
+	case last.outOfAttempts():
+		return *last, false, last.givenUpError()
+	case !rec.Resumable(): // a trial, which does not count
+		if regular := rec.lastRegularRun(); !regular.Began.IsZero() {
 			return regular, false, nil
 		}
 		return *last, false, nil
 	default:
-		run = last.again(now)
+		run = last.resumeAt(now)
 	}
-	d.Period, d.Schedule, d.Since, d.Next = period, "", time.Time{}, time.Time{}
+	rec.Period, rec.Schedule, rec.Since, rec.Next = period, "", time.Time{}, time.Time{}
 	return run, true, nil
 }
 
 // periodEnd returns from when on a call begins a new job. A nightly job must not lose a night because the last call was
 // late, or because clocks were put forward since. So a period is shortened by these times, but not below 12 hours.
-func (d *diary) periodEnd(period time.Duration, called time.Time) time.Time {
-	last := d.last().dueAt()
+func (rec *jobRecord) periodEnd(period time.Duration, called time.Time) time.Time {
+	last := rec.lastRun().dueAt()
 	_, before := last.In(called.Location()).Zone()
 	_, after := called.Zone()
-	early := d.lateness(period) + time.Duration(max(after-before, 0))*time.Second
-	return last.Add(max(period-early, min(period, day/2)) - jitter(period))
+	early := rec.lateness(period) + time.Duration(max(after-before, 0))*time.Second
+	return last.Add(max(period-early, min(period, day/2)) - crontabJitter(period))
 }
 
 // lateness returns by how much the last job was called later in the day than earlier ones. An earlier call counts only
 // if the period would have allowed the last call at that time of day.
-func (d *diary) lateness(period time.Duration) (late time.Duration) {
+func (rec *jobRecord) lateness(period time.Duration) (late time.Duration) {
 	var calls []time.Time
-	for _, r := range slices.Backward(d.Runs) {
+	for _, r := range slices.Backward(rec.Runs) {
 		calls = append(calls, r.dueAt())
 	}
 	for periods, at := range slices.CompactFunc(calls, time.Time.Equal) {
@@ -75,16 +75,16 @@ func (d *diary) lateness(period time.Duration) (late time.Duration) {
 	return late
 }
 
-// notePause notes the time between the last call that did the job, and this one.
-func (d *diary) notePause(called time.Time) {
-	last := d.last()
+// recordPause notes the time between the last call that did the job, and this one.
+func (rec *jobRecord) recordPause(called time.Time) {
+	last := rec.lastRun()
 	if last == nil || last.dueAt().IsZero() {
 		return
 	}
 	p := Pause{last.dueAt(), called.Sub(last.dueAt())}
-	if n := len(d.Pauses) - 1; n < 0 || !d.Pauses[n].From.Truncate(day).Equal(p.From.Truncate(day)) {
-		d.Pauses = append(d.Pauses[max(0, len(d.Pauses)+1-keepPauses):], p)
-	} else if p.For > d.Pauses[n].For {
-		d.Pauses[n] = p
+	if n := len(rec.Pauses) - 1; n < 0 || !rec.Pauses[n].From.Truncate(day).Equal(p.From.Truncate(day)) {
+		rec.Pauses = append(rec.Pauses[max(0, len(rec.Pauses)+1-maxStoredPauses):], p)
+	} else if p.For > rec.Pauses[n].For {
+		rec.Pauses[n] = p
 	}
 }

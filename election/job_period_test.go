@@ -38,7 +38,7 @@ func TestNextRun(t *testing.T) {
 		{"repeated by hand in the one before", []Run{{Due: at(3), Began: at(22), Ended: at(22), Attempt: 1, Manual: true}}, at(23), true, 1, false},
 		{"only tried by hand", []Run{{Began: at(22), Ended: at(22), Attempt: 1, Manual: true}}, at(23), true, 1, false},
 	} {
-		run, due, err := (&diary{Job: Job{Runs: tt.runs}}).periodic(tt.now, tt.now, 20*time.Hour)
+		run, due, err := (&jobRecord{Job: Job{Runs: tt.runs}}).decidePeriodic(tt.now, tt.now, 20*time.Hour)
 		if due != tt.due || run.Attempt != tt.attempt || errors.Is(err, ErrGivenUp) != tt.given || due && !run.Began.Equal(tt.now) {
 			t.Errorf("%s: periodic() = %+v, %t, %v; want attempt %d, %t", tt.name, run, due, err, tt.attempt, tt.due)
 		}
@@ -67,11 +67,11 @@ func TestPeriods(t *testing.T) {
 		{"a year, with a night of 23 hours", nightly, day, make([]time.Duration, 365)},
 	} {
 		for _, period := range tt.periods {
-			var d diary
+			var rec jobRecord
 			for i, late := range tt.late {
 				called := time.Date(2027, 3, 1, 3, i*int(tt.every/time.Minute), 0, 0, berlin).Add(late)
 				for host, after := range []time.Duration{0, time.Second, period / 3} {
-					if due := d.calledAt(called.Add(after), period); due != (host == 0) {
+					if due := rec.calledAt(called.Add(after), period); due != (host == 0) {
 						t.Errorf("%s, period %v: call %d of host %d is due: %t", tt.about, period, i, host, due)
 					}
 				}
@@ -80,9 +80,9 @@ func TestPeriods(t *testing.T) {
 	}
 	// A line that calls more often does not shorten the period.
 	for _, period := range []time.Duration{5 * time.Minute, h, 13 * h, 20 * h, day, 30 * h} {
-		var d diary
+		var rec jobRecord
 		for at := time.Duration(0); at < 12*period; at += time.Minute {
-			if due := d.calledAt(time.Date(2027, 3, 1, 3, 0, 0, 0, time.UTC).Add(at), period); due != (at%period == 0) {
+			if due := rec.calledAt(time.Date(2027, 3, 1, 3, 0, 0, 0, time.UTC).Add(at), period); due != (at%period == 0) {
 				t.Fatalf("period %v: the call after %v is due: %t", period, at, due)
 			}
 		}
@@ -91,14 +91,14 @@ func TestPeriods(t *testing.T) {
 
 // A crontab calls each hour on working days. The record has the longest pause of each of its last days.
 func TestPauses(t *testing.T) {
-	var d diary
+	var rec jobRecord
 	for hour := range 15*24 + 2 {
 		if hour/24%7 < 5 {
-			d.calledAt(time.Date(2027, 3, 1, hour, 0, 0, 0, time.UTC), time.Minute)
+			rec.calledAt(time.Date(2027, 3, 1, hour, 0, 0, 0, time.UTC), time.Minute)
 		}
 	}
 	var hours []float64
-	for _, p := range d.Pauses {
+	for _, p := range rec.Pauses {
 		hours = append(hours, p.For.Hours())
 	}
 	if want := []float64{1, 49, 1, 1, 1, 1, 49, 1, 1}; !slices.Equal(hours, want) {
@@ -107,10 +107,10 @@ func TestPauses(t *testing.T) {
 }
 
 // calledAt does the job if it is due for a call at now, and reports whether it was.
-func (d *diary) calledAt(now time.Time, period time.Duration) bool {
-	run, due, _ := d.periodic(now, now, period)
+func (rec *jobRecord) calledAt(now time.Time, period time.Duration) bool {
+	run, due, _ := rec.decidePeriodic(now, now, period)
 	if run.Ended = now; due {
-		d.Runs = append(d.Runs[max(0, len(d.Runs)+1-keepRuns):], run)
+		rec.Runs = append(rec.Runs[max(0, len(rec.Runs)+1-maxStoredRuns):], run)
 	}
 	return due
 }
@@ -120,7 +120,7 @@ func (d *diary) calledAt(now time.Time, period time.Duration) bool {
 func TestClockIsBehindForAMoment(t *testing.T) {
 	at := func(hour int) time.Time { return time.Date(2027, 3, 1, hour, 0, 0, 0, time.UTC) }
 	for _, ago := range []time.Duration{30 * time.Hour, 365 * 24 * time.Hour} {
-		d := diary{Job: Job{Since: at(1), Runs: []Run{{PID: "a", Began: at(3), Ended: at(4), Attempt: 1, Due: at(3)}}}}
+		rec := jobRecord{Job: Job{Since: at(1), Runs: []Run{{PID: "a", Began: at(3), Ended: at(4), Attempt: 1, Due: at(3)}}}}
 		for _, tt := range []struct {
 			now time.Time
 			due bool
@@ -130,16 +130,16 @@ func TestClockIsBehindForAMoment(t *testing.T) {
 			{at(3).Add(30 * time.Minute), false},    // a server whose clock is half an hour behind
 			{at(6), false}, {at(26), false}, {at(27), true},
 		} {
-			d.correct(tt.now)
-			if _, due, err := (&diary{Job: d.Job}).periodic(tt.now, tt.now, 24*time.Hour); due != tt.due || err != nil {
+			rec.clampFutureTimes(tt.now)
+			if _, due, err := (&jobRecord{Job: rec.Job}).decidePeriodic(tt.now, tt.now, 24*time.Hour); due != tt.due || err != nil {
 				t.Errorf("%v ago: at %v a period has passed: %t, %v; want %t", ago, tt.now, due, err, tt.due)
 			}
-			if _, due, err := d.scheduled(tt.now, plan{Schedule: dailyAt(3), late: DefaultMaxLate}); due != tt.due || err != nil {
+			if _, due, err := rec.decideScheduled(tt.now, scheduleState{Schedule: dailyAt(3), maxLate: DefaultMaxLate}); due != tt.due || err != nil {
 				t.Errorf("%v ago: at %v the schedule is due: %t, %v; want %t", ago, tt.now, due, err, tt.due)
 			}
-			value := natstest.Must(json.Marshal(d))(t) // as the next leader reads it
-			d = diary{}
-			natstest.Check(t, json.Unmarshal(value, &d))
+			value := natstest.Must(json.Marshal(rec))(t) // as the next leader reads it
+			rec = jobRecord{}
+			natstest.Check(t, json.Unmarshal(value, &rec))
 		}
 	}
 }
@@ -148,10 +148,10 @@ func TestClockIsBehindForAMoment(t *testing.T) {
 func TestScheduleAfterARunByHand(t *testing.T) {
 	monday := time.Date(2026, 12, 21, 3, 0, 0, 0, time.UTC)
 	byHand := Run{Began: monday.Add(6 * time.Hour), Ended: monday.Add(7 * time.Hour), Attempt: 1, Manual: true}
-	var d diary
-	d.Since, d.Next, d.Runs = monday.Add(-time.Hour), monday, []Run{byHand}
+	var rec jobRecord
+	rec.Since, rec.Next, rec.Runs = monday.Add(-time.Hour), monday, []Run{byHand}
 	tuesday := monday.Add(24 * time.Hour)
-	run, due, err := d.scheduled(tuesday.Add(20*time.Minute), plan{Schedule: dailyAt(3), first: true, late: DefaultMaxLate})
+	run, due, err := rec.decideScheduled(tuesday.Add(20*time.Minute), scheduleState{Schedule: dailyAt(3), justStarted: true, maxLate: DefaultMaxLate})
 	if !due || err != nil || !run.Due.Equal(tuesday) {
 		t.Errorf("scheduled = %+v, %t, %v; want the run of %v", run, due, err, tuesday)
 	}
@@ -190,13 +190,13 @@ func TestPlan(t *testing.T) {
 	} {
 		midnight := time.Date(2027, 3, 1, 0, 0, 0, 0, time.UTC)
 		hour := func(t time.Time) int { return int(t.Sub(midnight) / time.Hour) }
-		var d diary
+		var rec jobRecord
 		var done, missed []int
 		for _, s := range tt.shifts {
 			first := true
 			for now := midnight.Add(time.Duration(s.from) * time.Hour); hour(now) < s.to; now = now.Add(30 * time.Minute) {
 				late := max(DefaultMaxLate, now.Sub(midnight)-time.Duration(s.from)*time.Hour)
-				run, due, err := d.scheduled(now, plan{Schedule: s.plan, first: first, late: late})
+				run, due, err := rec.decideScheduled(now, scheduleState{Schedule: s.plan, justStarted: first, maxLate: late})
 				if err != nil {
 					t.Fatalf("%s: %v", tt.about, err)
 				}
@@ -205,12 +205,12 @@ func TestPlan(t *testing.T) {
 					if run.Ended = now.Add(2 * time.Hour); s.crashes && hour(run.Ended) > s.to {
 						run.Ended = time.Time{}
 					}
-					d.Runs = append(d.Runs, run)
+					rec.Runs = append(rec.Runs, run)
 					now = now.Add(2 * time.Hour)
 				}
 			}
 		}
-		for _, r := range d.Runs {
+		for _, r := range rec.Runs {
 			if r.Attempt == 0 {
 				missed = append(missed, hour(r.Due))
 			}

@@ -35,22 +35,22 @@ type Job struct {
 	Runs []Run `json:"runs"`
 }
 
-// A diary is the record of a job in the bucket.
-type diary struct {
+// A jobRecord is the record of a job in the bucket.
+type jobRecord struct {
 	Job
-	Callers []caller `json:"callers,omitempty"` // the one that came first is the first
-	// Was is the job before correct changed it, if no run has begun since.
-	Was *Job `json:"was,omitempty"`
+	Callers []callerRecord `json:"callers,omitempty"` // the one that came first is the first
+	// BeforeClamp is the job before correct changed it, if no run has begun since.
+	BeforeClamp *Job `json:"was,omitempty"`
 	// Inherited is the time that was due next when the last follower of the previous schedule stopped. The job runs once
 	// at that time, so that the change to another schedule does not lose a run.
 	Inherited time.Time `json:"inherited,omitzero"`
 
-	changed bool // it is to be stored, even if nothing is due
-	news    bool // the last run was found to be missed or given up
+	changed    bool // it is to be stored, even if nothing is due
+	reportLast bool // the last run was found to be missed or given up
 }
 
-// last returns the last run, or nil.
-func (j *Job) last() *Run {
+// lastRun returns the last run, or nil.
+func (j *Job) lastRun() *Run {
 	if len(j.Runs) == 0 {
 		return nil
 	}
@@ -61,46 +61,46 @@ func (j *Job) last() *Run {
 // A manual run is resumed only if it continues a regular one. Otherwise it was a trial, and resuming it would repeat a
 // job that is done.
 func (j *Job) Resumable() bool {
-	last := j.last()
-	if last == nil || !last.Ended.IsZero() || last.spent() {
+	last := j.lastRun()
+	if last == nil || !last.Ended.IsZero() || last.outOfAttempts() {
 		return false
 	}
 	return !last.Manual || slices.ContainsFunc(j.Runs, func(r Run) bool { return !r.Manual && r.First().Equal(last.First()) })
 }
 
-// abandoned returns the last run if it was the last attempt, and no leader has noted yet that the job was given up.
-func (d *diary) abandoned() *Run {
-	if last := d.last(); last != nil && last.spent() && last.Failure == "" {
+// unmarkedAbandonedRun returns the last run if it was the last attempt, and no leader has noted yet that the job was given up.
+func (rec *jobRecord) unmarkedAbandonedRun() *Run {
+	if last := rec.lastRun(); last != nil && last.outOfAttempts() && last.Failure == "" {
 		return last
 	}
 	return nil
 }
 
-// correct puts now in the place of each time that is far in the future, and reports whether there were any.
+// clampFutureTimes puts now in the place of each time that is far in the future, and reports whether there were any.
 // Otherwise nobody would do the job until that time, if the clock was wrong then. But perhaps the clock is
 // wrong now. So when the replaced times are near, correct puts them back: a job that was done is not done
 // again.
-func (d *diary) correct(now time.Time) (wrong bool) {
-	far := func(at *time.Time) bool { return at.Sub(now) > maxAhead }
-	if d.Was != nil && !slices.ContainsFunc(d.Was.times(), far) {
-		*d = diary{Job: *d.Was, Callers: d.Callers, changed: true}
+func (rec *jobRecord) clampFutureTimes(now time.Time) (wrong bool) {
+	far := func(at *time.Time) bool { return at.Sub(now) > maxClockSkew }
+	if rec.BeforeClamp != nil && !slices.ContainsFunc(rec.BeforeClamp.pastTimes(), far) {
+		*rec = jobRecord{Job: *rec.BeforeClamp, Callers: rec.Callers, changed: true}
 	}
-	was := d.Job
-	was.Runs = slices.Clone(d.Runs)
-	for _, at := range d.times() {
+	was := rec.Job
+	was.Runs = slices.Clone(rec.Runs)
+	for _, at := range rec.pastTimes() {
 		if far(at) {
 			*at, wrong = now, true
 		}
 	}
 	if wrong {
-		d.Was, d.changed = cmp.Or(d.Was, &was), true
-		d.Next, d.Inherited = time.Time{}, time.Time{}
+		rec.BeforeClamp, rec.changed = cmp.Or(rec.BeforeClamp, &was), true
+		rec.Next, rec.Inherited = time.Time{}, time.Time{}
 	}
 	return wrong
 }
 
-// times returns all times that have passed.
-func (j *Job) times() []*time.Time {
+// pastTimes returns all times that have passed.
+func (j *Job) pastTimes() []*time.Time {
 	times := []*time.Time{&j.Since, &j.Success}
 	for i := range j.Runs {
 		r := &j.Runs[i]
@@ -109,11 +109,11 @@ func (j *Job) times() []*time.Time {
 	return times
 }
 
-// diary reads the newest diary, and the server's clock. It tries until ctx ends.
-func (t *Term) diary(ctx context.Context) (d diary, now time.Time, err error) {
+// readJobRecord reads the newest diary, and the server's clock. It tries until ctx ends.
+func (t *Term) readJobRecord(ctx context.Context) (rec jobRecord, now time.Time, err error) {
 	value, err := t.Get(ctx, lease.Runs)
 	if err == nil {
-		d, err = t.e.parseDiary(value)
+		rec, err = t.e.parseJobRecord(value)
 	}
 	for n := 0; err == nil; n++ {
 		if now, err = t.e.host.Session.Bucket().Clock(ctx); err == nil {
@@ -123,22 +123,22 @@ func (t *Term) diary(ctx context.Context) (d diary, now time.Time, err error) {
 			err = nil
 		}
 	}
-	return d, now, err
+	return rec, now, err
 }
 
-func (e *Election) parseDiary(value []byte) (d diary, err error) {
+func (e *Election) parseJobRecord(value []byte) (rec jobRecord, err error) {
 	if value == nil {
-		return d, nil
+		return rec, nil
 	}
-	if err := json.Unmarshal(value, &d); err != nil {
-		return d, fmt.Errorf("election %s: %w: value %s holds no runs", e.cfg.Name, ErrForeign, lease.Runs)
+	if err := json.Unmarshal(value, &rec); err != nil {
+		return rec, fmt.Errorf("election %s: %w: value %s holds no runs", e.cfg.Name, ErrForeign, lease.Runs)
 	}
-	return d, nil
+	return rec, nil
 }
 
-func (t *Term) keep(ctx context.Context, d diary) error {
-	d.Runs = d.Runs[max(0, len(d.Runs)-keepRuns):]
-	value, err := json.Marshal(d)
+func (t *Term) writeJobRecord(ctx context.Context, rec jobRecord) error {
+	rec.Runs = rec.Runs[max(0, len(rec.Runs)-maxStoredRuns):]
+	value, err := json.Marshal(rec)
 	if err != nil {
 		return err
 	}

@@ -54,44 +54,44 @@ const (
 	// time. There is a limit because the job itself may be the reason. If the process is told to end, for
 	// example for an update, that is no attempt.
 	MaxAttempts = 3
-	// keepRuns is how many are kept.
-	keepRuns = 10
-	// concludeFor is the least time for storing the end of a job. Three servers that have lost their leader
+	// maxStoredRuns is how many are kept.
+	maxStoredRuns = 10
+	// minResultTimeout is the least time for storing the end of a job. Three servers that have lost their leader
 	// store nothing for up to 8 s.
-	concludeFor = 15 * time.Second
-	// concludeMost is the longest time for that.
-	concludeMost = time.Hour
-	// interruptFor is how long it may take to store that a job was interrupted. Meanwhile nobody else leads.
-	interruptFor = 2 * time.Second
-	// maxText bounds the text of an error or a command in a run, in bytes.
-	maxText = 256
-	// maxAhead is how far the clocks of servers may differ. If a run seems to have begun further in the future,
+	minResultTimeout = 15 * time.Second
+	// maxResultTimeout is the longest time for that.
+	maxResultTimeout = time.Hour
+	// interruptTimeout is how long it may take to store that a job was interrupted. Meanwhile nobody else leads.
+	interruptTimeout = 2 * time.Second
+	// maxTextBytes bounds the text of an error or a command in a run, in bytes.
+	maxTextBytes = 256
+	// maxClockSkew is how far the clocks of servers may differ. If a run seems to have begun further in the future,
 	// the server's clock was wrong then, or is wrong now.
-	maxAhead = 24 * time.Hour
+	maxClockSkew = 24 * time.Hour
 )
 
 // First returns when the first attempt of the run's job began. That time identifies the job over all its attempts.
-func (r Run) First() time.Time { return firstSet(r.Continues, r.Began) }
+func (r Run) First() time.Time { return firstNonZero(r.Continues, r.Began) }
 
 // dueAt returns the time from which the period of r's job counts. Release 0.2.0 stored no Due without a schedule.
 func (r Run) dueAt() time.Time {
 	if r.Manual {
 		return r.Due
 	}
-	return firstSet(r.Due, r.Began)
+	return firstNonZero(r.Due, r.Began)
 }
 
-func firstSet(a, b time.Time) time.Time {
+func firstNonZero(a, b time.Time) time.Time {
 	if a.IsZero() {
 		return b
 	}
 	return a
 }
 
-func (r Run) same(o Run) bool { return r.PID == o.PID && r.Began.Equal(o.Began) }
+func (r Run) isSameRun(o Run) bool { return r.PID == o.PID && r.Began.Equal(o.Began) }
 
-// again returns the run that goes on at now with the job of r, which has not ended.
-func (r Run) again(now time.Time) Run {
+// resumeAt returns the run that goes on at now with the job of r, which has not ended.
+func (r Run) resumeAt(now time.Time) Run {
 	run := Run{Began: now, Due: r.dueAt(), Continues: r.First(), Manual: r.Manual, Attempt: r.Attempt}
 	if r.Interrupted.IsZero() {
 		run.Attempt++
@@ -99,12 +99,12 @@ func (r Run) again(now time.Time) Run {
 	return run
 }
 
-// spent reports whether r was the last attempt, and its process ended in the middle.
-func (r Run) spent() bool {
+// outOfAttempts reports whether r was the last attempt, and its process ended in the middle.
+func (r Run) outOfAttempts() bool {
 	return r.Ended.IsZero() && r.Interrupted.IsZero() && r.Attempt >= MaxAttempts
 }
 
-func (r Run) givenUp() error {
+func (r Run) givenUpError() error {
 	return fmt.Errorf("%w after %d attempts: %s on %s began the last one at %s",
 		ErrGivenUp, r.Attempt, r.PID, r.Host, r.Began.Format(time.RFC3339))
 }
@@ -113,7 +113,7 @@ func (r Run) givenUp() error {
 // the result is "crashed", or "given up" in the last attempt: that holds only if its process no longer leads.
 func (r Run) Result() string {
 	switch {
-	case r.spent():
+	case r.outOfAttempts():
 		return "given up"
 	case !r.Interrupted.IsZero() && r.Ended.IsZero():
 		return "interrupted"
@@ -139,89 +139,89 @@ func (e *Election) jobPolicy(delay func() time.Duration) lease.Policy {
 	return lease.Policy{Delay: delay, Job: &lease.JobReport{By: e.callerName()}}
 }
 
-// nameOf returns the name of a function.
-func nameOf(f any) string { return runtime.FuncForPC(reflect.ValueOf(f).Pointer()).Name() }
+// funcName returns the name of a function.
+func funcName(f any) string { return runtime.FuncForPC(reflect.ValueOf(f).Pointer()).Name() }
 
-// look reads the diary and the server's clock. This node need not lead, so the diary may be old.
-func (e *Election) look(ctx context.Context) (d diary, now time.Time, err error) {
+// peekJobRecord reads the diary and the server's clock. This node need not lead, so the diary may be old.
+func (e *Election) peekJobRecord(ctx context.Context) (rec jobRecord, now time.Time, err error) {
 	value, err := e.host.Session.Entry(ctx, lease.KeyEntry(e.cfg.Name, lease.Runs))
 	if err == nil {
-		d, err = e.parseDiary(value)
+		rec, err = e.parseJobRecord(value)
 	}
 	if err == nil {
 		now, err = e.host.Session.Bucket().Clock(ctx)
 	}
 	if err == nil {
-		d.correct(now)
+		rec.clampFutureTimes(now)
 	}
-	return d, now, err
+	return rec, now, err
 }
 
-// A decider returns the run that is due at now. It may change the diary.
-type decider func(d *diary, now time.Time) (run Run, due bool, err error)
+// A dueFunc returns the run that is due at now. It may change the diary.
+type dueFunc func(d *jobRecord, now time.Time) (run Run, due bool, err error)
 
-// A call is a process that wants a job to be done.
-type call struct {
-	decide   decider
-	function string    // does the job, if there is no Config.Command
-	came     time.Time // when the process called, or began to follow the schedule, on this host's clock
-	follows  bool      // the process follows a schedule
-	visitor  bool      // the process is not one of the hosts that do the job
+// A runRequest is a process that wants a job to be done.
+type runRequest struct {
+	decide          dueFunc
+	function        string    // does the job, if there is no Config.Command
+	calledAt        time.Time // when the process called, or began to follow the schedule, on this host's clock
+	followsSchedule bool      // the process follows a schedule
+	oneOff          bool      // the process is not one of the hosts that do the job
 }
 
-// begin stores the run that c finds due, and the other changes that c makes to the diary.
-func (t *Term) begin(ctx context.Context, c call) (run Run, due bool, err error) {
-	d, now, err := t.diary(ctx)
+// beginRun stores the run that c finds due, and the other changes that c makes to the diary.
+func (t *Term) beginRun(ctx context.Context, req runRequest) (run Run, due bool, err error) {
+	rec, now, err := t.readJobRecord(ctx)
 	if err != nil {
 		return run, false, err
 	}
 	log := t.e.cfg.Logger.With("election", t.e.cfg.Name, "pid", t.e.node.PID())
-	if d.correct(now) {
+	if rec.clampFutureTimes(now) {
 		log.Warn("the server's clock was set back: runs from later than now count as begun now", "now", now)
 	}
-	if last := d.abandoned(); last != nil {
-		last.Failure, d.changed, d.news = fmt.Sprintf("given up after %d attempts", last.Attempt), true, true
-		log.Warn("job skipped until its next time", "err", last.givenUp())
+	if last := rec.unmarkedAbandonedRun(); last != nil {
+		last.Failure, rec.changed, rec.reportLast = fmt.Sprintf("given up after %d attempts", last.Attempt), true, true
+		log.Warn("job skipped until its next time", "err", last.givenUpError())
 	}
-	run, due, refused := c.decide(&d, now)
-	v := t.e.visit(c, now)
+	run, due, refused := req.decide(&rec, now)
+	info := t.e.describeCaller(req, now)
 	switch {
 	case due || refused != nil:
-	case d.rival(v, now):
-		refused = d.regular().taken()
-		if d.newRival(v.command) {
-			d.Rivals, d.changed = append(d.Rivals, v.command), true
+	case rec.isNameClash(info, now):
+		refused = rec.lastRegularRun().nameTakenError()
+		if rec.isNewRival(info.command) {
+			rec.Rivals, rec.changed = append(rec.Rivals, info.command), true
 		}
-	case d.doubtful(v):
+	case rec.isUnexplainedChange(info):
 		log.Error("not run: this host has done the job of this period with another command; "+
-			"if this is no update, give the job a name of its own", "command", v.command, "done", d.regular().Command)
+			"if this is no update, give the job a name of its own", "command", info.command, "done", rec.lastRegularRun().Command)
 	}
-	if !c.visitor {
-		d.meet(v, now)
+	if !req.oneOff {
+		rec.recordCaller(info, now)
 	}
 	if due {
-		run.PID, run.By, run.Command = t.e.node.PID(), v.name, cmp.Or(v.command, c.function)
+		run.PID, run.By, run.Command = t.e.node.PID(), info.name, cmp.Or(info.command, req.function)
 		run.Host, _ = os.Hostname() // empty if it is unknown
-		d.Runs, d.Rivals, d.Was = append(d.Runs, run), nil, nil
+		rec.Runs, rec.Rivals, rec.BeforeClamp = append(rec.Runs, run), nil, nil
 	}
-	if due || d.changed {
-		err = t.keep(ctx, d)
+	if due || rec.changed {
+		err = t.writeJobRecord(ctx, rec)
 	}
 	if err == nil && due {
-		t.walk = nil
-		t.report(run)
-	} else if err == nil && d.news {
-		t.grant.Report(reportOf(*d.last()))
+		t.steps = nil
+		t.setRun(run)
+	} else if err == nil && rec.reportLast {
+		t.grant.Report(reportOf(*rec.lastRun()))
 	}
 	return run, due && err == nil, cmp.Or(refused, err)
 }
 
-// report remembers run as the term's own, and has the history tell of it when the term ends.
-func (t *Term) report(run Run) {
+// setRun remembers run as the term's own, and has the history tell of it when the term ends.
+func (t *Term) setRun(run Run) {
 	t.mu.Lock()
 	t.run = run
 	t.mu.Unlock()
-	if run.spent() { // only the next leader gives the job up
+	if run.outOfAttempts() { // only the next leader gives the job up
 		run.Attempt = 1
 	}
 	t.grant.Report(reportOf(run))
@@ -229,7 +229,7 @@ func (t *Term) report(run Run) {
 
 func reportOf(r Run) lease.JobReport {
 	report := lease.JobReport{By: cmp.Or(r.By, r.Host), Result: r.Result()}
-	if r.Attempt > 0 && !r.spent() {
+	if r.Attempt > 0 && !r.outOfAttempts() {
 		report.Failure = r.Failure
 	}
 	if !r.Ended.IsZero() {
@@ -242,13 +242,13 @@ func reportOf(r Run) lease.JobReport {
 // before the term is given up. Otherwise the next leader begins the job anew. If the error wraps [ErrNotBegun], the next
 // leader does so, too.
 func (t *Term) End(ctx context.Context, run Run, result error) (Run, error) {
-	run, err := t.update(ctx, run, func(d *diary, run *Run, now time.Time) {
+	run, err := t.updateRun(ctx, run, func(rec *jobRecord, run *Run, now time.Time) {
 		if result != nil {
 			text := cmp.Or(result.Error(), "an error without a text")
-			run.Failure = strings.ToValidUTF8(text[:min(len(text), maxText)], "?")
+			run.Failure = strings.ToValidUTF8(text[:min(len(text), maxTextBytes)], "?")
 		} else {
-			d.Success = now
-			t.tellSkipped()
+			rec.Success = now
+			t.logUnusedSteps()
 		}
 		if errors.Is(result, ErrNotBegun) {
 			run.Interrupted = now
@@ -266,65 +266,65 @@ func (t *Term) End(ctx context.Context, run Run, result error) (Run, error) {
 // leader begins the job anew, and run does not count as an attempt. run is the one that Begin returned. Call
 // Interrupt before the term is given up.
 func (t *Term) Interrupt(ctx context.Context, run Run) (Run, error) {
-	return t.update(ctx, run, func(_ *diary, run *Run, now time.Time) { run.Interrupted = now })
+	return t.updateRun(ctx, run, func(_ *jobRecord, run *Run, now time.Time) { run.Interrupted = now })
 }
 
-// update has change write how run went, at the server's time, and stores run.
-func (t *Term) update(ctx context.Context, run Run, change func(d *diary, run *Run, now time.Time)) (Run, error) {
-	d, now, err := t.diary(ctx)
+// updateRun has change write how run went, at the server's time, and stores run.
+func (t *Term) updateRun(ctx context.Context, run Run, change func(rec *jobRecord, run *Run, now time.Time)) (Run, error) {
+	rec, now, err := t.readJobRecord(ctx)
 	if err != nil {
 		return run, err
 	}
-	if own := t.Run(); own.same(run) {
+	if own := t.Run(); own.isSameRun(run) {
 		run.Attempt = own.Attempt // a step may have been finished since
 	}
-	change(&d, &run, now)
-	d.Runs = append(slices.DeleteFunc(d.Runs, run.same), run)
-	if err = t.keep(ctx, d); err == nil {
-		t.report(run)
+	change(&rec, &run, now)
+	rec.Runs = append(slices.DeleteFunc(rec.Runs, run.isSameRun), run)
+	if err = t.writeJobRecord(ctx, rec); err == nil {
+		t.setRun(run)
 	}
 	return run, err
 }
 
 // errBrokenOff: a job was stopped before it was done, and the next leader goes on with it.
-var errBrokenOff = errors.New("election: job broken off")
+var errInterrupted = errors.New("election: job broken off")
 
-// finish stores how the term's run went. Its function has returned result under ctx.
-func (t *Term) finish(ctx context.Context, result error) (Run, error) {
+// finishRun stores how the term's run went. Its function has returned result under ctx.
+func (t *Term) finishRun(ctx context.Context, result error) (Run, error) {
 	run := t.Run()
-	if result == nil || t.stopped(ctx) == nil {
-		ctx, cancel := t.concluding(ctx)
+	if result == nil || t.stopCause(ctx) == nil {
+		ctx, cancel := t.resultContext(ctx)
 		defer cancel()
 		return t.End(ctx, run, result)
 	}
 	if t.grant.Valid() || !t.grant.Released() && errors.Is(context.Cause(t.ctx), ErrResigned) { // a term that is lost is an attempt
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), interruptFor)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), interruptTimeout)
 		defer cancel()
 		var err error
 		if run, err = t.Interrupt(ctx, run); err != nil {
 			t.e.cfg.Logger.Warn("a job that was interrupted counts as an attempt", "election", t.e.cfg.Name, "pid", t.e.node.PID(), "err", err)
 		}
 	}
-	return run, errBrokenOff
+	return run, errInterrupted
 }
 
-// stopped returns why the work under ctx must stop, or nil. It reads the clock, because the process may have been paused.
-func (t *Term) stopped(ctx context.Context) error {
+// stopCause returns why the work under ctx must stop, or nil. It reads the clock, because the process may have been paused.
+func (t *Term) stopCause(ctx context.Context) error {
 	if !t.e.cfg.HoldOnSuspend && !t.Valid() {
 		<-t.ctx.Done()
 	}
 	return cmp.Or(context.Cause(ctx), context.Cause(t.ctx))
 }
 
-// concluding returns the context for storing that work is done. If the server is away at that moment, the lease may run
+// resultContext returns the context for storing that work is done. If the server is away at that moment, the lease may run
 // out, and ctx with it. But without the record, the work would be done again. So the returned context lasts for a lease,
 // and then for as long as the caller of Once or Each waits.
-func (t *Term) concluding(ctx context.Context) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), concludeMost)
+func (t *Term) resultContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), maxResultTimeout)
 	go func() {
-		if pause.For(ctx, max(concludeFor, t.e.node.Lease())) == nil && t.caller != nil {
+		if pause.For(ctx, max(minResultTimeout, t.e.node.Lease())) == nil && t.leadCtx != nil {
 			select {
-			case <-t.caller.Done():
+			case <-t.leadCtx.Done():
 			case <-t.e.host.Session.Leaving().Done():
 			case <-ctx.Done():
 			}
@@ -341,8 +341,8 @@ func (e *Election) Job(ctx context.Context) (Job, error) {
 	if err != nil {
 		return Job{}, fmt.Errorf("election %s: read the runs: %w", e.cfg.Name, err)
 	}
-	d, err := e.parseDiary(value)
-	return d.Job, err
+	rec, err := e.parseJobRecord(value)
+	return rec.Job, err
 }
 
 // Runs returns the last runs of the job, the newest last: see [Election.Job].

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// askFor is how long AskRun waits for a process to begin the job, and askEvery how often it asks meanwhile.
-	askFor, askEvery = 10 * time.Second, 250 * time.Millisecond
+	// runRequestTimeout is how long AskRun waits for a process to begin the job, and askEvery how often it asks meanwhile.
+	runRequestTimeout, runPollInterval = 10 * time.Second, 250 * time.Millisecond
 )
 
 // RunNow does the job in this process, whether it is due or not. It is for a person who has mended what made the job
@@ -25,15 +25,15 @@ func (e *Election) RunNow(ctx context.Context, f func(context.Context, *Term) er
 	defer stop(nil)
 	var result error
 	led := false
-	err = e.leadBy(once, e.jobPolicy(nil), func(ctx context.Context, t *Term) error {
+	err = e.leadWithPolicy(once, e.jobPolicy(nil), func(ctx context.Context, t *Term) error {
 		led = true
-		defer stop(errIdle)
-		decide := func(d *diary, now time.Time) (Run, bool, error) { return d.manual(now), true, nil }
-		if run, _, result = t.begin(ctx, call{function: nameOf(f), decide: decide, visitor: true}); result != nil {
+		defer stop(errNothingDue)
+		decide := func(rec *jobRecord, now time.Time) (Run, bool, error) { return rec.manualRun(now), true, nil }
+		if run, _, result = t.beginRun(ctx, runRequest{function: funcName(f), decide: decide, oneOff: true}); result != nil {
 			return nil
 		}
 		failed := f(ctx, t)
-		if run, result = t.finish(ctx, failed); result == nil || result == errBrokenOff {
+		if run, result = t.finishRun(ctx, failed); result == nil || result == errInterrupted {
 			result = failed
 		} else {
 			result = errors.Join(failed, result)
@@ -46,10 +46,10 @@ func (e *Election) RunNow(ctx context.Context, f func(context.Context, *Term) er
 	return run, err
 }
 
-// manual returns the run that a person has asked for.
-func (d *diary) manual(now time.Time) Run {
+// manualRun returns the run that a person has asked for.
+func (rec *jobRecord) manualRun(now time.Time) Run {
 	run := Run{Began: now, Attempt: 1, Manual: true}
-	if last := d.last(); last != nil {
+	if last := rec.lastRun(); last != nil {
 		run.Due = last.dueAt()
 		if last.Attempt > 0 && (last.Ended.IsZero() || last.Failure != "") {
 			run.Continues = last.First()
@@ -63,50 +63,50 @@ func (d *diary) manual(now time.Time) Run {
 // [ErrNoCandidate] if no process begins it within 10 s. AskRun works on a passive node as well.
 func (e *Election) AskRun(ctx context.Context) (Run, error) {
 	if e.host.Session.OwnOnly() { // its permissions do not reach the candidates
-		return Run{}, e.explain(fabric.ErrNotCandidate)
+		return Run{}, e.publicError(fabric.ErrNotCandidate)
 	}
 	before, err := e.lastRun(ctx)
 	if err != nil {
 		return Run{}, err
 	}
-	if pid, err := e.livingLeader(ctx); err == nil && pid != "" && pid == string(before.PID) && before.Ended.IsZero() {
-		return before, e.explain(ErrTaken)
+	if pid, err := e.liveLeader(ctx); err == nil && pid != "" && pid == string(before.PID) && before.Ended.IsZero() {
+		return before, e.publicError(ErrTaken)
 	}
 	// The signal names the last run, so only one of the processes follows it.
 	signal := []byte(before.Began.Format(time.RFC3339Nano))
 	stored := false
 	for began, led := time.Now(), time.Now(); ; {
 		run, err := e.lastRun(ctx)
-		denied := e.host.SignalDenied(askKind(e.cfg.Name))
+		denied := e.host.SignalDenied(runSignalKind(e.cfg.Name))
 		switch {
-		case err != nil && time.Since(began) < askFor:
+		case err != nil && time.Since(began) < runRequestTimeout:
 			return Run{}, err
 		case err != nil: // the job may take hours, and the server may be away for a while
-		case !run.same(before) && (!run.Ended.IsZero() || !run.Interrupted.IsZero() || run.Failure != ""):
+		case !run.isSameRun(before) && (!run.Ended.IsZero() || !run.Interrupted.IsZero() || run.Failure != ""):
 			return run, nil
-		case !run.same(before):
-			if pid, err := e.livingLeader(ctx); err != nil || pid != "" {
+		case !run.isSameRun(before):
+			if pid, err := e.liveLeader(ctx); err != nil || pid != "" {
 				led = time.Now()
-			} else if time.Since(led) > JobLease+askFor { // its process has died, and no other goes on
+			} else if time.Since(led) > JobLease+runRequestTimeout { // its process has died, and no other goes on
 				return run, nil
 			}
 		case denied != nil:
-			return Run{}, e.explain(denied)
-		case time.Since(began) > askFor:
+			return Run{}, e.publicError(denied)
+		case time.Since(began) > runRequestTimeout:
 			return Run{}, fmt.Errorf("election %s: %w: no process follows the schedule", e.cfg.Name, ErrNoCandidate)
 		default:
 			if !stored {
 				err := e.host.Session.StoreRunRequest(ctx, e.cfg.Name, signal)
 				if errors.Is(err, fabric.ErrPermission) {
-					return Run{}, e.explain(err)
+					return Run{}, e.publicError(err)
 				}
 				stored = err == nil // after any other error, the next round retries
 			}
-			if err := e.host.Signals.Signal(askKind(e.cfg.Name), signal); err != nil {
-				return Run{}, e.explain(err)
+			if err := e.host.Signals.Signal(runSignalKind(e.cfg.Name), signal); err != nil {
+				return Run{}, e.publicError(err)
 			}
 		}
-		if err := pause.For(ctx, askEvery); err != nil {
+		if err := pause.For(ctx, runPollInterval); err != nil {
 			return run, err
 		}
 	}
@@ -121,5 +121,5 @@ func (e *Election) lastRun(ctx context.Context) (Run, error) {
 	return runs[len(runs)-1], nil
 }
 
-// askKind returns the kind of the signal by which AskRun asks for the job name.
-func askKind(name string) string { return "job-" + name }
+// runSignalKind returns the kind of the signal by which AskRun asks for the job name.
+func runSignalKind(name string) string { return "job-" + name }

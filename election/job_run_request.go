@@ -15,7 +15,7 @@ const storedRequestLevel = 4
 func (e *Election) runRequests() (_ <-chan time.Time, stop func(), err error) {
 	// Both channels drop a request when they are full, because AskRun repeats its signal.
 	signaled, accepted := make(chan []byte, 1), make(chan time.Time, 1)
-	unsubscribe, err := e.host.Signals.OnSignal(askKind(e.cfg.Name), func(_ string, payload []byte) {
+	unsubscribe, err := e.host.Signals.OnSignal(runSignalKind(e.cfg.Name), func(_ string, payload []byte) {
 		select {
 		case signaled <- bytes.Clone(payload):
 		default:

@@ -135,7 +135,7 @@ func TestClockSetBack(t *testing.T) {
 			if broken > 0 {
 				r.Attempt, r.Ended = broken, time.Time{}
 			}
-			keepRuns(t, e, map[string]any{"since": at.Add(-time.Hour), "runs": []election.Run{r}})
+			maxStoredRuns(t, e, map[string]any{"since": at.Add(-time.Hour), "runs": []election.Run{r}})
 		}
 		for _, broken := range []int{0, 1, election.MaxAttempts} {
 			later(broken)
@@ -168,7 +168,7 @@ func TestClockSetBackByADay(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		e, jobs := of(t, join(t, s, "a"), 0), 0
 		at := time.Now().Add(24*time.Hour + 5*time.Minute)
-		keepRuns(t, e, map[string]any{"runs": []election.Run{{PID: "a", Began: at, Ended: at, Attempt: 1}}})
+		maxStoredRuns(t, e, map[string]any{"runs": []election.Run{{PID: "a", Began: at, Ended: at, Attempt: 1}}})
 		for range 12 {
 			natstest.Must(e.Once(t.Context(), time.Minute, func(context.Context, *election.Term) error { jobs++; return nil }))(t)
 			time.Sleep(time.Minute + time.Second)
@@ -179,8 +179,8 @@ func TestClockSetBackByADay(t *testing.T) {
 	})
 }
 
-// keepRuns stores the record of a job's runs.
-func keepRuns(t *testing.T, e *election.Election, record any) {
+// maxStoredRuns stores the record of a job's runs.
+func maxStoredRuns(t *testing.T, e *election.Election, record any) {
 	t.Helper()
 	data := natstest.Must(json.Marshal(record))(t)
 	term := campaign(t, e)

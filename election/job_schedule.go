@@ -53,30 +53,30 @@ type Schedule interface {
 func (e *Election) Each(ctx context.Context, s Schedule, f func(ctx context.Context, t *Term, due time.Time) error) error {
 	asks, stop, err := e.runRequests()
 	if err != nil {
-		return e.explain(err)
+		return e.publicError(err)
 	}
 	defer stop()
-	p := plan{Schedule: s, id: scheduleID(s), first: true, since: time.Now()}
-	p.followed = e.followedCheck(ctx, p.id)
-	defer e.announceFollower(ctx, p.id)()
+	sched := scheduleState{Schedule: s, id: scheduleID(s), justStarted: true, startedAt: time.Now()}
+	sched.hasFollower = e.followedCheck(ctx, sched.id)
+	defer e.announceFollower(ctx, sched.id)()
 	for led := false; ; { // this node has led, so its permissions were right
-		p.late = max(e.cfg.MaxLate, time.Since(p.since))
-		next, err := e.follow(ctx, &p, f, &led)
+		sched.maxLate = max(e.cfg.MaxLate, time.Since(sched.startedAt))
+		next, err := e.runIfDue(ctx, &sched, f, &led)
 		is := func(target error) bool { return errors.Is(err, target) }
 		switch {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
 		case is(ErrNoTime), is(fabric.ErrPassive), is(fabric.ErrNotCandidate), is(fabric.ErrClosed), !led && is(fabric.ErrPermission):
 			return err
-		case err != nil && !is(errIdle) && e.node.Context().Err() == nil:
+		case err != nil && !is(errNothingDue) && e.node.Context().Err() == nil:
 			e.cfg.Logger.Warn("schedule not followed: trying again", "election", e.cfg.Name, "pid", e.node.PID(), "err", err)
 			next = time.Now().Add(time.Second)
 		}
 		select {
 		case <-time.After(time.Until(next)):
-			p.asked = nil
+			sched.requestedAfter = nil
 		case after := <-asks:
-			p.asked = &after
+			sched.requestedAfter = &after
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-e.node.Context().Done():
@@ -85,41 +85,41 @@ func (e *Election) Each(ctx context.Context, s Schedule, f func(ctx context.Cont
 	}
 }
 
-// follow does the job if it is due, and returns when to look again.
-func (e *Election) follow(
-	ctx context.Context, p *plan, f func(ctx context.Context, t *Term, due time.Time) error, led *bool,
+// runIfDue does the job if it is due, and returns when to look again.
+func (e *Election) runIfDue(
+	ctx context.Context, sched *scheduleState, f func(ctx context.Context, t *Term, due time.Time) error, led *bool,
 ) (next time.Time, err error) {
 	campaign, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	ifDue := e.jobPolicy(func() time.Duration {
-		wait, err := e.idle(campaign, *p)
+		wait, err := e.timeUntilDue(campaign, *sched)
 		if wait == 0 && err == nil {
 			return 0
 		}
-		next, p.first = time.Now().Add(wait), p.first && err != nil
-		stop(cmp.Or(err, errIdle))
-		return lookAgain
+		next, sched.justStarted = time.Now().Add(wait), sched.justStarted && err != nil
+		stop(cmp.Or(err, errNothingDue))
+		return clockCheckInterval
 	})
-	err = e.leadBy(campaign, ifDue, func(ctx context.Context, t *Term) error {
+	err = e.leadWithPolicy(campaign, ifDue, func(ctx context.Context, t *Term) error {
 		*led = true
-		run, due, err := t.beginNext(ctx, nameOf(f), *p)
+		run, due, err := t.beginNext(ctx, funcName(f), *sched)
 		next = time.Now().Add(run.wait) // there may be several terms: the last one counts
 		if errors.Is(err, ErrNameTaken) {
 			e.cfg.Logger.Error("this job is not done: give it a name of its own", "election", e.cfg.Name, "pid", e.node.PID(), "err", err)
 			err = nil
 		}
-		if p.first = p.first && err != nil; !due || err != nil {
+		if sched.justStarted = sched.justStarted && err != nil; !due || err != nil {
 			return err
 		}
-		result := f(ctx, t, firstSet(run.Due, run.Began))
-		if _, err = t.finish(ctx, result); err == errBrokenOff {
+		result := f(ctx, t, firstNonZero(run.Due, run.Began))
+		if _, err = t.finishRun(ctx, result); err == errInterrupted {
 			return fmt.Errorf("job interrupted: %v", result) // only the text: f's errors do not end the schedule
 		}
 		if result != nil {
 			e.cfg.Logger.Warn("job failed", "election", e.cfg.Name, "pid", e.node.PID(), "err", result)
 		}
 		if errors.Is(result, ErrNotBegun) {
-			next = time.Now().Add(leaveToOthers)
+			next = time.Now().Add(notBegunCooldown)
 		}
 		return err
 	})
@@ -129,62 +129,62 @@ func (e *Election) follow(
 // ErrNoTime: a schedule has no further time.
 var ErrNoTime = errors.New("election: the schedule has ended")
 
-// errIdle ends a campaign because nothing is due.
-var errIdle = errors.New("election: nothing is due")
+// errNothingDue ends a campaign because nothing is due.
+var errNothingDue = errors.New("election: nothing is due")
 
 const (
-	// lookAgain is the longest time that a process waits for the next time of a schedule before it
+	// clockCheckInterval is the longest time that a process waits for the next time of a schedule before it
 	// reads the server's clock again.
-	lookAgain = 10 * time.Minute
-	// leaveToOthers is how long a process that could not begin the job does not try again.
-	leaveToOthers = time.Minute
+	clockCheckInterval = 10 * time.Minute
+	// notBegunCooldown is how long a process that could not begin the job does not try again.
+	notBegunCooldown = time.Minute
 	// standbyInterval is how often a process with another schedule checks whether the one in effect still has a follower.
 	standbyInterval = 30 * time.Second
 )
 
-// A plan is a schedule as one process follows it.
-type plan struct {
+// A scheduleState is a schedule as one process follows it.
+type scheduleState struct {
 	Schedule
 	id string // identifies the schedule; empty for BeginNext, which does not compare schedules
-	// followed reports whether a running process follows the schedule with this ID. It reads the bucket.
-	followed func(id string) bool
+	// hasFollower reports whether a running process follows the schedule with this ID. It reads the bucket.
+	hasFollower func(id string) bool
 
-	first bool          // the process has just come, and may have another schedule than those before it
-	late  time.Duration // how long after its time a job may begin
-	since time.Time     // when the process came, on its own clock
-	asked *time.Time    // the beginning of the run after which AskRun wants another one; nil if nobody asks
+	justStarted    bool          // the process has just come, and may have another schedule than those before it
+	maxLate        time.Duration // how long after its time a job may begin
+	startedAt      time.Time     // when the process came, on its own clock
+	requestedAfter *time.Time    // the beginning of the run after which AskRun wants another one; nil if nobody asks
 }
 
 // BeginNext is [Term.Begin] for a job with a schedule, as [Election.Each] does it. If due is false,
 // [Run.Wait] returns how long to wait before the next call. BeginNext does not notice that the schedule was changed.
 func (t *Term) BeginNext(ctx context.Context, s Schedule) (run Run, due bool, err error) {
-	return t.beginNext(ctx, "", plan{Schedule: s, late: t.e.cfg.MaxLate})
+	return t.beginNext(ctx, "", scheduleState{Schedule: s, maxLate: t.e.cfg.MaxLate})
 }
 
-func (t *Term) beginNext(ctx context.Context, function string, p plan) (run Run, due bool, err error) {
-	return t.begin(ctx, call{function: function, came: firstSet(p.since, time.Now()), follows: true, decide: func(d *diary, now time.Time) (Run, bool, error) {
-		return d.scheduled(now, p)
+func (t *Term) beginNext(ctx context.Context, function string, sched scheduleState) (run Run, due bool, err error) {
+	return t.beginRun(ctx, runRequest{function: function, calledAt: firstNonZero(sched.startedAt, time.Now()), followsSchedule: true, decide: func(rec *jobRecord, now time.Time) (Run, bool, error) {
+		return rec.decideScheduled(now, sched)
 	}})
 }
 
-// idle returns how long nothing will be due, or 0 if a leader has to look. This node need not lead. So a run may be
+// timeUntilDue returns how long nothing will be due, or 0 if a leader has to look. This node need not lead. So a run may be
 // missing in what idle reads, but then that run's time seems to be due. The error is one that a leader would meet, too.
-func (e *Election) idle(ctx context.Context, p plan) (time.Duration, error) {
-	d, now, err := e.look(ctx)
+func (e *Election) timeUntilDue(ctx context.Context, sched scheduleState) (time.Duration, error) {
+	rec, now, err := e.peekJobRecord(ctx)
 	if _, foreign := errors.AsType[*lease.ForeignError](err); foreign {
 		return 0, err
 	}
 	if errors.Is(err, ErrForeign) {
 		return 0, &lease.ForeignError{Key: lease.KeyEntry(e.cfg.Name, lease.Runs)}
 	}
-	if err != nil || d.Since.IsZero() || d.abandoned() != nil {
+	if err != nil || rec.Since.IsZero() || rec.unmarkedAbandonedRun() != nil {
 		return 0, nil
 	}
-	if v := e.visit(call{came: p.since, follows: true}, now); d.unknown(v) || d.rival(v, now) && d.newRival(v.command) {
+	if info := e.describeCaller(runRequest{calledAt: sched.startedAt, followsSchedule: true}, now); rec.isNewCaller(info) || rec.isNameClash(info, now) && rec.isNewRival(info.command) {
 		return 0, nil
 	}
-	run, due, err := d.scheduled(now, p)
-	if due || d.changed || errors.Is(err, ErrNoTime) {
+	run, due, err := rec.decideScheduled(now, sched)
+	if due || rec.changed || errors.Is(err, ErrNoTime) {
 		return 0, nil
 	}
 	return run.wait, err
@@ -196,123 +196,123 @@ func (r Run) Wait() time.Duration { return r.wait }
 // selectSchedule decides whose schedule is in effect, and reports whether it is that of p. A process that has just
 // started brings its schedule into effect, because that is how a schedule is changed. Any other process does so only
 // if the schedule in effect has no follower left.
-func (d *diary) selectSchedule(now time.Time, p plan) (own bool) {
+func (rec *jobRecord) selectSchedule(now time.Time, sched scheduleState) (own bool) {
 	switch {
-	case p.id == "" || p.id == d.Schedule:
+	case sched.id == "" || sched.id == rec.Schedule:
 		return true
-	case d.Schedule == "": // a new job, or a record of an older release: scheduled compares Next instead
-		d.changed = d.changed || p.first
-	case p.first:
-		d.Inherited, d.changed = time.Time{}, true
-		if next, err := d.next(p); err != nil || !next.Equal(d.Next) {
-			d.Since = now
+	case rec.Schedule == "": // a new job, or a record of an older release: scheduled compares Next instead
+		rec.changed = rec.changed || sched.justStarted
+	case sched.justStarted:
+		rec.Inherited, rec.changed = time.Time{}, true
+		if next, err := rec.nextDue(sched); err != nil || !next.Equal(rec.Next) {
+			rec.Since = now
 		}
-	case p.followed(d.Schedule):
+	case sched.hasFollower(rec.Schedule):
 		return false
 	default:
 		// The process may have woken up for a time of its own schedule, which has then just passed.
-		d.Since, d.Inherited, d.changed = newest(d.Since, now.Add(-standbyInterval)), time.Time{}, true
-		if next, err := d.next(p); !d.Next.IsZero() && (err != nil || d.Next.Before(next)) {
-			d.Inherited = d.Next
+		rec.Since, rec.Inherited, rec.changed = latestTime(rec.Since, now.Add(-standbyInterval)), time.Time{}, true
+		if next, err := rec.nextDue(sched); !rec.Next.IsZero() && (err != nil || rec.Next.Before(next)) {
+			rec.Inherited = rec.Next
 		} else {
-			d.Next = next
+			rec.Next = next
 		}
 	}
-	d.Schedule = p.id
+	rec.Schedule = sched.id
 	return true
 }
 
-// standBy is scheduled for a process whose schedule is not in effect. It starts only a run that AskRun asks for. It
+// decideStandby is scheduled for a process whose schedule is not in effect. It starts only a run that AskRun asks for. It
 // checks again just after the next time, so that it is a candidate while the job runs.
-func (d *diary) standBy(now time.Time, p plan, lastBegan time.Time) (run Run, due bool) {
-	if d.Next.After(now) && p.asked != nil && p.asked.Equal(lastBegan) {
-		return d.manual(now), true
+func (rec *jobRecord) decideStandby(now time.Time, sched scheduleState, lastBegan time.Time) (run Run, due bool) {
+	if rec.Next.After(now) && sched.requestedAfter != nil && sched.requestedAfter.Equal(lastBegan) {
+		return rec.manualRun(now), true
 	}
-	if d.Next.After(now) {
-		return Run{wait: min(d.Next.Sub(now)+time.Second, standbyInterval)}, false
+	if rec.Next.After(now) {
+		return Run{wait: min(rec.Next.Sub(now)+time.Second, standbyInterval)}, false
 	}
-	return Run{wait: min(now.Sub(d.Next)+time.Second, standbyInterval)}, false
+	return Run{wait: min(now.Sub(rec.Next)+time.Second, standbyInterval)}, false
 }
 
-// scheduled decides whether a job is due at now, and notes what was missed. Only p.followed does I/O.
-func (d *diary) scheduled(now time.Time, p plan) (run Run, due bool, err error) {
-	if d.Since.IsZero() {
-		d.Since, d.changed = now, true
+// decideScheduled decides whether a job is due at now, and notes what was missed. Only p.followed does I/O.
+func (rec *jobRecord) decideScheduled(now time.Time, sched scheduleState) (run Run, due bool, err error) {
+	if rec.Since.IsZero() {
+		rec.Since, rec.changed = now, true
 	}
-	own := d.selectSchedule(now, p)
-	intime := now.Add(-p.late) // what was due before is missed
-	free := time.Time{}        // when the last run has ended
-	var began time.Time        // when it began
-	if last := d.last(); last != nil {
-		free, began = last.Ended, last.Began
-		if d.Resumable() {
-			seen := newest(last.Due, last.Began, last.Interrupted)
-			if next := p.Next(seen.UTC()); !seen.Before(intime) || next.IsZero() || next.After(now) {
-				run = last.again(now)
+	own := rec.selectSchedule(now, sched)
+	missedBefore := now.Add(-sched.maxLate) // what was due before is missed
+	lastEnded := time.Time{}                // when the last run has ended
+	var lastBegan time.Time                 // when it began
+	if last := rec.lastRun(); last != nil {
+		lastEnded, lastBegan = last.Ended, last.Began
+		if rec.Resumable() {
+			seen := latestTime(last.Due, last.Began, last.Interrupted)
+			if next := sched.Next(seen.UTC()); !seen.Before(missedBefore) || next.IsZero() || next.After(now) {
+				run = last.resumeAt(now)
 				if own {
-					d.Next = p.Next(newest(d.Since, run.covers()).UTC())
+					rec.Next = sched.Next(latestTime(rec.Since, run.coversUntil()).UTC())
 				}
 				return run, true, nil
 			}
-			last.Ended, last.Failure, d.changed, d.news = now, "its process ended in the middle, and none came in time to go on", true, true
+			last.Ended, last.Failure, rec.changed, rec.reportLast = now, "its process ended in the middle, and none came in time to go on", true, true
 		}
 	}
 	if !own {
-		run, due = d.standBy(now, p, began)
+		run, due = rec.decideStandby(now, sched, lastBegan)
 		return run, due, nil
 	}
-	next, err := d.next(p)
-	if p.first && err == nil && !next.Equal(d.Next) {
-		if d.Next.After(began) { // the schedule was changed; a run of RunNow can leave an older Next behind
-			d.Since = now
-			next, err = d.next(p)
+	next, err := rec.nextDue(sched)
+	if sched.justStarted && err == nil && !next.Equal(rec.Next) {
+		if rec.Next.After(lastBegan) { // the schedule was changed; a run of RunNow can leave an older Next behind
+			rec.Since = now
+			next, err = rec.nextDue(sched)
 		}
-		d.Next, d.changed = next, true
+		rec.Next, rec.changed = next, true
 	}
 	if err != nil {
 		return run, false, err
 	}
-	if missed := next; next.Before(intime) && free.Before(intime) {
-		if next = p.Next(intime.UTC()); next.IsZero() || next.After(now) {
-			d.Runs = append(d.Runs, Run{Due: missed, Began: now, Ended: now, Failure: "missed: no process was there in time"})
-			d.changed, d.news = true, true
-			if next, err = d.next(p); err != nil {
+	if missed := next; next.Before(missedBefore) && lastEnded.Before(missedBefore) {
+		if next = sched.Next(missedBefore.UTC()); next.IsZero() || next.After(now) {
+			rec.Runs = append(rec.Runs, Run{Due: missed, Began: now, Ended: now, Failure: "missed: no process was there in time"})
+			rec.changed, rec.reportLast = true, true
+			if next, err = rec.nextDue(sched); err != nil {
 				return run, false, err
 			}
-			d.Next = next
+			rec.Next = next
 		}
 	}
-	if next.After(now) && p.asked != nil && p.asked.Equal(began) {
-		d.Next = p.Next(now.UTC())
-		return d.manual(now), true, nil
+	if next.After(now) && sched.requestedAfter != nil && sched.requestedAfter.Equal(lastBegan) {
+		rec.Next = sched.Next(now.UTC())
+		return rec.manualRun(now), true, nil
 	}
 	if next.After(now) {
-		return Run{wait: min(next.Sub(now), lookAgain)}, false, nil
+		return Run{wait: min(next.Sub(now), clockCheckInterval)}, false, nil
 	}
-	d.Next = p.Next(now.UTC())
+	rec.Next = sched.Next(now.UTC())
 	return Run{Began: now, Due: next, Attempt: 1}, true, nil
 }
 
-// covers returns the time up to which r counts for all times of the schedule. That is when its first attempt began: a
+// coversUntil returns the time up to which r counts for all times of the schedule. That is when its first attempt began: a
 // resumed run skips the finished steps, so it cannot count for a time that has passed since. A manual run counts from
 // its own start, because it may continue a job that failed days ago.
-func (r Run) covers() time.Time {
+func (r Run) coversUntil() time.Time {
 	if r.Manual {
-		return newest(r.Due, r.Began)
+		return latestTime(r.Due, r.Began)
 	}
-	return newest(r.Due, r.First())
+	return latestTime(r.Due, r.First())
 }
 
-// next returns the first time of the schedule that no run covers.
-func (d *diary) next(s Schedule) (time.Time, error) {
+// nextDue returns the first time of the schedule that no run covers.
+func (rec *jobRecord) nextDue(s Schedule) (time.Time, error) {
 	var covered time.Time
-	if last := d.last(); last != nil {
-		covered = last.covers()
+	if last := rec.lastRun(); last != nil {
+		covered = last.coversUntil()
 	}
-	if d.Inherited.After(covered) {
-		return d.Inherited, nil
+	if rec.Inherited.After(covered) {
+		return rec.Inherited, nil
 	}
-	after := newest(d.Since, covered)
+	after := latestTime(rec.Since, covered)
 	next := s.Next(after.UTC())
 	switch {
 	case next.IsZero():
@@ -323,4 +323,4 @@ func (d *diary) next(s Schedule) (time.Time, error) {
 	return next, nil
 }
 
-func newest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
+func latestTime(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }

@@ -16,25 +16,25 @@ import (
 // keySteps is the key, among the values of an election, of the progress of its job.
 const keySteps = "fabric_steps"
 
-// A progress says how far a job has come, over all its attempts. It is one value of [Term.Put].
-type progress struct {
-	Job   time.Time       `json:"job"` // see Run.First
-	Steps map[string]step `json:"steps,omitempty"`
+// A jobProgress says how far a job has come, over all its attempts. It is one value of [Term.Put].
+type jobProgress struct {
+	Job   time.Time               `json:"job"` // see Run.First
+	Steps map[string]finishedStep `json:"steps,omitempty"`
 	// Notes has the last note of each step that is not finished. The note outside all steps has the empty name.
 	Notes map[string]json.RawMessage `json:"notes,omitempty"`
 }
 
-// A step is a finished step.
-type step struct {
+// A finishedStep is a finished step.
+type finishedStep struct {
 	Result json.RawMessage `json:"result"`
 	Build  string          `json:"build,omitempty"`
 }
 
-// A walk is one run's way through the steps of its job.
-type walk struct {
-	progress
-	passed map[string]bool // the finished steps that this run has done or skipped
-	inHand string          // the name of the step that is running
+// A stepTracker is one run's way through the steps of its job.
+type stepTracker struct {
+	jobProgress
+	visited map[string]bool // the finished steps that this run has done or skipped
+	current string          // the name of the step that is running
 }
 
 // Step calls f, unless an earlier attempt of the same job has finished the step with this name. Then it returns the
@@ -49,38 +49,38 @@ type walk struct {
 // nobody asks for are logged. The error wraps [ErrStep] if a stored result does not fit T, or if a run has two steps
 // with one name.
 func Step[T any](ctx context.Context, t *Term, name string, f func(context.Context) (T, error)) (v T, err error) {
-	w, err := t.walking(ctx)
+	steps, err := t.loadSteps(ctx)
 	if err != nil {
 		return v, err
 	}
-	if name == "" || w.passed[name] {
+	if name == "" || steps.visited[name] {
 		return v, fmt.Errorf("%w %q: each step needs a name of its own", ErrStep, name)
 	}
-	if s, ok := w.Steps[name]; ok {
-		w.passed[name] = true
+	if s, ok := steps.Steps[name]; ok {
+		steps.visited[name] = true
 		if err := json.Unmarshal(s.Result, &v); err != nil {
 			return v, fmt.Errorf("%w %q: the result that build %q stored does not fit: %w", ErrStep, name, s.Build, err)
 		}
 		return v, nil
 	}
-	if err := t.stopped(ctx); err != nil {
+	if err := t.stopCause(ctx); err != nil {
 		return v, err
 	}
-	outer := w.inHand
-	w.inHand = name
+	outer := steps.current
+	steps.current = name
 	v, err = f(ctx)
-	if w.inHand = outer; err != nil {
+	if steps.current = outer; err != nil {
 		return v, err
 	}
 	result, err := json.Marshal(v)
 	if err != nil {
 		return v, fmt.Errorf("%w %q: %w", ErrStep, name, err)
 	}
-	err = t.advance(ctx, func(p *progress) {
-		p.Steps[name] = step{result, build()}
+	err = t.storeProgress(ctx, func(p *jobProgress) {
+		p.Steps[name] = finishedStep{result, buildVersion()}
 		delete(p.Notes, name)
 	})
-	w.passed[name] = err == nil
+	steps.visited[name] = err == nil
 	return v, err
 }
 
@@ -88,77 +88,77 @@ func Step[T any](ctx context.Context, t *Term, name string, f func(context.Conte
 // the job itself outside all steps. As after a finished [Step], the attempts of the job count from a new note. Note
 // tries to store v even if ctx has ended.
 func (t *Term) Note(ctx context.Context, v any) error {
-	w, err := t.walking(ctx)
+	steps, err := t.loadSteps(ctx)
 	if err != nil {
 		return err
 	}
 	note, err := json.Marshal(v)
 	if err != nil {
-		return fmt.Errorf("%w %q: note: %w", ErrStep, w.inHand, err)
+		return fmt.Errorf("%w %q: note: %w", ErrStep, steps.current, err)
 	}
-	if bytes.Equal(note, w.Notes[w.inHand]) {
+	if bytes.Equal(note, steps.Notes[steps.current]) {
 		return nil
 	}
-	return t.advance(ctx, func(p *progress) { p.Notes[w.inHand] = note })
+	return t.storeProgress(ctx, func(p *jobProgress) { p.Notes[steps.current] = note })
 }
 
 // Last reads into v what [Term.Note] has last stored in the step in hand, or outside all steps. If there is no note, it
 // leaves v as it is.
 func (t *Term) Last(ctx context.Context, v any) error {
-	w, err := t.walking(ctx)
-	if err != nil || w.Notes[w.inHand] == nil {
+	steps, err := t.loadSteps(ctx)
+	if err != nil || steps.Notes[steps.current] == nil {
 		return err
 	}
-	if err := json.Unmarshal(w.Notes[w.inHand], v); err != nil {
-		return fmt.Errorf("%w %q: the stored note does not fit: %w", ErrStep, w.inHand, err)
+	if err := json.Unmarshal(steps.Notes[steps.current], v); err != nil {
+		return fmt.Errorf("%w %q: the stored note does not fit: %w", ErrStep, steps.current, err)
 	}
 	return nil
 }
 
-// walking returns the walk of the term's run. The first call reads what earlier attempts have stored.
-func (t *Term) walking(ctx context.Context) (*walk, error) {
-	if t.walk != nil {
-		return t.walk, nil
+// loadSteps returns the walk of the term's run. The first call reads what earlier attempts have stored.
+func (t *Term) loadSteps(ctx context.Context) (*stepTracker, error) {
+	if t.steps != nil {
+		return t.steps, nil
 	}
 	run := t.Run()
 	if run.Began.IsZero() {
 		return nil, fmt.Errorf("%w: the term does no job: use Once or Each", ErrStep)
 	}
-	w := &walk{passed: map[string]bool{}}
+	steps := &stepTracker{visited: map[string]bool{}}
 	if !run.Continues.IsZero() {
 		value, err := t.Get(ctx, keySteps)
 		if err != nil {
 			return nil, err
 		}
-		if value != nil && json.Unmarshal(value, &w.progress) != nil {
+		if value != nil && json.Unmarshal(value, &steps.jobProgress) != nil {
 			return nil, fmt.Errorf("election %s: %w: value %s holds no steps", t.e.cfg.Name, ErrForeign, keySteps)
 		}
 	}
-	if !w.Job.Equal(run.First()) {
-		w.progress = progress{Job: run.First()}
+	if !steps.Job.Equal(run.First()) {
+		steps.jobProgress = jobProgress{Job: run.First()}
 	}
-	t.walk = w
-	return w, nil
+	t.steps = steps
+	return steps, nil
 }
 
-// advance stores the progress that change makes. The work is done by then, so advance goes on when ctx ends.
-func (t *Term) advance(ctx context.Context, change func(*progress)) error {
-	ctx, cancel := t.concluding(ctx)
+// storeProgress stores the progress that change makes. The work is done by then, so advance goes on when ctx ends.
+func (t *Term) storeProgress(ctx context.Context, change func(*jobProgress)) error {
+	ctx, cancel := t.resultContext(ctx)
 	defer cancel()
-	p := progress{t.walk.Job, map[string]step{}, map[string]json.RawMessage{}}
-	maps.Copy(p.Steps, t.walk.Steps)
-	maps.Copy(p.Notes, t.walk.Notes)
+	p := jobProgress{t.steps.Job, map[string]finishedStep{}, map[string]json.RawMessage{}}
+	maps.Copy(p.Steps, t.steps.Steps)
+	maps.Copy(p.Notes, t.steps.Notes)
 	change(&p)
 	value, err := json.Marshal(p)
 	// The attempt is written first: a crash between the two writes must not use one up.
 	if run := t.Run(); err == nil && run.Attempt > 1 && len(value) <= MaxState {
-		_, err = t.update(ctx, run, func(_ *diary, run *Run, _ time.Time) { run.Attempt = 1 })
+		_, err = t.updateRun(ctx, run, func(_ *jobRecord, run *Run, _ time.Time) { run.Attempt = 1 })
 	}
 	if err == nil {
 		err = t.Put(ctx, keySteps, value)
 	}
 	if err == nil {
-		t.walk.progress = p
+		t.steps.jobProgress = p
 	}
 	return err
 }
@@ -166,16 +166,16 @@ func (t *Term) advance(ctx context.Context, change func(*progress)) error {
 // deleteProgress removes the step results and checkpoints after run has succeeded, including those that an earlier failed
 // job left behind. Nothing needs them any more, they may hold secrets, and every observer can read them.
 func (t *Term) deleteProgress(ctx context.Context, run Run) {
-	ctx, cancel := context.WithTimeout(ctx, concludeFor)
+	ctx, cancel := context.WithTimeout(ctx, minResultTimeout)
 	defer cancel()
-	if t.walk == nil || t.walk.empty() {
-		var stored progress
+	if t.steps == nil || t.steps.empty() {
+		var stored jobProgress
 		value, err := t.e.host.Session.Entry(ctx, lease.KeyEntry(t.e.cfg.Name, keySteps))
 		if err == nil && (json.Unmarshal(value, &stored) != nil || stored.empty()) {
 			return
 		}
 	}
-	value, err := json.Marshal(progress{Job: run.First()})
+	value, err := json.Marshal(jobProgress{Job: run.First()})
 	if err == nil {
 		err = t.Put(ctx, keySteps, value)
 	}
@@ -184,23 +184,23 @@ func (t *Term) deleteProgress(ctx context.Context, run Run) {
 	}
 }
 
-func (p *progress) empty() bool { return len(p.Steps) == 0 && len(p.Notes) == 0 }
+func (p *jobProgress) empty() bool { return len(p.Steps) == 0 && len(p.Notes) == 0 }
 
-// tellSkipped logs the finished steps that a run has not asked for, although it has succeeded.
-func (t *Term) tellSkipped() {
-	if t.walk == nil {
+// logUnusedSteps logs the finished steps that a run has not asked for, although it has succeeded.
+func (t *Term) logUnusedSteps() {
+	if t.steps == nil {
 		return
 	}
-	for _, name := range slices.Sorted(maps.Keys(t.walk.Steps)) {
-		if s := t.walk.Steps[name]; !t.walk.passed[name] {
+	for _, name := range slices.Sorted(maps.Keys(t.steps.Steps)) {
+		if s := t.steps.Steps[name]; !t.steps.visited[name] {
 			t.e.cfg.Logger.Warn("an earlier attempt has finished a step that this one did not ask for",
-				"election", t.e.cfg.Name, "step", name, "by", s.Build, "build", build())
+				"election", t.e.cfg.Name, "step", name, "by", s.Build, "build", buildVersion())
 		}
 	}
 }
 
-// build names the version of this program, if it is known.
-func build() string {
+// buildVersion names the version of this program, if it is known.
+func buildVersion() string {
 	if info, ok := debug.ReadBuildInfo(); ok {
 		return info.Main.Version
 	}

@@ -17,10 +17,10 @@ import (
 func (e *Election) Leader(ctx context.Context) (Leader, error) {
 	h, err := e.host.Session.Holder(ctx, e.key)
 	if err != nil {
-		return Leader{}, e.explain(err)
+		return Leader{}, e.publicError(err)
 	}
 	if h.PID == "" {
-		return Leader{}, e.explain(ErrNoLeader)
+		return Leader{}, e.publicError(ErrNoLeader)
 	}
 	return leaderOf(h), nil
 }
@@ -41,7 +41,7 @@ func (e *Election) Leaders(ctx context.Context) iter.Seq2[Leader, error] {
 			return !left
 		})
 		if !left {
-			yield(Leader{}, e.explain(err))
+			yield(Leader{}, e.publicError(err))
 		}
 	}
 }

@@ -39,7 +39,7 @@ func (t *Term) servePreemption() {
 			log.Debug("cannot record the preemption", "err", err)
 		}
 	}
-	t.ask(next.pid)
+	t.requestHandover(next.pid)
 }
 
 // assessPreemption reads the record of the last preemption and the server's clock. If that preemption turns out to have

@@ -9,7 +9,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// A post exchanges messages about elections with the posts of other nodes. A node has one
+// A signalRouter exchanges messages about elections with the posts of other nodes. A node has one
 // post, with one subscription, for all its elections. The messages do not decide who leads: the
 // bucket does. They only settle who comes next, and there are none while no candidate comes or
 // goes.
@@ -18,18 +18,18 @@ import (
 // tells the first [standbys] of them their rank, and tells the others that they have none. So when
 // the leader is gone, a few candidates compete for the claim one after the other, and not all at
 // once.
-type post struct {
+type signalRouter struct {
 	host *roster.Host
-	me   string
+	pid  string
 
-	mu          sync.Mutex // guards the fields below
-	queues      map[string]*queue
-	candidacies map[string]*candidacy
-	asked       map[string]chan<- error // where refusals of this node's requests go, by id
+	mu              sync.Mutex // guards the fields below
+	queues          map[string]*candidateQueue
+	candidacies     map[string]*candidacy
+	pendingRequests map[string]chan<- error // where refusals of this node's requests go, by id
 }
 
-// A message goes from one post to another.
-type message struct {
+// A controlMsg goes from one post to another.
+type controlMsg struct {
 	Op       string `json:"op"`
 	Name     string `json:"name"` // of the election
 	Token    uint64 `json:"token,omitempty"`
@@ -54,138 +54,138 @@ const (
 	opRefuse   = "refuse"   // leader to the one that asked: no, for this Reason
 )
 
-// postOf returns the node's post.
-func postOf(node *fabric.Node, host *roster.Host) (*post, error) {
+// routerOf returns the node's post.
+func routerOf(node *fabric.Node, host *roster.Host) (*signalRouter, error) {
 	v, err := host.Session.Shared("election", func() (any, error) {
-		o := &post{
-			host: host, me: string(node.PID()),
-			queues: map[string]*queue{}, candidacies: map[string]*candidacy{}, asked: map[string]chan<- error{},
+		router := &signalRouter{
+			host: host, pid: string(node.PID()),
+			queues: map[string]*candidateQueue{}, candidacies: map[string]*candidacy{}, pendingRequests: map[string]chan<- error{},
 		}
-		_, err := host.Signals.OnSignal(postKind(o.me), o.hear) // until the node ends
-		return o, err
+		_, err := host.Signals.OnSignal(routerSignalKind(router.pid), router.receive) // until the node ends
+		return router, err
 	})
 	if err != nil {
 		return nil, err
 	}
-	return v.(*post), nil
+	return v.(*signalRouter), nil
 }
 
-// postKind returns the kind of signal that the post of pid listens to.
-func postKind(pid string) string { return "elect-" + pid }
+// routerSignalKind returns the kind of signal that the post of pid listens to.
+func routerSignalKind(pid string) string { return "elect-" + pid }
 
-// tell sends m to the post of pid. The message may get lost.
-func (o *post) tell(pid string, m message) {
+// send sends m to the post of pid. The message may get lost.
+func (router *signalRouter) send(pid string, m controlMsg) {
 	data, err := json.Marshal(m)
 	if err == nil {
-		err = o.host.Signals.Signal(postKind(pid), data)
+		err = router.host.Signals.Signal(routerSignalKind(pid), data)
 	}
 	if err != nil {
-		o.host.Logger.Debug("message not sent", "to", pid, "op", m.Op, "election", m.Name, "err", err)
+		router.host.Logger.Debug("message not sent", "to", pid, "op", m.Op, "election", m.Name, "err", err)
 	}
 }
 
-// hear handles a message. It must not block.
-func (o *post) hear(from string, data []byte) {
-	var m message
+// receive handles a message. It must not block.
+func (router *signalRouter) receive(from string, data []byte) {
+	var m controlMsg
 	if err := json.Unmarshal(data, &m); err != nil {
-		o.host.Logger.Debug("message not understood", "from", from, "err", err)
+		router.host.Logger.Debug("message not understood", "from", from, "err", err)
 		return
 	}
-	o.mu.Lock()
-	q, s, refused := o.queues[m.Name], o.candidacies[m.Name], o.asked[m.ID]
-	if m.Op == opStand && q == nil && s != nil {
-		s.early[from] = m // the bucket already has this node as the leader, and its term is about to begin
+	router.mu.Lock()
+	q, c, refused := router.queues[m.Name], router.candidacies[m.Name], router.pendingRequests[m.ID]
+	if m.Op == opStand && q == nil && c != nil {
+		c.earlyCandidates[from] = m // the bucket already has this node as the leader, and its term is about to begin
 	}
-	if m.Op == opWithdraw && s != nil {
-		delete(s.early, from)
+	if m.Op == opWithdraw && c != nil {
+		delete(c.earlyCandidates, from)
 	}
-	o.mu.Unlock()
+	router.mu.Unlock()
 	switch m.Op {
 	case opStand:
 		if q != nil {
-			q.enter(from, m)
+			q.add(from, m)
 		}
 	case opWithdraw:
 		if q != nil {
 			q.remove(from)
 		}
 	case opRank:
-		if s != nil {
-			s.ranked(m)
+		if c != nil {
+			c.storeRank(m)
 		}
 	case opCall:
-		if s != nil && s.cfg.Get().Name != "" { // a node that only tries does not stand
-			o.tell(from, s.message())
+		if c != nil && c.cfg.Get().Name != "" { // a node that only tries does not stand
+			router.send(from, c.standMsg())
 		}
 	case opHandOver, opResign:
-		if err := o.obey(m); err != nil {
-			o.tell(from, message{Op: opRefuse, Name: m.Name, ID: m.ID, Reason: err.Error()})
+		if err := router.handleStepDown(m); err != nil {
+			router.send(from, controlMsg{Op: opRefuse, Name: m.Name, ID: m.ID, Reason: err.Error()})
 		}
 	case opRefuse:
 		if refused != nil {
 			select {
-			case refused <- refusal(m.Reason):
+			case refused <- refusalError(m.Reason):
 			default: // a refusal is waiting already
 			}
 		}
 	}
 }
 
-// obey asks this node's term that m names to end. If it cannot, it returns the reason.
-func (o *post) obey(m message) error {
-	o.mu.Lock()
-	q := o.queues[m.Name]
-	o.mu.Unlock()
+// handleStepDown asks this node's term that m names to end. If it cannot, it returns the reason.
+func (router *signalRouter) handleStepDown(m controlMsg) error {
+	router.mu.Lock()
+	q := router.queues[m.Name]
+	router.mu.Unlock()
 	switch {
 	case q == nil || q.term.Token() != m.Token:
 		return ErrNoLeader // there is another term by now
 	case m.Op == opResign:
-		q.term.ask("")
+		q.term.requestHandover("")
 		return nil
 	case m.To == "":
 		to, ok := q.first()
 		if !ok {
 			return ErrNoCandidate
 		}
-		q.term.ask(to)
+		q.term.requestHandover(to)
 		return nil
 	case !q.has(m.To):
-		o.tell(m.To, message{Op: opCall, Name: m.Name}) // the process that asked will ask again
+		router.send(m.To, controlMsg{Op: opCall, Name: m.Name}) // the process that asked will ask again
 		return ErrNoCandidate
 	}
-	q.term.ask(m.To)
+	q.term.requestHandover(m.To)
 	return nil
 }
 
-// request sends m to the leader. If this node is the leader, it handles m itself, because a signal
+// sendToLeader sends m to the leader. If this node is the leader, it handles m itself, because a signal
 // does not come back to its sender.
-func (o *post) request(pid string, m message) {
-	if pid != o.me {
-		o.tell(pid, m)
+func (router *signalRouter) sendToLeader(pid string, m controlMsg) {
+	if pid != router.pid {
+		router.send(pid, m)
 		return
 	}
-	if err := o.obey(m); err != nil {
-		data, _ := json.Marshal(message{Op: opRefuse, Name: m.Name, ID: m.ID, Reason: err.Error()})
-		o.hear(o.me, data)
+	if err := router.handleStepDown(m); err != nil {
+		data, _ := json.Marshal(controlMsg{Op: opRefuse, Name: m.Name, ID: m.ID, Reason: err.Error()})
+		router.receive(router.pid, data)
 	}
 }
 
-// await returns a channel for the refusal of the request id. The channel works until forget is
+// registerRequest returns a channel for the refusal of the request id. The channel works until forget is
 // called.
-func (o *post) await(id string) (refused <-chan error, forget func()) {
+func (router *signalRouter) registerRequest(id string) (refused <-chan error, forget func()) {
 	c := make(chan error, 1) // capacity 1: a second refusal says nothing new
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.asked[id] = c
+	router.mu.Lock()
+	defer router.mu.Unlock()
+	router.pendingRequests[id] = c
 	return c, func() {
-		o.mu.Lock()
-		defer o.mu.Unlock()
-		delete(o.asked, id)
+		router.mu.Lock()
+		defer router.mu.Unlock()
+		delete(router.pendingRequests, id)
 	}
 }
 
-// refusal returns the error for the reason that another post sent.
-func refusal(reason string) error {
+// refusalError returns the error for the reason that another post sent.
+func refusalError(reason string) error {
 	for _, err := range []error{ErrNoCandidate, ErrNoLeader} {
 		if reason == err.Error() {
 			return err
@@ -195,26 +195,26 @@ func refusal(reason string) error {
 }
 
 // openQueue opens the queue of t, whose other fields are complete.
-func (o *post) openQueue(t *Term) *queue {
-	q := &queue{o: o, term: t, candidates: map[string]*candidate{}}
-	o.mu.Lock()
-	o.queues[t.e.cfg.Name] = q
-	var early map[string]message
-	if s := o.candidacies[t.e.cfg.Name]; s != nil {
-		early, s.early = s.early, map[string]message{}
+func (router *signalRouter) openQueue(t *Term) *candidateQueue {
+	q := &candidateQueue{router: router, term: t, candidates: map[string]*candidate{}}
+	router.mu.Lock()
+	router.queues[t.e.cfg.Name] = q
+	var early map[string]controlMsg
+	if c := router.candidacies[t.e.cfg.Name]; c != nil {
+		early, c.earlyCandidates = c.earlyCandidates, map[string]controlMsg{}
 	}
-	o.mu.Unlock()
+	router.mu.Unlock()
 	for pid, m := range early {
-		q.enter(pid, m)
+		q.add(pid, m)
 	}
 	return q
 }
 
 // closeQueue closes the queue q.
-func (o *post) closeQueue(q *queue) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.queues[q.term.e.cfg.Name] == q {
-		delete(o.queues, q.term.e.cfg.Name)
+func (router *signalRouter) closeQueue(q *candidateQueue) {
+	router.mu.Lock()
+	defer router.mu.Unlock()
+	if router.queues[q.term.e.cfg.Name] == q {
+		delete(router.queues, q.term.e.cfg.Name)
 	}
 }

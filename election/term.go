@@ -12,22 +12,22 @@ import (
 
 // A Term is one unbroken stretch of leadership.
 type Term struct {
-	e      *Election
-	grant  *lease.Grant
-	ctx    context.Context
-	cancel context.CancelCauseFunc
-	queue  *queue
-	caller context.Context // of the call of Lead that has the term, or nil
+	e       *Election
+	grant   *lease.Grant
+	ctx     context.Context
+	cancel  context.CancelCauseFunc
+	queue   *candidateQueue
+	leadCtx context.Context // of the call of Lead that has the term, or nil
 
-	mu    sync.Mutex // guards the fields below
-	asked bool       // another process wants the term to end
-	to    string     // the process to hand over to; empty: any
-	run   Run        // of the job that the term does
+	mu                sync.Mutex // guards the fields below
+	handoverRequested bool       // another process wants the term to end
+	successor         string     // the process to hand over to; empty: any
+	run               Run        // of the job that the term does
 
-	walk *walk // through the steps of that run; only the job's goroutine uses it
+	steps *stepTracker // through the steps of that run; only the job's goroutine uses it
 }
 
-func newTerm(e *Election, o *post, g *lease.Grant) *Term {
+func newTerm(e *Election, router *signalRouter, g *lease.Grant) *Term {
 	t := &Term{e: e, grant: g}
 	t.ctx, t.cancel = context.WithCancelCause(context.WithoutCancel(g.Context()))
 	ended := e.host.Session.Enter() // for Leave, which returns when all contexts have ended
@@ -42,18 +42,18 @@ func newTerm(e *Election, o *post, g *lease.Grant) *Term {
 		ended() // a Logger may take its time
 		e.cfg.Logger.Warn("term lost", "election", e.cfg.Name, "pid", e.node.PID(), "term", g.Term, "err", cause)
 	})
-	t.queue = o.openQueue(t)
-	context.AfterFunc(g.Context(), func() { o.closeQueue(t.queue) })
+	t.queue = router.openQueue(t)
+	context.AfterFunc(g.Context(), func() { router.closeQueue(t.queue) })
 	return t
 }
 
-// ask ends the term's context because another process is to lead: the process named to, or any if to
+// requestHandover ends the term's context because another process is to lead: the process named to, or any if to
 // is empty. The claim stays ours until Resign.
-func (t *Term) ask(to string) {
+func (t *Term) requestHandover(to string) {
 	t.mu.Lock()
-	first := !t.asked && t.ctx.Err() == nil
+	first := !t.handoverRequested && t.ctx.Err() == nil
 	if first {
-		t.asked, t.to = true, to
+		t.handoverRequested, t.successor = true, to
 	}
 	t.mu.Unlock()
 	if first {
@@ -62,11 +62,11 @@ func (t *Term) ask(to string) {
 	}
 }
 
-// wanted reports whether another process asked for the end of the term, and who is to lead next.
-func (t *Term) wanted() (asked bool, to string) {
+// handoverRequest reports whether another process asked for the end of the term, and who is to lead next.
+func (t *Term) handoverRequest() (asked bool, to string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.asked, t.to
+	return t.handoverRequested, t.successor
 }
 
 // Context returns the term's context. Do the leader's work under it. The context ends at least
@@ -117,9 +117,9 @@ func (t *Term) Token() uint64 { return t.grant.Token }
 // the term's own context, or one made from it: then Resign still has a lease, or 3 s if that is
 // longer, but never goes beyond the deadline of ctx. Resign is harmless after the term has ended.
 func (t *Term) Resign(ctx context.Context) error {
-	ctx, cancel := t.outlast(ctx)
+	ctx, cancel := t.outlivingContext(ctx)
 	defer cancel()
-	_, to := t.wanted()
+	_, to := t.handoverRequest()
 	err := t.grant.HandOver(ctx, to)
 	t.cancel(ErrResigned)
 	if err != nil {
@@ -128,10 +128,10 @@ func (t *Term) Resign(ctx context.Context) error {
 	return nil
 }
 
-// outlast returns ctx for a call that ends the term. Programs also make such a call with the context
+// outlivingContext returns ctx for a call that ends the term. Programs also make such a call with the context
 // of their work, which then ends in the middle of the call. So if ctx ends with the term, the
 // returned context lasts a little longer, but not beyond the deadline of ctx.
-func (t *Term) outlast(ctx context.Context) (context.Context, context.CancelFunc) {
+func (t *Term) outlivingContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	longer, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() {
 		cause := context.Cause(ctx)
@@ -139,7 +139,7 @@ func (t *Term) outlast(ctx context.Context) (context.Context, context.CancelFunc
 			cancel(cause)
 			return
 		}
-		rest := max(t.e.node.Lease(), comeFor)
+		rest := max(t.e.node.Lease(), takeoverTimeout)
 		if end, ok := ctx.Deadline(); ok {
 			rest = min(rest, time.Until(end))
 		}

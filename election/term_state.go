@@ -34,7 +34,7 @@ func (t *Term) Put(ctx context.Context, key string, value []byte) error {
 	if len(value) > MaxState {
 		return fmt.Errorf("election %s: put %s: %w: %d bytes, at most %d", t.e.cfg.Name, key, ErrTooLarge, len(value), MaxState)
 	}
-	return t.kept("put", key, t.grant.Put(ctx, lease.KeyEntry(t.e.cfg.Name, key), value))
+	return t.stateError("put", key, t.grant.Put(ctx, lease.KeyEntry(t.e.cfg.Name, key), value))
 }
 
 // Get returns the value that the last Put under key stored, whether this leader or an earlier one
@@ -46,11 +46,11 @@ func (t *Term) Get(ctx context.Context, key string) ([]byte, error) {
 		return nil, err
 	}
 	value, err := t.grant.Get(ctx, lease.KeyEntry(t.e.cfg.Name, key))
-	return value, t.kept("get", key, err)
+	return value, t.stateError("get", key, err)
 }
 
-// kept turns an error of the lease's ledger into the public one.
-func (t *Term) kept(op, key string, err error) error {
+// stateError turns an error of the lease's ledger into the public one.
+func (t *Term) stateError(op, key string, err error) error {
 	if err == nil {
 		return nil
 	}

@@ -13,11 +13,11 @@ import (
 )
 
 const (
-	// callFor is how long a candidate that is not in the queue has to say that it stands.
-	callFor = time.Second
-	// comeFor is how long the next leader has to come: one second for the process that the claim was
+	// candidateReplyTimeout is how long a candidate that is not in the queue has to say that it stands.
+	candidateReplyTimeout = time.Second
+	// takeoverTimeout is how long the next leader has to come: one second for the process that the claim was
 	// given to, one for the other candidates, and one until the new leader is known.
-	comeFor = 3 * time.Second
+	takeoverTimeout = 3 * time.Second
 )
 
 // Transfer ends the term and hands over to the process named to or, if to is empty, to the
@@ -29,7 +29,7 @@ const (
 // [ErrNotTaken]. If ctx ends first, Valid says whether the term has ended; a hand-over that has
 // begun goes on. As for Resign, ctx may be the term's own context.
 func (t *Term) Transfer(ctx context.Context, to fabric.PID) (Leader, error) {
-	ctx, cancel := t.outlast(ctx)
+	ctx, cancel := t.outlivingContext(ctx)
 	defer cancel()
 	l, err := t.transfer(ctx, string(to))
 	if err != nil {
@@ -39,7 +39,7 @@ func (t *Term) Transfer(ctx context.Context, to fabric.PID) (Leader, error) {
 }
 
 func (t *Term) transfer(ctx context.Context, to string) (Leader, error) {
-	next, err := t.queue.call(ctx, to)
+	next, err := t.queue.findSuccessor(ctx, to)
 	if err != nil {
 		return Leader{}, err
 	}
@@ -58,30 +58,30 @@ func (t *Term) transfer(ctx context.Context, to string) (Leader, error) {
 	if err := t.grant.HandOver(ctx, next); err != nil {
 		return Leader{}, err
 	}
-	l, err := t.e.after(ctx, t.Token())
+	l, err := t.e.awaitNextLeader(ctx, t.Token())
 	if err == nil && to != "" && l.PID != fabric.PID(to) {
 		err = fmt.Errorf("%w: %s leads", ErrNotTaken, l.PID)
 	}
 	return l, err
 }
 
-// call returns the candidate to hand over to. If to is not in the queue, call asks that process
+// findSuccessor returns the candidate to hand over to. If to is not in the queue, call asks that process
 // whether it stands.
-func (c *queue) call(ctx context.Context, to string) (string, error) {
+func (q *candidateQueue) findSuccessor(ctx context.Context, to string) (string, error) {
 	if to == "" {
-		if first, ok := c.first(); ok {
+		if first, ok := q.first(); ok {
 			return first, nil
 		}
 		return "", ErrNoCandidate
 	}
-	deadline := time.NewTimer(callFor)
+	deadline := time.NewTimer(candidateReplyTimeout)
 	defer deadline.Stop()
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
-	if !c.has(to) {
-		c.o.tell(to, message{Op: opCall, Name: c.term.e.cfg.Name})
+	if !q.has(to) {
+		q.router.send(to, controlMsg{Op: opCall, Name: q.term.e.cfg.Name})
 	}
-	for !c.has(to) {
+	for !q.has(to) {
 		select {
 		case <-ctx.Done():
 			return "", context.Cause(ctx)
@@ -93,8 +93,8 @@ func (c *queue) call(ctx context.Context, to string) (string, error) {
 	return to, nil
 }
 
-// after waits until a term later than token begins, and returns it.
-func (e *Election) after(ctx context.Context, token uint64) (Leader, error) {
+// awaitNextLeader waits until a term later than token begins, and returns it.
+func (e *Election) awaitNextLeader(ctx context.Context, token uint64) (Leader, error) {
 	for l, err := range e.Leaders(ctx) {
 		if err != nil || l.Token > token {
 			return l, err
@@ -120,7 +120,7 @@ func (e *Election) AskTransfer(ctx context.Context, to fabric.PID) (Leader, erro
 	if err != nil || now.PID == to {
 		return now, err
 	}
-	l, err := e.demand(ctx, now, message{Op: opHandOver, To: string(to)}, func(l Leader) bool { return l.Token > now.Token })
+	l, err := e.requestStepDown(ctx, now, controlMsg{Op: opHandOver, To: string(to)}, func(l Leader) bool { return l.Token > now.Token })
 	if err == nil && to != "" && l.PID != to {
 		err = fmt.Errorf("%w: %s leads", ErrNotTaken, l.PID)
 	}
@@ -140,30 +140,30 @@ func (e *Election) AskResign(ctx context.Context) (Leader, error) {
 	if err != nil {
 		return now, err
 	}
-	_, err = e.demand(ctx, now, message{Op: opResign}, now.over)
+	_, err = e.requestStepDown(ctx, now, controlMsg{Op: opResign}, now.endedBefore)
 	if err != nil {
 		return now, fmt.Errorf("election %s: ask the leader to resign: %w", e.cfg.Name, err)
 	}
 	return now, nil
 }
 
-// over reports whether l's term has ended, if next is reported as the leader. At first, next may be
+// endedBefore reports whether l's term has ended, if next is reported as the leader. At first, next may be
 // a leader from before l, which proves nothing about l.
-func (l Leader) over(next Leader) bool { return next.PID == "" || next.Token > l.Token }
+func (l Leader) endedBefore(next Leader) bool { return next.PID == "" || next.Token > l.Token }
 
-// demand sends m to the leader, again and again, until done accepts the reported leader, or until
+// requestStepDown sends m to the leader, again and again, until done accepts the reported leader, or until
 // the leader has refused for callFor. A leader that has handed over refuses with [ErrNoLeader]
 // until the next leader is known, so demand accepts that refusal only after comeFor.
-func (e *Election) demand(ctx context.Context, now Leader, m message, done func(Leader) bool) (Leader, error) {
+func (e *Election) requestStepDown(ctx context.Context, now Leader, m controlMsg, done func(Leader) bool) (Leader, error) {
 	if e.host.Session.OwnOnly() { // its permissions do not reach the candidates
 		return Leader{}, fabric.ErrNotCandidate
 	}
-	o, err := postOf(e.node, e.host)
+	router, err := routerOf(e.node, e.host)
 	if err != nil {
-		return Leader{}, e.explain(err)
+		return Leader{}, e.publicError(err)
 	}
 	m.Name, m.Token, m.ID = e.cfg.Name, now.Token, nuid.Next()
-	refused, forget := o.await(m.ID)
+	refused, forget := router.registerRequest(m.ID)
 	defer forget()
 
 	type outcome struct {
@@ -183,11 +183,11 @@ func (e *Election) demand(ctx context.Context, now Leader, m message, done func(
 			}
 		}
 	})
-	again := time.NewTicker(callFor / 20)
+	again := time.NewTicker(candidateReplyTimeout / 20)
 	defer again.Stop()
 	var since time.Time // the first of the refusals in a row; zero: none
 	for {
-		o.request(string(now.PID), m)
+		router.sendToLeader(string(now.PID), m)
 		select {
 		case out := <-result:
 			return out.leader, out.err
@@ -195,9 +195,9 @@ func (e *Election) demand(ctx context.Context, now Leader, m message, done func(
 			if since.IsZero() {
 				since = time.Now()
 			}
-			limit := callFor
+			limit := candidateReplyTimeout
 			if errors.Is(reason, ErrNoLeader) {
-				limit = comeFor
+				limit = takeoverTimeout
 			}
 			if time.Since(since) > limit {
 				return Leader{}, reason
@@ -205,7 +205,7 @@ func (e *Election) demand(ctx context.Context, now Leader, m message, done func(
 			<-again.C
 		case <-again.C: // the leader has agreed, or is far away
 			since = time.Time{}
-			if err := e.host.SignalDenied(postKind(string(now.PID))); err != nil {
+			if err := e.host.SignalDenied(routerSignalKind(string(now.PID))); err != nil {
 				return Leader{}, err
 			}
 		}

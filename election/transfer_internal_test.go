@@ -18,7 +18,7 @@ func TestOver(t *testing.T) {
 		{Leader{}, true},
 		{Leader{Successor: "b"}, true},
 	} {
-		if got := now.over(c.l); got != c.want {
+		if got := now.endedBefore(c.l); got != c.want {
 			t.Errorf("term %d is over with %+v: %t, want %t", now.Token, c.l, got, c.want)
 		}
 	}

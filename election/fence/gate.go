@@ -9,7 +9,7 @@ import (
 // A Gate admits effects in the order of their tokens. The zero Gate remembers the highest token as
 // long as the process lives. A Gate from [Open] keeps it in a file.
 type Gate struct {
-	store *store // nil: no file
+	store *tokenFile // nil: no file
 
 	mu      sync.Mutex // guards the fields below
 	closed  bool
@@ -56,23 +56,23 @@ func (g *Gate) enter(ctx context.Context, token uint64) error {
 			g.running++
 			return nil
 		default:
-			if err := g.raise(ctx, token); err != nil {
+			if err := g.raiseHighest(ctx, token); err != nil {
 				return err
 			}
 		}
 	}
 }
 
-// raise makes token the highest. The caller holds g.mu, which raise releases while it waits or
+// raiseHighest makes token the highest. The caller holds g.mu, which raise releases while it waits or
 // stores.
-func (g *Gate) raise(ctx context.Context, token uint64) error {
+func (g *Gate) raiseHighest(ctx context.Context, token uint64) error {
 	g.raising, g.raised = true, make(chan struct{})
 	defer func() {
 		g.raising = false
 		close(g.raised)
 	}()
 	for g.running > 0 {
-		if err := g.await(ctx, g.quiet()); err != nil {
+		if err := g.await(ctx, g.idleChan()); err != nil {
 			return err
 		}
 	}
@@ -88,9 +88,9 @@ func (g *Gate) raise(ctx context.Context, token uint64) error {
 	return nil
 }
 
-// quiet returns a channel that is closed when no effect runs any more. The caller holds g.mu, and
+// idleChan returns a channel that is closed when no effect runs any more. The caller holds g.mu, and
 // at least one effect runs.
-func (g *Gate) quiet() <-chan struct{} {
+func (g *Gate) idleChan() <-chan struct{} {
 	if g.idle == nil {
 		g.idle = make(chan struct{})
 	}
@@ -129,7 +129,7 @@ func (g *Gate) Close() error {
 	for g.running > 0 || g.raising {
 		var c <-chan struct{} = g.raised
 		if !g.raising {
-			c = g.quiet()
+			c = g.idleChan()
 		}
 		g.mu.Unlock()
 		<-c

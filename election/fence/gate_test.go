@@ -185,8 +185,8 @@ func TestGateRemembers(t *testing.T) {
 // The file ends anywhere in its last line, after a crash: that token was not admitted.
 func TestGateAfterACrash(t *testing.T) {
 	dir := t.TempDir()
-	text := string(line(41)) + string(line(42))
-	for n := len(line(41)); n < len(text); n++ {
+	text := string(encodeLine(41)) + string(encodeLine(42))
+	for n := len(encodeLine(41)); n < len(text); n++ {
 		path := filepath.Join(dir, fmt.Sprint(n))
 		check(t, os.WriteFile(path, []byte(text[:n]), 0o600))
 		g := open(t, path)
@@ -199,7 +199,7 @@ func TestGateAfterACrash(t *testing.T) {
 			t.Errorf("Highest after it was written again = %d, want 43", got)
 		}
 	}
-	for i, text := range []string{"garbage\n", "41\n", "41 00000000\n", string(line(42)) + string(line(41)), string(line(41)) + "garbage", "\n"} {
+	for i, text := range []string{"garbage\n", "41\n", "41 00000000\n", string(encodeLine(42)) + string(encodeLine(41)), string(encodeLine(41)) + "garbage", "\n"} {
 		path := filepath.Join(dir, fmt.Sprint("bad", i))
 		check(t, os.WriteFile(path, []byte(text), 0o600))
 		if _, err := Open(path); !errors.Is(err, ErrCorrupt) {
@@ -222,25 +222,25 @@ func TestGateWhoseFileFails(t *testing.T) {
 // The last token of a file may be in memory alone: its sync failed, or a crash came
 // before. It is written again and on the disk before the gate is open.
 func TestGateStoresAgainWhatItFinds(t *testing.T) {
-	for _, text := range []string{string(line(41)) + string(line(42)), string(line(41)) + string(line(42)) + "43 "} {
+	for _, text := range []string{string(encodeLine(41)) + string(encodeLine(42)), string(encodeLine(41)) + string(encodeLine(42)) + "43 "} {
 		path := filepath.Join(t.TempDir(), "fence")
 		long := time.Now().Add(-time.Hour)
-		again := func(sync func(s *store) error) (*Gate, error) {
+		again := func(sync func(s *tokenFile) error) (*Gate, error) {
 			t.Helper()
 			check(t, os.WriteFile(path, []byte(text), 0o600))
 			check(t, os.Chtimes(path, long, long))
-			f, err := lock(path)
+			f, err := openLocked(path)
 			check(t, err)
-			s := &store{f: f}
+			s := &tokenFile{f: f}
 			s.sync = func() error { return sync(s) }
 			return newGate(s)
 		}
 		broken := errors.New("broken")
-		if _, err := again(func(*store) error { return broken }); !errors.Is(err, broken) {
+		if _, err := again(func(*tokenFile) error { return broken }); !errors.Is(err, broken) {
 			t.Errorf("a gate on %q that cannot be synced: %v, want its error", text, err)
 		}
 		synced := ""
-		g, err := again(func(s *store) error {
+		g, err := again(func(s *tokenFile) error {
 			info, err := s.f.Stat()
 			if err == nil && info.ModTime().After(long.Add(time.Minute)) { // the page is dirty
 				data := make([]byte, info.Size())
@@ -250,7 +250,7 @@ func TestGateStoresAgainWhatItFinds(t *testing.T) {
 			return err
 		})
 		check(t, err)
-		if want := text[:len(line(41))+len(line(42))]; synced != want || g.Highest() != 42 {
+		if want := text[:len(encodeLine(41))+len(encodeLine(42))]; synced != want || g.Highest() != 42 {
 			t.Errorf("a gate on %q stored %q and is at %d, want %q and 42", text, synced, g.Highest(), want)
 		}
 		g.Close()

@@ -13,9 +13,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/lockfile"
 )
 
-// A store is a file of tokens. Each line has one token and its checksum, and the last line counts.
+// A tokenFile is a file of tokens. Each line has one token and its checksum, and the last line counts.
 // A crash can leave a part of a line at the end. The token of that line was not admitted yet.
-type store struct {
+type tokenFile struct {
 	f      *os.File
 	sync   func() error
 	size   int64 // of the whole lines
@@ -26,15 +26,15 @@ type store struct {
 // is none. If the file has a token, Open writes it to the disk again, and fails if it cannot. Each
 // token that is higher than all before costs a write and a sync. The caller must call Close.
 func Open(path string) (*Gate, error) {
-	f, err := lock(path)
+	f, err := openLocked(path)
 	if err != nil {
 		return nil, err
 	}
-	return newGate(&store{f: f, sync: f.Sync})
+	return newGate(&tokenFile{f: f, sync: f.Sync})
 }
 
-// lock opens the file at path, which nobody else can until it is closed.
-func lock(path string) (*os.File, error) {
+// openLocked opens the file at path, which nobody else can until it is closed.
+func openLocked(path string) (*os.File, error) {
 	f, err := lockfile.Open(path)
 	if errors.Is(err, lockfile.ErrHeld) {
 		return nil, fmt.Errorf("%w: %s", ErrInUse, path)
@@ -45,7 +45,7 @@ func lock(path string) (*os.File, error) {
 	return f, nil
 }
 
-func newGate(s *store) (*Gate, error) {
+func newGate(s *tokenFile) (*Gate, error) {
 	highest, err := s.load()
 	if err == nil {
 		err = syncDir(filepath.Dir(s.f.Name())) // the file may be new
@@ -57,7 +57,7 @@ func newGate(s *store) (*Gate, error) {
 	return &Gate{store: s, highest: highest}, nil
 }
 
-func line(token uint64) []byte {
+func encodeLine(token uint64) []byte {
 	text := strconv.FormatUint(token, 10)
 	return fmt.Appendf(nil, "%s %08x\n", text, crc32.ChecksumIEEE([]byte(text)))
 }
@@ -65,7 +65,7 @@ func line(token uint64) []byte {
 // load reads the highest token and cuts off a part of a line at the end. It also writes the last
 // whole line again, because that line may never have reached the disk. A sync alone is not enough:
 // after a sync that failed, the system may believe that the line is stored.
-func (s *store) load() (highest uint64, err error) {
+func (s *tokenFile) load() (highest uint64, err error) {
 	data, err := io.ReadAll(s.f)
 	if err != nil {
 		return 0, err
@@ -75,14 +75,14 @@ func (s *store) load() (highest uint64, err error) {
 	for l := range bytes.Lines(whole) {
 		text, _, _ := bytes.Cut(l, []byte(" "))
 		token, err := strconv.ParseUint(string(text), 10, 64)
-		if err != nil || !bytes.Equal(l, line(token)) || token <= highest {
+		if err != nil || !bytes.Equal(l, encodeLine(token)) || token <= highest {
 			return 0, fmt.Errorf("%w: %q", ErrCorrupt, bytes.TrimSpace(l))
 		}
 		highest, last = token, l
 	}
 	s.size = int64(len(whole))
 	if rest := data[len(whole):]; len(rest) > 0 {
-		if len(rest) >= len(line(1<<64-1)) || !digits(rest) {
+		if len(rest) >= len(encodeLine(1<<64-1)) || !isPartialLine(rest) {
 			return 0, fmt.Errorf("%w: it ends with %q", ErrCorrupt, rest)
 		}
 		if err := s.f.Truncate(s.size); err != nil {
@@ -95,17 +95,17 @@ func (s *store) load() (highest uint64, err error) {
 	return highest, s.sync()
 }
 
-// digits reports whether text may be a part of a line.
-func digits(text []byte) bool {
+// isPartialLine reports whether text may be a part of a line.
+func isPartialLine(text []byte) bool {
 	return len(bytes.Trim(text, "0123456789abcdef \x00")) == 0
 }
 
 // save makes token the last one of the file.
-func (s *store) save(token uint64) error {
+func (s *tokenFile) save(token uint64) error {
 	if s.broken != nil {
 		return s.broken
 	}
-	if _, err := s.f.WriteAt(line(token), s.size); err != nil {
+	if _, err := s.f.WriteAt(encodeLine(token), s.size); err != nil {
 		if cut := s.f.Truncate(s.size); cut != nil {
 			s.broken = errors.Join(err, cut)
 		}
@@ -115,8 +115,8 @@ func (s *store) save(token uint64) error {
 		s.broken = err // nobody knows what is on the disk, and a second sync proves nothing
 		return err
 	}
-	s.size += int64(len(line(token)))
+	s.size += int64(len(encodeLine(token)))
 	return nil
 }
 
-func (s *store) close() error { return s.f.Close() }
+func (s *tokenFile) close() error { return s.f.Close() }

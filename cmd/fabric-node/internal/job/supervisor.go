@@ -1,0 +1,243 @@
+package job
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"sync"
+	"syscall"
+	"time"
+	"unicode/utf8"
+
+	"github.com/spf13/pflag"
+
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/events"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/process"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/screen"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/server"
+	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/seat"
+)
+
+// flags are those of lead and cron.
+type flags struct {
+	grace     time.Duration
+	wait      time.Duration
+	waitGiven bool // --wait was given
+	period    time.Duration
+	maxLate   time.Duration
+	label     string
+	atMost    int
+	onLoss    process.LossAction
+	retry     bool
+	failover  string
+	transfer  bool
+	stdin     bool
+	events    string
+	priority  int
+	preempt   bool
+	embedded  server.Flags
+}
+
+// A supervisor is one call of lead or cron with a command.
+type supervisor struct {
+	flags
+	app            *cli.App
+	name           string
+	argv           []string
+	startedAt      time.Time
+	isJob          bool          // the command is a job, and this process a guest
+	connectTimeout time.Duration // how long to wait for a server; 0: --timeout
+
+	// The fields below are set when the process has joined.
+	member    *events.Member
+	elections []*election.Election // the one of name, or those of its seats
+}
+
+func newSupervisor(a *cli.App, f flags, name string, argv []string) *supervisor {
+	a.Wraps()
+	return &supervisor{flags: f, app: a, name: name, argv: argv, startedAt: time.Now()}
+}
+
+// checkFlags returns what is wrong with the command line. It first fits the defaults to the flags that were given.
+func (s *supervisor) checkFlags(fs *pflag.FlagSet) error {
+	if s.isJob && !s.app.Opts.TTLGiven && fs.Changed("grace") {
+		s.app.Opts.TTL = min(s.app.Opts.TTL+2*min(max(s.grace, 0), fabric.MaxLease), fabric.MaxLease)
+	}
+	if s.waitGiven = fs.Changed("wait"); s.waitGiven {
+		s.connectTimeout = min(s.connectTimeout, max(s.wait, s.app.Opts.Timeout))
+	}
+	ttl := s.app.Opts.TTL
+	if !fs.Changed("grace") {
+		s.grace = min(s.grace, ttl/3-process.KillTime)
+	}
+	switch {
+	case s.grace < 0 || s.grace >= ttl/2:
+		return exit.Usagef("--grace %v: it must be less than half of --ttl %v", s.grace, ttl)
+	case s.wait < 0:
+		return exit.Usagef("--wait %v: it cannot be negative", s.wait)
+	case s.period < 0:
+		return exit.Usagef("--once %v: it cannot be negative", s.period)
+	case fs.Changed("max-late") && s.maxLate <= 0:
+		return exit.Usagef("--max-late %v: it must be positive", s.maxLate)
+	case fs.Changed("at-most") && (s.atMost < 1 || s.atMost > seat.Max):
+		return exit.Usagef("--at-most %d: choose between 1 and %d", s.atMost, seat.Max)
+	case s.atMost > 0 && s.period > 0:
+		return exit.Usagef("--at-most and --once exclude each other: to limit jobs, let the COMMAND of each be: fabric-node lead LIMIT --at-most %d -- ...", s.atMost)
+	case s.preempt && (s.period > 0 || s.atMost > 0):
+		return exit.Usagef("--preempt would break off the running command of --once or --at-most: leave it out")
+	case len(s.label) > maxCommandBytes || s.label != "" && !s.isJob:
+		return exit.Usagef("--label is for jobs (--once, cron), and has at most %d bytes", maxCommandBytes)
+	case !utf8.ValidString(s.label):
+		return exit.Usagef("--label %q is not valid UTF-8: convert it, or use ASCII", s.label)
+	case s.retry && s.stdin:
+		return exit.Usagef("--retry and --stdin: the input can be read once only")
+	case s.stdin && screen.IsTerminal(s.app.Stdin):
+		return exit.Usagef("--stdin: a terminal cannot be passed on to another process group; use a file or a pipe")
+	}
+	return cmp.Or(cli.CheckNames("election", s.name), cli.CheckNames("election", s.electionNames()...), process.Look(s.argv[0]))
+}
+
+// electionNames returns the names of the elections that this process stands in.
+func (s *supervisor) electionNames() (names []string) {
+	if s.atMost == 0 {
+		return []string{s.name}
+	}
+	for n := range s.atMost {
+		names = append(names, seat.Election(s.name, n+1))
+	}
+	return names
+}
+
+// commandLabel returns what the fabric shows as the command of the job.
+func (s *supervisor) commandLabel() string { return cmp.Or(s.label, redactCommand(s.argv)) }
+
+// termGrace returns how long before another process may lead the context of a term ends.
+func (s *supervisor) termGrace() time.Duration {
+	return min(s.grace+process.KillTime, (s.app.Opts.TTL-1)/2)
+}
+
+// run checks the command line, joins, calls work, and leaves.
+func (s *supervisor) run(ctx context.Context, fs *pflag.FlagSet, work func(context.Context) error) error {
+	if err := s.checkFlags(fs); err != nil {
+		return err
+	}
+	out := io.Discard
+	if s.events != "" {
+		// Without O_NONBLOCK, opening a pipe that nobody reads would wait for a reader, and signals would not end
+		// that.
+		file, err := os.OpenFile(s.events, os.O_WRONLY|os.O_APPEND|os.O_CREATE|syscall.O_NONBLOCK, 0o666)
+		if errors.Is(err, syscall.ENXIO) {
+			return exit.Usagef("--events: nobody reads the pipe %s; start its reader first", s.events)
+		}
+		if err != nil {
+			return exit.Usagef("--events: %w", err)
+		}
+		defer file.Close()
+		lost := sync.OnceFunc(func() { s.app.Log.Error("events are lost: --events is not read, or cannot be written") })
+		lines := cli.NewAsyncWriter(file, func(int, error) { lost() })
+		defer func() {
+			if lines.Close(cli.FlushTime) != nil {
+				lost()
+			}
+		}()
+		out = lines
+	}
+	ep, stopServer, err := server.For(ctx, s.app, &s.embedded, fs)
+	if err != nil {
+		return exit.OfWrapper(exit.Interrupted(ctx, err))
+	}
+	err = s.runAsMember(ctx, ep, events.New(out, false), work)
+	if stopErr := stopServer(); stopErr != nil {
+		s.app.Log.Error("stop the server", "err", stopErr)
+	}
+	return exit.OfWrapper(err)
+}
+
+func (s *supervisor) runAsMember(ctx context.Context, ep cli.Endpoint, out *events.Stream, work func(context.Context) error) error {
+	if s.period > 0 {
+		s.saveCommand()
+		if s.app.Note("waiting to lead %s", s.name); s.doneElsewhere(ctx, ep) {
+			return nil
+		}
+	}
+	cfg := s.app.Config(ep, false)
+	cfg.Inbox, cfg.Guest = fabric.Inbox{Off: true}, s.isJob // nobody would read the inbox
+	if s.atMost > 0 {
+		cfg.PID, cfg.Meta = cmp.Or(cfg.PID, fabric.PID(seat.Caller(s.name))), seat.Meta(s.name, s.atMost)
+	}
+	node, err := s.app.JoinWithin(ctx, cfg, cmp.Or(s.connectTimeout, s.app.Opts.Timeout))
+	if err != nil {
+		return exit.Interrupted(ctx, err)
+	}
+	defer s.app.NoteOutages(ctx, node)()
+	s.member = events.NewMember(ctx, s.app, node, out)
+	s.member.Emit(s.member.Joined(node.Incarnation()))
+	s.member.WatchNode()
+	result := s.createElections()
+	if result == nil && s.waitGiven {
+		s.endExpiredLeaders(node)
+	}
+	if result == nil {
+		result = work(ctx)
+	}
+	s.member.End(events.ErrDone)
+	if err := s.member.Wait(ctx); err != nil && result == nil {
+		// The work is done and its outcome is known. The lease expires by itself.
+		s.app.Log.Warn("left in disorder", "err", err)
+	}
+	return result
+}
+
+// createElections makes the elections.
+func (s *supervisor) createElections() error {
+	cfg := election.Config{Grace: s.termGrace(), Priority: s.priority, Preempt: s.preempt, MaxLate: s.maxLate, Logger: s.app.Log}
+	if s.maxLate > 0 { // the process was there while it waited for its server
+		cfg.MaxLate = max(s.maxLate, time.Since(s.startedAt))
+	}
+	if s.failover == "proof" {
+		cfg.Failover = election.Proof
+	}
+	if s.isJob {
+		cfg.Command = s.commandLabel()
+	}
+	for _, cfg.Name = range s.electionNames() {
+		e, err := election.New(s.member.Node(), cfg)
+		if err != nil {
+			return err
+		}
+		if s.elections = append(s.elections, e); s.events != "" {
+			s.member.Leaders(cfg.Name, e)
+		}
+	}
+	return nil
+}
+
+// endExpiredLeaders ends leaders that have crashed unnoticed. Ending one takes its lease, and --wait may be shorter.
+func (s *supervisor) endExpiredLeaders(node *fabric.Node) {
+	var wg sync.WaitGroup
+	for _, name := range s.electionNames() {
+		wg.Go(func() { inside.Host(node).Session.EndLapsed(s.member.Context(), lease.KeyElection(name)) })
+	}
+	wg.Wait()
+}
+
+// waitTimeoutError returns the error for a --wait that is over.
+func (s *supervisor) waitTimeoutError(err error) error {
+	hint := "see: " + s.app.Command("leader %s", s.name)
+	if s.atMost > 0 {
+		hint = "see who has the seats: " + s.app.Command("status")
+	}
+	if errors.Is(err, election.ErrTaken) {
+		return &exit.Error{Code: exit.Timeout, Err: fmt.Errorf("not leading %s: another leads", s.name), Hint: hint}
+	}
+	return &exit.Error{Code: exit.Timeout, Err: fmt.Errorf("not leading %s within %v: %w", s.name, s.wait, err), Hint: hint}
+}
