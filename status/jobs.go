@@ -95,8 +95,8 @@ func (j *Job) Took() time.Duration {
 	return j.Ended.Sub(j.Began)
 }
 
-// jobPatience is how late a job may begin or be begun anew before it is a problem. A host that has died is replaced sooner.
-const jobPatience = 5 * time.Minute
+// jobLateTolerance is how late a job may begin or be begun anew before it is a problem. A host that has died is replaced sooner.
+const jobLateTolerance = 5 * time.Minute
 
 // readJobs reads the runs of all jobs. If there was no job, it asks the server only if an election is new, has had
 // another leader since, or has a leader that is about to begin one.
@@ -157,7 +157,7 @@ func (s *snapshot) addJobs(f *Fabric) {
 // jobOf returns a job as it is at now. leader leads its election.
 func jobOf(name string, stored *election.Job, leader fabric.PID, now time.Time) Job {
 	if len(stored.Runs) == 0 {
-		return Job{Name: name, Result: NotRunYet, Next: stored.Next, Overdue: now.Sub(stored.Next) > jobPatience}
+		return Job{Name: name, Result: NotRunYet, Next: stored.Next, Overdue: now.Sub(stored.Next) > jobLateTolerance}
 	}
 	last := stored.Runs[len(stored.Runs)-1]
 	j := Job{
@@ -178,9 +178,9 @@ func jobOf(name string, stored *election.Job, leader fabric.PID, now time.Time) 
 		}
 	}
 	if stored.Since.IsZero() || stored.Next.IsZero() && last.By == "" { // release 0.2.0 stores neither of the two
-		j.Next, j.Overdue = guessNext(stored, now)
+		j.Next, j.Overdue = estimateNextCall(stored, now)
 	} else {
-		j.Overdue = !j.Next.IsZero() && now.Sub(j.Next) > jobPatience
+		j.Overdue = !j.Next.IsZero() && now.Sub(j.Next) > jobLateTolerance
 	}
 	return j
 }
@@ -188,8 +188,8 @@ func jobOf(name string, stored *election.Job, leader fabric.PID, now time.Time) 
 // The pauses of a monthly job differ this much.
 const shortMonth, longMonth = 28 * 24 * time.Hour, 31 * 24 * time.Hour
 
-// guessNext returns when a crontab will call a job again, as its last calls suggest, and whether it should have by now.
-func guessNext(stored *election.Job, now time.Time) (next time.Time, overdue bool) {
+// estimateNextCall returns when a crontab will call a job again, as its last calls suggest, and whether it should have by now.
+func estimateNextCall(stored *election.Job, now time.Time) (next time.Time, overdue bool) {
 	var calls []time.Time
 	for i, r := range stored.Runs {
 		// Release 0.2.0 stores neither Due nor Continues.
@@ -218,7 +218,7 @@ func guessNext(stored *election.Job, now time.Time) (next time.Time, overdue boo
 		longest = max(longest, longMonth)
 	}
 	// The margin has room for the night in which clocks are put back.
-	overdue = now.Sub(last) > longest+max(jobPatience, longest/16)
+	overdue = now.Sub(last) > longest+max(jobLateTolerance, longest/16)
 	if next = last.Add(usual).Round(time.Second); next.Before(now) && !overdue {
 		next = last.Add(longest).Round(time.Second)
 	}
@@ -240,8 +240,8 @@ func usualPause(pauses []election.Pause, call time.Time) (longest time.Duration)
 	return longest
 }
 
-// plainFailure matches failures that are safe to print.
-var plainFailure = regexp.MustCompile(`^exit code \d+$`)
+// exitCodeFailure matches failures that are safe to print.
+var exitCodeFailure = regexp.MustCompile(`^exit code \d+$`)
 
 // judgeJobs looks at the last runs of the jobs.
 func (f *Fabric) judgeJobs() {
@@ -284,7 +284,7 @@ func (f *Fabric) judgeRun(j *Job) {
 	}
 	since := func(t time.Time) string { return ago(f.Time.Sub(t)) }
 	switch {
-	case j.Result == JobFailed && plainFailure.MatchString(j.Failure):
+	case j.Result == JobFailed && exitCodeFailure.MatchString(j.Failure):
 		f.add(CodeJobFailed, p, look, "%s failed%s %s ago with %s", j.Name, on(j.By), since(j.Ended), j.Failure)
 	case j.Result == JobFailed:
 		f.add(CodeJobFailed, p, look, "%s failed%s %s ago", j.Name, on(j.By), since(j.Ended))
@@ -294,7 +294,7 @@ func (f *Fabric) judgeRun(j *Job) {
 		f.add(CodeJobMissed, p, look, "%s was missed %s ago: no process was there in time", j.Name, since(j.Due))
 	case j.Result == Interrupted && j.Failure != "":
 		f.add(CodeJobNotStarted, p, look, "%s could not be begun%s %s ago, and nobody else has done it", j.Name, on(j.By), since(j.Ended))
-	case j.resumable && j.Result != Running && f.Time.Sub(newest(j.Began, j.Ended)) > jobPatience:
+	case j.resumable && j.Result != Running && f.Time.Sub(newest(j.Began, j.Ended)) > jobLateTolerance:
 		f.add(CodeJobInterrupted, p, look, "%s was broken off%s, and nobody goes on with it", j.Name, on(j.By))
 	}
 }

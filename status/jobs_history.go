@@ -43,7 +43,7 @@ func jobText(name string, r lease.JobReport) string {
 	switch result := Result(r.Result); {
 	case result == Succeeded:
 		return fmt.Sprintf("%s did %s in %s", r.By, name, span(time.Duration(r.TookMS)*time.Millisecond))
-	case result == JobFailed && plainFailure.MatchString(r.Failure):
+	case result == JobFailed && exitCodeFailure.MatchString(r.Failure):
 		return fmt.Sprintf("%s failed on %s with %s", name, r.By, r.Failure)
 	case result == JobFailed:
 		return fmt.Sprintf("%s failed on %s: %s", name, r.By, r.Failure)

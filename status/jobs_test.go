@@ -109,7 +109,7 @@ func TestOverdue(t *testing.T) {
 				call(&stored, now)
 			}
 			certain := away && hour == 23 || !away && !slices.Contains(tt.away, day-1) // not between a missed call and the next
-			if _, overdue := guessNext(&stored, now.Add(30*time.Minute)); day >= 14 && certain && overdue != away {
+			if _, overdue := estimateNextCall(&stored, now.Add(30*time.Minute)); day >= 14 && certain && overdue != away {
 				t.Errorf("%s: on day %d at %d:30 the job is overdue: %t", tt.about, day, hour, overdue)
 			}
 		}
@@ -121,8 +121,8 @@ func TestMonthlyJob(t *testing.T) {
 	var stored election.Job
 	for month := range 14 {
 		first := time.Date(2027, time.February+time.Month(month), 1, 3, 0, 0, 0, time.UTC)
-		_, early := guessNext(&stored, first)
-		if _, late := guessNext(&stored, first.AddDate(0, 0, 6)); early || late != (month >= 2) {
+		_, early := estimateNextCall(&stored, first)
+		if _, late := estimateNextCall(&stored, first.AddDate(0, 0, 6)); early || late != (month >= 2) {
 			t.Errorf("overdue at the call of %v: %t; without it, six days later: %t", first, early, late)
 		}
 		call(&stored, first)

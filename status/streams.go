@@ -153,7 +153,7 @@ func (s *Stream) describe(k Stuck, now time.Time) string {
 		text += fmt.Sprintf(", %d ended with their process", k.Crashes)
 	case k.Failure == "":
 		text = "its handler has been running for " + ago(now.Sub(k.Since))
-	case plainFailure.MatchString(k.Failure):
+	case exitCodeFailure.MatchString(k.Failure):
 		text += ", the last with " + k.Failure
 	}
 	if token.Check("key", k.Key) == nil {

@@ -15,17 +15,19 @@ import (
 const Max = 100
 
 const (
-	infix     = "_seat_"
+	seatInfix = "_seat_"
 	callInfix = "_call_"
 	randomLen = 12 // of a caller's PID; a NUID has a counter after so many random characters
 	metaKey   = "fabric_limit"
 )
 
 // Election returns the name of the election for seat number of the limit name. Numbers begin at 1.
-func Election(name string, number int) string { return name + infix + strconv.Itoa(number) }
+func Election(name string, number int) string { return name + seatInfix + strconv.Itoa(number) }
 
 // Parse returns the limit and the number of the seat, if election is a seat.
-func Parse(election string) (name string, number int, ok bool) { return split(election, infix) }
+func Parse(election string) (name string, number int, ok bool) {
+	return splitNumber(election, seatInfix)
+}
 
 // Meta returns the meta data of a process that wants one of atMost seats of the limit name.
 func Meta(name string, atMost int) map[string]string {
@@ -34,7 +36,7 @@ func Meta(name string, atMost int) map[string]string {
 
 // Wanted returns what [Meta] was called with, if meta comes from there.
 func Wanted(meta map[string]string) (name string, atMost int, ok bool) {
-	return split(meta[metaKey], "/")
+	return splitNumber(meta[metaKey], "/")
 }
 
 // Caller returns a new PID for a process that wants a seat of the limit name, and was given no PID. So its PID tells that
@@ -50,8 +52,8 @@ func CallOf(pid string) (name string, ok bool) {
 	return pid[:max(i, 0)], i > 0 && len(pid)-i == len(callInfix)+randomLen
 }
 
-// split returns the name before the last sep in text, and the number after it.
-func split(text, sep string) (name string, number int, ok bool) {
+// splitNumber returns the name before the last sep in text, and the number after it.
+func splitNumber(text, sep string) (name string, number int, ok bool) {
 	i := strings.LastIndex(text, sep)
 	if i < 0 {
 		return "", 0, false

@@ -16,18 +16,18 @@ import (
 )
 
 const (
-	// noteEvery is how often the file of FABRIC_NOTE is read.
-	noteEvery = 50 * time.Millisecond
-	// maxNote is the size of the largest note that is stored.
-	maxNote = 16 << 10
-	// emptyNoteDelay is how long the file must stay empty before that clears the checkpoint. A shell truncates a file
+	// checkpointPollInterval is how often the file of FABRIC_NOTE is read.
+	checkpointPollInterval = 50 * time.Millisecond
+	// maxCheckpointBytes is the size of the largest note that is stored.
+	maxCheckpointBytes = 16 << 10
+	// emptyCheckpointDelay is how long the file must stay empty before that clears the checkpoint. A shell truncates a file
 	// before it writes to it.
-	emptyNoteDelay = time.Second
+	emptyCheckpointDelay = time.Second
 )
 
-// openNote makes the file of FABRIC_NOTE, with the last note of the job that term continues. Until stop is called, it
+// openCheckpointFile makes the file of FABRIC_NOTE, with the last note of the job that term continues. Until stop is called, it
 // stores what the command writes there. stop stores the last note, and removes the file.
-func openNote(term *election.Term, log *slog.Logger) (path string, stop func(), err error) {
+func openCheckpointFile(term *election.Term, log *slog.Logger) (path string, stop func(), err error) {
 	ctx := term.Context()
 	var note []byte
 	if err := term.Last(ctx, &note); err != nil {
@@ -41,17 +41,17 @@ func openNote(term *election.Term, log *slog.Logger) (path string, stop func(), 
 	}
 	lastFilled := time.Now()
 	store := func(exited bool) {
-		content := readNote(path)
+		content := readCheckpointFile(path)
 		if len(content) > 0 {
 			lastFilled = time.Now()
-		} else if content == nil || !exited && time.Since(lastFilled) < emptyNoteDelay {
+		} else if content == nil || !exited && time.Since(lastFilled) < emptyCheckpointDelay {
 			return
 		}
 		if bytes.Equal(content, note) {
 			return
 		}
 		note = content
-		if len(note) > maxNote {
+		if len(note) > maxCheckpointBytes {
 			log.Error("the note is not stored: keep FABRIC_NOTE below 16 KiB")
 		} else if err := term.Note(ctx, note); err != nil {
 			log.Warn("the note is not stored: the next attempt gets the one before", "err", err)
@@ -60,7 +60,7 @@ func openNote(term *election.Term, log *slog.Logger) (path string, stop func(), 
 	ticking, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		for pause.For(ticking, noteEvery) == nil {
+		for pause.For(ticking, checkpointPollInterval) == nil {
 			store(false)
 		}
 	})
@@ -80,8 +80,8 @@ func writeTemp(data []byte) (string, error) {
 	return file.Name(), err
 }
 
-// readNote returns the beginning of a file: one byte more than a note may have. It returns nil if there is no such file.
-func readNote(path string) []byte {
+// readCheckpointFile returns the beginning of a file: one byte more than a note may have. It returns nil if there is no such file.
+func readCheckpointFile(path string) []byte {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
 		return nil
 	}
@@ -90,6 +90,6 @@ func readNote(path string) []byte {
 		return nil
 	}
 	defer file.Close()
-	data, _ := io.ReadAll(io.LimitReader(file, maxNote+1))
+	data, _ := io.ReadAll(io.LimitReader(file, maxCheckpointBytes+1))
 	return data
 }

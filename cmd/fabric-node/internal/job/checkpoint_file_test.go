@@ -14,7 +14,7 @@ import (
 func TestEmptiedCheckpoint(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		_, err := electionsOf(t, s, "a", "x")[0].Once(t.Context(), time.Hour, func(ctx context.Context, term *election.Term) error {
-			path, stop, err := openNote(term, natstest.Logger(t, "a"))
+			path, stop, err := openCheckpointFile(term, natstest.Logger(t, "a"))
 			natstest.Check(t, err)
 			check := func(when, want string) {
 				var got []byte

@@ -22,8 +22,8 @@ type crontab struct {
 var (
 	// longNames matches the whole names of days and months. The parser knows only their first three letters.
 	longNames = regexp.MustCompile(`(?i)\b(monday|tuesday|wednesday|thursday|friday|saturday|sunday|january|february|march|april|june|july|august|september|october|november|december)\b`)
-	// hashed matches the H of Jenkins.
-	hashed = regexp.MustCompile(`(?i)(^|[\s,])H($|[\s,/(])`)
+	// jenkinsHash matches the H of Jenkins.
+	jenkinsHash = regexp.MustCompile(`(?i)(^|[\s,])H($|[\s,/(])`)
 	// lastWeekday matches the 5L of Quartz.
 	lastWeekday = regexp.MustCompile(`(?i)^(\d|[a-z]{3})L$`)
 )
@@ -38,7 +38,7 @@ func parseSchedule(expression, zone string) (crontab, error) {
 	}
 	text := strings.Trim(expression, ` "'`) // where no shell removes the quotes
 	fields := strings.Fields(longNames.ReplaceAllStringFunc(text, func(name string) string { return name[:3] }))
-	if err := refuse(expression, fields); err != nil {
+	if err := checkUnsupportedSyntax(expression, fields); err != nil {
 		return crontab{}, err
 	}
 	if len(fields) == 5 {
@@ -59,8 +59,8 @@ func parseSchedule(expression, zone string) (crontab, error) {
 	return c, nil
 }
 
-// refuse names what other crons take in the fields of an expression, and this one does not.
-func refuse(expression string, fields []string) error {
+// checkUnsupportedSyntax names what other crons take in the fields of an expression, and this one does not.
+func checkUnsupportedSyntax(expression string, fields []string) error {
 	free := func(field string) bool { return field == "*" || field == "?" || strings.HasPrefix(field, "*/") }
 	switch {
 	case strings.Contains(expression, "TZ="):
@@ -71,7 +71,7 @@ func refuse(expression string, fields []string) error {
 		return nil
 	case len(fields) != 5:
 		return exit.Usagef("%q is no schedule: it has %d fields, and needs 5: minute, hour, day, month, weekday; for seconds, write @every 30s", expression, len(fields))
-	case hashed.MatchString(strings.Join(fields, " ")):
+	case jenkinsHash.MatchString(strings.Join(fields, " ")):
 		return exit.Usagef("%q: H, the time that Jenkins chooses, is not taken: write a number", expression)
 	case !free(fields[2]) && !free(fields[4]):
 		return exit.Usagef("%q names days of the month and of the week: crontabs disagree on what that means; use one of them, or MON#1 for the first Monday", expression)
@@ -92,33 +92,33 @@ func (c crontab) String() string {
 // unless c is hourly.
 func (c crontab) Next(t time.Time) time.Time {
 	next := c.spec.Next(t.In(c.zone))
-	for !c.hourly && !next.IsZero() && repeated(next.In(c.zone)) {
+	for !c.hourly && !next.IsZero() && isRepeatedWallTime(next.In(c.zone)) {
 		next = c.spec.Next(next)
 	}
 	return next
 }
 
-// repeated reports whether the clocks show t for the second time, because they were put back.
-func repeated(t time.Time) bool {
+// isRepeatedWallTime reports whether the clocks show t for the second time, because they were put back.
+func isRepeatedWallTime(t time.Time) bool {
 	change, _ := t.ZoneBounds()
 	_, before := change.Add(-time.Second).Zone()
 	_, after := t.Zone()
 	return !change.IsZero() && t.Sub(change) < time.Duration(before-after)*time.Second
 }
 
-// An announced schedule prints each of its times once, before the command runs for it. It does not ask the clock of this
+// An announcingSchedule schedule prints each of its times once, before the command runs for it. It does not ask the clock of this
 // host, which may be wrong.
-type announced struct {
+type announcingSchedule struct {
 	crontab
-	note func(next time.Time)
-	told time.Time
+	announce      func(next time.Time)
+	lastAnnounced time.Time
 }
 
-func (s *announced) Next(t time.Time) time.Time {
+func (s *announcingSchedule) Next(t time.Time) time.Time {
 	next := s.crontab.Next(t)
-	if next.After(s.told) {
-		s.told = next
-		s.note(next)
+	if next.After(s.lastAnnounced) {
+		s.lastAnnounced = next
+		s.announce(next)
 	}
 	return next
 }

@@ -63,7 +63,7 @@ func TestCrontabs(t *testing.T) {
 func TestAnnounced(t *testing.T) {
 	crontab := natstest.Must(parseSchedule("*/15 * * * *", "UTC"))(t)
 	var told []time.Time
-	s := announced{crontab: crontab, note: func(next time.Time) { told = append(told, next) }}
+	s := announcingSchedule{crontab: crontab, announce: func(next time.Time) { told = append(told, next) }}
 	first := s.Next(time.Now().Add(-time.Hour))
 	s.Next(first.Add(-time.Second))
 	second := s.Next(first)

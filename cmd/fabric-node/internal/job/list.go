@@ -52,7 +52,7 @@ func listJobs(ctx context.Context, a *cli.App) error {
 	}
 	t := screen.NewTable("JOB", "BEGAN", ">TOOK", "BY", "NEXT", "RESULT")
 	for _, j := range o.Jobs {
-		t.Add(j.Name, stamp(j.Began, brief), took(j.Began, j.Ended), j.By, stamp(j.Next, brief), j.Outcome())
+		t.Add(j.Name, formatTime(j.Began, shortTimeLayout), formatElapsed(j.Began, j.Ended), j.By, formatTime(j.Next, shortTimeLayout), j.Outcome())
 	}
 	err = a.List(t)
 	for _, p := range o.Problems {
@@ -115,7 +115,7 @@ func runsTable(o runsObject) *screen.Table {
 		if r.By != "" && r.By != host {
 			host += " (" + r.By + ")"
 		}
-		t.Add(stamp(r.Began, time.DateTime), took(r.Began, ended), host, r.Attempt, result)
+		t.Add(formatTime(r.Began, time.DateTime), formatElapsed(r.Began, ended), host, r.Attempt, result)
 	}
 	return t
 }
@@ -132,7 +132,7 @@ func tellJob(a *cli.App, j *status.Job, problems []status.Problem) {
 		a.Note("host: %s on %s, with the schedule %s", h.PID, h.Host, strings.TrimSpace(h.Schedule+" "+h.TimeZone))
 	}
 	if !j.Next.IsZero() {
-		a.Note("next run: %s", stamp(j.Next, time.DateTime+" MST"))
+		a.Note("next run: %s", formatTime(j.Next, time.DateTime+" MST"))
 	}
 	for _, rival := range j.Rivals {
 		a.Note("skipped, because it has the same name: %s", rival)
@@ -148,19 +148,19 @@ func tellJob(a *cli.App, j *status.Job, problems []status.Problem) {
 	}
 }
 
-// brief is a layout of times that leaves room for the result in 80 columns.
-const brief = "Jan _2 15:04"
+// shortTimeLayout is a layout of times that leaves room for the result in 80 columns.
+const shortTimeLayout = "Jan _2 15:04"
 
-// stamp returns t in the time zone of this host, or "" if t is zero.
-func stamp(t time.Time, layout string) string {
+// formatTime returns t in the time zone of this host, or "" if t is zero.
+func formatTime(t time.Time, layout string) string {
 	if t.IsZero() {
 		return ""
 	}
 	return t.Local().Format(layout)
 }
 
-// took returns the time between began and ended, or "" if ended is zero.
-func took(began, ended time.Time) string {
+// formatElapsed returns the time between began and ended, or "" if ended is zero.
+func formatElapsed(began, ended time.Time) string {
 	if ended.IsZero() {
 		return ""
 	}

@@ -26,7 +26,7 @@ func runNow(ctx context.Context, a *cli.App, f flags, fs *pflag.FlagSet, name st
 	if len(argv) == 0 {
 		err := observeJob(ctx, a, name, func(e *election.Election, job election.Job) error {
 			if job.Since.IsZero() {
-				l, err := recall(a, name, job)
+				l, err := loadSavedCommand(a, name, job)
 				argv, f.label = l.Argv, cmp.Or(f.label, l.Label)
 				return err
 			}
@@ -36,25 +36,25 @@ func runNow(ctx context.Context, a *cli.App, f flags, fs *pflag.FlagSet, name st
 			return exit.Interrupted(ctx, err)
 		}
 	}
-	w := newWrapper(a, f, name, argv)
-	w.asJob(0)
-	return w.run(ctx, fs, w.now)
+	s := newSupervisor(a, f, name, argv)
+	s.useJobDefaults(0)
+	return s.run(ctx, fs, s.runManually)
 }
 
-// now runs the command as a job, whether it is due or not.
-func (w *wrapper) now(ctx context.Context) error {
-	led := w.a.IfSlow("waiting until no other process does %s; if one has crashed in it, that takes its --ttl from now, by default %v", w.name, election.JobLease)
+// runManually runs the command as a job, whether it is due or not.
+func (s *supervisor) runManually(ctx context.Context) error {
+	led := s.app.IfSlow("waiting until no other process does %s; if one has crashed in it, that takes its --ttl from now, by default %v", s.name, election.JobLease)
 	defer led()
-	_, err := w.elections[0].RunNow(w.m.Context(), func(_ context.Context, term *election.Term) error {
+	_, err := s.elections[0].RunNow(s.member.Context(), func(_ context.Context, term *election.Term) error {
 		led()
-		w.a.Note("running %s as %s", w.argv[0], w.name)
+		s.app.Note("running %s as %s", s.argv[0], s.name)
 		run := term.Run()
 		if run.Due.IsZero() {
 			run.Due = run.Began
 		}
-		return w.attempt(ctx, term, "FABRIC_CRON_DUE="+run.Due.Format(time.RFC3339))
+		return s.runAttempt(ctx, term, "FABRIC_CRON_DUE="+run.Due.Format(time.RFC3339))
 	})
-	return plain(err)
+	return unwrapStartError(err)
 }
 
 // observeJob reads the record of the job name as a passive node, and calls f.
@@ -77,7 +77,7 @@ func askRun(ctx context.Context, a *cli.App, e *election.Election, name string) 
 	see := "see: " + a.Command("cron %s", name)
 	switch {
 	case errors.Is(err, election.ErrNoCandidate):
-		return &exit.Error{Code: exit.NotFound, Err: fmt.Errorf("no process follows the schedule of %s, or only one of 0.2.0", name), Hint: "start one, or " + runHere(a, name)}
+		return &exit.Error{Code: exit.NotFound, Err: fmt.Errorf("no process follows the schedule of %s, or only one of 0.2.0", name), Hint: "start one, or " + runHereHint(a, name)}
 	case errors.Is(err, election.ErrTaken):
 		return &exit.Error{Code: exit.Failed, Err: fmt.Errorf("%s is running on %s already", name, run.By), Hint: see}
 	case err != nil:
@@ -91,33 +91,33 @@ func askRun(ctx context.Context, a *cli.App, e *election.Election, name string) 
 	return nil
 }
 
-func runHere(a *cli.App, name string) string {
+func runHereHint(a *cli.App, name string) string {
 	return "run it here: " + a.Command("cron %s --run -- COMMAND", name)
 }
 
-// A line is a command as this user last gave it to lead --once on this host. The fabric does not store commands: whoever
+// A savedCommand is a command as this user last gave it to lead --once on this host. The fabric does not store commands: whoever
 // may write to the bucket could then run anything on the machine of the person who types --run.
-type line struct {
+type savedCommand struct {
 	Dir   string   `json:"dir"`
 	Label string   `json:"label,omitempty"`
 	Argv  []string `json:"argv"`
 }
 
-// linePath returns the file for the line of the job name.
-func linePath(a *cli.App, name string) (string, error) {
+// savedCommandPath returns the file for the line of the job name.
+func savedCommandPath(a *cli.App, name string) (string, error) {
 	cache, err := os.UserCacheDir()
 	return filepath.Join(cache, "natsfabric", "jobs", a.Opts.Cluster+"."+a.Opts.Env+"."+name), err
 }
 
-// remember stores the command for --run, if it can. Only this user can read it.
-func (w *wrapper) remember() {
-	path, err := linePath(w.a, w.name)
+// saveCommand stores the command for --run, if it can. Only this user can read it.
+func (s *supervisor) saveCommand() {
+	path, err := savedCommandPath(s.app, s.name)
 	dir, dirErr := os.Getwd()
-	if !utf8.ValidString(dir + strings.Join(w.argv, " ")) { // JSON would store a different command
+	if !utf8.ValidString(dir + strings.Join(s.argv, " ")) { // JSON would store a different command
 		_ = os.Remove(path)
 		return
 	}
-	data, _ := json.Marshal(line{dir, w.label, w.argv})
+	data, _ := json.Marshal(savedCommand{dir, s.label, s.argv})
 	if err = cmp.Or(err, dirErr); err == nil {
 		if old, _ := os.ReadFile(path); slices.Equal(old, data) {
 			return
@@ -125,21 +125,21 @@ func (w *wrapper) remember() {
 		err = cmp.Or(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, data, 0o600))
 	}
 	if err != nil {
-		w.a.Log.Debug("cron --run will need the command", "err", err)
+		s.app.Log.Debug("cron --run will need the command", "err", err)
 	}
 }
 
-// recall returns the command that remember has stored, if it is the one of job. It changes to the command's directory.
-func recall(a *cli.App, name string, job election.Job) (l line, err error) {
+// loadSavedCommand returns the command that remember has stored, if it is the one of job. It changes to the command's directory.
+func loadSavedCommand(a *cli.App, name string, job election.Job) (l savedCommand, err error) {
 	if len(job.Runs) == 0 {
 		return l, &exit.Error{Code: exit.NotFound, Err: fmt.Errorf("nobody has run %s yet", name), Hint: "see all jobs: " + a.Command("cron")}
 	}
-	path, err := linePath(a, name)
+	path, err := savedCommandPath(a, name)
 	data, _ := os.ReadFile(path)
 	if err != nil || json.Unmarshal(data, &l) != nil || len(l.Argv) == 0 ||
-		!slices.ContainsFunc(job.Runs, func(r election.Run) bool { return r.Command == cmp.Or(l.Label, commandOf(l.Argv)) }) {
+		!slices.ContainsFunc(job.Runs, func(r election.Run) bool { return r.Command == cmp.Or(l.Label, redactCommand(l.Argv)) }) {
 		return l, &exit.Error{Code: exit.NotFound, Err: fmt.Errorf("a crontab calls %s, and its command is not known to this user on this host", name),
-			Hint: "type the same as the crontab's user on " + cmp.Or(job.Runs[len(job.Runs)-1].Host, "one of its hosts") + ", or " + runHere(a, name)}
+			Hint: "type the same as the crontab's user on " + cmp.Or(job.Runs[len(job.Runs)-1].Host, "one of its hosts") + ", or " + runHereHint(a, name)}
 	}
 	return l, os.Chdir(l.Dir)
 }

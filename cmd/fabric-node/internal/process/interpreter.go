@@ -16,7 +16,7 @@ import (
 // checkInterpreter returns an error if path is a script whose interpreter is missing. The system would say that the script
 // is not found. With "#!/usr/bin/env", the script would even seem to have run and failed.
 func checkInterpreter(name, path string) error {
-	words := interpreter(path)
+	words := readShebang(path)
 	if len(words) > 1 && filepath.Base(words[0]) == "env" && !strings.HasPrefix(words[1], "-") && !strings.Contains(words[1], "=") {
 		words = words[1:]
 	} else if len(words) == 0 || !filepath.IsAbs(words[0]) {
@@ -36,8 +36,8 @@ func checkInterpreter(name, path string) error {
 	return nil
 }
 
-// interpreter returns the words after "#!" in the first line of a file, or nil.
-func interpreter(path string) []string {
+// readShebang returns the words after "#!" in the first line of a file, or nil.
+func readShebang(path string) []string {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() || runtime.GOOS == "windows" {
 		return nil
 	}

@@ -23,28 +23,28 @@ var adoptOrphans = sync.OnceFunc(func() {
 	unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
 })
 
-// waited are the children that os/exec waits for.
-var waited = struct {
+// execChildren are the children that os/exec waits for.
+var execChildren = struct {
 	sync.Mutex // also held during Start and reap, so that no PID is reused meanwhile
 	pids       map[int]bool
 }{pids: map[int]bool{}}
 
-// startWaited calls start, which starts a process that os/exec waits for. After os/exec has waited, the
+// startExecChild calls start, which starts a process that os/exec waits for. After os/exec has waited, the
 // caller must pass the PID to forgetWaited.
-func startWaited(start func() (pid int, err error)) error {
-	waited.Lock()
-	defer waited.Unlock()
+func startExecChild(start func() (pid int, err error)) error {
+	execChildren.Lock()
+	defer execChildren.Unlock()
 	pid, err := start()
 	if err == nil {
-		waited.pids[pid] = true
+		execChildren.pids[pid] = true
 	}
 	return err
 }
 
-func forgetWaited(pid int) {
-	waited.Lock()
-	defer waited.Unlock()
-	delete(waited.pids, pid)
+func forgetExecChild(pid int) {
+	execChildren.Lock()
+	defer execChildren.Unlock()
+	delete(execChildren.pids, pid)
 }
 
 // reapOrphans waits for adopted children until stop is closed, so that none stays in the
@@ -71,28 +71,28 @@ func reapOrphans(stop <-chan struct{}) {
 // reap waits for the adopted children that have ended. It ignores our own process group, because no command
 // is in it.
 func reap() {
-	waited.Lock()
-	defer waited.Unlock()
+	execChildren.Lock()
+	defer execChildren.Unlock()
 	self, own := os.Getpid(), unix.Getpgrp()
 	for _, p := range processTable() {
-		if p.parent == self && p.ended && p.group != own && !waited.pids[p.pid] {
+		if p.parent == self && p.zombie && p.group != own && !execChildren.pids[p.pid] {
 			unix.Wait4(p.pid, nil, unix.WNOHANG, nil)
 		}
 	}
 }
 
-// strays returns the process groups, except the command's own, in which something runs that the command has
+// strayGroups returns the process groups, except the command's own, in which something runs that the command has
 // started. These are the descendants of the command. An orphan that we have adopted also counts, if it is in
 // a group where a descendant was seen, or has the command's mark in its environment. strays does not find an
 // orphan that had left its group and lost the mark (env -i, sudo) before the first look. It does not find a
 // process whose parents are hidden by a /proc with hidepid, nor one that forks again and again faster than
 // the table can be read. The caller must hold c.mu.
-func (c *Child) strays() (groups []int) {
+func (c *Child) strayGroups() (groups []int) {
 	own, self, table := unix.Getpgrp(), os.Getpid(), processTable()
-	c.doubt = false
+	c.scanUncertain = false
 	for _, p := range table {
-		c.doubt = c.doubt || p.bare && p.parent == self && p.group != own
-		if p.ended || p.group == c.pid || p.group == own || p.group <= 1 || !c.started(p, table) {
+		c.scanUncertain = c.scanUncertain || p.noEnviron && p.parent == self && p.group != own
+		if p.zombie || p.group == c.pid || p.group == own || p.group <= 1 || !c.isDescendant(p, table) {
 			continue
 		}
 		c.groups[p.group] = true
@@ -103,13 +103,13 @@ func (c *Child) strays() (groups []int) {
 	return groups
 }
 
-// started reports whether p descends from this process through a process that belongs to the command.
-func (c *Child) started(p proc, table map[int]proc) bool {
+// isDescendant reports whether p descends from this process through a process that belongs to the command.
+func (c *Child) isDescendant(p proc, table map[int]proc) bool {
 	self, found := os.Getpid(), false
 	for range table { // the entries are read at different moments, so the table may have a cycle
 		found = found || p.pid == c.pid || c.groups[p.group]
 		if p.parent == self {
-			return found || c.marked(p.pid)
+			return found || c.hasMark(p.pid)
 		}
 		next, ok := table[p.parent]
 		if !ok {
@@ -120,7 +120,7 @@ func (c *Child) started(p proc, table map[int]proc) bool {
 	return false
 }
 
-func (c *Child) marked(pid int) bool {
+func (c *Child) hasMark(pid int) bool {
 	env, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/environ")
 	return err == nil && bytes.Contains(env, []byte(c.mark))
 }
@@ -128,13 +128,13 @@ func (c *Child) marked(pid int) bool {
 // A proc is an entry of the process table.
 type proc struct {
 	pid, parent, group int
-	ended              bool // it has ended, and its parent has not waited for it
-	bare               bool // its environment cannot be seen: it may be about to start a program
+	zombie             bool // it has ended, and its parent has not waited for it
+	noEnviron          bool // its environment cannot be seen: it may be about to start a program
 }
 
-// envEnd is the index of the field that says where the environment of a process ends in memory. The fields
+// envEndField is the index of the field that says where the environment of a process ends in memory. The fields
 // are counted after the name.
-const envEnd = 48
+const envEndField = 48
 
 // processTable reads the process table. Without /proc it is empty. A process that starts, ends or loses its
 // parent meanwhile may be missing.
@@ -160,7 +160,7 @@ func processTable() map[int]proc {
 		number := func(i int) int { n, _ := strconv.Atoi(string(fields[i])); return n }
 		// The first thread may have ended before the others: then the process still runs.
 		ended := (fields[0][0] == 'Z' || fields[0][0] == 'X') && number(17) <= 1
-		bare := !ended && len(fields) > envEnd && number(envEnd) == 0
+		bare := !ended && len(fields) > envEndField && number(envEndField) == 0
 		table[pid] = proc{pid, number(1), number(2), ended, bare}
 	}
 	return table

@@ -17,15 +17,15 @@ import (
 // fg, until the command ends or is suspended. While a command does not ask for the terminal, fabric-node
 // keeps it and acts on Ctrl-C.
 
-// foregroundPoll is how often fabric-node checks whether the command waits for the terminal.
-const foregroundPoll = time.Second
+// terminalPollInterval is how often fabric-node checks whether the command waits for the terminal.
+const terminalPollInterval = time.Second
 
-// A desk is the terminal of this process. It records whether the command has the terminal now.
-type desk struct {
-	fd     int
-	lent   bool
-	told   bool        // a warning has said that the command waits for the terminal
-	before *term.State // the terminal's settings before it was lent for the first time
+// A terminal is the terminal of this process. It records whether the command has the terminal now.
+type terminal struct {
+	fd         int
+	lent       bool
+	warned     bool        // a warning has said that the command waits for the terminal
+	savedState *term.State // the terminal's settings before it was lent for the first time
 }
 
 // lendTerminal lends the command the terminal whenever the command needs it, until stop is closed. It then
@@ -36,76 +36,76 @@ func (c *Child) lendTerminal(stop <-chan struct{}) (had bool) {
 		return false // there is no terminal
 	}
 	defer unix.Close(fd)
-	d := &desk{fd: fd}
+	tty := &terminal{fd: fd}
 	changed := make(chan os.Signal, 1) // capacity 1: one look finds the current state, however many signals came
 	signal.Notify(changed, syscall.SIGCHLD)
 	defer signal.Stop(changed)
-	tick := time.NewTicker(foregroundPoll)
+	tick := time.NewTicker(terminalPollInterval)
 	defer tick.Stop()
 	for {
-		d.serve(c)
+		tty.handleStop(c)
 		select {
 		case <-changed:
 		case <-tick.C:
 		case <-stop:
-			had = d.lent
-			if had && c.signal != 0 && d.before != nil { // the command may have turned echo off to read a password
-				_ = term.Restore(d.fd, d.before)
+			had = tty.lent
+			if had && c.signal != 0 && tty.savedState != nil { // the command may have turned echo off to read a password
+				_ = term.Restore(tty.fd, tty.savedState)
 			}
-			d.takeBack()
+			tty.takeBack()
 			return had
 		}
 	}
 }
 
-// serve lends the terminal to a command that is stopped because it needs the terminal. If the command was
+// handleStop lends the terminal to a command that is stopped because it needs the terminal. If the command was
 // suspended while it had the terminal, serve suspends this process as well.
-func (d *desk) serve(c *Child) {
+func (tty *terminal) handleStop(c *Child) {
 	switch sig := stopSignal(c.pid); {
 	case sig == syscall.SIGTTIN, sig == syscall.SIGTTOU:
-		owner, err := unix.IoctlGetInt(d.fd, unix.TIOCGPGRP)
+		owner, err := unix.IoctlGetInt(tty.fd, unix.TIOCGPGRP)
 		switch {
 		case err != nil:
 		case owner == unix.Getpgrp() || owner == c.pid:
-			d.lend(c)
-		case !d.told:
-			d.told = true
+			tty.lend(c)
+		case !tty.warned:
+			tty.warned = true
 			c.log.Warn("the command is stopped: it asks at the terminal, which others have now; bring fabric-node to the foreground (fg)", "group", c.pid)
 		}
-	case sig == syscall.SIGTSTP && d.lent: // Ctrl-Z is meant for this process as well
-		d.takeBack()
-		suspendOwn()
-		if owner, err := unix.IoctlGetInt(d.fd, unix.TIOCGPGRP); err == nil && owner == unix.Getpgrp() {
-			d.lend(c)
+	case sig == syscall.SIGTSTP && tty.lent: // Ctrl-Z is meant for this process as well
+		tty.takeBack()
+		suspendOwnGroup()
+		if owner, err := unix.IoctlGetInt(tty.fd, unix.TIOCGPGRP); err == nil && owner == unix.Getpgrp() {
+			tty.lend(c)
 		} else {
 			signalGroup(c.pid, sigContinue)
 		}
 	}
 }
 
-func (d *desk) lend(c *Child) {
-	if d.before == nil {
-		d.before, _ = term.GetState(d.fd)
+func (tty *terminal) lend(c *Child) {
+	if tty.savedState == nil {
+		tty.savedState, _ = term.GetState(tty.fd)
 	}
 	signal.Ignore(syscall.SIGTTOU) // else the system stops us when we log or take the terminal back
-	if err := unix.IoctlSetPointerInt(d.fd, unix.TIOCSPGRP, c.pid); err != nil {
+	if err := unix.IoctlSetPointerInt(tty.fd, unix.TIOCSPGRP, c.pid); err != nil {
 		c.log.Warn("the command is stopped: it cannot have the terminal", "group", c.pid, "err", err)
 		return
 	}
-	d.lent = true
+	tty.lent = true
 	signalGroup(c.pid, sigContinue)
 }
 
-func (d *desk) takeBack() {
-	if d.lent {
-		d.lent = false
-		unix.IoctlSetPointerInt(d.fd, unix.TIOCSPGRP, unix.Getpgrp())
+func (tty *terminal) takeBack() {
+	if tty.lent {
+		tty.lent = false
+		unix.IoctlSetPointerInt(tty.fd, unix.TIOCSPGRP, unix.Getpgrp())
 		signal.Reset(syscall.SIGTTOU)
 	}
 }
 
-// suspendOwn stops our own process group, and returns when the shell has continued it.
-func suspendOwn() {
+// suspendOwnGroup stops our own process group, and returns when the shell has continued it.
+func suspendOwnGroup() {
 	continued := make(chan os.Signal, 1)
 	signal.Notify(continued, syscall.SIGCONT)
 	defer signal.Stop(continued)
@@ -116,6 +116,6 @@ func suspendOwn() {
 	}
 }
 
-// interruptOwn sends INT to our own process group. It is for a Ctrl-C that was typed while the command had
+// interruptOwnGroup sends INT to our own process group. It is for a Ctrl-C that was typed while the command had
 // the terminal: the script that runs us must get that signal, too.
-func interruptOwn() { syscall.Kill(0, syscall.SIGINT) }
+func interruptOwnGroup() { syscall.Kill(0, syscall.SIGINT) }
