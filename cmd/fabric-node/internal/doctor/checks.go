@@ -19,11 +19,11 @@ import (
 
 // These are the limits beyond which a doctor reports a problem.
 const (
-	wantPayload = 1 << 20
-	wantFiles   = 1024
-	wantStorage = 64 << 20
-	clockOffset = 2 * time.Second
-	slowAnswer  = 250 * time.Millisecond
+	minMaxPayload  = 1 << 20
+	minOpenFiles   = 1024
+	minFreeStorage = 64 << 20
+	maxClockOffset = 2 * time.Second
+	maxRoundTrip   = 250 * time.Millisecond
 )
 
 // A doctor looks at one fabric.
@@ -34,22 +34,22 @@ type doctor struct {
 	// streams are those of --stream, and those that groups of the fabric consume.
 	streams []string
 
-	Found   findings
-	figures []string   // name=value
-	nc, ctl *nats.Conn // the connections for messages and for the bucket, perhaps the same
-	bucket  *kv.Bucket
-	account *jetstream.AccountInfo
-	pid     fabric.PID
-	prefix  string // of the fabric's subjects
+	Found    findings
+	perfData []string   // name=value
+	nc, ctl  *nats.Conn // the connections for messages and for the bucket, perhaps the same
+	bucket   *kv.Bucket
+	account  *jetstream.AccountInfo
+	pid      fabric.PID
+	prefix   string // of the fabric's subjects
 }
 
-func (d *doctor) figure(name string, value any) {
-	d.figures = append(d.figures, fmt.Sprintf("%s=%v", name, value))
+func (d *doctor) addPerfData(name string, value any) {
+	d.perfData = append(d.perfData, fmt.Sprintf("%s=%v", name, value))
 }
 
-// look runs the checks in order. It leaves out those that are not possible after an earlier one has
+// runChecks runs the checks in order. It leaves out those that are not possible after an earlier one has
 // failed.
-func (d *doctor) look(ctx context.Context) {
+func (d *doctor) runChecks(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 4*d.App.Opts.Timeout)
 	defer cancel()
 	d.pid = fabric.PID(cmp.Or(d.App.Opts.PID, "doctor"))
@@ -60,29 +60,29 @@ func (d *doctor) look(ctx context.Context) {
 		d.Found.add("names", Critical, "choose other names", "%v", err)
 		return
 	}
-	d.limits()
+	d.checkFileLimit()
 	if !d.connect(cfg) {
 		return
 	}
 	defer d.nc.Close()
 	defer d.ctl.Close()
-	if !d.hears(cfg) {
+	if !d.checkReplies(cfg) {
 		return
 	}
-	d.servers()
-	d.payload()
+	d.checkServers()
+	d.checkMaxPayload()
 	d.prefix = strings.TrimSuffix(allowed.Feed, "kv.>")
 	d.bucket = kv.New(d.ctl, kv.Config{
 		Name: kv.Name(cfg.Cluster, cfg.Env), Feed: strings.TrimSuffix(allowed.Feed, ".>"), Domain: cfg.Domain,
-		Denied: d.denied, Logger: slog.New(slog.DiscardHandler),
+		Denied: d.publishDenied, Logger: slog.New(slog.DiscardHandler),
 	})
-	if d.jetStream(ctx) && d.singleBucket(ctx, cfg) && d.settings(ctx) {
-		d.records(ctx)
-		d.lease(ctx)
-		d.bucketTakesWrites(ctx)
+	if d.checkJetStream(ctx) && d.singleBucket(ctx, cfg) && d.checkBucket(ctx) {
+		d.checkRecords(ctx)
+		d.checkLeaseLimit(ctx)
+		d.checkBucketWrites(ctx)
 	}
-	d.permissions(allowed)
-	d.tooWide()
+	d.checkPermissions(allowed)
+	d.checkExcessPermissions()
 }
 
 // connect reports whether there is a connection.
@@ -102,12 +102,12 @@ func (d *doctor) connect(cfg fabric.Config) bool {
 	switch {
 	case err != nil:
 		d.Found.add("connection", Critical, "see whether the server is overloaded", "no answer from %s: %v", nc.ConnectedUrlRedacted(), err)
-	case rtt > slowAnswer:
+	case rtt > maxRoundTrip:
 		d.Found.add("connection", Warning, "use a server that is nearer, or a longer --ttl", "%s answers after %v", nc.ConnectedUrlRedacted(), rtt.Round(time.Millisecond))
 	default:
 		d.Found.add("connection", healthy, "", "%s answers in %v", nc.ConnectedUrlRedacted(), rtt.Round(10*time.Microsecond))
 	}
-	d.figure("rtt", fmt.Sprintf("%.6fs", rtt.Seconds()))
+	d.addPerfData("rtt", fmt.Sprintf("%.6fs", rtt.Seconds()))
 	if d.App.Opts.ServerFlag && strings.Contains(d.App.Opts.Server, "@") {
 		d.Found.add("identity", Warning, "put it into FABRIC_SERVER, NATS_PASSWORD, NATS_TOKEN, a file (NATS_CREDS, NATS_NKEY) or a --context",
 			"--server has a password or token in it: other users of this machine can read the command line")
@@ -119,40 +119,40 @@ func (d *doctor) connect(cfg fabric.Config) bool {
 	return true
 }
 
-// hears reports whether this user may receive answers as the process d.pid. If not, all other checks would only
+// checkReplies reports whether this user may receive answers as the process d.pid. If not, all other checks would only
 // time out.
-func (d *doctor) hears(cfg fabric.Config) bool {
+func (d *doctor) checkReplies(cfg fabric.Config) bool {
 	inbox := fabric.InboxPrefix(cfg.Cluster, cfg.Env, d.pid) + ".>"
 	switch {
-	case d.mayListen(d.ctl, inbox):
+	case d.maySubscribe(d.ctl, inbox):
 		return true
 	case d.App.Opts.PID == "":
 		d.Found.add("permissions", Critical, "name the process whose permissions the user has: "+d.App.Command("doctor -i PID --role ROLE"),
 			"this user may not act as a process named %s", d.pid)
 	default:
-		d.missing("subscribe", inbox)
+		d.reportMissingPermission("subscribe", inbox)
 	}
 	return false
 }
 
-// denied returns a [kv.PermissionError] if the server has refused a message to subject, else nil.
-func (d *doctor) denied(subject string) error {
+// publishDenied returns a [kv.PermissionError] if the server has refused a message to subject, else nil.
+func (d *doctor) publishDenied(subject string) error {
 	if err := d.ctl.LastError(); errors.Is(err, nats.ErrPermissionViolation) && strings.Contains(err.Error(), `"`+subject+`"`) {
 		return &kv.PermissionError{Op: "publish", Subject: subject}
 	}
 	return nil
 }
 
-// remedy returns what to do about an error from JetStream, or about a missing answer.
-func (d *doctor) remedy(err error) string {
+// jetStreamFix returns what to do about an error from JetStream, or about a missing answer.
+func (d *doctor) jetStreamFix(err error) string {
 	if fix := d.App.Hint(err); fix != "" && !errors.Is(err, context.DeadlineExceeded) {
 		return fix
 	}
 	return "see that a majority of the servers with JetStream runs, and in their logs whether they have elected who leads them"
 }
 
-// jetStream reports whether there is a JetStream that can have the bucket.
-func (d *doctor) jetStream(ctx context.Context) bool {
+// checkJetStream reports whether there is a JetStream that can have the bucket.
+func (d *doctor) checkJetStream(ctx context.Context) bool {
 	account, err := d.bucket.Account(ctx)
 	if err != nil {
 		wrapped := err
@@ -161,15 +161,15 @@ func (d *doctor) jetStream(ctx context.Context) bool {
 				wrapped = fmt.Errorf("%w: %w", to, err)
 			}
 		}
-		d.Found.add("jetstream", Critical, d.remedy(wrapped), "%v", err)
+		d.Found.add("jetstream", Critical, d.jetStreamFix(wrapped), "%v", err)
 		return false
 	}
 	d.account = account
 	return true
 }
 
-// room checks the account's limits for streams with as many copies as the bucket has.
-func (d *doctor) room(copies int) {
+// checkAccountLimits checks the account's limits for streams with as many copies as the bucket has.
+func (d *doctor) checkAccountLimits(copies int) {
 	text := fmt.Sprintf("API level %d, %d streams", d.account.API.Level, d.account.Streams)
 	if len(d.account.Tiers) > 0 {
 		text += fmt.Sprintf("; the limits of tier R%d hold", copies)
@@ -182,9 +182,9 @@ func (d *doctor) room(copies int) {
 		d.Found.add("jetstream", Warning, "allow the account more streams", "%s; the account may have no more streams", text)
 	case limits.Consumers == 0:
 		d.Found.add("jetstream", Warning, "allow the account more consumers", "%s; the account may have no more consumers, and each mailbox is one", text)
-	case limits.Unused < wantStorage:
+	case limits.Unused < minFreeStorage:
 		d.Found.add("jetstream", Warning, "allow the account more storage, or remove other streams",
-			"%s; less than %d MiB of storage are left, and the bucket may run out", text, wantStorage>>20)
+			"%s; less than %d MiB of storage are left, and the bucket may run out", text, minFreeStorage>>20)
 	default:
 		d.Found.add("jetstream", healthy, "", "%s", text)
 	}

@@ -4,8 +4,8 @@ package doctor
 
 import "syscall"
 
-// openFiles returns how many files this process may have open.
-func openFiles() (uint64, bool) {
+// openFileLimit returns how many files this process may have open.
+func openFileLimit() (uint64, bool) {
 	var l syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &l); err != nil {
 		return 0, false

@@ -36,7 +36,7 @@ func releasesOf(fabric int, sessions []lease.SessionRecord) Releases {
 
 // GuestsText counts the guests, and names the first ones.
 func (r Releases) GuestsText() string {
-	return screen.Plural(len(r.Guests), "guest") + " for jobs (" + someOf(r.Guests) + ")"
+	return screen.Plural(len(r.Guests), "guest") + " for jobs (" + abbreviateList(r.Guests) + ")"
 }
 
 // ReadReleases reads the session of each process.
@@ -45,8 +45,8 @@ func ReadReleases(ctx context.Context, b *kv.Bucket) (Releases, error) {
 	return releasesOf(b.Level(), sessions), err
 }
 
-// behind returns the processes that do not speak level lvl yet, each with its level and version.
-func (r Releases) behind(lvl int) (names []string) {
+// belowLevel returns the processes that do not speak level lvl yet, each with its level and version.
+func (r Releases) belowLevel(lvl int) (names []string) {
 	for pid, l := range r.Levels {
 		if l < lvl {
 			names = append(names, pid+" ("+releaseText(l, r.Version[pid])+")")
@@ -56,8 +56,8 @@ func (r Releases) behind(lvl int) (names []string) {
 	return names
 }
 
-// highest returns the highest level that any process speaks.
-func (r Releases) highest() (lvl int) {
+// highestLevel returns the highest level that any process speaks.
+func (r Releases) highestLevel() (lvl int) {
 	for _, l := range r.Levels {
 		lvl = max(lvl, l)
 	}
@@ -71,7 +71,7 @@ func (r Releases) Names() string {
 		names = append(names, cmp.Or(r.Version[pid], "a build without a version"))
 	}
 	slices.Sort(names)
-	return someOf(slices.Compact(names))
+	return abbreviateList(slices.Compact(names))
 }
 
 // releaseText names a release: its version if it is known, and its level.
@@ -82,8 +82,8 @@ func releaseText(lvl int, version string) string {
 	return fmt.Sprintf("level %d", lvl)
 }
 
-// someOf lists the names. If there are many, it lists the first ones and counts the rest.
-func someOf(names []string) string {
+// abbreviateList lists the names. If there are many, it lists the first ones and counts the rest.
+func abbreviateList(names []string) string {
 	const most = 5
 	if len(names) > most {
 		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
@@ -94,12 +94,12 @@ func someOf(names []string) string {
 // Update says how far an update of the fabric's processes has come, and what is safe next. pending means that
 // some processes have been updated and others have not.
 func (r Releases) Update(target advice.Target) (text, next string, pending bool) {
-	highest := r.highest()
-	switch behind := r.behind(highest); {
+	highest := r.highestLevel()
+	switch behind := r.belowLevel(highest); {
 	case highest == 0:
 		return fmt.Sprintf("the fabric speaks level %d", r.Fabric), "", false
 	case len(behind) > 0:
-		return fmt.Sprintf("an update is under way: some members speak level %d, and not yet %s", highest, someOf(behind)),
+		return fmt.Sprintf("an update is under way: some members speak level %d, and not yet %s", highest, abbreviateList(behind)),
 			"go on with the update, or take it back: both are safe; begin no further one before all speak the same level", true
 	case r.Fabric < highest:
 		return "all members run " + r.Names(), fmt.Sprintf("the fabric speaks level %d, so an update can be taken back; "+

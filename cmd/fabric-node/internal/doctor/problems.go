@@ -15,14 +15,14 @@ import (
 	"github.com/natsfabric/natsfabric/status"
 )
 
-// problems adds the problems that status shows, before all other findings. A cause and what follows from it are one
+// addStatusProblems adds the problems that status shows, before all other findings. A cause and what follows from it are one
 // finding.
-func (d *doctor) problems(ctx context.Context) {
+func (d *doctor) addStatusProblems(ctx context.Context) {
 	// Without the records, the other checks have said why.
 	if !slices.ContainsFunc(d.Found, func(f Finding) bool { return f.Check == "records" && f.Severity != Unknown }) {
 		return
 	}
-	d.twins(ctx)
+	d.checkSameBucket(ctx)
 	var f *status.Fabric
 	err := d.App.WithStatusConfigAs(ctx, d.pid, false, func(cfg status.Config) (err error) {
 		f, err = d.App.ReadStatus(ctx, cfg)
@@ -59,9 +59,9 @@ func (d *doctor) problems(ctx context.Context) {
 	d.Found = append(found, d.Found...)
 }
 
-// twins adds a finding if the servers that the user has named have different buckets. Then they are no cluster, and a
+// checkSameBucket adds a finding if the servers that the user has named have different buckets. Then they are no cluster, and a
 // process is in the fabric of the server that it happens to reach.
-func (d *doctor) twins(ctx context.Context) {
+func (d *doctor) checkSameBucket(ctx context.Context) {
 	urls := strings.Split(d.ep.URL, ",")
 	if len(urls) < 2 {
 		return

@@ -14,11 +14,11 @@ import (
 	"github.com/natsfabric/natsfabric/internal/level"
 )
 
-// mostForeign is how many foreign records doctor names.
-const mostForeign = 10
+// maxListedForeign is how many foreign records doctor names.
+const maxListedForeign = 10
 
-// records checks the records in the bucket.
-func (d *doctor) records(ctx context.Context) {
+// checkRecords checks the records in the bucket.
+func (d *doctor) checkRecords(ctx context.Context) {
 	now, err := d.bucket.Clock(ctx) // before the records, which would seem older otherwise
 	if err != nil {
 		now = time.Now()
@@ -36,7 +36,7 @@ func (d *doctor) records(ctx context.Context) {
 			err = &kv.ForeignError{Key: e.Key}
 		}
 		if err != nil {
-			if foreign++; foreign <= mostForeign {
+			if foreign++; foreign <= maxListedForeign {
 				bucket, t := kv.Name(d.App.Opts.Cluster, d.App.Opts.Env), d.App.Target()
 				d.Found.add("records", Critical, fmt.Sprintf("look at it (%s), see who wrote it, then: %s",
 					t.NATS("kv get %s %s", bucket, e.Key), t.NATS("kv del %s %s", bucket, e.Key)), "%v", err)
@@ -63,22 +63,22 @@ func (d *doctor) records(ctx context.Context) {
 	}
 	if foreign == 0 {
 		d.Found.add("records", healthy, "", "all %d are the fabric's", len(entries))
-	} else if foreign > mostForeign {
-		d.Found.add("records", Critical, "stop the program that writes them", "%d more records are not the fabric's", foreign-mostForeign)
+	} else if foreign > maxListedForeign {
+		d.Found.add("records", Critical, "stop the program that writes them", "%d more records are not the fabric's", foreign-maxListedForeign)
 	}
-	d.largest(entries)
-	d.names(entries)
-	d.figure("members", len(living))
-	d.members(living, len(claims))
-	d.levels(speaks, living)
+	d.checkRecordSize(entries)
+	d.checkElectionCount(entries)
+	d.addPerfData("members", len(living))
+	d.checkMembers(living, len(claims))
+	d.checkReleases(speaks, living)
 }
 
 // WholeRecord is the size up to which a file system writes a record whole or not at all.
 const WholeRecord = 4 << 10
 
-// largest looks for a record that is stored whole and is so large that a server with a full disk can run out of
+// checkRecordSize looks for a record that is stored whole and is so large that a server with a full disk can run out of
 // memory. If there is one, largest says how to prevent that.
-func (d *doctor) largest(entries []kv.Entry) {
+func (d *doctor) checkRecordSize(entries []kv.Entry) {
 	var largest kv.Entry
 	for _, e := range entries {
 		if e.Pages == 0 && len(e.Value) > len(largest.Value) {
@@ -93,8 +93,8 @@ func (d *doctor) largest(entries []kv.Entry) {
 		"%s; until then have JetStream use half of the disk at most (max_file), unless fabric-node has started the server", largest.Key, len(largest.Value), next)
 }
 
-// members compares the members that are alive with the number of PIDs that are held.
-func (d *doctor) members(living []lease.SessionRecord, held int) {
+// checkMembers compares the members that are alive with the number of PIDs that are held.
+func (d *doctor) checkMembers(living []lease.SessionRecord, held int) {
 	guests := 0
 	for _, s := range living {
 		if s.Guest {
@@ -117,26 +117,26 @@ func (d *doctor) members(living []lease.SessionRecord, held int) {
 	d.Found.add("members", healthy, "", "%s", text)
 }
 
-// manyNames is how many elections take a second to read.
-const manyNames = 10_000
+// slowElectionCount is how many elections take a second to read.
+const slowElectionCount = 10_000
 
-// names says how to remove old elections if there are so many that status gets slow. It is no fault, because members do
+// checkElectionCount says how to remove old elections if there are so many that status gets slow. It is no fault, because members do
 // not get slower.
-func (d *doctor) names(entries []kv.Entry) {
+func (d *doctor) checkElectionCount(entries []kv.Entry) {
 	n := 0
 	for _, e := range entries {
 		if strings.HasPrefix(e.Key, lease.KeyElection("")) {
 			n++
 		}
 	}
-	if n >= manyNames {
+	if n >= slowElectionCount {
 		d.Found.add("names", healthy, "if most of them never come again, as an admin: "+d.App.Command("repair --forget 2160h --dry-run"),
 			"there are %d elections: status and elections take long to read them", n)
 	}
 }
 
-// lease reports a warning if a process with this --ttl could not join.
-func (d *doctor) lease(ctx context.Context) {
+// checkLeaseLimit reports a warning if a process with this --ttl could not join.
+func (d *doctor) checkLeaseLimit(ctx context.Context) {
 	admitted, err := d.bucket.Admitted(ctx)
 	if err != nil || admitted == 0 || admitted >= d.App.Opts.TTL {
 		return // doctor reads the records elsewhere, and reports errors there
@@ -145,10 +145,10 @@ func (d *doctor) lease(ctx context.Context) {
 		"the fabric admits leases of %v at most: a process with --ttl %v cannot join", admitted, d.App.Opts.TTL)
 }
 
-// levels checks the releases of the members.
-func (d *doctor) levels(fabric int, members []lease.SessionRecord) {
+// checkReleases checks the releases of the members.
+func (d *doctor) checkReleases(fabric int, members []lease.SessionRecord) {
 	r := releasesOf(fabric, members)
-	d.figure("level", r.Fabric)
+	d.addPerfData("level", r.Fabric)
 	text, next, pending := r.Update(d.App.Target())
 	if pending {
 		d.Found.add("releases", Warning, next, "%s", text)

@@ -19,33 +19,33 @@ import (
 // that: only a write shows it. So the doctor writes a record that belongs to nobody and expires after a
 // second.
 const (
-	trialTTL  = time.Second
-	trialWait = 3 * time.Second // a stream that works answers sooner
+	probeTTL     = time.Second
+	probeTimeout = 3 * time.Second // a stream that works answers sooner
 )
 
 const (
-	// trialKey is the key of a record that every release accepts as the fabric's own.
-	trialKey = "doctor"
-	// nobody is no PID: nobody has a mailbox of that name.
-	nobody = "_"
+	// probeKey is the key of a record that every release accepts as the fabric's own.
+	probeKey = "doctor"
+	// probeRecipient is no PID: nobody has a mailbox of that name.
+	probeRecipient = "_"
 )
 
 const (
 	fixLimits = "give JetStream more room (max_file, of the server or the account), or remove streams that nobody needs"
 )
 
-// bucketTakesWrites adds a finding if the bucket takes no writes. Only an admin may write the record for
+// checkBucketWrites adds a finding if the bucket takes no writes. Only an admin may write the record for
 // this check.
-func (d *doctor) bucketTakesWrites(ctx context.Context) {
+func (d *doctor) checkBucketWrites(ctx context.Context) {
 	leaderless := slices.ContainsFunc(d.Found, func(f Finding) bool { return f.Check == "replicas" && f.Severity == Critical })
 	if d.Role < fabric.RoleAdmin || leaderless { // without a leader nothing is written, whatever the disk is like
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, trialWait)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	last, err := d.bucket.Get(ctx, trialKey) // an old one is still there if the stream cannot drop it
+	last, err := d.bucket.Get(ctx, probeKey) // an old one is still there if the stream cannot drop it
 	if err == nil {
-		_, err = d.bucket.Put(ctx, kv.Write{Key: trialKey, Value: []byte(`{"key":"` + trialKey + `"}`), GuardRev: last.Rev, TTL: trialTTL})
+		_, err = d.bucket.Put(ctx, kv.Write{Key: probeKey, Value: []byte(`{"key":"` + probeKey + `"}`), GuardRev: last.Rev, TTL: probeTTL})
 	}
 	switch {
 	case err == nil, errors.Is(err, kv.ErrRefused), errors.Is(err, fabric.ErrPermission): // another doctor was faster
@@ -56,14 +56,14 @@ func (d *doctor) bucketTakesWrites(ctx context.Context) {
 	}
 }
 
-// mailTakesWrites adds a finding if the stream of durable messages takes no writes.
-func (d *doctor) mailTakesWrites(ctx context.Context, store *mail.Store) {
-	ctx, cancel := context.WithTimeout(ctx, trialWait)
+// checkMailWrites adds a finding if the stream of durable messages takes no writes.
+func (d *doctor) checkMailWrites(ctx context.Context, store *mail.Store) {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	m := nats.NewMsg(d.prefix + "d." + nobody + "." + string(d.pid))
-	m.Header.Set("Nats-TTL", trialTTL.String())
+	m := nats.NewMsg(d.prefix + "d." + probeRecipient + "." + string(d.pid))
+	m.Header.Set("Nats-TTL", probeTTL.String())
 	answer, err := d.ctl.RequestMsgWithContext(ctx, m)
-	if denied := d.denied(m.Subject); denied != nil {
+	if denied := d.publishDenied(m.Subject); denied != nil {
 		return // the check of the permissions says so
 	}
 	if err == nil {
@@ -83,9 +83,9 @@ func (d *doctor) mailTakesWrites(ctx context.Context, store *mail.Store) {
 	}
 }
 
-// numbers adds a finding if a stream has such high sequence numbers that the server can run out of memory
+// checkSequenceNumbers adds a finding if a stream has such high sequence numbers that the server can run out of memory
 // when its disk is full.
-func (d *doctor) numbers(info *jetstream.StreamInfo) {
+func (d *doctor) checkSequenceNumbers(info *jetstream.StreamInfo) {
 	if mail.HighNumbers(info) {
 		d.Found.add("mail", Warning, "as an admin, when nothing waits in it: "+d.App.Command("repair --mail"),
 			"%s has such high numbers that nats-server runs out of memory if its disk is full", info.Config.Name)
