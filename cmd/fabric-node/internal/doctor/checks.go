@@ -17,7 +17,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/kv"
 )
 
-// These are the limits beyond which a doctor reports a problem.
+// The thresholds of the checks.
 const (
 	minMaxPayload  = 1 << 20
 	minOpenFiles   = 1024
@@ -26,7 +26,7 @@ const (
 	maxRoundTrip   = 250 * time.Millisecond
 )
 
-// A doctor looks at one fabric.
+// A doctor runs the checks for one fabric and collects their findings.
 type doctor struct {
 	App  *cli.App
 	ep   cli.Endpoint
@@ -47,8 +47,7 @@ func (d *doctor) addPerfData(name string, value any) {
 	d.perfData = append(d.perfData, fmt.Sprintf("%s=%v", name, value))
 }
 
-// runChecks runs the checks in order. It leaves out those that are not possible after an earlier one has
-// failed.
+// runChecks runs the checks in order. It skips those that depend on a check that has failed.
 func (d *doctor) runChecks(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 4*d.App.Opts.Timeout)
 	defer cancel()
@@ -85,7 +84,7 @@ func (d *doctor) runChecks(ctx context.Context) {
 	d.checkExcessPermissions()
 }
 
-// connect reports whether there is a connection.
+// connect dials the servers, checks the connection, and reports whether it succeeded.
 func (d *doctor) connect(cfg fabric.Config) bool {
 	nc, ctl, err := d.ep.Dial("doctor", d.App.Opts.Timeout, nats.NoReconnect(), nats.CustomInboxPrefix(fabric.InboxPrefix(cfg.Cluster, cfg.Env, d.pid)),
 		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
@@ -119,8 +118,8 @@ func (d *doctor) connect(cfg fabric.Config) bool {
 	return true
 }
 
-// checkReplies reports whether this user may receive answers as the process d.pid. If not, all other checks would only
-// time out.
+// checkReplies reports whether this user may receive replies as the process d.pid. Without that, all other
+// checks would time out.
 func (d *doctor) checkReplies(cfg fabric.Config) bool {
 	inbox := fabric.InboxPrefix(cfg.Cluster, cfg.Env, d.pid) + ".>"
 	switch {
@@ -143,7 +142,7 @@ func (d *doctor) publishDenied(subject string) error {
 	return nil
 }
 
-// jetStreamFix returns what to do about an error from JetStream, or about a missing answer.
+// jetStreamFix returns the fix for a JetStream error or timeout.
 func (d *doctor) jetStreamFix(err error) string {
 	if fix := d.App.Hint(err); fix != "" && !errors.Is(err, context.DeadlineExceeded) {
 		return fix
@@ -151,7 +150,7 @@ func (d *doctor) jetStreamFix(err error) string {
 	return "see that a majority of the servers with JetStream runs, and in their logs whether they have elected who leads them"
 }
 
-// checkJetStream reports whether there is a JetStream that can have the bucket.
+// checkJetStream reports whether JetStream is available and recent enough for the bucket.
 func (d *doctor) checkJetStream(ctx context.Context) bool {
 	account, err := d.bucket.Account(ctx)
 	if err != nil {
@@ -168,7 +167,7 @@ func (d *doctor) checkJetStream(ctx context.Context) bool {
 	return true
 }
 
-// checkAccountLimits checks the account's limits for streams with as many copies as the bucket has.
+// checkAccountLimits checks the account's limits for streams with the given number of replicas.
 func (d *doctor) checkAccountLimits(copies int) {
 	text := fmt.Sprintf("API level %d, %d streams", d.account.API.Level, d.account.Streams)
 	if len(d.account.Tiers) > 0 {

@@ -14,12 +14,12 @@ import (
 	"github.com/natsfabric/natsfabric/internal/level"
 )
 
-// Releases are the releases of a fabric's processes, as far as the processes state them.
+// Releases describes which releases the processes of a fabric run, according to their session records.
 type Releases struct {
-	Fabric  int               // the level that the fabric speaks
-	Levels  map[string]int    // the highest level that each process speaks, by PID
+	Fabric  int               // the fabric's protocol level
+	Levels  map[string]int    // the highest level that each process supports, by PID
 	Version map[string]string // as "v0.2.0"; "" is a build from a checkout
-	Guests  []string          // the processes that are no members, as "job-1 on ams-2"
+	Guests  []string          // the processes that only run jobs, such as "job-1 on ams-2"
 }
 
 func releasesOf(fabric int, sessions []lease.SessionRecord) Releases {
@@ -45,7 +45,7 @@ func ReadReleases(ctx context.Context, b *kv.Bucket) (Releases, error) {
 	return releasesOf(b.Level(), sessions), err
 }
 
-// belowLevel returns the processes that do not speak level lvl yet, each with its level and version.
+// belowLevel returns the processes that do not support level lvl, each with its level and version.
 func (r Releases) belowLevel(lvl int) (names []string) {
 	for pid, l := range r.Levels {
 		if l < lvl {
@@ -56,7 +56,7 @@ func (r Releases) belowLevel(lvl int) (names []string) {
 	return names
 }
 
-// highestLevel returns the highest level that any process speaks.
+// highestLevel returns the highest level that any process supports.
 func (r Releases) highestLevel() (lvl int) {
 	for _, l := range r.Levels {
 		lvl = max(lvl, l)
@@ -82,7 +82,7 @@ func releaseText(lvl int, version string) string {
 	return fmt.Sprintf("level %d", lvl)
 }
 
-// abbreviateList lists the names. If there are many, it lists the first ones and counts the rest.
+// abbreviateList joins the first five names, and counts the rest.
 func abbreviateList(names []string) string {
 	const most = 5
 	if len(names) > most {
@@ -91,8 +91,8 @@ func abbreviateList(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// Update says how far an update of the fabric's processes has come, and what is safe next. pending means that
-// some processes have been updated and others have not.
+// Update describes the progress of an upgrade and the next safe step. pending is true while only some
+// processes have been upgraded.
 func (r Releases) Update(target advice.Target) (text, next string, pending bool) {
 	highest := r.highestLevel()
 	switch behind := r.belowLevel(highest); {

@@ -15,10 +15,9 @@ import (
 	"github.com/natsfabric/natsfabric/status"
 )
 
-// addStatusProblems adds the problems that status shows, before all other findings. A cause and what follows from it are one
-// finding.
+// addStatusProblems adds a finding for each root cause that status shows, ahead of all other findings.
 func (d *doctor) addStatusProblems(ctx context.Context) {
-	// Without the records, the other checks have said why.
+	// If the records could not be read, another finding already says why.
 	if !slices.ContainsFunc(d.Found, func(f Finding) bool { return f.Check == "records" && f.Severity != Unknown }) {
 		return
 	}
@@ -34,7 +33,7 @@ func (d *doctor) addStatusProblems(ctx context.Context) {
 		d.Found = append(found, d.Found...)
 		return
 	}
-	if f.Stalled || len(f.Problems) > 0 { // the problems say which members are not heard, and why
+	if f.Stalled || len(f.Problems) > 0 { // the problems describe failed members in more detail
 		d.Found = slices.DeleteFunc(d.Found, func(o Finding) bool { return o.Check == "members" && (f.Stalled || o.Severity != healthy) })
 	}
 	for p, below := range f.Causes() {
@@ -59,15 +58,15 @@ func (d *doctor) addStatusProblems(ctx context.Context) {
 	d.Found = append(found, d.Found...)
 }
 
-// checkSameBucket adds a finding if the servers that the user has named have different buckets. Then they are no cluster, and a
-// process is in the fabric of the server that it happens to reach.
+// checkSameBucket reports if the servers in --server have different buckets. Such servers are not one
+// cluster, so each process joins the fabric of whichever server it happens to reach.
 func (d *doctor) checkSameBucket(ctx context.Context) {
 	urls := strings.Split(d.ep.URL, ",")
 	if len(urls) < 2 {
 		return
 	}
 	o := d.App.Opts
-	firsts := make([]uint64, len(urls)) // each bucket begins with a revision of its own
+	firsts := make([]uint64, len(urls)) // the first revision identifies a bucket
 	kv.Each(ctx, len(urls), func(ctx context.Context, i int) error {
 		ep := d.ep.ForBucket()
 		ep.URL = urls[i]

@@ -14,12 +14,13 @@ import (
 	"github.com/natsfabric/natsfabric/internal/level"
 )
 
-// maxListedForeign is how many foreign records doctor names.
+// maxListedForeign is how many foreign records get a finding of their own.
 const maxListedForeign = 10
 
-// checkRecords checks the records in the bucket.
+// checkRecords verifies that natsfabric wrote every record in the bucket, and runs the checks that need
+// those records.
 func (d *doctor) checkRecords(ctx context.Context) {
-	now, err := d.bucket.Clock(ctx) // before the records, which would seem older otherwise
+	now, err := d.bucket.Clock(ctx) // read first, because a later time would make live sessions look expired
 	if err != nil {
 		now = time.Now()
 	}
@@ -73,11 +74,11 @@ func (d *doctor) checkRecords(ctx context.Context) {
 	d.checkReleases(speaks, living)
 }
 
-// WholeRecord is the size up to which a file system writes a record whole or not at all.
+// WholeRecord is the largest record that a file system writes atomically.
 const WholeRecord = 4 << 10
 
-// checkRecordSize looks for a record that is stored whole and is so large that a server with a full disk can run out of
-// memory. If there is one, largest says how to prevent that.
+// checkRecordSize looks for a large record that is not split into pages. Such a record can make a server
+// with a full disk run out of memory.
 func (d *doctor) checkRecordSize(entries []kv.Entry) {
 	var largest kv.Entry
 	for _, e := range entries {
@@ -93,7 +94,7 @@ func (d *doctor) checkRecordSize(entries []kv.Entry) {
 		"%s; until then have JetStream use half of the disk at most (max_file), unless fabric-node has started the server", largest.Key, len(largest.Value), next)
 }
 
-// checkMembers compares the members that are alive with the number of PIDs that are held.
+// checkMembers compares the number of live sessions with the number of PIDs that are held.
 func (d *doctor) checkMembers(living []lease.SessionRecord, held int) {
 	guests := 0
 	for _, s := range living {
@@ -105,7 +106,7 @@ func (d *doctor) checkMembers(living []lease.SessionRecord, held int) {
 				"%s is held, by a process on %s since %s", s.PID, s.Host, s.Since.Format(time.RFC3339))
 		}
 	}
-	if held > len(living) && len(living) > guests { // without members, nobody ends the dead, and nobody waits for that
+	if held > len(living) && len(living) > guests { // with no member left, stale PIDs are never released and block nothing
 		d.Found.add("members", Warning, "ask again in a minute; if this stays, start a member of the role candidate",
 			"%d of %d processes are not heard", held-len(living), held)
 		return
@@ -117,11 +118,11 @@ func (d *doctor) checkMembers(living []lease.SessionRecord, held int) {
 	d.Found.add("members", healthy, "", "%s", text)
 }
 
-// slowElectionCount is how many elections take a second to read.
+// slowElectionCount is the number of elections that takes about a second to read.
 const slowElectionCount = 10_000
 
-// checkElectionCount says how to remove old elections if there are so many that status gets slow. It is no fault, because members do
-// not get slower.
+// checkElectionCount suggests pruning if there are so many elections that status is slow. This is not a
+// warning, because members are not affected.
 func (d *doctor) checkElectionCount(entries []kv.Entry) {
 	n := 0
 	for _, e := range entries {
@@ -135,17 +136,17 @@ func (d *doctor) checkElectionCount(entries []kv.Entry) {
 	}
 }
 
-// checkLeaseLimit reports a warning if a process with this --ttl could not join.
+// checkLeaseLimit warns if the fabric would reject a process with this --ttl.
 func (d *doctor) checkLeaseLimit(ctx context.Context) {
 	admitted, err := d.bucket.Admitted(ctx)
 	if err != nil || admitted == 0 || admitted >= d.App.Opts.TTL {
-		return // doctor reads the records elsewhere, and reports errors there
+		return // checkRecords reports read errors
 	}
 	d.Found.add("lease", Warning, cli.LongerLeaseHint(d.App),
 		"the fabric admits leases of %v at most: a process with --ttl %v cannot join", admitted, d.App.Opts.TTL)
 }
 
-// checkReleases checks the releases of the members.
+// checkReleases warns if the processes support different protocol levels.
 func (d *doctor) checkReleases(fabric int, members []lease.SessionRecord) {
 	r := releasesOf(fabric, members)
 	d.addPerfData("level", r.Fabric)
@@ -154,7 +155,7 @@ func (d *doctor) checkReleases(fabric int, members []lease.SessionRecord) {
 		d.Found.add("releases", Warning, next, "%s", text)
 		return
 	}
-	if next != "" && d.App.Opts.Verbose { // every new fabric has this next step, and needs none
+	if next != "" && d.App.Opts.Verbose { // this applies to every new fabric, and requires no action
 		text += "; " + next
 	}
 	d.Found.add("releases", healthy, "", "%s", text)

@@ -15,18 +15,17 @@ import (
 	"github.com/natsfabric/natsfabric/internal/mail"
 )
 
-// After a server's disk has been full, a stream may take no writes any more. The server does not report
-// that: only a write shows it. So the doctor writes a record that belongs to nobody and expires after a
-// second.
+// After a server's disk has been full, a stream may stop accepting writes. The server does not report that,
+// so doctor writes a probe record that expires after a second.
 const (
 	probeTTL     = time.Second
-	probeTimeout = 3 * time.Second // a stream that works answers sooner
+	probeTimeout = 3 * time.Second // a healthy stream acknowledges sooner
 )
 
 const (
-	// probeKey is the key of a record that every release accepts as the fabric's own.
+	// probeKey is a key that no release reports as a foreign record.
 	probeKey = "doctor"
-	// probeRecipient is no PID: nobody has a mailbox of that name.
+	// probeRecipient is not a valid PID, so it has no mailbox.
 	probeRecipient = "_"
 )
 
@@ -34,16 +33,16 @@ const (
 	fixLimits = "give JetStream more room (max_file, of the server or the account), or remove streams that nobody needs"
 )
 
-// checkBucketWrites adds a finding if the bucket takes no writes. Only an admin may write the record for
-// this check.
+// checkBucketWrites reports if the bucket does not accept writes. It runs only for admins, who alone may
+// write the probe record.
 func (d *doctor) checkBucketWrites(ctx context.Context) {
 	leaderless := slices.ContainsFunc(d.Found, func(f Finding) bool { return f.Check == "replicas" && f.Severity == Critical })
-	if d.Role < fabric.RoleAdmin || leaderless { // without a leader nothing is written, whatever the disk is like
+	if d.Role < fabric.RoleAdmin || leaderless { // without a leader, a failed write says nothing about the disk
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	last, err := d.bucket.Get(ctx, probeKey) // an old one is still there if the stream cannot drop it
+	last, err := d.bucket.Get(ctx, probeKey) // an earlier probe remains if the stream could not expire it
 	if err == nil {
 		_, err = d.bucket.Put(ctx, kv.Write{Key: probeKey, Value: []byte(`{"key":"` + probeKey + `"}`), GuardRev: last.Rev, TTL: probeTTL})
 	}
@@ -56,7 +55,7 @@ func (d *doctor) checkBucketWrites(ctx context.Context) {
 	}
 }
 
-// checkMailWrites adds a finding if the stream of durable messages takes no writes.
+// checkMailWrites reports if the stream of durable messages does not accept writes.
 func (d *doctor) checkMailWrites(ctx context.Context, store *mail.Store) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -64,7 +63,7 @@ func (d *doctor) checkMailWrites(ctx context.Context, store *mail.Store) {
 	m.Header.Set("Nats-TTL", probeTTL.String())
 	answer, err := d.ctl.RequestMsgWithContext(ctx, m)
 	if denied := d.publishDenied(m.Subject); denied != nil {
-		return // the check of the permissions says so
+		return // checkPermissions reports that
 	}
 	if err == nil {
 		err = store.Ack(answer.Data)
@@ -83,8 +82,8 @@ func (d *doctor) checkMailWrites(ctx context.Context, store *mail.Store) {
 	}
 }
 
-// checkSequenceNumbers adds a finding if a stream has such high sequence numbers that the server can run out of memory
-// when its disk is full.
+// checkSequenceNumbers reports if a stream's sequence numbers are so high that the server can run out of
+// memory when its disk is full.
 func (d *doctor) checkSequenceNumbers(info *jetstream.StreamInfo) {
 	if mail.HighNumbers(info) {
 		d.Found.add("mail", Warning, "as an admin, when nothing waits in it: "+d.App.Command("repair --mail"),
