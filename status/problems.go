@@ -193,14 +193,6 @@ func (f *Fabric) judgeMember(m *Member) {
 	}
 }
 
-// unit returns the name of what the group divides.
-func (g *Group) unit() string {
-	if g.Partitions {
-		return "partitions"
-	}
-	return "indices"
-}
-
 // ago returns a duration for people, in its largest unit: "6m".
 func ago(d time.Duration) string {
 	for _, u := range []struct {

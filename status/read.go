@@ -17,7 +17,6 @@ import (
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/level"
-	"github.com/natsfabric/natsfabric/internal/mail"
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
@@ -201,45 +200,6 @@ func (r *reader) wishes(ctx context.Context, s *snapshot) error {
 		}
 	}
 	return nil
-}
-
-// letters are the counts of durable messages.
-type letters struct {
-	owners  []string
-	waiting map[string]int // by receiver
-	dead    int
-	latest  time.Time // when the newest dead letter was stored
-	full    float64   // which part of the room for dead letters is taken
-	err     error
-}
-
-// letters counts the durable messages. Most fabrics have none.
-func (r *reader) letters(ctx context.Context) (l letters) {
-	streams, err := r.mailStore.Streams(ctx)
-	if err != nil || len(streams) == 0 {
-		l.err = err
-		return l
-	}
-	if len(streams) > 1 {
-		l.dead, l.latest, l.full = int(streams[1].State.Msgs), streams[1].State.LastTime, mail.Full(streams[1])
-	}
-	if l.err = r.mailStore.Open(ctx, false); l.err != nil {
-		if errors.Is(l.err, mail.ErrNoStream) {
-			l.err = nil
-		}
-		return l
-	}
-	if l.owners, l.err = r.mailStore.Owners(ctx); l.err != nil {
-		return l
-	}
-	subjects, err := r.mailStore.Waiting(ctx)
-	l.waiting, l.err = map[string]int{}, err
-	for subject, n := range subjects {
-		if to, _, ok := r.subjects.ParseMail(subject); ok {
-			l.waiting[to] += int(n)
-		}
-	}
-	return l
 }
 
 // viewOf returns the view of a record, or an empty one if the record is not the fabric's.

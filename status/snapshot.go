@@ -1,8 +1,6 @@
 package status
 
 import (
-	"cmp"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -11,7 +9,6 @@ import (
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/level"
-	"github.com/natsfabric/natsfabric/internal/placement"
 	"github.com/natsfabric/natsfabric/internal/roster"
 	"github.com/natsfabric/natsfabric/internal/token"
 )
@@ -211,69 +208,6 @@ func memberOf(m *roster.Member) Member {
 	}
 }
 
-// gone adds the processes that went lately and have not come back.
-func (s *snapshot) gone(f *Fabric) {
-	told := map[string]bool{}
-	for _, d := range f.Gone {
-		told[string(d.PID)] = true
-	}
-	for _, d := range slices.Backward(s.members.Gone) {
-		if _, here := s.members.Find(d.PID); here || told[d.PID] {
-			continue
-		}
-		told[d.PID] = true
-		r, err := lease.ParsePID(s.claims[d.PID])
-		if err != nil || r.Held() && s.claims[d.PID].Rev > d.Inc { // the claim was removed after a week, or its new holder is about to join
-			continue
-		}
-		one := s.departure(d.PID, d.Inc, d.By, "")
-		if d.By != 0 { // the member was missed before its lease ran out
-			one.Time = earliest(s.viewed, one.Time)
-		}
-		if one.Failed = d.Failed; !d.Failed {
-			one.Reason = ""
-		}
-		f.Gone = append(f.Gone, one)
-	}
-	slices.SortStableFunc(f.Gone, func(a, b Departure) int { return b.Time.Compare(a.Time) })
-}
-
-// reasons say what showed that a member had failed.
-var reasons = map[roster.Sign]string{
-	0:              "it did not renew its lease",
-	roster.Closed:  "its connection was closed",
-	roster.Dropped: "the server closed its connection",
-	roster.Unheard: "the server could no longer reach it",
-}
-
-// departure returns how an incarnation ended, as far as its records tell.
-func (s *snapshot) departure(pid string, inc uint64, by roster.Sign, host string) Departure {
-	d := Departure{PID: fabric.PID(pid), Incarnation: inc, Host: host, Failed: true, Reason: cmp.Or(reasons[by], reasons[0])}
-	e := s.claims[pid]
-	r, foreign := lease.ParsePID(e)
-	session, dropped := lease.ParseSession(s.sessions[pid])
-	switch g, told := s.tale.gapAt(inc, s.now); {
-	case told:
-		d.Time, d.Failed, d.trouble = g.from, !g.left, g.why
-	case foreign != nil:
-	case s.past && r.Held(): // it was missed before its lease ran out
-		d.Time, d.Host = s.viewed, r.Host
-	case !r.Held():
-		d.Time, d.Failed = earliest(r.Until, e.Stored), !r.Left()
-		if r.Left() || !r.Until.IsZero() && !r.Quiet { // other records name the host of the process that noted the end
-			d.Host = cmp.Or(host, r.Host)
-		}
-	case dropped == nil && session.Inc == inc: // nobody has noted the end yet
-		d.Time, d.Host = earliest(session.Ends(s.sessions[pid]), s.now), session.Host
-	case e.Rev == inc: // the server drops a session a minute after its last renewal
-		d.Time, d.Host = earliest(s.written.Add(fabric.DefaultLease), s.now.Add(fabric.DefaultLease-time.Minute)), r.Host
-	}
-	if d.Time = d.Time.UTC(); !d.Failed {
-		d.Reason = ""
-	}
-	return d
-}
-
 // earliest returns the earlier of two times. If a is zero, it returns b.
 func earliest(a, b time.Time) time.Time {
 	if a.IsZero() || b.Before(a) {
@@ -320,103 +254,5 @@ func (s *snapshot) leaders(f *Fabric) {
 			}
 		}
 		f.Elections = append(f.Elections, one)
-	}
-}
-
-// divisions adds the balance groups.
-func (s *snapshot) divisions(f *Fabric) {
-	for _, v := range s.groups {
-		name := strings.TrimPrefix(v.Key, groupViews)
-		if !slices.ContainsFunc(v.Members, func(m *roster.Member) bool { return s.takesPart(v, m) }) {
-			f.Groups = append(f.Groups, s.deserted(name, v))
-			continue
-		}
-		if s.sift {
-			v.Members = slices.DeleteFunc(v.Members, func(m *roster.Member) bool { return !s.alive(m.PID, m.Inc) })
-		}
-		f.Groups = append(f.Groups, groupOf(name, placement.DivisionOf(v)))
-	}
-	slices.SortFunc(f.Groups, func(a, b Group) int { return strings.Compare(a.Name, b.Name) })
-	for _, g := range f.Groups {
-		for _, h := range g.Members {
-			m := f.Member(h.PID)
-			if m == nil || m.Incarnation != h.Incarnation {
-				continue
-			}
-			m.Zone = cmp.Or(h.Zone, m.Zone)
-			if h.Count > 0 {
-				m.Holds = append(m.Holds, Holding{g.Name, h.Indices, h.Count})
-			}
-		}
-	}
-}
-
-// deserted returns a group whose members have all gone. Nobody was left to write that into its view. If one of
-// them failed, the group still has work that nobody does.
-func (s *snapshot) deserted(name string, v *roster.View) Group {
-	g := groupOf(name, placement.DivisionOf(v))
-	g.Held, g.Members = 0, []Holder{}
-	if i := slices.IndexFunc(v.Members, s.failed); i >= 0 {
-		g.lost = fabric.PID(v.Members[i].PID)
-	} else {
-		g.Total = 0
-	}
-	return g
-}
-
-// failed reports whether m, which has gone, is known not to have left by itself. If its PID was taken again since,
-// nothing is known.
-func (s *snapshot) failed(m *roster.Member) bool {
-	if s.alive(m.PID, m.Inc) { // it has left the group only
-		return false
-	}
-	if s.past {
-		g, known := s.tale.gapAt(m.Inc, s.now)
-		return known && !g.left
-	}
-	e := s.claims[m.PID]
-	r, err := lease.ParsePID(e)
-	if err == nil && r.Held() {
-		return e.Rev == m.Inc
-	}
-	return err == nil && !r.Left() && r.Inc == m.Inc
-}
-
-func groupOf(name string, d placement.Division) Group {
-	g := Group{
-		Name: name, Epoch: d.Epoch, Partitions: d.Partitions, PerZone: d.PerZone, Strict: d.Strict, Total: d.Total, Held: d.Held,
-		Members: []Holder{},
-	}
-	for _, p := range d.Parts {
-		g.Members = append(g.Members, Holder{fabric.PID(p.PID), p.Incarnation, p.Zone, p.Standing, p.Indices, p.Count})
-	}
-	return g
-}
-
-// add adds the durable messages.
-func (l *letters) add(f *Fabric) {
-	if l.err != nil {
-		f.Unread = append(f.Unread, Unread{"mail", l.err.Error()})
-	}
-	f.DeadLetters = l.dead
-	f.died, f.full = l.latest, l.full
-	boxes := map[string]*Mail{}
-	for _, pid := range l.owners {
-		boxes[pid] = &Mail{PID: fabric.PID(pid), Mailbox: true}
-	}
-	for pid, n := range l.waiting {
-		if boxes[pid] == nil {
-			boxes[pid] = &Mail{PID: fabric.PID(pid)}
-		}
-		boxes[pid].Waiting = n
-	}
-	for _, pid := range slices.SortedFunc(maps.Keys(boxes), token.Order(maps.Keys(boxes))) {
-		f.Mail = append(f.Mail, *boxes[pid])
-		if m := f.Member(fabric.PID(pid)); m != nil {
-			m.Mail = boxes[pid].Waiting
-		}
-	}
-	for i := range f.Gone {
-		f.Gone[i].Mail = l.waiting[string(f.Gone[i].PID)]
 	}
 }

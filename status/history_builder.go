@@ -318,30 +318,6 @@ func (t *tale) divide(name string, p kv.Past) []Event {
 	return []Event{{Type: Balanced, Name: name, Group: &g, Text: g.String()}}
 }
 
-// holding returns the members that have something.
-func holding(g Group) []Holder {
-	return slices.DeleteFunc(slices.Clone(g.Members), func(h Holder) bool { return h.Count == 0 })
-}
-
-// String returns how the group divides its work: "crawl: web-1 0-1, web-2 2-5 of 6".
-func (g *Group) String() string {
-	var parts []string
-	for _, h := range holding(*g) {
-		if g.Partitions || len(h.Indices) > 20 {
-			parts = append(parts, fmt.Sprintf("%s has %d", h.PID, h.Count))
-		} else {
-			parts = append(parts, fmt.Sprintf("%s %s", h.PID, h.Indices))
-		}
-	}
-	if n := len(parts); n > 8 {
-		parts = append(parts[:7], fmt.Sprintf("%d more", n-7))
-	}
-	if len(parts) == 0 {
-		return fmt.Sprintf("%s: nobody holds any of its %d %s", g.Name, g.Total, g.unit())
-	}
-	return fmt.Sprintf("%s: %s of %d", g.Name, strings.Join(parts, ", "), g.Total)
-}
-
 // About reports whether the event is about a member, an election, a limit or a group with this name. The end of a leader is about
 // its elections, too.
 func (e Event) About(name string) bool {

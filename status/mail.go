@@ -1,0 +1,80 @@
+package status
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/mail"
+	"github.com/natsfabric/natsfabric/internal/token"
+)
+
+// letters are the counts of durable messages.
+type letters struct {
+	owners  []string
+	waiting map[string]int // by receiver
+	dead    int
+	latest  time.Time // when the newest dead letter was stored
+	full    float64   // which part of the room for dead letters is taken
+	err     error
+}
+
+// letters counts the durable messages. Most fabrics have none.
+func (r *reader) letters(ctx context.Context) (l letters) {
+	streams, err := r.mailStore.Streams(ctx)
+	if err != nil || len(streams) == 0 {
+		l.err = err
+		return l
+	}
+	if len(streams) > 1 {
+		l.dead, l.latest, l.full = int(streams[1].State.Msgs), streams[1].State.LastTime, mail.Full(streams[1])
+	}
+	if l.err = r.mailStore.Open(ctx, false); l.err != nil {
+		if errors.Is(l.err, mail.ErrNoStream) {
+			l.err = nil
+		}
+		return l
+	}
+	if l.owners, l.err = r.mailStore.Owners(ctx); l.err != nil {
+		return l
+	}
+	subjects, err := r.mailStore.Waiting(ctx)
+	l.waiting, l.err = map[string]int{}, err
+	for subject, n := range subjects {
+		if to, _, ok := r.subjects.ParseMail(subject); ok {
+			l.waiting[to] += int(n)
+		}
+	}
+	return l
+}
+
+// add adds the durable messages.
+func (l *letters) add(f *Fabric) {
+	if l.err != nil {
+		f.Unread = append(f.Unread, Unread{"mail", l.err.Error()})
+	}
+	f.DeadLetters = l.dead
+	f.died, f.full = l.latest, l.full
+	boxes := map[string]*Mail{}
+	for _, pid := range l.owners {
+		boxes[pid] = &Mail{PID: fabric.PID(pid), Mailbox: true}
+	}
+	for pid, n := range l.waiting {
+		if boxes[pid] == nil {
+			boxes[pid] = &Mail{PID: fabric.PID(pid)}
+		}
+		boxes[pid].Waiting = n
+	}
+	for _, pid := range slices.SortedFunc(maps.Keys(boxes), token.Order(maps.Keys(boxes))) {
+		f.Mail = append(f.Mail, *boxes[pid])
+		if m := f.Member(fabric.PID(pid)); m != nil {
+			m.Mail = boxes[pid].Waiting
+		}
+	}
+	for i := range f.Gone {
+		f.Gone[i].Mail = l.waiting[string(f.Gone[i].PID)]
+	}
+}
