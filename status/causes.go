@@ -11,19 +11,19 @@ import (
 	"github.com/natsfabric/natsfabric/internal/kv"
 )
 
-// few is how many problems that say the same are listed one by one.
-const few = 3
+// maxSimilarProblems is how many problems that say the same are listed one by one.
+const maxSimilarProblems = 3
 
-// everybody is the PID of a problem that is the cause of whatever follows from the end of any member.
-const everybody fabric.PID = "*"
+// allMembers is the PID of a problem that is the cause of whatever follows from the end of any member.
+const allMembers fabric.PID = "*"
 
-// A stall is a reason why no member can renew its lease.
-type stall struct {
+// A stallCause is a reason why no member can renew its lease.
+type stallCause struct {
 	code      Code
 	text, fix string
 }
 
-var stalls = map[kv.Trouble]stall{
+var stallCauses = map[kv.Trouble]stallCause{
 	kv.Away: {CodeNATSUnreachable, "the server is away", "start the server, or mend the way to it"},
 	kv.Unanswered: {CodeNATSWritesHang, "the server takes no writes: its disk is full, or broken",
 		"make room on the server's disk, then start the server again; its log says what it could not write"},
@@ -35,11 +35,11 @@ var stalls = map[kv.Trouble]stall{
 		"start the servers that are down: a majority is needed"},
 }
 
-// judgeStall finds out whether the server is why members have no lease. That is so if no coordinator renews its
+// checkStall finds out whether the server is why members have no lease. That is so if no coordinator renews its
 // lease, and a process that has none says that the server takes no writes. In the past, no member is asked: then all
 // of them must have had the same trouble.
-func (f *Fabric) judgeStall() bool {
-	i := slices.IndexFunc(f.Gone, func(d Departure) bool { return stalls[d.trouble].text != "" })
+func (f *Fabric) checkStall() bool {
+	i := slices.IndexFunc(f.Gone, func(d Departure) bool { return stallCauses[d.trouble].text != "" })
 	if i < 0 || f.Coordinator.Current {
 		return false
 	}
@@ -47,18 +47,18 @@ func (f *Fabric) judgeStall() bool {
 	if why == kv.Away && (f.Gone[i].Connected || len(f.Members) > 0) { // only some connections are broken
 		return false
 	}
-	f.add(stalls[why].code, Problem{Severity: Critical, Fix: stalls[why].fix, PID: everybody}, f.command("doctor"), "%s", stalls[why].text)
+	f.addProblem(stallCauses[why].code, Problem{Severity: Critical, Fix: stallCauses[why].fix, PID: allMembers}, f.command("doctor"), "%s", stallCauses[why].text)
 	f.Stalled = true
 	without, since := 0, f.Time
 	for i := range f.Gone {
 		d := &f.Gone[i]
-		unasked := i >= fewLate && d.listed
-		if d.Failed && f.Time.Sub(d.Time) < missed && (d.Connected || d.trouble != kv.NoTrouble || unasked) {
+		unasked := i >= maxProbedMembers && d.listed
+		if d.Failed && f.Time.Sub(d.Time) < failureWarningTTL && (d.Connected || d.trouble != kv.NoTrouble || unasked) {
 			d.Reason, d.trouble = "it cannot renew its lease", why
 			without, since = without+1, earliest(d.Time, since)
 		}
 	}
-	f.add(CodeLeasesExpired, Problem{Severity: Critical, after: everybody}, f.command("history"), "%s had no lease for %s",
+	f.addProblem(CodeLeasesExpired, Problem{Severity: Critical, causedBy: allMembers}, f.command("history"), "%s had no lease for %s",
 		plural(without, "member has", "members have"), ago(f.Time.Sub(since)))
 	return true
 }
@@ -71,49 +71,49 @@ func plural(n int, one, many string) string {
 	return fmt.Sprintf("%d %s", n, many)
 }
 
-// arrange puts the problems in their order. Each cause is as bad as the worst that follows from it.
-func (f *Fabric) arrange() {
+// orderProblems puts the problems in their order. Each cause is as bad as the worst that follows from it.
+func (f *Fabric) orderProblems() {
 	ends := map[fabric.PID]bool{}
 	for _, p := range f.Problems {
-		ends[p.PID] = ends[p.PID] || p.end || p.PID == everybody
+		ends[p.PID] = ends[p.PID] || p.isDeparture || p.PID == allMembers
 	}
 	var causes []Problem
 	follow := map[fabric.PID][]Problem{}
 	for _, p := range f.Problems {
 		switch {
-		case p.after == "", p.end && f.Stalled: // a process that has ended does not wait for the server
+		case p.causedBy == "", p.isDeparture && f.Stalled: // a process that has ended does not wait for the server
 			causes = append(causes, p)
-		case !p.end && ends[p.after] && (f.Stalled || !ends[everybody]):
-			follow[p.after] = append(follow[p.after], p)
-		case ends[everybody]:
-			follow[everybody] = append(follow[everybody], p)
+		case !p.isDeparture && ends[p.causedBy] && (f.Stalled || !ends[allMembers]):
+			follow[p.causedBy] = append(follow[p.causedBy], p)
+		case ends[allMembers]:
+			follow[allMembers] = append(follow[allMembers], p)
 		default:
 			causes = append(causes, p)
 		}
 	}
 	var chains [][]Problem
-	for _, p := range merge(causes) {
+	for _, p := range mergeSimilar(causes) {
 		var below []Problem
-		if p.end || p.PID == everybody {
+		if p.isDeparture || p.PID == allMembers {
 			below = follow[p.PID]
 			for _, pid := range p.Also {
 				below = append(below, follow[fabric.PID(pid)]...)
 			}
 		}
-		slices.SortStableFunc(below, worse)
-		below = merge(below)
+		slices.SortStableFunc(below, bySeverity)
+		below = mergeSimilar(below)
 		for i := range below {
 			below[i].Follows = true
 			p.Severity = min(p.Severity, below[i].Severity)
 		}
-		if p.PID == everybody {
+		if p.PID == allMembers {
 			p.PID = ""
 			chains = slices.Insert(chains, 0, append([]Problem{p}, below...))
 		} else {
 			chains = append(chains, append([]Problem{p}, below...))
 		}
 	}
-	slices.SortStableFunc(chains, func(a, b []Problem) int { return worse(a[0], b[0]) })
+	slices.SortStableFunc(chains, func(a, b []Problem) int { return bySeverity(a[0], b[0]) })
 	f.Problems = append([]Problem{}, slices.Concat(chains...)...)
 }
 
@@ -133,24 +133,24 @@ func (f *Fabric) Causes() iter.Seq2[Problem, []Problem] {
 	}
 }
 
-// worse orders problems by their severity, the worst first.
-func worse(a, b Problem) int { return strings.Compare(string(a.Severity), string(b.Severity)) }
+// bySeverity orders problems by their severity, the worst first.
+func bySeverity(a, b Problem) int { return strings.Compare(string(a.Severity), string(b.Severity)) }
 
-// merge makes one problem of those that say the same about more than a few members, elections or groups.
-func merge(problems []Problem) []Problem {
+// mergeSimilar makes one problem of those that say the same about more than a few members, elections or groups.
+func mergeSimilar(problems []Problem) []Problem {
 	about := map[string][]string{}
 	for _, p := range problems {
-		about[p.kind] = append(about[p.kind], cmp.Or(string(p.PID), p.Election, p.Group))
+		about[p.template] = append(about[p.template], cmp.Or(string(p.PID), p.Election, p.Group))
 	}
 	told := map[string]bool{}
 	problems = slices.DeleteFunc(problems, func(p Problem) bool {
-		again := told[p.kind]
-		told[p.kind] = true
-		return again && len(about[p.kind]) > few
+		again := told[p.template]
+		told[p.template] = true
+		return again && len(about[p.template]) > maxSimilarProblems
 	})
 	for i := range problems {
-		if p := &problems[i]; len(about[p.kind]) > few {
-			p.Also = about[p.kind][1:]
+		if p := &problems[i]; len(about[p.template]) > maxSimilarProblems {
+			p.Also = about[p.template][1:]
 			p.Text += fmt.Sprintf("; the same holds for %d others", len(p.Also))
 		}
 	}

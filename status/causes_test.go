@@ -18,7 +18,7 @@ import (
 )
 
 // serve joins a member with a connection of its own, over link. It stands for an election until it leaves.
-func (c *crew) serve(pid fabric.PID, link *natstest.Link, name string) {
+func (c *testFabric) serve(pid fabric.PID, link *natstest.Link, name string) {
 	c.t.Helper()
 	node := natstest.Must(fabric.Join(c.t.Context(), fabric.Config{Cluster: "shop", PID: pid, NATS: []nats.Option{nats.InProcessServer(link)}}))(c.t)
 	e := electionOf(c.t, node, name)
@@ -33,7 +33,7 @@ func (c *crew) serve(pid fabric.PID, link *natstest.Link, name string) {
 }
 
 // events returns the history since a moment.
-func (c *crew) events(since time.Time) (all []status.Event) {
+func (c *testFabric) events(since time.Time) (all []status.Event) {
 	c.t.Helper()
 	for e, err := range status.History(c.t.Context(), since, c.outsider()) {
 		natstest.Check(c.t, err)
@@ -43,7 +43,7 @@ func (c *crew) events(since time.Time) (all []status.Event) {
 }
 
 // story returns the texts of the events since a moment, each behind its second.
-func (c *crew) story(since time.Time) string {
+func (c *testFabric) story(since time.Time) string {
 	c.t.Helper()
 	var lines []string
 	for _, e := range c.events(since) {
@@ -54,7 +54,7 @@ func (c *crew) story(since time.Time) string {
 	return strings.Join(lines, "\n")
 }
 
-func (c *crew) at(moment time.Time) *status.Fabric {
+func (c *testFabric) at(moment time.Time) *status.Fabric {
 	c.t.Helper()
 	return natstest.Must(status.At(c.t.Context(), moment, c.outsider()))(c.t)
 }
@@ -106,7 +106,7 @@ func TestOutages(t *testing.T) {
 				natstest.Slow(t)
 			}
 			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-				c, way := newCrew(t, s), s.Link()
+				c, way := newTestFabric(t, s), s.Link()
 				c.serve("a", way, "billing")
 				c.serve("b", way, "reports")
 				began := time.Now()
@@ -153,7 +153,7 @@ func TestOutages(t *testing.T) {
 // No record tells that the server takes no writes. A watch says so within a lease and 2 s.
 func TestWatchOfAFullDisk(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		c := newCrew(t, s, "a")
+		c := newTestFabric(t, s, "a")
 		for wait := range 5 { // the watch has a rhythm of its own
 			ctx, cancel := context.WithTimeout(t.Context(), time.Duration(wait+1+7)*time.Second)
 			room := make(chan func(), 1)
@@ -175,7 +175,7 @@ func TestWatchOfAFullDisk(t *testing.T) {
 // The only member is killed, and nobody is there to note that for a long time. The history knows when its lease ran out.
 func TestUnnotedEnd(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		c := newCrew(t, s, "a")
+		c := newTestFabric(t, s, "a")
 		lead(t, c.members["a"], "billing")
 		time.Sleep(time.Minute)
 		killed := time.Now()
@@ -207,7 +207,7 @@ func TestUnnotedEnd(t *testing.T) {
 // A leader is cut off, and another takes over. That is no fault of the server.
 func TestCutOffLeader(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		c, link := newCrew(t, s), s.Link()
+		c, link := newTestFabric(t, s), s.Link()
 		c.serve("a", link, "billing")
 		c.serve("b", s.Link(), "billing")
 		cut := time.Now()
@@ -231,7 +231,7 @@ func TestCutOffLeader(t *testing.T) {
 // A read waits for a member that is far away, and not for one that was killed.
 func TestAnswersFollowTheRoundTrip(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		c, link := newCrew(t, s, "near", "killed"), s.Link()
+		c, link := newTestFabric(t, s, "near", "killed"), s.Link()
 		link.Delay(600 * time.Millisecond)
 		c.serve("far", link, "billing")
 		time.Sleep(5 * time.Second)
@@ -255,7 +255,7 @@ func matches(pattern, s string) bool { return regexp.MustCompile(pattern).MatchS
 func TestJobInThePast(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		guest := join(t, s.Link(), "host-a", func(c *fabric.Config) { c.Guest = true })
-		c := newCrew(t, s, "a")
+		c := newTestFabric(t, s, "a")
 		time.Sleep(20 * time.Second)
 		began := time.Now()
 		doJob(t, guest, "nightly", time.Minute)

@@ -54,12 +54,12 @@ type reader struct {
 	subjects  wire.Subjects
 	bucket    *kv.Bucket
 	mailStore *mail.Store
-	trip      atomic.Int64      // how long the last round trip to the bucket took, as a time.Duration
+	roundTrip atomic.Int64      // how long the last round trip to the bucket took, as a time.Duration
 	jobs      bool              // there are jobs; see readJobs
 	asked     map[string]uint64 // the revisions of all claims when jobs were looked for
 }
 
-func (c Config) reader() (*reader, error) {
+func (c Config) newReader() (*reader, error) {
 	if c.Node != nil {
 		if c.Conn != nil {
 			return nil, errors.Join(ErrConfig, errors.New("it has a Node and a Conn"))

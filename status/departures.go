@@ -10,8 +10,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// gone adds the processes that went lately and have not come back.
-func (s *snapshot) gone(f *Fabric) {
+// addDepartures adds the processes that went lately and have not come back.
+func (s *snapshot) addDepartures(f *Fabric) {
 	told := map[string]bool{}
 	for _, d := range f.Gone {
 		told[string(d.PID)] = true
@@ -27,7 +27,7 @@ func (s *snapshot) gone(f *Fabric) {
 		}
 		one := s.departure(d.PID, d.Inc, d.By, "")
 		if d.By != 0 { // the member was missed before its lease ran out
-			one.Time = earliest(s.viewed, one.Time)
+			one.Time = earliest(s.viewStored, one.Time)
 		}
 		if one.Failed = d.Failed; !d.Failed {
 			one.Reason = ""
@@ -37,8 +37,8 @@ func (s *snapshot) gone(f *Fabric) {
 	slices.SortStableFunc(f.Gone, func(a, b Departure) int { return b.Time.Compare(a.Time) })
 }
 
-// reasons say what showed that a member had failed.
-var reasons = map[roster.Sign]string{
+// failureReasons say what showed that a member had failed.
+var failureReasons = map[roster.Sign]string{
 	0:              "it did not renew its lease",
 	roster.Closed:  "its connection was closed",
 	roster.Dropped: "the server closed its connection",
@@ -47,16 +47,16 @@ var reasons = map[roster.Sign]string{
 
 // departure returns how an incarnation ended, as far as its records tell.
 func (s *snapshot) departure(pid string, inc uint64, by roster.Sign, host string) Departure {
-	d := Departure{PID: fabric.PID(pid), Incarnation: inc, Host: host, Failed: true, Reason: cmp.Or(reasons[by], reasons[0])}
+	d := Departure{PID: fabric.PID(pid), Incarnation: inc, Host: host, Failed: true, Reason: cmp.Or(failureReasons[by], failureReasons[0])}
 	e := s.claims[pid]
 	r, foreign := lease.ParsePID(e)
 	session, dropped := lease.ParseSession(s.sessions[pid])
-	switch g, told := s.tale.gapAt(inc, s.now); {
+	switch g, told := s.history.gapAt(inc, s.now); {
 	case told:
 		d.Time, d.Failed, d.trouble = g.from, !g.left, g.why
 	case foreign != nil:
 	case s.past && r.Held(): // it was missed before its lease ran out
-		d.Time, d.Host = s.viewed, r.Host
+		d.Time, d.Host = s.viewStored, r.Host
 	case !r.Held():
 		d.Time, d.Failed = earliest(r.Until, e.Stored), !r.Left()
 		if r.Left() || !r.Until.IsZero() && !r.Quiet { // other records name the host of the process that noted the end

@@ -40,8 +40,8 @@ type Fabric struct {
 	// Unread names the parts that could not be read. Their fields are empty, which says nothing about them.
 	Unread []Unread `json:"unread,omitempty"`
 
-	died time.Time // when the newest dead letter was stored
-	full float64   // which part of the room for dead letters is taken
+	lastDeadLetter time.Time // when the newest dead letter was stored
+	deadLetterFill float64   // which part of the room for dead letters is taken
 }
 
 // Member returns the member with a PID, or nil.
@@ -64,7 +64,7 @@ type Coordinator struct {
 	// Lease is the length of the coordinator's lease in milliseconds, if it is Current.
 	Lease int64 `json:"lease_ms,omitempty"`
 
-	ends time.Time // when that lease ends unless it is renewed
+	leaseEnds time.Time // when that lease ends unless it is renewed
 }
 
 // NoWorker is a key of [Member].Meta. A member that has it holds indices, and nobody works for them.
@@ -258,9 +258,9 @@ type Problem struct {
 	// Also names the other members, elections or groups of which the same is true, if they are many.
 	Also []string `json:"also,omitempty"`
 
-	kind  string     // equal for problems that say the same
-	end   bool       // the problem is the end of the member PID
-	after fabric.PID // the member whose end is the cause, if there is one
+	template    string     // equal for problems that say the same
+	isDeparture bool       // the problem is the end of the member PID
+	causedBy    fabric.PID // the member whose end is the cause, if there is one
 }
 
 // An Unread names a part of a [Fabric] that could not be read, as "mail", and says why.

@@ -20,17 +20,17 @@ import (
 	"github.com/natsfabric/natsfabric/status"
 )
 
-// A crew is some members of the fabric shop, each with two workers in the group crawl.
-type crew struct {
+// A testFabric is some members of the fabric shop, each with two workers in the group crawl.
+type testFabric struct {
 	t       *testing.T
 	s       *natstest.Server
 	members map[fabric.PID]*fabric.Node
 	conns   map[fabric.PID]*nats.Conn
 }
 
-// newCrew has the members join. Those that are still there leave at the end of the test.
-func newCrew(t *testing.T, s *natstest.Server, pids ...fabric.PID) *crew {
-	c := &crew{t, s, map[fabric.PID]*fabric.Node{}, map[fabric.PID]*nats.Conn{}}
+// newTestFabric has the members join. Those that are still there leave at the end of the test.
+func newTestFabric(t *testing.T, s *natstest.Server, pids ...fabric.PID) *testFabric {
+	c := &testFabric{t, s, map[fabric.PID]*fabric.Node{}, map[fabric.PID]*nats.Conn{}}
 	t.Cleanup(func() { c.leave(slices.Sorted(maps.Keys(c.members))...) })
 	for _, pid := range pids {
 		c.join(pid)
@@ -38,7 +38,7 @@ func newCrew(t *testing.T, s *natstest.Server, pids ...fabric.PID) *crew {
 	return c
 }
 
-func (c *crew) join(pid fabric.PID) *fabric.Node {
+func (c *testFabric) join(pid fabric.PID) *fabric.Node {
 	c.t.Helper()
 	nc := c.s.Connect()
 	node := natstest.Must(fabric.Join(c.t.Context(), fabric.Config{Cluster: "shop", PID: pid, Conn: nc, Meta: map[string]string{"zone": "a"}}))(c.t)
@@ -48,13 +48,13 @@ func (c *crew) join(pid fabric.PID) *fabric.Node {
 }
 
 // kill cuts a member off, which ends it for the others.
-func (c *crew) kill(pid fabric.PID) {
+func (c *testFabric) kill(pid fabric.PID) {
 	c.conns[pid].Close()
 	c.members[pid].Leave(context.Background()) // it can tell nobody
 	delete(c.members, pid)
 }
 
-func (c *crew) leave(pids ...fabric.PID) {
+func (c *testFabric) leave(pids ...fabric.PID) {
 	c.t.Helper()
 	for _, pid := range pids {
 		natstest.Check(c.t, c.members[pid].Leave(context.Background()))
@@ -63,9 +63,11 @@ func (c *crew) leave(pids ...fabric.PID) {
 }
 
 // outsider is the configuration of a reader that has only a connection.
-func (c *crew) outsider() status.Config { return status.Config{Conn: c.s.Connect(), Cluster: "shop"} }
+func (c *testFabric) outsider() status.Config {
+	return status.Config{Conn: c.s.Connect(), Cluster: "shop"}
+}
 
-func (c *crew) read(cfg status.Config) *status.Fabric {
+func (c *testFabric) read(cfg status.Config) *status.Fabric {
 	c.t.Helper()
 	return natstest.Must(status.Read(c.t.Context(), cfg))(c.t)
 }

@@ -12,15 +12,15 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// divisions adds the balance groups.
-func (s *snapshot) divisions(f *Fabric) {
+// addGroups adds the balance groups.
+func (s *snapshot) addGroups(f *Fabric) {
 	for _, v := range s.groups {
-		name := strings.TrimPrefix(v.Key, groupViews)
-		if !slices.ContainsFunc(v.Members, func(m *roster.Member) bool { return s.takesPart(v, m) }) {
-			f.Groups = append(f.Groups, s.deserted(name, v))
+		name := strings.TrimPrefix(v.Key, groupViewPrefix)
+		if !slices.ContainsFunc(v.Members, func(m *roster.Member) bool { return s.isGroupMember(v, m) }) {
+			f.Groups = append(f.Groups, s.emptyGroup(name, v))
 			continue
 		}
-		if s.sift {
+		if s.verifyLeases {
 			v.Members = slices.DeleteFunc(v.Members, func(m *roster.Member) bool { return !s.alive(m.PID, m.Inc) })
 		}
 		f.Groups = append(f.Groups, groupOf(name, placement.DivisionOf(v)))
@@ -40,9 +40,9 @@ func (s *snapshot) divisions(f *Fabric) {
 	}
 }
 
-// deserted returns a group whose members have all gone. Nobody was left to write that into its view. If one of
+// emptyGroup returns a group whose members have all gone. Nobody was left to write that into its view. If one of
 // them failed, the group still has work that nobody does.
-func (s *snapshot) deserted(name string, v *roster.View) Group {
+func (s *snapshot) emptyGroup(name string, v *roster.View) Group {
 	g := groupOf(name, placement.DivisionOf(v))
 	g.Held, g.Members = 0, []Holder{}
 	if i := slices.IndexFunc(v.Members, s.failed); i >= 0 {
@@ -60,7 +60,7 @@ func (s *snapshot) failed(m *roster.Member) bool {
 		return false
 	}
 	if s.past {
-		g, known := s.tale.gapAt(m.Inc, s.now)
+		g, known := s.history.gapAt(m.Inc, s.now)
 		return known && !g.left
 	}
 	e := s.claims[m.PID]
@@ -82,15 +82,15 @@ func groupOf(name string, d placement.Division) Group {
 	return g
 }
 
-// holding returns the members that have something.
-func holding(g Group) []Holder {
+// activeHolders returns the members that have something.
+func activeHolders(g Group) []Holder {
 	return slices.DeleteFunc(slices.Clone(g.Members), func(h Holder) bool { return h.Count == 0 })
 }
 
 // String returns how the group divides its work: "crawl: web-1 0-1, web-2 2-5 of 6".
 func (g *Group) String() string {
 	var parts []string
-	for _, h := range holding(*g) {
+	for _, h := range activeHolders(*g) {
 		if g.Partitions || len(h.Indices) > 20 {
 			parts = append(parts, fmt.Sprintf("%s has %d", h.PID, h.Count))
 		} else {

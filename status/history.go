@@ -81,47 +81,47 @@ type Lapse struct {
 // that came before. With Follow, no event is Unsettled.
 func History(ctx context.Context, since time.Time, cfg Config) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
-		r, err := cfg.reader()
+		r, err := cfg.newReader()
 		if err != nil {
 			yield(Event{}, err)
 			return
 		}
-		if err := r.history(ctx, since, func(e Event) bool { return yield(e, nil) }); err != nil {
-			yield(Event{}, r.explainPast(err))
+		if err := r.streamEvents(ctx, since, func(e Event) bool { return yield(e, nil) }); err != nil {
+			yield(Event{}, r.historyError(err))
 		}
 	}
 }
 
-// explainPast does the same as explain, and knows the errors of the recorder.
-func (r *reader) explainPast(err error) error {
+// historyError does the same as explain, and knows the errors of the recorder.
+func (r *reader) historyError(err error) error {
 	if errors.Is(err, kv.ErrNoRecorder) {
 		return fmt.Errorf("%w: %s/%s", ErrNoHistory, r.cfg.Cluster, r.cfg.Env)
 	}
-	return fmt.Errorf("history of %s/%s: %w", r.cfg.Cluster, r.cfg.Env, explain(err))
+	return fmt.Errorf("history of %s/%s: %w", r.cfg.Cluster, r.cfg.Env, publicError(err))
 }
 
-// pastKeys are the keys of the records that say what a fabric was like.
-var pastKeys = []string{kv.KeyOpen, lease.KeyView(">"), lease.Elections}
+// stateKeys are the keys of the records that say what a fabric was like.
+var stateKeys = []string{kv.KeyOpen, lease.KeyView(">"), lease.Elections}
 
-// heldBack is how many events a later record can still correct, or come before.
-const heldBack = 4096
+// maxPendingEvents is how many events a later record can still correct, or come before.
+const maxPendingEvents = 4096
 
-// recall returns a tale that knows what the fabric was like at a moment, and the records of that moment.
-func (r *reader) recall(ctx context.Context, moment time.Time) (*tale, []kv.Past, error) {
-	t := newTale()
-	past, err := r.bucket.Last(ctx, moment, pastKeys...)
+// loadStateAt returns a tale that knows what the fabric was like at a moment, and the records of that moment.
+func (r *reader) loadStateAt(ctx context.Context, moment time.Time) (*historyBuilder, []kv.Past, error) {
+	b := newHistoryBuilder()
+	past, err := r.bucket.Last(ctx, moment, stateKeys...)
 	if err != nil {
-		return t, nil, err
+		return b, nil, err
 	}
 	for _, p := range past {
-		t.take(p)
+		b.apply(p)
 	}
 	// The last processes to go are in no list of members.
 	keys, working := map[string]bool{}, map[uint64]bool{}
-	for _, m := range t.members.Members {
+	for _, m := range b.members.Members {
 		keys[lease.KeyPID(m.PID)] = true
 	}
-	for _, l := range t.terms {
+	for _, l := range b.terms {
 		if l.ended.IsZero() && token.CheckPID(l.claim.PID) == nil {
 			keys[lease.KeyPID(l.claim.PID)], working[l.claim.Inc] = true, l.claim.Job != nil
 		}
@@ -129,20 +129,20 @@ func (r *reader) recall(ctx context.Context, moment time.Time) (*tale, []kv.Past
 	for some := range slices.Chunk(slices.Collect(maps.Keys(keys)), 1000) {
 		claims, err := r.bucket.Last(ctx, moment, some...)
 		if err != nil && !errors.Is(err, kv.ErrNotRecorded) {
-			return t, nil, err
+			return b, nil, err
 		}
 		for _, p := range claims {
-			t.take(p)
-			t.guests[p.Rev] = working[p.Rev]
+			b.apply(p)
+			b.guests[p.Rev] = working[p.Rev]
 		}
 	}
-	t.known, t.events = true, nil
-	return t, past, nil
+	b.hasBaseline, b.events = true, nil
+	return b, past, nil
 }
 
-// history returns nil when the caller's loop has ended, or when it has come to the present.
-func (r *reader) history(ctx context.Context, since time.Time, yield func(Event) bool) error {
-	t, _, err := r.recall(ctx, since)
+// streamEvents returns nil when the caller's loop has ended, or when it has come to the present.
+func (r *reader) streamEvents(ctx context.Context, since time.Time, yield func(Event) bool) error {
+	b, _, err := r.loadStateAt(ctx, since)
 	if err != nil && !errors.Is(err, kv.ErrNotRecorded) {
 		return err
 	}
@@ -153,50 +153,50 @@ func (r *reader) history(ctx context.Context, since time.Time, yield func(Event)
 		}
 		for _, p := range some {
 			seq = p.Seq + 1
-			t.take(p)
+			b.apply(p)
 		}
-		ready := max(len(t.events)-heldBack, 0)
+		ready := max(len(b.events)-maxPendingEvents, 0)
 		if len(some) == 0 {
 			if !r.cfg.Follow {
-				r.present(ctx, t)
-				t.retract(func(e Event) bool { return e.Unsettled && e.Time.Before(since) })
+				r.addCurrentState(ctx, b)
+				b.retract(func(e Event) bool { return e.Unsettled && e.Time.Before(since) })
 			}
-			ready = len(t.events)
+			ready = len(b.events)
 		}
-		for _, e := range t.events[:ready] {
+		for _, e := range b.events[:ready] {
 			if !yield(e) {
 				return nil
 			}
 		}
-		t.events = t.events[ready:]
+		b.events = b.events[ready:]
 		switch {
 		case len(some) > 0:
 		case !r.cfg.Follow:
 			return nil
 		default:
-			if err := pause.For(ctx, paced); err != nil {
+			if err := pause.For(ctx, snapshotInterval); err != nil {
 				return err
 			}
 		}
 	}
 }
 
-// present tells t what only the bucket knows. If the bucket cannot be read, the tale ends with the records.
-func (r *reader) present(ctx context.Context, t *tale) {
+// addCurrentState tells t what only the bucket knows. If the bucket cannot be read, the tale ends with the records.
+func (r *reader) addCurrentState(ctx context.Context, b *historyBuilder) {
 	var s snapshot
-	if r.records(ctx, &s, r.rosters) != nil {
+	if r.readRecords(ctx, &s, r.readRosters) != nil {
 		return
 	}
-	f := s.fabric(r.cfg)
-	if r.examine(ctx, f) == nil {
-		f.judgeStall()
+	f := s.build(r.cfg)
+	if r.diagnoseFailed(ctx, f) == nil {
+		f.checkStall()
 	}
-	t.unrecorded(f)
+	b.addUnrecorded(f)
 }
 
-// hindsight tells t what was recorded about a moment after it. An outage leaves no records, so those that tell of
+// applyLaterRecords tells t what was recorded about a moment after it. An outage leaves no records, so those that tell of
 // it are the first ones after the moment.
-func (r *reader) hindsight(ctx context.Context, t *tale, moment time.Time) error {
+func (r *reader) applyLaterRecords(ctx context.Context, t *historyBuilder, moment time.Time) error {
 	var all []kv.Past
 	var horizon time.Time
 	more := false // there are records beyond the horizon
@@ -210,7 +210,7 @@ func (r *reader) hindsight(ctx context.Context, t *tale, moment time.Time) error
 				break
 			}
 			if first {
-				horizon, first = some[0].Stored.Add(aftermath+kv.MaxLease), false
+				horizon, first = some[0].Stored.Add(outageRecordDelay+kv.MaxLease), false
 			}
 			all, seq = append(all, some...), some[len(some)-1].Seq+1
 			if some[len(some)-1].Stored.After(horizon) {
@@ -221,11 +221,11 @@ func (r *reader) hindsight(ctx context.Context, t *tale, moment time.Time) error
 	}
 	slices.SortFunc(all, func(a, b kv.Past) int { return cmp.Compare(a.Seq, b.Seq) })
 	for _, p := range all {
-		t.take(p)
-		t.events = t.events[max(len(t.events)-heldBack, 0):]
+		t.apply(p)
+		t.events = t.events[max(len(t.events)-maxPendingEvents, 0):]
 	}
 	if !more {
-		r.present(ctx, t)
+		r.addCurrentState(ctx, t)
 	}
 	return nil
 }
@@ -234,22 +234,22 @@ func (r *reader) hindsight(ctx context.Context, t *tale, moment time.Time) error
 // gone lately, are in Gone, and Problems says what followed from that. Jobs, streams, mail and vitals are not recorded. If the
 // fabric has no recorder, or the recorder began later, the error is [ErrNoHistory].
 func At(ctx context.Context, moment time.Time, cfg Config) (*Fabric, error) {
-	r, err := cfg.reader()
+	r, err := cfg.newReader()
 	if err != nil {
 		return nil, err
 	}
-	t, past, err := r.recall(ctx, moment)
+	b, past, err := r.loadStateAt(ctx, moment)
 	if errors.Is(err, kv.ErrNotRecorded) {
 		return nil, fmt.Errorf("%w at %s: %w", ErrNoHistory, moment.Format(time.DateTime), err)
 	}
-	t.ends = map[termID]time.Time{}
+	b.termEnds = map[termID]time.Time{}
 	if err == nil {
-		err = r.hindsight(ctx, t, moment)
+		err = r.applyLaterRecords(ctx, b, moment)
 	}
 	if err != nil {
-		return nil, r.explainPast(err)
+		return nil, r.historyError(err)
 	}
-	s := snapshot{now: moment, past: true, sift: true, tale: t}
+	s := snapshot{now: moment, past: true, verifyLeases: true, history: b}
 	for _, p := range past {
 		switch {
 		case p.Key == kv.KeyOpen:
@@ -260,18 +260,18 @@ func At(ctx context.Context, moment time.Time, cfg Config) (*Fabric, error) {
 			s.elections = append(s.elections, p.Entry)
 		}
 	}
-	if err := cmp.Or(s.parse(), r.readJobs(ctx, &s), r.recallGone(ctx, &s)); err != nil {
-		return nil, r.explainPast(err)
+	if err := cmp.Or(s.parse(), r.readJobs(ctx, &s), r.loadDepartedClaims(ctx, &s)); err != nil {
+		return nil, r.historyError(err)
 	}
-	keeper, listed := s.members.Find(s.members.PID)
-	s.current = listed && s.alive(keeper.PID, keeper.Inc)
-	f := s.fabric(r.cfg)
-	f.judgePast()
+	coordinator, listed := s.members.Find(s.members.PID)
+	s.coordinatorAlive = listed && s.alive(coordinator.PID, coordinator.Inc)
+	f := s.build(r.cfg)
+	f.findPastProblems()
 	return f, nil
 }
 
-// recallGone reads the claims of the members that had gone lately at the moment of s.
-func (r *reader) recallGone(ctx context.Context, s *snapshot) error {
+// loadDepartedClaims reads the claims of the members that had gone lately at the moment of s.
+func (r *reader) loadDepartedClaims(ctx context.Context, s *snapshot) error {
 	if s.members == nil || len(s.members.Gone) == 0 {
 		return nil
 	}

@@ -34,16 +34,16 @@ func TestMissedRecords(t *testing.T) {
 		outage + "52 a leads billing, term 1, again":       {"lapse"},
 	} {
 		for _, order := range orders {
-			tale, stored := newTale(), second(0)
+			b, stored := newHistoryBuilder(), second(0)
 			for i, name := range strings.Fields("lead " + order) {
 				data, _ := json.Marshal(records[name])
 				var record struct{ Key string }
 				json.Unmarshal(data, &record)
-				tale.take(kv.Past{Entry: kv.Entry{Key: record.Key, Rev: uint64(10 + i), Value: data, Stored: stored}})
+				b.apply(kv.Past{Entry: kv.Entry{Key: record.Key, Rev: uint64(10 + i), Value: data, Stored: stored}})
 				stored = second(52)
 			}
 			var story []string
-			for _, e := range tale.events[1:] {
+			for _, e := range b.events[1:] {
 				story = append(story, fmt.Sprintf("%.0f %s", e.Time.Sub(second(0)).Seconds(), e.Text))
 			}
 			if got := strings.Join(story, "; "); got != want {
@@ -55,15 +55,15 @@ func TestMissedRecords(t *testing.T) {
 
 // A process was killed, and is back at once. The recorder has missed the record of its end, so the history blames no lease.
 func TestMissedEnd(t *testing.T) {
-	tale := newTale()
+	b := newHistoryBuilder()
 	for i, view := range []string{
 		`{"key":"v.members","epoch":1,"token":1,"pid":"a","members":[{"pid":"a","inc":7,"host":"h"}]}`,
 		`{"key":"v.members","epoch":2,"token":2,"pid":"a","members":[{"pid":"a","inc":9,"host":"h"}],"gone":[{"pid":"a","inc":7,"failed":true,"epoch":2}]}`,
 	} {
-		tale.take(kv.Past{Entry: kv.Entry{Key: "v.members", Rev: uint64(10 + i), Value: []byte(view)}})
+		b.apply(kv.Past{Entry: kv.Entry{Key: "v.members", Rev: uint64(10 + i), Value: []byte(view)}})
 	}
 	var got []string
-	for _, e := range tale.events {
+	for _, e := range b.events {
 		got = append(got, e.Text)
 	}
 	if want := []string{"a joined on h", "a failed: it came back without having left", "a joined on h"}; !slices.Equal(got, want) {

@@ -22,7 +22,7 @@ func TestHistory(t *testing.T) {
 			t.Errorf("without a recorder: %v", err)
 		}
 		began := time.Now()
-		c := newCrew(t, s, "a")
+		c := newTestFabric(t, s, "a")
 		time.Sleep(10 * time.Second)
 		c.join("b")
 		time.Sleep(10 * time.Second)
@@ -80,7 +80,7 @@ func TestHistory(t *testing.T) {
 // TestHistoryOfALostBucket: the recorder goes on when the bucket is lost, and says so.
 func TestHistoryOfALostBucket(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		c := newCrew(t, s, "a", "b")
+		c := newTestFabric(t, s, "a", "b")
 		lead(t, c.members["a"], "billing")
 		time.Sleep(10 * time.Second)
 		lost := time.Now()
@@ -108,7 +108,7 @@ func TestHistoryOfALostBucket(t *testing.T) {
 func TestHistoryOnABusyServer(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		ready := s.Intercept("$JS.API.STREAM.UPDATE.fab_shop_production_history", func([]byte) []byte { return nil })
-		began, c := time.Now(), newCrew(t, s, "a")
+		began, c := time.Now(), newTestFabric(t, s, "a")
 		time.Sleep(5 * time.Second)
 		ready()
 		time.Sleep(10 * time.Second)
@@ -122,7 +122,7 @@ func TestHistoryOnABusyServer(t *testing.T) {
 // has failed at the same time in the history and in a snapshot.
 func TestHistoryOfPartitions(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		c := newCrew(t, s, "a", "b")
+		c := newTestFabric(t, s, "a", "b")
 		halls := balance.Config{Group: "halls", Partitions: 64, Mode: balance.StrictIndex, OnRevoke: func(context.Context, []int) {}}
 		for _, pid := range []fabric.PID{"a", "b"} {
 			natstest.Must(balance.Join(t.Context(), c.members[pid], halls))(t)

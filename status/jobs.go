@@ -255,18 +255,18 @@ func (f *Fabric) judgeJobs() {
 		p, look := Problem{Severity: Warning, Election: j.Name}, f.command("cron %s", j.Name)
 		if j.Overdue && j.Result == Running {
 			p.Fix = "if it hangs, end it: " + f.command("resign %s", j.Name)
-			f.add(CodeJobOverrunning, p, look, "%s has been running%s for %s, and is due again", j.Name, on(j.By), ago(f.Time.Sub(j.Began)))
+			f.addProblem(CodeJobOverrunning, p, look, "%s has been running%s for %s, and is due again", j.Name, onHost(j.By), ago(f.Time.Sub(j.Began)))
 		} else if j.Overdue && !j.resumable {
 			p.Fix = "see whether its hosts are up and still call it; if the job is gone for good, see --forget in fabric-node repair --help"
 			if j.Result == NotRunYet {
-				f.add(CodeJobOverdue, p, look, "%s is overdue: its first run was due %s ago", j.Name, ago(f.Time.Sub(j.Next)))
+				f.addProblem(CodeJobOverdue, p, look, "%s is overdue: its first run was due %s ago", j.Name, ago(f.Time.Sub(j.Next)))
 			} else {
-				f.add(CodeJobOverdue, p, look, "%s is overdue: it last began %s ago", j.Name, ago(f.Time.Sub(j.Began)))
+				f.addProblem(CodeJobOverdue, p, look, "%s is overdue: it last began %s ago", j.Name, ago(f.Time.Sub(j.Began)))
 			}
 		}
 		if len(j.Rivals) > 0 {
 			p.Fix = "give each job a name of its own"
-			f.add(CodeJobNameClash, p, look, "another job also has the name %s, so one of them is skipped", j.Name)
+			f.addProblem(CodeJobNameClash, p, look, "another job also has the name %s, so one of them is skipped", j.Name)
 		}
 	}
 }
@@ -280,22 +280,22 @@ func (f *Fabric) judgeRun(j *Job) {
 		if j.By != j.Host && token.CheckPID(j.By) == nil {
 			log = "the log of " + j.By
 		}
-		p.Fix = "read " + log + on(j.Host) + ", " + p.Fix
+		p.Fix = "read " + log + onHost(j.Host) + ", " + p.Fix
 	}
 	since := func(t time.Time) string { return ago(f.Time.Sub(t)) }
 	switch {
 	case j.Result == JobFailed && exitCodeFailure.MatchString(j.Failure):
-		f.add(CodeJobFailed, p, look, "%s failed%s %s ago with %s", j.Name, on(j.By), since(j.Ended), j.Failure)
+		f.addProblem(CodeJobFailed, p, look, "%s failed%s %s ago with %s", j.Name, onHost(j.By), since(j.Ended), j.Failure)
 	case j.Result == JobFailed:
-		f.add(CodeJobFailed, p, look, "%s failed%s %s ago", j.Name, on(j.By), since(j.Ended))
+		f.addProblem(CodeJobFailed, p, look, "%s failed%s %s ago", j.Name, onHost(j.By), since(j.Ended))
 	case j.Result == GivenUp:
-		f.add(CodeJobAbandoned, p, look, "%s was given up: %d processes ended while they did it, the last%s", j.Name, j.Attempt, on(j.By))
+		f.addProblem(CodeJobAbandoned, p, look, "%s was given up: %d processes ended while they did it, the last%s", j.Name, j.Attempt, onHost(j.By))
 	case j.Result == Missed:
-		f.add(CodeJobMissed, p, look, "%s was missed %s ago: no process was there in time", j.Name, since(j.Due))
+		f.addProblem(CodeJobMissed, p, look, "%s was missed %s ago: no process was there in time", j.Name, since(j.Due))
 	case j.Result == Interrupted && j.Failure != "":
-		f.add(CodeJobNotStarted, p, look, "%s could not be begun%s %s ago, and nobody else has done it", j.Name, on(j.By), since(j.Ended))
+		f.addProblem(CodeJobNotStarted, p, look, "%s could not be begun%s %s ago, and nobody else has done it", j.Name, onHost(j.By), since(j.Ended))
 	case j.resumable && j.Result != Running && f.Time.Sub(newest(j.Began, j.Ended)) > jobLateTolerance:
-		f.add(CodeJobInterrupted, p, look, "%s was broken off%s, and nobody goes on with it", j.Name, on(j.By))
+		f.addProblem(CodeJobInterrupted, p, look, "%s was broken off%s, and nobody goes on with it", j.Name, onHost(j.By))
 	}
 }
 

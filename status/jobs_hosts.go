@@ -145,9 +145,9 @@ func (f *Fabric) judgeHosts(j *Job) {
 	switch {
 	case j.NoHost && !j.Overdue && j.Result != Running && !f.Stalled: // an overdue job has a problem with the same fix
 		p.Fix = "start it on a host"
-		f.add(CodeJobNoHost, p, show, "no host follows the schedule of %s, so it will not run", j.Name)
+		f.addProblem(CodeJobNoHost, p, show, "no host follows the schedule of %s, so it will not run", j.Name)
 	case j.ScheduleConflict:
 		p.Fix = "restart the hosts with one schedule and time zone; to compare them: " + show
-		f.add(CodeJobScheduleConflict, p, show, "the hosts of %s disagree on its schedule or time zone; that of the host that started last applies", j.Name)
+		f.addProblem(CodeJobScheduleConflict, p, show, "the hosts of %s disagree on its schedule or time zone; that of the host that started last applies", j.Name)
 	}
 }

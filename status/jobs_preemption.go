@@ -27,7 +27,7 @@ const minShortTerms = 2
 // readPreemptions reads the records of the last preemptions, if an election has had enough terms for a loop: each short
 // term is followed by one of another leader.
 func (r *reader) readPreemptions(ctx context.Context, s *snapshot) (err error) {
-	if slices.ContainsFunc(s.votes, func(v vote) bool { return v.claim.Job == nil && v.claim.Term > 2*minShortTerms }) {
+	if slices.ContainsFunc(s.electionRecords, func(v electionRecord) bool { return v.claim.Job == nil && v.claim.Term > 2*minShortTerms }) {
 		s.preemptions, err = r.bucket.List(ctx, lease.KeyEntry("*", preempt.Key))
 	}
 	return err
@@ -58,7 +58,7 @@ func (f *Fabric) judgePreemptionLoops() {
 		if loop := e.PreemptionLoop; loop != nil && token.Check("election", e.Name) == nil {
 			p := Problem{Severity: Warning, Election: e.Name}
 			p.Fix = "fix its program, then hand over without waiting: " + f.command("transfer %s", e.Name)
-			f.add(CodePreemptionLoop, p, f.command("history %s", e.Name),
+			f.addProblem(CodePreemptionLoop, p, f.command("history %s", e.Name),
 				"%s took over %s %d times and stopped leading within a minute each time; its next takeover is delayed", loop.PID, e.Name, loop.ShortTerms)
 		}
 	}

@@ -72,7 +72,7 @@ func TestJobs(t *testing.T) {
 		{"a crontab", election.Job{Period: 12 * time.Hour, Runs: ended}, "", at(3, 4), Succeeded, ""},
 	} {
 		f := &Fabric{Cluster: "c", Env: fabric.DefaultEnv, Time: tt.now, Jobs: []Job{jobOf("x", &tt.stored, tt.leader, tt.now)}}
-		f.judge()
+		f.findProblems()
 		var texts []string
 		for _, p := range f.Problems {
 			texts = append(texts, p.Text)

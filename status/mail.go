@@ -12,25 +12,25 @@ import (
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
-// letters are the counts of durable messages.
-type letters struct {
-	owners  []string
-	waiting map[string]int // by receiver
-	dead    int
-	latest  time.Time // when the newest dead letter was stored
-	full    float64   // which part of the room for dead letters is taken
-	err     error
+// mailCounts are the counts of durable messages.
+type mailCounts struct {
+	owners         []string
+	waiting        map[string]int // by receiver
+	dead           int
+	lastDeadLetter time.Time // when the newest dead letter was stored
+	deadLetterFill float64   // which part of the room for dead letters is taken
+	err            error
 }
 
-// letters counts the durable messages. Most fabrics have none.
-func (r *reader) letters(ctx context.Context) (l letters) {
+// readMail counts the durable messages. Most fabrics have none.
+func (r *reader) readMail(ctx context.Context) (l mailCounts) {
 	streams, err := r.mailStore.Streams(ctx)
 	if err != nil || len(streams) == 0 {
 		l.err = err
 		return l
 	}
 	if len(streams) > 1 {
-		l.dead, l.latest, l.full = int(streams[1].State.Msgs), streams[1].State.LastTime, mail.Full(streams[1])
+		l.dead, l.lastDeadLetter, l.deadLetterFill = int(streams[1].State.Msgs), streams[1].State.LastTime, mail.Full(streams[1])
 	}
 	if l.err = r.mailStore.Open(ctx, false); l.err != nil {
 		if errors.Is(l.err, mail.ErrNoStream) {
@@ -51,13 +51,13 @@ func (r *reader) letters(ctx context.Context) (l letters) {
 	return l
 }
 
-// add adds the durable messages.
-func (l *letters) add(f *Fabric) {
+// addTo adds the durable messages.
+func (l *mailCounts) addTo(f *Fabric) {
 	if l.err != nil {
 		f.Unread = append(f.Unread, Unread{"mail", l.err.Error()})
 	}
 	f.DeadLetters = l.dead
-	f.died, f.full = l.latest, l.full
+	f.lastDeadLetter, f.deadLetterFill = l.lastDeadLetter, l.deadLetterFill
 	boxes := map[string]*Mail{}
 	for _, pid := range l.owners {
 		boxes[pid] = &Mail{PID: fabric.PID(pid), Mailbox: true}

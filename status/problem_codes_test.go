@@ -34,7 +34,7 @@ func TestProblemCodesInJSON(t *testing.T) {
 		f := tt.fabric
 		f.Cluster, f.Env, f.Time = "c", fabric.DefaultEnv, now
 		f.Coordinator.Current, f.Members = true, []Member{{PID: "a"}}
-		f.judge()
+		f.findProblems()
 		data, err := json.Marshal(f.Problems)
 		if err != nil {
 			t.Fatal(err)

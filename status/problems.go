@@ -12,17 +12,17 @@ import (
 )
 
 const (
-	// missed is for how long a failed member is reported. After that it has probably gone for good.
-	missed = time.Hour
-	// recent is for how long the newest dead letter is reported.
-	recent = 24 * time.Hour
-	// leastLease is the part of its lease that a member must have left. One that renews in time always has
+	// failureWarningTTL is for how long a failed member is reported. After that it has probably gone for good.
+	failureWarningTTL = time.Hour
+	// discardWarningTTL is for how long the newest dead letter is reported.
+	discardWarningTTL = 24 * time.Hour
+	// minLeaseLeft is the part of its lease that a member must have left. One that renews in time always has
 	// more.
-	leastLease = 0.4
-	// crowded is how full an inbox may be before a warning: soon it will refuse messages.
-	crowded = 0.9
-	// brimming is how much of the room for dead letters may be taken before a warning.
-	brimming = 0.9
+	minLeaseLeft = 0.4
+	// inboxWarningFill is how full an inbox may be before a warning: soon it will refuse messages.
+	inboxWarningFill = 0.9
+	// deadLetterWarningFill is how much of the room for dead letters may be taken before a warning.
+	deadLetterWarningFill = 0.9
 )
 
 // command returns a command to advise that acts on this fabric. See [advice.Target.Command].
@@ -30,36 +30,36 @@ func (f *Fabric) command(template string, args ...any) string {
 	return advice.For(f.Cluster, f.Env).Command(template, args...)
 }
 
-// judge finds what a person should look at.
-func (f *Fabric) judge() {
-	stalled := f.judgeStall()
-	f.judgeGone(stalled)
-	f.judgeRosters(stalled)
+// findProblems finds what a person should look at.
+func (f *Fabric) findProblems() {
+	stalled := f.checkStall()
+	f.checkDepartures(stalled)
+	f.checkAssignments(stalled)
 	for i := range f.Members {
-		f.judgeMember(&f.Members[i])
+		f.checkMember(&f.Members[i])
 	}
 	f.judgeJobs()
 	f.judgePreemptionLoops()
-	f.judgeStreams(f.Streams)
+	f.checkStreams(f.Streams)
 	for _, m := range f.Mail {
-		f.judgeMail(m)
+		f.checkMailbox(m)
 	}
-	if since := f.Time.Sub(f.died); f.DeadLetters > 0 && since < recent {
-		f.add(CodeDeadLetters, Problem{Severity: Warning}, f.command("mail"), "dead letters, because no receiver could handle these messages: %d, the last %s ago", f.DeadLetters, ago(since))
+	if since := f.Time.Sub(f.lastDeadLetter); f.DeadLetters > 0 && since < discardWarningTTL {
+		f.addProblem(CodeDeadLetters, Problem{Severity: Warning}, f.command("mail"), "dead letters, because no receiver could handle these messages: %d, the last %s ago", f.DeadLetters, ago(since))
 	}
-	if f.full > brimming {
-		f.add(CodeDeadLettersFull, Problem{Severity: Warning}, f.command("mail"), "dead letters take %.0f %% of their room: when it is full, messages that fail stay in their mailboxes, and may stop them", 100*f.full)
+	if f.deadLetterFill > deadLetterWarningFill {
+		f.addProblem(CodeDeadLettersFull, Problem{Severity: Warning}, f.command("mail"), "dead letters take %.0f %% of their room: when it is full, messages that fail stay in their mailboxes, and may stop them", 100*f.deadLetterFill)
 	}
-	f.arrange()
+	f.orderProblems()
 }
 
-// judgeMail reports durable messages that no process fetches.
-func (f *Fabric) judgeMail(m Mail) {
+// checkMailbox reports durable messages that no process fetches.
+func (f *Fabric) checkMailbox(m Mail) {
 	here := f.Member(m.PID) != nil
 	if m.Waiting == 0 || here && m.Mailbox {
 		return
 	}
-	p := Problem{Severity: Warning, PID: m.PID, Fix: "start " + string(m.PID) + " with its mailbox", after: m.PID}
+	p := Problem{Severity: Warning, PID: m.PID, Fix: "start " + string(m.PID) + " with its mailbox", causedBy: m.PID}
 	if !m.Mailbox || !here { // the sender may have mistyped the name, or the receiver may be gone for good
 		p.Fix += ", or delete the messages: " + f.command("repair --remove-mailbox %s", m.PID)
 	}
@@ -67,46 +67,46 @@ func (f *Fabric) judgeMail(m Mail) {
 	if here {
 		why = "has no mailbox"
 	}
-	f.add(CodeMailUndelivered, p, f.command("mail"), "durable messages wait for %s, which %s: %d", m.PID, why, m.Waiting)
+	f.addProblem(CodeMailUndelivered, p, f.command("mail"), "durable messages wait for %s, which %s: %d", m.PID, why, m.Waiting)
 }
 
-// judgePast finds what was wrong at a moment of the past. Nobody is to mend that now.
-func (f *Fabric) judgePast() {
-	stalled := f.judgeStall()
-	f.judgeGone(stalled)
-	f.judgeRosters(true)
-	f.arrange()
+// findPastProblems finds what was wrong at a moment of the past. Nobody is to mend that now.
+func (f *Fabric) findPastProblems() {
+	stalled := f.checkStall()
+	f.checkDepartures(stalled)
+	f.checkAssignments(true)
+	f.orderProblems()
 	for i := range f.Problems {
 		f.Problems[i].Fix, f.Problems[i].Next = "", ""
 	}
 }
 
-// judgeGone looks at the members that failed lately. If the fabric is stalled, it leaves out those that only wait
+// checkDepartures looks at the members that failed lately. If the fabric is stalled, it leaves out those that only wait
 // for the server.
-func (f *Fabric) judgeGone(stalled bool) {
+func (f *Fabric) checkDepartures(stalled bool) {
 	lost, connected, last := 0, 0, fabric.PID("")
 	for _, d := range f.Gone {
 		since := f.Time.Sub(d.Time)
-		if !d.Failed || since >= missed || stalled && d.trouble != kv.NoTrouble {
+		if !d.Failed || since >= failureWarningTTL || stalled && d.trouble != kv.NoTrouble {
 			continue
 		}
-		p, look := Problem{Severity: Warning, PID: d.PID, end: true, after: d.PID}, f.command("history %s", d.PID)
+		p, look := Problem{Severity: Warning, PID: d.PID, isDeparture: true, causedBy: d.PID}, f.command("history %s", d.PID)
 		limit, call := seat.CallOf(string(d.PID))
 		switch {
 		case call && !d.Connected: // it was to end anyway, so it is not missed as a member
-			p.Fix = "run its command again" + on(d.Host)
-			f.add(CodeSlotHolderFailed, p, f.command("history %s", limit), "a call of %s was broken off%s %s ago", limit, on(d.Host), ago(since))
+			p.Fix = "run its command again" + onHost(d.Host)
+			f.addProblem(CodeSlotHolderFailed, p, f.command("history %s", limit), "a call of %s was broken off%s %s ago", limit, onHost(d.Host), ago(since))
 			continue
 		case d.trouble == kv.Denied:
 			p.Fix = "give it its permissions again: " + f.command("permissions -i %s", d.PID)
-			f.add(CodeMemberDenied, p, look, "%s%s has had no lease for %s: the server does not permit its writes", d.PID, on(d.Host), ago(since))
+			f.addProblem(CodeMemberDenied, p, look, "%s%s has had no lease for %s: the server does not permit its writes", d.PID, onHost(d.Host), ago(since))
 		case d.Connected:
 			p.Fix = "if " + string(d.PID) + " is stopped or cut off, let it go on: it rejoins by itself; if it hangs, start it again"
-			f.add(CodeMemberHung, p, look, "%s failed%s %s ago: it is still connected, but does not renew its lease", d.PID, on(d.Host), ago(since))
+			f.addProblem(CodeMemberHung, p, look, "%s failed%s %s ago: it is still connected, but does not renew its lease", d.PID, onHost(d.Host), ago(since))
 			connected++
 		default:
-			p.Fix = fmt.Sprintf("start it again%s; if it is gone for good: %s", on(d.Host), f.command("repair --retire %s", d.PID))
-			f.add(CodeMemberFailed, p, look, "%s failed%s %s ago and has not come back", d.PID, on(d.Host), ago(since))
+			p.Fix = fmt.Sprintf("start it again%s; if it is gone for good: %s", onHost(d.Host), f.command("repair --retire %s", d.PID))
+			f.addProblem(CodeMemberFailed, p, look, "%s failed%s %s ago and has not come back", d.PID, onHost(d.Host), ago(since))
 		}
 		lost, last = lost+1, d.PID
 	}
@@ -114,67 +114,67 @@ func (f *Fabric) judgeGone(stalled bool) {
 	case stalled || lost == 0 || len(f.Members) > 0:
 	case !f.Gone[0].Failed: // the last member went in good order, so the failures have not emptied the fabric
 	case lost == 1:
-		f.add(CodeNoMembers, Problem{Severity: Critical, after: last}, f.command("history"), "no member is left")
+		f.addProblem(CodeNoMembers, Problem{Severity: Critical, causedBy: last}, f.command("history"), "no member is left")
 	case connected == lost:
-		f.add(CodeLeasesExpired, Problem{Severity: Critical, PID: everybody, Fix: "see whether the server's disk is full; if it is not, see whether the members hang"},
+		f.addProblem(CodeLeasesExpired, Problem{Severity: Critical, PID: allMembers, Fix: "see whether the server's disk is full; if it is not, see whether the members hang"},
 			f.command("doctor"), "no member renews its lease, though they are connected: the server may take no writes")
 	default:
-		f.add(CodeNoMembers, Problem{Severity: Critical, PID: everybody, Fix: "start the members again"}, f.command("history"), "no member is left")
+		f.addProblem(CodeNoMembers, Problem{Severity: Critical, PID: allMembers, Fix: "start the members again"}, f.command("history"), "no member is left")
 	}
 }
 
-// on names a host in a sentence. It leaves out a host whose name is no legal name of the fabric, because a
+// onHost names a host in a sentence. It leaves out a host whose name is no legal name of the fabric, because a
 // problem must be safe to print.
-func on(host string) string {
+func onHost(host string) string {
 	if token.CheckPID(host) != nil {
 		return ""
 	}
 	return " on " + host
 }
 
-// add adds a problem. next is the command that looks into it.
-func (f *Fabric) add(code Code, p Problem, next, format string, args ...any) {
-	p.Code, p.Text, p.Next, p.kind = code, fmt.Sprintf(format, args...), next, format
+// addProblem adds a problem. next is the command that looks into it.
+func (f *Fabric) addProblem(code Code, p Problem, next, format string, args ...any) {
+	p.Code, p.Text, p.Next, p.template = code, fmt.Sprintf(format, args...), next, format
 	f.Problems = append(f.Problems, p)
 }
 
-// judgeRosters looks at the coordinator, the elections and the groups.
-func (f *Fabric) judgeRosters(stalled bool) {
+// checkAssignments looks at the coordinator, the elections and the groups.
+func (f *Fabric) checkAssignments(stalled bool) {
 	if len(f.Members) > 0 && !f.Coordinator.Current && !stalled {
-		f.add(CodeNoCoordinator, Problem{Severity: Critical, Fix: "start a member of the role candidate or admin", after: f.Coordinator.PID},
+		f.addProblem(CodeNoCoordinator, Problem{Severity: Critical, Fix: "start a member of the role candidate or admin", causedBy: f.Coordinator.PID},
 			f.command("doctor"), "members may come and go unnoticed: no process that may write the list of members is heard")
 	}
 	for _, e := range f.Elections {
-		p, look := Problem{Severity: Critical, Election: e.Name, after: e.Lost}, f.command("history %s", e.Name)
+		p, look := Problem{Severity: Critical, Election: e.Name, causedBy: e.Lost}, f.command("history %s", e.Name)
 		switch {
 		case e.Foreign:
-			f.add(CodeForeignRecord, p, f.command("doctor"), "the record of election %s is not the fabric's", e.Name)
+			f.addProblem(CodeForeignRecord, p, f.command("doctor"), "the record of election %s is not the fabric's", e.Name)
 		case e.Lost == "" || e.Job || e.Seat: // a job that was broken off has a problem of its own, and a seat may be free
 		case stalled:
-			f.add(CodeNoLeader, p, look, "nobody leads %s", e.Name)
+			f.addProblem(CodeNoLeader, p, look, "nobody leads %s", e.Name)
 		default:
 			p.Fix = "start a candidate, as: " + f.command("lead %s -- COMMAND", e.Name)
-			f.add(CodeNoLeader, p, look, "nobody leads %s since %s has gone", e.Name, e.Lost)
+			f.addProblem(CodeNoLeader, p, look, "nobody leads %s since %s has gone", e.Name, e.Lost)
 		}
 	}
 	for _, g := range f.Groups {
 		if g.Held < g.Total {
-			p := Problem{Severity: Critical, Group: g.Name, after: g.lost}
+			p := Problem{Severity: Critical, Group: g.Name, causedBy: g.lost}
 			if len(g.Members) == 0 {
 				p.Fix = "start a member of the group " + g.Name
 			}
-			f.add(CodeGroupUnassigned, p, f.command("balance --watch -p %s", g.Name), "%d of the %d %s of %s are held by nobody", g.Total-g.Held, g.Total, g.unit(), g.Name)
+			f.addProblem(CodeGroupUnassigned, p, f.command("balance --watch -p %s", g.Name), "%d of the %d %s of %s are held by nobody", g.Total-g.Held, g.Total, g.unit(), g.Name)
 		}
 	}
 }
 
-// judgeMember looks at what a member says of itself.
-func (f *Fabric) judgeMember(m *Member) {
+// checkMember looks at what a member says of itself.
+func (f *Fabric) checkMember(m *Member) {
 	p := Problem{Severity: Warning, PID: m.PID}
 	if _, idle := m.Meta[NoWorker]; idle && len(m.Holds) > 0 {
 		p, h := p, m.Holds[0]
-		p.Group, p.Fix = h.Group, "stop that fabric-node balance"+on(m.Host)+", or give it a command; with --watch it only looks"
-		f.add(CodeGroupMemberIdle, p, f.command("balance --watch -p %s", h.Group), "%s holds %s of %s, and has no worker", m.PID, plural(h.Count, "index", "indices"), h.Group)
+		p.Group, p.Fix = h.Group, "stop that fabric-node balance"+onHost(m.Host)+", or give it a command; with --watch it only looks"
+		f.addProblem(CodeGroupMemberIdle, p, f.command("balance --watch -p %s", h.Group), "%s holds %s of %s, and has no worker", m.PID, plural(h.Count, "index", "indices"), h.Group)
 	}
 	v := m.Vitals
 	if v == nil {
@@ -183,13 +183,13 @@ func (f *Fabric) judgeMember(m *Member) {
 	p.Fix = "have it handle its messages sooner, or send it fewer"
 	switch {
 	case v.Fill() >= 1:
-		f.add(CodeInboxFull, p, f.command("tap --class u"), "%s refuses messages: its inbox is full", m.PID)
-	case v.Fill() >= crowded:
-		f.add(CodeInboxFilling, p, f.command("tap --class u"), "the inbox of %s is nearly full", m.PID)
+		f.addProblem(CodeInboxFull, p, f.command("tap --class u"), "%s refuses messages: its inbox is full", m.PID)
+	case v.Fill() >= inboxWarningFill:
+		f.addProblem(CodeInboxFilling, p, f.command("tap --class u"), "the inbox of %s is nearly full", m.PID)
 	}
-	if float64(v.Left) < leastLease*float64(v.Lease) {
-		p.Fix, p.after = "give it a longer lease (--ttl), or a server that is nearer", everybody
-		f.add(CodeLeaseRenewLate, p, f.command("doctor"), "%s renews its lease late", m.PID)
+	if float64(v.Left) < minLeaseLeft*float64(v.Lease) {
+		p.Fix, p.causedBy = "give it a longer lease (--ttl), or a server that is nearer", allMembers
+		f.addProblem(CodeLeaseRenewLate, p, f.command("doctor"), "%s renews its lease late", m.PID)
 	}
 }
 

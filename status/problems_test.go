@@ -31,7 +31,7 @@ func TestProblemsOfFailedMembers(t *testing.T) {
 			pid, host, _ := strings.Cut(one, "@")
 			f.Gone = append(f.Gone, Departure{PID: fabric.PID(pid), Host: host, Failed: host != "left", Time: now.Add(-time.Minute)})
 		}
-		f.judge()
+		f.findProblems()
 		var texts []string
 		for _, p := range f.Problems {
 			texts = append(texts, p.Text)
@@ -48,8 +48,8 @@ func TestProblemsOfFailedMembers(t *testing.T) {
 // TestProblemOfFullDeadLetters: when the room for dead letters is nearly full, a person must look.
 func TestProblemOfFullDeadLetters(t *testing.T) {
 	for _, full := range []float64{0, 0.89, 0.91, 1} {
-		f := &Fabric{Cluster: "c", Env: fabric.DefaultEnv, Coordinator: Coordinator{Current: true}, Members: make([]Member, 1), full: full}
-		if f.judge(); len(f.Problems) == 1 != (full > brimming) {
+		f := &Fabric{Cluster: "c", Env: fabric.DefaultEnv, Coordinator: Coordinator{Current: true}, Members: make([]Member, 1), deadLetterFill: full}
+		if f.findProblems(); len(f.Problems) == 1 != (full > deadLetterWarningFill) {
 			t.Errorf("%v of the room is taken: %v", full, f.Problems)
 		}
 	}

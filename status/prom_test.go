@@ -94,7 +94,7 @@ func TestMemberChanges(t *testing.T) {
 			t.Fatal("no such metric")
 			return 0
 		}
-		c := newCrew(t, s, "b", "c")
+		c := newTestFabric(t, s, "b", "c")
 		c.leave("b")
 		c.kill("c")
 		time.Sleep(10 * time.Second) // fake: two leases

@@ -23,11 +23,11 @@ import (
 // Read returns what the fabric is like now. For a fabric that nobody ever joined, it returns no members and
 // no error.
 func Read(ctx context.Context, cfg Config) (*Fabric, error) {
-	r, err := cfg.reader()
+	r, err := cfg.newReader()
 	if err != nil {
 		return nil, err
 	}
-	return r.read(ctx, r.rosters, r.ask)
+	return r.read(ctx, r.readRosters, r.addVitals)
 }
 
 // read makes a snapshot. It calls rosters to read the views and the elections, and vitals to add what the
@@ -35,29 +35,29 @@ func Read(ctx context.Context, cfg Config) (*Fabric, error) {
 func (r *reader) read(ctx context.Context, rosters func(context.Context, *snapshot) error, vitals func(context.Context, *Fabric) error) (*Fabric, error) {
 	var (
 		s      snapshot
-		letter letters
+		counts mailCounts
 		err    error
 		wg     sync.WaitGroup
 	)
-	wg.Go(func() { letter = r.letters(ctx) })
-	wg.Go(func() { err = r.records(ctx, &s, rosters) })
+	wg.Go(func() { counts = r.readMail(ctx) })
+	wg.Go(func() { err = r.readRecords(ctx, &s, rosters) })
 	if wg.Wait(); err != nil {
-		return nil, fmt.Errorf("status of %s/%s: %w", r.cfg.Cluster, r.cfg.Env, explain(err))
+		return nil, fmt.Errorf("status of %s/%s: %w", r.cfg.Cluster, r.cfg.Env, publicError(err))
 	}
 	if lvl := kv.LevelOf(s.open); lvl > level.Build {
 		return nil, &fabric.LevelError{Fabric: lvl, Build: level.Build}
 	}
-	f := s.fabric(r.cfg)
-	letter.add(f)
-	if err := cmp.Or(vitals(ctx, f), r.examine(ctx, f)); err != nil {
+	f := s.build(r.cfg)
+	counts.addTo(f)
+	if err := cmp.Or(vitals(ctx, f), r.diagnoseFailed(ctx, f)); err != nil {
 		f.Unread = append(f.Unread, Unread{"vitals", err.Error()})
 	}
-	f.judge()
+	f.findProblems()
 	return f, nil
 }
 
-// explain wraps an internal error in the public one that callers can match.
-func explain(err error) error {
+// publicError wraps an internal error in the public one that callers can match.
+func publicError(err error) error {
 	_, foreign := errors.AsType[*lease.ForeignError](err)
 	switch {
 	case foreign:
@@ -68,21 +68,21 @@ func explain(err error) error {
 	return err
 }
 
-// rosters reads the views and the elections.
-func (r *reader) rosters(ctx context.Context, s *snapshot) error {
+// readRosters reads the views and the elections.
+func (r *reader) readRosters(ctx context.Context, s *snapshot) error {
 	var (
 		errs [2]error
 		wg   sync.WaitGroup
 	)
 	wg.Go(func() { s.views, errs[0] = r.bucket.List(ctx, lease.KeyView(">")) })
-	wg.Go(func() { s.elections, errs[1] = r.elections(ctx) })
+	wg.Go(func() { s.elections, errs[1] = r.readElections(ctx) })
 	wg.Wait()
 	return cmp.Or(errs[:]...)
 }
 
-// elections reads the claims of all elections. There may be many thousands, and each takes a request. So it has more
+// readElections reads the claims of all elections. There may be many thousands, and each takes a request. So it has more
 // requests under way than List, and many of them share a write to the socket.
-func (r *reader) elections(ctx context.Context) ([]kv.Entry, error) {
+func (r *reader) readElections(ctx context.Context) ([]kv.Entry, error) {
 	keys, err := r.bucket.Keys(ctx, lease.Elections)
 	if err != nil {
 		return nil, err
@@ -97,15 +97,15 @@ func (r *reader) elections(ctx context.Context) ([]kv.Entry, error) {
 	return slices.DeleteFunc(slices.Concat(entries...), func(e kv.Entry) bool { return e.Value == nil }), err
 }
 
-// records reads the records of the bucket that a snapshot needs.
-func (r *reader) records(ctx context.Context, s *snapshot, rosters func(context.Context, *snapshot) error) error {
+// readRecords reads the records of the bucket that a snapshot needs.
+func (r *reader) readRecords(ctx context.Context, s *snapshot, rosters func(context.Context, *snapshot) error) error {
 	var (
 		errs [5]error
 		wg   sync.WaitGroup // all of these take one round trip; lives takes another
 	)
-	wg.Go(func() { errs[0] = r.clock(ctx, s) })
+	wg.Go(func() { errs[0] = r.readClock(ctx, s) })
 	wg.Go(func() { s.open, errs[1] = r.bucket.Get(ctx, kv.KeyOpen) })
-	wg.Go(func() { s.keeper, errs[2] = r.bucket.Get(ctx, lease.KeyRoster(lease.RosterMembers)) })
+	wg.Go(func() { s.coordinatorClaim, errs[2] = r.bucket.Get(ctx, lease.KeyRoster(lease.RosterMembers)) })
 	wg.Go(func() { errs[3] = rosters(ctx, s) })
 	wg.Go(func() { s.reports, errs[4] = readReports(ctx, r.bucket) })
 	wg.Wait()
@@ -116,30 +116,30 @@ func (r *reader) records(ctx context.Context, s *snapshot, rosters func(context.
 		}
 		return err
 	}
-	if err := cmp.Or(r.lives(ctx, s), r.readJobs(ctx, s)); err != nil {
+	if err := cmp.Or(r.readLiveness(ctx, s), r.readJobs(ctx, s)); err != nil {
 		return err
 	}
 	return cmp.Or(r.readFollowers(ctx, s), r.readPreemptions(ctx, s))
 }
 
-// clock reads the server's clock, and when the bucket took its last write.
-func (r *reader) clock(ctx context.Context, s *snapshot) error {
+// readClock reads the server's clock, and when the bucket took its last write.
+func (r *reader) readClock(ctx context.Context, s *snapshot) error {
 	sent := time.Now()
 	info, _, err := r.bucket.Inspect(ctx)
 	if err == nil {
 		s.now, s.written = info.TimeStamp, info.State.LastTime
-		r.trip.Store(int64(time.Since(sent)))
+		r.roundTrip.Store(int64(time.Since(sent)))
 	}
 	return err
 }
 
-// lives reads the claims and sessions of the processes that the other records name. They tell who is alive,
+// readLiveness reads the claims and sessions of the processes that the other records name. They tell who is alive,
 // and when the others went.
-func (r *reader) lives(ctx context.Context, s *snapshot) (err error) {
+func (r *reader) readLiveness(ctx context.Context, s *snapshot) (err error) {
 	if err := s.parse(); err != nil {
 		return err
 	}
-	s.claims, s.sessions, s.led = map[string]kv.Entry{}, map[string]kv.Entry{}, map[string]bool{}
+	s.claims, s.sessions, s.coordinatedGroups = map[string]kv.Entry{}, map[string]kv.Entry{}, map[string]bool{}
 	take := func(entries []kv.Entry, err error) error {
 		for _, e := range entries {
 			if p, err := lease.ParsePID(e); err == nil {
@@ -147,26 +147,26 @@ func (r *reader) lives(ctx context.Context, s *snapshot) (err error) {
 			} else if p, err := lease.ParseSession(e); err == nil {
 				s.sessions[p.PID] = e
 			} else if c, err := lease.ParseClaim(e); err == nil && c.Held() && s.listed(&roster.Member{PID: c.PID, Inc: c.Inc}) {
-				s.led[c.Key] = true
+				s.coordinatedGroups[c.Key] = true
 			}
 		}
 		return err
 	}
 	fresh := false
-	if keeper, err := lease.ParseClaim(s.keeper); err == nil && keeper.Held() {
-		if err := take(r.bucket.GetAll(ctx, []string{lease.KeyPID(keeper.PID), lease.KeySession(keeper.PID)})); err != nil {
+	if claim, err := lease.ParseClaim(s.coordinatorClaim); err == nil && claim.Held() {
+		if err := take(r.bucket.GetAll(ctx, []string{lease.KeyPID(claim.PID), lease.KeySession(claim.PID)})); err != nil {
 			return err
 		}
-		session, alive := lease.Alive(s.claims[keeper.PID], s.sessions[keeper.PID], s.now)
-		if s.current = alive && session.Inc == keeper.Inc; s.current {
-			s.lease, s.ends = session.Lease(), session.Ends(s.sessions[keeper.PID])
+		session, alive := lease.Alive(s.claims[claim.PID], s.sessions[claim.PID], s.now)
+		if s.coordinatorAlive = alive && session.Inc == claim.Inc; s.coordinatorAlive {
+			s.lease, s.leaseEnds = session.Lease(), session.Ends(s.sessions[claim.PID])
 			// A new coordinator has not yet removed the members that died with the one before.
-			fresh = keeper.Term > 1 && s.now.Sub(s.keeper.Stored) < s.lease*11/10
+			fresh = claim.Term > 1 && s.now.Sub(s.coordinatorClaim.Stored) < s.lease*11/10
 		}
 	}
-	keys := s.coordinators()
-	if (!s.current || fresh) && len(s.members.Members) > 0 { // the list may be old, so everybody's records are read
-		s.sift = true
+	keys := s.groupCoordinatorKeys()
+	if (!s.coordinatorAlive || fresh) && len(s.members.Members) > 0 { // the list may be old, so everybody's records are read
+		s.verifyLeases = true
 		if err := take(r.bucket.List(ctx, lease.PIDs)); err != nil {
 			return err
 		}
@@ -174,29 +174,29 @@ func (r *reader) lives(ctx context.Context, s *snapshot) (err error) {
 			return err
 		}
 	} else {
-		keys = append(keys, s.strangers()...)
+		keys = append(keys, s.unlistedKeys()...)
 	}
 	if err := take(r.bucket.GetAll(ctx, keys)); err != nil {
 		return err
 	}
-	return r.wishes(ctx, s)
+	return r.readGroupMembership(ctx, s)
 }
 
-// wishes finds the members that have left a group and stay in the fabric. The coordinator of the group writes a
+// readGroupMembership finds the members that have left a group and stay in the fabric. The coordinator of the group writes a
 // view without them. So wishes reads only the groups that nobody coordinates now.
-func (r *reader) wishes(ctx context.Context, s *snapshot) error {
-	s.wants = map[string]bool{}
+func (r *reader) readGroupMembership(ctx context.Context, s *snapshot) error {
+	s.inGroup = map[string]bool{}
 	for _, v := range s.groups {
 		if s.coordinated(v) {
 			continue
 		}
-		entries, err := r.bucket.List(ctx, lease.KeyWish(strings.TrimPrefix(v.Key, groupViews), "*"))
+		entries, err := r.bucket.List(ctx, lease.KeyWish(strings.TrimPrefix(v.Key, groupViewPrefix), "*"))
 		if err != nil {
 			return err
 		}
 		for _, e := range entries {
-			var wish struct{ Gone bool }
-			s.wants[e.Key] = json.Unmarshal(e.Value, &wish) == nil && !wish.Gone
+			var record struct{ Gone bool }
+			s.inGroup[e.Key] = json.Unmarshal(e.Value, &record) == nil && !record.Gone
 		}
 	}
 	return nil

@@ -17,7 +17,7 @@ import (
 func TestRead(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		cfg := status.Config{Conn: s.Connect(), Cluster: "shop"}
-		c := newCrew(t, s)
+		c := newTestFabric(t, s)
 		if got, want := text(t, c.read(cfg).Members), "[]"; got != want {
 			t.Errorf("before anybody joined there are %s", got)
 		}
@@ -89,7 +89,7 @@ func TestRead(t *testing.T) {
 func TestSilentMember(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		cfg := status.Config{Conn: s.Connect(), Cluster: "shop", Ask: time.Second}
-		c := newCrew(t, s, "a", "b", "c")
+		c := newTestFabric(t, s, "a", "b", "c")
 		time.Sleep(2 * time.Second)
 		check := func(f *status.Fabric, silent fabric.PID) {
 			t.Helper()
@@ -122,7 +122,7 @@ func TestSilentMember(t *testing.T) {
 func TestDesertedGroup(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		cfg := status.Config{Node: join(t, s.Link(), "other")}
-		c := newCrew(t, s, "a", "b")
+		c := newTestFabric(t, s, "a", "b")
 		check := func(when string, total, held, problems int) {
 			t.Helper()
 			time.Sleep(8 * time.Second)
@@ -150,7 +150,7 @@ func TestDesertedGroup(t *testing.T) {
 // either.
 func TestLastLeavesGroup(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		c := newCrew(t, s, "a")
+		c := newTestFabric(t, s, "a")
 		node := join(t, s.Link(), "b")
 		check := func(when, group, holds string) {
 			t.Helper()
@@ -183,7 +183,7 @@ func TestLastLeavesGroup(t *testing.T) {
 // service without a leader.
 func TestJobsBetweenTheirRuns(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		c := newCrew(t, s, "a")
+		c := newTestFabric(t, s, "a")
 		doJob(t, c.members["a"], "nightly", 0)
 		natstest.Check(t, lead(t, c.members["a"], "service").Resign(t.Context()))
 		f := c.read(status.Config{Node: c.members["a"]})

@@ -15,64 +15,64 @@ import (
 
 // A snapshot is what was read of the bucket. Its parts are from one moment, or nearly so.
 type snapshot struct {
-	now         time.Time // by the server's clock
-	written     time.Time // when the bucket took its last write
-	open        kv.Entry
-	views       []kv.Entry
-	elections   []kv.Entry
-	jobs        []kv.Entry // the runs of the elections that are jobs
-	reports     []kv.Entry // what the members of the groups of package consume say
-	followers   jobFollowers
-	preemptions []kv.Entry // the records of package preempt
-	keeper      kv.Entry   // the claim of the members' coordinator
+	now              time.Time // by the server's clock
+	written          time.Time // when the bucket took its last write
+	open             kv.Entry
+	views            []kv.Entry
+	elections        []kv.Entry
+	jobs             []kv.Entry // the runs of the elections that are jobs
+	reports          []kv.Entry // what the members of the groups of package consume say
+	followers        jobFollowers
+	preemptions      []kv.Entry // the records of package preempt
+	coordinatorClaim kv.Entry   // the claim of the members' coordinator
 	// claims and sessions are those of the PIDs that matter; if sift is set, of all PIDs.
-	claims, sessions map[string]kv.Entry
-	led              map[string]bool // the claims of coordinators of groups that a member holds, by key
-	wants            map[string]bool // the wishes of groups that nobody coordinates, by key: false if the member has left
+	claims, sessions  map[string]kv.Entry
+	coordinatedGroups map[string]bool // the claims of coordinators of groups that a member holds, by key
+	inGroup           map[string]bool // the wishes of groups that nobody coordinates, by key: false if the member has left
 
 	// The fields below follow from those above.
-	members *roster.View
-	viewed  time.Time       // when that view was written
-	groups  []*roster.View  // the views of the balance groups
-	votes   []vote          // the elections, in the order of their names
-	current bool            // the coordinator renews its lease
-	lease   time.Duration   // of the coordinator, if it is current
-	ends    time.Time       // when that lease ends
-	lives   map[uint64]bool // what alive has found out, by incarnation
-	sift    bool            // members may have gone without a new list, so each one's lease is checked
-	past    bool            // the snapshot is of the past, for which sessions are not recorded
-	tale    *tale           // what was recorded about that time; nil for the present
+	members          *roster.View
+	viewStored       time.Time        // when that view was written
+	groups           []*roster.View   // the views of the balance groups
+	electionRecords  []electionRecord // the elections, in the order of their names
+	coordinatorAlive bool             // the coordinator renews its lease
+	lease            time.Duration    // of the coordinator, if it is current
+	leaseEnds        time.Time        // when that lease ends
+	aliveByInc       map[uint64]bool  // what alive has found out, by incarnation
+	verifyLeases     bool             // members may have gone without a new list, so each one's lease is checked
+	past             bool             // the snapshot is of the past, for which sessions are not recorded
+	history          *historyBuilder  // what was recorded about that time; nil for the present
 }
 
-// A vote is the record of an election.
-type vote struct {
+// An electionRecord is the record of an election.
+type electionRecord struct {
 	name    string
 	entry   *kv.Entry
 	claim   lease.ClaimRecord
 	foreign bool
 }
 
-// groupViews begins the keys of the views of balance groups.
-var groupViews = lease.KeyView(lease.RosterGroup(""))
+// groupViewPrefix begins the keys of the views of balance groups.
+var groupViewPrefix = lease.KeyView(lease.RosterGroup(""))
 
 // parse finds the view of the members and those of the groups, and reads the elections.
 func (s *snapshot) parse() (err error) {
-	s.members, s.lives = &roster.View{}, map[uint64]bool{}
+	s.members, s.aliveByInc = &roster.View{}, map[uint64]bool{}
 	for _, e := range s.views {
 		switch {
 		case e.Key == lease.KeyView(lease.RosterMembers):
 			s.members, err = roster.ParseView(e)
-			s.viewed = e.Stored.UTC()
-		case strings.HasPrefix(e.Key, groupViews):
+			s.viewStored = e.Stored.UTC()
+		case strings.HasPrefix(e.Key, groupViewPrefix):
 			s.groups = append(s.groups, viewOf(e))
 		}
 	}
-	s.votes = make([]vote, 0, len(s.elections))
+	s.electionRecords = make([]electionRecord, 0, len(s.elections))
 	for i, e := range s.elections {
 		claim, foreign := lease.ParseClaim(e)
-		s.votes = append(s.votes, vote{strings.TrimPrefix(e.Key, lease.KeyElection("")), &s.elections[i], claim, foreign != nil})
+		s.electionRecords = append(s.electionRecords, electionRecord{strings.TrimPrefix(e.Key, lease.KeyElection("")), &s.elections[i], claim, foreign != nil})
 	}
-	slices.SortFunc(s.votes, func(a, b vote) int { return strings.Compare(a.name, b.name) })
+	slices.SortFunc(s.electionRecords, func(a, b electionRecord) int { return strings.Compare(a.name, b.name) })
 	return err
 }
 
@@ -82,43 +82,43 @@ func (s *snapshot) listed(m *roster.Member) bool {
 	return ok && here.Inc == m.Inc
 }
 
-// coordinators returns the keys of the claims that say who coordinates the groups. It leaves out groups whose
+// groupCoordinatorKeys returns the keys of the claims that say who coordinates the groups. It leaves out groups whose
 // members have all gone.
-func (s *snapshot) coordinators() (keys []string) {
+func (s *snapshot) groupCoordinatorKeys() (keys []string) {
 	for _, v := range s.groups {
 		if slices.ContainsFunc(v.Members, s.listed) {
-			keys = append(keys, keeperOf(v))
+			keys = append(keys, groupCoordinatorKey(v))
 		}
 	}
 	return keys
 }
 
-// keeperOf returns the key of the claim of a group's coordinator.
-func keeperOf(group *roster.View) string {
+// groupCoordinatorKey returns the key of the claim of a group's coordinator.
+func groupCoordinatorKey(group *roster.View) string {
 	return lease.KeyRoster(strings.TrimPrefix(group.Key, lease.KeyView("")))
 }
 
 // coordinated reports whether nothing is wrong with a group's view but what s.alive finds out.
 func (s *snapshot) coordinated(group *roster.View) bool {
-	return s.past || s.led[keeperOf(group)] || !slices.ContainsFunc(group.Members, s.listed)
+	return s.past || s.coordinatedGroups[groupCoordinatorKey(group)] || !slices.ContainsFunc(group.Members, s.listed)
 }
 
-// takesPart reports whether a member of a group's view is alive and has not left the group.
-func (s *snapshot) takesPart(group *roster.View, m *roster.Member) bool {
-	name := strings.TrimPrefix(group.Key, groupViews)
-	return s.alive(m.PID, m.Inc) && (s.coordinated(group) || s.wants[lease.KeyWish(name, m.PID)])
+// isGroupMember reports whether a member of a group's view is alive and has not left the group.
+func (s *snapshot) isGroupMember(group *roster.View, m *roster.Member) bool {
+	name := strings.TrimPrefix(group.Key, groupViewPrefix)
+	return s.alive(m.PID, m.Inc) && (s.coordinated(group) || s.inGroup[lease.KeyWish(name, m.PID)])
 }
 
-// strangers returns the keys of processes that have gone, lead an election or are all that a group has, and are
+// unlistedKeys returns the keys of processes that have gone, lead an election or are all that a group has, and are
 // not on the list.
-func (s *snapshot) strangers() (keys []string) {
+func (s *snapshot) unlistedKeys() (keys []string) {
 	pids := map[string]bool{}
 	for _, d := range s.members.Gone {
 		if _, here := s.members.Find(d.PID); !here {
 			pids[d.PID] = false
 		}
 	}
-	for _, v := range s.votes {
+	for _, v := range s.electionRecords {
 		r := v.claim
 		if m, here := s.members.Find(r.PID); !v.foreign && r.Held() && token.CheckPID(r.PID) == nil && !(here && m.Inc == r.Inc) {
 			pids[r.PID] = true
@@ -144,24 +144,24 @@ func (s *snapshot) alive(pid string, inc uint64) bool {
 	m, here := s.members.Find(pid)
 	listed := here && m.Inc == inc
 	if s.past { // a leader need not be on the list: it may be a guest, or have joined just then
-		_, without := s.tale.gapAt(inc, s.now)
+		_, without := s.history.gapAt(inc, s.now)
 		gone := slices.ContainsFunc(s.members.Gone, func(d roster.Departure) bool { return d.PID == pid && d.Inc == inc })
-		return !without && (listed || !gone && inc > s.members.Token || s.tale.guests[inc])
+		return !without && (listed || !gone && inc > s.members.Token || s.history.guests[inc])
 	}
-	if listed && !s.sift {
+	if listed && !s.verifyLeases {
 		return true
 	}
-	alive, known := s.lives[inc]
+	alive, known := s.aliveByInc[inc]
 	if !known { // one process may lead thousands of elections
 		session, lives := lease.Alive(s.claims[pid], s.sessions[pid], s.now)
 		alive = lives && session.Inc == inc
-		s.lives[inc] = alive
+		s.aliveByInc[inc] = alive
 	}
 	return alive
 }
 
-// fabric makes a Fabric of what was read.
-func (s *snapshot) fabric(cfg Config) *Fabric {
+// build makes a Fabric of what was read.
+func (s *snapshot) build(cfg Config) *Fabric {
 	f := &Fabric{
 		Cluster: cfg.Cluster, Env: cfg.Env, Time: s.now.UTC(),
 		Members: []Member{}, Gone: []Departure{}, Elections: []Election{}, Jobs: []Job{},
@@ -174,12 +174,12 @@ func (s *snapshot) fabric(cfg Config) *Fabric {
 		f.Level = kv.LevelOf(s.open)
 	}
 	f.Epoch = s.members.Epoch
-	f.Coordinator = Coordinator{PID: fabric.PID(s.members.PID), Current: s.current, Lease: s.lease.Milliseconds(), ends: s.ends}
-	if r, err := lease.ParseClaim(s.keeper); err == nil && s.current {
+	f.Coordinator = Coordinator{PID: fabric.PID(s.members.PID), Current: s.coordinatorAlive, Lease: s.lease.Milliseconds(), leaseEnds: s.leaseEnds}
+	if r, err := lease.ParseClaim(s.coordinatorClaim); err == nil && s.coordinatorAlive {
 		f.Coordinator.PID = fabric.PID(r.PID)
 	}
 	for _, m := range s.members.Members {
-		if s.sift && !s.alive(m.PID, m.Inc) {
+		if s.verifyLeases && !s.alive(m.PID, m.Inc) {
 			d := s.departure(m.PID, m.Inc, 0, m.Host)
 			if d.listed, d.noInbox = true, m.NoInbox; !d.Time.IsZero() { // else the server has forgotten the PID long ago
 				f.Gone = append(f.Gone, d)
@@ -188,11 +188,11 @@ func (s *snapshot) fabric(cfg Config) *Fabric {
 		}
 		f.Members = append(f.Members, memberOf(m))
 	}
-	s.gone(f)
-	s.leaders(f)
+	s.addDepartures(f)
+	s.addElections(f)
 	s.addJobs(f)
 	s.addPreemptionLoops(f)
-	s.divisions(f)
+	s.addGroups(f)
 	f.Limits, f.Streams = limitsOf(f), f.streamsOf(s.reports)
 	return f
 }
@@ -216,8 +216,8 @@ func earliest(a, b time.Time) time.Time {
 	return a
 }
 
-// leaders adds the elections.
-func (s *snapshot) leaders(f *Fabric) {
+// addElections adds the elections.
+func (s *snapshot) addElections(f *Fabric) {
 	jobs, members, gone := map[string]bool{}, map[fabric.PID]*Member{}, map[uint64]Departure{}
 	for _, j := range s.jobs {
 		jobs[j.Key] = true
@@ -225,12 +225,12 @@ func (s *snapshot) leaders(f *Fabric) {
 	for i := range f.Members {
 		members[f.Members[i].PID] = &f.Members[i]
 	}
-	f.Elections = slices.Grow(f.Elections, len(s.votes))
-	for _, v := range s.votes {
+	f.Elections = slices.Grow(f.Elections, len(s.electionRecords))
+	for _, v := range s.electionRecords {
 		h := v.claim.Holder(v.entry.Rev)
 		one := Election{Name: v.name, Term: v.claim.Term, Successor: fabric.PID(h.To), Seat: isSeat(v.name)}
 		one.Job = v.claim.Job != nil || len(jobs) > 0 && jobs[lease.KeyEntry(v.name, lease.Runs)]
-		ended, over := s.tale.endOf(v.name, v.claim.Term, s.now)
+		ended, over := s.history.termEnd(v.name, v.claim.Term, s.now)
 		switch {
 		case v.foreign:
 			one = Election{Name: one.Name, Foreign: true}

@@ -52,13 +52,13 @@ type Stuck struct {
 }
 
 const (
-	// mostStuck bounds Stream.Stuck.
-	mostStuck = 20
+	// maxStuckKeys bounds Stream.Stuck.
+	maxStuckKeys = 20
 	// A key is a problem after stuckAttempts attempts, a crash, or stuckFor at its handler.
-	stuckAttempts = 5
-	stuckFor      = time.Minute
-	// lateBy is how old the oldest message that waits may be.
-	lateBy = 5 * time.Minute
+	stuckAttempts    = 5
+	stuckHandlerTime = time.Minute
+	// maxBacklogAge is how old the oldest message that waits may be.
+	maxBacklogAge = 5 * time.Minute
 )
 
 // readReports reads what the members of the groups of package consume say. It takes one request if there are none.
@@ -75,7 +75,7 @@ func (f *Fabric) streamsOf(reports []kv.Entry) []Stream {
 		if json.Unmarshal(e.Value, &r) != nil || e.Key != wire.KeyReport(r.PID, r.Group) || token.Check("group", r.Group) != nil {
 			continue
 		}
-		if last[r.Group] = r; f.takesPart(r) {
+		if last[r.Group] = r; f.reporterIsMember(r) {
 			alive[r.Group] = append(alive[r.Group], r)
 		}
 	}
@@ -83,28 +83,28 @@ func (f *Fabric) streamsOf(reports []kv.Entry) []Stream {
 	for group, r := range last {
 		s := Stream{Group: group, Members: len(alive[group]), Stuck: []Stuck{}}
 		if s.Members == 0 {
-			s.add(r)
+			s.addReport(r)
 		}
 		for _, r := range alive[group] {
-			s.add(r)
+			s.addReport(r)
 		}
 		slices.SortFunc(s.Stuck, func(a, b Stuck) int { return cmp.Compare(a.Sequence, b.Sequence) })
-		s.Stuck = s.Stuck[:min(len(s.Stuck), mostStuck)]
+		s.Stuck = s.Stuck[:min(len(s.Stuck), maxStuckKeys)]
 		streams = append(streams, s)
 	}
 	slices.SortFunc(streams, func(a, b Stream) int { return strings.Compare(a.Group, b.Group) })
 	return streams
 }
 
-// takesPart reports whether the writer of a report is still in its group.
-func (f *Fabric) takesPart(r wire.Report) bool {
+// reporterIsMember reports whether the writer of a report is still in its group.
+func (f *Fabric) reporterIsMember(r wire.Report) bool {
 	m := f.Member(fabric.PID(r.PID))
 	return m != nil && m.Incarnation == r.Inc && slices.ContainsFunc(f.Groups, func(g Group) bool {
 		return g.Name == r.Group && slices.ContainsFunc(g.Members, func(h Holder) bool { return h.PID == m.PID })
 	})
 }
 
-func (s *Stream) add(r wire.Report) {
+func (s *Stream) addReport(r wire.Report) {
 	s.Name, s.DeadLetter, s.inOrder = r.Stream, cmp.Or(r.DeadLetter, s.DeadLetter), s.inOrder || r.InOrder
 	s.Behind, s.StuckKeys, s.Blocked, s.Skipped = s.Behind+r.Behind, s.StuckKeys+r.Keys, s.Blocked+r.Blocked, s.Skipped+r.Skips
 	if !r.Oldest.IsZero() && (s.Oldest.IsZero() || r.Oldest.Before(s.Oldest)) {
@@ -118,35 +118,35 @@ func (s *Stream) add(r wire.Report) {
 	}
 }
 
-// judgeStreams looks at how the groups of package consume get on.
-func (f *Fabric) judgeStreams(streams []Stream) {
+// checkStreams looks at how the groups of package consume get on.
+func (f *Fabric) checkStreams(streams []Stream) {
 	for _, s := range streams {
 		name := advice.Quote(s.Name)
 		p, look := Problem{Severity: Warning, Group: s.Group}, f.command("consume %s --group %s", s.Name, s.Group)
 		i := slices.IndexFunc(s.Stuck, func(k Stuck) bool {
-			return k.Attempts >= stuckAttempts || k.Crashes > 0 || f.Time.Sub(k.Since) > stuckFor
+			return k.Attempts >= stuckAttempts || k.Crashes > 0 || f.Time.Sub(k.Since) > stuckHandlerTime
 		})
 		switch {
 		case i >= 0:
 			p.Fix = "mend the cause, or give the message up: " + f.command("consume %s --group %s --skip %d", s.Name, s.Group, s.Stuck[i].Sequence)
-			f.add(CodeConsumerStuck, p, look, "group %s is stuck at message %d of %s: %s", s.Group, s.Stuck[i].Sequence, name, s.describe(s.Stuck[i], f.Time))
-		case s.Members > 0 && !s.Oldest.IsZero() && f.Time.Sub(s.Oldest) > lateBy:
+			f.addProblem(CodeConsumerStuck, p, look, "group %s is stuck at message %d of %s: %s", s.Group, s.Stuck[i].Sequence, name, s.describeStuck(s.Stuck[i], f.Time))
+		case s.Members > 0 && !s.Oldest.IsZero() && f.Time.Sub(s.Oldest) > maxBacklogAge:
 			p.Fix = "start more members, or give them more workers"
-			f.add(CodeConsumerLagging, p, look, "group %s is %s behind in %s, with %d messages", s.Group, ago(f.Time.Sub(s.Oldest)), name, s.Behind)
+			f.addProblem(CodeConsumerLagging, p, look, "group %s is %s behind in %s, with %d messages", s.Group, ago(f.Time.Sub(s.Oldest)), name, s.Behind)
 		}
 		if i >= 0 && s.Blocked > 0 && s.inOrder {
 			p.Fix = "when no process of that release is left, raise the level: " + f.command("repair --level 3")
-			f.add(CodeConsumerBlocked, p, look, "other keys of group %s wait behind the stuck ones, because the fabric still admits release 0.2.0", s.Group)
+			f.addProblem(CodeConsumerBlocked, p, look, "other keys of group %s wait behind the stuck ones, because the fabric still admits release 0.2.0", s.Group)
 		}
-		if k := s.LastSkip; k != nil && f.Time.Sub(k.Since) < recent {
+		if k := s.LastSkip; k != nil && f.Time.Sub(k.Since) < discardWarningTTL {
 			p.Fix = "this ends a day after the last skip; to bring that message back, mend the cause, and type: " + f.command("consume %s --group %s --retry %d", s.Name, s.Group, k.Sequence)
-			f.add(CodeConsumerSkipped, p, look, "group %s has skipped messages of %s: %d, the last one %s ago (message %d)", s.Group, name, s.Skipped, ago(f.Time.Sub(k.Since)), k.Sequence)
+			f.addProblem(CodeConsumerSkipped, p, look, "group %s has skipped messages of %s: %d, the last one %s ago (message %d)", s.Group, name, s.Skipped, ago(f.Time.Sub(k.Since)), k.Sequence)
 		}
 	}
 }
 
-// describe says what is the matter with a key. It leaves out texts that are not safe to print.
-func (s *Stream) describe(k Stuck, now time.Time) string {
+// describeStuck says what is the matter with a key. It leaves out texts that are not safe to print.
+func (s *Stream) describeStuck(k Stuck, now time.Time) string {
 	text := fmt.Sprintf("%d attempts in %s", k.Attempts, ago(now.Sub(k.Since)))
 	switch {
 	case k.Crashes > 0:

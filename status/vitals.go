@@ -19,16 +19,16 @@ import (
 )
 
 const (
-	// usually is how soon members answer that are near and well.
-	usually = 20 * time.Millisecond
-	// fewLate is about how many processes a read finds out, one by one, why they are not heard.
-	fewLate = 16
-	// examineWithin is how long processes that have failed, and are still connected, have to say why.
-	examineWithin = 500 * time.Millisecond
+	// promptReplyTime is how soon members answer that are near and well.
+	promptReplyTime = 20 * time.Millisecond
+	// maxProbedMembers is about how many processes a read finds out, one by one, why they are not heard.
+	maxProbedMembers = 16
+	// diagnoseTimeout is how long processes that have failed, and are still connected, have to say why.
+	diagnoseTimeout = 500 * time.Millisecond
 )
 
-// ask adds what the members say of themselves.
-func (r *reader) ask(ctx context.Context, f *Fabric) error {
+// addVitals adds what the members say of themselves.
+func (r *reader) addVitals(ctx context.Context, f *Fabric) error {
 	var pids []fabric.PID
 	for _, m := range f.Members {
 		if !m.NoInbox {
@@ -38,7 +38,7 @@ func (r *reader) ask(ctx context.Context, f *Fabric) error {
 	if r.cfg.Ask <= 0 || len(pids) == 0 {
 		return nil
 	}
-	answers, err := r.vitals(ctx, pids, r.cfg.Ask)
+	answers, err := r.requestVitals(ctx, pids, r.cfg.Ask)
 	// If the server has refused something on this connection, that may have been the question.
 	heard := err == nil && !errors.Is(r.messages.LastError(), nats.ErrPermissionViolation)
 	for i := range f.Members {
@@ -51,16 +51,16 @@ func (r *reader) ask(ctx context.Context, f *Fabric) error {
 	return err
 }
 
-// examine finds out which of the members that failed lately are still connected, and asks those why they do not
+// diagnoseFailed finds out which of the members that failed lately are still connected, and asks those why they do not
 // renew their leases. A server with a full disk tells only its log. But its members notice that it takes no writes.
-func (r *reader) examine(ctx context.Context, f *Fabric) error {
+func (r *reader) diagnoseFailed(ctx context.Context, f *Fabric) error {
 	var pids []fabric.PID
 	for _, d := range f.Gone {
-		if d.Failed && f.Time.Sub(d.Time) < missed && len(pids) < fewLate {
+		if d.Failed && f.Time.Sub(d.Time) < failureWarningTTL && len(pids) < maxProbedMembers {
 			pids = append(pids, d.PID)
 		}
 	}
-	here, err := r.connected(ctx, pids)
+	here, err := r.probeConnected(ctx, pids)
 	if err != nil {
 		return nil // nothing is said of connections then
 	}
@@ -74,16 +74,16 @@ func (r *reader) examine(ctx context.Context, f *Fabric) error {
 	if len(pids) == 0 {
 		return nil
 	}
-	answers, err := r.vitals(ctx, pids, examineWithin)
+	answers, err := r.requestVitals(ctx, pids, diagnoseTimeout)
 	for i := range f.Gone {
 		f.Gone[i].trouble = kv.Trouble(answers[f.Gone[i].PID].Trouble)
 	}
 	return err
 }
 
-// vitals asks all processes with one broadcast, and returns the answers of pids. It waits for limit, and for the
+// requestVitals asks all processes with one broadcast, and returns the answers of pids. It waits for limit, and for the
 // round trips that lie between. It does not wait for processes that are not connected.
-func (r *reader) vitals(ctx context.Context, pids []fabric.PID, limit time.Duration) (map[fabric.PID]wire.Vitals, error) {
+func (r *reader) requestVitals(ctx context.Context, pids []fabric.PID, limit time.Duration) (map[fabric.PID]wire.Vitals, error) {
 	secret := nuid.Next()
 	t := wire.Tag{Kind: wire.KindVitals, Nonce: secret[len(secret)-wire.NonceLen:], ID: 1, Secret: secret[:wire.SecretLen]}
 	sub, err := r.messages.SubscribeSync(string(t.Append([]byte(r.subjects.Reply(r.subjects.Me, "*")))))
@@ -94,7 +94,7 @@ func (r *reader) vitals(ctx context.Context, pids []fabric.PID, limit time.Durat
 	if err := r.messages.PublishRequest(r.subjects.Everyone(), string(t.Append([]byte(r.subjects.Reply(r.subjects.Me, wire.Nobody)))), nil); err != nil {
 		return nil, err
 	}
-	sent, answers, waits := time.Now().Add(2*time.Duration(r.trip.Load())), map[fabric.PID]wire.Vitals{}, map[fabric.PID]bool{}
+	sent, answers, waits := time.Now().Add(2*time.Duration(r.roundTrip.Load())), map[fabric.PID]wire.Vitals{}, map[fabric.PID]bool{}
 	for _, pid := range pids {
 		waits[pid] = true
 	}
@@ -113,22 +113,22 @@ func (r *reader) vitals(ctx context.Context, pids []fabric.PID, limit time.Durat
 			}
 		}
 	}
-	if collect(min(usually, limit)); len(waits) > fewLate {
+	if collect(min(promptReplyTime, limit)); len(waits) > maxProbedMembers {
 		collect(limit)
 	}
 	if len(waits) > 0 {
 		late := slices.Collect(maps.Keys(waits))
-		if here, err := r.connected(ctx, late); err == nil {
+		if here, err := r.probeConnected(ctx, late); err == nil {
 			maps.DeleteFunc(waits, func(pid fabric.PID, _ bool) bool { return !slices.Contains(here, pid) })
 			late = here
 		}
-		collect(limit + 2*r.farthest(ctx, late[:min(len(late), fewLate)]))
+		collect(limit + 2*r.longestRoundTrip(ctx, late[:min(len(late), maxProbedMembers)]))
 	}
 	return answers, context.Cause(ctx)
 }
 
-// farthest returns the longest round trip between one of these processes and the server, as their sessions state it.
-func (r *reader) farthest(ctx context.Context, pids []fabric.PID) (trip time.Duration) {
+// longestRoundTrip returns the longest round trip between one of these processes and the server, as their sessions state it.
+func (r *reader) longestRoundTrip(ctx context.Context, pids []fabric.PID) (trip time.Duration) {
 	var keys []string
 	for _, pid := range pids {
 		keys = append(keys, lease.KeySession(string(pid)))
@@ -136,18 +136,18 @@ func (r *reader) farthest(ctx context.Context, pids []fabric.PID) (trip time.Dur
 	entries, _ := r.bucket.GetAll(ctx, keys) // without them, the limit stays as it is
 	for _, e := range entries {
 		if s, err := lease.ParseSession(e); err == nil {
-			trip = max(trip, time.Duration(min(s.TripMS, longestTrip))*time.Millisecond)
+			trip = max(trip, time.Duration(min(s.TripMS, maxTripMS))*time.Millisecond)
 		}
 	}
 	return trip
 }
 
-// longestTrip bounds the round trip that a member may state, in milliseconds.
-const longestTrip = 1000
+// maxTripMS bounds the round trip that a member may state, in milliseconds.
+const maxTripMS = 1000
 
-// connected returns those of pids under which a process is connected. For each of the others, the server's 503
+// probeConnected returns those of pids under which a process is connected. For each of the others, the server's 503
 // comes before the answer to a flush.
-func (r *reader) connected(ctx context.Context, pids []fabric.PID) ([]fabric.PID, error) {
+func (r *reader) probeConnected(ctx context.Context, pids []fabric.PID) ([]fabric.PID, error) {
 	var subs []*nats.Subscription
 	for _, pid := range pids {
 		sub, err := r.messages.SubscribeSync(r.messages.NewInbox())
@@ -163,7 +163,7 @@ func (r *reader) connected(ctx context.Context, pids []fabric.PID) ([]fabric.PID
 	if len(subs) == 0 {
 		return nil, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, lookTime)
+	ctx, cancel := context.WithTimeout(ctx, snapshotTimeout)
 	defer cancel()
 	err := conn.Flush(ctx, r.messages)
 	if refused := r.messages.LastError(); err != nil || errors.Is(refused, nats.ErrPermissionViolation) {

@@ -18,21 +18,21 @@ import (
 )
 
 const (
-	// paced is the mean time between two snapshots of a watch while much happens. After a quiet time up to
+	// snapshotInterval is the mean time between two snapshots of a watch while much happens. After a quiet time up to
 	// burst of them may follow each other at intervals of prompt.
-	paced  = time.Second
-	prompt = 100 * time.Millisecond
-	burst  = 10
-	// again is how often a watch looks for changes that no record tells, such as mail or a silent
+	snapshotInterval = time.Second
+	minSnapshotGap   = 100 * time.Millisecond
+	snapshotBurst    = 10
+	// pollInterval is how often a watch looks for changes that no record tells, such as mail or a silent
 	// coordinator.
-	again = 5 * time.Second
-	// againForStreams replaces again while there are streams, whose reports change all the time.
-	againForStreams = 2 * time.Second
-	// askEach is added to again for each member that is asked.
-	askEach = 25 * time.Millisecond
-	// lookTime bounds a look, without the time that members have to answer. The connection may be broken
+	pollInterval = 5 * time.Second
+	// streamPollInterval replaces again while there are streams, whose reports change all the time.
+	streamPollInterval = 2 * time.Second
+	// vitalsIntervalPerMember is added to again for each member that is asked.
+	vitalsIntervalPerMember = 25 * time.Millisecond
+	// snapshotTimeout bounds a look, without the time that members have to answer. The connection may be broken
 	// before anybody knows.
-	lookTime = 5 * time.Second
+	snapshotTimeout = 5 * time.Second
 )
 
 // Watch yields what the fabric is like now, and again at once when something has changed. While much happens,
@@ -45,12 +45,12 @@ const (
 // with an error when ctx ends or the connection is closed for good.
 func Watch(ctx context.Context, cfg Config) iter.Seq2[*Fabric, error] {
 	return func(yield func(*Fabric, error) bool) {
-		r, err := cfg.reader()
+		r, err := cfg.newReader()
 		if err != nil {
 			yield(nil, err)
 			return
 		}
-		w := watch{reader: r, poll: poll{reader: r}, views: map[string]kv.Entry{}, elections: map[string]kv.Entry{}}
+		w := watch{reader: r, vitals: vitalsPoller{reader: r}, views: map[string]kv.Entry{}, elections: map[string]kv.Entry{}}
 		if err := w.run(ctx, yield); err != nil {
 			yield(nil, fmt.Errorf("watch %s/%s: %w", r.cfg.Cluster, r.cfg.Env, err))
 		}
@@ -60,13 +60,13 @@ func Watch(ctx context.Context, cfg Config) iter.Seq2[*Fabric, error] {
 // A watch keeps the records that seldom change, so that it reads them only once.
 type watch struct {
 	*reader
-	poll             poll
+	vitals           vitalsPoller
 	views, elections map[string]kv.Entry
 }
 
 // run returns nil when the caller's loop has ended.
 func (w *watch) run(ctx context.Context, yield func(*Fabric, error) bool) error {
-	defer w.poll.asking.Wait()
+	defer w.vitals.wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	views, err := w.bucket.Watch(ctx, lease.KeyView(">"))
@@ -88,9 +88,9 @@ func (w *watch) run(ctx context.Context, yield func(*Fabric, error) bool) error 
 	away, asked := false, time.Now()
 	var paid time.Time // when the next snapshot would be due if they had come every paced
 	for {
-		viewsRead, electionsRead := take(views, w.views), take(elections, w.elections)
+		viewsRead, electionsRead := applyChanges(views, w.views), applyChanges(elections, w.elections)
 		if viewsRead && electionsRead || !nc.IsConnected() {
-			f, err := w.look(ctx)
+			f, err := w.readSnapshot(ctx)
 			switch {
 			case ctx.Err() != nil:
 			case err != nil && !away:
@@ -98,23 +98,23 @@ func (w *watch) run(ctx context.Context, yield func(*Fabric, error) bool) error 
 				if !yield(nil, err) {
 					return nil
 				}
-			case err == nil && !f.same(last):
+			case err == nil && !f.equalExceptTime(last):
 				away, last = false, f
-				if due := time.Now().Add(-burst * paced); paid.Before(due) {
+				if due := time.Now().Add(-snapshotBurst * snapshotInterval); paid.Before(due) {
 					paid = due
 				}
-				paid = paid.Add(paced)
+				paid = paid.Add(snapshotInterval)
 				if !yield(f, nil) {
 					return nil
 				}
 			}
-			w.poll.meet(ctx, f)
-			if err := pause.For(ctx, max(prompt, time.Until(paid))); err != nil {
+			w.vitals.pollNewMembers(ctx, f)
+			if err := pause.For(ctx, max(minSnapshotGap, time.Until(paid))); err != nil {
 				return err
 			}
-			wait := w.patience(f)
-			if len(w.asked(last)) > 0 {
-				wait = min(wait, time.Until(asked.Add(w.askEvery(last))))
+			wait := w.nextPollDelay(f)
+			if len(w.polledMembers(last)) > 0 {
+				wait = min(wait, time.Until(asked.Add(w.vitalsInterval(last))))
 			}
 			timer.Reset(wait)
 		}
@@ -124,12 +124,12 @@ func (w *watch) run(ctx context.Context, yield func(*Fabric, error) bool) error 
 		case <-views.Changed():
 		case <-elections.Changed():
 		case <-timer.C:
-			if time.Since(asked) >= w.askEvery(last) {
+			if time.Since(asked) >= w.vitalsInterval(last) {
 				asked = time.Now()
-				w.poll.ask(ctx, last)
+				w.vitals.start(ctx, last)
 			}
-		case a := <-w.poll.answers:
-			w.poll.take(a)
+		case a := <-w.vitals.pending:
+			w.vitals.finish(a)
 		case status, ok := <-changes:
 			if !ok || status == nats.CLOSED {
 				return fabric.ErrConnClosed
@@ -139,34 +139,34 @@ func (w *watch) run(ctx context.Context, yield func(*Fabric, error) bool) error 
 	}
 }
 
-// patience returns how long the watch waits for a change before it looks again. No record tells that the lease of
+// nextPollDelay returns how long the watch waits for a change before it looks again. No record tells that the lease of
 // the coordinator has run out, so the watch looks at that moment. f may be nil.
-func (w *watch) patience(f *Fabric) time.Duration {
-	wait := again
+func (w *watch) nextPollDelay(f *Fabric) time.Duration {
+	wait := pollInterval
 	if f != nil && len(f.Streams) > 0 {
-		wait = againForStreams
+		wait = streamPollInterval
 	}
 	if f != nil && f.Coordinator.Current {
-		wait = min(wait, max(f.Coordinator.ends.Sub(f.Time), paced))
+		wait = min(wait, max(f.Coordinator.leaseEnds.Sub(f.Time), snapshotInterval))
 	}
 	return wait
 }
 
-// askEvery returns how often the watch asks the members of f.
-func (w *watch) askEvery(f *Fabric) time.Duration {
-	return again + time.Duration(len(w.asked(f)))*askEach
+// vitalsInterval returns how often the watch asks the members of f.
+func (w *watch) vitalsInterval(f *Fabric) time.Duration {
+	return pollInterval + time.Duration(len(w.polledMembers(f)))*vitalsIntervalPerMember
 }
 
-// asked returns the members that each look asks for their vitals.
-func (w *watch) asked(f *Fabric) []Member {
+// polledMembers returns the members that each look asks for their vitals.
+func (w *watch) polledMembers(f *Fabric) []Member {
 	if f == nil || w.cfg.Ask == 0 {
 		return nil
 	}
 	return f.Members
 }
 
-// take stores the changed records in known, and reports whether the watch has read everything.
-func take(w *kv.Watch, known map[string]kv.Entry) bool {
+// applyChanges stores the changed records in known, and reports whether the watch has read everything.
+func applyChanges(w *kv.Watch, known map[string]kv.Entry) bool {
 	changed, synced := w.Take()
 	for _, e := range changed {
 		if known[e.Key] = e; e.Value == nil {
@@ -176,25 +176,25 @@ func take(w *kv.Watch, known map[string]kv.Entry) bool {
 	return synced
 }
 
-// look makes a snapshot of the known records, and reads the others.
-func (w *watch) look(ctx context.Context) (*Fabric, error) {
+// readSnapshot makes a snapshot of the known records, and reads the others.
+func (w *watch) readSnapshot(ctx context.Context) (*Fabric, error) {
 	if !w.control.NC.IsConnected() {
 		return nil, fabric.ErrDisconnected
 	}
-	ctx, cancel := context.WithTimeout(ctx, lookTime+w.cfg.Ask)
+	ctx, cancel := context.WithTimeout(ctx, snapshotTimeout+w.cfg.Ask)
 	defer cancel()
 	return w.read(ctx, func(_ context.Context, s *snapshot) error {
 		s.views, s.elections = slices.Collect(maps.Values(w.views)), slices.Collect(maps.Values(w.elections))
 		return nil
-	}, w.poll.add)
+	}, w.vitals.addLatest)
 }
 
-// same reports whether f and o differ in nothing but their time.
-func (f *Fabric) same(o *Fabric) bool {
+// equalExceptTime reports whether f and o differ in nothing but their time.
+func (f *Fabric) equalExceptTime(o *Fabric) bool {
 	if o == nil {
 		return false
 	}
 	now := *f
-	now.Time, now.Coordinator.ends = o.Time, o.Coordinator.ends
+	now.Time, now.Coordinator.leaseEnds = o.Time, o.Coordinator.leaseEnds
 	return reflect.DeepEqual(&now, o)
 }

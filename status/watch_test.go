@@ -19,7 +19,7 @@ func TestWatchSeesTheNextLeader(t *testing.T) {
 		for _, killed := range []fabric.PID{"a", "b"} { // a is also the coordinator of the members
 			t.Run(fmt.Sprint(killed, phase), func(t *testing.T) {
 				natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-					c := newCrew(t, s, "a", "b", "c")
+					c := newTestFabric(t, s, "a", "b", "c")
 					defer c.kill(killed)
 					lead(t, c.members[killed], "billing")
 					led := natstest.Go(func() *election.Term { return lead(t, c.members["c"], "billing") })
@@ -54,7 +54,7 @@ func TestWatchSeesTheNextLeader(t *testing.T) {
 // No feed tells a watch of the reports about streams. It shows a new one within 2 s all the same.
 func TestWatchOfAStream(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		c := newCrew(t, s, "a")
+		c := newTestFabric(t, s, "a")
 		say := func(behind uint64) time.Time {
 			report(t, c.conns["a"], wire.Report{PID: "a", Group: "crawl", Behind: behind})
 			return time.Now()
