@@ -96,7 +96,7 @@ func TestTraceGoesOn(t *testing.T) {
 		}
 		attributes := map[string]string{}
 		for _, kv := range sc[0].Attributes() {
-			attributes[string(kv.Key)] = kv.Value.String()
+			attributes[string(kv.Key)] = kv.Value.Emit()
 		}
 		want := map[string]string{
 			"messaging.system": "nats", "messaging.operation.type": "process", "messaging.destination.name": "c",
