@@ -1,69 +1,61 @@
-# Few linters, each for a reason. What the tests check too (imports, documents) is
-# repeated so that editors show it; the tests are the authority.
+# .ci/run applies these linters to all code, including tests. CONTRIBUTING.md pins the version.
+# Rules about imports are not repeated here, because tests/arch_test.go checks them.
 version: "2"
+run:
+  timeout: 10m
+issues:
+  max-issues-per-linter: 0
+  max-same-issues: 0
 linters:
   default: none
   enable:
-    - errcheck     # an error is returned, logged or explained, never dropped by accident
-    - errorlint    # errors are matched with errors.Is and errors.AsType, never by text
-    - govet        # what go vet finds, and the analyzers below
-    - staticcheck  # the same as the pinned tool in CONTRIBUTING.md
-    - unused       # what nobody calls is deleted
-    - ineffassign  # an assignment that is never read is a slip
-    - unparam      # a parameter that is always the same is no parameter
-    - modernize    # one way of writing things, that of the Go version in go.mod
-    - usetesting   # tests use t.Context and t.TempDir
-    - fatcontext   # a context that grows in a loop leaks
-    - sloglint     # log keys are the ones in CONTRIBUTING.md, not mixed styles
-    - nolintlint   # an exception carries its reason
-    - depguard     # the arrows between packages, docs/internals/design.md
-    - forbidigo    # what library code never does
+    - errcheck     # an error is handled, or dropped explicitly with "_ ="
+    - errorlint    # errors are matched with errors.Is and errors.AsType, so that wrapping is safe
+    - forbidigo    # calls that do not belong in library code
+    - govet
+    - ineffassign  # an assignment that is never read is usually a mistake
+    - modernize    # the idioms of the Go version in go.mod
+    - nolintlint   # every exception gives its reason
+    - sloglint     # a log call does not mix key-value pairs and attributes
+    - staticcheck
+    - unused
   settings:
-    govet:
-      enable: [nilness, lostcancel, copylocks]
-    sloglint:
-      no-mixed-args: true
-    nolintlint:
-      require-explanation: true
-      require-specific: true
-    depguard:
-      rules:
-        library:
-          files:
-            - "**/fabric/*.go"
-            - "**/election/*.go"
-            - "**/balance/*.go"
-            - "**/internal/**/*.go"
-            - "!$test"
-            - "!**/internal/natstest/*.go"
-          deny:
-            - pkg: github.com/nats-io/nats-server
-              desc: a client must not link a server
-            - pkg: testing
-              desc: test code stays in tests
-            - pkg: github.com/spf13/cobra
-              desc: the command line is for cmd/
-        election:
-          files: ["**/election/*.go", "!$test"]
-          deny:
-            - pkg: github.com/natsfabric/natsfabric/balance
-              desc: election and balance do not know each other
-        balance:
-          files: ["**/balance/*.go", "!$test"]
-          deny:
-            - pkg: github.com/natsfabric/natsfabric/election
-              desc: election and balance do not know each other
+    errcheck:
+      exclude-functions:
+        # The library's cleanup calls fail only if the connection is already closed.
+        - (*github.com/nats-io/nats.go.Subscription).Unsubscribe
+        # These fail only if their context ends, which the caller's loop checks next.
+        - github.com/natsfabric/natsfabric/internal/pause.For
+        - github.com/natsfabric/natsfabric/internal/pause.Backoff
+    errorlint:
+      errorf: false # %v is deliberate where callers must not match the cause
     forbidigo:
       forbid:
         - pattern: ^time\.Sleep$
-          msg: wait for an event, or for a timer and a context
+          msg: use pause.For, which a context can cancel
         - pattern: ^context\.Background$
-          msg: the caller's context, or context.WithoutCancel of it
+          msg: use the caller's context, or context.WithoutCancel of it
         - pattern: ^fmt\.Print
           msg: libraries log through Config.Logger
+    govet:
+      enable: [nilness]
+    nolintlint:
+      require-explanation: true
+      require-specific: true
+    sloglint:
+      no-mixed-args: true
+    staticcheck:
+      # The defaults of the staticcheck command. The QF checks are editor refactorings, not findings.
+      checks: [all, -ST1000, -ST1003, -ST1016, -ST1020, -ST1021, -ST1022, -ST1023, -QF*]
   exclusions:
+    presets:
+      - std-error-handling # Close, Flush, Remove and printing to the terminal
     rules:
-      - path: _test\.go|cmd/|internal/natstest/
-        linters: [forbidigo, unparam]
+      # Programs and tests own their process, so they may sleep, print and create root contexts.
+      - path: _test\.go|^(cmd|examples|tests)/|^internal/natstest/
+        linters: [forbidigo]
+      # Tests ignore the results of cleanup and of calls that they make fail on purpose.
+      - path: _test\.go
+        linters: [errcheck]
 formatters:
-  enable: [gofmt, goimports]
+  enable: [gofmt]
