@@ -28,8 +28,8 @@ type lineID string
 // MarshalJSON returns the id exactly as the program wrote it.
 func (id lineID) MarshalJSON() ([]byte, error) { return []byte(id), nil }
 
-// An order is a line that the program writes.
-type order struct {
+// A command is a line that the program writes.
+type command struct {
 	Op string `json:"op"`
 	ID lineID `json:"-"`
 
@@ -56,144 +56,144 @@ type order struct {
 	From       string     `json:"from"`
 	DeadLetter string     `json:"dead_letter"`
 
-	given map[string]json.RawMessage // the fields that the line has
-	data  []byte
-	size  int // of the line
+	fields map[string]json.RawMessage // the fields that the line has
+	data   []byte
+	size   int // of the line
 }
 
-// A form is one set of fields with which an operation can be written.
-type form struct {
-	Needs, May string // names of fields, separated by blanks
-	do         func(*piper, *order)
+// A commandForm is one set of fields with which an operation can be written.
+type commandForm struct {
+	Required, Optional string // names of fields, separated by blanks
+	handler            func(*bridge, *command)
 }
 
-// Forms lists the operations and their forms. A test compares it with docs/reference/pipe-protocol.md.
-var Forms = map[string][]form{
-	"send":      {{"to", "data mode", (*piper).send}},
-	"broadcast": {{"", "data mode", (*piper).send}},
-	"publish":   {{"topic", "data", (*piper).send}},
-	"request":   {{"to", "data timeout_ms", (*piper).request}, {"service", "data timeout_ms", (*piper).request}},
-	opReply:     {{"re", "data error", (*piper).reply}},
-	opDone:      {{"re", "error", (*piper).done}},
-	"campaign":  {{"name", "priority", (*piper).campaign}},
-	"resign":    {{"name", "", (*piper).leave}},
-	"join":      {{"group", "workers barrier layout", (*piper).joinGroup}, {"topic", "", (*piper).joinTopic}},
-	"serve":     {{"service", "", (*piper).serve}},
-	"consume":   {{"stream key_token", "group workers attempts from dead_letter", (*piper).consume}},
-	"leave":     {{"stream", "group", (*piper).leave}, {"group", "", (*piper).leave}, {"topic", "", (*piper).leave}, {"service", "", (*piper).leave}},
-	opStopped:   {{"re", "", (*piper).stopped}},
-	"valid":     {{"name", "", (*piper).valid}, {"group", "", (*piper).valid}},
-	"put":       {{"name key", "data", (*piper).put}, {"group index key", "data", (*piper).put}},
-	"get":       {{"name key", "", (*piper).get}, {"group key", "", (*piper).get}},
-	"members":   {{"", "", (*piper).members}},
-	"watch":     {{"", "", (*piper).watch}},
+// Forms lists the operations and their forms. A test compares it with docs/PIPE.md.
+var Forms = map[string][]commandForm{
+	"send":      {{"to", "data mode", (*bridge).sendMessage}},
+	"broadcast": {{"", "data mode", (*bridge).sendMessage}},
+	"publish":   {{"topic", "data", (*bridge).sendMessage}},
+	"request":   {{"to", "data timeout_ms", (*bridge).sendRequest}, {"service", "data timeout_ms", (*bridge).sendRequest}},
+	opReply:     {{"re", "data error", (*bridge).handleReply}},
+	opDone:      {{"re", "error", (*bridge).handleDone}},
+	"campaign":  {{"name", "priority", (*bridge).campaign}},
+	"resign":    {{"name", "", (*bridge).leaveRole}},
+	"join":      {{"group", "workers barrier layout", (*bridge).joinGroup}, {"topic", "", (*bridge).joinTopic}},
+	"serve":     {{"service", "", (*bridge).serveService}},
+	"consume":   {{"stream key_token", "group workers attempts from dead_letter", (*bridge).consumeStream}},
+	"leave":     {{"stream", "group", (*bridge).leaveRole}, {"group", "", (*bridge).leaveRole}, {"topic", "", (*bridge).leaveRole}, {"service", "", (*bridge).leaveRole}},
+	opStopped:   {{"re", "", (*bridge).handleStopped}},
+	"valid":     {{"name", "", (*bridge).reportValidity}, {"group", "", (*bridge).reportValidity}},
+	"put":       {{"name key", "data", (*bridge).putValue}, {"group index key", "data", (*bridge).putValue}},
+	"get":       {{"name key", "", (*bridge).getValue}, {"group key", "", (*bridge).getValue}},
+	"members":   {{"", "", (*bridge).listMembers}},
+	"watch":     {{"", "", (*bridge).watchMembers}},
 }
 
-// readOrder parses a line. If it fails, o still has the id of the line, if that could be read.
-func readOrder(line []byte) (o *order, do func(*piper, *order), err error) {
-	o = &order{size: len(line)}
+// parseCommand parses a line. If it fails, o still has the id of the line, if that could be read.
+func parseCommand(line []byte) (cmd *command, do func(*bridge, *command), err error) {
+	cmd = &command{size: len(line)}
 	line = bytes.TrimPrefix(line, []byte("\uFEFF")) // programs of Windows begin their output with a byte-order mark
 	if bytes.HasPrefix(line, []byte("\xff\xfe")) {
-		return o, nil, exit.Usagef("the line is UTF-16: write UTF-8")
+		return cmd, nil, exit.Usagef("the line is UTF-16: write UTF-8")
 	}
 	if !utf8.Valid(line) {
-		return o, nil, exit.Usagef("the line is not UTF-8: write bytes that are no text as data_base64")
+		return cmd, nil, exit.Usagef("the line is not UTF-8: write bytes that are no text as data_base64")
 	}
-	if err := json.Unmarshal(line, &o.given); err != nil || o.given == nil {
+	if err := json.Unmarshal(line, &cmd.fields); err != nil || cmd.fields == nil {
 		if _, ok := errors.AsType[*json.SyntaxError](err); ok {
-			return o, nil, exit.Usagef("the line is no JSON: %w", err)
+			return cmd, nil, exit.Usagef("the line is no JSON: %w", err)
 		}
-		return o, nil, exit.Usagef("the line is no JSON object")
+		return cmd, nil, exit.Usagef("the line is no JSON object")
 	}
-	maps.DeleteFunc(o.given, func(_ string, v json.RawMessage) bool { return string(v) == "null" })
-	if id := o.given["id"]; len(id) > 0 && (id[0] == '{' || id[0] == '[') {
-		return o, nil, exit.Usagef("\"id\" is to be a number or a text")
+	maps.DeleteFunc(cmd.fields, func(_ string, v json.RawMessage) bool { return string(v) == "null" })
+	if id := cmd.fields["id"]; len(id) > 0 && (id[0] == '{' || id[0] == '[') {
+		return cmd, nil, exit.Usagef("\"id\" is to be a number or a text")
 	} else if len(id) > 0 {
-		o.ID = lineID(id)
+		cmd.ID = lineID(id)
 	}
-	if op := o.given["op"]; op == nil {
-		return o, nil, exit.Usagef("the line has no \"op\": choose %s", among(Forms))
-	} else if json.Unmarshal(op, &o.Op) != nil || Forms[o.Op] == nil {
-		return o, nil, exit.Usagef("there is no \"op\": %s: choose %s", op, among(Forms))
+	if op := cmd.fields["op"]; op == nil {
+		return cmd, nil, exit.Usagef("the line has no \"op\": choose %s", sortedKeys(Forms))
+	} else if json.Unmarshal(op, &cmd.Op) != nil || Forms[cmd.Op] == nil {
+		return cmd, nil, exit.Usagef("there is no \"op\": %s: choose %s", op, sortedKeys(Forms))
 	}
-	f, err := o.form()
+	f, err := cmd.matchForm()
 	if err != nil {
-		return o, nil, err
+		return cmd, nil, err
 	}
-	if err := json.Unmarshal(line, o); err != nil {
+	if err := json.Unmarshal(line, cmd); err != nil {
 		if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-			return o, nil, exit.Usagef("%q cannot be a %s", e.Field, e.Value)
+			return cmd, nil, exit.Usagef("%q cannot be a %s", e.Field, e.Value)
 		}
-		return o, nil, exit.Usagef("%w", err)
+		return cmd, nil, exit.Usagef("%w", err)
 	}
-	return o, f.do, o.readData()
+	return cmd, f.handler, cmd.readData()
 }
 
-func among[T any](m map[string]T) string {
+func sortedKeys[T any](m map[string]T) string {
 	return strings.Join(slices.Sorted(maps.Keys(m)), ", ")
 }
 
-// form returns the form that matches the fields of the line.
-func (o *order) form() (*form, error) {
-	all := Forms[o.Op]
+// matchForm returns the form that matches the fields of the line.
+func (cmd *command) matchForm() (*commandForm, error) {
+	all := Forms[cmd.Op]
 	var first []string
 	for i := range all {
 		f := &all[i]
-		needs := strings.Fields(f.Needs)
-		if len(needs) == 0 || o.given[needs[0]] != nil {
-			return f, o.fits(f)
+		needs := strings.Fields(f.Required)
+		if len(needs) == 0 || cmd.fields[needs[0]] != nil {
+			return f, cmd.checkFields(f)
 		}
 		first = append(first, fmt.Sprintf("%q", needs[0]))
 	}
-	return nil, exit.Usagef("%q needs %s", o.Op, strings.Join(first, " or "))
+	return nil, exit.Usagef("%q needs %s", cmd.Op, strings.Join(first, " or "))
 }
 
-// fits checks that the line has all fields that f needs, and no field that f does not know.
-func (o *order) fits(f *form) error {
-	known := append(strings.Fields(f.May), "op", "id")
+// checkFields checks that the line has all fields that f needs, and no field that f does not know.
+func (cmd *command) checkFields(f *commandForm) error {
+	known := append(strings.Fields(f.Optional), "op", "id")
 	if slices.Contains(known, "data") {
 		known = append(known, "data_base64")
 	}
-	for _, name := range strings.Fields(f.Needs) {
-		if o.given[name] == nil {
-			return exit.Usagef("%q needs %q", o.Op, name)
+	for _, name := range strings.Fields(f.Required) {
+		if cmd.fields[name] == nil {
+			return exit.Usagef("%q needs %q", cmd.Op, name)
 		}
 		known = append(known, name)
 	}
-	for _, name := range slices.Sorted(maps.Keys(o.given)) {
+	for _, name := range slices.Sorted(maps.Keys(cmd.fields)) {
 		if slices.Contains(known, name) {
 			continue
 		}
 		if near := cli.Nearest(name, known); near != "" {
-			return exit.Usagef("%q has no %q; did you mean %q?", o.Op, name, near)
+			return exit.Usagef("%q has no %q; did you mean %q?", cmd.Op, name, near)
 		}
-		return exit.Usagef("%q has no %q", o.Op, name)
+		return exit.Usagef("%q has no %q", cmd.Op, name)
 	}
 	return nil
 }
 
-func (o *order) readData() error {
+func (cmd *command) readData() error {
 	switch {
-	case o.Data != nil && o.DataBase64 != nil:
+	case cmd.Data != nil && cmd.DataBase64 != nil:
 		return exit.Usagef("\"data\" and \"data_base64\" exclude each other")
-	case o.DataBase64 != nil:
-		data, err := base64.StdEncoding.DecodeString(*o.DataBase64)
+	case cmd.DataBase64 != nil:
+		data, err := base64.StdEncoding.DecodeString(*cmd.DataBase64)
 		if err != nil {
 			return exit.Usagef("\"data_base64\": %w", err)
 		}
-		o.data = data
-	case o.Data != nil:
-		if strings.ContainsRune(*o.Data, utf8.RuneError) && halved(o.given["data"]) {
+		cmd.data = data
+	case cmd.Data != nil:
+		if strings.ContainsRune(*cmd.Data, utf8.RuneError) && hasLoneSurrogate(cmd.fields["data"]) {
 			return exit.Usagef("\"data\" has half of a surrogate pair: write bytes that are no text as data_base64")
 		}
-		o.data = []byte(*o.Data)
+		cmd.data = []byte(*cmd.Data)
 	}
 	return nil
 }
 
-// halved reports whether a JSON text escapes only one half of a surrogate pair. Decoding would turn it into
+// hasLoneSurrogate reports whether a JSON text escapes only one half of a surrogate pair. Decoding would turn it into
 // U+FFFD. Python writes bytes that it could not decode in this way.
-func halved(text []byte) bool {
+func hasLoneSurrogate(text []byte) bool {
 	for i := 0; i+1 < len(text); i++ {
 		if text[i] != '\\' {
 			continue
@@ -212,7 +212,7 @@ func halved(text []byte) bool {
 	return false
 }
 
-var errLong = fmt.Errorf("the line has more than %d MiB, which no NATS server takes: end each line with a line break", maxLine>>20)
+var errLineTooLong = fmt.Errorf("the line has more than %d MiB, which no NATS server takes: end each line with a line break", maxLine>>20)
 
 // readLines yields the lines of r that are not empty. The last line may lack its line break. As soon as a line is
 // longer than limit, readLines yields errLong, and skips the rest of that line.
@@ -224,7 +224,7 @@ func readLines(r *bufio.Reader, limit int) iter.Seq2[[]byte, error] {
 			if size <= limit {
 				parts, size = append(parts, bytes.Clone(part)), size+len(part)
 				if size > limit {
-					if parts = nil; !yield(nil, errLong) {
+					if parts = nil; !yield(nil, errLineTooLong) {
 						return
 					}
 				}

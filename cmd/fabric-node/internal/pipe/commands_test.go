@@ -43,7 +43,7 @@ func TestReadOrder(t *testing.T) {
 		{`{"op":"send","to":"a","data":"a\udcff"}`, `"data" has half of a surrogate pair: write bytes that are no text as data_base64`},
 		{`{"op":"send","to":"a","data":"\ud83dx"}`, `"data" has half of a surrogate pair`},
 	} {
-		_, do, err := readOrder([]byte(tt.line))
+		_, do, err := parseCommand([]byte(tt.line))
 		switch {
 		case tt.want == "" && (err != nil || do == nil):
 			t.Errorf("%s is refused: %v", tt.line, err)
@@ -54,8 +54,8 @@ func TestReadOrder(t *testing.T) {
 		}
 	}
 	for _, line := range []string{`{"id":7}`, `{"id":7,"op":"fly"}`, `{"id":7,"op":"send"}`, `{"id":7,"op":"stopped","re":"x"}`} {
-		if o, _, err := readOrder([]byte(line)); err == nil || o.ID != "7" {
-			t.Errorf("%s: got the id %q, %v; want 7 and an error", line, o.ID, err)
+		if cmd, _, err := parseCommand([]byte(line)); err == nil || cmd.ID != "7" {
+			t.Errorf("%s: got the id %q, %v; want 7 and an error", line, cmd.ID, err)
 		}
 	}
 }
@@ -66,9 +66,9 @@ func FuzzReadOrder(f *testing.F) {
 	f.Add(`{"op":"send","to":"a","data":"\ud83d"}`)
 	f.Add(`{"op":"join","group":"g","workers":2,"id":1}`)
 	f.Fuzz(func(t *testing.T, line string) {
-		o, do, err := readOrder([]byte(line))
-		if err == nil && (do == nil || Forms[o.Op] == nil) {
-			t.Errorf("%q is understood as %+v, %v", line, o, err)
+		cmd, do, err := parseCommand([]byte(line))
+		if err == nil && (do == nil || Forms[cmd.Op] == nil) {
+			t.Errorf("%q is understood as %+v, %v", line, cmd, err)
 		}
 	})
 }
@@ -79,7 +79,7 @@ func TestReadLines(t *testing.T) {
 	var got []string
 	for line, err := range readLines(bufio.NewReaderSize(strings.NewReader(in), 4<<10), limit) {
 		switch {
-		case errors.Is(err, errLong):
+		case errors.Is(err, errLineTooLong):
 			got = append(got, "too long")
 		case len(line) > 100:
 			got = append(got, "long")
@@ -92,7 +92,7 @@ func TestReadLines(t *testing.T) {
 	}
 	endless := strings.NewReader(strings.Repeat("x", 10*limit))
 	for _, err := range readLines(bufio.NewReaderSize(endless, 4<<10), limit) {
-		if !errors.Is(err, errLong) || endless.Len() < 8*limit {
+		if !errors.Is(err, errLineTooLong) || endless.Len() < 8*limit {
 			t.Errorf("got %v with %d bytes unread, want errLong as soon as the limit is passed", err, endless.Len())
 		}
 	}

@@ -17,83 +17,83 @@ func TestLedger(t *testing.T) {
 	boss, crawl := role{roleElection, "boss"}, role{roleGroup, "crawl"}
 	for _, tt := range []struct {
 		name string
-		does func(*ledger) []any
+		does func(*grantTable) []any
 		want string
 	}{
-		{"a stop is open until it is answered, and what it is about is held until then", func(l *ledger) []any {
-			l.give(boss, []int{0}, lasts(3))
-			re := askStop(l, boss, 0)
-			_, before := l.left(boss)
-			_, wrong := l.find(opReply, re)
-			_, err := l.find(opStopped, re)
-			l.settle(re)
-			_, after := l.left(boss)
-			_, again := l.find(opStopped, re)
+		{"a stop is open until it is answered, and what it is about is held until then", func(table *grantTable) []any {
+			table.addGrants(boss, []int{0}, lasts(3))
+			re := askStop(table, boss, 0)
+			_, before := table.timeLeft(boss)
+			_, wrong := table.findPending(opReply, re)
+			_, err := table.findPending(opStopped, re)
+			table.resolve(re)
+			_, after := table.timeLeft(boss)
+			_, again := table.findPending(opStopped, re)
 			return []any{re, before, wrong != nil, err, after, again != nil}
 		}, "1 true true <nil> false true"},
-		{"a stop for some indices leaves the others", func(l *ledger) []any {
-			l.give(crawl, []int{2, 3, 4}, lasts(3))
-			l.settle(askStop(l, crawl, 2, 4))
-			return []any{len(l.held), l.held[grant{crawl, 3}] != nil}
+		{"a stop for some indices leaves the others", func(table *grantTable) []any {
+			table.addGrants(crawl, []int{2, 3, 4}, lasts(3))
+			table.resolve(askStop(table, crawl, 2, 4))
+			return []any{len(table.held), table.held[grant{crawl, 3}] != nil}
 		}, "1 true"},
-		{"nobody is asked to stop what he does not have", func(l *ledger) []any {
-			l.give(crawl, []int{2}, lasts(3))
-			return []any{askStop(l, crawl, 3), askStop(l, boss, 0), askStop(l, crawl, 2, 3)}
+		{"nobody is asked to stop what he does not have", func(table *grantTable) []any {
+			table.addGrants(crawl, []int{2}, lasts(3))
+			return []any{askStop(table, crawl, 3), askStop(table, boss, 0), askStop(table, crawl, 2, 3)}
 		}, "0 0 1"},
-		{"who has resigned has answered what was open, and only that", func(l *ledger) []any {
-			l.give(boss, []int{0}, lasts(3))
-			l.give(crawl, []int{0}, lasts(3))
-			askStop(l, boss, 0)
-			other := askStop(l, crawl, 0)
-			l.giveBack(boss)
-			_, err := l.find(opStopped, other)
-			return []any{len(l.owed), len(l.held), err}
+		{"who has resigned has answered what was open, and only that", func(table *grantTable) []any {
+			table.addGrants(boss, []int{0}, lasts(3))
+			table.addGrants(crawl, []int{0}, lasts(3))
+			askStop(table, boss, 0)
+			other := askStop(table, crawl, 0)
+			table.releaseRole(boss)
+			_, err := table.findPending(opStopped, other)
+			return []any{len(table.pending), len(table.held), err}
 		}, "1 1 <nil>"},
-		{"the end of the program answers everything, and nothing is asked after it", func(l *ledger) []any {
-			l.give(boss, []int{0}, lasts(3))
-			askStop(l, boss, 0)
-			l.ask(&debt{answer: opReply, settled: make(chan struct{})})
-			l.close()
-			l.give(boss, []int{0}, lasts(3))
-			late := l.ask(&debt{answer: opReply, settled: make(chan struct{})})
-			return []any{len(l.owed), len(l.held), late, l.unanswered()}
+		{"the end of the program answers everything, and nothing is asked after it", func(table *grantTable) []any {
+			table.addGrants(boss, []int{0}, lasts(3))
+			askStop(table, boss, 0)
+			table.addPending(&pendingEvent{answerOp: opReply, resolved: make(chan struct{})})
+			table.close()
+			table.addGrants(boss, []int{0}, lasts(3))
+			late := table.addPending(&pendingEvent{answerOp: opReply, resolved: make(chan struct{})})
+			return []any{len(table.pending), len(table.held), late, table.countUnanswered()}
 		}, "0 0 0 0"},
-		{"the shortest lease counts", func(l *ledger) []any {
-			l.give(crawl, []int{0}, lasts(5))
-			l.give(crawl, []int{1}, lasts(0))
-			l.give(boss, []int{0}, lasts(7))
-			ofCrawl, _ := l.left(crawl)
-			ofBoss, _ := l.left(boss)
-			ofAll, _ := l.left(role{})
-			ofNone, has := l.left(role{roleElection, "other"})
+		{"the shortest lease counts", func(table *grantTable) []any {
+			table.addGrants(crawl, []int{0}, lasts(5))
+			table.addGrants(crawl, []int{1}, lasts(0))
+			table.addGrants(boss, []int{0}, lasts(7))
+			ofCrawl, _ := table.timeLeft(crawl)
+			ofBoss, _ := table.timeLeft(boss)
+			ofAll, _ := table.timeLeft(role{})
+			ofNone, has := table.timeLeft(role{roleElection, "other"})
 			return []any{int(ofCrawl), int(ofBoss), int(ofAll), int(ofNone), has}
 		}, "0 7 0 0 false"},
-		{"an id is free again when its line has a result", func(l *ledger) []any {
-			first, second, other := l.begin("7"), l.begin("7"), l.begin(`"7"`)
-			l.end("7")
-			return []any{first, second != nil, other, l.begin("7"), l.begin(""), l.begin("")}
+		{"an id is free again when its line has a result", func(table *grantTable) []any {
+			first, second, other := table.reserveID("7"), table.reserveID("7"), table.reserveID(`"7"`)
+			table.releaseID("7")
+			return []any{first, second != nil, other, table.reserveID("7"), table.reserveID(""), table.reserveID("")}
 		}, "<nil> true <nil> <nil> <nil> <nil>"},
-		{"messages are counted, stops are not", func(l *ledger) []any {
-			l.give(boss, []int{0}, lasts(3))
-			askStop(l, boss, 0)
-			l.ask(&debt{answer: opDone, settled: make(chan struct{})})
-			re := l.ask(&debt{answer: opReply, settled: make(chan struct{})})
-			before := l.unanswered()
-			l.settle(re)
-			l.settle(re)
-			return []any{before, l.unanswered()}
+		{"messages are counted, stops are not", func(table *grantTable) []any {
+			table.addGrants(boss, []int{0}, lasts(3))
+			askStop(table, boss, 0)
+			table.addPending(&pendingEvent{answerOp: opDone, resolved: make(chan struct{})})
+			re := table.addPending(&pendingEvent{answerOp: opReply, resolved: make(chan struct{})})
+			before := table.countUnanswered()
+			table.resolve(re)
+			table.resolve(re)
+			return []any{before, table.countUnanswered()}
 		}, "2 1"},
 	} {
-		if got := strings.TrimSpace(fmt.Sprintln(tt.does(newLedger())...)); got != tt.want {
+		if got := strings.TrimSpace(fmt.Sprintln(tt.does(newGrantTable())...)); got != tt.want {
 			t.Errorf("%s: got %s, want %s", tt.name, got, tt.want)
 		}
 	}
 }
 
-func askStop(l *ledger, r role, indices ...int) uint64 {
-	d := &debt{answer: opStopped, settled: make(chan struct{})}
+func askStop(table *grantTable, r role, indices ...int) uint64 {
+	pending := &pendingEvent{answerOp: opStopped, resolved: make(chan struct{})}
 	for _, i := range indices {
-		d.grants = append(d.grants, grant{r, i})
+		pending.grants = append(pending.grants, grant{r, i})
 	}
-	return l.ask(d)
+	return table.addPending(pending)
 }

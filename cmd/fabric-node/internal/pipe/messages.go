@@ -12,191 +12,193 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 )
 
-// unlimited is how long the program may take to answer a request if the sender does not say how long it
+// defaultAnswerTimeout is how long the program may take to answer a request if the sender does not say how long it
 // waits.
-const unlimited = time.Minute
+const defaultAnswerTimeout = time.Minute
 
-// maxRequest bounds "timeout_ms", which would otherwise overflow.
-const maxRequest = 365 * 24 * time.Hour
+// maxRequestTimeout bounds "timeout_ms", which would otherwise overflow.
+const maxRequestTimeout = 365 * 24 * time.Hour
 
-// errUnanswered answers a request to a service if the program has not answered it.
-var errUnanswered = errors.New("the program has not answered")
+// errNoAnswer answers a request to a service if the program has not answered it.
+var errNoAnswer = errors.New("the program has not answered")
 
-// laneTalk is the lane in which messages are sent, in the order of the program's lines.
-const laneTalk = "talk"
+// sendQueue is the lane in which messages are sent, in the order of the program's lines.
+const sendQueue = "talk"
 
-// laneState begins the names of the lanes in which values are read and written, in the order of the
+// stateQueuePrefix begins the names of the lanes in which values are read and written, in the order of the
 // program's lines. The name of the election or group follows.
-const laneState = "state of "
+const stateQueuePrefix = "state of "
 
-func notLeading(t *part) error {
-	return &exit.Error{Code: exit.Lost, Err: fmt.Errorf("this program does not lead %s", t.name)}
+func notLeaderError(active *activeRole) error {
+	return &exit.Error{Code: exit.Lost, Err: fmt.Errorf("this program does not lead %s", active.name)}
 }
 
-// receive passes messages on to the program until p.taking ends.
-func (p *piper) receive() {
-	if p.atOnce > 0 {
-		_ = p.node.Handle(p.taking, p.atOnce, p.handler(""))
+// receiveMessages passes messages on to the program until p.taking ends.
+func (b *bridge) receiveMessages() {
+	if b.maxUnanswered > 0 {
+		_ = b.node.Handle(b.receiveCtx, b.maxUnanswered, b.messageHandler(""))
 		return
 	}
-	for m, err := range p.node.Messages(p.taking) {
+	for m, err := range b.node.Messages(b.receiveCtx) {
 		if err != nil {
 			return
 		}
-		p.deliver(m, "")
-		if err := p.outlet.Await(p.taking, cli.MaxBuffered); err != nil && p.taking.Err() == nil {
-			p.m.End(err)
+		b.deliverMessage(m, "")
+		if err := b.output.Await(b.receiveCtx, cli.MaxBuffered); err != nil && b.receiveCtx.Err() == nil {
+			b.member.End(err)
 			return
 		}
 	}
 }
 
-// handler returns a function for Handle or Serve that passes a message on to the program, and returns when the program
+// messageHandler returns a function for Handle or Serve that passes a message on to the program, and returns when the program
 // has answered or when no answer is needed.
-func (p *piper) handler(service string) func(context.Context, *fabric.Message) ([]byte, error) {
+func (b *bridge) messageHandler(service string) func(context.Context, *fabric.Message) ([]byte, error) {
 	return func(ctx context.Context, m *fabric.Message) ([]byte, error) {
-		d := p.deliver(m, service)
-		if d.answer == "" {
-			return nil, p.outlet.Await(ctx, cli.MaxBuffered)
+		pending := b.deliverMessage(m, service)
+		if pending.answerOp == "" {
+			return nil, b.output.Await(ctx, cli.MaxBuffered)
 		}
-		defer context.AfterFunc(ctx, func() { time.AfterFunc(p.app.Opts.Timeout, func() { p.forget(d) }) })()
-		<-d.settled
-		p.mu.Lock()
-		gone := p.book.gone
-		p.mu.Unlock()
-		if gone && d.answer == opDone {
+		defer context.AfterFunc(ctx, func() { time.AfterFunc(b.app.Opts.Timeout, func() { b.dropPending(pending) }) })()
+		<-pending.resolved
+		b.mu.Lock()
+		gone := b.grants.programGone
+		b.mu.Unlock()
+		if gone && pending.answerOp == opDone {
 			<-ctx.Done() // then a durable message that the program had is given back, and has not failed
 		}
-		return nil, errUnanswered // this has no effect if the program has answered
+		return nil, errNoAnswer // this has no effect if the program has answered
 	}
 }
 
-// deliver passes a message, or a request to a service, on to the program. The result is settled when the
+// deliverMessage passes a message, or a request to a service, on to the program. The result is settled when the
 // program has answered, or when no answer is needed any more.
-func (p *piper) deliver(m *fabric.Message, service string) *debt {
-	d := &debt{message: m, settled: make(chan struct{})}
+func (b *bridge) deliverMessage(m *fabric.Message, service string) *pendingEvent {
+	pending := &pendingEvent{message: m, resolved: make(chan struct{})}
 	switch {
 	case m.IsRequest():
-		d.answer = opReply
+		pending.answerOp = opReply
 	case m.Attempt() > 0:
-		d.answer = opDone
+		pending.answerOp = opDone
 	}
 	ev := events.NewMessage(m, false)
 	ev.Service = service
-	if d.answer == "" {
-		p.emit(ev)
-		if err := m.Done(p.orders, nil); err != nil {
-			p.app.Log.Warn("the sender is not told that its message has arrived", "from", m.From, "err", err)
+	if pending.answerOp == "" {
+		b.emit(ev)
+		if err := m.Done(b.commandCtx, nil); err != nil {
+			b.app.Log.Warn("the sender is not told that its message has arrived", "from", m.From, "err", err)
 		}
-		return d
+		return pending
 	}
-	p.record(func(l *ledger) { ev.Re = l.ask(d) })
+	b.updateGrants(func(table *grantTable) { ev.Re = table.addPending(pending) })
 	if ev.Re == 0 {
-		return d // the program is gone
+		return pending // the program is gone
 	}
-	p.emit(ev)
-	if d.answer == opReply {
-		limit := unlimited
+	b.emit(ev)
+	if pending.answerOp == opReply {
+		limit := defaultAnswerTimeout
 		if until, ok := m.Deadline(); ok {
 			limit = time.Until(until)
-			if p.atOnce > 0 { // the program still works on it, and must not get the next one yet
-				limit += unlimited
+			if b.maxUnanswered > 0 { // the program still works on it, and must not get the next one yet
+				limit += defaultAnswerTimeout
 			}
 		}
-		time.AfterFunc(limit, func() { p.forget(d) })
+		time.AfterFunc(limit, func() { b.dropPending(pending) })
 	}
-	return d
+	return pending
 }
 
-// forget stops waiting for the answer to d.
-func (p *piper) forget(d *debt) { p.record(func(l *ledger) { l.settle(d.re) }) }
+// dropPending stops waiting for the answer to d.
+func (b *bridge) dropPending(pending *pendingEvent) {
+	b.updateGrants(func(table *grantTable) { table.resolve(pending.re) })
+}
 
-// owed returns the event that a line answers.
-func (p *piper) owed(o *order) (*debt, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	d, err := p.book.find(o.Op, o.Re)
+// findPending returns the event that a line answers.
+func (b *bridge) findPending(cmd *command) (*pendingEvent, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	pending, err := b.grants.findPending(cmd.Op, cmd.Re)
 	if err != nil {
 		return nil, &exit.Error{Code: exit.NotFound, Err: err}
 	}
-	return d, nil
+	return pending, nil
 }
 
-// stopped handles the program's answer to a stop: the program has stopped the work.
-func (p *piper) stopped(o *order) {
-	_, err := p.owed(o)
+// handleStopped handles the program's answer to a stop: the program has stopped the work.
+func (b *bridge) handleStopped(cmd *command) {
+	_, err := b.findPending(cmd)
 	if err == nil {
-		p.record(func(l *ledger) { l.settle(o.Re) })
+		b.updateGrants(func(table *grantTable) { table.resolve(cmd.Re) })
 	}
-	p.conclude(o, Result{}, err)
+	b.finishCommand(cmd, Result{}, err)
 }
 
-// reply passes on the program's answer to a request, or its verdict on a durable message.
-func (p *piper) reply(o *order) {
-	p.later("", o, p.app.Opts.Timeout, func(ctx context.Context) (Result, error) {
-		d, err := p.owed(o)
+// handleReply passes on the program's answer to a request, or its verdict on a durable message.
+func (b *bridge) handleReply(cmd *command) {
+	b.enqueue("", cmd, b.app.Opts.Timeout, func(ctx context.Context) (Result, error) {
+		pending, err := b.findPending(cmd)
 		if err != nil {
 			return Result{}, err
 		}
 		var failure error
-		if o.Error != "" {
-			failure = errors.New(o.Error)
+		if cmd.Error != "" {
+			failure = errors.New(cmd.Error)
 		}
 		switch {
-		case o.Op == opDone:
-			err = d.message.Done(ctx, failure)
+		case cmd.Op == opDone:
+			err = pending.message.Done(ctx, failure)
 		case failure != nil:
-			err = d.message.ReplyError(ctx, failure)
+			err = pending.message.ReplyError(ctx, failure)
 		default:
-			err = d.message.Reply(ctx, o.data)
+			err = pending.message.Reply(ctx, cmd.data)
 		}
 		if err == nil || errors.Is(err, fabric.ErrReplied) {
-			p.record(func(l *ledger) { l.settle(o.Re) })
+			b.updateGrants(func(table *grantTable) { table.resolve(cmd.Re) })
 		}
 		return Result{}, err
 	})
 }
 
-// send sends a message to one member, to all members or to a topic. If the line has an id and the message
+// sendMessage sends a message to one member, to all members or to a topic. If the line has an id and the message
 // goes to one member, that member acknowledges it, so that the program learns what became of it.
-func (p *piper) send(o *order) {
-	m := &fabric.Message{To: o.To, Topic: o.Topic, Data: o.data}
+func (b *bridge) sendMessage(cmd *command) {
+	m := &fabric.Message{To: cmd.To, Topic: cmd.Topic, Data: cmd.data}
 	switch {
-	case o.Op == "broadcast":
+	case cmd.Op == "broadcast":
 		m.To = fabric.Everyone
-	case o.To == fabric.Everyone:
-		p.conclude(o, Result{}, exit.Usagef("%q is no PID: use broadcast", o.To))
+	case cmd.To == fabric.Everyone:
+		b.finishCommand(cmd, Result{}, exit.Usagef("%q is no PID: use broadcast", cmd.To))
 		return
-	case o.To != "" && o.ID != "":
+	case cmd.To != "" && cmd.ID != "":
 		m.Mode = fabric.Acked
 	}
-	if o.Mode != "" {
+	if cmd.Mode != "" {
 		var wanted cli.Mode
-		if err := wanted.Set(o.Mode); err != nil {
-			p.conclude(o, Result{}, exit.Usagef("\"mode\": %q: %w", o.Mode, err))
+		if err := wanted.Set(cmd.Mode); err != nil {
+			b.finishCommand(cmd, Result{}, exit.Usagef("\"mode\": %q: %w", cmd.Mode, err))
 			return
 		}
 		m.Mode = wanted.Mode
 	}
-	p.later(laneTalk, o, p.app.Opts.Timeout, func(ctx context.Context) (Result, error) {
-		return Result{}, p.node.SendMsg(ctx, m)
+	b.enqueue(sendQueue, cmd, b.app.Opts.Timeout, func(ctx context.Context) (Result, error) {
+		return Result{}, b.node.SendMsg(ctx, m)
 	})
 }
 
-// request sends a request to a member or to a service. It is sent after the messages of earlier lines.
+// sendRequest sends a request to a member or to a service. It is sent after the messages of earlier lines.
 // Later lines do not wait for the answer.
-func (p *piper) request(o *order) {
-	limit := p.app.Opts.Timeout
-	if o.TimeoutMS > 0 {
-		limit = min(time.Duration(o.TimeoutMS), maxRequest/time.Millisecond) * time.Millisecond
+func (b *bridge) sendRequest(cmd *command) {
+	limit := b.app.Opts.Timeout
+	if cmd.TimeoutMS > 0 {
+		limit = min(time.Duration(cmd.TimeoutMS), maxRequestTimeout/time.Millisecond) * time.Millisecond
 	}
 	ask := func(ctx context.Context) (Result, error) {
 		var answer *fabric.Message
 		var err error
-		if o.Service != "" {
-			answer, err = p.node.Anycast(ctx, o.Service, o.data)
+		if cmd.Service != "" {
+			answer, err = b.node.Anycast(ctx, cmd.Service, cmd.data)
 		} else {
-			answer, err = p.node.Request(ctx, o.To, o.data)
+			answer, err = b.node.Request(ctx, cmd.To, cmd.data)
 		}
 		if err != nil {
 			return Result{}, err
@@ -205,53 +207,53 @@ func (p *piper) request(o *order) {
 	}
 	// Both begin now, because the program's input may end with this line, and the lanes close then.
 	turn := make(chan struct{})
-	p.enter(o)
-	if !p.lanes.run(laneTalk, func() { close(turn) }) || !p.lanes.run("", func() { <-turn; p.workOn(o, limit, ask) }) {
-		p.free(o)
-		p.conclude(o, Result{}, errLeaving)
+	b.acquirePermits(cmd)
+	if !b.queues.run(sendQueue, func() { close(turn) }) || !b.queues.run("", func() { <-turn; b.execute(cmd, limit, ask) }) {
+		b.releasePermits(cmd)
+		b.finishCommand(cmd, Result{}, errLeaving)
 	}
 }
 
-// valid tells the program for how long nobody else can hold what the program holds.
-func (p *piper) valid(o *order) {
-	p.mu.Lock()
-	left, _ := p.book.left(o.role())
-	p.mu.Unlock()
-	p.conclude(o, Result{ValidMS: new(left.Milliseconds())}, nil)
+// reportValidity tells the program for how long nobody else can hold what the program holds.
+func (b *bridge) reportValidity(cmd *command) {
+	b.mu.Lock()
+	left, _ := b.grants.timeLeft(cmd.role())
+	b.mu.Unlock()
+	b.finishCommand(cmd, Result{ValidMS: new(left.Milliseconds())}, nil)
 }
 
-// put stores a value for the next leader of an election, or for the next holder of an index.
-func (p *piper) put(o *order) {
-	p.later(laneState+o.role().lane(), o, p.app.Opts.Timeout, func(ctx context.Context) (Result, error) {
-		t, err := p.find(o.role())
+// putValue stores a value for the next leader of an election, or for the next holder of an index.
+func (b *bridge) putValue(cmd *command) {
+	b.enqueue(stateQueuePrefix+cmd.role().queueName(), cmd, b.app.Opts.Timeout, func(ctx context.Context) (Result, error) {
+		active, err := b.findRole(cmd.role())
 		if err != nil {
 			return Result{}, err
 		}
-		if t.kind == roleGroup {
-			return Result{}, t.group.Put(ctx, o.Index, o.Key, o.data)
+		if active.kind == roleGroup {
+			return Result{}, active.group.Put(ctx, cmd.Index, cmd.Key, cmd.data)
 		}
-		term := t.term.Load()
+		term := active.term.Load()
 		if term == nil {
-			return Result{}, notLeading(t)
+			return Result{}, notLeaderError(active)
 		}
-		return Result{}, term.Put(ctx, o.Key, o.data)
+		return Result{}, term.Put(ctx, cmd.Key, cmd.data)
 	})
 }
 
-// get returns a stored value. Without a value, the result has no data.
-func (p *piper) get(o *order) {
-	p.later(laneState+o.role().lane(), o, p.app.Opts.Timeout, func(ctx context.Context) (Result, error) {
-		t, err := p.find(o.role())
+// getValue returns a stored value. Without a value, the result has no data.
+func (b *bridge) getValue(cmd *command) {
+	b.enqueue(stateQueuePrefix+cmd.role().queueName(), cmd, b.app.Opts.Timeout, func(ctx context.Context) (Result, error) {
+		active, err := b.findRole(cmd.role())
 		if err != nil {
 			return Result{}, err
 		}
 		var value []byte
-		if t.kind == roleGroup {
-			value, err = t.group.Get(ctx, o.Key)
-		} else if term := t.term.Load(); term != nil {
-			value, err = term.Get(ctx, o.Key)
+		if active.kind == roleGroup {
+			value, err = active.group.Get(ctx, cmd.Key)
+		} else if term := active.term.Load(); term != nil {
+			value, err = term.Get(ctx, cmd.Key)
 		} else {
-			err = notLeading(t)
+			err = notLeaderError(active)
 		}
 		if err != nil || value == nil {
 			return Result{}, err
@@ -260,27 +262,27 @@ func (p *piper) get(o *order) {
 	})
 }
 
-// members returns the list of the members.
-func (p *piper) members(o *order) {
-	view := p.node.View()
+// listMembers returns the list of the members.
+func (b *bridge) listMembers(cmd *command) {
+	view := b.node.View()
 	r := Result{Members: []events.MemberObject{}}
 	for _, m := range view.Members {
 		r.Members = append(r.Members, events.NewMemberObject(m))
 	}
-	p.conclude(o, r, nil)
+	b.finishCommand(cmd, r, nil)
 }
 
-// watch reports members that come and go.
-func (p *piper) watch(o *order) {
-	p.later("", o, p.app.Opts.Timeout, func(ctx context.Context) (Result, error) {
-		return Result{}, p.act(ctx, role{kind: roleWatch}, func(ctx context.Context, t *part) error {
-			close(t.begun)
-			for c, err := range p.node.Changes(ctx) {
+// watchMembers reports members that come and go.
+func (b *bridge) watchMembers(cmd *command) {
+	b.enqueue("", cmd, b.app.Opts.Timeout, func(ctx context.Context) (Result, error) {
+		return Result{}, b.startRole(ctx, role{kind: roleWatch}, func(ctx context.Context, active *activeRole) error {
+			close(active.started)
+			for c, err := range b.node.Changes(ctx) {
 				if err != nil {
 					return nil // the node has ended, and watchNode reports that
 				}
 				if c.Kind != fabric.Synced {
-					p.emit(events.NewChange(c, time.Now()))
+					b.emit(events.NewChange(c, time.Now()))
 				}
 			}
 			return nil

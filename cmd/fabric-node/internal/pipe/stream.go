@@ -18,58 +18,58 @@ import (
 )
 
 // consumeConfig returns what a line asks of package consume.
-func (p *piper) consumeConfig(o *order) (cfg consume.Config, err error) {
+func (b *bridge) consumeConfig(cmd *command) (cfg consume.Config, err error) {
 	cfg = consume.Config{
-		Stream: o.Stream, Group: cmp.Or(o.Group, o.Stream), KeyToken: o.KeyToken, Workers: p.atOnce,
-		Attempts: o.Attempts, DeadLetter: o.DeadLetter, Logger: p.app.Log,
+		Stream: cmd.Stream, Group: cmp.Or(cmd.Group, cmd.Stream), KeyToken: cmd.KeyToken, Workers: b.maxUnanswered,
+		Attempts: cmd.Attempts, DeadLetter: cmd.DeadLetter, Logger: b.app.Log,
 	}
-	if o.Workers != nil {
-		if cfg.Workers = *o.Workers; cfg.Workers < 1 {
+	if cmd.Workers != nil {
+		if cfg.Workers = *cmd.Workers; cfg.Workers < 1 {
 			return cfg, exit.Usagef("\"workers\": %d: it must be at least 1", cfg.Workers)
 		}
 	}
-	if o.KeyToken < 0 || o.Attempts < 0 {
-		return cfg, exit.Usagef("\"key_token\": %d, \"attempts\": %d: neither can be negative", o.KeyToken, o.Attempts)
+	if cmd.KeyToken < 0 || cmd.Attempts < 0 {
+		return cfg, exit.Usagef("\"key_token\": %d, \"attempts\": %d: neither can be negative", cmd.KeyToken, cmd.Attempts)
 	}
-	if cfg.Start, err = consume.ParseStart(cmp.Or(o.From, "start")); err != nil {
+	if cfg.Start, err = consume.ParseStart(cmp.Or(cmd.From, "start")); err != nil {
 		return cfg, exit.Usagef("\"from\": %w", err)
 	}
 	return cfg, nil
 }
 
-// consume makes the program a member of a group that handles a stream, until the program leaves it.
-func (p *piper) consume(o *order) {
-	cfg, err := p.consumeConfig(o)
+// consumeStream makes the program a member of a group that handles a stream, until the program leaves it.
+func (b *bridge) consumeStream(cmd *command) {
+	cfg, err := b.consumeConfig(cmd)
 	if err != nil {
-		p.conclude(o, Result{}, err)
+		b.finishCommand(cmd, Result{}, err)
 		return
 	}
-	p.later(o.role().lane(), o, p.app.Opts.Timeout+3*p.app.Opts.TTL, func(ctx context.Context) (Result, error) {
-		return Result{}, p.act(ctx, o.role(), func(work context.Context, t *part) error {
-			t.stream = cfg.Stream
-			c, err := consume.Join(ctx, p.node, cfg)
+	b.enqueue(cmd.role().queueName(), cmd, b.app.Opts.Timeout+3*b.app.Opts.TTL, func(ctx context.Context) (Result, error) {
+		return Result{}, b.startRole(ctx, cmd.role(), func(work context.Context, active *activeRole) error {
+			active.stream = cfg.Stream
+			c, err := consume.Join(ctx, b.node, cfg)
 			if errors.Is(err, consume.ErrNoStream) {
-				return &exit.Error{Code: exit.NotFound, Err: err, Hint: "see: " + p.app.Target().NATS("stream ls")}
+				return &exit.Error{Code: exit.NotFound, Err: err, Hint: "see: " + b.app.Target().NATS("stream ls")}
 			}
 			if err != nil {
 				return err
 			}
-			close(t.begun)
-			return c.Handle(work, func(ctx context.Context, m *consume.Message) error { return p.handle(ctx, t, m) })
+			close(active.started)
+			return c.Handle(work, func(ctx context.Context, m *consume.Message) error { return b.handleStreamMessage(ctx, active, m) })
 		})
 	})
 }
 
-// handle passes a message of a stream on to the program, and returns the program's answer. Nobody else gets the
+// handleStreamMessage passes a message of a stream on to the program, and returns the program's answer. Nobody else gets the
 // message's key before handle has returned. So it waits for the answer even if ctx ends, unless the message was skipped.
-func (p *piper) handle(ctx context.Context, t *part, m *consume.Message) error {
-	d := &debt{answer: opDone, settled: make(chan struct{})}
-	if p.feed(ctx, t, m, d); d.re != 0 {
-		p.awaitDone(ctx, t, d)
+func (b *bridge) handleStreamMessage(ctx context.Context, active *activeRole, m *consume.Message) error {
+	pending := &pendingEvent{answerOp: opDone, resolved: make(chan struct{})}
+	if b.emitStreamMessage(ctx, active, m, pending); pending.re != 0 {
+		b.awaitDone(ctx, active, pending)
 		switch {
-		case d.done:
-			return d.failure
-		case d.crashed && !errors.Is(context.Cause(ctx), consume.ErrLost):
+		case pending.answered:
+			return pending.failure
+		case pending.crashed && !errors.Is(context.Cause(ctx), consume.ErrLost):
 			return fmt.Errorf("the program has ended before it was done: %w", consume.ErrCrashed)
 		}
 	}
@@ -78,25 +78,25 @@ func (p *piper) handle(ctx context.Context, t *part, m *consume.Message) error {
 	return context.Cause(ctx)
 }
 
-// feed writes m to the program, and gives d its number, unless the part must not get messages any more. One message after
+// emitStreamMessage writes m to the program, and gives d its number, unless the part must not get messages any more. One message after
 // the other waits for room. Otherwise large ones would exceed maxUnread, and the program could not write its answers.
-func (p *piper) feed(ctx context.Context, t *part, m *consume.Message, d *debt) {
+func (b *bridge) emitStreamMessage(ctx context.Context, active *activeRole, m *consume.Message, pending *pendingEvent) {
 	select {
-	case p.feeding <- struct{}{}:
-		defer func() { <-p.feeding }()
+	case b.streamWriteSem <- struct{}{}:
+		defer func() { <-b.streamWriteSem }()
 	case <-ctx.Done():
 		return
 	}
-	_ = p.outlet.Await(ctx, cli.MaxBuffered) // run notices if the program no longer reads
-	hold := p.hold()
-	p.record(func(l *ledger) {
-		if !t.resigned && hold != nil && hold.Left() > 0 && ctx.Err() == nil {
-			l.lend(t.role, d, hold)
+	_ = b.output.Await(ctx, cli.MaxBuffered) // run notices if the program no longer reads
+	hold := b.currentHold()
+	b.updateGrants(func(table *grantTable) {
+		if !active.resigned && hold != nil && hold.Left() > 0 && ctx.Err() == nil {
+			table.addPendingWithGrant(active.role, pending, hold)
 		}
 	})
-	if d.re != 0 {
-		p.emit(StreamEvent{
-			Type: "message", Re: d.re, Stream: t.stream, Group: t.name, Subject: m.Subject, Key: m.Key, Sequence: m.Sequence,
+	if pending.re != 0 {
+		b.emit(StreamEvent{
+			Type: "message", Re: pending.re, Stream: active.stream, Group: active.name, Subject: m.Subject, Key: m.Key, Sequence: m.Sequence,
 			Time: m.Time.UTC(), Attempt: m.Attempt, Token: m.Token, Header: m.Header, Payload: events.NewPayload(m.Data),
 			SubjectBase64: base64IfBinary(m.Subject), KeyBase64: base64IfBinary(m.Key), HeaderBase64: headerBase64IfBinary(m.Header),
 		})
@@ -131,46 +131,46 @@ func headerBase64IfBinary(header map[string][]string) map[string][]string {
 }
 
 // awaitDone returns when d is settled. If the program should give the message up before, awaitDone tells it so.
-func (p *piper) awaitDone(ctx context.Context, t *part, d *debt) {
+func (b *bridge) awaitDone(ctx context.Context, active *activeRole, pending *pendingEvent) {
 	select {
-	case <-d.settled:
+	case <-pending.resolved:
 		return
 	case <-ctx.Done():
 	}
-	ev := CancelEvent{Type: "cancel", Re: d.re, Reason: "leaving"}
+	ev := CancelEvent{Type: "cancel", Re: pending.re, Reason: "leaving"}
 	switch cause := context.Cause(ctx); {
 	case errors.Is(cause, consume.ErrSkipped): // the program may hang, and a person wants the key to go on
 		ev.Reason = "skipped"
-		p.forget(d)
+		b.dropPending(pending)
 	case errors.Is(cause, consume.ErrLost):
-		p.mu.Lock()
-		left, _ := p.book.left(t.role)
-		p.mu.Unlock()
+		b.mu.Lock()
+		left, _ := b.grants.timeLeft(active.role)
+		b.mu.Unlock()
 		ev.Reason, ev.WithinMS = "lost", new(max(left-process.KillTime, 0).Milliseconds())
 	}
-	p.emit(ev)
+	b.emit(ev)
 	defer time.AfterFunc(process.FirstReminder, func() {
-		p.app.Log.Warn("waiting for the program to answer a message with done", "stream", t.stream, "re", d.re)
+		b.app.Log.Warn("waiting for the program to answer a message with done", "stream", active.stream, "re", pending.re)
 	}).Stop()
-	<-d.settled
+	<-pending.resolved
 }
 
-// done handles the program's verdict on a message of a stream, or on a durable message.
-func (p *piper) done(o *order) {
-	d, err := p.owed(o)
-	if err != nil || d.message != nil {
-		p.reply(o)
+// handleDone handles the program's verdict on a message of a stream, or on a durable message.
+func (b *bridge) handleDone(cmd *command) {
+	pending, err := b.findPending(cmd)
+	if err != nil || pending.message != nil {
+		b.handleReply(cmd)
 		return
 	}
 	// This happens before the next line is read, because the program may end right after this one.
-	p.record(func(l *ledger) {
-		if l.owed[o.Re] != d {
+	b.updateGrants(func(table *grantTable) {
+		if table.pending[cmd.Re] != pending {
 			return
 		}
-		if d.done = true; o.Error != "" {
-			d.failure = errors.New(o.Error)
+		if pending.answered = true; cmd.Error != "" {
+			pending.failure = errors.New(cmd.Error)
 		}
-		l.settle(o.Re)
+		table.resolve(cmd.Re)
 	})
-	p.conclude(o, Result{}, nil)
+	b.finishCommand(cmd, Result{}, nil)
 }

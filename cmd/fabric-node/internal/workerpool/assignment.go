@@ -12,53 +12,53 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// A duty is the index and the environment for a worker's next start.
-type duty struct {
+// An assignment is the index and the environment for a worker's next start.
+type assignment struct {
 	index, total int
 	env          []string
 }
 
-// admitPoll is how often a worker checks whether it may start, while a newer share is on its way to the crew.
-const admitPoll = 20 * time.Millisecond
+// startPollInterval is how often a worker checks whether it may start, while a newer share is on its way to the crew.
+const startPollInterval = 20 * time.Millisecond
 
-// begin gives the crew the functions of its group. No worker starts before that.
-func (c *crew) begin(share func() balance.Share, token func(int) (uint64, error)) {
-	c.share, c.token = share, token
-	close(c.joined)
+// attachGroup gives the crew the functions of its group. No worker starts before that.
+func (p *pool) attachGroup(share func() balance.Share, token func(int) (uint64, error)) {
+	p.share, p.token = share, token
+	close(p.joined)
 }
 
-// guard stops all workers at once when the member has lost its indices. The group's callbacks cannot do that,
+// watchForLoss stops all workers at once when the member has lost its indices. The group's callbacks cannot do that,
 // because they may still wait for a stop that began earlier. guard returns when the group has ended.
-func (c *crew) guard(ctx context.Context, g *balance.Group) {
+func (p *pool) watchForLoss(ctx context.Context, g *balance.Group) {
 	for s := range g.Shares(ctx) {
 		if s.First < 0 {
-			c.lose()
+			p.cancelWorkersIfLost()
 		}
 	}
 }
 
-// lose stops all workers, unless the member has indices again.
-func (c *crew) lose() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.stopAll != nil && c.share().First < 0 {
-		c.stopAll()
-		c.settled = false
+// cancelWorkersIfLost stops all workers, unless the member has indices again.
+func (p *pool) cancelWorkersIfLost() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.cancelWorkers != nil && p.share().First < 0 {
+		p.cancelWorkers()
+		p.stable = false
 	}
 }
 
-// admit waits until the member has the index that w is to start for, and the total is right. If a change
+// awaitOwnership waits until the member has the index that w is to start for, and the total is right. If a change
 // makes that impossible, w gets a new duty or ctx ends.
-func (c *crew) admit(ctx context.Context, w *worker) (env []string, ok bool) {
+func (p *pool) awaitOwnership(ctx context.Context, w *worker) (env []string, ok bool) {
 	select {
-	case <-c.joined:
+	case <-p.joined:
 	case <-ctx.Done():
 		return nil, false
 	}
 	for {
-		d := w.duty.Load()
-		if now := c.share(); now.First >= 0 && now.Has(d.index) && now.Total == d.total {
-			token, err := c.token(d.index)
+		d := w.assignment.Load()
+		if now := p.share(); now.First >= 0 && now.Has(d.index) && now.Total == d.total {
+			token, err := p.token(d.index)
 			switch {
 			case err == nil:
 				return append(slices.Clone(d.env), fmt.Sprint("FABRIC_WORKER_TOKEN=", token)), ctx.Err() == nil
@@ -66,15 +66,15 @@ func (c *crew) admit(ctx context.Context, w *worker) (env []string, ok bool) {
 				return d.env, ctx.Err() == nil
 			}
 		}
-		if pause.For(ctx, admitPoll) != nil {
+		if pause.For(ctx, startPollInterval) != nil {
 			return nil, false
 		}
 	}
 }
 
-// blame ends the crew with an error if ch could not be killed.
-func (c *crew) blame(ch *process.Child) {
+// endIfUnkillable ends the crew with an error if ch could not be killed.
+func (p *pool) endIfUnkillable(ch *process.Child) {
 	if err := ch.Refusal(); err != nil {
-		c.end(err)
+		p.end(err)
 	}
 }

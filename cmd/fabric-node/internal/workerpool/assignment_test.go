@@ -20,18 +20,18 @@ import (
 
 // newCrew returns a crew whose share is what the pointer holds. Its workers ignore TERM. Each writes the
 // file INDEX in dir, to show that it runs.
-func newCrew(t *testing.T, dir string, grace time.Duration) (*crew, *atomic.Pointer[balance.Share]) {
+func newCrew(t *testing.T, dir string, grace time.Duration) (*pool, *atomic.Pointer[balance.Share]) {
 	var share atomic.Pointer[balance.Share]
-	c := &crew{
+	p := &pool{
 		app:   &cli.App{Stdout: io.Discard, Stderr: io.Discard, AsyncStderr: io.Discard, Log: slog.New(slog.DiscardHandler)},
-		flags: &Flags{onChange: ChangeRestart, policy: policyAlways, grace: grace},
+		flags: &Flags{onChange: ChangeRestart, restartPolicy: policyAlways, grace: grace},
 		argv:  []string{"sh", "-c", `trap "" TERM; : >"` + dir + `/$FABRIC_WORKER_INDEX"; exec sleep 1000`},
-		env:   os.Environ(), until: t.Context(), base: context.WithoutCancel(t.Context()), joined: make(chan struct{}),
-		ended: make(chan error, 1),
+		env:   os.Environ(), signalCtx: t.Context(), baseCtx: context.WithoutCancel(t.Context()), joined: make(chan struct{}),
+		result: make(chan error, 1),
 	}
-	c.begin(func() balance.Share { return *share.Load() }, func(int) (uint64, error) { return 0, balance.ErrNotStrict })
-	t.Cleanup(func() { c.stop(func(*worker) bool { return true }) })
-	return c, &share
+	p.attachGroup(func() balance.Share { return *share.Load() }, func(int) (uint64, error) { return 0, balance.ErrNotStrict })
+	t.Cleanup(func() { p.stopWorkers(func(*worker) bool { return true }) })
+	return p, &share
 }
 
 // started waits until a worker for each index has said that it runs.
@@ -48,26 +48,26 @@ func TestLossDoesNotWaitForEarlierStops(t *testing.T) {
 	natstest.Slow(t)
 	const grace = 4 * time.Second
 	dir := t.TempDir()
-	c, share := newCrew(t, dir, grace)
+	p, share := newCrew(t, dir, grace)
 	none := &balance.Share{First: -1, Total: 3}
 	two := &balance.Share{First: 0, Workers: 2, Total: 3}
 	later := &balance.Share{First: 1, Workers: 2, Total: 3}
 	share.Store(two)
-	c.change(*two)
+	p.applyShare(*two)
 	started(t, dir, "0", "1")
 
 	share.Store(later)
 	done := make(chan time.Time, 1)
 	go func() {
-		c.revoke(t.Context(), []int{0})
-		c.change(*later)
-		c.change(*none)
+		p.revoke(t.Context(), []int{0})
+		p.applyShare(*later)
+		p.applyShare(*none)
 		done <- time.Now()
 	}()
 	time.Sleep(grace / 10) // until the first stop is under way
 	lost := time.Now()
 	share.Store(none)
-	c.lose()
+	p.cancelWorkersIfLost()
 	if took := (<-done).Sub(lost); took > grace*3/2 { // one stop after the other takes almost 2*grace
 		t.Errorf("the workers were stopped %v after the loss, want %v", took, grace)
 	}

@@ -41,15 +41,15 @@ const (
 
 	ChangeRestart = "restart"
 	ChangeIgnore  = "ignore"
-	changeSignal  = "signal:"
+	signalPrefix  = "signal:"
 )
 
 // Waits before an ended worker is started again. The wait doubles each time. It begins again at firstBackoff
 // after a worker has run for longer than steady.
 const (
-	firstBackoff = 100 * time.Millisecond
-	lastBackoff  = 10 * time.Second
-	steady       = 10 * time.Second
+	minRestartDelay = 100 * time.Millisecond
+	maxRestartDelay = 10 * time.Second
+	stableUptime    = 10 * time.Second
 )
 
 // barriers and layouts are what the values of --barrier and --layout mean.
@@ -58,8 +58,8 @@ var (
 	layouts  = map[string]balance.Layout{layoutContiguous: balance.Contiguous, layoutSticky: balance.Sticky}
 )
 
-// Arrange sets the mode and the layout of cfg from a line of pipe, which has the words of --barrier and --layout.
-func Arrange(cfg *balance.Config, barrier, layout string) error {
+// SetModeAndLayout sets the mode and the layout of cfg from a line of pipe, which has the words of --barrier and --layout.
+func SetModeAndLayout(cfg *balance.Config, barrier, layout string) error {
 	barrier, layout = cmp.Or(barrier, barrierIndex), cmp.Or(layout, layoutContiguous)
 	if err := cli.Among(barrier, barrierOff, barrierIndex, barrierEpoch); err != nil {
 		return exit.Usagef("\"barrier\": %q: %w", barrier, err)
@@ -73,8 +73,8 @@ func Arrange(cfg *balance.Config, barrier, layout string) error {
 
 // Flags are the flags of balance that are about its workers.
 type Flags struct {
-	onChange, stateFile, barrier, policy, layout string
-	Settle, grace, Rejoin, probation             time.Duration
+	onChange, stateFile, barrier, restartPolicy, layout string
+	Settle, grace, Rejoin, probation                    time.Duration
 }
 
 func (f *Flags) Bind(fs *pflag.FlagSet) {
@@ -82,7 +82,7 @@ func (f *Flags) Bind(fs *pflag.FlagSet) {
 	fs.StringVar(&f.stateFile, "state-file", "", "keep the indices of all workers in `FILE`, as JSON")
 	fs.Var(cli.OneOf(&f.barrier, barrierAuto, barrierOff, barrierIndex, barrierEpoch), "barrier", "start an index when its former holder has stopped: off, index, epoch (no two totals at once), or auto (index if --on-change is restart, else off)")
 	fs.Lookup("barrier").NoOptDefVal = barrierIndex
-	fs.Var(cli.OneOf(&f.policy, policyAlways, policyOnFailure, policyNever), "restart-policy", "start workers again that end: always, on-failure or never")
+	fs.Var(cli.OneOf(&f.restartPolicy, policyAlways, policyOnFailure, policyNever), "restart-policy", "start workers again that end: always, on-failure or never")
 	fs.Var(cli.OneOf(&f.layout, layoutContiguous, layoutSticky), "layout", "how the indices lie: contiguous, or sticky (a change moves few)")
 	fs.DurationVar(&f.Settle, "settle", balance.DefaultSettle, "how long members must be quiet before a change takes effect; 1s at most")
 	fs.DurationVar(&f.grace, "grace", time.Second, "how long a worker may take to end before KILL; less than a third of --ttl, but for --barrier=off")
@@ -119,7 +119,7 @@ func (f *Flags) Config(cfg *balance.Config, fs *pflag.FlagSet, ttl time.Duration
 	}
 	// The workers get this long to stop before others can have their indices.
 	cfg.Grace, cfg.Settle, cfg.Rejoin, cfg.Probation = f.grace+process.KillTime, f.Settle, f.Rejoin, f.LongestProbation()
-	_, err := f.signal()
+	_, err := f.parseChangeSignal()
 	return err
 }
 
@@ -131,8 +131,8 @@ func (f *Flags) LongestProbation() time.Duration {
 	return f.probation
 }
 
-func (f *Flags) signal() (syscall.Signal, error) {
-	name, ok := strings.CutPrefix(f.onChange, changeSignal)
+func (f *Flags) parseChangeSignal() (syscall.Signal, error) {
+	name, ok := strings.CutPrefix(f.onChange, signalPrefix)
 	sig, known := process.SignalNamed(name)
 	switch {
 	case ok && known:
@@ -143,107 +143,107 @@ func (f *Flags) signal() (syscall.Signal, error) {
 	return 0, exit.Usagef("--on-change %q: choose restart, ignore, or signal:HUP (or INT, TERM, and USR1, USR2 where there are such)", f.onChange)
 }
 
-// A crew runs one command for each index of a share. The group's callbacks call its methods, one at a time.
-type crew struct {
-	app       *cli.App
-	flags     *Flags
-	signal    syscall.Signal
-	argv, env []string
-	pid       fabric.PID
-	until     context.Context // ends when a signal ends the crew
-	base      context.Context // the parent of the tenures; never ends
+// A pool runs one command for each index of a share. The group's callbacks call its methods, one at a time.
+type pool struct {
+	app          *cli.App
+	flags        *Flags
+	changeSignal syscall.Signal
+	argv, env    []string
+	pid          fabric.PID
+	signalCtx    context.Context // ends when a signal ends the crew
+	baseCtx      context.Context // the parent of the tenures; never ends
 
 	joined chan struct{}             // closed when share and token are set
 	share  func() balance.Share      // returns what the member has now
 	token  func(int) (uint64, error) // returns the token of an index that the member has
 
-	workers []*worker  // by local number; nil where there is no worker
-	ended   chan error // capacity 1: why nothing is left to run
-	once    sync.Once
+	workers    []*worker  // by local number; nil where there is no worker
+	result     chan error // capacity 1: why nothing is left to run
+	resultOnce sync.Once
 
-	mu      sync.Mutex         // guards the fields below
-	tenure  context.Context    // the context of the workers that were hired since the last loss
-	stopAll context.CancelFunc // ends tenure
-	running int                // workers that have not finished
-	settled bool               // no change is under way, and there are indices
-	done    bool               // a worker has finished
-	code    int                // the exit code of the first worker that failed
+	mu               sync.Mutex         // guards the fields below
+	workersCtx       context.Context    // the context of the workers that were hired since the last loss
+	cancelWorkers    context.CancelFunc // ends tenure
+	running          int                // workers that have not finished
+	stable           bool               // no change is under way, and there are indices
+	anyFinished      bool               // a worker has finished
+	firstFailureCode int                // the exit code of the first worker that failed
 
-	stopped bool  // a worker was stopped after until had ended
-	verdict error // the first such worker's error, if any did not end well
+	stoppedAfterSignal bool  // a worker was stopped after until had ended
+	stopErr            error // the first such worker's error, if any did not end well
 }
 
 // A worker is one place in the crew, with the command that runs there.
 type worker struct {
 	local, index int
 	total        int // the total when it was hired
-	duty         atomic.Pointer[duty]
+	assignment   atomic.Pointer[assignment]
 	cancel       context.CancelFunc
-	gone         chan struct{}
+	exited       chan struct{}
 	child        atomic.Pointer[process.Child]
 	finished     atomic.Bool // it ended, and will not be started again
 }
 
 // revoke stops the workers for these indices, and waits until they have stopped.
-func (c *crew) revoke(_ context.Context, indices []int) {
-	c.stop(func(w *worker) bool { return slices.Contains(indices, w.index) })
+func (p *pool) revoke(_ context.Context, indices []int) {
+	p.stopWorkers(func(w *worker) bool { return slices.Contains(indices, w.index) })
 }
 
-// stop stops all workers that match at the same time, and waits until they have stopped.
-func (c *crew) stop(match func(*worker) bool) {
+// stopWorkers stops all workers that match at the same time, and waits until they have stopped.
+func (p *pool) stopWorkers(match func(*worker) bool) {
 	var leaving []*worker
-	for i, w := range c.workers {
+	for i, w := range p.workers {
 		if w != nil && match(w) {
 			w.cancel()
 			leaving = append(leaving, w)
-			c.workers[i] = nil
+			p.workers[i] = nil
 		}
 	}
 	for _, w := range leaving {
-		<-w.gone
+		<-w.exited
 	}
 }
 
-// change adapts the crew to the share s.
-func (c *crew) change(s balance.Share) {
-	c.settle(false)
-	if s.First < 0 || c.flags.onChange == ChangeRestart {
-		c.stop(func(w *worker) bool {
+// applyShare adapts the crew to the share s.
+func (p *pool) applyShare(s balance.Share) {
+	p.setStable(false)
+	if s.First < 0 || p.flags.onChange == ChangeRestart {
+		p.stopWorkers(func(w *worker) bool {
 			return s.First < 0 || !s.Has(w.index) || w.total != s.Total && !w.finished.Load()
 		})
 	}
-	free := c.place(s)
-	if err := c.writeState(s); err != nil {
-		c.app.Log.Error("state file not written: workers that read it go by an older one", "err", err)
+	free := p.reassignWorkers(s)
+	if err := p.writeState(s); err != nil {
+		p.app.Log.Error("state file not written: workers that read it go by an older one", "err", err)
 	}
-	for _, w := range c.workers {
+	for _, w := range p.workers {
 		if w == nil {
 			continue
 		}
-		w.duty.Store(c.duty(w.local, w.index, s)) // for its next start
-		if ch := w.child.Load(); ch != nil && c.signal != 0 {
-			ch.Notify(c.signal)
+		w.assignment.Store(p.newAssignment(w.local, w.index, s)) // for its next start
+		if ch := w.child.Load(); ch != nil && p.changeSignal != 0 {
+			ch.Notify(p.changeSignal)
 		}
 	}
 	for _, index := range free {
-		c.hire(index, s)
+		p.startWorker(index, s)
 	}
-	c.settle(s.First >= 0)
-	c.app.Note("%v", s)
+	p.setStable(s.First >= 0)
+	p.app.Note("%v", s)
 }
 
-// duty returns what a worker does under s. If a name occurs twice in its environment, the last value counts.
-func (c *crew) duty(local, index int, s balance.Share) *duty {
-	env := append(slices.Clone(c.env),
+// newAssignment returns what a worker does under s. If a name occurs twice in its environment, the last value counts.
+func (p *pool) newAssignment(local, index int, s balance.Share) *assignment {
+	env := append(slices.Clone(p.env),
 		fmt.Sprint("FABRIC_WORKER_INDEX=", index), fmt.Sprint("FABRIC_WORKER_TOTAL=", s.Total),
 		fmt.Sprint("FABRIC_WORKER_EPOCH=", s.Epoch), fmt.Sprint("FABRIC_WORKER_LOCAL=", local))
-	return &duty{index, s.Total, env}
+	return &assignment{index, s.Total, env}
 }
 
-// place gives each worker that stays an index of s. It returns the indices that no worker has.
-func (c *crew) place(s balance.Share) (free []int) {
+// reassignWorkers gives each worker that stays an index of s. It returns the indices that no worker has.
+func (p *pool) reassignWorkers(s balance.Share) (free []int) {
 	taken := map[int]bool{}
-	for _, w := range c.workers {
+	for _, w := range p.workers {
 		if w != nil && s.Has(w.index) {
 			taken[w.index] = true
 		}
@@ -253,147 +253,147 @@ func (c *crew) place(s balance.Share) (free []int) {
 			free = append(free, i)
 		}
 	}
-	for _, w := range c.workers { // with --on-change restart, change has already stopped these
+	for _, w := range p.workers { // with --on-change restart, change has already stopped these
 		if w != nil && !s.Has(w.index) && len(free) > 0 {
 			w.index, free = free[0], free[1:]
 		}
 	}
-	c.stop(func(w *worker) bool { return !s.Has(w.index) })
+	p.stopWorkers(func(w *worker) bool { return !s.Has(w.index) })
 	return free
 }
 
-// hire starts a worker for index in the lowest free place.
-func (c *crew) hire(index int, s balance.Share) {
-	local := slices.Index(c.workers, nil)
+// startWorker starts a worker for index in the lowest free place.
+func (p *pool) startWorker(index int, s balance.Share) {
+	local := slices.Index(p.workers, nil)
 	if local < 0 {
-		local = len(c.workers)
-		c.workers = append(c.workers, nil)
+		local = len(p.workers)
+		p.workers = append(p.workers, nil)
 	}
-	c.mu.Lock()
-	if c.tenure == nil || c.tenure.Err() != nil {
-		c.tenure, c.stopAll = context.WithCancel(c.base)
+	p.mu.Lock()
+	if p.workersCtx == nil || p.workersCtx.Err() != nil {
+		p.workersCtx, p.cancelWorkers = context.WithCancel(p.baseCtx)
 	}
-	ctx, cancel := context.WithCancel(c.tenure)
-	c.running++
-	c.mu.Unlock()
-	w := &worker{local: local, index: index, total: s.Total, cancel: cancel, gone: make(chan struct{})}
-	w.duty.Store(c.duty(local, index, s))
-	c.workers[local] = w
+	ctx, cancel := context.WithCancel(p.workersCtx)
+	p.running++
+	p.mu.Unlock()
+	w := &worker{local: local, index: index, total: s.Total, cancel: cancel, exited: make(chan struct{})}
+	w.assignment.Store(p.newAssignment(local, index, s))
+	p.workers[local] = w
 	go func() {
-		defer close(w.gone)
-		code, finished := c.run(ctx, w)
+		defer close(w.exited)
+		code, finished := p.superviseWorker(ctx, w)
 		w.finished.Store(finished)
-		c.finish(code, finished)
+		p.recordWorkerExit(code, finished)
 	}()
 }
 
-// run runs one worker's command, again and again if the policy says so, until ctx ends
+// superviseWorker runs one worker's command, again and again if the policy says so, until ctx ends
 // or it has finished.
-func (c *crew) run(ctx context.Context, w *worker) (code int, finished bool) {
-	wait := firstBackoff
+func (p *pool) superviseWorker(ctx context.Context, w *worker) (code int, finished bool) {
+	wait := minRestartDelay
 	for {
 		began := time.Now()
-		code, ok := c.runOnce(ctx, w)
+		code, ok := p.runOnce(ctx, w)
 		switch {
 		case !ok:
 			return 0, false
-		case c.flags.policy == policyNever, c.flags.policy == policyOnFailure && code == exit.OK:
+		case p.flags.restartPolicy == policyNever, p.flags.restartPolicy == policyOnFailure && code == exit.OK:
 			return code, true
-		case time.Since(began) > steady:
-			wait = firstBackoff
+		case time.Since(began) > stableUptime:
+			wait = minRestartDelay
 		}
-		c.app.Log.Warn("a worker ended, and will be started again", "worker", w.local, "code", code, "after", wait)
+		p.app.Log.Warn("a worker ended, and will be started again", "worker", w.local, "code", code, "after", wait)
 		if pause.For(ctx, wait) != nil {
 			return 0, false
 		}
-		wait = min(2*wait, lastBackoff)
+		wait = min(2*wait, maxRestartDelay)
 	}
 }
 
 // runOnce runs the command once. ok is false if ctx ended the command, or if the command could not be
 // started.
-func (c *crew) runOnce(ctx context.Context, w *worker) (code int, ok bool) {
-	env, ok := c.admit(ctx, w)
+func (p *pool) runOnce(ctx context.Context, w *worker) (code int, ok bool) {
+	env, ok := p.awaitOwnership(ctx, w)
 	if !ok {
 		return 0, false
 	}
-	ch, err := process.Start(c.app.Log, c.argv, env, nil, c.app.RawOut, c.app.RawErr)
+	ch, err := process.Start(p.app.Log, p.argv, env, nil, p.app.RawOut, p.app.RawErr)
 	if err != nil {
-		c.end(err)
+		p.end(err)
 		return 0, false
 	}
-	defer c.app.OnAbort(ch.Kill)()
+	defer p.app.OnAbort(ch.Kill)()
 	w.child.Store(ch)
 	defer w.child.Store(nil)
-	defer c.blame(ch)
-	if ch.Await(ctx.Done(), c.flags.grace) {
+	defer p.endIfUnkillable(ch)
+	if ch.Await(ctx.Done(), p.flags.grace) {
 		return ch.Code, ctx.Err() == nil
 	}
-	c.judge(ch)
+	p.recordStopResult(ch)
 	return 0, false
 }
 
-// judge records how a worker ended, if a signal had ended the crew.
-func (c *crew) judge(ch *process.Child) {
-	if c.until.Err() == nil {
+// recordStopResult records how a worker ended, if a signal had ended the crew.
+func (p *pool) recordStopResult(ch *process.Child) {
+	if p.signalCtx.Err() == nil {
 		return
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.stopped, c.verdict = true, cmp.Or(c.verdict, ch.Result(c.until))
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.stoppedAfterSignal, p.stopErr = true, cmp.Or(p.stopErr, ch.Result(p.signalCtx))
 }
 
-// outcome returns the result of a crew that a signal has ended. It is the result of the workers that were
+// resultAfterSignal returns the result of a crew that a signal has ended. It is the result of the workers that were
 // stopped, or the signal if there were none.
-func (c *crew) outcome() error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if !c.stopped {
-		return context.Cause(c.until)
+func (p *pool) resultAfterSignal() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.stoppedAfterSignal {
+		return context.Cause(p.signalCtx)
 	}
-	return c.verdict
+	return p.stopErr
 }
 
-// finish records that a worker was stopped, or has finished its work.
-func (c *crew) finish(code int, finished bool) {
-	c.mu.Lock()
-	c.running--
+// recordWorkerExit records that a worker was stopped, or has finished its work.
+func (p *pool) recordWorkerExit(code int, finished bool) {
+	p.mu.Lock()
+	p.running--
 	if finished {
-		c.done, c.code = true, cmp.Or(c.code, code)
+		p.anyFinished, p.firstFailureCode = true, cmp.Or(p.firstFailureCode, code)
 	}
-	c.mu.Unlock()
-	c.look()
+	p.mu.Unlock()
+	p.endIfAllFinished()
 }
 
-// settle records whether the crew is complete.
-func (c *crew) settle(settled bool) {
-	c.mu.Lock()
-	c.settled = settled && (c.tenure == nil || c.tenure.Err() == nil)
-	c.mu.Unlock()
-	c.look()
+// setStable records whether the crew is complete.
+func (p *pool) setStable(settled bool) {
+	p.mu.Lock()
+	p.stable = settled && (p.workersCtx == nil || p.workersCtx.Err() == nil)
+	p.mu.Unlock()
+	p.endIfAllFinished()
 }
 
-// look ends the crew if it is complete and all its workers have finished.
-func (c *crew) look() {
-	c.mu.Lock()
-	over, code := c.settled && c.done && c.running == 0, c.code
-	c.mu.Unlock()
+// endIfAllFinished ends the crew if it is complete and all its workers have finished.
+func (p *pool) endIfAllFinished() {
+	p.mu.Lock()
+	over, code := p.stable && p.anyFinished && p.running == 0, p.firstFailureCode
+	p.mu.Unlock()
 	switch {
 	case over && code == exit.OK:
-		c.end(nil)
+		p.end(nil)
 	case over:
-		c.end(&exit.Error{Code: code})
+		p.end(&exit.Error{Code: code})
 	}
 }
 
 // end makes the crew end with err. Only the first call counts.
-func (c *crew) end(err error) {
-	c.once.Do(func() { c.ended <- err })
+func (p *pool) end(err error) {
+	p.resultOnce.Do(func() { p.result <- err })
 }
 
-// Work runs argv for each index, until a signal comes, the node ends, or nothing is left to run.
-func Work(ctx context.Context, a *cli.App, ep cli.Endpoint, cfg balance.Config, f *Flags, argv []string) error {
-	signal, err := f.signal()
+// Run runs argv for each index, until a signal comes, the node ends, or nothing is left to run.
+func Run(ctx context.Context, a *cli.App, ep cli.Endpoint, cfg balance.Config, f *Flags, argv []string) error {
+	signal, err := f.parseChangeSignal()
 	if err == nil {
 		err = process.Look(argv[0])
 	}
@@ -407,27 +407,27 @@ func Work(ctx context.Context, a *cli.App, ep cli.Endpoint, cfg balance.Config, 
 		return exit.Interrupted(ctx, err)
 	}
 	defer a.NoteOutages(ctx, node)()
-	c := &crew{
-		app: a, flags: f, signal: signal, argv: argv, pid: node.PID(), until: ctx, base: context.WithoutCancel(ctx),
-		env: append(os.Environ(), "FABRIC_PID="+string(node.PID())), ended: make(chan error, 1),
+	p := &pool{
+		app: a, flags: f, changeSignal: signal, argv: argv, pid: node.PID(), signalCtx: ctx, baseCtx: context.WithoutCancel(ctx),
+		env: append(os.Environ(), "FABRIC_PID="+string(node.PID())), result: make(chan error, 1),
 		joined: make(chan struct{}),
 	}
-	if err := c.writeState(balance.Share{First: -1}); err != nil { // a former run may have left a state file
+	if err := p.writeState(balance.Share{First: -1}); err != nil { // a former run may have left a state file
 		return errors.Join(exit.Usagef("--state-file: %w", err), a.Leave(ctx, node, a.Opts.Timeout))
 	}
-	cfg.OnChange = c.change
+	cfg.OnChange = p.applyShare
 	if cfg.Mode != balance.Default {
-		cfg.OnRevoke = c.revoke
+		cfg.OnRevoke = p.revoke
 	}
 	limited, cancel := context.WithTimeout(ctx, a.Opts.Timeout+3*a.Opts.TTL)
 	g, err := balance.Join(limited, node, cfg)
 	cancel()
-	guarding, stop := context.WithCancel(c.base)
+	guarding, stop := context.WithCancel(p.baseCtx)
 	var guard sync.WaitGroup
 	if err == nil {
-		c.begin(g.Share, g.Token)
-		guard.Go(func() { c.guard(guarding, g) })
-		err = c.await(ctx, g)
+		p.attachGroup(g.Share, g.Token)
+		guard.Go(func() { p.watchForLoss(guarding, g) })
+		err = p.waitForEnd(ctx, g)
 	} else if ctx.Err() != nil {
 		err = nil
 	}
@@ -439,17 +439,17 @@ func Work(ctx context.Context, a *cli.App, ep cli.Endpoint, cfg balance.Config, 
 	stop()
 	guard.Wait()
 	if ctx.Err() != nil {
-		err = cmp.Or(err, c.outcome())
+		err = cmp.Or(err, p.resultAfterSignal())
 	}
 	return cmp.Or(err, leaveErr)
 }
 
-// await waits until ctx, the crew or the group ends.
-func (c *crew) await(ctx context.Context, g *balance.Group) error {
+// waitForEnd waits until ctx, the crew or the group ends.
+func (p *pool) waitForEnd(ctx context.Context, g *balance.Group) error {
 	select {
 	case <-ctx.Done():
 		return nil
-	case err := <-c.ended:
+	case err := <-p.result:
 		return err
 	case <-g.Context().Done():
 		return &exit.Error{Code: exit.Lost, Err: fmt.Errorf("the place in the group is lost: %w", context.Cause(g.Context()))}

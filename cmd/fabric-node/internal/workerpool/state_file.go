@@ -12,13 +12,13 @@ import (
 )
 
 // writeState replaces the state file, if --state-file is set.
-func (c *crew) writeState(s balance.Share) error {
-	if c.flags.stateFile == "" {
+func (p *pool) writeState(s balance.Share) error {
+	if p.flags.stateFile == "" {
 		return nil
 	}
-	state := State{PID: c.pid, Total: s.Total, Epoch: s.Epoch, Indices: []int{}}
+	state := State{PID: p.pid, Total: s.Total, Epoch: s.Epoch, Indices: []int{}}
 	taken := map[int]bool{}
-	for _, w := range c.workers {
+	for _, w := range p.workers {
 		index := -1
 		if w != nil {
 			index = w.index
@@ -36,7 +36,7 @@ func (c *crew) writeState(s balance.Share) error {
 			state.Indices = append(state.Indices, i)
 		}
 	}
-	return replaceFile(c.flags.stateFile, state)
+	return replaceFile(p.flags.stateFile, state)
 }
 
 // State is what a state file holds.

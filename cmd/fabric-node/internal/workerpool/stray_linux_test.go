@@ -19,15 +19,15 @@ func TestStraysOfAWorkerAreStopped(t *testing.T) {
 		t.Skip("install the program that the test runs:", err)
 	}
 	dir := t.TempDir()
-	c, share := newCrew(t, dir, time.Minute)
-	c.app.Stdout, c.app.Stderr = nil, nil // no pipe that the strays hold
-	c.argv = []string{"sh", "-c", `timeout 1000 sh -c 'echo $$ >"$1/pid"; : >"$1/$FABRIC_WORKER_INDEX"; exec sleep 1000' sh "$1"; true`, "sh", dir}
+	p, share := newCrew(t, dir, time.Minute)
+	p.app.Stdout, p.app.Stderr = nil, nil // no pipe that the strays hold
+	p.argv = []string{"sh", "-c", `timeout 1000 sh -c 'echo $$ >"$1/pid"; : >"$1/$FABRIC_WORKER_INDEX"; exec sleep 1000' sh "$1"; true`, "sh", dir}
 	s := &balance.Share{First: 0, Workers: 1, Total: 1}
 	share.Store(s)
-	c.change(*s)
+	p.applyShare(*s)
 	started(t, dir, "0")
 	pid := natstest.Must(os.ReadFile(filepath.Join(dir, "pid")))(t)
-	c.revoke(t.Context(), []int{0})
+	p.revoke(t.Context(), []int{0})
 	if cmdtest.Alive(strings.TrimSpace(string(pid))) {
 		t.Error("the work goes on")
 	}
