@@ -16,14 +16,16 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 )
 
-// MaxCommandsInFlight is how many lines are worked on at a time. If there are as many, the next waits until one is
-// done.
+// MaxCommandsInFlight is how many commands are executed at a time. At the limit, the bridge stops reading
+// until one finishes.
 const MaxCommandsInFlight = 4096
 
-// bytesPerPermit bounds the memory of those lines: a long line counts once more for each orderBytes that it has.
+// bytesPerPermit bounds the memory of commands in flight: a command takes one more permit for each
+// bytesPerPermit of its line.
 const bytesPerPermit = 16 << 10
 
-// maxUnreadBytes is how many bytes of events may wait for the program. While there are more, its next line waits.
+// maxUnreadBytes is how many bytes of events may wait for the program. Above that, the bridge stops reading
+// commands.
 const maxUnreadBytes = 64 << 20
 
 var (
@@ -31,38 +33,38 @@ var (
 	errShutdownTimeout = fmt.Errorf("fabric-node was told to end, and has waited for --timeout: %w", context.DeadlineExceeded)
 )
 
-// A bridge is a member that does what a program orders.
+// A bridge connects a program to the fabric. It executes the program's commands, and writes events to it.
 type bridge struct {
 	app           *cli.App
 	node          *fabric.Node
 	member        *events.Member
 	output        *cli.AsyncWriter
 	grace         time.Duration
-	maxUnanswered int // how many messages may await the program's answers; 0: any number
+	maxUnanswered int // messages that may await an answer at a time; 0 means no limit
 
-	commandCtx     context.Context // the context of the work that the program has ordered
+	commandCtx     context.Context // outlives a signal, so that commands in flight can finish
 	cancelCommands context.CancelCauseFunc
-	commandPermits chan struct{} // capacity MaxOrders: holds the tokens of each line that is worked on
+	commandPermits chan struct{} // a semaphore of capacity MaxCommandsInFlight
 	queues         serialQueues
-	streamWriteSem chan struct{} // capacity 1: has a token while a message of a stream waits for room in the outlet
+	streamWriteSem chan struct{} // a semaphore of capacity 1, held while a stream message waits for space in output
 
-	roleCtx        context.Context // ends when the member must no longer take part in anything
+	roleCtx        context.Context // canceled when the member must leave all roles
 	cancelRoles    context.CancelFunc
-	roleGoroutines sync.WaitGroup // waits for the parts
+	roleGoroutines sync.WaitGroup
 
-	receiveCtx    context.Context // ends when no more messages are received
+	receiveCtx    context.Context // canceled when the member stops receiving messages
 	stopReceiving context.CancelFunc
 
-	programGone     chan struct{} // closed when the program is gone, or can no longer write lines
+	programGone     chan struct{} // closed when the program has exited or closed its output
 	programGoneOnce sync.Once
 
 	mu            sync.Mutex // guards the fields below
 	grants        *grantTable
-	grantsChanged chan struct{} // closed when the book has changed
+	grantsChanged chan struct{} // closed and replaced whenever grants changes
 	roles         map[role]*activeRole
 }
 
-// newBridge joins the fabric for a program that reads from w.
+// newBridge joins the fabric for a program that reads its events from w.
 func newBridge(ctx context.Context, a *cli.App, ep cli.Endpoint, f *pipeFlags, w io.Writer) (*bridge, error) {
 	b := &bridge{
 		app: a, grace: f.grace, maxUnanswered: f.maxUnanswered, commandPermits: make(chan struct{}, MaxCommandsInFlight), programGone: make(chan struct{}),
@@ -77,7 +79,7 @@ func newBridge(ctx context.Context, a *cli.App, ep cli.Endpoint, f *pipeFlags, w
 	if err != nil {
 		return nil, err
 	}
-	base := context.WithoutCancel(ctx) // after a signal the program still has things to put in order
+	base := context.WithoutCancel(ctx) // the program still needs the member while it shuts down after a signal
 	b.node, b.output = node, cli.NewAsyncWriter(w, nil)
 	b.member = events.NewMember(base, a, node, events.New(b.output, false))
 	b.commandCtx, b.cancelCommands = context.WithCancelCause(base)
@@ -89,7 +91,7 @@ func newBridge(ctx context.Context, a *cli.App, ep cli.Endpoint, f *pipeFlags, w
 
 func (b *bridge) emit(ev events.Event) { b.member.Emit(ev) }
 
-// updateGrants changes the book, and wakes those that wait for news.
+// updateGrants changes the grant table under the lock, and wakes the goroutines that wait for a change.
 func (b *bridge) updateGrants(change func(*grantTable)) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -98,7 +100,7 @@ func (b *bridge) updateGrants(change func(*grantTable)) {
 	b.grantsChanged = make(chan struct{})
 }
 
-// markProgramGone notes that the program is gone, and its work with it.
+// markProgramGone records that the program has exited, which releases everything that it held.
 func (b *bridge) markProgramGone() {
 	b.programGoneOnce.Do(func() {
 		b.updateGrants((*grantTable).close)
@@ -106,7 +108,7 @@ func (b *bridge) markProgramGone() {
 	})
 }
 
-// readCommands carries out the lines of the program, until there are no more.
+// readCommands executes the program's commands until its output ends.
 func (b *bridge) readCommands(in io.Reader) {
 	for line, err := range readLines(bufio.NewReaderSize(in, 64<<10), maxLine) {
 		if err != nil {
@@ -114,7 +116,7 @@ func (b *bridge) readCommands(in io.Reader) {
 		} else {
 			b.dispatchLine(line)
 		}
-		_ = b.output.Await(b.commandCtx, maxUnreadBytes) // run notices if the program no longer reads
+		_ = b.output.Await(b.commandCtx, maxUnreadBytes) // backpressure; run handles a program that has stopped reading
 	}
 }
 
@@ -130,7 +132,7 @@ func (b *bridge) dispatchLine(line []byte) {
 	do(b, cmd)
 }
 
-// finishCommand is like result, for a line that the book knows. It also frees the line's id.
+// finishCommand releases the id of a command, and emits its result.
 func (b *bridge) finishCommand(cmd *command, r Result, err error) {
 	if cmd.ID != "" {
 		b.updateGrants(func(table *grantTable) { table.releaseID(string(cmd.ID)) })
@@ -138,7 +140,7 @@ func (b *bridge) finishCommand(cmd *command, r Result, err error) {
 	b.emitResult(cmd, r, err)
 }
 
-// emitResult tells the program what became of a line, if the line has an id or has failed.
+// emitResult sends the outcome of a command to the program, if the command has an id or has failed.
 func (b *bridge) emitResult(cmd *command, r Result, err error) {
 	if cmd.ID == "" && err == nil {
 		return
@@ -154,10 +156,10 @@ func (b *bridge) errorBody(err error) *cli.ErrorBody {
 	return &cli.ErrorBody{Code: exit.Code(err), Message: cli.Shorten(b.app.Redact(err.Error())), Hint: b.app.Redact(b.app.Hint(err))}
 }
 
-// enqueue works on a line concurrently with others, but after the earlier lines in the same lane.
-func (b *bridge) enqueue(lane string, cmd *command, limit time.Duration, f func(context.Context) (Result, error)) {
+// enqueue runs f in the background with a timeout, after the earlier commands of the same queue.
+func (b *bridge) enqueue(queue string, cmd *command, limit time.Duration, f func(context.Context) (Result, error)) {
 	b.acquirePermits(cmd)
-	if !b.queues.run(lane, func() { b.execute(cmd, limit, f) }) {
+	if !b.queues.run(queue, func() { b.execute(cmd, limit, f) }) {
 		b.releasePermits(cmd)
 		b.finishCommand(cmd, Result{}, errLeaving)
 	}
@@ -165,7 +167,8 @@ func (b *bridge) enqueue(lane string, cmd *command, limit time.Duration, f func(
 
 func (cmd *command) permits() int { return min(1+cmd.size/bytesPerPermit, MaxCommandsInFlight) }
 
-// acquirePermits waits until p.room has a place for o. Only the goroutine that reads the lines calls it.
+// acquirePermits blocks until there is capacity for cmd. Only the goroutine that reads commands calls it,
+// so taking the permits one at a time cannot deadlock.
 func (b *bridge) acquirePermits(cmd *command) {
 	for range cmd.permits() {
 		b.commandPermits <- struct{}{}
@@ -178,7 +181,7 @@ func (b *bridge) releasePermits(cmd *command) {
 	}
 }
 
-// execute works on a line that has a place in p.room.
+// execute runs f for a command that holds its permits, and emits the result.
 func (b *bridge) execute(cmd *command, limit time.Duration, f func(context.Context) (Result, error)) {
 	defer b.releasePermits(cmd)
 	ctx, cancel := context.WithTimeout(b.commandCtx, limit)
@@ -190,8 +193,8 @@ func (b *bridge) execute(cmd *command, limit time.Duration, f func(context.Conte
 	b.finishCommand(cmd, r, err)
 }
 
-// run takes part until the program, the node or ctx ends. It then waits until the program has stopped its
-// work, gives back what the program held, and leaves.
+// run serves the program until it exits, the node ends or ctx is canceled. It then waits until the program
+// has stopped its work, releases what the program held, and leaves the fabric.
 func (b *bridge) run(ctx context.Context) error {
 	b.member.WatchNode()
 	b.member.RefuseFiles()
@@ -199,20 +202,20 @@ func (b *bridge) run(ctx context.Context) error {
 	select {
 	case <-b.programGone:
 	case <-ctx.Done():
-	case <-b.member.Context().Done(): // nobody reads the events
+	case <-b.member.Context().Done(): // the program has stopped reading events
 	case <-b.node.Context().Done():
 	}
 	b.emit(LeavingEvent{Type: "leaving"})
-	if b.output.Await(ctx, cli.MaxBuffered) != nil { // nobody would read the results
+	if b.output.Await(ctx, cli.MaxBuffered) != nil { // the program would not read the results
 		b.cancelCommands(nil)
 	}
 	b.mu.Lock()
-	b.grants.leaving = ctx.Err() != nil || b.node.Context().Err() != nil // otherwise the program has ended by itself
+	b.grants.leaving = ctx.Err() != nil || b.node.Context().Err() != nil // otherwise the program exited by itself
 	b.cancelRoles()
 	b.mu.Unlock()
 	b.roleGoroutines.Wait()
 	b.stopReceiving()
-	// After a signal, the program's answers and the lines that are under way have one --timeout together.
+	// After a signal, the outstanding answers and the commands in flight share one --timeout.
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(b.app.Opts.Timeout, func() { b.cancelCommands(errShutdownTimeout) }) })()
 	b.awaitAnswers()
 	b.queues.close()
@@ -222,72 +225,23 @@ func (b *bridge) run(ctx context.Context) error {
 	return errors.Join(err, b.output.Close(b.app.Opts.Timeout))
 }
 
-// awaitAnswers waits up to --timeout for the program to answer the messages that it has.
+// awaitAnswers waits up to --timeout for the program to answer the messages that it has received.
 func (b *bridge) awaitAnswers() {
 	limit := time.NewTimer(b.app.Opts.Timeout)
 	defer limit.Stop()
 	for {
 		b.mu.Lock()
-		open, news := b.grants.countUnanswered(), b.grantsChanged
+		open, changed := b.grants.countUnanswered(), b.grantsChanged
 		b.mu.Unlock()
 		if open == 0 {
 			return
 		}
 		select {
-		case <-news:
+		case <-changed:
 		case <-limit.C:
 			return
 		case <-b.node.Context().Done():
 			return
 		}
 	}
-}
-
-// serialQueues run functions concurrently, but those of the same lane one after the other. Functions of the lane ""
-// are not ordered.
-type serialQueues struct {
-	running sync.WaitGroup
-
-	mu     sync.Mutex // guards the fields below
-	tails  map[string]chan struct{}
-	closed bool
-}
-
-// run starts f in the lane. It returns false if the lanes are closed.
-func (q *serialQueues) run(lane string, f func()) bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.closed {
-		return false
-	}
-	if lane == "" {
-		q.running.Go(f)
-		return true
-	}
-	if q.tails == nil {
-		q.tails = map[string]chan struct{}{}
-	}
-	before, done := q.tails[lane], make(chan struct{})
-	q.tails[lane] = done
-	q.running.Go(func() {
-		if before != nil {
-			<-before
-		}
-		f()
-		q.mu.Lock()
-		if q.tails[lane] == done {
-			delete(q.tails, lane)
-		}
-		q.mu.Unlock()
-		close(done)
-	})
-	return true
-}
-
-// close lets no more functions start, and waits for those that have been started.
-func (q *serialQueues) close() {
-	q.mu.Lock()
-	q.closed = true
-	q.mu.Unlock()
-	q.running.Wait()
 }

@@ -19,16 +19,16 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 )
 
-// maxLine limits a line of a program. It is twice MaxInput, because all of the data may be escaped.
+// maxLine limits the length of a command. It is twice MaxInput, because all of the data may be escaped.
 const maxLine = 2 * cli.MaxInput
 
-// A lineID is a number or a text, as JSON. The result of a line carries the line's id.
+// A lineID is the id of a command, as a JSON number or string. The command's result repeats it.
 type lineID string
 
 // MarshalJSON returns the id exactly as the program wrote it.
 func (id lineID) MarshalJSON() ([]byte, error) { return []byte(id), nil }
 
-// A command is a line that the program writes.
+// A command is one line that the program writes.
 type command struct {
 	Op string `json:"op"`
 	ID lineID `json:"-"`
@@ -56,18 +56,18 @@ type command struct {
 	From       string     `json:"from"`
 	DeadLetter string     `json:"dead_letter"`
 
-	fields map[string]json.RawMessage // the fields that the line has
+	fields map[string]json.RawMessage // all fields of the line, unparsed
 	data   []byte
-	size   int // of the line
+	size   int // of the line, in bytes
 }
 
-// A commandForm is one set of fields with which an operation can be written.
+// A commandForm is one valid set of fields for an operation.
 type commandForm struct {
-	Required, Optional string // names of fields, separated by blanks
+	Required, Optional string // field names, separated by spaces
 	handler            func(*bridge, *command)
 }
 
-// Forms lists the operations and their forms. A test compares it with docs/PIPE.md.
+// Forms lists the operations and their forms. A test compares it with the reference page.
 var Forms = map[string][]commandForm{
 	"send":      {{"to", "data mode", (*bridge).sendMessage}},
 	"broadcast": {{"", "data mode", (*bridge).sendMessage}},
@@ -89,10 +89,11 @@ var Forms = map[string][]commandForm{
 	"watch":     {{"", "", (*bridge).watchMembers}},
 }
 
-// parseCommand parses a line. If it fails, o still has the id of the line, if that could be read.
+// parseCommand parses a line, and returns the command with its handler. After an error, cmd still has the
+// id if that could be read.
 func parseCommand(line []byte) (cmd *command, do func(*bridge, *command), err error) {
 	cmd = &command{size: len(line)}
-	line = bytes.TrimPrefix(line, []byte("\uFEFF")) // programs of Windows begin their output with a byte-order mark
+	line = bytes.TrimPrefix(line, []byte("\uFEFF")) // Windows programs start their output with a byte order mark
 	if bytes.HasPrefix(line, []byte("\xff\xfe")) {
 		return cmd, nil, exit.Usagef("the line is UTF-16: write UTF-8")
 	}
@@ -148,7 +149,7 @@ func (cmd *command) matchForm() (*commandForm, error) {
 	return nil, exit.Usagef("%q needs %s", cmd.Op, strings.Join(first, " or "))
 }
 
-// checkFields checks that the line has all fields that f needs, and no field that f does not know.
+// checkFields checks that the command has all required fields of f, and no unknown ones.
 func (cmd *command) checkFields(f *commandForm) error {
 	known := append(strings.Fields(f.Optional), "op", "id")
 	if slices.Contains(known, "data") {
@@ -191,8 +192,8 @@ func (cmd *command) readData() error {
 	return nil
 }
 
-// hasLoneSurrogate reports whether a JSON text escapes only one half of a surrogate pair. Decoding would turn it into
-// U+FFFD. Python writes bytes that it could not decode in this way.
+// hasLoneSurrogate reports whether a JSON string escapes only one half of a surrogate pair, which decoding
+// would turn into U+FFFD. Python writes bytes that it could not decode in this way.
 func hasLoneSurrogate(text []byte) bool {
 	for i := 0; i+1 < len(text); i++ {
 		if text[i] != '\\' {
@@ -214,8 +215,8 @@ func hasLoneSurrogate(text []byte) bool {
 
 var errLineTooLong = fmt.Errorf("the line has more than %d MiB, which no NATS server takes: end each line with a line break", maxLine>>20)
 
-// readLines yields the lines of r that are not empty. The last line may lack its line break. As soon as a line is
-// longer than limit, readLines yields errLong, and skips the rest of that line.
+// readLines yields the lines of r that are not empty. The last line may lack its line break. As soon as a
+// line exceeds limit, readLines yields errLineTooLong, and skips the rest of that line.
 func readLines(r *bufio.Reader, limit int) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
 		var parts [][]byte // a single slice that grows would need several times the memory
@@ -224,7 +225,8 @@ func readLines(r *bufio.Reader, limit int) iter.Seq2[[]byte, error] {
 			if size <= limit {
 				parts, size = append(parts, bytes.Clone(part)), size+len(part)
 				if size > limit {
-					if parts = nil; !yield(nil, errLineTooLong) {
+					parts = nil
+					if !yield(nil, errLineTooLong) {
 						return
 					}
 				}

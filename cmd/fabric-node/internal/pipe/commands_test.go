@@ -10,7 +10,7 @@ import (
 )
 
 // A line is understood as a whole, or refused with the reason.
-func TestReadOrder(t *testing.T) {
+func TestParseCommand(t *testing.T) {
 	for _, tt := range []struct{ line, want string }{
 		{`{"op":"send","to":"a","data":"x"}`, ""},
 		{`{"op":"send","to":"a"}`, ""},
@@ -62,7 +62,7 @@ func TestReadOrder(t *testing.T) {
 
 // No line that a program writes makes fabric-node panic. An accepted line has all fields that its operation
 // needs.
-func FuzzReadOrder(f *testing.F) {
+func FuzzParseCommand(f *testing.F) {
 	f.Add(`{"op":"send","to":"a","data":"\ud83d"}`)
 	f.Add(`{"op":"join","group":"g","workers":2,"id":1}`)
 	f.Fuzz(func(t *testing.T, line string) {

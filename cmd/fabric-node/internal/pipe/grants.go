@@ -7,11 +7,11 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 )
 
-// Operations by which a program answers an event.
+// Operations with which a program answers an event.
 const (
 	opReply   = "reply"   // answers a request
-	opDone    = "done"    // answers a durable message, or one of a stream
-	opStopped = "stopped" // answers a stop
+	opDone    = "done"    // answers a durable message or a stream message
+	opStopped = "stopped" // answers a stop event
 )
 
 // A role is something that the program takes part in, such as an election or a group.
@@ -27,37 +27,38 @@ const (
 	roleWatch    = "watch"
 )
 
-// A grant is an index that the program holds in a role. The leadership of an election is its index 0.
-// The key of a message of a stream has the number of the message's event as its index.
+// A grant is something that the program holds exclusively in a role. In a group, index is the group's
+// index. In an election it is 0, for the leadership. For the key of a stream message it is the number of
+// the message's event.
 type grant struct {
 	role
 	index int
 }
 
-// A validity says for how long it is certain that nobody else holds a grant. A [lease.Hold] is one.
+// A validity says for how much longer no other process can hold a grant. [lease.Hold] implements it.
 type validity interface{ Left() time.Duration }
 
-// A pendingEvent is an event that awaits an answer.
+// A pendingEvent is an event that the program must answer.
 type pendingEvent struct {
-	re       uint64          // the event's number; 0 if the program was not asked
-	answerOp string          // the operation that settles it
-	grants   []grant         // for a stop, or a message of a stream: the grants that the answer gives back
-	message  *fabric.Message // for a request or durable message: the message
-	resolved chan struct{}   // closed when it is settled
+	re       uint64          // the event's number; 0 if the event was not sent
+	answerOp string          // the operation that answers it
+	grants   []grant         // for a stop or a stream message: the grants that the answer releases
+	message  *fabric.Message // for a request or a durable message
+	resolved chan struct{}   // closed when the event is answered, or needs no answer any more
 
-	// For a message of a stream: the program has answered, and with which error. Read them only after settled.
+	// The outcome of a stream message. Read these fields only after resolved is closed.
 	answered bool
 	failure  error
-	crashed  bool // the program has ended with it, unasked
+	crashed  bool // the program exited unexpectedly before it answered
 }
 
-// A grantTable records what the program behind a pipe has been given and has not given back, which events await
-// its answer, and which of its lines await a result. It only keeps the books: its owner acts on them.
+// A grantTable records what the program holds, which events await its answer, and which of its commands
+// await a result. It does no I/O and has no lock; bridge.mu guards it.
 type grantTable struct {
-	programGone     bool            // the program has ended, or can no longer write lines
-	leaving         bool            // the program was told to end
-	lastEventNumber uint64          // the last number of an event that awaits an answer
-	openIDs         map[string]bool // the ids of the lines that await a result
+	programGone     bool // the program has exited or closed its output
+	leaving         bool // the program was asked to shut down
+	lastEventNumber uint64
+	openIDs         map[string]bool // of the commands that await a result
 	pending         map[uint64]*pendingEvent
 	held            map[grant]validity
 }
@@ -66,7 +67,7 @@ func newGrantTable() *grantTable {
 	return &grantTable{openIDs: map[string]bool{}, pending: map[uint64]*pendingEvent{}, held: map[grant]validity{}}
 }
 
-// reserveID notes that the line with this id awaits a result. It does nothing if id is empty.
+// reserveID records that the command with this id awaits a result. It does nothing if id is empty.
 func (table *grantTable) reserveID(id string) error {
 	if id == "" {
 		return nil
@@ -78,10 +79,10 @@ func (table *grantTable) reserveID(id string) error {
 	return nil
 }
 
-// releaseID notes that the line with this id has its result.
+// releaseID allows id to be used again.
 func (table *grantTable) releaseID(id string) { delete(table.openIDs, id) }
 
-// addGrants notes that the program is about to be told that it has these indices.
+// addGrants records that the program holds these indices. Call it before the program is notified.
 func (table *grantTable) addGrants(r role, indices []int, until validity) {
 	if table.programGone {
 		return
@@ -91,8 +92,9 @@ func (table *grantTable) addGrants(r role, indices []int, until validity) {
 	}
 }
 
-// addPending returns the number under which the program must answer d. It returns 0 if there is nothing to ask: the
-// program is gone, or it holds none of the grants that it would have to stop.
+// addPending registers an event, and returns the number with which the program must answer it. If the
+// program is gone, or holds none of the grants that a stop names, addPending resolves the event and returns
+// 0.
 func (table *grantTable) addPending(pending *pendingEvent) uint64 {
 	wanted := pending.answerOp != opStopped
 	for _, g := range pending.grants {
@@ -109,7 +111,8 @@ func (table *grantTable) addPending(pending *pendingEvent) uint64 {
 	return pending.re
 }
 
-// addPendingWithGrant is ask for a message of a stream. The program holds the message's key until it has answered.
+// addPendingWithGrant is addPending for a stream message. The program holds the message's key until it
+// answers.
 func (table *grantTable) addPendingWithGrant(r role, pending *pendingEvent, until validity) {
 	if table.addPending(pending) != 0 {
 		pending.grants = []grant{{r, int(pending.re)}}
@@ -129,7 +132,7 @@ func (table *grantTable) findPending(op string, re uint64) (*pendingEvent, error
 	return pending, nil
 }
 
-// resolve notes that the event re is answered. Its grants are given back.
+// resolve removes the event re, and releases its grants.
 func (table *grantTable) resolve(re uint64) {
 	pending := table.pending[re]
 	if pending == nil {
@@ -142,7 +145,7 @@ func (table *grantTable) resolve(re uint64) {
 	close(pending.resolved)
 }
 
-// releaseRole notes that the program has stopped all its work in r, whether it was asked to or not.
+// releaseRole releases all grants in r, and resolves the events that concern them.
 func (table *grantTable) releaseRole(r role) {
 	for g := range table.held {
 		if g.role == r {
@@ -156,7 +159,7 @@ func (table *grantTable) releaseRole(r role) {
 	}
 }
 
-// close notes that the program has ended: it holds nothing, and owes no answer.
+// close records that the program has exited. It releases all grants, and resolves all events.
 func (table *grantTable) close() {
 	table.programGone = true
 	clear(table.held)
@@ -166,8 +169,8 @@ func (table *grantTable) close() {
 	}
 }
 
-// timeLeft returns for how long it is certain that nobody else holds any of the program's grants in r. has is
-// false if the program holds nothing there. The zero role stands for all roles.
+// timeLeft returns for how much longer no other process can hold any of the program's grants in r. has is
+// false if the program holds nothing in r. The zero role matches all roles.
 func (table *grantTable) timeLeft(r role) (left time.Duration, has bool) {
 	for g, until := range table.held {
 		if r == (role{}) || g.role == r {
@@ -180,7 +183,7 @@ func (table *grantTable) timeLeft(r role) (left time.Duration, has bool) {
 	return left, has
 }
 
-// countUnanswered counts the messages that await an answer from the program.
+// countUnanswered counts the messages that the program has not answered yet.
 func (table *grantTable) countUnanswered() (n int) {
 	for _, pending := range table.pending {
 		if pending.answerOp != opStopped {

@@ -7,13 +7,13 @@ import (
 	"time"
 )
 
-// lasts is a lease that ends after this time.
-type lasts time.Duration
+// fixedValidity is a lease that ends after this time.
+type fixedValidity time.Duration
 
-func (l lasts) Left() time.Duration { return time.Duration(l) }
+func (l fixedValidity) Left() time.Duration { return time.Duration(l) }
 
 // Each case is a story: what happens to the ledger, and what it says then.
-func TestLedger(t *testing.T) {
+func TestGrantTable(t *testing.T) {
 	boss, crawl := role{roleElection, "boss"}, role{roleGroup, "crawl"}
 	for _, tt := range []struct {
 		name string
@@ -21,7 +21,7 @@ func TestLedger(t *testing.T) {
 		want string
 	}{
 		{"a stop is open until it is answered, and what it is about is held until then", func(table *grantTable) []any {
-			table.addGrants(boss, []int{0}, lasts(3))
+			table.addGrants(boss, []int{0}, fixedValidity(3))
 			re := askStop(table, boss, 0)
 			_, before := table.timeLeft(boss)
 			_, wrong := table.findPending(opReply, re)
@@ -32,17 +32,17 @@ func TestLedger(t *testing.T) {
 			return []any{re, before, wrong != nil, err, after, again != nil}
 		}, "1 true true <nil> false true"},
 		{"a stop for some indices leaves the others", func(table *grantTable) []any {
-			table.addGrants(crawl, []int{2, 3, 4}, lasts(3))
+			table.addGrants(crawl, []int{2, 3, 4}, fixedValidity(3))
 			table.resolve(askStop(table, crawl, 2, 4))
 			return []any{len(table.held), table.held[grant{crawl, 3}] != nil}
 		}, "1 true"},
 		{"nobody is asked to stop what he does not have", func(table *grantTable) []any {
-			table.addGrants(crawl, []int{2}, lasts(3))
+			table.addGrants(crawl, []int{2}, fixedValidity(3))
 			return []any{askStop(table, crawl, 3), askStop(table, boss, 0), askStop(table, crawl, 2, 3)}
 		}, "0 0 1"},
 		{"who has resigned has answered what was open, and only that", func(table *grantTable) []any {
-			table.addGrants(boss, []int{0}, lasts(3))
-			table.addGrants(crawl, []int{0}, lasts(3))
+			table.addGrants(boss, []int{0}, fixedValidity(3))
+			table.addGrants(crawl, []int{0}, fixedValidity(3))
 			askStop(table, boss, 0)
 			other := askStop(table, crawl, 0)
 			table.releaseRole(boss)
@@ -50,18 +50,18 @@ func TestLedger(t *testing.T) {
 			return []any{len(table.pending), len(table.held), err}
 		}, "1 1 <nil>"},
 		{"the end of the program answers everything, and nothing is asked after it", func(table *grantTable) []any {
-			table.addGrants(boss, []int{0}, lasts(3))
+			table.addGrants(boss, []int{0}, fixedValidity(3))
 			askStop(table, boss, 0)
 			table.addPending(&pendingEvent{answerOp: opReply, resolved: make(chan struct{})})
 			table.close()
-			table.addGrants(boss, []int{0}, lasts(3))
+			table.addGrants(boss, []int{0}, fixedValidity(3))
 			late := table.addPending(&pendingEvent{answerOp: opReply, resolved: make(chan struct{})})
 			return []any{len(table.pending), len(table.held), late, table.countUnanswered()}
 		}, "0 0 0 0"},
 		{"the shortest lease counts", func(table *grantTable) []any {
-			table.addGrants(crawl, []int{0}, lasts(5))
-			table.addGrants(crawl, []int{1}, lasts(0))
-			table.addGrants(boss, []int{0}, lasts(7))
+			table.addGrants(crawl, []int{0}, fixedValidity(5))
+			table.addGrants(crawl, []int{1}, fixedValidity(0))
+			table.addGrants(boss, []int{0}, fixedValidity(7))
 			ofCrawl, _ := table.timeLeft(crawl)
 			ofBoss, _ := table.timeLeft(boss)
 			ofAll, _ := table.timeLeft(role{})
@@ -74,7 +74,7 @@ func TestLedger(t *testing.T) {
 			return []any{first, second != nil, other, table.reserveID("7"), table.reserveID(""), table.reserveID("")}
 		}, "<nil> true <nil> <nil> <nil> <nil>"},
 		{"messages are counted, stops are not", func(table *grantTable) []any {
-			table.addGrants(boss, []int{0}, lasts(3))
+			table.addGrants(boss, []int{0}, fixedValidity(3))
 			askStop(table, boss, 0)
 			table.addPending(&pendingEvent{answerOp: opDone, resolved: make(chan struct{})})
 			re := table.addPending(&pendingEvent{answerOp: opReply, resolved: make(chan struct{})})

@@ -3,7 +3,6 @@ package pipe
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
@@ -12,28 +11,19 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 )
 
-// defaultAnswerTimeout is how long the program may take to answer a request if the sender does not say how long it
-// waits.
+// defaultAnswerTimeout is how long the program may take to answer a request that has no deadline.
 const defaultAnswerTimeout = time.Minute
 
-// maxRequestTimeout bounds "timeout_ms", which would otherwise overflow.
+// maxRequestTimeout bounds "timeout_ms", which could otherwise overflow a Duration.
 const maxRequestTimeout = 365 * 24 * time.Hour
 
-// errNoAnswer answers a request to a service if the program has not answered it.
+// errNoAnswer is the reply to a service request that the program did not answer.
 var errNoAnswer = errors.New("the program has not answered")
 
-// sendQueue is the lane in which messages are sent, in the order of the program's lines.
+// sendQueue keeps outgoing messages in the order of the program's commands.
 const sendQueue = "talk"
 
-// stateQueuePrefix begins the names of the lanes in which values are read and written, in the order of the
-// program's lines. The name of the election or group follows.
-const stateQueuePrefix = "state of "
-
-func notLeaderError(active *activeRole) error {
-	return &exit.Error{Code: exit.Lost, Err: fmt.Errorf("this program does not lead %s", active.name)}
-}
-
-// receiveMessages passes messages on to the program until p.taking ends.
+// receiveMessages passes messages on to the program until b.receiveCtx is canceled.
 func (b *bridge) receiveMessages() {
 	if b.maxUnanswered > 0 {
 		_ = b.node.Handle(b.receiveCtx, b.maxUnanswered, b.messageHandler(""))
@@ -51,8 +41,8 @@ func (b *bridge) receiveMessages() {
 	}
 }
 
-// messageHandler returns a function for Handle or Serve that passes a message on to the program, and returns when the program
-// has answered or when no answer is needed.
+// messageHandler returns a handler for Handle or Serve. It passes a message on to the program, and returns
+// when the program has answered or no answer is needed.
 func (b *bridge) messageHandler(service string) func(context.Context, *fabric.Message) ([]byte, error) {
 	return func(ctx context.Context, m *fabric.Message) ([]byte, error) {
 		pending := b.deliverMessage(m, service)
@@ -65,14 +55,14 @@ func (b *bridge) messageHandler(service string) func(context.Context, *fabric.Me
 		gone := b.grants.programGone
 		b.mu.Unlock()
 		if gone && pending.answerOp == opDone {
-			<-ctx.Done() // then a durable message that the program had is given back, and has not failed
+			<-ctx.Done() // so that a durable message is redelivered without counting as failed
 		}
-		return nil, errNoAnswer // this has no effect if the program has answered
+		return nil, errNoAnswer // ignored if the program has answered
 	}
 }
 
-// deliverMessage passes a message, or a request to a service, on to the program. The result is settled when the
-// program has answered, or when no answer is needed any more.
+// deliverMessage passes a message or a service request on to the program. The result is resolved when the
+// program has answered, or no answer is needed any more.
 func (b *bridge) deliverMessage(m *fabric.Message, service string) *pendingEvent {
 	pending := &pendingEvent{message: m, resolved: make(chan struct{})}
 	switch {
@@ -99,7 +89,7 @@ func (b *bridge) deliverMessage(m *fabric.Message, service string) *pendingEvent
 		limit := defaultAnswerTimeout
 		if until, ok := m.Deadline(); ok {
 			limit = time.Until(until)
-			if b.maxUnanswered > 0 { // the program still works on it, and must not get the next one yet
+			if b.maxUnanswered > 0 { // the program is still busy with the request, so the next one must wait
 				limit += defaultAnswerTimeout
 			}
 		}
@@ -108,12 +98,12 @@ func (b *bridge) deliverMessage(m *fabric.Message, service string) *pendingEvent
 	return pending
 }
 
-// dropPending stops waiting for the answer to d.
+// dropPending stops waiting for the answer to an event.
 func (b *bridge) dropPending(pending *pendingEvent) {
 	b.updateGrants(func(table *grantTable) { table.resolve(pending.re) })
 }
 
-// findPending returns the event that a line answers.
+// findPending returns the event that a command answers.
 func (b *bridge) findPending(cmd *command) (*pendingEvent, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -124,7 +114,7 @@ func (b *bridge) findPending(cmd *command) (*pendingEvent, error) {
 	return pending, nil
 }
 
-// handleStopped handles the program's answer to a stop: the program has stopped the work.
+// handleStopped handles the program's confirmation that it has stopped the work of a stop event.
 func (b *bridge) handleStopped(cmd *command) {
 	_, err := b.findPending(cmd)
 	if err == nil {
@@ -133,7 +123,7 @@ func (b *bridge) handleStopped(cmd *command) {
 	b.finishCommand(cmd, Result{}, err)
 }
 
-// handleReply passes on the program's answer to a request, or its verdict on a durable message.
+// handleReply forwards the program's reply to a request, or its result for a durable message.
 func (b *bridge) handleReply(cmd *command) {
 	b.enqueue("", cmd, b.app.Opts.Timeout, func(ctx context.Context) (Result, error) {
 		pending, err := b.findPending(cmd)
@@ -159,8 +149,8 @@ func (b *bridge) handleReply(cmd *command) {
 	})
 }
 
-// sendMessage sends a message to one member, to all members or to a topic. If the line has an id and the message
-// goes to one member, that member acknowledges it, so that the program learns what became of it.
+// sendMessage sends a message to one member, to all members or to a topic. A command with an id and a
+// single receiver defaults to mode Acked, so that its result says whether the message arrived.
 func (b *bridge) sendMessage(cmd *command) {
 	m := &fabric.Message{To: cmd.To, Topic: cmd.Topic, Data: cmd.data}
 	switch {
@@ -185,8 +175,8 @@ func (b *bridge) sendMessage(cmd *command) {
 	})
 }
 
-// sendRequest sends a request to a member or to a service. It is sent after the messages of earlier lines.
-// Later lines do not wait for the answer.
+// sendRequest sends a request to a member or a service, after the messages of earlier commands. Later
+// commands do not wait for the reply.
 func (b *bridge) sendRequest(cmd *command) {
 	limit := b.app.Opts.Timeout
 	if cmd.TimeoutMS > 0 {
@@ -205,7 +195,7 @@ func (b *bridge) sendRequest(cmd *command) {
 		}
 		return Result{From: answer.From, Payload: events.NewPayload(answer.Data)}, nil
 	}
-	// Both begin now, because the program's input may end with this line, and the lanes close then.
+	// Queue both functions now, because the queues close if this is the program's last line.
 	turn := make(chan struct{})
 	b.acquirePermits(cmd)
 	if !b.queues.run(sendQueue, func() { close(turn) }) || !b.queues.run("", func() { <-turn; b.execute(cmd, limit, ask) }) {
@@ -214,7 +204,7 @@ func (b *bridge) sendRequest(cmd *command) {
 	}
 }
 
-// reportValidity tells the program for how long nobody else can hold what the program holds.
+// reportValidity tells the program for how much longer no other process can hold its grants in a role.
 func (b *bridge) reportValidity(cmd *command) {
 	b.mu.Lock()
 	left, _ := b.grants.timeLeft(cmd.role())
@@ -222,47 +212,6 @@ func (b *bridge) reportValidity(cmd *command) {
 	b.finishCommand(cmd, Result{ValidMS: new(left.Milliseconds())}, nil)
 }
 
-// putValue stores a value for the next leader of an election, or for the next holder of an index.
-func (b *bridge) putValue(cmd *command) {
-	b.enqueue(stateQueuePrefix+cmd.role().queueName(), cmd, b.app.Opts.Timeout, func(ctx context.Context) (Result, error) {
-		active, err := b.findRole(cmd.role())
-		if err != nil {
-			return Result{}, err
-		}
-		if active.kind == roleGroup {
-			return Result{}, active.group.Put(ctx, cmd.Index, cmd.Key, cmd.data)
-		}
-		term := active.term.Load()
-		if term == nil {
-			return Result{}, notLeaderError(active)
-		}
-		return Result{}, term.Put(ctx, cmd.Key, cmd.data)
-	})
-}
-
-// getValue returns a stored value. Without a value, the result has no data.
-func (b *bridge) getValue(cmd *command) {
-	b.enqueue(stateQueuePrefix+cmd.role().queueName(), cmd, b.app.Opts.Timeout, func(ctx context.Context) (Result, error) {
-		active, err := b.findRole(cmd.role())
-		if err != nil {
-			return Result{}, err
-		}
-		var value []byte
-		if active.kind == roleGroup {
-			value, err = active.group.Get(ctx, cmd.Key)
-		} else if term := active.term.Load(); term != nil {
-			value, err = term.Get(ctx, cmd.Key)
-		} else {
-			err = notLeaderError(active)
-		}
-		if err != nil || value == nil {
-			return Result{}, err
-		}
-		return Result{Payload: events.NewPayload(value)}, nil
-	})
-}
-
-// listMembers returns the list of the members.
 func (b *bridge) listMembers(cmd *command) {
 	view := b.node.View()
 	r := Result{Members: []events.MemberObject{}}
@@ -272,14 +221,14 @@ func (b *bridge) listMembers(cmd *command) {
 	b.finishCommand(cmd, r, nil)
 }
 
-// watchMembers reports members that come and go.
+// watchMembers emits an event whenever a member joins, leaves or fails.
 func (b *bridge) watchMembers(cmd *command) {
 	b.enqueue("", cmd, b.app.Opts.Timeout, func(ctx context.Context) (Result, error) {
 		return Result{}, b.startRole(ctx, role{kind: roleWatch}, func(ctx context.Context, active *activeRole) error {
 			close(active.started)
 			for c, err := range b.node.Changes(ctx) {
 				if err != nil {
-					return nil // the node has ended, and watchNode reports that
+					return nil // the node has ended, which WatchNode reports
 				}
 				if c.Kind != fabric.Synced {
 					b.emit(events.NewChange(c, time.Now()))

@@ -17,27 +17,29 @@ import (
 	"github.com/natsfabric/natsfabric/consume"
 )
 
-// consumeConfig returns what a line asks of package consume.
+// consumeConfig returns the configuration that a consume command asks for.
 func (b *bridge) consumeConfig(cmd *command) (cfg consume.Config, err error) {
 	cfg = consume.Config{
 		Stream: cmd.Stream, Group: cmp.Or(cmd.Group, cmd.Stream), KeyToken: cmd.KeyToken, Workers: b.maxUnanswered,
 		Attempts: cmd.Attempts, DeadLetter: cmd.DeadLetter, Logger: b.app.Log,
 	}
 	if cmd.Workers != nil {
-		if cfg.Workers = *cmd.Workers; cfg.Workers < 1 {
+		cfg.Workers = *cmd.Workers
+		if cfg.Workers < 1 {
 			return cfg, exit.Usagef("\"workers\": %d: it must be at least 1", cfg.Workers)
 		}
 	}
 	if cmd.KeyToken < 0 || cmd.Attempts < 0 {
 		return cfg, exit.Usagef("\"key_token\": %d, \"attempts\": %d: neither can be negative", cmd.KeyToken, cmd.Attempts)
 	}
-	if cfg.Start, err = consume.ParseStart(cmp.Or(cmd.From, "start")); err != nil {
+	cfg.Start, err = consume.ParseStart(cmp.Or(cmd.From, "start"))
+	if err != nil {
 		return cfg, exit.Usagef("\"from\": %w", err)
 	}
 	return cfg, nil
 }
 
-// consumeStream makes the program a member of a group that handles a stream, until the program leaves it.
+// consumeStream joins a consumer group for the program, until the program leaves it.
 func (b *bridge) consumeStream(cmd *command) {
 	cfg, err := b.consumeConfig(cmd)
 	if err != nil {
@@ -60,11 +62,13 @@ func (b *bridge) consumeStream(cmd *command) {
 	})
 }
 
-// handleStreamMessage passes a message of a stream on to the program, and returns the program's answer. Nobody else gets the
-// message's key before handle has returned. So it waits for the answer even if ctx ends, unless the message was skipped.
+// handleStreamMessage passes a stream message on to the program, and returns the program's result. No other
+// member gets the message's key before this returns. So it waits for the answer even after ctx is canceled,
+// unless the message was skipped.
 func (b *bridge) handleStreamMessage(ctx context.Context, active *activeRole, m *consume.Message) error {
 	pending := &pendingEvent{answerOp: opDone, resolved: make(chan struct{})}
-	if b.emitStreamMessage(ctx, active, m, pending); pending.re != 0 {
+	b.emitStreamMessage(ctx, active, m, pending)
+	if pending.re != 0 {
 		b.awaitDone(ctx, active, pending)
 		switch {
 		case pending.answered:
@@ -73,13 +77,15 @@ func (b *bridge) handleStreamMessage(ctx context.Context, active *activeRole, m 
 			return fmt.Errorf("the program has ended before it was done: %w", consume.ErrCrashed)
 		}
 	}
-	// The program was told to end, or has left, or the lease is lost. That is no failure of the message, and ctx ends soon.
+	// The program is shutting down or has left the group, or the lease is lost. The message has not failed,
+	// and ctx is about to be canceled.
 	<-ctx.Done()
 	return context.Cause(ctx)
 }
 
-// emitStreamMessage writes m to the program, and gives d its number, unless the part must not get messages any more. One message after
-// the other waits for room. Otherwise large ones would exceed maxUnread, and the program could not write its answers.
+// emitStreamMessage sends m to the program and numbers pending, unless the role must not get any more
+// messages. Messages wait for space in the output one at a time. Otherwise large ones could exceed
+// maxUnreadBytes together, and the bridge would stop reading the program's answers.
 func (b *bridge) emitStreamMessage(ctx context.Context, active *activeRole, m *consume.Message, pending *pendingEvent) {
 	select {
 	case b.streamWriteSem <- struct{}{}:
@@ -87,7 +93,7 @@ func (b *bridge) emitStreamMessage(ctx context.Context, active *activeRole, m *c
 	case <-ctx.Done():
 		return
 	}
-	_ = b.output.Await(ctx, cli.MaxBuffered) // run notices if the program no longer reads
+	_ = b.output.Await(ctx, cli.MaxBuffered) // run handles a program that has stopped reading
 	hold := b.currentHold()
 	b.updateGrants(func(table *grantTable) {
 		if !active.resigned && hold != nil && hold.Left() > 0 && ctx.Err() == nil {
@@ -130,7 +136,8 @@ func headerBase64IfBinary(header map[string][]string) map[string][]string {
 	return encoded
 }
 
-// awaitDone returns when d is settled. If the program should give the message up before, awaitDone tells it so.
+// awaitDone returns when pending is resolved. If ctx is canceled first, it sends the program a cancel
+// event.
 func (b *bridge) awaitDone(ctx context.Context, active *activeRole, pending *pendingEvent) {
 	select {
 	case <-pending.resolved:
@@ -139,7 +146,7 @@ func (b *bridge) awaitDone(ctx context.Context, active *activeRole, pending *pen
 	}
 	ev := CancelEvent{Type: "cancel", Re: pending.re, Reason: "leaving"}
 	switch cause := context.Cause(ctx); {
-	case errors.Is(cause, consume.ErrSkipped): // the program may hang, and a person wants the key to go on
+	case errors.Is(cause, consume.ErrSkipped): // the program may hang, and an operator wants the key to continue
 		ev.Reason = "skipped"
 		b.dropPending(pending)
 	case errors.Is(cause, consume.ErrLost):
@@ -155,19 +162,20 @@ func (b *bridge) awaitDone(ctx context.Context, active *activeRole, pending *pen
 	<-pending.resolved
 }
 
-// handleDone handles the program's verdict on a message of a stream, or on a durable message.
+// handleDone handles the program's result for a stream message or a durable message.
 func (b *bridge) handleDone(cmd *command) {
 	pending, err := b.findPending(cmd)
 	if err != nil || pending.message != nil {
 		b.handleReply(cmd)
 		return
 	}
-	// This happens before the next line is read, because the program may end right after this one.
+	// Record the result before the next line is read, because the program may exit right after this one.
 	b.updateGrants(func(table *grantTable) {
 		if table.pending[cmd.Re] != pending {
 			return
 		}
-		if pending.answered = true; cmd.Error != "" {
+		pending.answered = true
+		if cmd.Error != "" {
 			pending.failure = errors.New(cmd.Error)
 		}
 		table.resolve(cmd.Re)

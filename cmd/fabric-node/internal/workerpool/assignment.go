@@ -18,17 +18,18 @@ type assignment struct {
 	env          []string
 }
 
-// startPollInterval is how often a worker checks whether it may start, while a newer share is on its way to the crew.
+// startPollInterval is how often a worker checks whether it may start, while the pool has not applied the
+// newest share yet.
 const startPollInterval = 20 * time.Millisecond
 
-// attachGroup gives the crew the functions of its group. No worker starts before that.
+// attachGroup gives the pool access to its group. No worker starts before that.
 func (p *pool) attachGroup(share func() balance.Share, token func(int) (uint64, error)) {
 	p.share, p.token = share, token
 	close(p.joined)
 }
 
-// watchForLoss stops all workers at once when the member has lost its indices. The group's callbacks cannot do that,
-// because they may still wait for a stop that began earlier. guard returns when the group has ended.
+// watchForLoss stops all workers as soon as the member loses its indices. The group's callbacks cannot do
+// that, because they may still be waiting for an earlier stop. It returns when the group has ended.
 func (p *pool) watchForLoss(ctx context.Context, g *balance.Group) {
 	for s := range g.Shares(ctx) {
 		if s.First < 0 {
@@ -37,7 +38,7 @@ func (p *pool) watchForLoss(ctx context.Context, g *balance.Group) {
 	}
 }
 
-// cancelWorkersIfLost stops all workers, unless the member has indices again.
+// cancelWorkersIfLost stops all workers, unless the member has regained indices.
 func (p *pool) cancelWorkersIfLost() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -47,8 +48,9 @@ func (p *pool) cancelWorkersIfLost() {
 	}
 }
 
-// awaitOwnership waits until the member has the index that w is to start for, and the total is right. If a change
-// makes that impossible, w gets a new duty or ctx ends.
+// awaitOwnership waits until the member holds the index of w's assignment under the same total, and returns
+// the environment for the command. If a change makes that impossible, w gets a new assignment or ctx is
+// canceled.
 func (p *pool) awaitOwnership(ctx context.Context, w *worker) (env []string, ok bool) {
 	select {
 	case <-p.joined:
@@ -72,7 +74,7 @@ func (p *pool) awaitOwnership(ctx context.Context, w *worker) (env []string, ok 
 	}
 }
 
-// endIfUnkillable ends the crew with an error if ch could not be killed.
+// endIfUnkillable ends the pool with an error if the child process could not be killed.
 func (p *pool) endIfUnkillable(ch *process.Child) {
 	if err := ch.Refusal(); err != nil {
 		p.end(err)

@@ -18,9 +18,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// newCrew returns a crew whose share is what the pointer holds. Its workers ignore TERM. Each writes the
+// newTestPool returns a crew whose share is what the pointer holds. Its workers ignore TERM. Each writes the
 // file INDEX in dir, to show that it runs.
-func newCrew(t *testing.T, dir string, grace time.Duration) (*pool, *atomic.Pointer[balance.Share]) {
+func newTestPool(t *testing.T, dir string, grace time.Duration) (*pool, *atomic.Pointer[balance.Share]) {
 	var share atomic.Pointer[balance.Share]
 	p := &pool{
 		app:   &cli.App{Stdout: io.Discard, Stderr: io.Discard, AsyncStderr: io.Discard, Log: slog.New(slog.DiscardHandler)},
@@ -48,7 +48,7 @@ func TestLossDoesNotWaitForEarlierStops(t *testing.T) {
 	natstest.Slow(t)
 	const grace = 4 * time.Second
 	dir := t.TempDir()
-	p, share := newCrew(t, dir, grace)
+	p, share := newTestPool(t, dir, grace)
 	none := &balance.Share{First: -1, Total: 3}
 	two := &balance.Share{First: 0, Workers: 2, Total: 3}
 	later := &balance.Share{First: 1, Workers: 2, Total: 3}

@@ -26,7 +26,7 @@ func (p *pool) writeState(s balance.Share) error {
 		}
 		state.Indices = append(state.Indices, index)
 	}
-	for i := range s.Indices() { // in the same way as hire will place them
+	for i := range s.Indices() { // assign free indices as startWorker will
 		if taken[i] {
 			continue
 		}
@@ -39,7 +39,7 @@ func (p *pool) writeState(s balance.Share) error {
 	return replaceFile(p.flags.stateFile, state)
 }
 
-// State is what a state file holds.
+// State is the content of a state file.
 type State struct {
 	PID     fabric.PID `json:"pid"`
 	Total   int        `json:"total"`
@@ -47,7 +47,7 @@ type State struct {
 	Indices []int      `json:"indices"` // by FABRIC_WORKER_LOCAL; -1 if that worker has no index
 }
 
-// replaceFile replaces the file by v in one step: a reader sees the old or the new content.
+// replaceFile atomically replaces the file with v as JSON, so that a reader never sees a partial write.
 func replaceFile(path string, v any) error {
 	data, err := json.Marshal(v)
 	if err != nil {

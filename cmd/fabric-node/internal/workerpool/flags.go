@@ -1,0 +1,132 @@
+package workerpool
+
+import (
+	"cmp"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/natsfabric/natsfabric/balance"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/process"
+)
+
+// Values of --restart-policy, --barrier and --on-change.
+const (
+	policyAlways    = "always"
+	policyOnFailure = "on-failure"
+	policyNever     = "never"
+
+	barrierAuto  = "auto" // index if --on-change is restart, else off
+	barrierOff   = "off"
+	barrierIndex = "index"
+	barrierEpoch = "epoch"
+
+	layoutContiguous = "contiguous"
+	layoutSticky     = "sticky"
+
+	ChangeRestart = "restart"
+	ChangeIgnore  = "ignore"
+	signalPrefix  = "signal:"
+)
+
+// barriers and layouts map the values of --barrier and --layout to their settings.
+var (
+	barriers = map[string]balance.Mode{barrierOff: balance.Default, barrierIndex: balance.StrictIndex, barrierEpoch: balance.StrictEpoch}
+	layouts  = map[string]balance.Layout{layoutContiguous: balance.Contiguous, layoutSticky: balance.Sticky}
+)
+
+// SetModeAndLayout sets the mode and the layout of cfg from a command of pipe, which uses the values of
+// --barrier and --layout.
+func SetModeAndLayout(cfg *balance.Config, barrier, layout string) error {
+	barrier, layout = cmp.Or(barrier, barrierIndex), cmp.Or(layout, layoutContiguous)
+	if err := cli.Among(barrier, barrierOff, barrierIndex, barrierEpoch); err != nil {
+		return exit.Usagef("\"barrier\": %q: %w", barrier, err)
+	}
+	if err := cli.Among(layout, layoutContiguous, layoutSticky); err != nil {
+		return exit.Usagef("\"layout\": %q: %w", layout, err)
+	}
+	cfg.Mode, cfg.Layout = barriers[barrier], layouts[layout]
+	return nil
+}
+
+// Flags are the flags of balance that configure its workers.
+type Flags struct {
+	onChange, stateFile, barrier, restartPolicy, layout string
+	Settle, grace, Rejoin, probation                    time.Duration
+}
+
+func (f *Flags) Bind(fs *pflag.FlagSet) {
+	fs.StringVar(&f.onChange, "on-change", ChangeRestart, "what workers get on a change: restart, signal:`NAME` or ignore")
+	fs.StringVar(&f.stateFile, "state-file", "", "keep the indices of all workers in `FILE`, as JSON")
+	fs.Var(cli.OneOf(&f.barrier, barrierAuto, barrierOff, barrierIndex, barrierEpoch), "barrier", "start an index when its former holder has stopped: off, index, epoch (no two totals at once), or auto (index if --on-change is restart, else off)")
+	fs.Lookup("barrier").NoOptDefVal = barrierIndex
+	fs.Var(cli.OneOf(&f.restartPolicy, policyAlways, policyOnFailure, policyNever), "restart-policy", "start workers again that end: always, on-failure or never")
+	fs.Var(cli.OneOf(&f.layout, layoutContiguous, layoutSticky), "layout", "how the indices lie: contiguous, or sticky (a change moves few)")
+	fs.DurationVar(&f.Settle, "settle", balance.DefaultSettle, "how long members must be quiet before a change takes effect; 1s at most")
+	fs.DurationVar(&f.grace, "grace", time.Second, "how long a worker may take to end before KILL; less than a third of --ttl, but for --barrier=off")
+	fs.DurationVar(&f.probation, "probation", balance.DefaultProbation, "how long at most a PID that failed three times in a row gets nothing; 0: never")
+	fs.DurationVar(&f.Rejoin, "rejoin", 0, "keep the place of this PID for so long after it has gone")
+}
+
+// Config checks the flags, and sets the fields of cfg that they determine.
+func (f *Flags) Config(cfg *balance.Config, fs *pflag.FlagSet, ttl time.Duration) error {
+	cfg.Layout = f.Layout()
+	if f.barrier == barrierAuto {
+		f.barrier = barrierOff
+		if f.onChange == ChangeRestart {
+			f.barrier = barrierIndex
+		}
+	}
+	cfg.Mode = barriers[f.barrier]
+	if !fs.Changed("grace") {
+		f.grace = min(f.grace, ttl/3-process.KillTime)
+	}
+	if f.grace < 0 || f.barrier != barrierOff && f.grace+process.KillTime > ttl/3 {
+		return exit.Usagef("--grace %v: it must be less than a third of --ttl %v, by %v", f.grace, ttl, process.KillTime)
+	}
+	if f.stateFile != "" { // detect a wrong path before this process joins
+		if info, err := os.Stat(f.stateFile); err == nil && info.IsDir() {
+			return exit.Usagef("--state-file %s: it is a directory", f.stateFile)
+		}
+		file, err := os.CreateTemp(filepath.Dir(f.stateFile), "."+filepath.Base(f.stateFile)+"-*")
+		if err != nil {
+			return exit.Usagef("--state-file: %w", err)
+		}
+		file.Close()
+		os.Remove(file.Name())
+	}
+	// Grace is how long the workers have to stop before other members can take their indices.
+	cfg.Grace, cfg.Settle, cfg.Rejoin, cfg.Probation = f.grace+process.KillTime, f.Settle, f.Rejoin, f.LongestProbation()
+	_, err := f.parseChangeSignal()
+	return err
+}
+
+// LongestProbation returns the value for Config.Probation. It returns -1 for --probation 0, because 0 means
+// the default there.
+func (f *Flags) LongestProbation() time.Duration {
+	if f.probation == 0 {
+		return -1
+	}
+	return f.probation
+}
+
+func (f *Flags) parseChangeSignal() (syscall.Signal, error) {
+	name, ok := strings.CutPrefix(f.onChange, signalPrefix)
+	sig, known := process.SignalNamed(name)
+	switch {
+	case ok && known:
+		return sig, nil
+	case f.onChange == ChangeRestart, f.onChange == ChangeIgnore:
+		return 0, nil
+	}
+	return 0, exit.Usagef("--on-change %q: choose restart, ignore, or signal:HUP (or INT, TERM, and USR1, USR2 where there are such)", f.onChange)
+}
+
+// Layout returns the value of --layout.
+func (f *Flags) Layout() balance.Layout { return layouts[f.layout] }
