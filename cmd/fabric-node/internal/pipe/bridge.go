@@ -29,8 +29,8 @@ const bytesPerPermit = 16 << 10
 const maxUnreadBytes = 64 << 20
 
 var (
-	errLeaving         = errors.New("fabric-node is leaving, and begins nothing new")
-	errShutdownTimeout = fmt.Errorf("fabric-node was told to end, and has waited for --timeout: %w", context.DeadlineExceeded)
+	errLeaving         = errors.New("fabric-node is leaving and accepts no new commands")
+	errShutdownTimeout = fmt.Errorf("fabric-node received a signal, and the command did not finish within --timeout: %w", context.DeadlineExceeded)
 )
 
 // A bridge connects a program to the fabric. It executes the program's commands, and writes events to it.

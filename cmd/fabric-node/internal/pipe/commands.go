@@ -98,17 +98,17 @@ func parseCommand(line []byte) (cmd *command, do func(*bridge, *command), err er
 		return cmd, nil, exit.Usagef("the line is UTF-16: write UTF-8")
 	}
 	if !utf8.Valid(line) {
-		return cmd, nil, exit.Usagef("the line is not UTF-8: write bytes that are no text as data_base64")
+		return cmd, nil, exit.Usagef("the line is not UTF-8: send binary data as data_base64")
 	}
 	if err := json.Unmarshal(line, &cmd.fields); err != nil || cmd.fields == nil {
 		if _, ok := errors.AsType[*json.SyntaxError](err); ok {
-			return cmd, nil, exit.Usagef("the line is no JSON: %w", err)
+			return cmd, nil, exit.Usagef("the line is not valid JSON: %w", err)
 		}
-		return cmd, nil, exit.Usagef("the line is no JSON object")
+		return cmd, nil, exit.Usagef("the line is not a JSON object")
 	}
 	maps.DeleteFunc(cmd.fields, func(_ string, v json.RawMessage) bool { return string(v) == "null" })
 	if id := cmd.fields["id"]; len(id) > 0 && (id[0] == '{' || id[0] == '[') {
-		return cmd, nil, exit.Usagef("\"id\" is to be a number or a text")
+		return cmd, nil, exit.Usagef("\"id\" must be a number or a string")
 	} else if len(id) > 0 {
 		cmd.ID = lineID(id)
 	}
@@ -185,7 +185,7 @@ func (cmd *command) readData() error {
 		cmd.data = data
 	case cmd.Data != nil:
 		if strings.ContainsRune(*cmd.Data, utf8.RuneError) && hasLoneSurrogate(cmd.fields["data"]) {
-			return exit.Usagef("\"data\" has half of a surrogate pair: write bytes that are no text as data_base64")
+			return exit.Usagef("\"data\" has half of a surrogate pair: send binary data as data_base64")
 		}
 		cmd.data = []byte(*cmd.Data)
 	}
@@ -213,7 +213,7 @@ func hasLoneSurrogate(text []byte) bool {
 	return false
 }
 
-var errLineTooLong = fmt.Errorf("the line has more than %d MiB, which no NATS server takes: end each line with a line break", maxLine>>20)
+var errLineTooLong = fmt.Errorf("the line has more than %d MiB, which no NATS server accepts: end each line with a line break", maxLine>>20)
 
 // readLines yields the lines of r that are not empty. The last line may lack its line break. As soon as a
 // line exceeds limit, readLines yields errLineTooLong, and skips the rest of that line.

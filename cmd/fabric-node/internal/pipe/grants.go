@@ -73,7 +73,7 @@ func (table *grantTable) reserveID(id string) error {
 		return nil
 	}
 	if table.openIDs[id] {
-		return fmt.Errorf("the line before with the id %s still waits for its result: give each its own", id)
+		return fmt.Errorf("an earlier command with the id %s has no result yet: use a unique id for each command", id)
 	}
 	table.openIDs[id] = true
 	return nil
@@ -124,10 +124,10 @@ func (table *grantTable) addPendingWithGrant(r role, pending *pendingEvent, unti
 func (table *grantTable) findPending(op string, re uint64) (*pendingEvent, error) {
 	pending := table.pending[re]
 	if pending == nil {
-		return nil, fmt.Errorf("no event with \"re\": %d awaits an answer: it was answered before, or its sender has given up", re)
+		return nil, fmt.Errorf("no event with \"re\": %d awaits an answer: it was already answered, or its sender timed out", re)
 	}
 	if pending.answerOp != op {
-		return nil, fmt.Errorf("\"re\": %d is to be answered with %q, not %q", re, pending.answerOp, op)
+		return nil, fmt.Errorf("\"re\": %d must be answered with %q, not %q", re, pending.answerOp, op)
 	}
 	return pending, nil
 }

@@ -77,7 +77,7 @@ func (b *bridge) leaveGroup(active *activeRole) {
 		_, holds := b.grants.timeLeft(active.role)
 		b.mu.Unlock()
 		if err != nil && !holds {
-			b.app.Log.Warn("group not left: the others notice when the lease has run out", "group", active.name, "err", err)
+			b.app.Log.Warn("could not leave the group; the other members will notice when the lease expires", "group", active.name, "err", err)
 		}
 		if err == nil || !holds {
 			return

@@ -76,7 +76,7 @@ func (b *bridge) deliverMessage(m *fabric.Message, service string) *pendingEvent
 	if pending.answerOp == "" {
 		b.emit(ev)
 		if err := m.Done(b.commandCtx, nil); err != nil {
-			b.app.Log.Warn("the sender is not told that its message has arrived", "from", m.From, "err", err)
+			b.app.Log.Warn("could not acknowledge a message", "from", m.From, "err", err)
 		}
 		return pending
 	}
@@ -157,7 +157,7 @@ func (b *bridge) sendMessage(cmd *command) {
 	case cmd.Op == "broadcast":
 		m.To = fabric.Everyone
 	case cmd.To == fabric.Everyone:
-		b.finishCommand(cmd, Result{}, exit.Usagef("%q is no PID: use broadcast", cmd.To))
+		b.finishCommand(cmd, Result{}, exit.Usagef("%q is not a PID: use broadcast", cmd.To))
 		return
 	case cmd.To != "" && cmd.ID != "":
 		m.Mode = fabric.Acked

@@ -46,7 +46,7 @@ func (b *bridge) startRole(ctx context.Context, r role, f func(context.Context, 
 	case err != nil:
 		err = errLeaving
 	case b.roles[r] != nil:
-		err = exit.Usagef("this program takes part in the %s %s already", r.kind, r.name)
+		err = exit.Usagef("this program already takes part in the %s %s", r.kind, r.name)
 	default:
 		b.roles[r] = active
 		b.roleGoroutines.Go(func() { b.runRole(work, active, f) })

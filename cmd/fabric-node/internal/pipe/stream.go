@@ -74,7 +74,7 @@ func (b *bridge) handleStreamMessage(ctx context.Context, active *activeRole, m 
 		case pending.answered:
 			return pending.failure
 		case pending.crashed && !errors.Is(context.Cause(ctx), consume.ErrLost):
-			return fmt.Errorf("the program has ended before it was done: %w", consume.ErrCrashed)
+			return fmt.Errorf("the program exited before it answered: %w", consume.ErrCrashed)
 		}
 	}
 	// The program is shutting down or has left the group, or the lease is lost. The message has not failed,

@@ -18,7 +18,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// newTestPool returns a crew whose share is what the pointer holds. Its workers ignore TERM. Each writes the
+// newTestPool returns a pool whose share is what the pointer holds. Its workers ignore TERM. Each writes the
 // file INDEX in dir, to show that it runs.
 func newTestPool(t *testing.T, dir string, grace time.Duration) (*pool, *atomic.Pointer[balance.Share]) {
 	var share atomic.Pointer[balance.Share]
@@ -64,7 +64,7 @@ func TestLossDoesNotWaitForEarlierStops(t *testing.T) {
 		p.applyShare(*none)
 		done <- time.Now()
 	}()
-	time.Sleep(grace / 10) // until the first stop is under way
+	time.Sleep(grace / 10) // until the first stop has started
 	lost := time.Now()
 	share.Store(none)
 	p.cancelWorkersIfLost()

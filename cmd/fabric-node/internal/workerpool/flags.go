@@ -62,16 +62,16 @@ type Flags struct {
 }
 
 func (f *Flags) Bind(fs *pflag.FlagSet) {
-	fs.StringVar(&f.onChange, "on-change", ChangeRestart, "what workers get on a change: restart, signal:`NAME` or ignore")
-	fs.StringVar(&f.stateFile, "state-file", "", "keep the indices of all workers in `FILE`, as JSON")
-	fs.Var(cli.OneOf(&f.barrier, barrierAuto, barrierOff, barrierIndex, barrierEpoch), "barrier", "start an index when its former holder has stopped: off, index, epoch (no two totals at once), or auto (index if --on-change is restart, else off)")
+	fs.StringVar(&f.onChange, "on-change", ChangeRestart, "what to do with workers when the share changes: restart, signal:`NAME` or ignore")
+	fs.StringVar(&f.stateFile, "state-file", "", "write the indices of all workers to `FILE`, as JSON")
+	fs.Var(cli.OneOf(&f.barrier, barrierAuto, barrierOff, barrierIndex, barrierEpoch), "barrier", "what a worker waits for before it starts: off (nothing), index (the previous holder has stopped), epoch (all workers with the previous total have stopped), or auto (index if --on-change is restart, otherwise off)")
 	fs.Lookup("barrier").NoOptDefVal = barrierIndex
-	fs.Var(cli.OneOf(&f.restartPolicy, policyAlways, policyOnFailure, policyNever), "restart-policy", "start workers again that end: always, on-failure or never")
-	fs.Var(cli.OneOf(&f.layout, layoutContiguous, layoutSticky), "layout", "how the indices lie: contiguous, or sticky (a change moves few)")
-	fs.DurationVar(&f.Settle, "settle", balance.DefaultSettle, "how long members must be quiet before a change takes effect; 1s at most")
-	fs.DurationVar(&f.grace, "grace", time.Second, "how long a worker may take to end before KILL; less than a third of --ttl, but for --barrier=off")
-	fs.DurationVar(&f.probation, "probation", balance.DefaultProbation, "how long at most a PID that failed three times in a row gets nothing; 0: never")
-	fs.DurationVar(&f.Rejoin, "rejoin", 0, "keep the place of this PID for so long after it has gone")
+	fs.Var(cli.OneOf(&f.restartPolicy, policyAlways, policyOnFailure, policyNever), "restart-policy", "when to restart a worker that exits: always, on-failure or never")
+	fs.Var(cli.OneOf(&f.layout, layoutContiguous, layoutSticky), "layout", "how to assign indices: contiguous (one range per member) or sticky (a change moves few indices)")
+	fs.DurationVar(&f.Settle, "settle", balance.DefaultSettle, "how long the membership must be stable before the group rebalances; at most 1s")
+	fs.DurationVar(&f.grace, "grace", time.Second, "how long a worker may take to exit before SIGKILL; less than a third of --ttl, unless --barrier=off")
+	fs.DurationVar(&f.probation, "probation", balance.DefaultProbation, "the longest time for which a PID gets no work after three failures in a row; 0 disables this")
+	fs.DurationVar(&f.Rejoin, "rejoin", 0, "reserve this PID's indices for this long after it has left or failed")
 }
 
 // Config checks the flags, and sets the fields of cfg that they determine.
@@ -125,7 +125,7 @@ func (f *Flags) parseChangeSignal() (syscall.Signal, error) {
 	case f.onChange == ChangeRestart, f.onChange == ChangeIgnore:
 		return 0, nil
 	}
-	return 0, exit.Usagef("--on-change %q: choose restart, ignore, or signal:HUP (or INT, TERM, and USR1, USR2 where there are such)", f.onChange)
+	return 0, exit.Usagef("--on-change %q: choose restart, ignore, or signal:HUP (or INT, TERM, USR1 or USR2)", f.onChange)
 }
 
 // Layout returns the value of --layout.

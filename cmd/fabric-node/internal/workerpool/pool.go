@@ -100,7 +100,7 @@ func (p *pool) applyShare(s balance.Share) {
 	}
 	free := p.reassignWorkers(s)
 	if err := p.writeState(s); err != nil {
-		p.app.Log.Error("state file not written: workers that read it go by an older one", "err", err)
+		p.app.Log.Error("could not write the state file, so workers read an outdated one", "err", err)
 	}
 	for _, w := range p.workers {
 		if w == nil {
@@ -190,7 +190,7 @@ func (p *pool) superviseWorker(ctx context.Context, w *worker) (code int, finish
 			restarts = 0
 		}
 		wait := pause.Exponential(minRestartDelay, maxRestartDelay, restarts)
-		p.app.Log.Warn("a worker ended, and will be started again", "worker", w.local, "code", code, "after", wait)
+		p.app.Log.Warn("a worker exited and will be restarted", "worker", w.local, "code", code, "after", wait)
 		if pause.For(ctx, wait) != nil {
 			return 0, false
 		}
@@ -338,6 +338,6 @@ func (p *pool) waitForEnd(ctx context.Context, g *balance.Group) error {
 	case err := <-p.result:
 		return err
 	case <-g.Context().Done():
-		return &exit.Error{Code: exit.Lost, Err: fmt.Errorf("the place in the group is lost: %w", context.Cause(g.Context()))}
+		return &exit.Error{Code: exit.Lost, Err: fmt.Errorf("this process is no longer in the group: %w", context.Cause(g.Context()))}
 	}
 }
