@@ -8,7 +8,8 @@ import (
 	"github.com/natsfabric/natsfabric/status"
 )
 
-// awaitGroup waits until somebody has joined the balance group. It creates nothing.
+// awaitGroup waits until a process has joined the balance group. It does not create the fabric or the
+// group.
 func awaitGroup(ctx context.Context, a *cli.App) error {
 	ep, err := a.Endpoint()
 	if err == nil {

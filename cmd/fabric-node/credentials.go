@@ -10,16 +10,15 @@ import (
 	"github.com/natsfabric/natsfabric/internal/smallfile"
 )
 
-// A signing says who signs a user.
+// signingFlags say which key signs a user.
 type signing struct {
 	seedFile string // has the seed of the account's key, or of one of its signing keys
 	account  string // the account's public key, if the seed is a signing key's
-	scoped   bool   // the signing key has a template with the permissions: the user has none of its own
+	scoped   bool   // the signing key has a permissions template, so the user gets no permissions of its own
 }
 
-// credentialsFor signs a user for one process, with a new key, and returns its credentials. It signs only
-// the name of a legal PID: under a template, a user with the name * would have the permissions of
-// everybody.
+// credentialsFor signs a user with a new key for one process, and returns its credentials. It accepts only
+// a valid PID, because under a template a user named * would have everybody's permissions.
 func credentialsFor(cfg fabric.Config, s fabric.Scope, by signing) (string, error) {
 	name, err := fabric.UserName(cfg.PID)
 	if err != nil {

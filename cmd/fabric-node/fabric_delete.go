@@ -92,9 +92,9 @@ func deleteFabric(ctx context.Context, a *cli.App, cfg status.Config, confirm cl
 	if confirm.DryRun {
 		return confirm.Report(a, what, o)
 	}
-	for _, stream := range streams { // the bucket is last: until it is gone, the command can be repeated
+	for _, stream := range streams { // the bucket is last, so that the command can be repeated after a failure
 		limited, cancel := context.WithTimeout(ctx, a.Opts.Timeout)
-		nc.SetErrorHandler(func(*nats.Conn, *nats.Subscription, error) { cancel() }) // a refused request has no answer
+		nc.SetErrorHandler(func(*nats.Conn, *nats.Subscription, error) { cancel() }) // the server does not reply to a request that it denies
 		err := js.DeleteStream(limited, stream)
 		cancel()
 		if denied := nc.LastError(); err != nil && errors.Is(denied, nats.ErrPermissionViolation) {
@@ -107,7 +107,7 @@ func deleteFabric(ctx context.Context, a *cli.App, cfg status.Config, confirm cl
 	return confirm.Report(a, what, o)
 }
 
-// noGuests returns an error if the process of a job is connected. It would make the fabric anew.
+// checkNoGuests returns an error if a job process is connected, because it would recreate the fabric.
 func noGuests(ctx context.Context, a *cli.App, cfg status.Config) error {
 	ctx, cancel := context.WithTimeout(ctx, a.Opts.Timeout)
 	defer cancel()

@@ -49,7 +49,7 @@ func listFabrics(ctx context.Context, a *cli.App, cfg status.Config) error {
 	limited, cancel := context.WithTimeout(ctx, a.Opts.Timeout)
 	defer cancel()
 	nc := cmp.Or(cfg.Control, cfg.Conn)
-	nc.SetErrorHandler(func(*nats.Conn, *nats.Subscription, error) { cancel() }) // a refused request has no answer
+	nc.SetErrorHandler(func(*nats.Conn, *nats.Subscription, error) { cancel() }) // the server does not reply to a request that it denies
 	all, err := cli.FabricsOn(limited, nc, cfg.Domain)
 	if denied := nc.LastError(); err != nil && errors.Is(denied, nats.ErrPermissionViolation) {
 		err = fmt.Errorf("%w: %w", fabric.ErrPermission, denied)

@@ -85,19 +85,19 @@ func runMember(ctx context.Context, a *cli.App, f *runFlags, fs *pflag.FlagSet) 
 	return errors.Join(runAsMember(ctx, a, cfg, f), stopServer())
 }
 
-// runAsMember joins the fabric, takes part until ctx or the node ends, and leaves.
+// runAsMember joins the fabric, takes part until ctx is canceled or the node ends, and leaves.
 func runAsMember(ctx context.Context, a *cli.App, cfg fabric.Config, f *runFlags) error {
 	node, err := a.Join(ctx, cfg)
 	if err != nil {
 		if ctx.Err() != nil {
-			return nil // a signal came before the fabric was joined
+			return nil // a signal arrived before the join finished
 		}
 		return err
 	}
 	m := events.NewMember(ctx, a, node, events.Of(a))
 	m.Emit(m.Joined(node.Incarnation()))
 	m.WatchNode()
-	if a.Opts.Role != fabric.RoleObserver { // an observer gets answers only
+	if a.Opts.Role != fabric.RoleObserver { // an observer receives only replies
 		m.Messages(f.print, f.echo)
 	}
 	m.RefuseFiles()

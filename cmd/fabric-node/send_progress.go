@@ -12,17 +12,18 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// A patientContext ends when nothing has moved for limit.
+// An idleTimeoutContext is canceled when a node has made no progress for limit.
 type patientContext struct {
 	context.Context
 	limit time.Duration
 }
 
-// Deadline returns when the context ends if nothing moves from now on. Without a deadline, the node would apply its
-// own limit.
+// Deadline returns when the context expires if there is no further progress. Without a deadline, the node
+// would apply its own timeout.
 func (c patientContext) Deadline() (time.Time, bool) { return time.Now().Add(c.limit), true }
 
-// patient is context.WithTimeout, but the time begins anew whenever node has sent a message or moved bytes.
+// withIdleTimeout is like context.WithTimeout, but restarts the timeout whenever node has sent a message or
+// transferred bytes.
 func patient(ctx context.Context, node *fabric.Node, limit time.Duration) (context.Context, context.CancelFunc) {
 	moved := func() int64 {
 		sent, answers := node.Transferred()
@@ -44,10 +45,11 @@ func patient(ctx context.Context, node *fabric.Node, limit time.Duration) (conte
 	return patientContext{ctx, limit}, func() { cancel(nil) }
 }
 
-// noteEvery is how often a transfer says how far it is, if no terminal shows a bar.
+// progressNoteInterval is how often a transfer prints its progress if there is no terminal for a progress
+// bar.
 const noteEvery = 2 * cli.Slow
 
-// every calls f at intervals, until stop is called. stop waits for f.
+// callPeriodically calls f at intervals, until stop is called. stop waits for f to return.
 func every(interval time.Duration, f func()) (stop func()) {
 	end, ended := make(chan struct{}), make(chan struct{})
 	go func() {
@@ -64,7 +66,8 @@ func every(interval time.Duration, f func()) (stop func()) {
 	return func() { close(end); <-ended }
 }
 
-// noteProgress says now and then how far a transfer is, until stop is called. size is -1 if it is not known.
+// noteProgress periodically prints the progress of a transfer, until stop is called. size is -1 if it is
+// unknown.
 func noteProgress(a *cli.App, name string, size int64, done func() int64) (stop func()) {
 	last := int64(0)
 	return every(noteEvery, func() {
@@ -79,7 +82,8 @@ func noteProgress(a *cli.App, name string, size int64, done func() int64) (stop 
 	})
 }
 
-// meter shows how far a transfer is, until stop is called: with a bar on a terminal, and otherwise with noteProgress.
+// showProgress shows the progress of a transfer until stop is called: as a bar on a terminal, and otherwise
+// with noteProgress.
 func meter(a *cli.App, name string, size int64, done func() int64) (stop func()) {
 	if a.Opts.Quiet || !screen.IsTerminal(a.RawErr) {
 		return noteProgress(a, name, size, done)

@@ -14,16 +14,16 @@ import (
 type Layout string
 
 const (
-	// Shared: there is one account. A process can aim JetStream's answers at any subject in it.
+	// Shared uses one account. A process can direct JetStream's replies to any subject in it.
 	Shared Layout = "shared"
-	// Split: messages are in one account, and the bucket is in another. Each process has two connections.
+	// Split uses one account for messages and another for the bucket. Each process has two connections.
 	Split Layout = "split"
-	// Isolated: as Split, but each process has an account of its own for the bucket. This account imports
-	// from the bucket's account only what the process may write.
+	// Isolated is like Split, but each process has its own account for the bucket. That account imports
+	// only the subjects that the process may write.
 	Isolated Layout = "isolated"
 )
 
-// Layouts has all layouts.
+// Layouts lists all layouts.
 var Layouts = []Layout{Shared, Split, Isolated}
 
 // Names of the accounts.
@@ -33,22 +33,22 @@ const (
 	AccountControl = "FABRIC_CTL"
 )
 
-// controlSuffix ends the name of a process's second user.
+// controlSuffix ends the name of the user with which a process accesses the bucket.
 const controlSuffix = ".ctl"
 
-// A User is one process, and how it proves its identity.
+// A User is one process with its credentials.
 type User struct {
 	Config fabric.Config // Cluster, Env, PID, Domain
 	Scope  fabric.Scope
-	// Credential is the value of the field password in the form that the file needs: a variable, $NAME, or
-	// a quoted text. NKey is a public key. If it is set, it is used instead.
+	// Credential is the password as the configuration file needs it: a variable such as $NAME, or a quoted
+	// string. NKey is a public key, and takes precedence if it is set.
 	Credential string
 	NKey       string
 }
 
-// Accounts returns the accounts block of a server's configuration for the users. In each layout, the user
-// name of a process is its PID. With two accounts, its name in the bucket's account is <pid>.ctl, so no
-// process can have that PID.
+// Accounts returns the accounts block of a server configuration for the users. In every layout, a process's
+// user name is its PID. With separate accounts, its name in the bucket's account is <pid>.ctl, so no PID
+// may end with that suffix.
 func Accounts(layout Layout, users []User) (string, error) {
 	w := &writer{}
 	list := make([]fabric.Permissions, len(users))
@@ -104,7 +104,7 @@ func Entry(u User) (string, error) {
 	return w.String(), nil
 }
 
-// A writer writes indented blocks.
+// A confWriter writes the indented blocks of a server configuration.
 type writer struct {
 	strings.Builder
 	depth int
@@ -142,8 +142,8 @@ func (w *writer) user(u User, suffix string, s fabric.Subjects) {
 		w.line("user: %q", string(u.Config.PID)+suffix)
 		note := ""
 		if name, variable := strings.CutPrefix(u.Credential, "$"); variable {
-			// nats-server reads the value of a variable as it reads its configuration: digits alone are a
-			// number.
+			// nats-server parses the value of a variable like its configuration, so a password of digits
+			// would be a number.
 			note = fmt.Sprintf("  # of digits only? quote it: %s='\"123\"' nats-server ...", name)
 		}
 		w.line("password: %s%s", u.Credential, note)
@@ -164,11 +164,12 @@ func (w *writer) allow(what string, subjects []string) {
 	w.line("] }")
 }
 
-// exports lets each account import what its process may write. Other accounts cannot import that.
+// exports writes the exports of the bucket's account. Each subject can be imported only by the accounts of
+// the processes that may use it.
 func (w *writer) exports(users []User, list []fabric.Permissions) {
 	allowed := map[string][]string{} // for each subject, the accounts that may import it
-	var services, streams []string   // in the order of the list
-	many := map[string]bool{}        // services that answer more than once
+	var services, streams []string   // in order of first use
+	many := map[string]bool{}        // services that send several replies
 	note := func(order *[]string, key, account string) {
 		if allowed[key] == nil {
 			*order = append(*order, key)
@@ -196,9 +197,9 @@ func (w *writer) exports(users []User, list []fabric.Permissions) {
 	w.closeList()
 }
 
-// isolated writes the account of one process. The account imports exactly the subjects to which the process
-// may publish. If the process aims an answer at another subject, the answer stays in this account, or goes
-// where an import leads.
+// isolatedAccount writes the account of one process, which imports exactly the subjects that the process
+// may publish to. So a reply that the process directs to another subject either stays in this account or
+// follows one of these imports.
 func (w *writer) isolated(u User, p fabric.Permissions) {
 	w.open(account(u) + " {")
 	w.open("imports: [")

@@ -15,7 +15,7 @@ var (
 	errDuration = errors.New(`not a duration; write it as "5s", "1m30s" or "7d"`)
 )
 
-// parseDuration is [time.ParseDuration], and also takes days of 24 hours: "7d", "1d12h".
+// parseDuration is [time.ParseDuration], but also accepts days of 24 hours, as in "7d" and "1d12h".
 func parseDuration(text string) (time.Duration, error) {
 	m := days.FindStringSubmatch(text)
 	if m == nil {
@@ -35,7 +35,7 @@ func parseDuration(text string) (time.Duration, error) {
 	return 24*hours + rest, nil
 }
 
-// withDays is the value of a duration flag that takes days.
+// withDays is the value of a duration flag that accepts days.
 type withDays struct{ pflag.Value }
 
 func (v withDays) Set(text string) error {

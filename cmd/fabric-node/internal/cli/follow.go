@@ -15,18 +15,18 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// readerPoll is how often a command that follows something checks whether somebody reads its output.
+// stdoutPollInterval is how often a following command checks whether its stdout still has a reader.
 const readerPoll = time.Second
 
-// refusesLogin reports whether err says that the server does not let the user in.
+// isAuthError reports whether err says that the server rejected the user's credentials.
 func refusesLogin(err error) bool {
 	return slices.ContainsFunc([]error{nats.ErrAuthorization, nats.ErrAuthExpired, nats.ErrAuthRevoked, nats.ErrAccountAuthExpired},
 		func(refused error) bool { return errors.Is(err, refused) })
 }
 
-// Follows runs f as a command that prints what happens, until a signal comes or nobody reads stdout any more.
-// The command would notice the latter only when it prints the next line, which can take hours. So
-// "fabric-node watch | head -1" would not end.
+// Follows runs f as a command that prints events until a signal arrives or stdout is closed. It polls
+// stdout, because the command would otherwise notice a closed pipe only at its next line, and "fabric-node
+// member watch | head -1" could hang for hours.
 func (a *App) Follows(f command) func(*cobra.Command, []string) error {
 	return a.UntilSignal(func(ctx context.Context, args []string) error {
 		ctx, stop := context.WithCancelCause(ctx)
@@ -49,8 +49,8 @@ func (a *App) Follows(f command) func(*cobra.Command, []string) error {
 	})
 }
 
-// NoteOutages prints when the connection is lost and when it is back, until stop is called. In between, the
-// output of a command that follows something is out of date, and a command that waits for its turn waits in vain.
+// NoteOutages prints when the connection is lost and restored, until stop is called. During an outage, a
+// following command's output is out of date, and a waiting command cannot get its turn.
 func (a *App) NoteOutages(ctx context.Context, node *fabric.Node) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var telling sync.WaitGroup
@@ -77,8 +77,8 @@ func (a *App) NoteOutages(ctx context.Context, node *fabric.Node) (stop func()) 
 	}
 }
 
-// Watch runs f, which prints what happens to the fabric of a passive node. It tells of outages, and of a fabric without
-// members. The end of ctx is no error.
+// Watch runs f, which prints the events of a passive node's fabric. It also notes outages and an empty
+// fabric. Cancellation of ctx is not an error.
 func (a *App) Watch(ctx context.Context, node *fabric.Node, f func() error) error {
 	defer a.NoteOutages(ctx, node)()
 	a.NoteIfEmpty(ctx, node, "waiting for the first member")

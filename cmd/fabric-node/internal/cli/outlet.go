@@ -15,36 +15,37 @@ import (
 // MaxBuffered is how many bytes should wait for a slow reader at most.
 const MaxBuffered = 256 << 10
 
-// FlushTime bounds how long the end of the process waits for a reader of lines that it may lose.
+// FlushTime bounds how long the process waits at exit for the reader of lines that may be dropped.
 const FlushTime = time.Second
 
-// An AsyncWriter passes lines on to a writer that may stall, as a pipe does that nobody reads. Write never waits. An Outlet
-// is safe for concurrent use.
+// An AsyncWriter passes lines on to a writer that may block, such as a pipe that nobody reads. Write never
+// blocks. An AsyncWriter is safe for concurrent use.
 type AsyncWriter struct {
-	w    io.Writer                  // used only by the goroutine that runs pass
-	lost func(lines int, err error) // nil: no line may be lost
+	w    io.Writer                  // used only by writeLoop
+	lost func(lines int, err error) // nil if no line may be dropped
 
 	mu      sync.Mutex // guards the fields below
 	waiting []byte
 	writing int           // how many bytes are being written now
-	dropped int           // lines that lost has not been told of
+	dropped int           // lines that onDrop has not been told about
 	err     error         // nothing is written after it
-	news    chan struct{} // closed when one of the fields above has changed
+	news    chan struct{} // closed and replaced when one of the fields above changes
 }
 
-// NewAsyncWriter returns an Outlet to w. The caller must close it.
+// NewAsyncWriter returns an AsyncWriter to w. The caller must close it.
 //
-// If lost is nil, the Outlet keeps all lines, and the caller must call Await to bound them. After an error of w, Write
-// fails. Otherwise Write never fails, and drops lines while OutletRoom bytes wait. Then lost learns how many lines were
-// dropped, or the error of w. Only lost may write to w beside the Outlet.
+// If onDrop is nil, the AsyncWriter keeps all lines, the caller must call Await to bound them, and Write
+// fails after an error of w. Otherwise Write never fails, and drops lines while MaxBuffered bytes are
+// waiting. onDrop then gets the number of dropped lines, or the error of w. Apart from the AsyncWriter,
+// only onDrop may write to w.
 func NewAsyncWriter(w io.Writer, lost func(lines int, err error)) *AsyncWriter {
 	o := &AsyncWriter{w: w, lost: lost, news: make(chan struct{})}
 	go o.pass()
 	return o
 }
 
-// stderrOutlet returns an Outlet to stderr that says how many lines it has dropped. There is no place to report that
-// stderr fails.
+// newAsyncStderr returns an AsyncWriter to stderr that reports how many lines it has dropped. It ignores
+// write errors, because there is nowhere to report them.
 func stderrOutlet(w io.Writer) *AsyncWriter {
 	return NewAsyncWriter(w, func(lines int, err error) {
 		if err == nil {
@@ -74,7 +75,7 @@ func (o *AsyncWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// pass writes the queued lines until Close. Nobody waits for pass to end, because a write to a pipe that nobody reads
+// writeLoop writes the queued lines until Close. Nothing waits for it, because a write to a full pipe
 // cannot be interrupted.
 func (o *AsyncWriter) pass() {
 	o.mu.Lock()
@@ -95,13 +96,13 @@ func (o *AsyncWriter) pass() {
 	}
 }
 
-// write writes lines, behind which so many were dropped.
+// write writes lines, and then reports the lines that were dropped after them.
 func (o *AsyncWriter) write(lines []byte, dropped int) error {
 	if o.lost == nil {
 		_, err := o.w.Write(lines)
 		return err
 	}
-	for line := range bytes.Lines(lines) { // other processes may write there, too, and must not split a line
+	for line := range bytes.Lines(lines) { // one write per line, so that other processes cannot split a line
 		if _, err := o.w.Write(line); err != nil {
 			o.lost(1, err)
 		}
@@ -112,7 +113,7 @@ func (o *AsyncWriter) write(lines []byte, dropped int) error {
 	return nil
 }
 
-// Await returns when at most atMost bytes wait, when a write has failed, or when ctx ends.
+// Await returns when at most atMost bytes are waiting, a write has failed, or ctx is canceled.
 func (o *AsyncWriter) Await(ctx context.Context, atMost int) error {
 	for {
 		o.mu.Lock()
@@ -129,7 +130,7 @@ func (o *AsyncWriter) Await(ctx context.Context, atMost int) error {
 	}
 }
 
-// Close returns nil when everything is written. It waits for limit at most. Nothing is written after that.
+// Close waits up to limit until all lines are written. Nothing is written after it returns.
 func (o *AsyncWriter) Close(limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()

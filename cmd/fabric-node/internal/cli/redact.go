@@ -8,9 +8,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/address"
 )
 
-// Redact removes everything from a text that may be a secret: the known secrets of this invocation, and the
-// user part of whatever looks like a URL. It may remove a host too many, so that no piece of a password with
-// '@' or ',' in it is left.
+// Redact hides everything in a text that may be a secret: the known secrets of this invocation, and the
+// user part of anything that looks like a URL. It may also hide a host name, so that no part of a password
+// with '@' or ',' remains.
 func (a *App) Redact(text string) string {
 	for _, s := range a.secrets() {
 		text = strings.ReplaceAll(text, s, address.Hidden)
@@ -18,7 +18,7 @@ func (a *App) Redact(text string) string {
 	return address.HideIn(text)
 }
 
-// AddSecrets makes redact hide the passwords in a list of URLs from now on.
+// AddSecrets makes Redact hide the passwords in a list of URLs.
 func (a *App) AddSecrets(list string) {
 	var found []string
 	if old := a.own.Load(); old != nil {
@@ -38,7 +38,7 @@ func (a *App) AddSecrets(list string) {
 func (a *App) secrets() []string {
 	var found []string
 	add := func(s string) {
-		// Hiding a shorter one would black out half the text, and would show where the secret is.
+		// Hiding a shorter secret would black out much of the text, and so reveal the secret.
 		if s = strings.TrimRight(s, "\r\n"); len(s) > 3 {
 			found = append(found, s)
 		}

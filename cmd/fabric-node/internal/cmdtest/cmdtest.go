@@ -1,4 +1,5 @@
-// Package cmdtest has what the tests of the command and of its packages share. It needs no NATS server.
+// Package cmdtest has the test helpers that the packages of fabric-node share. It does not link a NATS
+// server.
 package cmdtest
 
 import (
@@ -10,10 +11,10 @@ import (
 	"time"
 )
 
-// Patience bounds every wait for something that must happen.
+// Patience is the timeout of every wait for something that must happen.
 const Patience = time.Minute
 
-// An Output keeps what is written to it. It is safe for concurrent use.
+// An Output collects what is written to it. It is safe for concurrent use.
 type Output struct {
 	mu sync.Mutex
 	b  bytes.Buffer
@@ -31,7 +32,7 @@ func (o *Output) String() string {
 	return o.b.String()
 }
 
-// Alive reports whether the process runs, and is not only waiting to be waited for.
+// Alive reports whether the process exists and is not a zombie.
 func Alive(pid string) bool {
 	status, err := os.ReadFile("/proc/" + pid + "/status")
 	if errors.Is(err, os.ErrNotExist) {

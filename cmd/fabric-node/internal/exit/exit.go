@@ -1,5 +1,5 @@
-// Package exit decides with which code the program ends, and what it tells the user to do next. The exit codes are
-// part of what scripts rely on.
+// Package exit maps errors to exit codes, and attaches hints to them. Scripts rely on the exit codes, so
+// they must not change.
 package exit
 
 import (
@@ -11,7 +11,7 @@ import (
 	"syscall"
 )
 
-// Exit codes. The exit code of a wrapped command passes through.
+// Exit codes. The exit code of a wrapped command is passed on unchanged.
 const (
 	OK            = 0
 	Failed        = 1
@@ -19,18 +19,18 @@ const (
 	Connect       = 3   // cannot connect, or no JetStream
 	NotFound      = 4   // no such member, no leader
 	Timeout       = 5   // --timeout
-	Lost          = 75  // leadership lost; EX_TEMPFAIL asks a supervisor for a new start
+	Lost          = 75  // leadership lost; EX_TEMPFAIL asks a supervisor for a restart
 	Wrapper       = 125 // fabric-node failed while wrapping a command
 	NotExecutable = 126
 	NoCommand     = 127
 	Signal        = 128 // plus the signal's number
 )
 
-// An Error is an error that knows its exit code. If err is nil, nothing is printed.
+// An Error is an error with an exit code. If Err is nil, nothing is printed.
 type Error struct {
 	Code int
 	Err  error
-	Hint string // the next command to run
+	Hint string // what the user should do next
 }
 
 func (e *Error) Error() string {
@@ -48,11 +48,12 @@ func (e *Error) See(cmd string) *Error {
 	return e
 }
 
+// Usagef returns an error with the exit code for wrong usage.
 func Usagef(format string, args ...any) *Error {
 	return &Error{Code: Usage, Err: fmt.Errorf(format, args...)}
 }
 
-// AsUsage turns err into a usage error. It is for errors that came before the command's own code ran.
+// AsUsage turns err into a usage error. It is for errors that occur before the command's own code runs.
 func AsUsage(err error, path string) error {
 	if _, ok := errors.AsType[*Error](err); ok {
 		return err
@@ -63,20 +64,21 @@ func AsUsage(err error, path string) error {
 	return Usagef("%w", err).See(path + " --help")
 }
 
-// A SignalError is the cause of a context that was ended by a signal.
+// A SignalError is the cause of a context that a signal has canceled.
 type SignalError struct{ Signal syscall.Signal }
 
 func (e SignalError) Error() string { return "interrupted by " + e.Signal.String() }
 
+// LeadershipLost returns an error with the exit code [Lost].
 func LeadershipLost(cause error) error {
 	return &Error{Code: Lost, Err: fmt.Errorf("leadership lost: %w", cause)}
 }
 
-// Interrupted returns the signal that came before the command was started, or else err. Without it a script
-// would take the interruption for a success of the command.
+// Interrupted returns the signal that arrived before the wrapped command started, or otherwise err. Without
+// it, a script could mistake the interruption for the command's success.
 func Interrupted(ctx context.Context, err error) error { return cmp.Or(context.Cause(ctx), err) }
 
-// OfWrapper replaces exit code 1 by Wrapper, because 1 is for the command itself.
+// OfWrapper replaces exit code 1 with [Wrapper], because 1 is reserved for the wrapped command.
 func OfWrapper(err error) error {
 	if _, ok := errors.AsType[*Error](err); !ok && Code(err) == Failed {
 		return &Error{Code: Wrapper, Err: err}
