@@ -11,7 +11,7 @@ import (
 )
 
 // signingFlags say which key signs a user.
-type signing struct {
+type signingFlags struct {
 	seedFile string // has the seed of the account's key, or of one of its signing keys
 	account  string // the account's public key, if the seed is a signing key's
 	scoped   bool   // the signing key has a permissions template, so the user gets no permissions of its own
@@ -19,7 +19,7 @@ type signing struct {
 
 // credentialsFor signs a user with a new key for one process, and returns its credentials. It accepts only
 // a valid PID, because under a template a user named * would have everybody's permissions.
-func credentialsFor(cfg fabric.Config, s fabric.Scope, by signing) (string, error) {
+func credentialsFor(cfg fabric.Config, s fabric.Scope, by signingFlags) (string, error) {
 	name, err := fabric.UserName(cfg.PID)
 	if err != nil {
 		return "", err

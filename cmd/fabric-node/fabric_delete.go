@@ -60,7 +60,7 @@ func deleteFabric(ctx context.Context, a *cli.App, cfg status.Config, confirm cl
 	if len(f.Members) > 0 {
 		return cli.InUse("fabric", name, knownPIDs(f)[:len(f.Members)])
 	}
-	if err := noGuests(ctx, a, cfg); err != nil {
+	if err := checkNoGuests(ctx, a, cfg); err != nil {
 		return err
 	}
 	nc := cmp.Or(cfg.Control, cfg.Conn)
@@ -108,7 +108,7 @@ func deleteFabric(ctx context.Context, a *cli.App, cfg status.Config, confirm cl
 }
 
 // checkNoGuests returns an error if a job process is connected, because it would recreate the fabric.
-func noGuests(ctx context.Context, a *cli.App, cfg status.Config) error {
+func checkNoGuests(ctx context.Context, a *cli.App, cfg status.Config) error {
 	ctx, cancel := context.WithTimeout(ctx, a.Opts.Timeout)
 	defer cancel()
 	bucket := kv.New(cmp.Or(cfg.Control, cfg.Conn), kv.Config{Name: kv.Name(cfg.Cluster, cfg.Env), Domain: cfg.Domain, Logger: a.Log})

@@ -26,7 +26,7 @@ type runFlags struct {
 	print, echo bool
 	mailbox     bool
 	micro       bool
-	master      server.Flags
+	embedded    server.Flags
 }
 
 func newRun(a *cli.App) *cobra.Command {
@@ -59,7 +59,7 @@ the member leaves in order. A second signal ends the process at once.`,
 	fs.BoolVar(&f.mailbox, "mailbox", false, "receive messages of --mode durable, even those that were sent while no process had this --pid")
 	fs.BoolVar(&f.micro, "micro", false, "let nats micro ls show this member, as a service of NATS's micro protocol")
 	a.HTTP.Bind(fs)
-	f.master.BindEmbedded(fs)
+	f.embedded.BindEmbedded(fs)
 	return cmd
 }
 
@@ -74,7 +74,7 @@ func runMember(ctx context.Context, a *cli.App, f *runFlags, fs *pflag.FlagSet) 
 	if err != nil {
 		return err
 	}
-	ep, stopServer, err := server.For(ctx, a, &f.master, fs)
+	ep, stopServer, err := server.For(ctx, a, &f.embedded, fs)
 	if err != nil {
 		return err
 	}

@@ -13,25 +13,25 @@ import (
 )
 
 // An idleTimeoutContext is canceled when a node has made no progress for limit.
-type patientContext struct {
+type idleTimeoutContext struct {
 	context.Context
 	limit time.Duration
 }
 
 // Deadline returns when the context expires if there is no further progress. Without a deadline, the node
 // would apply its own timeout.
-func (c patientContext) Deadline() (time.Time, bool) { return time.Now().Add(c.limit), true }
+func (c idleTimeoutContext) Deadline() (time.Time, bool) { return time.Now().Add(c.limit), true }
 
 // withIdleTimeout is like context.WithTimeout, but restarts the timeout whenever node has sent a message or
 // transferred bytes.
-func patient(ctx context.Context, node *fabric.Node, limit time.Duration) (context.Context, context.CancelFunc) {
+func withIdleTimeout(ctx context.Context, node *fabric.Node, limit time.Duration) (context.Context, context.CancelFunc) {
 	moved := func() int64 {
 		sent, answers := node.Transferred()
 		return sent + answers + int64(node.Stats().Sent)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {
-		step := max(min(limit/10, meterEvery), time.Millisecond)
+		step := max(min(limit/10, progressBarInterval), time.Millisecond)
 		for last, since := moved(), time.Now(); time.Since(since) < limit; {
 			if pause.For(ctx, step) != nil {
 				return
@@ -42,15 +42,15 @@ func patient(ctx context.Context, node *fabric.Node, limit time.Duration) (conte
 		}
 		cancel(context.DeadlineExceeded)
 	}()
-	return patientContext{ctx, limit}, func() { cancel(nil) }
+	return idleTimeoutContext{ctx, limit}, func() { cancel(nil) }
 }
 
 // progressNoteInterval is how often a transfer prints its progress if there is no terminal for a progress
 // bar.
-const noteEvery = 2 * cli.Slow
+const progressNoteInterval = 2 * cli.Slow
 
 // callPeriodically calls f at intervals, until stop is called. stop waits for f to return.
-func every(interval time.Duration, f func()) (stop func()) {
+func callPeriodically(interval time.Duration, f func()) (stop func()) {
 	end, ended := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(ended)
@@ -70,7 +70,7 @@ func every(interval time.Duration, f func()) (stop func()) {
 // unknown.
 func noteProgress(a *cli.App, name string, size int64, done func() int64) (stop func()) {
 	last := int64(0)
-	return every(noteEvery, func() {
+	return callPeriodically(progressNoteInterval, func() {
 		n, of := done(), ""
 		if size >= 0 {
 			of = " of " + progress.FormatBytes(size)
@@ -84,18 +84,18 @@ func noteProgress(a *cli.App, name string, size int64, done func() int64) (stop 
 
 // showProgress shows the progress of a transfer until stop is called: as a bar on a terminal, and otherwise
 // with noteProgress.
-func meter(a *cli.App, name string, size int64, done func() int64) (stop func()) {
+func showProgress(a *cli.App, name string, size int64, done func() int64) (stop func()) {
 	if a.Opts.Quiet || !screen.IsTerminal(a.RawErr) {
 		return noteProgress(a, name, size, done)
 	}
 	bar := progress.NewWriter()
 	bar.SetOutputWriter(a.RawErr)
-	bar.SetUpdateFrequency(meterEvery)
+	bar.SetUpdateFrequency(progressBarInterval)
 	bar.SetTrackerPosition(progress.PositionRight)
 	t := &progress.Tracker{Message: screen.OneLine(a.Redact(name)), Total: max(size, 0), Units: progress.UnitsBytes}
 	bar.AppendTracker(t)
 	go bar.Render()
-	stopBar := every(meterEvery, func() { t.SetValue(done()) })
+	stopBar := callPeriodically(progressBarInterval, func() { t.SetValue(done()) })
 	return func() {
 		stopBar()
 		t.SetValue(done())
@@ -111,4 +111,4 @@ func meter(a *cli.App, name string, size int64, done func() int64) (stop func())
 	}
 }
 
-const meterEvery = 100 * time.Millisecond
+const progressBarInterval = 100 * time.Millisecond

@@ -50,7 +50,7 @@ type User struct {
 // user name is its PID. With separate accounts, its name in the bucket's account is <pid>.ctl, so no PID
 // may end with that suffix.
 func Accounts(layout Layout, users []User) (string, error) {
-	w := &writer{}
+	w := &confWriter{}
 	list := make([]fabric.Permissions, len(users))
 	for i, u := range users {
 		if u.NKey != "" && layout != Shared {
@@ -60,7 +60,8 @@ func Accounts(layout Layout, users []User) (string, error) {
 			return "", fmt.Errorf("PID %s: names that end with %s are those of second users", u.Config.PID, controlSuffix)
 		}
 		var err error
-		if list[i], err = u.Config.Permissions(u.Scope); err != nil {
+		list[i], err = u.Config.Permissions(u.Scope)
+		if err != nil {
 			return "", err
 		}
 	}
@@ -72,19 +73,19 @@ func Accounts(layout Layout, users []User) (string, error) {
 		w.users(users, "", func(i int) fabric.Subjects { return list[i].All() })
 		w.close()
 	case Split:
-		w.messages(users, list)
+		w.messageAccount(users, list)
 		w.open(AccountControl + " {")
 		w.line("jetstream: enabled")
 		w.users(users, controlSuffix, func(i int) fabric.Subjects { return list[i].Control })
 		w.close()
 	case Isolated:
-		w.messages(users, list)
+		w.messageAccount(users, list)
 		w.open(AccountControl + " {")
 		w.line("jetstream: enabled")
 		w.exports(users, list)
 		w.close()
 		for i := range users {
-			w.isolated(users[i], list[i])
+			w.isolatedAccount(users[i], list[i])
 		}
 	default:
 		return "", fmt.Errorf("layout %q: choose one of %v", layout, Layouts)
@@ -99,34 +100,34 @@ func Entry(u User) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	w := &writer{}
+	w := &confWriter{}
 	w.user(u, "", p.All())
 	return w.String(), nil
 }
 
 // A confWriter writes the indented blocks of a server configuration.
-type writer struct {
+type confWriter struct {
 	strings.Builder
 	depth int
 }
 
-func (w *writer) line(format string, args ...any) {
+func (w *confWriter) line(format string, args ...any) {
 	w.WriteString(strings.Repeat("  ", w.depth))
 	fmt.Fprintf(w, format, args...)
 	w.WriteByte('\n')
 }
 
-func (w *writer) open(text string) { w.line("%s", text); w.depth++ }
-func (w *writer) close()           { w.depth--; w.line("}") }
-func (w *writer) closeList()       { w.depth--; w.line("]") }
+func (w *confWriter) open(text string) { w.line("%s", text); w.depth++ }
+func (w *confWriter) close()           { w.depth--; w.line("}") }
+func (w *confWriter) closeList()       { w.depth--; w.line("]") }
 
-func (w *writer) messages(users []User, list []fabric.Permissions) {
+func (w *confWriter) messageAccount(users []User, list []fabric.Permissions) {
 	w.open(AccountMessage + " {")
 	w.users(users, "", func(i int) fabric.Subjects { return list[i].Messages })
 	w.close()
 }
 
-func (w *writer) users(users []User, suffix string, of func(int) fabric.Subjects) {
+func (w *confWriter) users(users []User, suffix string, of func(int) fabric.Subjects) {
 	w.open("users: [")
 	for i, u := range users {
 		w.user(u, suffix, of(i))
@@ -134,7 +135,7 @@ func (w *writer) users(users []User, suffix string, of func(int) fabric.Subjects
 	w.closeList()
 }
 
-func (w *writer) user(u User, suffix string, s fabric.Subjects) {
+func (w *confWriter) user(u User, suffix string, s fabric.Subjects) {
 	w.open("{")
 	if u.NKey != "" {
 		w.line("nkey: %s", u.NKey)
@@ -155,7 +156,7 @@ func (w *writer) user(u User, suffix string, s fabric.Subjects) {
 	w.close()
 }
 
-func (w *writer) allow(what string, subjects []string) {
+func (w *confWriter) allow(what string, subjects []string) {
 	w.open(what + ": { allow: [")
 	for _, s := range subjects {
 		w.line("%s", strconv.Quote(s))
@@ -166,7 +167,7 @@ func (w *writer) allow(what string, subjects []string) {
 
 // exports writes the exports of the bucket's account. Each subject can be imported only by the accounts of
 // the processes that may use it.
-func (w *writer) exports(users []User, list []fabric.Permissions) {
+func (w *confWriter) exports(users []User, list []fabric.Permissions) {
 	allowed := map[string][]string{} // for each subject, the accounts that may import it
 	var services, streams []string   // in order of first use
 	many := map[string]bool{}        // services that send several replies
@@ -178,9 +179,9 @@ func (w *writer) exports(users []User, list []fabric.Permissions) {
 	}
 	for i, u := range users {
 		for _, s := range list[i].Control.Publish {
-			note(&services, s, account(u))
+			note(&services, s, accountName(u))
 		}
-		note(&streams, list[i].Feed, account(u))
+		note(&streams, list[i].Feed, accountName(u))
 		many[list[i].History] = true
 	}
 	w.open("exports: [")
@@ -200,8 +201,8 @@ func (w *writer) exports(users []User, list []fabric.Permissions) {
 // isolatedAccount writes the account of one process, which imports exactly the subjects that the process
 // may publish to. So a reply that the process directs to another subject either stays in this account or
 // follows one of these imports.
-func (w *writer) isolated(u User, p fabric.Permissions) {
-	w.open(account(u) + " {")
+func (w *confWriter) isolatedAccount(u User, p fabric.Permissions) {
+	w.open(accountName(u) + " {")
 	w.open("imports: [")
 	for _, s := range p.Control.Publish {
 		w.line("{ service: { account: %s, subject: %q } }", AccountControl, s)
@@ -212,7 +213,7 @@ func (w *writer) isolated(u User, p fabric.Permissions) {
 	w.close()
 }
 
-// account returns the name of the account of one process.
-func account(u User) string {
+// accountName returns the name of the account of one process.
+func accountName(u User) string {
 	return strconv.Quote(AccountControl + "_" + token.WritePID(string(u.Config.PID)))
 }

@@ -12,15 +12,15 @@ type allowList struct {
 	Allow []string `json:"allow"`
 }
 
-// A claim has the permissions in a user's JWT, or in the template of a signing key.
-type claim struct {
+// A jwtPermissions has the permissions in a user's JWT, or in the template of a signing key.
+type jwtPermissions struct {
 	Pub allowList `json:"pub"`
 	Sub allowList `json:"sub"`
 }
 
-func claimOf(p fabric.Permissions) claim {
+func jwtPermissionsOf(p fabric.Permissions) jwtPermissions {
 	all := p.All()
-	return claim{allowList{all.Publish}, allowList{all.Subscribe}}
+	return jwtPermissions{allowList{all.Publish}, allowList{all.Subscribe}}
 }
 
 // JWT returns the permissions of one process in the form that a user's JWT has.
@@ -29,7 +29,7 @@ func JWT(cfg fabric.Config, s fabric.Scope) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return indent(claimOf(p))
+	return marshalIndented(jwtPermissionsOf(p))
 }
 
 // ScopedJWT returns the template of a signing key. Each user that the key signs has its PID as its name.
@@ -38,11 +38,11 @@ func ScopedJWT(cfg fabric.Config, s fabric.Scope) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return indent(claimOf(p))
+	return marshalIndented(jwtPermissionsOf(p))
 }
 
-// indent prints v as JSON. It does not escape > and *.
-func indent(v any) (string, error) {
+// marshalIndented prints v as JSON. It does not escape > and *.
+func marshalIndented(v any) (string, error) {
 	var b bytes.Buffer
 	enc := json.NewEncoder(&b)
 	enc.SetEscapeHTML(false)

@@ -11,13 +11,13 @@ import (
 )
 
 var (
-	days        = regexp.MustCompile(`^([-+]?)([\d.]+)d([\d.].*)?$`)
+	daysPattern = regexp.MustCompile(`^([-+]?)([\d.]+)d([\d.].*)?$`)
 	errDuration = errors.New(`not a duration; write it as "5s", "1m30s" or "7d"`)
 )
 
 // parseDuration is [time.ParseDuration], but also accepts days of 24 hours, as in "7d" and "1d12h".
 func parseDuration(text string) (time.Duration, error) {
-	m := days.FindStringSubmatch(text)
+	m := daysPattern.FindStringSubmatch(text)
 	if m == nil {
 		m = []string{text, "", "0", text}
 	}

@@ -16,10 +16,10 @@ import (
 )
 
 // stdoutPollInterval is how often a following command checks whether its stdout still has a reader.
-const readerPoll = time.Second
+const stdoutPollInterval = time.Second
 
 // isAuthError reports whether err says that the server rejected the user's credentials.
-func refusesLogin(err error) bool {
+func isAuthError(err error) bool {
 	return slices.ContainsFunc([]error{nats.ErrAuthorization, nats.ErrAuthExpired, nats.ErrAuthRevoked, nats.ErrAccountAuthExpired},
 		func(refused error) bool { return errors.Is(err, refused) })
 }
@@ -27,15 +27,15 @@ func refusesLogin(err error) bool {
 // Follows runs f as a command that prints events until a signal arrives or stdout is closed. It polls
 // stdout, because the command would otherwise notice a closed pipe only at its next line, and "fabric-node
 // member watch | head -1" could hang for hours.
-func (a *App) Follows(f command) func(*cobra.Command, []string) error {
+func (a *App) Follows(f commandFunc) func(*cobra.Command, []string) error {
 	return a.UntilSignal(func(ctx context.Context, args []string) error {
 		ctx, stop := context.WithCancelCause(ctx)
 		var looking sync.WaitGroup
 		defer looking.Wait()
 		defer stop(nil)
 		looking.Go(func() {
-			for !unread(a.RawOut) {
-				if pause.For(ctx, readerPoll) != nil {
+			for !readerGone(a.RawOut) {
+				if pause.For(ctx, stdoutPollInterval) != nil {
 					return
 				}
 			}
@@ -58,7 +58,7 @@ func (a *App) NoteOutages(ctx context.Context, node *fabric.Node) (stop func()) 
 		for ev, err := range node.Events(ctx) {
 			switch {
 			case err != nil:
-			case ev.Kind == fabric.Disconnected && refusesLogin(ev.Err):
+			case ev.Kind == fabric.Disconnected && isAuthError(ev.Err):
 				a.Note("disconnected, and the server refuses the credentials: trying again: %v", ev.Err)
 			case ev.Kind == fabric.Disconnected:
 				a.Note("disconnected: trying again until a server answers")

@@ -26,13 +26,13 @@ func TestHintsToStartAServer(t *testing.T) {
 
 // The metrics are served under the names by which Prometheus asks, and not under a name that a web site can have.
 func TestHostsOfMetrics(t *testing.T) {
-	f := &front{hosts: []string{"Metrics.Example.com:443"}}
+	s := &httpServer{hosts: []string{"Metrics.Example.com:443"}}
 	for host, want := range map[string]bool{
 		"10.1.2.3:8223": true, "[fd00::1]:8223": true, "localhost:8223": true, "web-1:8223": true, "": true,
 		"web.shop.svc:8223": true, "web.shop.svc.cluster.local.": true, "metrics.example.com": true,
 		"rebound.example.net": false, "127.0.0.1.example.net:8223": false, "svc.example.net": false,
 	} {
-		if got := f.scrapes(host); got != want {
+		if got := s.allowsMetricsHost(host); got != want {
 			t.Errorf("scrapes(%q) = %v, want %v", host, got, want)
 		}
 	}

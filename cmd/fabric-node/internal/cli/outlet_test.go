@@ -24,7 +24,7 @@ func (g *gate) Write(p []byte) (int, error) {
 func TestOutletDrops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &gate{open: make(chan struct{})}
-		o := stderrOutlet(g)
+		o := newAsyncStderr(g)
 		fmt.Fprintln(o, "first")
 		synctest.Wait() // it is being written
 		line := strings.Repeat("x", 1023) + "\n"
@@ -42,7 +42,7 @@ func TestOutletDrops(t *testing.T) {
 
 		g = &gate{open: make(chan struct{})}
 		defer close(g.open)
-		o = stderrOutlet(g)
+		o = newAsyncStderr(g)
 		fmt.Fprintln(o, "never read")
 		began := time.Now()
 		if err := o.Close(FlushTime); err == nil || time.Since(began) != FlushTime {

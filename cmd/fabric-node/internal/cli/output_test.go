@@ -32,10 +32,10 @@ func TestWantsJSON(t *testing.T) {
 
 func TestShorten(t *testing.T) {
 	lines := func(n int) string { return strings.Repeat("x\n", n-1) + "last" }
-	if got := Shorten(lines(maxLines)); got != lines(maxLines) {
-		t.Errorf("%d lines became %q", maxLines, got)
+	if got := Shorten(lines(maxErrorLines)); got != lines(maxErrorLines) {
+		t.Errorf("%d lines became %q", maxErrorLines, got)
 	}
-	if got, want := Shorten(lines(maxLines+7)), strings.Repeat("x\n", maxLines-1)+"(7 more lines)\nlast"; got != want {
-		t.Errorf("%d lines became %q, want %q", maxLines+7, got, want)
+	if got, want := Shorten(lines(maxErrorLines+7)), strings.Repeat("x\n", maxErrorLines-1)+"(7 more lines)\nlast"; got != want {
+		t.Errorf("%d lines became %q, want %q", maxErrorLines+7, got, want)
 	}
 }

@@ -21,7 +21,7 @@ func (a *App) Redact(text string) string {
 // AddSecrets makes Redact hide the passwords in a list of URLs.
 func (a *App) AddSecrets(list string) {
 	var found []string
-	if old := a.own.Load(); old != nil {
+	if old := a.embeddedSecrets.Load(); old != nil {
 		found = *old
 	}
 	for one := range strings.SplitSeq(list, ",") {
@@ -31,7 +31,7 @@ func (a *App) AddSecrets(list string) {
 			}
 		}
 	}
-	a.own.Store(&found)
+	a.embeddedSecrets.Store(&found)
 }
 
 // secrets are the passwords and tokens in this invocation's flags and environment.
@@ -43,7 +43,7 @@ func (a *App) secrets() []string {
 			found = append(found, s)
 		}
 	}
-	if own := a.own.Load(); own != nil {
+	if own := a.embeddedSecrets.Load(); own != nil {
 		found = append(found, *own...)
 	}
 	for _, name := range []string{"PASSWORD", "TOKEN", "SEED", "JWT"} {
