@@ -1,0 +1,231 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
+	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/address"
+	"github.com/natsfabric/natsfabric/internal/conn"
+	"github.com/natsfabric/natsfabric/internal/pause"
+)
+
+// Config returns the part of a node's Config that the global flags determine.
+func (a *App) Config(ep Endpoint, passive bool) fabric.Config {
+	return fabric.Config{
+		Cluster: a.Opts.Cluster,
+		Env:     a.Opts.Env,
+		PID:     fabric.PID(a.Opts.PID),
+		URL:     ep.URL,
+		NATS:    ep.NATS,
+		Control: ep.Control,
+		Role:    a.Opts.Role,
+		Domain:  ep.Domain,
+		System:  ep.System,
+		Lease:   a.Opts.TTL,
+
+		Replicas:    a.Opts.replicas,
+		BucketBytes: a.Opts.bucketBytes,
+
+		Passive: passive,
+		Logger:  a.Log,
+	}
+}
+
+// IfSlow prints a note after [Slow], unless stop is called first.
+func (a *App) IfSlow(format string, args ...any) (stop func() bool) {
+	return time.AfterFunc(Slow, func() { a.Note(format, args...) }).Stop
+}
+
+// Join joins the fabric. Without a server, a passive node fails at once. A member retries for --timeout,
+// because it may start before its server does. Waiting for the lease of a crashed predecessor does not
+// count toward that, so that a restart under the same PID works.
+func (a *App) Join(ctx context.Context, cfg fabric.Config) (*fabric.Node, error) {
+	return a.JoinWithin(ctx, cfg, a.Opts.Timeout)
+}
+
+// JoinWithin is Join for a member that waits up to serverWait for its server.
+func (a *App) JoinWithin(ctx context.Context, cfg fabric.Config, serverWait time.Duration) (*fabric.Node, error) {
+	if err := checkConfig(ctx, cfg); err != nil {
+		return nil, err
+	}
+	if err := a.HTTP.Open(a); err != nil {
+		return nil, err
+	}
+	node, err := a.joinAwaitingJetStream(ctx, cfg, serverWait)
+	if err != nil {
+		return nil, err
+	}
+	if err := a.HTTP.serveNode(ctx, a, node); err != nil {
+		a.Leave(ctx, node, a.Opts.Timeout)
+		return nil, err
+	}
+	if !cfg.Passive {
+		a.Systemd.Ready(ctx, node.Context(), a, fmt.Sprintf("%s in %s/%s", node.PID(), cfg.Cluster, cfg.Env))
+	}
+	return node, nil
+}
+
+// joinAwaitingJetStream joins. If JetStream has no responder, a member retries for serverWait, because the
+// server may be a leaf node that has not connected to its hub yet.
+func (a *App) joinAwaitingJetStream(ctx context.Context, cfg fabric.Config, serverWait time.Duration) (*fabric.Node, error) {
+	for began, told := time.Now(), false; ; told = true {
+		node, err := a.joinAwaitingServer(ctx, cfg, serverWait)
+		if cfg.Passive || !errors.Is(err, nats.ErrNoResponders) || !errors.Is(err, fabric.ErrNoJetStream) || time.Since(began) > serverWait {
+			return node, err
+		}
+		if !told {
+			a.Note("nobody answers for JetStream: the server is started without it, or not linked to its hub yet: trying for %v", serverWait)
+		}
+		if pause.For(ctx, RetryEvery) != nil {
+			return nil, err
+		}
+	}
+}
+
+// errSecondAttempt aborts a join whose first connection attempt has failed.
+var errSecondAttempt = errors.New("no server at the first attempt")
+
+// joinAwaitingServer joins with a single connection if a server is up. Otherwise it waits for a server and
+// says so, whereas fabric.Join would wait silently.
+func (a *App) joinAwaitingServer(ctx context.Context, cfg fabric.Config, serverWait time.Duration) (*fabric.Node, error) {
+	attempts, joined, once := 0, false, cfg
+	once.NATS = append(slices.Clip(cfg.NATS), func(*nats.Options) error { // fabric.Join applies the options at each attempt
+		if joined { // the node opens another connection
+			return nil
+		}
+		attempts++
+		if attempts > 1 {
+			return errSecondAttempt
+		}
+		return nil
+	})
+	node, err := a.joinWithTimeout(ctx, once, serverWait)
+	joined = true
+	if !errors.Is(err, errSecondAttempt) {
+		return node, err
+	}
+	if err := a.probe(ctx, cfg, serverWait); err != nil {
+		return nil, err
+	}
+	return a.joinWithTimeout(ctx, cfg, serverWait)
+}
+
+// joinWithTimeout calls fabric.Join. A member gets three leases in addition to limit.
+func (a *App) joinWithTimeout(ctx context.Context, cfg fabric.Config, limit time.Duration) (*fabric.Node, error) {
+	if !cfg.Passive {
+		limit += 3 * cfg.Lease
+	}
+	ctx, stop := context.WithTimeout(ctx, limit)
+	defer stop()
+	var connected atomic.Bool
+	cfg.NATS = append([]nats.Option{nats.ConnectHandler(func(*nats.Conn) { connected.Store(true) })}, cfg.NATS...)
+	defer time.AfterFunc(Slow, func() {
+		if connected.Load() {
+			a.Note("connected, but not in %s/%s yet: trying for %v in all; see: %s", cfg.Cluster, cfg.Env, limit, a.Command("doctor"))
+		}
+	}).Stop()
+	return fabric.Join(ctx, cfg)
+}
+
+// Probe returns nil when a server accepts the connection or is at its connection limit, or when ctx is
+// canceled. Otherwise the error wraps ErrConnect. A member retries for --timeout, and a passive node does
+// not retry.
+func (a *App) Probe(ctx context.Context, cfg fabric.Config) error {
+	return a.probe(ctx, cfg, a.Opts.Timeout)
+}
+
+func (a *App) probe(ctx context.Context, cfg fabric.Config, serverWait time.Duration) error {
+	ep := Endpoint{URL: cfg.URL, NATS: cfg.NATS}.With(nats.NoReconnect())
+	var absent time.Time // when the server was last found absent
+	for began := time.Now(); ; {
+		nc, err := ep.Connect("probe", a.Opts.Timeout)
+		if err == nil {
+			nc.Close()
+			return nil
+		}
+		if conn.IsConnLimit(err) { // the join waits for a connection to end
+			return nil
+		}
+		// fabric-node server saves its credentials shortly after it starts listening.
+		starting := errors.Is(err, nats.ErrAuthorization) && time.Since(absent) < DefaultTimeout
+		if cfg.Passive || time.Since(began) > serverWait || conn.IsPermanent(err) && !starting {
+			return err
+		}
+		if pause.For(ctx, RetryEvery) != nil {
+			return nil
+		}
+		if absent.IsZero() {
+			a.noteNoServer(cfg.URL, err, serverWait)
+		}
+		if !starting {
+			absent = time.Now()
+		}
+	}
+}
+
+// Forever is the timeout of a process that waits for its server until a signal arrives.
+const Forever = 100 * 365 * 24 * time.Hour
+
+// noteNoServer says that the command is waiting for a server. err comes from [Endpoint.Connect].
+func (a *App) noteNoServer(list string, err error, serverWait time.Duration) {
+	why, how := "", fmt.Sprint("for ", serverWait)
+	if !errors.Is(err, nats.ErrNoServers) {
+		why = " (" + strings.TrimPrefix(err.Error(), connectError(list, errors.New("")).Error()) + ")"
+	}
+	if serverWait == Forever {
+		how = "until there is one"
+	}
+	a.Note("no server at %s yet%s: trying %s", address.Hide(list), why, how)
+}
+
+// Observe joins as a passive node, runs f, and leaves.
+func (a *App) Observe(ctx context.Context, f func(*fabric.Node) error) error {
+	ep, err := a.Endpoint()
+	if err != nil {
+		return err
+	}
+	node, err := a.Join(ctx, a.Config(ep, true))
+	if err != nil {
+		return err
+	}
+	defer a.Leave(ctx, node, a.Opts.Timeout)
+	err = f(node)
+	if exit.Code(err) == exit.NotFound {
+		a.NoteIfFabricUnused(ctx, node)
+	}
+	return err
+}
+
+// ObserveElection is Observe for a command that is about one election.
+func (a *App) ObserveElection(ctx context.Context, name string, f func(*fabric.Node, *election.Election) error) error {
+	if err := CheckNames("election", name); err != nil {
+		return err
+	}
+	return a.Observe(ctx, func(node *fabric.Node) error {
+		e, err := election.New(node, election.Config{Name: name, Logger: a.Log})
+		if err != nil {
+			return err
+		}
+		return f(node, e)
+	})
+}
+
+// Leave makes the node leave within limit, even if ctx is canceled.
+func (a *App) Leave(ctx context.Context, node *fabric.Node, limit time.Duration) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
+	defer cancel()
+	if err := node.Leave(ctx); err != nil {
+		return fmt.Errorf("leave: %w; the others notice when the lease of %v has run out", err, a.Opts.TTL)
+	}
+	return nil
+}
