@@ -79,7 +79,6 @@ func BenchmarkConsume(b *testing.B) {
 		})
 	}
 	run("group", func(b *testing.B, handled func()) { group(b, 3, handled) })
-	run("group-at-level-2", func(b *testing.B, handled func()) { group(b, 2, handled) })
 }
 
 // benchNode joins a fabric of a level.

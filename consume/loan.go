@@ -53,9 +53,6 @@ func (c *Consumer) receiptKey(l *loan, seq uint64) string {
 	return lease.KeyValue(c.cfg.Group, fmt.Sprintf("done-%s-%d", l.ID, seq))
 }
 
-// mayLend reports whether partitions may move while handlers run. A member of release 0.2.0 would not wait for them.
-func (c *Consumer) mayLend() bool { return c.level() >= levelOpen && !c.hasOld() }
-
 // lend lets the lanes end without their slow handlers, and returns the strands of these. The caller holds c.mu.
 func (c *Consumer) lend() (list []*strand) {
 	inc := c.node.Incarnation()

@@ -3,10 +3,12 @@ package consume
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
@@ -21,6 +23,36 @@ func (b *bench) beginAsOld() {
 	const record = `{"stream":"ORDERS","created":"2026-01-01T00:00:00Z","key_token":2,"seq":111,"pid":"a"}`
 	bucket := inside.Host(b.node("old")).Session.Bucket()
 	natstest.Must(bucket.Put(b.t.Context(), kv.Write{Key: lease.KeyValue("g", cursorKey(0)), Value: []byte(record)}))(b.t)
+}
+
+// beginAtLevel2 stores the start record that release 0.3.0 writes on a fabric of level 2.
+func (b *bench) beginAtLevel2() {
+	b.t.Helper()
+	b.level = 2
+	bucket := inside.Host(b.node("old")).Session.Bucket()
+	natstest.Must(bucket.Put(b.t.Context(), kv.Write{Key: lease.KeyValue("g", "start"), Value: []byte(`{"partitions":1024,"level":3}`)}))(b.t)
+}
+
+// A new group has 64 partitions on a fabric of level 2, too. It refuses a member that asks for 1024, as release 0.2.0 does,
+// and that release cannot read its cursors.
+func TestNewGroupRefusesOldRelease(t *testing.T) {
+	onBench(t, func(t *testing.T, b *bench) {
+		b.level = 2
+		a := b.join("a", Config{}, nil)
+		_, err := balance.Join(natstest.Within(t, time.Minute), b.node("old"), balance.Config{
+			Group: "g", Partitions: manyPartitions, Mode: balance.StrictIndex, NotReady: true, OnRevoke: func(context.Context, []int) {},
+		})
+		if !errors.Is(err, balance.ErrMismatch) {
+			t.Errorf("Join with %d partitions = %v, want ErrMismatch", manyPartitions, err)
+		}
+		b.publish(10, 10)
+		b.await(10)
+		time.Sleep(2 * DefaultSaveEvery)
+		e := natstest.Must(a.bucket.Get(t.Context(), lease.KeyValue("g", cursorKey(0))))(t)
+		if r, _ := parseCursor(e.Value); r.Partitions != fewPartitions || !r.sealed || b.lag(a).Behind != 0 {
+			t.Errorf("the cursor is %s, and ReadLag = %+v", e.Value, b.lag(a))
+		}
+	})
 }
 
 // Release 0.2.0 can come back to a group that it has begun. So with an output, the neighbours of a stuck key wait until the
@@ -54,12 +86,12 @@ func (b *bench) oldReads(w *worker) bool {
 	return r.Stream == "ORDERS"
 }
 
-// In a group that this build has begun, neighbours pass a stuck key at level 2, too. Release 0.2.0 cannot read the record
+// In a group that release 0.3.0 has begun, neighbours pass a stuck key at level 2, too. Release 0.2.0 cannot read the record
 // until the key has caught up, whoever stores the record.
 func TestSeal(t *testing.T) {
 	onBench(t, func(t *testing.T, b *bench) {
 		keys := neighbours(2)
-		b.level = 2
+		b.beginAtLevel2()
 		cfg, bill := b.billing("atomic")
 		var stuck atomic.Uint64
 		h := func(ctx context.Context, m *Message) error {
@@ -88,7 +120,7 @@ func TestSeal(t *testing.T) {
 	})
 }
 
-// A new group on a new fabric has many partitions. It needs no request for each before its first message.
+// A new group needs no request for each partition before its first message.
 func TestRequestsOfAStart(t *testing.T) {
 	onBench(t, func(t *testing.T, b *bench) {
 		nc := b.s.Connect()
@@ -112,7 +144,7 @@ func TestRequestsOfAStart(t *testing.T) {
 func TestWritesOfAMove(t *testing.T) {
 	natstest.Slow(t)
 	onBench(t, func(t *testing.T, b *bench) {
-		b.level = 2
+		b.beginAtLevel2()
 		a, c := b.join("a", Config{}, nil), b.join("b", Config{}, nil)
 		writes := func() uint64 {
 			b.publish(20, 20)

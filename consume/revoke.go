@@ -80,35 +80,6 @@ func anyRunning(keys []*strand) bool {
 	return slices.ContainsFunc(keys, func(s *strand) bool { return s.cancel != nil })
 }
 
-// linger waits for the handlers that run in partitions which cannot move before these have returned. The other keys go on.
-// For a member of release 0.2.0, it also waits a moment for keys that are behind the others.
-func (c *Consumer) linger(parts []int) {
-	c.adapt()
-	var list []*strand
-	c.mu.Lock()
-	for _, s := range c.busy {
-		if s.last = s.last || slices.Contains(parts, s.l.part); s.last {
-			list = append(list, s)
-		}
-	}
-	c.mu.Unlock()
-	began := time.Now()
-	c.await(func() bool {
-		if c.lanes.most == 1 && c.ctx.Err() == nil && time.Since(began) < askFor && slices.ContainsFunc(parts, c.hasHole) {
-			return false
-		}
-		return !slices.ContainsFunc(list, func(s *strand) bool { return s.last })
-	})
-}
-
-// hasHole reports whether a partition has a key that is behind the others, and is catching up. The caller holds c.mu.
-func (c *Consumer) hasHole(part int) bool {
-	l := c.lanes.all[part]
-	return l != nil && !c.lost(l) && slices.ContainsFunc(l.open(l.top), func(s *strand) bool {
-		return s.first() < l.top && s.tries == 0 && !s.resting
-	})
-}
-
 // await waits until done, which is called with c.mu held, returns true. Meanwhile it ends the contexts of handlers if the
 // lease is lost.
 func (c *Consumer) await(done func() bool) {

@@ -11,7 +11,6 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/pause"
@@ -25,11 +24,8 @@ const (
 	fewPartitions  = 64
 )
 
-// levelOpen is the level from which members know open keys, loans and fewPartitions.
-const levelOpen = 3
-
-// raiseHint says how a fabric gets there.
-const raiseHint = "when no process of release 0.2.0 is left: fabric-node repair --level 3"
+// validPartitions reports whether a group can have n partitions.
+func validPartitions(n int) bool { return n == manyPartitions || n == fewPartitions }
 
 // A start is the record that the first member of a group writes.
 type start struct {
@@ -47,15 +43,12 @@ type start struct {
 	fresh bool // this member has found the group without progress
 }
 
-// level returns the level that the group's records may need. A member of release 0.2.0 ends if it gets such a record.
-func (c *Consumer) level() int { return max(c.bucket.Level(), c.start.Level) }
-
 // found returns the start of the group, and writes it if there is none.
 func (c *Consumer) found(ctx context.Context, info *jetstream.StreamInfo) (s start, err error) {
 	key := lease.KeyValue(c.cfg.Group, "start")
 	err = update(ctx, c.bucket, key, 0, func(old []byte) ([]byte, error) {
 		if s = (start{}); old != nil { // another member's record may have come before this one's
-			if json.Unmarshal(old, &s) != nil || s.Partitions != manyPartitions && s.Partitions != fewPartitions {
+			if json.Unmarshal(old, &s) != nil || !validPartitions(s.Partitions) {
 				return nil, fmt.Errorf("%w: record %s is not its start", ErrMismatch, key)
 			}
 			return old, c.checkStart(ctx, s)
@@ -110,7 +103,7 @@ func (c *Consumer) propose(ctx context.Context, info *jetstream.StreamInfo) (sta
 	if units == 0 {
 		s.Level = levelOpen
 	}
-	if units == fewPartitions || units == 0 && c.bucket.Level() >= levelOpen {
+	if units == 0 || units == fewPartitions {
 		s.Partitions = fewPartitions
 	}
 	// Messages that were deleted before the group began are not lost to it.
@@ -167,42 +160,5 @@ func update(ctx context.Context, b *kv.Bucket, key string, ttl time.Duration, f 
 		if !errors.Is(err, kv.ErrRefused) && !errors.Is(err, kv.ErrBusy) && !errors.Is(err, kv.ErrUnknown) || pause.Backoff(ctx, n) != nil {
 			return err
 		}
-	}
-}
-
-// mostOpen returns how many keys of a partition may be open. With 1, its keys wait for each other.
-//
-// A member of release 0.2.0 would repeat the messages after the first open one. So there are none while it is in the group.
-// With an output it could not go on at all, so there are none in a group that it may come back to.
-func (c *Consumer) mostOpen() int {
-	switch {
-	case c.hasOld() || c.output != nil && c.level() < levelOpen:
-		return 1
-	case c.output != nil && c.output.CachedInfo().Config.MaxMsgSize > 0:
-		return max(1, min(maxOpen, int(c.output.CachedInfo().Config.MaxMsgSize)/openSize-3))
-	}
-	return maxOpen
-}
-
-// hasOld reports whether the group has a member of release 0.2.0.
-func (c *Consumer) hasOld() bool {
-	members, _ := inside.Host(c.node).Members.View()
-	for _, p := range c.group.Members() {
-		if m, ok := members.Find(string(p.PID)); ok && m.Level < levelOpen {
-			return true
-		}
-	}
-	return false
-}
-
-// adapt follows the fabric's level and the releases in the group.
-func (c *Consumer) adapt() {
-	most := c.mostOpen()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if most != c.lanes.most {
-		c.lanes.allow(most)
-		c.hire()
-		c.place()
 	}
 }
