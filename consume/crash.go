@@ -3,13 +3,9 @@ package consume
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"time"
-
-	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 const (
@@ -95,15 +91,6 @@ func (l *lane) hands(seq uint64) (list []hand) {
 	return list
 }
 
-// A plan says how a message is tried.
-type plan struct {
-	wait  bool  // not now
-	skip  error // not at all, for this reason
-	note  bool  // the record must be stored before the handler begins
-	solo  bool  // the message runs alone
-	tries int   // how often its handler has failed
-}
-
 // judge decides about the next attempt at a message that has failed tries times. attempts is Config.Attempts. A crash is an
 // attempt, but only a crash of a message that ran alone can be its last one.
 func (k *crashes) judge(seq uint64, tries, attempts int) (plan, hand) {
@@ -117,96 +104,6 @@ func (k *crashes) judge(seq uint64, tries, attempts int) (plan, hand) {
 	return p, h
 }
 
-// prepare decides how the message of a job is tried, and fills in its fields. If the handler is to be called, cancel ends its
-// context from now on.
-func (c *Consumer) prepare(j job, m *Message, cancel context.CancelCauseFunc) plan {
-	s, l := j.s, j.s.l
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if s.began.Sub(l.looked) > trustFor || j.m == nil {
-		if c.lost(l) { // OnRevoke will be called
-			return plan{wait: true}
-		}
-		l.looked = s.began
-	}
-	if l.lost || c.lent[s.key] || c.ctx.Err() != nil {
-		return plan{wait: true}
-	}
-	m.Attempt, m.Token, m.outputs = 1, l.token, nil
-	if j.fatal {
-		return plan{skip: ErrCrashed}
-	} else if j.again {
-		s.cancel = cancel
-		return plan{}
-	}
-	s.stored = m.Time
-	noted := l.written != nil && l.written.Busy                                              // otherwise another worker may be storing the first record
-	if noted && l.begun && s.tries+len(l.suspects)+len(c.requests) == 0 && j.seq > l.doubt { // there is nothing to decide
-		s.cancel, s.hand.Seq, s.hand.Running = cancel, j.seq, true
-		return plan{}
-	}
-	p, h := l.judge(j.seq, s.tries, c.cfg.Attempts)
-	m.Attempt = s.tries + h.Crashes + 1
-	switch {
-	case c.toSkip(m):
-		p.skip = ErrSkipped
-		if s.failure != "" {
-			p.skip = fmt.Errorf("%w: %s", ErrSkipped, s.failure)
-		}
-	case c.cfg.Attempts > 0 && s.tries >= c.cfg.Attempts:
-		p.skip = errors.New(s.failure)
-	}
-	if p.skip != nil {
-		m.Attempt--
-		return p
-	}
-	if p.solo && !c.admit(s, h, c.final(m)) {
-		return plan{wait: true}
-	}
-	p.solo, h.Beside = p.solo && !s.beside, h.Beside || s.beside
-	if h.Doubt {
-		l.notes--
-	} else if h.Crashes > 0 {
-		h.Key = clip(s.key, maxFailure/2)
-	}
-	p.note = p.note || !noted
-	s.cancel, s.hand, l.begun = cancel, h, true
-	return p
-}
-
-// final reports whether a crash counts against m however long its handler has run.
-func (c *Consumer) final(m *Message) bool { return m.Attempt >= max(c.cfg.Attempts, 3)+further }
-
-// admit reports whether a message that should run alone may begin. The caller holds c.mu.
-//
-// Most such messages are harmless and quick, and must not wait for long. So those that are known to be slow come last, and
-// hold up no other handler before their final attempt. While one is slow, the others run beside it, one after the other,
-// unless they have crashed there before.
-func (c *Consumer) admit(s *strand, h hand, final bool) bool {
-	taken, slow, begun := c.solo != nil, false, false
-	for _, o := range c.busy {
-		age := time.Since(o.began)
-		taken = taken || o.beside && age < soloFor
-		begun = begun || o.beside && age < lookEvery
-		slow = slow || (o.beside || o == c.solo) && o.hand.Running && (age >= quietFor || o.hand.Slow)
-	}
-	if !h.Slow {
-		c.crowded = time.Now()
-	}
-	switch {
-	case h.Slow && (taken || time.Since(c.crowded) < quietFor):
-		return false
-	case h.Slow && !final:
-		s.beside = true
-	case !taken:
-		c.solo, c.quiet = s, true
-		return true
-	default:
-		s.beside = slow && !begun && !h.Beside && !c.quiet && (c.solo == nil || !c.solo.hand.Alone)
-	}
-	return s.beside
-}
-
 // note stores the record of a lane, so that its next owner knows which handlers ran. tell: the process may be about to
 // end, so people should see that now.
 func (c *Consumer) note(l *lane, tell bool) {
@@ -218,53 +115,4 @@ func (c *Consumer) note(l *lane, tell bool) {
 	if tell {
 		c.report(ctx)
 	}
-}
-
-// isolate waits for the handlers that have just begun, and notes that m, the first message of s, runs alone. The caller must
-// call end when the handler has returned.
-func (c *Consumer) isolate(s *strand, m *Message) (end func()) {
-	for c.ctx.Err() == nil && !c.calm(s) {
-		pause.For(c.ctx, time.Millisecond)
-	}
-	c.note(s.l, true)
-	long, last := soloFor, c.final(m)
-	if last {
-		long = lastSoloFor
-	}
-	running, returned := context.WithCancel(c.ctx)
-	c.wg.Go(func() {
-		pause.For(running, quietFor)
-		c.resume(s, last, true)
-		pause.For(running, long)
-		c.resume(s, false, false)
-	})
-	return returned
-}
-
-// calm reports whether all handlers but that of s have been running for long. Then it marks the message of s as alone.
-func (c *Consumer) calm(s *strand) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, o := range c.busy {
-		if o != s && time.Since(o.began) < quietFor {
-			return false
-		}
-	}
-	s.hand.Alone = true
-	return true
-}
-
-// resume lets other handlers begin, when the record has stopped saying that the message of s is alone. With alone, the record
-// goes on saying so while its handler runs. With solo, other messages that must run alone still wait.
-func (c *Consumer) resume(s *strand, alone, solo bool) {
-	c.mu.Lock()
-	s.hand.Alone = s.hand.Alone && alone
-	c.mu.Unlock()
-	c.note(s.l, false)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.quiet = false; !solo {
-		c.solo = nil
-	}
-	c.hire()
 }

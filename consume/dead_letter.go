@@ -2,6 +2,7 @@ package consume
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/natsfabric/natsfabric/internal/advice"
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
@@ -112,4 +114,23 @@ func deadSubject(filter, group, subject string) string {
 		}
 	}
 	return strings.Join(tokens, ".")
+}
+
+// openDead checks the stream of dead letters.
+func (c *Consumer) openDead(ctx context.Context) error {
+	name := c.cfg.DeadLetter
+	if name == "" {
+		return nil
+	}
+	info, err := source{c.node, c.js, name}.info(ctx)
+	if errors.Is(err, ErrNoStream) {
+		return fmt.Errorf("%w; make it: %s", err, advice.Target{}.NATS("stream add %s --subjects %s --defaults", name, "dead.>"))
+	}
+	if err != nil {
+		return err
+	}
+	if c.dead = info.Config; len(c.dead.Subjects) == 0 {
+		return &ConfigError{"DeadLetter", "stream " + name + " has no subject: add one, such as dead.>"}
+	}
+	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
 // Later releases read these records, so their fields keep their names.
@@ -20,6 +21,30 @@ func TestGoldenLevel4(t *testing.T) {
 		"output-cursor": mark{cursor: inOutput, Nonce: "n", Group: "g"},
 		"output-claim":  outputClaim{"g", "BILLS", "bills.progress"},
 		"start":         start{Partitions: fewPartitions, Seq: 40, LastAt: time.Date(2026, 12, 24, 18, 0, 0, 0, time.UTC), Stream: "ORDERS", KeyToken: 2},
+	} {
+		g.JSON(name, natstest.Must(json.Marshal(record))(t))
+	}
+}
+
+// Later releases read these records, so their fields keep their names.
+func TestGolden(t *testing.T) {
+	g := natstest.OpenGolden(t, "level3/consume.txt")
+	at := time.Date(2026, 12, 24, 18, 0, 0, 0, time.UTC)
+	stuck := wire.Stuck{Key: "ada", Sequence: 112, Attempts: 7, Crashes: 1, Since: at, Failure: "503", Waiting: 9}
+	for name, record := range map[string]any{
+		"cursor": cursor{
+			Stream: "ORDERS", Created: at, KeyToken: 2, Seq: 111, PID: "a", newest: newest{900, at}, Skips: 1, Skip: &Skip{5, "orders.eve", "no", 3, at},
+			Partitions: fewPartitions, Upto: 833, Blocked: true, Busy: true,
+			Open: []openKey{{"ada", []uint64{112, 212}, true, &loan{"b", 7, "x"}, trouble{6, "503", at, at, 9}}},
+			Hand: []hand{{112, true, 1, "ada", at, true, true, true, true}}, Retried: []string{"r"},
+		}.toStore(0),
+		"start":    start{Partitions: fewPartitions, Level: 3, Created: at, Seq: 40},
+		"requests": []request{{"r", 112, "ada", at, true, "616461", 1}},
+		"receipt":  receipt{true, at, []parcel{{"bills.ada", []byte("x")}}},
+		"report": wire.Report{
+			Key: wire.KeyReport("a", "g"), PID: "a", Inc: 7, Group: "g", Stream: "ORDERS", Behind: 9, Oldest: at, Keys: 1, Stuck: []wire.Stuck{stuck},
+			Blocked: 1, InOrder: true, Skips: 1, Skip: &stuck, DeadLetter: "DEAD",
+		},
 	} {
 		g.JSON(name, natstest.Must(json.Marshal(record))(t))
 	}

@@ -3,12 +3,16 @@ package consume
 import (
 	"context"
 	"errors"
+	"log/slog"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/natsfabric/natsfabric/balance"
+	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -89,5 +93,87 @@ func TestStreamConnectionClosed(t *testing.T) {
 		b.publish(30, 30)
 		b.await(60)
 		b.noRepeats()
+	})
+}
+
+// A member whose role does not let it coordinate gets nothing while it is alone in its group. It says so.
+func TestIdleMember(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		newBench(t, s).node("candidate")
+		n := natstest.Must(fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: "a", Role: fabric.RoleMember, Conn: s.Connect()}))(t)
+		defer n.Leave(natstest.Within(t, time.Hour))
+		var log strings.Builder
+		ctx := natstest.Within(t, 5*time.Second)
+		c, err := Join(ctx, n, Config{Stream: "ORDERS", Group: "g", Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		if err == nil {
+			err = c.Handle(ctx, func(context.Context, *Message) error { return nil })
+		}
+		if !strings.Contains(log.String(), "--role candidate") {
+			t.Errorf("the error is %v, and the log has %q", err, log.String())
+		}
+		t.Log(err)
+	})
+}
+
+// Streams and groups that cannot be consumed are refused.
+func TestRefused(t *testing.T) {
+	onBench(t, func(t *testing.T, b *bench) {
+		a := b.join("a", Config{}, nil)
+		for _, p := range []jetstream.RetentionPolicy{jetstream.WorkQueuePolicy, jetstream.InterestPolicy} {
+			name := "S" + p.String()
+			natstest.CreateStream(t, b.js, jetstream.StreamConfig{Name: name, Subjects: []string{name}, Retention: p})
+			if _, err := Join(t.Context(), a.node, Config{Stream: name, Group: "h"}); !errors.Is(err, ErrConfig) {
+				t.Errorf("Join for a stream of %v = %v, want a *ConfigError", p, err)
+			}
+		}
+		for _, tt := range []struct {
+			cfg  Config
+			want error
+		}{
+			{Config{Stream: "NONE", Group: "h"}, ErrNoStream},
+			{Config{Group: "h"}, ErrConfig},
+			{Config{Stream: "ORDERS", Group: "h", KeyToken: -1}, ErrConfig},
+			{Config{Stream: "ORDERS", Group: "h", DeadLetter: "NONE"}, ErrNoStream},
+			{Config{Stream: "ORDERS", Group: "h", DeadLetter: "ORDERS"}, ErrConfig},
+			{Config{Stream: "ORDERS", Group: "h", Start: Start{At: time.Now().Add(time.Hour)}}, ErrConfig},
+			{Config{Stream: "ORDERS", Group: "g", KeyToken: 2}, balance.ErrJoined},
+		} {
+			if _, err := Join(t.Context(), a.node, tt.cfg); !errors.Is(err, tt.want) {
+				t.Errorf("Join with %+v = %v, want %v", tt.cfg, err, tt.want)
+			}
+		}
+		if _, err := Join(t.Context(), a.node, Config{Stream: "ORDERS"}); err == nil {
+			t.Error("Join without a group succeeds")
+		}
+	})
+}
+
+// A member ends if its group consumes another stream or has another number of partitions. Otherwise it
+// would take messages that nobody handles.
+func TestMismatch(t *testing.T) {
+	onBench(t, func(t *testing.T, b *bench) {
+		a := b.join("a", Config{}, nil)
+		b.publish(10, 7)
+		b.await(10)
+		other := b.node("b")
+		c := natstest.Must(Join(t.Context(), other, Config{Stream: "ORDERS", Group: "g", KeyToken: 2}))(t)
+		c.cfg.KeyToken = 1 // as if Join had not been able to tell
+		if err := c.Handle(natstest.Within(t, time.Minute), func(context.Context, *Message) error { return nil }); !errors.Is(err, ErrMismatch) {
+			t.Errorf("Handle by another key = %v, want ErrMismatch", err)
+		}
+		b.publish(10, 7)
+		b.await(20)
+		a.stop()
+
+		// A coordinator that is no member of package consume can give the group more partitions.
+		d := natstest.Must(Join(t.Context(), b.node("d"), Config{Stream: "ORDERS", Group: "h"}))(t)
+		natstest.Check(t, d.Leave(t.Context()))
+		natstest.Must(balance.Join(t.Context(), other, balance.Config{
+			Group: "h", Partitions: 2048, Mode: balance.StrictIndex, OnRevoke: func(context.Context, []int) {},
+		}))(t)
+		d = natstest.Must(Join(t.Context(), d.node, Config{Stream: "ORDERS", Group: "h"}))(t)
+		if err := d.Handle(natstest.Within(t, time.Minute), func(context.Context, *Message) error { return nil }); !errors.Is(err, ErrMismatch) {
+			t.Errorf("Handle with 2048 partitions = %v, want ErrMismatch", err)
+		}
 	})
 }

@@ -2,18 +2,12 @@ package consume
 
 import (
 	"context"
-	"errors"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
-
-// slack is how far the stored cursor of a partition without messages may be behind. After a crash the
-// next owner reads that many messages in vain.
-const slack = 1000
 
 // revoke is the group's OnRevoke. It stops the handlers of the partitions, and stores their progress.
 func (c *Consumer) revoke(ctx context.Context, parts []int) {
@@ -140,99 +134,6 @@ func (c *Consumer) quit(parts []int, running bool) (going []*lane) {
 	}
 	c.place()
 	return going
-}
-
-// store stores the outputs and the progress of lanes that were given up. That includes lanes without messages: if a cursor
-// stayed behind, the next owner would count handled messages as lost when the stream has removed them.
-func (c *Consumer) store(ctx context.Context, list []*lane) error {
-	return errors.Join(c.commitAll(ctx, list), c.save(ctx, list))
-}
-
-// checkpoint stores one batch of outputs and the progress of lanes that go on.
-func (c *Consumer) checkpoint(ctx context.Context, list []*lane) error {
-	if c.output != nil {
-		if _, err := c.commit(ctx, list); err != nil {
-			return err
-		}
-	}
-	return c.save(ctx, list)
-}
-
-// save stores the cursors of lanes, and returns one of the errors.
-func (c *Consumer) save(ctx context.Context, list []*lane) (failed error) {
-	var once sync.Once
-	each(list, func(l *lane) {
-		if err := c.saveLane(ctx, l); err != nil {
-			once.Do(func() { failed = err })
-		}
-	})
-	return failed
-}
-
-// saveLane stores the cursor of a lane. It is no error if the partition belongs to another member.
-func (c *Consumer) saveLane(ctx context.Context, l *lane) error {
-	l.ink <- struct{}{} // an older cursor must not be stored after a newer one
-	defer func() { <-l.ink }()
-	c.mu.Lock()
-	r, skipChanges := c.progress(l), len(l.skips.unsaved)
-	done := l.written != nil && r.same(*l.written) || l.replaced || l.ended || !r.Created.Equal(c.created)
-	l.touched = len(l.results) > 0 || l.running > 0
-	c.mu.Unlock()
-	if done {
-		return nil
-	}
-	err := c.write(ctx, l.part, l.token, r)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if err == nil {
-		l.saved, l.written = r.upto(), &r
-		l.skips.markSaved(skipChanges)
-		return nil
-	}
-	if l.written, l.touched = nil, true; errors.Is(err, balance.ErrNotHeld) {
-		return nil
-	}
-	return err
-}
-
-// housekeep stores cursors and reports, and ends the contexts of handlers whose partition is lost. It returns when the
-// consumer ends.
-func (c *Consumer) housekeep() {
-	c.wg.Go(func() { c.every(lookEvery, c.look) })
-	c.wg.Go(func() {
-		idle := 0
-		c.every(reportEvery, func() {
-			if idle++; c.hasLanes() || len(c.group.Members()) > c.start.Partitions {
-				idle = 0
-			} else if idle%idleAgain == idleFirst {
-				c.tellIdle()
-			}
-			c.adapt()
-			c.report(c.ctx)
-		})
-	})
-	c.every(c.cfg.SaveEvery, func() {
-		c.mu.Lock()
-		list := c.lanes.unsaved(slack)
-		c.mu.Unlock()
-		if err := c.checkpoint(c.ctx, list); err != nil {
-			c.warn("progress not stored", err)
-		}
-	})
-}
-
-// every calls f again and again, until the consumer ends.
-func (c *Consumer) every(d time.Duration, f func()) {
-	tick := time.NewTicker(d)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-			f()
-		case <-c.ctx.Done():
-			return
-		}
-	}
 }
 
 // look ends the contexts of handlers if another member may soon have their keys.

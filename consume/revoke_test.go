@@ -103,3 +103,42 @@ func TestRevokeRetriesCursorWrite(t *testing.T) {
 		}
 	})
 }
+
+// When a member is cut off, the contexts of its handlers end before another has its partitions.
+// Nothing is lost; what was handled since the last save is handled again.
+func TestCutOff(t *testing.T) {
+	onBench(t, func(t *testing.T, b *bench) {
+		ended := make(chan time.Time, 1)
+		a := b.join("a", Config{}, func(ctx context.Context, m *Message) error {
+			if string(m.Data) == "30" {
+				<-ctx.Done()
+				ended <- time.Now()
+				if cause := context.Cause(ctx); cause != ErrLost {
+					t.Errorf("the context ended because of %v", cause)
+				}
+				return ctx.Err()
+			}
+			return b.note(ctx, m)
+		})
+		b.publish(100, 10)
+		b.await(93) // key 0 waits
+		took := make(chan time.Time, 1)
+		a.link.Cut()
+		b.join("b", Config{}, func(ctx context.Context, m *Message) error {
+			if string(m.Data) == "30" {
+				took <- time.Now()
+			}
+			return b.note(ctx, m)
+		})
+		b.await(100)
+		if end, begin := <-ended, <-took; !end.Before(begin) {
+			t.Errorf("another handles the message %v before the first was told to stop", end.Sub(begin))
+		}
+		a.link.Heal()
+		b.publish(100, 10)
+		b.await(200)
+		a.stop()
+		b.publish(100, 10)
+		b.await(300)
+	})
+}

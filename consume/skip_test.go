@@ -4,19 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log"
-	"log/slog"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/status"
 )
@@ -115,94 +109,44 @@ func TestDeadLetterFirst(t *testing.T) {
 	})
 }
 
-// Two members begin a group at once, and a message comes between their looks at the stream. The one whose record comes
-// too late takes the start of the other.
-func TestStartOfAnother(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
-		link := b.s.Link()
-		link.Delay(10 * time.Millisecond)
-		member := func(n *fabric.Node) *Consumer {
-			return &Consumer{cfg: Config{Group: "g", Start: Start{New: true}}, bucket: inside.Host(n).Session.Bucket()}
-		}
-		early, late := member(b.node("a")), member(b.nodeOn(link, "b"))
-		time.AfterFunc(25*time.Millisecond, func() { early.found(t.Context(), &jetstream.StreamInfo{}) })
-		if got, err := late.found(t.Context(), &jetstream.StreamInfo{State: jetstream.StreamState{LastSeq: 1}}); got.Seq != 0 || err != nil {
-			t.Errorf("the later member begins after %d, %v, want after 0", got.Seq, err)
-		}
-	})
-}
+// An asking error calls the program when somebody reads its text.
+type asking func() string
 
-// A new group begins where Start says, and within 0.2 s. Later members begin where the group is. The node has only the
-// program's connection, as in a unit test.
-func TestStart(t *testing.T) {
+func (a asking) Error() string { return a() }
+
+// A message whose handler fails comes again and holds up those behind it. After Attempts it is
+// skipped, and that is told. The text of the handler's error is read while no lock is held.
+func TestAttempts(t *testing.T) {
 	onBench(t, func(t *testing.T, b *bench) {
-		b.node("raises") // TestRequestsOfAStart is about level 2
-		n := natstest.Must(fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: "a", Conn: b.s.Connect()}))(t)
-		defer n.Leave(natstest.Within(t, time.Hour))
-		b.publish(3, 1)
-		time.Sleep(2 * time.Second)
-		middle := time.Now()
-		b.publish(2, 1)
-		first := func(group string, start Start, then func()) (seq uint64) {
-			c := natstest.Must(Join(t.Context(), n, Config{Stream: "ORDERS", Group: group, Start: start}))(t)
-			then()
-			ctx, stop := context.WithTimeout(t.Context(), 200*time.Millisecond)
-			defer stop()
-			c.Handle(ctx, func(ctx context.Context, m *Message) error {
-				if stop(); seq == 0 {
-					seq = m.Sequence
-					return nil
+		b.publish(20, 2)
+		var self atomic.Pointer[worker]
+		fail := asking(func() string {
+			if a := self.Load(); a != nil {
+				a.Stats()
+			}
+			return "printer on fire"
+		})
+		skipped := make(chan string, 10)
+		tried := 0
+		a := b.join("a", Config{Attempts: 4, OnSkip: func(m *Message, err error) { skipped <- fmt.Sprint(m.Sequence, m.Attempt, err) }},
+			func(ctx context.Context, m *Message) error {
+				switch m.Sequence {
+				case 5:
+					return fail
+				case 8:
+					if tried++; tried < 3 {
+						return fail
+					}
 				}
-				<-ctx.Done()
-				return ctx.Err()
+				return b.note(ctx, m)
 			})
-			return seq
+		self.Store(a)
+		b.await(19)
+		if got, want := <-skipped, "5 4 printer on fire"; got != want {
+			t.Errorf("skipped %s, want %s", got, want)
 		}
-		nothing := func() {}
-		var got []uint64
-		got = append(got, first("new", Start{New: true}, func() {
-			got = append(got, first("all", Start{}, nothing), first("since", Start{At: middle}, nothing))
-			b.publish(1, 1)
-		}), first("all", Start{New: true}, nothing))
-		if fmt.Sprint(got) != "[1 4 6 2]" {
-			t.Errorf("the groups begin at %v, want [1 4 6 2]", got)
+		if got, want := a.Stats(), (Stats{Handled: 20, Failures: 6, Skipped: 1}); got != want {
+			t.Errorf("Stats = %+v, want %+v", got, want)
 		}
-	})
-}
-
-// Messages that take seconds to arrive are handled, and the server sends each of them once.
-func TestNarrowLink(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
-		for i := range 4 {
-			natstest.Must(b.js.Publish(t.Context(), fmt.Sprint("orders.", i), make([]byte, 900_000)))(t)
-		}
-		link := b.s.Link()
-		link.Rate(300_000)
-		nc := natstest.Must(nats.Connect("", nats.InProcessServer(link)))(t)
-		defer nc.Close()
-		js := natstest.JetStream(t, nc)
-		a := b.join("a", Config{JetStream: js}, func(context.Context, *Message) error { return nil })
-		if time.Sleep(15 * time.Second); a.Stats().Handled != 4 || nc.Stats().InBytes > 4_000_000 {
-			t.Errorf("%+v after %d bytes, want 4 messages", a.Stats(), nc.Stats().InBytes)
-		}
-	})
-}
-
-// A member whose role does not let it coordinate gets nothing while it is alone in its group. It says so.
-func TestIdleMember(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		newBench(t, s).node("candidate")
-		n := natstest.Must(fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: "a", Role: fabric.RoleMember, Conn: s.Connect()}))(t)
-		defer n.Leave(natstest.Within(t, time.Hour))
-		var log strings.Builder
-		ctx := natstest.Within(t, 5*time.Second)
-		c, err := Join(ctx, n, Config{Stream: "ORDERS", Group: "g", Logger: slog.New(slog.NewTextHandler(&log, nil))})
-		if err == nil {
-			err = c.Handle(ctx, func(context.Context, *Message) error { return nil })
-		}
-		if !strings.Contains(log.String(), "--role candidate") {
-			t.Errorf("the error is %v, and the log has %q", err, log.String())
-		}
-		t.Log(err)
 	})
 }

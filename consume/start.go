@@ -3,17 +3,13 @@ package consume
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
-	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
@@ -139,26 +135,4 @@ func (c *Consumer) anyCursor(ctx context.Context) (r cursor, ok bool, err error)
 		}
 	}
 	return r, false, err
-}
-
-// update replaces a record by what f makes of it, until no other write comes between. nil is no record. If f returns what
-// is there, nothing is written.
-func update(ctx context.Context, b *kv.Bucket, key string, ttl time.Duration, f func(old []byte) ([]byte, error)) error {
-	for n := 0; ; n++ {
-		e, err := b.Get(ctx, key)
-		if err != nil {
-			return err
-		}
-		if e.Foreign {
-			e.Value = nil
-		}
-		value, err := f(e.Value)
-		if err != nil || slices.Equal(value, e.Value) && (ttl == 0 || value == nil) {
-			return err
-		}
-		_, err = b.Put(ctx, kv.Write{Key: key, Value: value, Absent: value == nil, GuardRev: e.Rev, TTL: ttl})
-		if !errors.Is(err, kv.ErrRefused) && !errors.Is(err, kv.ErrBusy) && !errors.Is(err, kv.ErrUnknown) || pause.Backoff(ctx, n) != nil {
-			return err
-		}
-	}
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/status"
 )
 
 // backupAndRestore takes a snapshot of a stream, deletes the stream and restores it, as "nats stream backup" and

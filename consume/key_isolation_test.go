@@ -260,3 +260,21 @@ func TestGapGrowsDuringAScan(t *testing.T) {
 		t.Errorf("the key has the messages %+v and the gap %+v, want message 1500 in the gap", s.queue, s.gap)
 	}
 }
+
+// A key whose handler is slow does not hold up the others, however many messages wait for it.
+func TestSlowKey(t *testing.T) {
+	onBench(t, func(t *testing.T, b *bench) {
+		const slow = 200
+		for i := range slow {
+			natstest.Must(b.js.Publish(t.Context(), "orders.slow.new", fmt.Append(nil, i)))(t)
+		}
+		b.publish(100, 7)
+		h, release := slowAt(b.note, func(m *Message) bool { return m.Key == "slow" })
+		b.join("a", Config{Buffer: 30 * overhead}, h)
+		t.Cleanup(release)
+		b.await(100)
+		release()
+		b.await(100 + slow)
+		b.noRepeats()
+	})
+}

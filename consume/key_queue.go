@@ -1,7 +1,6 @@
 package consume
 
 import (
-	"container/heap"
 	"math"
 	"slices"
 )
@@ -150,102 +149,4 @@ func (h strands) upto(list []*strand, i int, seq uint64) []*strand {
 		return list
 	}
 	return h.upto(h.upto(append(list, h[i]), 2*i+1, seq), 2*i+2, seq)
-}
-
-// A lane is one partition at the member that has it.
-type lane struct {
-	part  int
-	keys  map[string]*strand
-	ready strands // the strands whose first message is due for its first attempt
-	aside strands // the other strands, in no order: they are at a worker, have failed, or wait for a scan
-	held  int     // the weight of aside
-	bytes int     // the size of all queues
-	// Every message of the partition up to read is handled, or its strand has it. While the lane has a reader
-	// (from), this also holds up to the reader's position.
-	read uint64
-	from *reader
-	top  uint64 // no message after top is handled, or at a worker
-
-	waits   bool   // the lane is in lanes.ready
-	parked  bool   // the lane gets no reader, because it cannot go on and memory was short
-	running int    // how many workers have a strand of the lane
-	over    bool   // the partition has been given up
-	saved   uint64 // the cursor that was stored last
-	touched bool   // a worker has had a strand since then
-
-	tenure // belongs to Consumer; lanes does not use it
-}
-
-// pos returns the sequence up to which the lane knows of all its messages.
-func (l *lane) pos() uint64 {
-	if l.from != nil {
-		return max(l.read, l.from.pos)
-	}
-	return l.read
-}
-
-// cursor returns the sequence up to which all messages of the partition are handled, except those of the strands that open
-// returns. No later message is handled. A worker takes the oldest message that is ready, so these strands are few.
-func (l *lane) cursor() uint64 {
-	if len(l.ready) > 0 {
-		return max(l.top, l.ready[0].first()-1)
-	}
-	return l.pos()
-}
-
-// open returns the strands that have a message up to seq.
-func (l *lane) open(seq uint64) (list []*strand) {
-	for _, s := range l.aside {
-		if s.first() <= seq {
-			list = append(list, s)
-		}
-	}
-	return l.ready.upto(list, 0, seq)
-}
-
-// leave separates the lane from its reader.
-func (l *lane) leave() { l.read, l.from = l.pos(), nil }
-
-// strand returns the strand of a key. A new one is aside.
-func (l *lane) strand(key string) *strand {
-	s := l.keys[key]
-	if s == nil {
-		s = &strand{l: l, key: key}
-		l.keys[key] = s
-		l.link(s, false)
-	}
-	return s
-}
-
-// move puts a strand into ready, or aside.
-func (l *lane) move(s *strand, ready bool) {
-	if s.ready != ready {
-		l.unlink(s)
-		l.link(s, ready)
-	}
-}
-
-func (l *lane) link(s *strand, ready bool) {
-	if s.ready = ready; ready {
-		heap.Push(&l.ready, s)
-		return
-	}
-	l.aside.Push(s)
-	l.held += s.weight()
-}
-
-func (l *lane) unlink(s *strand) {
-	if s.ready {
-		heap.Remove(&l.ready, s.place)
-		return
-	}
-	l.aside.Swap(s.place, len(l.aside)-1)
-	l.aside.Pop()
-	l.held -= s.weight()
-}
-
-// drop removes a strand.
-func (l *lane) drop(s *strand) {
-	l.unlink(s)
-	delete(l.keys, s.key)
 }

@@ -128,58 +128,6 @@ func ask(ctx context.Context, node *fabric.Node, cfg Config, r request) error {
 	return err
 }
 
-// retry makes the attempt at a skipped message that a request asks for. If there is no outcome, serve asks again.
-func (c *Consumer) retry(ctx context.Context, cancel context.CancelCauseFunc, j job) outcome {
-	r, err := c.countAttempt(j, 1)
-	if err != nil {
-		c.warn("request not done: trying again", err, "seq", j.seq)
-	}
-	if err != nil || r.ID == "" {
-		return outcome{}
-	}
-	j.fatal = r.Begun > retryCrashes
-	o := c.try(ctx, cancel, j)
-	if o.verdict != postponed {
-		o.retried = r.ID
-	} else {
-		_, _ = c.countAttempt(j, -1) // otherwise the attempt counts as a crash
-	}
-	return o
-}
-
-// countAttempt adds n to the attempts of the request to retry the message of a job. It returns the request, or zero if there
-// is none that is still to be done. It also drops from the lane's record the requests that the bucket no longer has.
-func (c *Consumer) countAttempt(j job, n int) (r request, err error) {
-	c.mu.Lock()
-	done := j.s.l.record.Retried // press may have seen a request that one of these has replaced
-	c.mu.Unlock()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.ctx), askFor)
-	defer cancel()
-	var before request
-	var gone []string
-	err = editRequests(ctx, c.bucket, c.cfg.Group, func(list []request) ([]request, error) {
-		gone = slices.DeleteFunc(slices.Clone(done), func(id string) bool {
-			return slices.ContainsFunc(list, func(o request) bool { return o.ID == id })
-		})
-		i := slices.IndexFunc(list, func(o request) bool { return o.Retry && o.Seq == j.seq && !slices.Contains(done, o.ID) })
-		if r = (request{}); i >= 0 {
-			if before.ID != list[i].ID { // otherwise the last write may have been stored, and must not count twice
-				before = list[i]
-			}
-			list[i].Begun = max(before.Begun+n, 0)
-			r = list[i]
-		}
-		return list, nil
-	})
-	if err == nil && r.ID != "" { // the write shows that the list was the newest
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		record := &j.s.l.record
-		record.Retried = slices.DeleteFunc(slices.Clone(record.Retried), func(id string) bool { return slices.Contains(gone, id) })
-	}
-	return r, err
-}
-
 // editRequests replaces the requests of a group by what f makes of them.
 func editRequests(ctx context.Context, b *kv.Bucket, group string, f func([]request) ([]request, error)) error {
 	return update(ctx, b, requestsKey(group), 0, func(old []byte) ([]byte, error) {

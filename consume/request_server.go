@@ -3,51 +3,24 @@ package consume
 import (
 	"context"
 	"encoding/json"
-	"errors"
-	"fmt"
 	"slices"
 	"time"
-
-	"github.com/natsfabric/natsfabric/internal/advice"
 )
 
-// openDead checks the stream of dead letters.
-func (c *Consumer) openDead(ctx context.Context) error {
-	name := c.cfg.DeadLetter
-	if name == "" {
-		return nil
-	}
-	info, err := source{c.node, c.js, name}.info(ctx)
-	if errors.Is(err, ErrNoStream) {
-		return fmt.Errorf("%w; make it: %s", err, advice.Target{}.NATS("stream add %s --subjects %s --defaults", name, "dead.>"))
-	}
-	if err != nil {
+// listen begins to follow the requests. They are read before any handler begins, because they may be about a message that
+// ends its process.
+func (c *Consumer) listen(ctx context.Context) (err error) {
+	if c.asked, err = c.bucket.WatchRecord(c.ctx, requestsKey(c.cfg.Group)); err != nil {
 		return err
 	}
-	if c.dead = info.Config; len(c.dead.Subjects) == 0 {
-		return &ConfigError{"DeadLetter", "stream " + name + " has no subject: add one, such as dead.>"}
+	select {
+	case <-c.asked.Synced():
+		c.hear()
+	case <-ctx.Done():
+		err = context.Cause(ctx)
 	}
-	return nil
-}
-
-// skip gives a message up. If its dead letter cannot be stored, the message is postponed.
-func (c *Consumer) skip(m *Message, why error) outcome {
-	failure := clip(why.Error(), maxFailure)
-	if err := c.storeDeadLetter(m, failure); err != nil {
-		c.warn("message not skipped: its dead letter was not stored", err, "seq", m.Sequence, "dead_letter", c.cfg.DeadLetter)
-		return outcome{rest: lastWait}
-	}
-	c.cfg.Logger.Error("message skipped", "stream", c.cfg.Stream, "seq", m.Sequence, "key", m.Key, "attempts", m.Attempt, "err", forLog(why))
-	if c.cfg.OnSkip != nil {
-		c.cfg.OnSkip(m, why)
-	}
-	m.outputs = nil
-	return outcome{verdict: finished, m: m, skip: &Skip{m.Sequence, m.Subject, failure, m.Attempt, time.Now().UTC()}}
-}
-
-// toSkip reports whether somebody has asked to skip a message. The caller holds c.mu.
-func (c *Consumer) toSkip(m *Message) bool {
-	return slices.ContainsFunc(c.requests, func(r request) bool { return !r.Retry && r.Seq == m.Sequence && r.Time.Equal(m.Time) })
+	c.wg.Go(c.obey)
+	return err
 }
 
 // obey does what people ask with SkipMessage and RetryMessage, until the consumer ends.
@@ -138,4 +111,61 @@ func (c *Consumer) press(r request) (_ *lane, done bool) {
 		c.lanes.recall(l, r.key(), r.Seq)
 	}
 	return nil, false
+}
+
+// toSkip reports whether somebody has asked to skip a message. The caller holds c.mu.
+func (c *Consumer) toSkip(m *Message) bool {
+	return slices.ContainsFunc(c.requests, func(r request) bool { return !r.Retry && r.Seq == m.Sequence && r.Time.Equal(m.Time) })
+}
+
+// retry makes the attempt at a skipped message that a request asks for. If there is no outcome, serve asks again.
+func (c *Consumer) retry(ctx context.Context, cancel context.CancelCauseFunc, j job) outcome {
+	r, err := c.countAttempt(j, 1)
+	if err != nil {
+		c.warn("request not done: trying again", err, "seq", j.seq)
+	}
+	if err != nil || r.ID == "" {
+		return outcome{}
+	}
+	j.fatal = r.Begun > retryCrashes
+	o := c.try(ctx, cancel, j)
+	if o.verdict != postponed {
+		o.retried = r.ID
+	} else {
+		_, _ = c.countAttempt(j, -1) // otherwise the attempt counts as a crash
+	}
+	return o
+}
+
+// countAttempt adds n to the attempts of the request to retry the message of a job. It returns the request, or zero if there
+// is none that is still to be done. It also drops from the lane's record the requests that the bucket no longer has.
+func (c *Consumer) countAttempt(j job, n int) (r request, err error) {
+	c.mu.Lock()
+	done := j.s.l.record.Retried // press may have seen a request that one of these has replaced
+	c.mu.Unlock()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.ctx), askFor)
+	defer cancel()
+	var before request
+	var gone []string
+	err = editRequests(ctx, c.bucket, c.cfg.Group, func(list []request) ([]request, error) {
+		gone = slices.DeleteFunc(slices.Clone(done), func(id string) bool {
+			return slices.ContainsFunc(list, func(o request) bool { return o.ID == id })
+		})
+		i := slices.IndexFunc(list, func(o request) bool { return o.Retry && o.Seq == j.seq && !slices.Contains(done, o.ID) })
+		if r = (request{}); i >= 0 {
+			if before.ID != list[i].ID { // otherwise the last write may have been stored, and must not count twice
+				before = list[i]
+			}
+			list[i].Begun = max(before.Begun+n, 0)
+			r = list[i]
+		}
+		return list, nil
+	})
+	if err == nil && r.ID != "" { // the write shows that the list was the newest
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		record := &j.s.l.record
+		record.Retried = slices.DeleteFunc(slices.Clone(record.Retried), func(id string) bool { return slices.Contains(gone, id) })
+	}
+	return r, err
 }

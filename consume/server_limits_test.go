@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
-	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -112,22 +111,4 @@ func TestOutputSubjectAdded(t *testing.T) {
 			t.Errorf("%+v, want that 10 messages are handled", got)
 		}
 	})
-}
-
-// Both forms of a reply subject are read as nats.go reads them.
-func TestParseDelivery(t *testing.T) {
-	for _, reply := range []string{
-		"$JS.ACK.ORDERS.r0.1.18446744073709551615.3.1798015475123456789.0",
-		"$JS.ACK._.hash.ORDERS.r0.1.20.3.1798015475123456789.45",
-		"$JS.ACK.hub.hash.ORDERS.r0.1.20.3.1798015475123456789.45.random.7",
-		"$JS.ACK.hash.ORDERS.r0.1.20.3.1798015475123456789.45", "_INBOX.1", "........", "",
-	} {
-		var want delivery
-		if m, err := (&nats.Msg{Reply: reply, Sub: &nats.Subscription{}}).Metadata(); err == nil {
-			want = delivery{m.Sequence.Stream, m.Sequence.Consumer, uint64(m.Timestamp.UnixNano()), m.NumPending}
-		}
-		if got := parseDelivery(reply); got != want {
-			t.Errorf("parseDelivery(%q) = %+v, want %+v", reply, got, want)
-		}
-	}
 }

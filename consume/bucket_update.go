@@ -1,0 +1,33 @@
+package consume
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/pause"
+)
+
+// update replaces a record by what f makes of it, until no other write comes between. nil is no record. If f returns what
+// is there, nothing is written.
+func update(ctx context.Context, b *kv.Bucket, key string, ttl time.Duration, f func(old []byte) ([]byte, error)) error {
+	for n := 0; ; n++ {
+		e, err := b.Get(ctx, key)
+		if err != nil {
+			return err
+		}
+		if e.Foreign {
+			e.Value = nil
+		}
+		value, err := f(e.Value)
+		if err != nil || slices.Equal(value, e.Value) && (ttl == 0 || value == nil) {
+			return err
+		}
+		_, err = b.Put(ctx, kv.Write{Key: key, Value: value, Absent: value == nil, GuardRev: e.Rev, TTL: ttl})
+		if !errors.Is(err, kv.ErrRefused) && !errors.Is(err, kv.ErrBusy) && !errors.Is(err, kv.ErrUnknown) || pause.Backoff(ctx, n) != nil {
+			return err
+		}
+	}
+}

@@ -1,0 +1,170 @@
+package consume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+func logTo(t testing.TB, pid string) *slog.Logger {
+	return slog.New(slog.NewTextHandler(t.Output(), nil)).With("node", pid)
+}
+
+// A bench is a server with the stream ORDERS, and what the members of group g did.
+type bench struct {
+	t     *testing.T
+	s     *natstest.Server
+	js    jetstream.JetStream
+	level int // of the fabric, as soon as a node joins
+
+	sent int
+
+	mu      sync.Mutex          // guards the fields below
+	handled map[string][]string // payloads by key, in order
+	again   int
+}
+
+func newBench(t *testing.T, s *natstest.Server) *bench {
+	t.Helper()
+	b := &bench{t: t, s: s, js: natstest.JetStream(t, s.Connect()), level: levelOpen, handled: map[string][]string{}}
+	b.create()
+	return b
+}
+
+// onBench runs f with a new bench, in fake time.
+func onBench(t *testing.T, f func(t *testing.T, b *bench)) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) { f(t, newBench(t, s)) })
+}
+
+func (b *bench) create() {
+	b.t.Helper()
+	natstest.CreateStream(b.t, b.js, jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}})
+}
+
+// publish stores n messages of some keys.
+func (b *bench) publish(n, keys int) {
+	b.t.Helper()
+	for range n {
+		b.send(fmt.Sprint(b.sent % keys))
+	}
+}
+
+// send stores one message for each key.
+func (b *bench) send(keys ...string) {
+	b.t.Helper()
+	for _, key := range keys {
+		natstest.Must(b.js.Publish(natstest.Within(b.t, time.Minute), "orders."+key+".new", fmt.Append(nil, b.sent)))(b.t)
+		b.sent++
+	}
+}
+
+// note is the handler that notes that a message is handled.
+func (b *bench) note(_ context.Context, m *Message) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if list := b.handled[m.Key]; slices.Contains(list, string(m.Data)) {
+		b.again++
+	} else {
+		b.handled[m.Key] = append(list, string(m.Data))
+	}
+	return nil
+}
+
+// await waits until n messages are handled, and checks their order. It fails if nothing is handled for long.
+func (b *bench) await(n int) {
+	b.t.Helper()
+	have, had := 0, -1
+	for began := time.Now(); ; time.Sleep(20 * time.Millisecond) {
+		if have > had {
+			began, had = time.Now(), have
+		}
+		b.mu.Lock()
+		have = 0
+		for key, list := range b.handled {
+			have += len(list)
+			last := -1
+			for _, text := range list {
+				var i int
+				fmt.Sscan(text, &i)
+				if i < last {
+					b.t.Errorf("key %s: %d after %d", key, i, last)
+				}
+				last = i
+			}
+		}
+		b.mu.Unlock()
+		if have >= n {
+			return
+		}
+		if time.Since(began) > 30*time.Second {
+			b.t.Fatalf("%d of %d messages were handled", have, n)
+		}
+	}
+}
+
+// A worker is a member that handles messages until stop, which is called at the end of the test at the latest.
+type worker struct {
+	*Consumer
+	node *fabric.Node
+	link *natstest.Link
+	stop func()
+}
+
+func (b *bench) node(pid string) *fabric.Node { return b.nodeOn(b.s.Link(), pid) }
+
+func (b *bench) nodeOn(l *natstest.Link, pid string) *fabric.Node {
+	b.t.Helper()
+	n, err := fabric.Join(natstest.Within(b.t, time.Minute), fabric.Config{
+		Cluster: "c", PID: fabric.PID(pid), NATS: append(natstest.FastOptions(), nats.InProcessServer(l)), Logger: logTo(b.t, pid),
+	})
+	natstest.Check(b.t, err)
+	b.t.Cleanup(func() { n.Leave(natstest.Within(b.t, time.Minute)) })
+	if bucket := inside.Host(n).Session.Bucket(); bucket.Level() < b.level {
+		natstest.Check(b.t, bucket.Raise(natstest.Within(b.t, time.Minute), b.level))
+	}
+	return n
+}
+
+// member joins the group g over a link of its own, and handles nothing yet.
+func (b *bench) member(pid string, cfg Config) *worker {
+	b.t.Helper()
+	l := b.s.Link()
+	n := b.nodeOn(l, pid)
+	cfg.Stream, cfg.Group, cfg.KeyToken, cfg.Logger = "ORDERS", "g", 2, logTo(b.t, pid)
+	return &worker{Consumer: natstest.Must(Join(natstest.Within(b.t, time.Minute), n, cfg))(b.t), node: n, link: l}
+}
+
+// join starts a worker. Without a handler, it notes each message.
+func (b *bench) join(pid string, cfg Config, h Handler) *worker {
+	b.t.Helper()
+	w := b.member(pid, cfg)
+	if h == nil {
+		h = b.note
+	}
+	ctx, cancel := context.WithCancel(context.WithoutCancel(b.t.Context()))
+	done := natstest.Go(func() error { return w.Handle(ctx, h) })
+	w.stop = sync.OnceFunc(func() {
+		cancel()
+		if err := <-done; !errors.Is(err, context.Canceled) {
+			b.t.Errorf("Handle of %s = %v", pid, err)
+		}
+		if err := w.node.Leave(natstest.Within(b.t, time.Minute)); err != nil {
+			b.t.Errorf("%s leaves: %v", pid, err)
+		}
+		time.Sleep(100 * time.Millisecond) // the server writes to its disk, and must not be closed meanwhile
+	})
+	b.t.Cleanup(w.stop)
+	return w
+}

@@ -1,0 +1,97 @@
+package consume
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// Messages that take seconds to arrive are handled, and the server sends each of them once.
+func TestNarrowLink(t *testing.T) {
+	onBench(t, func(t *testing.T, b *bench) {
+		for i := range 4 {
+			natstest.Must(b.js.Publish(t.Context(), fmt.Sprint("orders.", i), make([]byte, 900_000)))(t)
+		}
+		link := b.s.Link()
+		link.Rate(300_000)
+		nc := natstest.Must(nats.Connect("", nats.InProcessServer(link)))(t)
+		defer nc.Close()
+		js := natstest.JetStream(t, nc)
+		a := b.join("a", Config{JetStream: js}, func(context.Context, *Message) error { return nil })
+		if time.Sleep(15 * time.Second); a.Stats().Handled != 4 || nc.Stats().InBytes > 4_000_000 {
+			t.Errorf("%+v after %d bytes, want 4 messages", a.Stats(), nc.Stats().InBytes)
+		}
+	})
+}
+
+// On a cluster the first request of a consumer can get lost. The reader notices that it hears
+// nothing, and begins anew.
+func TestRequestLost(t *testing.T) {
+	onBench(t, func(t *testing.T, b *bench) {
+		b.publish(10, 7)
+		var asked atomic.Int32
+		stop := b.s.Intercept("$JS.API.CONSUMER.MSG.NEXT.ORDERS.>", func([]byte) []byte { asked.Add(1); return nil })
+		b.join("a", Config{}, nil)
+		time.Sleep(700 * time.Millisecond)
+		stop()
+		began := time.Now()
+		b.await(10)
+		if took := time.Since(began); asked.Load() == 0 || took > 2*time.Second {
+			t.Errorf("%d requests got lost, and the messages came after %v", asked.Load(), took)
+		}
+	})
+}
+
+// Messages that the stream's limits delete before anybody has read them are counted.
+func TestLost(t *testing.T) {
+	onBench(t, func(t *testing.T, b *bench) {
+		b.publish(10, 1)
+		a := b.join("a", Config{}, nil)
+		b.await(10)
+		a.stop()
+		b.publish(40, 7)
+		purge := func(seq uint64) {
+			t.Helper()
+			natstest.Check(t, natstest.Stream(t, b.js, "ORDERS").Purge(t.Context(), jetstream.WithPurgeSequence(seq)))
+		}
+		purge(31)
+		a = b.join("a", Config{}, nil)
+		b.await(30)
+		if got := a.Stats().Lost; got != 20 {
+			t.Errorf("%d messages are said to be lost, want 20", got)
+		}
+		natstest.DeleteStream(t, b.js, "ORDERS")
+		b.create()
+		b.publish(20, 7)
+		purge(11)
+		b.await(40)
+		if got := a.Stats().Lost; got != 30 {
+			t.Errorf("%d messages are said to be lost after the stream was made anew, want 30", got)
+		}
+	})
+}
+
+// Both forms of a reply subject are read as nats.go reads them.
+func TestParseDelivery(t *testing.T) {
+	for _, reply := range []string{
+		"$JS.ACK.ORDERS.r0.1.18446744073709551615.3.1798015475123456789.0",
+		"$JS.ACK._.hash.ORDERS.r0.1.20.3.1798015475123456789.45",
+		"$JS.ACK.hub.hash.ORDERS.r0.1.20.3.1798015475123456789.45.random.7",
+		"$JS.ACK.hash.ORDERS.r0.1.20.3.1798015475123456789.45", "_INBOX.1", "........", "",
+	} {
+		var want delivery
+		if m, err := (&nats.Msg{Reply: reply, Sub: &nats.Subscription{}}).Metadata(); err == nil {
+			want = delivery{m.Sequence.Stream, m.Sequence.Consumer, uint64(m.Timestamp.UnixNano()), m.NumPending}
+		}
+		if got := parseDelivery(reply); got != want {
+			t.Errorf("parseDelivery(%q) = %+v, want %+v", reply, got, want)
+		}
+	}
+}

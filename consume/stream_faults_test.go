@@ -1,0 +1,137 @@
+package consume
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// A stream that was made anew begins at 1, while the cursors are far beyond. Its messages are handled
+// nevertheless, even by members that have been there all the time.
+func TestStreamMadeAnew(t *testing.T) {
+	onBench(t, func(t *testing.T, b *bench) {
+		a := b.join("a", Config{}, nil)
+		b.publish(100, 7)
+		b.await(100)
+		anew := func() {
+			natstest.DeleteStream(t, b.js, "ORDERS")
+			time.Sleep(3 * time.Second)
+			b.create()
+		}
+		anew()
+		b.publish(50, 7)
+		b.await(150)
+		a.stop()
+		anew()
+		b.publish(50, 7)
+		c := b.join("b", Config{}, nil)
+		b.await(200)
+		c.stop()
+		b.noRepeats()
+	})
+}
+
+// A stream that was made anew is read at once, also while a message of the former one is in hand.
+func TestStreamMadeAnewWhileSlow(t *testing.T) {
+	onBench(t, func(t *testing.T, b *bench) {
+		h, release := slowAt(b.note, func(m *Message) bool { return string(m.Data) == "3" })
+		b.join("a", Config{}, h)
+		t.Cleanup(release)
+		b.publish(10, 10)
+		b.await(9)
+		natstest.DeleteStream(t, b.js, "ORDERS")
+		time.Sleep(3 * time.Second)
+		b.create()
+		b.publish(10, 10)
+		b.await(18) // not those of key 3
+		release()
+		b.await(20)
+	})
+}
+
+// A stuck key reads its message again by its sequence. It does not take that of a stream which was made anew, while the
+// reader has not noticed this.
+func TestStuckInAFormerStream(t *testing.T) {
+	onBench(t, func(t *testing.T, b *bench) {
+		b.join("a", Config{}, func(ctx context.Context, m *Message) error {
+			if string(m.Data) == "0" {
+				return errors.New("no")
+			}
+			return b.note(ctx, m)
+		})
+		b.send("ada")
+		time.Sleep(4 * time.Second)
+		back := b.s.Intercept("$JS.API.CONSUMER.CREATE.ORDERS.>", func([]byte) []byte { return nil })
+		natstest.DeleteStream(t, b.js, "ORDERS")
+		b.create()
+		b.send("ada")
+		time.Sleep(4 * time.Second)
+		back()
+		time.Sleep(2 * askFor)
+		b.await(1)
+		b.noRepeats()
+	})
+}
+
+// After a restart of the server, nothing is lost, and nothing is handled twice.
+func TestServerRestarted(t *testing.T) {
+	onBench(t, func(t *testing.T, b *bench) {
+		b.join("a", Config{}, nil)
+		for n := 1; n < 5; n++ {
+			b.publish(50, 7)
+			b.await(50 * n)
+			b.s.Restart()
+			time.Sleep(time.Second)
+		}
+		b.noRepeats()
+	})
+}
+
+// After the stream has lost its end, the progress of some partitions is beyond it. Their owner crashes when the stream
+// has grown again. The next owner skips no message.
+func TestStreamLostItsEnd(t *testing.T) {
+	natstest.Slow(t)
+	for _, output := range []bool{false, true} {
+		onBench(t, func(t *testing.T, b *bench) {
+			var cfg Config
+			if output {
+				cfg.Output = b.bills(nil)
+			}
+			a := b.join("a", cfg, nil)
+			b.publish(10, 1)
+			b.await(10)
+			time.Sleep(2 * DefaultSaveEvery)
+			part := partOf("0", fewPartitions)
+			beyond := cursor{Stream: "ORDERS", Created: a.created, KeyToken: 2, Seq: 50, PID: "a", Partitions: fewPartitions}
+			natstest.Check(t, a.write(natstest.Within(t, time.Minute), part, natstest.Must(a.group.Token(part))(t), beyond))
+			if output {
+				data := natstest.Must(json.Marshal(mark{cursor: beyond, Nonce: "beyond"}))(t)
+				natstest.Must(b.js.Publish(t.Context(), a.markSubject(part), data))(t)
+			}
+			a.stop()
+
+			c := b.join("b", cfg, func(ctx context.Context, m *Message) error {
+				if m.Key == "0" {
+					<-ctx.Done()
+					return ctx.Err()
+				}
+				return b.note(ctx, m)
+			})
+			time.Sleep(2 * DefaultSaveEvery) // it has the partitions
+			b.publish(1, 1)
+			b.publish(50, 1000)
+			b.await(60)
+			time.Sleep(2 * DefaultSaveEvery)
+			c.link.Cut()
+			d := b.join("c", cfg, nil)
+			b.await(61)
+			d.stop()
+			c.link.Heal()
+			c.stop()
+		})
+	}
+}
