@@ -23,25 +23,25 @@ import (
 const (
 	// maxRequests is how many requests may wait in a group.
 	maxRequests = 100
-	// retryCrashes is after how many crashes a message that has come back is skipped again. The first may be another's fault.
-	retryCrashes = 2
+	// maxRetryCrashes is after how many crashes a message that has come back is skipped again. The first may be another's fault.
+	maxRetryCrashes = 2
 )
 
-// A request asks the owner of a key to skip a message, or to try it. The owner removes the request when the partition's
+// An adminRequest asks the owner of a key to skip a message, or to try it. The owner removes the request when the partition's
 // record says that it is done. So the request outlasts moves and crashes.
-type request struct {
-	ID    string    `json:"id"`
-	Seq   uint64    `json:"seq"`
-	Key   string    `json:"key"`
-	Time  time.Time `json:"time"` // of the message: another one can get its sequence
-	Retry bool      `json:"retry,omitempty"`
-	Hex   string    `json:"hex,omitempty"`   // the bytes of the key, if JSON may have replaced some in Key
-	Begun int       `json:"begun,omitempty"` // how many attempts have begun, without those that were stopped in good order
+type adminRequest struct {
+	ID       string    `json:"id"`
+	Seq      uint64    `json:"seq"`
+	Key      string    `json:"key"`
+	Time     time.Time `json:"time"` // of the message: another one can get its sequence
+	Retry    bool      `json:"retry,omitempty"`
+	KeyHex   string    `json:"hex,omitempty"`   // the bytes of the key, if JSON may have replaced some in Key
+	Attempts int       `json:"begun,omitempty"` // how many attempts have begun, without those that were stopped in good order
 }
 
-func (r request) key() string {
-	key, _ := hex.DecodeString(r.Hex)
-	return cmp.Or(string(key), r.Key)
+func (req adminRequest) key() string {
+	key, _ := hex.DecodeString(req.KeyHex)
+	return cmp.Or(string(key), req.Key)
 }
 
 func requestsKey(group string) string { return lease.KeyValue(group, "requests") }
@@ -53,7 +53,7 @@ func requestsKey(group string) string { return lease.KeyValue(group, "requests")
 // node may be passive. Only the fields Group, Stream (optional) and JetStream of cfg are used. The error wraps [ErrNoMessage] if the stream
 // does not have the message, or if the group is past it already.
 func SkipMessage(ctx context.Context, node *fabric.Node, cfg Config, seq uint64) error {
-	if err := ask(ctx, node, cfg, request{Seq: seq}); err != nil {
+	if err := submitRequest(ctx, node, cfg, adminRequest{Seq: seq}); err != nil {
 		return fmt.Errorf("consume: skip %d in %s: %w", seq, cfg.Group, err)
 	}
 	return nil
@@ -68,14 +68,14 @@ func SkipMessage(ctx context.Context, node *fabric.Node, cfg Config, seq uint64)
 // success was not stored yet. A group remembers about 32,000 skipped messages. It cannot check a request for an older
 // message, or for one from the time when release 0.3.0 or earlier ran it, and then always redelivers the message.
 func RetryMessage(ctx context.Context, node *fabric.Node, cfg Config, seq uint64) error {
-	if err := ask(ctx, node, cfg, request{Seq: seq, Retry: true}); err != nil {
+	if err := submitRequest(ctx, node, cfg, adminRequest{Seq: seq, Retry: true}); err != nil {
 		return fmt.Errorf("consume: retry %d in %s: %w", seq, cfg.Group, err)
 	}
 	return nil
 }
 
-// ask stores a request, and waits until it is gone, or its attempt has begun.
-func ask(ctx context.Context, node *fabric.Node, cfg Config, r request) error {
+// submitRequest stores a request, and waits until it is gone, or its attempt has begun.
+func submitRequest(ctx context.Context, node *fabric.Node, cfg Config, req adminRequest) error {
 	p, done, err := readProgress(ctx, node, cfg)
 	if err != nil {
 		return err
@@ -85,12 +85,12 @@ func ask(ctx context.Context, node *fabric.Node, cfg Config, r request) error {
 		return fmt.Errorf("%w: it reads stream %s", ErrMismatch, p.name)
 	}
 	var m *Message
-	if r.Seq > 0 {
-		m, err = p.message(ctx, r.Seq, p.keyToken)
+	if req.Seq > 0 {
+		m, err = p.message(ctx, req.Seq, p.keyToken)
 	}
 	if m != nil && strings.ContainsRune(m.Key, utf8.RuneError) { // only a consumer gets the subject as it is
-		err = p.headers(ctx, r.Seq-1, p.keyToken, true, func(exact *Message, _ uint64) bool {
-			r.Hex = hex.EncodeToString([]byte(exact.Key))
+		err = p.readHeaders(ctx, req.Seq-1, p.keyToken, true, func(exact *Message, _ uint64) bool {
+			req.KeyHex = hex.EncodeToString([]byte(exact.Key))
 			return false
 		})
 	}
@@ -100,25 +100,25 @@ func ask(ctx context.Context, node *fabric.Node, cfg Config, r request) error {
 	if m == nil {
 		return fmt.Errorf("%w: stream %s does not have it", ErrNoMessage, p.name)
 	}
-	r.ID, r.Key, r.Time = nuid.Next(), m.Key, m.Time.UTC()
-	switch progress := &p.cursors[partOf(r.key(), len(p.cursors))]; {
-	case !progress.covers(r.key(), r.Seq):
-	case !r.Retry:
+	req.ID, req.Key, req.Time = nuid.Next(), m.Key, m.Time.UTC()
+	switch progress := &p.cursors[partitionOf(req.key(), len(p.cursors))]; {
+	case !progress.covers(req.key(), req.Seq):
+	case !req.Retry:
 		return fmt.Errorf("%w: the group is past it", ErrNoMessage)
-	case !progress.skipped().mayContain(r.Seq):
+	case !progress.skipped().mayContain(req.Seq):
 		return fmt.Errorf("%w: the group has handled it successfully, and only a stuck or skipped message can be retried", ErrNoMessage)
 	}
 	b := inside.Host(node).Session.Bucket()
-	err = editRequests(ctx, b, cfg.Group, func(list []request) ([]request, error) {
-		if list = slices.DeleteFunc(list, func(o request) bool { return o.Seq == r.Seq }); len(list) >= maxRequests {
+	err = editRequests(ctx, b, cfg.Group, func(list []adminRequest) ([]adminRequest, error) {
+		if list = slices.DeleteFunc(list, func(other adminRequest) bool { return other.Seq == req.Seq }); len(list) >= maxRequests {
 			return nil, fmt.Errorf("%d requests wait already: start a member of the group", len(list))
 		}
-		return append(list, r), nil
+		return append(list, req), nil
 	})
 	for waits := true; err == nil && waits; {
-		pause.For(ctx, lookEvery)
-		err = editRequests(ctx, b, cfg.Group, func(list []request) ([]request, error) {
-			waits = slices.Contains(list, r)
+		pause.For(ctx, pollInterval)
+		err = editRequests(ctx, b, cfg.Group, func(list []adminRequest) ([]adminRequest, error) {
+			waits = slices.Contains(list, req)
 			return list, nil
 		})
 		if err != nil && ctx.Err() != nil {
@@ -129,9 +129,9 @@ func ask(ctx context.Context, node *fabric.Node, cfg Config, r request) error {
 }
 
 // editRequests replaces the requests of a group by what f makes of them.
-func editRequests(ctx context.Context, b *kv.Bucket, group string, f func([]request) ([]request, error)) error {
-	return update(ctx, b, requestsKey(group), 0, func(old []byte) ([]byte, error) {
-		var list []request
+func editRequests(ctx context.Context, b *kv.Bucket, group string, f func([]adminRequest) ([]adminRequest, error)) error {
+	return updateRecord(ctx, b, requestsKey(group), 0, func(old []byte) ([]byte, error) {
+		var list []adminRequest
 		_ = json.Unmarshal(old, &list) // without a record there are none
 		list, err := f(list)
 		if err != nil || len(list) == 0 {

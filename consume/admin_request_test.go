@@ -13,7 +13,7 @@ import (
 )
 
 // retry asks for message seq, and waits a second at most.
-func (b *bench) retry(w *worker, seq uint64) {
+func (b *fixture) retry(w *testMember, seq uint64) {
 	b.t.Helper()
 	if err := RetryMessage(natstest.Within(b.t, time.Second), w.node, Config{Group: "g"}, seq); err != nil && !errors.Is(err, ErrPending) {
 		b.t.Error(err)
@@ -28,12 +28,12 @@ func TestRetryMoves(t *testing.T) {
 			if when != "its key is busy" {
 				natstest.Slow(t)
 			}
-			onBench(t, func(t *testing.T, b *bench) { moveRetry(t, b, when) })
+			withFixture(t, func(t *testing.T, b *fixture) { moveRetry(t, b, when) })
 		})
 	}
 }
 
-func moveRetry(t *testing.T, b *bench, when string) {
+func moveRetry(t *testing.T, b *fixture, when string) {
 	cfg, bill := b.billing("atomic")
 	cfg.Attempts = 1
 	var calls atomic.Int32
@@ -90,24 +90,24 @@ func moveRetry(t *testing.T, b *bench, when string) {
 
 // A message that comes back and ends its process is given up again.
 func TestRetryThatKills(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		b.skipFirst("ada")
-		b.retry(&worker{node: b.node("asks")}, 1)
+		b.retry(&testMember{node: b.node("asks")}, 1)
 		var kills, skips atomic.Int32
 		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 		defer stop()
 		cfg := Config{OnSkip: func(*Message, error) { skips.Add(1); stop() }}
 		for pid := "m"; ctx.Err() == nil; pid += "m" {
-			b.mortal(ctx, pid, cfg, func(*Message) bool { kills.Add(1); return true })
+			b.runUntilCrash(ctx, pid, cfg, func(*Message) bool { kills.Add(1); return true })
 		}
-		if kills.Load() != retryCrashes || skips.Load() != 1 {
-			t.Errorf("the message was skipped %d times after %d crashes, want once after %d", skips.Load(), kills.Load(), retryCrashes)
+		if kills.Load() != maxRetryCrashes || skips.Load() != 1 {
+			t.Errorf("the message was skipped %d times after %d crashes, want once after %d", skips.Load(), kills.Load(), maxRetryCrashes)
 		}
 	})
 }
 
 // skipFirst runs a member that skips one message of each key.
-func (b *bench) skipFirst(keys ...string) {
+func (b *fixture) skipFirst(keys ...string) {
 	a := b.join("a", Config{Attempts: 1}, func(context.Context, *Message) error { return errors.New("no") })
 	b.send(keys...)
 	natstest.Eventually(b.t, "the skips", func() bool { return a.Stats().Skipped == uint64(len(keys)) })
@@ -115,7 +115,7 @@ func (b *bench) skipFirst(keys ...string) {
 }
 
 // skippedBefore returns a new member with handler h. A former member has skipped one message of key ada, and of each other key.
-func (b *bench) skippedBefore(h Handler, others ...string) *worker {
+func (b *fixture) skippedBefore(h Handler, others ...string) *testMember {
 	b.skipFirst(append([]string{"ada"}, others...)...)
 	w := b.join("b", Config{}, h)
 	time.Sleep(time.Second)
@@ -124,7 +124,7 @@ func (b *bench) skippedBefore(h Handler, others ...string) *worker {
 
 // The message of a request cannot be read. The member rests between its attempts, and its end does not wait for a rest.
 func TestRetryRests(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		var reads atomic.Int32
 		w := b.skippedBefore(nil)
 		heal := b.s.Intercept("$JS.API.STREAM.MSG.GET.ORDERS", func([]byte) []byte {
@@ -133,14 +133,14 @@ func TestRetryRests(t *testing.T) {
 			}
 			return []byte(`{"message":{"seq":1,"subject":"orders.ada.new"}}`)
 		})
-		go RetryMessage(natstest.Within(t, lookEvery/2), w.node, Config{Group: "g"}, 1)
-		time.Sleep(loadAgain * 3 / 2)
+		go RetryMessage(natstest.Within(t, pollInterval/2), w.node, Config{Group: "g"}, 1)
+		time.Sleep(reloadDelay * 3 / 2)
 		if n := reads.Load() - 1; n != 2 {
 			t.Errorf("the member has read the message %d times, want 2", n)
 		}
 		heal()
 		began := time.Now()
-		if w.stop(); time.Since(began) > loadAgain/4 {
+		if w.stop(); time.Since(began) > reloadDelay/4 {
 			t.Errorf("the end took %v", time.Since(began))
 		}
 	})
@@ -148,19 +148,19 @@ func TestRetryRests(t *testing.T) {
 
 // A partition moves while a write of its record is under way, and that write fails. The next owner does not repeat the retry.
 func TestRetryMovesDuringASave(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		var calls atomic.Int32
 		count := func(context.Context, *Message) error { calls.Add(1); return ErrLost }
 		w := b.skippedBefore(count)
 		w.mu.Lock()
-		l := w.lanes.all[partOf("ada", len(w.lanes.all))]
+		p := w.sched.partitions[partitionOf("ada", len(w.sched.partitions))]
 		w.mu.Unlock()
-		l.ink <- struct{}{} // the test does what saveLane does before it writes
+		p.saveSem <- struct{}{} // the test does what saveLane does before it writes
 		b.retry(w, 1)
 		w.mu.Lock()
-		l.touched = false
+		p.dirty = false
 		w.mu.Unlock()
-		time.AfterFunc(time.Second, func() { <-l.ink })
+		time.AfterFunc(time.Second, func() { <-p.saveSem })
 		w.stop()
 		w = b.join("c", Config{}, count)
 		time.Sleep(time.Second)
@@ -172,12 +172,12 @@ func TestRetryMovesDuringASave(t *testing.T) {
 
 // A request has replaced another one, and the member's watch still shows the former. The message has one attempt.
 func TestRetryWhileTheWatchLags(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		var calls atomic.Int32
 		w := b.skippedBefore(func(context.Context, *Message) error { calls.Add(1); time.Sleep(time.Second); return ErrLost })
 		b.retry(w, 1)
 		w.mu.Lock()
-		w.requests = []request{{ID: "former", Seq: 1, Key: "ada", Retry: true}}
+		w.requests = []adminRequest{{ID: "former", Seq: 1, Key: "ada", Retry: true}}
 		w.mu.Unlock()
 		time.Sleep(3 * time.Second)
 		if w.stop(); calls.Load() != 1 {
@@ -188,10 +188,10 @@ func TestRetryWhileTheWatchLags(t *testing.T) {
 
 // Two messages of one partition are asked for, and the member's watch shows a former request for the first. Each has one attempt.
 func TestTwoRetriesWhileTheWatchLags(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		var calls [3]atomic.Int32
 		other := "a"
-		for partOf(other, fewPartitions) != partOf("ada", fewPartitions) {
+		for partitionOf(other, defaultPartitions) != partitionOf("ada", defaultPartitions) {
 			other = nuid.Next()
 		}
 		w := b.skippedBefore(func(_ context.Context, m *Message) error {

@@ -9,190 +9,190 @@ import (
 	"time"
 )
 
-// try makes one attempt at the message of a job. ctx is for the handler, and cancel ends it.
-func (c *Consumer) try(ctx context.Context, cancel context.CancelCauseFunc, j job) outcome {
-	if j.loan != nil {
-		if o, ok := c.borrowed(j); ok {
-			return o
+// attemptMessage makes one attempt at the message of a job. ctx is for the handler, and cancel ends it.
+func (c *Consumer) attemptMessage(ctx context.Context, cancel context.CancelCauseFunc, item workItem) workResult {
+	if item.straggler != nil {
+		if res, ok := c.pollStraggler(item); ok {
+			return res
 		}
 	}
-	m := j.m
+	m := item.msg
 	if m == nil {
 		var err error
-		if m, err = c.fetch(j); err != nil {
-			c.warn("message not read: trying again", err, "seq", j.seq)
-			return outcome{rest: loadAgain}
+		if m, err = c.fetchMessage(item); err != nil {
+			c.warn("message not read: trying again", err, "seq", item.seq)
+			return workResult{backoff: reloadDelay}
 		} else if m == nil {
-			return outcome{verdict: finished}
+			return workResult{disposition: finished}
 		}
 	}
-	p := c.prepare(j, m, cancel)
+	plan := c.prepareAttempt(item, m, cancel)
 	switch {
-	case p.wait:
-		return outcome{rest: 1 + rand.N(lookEvery)} // messages that wait for their turn must not all ask at once
-	case p.skip != nil:
-		return c.skip(m, p.skip)
+	case plan.wait:
+		return workResult{backoff: 1 + rand.N(pollInterval)} // messages that wait for their turn must not all ask at once
+	case plan.skip != nil:
+		return c.skipMessage(m, plan.skip)
 	}
-	err := c.call(ctx, j, m, p)
+	err := c.callHandler(ctx, item, m, plan)
 	switch {
-	case errors.Is(err, errLent):
-		return outcome{}
+	case errors.Is(err, errStraggler):
+		return workResult{}
 	case err == nil:
-		return outcome{verdict: finished, m: m}
+		return workResult{disposition: finished, msg: m}
 	case errors.Is(context.Cause(ctx), ErrSkipped):
-		return outcome{verdict: failed, failure: "its handler was stopped"}
+		return workResult{disposition: failed, failure: "its handler was stopped"}
 	case ctx.Err() != nil || c.ctx.Err() != nil: // the handler was told to stop, so this is no failure
-		return outcome{}
-	case errors.Is(err, ErrCrashed) && !j.again:
-		return outcome{rest: c.cfg.backoff(m.Attempt)}
+		return workResult{}
+	case errors.Is(err, ErrCrashed) && !item.redelivery:
+		return workResult{backoff: c.cfg.backoff(m.Attempt)}
 	}
-	return c.fail(j, m, p.tries+1, err)
+	return c.handleFailure(item, m, plan.failures+1, err)
 }
 
-// A plan says how a message is tried.
-type plan struct {
-	wait  bool  // not now
-	skip  error // not at all, for this reason
-	note  bool  // the record must be stored before the handler begins
-	solo  bool  // the message runs alone
-	tries int   // how often its handler has failed
+// An attemptPlan says how a message is tried.
+type attemptPlan struct {
+	wait      bool  // not now
+	skip      error // not at all, for this reason
+	saveFirst bool  // the record must be stored before the handler begins
+	solo      bool  // the message runs alone
+	failures  int   // how often its handler has failed
 }
 
-// prepare decides how the message of a job is tried, and fills in its fields. If the handler is to be called, cancel ends its
+// prepareAttempt decides how the message of a job is tried, and fills in its fields. If the handler is to be called, cancel ends its
 // context from now on.
-func (c *Consumer) prepare(j job, m *Message, cancel context.CancelCauseFunc) plan {
-	s, l := j.s, j.s.l
+func (c *Consumer) prepareAttempt(item workItem, m *Message, cancel context.CancelCauseFunc) attemptPlan {
+	q, p := item.queue, item.queue.partition
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if s.began.Sub(l.looked) > trustFor || j.m == nil {
-		if c.lost(l) { // OnRevoke will be called
-			return plan{wait: true}
+	if q.takenAt.Sub(p.tokenCheckedAt) > tokenCheckInterval || item.msg == nil {
+		if c.isLost(p) { // OnRevoke will be called
+			return attemptPlan{wait: true}
 		}
-		l.looked = s.began
+		p.tokenCheckedAt = q.takenAt
 	}
-	if l.lost || c.lent[s.key] || c.ctx.Err() != nil {
-		return plan{wait: true}
+	if p.lost || c.stragglerKeys[q.key] || c.ctx.Err() != nil {
+		return attemptPlan{wait: true}
 	}
-	m.Attempt, m.Token, m.outputs = 1, l.token, nil
-	if j.fatal {
-		return plan{skip: ErrCrashed}
-	} else if j.again {
-		s.cancel = cancel
-		return plan{}
+	m.Attempt, m.Token, m.outputs = 1, p.token, nil
+	if item.tooManyCrashes {
+		return attemptPlan{skip: ErrCrashed}
+	} else if item.redelivery {
+		q.cancel = cancel
+		return attemptPlan{}
 	}
-	s.stored = m.Time
-	noted := l.written != nil && l.written.Busy                                              // otherwise another worker may be storing the first record
-	if noted && l.begun && s.tries+len(l.suspects)+len(c.requests) == 0 && j.seq > l.doubt { // there is nothing to decide
-		s.cancel, s.hand.Seq, s.hand.Running = cancel, j.seq, true
-		return plan{}
+	q.msgTime = m.Time
+	noted := p.lastSaved != nil && p.lastSaved.Busy                                                             // otherwise another worker may be storing the first record
+	if noted && p.handlerStarted && q.failures+len(p.suspects)+len(c.requests) == 0 && item.seq > p.trackUpTo { // there is nothing to decide
+		q.cancel, q.inflight.Seq, q.inflight.Running = cancel, item.seq, true
+		return attemptPlan{}
 	}
-	p, h := l.judge(j.seq, s.tries, c.cfg.Attempts)
-	m.Attempt = s.tries + h.Crashes + 1
+	plan, inflight := p.planAttempt(item.seq, q.failures, c.cfg.Attempts)
+	m.Attempt = q.failures + inflight.Crashes + 1
 	switch {
-	case c.toSkip(m):
-		p.skip = ErrSkipped
-		if s.failure != "" {
-			p.skip = fmt.Errorf("%w: %s", ErrSkipped, s.failure)
+	case c.skipRequested(m):
+		plan.skip = ErrSkipped
+		if q.failure != "" {
+			plan.skip = fmt.Errorf("%w: %s", ErrSkipped, q.failure)
 		}
-	case c.cfg.Attempts > 0 && s.tries >= c.cfg.Attempts:
-		p.skip = errors.New(s.failure)
+	case c.cfg.Attempts > 0 && q.failures >= c.cfg.Attempts:
+		plan.skip = errors.New(q.failure)
 	}
-	if p.skip != nil {
+	if plan.skip != nil {
 		m.Attempt--
-		return p
+		return plan
 	}
-	if p.solo && !c.admit(s, h, c.final(m)) {
-		return plan{wait: true}
+	if plan.solo && !c.admit(q, inflight, c.isFinalAttempt(m)) {
+		return attemptPlan{wait: true}
 	}
-	p.solo, h.Beside = p.solo && !s.beside, h.Beside || s.beside
-	if h.Doubt {
-		l.notes--
-	} else if h.Crashes > 0 {
-		h.Key = clip(s.key, maxFailure/2)
+	plan.solo, inflight.BesideSlow = plan.solo && !q.besideSlow, inflight.BesideSlow || q.besideSlow
+	if inflight.MaybeEarlier {
+		p.trackBudget--
+	} else if inflight.Crashes > 0 {
+		inflight.Key = truncate(q.key, maxFailureBytes/2)
 	}
-	p.note = p.note || !noted
-	s.cancel, s.hand, l.begun = cancel, h, true
-	return p
+	plan.saveFirst = plan.saveFirst || !noted
+	q.cancel, q.inflight, p.handlerStarted = cancel, inflight, true
+	return plan
 }
 
-// call calls the handler, and returns its error.
-func (c *Consumer) call(ctx context.Context, j job, m *Message, p plan) error {
-	if p.solo {
-		defer c.isolate(j.s, m)()
-	} else if p.note {
-		c.note(j.s.l, m.Attempt > p.tries+1)
+// callHandler calls the handler, and returns its error.
+func (c *Consumer) callHandler(ctx context.Context, item workItem, m *Message, plan attemptPlan) error {
+	if plan.solo {
+		defer c.isolate(item.queue, m)()
+	} else if plan.saveFirst {
+		c.saveInflight(item.queue.partition, m.Attempt > plan.failures+1)
 	}
-	if p.note {
+	if plan.saveFirst {
 		c.mu.Lock()
-		j.s.called = time.Now()
+		item.queue.calledAt = time.Now()
 		c.mu.Unlock()
 	}
 	err := ctx.Err()
 	if err == nil {
-		err = c.handle(ctx, m)
+		err = c.handler(ctx, m)
 	}
 	if err == nil {
 		err = c.checkOutputs(m)
 	}
 	crashed := errors.Is(err, ErrCrashed)
 	c.mu.Lock()
-	lent := j.s.lent != nil
-	if crashed && j.s.hand.Running {
-		j.s.hand.Doubt, j.s.hand.Key = false, clip(m.Key, maxFailure/2)
-		j.s.l.suspect(j.s.hand)
+	lent := item.queue.stragglerDone != nil
+	if crashed && item.queue.inflight.Running {
+		item.queue.inflight.MaybeEarlier, item.queue.inflight.Key = false, truncate(m.Key, maxFailureBytes/2)
+		item.queue.partition.addSuspect(item.queue.inflight)
 	}
-	suspected := j.s.beside || j.s.hand.Doubt
-	j.s.cancel, j.s.hand, j.s.called = nil, hand{}, time.Time{}
+	suspected := item.queue.besideSlow || item.queue.inflight.MaybeEarlier
+	item.queue.cancel, item.queue.inflight, item.queue.calledAt = nil, inflightMsg{}, time.Time{}
 	c.mu.Unlock()
 	if suspected { // the next message may crash, and the record must not blame this one
-		c.note(j.s.l, false)
+		c.saveInflight(item.queue.partition, false)
 	}
 	if lent {
-		c.giveBack(j.s.loan, m, err == nil)
-		return errLent
+		c.storeStragglerResult(item.queue.straggler, m, err == nil)
+		return errStraggler
 	}
 	return err
 }
 
-// fail decides what becomes of a message whose handler has failed for the nth time.
-func (c *Consumer) fail(j job, m *Message, n int, err error) outcome {
+// handleFailure decides what becomes of a message whose handler has failed for the nth time.
+func (c *Consumer) handleFailure(item workItem, m *Message, n int, err error) workResult {
 	c.mu.Lock()
 	c.stats.Failures++
 	c.mu.Unlock()
-	o := outcome{verdict: failed, rest: c.cfg.backoff(n)}
-	o.failure = clip(cmp.Or(err.Error(), "error"), maxFailure) // the program's Error method runs without the lock
-	if j.again || c.cfg.Attempts > 0 && n >= c.cfg.Attempts {
-		if skipped := c.skip(m, err); skipped.verdict == finished {
+	res := workResult{disposition: failed, backoff: c.cfg.backoff(n)}
+	res.failure = truncate(cmp.Or(err.Error(), "error"), maxFailureBytes) // the program's Error method runs without the lock
+	if item.redelivery || c.cfg.Attempts > 0 && n >= c.cfg.Attempts {
+		if skipped := c.skipMessage(m, err); skipped.disposition == finished {
 			return skipped
 		}
-		return o
+		return res
 	}
-	c.cfg.Logger.Warn("message not handled: trying again", "stream", c.cfg.Stream, "seq", m.Sequence, "key", m.Key, "attempt", m.Attempt, "after", o.rest, "err", forLog(err))
-	return o
+	c.cfg.Logger.Warn("message not handled: trying again", "stream", c.cfg.Stream, "seq", m.Sequence, "key", m.Key, "attempt", m.Attempt, "after", res.backoff, "err", truncateError(err))
+	return res
 }
 
-// skip gives a message up. If its dead letter cannot be stored, the message is postponed.
-func (c *Consumer) skip(m *Message, why error) outcome {
-	failure := clip(why.Error(), maxFailure)
+// skipMessage gives a message up. If its dead letter cannot be stored, the message is postponed.
+func (c *Consumer) skipMessage(m *Message, why error) workResult {
+	failure := truncate(why.Error(), maxFailureBytes)
 	if err := c.storeDeadLetter(m, failure); err != nil {
 		c.warn("message not skipped: its dead letter was not stored", err, "seq", m.Sequence, "dead_letter", c.cfg.DeadLetter)
-		return outcome{rest: lastWait}
+		return workResult{backoff: maxIOBackoff}
 	}
-	c.cfg.Logger.Error("message skipped", "stream", c.cfg.Stream, "seq", m.Sequence, "key", m.Key, "attempts", m.Attempt, "err", forLog(why))
+	c.cfg.Logger.Error("message skipped", "stream", c.cfg.Stream, "seq", m.Sequence, "key", m.Key, "attempts", m.Attempt, "err", truncateError(why))
 	if c.cfg.OnSkip != nil {
 		c.cfg.OnSkip(m, why)
 	}
 	m.outputs = nil
-	return outcome{verdict: finished, m: m, skip: &Skip{m.Sequence, m.Subject, failure, m.Attempt, time.Now().UTC()}}
+	return workResult{disposition: finished, msg: m, skip: &Skip{m.Sequence, m.Subject, failure, m.Attempt, time.Now().UTC()}}
 }
 
 // maxLoggedError limits the text of a handler's error in the log, in bytes.
 const maxLoggedError = 4 << 10
 
-// forLog returns a handler's error, shortened if its text is very long.
-func forLog(err error) error {
+// truncateError returns a handler's error, shortened if its text is very long.
+func truncateError(err error) error {
 	if text := err.Error(); len(text) > maxLoggedError {
-		return fmt.Errorf("%s... (%d bytes)", clip(text, maxLoggedError), len(text))
+		return fmt.Errorf("%s... (%d bytes)", truncate(text, maxLoggedError), len(text))
 	}
 	return err
 }

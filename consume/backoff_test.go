@@ -24,7 +24,7 @@ func TestBackoffConfig(t *testing.T) {
 		{0, -1, "refused"},
 		{2, 1, "refused"},
 	} {
-		cfg, err := Config{Stream: "S", Group: "g", Backoff: tt.first, MaxBackoff: tt.longest}.complete()
+		cfg, err := Config{Stream: "S", Group: "g", Backoff: tt.first, MaxBackoff: tt.longest}.withDefaults()
 		got := "refused"
 		if !errors.Is(err, ErrConfig) {
 			got = fmt.Sprint(cfg.backoff(1), cfg.backoff(2), cfg.backoff(3), cfg.backoff(4))
@@ -37,9 +37,9 @@ func TestBackoffConfig(t *testing.T) {
 
 // With the documented settings, five attempts outlast an outage of a minute.
 func TestBackoffOutlastsOutage(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		var down atomic.Bool
-		b.join("a", Config{Attempts: 5, Backoff: 5 * time.Second, MaxBackoff: time.Minute}, failing(b.note, &down, "ada"))
+		b.join("a", Config{Attempts: 5, Backoff: 5 * time.Second, MaxBackoff: time.Minute}, failKeysWhile(b.record, &down, "ada"))
 		b.send("ada")
 		time.Sleep(time.Minute)
 		down.Store(false)
@@ -49,7 +49,7 @@ func TestBackoffOutlastsOutage(t *testing.T) {
 
 // However many keys fail, each is retried within MaxBackoff.
 func TestManyKeysRetriedWithinMaxBackoff(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		const keys, maxBackoff = 600, 200 * time.Millisecond
 		var down atomic.Bool
 		down.Store(true)
@@ -58,7 +58,7 @@ func TestManyKeysRetriedWithinMaxBackoff(t *testing.T) {
 			if down.Load() {
 				return errors.New("503")
 			}
-			return b.note(ctx, m)
+			return b.record(ctx, m)
 		})
 		natstest.Eventually(t, "the failures", func() bool { return a.Stats().Failures >= 2*keys })
 		down.Store(false)

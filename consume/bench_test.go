@@ -84,7 +84,7 @@ func BenchmarkConsume(b *testing.B) {
 // benchNode joins a fabric of a level.
 func benchNode(b *testing.B, s *natstest.Server, cluster string, level int) *fabric.Node {
 	node := natstest.Must(fabric.Join(b.Context(), fabric.Config{Cluster: cluster, URL: s.URL()}))(b)
-	if level >= levelOpen {
+	if level >= levelPendingKeys {
 		natstest.Check(b, inside.Host(node).Session.Bucket().Raise(b.Context(), level))
 	}
 	return node
@@ -153,7 +153,7 @@ func BenchmarkOutput(b *testing.B) {
 			round++
 			name := fmt.Sprint("B", round)
 			stream(name, name+".>")
-			node := benchNode(b, s, "c", levelOpen)
+			node := benchNode(b, s, "c", levelPendingKeys)
 			c, err := Join(b.Context(), node, Config{
 				Stream: "ORDERS", Group: name, KeyToken: 2, Output: Output{Stream: name, Progress: name + ".progress"},
 			})
@@ -162,7 +162,7 @@ func BenchmarkOutput(b *testing.B) {
 			var began time.Time
 			var once sync.Once
 			go func() { // until all is stored
-				for c.Stats().Handled < messages || c.unstored() > 0 {
+				for c.Stats().Handled < messages || c.uncommitted() > 0 {
 					time.Sleep(time.Millisecond)
 				}
 				total += time.Since(began)
@@ -179,8 +179,8 @@ func BenchmarkOutput(b *testing.B) {
 	})
 }
 
-func (c *Consumer) unstored() int {
+func (c *Consumer) uncommitted() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.pending
+	return c.pendingMsgs
 }

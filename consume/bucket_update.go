@@ -10,9 +10,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// update replaces a record by what f makes of it, until no other write comes between. nil is no record. If f returns what
+// updateRecord replaces a record by what f makes of it, until no other write comes between. nil is no record. If f returns what
 // is there, nothing is written.
-func update(ctx context.Context, b *kv.Bucket, key string, ttl time.Duration, f func(old []byte) ([]byte, error)) error {
+func updateRecord(ctx context.Context, b *kv.Bucket, key string, ttl time.Duration, f func(old []byte) ([]byte, error)) error {
 	for n := 0; ; n++ {
 		e, err := b.Get(ctx, key)
 		if err != nil {

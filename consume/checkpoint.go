@@ -11,29 +11,29 @@ import (
 	"github.com/natsfabric/natsfabric/balance"
 )
 
-// slack is how far the stored cursor of a partition without messages may be behind. After a crash the
+// maxIdleCursorLag is how far the stored cursor of a partition without messages may be behind. After a crash the
 // next owner reads that many messages in vain.
-const slack = 1000
+const maxIdleCursorLag = 1000
 
-// housekeep stores cursors and reports, and ends the contexts of handlers whose partition is lost. It returns when the
+// runPeriodicTasks stores cursors and reports, and ends the contexts of handlers whose partition is lost. It returns when the
 // consumer ends.
-func (c *Consumer) housekeep() {
-	c.wg.Go(func() { c.every(lookEvery, c.look) })
+func (c *Consumer) runPeriodicTasks() {
+	c.wg.Go(func() { c.every(pollInterval, c.cancelLostHandlers) })
 	c.wg.Go(func() {
 		idle := 0
-		c.every(reportEvery, func() {
-			if idle++; c.hasLanes() || len(c.group.Members()) > c.start.Partitions {
+		c.every(reportInterval, func() {
+			if idle++; c.hasPartitions() || len(c.group.Members()) > c.start.Partitions {
 				idle = 0
-			} else if idle%idleAgain == idleFirst {
-				c.tellIdle()
+			} else if idle%idleWarningPeriod == firstIdleWarning {
+				c.warnIdle()
 			}
-			c.adapt()
-			c.report(c.ctx)
+			c.updatePendingKeyLimit()
+			c.storeReport(c.ctx)
 		})
 	})
 	c.every(c.cfg.SaveEvery, func() {
 		c.mu.Lock()
-		list := c.lanes.unsaved(slack)
+		list := c.sched.unsavedPartitions(maxIdleCursorLag)
 		c.mu.Unlock()
 		if err := c.checkpoint(c.ctx, list); err != nil {
 			c.warn("progress not stored", err)
@@ -55,136 +55,136 @@ func (c *Consumer) every(d time.Duration, f func()) {
 	}
 }
 
-// store stores the outputs and the progress of lanes that were given up. That includes lanes without messages: if a cursor
+// flushProgress stores the outputs and the progress of lanes that were given up. That includes lanes without messages: if a cursor
 // stayed behind, the next owner would count handled messages as lost when the stream has removed them.
-func (c *Consumer) store(ctx context.Context, list []*lane) error {
-	return errors.Join(c.commitAll(ctx, list), c.save(ctx, list))
+func (c *Consumer) flushProgress(ctx context.Context, list []*partition) error {
+	return errors.Join(c.commitAll(ctx, list), c.saveCursors(ctx, list))
 }
 
 // checkpoint stores one batch of outputs and the progress of lanes that go on.
-func (c *Consumer) checkpoint(ctx context.Context, list []*lane) error {
+func (c *Consumer) checkpoint(ctx context.Context, list []*partition) error {
 	if c.output != nil {
 		if _, err := c.commit(ctx, list); err != nil {
 			return err
 		}
 	}
-	return c.save(ctx, list)
+	return c.saveCursors(ctx, list)
 }
 
-// save stores the cursors of lanes, and returns one of the errors.
-func (c *Consumer) save(ctx context.Context, list []*lane) (failed error) {
+// saveCursors stores the cursors of lanes, and returns one of the errors.
+func (c *Consumer) saveCursors(ctx context.Context, list []*partition) (failed error) {
 	var once sync.Once
-	each(list, func(l *lane) {
-		if err := c.saveLane(ctx, l); err != nil {
+	forEachParallel(list, func(p *partition) {
+		if err := c.saveCursor(ctx, p); err != nil {
 			once.Do(func() { failed = err })
 		}
 	})
 	return failed
 }
 
-// saveLane stores the cursor of a lane. It is no error if the partition belongs to another member.
-func (c *Consumer) saveLane(ctx context.Context, l *lane) error {
-	l.ink <- struct{}{} // an older cursor must not be stored after a newer one
-	defer func() { <-l.ink }()
+// saveCursor stores the cursor of a lane. It is no error if the partition belongs to another member.
+func (c *Consumer) saveCursor(ctx context.Context, p *partition) error {
+	p.saveSem <- struct{}{} // an older cursor must not be stored after a newer one
+	defer func() { <-p.saveSem }()
 	c.mu.Lock()
-	r, skipChanges := c.progress(l), len(l.skips.unsaved)
-	done := l.written != nil && r.same(*l.written) || l.replaced || l.ended || !r.Created.Equal(c.created)
-	l.touched = len(l.results) > 0 || l.running > 0
+	cur, skipChanges := c.bucketCursor(p), len(p.skips.unsaved)
+	done := p.lastSaved != nil && cur.equal(*p.lastSaved) || p.replaced || p.released || !cur.Created.Equal(c.streamCreated)
+	p.dirty = len(p.uncommitted) > 0 || p.running > 0
 	c.mu.Unlock()
 	if done {
 		return nil
 	}
-	err := c.write(ctx, l.part, l.token, r)
+	err := c.writeCursor(ctx, p.id, p.token, cur)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err == nil {
-		l.saved, l.written = r.upto(), &r
-		l.skips.markSaved(skipChanges)
+		p.savedSeq, p.lastSaved = cur.upto(), &cur
+		p.skips.markSaved(skipChanges)
 		return nil
 	}
-	if l.written, l.touched = nil, true; errors.Is(err, balance.ErrNotHeld) {
+	if p.lastSaved, p.dirty = nil, true; errors.Is(err, balance.ErrNotHeld) {
 		return nil
 	}
 	return err
 }
 
-// write stores the cursor of a partition, if the member still has the partition under token.
-func (c *Consumer) write(ctx context.Context, part int, token uint64, r cursor) error {
-	data, err := json.Marshal(c.sealForBucket(r))
+// writeCursor stores the cursor of a partition, if the member still has the partition under token.
+func (c *Consumer) writeCursor(ctx context.Context, part int, token uint64, cur cursor) error {
+	data, err := json.Marshal(c.sealForBucket(cur))
 	if err != nil {
 		return err
 	}
 	return c.group.PutWithToken(ctx, part, token, cursorKey(part), data)
 }
 
-// progress returns the record of a lane for the bucket. The caller holds c.mu.
-func (c *Consumer) progress(l *lane) cursor {
-	r := c.stamp(l, l.positions(l.cursor(), nil))
+// bucketCursor returns the record of a lane for the bucket. The caller holds c.mu.
+func (c *Consumer) bucketCursor(p *partition) cursor {
+	cur := c.stampCursor(p, p.cursorAt(p.handledUpTo(), nil))
 	if c.output != nil { // the output stream's record counts; this one is for a later consumer that finds none there
-		r.set(min(r.upto(), l.stored.upto()), l.stored.Open) // stored may still be of a longer stream
-		r.Retried = l.stored.Retried
+		cur.setPosition(min(cur.upto(), p.committed.upto()), p.committed.Pending) // stored may still be of a longer stream
+		cur.Retried = p.committed.Retried
 	}
-	r.Skipped = l.skips.toStore(r.Skips)
+	cur.Skipped = p.skips.toStore(cur.Skips)
 	now := time.Now()
-	for i, o := range r.Open {
-		if s := l.keys[o.Key]; s != nil && s.first() == o.Seqs[0] {
-			r.Open[i].trouble = s.trouble(r.Upto, now)
-			r.Blocked = r.Blocked || l.held >= c.lanes.most && s.stuck(now)
+	for i, k := range cur.Pending {
+		if q := p.keys[k.Key]; q != nil && q.firstSeq() == k.Seqs[0] {
+			cur.Pending[i].keyStatus = q.status(cur.Upto, now)
+			cur.Blocked = cur.Blocked || p.pendingWeight >= c.sched.maxPendingKeys && q.stuck(now)
 		}
 	}
-	r.Busy, r.Hand = l.begun && (!l.over || l.running > 0), l.hands(r.Seq)
-	return r
+	cur.Busy, cur.Inflight = p.handlerStarted && (!p.removed || p.running > 0), p.inflightMsgs(cur.Seq)
+	return cur
 }
 
-// stamp adds to a record who has written it, and about what. The caller holds c.mu.
-func (c *Consumer) stamp(l *lane, r cursor) cursor {
-	r.Stream, r.KeyToken, r.PID, r.Partitions = c.cfg.Stream, c.cfg.KeyToken, c.node.PID(), c.start.Partitions%manyPartitions
-	if !l.over {
-		r.newest = c.newest
+// stampCursor adds to a record who has written it, and about what. The caller holds c.mu.
+func (c *Consumer) stampCursor(p *partition, cur cursor) cursor {
+	cur.Stream, cur.KeyToken, cur.PID, cur.Partitions = c.cfg.Stream, c.cfg.KeyToken, c.node.PID(), c.start.Partitions%legacyPartitions
+	if !p.removed {
+		cur.streamTail = c.tail
 	}
-	return r
+	return cur
 }
 
-// after returns the record that says how far a lane has come when its first n results are stored.
-func (l *lane) after(n int) cursor {
-	if n == len(l.results) && !l.replaced {
-		return l.positions(l.cursor(), nil)
+// cursorAfter returns the record that says how far a lane has come when its first n results are stored.
+func (p *partition) cursorAfter(n int) cursor {
+	if n == len(p.uncommitted) && !p.replaced {
+		return p.cursorAt(p.handledUpTo(), nil)
 	}
-	upto := l.settled // only the results count, so that few keys are open
-	for _, res := range l.results[:n] {
-		upto = max(upto, res.seq)
+	upto := p.committedSeq // only the results count, so that few keys are open
+	for _, h := range p.uncommitted[:n] {
+		upto = max(upto, h.seq)
 	}
-	return l.positions(upto, l.results[n:])
+	return p.cursorAt(upto, p.uncommitted[n:])
 }
 
-// positions returns the record that says that a lane has come to upto, except for some results. They are the last ones of
+// cursorAt returns the record that says that a lane has come to upto, except for some results. They are the last ones of
 // their keys.
-func (l *lane) positions(upto uint64, except []result) cursor {
-	var open []openKey
+func (p *partition) cursorAt(upto uint64, except []handledMsg) cursor {
+	var open []pendingKey
 	places := map[string]int{}
-	add := func(o openKey) {
-		i, ok := places[o.Key]
+	add := func(k pendingKey) {
+		i, ok := places[k.Key]
 		if !ok {
-			places[o.Key], open = len(open), append(open, o)
+			places[k.Key], open = len(open), append(open, k)
 			return
 		}
 		first := &open[i]
-		if first.More = first.More || len(first.Seqs) >= minKnown; !first.More {
-			first.Seqs, first.More = append(first.Seqs, o.Seqs...), o.More
+		if first.More = first.More || len(first.Seqs) >= minQueuedSeqs; !first.More {
+			first.Seqs, first.More = append(first.Seqs, k.Seqs...), k.More
 		}
 	}
-	r := l.record
-	for _, res := range except {
-		if res.retried != "" {
-			r.Retried = slices.DeleteFunc(slices.Clone(r.Retried), func(id string) bool { return id == res.retried })
-		} else if res.seq <= upto {
-			add(openKey{Key: res.key, Seqs: []uint64{res.seq}})
+	cur := p.metadata
+	for _, h := range except {
+		if h.requestID != "" {
+			cur.Retried = slices.DeleteFunc(slices.Clone(cur.Retried), func(id string) bool { return id == h.requestID })
+		} else if h.seq <= upto {
+			add(pendingKey{Key: h.key, Seqs: []uint64{h.seq}})
 		}
 	}
-	for _, s := range l.open(upto) {
-		seqs, more := s.list(upto, minKnown)
-		add(openKey{Key: s.key, Seqs: seqs, More: more, At: s.loan})
+	for _, q := range p.pendingQueues(upto) {
+		seqs, more := q.firstSeqs(upto, minQueuedSeqs)
+		add(pendingKey{Key: q.key, Seqs: seqs, More: more, Straggler: q.straggler})
 	}
-	r.set(upto, open)
-	return r
+	cur.setPosition(upto, open)
+	return cur
 }

@@ -17,7 +17,7 @@ import (
 )
 
 // beginAsOld stores a cursor as release 0.2.0 does. The tests in tests/consume_test.go run that release itself.
-func (b *bench) beginAsOld() {
+func (b *fixture) beginAsOld() {
 	b.t.Helper()
 	const record = `{"stream":"ORDERS","created":"2026-01-01T00:00:00Z","key_token":2,"seq":111,"pid":"a"}`
 	bucket := inside.Host(b.node("old")).Session.Bucket()
@@ -25,7 +25,7 @@ func (b *bench) beginAsOld() {
 }
 
 // beginAtLevel2 stores the start record that release 0.3.0 writes on a fabric of level 2.
-func (b *bench) beginAtLevel2() {
+func (b *fixture) beginAtLevel2() {
 	b.t.Helper()
 	b.level = 2
 	bucket := inside.Host(b.node("old")).Session.Bucket()
@@ -35,20 +35,20 @@ func (b *bench) beginAtLevel2() {
 // A new group has 64 partitions on a fabric of level 2, too. It refuses a member that asks for 1024, as release 0.2.0 does,
 // and that release cannot read its cursors.
 func TestNewGroupRefusesOldRelease(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		b.level = 2
 		a := b.join("a", Config{}, nil)
 		_, err := balance.Join(natstest.Within(t, time.Minute), b.node("old"), balance.Config{
-			Group: "g", Partitions: manyPartitions, Mode: balance.StrictIndex, NotReady: true, OnRevoke: func(context.Context, []int) {},
+			Group: "g", Partitions: legacyPartitions, Mode: balance.StrictIndex, NotReady: true, OnRevoke: func(context.Context, []int) {},
 		})
 		if !errors.Is(err, balance.ErrMismatch) {
-			t.Errorf("Join with %d partitions = %v, want ErrMismatch", manyPartitions, err)
+			t.Errorf("Join with %d partitions = %v, want ErrMismatch", legacyPartitions, err)
 		}
 		b.publish(10, 10)
 		b.await(10)
 		time.Sleep(2 * DefaultSaveEvery)
 		e := natstest.Must(a.bucket.Get(t.Context(), lease.KeyValue("g", cursorKey(0))))(t)
-		if r, _ := parseCursor(e.Value); r.Partitions != fewPartitions || !r.sealed || b.lag(a).Behind != 0 {
+		if cur, _ := parseCursor(e.Value); cur.Partitions != defaultPartitions || !cur.sealed || b.lag(a).Behind != 0 {
 			t.Errorf("the cursor is %s, and ReadLag = %+v", e.Value, b.lag(a))
 		}
 	})
@@ -57,27 +57,27 @@ func TestNewGroupRefusesOldRelease(t *testing.T) {
 // Release 0.2.0 can come back to a group that it has begun. So with an output, the neighbours of a stuck key wait until the
 // level is raised.
 func TestOldGroupWaits(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
-		keys := neighbours(2)
+	withFixture(t, func(t *testing.T, b *fixture) {
+		keys := keysOfOnePartition(2)
 		b.level = 2
 		b.beginAsOld()
 		cfg, bill := b.billing("atomic")
 		var down atomic.Bool
-		a := b.join("a", cfg, failing(bill, &down, keys[0]))
+		a := b.join("a", cfg, failKeysWhile(bill, &down, keys[0]))
 		b.send(keys[1], keys[0], keys[1], "other")
 		time.Sleep(3 * time.Second)
 		if lag := b.lag(a); b.count() != 2 || lag.Blocked != 1 || !b.oldReads(a) {
 			t.Errorf("%d messages are handled, want 2; release 0.2.0 reads the record: %v; ReadLag = %+v", b.count(), b.oldReads(a), lag)
 		}
-		natstest.Check(t, a.bucket.Raise(t.Context(), levelOpen))
+		natstest.Check(t, a.bucket.Raise(t.Context(), levelPendingKeys))
 		b.checkBills(3)
 	})
 }
 
 // oldReads reports whether release 0.2.0 would go on from the output stream's record of the partition of neighbours.
-func (b *bench) oldReads(w *worker) bool {
+func (b *fixture) oldReads(w *testMember) bool {
 	b.t.Helper()
-	m, err := w.out.get(b.t.Context(), map[string]any{"last_by_subj": w.markSubject(7)})
+	m, err := w.out.getMsg(b.t.Context(), map[string]any{"last_by_subj": w.cursorSubject(7)})
 	var r struct{ Stream string }
 	if err != nil || json.Unmarshal(m.Data, &r) != nil {
 		b.t.Fatalf("the record is %q, %v", m.Data, err)
@@ -88,8 +88,8 @@ func (b *bench) oldReads(w *worker) bool {
 // In a group that release 0.3.0 has begun, neighbours pass a stuck key at level 2, too. Release 0.2.0 cannot read the record
 // until the key has caught up, whoever stores the record.
 func TestSeal(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
-		keys := neighbours(2)
+	withFixture(t, func(t *testing.T, b *fixture) {
+		keys := keysOfOnePartition(2)
 		b.beginAtLevel2()
 		cfg, bill := b.billing("atomic")
 		var stuck atomic.Uint64
@@ -121,7 +121,7 @@ func TestSeal(t *testing.T) {
 
 // A new group needs no request for each partition before its first message.
 func TestRequestsOfAStart(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		nc := b.s.Connect()
 		b.send("ada")
 		n := natstest.Must(fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: "a", Conn: nc}))(t)
@@ -142,7 +142,7 @@ func TestRequestsOfAStart(t *testing.T) {
 // Many partitions move, and few have had messages. A partition costs one write for its fence, and one for its cursor.
 func TestWritesOfAMove(t *testing.T) {
 	natstest.Slow(t)
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		b.beginAtLevel2()
 		a, c := b.join("a", Config{}, nil), b.join("b", Config{}, nil)
 		writes := func() uint64 {
@@ -157,8 +157,8 @@ func TestWritesOfAMove(t *testing.T) {
 		before := writes()
 		a.stop()
 		n := writes() - before
-		if t.Log(n, "writes"); n > manyPartitions+100 {
-			t.Errorf("half of %d partitions have moved with %d writes", manyPartitions, n)
+		if t.Log(n, "writes"); n > legacyPartitions+100 {
+			t.Errorf("half of %d partitions have moved with %d writes", legacyPartitions, n)
 		}
 		b.noRepeats()
 	})
@@ -166,7 +166,7 @@ func TestWritesOfAMove(t *testing.T) {
 
 // Handled messages are purged after an orderly stop. The next member does not count them as lost.
 func TestHandledIsNotLost(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		b.publish(1, 1)
 		a := b.join("a", Config{}, nil)
 		time.Sleep(2 * DefaultSaveEvery) // each partition has a record now
@@ -189,8 +189,8 @@ func TestOldRecords(t *testing.T) {
 		`{"stream":"ORDERS","created":"2026-01-01T00:00:00Z","key_token":2,"seq":111,"pid":"a"}`,
 		`{"stream":"ORDERS","created":"2026-01-01T00:00:00Z","key_token":2,"seq":111,"pid":"a","last":120,"last_at":"2026-01-02T00:00:00Z","skips":1,"skip":{"seq":5,"subject":"orders.a","failure":"no"}}`,
 	} {
-		if r, ok := parseCursor([]byte(text)); !ok || !r.covers("a", 111) || r.covers("a", 112) || r.partitions() != 1024 || r.Busy {
-			t.Errorf("parseCursor(%s) = %+v, %v", text, r, ok)
+		if cur, ok := parseCursor([]byte(text)); !ok || !cur.covers("a", 111) || cur.covers("a", 112) || cur.partitions() != 1024 || cur.Busy {
+			t.Errorf("parseCursor(%s) = %+v, %v", text, cur, ok)
 		}
 	}
 	if _, ok := parseCursor([]byte(`{"stream":"ORDERS","seq":1,"upto":9,"open":[{"key":"a","seqs":[]}]}`)); ok {

@@ -111,7 +111,7 @@ func ParseStart(text string) (Start, error) {
 	return Start{}, &ConfigError{"Start", fmt.Sprintf("%q is none of: start, new, 90m, 2026-12-24, 2026-12-24T18:00:00Z", text)}
 }
 
-func (c Config) complete() (Config, error) {
+func (c Config) withDefaults() (Config, error) {
 	if err := token.Check("group", c.Group); err != nil {
 		return c, err
 	}
@@ -141,8 +141,8 @@ func (c Config) complete() (Config, error) {
 	for _, f := range []struct{ name, value string }{
 		{"Stream", c.Stream}, {"DeadLetter", c.DeadLetter}, {"Output", c.Output.Stream}, {"Output", c.Output.Progress},
 	} {
-		if len(f.value) > maxName {
-			return c, &ConfigError{f.name, fmt.Sprintf("a name has %d bytes, and at most %d are possible", len(f.value), maxName)}
+		if len(f.value) > maxNameBytes {
+			return c, &ConfigError{f.name, fmt.Sprintf("a name has %d bytes, and at most %d are possible", len(f.value), maxNameBytes)}
 		}
 	}
 	if c.Start.New && !c.Start.At.IsZero() {

@@ -23,7 +23,7 @@ func (c *Consumer) retryUnavailable(ctx context.Context, f func(context.Context)
 		if ctx.Err() == nil && attempt%10 == 0 {
 			c.cfg.Logger.Warn("JetStream is unavailable, perhaps because its servers elect a leader; retrying", "stream", c.cfg.Stream, "err", err)
 		}
-		if pause.For(ctx, pause.Exponential(firstWait, lastWait, attempt)) != nil {
+		if pause.For(ctx, pause.Exponential(minIOBackoff, maxIOBackoff, attempt)) != nil {
 			return fmt.Errorf("%w while JetStream was unavailable: %w", context.Cause(ctx), err)
 		}
 	}
@@ -39,12 +39,12 @@ func (c *Consumer) isUnavailable(err error) bool {
 		return false
 	}
 	for _, name := range []string{c.cfg.Stream, c.cfg.Output.Stream, c.cfg.DeadLetter} {
-		if name != "" && (source{c.node, c.js, name}).refusedSubject() != "" { // a refused request only times out
+		if name != "" && (streamClient{c.node, c.js, name}).refusedSubject() != "" { // a refused request only times out
 			return false
 		}
 	}
 	for _, temporary := range []error{context.DeadlineExceeded, nats.ErrTimeout, nats.ErrNoResponders, nats.ErrReconnectBufExceeded,
-		errStaleRead, errOffline, errSilent, kv.ErrUnknown, kv.ErrBusy} {
+		errStaleRead, errDisconnected, errNoHeartbeat, kv.ErrUnknown, kv.ErrBusy} {
 		if errors.Is(err, temporary) {
 			return true
 		}

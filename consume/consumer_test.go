@@ -11,7 +11,7 @@ import (
 )
 
 func TestConsume(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		b.publish(100, 7)
 		a := b.join("a", Config{}, nil)
 		b.await(100)
@@ -21,15 +21,15 @@ func TestConsume(t *testing.T) {
 		b.publish(200, 30)
 		b.await(400)
 		for _, key := range []string{"", "a", "12", "Größe", "orders.5.new"} {
-			if got, want := partOf(key, fewPartitions), c.group.Partitions().Of(key); got != want {
+			if got, want := partitionOf(key, defaultPartitions), c.group.Partitions().Of(key); got != want {
 				t.Errorf("partOf(%q) = %d, want %d as in package balance", key, got, want)
 			}
 		}
 		a.stop()
 		b.publish(100, 30)
 		b.await(500)
-		if got := c.Stats(); b.again > 0 || got.Lost > 0 || got.Handled == 0 {
-			t.Errorf("%d messages were handled again; %+v", b.again, got)
+		if got := c.Stats(); b.repeats > 0 || got.Lost > 0 || got.Handled == 0 {
+			t.Errorf("%d messages were handled again; %+v", b.repeats, got)
 		}
 	})
 }
@@ -39,12 +39,12 @@ func TestConsume(t *testing.T) {
 func TestStress(t *testing.T) {
 	seed := cmp.Or(*simSeed, rand.Uint64())
 	t.Logf("seed %d", seed)
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		r := rand.New(rand.NewPCG(seed, 0))
-		members := map[string]*worker{}
+		members := map[string]*testMember{}
 		enter := func(pid string) {
 			// The handler's behaviour depends only on the message, so that a seed repeats a run.
-			members[pid] = b.join(pid, Config{Buffer: (1 + r.IntN(30)) * overhead, Workers: 1 + r.IntN(8)}, func(ctx context.Context, m *Message) error {
+			members[pid] = b.join(pid, Config{Buffer: (1 + r.IntN(30)) * messageOverhead, Workers: 1 + r.IntN(8)}, func(ctx context.Context, m *Message) error {
 				switch h := (m.Sequence ^ seed) * 0x9e3779b97f4a7c15 >> 40; {
 				case h%10 == 0 && m.Attempt < 3:
 					return errors.New("no")
@@ -53,7 +53,7 @@ func TestStress(t *testing.T) {
 				default:
 					time.Sleep(time.Duration(h%20) * time.Millisecond)
 				}
-				return b.note(ctx, m)
+				return b.record(ctx, m)
 			})
 		}
 		enter("m0")

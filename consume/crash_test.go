@@ -13,9 +13,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// mortal runs a member until ctx ends, or until it comes to a message for which kills returns true. Then nobody hears of the
+// runUntilCrash runs a member until ctx ends, or until it comes to a message for which kills returns true. Then nobody hears of the
 // member any more. Each handler takes 50 ms.
-func (b *bench) mortal(ctx context.Context, pid string, cfg Config, kills func(*Message) bool) {
+func (b *fixture) runUntilCrash(ctx context.Context, pid string, cfg Config, kills func(*Message) bool) {
 	w := b.member(pid, cfg)
 	ctx, die := context.WithCancel(ctx)
 	defer die()
@@ -26,7 +26,7 @@ func (b *bench) mortal(ctx context.Context, pid string, cfg Config, kills func(*
 			die()
 		}
 		if time.Sleep(30 * time.Millisecond); ctx.Err() == nil {
-			b.note(ctx, m)
+			b.record(ctx, m)
 		}
 		return ctx.Err()
 	})
@@ -36,7 +36,7 @@ func (b *bench) mortal(ctx context.Context, pid string, cfg Config, kills func(*
 // A message ends each process that gets it, while 63 others are at handlers. It is skipped after three processes, although the
 // first one had no time to say anything. No other message is skipped.
 func TestPoison(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		b.publish(5*64, 64)
 		const poison = 2*64 + 9
 		var mu sync.Mutex // guards the variables below
@@ -56,7 +56,7 @@ func TestPoison(t *testing.T) {
 			stop()
 		}()
 		for i := 0; ctx.Err() == nil; i++ {
-			b.mortal(ctx, fmt.Sprint("m", i), cfg, func(m *Message) bool {
+			b.runUntilCrash(ctx, fmt.Sprint("m", i), cfg, func(m *Message) bool {
 				mu.Lock()
 				defer mu.Unlock()
 				if m.Sequence == poison {
@@ -75,7 +75,7 @@ func TestPoison(t *testing.T) {
 // A handler says that the process which does its work has crashed. That happens to all messages which are there at the time.
 // Only the one that crashes alone is skipped.
 func TestCrashedHelper(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		b.publish(10, 10)
 		var crashes atomic.Int32
 		a := b.join("a", Config{Attempts: 2}, func(ctx context.Context, m *Message) error {
@@ -86,7 +86,7 @@ func TestCrashedHelper(t *testing.T) {
 			if time.Sleep(10 * time.Millisecond); crashes.Load() != before {
 				return fmt.Errorf("helper: %w", ErrCrashed)
 			}
-			return b.note(ctx, m)
+			return b.record(ctx, m)
 		})
 		b.await(9)
 		if time.Sleep(time.Second); a.Stats().Skipped != 1 || crashes.Load() != 2 {
@@ -98,7 +98,7 @@ func TestCrashedHelper(t *testing.T) {
 // Two slow messages, twenty quick ones and one that kills were in a crash. The quick ones do not wait until the slow ones
 // have run alone, and only the one that kills is skipped.
 func TestSlowSuspect(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		b.publish(23, 23)
 		var crashes atomic.Int32
 		b.join("a", Config{Attempts: 2}, func(ctx context.Context, m *Message) error {
@@ -118,7 +118,7 @@ func TestSlowSuspect(t *testing.T) {
 					return ErrCrashed
 				}
 			}
-			return b.note(ctx, m)
+			return b.record(ctx, m)
 		})
 		if time.Sleep(8 * time.Second); b.count() != 20 {
 			t.Errorf("%d messages are handled, want 20", b.count())
@@ -130,16 +130,16 @@ func TestSlowSuspect(t *testing.T) {
 
 // A message that has outlasted its time alone is known to be slow. Its next attempt holds up no other key.
 func TestKnownToBeSlow(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		third := make(chan struct{})
 		b.join("a", Config{Attempts: 2}, func(ctx context.Context, m *Message) error {
 			if m.Key != "slow" {
-				return b.note(ctx, m)
+				return b.record(ctx, m)
 			}
 			if m.Attempt == 3 {
 				close(third)
 			}
-			if time.Sleep(3 * quietFor); m.Attempt < 3 {
+			if time.Sleep(3 * soloPause); m.Attempt < 3 {
 				return ErrCrashed
 			}
 			return nil
@@ -147,7 +147,7 @@ func TestKnownToBeSlow(t *testing.T) {
 		b.send("slow")
 		<-third
 		b.send("quick")
-		if time.Sleep(quietFor / 2); b.count() != 1 {
+		if time.Sleep(soloPause / 2); b.count() != 1 {
 			t.Error("a key waits for the slow message")
 		}
 	})

@@ -32,7 +32,7 @@ func (c *Consumer) storeDeadLetter(m *Message, failure string) error {
 	ctx, cancel := context.WithTimeout(c.ctx, sendTimeout(letter.Size()))
 	defer cancel()
 	_, err := c.js.PublishMsg(ctx, letter)
-	return explainRefusedPublish(c.js.Conn(), err, c.dead.Subjects)
+	return explainRefusedPublish(c.js.Conn(), err, c.deadLetterStream.Subjects)
 }
 
 // newDeadLetter returns the dead letter for m. It leaves out whatever would keep the letter from being stored, because the
@@ -50,12 +50,12 @@ func (c *Consumer) newDeadLetter(m *Message, failure string) *nats.Msg {
 		jetstream.MsgIDHeader: {fmt.Sprintf("%s.%x.%d", c.cfg.Group, m.Time.UnixNano(), m.Sequence)},
 	}
 	nc := c.js.Conn()
-	letter := &nats.Msg{Subject: deadSubject(c.dead.Subjects[0], c.cfg.Group, m.Subject), Data: m.Data, Header: copyHeaders(m.Header)}
+	letter := &nats.Msg{Subject: deadLetterSubject(c.deadLetterStream.Subjects[0], c.cfg.Group, m.Subject), Data: m.Data, Header: copyHeaders(m.Header)}
 	if !subjectFits(nc, letter.Subject) {
-		letter.Subject = deadSubject(c.dead.Subjects[0], c.cfg.Group, c.cfg.Group)
+		letter.Subject = deadLetterSubject(c.deadLetterStream.Subjects[0], c.cfg.Group, c.cfg.Group)
 	}
 	maps.Copy(letter.Header, ours)
-	if size, limit := int64(letter.Size()), int64(c.dead.MaxMsgSize); size > nc.MaxPayload() || limit > 0 && size > limit {
+	if size, limit := int64(letter.Size()), int64(c.deadLetterStream.MaxMsgSize); size > nc.MaxPayload() || limit > 0 && size > limit {
 		letter.Data, letter.Header = nil, ours
 		ours.Set(headerTooLarge, strconv.Itoa(len(m.Data)))
 	}
@@ -99,8 +99,8 @@ func blankControls(text string) string {
 	}, text)
 }
 
-// deadSubject returns a subject that filter matches: * becomes the group, and > the subject of the message.
-func deadSubject(filter, group, subject string) string {
+// deadLetterSubject returns a subject that filter matches: * becomes the group, and > the subject of the message.
+func deadLetterSubject(filter, group, subject string) string {
 	if !token.Literal(subject) {
 		subject = group
 	}
@@ -116,20 +116,20 @@ func deadSubject(filter, group, subject string) string {
 	return strings.Join(tokens, ".")
 }
 
-// openDead checks the stream of dead letters.
-func (c *Consumer) openDead(ctx context.Context) error {
+// openDeadLetterStream checks the stream of dead letters.
+func (c *Consumer) openDeadLetterStream(ctx context.Context) error {
 	name := c.cfg.DeadLetter
 	if name == "" {
 		return nil
 	}
-	info, err := source{c.node, c.js, name}.info(ctx)
+	info, err := streamClient{c.node, c.js, name}.info(ctx)
 	if errors.Is(err, ErrNoStream) {
 		return fmt.Errorf("%w; make it: %s", err, advice.Target{}.NATS("stream add %s --subjects %s --defaults", name, "dead.>"))
 	}
 	if err != nil {
 		return err
 	}
-	if c.dead = info.Config; len(c.dead.Subjects) == 0 {
+	if c.deadLetterStream = info.Config; len(c.deadLetterStream.Subjects) == 0 {
 		return &ConfigError{"DeadLetter", "stream " + name + " has no subject: add one, such as dead.>"}
 	}
 	return nil

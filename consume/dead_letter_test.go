@@ -18,7 +18,7 @@ import (
 
 // A message becomes a dead letter whatever its subject and headers are, and its key continues.
 func TestDeadLetterOfUnusualMessage(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		dead := b.stream("DEAD", "dead.of.the.shop.>")
 		long := "orders.bob." + strings.Repeat("k", 4040)
 		nc := b.s.Connect(nats.InProcessServer(b.s.Link().Tap(func(data []byte) { // nats.go refuses to write this name
@@ -34,7 +34,7 @@ func TestDeadLetterOfUnusualMessage(t *testing.T) {
 			if string(m.Data) == "bad" {
 				return errors.New("no")
 			}
-			return b.note(ctx, m)
+			return b.record(ctx, m)
 		})
 		b.await(2)
 		h := natstest.Must(dead.GetLastMsgForSubject(t.Context(), "dead.of.the.shop.orders.ada.new"))(t).Header
@@ -50,7 +50,7 @@ func TestDeadLetterOfUnusualMessage(t *testing.T) {
 
 // The log names the missing permission for a dead letter, and does not repeat a huge error of a handler.
 func TestDeadLetterNotPermitted(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		b.stream("DEAD", "dead.>")
 		b.send("ada")
 		b.s.Stop()

@@ -22,8 +22,8 @@ func logTo(t testing.TB, pid string) *slog.Logger {
 	return slog.New(slog.NewTextHandler(t.Output(), nil)).With("node", pid)
 }
 
-// A bench is a server with the stream ORDERS, and what the members of group g did.
-type bench struct {
+// A fixture is a server with the stream ORDERS, and what the members of group g did.
+type fixture struct {
 	t     *testing.T
 	s     *natstest.Server
 	js    jetstream.JetStream
@@ -33,28 +33,28 @@ type bench struct {
 
 	mu      sync.Mutex          // guards the fields below
 	handled map[string][]string // payloads by key, in order
-	again   int
+	repeats int
 }
 
-func newBench(t *testing.T, s *natstest.Server) *bench {
+func newFixture(t *testing.T, s *natstest.Server) *fixture {
 	t.Helper()
-	b := &bench{t: t, s: s, js: natstest.JetStream(t, s.Connect()), level: levelOpen, handled: map[string][]string{}}
+	b := &fixture{t: t, s: s, js: natstest.JetStream(t, s.Connect()), level: levelPendingKeys, handled: map[string][]string{}}
 	b.create()
 	return b
 }
 
-// onBench runs f with a new bench, in fake time.
-func onBench(t *testing.T, f func(t *testing.T, b *bench)) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) { f(t, newBench(t, s)) })
+// withFixture runs f with a new bench, in fake time.
+func withFixture(t *testing.T, f func(t *testing.T, b *fixture)) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) { f(t, newFixture(t, s)) })
 }
 
-func (b *bench) create() {
+func (b *fixture) create() {
 	b.t.Helper()
 	natstest.CreateStream(b.t, b.js, jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}})
 }
 
 // publish stores n messages of some keys.
-func (b *bench) publish(n, keys int) {
+func (b *fixture) publish(n, keys int) {
 	b.t.Helper()
 	for range n {
 		b.send(fmt.Sprint(b.sent % keys))
@@ -62,7 +62,7 @@ func (b *bench) publish(n, keys int) {
 }
 
 // send stores one message for each key.
-func (b *bench) send(keys ...string) {
+func (b *fixture) send(keys ...string) {
 	b.t.Helper()
 	for _, key := range keys {
 		natstest.Must(b.js.Publish(natstest.Within(b.t, time.Minute), "orders."+key+".new", fmt.Append(nil, b.sent)))(b.t)
@@ -70,12 +70,12 @@ func (b *bench) send(keys ...string) {
 	}
 }
 
-// note is the handler that notes that a message is handled.
-func (b *bench) note(_ context.Context, m *Message) error {
+// record is the handler that notes that a message is handled.
+func (b *fixture) record(_ context.Context, m *Message) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if list := b.handled[m.Key]; slices.Contains(list, string(m.Data)) {
-		b.again++
+		b.repeats++
 	} else {
 		b.handled[m.Key] = append(list, string(m.Data))
 	}
@@ -83,7 +83,7 @@ func (b *bench) note(_ context.Context, m *Message) error {
 }
 
 // await waits until n messages are handled, and checks their order. It fails if nothing is handled for long.
-func (b *bench) await(n int) {
+func (b *fixture) await(n int) {
 	b.t.Helper()
 	have, had := 0, -1
 	for began := time.Now(); ; time.Sleep(20 * time.Millisecond) {
@@ -114,17 +114,17 @@ func (b *bench) await(n int) {
 	}
 }
 
-// A worker is a member that handles messages until stop, which is called at the end of the test at the latest.
-type worker struct {
+// A testMember is a member that handles messages until stop, which is called at the end of the test at the latest.
+type testMember struct {
 	*Consumer
 	node *fabric.Node
 	link *natstest.Link
 	stop func()
 }
 
-func (b *bench) node(pid string) *fabric.Node { return b.nodeOn(b.s.Link(), pid) }
+func (b *fixture) node(pid string) *fabric.Node { return b.nodeOn(b.s.Link(), pid) }
 
-func (b *bench) nodeOn(l *natstest.Link, pid string) *fabric.Node {
+func (b *fixture) nodeOn(l *natstest.Link, pid string) *fabric.Node {
 	b.t.Helper()
 	n, err := fabric.Join(natstest.Within(b.t, time.Minute), fabric.Config{
 		Cluster: "c", PID: fabric.PID(pid), NATS: append(natstest.FastOptions(), nats.InProcessServer(l)), Logger: logTo(b.t, pid),
@@ -138,20 +138,20 @@ func (b *bench) nodeOn(l *natstest.Link, pid string) *fabric.Node {
 }
 
 // member joins the group g over a link of its own, and handles nothing yet.
-func (b *bench) member(pid string, cfg Config) *worker {
+func (b *fixture) member(pid string, cfg Config) *testMember {
 	b.t.Helper()
 	l := b.s.Link()
 	n := b.nodeOn(l, pid)
 	cfg.Stream, cfg.Group, cfg.KeyToken, cfg.Logger = "ORDERS", "g", 2, logTo(b.t, pid)
-	return &worker{Consumer: natstest.Must(Join(natstest.Within(b.t, time.Minute), n, cfg))(b.t), node: n, link: l}
+	return &testMember{Consumer: natstest.Must(Join(natstest.Within(b.t, time.Minute), n, cfg))(b.t), node: n, link: l}
 }
 
 // join starts a worker. Without a handler, it notes each message.
-func (b *bench) join(pid string, cfg Config, h Handler) *worker {
+func (b *fixture) join(pid string, cfg Config, h Handler) *testMember {
 	b.t.Helper()
 	w := b.member(pid, cfg)
 	if h == nil {
-		h = b.note
+		h = b.record
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(b.t.Context()))
 	done := natstest.Go(func() error { return w.Handle(ctx, h) })

@@ -18,9 +18,9 @@ func TestGoldenLevel4(t *testing.T) {
 	inOutput.SkipChanges = []skipChange{{Seq: 9}, {Seq: 5, Removed: true}}
 	for name, record := range map[string]any{
 		"cursor":        inBucket,
-		"output-cursor": mark{cursor: inOutput, Nonce: "n", Group: "g"},
+		"output-cursor": outputCursor{cursor: inOutput, Nonce: "n", Group: "g"},
 		"output-claim":  outputClaim{"g", "BILLS", "bills.progress"},
-		"start":         start{Partitions: fewPartitions, Seq: 40, LastAt: time.Date(2026, 12, 24, 18, 0, 0, 0, time.UTC), Stream: "ORDERS", KeyToken: 2},
+		"start":         startRecord{Partitions: defaultPartitions, Seq: 40, LastAt: time.Date(2026, 12, 24, 18, 0, 0, 0, time.UTC), Stream: "ORDERS", KeyToken: 2},
 	} {
 		g.JSON(name, natstest.Must(json.Marshal(record))(t))
 	}
@@ -33,14 +33,14 @@ func TestGolden(t *testing.T) {
 	stuck := wire.Stuck{Key: "ada", Sequence: 112, Attempts: 7, Crashes: 1, Since: at, Failure: "503", Waiting: 9}
 	for name, record := range map[string]any{
 		"cursor": cursor{
-			Stream: "ORDERS", Created: at, KeyToken: 2, Seq: 111, PID: "a", newest: newest{900, at}, Skips: 1, Skip: &Skip{5, "orders.eve", "no", 3, at},
-			Partitions: fewPartitions, Upto: 833, Blocked: true, Busy: true,
-			Open: []openKey{{"ada", []uint64{112, 212}, true, &loan{"b", 7, "x"}, trouble{6, "503", at, at, 9}}},
-			Hand: []hand{{112, true, 1, "ada", at, true, true, true, true}}, Retried: []string{"r"},
-		}.toStore(0),
-		"start":    start{Partitions: fewPartitions, Level: 3, Created: at, Seq: 40},
-		"requests": []request{{"r", 112, "ada", at, true, "616461", 1}},
-		"receipt":  receipt{true, at, []parcel{{"bills.ada", []byte("x")}}},
+			Stream: "ORDERS", Created: at, KeyToken: 2, Seq: 111, PID: "a", streamTail: streamTail{900, at}, Skips: 1, Skip: &Skip{5, "orders.eve", "no", 3, at},
+			Partitions: defaultPartitions, Upto: 833, Blocked: true, Busy: true,
+			Pending:  []pendingKey{{"ada", []uint64{112, 212}, true, &straggler{"b", 7, "x"}, keyStatus{6, "503", at, at, 9}}},
+			Inflight: []inflightMsg{{112, true, 1, "ada", at, true, true, true, true}}, Retried: []string{"r"},
+		}.withSeal(0),
+		"start":    startRecord{Partitions: defaultPartitions, Level: 3, Created: at, Seq: 40},
+		"requests": []adminRequest{{"r", 112, "ada", at, true, "616461", 1}},
+		"receipt":  stragglerResult{true, at, []outputMsg{{"bills.ada", []byte("x")}}},
 		"report": wire.Report{
 			Key: wire.KeyReport("a", "g"), PID: "a", Inc: 7, Group: "g", Stream: "ORDERS", Behind: 9, Oldest: at, Keys: 1, Stuck: []wire.Stuck{stuck},
 			Blocked: 1, InOrder: true, Skips: 1, Skip: &stuck, DeadLetter: "DEAD",

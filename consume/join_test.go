@@ -28,7 +28,7 @@ func TestJoinWaitsForElection(t *testing.T) {
 		{"bucket is unavailable", "$JS.API.STREAM.MSG.GET.>", unavailable},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			onBench(t, func(t *testing.T, b *bench) {
+			withFixture(t, func(t *testing.T, b *fixture) {
 				n, cfg := b.node("a"), Config{Stream: "ORDERS", Group: "g", Output: b.bills(nil)}
 				elect := b.s.Intercept(tt.subject, func([]byte) []byte { return append([]byte(nil), tt.reply...) })
 				if _, err := Join(natstest.Within(t, 7*time.Second), n, cfg); !errors.Is(err, context.DeadlineExceeded) {
@@ -46,7 +46,7 @@ func TestJoinWaitsForElection(t *testing.T) {
 func TestJoinRefusesOtherInput(t *testing.T) {
 	for _, state := range []string{"no progress yet", "start record of 0.3.0", "no start record"} {
 		t.Run(state, func(t *testing.T) {
-			onBench(t, func(t *testing.T, b *bench) {
+			withFixture(t, func(t *testing.T, b *fixture) {
 				natstest.CreateStream(t, b.js, jetstream.StreamConfig{Name: "REFUNDS"})
 				n := b.node("b")
 				if state == "no progress yet" {
@@ -60,7 +60,7 @@ func TestJoinRefusesOtherInput(t *testing.T) {
 						record = []byte(`{"partitions":64,"level":3,"created":"2000-01-01T00:00:00Z"}`)
 					}
 					replace := func([]byte) ([]byte, error) { return record, nil }
-					natstest.Check(t, update(t.Context(), inside.Host(n).Session.Bucket(), lease.KeyValue("g", "start"), 0, replace))
+					natstest.Check(t, updateRecord(t.Context(), inside.Host(n).Session.Bucket(), lease.KeyValue("g", "start"), 0, replace))
 				}
 				for _, cfg := range []Config{{Stream: "REFUNDS", Group: "g", KeyToken: 2}, {Stream: "ORDERS", Group: "g", KeyToken: 1}} {
 					c, err := Join(t.Context(), n, cfg)
@@ -80,9 +80,9 @@ func TestJoinRefusesOtherInput(t *testing.T) {
 
 // A member whose stream connection is closed permanently gives up its partitions, and Handle says why.
 func TestStreamConnectionClosed(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		a := b.member("a", Config{})
-		done := natstest.Go(func() error { return a.Handle(natstest.Within(t, 30*time.Second), b.note) })
+		done := natstest.Go(func() error { return a.Handle(natstest.Within(t, 30*time.Second), b.record) })
 		b.join("b", Config{}, nil)
 		b.publish(30, 30)
 		b.await(30)
@@ -99,7 +99,7 @@ func TestStreamConnectionClosed(t *testing.T) {
 // A member whose role does not let it coordinate gets nothing while it is alone in its group. It says so.
 func TestIdleMember(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		newBench(t, s).node("candidate")
+		newFixture(t, s).node("candidate")
 		n := natstest.Must(fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: "a", Role: fabric.RoleMember, Conn: s.Connect()}))(t)
 		defer n.Leave(natstest.Within(t, time.Hour))
 		var log strings.Builder
@@ -117,7 +117,7 @@ func TestIdleMember(t *testing.T) {
 
 // Streams and groups that cannot be consumed are refused.
 func TestRefused(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		a := b.join("a", Config{}, nil)
 		for _, p := range []jetstream.RetentionPolicy{jetstream.WorkQueuePolicy, jetstream.InterestPolicy} {
 			name := "S" + p.String()
@@ -151,7 +151,7 @@ func TestRefused(t *testing.T) {
 // A member ends if its group consumes another stream or has another number of partitions. Otherwise it
 // would take messages that nobody handles.
 func TestMismatch(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		a := b.join("a", Config{}, nil)
 		b.publish(10, 7)
 		b.await(10)

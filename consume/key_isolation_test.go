@@ -13,10 +13,10 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// neighbours returns n keys of one partition, however many the group has.
-func neighbours(n int) (keys []string) {
+// keysOfOnePartition returns n keys of one partition, however many the group has.
+func keysOfOnePartition(n int) (keys []string) {
 	for i := 0; len(keys) < n; i++ {
-		if key := fmt.Sprint("k", i); partOf(key, manyPartitions) == 7 {
+		if key := fmt.Sprint("k", i); partitionOf(key, legacyPartitions) == 7 {
 			keys = append(keys, key)
 		}
 	}
@@ -24,7 +24,7 @@ func neighbours(n int) (keys []string) {
 }
 
 // count returns how many messages are handled.
-func (b *bench) count() (n int) {
+func (b *fixture) count() (n int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, list := range b.handled {
@@ -33,22 +33,22 @@ func (b *bench) count() (n int) {
 	return n
 }
 
-func (b *bench) noRepeats() {
+func (b *fixture) noRepeats() {
 	b.t.Helper()
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.again > 0 {
-		b.t.Errorf("%d messages were handled again", b.again)
+	if b.repeats > 0 {
+		b.t.Errorf("%d messages were handled again", b.repeats)
 	}
 }
 
-func (b *bench) lag(w *worker) Lag {
+func (b *fixture) lag(w *testMember) Lag {
 	b.t.Helper()
 	return natstest.Must(ReadLag(natstest.Within(b.t, time.Minute), w.node, Config{Group: "g"}))(b.t)
 }
 
-// failing returns h, except that it fails for the keys while down is true.
-func failing(h Handler, down *atomic.Bool, keys ...string) Handler {
+// failKeysWhile returns h, except that it fails for the keys while down is true.
+func failKeysWhile(h Handler, down *atomic.Bool, keys ...string) Handler {
 	down.Store(true)
 	return func(ctx context.Context, m *Message) error {
 		if down.Load() && strings.Contains(" "+strings.Join(keys, " ")+" ", " "+m.Key+" ") {
@@ -66,20 +66,20 @@ func TestFailingKey(t *testing.T) {
 		level int
 	}{{"atomic", 3}, {"without output", 3}, {"one by one", 3}, {"atomic", 2}} {
 		t.Run(fmt.Sprint(tt.form, " at level ", tt.level), func(t *testing.T) {
-			if tt.form != "atomic" || tt.level < levelOpen {
+			if tt.form != "atomic" || tt.level < levelPendingKeys {
 				natstest.Slow(t)
 			}
-			onBench(t, func(t *testing.T, b *bench) { failKey(t, b, tt.form, tt.level) })
+			withFixture(t, func(t *testing.T, b *fixture) { failKey(t, b, tt.form, tt.level) })
 		})
 	}
 }
 
-func failKey(t *testing.T, b *bench, form string, level int) {
-	keys := neighbours(3)
+func failKey(t *testing.T, b *fixture, form string, level int) {
+	keys := keysOfOnePartition(3)
 	cfg, bill := b.billing(form)
-	b.level, cfg.Buffer = level, 10*overhead
+	b.level, cfg.Buffer = level, 10*messageOverhead
 	var down atomic.Bool
-	h := failing(bill, &down, keys[0])
+	h := failKeysWhile(bill, &down, keys[0])
 	round := func() {
 		for range 20 {
 			b.send(keys...)
@@ -108,11 +108,11 @@ func failKey(t *testing.T, b *bench, form string, level int) {
 // If more keys of a partition fail than a record may name, the partition waits. It goes on when they recover.
 func TestManyFailingKeys(t *testing.T) {
 	natstest.Slow(t)
-	onBench(t, func(t *testing.T, b *bench) {
-		keys := neighbours(maxOpen + 51)
+	withFixture(t, func(t *testing.T, b *fixture) {
+		keys := keysOfOnePartition(maxPendingKeys + 51)
 		well, keys := keys[0], keys[1:]
 		var down atomic.Bool
-		a := b.join("a", Config{Buffer: 50 * overhead}, failing(b.note, &down, keys...))
+		a := b.join("a", Config{Buffer: 50 * messageOverhead}, failKeysWhile(b.record, &down, keys...))
 		b.send(keys[:101]...)
 		b.send(well)
 		b.await(1)
@@ -122,8 +122,8 @@ func TestManyFailingKeys(t *testing.T) {
 		b.await(2)
 		time.Sleep(2 * time.Second)
 		e, err := a.bucket.Get(t.Context(), lease.KeyValue("g", cursorKey(7)))
-		if r, _ := parseCursor(e.Value); err != nil || len(r.Open) != maxOpen || len(e.Value) > 64<<10 || b.count() != 2 {
-			t.Errorf("%d messages are handled, and the record has %d keys in %d bytes, %v", b.count(), len(r.Open), len(e.Value), err)
+		if cur, _ := parseCursor(e.Value); err != nil || len(cur.Pending) != maxPendingKeys || len(e.Value) > 64<<10 || b.count() != 2 {
+			t.Errorf("%d messages are handled, and the record has %d keys in %d bytes, %v", b.count(), len(cur.Pending), len(e.Value), err)
 		}
 		down.Store(false)
 		b.await(b.sent)
@@ -134,8 +134,8 @@ func TestManyFailingKeys(t *testing.T) {
 // The server stores only a few messages at once, so each batch has a part of a partition's results. The member is cut off
 // between two batches. No output is lost or stored twice.
 func TestPartialBatches(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
-		keys := neighbours(5)
+	withFixture(t, func(t *testing.T, b *fixture) {
+		keys := keysOfOnePartition(5)
 		cfg := Config{Output: b.bills(nil)}
 		for range 10 {
 			b.send(keys...)
@@ -146,22 +146,22 @@ func TestPartialBatches(t *testing.T) {
 			return nil
 		}
 		a := b.join("a", cfg, bill)
-		a.pen <- struct{}{}
+		a.commitSem <- struct{}{}
 		for a.Stats().Handled < 50 {
 			time.Sleep(time.Millisecond)
 		}
 		a.mu.Lock()
-		a.most = 8
-		part, err := a.gather([]*lane{a.lanes.all[7]})
+		a.maxBatchMsgs = 8
+		part, err := a.buildBatch([]*partition{a.sched.partitions[7]})
 		a.mu.Unlock()
-		if err != nil || len(part.shares[0].r.Open) == 0 {
-			t.Fatalf("the batch has %+v, %v, want open keys", part.shares, err)
+		if err != nil || len(part.parts[0].cursor.Pending) == 0 {
+			t.Fatalf("the batch has %+v, %v, want open keys", part.parts, err)
 		}
-		natstest.Check(t, a.settle(t.Context(), part))
+		natstest.Check(t, a.commitBatch(t.Context(), part))
 		a.link.Cut()
 		b.join("b", cfg, bill)
 		time.Sleep(7 * time.Second)
-		<-a.pen
+		<-a.commitSem
 		a.link.Heal()
 		b.checkBills(50)
 	})
@@ -179,17 +179,17 @@ func TestHangingKeyMoves(t *testing.T) {
 			if tt.form != "atomic" {
 				natstest.Slow(t)
 			}
-			onBench(t, func(t *testing.T, b *bench) { hangKey(t, b, tt.form, tt.level, tt.old) })
+			withFixture(t, func(t *testing.T, b *fixture) { hangKey(t, b, tt.form, tt.level, tt.old) })
 		})
 	}
 }
 
-func hangKey(t *testing.T, b *bench, form string, level int, old bool) {
+func hangKey(t *testing.T, b *fixture, form string, level int, old bool) {
 	cfg, bill := b.billing(form)
 	if b.level = level; old {
 		b.beginAsOld()
 	}
-	h, release := slowAt(bill, func(m *Message) bool { return m.Sequence <= 6 }) // some of these keys move when b joins
+	h, release := blockAt(bill, func(m *Message) bool { return m.Sequence <= 6 }) // some of these keys move when b joins
 	a := b.join("a", cfg, h)
 	t.Cleanup(release)
 	round := func(what string) {
@@ -224,11 +224,11 @@ func hangKey(t *testing.T, b *bench, form string, level int, old bool) {
 func TestKeyThatIsNoText(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const key = "m\xfcller"
-		b := newBench(t, s)
+		b := newFixture(t, s)
 		cfg, bill := b.billing("without output")
-		b.level, cfg.Buffer = levelOpen, 10*overhead
+		b.level, cfg.Buffer = levelPendingKeys, 10*messageOverhead
 		var down atomic.Bool
-		h := failing(bill, &down, key)
+		h := failKeysWhile(bill, &down, key)
 		a := b.join("a", cfg, h)
 		for range 30 {
 			b.send(key)
@@ -250,27 +250,27 @@ func TestKeyThatIsNoText(t *testing.T) {
 
 // The gap of a key grows while a scan runs, and the scan passes the new message. It must stay in the gap.
 func TestGapGrowsDuringAScan(t *testing.T) {
-	ls := lanes{all: make([]*lane, 1), limit: 3000, workers: 1, most: 10}
-	s := ls.add(0, 1000, nil).strand("b")
-	s.gap = gap{after: 100, upto: 1000, count: 1}
-	f := &search{gap: s.gap, seqs: []uint64{700}}
-	s.note(1500, 0)
-	ls.found(s, 0, f.end(5000), f.seqs)
-	if s.gap.after >= 1500 || s.gap.upto != 1500 {
-		t.Errorf("the key has the messages %+v and the gap %+v, want message 1500 in the gap", s.queue, s.gap)
+	s := scheduler{partitions: make([]*partition, 1), maxBytes: 3000, maxWorkers: 1, maxPendingKeys: 10}
+	q := s.addPartition(0, 1000, nil).queueFor("b")
+	q.gap = seqGap{after: 100, upto: 1000, count: 1}
+	search := &gapSearch{seqGap: q.gap, seqs: []uint64{700}}
+	q.addSeq(1500, 0)
+	s.applyScan(q, 0, search.completeUpTo(5000), search.seqs)
+	if q.gap.after >= 1500 || q.gap.upto != 1500 {
+		t.Errorf("the key has the messages %+v and the gap %+v, want message 1500 in the gap", q.queue, q.gap)
 	}
 }
 
 // A key whose handler is slow does not hold up the others, however many messages wait for it.
 func TestSlowKey(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		const slow = 200
 		for i := range slow {
 			natstest.Must(b.js.Publish(t.Context(), "orders.slow.new", fmt.Append(nil, i)))(t)
 		}
 		b.publish(100, 7)
-		h, release := slowAt(b.note, func(m *Message) bool { return m.Key == "slow" })
-		b.join("a", Config{Buffer: 30 * overhead}, h)
+		h, release := blockAt(b.record, func(m *Message) bool { return m.Key == "slow" })
+		b.join("a", Config{Buffer: 30 * messageOverhead}, h)
 		t.Cleanup(release)
 		b.await(100)
 		release()

@@ -10,7 +10,7 @@ import (
 // A member crashes when its outputs are stored, and before the group's cursors are. The messages do not count as
 // behind for good.
 func TestLagAfterCrash(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		cfg, bill := b.billing("atomic")
 		cfg.SaveEvery = time.Minute
 		a := b.join("a", cfg, bill)
@@ -33,7 +33,7 @@ func TestLagAfterCrash(t *testing.T) {
 
 // If the server has messages and sends none, ReadLag fails. It does not say that the group is at the end of the stream.
 func TestLagWithoutAnswers(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		a := b.join("a", Config{}, nil)
 		b.publish(10, 10)
 		b.await(10)
@@ -53,8 +53,8 @@ func TestLagWithoutAnswers(t *testing.T) {
 
 // A key whose handler runs while its partition moves is stuck only when the handler has run for long.
 func TestLentKeyIsNotStuck(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
-		h, release := b.deaf(b.note)
+	withFixture(t, func(t *testing.T, b *fixture) {
+		h, release := b.uncancelable(b.record)
 		a := b.join("a", Config{}, h)
 		defer release()
 		b.publish(10, 10)

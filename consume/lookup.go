@@ -18,7 +18,7 @@ const (
 	placementAttempts = 8
 )
 
-// A lookup reads single messages of the input stream. It is safe for concurrent use.
+// A messageLookup reads single messages of the input stream. It is safe for concurrent use.
 //
 // STREAM.MSG.GET is the cheap way to do that, but it has two flaws:
 //
@@ -28,10 +28,10 @@ const (
 //
 // So a lookup uses STREAM.MSG.GET only for a message that is known to be small, and trusts only a reply that has the
 // message. For everything else it creates a consumer.
-type lookup struct {
-	source
+type messageLookup struct {
+	streamClient
 	keyToken int
-	counter  bool // use the consumer names that a process without its PID may use
+	observer bool // use the consumer names that a process without its PID may use
 
 	// sem has capacity 1 and is full while a consumer of this lookup exists, because permissions allow few names.
 	sem chan struct{}
@@ -43,19 +43,19 @@ type lookup struct {
 	probedRange seqRange
 }
 
-func newLookup(s source, keyToken int, counter bool) *lookup {
-	return &lookup{source: s, keyToken: keyToken, counter: counter, sem: make(chan struct{}, 1)}
+func newLookup(s streamClient, keyToken int, counter bool) *messageLookup {
+	return &messageLookup{streamClient: s, keyToken: keyToken, observer: counter, sem: make(chan struct{}, 1)}
 }
 
-// forget clears what l knows about sequences, because they now belong to other messages.
-func (l *lookup) forget() {
+// reset clears what l knows about sequences, because they now belong to other messages.
+func (l *messageLookup) reset() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.small, l.probed, l.probedRange = nil, nil, seqRange{}
 }
 
 // noteSize records whether m, with dataSize bytes of data, is small. The stream has no message between after and m.
-func (l *lookup) noteSize(after uint64, m *Message, dataSize int, maxPayload int64) {
+func (l *messageLookup) noteSize(after uint64, m *Message, dataSize int, maxPayload int64) {
 	size := dataSize
 	for name, values := range m.Header {
 		for _, value := range values {
@@ -72,7 +72,7 @@ func (l *lookup) noteSize(after uint64, m *Message, dataSize int, maxPayload int
 }
 
 // message returns the message with a sequence. It returns nil only if the message is certainly deleted.
-func (l *lookup) message(ctx context.Context, seq uint64) (*Message, error) {
+func (l *messageLookup) message(ctx context.Context, seq uint64) (*Message, error) {
 	if m, err := l.smallMessage(ctx, seq); m != nil || err != nil {
 		return m, err
 	}
@@ -96,14 +96,14 @@ func (l *lookup) message(ctx context.Context, seq uint64) (*Message, error) {
 }
 
 // smallMessage returns a message if it is known to be small and STREAM.MSG.GET finds it. A nil result proves nothing.
-func (l *lookup) smallMessage(ctx context.Context, seq uint64) (*Message, error) {
+func (l *messageLookup) smallMessage(ctx context.Context, seq uint64) (*Message, error) {
 	l.mu.Lock()
 	small := l.small.contains(seq)
 	l.mu.Unlock()
 	if !small {
 		return nil, nil
 	}
-	got, err := l.get(ctx, map[string]any{"seq": seq})
+	got, err := l.getMsg(ctx, map[string]any{"seq": seq})
 	if err != nil || got.Seq == 0 {
 		return nil, err
 	}
@@ -112,7 +112,7 @@ func (l *lookup) smallMessage(ctx context.Context, seq uint64) (*Message, error)
 
 // probe reports whether the stream has a message. It reads the headers of that message and the next ones, and records
 // their sizes, unless the last probe has covered seq.
-func (l *lookup) probe(ctx context.Context, seq uint64) (exists bool, err error) {
+func (l *messageLookup) probe(ctx context.Context, seq uint64) (exists bool, err error) {
 	release, err := l.acquire(ctx)
 	if err != nil {
 		return false, err
@@ -150,24 +150,24 @@ func (l *lookup) probe(ctx context.Context, seq uint64) (exists bool, err error)
 }
 
 // endsBefore returns the error for a server whose stream ends before a sequence that this member has seen.
-func (l *lookup) endsBefore(seq, end uint64) error {
+func (l *messageLookup) endsBefore(seq, end uint64) error {
 	return fmt.Errorf("%w: its stream %s ends at sequence %d, before %d", errStaleRead, l.name, end, seq)
 }
 
 // headerFrom returns the first message with the sequence seq or a later one, without its data. If it returns nil, the
 // stream has no message from seq up to end.
-func (l *lookup) headerFrom(ctx context.Context, seq uint64) (m *Message, end uint64, err error) {
+func (l *messageLookup) headerFrom(ctx context.Context, seq uint64) (m *Message, end uint64, err error) {
 	return l.first(ctx, jetstream.ConsumerConfig{OptStartSeq: seq, HeadersOnly: true})
 }
 
 // headerSince returns the first message that was stored at t or later, without its data, or nil.
-func (l *lookup) headerSince(ctx context.Context, t time.Time) (*Message, error) {
+func (l *messageLookup) headerSince(ctx context.Context, t time.Time) (*Message, error) {
 	m, _, err := l.first(ctx, jetstream.ConsumerConfig{OptStartTime: &t, HeadersOnly: true})
 	return m, err
 }
 
 // first returns the first message that a consumer with cfg delivers. If there is none, end is as for read.
-func (l *lookup) first(ctx context.Context, cfg jetstream.ConsumerConfig) (m *Message, end uint64, err error) {
+func (l *messageLookup) first(ctx context.Context, cfg jetstream.ConsumerConfig) (m *Message, end uint64, err error) {
 	release, err := l.acquire(ctx)
 	if err != nil {
 		return nil, 0, err
@@ -180,7 +180,7 @@ func (l *lookup) first(ctx context.Context, cfg jetstream.ConsumerConfig) (m *Me
 	return m, end, err
 }
 
-func (l *lookup) acquire(ctx context.Context) (release func(), err error) {
+func (l *messageLookup) acquire(ctx context.Context) (release func(), err error) {
 	select {
 	case l.sem <- struct{}{}:
 		return func() { <-l.sem }, nil
@@ -194,7 +194,7 @@ func (l *lookup) acquire(ctx context.Context) (release func(), err error) {
 //
 // If read succeeds without calling f, the stream certainly has no such message up to the sequence end. A consumer on a
 // follower cannot show that, because the follower may be behind. So only the server that has reported end may say so.
-func (l *lookup) read(ctx context.Context, cfg jetstream.ConsumerConfig, batch int, f func(*Message) bool) (end uint64, err error) {
+func (l *messageLookup) read(ctx context.Context, cfg jetstream.ConsumerConfig, batch int, f func(*Message) bool) (end uint64, err error) {
 	for range placementAttempts {
 		info, err := l.info(ctx)
 		if err != nil {
@@ -204,14 +204,14 @@ func (l *lookup) read(ctx context.Context, cfg jetstream.ConsumerConfig, batch i
 		if info.State.Msgs == 0 || cfg.OptStartSeq > end {
 			return end, nil
 		}
-		t, err := l.openFinite(ctx, cfg, l.counter)
+		pc, err := l.openFinite(ctx, cfg, l.observer)
 		if err != nil {
 			return 0, err
 		}
-		t.batch = batch
-		err = t.pullPending(ctx, l.keyToken, func(m *Message, _ uint64) bool { return f(m) })
-		t.close(ctx)
-		if err != nil || t.info.NumPending > 0 || !isReplicated(info) || leaderOf(t.info.Cluster) == leaderOf(info.Cluster) {
+		pc.batch = batch
+		err = pc.pullPending(ctx, l.keyToken, func(m *Message, _ uint64) bool { return f(m) })
+		pc.close(ctx)
+		if err != nil || pc.info.NumPending > 0 || !isReplicated(info) || leaderOf(pc.info.Cluster) == leaderOf(info.Cluster) {
 			return end, err
 		}
 	}

@@ -27,7 +27,7 @@ func failWhile(failing *atomic.Bool, next Handler) Handler {
 }
 
 // answerNotFound answers every request for a message with "no message found", until stop is called.
-func (b *bench) answerNotFound() (stop func()) {
+func (b *fixture) answerNotFound() (stop func()) {
 	return b.s.Intercept("$JS.API.STREAM.MSG.GET.ORDERS", func(request []byte) []byte {
 		if len(request) == 0 { // all intercepts see all intercepted requests, and this one is for answerInfo
 			return nil
@@ -37,7 +37,7 @@ func (b *bench) answerNotFound() (stop func()) {
 }
 
 // answerInfo answers every STREAM.INFO with info, as a server that is cut off from its two peers would, until stop is called.
-func (b *bench) answerInfo(info jetstream.StreamInfo, leader string) (stop func()) {
+func (b *fixture) answerInfo(info jetstream.StreamInfo, leader string) (stop func()) {
 	cutOff := time.Now()
 	return b.s.Intercept("$JS.API.STREAM.INFO.ORDERS", func(request []byte) []byte {
 		if len(request) > 0 {
@@ -57,14 +57,14 @@ func (b *bench) answerInfo(info jetstream.StreamInfo, leader string) (stop func(
 // Neither makes the member pass over the message.
 func TestNotFoundIsNotDeleted(t *testing.T) {
 	for _, deposed := range []bool{false, true} {
-		onBench(t, func(t *testing.T, b *bench) {
+		withFixture(t, func(t *testing.T, b *fixture) {
 			var failing atomic.Bool
 			failing.Store(true)
-			a := b.join("a", Config{Buffer: 4 * overhead}, failWhile(&failing, b.note))
+			a := b.join("a", Config{Buffer: 4 * messageOverhead}, failWhile(&failing, b.record))
 			b.publish(1, 1)
 			old := *natstest.Stream(t, b.js, "ORDERS").CachedInfo()
 			time.Sleep(time.Second)
-			b.publish(3*minKnown, 1) // the member must scan for most of these
+			b.publish(3*minQueuedSeqs, 1) // the member must scan for most of these
 			time.Sleep(time.Second)
 			stops := []func(){b.answerNotFound()}
 			if deposed {
@@ -87,7 +87,7 @@ func TestNotFoundIsNotDeleted(t *testing.T) {
 // when a reader restarts nor when a partition moves.
 func TestStaleStreamInfo(t *testing.T) {
 	for _, leader := range []string{"", "s1"} {
-		onBench(t, func(t *testing.T, b *bench) {
+		withFixture(t, func(t *testing.T, b *fixture) {
 			a := b.join("a", Config{}, nil)
 			b.publish(10, 30)
 			old := *natstest.Stream(t, b.js, "ORDERS").CachedInfo()
@@ -96,7 +96,7 @@ func TestStaleStreamInfo(t *testing.T) {
 			next := b.member("b", Config{})
 			stop := b.answerInfo(old, leader)
 			ctx, cancel := context.WithCancel(t.Context())
-			done := natstest.Go(func() error { return next.Handle(ctx, b.note) })
+			done := natstest.Go(func() error { return next.Handle(ctx, b.record) })
 			a.link.Kill()
 			time.Sleep(15 * time.Second)
 			stop()
@@ -111,10 +111,10 @@ func TestStaleStreamInfo(t *testing.T) {
 
 // A key passes over its messages that really are deleted, also at the end of the stream.
 func TestDeletedMessagesArePassedOver(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		var failing atomic.Bool
 		failing.Store(true)
-		a := b.join("a", Config{Buffer: 4 * overhead}, failWhile(&failing, b.note))
+		a := b.join("a", Config{Buffer: 4 * messageOverhead}, failWhile(&failing, b.record))
 		b.publish(1, 1)
 		time.Sleep(time.Second)
 		b.publish(19, 1)
@@ -134,7 +134,7 @@ func TestDeletedMessagesArePassedOver(t *testing.T) {
 // A leaf node closes its connection to the hub if a reply exceeds max_payload, and base64 makes a message a third larger.
 // No reply is that large when a message is read again, skipped or retried, or is the newest one at a restart.
 func TestRepliesFitMaxPayload(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		spy := b.s.Connect()
 		natstest.Subscribe(t, spy, ">", func(m *nats.Msg) {
 			if len(m.Data) > int(spy.MaxPayload()) {
@@ -167,7 +167,7 @@ func TestRepliesFitMaxPayload(t *testing.T) {
 
 // The server may turn a start time into the sequence of a deleted message. The group begins at the next one.
 func TestStartTimeAtDeletedMessage(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		natstest.DeleteStream(t, b.js, "ORDERS")
 		natstest.CreateStream(t, b.js, jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}, MaxMsgsPerSubject: 1})
 		b.send("old")
@@ -186,28 +186,28 @@ func TestStartTimeAtDeletedMessage(t *testing.T) {
 
 // Sequences that a stream never had are not lost, and neither are messages that were deleted before the group began.
 func TestLostCountsOnlyRealMessages(t *testing.T) {
-	for name, prepare := range map[string]func(b *bench){
-		"first_seq": func(b *bench) {
+	for name, prepare := range map[string]func(b *fixture){
+		"first_seq": func(b *fixture) {
 			a := b.join("early", Config{}, nil) // so that the group is older than the stream
 			a.stop()
 			natstest.DeleteStream(b.t, b.js, "ORDERS")
 			natstest.CreateStream(b.t, b.js, jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}, FirstSeq: 1000})
 			b.publish(5, 1)
 		},
-		"filtered mirror": func(b *bench) {
+		"filtered mirror": func(b *fixture) {
 			natstest.DeleteStream(b.t, b.js, "ORDERS")
 			natstest.CreateStream(b.t, b.js, jetstream.StreamConfig{Name: "ALL", Subjects: []string{"orders.>"}})
 			natstest.CreateStream(b.t, b.js, jetstream.StreamConfig{Name: "ORDERS", Mirror: &jetstream.StreamSource{Name: "ALL", FilterSubject: "orders.1.*"}})
 			b.publish(15, 3)
 		},
-		"purged earlier": func(b *bench) {
+		"purged earlier": func(b *fixture) {
 			b.publish(5, 1)
 			natstest.Check(b.t, natstest.Stream(b.t, b.js, "ORDERS").Purge(b.t.Context()))
 			b.publish(5, 1)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			onBench(t, func(t *testing.T, b *bench) {
+			withFixture(t, func(t *testing.T, b *fixture) {
 				prepare(b)
 				a := b.join("a", Config{}, nil)
 				b.await(5)
@@ -220,7 +220,7 @@ func TestLostCountsOnlyRealMessages(t *testing.T) {
 }
 
 func TestLossIsLogged(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		b.publish(10, 1)
 		natstest.Check(t, natstest.Stream(t, b.js, "ORDERS").DeleteMsg(t.Context(), 4))
 		logged := make(chan string, 10)
@@ -232,7 +232,7 @@ func TestLossIsLogged(t *testing.T) {
 			}
 		})
 		c := natstest.Must(Join(t.Context(), b.node("a"), Config{Stream: "ORDERS", Group: "g", Logger: logger}))(t)
-		c.Handle(natstest.Within(t, 30*time.Second), b.note)
+		c.Handle(natstest.Within(t, 30*time.Second), b.record)
 		if len(logged) != 1 || <-logged != "1" {
 			t.Error("the log does not have exactly one line that reports one lost message")
 		}

@@ -7,8 +7,8 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// overhead is about how much memory a message needs beside its content, in bytes.
-const overhead = 256
+// messageOverhead is about how much memory a message needs beside its content, in bytes.
+const messageOverhead = 256
 
 // A Message is a message of the stream.
 type Message struct {
@@ -29,23 +29,23 @@ type Message struct {
 	outputs []*nats.Msg // what the handler has published in this attempt
 }
 
-func newMessage(m *nats.Msg, at delivery, keyToken int) *Message {
+func newMessage(m *nats.Msg, at deliveryMetadata, keyToken int) *Message {
 	return &Message{
 		Subject: m.Subject, Key: keyOf(m.Subject, keyToken), Data: m.Data, Header: m.Header,
 		Sequence: at.seq, Time: time.Unix(0, int64(at.nanos)),
 	}
 }
 
-// restore reports whether m, which the server has sent as JSON, has this key. JSON replaces bytes that are no UTF-8, so
+// restoreKey reports whether m, which the server has sent as JSON, has this key. JSON replaces bytes that are no UTF-8, so
 // restore puts those of the key back.
-func (m *Message) restore(key string) bool {
+func (m *Message) restoreKey(key string) bool {
 	if m.Key != key && m.Key == string([]rune(key)) {
 		m.Subject, m.Key = strings.Replace(m.Subject, m.Key, key, 1), key
 	}
 	return m.Key == key
 }
 
-func (m *Message) size() int { return overhead + len(m.Subject) + len(m.Data) }
+func (m *Message) size() int { return messageOverhead + len(m.Subject) + len(m.Data) }
 
 // keyOf returns token n of a subject, counted from 1. If there is no such token, it returns the whole
 // subject.
@@ -64,10 +64,10 @@ func keyOf(subject string, n int) string {
 	return subject
 }
 
-// partOf returns the partition of a key. It equals [balance.Partitions.Of] for a group with that many
+// partitionOf returns the partition of a key. It equals [balance.Partitions.Of] for a group with that many
 // partitions. It does not ask the group: if somebody gives the group more partitions, the members end, and
 // until then none of them may use other partitions than the others.
-func partOf(key string, partitions int) int {
+func partitionOf(key string, partitions int) int {
 	const offset, prime = 14695981039346656037, 1099511628211 // FNV-1a
 	h := uint64(offset)
 	for i := range len(key) {

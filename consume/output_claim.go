@@ -25,11 +25,11 @@ func (c *Consumer) claimOutput(ctx context.Context) error {
 		return nil
 	}
 	ours := outputClaim{c.cfg.Group, c.cfg.Output.Stream, c.cfg.Output.Progress}
-	last, err := c.anyMark(ctx)
+	last, err := c.lastOutputCursor(ctx)
 	if err != nil {
 		return err
 	}
-	if m := (mark{}); json.Unmarshal(last.Data, &m) == nil && m.Group != "" && m.Group != ours.Group {
+	if m := (outputCursor{}); json.Unmarshal(last.Data, &m) == nil && m.Group != "" && m.Group != ours.Group {
 		return c.errProgressTaken(m.Group)
 	}
 	entries, err := c.bucket.List(ctx, outputClaimKey("*"))
@@ -42,7 +42,7 @@ func (c *Consumer) claimOutput(ctx context.Context) error {
 			return c.errProgressTaken(other.Group)
 		}
 	}
-	return update(ctx, c.bucket, outputClaimKey(ours.Group), 0, func([]byte) ([]byte, error) { return json.Marshal(ours) })
+	return updateRecord(ctx, c.bucket, outputClaimKey(ours.Group), 0, func([]byte) ([]byte, error) { return json.Marshal(ours) })
 }
 
 func (c *Consumer) errProgressTaken(group string) error {

@@ -15,11 +15,11 @@ import (
 )
 
 // errStale: another member has stored progress of the partition in the meantime.
-var errStale = errors.New("a partition of the batch is another member's")
+var errFenced = errors.New("a partition of the batch is another member's")
 
-// collect keeps the outputs of a handled message until they are stored. The caller holds c.mu.
-func (c *Consumer) collect(l *lane, m *Message, retried string, skip skipChange) {
-	if c.output == nil || l.stale {
+// addHandled keeps the outputs of a handled message until they are stored. The caller holds c.mu.
+func (c *Consumer) addHandled(p *partition, m *Message, retried string, skip skipChange) {
+	if c.output == nil || p.discarded {
 		return
 	}
 	if !c.atomic { // the ids let the stream drop what it is sent twice; another message can get the same sequence later
@@ -27,72 +27,72 @@ func (c *Consumer) collect(l *lane, m *Message, retried string, skip skipChange)
 			o.Header = nats.Header{"Nats-Msg-Id": {fmt.Sprintf("%s.%x.%d.%d", c.cfg.Group, m.Time.UnixNano(), m.Sequence, i)}}
 		}
 	}
-	r := result{seq: m.Sequence, key: m.Key, msgs: m.outputs, retried: retried, skip: skip}
-	for _, o := range r.msgs {
-		r.bytes += len(o.Subject) + len(o.Data)
+	h := handledMsg{seq: m.Sequence, key: m.Key, outputs: m.outputs, requestID: retried, skip: skip}
+	for _, o := range h.outputs {
+		h.bytes += len(o.Subject) + len(o.Data)
 	}
 	if retried != "" {
-		r.seq = 0
+		h.seq = 0
 	}
-	l.results = append(l.results, r)
-	c.pending += 1 + len(m.outputs)
-	c.pendingBytes += r.bytes
+	p.uncommitted = append(p.uncommitted, h)
+	c.pendingMsgs += 1 + len(m.outputs)
+	c.pendingBytes += h.bytes
 	m.outputs = nil
-	signal(c.due)
-	if c.pending >= enough || c.pendingBytes >= maxBatchBytes {
-		signal(c.full)
+	notify(c.commitDue)
+	if c.pendingMsgs >= commitThreshold || c.pendingBytes >= maxBatchBytes {
+		notify(c.commitNow)
 	}
 }
 
-func signal(ch chan struct{}) {
+func notify(ch chan struct{}) {
 	select {
 	case ch <- struct{}{}:
 	default:
 	}
 }
 
-// publish stores outputs until the consumer ends. Then revoke stores those that are left.
-func (c *Consumer) publish() {
+// commitLoop stores outputs until the consumer ends. Then revoke stores those that are left.
+func (c *Consumer) commitLoop() {
 	for {
 		select {
-		case <-c.due:
+		case <-c.commitDue:
 		case <-c.ctx.Done():
 			return
 		}
-		wait := time.NewTimer(commitAfter)
+		wait := time.NewTimer(commitDelay)
 		select {
 		case <-wait.C:
-		case <-c.full:
+		case <-c.commitNow:
 		case <-c.ctx.Done():
 		}
 		wait.Stop()
 		c.mu.Lock()
-		var list []*lane
-		for i := range c.lanes.all {
-			l := c.lanes.all[(i+c.turn)%len(c.lanes.all)]
-			if l != nil && len(l.results) > 0 {
-				list = append(list, l)
+		var list []*partition
+		for i := range c.sched.partitions {
+			p := c.sched.partitions[(i+c.rotation)%len(c.sched.partitions)]
+			if p != nil && len(p.uncommitted) > 0 {
+				list = append(list, p)
 			}
 		}
-		c.turn += len(c.lanes.all) / 3
+		c.rotation += len(c.sched.partitions) / 3
 		c.mu.Unlock()
 		_, err := c.commit(c.ctx, list)
 		if err != nil && c.ctx.Err() == nil {
 			c.cfg.Logger.Warn("outputs not stored", "stream", c.cfg.Output.Stream, "err", err)
 		}
 		c.mu.Lock()
-		if c.pending > 0 {
-			signal(c.due)
+		if c.pendingMsgs > 0 {
+			notify(c.commitDue)
 		}
-		if c.pending >= enough || c.pendingBytes >= maxBatchBytes {
-			signal(c.full)
+		if c.pendingMsgs >= commitThreshold || c.pendingBytes >= maxBatchBytes {
+			notify(c.commitNow)
 		}
 		c.mu.Unlock()
 	}
 }
 
 // commitAll stores everything that the lanes have left. The partitions of the lanes are being given up.
-func (c *Consumer) commitAll(ctx context.Context, list []*lane) error {
+func (c *Consumer) commitAll(ctx context.Context, list []*partition) error {
 	for more := c.output != nil && len(list) > 0; more; {
 		var err error
 		if more, err = c.commit(ctx, list); err != nil {
@@ -104,125 +104,125 @@ func (c *Consumer) commitAll(ctx context.Context, list []*lane) error {
 
 // commit stores a batch of what the lanes have. any reports whether there was anything to store. Without
 // atomic publishing, each lane has a batch of its own.
-func (c *Consumer) commit(ctx context.Context, list []*lane) (any bool, err error) {
-	c.pen <- struct{}{} // one batch at a time, because the guards of a batch come from the one before
-	defer func() { <-c.pen }()
+func (c *Consumer) commit(ctx context.Context, list []*partition) (any bool, err error) {
+	c.commitSem <- struct{}{} // one batch at a time, because the guards of a batch come from the one before
+	defer func() { <-c.commitSem }()
 	// A batch that has begun is finished even if the consumer ends: otherwise nobody knows whether it is
 	// stored.
 	ctx = context.WithoutCancel(ctx)
-	if b, ok := c.takeUnsettled(); ok {
-		if err := c.settle(ctx, b); err != nil && !errors.Is(err, errStale) {
+	if b, ok := c.takeUnresolved(); ok {
+		if err := c.commitBatch(ctx, b); err != nil && !errors.Is(err, errFenced) {
 			return true, err
 		}
 	}
-	each := [][]*lane{list}
+	each := [][]*partition{list}
 	if !c.atomic {
 		each = slices.Collect(slices.Chunk(list, 1))
 	}
 	for _, list := range each {
 		c.mu.Lock()
-		b, err := c.gather(list)
+		b, err := c.buildBatch(list)
 		c.mu.Unlock()
 		if err != nil {
 			return any, err
 		}
-		if len(b.shares) == 0 {
+		if len(b.parts) == 0 {
 			continue
 		}
 		any = true
-		if err := c.settle(ctx, b); err != nil && !errors.Is(err, errStale) {
+		if err := c.commitBatch(ctx, b); err != nil && !errors.Is(err, errFenced) {
 			return any, err
 		}
 	}
 	return any, nil
 }
 
-// takeUnsettled returns the last batch if its outcome is unknown. It must be sent again before any other batch: if it was
+// takeUnresolved returns the last batch if its outcome is unknown. It must be sent again before any other batch: if it was
 // stored, a new batch would be refused as if another member had taken over. A batch with a discarded lane is dropped.
-func (c *Consumer) takeUnsettled() (b batch, ok bool) {
-	if c.unsettled == nil {
+func (c *Consumer) takeUnresolved() (b outputBatch, ok bool) {
+	if c.unresolved == nil {
 		return b, false
 	}
-	b, c.unsettled = *c.unsettled, nil
+	b, c.unresolved = *c.unresolved, nil
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return b, !slices.ContainsFunc(b.shares, func(s share) bool { return s.l.stale })
+	return b, !slices.ContainsFunc(b.parts, func(part batchPart) bool { return part.partition.discarded })
 }
 
-// settle stores a batch, and returns when the outcome is known. Until then it repeats the same batch: the
+// commitBatch stores a batch, and returns when the outcome is known. Until then it repeats the same batch: the
 // guards allow only one of the copies to be stored.
-func (c *Consumer) settle(ctx context.Context, b batch) error {
+func (c *Consumer) commitBatch(ctx context.Context, b outputBatch) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*sendTimeout(b.bytes))
 	defer cancel()
 	began := time.Now()
 	var why error // of the last attempt that ctx did not end
 	for n := 0; ; n++ {
-		last, err := c.send(ctx, b)
+		last, err := c.sendBatch(ctx, b)
 		if err == nil {
-			c.stored(b, func(s share) uint64 { return last - uint64(len(b.msgs)-1-s.place) })
+			c.markCommitted(b, func(part batchPart) uint64 { return last - uint64(len(b.msgs)-1-part.cursorIndex) })
 			return nil
 		}
-		if c.shrink(b, err) {
+		if c.shrinkBatchLimit(b, err) {
 			return nil // the next batches have the messages
 		}
-		if done, lookErr := c.examine(ctx, b, time.Since(began) > askFor); done || errors.Is(lookErr, errStale) {
+		if done, lookErr := c.checkBatchOutcome(ctx, b, time.Since(began) > requestTimeout); done || errors.Is(lookErr, errFenced) {
 			return lookErr
 		}
 		if ctx.Err() != nil {
-			c.unsettled = &b
+			c.unresolved = &b
 			err = fmt.Errorf("%w: %w", context.Cause(ctx), cmp.Or(why, err))
 			return explainRefusedPublish(c.js.Conn(), err, c.output.CachedInfo().Config.Subjects)
 		}
 		why = err
 		c.cfg.Logger.Debug("outputs not stored yet", "stream", c.cfg.Output.Stream, "err", err)
-		pause.For(ctx, min(firstWait<<min(n, 4), lastWait))
+		pause.For(ctx, min(minIOBackoff<<min(n, 4), maxIOBackoff))
 	}
 }
 
-// examine finds out what became of a batch that was not acknowledged. done reports whether it is stored. If
+// checkBatchOutcome finds out what became of a batch that was not acknowledged. done reports whether it is stored. If
 // another member has stored progress of a partition, examine drops the lane, and the error is errStale.
 //
 // The output stream may have less progress than this member has stored there. At first, that only means that the
 // server that answered is behind. If late is true, the stream was made anew, or has lost its end. Then examine
 // drops all lanes.
-func (c *Consumer) examine(ctx context.Context, b batch, late bool) (done bool, err error) {
+func (c *Consumer) checkBatchOutcome(ctx context.Context, b outputBatch, late bool) (done bool, err error) {
 	var mu sync.Mutex // guards the variables below
-	places := make(map[*lane]uint64, len(b.shares))
-	var stale []*lane
-	var missing []share
+	places := make(map[*partition]uint64, len(b.parts))
+	var stale []*partition
+	var missing []batchPart
 	var failed error
 	less := false
-	each(b.shares, func(s share) {
-		r, at, err := c.readMark(ctx, s.l.part)
+	forEachParallel(b.parts, func(part batchPart) {
+		r, at, err := c.readOutputCursor(ctx, part.partition.id)
 		mu.Lock()
 		defer mu.Unlock()
 		switch {
 		case err != nil:
 			failed = err
 		case r.Nonce == b.nonce:
-			places[s.l] = at
-		case at > s.guard:
-			stale = append(stale, s.l)
-		case at < s.guard:
+			places[part.partition] = at
+		case at > part.expectedSeq:
+			stale = append(stale, part.partition)
+		case at < part.expectedSeq:
 			less = true
 			if at == 0 {
-				missing = append(missing, s)
+				missing = append(missing, part)
 			}
 		}
 	})
 	switch {
 	case len(stale) > 0:
-		c.dismiss(stale, "another member has gone on with partitions: outputs dropped")
-		return false, errStale
+		c.discardAndReload(stale, "another member has gone on with partitions: outputs dropped")
+		return false, errFenced
 	case c.resetExpiredGuards(ctx, missing):
-		return false, errStale // the next batch has the messages
+		return false, errFenced // the next batch has the messages
 	case less && late:
-		c.dismiss(c.with(b), "the output stream was made anew, or has lost its end: handling some messages again")
-		return false, errStale
-	case failed != nil || len(places) < len(b.shares):
+		c.discardAndReload(c.affectedPartitions(b), "the output stream was made anew, or has lost its end: handling some messages again")
+		return false, errFenced
+	case failed != nil || len(places) < len(b.parts):
 		return false, failed
 	}
-	c.stored(b, func(s share) uint64 { return places[s.l] })
+	c.markCommitted(b, func(part batchPart) uint64 { return places[part.partition] })
 	return true, nil
 }
 
@@ -230,7 +230,7 @@ func (c *Consumer) examine(ctx context.Context, b batch, late bool) (done bool, 
 // max_age, have removed the cursor, the next batch expects none. It reports whether that applies to any of them.
 //
 // Only the owner may do this. For a former owner, the missing cursor may have been that of its successor.
-func (c *Consumer) resetExpiredGuards(ctx context.Context, missing []share) (reset bool) {
+func (c *Consumer) resetExpiredGuards(ctx context.Context, missing []batchPart) (reset bool) {
 	if len(missing) == 0 {
 		return false
 	}
@@ -240,78 +240,78 @@ func (c *Consumer) resetExpiredGuards(ctx context.Context, missing []share) (res
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, s := range missing {
-		if s.guard < info.State.FirstSeq && !c.lost(s.l) {
-			s.l.mark, reset = 0, true
+	for _, part := range missing {
+		if part.expectedSeq < info.State.FirstSeq && !c.isLost(part.partition) {
+			part.partition.outputCursorSeq, reset = 0, true
 		}
 	}
 	return reset
 }
 
-// with returns the lanes of this member, and those of a batch whose partitions are being given up.
-func (c *Consumer) with(b batch) (list []*lane) {
+// affectedPartitions returns the lanes of this member, and those of a batch whose partitions are being given up.
+func (c *Consumer) affectedPartitions(b outputBatch) (list []*partition) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, l := range c.lanes.all {
-		if l != nil {
-			list = append(list, l)
+	for _, p := range c.sched.partitions {
+		if p != nil {
+			list = append(list, p)
 		}
 	}
-	for _, s := range b.shares {
-		if c.lanes.all[s.l.part] != s.l {
-			list = append(list, s.l)
+	for _, part := range b.parts {
+		if c.sched.partitions[part.partition.id] != part.partition {
+			list = append(list, part.partition)
 		}
 	}
 	return list
 }
 
-// stored notes that a batch is stored. place returns the sequence of the progress record of each share.
-func (c *Consumer) stored(b batch, place func(share) uint64) {
+// markCommitted notes that a batch is stored. place returns the sequence of the progress record of each share.
+func (c *Consumer) markCommitted(b outputBatch, place func(batchPart) uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, s := range b.shares {
-		if s.l.stale { // the lane was discarded in the meantime
+	for _, part := range b.parts {
+		if part.partition.discarded { // the lane was discarded in the meantime
 			continue
 		}
-		for _, r := range s.l.results[:s.n] {
-			c.pending -= 1 + len(r.msgs)
-			c.pendingBytes -= r.bytes
-			s.l.skips.apply(r.skip)
-			s.l.settled = max(s.l.settled, r.seq)
-			delete(s.l.suspects, r.seq)
+		for _, h := range part.partition.uncommitted[:part.handled] {
+			c.pendingMsgs -= 1 + len(h.outputs)
+			c.pendingBytes -= h.bytes
+			part.partition.skips.apply(h.skip)
+			part.partition.committedSeq = max(part.partition.committedSeq, h.seq)
+			delete(part.partition.suspects, h.seq)
 		}
-		s.l.results = slices.Clone(s.l.results[s.n:])
-		s.l.mark, s.l.stored, s.l.ahead, s.l.touched = place(s), s.r, s.ahead, true
+		part.partition.uncommitted = slices.Clone(part.partition.uncommitted[part.handled:])
+		part.partition.outputCursorSeq, part.partition.committed, part.partition.sealSeq, part.partition.dirty = place(part), part.cursor, part.sealSeq, true
 	}
-	c.hire()
+	c.startWorker()
 }
 
-// dismiss drops lanes because the output stream has other progress of their partitions than this member has
+// discardAndReload drops lanes because the output stream has other progress of their partitions than this member has
 // stored. If a partition still belongs to this member, dismiss reads that progress, and goes on from there.
-func (c *Consumer) dismiss(list []*lane, why string) {
+func (c *Consumer) discardAndReload(list []*partition, why string) {
 	c.cfg.Logger.Warn(why, "stream", c.cfg.Stream, "output", c.cfg.Output.Stream, "partitions", len(list))
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var again []int
-	for _, l := range list {
-		c.discard(l)
-		if c.lanes.all[l.part] == l {
-			again = append(again, l.part)
+	for _, p := range list {
+		c.discardOutputs(p)
+		if c.sched.partitions[p.id] == p {
+			again = append(again, p.id)
 		}
 	}
 	if len(again) > 0 {
-		c.open(again)
-		c.place()
+		c.startLoading(again)
+		c.startReaders()
 	}
 }
 
-// discard drops the outputs that a lane has not stored. The caller holds c.mu.
-func (c *Consumer) discard(l *lane) {
-	l.stale = true
-	for _, r := range l.results {
-		c.pending -= 1 + len(r.msgs)
-		c.pendingBytes -= r.bytes
+// discardOutputs drops the outputs that a lane has not stored. The caller holds c.mu.
+func (c *Consumer) discardOutputs(p *partition) {
+	p.discarded = true
+	for _, h := range p.uncommitted {
+		c.pendingMsgs -= 1 + len(h.outputs)
+		c.pendingBytes -= h.bytes
 	}
-	l.results = nil
-	c.hire()
+	p.uncommitted = nil
+	c.startWorker()
 }

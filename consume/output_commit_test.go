@@ -15,7 +15,7 @@ import (
 
 // Large outputs are sent once over a slow connection, and handlers wait while too many bytes are not committed.
 func TestLargeOutputsOverSlowConnection(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		const messages, size = 100, 150_000
 		link := b.s.Link()
 		link.Rate(500_000)
@@ -39,7 +39,7 @@ func TestLargeOutputsOverSlowConnection(t *testing.T) {
 
 // Join refuses an output that is the input, and progress subjects that another group uses or has used.
 func TestOutputConflicts(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		cfg, bill := b.billing("atomic")
 		a := b.join("a", cfg, bill)
 		check := func(when string, node string, cfg Config, want error) {
@@ -67,11 +67,11 @@ func TestOutputConflicts(t *testing.T) {
 
 // The output stream's max_age removes the cursor of an idle partition. Its next message is handled once, without a delay.
 func TestOutputCursorExpires(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		out := b.bills(func(c *jetstream.StreamConfig) { c.MaxAge = 5 * time.Second })
 		a := b.join("a", Config{Output: out}, func(ctx context.Context, m *Message) error {
 			m.Publish("bills.of."+m.Key, m.Data)
-			return b.note(ctx, m)
+			return b.record(ctx, m)
 		})
 		for range 2 {
 			b.send("ada")
@@ -86,7 +86,7 @@ func TestOutputCursorExpires(t *testing.T) {
 
 // An output whose subject would make the server close the connection fails its handler, and delays no other key.
 func TestOutputSubjectTooLong(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		b.send("long", "ada")
 		b.join("a", Config{Output: b.bills(nil)}, func(_ context.Context, m *Message) error {
 			if m.Key == "long" {

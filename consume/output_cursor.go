@@ -7,31 +7,31 @@ import (
 	"strconv"
 )
 
-// A mark is the record of a partition's progress in the output stream.
-type mark struct {
+// An outputCursor is the record of a partition's progress in the output stream.
+type outputCursor struct {
 	cursor
 	Nonce string `json:"nonce"`           // the nonce of the batch with which the record was stored
 	Group string `json:"group,omitempty"` // empty in cursors of releases up to 0.3.0
 }
 
-func (c *Consumer) markSubject(part int) string {
+func (c *Consumer) cursorSubject(part int) string {
 	return c.cfg.Output.Progress + "." + strconv.Itoa(part)
 }
 
-// anyMark returns the newest progress record in the output stream.
-func (c *Consumer) anyMark(ctx context.Context) (stored, error) {
-	return c.out.get(ctx, map[string]any{"last_by_subj": c.cfg.Output.Progress + ".*"})
+// lastOutputCursor returns the newest progress record in the output stream.
+func (c *Consumer) lastOutputCursor(ctx context.Context) (rawMsg, error) {
+	return c.out.getMsg(ctx, map[string]any{"last_by_subj": c.cfg.Output.Progress + ".*"})
 }
 
-// readMark returns the progress record of a partition in the output stream, and its sequence there. The
+// readOutputCursor returns the progress record of a partition in the output stream, and its sequence there. The
 // sequence is 0 if there is no record.
-func (c *Consumer) readMark(ctx context.Context, part int) (r mark, at uint64, err error) {
-	m, err := c.out.get(ctx, map[string]any{"last_by_subj": c.markSubject(part)})
+func (c *Consumer) readOutputCursor(ctx context.Context, part int) (r outputCursor, at uint64, err error) {
+	m, err := c.out.getMsg(ctx, map[string]any{"last_by_subj": c.cursorSubject(part)})
 	if err != nil || m.Seq == 0 {
 		return r, 0, err
 	}
 	parsed, ok := parseCursor(m.Data)
-	if !ok || json.Unmarshal(m.Data, &r) != nil || !c.ours(parsed) {
+	if !ok || json.Unmarshal(m.Data, &r) != nil || !c.matchesGroup(parsed) {
 		return r, 0, fmt.Errorf("%w: message %d of stream %s is not its progress", ErrMismatch, m.Seq, c.cfg.Output.Stream)
 	}
 	if r.Group != "" && r.Group != c.cfg.Group {

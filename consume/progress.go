@@ -14,47 +14,47 @@ import (
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
-// A progress is what a group has stored, and the stream that it reads.
-type progress struct {
-	source
+// A groupProgress is what a group has stored, and the stream that it reads.
+type groupProgress struct {
+	streamClient
 	keyToken int
-	last     uint64   // the end of the stream
+	lastSeq  uint64   // the end of the stream
 	cursors  []cursor // by partition
 }
 
 // readProgress reads the progress of a group. If there is no error, the caller must call done.
-func readProgress(ctx context.Context, node *fabric.Node, cfg Config) (p progress, done func(), err error) {
+func readProgress(ctx context.Context, node *fabric.Node, cfg Config) (progress groupProgress, done func(), err error) {
 	if err := token.Check("group", cfg.Group); err != nil {
-		return p, nil, err
+		return progress, nil, err
 	}
 	entries, err := inside.Host(node).Session.Bucket().List(ctx, lease.KeyValue(cfg.Group, "*"))
 	if err != nil {
-		return p, nil, err
+		return progress, nil, err
 	}
 	g := parseGroupRecords(cfg.Group, entries)
-	p.name, p.keyToken, p.cursors = g.start.Stream, g.start.KeyToken, g.cursors
-	if p.cursors == nil {
-		return p, nil, ErrNoGroup
+	progress.name, progress.keyToken, progress.cursors = g.start.Stream, g.start.KeyToken, g.cursors
+	if progress.cursors == nil {
+		return progress, nil, ErrNoGroup
 	}
-	if p.js, done, err = clientOf(ctx, node, cfg); err != nil {
-		return p, nil, err
+	if progress.js, done, err = openJetStream(ctx, node, cfg); err != nil {
+		return progress, nil, err
 	}
-	p.node = node
-	info, err := p.info(ctx)
+	progress.node = node
+	info, err := progress.info(ctx)
 	if err != nil {
 		done()
-		return p, nil, err
+		return progress, nil, err
 	}
-	p.last = info.State.LastSeq
-	for i := range p.cursors {
-		p.cursors[i].within(info, g.start)
+	progress.lastSeq = info.State.LastSeq
+	for i := range progress.cursors {
+		progress.cursors[i].rebase(info, g.start)
 	}
-	return p, done, nil
+	return progress, done, nil
 }
 
 // message returns the message with a sequence, without its data, or nil if the stream does not have it.
-func (p progress) message(ctx context.Context, seq uint64, keyToken int) (*Message, error) {
-	m, _, err := newLookup(p.source, keyToken, true).headerFrom(ctx, seq)
+func (progress groupProgress) message(ctx context.Context, seq uint64, keyToken int) (*Message, error) {
+	m, _, err := newLookup(progress.streamClient, keyToken, true).headerFrom(ctx, seq)
 	if m == nil || m.Sequence != seq {
 		return nil, err
 	}
@@ -63,8 +63,8 @@ func (p progress) message(ctx context.Context, seq uint64, keyToken int) (*Messa
 
 // groupRecords is what the bucket has of one group.
 type groupRecords struct {
-	start   start    // completed from a cursor, if an earlier release has started the group
-	cursors []cursor // by partition; nil if the group has stored none
+	start   startRecord // completed from a cursor, if an earlier release has started the group
+	cursors []cursor    // by partition; nil if the group has stored none
 }
 
 // parseGroupRecords picks the records of a group from entries of the bucket.
@@ -80,17 +80,17 @@ func parseGroupRecords(group string, entries []kv.Entry) (g groupRecords) {
 		if !isCursor || err != nil {
 			continue
 		}
-		r, ok := parseCursor(e.Value)
+		cur, ok := parseCursor(e.Value)
 		// A process of release 0.2.0 may leave cursors for another number of partitions before it exits.
-		if !ok || !validPartitions(r.partitions()) || r.partitions() != cmp.Or(g.start.Partitions, r.partitions()) {
+		if !ok || !validPartitions(cur.partitions()) || cur.partitions() != cmp.Or(g.start.Partitions, cur.partitions()) {
 			continue
 		}
 		if g.cursors == nil {
-			g.start.Stream, g.start.KeyToken, g.start.Partitions = r.Stream, r.KeyToken, r.partitions()
-			g.cursors = make([]cursor, r.partitions())
+			g.start.Stream, g.start.KeyToken, g.start.Partitions = cur.Stream, cur.KeyToken, cur.partitions()
+			g.cursors = make([]cursor, cur.partitions())
 		}
 		if 0 <= part && part < len(g.cursors) {
-			g.cursors[part] = r
+			g.cursors[part] = cur
 		}
 	}
 	return g

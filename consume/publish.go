@@ -15,11 +15,11 @@ const (
 	// maxControlLine is the server's default limit for the line that announces a message. The server closes the connection
 	// on a longer line, and does not tell clients whether it is configured to allow more.
 	maxControlLine = 4096
-	// maxName limits the names and subject prefixes in a Config, which become part of subjects. It is JetStream's limit
+	// maxNameBytes limits the names and subject prefixes in a Config, which become part of subjects. It is JetStream's limit
 	// for the name of a stream.
-	maxName = 255
-	// minRate is the slowest connection, in bytes per second, over which a publish does not time out.
-	minRate = 100_000
+	maxNameBytes = 255
+	// minBytesPerSecond is the slowest connection, in bytes per second, over which a publish does not time out.
+	minBytesPerSecond = 100_000
 )
 
 // subjectFits reports whether a request to subject stays within maxControlLine.
@@ -30,7 +30,7 @@ func subjectFits(nc *nats.Conn, subject string) bool {
 
 // sendTimeout returns how long to wait until JetStream has acknowledged so many bytes.
 func sendTimeout(bytes int) time.Duration {
-	return askFor + time.Duration(bytes)*(time.Second/minRate)
+	return requestTimeout + time.Duration(bytes)*(time.Second/minBytesPerSecond)
 }
 
 // explainRefusedPublish names the missing permission if the server has refused a publish to one of the subjects of a stream.

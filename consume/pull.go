@@ -21,44 +21,44 @@ const (
 	// pullMessages and pullBytes limit what one request asks the server for.
 	pullMessages = 4000
 	pullBytes    = 8 << 20
-	// heartbeat is how often the server says that a consumer is alive. On a cluster, the first request of a consumer
+	// pullHeartbeat is how often the server says that a consumer is alive. On a cluster, the first request of a consumer
 	// can get lost.
-	heartbeat = 500 * time.Millisecond
-	// forget is how long the server keeps a consumer whose process has gone.
-	forget = time.Minute
+	pullHeartbeat = 500 * time.Millisecond
+	// consumerInactiveThreshold is how long the server keeps a consumer whose process has gone.
+	consumerInactiveThreshold = time.Minute
 )
 
 // These are reasons to begin anew with another consumer.
 var (
-	errGap     = errors.New("messages got lost on the way")
-	errOffline = errors.New("the connection broke")
-	errSilent  = errors.New("the server sends nothing")
+	errDeliveryGap  = errors.New("messages got lost on the way")
+	errDisconnected = errors.New("the connection broke")
+	errNoHeartbeat  = errors.New("the server sends nothing")
 )
 
 // JetStream's codes for settings of a consumer that the stream or the account does not allow.
 const (
-	codeInactive = 10153 // InactiveThreshold is too long
-	codeNoLimits = 10120 // the account has no tier for that many copies
+	codeInactiveThreshold = 10153 // InactiveThreshold is too long
+	codeNoReplicaTier     = 10120 // the account has no tier for that many copies
 )
 
-// A tap is a JetStream consumer that delivers the stream in order, once.
-type tap struct {
-	source
+// A pullConsumer is a JetStream consumer that delivers the stream in order, once.
+type pullConsumer struct {
+	streamClient
 	info    *jetstream.ConsumerInfo
 	release func() // frees the consumer's name
 	batch   int    // how many messages to request at a time
 	finite  bool   // the consumer is known to have a message, so pull fails if a request expires without one
 }
 
-// open makes a consumer that reads the stream from cfg.OptStartSeq or cfg.OptStartTime. The caller must close it. A counter
+// openConsumer makes a consumer that reads the stream from cfg.OptStartSeq or cfg.OptStartTime. The caller must close it. A counter
 // may belong to a process that does not hold its PID.
-func (s source) open(ctx context.Context, cfg jetstream.ConsumerConfig, counter bool) (*tap, error) {
+func (s streamClient) openConsumer(ctx context.Context, cfg jetstream.ConsumerConfig, counter bool) (*pullConsumer, error) {
 	names := wire.ConsumersOf(s.node.Cluster(), s.node.Env(), string(s.node.PID()))
 	cfg.AckPolicy, cfg.DeliverPolicy = jetstream.AckNonePolicy, jetstream.DeliverByStartSequencePolicy
 	if cfg.OptStartTime != nil {
 		cfg.DeliverPolicy = jetstream.DeliverByStartTimePolicy
 	}
-	cfg.InactiveThreshold, cfg.MemoryStorage, cfg.Replicas = cmp.Or(cfg.InactiveThreshold, forget), true, 1
+	cfg.InactiveThreshold, cfg.MemoryStorage, cfg.Replicas = cmp.Or(cfg.InactiveThreshold, consumerInactiveThreshold), true, 1
 	cfg.Description = fmt.Sprintf("natsfabric: %s %s (%s)", s.node.PID(), cfg.Description, nuid.Next()) // no existing consumer passes for this one
 	for n := 0; ; n++ {
 		if cfg.Name = names.Reader(n); counter {
@@ -68,32 +68,32 @@ func (s source) open(ctx context.Context, cfg jetstream.ConsumerConfig, counter 
 		if !ok {
 			continue
 		}
-		info, err := s.create(ctx, cfg)
+		info, err := s.createConsumer(ctx, cfg)
 		if errors.Is(err, jetstream.ErrConsumerExists) && !counter { // an earlier process of this PID has left it
-			s.remove(ctx, cfg.Name, askFor)
-			info, err = s.create(ctx, cfg)
+			s.deleteConsumer(ctx, cfg.Name, requestTimeout)
+			info, err = s.createConsumer(ctx, cfg)
 		}
 		if err == nil {
-			return &tap{source: s, info: info, release: release, batch: pullMessages}, nil
+			return &pullConsumer{streamClient: s, info: info, release: release, batch: pullMessages}, nil
 		}
 		if release(); !counter || !errors.Is(err, jetstream.ErrConsumerExists) {
-			return nil, s.explain(err)
+			return nil, s.explainRefusal(err)
 		}
 	}
 }
 
-// create makes a consumer. It gives up settings that the stream or the account does not allow.
-func (s source) create(ctx context.Context, cfg jetstream.ConsumerConfig) (*jetstream.ConsumerInfo, error) {
-	ctx, cancel := context.WithTimeout(ctx, askFor)
+// createConsumer makes a consumer. It gives up settings that the stream or the account does not allow.
+func (s streamClient) createConsumer(ctx context.Context, cfg jetstream.ConsumerConfig) (*jetstream.ConsumerInfo, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	for {
 		cons, err := s.js.CreateConsumer(ctx, s.name, cfg)
 		switch e, ok := errors.AsType[*jetstream.APIError](err); {
 		case err == nil:
 			return cons.CachedInfo(), nil
-		case ok && e.ErrorCode == codeInactive && cfg.InactiveThreshold != 0:
+		case ok && e.ErrorCode == codeInactiveThreshold && cfg.InactiveThreshold != 0:
 			cfg.InactiveThreshold = 0 // as long as the stream allows
-		case ok && e.ErrorCode == codeNoLimits && cfg.Replicas != 0:
+		case ok && e.ErrorCode == codeNoReplicaTier && cfg.Replicas != 0:
 			cfg.Replicas, cfg.Durable = 0, cfg.Name // a durable consumer has as many as the stream, and is forgotten all the same
 		default:
 			return nil, err
@@ -101,39 +101,39 @@ func (s source) create(ctx context.Context, cfg jetstream.ConsumerConfig) (*jets
 	}
 }
 
-// remove deletes a consumer, even if ctx has ended. If that fails, the server deletes it after a while.
-func (s source) remove(ctx context.Context, name string, within time.Duration) {
+// deleteConsumer deletes a consumer, even if ctx has ended. If that fails, the server deletes it after a while.
+func (s streamClient) deleteConsumer(ctx context.Context, name string, within time.Duration) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), within)
 	defer cancel()
 	_ = s.js.DeleteConsumer(ctx, s.name, name)
 }
 
-func (t *tap) close(ctx context.Context) {
-	t.remove(ctx, t.info.Name, heartbeat)
-	t.release()
+func (pc *pullConsumer) close(ctx context.Context) {
+	pc.deleteConsumer(ctx, pc.info.Name, pullHeartbeat)
+	pc.release()
 }
 
 // pull calls f with each message, and with how many the server has after it. It returns nil when f returns false.
 //
 // The client of nats.go asks again whenever heartbeats are missing. On a narrow link they are missing because messages are
 // on their way, and further requests would only overfill it.
-func (t *tap) pull(ctx context.Context, keyToken int, f func(m *Message, left uint64) bool) error {
-	nc := t.js.Conn()
+func (pc *pullConsumer) pull(ctx context.Context, keyToken int, f func(m *Message, left uint64) bool) error {
+	nc := pc.js.Conn()
 	changes := nc.StatusChanged(nats.RECONNECTING, nats.CLOSED)
 	defer nc.RemoveStatusListener(changes)
-	msgs := make(chan *nats.Msg, 2*t.batch+16) // if it is full, nats.go drops messages, and pull returns errGap
+	msgs := make(chan *nats.Msg, 2*pc.batch+16) // if it is full, nats.go drops messages, and pull returns errGap
 	sub, err := nc.ChanSubscribe(nc.NewInbox(), msgs)
 	if err != nil {
 		return err
 	}
 	defer sub.Unsubscribe()
-	look := time.NewTicker(2 * heartbeat)
+	look := time.NewTicker(2 * pullHeartbeat)
 	defer look.Stop()
-	d := newDemand(min(t.batch, cmp.Or(t.info.Config.MaxRequestBatch, t.batch)), int(nc.MaxPayload()))
+	w := newPullWindow(min(pc.batch, cmp.Or(pc.info.Config.MaxRequestBatch, pc.batch)), int(nc.MaxPayload()))
 	expiredAt := uint64(1) // the value of next when a request last expired
 	for next, heard := uint64(1), false; err == nil && ctx.Err() == nil; {
-		if request := d.request(); request != nil {
-			if err := nc.PublishRequest(t.api("CONSUMER.MSG.NEXT")+"."+t.info.Name, sub.Subject, request); err != nil {
+		if request := w.nextRequest(); request != nil {
+			if err := nc.PublishRequest(pc.apiSubject("CONSUMER.MSG.NEXT")+"."+pc.info.Name, sub.Subject, request); err != nil {
 				return err
 			}
 		}
@@ -145,13 +145,13 @@ func (t *tap) pull(ctx context.Context, keyToken int, f func(m *Message, left ui
 			case m = <-msgs:
 			case <-look.C:
 				if !heard && len(msgs) == 0 {
-					if err = t.drain(ctx); err == nil && len(msgs) == 0 {
-						err = t.explain(errSilent)
+					if err = pc.flush(ctx); err == nil && len(msgs) == 0 {
+						err = pc.explainRefusal(errNoHeartbeat)
 					}
 				}
 				heard = false
 			case <-changes:
-				err = errOffline
+				err = errDisconnected
 			case <-ctx.Done():
 			}
 		}
@@ -159,43 +159,43 @@ func (t *tap) pull(ctx context.Context, keyToken int, f func(m *Message, left ui
 			continue
 		}
 		if heard = true; m.Reply == "" {
-			err = d.status(m.Header)
-			if t.finite && m.Header.Get("Status") == "408" {
+			err = w.handleStatus(m.Header)
+			if pc.finite && m.Header.Get("Status") == "408" {
 				if next == expiredAt { // its last messages were deleted in the meantime
-					return errSilent
+					return errNoHeartbeat
 				}
 				expiredAt = next
 			}
 			continue
 		}
-		at := parseDelivery(m.Reply)
-		if at.number != next {
-			return errGap
+		at := parseDeliveryMetadata(m.Reply)
+		if at.consumerSeq != next {
+			return errDeliveryGap
 		}
-		if next, d.open = next+1, d.open-1; !f(newMessage(m, at, keyToken), at.left) {
+		if next, w.outstanding = next+1, w.outstanding-1; !f(newMessage(m, at, keyToken), at.remaining) {
 			return nil
 		}
 	}
 	return cmp.Or(context.Cause(ctx), err)
 }
 
-// A delivery is what the server says about a message in its reply subject.
-type delivery struct {
-	seq    uint64 // in the stream
-	number uint64 // among the consumer's messages
-	nanos  uint64 // when the stream stored it
-	left   uint64 // how many messages the consumer has after it
+// A deliveryMetadata is what the server says about a message in its reply subject.
+type deliveryMetadata struct {
+	seq         uint64 // in the stream
+	consumerSeq uint64 // among the consumer's messages
+	nanos       uint64 // when the stream stored it
+	remaining   uint64 // how many messages the consumer has after it
 }
 
-// parseDelivery reads $JS.ACK[.domain.account].stream.consumer.attempt.seq.number.nanos.left, which may have further tokens
+// parseDeliveryMetadata reads $JS.ACK[.domain.account].stream.consumer.attempt.seq.number.nanos.left, which may have further tokens
 // if it has a domain. For another subject, it returns zero. Msg.Metadata of nats.go takes several times as long.
-func parseDelivery(reply string) delivery {
+func parseDeliveryMetadata(reply string) deliveryMetadata {
 	dots := strings.Count(reply, ".")
 	for ; dots > 10; dots-- {
 		reply = reply[:strings.LastIndexByte(reply, '.')]
 	}
 	if dots != 8 && dots != 10 {
-		return delivery{}
+		return deliveryMetadata{}
 	}
 	end := len(reply) - 1
 	previous := func() (n uint64) {
@@ -205,70 +205,70 @@ func parseDelivery(reply string) delivery {
 		end--
 		return n
 	}
-	return delivery{left: previous(), nanos: previous(), number: previous(), seq: previous()}
+	return deliveryMetadata{remaining: previous(), nanos: previous(), consumerSeq: previous(), seq: previous()}
 }
 
-// A demand decides when to ask the server for messages, and for how many.
-type demand struct {
-	batch int // the most messages that may be asked for
-	open  int // how many are asked for, and have not come
+// A pullWindow decides when to ask the server for messages, and for how many.
+type pullWindow struct {
+	batch       int // the most messages that may be asked for
+	outstanding int // how many are asked for, and have not come
 	// window limits the bytes of one request. It begins at least, and grows while the link carries it in a second.
-	window, least int
-	asked         time.Time
+	window, minWindow int
+	requestedAt       time.Time
 }
 
-func newDemand(batch, maxPayload int) *demand {
+func newPullWindow(batch, maxPayload int) *pullWindow {
 	least := maxPayload + 64<<10 // the server counts the subjects, too
-	return &demand{batch: batch, window: least, least: least}
+	return &pullWindow{batch: batch, window: least, minWindow: least}
 }
 
-// request returns the request to send now, or nil.
-func (d *demand) request() []byte {
-	if d.open > d.batch/2 {
+// nextRequest returns the request to send now, or nil.
+func (w *pullWindow) nextRequest() []byte {
+	if w.outstanding > w.batch/2 {
 		return nil
 	}
-	n := d.batch - max(d.open, 0)
-	d.open, d.asked = d.batch, time.Now()
-	return fmt.Appendf(nil, `{"batch":%d,"max_bytes":%d,"expires":%d,"idle_heartbeat":%d}`, n, d.window, 10*heartbeat, heartbeat)
+	n := w.batch - max(w.outstanding, 0)
+	w.outstanding, w.requestedAt = w.batch, time.Now()
+	return fmt.Appendf(nil, `{"batch":%d,"max_bytes":%d,"expires":%d,"idle_heartbeat":%d}`, n, w.window, 10*pullHeartbeat, pullHeartbeat)
 }
 
-// status takes what the server says instead of a message. It returns an error if the consumer is of no more use.
-func (d *demand) status(h nats.Header) error {
+// handleStatus takes what the server says instead of a message. It returns an error if the consumer is of no more use.
+func (w *pullWindow) handleStatus(h nats.Header) error {
 	code, text := h.Get("Status"), h.Get("Description")
 	switch full := strings.Contains(text, "Exceeds MaxBytes"); {
-	case full && time.Since(d.asked) < time.Second:
-		d.window = max(min(2*d.window, pullBytes), 2*d.least)
+	case full && time.Since(w.requestedAt) < time.Second:
+		w.window = max(min(2*w.window, pullBytes), 2*w.minWindow)
 	case full:
-		d.window = max(d.window/2, d.least)
+		w.window = max(w.window/2, w.minWindow)
 	case code != "100" && code != "408" && text != "Batch Completed":
 		return fmt.Errorf("the server says %s %s", code, text)
 	}
 	unsent, _ := strconv.Atoi(h.Get("Nats-Pending-Messages"))
-	d.open -= unsent
+	w.outstanding -= unsent
 	return nil
 }
 
-// headers calls f with the messages after pos, without their data, until f returns false or the stream ends.
-func (s source) headers(ctx context.Context, pos uint64, keyToken int, counter bool, f func(m *Message, left uint64) bool) error {
-	t, err := s.openFinite(ctx, jetstream.ConsumerConfig{OptStartSeq: pos + 1, HeadersOnly: true}, counter)
+// readHeaders calls f with the messages after pos, without their data, until f returns false or the stream ends.
+func (s streamClient) readHeaders(ctx context.Context, pos uint64, keyToken int, counter bool, f func(m *Message, left uint64) bool) error {
+	pc, err := s.openFinite(ctx, jetstream.ConsumerConfig{OptStartSeq: pos + 1, HeadersOnly: true}, counter)
 	if err != nil {
 		return err
 	}
-	defer t.close(ctx)
-	return t.pullPending(ctx, keyToken, f)
+	defer pc.close(ctx)
+	return pc.pullPending(ctx, keyToken, f)
 }
 
 // openFinite is open for a consumer that does not wait for new messages.
-func (s source) openFinite(ctx context.Context, cfg jetstream.ConsumerConfig, counter bool) (*tap, error) {
-	cfg.Description, cfg.InactiveThreshold = "looks for messages", 2*askFor
-	return s.open(ctx, cfg, counter)
+func (s streamClient) openFinite(ctx context.Context, cfg jetstream.ConsumerConfig, counter bool) (*pullConsumer, error) {
+	cfg.Description, cfg.InactiveThreshold = "looks for messages", 2*requestTimeout
+	return s.openConsumer(ctx, cfg, counter)
 }
 
 // pullPending is like pull, but also returns when the consumer has no more messages.
-func (t *tap) pullPending(ctx context.Context, keyToken int, f func(m *Message, left uint64) bool) error {
-	if t.info.NumPending == 0 {
+func (pc *pullConsumer) pullPending(ctx context.Context, keyToken int, f func(m *Message, left uint64) bool) error {
+	if pc.info.NumPending == 0 {
 		return nil
 	}
-	t.finite = true
-	return t.pull(ctx, keyToken, func(m *Message, left uint64) bool { return f(m, left) && left > 0 })
+	pc.finite = true
+	return pc.pull(ctx, keyToken, func(m *Message, left uint64) bool { return f(m, left) && left > 0 })
 }

@@ -15,7 +15,7 @@ import (
 
 // Messages that take seconds to arrive are handled, and the server sends each of them once.
 func TestNarrowLink(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		for i := range 4 {
 			natstest.Must(b.js.Publish(t.Context(), fmt.Sprint("orders.", i), make([]byte, 900_000)))(t)
 		}
@@ -34,7 +34,7 @@ func TestNarrowLink(t *testing.T) {
 // On a cluster the first request of a consumer can get lost. The reader notices that it hears
 // nothing, and begins anew.
 func TestRequestLost(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		b.publish(10, 7)
 		var asked atomic.Int32
 		stop := b.s.Intercept("$JS.API.CONSUMER.MSG.NEXT.ORDERS.>", func([]byte) []byte { asked.Add(1); return nil })
@@ -51,7 +51,7 @@ func TestRequestLost(t *testing.T) {
 
 // Messages that the stream's limits delete before anybody has read them are counted.
 func TestLost(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		b.publish(10, 1)
 		a := b.join("a", Config{}, nil)
 		b.await(10)
@@ -86,11 +86,11 @@ func TestParseDelivery(t *testing.T) {
 		"$JS.ACK.hub.hash.ORDERS.r0.1.20.3.1798015475123456789.45.random.7",
 		"$JS.ACK.hash.ORDERS.r0.1.20.3.1798015475123456789.45", "_INBOX.1", "........", "",
 	} {
-		var want delivery
+		var want deliveryMetadata
 		if m, err := (&nats.Msg{Reply: reply, Sub: &nats.Subscription{}}).Metadata(); err == nil {
-			want = delivery{m.Sequence.Stream, m.Sequence.Consumer, uint64(m.Timestamp.UnixNano()), m.NumPending}
+			want = deliveryMetadata{m.Sequence.Stream, m.Sequence.Consumer, uint64(m.Timestamp.UnixNano()), m.NumPending}
 		}
-		if got := parseDelivery(reply); got != want {
+		if got := parseDeliveryMetadata(reply); got != want {
 			t.Errorf("parseDelivery(%q) = %+v, want %+v", reply, got, want)
 		}
 	}

@@ -17,8 +17,8 @@ import (
 // next owner must still learn that the handler has returned, also if the former owner has left the group meanwhile.
 func TestStragglerAfterLeaseResumes(t *testing.T) {
 	for _, leaves := range []bool{false, true} {
-		onBench(t, func(t *testing.T, b *bench) {
-			h, release := slowAt(func(context.Context, *Message) error { return ErrLost }, func(*Message) bool { return true })
+		withFixture(t, func(t *testing.T, b *fixture) {
+			h, release := blockAt(func(context.Context, *Message) error { return ErrLost }, func(*Message) bool { return true })
 			a := b.join("a", Config{}, h)
 			defer release()
 			b.send("ada")
@@ -47,9 +47,9 @@ func TestStragglerAfterLeaseResumes(t *testing.T) {
 // A member loses its lease, and gets its partitions back while OnRevoke still waits for a handler. It must not store the
 // progress from before the loss under its new token.
 func TestOldCursorNotStoredUnderNewToken(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		var blocked atomic.Bool
-		h, release := slowAt(b.note, func(m *Message) bool { return m.Key == "slow" && !blocked.Swap(true) })
+		h, release := blockAt(b.record, func(m *Message) bool { return m.Key == "slow" && !blocked.Swap(true) })
 		a := b.join("a", Config{}, h)
 		defer release()
 		b.send("slow")
@@ -66,8 +66,8 @@ func TestOldCursorNotStoredUnderNewToken(t *testing.T) {
 		b.send("later")
 		b.await(202)
 		time.Sleep(2 * time.Second)
-		if a.stop(); b.again != 1 {
-			t.Errorf("%d messages were handled twice, want only the slow one", b.again)
+		if a.stop(); b.repeats != 1 {
+			t.Errorf("%d messages were handled twice, want only the slow one", b.repeats)
 		}
 	})
 }
@@ -75,7 +75,7 @@ func TestOldCursorNotStoredUnderNewToken(t *testing.T) {
 // The connection breaks while a member stores the cursor that names its hanging handler. The member retries the write, so
 // that the other keys can move.
 func TestRevokeRetriesCursorWrite(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		var broken atomic.Bool
 		link := b.s.Link()
 		tapped := link.Tap(func(data []byte) {
@@ -89,7 +89,7 @@ func TestRevokeRetriesCursorWrite(t *testing.T) {
 		defer node.Leave(natstest.Within(t, time.Hour))
 		b.node("raises")
 		a := natstest.Must(Join(t.Context(), node, Config{Stream: "ORDERS", Group: "g", KeyToken: 2, Logger: logTo(t, "a")}))(t)
-		h, release := slowAt(b.note, func(m *Message) bool { return m.Key == "hangs" })
+		h, release := blockAt(b.record, func(m *Message) bool { return m.Key == "hangs" })
 		ctx, stop := context.WithCancel(t.Context())
 		done := natstest.Go(func() error { return a.Handle(ctx, h) })
 		defer func() { release(); stop(); <-done }()
@@ -107,7 +107,7 @@ func TestRevokeRetriesCursorWrite(t *testing.T) {
 // When a member is cut off, the contexts of its handlers end before another has its partitions.
 // Nothing is lost; what was handled since the last save is handled again.
 func TestCutOff(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		ended := make(chan time.Time, 1)
 		a := b.join("a", Config{}, func(ctx context.Context, m *Message) error {
 			if string(m.Data) == "30" {
@@ -118,7 +118,7 @@ func TestCutOff(t *testing.T) {
 				}
 				return ctx.Err()
 			}
-			return b.note(ctx, m)
+			return b.record(ctx, m)
 		})
 		b.publish(100, 10)
 		b.await(93) // key 0 waits
@@ -128,7 +128,7 @@ func TestCutOff(t *testing.T) {
 			if string(m.Data) == "30" {
 				took <- time.Now()
 			}
-			return b.note(ctx, m)
+			return b.record(ctx, m)
 		})
 		b.await(100)
 		if end, begin := <-ended, <-took; !end.Before(begin) {

@@ -5,335 +5,337 @@ import (
 	"slices"
 )
 
-// lanes decides which messages are read, who handles them, and how far each partition has come. It does no
+// scheduler decides which messages are read, who handles them, and how far each partition has come. It does no
 // I/O and has no clock. Its owner must not call two methods at the same time.
-type lanes struct {
-	all     []*lane // by partition; nil if it is not this member's
-	readers []*reader
-	limit   int // the most bytes that all queues may have together
-	workers int
-	near    uint64 // how many messages a lane may read in vain in order to share a reader that is behind it
-	// most is the weight of the strands that a lane may leave behind. With 1, a lane handles its messages one at a time
+type scheduler struct {
+	partitions    []*partition // by partition; nil if it is not this member's
+	readers       []*streamReader
+	maxBytes      int // the most bytes that all queues may have together
+	maxWorkers    int
+	shareDistance uint64 // how many messages a lane may read in vain in order to share a reader that is behind it
+	// maxPendingKeys is the weight of the strands that a lane may leave behind. With 1, a lane handles its messages one at a time
 	// and in order.
-	most int
+	maxPendingKeys int
 
-	bytes   int
-	ready   []*lane   // the lanes with a strand that a worker could take; the first has waited longest
-	late    []*strand // the strands that have failed, and can be tried again
-	blind   []*strand // the strands that wait for a scan
-	running int
-	tending int  // how many workers have a strand of late
-	tended  bool // the last strand was taken from late
-	failing int  // how many strands have failed
-	loose   bool // readers or lanes have changed, so place must be called
+	bytes          int
+	ready          []*partition // the lanes with a strand that a worker could take; the first has waited longest
+	retryQueue     []*keyQueue  // the strands that have failed, and can be tried again
+	scanQueue      []*keyQueue  // the strands that wait for a scan
+	running        int
+	runningRetries int  // how many workers have a strand of late
+	lastWasRetry   bool // the last strand was taken from late
+	failingKeys    int  // how many strands have failed
+	needsReaders   bool // readers or lanes have changed, so place must be called
 
-	top  uint64 // the highest sequence that any reader has passed
-	lost uint64 // how many sequences up to top were missing from the stream
+	highestRead  uint64 // the highest sequence that any reader has passed
+	lostMessages uint64 // how many sequences up to top were missing from the stream
 }
 
 // A strand keeps the sequences of maxKnown messages that are only in the stream, or of minKnown if memory is short.
 const (
-	maxKnown = 1024
-	minKnown = 8
+	maxQueuedSeqs = 1024
+	minQueuedSeqs = 8
 )
 
-func (ls *lanes) known() int { return max(minKnown, min(maxKnown, ls.limit/overhead/(1+ls.failing))) }
-
-// add adds the lane of a partition that is handled up to upto, except for the open keys.
-func (ls *lanes) add(part int, upto uint64, open []openKey) *lane {
-	l := &lane{part: part, keys: map[string]*strand{}, read: upto, top: upto, saved: upto}
-	ls.all[part], ls.loose = l, true
-	for _, o := range open {
-		s := l.strand(o.Key)
-		for _, seq := range o.Seqs {
-			s.queue = append(s.queue, entry{seq: seq})
-		}
-		if last := o.Seqs[len(o.Seqs)-1]; o.More && last < upto {
-			s.gap = gap{last, upto, o.Waiting - min(o.Waiting, uint64(len(o.Seqs)))}
-		}
-		ls.setTries(s, o.Tries)
-		ls.sort(s)
-	}
-	return l
+func (s *scheduler) seqsPerKey() int {
+	return max(minQueuedSeqs, min(maxQueuedSeqs, s.maxBytes/messageOverhead/(1+s.failingKeys)))
 }
 
-// remove removes the lane of a partition and returns it. Its cursor stays where it is.
-func (ls *lanes) remove(part int) *lane {
-	l := ls.all[part]
-	if l == nil {
+// addPartition adds the lane of a partition that is handled up to upto, except for the open keys.
+func (s *scheduler) addPartition(part int, upto uint64, open []pendingKey) *partition {
+	p := &partition{id: part, keys: map[string]*keyQueue{}, readSeq: upto, highestStarted: upto, savedSeq: upto}
+	s.partitions[part], s.needsReaders = p, true
+	for _, k := range open {
+		q := p.queueFor(k.Key)
+		for _, seq := range k.Seqs {
+			q.queue = append(q.queue, queuedMsg{seq: seq})
+		}
+		if last := k.Seqs[len(k.Seqs)-1]; k.More && last < upto {
+			q.gap = seqGap{last, upto, k.Waiting - min(k.Waiting, uint64(len(k.Seqs)))}
+		}
+		s.setFailures(q, k.Failures)
+		s.requeue(q)
+	}
+	return p
+}
+
+// removePartition removes the lane of a partition and returns it. Its cursor stays where it is.
+func (s *scheduler) removePartition(part int) *partition {
+	p := s.partitions[part]
+	if p == nil {
 		return nil
 	}
-	ls.rewind(l, l.cursor())
-	for _, s := range l.keys {
-		ls.grow(s, -s.cut(0, minKnown))
-		l.move(s, false)
-		ls.failing -= min(s.tries, 1)
+	s.rewind(p, p.handledUpTo())
+	for _, q := range p.keys {
+		s.addBytes(q, -q.evictFrom(0, minQueuedSeqs))
+		p.setReady(q, false)
+		s.failingKeys -= min(q.failures, 1)
 	}
-	l.over, ls.all[part] = true, nil
-	return l
+	p.removed, s.partitions[part] = true, nil
+	return p
 }
 
 // rewind lets a lane forget the messages after seq, which is not before its top. They have to be read again.
-func (ls *lanes) rewind(l *lane, seq uint64) {
-	l.from, l.read, ls.loose = nil, seq, true
-	for _, s := range l.keys {
-		if s.first() > seq && s.ready {
-			l.move(s, false)
+func (s *scheduler) rewind(p *partition, seq uint64) {
+	p.reader, p.readSeq, s.needsReaders = nil, seq, true
+	for _, q := range p.keys {
+		if q.firstSeq() > seq && q.ready {
+			p.setReady(q, false)
 		}
-		if ls.grow(s, -s.forget(seq)); s.first() > seq && !s.busy && s.again == 0 {
-			l.drop(s)
+		if s.addBytes(q, -q.dropAfter(seq)); q.firstSeq() > seq && !q.running && q.redeliverSeq == 0 {
+			p.removeQueue(q)
 		}
 	}
 }
 
-func (ls *lanes) grow(s *strand, bytes int) {
-	s.bytes, s.l.bytes, ls.bytes = s.bytes+bytes, s.l.bytes+bytes, ls.bytes+bytes
+func (s *scheduler) addBytes(q *keyQueue, bytes int) {
+	q.bytes, q.partition.bytes, s.bytes = q.bytes+bytes, q.partition.bytes+bytes, s.bytes+bytes
 }
 
-func (ls *lanes) setTries(s *strand, n int) {
-	if !s.l.over {
-		ls.failing += min(n, 1) - min(s.tries, 1)
+func (s *scheduler) setFailures(q *keyQueue, n int) {
+	if !q.partition.removed {
+		s.failingKeys += min(n, 1) - min(q.failures, 1)
 	}
-	s.tries = n
+	q.failures = n
 }
 
-// allow changes how many strands a lane may leave behind.
-func (ls *lanes) allow(most int) {
-	ls.most = most
-	for _, l := range ls.all {
-		if l != nil {
-			ls.list(l)
+// setMaxPendingKeys changes how many strands a lane may leave behind.
+func (s *scheduler) setMaxPendingKeys(most int) {
+	s.maxPendingKeys = most
+	for _, p := range s.partitions {
+		if p != nil {
+			s.markRunnable(p)
 		}
 	}
 }
 
 // offer gives m, which r has read, to the strand of its key. It returns false if there is no room. Then the caller must
 // offer m again. With hurry, offer makes room if workers are idle.
-func (ls *lanes) offer(r *reader, part int, m *Message, hurry bool) bool {
-	if r.over {
+func (s *scheduler) offer(r *streamReader, part int, m *Message, hurry bool) bool {
+	if r.stopped {
 		return true
 	}
-	if l := ls.all[part]; l != nil && l.from == r && m.Sequence > l.read {
-		switch s := l.keys[m.Key]; {
-		case s != nil && (s.tries > 0 || s.gap.exists()):
-			s.note(m.Sequence, ls.known())
-		case !ls.fits(m.size()):
-			return hurry && ls.shed(m.size()) && ls.offer(r, part, m, false)
+	if p := s.partitions[part]; p != nil && p.reader == r && m.Sequence > p.readSeq {
+		switch q := p.keys[m.Key]; {
+		case q != nil && (q.failures > 0 || q.gap.exists()):
+			q.addSeq(m.Sequence, s.seqsPerKey())
+		case !s.fits(m.size()):
+			return hurry && s.evictMessages(m.size()) && s.offer(r, part, m, false)
 		default:
-			s = l.strand(m.Key)
-			s.queue = append(s.queue, entry{m.Sequence, m, m.size()})
-			ls.grow(s, m.size())
-			ls.sort(s)
+			q = p.queueFor(m.Key)
+			q.queue = append(q.queue, queuedMsg{m.Sequence, m, m.size()})
+			s.addBytes(q, m.size())
+			s.requeue(q)
 		}
 	}
 	r.pos = m.Sequence
-	if len(ls.readers) > 1 {
-		ls.merge(r)
+	if len(s.readers) > 1 {
+		s.mergeReaders(r)
 	}
 	return true
 }
 
-func (ls *lanes) fits(size int) bool { return ls.bytes == 0 || ls.bytes+size <= ls.limit }
+func (s *scheduler) fits(size int) bool { return s.bytes == 0 || s.bytes+size <= s.maxBytes }
 
-// shed frees a quarter of the memory and size bytes, as far as it can, and reports whether it has freed any. It does nothing
+// evictMessages frees a quarter of the memory and size bytes, as far as it can, and reports whether it has freed any. It does nothing
 // if the workers have enough to do. Otherwise a waiting reader would keep messages from them.
-func (ls *lanes) shed(size int) bool {
-	if ls.running >= ls.workers || slices.ContainsFunc(ls.ready, ls.free) {
+func (s *scheduler) evictMessages(size int) bool {
+	if s.running >= s.maxWorkers || slices.ContainsFunc(s.ready, s.runnable) {
 		return false
 	}
-	began, goal := ls.bytes, ls.limit-ls.limit/4-size
-	list := slices.DeleteFunc(slices.Clone(ls.all), func(l *lane) bool { return l == nil || l.bytes == 0 })
-	for before := -1; ls.bytes > goal && ls.bytes != before; {
-		before = ls.bytes
-		slices.SortStableFunc(list, func(a, b *lane) int { return cmp.Compare(b.bytes, a.bytes) })
-		for i := 0; i < len(list) && ls.bytes > goal; i++ {
-			ls.halve(list[i])
+	began, goal := s.bytes, s.maxBytes-s.maxBytes/4-size
+	list := slices.DeleteFunc(slices.Clone(s.partitions), func(p *partition) bool { return p == nil || p.bytes == 0 })
+	for before := -1; s.bytes > goal && s.bytes != before; {
+		before = s.bytes
+		slices.SortStableFunc(list, func(a, b *partition) int { return cmp.Compare(b.bytes, a.bytes) })
+		for i := 0; i < len(list) && s.bytes > goal; i++ {
+			s.evictHalf(list[i])
 		}
 	}
-	return ls.bytes < began
+	return s.bytes < began
 }
 
-// halve leaves about half of a lane's messages in the stream. No worker can take a strand that is ready.
-func (ls *lanes) halve(l *lane) {
-	before := l.bytes
-	for len(l.ready) > 0 && l.bytes == before && l.pos() > l.top {
-		l.parked = true
-		ls.rewind(l, l.top+(l.pos()-l.top)/2)
+// evictHalf leaves about half of a lane's messages in the stream. No worker can take a strand that is ready.
+func (s *scheduler) evictHalf(p *partition) {
+	before := p.bytes
+	for len(p.ready) > 0 && p.bytes == before && p.pos() > p.highestStarted {
+		p.parked = true
+		s.rewind(p, p.highestStarted+(p.pos()-p.highestStarted)/2)
 	}
-	for _, s := range l.aside {
+	for _, q := range p.notReady {
 		keep := 0
-		if s.busy {
-			keep = max(1, s.half())
+		if q.running {
+			keep = max(1, q.halfIndex())
 		}
-		ls.grow(s, -s.cut(keep, ls.known()))
+		s.addBytes(q, -q.evictFrom(keep, s.seqsPerKey()))
 	}
-	ls.list(l)
+	s.markRunnable(p)
 }
 
-// sort puts a strand that no worker has where it belongs now.
-func (ls *lanes) sort(s *strand) {
-	l := s.l
-	switch empty := len(s.queue) == 0; {
-	case s.busy || s.late:
-	case empty && !s.gap.exists() && s.again == 0:
-		l.drop(s)
-	case l.over:
-	case s.again > 0 || s.tries > 0 && !s.resting:
-		l.move(s, false)
-		s.late, ls.late = true, append(ls.late, s)
-	case empty && !s.blind:
-		s.blind, ls.blind = true, append(ls.blind, s)
-	case !empty && !s.resting:
-		l.move(s, true)
+// requeue puts a strand that no worker has where it belongs now.
+func (s *scheduler) requeue(q *keyQueue) {
+	p := q.partition
+	switch empty := len(q.queue) == 0; {
+	case q.running || q.inRetryQueue:
+	case empty && !q.gap.exists() && q.redeliverSeq == 0:
+		p.removeQueue(q)
+	case p.removed:
+	case q.redeliverSeq > 0 || q.failures > 0 && !q.backingOff:
+		p.setReady(q, false)
+		q.inRetryQueue, s.retryQueue = true, append(s.retryQueue, q)
+	case empty && !q.inScanQueue:
+		q.inScanQueue, s.scanQueue = true, append(s.scanQueue, q)
+	case !empty && !q.backingOff:
+		p.setReady(q, true)
 	}
-	ls.list(l)
+	s.markRunnable(p)
 }
 
-// list lets workers take strands of a lane, if it has one for them. It lets a parked lane read again when it needs messages.
-func (ls *lanes) list(l *lane) {
-	if !l.waits && ls.free(l) {
-		l.waits, ls.ready = true, append(ls.ready, l)
+// markRunnable lets workers take strands of a lane, if it has one for them. It lets a parked lane read again when it needs messages.
+func (s *scheduler) markRunnable(p *partition) {
+	if !p.inReadyList && s.runnable(p) {
+		p.inReadyList, s.ready = true, append(s.ready, p)
 	}
-	if l.parked && len(l.ready) == 0 && l.held < ls.most {
-		l.parked, ls.loose = false, true
-	}
-}
-
-// free reports whether a worker may take the lane's oldest strand that is ready.
-func (ls *lanes) free(l *lane) bool {
-	return len(l.ready) > 0 && (l.held < ls.most || l.ready[0].first() <= l.top)
-}
-
-// wake ends the rest of a strand.
-func (ls *lanes) wake(s *strand) {
-	if s.resting = false; !s.gone() {
-		ls.sort(s)
+	if p.parked && len(p.ready) == 0 && p.pendingWeight < s.maxPendingKeys {
+		p.parked, s.needsReaders = false, true
 	}
 }
 
-// recall asks for one more attempt at a message of a key that was skipped, unless the key has such a message already.
-func (ls *lanes) recall(l *lane, key string, seq uint64) {
-	if s := l.strand(key); s.again == 0 {
-		s.again = seq
-		ls.sort(s)
+// runnable reports whether a worker may take the lane's oldest strand that is ready.
+func (s *scheduler) runnable(p *partition) bool {
+	return len(p.ready) > 0 && (p.pendingWeight < s.maxPendingKeys || p.ready[0].firstSeq() <= p.highestStarted)
+}
+
+// endBackoff ends the rest of a strand.
+func (s *scheduler) endBackoff(q *keyQueue) {
+	if q.backingOff = false; !q.removed() {
+		s.requeue(q)
 	}
 }
 
-// due reports whether there is a strand for a worker, and a worker for it.
-func (ls *lanes) due() bool {
-	for len(ls.late) > 0 && ls.late[0].gone() {
-		ls.late = ls.late[1:]
+// queueRedelivery asks for one more attempt at a message of a key that was skipped, unless the key has such a message already.
+func (s *scheduler) queueRedelivery(p *partition, key string, seq uint64) {
+	if q := p.queueFor(key); q.redeliverSeq == 0 {
+		q.redeliverSeq = seq
+		s.requeue(q)
 	}
-	for len(ls.ready) > 0 && !ls.free(ls.ready[0]) {
-		ls.ready[0].waits, ls.ready = false, ls.ready[1:]
-	}
-	return ls.running < ls.workers && (len(ls.ready) > 0 || ls.lateIsNext())
 }
 
-// lateIsNext reports whether the next worker gets a strand of late. Handlers that fail often take long, for example until a
+// hasWork reports whether there is a strand for a worker, and a worker for it.
+func (s *scheduler) hasWork() bool {
+	for len(s.retryQueue) > 0 && s.retryQueue[0].removed() {
+		s.retryQueue = s.retryQueue[1:]
+	}
+	for len(s.ready) > 0 && !s.runnable(s.ready[0]) {
+		s.ready[0].inReadyList, s.ready = false, s.ready[1:]
+	}
+	return s.running < s.maxWorkers && (len(s.ready) > 0 || s.retryIsNext())
+}
+
+// retryIsNext reports whether the next worker gets a strand of late. Handlers that fail often take long, for example until a
 // connection times out. So these strands get at most a quarter of the workers, and every other turn.
-func (ls *lanes) lateIsNext() bool {
-	return len(ls.late) > 0 && ls.tending < max(1, ls.workers/4) && (!ls.tended || len(ls.ready) == 0)
+func (s *scheduler) retryIsNext() bool {
+	return len(s.retryQueue) > 0 && s.runningRetries < max(1, s.maxWorkers/4) && (!s.lastWasRetry || len(s.ready) == 0)
 }
 
 // take returns a strand, or nil if none is due. The caller must handle its message again if it has one, and otherwise its
 // first message.
-func (ls *lanes) take() (s *strand) {
+func (s *scheduler) take() (q *keyQueue) {
 	switch {
-	case !ls.due():
+	case !s.hasWork():
 		return nil
-	case ls.lateIsNext():
-		s, ls.late = ls.late[0], ls.late[1:]
-		ls.tending++
+	case s.retryIsNext():
+		q, s.retryQueue = s.retryQueue[0], s.retryQueue[1:]
+		s.runningRetries++
 	default:
-		l := ls.ready[0]
-		s, l.waits, ls.ready = l.ready[0], false, ls.ready[1:]
-		l.move(s, false)
-		l.top = max(l.top, s.first())
-		ls.list(l)
+		p := s.ready[0]
+		q, p.inReadyList, s.ready = p.ready[0], false, s.ready[1:]
+		p.setReady(q, false)
+		p.highestStarted = max(p.highestStarted, q.firstSeq())
+		s.markRunnable(p)
 	}
-	s.busy, s.l.touched, ls.tended = true, true, s.late
-	s.l.running++
-	ls.running++
-	return s
+	q.running, q.partition.dirty, s.lastWasRetry = true, true, q.inRetryQueue
+	q.partition.running++
+	s.running++
+	return q
 }
 
-// A verdict says what has become of a message at a worker.
-type verdict int
+// A disposition says what has become of a message at a worker.
+type disposition int
 
 const (
-	postponed verdict = iota // the handler was not called, or was told to stop
+	postponed disposition = iota // the handler was not called, or was told to stop
 	failed
-	finished // the message is handled, skipped, or not in the stream any more
-	repeated // the message was strand.again
+	finished    // the message is handled, skipped, or not in the stream any more
+	redelivered // the message was strand.again
 )
 
-// put takes back a strand that take has returned. rest: no worker gets its first message before it is woken.
-func (ls *lanes) put(s *strand, v verdict, rest bool) {
-	if s.late {
-		ls.tending--
+// release takes back a strand that take has returned. rest: no worker gets its first message before it is woken.
+func (s *scheduler) release(q *keyQueue, d disposition, rest bool) {
+	if q.inRetryQueue {
+		s.runningRetries--
 	}
-	s.busy, s.late, s.resting, s.l.touched = false, false, s.resting || rest, true
-	s.l.running--
-	ls.running--
-	switch v {
+	q.running, q.inRetryQueue, q.backingOff, q.partition.dirty = false, false, q.backingOff || rest, true
+	q.partition.running--
+	s.running--
+	switch d {
 	case failed:
-		ls.setTries(s, s.tries+1)
-		if s.tries >= rereadAfter {
-			ls.grow(s, -s.cut(0, ls.known()))
+		s.setFailures(q, q.failures+1)
+		if q.failures >= rereadAfterFailures {
+			s.addBytes(q, -q.evictFrom(0, s.seqsPerKey()))
 		}
 	case finished:
-		ls.setTries(s, 0)
-		ls.grow(s, -s.queue[0].size)
-		s.queue[0], s.queue = entry{}, s.queue[1:]
-	case repeated:
-		s.again = 0
+		s.setFailures(q, 0)
+		s.addBytes(q, -q.queue[0].size)
+		q.queue[0], q.queue = queuedMsg{}, q.queue[1:]
+	case redelivered:
+		q.redeliverSeq = 0
 	}
-	ls.sort(s)
+	s.requeue(q)
 }
 
-// rereadAfter is after how many failures each attempt reads the message again, and so notices that it was deleted.
-const rereadAfter = 5
+// rereadAfterFailures is after how many failures each attempt reads the message again, and so notices that it was deleted.
+const rereadAfterFailures = 5
 
-// fill keeps a message of a strand that a worker has read from the stream, if there is room for it.
-func (ls *lanes) fill(s *strand, m *Message) {
-	i, ok := slices.BinarySearchFunc(s.queue, m.Sequence, func(e entry, seq uint64) int { return cmp.Compare(e.seq, seq) })
-	if ok && !s.l.over && s.queue[i].m == nil && ls.fits(m.size()) {
-		s.queue[i].m, s.queue[i].size = m, m.size()
-		ls.grow(s, m.size())
+// cacheMessage keeps a message of a strand that a worker has read from the stream, if there is room for it.
+func (s *scheduler) cacheMessage(q *keyQueue, m *Message) {
+	i, ok := slices.BinarySearchFunc(q.queue, m.Sequence, func(e queuedMsg, seq uint64) int { return cmp.Compare(e.seq, seq) })
+	if ok && !q.partition.removed && q.queue[i].msg == nil && s.fits(m.size()) {
+		q.queue[i].msg, q.queue[i].size = m, m.size()
+		s.addBytes(q, m.size())
 	}
 }
 
-// sought returns the strands that wait for a scan. The first has waited longest. The caller must pass each to found.
-func (ls *lanes) sought() (list []*strand) {
-	list, ls.blind = slices.DeleteFunc(ls.blind, (*strand).gone), nil
+// takeScanQueue returns the strands that wait for a scan. The first has waited longest. The caller must pass each to found.
+func (s *scheduler) takeScanQueue() (list []*keyQueue) {
+	list, s.scanQueue = slices.DeleteFunc(s.scanQueue, (*keyQueue).removed), nil
 	return list
 }
 
-// found tells a strand that seqs are all messages of its key after from, up to to.
-func (ls *lanes) found(s *strand, from, to uint64, seqs []uint64) {
-	if s.blind = false; s.gone() {
+// applyScan tells a strand that seqs are all messages of its key after from, up to to.
+func (s *scheduler) applyScan(q *keyQueue, from, to uint64, seqs []uint64) {
+	if q.inScanQueue = false; q.removed() {
 		return
 	}
-	if g := &s.gap; g.exists() && from <= g.after && g.after < to {
+	if g := &q.gap; g.exists() && from <= g.after && g.after < to {
 		for _, seq := range seqs {
 			if g.after < seq && seq <= g.upto {
-				s.queue, g.count = append(s.queue, entry{seq: seq}), g.count-min(g.count, 1)
+				q.queue, g.count = append(q.queue, queuedMsg{seq: seq}), g.count-min(g.count, 1)
 			}
 		}
 		if g.after = to; !g.exists() {
-			*g = gap{}
+			*g = seqGap{}
 		}
 	}
-	ls.sort(s)
+	s.requeue(q)
 }
 
-// unsaved returns the lanes whose cursor must be stored: something has happened there since the last time,
+// unsavedPartitions returns the lanes whose cursor must be stored: something has happened there since the last time,
 // or they have passed more than slack messages of other partitions.
-func (ls *lanes) unsaved(slack uint64) (list []*lane) {
-	for _, l := range ls.all {
-		if l != nil && (l.touched || l.cursor() > l.saved+slack) {
-			list = append(list, l)
+func (s *scheduler) unsavedPartitions(slack uint64) (list []*partition) {
+	for _, p := range s.partitions {
+		if p != nil && (p.dirty || p.handledUpTo() > p.savedSeq+slack) {
+			list = append(list, p)
 		}
 	}
 	return list

@@ -18,8 +18,8 @@ var (
 
 const simKeys, simParts = 24, 4
 
-// A world is a stream, the records that are stored, and members that share its partitions.
-type world struct {
+// A simulation is a stream, the records that are stored, and members that share its partitions.
+type simulation struct {
 	r        *rand.Rand
 	most     int  // lanes.most
 	output   bool // progress is stored with outputs, a few at a time
@@ -31,8 +31,8 @@ type world struct {
 	broken  map[string]bool // keys whose handlers fail
 
 	stored  [simParts]cursor
-	owner   [simParts]*peer
-	peers   []*peer
+	owner   [simParts]*simMember
+	peers   []*simMember
 	done    map[uint64]bool     // handled or skipped at least once
 	outputs map[uint64]bool     // stored
 	next    map[string][]uint64 // what has to be handled next, in order
@@ -40,330 +40,330 @@ type world struct {
 	faults  []string
 }
 
-type peer struct {
-	ls            lanes
-	busy, resting []*strand
-	solo          *strand
+type simMember struct {
+	ls            scheduler
+	busy, resting []*keyQueue
+	solo          *keyQueue
 }
 
 func simPart(key string) int { return int(key[0]) % simParts }
 
-func newWorld(r *rand.Rand) *world {
-	w := &world{
-		r: r, most: []int{1, 3, maxOpen}[r.IntN(3)], output: r.IntN(2) == 0, attempts: 1 + r.IntN(4),
+func newSimulation(r *rand.Rand) *simulation {
+	sim := &simulation{
+		r: r, most: []int{1, 3, maxPendingKeys}[r.IntN(3)], output: r.IntN(2) == 0, attempts: 1 + r.IntN(4),
 		killers: map[uint64]int{}, deleted: map[uint64]bool{}, done: map[uint64]bool{}, outputs: map[uint64]bool{},
 		next: map[string][]uint64{}, broken: map[string]bool{},
 	}
 	for range 3 {
-		w.peers = append(w.peers, w.newPeer())
+		sim.peers = append(sim.peers, sim.newPeer())
 	}
-	for part := range w.owner {
-		w.give(part, w.peers[r.IntN(3)])
+	for part := range sim.owner {
+		sim.give(part, sim.peers[r.IntN(3)])
 	}
-	return w
+	return sim
 }
 
-func (w *world) newPeer() *peer {
-	return &peer{ls: lanes{all: make([]*lane, simParts), limit: 3000, workers: 1 + w.r.IntN(6), most: w.most, near: uint64(w.r.IntN(2) * w.r.IntN(1000))}}
+func (sim *simulation) newPeer() *simMember {
+	return &simMember{ls: scheduler{partitions: make([]*partition, simParts), maxBytes: 3000, maxWorkers: 1 + sim.r.IntN(6), maxPendingKeys: sim.most, shareDistance: uint64(sim.r.IntN(2) * sim.r.IntN(1000))}}
 }
 
-func (w *world) fault(format string, args ...any) {
-	w.faults = append(w.faults, fmt.Sprintf(format, args...))
+func (sim *simulation) fault(format string, args ...any) {
+	sim.faults = append(sim.faults, fmt.Sprintf(format, args...))
 }
 
-func (w *world) give(part int, p *peer) {
-	r := w.stored[part]
-	w.owner[part] = p
-	l := p.ls.add(part, r.upto(), r.Open)
-	l.settled = r.upto()
-	l.inherit(r, uint64(len(w.stream)), simParts)
+func (sim *simulation) give(part int, member *simMember) {
+	cur := sim.stored[part]
+	sim.owner[part] = member
+	l := member.ls.addPartition(part, cur.upto(), cur.Pending)
+	l.committedSeq = cur.upto()
+	l.inherit(cur, uint64(len(sim.stream)), simParts)
 }
 
 // step lets one thing happen. busy: messages are published and deleted, members come and go, readers end.
-func (w *world) step(busy bool) {
-	p := w.peers[w.r.IntN(len(w.peers))]
-	if p.ls.loose {
-		p.ls.place()
+func (sim *simulation) step(busy bool) {
+	member := sim.peers[sim.r.IntN(len(sim.peers))]
+	if member.ls.needsReaders {
+		member.ls.assignReaders()
 	}
-	switch n := w.r.IntN(1000); {
+	switch n := sim.r.IntN(1000); {
 	case n < 60 && busy:
-		w.publish()
+		sim.publish()
 	case n < 400:
-		w.read(p)
+		sim.read(member)
 	case n < 930:
-		w.work(p)
+		sim.work(member)
 	case n < 960:
-		w.scan(p)
+		sim.scan(member)
 	case n < 985:
-		for _, l := range p.ls.unsaved(20) {
-			w.store(l, w.r.IntN(len(l.results)+1))
+		for _, l := range member.ls.unsavedPartitions(20) {
+			sim.store(l, sim.r.IntN(len(l.uncommitted)+1))
 		}
 	case !busy:
-	case n < 990 && len(p.ls.readers) > 0:
-		p.ls.end(p.ls.readers[w.r.IntN(len(p.ls.readers))])
-	case n < 994 && len(w.stream) > 0:
-		if next := w.next[w.stream[w.r.IntN(len(w.stream))]]; len(next) > 0 {
-			w.deleted[next[w.r.IntN(len(next))]] = true
+	case n < 990 && len(member.ls.readers) > 0:
+		member.ls.stopReader(member.ls.readers[sim.r.IntN(len(member.ls.readers))])
+	case n < 994 && len(sim.stream) > 0:
+		if next := sim.next[sim.stream[sim.r.IntN(len(sim.stream))]]; len(next) > 0 {
+			sim.deleted[next[sim.r.IntN(len(next))]] = true
 		}
 	case n < 999:
-		w.move(w.r.IntN(simParts), p)
-	case w.r.IntN(8) == 0 && p.solo == nil:
-		w.crash(p)
+		sim.move(sim.r.IntN(simParts), member)
+	case sim.r.IntN(8) == 0 && member.solo == nil:
+		sim.crash(member)
 	}
 }
 
-func (w *world) publish() {
+func (sim *simulation) publish() {
 	n, keys := 1, simKeys
-	if w.r.IntN(100) == 0 { // readers fall behind
-		n, keys = w.r.IntN(300), 1+w.r.IntN(simKeys)
+	if sim.r.IntN(100) == 0 { // readers fall behind
+		n, keys = sim.r.IntN(300), 1+sim.r.IntN(simKeys)
 	}
 	for range n {
-		key := string(rune('a' + w.r.IntN(keys)))
-		w.stream = append(w.stream, key)
-		w.next[key] = append(w.next[key], uint64(len(w.stream)))
-		if w.r.IntN(2000) == 0 {
-			w.killers[uint64(len(w.stream))] = 0
+		key := string(rune('a' + sim.r.IntN(keys)))
+		sim.stream = append(sim.stream, key)
+		sim.next[key] = append(sim.next[key], uint64(len(sim.stream)))
+		if sim.r.IntN(2000) == 0 {
+			sim.killers[uint64(len(sim.stream))] = 0
 		}
 	}
 }
 
-func (w *world) message(seq uint64) *Message {
-	return &Message{Sequence: seq, Key: w.stream[seq-1], Data: make([]byte, w.r.IntN(200))}
+func (sim *simulation) message(seq uint64) *Message {
+	return &Message{Sequence: seq, Key: sim.stream[seq-1], Data: make([]byte, sim.r.IntN(200))}
 }
 
-func (w *world) read(p *peer) {
-	if len(p.ls.readers) == 0 {
+func (sim *simulation) read(member *simMember) {
+	if len(member.ls.readers) == 0 {
 		return
 	}
-	r := p.ls.readers[w.r.IntN(len(p.ls.readers))]
-	for n, seq := w.r.IntN(20), r.pos+1; n >= 0 && !r.over && seq <= uint64(len(w.stream)); seq++ {
-		if w.deleted[seq] {
+	r := member.ls.readers[sim.r.IntN(len(member.ls.readers))]
+	for n, seq := sim.r.IntN(20), r.pos+1; n >= 0 && !r.stopped && seq <= uint64(len(sim.stream)); seq++ {
+		if sim.deleted[seq] {
 			continue
 		}
-		if m := w.message(seq); !p.ls.offer(r, simPart(m.Key), m, w.r.IntN(3) == 0) {
+		if m := sim.message(seq); !member.ls.offer(r, simPart(m.Key), m, sim.r.IntN(3) == 0) {
 			break
 		}
 		n--
 	}
-	if p.ls.bytes > p.ls.limit {
-		w.fault("%d bytes are in memory", p.ls.bytes)
+	if member.ls.bytes > member.ls.maxBytes {
+		sim.fault("%d bytes are in memory", member.ls.bytes)
 	}
 }
 
-func (w *world) scan(p *peer) {
-	list := p.ls.sought()
+func (sim *simulation) scan(member *simMember) {
+	list := member.ls.takeScanQueue()
 	if len(list) == 0 {
 		return
 	}
 	from := list[0].gap.after
-	to := min(from+1+uint64(w.r.IntN(300)), uint64(len(w.stream)))
-	for _, s := range append(list[1:], list[0]) {
+	to := min(from+1+uint64(sim.r.IntN(300)), uint64(len(sim.stream)))
+	for _, q := range append(list[1:], list[0]) {
 		var seqs []uint64
 		for seq := from + 1; seq <= to; seq++ {
-			if w.stream[seq-1] == s.key && !w.deleted[seq] {
+			if sim.stream[seq-1] == q.key && !sim.deleted[seq] {
 				seqs = append(seqs, seq)
 			}
 		}
-		p.ls.found(s, from, to, seqs)
+		member.ls.applyScan(q, from, to, seqs)
 	}
 }
 
 // work lets a handler begin, and one return.
-func (w *world) work(p *peer) {
-	if len(p.resting) > 0 && w.r.IntN(4) == 0 {
-		p.ls.wake(p.resting[0])
-		p.resting = p.resting[1:]
+func (sim *simulation) work(member *simMember) {
+	if len(member.resting) > 0 && sim.r.IntN(4) == 0 {
+		member.ls.endBackoff(member.resting[0])
+		member.resting = member.resting[1:]
 	}
-	if p.solo == nil {
-		if s := p.ls.take(); s != nil {
-			w.begin(p, s)
+	if member.solo == nil {
+		if q := member.ls.take(); q != nil {
+			sim.begin(member, q)
 		}
 	}
-	if len(p.busy) == 0 || w.r.IntN(3) == 0 {
+	if len(member.busy) == 0 || sim.r.IntN(3) == 0 {
 		return
 	}
-	i := w.r.IntN(len(p.busy))
-	s := p.busy[i]
-	if s == p.solo && len(p.busy) > 1 {
+	i := sim.r.IntN(len(member.busy))
+	q := member.busy[i]
+	if q == member.solo && len(member.busy) > 1 {
 		return
 	}
-	if s == p.solo {
-		s.hand.Alone = true
-		w.store(s.l, 0)
+	if q == member.solo {
+		q.inflight.Alone = true
+		sim.store(q.partition, 0)
 	}
-	seq := s.first()
-	if n, ok := w.killers[seq]; ok {
-		w.killers[seq] = n + 1
-		w.crash(p)
+	seq := q.firstSeq()
+	if n, ok := sim.killers[seq]; ok {
+		sim.killers[seq] = n + 1
+		sim.crash(member)
 		return
 	}
-	p.busy, s.hand = slices.Delete(p.busy, i, i+1), hand{}
-	if s == p.solo {
-		p.solo = nil
-		w.store(s.l, 0)
+	member.busy, q.inflight = slices.Delete(member.busy, i, i+1), inflightMsg{}
+	if q == member.solo {
+		member.solo = nil
+		sim.store(q.partition, 0)
 	}
-	if w.broken[s.key] || w.r.IntN(20) == 0 {
-		p.resting = append(p.resting, s)
-		p.ls.put(s, failed, true)
+	if sim.broken[q.key] || sim.r.IntN(20) == 0 {
+		member.resting = append(member.resting, q)
+		member.ls.release(q, failed, true)
 		return
 	}
-	w.finish(p, s)
+	sim.finish(member, q)
 }
 
-func (w *world) begin(p *peer, s *strand) {
-	l, e := s.l, s.queue[0]
-	if e.m == nil && (w.deleted[e.seq] || w.stream[e.seq-1] != s.key) {
-		p.ls.put(s, finished, false)
+func (sim *simulation) begin(member *simMember, q *keyQueue) {
+	l, e := q.partition, q.queue[0]
+	if e.msg == nil && (sim.deleted[e.seq] || sim.stream[e.seq-1] != q.key) {
+		member.ls.release(q, finished, false)
 		return
 	}
-	p.ls.fill(s, w.message(e.seq))
-	if slices.ContainsFunc(p.busy, func(o *strand) bool { return o.key == s.key || w.most == 1 && o.l == l }) {
-		w.fault("message %d begins beside another that it must wait for", e.seq)
+	member.ls.cacheMessage(q, sim.message(e.seq))
+	if slices.ContainsFunc(member.busy, func(other *keyQueue) bool { return other.key == q.key || sim.most == 1 && other.partition == l }) {
+		sim.fault("message %d begins beside another that it must wait for", e.seq)
 	}
-	plan, h := l.judge(e.seq, 0, w.attempts)
+	plan, inflight := l.planAttempt(e.seq, 0, sim.attempts)
 	if plan.skip != nil {
-		if w.killers[e.seq] == 0 {
-			w.fault("message %d is skipped, and has ended no process", e.seq)
+		if sim.killers[e.seq] == 0 {
+			sim.fault("message %d is skipped, and has ended no process", e.seq)
 		}
-		w.finish(p, s)
+		sim.finish(member, q)
 		return
 	}
 	if plan.solo {
-		p.solo = s
+		member.solo = q
 	}
-	if p.busy, s.hand, l.begun = append(p.busy, s), h, true; plan.note {
-		w.store(l, 0)
+	if member.busy, q.inflight, l.handlerStarted = append(member.busy, q), inflight, true; plan.saveFirst {
+		sim.store(l, 0)
 	}
 }
 
 // finish is called when the first message of a strand is handled or skipped.
-func (w *world) finish(p *peer, s *strand) {
-	seq := s.first()
-	next := slices.DeleteFunc(w.next[s.key], func(at uint64) bool { return at < seq && w.deleted[at] })
+func (sim *simulation) finish(member *simMember, q *keyQueue) {
+	seq := q.firstSeq()
+	next := slices.DeleteFunc(sim.next[q.key], func(at uint64) bool { return at < seq && sim.deleted[at] })
 	switch {
-	case w.done[seq] && !w.crashed:
-		w.fault("message %d was handled again without a crash", seq)
-	case w.done[seq]:
+	case sim.done[seq] && !sim.crashed:
+		sim.fault("message %d was handled again without a crash", seq)
+	case sim.done[seq]:
 	case len(next) == 0 || next[0] != seq:
-		w.fault("message %d was handled out of order; next are %v", seq, next)
+		sim.fault("message %d was handled out of order; next are %v", seq, next)
 	default:
 		next = next[1:]
 	}
-	if w.done[seq], w.next[s.key] = true, next; w.output {
-		s.l.results = append(s.l.results, result{seq: seq, key: s.key})
+	if sim.done[seq], sim.next[q.key] = true, next; sim.output {
+		q.partition.uncommitted = append(q.partition.uncommitted, handledMsg{seq: seq, key: q.key})
 	}
-	p.ls.put(s, finished, false)
+	member.ls.release(q, finished, false)
 }
 
 // store stores the record of a lane, with its first n results.
-func (w *world) store(l *lane, n int) {
-	for _, res := range l.results[:n] {
-		if w.outputs[res.seq] {
-			w.fault("the output of message %d is stored twice", res.seq)
+func (sim *simulation) store(p *partition, n int) {
+	for _, h := range p.uncommitted[:n] {
+		if sim.outputs[h.seq] {
+			sim.fault("the output of message %d is stored twice", h.seq)
 		}
-		w.outputs[res.seq] = true
+		sim.outputs[h.seq] = true
 	}
-	r := l.after(n)
-	for _, res := range l.results[:n] {
-		if l.settled = max(l.settled, res.seq); w.most == 1 && res.seq > r.Seq {
-			w.fault("release 0.2.0 would store the output of message %d again", res.seq)
+	cur := p.cursorAfter(n)
+	for _, h := range p.uncommitted[:n] {
+		if p.committedSeq = max(p.committedSeq, h.seq); sim.most == 1 && h.seq > cur.Seq {
+			sim.fault("release 0.2.0 would store the output of message %d again", h.seq)
 		}
 	}
-	if len(r.Open) > 2*w.most && !w.output {
-		w.fault("a record has %d open keys", len(r.Open))
+	if len(cur.Pending) > 2*sim.most && !sim.output {
+		sim.fault("a record has %d open keys", len(cur.Pending))
 	}
-	r.Busy, r.Hand = l.begun && !l.over, l.hands(r.Seq)
-	w.stored[l.part], l.results, l.saved, l.touched = r, l.results[n:], r.upto(), n < len(l.results)
+	cur.Busy, cur.Inflight = p.handlerStarted && !p.removed, p.inflightMsgs(cur.Seq)
+	sim.stored[p.id], p.uncommitted, p.savedSeq, p.dirty = cur, p.uncommitted[n:], cur.upto(), n < len(p.uncommitted)
 }
 
 // move gives a partition to p, when the handlers of its owner have returned.
-func (w *world) move(part int, p *peer) {
-	from := w.owner[part]
-	if from == p {
+func (sim *simulation) move(part int, member *simMember) {
+	from := sim.owner[part]
+	if from == member {
 		return
 	}
-	l := from.ls.remove(part)
-	for l.running > 0 && w.owner[part] == from && slices.Contains(w.peers, from) {
-		w.work(from)
+	l := from.ls.removePartition(part)
+	for l.running > 0 && sim.owner[part] == from && slices.Contains(sim.peers, from) {
+		sim.work(from)
 	}
-	if slices.Contains(w.peers, from) {
-		w.store(l, len(l.results))
-		w.give(part, p)
+	if slices.Contains(sim.peers, from) {
+		sim.store(l, len(l.uncommitted))
+		sim.give(part, member)
 	}
 }
 
 // crash replaces a member by a new one that has nothing.
-func (w *world) crash(p *peer) {
-	w.crashed = true
-	w.peers[slices.Index(w.peers, p)] = w.newPeer()
-	for part, o := range w.owner {
-		if o == p {
-			w.give(part, w.peers[w.r.IntN(len(w.peers))])
+func (sim *simulation) crash(member *simMember) {
+	sim.crashed = true
+	sim.peers[slices.Index(sim.peers, member)] = sim.newPeer()
+	for part, o := range sim.owner {
+		if o == member {
+			sim.give(part, sim.peers[sim.r.IntN(len(sim.peers))])
 		}
 	}
 }
 
 // settle lets the members work until the messages of all keys that are not broken are handled.
-func (w *world) settle() {
+func (sim *simulation) settle() {
 	left := func() (n int) {
-		for key, next := range w.next {
-			if !w.broken[key] && slices.ContainsFunc(next, func(seq uint64) bool { return !w.deleted[seq] }) {
+		for key, next := range sim.next {
+			if !sim.broken[key] && slices.ContainsFunc(next, func(seq uint64) bool { return !sim.deleted[seq] }) {
 				n++
 			}
 		}
 		return n
 	}
-	for n := 0; left() > 0 && n < 4000 && len(w.faults) == 0; n++ {
+	for n := 0; left() > 0 && n < 4000 && len(sim.faults) == 0; n++ {
 		for range 100 {
-			w.step(false)
+			sim.step(false)
 		}
 	}
 	if n := left(); n > 0 {
-		w.fault("%d keys have messages that were not handled; broken are %v", n, w.broken)
+		sim.fault("%d keys have messages that were not handled; broken are %v", n, sim.broken)
 	}
 }
 
 // run lets things happen for a while, and checks the result.
-func (w *world) run() {
-	if w.most > 2 {
-		w.broken["a"], w.broken["e"] = true, true // of one partition
+func (sim *simulation) run() {
+	if sim.most > 2 {
+		sim.broken["a"], sim.broken["e"] = true, true // of one partition
 	}
 	for range 20_000 {
-		w.step(true)
+		sim.step(true)
 	}
-	w.settle()
-	clear(w.broken)
-	w.settle()
-	for _, p := range w.peers {
+	sim.settle()
+	clear(sim.broken)
+	sim.settle()
+	for _, member := range sim.peers {
 		bytes := 0
-		for _, l := range p.ls.all {
+		for _, l := range member.ls.partitions {
 			if l != nil {
-				for _, s := range l.keys {
-					for _, e := range s.queue {
+				for _, q := range l.keys {
+					for _, e := range q.queue {
 						bytes += e.size
 					}
 				}
 			}
 		}
-		if bytes != p.ls.bytes || len(p.busy) != p.ls.running || len(p.ls.readers) > maxReaders {
-			w.fault("%d bytes are counted as %d, %d workers as %d", bytes, p.ls.bytes, len(p.busy), p.ls.running)
+		if bytes != member.ls.bytes || len(member.busy) != member.ls.running || len(member.ls.readers) > maxReaders {
+			sim.fault("%d bytes are counted as %d, %d workers as %d", bytes, member.ls.bytes, len(member.busy), member.ls.running)
 		}
 	}
 	for range 5000 { // what a crash has taken back is handled again
-		w.step(false)
+		sim.step(false)
 	}
-	for part, p := range w.owner {
-		l := p.ls.all[part]
-		w.store(l, len(l.results))
+	for part, member := range sim.owner {
+		l := member.ls.partitions[part]
+		sim.store(l, len(l.uncommitted))
 	}
-	for i, key := range w.stream {
-		if seq := uint64(i + 1); w.output && w.stored[simPart(key)].covers(key, seq) && !w.outputs[seq] && !w.deleted[seq] {
-			w.fault("message %d has no output", seq)
+	for i, key := range sim.stream {
+		if seq := uint64(i + 1); sim.output && sim.stored[simPart(key)].covers(key, seq) && !sim.outputs[seq] && !sim.deleted[seq] {
+			sim.fault("message %d has no output", seq)
 		}
 	}
-	for seq, n := range w.killers {
-		if n > w.attempts+4 { // a crash that comes by surprise is not noted
-			w.fault("message %d has ended %d processes", seq, n)
+	for seq, n := range sim.killers {
+		if n > sim.attempts+4 { // a crash that comes by surprise is not noted
+			sim.fault("message %d has ended %d processes", seq, n)
 		}
 	}
 }
@@ -376,24 +376,24 @@ func TestLanesSimulation(t *testing.T) {
 	r := rand.New(rand.NewPCG(seed, 0))
 	messages, killers := 0, 0
 	for steps := 0; steps < cmp.Or(*simSteps, natstest.Fewer(1_600_000)); steps += 20_000 {
-		w := newWorld(r)
-		if w.run(); len(w.faults) > 0 {
-			t.Fatalf("seed %d, %d open keys, output %v: %d faults, first: %s", seed, w.most, w.output, len(w.faults), w.faults[0])
+		sim := newSimulation(r)
+		if sim.run(); len(sim.faults) > 0 {
+			t.Fatalf("seed %d, %d open keys, output %v: %d faults, first: %s", seed, sim.most, sim.output, len(sim.faults), sim.faults[0])
 		}
-		messages, killers = messages+len(w.stream), killers+len(w.killers)
+		messages, killers = messages+len(sim.stream), killers+len(sim.killers)
 	}
 	t.Logf("seed %d: %d messages, %d of which ended their process", seed, messages, killers)
 }
 
 // If all readers are taken, a lane shares one that is behind it, however far, and never one that is ahead.
 func TestAllReadersTaken(t *testing.T) {
-	ls := lanes{all: make([]*lane, maxReaders+2)}
+	s := scheduler{partitions: make([]*partition, maxReaders+2)}
 	for part := range maxReaders {
-		ls.add(part, uint64(1000*(part+1)), nil)
+		s.addPartition(part, uint64(1000*(part+1)), nil)
 	}
-	ls.place()
-	between, first := ls.add(maxReaders, 1999, nil), ls.add(maxReaders+1, 999, nil)
-	if ls.place(); between.from != ls.all[0].from || first.from != nil {
-		t.Errorf("the lanes at 1999 and 999 have the readers %+v and %+v, want the one at 1000 and none", between.from, first.from)
+	s.assignReaders()
+	between, first := s.addPartition(maxReaders, 1999, nil), s.addPartition(maxReaders+1, 999, nil)
+	if s.assignReaders(); between.reader != s.partitions[0].reader || first.reader != nil {
+		t.Errorf("the lanes at 1999 and 999 have the readers %+v and %+v, want the one at 1000 and none", between.reader, first.reader)
 	}
 }

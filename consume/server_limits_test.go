@@ -15,7 +15,7 @@ import (
 func TestReadWithinLimits(t *testing.T) {
 	natstest.Slow(t)
 	s := natstest.Start(t, func(o *server.Options) { o.JetStreamLimits = server.JSLimitOpts{MaxRequestBatch: 100} })
-	b := newBench(t, s)
+	b := newFixture(t, s)
 	natstest.UpdateStream(t, b.js, jetstream.StreamConfig{
 		Name: "ORDERS", Subjects: []string{"orders.>"}, ConsumerLimits: jetstream.StreamConsumerLimits{InactiveThreshold: 10 * time.Second},
 	})
@@ -35,7 +35,7 @@ func TestReadWithinLimits(t *testing.T) {
 func TestOutputWithinLimits(t *testing.T) {
 	natstest.Slow(t)
 	s := natstest.Start(t, func(o *server.Options) { o.JetStreamLimits = server.JSLimitOpts{MaxBatchSize: 20} })
-	b := newBench(t, s)
+	b := newFixture(t, s)
 	b.publish(500, 50)
 	a := b.join("a", Config{Output: b.bills(nil), Attempts: 1}, func(_ context.Context, m *Message) error {
 		m.Publish("bills.of."+m.Key, m.Data)
@@ -63,7 +63,7 @@ func TestOutputLimitMoves(t *testing.T) {
 			s.Start()
 		}
 		allow(20)
-		b := newBench(t, s)
+		b := newFixture(t, s)
 		a := b.join("a", Config{Output: b.bills(nil)}, func(_ context.Context, m *Message) error {
 			m.Publish("bills.of."+m.Key, m.Data)
 			for range 29 {
@@ -76,15 +76,15 @@ func TestOutputLimitMoves(t *testing.T) {
 			time.Sleep(time.Millisecond) // much less than commitAfter
 		}
 		a.mu.Lock()
-		a.most = 20 // as if the server had refused another batch just now
+		a.maxBatchMsgs = 20 // as if the server had refused another batch just now
 		a.mu.Unlock()
 		time.Sleep(DefaultMaxBackoff)
-		if got := a.Stats(); got.Failures == 0 || a.unstored() > 0 {
-			t.Errorf("%+v with %d outputs that wait, want failures", got, a.unstored())
+		if got := a.Stats(); got.Failures == 0 || a.uncommitted() > 0 {
+			t.Errorf("%+v with %d outputs that wait, want failures", got, a.uncommitted())
 		}
 		allow(0)
 		time.Sleep(2 * DefaultMaxBackoff)
-		if n := a.unstored(); n > 0 {
+		if n := a.uncommitted(); n > 0 {
 			t.Errorf("%d outputs wait", n)
 		}
 		b.checkBills(1)
@@ -93,10 +93,10 @@ func TestOutputLimitMoves(t *testing.T) {
 
 // A handler publishes to a subject that its stream does not have. When somebody adds the subject, the message is handled.
 func TestOutputSubjectAdded(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		a := b.join("a", Config{Output: b.bills(nil)}, func(ctx context.Context, m *Message) error {
 			m.Publish("invoices."+m.Key, m.Data)
-			return b.note(ctx, m)
+			return b.record(ctx, m)
 		})
 		b.publish(10, 10)
 		b.await(10)

@@ -40,18 +40,18 @@ func (l *skipList) apply(change skipChange, limit int) {
 }
 
 // skipped returns the skipped messages according to a cursor. Releases up to 0.3.0 store only their number and the last one.
-func (r *cursor) skipped() (l skipList) {
-	if r.Skipped != nil {
-		l = *r.Skipped
-	} else if r.Skips > 1 {
-		l.Unlisted = r.upto()
+func (cur *cursor) skipped() (l skipList) {
+	if cur.Skipped != nil {
+		l = *cur.Skipped
+	} else if cur.Skips > 1 {
+		l.Unlisted = cur.upto()
 	}
-	if r.Skipped == nil && r.Skip != nil {
-		l.Seqs = []uint64{r.Skip.Sequence}
+	if cur.Skipped == nil && cur.Skip != nil {
+		l.Seqs = []uint64{cur.Skip.Sequence}
 	}
 	// If the stream has lost its end, new messages get the sequences after the cursor.
-	n, _ := slices.BinarySearch(l.Seqs, r.upto()+1)
-	l.Seqs, l.Unlisted = l.Seqs[:n], min(l.Unlisted, r.upto())
+	n, _ := slices.BinarySearch(l.Seqs, cur.upto()+1)
+	l.Seqs, l.Unlisted = l.Seqs[:n], min(l.Unlisted, cur.upto())
 	return l
 }
 
@@ -65,10 +65,10 @@ type skipTracker struct {
 	unsaved []skipChange
 }
 
-func newSkipTracker(r cursor, partitions int) skipTracker {
-	t := skipTracker{list: r.skipped(), limit: max(1, maxListedSkips/partitions)}
-	for _, change := range r.SkipChanges {
-		if change.Seq <= r.upto() {
+func newSkipTracker(cur cursor, partitions int) skipTracker {
+	t := skipTracker{list: cur.skipped(), limit: max(1, maxListedSkips/partitions)}
+	for _, change := range cur.SkipChanges {
+		if change.Seq <= cur.upto() {
 			t.apply(change)
 		}
 	}
@@ -84,11 +84,11 @@ func (t *skipTracker) apply(change skipChange) {
 }
 
 // changesWith returns the changes for the cursor that is committed together with results.
-func (t *skipTracker) changesWith(results []result) []skipChange {
+func (t *skipTracker) changesWith(results []handledMsg) []skipChange {
 	changes := slices.Clone(t.unsaved)
-	for _, r := range results {
-		if r.skip.Seq != 0 {
-			changes = append(changes, r.skip)
+	for _, h := range results {
+		if h.skip.Seq != 0 {
+			changes = append(changes, h.skip)
 		}
 	}
 	return changes

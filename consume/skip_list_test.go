@@ -13,14 +13,14 @@ import (
 // A retry is requested for a stuck message while no member runs. The next member handles the message, and then sees the
 // request. The message was never skipped, so it is not delivered again.
 func TestRetryDuringRestart(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		cfg, bill := b.billing("atomic")
 		var down atomic.Bool
-		a := b.join("a", cfg, failing(bill, &down, "ada"))
+		a := b.join("a", cfg, failKeysWhile(bill, &down, "ada"))
 		b.send("ada", "ada")
 		time.Sleep(2 * time.Second)
 		a.stop()
-		b.retry(&worker{node: b.node("operator")}, 1)
+		b.retry(&testMember{node: b.node("operator")}, 1)
 		b.join("b", cfg, bill)
 		time.Sleep(3 * time.Second)
 		b.awaitAll(cfg)
@@ -32,15 +32,15 @@ func TestRetryDuringRestart(t *testing.T) {
 func TestRetryOnlySkipped(t *testing.T) {
 	for _, form := range []string{"without output", "atomic", "atomic, and cursors are lost"} {
 		natstest.RunBubble(t, form, func(t *testing.T, s *natstest.Server) {
-			b, crash := newBench(t, s), form == "atomic, and cursors are lost"
+			b, crash := newFixture(t, s), form == "atomic, and cursors are lost"
 			if crash {
 				form = "atomic"
 			}
 			cfg, bill := b.billing(form)
 			cfg.Attempts = 1
 			var down atomic.Bool
-			keys := neighbours(3)
-			h := failing(bill, &down, keys[0], keys[1])
+			keys := keysOfOnePartition(3)
+			h := failKeysWhile(bill, &down, keys[0], keys[1])
 			w := b.join("a", cfg, h)
 			b.send(keys[2])
 			time.Sleep(2 * time.Second)

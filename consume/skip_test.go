@@ -15,7 +15,7 @@ import (
 	"github.com/natsfabric/natsfabric/status"
 )
 
-func (b *bench) stream(name, subject string) jetstream.Stream {
+func (b *fixture) stream(name, subject string) jetstream.Stream {
 	b.t.Helper()
 	return natstest.Must(b.js.CreateOrUpdateStream(natstest.Within(b.t, time.Minute), jetstream.StreamConfig{Name: name, Subjects: []string{subject}}))(b.t)
 }
@@ -23,7 +23,7 @@ func (b *bench) stream(name, subject string) jetstream.Stream {
 // Messages 1 and 2 fail, and 3 hangs. Status shows them. One is deleted, and the others are skipped and become dead letters.
 // Their keys go on. A skipped message comes back on request.
 func TestWaysPast(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		dead := b.stream("DEAD", "dead.>")
 		var mended, back atomic.Bool
 		a := b.join("a", Config{DeadLetter: "DEAD", Output: b.bills(nil)}, func(ctx context.Context, m *Message) error {
@@ -70,7 +70,7 @@ func TestWaysPast(t *testing.T) {
 	})
 }
 
-func (b *bench) checkStatus(ok func(status.Stream) bool) {
+func (b *fixture) checkStatus(ok func(status.Stream) bool) {
 	b.t.Helper()
 	f := natstest.Must(status.Read(natstest.Within(b.t, time.Minute), status.Config{Cluster: "c", Conn: b.js.Conn()}))(b.t)
 	if len(f.Streams) != 1 || !ok(f.Streams[0]) || !slices.ContainsFunc(f.Problems, func(p status.Problem) bool { return p.Group == "g" }) {
@@ -80,7 +80,7 @@ func (b *bench) checkStatus(ok func(status.Stream) bool) {
 
 // A message is not skipped while its dead letter cannot be stored. A request waits for a member.
 func TestDeadLetterFirst(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		b.stream("DEAD", "dead.*")
 		cfg := Config{DeadLetter: "DEAD", Attempts: 1}
 		var calls atomic.Int32
@@ -88,7 +88,7 @@ func TestDeadLetterFirst(t *testing.T) {
 			if calls.Add(1); m.Sequence == 1 {
 				return errors.New("no")
 			}
-			return b.note(ctx, m)
+			return b.record(ctx, m)
 		}
 		a := b.join("a", cfg, h)
 		b.stream("DEAD", "elsewhere")
@@ -109,18 +109,18 @@ func TestDeadLetterFirst(t *testing.T) {
 	})
 }
 
-// An asking error calls the program when somebody reads its text.
-type asking func() string
+// A lazyError error calls the program when somebody reads its text.
+type lazyError func() string
 
-func (a asking) Error() string { return a() }
+func (a lazyError) Error() string { return a() }
 
 // A message whose handler fails comes again and holds up those behind it. After Attempts it is
 // skipped, and that is told. The text of the handler's error is read while no lock is held.
 func TestAttempts(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		b.publish(20, 2)
-		var self atomic.Pointer[worker]
-		fail := asking(func() string {
+		var self atomic.Pointer[testMember]
+		fail := lazyError(func() string {
 			if a := self.Load(); a != nil {
 				a.Stats()
 			}
@@ -138,7 +138,7 @@ func TestAttempts(t *testing.T) {
 						return fail
 					}
 				}
-				return b.note(ctx, m)
+				return b.record(ctx, m)
 			})
 		self.Store(a)
 		b.await(19)

@@ -19,18 +19,18 @@ import (
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
 
-// askFor limits how long JetStream may take to answer.
-const askFor = 5 * time.Second
+// requestTimeout limits how long JetStream may take to answer.
+const requestTimeout = 5 * time.Second
 
-// A source is a stream, and the client with which a node reads it.
-type source struct {
+// A streamClient is a stream, and the client with which a node reads it.
+type streamClient struct {
 	node *fabric.Node
 	js   jetstream.JetStream
 	name string
 }
 
-// clientOf returns the client of JetStream that cfg asks for. The caller must call done when it does not need it any more.
-func clientOf(ctx context.Context, node *fabric.Node, cfg Config) (js jetstream.JetStream, done func(), err error) {
+// openJetStream returns the client of JetStream that cfg asks for. The caller must call done when it does not need it any more.
+func openJetStream(ctx context.Context, node *fabric.Node, cfg Config) (js jetstream.JetStream, done func(), err error) {
 	if cfg.JetStream != nil {
 		return cfg.JetStream, func() {}, nil
 	}
@@ -45,8 +45,8 @@ func clientOf(ctx context.Context, node *fabric.Node, cfg Config) (js jetstream.
 	return js, func() { js.Conn().Close() }, err
 }
 
-// api returns the subject of a request about the stream.
-func (s source) api(verb string) string {
+// apiSubject returns the subject of a request about the stream.
+func (s streamClient) apiSubject(verb string) string {
 	o := s.js.Options()
 	if o.APIPrefix != "" {
 		return strings.TrimSuffix(o.APIPrefix, ".") + "." + verb + "." + s.name
@@ -54,9 +54,9 @@ func (s source) api(verb string) string {
 	return kv.API(o.Domain) + verb + "." + s.name
 }
 
-// explain adds the reason to an error if the server has refused a request about the stream. The server does not answer
+// explainRefusal adds the reason to an error if the server has refused a request about the stream. The server does not answer
 // such a request.
-func (s source) explain(err error) error {
+func (s streamClient) explainRefusal(err error) error {
 	if subject := s.refusedSubject(); err != nil && subject != "" {
 		role := fabric.RoleCandidate
 		if st, _ := inside.Host(s.node).Session.State(); errors.Is(st.Err, lease.ErrPassive) { // a passive node only reads how far the group is behind
@@ -69,7 +69,7 @@ func (s source) explain(err error) error {
 }
 
 // refusedSubject returns the subject of a request about the stream that the server has refused, or "".
-func (s source) refusedSubject() string {
+func (s streamClient) refusedSubject() string {
 	last := s.js.Conn().LastError()
 	if !errors.Is(last, nats.ErrPermissionViolation) {
 		return ""
@@ -81,15 +81,15 @@ func (s source) refusedSubject() string {
 }
 
 // info reads the settings and the state of the stream from its leader. A deposed leader can still reply: see confirmedInfo.
-func (s source) info(ctx context.Context) (*jetstream.StreamInfo, error) {
-	ctx, cancel := context.WithTimeout(ctx, askFor)
+func (s streamClient) info(ctx context.Context) (*jetstream.StreamInfo, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	stream, err := s.js.Stream(ctx, s.name)
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
 		return nil, fmt.Errorf("%w: %s", ErrNoStream, s.name)
 	}
 	if err != nil {
-		return nil, s.explain(err)
+		return nil, s.explainRefusal(err)
 	}
 	info := stream.CachedInfo()
 	if isReplicated(info) && info.Cluster.Leader == "" { // while there is no leader, the followers reply
@@ -98,8 +98,8 @@ func (s source) info(ctx context.Context) (*jetstream.StreamInfo, error) {
 	return info, nil
 }
 
-// A stored is a message as the stream's leader returns it. It is zero if there is no such message.
-type stored struct {
+// A rawMsg is a message as the stream's leader returns it. It is zero if there is no such message.
+type rawMsg struct {
 	Seq     uint64    `json:"seq"`
 	Time    time.Time `json:"time"`
 	Subject string    `json:"subject"`
@@ -107,37 +107,37 @@ type stored struct {
 	Data    []byte    `json:"data"`
 }
 
-// get asks the stream's leader for a message. The client of nats.go would ask any server that has the stream, and that
+// getMsg asks the stream's leader for a message. The client of nats.go would ask any server that has the stream, and that
 // one may be behind. The caller must know that the message is small: see lookup.
-func (s source) get(ctx context.Context, which map[string]any) (stored, error) {
+func (s streamClient) getMsg(ctx context.Context, which map[string]any) (rawMsg, error) {
 	question, err := json.Marshal(which)
 	if err != nil {
-		return stored{}, err
+		return rawMsg{}, err
 	}
-	m, err := s.request(ctx, s.api("STREAM.MSG.GET"), question)
+	m, err := s.request(ctx, s.apiSubject("STREAM.MSG.GET"), question)
 	if err != nil {
-		return stored{}, s.explain(err)
+		return rawMsg{}, s.explainRefusal(err)
 	}
 	var answer struct {
-		Message stored              `json:"message"`
+		Message rawMsg              `json:"message"`
 		Error   *jetstream.APIError `json:"error"`
 	}
 	if err := json.Unmarshal(m.Data, &answer); err != nil {
-		return stored{}, err
+		return rawMsg{}, err
 	}
 	if e := answer.Error; e != nil && e.ErrorCode != jetstream.JSErrCodeMessageNotFound {
-		return stored{}, e
+		return rawMsg{}, e
 	}
 	return answer.Message, nil
 }
 
 // request sends a request whose answer may be large. If the answer is late, request waits until everything has arrived that
 // the server has sent so far.
-func (s source) request(ctx context.Context, subject string, data []byte) (*nats.Msg, error) {
+func (s streamClient) request(ctx context.Context, subject string, data []byte) (*nats.Msg, error) {
 	limited, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	late := time.AfterFunc(askFor, func() {
-		_ = s.drain(limited)
+	late := time.AfterFunc(requestTimeout, func() {
+		_ = s.flush(limited)
 		cancel(nats.ErrTimeout)
 	})
 	defer late.Stop()
@@ -148,17 +148,17 @@ func (s source) request(ctx context.Context, subject string, data []byte) (*nats
 	return m, err
 }
 
-// drain waits until everything has arrived that the server has sent so far. On a narrow link, one message can take seconds.
-func (s source) drain(ctx context.Context) error {
+// flush waits until everything has arrived that the server has sent so far. On a narrow link, one message can take seconds.
+func (s streamClient) flush(ctx context.Context) error {
 	if !s.js.Conn().IsConnected() {
-		return errOffline
+		return errDisconnected
 	}
-	ctx, cancel := context.WithTimeout(ctx, forget)
+	ctx, cancel := context.WithTimeout(ctx, consumerInactiveThreshold)
 	defer cancel()
 	return s.js.Conn().FlushWithContext(ctx)
 }
 
-func (got stored) message(keyToken int) *Message {
+func (got rawMsg) message(keyToken int) *Message {
 	m := &Message{Subject: got.Subject, Key: keyOf(got.Subject, keyToken), Data: got.Data, Sequence: got.Seq, Time: got.Time.Local()}
 	if len(got.Header) > 0 {
 		m.Header, _ = nats.DecodeHeadersMsg(got.Header) // a reader, too, gets a message with bad headers without them

@@ -16,15 +16,15 @@ import (
 // A group has one of these numbers of partitions for good: if it doubled them, the new ones would begin while other members
 // still handle messages of the same keys. Release 0.2.0 knows only manyPartitions.
 const (
-	manyPartitions = 1024
-	fewPartitions  = 64
+	legacyPartitions  = 1024
+	defaultPartitions = 64
 )
 
 // validPartitions reports whether a group can have n partitions.
-func validPartitions(n int) bool { return n == manyPartitions || n == fewPartitions }
+func validPartitions(n int) bool { return n == legacyPartitions || n == defaultPartitions }
 
-// A start is the record that the first member of a group writes.
-type start struct {
+// A startRecord is the record that the first member of a group writes.
+type startRecord struct {
 	Partitions int `json:"partitions"`
 	Level      int `json:"level,omitempty"` // levelOpen, unless release 0.2.0 has begun the group
 	// A partition without a cursor begins after Seq, in the stream that was created then.
@@ -36,20 +36,20 @@ type start struct {
 	Stream   string `json:"stream,omitempty"`
 	KeyToken int    `json:"key_token,omitempty"`
 
-	fresh bool // this member has found the group without progress
+	noProgress bool // this member has found the group without progress
 }
 
-// found returns the start of the group, and writes it if there is none.
-func (c *Consumer) found(ctx context.Context, info *jetstream.StreamInfo) (s start, err error) {
+// loadOrCreateStart returns the start of the group, and writes it if there is none.
+func (c *Consumer) loadOrCreateStart(ctx context.Context, info *jetstream.StreamInfo) (s startRecord, err error) {
 	key := lease.KeyValue(c.cfg.Group, "start")
-	err = update(ctx, c.bucket, key, 0, func(old []byte) ([]byte, error) {
-		if s = (start{}); old != nil { // another member's record may have come before this one's
+	err = updateRecord(ctx, c.bucket, key, 0, func(old []byte) ([]byte, error) {
+		if s = (startRecord{}); old != nil { // another member's record may have come before this one's
 			if json.Unmarshal(old, &s) != nil || !validPartitions(s.Partitions) {
 				return nil, fmt.Errorf("%w: record %s is not its start", ErrMismatch, key)
 			}
 			return old, c.checkStart(ctx, s)
 		}
-		if s, err = c.propose(ctx, info); err != nil {
+		if s, err = c.newStartRecord(ctx, info); err != nil {
 			return nil, err
 		}
 		return json.Marshal(s)
@@ -58,13 +58,13 @@ func (c *Consumer) found(ctx context.Context, info *jetstream.StreamInfo) (s sta
 }
 
 // checkStart returns ErrMismatch if a group with the start s reads other messages than this member, or by another key.
-func (c *Consumer) checkStart(ctx context.Context, s start) error {
+func (c *Consumer) checkStart(ctx context.Context, s startRecord) error {
 	if s.Stream == "" {
-		r, ok, err := c.anyCursor(ctx)
+		cur, ok, err := c.anyCursor(ctx)
 		if !ok || err != nil {
 			return err
 		}
-		s.Stream, s.KeyToken = r.Stream, r.KeyToken
+		s.Stream, s.KeyToken = cur.Stream, cur.KeyToken
 	}
 	if s.Stream != c.cfg.Stream || s.KeyToken != c.cfg.KeyToken {
 		return fmt.Errorf("%w: group %s reads stream %s with key token %d; use these settings, or another group name",
@@ -73,18 +73,18 @@ func (c *Consumer) checkStart(ctx context.Context, s start) error {
 	return nil
 }
 
-// propose returns the start for a group that has none. The group may be from release 0.2.0, or have outlived the bucket.
-func (c *Consumer) propose(ctx context.Context, info *jetstream.StreamInfo) (start, error) {
-	s := start{Partitions: manyPartitions, Created: info.Created, Stream: c.cfg.Stream, KeyToken: c.cfg.KeyToken}
-	r, ok, err := c.anyCursor(ctx)
+// newStartRecord returns the start for a group that has none. The group may be from release 0.2.0, or have outlived the bucket.
+func (c *Consumer) newStartRecord(ctx context.Context, info *jetstream.StreamInfo) (startRecord, error) {
+	s := startRecord{Partitions: legacyPartitions, Created: info.Created, Stream: c.cfg.Stream, KeyToken: c.cfg.KeyToken}
+	cur, ok, err := c.anyCursor(ctx)
 	if err != nil {
 		return s, err
 	}
 	if ok {
-		if r.Partitions == fewPartitions {
-			s.Partitions = fewPartitions
+		if cur.Partitions == defaultPartitions {
+			s.Partitions = defaultPartitions
 		}
-		s.Stream, s.KeyToken = r.Stream, r.KeyToken
+		s.Stream, s.KeyToken = cur.Stream, cur.KeyToken
 		return s, c.checkStart(ctx, s)
 	}
 	e, err := c.bucket.Get(ctx, lease.KeyView(lease.RosterGroup(c.cfg.Group)))
@@ -92,15 +92,15 @@ func (c *Consumer) propose(ctx context.Context, info *jetstream.StreamInfo) (sta
 		return s, err
 	}
 	units := 0
-	s.fresh = true
+	s.noProgress = true
 	if v, err := roster.ParseView(e); err == nil && e.Value != nil {
 		units = v.Units
 	}
 	if units == 0 {
-		s.Level = levelOpen
+		s.Level = levelPendingKeys
 	}
-	if units == 0 || units == fewPartitions {
-		s.Partitions = fewPartitions
+	if units == 0 || units == defaultPartitions {
+		s.Partitions = defaultPartitions
 	}
 	// Messages that were deleted before the group began are not lost to it.
 	s.Seq, s.LastAt = max(info.State.FirstSeq, 1)-1, info.State.LastTime
@@ -118,21 +118,21 @@ func (c *Consumer) propose(ctx context.Context, info *jetstream.StreamInfo) (sta
 }
 
 // anyCursor returns one record of the group's progress, if there is any.
-func (c *Consumer) anyCursor(ctx context.Context) (r cursor, ok bool, err error) {
+func (c *Consumer) anyCursor(ctx context.Context) (cur cursor, ok bool, err error) {
 	if c.output != nil {
-		m, err := c.anyMark(ctx)
-		if r, ok = parseCursor(m.Data); ok || err != nil {
-			return r, ok, err
+		m, err := c.lastOutputCursor(ctx)
+		if cur, ok = parseCursor(m.Data); ok || err != nil {
+			return cur, ok, err
 		}
 	}
 	keys, err := c.bucket.Keys(ctx, lease.KeyValue(c.cfg.Group, "*"))
 	for _, key := range keys {
 		if strings.HasPrefix(key, lease.KeyValue(c.cfg.Group, "cursor-")) {
 			e, err := c.bucket.Get(ctx, key)
-			if r, ok = parseCursor(e.Value); ok || err != nil {
-				return r, ok, err
+			if cur, ok = parseCursor(e.Value); ok || err != nil {
+				return cur, ok, err
 			}
 		}
 	}
-	return r, false, err
+	return cur, false, err
 }

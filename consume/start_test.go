@@ -16,15 +16,15 @@ import (
 // Two members begin a group at once, and a message comes between their looks at the stream. The one whose record comes
 // too late takes the start of the other.
 func TestStartOfAnother(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		link := b.s.Link()
 		link.Delay(10 * time.Millisecond)
 		member := func(n *fabric.Node) *Consumer {
 			return &Consumer{cfg: Config{Group: "g", Start: Start{New: true}}, bucket: inside.Host(n).Session.Bucket()}
 		}
 		early, late := member(b.node("a")), member(b.nodeOn(link, "b"))
-		time.AfterFunc(25*time.Millisecond, func() { early.found(t.Context(), &jetstream.StreamInfo{}) })
-		if got, err := late.found(t.Context(), &jetstream.StreamInfo{State: jetstream.StreamState{LastSeq: 1}}); got.Seq != 0 || err != nil {
+		time.AfterFunc(25*time.Millisecond, func() { early.loadOrCreateStart(t.Context(), &jetstream.StreamInfo{}) })
+		if got, err := late.loadOrCreateStart(t.Context(), &jetstream.StreamInfo{State: jetstream.StreamState{LastSeq: 1}}); got.Seq != 0 || err != nil {
 			t.Errorf("the later member begins after %d, %v, want after 0", got.Seq, err)
 		}
 	})
@@ -33,7 +33,7 @@ func TestStartOfAnother(t *testing.T) {
 // A new group begins where Start says, and within 0.2 s. Later members begin where the group is. The node has only the
 // program's connection, as in a unit test.
 func TestStart(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		b.node("raises") // TestRequestsOfAStart is about level 2
 		n := natstest.Must(fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: "a", Conn: b.s.Connect()}))(t)
 		defer n.Leave(natstest.Within(t, time.Hour))

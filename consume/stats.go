@@ -16,6 +16,6 @@ func (c *Consumer) Stats() Stats {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s := c.stats
-	s.Lost = c.lanes.lost
+	s.Lost = c.sched.lostMessages
 	return s
 }

@@ -14,7 +14,7 @@ import (
 // A member has given a partition up, and is cut off while it still handles a message of it. The handler's context ends
 // before the next owner handles the message.
 func TestLoanLost(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		var running atomic.Int32
 		a := b.join("a", Config{}, func(ctx context.Context, m *Message) error {
 			running.Add(1)
@@ -28,9 +28,9 @@ func TestLoanLost(t *testing.T) {
 			if n := running.Load(); n > 0 {
 				t.Errorf("message %d begins while %d handlers of a run", m.Sequence, n)
 			}
-			return b.note(ctx, m)
+			return b.record(ctx, m)
 		})
-		if time.Sleep(2 * time.Second); !c.hasLanes() {
+		if time.Sleep(2 * time.Second); !c.hasPartitions() {
 			t.Error("no partition has moved")
 		}
 		a.link.Cut()
@@ -39,9 +39,9 @@ func TestLoanLost(t *testing.T) {
 	})
 }
 
-// slowAt returns h, except that it begins with the messages that slow accepts only after release. The test calls release as
+// blockAt returns h, except that it begins with the messages that slow accepts only after release. The test calls release as
 // its first cleanup, so that its workers end if it fails.
-func slowAt(h Handler, slow func(*Message) bool) (_ Handler, release func()) {
+func blockAt(h Handler, slow func(*Message) bool) (_ Handler, release func()) {
 	free := make(chan struct{})
 	return func(ctx context.Context, m *Message) error {
 		if slow(m) {
@@ -51,8 +51,8 @@ func slowAt(h Handler, slow func(*Message) bool) (_ Handler, release func()) {
 	}, sync.OnceFunc(func() { close(free) })
 }
 
-// deaf returns a handler that returns only after release, whatever becomes of its context. No key may be at two of them.
-func (b *bench) deaf(h Handler) (_ Handler, release func()) {
+// uncancelable returns a handler that returns only after release, whatever becomes of its context. No key may be at two of them.
+func (b *fixture) uncancelable(h Handler) (_ Handler, release func()) {
 	var running sync.Map
 	free := make(chan struct{})
 	return func(ctx context.Context, m *Message) error {
@@ -68,9 +68,9 @@ func (b *bench) deaf(h Handler) (_ Handler, release func()) {
 // A member has lent keys, and loses its lease. The next owner ends the loans, and the partitions come back. The member waits
 // for its own handlers.
 func TestLoanComesBack(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		cfg, bill := b.billing("without output")
-		h, release := b.deaf(bill)
+		h, release := b.uncancelable(bill)
 		a := b.join("a", cfg, h)
 		defer release()
 		b.publish(10, 10)
@@ -92,16 +92,16 @@ func TestLoanComesBack(t *testing.T) {
 
 // The record that names a loan cannot be stored. So the partition moves only when the handler has returned.
 func TestLoanUntold(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		cfg, bill := b.billing("atomic")
-		h, release := b.deaf(bill)
+		h, release := b.uncancelable(bill)
 		b.join("a", cfg, h)
 		defer release()
 		b.publish(30, 30)
 		time.Sleep(2 * time.Second)
 		back := b.s.Intercept("bills.>", func([]byte) []byte { return nil })
 		b.join("b", cfg, h)
-		time.Sleep(5 * askFor)
+		time.Sleep(5 * requestTimeout)
 		back()
 		release()
 		b.checkBills(30)
@@ -111,10 +111,10 @@ func TestLoanUntold(t *testing.T) {
 // A member lends a message, and its handler fails. The partition comes back, and the member lends the message again. The
 // first receipt must not end the second loan.
 func TestLoanTwice(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		cfg, bill := b.billing("without output")
-		first, fail := b.deaf(func(context.Context, *Message) error { return errors.New("no") })
-		second, release := b.deaf(bill)
+		first, fail := b.uncancelable(func(context.Context, *Message) error { return errors.New("no") })
+		second, release := b.uncancelable(bill)
 		var calls atomic.Int32
 		a := b.join("a", cfg, func(ctx context.Context, m *Message) error {
 			if calls.Add(1) == 1 {
@@ -135,8 +135,8 @@ func TestLoanTwice(t *testing.T) {
 		ready(true)
 		ready(false)
 		c := b.join("b", cfg, second)
-		if time.Sleep(2 * time.Second); calls.Load() != 2 || !c.hasLanes() {
-			t.Errorf("a had %d calls, want 2; the partition has moved: %v", calls.Load(), c.hasLanes())
+		if time.Sleep(2 * time.Second); calls.Load() != 2 || !c.hasPartitions() {
+			t.Errorf("a had %d calls, want 2; the partition has moved: %v", calls.Load(), c.hasPartitions())
 		}
 		release()
 		b.await(1)
@@ -145,9 +145,9 @@ func TestLoanTwice(t *testing.T) {
 
 // A message is asked for while a former owner still handles a later one of its key. It waits for that handler.
 func TestRetryOfALentKey(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		cfg, bill := b.billing("without output")
-		slow, release := b.deaf(bill)
+		slow, release := b.uncancelable(bill)
 		cfg.Attempts = 1
 		a := b.join("a", cfg, func(ctx context.Context, m *Message) error {
 			if m.Sequence == 1 {
@@ -171,7 +171,7 @@ func TestRetryOfALentKey(t *testing.T) {
 
 // A member is told to end while it stores the record before its first handler. That handler does not begin.
 func TestNoHandlerAfterTheEnd(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		a := b.join("a", Config{}, nil)
 		time.Sleep(2 * time.Second)
 		heal := b.s.Intercept("$KV.fab_c_production.d.g.>", func([]byte) []byte { return nil })

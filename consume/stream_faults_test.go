@@ -13,7 +13,7 @@ import (
 // A stream that was made anew begins at 1, while the cursors are far beyond. Its messages are handled
 // nevertheless, even by members that have been there all the time.
 func TestStreamMadeAnew(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		a := b.join("a", Config{}, nil)
 		b.publish(100, 7)
 		b.await(100)
@@ -37,8 +37,8 @@ func TestStreamMadeAnew(t *testing.T) {
 
 // A stream that was made anew is read at once, also while a message of the former one is in hand.
 func TestStreamMadeAnewWhileSlow(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
-		h, release := slowAt(b.note, func(m *Message) bool { return string(m.Data) == "3" })
+	withFixture(t, func(t *testing.T, b *fixture) {
+		h, release := blockAt(b.record, func(m *Message) bool { return string(m.Data) == "3" })
 		b.join("a", Config{}, h)
 		t.Cleanup(release)
 		b.publish(10, 10)
@@ -56,12 +56,12 @@ func TestStreamMadeAnewWhileSlow(t *testing.T) {
 // A stuck key reads its message again by its sequence. It does not take that of a stream which was made anew, while the
 // reader has not noticed this.
 func TestStuckInAFormerStream(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		b.join("a", Config{}, func(ctx context.Context, m *Message) error {
 			if string(m.Data) == "0" {
 				return errors.New("no")
 			}
-			return b.note(ctx, m)
+			return b.record(ctx, m)
 		})
 		b.send("ada")
 		time.Sleep(4 * time.Second)
@@ -71,7 +71,7 @@ func TestStuckInAFormerStream(t *testing.T) {
 		b.send("ada")
 		time.Sleep(4 * time.Second)
 		back()
-		time.Sleep(2 * askFor)
+		time.Sleep(2 * requestTimeout)
 		b.await(1)
 		b.noRepeats()
 	})
@@ -79,7 +79,7 @@ func TestStuckInAFormerStream(t *testing.T) {
 
 // After a restart of the server, nothing is lost, and nothing is handled twice.
 func TestServerRestarted(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		b.join("a", Config{}, nil)
 		for n := 1; n < 5; n++ {
 			b.publish(50, 7)
@@ -96,7 +96,7 @@ func TestServerRestarted(t *testing.T) {
 func TestStreamLostItsEnd(t *testing.T) {
 	natstest.Slow(t)
 	for _, output := range []bool{false, true} {
-		onBench(t, func(t *testing.T, b *bench) {
+		withFixture(t, func(t *testing.T, b *fixture) {
 			var cfg Config
 			if output {
 				cfg.Output = b.bills(nil)
@@ -105,12 +105,12 @@ func TestStreamLostItsEnd(t *testing.T) {
 			b.publish(10, 1)
 			b.await(10)
 			time.Sleep(2 * DefaultSaveEvery)
-			part := partOf("0", fewPartitions)
-			beyond := cursor{Stream: "ORDERS", Created: a.created, KeyToken: 2, Seq: 50, PID: "a", Partitions: fewPartitions}
-			natstest.Check(t, a.write(natstest.Within(t, time.Minute), part, natstest.Must(a.group.Token(part))(t), beyond))
+			part := partitionOf("0", defaultPartitions)
+			beyond := cursor{Stream: "ORDERS", Created: a.streamCreated, KeyToken: 2, Seq: 50, PID: "a", Partitions: defaultPartitions}
+			natstest.Check(t, a.writeCursor(natstest.Within(t, time.Minute), part, natstest.Must(a.group.Token(part))(t), beyond))
 			if output {
-				data := natstest.Must(json.Marshal(mark{cursor: beyond, Nonce: "beyond"}))(t)
-				natstest.Must(b.js.Publish(t.Context(), a.markSubject(part), data))(t)
+				data := natstest.Must(json.Marshal(outputCursor{cursor: beyond, Nonce: "beyond"}))(t)
+				natstest.Must(b.js.Publish(t.Context(), a.cursorSubject(part), data))(t)
 			}
 			a.stop()
 
@@ -119,7 +119,7 @@ func TestStreamLostItsEnd(t *testing.T) {
 					<-ctx.Done()
 					return ctx.Err()
 				}
-				return b.note(ctx, m)
+				return b.record(ctx, m)
 			})
 			time.Sleep(2 * DefaultSaveEvery) // it has the partitions
 			b.publish(1, 1)

@@ -14,7 +14,7 @@ import (
 
 // backupAndRestore takes a snapshot of a stream, deletes the stream and restores it, as "nats stream backup" and
 // "nats stream restore" do.
-func (b *bench) backupAndRestore(name string) {
+func (b *fixture) backupAndRestore(name string) {
 	b.t.Helper()
 	nc := b.js.Conn()
 	request := func(subject string, data []byte) []byte {
@@ -67,7 +67,7 @@ func TestStreamRestored(t *testing.T) {
 		{"newest message deleted", "atomic", false, true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			onBench(t, func(t *testing.T, b *bench) {
+			withFixture(t, func(t *testing.T, b *fixture) {
 				cfg, bill := b.billing(tt.form)
 				a := b.join("a", cfg, bill)
 				for range 2 { // the second restore finds records that were written after the first
@@ -97,7 +97,7 @@ func TestStreamRestored(t *testing.T) {
 
 // A group that began at the end of the stream does not go back to its beginning after a restore.
 func TestStreamRestoredBeforeFirstMessage(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		b.publish(10, 7)
 		a := b.join("a", Config{Start: Start{New: true}}, nil)
 		time.Sleep(2 * DefaultSaveEvery)
@@ -114,7 +114,7 @@ func TestStreamRestoredBeforeFirstMessage(t *testing.T) {
 
 // A stream that was recreated is read from its beginning, also if it was restored afterwards.
 func TestStreamRecreatedAndRestored(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		b.publish(10, 7)
 		a := b.join("a", Config{}, nil)
 		b.await(10)

@@ -34,7 +34,7 @@ func isReplicated(info *jetstream.StreamInfo) bool {
 // another stream. A leader that is cut off from its followers goes on replying with its old state for up to 20 s. So if
 // expected rejects the reply, confirmedInfo requests it again, and returns it only if a majority of the replicas has
 // been in contact with the leader in between.
-func (s source) confirmedInfo(ctx context.Context, expected func(*jetstream.StreamInfo) bool) (*jetstream.StreamInfo, error) {
+func (s streamClient) confirmedInfo(ctx context.Context, expected func(*jetstream.StreamInfo) bool) (*jetstream.StreamInfo, error) {
 	info, err := s.info(ctx)
 	if err != nil || !isReplicated(info) || expected(info) {
 		return info, err

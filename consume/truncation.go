@@ -9,47 +9,47 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// A newest is the newest message of the stream that a member has read. In a power cut, a server that does not sync each
+// A streamTail is the newest message of the stream that a member has read. In a power cut, a server that does not sync each
 // write can lose the stream's last messages. New messages then get their sequences, and the time tells the new ones
 // from the lost ones.
-type newest struct {
+type streamTail struct {
 	Last   uint64    `json:"last,omitempty"`
 	LastAt time.Time `json:"last_at,omitzero"`
 }
 
-func (n *newest) read(m *Message) {
-	if m.Sequence > n.Last {
-		*n = newest{m.Sequence, m.Time.UTC()}
+func (tail *streamTail) observe(m *Message) {
+	if m.Sequence > tail.Last {
+		*tail = streamTail{m.Sequence, m.Time.UTC()}
 	}
 }
 
-// intact is the result of kept for a stream that has lost nothing.
-const intact = math.MaxUint64
+// notTruncated is the result of kept for a stream that has lost nothing.
+const notTruncated = math.MaxUint64
 
-// kept returns, for each element of list, up to which sequence the stream still has the messages that it had when that
+// intactUpTo returns, for each element of list, up to which sequence the stream still has the messages that it had when that
 // element was read.
-func (l *lookup) kept(ctx context.Context, info *jetstream.StreamInfo, list ...newest) (map[newest]uint64, error) {
-	state, upto := info.State, map[newest]uint64{}
+func (l *messageLookup) intactUpTo(ctx context.Context, info *jetstream.StreamInfo, list ...streamTail) (map[streamTail]uint64, error) {
+	state, upto := info.State, map[streamTail]uint64{}
 	var seqs []uint64
-	for _, n := range list {
-		if n.Last == 0 || n.Last < state.FirstSeq || n.Last == state.LastSeq && n.LastAt.Equal(state.LastTime) {
-			upto[n] = intact
+	for _, tail := range list {
+		if tail.Last == 0 || tail.Last < state.FirstSeq || tail.Last == state.LastSeq && tail.LastAt.Equal(state.LastTime) {
+			upto[tail] = notTruncated
 		} else {
-			seqs = append(seqs, n.Last)
+			seqs = append(seqs, tail.Last)
 		}
 	}
 	times, err := l.timestamps(ctx, seqs)
 	if err != nil {
 		return nil, err
 	}
-	for _, n := range list {
-		if _, done := upto[n]; done {
+	for _, tail := range list {
+		if _, done := upto[tail]; done {
 			continue
 		}
-		at, exists := times[n.Last]
-		if at.Equal(n.LastAt) {
-			upto[n] = intact
-		} else if upto[n], err = l.truncatedAt(ctx, n, exists); err != nil {
+		at, exists := times[tail.Last]
+		if at.Equal(tail.LastAt) {
+			upto[tail] = notTruncated
+		} else if upto[tail], err = l.truncatedAt(ctx, tail, exists); err != nil {
 			return nil, err
 		}
 	}
@@ -58,7 +58,7 @@ func (l *lookup) kept(ctx context.Context, info *jetstream.StreamInfo, list ...n
 
 // timestamps returns when the stream stored the messages with these sequences. Messages that it does not have are left out.
 // One consumer serves all sequences that are close to each other.
-func (l *lookup) timestamps(ctx context.Context, seqs []uint64) (map[uint64]time.Time, error) {
+func (l *messageLookup) timestamps(ctx context.Context, seqs []uint64) (map[uint64]time.Time, error) {
 	times := map[uint64]time.Time{}
 	if len(seqs) == 0 {
 		return times, nil
@@ -85,29 +85,29 @@ func (l *lookup) timestamps(ctx context.Context, seqs []uint64) (map[uint64]time
 }
 
 // truncatedAt is kept for a message that the stream no longer has. replaced says that another message has its sequence.
-func (l *lookup) truncatedAt(ctx context.Context, n newest, replaced bool) (upto uint64, err error) {
-	after, err := l.headerSince(ctx, n.LastAt.Add(1))
+func (l *messageLookup) truncatedAt(ctx context.Context, tail streamTail, replaced bool) (upto uint64, err error) {
+	after, err := l.headerSince(ctx, tail.LastAt.Add(1))
 	switch {
 	case err != nil:
 		return 0, err
-	case after != nil && after.Sequence <= n.Last:
+	case after != nil && after.Sequence <= tail.Last:
 		if !replaced {
-			if back, err := l.wentBack(ctx, n, after); back || err != nil {
-				return intact, err
+			if back, err := l.clockWentBack(ctx, tail, after); back || err != nil {
+				return notTruncated, err
 			}
 		}
 		return after.Sequence - 1, nil
 	case replaced: // the server's clock has gone back, so only this message is known to be another
-		return n.Last - 1, nil
+		return tail.Last - 1, nil
 	}
-	return intact, nil // the message was deleted, or nothing has come in its place
+	return notTruncated, nil // the message was deleted, or nothing has come in its place
 }
 
-// wentBack reports whether the server's clock has gone back near n, a message that the stream does not have any more. The
+// clockWentBack reports whether the server's clock has gone back near n, a message that the stream does not have any more. The
 // times of its neighbours show that. m is a message before n with a later time: it may have come after a power cut, or
 // before the clock went back.
-func (l *lookup) wentBack(ctx context.Context, n newest, m *Message) (bool, error) {
-	for end := n.Last; m.Sequence+1 < end; { // look for the last message before n
+func (l *messageLookup) clockWentBack(ctx context.Context, tail streamTail, m *Message) (bool, error) {
+	for end := tail.Last; m.Sequence+1 < end; { // look for the last message before n
 		middle := m.Sequence + (end-m.Sequence)/2
 		next, _, err := l.headerFrom(ctx, middle)
 		switch {
@@ -119,6 +119,6 @@ func (l *lookup) wentBack(ctx context.Context, n newest, m *Message) (bool, erro
 			m = next
 		}
 	}
-	next, _, err := l.headerFrom(ctx, n.Last+1)
-	return !m.Time.After(n.LastAt) || next != nil && next.Time.Before(m.Time), err
+	next, _, err := l.headerFrom(ctx, tail.Last+1)
+	return !m.Time.After(tail.LastAt) || next != nil && next.Time.Before(m.Time), err
 }

@@ -27,12 +27,12 @@ func TestStreamRegrown(t *testing.T) {
 		{"atomic", 50, "a"}, {"atomic", 5, "b"}, {"one by one", 50, "b"},
 	} {
 		t.Run(fmt.Sprintf("%s/%d for %s", tt.form, tt.grown, tt.owner), func(t *testing.T) {
-			onBench(t, func(t *testing.T, b *bench) { regrow(t, b, tt.form, tt.grown, tt.owner) })
+			withFixture(t, func(t *testing.T, b *fixture) { truncateAndRefill(t, b, tt.form, tt.grown, tt.owner) })
 		})
 	}
 }
 
-func regrow(t *testing.T, b *bench, form string, grown int, owner string) {
+func truncateAndRefill(t *testing.T, b *fixture, form string, grown int, owner string) {
 	cfg, bill := b.billing(form)
 	a := b.join("a", cfg, bill)
 	dir, kept := filepath.Join(b.s.StoreDir(), "jetstream", "$G", "streams", "ORDERS"), t.TempDir()
@@ -70,7 +70,7 @@ func regrow(t *testing.T, b *bench, form string, grown int, owner string) {
 // A stream has the messages 1 to 10, without 4, stored a second apart. A group learns from the record of the newest
 // message that it has read how many of them it has seen.
 func TestKept(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withFixture(t, func(t *testing.T, b *fixture) {
 		began := time.Now()
 		at := func(seq int) time.Time { return began.Add(time.Duration(seq) * time.Second) }
 		for range 10 {
@@ -82,21 +82,21 @@ func TestKept(t *testing.T) {
 		prefixed := natstest.Must(jetstream.NewWithAPIPrefix(b.js.Conn(), "$JS.API"))(t)
 		node, info := b.node("a"), natstest.Must(stream.Info(t.Context()))(t)
 		for _, js := range []jetstream.JetStream{b.js, prefixed} {
-			in := newLookup(source{node, js, "ORDERS"}, 0, false)
+			in := newLookup(streamClient{node, js, "ORDERS"}, 0, false)
 			for _, tt := range []struct {
-				n    newest
+				n    streamTail
 				want uint64
 			}{
-				{newest{}, math.MaxUint64},
-				{newest{8, at(8)}, math.MaxUint64},
-				{newest{8, at(6)}, 6},
-				{newest{8, at(60)}, 7}, // the server's clock has gone back
-				{newest{4, at(4)}, math.MaxUint64},
-				{newest{4, at(2)}, 2},
-				{newest{20, at(8)}, 8},
-				{newest{20, at(10)}, math.MaxUint64},
+				{streamTail{}, math.MaxUint64},
+				{streamTail{8, at(8)}, math.MaxUint64},
+				{streamTail{8, at(6)}, 6},
+				{streamTail{8, at(60)}, 7}, // the server's clock has gone back
+				{streamTail{4, at(4)}, math.MaxUint64},
+				{streamTail{4, at(2)}, 2},
+				{streamTail{20, at(8)}, 8},
+				{streamTail{20, at(10)}, math.MaxUint64},
 			} {
-				if got, err := in.kept(t.Context(), info, tt.n); got[tt.n] != tt.want || err != nil {
+				if got, err := in.intactUpTo(t.Context(), info, tt.n); got[tt.n] != tt.want || err != nil {
 					t.Errorf("kept(%d, second %v) = %d, %v, want %d", tt.n.Last, tt.n.LastAt.Sub(began), got[tt.n], err, tt.want)
 				}
 			}
@@ -111,9 +111,9 @@ func TestClockWentBack(t *testing.T) {
 		t.Run(fmt.Sprint(keys), func(t *testing.T) {
 			dir, year := t.TempDir(), 365*24*time.Hour
 			begin := time.Date(2001, 1, 1, 0, 0, 0, 0, time.UTC)
-			natstest.BubbleAt(t, begin.Add(year), dir, func(t *testing.T, s *natstest.Server) { newBench(t, s).publish(10, 10) })
+			natstest.BubbleAt(t, begin.Add(year), dir, func(t *testing.T, s *natstest.Server) { newFixture(t, s).publish(10, 10) })
 			natstest.BubbleAt(t, begin, dir, func(t *testing.T, s *natstest.Server) {
-				b := newBench(t, s)
+				b := newFixture(t, s)
 				natstest.UpdateStream(t, b.js, jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}, MaxMsgsPerSubject: 1})
 				b.sent = 10
 				b.publish(keys, 10)
