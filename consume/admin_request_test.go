@@ -177,7 +177,7 @@ func TestRetryWhileTheWatchLags(t *testing.T) {
 		w := b.skippedBefore(func(context.Context, *Message) error { calls.Add(1); time.Sleep(time.Second); return ErrLost })
 		b.retry(w, 1)
 		w.mu.Lock()
-		w.requests = []adminRequest{{ID: "former", Seq: 1, Key: "ada", Retry: true}}
+		w.admin.requests = []adminRequest{{ID: "former", Seq: 1, Key: "ada", Retry: true}}
 		w.mu.Unlock()
 		time.Sleep(3 * time.Second)
 		if w.stop(); calls.Load() != 1 {
@@ -203,7 +203,7 @@ func TestTwoRetriesWhileTheWatchLags(t *testing.T) {
 		time.Sleep(time.Millisecond)
 		b.retry(w, 2)
 		w.mu.Lock()
-		w.requests[0].ID = "former"
+		w.admin.requests[0].ID = "former"
 		w.mu.Unlock()
 		time.Sleep(5 * time.Second)
 		if w.stop(); calls[1].Load() != 1 || calls[2].Load() != 1 {

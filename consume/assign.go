@@ -7,8 +7,6 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
-
-	"github.com/natsfabric/natsfabric/internal/kv"
 )
 
 // reloadDelay is how long to wait before something that could not be read is read again.
@@ -23,7 +21,7 @@ func (c *Consumer) onAssign(_ context.Context, parts []int) {
 	c.updatePendingKeyLimit()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.startLoading(parts)
+	c.loader.startLoading(parts)
 }
 
 // removePartition removes the lane of a partition, if there is one. The caller holds c.mu.
@@ -39,12 +37,44 @@ func (c *Consumer) removePartition(part int) *partition {
 	return p
 }
 
+// reloadPartitions replaces partitions by their stored progress. The caller holds c.mu.
+func (c *Consumer) reloadPartitions(parts []int) {
+	c.loader.startLoading(parts)
+	c.startReaders()
+}
+
+// isCurrentStream reports whether info describes the stream that the partitions refer to. The caller holds c.mu.
+func (c *Consumer) isCurrentStream(info *jetstream.StreamInfo) bool {
+	return info.Created.Equal(c.streamCreated)
+}
+
+// startPartitions adds partitions to the scheduler after their cursors have been loaded. The caller holds c.mu.
+func (c *Consumer) startPartitions(loads []*cursorLoad, info *jetstream.StreamInfo) {
+	if !c.isCurrentStream(info) {
+		c.reloadAll(info.Created)
+	}
+	c.sched.highestRead, c.sparseSequences = max(c.sched.highestRead, unusedSequences(info.Config)), skipsSequences(info.Config)
+	movedBack := 0 // partitions whose cursor was beyond the stream's end
+	for _, load := range loads {
+		if before := load.cursor.upto(); c.resumePartition(load, info).highestStarted < before {
+			movedBack++
+		}
+	}
+	if movedBack > 0 {
+		c.cfg.Logger.Warn("the stream was made anew, or has lost its end: beginning there", "stream", c.cfg.Stream, "partitions", movedBack)
+	}
+	c.solo.expectFastSuspects()
+	c.startWorker()
+	c.startReaders()
+}
+
 // resumePartition adds the lane of a partition whose cursor was read. The caller holds c.mu.
 func (c *Consumer) resumePartition(load *cursorLoad, info *jetstream.StreamInfo) *partition {
 	cur, end := load.cursor, min(info.State.LastSeq, load.intactUpTo)
 	cur.rebase(info, c.start) // that is also what the record says to the next owner
 	was := cur
-	if cur.setPosition(min(cur.upto(), end), cur.Pending); cur.Last > c.tail.Last && cur.Last <= end {
+	cur.setPosition(min(cur.upto(), end), cur.Pending)
+	if cur.Last > c.tail.Last && cur.Last <= end {
 		c.tail = cur.streamTail
 	}
 	p := c.sched.addPartition(load.part, cur.upto(), cur.Pending)
@@ -72,9 +102,4 @@ func (c *Consumer) resumePartition(load *cursorLoad, info *jetstream.StreamInfo)
 		p.lastSaved, p.dirty = nil, true
 	}
 	return p
-}
-
-// forEachParallel calls f for all elements of list, for several of them at the same time.
-func forEachParallel[T any](list []T, f func(T)) {
-	_ = kv.Each(context.Background(), len(list), func(_ context.Context, i int) error { f(list[i]); return nil })
 }

@@ -81,15 +81,15 @@ func (c *Consumer) prepareAttempt(item workItem, m *Message, cancel context.Canc
 		return attemptPlan{}
 	}
 	q.msgTime = m.Time
-	noted := p.lastSaved != nil && p.lastSaved.Busy                                                             // otherwise another worker may be storing the first record
-	if noted && p.handlerStarted && q.failures+len(p.suspects)+len(c.requests) == 0 && item.seq > p.trackUpTo { // there is nothing to decide
+	noted := p.lastSaved != nil && p.lastSaved.Busy                                                                               // otherwise another worker may be storing the first record
+	if noted && p.handlerStarted && q.failures == 0 && len(p.suspects) == 0 && !c.admin.hasRequests() && item.seq > p.trackUpTo { // there is nothing to decide
 		q.cancel, q.inflight.Seq, q.inflight.Running = cancel, item.seq, true
 		return attemptPlan{}
 	}
 	plan, inflight := p.planAttempt(item.seq, q.failures, c.cfg.Attempts)
 	m.Attempt = q.failures + inflight.Crashes + 1
 	switch {
-	case c.skipRequested(m):
+	case c.admin.skipRequested(m):
 		plan.skip = ErrSkipped
 		if q.failure != "" {
 			plan.skip = fmt.Errorf("%w: %s", ErrSkipped, q.failure)
@@ -101,7 +101,7 @@ func (c *Consumer) prepareAttempt(item workItem, m *Message, cancel context.Canc
 		m.Attempt--
 		return plan
 	}
-	if plan.solo && !c.admit(q, inflight, c.isFinalAttempt(m)) {
+	if plan.solo && !c.solo.admit(q, inflight, c.solo.isFinalAttempt(m)) {
 		return attemptPlan{wait: true}
 	}
 	plan.solo, inflight.BesideSlow = plan.solo && !q.besideSlow, inflight.BesideSlow || q.besideSlow
@@ -118,7 +118,7 @@ func (c *Consumer) prepareAttempt(item workItem, m *Message, cancel context.Canc
 // callHandler calls the handler, and returns its error.
 func (c *Consumer) callHandler(ctx context.Context, item workItem, m *Message, plan attemptPlan) error {
 	if plan.solo {
-		defer c.isolate(item.queue, m)()
+		defer c.solo.isolate(item.queue, m)()
 	} else if plan.saveFirst {
 		c.saveInflight(item.queue.partition, m.Attempt > plan.failures+1)
 	}
@@ -132,7 +132,7 @@ func (c *Consumer) callHandler(ctx context.Context, item workItem, m *Message, p
 		err = c.handler(ctx, m)
 	}
 	if err == nil {
-		err = c.checkOutputs(m)
+		err = c.output.checkOutputs(m)
 	}
 	crashed := errors.Is(err, ErrCrashed)
 	c.mu.Lock()
@@ -195,4 +195,23 @@ func truncateError(err error) error {
 		return fmt.Errorf("%s... (%d bytes)", truncate(text, maxLoggedError), len(text))
 	}
 	return err
+}
+
+// redeliverSkipped makes the attempt at a skipped message that a request asks for. If there is no outcome, serve asks again.
+func (c *Consumer) redeliverSkipped(ctx context.Context, cancel context.CancelCauseFunc, item workItem) workResult {
+	req, err := c.admin.countAttempt(item, 1)
+	if err != nil {
+		c.warn("request not done: trying again", err, "seq", item.seq)
+	}
+	if err != nil || req.ID == "" {
+		return workResult{}
+	}
+	item.tooManyCrashes = req.Attempts > maxRetryCrashes
+	res := c.attemptMessage(ctx, cancel, item)
+	if res.disposition != postponed {
+		res.requestID = req.ID
+	} else {
+		_, _ = c.admin.countAttempt(item, -1) // otherwise the attempt counts as a crash
+	}
+	return res
 }

@@ -182,5 +182,5 @@ func BenchmarkOutput(b *testing.B) {
 func (c *Consumer) uncommitted() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.pendingMsgs
+	return c.output.pendingMsgs
 }

@@ -22,7 +22,8 @@ func (c *Consumer) runPeriodicTasks() {
 	c.wg.Go(func() {
 		idle := 0
 		c.every(reportInterval, func() {
-			if idle++; c.hasPartitions() || len(c.group.Members()) > c.start.Partitions {
+			idle++
+			if c.hasPartitions() || len(c.group.Members()) > c.start.Partitions {
 				idle = 0
 			} else if idle%idleWarningPeriod == firstIdleWarning {
 				c.warnIdle()
@@ -41,30 +42,16 @@ func (c *Consumer) runPeriodicTasks() {
 	})
 }
 
-// every calls f again and again, until the consumer ends.
-func (c *Consumer) every(d time.Duration, f func()) {
-	tick := time.NewTicker(d)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-			f()
-		case <-c.ctx.Done():
-			return
-		}
-	}
-}
-
 // flushProgress stores the outputs and the progress of lanes that were given up. That includes lanes without messages: if a cursor
 // stayed behind, the next owner would count handled messages as lost when the stream has removed them.
 func (c *Consumer) flushProgress(ctx context.Context, list []*partition) error {
-	return errors.Join(c.commitAll(ctx, list), c.saveCursors(ctx, list))
+	return errors.Join(c.output.commitAll(ctx, list), c.saveCursors(ctx, list))
 }
 
 // checkpoint stores one batch of outputs and the progress of lanes that go on.
 func (c *Consumer) checkpoint(ctx context.Context, list []*partition) error {
-	if c.output != nil {
-		if _, err := c.commit(ctx, list); err != nil {
+	if c.output.enabled() {
+		if _, err := c.output.commit(ctx, list); err != nil {
 			return err
 		}
 	}
@@ -102,7 +89,8 @@ func (c *Consumer) saveCursor(ctx context.Context, p *partition) error {
 		p.skips.markSaved(skipChanges)
 		return nil
 	}
-	if p.lastSaved, p.dirty = nil, true; errors.Is(err, balance.ErrNotHeld) {
+	p.lastSaved, p.dirty = nil, true
+	if errors.Is(err, balance.ErrNotHeld) {
 		return nil
 	}
 	return err
@@ -120,7 +108,7 @@ func (c *Consumer) writeCursor(ctx context.Context, part int, token uint64, cur 
 // bucketCursor returns the record of a lane for the bucket. The caller holds c.mu.
 func (c *Consumer) bucketCursor(p *partition) cursor {
 	cur := c.stampCursor(p, p.cursorAt(p.handledUpTo(), nil))
-	if c.output != nil { // the output stream's record counts; this one is for a later consumer that finds none there
+	if c.output.enabled() { // the output stream's record counts; this one is for a later consumer that finds none there
 		cur.setPosition(min(cur.upto(), p.committed.upto()), p.committed.Pending) // stored may still be of a longer stream
 		cur.Retried = p.committed.Retried
 	}
@@ -138,7 +126,10 @@ func (c *Consumer) bucketCursor(p *partition) cursor {
 
 // stampCursor adds to a record who has written it, and about what. The caller holds c.mu.
 func (c *Consumer) stampCursor(p *partition, cur cursor) cursor {
-	cur.Stream, cur.KeyToken, cur.PID, cur.Partitions = c.cfg.Stream, c.cfg.KeyToken, c.node.PID(), c.start.Partitions%legacyPartitions
+	cur.Stream, cur.KeyToken, cur.PID = c.cfg.Stream, c.cfg.KeyToken, c.node.PID()
+	if c.start.Partitions != legacyPartitions {
+		cur.Partitions = c.start.Partitions
+	}
 	if !p.removed {
 		cur.streamTail = c.tail
 	}
@@ -169,7 +160,8 @@ func (p *partition) cursorAt(upto uint64, except []handledMsg) cursor {
 			return
 		}
 		first := &open[i]
-		if first.More = first.More || len(first.Seqs) >= minQueuedSeqs; !first.More {
+		first.More = first.More || len(first.Seqs) >= minQueuedSeqs
+		if !first.More {
 			first.Seqs, first.More = append(first.Seqs, k.Seqs...), k.More
 		}
 	}

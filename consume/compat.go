@@ -36,10 +36,10 @@ func (c *Consumer) hasLegacyMember() bool {
 // With an output it could not go on at all, so there are none in a group that it may come back to.
 func (c *Consumer) pendingKeyLimit() int {
 	switch {
-	case c.hasLegacyMember() || c.output != nil && c.recordLevel() < levelPendingKeys:
+	case c.hasLegacyMember() || c.output.enabled() && c.recordLevel() < levelPendingKeys:
 		return 1
-	case c.output != nil && c.output.CachedInfo().Config.MaxMsgSize > 0:
-		return max(1, min(maxPendingKeys, int(c.output.CachedInfo().Config.MaxMsgSize)/pendingKeyBytes-3))
+	case c.output.enabled() && c.output.streamConfig().MaxMsgSize > 0:
+		return max(1, min(maxPendingKeys, int(c.output.streamConfig().MaxMsgSize)/pendingKeyBytes-3))
 	}
 	return maxPendingKeys
 }
@@ -91,7 +91,8 @@ func (c *Consumer) awaitHandlersBeforeMove(parts []int) {
 	var list []*keyQueue
 	c.mu.Lock()
 	for _, q := range c.running {
-		if q.lastBeforeMove = q.lastBeforeMove || slices.Contains(parts, q.partition.id); q.lastBeforeMove {
+		q.lastBeforeMove = q.lastBeforeMove || slices.Contains(parts, q.partition.id)
+		if q.lastBeforeMove {
 			list = append(list, q)
 		}
 	}

@@ -77,7 +77,7 @@ func TestOldGroupWaits(t *testing.T) {
 // oldReads reports whether release 0.2.0 would go on from the output stream's record of the partition of neighbours.
 func (b *fixture) oldReads(w *testMember) bool {
 	b.t.Helper()
-	m, err := w.out.getMsg(b.t.Context(), map[string]any{"last_by_subj": w.cursorSubject(7)})
+	m, err := w.output.client.getMsg(b.t.Context(), map[string]any{"last_by_subj": w.output.cursorSubject(7)})
 	var r struct{ Stream string }
 	if err != nil || json.Unmarshal(m.Data, &r) != nil {
 		b.t.Fatalf("the record is %q, %v", m.Data, err)

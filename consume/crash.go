@@ -47,7 +47,8 @@ type crashTracker struct {
 
 // inherit takes over what a record says. last is the end of the stream.
 func (t *crashTracker) inherit(cur cursor, last uint64, partitions int) {
-	if t.handlerStarted = cur.Busy; cur.Busy {
+	t.handlerStarted = cur.Busy
+	if cur.Busy {
 		t.trackUpTo, t.trackBudget = last, maxTrackedAfterCrash/partitions
 	}
 	list := slices.Clone(cur.Inflight)

@@ -15,6 +15,25 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
+// A cursorLoader reads the stored progress of partitions that are assigned to this member, and checks it against the
+// stream. It hands each partition to its host when that is done.
+type cursorLoader struct {
+	*memberEnv
+	host   loaderHost
+	input  streamClient
+	lookup *messageLookup
+	output *outputCommitter
+
+	loading map[int]*cursorLoad // by partition; guarded by memberEnv.mu
+}
+
+// A loaderHost is what a cursorLoader needs from the Consumer. The loader holds memberEnv.mu during each call.
+type loaderHost interface {
+	removePartition(part int) *partition
+	isCurrentStream(*jetstream.StreamInfo) bool
+	startPartitions([]*cursorLoad, *jetstream.StreamInfo)
+}
+
 // A cursorLoad reads the cursor of one partition. It is removed from Consumer.loading when the partition is given
 // up.
 type cursorLoad struct {
@@ -28,31 +47,31 @@ type cursorLoad struct {
 	err             error
 }
 
-// startLoading begins to read the cursors of partitions. The caller holds c.mu.
-func (c *Consumer) startLoading(parts []int) {
-	if c.ctx.Err() != nil {
+// startLoading begins to read the cursors of partitions. The caller holds l.mu.
+func (l *cursorLoader) startLoading(parts []int) {
+	if l.ctx.Err() != nil {
 		return
 	}
 	var loads []*cursorLoad
 	for _, part := range parts {
-		load := &cursorLoad{part: part, former: c.removePartition(part)}
-		load.token, _ = c.group.Token(part) // after an error, OnRevoke follows
-		c.loading[part] = load
+		load := &cursorLoad{part: part, former: l.host.removePartition(part)}
+		load.token, _ = l.group.Token(part) // after an error, OnRevoke follows
+		l.loading[part] = load
 		if load.former != nil {
 			load.former.replaced = true
 			if load.former.running > 0 { // the other partitions do not wait for this handler
-				c.wg.Go(func() { c.loadUntilDone([]*cursorLoad{load}) })
+				l.wg.Go(func() { l.loadUntilDone([]*cursorLoad{load}) })
 				continue
 			}
 		}
 		loads = append(loads, load)
 	}
-	c.wg.Go(func() { c.loadUntilDone(loads) })
+	l.wg.Go(func() { l.loadUntilDone(loads) })
 }
 
 // loadUntilDone reads cursors until it has all of them. A partition begins when its cursor was read, and the outputs of its
 // former lane are stored.
-func (c *Consumer) loadUntilDone(loads []*cursorLoad) {
+func (l *cursorLoader) loadUntilDone(loads []*cursorLoad) {
 	var former []*partition
 	for _, load := range loads {
 		if load.former != nil {
@@ -61,48 +80,48 @@ func (c *Consumer) loadUntilDone(loads []*cursorLoad) {
 		}
 	}
 	for len(loads) > 0 {
-		err := c.commitAll(c.ctx, former)
+		err := l.output.commitAll(l.ctx, former)
 		if err == nil {
 			former = nil
-			loads, err = c.loadCursors(loads)
+			loads, err = l.loadCursors(loads)
 		}
-		if err == nil || c.ctx.Err() != nil {
+		if err == nil || l.ctx.Err() != nil {
 			return
 		}
 		if errors.Is(err, ErrMismatch) {
-			c.cancel(err)
+			l.cancel(err)
 			return
 		}
-		c.cfg.Logger.Warn("partitions wait: their progress cannot be read", "stream", c.cfg.Stream, "partitions", len(loads), "err", err)
-		pause.For(c.ctx, reloadDelay)
+		l.cfg.Logger.Warn("partitions wait: their progress cannot be read", "stream", l.cfg.Stream, "partitions", len(loads), "err", err)
+		pause.For(l.ctx, reloadDelay)
 	}
 }
 
 // loadCursors reads cursors once, and begins the partitions whose cursors it has. It returns the other loads.
-func (c *Consumer) loadCursors(loads []*cursorLoad) (rest []*cursorLoad, err error) {
-	absent, get := c.partitionsWithoutCursor(loads), cursorGetter(c.group.Get)
-	if len(loads) > defaultPartitions && c.bucketIsUnreplicated() {
-		get = c.getUnreplicated
+func (l *cursorLoader) loadCursors(loads []*cursorLoad) (rest []*cursorLoad, err error) {
+	absent, get := l.partitionsWithoutCursor(loads), cursorGetter(l.group.Get)
+	if len(loads) > defaultPartitions && l.bucketIsUnreplicated() {
+		get = l.getUnreplicated
 	}
-	forEachParallel(loads, func(load *cursorLoad) { c.loadCursor(load, absent[load.part], get) })
+	forEachParallel(loads, func(load *cursorLoad) { l.loadCursor(load, absent[load.part], get) })
 	// The stream is asked after the cursors were read, so that no cursor can be beyond its end.
-	info, err := c.input.confirmedInfo(c.ctx, func(info *jetstream.StreamInfo) bool { return c.reachesCursors(info, loads) })
+	info, err := l.input.confirmedInfo(l.ctx, func(info *jetstream.StreamInfo) bool { return l.reachesCursors(info, loads) })
 	if err == nil {
-		err = c.detectTruncation(loads, info)
+		err = l.detectTruncation(loads, info)
 	}
 	if err != nil {
 		return loads, err
 	}
-	return c.startPartitions(loads, info)
+	return l.finish(loads, info)
 }
 
 // reachesCursors reports whether info describes the stream that this member reads, at least as far as the cursors have come.
-func (c *Consumer) reachesCursors(info *jetstream.StreamInfo, loads []*cursorLoad) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return info.Created.Equal(c.streamCreated) && !slices.ContainsFunc(loads, func(load *cursorLoad) bool {
+func (l *cursorLoader) reachesCursors(info *jetstream.StreamInfo, loads []*cursorLoad) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.host.isCurrentStream(info) && !slices.ContainsFunc(loads, func(load *cursorLoad) bool {
 		cur := load.cursor
-		cur.rebase(info, c.start)
+		cur.rebase(info, l.start)
 		return load.cursor.Created.After(info.Created) || max(cur.upto(), cur.Last) > info.State.LastSeq
 	})
 }
@@ -110,26 +129,27 @@ func (c *Consumer) reachesCursors(info *jetstream.StreamInfo, loads []*cursorLoa
 // partitionsWithoutCursor returns partitions that certainly have no records. For the many partitions of a new group, one list is quicker than
 // to ask for each. A list from a server that is behind lacks the record that absent writes first. Former owners cannot write
 // after that record.
-func (c *Consumer) partitionsWithoutCursor(loads []*cursorLoad) map[int]bool {
-	if !c.start.noProgress || len(loads) < defaultPartitions {
+func (l *cursorLoader) partitionsWithoutCursor(loads []*cursorLoad) map[int]bool {
+	if !l.start.noProgress || len(loads) < defaultPartitions {
 		return nil
 	}
-	if c.output != nil { // if a record comes there later, the guard of the first batch finds it
-		if m, err := c.lastOutputCursor(c.ctx); err != nil || m.Seq > 0 {
+	if l.output.enabled() { // if a record comes there later, the guard of the first batch finds it
+		if m, err := l.output.lastOutputCursor(l.ctx); err != nil || m.Seq > 0 {
 			return nil
 		}
 	}
-	probe := lease.KeyValue(c.cfg.Group, "probe-"+nuid.Next())
-	if _, err := c.bucket.Put(c.ctx, kv.Write{Key: probe, Value: []byte("{}"), TTL: time.Minute}); err != nil {
+	probe := lease.KeyValue(l.cfg.Group, "probe-"+nuid.Next())
+	if _, err := l.bucket.Put(l.ctx, kv.Write{Key: probe, Value: []byte("{}"), TTL: time.Minute}); err != nil {
 		return nil
 	}
-	keys, _ := c.bucket.Keys(c.ctx, lease.KeyValue(c.cfg.Group, "*"))
-	if slices.Sort(keys); !slices.Contains(keys, probe) {
+	keys, _ := l.bucket.Keys(l.ctx, lease.KeyValue(l.cfg.Group, "*"))
+	slices.Sort(keys)
+	if !slices.Contains(keys, probe) {
 		return nil
 	}
 	absent := map[int]bool{}
 	for _, load := range loads {
-		_, there := slices.BinarySearch(keys, lease.KeyValue(c.cfg.Group, cursorKey(load.part)))
+		_, there := slices.BinarySearch(keys, lease.KeyValue(l.cfg.Group, cursorKey(load.part)))
 		absent[load.part] = !there
 	}
 	return absent
@@ -138,106 +158,117 @@ func (c *Consumer) partitionsWithoutCursor(loads []*cursorLoad) map[int]bool {
 // A cursorGetter returns the newest value of a key of the group.
 type cursorGetter func(ctx context.Context, key string) ([]byte, error)
 
-func (c *Consumer) bucketIsUnreplicated() bool {
-	info, _, err := c.bucket.Inspect(c.ctx)
+func (l *cursorLoader) bucketIsUnreplicated() bool {
+	info, _, err := l.bucket.Inspect(l.ctx)
 	return err == nil && info.Config.Replicas == 1 && (info.Cluster == nil || len(info.Cluster.Replicas) == 0)
 }
 
 // getUnreplicated is a getter for a bucket with one copy. Group.Get writes each value again, because a copy may be behind.
-func (c *Consumer) getUnreplicated(ctx context.Context, key string) ([]byte, error) {
-	e, err := c.bucket.Get(ctx, lease.KeyValue(c.cfg.Group, key))
+func (l *cursorLoader) getUnreplicated(ctx context.Context, key string) ([]byte, error) {
+	e, err := l.bucket.Get(ctx, lease.KeyValue(l.cfg.Group, key))
 	if e.Foreign {
-		return c.group.Get(ctx, key) // it has the error for that
+		return l.group.Get(ctx, key) // it has the error for that
 	}
 	return e.Value, err
 }
 
-// loadCursor reads the records of one partition. absent: it has none.
-func (c *Consumer) loadCursor(load *cursorLoad, absent bool, get cursorGetter) {
-	if load.cursor, load.outputCursorSeq, load.err = (cursor{}), 0, nil; absent {
+// loadCursor reads the cursors of one partition, unless it is known to have none.
+func (l *cursorLoader) loadCursor(load *cursorLoad, absent bool, get cursorGetter) {
+	load.cursor, load.outputCursorSeq, load.err = cursor{}, 0, nil
+	if absent {
 		return
 	}
-	if load.cursor, load.err = c.readCursor(load.part, get); load.err != nil || c.output == nil {
+	load.cursor, load.err = l.readCursor(load.part, get)
+	if load.err != nil || !l.output.enabled() {
 		return
 	}
-	var m outputCursor
-	if m, load.outputCursorSeq, load.err = c.readOutputCursor(c.ctx, load.part); load.outputCursorSeq == 0 { // this will be the group's first output
-		return
+	var committed outputCursor
+	committed, load.outputCursorSeq, load.err = l.output.readOutputCursor(l.ctx, load.part)
+	if load.outputCursorSeq > 0 {
+		load.bucketBehind = load.cursor.adopt(committed.cursor)
 	}
+}
+
+// adopt replaces the position of a cursor from the bucket by the one from the output stream, which is authoritative. It keeps
+// the details that only the bucket has, and reports whether the bucket was behind.
+func (cur *cursor) adopt(committed cursor) (behind bool) {
+	behind = cur.Seq != committed.Seq || cur.Upto != committed.Upto
 	// If the bucket has the later creation time, the stream may have been restored, and the bucket's details still apply.
-	load.bucketBehind = load.cursor.Seq != m.Seq || load.cursor.Upto != m.Upto
-	if load.cursor.Created.Before(m.Created) {
-		load.bucketBehind, load.cursor.Inflight, load.cursor.Pending, load.cursor.Skipped = true, nil, nil, &skipList{}
+	if cur.Created.Before(committed.Created) {
+		behind = true
+		cur.Inflight, cur.Pending, cur.Skipped = nil, nil, &skipList{}
 	}
-	for i, k := range m.Pending {
-		if j := slices.IndexFunc(load.cursor.Pending, func(b pendingKey) bool { return b.Key == k.Key && b.Seqs[0] == k.Seqs[0] }); j >= 0 {
-			m.Pending[i].keyStatus = load.cursor.Pending[j].keyStatus
+	for i, k := range committed.Pending {
+		if j := slices.IndexFunc(cur.Pending, func(b pendingKey) bool { return b.Key == k.Key && b.Seqs[0] == k.Seqs[0] }); j >= 0 {
+			committed.Pending[i].keyStatus = cur.Pending[j].keyStatus
 		}
 	}
-	load.cursor.Stream, load.cursor.Created, load.cursor.streamTail, load.cursor.Retried = m.Stream, m.Created, m.streamTail, m.Retried
-	load.cursor.Seq, load.cursor.Upto, load.cursor.Pending, load.cursor.sealed = m.Seq, m.Upto, m.Pending, m.sealed
-	load.cursor.SkipChanges = m.SkipChanges
+	cur.Stream, cur.Created, cur.streamTail, cur.sealed = committed.Stream, committed.Created, committed.streamTail, committed.sealed
+	cur.Seq, cur.Upto, cur.Pending = committed.Seq, committed.Upto, committed.Pending
+	cur.Retried = committed.Retried
+	cur.SkipChanges = committed.SkipChanges
+	return behind
 }
 
 // readCursor returns the cursor that the last owner of a partition has stored.
-func (c *Consumer) readCursor(part int, get cursorGetter) (cursor, error) {
-	data, err := get(c.ctx, cursorKey(part))
+func (l *cursorLoader) readCursor(part int, get cursorGetter) (cursor, error) {
+	data, err := get(l.ctx, cursorKey(part))
 	if err != nil || data == nil {
 		return cursor{}, err
 	}
 	cur, ok := parseCursor(data)
 	if !ok {
-		return cur, fmt.Errorf("%w: value %s of group %s is no cursor", ErrMismatch, cursorKey(part), c.cfg.Group)
+		return cur, fmt.Errorf("%w: value %s of group %s is no cursor", ErrMismatch, cursorKey(part), l.cfg.Group)
 	}
-	if !c.matchesGroup(cur) {
-		return cur, fmt.Errorf("%w: group %s reads stream %s by key token %d, in %d partitions", ErrMismatch, c.cfg.Group, cur.Stream, cur.KeyToken, cur.partitions())
+	if !l.matchesGroup(cur) {
+		return cur, fmt.Errorf("%w: group %s reads stream %s by key token %d, in %d partitions", ErrMismatch, l.cfg.Group, cur.Stream, cur.KeyToken, cur.partitions())
 	}
 	return cur, nil
 }
 
 // detectTruncation finds out whether the stream still has the messages that the cursors are about.
-func (c *Consumer) detectTruncation(loads []*cursorLoad, info *jetstream.StreamInfo) error {
+func (l *cursorLoader) detectTruncation(loads []*cursorLoad, info *jetstream.StreamInfo) error {
 	list := make([]streamTail, len(loads))
 	for i, load := range loads {
 		if cur := load.cursor; load.err == nil {
-			cur.rebase(info, c.start)
+			cur.rebase(info, l.start)
 			list[i] = cur.streamTail
 		}
 	}
-	kept, err := c.lookup.intactUpTo(c.ctx, info, list...)
+	kept, err := l.lookup.intactUpTo(l.ctx, info, list...)
 	for i, load := range loads {
 		load.intactUpTo = kept[list[i]]
 	}
 	return err
 }
 
-// startPartitions adds lanes for the partitions whose cursors were read, and returns the other loads.
-func (c *Consumer) startPartitions(loads []*cursorLoad, info *jetstream.StreamInfo) (rest []*cursorLoad, err error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if !c.streamCreated.Equal(info.Created) {
-		c.reloadAll(info.Created)
-	}
-	c.sched.highestRead, c.sparseSequences = max(c.sched.highestRead, unusedSequences(info.Config)), skipsSequences(info.Config)
-	back := 0 // partitions whose cursor was beyond the stream's end
+// finish hands the partitions whose cursors were read to the host. It returns the loads that have failed, and one of their errors.
+func (l *cursorLoader) finish(loads []*cursorLoad, info *jetstream.StreamInfo) (failed []*cursorLoad, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	var loaded []*cursorLoad
 	for _, load := range loads {
 		switch {
-		case c.loading[load.part] != load: // the partition was given up in the meantime
-			continue
+		case l.loading[load.part] != load: // the partition was revoked in the meantime
 		case load.err != nil:
-			rest, err = append(rest, load), load.err
-			continue
-		}
-		delete(c.loading, load.part)
-		if before := load.cursor.upto(); c.resumePartition(load, info).highestStarted < before {
-			back++
+			failed, err = append(failed, load), load.err
+		default:
+			delete(l.loading, load.part)
+			loaded = append(loaded, load)
 		}
 	}
-	if back > 0 {
-		c.cfg.Logger.Warn("the stream was made anew, or has lost its end: beginning there", "stream", c.cfg.Stream, "partitions", back)
-	}
-	c.lastFastRequest = time.Now()
-	c.startWorker()
-	c.startReaders()
-	return rest, err
+	l.host.startPartitions(loaded, info)
+	return failed, err
 }
+
+// replacedPartition returns the former state of a partition whose cursor is being loaded. loading is false if no load is in
+// progress. The caller holds l.mu.
+func (l *cursorLoader) replacedPartition(part int) (former *partition, loading bool) {
+	if load := l.loading[part]; load != nil {
+		return load.former, true
+	}
+	return nil, false
+}
+
+// abandon makes the loader ignore the result of a partition's load. The caller holds l.mu.
+func (l *cursorLoader) abandon(part int) { delete(l.loading, part) }

@@ -129,7 +129,8 @@ func (c *Consumer) openDeadLetterStream(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if c.deadLetterStream = info.Config; len(c.deadLetterStream.Subjects) == 0 {
+	c.deadLetterStream = info.Config
+	if len(c.deadLetterStream.Subjects) == 0 {
 		return &ConfigError{"DeadLetter", "stream " + name + " has no subject: add one, such as dead.>"}
 	}
 	return nil

@@ -146,22 +146,22 @@ func TestPartialBatches(t *testing.T) {
 			return nil
 		}
 		a := b.join("a", cfg, bill)
-		a.commitSem <- struct{}{}
+		a.output.commitSem <- struct{}{}
 		for a.Stats().Handled < 50 {
 			time.Sleep(time.Millisecond)
 		}
 		a.mu.Lock()
-		a.maxBatchMsgs = 8
-		part, err := a.buildBatch([]*partition{a.sched.partitions[7]})
+		a.output.maxBatchMsgs = 8
+		part, err := a.output.buildBatch([]*partition{a.sched.partitions[7]})
 		a.mu.Unlock()
 		if err != nil || len(part.parts[0].cursor.Pending) == 0 {
 			t.Fatalf("the batch has %+v, %v, want open keys", part.parts, err)
 		}
-		natstest.Check(t, a.commitBatch(t.Context(), part))
+		natstest.Check(t, a.output.commitBatch(t.Context(), part))
 		a.link.Cut()
 		b.join("b", cfg, bill)
 		time.Sleep(7 * time.Second)
-		<-a.commitSem
+		<-a.output.commitSem
 		a.link.Heal()
 		b.checkBills(50)
 	})

@@ -65,7 +65,8 @@ func (q *keyQueue) firstSeqs(seq uint64, n int) (list []uint64, more bool) {
 		}
 		list = append(list, e.seq)
 	}
-	if more = q.gap.exists() && q.gap.after < seq; more && len(list) == 0 {
+	more = q.gap.exists() && q.gap.after < seq
+	if more && len(list) == 0 {
 		list = append(list, q.firstSeq()) // it may belong to another key, which a worker finds out
 	}
 	return list, more
@@ -100,7 +101,8 @@ func (q *keyQueue) evictFrom(i, most int) (bytes int) {
 // halfIndex returns how many of the first messages make half of the strand's bytes.
 func (q *keyQueue) halfIndex() (n int) {
 	for bytes := 0; n < len(q.queue); n++ {
-		if bytes += q.queue[n].size; bytes > q.bytes/2 {
+		bytes += q.queue[n].size
+		if bytes > q.bytes/2 {
 			break
 		}
 	}
@@ -114,7 +116,8 @@ func (q *keyQueue) dropAfter(seq uint64) (bytes int) {
 		bytes += q.queue[last].size
 		q.queue[last], q.queue = queuedMsg{}, q.queue[:last]
 	}
-	if q.gap.upto = min(q.gap.upto, seq); !q.gap.exists() {
+	q.gap.upto = min(q.gap.upto, seq)
+	if !q.gap.exists() {
 		q.gap = seqGap{}
 	}
 	return bytes

@@ -36,17 +36,17 @@ type outputBatch struct {
 	bytes int // the size of msgs
 }
 
-// buildBatch makes a batch of what the lanes have to store, as far as it fits. The caller holds c.mu.
-func (c *Consumer) buildBatch(list []*partition) (b outputBatch, err error) {
+// buildBatch makes a batch of what the lanes have to store, as far as it fits. The caller holds oc.mu.
+func (oc *outputCommitter) buildBatch(list []*partition) (b outputBatch, err error) {
 	b.nonce = nuid.Next()
 	for _, p := range list {
 		if p.discarded {
 			continue
 		}
 		part := batchPart{partition: p, expectedSeq: p.outputCursorSeq, sealSeq: p.sealSeq}
-		room := c.maxBatchMsgs - len(b.msgs) - 1
+		room := oc.maxBatchMsgs - len(b.msgs) - 1
 		for _, h := range p.uncommitted {
-			// A result that is larger than c.most is sent alone. If the server refuses it, shrink drops it.
+			// A result that is larger than oc.most is sent alone. If the server refuses it, shrink drops it.
 			if (len(h.outputs) > room || b.bytes+h.bytes > maxBatchBytes) && len(b.msgs) > 0 {
 				break
 			}
@@ -57,17 +57,17 @@ func (c *Consumer) buildBatch(list []*partition) (b outputBatch, err error) {
 		if part.handled == 0 && (len(p.uncommitted) > 0 || room < 0 || b.bytes > maxBatchBytes) {
 			break // the rest is for the next batch
 		}
-		part.cursor = c.stampCursor(p, p.cursorAfter(part.handled))
+		part.cursor = oc.host.stampCursor(p, p.cursorAfter(part.handled))
 		if part.handled == 0 && (p.replaced || part.cursor.samePosition(p.committed)) {
 			continue
 		}
 		part.cursor.SkipChanges = p.skips.changesWith(p.uncommitted[:part.handled])
-		data, err := json.Marshal(outputCursor{part.cursor.withSeal(part.sealSeq), b.nonce, c.cfg.Group})
+		data, err := json.Marshal(outputCursor{part.cursor.withSeal(part.sealSeq), b.nonce, oc.cfg.Group})
 		if err != nil {
 			return b, err
 		}
 		part.cursorIndex = len(b.msgs)
-		m := &nats.Msg{Subject: c.cursorSubject(p.id), Data: data, Header: nats.Header{
+		m := &nats.Msg{Subject: oc.cursorSubject(p.id), Data: data, Header: nats.Header{
 			"Nats-Expected-Last-Subject-Sequence": {strconv.FormatUint(part.expectedSeq, 10)},
 		}}
 		if p.outputCursorCount%rollupEvery == 0 {
@@ -81,24 +81,24 @@ func (c *Consumer) buildBatch(list []*partition) (b outputBatch, err error) {
 }
 
 // sendBatch sends a batch, and returns the sequence of its last message.
-func (c *Consumer) sendBatch(ctx context.Context, b outputBatch) (last uint64, err error) {
+func (oc *outputCommitter) sendBatch(ctx context.Context, b outputBatch) (last uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout(b.bytes))
 	defer cancel()
-	if !c.atomic {
-		return c.sendOneByOne(ctx, b)
+	if !oc.atomic {
+		return oc.sendOneByOne(ctx, b)
 	}
 	id := nuid.Next()
 	for i, m := range b.msgs {
 		out := &nats.Msg{Subject: m.Subject, Data: m.Data, Header: nats.Header{"Nats-Batch-Id": {id}, "Nats-Batch-Sequence": {strconv.Itoa(i + 1)}}}
 		maps.Copy(out.Header, m.Header)
 		if i < len(b.msgs)-1 {
-			if err := c.js.Conn().PublishMsg(out); err != nil {
+			if err := oc.js.Conn().PublishMsg(out); err != nil {
 				return 0, err
 			}
 			continue
 		}
 		out.Header.Set("Nats-Batch-Commit", "1")
-		answer, err := c.js.Conn().RequestMsgWithContext(ctx, out)
+		answer, err := oc.js.Conn().RequestMsgWithContext(ctx, out)
 		if err != nil {
 			return 0, err
 		}
@@ -122,15 +122,15 @@ func (c *Consumer) sendBatch(ctx context.Context, b outputBatch) (last uint64, e
 }
 
 // sendOneByOne sends the messages of one lane one by one. Each is guarded by the progress that was stored last.
-func (c *Consumer) sendOneByOne(ctx context.Context, b outputBatch) (last uint64, err error) {
+func (oc *outputCommitter) sendOneByOne(ctx context.Context, b outputBatch) (last uint64, err error) {
 	part := b.parts[0]
 	for _, m := range b.msgs {
 		out := &nats.Msg{Subject: m.Subject, Data: m.Data, Header: nats.Header{
 			"Nats-Expected-Last-Subject-Sequence":         {strconv.FormatUint(part.expectedSeq, 10)},
-			"Nats-Expected-Last-Subject-Sequence-Subject": {c.cursorSubject(part.partition.id)},
+			"Nats-Expected-Last-Subject-Sequence-Subject": {oc.cursorSubject(part.partition.id)},
 		}}
 		maps.Copy(out.Header, m.Header)
-		ack, err := c.js.PublishMsg(ctx, out)
+		ack, err := oc.js.PublishMsg(ctx, out)
 		if err != nil {
 			return 0, err
 		}
@@ -155,7 +155,7 @@ func batchLimitOf(err error) (most int, ok bool) {
 
 // shrinkBatchLimit makes the next batches smaller if err, the answer to b, says that b is too large. Then it returns true.
 // Handlers whose outputs for one message are too many are called again, and fail.
-func (c *Consumer) shrinkBatchLimit(b outputBatch, err error) bool {
+func (oc *outputCommitter) shrinkBatchLimit(b outputBatch, err error) bool {
 	most, ok := batchLimitOf(err)
 	if !ok || len(b.msgs) <= 2 {
 		return false
@@ -163,15 +163,15 @@ func (c *Consumer) shrinkBatchLimit(b outputBatch, err error) bool {
 	if most == 0 || most >= len(b.msgs) {
 		most = len(b.msgs) / 2
 	}
-	list := c.affectedPartitions(b)
-	c.mu.Lock()
-	c.maxBatchMsgs = max(most, 2)
+	list := oc.affectedPartitions(b)
+	oc.mu.Lock()
+	oc.maxBatchMsgs = max(most, 2)
 	list = slices.DeleteFunc(list, func(p *partition) bool {
-		return !slices.ContainsFunc(p.uncommitted, func(h handledMsg) bool { return len(h.outputs) >= c.maxBatchMsgs })
+		return !slices.ContainsFunc(p.uncommitted, func(h handledMsg) bool { return len(h.outputs) >= oc.maxBatchMsgs })
 	})
-	c.mu.Unlock()
+	oc.mu.Unlock()
 	if len(list) > 0 {
-		c.discardAndReload(list, "handlers have published more messages than the server stores at once")
+		oc.discardAndReload(list, "handlers have published more messages than the server stores at once")
 	}
 	return true
 }

@@ -20,32 +20,32 @@ func outputClaimKey(group string) string { return lease.KeyValue(group, "output"
 
 // claimOutput checks that no other group uses the subjects of Output.Progress, and records that this group does. Two groups
 // that join at the same moment can both pass. The later one then fails when it reads a cursor of the other.
-func (c *Consumer) claimOutput(ctx context.Context) error {
-	if c.output == nil {
+func (oc *outputCommitter) claimOutput(ctx context.Context) error {
+	if !oc.enabled() {
 		return nil
 	}
-	ours := outputClaim{c.cfg.Group, c.cfg.Output.Stream, c.cfg.Output.Progress}
-	last, err := c.lastOutputCursor(ctx)
+	ours := outputClaim{oc.cfg.Group, oc.cfg.Output.Stream, oc.cfg.Output.Progress}
+	last, err := oc.lastOutputCursor(ctx)
 	if err != nil {
 		return err
 	}
 	if m := (outputCursor{}); json.Unmarshal(last.Data, &m) == nil && m.Group != "" && m.Group != ours.Group {
-		return c.errProgressTaken(m.Group)
+		return oc.errProgressTaken(m.Group)
 	}
-	entries, err := c.bucket.List(ctx, outputClaimKey("*"))
+	entries, err := oc.bucket.List(ctx, outputClaimKey("*"))
 	if err != nil {
 		return err
 	}
 	for _, e := range entries {
 		var other outputClaim
 		if json.Unmarshal(e.Value, &other) == nil && other.Group != ours.Group && other.Stream == ours.Stream && other.Progress == ours.Progress {
-			return c.errProgressTaken(other.Group)
+			return oc.errProgressTaken(other.Group)
 		}
 	}
-	return updateRecord(ctx, c.bucket, outputClaimKey(ours.Group), 0, func([]byte) ([]byte, error) { return json.Marshal(ours) })
+	return updateRecord(ctx, oc.bucket, outputClaimKey(ours.Group), 0, func([]byte) ([]byte, error) { return json.Marshal(ours) })
 }
 
-func (c *Consumer) errProgressTaken(group string) error {
+func (oc *outputCommitter) errProgressTaken(group string) error {
 	return fmt.Errorf("%w: group %s stores its progress under %s in stream %s; give each group its own Output.Progress",
-		ErrMismatch, group, c.cfg.Output.Progress, c.cfg.Output.Stream)
+		ErrMismatch, group, oc.cfg.Output.Progress, oc.cfg.Output.Stream)
 }

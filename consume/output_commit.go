@@ -10,21 +10,62 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
+// An outputCommitter stores what handlers publish, together with the cursors of their partitions, in the stream of
+// Config.Output. The outputs wait in partition.uncommitted until a batch takes them.
+type outputCommitter struct {
+	*memberEnv
+	host  committerHost
+	sched *scheduler
+
+	client streamClient
+	stream jetstream.Stream // nil if the group has no output
+	atomic bool             // the stream stores a batch as a whole or not at all
+
+	commitDue chan struct{} // capacity 1: full while outputs are pending
+	commitNow chan struct{} // capacity 1: full when a whole batch is pending
+	// commitSem has capacity 1 and is full during a commit. Commits are serial, because each batch expects the cursors of the
+	// one before. It guards unresolved.
+	commitSem  chan struct{}
+	unresolved *outputBatch // the last batch, if its outcome is unknown
+
+	// memberEnv.mu guards the fields below.
+	maxBatchMsgs int // how many messages the server accepts in one batch
+	pendingMsgs  int // counts the uncommitted messages plus their outputs
+	pendingBytes int // the size of these outputs
+	rotation     int // the partition that comes first in the next batch, so that a busy one cannot starve the others
+}
+
+// A committerHost is what an outputCommitter needs from the Consumer. The committer holds memberEnv.mu during each call.
+type committerHost interface {
+	stampCursor(*partition, cursor) cursor
+	reloadPartitions(parts []int)
+	startWorker()
+}
+
+func newOutputCommitter(env *memberEnv, host committerHost, sched *scheduler) *outputCommitter {
+	return &outputCommitter{
+		memberEnv: env, host: host, sched: sched, client: streamClient{env.node, env.js, env.cfg.Output.Stream},
+		commitDue: make(chan struct{}, 1), commitNow: make(chan struct{}, 1), commitSem: make(chan struct{}, 1),
+		maxBatchMsgs: defaultMaxBatchMsgs,
+	}
+}
+
 // errStale: another member has stored progress of the partition in the meantime.
 var errFenced = errors.New("a partition of the batch is another member's")
 
-// addHandled keeps the outputs of a handled message until they are stored. The caller holds c.mu.
-func (c *Consumer) addHandled(p *partition, m *Message, retried string, skip skipChange) {
-	if c.output == nil || p.discarded {
+// addHandled keeps the outputs of a handled message until they are stored. The caller holds oc.mu.
+func (oc *outputCommitter) addHandled(p *partition, m *Message, retried string, skip skipChange) {
+	if !oc.enabled() || p.discarded {
 		return
 	}
-	if !c.atomic { // the ids let the stream drop what it is sent twice; another message can get the same sequence later
+	if !oc.atomic { // the ids let the stream drop what it is sent twice; another message can get the same sequence later
 		for i, o := range m.outputs {
-			o.Header = nats.Header{"Nats-Msg-Id": {fmt.Sprintf("%s.%x.%d.%d", c.cfg.Group, m.Time.UnixNano(), m.Sequence, i)}}
+			o.Header = nats.Header{"Nats-Msg-Id": {fmt.Sprintf("%s.%x.%d.%d", oc.cfg.Group, m.Time.UnixNano(), m.Sequence, i)}}
 		}
 	}
 	h := handledMsg{seq: m.Sequence, key: m.Key, outputs: m.outputs, requestID: retried, skip: skip}
@@ -35,67 +76,70 @@ func (c *Consumer) addHandled(p *partition, m *Message, retried string, skip ski
 		h.seq = 0
 	}
 	p.uncommitted = append(p.uncommitted, h)
-	c.pendingMsgs += 1 + len(m.outputs)
-	c.pendingBytes += h.bytes
+	oc.pendingMsgs += 1 + len(m.outputs)
+	oc.pendingBytes += h.bytes
 	m.outputs = nil
-	notify(c.commitDue)
-	if c.pendingMsgs >= commitThreshold || c.pendingBytes >= maxBatchBytes {
-		notify(c.commitNow)
+	notify(oc.commitDue)
+	if oc.hasFullBatch() {
+		notify(oc.commitNow)
 	}
 }
 
-func notify(ch chan struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
-	}
+// hasFullBatch reports whether so many outputs are pending that they are committed without delay. The caller holds oc.mu.
+func (oc *outputCommitter) hasFullBatch() bool {
+	return oc.pendingMsgs >= commitThreshold || oc.pendingBytes >= maxBatchBytes
+}
+
+// overloaded reports whether handlers must wait until pending outputs are committed. The caller holds oc.mu.
+func (oc *outputCommitter) overloaded() bool {
+	return oc.pendingMsgs > maxPendingOutputs || oc.pendingBytes > maxPendingBytes
 }
 
 // commitLoop stores outputs until the consumer ends. Then revoke stores those that are left.
-func (c *Consumer) commitLoop() {
+func (oc *outputCommitter) commitLoop() {
 	for {
 		select {
-		case <-c.commitDue:
-		case <-c.ctx.Done():
+		case <-oc.commitDue:
+		case <-oc.ctx.Done():
 			return
 		}
 		wait := time.NewTimer(commitDelay)
 		select {
 		case <-wait.C:
-		case <-c.commitNow:
-		case <-c.ctx.Done():
+		case <-oc.commitNow:
+		case <-oc.ctx.Done():
 		}
 		wait.Stop()
-		c.mu.Lock()
+		oc.mu.Lock()
 		var list []*partition
-		for i := range c.sched.partitions {
-			p := c.sched.partitions[(i+c.rotation)%len(c.sched.partitions)]
+		for i := range oc.sched.partitions {
+			p := oc.sched.partitions[(i+oc.rotation)%len(oc.sched.partitions)]
 			if p != nil && len(p.uncommitted) > 0 {
 				list = append(list, p)
 			}
 		}
-		c.rotation += len(c.sched.partitions) / 3
-		c.mu.Unlock()
-		_, err := c.commit(c.ctx, list)
-		if err != nil && c.ctx.Err() == nil {
-			c.cfg.Logger.Warn("outputs not stored", "stream", c.cfg.Output.Stream, "err", err)
+		oc.rotation += len(oc.sched.partitions) / 3
+		oc.mu.Unlock()
+		_, err := oc.commit(oc.ctx, list)
+		if err != nil && oc.ctx.Err() == nil {
+			oc.cfg.Logger.Warn("outputs not stored", "stream", oc.cfg.Output.Stream, "err", err)
 		}
-		c.mu.Lock()
-		if c.pendingMsgs > 0 {
-			notify(c.commitDue)
+		oc.mu.Lock()
+		if oc.pendingMsgs > 0 {
+			notify(oc.commitDue)
 		}
-		if c.pendingMsgs >= commitThreshold || c.pendingBytes >= maxBatchBytes {
-			notify(c.commitNow)
+		if oc.hasFullBatch() {
+			notify(oc.commitNow)
 		}
-		c.mu.Unlock()
+		oc.mu.Unlock()
 	}
 }
 
 // commitAll stores everything that the lanes have left. The partitions of the lanes are being given up.
-func (c *Consumer) commitAll(ctx context.Context, list []*partition) error {
-	for more := c.output != nil && len(list) > 0; more; {
+func (oc *outputCommitter) commitAll(ctx context.Context, list []*partition) error {
+	for more := oc.enabled() && len(list) > 0; more; {
 		var err error
-		if more, err = c.commit(ctx, list); err != nil {
+		if more, err = oc.commit(ctx, list); err != nil {
 			return err
 		}
 	}
@@ -104,25 +148,25 @@ func (c *Consumer) commitAll(ctx context.Context, list []*partition) error {
 
 // commit stores a batch of what the lanes have. any reports whether there was anything to store. Without
 // atomic publishing, each lane has a batch of its own.
-func (c *Consumer) commit(ctx context.Context, list []*partition) (any bool, err error) {
-	c.commitSem <- struct{}{} // one batch at a time, because the guards of a batch come from the one before
-	defer func() { <-c.commitSem }()
+func (oc *outputCommitter) commit(ctx context.Context, list []*partition) (any bool, err error) {
+	oc.commitSem <- struct{}{} // one batch at a time, because the guards of a batch come from the one before
+	defer func() { <-oc.commitSem }()
 	// A batch that has begun is finished even if the consumer ends: otherwise nobody knows whether it is
 	// stored.
 	ctx = context.WithoutCancel(ctx)
-	if b, ok := c.takeUnresolved(); ok {
-		if err := c.commitBatch(ctx, b); err != nil && !errors.Is(err, errFenced) {
+	if b, ok := oc.takeUnresolved(); ok {
+		if err := oc.commitBatch(ctx, b); err != nil && !errors.Is(err, errFenced) {
 			return true, err
 		}
 	}
 	each := [][]*partition{list}
-	if !c.atomic {
+	if !oc.atomic {
 		each = slices.Collect(slices.Chunk(list, 1))
 	}
 	for _, list := range each {
-		c.mu.Lock()
-		b, err := c.buildBatch(list)
-		c.mu.Unlock()
+		oc.mu.Lock()
+		b, err := oc.buildBatch(list)
+		oc.mu.Unlock()
 		if err != nil {
 			return any, err
 		}
@@ -130,7 +174,7 @@ func (c *Consumer) commit(ctx context.Context, list []*partition) (any bool, err
 			continue
 		}
 		any = true
-		if err := c.commitBatch(ctx, b); err != nil && !errors.Is(err, errFenced) {
+		if err := oc.commitBatch(ctx, b); err != nil && !errors.Is(err, errFenced) {
 			return any, err
 		}
 	}
@@ -139,43 +183,43 @@ func (c *Consumer) commit(ctx context.Context, list []*partition) (any bool, err
 
 // takeUnresolved returns the last batch if its outcome is unknown. It must be sent again before any other batch: if it was
 // stored, a new batch would be refused as if another member had taken over. A batch with a discarded lane is dropped.
-func (c *Consumer) takeUnresolved() (b outputBatch, ok bool) {
-	if c.unresolved == nil {
+func (oc *outputCommitter) takeUnresolved() (b outputBatch, ok bool) {
+	if oc.unresolved == nil {
 		return b, false
 	}
-	b, c.unresolved = *c.unresolved, nil
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	b, oc.unresolved = *oc.unresolved, nil
+	oc.mu.Lock()
+	defer oc.mu.Unlock()
 	return b, !slices.ContainsFunc(b.parts, func(part batchPart) bool { return part.partition.discarded })
 }
 
 // commitBatch stores a batch, and returns when the outcome is known. Until then it repeats the same batch: the
 // guards allow only one of the copies to be stored.
-func (c *Consumer) commitBatch(ctx context.Context, b outputBatch) error {
+func (oc *outputCommitter) commitBatch(ctx context.Context, b outputBatch) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*sendTimeout(b.bytes))
 	defer cancel()
 	began := time.Now()
 	var why error // of the last attempt that ctx did not end
 	for n := 0; ; n++ {
-		last, err := c.sendBatch(ctx, b)
+		last, err := oc.sendBatch(ctx, b)
 		if err == nil {
-			c.markCommitted(b, func(part batchPart) uint64 { return last - uint64(len(b.msgs)-1-part.cursorIndex) })
+			oc.markCommitted(b, func(part batchPart) uint64 { return last - uint64(len(b.msgs)-1-part.cursorIndex) })
 			return nil
 		}
-		if c.shrinkBatchLimit(b, err) {
+		if oc.shrinkBatchLimit(b, err) {
 			return nil // the next batches have the messages
 		}
-		if done, lookErr := c.checkBatchOutcome(ctx, b, time.Since(began) > requestTimeout); done || errors.Is(lookErr, errFenced) {
+		if done, lookErr := oc.checkBatchOutcome(ctx, b, time.Since(began) > requestTimeout); done || errors.Is(lookErr, errFenced) {
 			return lookErr
 		}
 		if ctx.Err() != nil {
-			c.unresolved = &b
+			oc.unresolved = &b
 			err = fmt.Errorf("%w: %w", context.Cause(ctx), cmp.Or(why, err))
-			return explainRefusedPublish(c.js.Conn(), err, c.output.CachedInfo().Config.Subjects)
+			return explainRefusedPublish(oc.js.Conn(), err, oc.streamConfig().Subjects)
 		}
 		why = err
-		c.cfg.Logger.Debug("outputs not stored yet", "stream", c.cfg.Output.Stream, "err", err)
-		pause.For(ctx, min(minIOBackoff<<min(n, 4), maxIOBackoff))
+		oc.cfg.Logger.Debug("outputs not stored yet", "stream", oc.cfg.Output.Stream, "err", err)
+		pause.For(ctx, pause.Exponential(minIOBackoff, maxIOBackoff, min(n, 4)))
 	}
 }
 
@@ -185,7 +229,7 @@ func (c *Consumer) commitBatch(ctx context.Context, b outputBatch) error {
 // The output stream may have less progress than this member has stored there. At first, that only means that the
 // server that answered is behind. If late is true, the stream was made anew, or has lost its end. Then examine
 // drops all lanes.
-func (c *Consumer) checkBatchOutcome(ctx context.Context, b outputBatch, late bool) (done bool, err error) {
+func (oc *outputCommitter) checkBatchOutcome(ctx context.Context, b outputBatch, late bool) (done bool, err error) {
 	var mu sync.Mutex // guards the variables below
 	places := make(map[*partition]uint64, len(b.parts))
 	var stale []*partition
@@ -193,7 +237,7 @@ func (c *Consumer) checkBatchOutcome(ctx context.Context, b outputBatch, late bo
 	var failed error
 	less := false
 	forEachParallel(b.parts, func(part batchPart) {
-		r, at, err := c.readOutputCursor(ctx, part.partition.id)
+		r, at, err := oc.readOutputCursor(ctx, part.partition.id)
 		mu.Lock()
 		defer mu.Unlock()
 		switch {
@@ -212,17 +256,17 @@ func (c *Consumer) checkBatchOutcome(ctx context.Context, b outputBatch, late bo
 	})
 	switch {
 	case len(stale) > 0:
-		c.discardAndReload(stale, "another member has gone on with partitions: outputs dropped")
+		oc.discardAndReload(stale, "another member has gone on with partitions: outputs dropped")
 		return false, errFenced
-	case c.resetExpiredGuards(ctx, missing):
+	case oc.resetExpiredGuards(ctx, missing):
 		return false, errFenced // the next batch has the messages
 	case less && late:
-		c.discardAndReload(c.affectedPartitions(b), "the output stream was made anew, or has lost its end: handling some messages again")
+		oc.discardAndReload(oc.affectedPartitions(b), "the output stream was made anew, or has lost its end: handling some messages again")
 		return false, errFenced
 	case failed != nil || len(places) < len(b.parts):
 		return false, failed
 	}
-	c.markCommitted(b, func(part batchPart) uint64 { return places[part.partition] })
+	oc.markCommitted(b, func(part batchPart) uint64 { return places[part.partition] })
 	return true, nil
 }
 
@@ -230,18 +274,18 @@ func (c *Consumer) checkBatchOutcome(ctx context.Context, b outputBatch, late bo
 // max_age, have removed the cursor, the next batch expects none. It reports whether that applies to any of them.
 //
 // Only the owner may do this. For a former owner, the missing cursor may have been that of its successor.
-func (c *Consumer) resetExpiredGuards(ctx context.Context, missing []batchPart) (reset bool) {
+func (oc *outputCommitter) resetExpiredGuards(ctx context.Context, missing []batchPart) (reset bool) {
 	if len(missing) == 0 {
 		return false
 	}
-	info, err := c.out.info(ctx)
+	info, err := oc.client.info(ctx)
 	if err != nil {
 		return false
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	oc.mu.Lock()
+	defer oc.mu.Unlock()
 	for _, part := range missing {
-		if part.expectedSeq < info.State.FirstSeq && !c.isLost(part.partition) {
+		if part.expectedSeq < info.State.FirstSeq && !oc.isLost(part.partition) {
 			part.partition.outputCursorSeq, reset = 0, true
 		}
 	}
@@ -249,16 +293,16 @@ func (c *Consumer) resetExpiredGuards(ctx context.Context, missing []batchPart) 
 }
 
 // affectedPartitions returns the lanes of this member, and those of a batch whose partitions are being given up.
-func (c *Consumer) affectedPartitions(b outputBatch) (list []*partition) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, p := range c.sched.partitions {
+func (oc *outputCommitter) affectedPartitions(b outputBatch) (list []*partition) {
+	oc.mu.Lock()
+	defer oc.mu.Unlock()
+	for _, p := range oc.sched.partitions {
 		if p != nil {
 			list = append(list, p)
 		}
 	}
 	for _, part := range b.parts {
-		if c.sched.partitions[part.partition.id] != part.partition {
+		if oc.sched.partitions[part.partition.id] != part.partition {
 			list = append(list, part.partition)
 		}
 	}
@@ -266,52 +310,53 @@ func (c *Consumer) affectedPartitions(b outputBatch) (list []*partition) {
 }
 
 // markCommitted notes that a batch is stored. place returns the sequence of the progress record of each share.
-func (c *Consumer) markCommitted(b outputBatch, place func(batchPart) uint64) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (oc *outputCommitter) markCommitted(b outputBatch, place func(batchPart) uint64) {
+	oc.mu.Lock()
+	defer oc.mu.Unlock()
 	for _, part := range b.parts {
-		if part.partition.discarded { // the lane was discarded in the meantime
+		p := part.partition
+		if p.discarded {
 			continue
 		}
-		for _, h := range part.partition.uncommitted[:part.handled] {
-			c.pendingMsgs -= 1 + len(h.outputs)
-			c.pendingBytes -= h.bytes
-			part.partition.skips.apply(h.skip)
-			part.partition.committedSeq = max(part.partition.committedSeq, h.seq)
-			delete(part.partition.suspects, h.seq)
+		for _, h := range p.uncommitted[:part.handled] {
+			oc.pendingMsgs -= 1 + len(h.outputs)
+			oc.pendingBytes -= h.bytes
+			p.skips.apply(h.skip)
+			p.committedSeq = max(p.committedSeq, h.seq)
+			delete(p.suspects, h.seq)
 		}
-		part.partition.uncommitted = slices.Clone(part.partition.uncommitted[part.handled:])
-		part.partition.outputCursorSeq, part.partition.committed, part.partition.sealSeq, part.partition.dirty = place(part), part.cursor, part.sealSeq, true
+		p.uncommitted = slices.Clone(p.uncommitted[part.handled:])
+		p.committed, p.outputCursorSeq, p.sealSeq = part.cursor, place(part), part.sealSeq
+		p.dirty = true
 	}
-	c.startWorker()
+	oc.host.startWorker()
 }
 
 // discardAndReload drops lanes because the output stream has other progress of their partitions than this member has
 // stored. If a partition still belongs to this member, dismiss reads that progress, and goes on from there.
-func (c *Consumer) discardAndReload(list []*partition, why string) {
-	c.cfg.Logger.Warn(why, "stream", c.cfg.Stream, "output", c.cfg.Output.Stream, "partitions", len(list))
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (oc *outputCommitter) discardAndReload(list []*partition, why string) {
+	oc.cfg.Logger.Warn(why, "stream", oc.cfg.Stream, "output", oc.cfg.Output.Stream, "partitions", len(list))
+	oc.mu.Lock()
+	defer oc.mu.Unlock()
 	var again []int
 	for _, p := range list {
-		c.discardOutputs(p)
-		if c.sched.partitions[p.id] == p {
+		oc.discardOutputs(p)
+		if oc.sched.partitions[p.id] == p {
 			again = append(again, p.id)
 		}
 	}
 	if len(again) > 0 {
-		c.startLoading(again)
-		c.startReaders()
+		oc.host.reloadPartitions(again)
 	}
 }
 
-// discardOutputs drops the outputs that a lane has not stored. The caller holds c.mu.
-func (c *Consumer) discardOutputs(p *partition) {
+// discardOutputs drops the outputs that a lane has not stored. The caller holds oc.mu.
+func (oc *outputCommitter) discardOutputs(p *partition) {
 	p.discarded = true
 	for _, h := range p.uncommitted {
-		c.pendingMsgs -= 1 + len(h.outputs)
-		c.pendingBytes -= h.bytes
+		oc.pendingMsgs -= 1 + len(h.outputs)
+		oc.pendingBytes -= h.bytes
 	}
 	p.uncommitted = nil
-	c.startWorker()
+	oc.host.startWorker()
 }

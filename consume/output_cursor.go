@@ -14,28 +14,28 @@ type outputCursor struct {
 	Group string `json:"group,omitempty"` // empty in cursors of releases up to 0.3.0
 }
 
-func (c *Consumer) cursorSubject(part int) string {
-	return c.cfg.Output.Progress + "." + strconv.Itoa(part)
+func (oc *outputCommitter) cursorSubject(part int) string {
+	return oc.cfg.Output.Progress + "." + strconv.Itoa(part)
 }
 
 // lastOutputCursor returns the newest progress record in the output stream.
-func (c *Consumer) lastOutputCursor(ctx context.Context) (rawMsg, error) {
-	return c.out.getMsg(ctx, map[string]any{"last_by_subj": c.cfg.Output.Progress + ".*"})
+func (oc *outputCommitter) lastOutputCursor(ctx context.Context) (rawMsg, error) {
+	return oc.client.getMsg(ctx, map[string]any{"last_by_subj": oc.cfg.Output.Progress + ".*"})
 }
 
 // readOutputCursor returns the progress record of a partition in the output stream, and its sequence there. The
 // sequence is 0 if there is no record.
-func (c *Consumer) readOutputCursor(ctx context.Context, part int) (r outputCursor, at uint64, err error) {
-	m, err := c.out.getMsg(ctx, map[string]any{"last_by_subj": c.cursorSubject(part)})
+func (oc *outputCommitter) readOutputCursor(ctx context.Context, part int) (r outputCursor, at uint64, err error) {
+	m, err := oc.client.getMsg(ctx, map[string]any{"last_by_subj": oc.cursorSubject(part)})
 	if err != nil || m.Seq == 0 {
 		return r, 0, err
 	}
 	parsed, ok := parseCursor(m.Data)
-	if !ok || json.Unmarshal(m.Data, &r) != nil || !c.matchesGroup(parsed) {
-		return r, 0, fmt.Errorf("%w: message %d of stream %s is not its progress", ErrMismatch, m.Seq, c.cfg.Output.Stream)
+	if !ok || json.Unmarshal(m.Data, &r) != nil || !oc.matchesGroup(parsed) {
+		return r, 0, fmt.Errorf("%w: message %d of stream %s is not its progress", ErrMismatch, m.Seq, oc.cfg.Output.Stream)
 	}
-	if r.Group != "" && r.Group != c.cfg.Group {
-		return r, 0, c.errProgressTaken(r.Group)
+	if r.Group != "" && r.Group != oc.cfg.Group {
+		return r, 0, oc.errProgressTaken(r.Group)
 	}
 	r.cursor = parsed
 	return r, m.Seq, nil

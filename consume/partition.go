@@ -79,7 +79,8 @@ func (p *partition) setReady(q *keyQueue, ready bool) {
 }
 
 func (p *partition) link(q *keyQueue, ready bool) {
-	if q.ready = ready; ready {
+	q.ready = ready
+	if ready {
 		heap.Push(&p.ready, q)
 		return
 	}

@@ -36,7 +36,8 @@ func readProgress(ctx context.Context, node *fabric.Node, cfg Config) (progress 
 	if progress.cursors == nil {
 		return progress, nil, ErrNoGroup
 	}
-	if progress.js, done, err = openJetStream(ctx, node, cfg); err != nil {
+	progress.js, done, err = openJetStream(ctx, node, cfg)
+	if err != nil {
 		return progress, nil, err
 	}
 	progress.node = node

@@ -61,7 +61,8 @@ func (s streamClient) openConsumer(ctx context.Context, cfg jetstream.ConsumerCo
 	cfg.InactiveThreshold, cfg.MemoryStorage, cfg.Replicas = cmp.Or(cfg.InactiveThreshold, consumerInactiveThreshold), true, 1
 	cfg.Description = fmt.Sprintf("natsfabric: %s %s (%s)", s.node.PID(), cfg.Description, nuid.Next()) // no existing consumer passes for this one
 	for n := 0; ; n++ {
-		if cfg.Name = names.Reader(n); counter {
+		cfg.Name = names.Reader(n)
+		if counter {
 			cfg.Name = names.Counter(n)
 		}
 		release, ok := inside.Host(s.node).Session.Reserve(s.name + "." + cfg.Name)
@@ -76,7 +77,8 @@ func (s streamClient) openConsumer(ctx context.Context, cfg jetstream.ConsumerCo
 		if err == nil {
 			return &pullConsumer{streamClient: s, info: info, release: release, batch: pullMessages}, nil
 		}
-		if release(); !counter || !errors.Is(err, jetstream.ErrConsumerExists) {
+		release()
+		if !counter || !errors.Is(err, jetstream.ErrConsumerExists) {
 			return nil, s.explainRefusal(err)
 		}
 	}
@@ -158,7 +160,8 @@ func (pc *pullConsumer) pull(ctx context.Context, keyToken int, f func(m *Messag
 		if m == nil {
 			continue
 		}
-		if heard = true; m.Reply == "" {
+		heard = true
+		if m.Reply == "" {
 			err = w.handleStatus(m.Header)
 			if pc.finite && m.Header.Get("Status") == "408" {
 				if next == expiredAt { // its last messages were deleted in the meantime
@@ -172,7 +175,8 @@ func (pc *pullConsumer) pull(ctx context.Context, keyToken int, f func(m *Messag
 		if at.consumerSeq != next {
 			return errDeliveryGap
 		}
-		if next, w.outstanding = next+1, w.outstanding-1; !f(newMessage(m, at, keyToken), at.remaining) {
+		next, w.outstanding = next+1, w.outstanding-1
+		if !f(newMessage(m, at, keyToken), at.remaining) {
 			return nil
 		}
 	}

@@ -77,7 +77,8 @@ func (c *Consumer) buildReport() (r wire.Report, unread map[uint64]uint64) {
 			if t := q.firstMsgTime(); !t.IsZero() && (r.Oldest.IsZero() || t.Before(r.Oldest)) {
 				r.Oldest = t
 			}
-			if r.Behind += waiting; q.stuck(now) {
+			r.Behind += waiting
+			if q.stuck(now) {
 				inflight := p.suspects[q.firstSeq()]
 				r.Stuck = append(r.Stuck, wire.Stuck(newStuck(truncate(q.key, maxFailureBytes), q.firstSeq(), keyStatus{q.failures, q.failure, q.firstAttemptAt, time.Time{}, waiting}, inflight)))
 			}

@@ -5,100 +5,124 @@ import (
 	"encoding/json"
 	"slices"
 	"time"
+
+	"github.com/natsfabric/natsfabric/internal/kv"
 )
+
+// A requestServer carries out the requests to skip or retry a message that concern this member's partitions.
+type requestServer struct {
+	*memberEnv
+	host  requestHost
+	sched *scheduler
+	watch *kv.Watch // of the record with the group's requests
+
+	// memberEnv.mu guards the fields below.
+	requests      []adminRequest
+	lastExpedited adminRequest // the last request that has ended a backoff; a skip request does so only once
+}
+
+// A requestHost is what a requestServer needs from the Consumer. The server holds memberEnv.mu during each call, except for
+// checkpoint.
+type requestHost interface {
+	runningKeys() []*keyQueue
+	hasStraggler(key string) bool
+	startWorker()
+	checkpoint(context.Context, []*partition) error
+}
 
 // watchRequests begins to follow the requests. They are read before any handler begins, because they may be about a message that
 // ends its process.
-func (c *Consumer) watchRequests(ctx context.Context) (err error) {
-	if c.requestWatch, err = c.bucket.WatchRecord(c.ctx, requestsKey(c.cfg.Group)); err != nil {
+func (s *requestServer) watchRequests(ctx context.Context) (err error) {
+	s.watch, err = s.bucket.WatchRecord(s.ctx, requestsKey(s.cfg.Group))
+	if err != nil {
 		return err
 	}
 	select {
-	case <-c.requestWatch.Synced():
-		c.readRequests()
+	case <-s.watch.Synced():
+		s.readRequests()
 	case <-ctx.Done():
 		err = context.Cause(ctx)
 	}
-	c.wg.Go(c.serveRequests)
+	s.wg.Go(s.serveRequests)
 	return err
 }
 
 // serveRequests does what people ask with SkipMessage and RetryMessage, until the consumer ends.
-func (c *Consumer) serveRequests() {
-	defer c.requestWatch.Close()
+func (s *requestServer) serveRequests() {
+	defer s.watch.Close()
 	for {
 		var again <-chan time.Time
-		for _, req := range c.readRequests() {
+		for _, req := range s.readRequests() {
 			again = time.After(pollInterval)
-			if err := c.serveRequest(req); err != nil {
-				c.warn("request not done: trying again", err, "seq", req.Seq)
+			if err := s.serveRequest(req); err != nil {
+				s.warn("request not done: trying again", err, "seq", req.Seq)
 				again = time.After(reloadDelay)
 				break
 			}
 		}
 		select {
-		case <-c.requestWatch.Changed():
+		case <-s.watch.Changed():
 		case <-again:
-		case <-c.ctx.Done():
+		case <-s.ctx.Done():
 			return
 		}
 	}
 }
 
 // readRequests returns the requests that are in the bucket.
-func (c *Consumer) readRequests() []adminRequest {
-	changed, _ := c.requestWatch.Take()
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (s *requestServer) readRequests() []adminRequest {
+	changed, _ := s.watch.Take()
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	for _, e := range changed {
-		c.requests = nil
-		_ = json.Unmarshal(e.Value, &c.requests) // without a record there are none
+		s.requests = nil
+		_ = json.Unmarshal(e.Value, &s.requests) // without a record there are none
 	}
-	return c.requests
+	return s.requests
 }
 
 // serveRequest takes the next step for a request, if this member has its message.
-func (c *Consumer) serveRequest(req adminRequest) error {
-	p, done := c.applyRequest(req)
+func (s *requestServer) serveRequest(req adminRequest) error {
+	p, done := s.applyRequest(req)
 	if !done {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(c.ctx, 2*requestTimeout)
+	ctx, cancel := context.WithTimeout(s.ctx, 2*requestTimeout)
 	defer cancel()
 	if p != nil {
-		err := c.checkpoint(ctx, []*partition{p})
-		c.mu.Lock()
+		err := s.host.checkpoint(ctx, []*partition{p})
+		s.mu.Lock()
 		w := p.lastSaved
-		c.mu.Unlock()
+		s.mu.Unlock()
 		if err != nil || w == nil || !w.covers(req.key(), req.Seq) && !req.Retry || req.Retry && !slices.Contains(w.Retried, req.ID) {
 			return err
 		}
 	}
-	return editRequests(ctx, c.bucket, c.cfg.Group, func(list []adminRequest) ([]adminRequest, error) {
+	return editRequests(ctx, s.bucket, s.cfg.Group, func(list []adminRequest) ([]adminRequest, error) {
 		return slices.DeleteFunc(list, func(other adminRequest) bool { return other.ID == req.ID }), nil
 	})
 }
 
 // applyRequest lets the workers do what a request asks for, and reports whether that is done. If it also returns a lane, the
 // request must stay until the lane's record says that it is done.
-func (c *Consumer) applyRequest(req adminRequest) (_ *partition, done bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	defer c.startWorker()
-	for _, q := range c.running {
+func (s *requestServer) applyRequest(req adminRequest) (_ *partition, done bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	defer s.host.startWorker()
+	for _, q := range s.host.runningKeys() {
 		if !req.Retry && q.cancel != nil && (q.inflight.Running || q.stragglerDone != nil) && q.firstSeq() == req.Seq && q.msgTime.Equal(req.Time) {
 			q.cancel(ErrSkipped)
 		}
 	}
-	p := c.sched.partitions[partitionOf(req.key(), len(c.sched.partitions))]
-	if p == nil || c.isLost(p) { // the owner may know more
+	p := s.sched.partitions[partitionOf(req.key(), len(s.sched.partitions))]
+	if p == nil || s.isLost(p) { // the owner may know more
 		return nil, false
 	}
 	q := p.keys[req.key()]
-	open, lent := req.Seq > p.pos() || q != nil && q.firstSeq() <= req.Seq, q != nil && q.straggler != nil || c.stragglerKeys[req.key()]
-	if open && q != nil && q.backingOff && q.backoffTimer != nil && (req.Retry || q.firstSeq() == req.Seq && c.lastExpedited != req) && q.backoffTimer.Stop() {
-		c.lastExpedited = req
-		c.sched.endBackoff(q)
+	open, lent := req.Seq > p.pos() || q != nil && q.firstSeq() <= req.Seq, q != nil && q.straggler != nil || s.host.hasStraggler(req.key())
+	if open && q != nil && q.backingOff && q.backoffTimer != nil && (req.Retry || q.firstSeq() == req.Seq && s.lastExpedited != req) && q.backoffTimer.Stop() {
+		s.lastExpedited = req
+		s.sched.endBackoff(q)
 	}
 	switch {
 	case !req.Retry || slices.Contains(p.metadata.Retried, req.ID):
@@ -108,53 +132,38 @@ func (c *Consumer) applyRequest(req adminRequest) (_ *partition, done bool) {
 	case open || !p.skips.list.mayContain(req.Seq):
 		return nil, true // each owner tries an open message, and one that has succeeded needs no retry
 	case !time.Now().Before(p.redeliverAfter[req.Seq]):
-		c.sched.queueRedelivery(p, req.key(), req.Seq)
+		s.sched.queueRedelivery(p, req.key(), req.Seq)
 	}
 	return nil, false
 }
 
-// skipRequested reports whether somebody has asked to skip a message. The caller holds c.mu.
-func (c *Consumer) skipRequested(m *Message) bool {
-	return slices.ContainsFunc(c.requests, func(req adminRequest) bool { return !req.Retry && req.Seq == m.Sequence && req.Time.Equal(m.Time) })
-}
+// hasRequests reports whether the group has any request. The caller holds s.mu.
+func (s *requestServer) hasRequests() bool { return len(s.requests) > 0 }
 
-// redeliverSkipped makes the attempt at a skipped message that a request asks for. If there is no outcome, serve asks again.
-func (c *Consumer) redeliverSkipped(ctx context.Context, cancel context.CancelCauseFunc, item workItem) workResult {
-	req, err := c.countAttempt(item, 1)
-	if err != nil {
-		c.warn("request not done: trying again", err, "seq", item.seq)
-	}
-	if err != nil || req.ID == "" {
-		return workResult{}
-	}
-	item.tooManyCrashes = req.Attempts > maxRetryCrashes
-	res := c.attemptMessage(ctx, cancel, item)
-	if res.disposition != postponed {
-		res.requestID = req.ID
-	} else {
-		_, _ = c.countAttempt(item, -1) // otherwise the attempt counts as a crash
-	}
-	return res
+// skipRequested reports whether somebody has asked to skip a message. The caller holds s.mu.
+func (s *requestServer) skipRequested(m *Message) bool {
+	return slices.ContainsFunc(s.requests, func(req adminRequest) bool { return !req.Retry && req.Seq == m.Sequence && req.Time.Equal(m.Time) })
 }
 
 // countAttempt adds n to the attempts of the request to retry the message of a job. It returns the request, or zero if there
 // is none that is still to be done. It also drops from the lane's record the requests that the bucket no longer has.
-func (c *Consumer) countAttempt(item workItem, n int) (req adminRequest, err error) {
-	c.mu.Lock()
+func (s *requestServer) countAttempt(item workItem, n int) (req adminRequest, err error) {
+	s.mu.Lock()
 	done := item.queue.partition.metadata.Retried // press may have seen a request that one of these has replaced
-	c.mu.Unlock()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.ctx), requestTimeout)
+	s.mu.Unlock()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(s.ctx), requestTimeout)
 	defer cancel()
 	var before adminRequest
 	var gone []string
-	err = editRequests(ctx, c.bucket, c.cfg.Group, func(list []adminRequest) ([]adminRequest, error) {
+	err = editRequests(ctx, s.bucket, s.cfg.Group, func(list []adminRequest) ([]adminRequest, error) {
 		gone = slices.DeleteFunc(slices.Clone(done), func(id string) bool {
 			return slices.ContainsFunc(list, func(other adminRequest) bool { return other.ID == id })
 		})
 		i := slices.IndexFunc(list, func(other adminRequest) bool {
 			return other.Retry && other.Seq == item.seq && !slices.Contains(done, other.ID)
 		})
-		if req = (adminRequest{}); i >= 0 {
+		req = (adminRequest{})
+		if i >= 0 {
 			if before.ID != list[i].ID { // otherwise the last write may have been stored, and must not count twice
 				before = list[i]
 			}
@@ -164,8 +173,8 @@ func (c *Consumer) countAttempt(item workItem, n int) (req adminRequest, err err
 		return list, nil
 	})
 	if err == nil && req.ID != "" { // the write shows that the list was the newest
-		c.mu.Lock()
-		defer c.mu.Unlock()
+		s.mu.Lock()
+		defer s.mu.Unlock()
 		record := &item.queue.partition.metadata
 		record.Retried = slices.DeleteFunc(slices.Clone(record.Retried), func(id string) bool { return slices.Contains(gone, id) })
 	}

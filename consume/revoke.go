@@ -44,7 +44,7 @@ func (c *Consumer) onRevoke(ctx context.Context, parts []int) {
 	defer c.mu.Unlock()
 	for _, p := range going {
 		p.released = true
-		c.discardOutputs(p) // it was not possible to store these
+		c.output.discardOutputs(p) // it was not possible to store these
 	}
 }
 
@@ -119,15 +119,15 @@ func (c *Consumer) releasePartitions(parts []int, running bool) (going []*partit
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, part := range parts {
-		p, load := c.sched.partitions[part], c.loading[part]
-		if load != nil {
-			p = load.former
+		p, loading := c.loader.replacedPartition(part)
+		if !loading {
+			p = c.sched.partitions[part]
 		}
 		if running && (p == nil || p.running == 0) {
 			continue
 		}
 		c.removePartition(part)
-		delete(c.loading, part)
+		c.loader.abandon(part)
 		if p != nil {
 			going = append(going, p)
 		}
@@ -151,10 +151,4 @@ func (c *Consumer) cancelLostHandlers() {
 			q.cancel(ErrLost)
 		}
 	}
-}
-
-// isLost reports whether the member no longer has the partition under the token of l. It may have it under a newer one.
-func (c *Consumer) isLost(p *partition) bool {
-	token, err := c.group.Token(p.id)
-	return err != nil || token != p.token
 }

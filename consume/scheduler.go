@@ -82,7 +82,8 @@ func (s *scheduler) rewind(p *partition, seq uint64) {
 		if q.firstSeq() > seq && q.ready {
 			p.setReady(q, false)
 		}
-		if s.addBytes(q, -q.dropAfter(seq)); q.firstSeq() > seq && !q.running && q.redeliverSeq == 0 {
+		s.addBytes(q, -q.dropAfter(seq))
+		if q.firstSeq() > seq && !q.running && q.redeliverSeq == 0 {
 			p.removeQueue(q)
 		}
 	}
@@ -208,7 +209,8 @@ func (s *scheduler) runnable(p *partition) bool {
 
 // endBackoff ends the rest of a strand.
 func (s *scheduler) endBackoff(q *keyQueue) {
-	if q.backingOff = false; !q.removed() {
+	q.backingOff = false
+	if !q.removed() {
 		s.requeue(q)
 	}
 }
@@ -314,7 +316,8 @@ func (s *scheduler) takeScanQueue() (list []*keyQueue) {
 
 // applyScan tells a strand that seqs are all messages of its key after from, up to to.
 func (s *scheduler) applyScan(q *keyQueue, from, to uint64, seqs []uint64) {
-	if q.inScanQueue = false; q.removed() {
+	q.inScanQueue = false
+	if q.removed() {
 		return
 	}
 	if g := &q.gap; g.exists() && from <= g.after && g.after < to {
@@ -323,7 +326,8 @@ func (s *scheduler) applyScan(q *keyQueue, from, to uint64, seqs []uint64) {
 				q.queue, g.count = append(q.queue, queuedMsg{seq: seq}), g.count-min(g.count, 1)
 			}
 		}
-		if g.after = to; !g.exists() {
+		g.after = to
+		if !g.exists() {
 			*g = seqGap{}
 		}
 	}

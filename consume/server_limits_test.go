@@ -76,7 +76,7 @@ func TestOutputLimitMoves(t *testing.T) {
 			time.Sleep(time.Millisecond) // much less than commitAfter
 		}
 		a.mu.Lock()
-		a.maxBatchMsgs = 20 // as if the server had refused another batch just now
+		a.output.maxBatchMsgs = 20 // as if the server had refused another batch just now
 		a.mu.Unlock()
 		time.Sleep(DefaultMaxBackoff)
 		if got := a.Stats(); got.Failures == 0 || a.uncommitted() > 0 {

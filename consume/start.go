@@ -43,7 +43,8 @@ type startRecord struct {
 func (c *Consumer) loadOrCreateStart(ctx context.Context, info *jetstream.StreamInfo) (s startRecord, err error) {
 	key := lease.KeyValue(c.cfg.Group, "start")
 	err = updateRecord(ctx, c.bucket, key, 0, func(old []byte) ([]byte, error) {
-		if s = (startRecord{}); old != nil { // another member's record may have come before this one's
+		s = (startRecord{})
+		if old != nil { // another member's record may have come before this one's
 			if json.Unmarshal(old, &s) != nil || !validPartitions(s.Partitions) {
 				return nil, fmt.Errorf("%w: record %s is not its start", ErrMismatch, key)
 			}
@@ -119,8 +120,8 @@ func (c *Consumer) newStartRecord(ctx context.Context, info *jetstream.StreamInf
 
 // anyCursor returns one record of the group's progress, if there is any.
 func (c *Consumer) anyCursor(ctx context.Context) (cur cursor, ok bool, err error) {
-	if c.output != nil {
-		m, err := c.lastOutputCursor(ctx)
+	if c.output.enabled() {
+		m, err := c.output.lastOutputCursor(ctx)
 		if cur, ok = parseCursor(m.Data); ok || err != nil {
 			return cur, ok, err
 		}

@@ -9,7 +9,6 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -20,7 +19,7 @@ func TestStartOfAnother(t *testing.T) {
 		link := b.s.Link()
 		link.Delay(10 * time.Millisecond)
 		member := func(n *fabric.Node) *Consumer {
-			return &Consumer{cfg: Config{Group: "g", Start: Start{New: true}}, bucket: inside.Host(n).Session.Bucket()}
+			return newConsumer(t.Context(), n, nil, Config{Group: "g", Start: Start{New: true}})
 		}
 		early, late := member(b.node("a")), member(b.nodeOn(link, "b"))
 		time.AfterFunc(25*time.Millisecond, func() { early.loadOrCreateStart(t.Context(), &jetstream.StreamInfo{}) })

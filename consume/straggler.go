@@ -138,3 +138,6 @@ func (c *Consumer) pollStraggler(item workItem) (res workResult, ok bool) {
 	}
 	return workResult{disposition: finished, msg: m}, true
 }
+
+// hasStraggler reports whether this member still runs a handler for a key whose partition it has given up. The caller holds c.mu.
+func (c *Consumer) hasStraggler(key string) bool { return c.stragglerKeys[key] }

@@ -110,7 +110,7 @@ func TestStreamLostItsEnd(t *testing.T) {
 			natstest.Check(t, a.writeCursor(natstest.Within(t, time.Minute), part, natstest.Must(a.group.Token(part))(t), beyond))
 			if output {
 				data := natstest.Must(json.Marshal(outputCursor{cursor: beyond, Nonce: "beyond"}))(t)
-				natstest.Must(b.js.Publish(t.Context(), a.cursorSubject(part), data))(t)
+				natstest.Must(b.js.Publish(t.Context(), a.output.cursorSubject(part), data))(t)
 			}
 			a.stop()
 

@@ -49,7 +49,10 @@ func (l *messageLookup) intactUpTo(ctx context.Context, info *jetstream.StreamIn
 		at, exists := times[tail.Last]
 		if at.Equal(tail.LastAt) {
 			upto[tail] = notTruncated
-		} else if upto[tail], err = l.truncatedAt(ctx, tail, exists); err != nil {
+			continue
+		}
+		upto[tail], err = l.truncatedAt(ctx, tail, exists)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -1,0 +1,75 @@
+package consume
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/balance"
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/kv"
+)
+
+// A memberEnv is what all parts of a Consumer share. Join sets the fields before mu, and they do not change afterwards.
+type memberEnv struct {
+	cfg    Config
+	node   *fabric.Node
+	bucket *kv.Bucket
+	js     jetstream.JetStream
+	start  startRecord
+	group  *balance.Group
+
+	ctx    context.Context // canceled when Handle must return
+	cancel context.CancelCauseFunc
+	wg     sync.WaitGroup // the goroutines that Leave waits for
+
+	// mu guards the mutable state of the Consumer and of its parts, including the scheduler. It is never held during I/O or
+	// a call of the program's code.
+	mu sync.Mutex
+}
+
+// isLost reports whether the member no longer has the partition under the token of l. It may have it under a newer one.
+func (e *memberEnv) isLost(p *partition) bool {
+	token, err := e.group.Token(p.id)
+	return err != nil || token != p.token
+}
+
+// matchesGroup reports whether a record is about the same messages as this member's.
+func (e *memberEnv) matchesGroup(cur cursor) bool {
+	return cur.Stream == e.cfg.Stream && cur.KeyToken == e.cfg.KeyToken && cur.partitions() == e.start.Partitions
+}
+
+// warn logs an error, unless the consumer is ending.
+func (e *memberEnv) warn(text string, err error, args ...any) {
+	if e.ctx.Err() == nil {
+		e.cfg.Logger.Warn(text, append([]any{"stream", e.cfg.Stream}, append(args, "err", err)...)...)
+	}
+}
+
+// every calls f again and again, until the consumer ends.
+func (e *memberEnv) every(d time.Duration, f func()) {
+	tick := time.NewTicker(d)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+			f()
+		case <-e.ctx.Done():
+			return
+		}
+	}
+}
+
+func notify(ch chan struct{}) {
+	select {
+	case ch <- struct{}{}:
+	default:
+	}
+}
+
+// forEachParallel calls f for all elements of list, for several of them at the same time.
+func forEachParallel[T any](list []T, f func(T)) {
+	_ = kv.Each(context.Background(), len(list), func(_ context.Context, i int) error { f(list[i]); return nil })
+}
