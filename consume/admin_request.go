@@ -21,22 +21,24 @@ import (
 )
 
 const (
-	// maxRequests is how many requests may wait in a group.
+	// maxRequests limits how many requests may be outstanding in a group.
 	maxRequests = 100
-	// maxRetryCrashes is after how many crashes a message that has come back is skipped again. The first may be another's fault.
+	// maxRetryCrashes is the number of crashes after which a redelivered message is skipped again. The
+	// first crash may be another message's fault.
 	maxRetryCrashes = 2
 )
 
-// An adminRequest asks the owner of a key to skip a message, or to try it. The owner removes the request when the partition's
-// record says that it is done. So the request outlasts moves and crashes.
+// An adminRequest asks the owner of a key to skip or to retry a message. All requests of a group are stored
+// in one record of the bucket. The owner removes a request only when the stored cursor shows that it was
+// carried out, so a request survives moves and crashes.
 type adminRequest struct {
 	ID       string    `json:"id"`
 	Seq      uint64    `json:"seq"`
 	Key      string    `json:"key"`
-	Time     time.Time `json:"time"` // of the message: another one can get its sequence
+	Time     time.Time `json:"time"` // the message's timestamp, because a recreated stream reuses sequences
 	Retry    bool      `json:"retry,omitempty"`
-	KeyHex   string    `json:"hex,omitempty"`   // the bytes of the key, if JSON may have replaced some in Key
-	Attempts int       `json:"begun,omitempty"` // how many attempts have begun, without those that were stopped in good order
+	KeyHex   string    `json:"hex,omitempty"`   // the exact bytes of the key, if JSON may have changed Key
+	Attempts int       `json:"begun,omitempty"` // attempts that have started, except those that a graceful stop has canceled
 }
 
 func (req adminRequest) key() string {
@@ -46,12 +48,15 @@ func (req adminRequest) key() string {
 
 func requestsKey(group string) string { return lease.KeyValue(group, "requests") }
 
-// SkipMessage lets a group give up the message with a sequence, as if it had used up Config.Attempts. If its handler runs, the
-// handler's context ends with [ErrSkipped]. SkipMessage returns when the group has gone past the message. If ctx ends
-// first, the error wraps [ErrPending], and the request stays until the group comes to the message.
+// SkipMessage makes a group skip the message with the sequence seq, as if it had used up Config.Attempts.
+// If the message's handler is running, its context is canceled with the cause [ErrSkipped].
 //
-// node may be passive. Only the fields Group, Stream (optional) and JetStream of cfg are used. The error wraps [ErrNoMessage] if the stream
-// does not have the message, or if the group is past it already.
+// SkipMessage returns when the group has stored progress beyond the message. If ctx is canceled first, the
+// error wraps [ErrPending], and the request remains until the group reaches the message. The error wraps
+// [ErrNoMessage] if the stream does not have the message, or if the group has already handled or skipped
+// it.
+//
+// node may be passive. Only the fields Group, Stream (optional) and JetStream of cfg are used.
 func SkipMessage(ctx context.Context, node *fabric.Node, cfg Config, seq uint64) error {
 	if err := submitRequest(ctx, node, cfg, adminRequest{Seq: seq}); err != nil {
 		return fmt.Errorf("consume: skip %d in %s: %w", seq, cfg.Group, err)
@@ -59,14 +64,18 @@ func SkipMessage(ctx context.Context, node *fabric.Node, cfg Config, seq uint64)
 	return nil
 }
 
-// RetryMessage lets a group try the message with a sequence. If the message is stuck, its next attempt begins at once. If the
-// group has skipped the message, it gets one more attempt, between the later messages of its key: so it is out of order. If
-// that attempt fails, the message is skipped again. If the attempt is stopped, the next owner repeats it. After two
-// crashes, the message is skipped again. RetryMessage returns when the attempt begins. The rest is as for [SkipMessage].
+// RetryMessage makes a group retry the message with the sequence seq. If the message is stuck, its next
+// attempt starts at once. If the group has skipped the message, it is redelivered for one attempt, out of
+// order: later messages of its key have been handled already. If that attempt fails, or its process crashes
+// twice, the message is skipped again. If a graceful stop cancels the attempt, the next owner repeats it.
 //
-// A message that has succeeded is not delivered again: the error wraps [ErrNoMessage], or the request has no effect if the
-// success was not stored yet. A group remembers about 32,000 skipped messages. It cannot check a request for an older
-// message, or for one from the time when release 0.3.0 or earlier ran it, and then always redelivers the message.
+// RetryMessage returns when the attempt starts. Its arguments and errors are otherwise those of
+// [SkipMessage].
+//
+// A message that has succeeded is not redelivered: the error wraps [ErrNoMessage], or the request has no
+// effect if the success was not stored yet. A group remembers about 32,000 skipped messages. It cannot
+// check a request for an older message, or for one from the time when release 0.3.0 or earlier ran the
+// group, and then always redelivers the message.
 func RetryMessage(ctx context.Context, node *fabric.Node, cfg Config, seq uint64) error {
 	if err := submitRequest(ctx, node, cfg, adminRequest{Seq: seq, Retry: true}); err != nil {
 		return fmt.Errorf("consume: retry %d in %s: %w", seq, cfg.Group, err)
@@ -74,7 +83,7 @@ func RetryMessage(ctx context.Context, node *fabric.Node, cfg Config, seq uint64
 	return nil
 }
 
-// submitRequest stores a request, and waits until it is gone, or its attempt has begun.
+// submitRequest stores a request, and waits until its owner has removed it or has started its attempt.
 func submitRequest(ctx context.Context, node *fabric.Node, cfg Config, req adminRequest) error {
 	p, done, err := readProgress(ctx, node, cfg)
 	if err != nil {
@@ -128,11 +137,12 @@ func submitRequest(ctx context.Context, node *fabric.Node, cfg Config, req admin
 	return err
 }
 
-// editRequests replaces the requests of a group by what f makes of them.
+// editRequests replaces the requests of a group by the result of f, with compare-and-set. It may call f
+// several times.
 func editRequests(ctx context.Context, b *kv.Bucket, group string, f func([]adminRequest) ([]adminRequest, error)) error {
 	return updateRecord(ctx, b, requestsKey(group), 0, func(old []byte) ([]byte, error) {
 		var list []adminRequest
-		_ = json.Unmarshal(old, &list) // without a record there are none
+		_ = json.Unmarshal(old, &list) // a missing record is an empty list
 		list, err := f(list)
 		if err != nil || len(list) == 0 {
 			return nil, err

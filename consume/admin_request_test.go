@@ -54,12 +54,8 @@ func moveRetry(t *testing.T, b *fixture, when string) {
 	}
 	time.Sleep(2 * time.Second)
 	if when == "it cannot be read" {
-		reads := 0
 		heal = b.s.Intercept("$JS.API.STREAM.MSG.GET.ORDERS", func([]byte) []byte {
-			if reads++; reads > 1 { // the first one is RetryMessage's
-				return []byte(`{"error":{"code":503}}`)
-			}
-			return []byte(`{"message":{"seq":1,"subject":"orders.ada.new"}}`)
+			return []byte(`{"error":{"code":503}}`)
 		})
 	}
 	switch b.retry(a, 1); when {
@@ -123,19 +119,19 @@ func (b *fixture) skippedBefore(h Handler, others ...string) *testMember {
 }
 
 // The message of a request cannot be read. The member rests between its attempts, and its end does not wait for a rest.
-func TestRetryRests(t *testing.T) {
+func TestRetryBacksOff(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		var reads atomic.Int32
 		w := b.skippedBefore(nil)
 		heal := b.s.Intercept("$JS.API.STREAM.MSG.GET.ORDERS", func([]byte) []byte {
-			if n := reads.Add(1); n > 1 && n < 20 { // the first one is RetryMessage's, and the last one ends a spin
+			if reads.Add(1) < 20 { // the last one ends a spin
 				return []byte(`{"error":{"code":503}}`)
 			}
 			return []byte(`{"message":{"seq":1,"subject":"orders.ada.new"}}`)
 		})
 		go RetryMessage(natstest.Within(t, pollInterval/2), w.node, Config{Group: "g"}, 1)
 		time.Sleep(reloadDelay * 3 / 2)
-		if n := reads.Load() - 1; n != 2 {
+		if n := reads.Load(); n != 2 {
 			t.Errorf("the member has read the message %d times, want 2", n)
 		}
 		heal()
@@ -146,7 +142,7 @@ func TestRetryRests(t *testing.T) {
 	})
 }
 
-// A partition moves while a write of its record is under way, and that write fails. The next owner does not repeat the retry.
+// A partition moves while a write of its record is in flight, and that write fails. The next owner does not repeat the retry.
 func TestRetryMovesDuringASave(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		var calls atomic.Int32
@@ -155,7 +151,7 @@ func TestRetryMovesDuringASave(t *testing.T) {
 		w.mu.Lock()
 		p := w.sched.partitions[partitionOf("ada", len(w.sched.partitions))]
 		w.mu.Unlock()
-		p.saveSem <- struct{}{} // the test does what saveLane does before it writes
+		p.saveSem <- struct{}{} // the test does what saveCursor does before it writes
 		b.retry(w, 1)
 		w.mu.Lock()
 		p.dirty = false

@@ -9,10 +9,11 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// reloadDelay is how long to wait before something that could not be read is read again.
+// reloadDelay is the delay before a failed read is retried.
 const reloadDelay = time.Second
 
-// onAssign is the group's OnAssign.
+// onAssign is the OnAssign callback of the balance group. It starts to load the cursors of the new
+// partitions.
 func (c *Consumer) onAssign(_ context.Context, parts []int) {
 	if n := c.group.Partitions().Count(); n != c.start.Partitions {
 		c.cancel(errors.Join(ErrMismatch, errors.New("the group has another number of partitions")))
@@ -24,7 +25,8 @@ func (c *Consumer) onAssign(_ context.Context, parts []int) {
 	c.loader.startLoading(parts)
 }
 
-// removePartition removes the lane of a partition, if there is one. The caller holds c.mu.
+// removePartition takes a partition from the scheduler and returns it, or nil if the member does not have
+// it. The caller holds c.mu.
 func (c *Consumer) removePartition(part int) *partition {
 	p := c.sched.removePartition(part)
 	if p == nil {
@@ -68,10 +70,10 @@ func (c *Consumer) startPartitions(loads []*cursorLoad, info *jetstream.StreamIn
 	c.startReaders()
 }
 
-// resumePartition adds the lane of a partition whose cursor was read. The caller holds c.mu.
+// resumePartition adds a partition to the scheduler, at its loaded cursor. The caller holds c.mu.
 func (c *Consumer) resumePartition(load *cursorLoad, info *jetstream.StreamInfo) *partition {
 	cur, end := load.cursor, min(info.State.LastSeq, load.intactUpTo)
-	cur.rebase(info, c.start) // that is also what the record says to the next owner
+	cur.rebase(info, c.start)
 	was := cur
 	cur.setPosition(min(cur.upto(), end), cur.Pending)
 	if cur.Last > c.tail.Last && cur.Last <= end {
@@ -86,7 +88,7 @@ func (c *Consumer) resumePartition(load *cursorLoad, info *jetstream.StreamInfo)
 	}
 	p.inherit(cur, info.State.LastSeq, len(c.sched.partitions))
 	for _, k := range cur.Pending {
-		if k.Straggler != nil { // its handler runs at another member, at least since now
+		if k.Straggler != nil { // its handler has been running at the former owner at least since now
 			k.Since = cmp.Or(k.Since, time.Now())
 		}
 		p.keys[k.Key].attemptState = attemptState{firstAttemptAt: k.Since, failure: k.Failure, msgTime: k.MsgTime, straggler: k.Straggler}
@@ -96,8 +98,9 @@ func (c *Consumer) resumePartition(load *cursorLoad, info *jetstream.StreamInfo)
 	for i := range p.committed.Pending {
 		p.committed.Pending[i].keyStatus = keyStatus{}
 	}
-	// A new record is stored soon, so that others see what the group consumes. So is one that is beyond the stream's end: if
-	// the stream has grown until then, the next owner would begin there. ReadLag counts from a cursor that is behind.
+	// Save the cursor soon if the stored one is missing or wrong. A first cursor shows others what the
+	// group consumes. A cursor beyond the end of the stream would make the next owner skip messages once
+	// the stream has grown. ReadLag overcounts from a cursor that is behind the output stream's.
 	if cur.PID == "" || cur.upto() < was.upto() || load.bucketBehind || len(cur.SkipChanges) > 0 || !cur.Created.Equal(load.cursor.Created) {
 		p.lastSaved, p.dirty = nil, true
 	}

@@ -9,7 +9,9 @@ import (
 	"time"
 )
 
-// attemptMessage makes one attempt at the message of a job. ctx is for the handler, and cancel ends it.
+// attemptMessage makes one attempt at the message of a work item: it reads the message if it is not in
+// memory, and then calls the handler or skips the message. ctx is the handler's context, and cancel cancels
+// it.
 func (c *Consumer) attemptMessage(ctx context.Context, cancel context.CancelCauseFunc, item workItem) workResult {
 	if item.straggler != nil {
 		if res, ok := c.pollStraggler(item); ok {
@@ -29,7 +31,7 @@ func (c *Consumer) attemptMessage(ctx context.Context, cancel context.CancelCaus
 	plan := c.prepareAttempt(item, m, cancel)
 	switch {
 	case plan.wait:
-		return workResult{backoff: 1 + rand.N(pollInterval)} // messages that wait for their turn must not all ask at once
+		return workResult{backoff: 1 + rand.N(pollInterval)} // with jitter, so that waiting suspects do not all poll at once
 	case plan.skip != nil:
 		return c.skipMessage(m, plan.skip)
 	}
@@ -41,7 +43,7 @@ func (c *Consumer) attemptMessage(ctx context.Context, cancel context.CancelCaus
 		return workResult{disposition: finished, msg: m}
 	case errors.Is(context.Cause(ctx), ErrSkipped):
 		return workResult{disposition: failed, failure: "its handler was stopped"}
-	case ctx.Err() != nil || c.ctx.Err() != nil: // the handler was told to stop, so this is no failure
+	case ctx.Err() != nil || c.ctx.Err() != nil: // a canceled handler has not failed
 		return workResult{}
 	case errors.Is(err, ErrCrashed) && !item.redelivery:
 		return workResult{backoff: c.cfg.backoff(m.Attempt)}
@@ -49,17 +51,17 @@ func (c *Consumer) attemptMessage(ctx context.Context, cancel context.CancelCaus
 	return c.handleFailure(item, m, plan.failures+1, err)
 }
 
-// An attemptPlan says how a message is tried.
+// An attemptPlan says what the next attempt at a message does.
 type attemptPlan struct {
-	wait      bool  // not now
-	skip      error // not at all, for this reason
-	saveFirst bool  // the record must be stored before the handler begins
+	wait      bool  // the attempt is postponed
+	skip      error // if not nil, the message is skipped for this reason
+	saveFirst bool  // the cursor must list the message as in flight before the handler starts
 	solo      bool  // the message runs alone
-	failures  int   // how often its handler has failed
+	failures  int   // how often the handler has failed for the message
 }
 
-// prepareAttempt decides how the message of a job is tried, and fills in its fields. If the handler is to be called, cancel ends its
-// context from now on.
+// prepareAttempt plans the next attempt at m, and sets m.Attempt and m.Token. If the plan is to call the
+// handler, it marks the message as in flight and registers cancel for the handler's context.
 func (c *Consumer) prepareAttempt(item workItem, m *Message, cancel context.CancelCauseFunc) attemptPlan {
 	q, p := item.queue, item.queue.partition
 	c.mu.Lock()
@@ -81,8 +83,10 @@ func (c *Consumer) prepareAttempt(item workItem, m *Message, cancel context.Canc
 		return attemptPlan{}
 	}
 	q.msgTime = m.Time
-	noted := p.lastSaved != nil && p.lastSaved.Busy                                                                               // otherwise another worker may be storing the first record
-	if noted && p.handlerStarted && q.failures == 0 && len(p.suspects) == 0 && !c.admin.hasRequests() && item.seq > p.trackUpTo { // there is nothing to decide
+	// Until the stored cursor is Busy, another worker may still be writing the first one.
+	savedBusy := p.lastSaved != nil && p.lastSaved.Busy
+	// The fast path: no failure, crash or request concerns the message.
+	if savedBusy && p.handlerStarted && q.failures == 0 && len(p.suspects) == 0 && !c.admin.hasRequests() && item.seq > p.trackUpTo {
 		q.cancel, q.inflight.Seq, q.inflight.Running = cancel, item.seq, true
 		return attemptPlan{}
 	}
@@ -110,12 +114,13 @@ func (c *Consumer) prepareAttempt(item workItem, m *Message, cancel context.Canc
 	} else if inflight.Crashes > 0 {
 		inflight.Key = truncate(q.key, maxFailureBytes/2)
 	}
-	plan.saveFirst = plan.saveFirst || !noted
+	plan.saveFirst = plan.saveFirst || !savedBusy
 	q.cancel, q.inflight, p.handlerStarted = cancel, inflight, true
 	return plan
 }
 
-// callHandler calls the handler, and returns its error.
+// callHandler calls the handler as planned, and returns its error or that of its outputs. It returns
+// errStraggler if the partition has moved in the meantime.
 func (c *Consumer) callHandler(ctx context.Context, item workItem, m *Message, plan attemptPlan) error {
 	if plan.solo {
 		defer c.solo.isolate(item.queue, m)()
@@ -136,7 +141,7 @@ func (c *Consumer) callHandler(ctx context.Context, item workItem, m *Message, p
 	}
 	crashed := errors.Is(err, ErrCrashed)
 	c.mu.Lock()
-	lent := item.queue.stragglerDone != nil
+	isStraggler := item.queue.stragglerDone != nil
 	if crashed && item.queue.inflight.Running {
 		item.queue.inflight.MaybeEarlier, item.queue.inflight.Key = false, truncate(m.Key, maxFailureBytes/2)
 		item.queue.partition.addSuspect(item.queue.inflight)
@@ -144,17 +149,17 @@ func (c *Consumer) callHandler(ctx context.Context, item workItem, m *Message, p
 	suspected := item.queue.besideSlow || item.queue.inflight.MaybeEarlier
 	item.queue.cancel, item.queue.inflight, item.queue.calledAt = nil, inflightMsg{}, time.Time{}
 	c.mu.Unlock()
-	if suspected { // the next message may crash, and the record must not blame this one
+	if suspected { // the next message may crash the process, and the stored cursor must not blame this one
 		c.saveInflight(item.queue.partition, false)
 	}
-	if lent {
+	if isStraggler {
 		c.storeStragglerResult(item.queue.straggler, m, err == nil)
 		return errStraggler
 	}
 	return err
 }
 
-// handleFailure decides what becomes of a message whose handler has failed for the nth time.
+// handleFailure skips a message whose handler has failed for the nth time, or schedules its retry.
 func (c *Consumer) handleFailure(item workItem, m *Message, n int, err error) workResult {
 	c.mu.Lock()
 	c.stats.Failures++
@@ -171,7 +176,8 @@ func (c *Consumer) handleFailure(item workItem, m *Message, n int, err error) wo
 	return res
 }
 
-// skipMessage gives a message up. If its dead letter cannot be stored, the message is postponed.
+// skipMessage stores the dead letter of a message and calls OnSkip. If the dead letter cannot be stored,
+// the message is postponed.
 func (c *Consumer) skipMessage(m *Message, why error) workResult {
 	failure := truncate(why.Error(), maxFailureBytes)
 	if err := c.storeDeadLetter(m, failure); err != nil {
@@ -197,7 +203,8 @@ func truncateError(err error) error {
 	return err
 }
 
-// redeliverSkipped makes the attempt at a skipped message that a request asks for. If there is no outcome, serve asks again.
+// redeliverSkipped makes the attempt at a skipped message that a retry request asks for. If the attempt is
+// postponed, the requestServer queues it again.
 func (c *Consumer) redeliverSkipped(ctx context.Context, cancel context.CancelCauseFunc, item workItem) workResult {
 	req, err := c.admin.countAttempt(item, 1)
 	if err != nil {

@@ -92,18 +92,15 @@ func benchNode(b *testing.B, s *natstest.Server, cluster string, level int) *fab
 
 // BenchmarkFirstMessage measures from Join to the first handler of a new group. An embedded server with a StoreDir syncs each write.
 func BenchmarkFirstMessage(b *testing.B) {
-	for _, tt := range []struct {
-		level int
-		sync  bool
-	}{{2, false}, {2, true}, {3, false}, {3, true}} {
-		b.Run(fmt.Sprint("level", tt.level, "/sync=", tt.sync), func(b *testing.B) {
-			s := natstest.Start(b, func(o *server.Options) { o.SyncAlways = tt.sync })
+	for _, syncAlways := range []bool{false, true} {
+		b.Run(fmt.Sprint("sync=", syncAlways), func(b *testing.B) {
+			s := natstest.Start(b, func(o *server.Options) { o.SyncAlways = syncAlways })
 			js := natstest.JetStream(b, s.Connect())
 			natstest.CreateStream(b, js, jetstream.StreamConfig{Name: "ORDERS"})
 			natstest.Must(js.Publish(b.Context(), "ORDERS", nil))(b)
 			var joining, total time.Duration
 			for i := 0; b.Loop(); i++ {
-				node := benchNode(b, s, fmt.Sprint("c", i), tt.level)
+				node := benchNode(b, s, fmt.Sprint("c", i), levelPendingKeys)
 				began := time.Now()
 				c := natstest.Must(Join(b.Context(), node, Config{Stream: "ORDERS", Group: "g"}))(b)
 				joining += time.Since(began)

@@ -10,8 +10,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// updateRecord replaces a record by what f makes of it, until no other write comes between. nil is no record. If f returns what
-// is there, nothing is written.
+// updateRecord is a compare-and-set loop: it replaces a record of the bucket by the result of f, and
+// retries if another write intervenes. A nil value stands for no record. If f returns the old value,
+// nothing is written, unless the TTL has to be renewed.
 func updateRecord(ctx context.Context, b *kv.Bucket, key string, ttl time.Duration, f func(old []byte) ([]byte, error)) error {
 	for n := 0; ; n++ {
 		e, err := b.Get(ctx, key)

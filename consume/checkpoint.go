@@ -11,12 +11,12 @@ import (
 	"github.com/natsfabric/natsfabric/balance"
 )
 
-// maxIdleCursorLag is how far the stored cursor of a partition without messages may be behind. After a crash the
-// next owner reads that many messages in vain.
+// maxIdleCursorLag is how many sequences the stored cursor of a partition without messages may fall behind.
+// After a crash, the next owner reads that many messages unnecessarily.
 const maxIdleCursorLag = 1000
 
-// runPeriodicTasks stores cursors and reports, and ends the contexts of handlers whose partition is lost. It returns when the
-// consumer ends.
+// runPeriodicTasks saves cursors, stores reports, and cancels the handlers of lost partitions, until the
+// consumer stops.
 func (c *Consumer) runPeriodicTasks() {
 	c.wg.Go(func() { c.every(pollInterval, c.cancelLostHandlers) })
 	c.wg.Go(func() {
@@ -42,13 +42,14 @@ func (c *Consumer) runPeriodicTasks() {
 	})
 }
 
-// flushProgress stores the outputs and the progress of lanes that were given up. That includes lanes without messages: if a cursor
-// stayed behind, the next owner would count handled messages as lost when the stream has removed them.
+// flushProgress commits all outputs and saves the cursors of revoked partitions. That includes partitions
+// without messages: if their cursor stayed behind, the next owner would count handled messages as lost once
+// the stream has removed them.
 func (c *Consumer) flushProgress(ctx context.Context, list []*partition) error {
 	return errors.Join(c.output.commitAll(ctx, list), c.saveCursors(ctx, list))
 }
 
-// checkpoint stores one batch of outputs and the progress of lanes that go on.
+// checkpoint commits one batch of outputs and saves the cursors of partitions that the member keeps.
 func (c *Consumer) checkpoint(ctx context.Context, list []*partition) error {
 	if c.output.enabled() {
 		if _, err := c.output.commit(ctx, list); err != nil {
@@ -58,7 +59,7 @@ func (c *Consumer) checkpoint(ctx context.Context, list []*partition) error {
 	return c.saveCursors(ctx, list)
 }
 
-// saveCursors stores the cursors of lanes, and returns one of the errors.
+// saveCursors saves the cursors of partitions in parallel, and returns one of the errors.
 func (c *Consumer) saveCursors(ctx context.Context, list []*partition) (failed error) {
 	var once sync.Once
 	forEachParallel(list, func(p *partition) {
@@ -69,7 +70,8 @@ func (c *Consumer) saveCursors(ctx context.Context, list []*partition) (failed e
 	return failed
 }
 
-// saveCursor stores the cursor of a lane. It is no error if the partition belongs to another member.
+// saveCursor writes the cursor of a partition to the bucket, if it has changed. It is no error if the
+// partition now belongs to another member.
 func (c *Consumer) saveCursor(ctx context.Context, p *partition) error {
 	p.saveSem <- struct{}{} // an older cursor must not be stored after a newer one
 	defer func() { <-p.saveSem }()
@@ -105,11 +107,13 @@ func (c *Consumer) writeCursor(ctx context.Context, part int, token uint64, cur 
 	return c.group.PutWithToken(ctx, part, token, cursorKey(part), data)
 }
 
-// bucketCursor returns the record of a lane for the bucket. The caller holds c.mu.
+// bucketCursor returns the cursor of a partition as the bucket stores it. The caller holds c.mu.
 func (c *Consumer) bucketCursor(p *partition) cursor {
 	cur := c.stampCursor(p, p.cursorAt(p.handledUpTo(), nil))
-	if c.output.enabled() { // the output stream's record counts; this one is for a later consumer that finds none there
-		cur.setPosition(min(cur.upto(), p.committed.upto()), p.committed.Pending) // stored may still be of a longer stream
+	// With an output, the cursor in the output stream is authoritative. This one is a fallback for when
+	// that is gone, so it must not be ahead.
+	if c.output.enabled() {
+		cur.setPosition(min(cur.upto(), p.committed.upto()), p.committed.Pending) // committed may refer to the stream before a truncation
 		cur.Retried = p.committed.Retried
 	}
 	cur.Skipped = p.skips.toStore(cur.Skips)
@@ -124,7 +128,8 @@ func (c *Consumer) bucketCursor(p *partition) cursor {
 	return cur
 }
 
-// stampCursor adds to a record who has written it, and about what. The caller holds c.mu.
+// stampCursor adds to a cursor the group's settings, this member's PID and the stream's tail. The caller
+// holds c.mu.
 func (c *Consumer) stampCursor(p *partition, cur cursor) cursor {
 	cur.Stream, cur.KeyToken, cur.PID = c.cfg.Stream, c.cfg.KeyToken, c.node.PID()
 	if c.start.Partitions != legacyPartitions {
@@ -136,30 +141,30 @@ func (c *Consumer) stampCursor(p *partition, cur cursor) cursor {
 	return cur
 }
 
-// cursorAfter returns the record that says how far a lane has come when its first n results are stored.
+// cursorAfter returns the cursor that is true once the first n uncommitted messages are committed.
 func (p *partition) cursorAfter(n int) cursor {
 	if n == len(p.uncommitted) && !p.replaced {
 		return p.cursorAt(p.handledUpTo(), nil)
 	}
-	upto := p.committedSeq // only the results count, so that few keys are open
+	upto := p.committedSeq // advance only as far as necessary, which keeps the pending keys few
 	for _, h := range p.uncommitted[:n] {
 		upto = max(upto, h.seq)
 	}
 	return p.cursorAt(upto, p.uncommitted[n:])
 }
 
-// cursorAt returns the record that says that a lane has come to upto, except for some results. They are the last ones of
-// their keys.
+// cursorAt returns a cursor at upto in which the messages in except count as unhandled. They must be the
+// latest handled messages of their keys.
 func (p *partition) cursorAt(upto uint64, except []handledMsg) cursor {
-	var open []pendingKey
-	places := map[string]int{}
+	var pending []pendingKey
+	indexOf := map[string]int{}
 	add := func(k pendingKey) {
-		i, ok := places[k.Key]
+		i, ok := indexOf[k.Key]
 		if !ok {
-			places[k.Key], open = len(open), append(open, k)
+			indexOf[k.Key], pending = len(pending), append(pending, k)
 			return
 		}
-		first := &open[i]
+		first := &pending[i]
 		first.More = first.More || len(first.Seqs) >= minQueuedSeqs
 		if !first.More {
 			first.Seqs, first.More = append(first.Seqs, k.Seqs...), k.More
@@ -177,6 +182,6 @@ func (p *partition) cursorAt(upto uint64, except []handledMsg) cursor {
 		seqs, more := q.firstSeqs(upto, minQueuedSeqs)
 		add(pendingKey{Key: q.key, Seqs: seqs, More: more, Straggler: q.straggler})
 	}
-	cur.setPosition(upto, open)
+	cur.setPosition(upto, pending)
 	return cur
 }

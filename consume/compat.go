@@ -7,13 +7,16 @@ import (
 	"github.com/natsfabric/natsfabric/internal/inside"
 )
 
-// levelPendingKeys is the level from which members know open keys, loans and fewPartitions.
+// levelPendingKeys is the format level from which members understand pending keys, stragglers and
+// defaultPartitions. Release 0.2.0 has level 2. This file has what the groups need that can still have
+// members of that release: those with legacyPartitions.
 const levelPendingKeys = 3
 
-// raiseLevelHint says how a fabric gets there.
+// raiseLevelHint tells the operator how to raise a fabric to levelPendingKeys.
 const raiseLevelHint = "when no process of release 0.2.0 is left: fabric-node repair --level 3"
 
-// recordLevel returns the level that the group's records may need. A member of release 0.2.0 ends if it gets such a record.
+// recordLevel returns the highest format level that the group's records may use. A member of release 0.2.0
+// exits if it reads a record of a higher level than its own.
 func (c *Consumer) recordLevel() int { return max(c.bucket.Level(), c.start.Level) }
 
 // hasLegacyMember reports whether the group has a member of release 0.2.0.
@@ -30,10 +33,12 @@ func (c *Consumer) hasLegacyMember() bool {
 	return false
 }
 
-// pendingKeyLimit returns how many keys of a partition may be open. With 1, its keys wait for each other.
+// pendingKeyLimit returns how many keys of a partition may be pending. With 1, the partition is handled in
+// stream order.
 //
-// A member of release 0.2.0 would repeat the messages after the first open one. So there are none while it is in the group.
-// With an output it could not go on at all, so there are none in a group that it may come back to.
+// A member of release 0.2.0 would repeat all messages after the first pending one, so keys may not overtake
+// each other while such a member is in the group. With an output, it could not resume at all, so they may
+// not in any group to which that release can return.
 func (c *Consumer) pendingKeyLimit() int {
 	switch {
 	case c.hasLegacyMember() || c.output.enabled() && c.recordLevel() < levelPendingKeys:
@@ -44,29 +49,31 @@ func (c *Consumer) pendingKeyLimit() int {
 	return maxPendingKeys
 }
 
-// updatePendingKeyLimit follows the fabric's level and the releases in the group.
+// updatePendingKeyLimit applies pendingKeyLimit, which changes with the fabric's level and the group's
+// members.
 func (c *Consumer) updatePendingKeyLimit() {
-	most := c.pendingKeyLimit()
+	limit := c.pendingKeyLimit()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if most != c.sched.maxPendingKeys {
-		c.sched.setMaxPendingKeys(most)
+	if limit != c.sched.maxPendingKeys {
+		c.sched.setMaxPendingKeys(limit)
 		c.startWorker()
 		c.startReaders()
 	}
 }
 
-// allowsStragglers reports whether partitions may move while handlers run. A member of release 0.2.0 would not wait for them.
+// allowsStragglers reports whether partitions may move while their handlers run. A member of release 0.2.0
+// would not wait for those handlers.
 func (c *Consumer) allowsStragglers() bool {
 	return c.recordLevel() >= levelPendingKeys && !c.hasLegacyMember()
 }
 
-// sealSuffix follows the stream's name in a record that release 0.2.0 must not go on from. That release then ends with ErrMismatch,
-// because it takes the record for one of another stream.
+// sealSuffix is appended to the stream's name in a cursor that release 0.2.0 would misread. That release
+// takes a sealed cursor for one of another stream, and exits with ErrMismatch.
 const sealSuffix = " (level 3)"
 
-// withSeal returns the record as it is stored. It gets the seal if a key is on loan, or if outputs are stored of a message
-// after Seq. ahead is the newest message with stored outputs.
+// withSeal seals a cursor if it names a straggler, or if a message after Seq has committed outputs. ahead
+// is the newest message with committed outputs.
 func (cur cursor) withSeal(ahead uint64) cursor {
 	if ahead > cur.Seq || slices.ContainsFunc(cur.Pending, func(k pendingKey) bool { return k.Straggler != nil }) {
 		cur.Stream += sealSuffix
@@ -74,8 +81,9 @@ func (cur cursor) withSeal(ahead uint64) cursor {
 	return cur
 }
 
-// sealForBucket returns a cursor as the bucket stores it. Release 0.2.0 assumes manyPartitions and would misread every cursor
-// of a group with another number, so these are sealed for as long as the fabric allows that release.
+// sealForBucket returns a cursor as the bucket stores it. Release 0.2.0 assumes legacyPartitions and would
+// misread every cursor of a group with another number, so these are sealed for as long as the fabric allows
+// that release.
 func (c *Consumer) sealForBucket(cur cursor) cursor {
 	if c.start.Partitions != legacyPartitions && c.bucket.Level() < levelPendingKeys {
 		cur.Stream += sealSuffix
@@ -84,8 +92,9 @@ func (c *Consumer) sealForBucket(cur cursor) cursor {
 	return cur.withSeal(0) // the cursor in the output stream accounts for the outputs
 }
 
-// awaitHandlersBeforeMove waits for the handlers that run in partitions which cannot move before these have returned. The other keys go on.
-// For a member of release 0.2.0, it also waits a moment for keys that are behind the others.
+// awaitHandlersBeforeMove waits for the running handlers of partitions that cannot move with stragglers.
+// The other keys continue meanwhile. If the next owner may be of release 0.2.0, it also waits up to
+// requestTimeout for keys that are behind the others.
 func (c *Consumer) awaitHandlersBeforeMove(parts []int) {
 	c.updatePendingKeyLimit()
 	var list []*keyQueue
@@ -106,7 +115,8 @@ func (c *Consumer) awaitHandlersBeforeMove(parts []int) {
 	})
 }
 
-// hasCatchingUpKey reports whether a partition has a key that is behind the others, and is catching up. The caller holds c.mu.
+// hasCatchingUpKey reports whether a partition has a key that others have overtaken, and that is making
+// progress. The caller holds c.mu.
 func (c *Consumer) hasCatchingUpKey(part int) bool {
 	p := c.sched.partitions[part]
 	return p != nil && !c.isLost(p) && slices.ContainsFunc(p.pendingQueues(p.highestStarted), func(q *keyQueue) bool {

@@ -21,18 +21,18 @@ const (
 	DefaultMaxBackoff = 10 * time.Second
 )
 
-// Config says which stream to consume, and with whom. Stream and Group are required. The members of a group
-// must agree on Stream and KeyToken.
+// Config describes a consumer group and this member's part in it. Stream and Group are required. All
+// members of a group must have the same Stream and KeyToken.
 type Config struct {
 	// Stream is a JetStream stream with the retention policy Limits.
 	Stream string
 
 	// Group names the processes that share the stream. Each group gets every message, and one member of the
-	// group handles it. The group is also a group of package balance, so its name has letters, digits, '_'
-	// and '-', at most 64.
+	// group handles it. The group is also a group of package balance, so its name has up to 64 letters,
+	// digits, '_' and '-'.
 	Group string
 
-	// KeyToken is the position, from 1, of the token of the subject that is the key. It is 2 for the
+	// KeyToken is the position of the key among the subject's tokens, counted from 1. It is 2 for the
 	// customer in orders.<customer>.new. Messages with the same key are handled in order, one at a time. If
 	// KeyToken is 0, or the subject has fewer tokens, the whole subject is the key.
 	KeyToken int
@@ -57,12 +57,14 @@ type Config struct {
 	// handled. Use it to keep the message elsewhere. Several goroutines may call it at the same time.
 	OnSkip func(m *Message, err error)
 
-	// DeadLetter names a stream that gets each skipped message, before the group goes on. If the stream's first
-	// subject is dead.>, a message of orders.ada.new is stored as dead.orders.ada.new. The headers Fabric-Stream,
-	// Fabric-Group, Fabric-Sequence, Fabric-Subject, Fabric-Attempts and Fabric-Failure say what happened. If the subject
-	// would be too long for the server, the group's name replaces the message's subject in it. Headers whose names nats.go
-	// refuses to write are listed in Fabric-Dropped-Headers. If the letter is too large, it has Fabric-Too-Large and no data.
-	// Default: none.
+	// DeadLetter names a stream that stores each skipped message before the group continues. If the
+	// stream's first subject is dead.>, a message with the subject orders.ada.new is stored as
+	// dead.orders.ada.new. If that would be too long for the server, the group's name replaces the
+	// message's subject. Default: none.
+	//
+	// The headers Fabric-Stream, Fabric-Group, Fabric-Sequence, Fabric-Subject, Fabric-Attempts and
+	// Fabric-Failure say what happened. Headers whose names nats.go refuses to write are listed in
+	// Fabric-Dropped-Headers. If the dead letter is too large, it has Fabric-Too-Large and no data.
 	DeadLetter string
 
 	// Start says where a new group begins. A group that has stored progress ignores it. Default: at the first
@@ -84,7 +86,7 @@ type Config struct {
 	// [fabric.Node.JetStream].
 	JetStream jetstream.JetStream
 
-	// Logger gets state changes and swallowed errors. Default: discard.
+	// Logger receives state changes, and errors that are retried rather than returned. Default: discard.
 	Logger *slog.Logger
 }
 
@@ -94,8 +96,8 @@ type Start struct {
 	At  time.Time // at the first message that was stored at this time or later
 }
 
-// ParseStart reads a Start as people write it: "start", "new", a time as in RFC 3339, a date (2026-12-24, local time), or
-// how long ago (90m).
+// ParseStart parses a Start from a command line or a configuration: "start", "new", a time in RFC 3339, a
+// date (2026-12-24, in local time), or a duration before now (90m).
 func ParseStart(text string) (Start, error) {
 	if text == "" || text == "start" || text == "new" {
 		return Start{New: text == "new"}, nil

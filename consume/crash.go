@@ -9,43 +9,47 @@ import (
 )
 
 const (
-	// maxTrackedAfterCrash is how many messages of a group are noted after a crash, at most, before their handlers begin.
+	// maxTrackedAfterCrash limits how many messages of a group are recorded as in flight before their
+	// handlers start, after one crash.
 	maxTrackedAfterCrash = 1 << 16
-	// A message that may have ended its process runs alone in its last attempt. No other handler begins for quietFor,
-	// and no other such attempt for soloFor.
+	// A message that is suspected of crashing its process runs alone in its last attempt. No other handler
+	// starts for soloPause, and no other suspect runs alone for soloTimeout.
 	soloPause   = time.Second
 	soloTimeout = 10 * time.Second
-	// A crash after quietFor may be another message's fault, so the message gets further attempts. Then a crash counts
-	// for lastSoloFor.
+	// A crash after soloPause may be another message's fault, so the suspect gets extraSoloAttempts. In the
+	// attempt after those, any crash within finalSoloTimeout is blamed on it.
 	extraSoloAttempts = 3
 	finalSoloTimeout  = 10 * time.Minute
 )
 
-// An inflightMsg is a message that was at a handler when the record was stored, or when a process crashed.
+// An inflightMsg is an entry of a cursor for a message that is at a handler, or was at one when a process
+// crashed.
 type inflightMsg struct {
 	Seq     uint64    `json:"seq"`
 	Running bool      `json:"running,omitempty"`
-	Crashes int       `json:"crashes,omitempty"` // how many processes have ended with the message at a handler
-	Key     string    `json:"key,omitempty"`     // for people, if it has crashes
-	Since   time.Time `json:"since,omitzero"`    // the same: when the first crash was found
+	Crashes int       `json:"crashes,omitempty"` // how many processes have crashed with the message in flight
+	Key     string    `json:"key,omitempty"`     // for operators; set only after a crash
+	Since   time.Time `json:"since,omitzero"`    // for operators: when the first crash was detected
 	Alone   bool      `json:"alone,omitempty"`   // it runs alone, or did so in the last crash
-	// Doubt: nobody knows whether the message was at a handler in the crash before. If it is in the next one, both count.
+	// MaybeEarlier means that the message may also have been in flight in the previous crash, which left no
+	// record of it. If it is in flight in the next crash, both count.
 	MaybeEarlier bool `json:"doubt,omitempty"`
-	BesideSlow   bool `json:"beside,omitempty"` // it should run alone, and runs beside a slow one, or did so in a crash
-	Slow         bool `json:"slow,omitempty"`   // its handler has run for quietFor without a crash
+	BesideSlow   bool `json:"beside,omitempty"` // it should run alone, but runs, or crashed, next to a slow suspect
+	Slow         bool `json:"slow,omitempty"`   // its handler has run for soloPause without a crash
 }
 
-// crashTracker is what a lane knows about the crashes of its former owners. The record is stored once a second, so it seldom
-// names the message that ends a process for the first time. Therefore the next owner notes each message in the record before
-// its handler begins, until it has passed the messages that the former owner may have had.
+// A crashTracker finds the messages of a partition that crash their process. The cursor is saved only once
+// a second, so it rarely lists the message that causes a first crash. After a crash, the next owner
+// therefore saves each message as in flight before its handler starts, until it has passed all messages
+// that the former owner may have had.
 type crashTracker struct {
-	handlerStarted bool                   // a handler has begun, or did at an owner that crashed
+	handlerStarted bool                   // a handler has started here, or at a former owner that crashed
 	suspects       map[uint64]inflightMsg // by sequence
-	trackUpTo      uint64                 // messages up to this sequence are noted
-	trackBudget    int                    // but only that many more
+	trackUpTo      uint64                 // messages up to this sequence are saved as in flight
+	trackBudget    int                    // but at most this many more
 }
 
-// inherit takes over what a record says. last is the end of the stream.
+// inherit takes over the crash evidence of a loaded cursor. last is the last sequence of the stream.
 func (t *crashTracker) inherit(cur cursor, last uint64, partitions int) {
 	t.handlerStarted = cur.Busy
 	if cur.Busy {
@@ -60,7 +64,8 @@ func (t *crashTracker) inherit(cur cursor, last uint64, partitions int) {
 	}
 }
 
-// addSuspect notes a message that was in a crash. If its handler was running, there has been another crash.
+// addSuspect records a message that was involved in a crash. If its handler was running, that counts as a
+// new crash.
 func (t *crashTracker) addSuspect(inflight inflightMsg) {
 	if inflight.Running && inflight.MaybeEarlier {
 		inflight.Crashes++
@@ -74,7 +79,7 @@ func (t *crashTracker) addSuspect(inflight inflightMsg) {
 	t.suspects[inflight.Seq] = inflight
 }
 
-// inflightMsgs returns the messages after seq that are at a handler, or were in a crash.
+// inflightMsgs returns the messages after seq that are at a handler or are suspects.
 func (p *partition) inflightMsgs(seq uint64) (list []inflightMsg) {
 	maps.DeleteFunc(p.suspects, func(at uint64, _ inflightMsg) bool { return at <= seq })
 	for _, q := range p.notReady {
@@ -92,11 +97,12 @@ func (p *partition) inflightMsgs(seq uint64) (list []inflightMsg) {
 	return list
 }
 
-// planAttempt decides about the next attempt at a message that has failed tries times. attempts is Config.Attempts. A crash is an
-// attempt, but only a crash of a message that ran alone can be its last one.
-func (t *crashTracker) planAttempt(seq uint64, tries, attempts int) (attemptPlan, inflightMsg) {
+// planAttempt plans the next attempt at a message whose handler has failed so many times, and returns its
+// entry for the cursor. attempts is Config.Attempts. A crash counts as an attempt, but a message is skipped
+// for a crash only if it ran alone.
+func (t *crashTracker) planAttempt(seq uint64, failures, attempts int) (attemptPlan, inflightMsg) {
 	inflight := t.suspects[seq]
-	plan := attemptPlan{failures: tries, solo: inflight.Crashes > 0 && attempts > 0 && tries+inflight.Crashes+1 >= attempts}
+	plan := attemptPlan{failures: failures, solo: inflight.Crashes > 0 && attempts > 0 && failures+inflight.Crashes+1 >= attempts}
 	if plan.solo && inflight.Alone {
 		plan.skip = ErrCrashed
 	}
@@ -105,15 +111,16 @@ func (t *crashTracker) planAttempt(seq uint64, tries, attempts int) (attemptPlan
 	return plan, inflight
 }
 
-// saveInflight stores the record of a lane, so that its next owner knows which handlers ran. tell: the process may be about to
-// end, so people should see that now.
-func (c *Consumer) saveInflight(p *partition, tell bool) {
+// saveInflight saves the cursor of a partition, so that its next owner knows which handlers were running.
+// With report, it also stores the member's report, because the process may be about to crash and operators
+// should see why.
+func (c *Consumer) saveInflight(p *partition, report bool) {
 	ctx, cancel := context.WithTimeout(c.ctx, requestTimeout)
 	defer cancel()
 	if err := c.saveCursor(ctx, p); err != nil {
 		c.warn("progress not stored", err)
 	}
-	if tell {
+	if report {
 		c.storeReport(ctx)
 	}
 }

@@ -34,20 +34,21 @@ type loaderHost interface {
 	startPartitions([]*cursorLoad, *jetstream.StreamInfo)
 }
 
-// A cursorLoad reads the cursor of one partition. It is removed from Consumer.loading when the partition is given
-// up.
+// A cursorLoad is the loading of one partition's cursor. It leaves cursorLoader.loading when it is done, or
+// when the partition is revoked.
 type cursorLoad struct {
 	part            int
-	former          *partition // the lane that the partition had before the stream was made anew, or nil
+	former          *partition // the state that the load replaces, or nil
 	token           uint64     // the fencing token from before the cursor was read; 0 if the partition is lost already
 	cursor          cursor
-	intactUpTo      uint64 // up to which sequence the stream still has the messages that the cursor is about
-	outputCursorSeq uint64 // the sequence of the progress record in the output stream
-	bucketBehind    bool   // the cursor in the bucket is not the one in that record
+	intactUpTo      uint64 // up to here, the stream still has the messages that the cursor refers to
+	outputCursorSeq uint64 // the sequence of the cursor in the output stream, or 0
+	bucketBehind    bool   // the cursor in the bucket differs from the one in the output stream
 	err             error
 }
 
-// startLoading begins to read the cursors of partitions. The caller holds l.mu.
+// startLoading starts to load the cursors of partitions. If the member has one of them already, its state
+// is replaced. The caller holds l.mu.
 func (l *cursorLoader) startLoading(parts []int) {
 	if l.ctx.Err() != nil {
 		return
@@ -69,8 +70,8 @@ func (l *cursorLoader) startLoading(parts []int) {
 	l.wg.Go(func() { l.loadUntilDone(loads) })
 }
 
-// loadUntilDone reads cursors until it has all of them. A partition begins when its cursor was read, and the outputs of its
-// former lane are stored.
+// loadUntilDone retries until all loads have succeeded. A partition that replaces a former state is loaded
+// after the handlers of that state have returned and its outputs are committed.
 func (l *cursorLoader) loadUntilDone(loads []*cursorLoad) {
 	var former []*partition
 	for _, load := range loads {
@@ -97,14 +98,14 @@ func (l *cursorLoader) loadUntilDone(loads []*cursorLoad) {
 	}
 }
 
-// loadCursors reads cursors once, and begins the partitions whose cursors it has. It returns the other loads.
+// loadCursors makes one attempt at each load, and returns those that have failed.
 func (l *cursorLoader) loadCursors(loads []*cursorLoad) (rest []*cursorLoad, err error) {
 	absent, get := l.partitionsWithoutCursor(loads), cursorGetter(l.group.Get)
 	if len(loads) > defaultPartitions && l.bucketIsUnreplicated() {
 		get = l.getUnreplicated
 	}
 	forEachParallel(loads, func(load *cursorLoad) { l.loadCursor(load, absent[load.part], get) })
-	// The stream is asked after the cursors were read, so that no cursor can be beyond its end.
+	// Read the stream's state after the cursors, so that no valid cursor can be beyond its end.
 	info, err := l.input.confirmedInfo(l.ctx, func(info *jetstream.StreamInfo) bool { return l.reachesCursors(info, loads) })
 	if err == nil {
 		err = l.detectTruncation(loads, info)
@@ -126,14 +127,16 @@ func (l *cursorLoader) reachesCursors(info *jetstream.StreamInfo, loads []*curso
 	})
 }
 
-// partitionsWithoutCursor returns partitions that certainly have no records. For the many partitions of a new group, one list is quicker than
-// to ask for each. A list from a server that is behind lacks the record that absent writes first. Former owners cannot write
-// after that record.
+// partitionsWithoutCursor returns partitions that certainly have no cursor. For a new group, one listing of
+// the keys is faster than a read for each partition.
+//
+// To rule out a stale listing, it first writes a probe key, which the listing must contain. Former owners
+// are fenced, so they cannot write after the probe.
 func (l *cursorLoader) partitionsWithoutCursor(loads []*cursorLoad) map[int]bool {
 	if !l.start.noProgress || len(loads) < defaultPartitions {
 		return nil
 	}
-	if l.output.enabled() { // if a record comes there later, the guard of the first batch finds it
+	if l.output.enabled() { // if a cursor is committed after this check, the server refuses our first batch
 		if m, err := l.output.lastOutputCursor(l.ctx); err != nil || m.Seq > 0 {
 			return nil
 		}
@@ -163,11 +166,12 @@ func (l *cursorLoader) bucketIsUnreplicated() bool {
 	return err == nil && info.Config.Replicas == 1 && (info.Cluster == nil || len(info.Cluster.Replicas) == 0)
 }
 
-// getUnreplicated is a getter for a bucket with one copy. Group.Get writes each value again, because a copy may be behind.
+// getUnreplicated is a cursorGetter for a bucket with one replica. It saves the write with which Group.Get
+// rules out a stale replica.
 func (l *cursorLoader) getUnreplicated(ctx context.Context, key string) ([]byte, error) {
 	e, err := l.bucket.Get(ctx, lease.KeyValue(l.cfg.Group, key))
 	if e.Foreign {
-		return l.group.Get(ctx, key) // it has the error for that
+		return l.group.Get(ctx, key) // it returns the proper error
 	}
 	return e.Value, err
 }
@@ -210,7 +214,7 @@ func (cur *cursor) adopt(committed cursor) (behind bool) {
 	return behind
 }
 
-// readCursor returns the cursor that the last owner of a partition has stored.
+// readCursor returns the cursor that the last owner of a partition has stored in the bucket.
 func (l *cursorLoader) readCursor(part int, get cursorGetter) (cursor, error) {
 	data, err := get(l.ctx, cursorKey(part))
 	if err != nil || data == nil {
@@ -226,7 +230,7 @@ func (l *cursorLoader) readCursor(part int, get cursorGetter) (cursor, error) {
 	return cur, nil
 }
 
-// detectTruncation finds out whether the stream still has the messages that the cursors are about.
+// detectTruncation sets intactUpTo of each load.
 func (l *cursorLoader) detectTruncation(loads []*cursorLoad, info *jetstream.StreamInfo) error {
 	list := make([]streamTail, len(loads))
 	for i, load := range loads {

@@ -30,25 +30,26 @@ type memberEnv struct {
 	mu sync.Mutex
 }
 
-// isLost reports whether the member no longer has the partition under the token of l. It may have it under a newer one.
+// isLost reports whether the member no longer has the partition under p.token. It may have it under a newer
+// token.
 func (e *memberEnv) isLost(p *partition) bool {
 	token, err := e.group.Token(p.id)
 	return err != nil || token != p.token
 }
 
-// matchesGroup reports whether a record is about the same messages as this member's.
+// matchesGroup reports whether a cursor has this member's stream, key token and number of partitions.
 func (e *memberEnv) matchesGroup(cur cursor) bool {
 	return cur.Stream == e.cfg.Stream && cur.KeyToken == e.cfg.KeyToken && cur.partitions() == e.start.Partitions
 }
 
-// warn logs an error, unless the consumer is ending.
+// warn logs an error, unless the consumer is stopping.
 func (e *memberEnv) warn(text string, err error, args ...any) {
 	if e.ctx.Err() == nil {
 		e.cfg.Logger.Warn(text, append([]any{"stream", e.cfg.Stream}, append(args, "err", err)...)...)
 	}
 }
 
-// every calls f again and again, until the consumer ends.
+// every calls f at the interval d, until the consumer stops.
 func (e *memberEnv) every(d time.Duration, f func()) {
 	tick := time.NewTicker(d)
 	defer tick.Stop()
@@ -62,6 +63,7 @@ func (e *memberEnv) every(d time.Duration, f func()) {
 	}
 }
 
+// notify fills a channel of capacity 1, unless it is full already.
 func notify(ch chan struct{}) {
 	select {
 	case ch <- struct{}{}:
@@ -69,7 +71,7 @@ func notify(ch chan struct{}) {
 	}
 }
 
-// forEachParallel calls f for all elements of list, for several of them at the same time.
+// forEachParallel calls f for all elements of list, with limited concurrency.
 func forEachParallel[T any](list []T, f func(T)) {
 	_ = kv.Each(context.Background(), len(list), func(_ context.Context, i int) error { f(list[i]); return nil })
 }

@@ -8,32 +8,34 @@ import (
 
 // Errors that callers branch on with errors.Is.
 var (
-	// ErrConfig: a field of a Config is not usable. See [ConfigError].
+	// ErrConfig means that a field of a Config is invalid. See [ConfigError].
 	ErrConfig = errors.New("consume: bad configuration")
-	// ErrMismatch: the members of the group consume another stream, or have another KeyToken, or the group
-	// does not belong to this package.
+	// ErrMismatch means that the group consumes another stream or has another KeyToken, that another group
+	// uses its Output.Progress, or that it is a balance group that does not belong to this package.
 	ErrMismatch = errors.New("consume: the group consumes something else")
-	// ErrNoStream: there is no such stream.
+	// ErrNoStream means that a stream does not exist.
 	ErrNoStream = errors.New("consume: no such stream")
-	// ErrNotAtomic: the stream of Config.Output cannot store several messages at once. Without that,
-	// outputs would not be stored exactly once.
+	// ErrNotAtomic means that the stream of Config.Output does not support atomic publishing, which is
+	// needed to store outputs exactly once.
 	ErrNotAtomic = errors.New("consume: no atomic publishing")
-	// ErrNoGroup: no group with that name has stored any progress.
+	// ErrNoGroup means that no group with that name has stored any progress.
 	ErrNoGroup = errors.New("consume: no such group")
-	// ErrLost is the cause when a handler's context ends because this member has not renewed its lease in
-	// time. Another member may have the partition.
+	// ErrLost is the cause with which a handler's context is canceled if this member has not renewed its
+	// lease in time. Another member may have the partition.
 	ErrLost = errors.New("consume: partition lost")
-	// ErrCrashed is why a message is skipped that has ended the processes which handled it. A handler that lets another
-	// process do the work returns it, wrapped or not, if that process has died. This counts as a crash: the message is not
-	// skipped unless it ran alone.
+	// ErrCrashed is the reason for skipping a message that has crashed the processes which handled it. A
+	// handler that delegates to another process returns it, wrapped or not, if that process has crashed.
+	// This counts as a crash, so the message is skipped only if it ran alone.
 	ErrCrashed = errors.New("consume: the process ended while it handled the message")
-	// ErrSkipped is why a message is skipped after [SkipMessage], and the cause when its handler's context ends.
+	// ErrSkipped is the reason for skipping a message after [SkipMessage], and the cause with which its
+	// handler's context is canceled.
 	ErrSkipped = errors.New("consume: skipped on request")
-	// ErrNoMessage: there is no such message to skip or to retry.
+	// ErrNoMessage means that there is no such message to skip or to retry.
 	ErrNoMessage = errors.New("consume: no such message")
-	// ErrPending: the request to skip or to retry a message is stored, and no member has done it yet.
+	// ErrPending means that a request to skip or to retry a message is stored, but no member has carried it
+	// out yet.
 	ErrPending = errors.New("consume: the request waits for the group")
-	// ErrHandled: Handle was called before.
+	// ErrHandled means that Handle was called before.
 	ErrHandled = errors.New("consume: Handle can be called once")
 )
 

@@ -59,7 +59,7 @@ func failKeysWhile(h Handler, down *atomic.Bool, keys ...string) Handler {
 }
 
 // A key fails while its partition moves and its owner is cut off. Its neighbours go on, in little memory. In the end its
-// messages come in order, and none of the others comes again.
+// messages come in order, and none of the others is redelivered.
 func TestFailingKey(t *testing.T) {
 	for _, tt := range []struct {
 		form  string
@@ -168,7 +168,7 @@ func TestPartialBatches(t *testing.T) {
 }
 
 // A handler hangs while another member joins, and while its own member ends. The neighbours of its key go on. Nobody else
-// gets the key until the handler has returned, and its message does not come again.
+// gets the key until the handler has returned, and its message is not redelivered.
 func TestHangingKeyMoves(t *testing.T) {
 	for _, tt := range []struct {
 		form  string

@@ -5,14 +5,15 @@ import (
 	"slices"
 )
 
-// A queuedMsg is a message that is not handled yet.
+// A queuedMsg is an unhandled message in a keyQueue.
 type queuedMsg struct {
 	seq  uint64
-	msg  *Message // nil: the message is only in the stream
-	size int      // of m, when it came
+	msg  *Message // nil if the message is not in memory and must be read from the stream
+	size int      // msg.size() when it was queued; the handler may change msg
 }
 
-// A seqGap is a range of the stream in which a key may have messages whose sequences are not in memory. A scan finds them.
+// A seqGap is a range of the stream, after after and up to upto, in which a key may have messages whose
+// sequences are not in memory. A scan finds them.
 type seqGap struct {
 	after, upto uint64
 	count       uint64 // about how many there are
@@ -20,7 +21,7 @@ type seqGap struct {
 
 func (g seqGap) exists() bool { return g.upto > g.after }
 
-// A keyQueue is one key of a lane that has messages which are not handled yet.
+// A keyQueue holds the unhandled messages of one key, in order.
 type keyQueue struct {
 	partition    *partition
 	key          string
@@ -28,16 +29,16 @@ type keyQueue struct {
 	bytes        int         // the size of those that are in memory
 	gap          seqGap      // the messages after the queue
 	failures     int         // how often the handler has failed for the first message
-	redeliverSeq uint64      // a skipped message that is to be handled once more, or 0
+	redeliverSeq uint64      // a skipped message that is to be redelivered, or 0
 
-	ready        bool // it is in lane.ready; otherwise it is in lane.aside
+	ready        bool // it is in partition.ready; otherwise it is in partition.notReady
 	index        int  // its index there
 	running      bool // a worker has it
-	backingOff   bool // no worker may take it until it is woken
-	inRetryQueue bool // it is in lanes.late, or a worker has it from there
-	inScanQueue  bool // it is in lanes.blind
+	backingOff   bool // no worker may take it before endBackoff
+	inRetryQueue bool // it is in scheduler.retryQueue, or a worker took it from there
+	inScanQueue  bool // it is in scheduler.scanQueue
 
-	attemptState // belongs to Consumer; lanes does not use it
+	attemptState // belongs to the Consumer; the scheduler does not use it
 }
 
 // firstSeq returns the sequence before which all messages of the key are handled.
@@ -51,13 +52,15 @@ func (q *keyQueue) firstSeq() uint64 {
 	return math.MaxUint64
 }
 
-// removed reports whether the strand has ended, or its lane.
+// removed reports whether the queue or its partition has been removed.
 func (q *keyQueue) removed() bool { return q.partition.removed || q.partition.keys[q.key] != q }
 
-// weight is how much of a record the strand takes, if the key is open. Most keys weigh 1.
+// weight is how much the key counts toward the limit of pending keys. A long key counts more, because it
+// takes more space in the cursor.
 func (q *keyQueue) weight() int { return 1 + len(q.key)/64 }
 
-// firstSeqs returns at most n of the first messages up to seq. more: there may be others.
+// firstSeqs returns the sequences of the first unhandled messages up to seq, at most n. more reports
+// whether there may be others.
 func (q *keyQueue) firstSeqs(seq uint64, n int) (list []uint64, more bool) {
 	for _, e := range q.queue {
 		if e.seq > seq || len(list) == n {
@@ -67,30 +70,32 @@ func (q *keyQueue) firstSeqs(seq uint64, n int) (list []uint64, more bool) {
 	}
 	more = q.gap.exists() && q.gap.after < seq
 	if more && len(list) == 0 {
-		list = append(list, q.firstSeq()) // it may belong to another key, which a worker finds out
+		list = append(list, q.firstSeq()) // it may belong to another key, which the worker then detects
 	}
 	return list, more
 }
 
-// addSeq adds a message that is only in the stream. The queue keeps its sequence if it has fewer than most entries.
-func (q *keyQueue) addSeq(seq uint64, most int) {
+// addSeq appends a message without keeping it in memory. Its sequence is queued if the queue has fewer than
+// limit entries; otherwise it extends the gap.
+func (q *keyQueue) addSeq(seq uint64, limit int) {
 	switch {
 	case q.gap.exists():
 		q.gap.upto, q.gap.count = seq, q.gap.count+1
-	case len(q.queue) < most:
+	case len(q.queue) < limit:
 		q.queue = append(q.queue, queuedMsg{seq: seq})
 	default:
 		q.gap = seqGap{seq - 1, seq, 1}
 	}
 }
 
-// evictFrom leaves the messages from number i on in the stream. The queue keeps the sequences of most messages.
-func (q *keyQueue) evictFrom(i, most int) (bytes int) {
+// evictFrom drops the messages from index i on from memory, and returns the freed bytes. Beyond limit
+// entries, it also replaces their sequences by a gap.
+func (q *keyQueue) evictFrom(i, limit int) (bytes int) {
 	for j := i; j < len(q.queue); j++ {
 		bytes += q.queue[j].size
 		q.queue[j].msg, q.queue[j].size = nil, 0
 	}
-	if keep := max(i, most); keep < len(q.queue) {
+	if keep := max(i, limit); keep < len(q.queue) {
 		last := q.queue[len(q.queue)-1].seq
 		q.gap = seqGap{q.queue[keep].seq - 1, max(q.gap.upto, last), q.gap.count + uint64(len(q.queue)-keep)}
 		q.queue = slices.Clone(q.queue[:keep])
@@ -98,7 +103,7 @@ func (q *keyQueue) evictFrom(i, most int) (bytes int) {
 	return bytes
 }
 
-// halfIndex returns how many of the first messages make half of the strand's bytes.
+// halfIndex returns how many of the first messages fit into half of the queue's bytes.
 func (q *keyQueue) halfIndex() (n int) {
 	for bytes := 0; n < len(q.queue); n++ {
 		bytes += q.queue[n].size
@@ -109,7 +114,7 @@ func (q *keyQueue) halfIndex() (n int) {
 	return n
 }
 
-// dropAfter removes the messages after seq.
+// dropAfter removes the messages after seq, and returns the freed bytes.
 func (q *keyQueue) dropAfter(seq uint64) (bytes int) {
 	for len(q.queue) > 0 && q.queue[len(q.queue)-1].seq > seq {
 		last := len(q.queue) - 1
@@ -123,7 +128,7 @@ func (q *keyQueue) dropAfter(seq uint64) (bytes int) {
 	return bytes
 }
 
-// keyHeap is a heap, with the oldest message first.
+// A keyHeap implements heap.Interface. The key with the oldest unhandled message comes first.
 type keyHeap []*keyQueue
 
 func (h keyHeap) Len() int           { return len(h) }
@@ -146,7 +151,7 @@ func (h *keyHeap) Pop() any {
 	return q
 }
 
-// appendUpTo appends the strands with a message up to seq, from index i of the heap down.
+// appendUpTo appends the keys with a message up to seq, from index i of the heap down.
 func (h keyHeap) appendUpTo(list []*keyQueue, i int, seq uint64) []*keyQueue {
 	if i >= len(h) || h[i].firstSeq() > seq {
 		return list

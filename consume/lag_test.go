@@ -8,7 +8,7 @@ import (
 )
 
 // A member crashes when its outputs are stored, and before the group's cursors are. The messages do not count as
-// behind for good.
+// behind permanently.
 func TestLagAfterCrash(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		cfg, bill := b.billing("atomic")
@@ -52,7 +52,7 @@ func TestLagWithoutAnswers(t *testing.T) {
 }
 
 // A key whose handler runs while its partition moves is stuck only when the handler has run for long.
-func TestLentKeyIsNotStuck(t *testing.T) {
+func TestStragglerIsNotStuck(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		h, release := b.uncancelable(b.record)
 		a := b.join("a", Config{}, h)

@@ -43,8 +43,8 @@ type messageLookup struct {
 	probedRange seqRange
 }
 
-func newLookup(s streamClient, keyToken int, counter bool) *messageLookup {
-	return &messageLookup{streamClient: s, keyToken: keyToken, observer: counter, sem: make(chan struct{}, 1)}
+func newLookup(s streamClient, keyToken int, observer bool) *messageLookup {
+	return &messageLookup{streamClient: s, keyToken: keyToken, observer: observer, sem: make(chan struct{}, 1)}
 }
 
 // reset clears what l knows about sequences, because they now belong to other messages.

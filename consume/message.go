@@ -7,7 +7,7 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// messageOverhead is about how much memory a message needs beside its content, in bytes.
+// messageOverhead is about how many bytes of memory a message needs in addition to its subject and data.
 const messageOverhead = 256
 
 // A Message is a message of the stream.
@@ -19,11 +19,11 @@ type Message struct {
 	Sequence uint64      // the message's number in the stream
 	Time     time.Time   // when the stream stored it
 
-	// Attempt is 1 at first. It grows by one each time that a handler fails for the message, and when a
-	// process is known to have crashed with it, whichever member that was.
+	// Attempt is 1 at first. It grows by one with each failure of the handler, and with each crash of a
+	// process that is known to have been handling the message, on any member.
 	Attempt int
-	// Token grows with each member that gets the key. Pass it to the system that the handler writes to, and
-	// let that system refuse lower tokens: see docs/fencing.md.
+	// Token is the fencing token. It grows with each member that gets the key. Pass it to the system that
+	// the handler writes to, and let that system refuse lower tokens: see docs/fencing.md.
 	Token uint64
 
 	outputs []*nats.Msg // what the handler has published in this attempt
@@ -36,8 +36,8 @@ func newMessage(m *nats.Msg, at deliveryMetadata, keyToken int) *Message {
 	}
 }
 
-// restoreKey reports whether m, which the server has sent as JSON, has this key. JSON replaces bytes that are no UTF-8, so
-// restore puts those of the key back.
+// restoreKey reports whether m, which the server has sent as JSON, has the given key. JSON replaces invalid
+// UTF-8, so restoreKey first puts the key's original bytes back.
 func (m *Message) restoreKey(key string) bool {
 	if m.Key != key && m.Key == string([]rune(key)) {
 		m.Subject, m.Key = strings.Replace(m.Subject, m.Key, key, 1), key
@@ -65,8 +65,8 @@ func keyOf(subject string, n int) string {
 }
 
 // partitionOf returns the partition of a key. It equals [balance.Partitions.Of] for a group with that many
-// partitions. It does not ask the group: if somebody gives the group more partitions, the members end, and
-// until then none of them may use other partitions than the others.
+// partitions. It does not consult the group: if the group gets more partitions, its members exit, and until
+// then they must all keep mapping keys in the same way.
 func partitionOf(key string, partitions int) int {
 	const offset, prime = 14695981039346656037, 1099511628211 // FNV-1a
 	h := uint64(offset)

@@ -15,20 +15,21 @@ import (
 	"github.com/nats-io/nuid"
 )
 
-// A batchPart is the part of a batch that comes from one lane: its first n results, and its progress after
-// them.
+// A batchPart is what one partition contributes to a batch: the outputs of its first uncommitted messages,
+// followed by its cursor after them.
 type batchPart struct {
-	partition   *partition
+	partition *partition
+	// handled is the number of those messages.
 	handled     int
 	cursor      cursor
-	sealSeq     uint64 // that of the lane, when the batch is stored
-	expectedSeq uint64 // the sequence of the progress record that this one replaces
-	cursorIndex int    // the place of the progress record in the batch, from 0
+	sealSeq     uint64 // the value of partition.sealSeq after the commit
+	expectedSeq uint64 // the sequence of the output cursor that this one replaces
+	cursorIndex int    // the index of the cursor in outputBatch.msgs
 }
 
-// An outputBatch is stored as a whole or not at all. The server stores it only if each partition in it still has
-// the progress record that this member has read or stored last. So the server refuses a batch of a member
-// that has lost the partition.
+// An outputBatch is stored as a whole or not at all. Each cursor in it is a compare-and-set on the cursor
+// that this member has read or committed last. So the server refuses the batch once another member has
+// committed for one of its partitions.
 type outputBatch struct {
 	nonce string
 	parts []batchPart
@@ -36,7 +37,8 @@ type outputBatch struct {
 	bytes int // the size of msgs
 }
 
-// buildBatch makes a batch of what the lanes have to store, as far as it fits. The caller holds oc.mu.
+// buildBatch builds a batch from the uncommitted messages of the partitions, as far as they fit. The caller
+// holds oc.mu.
 func (oc *outputCommitter) buildBatch(list []*partition) (b outputBatch, err error) {
 	b.nonce = nuid.Next()
 	for _, p := range list {
@@ -44,17 +46,18 @@ func (oc *outputCommitter) buildBatch(list []*partition) (b outputBatch, err err
 			continue
 		}
 		part := batchPart{partition: p, expectedSeq: p.outputCursorSeq, sealSeq: p.sealSeq}
-		room := oc.maxBatchMsgs - len(b.msgs) - 1
+		free := oc.maxBatchMsgs - len(b.msgs) - 1
 		for _, h := range p.uncommitted {
-			// A result that is larger than oc.most is sent alone. If the server refuses it, shrink drops it.
-			if (len(h.outputs) > room || b.bytes+h.bytes > maxBatchBytes) && len(b.msgs) > 0 {
+			// Outputs that exceed a limit by themselves are sent alone. If the server refuses them,
+			// shrinkBatchLimit discards them.
+			if (len(h.outputs) > free || b.bytes+h.bytes > maxBatchBytes) && len(b.msgs) > 0 {
 				break
 			}
-			room -= len(h.outputs)
+			free -= len(h.outputs)
 			part.handled, part.sealSeq = part.handled+1, max(part.sealSeq, h.seq)
 			b.msgs, b.bytes = append(b.msgs, h.outputs...), b.bytes+h.bytes
 		}
-		if part.handled == 0 && (len(p.uncommitted) > 0 || room < 0 || b.bytes > maxBatchBytes) {
+		if part.handled == 0 && (len(p.uncommitted) > 0 || free < 0 || b.bytes > maxBatchBytes) {
 			break // the rest is for the next batch
 		}
 		part.cursor = oc.host.stampCursor(p, p.cursorAfter(part.handled))
@@ -98,7 +101,7 @@ func (oc *outputCommitter) sendBatch(ctx context.Context, b outputBatch) (last u
 			continue
 		}
 		out.Header.Set("Nats-Batch-Commit", "1")
-		answer, err := oc.js.Conn().RequestMsgWithContext(ctx, out)
+		reply, err := oc.js.Conn().RequestMsgWithContext(ctx, out)
 		if err != nil {
 			return 0, err
 		}
@@ -107,7 +110,7 @@ func (oc *outputCommitter) sendBatch(ctx context.Context, b outputBatch) (last u
 			Count int                 `json:"count"`
 			Error *jetstream.APIError `json:"error"`
 		}
-		if err := json.Unmarshal(answer.Data, &ack); err != nil {
+		if err := json.Unmarshal(reply.Data, &ack); err != nil {
 			return 0, err
 		}
 		if ack.Error != nil {
@@ -121,7 +124,8 @@ func (oc *outputCommitter) sendBatch(ctx context.Context, b outputBatch) (last u
 	return last, nil
 }
 
-// sendOneByOne sends the messages of one lane one by one. Each is guarded by the progress that was stored last.
+// sendOneByOne sends the batch of one partition without atomic publishing. Each message is a
+// compare-and-set on the partition's last cursor.
 func (oc *outputCommitter) sendOneByOne(ctx context.Context, b outputBatch) (last uint64, err error) {
 	part := b.parts[0]
 	for _, m := range b.msgs {
@@ -142,30 +146,31 @@ func (oc *outputCommitter) sendOneByOne(ctx context.Context, b outputBatch) (las
 // codeBatchTooLarge is JetStream's code for a batch that has more messages than the server allows.
 const codeBatchTooLarge = 10199
 
-// batchLimitOf reports whether err says that a batch is too large, and how many messages the server allows. most is 0 if
-// that is not known.
-func batchLimitOf(err error) (most int, ok bool) {
+// batchLimitOf reports whether err says that a batch is too large, and returns the server's limit, or 0 if
+// that is unknown.
+func batchLimitOf(err error) (limit int, ok bool) {
 	e, ok := errors.AsType[*jetstream.APIError](err)
 	if !ok || e.ErrorCode != codeBatchTooLarge {
 		return 0, false
 	}
-	most, _ = strconv.Atoi(e.Description[strings.LastIndexByte(e.Description, ' ')+1:]) // the description ends with it
-	return most, true
+	limit, _ = strconv.Atoi(e.Description[strings.LastIndexByte(e.Description, ' ')+1:]) // the description ends with it
+	return limit, true
 }
 
-// shrinkBatchLimit makes the next batches smaller if err, the answer to b, says that b is too large. Then it returns true.
-// Handlers whose outputs for one message are too many are called again, and fail.
+// shrinkBatchLimit reports whether err, the reply to b, says that b is too large. If so, it lowers the
+// limit for later batches. Messages whose own outputs exceed the new limit are redelivered, and their
+// handlers then count as failed.
 func (oc *outputCommitter) shrinkBatchLimit(b outputBatch, err error) bool {
-	most, ok := batchLimitOf(err)
+	limit, ok := batchLimitOf(err)
 	if !ok || len(b.msgs) <= 2 {
 		return false
 	}
-	if most == 0 || most >= len(b.msgs) {
-		most = len(b.msgs) / 2
+	if limit == 0 || limit >= len(b.msgs) {
+		limit = len(b.msgs) / 2
 	}
 	list := oc.affectedPartitions(b)
 	oc.mu.Lock()
-	oc.maxBatchMsgs = max(most, 2)
+	oc.maxBatchMsgs = max(limit, 2)
 	list = slices.DeleteFunc(list, func(p *partition) bool {
 		return !slices.ContainsFunc(p.uncommitted, func(h handledMsg) bool { return len(h.outputs) >= oc.maxBatchMsgs })
 	})

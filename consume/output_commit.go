@@ -55,24 +55,28 @@ func newOutputCommitter(env *memberEnv, host committerHost, sched *scheduler) *o
 	}
 }
 
-// errStale: another member has stored progress of the partition in the meantime.
+// errFenced means that a batch was not stored and must not be resent, because the output stream has another
+// cursor than the batch expects.
 var errFenced = errors.New("a partition of the batch is another member's")
 
-// addHandled keeps the outputs of a handled message until they are stored. The caller holds oc.mu.
-func (oc *outputCommitter) addHandled(p *partition, m *Message, retried string, skip skipChange) {
+// addHandled keeps the outputs of a handled message until they are committed. requestID names the retry
+// request of a redelivered message. The caller holds oc.mu.
+func (oc *outputCommitter) addHandled(p *partition, m *Message, requestID string, skip skipChange) {
 	if !oc.enabled() || p.discarded {
 		return
 	}
-	if !oc.atomic { // the ids let the stream drop what it is sent twice; another message can get the same sequence later
+	// The IDs let the stream drop duplicates. They include the timestamp, because a recreated stream reuses
+	// sequences.
+	if !oc.atomic {
 		for i, o := range m.outputs {
 			o.Header = nats.Header{"Nats-Msg-Id": {fmt.Sprintf("%s.%x.%d.%d", oc.cfg.Group, m.Time.UnixNano(), m.Sequence, i)}}
 		}
 	}
-	h := handledMsg{seq: m.Sequence, key: m.Key, outputs: m.outputs, requestID: retried, skip: skip}
+	h := handledMsg{seq: m.Sequence, key: m.Key, outputs: m.outputs, requestID: requestID, skip: skip}
 	for _, o := range h.outputs {
 		h.bytes += len(o.Subject) + len(o.Data)
 	}
-	if retried != "" {
+	if requestID != "" {
 		h.seq = 0
 	}
 	p.uncommitted = append(p.uncommitted, h)
@@ -95,7 +99,7 @@ func (oc *outputCommitter) overloaded() bool {
 	return oc.pendingMsgs > maxPendingOutputs || oc.pendingBytes > maxPendingBytes
 }
 
-// commitLoop stores outputs until the consumer ends. Then revoke stores those that are left.
+// commitLoop commits outputs until the consumer stops. onRevoke commits what remains.
 func (oc *outputCommitter) commitLoop() {
 	for {
 		select {
@@ -135,7 +139,7 @@ func (oc *outputCommitter) commitLoop() {
 	}
 }
 
-// commitAll stores everything that the lanes have left. The partitions of the lanes are being given up.
+// commitAll commits all outputs of partitions that are being revoked or replaced.
 func (oc *outputCommitter) commitAll(ctx context.Context, list []*partition) error {
 	for more := oc.enabled() && len(list) > 0; more; {
 		var err error
@@ -146,43 +150,43 @@ func (oc *outputCommitter) commitAll(ctx context.Context, list []*partition) err
 	return nil
 }
 
-// commit stores a batch of what the lanes have. any reports whether there was anything to store. Without
-// atomic publishing, each lane has a batch of its own.
-func (oc *outputCommitter) commit(ctx context.Context, list []*partition) (any bool, err error) {
-	oc.commitSem <- struct{}{} // one batch at a time, because the guards of a batch come from the one before
+// commit commits one batch for the partitions, and reports whether there was anything to commit. Without
+// atomic publishing, each partition has a batch of its own.
+func (oc *outputCommitter) commit(ctx context.Context, list []*partition) (committed bool, err error) {
+	oc.commitSem <- struct{}{}
 	defer func() { <-oc.commitSem }()
-	// A batch that has begun is finished even if the consumer ends: otherwise nobody knows whether it is
-	// stored.
+	// Finish a batch even if the consumer stops. Otherwise its outcome would stay unknown.
 	ctx = context.WithoutCancel(ctx)
 	if b, ok := oc.takeUnresolved(); ok {
 		if err := oc.commitBatch(ctx, b); err != nil && !errors.Is(err, errFenced) {
 			return true, err
 		}
 	}
-	each := [][]*partition{list}
+	groups := [][]*partition{list}
 	if !oc.atomic {
-		each = slices.Collect(slices.Chunk(list, 1))
+		groups = slices.Collect(slices.Chunk(list, 1))
 	}
-	for _, list := range each {
+	for _, list := range groups {
 		oc.mu.Lock()
 		b, err := oc.buildBatch(list)
 		oc.mu.Unlock()
 		if err != nil {
-			return any, err
+			return committed, err
 		}
 		if len(b.parts) == 0 {
 			continue
 		}
-		any = true
+		committed = true
 		if err := oc.commitBatch(ctx, b); err != nil && !errors.Is(err, errFenced) {
-			return any, err
+			return committed, err
 		}
 	}
-	return any, nil
+	return committed, nil
 }
 
-// takeUnresolved returns the last batch if its outcome is unknown. It must be sent again before any other batch: if it was
-// stored, a new batch would be refused as if another member had taken over. A batch with a discarded lane is dropped.
+// takeUnresolved returns the last batch if its outcome is unknown. It must be resent before any other
+// batch: if it was stored, a new batch would be refused as if another member had taken over. A batch with a
+// discarded partition is dropped.
 func (oc *outputCommitter) takeUnresolved() (b outputBatch, ok bool) {
 	if oc.unresolved == nil {
 		return b, false
@@ -193,13 +197,13 @@ func (oc *outputCommitter) takeUnresolved() (b outputBatch, ok bool) {
 	return b, !slices.ContainsFunc(b.parts, func(part batchPart) bool { return part.partition.discarded })
 }
 
-// commitBatch stores a batch, and returns when the outcome is known. Until then it repeats the same batch: the
-// guards allow only one of the copies to be stored.
+// commitBatch sends a batch, and resends it until the outcome is known. That is safe, because the
+// compare-and-set lets the server store only one copy. After a timeout, the batch is kept as unresolved.
 func (oc *outputCommitter) commitBatch(ctx context.Context, b outputBatch) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*sendTimeout(b.bytes))
 	defer cancel()
 	began := time.Now()
-	var why error // of the last attempt that ctx did not end
+	var why error // the error of the last attempt before the timeout
 	for n := 0; ; n++ {
 		last, err := oc.sendBatch(ctx, b)
 		if err == nil {
@@ -209,8 +213,8 @@ func (oc *outputCommitter) commitBatch(ctx context.Context, b outputBatch) error
 		if oc.shrinkBatchLimit(b, err) {
 			return nil // the next batches have the messages
 		}
-		if done, lookErr := oc.checkBatchOutcome(ctx, b, time.Since(began) > requestTimeout); done || errors.Is(lookErr, errFenced) {
-			return lookErr
+		if done, checkErr := oc.checkBatchOutcome(ctx, b, time.Since(began) > requestTimeout); done || errors.Is(checkErr, errFenced) {
+			return checkErr
 		}
 		if ctx.Err() != nil {
 			oc.unresolved = &b
@@ -223,19 +227,20 @@ func (oc *outputCommitter) commitBatch(ctx context.Context, b outputBatch) error
 	}
 }
 
-// checkBatchOutcome finds out what became of a batch that was not acknowledged. done reports whether it is stored. If
-// another member has stored progress of a partition, examine drops the lane, and the error is errStale.
+// checkBatchOutcome reads the output cursors to learn what became of an unacknowledged batch. done reports
+// whether it is stored. If another member has committed for a partition, that partition is reloaded, and
+// the error is errFenced.
 //
-// The output stream may have less progress than this member has stored there. At first, that only means that the
-// server that answered is behind. If late is true, the stream was made anew, or has lost its end. Then examine
-// drops all lanes.
+// The output stream may also have an older cursor than this member has committed. At first, that is taken
+// for a stale read. With late, it means that the stream was recreated or has lost its end, and all
+// partitions are reloaded.
 func (oc *outputCommitter) checkBatchOutcome(ctx context.Context, b outputBatch, late bool) (done bool, err error) {
 	var mu sync.Mutex // guards the variables below
-	places := make(map[*partition]uint64, len(b.parts))
-	var stale []*partition
+	cursorSeqs := make(map[*partition]uint64, len(b.parts))
+	var fenced []*partition
 	var missing []batchPart
 	var failed error
-	less := false
+	older := false
 	forEachParallel(b.parts, func(part batchPart) {
 		r, at, err := oc.readOutputCursor(ctx, part.partition.id)
 		mu.Lock()
@@ -244,29 +249,29 @@ func (oc *outputCommitter) checkBatchOutcome(ctx context.Context, b outputBatch,
 		case err != nil:
 			failed = err
 		case r.Nonce == b.nonce:
-			places[part.partition] = at
+			cursorSeqs[part.partition] = at
 		case at > part.expectedSeq:
-			stale = append(stale, part.partition)
+			fenced = append(fenced, part.partition)
 		case at < part.expectedSeq:
-			less = true
+			older = true
 			if at == 0 {
 				missing = append(missing, part)
 			}
 		}
 	})
 	switch {
-	case len(stale) > 0:
-		oc.discardAndReload(stale, "another member has gone on with partitions: outputs dropped")
+	case len(fenced) > 0:
+		oc.discardAndReload(fenced, "another member has gone on with partitions: outputs dropped")
 		return false, errFenced
 	case oc.resetExpiredGuards(ctx, missing):
 		return false, errFenced // the next batch has the messages
-	case less && late:
+	case older && late:
 		oc.discardAndReload(oc.affectedPartitions(b), "the output stream was made anew, or has lost its end: handling some messages again")
 		return false, errFenced
-	case failed != nil || len(places) < len(b.parts):
+	case failed != nil || len(cursorSeqs) < len(b.parts):
 		return false, failed
 	}
-	oc.markCommitted(b, func(part batchPart) uint64 { return places[part.partition] })
+	oc.markCommitted(b, func(part batchPart) uint64 { return cursorSeqs[part.partition] })
 	return true, nil
 }
 
@@ -292,7 +297,7 @@ func (oc *outputCommitter) resetExpiredGuards(ctx context.Context, missing []bat
 	return reset
 }
 
-// affectedPartitions returns the lanes of this member, and those of a batch whose partitions are being given up.
+// affectedPartitions returns the member's partitions, plus the revoked or replaced ones in b.
 func (oc *outputCommitter) affectedPartitions(b outputBatch) (list []*partition) {
 	oc.mu.Lock()
 	defer oc.mu.Unlock()
@@ -309,8 +314,9 @@ func (oc *outputCommitter) affectedPartitions(b outputBatch) (list []*partition)
 	return list
 }
 
-// markCommitted notes that a batch is stored. place returns the sequence of the progress record of each share.
-func (oc *outputCommitter) markCommitted(b outputBatch, place func(batchPart) uint64) {
+// markCommitted records that a batch is stored. cursorSeq returns the sequence of each part's cursor in the
+// output stream.
+func (oc *outputCommitter) markCommitted(b outputBatch, cursorSeq func(batchPart) uint64) {
 	oc.mu.Lock()
 	defer oc.mu.Unlock()
 	for _, part := range b.parts {
@@ -326,14 +332,14 @@ func (oc *outputCommitter) markCommitted(b outputBatch, place func(batchPart) ui
 			delete(p.suspects, h.seq)
 		}
 		p.uncommitted = slices.Clone(p.uncommitted[part.handled:])
-		p.committed, p.outputCursorSeq, p.sealSeq = part.cursor, place(part), part.sealSeq
+		p.committed, p.outputCursorSeq, p.sealSeq = part.cursor, cursorSeq(part), part.sealSeq
 		p.dirty = true
 	}
 	oc.host.startWorker()
 }
 
-// discardAndReload drops lanes because the output stream has other progress of their partitions than this member has
-// stored. If a partition still belongs to this member, dismiss reads that progress, and goes on from there.
+// discardAndReload discards the uncommitted outputs of partitions, and logs why. Those partitions that the
+// member still has resume from their stored cursors.
 func (oc *outputCommitter) discardAndReload(list []*partition, why string) {
 	oc.cfg.Logger.Warn(why, "stream", oc.cfg.Stream, "output", oc.cfg.Output.Stream, "partitions", len(list))
 	oc.mu.Lock()
@@ -350,7 +356,8 @@ func (oc *outputCommitter) discardAndReload(list []*partition, why string) {
 	}
 }
 
-// discardOutputs drops the outputs that a lane has not stored. The caller holds oc.mu.
+// discardOutputs drops the uncommitted outputs of a partition, and keeps it from committing any more. The
+// caller holds oc.mu.
 func (oc *outputCommitter) discardOutputs(p *partition) {
 	p.discarded = true
 	for _, h := range p.uncommitted {

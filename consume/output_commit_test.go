@@ -20,7 +20,7 @@ func TestLargeOutputsOverSlowConnection(t *testing.T) {
 		link := b.s.Link()
 		link.Rate(500_000)
 		nc := natstest.Must(nats.Connect("", nats.InProcessServer(link)))(t)
-		defer nc.Close()
+		t.Cleanup(nc.Close)
 		b.publish(messages, 40)
 		a := b.join("a", Config{Output: b.bills(nil), JetStream: natstest.JetStream(t, nc), Workers: 4}, func(_ context.Context, m *Message) error {
 			m.Publish("bills.of."+m.Key, make([]byte, size))

@@ -7,10 +7,10 @@ import (
 	"strconv"
 )
 
-// An outputCursor is the record of a partition's progress in the output stream.
+// An outputCursor is a partition's cursor as the output stream stores it.
 type outputCursor struct {
 	cursor
-	Nonce string `json:"nonce"`           // the nonce of the batch with which the record was stored
+	Nonce string `json:"nonce"`           // identifies the batch that has stored it
 	Group string `json:"group,omitempty"` // empty in cursors of releases up to 0.3.0
 }
 
@@ -18,13 +18,13 @@ func (oc *outputCommitter) cursorSubject(part int) string {
 	return oc.cfg.Output.Progress + "." + strconv.Itoa(part)
 }
 
-// lastOutputCursor returns the newest progress record in the output stream.
+// lastOutputCursor returns the newest message under Output.Progress, of any partition.
 func (oc *outputCommitter) lastOutputCursor(ctx context.Context) (rawMsg, error) {
 	return oc.client.getMsg(ctx, map[string]any{"last_by_subj": oc.cfg.Output.Progress + ".*"})
 }
 
-// readOutputCursor returns the progress record of a partition in the output stream, and its sequence there. The
-// sequence is 0 if there is no record.
+// readOutputCursor returns the cursor of a partition in the output stream, and its sequence there. The
+// sequence is 0 if there is none.
 func (oc *outputCommitter) readOutputCursor(ctx context.Context, part int) (r outputCursor, at uint64, err error) {
 	m, err := oc.client.getMsg(ctx, map[string]any{"last_by_subj": oc.cursorSubject(part)})
 	if err != nil || m.Seq == 0 {

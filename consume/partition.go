@@ -5,31 +5,32 @@ import (
 	"time"
 )
 
-// A partition is one partition at the member that has it.
+// A partition is the state of one partition at its owner. If the member loses the partition and gets it
+// back, it gets a new state.
 type partition struct {
 	id            int
 	keys          map[string]*keyQueue
-	ready         keyHeap // the strands whose first message is due for its first attempt
-	notReady      keyHeap // the other strands, in no order: they are at a worker, have failed, or wait for a scan
-	pendingWeight int     // the weight of aside
+	ready         keyHeap // the keys whose first message is waiting for its first attempt
+	notReady      keyHeap // the other keys, unordered: they are running, have failed, or wait for a scan
+	pendingWeight int     // the total weight of notReady
 	bytes         int     // the size of all queues
-	// Every message of the partition up to read is handled, or its strand has it. While the lane has a reader
-	// (from), this also holds up to the reader's position.
+	// Every message of the partition up to readSeq is handled, or is in its key's queue. While the
+	// partition has a reader, the same holds up to the reader's position.
 	readSeq        uint64
 	reader         *streamReader
-	highestStarted uint64 // no message after top is handled, or at a worker
+	highestStarted uint64 // no later message is handled or running
 
-	inReadyList bool   // the lane is in lanes.ready
-	parked      bool   // the lane gets no reader, because it cannot go on and memory was short
-	running     int    // how many workers have a strand of the lane
-	removed     bool   // the partition has been given up
-	savedSeq    uint64 // the cursor that was stored last
-	dirty       bool   // a worker has had a strand since then
+	inReadyList bool   // it is in scheduler.ready
+	parked      bool   // it gets no reader, because it is blocked and memory was short
+	running     int    // how many of its keys workers have
+	removed     bool   // it was revoked or replaced
+	savedSeq    uint64 // the position of the last saved cursor
+	dirty       bool   // a worker has had one of its keys since the last save
 
-	ownerState // belongs to Consumer; lanes does not use it
+	ownerState // belongs to the Consumer; the scheduler does not use it
 }
 
-// pos returns the sequence up to which the lane knows of all its messages.
+// pos returns the sequence up to which the partition knows of all its messages.
 func (p *partition) pos() uint64 {
 	if p.reader != nil {
 		return max(p.readSeq, p.reader.pos)
@@ -37,8 +38,9 @@ func (p *partition) pos() uint64 {
 	return p.readSeq
 }
 
-// handledUpTo returns the sequence up to which all messages of the partition are handled, except those of the strands that open
-// returns. No later message is handled. A worker takes the oldest message that is ready, so these strands are few.
+// handledUpTo returns the sequence up to which all messages of the partition are handled, except those of
+// pendingQueues. No later message is handled. Workers take the oldest ready message first, which keeps the
+// pending keys few.
 func (p *partition) handledUpTo() uint64 {
 	if len(p.ready) > 0 {
 		return max(p.highestStarted, p.ready[0].firstSeq()-1)
@@ -46,7 +48,7 @@ func (p *partition) handledUpTo() uint64 {
 	return p.pos()
 }
 
-// pendingQueues returns the strands that have a message up to seq.
+// pendingQueues returns the keys that have an unhandled message up to seq.
 func (p *partition) pendingQueues(seq uint64) (list []*keyQueue) {
 	for _, q := range p.notReady {
 		if q.firstSeq() <= seq {
@@ -56,10 +58,10 @@ func (p *partition) pendingQueues(seq uint64) (list []*keyQueue) {
 	return p.ready.appendUpTo(list, 0, seq)
 }
 
-// detachReader separates the lane from its reader.
+// detachReader separates the partition from its reader, and keeps its position.
 func (p *partition) detachReader() { p.readSeq, p.reader = p.pos(), nil }
 
-// queueFor returns the strand of a key. A new one is aside.
+// queueFor returns the queue of a key. A new queue starts in notReady.
 func (p *partition) queueFor(key string) *keyQueue {
 	q := p.keys[key]
 	if q == nil {
@@ -70,7 +72,7 @@ func (p *partition) queueFor(key string) *keyQueue {
 	return q
 }
 
-// setReady puts a strand into ready, or aside.
+// setReady moves a queue to ready or to notReady.
 func (p *partition) setReady(q *keyQueue, ready bool) {
 	if q.ready != ready {
 		p.unlink(q)
@@ -98,37 +100,40 @@ func (p *partition) unlink(q *keyQueue) {
 	p.pendingWeight -= q.weight()
 }
 
-// removeQueue removes a strand.
 func (p *partition) removeQueue(q *keyQueue) {
 	p.unlink(q)
 	delete(p.keys, q.key)
 }
 
-// An ownerState is what Consumer needs for a lane, beside what lanes decides about it.
+// An ownerState is the part of a partition that concerns I/O: its fencing token, its stored cursors and its
+// crash evidence.
 type ownerState struct {
-	drained        chan struct{} // closed when the lane has been given up and no worker has a strand of it
+	drained        chan struct{} // closed when the partition is removed and no worker has one of its keys
 	lost           bool          // the lease was lost, so another member may have the partition
 	token          uint64        // the fencing token under which the cursor was loaded; every write of the cursor is tied to it
 	tokenCheckedAt time.Time     // when the token was last found to be valid
 	skips          skipTracker
-	metadata       cursor        // what the record says beside positions
-	saveSem        chan struct{} // capacity 1: full while the record is being stored
-	// lastSaved is the record as it was stored last. It is nil if the record must be stored anew.
+	metadata       cursor        // the fields of the cursor other than its position
+	saveSem        chan struct{} // capacity 1: full while the cursor is being saved
+	// lastSaved is the cursor in the bucket. It is nil if the cursor must be saved even if it has not
+	// changed.
 	lastSaved *cursor
-	// replaced: the partition has begun anew at this member, perhaps because the stream has lost its end. Then
-	// new messages may get the sequences of those that the lane has passed, so its cursor must not be stored.
+	// replaced means that the member has reloaded the partition, perhaps because the stream has lost its
+	// end. New messages may then reuse sequences that this state has passed, so its cursor must not be
+	// saved.
 	replaced bool
-	released bool // the last record is stored, and the partition may be back with another lane
+	released bool // the final cursor is saved, and the member may have the partition again with a new state
 	crashTracker
-	// redeliverAfter says, by sequence, until when a skipped message does not come back, because its attempt was postponed.
+	// redeliverAfter has, by sequence, the end of the backoff of skipped messages whose redelivery was
+	// postponed.
 	redeliverAfter map[uint64]time.Time
 
 	// The fields below are used only with an output.
-	uncommitted       []handledMsg // handled messages whose outputs are not stored yet
-	committed         cursor       // the progress that is stored in the output stream
-	committedSeq      uint64       // no outputs of later messages are stored
-	sealSeq           uint64       // the same, but 0 at first if the stored record had no seal
-	outputCursorSeq   uint64       // the sequence of the progress record in the output stream
-	outputCursorCount int          // how many progress records were made
-	discarded         bool         // another member has stored progress of the partition
+	uncommitted       []handledMsg // in the order in which they were handled
+	committed         cursor       // the cursor in the output stream
+	committedSeq      uint64       // no later message has committed outputs
+	sealSeq           uint64       // like committedSeq, but starts at 0 if the loaded cursor was not sealed
+	outputCursorSeq   uint64       // the sequence of committed in the output stream
+	outputCursorCount int          // how many output cursors were built; see rollupEvery
+	discarded         bool         // nothing more may be committed
 }

@@ -18,17 +18,17 @@ import (
 )
 
 const (
-	// pullMessages and pullBytes limit what one request asks the server for.
+	// pullMessages and pullBytes limit one pull request.
 	pullMessages = 4000
 	pullBytes    = 8 << 20
-	// pullHeartbeat is how often the server says that a consumer is alive. On a cluster, the first request of a consumer
-	// can get lost.
+	// pullHeartbeat is the interval of the server's idle heartbeats. It is short, because on a cluster the
+	// first pull request of a consumer can get lost.
 	pullHeartbeat = 500 * time.Millisecond
-	// consumerInactiveThreshold is how long the server keeps a consumer whose process has gone.
+	// consumerInactiveThreshold is how long the server keeps the consumer of a process that has exited.
 	consumerInactiveThreshold = time.Minute
 )
 
-// These are reasons to begin anew with another consumer.
+// After one of these errors, a reader continues with a new consumer.
 var (
 	errDeliveryGap  = errors.New("messages got lost on the way")
 	errDisconnected = errors.New("the connection broke")
@@ -38,10 +38,11 @@ var (
 // JetStream's codes for settings of a consumer that the stream or the account does not allow.
 const (
 	codeInactiveThreshold = 10153 // InactiveThreshold is too long
-	codeNoReplicaTier     = 10120 // the account has no tier for that many copies
+	codeNoReplicaTier     = 10120 // the account has no tier for that number of replicas
 )
 
-// A pullConsumer is a JetStream consumer that delivers the stream in order, once.
+// A pullConsumer is a JetStream pull consumer that delivers each message once, in stream order and without
+// acknowledgements.
 type pullConsumer struct {
 	streamClient
 	info    *jetstream.ConsumerInfo
@@ -50,19 +51,20 @@ type pullConsumer struct {
 	finite  bool   // the consumer is known to have a message, so pull fails if a request expires without one
 }
 
-// openConsumer makes a consumer that reads the stream from cfg.OptStartSeq or cfg.OptStartTime. The caller must close it. A counter
-// may belong to a process that does not hold its PID.
-func (s streamClient) openConsumer(ctx context.Context, cfg jetstream.ConsumerConfig, counter bool) (*pullConsumer, error) {
+// openConsumer creates a consumer that starts at cfg.OptStartSeq or cfg.OptStartTime. The caller must close
+// it. With observer, it uses the consumer names for processes that do not hold their PID, and never deletes
+// an existing consumer.
+func (s streamClient) openConsumer(ctx context.Context, cfg jetstream.ConsumerConfig, observer bool) (*pullConsumer, error) {
 	names := wire.ConsumersOf(s.node.Cluster(), s.node.Env(), string(s.node.PID()))
 	cfg.AckPolicy, cfg.DeliverPolicy = jetstream.AckNonePolicy, jetstream.DeliverByStartSequencePolicy
 	if cfg.OptStartTime != nil {
 		cfg.DeliverPolicy = jetstream.DeliverByStartTimePolicy
 	}
 	cfg.InactiveThreshold, cfg.MemoryStorage, cfg.Replicas = cmp.Or(cfg.InactiveThreshold, consumerInactiveThreshold), true, 1
-	cfg.Description = fmt.Sprintf("natsfabric: %s %s (%s)", s.node.PID(), cfg.Description, nuid.Next()) // no existing consumer passes for this one
+	cfg.Description = fmt.Sprintf("natsfabric: %s %s (%s)", s.node.PID(), cfg.Description, nuid.Next()) // the random part keeps an existing consumer from matching
 	for n := 0; ; n++ {
 		cfg.Name = names.Reader(n)
-		if counter {
+		if observer {
 			cfg.Name = names.Counter(n)
 		}
 		release, ok := inside.Host(s.node).Session.Reserve(s.name + "." + cfg.Name)
@@ -70,7 +72,7 @@ func (s streamClient) openConsumer(ctx context.Context, cfg jetstream.ConsumerCo
 			continue
 		}
 		info, err := s.createConsumer(ctx, cfg)
-		if errors.Is(err, jetstream.ErrConsumerExists) && !counter { // an earlier process of this PID has left it
+		if errors.Is(err, jetstream.ErrConsumerExists) && !observer { // left by an earlier process with this PID
 			s.deleteConsumer(ctx, cfg.Name, requestTimeout)
 			info, err = s.createConsumer(ctx, cfg)
 		}
@@ -78,13 +80,14 @@ func (s streamClient) openConsumer(ctx context.Context, cfg jetstream.ConsumerCo
 			return &pullConsumer{streamClient: s, info: info, release: release, batch: pullMessages}, nil
 		}
 		release()
-		if !counter || !errors.Is(err, jetstream.ErrConsumerExists) {
+		if !observer || !errors.Is(err, jetstream.ErrConsumerExists) {
 			return nil, s.explainRefusal(err)
 		}
 	}
 }
 
-// createConsumer makes a consumer. It gives up settings that the stream or the account does not allow.
+// createConsumer creates a consumer. It retries without the settings that the stream or the account does
+// not allow.
 func (s streamClient) createConsumer(ctx context.Context, cfg jetstream.ConsumerConfig) (*jetstream.ConsumerInfo, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -96,14 +99,14 @@ func (s streamClient) createConsumer(ctx context.Context, cfg jetstream.Consumer
 		case ok && e.ErrorCode == codeInactiveThreshold && cfg.InactiveThreshold != 0:
 			cfg.InactiveThreshold = 0 // as long as the stream allows
 		case ok && e.ErrorCode == codeNoReplicaTier && cfg.Replicas != 0:
-			cfg.Replicas, cfg.Durable = 0, cfg.Name // a durable consumer has as many as the stream, and is forgotten all the same
+			cfg.Replicas, cfg.Durable = 0, cfg.Name // a durable consumer has the stream's replicas, and still expires
 		default:
 			return nil, err
 		}
 	}
 }
 
-// deleteConsumer deletes a consumer, even if ctx has ended. If that fails, the server deletes it after a while.
+// deleteConsumer deletes a consumer, even if ctx is canceled. If that fails, the consumer expires.
 func (s streamClient) deleteConsumer(ctx context.Context, name string, within time.Duration) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), within)
 	defer cancel()
@@ -115,22 +118,24 @@ func (pc *pullConsumer) close(ctx context.Context) {
 	pc.release()
 }
 
-// pull calls f with each message, and with how many the server has after it. It returns nil when f returns false.
+// pull calls f with each message and the number of messages after it. It returns nil when f returns false.
 //
-// The client of nats.go asks again whenever heartbeats are missing. On a narrow link they are missing because messages are
-// on their way, and further requests would only overfill it.
+// It does not use the pull client of nats.go, which sends another request whenever heartbeats are missing.
+// On a slow connection they are missing because messages are in flight, and more requests would only
+// overload it. The client in internal/mail does not fit either: it serves a durable consumer with
+// acknowledgements and redeliveries, whereas this one must detect any gap in the deliveries.
 func (pc *pullConsumer) pull(ctx context.Context, keyToken int, f func(m *Message, left uint64) bool) error {
 	nc := pc.js.Conn()
 	changes := nc.StatusChanged(nats.RECONNECTING, nats.CLOSED)
 	defer nc.RemoveStatusListener(changes)
-	msgs := make(chan *nats.Msg, 2*pc.batch+16) // if it is full, nats.go drops messages, and pull returns errGap
+	msgs := make(chan *nats.Msg, 2*pc.batch+16) // if it is full, nats.go drops messages, and pull returns errDeliveryGap
 	sub, err := nc.ChanSubscribe(nc.NewInbox(), msgs)
 	if err != nil {
 		return err
 	}
 	defer sub.Unsubscribe()
-	look := time.NewTicker(2 * pullHeartbeat)
-	defer look.Stop()
+	heartbeatCheck := time.NewTicker(2 * pullHeartbeat)
+	defer heartbeatCheck.Stop()
 	w := newPullWindow(min(pc.batch, cmp.Or(pc.info.Config.MaxRequestBatch, pc.batch)), int(nc.MaxPayload()))
 	expiredAt := uint64(1) // the value of next when a request last expired
 	for next, heard := uint64(1), false; err == nil && ctx.Err() == nil; {
@@ -145,7 +150,7 @@ func (pc *pullConsumer) pull(ctx context.Context, keyToken int, f func(m *Messag
 		} else {
 			select {
 			case m = <-msgs:
-			case <-look.C:
+			case <-heartbeatCheck.C:
 				if !heard && len(msgs) == 0 {
 					if err = pc.flush(ctx); err == nil && len(msgs) == 0 {
 						err = pc.explainRefusal(errNoHeartbeat)
@@ -183,7 +188,7 @@ func (pc *pullConsumer) pull(ctx context.Context, keyToken int, f func(m *Messag
 	return cmp.Or(context.Cause(ctx), err)
 }
 
-// A deliveryMetadata is what the server says about a message in its reply subject.
+// A deliveryMetadata is what the reply subject of a delivered message says about it.
 type deliveryMetadata struct {
 	seq         uint64 // in the stream
 	consumerSeq uint64 // among the consumer's messages
@@ -191,8 +196,10 @@ type deliveryMetadata struct {
 	remaining   uint64 // how many messages the consumer has after it
 }
 
-// parseDeliveryMetadata reads $JS.ACK[.domain.account].stream.consumer.attempt.seq.number.nanos.left, which may have further tokens
-// if it has a domain. For another subject, it returns zero. Msg.Metadata of nats.go takes several times as long.
+// parseDeliveryMetadata parses
+// $JS.ACK[.domain.account].stream.consumer.attempt.seq.consumerSeq.nanos.remaining. The form with a domain
+// may have further tokens. For any other subject, it returns the zero value. Msg.Metadata of nats.go takes
+// several times as long.
 func parseDeliveryMetadata(reply string) deliveryMetadata {
 	dots := strings.Count(reply, ".")
 	for ; dots > 10; dots-- {
@@ -212,11 +219,13 @@ func parseDeliveryMetadata(reply string) deliveryMetadata {
 	return deliveryMetadata{remaining: previous(), nanos: previous(), consumerSeq: previous(), seq: previous()}
 }
 
-// A pullWindow decides when to ask the server for messages, and for how many.
+// A pullWindow is the flow control of a pullConsumer: it decides when to send a pull request, and for how
+// much.
 type pullWindow struct {
-	batch       int // the most messages that may be asked for
-	outstanding int // how many are asked for, and have not come
-	// window limits the bytes of one request. It begins at least, and grows while the link carries it in a second.
+	batch       int // the maximum of outstanding
+	outstanding int // messages that are requested and have not arrived
+	// window limits the bytes of one request. It starts at minWindow, and grows as long as the connection
+	// delivers it within a second.
 	window, minWindow int
 	requestedAt       time.Time
 }
@@ -236,7 +245,8 @@ func (w *pullWindow) nextRequest() []byte {
 	return fmt.Appendf(nil, `{"batch":%d,"max_bytes":%d,"expires":%d,"idle_heartbeat":%d}`, n, w.window, 10*pullHeartbeat, pullHeartbeat)
 }
 
-// handleStatus takes what the server says instead of a message. It returns an error if the consumer is of no more use.
+// handleStatus processes a status message of the server. It returns an error if the consumer can no longer
+// be used.
 func (w *pullWindow) handleStatus(h nats.Header) error {
 	code, text := h.Get("Status"), h.Get("Description")
 	switch full := strings.Contains(text, "Exceeds MaxBytes"); {
@@ -253,8 +263,8 @@ func (w *pullWindow) handleStatus(h nats.Header) error {
 }
 
 // readHeaders calls f with the messages after pos, without their data, until f returns false or the stream ends.
-func (s streamClient) readHeaders(ctx context.Context, pos uint64, keyToken int, counter bool, f func(m *Message, left uint64) bool) error {
-	pc, err := s.openFinite(ctx, jetstream.ConsumerConfig{OptStartSeq: pos + 1, HeadersOnly: true}, counter)
+func (s streamClient) readHeaders(ctx context.Context, pos uint64, keyToken int, observer bool, f func(m *Message, left uint64) bool) error {
+	pc, err := s.openFinite(ctx, jetstream.ConsumerConfig{OptStartSeq: pos + 1, HeadersOnly: true}, observer)
 	if err != nil {
 		return err
 	}
@@ -262,10 +272,10 @@ func (s streamClient) readHeaders(ctx context.Context, pos uint64, keyToken int,
 	return pc.pullPending(ctx, keyToken, f)
 }
 
-// openFinite is open for a consumer that does not wait for new messages.
-func (s streamClient) openFinite(ctx context.Context, cfg jetstream.ConsumerConfig, counter bool) (*pullConsumer, error) {
+// openFinite is openConsumer for a consumer that does not wait for new messages.
+func (s streamClient) openFinite(ctx context.Context, cfg jetstream.ConsumerConfig, observer bool) (*pullConsumer, error) {
 	cfg.Description, cfg.InactiveThreshold = "looks for messages", 2*requestTimeout
-	return s.openConsumer(ctx, cfg, counter)
+	return s.openConsumer(ctx, cfg, observer)
 }
 
 // pullPending is like pull, but also returns when the consumer has no more messages.

@@ -14,7 +14,7 @@ import (
 )
 
 // Messages that take seconds to arrive are handled, and the server sends each of them once.
-func TestNarrowLink(t *testing.T) {
+func TestSlowConnection(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		for i := range 4 {
 			natstest.Must(b.js.Publish(t.Context(), fmt.Sprint("orders.", i), make([]byte, 900_000)))(t)
@@ -22,7 +22,7 @@ func TestNarrowLink(t *testing.T) {
 		link := b.s.Link()
 		link.Rate(300_000)
 		nc := natstest.Must(nats.Connect("", nats.InProcessServer(link)))(t)
-		defer nc.Close()
+		t.Cleanup(nc.Close)
 		js := natstest.JetStream(t, nc)
 		a := b.join("a", Config{JetStream: js}, func(context.Context, *Message) error { return nil })
 		if time.Sleep(15 * time.Second); a.Stats().Handled != 4 || nc.Stats().InBytes > 4_000_000 {
@@ -32,7 +32,7 @@ func TestNarrowLink(t *testing.T) {
 }
 
 // On a cluster the first request of a consumer can get lost. The reader notices that it hears
-// nothing, and begins anew.
+// nothing, and starts a new consumer.
 func TestRequestLost(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		b.publish(10, 7)
@@ -73,7 +73,7 @@ func TestLost(t *testing.T) {
 		purge(11)
 		b.await(40)
 		if got := a.Stats().Lost; got != 30 {
-			t.Errorf("%d messages are said to be lost after the stream was made anew, want 30", got)
+			t.Errorf("%d messages are said to be lost after the stream was recreated, want 30", got)
 		}
 	})
 }

@@ -11,14 +11,15 @@ import (
 )
 
 const (
-	// A member looks every reportEvery whether it has something new to report. The bucket keeps a report for keepReport.
+	// Every reportInterval, a member stores its report if that has changed. The bucket keeps a report for
+	// reportTTL.
 	reportInterval = time.Second
 	reportTTL      = time.Hour
 	// maxReportedKeys is how many stuck keys a report names.
 	maxReportedKeys = 20
 )
 
-// lastReport is what a member has stored last for package status.
+// lastReport is the report that the member has stored last for package status.
 type lastReport struct {
 	sem           chan struct{} // capacity 1: full while a report is being stored; guards the fields below
 	data          []byte
@@ -26,7 +27,7 @@ type lastReport struct {
 	warnedBlocked bool // the log has said why keys wait for each other
 }
 
-// storeReport stores how this member's partitions are doing, if that has changed.
+// storeReport stores the state of this member's partitions, if it has changed.
 func (c *Consumer) storeReport(ctx context.Context) {
 	select {
 	case c.lastReport.sem <- struct{}{}:
@@ -37,9 +38,9 @@ func (c *Consumer) storeReport(ctx context.Context) {
 	r, unread := c.buildReport()
 	if len(unread) > 0 {
 		if info, err := c.input.info(ctx); err == nil {
-			var others uint64 // each lane has its part of the messages that it has not read
-			for pos, lanes := range unread {
-				others += (info.State.LastSeq - min(info.State.LastSeq, max(pos+1, info.State.FirstSeq)-1)) * lanes
+			var others uint64 // an estimate: each partition has an equal share of the messages that it has not read
+			for pos, partitions := range unread {
+				others += (info.State.LastSeq - min(info.State.LastSeq, max(pos+1, info.State.FirstSeq)-1)) * partitions
 			}
 			r.Behind += others / uint64(c.start.Partitions)
 		}
@@ -60,7 +61,8 @@ func (c *Consumer) storeReport(ctx context.Context) {
 	}
 }
 
-// buildReport returns the report as far as the lanes know it. unread counts the lanes by how far they have read.
+// buildReport returns the report for the messages that the member has read. unread counts the partitions by
+// their read position.
 func (c *Consumer) buildReport() (r wire.Report, unread map[uint64]uint64) {
 	r = wire.Report{PID: string(c.node.PID()), Inc: c.node.Incarnation(), Group: c.cfg.Group, Stream: c.cfg.Stream, DeadLetter: c.cfg.DeadLetter}
 	r.Key = wire.KeyReport(r.PID, r.Group)

@@ -30,8 +30,8 @@ type requestHost interface {
 	checkpoint(context.Context, []*partition) error
 }
 
-// watchRequests begins to follow the requests. They are read before any handler begins, because they may be about a message that
-// ends its process.
+// watchRequests starts to watch and serve the group's requests. It reads them before any handler starts,
+// because a request may concern a message that crashes its process.
 func (s *requestServer) watchRequests(ctx context.Context) (err error) {
 	s.watch, err = s.bucket.WatchRecord(s.ctx, requestsKey(s.cfg.Group))
 	if err != nil {
@@ -47,7 +47,7 @@ func (s *requestServer) watchRequests(ctx context.Context) (err error) {
 	return err
 }
 
-// serveRequests does what people ask with SkipMessage and RetryMessage, until the consumer ends.
+// serveRequests polls the outstanding requests, and watches for new ones, until the consumer stops.
 func (s *requestServer) serveRequests() {
 	defer s.watch.Close()
 	for {
@@ -69,19 +69,20 @@ func (s *requestServer) serveRequests() {
 	}
 }
 
-// readRequests returns the requests that are in the bucket.
+// readRequests returns the group's requests, as far as the watch has seen them.
 func (s *requestServer) readRequests() []adminRequest {
 	changed, _ := s.watch.Take()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, e := range changed {
 		s.requests = nil
-		_ = json.Unmarshal(e.Value, &s.requests) // without a record there are none
+		_ = json.Unmarshal(e.Value, &s.requests) // a missing record is an empty list
 	}
 	return s.requests
 }
 
-// serveRequest takes the next step for a request, if this member has its message.
+// serveRequest takes the next step for a request, if this member has its partition, and removes the request
+// when it is done.
 func (s *requestServer) serveRequest(req adminRequest) error {
 	p, done := s.applyRequest(req)
 	if !done {
@@ -103,8 +104,9 @@ func (s *requestServer) serveRequest(req adminRequest) error {
 	})
 }
 
-// applyRequest lets the workers do what a request asks for, and reports whether that is done. If it also returns a lane, the
-// request must stay until the lane's record says that it is done.
+// applyRequest cancels, expedites or redelivers the message of a request, and reports whether the request
+// is done. If it also returns a partition, the request must remain until that partition's stored cursor
+// shows the result.
 func (s *requestServer) applyRequest(req adminRequest) (_ *partition, done bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -119,18 +121,18 @@ func (s *requestServer) applyRequest(req adminRequest) (_ *partition, done bool)
 		return nil, false
 	}
 	q := p.keys[req.key()]
-	open, lent := req.Seq > p.pos() || q != nil && q.firstSeq() <= req.Seq, q != nil && q.straggler != nil || s.host.hasStraggler(req.key())
-	if open && q != nil && q.backingOff && q.backoffTimer != nil && (req.Retry || q.firstSeq() == req.Seq && s.lastExpedited != req) && q.backoffTimer.Stop() {
+	unhandled, hasStraggler := req.Seq > p.pos() || q != nil && q.firstSeq() <= req.Seq, q != nil && q.straggler != nil || s.host.hasStraggler(req.key())
+	if unhandled && q != nil && q.backingOff && q.backoffTimer != nil && (req.Retry || q.firstSeq() == req.Seq && s.lastExpedited != req) && q.backoffTimer.Stop() {
 		s.lastExpedited = req
 		s.sched.endBackoff(q)
 	}
 	switch {
 	case !req.Retry || slices.Contains(p.metadata.Retried, req.ID):
-		return p, !open
-	case lent || slices.ContainsFunc(p.uncommitted, func(h handledMsg) bool { return h.skip.Seq == req.Seq }):
+		return p, !unhandled
+	case hasStraggler || slices.ContainsFunc(p.uncommitted, func(h handledMsg) bool { return h.skip.Seq == req.Seq }):
 		return nil, false // it is not decided yet whether the message is skipped
-	case open || !p.skips.list.mayContain(req.Seq):
-		return nil, true // each owner tries an open message, and one that has succeeded needs no retry
+	case unhandled || !p.skips.list.mayContain(req.Seq):
+		return nil, true // every owner retries an unhandled message, and one that has succeeded needs no retry
 	case !time.Now().Before(p.redeliverAfter[req.Seq]):
 		s.sched.queueRedelivery(p, req.key(), req.Seq)
 	}
@@ -145,11 +147,12 @@ func (s *requestServer) skipRequested(m *Message) bool {
 	return slices.ContainsFunc(s.requests, func(req adminRequest) bool { return !req.Retry && req.Seq == m.Sequence && req.Time.Equal(m.Time) })
 }
 
-// countAttempt adds n to the attempts of the request to retry the message of a job. It returns the request, or zero if there
-// is none that is still to be done. It also drops from the lane's record the requests that the bucket no longer has.
+// countAttempt adds n to the attempts of the retry request for a work item. It returns that request, or the
+// zero value if none is outstanding. It also removes from the cursor's Retried list the requests that the
+// bucket no longer has.
 func (s *requestServer) countAttempt(item workItem, n int) (req adminRequest, err error) {
 	s.mu.Lock()
-	done := item.queue.partition.metadata.Retried // press may have seen a request that one of these has replaced
+	done := item.queue.partition.metadata.Retried // applyRequest may have seen a request that one of these has replaced
 	s.mu.Unlock()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(s.ctx), requestTimeout)
 	defer cancel()
@@ -162,9 +165,9 @@ func (s *requestServer) countAttempt(item workItem, n int) (req adminRequest, er
 		i := slices.IndexFunc(list, func(other adminRequest) bool {
 			return other.Retry && other.Seq == item.seq && !slices.Contains(done, other.ID)
 		})
-		req = (adminRequest{})
+		req = adminRequest{}
 		if i >= 0 {
-			if before.ID != list[i].ID { // otherwise the last write may have been stored, and must not count twice
+			if before.ID != list[i].ID { // otherwise this is a retry of a write that may have been stored, and must not count twice
 				before = list[i]
 			}
 			list[i].Attempts = max(before.Attempts+n, 0)
@@ -172,7 +175,7 @@ func (s *requestServer) countAttempt(item workItem, n int) (req adminRequest, er
 		}
 		return list, nil
 	})
-	if err == nil && req.ID != "" { // the write shows that the list was the newest
+	if err == nil && req.ID != "" { // the successful compare-and-set proves that the list was current
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		record := &item.queue.partition.metadata

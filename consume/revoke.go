@@ -9,53 +9,56 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// onRevoke is the group's OnRevoke. It stops the handlers of the partitions, and stores their progress.
+// onRevoke is the OnRevoke callback of the balance group. It waits for the handlers of the partitions or
+// detaches them as stragglers, and stores the progress of the partitions.
 func (c *Consumer) onRevoke(ctx context.Context, parts []int) {
-	parts = slices.DeleteFunc(slices.Clone(parts), func(part int) bool { return part >= len(c.sched.partitions) }) // see assign
-	var going []*partition
-	var lent []*keyQueue
-	stop := func(running, lend bool) {
+	parts = slices.DeleteFunc(slices.Clone(parts), func(part int) bool { return part >= len(c.sched.partitions) }) // see onAssign
+	var revoked []*partition
+	var stragglers []*keyQueue
+	stop := func(running, detach bool) {
 		list := c.releasePartitions(parts, running)
 		c.waitUntil(func() bool {
-			if lend {
-				lent = append(lent, c.detachStragglers()...)
+			if detach {
+				stragglers = append(stragglers, c.detachStragglers()...)
 			}
 			return !slices.ContainsFunc(list, func(p *partition) bool { return p.running > 0 })
 		})
-		going = append(going, list...)
+		revoked = append(revoked, list...)
 	}
-	lend := c.allowsStragglers()
-	if !lend {
+	detach := c.allowsStragglers()
+	if !detach {
 		c.awaitHandlersBeforeMove(parts)
-		stop(true, false) // the other partitions go on meanwhile
+		stop(true, false) // the other partitions continue meanwhile
 	}
-	stop(false, lend)
-	err := c.storeRevoked(context.WithoutCancel(ctx), going, lent) // ctx may have ended
+	stop(false, detach)
+	err := c.storeRevoked(context.WithoutCancel(ctx), revoked, stragglers) // ctx may be canceled
 	if err != nil {
 		c.cfg.Logger.Warn("progress not stored: the next owners handle some messages again", "stream", c.cfg.Stream, "err", err)
 	}
 	c.mu.Lock()
-	untold := slices.ContainsFunc(lent, func(q *keyQueue) bool { return q.partition.discarded })
+	unrecorded := slices.ContainsFunc(stragglers, func(q *keyQueue) bool { return q.partition.discarded })
 	c.mu.Unlock()
-	if err != nil || untold || slices.ContainsFunc(going, c.isLost) {
-		c.waitUntil(func() bool { return !anyRunning(lent) }) // the next owners, perhaps this member again, do not know of the loans
+	if err != nil || unrecorded || slices.ContainsFunc(revoked, c.isLost) {
+		// The next owner, which may be this member again, does not know of the stragglers.
+		c.waitUntil(func() bool { return !anyRunning(stragglers) })
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, p := range going {
+	for _, p := range revoked {
 		p.released = true
-		c.output.discardOutputs(p) // it was not possible to store these
+		c.output.discardOutputs(p) // those that could not be committed
 	}
 }
 
-// storeRevoked stores the outputs and cursors of revoked partitions. It retries for askFor, and beyond that for as long as a
-// straggler runs: until the cursor names the straggler, its partition cannot move.
+// storeRevoked stores the outputs and cursors of revoked partitions. It retries for requestTimeout, and
+// beyond that for as long as a straggler runs: until the cursor names the straggler, its partition cannot
+// move.
 //
 // It leaves out lost partitions. Their next owner repeats the messages whose progress was not stored.
-func (c *Consumer) storeRevoked(ctx context.Context, going []*partition, stragglers []*keyQueue) error {
+func (c *Consumer) storeRevoked(ctx context.Context, revoked []*partition, stragglers []*keyQueue) error {
 	for began := time.Now(); ; {
 		attempt, cancel := context.WithTimeout(ctx, balance.DefaultRevokeTimeout)
-		err := c.flushProgress(attempt, slices.DeleteFunc(slices.Clone(going), c.isLost))
+		err := c.flushProgress(attempt, slices.DeleteFunc(slices.Clone(revoked), c.isLost))
 		cancel()
 		c.mu.Lock()
 		running := anyRunning(stragglers)
@@ -74,8 +77,8 @@ func anyRunning(keys []*keyQueue) bool {
 	return slices.ContainsFunc(keys, func(q *keyQueue) bool { return q.cancel != nil })
 }
 
-// waitUntil waits until done, which is called with c.mu held, returns true. Meanwhile it ends the contexts of handlers if the
-// lease is lost.
+// waitUntil polls done, with c.mu held, until it returns true. Meanwhile it cancels handlers if the lease
+// is lost.
 func (c *Consumer) waitUntil(done func() bool) {
 	for wait := time.Millisecond; ; wait = min(2*wait, stragglerAfter/10) {
 		c.mu.Lock()
@@ -89,14 +92,15 @@ func (c *Consumer) waitUntil(done func() bool) {
 	}
 }
 
-// drainHandlers prevents that more handlers begin. It waits for those that run, unless their partitions can move without them.
+// drainHandlers keeps further handlers from starting. It waits for the running ones, unless their
+// partitions can move to another member without them.
 func (c *Consumer) drainHandlers(ctx context.Context) {
-	began, told := time.Now(), false
+	began, warned := time.Now(), false
 	c.waitUntil(func() bool {
 		c.sched.maxWorkers = 0
 		others := len(c.group.Members()) > 1
-		if others && !told && !c.allowsStragglers() && time.Since(began) > time.Second {
-			told = true
+		if others && !warned && !c.allowsStragglers() && time.Since(began) > time.Second {
+			warned = true
 			c.cfg.Logger.Warn("all keys of this member wait for a slow handler; they move without it "+raiseLevelHint, "stream", c.cfg.Stream)
 		}
 		return c.sched.running == 0 || others && c.allowsStragglers()
@@ -114,8 +118,9 @@ func (c *Consumer) hasPartitions() bool {
 	return slices.ContainsFunc(c.sched.partitions, func(p *partition) bool { return p != nil })
 }
 
-// releasePartitions removes the lanes of partitions, and returns them. running: only those that a worker has.
-func (c *Consumer) releasePartitions(parts []int, running bool) (going []*partition) {
+// releasePartitions takes partitions from the scheduler or the loader, and returns their states. With
+// onlyRunning, it leaves those without a running key.
+func (c *Consumer) releasePartitions(parts []int, onlyRunning bool) (revoked []*partition) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, part := range parts {
@@ -123,20 +128,20 @@ func (c *Consumer) releasePartitions(parts []int, running bool) (going []*partit
 		if !loading {
 			p = c.sched.partitions[part]
 		}
-		if running && (p == nil || p.running == 0) {
+		if onlyRunning && (p == nil || p.running == 0) {
 			continue
 		}
 		c.removePartition(part)
 		c.loader.abandon(part)
 		if p != nil {
-			going = append(going, p)
+			revoked = append(revoked, p)
 		}
 	}
 	c.startReaders()
-	return going
+	return revoked
 }
 
-// cancelLostHandlers ends the contexts of handlers if another member may soon have their keys.
+// cancelLostHandlers cancels the handlers whose keys another member may soon have.
 func (c *Consumer) cancelLostHandlers() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -7,14 +7,16 @@ import (
 )
 
 const (
-	// maxScanMessages is how many messages one scan looks at. Then the key that has waited longest begins the next one.
+	// maxScanMessages limits one scan. The next scan starts at the gap of the key that has waited longest.
 	maxScanMessages = 50_000
-	// If a message of a key had to be read by its sequence, and has at most small bytes, the next few are read together.
+	// When a worker reads a message of at most maxReadAheadBytes by its sequence, it also reads the next
+	// messages of the key, up to readAheadMessages in all.
 	maxReadAheadBytes = 16 << 10
 	readAheadMessages = 32
 )
 
-// fetchMessage reads the message of a job from the stream. It returns nil if the stream does not have it.
+// fetchMessage reads the message of a work item from the stream. It returns nil if the message is deleted,
+// or belongs to another key.
 func (c *Consumer) fetchMessage(item workItem) (*Message, error) {
 	m, err := c.lookup.message(c.ctx, item.seq)
 	if err != nil {
@@ -46,7 +48,7 @@ func (c *Consumer) fetchMessage(item workItem) (*Message, error) {
 		c.cfg.Logger.Warn("message was deleted: its key goes on", "stream", c.cfg.Stream, "seq", item.seq, "key", item.queue.key)
 	}
 	forEachParallel(next, func(seq uint64) {
-		if m, _ := c.lookup.smallMessage(c.ctx, seq); m != nil && m.restoreKey(item.queue.key) { // otherwise its own job finds out why
+		if m, _ := c.lookup.smallMessage(c.ctx, seq); m != nil && m.restoreKey(item.queue.key) { // errors are left to the message's own attempt
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			c.sched.cacheMessage(item.queue, m)
@@ -55,8 +57,9 @@ func (c *Consumer) fetchMessage(item workItem) (*Message, error) {
 	return m, nil
 }
 
-// checkSameStream returns errStreamChanged if m was read from a stream that has replaced the one of the lane. That can be
-// so only if m is nil, or is newer than all that the readers have seen. The readers then reload the partitions.
+// checkSameStream returns errStreamChanged if m was read from a stream that has replaced the one that p
+// refers to. That is possible only if m is nil, or is newer than all that the readers have seen. The
+// readers then reload the partitions.
 func (c *Consumer) checkSameStream(p *partition, m *Message) error {
 	c.mu.Lock()
 	seen, created := m != nil && !m.Time.After(c.tail.LastAt), p.metadata.Created
@@ -71,15 +74,15 @@ func (c *Consumer) checkSameStream(p *partition, m *Message) error {
 	return err
 }
 
-// A gapSearch is what a scan looks for and has found, for one key.
+// A gapSearch is the gap of one key, and the sequences that a scan has found in it.
 type gapSearch struct {
 	seqGap
 	seqs []uint64
-	full bool // seqs has as many as the strand may keep
+	full bool // seqs has as many as the key may keep
 }
 
-// completeUpTo returns up to which sequence seqs has all messages of the key, if the scan has come to the sequence to. The gap of
-// the strand may have grown meanwhile, and the scan has not looked for these messages.
+// completeUpTo returns up to which sequence seqs has all messages of the key, if the scan has reached to.
+// It stops at the end of the searched gap: the key's gap may have grown in the meantime.
 func (search *gapSearch) completeUpTo(to uint64) uint64 {
 	if search.full {
 		return search.seqs[len(search.seqs)-1]
@@ -87,8 +90,9 @@ func (search *gapSearch) completeUpTo(to uint64) uint64 {
 	return min(to, search.upto)
 }
 
-// scanLoop finds the sequences of messages that strands have left in the stream, until the consumer ends. To ask the server for
-// the next message of a key takes long in a stream with many subjects. So one consumer reads the subjects for all keys.
+// scanLoop finds the sequences of the messages in the keys' gaps, until the consumer stops. Asking the
+// server for the next message of one key is slow in a stream with many subjects, so one consumer reads the
+// headers for all keys.
 func (c *Consumer) scanLoop() {
 	for {
 		select {
@@ -97,7 +101,7 @@ func (c *Consumer) scanLoop() {
 			return
 		}
 		c.mu.Lock()
-		list, most, searches := c.sched.takeScanQueue(), c.sched.seqsPerKey(), map[string]*gapSearch{}
+		list, limit, searches := c.sched.takeScanQueue(), c.sched.seqsPerKey(), map[string]*gapSearch{}
 		for _, q := range list {
 			searches[q.key] = &gapSearch{seqGap: q.gap}
 		}
@@ -106,13 +110,13 @@ func (c *Consumer) scanLoop() {
 			continue
 		}
 		lead := searches[list[0].key]
-		to, err := c.searchGap(c.ctx, lead, searches, max(minQueuedSeqs, min(most, maxScanMessages/len(list))))
+		to, err := c.searchGap(c.ctx, lead, searches, max(minQueuedSeqs, min(limit, maxScanMessages/len(list))))
 		if err != nil {
 			c.warn("messages not found: trying again", err)
 			pause.For(c.ctx, reloadDelay)
 		}
 		c.mu.Lock()
-		for _, q := range append(list[1:], list[0]) { // the first one waits longest now
+		for _, q := range append(list[1:], list[0]) { // the first key goes to the end of the queue
 			search := searches[q.key]
 			c.sched.applyScan(q, lead.after, search.completeUpTo(to), search.seqs)
 		}
@@ -122,13 +126,14 @@ func (c *Consumer) scanLoop() {
 	}
 }
 
-// searchGap reads the gap of lead, and gives each search at most most messages. It returns how far it has come.
-func (c *Consumer) searchGap(ctx context.Context, lead *gapSearch, searches map[string]*gapSearch, most int) (to uint64, err error) {
+// searchGap scans the gap of lead, and gives each search up to limit sequences. It returns the sequence
+// that it has reached.
+func (c *Consumer) searchGap(ctx context.Context, lead *gapSearch, searches map[string]*gapSearch, limit int) (to uint64, err error) {
 	to, n, ended := lead.after, 0, true
 	err = c.input.readHeaders(ctx, lead.after, c.cfg.KeyToken, false, func(m *Message, _ uint64) bool {
 		if search := searches[m.Key]; search != nil && !search.full && search.after < m.Sequence && m.Sequence <= search.upto {
 			search.seqs = append(search.seqs, m.Sequence)
-			search.full = len(search.seqs) == most
+			search.full = len(search.seqs) == limit
 		}
 		to, n = m.Sequence, n+1
 		ended = to < lead.upto && n < maxScanMessages && !lead.full

@@ -5,33 +5,57 @@ import (
 	"slices"
 )
 
-// scheduler decides which messages are read, who handles them, and how far each partition has come. It does no
-// I/O and has no clock. Its owner must not call two methods at the same time.
+// A scheduler decides which messages are read, which key a worker gets next, and how far each partition is
+// handled. It does no I/O and reads no clock, so it can be simulated. It is not safe for concurrent use.
+//
+// A message takes this path. A reader (reader.go) offers it to the scheduler, which queues it under its
+// key. A worker (work.go) takes the key and calls the handler (attempt.go). The outputCommitter commits the
+// outputs (output_commit.go), and the partition's cursor is saved (checkpoint.go).
+//
+// These sequences of the input stream mark the progress:
+//
+//	cursor.Seq                stored  all messages of the partition up to here are handled
+//	cursor.Upto               stored  so are those up to here, except the pending keys'; no later one is
+//	streamTail.Last           stored  the newest message that the member has read; it detects a truncation
+//	startRecord.Seq           stored  a partition without a cursor starts after it
+//	streamReader.pos          memory  the reader has passed all messages up to here
+//	scheduler.highestRead     memory  the highest streamReader.pos so far; it serves to count lost messages
+//	partition.readSeq         memory  the partition knows of its messages up to here, or up to its reader's pos
+//	partition.highestStarted  memory  the newest message that a worker has taken
+//	partition.savedSeq        memory  cursor.Upto in the bucket
+//	partition.committedSeq    memory  the newest message whose outputs are committed
+//	partition.sealSeq         memory  the same, as far as release 0.2.0 would store these outputs again
+//	partition.trackUpTo       memory  the end of the stream when the partition came from a crashed member
+//	keyQueue.gap              memory  a range in which the key has messages whose sequences are not in memory
+//
+// Only partition.outputCursorSeq is a sequence of the output stream.
 type scheduler struct {
-	partitions    []*partition // by partition; nil if it is not this member's
+	partitions    []*partition // by number; nil where another member is the owner
 	readers       []*streamReader
-	maxBytes      int // the most bytes that all queues may have together
+	maxBytes      int // limits the total size of the queued messages
 	maxWorkers    int
-	shareDistance uint64 // how many messages a lane may read in vain in order to share a reader that is behind it
-	// maxPendingKeys is the weight of the strands that a lane may leave behind. With 1, a lane handles its messages one at a time
-	// and in order.
+	shareDistance uint64 // see readerShareDistance
+	// maxPendingKeys limits how many keys of a partition may be running, backing off or waiting for a scan,
+	// because the stored cursor must list each of them. Long keys count more than once: see
+	// keyQueue.weight. With 1, the partition is handled in stream order.
 	maxPendingKeys int
 
 	bytes          int
-	ready          []*partition // the lanes with a strand that a worker could take; the first has waited longest
-	retryQueue     []*keyQueue  // the strands that have failed, and can be tried again
-	scanQueue      []*keyQueue  // the strands that wait for a scan
+	ready          []*partition // the partitions with a runnable key, the longest waiting first
+	retryQueue     []*keyQueue  // the keys whose backoff has ended, or that have a redelivery
+	scanQueue      []*keyQueue  // the keys that wait for a scan
 	running        int
-	runningRetries int  // how many workers have a strand of late
-	lastWasRetry   bool // the last strand was taken from late
-	failingKeys    int  // how many strands have failed
-	needsReaders   bool // readers or lanes have changed, so place must be called
+	runningRetries int  // how many workers have a key from retryQueue
+	lastWasRetry   bool // the last key was taken from retryQueue
+	failingKeys    int  // how many keys have a first message that has failed
+	needsReaders   bool // readers or partitions have changed, so assignReaders must be called
 
 	highestRead  uint64 // the highest sequence that any reader has passed
-	lostMessages uint64 // how many sequences up to top were missing from the stream
+	lostMessages uint64 // how many sequences up to highestRead were missing from the stream
 }
 
-// A strand keeps the sequences of maxKnown messages that are only in the stream, or of minKnown if memory is short.
+// A key remembers the sequences of up to maxQueuedSeqs messages that are not in memory, or only
+// minQueuedSeqs if memory is short.
 const (
 	maxQueuedSeqs = 1024
 	minQueuedSeqs = 8
@@ -41,11 +65,11 @@ func (s *scheduler) seqsPerKey() int {
 	return max(minQueuedSeqs, min(maxQueuedSeqs, s.maxBytes/messageOverhead/(1+s.failingKeys)))
 }
 
-// addPartition adds the lane of a partition that is handled up to upto, except for the open keys.
-func (s *scheduler) addPartition(part int, upto uint64, open []pendingKey) *partition {
+// addPartition adds a partition that is handled up to upto, except for the pending keys.
+func (s *scheduler) addPartition(part int, upto uint64, pending []pendingKey) *partition {
 	p := &partition{id: part, keys: map[string]*keyQueue{}, readSeq: upto, highestStarted: upto, savedSeq: upto}
 	s.partitions[part], s.needsReaders = p, true
-	for _, k := range open {
+	for _, k := range pending {
 		q := p.queueFor(k.Key)
 		for _, seq := range k.Seqs {
 			q.queue = append(q.queue, queuedMsg{seq: seq})
@@ -59,7 +83,7 @@ func (s *scheduler) addPartition(part int, upto uint64, open []pendingKey) *part
 	return p
 }
 
-// removePartition removes the lane of a partition and returns it. Its cursor stays where it is.
+// removePartition removes a partition and returns it, or nil. Its cursor does not change.
 func (s *scheduler) removePartition(part int) *partition {
 	p := s.partitions[part]
 	if p == nil {
@@ -75,7 +99,8 @@ func (s *scheduler) removePartition(part int) *partition {
 	return p
 }
 
-// rewind lets a lane forget the messages after seq, which is not before its top. They have to be read again.
+// rewind drops the messages of a partition after seq, so that they are read again. seq must not be less
+// than p.highestStarted.
 func (s *scheduler) rewind(p *partition, seq uint64) {
 	p.reader, p.readSeq, s.needsReaders = nil, seq, true
 	for _, q := range p.keys {
@@ -100,9 +125,8 @@ func (s *scheduler) setFailures(q *keyQueue, n int) {
 	q.failures = n
 }
 
-// setMaxPendingKeys changes how many strands a lane may leave behind.
-func (s *scheduler) setMaxPendingKeys(most int) {
-	s.maxPendingKeys = most
+func (s *scheduler) setMaxPendingKeys(limit int) {
+	s.maxPendingKeys = limit
 	for _, p := range s.partitions {
 		if p != nil {
 			s.markRunnable(p)
@@ -110,9 +134,9 @@ func (s *scheduler) setMaxPendingKeys(most int) {
 	}
 }
 
-// offer gives m, which r has read, to the strand of its key. It returns false if there is no room. Then the caller must
-// offer m again. With hurry, offer makes room if workers are idle.
-func (s *scheduler) offer(r *streamReader, part int, m *Message, hurry bool) bool {
+// offer queues m, which r has read, under its key. It returns false if the buffer is full; the caller must
+// then offer m again. With evict, it first frees memory if workers are idle.
+func (s *scheduler) offer(r *streamReader, part int, m *Message, evict bool) bool {
 	if r.stopped {
 		return true
 	}
@@ -121,7 +145,7 @@ func (s *scheduler) offer(r *streamReader, part int, m *Message, hurry bool) boo
 		case q != nil && (q.failures > 0 || q.gap.exists()):
 			q.addSeq(m.Sequence, s.seqsPerKey())
 		case !s.fits(m.size()):
-			return hurry && s.evictMessages(m.size()) && s.offer(r, part, m, false)
+			return evict && s.evictMessages(m.size()) && s.offer(r, part, m, false)
 		default:
 			q = p.queueFor(m.Key)
 			q.queue = append(q.queue, queuedMsg{m.Sequence, m, m.size()})
@@ -138,8 +162,8 @@ func (s *scheduler) offer(r *streamReader, part int, m *Message, hurry bool) boo
 
 func (s *scheduler) fits(size int) bool { return s.bytes == 0 || s.bytes+size <= s.maxBytes }
 
-// evictMessages frees a quarter of the memory and size bytes, as far as it can, and reports whether it has freed any. It does nothing
-// if the workers have enough to do. Otherwise a waiting reader would keep messages from them.
+// evictMessages tries to free a quarter of the buffer plus size bytes, and reports whether it has freed
+// any. It does so only if workers are idle, because a blocked reader would then keep work from them.
 func (s *scheduler) evictMessages(size int) bool {
 	if s.running >= s.maxWorkers || slices.ContainsFunc(s.ready, s.runnable) {
 		return false
@@ -156,7 +180,8 @@ func (s *scheduler) evictMessages(size int) bool {
 	return s.bytes < began
 }
 
-// evictHalf leaves about half of a lane's messages in the stream. No worker can take a strand that is ready.
+// evictHalf drops about half of a partition's messages from memory. The caller has checked that the
+// partition is not runnable.
 func (s *scheduler) evictHalf(p *partition) {
 	before := p.bytes
 	for len(p.ready) > 0 && p.bytes == before && p.pos() > p.highestStarted {
@@ -173,7 +198,9 @@ func (s *scheduler) evictHalf(p *partition) {
 	s.markRunnable(p)
 }
 
-// requeue puts a strand that no worker has where it belongs now.
+// requeue must be called after the state of q has changed. It removes q if q has no work left. Otherwise it
+// puts q into the retry queue, the scan queue or the ready heap. It does not move q while q is running,
+// backing off or queued for a retry.
 func (s *scheduler) requeue(q *keyQueue) {
 	p := q.partition
 	switch empty := len(q.queue) == 0; {
@@ -192,7 +219,8 @@ func (s *scheduler) requeue(q *keyQueue) {
 	s.markRunnable(p)
 }
 
-// markRunnable lets workers take strands of a lane, if it has one for them. It lets a parked lane read again when it needs messages.
+// markRunnable adds a partition to the ready list if it is runnable. It unparks the partition if that needs
+// messages again.
 func (s *scheduler) markRunnable(p *partition) {
 	if !p.inReadyList && s.runnable(p) {
 		p.inReadyList, s.ready = true, append(s.ready, p)
@@ -202,12 +230,13 @@ func (s *scheduler) markRunnable(p *partition) {
 	}
 }
 
-// runnable reports whether a worker may take the lane's oldest strand that is ready.
+// runnable reports whether a worker may take the partition's oldest ready key. At the limit of pending
+// keys, only a key that is pending already may run.
 func (s *scheduler) runnable(p *partition) bool {
 	return len(p.ready) > 0 && (p.pendingWeight < s.maxPendingKeys || p.ready[0].firstSeq() <= p.highestStarted)
 }
 
-// endBackoff ends the rest of a strand.
+// endBackoff lets workers take a key again.
 func (s *scheduler) endBackoff(q *keyQueue) {
 	q.backingOff = false
 	if !q.removed() {
@@ -215,7 +244,7 @@ func (s *scheduler) endBackoff(q *keyQueue) {
 	}
 }
 
-// queueRedelivery asks for one more attempt at a message of a key that was skipped, unless the key has such a message already.
+// queueRedelivery queues one attempt at a skipped message, unless its key already has a redelivery.
 func (s *scheduler) queueRedelivery(p *partition, key string, seq uint64) {
 	if q := p.queueFor(key); q.redeliverSeq == 0 {
 		q.redeliverSeq = seq
@@ -223,7 +252,7 @@ func (s *scheduler) queueRedelivery(p *partition, key string, seq uint64) {
 	}
 }
 
-// hasWork reports whether there is a strand for a worker, and a worker for it.
+// hasWork reports whether a key is runnable and a worker is free.
 func (s *scheduler) hasWork() bool {
 	for len(s.retryQueue) > 0 && s.retryQueue[0].removed() {
 		s.retryQueue = s.retryQueue[1:]
@@ -234,14 +263,15 @@ func (s *scheduler) hasWork() bool {
 	return s.running < s.maxWorkers && (len(s.ready) > 0 || s.retryIsNext())
 }
 
-// retryIsNext reports whether the next worker gets a strand of late. Handlers that fail often take long, for example until a
-// connection times out. So these strands get at most a quarter of the workers, and every other turn.
+// retryIsNext reports whether the next worker gets a key from retryQueue. Failing handlers are often slow,
+// for example because they wait for a timeout. So retries get at most a quarter of the workers, and every
+// other turn.
 func (s *scheduler) retryIsNext() bool {
 	return len(s.retryQueue) > 0 && s.runningRetries < max(1, s.maxWorkers/4) && (!s.lastWasRetry || len(s.ready) == 0)
 }
 
-// take returns a strand, or nil if none is due. The caller must handle its message again if it has one, and otherwise its
-// first message.
+// take returns the next key for a worker, or nil. The caller must attempt the key's redeliverSeq if that is
+// set, and otherwise its first message, and then call release.
 func (s *scheduler) take() (q *keyQueue) {
 	switch {
 	case !s.hasWork():
@@ -262,22 +292,23 @@ func (s *scheduler) take() (q *keyQueue) {
 	return q
 }
 
-// A disposition says what has become of a message at a worker.
+// A disposition is the result of an attempt, as far as the scheduler is concerned.
 type disposition int
 
 const (
-	postponed disposition = iota // the handler was not called, or was told to stop
+	postponed disposition = iota // the handler was not called, or was canceled
 	failed
-	finished    // the message is handled, skipped, or not in the stream any more
-	redelivered // the message was strand.again
+	finished    // the message is handled, skipped or deleted
+	redelivered // the attempt at keyQueue.redeliverSeq is over
 )
 
-// release takes back a strand that take has returned. rest: no worker gets its first message before it is woken.
-func (s *scheduler) release(q *keyQueue, d disposition, rest bool) {
+// release takes back a key that take has returned. With backOff, no worker gets its first message before
+// endBackoff.
+func (s *scheduler) release(q *keyQueue, d disposition, backOff bool) {
 	if q.inRetryQueue {
 		s.runningRetries--
 	}
-	q.running, q.inRetryQueue, q.backingOff, q.partition.dirty = false, false, q.backingOff || rest, true
+	q.running, q.inRetryQueue, q.backingOff, q.partition.dirty = false, false, q.backingOff || backOff, true
 	q.partition.running--
 	s.running--
 	switch d {
@@ -296,10 +327,11 @@ func (s *scheduler) release(q *keyQueue, d disposition, rest bool) {
 	s.requeue(q)
 }
 
-// rereadAfterFailures is after how many failures each attempt reads the message again, and so notices that it was deleted.
+// After rereadAfterFailures failures, each attempt reads the message again, and so detects if it was
+// deleted.
 const rereadAfterFailures = 5
 
-// cacheMessage keeps a message of a strand that a worker has read from the stream, if there is room for it.
+// cacheMessage keeps a message that a worker has read from the stream, if the buffer has space.
 func (s *scheduler) cacheMessage(q *keyQueue, m *Message) {
 	i, ok := slices.BinarySearchFunc(q.queue, m.Sequence, func(e queuedMsg, seq uint64) int { return cmp.Compare(e.seq, seq) })
 	if ok && !q.partition.removed && q.queue[i].msg == nil && s.fits(m.size()) {
@@ -308,13 +340,14 @@ func (s *scheduler) cacheMessage(q *keyQueue, m *Message) {
 	}
 }
 
-// takeScanQueue returns the strands that wait for a scan. The first has waited longest. The caller must pass each to found.
+// takeScanQueue returns the keys that wait for a scan, the longest waiting first. The caller must pass each
+// to applyScan.
 func (s *scheduler) takeScanQueue() (list []*keyQueue) {
 	list, s.scanQueue = slices.DeleteFunc(s.scanQueue, (*keyQueue).removed), nil
 	return list
 }
 
-// applyScan tells a strand that seqs are all messages of its key after from, up to to.
+// applyScan shrinks the gap of a key. seqs are all messages of that key in the range (from, to].
 func (s *scheduler) applyScan(q *keyQueue, from, to uint64, seqs []uint64) {
 	q.inScanQueue = false
 	if q.removed() {
@@ -334,8 +367,8 @@ func (s *scheduler) applyScan(q *keyQueue, from, to uint64, seqs []uint64) {
 	s.requeue(q)
 }
 
-// unsavedPartitions returns the lanes whose cursor must be stored: something has happened there since the last time,
-// or they have passed more than slack messages of other partitions.
+// unsavedPartitions returns the partitions whose cursor must be saved: they are dirty, or have passed more
+// than slack messages of other partitions.
 func (s *scheduler) unsavedPartitions(slack uint64) (list []*partition) {
 	for _, p := range s.partitions {
 		if p != nil && (p.dirty || p.handledUpTo() > p.savedSeq+slack) {

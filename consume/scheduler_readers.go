@@ -6,21 +6,22 @@ import (
 )
 
 const (
-	// maxReaders is how many times a member may read the stream in parallel.
+	// maxReaders limits how many readers a member runs, and so how often it reads the stream in parallel.
 	maxReaders = 4
-	// readerMergeDistance is how close two readers must be before one of them takes over the lanes of the other.
+	// readerMergeDistance is how close two readers must be, in sequences, before they are merged.
 	readerMergeDistance = 100
 )
 
-// A streamReader reads the stream in order, for the lanes that have it in their field from.
+// A streamReader is a position in the stream from which messages are read in order, for the partitions that
+// refer to it.
 type streamReader struct {
 	pos     uint64 // the reader has passed all messages up to this sequence
-	stopped bool   // the reader has ended
+	stopped bool
 	stop    func()
 }
 
-// assignReaders gives a reader to each lane that needs one. It returns the new readers: the caller must start each
-// of them after its pos.
+// assignReaders gives a reader to each partition that needs one, and stops unused readers. It returns the
+// new readers; the caller must start each of them after its pos.
 func (s *scheduler) assignReaders() (begin []*streamReader) {
 	s.needsReaders = false
 	used := map[*streamReader]bool{}
@@ -42,11 +43,11 @@ func (s *scheduler) assignReaders() (begin []*streamReader) {
 			p.reader, used[r], need = r, true, need[1:]
 			continue
 		}
-		if full { // no reader is free, so the lane waits until one ends
+		if full { // the partition waits until a reader stops
 			need = need[1:]
 			continue
 		}
-		n := 1 // the reader serves all lanes that are near; the last free reader serves all that need one
+		n := 1 // the new reader serves all nearby partitions; the last free reader serves all that are left
 		for n < len(need) && (len(s.readers) == maxReaders-1 || p.readSeq-need[n].readSeq <= s.shareDistance) {
 			n++
 		}
@@ -75,7 +76,7 @@ func (s *scheduler) nearestReaderBehind(pos uint64) (best *streamReader) {
 	return best
 }
 
-// stopReader ends a reader. Its lanes need another one, and lanes that wait for a reader can get one.
+// stopReader stops a reader. Its partitions need another one, and waiting partitions can get one.
 func (s *scheduler) stopReader(r *streamReader) {
 	r.stopped, s.needsReaders = true, true
 	s.readers = slices.DeleteFunc(s.readers, func(o *streamReader) bool { return o == r })
@@ -89,15 +90,15 @@ func (s *scheduler) stopReader(r *streamReader) {
 	}
 }
 
-// countLost notes that r has come to seq. The sequences that it jumped over are no longer in the stream.
+// countLost counts the sequences before seq that no reader has seen. They are no longer in the stream.
 func (s *scheduler) countLost(r *streamReader, seq uint64) {
 	if known := max(r.pos, s.highestRead); seq > known {
 		s.lostMessages, s.highestRead = s.lostMessages+seq-known-1, seq
 	}
 }
 
-// mergeReaders joins two readers that have come close to each other. The one that is ahead ends, and the other
-// serves its lanes. These ignore the messages that they already have.
+// mergeReaders merges r with a reader that is close to it. The one that is ahead stops, and the other takes
+// over its partitions, which ignore the messages that they already have.
 func (s *scheduler) mergeReaders(r *streamReader) {
 	for _, o := range s.readers {
 		ahead, rear := r, o

@@ -12,8 +12,8 @@ import (
 )
 
 var (
-	simSteps = flag.Int("sim.steps", 0, "steps of TestLanesSimulation; 0 is 1,600,000, or an eighth of it")
-	simSeed  = flag.Uint64("sim.seed", 0, "seed of TestLanesSimulation; 0 is a new one")
+	simSteps = flag.Int("sim.steps", 0, "steps of TestSchedulerSimulation; 0 is 1,600,000, or an eighth of it")
+	simSeed  = flag.Uint64("sim.seed", 0, "seed of TestSchedulerSimulation; 0 is a new one")
 )
 
 const simKeys, simParts = 24, 4
@@ -21,7 +21,7 @@ const simKeys, simParts = 24, 4
 // A simulation is a stream, the records that are stored, and members that share its partitions.
 type simulation struct {
 	r        *rand.Rand
-	most     int  // lanes.most
+	most     int  // scheduler.maxPendingKeys
 	output   bool // progress is stored with outputs, a few at a time
 	attempts int  // Config.Attempts
 
@@ -236,7 +236,7 @@ func (sim *simulation) begin(member *simMember, q *keyQueue) {
 	}
 }
 
-// finish is called when the first message of a strand is handled or skipped.
+// finish is called when the first message of a key is handled or skipped.
 func (sim *simulation) finish(member *simMember, q *keyQueue) {
 	seq := q.firstSeq()
 	next := slices.DeleteFunc(sim.next[q.key], func(at uint64) bool { return at < seq && sim.deleted[at] })
@@ -255,7 +255,7 @@ func (sim *simulation) finish(member *simMember, q *keyQueue) {
 	member.ls.release(q, finished, false)
 }
 
-// store stores the record of a lane, with its first n results.
+// store stores the cursor of a partition, with its first n results.
 func (sim *simulation) store(p *partition, n int) {
 	for _, h := range p.uncommitted[:n] {
 		if sim.outputs[h.seq] {
@@ -368,10 +368,10 @@ func (sim *simulation) run() {
 	}
 }
 
-// Members share a stream, take partitions over from each other, crash and lose readers. Keys fail for good, and messages
+// Members share a stream, take partitions over from each other, crash and lose readers. Keys fail permanently, and messages
 // are deleted or end their process. Every other message is handled, those of a key in order, and again only after a crash.
 // Each output is stored once.
-func TestLanesSimulation(t *testing.T) {
+func TestSchedulerSimulation(t *testing.T) {
 	seed := cmp.Or(*simSeed, rand.Uint64())
 	r := rand.New(rand.NewPCG(seed, 0))
 	messages, killers := 0, 0
@@ -385,7 +385,7 @@ func TestLanesSimulation(t *testing.T) {
 	t.Logf("seed %d: %d messages, %d of which ended their process", seed, messages, killers)
 }
 
-// If all readers are taken, a lane shares one that is behind it, however far, and never one that is ahead.
+// If all readers are taken, a partition shares one that is behind it, however far, and never one that is ahead.
 func TestAllReadersTaken(t *testing.T) {
 	s := scheduler{partitions: make([]*partition, maxReaders+2)}
 	for part := range maxReaders {
@@ -394,6 +394,6 @@ func TestAllReadersTaken(t *testing.T) {
 	s.assignReaders()
 	between, first := s.addPartition(maxReaders, 1999, nil), s.addPartition(maxReaders+1, 999, nil)
 	if s.assignReaders(); between.reader != s.partitions[0].reader || first.reader != nil {
-		t.Errorf("the lanes at 1999 and 999 have the readers %+v and %+v, want the one at 1000 and none", between.reader, first.reader)
+		t.Errorf("the partitions at 1999 and 999 have the readers %+v and %+v, want the one at 1000 and none", between.reader, first.reader)
 	}
 }

@@ -73,7 +73,7 @@ func TestOutputLimitMoves(t *testing.T) {
 		})
 		b.publish(1, 1)
 		for a.Stats().Handled == 0 {
-			time.Sleep(time.Millisecond) // much less than commitAfter
+			time.Sleep(time.Millisecond) // much less than commitDelay
 		}
 		a.mu.Lock()
 		a.output.maxBatchMsgs = 20 // as if the server had refused another batch just now

@@ -22,13 +22,13 @@ func (b *fixture) stream(name, subject string) jetstream.Stream {
 
 // Messages 1 and 2 fail, and 3 hangs. Status shows them. One is deleted, and the others are skipped and become dead letters.
 // Their keys go on. A skipped message comes back on request.
-func TestWaysPast(t *testing.T) {
+func TestUnblockStuckKeys(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		dead := b.stream("DEAD", "dead.>")
-		var mended, back atomic.Bool
+		var fixed, back atomic.Bool
 		a := b.join("a", Config{DeadLetter: "DEAD", Output: b.bills(nil)}, func(ctx context.Context, m *Message) error {
 			switch {
-			case mended.Load():
+			case fixed.Load():
 				back.Store(m.Sequence == 2)
 				m.Publish("bills.back", nil)
 				return nil
@@ -58,7 +58,7 @@ func TestWaysPast(t *testing.T) {
 			t.Errorf("the dead letter is %+v, %v", m, err)
 		}
 		b.checkBills(5)
-		mended.Store(true)
+		fixed.Store(true)
 		natstest.Check(t, RetryMessage(natstest.Within(t, 2*time.Second), a.node, g, 2))
 		time.Sleep(3 * time.Second)
 		if got := a.Stats(); !back.Load() || got.Handled != 8 || got.Lost != 1 || b.lag(a).Behind != 0 {
@@ -114,7 +114,7 @@ type lazyError func() string
 
 func (a lazyError) Error() string { return a() }
 
-// A message whose handler fails comes again and holds up those behind it. After Attempts it is
+// A message whose handler fails is retried and holds up those behind it. After Attempts it is
 // skipped, and that is told. The text of the handler's error is read while no lock is held.
 func TestAttempts(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {

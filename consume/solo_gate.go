@@ -30,11 +30,15 @@ func (g *soloGate) isFinalAttempt(m *Message) bool {
 	return m.Attempt >= max(g.cfg.Attempts, 3)+extraSoloAttempts
 }
 
-// admit reports whether a message that should run alone may begin. The caller holds g.mu.
+// admit reports whether a suspect may start now. A suspect should run alone, but most suspects are innocent
+// and fast, so:
 //
-// Most such messages are harmless and quick, and must not wait for long. So those that are known to be slow come last, and
-// hold up no other handler before their final attempt. While one is slow, the others run beside it, one after the other,
-// unless they have crashed there before.
+//   - A suspect that is not known to be slow runs alone as soon as no other suspect runs.
+//   - A slow suspect waits for the fast ones, and runs alone only in its final attempt.
+//   - While a slow suspect runs, others may start next to it, at intervals, unless they have crashed next
+//     to one before.
+//
+// The caller holds g.mu.
 func (g *soloGate) admit(q *keyQueue, inflight inflightMsg, final bool) bool {
 	taken, slow, begun := g.solo != nil, false, false
 	for _, other := range g.host.runningKeys() {
@@ -60,8 +64,8 @@ func (g *soloGate) admit(q *keyQueue, inflight inflightMsg, final bool) bool {
 	return q.besideSlow
 }
 
-// isolate waits for the handlers that have just begun, and notes that m, the first message of s, runs alone. The caller must
-// call end when the handler has returned.
+// isolate waits for the handlers that have just started, and saves that m, the first message of q, runs
+// alone. The caller must call end when the handler has returned.
 func (g *soloGate) isolate(q *keyQueue, m *Message) (end func()) {
 	for g.ctx.Err() == nil && !g.tryMarkAlone(q) {
 		pause.For(g.ctx, time.Millisecond)
@@ -81,7 +85,8 @@ func (g *soloGate) isolate(q *keyQueue, m *Message) (end func()) {
 	return returned
 }
 
-// tryMarkAlone reports whether all handlers but that of s have been running for long. Then it marks the message of s as alone.
+// tryMarkAlone marks the message of q as running alone, if all other handlers have been running for at
+// least soloPause. It reports whether it has done so.
 func (g *soloGate) tryMarkAlone(q *keyQueue) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -94,17 +99,18 @@ func (g *soloGate) tryMarkAlone(q *keyQueue) bool {
 	return true
 }
 
-// resumeOthers lets other handlers begin, when the record has stopped saying that the message of s is alone. With alone, the record
-// goes on saying so while its handler runs. With solo, other messages that must run alone still wait.
-func (g *soloGate) resumeOthers(q *keyQueue, alone, solo bool) {
+// resumeOthers saves that the message of q no longer runs alone, and then lets other handlers start. With
+// keepBlame, the cursor keeps marking the message as alone while its handler runs. With keepSolo, other
+// suspects keep waiting.
+func (g *soloGate) resumeOthers(q *keyQueue, keepBlame, keepSolo bool) {
 	g.mu.Lock()
-	q.inflight.Alone = q.inflight.Alone && alone
+	q.inflight.Alone = q.inflight.Alone && keepBlame
 	g.mu.Unlock()
 	g.host.saveInflight(q.partition, false)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.othersPaused = false
-	if !solo {
+	if !keepSolo {
 		g.solo = nil
 	}
 	g.host.startWorker()

@@ -19,17 +19,18 @@ import (
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
 
-// requestTimeout limits how long JetStream may take to answer.
+// requestTimeout is the timeout of a request to JetStream.
 const requestTimeout = 5 * time.Second
 
-// A streamClient is a stream, and the client with which a node reads it.
+// A streamClient sends JetStream requests about one stream, on behalf of a node.
 type streamClient struct {
 	node *fabric.Node
 	js   jetstream.JetStream
 	name string
 }
 
-// openJetStream returns the client of JetStream that cfg asks for. The caller must call done when it does not need it any more.
+// openJetStream returns Config.JetStream, or else a client of the node. The caller must call done when it
+// no longer needs the client.
 func openJetStream(ctx context.Context, node *fabric.Node, cfg Config) (js jetstream.JetStream, done func(), err error) {
 	if cfg.JetStream != nil {
 		return cfg.JetStream, func() {}, nil
@@ -54,8 +55,8 @@ func (s streamClient) apiSubject(verb string) string {
 	return kv.API(o.Domain) + verb + "." + s.name
 }
 
-// explainRefusal adds the reason to an error if the server has refused a request about the stream. The server does not answer
-// such a request.
+// explainRefusal names the missing permission if the server has refused a request about the stream. The
+// server does not reply to such a request, so err is only a timeout.
 func (s streamClient) explainRefusal(err error) error {
 	if subject := s.refusedSubject(); err != nil && subject != "" {
 		role := fabric.RoleCandidate
@@ -107,32 +108,32 @@ type rawMsg struct {
 	Data    []byte    `json:"data"`
 }
 
-// getMsg asks the stream's leader for a message. The client of nats.go would ask any server that has the stream, and that
-// one may be behind. The caller must know that the message is small: see lookup.
+// getMsg reads a message from the stream's leader. nats.go would read from any replica, which may be stale.
+// The caller must know that the message is small: see messageLookup.
 func (s streamClient) getMsg(ctx context.Context, which map[string]any) (rawMsg, error) {
-	question, err := json.Marshal(which)
+	query, err := json.Marshal(which)
 	if err != nil {
 		return rawMsg{}, err
 	}
-	m, err := s.request(ctx, s.apiSubject("STREAM.MSG.GET"), question)
+	m, err := s.request(ctx, s.apiSubject("STREAM.MSG.GET"), query)
 	if err != nil {
 		return rawMsg{}, s.explainRefusal(err)
 	}
-	var answer struct {
+	var reply struct {
 		Message rawMsg              `json:"message"`
 		Error   *jetstream.APIError `json:"error"`
 	}
-	if err := json.Unmarshal(m.Data, &answer); err != nil {
+	if err := json.Unmarshal(m.Data, &reply); err != nil {
 		return rawMsg{}, err
 	}
-	if e := answer.Error; e != nil && e.ErrorCode != jetstream.JSErrCodeMessageNotFound {
+	if e := reply.Error; e != nil && e.ErrorCode != jetstream.JSErrCodeMessageNotFound {
 		return rawMsg{}, e
 	}
-	return answer.Message, nil
+	return reply.Message, nil
 }
 
-// request sends a request whose answer may be large. If the answer is late, request waits until everything has arrived that
-// the server has sent so far.
+// request sends a request whose reply may be large. Before it times out, it waits for all data that the
+// server has already sent.
 func (s streamClient) request(ctx context.Context, subject string, data []byte) (*nats.Msg, error) {
 	limited, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -148,7 +149,8 @@ func (s streamClient) request(ctx context.Context, subject string, data []byte) 
 	return m, err
 }
 
-// flush waits until everything has arrived that the server has sent so far. On a narrow link, one message can take seconds.
+// flush waits until all data has arrived that the server has already sent. On a slow connection, one
+// message can take seconds.
 func (s streamClient) flush(ctx context.Context) error {
 	if !s.js.Conn().IsConnected() {
 		return errDisconnected
@@ -161,7 +163,7 @@ func (s streamClient) flush(ctx context.Context) error {
 func (got rawMsg) message(keyToken int) *Message {
 	m := &Message{Subject: got.Subject, Key: keyOf(got.Subject, keyToken), Data: got.Data, Sequence: got.Seq, Time: got.Time.Local()}
 	if len(got.Header) > 0 {
-		m.Header, _ = nats.DecodeHeadersMsg(got.Header) // a reader, too, gets a message with bad headers without them
+		m.Header, _ = nats.DecodeHeadersMsg(got.Header) // a reader also drops headers that it cannot parse
 	}
 	return m
 }

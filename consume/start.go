@@ -13,8 +13,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// A group has one of these numbers of partitions for good: if it doubled them, the new ones would begin while other members
-// still handle messages of the same keys. Release 0.2.0 knows only manyPartitions.
+// The number of a group's partitions never changes: if it doubled, the new partitions would start while
+// other members still handle messages of the same keys. New groups have defaultPartitions. Groups have
+// legacyPartitions if release 0.2.0 has started them, or release 0.3.0 on a fabric of level 2.
 const (
 	legacyPartitions  = 1024
 	defaultPartitions = 64
@@ -23,11 +24,11 @@ const (
 // validPartitions reports whether a group can have n partitions.
 func validPartitions(n int) bool { return n == legacyPartitions || n == defaultPartitions }
 
-// A startRecord is the record that the first member of a group writes.
+// A startRecord has the settings of a group that never change. The first member writes it.
 type startRecord struct {
 	Partitions int `json:"partitions"`
-	Level      int `json:"level,omitempty"` // levelOpen, unless release 0.2.0 has begun the group
-	// A partition without a cursor begins after Seq, in the stream that was created then.
+	Level      int `json:"level,omitempty"` // the format level that its records may use; 0 if release 0.2.0 has started the group
+	// A partition without a cursor starts after Seq, in the stream with this creation time.
 	Created time.Time `json:"created"`
 	Seq     uint64    `json:"seq,omitempty"`
 	// LastAt is the time of the stream's newest message when the group began. It tells a restored stream from a recreated one.
@@ -36,15 +37,15 @@ type startRecord struct {
 	Stream   string `json:"stream,omitempty"`
 	KeyToken int    `json:"key_token,omitempty"`
 
-	noProgress bool // this member has found the group without progress
+	noProgress bool // this member has found no cursor of the group
 }
 
-// loadOrCreateStart returns the start of the group, and writes it if there is none.
+// loadOrCreateStart returns the group's start record, and writes it if there is none.
 func (c *Consumer) loadOrCreateStart(ctx context.Context, info *jetstream.StreamInfo) (s startRecord, err error) {
 	key := lease.KeyValue(c.cfg.Group, "start")
 	err = updateRecord(ctx, c.bucket, key, 0, func(old []byte) ([]byte, error) {
-		s = (startRecord{})
-		if old != nil { // another member's record may have come before this one's
+		s = startRecord{}
+		if old != nil { // another member may have written it first
 			if json.Unmarshal(old, &s) != nil || !validPartitions(s.Partitions) {
 				return nil, fmt.Errorf("%w: record %s is not its start", ErrMismatch, key)
 			}
@@ -74,7 +75,8 @@ func (c *Consumer) checkStart(ctx context.Context, s startRecord) error {
 	return nil
 }
 
-// newStartRecord returns the start for a group that has none. The group may be from release 0.2.0, or have outlived the bucket.
+// newStartRecord returns the start record for a group that has none. Such a group need not be new: release
+// 0.2.0 may have started it, or its cursors in the output stream may have outlived the bucket.
 func (c *Consumer) newStartRecord(ctx context.Context, info *jetstream.StreamInfo) (startRecord, error) {
 	s := startRecord{Partitions: legacyPartitions, Created: info.Created, Stream: c.cfg.Stream, KeyToken: c.cfg.KeyToken}
 	cur, ok, err := c.anyCursor(ctx)
@@ -118,7 +120,7 @@ func (c *Consumer) newStartRecord(ctx context.Context, info *jetstream.StreamInf
 	return s, nil
 }
 
-// anyCursor returns one record of the group's progress, if there is any.
+// anyCursor returns one of the group's cursors, if it has any.
 func (c *Consumer) anyCursor(ctx context.Context) (cur cursor, ok bool, err error) {
 	if c.output.enabled() {
 		m, err := c.output.lastOutputCursor(ctx)

@@ -18,42 +18,44 @@ import (
 )
 
 const (
-	// stragglerAfter is how long a partition that moves waits for a handler.
+	// stragglerAfter is how long a move of a partition waits for a handler.
 	stragglerAfter = 200 * time.Millisecond
-	// stragglerResultTTL is how long the bucket keeps a receipt, and maxReceipt how large it may be.
+	// These limit how long the bucket keeps a stragglerResult, and its size.
 	stragglerResultTTL      = 24 * time.Hour
 	maxStragglerResultBytes = 100 << 10
 )
 
-// errLent: the partition has moved while the handler ran.
+// errStraggler means that the partition has moved while the handler ran.
 var errStraggler = errors.New("the message was on loan")
 
-// A straggler says that a member still handles one message of a partition that it has given up. The next owners leave the key
-// alone until the member has stored a receipt, or its incarnation is over.
+// A straggler identifies a handler that is still running at a partition's former owner: the partition has
+// moved without waiting for it. To keep the key in order, later owners do not handle it until the former
+// owner has stored a stragglerResult, or its incarnation has ended.
 type straggler struct {
 	PID fabric.PID `json:"pid"`
 	Inc uint64     `json:"inc"`
-	ID  string     `json:"id"` // names the receipt; a member can lend a message twice under one token
+	ID  string     `json:"id"` // names the result; one message can become a straggler twice under one token
 }
 
-// A stragglerResult ends a loan.
+// A stragglerResult tells the partition's owner that a straggler has returned.
 type stragglerResult struct {
 	Handled bool        `json:"handled"`
 	Time    time.Time   `json:"time,omitzero"` // of the message
 	Outputs []outputMsg `json:"outputs,omitempty"`
 }
 
-// An outputMsg is what a handler has published. The owner of the partition stores it.
+// An outputMsg is a message that a straggler has published. The partition's owner commits it.
 type outputMsg struct {
 	Subject string `json:"subject"`
 	Data    []byte `json:"data"`
 }
 
-func (c *Consumer) receiptKey(st *straggler, seq uint64) string {
+func (c *Consumer) stragglerResultKey(st *straggler, seq uint64) string {
 	return lease.KeyValue(c.cfg.Group, fmt.Sprintf("done-%s-%d", st.ID, seq))
 }
 
-// detachStragglers lets the lanes end without their slow handlers, and returns the strands of these. The caller holds c.mu.
+// detachStragglers turns the slow handlers of revoked partitions into stragglers, so that the partitions
+// can move. It returns their keys. The caller holds c.mu.
 func (c *Consumer) detachStragglers() (list []*keyQueue) {
 	inc := c.node.Incarnation()
 	if inc == 0 { // the lease has expired
@@ -64,7 +66,7 @@ func (c *Consumer) detachStragglers() (list []*keyQueue) {
 		if !p.removed || p.replaced || p.lost || p.discarded || !q.inflight.Running || q.stragglerDone != nil || time.Since(q.takenAt) < stragglerAfter || c.isLost(p) {
 			continue
 		}
-		exit := inside.Host(c.node).Session.Enter() // the node must not say that it has left
+		exit := inside.Host(c.node).Session.Enter() // the node must not report that it has left while the handler runs
 		q.straggler, q.stragglerDone, q.inflight = &straggler{c.node.PID(), inc, nuid.Next()}, exit, inflightMsg{}
 		c.stragglerKeys[q.key] = true
 		c.sched.release(q, postponed, true)
@@ -77,7 +79,8 @@ func (c *Consumer) detachStragglers() (list []*keyQueue) {
 	return list
 }
 
-// storeStragglerResult stores the receipt for a message. The key waits for it, so giveBack retries until the incarnation is over.
+// storeStragglerResult stores the result of a straggler. The key waits for it, so the write is retried
+// until the incarnation has ended.
 func (c *Consumer) storeStragglerResult(st *straggler, m *Message, handled bool) {
 	r := stragglerResult{Handled: handled, Time: m.Time}
 	for _, o := range m.outputs {
@@ -91,10 +94,10 @@ func (c *Consumer) storeStragglerResult(st *straggler, m *Message, handled bool)
 	// store makes one attempt, and reports whether another one is needed.
 	ctx, key, seq := c.node.Context(), m.Key, m.Sequence
 	store := func() (retry bool) {
-		if inc := c.node.Incarnation(); ctx.Err() != nil || inc != 0 && inc != st.Inc { // at 0, l.Inc can still resume
+		if inc := c.node.Incarnation(); ctx.Err() != nil || inc != 0 && inc != st.Inc { // at 0, st.Inc can still resume
 			return false
 		}
-		err := updateRecord(ctx, c.bucket, c.receiptKey(st, seq), stragglerResultTTL, func([]byte) ([]byte, error) { return data, nil })
+		err := updateRecord(ctx, c.bucket, c.stragglerResultKey(st, seq), stragglerResultTTL, func([]byte) ([]byte, error) { return data, nil })
 		if err != nil && ctx.Err() == nil {
 			c.cfg.Logger.Warn("a key waits: its next owner was not told that a handler has returned", "stream", c.cfg.Stream, "key", key, "err", err)
 		}
@@ -115,13 +118,14 @@ func (c *Consumer) storeStragglerResult(st *straggler, m *Message, handled bool)
 	}()
 }
 
-// pollStraggler looks at the loan of a job. ok is false if the loan has ended, and the message has to be handled here.
+// pollStraggler checks the straggler that a work item waits for. ok is false if the straggler has ended
+// without success, so that the message must be handled here.
 func (c *Consumer) pollStraggler(item workItem) (res workResult, ok bool) {
 	ctx, cancel := context.WithTimeout(c.ctx, requestTimeout)
 	defer cancel()
-	// The member stores the receipt before it leaves, so they are read in the other order.
+	// A member stores the result before it leaves, so read them in the opposite order.
 	over, overErr := inside.Host(c.node).Session.Conclude(ctx, string(item.straggler.PID), item.straggler.Inc)
-	e, err := c.bucket.Get(ctx, c.receiptKey(item.straggler, item.seq))
+	e, err := c.bucket.Get(ctx, c.stragglerResultKey(item.straggler, item.seq))
 	if err != nil || (e.Value == nil || e.Foreign) && (!over || overErr != nil) {
 		return workResult{backoff: min(max(time.Since(item.queue.firstAttemptAt)/10, pollInterval), time.Second)}, true
 	}

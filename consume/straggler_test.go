@@ -13,7 +13,7 @@ import (
 
 // A member has given a partition up, and is cut off while it still handles a message of it. The handler's context ends
 // before the next owner handles the message.
-func TestLoanLost(t *testing.T) {
+func TestStragglerLosesLease(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		var running atomic.Int32
 		a := b.join("a", Config{}, func(ctx context.Context, m *Message) error {
@@ -65,9 +65,9 @@ func (b *fixture) uncancelable(h Handler) (_ Handler, release func()) {
 	}, sync.OnceFunc(func() { close(free) })
 }
 
-// A member has lent keys, and loses its lease. The next owner ends the loans, and the partitions come back. The member waits
+// A member has stragglers, and loses its lease. The next owner stops waiting for them, and the partitions come back. The member waits
 // for its own handlers.
-func TestLoanComesBack(t *testing.T) {
+func TestStragglerPartitionReturns(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		cfg, bill := b.billing("without output")
 		h, release := b.uncancelable(bill)
@@ -77,7 +77,7 @@ func TestLoanComesBack(t *testing.T) {
 		time.Sleep(time.Second)
 		c := b.join("b", cfg, func(context.Context, *Message) error { return errors.New("no") })
 		time.Sleep(2 * time.Second)
-		natstest.Check(t, a.group.SetReady(t.Context(), false)) // it lends all its keys
+		natstest.Check(t, a.group.SetReady(t.Context(), false)) // all its handlers become stragglers
 		time.Sleep(2 * time.Second)
 		a.link.Cut()
 		time.Sleep(2 * a.node.Lease())
@@ -90,8 +90,8 @@ func TestLoanComesBack(t *testing.T) {
 	})
 }
 
-// The record that names a loan cannot be stored. So the partition moves only when the handler has returned.
-func TestLoanUntold(t *testing.T) {
+// The cursor that names a straggler cannot be stored. So the partition moves only when the handler has returned.
+func TestStragglerNotRecorded(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		cfg, bill := b.billing("atomic")
 		h, release := b.uncancelable(bill)
@@ -108,9 +108,9 @@ func TestLoanUntold(t *testing.T) {
 	})
 }
 
-// A member lends a message, and its handler fails. The partition comes back, and the member lends the message again. The
-// first receipt must not end the second loan.
-func TestLoanTwice(t *testing.T) {
+// A straggler fails. The partition comes back, and the same message becomes a straggler again. The result of the first
+// must not count for the second.
+func TestStragglerTwice(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		cfg, bill := b.billing("without output")
 		first, fail := b.uncancelable(func(context.Context, *Message) error { return errors.New("no") })
@@ -144,7 +144,7 @@ func TestLoanTwice(t *testing.T) {
 }
 
 // A message is asked for while a former owner still handles a later one of its key. It waits for that handler.
-func TestRetryOfALentKey(t *testing.T) {
+func TestRetryWaitsForStraggler(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		cfg, bill := b.billing("without output")
 		slow, release := b.uncancelable(bill)
@@ -169,7 +169,7 @@ func TestRetryOfALentKey(t *testing.T) {
 	})
 }
 
-// A member is told to end while it stores the record before its first handler. That handler does not begin.
+// A member is stopped while it stores the record before its first handler. That handler does not begin.
 func TestNoHandlerAfterTheEnd(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		a := b.join("a", Config{}, nil)

@@ -10,23 +10,23 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// A stream that was made anew begins at 1, while the cursors are far beyond. Its messages are handled
+// A stream that was recreated begins at 1, while the cursors are far beyond. Its messages are handled
 // nevertheless, even by members that have been there all the time.
-func TestStreamMadeAnew(t *testing.T) {
+func TestStreamRecreated(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		a := b.join("a", Config{}, nil)
 		b.publish(100, 7)
 		b.await(100)
-		anew := func() {
+		recreate := func() {
 			natstest.DeleteStream(t, b.js, "ORDERS")
 			time.Sleep(3 * time.Second)
 			b.create()
 		}
-		anew()
+		recreate()
 		b.publish(50, 7)
 		b.await(150)
 		a.stop()
-		anew()
+		recreate()
 		b.publish(50, 7)
 		c := b.join("b", Config{}, nil)
 		b.await(200)
@@ -35,8 +35,8 @@ func TestStreamMadeAnew(t *testing.T) {
 	})
 }
 
-// A stream that was made anew is read at once, also while a message of the former one is in hand.
-func TestStreamMadeAnewWhileSlow(t *testing.T) {
+// A stream that was recreated is read at once, also while a message of the former one is in flight.
+func TestStreamRecreatedWhileSlow(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		h, release := blockAt(b.record, func(m *Message) bool { return string(m.Data) == "3" })
 		b.join("a", Config{}, h)
@@ -53,7 +53,7 @@ func TestStreamMadeAnewWhileSlow(t *testing.T) {
 	})
 }
 
-// A stuck key reads its message again by its sequence. It does not take that of a stream which was made anew, while the
+// A stuck key reads its message again by its sequence. It does not take that of a stream which was recreated, while the
 // reader has not noticed this.
 func TestStuckInAFormerStream(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {

@@ -9,9 +9,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// A streamTail is the newest message of the stream that a member has read. In a power cut, a server that does not sync each
-// write can lose the stream's last messages. New messages then get their sequences, and the time tells the new ones
-// from the lost ones.
+// A streamTail identifies the newest message that a member has read, in order to detect a truncation of the
+// stream. In a power cut, a server that does not sync each write can lose the stream's last messages. New
+// messages then reuse their sequences, and only the timestamp tells them apart.
 type streamTail struct {
 	Last   uint64    `json:"last,omitempty"`
 	LastAt time.Time `json:"last_at,omitzero"`
@@ -23,11 +23,11 @@ func (tail *streamTail) observe(m *Message) {
 	}
 }
 
-// notTruncated is the result of kept for a stream that has lost nothing.
+// notTruncated is the result of intactUpTo for a stream that has lost nothing.
 const notTruncated = math.MaxUint64
 
-// intactUpTo returns, for each element of list, up to which sequence the stream still has the messages that it had when that
-// element was read.
+// intactUpTo returns, for each tail in list, up to which sequence the stream still has the messages that it
+// had when that tail was read.
 func (l *messageLookup) intactUpTo(ctx context.Context, info *jetstream.StreamInfo, list ...streamTail) (map[streamTail]uint64, error) {
 	state, upto := info.State, map[streamTail]uint64{}
 	var seqs []uint64
@@ -87,7 +87,8 @@ func (l *messageLookup) timestamps(ctx context.Context, seqs []uint64) (map[uint
 	return times, nil
 }
 
-// truncatedAt is kept for a message that the stream no longer has. replaced says that another message has its sequence.
+// truncatedAt is intactUpTo for a tail whose message the stream no longer has. replaced says that another
+// message has its sequence.
 func (l *messageLookup) truncatedAt(ctx context.Context, tail streamTail, replaced bool) (upto uint64, err error) {
 	after, err := l.headerSince(ctx, tail.LastAt.Add(1))
 	switch {
@@ -106,11 +107,11 @@ func (l *messageLookup) truncatedAt(ctx context.Context, tail streamTail, replac
 	return notTruncated, nil // the message was deleted, or nothing has come in its place
 }
 
-// clockWentBack reports whether the server's clock has gone back near n, a message that the stream does not have any more. The
-// times of its neighbours show that. m is a message before n with a later time: it may have come after a power cut, or
-// before the clock went back.
+// clockWentBack reports whether the server's clock has gone back near tail, whose message the stream no
+// longer has. The timestamps of its neighbors show that. m is a message before tail with a later timestamp:
+// it was stored either after a power cut, or before the clock went back.
 func (l *messageLookup) clockWentBack(ctx context.Context, tail streamTail, m *Message) (bool, error) {
-	for end := tail.Last; m.Sequence+1 < end; { // look for the last message before n
+	for end := tail.Last; m.Sequence+1 < end; { // binary search for the last message before tail
 		middle := m.Sequence + (end-m.Sequence)/2
 		next, _, err := l.headerFrom(ctx, middle)
 		switch {

@@ -16,7 +16,7 @@ import (
 
 // In a power cut, the stream loses its last ten messages. Before a member looks, others have come in their place. They
 // are handled, and no other message is handled again.
-func TestStreamRegrown(t *testing.T) {
+func TestStreamTruncatedAndRefilled(t *testing.T) {
 	natstest.Slow(t)
 	for _, tt := range []struct {
 		form  string
@@ -69,7 +69,7 @@ func truncateAndRefill(t *testing.T, b *fixture, form string, grown int, owner s
 
 // A stream has the messages 1 to 10, without 4, stored a second apart. A group learns from the record of the newest
 // message that it has read how many of them it has seen.
-func TestKept(t *testing.T) {
+func TestIntactUpTo(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		began := time.Now()
 		at := func(seq int) time.Time { return began.Add(time.Duration(seq) * time.Second) }
