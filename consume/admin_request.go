@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -97,11 +96,8 @@ func submitRequest(ctx context.Context, node *fabric.Node, cfg Config, req admin
 	if req.Seq > 0 {
 		m, err = p.message(ctx, req.Seq, p.keyToken)
 	}
-	if m != nil && strings.ContainsRune(m.Key, utf8.RuneError) { // only a consumer gets the subject as it is
-		err = p.readHeaders(ctx, req.Seq-1, p.keyToken, true, func(exact *Message, _ uint64) bool {
-			req.KeyHex = hex.EncodeToString([]byte(exact.Key))
-			return false
-		})
+	if m != nil && !utf8.ValidString(m.Key) {
+		req.KeyHex, m.Key = hex.EncodeToString([]byte(m.Key)), string([]rune(m.Key)) // Key as it is after JSON
 	}
 	if err != nil {
 		return err
@@ -120,7 +116,7 @@ func submitRequest(ctx context.Context, node *fabric.Node, cfg Config, req admin
 	b := inside.Host(node).Session.Bucket()
 	err = editRequests(ctx, b, cfg.Group, func(list []adminRequest) ([]adminRequest, error) {
 		if list = slices.DeleteFunc(list, func(other adminRequest) bool { return other.Seq == req.Seq }); len(list) >= maxRequests {
-			return nil, fmt.Errorf("%d requests wait already: start a member of the group", len(list))
+			return nil, fmt.Errorf("%d requests are outstanding already: start a member of the group", len(list))
 		}
 		return append(list, req), nil
 	})

@@ -16,7 +16,7 @@ const reloadDelay = time.Second
 // partitions.
 func (c *Consumer) onAssign(_ context.Context, parts []int) {
 	if n := c.group.Partitions().Count(); n != c.start.Partitions {
-		c.cancel(errors.Join(ErrMismatch, errors.New("the group has another number of partitions")))
+		c.cancel(errors.Join(ErrMismatch, errors.New("the group has another number of partitions: a process of release 0.2.0, or one that does not use package consume, may have joined it")))
 		return
 	}
 	c.updatePendingKeyLimit()
@@ -63,7 +63,7 @@ func (c *Consumer) startPartitions(loads []*cursorLoad, info *jetstream.StreamIn
 		}
 	}
 	if movedBack > 0 {
-		c.cfg.Logger.Warn("the stream was made anew, or has lost its end: beginning there", "stream", c.cfg.Stream, "partitions", movedBack)
+		c.cfg.Logger.Warn("the stream was recreated or has lost its newest messages; moving the progress back to match", "stream", c.cfg.Stream, "partitions", movedBack)
 	}
 	c.solo.expectFastSuspects()
 	c.startWorker()

@@ -22,7 +22,7 @@ func (c *Consumer) attemptMessage(ctx context.Context, cancel context.CancelCaus
 	if m == nil {
 		var err error
 		if m, err = c.fetchMessage(item); err != nil {
-			c.warn("message not read: trying again", err, "seq", item.seq)
+			c.warn("cannot read a message; retrying", err, "seq", item.seq)
 			return workResult{backoff: reloadDelay}
 		} else if m == nil {
 			return workResult{disposition: finished}
@@ -42,7 +42,7 @@ func (c *Consumer) attemptMessage(ctx context.Context, cancel context.CancelCaus
 	case err == nil:
 		return workResult{disposition: finished, msg: m}
 	case errors.Is(context.Cause(ctx), ErrSkipped):
-		return workResult{disposition: failed, failure: "its handler was stopped"}
+		return workResult{disposition: failed, failure: "its handler was canceled"}
 	case ctx.Err() != nil || c.ctx.Err() != nil: // a canceled handler has not failed
 		return workResult{}
 	case errors.Is(err, ErrCrashed) && !item.redelivery:
@@ -172,7 +172,7 @@ func (c *Consumer) handleFailure(item workItem, m *Message, n int, err error) wo
 		}
 		return res
 	}
-	c.cfg.Logger.Warn("message not handled: trying again", "stream", c.cfg.Stream, "seq", m.Sequence, "key", m.Key, "attempt", m.Attempt, "after", res.backoff, "err", truncateError(err))
+	c.cfg.Logger.Warn("handler failed; retrying", "stream", c.cfg.Stream, "seq", m.Sequence, "key", m.Key, "attempt", m.Attempt, "after", res.backoff, "err", truncateError(err))
 	return res
 }
 
@@ -181,7 +181,7 @@ func (c *Consumer) handleFailure(item workItem, m *Message, n int, err error) wo
 func (c *Consumer) skipMessage(m *Message, why error) workResult {
 	failure := truncate(why.Error(), maxFailureBytes)
 	if err := c.storeDeadLetter(m, failure); err != nil {
-		c.warn("message not skipped: its dead letter was not stored", err, "seq", m.Sequence, "dead_letter", c.cfg.DeadLetter)
+		c.warn("message not skipped, because its dead letter cannot be stored; retrying", err, "seq", m.Sequence, "dead_letter", c.cfg.DeadLetter)
 		return workResult{backoff: maxIOBackoff}
 	}
 	c.cfg.Logger.Error("message skipped", "stream", c.cfg.Stream, "seq", m.Sequence, "key", m.Key, "attempts", m.Attempt, "err", truncateError(why))
@@ -208,7 +208,7 @@ func truncateError(err error) error {
 func (c *Consumer) redeliverSkipped(ctx context.Context, cancel context.CancelCauseFunc, item workItem) workResult {
 	req, err := c.admin.countAttempt(item, 1)
 	if err != nil {
-		c.warn("request not done: trying again", err, "seq", item.seq)
+		c.warn("cannot carry out a request to skip or retry a message; retrying", err, "seq", item.seq)
 	}
 	if err != nil || req.ID == "" {
 		return workResult{}

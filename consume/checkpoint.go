@@ -37,7 +37,7 @@ func (c *Consumer) runPeriodicTasks() {
 		list := c.sched.unsavedPartitions(maxIdleCursorLag)
 		c.mu.Unlock()
 		if err := c.checkpoint(c.ctx, list); err != nil {
-			c.warn("progress not stored", err)
+			c.warn("cannot store the progress; retrying", err)
 		}
 	})
 }

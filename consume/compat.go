@@ -13,7 +13,7 @@ import (
 const levelPendingKeys = 3
 
 // raiseLevelHint tells the operator how to raise a fabric to levelPendingKeys.
-const raiseLevelHint = "when no process of release 0.2.0 is left: fabric-node repair --level 3"
+const raiseLevelHint = "upgrade all processes of release 0.2.0 and raise the fabric to level 3"
 
 // recordLevel returns the highest format level that the group's records may use. A member of release 0.2.0
 // exits if it reads a record of a higher level than its own.

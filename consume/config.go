@@ -110,7 +110,7 @@ func ParseStart(text string) (Start, error) {
 			return Start{At: at}, nil
 		}
 	}
-	return Start{}, &ConfigError{"Start", fmt.Sprintf("%q is none of: start, new, 90m, 2026-12-24, 2026-12-24T18:00:00Z", text)}
+	return Start{}, &ConfigError{"Start", fmt.Sprintf("%q is not valid; examples: start, new, 90m, 2026-12-24, 2026-12-24T18:00:00Z", text)}
 }
 
 func (c Config) withDefaults() (Config, error) {
@@ -151,7 +151,7 @@ func (c Config) withDefaults() (Config, error) {
 		return c, &ConfigError{"Start", "it has both New and At"}
 	}
 	if time.Until(c.Start.At) > time.Minute {
-		return c, &ConfigError{"Start", "its time has not come yet"}
+		return c, &ConfigError{"Start", "its time is in the future"}
 	}
 	if c.DeadLetter == c.Stream {
 		return c, &ConfigError{"DeadLetter", "it is the stream that the group reads: name another one"}

@@ -118,7 +118,7 @@ func (c *Consumer) saveInflight(p *partition, report bool) {
 	ctx, cancel := context.WithTimeout(c.ctx, requestTimeout)
 	defer cancel()
 	if err := c.saveCursor(ctx, p); err != nil {
-		c.warn("progress not stored", err)
+		c.warn("cannot store the progress; retrying", err)
 	}
 	if report {
 		c.storeReport(ctx)

@@ -93,7 +93,7 @@ func (l *cursorLoader) loadUntilDone(loads []*cursorLoad) {
 			l.cancel(err)
 			return
 		}
-		l.cfg.Logger.Warn("partitions wait: their progress cannot be read", "stream", l.cfg.Stream, "partitions", len(loads), "err", err)
+		l.cfg.Logger.Warn("cannot read the progress of partitions; retrying", "stream", l.cfg.Stream, "partitions", len(loads), "err", err)
 		pause.For(l.ctx, reloadDelay)
 	}
 }
@@ -222,7 +222,7 @@ func (l *cursorLoader) readCursor(part int, get cursorGetter) (cursor, error) {
 	}
 	cur, ok := parseCursor(data)
 	if !ok {
-		return cur, fmt.Errorf("%w: value %s of group %s is no cursor", ErrMismatch, cursorKey(part), l.cfg.Group)
+		return cur, fmt.Errorf("%w: value %s of group %s is not a cursor; use another group name", ErrMismatch, cursorKey(part), l.cfg.Group)
 	}
 	if !l.matchesGroup(cur) {
 		return cur, fmt.Errorf("%w: group %s reads stream %s by key token %d, in %d partitions", ErrMismatch, l.cfg.Group, cur.Stream, cur.KeyToken, cur.partitions())

@@ -124,7 +124,7 @@ func (c *Consumer) openDeadLetterStream(ctx context.Context) error {
 	}
 	info, err := streamClient{c.node, c.js, name}.info(ctx)
 	if errors.Is(err, ErrNoStream) {
-		return fmt.Errorf("%w; make it: %s", err, advice.Target{}.NATS("stream add %s --subjects %s --defaults", name, "dead.>"))
+		return fmt.Errorf("%w; create it with: %s", err, advice.Target{}.NATS("stream add %s --subjects %s --defaults", name, "dead.>"))
 	}
 	if err != nil {
 		return err

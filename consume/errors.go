@@ -26,7 +26,7 @@ var (
 	// ErrCrashed is the reason for skipping a message that has crashed the processes which handled it. A
 	// handler that delegates to another process returns it, wrapped or not, if that process has crashed.
 	// This counts as a crash, so the message is skipped only if it ran alone.
-	ErrCrashed = errors.New("consume: the process ended while it handled the message")
+	ErrCrashed = errors.New("consume: the process crashed while it handled the message")
 	// ErrSkipped is the reason for skipping a message after [SkipMessage], and the cause with which its
 	// handler's context is canceled.
 	ErrSkipped = errors.New("consume: skipped on request")
@@ -34,9 +34,9 @@ var (
 	ErrNoMessage = errors.New("consume: no such message")
 	// ErrPending means that a request to skip or to retry a message is stored, but no member has carried it
 	// out yet.
-	ErrPending = errors.New("consume: the request waits for the group")
+	ErrPending = errors.New("consume: the group has not carried out the request yet")
 	// ErrHandled means that Handle was called before.
-	ErrHandled = errors.New("consume: Handle can be called once")
+	ErrHandled = errors.New("consume: Handle can be called only once")
 )
 
 // A NameError says which name was refused and why. Its fields are

@@ -176,7 +176,7 @@ func (oc *outputCommitter) shrinkBatchLimit(b outputBatch, err error) bool {
 	})
 	oc.mu.Unlock()
 	if len(list) > 0 {
-		oc.discardAndReload(list, "handlers have published more messages than the server stores at once")
+		oc.discardAndReload(list, "handlers have published more messages than the server's max_batch_size allows; their messages are redelivered")
 	}
 	return true
 }

@@ -57,7 +57,7 @@ func newOutputCommitter(env *memberEnv, host committerHost, sched *scheduler) *o
 
 // errFenced means that a batch was not stored and must not be resent, because the output stream has another
 // cursor than the batch expects.
-var errFenced = errors.New("a partition of the batch is another member's")
+var errFenced = errors.New("the output stream has another cursor than the batch expects")
 
 // addHandled keeps the outputs of a handled message until they are committed. requestID names the retry
 // request of a redelivered message. The caller holds oc.mu.
@@ -126,7 +126,7 @@ func (oc *outputCommitter) commitLoop() {
 		oc.mu.Unlock()
 		_, err := oc.commit(oc.ctx, list)
 		if err != nil && oc.ctx.Err() == nil {
-			oc.cfg.Logger.Warn("outputs not stored", "stream", oc.cfg.Output.Stream, "err", err)
+			oc.cfg.Logger.Warn("cannot store outputs; retrying", "stream", oc.cfg.Output.Stream, "err", err)
 		}
 		oc.mu.Lock()
 		if oc.pendingMsgs > 0 {
@@ -222,7 +222,7 @@ func (oc *outputCommitter) commitBatch(ctx context.Context, b outputBatch) error
 			return explainRefusedPublish(oc.js.Conn(), err, oc.streamConfig().Subjects)
 		}
 		why = err
-		oc.cfg.Logger.Debug("outputs not stored yet", "stream", oc.cfg.Output.Stream, "err", err)
+		oc.cfg.Logger.Debug("a batch of outputs was not acknowledged; resending it", "stream", oc.cfg.Output.Stream, "err", err)
 		pause.For(ctx, pause.Exponential(minIOBackoff, maxIOBackoff, min(n, 4)))
 	}
 }
@@ -261,12 +261,12 @@ func (oc *outputCommitter) checkBatchOutcome(ctx context.Context, b outputBatch,
 	})
 	switch {
 	case len(fenced) > 0:
-		oc.discardAndReload(fenced, "another member has gone on with partitions: outputs dropped")
+		oc.discardAndReload(fenced, "another member has stored progress of these partitions; discarding uncommitted outputs")
 		return false, errFenced
 	case oc.resetExpiredGuards(ctx, missing):
 		return false, errFenced // the next batch has the messages
 	case older && late:
-		oc.discardAndReload(oc.affectedPartitions(b), "the output stream was made anew, or has lost its end: handling some messages again")
+		oc.discardAndReload(oc.affectedPartitions(b), "the output stream was recreated or has lost its newest messages; some messages are redelivered")
 		return false, errFenced
 	case failed != nil || len(cursorSeqs) < len(b.parts):
 		return false, failed

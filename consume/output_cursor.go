@@ -32,7 +32,7 @@ func (oc *outputCommitter) readOutputCursor(ctx context.Context, part int) (r ou
 	}
 	parsed, ok := parseCursor(m.Data)
 	if !ok || json.Unmarshal(m.Data, &r) != nil || !oc.matchesGroup(parsed) {
-		return r, 0, fmt.Errorf("%w: message %d of stream %s is not its progress", ErrMismatch, m.Seq, oc.cfg.Output.Stream)
+		return r, 0, fmt.Errorf("%w: message %d of stream %s is not a cursor of this group; use another Output.Progress", ErrMismatch, m.Seq, oc.cfg.Output.Stream)
 	}
 	if r.Group != "" && r.Group != oc.cfg.Group {
 		return r, 0, oc.errProgressTaken(r.Group)

@@ -30,9 +30,9 @@ const (
 
 // After one of these errors, a reader continues with a new consumer.
 var (
-	errDeliveryGap  = errors.New("messages got lost on the way")
-	errDisconnected = errors.New("the connection broke")
-	errNoHeartbeat  = errors.New("the server sends nothing")
+	errDeliveryGap  = errors.New("a delivery from the server is missing")
+	errDisconnected = errors.New("the connection was lost")
+	errNoHeartbeat  = errors.New("the server sends no heartbeats")
 )
 
 // JetStream's codes for settings of a consumer that the stream or the account does not allow.
@@ -255,7 +255,7 @@ func (w *pullWindow) handleStatus(h nats.Header) error {
 	case full:
 		w.window = max(w.window/2, w.minWindow)
 	case code != "100" && code != "408" && text != "Batch Completed":
-		return fmt.Errorf("the server says %s %s", code, text)
+		return fmt.Errorf("the server replied %s %s", code, text)
 	}
 	unsent, _ := strconv.Atoi(h.Get("Nats-Pending-Messages"))
 	w.outstanding -= unsent

@@ -47,7 +47,7 @@ func (c *Consumer) storeReport(ctx context.Context) {
 	}
 	if r.Blocked > 0 && r.InOrder && !c.lastReport.warnedBlocked {
 		c.lastReport.warnedBlocked = true
-		c.cfg.Logger.Warn("other keys wait behind a stuck key; they go on "+raiseLevelHint, "stream", c.cfg.Stream, "group", c.cfg.Group)
+		c.cfg.Logger.Warn("other keys wait behind a stuck key; to let them continue, "+raiseLevelHint, "stream", c.cfg.Stream, "group", c.cfg.Group)
 	}
 	data, err := json.Marshal(r)
 	if err == nil && (!slices.Equal(data, c.lastReport.data) || time.Since(c.lastReport.at) > reportTTL/4) {
@@ -57,7 +57,7 @@ func (c *Consumer) storeReport(ctx context.Context) {
 		}
 	}
 	if err != nil {
-		c.cfg.Logger.Debug("report not stored", "stream", c.cfg.Stream, "err", err)
+		c.cfg.Logger.Debug("cannot store the status report", "stream", c.cfg.Stream, "err", err)
 	}
 }
 

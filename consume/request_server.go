@@ -55,7 +55,7 @@ func (s *requestServer) serveRequests() {
 		for _, req := range s.readRequests() {
 			again = time.After(pollInterval)
 			if err := s.serveRequest(req); err != nil {
-				s.warn("request not done: trying again", err, "seq", req.Seq)
+				s.warn("cannot carry out a request to skip or retry a message; retrying", err, "seq", req.Seq)
 				again = time.After(reloadDelay)
 				break
 			}

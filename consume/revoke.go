@@ -33,7 +33,7 @@ func (c *Consumer) onRevoke(ctx context.Context, parts []int) {
 	stop(false, detach)
 	err := c.storeRevoked(context.WithoutCancel(ctx), revoked, stragglers) // ctx may be canceled
 	if err != nil {
-		c.cfg.Logger.Warn("progress not stored: the next owners handle some messages again", "stream", c.cfg.Stream, "err", err)
+		c.cfg.Logger.Warn("cannot store the progress of partitions that move; their next owners will handle some messages again", "stream", c.cfg.Stream, "err", err)
 	}
 	c.mu.Lock()
 	unrecorded := slices.ContainsFunc(stragglers, func(q *keyQueue) bool { return q.partition.discarded })
@@ -101,7 +101,7 @@ func (c *Consumer) drainHandlers(ctx context.Context) {
 		others := len(c.group.Members()) > 1
 		if others && !warned && !c.allowsStragglers() && time.Since(began) > time.Second {
 			warned = true
-			c.cfg.Logger.Warn("all keys of this member wait for a slow handler; they move without it "+raiseLevelHint, "stream", c.cfg.Stream)
+			c.cfg.Logger.Warn("all keys of this member wait for a slow handler; to let them move without it, "+raiseLevelHint, "stream", c.cfg.Stream)
 		}
 		return c.sched.running == 0 || others && c.allowsStragglers()
 	})

@@ -45,7 +45,7 @@ func (c *Consumer) fetchMessage(item workItem) (*Message, error) {
 	stuck := item.queue.failures > 0
 	c.mu.Unlock()
 	if m == nil && stuck {
-		c.cfg.Logger.Warn("message was deleted: its key goes on", "stream", c.cfg.Stream, "seq", item.seq, "key", item.queue.key)
+		c.cfg.Logger.Warn("a stuck message was deleted from the stream; its key continues", "stream", c.cfg.Stream, "seq", item.seq, "key", item.queue.key)
 	}
 	forEachParallel(next, func(seq uint64) {
 		if m, _ := c.lookup.smallMessage(c.ctx, seq); m != nil && m.restoreKey(item.queue.key) { // errors are left to the message's own attempt
@@ -112,7 +112,7 @@ func (c *Consumer) scanLoop() {
 		lead := searches[list[0].key]
 		to, err := c.searchGap(c.ctx, lead, searches, max(minQueuedSeqs, min(limit, maxScanMessages/len(list))))
 		if err != nil {
-			c.warn("messages not found: trying again", err)
+			c.warn("cannot scan the stream for the messages of waiting keys; retrying", err)
 			pause.For(c.ctx, reloadDelay)
 		}
 		c.mu.Lock()

@@ -47,7 +47,7 @@ func (c *Consumer) loadOrCreateStart(ctx context.Context, info *jetstream.Stream
 		s = startRecord{}
 		if old != nil { // another member may have written it first
 			if json.Unmarshal(old, &s) != nil || !validPartitions(s.Partitions) {
-				return nil, fmt.Errorf("%w: record %s is not its start", ErrMismatch, key)
+				return nil, fmt.Errorf("%w: record %s is not a valid start record; use another group name", ErrMismatch, key)
 			}
 			return old, c.checkStart(ctx, s)
 		}

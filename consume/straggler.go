@@ -26,7 +26,7 @@ const (
 )
 
 // errStraggler means that the partition has moved while the handler ran.
-var errStraggler = errors.New("the message was on loan")
+var errStraggler = errors.New("the partition has moved while the handler ran")
 
 // A straggler identifies a handler that is still running at a partition's former owner: the partition has
 // moved without waiting for it. To keep the key in order, later owners do not handle it until the former
@@ -99,7 +99,7 @@ func (c *Consumer) storeStragglerResult(st *straggler, m *Message, handled bool)
 		}
 		err := updateRecord(ctx, c.bucket, c.stragglerResultKey(st, seq), stragglerResultTTL, func([]byte) ([]byte, error) { return data, nil })
 		if err != nil && ctx.Err() == nil {
-			c.cfg.Logger.Warn("a key waits: its next owner was not told that a handler has returned", "stream", c.cfg.Stream, "key", key, "err", err)
+			c.cfg.Logger.Warn("cannot tell the next owner of a key that its handler has returned; the key waits, retrying", "stream", c.cfg.Stream, "key", key, "err", err)
 		}
 		return err != nil
 	}
