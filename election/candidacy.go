@@ -10,24 +10,26 @@ import (
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
 
-// Delays of candidates.
+// These delays keep candidates from all writing a free claim at the same moment.
 const (
-	// rankDelay is how much later each rank takes a free claim than the rank before it.
+	// rankDelay is how much later each rank tries to take a free claim than the rank before it.
 	rankDelay = 5 * time.Millisecond
-	// jitterPerCandidate is the extra delay for each candidate that competes without a rank. With it, if a
-	// thousand compete, about ten of them try before the winner is known.
+	// jitterPerCandidate widens the random delay of unranked candidates. With a thousand candidates, about
+	// ten try before the winner is known.
 	jitterPerCandidate = 125 * time.Microsecond
-	// maxJitterCandidates is the largest number of candidates that a rank's delay counts, whatever the leader
-	// says.
+	// maxJitterCandidates caps the number of candidates in that calculation, because the leader's message
+	// may be forged.
 	maxJitterCandidates = 100_000
-	// largeFabricSize is the number of members above which candidates without a rank wait for a random time.
+	// largeFabricSize is the number of members above which a candidate without a rank waits for a random
+	// time.
 	largeFabricSize = 32
-	// A candidate without an answer tells the leader again that it stands: first after askAgain, then
-	// after longer and longer waits, up to askSeldom.
+	// A candidate retries its registration until the leader replies, with a backoff between these two
+	// delays.
 	standRetryDelay, maxStandRetryDelay = time.Second, 10 * time.Second
 )
 
-// A rankInfo is what a candidate knows of its rank. The zero place means that it knows nothing.
+// A rankInfo is the rank that a leader has sent to this candidate. The zero value means that no rank is
+// known.
 type rankInfo struct {
 	token uint64 // of the term whose leader sent the rank
 	inc   uint64 // the incarnation of this node that the rank is for
@@ -35,23 +37,23 @@ type rankInfo struct {
 	of    int
 }
 
-// A candidacy is one node's part in one election, while it campaigns or tries.
+// A candidacy is the state that all concurrent campaigns and tries of one node for one election share.
 type candidacy struct {
 	router *signalRouter
 	name   string
 
-	refs            int                   // campaigns and tries; o.mu guards count and early
-	earlyCandidates map[string]controlMsg // opStand messages that came before this node's term began
+	refs            int                   // the number of campaigns and tries; router.mu guards refs and earlyCandidates
+	earlyCandidates map[string]controlMsg // opStand messages that arrived before this node's term began
 
-	cfg    latest.Value[Config] // of the newest campaign; the zero Config: none yet
+	cfg    latest.Value[Config] // of the latest campaign; the zero Config while the node only tries
 	holder latest.Value[lease.Holder]
 	rank   latest.Value[rankInfo]
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 }
 
-// joinCandidacy begins a candidacy, or joins the one that exists. The candidacy lasts until leave is
-// called.
+// joinCandidacy returns the node's candidacy for e, and starts it if there is none. It runs until every
+// caller has called leave.
 func (router *signalRouter) joinCandidacy(ctx context.Context, e *Election) (c *candidacy, leave func()) {
 	router.mu.Lock()
 	defer router.mu.Unlock()
@@ -78,7 +80,7 @@ func (router *signalRouter) joinCandidacy(ctx context.Context, e *Election) (c *
 	}
 }
 
-// standMsg returns the message that this node stands.
+// standMsg returns the message that registers this node as a candidate.
 func (c *candidacy) standMsg() controlMsg {
 	cfg := c.cfg.Get()
 	st, _ := c.router.host.Session.State()
@@ -93,13 +95,13 @@ func incarnation(st lease.State) uint64 {
 	return st.Hold.Incarnation
 }
 
-// run tells each new leader that this node stands, and repeats it until the leader answers. An
-// answer counts even if it comes from a later term than the one known here. run also tells the
-// leader again when this node has a new incarnation, because a leader forgets the candidates whose
-// incarnation is over. At the end run tells the last leader that this node no longer stands.
+// run registers this node with each new leader, and retries until the leader replies with a rank. A reply
+// counts even if it is from a later term than this node knows. run also registers again when the node has a
+// new incarnation, because a leader drops candidates whose incarnation has ended. When ctx is done, run
+// withdraws from the last leader.
 func (c *candidacy) run(ctx context.Context) {
 	var h lease.Holder
-	var inc uint64 // the incarnation that the leader h was told
+	var inc uint64 // the incarnation that was sent to the leader h
 	var again <-chan time.Time
 	due, wait := false, standRetryDelay
 	for {
@@ -133,13 +135,13 @@ func (c *candidacy) run(ctx context.Context) {
 	}
 }
 
-// storeRank stores the rank in m, unless one from a later leader is known.
+// storeRank stores the rank in m, unless a later leader has sent one.
 func (c *candidacy) storeRank(m controlMsg) {
 	c.rank.Update(func(p rankInfo) (rankInfo, bool) { return rankInfo{m.Token, m.Inc, m.Rank, m.Of}, m.Token >= p.token })
 }
 
-// policy completes p for a campaign of this candidacy under cfg, or for a try. A try does not wait
-// for a leader, so it tells no leader that this node stands.
+// policy completes p for a campaign or a try with cfg. A try does not wait for the leader to go, so it does
+// not register with it.
 func (c *candidacy) policy(p lease.Policy, cfg Config) lease.Policy {
 	p.Near = c.watchesLeader
 	if own := p.Delay; own != nil {
@@ -154,7 +156,8 @@ func (c *candidacy) policy(p lease.Policy, cfg Config) lease.Policy {
 	return p
 }
 
-// claimDelay returns how long this candidate leaves a free claim to the candidates before it.
+// claimDelay returns how long this candidate waits before it takes a free claim, so that better candidates
+// win.
 func (c *candidacy) claimDelay() time.Duration {
 	members := len(c.memberPIDs())
 	switch at := c.rank.Get(); {
@@ -169,7 +172,7 @@ func (c *candidacy) claimDelay() time.Duration {
 	}
 }
 
-// claimDelay returns how long a candidate with this place leaves a free claim to those with a lower rank.
+// claimDelay returns how long a candidate with this rank waits before it takes a free claim.
 func (p rankInfo) claimDelay() time.Duration {
 	if p.rank < maxStandbys {
 		return time.Duration(max(p.rank, 0)) * rankDelay
@@ -177,8 +180,9 @@ func (p rankInfo) claimDelay() time.Duration {
 	return maxStandbys*rankDelay + rand.N(time.Duration(min(max(p.of, 1), maxJitterCandidates))*jitterPerCandidate)
 }
 
-// watchesLeader reports whether this candidate watches the leader itself. The other candidates may be many:
-// they leave that to the standbys and to the coordinator of the members.
+// watchesLeader reports whether this candidate watches the leader's lease itself. There may be thousands of
+// candidates, so most leave that to the standbys and to the coordinator of the members. The channel is
+// closed when the answer may have changed.
 func (c *candidacy) watchesLeader() (bool, <-chan struct{}) {
 	at, changed := c.rank.Load()
 	if c.router.host.Session.Guest() { // there may be no coordinator

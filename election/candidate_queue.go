@@ -7,20 +7,20 @@ import (
 	"time"
 )
 
-// maxStandbys is how many candidates at the head of the queue watch the leader and have a rank. The
-// other candidates wait until these have had their chance.
+// maxStandbys is how many candidates at the head of the queue get a rank and watch the leader's lease. The
+// others try to take a free claim only after these.
 const maxStandbys = 8
 
 const (
-	// joinGracePeriod is how long a candidate may stand before it is in the members' view. The view is
-	// updated later than the claims.
+	// joinGracePeriod is how long a candidate is eligible although it is not in the members' view yet. A
+	// new member can register before the view lists it.
 	joinGracePeriod = 10 * time.Second
-	// missingCandidateTTL is how long the queue keeps a candidate that is not in the members' view. If evidence of
-	// its end was wrong, the candidate comes back, and does not say again that it stands.
+	// missingCandidateTTL is how long the queue keeps a candidate that is not in the members' view. A
+	// member that was wrongly removed on evidence of a crash returns to the view without registering again.
 	missingCandidateTTL = time.Hour
 )
 
-// A candidateQueue has the candidates of an election. The leader keeps it.
+// A candidateQueue holds the candidates that have registered with the leader of one term.
 type candidateQueue struct {
 	router *signalRouter
 	term   *Term
@@ -30,16 +30,16 @@ type candidateQueue struct {
 	preempting bool // Term.servePreemption is running, or has chosen a candidate
 }
 
-// A candidate is a node in a queue.
+// A candidate is a node that waits to lead.
 type candidate struct {
 	pid          string
-	inc          uint64 // the incarnation under which it stands
+	inc          uint64 // the incarnation that registered
 	priority     int
 	preempts     bool // it has Config.Preempt and a higher priority than the leader
-	guest        bool // it is never in the view
+	guest        bool // guests are never in the members' view
 	registeredAt time.Time
-	missingSince time.Time // since when it is not in the members' view; zero: it is
-	sentRank     int       // the rank it was told; -1: none yet
+	missingSince time.Time // since when it has been missing from the members' view; zero while it is listed
+	sentRank     int       // the rank that was last sent to it, or -1
 }
 
 // eligible reports whether the candidate can take over now.
@@ -47,9 +47,8 @@ func (c *candidate) eligible() bool {
 	return c.missingSince.IsZero() || time.Since(c.registeredAt) <= joinGracePeriod
 }
 
-// add adds a candidate to the queue, and tells every candidate whose rank changes. If the
-// candidate wants to preempt and has a higher priority than the leader, the leader hands over to
-// it.
+// add registers a candidate, and notifies every candidate whose rank changes. If the candidate wants to
+// preempt the leader and has a higher priority, add starts the handover.
 func (q *candidateQueue) add(pid string, m controlMsg) {
 	q.mu.Lock()
 	c := q.candidates[pid]
@@ -57,7 +56,7 @@ func (q *candidateQueue) add(pid string, m controlMsg) {
 		c = &candidate{pid: pid}
 		q.candidates[pid] = c
 	}
-	c.inc, c.priority, c.sentRank = m.Inc, m.Priority, -1 // -1: it wants an answer
+	c.inc, c.priority, c.sentRank = m.Inc, m.Priority, -1 // -1 forces a reply
 	c.registeredAt, c.missingSince, c.guest = time.Now(), time.Time{}, m.Guest
 	c.preempts = m.Preempt && m.Priority > q.term.e.cfg.Priority
 	q.sendRanks()
@@ -95,7 +94,7 @@ func (q *candidateQueue) remove(pid string) {
 	q.sendRanks()
 }
 
-// has reports whether pid stands.
+// has reports whether pid is an eligible candidate.
 func (q *candidateQueue) has(pid string) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -116,8 +115,8 @@ func (q *candidateQueue) first() (pid string, ok bool) {
 	return order[0].pid, true
 }
 
-// prune notes which candidates are members, and removes those that have another incarnation by now, or
-// have been missed for long. The caller holds q.mu.
+// prune compares the candidates with the members' view. It removes those that have a new incarnation, or
+// have been missing for missingCandidateTTL. The caller holds q.mu.
 func (q *candidateQueue) prune() {
 	v, _ := q.router.host.Members.View()
 	for pid, c := range q.candidates {
@@ -132,8 +131,8 @@ func (q *candidateQueue) prune() {
 	}
 }
 
-// sorted returns the candidates that can take over now: a higher priority comes first, and then a longer
-// time in the fabric.
+// sorted returns the eligible candidates by descending priority, and then by how long they have been in the
+// fabric. The caller holds q.mu.
 func (q *candidateQueue) sorted() []*candidate {
 	order := make([]*candidate, 0, len(q.candidates))
 	for _, c := range q.candidates {
@@ -147,7 +146,7 @@ func (q *candidateQueue) sorted() []*candidate {
 	return order
 }
 
-// sendRanks tells every candidate whose rank has changed. The caller holds q.mu.
+// sendRanks notifies every candidate whose rank has changed. The caller holds q.mu.
 func (q *candidateQueue) sendRanks() {
 	q.prune()
 	order := q.sorted()

@@ -13,10 +13,10 @@ import (
 // would not show the same, because goroutines run in another order.
 type jobRecord struct {
 	mu    sync.Mutex // guards lines
-	lines []diaryLine
+	lines []churnLogLine
 }
 
-type diaryLine struct {
+type churnLogLine struct {
 	at   time.Time
 	text string
 }
@@ -25,7 +25,7 @@ type diaryLine struct {
 func (rec *jobRecord) Write(text []byte) (int, error) {
 	rec.mu.Lock()
 	defer rec.mu.Unlock()
-	rec.lines = append(rec.lines, diaryLine{time.Now(), string(text)})
+	rec.lines = append(rec.lines, churnLogLine{time.Now(), string(text)})
 	return len(text), nil
 }
 

@@ -34,10 +34,10 @@ const longest = 5 * time.Second
 
 // A world is the processes of a churn test, and what they believed.
 type world struct {
-	t     *testing.T
-	s     *natstest.Server
-	rand  *rand.Rand // of the nemesis
-	diary jobRecord  // of the nodes and the nemesis
+	t        *testing.T
+	s        *natstest.Server
+	rand     *rand.Rand // of the nemesis
+	churnLog jobRecord  // of the nodes and the nemesis
 
 	mu      sync.Mutex // guards the fields below
 	procs   []*process
@@ -121,7 +121,7 @@ func (w *world) live(ctx context.Context, i int, r *rand.Rand) {
 }
 
 func (w *world) life(p *process, r *rand.Rand) {
-	logger := w.diary.of(p.pid)
+	logger := w.churnLog.of(p.pid)
 	lease := longest
 	if r.IntN(2) == 0 {
 		lease = 3 * time.Second
@@ -169,7 +169,7 @@ func (w *world) life(p *process, r *rand.Rand) {
 					w.mu.Unlock()
 				}
 			}
-			term.Resign(ctx) // goes on in the background if the link is cut
+			term.Resign(ctx) // continues in the background if the link is cut
 			cancel()
 		}
 		cancel()
@@ -334,7 +334,7 @@ func (w *world) fault(e *election.Election) {
 		w.s.Start()
 		synctest.Wait()
 	}
-	w.diary.of("nemesis").Info(kind, "victim", victim.pid)
+	w.churnLog.of("nemesis").Info(kind, "victim", victim.pid)
 	w.mu.Lock()
 	w.faults[kind]++
 	w.mu.Unlock()
@@ -418,7 +418,7 @@ func TestChurn(t *testing.T) {
 		for _, wrong := range append(natstest.CheckBeliefs(w.history), natstest.Leaderless(w.history, healed, 15*time.Second)...) {
 			t.Error(wrong)
 		}
-		w.diary.show(t, w.history)
+		w.churnLog.show(t, w.history)
 		hours := span.Hours()
 		if got, want := len(w.history), int(200*hours); got < want {
 			t.Errorf("%d terms in %v, want %d for the test to mean anything", got, span, want)

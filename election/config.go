@@ -10,69 +10,72 @@ import (
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
-// Config says which election to take part in.
+// Config configures a node's participation in an election. Only Name is required.
 type Config struct {
-	// Name is required. It has at most 64 letters, digits, '_' and '-'.
+	// Name identifies the election. It has at most 64 letters, digits, '_' and '-'.
 	Name string
 
-	// Grace is the time that the leader's work has to stop: a term's context ends that long before
-	// another process can take the claim. Default 0. It must be less than half the node's Lease,
-	// because a lease is renewed every three eighths of its length. With a larger Grace, a slow server
-	// ends a term sooner.
+	// Grace is the time that the leader's work has to stop: the term's context is canceled that long before
+	// another process can take the claim. The default is 0. It must be less than half the node's Lease,
+	// because a lease is renewed every three eighths of its length. The larger Grace is, the sooner a slow
+	// server ends a term.
 	Grace time.Duration
 
-	// HoldOnSuspend keeps the term when the lease runs out because the bucket takes no writes. The
-	// term's context then lives on, and Valid is false. Either the lease is renewed and the same term
-	// goes on, or another process ends the term. Use it for work whose every effect is fenced, or that
-	// asks Valid before each effect. Default: the term ends.
+	// HoldOnSuspend keeps the term when the lease expires because the bucket accepts no writes. The term's
+	// context then stays active while Valid returns false, until either the lease is renewed and the term
+	// resumes, or another process ends the term. Use it only for work that fences every effect, or calls
+	// Valid before each one. By default the term ends.
 	HoldOnSuspend bool
 
-	// Failover says when this node, while it campaigns, takes over from a leader that
-	// has died. Default [Lease].
+	// Failover says when this node, as a candidate, takes over from a leader that has crashed. The default
+	// is [Lease].
 	Failover Failover
 
-	// Priority orders the candidates: when the claim is free, the one with the highest Priority comes
-	// first. Among equals, the one that has been in the fabric longest comes first. Priority alone
-	// never ends a term. Default 0.
+	// Priority ranks the candidates: when the claim is free, the highest Priority leads next. Among equals,
+	// the candidate that has been in the fabric longest wins. Priority alone never displaces a leader. The
+	// default is 0.
 	Priority int
 
-	// Preempt asks a leader with a lower Priority to hand over to this node, while this node
-	// campaigns. The leader stops its work first. Try does not ask.
+	// Preempt makes this node, while it campaigns, ask a leader with a lower Priority to hand over. The
+	// leader stops its work first. [Election.Try] never preempts.
 	//
 	// If the leadership falls back to a lower Priority within a minute of a preemption, the next preemption
 	// is delayed by 10 s. The delay doubles with each such short term, up to an hour, so that a preferred
-	// process that keeps failing does not keep stopping a healthy one. [Election.AskTransfer] is never delayed.
+	// process that keeps failing does not keep stopping a healthy one. [Election.AskTransfer] is never
+	// delayed.
 	Preempt bool
 
-	// Command names what does the job of [Election.Once] and [Election.Each]: a program, or a function. It has up to
-	// 256 bytes, and every observer sees it with each run. Two jobs that have the same election by mistake are told apart by it: see [ErrNameTaken]. Default: the
-	// name of the function, which tells no jobs apart.
+	// Command names the program or function that does the job of [Election.Once] and [Election.Each]. It is
+	// UTF-8 of up to 256 bytes, and every observer can read it with each run. It is also how two different
+	// jobs that share a name by mistake are detected: see [ErrNameTaken]. By default, runs show the name of
+	// the function, and no clash is detected.
 	Command string
 
-	// MaxLate is how late [Election.Each] may begin a job if no process was there when it was due. Later than that, the
-	// job is missed, and waits for the next time of its schedule. Default [DefaultMaxLate].
+	// MaxLate is how late [Election.Each] may start a job if no process was running when it was due. After
+	// that, the run is recorded as missed, and the job waits for its next scheduled time. The default is
+	// [DefaultMaxLate].
 	MaxLate time.Duration
 
-	// Logger gets state changes and swallowed errors. Default: discard.
+	// Logger receives state changes, and errors that no call returns. By default nothing is logged.
 	Logger *slog.Logger
 }
 
 // DefaultMaxLate is the default of Config.MaxLate.
 const DefaultMaxLate = time.Hour
 
-// A Failover says what proves to a candidate that the leader is dead.
+// A Failover says what a candidate accepts as proof that the leader has crashed.
 type Failover uint8
 
 const (
-	// Lease accepts one proof only: the leader's lease has run out.
+	// Lease waits until the leader's lease has expired.
 	Lease Failover = iota
-	// Proof also accepts that the kernel has seen the leader's process end. This node must be on the
-	// same machine, and must have seen the process alive before. It then leads within milliseconds. A
-	// leader that is stopped, cut off, or on another machine keeps its lease. Proof works on Linux
-	// only, and only among processes that share their namespaces of PIDs and of time.
+	// Proof also accepts the kernel's report that the leader's process has exited, and then takes over
+	// within milliseconds. This node must be on the same machine, and must have seen that process running.
+	// A leader that is paused, disconnected or on another machine keeps its lease. Proof works only on
+	// Linux, among processes that share their PID and time namespaces.
 	//
-	// Processes that the leader has started may outlive it, and messages that it has sent may still
-	// arrive: fence both. Do not use Proof in virtual machines that are cloned while they run.
+	// The leader's child processes may outlive it, and its messages may still arrive, so fence both. Do not
+	// use Proof in virtual machines that are cloned while they run.
 	Proof
 )
 

@@ -1,85 +1,97 @@
-// Package election makes at most one process of a fabric the leader of a name. The leader gets a
-// [Term]. A term has a context, which ends before anyone else can be leader, and a fencing token,
-// which outlives the term.
+// Package election elects at most one leader among the processes of a fabric that campaign under the same
+// name. The leader gets a [Term]. The term's context is canceled before any other process can lead, and its
+// fencing token lets other systems reject the writes of a former leader.
 //
 //	e, err := election.New(node, election.Config{Name: "billing"})
-//	err = e.Lead(ctx, func(ctx context.Context, t *election.Term) error {
-//		return bill(ctx, t.Token()) // stop when ctx ends
+//	if err != nil {
+//		return err
+//	}
+//	return e.Lead(ctx, func(ctx context.Context, t *election.Term) error {
+//		return bill(ctx, t.Token()) // must return when ctx is canceled
 //	})
 //
-// The program examples/jobs has a leader that hands out jobs.
+// Most programs need only one of three methods:
+//
+//   - [Election.Lead] runs a function whenever this process leads.
+//   - [Election.Once] runs a job on one of many hosts, once per period.
+//   - [Election.Each] runs a job on one of many hosts, on a schedule.
+//
+// Methods that are marked low-level are the parts of which these three are made. The program examples/jobs
+// has a leader that distributes work.
 //
 // # Guarantees
 //
-// At most one term of a name is valid at a time, provided that the clocks of the processes run at
-// the same rate within 1 %. The clocks need not show the same time.
+// At most one term of a name is valid at a time, provided that the clocks of the processes run at the same
+// rate within 1 %. The clocks need not show the same time.
 //
-// Terms are numbered, and their tokens rise: over crashes, over restarts of every process and every
-// server, and when the bucket was lost and made anew. There is one exception: the process that
-// makes the new bucket never saw the lost one, and its clock shows a time before the lost one's
-// creation.
+// Every term has a higher token than the terms before it. This holds across crashes, restarts of all
+// processes and servers, and the loss of the bucket. The one exception is a lost bucket that is recreated
+// by a process that never saw it, and whose clock is earlier than the lost bucket's creation.
 //
-// A valid term does not prove that an effect comes in time: a process may be stopped between its
-// check and its effect, for longer than the lease. If two processes must never do the same thing,
-// fence it: see docs/fencing.md. [Term.Put] keeps small state, which the server accepts from the
-// leader only. [FenceStream] publishes to a stream from which a later term shuts this one out.
-// Package fence is a gate for anything else. If a resource can compare tokens, send it
-// [Term.Token].
+// A valid term does not prove that an effect arrives in time, because a process can be paused between its
+// check and its effect for longer than the lease. If two processes must never do the same thing, use
+// fencing:
+//
+//   - [Term.Put] stores small state, which the server accepts only from the leader.
+//   - [FenceStream] publishes to a JetStream stream that rejects this term once a later one has fenced it.
+//   - Send [Term.Token] to a resource that can compare tokens, such as a database.
+//   - Package fence guards any other resource.
 //
 // # Jobs
 //
-// A job is work that one process does once in a period ([Election.Once]) or at each time of a schedule
-// ([Election.Each]). Its leaders store each [Run]. With [Step] and [Term.Note], a job whose process has died goes on where
-// it stopped. Package status lists all jobs.
+// A job is work that one process does once per period or at each time of a schedule. The leader stores each
+// [Run]. With [Step] and [Term.Note], the next process resumes a job where a crashed one stopped. Package
+// status lists all jobs.
 //
-// Join with fabric.Config.Guest and a Lease of [JobLease]. Then a job outlasts a minute without a server, and a call costs
-// the history one line. The fabric need not admit a guest's lease, so its members never wait for it. In a bucket that was
-// lost and made anew, a guest waits for its own lease before it leads. So give all candidates of a job the same lease. If
-// a guest is cut off while somebody removes its records by hand, its term may overlap with the next one.
+// For a job, join with fabric.Config.Guest and a Lease of [JobLease]. A running job then survives a minute
+// without NATS, and each run adds only one line to the history. The fabric does not have to allow a guest's
+// lease, so its members never wait for that lease. Instead, after a lost bucket has been recreated, a guest
+// waits for the length of its own lease before it leads. Give all candidates of a job the same lease for
+// this reason. If someone deletes a guest's records by hand while it is disconnected, its term can overlap
+// with the next one.
 //
-// # Who comes next
+// # Who leads next
 //
-// Each candidate tells the leader that it stands for election. The leader ranks the candidates by
-// Config.Priority, and then by how long they have been in the fabric. When the claim is free, the
-// first candidate takes it at once, and the others try one after the other, 5 ms apart. Only the
-// first eight candidates watch the leader and compete, even if there are a thousand; the others
-// come after them.
+// The record that says who leads is called the claim. Each candidate registers with the leader, which ranks
+// the candidates by Config.Priority and then by how long they have been in the fabric. When the claim
+// becomes free, the first candidate takes it at once, and the others follow at intervals of 5 ms. Only the
+// first eight watch the leader's lease, even among a thousand candidates; the rest try after them.
 //
-// Only the leader itself ends its term early: by [Term.Resign] or [Term.Transfer], or because
-// another process asked for it with [Election.AskTransfer], [Election.AskResign] or Config.Preempt.
-// In the latter case the leader's work stops first.
+// Only the leader can end its term early. It does so in [Term.Resign] and [Term.Transfer], or when another
+// process requests it with [Election.AskTransfer], [Election.AskResign] or Config.Preempt. After such a
+// request, the leader's work stops before it releases the claim.
 //
-// The messages between candidates and leaders do not decide who leads. If one is lost, another
-// candidate comes first, or the next leader begins a little later.
+// The messages between candidates and the leader do not decide who leads. If one is lost, a different
+// candidate may win, or the next term may begin a little later.
 //
 // # Failure handling
 //
 //	 Observer
 //	    |  Campaign, Lead, Try
-//	    v                another leads
+//	    v             another process leads
 //	Candidate <------------------------------> Follower
-//	    |  the claim is ours
+//	    |  this process took the claim
 //	    v
 //	 Leading -- the lease was not renewed in time ---> Suspended (HoldOnSuspend only)
 //	    |    <- renewed, and nobody has led since ---     |
-//	    |                                                 | another has ended it
+//	    |                                                 | another process ended it
 //	    v                                                 v
 //	the term is over: [ErrResigned], [ErrHandOver], [ErrLost]
 //
-// A leader that crashes is replaced when its lease has run out, or at once by a candidate on the
-// same machine with Failover Proof. A leader that is cut off from NATS loses its term before
-// another can lead. A leader that cannot renew its lease because JetStream is away loses its term,
-// too, or is suspended. Nobody can take the claim meanwhile. When writes pass again, the others
-// wait for the length of a lease, so that the old leader can come back.
+// A leader that crashes is replaced when its lease expires, or at once by a candidate on the same machine
+// that uses [Proof]. A leader that is disconnected from NATS loses its term before another process can
+// lead. If JetStream is unavailable, the leader cannot renew its lease, so it also loses its term or is
+// suspended, but nobody can take the claim meanwhile. When writes succeed again, the other candidates wait
+// for one lease, so that the previous leader can continue.
 //
 // # Timing
 //
-// The lease is the node's (fabric.Config.Lease). After a crash the next leader begins 1.01 leases
-// after the last renewal, which is up to three eighths of a lease old. A leader's term ends
-// earlier than its lease: by a twentieth of the lease, plus Config.Grace.
+// The lease is that of the node (fabric.Config.Lease). After a crash, the next term begins 1.01 leases
+// after the last renewal, which was up to three eighths of a lease before the crash. A leader's term ends
+// before its lease does, by a twentieth of the lease plus Config.Grace.
 //
 // # Concurrency
 //
-// An [Election] and a [Term] are safe for concurrent use. If a node campaigns several times for
-// the same name, the campaigns win one after the other.
+// An [Election] and a [Term] are safe for concurrent use. If a node campaigns several times for the same
+// name, the campaigns win one after the other.
 package election

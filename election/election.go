@@ -11,7 +11,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// An Election is one node's part in the election of one name.
+// An Election is one node's handle on the election with one name.
 type Election struct {
 	node  *fabric.Node
 	host  *roster.Host
@@ -20,8 +20,8 @@ type Election struct {
 	claim *lease.Claim
 }
 
-// A Leader describes the leader of an election, as the bucket has it. If PID is empty, nobody
-// leads.
+// A Leader describes the leader of an election, as stored in the bucket. If PID is empty, the election has
+// no leader.
 type Leader struct {
 	PID         fabric.PID
 	Incarnation uint64
@@ -31,18 +31,19 @@ type Leader struct {
 	Since time.Time
 	// Priority is the leader's Config.Priority.
 	Priority int
-	// Suspected is true if the leader was not heard for four fifths of its lease. The leader may be
-	// dead or suspended, or the observer may be cut off. Only Leaders reports it.
+	// Suspected is true if the leader has not renewed its lease for four fifths of the lease. It may have
+	// crashed or be suspended, or the observer may be disconnected. Only [Election.Leaders] sets it.
 	Suspected bool
 	// Successor is the process that the last leader handed over to, until that process leads.
 	Successor fabric.PID
 }
 
-// resignCooldown is how long Lead does not campaign after it was asked to resign.
+// resignCooldown is how long Lead waits before it campaigns again after a request to resign, so that others
+// can win.
 const resignCooldown = time.Second
 
-// New returns node's part in the election cfg.Name. It does no I/O and starts
-// nothing. On a passive node only Leader and Leaders work.
+// New returns node's handle on the election cfg.Name. It does no I/O and starts no goroutine. A passive
+// node can observe an election and send requests to its leader, but cannot lead.
 func New(node *fabric.Node, cfg Config) (*Election, error) {
 	cfg, err := cfg.withDefaults(node.Lease())
 	if err != nil {
@@ -53,10 +54,12 @@ func New(node *fabric.Node, cfg Config) (*Election, error) {
 	return e, nil
 }
 
-// Campaign waits until this node leads and returns its term. ctx bounds the wait only. If a node
-// campaigns several times for the same name, the campaigns win one after the other. The caller must
-// call [Term.Resign] when it is done with the term. The claim of a term that is lost is given back
-// automatically, after Config.Grace.
+// Campaign waits until this node leads and returns its term. It is low-level: the caller must call
+// [Term.Resign] when its work has stopped, which [Election.Lead] does automatically. If the term is lost,
+// its claim is released automatically after Config.Grace.
+//
+// ctx limits only the wait, not the term. If a node campaigns several times for the same name, the
+// campaigns win one after the other.
 func (e *Election) Campaign(ctx context.Context) (*Term, error) {
 	t, err := e.acquire(ctx, lease.Policy{})
 	if err != nil {
@@ -66,15 +69,16 @@ func (e *Election) Campaign(ctx context.Context) (*Term, error) {
 	return t, nil
 }
 
-// Try is Campaign without waiting for the leader. The error wraps [ErrTaken] if any node leads, including this one,
-// if another goroutine of this node is campaigning, or if the lease of the last leader has yet to run out.
-// If the last leader has handed over to a process
-// that does not lead yet, Try gives that process a second to take over, and only then leads itself.
+// Try is like [Election.Campaign], but does not wait for a leader to go. The error wraps [ErrTaken] if any
+// node leads, including this one, if another goroutine of this node is campaigning, or if the last leader's
+// lease has not expired yet. If the last leader has handed over to a process that does not lead yet, Try
+// gives that process a second to take over.
 //
-// Try can take a whole lease, so give it a ctx that lasts longer. Try waits if the last leader has not resigned,
-// and no member has noted its end lately: Try must then make sure that the leader is gone.
+// Give Try a ctx that lasts longer than a lease. If the last leader did not resign and no member has
+// recorded its crash recently, Try has to watch it for a whole lease to make sure that it is gone.
 //
-// For a tool that people start by hand, join with [fabric.Config].Guest. Then a kill leaves no warning about a member.
+// For a tool that people start by hand, join with [fabric.Config].Guest, so that killing it leaves no
+// warning about a failed member.
 func (e *Election) Try(ctx context.Context) (*Term, error) {
 	t, err := e.acquire(ctx, lease.Policy{Free: true})
 	if errors.Is(err, ErrTaken) && e.host.Session.EndLapsed(ctx, e.key) {
@@ -87,7 +91,8 @@ func (e *Election) Try(ctx context.Context) (*Term, error) {
 	return t, nil
 }
 
-// acquire campaigns by p. If p has a Delay, the longer one counts: that, or the one of this node's rank.
+// acquire campaigns with the policy p. If p has a Delay, the longer of that and the delay of this node's
+// rank applies.
 func (e *Election) acquire(ctx context.Context, p lease.Policy) (*Term, error) {
 	p.Grace, p.Lasting, p.Priority = e.cfg.Grace, e.cfg.HoldOnSuspend, e.cfg.Priority
 	p.Proof = e.cfg.Failover == Proof
@@ -108,7 +113,7 @@ func (e *Election) acquire(ctx context.Context, p lease.Policy) (*Term, error) {
 		if e.awaitGuestExpiry(ctx, g) == nil {
 			break
 		}
-		_ = g.Release(ctx) // goes on in the background
+		_ = g.Release(ctx) // continues in the background
 		if ctx.Err() != nil {
 			return nil, e.publicError(context.Cause(ctx))
 		}
@@ -118,16 +123,15 @@ func (e *Election) acquire(ctx context.Context, p lease.Policy) (*Term, error) {
 	return t, nil
 }
 
-// Lead campaigns and calls f while this node leads. The context of f ends with the term, and with
-// ctx. f must not call the node's Leave, which waits for f.
+// Lead campaigns, and calls f whenever this node leads. The context of f is canceled when the term ends or
+// ctx is done. f must return then, because the claim is released only after f has returned. f must not call
+// the node's Leave, which waits for f.
 //
-// If f returns before the term has ended, Lead resigns and returns f's error. A suspended term
-// (Config.HoldOnSuspend) has not ended. Lead also returns f's error if f itself has ended the term.
-// If the term ended first, because it was lost or another process asked for it, Lead waits for f,
-// discards its error, and campaigns again. The claim is given back only after f has returned, so f
-// must stop when its context ends.
+// If f returns while the term holds or is suspended (Config.HoldOnSuspend), or if f has ended the term
+// itself, Lead resigns and returns f's error. If the term was lost or another process requested it, Lead
+// waits for f, discards its error, and campaigns again.
 //
-// When ctx ends before that, Lead returns the cause of ctx. When the node ends, Lead returns why it ended.
+// If ctx is done first, Lead returns its cause. If the node is closed, Lead returns the reason.
 func (e *Election) Lead(ctx context.Context, f func(context.Context, *Term) error) error {
 	return e.leadWithPolicy(ctx, lease.Policy{}, f)
 }
@@ -146,20 +150,20 @@ func (e *Election) leadWithPolicy(ctx context.Context, p lease.Policy, f func(co
 	}
 }
 
-// leadOneTerm runs f for one term. It reports whether Lead is done.
+// leadOneTerm runs f for the term t and then resigns. It reports whether Lead should return.
 func (e *Election) leadOneTerm(ctx context.Context, t *Term, f func(context.Context, *Term) error) (done bool, err error) {
 	term, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(t.Context(), func() { cancel(context.Cause(t.Context())) })
 	t.leadCtx = ctx
 	err = t.callGuarded(term, f)
 	stop()
-	// Valid reads the clock, which may have ended the term before any timer did.
+	// Valid checks the clock, so it notices an expired lease even if no timer has fired yet.
 	cause := context.Cause(t.Context())
 	held := ctx.Err() == nil && cause == nil && (e.cfg.HoldOnSuspend || t.Valid())
 	asked, to := t.handoverRequest()
 	cancel(nil)
-	// The work has stopped. The claim is given back even if ctx has ended; that may take one lease at
-	// most.
+	// The work has stopped, so release the claim even if ctx is done. After one lease it would expire
+	// anyway.
 	release, cancelRelease := context.WithTimeout(context.WithoutCancel(ctx), e.node.Lease())
 	defer cancelRelease()
 	if releaseErr := t.Resign(release); releaseErr != nil {
@@ -180,14 +184,15 @@ func (e *Election) leadOneTerm(ctx context.Context, t *Term, f func(context.Cont
 	return false, nil
 }
 
-// callGuarded calls f. If f panics, do gives the term up, because the program may recover and go on.
+// callGuarded calls f, and resigns if f panics. The program may recover and keep renewing its lease, and
+// then nobody else could ever lead.
 func (t *Term) callGuarded(ctx context.Context, f func(context.Context, *Term) error) error {
 	returned := false
 	defer func() {
 		if !returned {
 			ended, cancel := context.WithCancel(context.WithoutCancel(ctx))
 			cancel()
-			_ = t.Resign(ended) // goes on in the background
+			_ = t.Resign(ended) // continues in the background
 		}
 	}()
 	err := f(ctx, t)
@@ -195,8 +200,7 @@ func (t *Term) callGuarded(ctx context.Context, f func(context.Context, *Term) e
 	return err
 }
 
-// awaitCooldown leaves the election to others for a while, after another process asked this one to
-// resign.
+// awaitCooldown waits for resignCooldown, or until ctx is done or the node leaves.
 func (e *Election) awaitCooldown(ctx context.Context) {
 	timer := time.NewTimer(resignCooldown)
 	defer timer.Stop()

@@ -12,47 +12,48 @@ import (
 
 // Errors that callers branch on with errors.Is.
 var (
-	// ErrLost is the cause of a term's end when its lease was not renewed in time,
-	// or another process ended it.
+	// ErrLost is the cause of a term's end if its lease was not renewed in time, or another process ended
+	// it.
 	ErrLost = errors.New("election: term lost")
-	// ErrResigned is the cause of a term's end when it was given up: by Resign, because Lead's
-	// function returned, or because the node leaves.
+	// ErrResigned is the cause of a term's end after Resign, after Lead's function has returned, or when
+	// the node leaves.
 	ErrResigned = errors.New("election: term resigned")
-	// ErrHandOver is the cause of a term's end when it is handed over, by Transfer or because another
-	// process asked for it. In the second case the leader keeps the claim until it has stopped its
-	// work and resigned.
+	// ErrHandOver is the cause of a term's end after Transfer, or after a request from another process.
+	// After a request, the leader keeps the claim until it has stopped its work and resigned.
 	ErrHandOver = errors.New("election: term handed over")
-	// ErrNoCandidate: the process that should take over does not stand for election.
+	// ErrNoCandidate means that the process that should take over is not a candidate, or that there is
+	// none.
 	ErrNoCandidate = errors.New("election: no such candidate")
-	// ErrNotTaken: the process that should take over did not, and another did.
+	// ErrNotTaken means that a different process took over than the one requested.
 	ErrNotTaken = errors.New("election: not taken over")
-	// ErrFenced: the term has ended, and another process may lead or have led. The write was refused
-	// for that reason, unless the error also wraps [ErrUnknown].
+	// ErrFenced means that the term has ended, and another process may have led since. The write was
+	// rejected, unless the error also wraps [ErrUnknown].
 	ErrFenced = errors.New("election: fenced")
-	// ErrUnknown: the write may have been stored, or may still be stored later.
+	// ErrUnknown means that a write may have been stored, or may still be stored later.
 	ErrUnknown = errors.New("election: outcome unknown")
-	// ErrTooLarge: the value is larger than [MaxState].
+	// ErrTooLarge means that a value is larger than [MaxState].
 	ErrTooLarge = errors.New("election: value too large")
-	// ErrNoLeader: nobody leads at the moment.
+	// ErrNoLeader means that the election has no leader at the moment.
 	ErrNoLeader = errors.New("election: no leader")
-	// ErrTaken: another leads, and Try does not wait.
+	// ErrTaken means that the election has a leader, and the call does not wait.
 	ErrTaken = errors.New("election: another leads")
-	// ErrConfig: a field of a Config is not usable. See [ConfigError].
+	// ErrConfig means that a setting is invalid. See [ConfigError].
 	ErrConfig = errors.New("election: bad configuration")
-	// ErrGivenUp: the processes that did the job have ended in the middle, [MaxAttempts] times in a row.
+	// ErrGivenUp means that a job was abandoned, because its process crashed [MaxAttempts] times in a row.
 	ErrGivenUp = errors.New("election: job given up")
-	// ErrNotBegun: a job returns an error that wraps ErrNotBegun if it could do nothing on this host, for example
-	// because a program is missing. Then the next process does the job.
+	// ErrNotBegun is for a job to wrap in its error if it could not start on this host, for example because
+	// a program is missing. Another process then runs the job.
 	ErrNotBegun = errors.New("election: job not begun")
-	// ErrNameTaken: another job has the same name, and was done instead. See Config.Command.
+	// ErrNameTaken means that a different job has the same name, and ran instead. See Config.Command.
 	ErrNameTaken = errors.New("election: another job has this name")
-	// ErrPeriodOver: a call has waited for its whole period. See [Election.Once].
+	// ErrPeriodOver means that [Election.Once] has waited for its whole period.
 	ErrPeriodOver = errors.New("election: the period is over")
-	// ErrStep: the result or the note of a [Step] cannot be stored or read, or the step is used wrongly.
+	// ErrStep means that the result or checkpoint of a [Step] cannot be encoded or decoded, or that a step
+	// is misused.
 	ErrStep = errors.New("election: step")
-	// ErrForeign: the election's key in the bucket holds a record that the fabric did not write. The
-	// fabric does not overwrite it: remove it by hand. If somebody leads, the removal ends that term.
-	// The next term begins after the longest lease of the fabric.
+	// ErrForeign means that the election's key holds a record that natsfabric did not write. It is never
+	// overwritten, so remove it by hand. The removal ends the current term, and the next one begins after
+	// the fabric's longest lease.
 	ErrForeign = errors.New("election: foreign record")
 )
 
@@ -73,7 +74,7 @@ type ConfigError struct {
 func (e *ConfigError) Error() string { return "election: Config." + e.Field + ": " + e.Reason }
 func (e *ConfigError) Unwrap() error { return ErrConfig }
 
-// publicError turns an internal error into the public one.
+// publicError converts an internal error to the public one, and adds the election's name.
 func (e *Election) publicError(err error) error {
 	if err == nil {
 		return nil
@@ -89,7 +90,7 @@ func (e *Election) publicError(err error) error {
 	case errors.Is(err, lease.ErrLeft):
 		err = fabric.ErrClosed
 	case e.host.Session.Leaving().Err() != nil && context.Cause(e.host.Session.Leaving()) != lease.ErrLeft:
-		<-e.node.Context().Done() // the session has ended; so the node ends, too, and says why
+		<-e.node.Context().Done() // the node closes with its session, and has the public cause
 		err = context.Cause(e.node.Context())
 	}
 	return fmt.Errorf("election %s: %w", e.cfg.Name, err)

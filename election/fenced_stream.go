@@ -19,17 +19,17 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// attemptTimeout bounds one attempt to publish.
+// attemptTimeout limits one request to JetStream.
 const attemptTimeout = 2 * time.Second
 
-// Error codes of JetStream that a guarded write meets.
+// JetStream's error codes for a guarded write, which is a compare-and-set on the fence's sequence.
 const (
-	codeWrongLast = 10071 // the guard does not hold
+	codeWrongLast = 10071 // the fence has another sequence
 	codeInProcess = 10158 // a message with the ID is in process
 	codeInFlight  = 10164 // another write under the guard is in flight
 )
 
-// A fenceRecord is the record that a term writes to the fence's subject of a stream.
+// A fenceRecord is the message that a term stores under the fence subject of a stream.
 type fenceRecord struct {
 	Election string     `json:"election"`
 	PID      fabric.PID `json:"pid"`
@@ -46,31 +46,29 @@ type StreamPublisher struct {
 	stream          jetstream.Stream
 	name            string
 	fenceSubject    string        // of the fence
-	duplicateWindow time.Duration // in which the stream recognises a duplicate
+	duplicateWindow time.Duration // the stream's Duplicates setting
 	serial          bool          // one write at a time
-	writeSem        chan struct{} // capacity 1: full means that somebody writes, if serial
+	writeSem        chan struct{} // a semaphore for writes, used if serial is set
 
 	mu       sync.Mutex // guards the fields below
 	fenceSeq uint64     // sequence of our fence
 	subjects []string   // of the stream, as far as we know
 }
 
-// FenceStream fences a stream of the caller for the term: it stores a record with the term's token
-// under subject, unless there is a record with a higher token. The subject must be one of the
-// stream's, and must be used for nothing else. From then on the server refuses every message from
-// the publishers of earlier terms. It does so as part of the publish, without another round trip.
-// So a new leader calls FenceStream before it reads what the leader before it has written.
+// FenceStream fences one of the caller's streams for the term. It stores a record with the term's token
+// under subject, unless a record with a higher token is there. From then on, the server rejects every
+// message from the publishers of earlier terms, as part of the publish and without another round trip. A
+// new leader should therefore call FenceStream before it reads what its predecessor has written.
 //
-// The error wraps [ErrFenced] if a later term has fenced the stream, or if this term has ended. The
-// stream must have the retention policy Limits. It must not be a mirror, and must not rename
-// subjects. Nothing else may write or delete the fence's records. If limits remove the last record,
-// the publisher writes another one as soon as the server refuses a message.
+// The subject must belong to the stream, and nothing else may write or delete messages under it. The stream
+// must have the retention policy Limits, and must not be a mirror or transform subjects. If its limits
+// remove the record, the publisher writes another when the server rejects a message. The error wraps
+// [ErrFenced] if a later term has fenced the stream, or if this term has ended.
 //
-// Make the connection of js with [nats.ReconnectBufSize](-1). The publisher sends nothing while the
-// connection is broken. But if the connection breaks just when the publisher repeats a message,
-// that message would wait in the reconnect buffer. After an outage longer than the stream's
-// Duplicates, it could be stored a second time. Publish has then returned an error that wraps
-// [ErrUnknown].
+// Create the connection of js with [nats.ReconnectBufSize](-1). The publisher sends nothing while it is
+// disconnected, but if the connection breaks just as it retries a message, that message would wait in the
+// reconnect buffer. After an outage longer than the stream's Duplicates window, it could be stored a second
+// time. In that case Publish has returned an error that wraps [ErrUnknown].
 func FenceStream(ctx context.Context, js jetstream.JetStream, term *Term, stream, subject string) (*StreamPublisher, error) {
 	p := &StreamPublisher{js: js, term: term, name: stream, fenceSubject: subject, writeSem: make(chan struct{}, 1)}
 	err := p.checkStream(ctx)
@@ -106,8 +104,8 @@ func (p *StreamPublisher) checkStream(ctx context.Context) error {
 	return checkSubject(p.fenceSubject, p.subjects)
 }
 
-// writeFence stores our fence over the existing one. Then it makes sure that the term still holds,
-// because every later leader stores its fence over ours.
+// writeFence replaces the stored fence with this term's, by compare-and-set. It then confirms that the term
+// still holds, which guarantees that every later leader writes its fence after this one.
 func (p *StreamPublisher) writeFence(ctx context.Context) error {
 	t := p.term
 	r := fenceRecord{Election: t.e.cfg.Name, PID: t.e.node.PID(), Term: t.Number(), Token: t.Token(), Nonce: nuid.Next()}
@@ -128,7 +126,7 @@ func (p *StreamPublisher) writeFence(ctx context.Context) error {
 			return err
 		default:
 			m := &nats.Msg{Subject: p.fenceSubject, Data: data, Header: nats.Header{}}
-			// The next round reads the outcome: either our record is the last one, or another came.
+			// The next iteration reads whether this write or another one won.
 			_, _, err = p.sendGuarded(ctx, m, rev)
 		}
 		if api, ok := errors.AsType[*jetstream.APIError](err); ok && api.ErrorCode != codeWrongLast && api.ErrorCode != codeInFlight {
@@ -150,7 +148,7 @@ func (p *StreamPublisher) writeFence(ctx context.Context) error {
 	}
 }
 
-// confirmTerm returns nil if the term holds now. If the term is suspended, hold may wait until it resumes.
+// confirmTerm returns nil if the term holds now. If it is suspended, confirmTerm may wait until it resumes.
 func (p *StreamPublisher) confirmTerm(ctx context.Context) error {
 	err := p.term.grant.Confirm(ctx)
 	if err != nil && p.term.grant.Context().Err() != nil {
@@ -205,28 +203,25 @@ func (p *StreamPublisher) currentFenceSeq() uint64 {
 	return p.fenceSeq
 }
 
-// Publish stores data under subject, which must be one of the stream's. If a later term has fenced
-// the stream, the error wraps [ErrFenced].
+// Publish stores data under subject, which must belong to the stream. If a later term has fenced the
+// stream, the error wraps [ErrFenced].
 //
-// Publish tries again until it knows the outcome, as long as ctx allows and the stream would
-// recognise the message as a duplicate. After that, the error wraps [ErrUnknown]. If an error does
-// not wrap ErrUnknown, nothing was stored.
+// Publish retries until it knows the outcome, for as long as ctx allows and the stream would detect a
+// duplicate. After that, the error wraps [ErrUnknown]. If an error does not wrap ErrUnknown, nothing was
+// stored.
 //
-// Publish fails at once in two cases. A subject that is not the stream's is refused with a
-// [*ConfigError]. If the connection will never send the message, because the message is too large
-// or the connection is closed, the error wraps the one of nats.go.
+// Publish fails at once with a [*ConfigError] for a subject outside the stream, and with the error of
+// nats.go if the message is too large or the connection is closed.
 func (p *StreamPublisher) Publish(ctx context.Context, subject string, data []byte) (*jetstream.PubAck, error) {
 	return p.PublishMsg(ctx, &nats.Msg{Subject: subject, Data: data})
 }
 
-// PublishMsg is Publish for a message with headers. It keeps a Nats-Msg-Id, and adds one if there
-// is none. It refuses two kinds of headers with a [*ConfigError]: those that begin with
-// Nats-Expected-, because the publisher sets them itself, and Nats-Rollup, because it would remove
-// the fence.
+// PublishMsg is like Publish for a message with headers. It keeps a Nats-Msg-Id, and adds one if there is
+// none. It returns a [*ConfigError] for headers that begin with Nats-Expected-, which the publisher sets
+// itself, and for Nats-Rollup, which would remove the fence.
 //
-// On a stream with several replicas, messages are stored one after the other, because the server
-// admits only one guarded message at a time. On a stream with one replica, they are stored
-// concurrently.
+// On a replicated stream, concurrent calls are serialized, because the server accepts only one guarded
+// message at a time. On a stream with one replica, they run in parallel.
 func (p *StreamPublisher) PublishMsg(ctx context.Context, msg *nats.Msg) (*jetstream.PubAck, error) {
 	ack, err := p.publish(ctx, msg)
 	if err != nil {
@@ -286,7 +281,7 @@ func (p *StreamPublisher) publish(ctx context.Context, msg *nats.Msg) (*jetstrea
 			return nil, wrapUnknown(err, maybeStored)
 		}
 		if maybeStored && time.Since(began)+attemptTimeout > p.duplicateWindow {
-			return nil, wrapUnknown(err, maybeStored) // a repetition could be stored twice
+			return nil, wrapUnknown(err, maybeStored) // a retry could be stored as a second message
 		}
 		if waitErr := pause.Backoff(ctx, n); waitErr != nil {
 			return nil, wrapUnknown(errors.Join(waitErr, err), maybeStored)
@@ -294,7 +289,8 @@ func (p *StreamPublisher) publish(ctx context.Context, msg *nats.Msg) (*jetstrea
 	}
 }
 
-// handleGuardFailure finds out why the server refused a write that was guarded by rev.
+// handleGuardFailure finds out why the server rejected a write that was guarded by rev, and restores the
+// fence if this term still may. A nil result means that the write should be retried.
 func (p *StreamPublisher) handleGuardFailure(ctx context.Context, rev uint64) error {
 	r, last, err := p.readFence(ctx)
 	switch {
@@ -308,7 +304,7 @@ func (p *StreamPublisher) handleGuardFailure(ctx context.Context, rev uint64) er
 		}
 		return err
 	case last < rev && last != 0:
-		return nil // the server that answered is behind
+		return nil // a stale read
 	}
 	return p.writeFence(ctx) // the fence was removed
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// isPermanentSendError reports whether nats.go will never send the message. An earlier attempt may have been
-// sent all the same.
+// isPermanentSendError reports whether nats.go will never send the message. An earlier attempt may still
+// have been sent.
 func isPermanentSendError(err error) bool {
 	return slices.ContainsFunc([]error{
 		nats.ErrMaxPayload, nats.ErrBadSubject, nats.ErrBadHeaderMsg, nats.ErrHeadersNotSupported,
@@ -28,9 +28,8 @@ func isUnsent(err error) bool {
 	return isPermanentSendError(err) || errors.Is(err, nats.ErrReconnectBufExceeded)
 }
 
-// checkConnected returns the reason if nothing can be sent now. While the connection is broken, nats.go
-// would keep a message in its buffer. The message might then be stored when the stream no longer
-// recognises it as a duplicate.
+// checkConnected returns an error if nothing should be sent now. While it is disconnected, nats.go would
+// buffer the message, which might then be stored after the stream's duplicate window has passed.
 func (p *StreamPublisher) checkConnected(ctx context.Context) error {
 	nc := p.js.Conn()
 	switch {
@@ -44,7 +43,7 @@ func (p *StreamPublisher) checkConnected(ctx context.Context) error {
 	return nil
 }
 
-// wrapUnknown makes err wrap [ErrUnknown] if doubt is true: an attempt may have been stored.
+// wrapUnknown makes err wrap [ErrUnknown] if an attempt may have been stored.
 func wrapUnknown(err error, maybeStored bool) error {
 	if maybeStored {
 		return fmt.Errorf("%w: %w", ErrUnknown, err)

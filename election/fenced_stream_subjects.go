@@ -12,19 +12,19 @@ import (
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
-// Only the publisher itself sets headers that begin with expected: they are its guard. The header
-// rollup would remove the fence's record.
+// Callers may not set these headers. The first kind is the publisher's own guard, and a rollup would remove
+// the fence.
 const (
 	expectedHeaderPrefix = "nats-expected-"
 	rollupHeader         = "nats-rollup"
 )
 
-// streamCheckAttempts is the number of attempts without a receiver after which the publisher looks at the
-// stream. By then a change of the stream's leader, during which nobody answers, is mostly over.
+// streamCheckAttempts is the number of attempts without a responder after which the publisher checks that
+// the stream still exists. By then, an election of the stream's leader is usually over.
 const streamCheckAttempts = 8
 
-// validate returns an error if m can never be stored. The stream's subjects may have changed, so admit
-// asks the server before it refuses a subject.
+// validate returns an error if m can never be stored. The stream's subjects may have changed, so it asks
+// the server before it rejects a subject.
 func (p *StreamPublisher) validate(ctx context.Context, m *nats.Msg) error {
 	if m.Subject == p.fenceSubject {
 		return &ConfigError{"subject", "it is the fence's"}
@@ -43,7 +43,7 @@ func (p *StreamPublisher) validate(ctx context.Context, m *nats.Msg) error {
 	return p.refreshSubjects(ctx, m.Subject)
 }
 
-// refreshSubjects asks the server whether subject is one of the stream's.
+// refreshSubjects reads the stream's subjects from the server, and checks subject against them.
 func (p *StreamPublisher) refreshSubjects(ctx context.Context, subject string) error {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
@@ -58,8 +58,8 @@ func (p *StreamPublisher) refreshSubjects(ctx context.Context, subject string) e
 	return checkSubject(subject, subjects)
 }
 
-// checkStreamGone returns an error if nobody received attempt n because the stream, or its subject, is gone.
-// If it returns nil, the stream may have no leader for a moment.
+// checkStreamGone returns an error if attempt n had no responder because the stream or its subject is gone.
+// Otherwise the stream may only be electing a leader.
 func (p *StreamPublisher) checkStreamGone(ctx context.Context, n int, subject string) error {
 	if n%streamCheckAttempts != streamCheckAttempts-1 {
 		return nil

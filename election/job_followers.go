@@ -127,7 +127,8 @@ func (w *followerWriter) write(ctx context.Context) error {
 	if w.record.Since.IsZero() {
 		old, ok := follower.Parse(previous)
 		w.record.Changed = ok && old.Schedule != w.record.Schedule
-		if w.record.Since, err = bucket.Clock(ctx); err != nil {
+		w.record.Since, err = bucket.Clock(ctx)
+		if err != nil {
 			return err
 		}
 	}
@@ -155,8 +156,9 @@ func (e *Election) activeFollowers(ctx context.Context) ([]follower.Follower, er
 	return slices.DeleteFunc(all, func(f follower.Follower) bool { return !f.Active() }), err
 }
 
-// followedCheck returns the function for plan.followed of a process whose schedule is own. If the followers cannot be
-// read, the function reports true: a delayed takeover does less harm than a job that runs on two schedules.
+// followedCheck returns scheduleState.hasFollower for a process whose schedule is own. If the followers
+// cannot be read, the function reports true: a delayed takeover does less harm than a job that runs on two
+// schedules.
 func (e *Election) followedCheck(ctx context.Context, own string) func(id string) bool {
 	logged := ""
 	return func(id string) bool {

@@ -9,13 +9,14 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// JobLease is a lease for the node of a job, with fabric.Config.Guest. A renewal may be three eighths of a lease old
-// when the server goes away. So a job needs this lease to outlast an outage of a minute.
+// JobLease is the recommended lease for the node of a job, together with fabric.Config.Guest. The last
+// renewal may be three eighths of a lease old when an outage begins, so a job needs this lease to survive
+// an outage of a minute.
 const JobLease = 2 * time.Minute
 
-// awaitGuestExpiry waits until no guest can still trust a term from before the bucket was opened. A bucket that was lost,
-// or went back in time, stays closed for the longest lease that it admits. A guest may have a longer one. The members
-// do not wait for that: the guests do it themselves.
+// awaitGuestExpiry waits until no guest can still hold a term from before the bucket was reopened. A bucket
+// that was lost or rolled back stays closed for the longest lease that it allows, but a guest may have a
+// longer one. Guests wait for the rest themselves, so that members need not.
 func (e *Election) awaitGuestExpiry(ctx context.Context, g *lease.Grant) error {
 	b := e.host.Session.Bucket()
 	if e.node.Lease() <= b.Longest() {

@@ -8,39 +8,41 @@ import (
 	"time"
 )
 
-// A callerRecord is a host, or a process with a name of its own, that wants a job to be done. It is stored when it comes for
-// the first time, and when it has changed its command.
+// A callerRecord describes a host, or a process with a chosen PID, that has tried to run the job. It is
+// stored on the first call and whenever the command changes. The history of commands is what distinguishes
+// a deployment from two different jobs with one name.
 type callerRecord struct {
 	Name    string `json:"name"`
 	Command string `json:"command"`
-	// PreviousCommand is an earlier command of the caller: the one that did the job at Changed, or else the last one.
+	// PreviousCommand is the caller's command that ran the job at ChangedAt, or else its command before the
+	// change.
 	PreviousCommand string    `json:"before,omitempty"`
 	ChangedAt       time.Time `json:"changed,omitzero"`
-	// RevertedAt is when the caller last went back to an earlier command.
+	// RevertedAt is when the caller last changed back to PreviousCommand.
 	RevertedAt time.Time `json:"back,omitzero"`
 }
 
-// A callerInfo is one call, as the diary judges it.
+// A callerInfo describes the current call, for comparison with the stored callers.
 type callerInfo struct {
 	name, command   string
 	calledAt        time.Time // on the server's clock
-	followsSchedule bool      // the process follows a schedule, since came
+	followsSchedule bool      // if so, calledAt is when it started to follow
 }
 
-// describeCaller returns this process's call c. The server's clock shows now.
+// describeCaller returns the callerInfo of this process for req. now is the time on the server's clock.
 func (e *Election) describeCaller(req runRequest, now time.Time) callerInfo {
 	return callerInfo{e.callerName(), e.cfg.Command, now.Add(-time.Since(req.calledAt)), req.followsSchedule}
 }
 
 const (
-	// maxStoredCallers and keepRivals are how many are kept.
+	// These limits keep the job record well below MaxState.
 	maxStoredCallers = 32
 	maxStoredRivals  = 8
-	// maxRolloutTime is how long an update of all hosts may take.
+	// maxRolloutTime is how long a deployment may take to reach all hosts.
 	maxRolloutTime = 7 * 24 * time.Hour
 )
 
-// findCaller returns what is known of the caller with this name, or nil.
+// findCaller returns the record of the caller with this name, or nil.
 func (rec *jobRecord) findCaller(name string) *callerRecord {
 	for i := range rec.Callers {
 		if rec.Callers[i].Name == name {
@@ -50,7 +52,7 @@ func (rec *jobRecord) findCaller(name string) *callerRecord {
 	return nil
 }
 
-// lastRegularRun returns the last run that no person has asked for, or the zero Run.
+// lastRegularRun returns the last run that was not manual, or the zero Run.
 func (rec *jobRecord) lastRegularRun() Run {
 	for _, r := range slices.Backward(rec.Runs) {
 		if !r.Manual {
@@ -60,7 +62,7 @@ func (rec *jobRecord) lastRegularRun() Run {
 	return Run{}
 }
 
-// recordCaller notes that the caller comes with its command.
+// recordCaller adds the caller to the record, or updates its command.
 func (rec *jobRecord) recordCaller(info callerInfo, now time.Time) {
 	if !rec.isNewCaller(info) {
 		return
@@ -80,8 +82,9 @@ func (rec *jobRecord) recordCaller(info callerInfo, now time.Time) {
 	c.Command, c.ChangedAt = info.command, now
 }
 
-// isNameClash reports whether the last run was probably another job with the same name. Its command was another one, and no
-// update explains that: an update changes the command of a job on one host after the other.
+// isNameClash reports whether the last run probably belongs to a different job with the same name. That is
+// so if its command differs from the caller's, and no deployment explains the difference. A deployment
+// changes the command on one host after the other, so the hosts have an old or a new command in common.
 func (rec *jobRecord) isNameClash(info callerInfo, now time.Time) bool {
 	last := rec.lastRegularRun()
 	self, runner, ownProgram := rec.findCaller(info.name), rec.findCaller(last.By), programOf(info.command)
@@ -90,33 +93,33 @@ func (rec *jobRecord) isNameClash(info callerInfo, now time.Time) bool {
 	switch {
 	case info.command == "" || last.Command == "" || info.command == last.Command:
 		return false
-	case info.followsSchedule && last.Began.Before(info.calledAt): // an update may have started the process, so it judges only later runs
+	case info.followsSchedule && last.Began.Before(info.calledAt): // a deployment may have started this process, so only later runs count
 		return false
 	case slices.Contains(rec.Rivals, info.command):
 		return true
-	case info.name == last.By && info.calledAt.Before(last.Began.Add(crontabJitter(rec.Period))): // one host has both at one time
+	case info.name == last.By && info.calledAt.Before(last.Began.Add(crontabJitter(rec.Period))): // one host ran both commands at the same time
 		return true
-	case changes && !self.RevertedAt.Before(last.dueAt()): // one host changes to and fro within a period
+	case changes && !self.RevertedAt.Before(last.dueAt()): // one host alternates between two commands within a period
 		return true
-	case info.name == last.By: // this is an update, unless the arguments of the last run had just changed, as with a date
+	case info.name == last.By: // a deployment, unless the last run's arguments had just changed too, as with a date
 		dated := changes && self.Command == last.Command && !self.ChangedAt.Before(last.Began) && programOf(self.PreviousCommand) == programOf(last.Command)
 		return dated && ownProgram != programOf(last.Command)
-	case ownProgram != programOf(last.Command) && self.onlyRanProgram(ownProgram) && !runner.previouslyRanProgram(ownProgram): // only the arguments change, as with a date
+	case ownProgram != programOf(last.Command) && self.onlyRanProgram(ownProgram) && !runner.previouslyRanProgram(ownProgram): // each host keeps its own program, and only the arguments change
 		return true
-	case changes && runner != nil && !runner.ChangedAt.Before(last.Began): // both change in this period, as with the time of day
+	case changes && runner != nil && !runner.ChangedAt.Before(last.Began): // both changed in this period, as with a timestamp in the arguments
 		return false
 	}
 	common := runner.hadCommand(info.command) || self.hadCommand(last.Command) || self != nil && (runner.hadCommand(self.Command) || runner.hadCommand(self.PreviousCommand))
 	return !common || !changes && !changedRecently(self) && !changedRecently(runner)
 }
 
-// hadCommand reports whether c, which may be nil, is known with command.
+// hadCommand reports whether command is the current or previous one of c, which may be nil.
 func (c *callerRecord) hadCommand(command string) bool {
 	return c != nil && command != "" && (c.Command == command || c.PreviousCommand == command)
 }
 
-// isUnexplainedChange reports whether the host of the last run comes with another command for the first time. Only the next period
-// tells an update from a second line in its crontab.
+// isUnexplainedChange reports whether the host of the last run calls with a different command for the first
+// time. Only the next period will show whether that is a deployment or a second line in its crontab.
 func (rec *jobRecord) isUnexplainedChange(info callerInfo) bool {
 	last, me := rec.lastRegularRun(), rec.findCaller(info.name)
 	return !info.followsSchedule && info.name == last.By && me != nil && rec.isNewCaller(info) && me.Command == last.Command && me.ChangedAt.Before(last.Began)
@@ -128,7 +131,7 @@ func programOf(command string) string {
 	return name
 }
 
-// onlyRanProgram reports whether c, which may be nil, is known with this program only.
+// onlyRanProgram reports whether c, which may be nil, has never had another program than name.
 func (c *callerRecord) onlyRanProgram(name string) bool {
 	return c != nil && programOf(c.Command) == name && (c.PreviousCommand == "" || programOf(c.PreviousCommand) == name)
 }
@@ -138,18 +141,19 @@ func (c *callerRecord) previouslyRanProgram(name string) bool {
 	return c != nil && programOf(c.PreviousCommand) == name
 }
 
-// isNewRival reports whether a leader has to write down that command is a rival.
+// isNewRival reports whether command has yet to be added to Rivals, and there is space for it.
 func (rec *jobRecord) isNewRival(command string) bool {
 	return len(rec.Rivals) < maxStoredRivals && !slices.Contains(rec.Rivals, command)
 }
 
-// isNewCaller reports whether a leader has to write down that the caller comes with its command.
+// isNewCaller reports whether the caller, or its current command, has yet to be recorded.
 func (rec *jobRecord) isNewCaller(info callerInfo) bool {
 	c := rec.findCaller(info.name)
 	return info.command != "" && (c == nil || c.Command != info.command)
 }
 
-// callerName returns the name under which this process comes again: its PID if somebody chose that, or else its host.
+// callerName returns a name for this process that stays the same across restarts: its PID if the user chose
+// one, and otherwise its host name.
 func (e *Election) callerName() string {
 	if host, err := os.Hostname(); err == nil && !e.host.Named {
 		return strings.ToValidUTF8(host, "?") // the name must be the same after it was stored as JSON

@@ -10,43 +10,47 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// Once does a job once in every period. If several processes call it, one of them does the job. Once
-// is for processes that begin at the same time on several hosts, from the same crontab. It waits until
-// this node leads, or until another process has done the job. It calls f if the job was not due within the last
-// period, or if the process of the last run ended in the middle. It returns the run of that period, whichever
-// process did it, and f's error if this process did it.
+// Once runs a job once per period, on one of the processes that call it. It is for processes that the same
+// crontab starts on several hosts. For a program that keeps running or may start at any hour, use
+// [Election.Each].
 //
-// For a program that keeps running, or that may start at any hour, use [Election.Each] instead.
+// Once waits until this node leads or another process has run the job. It calls f if no run was due within
+// the last period, or if the last run was interrupted. It returns the run of the period, whichever process
+// did it, and f's error if this process did.
 //
-// The period counts from the call that began the job, by the server's clock. Take half the time between two calls, so
-// that a late host does not repeat the job. If you take the whole time, two rules keep the next run from being skipped:
+// The period counts from the call that started the run, on the server's clock. Set it to half the time
+// between calls, so that a late host skips the job and the next run is still allowed. If it is the whole
+// time between calls, two rules keep the next run from being skipped:
 //
-//   - A call counts as in time if it is early by a twentieth of the period, up to 30 s.
+//   - A call may be early by a twentieth of the period, up to 30 s.
 //   - If the job of 03:00 was once called at 09:00, a period above 12 hours still counts from 03:00.
 //
-// If the server's clock is set back by more than a day, a run that seems to have begun in the future counts as begun now. If
-// another process does the job for longer than the period, or the server is away for so long, the error wraps
-// [ErrPeriodOver], and the job is left to later calls.
+// If f returns nil, the job counts as done, even if its context was canceled. If f fails before its context
+// is canceled, the job is not retried either, unless the error wraps [ErrNotBegun]. When its context is
+// canceled, f must stop, and return an error if its work is unfinished. Another process then resumes the
+// job: see [Step].
 //
-// A job whose f returns nil is done, even if its context has ended meanwhile. A job that returns an error before its
-// context ends counts as done, too, and is not repeated, unless the error wraps [ErrNotBegun]. f must stop when its
-// context ends, and return an error if it has not done its work: then another process goes on with the job. See
-// [Election.Lead] and [Step]. If the server is away when f returns, Once tries for up to an hour to store that
-// the job is done. Even if ctx ends, it tries for one lease, and at least for 15 s.
+// If NATS is unavailable when f returns, Once retries storing the result for up to an hour. Even if ctx is
+// done, it retries for one lease, and at least 15 s.
+//
+// If another process runs the job for longer than the period, or NATS is unavailable for that long, the
+// error wraps [ErrPeriodOver], and the job is left to later calls. If the server's clock is set back by
+// more than a day, a run that seems to have started in the future counts as started now.
 func (e *Election) Once(ctx context.Context, period time.Duration, f func(context.Context, *Term) error) (Run, error) {
 	return e.OnceAt(ctx, time.Now(), period, f)
 }
 
-// OnceAt is [Election.Once] for a call that was due at an earlier time, on this host's clock. It is for a program that
-// had to wait for its server: the period counts from due, so that a late run does not cost the next one.
+// OnceAt is [Election.Once] for a call that was due at an earlier time on this host's clock, for example
+// because the program had to wait for NATS. The period counts from due, so that a late run does not
+// suppress the next one.
 func (e *Election) OnceAt(ctx context.Context, due time.Time, period time.Duration, f func(context.Context, *Term) error) (Run, error) {
 	wait, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	stop := e.startPeriodTimeout(wait, period, due, end)
 	defer func() { stop() }()
 	var run Run
-	var mine *Run    // the run in which f has returned, if that is stored
-	var result error // of f in that run
+	var mine *Run    // this process's run, once its result is stored
+	var result error // what f returned in that run
 	policy := e.jobPolicy(func() time.Duration {
 		last, done := e.peekDone(wait, due, period)
 		if !done {
@@ -74,15 +78,15 @@ func (e *Election) OnceAt(ctx context.Context, due time.Time, period time.Durati
 	})
 	switch {
 	case mine != nil && run.isSameRun(*mine):
-		return run, result // Lead has discarded it if the term has ended meanwhile
+		return run, result // err lacks the result if the term ended before f returned
 	case errors.Is(err, errNothingDue):
 		return run, nil
 	}
 	return run, err
 }
 
-// peekDone reads the last run, and reports whether it settles a call, and no leader has to write anything. This node need not
-// lead. So what done reads may be old, but a run that has ended stays ended.
+// peekDone reads the job record without leading, and reports whether the call has nothing to run and
+// nothing to write. The read may be stale, which is safe because a finished run stays finished.
 func (e *Election) peekDone(ctx context.Context, called time.Time, period time.Duration) (Run, bool) {
 	ctx, cancel := context.WithTimeout(ctx, minResultTimeout)
 	defer cancel()
@@ -98,14 +102,18 @@ func (e *Election) peekDone(ctx context.Context, called time.Time, period time.D
 	return run, !due && err == nil && !rec.changed && !rec.isNewCaller(info) && !rec.isNameClash(info, now)
 }
 
-// maxPassiveWait is how long Done waits for the end of a run. Other candidates take over sooner from a leader that has died, so
-// only short jobs are awaited like this. Only they can be frequent enough to fill the history.
+// maxPassiveWait is how long Done waits for a run to finish. A real candidate takes over from a crashed
+// leader sooner, so only short jobs are awaited passively. Only those can be frequent enough to fill the
+// history.
 const maxPassiveWait = 5 * time.Minute
 
-// Done reports whether [Election.OnceAt] would have nothing to do, and returns the run of the period then. It works on a
-// passive node, which writes nothing: so a program that only looks costs the history nothing. Hosts call at the same time,
-// so Done waits for another one: up to a second for the host that did the job last to begin it. Then it waits for the end
-// while that host renews its lease, for at most the period or five minutes.
+// Done reports whether [Election.OnceAt] would have nothing to do, and if so returns the run of the period.
+// It is low-level: it works on a passive node, so a program can skip joining, which would add two records
+// to the history.
+//
+// Because all hosts call at the same time, Done waits up to a second for the host that ran the job last to
+// start it. It then waits for that run to finish while the host renews its lease, for at most the period or
+// five minutes.
 func (e *Election) Done(ctx context.Context, due time.Time, period time.Duration) (Run, bool) {
 	for began, startDeadline := time.Now(), time.Now().Add(min(time.Second, period/4)); ; {
 		last, done := e.peekDone(ctx, due, period)
@@ -123,8 +131,9 @@ func (e *Election) Done(ctx context.Context, due time.Time, period time.Duration
 	}
 }
 
-// startPeriodTimeout ends the wait of a call when its period is over, until stop is called. The call waits on while the leader
-// seems to be dead: otherwise no call with a short period would ever outlive that leader's lease.
+// startPeriodTimeout calls end when the period is over, unless stop is called first. It keeps waiting while
+// the leader seems to have crashed, because otherwise no call with a short period would outlast that
+// leader's lease.
 func (e *Election) startPeriodTimeout(ctx context.Context, period time.Duration, since time.Time, end context.CancelCauseFunc) (stop func()) {
 	if period <= 0 {
 		return func() {}
@@ -147,7 +156,7 @@ func (e *Election) startPeriodTimeout(ctx context.Context, period time.Duration,
 	return func() { cancel(); <-done }
 }
 
-// liveLeader returns the PID of another process that leads and has renewed its lease in time, or "".
+// liveLeader returns the PID of the leader if it has renewed its lease on time, and otherwise "".
 func (e *Election) liveLeader(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, minResultTimeout)
 	defer cancel()
@@ -167,11 +176,12 @@ func (e *Election) liveLeader(ctx context.Context) (string, error) {
 	return h.PID, nil
 }
 
-// Begin is for a job that is to be done once in every period, as [Election.Once] does it. If due is
-// true, this leader must do the job now. Begin has stored that, and the caller passes run to
-// [Term.End] afterwards. If due is false, run is the one that has been done. The error wraps
-// [ErrGivenUp] if the job has been begun too often, [ErrNameTaken] if another job has the name, and
-// [ErrFenced] if another leads.
+// Begin starts a run if the job is due in this period. It is low-level: [Election.Once] calls it, and
+// handles interruptions and outages.
+//
+// If due is true, the run is stored, and this leader must do the job and then pass run to [Term.End].
+// Otherwise run is the one that has been done. The error wraps [ErrGivenUp] if the job was abandoned,
+// [ErrNameTaken] if a different job has the name, and [ErrFenced] if another process leads.
 func (t *Term) Begin(ctx context.Context, period time.Duration) (run Run, due bool, err error) {
 	called := time.Now()
 	return t.beginRun(ctx, runRequest{decide: periodicDueFunc(called, period), calledAt: called})

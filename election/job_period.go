@@ -7,27 +7,28 @@ import (
 
 const (
 	day = 24 * time.Hour
-	// maxStoredPauses is how many days have their pause kept: enough to reach back a week.
+	// maxStoredPauses is the number of days in Job.Pauses. It reaches back to the same weekday.
 	maxStoredPauses = 9
 )
 
-// A Pause is a time in which no call of [Election.Once] did the job.
+// A Pause is a gap between two calls of [Election.Once] that ran the job.
 type Pause struct {
 	From time.Time     `json:"from"`
 	For  time.Duration `json:"for"`
 }
 
-// crontabJitter returns by how much the calls of one time of a crontab may differ.
+// crontabJitter returns how far apart the calls of different hosts for the same crontab time may be.
 func crontabJitter(period time.Duration) time.Duration { return min(period/20, 30*time.Second) }
 
-// periodicDueFunc returns how to decide for a call that was due at a time of this host's clock.
+// periodicDueFunc returns the dueFunc for a call of Once that was due at a time on this host's clock.
 func periodicDueFunc(due time.Time, period time.Duration) dueFunc {
 	return func(rec *jobRecord, now time.Time) (Run, bool, error) {
 		return rec.decidePeriodic(now, now.Add(-max(time.Since(due), 0)).Local(), period)
 	}
 }
 
-// decidePeriodic decides at now whether a job is due for a call at the time called, in the crontab's time zone. It does no I/O.
+// decidePeriodic decides whether the job is due for a call at the time called, which is in the crontab's
+// time zone. It does no I/O.
 func (rec *jobRecord) decidePeriodic(now, called time.Time, period time.Duration) (run Run, due bool, err error) {
 	switch last := rec.lastRun(); {
 	case last == nil || period <= 0 || !called.Before(rec.periodEnd(period, called)):
@@ -49,8 +50,9 @@ func (rec *jobRecord) decidePeriodic(now, called time.Time, period time.Duration
 	return run, true, nil
 }
 
-// periodEnd returns from when on a call begins a new job. A nightly job must not lose a night because the last call was
-// late, or because clocks were put forward since. So a period is shortened by these times, but not below 12 hours.
+// periodEnd returns the earliest time at which a call starts a new run. A nightly job must not skip a night
+// because the last call was late, or because daylight saving time has begun since. So the period is
+// shortened by these amounts, but not below 12 hours.
 func (rec *jobRecord) periodEnd(period time.Duration, called time.Time) time.Time {
 	last := rec.lastRun().dueAt()
 	_, before := last.In(called.Location()).Zone()
@@ -59,8 +61,8 @@ func (rec *jobRecord) periodEnd(period time.Duration, called time.Time) time.Tim
 	return last.Add(max(period-early, min(period, day/2)) - crontabJitter(period))
 }
 
-// lateness returns by how much the last job was called later in the day than earlier ones. An earlier call counts only
-// if the period would have allowed the last call at that time of day.
+// lateness returns how much later in the day the last run was called than earlier ones. An earlier call
+// counts only if the period would have allowed the last call at that time of day.
 func (rec *jobRecord) lateness(period time.Duration) (late time.Duration) {
 	var calls []time.Time
 	for _, r := range slices.Backward(rec.Runs) {
@@ -75,7 +77,8 @@ func (rec *jobRecord) lateness(period time.Duration) (late time.Duration) {
 	return late
 }
 
-// recordPause notes the time between the last call that did the job, and this one.
+// recordPause records the gap between the last call that ran the job and this one, if it is the longest of
+// its day.
 func (rec *jobRecord) recordPause(called time.Time) {
 	last := rec.lastRun()
 	if last == nil || last.dueAt().IsZero() {

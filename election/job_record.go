@@ -12,41 +12,43 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// A Job is what the leaders of an election have written down about the job that they do. Its times are those of the
+// A Job is what the leaders of an election have stored about the job that they run. Its times are on the
 // server's clock.
 type Job struct {
-	// Since is when the schedule began, or when its times were changed. It is zero if the job has no schedule.
+	// Since is when the schedule began or was last changed. It is zero if the job has no schedule.
 	Since time.Time `json:"since,omitzero"`
 	// Schedule identifies the schedule that is in effect: see [Schedule]. It is empty if the job has no schedule, or if
 	// a release before 0.4.0 wrote the record last.
 	Schedule string `json:"schedule,omitempty"`
 	// Next is the next time of the schedule after the last run.
 	Next time.Time `json:"next,omitzero"`
-	// Period is that of the last call of [Election.Once] that did the job.
+	// Period is the period of the last call of [Election.Once] that ran the job.
 	Period time.Duration `json:"period,omitempty"`
-	// Pauses has the longest pause between two such calls for each of the last days that had one, the newest last. A crontab
-	// may pause at night, or on weekends, and Runs may not reach back so far.
+	// Pauses holds, for each of the last days, the longest gap between two such calls, the newest last. It
+	// shows whether a crontab pauses at night or on weekends, which Runs may not reach back far enough to
+	// show.
 	Pauses []Pause `json:"pauses,omitempty"`
-	// Success is when the job last ended without an error.
+	// Success is when the job last succeeded.
 	Success time.Time `json:"success,omitzero"`
-	// Rivals are the commands of other jobs that have the same name, and were not done since the last run began.
+	// Rivals are the commands of other jobs with the same name that have been skipped since the last run
+	// began.
 	Rivals []string `json:"rivals,omitempty"`
 	// Runs are the last runs, the newest last.
 	Runs []Run `json:"runs"`
 }
 
-// A jobRecord is the record of a job in the bucket.
+// A jobRecord is a job as it is stored in the bucket: one value, which each leader overwrites.
 type jobRecord struct {
 	Job
-	Callers []callerRecord `json:"callers,omitempty"` // the one that came first is the first
-	// BeforeClamp is the job before correct changed it, if no run has begun since.
+	Callers []callerRecord `json:"callers,omitempty"` // the oldest first
+	// BeforeClamp is the job as it was before clampFutureTimes changed it. It is cleared when a run begins.
 	BeforeClamp *Job `json:"was,omitempty"`
 	// Inherited is the time that was due next when the last follower of the previous schedule stopped. The job runs once
 	// at that time, so that the change to another schedule does not lose a run.
 	Inherited time.Time `json:"inherited,omitzero"`
 
-	changed    bool // it is to be stored, even if nothing is due
-	reportLast bool // the last run was found to be missed or given up
+	changed    bool // the record must be written even if nothing is due
+	reportLast bool // the last run was just marked as missed or abandoned, which the history should show
 }
 
 // lastRun returns the last run, or nil.
@@ -68,7 +70,8 @@ func (j *Job) Resumable() bool {
 	return !last.Manual || slices.ContainsFunc(j.Runs, func(r Run) bool { return !r.Manual && r.First().Equal(last.First()) })
 }
 
-// unmarkedAbandonedRun returns the last run if it was the last attempt, and no leader has noted yet that the job was given up.
+// unmarkedAbandonedRun returns the last run if it used up the last attempt, and no leader has marked it as
+// abandoned yet.
 func (rec *jobRecord) unmarkedAbandonedRun() *Run {
 	if last := rec.lastRun(); last != nil && last.outOfAttempts() && last.Failure == "" {
 		return last
@@ -76,10 +79,10 @@ func (rec *jobRecord) unmarkedAbandonedRun() *Run {
 	return nil
 }
 
-// clampFutureTimes puts now in the place of each time that is far in the future, and reports whether there were any.
-// Otherwise nobody would do the job until that time, if the clock was wrong then. But perhaps the clock is
-// wrong now. So when the replaced times are near, correct puts them back: a job that was done is not done
-// again.
+// clampFutureTimes replaces each time that is far in the future with now, and reports whether there was
+// any. If the server's clock was wrong when they were stored, the job would otherwise not run until then.
+// But the clock may be wrong now instead, so the original times are restored once they are no longer far
+// ahead. That keeps a finished job from running again.
 func (rec *jobRecord) clampFutureTimes(now time.Time) (wrong bool) {
 	far := func(at *time.Time) bool { return at.Sub(now) > maxClockSkew }
 	if rec.BeforeClamp != nil && !slices.ContainsFunc(rec.BeforeClamp.pastTimes(), far) {
@@ -99,7 +102,7 @@ func (rec *jobRecord) clampFutureTimes(now time.Time) (wrong bool) {
 	return wrong
 }
 
-// pastTimes returns all times that have passed.
+// pastTimes returns pointers to all times in j that should be in the past.
 func (j *Job) pastTimes() []*time.Time {
 	times := []*time.Time{&j.Since, &j.Success}
 	for i := range j.Runs {
@@ -109,21 +112,24 @@ func (j *Job) pastTimes() []*time.Time {
 	return times
 }
 
-// readJobRecord reads the newest diary, and the server's clock. It tries until ctx ends.
+// readJobRecord reads the latest job record and the server's clock. It retries until ctx is done.
 func (t *Term) readJobRecord(ctx context.Context) (rec jobRecord, now time.Time, err error) {
 	value, err := t.Get(ctx, lease.Runs)
 	if err == nil {
 		rec, err = t.e.parseJobRecord(value)
 	}
-	for n := 0; err == nil; n++ {
-		if now, err = t.e.host.Session.Bucket().Clock(ctx); err == nil {
-			break
+	if err != nil {
+		return rec, now, err
+	}
+	for n := 0; ; n++ {
+		now, err = t.e.host.Session.Bucket().Clock(ctx)
+		if err == nil {
+			return rec, now, nil
 		}
-		if err = fmt.Errorf("election %s: read the server's clock: %w", t.e.cfg.Name, err); pause.Backoff(ctx, n) == nil {
-			err = nil
+		if pause.Backoff(ctx, n) != nil {
+			return rec, now, fmt.Errorf("election %s: read the server's clock: %w", t.e.cfg.Name, err)
 		}
 	}
-	return rec, now, err
 }
 
 func (e *Election) parseJobRecord(value []byte) (rec jobRecord, err error) {

@@ -17,60 +17,62 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// A Run is one attempt of an election's leader to do a job. Its times are those of the server's
-// clock.
+// A Run is one attempt to run a job. Its times are on the server's clock.
 type Run struct {
 	PID   fabric.PID `json:"pid"`
 	Host  string     `json:"host,omitempty"`
 	Began time.Time  `json:"began"`
-	// Ended is zero while the job runs. It stays zero if the job's process ended in the middle.
+	// Ended is zero while the job runs. It stays zero if the run was interrupted or its process crashed.
 	Ended time.Time `json:"ended,omitzero"`
-	// Interrupted is when the process stopped the job in the middle because it was told to end. It is zero if
+	// Interrupted is when the process stopped the job in an orderly way, as for a deployment. It is zero if
 	// the process crashed or lost its lease.
 	Interrupted time.Time `json:"interrupted,omitzero"`
-	// Failure is the text of the error that the job returned. If a job with a schedule was begun too
-	// often or not in time, Failure says so.
+	// Failure is the text of the job's error. For a scheduled job, it also says if the run was abandoned or
+	// missed.
 	Failure string `json:"failure,omitempty"`
-	// Attempt is 1, or higher if the processes of earlier attempts ended in the middle. A run that was
-	// interrupted does not count as an attempt. Attempts count from the last finished [Step]. Attempt is 0 if no process
-	// began the job in time.
+	// Attempt is 1 plus the number of crashes since the last finished [Step] or new checkpoint.
+	// Interruptions do not count. It is 0 if the run was missed.
 	Attempt int `json:"attempt"`
 	// Command is [Config].Command, or the name of the function that did the job.
 	Command string `json:"command,omitempty"`
-	// By names the process for people: by its PID if somebody chose that, or else by its host.
+	// By names the process for display: its PID if the user chose one, and otherwise its host name.
 	By string `json:"by,omitempty"`
-	// Due is the time of the schedule that the run is for. Without a schedule, it is the time of the call that began the job.
+	// Due is the scheduled time that the run is for. Without a schedule, it is the time of the call that
+	// started the job.
 	Due time.Time `json:"due,omitzero"`
-	// Continues is zero, or the beginning of the run whose job this one goes on with: see [Run.First].
+	// Continues is the start of the first attempt if this run resumes an earlier one, and otherwise zero.
+	// See [Run.First].
 	Continues time.Time `json:"continues,omitzero"`
-	// Manual: a person has asked for the run. See [Election.RunNow].
+	// Manual is set for a run that was started with [Election.RunNow] or [Election.AskRun].
 	Manual bool `json:"manual,omitempty"`
 
 	wait time.Duration // until the next time of the schedule, if nothing is due
 }
 
 const (
-	// MaxAttempts is how often a job is begun if its process crashes or loses its lease in the middle each
-	// time. There is a limit because the job itself may be the reason. If the process is told to end, for
-	// example for an update, that is no attempt.
+	// MaxAttempts is how many times in a row a job's process may crash or lose its lease before the run is
+	// abandoned. There is a limit because the job itself may be the cause. Stopping a job for a deployment
+	// does not count.
 	MaxAttempts = 3
-	// maxStoredRuns is how many are kept.
+	// maxStoredRuns is the length of Job.Runs.
 	maxStoredRuns = 10
-	// minResultTimeout is the least time for storing the end of a job. Three servers that have lost their leader
-	// store nothing for up to 8 s.
+	// minResultTimeout is the shortest time allowed for storing a result. A three-server cluster that has
+	// lost its leader stores nothing for up to 8 s.
 	minResultTimeout = 15 * time.Second
-	// maxResultTimeout is the longest time for that.
+	// maxResultTimeout is the longest time allowed for storing a result.
 	maxResultTimeout = time.Hour
-	// interruptTimeout is how long it may take to store that a job was interrupted. Meanwhile nobody else leads.
+	// interruptTimeout limits the time to record an interruption. It is short, because nobody else can lead
+	// meanwhile.
 	interruptTimeout = 2 * time.Second
-	// maxTextBytes bounds the text of an error or a command in a run, in bytes.
+	// maxTextBytes limits the stored text of an error, a command or a schedule.
 	maxTextBytes = 256
-	// maxClockSkew is how far the clocks of servers may differ. If a run seems to have begun further in the future,
-	// the server's clock was wrong then, or is wrong now.
+	// maxClockSkew is how far the clocks of the servers may differ. If a run seems to start further in the
+	// future, a server's clock was wrong then, or is wrong now.
 	maxClockSkew = 24 * time.Hour
 )
 
-// First returns when the first attempt of the run's job began. That time identifies the job over all its attempts.
+// First returns when the first attempt of this run began. It is the same in all attempts, so it can serve
+// as an idempotency key.
 func (r Run) First() time.Time { return firstNonZero(r.Continues, r.Began) }
 
 // dueAt returns the time from which the period of r's job counts. Release 0.2.0 stored no Due without a schedule.
@@ -90,7 +92,7 @@ func firstNonZero(a, b time.Time) time.Time {
 
 func (r Run) isSameRun(o Run) bool { return r.PID == o.PID && r.Began.Equal(o.Began) }
 
-// resumeAt returns the run that goes on at now with the job of r, which has not ended.
+// resumeAt returns the run that resumes the unfinished run r at now.
 func (r Run) resumeAt(now time.Time) Run {
 	run := Run{Began: now, Due: r.dueAt(), Continues: r.First(), Manual: r.Manual, Attempt: r.Attempt}
 	if r.Interrupted.IsZero() {
@@ -99,7 +101,7 @@ func (r Run) resumeAt(now time.Time) Run {
 	return run
 }
 
-// outOfAttempts reports whether r was the last attempt, and its process ended in the middle.
+// outOfAttempts reports whether r is the last allowed attempt, and has neither ended nor been interrupted.
 func (r Run) outOfAttempts() bool {
 	return r.Ended.IsZero() && r.Interrupted.IsZero() && r.Attempt >= MaxAttempts
 }
@@ -109,8 +111,9 @@ func (r Run) givenUpError() error {
 		ErrGivenUp, r.Attempt, r.PID, r.Host, r.Began.Format(time.RFC3339))
 }
 
-// Result says in a word or two how r went: "ok", "failed", "interrupted", "missed" or "given up". If r has not ended,
-// the result is "crashed", or "given up" in the last attempt: that holds only if its process no longer leads.
+// Result summarizes r as "ok", "failed", "interrupted", "missed" or "given up". A run that has not ended is
+// "crashed", or "given up" in the last attempt. Check that its process no longer leads before you believe
+// that, because a running job looks the same.
 func (r Run) Result() string {
 	switch {
 	case r.outOfAttempts():
@@ -134,7 +137,8 @@ func (t *Term) Run() Run {
 	return t.run
 }
 
-// jobPolicy returns how to campaign for a job. delay is called whenever nobody leads; it may be nil.
+// jobPolicy returns the lease policy for a job. delay, which may be nil, is called whenever the claim is
+// free.
 func (e *Election) jobPolicy(delay func() time.Duration) lease.Policy {
 	return lease.Policy{Delay: delay, Job: &lease.JobReport{By: e.callerName()}}
 }
@@ -142,7 +146,7 @@ func (e *Election) jobPolicy(delay func() time.Duration) lease.Policy {
 // funcName returns the name of a function.
 func funcName(f any) string { return runtime.FuncForPC(reflect.ValueOf(f).Pointer()).Name() }
 
-// peekJobRecord reads the diary and the server's clock. This node need not lead, so the diary may be old.
+// peekJobRecord reads the job record and the server's clock without leading, so the record may be stale.
 func (e *Election) peekJobRecord(ctx context.Context) (rec jobRecord, now time.Time, err error) {
 	value, err := e.host.Session.Entry(ctx, lease.KeyEntry(e.cfg.Name, lease.Runs))
 	if err == nil {
@@ -157,19 +161,19 @@ func (e *Election) peekJobRecord(ctx context.Context) (rec jobRecord, now time.T
 	return rec, now, err
 }
 
-// A dueFunc returns the run that is due at now. It may change the diary.
+// A dueFunc decides whether a run is due at now, and returns it. It may change the record.
 type dueFunc func(d *jobRecord, now time.Time) (run Run, due bool, err error)
 
-// A runRequest is a process that wants a job to be done.
+// A runRequest is a leader's request to start a run if one is due.
 type runRequest struct {
 	decide          dueFunc
-	function        string    // does the job, if there is no Config.Command
+	function        string    // the name of the job's function, for a run without Config.Command
 	calledAt        time.Time // when the process called, or began to follow the schedule, on this host's clock
 	followsSchedule bool      // the process follows a schedule
-	oneOff          bool      // the process is not one of the hosts that do the job
+	oneOff          bool      // a manual run, whose process is not recorded as one of the job's callers
 }
 
-// beginRun stores the run that c finds due, and the other changes that c makes to the diary.
+// beginRun stores the run that req finds due, together with any other change to the job record.
 func (t *Term) beginRun(ctx context.Context, req runRequest) (run Run, due bool, err error) {
 	rec, now, err := t.readJobRecord(ctx)
 	if err != nil {
@@ -216,12 +220,12 @@ func (t *Term) beginRun(ctx context.Context, req runRequest) (run Run, due bool,
 	return run, due && err == nil, cmp.Or(refused, err)
 }
 
-// setRun remembers run as the term's own, and has the history tell of it when the term ends.
+// setRun makes run the term's current run, and sets what the history shows for it when the term ends.
 func (t *Term) setRun(run Run) {
 	t.mu.Lock()
 	t.run = run
 	t.mu.Unlock()
-	if run.outOfAttempts() { // only the next leader gives the job up
+	if run.outOfAttempts() { // this attempt is still running: only the next leader can find it abandoned
 		run.Attempt = 1
 	}
 	t.grant.Report(reportOf(run))
@@ -238,9 +242,9 @@ func reportOf(r Run) lease.JobReport {
 	return report
 }
 
-// End stores that run has ended, and with which error. run is the one that Begin returned. Call End
-// before the term is given up. Otherwise the next leader begins the job anew. If the error wraps [ErrNotBegun], the next
-// leader does so, too.
+// End stores the result of the run that [Term.Begin] or [Term.BeginNext] returned. It is low-level. Call it
+// before resigning, because otherwise the next leader runs the job again. It also does so if result wraps
+// [ErrNotBegun]. If result is nil, End deletes the job's checkpoints and step results.
 func (t *Term) End(ctx context.Context, run Run, result error) (Run, error) {
 	run, err := t.updateRun(ctx, run, func(rec *jobRecord, run *Run, now time.Time) {
 		if result != nil {
@@ -262,14 +266,13 @@ func (t *Term) End(ctx context.Context, run Run, result error) (Run, error) {
 	return run, err
 }
 
-// Interrupt stores that the job of run was stopped in the middle, because this process was told to end. The next
-// leader begins the job anew, and run does not count as an attempt. run is the one that Begin returned. Call
-// Interrupt before the term is given up.
+// Interrupt stores that the run was stopped before it finished, as for a deployment. It is low-level. The
+// next leader resumes the job, and the run does not count as an attempt. Call it before resigning.
 func (t *Term) Interrupt(ctx context.Context, run Run) (Run, error) {
 	return t.updateRun(ctx, run, func(_ *jobRecord, run *Run, now time.Time) { run.Interrupted = now })
 }
 
-// updateRun has change write how run went, at the server's time, and stores run.
+// updateRun applies change to run, with the server's current time, and stores the result.
 func (t *Term) updateRun(ctx context.Context, run Run, change func(rec *jobRecord, run *Run, now time.Time)) (Run, error) {
 	rec, now, err := t.readJobRecord(ctx)
 	if err != nil {
@@ -286,10 +289,10 @@ func (t *Term) updateRun(ctx context.Context, run Run, change func(rec *jobRecor
 	return run, err
 }
 
-// errBrokenOff: a job was stopped before it was done, and the next leader goes on with it.
+// errInterrupted means that a job was stopped before it finished, and that the next leader resumes it.
 var errInterrupted = errors.New("election: job broken off")
 
-// finishRun stores how the term's run went. Its function has returned result under ctx.
+// finishRun stores the outcome of the term's run, whose function was called with ctx and returned result.
 func (t *Term) finishRun(ctx context.Context, result error) (Run, error) {
 	run := t.Run()
 	if result == nil || t.stopCause(ctx) == nil {
@@ -297,7 +300,7 @@ func (t *Term) finishRun(ctx context.Context, result error) (Run, error) {
 		defer cancel()
 		return t.End(ctx, run, result)
 	}
-	if t.grant.Valid() || !t.grant.Released() && errors.Is(context.Cause(t.ctx), ErrResigned) { // a term that is lost is an attempt
+	if t.grant.Valid() || !t.grant.Released() && errors.Is(context.Cause(t.ctx), ErrResigned) { // a lost term counts as an attempt
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), interruptTimeout)
 		defer cancel()
 		var err error
@@ -308,7 +311,8 @@ func (t *Term) finishRun(ctx context.Context, result error) (Run, error) {
 	return run, errInterrupted
 }
 
-// stopCause returns why the work under ctx must stop, or nil. It reads the clock, because the process may have been paused.
+// stopCause returns why the work under ctx must stop, or nil. It checks the clock, because the process may
+// have been paused.
 func (t *Term) stopCause(ctx context.Context) error {
 	if !t.e.cfg.HoldOnSuspend && !t.Valid() {
 		<-t.ctx.Done()
@@ -316,9 +320,9 @@ func (t *Term) stopCause(ctx context.Context) error {
 	return cmp.Or(context.Cause(ctx), context.Cause(t.ctx))
 }
 
-// resultContext returns the context for storing that work is done. If the server is away at that moment, the lease may run
-// out, and ctx with it. But without the record, the work would be done again. So the returned context lasts for a lease,
-// and then for as long as the caller of Once or Each waits.
+// resultContext returns the context for storing that work is done. If NATS is unavailable at that moment,
+// the lease may expire and cancel ctx, but without the record the work would be repeated. So the returned
+// context lasts for at least a lease, and then for as long as the caller of Once or Each keeps waiting.
 func (t *Term) resultContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), maxResultTimeout)
 	go func() {
@@ -334,8 +338,8 @@ func (t *Term) resultContext(ctx context.Context) (context.Context, context.Canc
 	return ctx, cancel
 }
 
-// Job returns what the leaders of this election have written down about the job that they do. It works on a passive
-// node as well. If there is no job, Runs is empty.
+// Job returns the stored state of this election's job. It also works on a passive node. If the job has
+// never run, Runs is empty.
 func (e *Election) Job(ctx context.Context) (Job, error) {
 	value, err := e.host.Session.Entry(ctx, lease.KeyEntry(e.cfg.Name, lease.Runs))
 	if err != nil {

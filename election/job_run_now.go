@@ -11,15 +11,18 @@ import (
 )
 
 const (
-	// runRequestTimeout is how long AskRun waits for a process to begin the job, and askEvery how often it asks meanwhile.
+	// runRequestTimeout is how long AskRun waits for a process to start the job. runPollInterval is how
+	// often it repeats its signal and reads the job record.
 	runRequestTimeout, runPollInterval = 10 * time.Second, 250 * time.Millisecond
 )
 
-// RunNow does the job in this process, whether it is due or not. It is for a person who has mended what made the job
-// fail. If the last run did not succeed, this one continues it: see [Step]. The run does not move the next one,
-// unless the schedule counts from the last run.
+// RunNow runs the job in this process, whether it is due or not, for example after the cause of a failure
+// was fixed. If the last run did not succeed, this one resumes it: see [Step]. The next regular run stays
+// where it is, unless the schedule is an interval from the last run.
 //
-// RunNow waits while another process leads. If the term is lost, it does not begin again. f ends as in [Election.Once].
+// RunNow waits while another process leads. It does not retry if the term is lost. The result of f is
+// treated as in [Election.Once], except that an interrupted manual run is resumed only if it was resuming a
+// regular one.
 func (e *Election) RunNow(ctx context.Context, f func(context.Context, *Term) error) (run Run, err error) {
 	once, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
@@ -46,7 +49,7 @@ func (e *Election) RunNow(ctx context.Context, f func(context.Context, *Term) er
 	return run, err
 }
 
-// manualRun returns the run that a person has asked for.
+// manualRun returns a manual run that starts at now.
 func (rec *jobRecord) manualRun(now time.Time) Run {
 	run := Run{Began: now, Attempt: 1, Manual: true}
 	if last := rec.lastRun(); last != nil {
@@ -58,11 +61,15 @@ func (rec *jobRecord) manualRun(now time.Time) Run {
 	return run
 }
 
-// AskRun is [Election.RunNow] in one of the other processes that follow the job's schedule with [Election.Each]. It
-// returns the run when it has ended, was interrupted, or has had no process for [JobLease]. The error wraps [ErrTaken] if the job is running already, and
-// [ErrNoCandidate] if no process begins it within 10 s. AskRun works on a passive node as well.
+// AskRun is like [Election.RunNow], but asks one of the other processes that follow the job's schedule with
+// [Election.Each] to run it. It returns the run when it has ended, was interrupted, or has had no live
+// process for [JobLease].
+//
+// The error wraps [ErrTaken] if the job is already running, [ErrNoCandidate] if no process starts it within
+// 10 s, and [fabric.ErrPermission] if the node lacks a candidate's permissions for this election. AskRun
+// also works on a passive node.
 func (e *Election) AskRun(ctx context.Context) (Run, error) {
-	if e.host.Session.OwnOnly() { // its permissions do not reach the candidates
+	if e.host.Session.OwnOnly() { // its role may not signal candidates
 		return Run{}, e.publicError(fabric.ErrNotCandidate)
 	}
 	before, err := e.lastRun(ctx)
@@ -72,7 +79,7 @@ func (e *Election) AskRun(ctx context.Context) (Run, error) {
 	if pid, err := e.liveLeader(ctx); err == nil && pid != "" && pid == string(before.PID) && before.Ended.IsZero() {
 		return before, e.publicError(ErrTaken)
 	}
-	// The signal names the last run, so only one of the processes follows it.
+	// The signal names the last run, so it is void once any process has started a new one.
 	signal := []byte(before.Began.Format(time.RFC3339Nano))
 	stored := false
 	for began, led := time.Now(), time.Now(); ; {
@@ -81,13 +88,13 @@ func (e *Election) AskRun(ctx context.Context) (Run, error) {
 		switch {
 		case err != nil && time.Since(began) < runRequestTimeout:
 			return Run{}, err
-		case err != nil: // the job may take hours, and the server may be away for a while
+		case err != nil: // the job may take hours, so an outage of NATS does not end the wait
 		case !run.isSameRun(before) && (!run.Ended.IsZero() || !run.Interrupted.IsZero() || run.Failure != ""):
 			return run, nil
 		case !run.isSameRun(before):
 			if pid, err := e.liveLeader(ctx); err != nil || pid != "" {
 				led = time.Now()
-			} else if time.Since(led) > JobLease+runRequestTimeout { // its process has died, and no other goes on
+			} else if time.Since(led) > JobLease+runRequestTimeout { // its process has crashed, and no other has resumed the run
 				return run, nil
 			}
 		case denied != nil:
@@ -121,5 +128,5 @@ func (e *Election) lastRun(ctx context.Context) (Run, error) {
 	return runs[len(runs)-1], nil
 }
 
-// runSignalKind returns the kind of the signal by which AskRun asks for the job name.
+// runSignalKind returns the kind of the signal with which AskRun requests a run of the job name.
 func runSignalKind(name string) string { return "job-" + name }

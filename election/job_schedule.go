@@ -28,28 +28,30 @@ type Schedule interface {
 	Next(time.Time) time.Time
 }
 
-// Each does a job at each time of a schedule, until ctx or the node ends. If several processes call
-// it, one of them does the job. If that process ends between two times, another does the job at the next time.
-// If it ends in the middle of the job, the next leader begins the job again at once: see
-// [MaxAttempts] and [Step]. The job never runs twice at the same time. Once it is done for a time of the
-// schedule, it is not repeated for that time. If several times pass while the job runs, it is done once for all of
-// them. If they pass while there is no process, the same holds for those within the last Config.MaxLate. Earlier ones
-// are missed, and a run says so.
+// Each runs a job at each time of a schedule, until ctx is done or the node is closed. If several processes
+// call it, one of them runs the job each time. The job never runs twice at once, and is not repeated for a
+// time once it is done. If its process stops during a run, the next leader resumes the run at once: see
+// [MaxAttempts] and [Step].
 //
-// The schedule begins when Each is first called, and follows the server's clock, so the clocks of the processes do
-// not matter. If that clock is set back by more than a day, the schedule continues from there.
+// If scheduled times pass during a run, the job runs once more afterwards, for all of them. If they pass
+// while no process is running, the job runs once for those within the last Config.MaxLate. Earlier ones are
+// recorded as a missed run.
 //
-// Give all processes the same schedule, in the same time zone. If they differ, the schedule of the process that
-// called Each last applies from then on. The other processes stand by: they resume interrupted runs, and one of their
-// schedules takes effect when the last process with the applied schedule has gone. Package status
-// reports a disagreement that lasts. Releases before 0.4.0 do not stand by.
+// f receives the time for which the job is due. Its result is treated as in [Election.Once]. An error of f
+// is stored and logged, and Each continues. After an error that wraps [ErrNotBegun], this process leaves
+// the job to others for a minute.
 //
-// f gets the time for which the job is due. It ends as in [Election.Once]. An error of f is stored and logged, and Each
-// goes on. After an error that wraps [ErrNotBegun], this process leaves the job to others for a minute.
+// The schedule begins when Each is first called, and follows the server's clock, so the clocks of the
+// processes do not matter. If that clock is set back by more than a day, the schedule continues from there.
 //
-// A process leads only when the job is due, and once when it begins to follow the schedule. If this node may not
-// lead, the error of Each wraps [fabric.ErrPassive], [fabric.ErrNotCandidate] or
-// [fabric.ErrPermission]. After other errors, Each logs a warning and tries again each second.
+// Give all processes the same schedule, in the same time zone. If they differ, the schedule of the process
+// that called Each last applies from then on. The other processes stand by: they resume interrupted runs,
+// and one of their schedules takes effect when the last process with the applied schedule has gone. Package
+// status reports a disagreement that lasts. Releases before 0.4.0 do not stand by.
+//
+// A process leads only when the job is due or its record must change. If this node may not lead, the error
+// wraps [fabric.ErrPassive], [fabric.ErrNotCandidate] or [fabric.ErrPermission]. After other errors, Each
+// logs a warning and retries every second.
 func (e *Election) Each(ctx context.Context, s Schedule, f func(ctx context.Context, t *Term, due time.Time) error) error {
 	asks, stop, err := e.runRequests()
 	if err != nil {
@@ -59,7 +61,7 @@ func (e *Election) Each(ctx context.Context, s Schedule, f func(ctx context.Cont
 	sched := scheduleState{Schedule: s, id: scheduleID(s), justStarted: true, startedAt: time.Now()}
 	sched.hasFollower = e.followedCheck(ctx, sched.id)
 	defer e.announceFollower(ctx, sched.id)()
-	for led := false; ; { // this node has led, so its permissions were right
+	for led := false; ; { // once this node has led, a permission error is taken to be temporary
 		sched.maxLate = max(e.cfg.MaxLate, time.Since(sched.startedAt))
 		next, err := e.runIfDue(ctx, &sched, f, &led)
 		is := func(target error) bool { return errors.Is(err, target) }
@@ -85,7 +87,7 @@ func (e *Election) Each(ctx context.Context, s Schedule, f func(ctx context.Cont
 	}
 }
 
-// runIfDue does the job if it is due, and returns when to look again.
+// runIfDue runs the job if it is due, and returns when to check again.
 func (e *Election) runIfDue(
 	ctx context.Context, sched *scheduleState, f func(ctx context.Context, t *Term, due time.Time) error, led *bool,
 ) (next time.Time, err error) {
@@ -103,17 +105,18 @@ func (e *Election) runIfDue(
 	err = e.leadWithPolicy(campaign, ifDue, func(ctx context.Context, t *Term) error {
 		*led = true
 		run, due, err := t.beginNext(ctx, funcName(f), *sched)
-		next = time.Now().Add(run.wait) // there may be several terms: the last one counts
+		next = time.Now().Add(run.wait) // if the term is lost and won again, the last value counts
 		if errors.Is(err, ErrNameTaken) {
 			e.cfg.Logger.Error("this job is not done: give it a name of its own", "election", e.cfg.Name, "pid", e.node.PID(), "err", err)
 			err = nil
 		}
-		if sched.justStarted = sched.justStarted && err != nil; !due || err != nil {
+		sched.justStarted = sched.justStarted && err != nil
+		if !due || err != nil {
 			return err
 		}
 		result := f(ctx, t, firstNonZero(run.Due, run.Began))
 		if _, err = t.finishRun(ctx, result); err == errInterrupted {
-			return fmt.Errorf("job interrupted: %v", result) // only the text: f's errors do not end the schedule
+			return fmt.Errorf("job interrupted: %v", result) // not wrapped, so that Each does not mistake f's error for its own
 		}
 		if result != nil {
 			e.cfg.Logger.Warn("job failed", "election", e.cfg.Name, "pid", e.node.PID(), "err", result)
@@ -126,37 +129,38 @@ func (e *Election) runIfDue(
 	return next, err
 }
 
-// ErrNoTime: a schedule has no further time.
+// ErrNoTime means that a schedule has no further time.
 var ErrNoTime = errors.New("election: the schedule has ended")
 
-// errNothingDue ends a campaign because nothing is due.
+// errNothingDue cancels a campaign that has nothing to run.
 var errNothingDue = errors.New("election: nothing is due")
 
 const (
-	// clockCheckInterval is the longest time that a process waits for the next time of a schedule before it
-	// reads the server's clock again.
+	// clockCheckInterval is the longest that a process sleeps before it reads the server's clock and the
+	// job record again.
 	clockCheckInterval = 10 * time.Minute
-	// notBegunCooldown is how long a process that could not begin the job does not try again.
+	// notBegunCooldown is how long a process that could not start the job leaves it to others.
 	notBegunCooldown = time.Minute
 	// standbyInterval is how often a process with another schedule checks whether the one in effect still has a follower.
 	standbyInterval = 30 * time.Second
 )
 
-// A scheduleState is a schedule as one process follows it.
+// A scheduleState is a schedule together with the state of the process that follows it.
 type scheduleState struct {
 	Schedule
 	id string // identifies the schedule; empty for BeginNext, which does not compare schedules
 	// hasFollower reports whether a running process follows the schedule with this ID. It reads the bucket.
 	hasFollower func(id string) bool
 
-	justStarted    bool          // the process has just come, and may have another schedule than those before it
+	justStarted    bool          // the process has not compared its schedule with the stored one yet
 	maxLate        time.Duration // how long after its time a job may begin
-	startedAt      time.Time     // when the process came, on its own clock
-	requestedAfter *time.Time    // the beginning of the run after which AskRun wants another one; nil if nobody asks
+	startedAt      time.Time     // when the process started to follow, on its own clock
+	requestedAfter *time.Time    // the start of the run after which AskRun wants another; nil without a request
 }
 
-// BeginNext is [Term.Begin] for a job with a schedule, as [Election.Each] does it. If due is false,
-// [Run.Wait] returns how long to wait before the next call. BeginNext does not notice that the schedule was changed.
+// BeginNext is like [Term.Begin] for a job with a schedule. It is low-level: unlike [Election.Each], it
+// does not compare s with the schedules of other processes, or notice that it has changed. If due is false,
+// [Run.Wait] returns how long to wait before the next call.
 func (t *Term) BeginNext(ctx context.Context, s Schedule) (run Run, due bool, err error) {
 	return t.beginNext(ctx, "", scheduleState{Schedule: s, maxLate: t.e.cfg.MaxLate})
 }
@@ -167,8 +171,9 @@ func (t *Term) beginNext(ctx context.Context, function string, sched scheduleSta
 	}})
 }
 
-// timeUntilDue returns how long nothing will be due, or 0 if a leader has to look. This node need not lead. So a run may be
-// missing in what idle reads, but then that run's time seems to be due. The error is one that a leader would meet, too.
+// timeUntilDue reads the job record without leading, and returns how long to sleep, or 0 if this node
+// should lead and decide. A stale read is safe: if a run is missing, its time seems due, and the leader
+// checks again. It returns only errors that a leader would get too.
 func (e *Election) timeUntilDue(ctx context.Context, sched scheduleState) (time.Duration, error) {
 	rec, now, err := e.peekJobRecord(ctx)
 	if _, foreign := errors.AsType[*lease.ForeignError](err); foreign {
@@ -190,7 +195,7 @@ func (e *Election) timeUntilDue(ctx context.Context, sched scheduleState) (time.
 	return run.wait, err
 }
 
-// Wait returns how long to wait before the next call of BeginNext, if nothing was due.
+// Wait returns how long to wait before the next call of [Term.BeginNext], if nothing was due.
 func (r Run) Wait() time.Duration { return r.wait }
 
 // selectSchedule decides whose schedule is in effect, and reports whether it is that of p. A process that has just
@@ -200,7 +205,7 @@ func (rec *jobRecord) selectSchedule(now time.Time, sched scheduleState) (own bo
 	switch {
 	case sched.id == "" || sched.id == rec.Schedule:
 		return true
-	case rec.Schedule == "": // a new job, or a record of an older release: scheduled compares Next instead
+	case rec.Schedule == "": // a new job, or a record of an older release: decideScheduled compares Next instead
 		rec.changed = rec.changed || sched.justStarted
 	case sched.justStarted:
 		rec.Inherited, rec.changed = time.Time{}, true
@@ -222,8 +227,8 @@ func (rec *jobRecord) selectSchedule(now time.Time, sched scheduleState) (own bo
 	return true
 }
 
-// decideStandby is scheduled for a process whose schedule is not in effect. It starts only a run that AskRun asks for. It
-// checks again just after the next time, so that it is a candidate while the job runs.
+// decideStandby is decideScheduled for a process whose schedule is not in effect. It starts only a run that
+// AskRun requests. It checks again just after the next time, so that it is a candidate while the job runs.
 func (rec *jobRecord) decideStandby(now time.Time, sched scheduleState, lastBegan time.Time) (run Run, due bool) {
 	if rec.Next.After(now) && sched.requestedAfter != nil && sched.requestedAfter.Equal(lastBegan) {
 		return rec.manualRun(now), true
@@ -234,15 +239,16 @@ func (rec *jobRecord) decideStandby(now time.Time, sched scheduleState, lastBega
 	return Run{wait: min(now.Sub(rec.Next)+time.Second, standbyInterval)}, false
 }
 
-// decideScheduled decides whether a job is due at now, and notes what was missed. Only p.followed does I/O.
+// decideScheduled decides whether the job is due at now, and records missed times. Only sched.hasFollower
+// does I/O.
 func (rec *jobRecord) decideScheduled(now time.Time, sched scheduleState) (run Run, due bool, err error) {
 	if rec.Since.IsZero() {
 		rec.Since, rec.changed = now, true
 	}
 	own := rec.selectSchedule(now, sched)
-	missedBefore := now.Add(-sched.maxLate) // what was due before is missed
-	lastEnded := time.Time{}                // when the last run has ended
-	var lastBegan time.Time                 // when it began
+	missedBefore := now.Add(-sched.maxLate)
+	lastEnded := time.Time{}
+	var lastBegan time.Time
 	if last := rec.lastRun(); last != nil {
 		lastEnded, lastBegan = last.Ended, last.Began
 		if rec.Resumable() {

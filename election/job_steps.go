@@ -13,41 +13,46 @@ import (
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
 
-// keySteps is the key, among the values of an election, of the progress of its job.
+// keySteps is the key of the jobProgress among the values of an election.
 const keySteps = "fabric_steps"
 
-// A jobProgress says how far a job has come, over all its attempts. It is one value of [Term.Put].
+// A jobProgress holds the finished steps and the checkpoints of one run, across all its attempts. It is
+// stored as one value of [Term.Put].
 type jobProgress struct {
 	Job   time.Time               `json:"job"` // see Run.First
 	Steps map[string]finishedStep `json:"steps,omitempty"`
-	// Notes has the last note of each step that is not finished. The note outside all steps has the empty name.
+	// Notes holds the last checkpoint of each unfinished step. The checkpoint outside any step has the
+	// empty name.
 	Notes map[string]json.RawMessage `json:"notes,omitempty"`
 }
 
-// A finishedStep is a finished step.
+// A finishedStep is the result of a step, with the version of the program that produced it.
 type finishedStep struct {
 	Result json.RawMessage `json:"result"`
 	Build  string          `json:"build,omitempty"`
 }
 
-// A stepTracker is one run's way through the steps of its job.
+// A stepTracker follows one attempt through the steps of its job.
 type stepTracker struct {
 	jobProgress
-	visited map[string]bool // the finished steps that this run has done or skipped
+	visited map[string]bool // the finished steps that this attempt has run or skipped
 	current string          // the name of the step that is running
 }
 
-// Step calls f, unless an earlier attempt of the same job has finished the step with this name. Then it returns the
-// result of that time. So a job whose process ends in the middle goes on where it stopped. Call Step in the function
-// of [Election.Once] or [Election.Each], from one goroutine at a time.
+// Step calls f, unless an earlier attempt of the same run has finished the step with this name, in which
+// case it returns the stored result. An interrupted job thus resumes where it stopped. Call Step inside the
+// function of [Election.Once] or [Election.Each], from one goroutine at a time.
 //
-// A step is finished when f has returned no error and its result is stored as JSON. All results and notes of a job may
-// have [MaxState] bytes together. A finished step never runs again for the same job, and the job's attempts count from
-// it. The step in hand may run again: send its name and [Run.First] along with its effects, as a key of idempotency.
+// A step is finished when f has returned no error and its result is stored as JSON. A finished step never
+// runs again for the same run, and resets the count of attempts. The current step may run again, so send
+// its name and [Run.First] with its effects as an idempotency key.
 //
-// If the program has changed between two attempts, names decide. A step with a new name runs, and finished steps that
-// nobody asks for are logged. The error wraps [ErrStep] if a stored result does not fit T, or if a run has two steps
-// with one name.
+// All results and checkpoints of a run may take [MaxState] bytes together. Every observer of the fabric can
+// read them until the job succeeds, which deletes them.
+//
+// If the program has changed between two attempts, steps are matched by name: a step with a new name runs,
+// and finished steps that are no longer used are logged. The error wraps [ErrStep] if a stored result does
+// not decode into T, or if a run has two steps with one name.
 func Step[T any](ctx context.Context, t *Term, name string, f func(context.Context) (T, error)) (v T, err error) {
 	steps, err := t.loadSteps(ctx)
 	if err != nil {
@@ -69,7 +74,8 @@ func Step[T any](ctx context.Context, t *Term, name string, f func(context.Conte
 	outer := steps.current
 	steps.current = name
 	v, err = f(ctx)
-	if steps.current = outer; err != nil {
+	steps.current = outer
+	if err != nil {
 		return v, err
 	}
 	result, err := json.Marshal(v)
@@ -84,9 +90,10 @@ func Step[T any](ctx context.Context, t *Term, name string, f func(context.Conte
 	return v, err
 }
 
-// Note stores v as JSON, for [Term.Last] in the next attempt of the same job. It says how far a long step has come, or
-// the job itself outside all steps. As after a finished [Step], the attempts of the job count from a new note. Note
-// tries to store v even if ctx has ended.
+// Note stores v as a JSON checkpoint, which [Term.Last] returns in the next attempt of the same run. Use it
+// to record the progress of a long [Step], or of the job itself outside any step. A new checkpoint resets
+// the count of attempts. Note tries to store v even if ctx is done. The limits and the visibility of Step
+// apply.
 func (t *Term) Note(ctx context.Context, v any) error {
 	steps, err := t.loadSteps(ctx)
 	if err != nil {
@@ -102,8 +109,8 @@ func (t *Term) Note(ctx context.Context, v any) error {
 	return t.storeProgress(ctx, func(p *jobProgress) { p.Notes[steps.current] = note })
 }
 
-// Last reads into v what [Term.Note] has last stored in the step in hand, or outside all steps. If there is no note, it
-// leaves v as it is.
+// Last decodes into v the last checkpoint that [Term.Note] stored in the current step, or outside any step.
+// If there is none, it leaves v unchanged.
 func (t *Term) Last(ctx context.Context, v any) error {
 	steps, err := t.loadSteps(ctx)
 	if err != nil || steps.Notes[steps.current] == nil {
@@ -115,7 +122,8 @@ func (t *Term) Last(ctx context.Context, v any) error {
 	return nil
 }
 
-// loadSteps returns the walk of the term's run. The first call reads what earlier attempts have stored.
+// loadSteps returns the stepTracker of the term's run. The first call reads what earlier attempts have
+// stored.
 func (t *Term) loadSteps(ctx context.Context) (*stepTracker, error) {
 	if t.steps != nil {
 		return t.steps, nil
@@ -141,7 +149,8 @@ func (t *Term) loadSteps(ctx context.Context) (*stepTracker, error) {
 	return steps, nil
 }
 
-// storeProgress stores the progress that change makes. The work is done by then, so advance goes on when ctx ends.
+// storeProgress applies change to the progress and stores it. The work is already done, so it continues
+// after ctx is done.
 func (t *Term) storeProgress(ctx context.Context, change func(*jobProgress)) error {
 	ctx, cancel := t.resultContext(ctx)
 	defer cancel()
@@ -150,7 +159,7 @@ func (t *Term) storeProgress(ctx context.Context, change func(*jobProgress)) err
 	maps.Copy(p.Notes, t.steps.Notes)
 	change(&p)
 	value, err := json.Marshal(p)
-	// The attempt is written first: a crash between the two writes must not use one up.
+	// Reset the attempt count first, so that a crash between the two writes does not use up an attempt.
 	if run := t.Run(); err == nil && run.Attempt > 1 && len(value) <= MaxState {
 		_, err = t.updateRun(ctx, run, func(_ *jobRecord, run *Run, _ time.Time) { run.Attempt = 1 })
 	}
@@ -186,7 +195,7 @@ func (t *Term) deleteProgress(ctx context.Context, run Run) {
 
 func (p *jobProgress) empty() bool { return len(p.Steps) == 0 && len(p.Notes) == 0 }
 
-// logUnusedSteps logs the finished steps that a run has not asked for, although it has succeeded.
+// logUnusedSteps logs the stored steps that a successful attempt did not use.
 func (t *Term) logUnusedSteps() {
 	if t.steps == nil {
 		return
@@ -199,7 +208,7 @@ func (t *Term) logUnusedSteps() {
 	}
 }
 
-// buildVersion names the version of this program, if it is known.
+// buildVersion returns the version of this program, or "" if it is unknown.
 func buildVersion() string {
 	if info, ok := debug.ReadBuildInfo(); ok {
 		return info.Main.Version

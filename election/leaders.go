@@ -12,8 +12,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
 
-// Leader reads who leads. If nobody does, the error wraps [ErrNoLeader]. A leader that has just
-// crashed is reported until its lease has run out. A term that this node has lost is not reported.
+// Leader reads the current leader. If there is none, the error wraps [ErrNoLeader]. A leader that has just
+// crashed is reported until its lease expires, but a term that this node knows it has lost is not.
 func (e *Election) Leader(ctx context.Context) (Leader, error) {
 	h, err := e.host.Session.Holder(ctx, e.key)
 	if err != nil {
@@ -25,11 +25,10 @@ func (e *Election) Leader(ctx context.Context) (Leader, error) {
 	return leaderOf(h), nil
 }
 
-// Leaders reports who leads: now, and after each change. A change is one of these: another process
-// leads; nobody leads (PID is empty, and Successor may name the next leader); the leader is
-// suspected, or heard again. Terms come in their order. A slow reader may miss leaders in between, but never the last
-// one. The iteration ends with an error when ctx or the node ends. It also ends when the caller
-// leaves the loop.
+// Leaders yields the current leader, and then each change: a new leader, no leader (PID is empty, and
+// Successor may name the next one), or a leader that becomes suspected or stops being so. Terms are yielded
+// in order. A slow reader may miss leaders in between, but never the latest. When ctx is done or the node
+// is closed, the iteration ends with an error.
 func (e *Election) Leaders(ctx context.Context) iter.Seq2[Leader, error] {
 	return func(yield func(Leader, error) bool) {
 		ctx, cancel := context.WithCancelCause(ctx)
@@ -46,7 +45,7 @@ func (e *Election) Leaders(ctx context.Context) iter.Seq2[Leader, error] {
 	}
 }
 
-// A Listed is an election that somebody has led at least once.
+// A Listed is an election that has had at least one leader.
 type Listed struct {
 	Name   string
 	Leader Leader // with an empty PID if nobody leads
@@ -56,8 +55,8 @@ type Listed struct {
 	Foreign bool
 }
 
-// List reads the elections of node's fabric, sorted by name, and who leads each. It reads them one
-// after the other, so the list may show a state that never existed at one moment.
+// List returns the elections of node's fabric and their leaders, sorted by name. It reads them one by one,
+// so the result is not an atomic snapshot.
 func List(ctx context.Context, node *fabric.Node) ([]Listed, error) {
 	claims, err := inside.Host(node).Session.Claims(ctx, lease.Elections)
 	if err != nil {
@@ -93,7 +92,7 @@ const (
 	// Suspended: the node's term is not valid now, but may become valid again: see
 	// Config.HoldOnSuspend.
 	Suspended
-	// Closed: the node has ended.
+	// Closed: the node has left the fabric or failed.
 	Closed
 )
 
@@ -104,9 +103,8 @@ var stateNames = [...]string{
 // String returns "observer", "follower", "candidate", "leader", "suspended" or "closed".
 func (s State) String() string { return stateNames[s] }
 
-// State returns the node's role in the election at this moment. The State is for display, and
-// permits nothing: do the leader's work under a [Term]. All Elections of one name on one node have
-// the same State.
+// State returns the node's current role in the election. It is only for display: do a leader's work under a
+// [Term]. All Elections with one name on one node have the same State.
 func (e *Election) State() State {
 	if e.node.Context().Err() != nil || e.host.Session.Leaving().Err() != nil {
 		return Closed

@@ -14,8 +14,9 @@ import (
 // delay, because the backoff must never be the reason why a preferred candidate does not lead.
 const preemptTimeout = 2 * time.Second
 
-// servePreemption waits out the backoff that package preempt asks for, and then ends the term in favor of the best
-// candidate that still wants to preempt. At most one call per term runs at a time: see queue.preempting.
+// servePreemption waits out the backoff that package preempt asks for, and then ends the term in favor of
+// the best candidate that still wants to preempt. At most one call per term runs at a time: see
+// candidateQueue.preempting.
 func (t *Term) servePreemption() {
 	log := t.e.cfg.Logger.With("election", t.e.cfg.Name, "pid", t.e.node.PID())
 	record, now, err := t.assessPreemption()

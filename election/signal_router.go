@@ -9,15 +9,13 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// A signalRouter exchanges messages about elections with the posts of other nodes. A node has one
-// post, with one subscription, for all its elections. The messages do not decide who leads: the
-// bucket does. They only settle who comes next, and there are none while no candidate comes or
-// goes.
+// A signalRouter carries the control messages between candidates and leaders. A node has one router, with
+// one subscription, for all its elections. Only the bucket decides who leads, so the messages may be lost.
+// They affect who leads next, and none are sent while no candidate arrives or leaves.
 //
-// A candidate tells the leader that it stands. The leader keeps the queue of the candidates. It
-// tells the first [standbys] of them their rank, and tells the others that they have none. So when
-// the leader is gone, a few candidates compete for the claim one after the other, and not all at
-// once.
+// Each candidate registers with the leader, which keeps a [candidateQueue] and replies with a rank. When
+// the leader is gone, the first [maxStandbys] candidates try to take the claim in turn, which avoids a
+// thundering herd.
 type signalRouter struct {
 	host *roster.Host
 	pid  string
@@ -25,10 +23,10 @@ type signalRouter struct {
 	mu              sync.Mutex // guards the fields below
 	queues          map[string]*candidateQueue
 	candidacies     map[string]*candidacy
-	pendingRequests map[string]chan<- error // where refusals of this node's requests go, by id
+	pendingRequests map[string]chan<- error // by request ID: where a leader's refusal is delivered
 }
 
-// A controlMsg goes from one post to another.
+// A controlMsg is a message between two signal routers.
 type controlMsg struct {
 	Op       string `json:"op"`
 	Name     string `json:"name"` // of the election
@@ -45,16 +43,16 @@ type controlMsg struct {
 }
 
 const (
-	opStand    = "stand"    // candidate to leader: I stand
-	opWithdraw = "withdraw" // candidate to leader: I no longer stand
-	opRank     = "rank"     // leader to candidate: your rank is Rank, of Of; standbys means none
-	opCall     = "call"     // leader to anyone: do you stand?
+	opStand    = "stand"    // candidate to leader: register me
+	opWithdraw = "withdraw" // candidate to leader: remove me
+	opRank     = "rank"     // leader to candidate: your rank is Rank out of Of; maxStandbys means unranked
+	opCall     = "call"     // leader to any node: register if you are a candidate
 	opHandOver = "handover" // anyone to leader of term Token: hand over to To, or to the first if To is empty
 	opResign   = "resign"   // anyone to leader of term Token: resign
-	opRefuse   = "refuse"   // leader to the one that asked: no, for this Reason
+	opRefuse   = "refuse"   // leader to the sender of request ID: refused, for this Reason
 )
 
-// routerOf returns the node's post.
+// routerOf returns the node's router, and creates it on first use.
 func routerOf(node *fabric.Node, host *roster.Host) (*signalRouter, error) {
 	v, err := host.Session.Shared("election", func() (any, error) {
 		router := &signalRouter{
@@ -70,10 +68,10 @@ func routerOf(node *fabric.Node, host *roster.Host) (*signalRouter, error) {
 	return v.(*signalRouter), nil
 }
 
-// routerSignalKind returns the kind of signal that the post of pid listens to.
+// routerSignalKind returns the kind of signal to which the router of pid subscribes.
 func routerSignalKind(pid string) string { return "elect-" + pid }
 
-// send sends m to the post of pid. The message may get lost.
+// send sends m to the router of pid, without any guarantee of delivery.
 func (router *signalRouter) send(pid string, m controlMsg) {
 	data, err := json.Marshal(m)
 	if err == nil {
@@ -84,7 +82,8 @@ func (router *signalRouter) send(pid string, m controlMsg) {
 	}
 }
 
-// receive handles a message. It must not block.
+// receive handles a message from another router. It must not block, because it runs on the subscription's
+// goroutine.
 func (router *signalRouter) receive(from string, data []byte) {
 	var m controlMsg
 	if err := json.Unmarshal(data, &m); err != nil {
@@ -114,7 +113,7 @@ func (router *signalRouter) receive(from string, data []byte) {
 			c.storeRank(m)
 		}
 	case opCall:
-		if c != nil && c.cfg.Get().Name != "" { // a node that only tries does not stand
+		if c != nil && c.cfg.Get().Name != "" { // a node that only tries is not a candidate
 			router.send(from, c.standMsg())
 		}
 	case opHandOver, opResign:
@@ -131,14 +130,14 @@ func (router *signalRouter) receive(from string, data []byte) {
 	}
 }
 
-// handleStepDown asks this node's term that m names to end. If it cannot, it returns the reason.
+// handleStepDown starts to end the term that m names. If it cannot, it returns the reason.
 func (router *signalRouter) handleStepDown(m controlMsg) error {
 	router.mu.Lock()
 	q := router.queues[m.Name]
 	router.mu.Unlock()
 	switch {
 	case q == nil || q.term.Token() != m.Token:
-		return ErrNoLeader // there is another term by now
+		return ErrNoLeader // the request is for an earlier term
 	case m.Op == opResign:
 		q.term.requestHandover("")
 		return nil
@@ -150,15 +149,15 @@ func (router *signalRouter) handleStepDown(m controlMsg) error {
 		q.term.requestHandover(to)
 		return nil
 	case !q.has(m.To):
-		router.send(m.To, controlMsg{Op: opCall, Name: m.Name}) // the process that asked will ask again
+		router.send(m.To, controlMsg{Op: opCall, Name: m.Name}) // the requester retries
 		return ErrNoCandidate
 	}
 	q.term.requestHandover(m.To)
 	return nil
 }
 
-// sendToLeader sends m to the leader. If this node is the leader, it handles m itself, because a signal
-// does not come back to its sender.
+// sendToLeader sends a step-down request to the leader pid. If this node is the leader, it handles m
+// directly, because signals are not delivered to their sender.
 func (router *signalRouter) sendToLeader(pid string, m controlMsg) {
 	if pid != router.pid {
 		router.send(pid, m)
@@ -170,8 +169,7 @@ func (router *signalRouter) sendToLeader(pid string, m controlMsg) {
 	}
 }
 
-// registerRequest returns a channel for the refusal of the request id. The channel works until forget is
-// called.
+// registerRequest returns the channel that receives refusals of the request id, until forget is called.
 func (router *signalRouter) registerRequest(id string) (refused <-chan error, forget func()) {
 	c := make(chan error, 1) // capacity 1: a second refusal says nothing new
 	router.mu.Lock()
@@ -184,7 +182,7 @@ func (router *signalRouter) registerRequest(id string) (refused <-chan error, fo
 	}
 }
 
-// refusalError returns the error for the reason that another post sent.
+// refusalError converts the reason in a refusal back to an error.
 func refusalError(reason string) error {
 	for _, err := range []error{ErrNoCandidate, ErrNoLeader} {
 		if reason == err.Error() {
@@ -194,7 +192,7 @@ func refusalError(reason string) error {
 	return errors.New("election: refused: " + reason)
 }
 
-// openQueue opens the queue of t, whose other fields are complete.
+// openQueue creates the candidate queue of t, whose other fields must be set.
 func (router *signalRouter) openQueue(t *Term) *candidateQueue {
 	q := &candidateQueue{router: router, term: t, candidates: map[string]*candidate{}}
 	router.mu.Lock()
@@ -210,7 +208,7 @@ func (router *signalRouter) openQueue(t *Term) *candidateQueue {
 	return q
 }
 
-// closeQueue closes the queue q.
+// closeQueue stops routing messages to q.
 func (router *signalRouter) closeQueue(q *candidateQueue) {
 	router.mu.Lock()
 	defer router.mu.Unlock()

@@ -10,27 +10,27 @@ import (
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
 
-// A Term is one unbroken stretch of leadership.
+// A Term is one uninterrupted period of leadership.
 type Term struct {
 	e       *Election
 	grant   *lease.Grant
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
 	queue   *candidateQueue
-	leadCtx context.Context // of the call of Lead that has the term, or nil
+	leadCtx context.Context // the context passed to Lead, or nil for Campaign and Try
 
 	mu                sync.Mutex // guards the fields below
 	handoverRequested bool       // another process wants the term to end
 	successor         string     // the process to hand over to; empty: any
 	run               Run        // of the job that the term does
 
-	steps *stepTracker // through the steps of that run; only the job's goroutine uses it
+	steps *stepTracker // the progress of that run; only the job's goroutine uses it
 }
 
 func newTerm(e *Election, router *signalRouter, g *lease.Grant) *Term {
 	t := &Term{e: e, grant: g}
 	t.ctx, t.cancel = context.WithCancelCause(context.WithoutCancel(g.Context()))
-	ended := e.host.Session.Enter() // for Leave, which returns when all contexts have ended
+	ended := e.host.Session.Enter() // makes Leave wait until the term's context is canceled
 	context.AfterFunc(g.Context(), func() {
 		cause := context.Cause(g.Context())
 		if errors.Is(cause, lease.ErrReleased) || errors.Is(cause, lease.ErrLeft) {
@@ -39,7 +39,7 @@ func newTerm(e *Election, router *signalRouter, g *lease.Grant) *Term {
 			return
 		}
 		t.cancel(fmt.Errorf("%w: %w", ErrLost, cause))
-		ended() // a Logger may take its time
+		ended() // before logging, because a Logger may block
 		e.cfg.Logger.Warn("term lost", "election", e.cfg.Name, "pid", e.node.PID(), "term", g.Term, "err", cause)
 	})
 	t.queue = router.openQueue(t)
@@ -47,8 +47,8 @@ func newTerm(e *Election, router *signalRouter, g *lease.Grant) *Term {
 	return t
 }
 
-// requestHandover ends the term's context because another process is to lead: the process named to, or any if to
-// is empty. The claim stays ours until Resign.
+// requestHandover cancels the term's context because another process should lead: the one named to, or any
+// if to is empty. This node keeps the claim until Resign, so that its work can stop first.
 func (t *Term) requestHandover(to string) {
 	t.mu.Lock()
 	first := !t.handoverRequested && t.ctx.Err() == nil
@@ -62,40 +62,42 @@ func (t *Term) requestHandover(to string) {
 	}
 }
 
-// handoverRequest reports whether another process asked for the end of the term, and who is to lead next.
+// handoverRequest reports whether another process has requested the end of the term, and who should lead
+// next.
 func (t *Term) handoverRequest() (asked bool, to string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.handoverRequested, t.successor
 }
 
-// Context returns the term's context. Do the leader's work under it. The context ends at least
-// Config.Grace before another process can take the claim. With Config.HoldOnSuspend it ends only
-// when another process is known to be able to take the claim: before each effect that must not
-// happen while the term is suspended, ask Valid.
+// Context returns the context under which the leader should do its work. It is canceled at least
+// Config.Grace before another process can take the claim. With Config.HoldOnSuspend, it is canceled only
+// once another process is known to be able to take the claim, so call Valid before each effect that must
+// not happen during a suspension.
 //
-// The cause of its end wraps [ErrLost], or is [ErrResigned] or [ErrHandOver]. If another process
-// asked for the end, the cause is ErrHandOver, and the claim stays with this process until it calls
-// Resign or its lease runs out.
+// Its cause wraps [ErrLost], or is [ErrResigned] or [ErrHandOver]. After a request from another process the
+// cause is ErrHandOver, and this process keeps the claim until it calls Resign or its lease expires.
 func (t *Term) Context() context.Context { return t.ctx }
 
-// Valid reports whether the term holds at this moment, by the clock: after the machine has slept,
-// it is false even if no timer has fired yet. It promises nothing about the next moment: fence what
-// must not be done twice.
+// Valid reports whether the term holds at this moment. It checks the clock, so after the machine has slept
+// it returns false even if no timer has fired yet. It promises nothing about the next moment: fence
+// whatever must not be done twice.
 func (t *Term) Valid() bool { return t.ctx.Err() == nil && t.grant.Valid() }
 
-// Confirm asks the bucket whether the term holds. It returns nil if the term held at some moment
-// since the call began: the bucket has stored a renewal of the lease that was sent after the call
-// began. Otherwise the error wraps the cause of the term's end, or ctx's cause. Confirm costs one
-// write, which all terms of the node share. Valid is as safe and costs nothing. Use Confirm if you
-// must know that no later leader has led before now.
+// Confirm checks with the server that the term holds. It is low-level: [Term.Valid] is as safe and needs no
+// round trip. Use Confirm only if you must know that no later leader has led before now, as for a
+// linearizable read.
+//
+// It returns nil once the bucket has stored a lease renewal that was sent after the call began, so the term
+// held at some moment during the call. Otherwise the error wraps the reason why the term ended, or the
+// cause of ctx. It costs one write, which all terms of the node share.
 func (t *Term) Confirm(ctx context.Context) error {
 	err := t.grant.Confirm(ctx)
 	if err == nil && t.ctx.Err() == nil {
 		return nil
 	}
 	if t.ctx.Err() == nil && t.grant.Context().Err() != nil {
-		<-t.ctx.Done() // about to end, with the public cause
+		<-t.ctx.Done() // it is about to be canceled with the public cause
 	}
 	if t.ctx.Err() != nil {
 		err = context.Cause(t.ctx)
@@ -103,19 +105,20 @@ func (t *Term) Confirm(ctx context.Context) error {
 	return fmt.Errorf("election %s: confirm: %w", t.e.cfg.Name, err)
 }
 
-// Number counts the terms of the election: 1, 2, 3... It begins at 1 again in a new bucket, and after somebody has
-// removed the election with fabric-node repair --forget.
+// Number counts the terms of the election: 1, 2, 3... It restarts at 1 in a new bucket, and may restart
+// after the election was deleted. Use [Term.Token] for fencing.
 func (t *Term) Number() uint64 { return t.grant.Term }
 
-// Token is the fencing token: the revision at which the claim was taken, larger
-// than that of every earlier term.
+// Token returns the fencing token, which is higher than that of every earlier term. It is the bucket's
+// revision at which the claim was taken.
 func (t *Term) Token() uint64 { return t.grant.Token }
 
-// Resign ends the term and gives the claim back. Stop the leader's work before you call it. If
-// another process asked for the claim, that process may take it first. When Resign returns nil,
-// another process may lead. If ctx ends first, the claim is given back in the background. ctx may be
-// the term's own context, or one made from it: then Resign still has a lease, or 3 s if that is
-// longer, but never goes beyond the deadline of ctx. Resign is harmless after the term has ended.
+// Resign ends the term and releases the claim. Stop the leader's work first, because another process may
+// lead as soon as the claim is released. If a process has requested the claim, it gets the first chance.
+// Resign may be called after the term has ended, and more than once.
+//
+// If ctx is done first, the claim is released in the background. ctx may be the term's own context or
+// derived from it: Resign then still waits for a lease, at least 3 s, but never past the deadline of ctx.
 func (t *Term) Resign(ctx context.Context) error {
 	ctx, cancel := t.outlivingContext(ctx)
 	defer cancel()
@@ -128,9 +131,9 @@ func (t *Term) Resign(ctx context.Context) error {
 	return nil
 }
 
-// outlivingContext returns ctx for a call that ends the term. Programs also make such a call with the context
-// of their work, which then ends in the middle of the call. So if ctx ends with the term, the
-// returned context lasts a little longer, but not beyond the deadline of ctx.
+// outlivingContext returns the context for a call that ends the term. Programs often pass the context of
+// their work, which that very call cancels. So if ctx is canceled together with the term, the returned
+// context lasts a little longer, though not past the deadline of ctx.
 func (t *Term) outlivingContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	longer, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() {

@@ -10,23 +10,23 @@ import (
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
-// MaxState bounds a value of [Term.Put], in bytes.
+// MaxState is the largest value that [Term.Put] accepts, in bytes.
 const MaxState = lease.MaxEntry
 
-// Put stores a small value, such as a cursor or a checkpoint, under key for this leader and the
-// next ones. The bucket stores it only if the term still has its claim. Once another process leads,
-// or the claim was given back, the error wraps [ErrFenced], whatever this process believes. Values
-// outlive the term. Puts of one term are made one after the other. A key follows the same rules as
-// Config.Name.
+// Put stores a small value, such as a cursor or a checkpoint, under key for this leader and later ones. The
+// write is fenced: the server accepts it only while the term has the claim. Once another process leads or
+// the claim was released, the error wraps [ErrFenced], whatever this process believes. Concurrent Puts of
+// one term are serialized. A key follows the same rules as Config.Name. Keys that begin with "fabric_" are
+// used by this package.
 //
-// Put works until Resign is called. So it also works while the term is suspended, and after the
-// term's context has ended: a leader that stops can store its last value, with a ctx that still
-// lasts, such as one of [context.WithoutCancel].
+// Put works until Resign is called, so it also works while the term is suspended and after its context was
+// canceled. A leader that is stopping can thus store its last value, using a context that is still active,
+// such as one from [context.WithoutCancel].
 //
-// If ctx ends before the outcome is known, the error wraps [ErrUnknown]: the value may be stored
-// or not. It never overwrites the value of a later Put, and a later Get tells what is stored. If the term is given up while
-// a Put is under way, the error may wrap both [ErrFenced] and [ErrUnknown]: the term is over, and
-// the value may have been stored as its last one.
+// If ctx is done before the outcome is known, the error wraps [ErrUnknown]. Such a write never overwrites a
+// later Put, and a later Get shows what is stored. If the term is resigned while a Put is in flight, the
+// error may wrap both ErrFenced and ErrUnknown: the term is over, and the value may have been stored as its
+// last.
 func (t *Term) Put(ctx context.Context, key string, value []byte) error {
 	if err := token.Check("key", key); err != nil {
 		return err
@@ -37,10 +37,10 @@ func (t *Term) Put(ctx context.Context, key string, value []byte) error {
 	return t.stateError("put", key, t.grant.Put(ctx, lease.KeyEntry(t.e.cfg.Name, key), value))
 }
 
-// Get returns the value that the last Put under key stored, whether this leader or an earlier one
-// called it, or nil if there was none. It never returns an older value. The first Get of a key in a
-// term costs a write: from then on no earlier leader can change the key. The error wraps
-// [ErrFenced] if a later leader has used the key, or if the claim was given back.
+// Get returns the value of the last Put under key by this or an earlier leader, or nil if there was none.
+// It never returns a stale value. For that, the first Get of a key in a term costs a write, after which no
+// earlier leader can change the key. The error wraps [ErrFenced] if a later leader has used the key, or if
+// the claim was released.
 func (t *Term) Get(ctx context.Context, key string) ([]byte, error) {
 	if err := token.Check("key", key); err != nil {
 		return nil, err
@@ -49,7 +49,7 @@ func (t *Term) Get(ctx context.Context, key string) ([]byte, error) {
 	return value, t.stateError("get", key, err)
 }
 
-// stateError turns an error of the lease's ledger into the public one.
+// stateError converts an error of a fenced read or write to the public one.
 func (t *Term) stateError(op, key string, err error) error {
 	if err == nil {
 		return nil

@@ -13,21 +13,21 @@ import (
 )
 
 const (
-	// candidateReplyTimeout is how long a candidate that is not in the queue has to say that it stands.
+	// candidateReplyTimeout is how long a requested successor that is not in the queue has to register.
 	candidateReplyTimeout = time.Second
-	// takeoverTimeout is how long the next leader has to come: one second for the process that the claim was
-	// given to, one for the other candidates, and one until the new leader is known.
+	// takeoverTimeout is how long a handover may take: one second for the chosen successor, one for the
+	// other candidates, and one until the new leader is known.
 	takeoverTimeout = 3 * time.Second
 )
 
-// Transfer ends the term and hands over to the process named to or, if to is empty, to the
-// candidate that comes first. Stop the leader's work before you call it. Transfer returns the next
-// leader. If the term is suspended, Transfer waits until it has resumed, and then hands over.
+// Transfer ends the term, hands over to the process named to, and returns the next leader. If to is empty,
+// the first candidate in the queue takes over. Stop the leader's work before calling it. If the term is
+// suspended, Transfer first waits until it has resumed.
 //
-// If the given process does not stand for election, the term goes on and the error wraps
-// [ErrNoCandidate]. If it does not take over within a second and another leads, the error wraps
-// [ErrNotTaken]. If ctx ends first, Valid says whether the term has ended; a hand-over that has
-// begun goes on. As for Resign, ctx may be the term's own context.
+// If the process is not a candidate, the term continues and the error wraps [ErrNoCandidate]. If it does
+// not take over within a second and another process does, the error wraps [ErrNotTaken]. If ctx is done
+// first, Valid tells whether the term has ended; a handover that has started continues. As with Resign, ctx
+// may be the term's own context.
 func (t *Term) Transfer(ctx context.Context, to fabric.PID) (Leader, error) {
 	ctx, cancel := t.outlivingContext(ctx)
 	defer cancel()
@@ -65,8 +65,8 @@ func (t *Term) transfer(ctx context.Context, to string) (Leader, error) {
 	return l, err
 }
 
-// findSuccessor returns the candidate to hand over to. If to is not in the queue, call asks that process
-// whether it stands.
+// findSuccessor returns the candidate to hand over to. If to is not in the queue, it asks that process to
+// register, and waits for it.
 func (q *candidateQueue) findSuccessor(ctx context.Context, to string) (string, error) {
 	if to == "" {
 		if first, ok := q.first(); ok {
@@ -93,7 +93,7 @@ func (q *candidateQueue) findSuccessor(ctx context.Context, to string) (string, 
 	return to, nil
 }
 
-// awaitNextLeader waits until a term later than token begins, and returns it.
+// awaitNextLeader returns the first leader whose token is higher than token.
 func (e *Election) awaitNextLeader(ctx context.Context, token uint64) (Leader, error) {
 	for l, err := range e.Leaders(ctx) {
 		if err != nil || l.Token > token {
@@ -103,18 +103,18 @@ func (e *Election) awaitNextLeader(ctx context.Context, token uint64) (Leader, e
 	return Leader{}, context.Cause(ctx)
 }
 
-// AskTransfer asks the leader, whichever process it is, to hand over to the process named to or, if
-// to is empty, to the candidate that comes first. AskTransfer returns the next leader. The old
-// leader's work stops before that: its term's context ends with [ErrHandOver].
+// AskTransfer asks the current leader to hand over to the process named to, and returns the next leader. If
+// to is empty, the first candidate in the queue takes over. The old leader's context is canceled with
+// [ErrHandOver], and its work stops before the next term begins. If ctx is done after the leader has
+// accepted the request, the handover continues.
 //
-// Nodes of [fabric.RoleCandidate] or more may ask, and passive ones, too. Others get
-// [fabric.ErrNotCandidate]. If the given process does not stand for election, or nobody does, the
-// term goes on and the error wraps [ErrNoCandidate]. If nobody leads, it wraps [ErrNoLeader]. If
-// the given process does not take over within a second and another leads, it wraps [ErrNotTaken].
+// The node needs at least [fabric.RoleCandidate], and may be passive. With a lower role, the error wraps
+// [fabric.ErrNotCandidate]. If the process is not a candidate, or there is no candidate, the term continues
+// and the error wraps [ErrNoCandidate]. If there is no leader, it wraps [ErrNoLeader]. If the process does
+// not take over within a second and another does, it wraps [ErrNotTaken].
 //
-// A function that Lead has called uses [Term.Transfer] instead. AskTransfer would end the term, and
-// then wait for that function to return. So nobody would lead until ctx ends, which is at once if ctx
-// is the function's own context, and perhaps never with another one.
+// Inside the function of Lead, use [Term.Transfer] instead. AskTransfer would end the term and then wait
+// for that same function to return, so there would be no leader until ctx is done.
 func (e *Election) AskTransfer(ctx context.Context, to fabric.PID) (Leader, error) {
 	now, err := e.Leader(ctx)
 	if err != nil || now.PID == to {
@@ -130,11 +130,12 @@ func (e *Election) AskTransfer(ctx context.Context, to fabric.PID) (Leader, erro
 	return l, nil
 }
 
-// AskResign asks the leader, whichever process it is, to resign. It waits for the end of the
-// leader's term, and returns that term. The leader's work stops before that: its term's context
-// ends with [ErrHandOver]. If the leader uses Lead, it campaigns again after a second. If nobody
-// leads, the error wraps [ErrNoLeader]. The nodes that may ask are those of [Election.AskTransfer].
-// A function that Lead has called uses [Term.Resign] instead, for the reason given there.
+// AskResign asks the current leader to resign, waits until its term has ended, and returns that former
+// leader. The leader's context is canceled with [ErrHandOver], and its work stops first. A leader that uses
+// Lead campaigns again after a second. If there is no leader, the error wraps [ErrNoLeader].
+//
+// It needs the same role as [Election.AskTransfer]. Inside the function of Lead, use [Term.Resign] instead,
+// for the reason given there.
 func (e *Election) AskResign(ctx context.Context) (Leader, error) {
 	now, err := e.Leader(ctx)
 	if err != nil {
@@ -147,15 +148,15 @@ func (e *Election) AskResign(ctx context.Context) (Leader, error) {
 	return now, nil
 }
 
-// endedBefore reports whether l's term has ended, if next is reported as the leader. At first, next may be
-// a leader from before l, which proves nothing about l.
+// endedBefore reports whether seeing next as the leader proves that the term of l has ended. A stale read
+// may return a leader from before l, which proves nothing.
 func (l Leader) endedBefore(next Leader) bool { return next.PID == "" || next.Token > l.Token }
 
-// requestStepDown sends m to the leader, again and again, until done accepts the reported leader, or until
-// the leader has refused for callFor. A leader that has handed over refuses with [ErrNoLeader]
-// until the next leader is known, so demand accepts that refusal only after comeFor.
+// requestStepDown resends m to the leader until done accepts the observed leader, or until the leader has
+// kept refusing for candidateReplyTimeout. A leader that has already handed over refuses with [ErrNoLeader]
+// until its successor is known, so that refusal counts only after takeoverTimeout.
 func (e *Election) requestStepDown(ctx context.Context, now Leader, m controlMsg, done func(Leader) bool) (Leader, error) {
-	if e.host.Session.OwnOnly() { // its permissions do not reach the candidates
+	if e.host.Session.OwnOnly() { // its role may not signal candidates
 		return Leader{}, fabric.ErrNotCandidate
 	}
 	router, err := routerOf(e.node, e.host)
@@ -185,13 +186,13 @@ func (e *Election) requestStepDown(ctx context.Context, now Leader, m controlMsg
 	})
 	again := time.NewTicker(candidateReplyTimeout / 20)
 	defer again.Stop()
-	var since time.Time // the first of the refusals in a row; zero: none
+	var since time.Time // when the current series of refusals began; zero if there is none
 	for {
 		router.sendToLeader(string(now.PID), m)
 		select {
 		case out := <-result:
 			return out.leader, out.err
-		case reason := <-refused: // the leader calls the candidate, and may agree next time
+		case reason := <-refused: // the leader now asks the successor to register, and may accept the retry
 			if since.IsZero() {
 				since = time.Now()
 			}
@@ -203,7 +204,7 @@ func (e *Election) requestStepDown(ctx context.Context, now Leader, m controlMsg
 				return Leader{}, reason
 			}
 			<-again.C
-		case <-again.C: // the leader has agreed, or is far away
+		case <-again.C: // the leader has accepted, or is slow to reply
 			since = time.Time{}
 			if err := e.host.SignalDenied(routerSignalKind(string(now.PID))); err != nil {
 				return Leader{}, err

@@ -1,6 +1,7 @@
-// Package fence protects a resource from the late effects of a leader that was deposed. It is for
-// resources that NATS does not guard: a directory, a device, an API without conditions. The process
-// that owns the resource uses this package, and the leaders send their tokens with their requests.
+// Package fence protects a resource from the late effects of a former leader. It is for resources that
+// cannot compare fencing tokens themselves, such as a directory, a device, or an API without conditional
+// writes. The process that owns the resource runs each request through a [Gate], and leaders send their
+// tokens with their requests.
 //
 //	gate, err := fence.Open("/var/lib/printer/fence")
 //	...
@@ -8,17 +9,17 @@
 //
 // # Guarantees
 //
-// Once the gate has admitted an effect of a token, it never admits one of a lower token. If the
-// gate has a file, this holds after a crash, too. Effects of different tokens never run at the same
-// time: an effect of a higher token waits until the running effects of lower tokens have returned.
-// Effects of one token run at the same time.
+// Once the gate has admitted an effect with one token, it never admits an effect with a lower token. If the
+// gate has a file, this also holds after a crash. Effects with different tokens never overlap: a higher
+// token waits until the running effects of lower tokens have returned. Effects with the same token run
+// concurrently.
 //
-// The gate orders only the effects that go through it. It does not know who leads. So it admits the
-// effects of a deposed leader until the first effect of the next leader arrives. A new leader that
-// must rely on the order goes through the gate before it reads.
+// The gate orders only the effects that go through it, and does not know who leads. It therefore admits a
+// former leader until the first effect of the next leader arrives. A new leader that relies on the order
+// should pass through the gate before it reads.
 //
 // # Concurrency
 //
-// A [Gate] is safe for concurrent use. One process at a time opens a file; on Unix and
-// Windows a second one is refused.
+// A [Gate] is safe for concurrent use. Only one process may have a file open; on Unix and Windows, a second
+// one is refused.
 package fence

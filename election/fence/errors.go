@@ -6,16 +6,16 @@ import (
 )
 
 var (
-	// ErrClosed: the gate was closed.
+	// ErrClosed means that the gate was closed.
 	ErrClosed = errors.New("fence: gate is closed")
-	// ErrInUse: another gate has the file open.
+	// ErrInUse means that another gate has the file open.
 	ErrInUse = errors.New("fence: file is in use")
-	// ErrCorrupt: no gate has written the file, or the file was damaged. It does not tell the highest
-	// token, so Open fails: find that token elsewhere, and write the file anew.
+	// ErrCorrupt means that the file is damaged, or was not written by a gate. Open fails, because the
+	// highest token is unknown. Find that token elsewhere, and recreate the file.
 	ErrCorrupt = errors.New("fence: file is corrupt")
 )
 
-// A StaleError refuses a token that is 0, or lower than one that was admitted before.
+// A StaleError rejects a token that is 0, or lower than one that was admitted before.
 type StaleError struct{ Token, Highest uint64 }
 
 func (e *StaleError) Error() string {

@@ -14,7 +14,7 @@ type Gate struct {
 	mu      sync.Mutex // guards the fields below
 	closed  bool
 	highest uint64
-	running int           // effects of highest
+	running int           // the number of running effects, all with the token highest
 	idle    chan struct{} // closed when running falls to 0; nil if nobody waits
 	raising bool          // a higher token waits for idle, or is being stored
 	raised  chan struct{} // closed when raising ends
@@ -88,8 +88,8 @@ func (g *Gate) raiseHighest(ctx context.Context, token uint64) error {
 	return nil
 }
 
-// idleChan returns a channel that is closed when no effect runs any more. The caller holds g.mu, and
-// at least one effect runs.
+// idleChan returns a channel that is closed when the last running effect returns. The caller holds g.mu,
+// and at least one effect is running.
 func (g *Gate) idleChan() <-chan struct{} {
 	if g.idle == nil {
 		g.idle = make(chan struct{})
@@ -112,7 +112,8 @@ func (g *Gate) await(ctx context.Context, c <-chan struct{}) error {
 func (g *Gate) leave() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.running--; g.running == 0 && g.idle != nil {
+	g.running--
+	if g.running == 0 && g.idle != nil {
 		close(g.idle)
 		g.idle = nil
 	}

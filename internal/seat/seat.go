@@ -1,5 +1,6 @@
-// Package seat names the seats of a limit, under which only so many commands run at a time. Each seat is an election. A
-// process says in its meta data which limit it has or waits for.
+// Package seat names the slots of fabric-node lead --at-most, which limits how many commands run at a time.
+// A slot is called a seat in released names. Each slot is an election, and each process states in its
+// metadata which limit it holds or waits for.
 package seat
 
 import (
@@ -11,13 +12,13 @@ import (
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
-// Max is the largest number of seats. A process that waits watches each of them.
+// Max is the largest number of slots of a limit.
 const Max = 100
 
 const (
 	seatInfix = "_seat_"
 	callInfix = "_call_"
-	randomLen = 12 // of a caller's PID; a NUID has a counter after so many random characters
+	randomLen = 12 // random characters in a PID from Caller; the rest of a NUID is a counter
 	metaKey   = "fabric_limit"
 )
 
@@ -29,7 +30,7 @@ func Parse(election string) (name string, number int, ok bool) {
 	return splitNumber(election, seatInfix)
 }
 
-// Meta returns the meta data of a process that wants one of atMost seats of the limit name.
+// Meta returns the metadata of a process that wants one of atMost slots of the limit name.
 func Meta(name string, atMost int) map[string]string {
 	return map[string]string{metaKey: name + "/" + strconv.Itoa(atMost)}
 }
@@ -39,14 +40,14 @@ func Wanted(meta map[string]string) (name string, atMost int, ok bool) {
 	return splitNumber(meta[metaKey], "/")
 }
 
-// Caller returns a new PID for a process that wants a seat of the limit name, and was given no PID. So its PID tells that
-// it was to run once, and will not come back.
+// Caller returns a random PID for a process that wants a slot of the limit name. The form of the PID tells
+// package status that the process runs one command, and is not expected to come back.
 func Caller(name string) string {
 	random := nuid.New().Next()[:randomLen]
 	return name[:min(len(name), token.MaxLen-len(callInfix)-len(random))] + callInfix + random
 }
 
-// CallOf returns the name that [Caller] was called with, if pid comes from there. Of a long name, it has the beginning.
+// CallOf returns the name that [Caller] was called with, if pid comes from there. A long name is truncated.
 func CallOf(pid string) (name string, ok bool) {
 	i := strings.LastIndex(pid, callInfix)
 	return pid[:max(i, 0)], i > 0 && len(pid)-i == len(callInfix)+randomLen

@@ -13,13 +13,13 @@ import (
 	"github.com/natsfabric/natsfabric/internal/lockfile"
 )
 
-// A tokenFile is a file of tokens. Each line has one token and its checksum, and the last line counts.
-// A crash can leave a part of a line at the end. The token of that line was not admitted yet.
+// A tokenFile is an append-only log of tokens. Each line has one token and its checksum, and the last line
+// is the highest token. A crash can leave a partial line at the end, whose token was never admitted.
 type tokenFile struct {
 	f      *os.File
 	sync   func() error
-	size   int64 // of the whole lines
-	broken error // set when nobody knows what the file holds
+	size   int64 // of the complete lines
+	broken error // set when a failed write has left the file's content unknown
 }
 
 // Open returns a gate that keeps the highest token in the file at path. It makes the file if there
@@ -33,7 +33,7 @@ func Open(path string) (*Gate, error) {
 	return newGate(&tokenFile{f: f, sync: f.Sync})
 }
 
-// openLocked opens the file at path, which nobody else can until it is closed.
+// openLocked opens the file at path with an exclusive lock.
 func openLocked(path string) (*os.File, error) {
 	f, err := lockfile.Open(path)
 	if errors.Is(err, lockfile.ErrHeld) {
@@ -62,9 +62,9 @@ func encodeLine(token uint64) []byte {
 	return fmt.Appendf(nil, "%s %08x\n", text, crc32.ChecksumIEEE([]byte(text)))
 }
 
-// load reads the highest token and cuts off a part of a line at the end. It also writes the last
-// whole line again, because that line may never have reached the disk. A sync alone is not enough:
-// after a sync that failed, the system may believe that the line is stored.
+// load reads the highest token, and truncates a partial line at the end. It also rewrites the last complete
+// line, which may never have reached the disk. A sync alone is not enough, because after a failed sync the
+// kernel may consider the page clean.
 func (s *tokenFile) load() (highest uint64, err error) {
 	data, err := io.ReadAll(s.f)
 	if err != nil {
@@ -95,7 +95,7 @@ func (s *tokenFile) load() (highest uint64, err error) {
 	return highest, s.sync()
 }
 
-// isPartialLine reports whether text may be a part of a line.
+// isPartialLine reports whether text has only bytes that an interrupted write of a line can leave.
 func isPartialLine(text []byte) bool {
 	return len(bytes.Trim(text, "0123456789abcdef \x00")) == 0
 }
@@ -112,7 +112,7 @@ func (s *tokenFile) save(token uint64) error {
 		return err
 	}
 	if err := s.sync(); err != nil {
-		s.broken = err // nobody knows what is on the disk, and a second sync proves nothing
+		s.broken = err // the content on disk is unknown, and a second sync would prove nothing
 		return err
 	}
 	s.size += int64(len(encodeLine(token)))
