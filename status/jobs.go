@@ -17,31 +17,33 @@ import (
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
-// A Job is work that one process of the fabric does at a time, again and again: with Once or Each, or with
-// fabric-node lead --once or cron. Except for Name, Next, Overdue, Success and LastTook, it describes the last run.
+// A Job is recurring work that one process of the fabric runs at a time: see [election.Election.Once] and
+// [election.Election.Each], or fabric-node lead --once and cron. The fields from Result to Due describe the
+// last run.
 type Job struct {
 	Name string `json:"name"` // of its election
 	// Result says how the last run went.
 	Result Result `json:"result"`
 	// Failure is the text of the error with which the last run ended. Do not trust it as markup.
 	Failure string     `json:"failure,omitempty"`
-	Command string     `json:"command,omitempty"` // the program or function that did the job; do not trust it as markup
+	Command string     `json:"command,omitempty"` // the program or function that ran; do not trust it as markup
 	PID     fabric.PID `json:"pid,omitempty"`
 	Host    string     `json:"host,omitempty"`
-	// By names the process for people: by its PID if somebody chose that, or else by its host.
+	// By names the process for display: its PID if the user chose one, and otherwise its host name.
 	By    string    `json:"by,omitempty"`
 	Began time.Time `json:"began,omitzero"`
-	// Ended is when the last run ended or was interrupted. It is zero if the job runs, or if its process crashed.
+	// Ended is when the last run ended or was interrupted. It is zero while the job runs, and if its
+	// process crashed.
 	Ended   time.Time `json:"ended,omitzero"`
-	Attempt int       `json:"attempt"`       // 2 or more if processes have crashed while they did the job
-	Due     time.Time `json:"due,omitzero"`  // when the job of the last run was due
-	Next    time.Time `json:"next,omitzero"` // when the job is due next; without a schedule, as the last runs suggest
-	// Overdue: the job should have begun again by now.
+	Attempt int       `json:"attempt"`       // 2 or more after crashes during this run
+	Due     time.Time `json:"due,omitzero"`  // when the last run was due
+	Next    time.Time `json:"next,omitzero"` // when the job is due next; estimated from earlier runs if it has no schedule
+	// Overdue is set if the next run should have started by now.
 	Overdue bool      `json:"overdue,omitempty"`
-	Success time.Time `json:"success,omitzero"` // when the job last ended without an error
-	// LastTook is how long the last run that has ended took.
+	Success time.Time `json:"success,omitzero"` // when the job last succeeded
+	// LastTook is the duration of the last finished run. In JSON it is in nanoseconds.
 	LastTook time.Duration `json:"last_took,omitempty"`
-	// Rivals are the commands of other jobs that have the same name by mistake. They are not done.
+	// Rivals are the commands of other jobs that have the same name by mistake, and are skipped.
 	Rivals []string `json:"rivals,omitempty"`
 
 	// Schedule is the schedule in effect, such as "0 3 * * *", and TimeZone is the zone in which it is read. For a schedule
@@ -67,13 +69,13 @@ const (
 	Running     Result = "running"
 	Succeeded   Result = "ok"
 	JobFailed   Result = "failed"
-	Interrupted Result = "interrupted" // its process was told to end, or could not begin: another one is to do the job
-	Crashed     Result = "crashed"     // its process has ended in the middle: another one is to do the job
-	GivenUp     Result = "given up"    // too many processes have ended in the middle
-	Missed      Result = "missed"      // no process was there when the job was due
+	Interrupted Result = "interrupted" // its process was stopped or could not start it; another process should resume it
+	Crashed     Result = "crashed"     // its process crashed; another process should resume it
+	GivenUp     Result = "given up"    // abandoned after too many crashes in a row
+	Missed      Result = "missed"      // no process was running when the job was due
 )
 
-// Bad reports whether the job was not done, and will not be before its next time.
+// Bad reports whether the run did not succeed, and will not be retried before the job's next time.
 func (r Result) Bad() bool { return r == JobFailed || r == GivenUp || r == Missed }
 
 // Outcome says how the last run went, and why: "failed: exit code 4". Do not trust it as markup.
@@ -95,11 +97,12 @@ func (j *Job) Took() time.Duration {
 	return j.Ended.Sub(j.Began)
 }
 
-// jobLateTolerance is how late a job may begin or be begun anew before it is a problem. A host that has died is replaced sooner.
+// jobLateTolerance is how late a job may start or be resumed before that is a problem. A crashed host is
+// replaced sooner.
 const jobLateTolerance = 5 * time.Minute
 
-// readJobs reads the runs of all jobs. If there was no job, it asks the server only if an election is new, has had
-// another leader since, or has a leader that is about to begin one.
+// readJobs reads the records of all jobs. While the fabric has no job, it saves the request unless an
+// election has changed, or is led by a process that is about to start a job.
 func (r *reader) readJobs(ctx context.Context, s *snapshot) error {
 	if !r.jobs && !slices.ContainsFunc(s.elections, func(e kv.Entry) bool {
 		c, err := lease.ParseClaim(e)
@@ -137,7 +140,7 @@ func (s *snapshot) storedJobs() iter.Seq2[string, *election.Job] {
 
 // addJobs adds the jobs. It needs the elections.
 func (s *snapshot) addJobs(f *Fabric) {
-	if s.past { // the runs are those of today
+	if s.past { // the history has no job records
 		return
 	}
 	for name, stored := range s.storedJobs() {
@@ -154,7 +157,7 @@ func (s *snapshot) addJobs(f *Fabric) {
 	slices.SortFunc(f.Jobs, func(a, b Job) int { return strings.Compare(a.Name, b.Name) })
 }
 
-// jobOf returns a job as it is at now. leader leads its election.
+// jobOf returns the state of a job at now. leader is the leader of its election.
 func jobOf(name string, stored *election.Job, leader fabric.PID, now time.Time) Job {
 	if len(stored.Runs) == 0 {
 		return Job{Name: name, Result: NotRunYet, Next: stored.Next, Overdue: now.Sub(stored.Next) > jobLateTolerance}
@@ -185,10 +188,11 @@ func jobOf(name string, stored *election.Job, leader fabric.PID, now time.Time) 
 	return j
 }
 
-// The pauses of a monthly job differ this much.
+// The gap between the runs of a monthly job varies between these two.
 const shortMonth, longMonth = 28 * 24 * time.Hour, 31 * 24 * time.Hour
 
-// estimateNextCall returns when a crontab will call a job again, as its last calls suggest, and whether it should have by now.
+// estimateNextCall estimates from earlier runs when a crontab will call a job next, and whether that call
+// is overdue.
 func estimateNextCall(stored *election.Job, now time.Time) (next time.Time, overdue bool) {
 	var calls []time.Time
 	for i, r := range stored.Runs {
@@ -217,7 +221,7 @@ func estimateNextCall(stored *election.Job, now time.Time) (next time.Time, over
 	if longest > shortMonth-2*time.Hour {
 		longest = max(longest, longMonth)
 	}
-	// The margin has room for the night in which clocks are put back.
+	// The margin covers the extra hour when daylight saving time ends.
 	overdue = now.Sub(last) > longest+max(jobLateTolerance, longest/16)
 	if next = last.Add(usual).Round(time.Second); next.Before(now) && !overdue {
 		next = last.Add(longest).Round(time.Second)
@@ -225,16 +229,19 @@ func estimateNextCall(stored *election.Job, now time.Time) (next time.Time, over
 	return next, overdue
 }
 
-// usualPause returns how long a crontab may pause after a call: as long as it does on most days, or as it did a week before.
+// usualPause returns how long a crontab may pause after a call: its median daily pause, or its pause on the
+// same day a week earlier.
 func usualPause(pauses []election.Pause, call time.Time) (longest time.Duration) {
 	const day = 24 * time.Hour
 	var daily []time.Duration
 	for _, p := range pauses {
-		if daily = append(daily, p.For); call.Sub(p.From).Round(day) == 7*day {
+		daily = append(daily, p.For)
+		if call.Sub(p.From).Round(day) == 7*day {
 			longest = max(longest, p.For)
 		}
 	}
-	if slices.Sort(daily); len(daily) > 0 {
+	slices.Sort(daily)
+	if len(daily) > 0 {
 		longest = max(longest, daily[(len(daily)-1)/2])
 	}
 	return longest
@@ -243,7 +250,7 @@ func usualPause(pauses []election.Pause, call time.Time) (longest time.Duration)
 // exitCodeFailure matches failures that are safe to print.
 var exitCodeFailure = regexp.MustCompile(`^exit code \d+$`)
 
-// judgeJobs looks at the last runs of the jobs.
+// judgeJobs reports the problems of all jobs.
 func (f *Fabric) judgeJobs() {
 	for i := range f.Jobs {
 		j := &f.Jobs[i]
@@ -271,7 +278,7 @@ func (f *Fabric) judgeJobs() {
 	}
 }
 
-// judgeRun looks at how the last run of a job went.
+// judgeRun reports a last run that did not succeed.
 func (f *Fabric) judgeRun(j *Job) {
 	p, look := Problem{Severity: Warning, Election: j.Name}, f.command("cron %s", j.Name)
 	p.Fix = "mend the cause, and do the job: " + f.command("cron %s --run", j.Name)

@@ -13,8 +13,9 @@ import (
 // JobRan is the kind of an event that says how a run of a job went. Its Reason is the [Result].
 const JobRan EventKind = "job"
 
-// jobEvent returns what happened to the job name between two records of its claim. isJob is false if now is the record
-// of a leader that does no job. There are no events for a process that only looked, or that has just begun.
+// jobEvent returns the runs of the job name that ended between two records of its claim. isJob is false if
+// the leader in now runs no job. There is no event for a run that has just started, or for a leader that
+// found nothing due.
 func jobEvent(name string, before, now lease.ClaimRecord) (events []Event, isJob bool) {
 	add := func(r lease.ClaimRecord, report lease.JobReport) {
 		events = append(events, Event{
@@ -22,9 +23,9 @@ func jobEvent(name string, before, now lease.ClaimRecord) (events []Event, isJob
 			Reason: report.Result, Text: jobText(name, report),
 		})
 	}
-	open := before.Held() && now.Term == before.Term+1 // no record has told the end of the term before
+	open := before.Held() && now.Term == before.Term+1 // no record shows the end of the previous term
 	switch {
-	case open && now.LastJob == nil && before.Job != nil: // the claim was never given back
+	case open && now.LastJob == nil && before.Job != nil: // the claim was never released
 		add(before, lease.JobReport{By: before.Job.By, Result: string(Crashed)})
 	case now.LastJob == nil || now.LastJob.Result == "":
 	case open: // the recorder has missed the end of the term

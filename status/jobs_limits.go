@@ -9,16 +9,16 @@ import (
 	"github.com/natsfabric/natsfabric/internal/seat"
 )
 
-// A Limit is a name under which only so many commands run at a time: see fabric-node lead --at-most.
+// A Limit restricts how many commands run under one name at a time: see fabric-node lead --at-most.
 type Limit struct {
 	Name string `json:"name"`
-	// AtMost is the number of seats. If the processes disagree on it, it is the largest.
+	// AtMost is the number of slots. If the processes disagree, it is the largest of their numbers.
 	AtMost  int          `json:"at_most"`
 	Seats   []Seat       `json:"seats"`   // those that are taken, in the order of their numbers
-	Waiting []fabric.PID `json:"waiting"` // the one that came first is the first
+	Waiting []fabric.PID `json:"waiting"` // in the order of their arrival
 }
 
-// A Seat is one of the places of a [Limit], with the process that has it.
+// A Seat is an occupied slot of a [Limit].
 type Seat struct {
 	Number int        `json:"number"` // from 1
 	PID    fabric.PID `json:"pid"`

@@ -53,7 +53,7 @@ func cronArgs(cmd *cobra.Command, args []string) error {
 	return commandArgs(args[2:], usage)
 }
 
-// commandArgs checks what stands after --.
+// commandArgs checks the arguments after --.
 func commandArgs(argv []string, usage string) error {
 	switch {
 	case len(argv) == 0:
@@ -65,8 +65,8 @@ func commandArgs(argv []string, usage string) error {
 	return nil
 }
 
-// flagError is cli.FlagError for a command that takes so many arguments before --. A bad flag after more arguments is
-// one of the user's command.
+// flagError is like cli.FlagError for a command that takes before arguments in front of --. An unknown flag
+// after more arguments than that belongs to the user's command, so the -- was forgotten.
 func flagError(before int, usage string) func(*cobra.Command, error) error {
 	return func(cmd *cobra.Command, err error) error {
 		if len(cmd.Flags().Args()) > before {

@@ -19,12 +19,12 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// shutdownSignalDelay is how long a job that a TERM has ended waits for the same signal to reach this process. When a host shuts
-// down, both get it, in any order.
+// shutdownSignalDelay is how long to wait for SIGTERM after that signal has terminated the job. When a host
+// shuts down, both processes get it in any order, and the run must count as interrupted and not as failed.
 const shutdownSignalDelay = 250 * time.Millisecond
 
-// useJobDefaults gives this process the defaults of a job. Its lease outlasts an outage, and it waits for its server for patience.
-// Flags and variables win.
+// useJobDefaults applies the defaults of a job, unless flags or variables override them: a lease that
+// survives an outage, and connectTimeout as the time to wait for NATS.
 func (s *supervisor) useJobDefaults(connectTimeout time.Duration) {
 	s.isJob = true
 	if !s.app.Opts.TTLGiven {
@@ -35,7 +35,8 @@ func (s *supervisor) useJobDefaults(connectTimeout time.Duration) {
 	}
 }
 
-// runAttempt runs the command for the run that term has begun. It returns what the function of a job must return.
+// runAttempt runs the command for the run that term has started, with more variables in its environment.
+// Its result is what the job's function should return.
 func (s *supervisor) runAttempt(ctx context.Context, term *election.Term, more ...string) error {
 	run := term.Run()
 	if run.Attempt > 1 {
@@ -60,12 +61,13 @@ func (s *supervisor) runAttempt(ctx context.Context, term *election.Term, more .
 	return err
 }
 
-// A startError is the reason why the command could not be started. Then the next host does the job.
+// A startError says why the command could not be started. It wraps election.ErrNotBegun, so that another
+// host runs the job.
 type startError struct{ error }
 
 func (e startError) Unwrap() []error { return []error{e.error, election.ErrNotBegun} }
 
-// unwrapStartError returns err without the mark of notBegun.
+// unwrapStartError returns the error inside a startError, or else err.
 func unwrapStartError(err error) error {
 	if e, ok := errors.AsType[startError](err); ok {
 		return e.error
@@ -73,11 +75,12 @@ func unwrapStartError(err error) error {
 	return err
 }
 
-// scriptName matches an argument that names a script, and so is no secret.
+// scriptName matches an argument that is the name of a script, and therefore no secret.
 var scriptName = regexp.MustCompile(`^[\w./-]+\.(sh|bash|py|pl|rb|php|js|ts|jar|sql|ps1)$`)
 
-// redactCommand returns how the fabric shows a command, and tells it from others. Arguments may be secrets, and every
-// observer reads this text. So it has only the program, the scripts among the arguments, and a checksum of the rest.
+// redactCommand returns the text that identifies a command in the fabric. Every observer can read it and
+// arguments may be secrets, so it has only the program, up to two script names, and a short checksum of the
+// whole command line.
 func redactCommand(argv []string) string {
 	words, hidden := []string{argv[0]}, false
 	for _, arg := range argv[1:] {
@@ -98,12 +101,12 @@ func redactCommand(argv []string) string {
 	return text
 }
 
-// maxCommandBytes bounds the text of a command, in bytes. The record of a job has up to 82 such texts.
+// maxCommandBytes limits the text of a command, because a job's record holds up to 82 of them.
 const maxCommandBytes = 120
 
 // runCommand runs the command during a term of the election name, with more variables in its environment.
 func (s *supervisor) runCommand(ctx context.Context, term *election.Term, name string, more ...string) error {
-	if !term.Valid() { // this process was stopped, or the machine slept
+	if !term.Valid() { // this process was paused, or the machine slept
 		<-term.Context().Done()
 		return exit.LeadershipLost(context.Cause(term.Context()))
 	}

@@ -18,22 +18,23 @@ import (
 const (
 	// checkpointPollInterval is how often the file of FABRIC_NOTE is read.
 	checkpointPollInterval = 50 * time.Millisecond
-	// maxCheckpointBytes is the size of the largest note that is stored.
+	// maxCheckpointBytes is the size of the largest checkpoint that is stored.
 	maxCheckpointBytes = 16 << 10
 	// emptyCheckpointDelay is how long the file must stay empty before that clears the checkpoint. A shell truncates a file
 	// before it writes to it.
 	emptyCheckpointDelay = time.Second
 )
 
-// openCheckpointFile makes the file of FABRIC_NOTE, with the last note of the job that term continues. Until stop is called, it
-// stores what the command writes there. stop stores the last note, and removes the file.
+// openCheckpointFile creates the file for FABRIC_NOTE, with the last checkpoint of the run that term
+// resumes. Until stop is called, it polls the file and stores what the command writes there. stop stores
+// the final content, and removes the file.
 func openCheckpointFile(term *election.Term, log *slog.Logger) (path string, stop func(), err error) {
 	ctx := term.Context()
 	var note []byte
 	if err := term.Last(ctx, &note); err != nil {
 		return "", nil, fmt.Errorf("read the job's note: %w", err)
 	}
-	if path, err = writeTemp(note); err != nil && note == nil { // most jobs need no note
+	if path, err = writeTemp(note); err != nil && note == nil { // most jobs never use the file
 		log.Debug("the job can keep no note: set TMPDIR", "err", err)
 		return os.DevNull, func() {}, nil
 	} else if err != nil {
@@ -80,7 +81,8 @@ func writeTemp(data []byte) (string, error) {
 	return file.Name(), err
 }
 
-// readCheckpointFile returns the beginning of a file: one byte more than a note may have. It returns nil if there is no such file.
+// readCheckpointFile reads at most one byte more than a checkpoint may have. It returns nil if path is not
+// a regular file.
 func readCheckpointFile(path string) []byte {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
 		return nil

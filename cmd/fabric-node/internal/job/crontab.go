@@ -16,11 +16,11 @@ type crontab struct {
 	text   string // the normalized expression
 	spec   cron.Schedule
 	zone   *time.Location
-	hourly bool // it comes in every hour: a time that comes twice counts twice
+	hourly bool // it fires in every hour, so it also fires in an hour that repeats when daylight saving time ends
 }
 
 var (
-	// longNames matches the whole names of days and months. The parser knows only their first three letters.
+	// longNames matches the full names of days and months. The parser knows only their first three letters.
 	longNames = regexp.MustCompile(`(?i)\b(monday|tuesday|wednesday|thursday|friday|saturday|sunday|january|february|march|april|june|july|august|september|october|november|december)\b`)
 	// jenkinsHash matches the H of Jenkins.
 	jenkinsHash = regexp.MustCompile(`(?i)(^|[\s,])H($|[\s,/(])`)
@@ -36,7 +36,7 @@ func parseSchedule(expression, zone string) (crontab, error) {
 	case err != nil:
 		return crontab{}, exit.Usagef("--timezone %q is unknown: take a name as Europe/Berlin", zone)
 	}
-	text := strings.Trim(expression, ` "'`) // where no shell removes the quotes
+	text := strings.Trim(expression, ` "'`) // systemd units and Windows may pass the quotes on
 	fields := strings.Fields(longNames.ReplaceAllStringFunc(text, func(name string) string { return name[:3] }))
 	if err := checkUnsupportedSyntax(expression, fields); err != nil {
 		return crontab{}, err
@@ -59,7 +59,8 @@ func parseSchedule(expression, zone string) (crontab, error) {
 	return c, nil
 }
 
-// checkUnsupportedSyntax names what other crons take in the fields of an expression, and this one does not.
+// checkUnsupportedSyntax returns a specific error for syntax that other cron implementations accept and
+// this one does not.
 func checkUnsupportedSyntax(expression string, fields []string) error {
 	free := func(field string) bool { return field == "*" || field == "?" || strings.HasPrefix(field, "*/") }
 	switch {
@@ -88,8 +89,8 @@ func (c crontab) String() string {
 	return "CRON_TZ=" + c.zone.String() + " " + c.text
 }
 
-// Next returns the next time after t. If the clocks are put back, a time that comes twice counts once,
-// unless c is hourly.
+// Next returns the first time after t. A wall clock time that repeats when daylight saving time ends counts
+// once, unless c is hourly.
 func (c crontab) Next(t time.Time) time.Time {
 	next := c.spec.Next(t.In(c.zone))
 	for !c.hourly && !next.IsZero() && isRepeatedWallTime(next.In(c.zone)) {
@@ -98,7 +99,7 @@ func (c crontab) Next(t time.Time) time.Time {
 	return next
 }
 
-// isRepeatedWallTime reports whether the clocks show t for the second time, because they were put back.
+// isRepeatedWallTime reports whether t is the second occurrence of its wall clock time.
 func isRepeatedWallTime(t time.Time) bool {
 	change, _ := t.ZoneBounds()
 	_, before := change.Add(-time.Second).Zone()
@@ -106,8 +107,8 @@ func isRepeatedWallTime(t time.Time) bool {
 	return !change.IsZero() && t.Sub(change) < time.Duration(before-after)*time.Second
 }
 
-// An announcingSchedule schedule prints each of its times once, before the command runs for it. It does not ask the clock of this
-// host, which may be wrong.
+// An announcingSchedule prints each of its times once, when package election first asks for it. It does not
+// use this host's clock, which may be wrong.
 type announcingSchedule struct {
 	crontab
 	announce      func(next time.Time)

@@ -21,7 +21,8 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 )
 
-// runNow does a job now: with argv, or by a process that follows its schedule, or with the command that was remembered.
+// runNow runs a job immediately. It runs argv here if that is given. Otherwise it asks a host that follows
+// the job's schedule, or runs the command that lead --once saved on this host.
 func runNow(ctx context.Context, a *cli.App, f flags, fs *pflag.FlagSet, name string, argv []string) error {
 	if len(argv) == 0 {
 		err := observeJob(ctx, a, name, func(e *election.Election, job election.Job) error {
@@ -70,7 +71,7 @@ func observeJob(ctx context.Context, a *cli.App, name string, f func(*election.E
 	})
 }
 
-// askRun has a process that follows the schedule do the job, and waits for its end.
+// askRun asks a host that follows the schedule to run the job, and waits for the result.
 func askRun(ctx context.Context, a *cli.App, e *election.Election, name string) error {
 	a.Note("asking the hosts of %s to run it, and waiting for its end; its output stays there", name)
 	run, err := e.AskRun(ctx)
@@ -95,21 +96,23 @@ func runHereHint(a *cli.App, name string) string {
 	return "run it here: " + a.Command("cron %s --run -- COMMAND", name)
 }
 
-// A savedCommand is a command as this user last gave it to lead --once on this host. The fabric does not store commands: whoever
-// may write to the bucket could then run anything on the machine of the person who types --run.
+// A savedCommand is a command that this user last passed to lead --once on this host. It is kept in a local
+// file and not in the bucket, because anyone who can write to the bucket could otherwise run anything on an
+// operator's machine.
 type savedCommand struct {
 	Dir   string   `json:"dir"`
 	Label string   `json:"label,omitempty"`
 	Argv  []string `json:"argv"`
 }
 
-// savedCommandPath returns the file for the line of the job name.
+// savedCommandPath returns the file that holds the savedCommand of the job name.
 func savedCommandPath(a *cli.App, name string) (string, error) {
 	cache, err := os.UserCacheDir()
 	return filepath.Join(cache, "natsfabric", "jobs", a.Opts.Cluster+"."+a.Opts.Env+"."+name), err
 }
 
-// saveCommand stores the command for --run, if it can. Only this user can read it.
+// saveCommand stores the command for a later manual run, in a file that only this user can read. Errors are
+// only logged.
 func (s *supervisor) saveCommand() {
 	path, err := savedCommandPath(s.app, s.name)
 	dir, dirErr := os.Getwd()
@@ -129,7 +132,8 @@ func (s *supervisor) saveCommand() {
 	}
 }
 
-// loadSavedCommand returns the command that remember has stored, if it is the one of job. It changes to the command's directory.
+// loadSavedCommand returns the saved command if it matches one of the job's runs, and changes to its
+// directory.
 func loadSavedCommand(a *cli.App, name string, job election.Job) (l savedCommand, err error) {
 	if len(job.Runs) == 0 {
 		return l, &exit.Error{Code: exit.NotFound, Err: fmt.Errorf("nobody has run %s yet", name), Hint: "see all jobs: " + a.Command("cron")}

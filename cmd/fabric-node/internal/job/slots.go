@@ -21,7 +21,7 @@ func tryAny(ctx context.Context, elections []*election.Election) (term *election
 
 // campaignAny waits until this process leads one of the elections, and returns its index.
 func campaignAny(ctx context.Context, elections []*election.Election) (term *election.Term, index int, err error) {
-	if len(elections) > 1 { // campaigns would take all free seats at once
+	if len(elections) > 1 { // concurrent campaigns would take all free slots at once
 		if term, index, err = tryAny(ctx, elections); !errors.Is(err, election.ErrTaken) {
 			return term, index, err
 		}
@@ -34,8 +34,9 @@ func campaignAny(ctx context.Context, elections []*election.Election) (term *ele
 		wg.Go(func() {
 			t, failed := e.Campaign(campaigns)
 			first.Do(func() { term, index, err, t = t, i, failed, nil })
-			if stop(); t != nil { // two seats came free at the same moment
-				_ = t.Resign(campaigns) // goes on in the background
+			stop()
+			if t != nil { // a second slot became free at the same moment
+				_ = t.Resign(campaigns) // continues in the background
 			}
 		})
 	}

@@ -27,7 +27,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/seat"
 )
 
-// flags are those of lead and cron.
+// flags holds the flags of lead and cron.
 type flags struct {
 	grace     time.Duration
 	wait      time.Duration
@@ -47,7 +47,7 @@ type flags struct {
 	embedded  server.Flags
 }
 
-// A supervisor is one call of lead or cron with a command.
+// A supervisor runs the user's command for one invocation of lead or cron.
 type supervisor struct {
 	flags
 	app            *cli.App
@@ -59,7 +59,7 @@ type supervisor struct {
 
 	// The fields below are set when the process has joined.
 	member    *events.Member
-	elections []*election.Election // the one of name, or those of its seats
+	elections []*election.Election // the election called name, or one for each of its slots
 }
 
 func newSupervisor(a *cli.App, f flags, name string, argv []string) *supervisor {
@@ -67,12 +67,13 @@ func newSupervisor(a *cli.App, f flags, name string, argv []string) *supervisor 
 	return &supervisor{flags: f, app: a, name: name, argv: argv, startedAt: time.Now()}
 }
 
-// checkFlags returns what is wrong with the command line. It first fits the defaults to the flags that were given.
+// checkFlags adjusts the defaults to the flags that were given, and then validates the command line.
 func (s *supervisor) checkFlags(fs *pflag.FlagSet) error {
 	if s.isJob && !s.app.Opts.TTLGiven && fs.Changed("grace") {
 		s.app.Opts.TTL = min(s.app.Opts.TTL+2*min(max(s.grace, 0), fabric.MaxLease), fabric.MaxLease)
 	}
-	if s.waitGiven = fs.Changed("wait"); s.waitGiven {
+	s.waitGiven = fs.Changed("wait")
+	if s.waitGiven {
 		s.connectTimeout = min(s.connectTimeout, max(s.wait, s.app.Opts.Timeout))
 	}
 	ttl := s.app.Opts.TTL
@@ -106,7 +107,7 @@ func (s *supervisor) checkFlags(fs *pflag.FlagSet) error {
 	return cmp.Or(cli.CheckNames("election", s.name), cli.CheckNames("election", s.electionNames()...), process.Look(s.argv[0]))
 }
 
-// electionNames returns the names of the elections that this process stands in.
+// electionNames returns the names of the elections in which this process campaigns.
 func (s *supervisor) electionNames() (names []string) {
 	if s.atMost == 0 {
 		return []string{s.name}
@@ -120,7 +121,7 @@ func (s *supervisor) electionNames() (names []string) {
 // commandLabel returns what the fabric shows as the command of the job.
 func (s *supervisor) commandLabel() string { return cmp.Or(s.label, redactCommand(s.argv)) }
 
-// termGrace returns how long before another process may lead the context of a term ends.
+// termGrace returns the value for election.Config.Grace: the command's grace period, and time for SIGKILL.
 func (s *supervisor) termGrace() time.Duration {
 	return min(s.grace+process.KillTime, (s.app.Opts.TTL-1)/2)
 }
@@ -165,7 +166,8 @@ func (s *supervisor) run(ctx context.Context, fs *pflag.FlagSet, work func(conte
 func (s *supervisor) runAsMember(ctx context.Context, ep cli.Endpoint, out *events.Stream, work func(context.Context) error) error {
 	if s.period > 0 {
 		s.saveCommand()
-		if s.app.Note("waiting to lead %s", s.name); s.doneElsewhere(ctx, ep) {
+		s.app.Note("waiting to lead %s", s.name)
+		if s.doneElsewhere(ctx, ep) {
 			return nil
 		}
 	}
@@ -197,10 +199,9 @@ func (s *supervisor) runAsMember(ctx context.Context, ep cli.Endpoint, out *even
 	return result
 }
 
-// createElections makes the elections.
 func (s *supervisor) createElections() error {
 	cfg := election.Config{Grace: s.termGrace(), Priority: s.priority, Preempt: s.preempt, MaxLate: s.maxLate, Logger: s.app.Log}
-	if s.maxLate > 0 { // the process was there while it waited for its server
+	if s.maxLate > 0 { // the time spent waiting for NATS does not make a run missed
 		cfg.MaxLate = max(s.maxLate, time.Since(s.startedAt))
 	}
 	if s.failover == "proof" {
@@ -214,14 +215,16 @@ func (s *supervisor) createElections() error {
 		if err != nil {
 			return err
 		}
-		if s.elections = append(s.elections, e); s.events != "" {
+		s.elections = append(s.elections, e)
+		if s.events != "" {
 			s.member.Leaders(cfg.Name, e)
 		}
 	}
 	return nil
 }
 
-// endExpiredLeaders ends leaders that have crashed unnoticed. Ending one takes its lease, and --wait may be shorter.
+// endExpiredLeaders ends the sessions of leaders whose crash nobody has noticed. That takes a whole lease,
+// so it is done before --wait starts to count.
 func (s *supervisor) endExpiredLeaders(node *fabric.Node) {
 	var wg sync.WaitGroup
 	for _, name := range s.electionNames() {
@@ -230,7 +233,7 @@ func (s *supervisor) endExpiredLeaders(node *fabric.Node) {
 	wg.Wait()
 }
 
-// waitTimeoutError returns the error for a --wait that is over.
+// waitTimeoutError returns the error for a --wait that has passed.
 func (s *supervisor) waitTimeoutError(err error) error {
 	hint := "see: " + s.app.Command("leader %s", s.name)
 	if s.atMost > 0 {

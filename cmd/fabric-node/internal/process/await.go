@@ -2,8 +2,8 @@ package process
 
 import "time"
 
-// Await waits until the command has ended or stop is closed, and then stops all that is left of the command, with
-// grace between TERM and KILL. It reports whether the command has ended by itself.
+// Await waits until the command exits or stop is closed. It then stops all of its remaining processes, with
+// grace between SIGTERM and SIGKILL. It reports whether the command exited by itself.
 func (c *Child) Await(stop <-chan struct{}, grace time.Duration) (ended bool) {
 	select {
 	case <-c.Exited:

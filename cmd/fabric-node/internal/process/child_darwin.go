@@ -14,7 +14,7 @@ const (
 	processZombie  = 5
 )
 
-// stopSignal is the signal by which our child pid is stopped now, or 0.
+// stopSignal returns the signal that has paused the child pid, or 0 if it is not paused.
 func stopSignal(pid int) syscall.Signal {
 	p, err := unix.SysctlKinfoProc("kern.proc.pid", pid)
 	if err != nil || p.Proc.P_stat != processStopped {
@@ -23,8 +23,8 @@ func stopSignal(pid int) syscall.Signal {
 	return syscall.Signal(p.Proc.P_xstat)
 }
 
-// onlyZombies reports whether all processes of the group have ended, but nobody has waited for them yet.
-// The system refuses a signal to such a group with EPERM.
+// onlyZombies reports whether all processes of the group have exited but are not reaped yet. macOS rejects
+// a signal to such a group with EPERM.
 func onlyZombies(pgid int) bool {
 	all, err := unix.SysctlKinfoProcSlice("kern.proc.pgrp", pgid)
 	for _, p := range all {

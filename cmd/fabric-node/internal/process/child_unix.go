@@ -13,16 +13,15 @@ import (
 
 const sigContinue = syscall.SIGCONT
 
-// signalNames are the signals that can tell a command of a loss or a change, instead of stopping it.
+// signalNames are the signals that a user may choose to notify a command of a change.
 var signalNames = map[string]syscall.Signal{
 	"HUP": syscall.SIGHUP, "INT": syscall.SIGINT, "QUIT": syscall.SIGQUIT, "TERM": syscall.SIGTERM,
 	"USR1": syscall.SIGUSR1, "USR2": syscall.SIGUSR2, "WINCH": syscall.SIGWINCH,
 }
 
-// DieOf ends this process by a signal that it has got, as if the process had not caught it. Only then a
-// shell ends its script after INT, and systemd treats a TERM as a normal stop. DieOf returns if the
-// process goes on: process 1 of a container does not end by the signal, and QUIT is not repeated because
-// it would print every goroutine.
+// DieOf terminates this process with a signal that it has caught, as if it had no handler. Only then does a
+// shell abort its script after SIGINT, and systemd treat SIGTERM as a clean stop. DieOf returns in process
+// 1 of a container, which the signal would not terminate, and for SIGQUIT, which would dump all goroutines.
 func DieOf(sig syscall.Signal) {
 	if os.Getpid() == 1 || sig == syscall.SIGQUIT {
 		return
@@ -47,9 +46,8 @@ func signalGroup(pgid int, sig syscall.Signal) error {
 	return err
 }
 
-// groupGone reports whether the process group has no process left. Orphans of the group may have become
-// our children. They count as processes until somebody has waited for them, so groupGone does that. It
-// must not be called before the group's first process has been waited for.
+// groupGone reports whether the process group is empty. It first reaps adopted orphans, because zombies
+// count as members. It must not be called before the group's leader has been reaped by os/exec.
 func groupGone(pgid int) bool {
 	for {
 		pid, err := syscall.Wait4(-pgid, nil, syscall.WNOHANG, nil)

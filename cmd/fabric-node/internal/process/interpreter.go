@@ -13,8 +13,9 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 )
 
-// checkInterpreter returns an error if path is a script whose interpreter is missing. The system would say that the script
-// is not found. With "#!/usr/bin/env", the script would even seem to have run and failed.
+// checkInterpreter returns an error if path is a script whose interpreter is missing. The kernel would
+// report the script itself as not found, and with "#!/usr/bin/env" the script would seem to have run and
+// failed.
 func checkInterpreter(name, path string) error {
 	words := readShebang(path)
 	if len(words) > 1 && filepath.Base(words[0]) == "env" && !strings.HasPrefix(words[1], "-") && !strings.Contains(words[1], "=") {
@@ -27,7 +28,7 @@ func checkInterpreter(name, path string) error {
 		return &exit.Error{Code: exit.NoCommand, Err: fmt.Errorf("command %q cannot begin: it has Windows line ends (CRLF), which its interpreter %s does not take", name, program),
 			Hint: "remove them: sed -i 's/\\r$//' " + name}
 	}
-	// env also takes a relative entry of PATH, and has a list of its own if there is no PATH.
+	// env also accepts relative entries in PATH, and has a default if PATH is not set.
 	_, err := exec.LookPath(program)
 	if err != nil && !errors.Is(err, exec.ErrDot) && (filepath.IsAbs(program) || os.Getenv("PATH") != "") {
 		return &exit.Error{Code: exit.NoCommand, Err: fmt.Errorf("command %q cannot begin: its interpreter %q is not found", name, program),

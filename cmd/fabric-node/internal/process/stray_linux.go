@@ -12,25 +12,24 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// reapDelay passes between the end of a child and the look at the process table. Meanwhile os/exec can wait
-// for its own children, and one look finds many that have ended.
+// reapDelay is the delay between a child's exit and the scan of the process table. It lets os/exec reap its
+// own children first, and lets one scan cover many exits.
 const reapDelay = 50 * time.Millisecond
 
-// adoptOrphans makes this process the parent of the processes that its commands leave behind. Otherwise
-// process 1 becomes their parent. In a container, process 1 often does not wait for its children, and an
-// ended process that nobody waits for keeps its process group in existence.
+// adoptOrphans makes this process a subreaper, so that it inherits the orphans of its commands. Process 1
+// of a container often reaps nothing, and a zombie keeps its process group in existence.
 var adoptOrphans = sync.OnceFunc(func() {
 	unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
 })
 
-// execChildren are the children that os/exec waits for.
+// execChildren holds the children that os/exec will reap, and that reap must leave alone.
 var execChildren = struct {
 	sync.Mutex // also held during Start and reap, so that no PID is reused meanwhile
 	pids       map[int]bool
 }{pids: map[int]bool{}}
 
-// startExecChild calls start, which starts a process that os/exec waits for. After os/exec has waited, the
-// caller must pass the PID to forgetWaited.
+// startExecChild calls start, which starts a process with os/exec. After os/exec has reaped it, the caller
+// must pass its PID to forgetExecChild.
 func startExecChild(start func() (pid int, err error)) error {
 	execChildren.Lock()
 	defer execChildren.Unlock()
@@ -47,10 +46,9 @@ func forgetExecChild(pid int) {
 	delete(execChildren.pids, pid)
 }
 
-// reapOrphans waits for adopted children until stop is closed, so that none stays in the
-// process table.
+// reapOrphans reaps adopted children until stop is closed, so that no zombies pile up.
 func reapOrphans(stop <-chan struct{}) {
-	ended := make(chan os.Signal, 1) // capacity 1: one look finds all
+	ended := make(chan os.Signal, 1) // capacity 1: one scan covers any number of signals
 	signal.Notify(ended, unix.SIGCHLD)
 	defer signal.Stop(ended)
 	for {
@@ -68,7 +66,7 @@ func reapOrphans(stop <-chan struct{}) {
 	}
 }
 
-// reap waits for the adopted children that have ended. It ignores our own process group, because no command
+// reap reaps the adopted children that have exited. It ignores this process's own group, because no command
 // is in it.
 func reap() {
 	execChildren.Lock()
@@ -81,12 +79,13 @@ func reap() {
 	}
 }
 
-// strayGroups returns the process groups, except the command's own, in which something runs that the command has
-// started. These are the descendants of the command. An orphan that we have adopted also counts, if it is in
-// a group where a descendant was seen, or has the command's mark in its environment. strays does not find an
-// orphan that had left its group and lost the mark (env -i, sudo) before the first look. It does not find a
-// process whose parents are hidden by a /proc with hidepid, nor one that forks again and again faster than
-// the table can be read. The caller must hold c.mu.
+// strayGroups returns the process groups, other than the command's own, that hold a running descendant of
+// the command. An adopted orphan counts if a descendant was seen in its group, or if its environment has
+// the command's mark. The caller holds c.mu.
+//
+// It misses an orphan that left its group and dropped the mark (env -i, sudo) before the first scan, a
+// process whose ancestors are hidden by hidepid, and a process that keeps forking faster than /proc can be
+// read.
 func (c *Child) strayGroups() (groups []int) {
 	own, self, table := unix.Getpgrp(), os.Getpid(), processTable()
 	c.scanUncertain = false
@@ -128,12 +127,11 @@ func (c *Child) hasMark(pid int) bool {
 // A proc is an entry of the process table.
 type proc struct {
 	pid, parent, group int
-	zombie             bool // it has ended, and its parent has not waited for it
-	noEnviron          bool // its environment cannot be seen: it may be about to start a program
+	zombie             bool // it has exited, and is not reaped yet
+	noEnviron          bool // its environment is not visible, as in the middle of exec
 }
 
-// envEndField is the index of the field that says where the environment of a process ends in memory. The fields
-// are counted after the name.
+// envEndField is the index of env_end in /proc/PID/stat, counted from the field after the name.
 const envEndField = 48
 
 // processTable reads the process table. Without /proc it is empty. A process that starts, ends or loses its

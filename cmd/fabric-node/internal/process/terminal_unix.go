@@ -12,17 +12,18 @@ import (
 	"golang.org/x/term"
 )
 
-// A command has a process group of its own, so the terminal treats it as a background job: when the command
-// asks for a password there, the system stops it. fabric-node then lends it the terminal, as a shell does for
-// fg, until the command ends or is suspended. While a command does not ask for the terminal, fabric-node
-// keeps it and acts on Ctrl-C.
+// A command has its own process group, so the terminal treats it as a background job, and the kernel pauses
+// it when it prompts for a password. fabric-node then makes it the foreground group, as a shell does for
+// fg, until it exits or is suspended. As long as the command does not use the terminal, fabric-node keeps
+// it and handles Ctrl-C.
 
 // terminalPollInterval is how often fabric-node checks whether the command waits for the terminal.
 const terminalPollInterval = time.Second
 
-// A terminal is the terminal of this process. It records whether the command has the terminal now.
+// A terminal is the controlling terminal of this process.
 type terminal struct {
-	fd         int
+	fd int
+	// lent is set while the command is the foreground group.
 	lent       bool
 	warned     bool        // a warning has said that the command waits for the terminal
 	savedState *term.State // the terminal's settings before it was lent for the first time
@@ -37,7 +38,7 @@ func (c *Child) lendTerminal(stop <-chan struct{}) (had bool) {
 	}
 	defer unix.Close(fd)
 	tty := &terminal{fd: fd}
-	changed := make(chan os.Signal, 1) // capacity 1: one look finds the current state, however many signals came
+	changed := make(chan os.Signal, 1) // capacity 1: one check covers any number of signals
 	signal.Notify(changed, syscall.SIGCHLD)
 	defer signal.Stop(changed)
 	tick := time.NewTicker(terminalPollInterval)
@@ -58,8 +59,8 @@ func (c *Child) lendTerminal(stop <-chan struct{}) (had bool) {
 	}
 }
 
-// handleStop lends the terminal to a command that is stopped because it needs the terminal. If the command was
-// suspended while it had the terminal, serve suspends this process as well.
+// handleStop lends the terminal to a command that is paused because it needs it. If the command was
+// suspended while it had the terminal, handleStop suspends this process too.
 func (tty *terminal) handleStop(c *Child) {
 	switch sig := stopSignal(c.pid); {
 	case sig == syscall.SIGTTIN, sig == syscall.SIGTTOU:
@@ -87,7 +88,7 @@ func (tty *terminal) lend(c *Child) {
 	if tty.savedState == nil {
 		tty.savedState, _ = term.GetState(tty.fd)
 	}
-	signal.Ignore(syscall.SIGTTOU) // else the system stops us when we log or take the terminal back
+	signal.Ignore(syscall.SIGTTOU) // otherwise the kernel pauses this process when it logs or takes the terminal back
 	if err := unix.IoctlSetPointerInt(tty.fd, unix.TIOCSPGRP, c.pid); err != nil {
 		c.log.Warn("the command is stopped: it cannot have the terminal", "group", c.pid, "err", err)
 		return
@@ -116,6 +117,6 @@ func suspendOwnGroup() {
 	}
 }
 
-// interruptOwnGroup sends INT to our own process group. It is for a Ctrl-C that was typed while the command had
-// the terminal: the script that runs us must get that signal, too.
+// interruptOwnGroup sends SIGINT to this process's group. It forwards a Ctrl-C that was typed while the
+// command had the terminal, because the script that runs fabric-node must get it too.
 func interruptOwnGroup() { syscall.Kill(0, syscall.SIGINT) }
