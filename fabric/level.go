@@ -13,18 +13,17 @@ import (
 	"github.com/natsfabric/natsfabric/internal/level"
 )
 
-// ErrLevel: the releases of this process and of the fabric are too far apart to understand each
-// other. See [LevelError].
+// ErrLevel means that this process and the fabric have no protocol level in common. See [LevelError].
 var ErrLevel = errors.New("fabric: releases too far apart")
 
-// A LevelError refuses a process whose release is too old or too new for the fabric. Each
-// release that changes what processes say to each other has a new level, one higher than the
-// level before. Processes of level 2 and later work together. A LevelError wraps [ErrLevel].
+// A LevelError refuses a process whose release is too old or too new for the fabric. A level is a version
+// of the protocol between processes. Each release supports a range of levels, and a fabric uses one level
+// that all its processes support. A LevelError wraps [ErrLevel].
 type LevelError struct {
-	Fabric int // the level that the fabric speaks
+	Fabric int // the fabric's level
 	Build  int // the highest level that this process speaks
-	// Behind is a member that speaks neither level of this process. It is empty if this
-	// process is the one that is too old.
+	// Behind is a member that supports none of this process's levels. It is empty if this process is the
+	// one that is too old.
 	Behind PID
 }
 
@@ -37,19 +36,19 @@ func (e *LevelError) Error() string {
 }
 func (e *LevelError) Unwrap() error { return ErrLevel }
 
-// Raise makes the fabric speak a higher level, at most that of this build. It asks the members to
-// look at the new level before it returns. Afterwards no process of a lower level can join, and
-// the level never falls. So raise it only when nobody will go back to the release before.
+// Raise raises the fabric's protocol level, at most to that of this build, and signals the members to read
+// it. Afterwards no process of a lower level can join, and the level cannot be lowered. So raise it only
+// when nobody will roll back to an earlier release. A joining process also raises the level by itself, but
+// only to the lowest level that it supports.
 //
-// If a member does not speak the level, the error is a [*LevelError] that names it. Before it
-// raises the level, Raise looks out for such members for as long as the longest lease of the
-// fabric. With dry, it only looks once, and changes nothing. Raise connects as Join would with
-// cfg. The user needs the permissions of [RoleAdmin].
+// If a member does not support the level, the error is a [*LevelError] that names it. Raise watches for
+// such members for the fabric's longest lease, because one may be restarting. With dry, it checks once and
+// changes nothing. Raise connects as Join would with cfg. The user needs the permissions of [RoleAdmin].
 func Raise(ctx context.Context, cfg Config, to int, dry bool) error {
 	if to < level.First || to > level.Build {
 		return &ConfigError{"Level", fmt.Sprintf("%d is not within %d and %d, this build's", to, level.First, level.Build)}
 	}
-	cfg.Lease = MinLease // Raise holds no lease, and every fabric admits the shortest one
+	cfg.Lease = MinLease // Raise holds no lease, and every fabric allows the shortest one
 	return administer(ctx, cfg, "raise", nil, func(a admin) error {
 		if err := a.bucket.Probe(ctx); err != nil || a.bucket.Level() >= to { // it creates nothing
 			return err
@@ -61,15 +60,15 @@ func Raise(ctx context.Context, cfg Config, to int, dry bool) error {
 	})
 }
 
-// awaitLevel returns nil when no process of a level below to was seen for one longest lease. With
-// dry, it looks only once.
+// awaitLevel returns nil when no process of a level below to has been seen for the longest lease. With dry,
+// it checks only once.
 func awaitLevel(ctx context.Context, bucket *kv.Bucket, to int, dry bool) error {
 	ticker := time.NewTicker(max(bucket.Longest()/4, 100*time.Millisecond))
 	defer ticker.Stop()
 	for since := time.Now(); ; {
 		behind, gone, err := lease.Behind(ctx, bucket, to)
 		switch {
-		case errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil: // a slow server: look again
+		case errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil: // a slow server: retry
 		case err != nil:
 			return err
 		case behind != "" && !gone:
@@ -87,8 +86,8 @@ func awaitLevel(ctx context.Context, bucket *kv.Bucket, to int, dry bool) error 
 
 const modulePath = "github.com/natsfabric/natsfabric"
 
-// release returns the version of this module in the program, for people: "v0.2.0", or "" if
-// the program was built from a checkout.
+// moduleVersion returns the version of this module in the program, for display: "v0.2.0", or "" if the
+// program was built from a checkout.
 func release() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
@@ -102,17 +101,17 @@ func release() string {
 	return ""
 }
 
-// Lengthen makes the fabric admit leases as long as lease, and returns when it does. The members
-// stay members. If a process later disappears without a trace, the others wait that long before
-// they take its place. The longest lease never becomes shorter.
+// Lengthen makes the fabric allow leases as long as lease. Running members and jobs are not affected. If a
+// process's session record later disappears, or the bucket is lost, the others wait that long before they
+// take over. The longest lease never becomes shorter.
 //
-// With dry, Lengthen only checks that it reaches the fabric. It connects as Join would with cfg. The user needs
-// the permissions of [RoleAdmin].
+// With dry, Lengthen only checks that it can reach the fabric. It connects as Join would with cfg. The user
+// needs the permissions of [RoleAdmin].
 func Lengthen(ctx context.Context, cfg Config, lease time.Duration, dry bool) error {
 	if lease < MinLease || lease > MaxLease {
 		return &ConfigError{"Lease", fmt.Sprintf("%v is not within %v and %v", lease, MinLease, MaxLease)}
 	}
-	cfg.Lease = MinLease // the fabric may not admit a longer one yet
+	cfg.Lease = MinLease // the fabric may not allow a longer one yet
 	return administer(ctx, cfg, "lengthen the leases of", nil, func(a admin) error {
 		if dry {
 			return a.bucket.Probe(ctx) // creates nothing

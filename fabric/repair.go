@@ -25,7 +25,8 @@ type BucketChange struct {
 
 func (c BucketChange) String() string { return fmt.Sprintf("%s: %v -> %v", c.Field, c.Got, c.Want) }
 
-// An admin is a connection to the streams of a fabric, for the functions that work on them without joining.
+// An adminConn is a connection to the streams of a fabric, for the functions that change them without
+// joining.
 type admin struct {
 	cfg    Config // with its defaults
 	conn   *conn.Conn
@@ -33,9 +34,9 @@ type admin struct {
 	store  *mail.Store
 }
 
-// administer connects as Join would with cfg, calls work, and returns its error with the word what before it.
-// pids are the processes that work is about. If the connection is lost during work, administer calls work again when
-// it is back.
+// withAdminConn connects as Join would with cfg, calls work, and prefixes its error with what. It first
+// validates pids, the processes that work concerns. If the connection is lost during work, it retries work
+// after the reconnect.
 func administer(ctx context.Context, cfg Config, what string, pids []PID, work func(admin) error) error {
 	cfg, err := cfg.complete()
 	for _, pid := range pids {
@@ -68,7 +69,7 @@ func administer(ctx context.Context, cfg Config, what string, pids []PID, work f
 	}
 }
 
-// reconnected waits until a connection that was lost is back, or closed.
+// awaitReconnect waits until a lost connection is restored or closed.
 func (a admin) reconnected(ctx context.Context) error {
 	a.cfg.Logger.Warn("the connection to the server was lost: trying again when it is back")
 	for n := 0; a.conn.NC.IsReconnecting(); n++ {
@@ -79,19 +80,19 @@ func (a admin) reconnected(ctx context.Context) error {
 	return nil
 }
 
-// box returns the mailbox of pid.
+// mailbox returns the mailbox of pid.
 func (a admin) box(pid string) mail.Box {
 	return boxOf(wire.NewSubjects(a.cfg.Cluster, a.cfg.Env, pid), a.cfg.Mailbox, a.cfg.Lease)
 }
 
-// CreateMailboxes creates the mail streams and the mailboxes of pids, if they do not exist yet. It
-// is for processes that may not create their own. Only [RoleAdmin] may do so, because the creator
-// of a mailbox decides where it delivers. An administrator calls CreateMailboxes before such a
-// process joins with a [Mailbox]. From then on, messages to the process wait for it.
+// CreateMailboxes creates the streams of durable messages and the mailboxes of pids, if they do not exist
+// yet. It is for processes that may not create their own mailbox: only [RoleAdmin] may, because the creator
+// of a mailbox decides where it delivers. Call it before such a process joins with a [Mailbox]. From then
+// on, durable messages to that process are stored for it.
 //
-// CreateMailboxes connects as Join would with cfg. It also uses cfg.Lease, cfg.Replicas and all
-// fields of cfg.Mailbox but On, Attempts and Backoff. If it returns an error, some mailboxes may
-// have been created. Calling it again does no harm.
+// CreateMailboxes connects as Join would with cfg. It also uses cfg.Lease, cfg.Replicas, and all fields of
+// cfg.Mailbox except On, Attempts and Backoff. After an error, some mailboxes may have been created. The
+// call is idempotent.
 func CreateMailboxes(ctx context.Context, cfg Config, pids ...PID) error {
 	return administer(ctx, cfg, "mailboxes of", pids, func(a admin) error {
 		err := a.store.Open(ctx, true)
@@ -102,13 +103,13 @@ func CreateMailboxes(ctx context.Context, cfg Config, pids ...PID) error {
 	})
 }
 
-// RemoveMailboxes removes the mailboxes of pids, and the messages that wait in them. It is for PIDs that
-// will not be used again. If the process of a mailbox is up, RemoveMailboxes stops there with an error that
-// wraps [ErrPIDInUse]; the mailboxes before it in pids are removed. A missing mailbox is no error.
+// RemoveMailboxes deletes the mailboxes of pids and the messages in them. It is for PIDs that will not be
+// used again. If the process of a mailbox is running, RemoveMailboxes stops there with an error that wraps
+// [ErrPIDInUse]; the mailboxes before it in pids have been deleted. A missing mailbox is not an error.
 //
-// RemoveMailboxes connects as Join would with cfg. The user needs the permissions of
-// [RoleAdmin], and must be allowed to publish to $JS.API.STREAM.PURGE.fab_CLUSTER_ENV_mail, which no
-// printed permission allows.
+// RemoveMailboxes connects as Join would with cfg. The user needs the permissions of [RoleAdmin], and must
+// also be allowed to publish to $JS.API.STREAM.PURGE.fab_CLUSTER_ENV_mail, which no printed permission
+// includes.
 func RemoveMailboxes(ctx context.Context, cfg Config, pids ...PID) error {
 	return administer(ctx, cfg, "mailboxes of", pids, func(a admin) error {
 		for _, pid := range pids {
@@ -124,25 +125,25 @@ func RemoveMailboxes(ctx context.Context, cfg Config, pids ...PID) error {
 	})
 }
 
-// Repair gives the bucket the settings that a fabric needs. It also sets the number of copies of the
-// bucket, of its history and of the streams of durable messages to replicas; 0 leaves their number as
-// it is. A mail stream of an older version gets room for more than 1000 mailboxes, and its history is no
-// longer compressed. Members may be running: they keep all that they hold.
+// Repair gives the bucket the settings that a fabric needs. Unless replicas is 0, it also sets the number
+// of replicas of the bucket, the history and the streams of durable messages. It upgrades streams of older
+// releases: the stream of durable messages then allows more than 1000 mailboxes, and the history is no
+// longer compressed. Members may be running, and keep everything that they hold.
 //
-// Repair returns its changes when the copies of the bucket and the mail are complete. If ctx ends before, it returns
-// the changes so far and an error that wraps that of ctx. With dry, it only returns what it would
-// change. If the server refuses to change a setting of an existing bucket (its storage, for example),
-// the error wraps [ErrBucket].
+// Repair returns its changes when the replicas of the bucket and of the durable messages have caught up. If
+// ctx ends first, it returns the changes so far and an error that wraps that of ctx. With dry, it only
+// returns what it would change. If the server refuses to change a setting of an existing bucket, such as
+// its storage, the error wraps [ErrBucket].
 //
-// Repair connects as Join would with cfg. The user needs the permission to update the streams, which members
-// do not have.
+// Repair connects as Join would with cfg. The user needs the permission to update the streams, which
+// members do not have.
 func Repair(ctx context.Context, cfg Config, replicas int, dry bool) (changes []BucketChange, err error) {
 	if replicas < 0 || replicas > 5 {
 		return nil, &ConfigError{"Replicas", fmt.Sprintf("%d is not within 1 and 5", replicas)}
 	}
 	err = administer(ctx, cfg, "repair", nil, func(a admin) error {
 		found, err := a.repair(ctx, replicas, dry)
-		for _, c := range found { // an earlier try may have found it, too
+		for _, c := range found { // an earlier attempt may have found it, too
 			if !slices.ContainsFunc(changes, func(other BucketChange) bool { return other.Field == c.Field }) {
 				changes = append(changes, c)
 			}
@@ -186,18 +187,18 @@ func mailChanges(found []*mail.ConfigError) (changes []BucketChange) {
 	return changes
 }
 
-// RenewMail replaces streams of durable messages that an older version of this package made. With such
-// a stream, a full disk could make the NATS server use up all its memory.
+// RenewMail recreates streams of durable messages that an older release has created. With such a stream, a
+// full disk can make the NATS server use up its memory.
 //
-// RenewMail waits until the streams are empty, or until ctx ends. Members may be running, and handle
-// the messages that wait for them. Meanwhile senders get [ErrMailboxFull], for at most ten seconds at a
-// time. If messages are left when ctx ends, the error wraps [ErrMailWaiting], and names the processes
-// that have messages waiting but are not up. With dry, RenewMail only returns what it would do.
+// RenewMail waits until the streams are empty or ctx ends. Members may be running, and handle their
+// remaining messages. Meanwhile senders get [ErrMailboxFull], for at most ten seconds at a time. If
+// messages remain when ctx ends, the error wraps [ErrMailWaiting] and names the processes that have
+// messages but are not running. With dry, RenewMail only returns what it would do.
 //
 // RenewMail connects as Join would with cfg. It also uses cfg.Lease and cfg.Mailbox. The user needs the
 // permission to delete the two streams, which [RoleAdmin] has.
 func RenewMail(ctx context.Context, cfg Config, dry bool) (changes []BucketChange, err error) {
-	var owners []string // of all tries: a try may end after it has deleted the mailboxes
+	var owners []string // kept across attempts, because an attempt may fail after it has deleted the mailboxes
 	err = administer(ctx, cfg, "renew the mail of", nil, func(a admin) error {
 		err := a.store.Open(ctx, len(owners) > 0 && !dry)
 		if errors.Is(err, mail.ErrNoStream) {
@@ -234,7 +235,7 @@ func RenewMail(ctx context.Context, cfg Config, dry bool) (changes []BucketChang
 	return changes, err
 }
 
-// up returns the PIDs of the processes that are up.
+// alivePIDs returns the PIDs of the running processes.
 func (a admin) up(ctx context.Context) (map[string]bool, error) {
 	sessions, err := lease.Speakers(ctx, a.bucket)
 	pids := map[string]bool{}
@@ -244,10 +245,10 @@ func (a admin) up(ctx context.Context) (map[string]bool, error) {
 	return pids, err
 }
 
-// Record makes a stream record what happens in the fabric, for package status and fabric-node history. A new
-// fabric has such a stream from the beginning. The server sets aside the given number of bytes for the
-// stream. With 0, Record keeps the present size, or chooses one that leaves enough room for other streams.
-// Nothing depends on the stream: it may be deleted at any time.
+// Record creates the stream that records the fabric's history, for package status and fabric-node history.
+// A new fabric has one from the start. The server reserves the given number of bytes for it. With 0, Record
+// keeps the current size, or chooses one that leaves enough space for other streams. Nothing depends on the
+// stream, so it may be deleted at any time.
 //
 // Record connects as Join would with cfg. The user needs the permissions of [RoleAdmin].
 func Record(ctx context.Context, cfg Config, bytes int64) error {

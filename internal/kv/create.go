@@ -18,18 +18,20 @@ const (
 	leastBytes = 1 << 20
 )
 
-// copies is how many servers keep a stream if there are enough servers.
+// defaultReplicas is the number of replicas of a stream if there are enough servers.
 const copies = 3
 
-// CreateStream makes a stream by calling create, which sends one request to JetStream. It returns the settings
-// of the last request. Only JetStream knows how many servers can keep the stream, and how much room they have. So
-// CreateStream asks for the best settings first, and then for less:
+// CreateStream creates a stream by calling create, which sends one request to JetStream, and returns the
+// settings of the last request. Only JetStream knows how many servers can hold the stream and how much
+// space they have. So CreateStream asks for the best settings first, and then falls back:
 //
-//   - If cfg.Replicas is 0, the stream gets three copies, or one if the servers or the account allow no more.
-//   - If least is not 0, cfg.MaxBytes is halved while there is no room, but not below least. A stream without
-//     a size gets one if the account requires it.
+//   - If cfg.Replicas is 0, the stream gets three replicas, or one if the servers or the account allow no
+//     more.
+//   - If least is not 0, cfg.MaxBytes is halved while there is not enough space, but not below least. A
+//     stream without a size limit gets one if the account requires it.
 //
-// If waiting cannot help, the error is a [*RefusedError] that names the limit, and wraps the error of create.
+// If retrying cannot help, the error is a [*RefusedError] that names the limit and wraps the error of
+// create.
 func CreateStream(cfg jetstream.StreamConfig, least int64, create func(jetstream.StreamConfig) error) (jetstream.StreamConfig, error) {
 	want := cfg
 	cfg.Replicas = cmp.Or(cfg.Replicas, copies)
@@ -44,7 +46,7 @@ func CreateStream(cfg jetstream.StreamConfig, least int64, create func(jetstream
 		case least > 0 && (e.refusesRoom() || e.ErrCode == codeStreamTooLarge) && cfg.MaxBytes/2 >= least:
 			cfg.MaxBytes /= 2
 		case want.Replicas == 0 && cfg.Replicas > 1 && e.refusesCopies():
-			cfg.Replicas, cfg.MaxBytes = 1, want.MaxBytes // one copy has the room of three
+			cfg.Replicas, cfg.MaxBytes = 1, want.MaxBytes // one replica may use the space of three
 		case e.limit(cfg) != "":
 			return cfg, &RefusedError{Limit: e.limit(cfg), err: err}
 		default:
@@ -53,7 +55,7 @@ func CreateStream(cfg jetstream.StreamConfig, least int64, create func(jetstream
 	}
 }
 
-// refusalOf returns JetStream's answer in an error of this package or of nats.go, or nil.
+// apiErrorOf returns JetStream's error response from an error of this package or of nats.go, or nil.
 func refusalOf(err error) *apiError {
 	if e, ok := errors.AsType[*jetstream.APIError](err); ok {
 		return &apiError{Code: e.Code, ErrCode: int(e.ErrorCode), Description: e.Description}
@@ -62,7 +64,7 @@ func refusalOf(err error) *apiError {
 	return e
 }
 
-// create makes the bucket. If there is no room for it, the recorder gives up its own first.
+// create creates the bucket. If there is not enough space, it shrinks the recorder and retries.
 func (b *Bucket) create(ctx context.Context) (*jetstream.StreamInfo, error) {
 	cfg, least := b.config(b.cfg.Replicas, time.Now()), int64(leastBytes)
 	if b.cfg.Bytes > 0 {
@@ -85,7 +87,7 @@ func (b *Bucket) create(ctx context.Context) (*jetstream.StreamInfo, error) {
 	return info, nil
 }
 
-// configure makes or changes a stream, and reads the answer into info.
+// configure creates or updates a stream, and decodes the reply into info.
 func (b *Bucket) configure(ctx context.Context, verb string, cfg jetstream.StreamConfig, info *jetstream.StreamInfo) error {
 	req, err := json.Marshal(cfg)
 	if err != nil {
@@ -94,8 +96,8 @@ func (b *Bucket) configure(ctx context.Context, verb string, cfg jetstream.Strea
 	return b.call(ctx, verb+cfg.Name, string(req), info)
 }
 
-// isNew reports whether this process has made the bucket, once for each bucket. The server may have answered
-// too late to the request that made it.
+// noteIfCreated reports whether this process has created the bucket, at most once for each bucket. It
+// compares the first revision, because the reply to the create request may have been lost.
 func (b *Bucket) isNew(info *jetstream.StreamInfo) bool {
 	b.mu.Lock()
 	made := b.first != 0 && b.first == info.Config.FirstSeq
@@ -110,11 +112,11 @@ func (b *Bucket) isNew(info *jetstream.StreamInfo) bool {
 	return made
 }
 
-// refusesRoom reports whether there is too little storage left, because other streams use or reserve it.
+// lacksStorage reports whether too little storage is left, because other streams use or reserve it.
 func (e *apiError) refusesRoom() bool { return e.ErrCode == codeNoStorage || e.saysNoStorage() }
 
-// refusesCopies reports whether there are not enough servers for a stream, or the account may
-// not use them. It returns false if a server is only offline, because that server may come back.
+// refusesReplicas reports whether there are too few servers for a stream, or the account may not use them.
+// It returns false if a server is only offline, because that server may come back.
 func (e *apiError) refusesCopies() bool {
 	switch e.ErrCode {
 	case codeReplicasAlone, codeNoLimits:
@@ -123,8 +125,7 @@ func (e *apiError) refusesCopies() bool {
 	return e.ErrCode == codeNoPeers && !e.saysOffline()
 }
 
-// saysOffline reads the description of e, because JetStream has one code for all reasons why no server can
-// keep a stream.
+// saysOffline checks the description of e, because JetStream has one error code for all placement failures.
 func (e *apiError) saysOffline() bool {
 	return e.ErrCode == codeNoPeers && strings.Contains(e.Description, "peer offline")
 }
@@ -133,7 +134,8 @@ func (e *apiError) saysNoStorage() bool {
 	return e.ErrCode == codeNoPeers && strings.Contains(e.Description, "insufficient storage")
 }
 
-// limit says which limit keeps JetStream from making a stream with cfg. It returns "" if waiting may help.
+// exceededLimit describes the limit that keeps JetStream from creating a stream with cfg. It returns "" if
+// retrying may help.
 func (e *apiError) limit(cfg jetstream.StreamConfig) string {
 	switch e.ErrCode {
 	case codeNoStorage:

@@ -1,45 +1,42 @@
-// Package kv is the fabric's bucket: one JetStream stream that records the members, the
-// leaders, and the index of each member.
+// Package kv is the fabric's bucket: one JetStream stream that records the members, the leaders, the locks
+// and the indices of each member.
 //
-// The package sets up the stream ([Bucket.Open]), writes records so that the outcome is
-// always known ([Bucket.Put], [Bucket.Settle]), reports changes ([Bucket.Watch]), and keeps
-// a history ([Bucket.Record]). The packages internal/lease and internal/roster define what
-// the records mean.
+// The package sets up the stream ([Bucket.Open]), writes records by compare-and-set ([Bucket.Put],
+// [Bucket.Settle]), reports changes ([Bucket.Watch]), and keeps a history ([Bucket.Record]). The packages
+// internal/lease and internal/roster define what the records mean.
 //
 // # Guarantees
 //
-// Every write carries one guard: the revision that a key must still have. The
-// server checks it in the order of its log, on R1 and on R3. Revisions rise over
-// the whole bucket, and none is used twice: the first revision of a bucket is the time
-// of its creation in microseconds. So a bucket that is made again after a loss begins
-// above the old one.
+// Every write carries one guard: the revision that a key must still have. The server checks it in the order
+// of its log, with one replica or several. Revisions rise over the whole bucket and are never reused. The
+// first revision of a bucket is its creation time in microseconds, so a bucket that replaces a lost one
+// starts above it.
 //
-// If the acknowledgement of a write is missing, the write may have been applied, or may
-// still be applied later. A read that does not show it proves nothing. [Bucket.Settle]
-// goes on until it sees its own record or a newer one.
+// If a write is not acknowledged, it may have been applied or may still be applied later. A read that does
+// not show it proves nothing. [Bucket.Settle] retries until it sees its own record or a newer one.
 //
-// A long record is stored in pages, which readers join: see pages.go. If the pages of a record
-// are lost, the record counts as deleted.
+// A long record is stored in pages, which readers join: see paged_record.go. A record whose pages are lost
+// counts as deleted.
 //
-// A record that was stored in another way than this package writes is foreign, whatever it says: see foreign.go.
+// A record that was not written with a guard is foreign, whatever it contains: see forged_record.go.
 //
 // # Opening
 //
-// A bucket may be new because the old one was lost, while processes still believe
-// in leases that the old one recorded. So a new bucket is closed: until its record "b"
-// opens it, no process claims a key because the key is absent. If no process of the fabric
-// is connected, the record "b" is written at once, otherwise after the longest lease.
+// A bucket may be new because the old one was lost, while processes still trust leases from the old one. So
+// a new bucket is closed: until the record "b" opens it, no process may claim a key on the grounds that the
+// key is absent. If no process of the fabric is connected, "b" is written at once, and otherwise after the
+// longest lease.
 //
-// A record "b" that names no bucket closes the bucket, and states a lease. The process that
-// opens the bucket must first wait for that long, and must not state a shorter lease.
+// A record "b" without a creation time closes the bucket, and states a lease. The process that opens the
+// bucket must first wait that long, and must not state a shorter lease.
 //
 // # The feed
 //
-// The server repeats every stored record on a plain subject (RePublish). This feed costs
-// a third of a KV watcher, and keeps working in failures that make a KV watcher miss
-// changes for 18 s. But the feed may lose, repeat and reorder records. So a [Watch] ignores
-// revisions that it knows. About every 5 s it reads what the feed may have missed, and
-// after a reconnect it reads everything again.
+// The server republishes every stored record on a core NATS subject (RePublish). This feed of change
+// notifications costs a third of a KV watcher, and keeps working during failures that make a KV watcher
+// miss changes for 18 s. But it may lose, duplicate and reorder records. So a [Watch] ignores revisions
+// that it already knows, reads what the feed may have missed about every 5 s, and reads everything again
+// after a reconnect.
 //
 // # Concurrency
 //

@@ -15,28 +15,29 @@ import (
 )
 
 var (
-	// ErrRefused: the guard did not hold. This attempt was not applied.
+	// ErrRefused means that the compare-and-set failed. This attempt was not applied.
 	ErrRefused = errors.New("another write came first")
-	// ErrBusy: another write under the same guard is in flight (R3 admits one), or JetStream
-	// has too many requests. This attempt was not applied; try again.
+	// ErrBusy means that another write under the same guard is in flight (a replicated stream allows only
+	// one), or that JetStream has too many requests. This attempt was not applied, and can be retried.
 	ErrBusy = errors.New("another write is in flight")
-	// ErrUnknown: no answer. The write may have been applied, or may yet be.
+	// ErrUnknown means that there was no reply. The write may have been applied, or may still be.
 	ErrUnknown = errors.New("outcome unknown")
-	// ErrReplaced: since the bucket was opened, it was lost, closed, or went back in time.
-	// Until the bucket is opened again, a write that relies on absence counts for nothing.
-	// Most errors that wrap ErrReplaced also wrap ErrRefused.
+	// ErrReplaced means that the bucket was lost, closed or rolled back since this process opened it. Until
+	// it is opened again, a write that relies on the absence of a key is void. Most errors that wrap
+	// ErrReplaced also wrap ErrRefused.
 	ErrReplaced = errors.New("the bucket is not the one that was opened")
-	// ErrClosed: the bucket is not open yet, so nothing can be claimed in it.
+	// ErrClosed means that the bucket is not open yet, so nothing can be claimed in it.
 	ErrClosed = errors.New("the bucket is closed")
-	// ErrNoBucket: there is no such stream.
+	// ErrNoBucket means that the stream does not exist.
 	ErrNoBucket = errors.New("no bucket")
-	// ErrNoRoom: a limit of the server, the account or the bucket is reached. Not applied.
+	// ErrNoRoom means that a limit of the server, the account or the bucket is reached. The write was not
+	// applied.
 	ErrNoRoom = errors.New("no room in JetStream")
-	// ErrUnwritable: the server cannot write to its store. Its disk may be full.
+	// ErrUnwritable means that the server cannot write to its store. Its disk may be full.
 	ErrUnwritable = errors.New("the server cannot write to its store")
-	// ErrNoJetStream: the account has no JetStream.
+	// ErrNoJetStream means that the account has no JetStream.
 	ErrNoJetStream = errors.New("no JetStream")
-	// ErrOldServer: the JetStream API level is below 1.
+	// ErrOldServer means that the JetStream API level is below 1.
 	ErrOldServer = errors.New("JetStream API level below 1")
 )
 
@@ -46,7 +47,7 @@ var ErrPermission = errdefs.ErrPermission
 // A PermissionError is a [errdefs.PermissionError].
 type PermissionError = errdefs.PermissionError
 
-// ErrBucketConfig: the bucket has a setting that a fabric cannot use.
+// ErrBucketConfig means that the bucket has a setting that a fabric cannot use.
 var ErrBucketConfig = errors.New("fabric: bucket is set up otherwise")
 
 // A ConfigError names a setting of the bucket that a fabric cannot use. It wraps
@@ -61,7 +62,7 @@ func (e *ConfigError) Error() string {
 }
 func (e *ConfigError) Unwrap() error { return ErrBucketConfig }
 
-// ErrForeign: a record of the bucket is not the fabric's.
+// ErrForeign means that the bucket holds a record that the fabric did not write.
 var ErrForeign = errors.New("fabric: record is not the fabric's")
 
 // A ForeignError names a key whose record the fabric did not write. Such a record neither
@@ -80,10 +81,11 @@ func (e *LeaseError) Error() string {
 	return fmt.Sprintf("lease %v is longer than %v, the fabric's longest", e.Lease, e.Longest)
 }
 
-// A LevelError refuses a build that does not speak the level of the fabric.
+// A LevelError refuses a build that does not support the fabric's protocol level.
 type LevelError struct {
 	Fabric, Build int
-	// Behind is a process that cannot speak a higher level, if the build needs one. Otherwise it is "".
+	// Behind is a process that does not support the level that this build needs, or "" if this build is the
+	// older one.
 	Behind string
 }
 
@@ -94,7 +96,7 @@ func (e *LevelError) Error() string {
 	return fmt.Sprintf("the fabric speaks level %d, this build at most %d", e.Fabric, e.Build)
 }
 
-// A RefusedError says which limit keeps JetStream from making the bucket. Waiting does not help.
+// A RefusedError names the limit that keeps JetStream from creating the bucket. Retrying does not help.
 type RefusedError struct {
 	Limit string
 	err   error
@@ -103,7 +105,7 @@ type RefusedError struct {
 func (e *RefusedError) Error() string { return e.Limit + ": " + e.err.Error() }
 func (e *RefusedError) Unwrap() error { return e.err }
 
-// An apiError is an error that JetStream answered. Except for codeTemporarilyDown, it proves that nothing
+// An apiError is an error response from JetStream. Except for codeTemporarilyDown, it proves that nothing
 // was applied.
 type apiError struct {
 	Code        int    `json:"code"`
@@ -115,7 +117,7 @@ func (e *apiError) Error() string {
 	return fmt.Sprintf("JetStream: %s (%d)", e.Description, e.ErrCode)
 }
 
-// JetStream's error codes that mean something to us.
+// The JetStream error codes that this package handles.
 const (
 	codeTemporarilyDown  = 10008
 	codeNoPeers          = 10005
@@ -156,12 +158,12 @@ func (e *apiError) Is(target error) bool {
 	return false
 }
 
-// decode reads a JetStream answer into v and returns the error it carries.
+// decode decodes a JetStream reply into v, and returns the error that the reply carries.
 func decode(data []byte, v any) error {
 	var head struct {
 		Error *apiError `json:"error"`
 	}
-	if bytes.Contains(data, []byte(`"error"`)) { // most answers are parsed once
+	if bytes.Contains(data, []byte(`"error"`)) { // so that most replies are parsed only once
 		if err := json.Unmarshal(data, &head); err != nil {
 			return fmt.Errorf("JetStream answered with something else: %w", err)
 		}
@@ -175,13 +177,13 @@ func decode(data []byte, v any) error {
 	return nil
 }
 
-// definite reports whether err leaves no doubt that nothing was applied.
+// notApplied reports whether err proves that nothing was applied.
 func definite(err error) bool {
 	e, ok := errors.AsType[*apiError](err)
 	return ok && e.ErrCode != codeTemporarilyDown || errors.Is(err, nats.ErrMaxPayload) // then nothing was sent
 }
 
-// unknown wraps the error of a failed round trip in ErrUnknown.
+// unknownOutcome wraps the error of a failed request in ErrUnknown.
 func unknown(err error) error {
 	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, nats.ErrTimeout) {
 		err = errors.New("no answer in time")
@@ -192,14 +194,15 @@ func unknown(err error) error {
 	return fmt.Errorf("%w: %w", ErrUnknown, err)
 }
 
-// An awayError is the error of a round trip without a connection. Its text leaves out that of nats.go, with
-// which people would look for a full buffer.
+// A disconnectedError is the error of a request made without a connection. Its text omits that of nats.go,
+// which would send people looking for a full buffer.
 type awayError struct{ err error }
 
 func (e awayError) Error() string   { return "the server is away" }
 func (e awayError) Unwrap() []error { return []error{ErrUnknown, e.err} }
 
-// A Trouble is why the writes of a process fail. Its values are stored and sent.
+// A Trouble is the reason why the writes of a process fail. Its values are stored and sent, so they must
+// not change.
 type Trouble uint8
 
 const (
@@ -211,8 +214,8 @@ const (
 	Unserved                  // no server has the bucket, or none leads it
 )
 
-// TroubleOf returns the trouble that err stands for. err is the error of a write of key that has just failed or is
-// late, or nil.
+// TroubleOf classifies err, which is the error of a write of key that has just failed or is overdue, or
+// nil.
 func (b *Bucket) TroubleOf(key string, err error) Trouble {
 	_, refused := errors.AsType[*apiError](err)
 	switch {

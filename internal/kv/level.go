@@ -12,21 +12,21 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// build is the highest level that this process speaks.
+// buildLevel is the highest protocol level that this process supports.
 func (b *Bucket) build() int { return cmp.Or(b.cfg.Build, level.Build) }
 
-// Level returns the level of the fabric. A process that makes a new bucket begins at the least level that it
-// speaks, so that processes of the previous release can join.
+// Level returns the fabric's protocol level. A new bucket starts at the lowest level that its creator
+// supports, so that processes of earlier releases can join.
 func (b *Bucket) Level() int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return cmp.Or(b.level, level.Least(b.build()))
 }
 
-// follow raises the level of the fabric to the least level that this process speaks. now is the present
-// level. If this process may not raise it, follow waits for a process that may. follow returns a [LevelError]
-// if another process does not speak the new level, because an update skipped a release. If such a process has
-// only just ended, follow waits to see whether it comes back.
+// raiseToMinLevel raises the fabric's level, which is now, to the lowest level that this process supports.
+// If this process may not raise it, it waits for one that may. It returns a [LevelError] if another process
+// does not support the new level, because an upgrade skipped a release. If such a process has only just
+// exited, it waits to see whether that process restarts.
 func (b *Bucket) follow(ctx context.Context, now int) error {
 	least := level.Least(b.build())
 	behind, err := b.leftBehind(ctx, least)
@@ -45,8 +45,8 @@ func (b *Bucket) follow(ctx context.Context, now int) error {
 	return nil
 }
 
-// leftBehind returns a running process that does not speak lvl, or "" once there has been none
-// for the longest lease.
+// findOlderProcess returns a running process that does not support lvl, or "" once there has been none for
+// the longest lease.
 func (b *Bucket) leftBehind(ctx context.Context, lvl int) (string, error) {
 	if b.cfg.Behind == nil {
 		return "", nil
@@ -65,18 +65,18 @@ func (b *Bucket) leftBehind(ctx context.Context, lvl int) (string, error) {
 	}
 }
 
-// Raise raises the level of the fabric to lvl. The caller must know that every process speaks lvl.
+// Raise raises the fabric's protocol level to lvl. The caller must know that every process supports lvl.
 func (b *Bucket) Raise(ctx context.Context, lvl int) error {
 	return b.amend(ctx, func(r *openRecord) { r.state(r.lease(), max(r.level(), lvl)) })
 }
 
-// Lengthen makes the fabric admit leases as long as lease.
+// Lengthen makes the fabric allow leases as long as lease.
 func (b *Bucket) Lengthen(ctx context.Context, lease time.Duration) error {
 	return b.amend(ctx, func(r *openRecord) { r.state(max(r.lease(), lease), r.level()) })
 }
 
-// amend changes the record [KeyOpen] of an open bucket, and asks the other processes to read it. The bucket
-// stays open for all processes that have opened it.
+// updateOpenRecord changes the record [KeyOpen] of an open bucket, and signals the other processes to read
+// it. The bucket stays open for all processes that have opened it.
 func (b *Bucket) amend(ctx context.Context, change func(*openRecord)) error {
 	for n := 0; ; n++ {
 		info, err := b.info(ctx)

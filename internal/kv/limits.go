@@ -7,25 +7,26 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// Limits say what an account still allows to streams and consumers with a certain number of copies. Where the
-// account has no limit, a field has the largest value of its type. The servers have limits of their own, which
-// they tell nobody.
+// Limits is what an account still allows for streams and consumers with a given number of replicas. Where
+// the account has no limit, a field has the largest value of its type. The servers have limits of their
+// own, which they do not report.
 type Limits struct {
-	Allowed     bool  // false: the account has tiers, and none for this number of copies
+	Allowed     bool  // false if the account has tiers, but none for this number of replicas
 	Streams     int   // how many more streams it allows
 	Consumers   int   // how many more consumers it allows; without tiers, this limit is for each stream
-	Unused      int64 // the storage on disk, for one copy, that holds no messages
+	Unused      int64 // the disk space per replica that holds no messages
 	Bytes       int64 // the part of it that no stream has reserved
 	StreamBytes int64 // the size of the largest stream
 }
 
-// LimitsOf returns the limits of an account for a number of copies. An account has either one set of limits, or a
-// tier for each number of copies that it allows. JWT accounts and hosted NATS often have tiers.
+// LimitsOf returns the limits of an account for a number of replicas. An account has either one set of
+// limits, or a tier for each number of replicas that it allows. JWT accounts and hosted NATS often have
+// tiers.
 func LimitsOf(account *jetstream.AccountInfo, copies int) Limits {
 	copies = max(copies, 1)
 	n, tier := int64(copies), account.Tier
 	tier.Consumers = 0
-	storage := tier.Limits.MaxStore / n // without tiers, each copy counts
+	storage := tier.Limits.MaxStore / n // without tiers, each replica counts
 	if len(account.Tiers) > 0 {
 		tier = account.Tiers[fmt.Sprint("R", copies)]
 		if tier.Limits == (jetstream.AccountLimits{}) {

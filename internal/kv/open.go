@@ -25,11 +25,10 @@ const MaxLease = 10 * time.Minute
 // replace a crashed stream leader, and a lease must be this long to outlast that.
 const ReplicatedLease = 15 * time.Second
 
-// Open makes the bucket if there is none, or checks the existing one, and returns when
-// it is open. After a failure that may pass (no leader yet, no peers yet), Open tries again
-// until ctx ends. It returns at once if waiting cannot help (no JetStream, no permission, a
-// wrong setting, a lease longer than the longest). Open never changes the settings of an
-// existing bucket.
+// Open creates the bucket or checks the existing one, and returns when it is open. It retries temporary
+// failures (no leader or no peers yet) until ctx ends, and returns at once if retrying cannot help (no
+// JetStream, a missing permission, a wrong setting, a lease longer than the fabric allows). Open never
+// changes the settings of an existing bucket.
 func (b *Bucket) Open(ctx context.Context) error { return b.until(ctx, b.open) }
 
 // Probe waits until the server has the JetStream that a bucket needs. It is for a process
@@ -63,8 +62,8 @@ func (b *Bucket) probe(ctx context.Context) error {
 	return nil
 }
 
-// until calls f until it succeeds, ctx ends, or trying again cannot help. If nobody answers for JetStream,
-// until may try again, because JetStream may run on other servers to which this one is not linked yet.
+// retry calls f until it succeeds, ctx ends, or the error is permanent. A missing JetStream is not
+// permanent if JetStream may run on a server to which this one is not linked yet.
 func (b *Bucket) until(ctx context.Context, f func(context.Context) error) error {
 	told := false
 	for n := 0; ; n++ {
@@ -84,15 +83,15 @@ func (b *Bucket) until(ctx context.Context, f func(context.Context) error) error
 	}
 }
 
-// elsewhere reports whether JetStream may run on another server than the one that this process is connected
-// to: in a domain, a hub or a cluster. A single leaf node that has a name reports it as its cluster name.
-// Without a name, it looks like any server without JetStream.
+// jetStreamMayBeRemote reports whether JetStream may run on another server than the one that this process
+// is connected to: in a domain, a hub or a cluster. A single leaf node with a name reports that name as its
+// cluster name. Without a name, it looks like any server without JetStream.
 func (b *Bucket) elsewhere() bool {
 	has, _ := b.nc.ConnectedServerJetStream()
 	return b.cfg.Domain != "" || !has && b.nc.ConnectedClusterName() != ""
 }
 
-// awaited says what until waits for.
+// unlinkedWarning returns the log message for a JetStream that cannot be reached yet.
 func (b *Bucket) awaited() string {
 	if b.cfg.Domain != "" {
 		return "JetStream's domain " + b.cfg.Domain + " does not answer yet: waiting until its server is linked to this one"
@@ -100,7 +99,7 @@ func (b *Bucket) awaited() string {
 	return "nobody answers for JetStream yet: waiting until the server is linked to one that has it; on a leaf node, name the hub's JetStream domain"
 }
 
-// final reports whether trying again cannot help.
+// isPermanent reports whether retrying cannot help.
 func final(err error) bool {
 	if errors.Is(err, ErrNoJetStream) || errors.Is(err, ErrOldServer) {
 		return true
@@ -117,7 +116,7 @@ func final(err error) bool {
 
 func (b *Bucket) open(ctx context.Context) error {
 	info, err := b.info(ctx)
-	if err != nil { // if the bucket exists, check is enough
+	if err != nil { // if the bucket exists, checkSettings is enough
 		if err := b.checkServer(ctx); err != nil {
 			return err
 		}
@@ -195,23 +194,24 @@ func (b *Bucket) info(ctx context.Context) (*jetstream.StreamInfo, error) {
 	return info, nil
 }
 
-// patient is how often a newcomer looks whether the bucket is open before it asks who is there: about 40 ms. If no
-// node is connected, the process that made the bucket opens it within milliseconds. It may then have joined, and
-// a question that somebody hears takes a second, because nobody answers it.
+// pollsBeforeProbe is how often a joining process reads whether the bucket is open before it probes for
+// other nodes, which takes about 40 ms. If no node is connected, the bucket's creator opens it within
+// milliseconds. Probing earlier could reach the creator, and a probe that has a subscriber takes a second,
+// because nobody replies to it.
 const patient = 3
 
-// A closure is the wait of this process for one bucket that is closed.
+// A reopenWait is the state of this process while it waits for a closed bucket.
 type closure struct {
 	created  time.Time // of the bucket
-	made     bool      // this process has made the bucket
+	made     bool      // this process has created the bucket
 	newcomer bool      // this process has never opened a bucket of the fabric
-	askAt    int       // the try at which this process asks who is there; -1: never
+	askAt    int       // the attempt at which this process probes for other nodes; -1 for never
 	since    time.Time
 	wait     time.Duration // the longest lease that is known; 0 if no other process is there
 }
 
-// unlock waits until the bucket that was created at created is open. It opens the bucket
-// itself as soon as that is safe, unless Config.NoOpen is set.
+// awaitOpen waits until the bucket that was created at created is open. It opens the bucket itself as soon
+// as that is safe, unless Config.NoOpen is set.
 func (b *Bucket) unlock(ctx context.Context, created time.Time, made, rolled bool) error {
 	c := closure{created: created, made: made, newcomer: b.createdAt().IsZero(), askAt: -1, since: time.Now(), wait: b.Longest()}
 	switch {
@@ -245,10 +245,11 @@ func (b *Bucket) unlock(ctx context.Context, created time.Time, made, rolled boo
 	}
 }
 
-// whileClosed takes step n towards opening a closed bucket, whose record [KeyOpen] is r with the revision rev.
+// stepWhileClosed makes attempt n at opening a closed bucket, whose record [KeyOpen] is r with the revision
+// rev.
 func (b *Bucket) whileClosed(ctx context.Context, c *closure, n int, rev uint64, r openRecord) error {
 	if c.askAt >= 0 && n >= c.askAt {
-		// The question makes the connected nodes notice that the bucket is new, and stop. They may have longer
+		// The probe makes the connected nodes notice that the bucket is new, and stop. They may have longer
 		// leases than this process knows of.
 		c.askAt = -1
 		if alone, err := b.cfg.Alone(ctx); err == nil && alone && c.made {
@@ -256,7 +257,8 @@ func (b *Bucket) whileClosed(ctx context.Context, c *closure, n int, rev uint64,
 		}
 	}
 	if !c.newcomer && c.wait > 0 && (r.lease() < c.wait || r.level() < b.Level()) && !b.cfg.NoOpen {
-		// Tell newcomers that wait, too: they may know only a shorter lease, and not the level.
+		// Publish our lease and level, because waiting newcomers may know only a shorter lease and no
+		// level.
 		return b.writeOpen(ctx, rev, time.Time{})
 	}
 	c.wait = max(c.wait, b.heard(r))
@@ -272,14 +274,14 @@ func (b *Bucket) whileClosed(ctx context.Context, c *closure, n int, rev uint64,
 	return b.writeOpen(ctx, rev, c.created)
 }
 
-// passes reports whether unlock may go on waiting after err, which a slow server can cause. If the connection is not
-// the one with which the wait began, the server may have started again and forgotten something.
+// mayKeepWaiting reports whether awaitOpen may continue its wait after err, which a slow server can cause.
+// After a reconnect it may not, because the server may have restarted and lost writes.
 func (b *Bucket) passes(err error, connects uint64) bool {
 	return !final(err) && !errors.Is(err, ErrNoBucket) && !errors.Is(err, ErrReplaced) && b.connects() == connects
 }
 
-// heard notes the lease and the level that r states, and returns the lease. The process that opens the bucket
-// must state at least this lease again. Otherwise it would shut out the members that have such a lease.
+// noteOpenRecord records the lease and the level that r states, and returns the lease. Whoever opens the
+// bucket must state at least that lease, or it would shut out the members that use it.
 func (b *Bucket) heard(r openRecord) time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -303,8 +305,8 @@ func (b *Bucket) writeOpen(ctx context.Context, rev uint64, created time.Time) e
 	return err
 }
 
-// openRecord returns the record for the bucket that was created at created, with the longest
-// lease and the highest level that this process knows.
+// encodeOpenRecord returns the record for the bucket that was created at created, with the longest lease
+// and the highest level that this process knows.
 func (b *Bucket) openRecord(created time.Time) ([]byte, error) {
 	return json.Marshal(newOpenRecord(created, b.Longest(), max(b.Level(), level.Least(b.build()))))
 }

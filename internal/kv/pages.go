@@ -18,20 +18,23 @@ import (
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
-// A record that the server would store in more than 4096 bytes is stored in pages: with a
-// full disk, a longer message can cost a server all its memory. The record itself, the head, has the first part
-// of the value and a line that names its pages. It is written last, under the guard of the write. So a write in
-// pages has the same outcomes as any other.
+// A record that would take more than 4096 bytes on the server is split into pages, because with a full disk
+// a longer message can make a server use up its memory. The record itself, the head, holds the first part
+// of the value and a header that names its pages. The head is written last, with the write's guard, so a
+// paged write has the same possible outcomes as any other.
 
 const (
 	// maxStored is how many bytes a record or a page may take in the server's file. The server adds a header of
 	// up to 256 bytes if the process reaches the bucket through an import of its account.
 	maxStored = 4096 - 256
-	// storedWith is what the file has for each message beside its subject, header and data.
+	// storageOverhead is what the server's file holds for each message in addition to its subject, header
+	// and data.
 	storedWith = 34
-	// maxPages bounds what a reader believes. A value of MaxRecord has fewer pages, even with long names.
+	// maxPages is the most pages that a reader accepts. A value of MaxRecord needs fewer, even with long
+	// names.
 	maxPages = 256
-	// linger is how long the pages of a replaced record stay for those who are reading it.
+	// replacedPagesTTL is how long the pages of a replaced record are kept for readers that have already
+	// read its head.
 	linger = Reread
 
 	headerPages = "Fab-Pages" // in a head: the writer, the id, the number of the pages, and the value's checksum
@@ -42,12 +45,13 @@ const (
 // KeyPages returns a pattern for the keys of the pages that writer stores. writer may be "*".
 func KeyPages(writer string) string { return prefixPages + token.WritePID(writer) + ".>" }
 
-// KeyTrial returns the key that writer uses to learn whether it may write pages, and whether a guard holds.
+// KeyTrial returns a scratch key with which writer tests whether it may write pages, and whether a guard
+// holds.
 func KeyTrial(writer string) string { return prefixPages + token.WritePID(writer) + ".0" }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// A sheaf is the pages of one write.
+// A pageSet is the pages of one write.
 type sheaf struct {
 	writer, id string
 	count      int
@@ -56,13 +60,13 @@ type sheaf struct {
 	guard      string // the key that guards the head, and its revision
 	guardRev   uint64
 
-	made  time.Time // when this process began to write the pages, on the wall clock: the machine may sleep meanwhile
-	found time.Time // when Sweep found the pages for the first time; zero if it has not
-	parts [][]byte  // while the write is under way: the value, beginning with the part in the head
+	made  time.Time // when the write began; wall-clock time, because the machine may be suspended
+	found time.Time // when Sweep first saw the pages; zero if it has not
+	parts [][]byte  // until the write has finished: the value, starting with the head's part
 	ready bool      // all pages are stored
 	rev   uint64    // of the head, if it was stored
 
-	// The mutex of the bucket guards these, which are for the time after that:
+	// Bucket.mu guards the fields below, which are used after the head was stored.
 	before *sheaf      // of the record that this one has replaced
 	fuse   *time.Timer // removes the pages; set when the record was replaced
 }
@@ -74,15 +78,15 @@ func (s *sheaf) page(i int) string {
 
 func (s *sheaf) line() string { return fmt.Sprintf("%s %s %d %08x", s.writer, s.id, s.count, s.sum) }
 
-// sheafOf parses the line of a head.
+// parsePageSet parses the Fab-Pages header of a head.
 func sheafOf(key, line string) (*sheaf, bool) {
 	s := &sheaf{key: key}
 	n, err := fmt.Sscanf(line, "%s %s %d %x", &s.writer, &s.id, &s.count, &s.sum)
 	return s, n == 4 && err == nil && s.count > 0 && s.count <= maxPages && !strings.ContainsAny(s.writer+s.id, ".*>")
 }
 
-// cut divides the value of w into pages. It returns nil if w is stored as one record: because it is short,
-// or because the server's permissions allow this process no pages.
+// splitIntoPages splits the value of w into pages. It returns nil if w is stored as one record, because it
+// is short or because this process lacks the permission to write pages.
 func (b *Bucket) cut(ctx context.Context, w Write) *sheaf {
 	if room(b.message(w, nil)) >= 0 || b.cfg.PID == "" || len(w.Value) > MaxRecord || !b.mayPage(ctx) {
 		return nil
@@ -100,7 +104,7 @@ func (b *Bucket) cut(ctx context.Context, w Write) *sheaf {
 	return s
 }
 
-// room returns how many more bytes m may have.
+// spaceLeft returns how many more bytes m may have.
 func room(m *nats.Msg) int { return maxStored - storedWith - m.Size() }
 
 func (b *Bucket) pageMessage(s *sheaf, i int, data []byte) *nats.Msg {
@@ -109,8 +113,9 @@ func (b *Bucket) pageMessage(s *sheaf, i int, data []byte) *nats.Msg {
 	return m
 }
 
-// mayPage reports whether the server lets this process write pages. Permissions that were printed for release
-// 0.1.0 do not. mayPage asks once for each connection, because the server does not answer what it refuses.
+// mayWritePages reports whether this process has the permission to write pages. Permissions that were
+// printed for release 0.1.0 lack it. It is tested once for each connection, because a denied write gets no
+// reply and would have to time out.
 func (b *Bucket) mayPage(ctx context.Context) bool {
 	connection := b.connects() + 1
 	b.mu.Lock()
@@ -130,7 +135,7 @@ func (b *Bucket) mayPage(ctx context.Context) bool {
 	return !barred
 }
 
-// bar notes whether the server refuses pages on a connection.
+// setPagesDenied records whether the server denies pages on a connection.
 func (b *Bucket) bar(connection uint64, barred bool) {
 	if barred {
 		b.logger.Info("long records are stored whole: the server's permissions allow no pages; print them anew", "pid", b.cfg.PID)
@@ -140,8 +145,8 @@ func (b *Bucket) bar(connection uint64, barred bool) {
 	b.asked, b.barred = connection, barred
 }
 
-// writePages stores the pages of s, several at once. They need no guard, because no other write has their keys.
-// If that fails, the head was not sent, so the write was not applied.
+// writePages stores the pages of s in parallel. They need no guard, because no other write uses their keys.
+// If it fails, the head has not been sent, so the write was not applied.
 func (b *Bucket) writePages(ctx context.Context, s *sheaf) error {
 	if s == nil || s.ready {
 		return nil
@@ -168,11 +173,11 @@ func (b *Bucket) writePages(ctx context.Context, s *sheaf) error {
 	return fmt.Errorf("write the pages of %s: %w: %v", s.key, ErrBusy, err)
 }
 
-// errTorn: a record has pages that are not there.
+// errTorn means that some pages of a record are missing.
 var errTorn = errors.New("pages of the record are missing")
 
-// get reads the record that req names, joins its pages, and reports whether there is one. If pages are missing,
-// because the record was replaced meanwhile or a server that was just deposed has answered, get begins again.
+// get reads the record that req names, joins its pages, and reports whether there is one. It retries if
+// pages are missing, which happens if the record was replaced meanwhile or a deposed server has replied.
 func (b *Bucket) get(ctx context.Context, req string) (Entry, bool, error) {
 	for n := 0; ; n++ {
 		e, header, found, err := b.fetch(ctx, req)
@@ -203,7 +208,7 @@ func (b *Bucket) get(ctx context.Context, req string) (Entry, bool, error) {
 	}
 }
 
-// join returns the entry whose head is e with its whole value.
+// readPages reads the pages of the head e, and returns e with its whole value.
 func (b *Bucket) join(ctx context.Context, e Entry, line string) (Entry, error) {
 	s, ok := sheafOf(e.Key, line)
 	if !ok {
@@ -236,17 +241,17 @@ func (s *sheaf) join(e Entry, pages [][]byte) (Entry, error) {
 	return e, nil
 }
 
-// A tear is a record that was found without its pages.
+// A tornRecord is a record that was read without its pages.
 type tear struct {
 	rev   uint64
 	since time.Time
-	told  bool // it counts as deleted, and the log says so
+	told  bool // the warning that it counts as deleted has been logged
 }
 
-// isTorn reports whether the record e, which was found without its pages, counts as deleted: this process has found
-// it so for the time Reread, and not whole meanwhile. Its pages are stored before it and removed after it. So this
-// happens only if the server's disk has lost them, or if somebody has removed them. The record can then be replaced,
-// as after any other deletion.
+// countsAsDeleted reports whether e, a record that was read without its pages, has been in that state for
+// the time Reread. Pages are stored before their head and removed after it, so that only happens if the
+// server's disk has lost them or somebody has deleted them. The record can then be replaced, as after any
+// other deletion.
 func (b *Bucket) isTorn(e Entry) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -14,17 +14,17 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// ErrNoRecorder: nobody records the bucket.
+// ErrNoRecorder means that the bucket has no history stream.
 var ErrNoRecorder = errors.New("the bucket has no recorder")
 
-// ErrNotRecorded: the recorder has no records of the time that was asked for.
+// ErrNotRecorded means that the recorder has no records of the requested time.
 var ErrNotRecorded = errors.New("nothing is recorded of that time")
 
 // A Past is a record from the recorder. Rev is the revision that the record had in the bucket. Stored is the
 // time when it was recorded.
 type Past struct {
 	Entry
-	Seq uint64 // its number in the recorder
+	Seq uint64 // its sequence number in the recorder
 
 	line string // names the pages of the record, if it has any
 }
@@ -32,14 +32,14 @@ type Past struct {
 // recordBatch is how many records After requests at once.
 const recordBatch = 256
 
-// lastMost is how many keys the server answers about at once.
+// maxMultiLast is how many keys the server returns for one multi_last request.
 const lastMost = 1024
 
-// errCrowd: the server was asked about more than lastMost keys.
+// errTooManyKeys means that more than maxMultiLast keys match a request.
 var errCrowd = errors.New("too many keys at once")
 
-// Last reads the newest record that each key had at a moment. The keys may be patterns. If more than lastMost keys
-// match, Last finds only those that the bucket still has.
+// Last reads the newest record that each key had at a moment. The keys may be patterns. If more than
+// maxMultiLast keys match, Last finds only those that the bucket still has.
 func (b *Bucket) Last(ctx context.Context, at time.Time, keys ...string) ([]Past, error) {
 	all, err := b.lastOf(ctx, at, keys)
 	if errors.Is(err, errCrowd) {
@@ -123,8 +123,8 @@ func (b *Bucket) AfterOf(ctx context.Context, pattern string, seq uint64, since 
 	}
 }
 
-// Silence returns since when the bucket had taken no write when this process opened it, and when that was. Both
-// times are on the server's clock. They are zero if the bucket was not opened.
+// Silence returns the time of the last write before this process opened the bucket, and the time of that
+// opening. Both are on the server's clock. They are zero if the bucket has not been opened.
 func (b *Bucket) Silence() (from, to time.Time) {
 	if info := b.silence.Load(); info != nil {
 		return info.State.LastTime, info.TimeStamp
@@ -165,8 +165,8 @@ func (b *Bucket) joinPast(ctx context.Context, all []Past) error {
 	})
 }
 
-// past sends req to the recorder. The recorder answers with one message for each record, and a last one that
-// ends the answer.
+// readRecorder sends the direct get req to the recorder, which replies with one message for each record and
+// a final status message.
 func (b *Bucket) past(ctx context.Context, req any) (all []Past, pending int, err error) {
 	data, err := json.Marshal(req)
 	if err != nil {
@@ -215,7 +215,7 @@ func (b *Bucket) past(ctx context.Context, req any) (all []Past, pending int, er
 	}
 }
 
-// pastOf parses one record. Its header Nats-Stream-Source has the revision that it had in the bucket:
+// parsePast parses one record. Its header Nats-Stream-Source has the revision that it had in the bucket:
 // "<stream> <revision> ...".
 func (b *Bucket) pastOf(m *nats.Msg) (p Past) {
 	p.Key = strings.TrimPrefix(lastValue(m.Header, "Nats-Subject"), "$KV."+b.cfg.Name+".")
@@ -227,7 +227,7 @@ func (b *Bucket) pastOf(m *nats.Msg) (p Past) {
 	if !removal(m.Header) {
 		p.Value, p.line = m.Data, m.Header.Get(headerPages)
 	}
-	if len(m.Header["Nats-Stream"]) > 1 { // somebody had aimed the answer to a direct read at the bucket
+	if len(m.Header["Nats-Stream"]) > 1 { // a forged record: see forged_record.go
 		p.Value, p.line = []byte{}, ""
 	}
 	return p

@@ -11,20 +11,20 @@ import (
 // KeyOpen is the record that opens a bucket.
 const KeyOpen = "b"
 
-// An openRecord opens the bucket that was created at Created, and no other, because a
-// late write must not open the next bucket. If Created is zero, the record closes the bucket.
-// In both cases it states the longest known lease, and the level of the fabric.
+// An openRecord opens the bucket that was created at Created, and no other, because a late write must not
+// open the next bucket. If Created is zero, the record closes the bucket. In both cases it states the
+// longest known lease and the fabric's protocol level.
 //
-// Only records that release 0.1.0 has stored have the lease in lease_ms. That release cannot
-// check a level, but it refuses a record whose lease_ms is 0, because it takes it for a foreign one.
+// Only release 0.1.0 stores the lease in lease_ms. That release cannot check a level, but it treats a
+// record whose lease_ms is 0 as foreign, and so stays out of newer fabrics.
 type openRecord struct {
 	Key     string    `json:"key"`
 	Created time.Time `json:"created"`
 	OldMS   int64     `json:"lease_ms"`
 	Level   int       `json:"level,omitempty"`
 	LeaseMS int64     `json:"lease,omitempty"`
-	// Opened is the revision at which the bucket was opened, if the record was written again since. Members that
-	// opened the bucket earlier see from it that the bucket is still the same.
+	// Opened is the revision at which the bucket was opened, if the record has been rewritten since. It
+	// shows the members that opened the bucket earlier that it was not closed in between.
 	Opened uint64 `json:"opened,omitempty"`
 	// OpenedAt and OpenedLeaseMS preserve the server's timestamp and the lease of the record at revision Opened: see
 	// [Reopened]. Release 0.3.0 and earlier do not set them, but keep them.
@@ -48,7 +48,7 @@ func newOpenRecord(created time.Time, lease time.Duration, lvl int) openRecord {
 	return r
 }
 
-// state sets the lease and the level of r.
+// set sets the lease and the level of r.
 func (r *openRecord) state(lease time.Duration, lvl int) {
 	ms := max(1, (lease + time.Millisecond - 1).Milliseconds())
 	r.OldMS, r.LeaseMS, r.Level = 0, ms, lvl
@@ -60,8 +60,8 @@ func (r openRecord) lease() time.Duration {
 
 func (r openRecord) level() int { return level.Of(r.Level) }
 
-// opening returns the revision at which the bucket was opened, if e opens it, and otherwise e's own revision.
-// So the result differs for every opening, and for every record that closes the bucket.
+// openingRevision returns the revision at which the bucket was opened, if e opens it, and otherwise e's own
+// revision. So the result differs for every opening, and for every record that closes the bucket.
 func opening(e Entry) uint64 {
 	if r, ok := parseOpen(e); ok && !r.Created.IsZero() {
 		return cmp.Or(r.Opened, e.Rev)
@@ -88,8 +88,8 @@ func Reopened(e Entry) (at time.Time, yes bool) {
 	return at, at.Sub(r.Created) >= lease
 }
 
-// CreatedOf returns a text that identifies the bucket that e, the record of [KeyOpen], opens. A bucket
-// that is made again after a loss has another text. The text is empty if e opens no bucket.
+// CreatedOf returns a text that identifies the bucket that e, the record of [KeyOpen], opens. A recreated
+// bucket has another text. The text is empty if e opens no bucket.
 func CreatedOf(e Entry) string {
 	if r, ok := parseOpen(e); ok && !r.Created.IsZero() {
 		return r.Created.Format(time.RFC3339Nano)

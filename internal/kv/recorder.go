@@ -11,34 +11,35 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// The recorder is a stream that keeps what the bucket held: ADR 27 has its rules.
+// The recorder is a stream that keeps the bucket's history: see ADR 27.
 const (
 	// RecordAge is how long a record is kept. A process may lead for months, and the recorder has only one record
 	// of that.
 	RecordAge = 365 * 24 * time.Hour
 	// RecordBytes is how large the recorder may become. JetStream reserves this storage.
 	RecordBytes = 64 << 20
-	// leastRecord is the size of the recorder if there is no room for more, or if the bucket needs the room.
+	// minRecordBytes is the size of the recorder if there is no space for more, or if the bucket needs the
+	// space.
 	leastRecord = 1 << 20
 	// spareBytes is the storage that the recorder leaves free for the bucket and the streams of durable
 	// messages.
 	spareBytes = 448 << 20
 )
 
-// recorded are the keys that the recorder keeps: the record that opens the bucket, claims, views with their
-// pages, evictions, and the times in which members had no lease. It does not keep renewals and wishes, which are many
-// and tell nothing, nor the data of users.
+// recordedKeys are the keys that the recorder keeps: the record that opens the bucket, claims, views with
+// their pages, evictions, and the periods in which members had no lease. It keeps neither renewals, member
+// records and locks, which change often and explain little, nor users' data.
 var recorded = []string{KeyOpen, "c.>", "v.>", "x.>", "n.*.lapse", prefixPages + "*.*.*.v.>"}
 
 // recorderOf returns the name of the recorder of a bucket.
 func recorderOf(bucket string) string { return bucket + "_history" }
 
-// recorderConfig returns the settings of the recorder. The recorder has a source and is not a mirror. A
-// mirror would use the bucket's revisions as its sequence numbers. When the bucket is made anew, these have
-// a gap of millions, and a cluster writes one entry for each missing number.
+// recorderConfig returns the settings of the recorder. It has a source instead of being a mirror, because a
+// mirror uses the bucket's revisions as its sequence numbers. A recreated bucket skips millions of
+// revisions, and a cluster would write one entry for each of them.
 //
-// The recorder is not compressed. After a kill, nats-server 2.15.3 can append plain records to a compressed file.
-// Then it cannot read the file, and reports itself as unhealthy for good.
+// The recorder is not compressed. After a crash, nats-server 2.15.3 can append uncompressed records to a
+// compressed file. It then cannot read the file, and permanently reports itself as unhealthy.
 func (b *Bucket) recorderConfig(replicas int, size int64) jetstream.StreamConfig {
 	source := &jetstream.StreamSource{Name: b.stream()}
 	for _, key := range recorded {
@@ -73,12 +74,12 @@ func (b *Bucket) Recorder(ctx context.Context) (*jetstream.StreamInfo, error) {
 	return info, nil
 }
 
-// errCrowded: the account's limit leaves too few streams for a recorder.
+// errTooFewStreams means that the account's limit leaves no stream for a recorder.
 var errCrowded = errors.New("the account allows too few streams for a recorder beside those of durable messages: raise max_streams")
 
-// Record makes the recorder if there is none, and sets its size. If size is 0, a new recorder gets RecordBytes
-// if enough room stays free for other streams, and otherwise 1 MiB. If size is not 0, the recorder gets that
-// size, at least 1 MiB, and Record fails if there is no room for it.
+// Record creates the recorder if there is none, and sets its size. If size is 0, a new recorder gets
+// RecordBytes if that leaves enough space for other streams, and otherwise 1 MiB. If size is not 0, the
+// recorder gets that size, but at least 1 MiB, and Record fails if there is not enough space.
 func (b *Bucket) Record(ctx context.Context, size int64) error {
 	account, err := b.Account(ctx)
 	if err != nil {
@@ -95,7 +96,7 @@ func (b *Bucket) Record(ctx context.Context, size int64) error {
 		size = b.roomFor(ctx, account, have.Config.Replicas)
 	}
 	cfg := b.recorderConfig(have.Config.Replicas, max(size, leastRecord))
-	for n := 0; ; n++ { // try again without an answer: roomFor may have reserved more than cfg.MaxBytes
+	for n := 0; ; n++ { // retry after a timeout, because chooseRecorderSize may have reserved more than cfg.MaxBytes
 		err := b.setRecorder(ctx, verbUpdate, cfg)
 		if err == nil || refusalOf(err) != nil || pause.Backoff(ctx, n) != nil {
 			return err
@@ -103,15 +104,16 @@ func (b *Bucket) Record(ctx context.Context, size int64) error {
 	}
 }
 
-// idleRecorder returns the settings of a recorder without its source. The server would set up a source again
-// after each change of the size.
+// sourcelessRecorderConfig returns the settings of a recorder without its source. They are used while the
+// size is being chosen, because the server sets up a source again after each change.
 func (b *Bucket) idleRecorder(replicas int, size int64) jetstream.StreamConfig {
 	cfg := b.recorderConfig(replicas, size)
 	cfg.Sources, cfg.Subjects = nil, []string{b.cfg.Feed + "._"} // a stream needs one of them; nobody uses this
 	return cfg
 }
 
-// beginRecorder makes a small, idle recorder, unless durable messages need the streams that the account still allows.
+// createRecorder creates a small recorder without a source, unless durable messages need the streams that
+// the account still allows.
 func (b *Bucket) beginRecorder(ctx context.Context, account *jetstream.AccountInfo) (*jetstream.StreamInfo, error) {
 	bucket, err := b.info(ctx)
 	if err != nil {
@@ -126,15 +128,16 @@ func (b *Bucket) beginRecorder(ctx context.Context, account *jetstream.AccountIn
 		return b.setRecorder(ctx, verbCreate, cfg)
 	})
 	if e := refusalOf(err); e != nil && e.ErrCode == codeNameInUse {
-		return b.Recorder(ctx) // another process has made it
+		return b.Recorder(ctx) // another process has created it
 	}
 	return &jetstream.StreamInfo{Config: cfg}, err
 }
 
-// spareStream returns nil if the account allows a stream beside those of durable messages that do not exist yet.
+// checkStreamQuota returns nil if the account allows one more stream in addition to those that durable
+// messages still need.
 func (b *Bucket) spareStream(ctx context.Context, replicas int) error {
 	missing := 0
-	for _, stream := range mailStreams(b.cfg.Name) { // before the account: one that is made meanwhile counts twice
+	for _, stream := range mailStreams(b.cfg.Name) { // before reading the account, so that a stream created meanwhile counts twice rather than not at all
 		if b.call(ctx, verbInfo+stream, "", new(jetstream.StreamInfo)) != nil {
 			missing++
 		}
@@ -146,8 +149,8 @@ func (b *Bucket) spareStream(ctx context.Context, replicas int) error {
 	return err
 }
 
-// roomFor returns how large the recorder may be. The account states its limits, but the servers do not. So
-// roomFor tries to reserve spareBytes more than the recorder needs.
+// chooseRecorderSize returns how large the recorder may be. The account reports its limits, but the servers
+// do not. So it tests them by reserving spareBytes more than the recorder needs.
 func (b *Bucket) roomFor(ctx context.Context, account *jetstream.AccountInfo, replicas int) int64 {
 	limits := LimitsOf(account, replicas)
 	if limits.Bytes < RecordBytes+spareBytes ||
@@ -157,7 +160,7 @@ func (b *Bucket) roomFor(ctx context.Context, account *jetstream.AccountInfo, re
 	return min(RecordBytes, limits.StreamBytes)
 }
 
-// setRecorder makes or changes the recorder.
+// setRecorder creates or updates the recorder.
 func (b *Bucket) setRecorder(ctx context.Context, verb string, cfg jetstream.StreamConfig) error {
 	if err := b.configure(ctx, verb, cfg, new(jetstream.StreamInfo)); err != nil {
 		return fmt.Errorf("recorder %s of %d MiB: %w", cfg.Name, cfg.MaxBytes>>20, err)
@@ -165,10 +168,10 @@ func (b *Bucket) setRecorder(ctx context.Context, verb string, cfg jetstream.Str
 	return nil
 }
 
-// RepairRecorder corrects a recorder that an older release has made, and returns the differences. It turns the
-// compression off, which a server follows from its next start on, and adds the keys that are recorded today. If replicas is
-// not 0, the recorder gets that many copies. If dry is true, it changes nothing. It does nothing if there is no recorder, or
-// if the user's permissions are older than recorders.
+// RepairRecorder corrects a recorder that an older release has created, and returns the differences. It
+// turns compression off, which takes effect when a server restarts, and adds the keys that this release
+// records. If replicas is not 0, the recorder gets that many replicas. With dry, it changes nothing. It
+// does nothing if there is no recorder, or if the user lacks the permission to read its settings.
 func (b *Bucket) RepairRecorder(ctx context.Context, replicas int, dry bool) ([]*ConfigError, error) {
 	info, err := b.Recorder(ctx)
 	if errors.Is(err, ErrNoBucket) || errors.Is(err, ErrPermission) {
@@ -203,8 +206,8 @@ func (b *Bucket) RepairRecorder(ctx context.Context, replicas int, dry bool) ([]
 	return found, b.setRecorder(ctx, verbUpdate, cfg)
 }
 
-// makeRoom shrinks the recorder to leastRecord, so that there is room to make the bucket. It reports whether
-// it has freed any storage.
+// shrinkRecorder shrinks the recorder to minRecordBytes, so that there is space to create the bucket. It
+// reports whether it has freed any storage.
 func (b *Bucket) makeRoom(ctx context.Context) bool {
 	info, err := b.Recorder(ctx)
 	if err != nil || info.Config.MaxBytes <= leastRecord {

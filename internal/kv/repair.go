@@ -10,13 +10,12 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// repairPoll is how often the copies are looked at.
+// replicaPollInterval is how often Repair checks whether the replicas are current.
 const repairPoll = 100 * time.Millisecond
 
-// Repair corrects the settings of the bucket that the fabric depends on, and waits until all
-// copies are current. If replicas is not 0, the bucket gets that many copies. Repair returns
-// the differences that it found. If dry is true, it changes nothing and does not wait. All
-// other settings stay as they are.
+// Repair corrects those settings of the bucket that the fabric depends on, waits until all replicas are
+// current, and returns the differences that it found. If replicas is not 0, the bucket gets that many
+// replicas. With dry, it changes nothing and does not wait.
 func (b *Bucket) Repair(ctx context.Context, replicas int, dry bool) ([]*ConfigError, error) {
 	if err := b.checkServer(ctx); err != nil {
 		return nil, err
@@ -37,10 +36,10 @@ func (b *Bucket) Repair(ctx context.Context, replicas int, dry bool) ([]*ConfigE
 			return found, err
 		}
 	}
-	return found, b.awaitCopies(ctx) // even without differences: an earlier Repair may have added copies
+	return found, b.awaitCopies(ctx) // even without differences, because an earlier Repair may have added replicas
 }
 
-// Admitted returns the longest lease that the bucket admits; 0 if nobody has opened it.
+// Admitted returns the longest lease that the bucket allows, or 0 if nobody has opened it.
 func (b *Bucket) Admitted(ctx context.Context) (time.Duration, error) {
 	e, err := b.Get(ctx, KeyOpen)
 	r, ok := parseOpen(e)
@@ -50,8 +49,8 @@ func (b *Bucket) Admitted(ctx context.Context) (time.Duration, error) {
 	return r.lease(), nil
 }
 
-// update sends the existing configuration, but with the fabric's setting in each field that
-// differs. It edits the JSON, so that settings which this version does not know stay.
+// updateSettings sends the existing configuration with the fabric's setting in each field that differs. It
+// edits the JSON, so that settings unknown to this release are kept.
 func (b *Bucket) update(ctx context.Context, replicas int, found []*ConfigError) error {
 	var have struct {
 		Config map[string]json.RawMessage `json:"config"`
@@ -85,7 +84,7 @@ func (b *Bucket) update(ctx context.Context, replicas int, found []*ConfigError)
 	return b.check(answer.Config)
 }
 
-// awaitCopies waits until every copy has what the leader has.
+// awaitReplicas waits until every replica has caught up with the leader.
 func (b *Bucket) awaitCopies(ctx context.Context) error {
 	tick := time.NewTicker(repairPoll)
 	defer tick.Stop()

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// A Rest has the fields of a record that this build does not know, because a later release
-// added them. A process that rewrites a shared record must write these fields again.
+// A Rest holds the fields of a record that this build does not know, because a later release added them. A
+// process that rewrites a shared record must preserve them.
 type Rest []byte
 
 // RestOf returns those fields of the JSON object value that the struct r does not have.

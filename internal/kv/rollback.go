@@ -12,27 +12,27 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// A bucket goes back in time when its server forgot writes that it had acknowledged:
-// its disk did not keep what was not synced, or an older backup was put in its place.
-// Claims that were taken since are gone, and the server would use their revisions again.
-// A process can prove this if it has seen a higher revision than the server now returns.
-// That process stops trusting the bucket at once, and asks all others to check it. It closes
-// the bucket for the longest lease, as if the bucket were new. It also makes the server
-// continue above the highest revision that the process has seen.
+// A bucket is rolled back when its server loses acknowledged writes: the disk dropped unsynced data, or an
+// older backup was restored. Claims that were taken since are gone, and the server would reuse their
+// revisions. A process detects this when a write returns a revision that is not above the highest one it
+// has seen. That process stops trusting the bucket at once and signals all others to check it. It closes
+// the bucket for the longest lease, as if the bucket were new, and uses up revisions until the server is
+// past the highest one that the process has seen.
 
 const (
-	// maxRaise bounds the revisions that are skipped, which takes minutes. A hundred members write as many in two
-	// days. If more are missing, it is faster to make the bucket anew, and only a person may delete it.
+	// maxSkippedRevisions limits the revisions that are used up, which takes minutes. A hundred members
+	// write that many in two days. If more are missing, recreating the bucket is faster, and only an
+	// operator may delete it.
 	maxRaise = 10_000_000
-	// skipAtOnce is how many revisions a process skips before it looks at the bucket again.
+	// skipBatch is how many revisions a process uses up before it reads the bucket's state again.
 	skipAtOnce = 1000
 )
 
-// accept notes the revision rev of an acknowledged write. before is the highest revision that was
-// known when the write was sent. If rev is not higher, accept returns an error that wraps
-// [ErrReplaced] and [ErrRefused]: this write counts for nothing, and neither do later ones until
-// the bucket is opened again. accept also returns the errors of look. A process that has never opened the bucket
-// claims nothing in it, so its writes count.
+// checkRollback checks the revision rev of an acknowledged write. before is the highest revision that was
+// known when the write was sent. If rev is not higher, the error wraps [ErrReplaced] and [ErrRefused]: this
+// write is void, and so are later ones until the bucket is opened again. It also returns the errors of
+// checkNotClosed. A process that has never opened the bucket claims nothing in it, so its writes always
+// count.
 func (b *Bucket) accept(ctx context.Context, key string, rev, before uint64) error {
 	b.mu.Lock()
 	back := rev <= before && b.openRev != 0
@@ -44,16 +44,16 @@ func (b *Bucket) accept(ctx context.Context, key string, rev, before uint64) err
 		return fmt.Errorf("revision %d after %d: %w: %w", rev, before, ErrReplaced, ErrRefused)
 	}
 	if key == KeyOpen {
-		return nil // look would compare this record with itself
+		return nil // checkNotClosed would compare this record with itself
 	}
 	return b.look(ctx)
 }
 
-// look checks that the bucket has not been closed since this process opened it. It reads the
-// bucket only after [Bucket.Suspect] or a reconnect. The check is needed because another process may
-// have noticed that the bucket went back in time, and may have raised the revisions. Then no
-// revision shows the loss any more. If the bucket was closed, the error wraps [ErrReplaced] and
-// [ErrRefused]. If look cannot read the bucket, the error wraps [ErrUnknown].
+// checkNotClosed checks that the bucket has not been closed since this process opened it. It reads the
+// bucket only after [Bucket.Suspect] or a reconnect. The check is needed because another process may have
+// detected a rollback and used up the missing revisions, after which no revision shows the loss. If the
+// bucket was closed, the error wraps [ErrReplaced] and [ErrRefused]. If the read fails, it wraps
+// [ErrUnknown].
 func (b *Bucket) look(ctx context.Context) error {
 	if err := b.isRolled(); err != nil {
 		return err
@@ -87,8 +87,8 @@ func (b *Bucket) look(ctx context.Context) error {
 	return nil
 }
 
-// isRolled returns an error that wraps [ErrReplaced] and [ErrRefused] if the bucket is known to have gone back in time,
-// or to have been closed, and this process has not opened it again.
+// checkNotRolledBack returns an error that wraps [ErrReplaced] and [ErrRefused] if the bucket is known to
+// have been rolled back or closed, and this process has not opened it again.
 func (b *Bucket) isRolled() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -98,12 +98,12 @@ func (b *Bucket) isRolled() error {
 	return nil
 }
 
-// connects returns how often the client has reconnected. The count rises before anything is sent over
-// the new connection. A callback would come too late for that.
+// reconnects returns how often the client has reconnected. The count rises before anything is sent over the
+// new connection, whereas a callback would run too late.
 func (b *Bucket) connects() uint64 { return b.nc.Stats().Reconnects }
 
-// Suspect makes the next write check whether the bucket was closed since this process opened it.
-// Call it when another process asks everyone to check.
+// Suspect makes the next write check whether the bucket was closed since this process opened it. Call it
+// when another process signals everyone to check.
 func (b *Bucket) Suspect() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -117,13 +117,13 @@ func (b *Bucket) highestSeen() uint64 {
 	return b.highest
 }
 
-// raise closes a bucket that went back in time, unless another process has closed it. It returns
-// when the revisions of the bucket have reached the highest one that this process has seen.
+// recoverFromRollback closes a bucket that was rolled back, unless another process has closed it. It
+// returns when the bucket's revisions have reached the highest one that this process has seen.
 func (b *Bucket) raise(ctx context.Context) error {
 	if _, err := b.cfg.Alone(ctx); err != nil { // makes the others check, before higher revisions hide the loss
 		b.logger.Debug("cannot ask the others to look", "err", err)
 	}
-	seen := uint64(math.MaxUint64) // the last revision that this process knew of when it looked before
+	seen := uint64(math.MaxUint64) // the bucket's last revision in the previous round
 	for n := 0; ; n++ {
 		e, err := b.Get(ctx, KeyOpen)
 		if err != nil {
@@ -159,8 +159,8 @@ func (b *Bucket) raise(ctx context.Context) error {
 	}
 }
 
-// skip closes the bucket if e, the record of [KeyOpen], opens it. It uses up at least n revisions, and returns the
-// last one.
+// skipRevisions closes the bucket if e, the record of [KeyOpen], opens it. It uses up at least n revisions,
+// and returns the last one.
 func (b *Bucket) skip(ctx context.Context, e Entry, n uint64) (uint64, error) {
 	if b.cfg.PID == "" || !b.mayPage(ctx) { // the process may write no other record than e
 		return b.shut(ctx, e.Rev, max(n, 1))
@@ -171,7 +171,7 @@ func (b *Bucket) skip(ctx context.Context, e Entry, n uint64) (uint64, error) {
 		}
 	}
 	m := nats.NewMsg(b.prefix + KeyTrial(b.cfg.PID))
-	for ; n > 1; n-- { // the server handles them in this order, so the last answer is enough
+	for ; n > 1; n-- { // the server handles them in order, so only the last needs a reply
 		if err := b.nc.PublishMsg(m); err != nil {
 			return 0, unknown(err)
 		}
@@ -179,8 +179,8 @@ func (b *Bucket) skip(ctx context.Context, e Entry, n uint64) (uint64, error) {
 	return b.store(ctx, b.removal(KeyTrial(b.cfg.PID)))
 }
 
-// shut writes n records that close the bucket, and returns the revision of the last one. The first one replaces the
-// record with revision rev.
+// writeClosed writes n records that close the bucket, and returns the revision of the last one. The first
+// replaces the record with revision rev.
 func (b *Bucket) shut(ctx context.Context, rev, n uint64) (uint64, error) {
 	value, err := b.openRecord(time.Time{})
 	for ; n > 0 && err == nil; n-- {

@@ -8,7 +8,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// config returns the settings of the bucket. docs/internals/wire-format.md, "The bucket", has the reasons.
+// streamConfig returns the settings of the bucket. docs/internals/wire-format.md, "The bucket", has the reasons.
 func (b *Bucket) config(replicas int, now time.Time) jetstream.StreamConfig {
 	b.mu.Lock()
 	highest := b.highest
@@ -43,7 +43,7 @@ func (b *Bucket) Inspect(ctx context.Context) (*jetstream.StreamInfo, []*ConfigE
 	return info, b.differences(info.Config), nil
 }
 
-// check returns the first of the differences, or nil.
+// checkSettings returns the first of the differences, or nil.
 func (b *Bucket) check(got jetstream.StreamConfig) error {
 	if found := b.differences(got); len(found) > 0 {
 		return found[0]

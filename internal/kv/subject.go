@@ -7,7 +7,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
-// Requests to JetStream. In a subject, they stand between the prefix of the API and the name of the stream.
+// The JetStream API requests. In a subject, they stand between the API prefix and the stream's name.
 const (
 	verbAccount = "INFO"
 	verbInfo    = "STREAM.INFO."
@@ -66,12 +66,12 @@ func API(domain string) string {
 // server's permissions must allow them.
 type Needs struct {
 	Read   []string // read the account's JetStream limits, the bucket's settings, a record
-	Create []string // make the bucket
+	Create []string // create the bucket
 	Repair []string // change its settings
 	prefix string
 
 	History []string // read what was recorded
-	Record  []string // make the recorder, change it, read its state
+	Record  []string // create and update the recorder, read its state
 }
 
 // NeedsOf returns the needs of a bucket.
@@ -93,22 +93,22 @@ func NeedsOf(bucket, domain string) Needs {
 // result matches the subjects of all its keys.
 func (n Needs) Write(key string) string { return n.prefix + key }
 
-// ManyAnswers reports whether a request to subject can get more than one message as its answer.
+// ManyAnswers reports whether a request to subject can get more than one reply.
 func ManyAnswers(subject string) bool { return strings.Contains(subject, "."+verbNext) }
 
-// MailNeeds are the subjects that a process publishes to in order to use the streams of
-// durable messages (internal/mail), beside those of the messages themselves.
+// MailNeeds are the subjects that a process publishes to in order to use the streams of durable messages
+// (internal/mail), in addition to those of the messages themselves.
 type MailNeeds struct {
 	Send   []string // find the streams, and who has a mailbox
 	Take   []string // take the messages from the process's own mailbox, and acknowledge them
-	Fetch  string   // the subject in Take whose answer is many messages
-	Create []string // make the streams
-	Repair []string // change them, make and remove mailboxes, read and delete dead letters
+	Fetch  string   // the subject in Take that gets many replies
+	Create []string // create the streams
+	Repair []string // update them, create and delete mailboxes, read dead letters
 }
 
-// MailNeedsOf returns the needs of the mail that belongs to a bucket. Every process has
-// its own consumer. Take does not include making it: whoever makes a consumer chooses the
-// subject that it delivers to, and JetStream does not check whether that is allowed.
+// MailNeedsOf returns the subjects for the durable messages of a bucket's fabric. Every process has its own
+// consumer. Take does not include creating it, because a consumer's creator chooses its delivery subject,
+// and JetStream does not check the permission for that subject.
 func MailNeedsOf(bucket, domain, pid string) MailNeeds {
 	api, _ := subjects(bucket, domain)
 	stream, dead := bucket+"_mail", bucket+"_dead"

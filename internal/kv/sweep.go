@@ -11,20 +11,22 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// Pages are removed only when it is certain that no record needs them, now or later. There are two proofs:
+// Pages are removed only when it is certain that no record needs them, now or later. Either of two facts
+// proves that:
 //
-//   - This process has written the record, and then another one of the same key. Both were acknowledged.
-//   - The key that guards the record has another revision than the write demands, so the server will not store
-//     the record any more. And the newest record of its key is another one. Both are read, and a read can be
-//     old. So the server confirms them: it stores a mark only if the key still has the revision that was read.
+//   - This process has written the record and then another one of the same key, and both were acknowledged.
+//   - The guard key no longer has the revision that the write requires, so the head can never be stored,
+//     and the newest record of the head's key is another one. Both reads may be stale, so each is confirmed
+//     by a compare-and-set of a scratch key on the revision that was read.
 //
-// If a write has an unknown outcome, or its process ends, there may be no proof for a while. Sweep finds it later.
+// After a write with an unknown outcome, or a crash of its process, there may be no proof for a while.
+// Sweep finds it later.
 //
-// There is never a proof if the write demands that its key is absent, and the key is absent: because the record was
-// never stored, or because the server has forgotten it. Sweep removes such pages after keepAbsent. No writer still
-// needs them, because a writer that tries for longer than useWithin makes new pages.
+// There is never a proof if the write requires an absent key and the key is still absent, because the
+// record was never stored or has expired. Sweep removes such pages after orphanPagesTTL. No writer still
+// needs them, because a writer that retries for longer than maxPageReuse writes new pages.
 
-// sweepEvery is how often SweepUntil looks for pages that belong to no record.
+// sweepInterval is how often SweepUntil looks for pages that belong to no record.
 const sweepEvery = 5 * time.Minute
 
 const (
@@ -35,8 +37,8 @@ const (
 // isPage reports whether key is that of a page, or a pattern of such keys.
 func isPage(key string) bool { return strings.HasPrefix(key, prefixPages) }
 
-// finish is called when a write of key has ended with rev or err. It removes the pages that nobody needs. s has
-// the pages of the write, or is nil.
+// cleanUpPages removes the pages that nobody needs after a write of key has ended with rev or err. s has
+// the pages of that write, or is nil.
 func (b *Bucket) finish(ctx context.Context, key string, s *sheaf, rev uint64, err error) {
 	switch {
 	case err == nil:
@@ -51,16 +53,16 @@ func (b *Bucket) finish(ctx context.Context, key string, s *sheaf, rev uint64, e
 	}
 }
 
-// turn notes that the record of key with revision rev has the pages of s, or none if s is nil. The pages of the
-// record before stay for those who are reading it: until linger has passed, or until that record is two behind.
-// So a key takes three times the room of its value at most.
+// rotatePages records that the record of key with revision rev has the pages of s, or none if s is nil. The
+// pages of the previous record are kept for its readers, until replacedPagesTTL has passed or the key is
+// written again. So a key takes at most three times the space of its value.
 func (b *Bucket) turn(key string, s *sheaf, rev uint64) {
 	if last := b.replace(key, s, rev); last != nil {
 		b.drop(last)
 	}
 }
 
-// replace does what turn does, and returns the pages that go at once, or nil.
+// swapPages does the bookkeeping of rotatePages, and returns the pages to remove at once, or nil.
 func (b *Bucket) replace(key string, s *sheaf, rev uint64) (last *sheaf) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -69,7 +71,7 @@ func (b *Bucket) replace(key string, s *sheaf, rev uint64) (last *sheaf) {
 		s.rev, s.parts = rev, nil
 	}
 	switch {
-	case old != nil && old.rev > rev: // the answers came in another order
+	case old != nil && old.rev > rev: // the replies arrived out of order
 		old = s
 	case s != nil:
 		b.mine[key], s.before = s, old
@@ -87,28 +89,29 @@ func (b *Bucket) replace(key string, s *sheaf, rev uint64) (last *sheaf) {
 	return last
 }
 
-// drop removes the pages of s. It waits for no answer: what is lost on the way is left to Sweep.
+// deletePages deletes the pages of s without waiting for replies. Sweep makes up for lost deletions.
 func (b *Bucket) drop(s *sheaf) {
 	for i := range s.count {
 		b.remove(s.page(i + 1))
 	}
 }
 
-// remove removes the record of key, which needs no guard.
+// deleteUnguarded deletes the record of key, without a guard.
 func (b *Bucket) remove(key string) {
 	if err := b.nc.PublishMsg(b.removal(key)); err != nil {
 		b.logger.Debug("a page stays for now", "key", key, "err", err)
 	}
 }
 
-// removal returns a message that replaces the record of key by a deletion marker, which soon goes, too.
+// deleteMarker returns a message that replaces the record of key by a delete marker, which expires after a
+// second.
 func (b *Bucket) removal(key string) *nats.Msg {
 	m := b.message(Write{Key: key, Absent: true, TTL: time.Second}, nil)
 	delete(m.Header, "Nats-Expected-Last-Subject-Sequence")
 	return m
 }
 
-// clear removes the pages of s if the record that they belong to is not stored, and never will be.
+// deletePagesIfOrphaned deletes the pages of s if their head is not stored and never can be.
 func (b *Bucket) clear(ctx context.Context, s *sheaf) error {
 	head, header, _, err := b.fetch(ctx, b.last(s.key))
 	if now, ok := sheafOf(s.key, header.Get(headerPages)); err != nil || ok && now.writer == s.writer && now.id == s.id {
@@ -136,7 +139,7 @@ func (b *Bucket) clear(ctx context.Context, s *sheaf) error {
 	return nil
 }
 
-// confirm returns nil if key had revision rev at a moment since the call.
+// confirmRevision returns nil if key had the revision rev at some moment during the call.
 func (b *Bucket) confirm(ctx context.Context, key string, rev uint64) error {
 	_, err := b.store(ctx, b.message(Write{Key: KeyTrial(b.cfg.PID), GuardKey: key, GuardRev: rev, Absent: true, TTL: time.Second}, nil))
 	return err
@@ -185,7 +188,8 @@ func (b *Bucket) Sweep(ctx context.Context) error {
 	return nil
 }
 
-// date notes when Sweep found each of the sheaves first, and forgets all others. The keys are their names.
+// noteFirstSeen records when Sweep first saw each of the page sets, which are keyed by name, and forgets
+// all others.
 func (b *Bucket) date(sheaves map[string]*sheaf) {
 	now, found := time.Now(), make(map[string]time.Time, len(sheaves))
 	b.mu.Lock()

@@ -11,11 +11,13 @@ import (
 	"github.com/natsfabric/natsfabric/internal/level"
 )
 
-// Alive reports whether a process seems to be alive, and returns its session. It seems so if it holds its PID, and has
-// renewed its session within its lease. claim and session are the records of the PID, and now is the time by the
-// server's clock. Read the clock before the records: otherwise a slow read makes them look old.
+// Alive reports whether a process appears to be alive, and returns its session. A process appears alive if
+// it holds its PID and has renewed its session within its lease. claim and session are the records of the
+// PID, and now is the server's time. Read the time before the records, because a slow read would otherwise
+// make them look older than they are.
 //
-// Every list of living processes goes by Alive. But it compares times, so it allows nobody to take over a claim.
+// All lists of live processes use Alive. It compares timestamps, so its result must never be used to take
+// over a claim.
 func Alive(claim, session kv.Entry, now time.Time) (SessionRecord, bool) {
 	s, err := ParseSession(session)
 	if err != nil {
@@ -25,17 +27,18 @@ func Alive(claim, session kv.Entry, now time.Time) (SessionRecord, bool) {
 	return s, err == nil && c.Held() && claim.Rev == s.Inc && now.Before(s.Ends(session))
 }
 
-// Ends returns when the lease ends, by the server's clock, if the session is not renewed. e is the entry of r.
+// Ends returns when the lease expires on the server's clock, unless the session is renewed. e is the entry
+// of r.
 func (r SessionRecord) Ends(e kv.Entry) time.Time { return e.Stored.Add(r.Lease()) }
 
-// AliveAs reads whether a process seems to be [Alive] under pid, and returns its session. If the PID has no session,
-// that is the zero SessionRecord.
+// AliveAs reads the records of pid, and returns its session and whether it is [Alive]. If the PID has no
+// session, the SessionRecord is zero.
 func AliveAs(ctx context.Context, b *kv.Bucket, pid string) (SessionRecord, bool, error) {
 	var (
 		now            time.Time
 		claim, session kv.Entry
 		errs           [3]error
-		wg             sync.WaitGroup // the three reads take one round trip together
+		wg             sync.WaitGroup // the three reads share one round trip
 	)
 	wg.Go(func() { now, errs[0] = b.Clock(ctx) })
 	wg.Go(func() { claim, errs[1] = b.Get(ctx, KeyPID(pid)) })
@@ -48,7 +51,7 @@ func AliveAs(ctx context.Context, b *kv.Bucket, pid string) (SessionRecord, bool
 	return r, alive, nil
 }
 
-// A process has a session. It may have left or died lately.
+// A process is the owner of a session record. It may have left or crashed recently.
 type process struct {
 	SessionRecord
 	alive bool          // see [Alive]
@@ -91,7 +94,7 @@ func processes(ctx context.Context, b *kv.Bucket) ([]process, error) {
 	return all, nil
 }
 
-// Speakers reads the sessions of all processes that seem to be [Alive].
+// AliveSessions reads the sessions of all processes that are [Alive].
 func Speakers(ctx context.Context, b *kv.Bucket) ([]SessionRecord, error) {
 	all, err := processes(ctx, b)
 	var alive []SessionRecord
@@ -103,9 +106,9 @@ func Speakers(ctx context.Context, b *kv.Bucket) ([]SessionRecord, error) {
 	return alive, err
 }
 
-// Behind returns the PID of a process that does not speak lvl, or "" if there is none. gone is true if all such
-// processes have ended, but so recently that they may be restarting: within the longest lease. The server
-// forgets processes that ended more than a minute ago.
+// Behind returns the PID of a process that does not support the protocol level lvl, or "" if there is none.
+// gone is true if all such processes have exited, but within the longest lease, so they may be restarting.
+// A process that exited more than a minute ago is not found, because its session record has expired.
 func Behind(ctx context.Context, b *kv.Bucket, lvl int) (pid string, gone bool, err error) {
 	all, err := processes(ctx, b)
 	for _, p := range all {

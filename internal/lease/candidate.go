@@ -7,13 +7,14 @@ import (
 	"github.com/natsfabric/natsfabric/internal/kv"
 )
 
-// A candidate waits for a claim, for one acquisition. Only one goroutine may use a candidate.
+// A candidate is the state of one acquisition while it waits for a claim. It is not safe for concurrent
+// use.
 type candidate struct {
 	c       *Claim
 	p       Policy
 	claim   *kv.Watch // nil until there is something to wait for
-	proof   *proof    // nil if the candidate searches for none
-	deposed Holder    // the holder in the newest record, if vacant has returned because of evidence against it
+	proof   *proof    // nil unless the candidate watches the holder's process
+	deposed Holder    // set if awaitVacancy returned on evidence that this holder has ended
 }
 
 func (w *candidate) close() {
@@ -23,8 +24,9 @@ func (w *candidate) close() {
 	}
 }
 
-// vacant waits until this session may take the claim. It returns the revision that must guard the write, and
-// the record of the last term. If the policy does not allow it to wait for a holder, the error is [ErrTaken].
+// awaitVacancy waits until this session may take the claim. It returns the revision for the
+// compare-and-set, and the record of the previous term. If the policy forbids waiting for a holder, the
+// error is [ErrTaken].
 func (w *candidate) vacant(ctx context.Context, hold *Hold) (rev uint64, last ClaimRecord, err error) {
 	c, p := w.c, w.p
 	defer w.close()
@@ -39,7 +41,7 @@ func (w *candidate) vacant(ctx context.Context, hold *Hold) (rev uint64, last Cl
 			}
 		}
 		if r.Held() && r.PID == c.s.cfg.PID && r.Inc == hold.Incarnation {
-			return e.Rev, r, nil // a record of ours that was left behind: nobody else can have the claim
+			return e.Rev, r, nil // our own leftover record, so nobody else can hold the claim
 		}
 		free := !r.Held()
 		if !free {
@@ -58,8 +60,9 @@ func (w *candidate) vacant(ctx context.Context, hold *Hold) (rev uint64, last Cl
 	return 0, last, err
 }
 
-// A proof is the search for a proof that one holder's process has ended. The candidate keeps the search while it
-// waits for that holder: a search that begins later may find the process dead, which proves nothing.
+// An exitWatch waits for the kernel to report that one holder's process has exited. The candidate keeps it
+// for as long as it waits for that holder, because a watch only proves an exit if it saw the process alive
+// first.
 type proof struct {
 	pid    string
 	inc    uint64
@@ -67,7 +70,7 @@ type proof struct {
 	leave  func()
 }
 
-// open reports whether the search has found the proof, or still goes on.
+// usable reports whether the watch is still running or has seen the exit.
 func (p *proof) open() bool {
 	select {
 	case <-p.search.done:
@@ -77,8 +80,8 @@ func (p *proof) open() bool {
 	}
 }
 
-// prove makes sure that the candidate searches for a proof that the holder in r has ended, and for no other
-// proof. r may name no holder; then prove returns nil.
+// watchExit watches the process of the holder in r, and stops watching any other. It returns nil if r names
+// no holder.
 func (w *candidate) prove(r ClaimRecord) *errand {
 	if p := w.proof; p != nil && p.pid == r.PID && p.inc == r.Inc && p.open() {
 		return p.search
@@ -100,7 +103,7 @@ func (w *candidate) prove(r ClaimRecord) *errand {
 	return p.search
 }
 
-// unprove ends the search for a proof.
+// stopExitWatch stops watching the holder's process.
 func (w *candidate) unprove() {
 	if w.proof != nil {
 		w.proof.leave()
@@ -108,7 +111,7 @@ func (w *candidate) unprove() {
 	}
 }
 
-// watch makes sure that the candidate watches the claim.
+// watchClaim starts the watch of the claim's record, unless it is running.
 func (w *candidate) watch(ctx context.Context) (err error) {
 	if w.claim == nil {
 		w.claim, err = w.c.s.b.WatchRecord(ctx, w.c.key)
@@ -116,7 +119,7 @@ func (w *candidate) watch(ctx context.Context) (err error) {
 	return err
 }
 
-// newer returns the claim's record and true if it is newer than e.
+// newerRecord returns the claim's record and true if it is newer than e.
 func (w *candidate) newer(e kv.Entry) (kv.Entry, bool) {
 	entries, _ := w.claim.Take()
 	for _, n := range entries {
@@ -127,9 +130,9 @@ func (w *candidate) newer(e kv.Entry) (kv.Entry, bool) {
 	return e, false
 }
 
-// outlive waits until the incarnation that r names is over, or until there is a newer record of the claim than
-// e. It returns that newer record. If this process is one of those that watch the holder, outlive also ends the
-// holder's incarnation when its lease has run out. With Policy.Depose, evidence counts as the end.
+// awaitHolderEnd waits until the incarnation in r is over, or until the claim has a newer record than e,
+// which it then returns. If the policy has this process watch the holder, it also ends the holder's
+// incarnation when the lease expires. With Policy.Depose, evidence of a crash counts as the end.
 func (w *candidate) outlive(ctx context.Context, e kv.Entry, r ClaimRecord) (over bool, _ kv.Entry, err error) {
 	s := w.c.s
 	if w.p.Free {
@@ -150,7 +153,7 @@ func (w *candidate) outlive(ctx context.Context, e kv.Entry, r ClaimRecord) (ove
 	return w.await(ctx, e, r)
 }
 
-// await is the part of outlive that waits.
+// awaitHolderChange is the blocking part of awaitHolderEnd.
 func (w *candidate) await(ctx context.Context, e kv.Entry, r ClaimRecord) (over bool, _ kv.Entry, err error) {
 	if err := w.watch(ctx); err != nil {
 		return false, e, err
@@ -184,7 +187,7 @@ func (w *candidate) await(ctx context.Context, e kv.Entry, r ClaimRecord) (over 
 			if w.proof.open() {
 				return true, e, nil
 			}
-			proven = nil // there is no proof: the lease decides
+			proven = nil // the process cannot be watched, so wait for the lease
 		case <-again:
 			return false, e, nil
 		case <-w.claim.Changed():
@@ -195,17 +198,16 @@ func (w *candidate) await(ctx context.Context, e kv.Entry, r ClaimRecord) (over 
 	}
 }
 
-// giveWay waits before this process takes a free claim. It leaves the claim first to the process that it was
-// handed to, and then to the candidates that come before this one. If there is a newer record than e, giveWay
-// returns it, and changed is true. A record does not say how long it has been there. So the process that a
-// claim was handed to always gets its whole time.
+// deferToOthers delays taking a free claim: first for the process that the claim was handed to, then for
+// candidates of higher rank. If a newer record than e appears meanwhile, it returns that record with
+// changed set. A record does not show its age, so the target of a handover always gets the full delay.
 func (w *candidate) giveWay(ctx context.Context, e kv.Entry, r ClaimRecord) (changed bool, _ kv.Entry, err error) {
 	var wait time.Duration
 	given := r.State == stateHandover && r.To != w.c.s.cfg.PID
 	if given {
 		wait = handoverWindow
 	}
-	if e.Value == nil && e.Rev > 0 { // somebody removed the record, perhaps while its holder lives
+	if e.Value == nil && e.Rev > 0 { // the record was deleted, and its holder may still be working
 		given, wait = true, patience(w.c.s.b.Longest())
 	}
 	if w.p.Delay != nil && r.To != w.c.s.cfg.PID {
@@ -233,8 +235,8 @@ func (w *candidate) giveWay(ctx context.Context, e kv.Entry, r ClaimRecord) (cha
 	}
 }
 
-// awaitOver returns an errand that is done when incarnation inc of pid is over. If ends is set, the errand ends
-// the incarnation when its lease has run out.
+// joinEndWait returns a shared wait that finishes when incarnation inc of pid is over. If ends is set, the
+// wait itself ends the incarnation when its lease expires.
 func (s *Session) awaitOver(pid string, inc uint64, ends bool) (e *errand, leave func()) {
 	if ends {
 		return s.together(task{taskOutlive, pid, inc}, func(ctx context.Context) error { return s.outlive(ctx, pid, inc, nil) })
@@ -242,30 +244,30 @@ func (s *Session) awaitOver(pid string, inc uint64, ends bool) (e *errand, leave
 	return s.together(task{taskAwaitEnd, pid, inc}, func(ctx context.Context) error { return s.awaitEnd(ctx, pid, inc) })
 }
 
-// Conclude reports whether incarnation inc of pid is over, for a caller that asks again and again.
+// Conclude reports whether incarnation inc of pid is over. It is for callers that poll.
 //
-// A PID may have no claim. The server forgets the claim some time after the process has left or died: see keepLeft and
-// keepDead. A person can remove the claim, or write something else over it, at any time. If the bucket went back in
-// time, the claim may be older than inc. Then no record says that the incarnation is over. But absence proves nothing.
-// So Conclude ends such an incarnation in the background, as every challenger does, which takes the longest lease of the
-// fabric.
+// The PID's claim may be missing: it expires some time after the process has left or crashed (see
+// leftPIDTTL and deadPIDTTL), and an operator can delete or overwrite it. After a rollback of the bucket,
+// the claim may also be older than inc. No record then says that the incarnation is over, and absence
+// proves nothing. So Conclude starts a challenger in the background, which ends the incarnation after the
+// fabric's longest lease.
 func (s *Session) Conclude(ctx context.Context, pid string, inc uint64) (over bool, err error) {
 	e, err := s.b.Get(ctx, KeyPID(pid))
 	if err == nil && (!isPID(e) || e.Rev < inc) {
-		s.awaitOver(pid, inc, true) // nobody calls leave, so the errand goes on until the incarnation is over
+		s.awaitOver(pid, inc, true) // leave is never called, so the wait runs until the incarnation is over
 	}
 	return isOver(e, inc), err
 }
 
-// awaitEnd waits until incarnation inc of pid is over. It leaves it to the coordinator of the members to end the
-// incarnation. That coordinator knows only PIDs that have a claim. So if pid has none, awaitEnd is outlive.
+// awaitEnd waits until incarnation inc of pid is over, and relies on the members' coordinator to end it.
+// The coordinator only knows PIDs that have a claim, so without one awaitEnd falls back to awaitExpiry.
 func (s *Session) awaitEnd(ctx context.Context, pid string, inc uint64) error {
 	w, err := s.b.WatchRecord(ctx, KeyPID(pid))
 	if err != nil {
 		return err
 	}
 	defer w.Close()
-	for known := false; ; { // there is a claim
+	for known := false; ; { // known: the PID has a claim
 		select {
 		case <-ctx.Done():
 			return context.Cause(ctx)

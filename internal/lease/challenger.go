@@ -11,36 +11,37 @@ import (
 	"github.com/natsfabric/natsfabric/internal/kv"
 )
 
-// retryChallenge is how long a challenger waits after a challenge that failed.
+// challengeRetryDelay is the delay before a failed challenge is retried.
 const retryChallenge = 50 * time.Millisecond
 
-// A Challenger watches one incarnation of one PID, and ends the incarnation when its lease has run out. Only one
-// goroutine may use a Challenger.
+// A Challenger watches the session of one incarnation, and marks the incarnation as dead when its lease has
+// expired. It is not safe for concurrent use.
 type Challenger struct {
 	s   *Session
 	pid string
 	inc uint64
-	// born is when the Challenger began. A record that was learned of before may belong to an earlier
-	// incarnation, so its time counts from born.
+	// startedAt is when the Challenger was created. A record that was seen earlier may belong to an earlier
+	// incarnation, so its silence counts only from startedAt.
 	born time.Time
 	v    Silence
-	// trouble is why the last attempt to end the incarnation failed.
+	// lastErr is why the last attempt to end the incarnation failed.
 	trouble error
 }
 
-// Challenger returns a challenger of incarnation inc of pid. The caller has seen that this incarnation holds the PID.
+// Challenger returns a challenger for incarnation inc of pid. The caller must have seen that incarnation
+// hold the PID.
 func (s *Session) Challenger(pid string, inc uint64) *Challenger {
 	return &Challenger{s: s, pid: pid, inc: inc, born: time.Now()}
 }
 
-// See takes an entry of the PID's session. An entry without a value means that there is no session. See reports
-// whether the entry is a sign of life.
+// See processes an entry of the PID's session, and reports whether it is a renewal. An entry without a
+// value means that there is no session.
 func (w *Challenger) See(e kv.Entry) (renewed bool) {
 	if e.Seen.Before(w.born) {
 		e.Seen = w.born
 	}
-	// If the record is absent, foreign, or of another incarnation, the lease of this incarnation is unknown.
-	// Then it may be the longest lease of the fabric.
+	// If the record is absent, foreign or of another incarnation, the lease is unknown, so assume the
+	// fabric's longest.
 	lease := w.s.b.Longest()
 	r, err := ParseSession(e)
 	alive := err == nil && r.Inc == w.inc
@@ -53,14 +54,14 @@ func (w *Challenger) See(e kv.Entry) (renewed bool) {
 	return w.v.See(e.Rev, lease, e.Seen) && alive
 }
 
-// left returns how much longer the incarnation may live without another renewal.
+// timeLeft returns how long the incarnation may still live without another renewal.
 func (w *Challenger) left() time.Duration {
 	_, due := w.v.Due()
 	return time.Until(due)
 }
 
-// Challenge ends the incarnation if its lease has run out. It reports whether the incarnation is over. If not,
-// the caller calls Challenge again after wait.
+// Challenge ends the incarnation if its lease has expired, and reports whether the incarnation is over. If
+// it is not, the caller should call Challenge again after wait.
 func (w *Challenger) Challenge(ctx context.Context) (over bool, wait time.Duration) {
 	if w.v.since.IsZero() {
 		return false, renewEvery(w.s.cfg.Lease) // nothing read yet
@@ -72,9 +73,9 @@ func (w *Challenger) Challenge(ctx context.Context) (over bool, wait time.Durati
 		return false, retryChallenge
 	}
 	if wait := w.left(); wait > 0 {
-		return false, wait // an outage has put the challenge off
+		return false, wait // an outage has postponed the challenge
 	}
-	// The feed may have missed a renewal, and anybody can publish on it. So the record decides.
+	// Change notifications can be lost or forged, so read the session before acting.
 	e, err := w.s.b.Get(ctx, KeySession(w.pid))
 	if w.trouble = err; err != nil {
 		return false, retryChallenge
@@ -95,13 +96,14 @@ func (w *Challenger) Challenge(ctx context.Context) (over bool, wait time.Durati
 	case errors.Is(err, kv.ErrPermission):
 		return false, renewEvery(w.s.cfg.Lease)
 	case errors.Is(err, kv.ErrUnknown):
-		w.v.Postpone(time.Now()) // the store does not answer us, and perhaps it does not answer the holder either
+		w.v.Postpone(time.Now()) // the server does not reply to us, so it may not reply to the holder either
 	}
 	return false, retryChallenge
 }
 
-// markDead marks incarnation inc of pid as dead, if guard is still the newest record of its key. last is the session, as
-// it was read. The caller must have watched it for as long as a [Silence] demands, or must know that the process has ended.
+// markDead marks incarnation inc of pid as dead, by a compare-and-set on the revision of guard. last is the
+// session as it was read. The caller must have watched that session for as long as a [Silence] requires, or
+// must know that the process has exited.
 func (s *Session) markDead(ctx context.Context, pid string, inc uint64, last, guard kv.Entry) error {
 	r := PIDRecord{
 		Key: KeyPID(pid), State: stateDead, PID: pid, Inc: inc,
@@ -118,9 +120,9 @@ func (s *Session) markDead(ctx context.Context, pid string, inc uint64, last, gu
 	return err
 }
 
-// outlive waits until incarnation inc of pid is over, and ends it when its lease has run out. If alive is not
-// nil, outlive calls it at the first sign of life, and returns its error. outlive also returns an error if the
-// server does not permit this process to end the incarnation, or if the bucket is lost.
+// awaitExpiry waits until incarnation inc of pid is over, and ends it when its lease has expired. If alive
+// is not nil, awaitExpiry calls it at the first renewal and returns its error. It also returns an error if
+// this process lacks the permission to end the incarnation, or if the bucket is lost.
 func (s *Session) outlive(ctx context.Context, pid string, inc uint64, alive func() error) error {
 	claim, err := s.b.WatchRecord(ctx, KeyPID(pid))
 	if err != nil {
@@ -136,7 +138,7 @@ func (s *Session) outlive(ctx context.Context, pid string, inc uint64, alive fun
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
-		vanished := false // there is no claim any more, as in another bucket
+		vanished := false // the PID's claim has disappeared, as it does when the bucket is recreated
 		w.trouble = nil
 		select {
 		case <-ctx.Done():

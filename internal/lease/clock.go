@@ -2,8 +2,8 @@ package lease
 
 import "time"
 
-// An Instant is a time on the clock by which a holder judges its own lease. That clock also counts the time
-// for which the machine was suspended. Go's monotonic clock leaves that time out.
+// An Instant is a time on the clock by which a holder measures its own lease. Unlike Go's monotonic clock,
+// that clock includes the time for which the machine was suspended.
 type Instant struct {
 	at     time.Time // monotonic and wall
 	asleep time.Duration
@@ -16,9 +16,9 @@ type Clock func() (asleep time.Duration)
 // Now reads the clock.
 func (c Clock) Now() Instant { return Instant{time.Now(), c()} }
 
-// Since returns how much time has passed since i. It takes the larger of two answers: the monotonic time plus
-// the suspended time, and the time of the wall clock. The wall clock covers systems that do not report
-// suspensions. If somebody sets the wall clock forward, a lease ends early, which is safe.
+// Since returns the time that has passed since i. It is the larger of two measurements: monotonic plus
+// suspended time, and wall-clock time. The wall clock covers systems that do not report suspensions. If the
+// wall clock is set forward, a lease ends early, which is safe.
 func (c Clock) Since(i Instant) time.Duration {
 	now := c.Now()
 	awake := now.at.Sub(i.at) + max(0, now.asleep-i.asleep)

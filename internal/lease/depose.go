@@ -10,13 +10,14 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// The claim of a roster grants nothing by itself: each view is written under the revision of the view before, and never
-// over a higher token. So that claim, and no other, may be taken on evidence, before its holder's lease has run out.
+// A roster's claim protects nothing by itself: each view is written by compare-and-set on the previous
+// view, and never over a higher fencing token. So this claim, and no other, may be taken on evidence of a
+// crash, before its holder's lease has expired.
 
 // errNoRoster refuses Policy.Depose for any other claim.
 var errNoRoster = errors.New("only the claim of a roster may be taken on evidence")
 
-// errRenews: there is evidence against the holder of a claim, but the holder renews its session.
+// errRenews means that the holder of a claim still renews its session, despite the evidence of a crash.
 var errRenews = errors.New("the holder renews its session")
 
 // check returns an error if p must not be used for the claim key.
@@ -27,7 +28,8 @@ func (p Policy) check(key string) error {
 	return nil
 }
 
-// awaitEvidence calls evidence in the background, until stop is called. found is closed when there is evidence.
+// awaitEvidence calls checkEvidence in the background until stop is called. found is closed when there is
+// evidence.
 func (w *candidate) awaitEvidence(ctx context.Context, e kv.Entry, r ClaimRecord) (found <-chan struct{}, stop func()) {
 	if w.p.Depose == nil {
 		return nil, func() {}
@@ -46,11 +48,12 @@ func (w *candidate) awaitEvidence(ctx context.Context, e kv.Entry, r ClaimRecord
 	return done, func() { cancel(); wg.Wait() }
 }
 
-// evidence returns nil when there is evidence that the holder in r has ended. e is the entry of r.
+// checkEvidence returns nil when there is evidence that the holder in r has crashed. e is the entry of r.
 //
-// Evidence can be wrong again and again, for example if two servers lose each other and both reach a third. Two processes
-// would then take the claim from each other for ever. So wrong evidence counts once: if the holder has itself deposed a
-// process that has renewed its session since, the holder must also miss a renewal.
+// Evidence can be wrong repeatedly, for example if two servers lose their route while both reach a third.
+// Two processes would then keep taking the claim from each other. So wrong evidence is accepted only once:
+// if the holder has itself deposed a process that has renewed its session since, the holder must also miss
+// a renewal.
 func (w *candidate) evidence(ctx context.Context, e kv.Entry, r ClaimRecord) error {
 	if w.p.Depose == nil {
 		return ErrTaken

@@ -5,16 +5,18 @@ import (
 	"time"
 )
 
-// A process that has crashed keeps its PID, and with it its claims, until another process has watched its session for a
-// lease. The coordinator does that. But a fabric may have only processes that come for a moment, and do not wait for a
-// holder. Each of them would find the claim taken, for ever. So they end such a holder themselves.
+// A crashed process keeps its PID, and so its claims, until another process has watched its session for a
+// whole lease. Normally the coordinator does that. But a fabric may consist only of short-lived processes
+// that do not wait for a holder, and all of them would find the claim taken. So these processes end such a
+// holder themselves.
 
-// lookWithin is how long the reads may take that tell whether a holder's lease has run out.
+// lapseCheckTimeout limits the reads that show whether a holder's lease has expired.
 const lookWithin = 2 * time.Second
 
-// EndLapsed ends the holder of the claim key if its lease has run out by the server's clock, and nobody has ended it. The
-// call then takes the holder's lease, as for every challenger. EndLapsed reports whether that holder is over now. It returns false at
-// once if there is no such holder, and as soon as the holder renews its lease.
+// EndLapsed ends the holder of the claim key if its lease has expired on the server's clock and nobody has
+// ended it yet. Like any challenge, that takes the holder's whole lease. EndLapsed reports whether the
+// holder is over now. It returns false at once if there is no such holder, and as soon as the holder renews
+// its lease.
 func (s *Session) EndLapsed(ctx context.Context, key string) bool {
 	look, cancel := context.WithTimeout(ctx, lookWithin)
 	defer cancel()
@@ -38,12 +40,12 @@ func (s *Session) EndLapsed(ctx context.Context, key string) bool {
 		lease = s.b.Longest()
 	}
 	s.cfg.Logger.Warn("the last holder seems to have crashed: making sure of that takes its lease", "pid", r.PID, "key", key, "lease", lease)
-	ctx, cancel = context.WithTimeout(ctx, 2*lease+lookWithin) // in case the server goes away
+	ctx, cancel = context.WithTimeout(ctx, 2*lease+lookWithin) // in case the server becomes unavailable
 	defer cancel()
 	return s.outliveSilent(ctx, r.PID, r.Inc) == nil
 }
 
-// outliveSilent is outlive, but returns [ErrTaken] at the first sign of life.
+// awaitExpiryUnlessRenewed is awaitExpiry, but returns [ErrTaken] at the first renewal.
 func (s *Session) outliveSilent(ctx context.Context, pid string, inc uint64) error {
 	return s.outlive(ctx, pid, inc, func() error { return ErrTaken })
 }

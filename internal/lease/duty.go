@@ -48,9 +48,9 @@ func (s *Session) Duties() (all []Duty) {
 	return all
 }
 
-// Leads returns the elections in which the process stands. The value is true if the process leads the election
-// at this moment, by the clock. An election that the process enters only now and then, such as that of a job,
-// is missing in between.
+// Leads returns the elections in which the process is a candidate or the leader. The value is true if the
+// process leads at this moment, by its clock. An election that the process enters only occasionally, such
+// as that of a job, is missing in between.
 func (s *Session) Leads() map[string]bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -66,8 +66,8 @@ func (s *Session) Leads() map[string]bool {
 	return all
 }
 
-// Left returns how long the lease can be trusted if no other renewal is acknowledged. It is 0 if the session is
-// not held.
+// Left returns how long the lease stays valid if no further renewal is acknowledged. It is 0 if the session
+// is not held.
 func (s *Session) Left() time.Duration {
 	if st := s.state.Get(); st.Hold != nil && st.Hold.Valid(0) {
 		return max(st.Hold.left(0), 0)

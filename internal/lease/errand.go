@@ -2,19 +2,18 @@ package lease
 
 import "context"
 
-// An errand is work that several acquisitions of one session wait for at the same time. The session does it
-// once. If a process leads a thousand elections, a candidate in all of them watches that process once, and
-// ends its incarnation with one write.
+// A sharedWait is one wait that serves several acquisitions of a session. If a process leads a thousand
+// elections, a candidate in all of them watches that process once, and ends its incarnation with one write.
 type errand struct {
 	done    chan struct{} // closed when err is set
 	err     error
 	stop    context.CancelFunc
-	waiting int // how many wait; the session's mu guards it
+	waiting int // guarded by Session.mu
 }
 
-// A task says what an errand is about: one incarnation of one PID.
+// A waitKey identifies a sharedWait: which event of which incarnation it waits for.
 type task struct {
-	kind string // taskOutlive, taskAwaitEnd or taskWitness
+	kind string // waitForExpiry, waitForEnd or waitForExit
 	pid  string
 	inc  uint64
 }
@@ -25,8 +24,8 @@ const (
 	taskWitness  = "witness"
 )
 
-// together returns the errand of t. If there is none, together begins one, which runs do. The errand goes on
-// until do returns, or until everybody who called together has called leave. Call leave once.
+// joinSharedWait returns the shared wait for t. If there is none, it starts one that runs do. The wait runs
+// until do returns, or until every caller has called leave. Call leave exactly once.
 func (s *Session) together(t task, do func(ctx context.Context) error) (e *errand, leave func()) {
 	s.mu.Lock()
 	e = s.errands[t]
@@ -61,7 +60,8 @@ func (s *Session) together(t task, do func(ctx context.Context) error) (e *erran
 	}
 }
 
-// forget makes the next call of together for t begin another errand than e. The caller holds s.mu.
+// dropSharedWait unregisters e, so that the next joinSharedWait for t starts a new wait. The caller holds
+// s.mu.
 func (s *Session) forget(t task, e *errand) {
 	if s.errands[t] == e {
 		delete(s.errands, t)

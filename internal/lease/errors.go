@@ -7,26 +7,26 @@ import (
 )
 
 var (
-	// ErrLost: the lease ended before it was renewed, or the incarnation was ended.
+	// ErrLost means that the lease expired, or that another process ended the incarnation.
 	ErrLost = errors.New("lease lost")
-	// ErrDeposed: another process has taken the claim on evidence that this one had ended.
+	// ErrDeposed means that another process has taken the claim on evidence that this process had crashed.
 	ErrDeposed = errors.New("replaced by a process that found no receiver under this PID")
-	// ErrReleased: the holder gave the claim up.
+	// ErrReleased means that the holder has released the claim.
 	ErrReleased = errors.New("released")
-	// ErrLeft: the session has left, or is leaving.
+	// ErrLeft means that the session has left or is leaving.
 	ErrLeft = errors.New("session has left")
-	// ErrTaken: another session holds the claim, and the caller did not want to wait for it.
+	// ErrTaken means that the claim is in use, and the caller did not want to wait.
 	ErrTaken = errors.New("claim is taken")
-	// ErrFenced: another session has taken the claim since then.
+	// ErrFenced means that another session has taken the claim since the grant began.
 	ErrFenced = errors.New("fenced")
-	// ErrNotCandidate: the session writes only its own records, so it takes no claims.
+	// ErrNotCandidate means that the session may write only its own records, so it cannot take claims.
 	ErrNotCandidate = errors.New("fabric: node is not a candidate")
-	// ErrPassive: a passive session holds nothing.
+	// ErrPassive means that the session is passive, so it cannot hold anything.
 	ErrPassive = errors.New("session is passive")
 )
 
-// A lapseError is why a hold ended at its deadline. Nobody is known to have ended the incarnation. It wraps
-// [ErrLost].
+// A lapseError is the cause of a hold that reached its deadline, while the incarnation may still be alive.
+// It wraps [ErrLost].
 type lapseError struct {
 	trouble error // why the last renewal failed; nil if that is not known
 }
@@ -38,7 +38,7 @@ func (e *lapseError) Error() string {
 	return ErrLost.Error() + ": " + e.trouble.Error()
 }
 
-// Unwrap leaves out trouble, because callers branch on such errors only where their own write failed.
+// Unwrap omits renewErr, because callers would mistake it for the failure of their own write.
 func (e *lapseError) Unwrap() error { return ErrLost }
 
 // lapsed reports whether a hold that ended with this cause ended at its deadline.
@@ -47,11 +47,11 @@ func lapsed(cause error) bool {
 	return ok
 }
 
-// A HeldError says which living process has the PID.
+// A HeldError names the live process that holds the PID.
 type HeldError struct {
 	PID, Host string
 	Since     time.Time
-	Process   int // its number on Host; 0 if that is not known
+	Process   int // the operating system's process ID on Host; 0 if unknown
 }
 
 func (e *HeldError) Error() string {

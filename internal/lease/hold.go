@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// A Hold is one stretch of time in which a session is held. It ends once: at the deadline of the last
-// acknowledged renewal, when the incarnation is known to be over, or when the session leaves. All grants under
-// the hold end with it.
+// A Hold is one uninterrupted period in which a session's lease is valid. It ends permanently at the
+// deadline of the last acknowledged renewal, when the incarnation is known to be over, or when the session
+// leaves. All grants under the hold end with it.
 type Hold struct {
 	Incarnation uint64
 
@@ -18,7 +18,7 @@ type Hold struct {
 	lease time.Duration
 	sent  atomic.Pointer[Instant] // the time just before the last acknowledged renewal was sent
 	ended atomic.Bool
-	// trouble is why the last renewal has failed. It is nil if that renewal was acknowledged, or is under way.
+	// renewErr is why the last renewal failed. It is nil if that renewal was acknowledged or is in flight.
 	trouble atomic.Pointer[error]
 
 	mu    sync.Mutex // guards the fields below
@@ -26,7 +26,7 @@ type Hold struct {
 	fuses map[time.Duration]*fuse // by grace
 }
 
-// A fuse ends a context a given grace before the hold's own deadline.
+// A deadlineTimer cancels a context a given grace before the hold's deadline.
 type fuse struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
@@ -42,9 +42,8 @@ func newHold(ctx context.Context, incarnation uint64, lease time.Duration, clock
 	return h
 }
 
-// Valid reports whether the hold is valid at this moment, by the clock, and stays valid for another grace. If
-// the caller's thread is stopped after this check, the hold may end before the caller acts. So the caller must
-// fence what it does.
+// Valid reads the clock, and reports whether the hold stays valid for at least grace. The caller may be
+// paused between this check and its action, so it must still use a fencing token.
 func (h *Hold) Valid(grace time.Duration) bool {
 	return !h.ended.Load() && h.left(grace) > 0
 }
@@ -79,7 +78,8 @@ func (h *Hold) Context(grace time.Duration) context.Context {
 	return f.ctx
 }
 
-// burn ends f. If a renewal has moved the deadline since the timer was set, burn sets the timer anew.
+// onTimer cancels the context of f. If a renewal has moved the deadline since the timer was set, it resets
+// the timer instead.
 func (h *Hold) burn(f *fuse, grace time.Duration) {
 	if left := h.left(grace); left > 0 && !h.ended.Load() {
 		h.mu.Lock()
@@ -94,12 +94,12 @@ func (h *Hold) burn(f *fuse, grace time.Duration) {
 		return
 	}
 	h.mu.Lock()
-	delete(h.fuses, grace) // if the hold is renewed, later grants need a new fuse
+	delete(h.fuses, grace) // if the hold is renewed, later grants need a new timer
 	h.mu.Unlock()
 	f.cancel(h.lapse())
 }
 
-// lapse returns the cause for an end at the deadline.
+// lapseCause returns the cause for a hold that has reached its deadline.
 func (h *Hold) lapse() error {
 	if why := h.trouble.Load(); why != nil {
 		return &lapseError{*why}
@@ -107,8 +107,8 @@ func (h *Hold) lapse() error {
 	return &lapseError{}
 }
 
-// renew notes that a renewal was acknowledged. sent is the time just before the renewal was sent. renew
-// returns false if the hold had ended before. Then the session needs a new hold.
+// renew extends the hold after an acknowledged renewal. sent is the time just before that renewal was sent.
+// It returns false if the hold had already ended, in which case the session needs a new hold.
 func (h *Hold) renew(sent Instant) bool {
 	if !h.Valid(0) {
 		h.end(h.lapse())
@@ -126,7 +126,7 @@ func (h *Hold) renew(sent Instant) bool {
 	return true
 }
 
-// end first makes every validity check return false for good, and then ends the contexts.
+// end ends the hold permanently. Valid returns false before any context is canceled.
 func (h *Hold) end(cause error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

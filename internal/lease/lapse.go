@@ -9,7 +9,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
-// Nothing in this file grants or ends anything. It tells people when a lease ended, and why.
+// The records in this file are only for the history. They grant and revoke nothing.
 
 // Lapses matches the keys of all [LapseRecord]s.
 const Lapses = prefixLater + "*.lapse"
@@ -17,7 +17,7 @@ const Lapses = prefixLater + "*.lapse"
 // KeyLapse returns the key of a PID's [LapseRecord].
 func KeyLapse(pid string) string { return prefixLater + token.WritePID(pid) + ".lapse" }
 
-// keepLapse is the server's TTL of a LapseRecord. The recorder keeps a copy.
+// lapseTTL is the TTL of a LapseRecord. The recorder keeps a copy.
 const keepLapse = time.Hour
 
 // A LapseRecord says that a process had no lease for a while. The process writes it when it has a lease again.
@@ -29,7 +29,8 @@ type LapseRecord struct {
 	From time.Time  `json:"from"`
 	To   time.Time  `json:"to"`
 	Why  kv.Trouble `json:"why,omitempty"`
-	// Resumed: the process goes on under the same incarnation. So no other process was able to end it meanwhile.
+	// Resumed is set if the process continues under the same incarnation, which shows that no other process
+	// ended it meanwhile.
 	Resumed bool `json:"resumed,omitempty"`
 }
 
@@ -53,7 +54,7 @@ func (s *Session) Trouble() kv.Trouble {
 	return s.b.TroubleOf(KeySession(s.cfg.PID), err)
 }
 
-// RecordLapses makes the session write a [LapseRecord] after each time without a lease.
+// RecordLapses makes the session write a [LapseRecord] after each period without a lease.
 func (s *Session) RecordLapses() {
 	s.spawn(func() {
 		for hold, err := s.Held(s.life); err == nil; {
@@ -63,14 +64,14 @@ func (s *Session) RecordLapses() {
 				return
 			}
 			old, why, noticed := hold, s.Trouble(), s.cfg.Clock.Now()
-			if why == kv.NoTrouble && old.left(0) > 0 { // it has not run out: the bucket is another one
+			if why == kv.NoTrouble && old.left(0) > 0 { // the lease has not expired, so the bucket was replaced
 				why = kv.Unserved
 			}
 			if hold, err = s.Held(s.life); err != nil {
 				return
 			}
 			r := LapseRecord{Key: KeyLapse(s.cfg.PID), PID: s.cfg.PID, Inc: old.Incarnation, Why: why, Resumed: hold.Incarnation == old.Incarnation}
-			// A process that was stopped notices the end late.
+			// A paused process notices the expiry late.
 			length := max(-old.left(0), s.cfg.Clock.Since(noticed))
 			if err := s.writeLapse(hold, r, length); err != nil {
 				s.cfg.Logger.Debug("the history does not learn of a lost lease", "pid", s.cfg.PID, "err", err)
@@ -79,7 +80,8 @@ func (s *Session) RecordLapses() {
 	})
 }
 
-// writeLapse writes r for a lapse of this length that has just ended. It tries that for two leases at most.
+// writeLapse writes r for a lapse of the given length that has just ended. It retries for at most two
+// leases.
 func (s *Session) writeLapse(hold *Hold, r LapseRecord, length time.Duration) error {
 	ended := s.cfg.Clock.Now()
 	ctx, cancel := context.WithTimeout(s.life, 2*s.cfg.Lease)
@@ -96,18 +98,19 @@ func (s *Session) writeLapse(hold *Hold, r LapseRecord, length time.Duration) er
 	return s.Want(ctx, r.Key, hold.Incarnation, encode(r), keepLapse)
 }
 
-// until returns when the lease of incarnation inc ran out, or would have, on the server's clock. last is the newest
-// record of its session, as it was read. The time is zero if it is not known.
+// leaseEndTime returns when the lease of incarnation inc expired or would have expired, on the server's
+// clock, or the zero time if that is unknown. last is the newest record of its session.
 //
-// If the server has dropped that record, nobody has renewed the session for a minute or more. Then until may know
-// since when the whole bucket was silent, and quiet is true.
+// If that record has expired, the session has not been renewed for at least a minute. The time is then
+// derived from the last write to the whole bucket, if possible, and quiet is true.
 func (s *Session) until(last kv.Entry, inc uint64) (at time.Time, quiet bool) {
 	if r, err := ParseSession(last); err == nil && r.Inc == inc && !last.Stored.IsZero() {
 		return last.Stored.Add(r.Lease()).UTC(), false
 	}
 	from, to := s.b.Silence()
 	at = from.Add(s.b.Longest()).UTC()
-	// The last renewal came before this process did if the server has dropped it since.
+	// A session record that has expired by now was last renewed before this process started, unless this
+	// process is older than the record's TTL.
 	if last.Value != nil || !at.Before(to) || time.Since(s.since) > keepFor(0) {
 		return time.Time{}, false
 	}

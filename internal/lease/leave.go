@@ -13,8 +13,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// giveBack is called after Start has failed. If Start had taken the PID, giveBack writes that the PID is
-// free. So the next Start does not have to wait for a lease that nobody holds.
+// releasePID cleans up after a failed Start. If Start had taken the PID, it writes that the PID is free, so
+// that the next Start need not wait for a lease that nobody holds.
 func (s *Session) giveBack(ctx context.Context) {
 	s.mu.Lock()
 	inc := s.inc
@@ -38,12 +38,12 @@ func (s *Session) writeLeft(ctx context.Context, inc uint64) error {
 	return s.yield(ctx, r.Key, inc, encode(r), keepLeft)
 }
 
-// yield writes value over our record of key, which has the revision rev. value says that the key is free. If
-// another process already has the key, yield is done, too. After an error that may pass, such as a full disk,
-// yield tries again until ctx ends: nobody else can take the key while we live.
+// writeRelease replaces our record of key, which has the revision rev, with value, which says that the key
+// is free. It also succeeds if another process already has the key. It retries temporary errors, such as a
+// full disk, until ctx ends, because nobody else can take the key while this session lives.
 //
-// A server that was deposed may not know our record, and refuse the write for that reason. So yield accepts a
-// refusal only if there is a newer record or another bucket, or if the refusals have gone on for two leases.
+// A deposed server may not have our record, and refuse the write for that reason. So a refusal is believed
+// only if there is a newer record or another bucket, or if the refusals have lasted for two leases.
 func (s *Session) yield(ctx context.Context, key string, rev uint64, value []byte, ttl time.Duration) error {
 	var refused time.Time // the first refusal in a row
 	for n := 0; ; n++ {
@@ -69,7 +69,7 @@ func (s *Session) yield(ctx context.Context, key string, rev uint64, value []byt
 	}
 }
 
-// Fail ends the session without writing a record. Call it when the connection is closed for good.
+// Fail ends the session without writing a record. Call it when the connection is permanently closed.
 func (s *Session) Fail(cause error) { s.fail(cause); s.kill() }
 
 func (s *Session) fail(cause error) {
@@ -82,9 +82,9 @@ func (s *Session) fail(cause error) {
 	})
 }
 
-// parting returns a context for the release of a claim. It ends with the session. If the session leaves, the
-// context ends one lease after the session began to leave, or one lease after the call if that is later. When
-// our lease has run out, other processes free the claim.
+// releaseContext returns the context for releasing a claim. It is canceled when the session ends, or one
+// lease after the session began to leave (counted from the call, if that is later). After that time, other
+// processes can free the claim themselves.
 func (s *Session) parting() (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(s.life)
 	stop := context.AfterFunc(s.leaving, func() {
@@ -94,10 +94,10 @@ func (s *Session) parting() (context.Context, context.CancelFunc) {
 	return ctx, func() { stop(); cancel() }
 }
 
-// Leave ends all grants of the session. It waits for the work under them, and for the grace of the grants
-// that nobody released. Then it writes that the PID is free. It tries that for one lease at most. If ctx ends
-// before the work has ended, Leave writes nothing, and the lease runs out. Leave returns when all goroutines
-// of the session have ended. A second call waits for the first one.
+// Leave ends all grants of the session, and waits for the work under them and for the grace of unreleased
+// grants. It then writes that the PID is free, retrying for at most one lease. If ctx ends before the work
+// has stopped, Leave writes nothing and lets the lease expire. Leave returns when all goroutines of the
+// session have exited. A second call waits for the first.
 func (s *Session) Leave(ctx context.Context) error {
 	s.leave(ErrLeft)
 	err := s.work.wait(ctx)
@@ -110,7 +110,8 @@ func (s *Session) Leave(ctx context.Context) error {
 	if err != nil || s.cfg.Passive || st.Ended {
 		return err
 	}
-	// When our lease has run out, other processes free the PID. If we hold no lease, they do so even sooner.
+	// Other processes free the PID when our lease expires, so retrying for longer gains nothing. Without a
+	// lease they do so even sooner.
 	patience := s.cfg.Lease
 	if st.Hold == nil {
 		patience = min(patience, time.Second)
@@ -120,8 +121,8 @@ func (s *Session) Leave(ctx context.Context) error {
 	return s.writeLeft(ctx, inc)
 }
 
-// spawn runs f in a goroutine that Leave waits for. After Leave, spawn runs f in the goroutine of the caller,
-// where f returns at once because life has ended.
+// spawn runs f in a goroutine that Leave waits for. After Leave, it runs f in the caller's goroutine, where
+// f returns at once because the session's lifetime has ended.
 func (s *Session) spawn(f func()) {
 	s.mu.Lock()
 	if !s.closed {
@@ -132,7 +133,7 @@ func (s *Session) spawn(f func()) {
 	f()
 }
 
-// end stops the session's goroutines and waits for them.
+// stopGoroutines cancels the session's goroutines and waits for them.
 func (s *Session) end() {
 	s.mu.Lock()
 	s.closed = true
@@ -141,14 +142,15 @@ func (s *Session) end() {
 	s.wg.Wait()
 }
 
-// workers counts the work that Leave waits for.
+// A workGroup counts the work that Leave waits for. Unlike a sync.WaitGroup, it can be waited for with a
+// context.
 type workers struct {
 	mu   sync.Mutex // guards the fields below
 	n    int
 	idle chan struct{} // closed when n falls to 0
 }
 
-// Enter notes that work under the session begins. Leave waits until the caller has called exit.
+// Enter registers work under the session. Leave waits until the caller has called exit.
 func (s *Session) Enter() (exit func()) {
 	w := &s.work
 	w.mu.Lock()

@@ -16,19 +16,19 @@ import (
 // MaxEntry is the largest value that [Grant.Put] accepts, in bytes.
 const MaxEntry = 64 << 10
 
-// KeyEntry returns the bucket's key for a value that the leaders of the election name keep under key.
+// KeyEntry returns the bucket's key for the value that the leaders of the election name store under key.
 func KeyEntry(name, key string) string { return "e." + name + "." + key }
 
-// Runs is the key, among the values of an election, of the runs of the job that its leaders do. An election that is no
-// job has no such value.
+// Runs is the key, among the values of an election, under which the runs of its job are stored. An election
+// without a job has no such value.
 const Runs = "fabric_runs"
 
-// An EntryRecord is a value that the holder of a claim keeps in the bucket.
+// An EntryRecord is a value that the holder of a claim stores in the bucket.
 type EntryRecord struct {
 	Key   string `json:"key"`
 	PID   string `json:"pid"`
 	Token uint64 `json:"token"` // of the last grant that wrote the record
-	// Text has the value if that is text. Otherwise Data has it. If there is no value, both are nil.
+	// Text holds the value if it is valid UTF-8, and Data otherwise. If there is no value, both are nil.
 	Text  *string `json:"text,omitempty"`
 	Data  []byte  `json:"data,omitempty"`
 	Nonce string  `json:"nonce"`
@@ -50,8 +50,8 @@ func (r EntryRecord) value() []byte {
 	return r.Data
 }
 
-// Entry reads the value that the holders of a claim keep under key, or nil if there is none. The value may be
-// old: decide nothing by it that cannot be undone.
+// Entry reads the value that the holders of a claim store under key, or nil if there is none. The read may
+// be stale, so base no irreversible decision on it.
 func (s *Session) Entry(ctx context.Context, key string) ([]byte, error) {
 	e, err := s.b.Get(ctx, key)
 	if errors.Is(err, kv.ErrNoBucket) {
@@ -63,7 +63,7 @@ func (s *Session) Entry(ctx context.Context, key string) ([]byte, error) {
 	return ValueOf(e)
 }
 
-// ValueOf returns the value that e keeps for the holders of a claim, or nil if there is none.
+// ValueOf returns the value in e, which holds an [EntryRecord], or nil if there is none.
 func ValueOf(e kv.Entry) ([]byte, error) {
 	r, err := parseEntry(e)
 	return r.value(), err
@@ -81,24 +81,24 @@ func parseEntry(e kv.Entry) (r EntryRecord, err error) {
 	return r, err
 }
 
-// A ledger orders the writes of one grant beside its claim. One write is under way at a time, because a
-// replicated stream accepts only one at a time under the same guard.
+// A fencedWriter serializes the writes that one grant makes to other keys than its claim. Only one write is
+// in flight at a time, because a replicated stream accepts only one at a time under the same guard.
 //
-// The revision of the claim's record guards every write. So the server refuses the write when another session
-// has taken the claim. But that guard does not order our own writes: if the outcome of a write is unknown,
-// the server may store it after a later one. So after such a write, the grant writes the claim's record anew.
-// The new record changes the revision of the claim, and the server refuses everything that is still on its
-// way under the old revision.
+// Every write is a compare-and-set on the revision of the claim's record, so the server refuses it once
+// another session has taken the claim. That guard does not order our own writes: a write with an unknown
+// outcome may be stored after a later one. So after such a write the grant rewrites the claim's record.
+// This changes the claim's revision, and the server refuses everything that is still in flight under the
+// old one.
 type ledger struct {
-	pen  chan struct{}   // capacity 1: full means that a write is under way
+	pen  chan struct{}   // capacity 1: full while a write is in flight
 	open context.Context // ends when the release of the claim begins, or with the session
 	shut context.CancelFunc
 
-	// Only the goroutine that has taken the pen may use the fields below.
+	// Only the goroutine that holds sem may use the fields below.
 	rev     uint64 // of the claim's record
 	unsure  bool   // the server may still store an earlier write under rev
 	rewrite *ClaimRecord
-	known   map[string]uint64 // the newest revision of each key that this grant has written for certain
+	known   map[string]uint64 // by key: the revision of this grant's last acknowledged write
 }
 
 func (l *ledger) init(ctx context.Context, rev uint64) {
@@ -106,7 +106,8 @@ func (l *ledger) init(ctx context.Context, rev uint64) {
 	l.open, l.shut = context.WithCancel(ctx)
 }
 
-// take takes the pen until drop is called. The returned context ends with ctx, and when the ledger is closed.
+// acquire takes sem until drop is called. The returned context is canceled with ctx, and when the writer is
+// closed.
 func (l *ledger) take(ctx context.Context) (_ context.Context, drop func(), err error) {
 	if l.open.Err() != nil {
 		return nil, nil, ErrReleased
@@ -123,12 +124,12 @@ func (l *ledger) take(ctx context.Context) (_ context.Context, drop func(), err 
 	return ctx, func() { stop(); cancel(nil); <-l.pen }, nil
 }
 
-// Put stores value under key if this grant still has the claim. key must come from [KeyEntry]. If another
-// session has taken the claim, the error wraps [ErrFenced]. If the claim is being released, it wraps
-// [ErrReleased].
+// Put stores value under key if this grant still has the claim. key must come from [KeyEntry]. The error
+// wraps [ErrFenced] if another session has taken the claim, and [ErrReleased] if the claim is being
+// released.
 //
-// The error may also wrap [kv.ErrUnknown]. Then the server may have stored value, or may still store it. When
-// a later Put or Get of any grant has returned without an error, the server no longer stores it.
+// If the error wraps [kv.ErrUnknown], the server may have stored value or may still store it. Once a later
+// Put or Get of any grant has succeeded, the server can no longer store it.
 func (g *Grant) Put(ctx context.Context, key string, value []byte) error {
 	r := EntryRecord{Key: key, PID: g.record.PID, Token: g.Token, Nonce: nuid.Next()}
 	r.set(value)
@@ -144,7 +145,7 @@ func (g *Grant) write(ctx context.Context, key string, data []byte) error {
 	defer drop()
 	var ttl time.Duration
 	if data == nil {
-		ttl = time.Second // of the mark that says that the record was removed
+		ttl = time.Second // of the delete marker
 	}
 	doubt := false
 	for n := 0; ; n++ {
@@ -179,9 +180,9 @@ func (g *Grant) write(ctx context.Context, key string, data []byte) error {
 	}
 }
 
-// gaveUp returns the error of a call that ended with waitErr after an attempt had failed with err. If err
-// says that the outcome of a write is unknown, gaveUp keeps only its text, because the caller did not ask for
-// that write.
+// retryError returns the error of a call whose backoff ended with waitErr after an attempt had failed with
+// err. If err is an unknown outcome, only its text is kept, because it belongs to an internal write and not
+// to the caller's.
 func gaveUp(waitErr, err error) error {
 	if errors.Is(err, kv.ErrUnknown) {
 		return fmt.Errorf("%w: %v", waitErr, err)
@@ -189,10 +190,9 @@ func gaveUp(waitErr, err error) error {
 	return errors.Join(waitErr, err)
 }
 
-// Get returns the value that is stored under key, or nil if there is none. The value is the newest one, even
-// if a server answers with old data: before Get returns the first value of a key, it stores that value again
-// for this grant, and the server refuses that write if there is a newer record. If a later grant has written
-// the key, the error wraps [ErrFenced].
+// Get returns the newest value under key, or nil if there is none. It is safe from stale reads: on the
+// first read of a key, Get writes the value back by compare-and-set, which the server refuses if there is a
+// newer record. If a later grant has written the key, the error wraps [ErrFenced].
 func (g *Grant) Get(ctx context.Context, key string) ([]byte, error) {
 	ctx, drop, err := g.book.take(ctx)
 	if err != nil {
@@ -244,7 +244,8 @@ func (g *Grant) read(ctx context.Context, key string) ([]byte, error) {
 	return r.value(), nil
 }
 
-// sure returns nil when the server can no longer store an earlier write of this grant.
+// fenceUnknownWrites returns nil once the server can no longer store an earlier write of this grant whose
+// outcome is unknown.
 func (g *Grant) sure(ctx context.Context) error {
 	l := &g.book
 	if !l.unsure {
@@ -270,8 +271,8 @@ func (g *Grant) sure(ctx context.Context) error {
 	return err
 }
 
-// fenced reads whether the claim has a newer record than ours. It is called after a refusal, because a server
-// that was just deposed may refuse a write that the next server accepts. Such a server shows no newer record.
+// isFenced reads whether the claim has a newer record than ours. It confirms a refusal, because a deposed
+// server may refuse a write that the new stream leader accepts. Such a server shows no newer record.
 func (g *Grant) fenced(ctx context.Context) bool {
 	e, err := g.c.s.b.Get(ctx, g.c.key)
 	if err == nil && g.book.rewrite != nil { // the newer record may be our own
@@ -284,7 +285,7 @@ func (g *Grant) fenced(ctx context.Context) bool {
 // Released reports whether the release of the grant has begun.
 func (g *Grant) Released() bool { return g.book.open.Err() != nil }
 
-// giveBack closes the ledger, waits for the write that is under way, and releases the claim.
+// releaseClaim closes the writer, waits for the write in flight, and releases the claim.
 func (g *Grant) giveBack(to string, ttl time.Duration) error {
 	l := &g.book
 	ctx, cancel := g.c.s.parting()

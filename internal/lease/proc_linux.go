@@ -65,9 +65,9 @@ func startOf(pid string) (string, error) {
 	return fields[19], nil
 }
 
-// awaitExit waits until the process with this id has ended, and returns nil. It must have seen that process
-// alive, and trusts only the kernel: a process that is stopped has not ended. If awaitExit returns an error,
-// that proves nothing.
+// awaitExit returns nil when the process with this id has exited. It must first see that process alive, and
+// it trusts only the kernel, so a paused process does not count as exited. An error proves nothing about
+// the process.
 func awaitExit(ctx context.Context, id string) error {
 	other, f, err := openProcess(id)
 	if err != nil {
@@ -78,8 +78,8 @@ func awaitExit(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	// As long as the process behind the pidfd has not ended, no other process can get its PID. So startOf reads
-	// about that process.
+	// The kernel does not reuse the PID while the process behind the pidfd exists, so startOf reads the
+	// start time of that process.
 	start, err := startOf(other[3])
 	if err != nil {
 		return err
@@ -124,10 +124,10 @@ func openProcess(id string) (parts []string, f *os.File, err error) {
 	return other, os.NewFile(fd, "pidfd"), nil
 }
 
-// hasEnded reports whether the process with this id ran on this machine and has ended. A process has ended if
-// no process or another process has its PID, or if its last thread has ended. A new PID namespace can get the
-// number of an old one only when all processes of the old one have ended. If hasEnded returns false, that
-// proves nothing.
+// hasEnded reports whether the process with this id ran on this machine and has exited: its PID is unused
+// or belongs to another process, or its last thread has exited. The namespace comparison is safe, because a
+// PID namespace's number is reused only after all its processes have exited. A result of false proves
+// nothing.
 func hasEnded(id string) bool {
 	other, f, err := openProcess(id)
 	if err != nil {
@@ -146,7 +146,7 @@ func hasEnded(id string) bool {
 	return err == nil && start != other[4]
 }
 
-// readable reports whether the process behind fd has ended.
+// pidfdExited reports whether the process behind fd has exited.
 func readable(fd uintptr) bool {
 	p := struct {
 		fd              int32
