@@ -123,7 +123,7 @@ func TestForgetGroup(t *testing.T) {
 			if strings.HasSuffix(m.Subject, ".d.g.cart") { // while Forget removes the group, a process joins it
 				go func() { joined <- joinGroupOn(t, next, nil, Config{Mode: StrictIndex}) }()
 				for wish := (kv.Entry{}); wish.Value == nil; time.Sleep(time.Millisecond) {
-					wish, _ = inside.Host(next).Session.Bucket().Get(t.Context(), lease.KeyWish("g", "b"))
+					wish, _ = inside.Host(next).Session.Bucket().Get(t.Context(), lease.KeyGroupMember("g", "b"))
 				}
 			}
 			if strings.HasSuffix(m.Subject, ".v.g.g") { // the server may take its time to remove what says that there is no view

@@ -33,7 +33,7 @@ type memberRecord struct {
 	Since time.Time `json:"since,omitzero"`
 }
 
-func memberKey(group, pid string) string { return lease.KeyWish(group, pid) }
+func memberKey(group, pid string) string { return lease.KeyGroupMember(group, pid) }
 
 // goneRecordTTL is the server's TTL of a wish that is over.
 const goneRecordTTL = time.Minute

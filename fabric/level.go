@@ -49,7 +49,7 @@ func Raise(ctx context.Context, cfg Config, to int, dry bool) error {
 		return &ConfigError{"Level", fmt.Sprintf("%d is not within %d and %d, this build's", to, level.First, level.Build)}
 	}
 	cfg.Lease = MinLease // Raise holds no lease, and every fabric allows the shortest one
-	return administer(ctx, cfg, "raise", nil, func(a admin) error {
+	return withAdminConn(ctx, cfg, "raise", nil, func(a adminConn) error {
 		if err := a.bucket.Probe(ctx); err != nil || a.bucket.Level() >= to { // it creates nothing
 			return err
 		}
@@ -88,7 +88,7 @@ const modulePath = "github.com/natsfabric/natsfabric"
 
 // moduleVersion returns the version of this module in the program, for display: "v0.2.0", or "" if the
 // program was built from a checkout.
-func release() string {
+func moduleVersion() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
 		return ""
@@ -112,7 +112,7 @@ func Lengthen(ctx context.Context, cfg Config, lease time.Duration, dry bool) er
 		return &ConfigError{"Lease", fmt.Sprintf("%v is not within %v and %v", lease, MinLease, MaxLease)}
 	}
 	cfg.Lease = MinLease // the fabric may not allow a longer one yet
-	return administer(ctx, cfg, "lengthen the leases of", nil, func(a admin) error {
+	return withAdminConn(ctx, cfg, "lengthen the leases of", nil, func(a adminConn) error {
 		if dry {
 			return a.bucket.Probe(ctx) // creates nothing
 		}

@@ -58,7 +58,7 @@ func (tp *transport) openMail() {
 		box := cfg.mailbox.withDefaults()
 		tp.mailbox = mail.NewReceiver(tp.mail, mail.Options{
 			Box: boxOf(tp.subj, box, cfg.lease), Attempts: box.Attempts, Backoff: box.Backoff, Deliver: tp.inbound.deliverMail,
-			Bucket: cfg.bucket, UncountedKey: lease.KeySpared(string(cfg.pid)),
+			Bucket: cfg.bucket, UncountedKey: lease.KeyUncounted(string(cfg.pid)),
 		})
 	}
 }

@@ -212,7 +212,7 @@ func TestSparedAreForgotten(t *testing.T) {
 			awaitWaiting(t, a, "b", 0)
 			leave(t, b)
 		}
-		m, err := s.Connect().Request("$JS.API.STREAM.MSG.GET.KV_fab_c_production", []byte(`{"last_by_subj":"$KV.fab_c_production.`+lease.KeySpared("b")+`"}`), time.Second)
+		m, err := s.Connect().Request("$JS.API.STREAM.MSG.GET.KV_fab_c_production", []byte(`{"last_by_subj":"$KV.fab_c_production.`+lease.KeyUncounted("b")+`"}`), time.Second)
 		natstest.Check(t, err)
 		var answer struct{ Message struct{ Data []byte } }
 		var record struct{ Spared map[uint64]any }
@@ -257,7 +257,9 @@ func TestSparedCannotBeRead(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		once := func(c *fabric.Config) { c.Mailbox.On, c.Mailbox.Attempts, c.Domain = true, 1, natstest.DeskDomain }
 		var away atomic.Bool
-		s.Desk(func(m *nats.Msg) bool { return away.Load() && strings.Contains(string(m.Data), lease.KeySpared("b")) })
+		s.Desk(func(m *nats.Msg) bool {
+			return away.Load() && strings.Contains(string(m.Data), lease.KeyUncounted("b"))
+		})
 		a := join(t, s, "a")
 		mustPost(t, a, "b", "1")
 		for _, outage := range []time.Duration{0, time.Second, 10 * time.Second} {
@@ -282,7 +284,7 @@ func TestMailFrameCrashesAfterOutage(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		twice := func(c *fabric.Config) { c.Mailbox.On, c.Mailbox.Attempts, c.Domain = true, 2, natstest.DeskDomain }
 		var away atomic.Bool
-		s.Desk(func(m *nats.Msg) bool { return away.Load() && strings.HasSuffix(m.Subject, lease.KeySpared("b")) })
+		s.Desk(func(m *nats.Msg) bool { return away.Load() && strings.HasSuffix(m.Subject, lease.KeyUncounted("b")) })
 		a := join(t, s, writer)
 		b, link := joinLink(t, s, "b", twice)
 		postFrame(t, s, a, "b", "1", "2", "3", "bad", "4", "5")

@@ -293,7 +293,7 @@ func (s Scope) control(c Config, of wire.Subjects) (p Subjects) {
 	if s.Role >= RoleMember {
 		p.Publish = append(p.Publish, of.Dead("*"))
 		write(lease.KeyPID(pid), lease.KeySession(pid), lease.KeyLater(pid), kv.KeyPages(of.Me))
-		write(each(s.Groups, func(g string) string { return lease.KeyWish(g, pid) })...)
+		write(each(s.Groups, func(g string) string { return lease.KeyGroupMember(g, pid) })...)
 		write(each(s.Groups, func(g string) string { return lease.KeyFence(g, "*") })...)
 		write(each(s.Groups, func(g string) string { return lease.KeyValue(g, "*") })...)
 		p.Publish = append(p.Publish, mail.Take...)
@@ -306,7 +306,7 @@ func (s Scope) control(c Config, of wire.Subjects) (p Subjects) {
 		write(each(s.Elections, func(e string) string { return lease.KeyEntry(e, "*") })...)
 		write(each(rosters, lease.KeyRoster)...)
 		write(each(rosters, lease.KeyView)...)
-		write(each(s.Groups, func(g string) string { return lease.KeyWish(g, "*") })...)
+		write(each(s.Groups, func(g string) string { return lease.KeyGroupMember(g, "*") })...)
 	}
 	if s.Role >= RoleAdmin {
 		p.Publish = slices.Concat(p.Publish, needs.Create, needs.Repair, needs.Record, mail.Create, mail.Repair)

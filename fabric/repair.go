@@ -27,7 +27,7 @@ func (c BucketChange) String() string { return fmt.Sprintf("%s: %v -> %v", c.Fie
 
 // An adminConn is a connection to the streams of a fabric, for the functions that change them without
 // joining.
-type admin struct {
+type adminConn struct {
 	cfg    Config // with its defaults
 	conn   *conn.Conn
 	bucket *kv.Bucket
@@ -37,7 +37,7 @@ type admin struct {
 // withAdminConn connects as Join would with cfg, calls work, and prefixes its error with what. It first
 // validates pids, the processes that work concerns. If the connection is lost during work, it retries work
 // after the reconnect.
-func administer(ctx context.Context, cfg Config, what string, pids []PID, work func(admin) error) error {
+func withAdminConn(ctx context.Context, cfg Config, what string, pids []PID, work func(adminConn) error) error {
 	cfg, err := cfg.complete()
 	for _, pid := range pids {
 		err = cmp.Or(err, token.CheckPID(string(pid)))
@@ -54,14 +54,14 @@ func administer(ctx context.Context, cfg Config, what string, pids []PID, work f
 	}
 	defer cn.Close()
 	s := wire.NewSubjects(cfg.Cluster, cfg.Env, string(cfg.PID))
-	a := admin{cfg, cn, newBucket(cn, cfg, s, func(ctx context.Context) (bool, error) { return alone(ctx, cn.NC, s) }, nil), newMailStore(cfg, cn, s)}
+	a := adminConn{cfg, cn, newBucket(cn, cfg, s, func(ctx context.Context) (bool, error) { return alone(ctx, cn.NC, s) }, nil), newMailStore(cfg, cn, s)}
 	for {
 		reconnects := cn.NC.Stats().Reconnects
 		if err = work(a); err == nil {
 			return nil
 		}
 		if ctx.Err() == nil && (cn.NC.IsReconnecting() || cn.NC.Stats().Reconnects != reconnects) {
-			if err = a.reconnected(ctx); err == nil {
+			if err = a.awaitReconnect(ctx); err == nil {
 				continue
 			}
 		}
@@ -70,7 +70,7 @@ func administer(ctx context.Context, cfg Config, what string, pids []PID, work f
 }
 
 // awaitReconnect waits until a lost connection is restored or closed.
-func (a admin) reconnected(ctx context.Context) error {
+func (a adminConn) awaitReconnect(ctx context.Context) error {
 	a.cfg.Logger.Warn("the connection to the server was lost: trying again when it is back")
 	for n := 0; a.conn.NC.IsReconnecting(); n++ {
 		if err := pause.Backoff(ctx, n); err != nil {
@@ -81,7 +81,7 @@ func (a admin) reconnected(ctx context.Context) error {
 }
 
 // mailbox returns the mailbox of pid.
-func (a admin) box(pid string) mail.Box {
+func (a adminConn) mailbox(pid string) mail.Box {
 	return boxOf(wire.NewSubjects(a.cfg.Cluster, a.cfg.Env, pid), a.cfg.Mailbox, a.cfg.Lease)
 }
 
@@ -94,10 +94,10 @@ func (a admin) box(pid string) mail.Box {
 // cfg.Mailbox except On, Attempts and Backoff. After an error, some mailboxes may have been created. The
 // call is idempotent.
 func CreateMailboxes(ctx context.Context, cfg Config, pids ...PID) error {
-	return administer(ctx, cfg, "mailboxes of", pids, func(a admin) error {
+	return withAdminConn(ctx, cfg, "mailboxes of", pids, func(a adminConn) error {
 		err := a.store.Open(ctx, true)
 		for i := 0; i < len(pids) && err == nil; i++ {
-			err = a.store.CreateMailbox(ctx, a.box(string(pids[i])))
+			err = a.store.CreateMailbox(ctx, a.mailbox(string(pids[i])))
 		}
 		return err
 	})
@@ -111,9 +111,9 @@ func CreateMailboxes(ctx context.Context, cfg Config, pids ...PID) error {
 // also be allowed to publish to $JS.API.STREAM.PURGE.fab_CLUSTER_ENV_mail, which no printed permission
 // includes.
 func RemoveMailboxes(ctx context.Context, cfg Config, pids ...PID) error {
-	return administer(ctx, cfg, "mailboxes of", pids, func(a admin) error {
+	return withAdminConn(ctx, cfg, "mailboxes of", pids, func(a adminConn) error {
 		for _, pid := range pids {
-			err := a.store.Remove(ctx, a.box(string(pid)))
+			err := a.store.Remove(ctx, a.mailbox(string(pid)))
 			if errors.Is(err, mail.ErrInUse) {
 				err = fmt.Errorf("%w: %w", ErrPIDInUse, err)
 			}
@@ -141,7 +141,7 @@ func Repair(ctx context.Context, cfg Config, replicas int, dry bool) (changes []
 	if replicas < 0 || replicas > 5 {
 		return nil, &ConfigError{"Replicas", fmt.Sprintf("%d is not within 1 and 5", replicas)}
 	}
-	err = administer(ctx, cfg, "repair", nil, func(a admin) error {
+	err = withAdminConn(ctx, cfg, "repair", nil, func(a adminConn) error {
 		found, err := a.repair(ctx, replicas, dry)
 		for _, c := range found { // an earlier attempt may have found it, too
 			if !slices.ContainsFunc(changes, func(other BucketChange) bool { return other.Field == c.Field }) {
@@ -154,7 +154,7 @@ func Repair(ctx context.Context, cfg Config, replicas int, dry bool) (changes []
 }
 
 // repair corrects the bucket, its history and the streams of durable messages, until one of them fails.
-func (a admin) repair(ctx context.Context, replicas int, dry bool) (changes []BucketChange, err error) {
+func (a adminConn) repair(ctx context.Context, replicas int, dry bool) (changes []BucketChange, err error) {
 	found, err := a.bucket.Repair(ctx, replicas, dry)
 	if changes = bucketChanges(found); err != nil {
 		return changes, err
@@ -199,7 +199,7 @@ func mailChanges(found []*mail.ConfigError) (changes []BucketChange) {
 // permission to delete the two streams, which [RoleAdmin] has.
 func RenewMail(ctx context.Context, cfg Config, dry bool) (changes []BucketChange, err error) {
 	var owners []string // kept across attempts, because an attempt may fail after it has deleted the mailboxes
-	err = administer(ctx, cfg, "renew the mail of", nil, func(a admin) error {
+	err = withAdminConn(ctx, cfg, "renew the mail of", nil, func(a adminConn) error {
 		err := a.store.Open(ctx, len(owners) > 0 && !dry)
 		if errors.Is(err, mail.ErrNoStream) {
 			return nil // nobody has used durable messages
@@ -213,7 +213,7 @@ func RenewMail(ctx context.Context, cfg Config, dry bool) (changes []BucketChang
 		}
 		provide := func(ctx context.Context) (err error) {
 			for i := 0; i < len(owners) && err == nil; i++ {
-				err = a.store.CreateMailbox(ctx, a.box(owners[i]))
+				err = a.store.CreateMailbox(ctx, a.mailbox(owners[i]))
 			}
 			return err
 		}
@@ -223,7 +223,7 @@ func RenewMail(ctx context.Context, cfg Config, dry bool) (changes []BucketChang
 			}
 		}
 		owners = append(owners, more...)
-		found, err := a.store.Recreate(ctx, dry, a.up, provide)
+		found, err := a.store.Recreate(ctx, dry, a.alivePIDs, provide)
 		if len(found) > 0 {
 			changes = mailChanges(found)
 		}
@@ -236,8 +236,8 @@ func RenewMail(ctx context.Context, cfg Config, dry bool) (changes []BucketChang
 }
 
 // alivePIDs returns the PIDs of the running processes.
-func (a admin) up(ctx context.Context) (map[string]bool, error) {
-	sessions, err := lease.Speakers(ctx, a.bucket)
+func (a adminConn) alivePIDs(ctx context.Context) (map[string]bool, error) {
+	sessions, err := lease.AliveSessions(ctx, a.bucket)
 	pids := map[string]bool{}
 	for _, s := range sessions {
 		pids[s.PID] = true
@@ -252,5 +252,5 @@ func (a admin) up(ctx context.Context) (map[string]bool, error) {
 //
 // Record connects as Join would with cfg. The user needs the permissions of [RoleAdmin].
 func Record(ctx context.Context, cfg Config, bytes int64) error {
-	return administer(ctx, cfg, "record", nil, func(a admin) error { return a.bucket.Record(ctx, bytes) })
+	return withAdminConn(ctx, cfg, "record", nil, func(a adminConn) error { return a.bucket.Record(ctx, bytes) })
 }

@@ -97,7 +97,7 @@ func (tp *transport) vitals() wire.Vitals {
 	v := wire.Vitals{
 		Waiting: uint64(s.Waiting), Limit: uint64(box.maxMsgs), Bytes: uint64(max(box.usedBytes(), 0)), LimitBytes: uint64(box.maxBytes),
 		Sent: s.Sent, Received: s.Received, Rejected: s.Rejected, Dropped: s.Dropped, Expired: s.Expired, Undeliverable: s.Undeliverable,
-		Links: uint64(len(tp.out.Links())), Lease: uint64(tp.cfg.lease.Milliseconds()), Left: uint64(left.Milliseconds()), Version: release(),
+		Links: uint64(len(tp.out.Links())), Lease: uint64(tp.cfg.lease.Milliseconds()), Left: uint64(left.Milliseconds()), Version: moduleVersion(),
 	}
 	if tp.cfg.leaseTrouble != nil {
 		v.Trouble = uint8(tp.cfg.leaseTrouble())

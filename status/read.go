@@ -190,7 +190,7 @@ func (r *reader) readGroupMembership(ctx context.Context, s *snapshot) error {
 		if s.coordinated(v) {
 			continue
 		}
-		entries, err := r.bucket.List(ctx, lease.KeyWish(strings.TrimPrefix(v.Key, groupViewPrefix), "*"))
+		entries, err := r.bucket.List(ctx, lease.KeyGroupMember(strings.TrimPrefix(v.Key, groupViewPrefix), "*"))
 		if err != nil {
 			return err
 		}

@@ -106,7 +106,7 @@ func (s *snapshot) coordinated(group *roster.View) bool {
 // isGroupMember reports whether a member of a group's view is alive and has not left the group.
 func (s *snapshot) isGroupMember(group *roster.View, m *roster.Member) bool {
 	name := strings.TrimPrefix(group.Key, groupViewPrefix)
-	return s.alive(m.PID, m.Inc) && (s.coordinated(group) || s.inGroup[lease.KeyWish(name, m.PID)])
+	return s.alive(m.PID, m.Inc) && (s.coordinated(group) || s.inGroup[lease.KeyGroupMember(name, m.PID)])
 }
 
 // unlistedKeys returns the keys of processes that have gone, lead an election or are all that a group has, and are

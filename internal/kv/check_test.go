@@ -13,10 +13,10 @@ import (
 // the same.
 func TestCheckNamesTheSetting(t *testing.T) {
 	b := New(nil, Config{Name: "fab_a_b", Feed: "fab.a.b.kv", Logger: slog.New(slog.DiscardHandler)})
-	if err := b.check(b.config(1, time.Now())); err != nil {
+	if err := b.checkSettings(b.streamConfig(1, time.Now())); err != nil {
 		t.Errorf("check of its own config = %v", err)
 	}
-	if err := b.check(b.config(3, time.Time{})); err != nil {
+	if err := b.checkSettings(b.streamConfig(3, time.Time{})); err != nil {
 		t.Errorf("check of one with other replicas and age = %v", err)
 	}
 	for field, change := range map[string]func(*jetstream.StreamConfig){
@@ -38,10 +38,10 @@ func TestCheckNamesTheSetting(t *testing.T) {
 		"no_ack":                    func(c *jetstream.StreamConfig) { c.NoAck = true },
 		"republish":                 func(c *jetstream.StreamConfig) { c.RePublish.HeadersOnly = true },
 	} {
-		c := b.config(1, time.Now())
+		c := b.streamConfig(1, time.Now())
 		change(&c)
-		if e, ok := errors.AsType[*ConfigError](b.check(c)); !ok || e.Field != field {
-			t.Errorf("check with a changed %s = %v, want a *ConfigError about it", field, b.check(c))
+		if e, ok := errors.AsType[*ConfigError](b.checkSettings(c)); !ok || e.Field != field {
+			t.Errorf("check with a changed %s = %v, want a *ConfigError about it", field, b.checkSettings(c))
 		}
 	}
 }

@@ -14,12 +14,12 @@ import (
 
 // Sizes of a stream in an account that requires a size limit for each stream.
 const (
-	wantBytes  = 64 << 20
-	leastBytes = 1 << 20
+	defaultStreamBytes = 64 << 20
+	minStreamBytes     = 1 << 20
 )
 
 // defaultReplicas is the number of replicas of a stream if there are enough servers.
-const copies = 3
+const defaultReplicas = 3
 
 // CreateStream creates a stream by calling create, which sends one request to JetStream, and returns the
 // settings of the last request. Only JetStream knows how many servers can hold the stream and how much
@@ -34,21 +34,21 @@ const copies = 3
 // create.
 func CreateStream(cfg jetstream.StreamConfig, least int64, create func(jetstream.StreamConfig) error) (jetstream.StreamConfig, error) {
 	want := cfg
-	cfg.Replicas = cmp.Or(cfg.Replicas, copies)
+	cfg.Replicas = cmp.Or(cfg.Replicas, defaultReplicas)
 	for {
 		err := create(cfg)
-		e := refusalOf(err)
+		e := apiErrorOf(err)
 		switch {
 		case e == nil:
 			return cfg, err
 		case least > 0 && e.ErrCode == codeBytesRequired && cfg.MaxBytes <= 0:
-			cfg.MaxBytes = wantBytes
-		case least > 0 && (e.refusesRoom() || e.ErrCode == codeStreamTooLarge) && cfg.MaxBytes/2 >= least:
+			cfg.MaxBytes = defaultStreamBytes
+		case least > 0 && (e.lacksStorage() || e.ErrCode == codeStreamTooLarge) && cfg.MaxBytes/2 >= least:
 			cfg.MaxBytes /= 2
-		case want.Replicas == 0 && cfg.Replicas > 1 && e.refusesCopies():
+		case want.Replicas == 0 && cfg.Replicas > 1 && e.refusesReplicas():
 			cfg.Replicas, cfg.MaxBytes = 1, want.MaxBytes // one replica may use the space of three
-		case e.limit(cfg) != "":
-			return cfg, &RefusedError{Limit: e.limit(cfg), err: err}
+		case e.exceededLimit(cfg) != "":
+			return cfg, &RefusedError{Limit: e.exceededLimit(cfg), err: err}
 		default:
 			return cfg, err
 		}
@@ -56,7 +56,7 @@ func CreateStream(cfg jetstream.StreamConfig, least int64, create func(jetstream
 }
 
 // apiErrorOf returns JetStream's error response from an error of this package or of nats.go, or nil.
-func refusalOf(err error) *apiError {
+func apiErrorOf(err error) *apiError {
 	if e, ok := errors.AsType[*jetstream.APIError](err); ok {
 		return &apiError{Code: e.Code, ErrCode: int(e.ErrorCode), Description: e.Description}
 	}
@@ -66,17 +66,17 @@ func refusalOf(err error) *apiError {
 
 // create creates the bucket. If there is not enough space, it shrinks the recorder and retries.
 func (b *Bucket) create(ctx context.Context) (*jetstream.StreamInfo, error) {
-	cfg, least := b.config(b.cfg.Replicas, time.Now()), int64(leastBytes)
+	cfg, least := b.streamConfig(b.cfg.Replicas, time.Now()), int64(minStreamBytes)
 	if b.cfg.Bytes > 0 {
 		cfg.MaxBytes, least = b.cfg.Bytes, 0
 	}
 	b.mu.Lock()
-	b.first = cfg.FirstSeq
+	b.requestedFirstRev = cfg.FirstSeq
 	b.mu.Unlock()
 	info := new(jetstream.StreamInfo)
 	cfg, err := CreateStream(cfg, least, func(cfg jetstream.StreamConfig) error {
 		err := b.configure(ctx, verbCreate, cfg, info)
-		if e := refusalOf(err); e != nil && e.refusesRoom() && b.makeRoom(ctx) {
+		if e := apiErrorOf(err); e != nil && e.lacksStorage() && b.shrinkRecorder(ctx) {
 			err = b.configure(ctx, verbCreate, cfg, info)
 		}
 		return err
@@ -93,31 +93,31 @@ func (b *Bucket) configure(ctx context.Context, verb string, cfg jetstream.Strea
 	if err != nil {
 		return err
 	}
-	return b.call(ctx, verb+cfg.Name, string(req), info)
+	return b.callAPI(ctx, verb+cfg.Name, string(req), info)
 }
 
 // noteIfCreated reports whether this process has created the bucket, at most once for each bucket. It
 // compares the first revision, because the reply to the create request may have been lost.
-func (b *Bucket) isNew(info *jetstream.StreamInfo) bool {
+func (b *Bucket) noteIfCreated(info *jetstream.StreamInfo) bool {
 	b.mu.Lock()
-	made := b.first != 0 && b.first == info.Config.FirstSeq
+	made := b.requestedFirstRev != 0 && b.requestedFirstRev == info.Config.FirstSeq
 	if made {
-		b.first, b.longest = 0, max(b.longest, b.cfg.Admit)
+		b.requestedFirstRev, b.longestLease = 0, max(b.longestLease, b.cfg.Admit)
 	}
 	b.mu.Unlock()
 	if made {
 		b.logger.Info("bucket created", "bucket", b.cfg.Name, "replicas", info.Config.Replicas)
-		b.made()
+		b.onCreated()
 	}
 	return made
 }
 
 // lacksStorage reports whether too little storage is left, because other streams use or reserve it.
-func (e *apiError) refusesRoom() bool { return e.ErrCode == codeNoStorage || e.saysNoStorage() }
+func (e *apiError) lacksStorage() bool { return e.ErrCode == codeNoStorage || e.saysNoStorage() }
 
 // refusesReplicas reports whether there are too few servers for a stream, or the account may not use them.
 // It returns false if a server is only offline, because that server may come back.
-func (e *apiError) refusesCopies() bool {
+func (e *apiError) refusesReplicas() bool {
 	switch e.ErrCode {
 	case codeReplicasAlone, codeNoLimits:
 		return true
@@ -136,7 +136,7 @@ func (e *apiError) saysNoStorage() bool {
 
 // exceededLimit describes the limit that keeps JetStream from creating a stream with cfg. It returns "" if
 // retrying may help.
-func (e *apiError) limit(cfg jetstream.StreamConfig) string {
+func (e *apiError) exceededLimit(cfg jetstream.StreamConfig) string {
 	switch e.ErrCode {
 	case codeNoStorage:
 		return "the server or the account has too little storage on disk (max_file)"

@@ -178,28 +178,28 @@ func decode(data []byte, v any) error {
 }
 
 // notApplied reports whether err proves that nothing was applied.
-func definite(err error) bool {
+func notApplied(err error) bool {
 	e, ok := errors.AsType[*apiError](err)
 	return ok && e.ErrCode != codeTemporarilyDown || errors.Is(err, nats.ErrMaxPayload) // then nothing was sent
 }
 
 // unknownOutcome wraps the error of a failed request in ErrUnknown.
-func unknown(err error) error {
+func unknownOutcome(err error) error {
 	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, nats.ErrTimeout) {
 		err = errors.New("no answer in time")
 	}
 	if errors.Is(err, nats.ErrReconnectBufExceeded) {
-		return awayError{err}
+		return disconnectedError{err}
 	}
 	return fmt.Errorf("%w: %w", ErrUnknown, err)
 }
 
 // A disconnectedError is the error of a request made without a connection. Its text omits that of nats.go,
 // which would send people looking for a full buffer.
-type awayError struct{ err error }
+type disconnectedError struct{ err error }
 
-func (e awayError) Error() string   { return "the server is away" }
-func (e awayError) Unwrap() []error { return []error{ErrUnknown, e.err} }
+func (e disconnectedError) Error() string   { return "the server is away" }
+func (e disconnectedError) Unwrap() []error { return []error{ErrUnknown, e.err} }
 
 // A Trouble is the reason why the writes of a process fail. Its values are stored and sent, so they must
 // not change.

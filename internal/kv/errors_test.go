@@ -10,14 +10,14 @@ import (
 // What JetStream refuses at the moment is tried again.
 func TestTooManyRequests(t *testing.T) {
 	err := decode([]byte(`{"error":{"code":429,"err_code":10167,"description":"too many requests"},"stream":"KV_x","seq":0}`), new(struct{}))
-	if !errors.Is(err, ErrBusy) || final(err) {
+	if !errors.Is(err, ErrBusy) || isPermanent(err) {
 		t.Errorf("%v: want one that wraps ErrBusy and is not final", err)
 	}
 }
 
 // Without a connection, people read that the server is away, and nothing of a buffer.
 func TestUnknownWithoutAConnection(t *testing.T) {
-	if err := unknown(nats.ErrReconnectBufExceeded); err.Error() != "the server is away" || !errors.Is(err, ErrUnknown) || !errors.Is(err, nats.ErrReconnectBufExceeded) {
+	if err := unknownOutcome(nats.ErrReconnectBufExceeded); err.Error() != "the server is away" || !errors.Is(err, ErrUnknown) || !errors.Is(err, nats.ErrReconnectBufExceeded) {
 		t.Errorf("the error is %q", err)
 	}
 }

@@ -14,11 +14,11 @@ const (
 )
 
 // setValue sets the value of a record that was stored with the headers h.
-func (e *Entry) fill(h nats.Header, data []byte) {
+func (e *Entry) setValue(h nats.Header, data []byte) {
 	switch {
-	case h[headerStream] != nil, !removal(h) && h[headerExpected] == nil && h[headerGuard] == nil:
+	case h[headerStream] != nil, !isDeleteMarker(h) && h[headerExpected] == nil && h[headerGuard] == nil:
 		e.Value, e.Foreign = []byte{}, true
-	case removal(h):
+	case isDeleteMarker(h):
 	case data == nil:
 		e.Value = []byte{}
 	default:
@@ -28,6 +28,6 @@ func (e *Entry) fill(h nats.Header, data []byte) {
 
 // isDeleteMarker reports whether the headers mark a deletion. Delete markers come from the standard NATS
 // tools, and from a [Write] with Absent.
-func removal(h nats.Header) bool {
+func isDeleteMarker(h nats.Header) bool {
 	return lastValue(h, "KV-Operation") != "" || lastValue(h, "Nats-Marker-Reason") != ""
 }

@@ -13,28 +13,28 @@ import (
 )
 
 // buildLevel is the highest protocol level that this process supports.
-func (b *Bucket) build() int { return cmp.Or(b.cfg.Build, level.Build) }
+func (b *Bucket) buildLevel() int { return cmp.Or(b.cfg.Build, level.Build) }
 
 // Level returns the fabric's protocol level. A new bucket starts at the lowest level that its creator
 // supports, so that processes of earlier releases can join.
 func (b *Bucket) Level() int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return cmp.Or(b.level, level.Least(b.build()))
+	return cmp.Or(b.level, level.Least(b.buildLevel()))
 }
 
 // raiseToMinLevel raises the fabric's level, which is now, to the lowest level that this process supports.
 // If this process may not raise it, it waits for one that may. It returns a [LevelError] if another process
 // does not support the new level, because an upgrade skipped a release. If such a process has only just
 // exited, it waits to see whether that process restarts.
-func (b *Bucket) follow(ctx context.Context, now int) error {
-	least := level.Least(b.build())
-	behind, err := b.leftBehind(ctx, least)
+func (b *Bucket) raiseToMinLevel(ctx context.Context, now int) error {
+	least := level.Least(b.buildLevel())
+	behind, err := b.findOlderProcess(ctx, least)
 	if err != nil {
 		return err
 	}
 	if behind != "" {
-		return &LevelError{Fabric: now, Build: b.build(), Behind: behind}
+		return &LevelError{Fabric: now, Build: b.buildLevel(), Behind: behind}
 	}
 	if !b.cfg.NoOpen {
 		return b.Raise(ctx, least)
@@ -47,7 +47,7 @@ func (b *Bucket) follow(ctx context.Context, now int) error {
 
 // findOlderProcess returns a running process that does not support lvl, or "" once there has been none for
 // the longest lease.
-func (b *Bucket) leftBehind(ctx context.Context, lvl int) (string, error) {
+func (b *Bucket) findOlderProcess(ctx context.Context, lvl int) (string, error) {
 	if b.cfg.Behind == nil {
 		return "", nil
 	}
@@ -67,17 +67,17 @@ func (b *Bucket) leftBehind(ctx context.Context, lvl int) (string, error) {
 
 // Raise raises the fabric's protocol level to lvl. The caller must know that every process supports lvl.
 func (b *Bucket) Raise(ctx context.Context, lvl int) error {
-	return b.amend(ctx, func(r *openRecord) { r.state(r.lease(), max(r.level(), lvl)) })
+	return b.updateOpenRecord(ctx, func(r *openRecord) { r.set(r.lease(), max(r.level(), lvl)) })
 }
 
 // Lengthen makes the fabric allow leases as long as lease.
 func (b *Bucket) Lengthen(ctx context.Context, lease time.Duration) error {
-	return b.amend(ctx, func(r *openRecord) { r.state(max(r.lease(), lease), r.level()) })
+	return b.updateOpenRecord(ctx, func(r *openRecord) { r.set(max(r.lease(), lease), r.level()) })
 }
 
 // updateOpenRecord changes the record [KeyOpen] of an open bucket, and signals the other processes to read
 // it. The bucket stays open for all processes that have opened it.
-func (b *Bucket) amend(ctx context.Context, change func(*openRecord)) error {
+func (b *Bucket) updateOpenRecord(ctx context.Context, change func(*openRecord)) error {
 	for n := 0; ; n++ {
 		info, err := b.info(ctx)
 		var e Entry
@@ -102,14 +102,14 @@ func (b *Bucket) amend(ctx context.Context, change func(*openRecord)) error {
 			return nil
 		}
 		openedAt, openedLease := r.firstOpening(e)
-		next.Opened, next.OpenedAt, next.OpenedLeaseMS = opening(e), openedAt.UTC(), openedLease.Milliseconds()
+		next.Opened, next.OpenedAt, next.OpenedLeaseMS = openingRevision(e), openedAt.UTC(), openedLease.Milliseconds()
 		value, err := json.Marshal(next)
 		if err != nil {
 			return err
 		}
 		value = RestOf(e.Value, r).Add(value)
 		if _, err = b.Put(ctx, Write{Key: KeyOpen, Value: value, GuardRev: e.Rev}); err == nil {
-			b.heard(next)
+			b.noteOpenRecord(next)
 			if _, err := b.cfg.Alone(ctx); err != nil {
 				b.logger.Debug("cannot ask the others to look", "err", err)
 			}

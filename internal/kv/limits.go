@@ -22,31 +22,31 @@ type Limits struct {
 // LimitsOf returns the limits of an account for a number of replicas. An account has either one set of
 // limits, or a tier for each number of replicas that it allows. JWT accounts and hosted NATS often have
 // tiers.
-func LimitsOf(account *jetstream.AccountInfo, copies int) Limits {
-	copies = max(copies, 1)
-	n, tier := int64(copies), account.Tier
+func LimitsOf(account *jetstream.AccountInfo, replicas int) Limits {
+	replicas = max(replicas, 1)
+	n, tier := int64(replicas), account.Tier
 	tier.Consumers = 0
 	storage := tier.Limits.MaxStore / n // without tiers, each replica counts
 	if len(account.Tiers) > 0 {
-		tier = account.Tiers[fmt.Sprint("R", copies)]
+		tier = account.Tiers[fmt.Sprint("R", replicas)]
 		if tier.Limits == (jetstream.AccountLimits{}) {
 			return Limits{}
 		}
 		storage = tier.Limits.MaxStore
 	}
 	l := Limits{true, math.MaxInt, math.MaxInt, math.MaxInt64, math.MaxInt64, math.MaxInt64}
-	if most := tier.Limits.MaxStreams; most > 0 {
-		l.Streams = max(most-tier.Streams, 0)
+	if limit := tier.Limits.MaxStreams; limit > 0 {
+		l.Streams = max(limit-tier.Streams, 0)
 	}
-	if most := tier.Limits.MaxConsumers; most > 0 {
-		l.Consumers = max(most-tier.Consumers, 0)
+	if limit := tier.Limits.MaxConsumers; limit > 0 {
+		l.Consumers = max(limit-tier.Consumers, 0)
 	}
 	if tier.Limits.MaxStore >= 0 {
 		l.Unused = max(storage-int64(tier.Store)/n, 0)
 		l.Bytes = min(max(storage-int64(tier.ReservedStore), 0), l.Unused)
 	}
-	if most := tier.Limits.StoreMaxStreamBytes; most > 0 {
-		l.StreamBytes = most
+	if limit := tier.Limits.StoreMaxStreamBytes; limit > 0 {
+		l.StreamBytes = limit
 	}
 	return l
 }

@@ -27,7 +27,7 @@ const (
 	// maxKeyTail is the longest text that ">" matches in a key of the fabric.
 	maxKeyTail = 6 * token.MaxLen
 	// scanRanges is into how many ranges of revisions a scan is divided, so that it can read them in parallel.
-	scanRanges = 8 * readers
+	scanRanges = 8 * maxParallel
 	// maxScanPasses limits how often a scan follows keys that were rewritten while it ran.
 	maxScanPasses = 4
 	// A scan is repeated from the start, to drop expired keys, after minRescanInterval or after rescanPerKey times the
@@ -103,7 +103,7 @@ func (b *Bucket) listFits(pattern string, n int) bool {
 func (b *Bucket) requestSubjects(ctx context.Context, pattern string, offset int) (info subjectsInfo, err error) {
 	req, err := json.Marshal(map[string]any{"subjects_filter": "$KV." + b.cfg.Name + "." + pattern, "offset": offset})
 	if err == nil {
-		err = b.call(ctx, verbInfo+b.stream(), string(req), &info)
+		err = b.callAPI(ctx, verbInfo+b.stream(), string(req), &info)
 	}
 	if err == nil {
 		b.location.Store(info.Cluster)
@@ -180,12 +180,12 @@ func (b *Bucket) scanRevisions(ctx context.Context, pattern string, first, last 
 	if first > last {
 		return nil
 	}
-	width := max((last-first)/scanRanges+1, readers)
+	width := max((last-first)/scanRanges+1, maxParallel)
 	var mu sync.Mutex // guards keys
 	return Each(ctx, int((last-first)/width)+1, func(ctx context.Context, i int) error {
 		from := first + uint64(i)*width
 		for rev, end := from, min(from+width-1, last); rev <= end; {
-			e, _, found, err := b.fetch(ctx, b.next(pattern, rev))
+			e, _, found, err := b.getMessage(ctx, b.nextRequest(pattern, rev))
 			if err != nil || !found {
 				return err
 			}

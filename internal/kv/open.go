@@ -29,11 +29,11 @@ const ReplicatedLease = 15 * time.Second
 // failures (no leader or no peers yet) until ctx ends, and returns at once if retrying cannot help (no
 // JetStream, a missing permission, a wrong setting, a lease longer than the fabric allows). Open never
 // changes the settings of an existing bucket.
-func (b *Bucket) Open(ctx context.Context) error { return b.until(ctx, b.open) }
+func (b *Bucket) Open(ctx context.Context) error { return b.retry(ctx, b.open) }
 
 // Probe waits until the server has the JetStream that a bucket needs. It is for a process
 // that only reads. It returns nil if there is no bucket.
-func (b *Bucket) Probe(ctx context.Context) error { return b.until(ctx, b.probe) }
+func (b *Bucket) Probe(ctx context.Context) error { return b.retry(ctx, b.probe) }
 
 func (b *Bucket) probe(ctx context.Context) error {
 	var (
@@ -54,27 +54,27 @@ func (b *Bucket) probe(ctx context.Context) error {
 	}
 	r, ours := parseOpen(e)
 	if ours {
-		b.heard(r)
+		b.noteOpenRecord(r)
 	}
-	if lvl := b.Level(); lvl > b.build() {
-		return &LevelError{Fabric: lvl, Build: b.build()}
+	if lvl := b.Level(); lvl > b.buildLevel() {
+		return &LevelError{Fabric: lvl, Build: b.buildLevel()}
 	}
 	return nil
 }
 
 // retry calls f until it succeeds, ctx ends, or the error is permanent. A missing JetStream is not
 // permanent if JetStream may run on a server to which this one is not linked yet.
-func (b *Bucket) until(ctx context.Context, f func(context.Context) error) error {
+func (b *Bucket) retry(ctx context.Context, f func(context.Context) error) error {
 	told := false
 	for n := 0; ; n++ {
 		err := f(ctx)
-		unlinked := errors.Is(err, nats.ErrNoResponders) && b.elsewhere()
-		if err == nil || final(err) && !unlinked {
+		unlinked := errors.Is(err, nats.ErrNoResponders) && b.jetStreamMayBeRemote()
+		if err == nil || isPermanent(err) && !unlinked {
 			return err
 		}
 		if unlinked && !told {
 			told = true
-			b.logger.Warn(b.awaited())
+			b.logger.Warn(b.unlinkedWarning())
 		}
 		b.logger.Debug("bucket not open yet", "err", err)
 		if waitErr := pause.Backoff(ctx, n); waitErr != nil {
@@ -86,13 +86,13 @@ func (b *Bucket) until(ctx context.Context, f func(context.Context) error) error
 // jetStreamMayBeRemote reports whether JetStream may run on another server than the one that this process
 // is connected to: in a domain, a hub or a cluster. A single leaf node with a name reports that name as its
 // cluster name. Without a name, it looks like any server without JetStream.
-func (b *Bucket) elsewhere() bool {
+func (b *Bucket) jetStreamMayBeRemote() bool {
 	has, _ := b.nc.ConnectedServerJetStream()
 	return b.cfg.Domain != "" || !has && b.nc.ConnectedClusterName() != ""
 }
 
 // unlinkedWarning returns the log message for a JetStream that cannot be reached yet.
-func (b *Bucket) awaited() string {
+func (b *Bucket) unlinkedWarning() string {
 	if b.cfg.Domain != "" {
 		return "JetStream's domain " + b.cfg.Domain + " does not answer yet: waiting until its server is linked to this one"
 	}
@@ -100,7 +100,7 @@ func (b *Bucket) awaited() string {
 }
 
 // isPermanent reports whether retrying cannot help.
-func final(err error) bool {
+func isPermanent(err error) bool {
 	if errors.Is(err, ErrNoJetStream) || errors.Is(err, ErrOldServer) {
 		return true
 	}
@@ -135,22 +135,22 @@ func (b *Bucket) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := b.check(info.Config); err != nil {
+	if err := b.checkSettings(info.Config); err != nil {
 		return err
 	}
-	b.silence.Store(info)
+	b.infoAtOpen.Store(info)
 	b.mu.Lock()
 	if info.Config.Replicas > 1 && !b.created.Equal(info.Created) { // matters only if this process opens the bucket
-		b.longest = max(b.longest, ReplicatedLease)
+		b.longestLease = max(b.longestLease, ReplicatedLease)
 	}
-	rolled := b.rolled && b.created.Equal(info.Created)
+	rolled := b.rolledBack && b.created.Equal(info.Created)
 	b.mu.Unlock()
 	if rolled {
-		if err := b.raise(ctx); err != nil {
+		if err := b.recoverFromRollback(ctx); err != nil {
 			return err
 		}
 	}
-	return b.unlock(ctx, info.Created, b.isNew(info), rolled)
+	return b.awaitOpen(ctx, info.Created, b.noteIfCreated(info), rolled)
 }
 
 // checkServer asks for the account's JetStream and its API level.
@@ -163,7 +163,7 @@ func (b *Bucket) checkServer(ctx context.Context) error {
 // [ErrOldServer] if a bucket cannot work there.
 func (b *Bucket) Account(ctx context.Context) (*jetstream.AccountInfo, error) {
 	account := new(jetstream.AccountInfo)
-	err := b.call(ctx, verbAccount, "", account)
+	err := b.callAPI(ctx, verbAccount, "", account)
 	if errors.Is(err, nats.ErrNoResponders) {
 		return nil, fmt.Errorf("nobody answers %sINFO (%w): %w", b.api, err, ErrNoJetStream)
 	}
@@ -187,7 +187,7 @@ func (b *Bucket) Clock(ctx context.Context) (time.Time, error) {
 
 func (b *Bucket) info(ctx context.Context) (*jetstream.StreamInfo, error) {
 	info := new(jetstream.StreamInfo)
-	if err := b.call(ctx, verbInfo+b.stream(), "", info); err != nil {
+	if err := b.callAPI(ctx, verbInfo+b.stream(), "", info); err != nil {
 		return nil, fmt.Errorf("bucket %s: %w", b.cfg.Name, err)
 	}
 	b.location.Store(info.Cluster)
@@ -198,48 +198,48 @@ func (b *Bucket) info(ctx context.Context) (*jetstream.StreamInfo, error) {
 // other nodes, which takes about 40 ms. If no node is connected, the bucket's creator opens it within
 // milliseconds. Probing earlier could reach the creator, and a probe that has a subscriber takes a second,
 // because nobody replies to it.
-const patient = 3
+const pollsBeforeProbe = 3
 
 // A reopenWait is the state of this process while it waits for a closed bucket.
-type closure struct {
-	created  time.Time // of the bucket
-	made     bool      // this process has created the bucket
-	newcomer bool      // this process has never opened a bucket of the fabric
-	askAt    int       // the attempt at which this process probes for other nodes; -1 for never
-	since    time.Time
-	wait     time.Duration // the longest lease that is known; 0 if no other process is there
+type reopenWait struct {
+	created   time.Time // of the bucket
+	isCreator bool      // this process has created the bucket
+	newcomer  bool      // this process has never opened a bucket of the fabric
+	probeAt   int       // the attempt at which this process probes for other nodes; -1 for never
+	since     time.Time
+	wait      time.Duration // the longest lease that is known; 0 if no other process is there
 }
 
 // awaitOpen waits until the bucket that was created at created is open. It opens the bucket itself as soon
 // as that is safe, unless Config.NoOpen is set.
-func (b *Bucket) unlock(ctx context.Context, created time.Time, made, rolled bool) error {
-	c := closure{created: created, made: made, newcomer: b.createdAt().IsZero(), askAt: -1, since: time.Now(), wait: b.Longest()}
+func (b *Bucket) awaitOpen(ctx context.Context, created time.Time, made, rolled bool) error {
+	c := reopenWait{created: created, isCreator: made, newcomer: b.createdAt().IsZero(), probeAt: -1, since: time.Now(), wait: b.Longest()}
 	switch {
 	case made, rolled:
-		c.askAt = 0
+		c.probeAt = 0
 	case c.newcomer:
-		c.askAt = patient
+		c.probeAt = pollsBeforeProbe
 	}
-	first := b.connects()
+	first := b.reconnects()
 	for n := 0; ; n++ {
-		connects := b.connects()
+		connects := b.reconnects()
 		e, err := b.Get(ctx, KeyOpen)
 		switch r, ours := parseOpen(e); {
 		case err != nil:
 		case e.Value != nil && !ours:
 			return &ForeignError{Key: KeyOpen}
-		case r.level() > b.build():
-			return &LevelError{Fabric: r.level(), Build: b.build()}
+		case r.level() > b.buildLevel():
+			return &LevelError{Fabric: r.level(), Build: b.buildLevel()}
 		case !ours || !r.Created.Equal(created):
-			err = b.whileClosed(ctx, &c, n, e.Rev, r)
-		case r.level() < level.Least(b.build()):
-			if err := b.follow(ctx, r.level()); err != nil {
+			err = b.stepWhileClosed(ctx, &c, n, e.Rev, r)
+		case r.level() < level.Least(b.buildLevel()):
+			if err := b.raiseToMinLevel(ctx, r.level()); err != nil {
 				return err
 			}
 		default:
-			return b.opened(e, r, connects)
+			return b.markOpened(e, r, connects)
 		}
-		if err != nil && (!b.passes(err, first) || pause.Backoff(ctx, n) != nil) {
+		if err != nil && (!b.mayKeepWaiting(err, first) || pause.Backoff(ctx, n) != nil) {
 			return err
 		}
 	}
@@ -247,12 +247,12 @@ func (b *Bucket) unlock(ctx context.Context, created time.Time, made, rolled boo
 
 // stepWhileClosed makes attempt n at opening a closed bucket, whose record [KeyOpen] is r with the revision
 // rev.
-func (b *Bucket) whileClosed(ctx context.Context, c *closure, n int, rev uint64, r openRecord) error {
-	if c.askAt >= 0 && n >= c.askAt {
+func (b *Bucket) stepWhileClosed(ctx context.Context, c *reopenWait, n int, rev uint64, r openRecord) error {
+	if c.probeAt >= 0 && n >= c.probeAt {
 		// The probe makes the connected nodes notice that the bucket is new, and stop. They may have longer
 		// leases than this process knows of.
-		c.askAt = -1
-		if alone, err := b.cfg.Alone(ctx); err == nil && alone && c.made {
+		c.probeAt = -1
+		if alone, err := b.cfg.Alone(ctx); err == nil && alone && c.isCreator {
 			c.wait = 0
 		}
 	}
@@ -261,14 +261,14 @@ func (b *Bucket) whileClosed(ctx context.Context, c *closure, n int, rev uint64,
 		// level.
 		return b.writeOpen(ctx, rev, time.Time{})
 	}
-	c.wait = max(c.wait, b.heard(r))
+	c.wait = max(c.wait, b.noteOpenRecord(r))
 	if time.Since(c.since) < c.wait || b.cfg.NoOpen {
 		if err := pause.BackoffUpTo(ctx, 3, 5*time.Millisecond<<min(n, 6)); err != nil {
 			return fmt.Errorf("the bucket is new and closed for %v: %w", c.wait, err)
 		}
 		return nil
 	}
-	if err := b.same(ctx, c.created); err != nil { // r may be the next bucket's
+	if err := b.checkSameStream(ctx, c.created); err != nil { // r may be the next bucket's
 		return err
 	}
 	return b.writeOpen(ctx, rev, c.created)
@@ -276,16 +276,16 @@ func (b *Bucket) whileClosed(ctx context.Context, c *closure, n int, rev uint64,
 
 // mayKeepWaiting reports whether awaitOpen may continue its wait after err, which a slow server can cause.
 // After a reconnect it may not, because the server may have restarted and lost writes.
-func (b *Bucket) passes(err error, connects uint64) bool {
-	return !final(err) && !errors.Is(err, ErrNoBucket) && !errors.Is(err, ErrReplaced) && b.connects() == connects
+func (b *Bucket) mayKeepWaiting(err error, connects uint64) bool {
+	return !isPermanent(err) && !errors.Is(err, ErrNoBucket) && !errors.Is(err, ErrReplaced) && b.reconnects() == connects
 }
 
 // noteOpenRecord records the lease and the level that r states, and returns the lease. Whoever opens the
 // bucket must state at least that lease, or it would shut out the members that use it.
-func (b *Bucket) heard(r openRecord) time.Duration {
+func (b *Bucket) noteOpenRecord(r openRecord) time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.longest = max(b.longest, r.lease())
+	b.longestLease = max(b.longestLease, r.lease())
 	if r.Key != "" { // an absent record states no level
 		b.level = max(b.level, r.level())
 	}
@@ -294,7 +294,7 @@ func (b *Bucket) heard(r openRecord) time.Duration {
 
 // writeOpen opens the bucket that was created at created. If created is zero, it closes the bucket.
 func (b *Bucket) writeOpen(ctx context.Context, rev uint64, created time.Time) error {
-	value, err := b.openRecord(created)
+	value, err := b.encodeOpenRecord(created)
 	if err != nil {
 		return err
 	}
@@ -307,17 +307,17 @@ func (b *Bucket) writeOpen(ctx context.Context, rev uint64, created time.Time) e
 
 // encodeOpenRecord returns the record for the bucket that was created at created, with the longest lease
 // and the highest level that this process knows.
-func (b *Bucket) openRecord(created time.Time) ([]byte, error) {
-	return json.Marshal(newOpenRecord(created, b.Longest(), max(b.Level(), level.Least(b.build()))))
+func (b *Bucket) encodeOpenRecord(created time.Time) ([]byte, error) {
+	return json.Marshal(newOpenRecord(created, b.Longest(), max(b.Level(), level.Least(b.buildLevel()))))
 }
 
-func (b *Bucket) opened(e Entry, r openRecord, connects uint64) error {
+func (b *Bucket) markOpened(e Entry, r openRecord, connects uint64) error {
 	if b.cfg.Lease > r.lease() {
 		return &LeaseError{Lease: b.cfg.Lease, Longest: r.lease()}
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.created, b.longest, b.level = r.Created, r.lease(), r.level()
-	b.openRev, b.rolled, b.suspect, b.looked = opening(e), false, false, connects
+	b.created, b.longestLease, b.level = r.Created, r.lease(), r.level()
+	b.openRev, b.rolledBack, b.mustCheckClosed, b.checkedAtReconnect = openingRevision(e), false, false, connects
 	return nil
 }

@@ -29,13 +29,13 @@ const (
 	maxStored = 4096 - 256
 	// storageOverhead is what the server's file holds for each message in addition to its subject, header
 	// and data.
-	storedWith = 34
+	storageOverhead = 34
 	// maxPages is the most pages that a reader accepts. A value of MaxRecord needs fewer, even with long
 	// names.
 	maxPages = 256
 	// replacedPagesTTL is how long the pages of a replaced record are kept for readers that have already
 	// read its head.
-	linger = Reread
+	replacedPagesTTL = Reread
 
 	headerPages = "Fab-Pages" // in a head: the writer, the id, the number of the pages, and the value's checksum
 	headerGuard = "Fab-Guard" // in a page: the revision and the key that guard the head
@@ -52,7 +52,7 @@ func KeyTrial(writer string) string { return prefixPages + token.WritePID(writer
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // A pageSet is the pages of one write.
-type sheaf struct {
+type pageSet struct {
 	writer, id string
 	count      int
 	sum        uint32 // of the whole value
@@ -60,42 +60,44 @@ type sheaf struct {
 	guard      string // the key that guards the head, and its revision
 	guardRev   uint64
 
-	made  time.Time // when the write began; wall-clock time, because the machine may be suspended
-	found time.Time // when Sweep first saw the pages; zero if it has not
-	parts [][]byte  // until the write has finished: the value, starting with the head's part
-	ready bool      // all pages are stored
-	rev   uint64    // of the head, if it was stored
+	startedAt time.Time // when the write began; wall-clock time, because the machine may be suspended
+	firstSeen time.Time // when Sweep first saw the pages; zero if it has not
+	parts     [][]byte  // until the write has finished: the value, starting with the head's part
+	stored    bool      // all pages are stored
+	rev       uint64    // of the head, if it was stored
 
 	// Bucket.mu guards the fields below, which are used after the head was stored.
-	before *sheaf      // of the record that this one has replaced
-	fuse   *time.Timer // removes the pages; set when the record was replaced
+	previous    *pageSet    // of the record that this one has replaced
+	deleteTimer *time.Timer // removes the pages; set when the record was replaced
 }
 
-// page returns the key of page i, which counts from 1.
-func (s *sheaf) page(i int) string {
+// pageKey returns the key of page i, which counts from 1.
+func (s *pageSet) pageKey(i int) string {
 	return prefixPages + s.writer + "." + s.id + "." + strconv.Itoa(i) + "." + s.key
 }
 
-func (s *sheaf) line() string { return fmt.Sprintf("%s %s %d %08x", s.writer, s.id, s.count, s.sum) }
+func (s *pageSet) header() string {
+	return fmt.Sprintf("%s %s %d %08x", s.writer, s.id, s.count, s.sum)
+}
 
 // parsePageSet parses the Fab-Pages header of a head.
-func sheafOf(key, line string) (*sheaf, bool) {
-	s := &sheaf{key: key}
+func parsePageSet(key, line string) (*pageSet, bool) {
+	s := &pageSet{key: key}
 	n, err := fmt.Sscanf(line, "%s %s %d %x", &s.writer, &s.id, &s.count, &s.sum)
 	return s, n == 4 && err == nil && s.count > 0 && s.count <= maxPages && !strings.ContainsAny(s.writer+s.id, ".*>")
 }
 
 // splitIntoPages splits the value of w into pages. It returns nil if w is stored as one record, because it
 // is short or because this process lacks the permission to write pages.
-func (b *Bucket) cut(ctx context.Context, w Write) *sheaf {
-	if room(b.message(w, nil)) >= 0 || b.cfg.PID == "" || len(w.Value) > MaxRecord || !b.mayPage(ctx) {
+func (b *Bucket) splitIntoPages(ctx context.Context, w Write) *pageSet {
+	if spaceLeft(b.message(w, nil)) >= 0 || b.cfg.PID == "" || len(w.Value) > MaxRecord || !b.mayWritePages(ctx) {
 		return nil
 	}
-	s := &sheaf{
+	s := &pageSet{
 		writer: token.WritePID(b.cfg.PID), id: nuid.Next(), count: maxPages, sum: crc32.Checksum(w.Value, castagnoli),
-		key: w.Key, guard: cmp.Or(w.GuardKey, w.Key), guardRev: w.GuardRev, made: time.Now().Round(0), parts: [][]byte{nil},
+		key: w.Key, guard: cmp.Or(w.GuardKey, w.Key), guardRev: w.GuardRev, startedAt: time.Now().Round(0), parts: [][]byte{nil},
 	}
-	first, each := room(b.message(w, s)), room(b.pageMessage(s, maxPages, nil))
+	first, each := spaceLeft(b.message(w, s)), spaceLeft(b.pageMessage(s, maxPages, nil))
 	s.parts = [][]byte{w.Value[:first]}
 	for rest := w.Value[first:]; len(rest) > 0; rest = rest[min(each, len(rest)):] {
 		s.parts = append(s.parts, rest[:min(each, len(rest))])
@@ -105,10 +107,10 @@ func (b *Bucket) cut(ctx context.Context, w Write) *sheaf {
 }
 
 // spaceLeft returns how many more bytes m may have.
-func room(m *nats.Msg) int { return maxStored - storedWith - m.Size() }
+func spaceLeft(m *nats.Msg) int { return maxStored - storageOverhead - m.Size() }
 
-func (b *Bucket) pageMessage(s *sheaf, i int, data []byte) *nats.Msg {
-	m := nats.NewMsg(b.prefix + s.page(i))
+func (b *Bucket) pageMessage(s *pageSet, i int, data []byte) *nats.Msg {
+	m := nats.NewMsg(b.prefix + s.pageKey(i))
 	m.Data, m.Header[headerGuard] = data, []string{strconv.FormatUint(s.guardRev, 10) + " " + s.guard}
 	return m
 }
@@ -116,58 +118,58 @@ func (b *Bucket) pageMessage(s *sheaf, i int, data []byte) *nats.Msg {
 // mayWritePages reports whether this process has the permission to write pages. Permissions that were
 // printed for release 0.1.0 lack it. It is tested once for each connection, because a denied write gets no
 // reply and would have to time out.
-func (b *Bucket) mayPage(ctx context.Context) bool {
-	connection := b.connects() + 1
+func (b *Bucket) mayWritePages(ctx context.Context) bool {
+	connection := b.reconnects() + 1
 	b.mu.Lock()
-	asked, barred := b.asked, b.barred
+	asked, denied := b.pagesTestedAt, b.pagesDenied
 	b.mu.Unlock()
 	if asked == connection {
-		return !barred
+		return !denied
 	}
-	b.remove(KeyTrial(b.cfg.PID))
-	ctx, cancel := context.WithTimeout(ctx, attempt)
+	b.deleteUnguarded(KeyTrial(b.cfg.PID))
+	ctx, cancel := context.WithTimeout(ctx, minRequestTimeout)
 	defer cancel()
 	if b.nc.FlushWithContext(ctx) != nil {
 		return true // the pages will fail, too
 	}
-	barred = b.cfg.Denied != nil && b.cfg.Denied(b.prefix+KeyTrial(b.cfg.PID)) != nil
-	b.bar(connection, barred)
-	return !barred
+	denied = b.cfg.Denied != nil && b.cfg.Denied(b.prefix+KeyTrial(b.cfg.PID)) != nil
+	b.setPagesDenied(connection, denied)
+	return !denied
 }
 
 // setPagesDenied records whether the server denies pages on a connection.
-func (b *Bucket) bar(connection uint64, barred bool) {
-	if barred {
+func (b *Bucket) setPagesDenied(connection uint64, denied bool) {
+	if denied {
 		b.logger.Info("long records are stored whole: the server's permissions allow no pages; print them anew", "pid", b.cfg.PID)
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.asked, b.barred = connection, barred
+	b.pagesTestedAt, b.pagesDenied = connection, denied
 }
 
 // writePages stores the pages of s in parallel. They need no guard, because no other write uses their keys.
 // If it fails, the head has not been sent, so the write was not applied.
-func (b *Bucket) writePages(ctx context.Context, s *sheaf) error {
-	if s == nil || s.ready {
+func (b *Bucket) writePages(ctx context.Context, s *pageSet) error {
+	if s == nil || s.stored {
 		return nil
 	}
-	connection := b.connects() + 1
+	connection := b.reconnects() + 1
 	err := Each(ctx, s.count, func(ctx context.Context, i int) error {
 		var ack struct {
 			Seq uint64 `json:"seq"`
 		}
-		err := b.roundTrip(ctx, b.pageMessage(s, i+1, s.parts[i+1]), &ack, b.limit())
-		b.saw(ack.Seq)
+		err := b.roundTrip(ctx, b.pageMessage(s, i+1, s.parts[i+1]), &ack, b.requestTimeout())
+		b.noteRevision(ack.Seq)
 		return err
 	})
-	if s.ready = err == nil; s.ready {
+	if s.stored = err == nil; s.stored {
 		return nil
 	}
-	b.drop(s)
+	b.deletePages(s)
 	if _, denied := errors.AsType[*PermissionError](err); denied {
-		b.bar(connection, true)
+		b.setPagesDenied(connection, true)
 	}
-	if definite(err) {
+	if notApplied(err) {
 		return fmt.Errorf("write the pages of %s: %w", s.key, err)
 	}
 	return fmt.Errorf("write the pages of %s: %w: %v", s.key, ErrBusy, err)
@@ -180,14 +182,14 @@ var errTorn = errors.New("pages of the record are missing")
 // pages are missing, which happens if the record was replaced meanwhile or a deposed server has replied.
 func (b *Bucket) get(ctx context.Context, req string) (Entry, bool, error) {
 	for n := 0; ; n++ {
-		e, header, found, err := b.fetch(ctx, req)
+		e, header, found, err := b.getMessage(ctx, req)
 		line := header.Get(headerPages)
 		if err != nil {
 			return e, found, err
 		}
 		whole := e
 		if line != "" {
-			whole, err = b.join(ctx, e, line)
+			whole, err = b.readPages(ctx, e, line)
 		}
 		if err == nil {
 			b.mu.Lock()
@@ -198,7 +200,7 @@ func (b *Bucket) get(ctx context.Context, req string) (Entry, bool, error) {
 		if !errors.Is(err, errTorn) {
 			return whole, false, err
 		}
-		if b.isTorn(e) {
+		if b.countsAsDeleted(e) {
 			e.Value = nil
 			return e, true, nil
 		}
@@ -209,14 +211,14 @@ func (b *Bucket) get(ctx context.Context, req string) (Entry, bool, error) {
 }
 
 // readPages reads the pages of the head e, and returns e with its whole value.
-func (b *Bucket) join(ctx context.Context, e Entry, line string) (Entry, error) {
-	s, ok := sheafOf(e.Key, line)
+func (b *Bucket) readPages(ctx context.Context, e Entry, line string) (Entry, error) {
+	s, ok := parsePageSet(e.Key, line)
 	if !ok {
 		return e, errTorn
 	}
 	pages := make([][]byte, s.count)
 	err := Each(ctx, s.count, func(ctx context.Context, i int) error {
-		page, _, _, err := b.fetch(ctx, b.last(s.page(i+1)))
+		page, _, _, err := b.getMessage(ctx, b.lastRequest(s.pageKey(i+1)))
 		pages[i] = page.Value
 		return err
 	})
@@ -227,7 +229,7 @@ func (b *Bucket) join(ctx context.Context, e Entry, line string) (Entry, error) 
 }
 
 // join returns e, the head of s, with its whole value.
-func (s *sheaf) join(e Entry, pages [][]byte) (Entry, error) {
+func (s *pageSet) join(e Entry, pages [][]byte) (Entry, error) {
 	for _, page := range pages {
 		if page == nil || len(page) > 4096 {
 			return e, errTorn
@@ -242,26 +244,26 @@ func (s *sheaf) join(e Entry, pages [][]byte) (Entry, error) {
 }
 
 // A tornRecord is a record that was read without its pages.
-type tear struct {
-	rev   uint64
-	since time.Time
-	told  bool // the warning that it counts as deleted has been logged
+type tornRecord struct {
+	rev    uint64
+	since  time.Time
+	logged bool // the warning that it counts as deleted has been logged
 }
 
 // countsAsDeleted reports whether e, a record that was read without its pages, has been in that state for
 // the time Reread. Pages are stored before their head and removed after it, so that only happens if the
 // server's disk has lost them or somebody has deleted them. The record can then be replaced, as after any
 // other deletion.
-func (b *Bucket) isTorn(e Entry) bool {
+func (b *Bucket) countsAsDeleted(e Entry) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	t := b.torn[e.Key]
 	if t.rev != e.Rev {
-		t = tear{rev: e.Rev, since: time.Now()}
+		t = tornRecord{rev: e.Rev, since: time.Now()}
 	}
 	gone := time.Since(t.since) >= Reread
-	if gone && !t.told {
-		t.told = true
+	if gone && !t.logged {
+		t.logged = true
 		b.logger.Warn("a record counts as deleted, because its pages are missing", "key", e.Key, "rev", e.Rev)
 	}
 	b.torn[e.Key] = t

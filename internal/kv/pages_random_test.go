@@ -68,7 +68,7 @@ func randomPages(t *testing.T, s *natstest.Server, seed uint64) {
 		e := natstest.Must(b.Get(t.Context(), key))(t)
 		mustPut(t, b, Write{Key: key, Value: []byte("end"), GuardRev: e.Rev})
 	}
-	time.Sleep(linger + time.Second)
+	time.Sleep(replacedPagesTTL + time.Second)
 	sweep(t, b)
 	if left := pages(t, b); len(left) > 0 {
 		t.Errorf("%d pages are left, as %s", len(left), left[0])
@@ -114,7 +114,7 @@ func randomWriter(t *testing.T, b *Bucket, c *chronicle, r *rand.Rand) {
 				t.Errorf("Put: %v", err)
 			}
 		case 4: // the process crashes, or is suspended, between the pages and the head
-			if s := b.cut(t.Context(), w); s != nil && b.writePages(t.Context(), s) == nil {
+			if s := b.splitIntoPages(t.Context(), w); s != nil && b.writePages(t.Context(), s) == nil {
 				suspended = append(suspended, late{w, b.message(w, s)})
 			}
 		case 5, 6:

@@ -50,7 +50,7 @@ func sizes(t *testing.T, b *Bucket) map[string]int {
 					Hdrs, Data []byte
 				}
 			}
-			natstest.Check(t, b.call(t.Context(), verbGet+b.stream(), b.last(key), &resp))
+			natstest.Check(t, b.callAPI(t.Context(), verbGet+b.stream(), b.lastRequest(key), &resp))
 			all[key] = 22 + len(resp.Message.Subject) + 4 + len(resp.Message.Hdrs) + len(resp.Message.Data) + 8
 		}
 	}
@@ -62,7 +62,7 @@ func pages(t *testing.T, b *Bucket) (keys []string) {
 	t.Helper()
 	l := natstest.Must(b.keys(t.Context(), "p.>"))(t)
 	for _, key := range l.keys {
-		e, _, _, err := b.fetch(t.Context(), b.last(key))
+		e, _, _, err := b.getMessage(t.Context(), b.lastRequest(key))
 		natstest.Check(t, err)
 		if e.Value != nil {
 			keys = append(keys, key)
@@ -114,7 +114,7 @@ func TestPages(t *testing.T) {
 		if _, err := a.Put(t.Context(), Write{Key: "v.x", Value: make([]byte, MaxRecord+1), GuardRev: rev}); err == nil {
 			t.Error("a record larger than MaxRecord is stored")
 		}
-		time.Sleep(linger + time.Second)
+		time.Sleep(replacedPagesTTL + time.Second)
 		if left := pages(t, b); len(left) > 0 {
 			t.Errorf("%d pages are left: %v", len(left), left)
 		}
@@ -129,16 +129,16 @@ func TestPages(t *testing.T) {
 func TestLevelPages(t *testing.T) {
 	g := natstest.OpenGolden(t, "level2/pages.txt")
 	b := New(nil, Config{Name: Name("c1", "test"), PID: "a.example.com", Logger: slog.New(slog.DiscardHandler)})
-	s := &sheaf{writer: "a=example=com", id: "iD", count: 2, sum: 0xabcdef, key: "d.g1.k", guard: "o.g1.3", guardRev: 7, parts: [][]byte{[]byte("he")}}
+	s := &pageSet{writer: "a=example=com", id: "iD", count: 2, sum: 0xabcdef, key: "d.g1.k", guard: "o.g1.3", guardRev: 7, parts: [][]byte{[]byte("he")}}
 	head, page := b.message(Write{Key: s.key, GuardKey: s.guard, GuardRev: s.guardRev}, s), b.pageMessage(s, 2, []byte("ad"))
 	line := string(g.Bytes("head", []byte(head.Header.Get(headerPages))))
 	g.Bytes("page", []byte(page.Subject))
 	g.Bytes("guard", []byte(page.Header.Get(headerGuard)))
-	if got, ok := sheafOf(s.key, line); !ok || got.page(2) != s.page(2) || got.count != 2 || got.sum != s.sum {
+	if got, ok := parsePageSet(s.key, line); !ok || got.pageKey(2) != s.pageKey(2) || got.count != 2 || got.sum != s.sum {
 		t.Errorf("the line %q is read as %+v", line, got)
 	}
 	for _, line := range []string{"", "a iD 0 00", "a iD 257 00", "a iD -1 00", "a.b iD 1 00", "a > 1 00", "a iD 1"} {
-		if got, ok := sheafOf(s.key, line); ok {
+		if got, ok := parsePageSet(s.key, line); ok {
 			t.Errorf("the line %q is read as %+v", line, got)
 		}
 	}
@@ -182,7 +182,7 @@ func TestPagesDeniedBefore(t *testing.T) {
 				if err := b.nc.ForceReconnect(); err != nil {
 					t.Error(err)
 				}
-				for b.connects() == 0 {
+				for b.reconnects() == 0 {
 					time.Sleep(time.Millisecond)
 				}
 				return &PermissionError{Op: "publish", Subject: "x"}
@@ -197,9 +197,9 @@ func TestPagesDeniedBefore(t *testing.T) {
 }
 
 // half writes the pages of w, and returns the head, as a process does that is suspended before it sends that.
-func half(t *testing.T, b *Bucket, w Write) (*sheaf, *nats.Msg) {
+func half(t *testing.T, b *Bucket, w Write) (*pageSet, *nats.Msg) {
 	t.Helper()
-	s := b.cut(t.Context(), w)
+	s := b.splitIntoPages(t.Context(), w)
 	natstest.Check(t, b.writePages(t.Context(), s))
 	return s, b.message(w, s)
 }
@@ -267,7 +267,7 @@ func TestSweepBehind(t *testing.T) {
 			}
 			return fmt.Appendf(nil, `{"message":{"subject":"$KV.fab_test_production.o.x","seq":%d,"data":"e30="}}`, next)
 		})
-		if err := b.clear(t.Context(), sheaf); !errors.Is(err, ErrRefused) {
+		if err := b.deletePagesIfOrphaned(t.Context(), sheaf); !errors.Is(err, ErrRefused) {
 			t.Errorf("the server confirms a record that is old: %v", err)
 		}
 		stop()
@@ -288,11 +288,11 @@ func TestPagesOfTwo(t *testing.T) {
 		if !errors.Is(err, ErrRefused) {
 			t.Errorf("the second write: %v", err)
 		}
-		b.finish(t.Context(), w.Key, loser, 0, err)
+		b.cleanUpPages(t.Context(), w.Key, loser, 0, err)
 		time.Sleep(10 * time.Millisecond)
 		wantValue(t, b, "v.x", rev, value)
-		if n := len(pages(t, b)); n != a.mine["v.x"].count {
-			t.Errorf("there are %d pages, want %d", n, a.mine["v.x"].count)
+		if n := len(pages(t, b)); n != a.ownPages["v.x"].count {
+			t.Errorf("there are %d pages, want %d", n, a.ownPages["v.x"].count)
 		}
 	})
 }
@@ -303,14 +303,14 @@ func TestPagesReplaced(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := paged(t, s, "a"), paged(t, s, "b")
 		rev := mustPut(t, a, Write{Key: "v.x", Value: long("old", 10_000)})
-		old, header, _, err := b.fetch(t.Context(), b.last("v.x"))
+		old, header, _, err := b.getMessage(t.Context(), b.lastRequest("v.x"))
 		natstest.Check(t, err)
-		gone := a.mine["v.x"]
+		gone := a.ownPages["v.x"]
 		value := long("new", 10_000)
 		time.AfterFunc(300*time.Millisecond, func() { rev = mustPut(t, a, Write{Key: "v.x", Value: value, GuardRev: rev}) })
-		a.drop(gone)
+		a.deletePages(gone)
 		time.Sleep(10 * time.Millisecond)
-		if _, err := b.join(t.Context(), old, header.Get(headerPages)); !errors.Is(err, errTorn) {
+		if _, err := b.readPages(t.Context(), old, header.Get(headerPages)); !errors.Is(err, errTorn) {
 			t.Errorf("a record is joined without its pages: %v", err)
 		}
 		e, err := b.Get(t.Context(), "v.x")
@@ -325,7 +325,7 @@ func TestPagesLost(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := paged(t, s, "a"), paged(t, s, "b")
 		rev := mustPut(t, a, Write{Key: "v.x", Value: long("lost", 10_000)})
-		a.drop(a.mine["v.x"])
+		a.deletePages(a.ownPages["v.x"])
 		time.Sleep(10 * time.Millisecond)
 		for _, most := range []time.Duration{Reread + time.Second, 50 * time.Millisecond} { // the second time b knows it
 			began := time.Now()
@@ -347,7 +347,7 @@ func TestPagesUnanswered(t *testing.T) {
 		value := long("value", 10_000)
 		w := Write{Key: "v.x", Value: value}
 		sheaf, head := half(t, a, w)
-		a.finish(t.Context(), w.Key, sheaf, 0, ErrUnknown)
+		a.cleanUpPages(t.Context(), w.Key, sheaf, 0, ErrUnknown)
 		time.Sleep(10 * time.Millisecond)
 		rev := mustStore(t, a, head)
 		if got, err := a.Resettle(t.Context(), "v.x", 0, value, 0); got != rev || err != nil {
@@ -401,7 +401,7 @@ func TestPagesRecorded(t *testing.T) {
 			State struct{ Subjects map[string]int }
 		}
 		req := natstest.Must(json.Marshal(map[string]string{"subjects_filter": "*.*.p.*.*.*.d.>"}))(t)
-		if err := b.call(t.Context(), verbInfo+recorderOf(b.cfg.Name), string(req), &info); err != nil || len(info.State.Subjects) > 0 {
+		if err := b.callAPI(t.Context(), verbInfo+recorderOf(b.cfg.Name), string(req), &info); err != nil || len(info.State.Subjects) > 0 {
 			t.Errorf("the recorder has pages of users' values: %d, %v", len(info.State.Subjects), err)
 		}
 	})
@@ -412,7 +412,7 @@ func TestPagesLostForShortReads(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := paged(t, s, "a"), paged(t, s, "b")
 		rev := mustPut(t, a, Write{Key: "d.x", Value: long("x", 10_000)})
-		a.remove(pages(t, a)[0])
+		a.deleteUnguarded(pages(t, a)[0])
 		time.Sleep(10 * time.Millisecond)
 		var e Entry
 		err := errors.New("not read")

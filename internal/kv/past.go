@@ -26,23 +26,23 @@ type Past struct {
 	Entry
 	Seq uint64 // its sequence number in the recorder
 
-	line string // names the pages of the record, if it has any
+	pagesHeader string // names the pages of the record, if it has any
 }
 
 // recordBatch is how many records After requests at once.
 const recordBatch = 256
 
 // maxMultiLast is how many keys the server returns for one multi_last request.
-const lastMost = 1024
+const maxMultiLast = 1024
 
 // errTooManyKeys means that more than maxMultiLast keys match a request.
-var errCrowd = errors.New("too many keys at once")
+var errTooManyKeys = errors.New("too many keys at once")
 
 // Last reads the newest record that each key had at a moment. The keys may be patterns. If more than
 // maxMultiLast keys match, Last finds only those that the bucket still has.
 func (b *Bucket) Last(ctx context.Context, at time.Time, keys ...string) ([]Past, error) {
 	all, err := b.lastOf(ctx, at, keys)
-	if errors.Is(err, errCrowd) {
+	if errors.Is(err, errTooManyKeys) {
 		var names []string
 		for _, key := range keys {
 			if !strings.ContainsAny(key, "*>") {
@@ -56,7 +56,7 @@ func (b *Bucket) Last(ctx context.Context, at time.Time, keys ...string) ([]Past
 			names = append(names, l.keys...)
 		}
 		err = ErrNotRecorded
-		for part := range slices.Chunk(names, lastMost) {
+		for part := range slices.Chunk(names, maxMultiLast) {
 			some, partErr := b.lastOf(ctx, at, part)
 			if errors.Is(partErr, ErrNotRecorded) {
 				continue
@@ -82,7 +82,7 @@ func (b *Bucket) lastOf(ctx context.Context, at time.Time, keys []string) ([]Pas
 	for _, key := range keys {
 		req.Last = append(req.Last, "$KV."+b.cfg.Name+"."+key)
 	}
-	all, _, err := b.past(ctx, req)
+	all, _, err := b.readRecorder(ctx, req)
 	// For a time before the first record, nats-server 2.11.0 to 2.11.3 answer with the newest records.
 	if slices.ContainsFunc(all, func(p Past) bool { return p.Stored.After(at) }) {
 		return nil, ErrNotRecorded
@@ -108,7 +108,7 @@ func (b *Bucket) AfterOf(ctx context.Context, pattern string, seq uint64, since 
 		req.Start = new(since.UTC())
 	}
 	for {
-		all, _, err := b.past(ctx, req)
+		all, _, err := b.readRecorder(ctx, req)
 		if errors.Is(err, ErrNotRecorded) || err == nil && len(all) == 0 {
 			return nil, nil
 		}
@@ -126,7 +126,7 @@ func (b *Bucket) AfterOf(ctx context.Context, pattern string, seq uint64, since 
 // Silence returns the time of the last write before this process opened the bucket, and the time of that
 // opening. Both are on the server's clock. They are zero if the bucket has not been opened.
 func (b *Bucket) Silence() (from, to time.Time) {
-	if info := b.silence.Load(); info != nil {
+	if info := b.infoAtOpen.Load(); info != nil {
 		return info.State.LastTime, info.TimeStamp
 	}
 	return from, to
@@ -137,15 +137,15 @@ func (b *Bucket) Silence() (from, to time.Time) {
 func (b *Bucket) joinPast(ctx context.Context, all []Past) error {
 	return Each(ctx, len(all), func(ctx context.Context, i int) error {
 		p := &all[i]
-		if p.line == "" {
+		if p.pagesHeader == "" {
 			return nil
 		}
-		s, ok := sheafOf(p.Key, p.line)
+		s, ok := parsePageSet(p.Key, p.pagesHeader)
 		if !ok {
 			p.Value = nil
 			return nil
 		}
-		found, _, err := b.past(ctx, struct {
+		found, _, err := b.readRecorder(ctx, struct {
 			Last []string `json:"multi_last"`
 			UpTo uint64   `json:"up_to_seq"`
 		}{[]string{"$KV." + b.cfg.Name + "." + prefixPages + s.writer + "." + s.id + ".*." + s.key}, p.Seq})
@@ -154,7 +154,7 @@ func (b *Bucket) joinPast(ctx context.Context, all []Past) error {
 		}
 		pages := make([][]byte, s.count)
 		for i := range pages {
-			if at := slices.IndexFunc(found, func(f Past) bool { return f.Key == s.page(i+1) }); at >= 0 {
+			if at := slices.IndexFunc(found, func(f Past) bool { return f.Key == s.pageKey(i+1) }); at >= 0 {
 				pages[i] = found[at].Value
 			}
 		}
@@ -167,7 +167,7 @@ func (b *Bucket) joinPast(ctx context.Context, all []Past) error {
 
 // readRecorder sends the direct get req to the recorder, which replies with one message for each record and
 // a final status message.
-func (b *Bucket) past(ctx context.Context, req any) (all []Past, pending int, err error) {
+func (b *Bucket) readRecorder(ctx context.Context, req any) (all []Past, pending int, err error) {
 	data, err := json.Marshal(req)
 	if err != nil {
 		return nil, 0, err
@@ -183,7 +183,7 @@ func (b *Bucket) past(ctx context.Context, req any) (all []Past, pending int, er
 		return nil, 0, err
 	}
 	for {
-		try, cancel := context.WithTimeout(ctx, 2*attempt)
+		try, cancel := context.WithTimeout(ctx, 2*minRequestTimeout)
 		m, err := sub.NextMsgWithContext(try)
 		cancel()
 		if err != nil {
@@ -199,14 +199,14 @@ func (b *Bucket) past(ctx context.Context, req any) (all []Past, pending int, er
 		}
 		switch code := m.Header.Get("Status"); code {
 		case "":
-			all = append(all, b.pastOf(m))
+			all = append(all, b.parsePast(m))
 		case "204": // the end of the answer
 			pending, _ = strconv.Atoi(m.Header.Get("Nats-Num-Pending"))
 			return all, pending, nil
 		case "404":
 			return nil, 0, ErrNotRecorded
 		case "413":
-			return nil, 0, errCrowd
+			return nil, 0, errTooManyKeys
 		case "503":
 			return nil, 0, ErrNoRecorder
 		default:
@@ -217,18 +217,18 @@ func (b *Bucket) past(ctx context.Context, req any) (all []Past, pending int, er
 
 // parsePast parses one record. Its header Nats-Stream-Source has the revision that it had in the bucket:
 // "<stream> <revision> ...".
-func (b *Bucket) pastOf(m *nats.Msg) (p Past) {
+func (b *Bucket) parsePast(m *nats.Msg) (p Past) {
 	p.Key = strings.TrimPrefix(lastValue(m.Header, "Nats-Subject"), "$KV."+b.cfg.Name+".")
 	p.Seq, _ = strconv.ParseUint(lastValue(m.Header, "Nats-Sequence"), 10, 64)
 	p.Stored, _ = time.Parse(time.RFC3339Nano, lastValue(m.Header, "Nats-Time-Stamp"))
 	if source := strings.Fields(lastValue(m.Header, "Nats-Stream-Source")); len(source) > 1 {
 		p.Rev, _ = strconv.ParseUint(source[1], 10, 64)
 	}
-	if !removal(m.Header) {
-		p.Value, p.line = m.Data, m.Header.Get(headerPages)
+	if !isDeleteMarker(m.Header) {
+		p.Value, p.pagesHeader = m.Data, m.Header.Get(headerPages)
 	}
 	if len(m.Header["Nats-Stream"]) > 1 { // a forged record: see forged_record.go
-		p.Value, p.line = []byte{}, ""
+		p.Value, p.pagesHeader = []byte{}, ""
 	}
 	return p
 }

@@ -44,12 +44,12 @@ func parseOpen(e Entry) (r openRecord, ok bool) {
 // newOpenRecord returns the record for the bucket that was created at created.
 func newOpenRecord(created time.Time, lease time.Duration, lvl int) openRecord {
 	r := openRecord{Key: KeyOpen, Created: created}
-	r.state(lease, lvl)
+	r.set(lease, lvl)
 	return r
 }
 
 // set sets the lease and the level of r.
-func (r *openRecord) state(lease time.Duration, lvl int) {
+func (r *openRecord) set(lease time.Duration, lvl int) {
 	ms := max(1, (lease + time.Millisecond - 1).Milliseconds())
 	r.OldMS, r.LeaseMS, r.Level = 0, ms, lvl
 }
@@ -62,7 +62,7 @@ func (r openRecord) level() int { return level.Of(r.Level) }
 
 // openingRevision returns the revision at which the bucket was opened, if e opens it, and otherwise e's own
 // revision. So the result differs for every opening, and for every record that closes the bucket.
-func opening(e Entry) uint64 {
+func openingRevision(e Entry) uint64 {
 	if r, ok := parseOpen(e); ok && !r.Created.IsZero() {
 		return cmp.Or(r.Opened, e.Rev)
 	}

@@ -20,7 +20,7 @@ const (
 	RecordBytes = 64 << 20
 	// minRecordBytes is the size of the recorder if there is no space for more, or if the bucket needs the
 	// space.
-	leastRecord = 1 << 20
+	minRecordBytes = 1 << 20
 	// spareBytes is the storage that the recorder leaves free for the bucket and the streams of durable
 	// messages.
 	spareBytes = 448 << 20
@@ -29,7 +29,7 @@ const (
 // recordedKeys are the keys that the recorder keeps: the record that opens the bucket, claims, views with
 // their pages, evictions, and the periods in which members had no lease. It keeps neither renewals, member
 // records and locks, which change often and explain little, nor users' data.
-var recorded = []string{KeyOpen, "c.>", "v.>", "x.>", "n.*.lapse", prefixPages + "*.*.*.v.>"}
+var recordedKeys = []string{KeyOpen, "c.>", "v.>", "x.>", "n.*.lapse", prefixPages + "*.*.*.v.>"}
 
 // recorderOf returns the name of the recorder of a bucket.
 func recorderOf(bucket string) string { return bucket + "_history" }
@@ -42,7 +42,7 @@ func recorderOf(bucket string) string { return bucket + "_history" }
 // compressed file. It then cannot read the file, and permanently reports itself as unhealthy.
 func (b *Bucket) recorderConfig(replicas int, size int64) jetstream.StreamConfig {
 	source := &jetstream.StreamSource{Name: b.stream()}
-	for _, key := range recorded {
+	for _, key := range recordedKeys {
 		source.SubjectTransforms = append(source.SubjectTransforms, jetstream.SubjectTransformConfig{Source: "$KV." + b.cfg.Name + "." + key})
 	}
 	return jetstream.StreamConfig{
@@ -68,14 +68,14 @@ func (b *Bucket) recorderConfig(replicas int, size int64) jetstream.StreamConfig
 // is no recorder.
 func (b *Bucket) Recorder(ctx context.Context) (*jetstream.StreamInfo, error) {
 	info := new(jetstream.StreamInfo)
-	if err := b.call(ctx, verbInfo+recorderOf(b.cfg.Name), "", info); err != nil {
+	if err := b.callAPI(ctx, verbInfo+recorderOf(b.cfg.Name), "", info); err != nil {
 		return nil, fmt.Errorf("recorder of %s: %w", b.cfg.Name, err)
 	}
 	return info, nil
 }
 
 // errTooFewStreams means that the account's limit leaves no stream for a recorder.
-var errCrowded = errors.New("the account allows too few streams for a recorder beside those of durable messages: raise max_streams")
+var errTooFewStreams = errors.New("the account allows too few streams for a recorder beside those of durable messages: raise max_streams")
 
 // Record creates the recorder if there is none, and sets its size. If size is 0, a new recorder gets
 // RecordBytes if that leaves enough space for other streams, and otherwise 1 MiB. If size is not 0, the
@@ -87,18 +87,18 @@ func (b *Bucket) Record(ctx context.Context, size int64) error {
 	}
 	have, err := b.Recorder(ctx)
 	if errors.Is(err, ErrNoBucket) {
-		have, err = b.beginRecorder(ctx, account)
+		have, err = b.createRecorder(ctx, account)
 	}
-	if err != nil || size == 0 && len(have.Config.Sources) > 0 && have.Config.MaxBytes > leastRecord {
+	if err != nil || size == 0 && len(have.Config.Sources) > 0 && have.Config.MaxBytes > minRecordBytes {
 		return err
 	}
 	if size == 0 {
-		size = b.roomFor(ctx, account, have.Config.Replicas)
+		size = b.chooseRecorderSize(ctx, account, have.Config.Replicas)
 	}
-	cfg := b.recorderConfig(have.Config.Replicas, max(size, leastRecord))
+	cfg := b.recorderConfig(have.Config.Replicas, max(size, minRecordBytes))
 	for n := 0; ; n++ { // retry after a timeout, because chooseRecorderSize may have reserved more than cfg.MaxBytes
 		err := b.setRecorder(ctx, verbUpdate, cfg)
-		if err == nil || refusalOf(err) != nil || pause.Backoff(ctx, n) != nil {
+		if err == nil || apiErrorOf(err) != nil || pause.Backoff(ctx, n) != nil {
 			return err
 		}
 	}
@@ -106,7 +106,7 @@ func (b *Bucket) Record(ctx context.Context, size int64) error {
 
 // sourcelessRecorderConfig returns the settings of a recorder without its source. They are used while the
 // size is being chosen, because the server sets up a source again after each change.
-func (b *Bucket) idleRecorder(replicas int, size int64) jetstream.StreamConfig {
+func (b *Bucket) sourcelessRecorderConfig(replicas int, size int64) jetstream.StreamConfig {
 	cfg := b.recorderConfig(replicas, size)
 	cfg.Sources, cfg.Subjects = nil, []string{b.cfg.Feed + "._"} // a stream needs one of them; nobody uses this
 	return cfg
@@ -114,20 +114,20 @@ func (b *Bucket) idleRecorder(replicas int, size int64) jetstream.StreamConfig {
 
 // createRecorder creates a small recorder without a source, unless durable messages need the streams that
 // the account still allows.
-func (b *Bucket) beginRecorder(ctx context.Context, account *jetstream.AccountInfo) (*jetstream.StreamInfo, error) {
+func (b *Bucket) createRecorder(ctx context.Context, account *jetstream.AccountInfo) (*jetstream.StreamInfo, error) {
 	bucket, err := b.info(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if LimitsOf(account, bucket.Config.Replicas).Streams <= len(mailStreams(b.cfg.Name)) {
-		if err := b.spareStream(ctx, bucket.Config.Replicas); err != nil {
+		if err := b.checkStreamQuota(ctx, bucket.Config.Replicas); err != nil {
 			return nil, err
 		}
 	}
-	cfg, err := CreateStream(b.idleRecorder(bucket.Config.Replicas, leastRecord), 0, func(cfg jetstream.StreamConfig) error {
+	cfg, err := CreateStream(b.sourcelessRecorderConfig(bucket.Config.Replicas, minRecordBytes), 0, func(cfg jetstream.StreamConfig) error {
 		return b.setRecorder(ctx, verbCreate, cfg)
 	})
-	if e := refusalOf(err); e != nil && e.ErrCode == codeNameInUse {
+	if e := apiErrorOf(err); e != nil && e.ErrCode == codeNameInUse {
 		return b.Recorder(ctx) // another process has created it
 	}
 	return &jetstream.StreamInfo{Config: cfg}, err
@@ -135,27 +135,27 @@ func (b *Bucket) beginRecorder(ctx context.Context, account *jetstream.AccountIn
 
 // checkStreamQuota returns nil if the account allows one more stream in addition to those that durable
 // messages still need.
-func (b *Bucket) spareStream(ctx context.Context, replicas int) error {
+func (b *Bucket) checkStreamQuota(ctx context.Context, replicas int) error {
 	missing := 0
 	for _, stream := range mailStreams(b.cfg.Name) { // before reading the account, so that a stream created meanwhile counts twice rather than not at all
-		if b.call(ctx, verbInfo+stream, "", new(jetstream.StreamInfo)) != nil {
+		if b.callAPI(ctx, verbInfo+stream, "", new(jetstream.StreamInfo)) != nil {
 			missing++
 		}
 	}
 	account, err := b.Account(ctx)
 	if err == nil && LimitsOf(account, replicas).Streams <= missing {
-		return errCrowded
+		return errTooFewStreams
 	}
 	return err
 }
 
 // chooseRecorderSize returns how large the recorder may be. The account reports its limits, but the servers
 // do not. So it tests them by reserving spareBytes more than the recorder needs.
-func (b *Bucket) roomFor(ctx context.Context, account *jetstream.AccountInfo, replicas int) int64 {
+func (b *Bucket) chooseRecorderSize(ctx context.Context, account *jetstream.AccountInfo, replicas int) int64 {
 	limits := LimitsOf(account, replicas)
 	if limits.Bytes < RecordBytes+spareBytes ||
-		b.setRecorder(ctx, verbUpdate, b.idleRecorder(replicas, min(RecordBytes+spareBytes, limits.StreamBytes))) != nil {
-		return leastRecord
+		b.setRecorder(ctx, verbUpdate, b.sourcelessRecorderConfig(replicas, min(RecordBytes+spareBytes, limits.StreamBytes))) != nil {
+		return minRecordBytes
 	}
 	return min(RecordBytes, limits.StreamBytes)
 }
@@ -193,8 +193,8 @@ func (b *Bucket) RepairRecorder(ctx context.Context, replicas int, dry bool) ([]
 	for _, source := range cfg.Sources {
 		keys += len(source.SubjectTransforms)
 	}
-	if keys < len(recorded) {
-		found = append(found, &ConfigError{b.cfg.Name, "kinds of records in " + cfg.Name, len(recorded), keys})
+	if keys < len(recordedKeys) {
+		found = append(found, &ConfigError{b.cfg.Name, "kinds of records in " + cfg.Name, len(recordedKeys), keys})
 		cfg.Sources, cfg.Subjects = b.recorderConfig(0, 0).Sources, nil
 		if bucket, err := b.info(ctx); err == nil && keys > 0 { // the server would copy the present records once more
 			cfg.Sources[0].OptStartSeq = bucket.State.LastSeq + 1
@@ -208,12 +208,12 @@ func (b *Bucket) RepairRecorder(ctx context.Context, replicas int, dry bool) ([]
 
 // shrinkRecorder shrinks the recorder to minRecordBytes, so that there is space to create the bucket. It
 // reports whether it has freed any storage.
-func (b *Bucket) makeRoom(ctx context.Context) bool {
+func (b *Bucket) shrinkRecorder(ctx context.Context) bool {
 	info, err := b.Recorder(ctx)
-	if err != nil || info.Config.MaxBytes <= leastRecord {
+	if err != nil || info.Config.MaxBytes <= minRecordBytes {
 		return false
 	}
-	err = b.setRecorder(ctx, verbUpdate, b.recorderConfig(info.Config.Replicas, leastRecord))
+	err = b.setRecorder(ctx, verbUpdate, b.recorderConfig(info.Config.Replicas, minRecordBytes))
 	b.logger.Warn("the recorder gives its room to the bucket", "bucket", b.cfg.Name, "err", err)
 	return err == nil
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // replicaPollInterval is how often Repair checks whether the replicas are current.
-const repairPoll = 100 * time.Millisecond
+const replicaPollInterval = 100 * time.Millisecond
 
 // Repair corrects those settings of the bucket that the fabric depends on, waits until all replicas are
 // current, and returns the differences that it found. If replicas is not 0, the bucket gets that many
@@ -32,11 +32,11 @@ func (b *Bucket) Repair(ctx context.Context, replicas int, dry bool) ([]*ConfigE
 		return found, nil
 	}
 	if len(found) > 0 {
-		if err := b.update(ctx, replicas, found); err != nil {
+		if err := b.updateSettings(ctx, replicas, found); err != nil {
 			return found, err
 		}
 	}
-	return found, b.awaitCopies(ctx) // even without differences, because an earlier Repair may have added replicas
+	return found, b.awaitReplicas(ctx) // even without differences, because an earlier Repair may have added replicas
 }
 
 // Admitted returns the longest lease that the bucket allows, or 0 if nobody has opened it.
@@ -51,14 +51,14 @@ func (b *Bucket) Admitted(ctx context.Context) (time.Duration, error) {
 
 // updateSettings sends the existing configuration with the fabric's setting in each field that differs. It
 // edits the JSON, so that settings unknown to this release are kept.
-func (b *Bucket) update(ctx context.Context, replicas int, found []*ConfigError) error {
+func (b *Bucket) updateSettings(ctx context.Context, replicas int, found []*ConfigError) error {
 	var have struct {
 		Config map[string]json.RawMessage `json:"config"`
 	}
-	if err := b.call(ctx, verbInfo+b.stream(), "", &have); err != nil {
+	if err := b.callAPI(ctx, verbInfo+b.stream(), "", &have); err != nil {
 		return fmt.Errorf("bucket %s: %w", b.cfg.Name, err)
 	}
-	want, err := json.Marshal(b.config(replicas, time.Now()))
+	want, err := json.Marshal(b.streamConfig(replicas, time.Now()))
 	if err != nil {
 		return err
 	}
@@ -78,15 +78,15 @@ func (b *Bucket) update(ctx context.Context, replicas int, found []*ConfigError)
 		return err
 	}
 	var answer jetstream.StreamInfo
-	if err := b.call(ctx, verbUpdate+b.stream(), string(req), &answer); err != nil {
+	if err := b.callAPI(ctx, verbUpdate+b.stream(), string(req), &answer); err != nil {
 		return fmt.Errorf("update bucket %s: %w", b.cfg.Name, err)
 	}
-	return b.check(answer.Config)
+	return b.checkSettings(answer.Config)
 }
 
 // awaitReplicas waits until every replica has caught up with the leader.
-func (b *Bucket) awaitCopies(ctx context.Context) error {
-	tick := time.NewTicker(repairPoll)
+func (b *Bucket) awaitReplicas(ctx context.Context) error {
+	tick := time.NewTicker(replicaPollInterval)
 	defer tick.Stop()
 	for {
 		info, err := b.info(ctx)

@@ -23,9 +23,9 @@ const (
 	// maxSkippedRevisions limits the revisions that are used up, which takes minutes. A hundred members
 	// write that many in two days. If more are missing, recreating the bucket is faster, and only an
 	// operator may delete it.
-	maxRaise = 10_000_000
+	maxSkippedRevisions = 10_000_000
 	// skipBatch is how many revisions a process uses up before it reads the bucket's state again.
-	skipAtOnce = 1000
+	skipBatch = 1000
 )
 
 // checkRollback checks the revision rev of an acknowledged write. before is the highest revision that was
@@ -33,11 +33,11 @@ const (
 // write is void, and so are later ones until the bucket is opened again. It also returns the errors of
 // checkNotClosed. A process that has never opened the bucket claims nothing in it, so its writes always
 // count.
-func (b *Bucket) accept(ctx context.Context, key string, rev, before uint64) error {
+func (b *Bucket) checkRollback(ctx context.Context, key string, rev, before uint64) error {
 	b.mu.Lock()
 	back := rev <= before && b.openRev != 0
-	b.rolled = b.rolled || back
-	b.highest = max(b.highest, rev)
+	b.rolledBack = b.rolledBack || back
+	b.highestRev = max(b.highestRev, rev)
 	b.mu.Unlock()
 	if back {
 		b.logger.Warn("the bucket went back in time", "bucket", b.cfg.Name, "rev", rev, "seen", before)
@@ -46,7 +46,7 @@ func (b *Bucket) accept(ctx context.Context, key string, rev, before uint64) err
 	if key == KeyOpen {
 		return nil // checkNotClosed would compare this record with itself
 	}
-	return b.look(ctx)
+	return b.checkNotClosed(ctx)
 }
 
 // checkNotClosed checks that the bucket has not been closed since this process opened it. It reads the
@@ -54,13 +54,13 @@ func (b *Bucket) accept(ctx context.Context, key string, rev, before uint64) err
 // detected a rollback and used up the missing revisions, after which no revision shows the loss. If the
 // bucket was closed, the error wraps [ErrReplaced] and [ErrRefused]. If the read fails, it wraps
 // [ErrUnknown].
-func (b *Bucket) look(ctx context.Context) error {
-	if err := b.isRolled(); err != nil {
+func (b *Bucket) checkNotClosed(ctx context.Context) error {
+	if err := b.checkNotRolledBack(); err != nil {
 		return err
 	}
-	connects := b.connects()
+	connects := b.reconnects()
 	b.mu.Lock()
-	due := b.suspect || b.looked != connects
+	due := b.mustCheckClosed || b.checkedAtReconnect != connects
 	b.mu.Unlock()
 	if !due {
 		return nil
@@ -71,17 +71,17 @@ func (b *Bucket) look(ctx context.Context) error {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.suspect, b.looked = false, connects
+	b.mustCheckClosed, b.checkedAtReconnect = false, connects
 	if b.openRev == 0 {
 		return nil
 	}
-	if opening(e) != b.openRev {
-		b.rolled = true
+	if openingRevision(e) != b.openRev {
+		b.rolledBack = true
 		return fmt.Errorf("the bucket was closed: %w: %w", ErrReplaced, ErrRefused)
 	}
 	if r, ok := parseOpen(e); ok { // the fabric's level, and its longest lease, can rise meanwhile
-		if b.level, b.longest = r.level(), max(b.longest, r.lease()); b.level > b.build() {
-			return fmt.Errorf("%w: %w: %w", &LevelError{Fabric: b.level, Build: b.build()}, ErrReplaced, ErrRefused)
+		if b.level, b.longestLease = r.level(), max(b.longestLease, r.lease()); b.level > b.buildLevel() {
+			return fmt.Errorf("%w: %w: %w", &LevelError{Fabric: b.level, Build: b.buildLevel()}, ErrReplaced, ErrRefused)
 		}
 	}
 	return nil
@@ -89,10 +89,10 @@ func (b *Bucket) look(ctx context.Context) error {
 
 // checkNotRolledBack returns an error that wraps [ErrReplaced] and [ErrRefused] if the bucket is known to
 // have been rolled back or closed, and this process has not opened it again.
-func (b *Bucket) isRolled() error {
+func (b *Bucket) checkNotRolledBack() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.rolled {
+	if b.rolledBack {
 		return fmt.Errorf("the bucket is not open: %w: %w", ErrReplaced, ErrRefused)
 	}
 	return nil
@@ -100,26 +100,26 @@ func (b *Bucket) isRolled() error {
 
 // reconnects returns how often the client has reconnected. The count rises before anything is sent over the
 // new connection, whereas a callback would run too late.
-func (b *Bucket) connects() uint64 { return b.nc.Stats().Reconnects }
+func (b *Bucket) reconnects() uint64 { return b.nc.Stats().Reconnects }
 
 // Suspect makes the next write check whether the bucket was closed since this process opened it. Call it
 // when another process signals everyone to check.
 func (b *Bucket) Suspect() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.suspect = true
+	b.mustCheckClosed = true
 }
 
 // highestSeen returns the highest revision seen so far. The next revision must be higher.
 func (b *Bucket) highestSeen() uint64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.highest
+	return b.highestRev
 }
 
 // recoverFromRollback closes a bucket that was rolled back, unless another process has closed it. It
 // returns when the bucket's revisions have reached the highest one that this process has seen.
-func (b *Bucket) raise(ctx context.Context) error {
+func (b *Bucket) recoverFromRollback(ctx context.Context) error {
 	if _, err := b.cfg.Alone(ctx); err != nil { // makes the others check, before higher revisions hide the loss
 		b.logger.Debug("cannot ask the others to look", "err", err)
 	}
@@ -134,7 +134,7 @@ func (b *Bucket) raise(ctx context.Context) error {
 			return err
 		}
 		b.mu.Lock()
-		highest, closed := b.highest, CreatedOf(e) == "" || opening(e) > b.openRev // or opened again since
+		highest, closed := b.highestRev, CreatedOf(e) == "" || openingRevision(e) > b.openRev // or opened again since
 		b.mu.Unlock()
 		last := info.State.LastSeq
 		missing, others := highest-min(last, highest), last-min(seen, last)
@@ -142,11 +142,11 @@ func (b *Bucket) raise(ctx context.Context) error {
 		switch {
 		case missing == 0 && closed:
 			return nil
-		case missing > maxRaise:
+		case missing > maxSkippedRevisions:
 			return &ConfigError{Bucket: b.cfg.Name, Field: "last_seq", Want: fmt.Sprintf("%d or more (delete the bucket: its members make it anew)", highest), Got: last}
-		case b.cfg.NoOpen, others >= skipAtOnce: // another process does it
+		case b.cfg.NoOpen, others >= skipBatch: // another process does it
 		default:
-			if seen, err = b.skip(ctx, e, min(missing, skipAtOnce)); err == nil {
+			if seen, err = b.skipRevisions(ctx, e, min(missing, skipBatch)); err == nil {
 				continue
 			}
 			if !errors.Is(err, ErrRefused) && !errors.Is(err, ErrUnknown) {
@@ -161,28 +161,28 @@ func (b *Bucket) raise(ctx context.Context) error {
 
 // skipRevisions closes the bucket if e, the record of [KeyOpen], opens it. It uses up at least n revisions,
 // and returns the last one.
-func (b *Bucket) skip(ctx context.Context, e Entry, n uint64) (uint64, error) {
-	if b.cfg.PID == "" || !b.mayPage(ctx) { // the process may write no other record than e
-		return b.shut(ctx, e.Rev, max(n, 1))
+func (b *Bucket) skipRevisions(ctx context.Context, e Entry, n uint64) (uint64, error) {
+	if b.cfg.PID == "" || !b.mayWritePages(ctx) { // the process may write no other record than e
+		return b.writeClosed(ctx, e.Rev, max(n, 1))
 	}
 	if CreatedOf(e) != "" {
-		if rev, err := b.shut(ctx, e.Rev, 1); err != nil || n <= 1 {
+		if rev, err := b.writeClosed(ctx, e.Rev, 1); err != nil || n <= 1 {
 			return rev, err
 		}
 	}
 	m := nats.NewMsg(b.prefix + KeyTrial(b.cfg.PID))
 	for ; n > 1; n-- { // the server handles them in order, so only the last needs a reply
 		if err := b.nc.PublishMsg(m); err != nil {
-			return 0, unknown(err)
+			return 0, unknownOutcome(err)
 		}
 	}
-	return b.store(ctx, b.removal(KeyTrial(b.cfg.PID)))
+	return b.store(ctx, b.deleteMarker(KeyTrial(b.cfg.PID)))
 }
 
 // writeClosed writes n records that close the bucket, and returns the revision of the last one. The first
 // replaces the record with revision rev.
-func (b *Bucket) shut(ctx context.Context, rev, n uint64) (uint64, error) {
-	value, err := b.openRecord(time.Time{})
+func (b *Bucket) writeClosed(ctx context.Context, rev, n uint64) (uint64, error) {
+	value, err := b.encodeOpenRecord(time.Time{})
 	for ; n > 0 && err == nil; n-- {
 		rev, err = b.store(ctx, b.message(Write{Key: KeyOpen, Value: value, GuardRev: rev}, nil))
 	}

@@ -9,9 +9,9 @@ import (
 )
 
 // streamConfig returns the settings of the bucket. docs/internals/wire-format.md, "The bucket", has the reasons.
-func (b *Bucket) config(replicas int, now time.Time) jetstream.StreamConfig {
+func (b *Bucket) streamConfig(replicas int, now time.Time) jetstream.StreamConfig {
 	b.mu.Lock()
-	highest := b.highest
+	highest := b.highestRev
 	b.mu.Unlock()
 	return jetstream.StreamConfig{
 		Name:              b.stream(),
@@ -44,7 +44,7 @@ func (b *Bucket) Inspect(ctx context.Context) (*jetstream.StreamInfo, []*ConfigE
 }
 
 // checkSettings returns the first of the differences, or nil.
-func (b *Bucket) check(got jetstream.StreamConfig) error {
+func (b *Bucket) checkSettings(got jetstream.StreamConfig) error {
 	if found := b.differences(got); len(found) > 0 {
 		return found[0]
 	}
@@ -53,7 +53,7 @@ func (b *Bucket) check(got jetstream.StreamConfig) error {
 
 // differences returns the settings that safety depends on and that are wrong in got.
 func (b *Bucket) differences(got jetstream.StreamConfig) (found []*ConfigError) {
-	want := b.config(0, time.Now())
+	want := b.streamConfig(0, time.Now())
 	feed := jetstream.RePublish{}
 	if got.RePublish != nil {
 		feed = *got.RePublish

@@ -21,12 +21,12 @@ func TestSweepForgotten(t *testing.T) {
 		half(t, a, Write{Key: "d.crash", Value: value})
 		for range 3 {
 			sweep(t, b)
-			time.Sleep(sweepEvery)
+			time.Sleep(sweepInterval)
 		}
 		late := mustStore(t, a, head)
 		for range 24 {
 			sweep(t, b)
-			time.Sleep(sweepEvery)
+			time.Sleep(sweepInterval)
 		}
 		wantValue(t, b, "d.late", late, value)
 		for _, key := range pages(t, b) {
@@ -54,7 +54,7 @@ func TestSweepBesideSettle(t *testing.T) {
 			settled <- rev
 		}()
 		for range 15 {
-			time.Sleep(sweepEvery)
+			time.Sleep(sweepInterval)
 			sweep(t, b)
 		}
 		stop()
@@ -68,8 +68,8 @@ func TestSweepBesideSettle(t *testing.T) {
 func TestPagesAgeInSleep(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		w := Write{Key: "d.x", Value: long("x", 10_000)}
-		if s := paged(t, s, "a").cut(t.Context(), w); s.made != s.made.Round(0) {
-			t.Errorf("the age of pages counts from %v, which is on the monotonic clock", s.made)
+		if s := paged(t, s, "a").splitIntoPages(t.Context(), w); s.startedAt != s.startedAt.Round(0) {
+			t.Errorf("the age of pages counts from %v, which is on the monotonic clock", s.startedAt)
 		}
 	})
 }

@@ -59,8 +59,8 @@ type process struct {
 	age   time.Duration // of the session's record, by the server's clock
 }
 
-// processes reads all sessions, and the claims of their PIDs.
-func processes(ctx context.Context, b *kv.Bucket) ([]process, error) {
+// readProcesses reads all sessions, and the claims of their PIDs.
+func readProcesses(ctx context.Context, b *kv.Bucket) ([]process, error) {
 	now, err := b.Clock(ctx)
 	if errors.Is(err, kv.ErrNoBucket) {
 		return nil, nil
@@ -95,8 +95,8 @@ func processes(ctx context.Context, b *kv.Bucket) ([]process, error) {
 }
 
 // AliveSessions reads the sessions of all processes that are [Alive].
-func Speakers(ctx context.Context, b *kv.Bucket) ([]SessionRecord, error) {
-	all, err := processes(ctx, b)
+func AliveSessions(ctx context.Context, b *kv.Bucket) ([]SessionRecord, error) {
+	all, err := readProcesses(ctx, b)
 	var alive []SessionRecord
 	for _, p := range all {
 		if p.alive {
@@ -110,7 +110,7 @@ func Speakers(ctx context.Context, b *kv.Bucket) ([]SessionRecord, error) {
 // gone is true if all such processes have exited, but within the longest lease, so they may be restarting.
 // A process that exited more than a minute ago is not found, because its session record has expired.
 func Behind(ctx context.Context, b *kv.Bucket, lvl int) (pid string, gone bool, err error) {
-	all, err := processes(ctx, b)
+	all, err := readProcesses(ctx, b)
 	for _, p := range all {
 		switch {
 		case level.Of(p.Level) >= lvl:

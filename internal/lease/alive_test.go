@@ -68,7 +68,7 @@ func TestDeadIsNamedForItsLease(t *testing.T) {
 			if synctest.Wait(); err != nil || first != holder || observed.Load() != holder {
 				t.Errorf("a new observer names %q, %v, and an old one %q; want %q", first, err, observed.Load(), holder)
 			}
-			if all, err := lease.Speakers(t.Context(), b.Bucket()); err != nil || len(all) != alive {
+			if all, err := lease.AliveSessions(t.Context(), b.Bucket()); err != nil || len(all) != alive {
 				t.Errorf("%d processes are alive, %v, want %d", len(all), err, alive)
 			}
 		}

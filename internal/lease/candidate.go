@@ -10,27 +10,27 @@ import (
 // A candidate is the state of one acquisition while it waits for a claim. It is not safe for concurrent
 // use.
 type candidate struct {
-	c       *Claim
-	p       Policy
-	claim   *kv.Watch // nil until there is something to wait for
-	proof   *proof    // nil unless the candidate watches the holder's process
-	deposed Holder    // set if awaitVacancy returned on evidence that this holder has ended
+	c          *Claim
+	policy     Policy
+	claimWatch *kv.Watch  // nil until there is something to wait for
+	exitWatch  *exitWatch // nil unless the candidate watches the holder's process
+	deposed    Holder     // set if awaitVacancy returned on evidence that this holder has ended
 }
 
 func (w *candidate) close() {
-	w.unprove()
-	if w.claim != nil {
-		w.claim.Close()
+	w.stopExitWatch()
+	if w.claimWatch != nil {
+		w.claimWatch.Close()
 	}
 }
 
 // awaitVacancy waits until this session may take the claim. It returns the revision for the
 // compare-and-set, and the record of the previous term. If the policy forbids waiting for a holder, the
 // error is [ErrTaken].
-func (w *candidate) vacant(ctx context.Context, hold *Hold) (rev uint64, last ClaimRecord, err error) {
-	c, p := w.c, w.p
+func (w *candidate) awaitVacancy(ctx context.Context, hold *Hold) (rev uint64, last ClaimRecord, err error) {
+	c, p := w.c, w.policy
 	defer w.close()
-	c.vacancy.Store(true)
+	c.seesVacancy.Store(true)
 	e, err := c.s.b.Get(ctx, c.key)
 	for err == nil {
 		var r ClaimRecord
@@ -48,12 +48,12 @@ func (w *candidate) vacant(ctx context.Context, hold *Hold) (rev uint64, last Cl
 			if p.Seen != nil {
 				p.Seen(r.Holder(e.Rev))
 			}
-			if free, e, err = w.outlive(ctx, e, r); !free {
+			if free, e, err = w.awaitHolderEnd(ctx, e, r); !free {
 				continue
 			}
 		}
 		var changed bool
-		if changed, e, err = w.giveWay(ctx, e, r); err == nil && !changed {
+		if changed, e, err = w.deferToOthers(ctx, e, r); err == nil && !changed {
 			return e.Rev, r, nil
 		}
 	}
@@ -63,18 +63,18 @@ func (w *candidate) vacant(ctx context.Context, hold *Hold) (rev uint64, last Cl
 // An exitWatch waits for the kernel to report that one holder's process has exited. The candidate keeps it
 // for as long as it waits for that holder, because a watch only proves an exit if it saw the process alive
 // first.
-type proof struct {
-	pid    string
-	inc    uint64
-	search *errand
-	leave  func()
+type exitWatch struct {
+	pid   string
+	inc   uint64
+	wait  *sharedWait
+	leave func()
 }
 
 // usable reports whether the watch is still running or has seen the exit.
-func (p *proof) open() bool {
+func (p *exitWatch) usable() bool {
 	select {
-	case <-p.search.done:
-		return p.search.err == nil
+	case <-p.wait.done:
+		return p.wait.err == nil
 	default:
 		return true
 	}
@@ -82,46 +82,46 @@ func (p *proof) open() bool {
 
 // watchExit watches the process of the holder in r, and stops watching any other. It returns nil if r names
 // no holder.
-func (w *candidate) prove(r ClaimRecord) *errand {
-	if p := w.proof; p != nil && p.pid == r.PID && p.inc == r.Inc && p.open() {
-		return p.search
+func (w *candidate) watchExit(r ClaimRecord) *sharedWait {
+	if p := w.exitWatch; p != nil && p.pid == r.PID && p.inc == r.Inc && p.usable() {
+		return p.wait
 	}
-	w.unprove()
+	w.stopExitWatch()
 	if r.PID == "" {
 		return nil
 	}
 	s := w.c.s
-	p := &proof{pid: r.PID, inc: r.Inc}
-	p.search, p.leave = s.together(task{taskWitness, r.PID, r.Inc}, func(ctx context.Context) error {
-		err := s.witness(ctx, r.PID, r.Inc)
+	p := &exitWatch{pid: r.PID, inc: r.Inc}
+	p.wait, p.leave = s.joinSharedWait(waitKey{waitForExit, r.PID, r.Inc}, func(ctx context.Context) error {
+		err := s.awaitProcessExit(ctx, r.PID, r.Inc)
 		if err != nil && ctx.Err() == nil {
 			s.cfg.Logger.Debug("no proof to be had: waiting for the lease", "pid", r.PID, "err", err)
 		}
 		return err
 	})
-	w.proof = p
-	return p.search
+	w.exitWatch = p
+	return p.wait
 }
 
 // stopExitWatch stops watching the holder's process.
-func (w *candidate) unprove() {
-	if w.proof != nil {
-		w.proof.leave()
-		w.proof = nil
+func (w *candidate) stopExitWatch() {
+	if w.exitWatch != nil {
+		w.exitWatch.leave()
+		w.exitWatch = nil
 	}
 }
 
 // watchClaim starts the watch of the claim's record, unless it is running.
-func (w *candidate) watch(ctx context.Context) (err error) {
-	if w.claim == nil {
-		w.claim, err = w.c.s.b.WatchRecord(ctx, w.c.key)
+func (w *candidate) watchClaim(ctx context.Context) (err error) {
+	if w.claimWatch == nil {
+		w.claimWatch, err = w.c.s.b.WatchRecord(ctx, w.c.key)
 	}
 	return err
 }
 
 // newerRecord returns the claim's record and true if it is newer than e.
-func (w *candidate) newer(e kv.Entry) (kv.Entry, bool) {
-	entries, _ := w.claim.Take()
+func (w *candidate) newerRecord(e kv.Entry) (kv.Entry, bool) {
+	entries, _ := w.claimWatch.Take()
 	for _, n := range entries {
 		if n.Rev > e.Rev {
 			return n, true
@@ -133,16 +133,16 @@ func (w *candidate) newer(e kv.Entry) (kv.Entry, bool) {
 // awaitHolderEnd waits until the incarnation in r is over, or until the claim has a newer record than e,
 // which it then returns. If the policy has this process watch the holder, it also ends the holder's
 // incarnation when the lease expires. With Policy.Depose, evidence of a crash counts as the end.
-func (w *candidate) outlive(ctx context.Context, e kv.Entry, r ClaimRecord) (over bool, _ kv.Entry, err error) {
+func (w *candidate) awaitHolderEnd(ctx context.Context, e kv.Entry, r ClaimRecord) (over bool, _ kv.Entry, err error) {
 	s := w.c.s
-	if w.p.Free {
+	if w.policy.Free {
 		pid, err := s.b.Get(ctx, KeyPID(r.PID))
 		switch {
 		case err != nil:
 			return false, e, err
 		case isOver(pid, r.Inc):
 			return true, e, nil
-		case isPID(pid) && w.evidence(ctx, e, r) == nil:
+		case isPID(pid) && w.checkEvidence(ctx, e, r) == nil:
 			w.deposed = r.Holder(e.Rev)
 			return true, e, nil
 		case isPID(pid):
@@ -150,27 +150,27 @@ func (w *candidate) outlive(ctx context.Context, e kv.Entry, r ClaimRecord) (ove
 		}
 		// The PID has no claim, so the holder probably ended long ago: see Conclude.
 	}
-	return w.await(ctx, e, r)
+	return w.awaitHolderChange(ctx, e, r)
 }
 
 // awaitHolderChange is the blocking part of awaitHolderEnd.
-func (w *candidate) await(ctx context.Context, e kv.Entry, r ClaimRecord) (over bool, _ kv.Entry, err error) {
-	if err := w.watch(ctx); err != nil {
+func (w *candidate) awaitHolderChange(ctx context.Context, e kv.Entry, r ClaimRecord) (over bool, _ kv.Entry, err error) {
+	if err := w.watchClaim(ctx); err != nil {
 		return false, e, err
 	}
-	w.c.vacancy.Store(false)
-	defer w.c.vacancy.Store(true)
-	near, again := true, (<-chan struct{})(nil)
-	if w.p.Near != nil {
-		near, again = w.p.Near()
+	w.c.seesVacancy.Store(false)
+	defer w.c.seesVacancy.Store(true)
+	near, nearChanged := true, (<-chan struct{})(nil)
+	if w.policy.Near != nil {
+		near, nearChanged = w.policy.Near()
 	}
-	var proven <-chan struct{}
-	if near && w.p.Proof {
-		if search := w.prove(r); search != nil {
-			proven = search.done
+	var exited <-chan struct{}
+	if near && w.policy.Proof {
+		if exit := w.watchExit(r); exit != nil {
+			exited = exit.done
 		}
 	}
-	end, leave := w.c.s.awaitOver(r.PID, r.Inc, near)
+	end, leave := w.c.s.joinEndWait(r.PID, r.Inc, near)
 	defer leave()
 	evidence, stop := w.awaitEvidence(ctx, e, r)
 	defer stop()
@@ -183,15 +183,15 @@ func (w *candidate) await(ctx context.Context, e kv.Entry, r ClaimRecord) (over 
 		case <-evidence:
 			w.deposed = r.Holder(e.Rev)
 			return true, e, nil
-		case <-proven:
-			if w.proof.open() {
+		case <-exited:
+			if w.exitWatch.usable() {
 				return true, e, nil
 			}
-			proven = nil // the process cannot be watched, so wait for the lease
-		case <-again:
+			exited = nil // the process cannot be watched, so wait for the lease
+		case <-nearChanged:
 			return false, e, nil
-		case <-w.claim.Changed():
-			if n, ok := w.newer(e); ok {
+		case <-w.claimWatch.Changed():
+			if n, ok := w.newerRecord(e); ok {
 				return false, n, nil
 			}
 		}
@@ -201,22 +201,22 @@ func (w *candidate) await(ctx context.Context, e kv.Entry, r ClaimRecord) (over 
 // deferToOthers delays taking a free claim: first for the process that the claim was handed to, then for
 // candidates of higher rank. If a newer record than e appears meanwhile, it returns that record with
 // changed set. A record does not show its age, so the target of a handover always gets the full delay.
-func (w *candidate) giveWay(ctx context.Context, e kv.Entry, r ClaimRecord) (changed bool, _ kv.Entry, err error) {
+func (w *candidate) deferToOthers(ctx context.Context, e kv.Entry, r ClaimRecord) (changed bool, _ kv.Entry, err error) {
 	var wait time.Duration
-	given := r.State == stateHandover && r.To != w.c.s.cfg.PID
-	if given {
+	mustWait := r.State == stateHandover && r.To != w.c.s.cfg.PID
+	if mustWait {
 		wait = handoverWindow
 	}
 	if e.Value == nil && e.Rev > 0 { // the record was deleted, and its holder may still be working
-		given, wait = true, patience(w.c.s.b.Longest())
+		mustWait, wait = true, expiryWait(w.c.s.b.Longest())
 	}
-	if w.p.Delay != nil && r.To != w.c.s.cfg.PID {
-		wait += w.p.Delay()
+	if w.policy.Delay != nil && r.To != w.c.s.cfg.PID {
+		wait += w.policy.Delay()
 	}
-	if wait <= 0 || w.p.Free && !given {
+	if wait <= 0 || w.policy.Free && !mustWait {
 		return false, e, nil
 	}
-	if err := w.watch(ctx); err != nil {
+	if err := w.watchClaim(ctx); err != nil {
 		return false, e, err
 	}
 	timer := time.NewTimer(wait)
@@ -227,8 +227,8 @@ func (w *candidate) giveWay(ctx context.Context, e kv.Entry, r ClaimRecord) (cha
 			return false, e, context.Cause(ctx)
 		case <-timer.C:
 			return false, e, nil
-		case <-w.claim.Changed():
-			if n, ok := w.newer(e); ok {
+		case <-w.claimWatch.Changed():
+			if n, ok := w.newerRecord(e); ok {
 				return true, n, nil
 			}
 		}
@@ -237,11 +237,11 @@ func (w *candidate) giveWay(ctx context.Context, e kv.Entry, r ClaimRecord) (cha
 
 // joinEndWait returns a shared wait that finishes when incarnation inc of pid is over. If ends is set, the
 // wait itself ends the incarnation when its lease expires.
-func (s *Session) awaitOver(pid string, inc uint64, ends bool) (e *errand, leave func()) {
+func (s *Session) joinEndWait(pid string, inc uint64, ends bool) (e *sharedWait, leave func()) {
 	if ends {
-		return s.together(task{taskOutlive, pid, inc}, func(ctx context.Context) error { return s.outlive(ctx, pid, inc, nil) })
+		return s.joinSharedWait(waitKey{waitForExpiry, pid, inc}, func(ctx context.Context) error { return s.awaitExpiry(ctx, pid, inc, nil) })
 	}
-	return s.together(task{taskAwaitEnd, pid, inc}, func(ctx context.Context) error { return s.awaitEnd(ctx, pid, inc) })
+	return s.joinSharedWait(waitKey{waitForEnd, pid, inc}, func(ctx context.Context) error { return s.awaitEnd(ctx, pid, inc) })
 }
 
 // Conclude reports whether incarnation inc of pid is over. It is for callers that poll.
@@ -254,7 +254,7 @@ func (s *Session) awaitOver(pid string, inc uint64, ends bool) (e *errand, leave
 func (s *Session) Conclude(ctx context.Context, pid string, inc uint64) (over bool, err error) {
 	e, err := s.b.Get(ctx, KeyPID(pid))
 	if err == nil && (!isPID(e) || e.Rev < inc) {
-		s.awaitOver(pid, inc, true) // leave is never called, so the wait runs until the incarnation is over
+		s.joinEndWait(pid, inc, true) // leave is never called, so the wait runs until the incarnation is over
 	}
 	return isOver(e, inc), err
 }
@@ -281,7 +281,7 @@ func (s *Session) awaitEnd(ctx context.Context, pid string, inc uint64) error {
 			known = isPID(e)
 		}
 		if synced && !known {
-			return s.outlive(ctx, pid, inc, nil)
+			return s.awaitExpiry(ctx, pid, inc, nil)
 		}
 	}
 }

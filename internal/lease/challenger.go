@@ -12,7 +12,7 @@ import (
 )
 
 // challengeRetryDelay is the delay before a failed challenge is retried.
-const retryChallenge = 50 * time.Millisecond
+const challengeRetryDelay = 50 * time.Millisecond
 
 // A Challenger watches the session of one incarnation, and marks the incarnation as dead when its lease has
 // expired. It is not safe for concurrent use.
@@ -22,83 +22,83 @@ type Challenger struct {
 	inc uint64
 	// startedAt is when the Challenger was created. A record that was seen earlier may belong to an earlier
 	// incarnation, so its silence counts only from startedAt.
-	born time.Time
-	v    Silence
+	startedAt time.Time
+	silence   Silence
 	// lastErr is why the last attempt to end the incarnation failed.
-	trouble error
+	lastErr error
 }
 
 // Challenger returns a challenger for incarnation inc of pid. The caller must have seen that incarnation
 // hold the PID.
 func (s *Session) Challenger(pid string, inc uint64) *Challenger {
-	return &Challenger{s: s, pid: pid, inc: inc, born: time.Now()}
+	return &Challenger{s: s, pid: pid, inc: inc, startedAt: time.Now()}
 }
 
 // See processes an entry of the PID's session, and reports whether it is a renewal. An entry without a
 // value means that there is no session.
-func (w *Challenger) See(e kv.Entry) (renewed bool) {
-	if e.Seen.Before(w.born) {
-		e.Seen = w.born
+func (c *Challenger) See(e kv.Entry) (renewed bool) {
+	if e.Seen.Before(c.startedAt) {
+		e.Seen = c.startedAt
 	}
 	// If the record is absent, foreign or of another incarnation, the lease is unknown, so assume the
 	// fabric's longest.
-	lease := w.s.b.Longest()
+	lease := c.s.b.Longest()
 	r, err := ParseSession(e)
-	alive := err == nil && r.Inc == w.inc
+	alive := err == nil && r.Inc == c.inc
 	if alive {
 		lease = r.Lease()
 	}
-	if e.Rev == w.v.rev {
-		w.v.Amend(lease)
+	if e.Rev == c.silence.rev {
+		c.silence.Amend(lease)
 	}
-	return w.v.See(e.Rev, lease, e.Seen) && alive
+	return c.silence.See(e.Rev, lease, e.Seen) && alive
 }
 
 // timeLeft returns how long the incarnation may still live without another renewal.
-func (w *Challenger) left() time.Duration {
-	_, due := w.v.Due()
+func (c *Challenger) timeLeft() time.Duration {
+	_, due := c.silence.Due()
 	return time.Until(due)
 }
 
 // Challenge ends the incarnation if its lease has expired, and reports whether the incarnation is over. If
 // it is not, the caller should call Challenge again after wait.
-func (w *Challenger) Challenge(ctx context.Context) (over bool, wait time.Duration) {
-	if w.v.since.IsZero() {
-		return false, renewEvery(w.s.cfg.Lease) // nothing read yet
+func (c *Challenger) Challenge(ctx context.Context) (over bool, wait time.Duration) {
+	if c.silence.since.IsZero() {
+		return false, renewInterval(c.s.cfg.Lease) // nothing read yet
 	}
-	if wait := w.left(); wait > 0 {
+	if wait := c.timeLeft(); wait > 0 {
 		return false, wait
 	}
-	if !w.s.mayChallenge(&w.v) {
-		return false, retryChallenge
+	if !c.s.mayChallenge(&c.silence) {
+		return false, challengeRetryDelay
 	}
-	if wait := w.left(); wait > 0 {
+	if wait := c.timeLeft(); wait > 0 {
 		return false, wait // an outage has postponed the challenge
 	}
 	// Change notifications can be lost or forged, so read the session before acting.
-	e, err := w.s.b.Get(ctx, KeySession(w.pid))
-	if w.trouble = err; err != nil {
-		return false, retryChallenge
+	e, err := c.s.b.Get(ctx, KeySession(c.pid))
+	if c.lastErr = err; err != nil {
+		return false, challengeRetryDelay
 	}
-	w.See(e)
-	if wait := w.left(); wait > 0 {
+	c.See(e)
+	if wait := c.timeLeft(); wait > 0 {
 		return false, wait
 	}
-	err = w.s.markDead(ctx, w.pid, w.inc, e, e)
-	w.trouble = err
+	err = c.s.markDead(ctx, c.pid, c.inc, e, e)
+	c.lastErr = err
 	switch {
 	case err == nil:
 		return true, 0
 	case errors.Is(err, kv.ErrRefused): // the holder has renewed its session, or another process has ended it
-		if over, err := w.s.IsOver(ctx, w.pid, w.inc); err == nil && over {
+		if over, err := c.s.IsOver(ctx, c.pid, c.inc); err == nil && over {
 			return true, 0
 		}
 	case errors.Is(err, kv.ErrPermission):
-		return false, renewEvery(w.s.cfg.Lease)
+		return false, renewInterval(c.s.cfg.Lease)
 	case errors.Is(err, kv.ErrUnknown):
-		w.v.Postpone(time.Now()) // the server does not reply to us, so it may not reply to the holder either
+		c.silence.Postpone(time.Now()) // the server does not reply to us, so it may not reply to the holder either
 	}
-	return false, retryChallenge
+	return false, challengeRetryDelay
 }
 
 // markDead marks incarnation inc of pid as dead, by a compare-and-set on the revision of guard. last is the
@@ -107,13 +107,13 @@ func (w *Challenger) Challenge(ctx context.Context) (over bool, wait time.Durati
 func (s *Session) markDead(ctx context.Context, pid string, inc uint64, last, guard kv.Entry) error {
 	r := PIDRecord{
 		Key: KeyPID(pid), State: stateDead, PID: pid, Inc: inc,
-		Host: s.cfg.Host, Since: time.Now().UTC(), Proc: s.proc, Nonce: nuid.Next(),
+		Host: s.cfg.Host, Since: time.Now().UTC(), Proc: s.processID, Nonce: nuid.Next(),
 	}
-	r.Until, r.Quiet = s.until(last, inc)
+	r.Until, r.Quiet = s.leaseEndTime(last, inc)
 	if dead, err := ParseSession(last); err == nil && dead.Inc == inc {
 		r.Host = dead.Host
 	}
-	_, err := s.b.Put(ctx, kv.Write{Key: r.Key, Value: encode(r), GuardKey: guard.Key, GuardRev: guard.Rev, TTL: keepDead})
+	_, err := s.b.Put(ctx, kv.Write{Key: r.Key, Value: encode(r), GuardKey: guard.Key, GuardRev: guard.Rev, TTL: deadPIDTTL})
 	if err == nil {
 		s.cfg.Logger.Info("ended a session", "pid", pid, "rev", inc)
 	}
@@ -123,7 +123,7 @@ func (s *Session) markDead(ctx context.Context, pid string, inc uint64, last, gu
 // awaitExpiry waits until incarnation inc of pid is over, and ends it when its lease has expired. If alive
 // is not nil, awaitExpiry calls it at the first renewal and returns its error. It also returns an error if
 // this process lacks the permission to end the incarnation, or if the bucket is lost.
-func (s *Session) outlive(ctx context.Context, pid string, inc uint64, alive func() error) error {
+func (s *Session) awaitExpiry(ctx context.Context, pid string, inc uint64, alive func() error) error {
 	claim, err := s.b.WatchRecord(ctx, KeyPID(pid))
 	if err != nil {
 		return err
@@ -139,7 +139,7 @@ func (s *Session) outlive(ctx context.Context, pid string, inc uint64, alive fun
 	defer timer.Stop()
 	for {
 		vanished := false // the PID's claim has disappeared, as it does when the bucket is recreated
-		w.trouble = nil
+		w.lastErr = nil
 		select {
 		case <-ctx.Done():
 			return context.Cause(ctx)
@@ -158,7 +158,7 @@ func (s *Session) outlive(ctx context.Context, pid string, inc uint64, alive fun
 					return alive()
 				}
 			}
-			if synced && w.v.since.IsZero() {
+			if synced && w.silence.since.IsZero() {
 				w.See(kv.Entry{Key: KeySession(pid), Seen: time.Now()})
 			}
 		case <-timer.C:
@@ -167,10 +167,10 @@ func (s *Session) outlive(ctx context.Context, pid string, inc uint64, alive fun
 		if over {
 			return nil
 		}
-		if errors.Is(w.trouble, kv.ErrPermission) || errors.Is(w.trouble, kv.ErrReplaced) {
-			return w.trouble
+		if errors.Is(w.lastErr, kv.ErrPermission) || errors.Is(w.lastErr, kv.ErrReplaced) {
+			return w.lastErr
 		}
-		if (vanished || errors.Is(w.trouble, kv.ErrNoBucket)) && s.b.Gone(ctx) {
+		if (vanished || errors.Is(w.lastErr, kv.ErrNoBucket)) && s.b.Gone(ctx) {
 			return fmt.Errorf("%w while a process was waited for", kv.ErrReplaced)
 		}
 		timer.Reset(wait)

@@ -31,14 +31,14 @@ func (p Policy) check(key string) error {
 // awaitEvidence calls checkEvidence in the background until stop is called. found is closed when there is
 // evidence.
 func (w *candidate) awaitEvidence(ctx context.Context, e kv.Entry, r ClaimRecord) (found <-chan struct{}, stop func()) {
-	if w.p.Depose == nil {
+	if w.policy.Depose == nil {
 		return nil, func() {}
 	}
 	done := make(chan struct{})
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		for w.evidence(ctx, e, r) != nil {
+		for w.checkEvidence(ctx, e, r) != nil {
 			if pause.For(ctx, w.c.s.cfg.Lease) != nil {
 				return
 			}
@@ -54,11 +54,11 @@ func (w *candidate) awaitEvidence(ctx context.Context, e kv.Entry, r ClaimRecord
 // Two processes would then keep taking the claim from each other. So wrong evidence is accepted only once:
 // if the holder has itself deposed a process that has renewed its session since, the holder must also miss
 // a renewal.
-func (w *candidate) evidence(ctx context.Context, e kv.Entry, r ClaimRecord) error {
-	if w.p.Depose == nil {
+func (w *candidate) checkEvidence(ctx context.Context, e kv.Entry, r ClaimRecord) error {
+	if w.policy.Depose == nil {
 		return ErrTaken
 	}
-	if err := w.p.Depose(ctx, r.Holder(e.Rev)); err != nil || r.Deposed == "" {
+	if err := w.policy.Depose(ctx, r.Holder(e.Rev)); err != nil || r.Deposed == "" {
 		return err
 	}
 	s := w.c.s
@@ -73,7 +73,7 @@ func (w *candidate) evidence(ctx context.Context, e kv.Entry, r ClaimRecord) err
 func (s *Session) missesRenewal(ctx context.Context, pid string) error {
 	first, err := s.b.Get(ctx, KeySession(pid))
 	if err == nil {
-		err = pause.For(ctx, s.leaseIn(first)/2)
+		err = pause.For(ctx, s.leaseOf(first)/2)
 	}
 	if err != nil {
 		return err

@@ -11,16 +11,16 @@ import (
 // holder themselves.
 
 // lapseCheckTimeout limits the reads that show whether a holder's lease has expired.
-const lookWithin = 2 * time.Second
+const lapseCheckTimeout = 2 * time.Second
 
 // EndLapsed ends the holder of the claim key if its lease has expired on the server's clock and nobody has
 // ended it yet. Like any challenge, that takes the holder's whole lease. EndLapsed reports whether the
 // holder is over now. It returns false at once if there is no such holder, and as soon as the holder renews
 // its lease.
 func (s *Session) EndLapsed(ctx context.Context, key string) bool {
-	look, cancel := context.WithTimeout(ctx, lookWithin)
+	readCtx, cancel := context.WithTimeout(ctx, lapseCheckTimeout)
 	defer cancel()
-	e, err := s.b.Get(look, key)
+	e, err := s.b.Get(readCtx, key)
 	if err != nil || e.Value == nil {
 		return false
 	}
@@ -28,11 +28,11 @@ func (s *Session) EndLapsed(ctx context.Context, key string) bool {
 	if err != nil || !r.Held() || r.PID == s.cfg.PID {
 		return false
 	}
-	last, alive, err := AliveAs(look, s.b, r.PID)
+	last, alive, err := AliveAs(readCtx, s.b, r.PID)
 	if err != nil || alive {
 		return false
 	}
-	if over, err := s.IsOver(look, r.PID, r.Inc); err != nil || over {
+	if over, err := s.IsOver(readCtx, r.PID, r.Inc); err != nil || over {
 		return over
 	}
 	lease := last.Lease()
@@ -40,12 +40,12 @@ func (s *Session) EndLapsed(ctx context.Context, key string) bool {
 		lease = s.b.Longest()
 	}
 	s.cfg.Logger.Warn("the last holder seems to have crashed: making sure of that takes its lease", "pid", r.PID, "key", key, "lease", lease)
-	ctx, cancel = context.WithTimeout(ctx, 2*lease+lookWithin) // in case the server becomes unavailable
+	ctx, cancel = context.WithTimeout(ctx, 2*lease+lapseCheckTimeout) // in case the server becomes unavailable
 	defer cancel()
-	return s.outliveSilent(ctx, r.PID, r.Inc) == nil
+	return s.awaitExpiryUnlessRenewed(ctx, r.PID, r.Inc) == nil
 }
 
 // awaitExpiryUnlessRenewed is awaitExpiry, but returns [ErrTaken] at the first renewal.
-func (s *Session) outliveSilent(ctx context.Context, pid string, inc uint64) error {
-	return s.outlive(ctx, pid, inc, func() error { return ErrTaken })
+func (s *Session) awaitExpiryUnlessRenewed(ctx context.Context, pid string, inc uint64) error {
+	return s.awaitExpiry(ctx, pid, inc, func() error { return ErrTaken })
 }

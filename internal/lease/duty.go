@@ -70,7 +70,7 @@ func (s *Session) Leads() map[string]bool {
 // is not held.
 func (s *Session) Left() time.Duration {
 	if st := s.state.Get(); st.Hold != nil && st.Hold.Valid(0) {
-		return max(st.Hold.left(0), 0)
+		return max(st.Hold.timeLeft(0), 0)
 	}
 	return 0
 }
@@ -78,7 +78,7 @@ func (s *Session) Left() time.Duration {
 // Unrenewed returns how long ago the last acknowledged renewal was sent, even if the lease was lost since. It
 // is 0 if no renewal was acknowledged.
 func (s *Session) Unrenewed() time.Duration {
-	last := s.last.Load()
+	last := s.lastHold.Load()
 	if last == nil {
 		return 0
 	}

@@ -28,21 +28,21 @@ var (
 // A lapseError is the cause of a hold that reached its deadline, while the incarnation may still be alive.
 // It wraps [ErrLost].
 type lapseError struct {
-	trouble error // why the last renewal failed; nil if that is not known
+	renewErr error // why the last renewal failed; nil if that is not known
 }
 
 func (e *lapseError) Error() string {
-	if e.trouble == nil {
+	if e.renewErr == nil {
 		return ErrLost.Error()
 	}
-	return ErrLost.Error() + ": " + e.trouble.Error()
+	return ErrLost.Error() + ": " + e.renewErr.Error()
 }
 
 // Unwrap omits renewErr, because callers would mistake it for the failure of their own write.
 func (e *lapseError) Unwrap() error { return ErrLost }
 
-// lapsed reports whether a hold that ended with this cause ended at its deadline.
-func lapsed(cause error) bool {
+// isLapse reports whether a hold that ended with this cause ended at its deadline.
+func isLapse(cause error) bool {
 	_, ok := cause.(*lapseError)
 	return ok
 }

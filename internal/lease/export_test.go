@@ -13,4 +13,4 @@ func (s *Session) Known() int {
 }
 
 // BeatOf is the beat on which leases are renewed.
-var BeatOf = beatOf
+var BeatOf = renewalTick

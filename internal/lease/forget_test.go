@@ -106,8 +106,8 @@ func TestForgetGroupOfTheDead(t *testing.T) {
 		last.crash()
 		for i, inc := range incs {
 			pid := fmt.Sprint("pod-", i)
-			value := fmt.Appendf(nil, `{"key":%q,"pid":%q,"inc":%d}`, lease.KeyWish("g", pid), pid, max(inc, 1))
-			natstest.Must(a.Bucket().Put(t.Context(), kv.Write{Key: lease.KeyWish("g", pid), Value: value}))(t)
+			value := fmt.Appendf(nil, `{"key":%q,"pid":%q,"inc":%d}`, lease.KeyGroupMember("g", pid), pid, max(inc, 1))
+			natstest.Must(a.Bucket().Put(t.Context(), kv.Write{Key: lease.KeyGroupMember("g", pid), Value: value}))(t)
 		}
 		time.Sleep(time.Hour)
 		began := time.Now()

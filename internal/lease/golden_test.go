@@ -50,7 +50,7 @@ func TestLevelRecords(t *testing.T) {
 		}
 	}
 	for name, key := range map[string]string{
-		"key-view": KeyView(RosterMembers), "key-view-of-group": KeyView(RosterGroup("g1")), "key-wish": KeyWish("g1", "a"),
+		"key-view": KeyView(RosterMembers), "key-view-of-group": KeyView(RosterGroup("g1")), "key-wish": KeyGroupMember("g1", "a"),
 		"key-fence": KeyFence("g1", "3"), "key-value": KeyValue("g1", "cursor"),
 	} {
 		g.Bytes(name, []byte(key))

@@ -19,15 +19,15 @@ type Hold struct {
 	sent  atomic.Pointer[Instant] // the time just before the last acknowledged renewal was sent
 	ended atomic.Bool
 	// renewErr is why the last renewal failed. It is nil if that renewal was acknowledged or is in flight.
-	trouble atomic.Pointer[error]
+	renewErr atomic.Pointer[error]
 
-	mu    sync.Mutex // guards the fields below
-	cause error
-	fuses map[time.Duration]*fuse // by grace
+	mu     sync.Mutex // guards the fields below
+	cause  error
+	timers map[time.Duration]*deadlineTimer // by grace
 }
 
 // A deadlineTimer cancels a context a given grace before the hold's deadline.
-type fuse struct {
+type deadlineTimer struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 	timer  *time.Timer
@@ -36,7 +36,7 @@ type fuse struct {
 func newHold(ctx context.Context, incarnation uint64, lease time.Duration, clock Clock, sent Instant) *Hold {
 	h := &Hold{
 		Incarnation: incarnation, base: context.WithoutCancel(ctx), clock: clock, lease: lease,
-		fuses: map[time.Duration]*fuse{},
+		timers: map[time.Duration]*deadlineTimer{},
 	}
 	h.sent.Store(&sent)
 	return h
@@ -45,7 +45,7 @@ func newHold(ctx context.Context, incarnation uint64, lease time.Duration, clock
 // Valid reads the clock, and reports whether the hold stays valid for at least grace. The caller may be
 // paused between this check and its action, so it must still use a fencing token.
 func (h *Hold) Valid(grace time.Duration) bool {
-	return !h.ended.Load() && h.left(grace) > 0
+	return !h.ended.Load() && h.timeLeft(grace) > 0
 }
 
 // Left returns how long the hold stays valid without another renewal, or 0 if it has ended.
@@ -53,35 +53,35 @@ func (h *Hold) Left() time.Duration {
 	if h.ended.Load() {
 		return 0
 	}
-	return max(h.left(0), 0)
+	return max(h.timeLeft(0), 0)
 }
 
-func (h *Hold) left(grace time.Duration) time.Duration {
-	return trust(h.lease) - grace - h.clock.Since(*h.sent.Load())
+func (h *Hold) timeLeft(grace time.Duration) time.Duration {
+	return validFor(h.lease) - grace - h.clock.Since(*h.sent.Load())
 }
 
 // Context returns a context that ends grace before the hold ends. Its cause is why the hold ends.
 func (h *Hold) Context(grace time.Duration) context.Context {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	f, ok := h.fuses[grace]
+	f, ok := h.timers[grace]
 	if !ok {
-		f = new(fuse)
+		f = new(deadlineTimer)
 		f.ctx, f.cancel = context.WithCancelCause(h.base)
-		h.fuses[grace] = f
+		h.timers[grace] = f
 		if h.ended.Load() {
 			f.cancel(h.cause)
 			return f.ctx
 		}
-		f.timer = time.AfterFunc(h.left(grace), func() { h.burn(f, grace) })
+		f.timer = time.AfterFunc(h.timeLeft(grace), func() { h.onTimer(f, grace) })
 	}
 	return f.ctx
 }
 
 // onTimer cancels the context of f. If a renewal has moved the deadline since the timer was set, it resets
 // the timer instead.
-func (h *Hold) burn(f *fuse, grace time.Duration) {
-	if left := h.left(grace); left > 0 && !h.ended.Load() {
+func (h *Hold) onTimer(f *deadlineTimer, grace time.Duration) {
+	if left := h.timeLeft(grace); left > 0 && !h.ended.Load() {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		if !h.ended.Load() {
@@ -90,18 +90,18 @@ func (h *Hold) burn(f *fuse, grace time.Duration) {
 		return
 	}
 	if grace == 0 {
-		h.end(h.lapse())
+		h.end(h.lapseCause())
 		return
 	}
 	h.mu.Lock()
-	delete(h.fuses, grace) // if the hold is renewed, later grants need a new timer
+	delete(h.timers, grace) // if the hold is renewed, later grants need a new timer
 	h.mu.Unlock()
-	f.cancel(h.lapse())
+	f.cancel(h.lapseCause())
 }
 
 // lapseCause returns the cause for a hold that has reached its deadline.
-func (h *Hold) lapse() error {
-	if why := h.trouble.Load(); why != nil {
+func (h *Hold) lapseCause() error {
+	if why := h.renewErr.Load(); why != nil {
 		return &lapseError{*why}
 	}
 	return &lapseError{}
@@ -111,16 +111,16 @@ func (h *Hold) lapse() error {
 // It returns false if the hold had already ended, in which case the session needs a new hold.
 func (h *Hold) renew(sent Instant) bool {
 	if !h.Valid(0) {
-		h.end(h.lapse())
+		h.end(h.lapseCause())
 		return false
 	}
-	h.trouble.Store(nil)
+	h.renewErr.Store(nil)
 	h.sent.Store(&sent)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for grace, f := range h.fuses {
+	for grace, f := range h.timers {
 		if f.timer != nil && f.timer.Stop() { // so an idle process does not wake up at the old deadline
-			f.timer.Reset(h.left(grace))
+			f.timer.Reset(h.timeLeft(grace))
 		}
 	}
 	return true
@@ -134,7 +134,7 @@ func (h *Hold) end(cause error) {
 		return
 	}
 	h.cause = cause
-	for _, f := range h.fuses {
+	for _, f := range h.timers {
 		if f.timer != nil {
 			f.timer.Stop()
 		}

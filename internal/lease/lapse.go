@@ -12,13 +12,13 @@ import (
 // The records in this file are only for the history. They grant and revoke nothing.
 
 // Lapses matches the keys of all [LapseRecord]s.
-const Lapses = prefixLater + "*.lapse"
+const Lapses = prefixReserved + "*.lapse"
 
 // KeyLapse returns the key of a PID's [LapseRecord].
-func KeyLapse(pid string) string { return prefixLater + token.WritePID(pid) + ".lapse" }
+func KeyLapse(pid string) string { return prefixReserved + token.WritePID(pid) + ".lapse" }
 
 // lapseTTL is the TTL of a LapseRecord. The recorder keeps a copy.
-const keepLapse = time.Hour
+const lapseTTL = time.Hour
 
 // A LapseRecord says that a process had no lease for a while. The process writes it when it has a lease again.
 // The times are on the server's clock.
@@ -46,8 +46,8 @@ func ParseLapse(e kv.Entry) (r LapseRecord, err error) {
 // Trouble returns why the session's renewals fail at the moment.
 func (s *Session) Trouble() kv.Trouble {
 	var err error
-	if hold := s.last.Load(); hold != nil {
-		if last := hold.trouble.Load(); last != nil {
+	if hold := s.lastHold.Load(); hold != nil {
+		if last := hold.renewErr.Load(); last != nil {
 			err = *last
 		}
 	}
@@ -57,22 +57,22 @@ func (s *Session) Trouble() kv.Trouble {
 // RecordLapses makes the session write a [LapseRecord] after each period without a lease.
 func (s *Session) RecordLapses() {
 	s.spawn(func() {
-		for hold, err := s.Held(s.life); err == nil; {
+		for hold, err := s.Held(s.lifetime); err == nil; {
 			select {
 			case <-hold.Context(0).Done():
-			case <-s.life.Done():
+			case <-s.lifetime.Done():
 				return
 			}
 			old, why, noticed := hold, s.Trouble(), s.cfg.Clock.Now()
-			if why == kv.NoTrouble && old.left(0) > 0 { // the lease has not expired, so the bucket was replaced
+			if why == kv.NoTrouble && old.timeLeft(0) > 0 { // the lease has not expired, so the bucket was replaced
 				why = kv.Unserved
 			}
-			if hold, err = s.Held(s.life); err != nil {
+			if hold, err = s.Held(s.lifetime); err != nil {
 				return
 			}
 			r := LapseRecord{Key: KeyLapse(s.cfg.PID), PID: s.cfg.PID, Inc: old.Incarnation, Why: why, Resumed: hold.Incarnation == old.Incarnation}
 			// A paused process notices the expiry late.
-			length := max(-old.left(0), s.cfg.Clock.Since(noticed))
+			length := max(-old.timeLeft(0), s.cfg.Clock.Since(noticed))
 			if err := s.writeLapse(hold, r, length); err != nil {
 				s.cfg.Logger.Debug("the history does not learn of a lost lease", "pid", s.cfg.PID, "err", err)
 			}
@@ -84,7 +84,7 @@ func (s *Session) RecordLapses() {
 // leases.
 func (s *Session) writeLapse(hold *Hold, r LapseRecord, length time.Duration) error {
 	ended := s.cfg.Clock.Now()
-	ctx, cancel := context.WithTimeout(s.life, 2*s.cfg.Lease)
+	ctx, cancel := context.WithTimeout(s.lifetime, 2*s.cfg.Lease)
 	defer cancel()
 	now, err := s.b.Clock(ctx)
 	for n := 0; err != nil && pause.Backoff(ctx, n) == nil; n++ {
@@ -95,7 +95,7 @@ func (s *Session) writeLapse(hold *Hold, r LapseRecord, length time.Duration) er
 	}
 	r.To = now.Add(-s.cfg.Clock.Since(ended)).UTC()
 	r.From = r.To.Add(-length)
-	return s.Want(ctx, r.Key, hold.Incarnation, encode(r), keepLapse)
+	return s.Want(ctx, r.Key, hold.Incarnation, encode(r), lapseTTL)
 }
 
 // leaseEndTime returns when the lease of incarnation inc expired or would have expired, on the server's
@@ -103,7 +103,7 @@ func (s *Session) writeLapse(hold *Hold, r LapseRecord, length time.Duration) er
 //
 // If that record has expired, the session has not been renewed for at least a minute. The time is then
 // derived from the last write to the whole bucket, if possible, and quiet is true.
-func (s *Session) until(last kv.Entry, inc uint64) (at time.Time, quiet bool) {
+func (s *Session) leaseEndTime(last kv.Entry, inc uint64) (at time.Time, quiet bool) {
 	if r, err := ParseSession(last); err == nil && r.Inc == inc && !last.Stored.IsZero() {
 		return last.Stored.Add(r.Lease()).UTC(), false
 	}
@@ -111,7 +111,7 @@ func (s *Session) until(last kv.Entry, inc uint64) (at time.Time, quiet bool) {
 	at = from.Add(s.b.Longest()).UTC()
 	// A session record that has expired by now was last renewed before this process started, unless this
 	// process is older than the record's TTL.
-	if last.Value != nil || !at.Before(to) || time.Since(s.since) > keepFor(0) {
+	if last.Value != nil || !at.Before(to) || time.Since(s.startedAt) > sessionTTL(0) {
 		return time.Time{}, false
 	}
 	return at, true

@@ -15,7 +15,7 @@ import (
 
 // releasePID cleans up after a failed Start. If Start had taken the PID, it writes that the PID is free, so
 // that the next Start need not wait for a lease that nobody holds.
-func (s *Session) giveBack(ctx context.Context) {
+func (s *Session) releasePID(ctx context.Context) {
 	s.mu.Lock()
 	inc := s.inc
 	s.mu.Unlock()
@@ -33,9 +33,9 @@ func (s *Session) giveBack(ctx context.Context) {
 func (s *Session) writeLeft(ctx context.Context, inc uint64) error {
 	r := PIDRecord{
 		Key: KeyPID(s.cfg.PID), State: stateLeft, PID: s.cfg.PID, Inc: inc,
-		Host: s.cfg.Host, Since: time.Now().UTC(), Proc: s.proc, Nonce: nuid.Next(),
+		Host: s.cfg.Host, Since: time.Now().UTC(), Proc: s.processID, Nonce: nuid.Next(),
 	}
-	return s.yield(ctx, r.Key, inc, encode(r), keepLeft)
+	return s.writeRelease(ctx, r.Key, inc, encode(r), leftPIDTTL)
 }
 
 // writeRelease replaces our record of key, which has the revision rev, with value, which says that the key
@@ -44,7 +44,7 @@ func (s *Session) writeLeft(ctx context.Context, inc uint64) error {
 //
 // A deposed server may not have our record, and refuse the write for that reason. So a refusal is believed
 // only if there is a newer record or another bucket, or if the refusals have lasted for two leases.
-func (s *Session) yield(ctx context.Context, key string, rev uint64, value []byte, ttl time.Duration) error {
+func (s *Session) writeRelease(ctx context.Context, key string, rev uint64, value []byte, ttl time.Duration) error {
 	var refused time.Time // the first refusal in a row
 	for n := 0; ; n++ {
 		_, err := s.b.Settle(ctx, key, rev, value, ttl)
@@ -70,10 +70,10 @@ func (s *Session) yield(ctx context.Context, key string, rev uint64, value []byt
 }
 
 // Fail ends the session without writing a record. Call it when the connection is permanently closed.
-func (s *Session) Fail(cause error) { s.fail(cause); s.kill() }
+func (s *Session) Fail(cause error) { s.fail(cause); s.cancelLifetime() }
 
 func (s *Session) fail(cause error) {
-	s.leave(cause)
+	s.beginLeaving(cause)
 	s.state.Update(func(st State) (State, bool) {
 		if st.Hold != nil {
 			st.Hold.end(cause)
@@ -85,8 +85,8 @@ func (s *Session) fail(cause error) {
 // releaseContext returns the context for releasing a claim. It is canceled when the session ends, or one
 // lease after the session began to leave (counted from the call, if that is later). After that time, other
 // processes can free the claim themselves.
-func (s *Session) parting() (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancel(s.life)
+func (s *Session) releaseContext() (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(s.lifetime)
 	stop := context.AfterFunc(s.leaving, func() {
 		timer := time.AfterFunc(s.cfg.Lease, cancel)
 		context.AfterFunc(ctx, func() { timer.Stop() })
@@ -99,11 +99,11 @@ func (s *Session) parting() (context.Context, context.CancelFunc) {
 // has stopped, Leave writes nothing and lets the lease expire. Leave returns when all goroutines of the
 // session have exited. A second call waits for the first.
 func (s *Session) Leave(ctx context.Context) error {
-	s.leave(ErrLeft)
+	s.beginLeaving(ErrLeft)
 	err := s.work.wait(ctx)
 	st := s.state.Get()
 	s.fail(ErrLeft) // before the record is sent, so that no validity check succeeds after that
-	s.end()
+	s.stopGoroutines()
 	s.mu.Lock()
 	inc := s.inc // the goroutines that take the PID have ended
 	s.mu.Unlock()
@@ -112,11 +112,11 @@ func (s *Session) Leave(ctx context.Context) error {
 	}
 	// Other processes free the PID when our lease expires, so retrying for longer gains nothing. Without a
 	// lease they do so even sooner.
-	patience := s.cfg.Lease
+	timeout := s.cfg.Lease
 	if st.Hold == nil {
-		patience = min(patience, time.Second)
+		timeout = min(timeout, time.Second)
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	return s.writeLeft(ctx, inc)
 }
@@ -134,17 +134,17 @@ func (s *Session) spawn(f func()) {
 }
 
 // stopGoroutines cancels the session's goroutines and waits for them.
-func (s *Session) end() {
+func (s *Session) stopGoroutines() {
 	s.mu.Lock()
 	s.closed = true
 	s.mu.Unlock()
-	s.kill()
+	s.cancelLifetime()
 	s.wg.Wait()
 }
 
 // A workGroup counts the work that Leave waits for. Unlike a sync.WaitGroup, it can be waited for with a
 // context.
-type workers struct {
+type workGroup struct {
 	mu   sync.Mutex // guards the fields below
 	n    int
 	idle chan struct{} // closed when n falls to 0
@@ -168,7 +168,7 @@ func (s *Session) Enter() (exit func()) {
 	})
 }
 
-func (w *workers) wait(ctx context.Context) error {
+func (w *workGroup) wait(ctx context.Context) error {
 	w.mu.Lock()
 	idle, n := w.idle, w.n
 	w.mu.Unlock()

@@ -89,39 +89,39 @@ func parseEntry(e kv.Entry) (r EntryRecord, err error) {
 // outcome may be stored after a later one. So after such a write the grant rewrites the claim's record.
 // This changes the claim's revision, and the server refuses everything that is still in flight under the
 // old one.
-type ledger struct {
-	pen  chan struct{}   // capacity 1: full while a write is in flight
-	open context.Context // ends when the release of the claim begins, or with the session
-	shut context.CancelFunc
+type fencedWriter struct {
+	sem   chan struct{}   // capacity 1: full while a write is in flight
+	ctx   context.Context // ends when the release of the claim begins, or with the session
+	close context.CancelFunc
 
 	// Only the goroutine that holds sem may use the fields below.
-	rev     uint64 // of the claim's record
-	unsure  bool   // the server may still store an earlier write under rev
-	rewrite *ClaimRecord
-	known   map[string]uint64 // by key: the revision of this grant's last acknowledged write
+	rev            uint64 // of the claim's record
+	outcomeUnknown bool   // the server may still store an earlier write under rev
+	pendingRewrite *ClaimRecord
+	written        map[string]uint64 // by key: the revision of this grant's last acknowledged write
 }
 
-func (l *ledger) init(ctx context.Context, rev uint64) {
-	l.pen, l.rev, l.known = make(chan struct{}, 1), rev, map[string]uint64{}
-	l.open, l.shut = context.WithCancel(ctx)
+func (w *fencedWriter) init(ctx context.Context, rev uint64) {
+	w.sem, w.rev, w.written = make(chan struct{}, 1), rev, map[string]uint64{}
+	w.ctx, w.close = context.WithCancel(ctx)
 }
 
 // acquire takes sem until drop is called. The returned context is canceled with ctx, and when the writer is
 // closed.
-func (l *ledger) take(ctx context.Context) (_ context.Context, drop func(), err error) {
-	if l.open.Err() != nil {
+func (w *fencedWriter) acquire(ctx context.Context) (_ context.Context, drop func(), err error) {
+	if w.ctx.Err() != nil {
 		return nil, nil, ErrReleased
 	}
 	select {
-	case l.pen <- struct{}{}:
-	case <-l.open.Done():
+	case w.sem <- struct{}{}:
+	case <-w.ctx.Done():
 		return nil, nil, ErrReleased
 	case <-ctx.Done():
 		return nil, nil, context.Cause(ctx)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
-	stop := context.AfterFunc(l.open, func() { cancel(ErrReleased) })
-	return ctx, func() { stop(); cancel(nil); <-l.pen }, nil
+	stop := context.AfterFunc(w.ctx, func() { cancel(ErrReleased) })
+	return ctx, func() { stop(); cancel(nil); <-w.sem }, nil
 }
 
 // Put stores value under key if this grant still has the claim. key must come from [KeyEntry]. The error
@@ -138,7 +138,7 @@ func (g *Grant) Put(ctx context.Context, key string, value []byte) error {
 
 // write is Put for a whole record. If data is nil, write removes the record.
 func (g *Grant) write(ctx context.Context, key string, data []byte) error {
-	ctx, drop, err := g.book.take(ctx)
+	ctx, drop, err := g.writer.acquire(ctx)
 	if err != nil {
 		return err
 	}
@@ -147,35 +147,35 @@ func (g *Grant) write(ctx context.Context, key string, data []byte) error {
 	if data == nil {
 		ttl = time.Second // of the delete marker
 	}
-	doubt := false
+	maybeApplied := false
 	for n := 0; ; n++ {
-		if err = g.sure(ctx); err == nil {
+		if err = g.fenceUnknownWrites(ctx); err == nil {
 			var rev uint64
-			rev, err = g.c.s.b.Put(ctx, kv.Write{Key: key, Value: data, Absent: data == nil, TTL: ttl, GuardKey: g.c.key, GuardRev: g.book.rev})
+			rev, err = g.c.s.b.Put(ctx, kv.Write{Key: key, Value: data, Absent: data == nil, TTL: ttl, GuardKey: g.c.key, GuardRev: g.writer.rev})
 			switch {
 			case err == nil:
-				g.book.known[key] = rev
+				g.writer.written[key] = rev
 				return nil
 			case errors.Is(err, kv.ErrUnknown):
-				doubt, g.book.unsure = true, true
-				delete(g.book.known, key) // the server may have a newer revision
-			case errors.Is(err, kv.ErrRefused) && g.fenced(ctx):
+				maybeApplied, g.writer.outcomeUnknown = true, true
+				delete(g.writer.written, key) // the server may have a newer revision
+			case errors.Is(err, kv.ErrRefused) && g.isFenced(ctx):
 				err = fmt.Errorf("%w: %w", ErrFenced, err)
-			case !errors.Is(err, kv.ErrRefused) && !errors.Is(err, kv.ErrBusy) && !doubt:
+			case !errors.Is(err, kv.ErrRefused) && !errors.Is(err, kv.ErrBusy) && !maybeApplied:
 				return err
 			}
 		}
-		if errors.Is(err, ErrFenced) && doubt {
+		if errors.Is(err, ErrFenced) && maybeApplied {
 			return fmt.Errorf("%w: %w", err, kv.ErrUnknown) // the outcome of an earlier attempt is unknown
 		}
 		if errors.Is(err, ErrFenced) {
 			return err
 		}
 		if waitErr := pause.Backoff(ctx, n); waitErr != nil {
-			if doubt {
+			if maybeApplied {
 				return fmt.Errorf("%w: %w", kv.ErrUnknown, waitErr)
 			}
-			return gaveUp(waitErr, err)
+			return retryError(waitErr, err)
 		}
 	}
 }
@@ -183,7 +183,7 @@ func (g *Grant) write(ctx context.Context, key string, data []byte) error {
 // retryError returns the error of a call whose backoff ended with waitErr after an attempt had failed with
 // err. If err is an unknown outcome, only its text is kept, because it belongs to an internal write and not
 // to the caller's.
-func gaveUp(waitErr, err error) error {
+func retryError(waitErr, err error) error {
 	if errors.Is(err, kv.ErrUnknown) {
 		return fmt.Errorf("%w: %v", waitErr, err)
 	}
@@ -194,7 +194,7 @@ func gaveUp(waitErr, err error) error {
 // first read of a key, Get writes the value back by compare-and-set, which the server refuses if there is a
 // newer record. If a later grant has written the key, the error wraps [ErrFenced].
 func (g *Grant) Get(ctx context.Context, key string) ([]byte, error) {
-	ctx, drop, err := g.book.take(ctx)
+	ctx, drop, err := g.writer.acquire(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -209,13 +209,13 @@ func (g *Grant) Get(ctx context.Context, key string) ([]byte, error) {
 			return nil, err
 		}
 		if waitErr := pause.Backoff(ctx, n); waitErr != nil {
-			return nil, gaveUp(waitErr, err)
+			return nil, retryError(waitErr, err)
 		}
 	}
 }
 
 func (g *Grant) read(ctx context.Context, key string) ([]byte, error) {
-	if err := g.sure(ctx); err != nil {
+	if err := g.fenceUnknownWrites(ctx); err != nil {
 		return nil, err
 	}
 	e, err := g.c.s.b.Get(ctx, key)
@@ -229,7 +229,7 @@ func (g *Grant) read(ctx context.Context, key string) ([]byte, error) {
 	if r.Token > g.Token {
 		return nil, fmt.Errorf("%w: %s has token %d", ErrFenced, key, r.Token)
 	}
-	if known, ok := g.book.known[key]; ok {
+	if known, ok := g.writer.written[key]; ok {
 		if e.Rev < known {
 			return nil, fmt.Errorf("%s is read from the past", key)
 		}
@@ -240,32 +240,32 @@ func (g *Grant) read(ctx context.Context, key string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	g.book.known[key] = rev
+	g.writer.written[key] = rev
 	return r.value(), nil
 }
 
 // fenceUnknownWrites returns nil once the server can no longer store an earlier write of this grant whose
 // outcome is unknown.
-func (g *Grant) sure(ctx context.Context) error {
-	l := &g.book
-	if !l.unsure {
+func (g *Grant) fenceUnknownWrites(ctx context.Context) error {
+	w := &g.writer
+	if !w.outcomeUnknown {
 		return nil
 	}
 	var rev uint64
 	var err error
-	if l.rewrite == nil {
+	if w.pendingRewrite == nil {
 		r := g.record
 		r.Token, r.Nonce = g.Token, nuid.Next()
-		l.rewrite = &r
-		rev, err = g.c.s.b.Settle(ctx, g.c.key, l.rev, encode(r), 0)
+		w.pendingRewrite = &r
+		rev, err = g.c.s.b.Settle(ctx, g.c.key, w.rev, encode(r), 0)
 	} else {
-		rev, err = g.c.s.b.Resettle(ctx, g.c.key, l.rev, encode(*l.rewrite), 0)
+		rev, err = g.c.s.b.Resettle(ctx, g.c.key, w.rev, encode(*w.pendingRewrite), 0)
 	}
 	switch {
 	case err == nil:
-		l.rev, l.unsure, l.rewrite = rev, false, nil
+		w.rev, w.outcomeUnknown, w.pendingRewrite = rev, false, nil
 		return nil
-	case errors.Is(err, kv.ErrRefused) && g.fenced(ctx):
+	case errors.Is(err, kv.ErrRefused) && g.isFenced(ctx):
 		return fmt.Errorf("%w: %w", ErrFenced, err)
 	}
 	return err
@@ -273,39 +273,39 @@ func (g *Grant) sure(ctx context.Context) error {
 
 // isFenced reads whether the claim has a newer record than ours. It confirms a refusal, because a deposed
 // server may refuse a write that the new stream leader accepts. Such a server shows no newer record.
-func (g *Grant) fenced(ctx context.Context) bool {
+func (g *Grant) isFenced(ctx context.Context) bool {
 	e, err := g.c.s.b.Get(ctx, g.c.key)
-	if err == nil && g.book.rewrite != nil { // the newer record may be our own
+	if err == nil && g.writer.pendingRewrite != nil { // the newer record may be our own
 		r, parseErr := ParseClaim(e)
-		return e.Rev > g.book.rev && (parseErr != nil || r.Nonce != g.book.rewrite.Nonce)
+		return e.Rev > g.writer.rev && (parseErr != nil || r.Nonce != g.writer.pendingRewrite.Nonce)
 	}
-	return err == nil && e.Rev > g.book.rev
+	return err == nil && e.Rev > g.writer.rev
 }
 
 // Released reports whether the release of the grant has begun.
-func (g *Grant) Released() bool { return g.book.open.Err() != nil }
+func (g *Grant) Released() bool { return g.writer.ctx.Err() != nil }
 
 // releaseClaim closes the writer, waits for the write in flight, and releases the claim.
-func (g *Grant) giveBack(to string, ttl time.Duration) error {
-	l := &g.book
-	ctx, cancel := g.c.s.parting()
+func (g *Grant) releaseClaim(to string, ttl time.Duration) error {
+	w := &g.writer
+	ctx, cancel := g.c.s.releaseContext()
 	defer cancel()
-	l.shut()
-	l.pen <- struct{}{}
-	defer func() { <-l.pen }()
-	if l.rewrite != nil {
-		rev, err := g.c.s.b.Resettle(ctx, g.c.key, l.rev, encode(*l.rewrite), 0)
+	w.close()
+	w.sem <- struct{}{}
+	defer func() { <-w.sem }()
+	if w.pendingRewrite != nil {
+		rev, err := g.c.s.b.Resettle(ctx, g.c.key, w.rev, encode(*w.pendingRewrite), 0)
 		if errors.Is(err, kv.ErrRefused) {
 			return nil // another session already has the claim
 		}
 		if err != nil {
 			return fmt.Errorf("release %s: %w", g.c.key, err)
 		}
-		l.rev, l.rewrite = rev, nil
+		w.rev, w.pendingRewrite = rev, nil
 	}
 	r := g.record
 	if report := g.report.Load(); report != nil {
 		r.Job = report
 	}
-	return g.c.release(ctx, l.rev, r, to, ttl)
+	return g.c.release(ctx, w.rev, r, to, ttl)
 }

@@ -44,15 +44,15 @@ var thisProcess = sync.OnceValue(func() string {
 	if err != nil {
 		return ""
 	}
-	start, err := startOf(pid)
+	start, err := processStartTime(pid)
 	if err != nil {
 		return ""
 	}
 	return strings.Join([]string{strings.TrimSpace(string(boot)), pids, clock, pid, start}, " ")
 })
 
-// startOf reads when the process pid began, in ticks since the machine was started.
-func startOf(pid string) (string, error) {
+// processStartTime reads when the process pid began, in ticks since the machine was started.
+func processStartTime(pid string) (string, error) {
 	stat, err := os.ReadFile("/proc/" + pid + "/stat")
 	if err != nil {
 		return "", err
@@ -80,12 +80,12 @@ func awaitExit(ctx context.Context, id string) error {
 	}
 	// The kernel does not reuse the PID while the process behind the pidfd exists, so startOf reads the
 	// start time of that process.
-	start, err := startOf(other[3])
+	start, err := processStartTime(other[3])
 	if err != nil {
 		return err
 	}
 	ended := true
-	if err := conn.Control(func(fd uintptr) { ended = readable(fd) }); err != nil || ended || start != other[4] {
+	if err := conn.Control(func(fd uintptr) { ended = pidfdExited(fd) }); err != nil || ended || start != other[4] {
 		return errors.New("the process was not seen alive")
 	}
 	if err := f.SetReadDeadline(time.Time{}); err != nil {
@@ -94,7 +94,7 @@ func awaitExit(ctx context.Context, id string) error {
 	defer context.AfterFunc(ctx, func() { f.SetReadDeadline(time.Unix(1, 0)) })()
 	ended = false
 	err = conn.Read(func(fd uintptr) bool {
-		ended = readable(fd)
+		ended = pidfdExited(fd)
 		return ended
 	})
 	if ended {
@@ -139,15 +139,15 @@ func hasEnded(id string) bool {
 		return false
 	}
 	ended := false
-	if err := conn.Control(func(fd uintptr) { ended = readable(fd) }); err == nil && ended {
+	if err := conn.Control(func(fd uintptr) { ended = pidfdExited(fd) }); err == nil && ended {
 		return true
 	}
-	start, err := startOf(other[3])
+	start, err := processStartTime(other[3])
 	return err == nil && start != other[4]
 }
 
 // pidfdExited reports whether the process behind fd has exited.
-func readable(fd uintptr) bool {
+func pidfdExited(fd uintptr) bool {
 	p := struct {
 		fd              int32
 		events, revents int16

@@ -21,7 +21,7 @@ func processOf(t *testing.T, pid int) []string {
 	if len(id) != 5 {
 		t.Fatalf("this process is %q", thisProcess())
 	}
-	start := natstest.Must(startOf(strconv.Itoa(pid)))(t)
+	start := natstest.Must(processStartTime(strconv.Itoa(pid)))(t)
 	id[3], id[4] = strconv.Itoa(pid), start
 	return id
 }

@@ -12,34 +12,34 @@ import (
 // stops before a challenger may begin, however the clocks' rates differ.
 func TestTimes(t *testing.T) {
 	for l := time.Second; l <= 10*time.Minute; l += l / 7 {
-		if trust(l) <= 0 || trust(l) > l-minMargin {
-			t.Errorf("trust(%v) = %v, want less than the lease by %v", l, trust(l), minMargin)
+		if validFor(l) <= 0 || validFor(l) > l-minMargin {
+			t.Errorf("trust(%v) = %v, want less than the lease by %v", l, validFor(l), minMargin)
 		}
 		// The holder's clock runs slow and the challenger's fast, 1 % apart.
-		holder := time.Duration(float64(trust(l)) * (1 + drift))
-		if patience(l) <= holder {
-			t.Errorf("patience(%v) = %v, not after a slow holder's %v", l, patience(l), holder)
+		holder := time.Duration(float64(validFor(l)) * (1 + maxClockDrift))
+		if expiryWait(l) <= holder {
+			t.Errorf("patience(%v) = %v, not after a slow holder's %v", l, expiryWait(l), holder)
 		}
-		if patience(l) < l+time.Duration(float64(l)*drift) {
-			t.Errorf("patience(%v) = %v, want the drift in it", l, patience(l))
+		if expiryWait(l) < l+time.Duration(float64(l)*maxClockDrift) {
+			t.Errorf("patience(%v) = %v, want the drift in it", l, expiryWait(l))
 		}
 		// Two renewals may fail before the hold runs out, and a grace of half a lease
 		// leaves room for one.
-		if 2*renewEvery(l) >= trust(l) {
-			t.Errorf("renewEvery(%v) = %v: one renewal lost ends the hold", l, renewEvery(l))
+		if 2*renewInterval(l) >= validFor(l) {
+			t.Errorf("renewEvery(%v) = %v: one renewal lost ends the hold", l, renewInterval(l))
 		}
-		if renewEvery(l) >= trust(l)-l/2 {
-			t.Errorf("renewEvery(%v) = %v: a grace of half a lease ends every term", l, renewEvery(l))
+		if renewInterval(l) >= validFor(l)-l/2 {
+			t.Errorf("renewEvery(%v) = %v: a grace of half a lease ends every term", l, renewInterval(l))
 		}
-		if renewEvery(l)+answerWithin(l) >= trust(l)-l/4 {
-			t.Errorf("answerWithin(%v) = %v: a renewal lost ends every term that has a grace of a quarter", l, answerWithin(l))
+		if renewInterval(l)+requestTimeout(l) >= validFor(l)-l/4 {
+			t.Errorf("answerWithin(%v) = %v: a renewal lost ends every term that has a grace of a quarter", l, requestTimeout(l))
 		}
-		if keepFor(l) < 10*l || keepFor(l) < time.Minute {
-			t.Errorf("keepFor(%v) = %v: the server forgets a session that may be trusted", l, keepFor(l))
+		if sessionTTL(l) < 10*l || sessionTTL(l) < time.Minute {
+			t.Errorf("keepFor(%v) = %v: the server forgets a session that may be trusted", l, sessionTTL(l))
 		}
 		// A silence that is no outage is short enough that nobody ran out in it.
-		if outage(l)+renewEvery(l) > trust(l) {
-			t.Errorf("outage(%v) = %v: an incumbent may have run out in a shorter one", l, outage(l))
+		if outageThreshold(l)+renewInterval(l) > validFor(l) {
+			t.Errorf("outage(%v) = %v: an incumbent may have run out in a shorter one", l, outageThreshold(l))
 		}
 	}
 }
@@ -47,7 +47,7 @@ func TestTimes(t *testing.T) {
 func TestSilence(t *testing.T) {
 	at := func(d time.Duration) time.Time { return time.Unix(1000, 0).Add(d) }
 	const l = 10 * time.Second
-	after := patience(l)
+	after := expiryWait(l)
 	type step struct {
 		rev      uint64
 		lease    time.Duration
@@ -65,10 +65,10 @@ func TestSilence(t *testing.T) {
 		{"the same again counts from the first", []step{{rev: 5, lease: l, at: 0}, {rev: 5, lease: l, at: 3 * time.Second}}, 5, after},
 		{"a newer one counts anew", []step{{rev: 5, lease: l, at: 0}, {rev: 6, lease: l, at: 3 * time.Second, renewed: true}}, 6, 3*time.Second + after},
 		{"an older one too: what was known was wrong", []step{{rev: 5, lease: l, at: 0}, {rev: 4, lease: l, at: time.Second, renewed: true}}, 4, time.Second + after},
-		{"the record's lease, as of the newest", []step{{rev: 5, lease: l, at: 0}, {rev: 6, lease: 2 * l, at: time.Second, renewed: true}}, 6, time.Second + patience(2*l)},
+		{"the record's lease, as of the newest", []step{{rev: 5, lease: l, at: 0}, {rev: 6, lease: 2 * l, at: time.Second, renewed: true}}, 6, time.Second + expiryWait(2*l)},
 		{"absent", []step{{rev: 0, lease: l, at: 0}}, 0, after},
 		{"absent, then there", []step{{rev: 0, lease: l, at: 0}, {rev: 9, lease: l, at: time.Second, renewed: true}}, 9, time.Second + after},
-		{"there, then absent", []step{{rev: 9, lease: l, at: 0}, {rev: 0, lease: 2 * l, at: time.Second, renewed: true}}, 0, time.Second + patience(2*l)},
+		{"there, then absent", []step{{rev: 9, lease: l, at: 0}, {rev: 0, lease: 2 * l, at: time.Second, renewed: true}}, 0, time.Second + expiryWait(2*l)},
 		{"postponed", []step{{rev: 5, lease: l, at: 0}, {at: 4 * time.Second, postpone: true}}, 5, 4*time.Second + after},
 		{"not postponed by what was before", []step{{rev: 5, lease: l, at: 5 * time.Second}, {at: 4 * time.Second, postpone: true}}, 5, 5*time.Second + after},
 	} {
@@ -118,14 +118,14 @@ func TestHoldEndsByTheClock(t *testing.T) {
 		if !h.Valid(0) || !h.Valid(time.Second) || h.Valid(l) {
 			t.Error("a new hold is not valid, or valid with a grace of a lease")
 		}
-		time.Sleep(trust(l) - time.Second)
+		time.Sleep(validFor(l) - time.Second)
 		if !h.Valid(0) || h.Valid(time.Second) {
 			t.Error("a second before the deadline: want valid without a grace, not with one")
 		}
 		if !h.renew(clock.Now()) {
 			t.Error("renew = false before the deadline")
 		}
-		time.Sleep(trust(l) - time.Millisecond)
+		time.Sleep(validFor(l) - time.Millisecond)
 		synctest.Wait()
 		if !h.Valid(0) || ctx.Err() != nil {
 			t.Error("ended before the deadline that the renewal set")
@@ -152,7 +152,7 @@ func TestFuseOfAHoldThatIsRenewed(t *testing.T) {
 		clock := Clock(func() time.Duration { return 0 })
 		h := newHold(t.Context(), 7, l, clock, clock.Now())
 		before := h.Context(grace)
-		time.Sleep(trust(l) - grace)
+		time.Sleep(validFor(l) - grace)
 		synctest.Wait()
 		if before.Err() == nil || !h.Valid(0) {
 			t.Fatal("want the context with a grace ended, and the hold not")
@@ -167,7 +167,7 @@ func TestFuseOfAHoldThatIsRenewed(t *testing.T) {
 		if before.Err() == nil {
 			t.Error("the context that ended came back")
 		}
-		time.Sleep(trust(l) - grace)
+		time.Sleep(validFor(l) - grace)
 		synctest.Wait()
 		if after.Err() == nil {
 			t.Error("the context goes on within the grace")

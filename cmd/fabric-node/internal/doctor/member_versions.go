@@ -41,7 +41,7 @@ func (r Releases) GuestsText() string {
 
 // ReadReleases reads the session of each process.
 func ReadReleases(ctx context.Context, b *kv.Bucket) (Releases, error) {
-	sessions, err := lease.Speakers(ctx, b)
+	sessions, err := lease.AliveSessions(ctx, b)
 	return releasesOf(b.Level(), sessions), err
 }
 
