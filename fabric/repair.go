@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/natsfabric/natsfabric/internal/conn"
 	"github.com/natsfabric/natsfabric/internal/kv"
@@ -253,4 +254,26 @@ func (a adminConn) alivePIDs(ctx context.Context) (map[string]bool, error) {
 // Record connects as Join would with cfg. The user needs the permissions of [RoleAdmin].
 func Record(ctx context.Context, cfg Config, bytes int64) error {
 	return withAdminConn(ctx, cfg, "record", nil, func(a adminConn) error { return a.bucket.Record(ctx, bytes) })
+}
+
+// Lengthen makes the fabric allow leases as long as lease. Running members and jobs are not affected. If a
+// process's session record later disappears, or the bucket is lost, the others wait that long before they
+// take over. The longest lease never becomes shorter.
+//
+// With dry, Lengthen only checks that it can reach the fabric. It connects as Join would with cfg. The user
+// needs the permissions of [RoleAdmin].
+func Lengthen(ctx context.Context, cfg Config, lease time.Duration, dry bool) error {
+	if lease < MinLease || lease > MaxLease {
+		return &ConfigError{"Lease", fmt.Sprintf("%v is not within %v and %v", lease, MinLease, MaxLease)}
+	}
+	cfg.Lease = MinLease // the fabric may not allow a longer one yet
+	return withAdminConn(ctx, cfg, "lengthen the leases of", nil, func(a adminConn) error {
+		if dry {
+			return a.bucket.Probe(ctx) // creates nothing
+		}
+		if err := a.bucket.Open(ctx); err != nil {
+			return err
+		}
+		return a.bucket.Lengthen(ctx, lease)
+	})
 }

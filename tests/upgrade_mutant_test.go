@@ -35,7 +35,7 @@ var upgradeMutants = []natstest.Mutant{
 	broken("another name for the lease of a session", "internal/lease/record.go", "`json:\"lease_ms\"`", "`json:\"lease\"`", mixedOthers, update),
 	broken("another name for the term of a claim", "internal/lease/record.go", "	Term  uint64    `json:\"term\"`", "	Term  uint64    `json:\"osPID\"`", storeOfBefore),
 	broken("another key for what a leader keeps", "internal/lease/fenced_writer.go", "return \"e.\" + name", "return \"k.\" + name", storeOfBefore),
-	broken("another key for the value of an index", "internal/lease/record.go", "prefixValue   = \"d.\"", "prefixValue   = \"w.\"", storeOfBefore),
+	broken("another key for the value of an index", "internal/lease/keys.go", "prefixValue       = \"d.\"", "prefixValue = \"w.\"", storeOfBefore),
 }
 
 // TestUpgradeMutants checks that what a member of the release before would trip over is

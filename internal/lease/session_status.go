@@ -5,49 +5,6 @@ import (
 	"time"
 )
 
-// A Duty is what a process has in one balance group. Monitoring reads it.
-type Duty struct {
-	Group string
-	Held  int // indices or partitions that the process may work on at this moment
-	Total int // indices or partitions of the whole group
-	// Lacks names what the member has asked for and does not have. It is empty if the member has everything.
-	Lacks string
-}
-
-// Employ registers duty for a group. [Session.Duties] calls it until done is called.
-func (s *Session) Employ(group string, duty func() Duty) (done func()) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.duties == nil {
-		s.duties = map[string]func() Duty{}
-	}
-	s.duties[group] = duty
-	s.employed.Store(len(s.duties))
-	return func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		delete(s.duties, group)
-		s.employed.Store(len(s.duties))
-	}
-}
-
-// Groups returns in how many balance groups the process is, and a channel that is closed when that changes.
-func (s *Session) Groups() (int, <-chan struct{}) { return s.employed.Load() }
-
-// Duties returns what the session has in each of its balance groups, in any order.
-func (s *Session) Duties() (all []Duty) {
-	s.mu.Lock()
-	duties := make([]func() Duty, 0, len(s.duties))
-	for _, duty := range s.duties {
-		duties = append(duties, duty)
-	}
-	s.mu.Unlock()
-	for _, duty := range duties {
-		all = append(all, duty())
-	}
-	return all
-}
-
 // Leads returns the elections in which the process is a candidate or the leader. The value is true if the
 // process leads at this moment, by its clock. An election that the process enters only occasionally, such
 // as that of a job, is missing in between.

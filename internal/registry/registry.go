@@ -1,0 +1,99 @@
+// Package registry holds the objects that other packages attach to one node: values that all users of the node
+// share, names that only one user may have, and the status of the node's balance groups.
+package registry
+
+import (
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/natsfabric/natsfabric/internal/latest"
+)
+
+// A Registry belongs to one node. The zero Registry is empty. It is safe for concurrent use.
+type Registry struct {
+	mu       sync.Mutex // guards the maps
+	reserved map[string]bool
+	shared   map[string]any
+	groups   map[string]func() GroupStatus
+
+	groupCount latest.Value[int]
+}
+
+// Reserve takes a name for one user of the node until release is called. ok is false if the name is taken. It keeps,
+// for example, two groups of the same name from writing the same key.
+func (r *Registry) Reserve(name string) (release func(), ok bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.reserved[name] {
+		return nil, false
+	}
+	if r.reserved == nil {
+		r.reserved = map[string]bool{}
+	}
+	r.reserved[name] = true
+	return sync.OnceFunc(func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		delete(r.reserved, name)
+	}), true
+}
+
+// Shared returns the value that is registered under name. If there is none, it calls create and registers the
+// result. create must not use the Registry.
+func (r *Registry) Shared(name string, create func() (any, error)) (any, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if v, ok := r.shared[name]; ok {
+		return v, nil
+	}
+	v, err := create()
+	if err != nil {
+		return v, err
+	}
+	if r.shared == nil {
+		r.shared = map[string]any{}
+	}
+	r.shared[name] = v
+	return v, nil
+}
+
+// A GroupStatus is what a node holds in one balance group. Monitoring reads it.
+type GroupStatus struct {
+	Group string
+	Held  int // indices or partitions that the node may work on at this moment
+	Total int // indices or partitions of the whole group
+	// Lacks describes what the member has requested and not received. It is empty if the member has everything.
+	Lacks string
+}
+
+// Employ registers the node's membership in a group. [Registry.Duties] calls status until done is called.
+func (r *Registry) Employ(group string, status func() GroupStatus) (done func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.groups == nil {
+		r.groups = map[string]func() GroupStatus{}
+	}
+	r.groups[group] = status
+	r.groupCount.Store(len(r.groups))
+	return func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		delete(r.groups, group)
+		r.groupCount.Store(len(r.groups))
+	}
+}
+
+// Groups returns the number of the node's balance groups, and a channel that is closed when it changes.
+func (r *Registry) Groups() (int, <-chan struct{}) { return r.groupCount.Load() }
+
+// Duties returns the node's status in each of its balance groups, in any order.
+func (r *Registry) Duties() (all []GroupStatus) {
+	r.mu.Lock()
+	groups := slices.Collect(maps.Values(r.groups))
+	r.mu.Unlock()
+	for _, status := range groups {
+		all = append(all, status())
+	}
+	return all
+}
