@@ -158,7 +158,8 @@ func (b *Bucket) joinPast(ctx context.Context, all []Past) error {
 				pages[i] = found[at].Value
 			}
 		}
-		if p.Entry, err = s.join(p.Entry, pages); err != nil {
+		p.Entry, err = s.join(p.Entry, pages)
+		if err != nil {
 			p.Value = nil
 		}
 		return nil

@@ -43,7 +43,8 @@ func (b *Bucket) probe(ctx context.Context) error {
 	)
 	wg.Go(func() { e, readErr = b.Get(ctx, KeyOpen) })
 	err := b.checkServer(ctx)
-	if wg.Wait(); err != nil {
+	wg.Wait()
+	if err != nil {
 		return err
 	}
 	if errors.Is(readErr, ErrNoBucket) {

@@ -162,7 +162,8 @@ func (b *Bucket) writePages(ctx context.Context, s *pageSet) error {
 		b.noteRevision(ack.Seq)
 		return err
 	})
-	if s.stored = err == nil; s.stored {
+	s.stored = err == nil
+	if s.stored {
 		return nil
 	}
 	b.deletePages(s)

@@ -98,7 +98,8 @@ func (b *Bucket) updateOpenRecord(ctx context.Context, change func(*openRecord))
 			return fmt.Errorf("bucket %s: %w", b.cfg.Name, ErrClosed)
 		}
 		next := r
-		if change(&next); next == r {
+		change(&next)
+		if next == r {
 			return nil
 		}
 		openedAt, openedLease := r.firstOpening(e)

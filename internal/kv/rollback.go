@@ -80,7 +80,8 @@ func (b *Bucket) checkNotClosed(ctx context.Context) error {
 		return fmt.Errorf("the bucket was closed: %w: %w", ErrReplaced, ErrRefused)
 	}
 	if r, ok := parseOpen(e); ok { // the fabric's level, and its longest lease, can rise meanwhile
-		if b.level, b.longestLease = r.level(), max(b.longestLease, r.lease()); b.level > b.buildLevel() {
+		b.level, b.longestLease = r.level(), max(b.longestLease, r.lease())
+		if b.level > b.buildLevel() {
 			return fmt.Errorf("%w: %w: %w", &LevelError{Fabric: b.level, Build: b.buildLevel()}, ErrReplaced, ErrRefused)
 		}
 	}

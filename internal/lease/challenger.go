@@ -77,7 +77,8 @@ func (c *Challenger) Challenge(ctx context.Context) (over bool, wait time.Durati
 	}
 	// Change notifications can be lost or forged, so read the session before acting.
 	e, err := c.s.b.Get(ctx, KeySession(c.pid))
-	if c.lastErr = err; err != nil {
+	c.lastErr = err
+	if err != nil {
 		return false, challengeRetryDelay
 	}
 	c.See(e)

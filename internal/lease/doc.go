@@ -43,13 +43,13 @@
 //	   +----------------------------------------- lapsed ----------+
 //	                 (from held, too)
 //
-// Each stretch of time in which a session is held is a [Hold]. A Hold ends at its deadline for good. A
+// Each period in which a session is held is a [Hold]. A Hold ends permanently at its deadline. A
 // session that resumes gets a new Hold under the same incarnation.
 //
 // # Many claims
 //
 // A session renews one record, however many claims it holds. A candidate for many claims watches each holder
-// once: see errand.
+// once: see sharedWait.
 //
 // # Concurrency
 //

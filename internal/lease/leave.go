@@ -162,7 +162,8 @@ func (s *Session) Enter() (exit func()) {
 	return sync.OnceFunc(func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if w.n--; w.n == 0 {
+		w.n--
+		if w.n == 0 {
 			close(w.idle)
 		}
 	})

@@ -53,7 +53,8 @@ func (s *Session) joinSharedWait(t waitKey, do func(ctx context.Context) error) 
 	return e, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if e.waiters--; e.waiters == 0 {
+		e.waiters--
+		if e.waiters == 0 {
 			s.dropSharedWait(t, e)
 			e.stop()
 		}
