@@ -72,7 +72,7 @@ func withAdminConn(ctx context.Context, cfg Config, what string, pids []PID, wor
 
 // awaitReconnect waits until a lost connection is restored or closed.
 func (a adminConn) awaitReconnect(ctx context.Context) error {
-	a.cfg.Logger.Warn("the connection to the server was lost: trying again when it is back")
+	a.cfg.Logger.Warn("the connection to the server was lost: retrying after the reconnect")
 	for n := 0; a.conn.NC.IsReconnecting(); n++ {
 		if err := pause.Backoff(ctx, n); err != nil {
 			return fmt.Errorf("%w: the connection was lost, and has not come back: %w", ErrConnect, err)

@@ -141,9 +141,9 @@ func (e *apiError) exceededLimit(cfg jetstream.StreamConfig) string {
 	case codeNoStorage:
 		return "the server or the account has too little storage on disk (max_file)"
 	case codeStreamTooLarge:
-		return "the account takes no stream of that size (max_stream_bytes)"
+		return "the account allows no stream of that size (max_stream_bytes)"
 	case codeBytesRequired:
-		return "the account wants the size of each stream (max_bytes_required)"
+		return "the account requires a size limit for each stream (max_bytes_required)"
 	case codeNoLimits:
 		return fmt.Sprintf("the account may have no streams with %d replicas (its tiers)", cfg.Replicas)
 	case codeMaxStreams:
@@ -152,7 +152,7 @@ func (e *apiError) exceededLimit(cfg jetstream.StreamConfig) string {
 		return "the server belongs to no cluster"
 	case codeNoPeers:
 		if !e.saysOffline() {
-			return "the cluster has not as many servers with room for the stream"
+			return "the cluster has too few servers with space for the stream"
 		}
 	}
 	return ""

@@ -165,14 +165,14 @@ func decode(data []byte, v any) error {
 	}
 	if bytes.Contains(data, []byte(`"error"`)) { // so that most replies are parsed only once
 		if err := json.Unmarshal(data, &head); err != nil {
-			return fmt.Errorf("JetStream answered with something else: %w", err)
+			return fmt.Errorf("cannot decode the reply of JetStream: %w", err)
 		}
 	}
 	if head.Error != nil {
 		return head.Error
 	}
 	if err := json.Unmarshal(data, v); err != nil {
-		return fmt.Errorf("JetStream answered with something else: %w", err)
+		return fmt.Errorf("cannot decode the reply of JetStream: %w", err)
 	}
 	return nil
 }
@@ -198,7 +198,7 @@ func unknownOutcome(err error) error {
 // which would send people looking for a full buffer.
 type disconnectedError struct{ err error }
 
-func (e disconnectedError) Error() string   { return "the server is away" }
+func (e disconnectedError) Error() string   { return "the server is unavailable" }
 func (e disconnectedError) Unwrap() []error { return []error{ErrUnknown, e.err} }
 
 // A Trouble is the reason why the writes of a process fail. Its values are stored and sent, so they must

@@ -15,9 +15,9 @@ func TestTooManyRequests(t *testing.T) {
 	}
 }
 
-// Without a connection, people read that the server is away, and nothing of a buffer.
+// Without a connection, people read that the server is unavailable, and nothing of a buffer.
 func TestUnknownWithoutAConnection(t *testing.T) {
-	if err := unknownOutcome(nats.ErrReconnectBufExceeded); err.Error() != "the server is away" || !errors.Is(err, ErrUnknown) || !errors.Is(err, nats.ErrReconnectBufExceeded) {
+	if err := unknownOutcome(nats.ErrReconnectBufExceeded); err.Error() != "the server is unavailable" || !errors.Is(err, ErrUnknown) || !errors.Is(err, nats.ErrReconnectBufExceeded) {
 		t.Errorf("the error is %q", err)
 	}
 }

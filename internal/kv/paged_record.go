@@ -140,7 +140,7 @@ func (b *Bucket) mayWritePages(ctx context.Context) bool {
 // setPagesDenied records whether the server denies pages on a connection.
 func (b *Bucket) setPagesDenied(connection uint64, denied bool) {
 	if denied {
-		b.logger.Info("long records are stored whole: the server's permissions allow no pages; print them anew", "pid", b.cfg.PID)
+		b.logger.Info("the permissions do not allow splitting long records into pages: print new ones with fabric-node permissions", "pid", b.cfg.PID)
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -46,7 +46,7 @@ func (b *Bucket) cleanUpPages(ctx context.Context, key string, s *pageSet, rev u
 	case s == nil || !s.stored || errors.Is(err, ErrUnknown):
 	case errors.Is(err, ErrRefused):
 		if err := b.deletePagesIfOrphaned(ctx, s); err != nil {
-			b.logger.Debug("pages of a refused write stay for now", "key", key, "err", err)
+			b.logger.Debug("cannot delete the pages of a refused write yet", "key", key, "err", err)
 		}
 	case notApplied(err):
 		b.deletePages(s)
@@ -99,7 +99,7 @@ func (b *Bucket) deletePages(s *pageSet) {
 // deleteUnguarded deletes the record of key, without a guard.
 func (b *Bucket) deleteUnguarded(key string) {
 	if err := b.nc.PublishMsg(b.deleteMarker(key)); err != nil {
-		b.logger.Debug("a page stays for now", "key", key, "err", err)
+		b.logger.Debug("cannot delete a page yet", "key", key, "err", err)
 	}
 }
 
@@ -212,7 +212,7 @@ func (b *Bucket) SweepUntil(ctx context.Context) {
 			return
 		}
 		if err := b.Sweep(ctx); err != nil && ctx.Err() == nil {
-			b.logger.Debug("pages that nobody needs stay for now", "err", err)
+			b.logger.Debug("cannot delete unused pages yet", "err", err)
 		}
 	}
 }

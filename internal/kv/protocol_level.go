@@ -57,7 +57,7 @@ func (b *Bucket) findOlderProcess(ctx context.Context, lvl int) (string, error) 
 			return behind, err
 		}
 		if n == 0 {
-			b.logger.Info("waiting whether a process of an older release comes back: afterwards it cannot", "pid", behind, "at_most", b.Longest())
+			b.logger.Info("waiting to see whether a process of an older release restarts: it cannot join once the level is raised", "pid", behind, "at_most", b.Longest())
 		}
 		if err := pause.Backoff(ctx, n); err != nil {
 			return "", fmt.Errorf("%s has just ended and speaks only levels below %d: waiting up to %v whether it comes back: %w", behind, lvl, b.Longest(), err)
@@ -112,7 +112,7 @@ func (b *Bucket) updateOpenRecord(ctx context.Context, change func(*openRecord))
 		if _, err = b.Put(ctx, Write{Key: KeyOpen, Value: value, GuardRev: e.Rev}); err == nil {
 			b.noteOpenRecord(next)
 			if _, err := b.cfg.Alone(ctx); err != nil {
-				b.logger.Debug("cannot ask the others to look", "err", err)
+				b.logger.Debug("cannot signal the other processes to check the bucket", "err", err)
 			}
 			return nil
 		}

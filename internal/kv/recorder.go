@@ -214,6 +214,6 @@ func (b *Bucket) shrinkRecorder(ctx context.Context) bool {
 		return false
 	}
 	err = b.setRecorder(ctx, verbUpdate, b.recorderConfig(info.Config.Replicas, minRecordBytes))
-	b.logger.Warn("the recorder gives its room to the bucket", "bucket", b.cfg.Name, "err", err)
+	b.logger.Warn("shrinking the history to make space for the bucket", "bucket", b.cfg.Name, "err", err)
 	return err == nil
 }

@@ -102,7 +102,7 @@ func (b *Bucket) awaitReplicas(ctx context.Context) error {
 			if current >= want {
 				return nil
 			}
-			err = fmt.Errorf("%d of %d copies are current", current, want)
+			err = fmt.Errorf("%d of %d replicas are current", current, want)
 		}
 		select {
 		case <-tick.C:

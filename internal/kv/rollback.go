@@ -67,7 +67,7 @@ func (b *Bucket) checkNotClosed(ctx context.Context) error {
 	}
 	e, err := b.Get(ctx, KeyOpen)
 	if err != nil {
-		return fmt.Errorf("%w: the write was taken, and whether the bucket is the same: %w", ErrUnknown, err)
+		return fmt.Errorf("%w: the write was stored, but the check that the bucket is still open failed: %w", ErrUnknown, err)
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -122,7 +122,7 @@ func (b *Bucket) highestSeen() uint64 {
 // returns when the bucket's revisions have reached the highest one that this process has seen.
 func (b *Bucket) recoverFromRollback(ctx context.Context) error {
 	if _, err := b.cfg.Alone(ctx); err != nil { // makes the others check, before higher revisions hide the loss
-		b.logger.Debug("cannot ask the others to look", "err", err)
+		b.logger.Debug("cannot signal the other processes to check the bucket", "err", err)
 	}
 	seen := uint64(math.MaxUint64) // the bucket's last revision in the previous round
 	for n := 0; ; n++ {
@@ -144,7 +144,7 @@ func (b *Bucket) recoverFromRollback(ctx context.Context) error {
 		case missing == 0 && closed:
 			return nil
 		case missing > maxSkippedRevisions:
-			return &ConfigError{Bucket: b.cfg.Name, Field: "last_seq", Want: fmt.Sprintf("%d or more (delete the bucket: its members make it anew)", highest), Got: last}
+			return &ConfigError{Bucket: b.cfg.Name, Field: "last_seq", Want: fmt.Sprintf("%d or more (delete the bucket: its members recreate it)", highest), Got: last}
 		case b.cfg.NoOpen, others >= skipBatch: // another process does it
 		default:
 			if seen, err = b.skipRevisions(ctx, e, min(missing, skipBatch)); err == nil {

@@ -185,7 +185,7 @@ func (c *watchCache) run(ctx context.Context) {
 		err := c.refresh(ctx)
 		if err != nil {
 			if tries == 0 {
-				c.b.logger.Debug("cannot read what is watched: trying again", "pattern", c.pattern, "err", err)
+				c.b.logger.Debug("cannot read the watched keys: retrying", "pattern", c.pattern, "err", err)
 			}
 			if pause.Backoff(ctx, tries) != nil {
 				return

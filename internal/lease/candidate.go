@@ -95,7 +95,7 @@ func (w *candidate) watchExit(r ClaimRecord) *sharedWait {
 	p.wait, p.leave = s.joinSharedWait(waitKey{waitForExit, r.PID, r.Inc}, func(ctx context.Context) error {
 		err := s.awaitProcessExit(ctx, r.PID, r.Inc)
 		if err != nil && ctx.Err() == nil {
-			s.cfg.Logger.Debug("no proof to be had: waiting for the lease", "pid", r.PID, "err", err)
+			s.cfg.Logger.Debug("cannot watch the holder's process: waiting for its lease to expire", "pid", r.PID, "err", err)
 		}
 		return err
 	})

@@ -172,7 +172,7 @@ func (s *Session) awaitExpiry(ctx context.Context, pid string, inc uint64, alive
 			return w.lastErr
 		}
 		if (vanished || errors.Is(w.lastErr, kv.ErrNoBucket)) && s.b.Gone(ctx) {
-			return fmt.Errorf("%w while a process was waited for", kv.ErrReplaced)
+			return fmt.Errorf("%w while waiting for another process's lease", kv.ErrReplaced)
 		}
 		timer.Reset(wait)
 	}

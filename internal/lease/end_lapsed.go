@@ -39,7 +39,7 @@ func (s *Session) EndLapsed(ctx context.Context, key string) bool {
 	if last.Inc != r.Inc {
 		lease = s.b.Longest()
 	}
-	s.cfg.Logger.Warn("the last holder seems to have crashed: making sure of that takes its lease", "pid", r.PID, "key", key, "lease", lease)
+	s.cfg.Logger.Warn("the last holder seems to have crashed: waiting one lease to make sure", "pid", r.PID, "key", key, "lease", lease)
 	ctx, cancel = context.WithTimeout(ctx, 2*lease+lapseCheckTimeout) // in case the server becomes unavailable
 	defer cancel()
 	return s.awaitExpiryUnlessRenewed(ctx, r.PID, r.Inc) == nil

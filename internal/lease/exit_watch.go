@@ -27,7 +27,7 @@ func (s *Session) awaitProcessExit(ctx context.Context, pid string, inc uint64) 
 	if err := s.awaitExit(ctx, r.Process); err != nil {
 		return err
 	}
-	s.cfg.Logger.Info("saw the process of a session end", "pid", pid, "rev", inc, "process", r.Process)
+	s.cfg.Logger.Info("the process of a session has exited", "pid", pid, "rev", inc, "process", r.Process)
 	for n := 0; ; n++ {
 		e, err := s.b.Get(ctx, KeySession(pid))
 		if err == nil && isSession(e, inc) && s.markDead(ctx, pid, inc, e, e) == nil {

@@ -231,7 +231,7 @@ func (g *Grant) read(ctx context.Context, key string) ([]byte, error) {
 	}
 	if known, ok := g.writer.written[key]; ok {
 		if e.Rev < known {
-			return nil, fmt.Errorf("%s is read from the past", key)
+			return nil, fmt.Errorf("stale read of %s", key)
 		}
 		return r.value(), nil
 	}

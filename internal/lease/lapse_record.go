@@ -74,7 +74,7 @@ func (s *Session) RecordLapses() {
 			// A paused process notices the expiry late.
 			length := max(-old.timeLeft(0), s.cfg.Clock.Since(noticed))
 			if err := s.writeLapse(hold, r, length); err != nil {
-				s.cfg.Logger.Debug("the history does not learn of a lost lease", "pid", s.cfg.PID, "err", err)
+				s.cfg.Logger.Debug("cannot record a lost lease in the history", "pid", s.cfg.PID, "err", err)
 			}
 		}
 	})

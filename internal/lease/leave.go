@@ -25,7 +25,7 @@ func (s *Session) releasePID(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
 	if err := s.writeLeft(ctx, inc); err != nil {
-		s.cfg.Logger.Debug("PID not given back", "pid", s.cfg.PID, "err", err)
+		s.cfg.Logger.Debug("cannot release the PID: it stays taken until the lease expires", "pid", s.cfg.PID, "err", err)
 	}
 }
 
@@ -61,7 +61,7 @@ func (s *Session) writeRelease(ctx context.Context, key string, rev uint64, valu
 			return nil
 		}
 		if n == 0 && refused.IsZero() {
-			s.cfg.Logger.Warn("cannot give a key back yet: trying again", "pid", s.cfg.PID, "key", key, "err", err)
+			s.cfg.Logger.Warn("cannot release a key yet: retrying", "pid", s.cfg.PID, "key", key, "err", err)
 		}
 		if waitErr := pause.Backoff(ctx, n); waitErr != nil {
 			return fmt.Errorf("%w: %v", waitErr, err)

@@ -11,7 +11,7 @@ import (
 func thisProcess() string { return "" }
 
 func awaitExit(context.Context, string) error {
-	return errors.New("the end of a process cannot be waited for here")
+	return errors.New("this operating system cannot watch another process")
 }
 
 func hasEnded(string) bool { return false }

@@ -143,7 +143,7 @@ func (s *Session) markExited(ctx context.Context, pid string, claim, last kv.Ent
 	}
 	err := s.markDead(ctx, pid, claim.Rev, last, guard)
 	if err != nil {
-		s.cfg.Logger.Debug("the end of the process that had the PID was not noted", "pid", pid, "err", err)
+		s.cfg.Logger.Debug("cannot record the exit of the process that had the PID", "pid", pid, "err", err)
 	}
 	return err == nil
 }
@@ -180,7 +180,7 @@ func (s *Session) writeFirstSession(ctx context.Context, inc uint64) (*Hold, err
 		return nil, err
 	}
 	if r, err := ParseSession(e); err != nil || r.Inc != inc {
-		return nil, fmt.Errorf("session of %s is not read back", s.cfg.PID)
+		return nil, fmt.Errorf("the session of %s was stored, but a read does not show it", s.cfg.PID)
 	}
 	hold := newHold(s.lifetime, inc, s.cfg.Lease, s.cfg.Clock, sent)
 	if !hold.Valid(0) {
