@@ -121,9 +121,9 @@ func (r *reader) loadStateAt(ctx context.Context, moment time.Time) (*historyBui
 	for _, m := range b.members.Members {
 		keys[lease.KeyPID(m.PID)] = true
 	}
-	for _, l := range b.terms {
-		if l.ended.IsZero() && token.CheckPID(l.claim.PID) == nil {
-			keys[lease.KeyPID(l.claim.PID)], working[l.claim.Inc] = true, l.claim.Job != nil
+	for _, t := range b.terms {
+		if t.ended.IsZero() && token.CheckPID(t.claim.PID) == nil {
+			keys[lease.KeyPID(t.claim.PID)], working[t.claim.Inc] = true, t.claim.Job != nil
 		}
 	}
 	for some := range slices.Chunk(slices.Collect(maps.Keys(keys)), 1000) {
@@ -196,7 +196,7 @@ func (r *reader) addCurrentState(ctx context.Context, b *historyBuilder) {
 
 // applyLaterRecords tells t what was recorded about a moment after it. An outage leaves no records, so those that tell of
 // it are the first ones after the moment.
-func (r *reader) applyLaterRecords(ctx context.Context, t *historyBuilder, moment time.Time) error {
+func (r *reader) applyLaterRecords(ctx context.Context, b *historyBuilder, moment time.Time) error {
 	var all []kv.Past
 	var horizon time.Time
 	more := false // there are records beyond the horizon
@@ -219,13 +219,13 @@ func (r *reader) applyLaterRecords(ctx context.Context, t *historyBuilder, momen
 			}
 		}
 	}
-	slices.SortFunc(all, func(a, b kv.Past) int { return cmp.Compare(a.Seq, b.Seq) })
+	slices.SortFunc(all, func(x, y kv.Past) int { return cmp.Compare(x.Seq, y.Seq) })
 	for _, p := range all {
-		t.apply(p)
-		t.events = t.events[max(len(t.events)-maxPendingEvents, 0):]
+		b.apply(p)
+		b.events = b.events[max(len(b.events)-maxPendingEvents, 0):]
 	}
 	if !more {
-		r.addCurrentState(ctx, t)
+		r.addCurrentState(ctx, b)
 	}
 	return nil
 }

@@ -217,12 +217,12 @@ func (b *historyBuilder) applyClaim(name string, p kv.Past) {
 		b.applyRelease(before, r, p.Stored)
 		b.supersedeTerm(before, p.Stored)
 	case h.Token != before.token:
-		l := &term{name: name, claim: r, last: r, token: h.Token, began: p.Stored}
+		t := &term{name: name, claim: r, last: r, token: h.Token, began: p.Stored}
 		if !isJob {
-			b.emitTermStart(before, l)
+			b.emitTermStart(before, t)
 		}
 		b.supersedeTerm(before, p.Stored)
-		if b.terms[name] = l; b.electionsByInc[r.Inc] == nil {
+		if b.terms[name] = t; b.electionsByInc[r.Inc] == nil {
 			b.electionsByInc[r.Inc] = map[string]bool{}
 		}
 		b.electionsByInc[r.Inc][name] = true
@@ -231,38 +231,38 @@ func (b *historyBuilder) applyClaim(name string, p kv.Past) {
 
 // supersedeTerm notes that a term is no longer the last record of its election. The recorder misses a record that is replaced
 // before it is copied. If it has missed the end of the term, the term ended at this moment at the latest.
-func (b *historyBuilder) supersedeTerm(l *term, at time.Time) {
-	if l.ended.IsZero() {
-		b.setTermEnd(l, at)
+func (b *historyBuilder) supersedeTerm(t *term, at time.Time) {
+	if t.ended.IsZero() {
+		b.setTermEnd(t, at)
 	}
-	if delete(b.electionsByInc[l.claim.Inc], l.name); len(b.electionsByInc[l.claim.Inc]) == 0 {
-		delete(b.electionsByInc, l.claim.Inc)
+	if delete(b.electionsByInc[t.claim.Inc], t.name); len(b.electionsByInc[t.claim.Inc]) == 0 {
+		delete(b.electionsByInc, t.claim.Inc)
 	}
 }
 
 // setTermEnd notes when a term ended. It reports whether the tale has told of that end: the term did not outlast a lapse.
-func (b *historyBuilder) setTermEnd(l *term, at time.Time) (told bool) {
-	if l.ended.IsZero() {
-		b.recentlyEnded = append(b.recentlyEnded[max(len(b.recentlyEnded)-maxPendingEvents, 0):], l)
+func (b *historyBuilder) setTermEnd(t *term, at time.Time) (told bool) {
+	if t.ended.IsZero() {
+		b.recentlyEnded = append(b.recentlyEnded[max(len(b.recentlyEnded)-maxPendingEvents, 0):], t)
 	}
-	if l.ended = at; b.termEnds != nil {
-		b.termEnds[termID{l.name, l.claim.Term}] = at
+	if t.ended = at; b.termEnds != nil {
+		b.termEnds[termID{t.name, t.claim.Term}] = at
 	}
-	return at.Before(l.resumedAt.Add(timeTolerance)) && len(b.retract(func(e Event) bool { return e.Token == l.token && e.Time.Equal(l.resumedAt) })) > 0
+	return at.Before(t.resumedAt.Add(timeTolerance)) && len(b.retract(func(e Event) bool { return e.Token == t.token && e.Time.Equal(t.resumedAt) })) > 0
 }
 
 // emitTermStart tells of a new term.
-func (b *historyBuilder) emitTermStart(before, l *term) {
-	e := l.leaderEvent(l.began)
+func (b *historyBuilder) emitTermStart(before, t *term) {
+	e := t.leaderEvent(t.began)
 	if before.failed || before.ended.IsZero() {
 		e.Before = fabric.PID(before.claim.PID)
 	}
 	if e.Before != "" && e.Before != e.PID {
 		e.Text += ", after " + string(e.Before)
 	}
-	if before.failed && before.claim.Inc != l.claim.Inc && l.began.Sub(before.ended) < timeTolerance { // an ordinary takeover is one line
+	if before.failed && before.claim.Inc != t.claim.Inc && t.began.Sub(before.ended) < timeTolerance { // an ordinary takeover is one line
 		b.retract(func(o Event) bool {
-			return o.Type == Leader && o.Name == l.name && o.PID == "" && o.Time.Equal(before.ended)
+			return o.Type == Leader && o.Name == t.name && o.PID == "" && o.Time.Equal(before.ended)
 		})
 	}
 	b.emit(e)
@@ -278,42 +278,42 @@ func (t *term) leaderEvent(at time.Time) Event {
 
 // applyRelease tells that a leader gave its term back with the record r. It may have had to wait for the server. Then the
 // two records of the term tell how long it lasted, on the leader's clock.
-func (b *historyBuilder) applyRelease(l *term, r lease.ClaimRecord, stored time.Time) {
-	if !l.ended.IsZero() {
+func (b *historyBuilder) applyRelease(t *term, r lease.ClaimRecord, stored time.Time) {
+	if !t.ended.IsZero() {
 		return
 	}
-	at := l.began.Add(r.Since.Sub(l.claim.Since))
-	if at.Before(l.began) || stored.Sub(at) < timeTolerance {
+	at := t.began.Add(r.Since.Sub(t.claim.Since))
+	if at.Before(t.began) || stored.Sub(at) < timeTolerance {
 		at = stored
 	}
-	if b.setTermEnd(l, at) || l.claim.Job != nil {
+	if b.setTermEnd(t, at) || t.claim.Job != nil {
 		return
 	}
-	if at.Before(l.resumedAt) { // the event that the leader was back has been handed out
+	if at.Before(t.resumedAt) { // the event that the leader was back has been handed out
 		at = stored
 	}
-	e := l.vacancyEvent(at, l.claim.PID+" gave it back")
+	e := t.vacancyEvent(at, t.claim.PID+" gave it back")
 	if r.To != "" {
-		e.Text = fmt.Sprintf("%s gave %s to %s", l.claim.PID, l.name, r.To)
+		e.Text = fmt.Sprintf("%s gave %s to %s", t.claim.PID, t.name, r.To)
 	}
 	b.emit(e)
 }
 
 // applyGroupView compares how a group divided its work.
-func (t *historyBuilder) applyGroupView(name string, p kv.Past) []Event {
+func (b *historyBuilder) applyGroupView(name string, p kv.Past) []Event {
 	v, err := roster.ParseView(p.Entry)
 	if err != nil {
 		return nil
 	}
 	g := groupOf(name, placement.DivisionOf(v))
-	before := t.groups[name]
-	t.groups[name] = g
-	has := func(a, b Holder) bool { return a.PID == b.PID && a.Indices == b.Indices }
+	before := b.groups[name]
+	b.groups[name] = g
+	has := func(x, y Holder) bool { return x.PID == y.PID && x.Indices == y.Indices }
 	if before.Total == g.Total && slices.EqualFunc(activeHolders(before), activeHolders(g), has) {
 		return nil
 	}
 	if g.Partitions { // they move in many small steps, of which only the last is told
-		t.retract(func(e Event) bool {
+		b.retract(func(e Event) bool {
 			return e.Type == Balanced && e.Name == name && p.Stored.Sub(e.Time) < timeTolerance
 		})
 	}

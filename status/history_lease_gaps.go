@@ -102,8 +102,8 @@ func (b *historyBuilder) emitDeparture(pid string, inc uint64, g leaseGap, reaso
 	if listed || e.led != " " { // a guest that leads nothing is forgotten at once
 		b.gaps[inc] = append(b.gaps[inc], g)
 	}
-	for _, l := range b.openTermsOf(inc) {
-		b.failTerm(l, g.from, pid+" "+how)
+	for _, t := range b.openTermsOf(inc) {
+		b.failTerm(t, g.from, pid+" "+how)
 	}
 }
 
@@ -137,8 +137,8 @@ func (b *historyBuilder) backdateDeparture(pid string, inc uint64, told, at time
 		b.emit(e)
 	}
 	for name := range b.electionsByInc[inc] {
-		if l := b.terms[name]; l.ended.Equal(told) {
-			l.ended = at
+		if t := b.terms[name]; t.ended.Equal(told) {
+			t.ended = at
 		}
 	}
 }
@@ -146,18 +146,18 @@ func (b *historyBuilder) backdateDeparture(pid string, inc uint64, told, at time
 // openTermsOf returns the terms of an incarnation that are not known to have ended, in the order of their names.
 func (b *historyBuilder) openTermsOf(inc uint64) (terms []*term) {
 	for _, name := range slices.Sorted(maps.Keys(b.electionsByInc[inc])) {
-		if l := b.terms[name]; l.claim.Inc == inc && l.ended.IsZero() {
-			terms = append(terms, l)
+		if t := b.terms[name]; t.claim.Inc == inc && t.ended.IsZero() {
+			terms = append(terms, t)
 		}
 	}
 	return terms
 }
 
 // failTerm tells that a term ended at a moment, and why.
-func (b *historyBuilder) failTerm(l *term, at time.Time, why string) {
-	b.setTermEnd(l, newest(at, l.began))
-	if l.failed = true; l.claim.Job == nil {
-		b.emit(l.vacancyEvent(l.ended, why))
+func (b *historyBuilder) failTerm(t *term, at time.Time, why string) {
+	b.setTermEnd(t, newest(at, t.began))
+	if t.failed = true; t.claim.Job == nil {
+		b.emit(t.vacancyEvent(t.ended, why))
 	}
 }
 
@@ -179,30 +179,30 @@ func (b *historyBuilder) applyLapse(p kv.Past) {
 	}
 	led, why := b.ledBy(r.Inc), "the lease of "+r.PID+" ran out"
 	// A term that was given back or taken over before this record came has ended with the lease.
-	late := slices.DeleteFunc(slices.Clone(b.recentlyEnded), func(l *term) bool {
-		return l.claim.Inc != r.Inc || !l.began.Before(r.From) || l.ended.Before(r.From.Add(-timeTolerance)) || l.failed && l.ended.Before(r.From.Add(timeTolerance))
+	late := slices.DeleteFunc(slices.Clone(b.recentlyEnded), func(t *term) bool {
+		return t.claim.Inc != r.Inc || !t.began.Before(r.From) || t.ended.Before(r.From.Add(-timeTolerance)) || t.failed && t.ended.Before(r.From.Add(timeTolerance))
 	})
 	ends := map[termID]time.Time{}
-	for _, l := range late {
-		ends[termID{l.name, l.claim.Term}] = l.ended
+	for _, t := range late {
+		ends[termID{t.name, t.claim.Term}] = t.ended
 	}
 	b.retract(func(e Event) bool {
 		return e.Type == Leader && e.PID == "" && e.Time.Equal(ends[termID{e.Name, e.Term}])
 	})
-	for _, l := range late {
-		b.failTerm(l, earliest(r.From, l.ended), why)
-		led += l.name + " "
+	for _, t := range late {
+		b.failTerm(t, earliest(r.From, t.ended), why)
+		led += t.name + " "
 	}
-	for _, l := range b.openTermsOf(r.Inc) {
+	for _, t := range b.openTermsOf(r.Inc) {
 		switch {
-		case !l.began.Before(r.From):
+		case !t.began.Before(r.From):
 		case !r.Resumed:
-			b.failTerm(l, r.From, why)
-		case l.claim.Job == nil: // the term is about to be given back, or it outlasts the lapse
-			l.resumedAt = newest(r.To, p.Stored)
-			e := l.leaderEvent(l.resumedAt)
+			b.failTerm(t, r.From, why)
+		case t.claim.Job == nil: // the term is about to be given back, or it outlasts the lapse
+			t.resumedAt = newest(r.To, p.Stored)
+			e := t.leaderEvent(t.resumedAt)
 			e.Text += ", again"
-			b.emit(l.vacancyEvent(r.From, why))
+			b.emit(t.vacancyEvent(r.From, why))
 			b.emit(e)
 		}
 	}
@@ -263,13 +263,13 @@ func (b *historyBuilder) addUnrecorded(f *Fabric) {
 		}
 		b.gaps[d.Incarnation] = append(b.gaps[d.Incarnation], g)
 		b.emitLapse(string(d.PID), d.Incarnation, g, b.ledBy(d.Incarnation))
-		for _, l := range b.openTermsOf(d.Incarnation) {
-			b.failTerm(l, d.Time, "the lease of "+string(d.PID)+" ran out")
+		for _, t := range b.openTermsOf(d.Incarnation) {
+			b.failTerm(t, d.Time, "the lease of "+string(d.PID)+" ran out")
 		}
 	}
 	for _, e := range f.Elections { // its leader was a guest
-		if l := b.terms[e.Name]; e.Lost != "" && !e.Ended.IsZero() && l != nil && l.claim.Term == e.Term && l.ended.IsZero() {
-			b.emitDeparture(string(e.Lost), l.claim.Inc, leaseGap{from: e.Ended}, failureReasons[0])
+		if t := b.terms[e.Name]; e.Lost != "" && !e.Ended.IsZero() && t != nil && t.claim.Term == e.Term && t.ended.IsZero() {
+			b.emitDeparture(string(e.Lost), t.claim.Inc, leaseGap{from: e.Ended}, failureReasons[0])
 		}
 	}
 }
