@@ -11,10 +11,11 @@ import (
 	"github.com/natsfabric/natsfabric/internal/kv"
 )
 
-// maxSimilarProblems is how many problems that say the same are listed one by one.
+// maxSimilarProblems is how many similar problems are listed separately.
 const maxSimilarProblems = 3
 
-// allMembers is the PID of a problem that is the cause of whatever follows from the end of any member.
+// allMembers is the PID of a problem that affects every member. Such a problem is the cause of all problems
+// that follow from any member's failure.
 const allMembers fabric.PID = "*"
 
 // A stallCause is a reason why no member can renew its lease.
@@ -35,9 +36,9 @@ var stallCauses = map[kv.Trouble]stallCause{
 		"start the servers that are down: a majority is needed"},
 }
 
-// checkStall finds out whether the server is why members have no lease. That is so if no coordinator renews its
-// lease, and a process that has none says that the server takes no writes. In the past, no member is asked: then all
-// of them must have had the same trouble.
+// checkStall reports whether the server is the reason that members have no lease, and adds the problems if
+// so. That is the case if no coordinator renews its lease, and a member without a lease reports that its
+// writes fail. For a past snapshot, the recorded lapses take the place of those reports.
 func (f *Fabric) checkStall() bool {
 	i := slices.IndexFunc(f.Gone, func(d Departure) bool { return stallCauses[d.trouble].text != "" })
 	if i < 0 || f.Coordinator.Current {
@@ -71,7 +72,8 @@ func plural(n int, one, many string) string {
 	return fmt.Sprintf("%d %s", n, many)
 }
 
-// orderProblems puts the problems in their order. Each cause is as bad as the worst that follows from it.
+// orderProblems sorts the root causes by severity, and puts the consequences of each behind it. A cause
+// takes the severity of its worst consequence.
 func (f *Fabric) orderProblems() {
 	ends := map[fabric.PID]bool{}
 	for _, p := range f.Problems {
@@ -81,7 +83,7 @@ func (f *Fabric) orderProblems() {
 	follow := map[fabric.PID][]Problem{}
 	for _, p := range f.Problems {
 		switch {
-		case p.causedBy == "", p.isDeparture && f.Stalled: // a process that has ended does not wait for the server
+		case p.causedBy == "", p.isDeparture && f.Stalled: // a crash is independent of the server's problem
 			causes = append(causes, p)
 		case !p.isDeparture && ends[p.causedBy] && (f.Stalled || !ends[allMembers]):
 			follow[p.causedBy] = append(follow[p.causedBy], p)
@@ -117,7 +119,7 @@ func (f *Fabric) orderProblems() {
 	f.Problems = append([]Problem{}, slices.Concat(chains...)...)
 }
 
-// Causes yields the problems that follow from no other, each with those that follow from it.
+// Causes yields each root cause with its consequences.
 func (f *Fabric) Causes() iter.Seq2[Problem, []Problem] {
 	return func(yield func(Problem, []Problem) bool) {
 		for rest := f.Problems; len(rest) > 0; {
@@ -133,10 +135,11 @@ func (f *Fabric) Causes() iter.Seq2[Problem, []Problem] {
 	}
 }
 
-// bySeverity orders problems by their severity, the worst first.
+// bySeverity sorts critical problems before warnings.
 func bySeverity(a, b Problem) int { return strings.Compare(string(a.Severity), string(b.Severity)) }
 
-// mergeSimilar makes one problem of those that say the same about more than a few members, elections or groups.
+// mergeSimilar combines problems that differ only in their member, election or group, if there are more
+// than maxSimilarProblems of them.
 func mergeSimilar(problems []Problem) []Problem {
 	about := map[string][]string{}
 	for _, p := range problems {

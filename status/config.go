@@ -18,31 +18,31 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// ErrConfig: the [Config] names no fabric or no connection.
+// ErrConfig means that the [Config] lacks a connection or a valid fabric name.
 var ErrConfig = errors.New("status: wrong config")
 
-// Config says which fabric to look at, and over which connection: that of Node, or else Conn. The caller
-// closes both.
+// Config selects the fabric to read and the connection to use: that of Node, or else Conn. This package
+// closes neither.
 type Config struct {
 	// Node is a node of the fabric. It cannot be combined with Conn, Control, Cluster, Env, PID or Domain.
 	Node *fabric.Node
 
-	// Conn is a connection for a process that joins nothing. If the server has permissions, it must
-	// have been made with nats.CustomInboxPrefix(fabric.InboxPrefix(Cluster, Env, PID)).
+	// Conn is a connection for a process that does not join the fabric. If the server enforces permissions,
+	// it must have been opened with nats.CustomInboxPrefix(fabric.InboxPrefix(Cluster, Env, PID)).
 	Conn *nats.Conn
 	// Control is the connection for the bucket, if that is in another account. Default: Conn.
 	Control *nats.Conn
 	Cluster string     // required with Conn
 	Env     string     // default fabric.DefaultEnv
-	PID     fabric.PID // the name under which Conn may ask the members; default "status"
-	Domain  string     // the domain of JetStream
+	PID     fabric.PID // the PID whose permissions Conn has; default "status"
+	Domain  string     // the JetStream domain
 
-	// If Ask is set, the members are asked for their [Vitals], and Ask is how long to wait for their
-	// answers. Round trips to the server, of this process and of a member that is far away, are added. By
-	// default the members are asked only if one that has failed is still connected.
+	// If Ask is set, each snapshot requests the [Vitals] of all members, and Ask is the timeout for their
+	// replies. It is extended by the round trip times of this process and of distant members. By default,
+	// only failed members that are still connected get a request.
 	Ask time.Duration
 
-	// If Follow is set, [History] does not end with the present, but goes on with what happens next.
+	// If Follow is set, [History] continues with new events after it has reached the present.
 	Follow bool
 }
 
@@ -54,7 +54,7 @@ type reader struct {
 	subjects  wire.Subjects
 	bucket    *kv.Bucket
 	mailStore *mail.Store
-	roundTrip atomic.Int64      // how long the last round trip to the bucket took, as a time.Duration
+	roundTrip atomic.Int64      // the latest round trip time to the bucket, as a time.Duration
 	jobs      bool              // there are jobs; see readJobs
 	asked     map[string]uint64 // the revisions of all claims when jobs were looked for
 }
@@ -78,7 +78,7 @@ func (c Config) newReader() (*reader, error) {
 	}
 	r := &reader{cfg: c, messages: c.Conn, subjects: wire.NewSubjects(c.Cluster, c.Env, string(c.PID))}
 	r.control = conn.New(cmp.Or(c.Control, c.Conn), r.subjects)
-	r.control.Owned = true // the connection notes every refusal of the server, and Refused finds ours by their subjects
+	r.control.Owned = true // RequestDenied may then look up permission errors on the connection, by subject
 	silent := slog.New(slog.DiscardHandler)
 	r.bucket = kv.New(r.control.NC, kv.Config{
 		Name: kv.Name(c.Cluster, c.Env), Feed: r.subjects.Feed(), Domain: c.Domain, Denied: r.control.RequestDenied, Logger: silent,

@@ -10,7 +10,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// addDepartures adds the processes that went lately and have not come back.
+// addDepartures adds the members that have recently left or failed, and have not rejoined.
 func (s *snapshot) addDepartures(f *Fabric) {
 	told := map[string]bool{}
 	for _, d := range f.Gone {
@@ -22,14 +22,15 @@ func (s *snapshot) addDepartures(f *Fabric) {
 		}
 		told[d.PID] = true
 		r, err := lease.ParsePID(s.claims[d.PID])
-		if err != nil || r.Held() && s.claims[d.PID].Rev > d.Inc { // the claim was removed after a week, or its new holder is about to join
+		if err != nil || r.Held() && s.claims[d.PID].Rev > d.Inc { // the claim expired after a week, or a new holder is about to join
 			continue
 		}
 		one := s.departure(d.PID, d.Inc, d.By, "")
-		if d.By != 0 { // the member was missed before its lease ran out
+		if d.By != 0 { // the failure was detected before the lease expired
 			one.Time = earliest(s.viewStored, one.Time)
 		}
-		if one.Failed = d.Failed; !d.Failed {
+		one.Failed = d.Failed
+		if !d.Failed {
 			one.Reason = ""
 		}
 		f.Gone = append(f.Gone, one)
@@ -37,7 +38,7 @@ func (s *snapshot) addDepartures(f *Fabric) {
 	slices.SortStableFunc(f.Gone, func(a, b Departure) int { return b.Time.Compare(a.Time) })
 }
 
-// failureReasons say what showed that a member had failed.
+// failureReasons describe the evidence from which a failure was detected.
 var failureReasons = map[roster.Sign]string{
 	0:              "it did not renew its lease",
 	roster.Closed:  "its connection was closed",
@@ -45,7 +46,7 @@ var failureReasons = map[roster.Sign]string{
 	roster.Unheard: "the server could no longer reach it",
 }
 
-// departure returns how an incarnation ended, as far as its records tell.
+// departure returns when and how an incarnation ended, as far as its records show.
 func (s *snapshot) departure(pid string, inc uint64, by roster.Sign, host string) Departure {
 	d := Departure{PID: fabric.PID(pid), Incarnation: inc, Host: host, Failed: true, Reason: cmp.Or(failureReasons[by], failureReasons[0])}
 	e := s.claims[pid]
@@ -55,19 +56,20 @@ func (s *snapshot) departure(pid string, inc uint64, by roster.Sign, host string
 	case told:
 		d.Time, d.Failed, d.trouble = g.from, !g.left, g.why
 	case foreign != nil:
-	case s.past && r.Held(): // it was missed before its lease ran out
+	case s.past && r.Held(): // the failure was detected before the lease expired
 		d.Time, d.Host = s.viewStored, r.Host
 	case !r.Held():
 		d.Time, d.Failed = earliest(r.Until, e.Stored), !r.Left()
-		if r.Left() || !r.Until.IsZero() && !r.Quiet { // other records name the host of the process that noted the end
+		if r.Left() || !r.Until.IsZero() && !r.Quiet { // in other records, Host is that of the process that recorded the failure
 			d.Host = cmp.Or(host, r.Host)
 		}
-	case dropped == nil && session.Inc == inc: // nobody has noted the end yet
+	case dropped == nil && session.Inc == inc: // the failure has not been recorded yet
 		d.Time, d.Host = earliest(session.Ends(s.sessions[pid]), s.now), session.Host
-	case e.Rev == inc: // the server drops a session a minute after its last renewal
+	case e.Rev == inc: // the session has expired, which happens a minute after its last renewal
 		d.Time, d.Host = earliest(s.written.Add(fabric.DefaultLease), s.now.Add(fabric.DefaultLease-time.Minute)), r.Host
 	}
-	if d.Time = d.Time.UTC(); !d.Failed {
+	d.Time = d.Time.UTC()
+	if !d.Failed {
 		d.Reason = ""
 	}
 	return d

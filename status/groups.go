@@ -12,7 +12,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// addGroups adds the balance groups.
+// addGroups adds the balance groups to f, and to each member its holdings.
 func (s *snapshot) addGroups(f *Fabric) {
 	for _, v := range s.groups {
 		name := strings.TrimPrefix(v.Key, groupViewPrefix)
@@ -40,8 +40,9 @@ func (s *snapshot) addGroups(f *Fabric) {
 	}
 }
 
-// emptyGroup returns a group whose members have all gone. Nobody was left to write that into its view. If one of
-// them failed, the group still has work that nobody does.
+// emptyGroup returns a group that has no members left. Its view is stale, because no member remained to
+// update it. If a member failed, the group's work counts as unassigned; if all left in good order, it has
+// no work.
 func (s *snapshot) emptyGroup(name string, v *roster.View) Group {
 	g := groupOf(name, placement.DivisionOf(v))
 	g.Held, g.Members = 0, []Holder{}
@@ -53,8 +54,8 @@ func (s *snapshot) emptyGroup(name string, v *roster.View) Group {
 	return g
 }
 
-// failed reports whether m, which has gone, is known not to have left by itself. If its PID was taken again since,
-// nothing is known.
+// failed reports whether the former group member m is known to have failed. If its PID has been reused
+// since, that is unknown.
 func (s *snapshot) failed(m *roster.Member) bool {
 	if s.alive(m.PID, m.Inc) { // it has left the group only
 		return false
@@ -82,12 +83,12 @@ func groupOf(name string, d placement.Division) Group {
 	return g
 }
 
-// activeHolders returns the members that have something.
+// activeHolders returns the members that hold at least one index.
 func activeHolders(g Group) []Holder {
 	return slices.DeleteFunc(slices.Clone(g.Members), func(h Holder) bool { return h.Count == 0 })
 }
 
-// String returns how the group divides its work: "crawl: web-1 0-1, web-2 2-5 of 6".
+// String describes the assignment, such as "crawl: web-1 0-1, web-2 2-5 of 6".
 func (g *Group) String() string {
 	var parts []string
 	for _, h := range activeHolders(*g) {

@@ -18,7 +18,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
-// ErrNoHistory: the fabric has no recorder, or its recorder began later.
+// ErrNoHistory means that the fabric has no recorder, or that recording began after the requested time.
 var ErrNoHistory = errors.New("status: nobody records the fabric")
 
 // An EventKind says what an [Event] is about. fabric-node watch uses the same words for the same events.
@@ -29,56 +29,57 @@ const (
 	Left     EventKind = "leave"
 	Failed   EventKind = "fail"
 	Lapsed   EventKind = "lapse"    // members had no lease for a while, and so held nothing
-	Leader   EventKind = "leader"   // an election has another leader, or none
-	Balanced EventKind = "balanced" // a group divides its work anew
-	Lost     EventKind = "lost"     // the bucket was lost, and made anew
-	Missing  EventKind = "missing"  // some records were not recorded
-	Began    EventKind = "began"    // the recorder began, in a fabric that existed before
+	Leader   EventKind = "leader"   // an election has a new leader, or none
+	Balanced EventKind = "balanced" // a group's assignment has changed
+	Lost     EventKind = "lost"     // the bucket was lost and recreated
+	Missing  EventKind = "missing"  // the recorder missed some records
+	Began    EventKind = "began"    // recording began in a fabric that already existed
 )
 
 // An Event is something that happened in a fabric.
 type Event struct {
 	Type EventKind `json:"type"`
-	// Time is when the event happened, on the server's clock. For a member that failed, that is when its lease ran out,
-	// or when the others had other proof.
+	// Time is when the event happened, on the server's clock. For a failed member, that is when its lease
+	// expired or its failure was detected.
 	Time time.Time `json:"time"`
-	// Until is when the last member of a Lapsed event had a lease again. It is zero if none has yet.
+	// Until is when the last member of a Lapsed event regained its lease. It is zero if none has yet.
 	Until time.Time  `json:"until,omitzero"`
-	PID   fabric.PID `json:"pid,omitempty"` // the process that joined, went or leads; empty in a Leader event if nobody leads
+	PID   fabric.PID `json:"pid,omitempty"` // the process that joined, departed or leads; empty in a Leader event if there is no leader
 
 	Lapse *Lapse `json:"lapse,omitempty"` // of a Lapsed event
 
 	Incarnation uint64 `json:"incarnation,omitempty"`
-	// Reason says, for people, what showed that a member had failed, or why it had no lease.
+	// Reason describes how a failure was detected, or why a member had no lease.
 	Reason string `json:"reason,omitempty"`
 	Host   string `json:"host,omitempty"`
 
 	Name   string     `json:"name,omitempty"` // the name of the election or the group
 	Term   uint64     `json:"term,omitempty"`
 	Token  uint64     `json:"token,omitempty"`
-	Before fabric.PID `json:"before,omitempty"` // who led before
+	Before fabric.PID `json:"before,omitempty"` // the previous leader
 
-	// Group is the new division of the group Name.
+	// Group is the new assignment of the group Name.
 	Group *Group `json:"group,omitempty"`
 	// Text is the event as a sentence, without its time.
 	Text string `json:"text"`
-	// Unsettled: no record tells of the event yet, only the present. A later reading may tell it otherwise.
+	// Unsettled is set if the event was inferred from the current state and has not been recorded yet. A
+	// later call may report it differently.
 	Unsettled bool `json:"unsettled,omitempty"`
 
-	led string // the elections that a member led when it went: see ledBy
+	led string // the elections that the member led when it departed; see ledBy
 }
 
-// A Lapse says who had no lease, at the same time and for the same reason.
+// A Lapse lists members that had no lease at the same time and for the same reason.
 type Lapse struct {
 	Members []fabric.PID `json:"members"`
 }
 
-// History yields what happened since a moment, the oldest event first, and ends with the present. With
-// [Config].Follow it goes on until ctx ends, and looks for new events once a second. If the fabric has no
-// recorder, the error is [ErrNoHistory].
+// History yields the events since a time, oldest first, up to the present. With [Config].Follow it then
+// checks for new events once a second until ctx is canceled. If the fabric has no recorder, the error is
+// [ErrNoHistory].
 //
-// An outage is recorded when it is over. So its events may be older than since, and with Follow older than events
-// that came before. With Follow, no event is Unsettled.
+// An outage can be recorded only after it has ended. Its events may therefore be older than since and, with
+// Follow, older than events that were already yielded. With Follow, no event is Unsettled.
 func History(ctx context.Context, since time.Time, cfg Config) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
 		r, err := cfg.newReader()
@@ -92,7 +93,7 @@ func History(ctx context.Context, since time.Time, cfg Config) iter.Seq2[Event, 
 	}
 }
 
-// historyError does the same as explain, and knows the errors of the recorder.
+// historyError is like publicError, and also maps the recorder's errors.
 func (r *reader) historyError(err error) error {
 	if errors.Is(err, kv.ErrNoRecorder) {
 		return fmt.Errorf("%w: %s/%s", ErrNoHistory, r.cfg.Cluster, r.cfg.Env)
@@ -100,13 +101,14 @@ func (r *reader) historyError(err error) error {
 	return fmt.Errorf("history of %s/%s: %w", r.cfg.Cluster, r.cfg.Env, publicError(err))
 }
 
-// stateKeys are the keys of the records that say what a fabric was like.
+// stateKeys match the records from which a past state is rebuilt.
 var stateKeys = []string{kv.KeyOpen, lease.KeyView(">"), lease.Elections}
 
-// maxPendingEvents is how many events a later record can still correct, or come before.
+// maxPendingEvents is how many events are held back, so that later records can still correct or precede
+// them.
 const maxPendingEvents = 4096
 
-// loadStateAt returns a tale that knows what the fabric was like at a moment, and the records of that moment.
+// loadStateAt returns the records that were current at a moment, and a builder that has applied them.
 func (r *reader) loadStateAt(ctx context.Context, moment time.Time) (*historyBuilder, []kv.Past, error) {
 	b := newHistoryBuilder()
 	past, err := r.bucket.Last(ctx, moment, stateKeys...)
@@ -116,7 +118,7 @@ func (r *reader) loadStateAt(ctx context.Context, moment time.Time) (*historyBui
 	for _, p := range past {
 		b.apply(p)
 	}
-	// The last processes to go are in no list of members.
+	// No view records the departure of the last members, so read their PID claims too.
 	keys, working := map[string]bool{}, map[uint64]bool{}
 	for _, m := range b.members.Members {
 		keys[lease.KeyPID(m.PID)] = true
@@ -140,7 +142,8 @@ func (r *reader) loadStateAt(ctx context.Context, moment time.Time) (*historyBui
 	return b, past, nil
 }
 
-// streamEvents returns nil when the caller's loop has ended, or when it has come to the present.
+// streamEvents yields the events since a time. It returns nil at the present, or when the caller has left
+// the loop.
 func (r *reader) streamEvents(ctx context.Context, since time.Time, yield func(Event) bool) error {
 	b, _, err := r.loadStateAt(ctx, since)
 	if err != nil && !errors.Is(err, kv.ErrNotRecorded) {
@@ -181,7 +184,8 @@ func (r *reader) streamEvents(ctx context.Context, since time.Time, yield func(E
 	}
 }
 
-// addCurrentState tells t what only the bucket knows. If the bucket cannot be read, the tale ends with the records.
+// addCurrentState adds the events that only the current state of the bucket shows. It adds none if the
+// bucket cannot be read.
 func (r *reader) addCurrentState(ctx context.Context, b *historyBuilder) {
 	var s snapshot
 	if r.readRecords(ctx, &s, r.readRosters) != nil {
@@ -194,8 +198,8 @@ func (r *reader) addCurrentState(ctx context.Context, b *historyBuilder) {
 	b.addUnrecorded(f)
 }
 
-// applyLaterRecords tells t what was recorded about a moment after it. An outage leaves no records, so those that tell of
-// it are the first ones after the moment.
+// applyLaterRecords applies the records that were written shortly after a moment. Nothing can be written
+// during an outage, so only these records reveal that the moment lay within one.
 func (r *reader) applyLaterRecords(ctx context.Context, b *historyBuilder, moment time.Time) error {
 	var all []kv.Past
 	var horizon time.Time
@@ -230,9 +234,10 @@ func (r *reader) applyLaterRecords(ctx context.Context, b *historyBuilder, momen
 	return nil
 }
 
-// At returns what the fabric was like at a moment: its members, elections and groups. Members that had no lease then, or had
-// gone lately, are in Gone, and Problems says what followed from that. Jobs, streams, mail and vitals are not recorded. If the
-// fabric has no recorder, or the recorder began later, the error is [ErrNoHistory].
+// At returns the members, elections and groups of the fabric at a past moment. Gone lists the members that
+// had no lease then or had recently departed, and Problems lists the consequences. Jobs, streams, durable
+// messages and vitals are not recorded. If the fabric has no recorder, or recording began later, the error
+// is [ErrNoHistory].
 func At(ctx context.Context, moment time.Time, cfg Config) (*Fabric, error) {
 	r, err := cfg.newReader()
 	if err != nil {
@@ -270,7 +275,8 @@ func At(ctx context.Context, moment time.Time, cfg Config) (*Fabric, error) {
 	return f, nil
 }
 
-// loadDepartedClaims reads the claims of the members that had gone lately at the moment of s.
+// loadDepartedClaims reads the recorded PID claims of the members that had recently departed at the time of
+// s.
 func (r *reader) loadDepartedClaims(ctx context.Context, s *snapshot) error {
 	if s.members == nil || len(s.members.Gone) == 0 {
 		return nil

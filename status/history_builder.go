@@ -15,35 +15,36 @@ import (
 	"github.com/natsfabric/natsfabric/internal/seat"
 )
 
-// A historyBuilder turns the records of a bucket, taken in the order of their revisions, into events.
+// A historyBuilder turns the recorder's copies of the bucket's records into events. The records must be
+// applied in order.
 type historyBuilder struct {
-	hasBaseline       bool // the tale has read what was there before the first event; false if the recorder began later
+	hasBaseline       bool // the state before the first event was loaded; false if recording began later
 	bucketID          string
 	members           *roster.View
-	membersBeforeLoss map[string]bool            // the members at the time when the bucket was lost, until they are in the next bucket
+	membersBeforeLoss map[string]bool            // the members when the bucket was lost, until they reappear in the new one
 	terms             map[string]*term           // the last term of each election
 	electionsByInc    map[uint64]map[string]bool // the elections whose last term is that of an incarnation
-	recentlyEnded     []*term                    // the terms that ended last; a later record may say that they ended earlier
+	recentlyEnded     []*term                    // a later record may show that these ended earlier
 	groups            map[string]Group
-	guests            map[uint64]bool // the incarnations that did a job at the moment where the tale begins, and still had their PIDs
+	guests            map[uint64]bool // the incarnations that were running a job at the time of the baseline
 
 	gaps      map[uint64][]leaseGap // by incarnation
 	outage    outage                // the last one
-	termEnds  map[termID]time.Time  // when terms ended; nil if nobody asks
-	unsettled bool                  // the records have ended, and the tale goes on with what the bucket shows
+	termEnds  map[termID]time.Time  // nil unless the caller needs these times
+	unsettled bool                  // all records are applied, and further events come from the current state
 
-	// events have not been handed out yet, because a later record may still correct them. The oldest is first.
+	// events are the pending events, oldest first. A later record may still correct them.
 	events []Event
 }
 
-// A term is the last record of an election that named a leader.
+// A term is the latest term of an election.
 type term struct {
 	name         string
 	claim        lease.ClaimRecord
 	token        uint64
 	began, ended time.Time         // on the server's clock; ended is zero while the term lasts
-	resumedAt    time.Time         // when its leader had a lease again, if it had lost it during the term
-	failed       bool              // the leader has gone, and had not given the term back
+	resumedAt    time.Time         // when the leader regained its lease, if that lapsed during the term
+	failed       bool              // the term ended without a resignation
 	last         lease.ClaimRecord // the newest record of the election
 }
 
@@ -59,7 +60,7 @@ func newHistoryBuilder() *historyBuilder {
 	}
 }
 
-// apply reads a record, and adds what happened to t.events: nothing if the record is not the fabric's.
+// apply adds the events that a record implies. It ignores records that natsfabric did not write.
 func (b *historyBuilder) apply(p kv.Past) {
 	p.Stored = p.Stored.UTC()
 	group, isGroup := strings.CutPrefix(p.Key, groupViewPrefix)
@@ -86,7 +87,7 @@ func (b *historyBuilder) apply(p kv.Past) {
 	}
 }
 
-// emit adds an event behind those that are not later.
+// emit inserts an event into the pending events, in order of time.
 func (b *historyBuilder) emit(e Event) {
 	i := len(b.events)
 	for i > 0 && b.events[i-1].Time.After(e.Time) {
@@ -96,7 +97,7 @@ func (b *historyBuilder) emit(e Event) {
 	b.events = slices.Insert(b.events, i, e)
 }
 
-// retract removes the events that match from those that have not been handed out, and returns them.
+// retract removes the pending events that match, and returns them.
 func (b *historyBuilder) retract(match func(Event) bool) (removed []Event) {
 	b.events = slices.DeleteFunc(b.events, func(e Event) bool {
 		if match(e) {
@@ -108,7 +109,7 @@ func (b *historyBuilder) retract(match func(Event) bool) (removed []Event) {
 	return removed
 }
 
-// applyOpenRecord notices that the records are of another bucket than before.
+// applyOpenRecord detects that the bucket was recreated.
 func (b *historyBuilder) applyOpenRecord(p kv.Past) []Event {
 	created := kv.CreatedOf(p.Entry)
 	before := b.bucketID
@@ -127,7 +128,7 @@ func (b *historyBuilder) applyOpenRecord(p kv.Past) []Event {
 	return []Event{{Type: Lost, Text: "the bucket was lost and made anew; nothing was granted for one lease"}}
 }
 
-// applyMemberView compares two lists of members.
+// applyMemberView emits the joins and departures since the previous view.
 func (b *historyBuilder) applyMemberView(p kv.Past) {
 	v, err := roster.ParseView(p.Entry)
 	if err != nil {
@@ -144,7 +145,7 @@ func (b *historyBuilder) applyMemberView(p kv.Past) {
 	}
 	for s := range roster.Steps(before, v, func(_, _ *roster.Member) bool { return false }) {
 		switch m := s.Member; {
-		case s.Kind == roster.Joined && b.membersBeforeLoss[m.PID]: // the member was here all the time: only the bucket is new
+		case s.Kind == roster.Joined && b.membersBeforeLoss[m.PID]: // the member never left; only the bucket is new
 			delete(b.membersBeforeLoss, m.PID)
 		case s.Kind == roster.Joined:
 			b.emit(Event{
@@ -153,7 +154,7 @@ func (b *historyBuilder) applyMemberView(p kv.Past) {
 			})
 		case s.Kind == roster.Departed:
 			reason := cmp.Or(failureReasons[s.Departure.By], failureReasons[0])
-			if _, back := v.Find(m.PID); back && s.Departure.By == 0 { // only the missed record of its end said why
+			if _, back := v.Find(m.PID); back && s.Departure.By == 0 { // the reason was in a record that the recorder missed
 				reason = "it came back without having left"
 			}
 			b.emitDeparture(m.PID, m.Inc, leaseGap{from: p.Stored, left: !s.Departure.Failed}, reason)
@@ -161,8 +162,8 @@ func (b *historyBuilder) applyMemberView(p kv.Past) {
 	}
 }
 
-// ledBy returns the names of the elections whose last term is that of an incarnation, each with a space before and
-// after it.
+// ledBy returns the elections whose latest term belongs to an incarnation. Each name is surrounded by
+// spaces, which keeps Event comparable and lets About search for whole names.
 func (b *historyBuilder) ledBy(inc uint64) string {
 	var names strings.Builder
 	for name := range b.electionsByInc[inc] {
@@ -194,7 +195,7 @@ func metaText(meta map[string]string) string {
 	return " (" + strings.Join(pairs, " ") + ")"
 }
 
-// applyClaim compares two claims of an election.
+// applyClaim emits the changes of leader and the job results since the election's previous record.
 func (b *historyBuilder) applyClaim(name string, p kv.Past) {
 	r, err := lease.ParseClaim(p.Entry)
 	if err != nil {
@@ -222,36 +223,41 @@ func (b *historyBuilder) applyClaim(name string, p kv.Past) {
 			b.emitTermStart(before, t)
 		}
 		b.supersedeTerm(before, p.Stored)
-		if b.terms[name] = t; b.electionsByInc[r.Inc] == nil {
+		b.terms[name] = t
+		if b.electionsByInc[r.Inc] == nil {
 			b.electionsByInc[r.Inc] = map[string]bool{}
 		}
 		b.electionsByInc[r.Inc][name] = true
 	}
 }
 
-// supersedeTerm notes that a term is no longer the last record of its election. The recorder misses a record that is replaced
-// before it is copied. If it has missed the end of the term, the term ended at this moment at the latest.
+// supersedeTerm notes that t is no longer the latest term of its election. The recorder misses a record
+// that is overwritten before it is copied. If it missed the end of t, then t ended at the given time at the
+// latest.
 func (b *historyBuilder) supersedeTerm(t *term, at time.Time) {
 	if t.ended.IsZero() {
 		b.setTermEnd(t, at)
 	}
-	if delete(b.electionsByInc[t.claim.Inc], t.name); len(b.electionsByInc[t.claim.Inc]) == 0 {
+	delete(b.electionsByInc[t.claim.Inc], t.name)
+	if len(b.electionsByInc[t.claim.Inc]) == 0 {
 		delete(b.electionsByInc, t.claim.Inc)
 	}
 }
 
-// setTermEnd notes when a term ended. It reports whether the tale has told of that end: the term did not outlast a lapse.
+// setTermEnd records when t ended. If t did not survive a lapse of its leader's lease, setTermEnd retracts
+// the event that the leader resumed, and returns true: the lapse has reported the end already.
 func (b *historyBuilder) setTermEnd(t *term, at time.Time) (told bool) {
 	if t.ended.IsZero() {
 		b.recentlyEnded = append(b.recentlyEnded[max(len(b.recentlyEnded)-maxPendingEvents, 0):], t)
 	}
-	if t.ended = at; b.termEnds != nil {
+	t.ended = at
+	if b.termEnds != nil {
 		b.termEnds[termID{t.name, t.claim.Term}] = at
 	}
 	return at.Before(t.resumedAt.Add(timeTolerance)) && len(b.retract(func(e Event) bool { return e.Token == t.token && e.Time.Equal(t.resumedAt) })) > 0
 }
 
-// emitTermStart tells of a new term.
+// emitTermStart emits the event for a new term.
 func (b *historyBuilder) emitTermStart(before, t *term) {
 	e := t.leaderEvent(t.began)
 	if before.failed || before.ended.IsZero() {
@@ -260,7 +266,7 @@ func (b *historyBuilder) emitTermStart(before, t *term) {
 	if e.Before != "" && e.Before != e.PID {
 		e.Text += ", after " + string(e.Before)
 	}
-	if before.failed && before.claim.Inc != t.claim.Inc && t.began.Sub(before.ended) < timeTolerance { // an ordinary takeover is one line
+	if before.failed && before.claim.Inc != t.claim.Inc && t.began.Sub(before.ended) < timeTolerance { // report a prompt takeover as a single event
 		b.retract(func(o Event) bool {
 			return o.Type == Leader && o.Name == t.name && o.PID == "" && o.Time.Equal(before.ended)
 		})
@@ -268,7 +274,7 @@ func (b *historyBuilder) emitTermStart(before, t *term) {
 	b.emit(e)
 }
 
-// leaderEvent returns the event that the leader of a term leads from a moment on.
+// leaderEvent returns the event that t's leader leads from the given time on.
 func (t *term) leaderEvent(at time.Time) Event {
 	return Event{
 		Type: Leader, Time: at, Name: t.name, PID: fabric.PID(t.claim.PID), Incarnation: t.claim.Inc, Term: t.claim.Term, Token: t.token,
@@ -276,8 +282,8 @@ func (t *term) leaderEvent(at time.Time) Event {
 	}
 }
 
-// applyRelease tells that a leader gave its term back with the record r. It may have had to wait for the server. Then the
-// two records of the term tell how long it lasted, on the leader's clock.
+// applyRelease handles the record r with which a leader resigned. The write may have been delayed by an
+// outage, so the term's length is taken from its two records, both of which use the leader's clock.
 func (b *historyBuilder) applyRelease(t *term, r lease.ClaimRecord, stored time.Time) {
 	if !t.ended.IsZero() {
 		return
@@ -289,7 +295,7 @@ func (b *historyBuilder) applyRelease(t *term, r lease.ClaimRecord, stored time.
 	if b.setTermEnd(t, at) || t.claim.Job != nil {
 		return
 	}
-	if at.Before(t.resumedAt) { // the event that the leader was back has been handed out
+	if at.Before(t.resumedAt) { // the event that the leader resumed has been yielded already
 		at = stored
 	}
 	e := t.vacancyEvent(at, t.claim.PID+" gave it back")
@@ -299,7 +305,7 @@ func (b *historyBuilder) applyRelease(t *term, r lease.ClaimRecord, stored time.
 	b.emit(e)
 }
 
-// applyGroupView compares how a group divided its work.
+// applyGroupView returns an event if a group's assignment has changed.
 func (b *historyBuilder) applyGroupView(name string, p kv.Past) []Event {
 	v, err := roster.ParseView(p.Entry)
 	if err != nil {
@@ -312,7 +318,7 @@ func (b *historyBuilder) applyGroupView(name string, p kv.Past) []Event {
 	if before.Total == g.Total && slices.EqualFunc(activeHolders(before), activeHolders(g), has) {
 		return nil
 	}
-	if g.Partitions { // they move in many small steps, of which only the last is told
+	if g.Partitions { // partitions move in many small steps; report only the last
 		b.retract(func(e Event) bool {
 			return e.Type == Balanced && e.Name == name && p.Stored.Sub(e.Time) < timeTolerance
 		})
@@ -320,8 +326,8 @@ func (b *historyBuilder) applyGroupView(name string, p kv.Past) []Event {
 	return []Event{{Type: Balanced, Name: name, Group: &g, Text: g.String()}}
 }
 
-// About reports whether the event is about a member, an election, a limit or a group with this name. The end of a leader is about
-// its elections, too.
+// About reports whether the event concerns the member, election, limit or group with this name. The
+// departure of a leader also concerns its elections.
 func (e Event) About(name string) bool {
 	if e.Type == Lost || e.Type == Missing || e.Type == Began || e.Name == name || strings.Contains(e.led, " "+name+" ") {
 		return true

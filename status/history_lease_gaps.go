@@ -12,31 +12,32 @@ import (
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
 
-// Nobody can write that a lease has ended while the server is away. So the records that tell of it come later, and
-// state the time. The methods in this file read them, and put events where they belong.
+// Nothing can be written while the server is unavailable. A lease that expires during an outage is
+// therefore recorded afterwards, in a record that states the time. The methods in this file apply such
+// records, and move events to the time at which they happened.
 
 const (
-	// outageRecordDelay is for how long after the end of an outage records still tell of it.
+	// outageRecordDelay is how long after an outage records about it may still be written.
 	outageRecordDelay = 2 * time.Minute
-	// timeTolerance is a difference of two times that nobody asks about.
+	// timeTolerance is the difference below which two times count as simultaneous.
 	timeTolerance = time.Second
 )
 
-// A leaseGap is a time in which an incarnation had no lease.
+// A leaseGap is a period in which an incarnation had no lease.
 type leaseGap struct {
 	from, to time.Time // to is zero if the incarnation is over
 	why      kv.Trouble
 	left     bool
-	resumed  bool // nobody was able to end the incarnation meanwhile
+	resumed  bool // the incarnation survived, because no other member could declare it failed
 }
 
-// An outage is a time in which no member could end another.
+// An outage is a period in which no member could declare another one failed.
 type outage struct {
 	leaseGap
 	noted time.Time
 }
 
-// gapAt returns the gap of an incarnation that a moment lies in. t may be nil.
+// gapAt returns the incarnation's gap that contains moment. b may be nil.
 func (b *historyBuilder) gapAt(inc uint64, moment time.Time) (leaseGap, bool) {
 	if b == nil {
 		return leaseGap{}, false
@@ -49,7 +50,7 @@ func (b *historyBuilder) gapAt(inc uint64, moment time.Time) (leaseGap, bool) {
 	return leaseGap{}, false
 }
 
-// termEnd returns when a term ended, and reports whether that was before a moment. t may be nil.
+// termEnd returns when a term ended, and reports whether it had ended by moment. b may be nil.
 func (b *historyBuilder) termEnd(name string, number uint64, moment time.Time) (time.Time, bool) {
 	if b == nil {
 		return time.Time{}, false
@@ -58,7 +59,7 @@ func (b *historyBuilder) termEnd(name string, number uint64, moment time.Time) (
 	return end, known && !moment.Before(end)
 }
 
-// applyPIDRecord reads the claim of a PID. If it says that an incarnation is over, the terms of that incarnation end.
+// applyPIDRecord emits a departure if the record says that an incarnation has ended.
 func (b *historyBuilder) applyPIDRecord(p kv.Past) {
 	r, err := lease.ParsePID(p.Entry)
 	if err != nil || r.Held() {
@@ -69,8 +70,8 @@ func (b *historyBuilder) applyPIDRecord(p kv.Past) {
 	case r.Quiet:
 		b.outage = outage{g, p.Stored}
 	case !g.left && r.Until.IsZero() && p.Stored.Sub(b.outage.noted) < outageRecordDelay:
-		// Its session was gone, so the process had been silent for long. If it had lived through the outage, it would
-		// have ended the others.
+		// Its session had expired, so the process had been silent for a long time. It did not survive the
+		// outage, or it would have recorded the failures of the others. So it failed when the outage began.
 		g.from, g.why = b.outage.from, b.outage.why
 	}
 	reason := failureReasons[0]
@@ -80,7 +81,8 @@ func (b *historyBuilder) applyPIDRecord(p kv.Past) {
 	b.emitDeparture(r.PID, r.Inc, g, reason)
 }
 
-// emitDeparture tells, once, that an incarnation is over.
+// emitDeparture emits the departure of an incarnation and ends its terms. If the departure is known
+// already, it only corrects the time.
 func (b *historyBuilder) emitDeparture(pid string, inc uint64, g leaseGap, reason string) {
 	if i := slices.IndexFunc(b.gaps[inc], func(g leaseGap) bool { return g.to.IsZero() }); i >= 0 {
 		if told := b.gaps[inc][i]; told.from.Sub(g.from) > timeTolerance {
@@ -95,11 +97,12 @@ func (b *historyBuilder) emitDeparture(pid string, inc uint64, g leaseGap, reaso
 		e.Type, e.Reason, e.Text, how = Failed, reason, pid+" failed: "+reason+b.holdingsText(inc), "failed"
 	}
 	m, listed := b.members.Find(pid)
-	if listed = listed && m.Inc == inc; listed {
+	listed = listed && m.Inc == inc
+	if listed {
 		e.Host = m.Host
 		b.emit(e)
 	}
-	if listed || e.led != " " { // a guest that leads nothing is forgotten at once
+	if listed || e.led != " " { // an unlisted process without terms is of no further interest
 		b.gaps[inc] = append(b.gaps[inc], g)
 	}
 	for _, t := range b.openTermsOf(inc) {
@@ -107,7 +110,7 @@ func (b *historyBuilder) emitDeparture(pid string, inc uint64, g leaseGap, reaso
 	}
 }
 
-// holdingsText returns the end of a sentence that says what an incarnation has in its groups, or "".
+// holdingsText returns a clause that lists what an incarnation holds in its groups, or "".
 func (b *historyBuilder) holdingsText(inc uint64) string {
 	var parts []string
 	for name, g := range b.groups {
@@ -119,19 +122,21 @@ func (b *historyBuilder) holdingsText(inc uint64) string {
 			}
 		}
 	}
-	if slices.Sort(parts); len(parts) == 0 {
+	slices.Sort(parts)
+	if len(parts) == 0 {
 		return ""
 	}
 	return "; it held " + strings.Join(parts, ", ")
 }
 
-// backdateDeparture moves the end of an incarnation, and of its terms, to an earlier time. A list of members says only when
-// somebody noticed the end, which may be days later.
+// backdateDeparture moves a departure and the ends of its terms to an earlier time. A view shows only when
+// a failure was noticed, which can be days later.
 func (b *historyBuilder) backdateDeparture(pid string, inc uint64, told, at time.Time) {
 	for _, e := range b.retract(func(e Event) bool {
 		return e.Time.Equal(told) && (e.Type == Failed && e.Incarnation == inc || e.Type == Leader && e.PID == "" && string(e.Before) == pid)
 	}) {
-		if e.Time = at; e.Type == Failed {
+		e.Time = at
+		if e.Type == Failed {
 			e.Reason, e.Text = failureReasons[0], strings.Replace(e.Text, ": "+e.Reason, ": "+failureReasons[0], 1)
 		}
 		b.emit(e)
@@ -153,20 +158,21 @@ func (b *historyBuilder) openTermsOf(inc uint64) (terms []*term) {
 	return terms
 }
 
-// failTerm tells that a term ended at a moment, and why.
+// failTerm ends t at the given time without a resignation, and emits the vacancy.
 func (b *historyBuilder) failTerm(t *term, at time.Time, why string) {
 	b.setTermEnd(t, newest(at, t.began))
-	if t.failed = true; t.claim.Job == nil {
+	t.failed = true
+	if t.claim.Job == nil {
 		b.emit(t.vacancyEvent(t.ended, why))
 	}
 }
 
-// vacancyEvent returns the event that nobody leads after a term.
+// vacancyEvent returns the event that the election has no leader after t.
 func (t *term) vacancyEvent(at time.Time, why string) Event {
 	return Event{Type: Leader, Time: at, Name: t.name, Term: t.claim.Term, Before: fabric.PID(t.claim.PID), Text: "nobody leads " + t.name + ": " + why}
 }
 
-// applyLapse reads what a process says of a time without a lease.
+// applyLapse applies the record that a process writes after it has regained its lease.
 func (b *historyBuilder) applyLapse(p kv.Past) {
 	r, err := lease.ParseLapse(p.Entry)
 	if err != nil || r.To.After(p.Stored.Add(timeTolerance)) {
@@ -178,7 +184,8 @@ func (b *historyBuilder) applyLapse(p kv.Past) {
 		b.outage = outage{g, p.Stored}
 	}
 	led, why := b.ledBy(r.Inc), "the lease of "+r.PID+" ran out"
-	// A term that was given back or taken over before this record came has ended with the lease.
+	// A term that was resigned or taken over before this record arrived really ended when the lease
+	// expired.
 	late := slices.DeleteFunc(slices.Clone(b.recentlyEnded), func(t *term) bool {
 		return t.claim.Inc != r.Inc || !t.began.Before(r.From) || t.ended.Before(r.From.Add(-timeTolerance)) || t.failed && t.ended.Before(r.From.Add(timeTolerance))
 	})
@@ -198,7 +205,7 @@ func (b *historyBuilder) applyLapse(p kv.Past) {
 		case !t.began.Before(r.From):
 		case !r.Resumed:
 			b.failTerm(t, r.From, why)
-		case t.claim.Job == nil: // the term is about to be given back, or it outlasts the lapse
+		case t.claim.Job == nil: // the leader either resigns next, or keeps the term
 			t.resumedAt = newest(r.To, p.Stored)
 			e := t.leaderEvent(t.resumedAt)
 			e.Text += ", again"
@@ -209,7 +216,7 @@ func (b *historyBuilder) applyLapse(p kv.Past) {
 	b.emitLapse(r.PID, r.Inc, g, led)
 }
 
-// lapseReasons say why a process had no lease.
+// lapseReasons describe why a process had no lease.
 var lapseReasons = map[kv.Trouble]string{
 	kv.NoTrouble:  "the process or the server stood still",
 	kv.Away:       "no connection to the server",
@@ -219,7 +226,7 @@ var lapseReasons = map[kv.Trouble]string{
 	kv.Unserved:   "no server had the bucket, or led it",
 }
 
-// emitLapse tells that a process had no lease. Processes that had the same trouble at the same time are one event.
+// emitLapse emits a Lapsed event. It merges lapses that overlap and have the same reason into one event.
 func (b *historyBuilder) emitLapse(pid string, inc uint64, g leaseGap, led string) {
 	e := Event{Type: Lapsed, Time: g.from, Until: g.to, PID: fabric.PID(pid), Incarnation: inc, Reason: lapseReasons[g.why], led: led}
 	e.Lapse = &Lapse{Members: []fabric.PID{e.PID}}
@@ -242,14 +249,14 @@ func (b *historyBuilder) emitLapse(pid string, inc uint64, g leaseGap, led strin
 		e.Text = fmt.Sprintf("the lease of %s ran out: %s", who, why)
 	}
 	b.emit(e)
-	// The cause stands before what follows from it.
+	// Emit the vacancies again, so that they come after their cause.
 	for _, o := range b.retract(func(o Event) bool { return o.Type == Leader && o.Time.Equal(e.Time) }) {
 		b.emit(o)
 	}
 }
 
-// addUnrecorded tells of the members that have no lease in f, the present, although no record says so. Nobody was there
-// to write it, or the server takes no writes.
+// addUnrecorded emits events for members that have no lease in the current state f, although no record says
+// so. Either no member is left to write one, or the server does not accept writes.
 func (b *historyBuilder) addUnrecorded(f *Fabric) {
 	b.unsettled = true
 	for _, d := range f.Gone {
@@ -267,7 +274,7 @@ func (b *historyBuilder) addUnrecorded(f *Fabric) {
 			b.failTerm(t, d.Time, "the lease of "+string(d.PID)+" ran out")
 		}
 	}
-	for _, e := range f.Elections { // its leader was a guest
+	for _, e := range f.Elections { // leaders that were not members
 		if t := b.terms[e.Name]; e.Lost != "" && !e.Ended.IsZero() && t != nil && t.claim.Term == e.Term && t.ended.IsZero() {
 			b.emitDeparture(string(e.Lost), t.claim.Inc, leaseGap{from: e.Ended}, failureReasons[0])
 		}

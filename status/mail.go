@@ -12,17 +12,18 @@ import (
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
-// mailCounts are the counts of durable messages.
+// mailCounts describes the durable messages of a fabric.
 type mailCounts struct {
 	owners         []string
 	waiting        map[string]int // by receiver
 	dead           int
 	lastDeadLetter time.Time // when the newest dead letter was stored
-	deadLetterFill float64   // which part of the room for dead letters is taken
+	deadLetterFill float64   // the used fraction of the storage for dead letters
 	err            error
 }
 
-// readMail counts the durable messages. Most fabrics have none.
+// readMail counts the durable messages. It returns early for a fabric that has never had any, which is the
+// common case.
 func (r *reader) readMail(ctx context.Context) (l mailCounts) {
 	streams, err := r.mailStore.Streams(ctx)
 	if err != nil || len(streams) == 0 {
@@ -32,13 +33,15 @@ func (r *reader) readMail(ctx context.Context) (l mailCounts) {
 	if len(streams) > 1 {
 		l.dead, l.lastDeadLetter, l.deadLetterFill = int(streams[1].State.Msgs), streams[1].State.LastTime, mail.Full(streams[1])
 	}
-	if l.err = r.mailStore.Open(ctx, false); l.err != nil {
+	l.err = r.mailStore.Open(ctx, false)
+	if l.err != nil {
 		if errors.Is(l.err, mail.ErrNoStream) {
 			l.err = nil
 		}
 		return l
 	}
-	if l.owners, l.err = r.mailStore.Owners(ctx); l.err != nil {
+	l.owners, l.err = r.mailStore.Owners(ctx)
+	if l.err != nil {
 		return l
 	}
 	subjects, err := r.mailStore.Waiting(ctx)
@@ -51,7 +54,7 @@ func (r *reader) readMail(ctx context.Context) (l mailCounts) {
 	return l
 }
 
-// addTo adds the durable messages.
+// addTo copies the counts to f, its members and its departures.
 func (l *mailCounts) addTo(f *Fabric) {
 	if l.err != nil {
 		f.Unread = append(f.Unread, Unread{"mail", l.err.Error()})

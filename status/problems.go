@@ -12,16 +12,18 @@ import (
 )
 
 const (
-	// failureWarningTTL is for how long a failed member is reported. After that it has probably gone for good.
+	// failureWarningTTL is how long a failed member is reported. After that it is probably gone
+	// permanently.
 	failureWarningTTL = time.Hour
-	// discardWarningTTL is for how long the newest dead letter is reported.
+	// discardWarningTTL is how long a dead letter or a skipped message is reported.
 	discardWarningTTL = 24 * time.Hour
-	// minLeaseLeft is the part of its lease that a member must have left. One that renews in time always has
-	// more.
+	// minLeaseLeft is the fraction of its lease that a member must have left. A member that renews on time
+	// always has more.
 	minLeaseLeft = 0.4
-	// inboxWarningFill is how full an inbox may be before a warning: soon it will refuse messages.
+	// inboxWarningFill is the fraction of an inbox above which it is reported, because it will soon reject
+	// messages.
 	inboxWarningFill = 0.9
-	// deadLetterWarningFill is how much of the room for dead letters may be taken before a warning.
+	// deadLetterWarningFill is the same for the storage of dead letters.
 	deadLetterWarningFill = 0.9
 )
 
@@ -30,7 +32,7 @@ func (f *Fabric) command(template string, args ...any) string {
 	return advice.For(f.Cluster, f.Env).Command(template, args...)
 }
 
-// findProblems finds what a person should look at.
+// findProblems fills in f.Problems from the other fields.
 func (f *Fabric) findProblems() {
 	stalled := f.checkStall()
 	f.checkDepartures(stalled)
@@ -70,7 +72,7 @@ func (f *Fabric) checkMailbox(m Mail) {
 	f.addProblem(CodeMailUndelivered, p, f.command("mail"), "durable messages wait for %s, which %s: %d", m.PID, why, m.Waiting)
 }
 
-// findPastProblems finds what was wrong at a moment of the past. Nobody is to mend that now.
+// findPastProblems is findProblems for a past snapshot. It omits the advice, which no longer applies.
 func (f *Fabric) findPastProblems() {
 	stalled := f.checkStall()
 	f.checkDepartures(stalled)
@@ -81,8 +83,8 @@ func (f *Fabric) findPastProblems() {
 	}
 }
 
-// checkDepartures looks at the members that failed lately. If the fabric is stalled, it leaves out those that only wait
-// for the server.
+// checkDepartures reports recently failed members. If the fabric is stalled, it omits those that are only
+// waiting for the server.
 func (f *Fabric) checkDepartures(stalled bool) {
 	lost, connected, last := 0, 0, fabric.PID("")
 	for _, d := range f.Gone {
@@ -93,7 +95,7 @@ func (f *Fabric) checkDepartures(stalled bool) {
 		p, look := Problem{Severity: Warning, PID: d.PID, isDeparture: true, causedBy: d.PID}, f.command("history %s", d.PID)
 		limit, call := seat.CallOf(string(d.PID))
 		switch {
-		case call && !d.Connected: // it was to end anyway, so it is not missed as a member
+		case call && !d.Connected: // the process was temporary, so it is not expected to rejoin
 			p.Fix = "run its command again" + onHost(d.Host)
 			f.addProblem(CodeSlotHolderFailed, p, f.command("history %s", limit), "a call of %s was broken off%s %s ago", limit, onHost(d.Host), ago(since))
 			continue
@@ -123,7 +125,7 @@ func (f *Fabric) checkDepartures(stalled bool) {
 	}
 }
 
-// onHost names a host in a sentence. It leaves out a host whose name is no legal name of the fabric, because a
+// onHost returns " on HOST" for use in a sentence. It omits a host name that is not a valid PID, because a
 // problem must be safe to print.
 func onHost(host string) string {
 	if token.CheckPID(host) != nil {
@@ -132,13 +134,13 @@ func onHost(host string) string {
 	return " on " + host
 }
 
-// addProblem adds a problem. next is the command that looks into it.
+// addProblem adds p with a code and a formatted text. next is the command that shows details.
 func (f *Fabric) addProblem(code Code, p Problem, next, format string, args ...any) {
 	p.Code, p.Text, p.Next, p.template = code, fmt.Sprintf(format, args...), next, format
 	f.Problems = append(f.Problems, p)
 }
 
-// checkAssignments looks at the coordinator, the elections and the groups.
+// checkAssignments reports a missing coordinator, elections without a leader, and unassigned indices.
 func (f *Fabric) checkAssignments(stalled bool) {
 	if len(f.Members) > 0 && !f.Coordinator.Current && !stalled {
 		f.addProblem(CodeNoCoordinator, Problem{Severity: Critical, Fix: "start a member of the role candidate or admin", causedBy: f.Coordinator.PID},
@@ -149,7 +151,7 @@ func (f *Fabric) checkAssignments(stalled bool) {
 		switch {
 		case e.Foreign:
 			f.addProblem(CodeForeignRecord, p, f.command("doctor"), "the record of election %s is not the fabric's", e.Name)
-		case e.Lost == "" || e.Job || e.Seat: // a job that was broken off has a problem of its own, and a seat may be free
+		case e.Lost == "" || e.Job || e.Seat: // an interrupted job has its own problem, and a free slot is normal
 		case stalled:
 			f.addProblem(CodeNoLeader, p, look, "nobody leads %s", e.Name)
 		default:
@@ -168,7 +170,7 @@ func (f *Fabric) checkAssignments(stalled bool) {
 	}
 }
 
-// checkMember looks at what a member says of itself.
+// checkMember reports the problems that a member's Meta and vitals show.
 func (f *Fabric) checkMember(m *Member) {
 	p := Problem{Severity: Warning, PID: m.PID}
 	if _, idle := m.Meta[NoWorker]; idle && len(m.Holds) > 0 {
@@ -193,7 +195,7 @@ func (f *Fabric) checkMember(m *Member) {
 	}
 }
 
-// ago returns a duration for people, in its largest unit: "6m".
+// ago formats a duration in its largest unit, such as "6m".
 func ago(d time.Duration) string {
 	for _, u := range []struct {
 		unit time.Duration

@@ -20,8 +20,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// Read returns what the fabric is like now. For a fabric that nobody ever joined, it returns no members and
-// no error.
+// Read returns the current state of the fabric. For a fabric that does not exist, it returns an empty state
+// and no error.
 func Read(ctx context.Context, cfg Config) (*Fabric, error) {
 	r, err := cfg.newReader()
 	if err != nil {
@@ -30,8 +30,8 @@ func Read(ctx context.Context, cfg Config) (*Fabric, error) {
 	return r.read(ctx, r.readRosters, r.addVitals)
 }
 
-// read makes a snapshot. It calls rosters to read the views and the elections, and vitals to add what the
-// members say of themselves.
+// read takes a snapshot. It calls rosters to get the views and elections, and vitals to add the members'
+// vitals. A watch passes functions that use its caches.
 func (r *reader) read(ctx context.Context, rosters func(context.Context, *snapshot) error, vitals func(context.Context, *Fabric) error) (*Fabric, error) {
 	var (
 		s      snapshot
@@ -41,7 +41,8 @@ func (r *reader) read(ctx context.Context, rosters func(context.Context, *snapsh
 	)
 	wg.Go(func() { counts = r.readMail(ctx) })
 	wg.Go(func() { err = r.readRecords(ctx, &s, rosters) })
-	if wg.Wait(); err != nil {
+	wg.Wait()
+	if err != nil {
 		return nil, fmt.Errorf("status of %s/%s: %w", r.cfg.Cluster, r.cfg.Env, publicError(err))
 	}
 	if lvl := kv.LevelOf(s.open); lvl > level.Build {
@@ -80,14 +81,14 @@ func (r *reader) readRosters(ctx context.Context, s *snapshot) error {
 	return cmp.Or(errs[:]...)
 }
 
-// readElections reads the claims of all elections. There may be many thousands, and each takes a request. So it has more
-// requests under way than List, and many of them share a write to the socket.
+// readElections reads the claims of all elections. There may be thousands, and each takes one request. So
+// it keeps more requests in flight than List does, which lets many of them share a write to the socket.
 func (r *reader) readElections(ctx context.Context) ([]kv.Entry, error) {
 	keys, err := r.bucket.Keys(ctx, lease.Elections)
 	if err != nil {
 		return nil, err
 	}
-	slices.Sort(keys) // strings are sorted sooner than records
+	slices.Sort(keys) // cheaper than sorting the records later
 	parts := slices.Collect(slices.Chunk(keys, max(len(keys)/16, 256)))
 	entries := make([][]kv.Entry, len(parts))
 	err = kv.Each(ctx, len(parts), func(ctx context.Context, i int) (err error) {
@@ -101,7 +102,7 @@ func (r *reader) readElections(ctx context.Context) ([]kv.Entry, error) {
 func (r *reader) readRecords(ctx context.Context, s *snapshot, rosters func(context.Context, *snapshot) error) error {
 	var (
 		errs [5]error
-		wg   sync.WaitGroup // all of these take one round trip; lives takes another
+		wg   sync.WaitGroup // these take one round trip together; readLiveness takes another
 	)
 	wg.Go(func() { errs[0] = r.readClock(ctx, s) })
 	wg.Go(func() { s.open, errs[1] = r.bucket.Get(ctx, kv.KeyOpen) })
@@ -122,7 +123,7 @@ func (r *reader) readRecords(ctx context.Context, s *snapshot, rosters func(cont
 	return cmp.Or(r.readFollowers(ctx, s), r.readPreemptions(ctx, s))
 }
 
-// readClock reads the server's clock, and when the bucket took its last write.
+// readClock reads the server's clock and the time of the bucket's last write.
 func (r *reader) readClock(ctx context.Context, s *snapshot) error {
 	sent := time.Now()
 	info, _, err := r.bucket.Inspect(ctx)
@@ -133,8 +134,8 @@ func (r *reader) readClock(ctx context.Context, s *snapshot) error {
 	return err
 }
 
-// readLiveness reads the claims and sessions of the processes that the other records name. They tell who is alive,
-// and when the others went.
+// readLiveness reads the PID claims and sessions of the processes that the other records name. They show
+// which processes are alive, and when the others departed.
 func (r *reader) readLiveness(ctx context.Context, s *snapshot) (err error) {
 	if err := s.parse(); err != nil {
 		return err
@@ -158,14 +159,16 @@ func (r *reader) readLiveness(ctx context.Context, s *snapshot) (err error) {
 			return err
 		}
 		session, alive := lease.Alive(s.claims[claim.PID], s.sessions[claim.PID], s.now)
-		if s.coordinatorAlive = alive && session.Inc == claim.Inc; s.coordinatorAlive {
+		s.coordinatorAlive = alive && session.Inc == claim.Inc
+		if s.coordinatorAlive {
 			s.lease, s.leaseEnds = session.Lease(), session.Ends(s.sessions[claim.PID])
-			// A new coordinator has not yet removed the members that died with the one before.
+			// A new coordinator may not yet have removed the members that crashed together with its
+			// predecessor.
 			fresh = claim.Term > 1 && s.now.Sub(s.coordinatorClaim.Stored) < s.lease*11/10
 		}
 	}
 	keys := s.groupCoordinatorKeys()
-	if (!s.coordinatorAlive || fresh) && len(s.members.Members) > 0 { // the list may be old, so everybody's records are read
+	if (!s.coordinatorAlive || fresh) && len(s.members.Members) > 0 { // the list may be stale, so check every member's lease
 		s.verifyLeases = true
 		if err := take(r.bucket.List(ctx, lease.PIDs)); err != nil {
 			return err
@@ -182,8 +185,8 @@ func (r *reader) readLiveness(ctx context.Context, s *snapshot) (err error) {
 	return r.readGroupMembership(ctx, s)
 }
 
-// readGroupMembership finds the members that have left a group and stay in the fabric. The coordinator of the group writes a
-// view without them. So wishes reads only the groups that nobody coordinates now.
+// readGroupMembership finds members that have left a group but not the fabric. A group's coordinator
+// removes such members from its view, so only groups without a coordinator need to be read.
 func (r *reader) readGroupMembership(ctx context.Context, s *snapshot) error {
 	s.inGroup = map[string]bool{}
 	for _, v := range s.groups {
@@ -202,7 +205,7 @@ func (r *reader) readGroupMembership(ctx context.Context, s *snapshot) error {
 	return nil
 }
 
-// viewOf returns the view of a record, or an empty one if the record is not the fabric's.
+// viewOf parses a view. It returns an empty view if natsfabric did not write the record.
 func viewOf(e kv.Entry) *roster.View {
 	v, err := roster.ParseView(e)
 	if err != nil {

@@ -13,38 +13,40 @@ import (
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
-// A snapshot is what was read of the bucket. Its parts are from one moment, or nearly so.
+// A snapshot holds the records that were read from the bucket at nearly the same moment. Its method build
+// turns them into a [Fabric].
 type snapshot struct {
 	now              time.Time // by the server's clock
-	written          time.Time // when the bucket took its last write
+	written          time.Time // the time of the bucket's last write
 	open             kv.Entry
 	views            []kv.Entry
 	elections        []kv.Entry
 	jobs             []kv.Entry // the runs of the elections that are jobs
-	reports          []kv.Entry // what the members of the groups of package consume say
+	reports          []kv.Entry // the progress reports of consumer groups
 	followers        jobFollowers
 	preemptions      []kv.Entry // the records of package preempt
 	coordinatorClaim kv.Entry   // the claim of the members' coordinator
-	// claims and sessions are those of the PIDs that matter; if sift is set, of all PIDs.
+	// claims and sessions are keyed by PID. They cover only the PIDs that build needs, unless verifyLeases
+	// is set.
 	claims, sessions  map[string]kv.Entry
-	coordinatedGroups map[string]bool // the claims of coordinators of groups that a member holds, by key
-	inGroup           map[string]bool // the wishes of groups that nobody coordinates, by key: false if the member has left
+	coordinatedGroups map[string]bool // the keys of the group coordinator claims that a listed member holds
+	inGroup           map[string]bool // the member records of groups without a coordinator, by key; false if the member has left
 
-	// The fields below follow from those above.
+	// The fields below are derived from those above.
 	members          *roster.View
 	viewStored       time.Time        // when that view was written
 	groups           []*roster.View   // the views of the balance groups
 	electionRecords  []electionRecord // the elections, in the order of their names
 	coordinatorAlive bool             // the coordinator renews its lease
 	lease            time.Duration    // of the coordinator, if it is current
-	leaseEnds        time.Time        // when that lease ends
-	aliveByInc       map[uint64]bool  // what alive has found out, by incarnation
-	verifyLeases     bool             // members may have gone without a new list, so each one's lease is checked
-	past             bool             // the snapshot is of the past, for which sessions are not recorded
-	history          *historyBuilder  // what was recorded about that time; nil for the present
+	leaseEnds        time.Time        // when that lease expires
+	aliveByInc       map[uint64]bool  // caches the results of alive
+	verifyLeases     bool             // the list of members may be stale, so each member's lease is checked
+	past             bool             // this is a past snapshot; sessions are not recorded
+	history          *historyBuilder  // the events around that time; nil for the present
 }
 
-// An electionRecord is the record of an election.
+// An electionRecord is the parsed claim of an election.
 type electionRecord struct {
 	name    string
 	entry   *kv.Entry
@@ -52,10 +54,10 @@ type electionRecord struct {
 	foreign bool
 }
 
-// groupViewPrefix begins the keys of the views of balance groups.
+// groupViewPrefix is the prefix of the keys of balance groups' views.
 var groupViewPrefix = lease.KeyView(lease.RosterGroup(""))
 
-// parse finds the view of the members and those of the groups, and reads the elections.
+// parse decodes the view of the members, the views of the groups, and the elections.
 func (s *snapshot) parse() (err error) {
 	s.members, s.aliveByInc = &roster.View{}, map[uint64]bool{}
 	for _, e := range s.views {
@@ -82,8 +84,8 @@ func (s *snapshot) listed(m *roster.Member) bool {
 	return ok && here.Inc == m.Inc
 }
 
-// groupCoordinatorKeys returns the keys of the claims that say who coordinates the groups. It leaves out groups whose
-// members have all gone.
+// groupCoordinatorKeys returns the key of each group's coordinator claim. It omits groups that have no
+// listed member.
 func (s *snapshot) groupCoordinatorKeys() (keys []string) {
 	for _, v := range s.groups {
 		if slices.ContainsFunc(v.Members, s.listed) {
@@ -98,7 +100,7 @@ func groupCoordinatorKey(group *roster.View) string {
 	return lease.KeyRoster(strings.TrimPrefix(group.Key, lease.KeyView("")))
 }
 
-// coordinated reports whether nothing is wrong with a group's view but what s.alive finds out.
+// coordinated reports whether a group's view can be trusted, apart from members that are no longer alive.
 func (s *snapshot) coordinated(group *roster.View) bool {
 	return s.past || s.coordinatedGroups[groupCoordinatorKey(group)] || !slices.ContainsFunc(group.Members, s.listed)
 }
@@ -109,8 +111,8 @@ func (s *snapshot) isGroupMember(group *roster.View, m *roster.Member) bool {
 	return s.alive(m.PID, m.Inc) && (s.coordinated(group) || s.inGroup[lease.KeyGroupMember(name, m.PID)])
 }
 
-// unlistedKeys returns the keys of processes that have gone, lead an election or are all that a group has, and are
-// not on the list.
+// unlistedKeys returns the claim and session keys of processes that matter although they are not listed as
+// members: departed members, leaders, and the members of groups without any listed member.
 func (s *snapshot) unlistedKeys() (keys []string) {
 	pids := map[string]bool{}
 	for _, d := range s.members.Gone {
@@ -132,7 +134,8 @@ func (s *snapshot) unlistedKeys() (keys []string) {
 		}
 	}
 	for pid, lives := range pids {
-		if keys = append(keys, lease.KeyPID(pid)); lives {
+		keys = append(keys, lease.KeyPID(pid))
+		if lives {
 			keys = append(keys, lease.KeySession(pid))
 		}
 	}
@@ -143,7 +146,7 @@ func (s *snapshot) unlistedKeys() (keys []string) {
 func (s *snapshot) alive(pid string, inc uint64) bool {
 	m, here := s.members.Find(pid)
 	listed := here && m.Inc == inc
-	if s.past { // a leader need not be on the list: it may be a guest, or have joined just then
+	if s.past { // a leader may be unlisted, because it only runs a job or has just joined
 		_, without := s.history.gapAt(inc, s.now)
 		gone := slices.ContainsFunc(s.members.Gone, func(d roster.Departure) bool { return d.PID == pid && d.Inc == inc })
 		return !without && (listed || !gone && inc > s.members.Token || s.history.guests[inc])
@@ -160,7 +163,7 @@ func (s *snapshot) alive(pid string, inc uint64) bool {
 	return alive
 }
 
-// build makes a Fabric of what was read.
+// build converts the records into a Fabric, without problems, vitals and durable messages.
 func (s *snapshot) build(cfg Config) *Fabric {
 	f := &Fabric{
 		Cluster: cfg.Cluster, Env: cfg.Env, Time: s.now.UTC(),
@@ -181,7 +184,8 @@ func (s *snapshot) build(cfg Config) *Fabric {
 	for _, m := range s.members.Members {
 		if s.verifyLeases && !s.alive(m.PID, m.Inc) {
 			d := s.departure(m.PID, m.Inc, 0, m.Host)
-			if d.listed, d.noInbox = true, m.NoInbox; !d.Time.IsZero() { // else the server has forgotten the PID long ago
+			d.listed, d.noInbox = true, m.NoInbox
+			if !d.Time.IsZero() { // otherwise the PID's records expired long ago
 				f.Gone = append(f.Gone, d)
 			}
 			continue
@@ -216,7 +220,7 @@ func earliest(a, b time.Time) time.Time {
 	return a
 }
 
-// addElections adds the elections.
+// addElections adds the elections to f, and to each member those that it leads.
 func (s *snapshot) addElections(f *Fabric) {
 	jobs, members, gone := map[string]bool{}, map[fabric.PID]*Member{}, map[uint64]Departure{}
 	for _, j := range s.jobs {
@@ -242,7 +246,8 @@ func (s *snapshot) addElections(f *Fabric) {
 				d = s.departure(h.PID, h.Inc, 0, "")
 				gone[h.Inc] = d
 			}
-			if one.Ended = d.Time; d.Failed {
+			one.Ended = d.Time
+			if d.Failed {
 				one.Lost = d.PID
 			}
 		case over:

@@ -75,7 +75,8 @@ func (f *Fabric) streamsOf(reports []kv.Entry) []Stream {
 		if json.Unmarshal(e.Value, &r) != nil || e.Key != wire.KeyReport(r.PID, r.Group) || token.Check("group", r.Group) != nil {
 			continue
 		}
-		if last[r.Group] = r; f.reporterIsMember(r) {
+		last[r.Group] = r
+		if f.reporterIsMember(r) {
 			alive[r.Group] = append(alive[r.Group], r)
 		}
 	}

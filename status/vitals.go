@@ -19,15 +19,15 @@ import (
 )
 
 const (
-	// promptReplyTime is how soon members answer that are near and well.
+	// promptReplyTime is how quickly healthy, nearby members reply.
 	promptReplyTime = 20 * time.Millisecond
-	// maxProbedMembers is about how many processes a read finds out, one by one, why they are not heard.
+	// maxProbedMembers limits how many unresponsive members one read probes individually.
 	maxProbedMembers = 16
-	// diagnoseTimeout is how long processes that have failed, and are still connected, have to say why.
+	// diagnoseTimeout is how long failed but connected members have to report why they failed.
 	diagnoseTimeout = 500 * time.Millisecond
 )
 
-// addVitals adds what the members say of themselves.
+// addVitals requests the vitals of all members that have an inbox, and adds them to f.
 func (r *reader) addVitals(ctx context.Context, f *Fabric) error {
 	var pids []fabric.PID
 	for _, m := range f.Members {
@@ -39,7 +39,8 @@ func (r *reader) addVitals(ctx context.Context, f *Fabric) error {
 		return nil
 	}
 	answers, err := r.requestVitals(ctx, pids, r.cfg.Ask)
-	// If the server has refused something on this connection, that may have been the question.
+	// After a permission error, the request may not have been sent, so a missing reply says nothing about
+	// the member.
 	heard := err == nil && !errors.Is(r.messages.LastError(), nats.ErrPermissionViolation)
 	for i := range f.Members {
 		m := &f.Members[i]
@@ -51,8 +52,9 @@ func (r *reader) addVitals(ctx context.Context, f *Fabric) error {
 	return err
 }
 
-// diagnoseFailed finds out which of the members that failed lately are still connected, and asks those why they do not
-// renew their leases. A server with a full disk tells only its log. But its members notice that it takes no writes.
+// diagnoseFailed finds the recently failed members that are still connected, and asks them why they cannot
+// renew their leases. A server with a full disk reports that only in its own log, but its clients see their
+// writes fail.
 func (r *reader) diagnoseFailed(ctx context.Context, f *Fabric) error {
 	var pids []fabric.PID
 	for _, d := range f.Gone {
@@ -62,12 +64,13 @@ func (r *reader) diagnoseFailed(ctx context.Context, f *Fabric) error {
 	}
 	here, err := r.probeConnected(ctx, pids)
 	if err != nil {
-		return nil // nothing is said of connections then
+		return nil // leave Connected unset
 	}
 	pids = nil
 	for i := range f.Gone {
 		d := &f.Gone[i]
-		if d.Connected = slices.Contains(here, d.PID); d.Connected && !d.noInbox {
+		d.Connected = slices.Contains(here, d.PID)
+		if d.Connected && !d.noInbox {
 			pids = append(pids, d.PID)
 		}
 	}
@@ -81,8 +84,8 @@ func (r *reader) diagnoseFailed(ctx context.Context, f *Fabric) error {
 	return err
 }
 
-// requestVitals asks all processes with one broadcast, and returns the answers of pids. It waits for limit, and for the
-// round trips that lie between. It does not wait for processes that are not connected.
+// requestVitals broadcasts one request and returns the replies of pids. It waits for up to limit plus the
+// round trip times, but not for processes that are disconnected.
 func (r *reader) requestVitals(ctx context.Context, pids []fabric.PID, limit time.Duration) (map[fabric.PID]wire.Vitals, error) {
 	secret := nuid.Next()
 	t := wire.Tag{Kind: wire.KindVitals, Nonce: secret[len(secret)-wire.NonceLen:], ID: 1, Secret: secret[:wire.SecretLen]}
@@ -113,7 +116,8 @@ func (r *reader) requestVitals(ctx context.Context, pids []fabric.PID, limit tim
 			}
 		}
 	}
-	if collect(min(promptReplyTime, limit)); len(waits) > maxProbedMembers {
+	collect(min(promptReplyTime, limit))
+	if len(waits) > maxProbedMembers {
 		collect(limit)
 	}
 	if len(waits) > 0 {
@@ -127,13 +131,13 @@ func (r *reader) requestVitals(ctx context.Context, pids []fabric.PID, limit tim
 	return answers, context.Cause(ctx)
 }
 
-// longestRoundTrip returns the longest round trip between one of these processes and the server, as their sessions state it.
+// longestRoundTrip returns the longest round trip time to the server that the sessions of pids report.
 func (r *reader) longestRoundTrip(ctx context.Context, pids []fabric.PID) (trip time.Duration) {
 	var keys []string
 	for _, pid := range pids {
 		keys = append(keys, lease.KeySession(string(pid)))
 	}
-	entries, _ := r.bucket.GetAll(ctx, keys) // without them, the limit stays as it is
+	entries, _ := r.bucket.GetAll(ctx, keys) // on an error, the timeout is simply not extended
 	for _, e := range entries {
 		if s, err := lease.ParseSession(e); err == nil {
 			trip = max(trip, time.Duration(min(s.TripMS, maxTripMS))*time.Millisecond)
@@ -142,11 +146,11 @@ func (r *reader) longestRoundTrip(ctx context.Context, pids []fabric.PID) (trip 
 	return trip
 }
 
-// maxTripMS bounds the round trip that a member may state, in milliseconds.
+// maxTripMS caps the round trip time that a member can report, in milliseconds.
 const maxTripMS = 1000
 
-// probeConnected returns those of pids under which a process is connected. For each of the others, the server's 503
-// comes before the answer to a flush.
+// probeConnected returns the PIDs under which a process is connected. It sends each a request and then
+// flushes: for a PID without a subscriber, the server's "no responders" arrives before the flush completes.
 func (r *reader) probeConnected(ctx context.Context, pids []fabric.PID) ([]fabric.PID, error) {
 	var subs []*nats.Subscription
 	for _, pid := range pids {

@@ -6,18 +6,19 @@ import (
 	"sync"
 )
 
-// A vitalsPoller asks the members for their vitals while a watch goes on. The watch need not wait for the answers: a
-// member that was killed gives none, and people want to see that at once. A poll is for one goroutine.
+// A vitalsPoller requests the members' vitals in the background during a watch. Snapshots use the latest
+// replies and do not wait for new ones, because a crashed member never replies, and its failure should be
+// shown at once. It is not safe for concurrent use.
 type vitalsPoller struct {
 	*reader
-	latest  *vitalsReplies      // the answers that came last; nil before the first
-	pending chan *vitalsReplies // gets the answers to the question that is under way; nil if there is none
+	latest  *vitalsReplies      // nil before the first request has completed
+	pending chan *vitalsReplies // delivers the result of the request in flight; nil if there is none
 	wg      sync.WaitGroup
 }
 
-// vitalsReplies are what the members said when they were asked.
+// vitalsReplies is the result of one request.
 type vitalsReplies struct {
-	byInc map[uint64]Member // by incarnation; members that did not answer have no Vitals, and may be Silent
+	byInc map[uint64]Member // members that did not reply have no Vitals, and may be Silent
 	err   error
 }
 
@@ -29,7 +30,7 @@ func repliesOf(f *Fabric, err error) *vitalsReplies {
 	return a
 }
 
-// addLatest adds the known answers to a snapshot. Before there are any, it waits for them.
+// addLatest adds the latest vitals to f. On the first call it requests them and waits.
 func (p *vitalsPoller) addLatest(ctx context.Context, f *Fabric) error {
 	if p.latest == nil {
 		p.latest = repliesOf(f, p.reader.addVitals(ctx, f))
@@ -43,14 +44,14 @@ func (p *vitalsPoller) addLatest(ctx context.Context, f *Fabric) error {
 	return p.latest.err
 }
 
-// pollNewMembers asks the members if one of them has not been asked yet. f may be nil.
+// pollNewMembers starts a request if f has a member that the latest one did not cover. f may be nil.
 func (p *vitalsPoller) pollNewMembers(ctx context.Context, f *Fabric) {
 	if f != nil && slices.ContainsFunc(f.Members, func(m Member) bool { _, asked := p.latest.byInc[m.Incarnation]; return !asked }) {
 		p.start(ctx, f)
 	}
 }
 
-// start asks the members of f, unless a question is under way. f may be nil.
+// start requests the vitals of f's members, unless a request is in flight. f may be nil.
 func (p *vitalsPoller) start(ctx context.Context, f *Fabric) {
 	if p.cfg.Ask <= 0 || p.pending != nil || f == nil {
 		return
@@ -59,10 +60,10 @@ func (p *vitalsPoller) start(ctx context.Context, f *Fabric) {
 	for i := range asked.Members {
 		asked.Members[i].Vitals, asked.Members[i].Silent = nil, false
 	}
-	done := make(chan *vitalsReplies, 1) // capacity 1: the goroutine ends, read or not
+	done := make(chan *vitalsReplies, 1) // capacity 1, so that the goroutine exits even if nobody receives
 	p.pending = done
 	p.wg.Go(func() { done <- repliesOf(asked, p.reader.addVitals(ctx, asked)) })
 }
 
-// finish takes the answers to the question that was under way.
+// finish stores the result of the request that was in flight.
 func (p *vitalsPoller) finish(a *vitalsReplies) { p.latest, p.pending = a, nil }

@@ -18,31 +18,33 @@ import (
 )
 
 const (
-	// snapshotInterval is the mean time between two snapshots of a watch while much happens. After a quiet time up to
-	// burst of them may follow each other at intervals of prompt.
+	// A token bucket limits the snapshots of a watch to one per snapshotInterval on average. After an idle
+	// period, up to snapshotBurst of them may follow each other, minSnapshotGap apart.
 	snapshotInterval = time.Second
 	minSnapshotGap   = 100 * time.Millisecond
 	snapshotBurst    = 10
-	// pollInterval is how often a watch looks for changes that no record tells, such as mail or a silent
-	// coordinator.
+	// pollInterval is how often a watch checks for changes that cause no notification, such as new durable
+	// messages or an expired lease.
 	pollInterval = 5 * time.Second
-	// streamPollInterval replaces again while there are streams, whose reports change all the time.
+	// streamPollInterval replaces pollInterval while there are consumer groups, whose reports change
+	// constantly.
 	streamPollInterval = 2 * time.Second
-	// vitalsIntervalPerMember is added to again for each member that is asked.
+	// vitalsIntervalPerMember lengthens the interval between requests for vitals, to bound the load in a
+	// large fabric.
 	vitalsIntervalPerMember = 25 * time.Millisecond
-	// snapshotTimeout bounds a look, without the time that members have to answer. The connection may be broken
-	// before anybody knows.
+	// snapshotTimeout limits one snapshot, excluding the wait for vitals. It detects a connection that has
+	// broken silently.
 	snapshotTimeout = 5 * time.Second
 )
 
-// Watch yields what the fabric is like now, and again at once when something has changed. While much happens,
-// it yields once a second. With [Config].Ask the counters of members change all the time: then Watch yields
-// at least every 5 s in a small fabric, and every 30 s in one of 1000 members. Only the first snapshot waits
-// for the answers of the members. The others have the answers that came last.
+// Watch yields the current state of the fabric, and a new snapshot as soon as the state changes. During
+// continuous change it yields once a second. With [Config].Ask, the members' counters change constantly, so
+// Watch yields at least every 5 s in a small fabric and every 30 s in one of 1000 members. Only the first
+// snapshot waits for the members' vitals; later ones use the latest replies.
 //
-// If NATS is away or the bucket cannot be read, Watch yields one error without a snapshot, and goes on. The
-// next snapshot says that the fabric can be read again. The iteration ends when the loop is left. It ends
-// with an error when ctx ends or the connection is closed for good.
+// If NATS is unreachable or the bucket cannot be read, Watch yields one error and keeps retrying. The next
+// snapshot signals recovery. The iteration ends when the caller leaves the loop, or with an error when ctx
+// is canceled or the connection is closed permanently.
 func Watch(ctx context.Context, cfg Config) iter.Seq2[*Fabric, error] {
 	return func(yield func(*Fabric, error) bool) {
 		r, err := cfg.newReader()
@@ -57,14 +59,15 @@ func Watch(ctx context.Context, cfg Config) iter.Seq2[*Fabric, error] {
 	}
 }
 
-// A watch keeps the records that seldom change, so that it reads them only once.
+// A watch caches the views and elections, which rarely change, so that it does not read them for every
+// snapshot.
 type watch struct {
 	*reader
 	vitals           vitalsPoller
 	views, elections map[string]kv.Entry
 }
 
-// run returns nil when the caller's loop has ended.
+// run yields snapshots until an error occurs. It returns nil if the caller has left the loop.
 func (w *watch) run(ctx context.Context, yield func(*Fabric, error) bool) error {
 	defer w.vitals.wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -86,7 +89,7 @@ func (w *watch) run(ctx context.Context, yield func(*Fabric, error) bool) error 
 	defer timer.Stop()
 	var last *Fabric // the last snapshot that was yielded; nil if the next one must be yielded in any case
 	away, asked := false, time.Now()
-	var paid time.Time // when the next snapshot would be due if they had come every paced
+	var paid time.Time // the token bucket: when the next snapshot would be due at the average rate
 	for {
 		viewsRead, electionsRead := applyChanges(views, w.views), applyChanges(elections, w.elections)
 		if viewsRead && electionsRead || !nc.IsConnected() {
@@ -139,8 +142,8 @@ func (w *watch) run(ctx context.Context, yield func(*Fabric, error) bool) error 
 	}
 }
 
-// nextPollDelay returns how long the watch waits for a change before it looks again. No record tells that the lease of
-// the coordinator has run out, so the watch looks at that moment. f may be nil.
+// nextPollDelay returns how long to wait for a notification before polling. Nothing is written when the
+// coordinator's lease expires, so the watch also polls at that moment. f may be nil.
 func (w *watch) nextPollDelay(f *Fabric) time.Duration {
 	wait := pollInterval
 	if f != nil && len(f.Streams) > 0 {
@@ -152,12 +155,12 @@ func (w *watch) nextPollDelay(f *Fabric) time.Duration {
 	return wait
 }
 
-// vitalsInterval returns how often the watch asks the members of f.
+// vitalsInterval returns how often to request the vitals of f's members.
 func (w *watch) vitalsInterval(f *Fabric) time.Duration {
 	return pollInterval + time.Duration(len(w.polledMembers(f)))*vitalsIntervalPerMember
 }
 
-// polledMembers returns the members that each look asks for their vitals.
+// polledMembers returns the members whose vitals the watch requests.
 func (w *watch) polledMembers(f *Fabric) []Member {
 	if f == nil || w.cfg.Ask == 0 {
 		return nil
@@ -165,18 +168,19 @@ func (w *watch) polledMembers(f *Fabric) []Member {
 	return f.Members
 }
 
-// applyChanges stores the changed records in known, and reports whether the watch has read everything.
+// applyChanges copies the changed records to known, and reports whether w has caught up with the bucket.
 func applyChanges(w *kv.Watch, known map[string]kv.Entry) bool {
 	changed, synced := w.Take()
 	for _, e := range changed {
-		if known[e.Key] = e; e.Value == nil {
+		known[e.Key] = e
+		if e.Value == nil {
 			delete(known, e.Key)
 		}
 	}
 	return synced
 }
 
-// readSnapshot makes a snapshot of the known records, and reads the others.
+// readSnapshot takes a snapshot from the cached records and fresh reads of all others.
 func (w *watch) readSnapshot(ctx context.Context) (*Fabric, error) {
 	if !w.control.NC.IsConnected() {
 		return nil, fabric.ErrDisconnected
