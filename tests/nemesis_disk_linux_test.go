@@ -26,11 +26,11 @@ var diskFaults = []fault{
 	{kind: "disk-full", elects: true, begin: (*nemesis).fillDisk, needs: func(nm *nemesis) error {
 		return unless(nm.disks.small != "", "cannot mount a tmpfs")
 	}},
-	{kind: "power-cut", named: true, elects: true, begin: (*nemesis).cutPower, needs: func(nm *nemesis) error {
+	{kind: "power-cut", onlyIfNamed: true, elects: true, begin: (*nemesis).cutPower, needs: func(nm *nemesis) error {
 		return unless(len(nm.disks.powered) > 0, "needs root")
 	}},
-	{kind: "flip-bit", named: true, elects: true, begin: func(nm *nemesis) func() { return nm.flip(nm.anyBit) }},
-	{kind: "flip-claim", named: true, elects: true, begin: func(nm *nemesis) func() { return nm.flip(nm.bitOfAClaim) }},
+	{kind: "flip-bit", onlyIfNamed: true, elects: true, begin: func(nm *nemesis) func() { return nm.flip(nm.anyBit) }},
+	{kind: "flip-claim", onlyIfNamed: true, elects: true, begin: func(nm *nemesis) func() { return nm.flip(nm.bitOfAClaim) }},
 }
 
 // nemesisDisks are the disks of the three servers.
@@ -40,14 +40,14 @@ type nemesisDisks struct {
 	powered []*poweredDisk // one for each server, if the power is to be cut
 }
 
-// rotten is the server whose bits flip. It is always the same one, so that the damage stays on a minority.
-const rotten = 2
+// corruptServer is the server whose bits flip. It is always the same one, so that the damage stays on a minority.
+const corruptServer = 2
 
 // disk gives a server the disk that the faults need, if this machine allows it.
 func (nm *nemesis) disk(server int, dir string) {
 	nm.disks.stores[server] = filepath.Join(dir, "jetstream")
 	switch {
-	case named("power-cut") && os.Getuid() == 0:
+	case faultIsNamed("power-cut") && os.Getuid() == 0:
 		nm.disks.powered = append(nm.disks.powered, newPoweredDisk(nm.t, nm.disks.stores[server]))
 	case server == 0 && *nemesisFor > 0:
 		if unix.Mount("tmpfs", dir, "tmpfs", 0, "size=64m") != nil {
@@ -77,7 +77,7 @@ func (nm *nemesis) fillDisk() func() {
 	return func() {
 		natstest.Check(nm.t, os.Remove(path))
 		nm.c.Kill(0) // JetStream is off until the server starts again
-		nm.revive(0)
+		nm.restartServers(0)
 	}
 }
 
@@ -92,25 +92,25 @@ func (nm *nemesis) cutPower() func() {
 		d.restore()
 	}
 	return func() {
-		nm.revive(0, 1, 2)
+		nm.restartServers(0, 1, 2)
 		nm.awaitHolders() // so that there is something to lose at the next cut
 	}
 }
 
-// flip ends the rotten server, and flips the bit that choose returns. The server starts again and becomes the
+// flip ends corruptServer, and flips the bit that choose returns. The server starts again and becomes the
 // leader of the bucket, so that the members see its copy.
 func (nm *nemesis) flip(choose func() (path string, at int)) func() {
 	if nm.rng.IntN(3) == 0 {
-		nm.c.Kill(rotten)
+		nm.c.Kill(corruptServer)
 	} else {
-		nm.c.Stop(rotten) // it shortens its Raft log, so that it cannot mend the stream from there
+		nm.c.Stop(corruptServer) // it shortens its Raft log, so that it cannot mend the stream from there
 	}
 	path, at := choose()
 	flipBit(nm.t, path, at, nm.rng.IntN(8))
-	nm.t.Logf("    a bit of byte %d in %s", at, strings.TrimPrefix(path, nm.disks.stores[rotten]))
+	nm.t.Logf("    a bit of byte %d in %s", at, strings.TrimPrefix(path, nm.disks.stores[corruptServer]))
 	return func() {
-		nm.restartOrEmpty(rotten)
-		makeLeader(nm.t, nm.c, rotten)
+		nm.restartOrEmpty(corruptServer)
+		makeLeader(nm.t, nm.c, corruptServer)
 	}
 }
 
@@ -152,11 +152,11 @@ func (nm *nemesis) restartOrEmpty(server int) {
 	nm.c.WaitReady()
 }
 
-// anyBit chooses any byte of any file of the rotten server: of streams, of Raft's logs and of their snapshots.
+// anyBit chooses any byte of any file of corruptServer: of streams, of Raft's logs and of their snapshots.
 func (nm *nemesis) anyBit() (path string, at int) {
 	var paths []string
 	var sizes []int
-	err := filepath.WalkDir(nm.disks.stores[rotten], func(path string, e fs.DirEntry, err error) error {
+	err := filepath.WalkDir(nm.disks.stores[corruptServer], func(path string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() {
 			return err
 		}
@@ -176,9 +176,9 @@ func (nm *nemesis) anyBit() (path string, at int) {
 // bitOfAClaim chooses a byte of the newest record that says who holds something. Most bytes of a store belong to
 // records that were replaced, so chance alone seldom hits one.
 func (nm *nemesis) bitOfAClaim() (path string, at int) {
-	keys := []string{"c.e.x", "c.p." + string(nm.someone().pid), "c.r.members", "v.g." + nemesisGroup, "o." + nemesisGroup + ".0", "b"}
+	keys := []string{"c.e.x", "c.p." + string(nm.pickMember().pid), "c.r.members", "v.g." + nemesisGroup, "o." + nemesisGroup + ".0", "b"}
 	key := keys[nm.rng.IntN(len(keys))]
-	if path, at = newestRecord(nm.t, nm.disks.stores[rotten], key); path == "" { // an earlier flip has cost the server this record
+	if path, at = newestRecord(nm.t, nm.disks.stores[corruptServer], key); path == "" { // an earlier flip has cost the server this record
 		return nm.anyBit()
 	}
 	nm.t.Logf("    in the record %s", key)
@@ -206,29 +206,29 @@ func TestFlippedClaim(t *testing.T) {
 	natstest.Campaign(t)
 	var store string
 	c := natstest.StartSetup(t, 3, natstest.Setup{SyncAlways: true, Disk: func(server int, dir string) {
-		if server == rotten {
+		if server == corruptServer {
 			store = filepath.Join(dir, "jetstream")
 		}
 	}})
 	lead := func(pid fabric.PID) *election.Term {
-		n := join(t, strings.Join(c.URLs()[:rotten], ","), pid, leased(20*time.Second))
+		n := join(t, strings.Join(c.URLs()[:corruptServer], ","), pid, leased(20*time.Second))
 		return campaign(t, natstest.Must(election.New(n, election.Config{Name: "x"}))(t))
 	}
 	first := lead("a")
 	c.WaitReady()
-	c.Stop(rotten) // the claim leaves its Raft log
-	c.Start(rotten)
+	c.Stop(corruptServer) // the claim leaves its Raft log
+	c.Start(corruptServer)
 	c.WaitReady()
 	pause.For(t.Context(), 9*time.Second) // a renewal follows
-	c.Kill(rotten)
+	c.Kill(corruptServer)
 	path, at := newestRecord(t, store, "c.e.x")
 	flipBit(t, path, at, 0)
-	c.Start(rotten)
+	c.Start(corruptServer)
 	c.WaitReady()
 	if !first.Valid() {
 		t.Fatalf("the term has ended before the damaged copy was used: %v", context.Cause(first.Context()))
 	}
-	makeLeader(t, c, rotten)
+	makeLeader(t, c, corruptServer)
 
 	second := lead("b")
 	began, both := time.Now(), first.Valid()

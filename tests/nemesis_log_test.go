@@ -15,23 +15,23 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 )
 
-// A nemesisLog is what all members of a run wrote.
+// A nemesisLog collects the records of all members of a run, and checks them.
 type nemesisLog struct {
 	mu      sync.Mutex // guards the fields below
-	records []record
-	by      []string // the process that wrote each
-	view    map[string]record
-	stats   map[string]record
+	records []nemesisRecord
+	writers []string // the process that wrote each
+	view    map[string]nemesisRecord
+	stats   map[string]nemesisRecord
 	acked   int
-	links   map[link]*linked
+	links   map[reliableLink]*linkProgress
 	late    int // found by check: messages that came after later ones, from a frozen server
 }
 
 func newNemesisLog() *nemesisLog {
-	return &nemesisLog{view: map[string]record{}, stats: map[string]record{}, links: map[link]*linked{}}
+	return &nemesisLog{view: map[string]nemesisRecord{}, stats: map[string]nemesisRecord{}, links: map[reliableLink]*linkProgress{}}
 }
 
-func (l *nemesisLog) add(process string, r record) {
+func (l *nemesisLog) add(process string, r nemesisRecord) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch r.Kind {
@@ -46,47 +46,47 @@ func (l *nemesisLog) add(process string, r record) {
 			l.acked++
 		}
 	case "linked":
-		on := l.link(link{r.Run, r.PID})
+		on := l.link(reliableLink{r.Run, r.PID})
 		on.by, on.sent = process, r.N
 	case "lost":
-		l.link(link{r.Run, r.PID}).lost[r.N] = true
+		l.link(reliableLink{r.Run, r.PID}).lost[r.N] = true
 	case "got":
-		if strings.HasSuffix(r.Run, reliableRun) {
-			l.link(link{r.Run, fabric.PID(memberOf(process))}).got[process] = r.N
+		if strings.HasSuffix(r.Run, reliableSuffix) {
+			l.link(reliableLink{r.Run, fabric.PID(memberOf(process))}).got[process] = r.N
 		}
 	}
 	l.records = append(l.records, r)
-	l.by = append(l.by, process)
+	l.writers = append(l.writers, process)
 }
 
-// A link is what one process sends to one member in mode Reliable.
-type link struct {
+// A reliableLink is what one process sends to one member in mode Reliable.
+type reliableLink struct {
 	run string
 	to  fabric.PID
 }
 
-// linked is how far a link has come.
-type linked struct {
+// linkProgress is how far a link has come.
+type linkProgress struct {
 	by   string            // the process that sends
 	sent uint64            // all up to this were accepted for sending
 	lost map[uint64]bool   // of these, what the sender was told may not have arrived
 	got  map[string]uint64 // the last that each process received
 }
 
-// link needs l.mu.
-func (l *nemesisLog) link(k link) *linked {
+// link returns the progress of a link. The caller holds l.mu.
+func (l *nemesisLog) link(k reliableLink) *linkProgress {
 	if l.links[k] == nil {
-		l.links[k] = &linked{lost: map[uint64]bool{}, got: map[string]uint64{}}
+		l.links[k] = &linkProgress{lost: map[uint64]bool{}, got: map[string]uint64{}}
 	}
 	return l.links[k]
 }
 
-// underway returns the last messages of mode Reliable that these processes have sent to
-// each other, but for those that were reported lost.
-func (l *nemesisLog) underway(processes []string) map[link]uint64 {
+// lastReliableSent returns, for each link between these processes, the last message that was sent and not
+// reported lost.
+func (l *nemesisLog) lastReliableSent(processes []string) map[reliableLink]uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	last := map[link]uint64{}
+	last := map[reliableLink]uint64{}
 	for k, on := range l.links {
 		if !slices.Contains(processes, on.by) {
 			continue
@@ -100,9 +100,9 @@ func (l *nemesisLog) underway(processes []string) map[link]uint64 {
 	return last
 }
 
-// missing names the messages of these that have neither come to one of these processes
-// nor were reported lost.
-func (l *nemesisLog) missing(last map[link]uint64, processes []string) (missing []string) {
+// missing names the messages in last that none of these processes has received, and that were not reported
+// lost.
+func (l *nemesisLog) missing(last map[reliableLink]uint64, processes []string) (missing []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for k, n := range last {
@@ -121,16 +121,16 @@ func (l *nemesisLog) answered() int {
 	return l.acked
 }
 
-// used returns what a process last said that it uses.
-func (l *nemesisLog) used(process string) (record, bool) {
+// resourcesOf returns what a process last said that it uses.
+func (l *nemesisLog) resourcesOf(process string) (nemesisRecord, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	r, ok := l.stats[process]
 	return r, ok
 }
 
-// equal returns an error unless these processes have one view, with a member for each.
-func (l *nemesisLog) equal(processes []string) error {
+// checkEqualViews returns an error unless these processes have one view, with a member for each.
+func (l *nemesisLog) checkEqualViews(processes []string) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	first := l.view[processes[0]]
@@ -142,17 +142,17 @@ func (l *nemesisLog) equal(processes []string) error {
 	return nil
 }
 
-// A delivery is one sender's process and one receiver's.
-type delivery struct{ run, receiver string }
+// A senderReceiver identifies the messages from one process to another.
+type senderReceiver struct{ run, receiver string }
 
-// A window is when a fault was there, and for how long after it had effects.
-type window struct {
+// A faultWindow is the period in which a fault was active or still had effects.
+type faultWindow struct {
 	kind       string
 	begin, end int64
 }
 
-// check returns what is wrong with a history: believers, tokens, holders, messages.
-func (l *nemesisLog) check(windows []window) error {
+// check returns the violations in the history of elections, indices and messages.
+func (l *nemesisLog) check(windows []faultWindow) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	buckets := 1
@@ -162,12 +162,12 @@ func (l *nemesisLog) check(windows []window) error {
 		}
 	}
 	var messages error
-	l.late, messages = checkMessages(l.records, l.by, windows)
-	return errors.Join(checkTerms(l.records, buckets), checkHoldings(l.records, l.by), messages)
+	l.late, messages = checkMessages(l.records, l.writers, windows)
+	return errors.Join(checkTerms(l.records, buckets), checkHoldings(l.records, l.writers), messages)
 }
 
-// faultAt names the faults that were there at a time.
-func faultAt(windows []window, at int64) string {
+// faultAt names the faults that were active at a time.
+func faultAt(windows []faultWindow, at int64) string {
 	var kinds []string
 	for _, w := range windows {
 		if w.begin <= at && at <= w.end {
@@ -177,17 +177,17 @@ func faultAt(windows []window, at int64) string {
 	return strings.Join(kinds, ", ")
 }
 
-// checkTerms: nobody believes in a term after a later one was believed in, no token
-// is used twice, and later terms have higher tokens.
-// Terms count from 1 again in each of the buckets that there were.
-func checkTerms(records []record, buckets int) error {
-	var terms []record
+// checkTerms checks that no process considers a term valid after a later term has begun, that no token is
+// used twice, and that later terms have higher tokens. Term numbers start at 1 again in each of the buckets
+// that the run has had.
+func checkTerms(records []nemesisRecord, buckets int) error {
+	var terms []nemesisRecord
 	for _, r := range records {
 		if r.Kind == "term" {
 			terms = append(terms, r)
 		}
 	}
-	slices.SortFunc(terms, func(a, b record) int { return cmp.Compare(a.Token, b.Token) })
+	slices.SortFunc(terms, func(a, b nemesisRecord) int { return cmp.Compare(a.Token, b.Token) })
 	var wrong []error
 	for i, t := range terms {
 		if i > 0 && t.Token == terms[i-1].Token {
@@ -200,9 +200,9 @@ func checkTerms(records []record, buckets int) error {
 			wrong = append(wrong, fmt.Errorf("token %d is of term %d, lower token %d of term %d", t.Token, t.Term, terms[i-1].Token, terms[i-1].Term))
 		}
 	}
-	var grants []grant
+	var grants []tokenGrant
 	for _, t := range terms {
-		grants = append(grants, grant{t.Token, t.At})
+		grants = append(grants, tokenGrant{t.Token, t.At})
 	}
 	superseded := supersession(grants)
 	for _, r := range records {
@@ -213,33 +213,33 @@ func checkTerms(records []record, buckets int) error {
 	return errors.Join(wrong...)
 }
 
-// A grant is a token, and a moment after which it was believed in.
-type grant struct {
+// A tokenGrant is a fencing token, and a time at which its holder had it.
+type tokenGrant struct {
 	token uint64
 	at    int64
 }
 
-// supersession returns a function that tells the earliest moment at which a token above
-// the one it is given was believed in. It sorts grants.
-func supersession(grants []grant) func(token uint64) int64 {
-	slices.SortFunc(grants, func(a, b grant) int { return cmp.Compare(a.token, b.token) })
+// supersession returns a function that gives the earliest time at which a higher token than its argument
+// was held. It sorts grants.
+func supersession(grants []tokenGrant) func(token uint64) int64 {
+	slices.SortFunc(grants, func(a, b tokenGrant) int { return cmp.Compare(a.token, b.token) })
 	since := make([]int64, len(grants)+1)
 	since[len(grants)] = 1<<63 - 1
 	for i := len(grants) - 1; i >= 0; i-- {
 		since[i] = min(since[i+1], grants[i].at)
 	}
 	return func(token uint64) int64 {
-		i, _ := slices.BinarySearchFunc(grants, token+1, func(g grant, token uint64) int { return cmp.Compare(g.token, token) })
+		i, _ := slices.BinarySearchFunc(grants, token+1, func(g tokenGrant, token uint64) int { return cmp.Compare(g.token, token) })
 		return since[i]
 	}
 }
 
-// checkHoldings: nobody holds an index after it was held under a higher token, and no
-// token is of two processes.
-func checkHoldings(records []record, by []string) error {
+// checkHoldings checks that no process holds an index after another has held it under a higher token, and
+// that no two processes have the same token.
+func checkHoldings(records []nemesisRecord, by []string) error {
 	type holding struct{ index, token uint64 }
 	owner := map[holding]string{}
-	grants := map[uint64][]grant{} // by index, the first moment of each token
+	grants := map[uint64][]tokenGrant{} // by index, the first moment of each token
 	first := map[holding]int64{}
 	var wrong []error
 	for i, r := range records {
@@ -255,7 +255,7 @@ func checkHoldings(records []record, by []string) error {
 		first[h] = min(first[h], r.Done)
 	}
 	for h, at := range first {
-		grants[h.index] = append(grants[h.index], grant{h.token, at})
+		grants[h.index] = append(grants[h.index], tokenGrant{h.token, at})
 	}
 	superseded := map[uint64]func(uint64) int64{}
 	for index, list := range grants {
@@ -284,7 +284,7 @@ func (l *nemesisLog) holdings(processes []string, since int64) (handed int, held
 			continue
 		}
 		tokens[[2]uint64{r.N, r.Token}] = true
-		if r.At >= since && slices.Contains(processes, l.by[i]) {
+		if r.At >= since && slices.Contains(processes, l.writers[i]) {
 			held[r.N] = true
 		}
 	}
@@ -296,12 +296,12 @@ func (l *nemesisLog) holdings(processes []string, since int64) (handed int, held
 // one path. If a frozen server continues, it delivers its old messages after those that their senders have
 // sent over another server since. These count as late, and only during that fault. Answered messages, and
 // those of mode Reliable, are never late. A missing message of mode Reliable must have been reported.
-func checkMessages(records []record, by []string, windows []window) (late int, err error) {
+func checkMessages(records []nemesisRecord, by []string, windows []faultWindow) (late int, err error) {
 	var wrong []error
-	answered := map[delivery]map[uint64]bool{} // from runs to members
-	lost := map[delivery]map[uint64]bool{}     // the same
-	newest := map[string]int64{}               // when each run was last heard of
-	note := func(m map[delivery]map[uint64]bool, d delivery, n uint64) {
+	answered := map[senderReceiver]map[uint64]bool{} // from runs to members
+	lost := map[senderReceiver]map[uint64]bool{}     // the same
+	newest := map[string]int64{}                     // when each run was last heard of
+	note := func(m map[senderReceiver]map[uint64]bool, d senderReceiver, n uint64) {
 		if m[d] == nil {
 			m[d] = map[uint64]bool{}
 		}
@@ -310,23 +310,23 @@ func checkMessages(records []record, by []string, windows []window) (late int, e
 	for i, r := range records {
 		switch {
 		case r.Kind == "sent" && r.OK:
-			note(answered, delivery{r.Run + "/" + memberOf(by[i]), string(r.PID)}, r.N)
+			note(answered, senderReceiver{r.Run + "/" + memberOf(by[i]), string(r.PID)}, r.N)
 		case r.Kind == "lost":
-			note(lost, delivery{r.Run + "/" + memberOf(by[i]), string(r.PID)}, r.N)
+			note(lost, senderReceiver{r.Run + "/" + memberOf(by[i]), string(r.PID)}, r.N)
 		case r.Kind == "got":
 			newest[r.Run] = max(newest[r.Run], r.At)
 		}
 	}
-	last := map[delivery]uint64{}
-	got := map[delivery]map[uint64]bool{} // by processes
-	has := map[delivery]map[uint64]bool{} // by members
+	last := map[senderReceiver]uint64{}
+	got := map[senderReceiver]map[uint64]bool{} // by processes
+	has := map[senderReceiver]map[uint64]bool{} // by members
 	for i, r := range records {
 		if r.Kind != "got" {
 			continue
 		}
-		d := delivery{r.Run + "/" + string(r.PID), by[i]}
-		member := delivery{d.run, memberOf(by[i])}
-		reliable := strings.HasSuffix(r.Run, reliableRun)
+		d := senderReceiver{r.Run + "/" + string(r.PID), by[i]}
+		member := senderReceiver{d.run, memberOf(by[i])}
+		reliable := strings.HasSuffix(r.Run, reliableSuffix)
 		during := faultAt(windows, r.At)
 		switch {
 		case got[d][r.N]:
@@ -357,18 +357,18 @@ func checkMessages(records []record, by []string, windows []window) (late int, e
 	return late, errors.Join(wrong...)
 }
 
-// reportedWithin is how long a sender must live on to be asked why it did not report a
-// message of mode Reliable that was left out.
+// reportedWithin is how long a sender may take to report a lost message of mode Reliable. A sender that is
+// killed sooner need not have reported it.
 const reportedWithin = time.Second
 
-// memberOf is the member whose process it is.
+// memberOf returns the PID of a process name.
 func memberOf(process string) string {
 	member, _, _ := strings.Cut(process, "#")
 	return member
 }
 
-// led is the member that believed last.
-func (l *nemesisLog) led() fabric.PID {
+// lastLeader returns the member that most recently had a valid term.
+func (l *nemesisLog) lastLeader() fabric.PID {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, r := range slices.Backward(l.records) {
@@ -379,8 +379,8 @@ func (l *nemesisLog) led() fabric.PID {
 	return ""
 }
 
-// tally counts the records of a kind whose Run has a suffix.
-func (l *nemesisLog) tally(kind, run string) (n int) {
+// count counts the records of a kind whose Run has a suffix.
+func (l *nemesisLog) count(kind, run string) (n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, r := range l.records {
@@ -391,13 +391,13 @@ func (l *nemesisLog) tally(kind, run string) (n int) {
 	return n
 }
 
-// garbage returns records that no member may write.
-func (l *nemesisLog) garbage() (found []string) {
+// unexpectedEvents returns the records of corrupt messages and of nodes that have ended by themselves.
+func (l *nemesisLog) unexpectedEvents() (found []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for i, r := range l.records {
 		if r.Kind == "event" && len(r.Text) > 8 && (r.Text[:7] == "garbage" || r.Text[:8] == "the node") {
-			found = append(found, l.by[i]+": "+r.Text)
+			found = append(found, l.writers[i]+": "+r.Text)
 		}
 	}
 	return found
