@@ -9,19 +9,19 @@ import (
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
-// A workerRequest is what one member of a view asks for.
+// A workerRequest is the number of indices that one member requests.
 type workerRequest struct {
 	pid     string
 	workers int // 0 means 1
 	passive bool
 }
 
-// assignContiguous decides which member gets which indices, by the rule in [placement.NextRange]. It is a pure
-// function of the set of wants, in any order, so every member that has the same view
-// computes the same placements. The placements are sorted by PID. Each active member's range
-// begins where the range before it ended, so that the ranges tile 0 to total-1. A passive
-// member is placed at -1 with no workers, and so is a member that would lift the total above
-// [MaxTotal]. self is the PID whose placement is marked as the caller's.
+// assignContiguous gives each member a range of indices, in the order of the PIDs, so that the ranges cover
+// 0 to total-1. The result does not depend on the order of wants, so all members compute the same
+// placements from the same view.
+//
+// A passive member gets First -1 and no workers. So does a member that would raise the total above
+// [MaxTotal]. The placement of the PID self is marked as the caller's.
 func assignContiguous(self string, wants []workerRequest) (placed []Placed, total int) {
 	order := token.Order(func(yield func(string) bool) {
 		for _, w := range wants {
@@ -32,8 +32,8 @@ func assignContiguous(self string, wants []workerRequest) (placed []Placed, tota
 	})
 	sorted := slices.Clone(wants)
 	slices.SortFunc(sorted, func(a, b workerRequest) int {
-		// A view names each PID once. If a broken view does not, the second comparison makes all
-		// members place it in the same way.
+		// A valid view lists each PID once. For an invalid one, the second comparison still makes all
+		// members agree.
 		return cmp.Or(order(a.pid, b.pid), cmp.Compare(a.granted(), b.granted()))
 	})
 	placed = make([]Placed, len(sorted))

@@ -7,8 +7,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/inside"
 )
 
-// A shareCursor records how far one reader of a group's states has come. There are two kinds of
-// reader, OnChange and Shares. Only the cursor decides which states they may skip.
+// A shareCursor is the position of one reader in the sequence of a group's states. The readers are OnChange
+// and each Shares loop. The cursor decides which states they may skip.
 type shareCursor struct {
 	begun  bool
 	last   Share
@@ -16,9 +16,9 @@ type shareCursor struct {
 	moves  uint64
 }
 
-// next returns the share to show next, given that st is the newest state. It returns false
-// if the reader is up to date. Call it until it returns false: a reader that was shown an
-// index, and missed its loss, is first told of the loss.
+// next returns the next share to report, given the newest state st, or false if the reader is up to date.
+// Call it until it returns false: if the reader has missed the loss of its indices, next returns that loss
+// first.
 func (c *shareCursor) next(st *groupState) (Share, bool) {
 	share := st.share
 	switch {
@@ -33,9 +33,8 @@ func (c *shareCursor) next(st *groupState) (Share, bool) {
 	return share, true
 }
 
-// start waits for the first share, shows it to OnChange, and makes sure that later shares
-// are shown. If ctx or the group ends before the first share, start ends the group, shows
-// nothing and returns the cause.
+// start waits for the first share and runs the callbacks for it. If ctx or the group ends before, start
+// ends the group without any callback, and returns the cause.
 func (g *Group) start(ctx context.Context) error {
 	for {
 		st := g.state.Load()
@@ -55,8 +54,8 @@ func (g *Group) start(ctx context.Context) error {
 	}
 }
 
-// startCallbacks shows the share of st to the callbacks, then starts the goroutine that shows them
-// each later share. The goroutine ends with the group; Leave waits for it.
+// startCallbacks runs the callbacks for st in the caller's goroutine, and then starts the goroutine that
+// runs them for later states. That goroutine exits when the group ends, and Leave waits for it.
 func (g *Group) startCallbacks(st *groupState) {
 	if !g.cfg.hasCallbacks() {
 		close(g.callbacksDone)
@@ -72,8 +71,7 @@ func (g *Group) startCallbacks(st *groupState) {
 	}()
 }
 
-// callbackLoop shows each share after the one that c has shown, until the group has ended and its
-// final share was shown.
+// callbackLoop runs the callbacks for each share after c, up to the final share of the ended group.
 func (g *Group) callbackLoop(c shareCursor) {
 	for {
 		st, before := g.state.Load(), c.last
@@ -81,7 +79,7 @@ func (g *Group) callbackLoop(c shareCursor) {
 		switch {
 		case ok:
 			g.runCallbacks(share, st, !share.sameWork(before))
-		case g.callbacksPending(st): // partitions have changed, or an index came and went unseen
+		case g.callbacksPending(st): // only partitions have changed, or an index was gained and lost between two calls
 			g.runCallbacks(st.share, st, false)
 		case st.ended != nil:
 			return
@@ -98,7 +96,8 @@ func (g *Group) callbacksPending(st *groupState) bool {
 	return lost != "" || got != ""
 }
 
-// runCallbacks calls the callbacks for share, which a cursor has returned for st.
+// runCallbacks calls OnRevoke, OnChange and OnAssign for share, which a cursor has returned for st. changed
+// says whether share differs from the one that OnChange got last.
 func (g *Group) runCallbacks(share Share, st *groupState, changed bool) {
 	units := st.held()
 	if share != st.share { // share is an earlier loss; st already has a newer share
@@ -123,8 +122,8 @@ func (g *Group) runCallbacks(share Share, st *groupState, changed bool) {
 	}
 }
 
-// wait waits until it can receive from ready, or returns the cause of ctx's end. If
-// both are possible, ready wins.
+// wait receives from ready, or returns the cause of ctx if that ends first. If both are possible, it
+// receives.
 func wait(ctx context.Context, ready <-chan struct{}) error {
 	select {
 	case <-ready:

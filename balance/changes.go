@@ -12,33 +12,32 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// A Change is one step from one view of a group to the next.
+// A Change is one difference between two consecutive views of a group.
 type Change struct {
 	Kind fabric.ChangeKind
-	// Member is the member that the change is about, with its place in the view. For Left and
-	// Failed it is the place in the view before. For Synced it is empty.
+	// Member is the affected member, with its placement. For Left and Failed, that is its placement in the
+	// previous view. For Synced, Member is empty.
 	Member Placed
 	Epoch  uint64
-	Reason fabric.Reason // for Failed: how the failure was found
+	Reason fabric.Reason // for Failed: how the failure was detected
 }
 
-// Changes reports the members of the group, as [fabric.Node.Changes] does for the fabric.
-// First it reports each present member as Joined, then Synced, then every change in the
-// order of the views. Each change has the epoch of its view and the incarnation of its
-// member. Updated means that the member asks for something else, or has another Standing.
-// In a strict mode the indices may come some views later; Updated then also reports that the
-// member has them all. Changes does not report that a member's indices moved only because others came or went.
+// Changes reports the members of the group, as [fabric.Node.Changes] does for the fabric. It first yields
+// Joined for each current member, then Synced, and then every change in the order of the views.
 //
-// For the member itself, Stale says that its Share has become stale, and Alive that it no
-// longer is. If the member loses its indices instead, Shares reports that. Changes follows
-// the fabric's view of the group: a crash that was found by evidence is reported as Failed
-// before the lease has run out. In a strict mode, a crashed member that had indices stays in
-// the view until its lease has run out. Until then it asks for no indices, it is reported as
-// Updated, and nobody else gets its indices.
+// Updated means that the member has changed its request or its Standing. In a strict mode its indices may
+// arrive some views later, and another Updated reports when it has them all. Indices that move only because
+// other members join or leave are not reported.
 //
-// A slow reader may miss a member that came and went in between, but never a final state.
-// The iteration ends with an error when ctx or the group ends. It also ends when the caller
-// leaves the loop.
+// Stale reports that this member's own Share has become stale, and Alive that it has recovered. If the
+// member loses its indices instead, [Group.Shares] reports that.
+//
+// A crash that is detected early is reported as Failed before the lease has expired. In a strict mode,
+// however, a crashed member keeps its indices until its lease expires, so it is first reported as Updated
+// with the Standing [NotReady].
+//
+// A slow reader may miss a member that joined and left in between, but it never misses the final state. The
+// iteration ends with an error when ctx or the group ends.
 func (g *Group) Changes(ctx context.Context) iter.Seq2[Change, error] {
 	return func(yield func(Change, error) bool) {
 		empty := &viewSnapshot{view: &roster.View{}}
@@ -107,13 +106,13 @@ func (s *viewSnapshot) yieldChanges(next *viewSnapshot, incomplete map[fabric.PI
 	return true
 }
 
-// memberUpdated reports whether a member asks for something else, or has another Standing.
+// memberUpdated reports whether a member has changed its request or its Standing.
 func memberUpdated(old, m *roster.Member) bool {
 	return old.Ask != m.Ask || standingOf(old) != standingOf(m)
 }
 
-// A viewSnapshot is a view of the group, together with the members that the fabric suspects to have
-// ended. Its channels are closed when there is a newer view.
+// A viewSnapshot is a view of the group combined with the fabric's suspicions about its members. Its
+// channels are closed when the group or the fabric has a newer view.
 type viewSnapshot struct {
 	base                       *roster.View // the group's view
 	view                       *roster.View // the same, with the suspects
@@ -121,7 +120,8 @@ type viewSnapshot struct {
 	groupChanged, nodesChanged <-chan struct{}
 }
 
-// snapshot returns the newest scene. before is the previous one.
+// snapshot returns the current snapshot. It reuses the contents of before, the previous one, if nothing has
+// changed.
 func (g *Group) snapshot(before *viewSnapshot) *viewSnapshot {
 	if g.node == nil {
 		return g.staticSnapshot()
@@ -158,7 +158,7 @@ func byPID(placed []Placed) map[fabric.PID]Placed {
 	return m
 }
 
-// staticSnapshot returns the scene of a static group.
+// staticSnapshot returns the snapshot of a static group.
 func (g *Group) staticSnapshot() *viewSnapshot {
 	st := g.state.Load()
 	v := &roster.View{Epoch: st.share.Epoch}
@@ -168,8 +168,8 @@ func (g *Group) staticSnapshot() *viewSnapshot {
 	return &viewSnapshot{base: v, view: v, placed: byPID(st.members())}
 }
 
-// suspects returns the members of a group that show signs of having ended. A member that was
-// a suspect before, and is no longer in the fabric, stays a suspect.
+// suspects returns the members of a group that the fabric suspects of having failed. A former suspect that
+// the fabric has already removed stays a suspect until the group removes it, too.
 func suspects(group, nodes *roster.View, before map[string]uint64) map[string]uint64 {
 	if len(nodes.Suspects) == 0 && len(before) == 0 {
 		return nil
@@ -188,13 +188,12 @@ func suspects(group, nodes *roster.View, before map[string]uint64) map[string]ui
 	return now
 }
 
-// withPlacement adds the member's place to c.
+// withPlacement adds the member's placement to c.
 func (s *viewSnapshot) withPlacement(c fabric.Change) Change {
 	return Change{Kind: c.Kind, Member: s.placed[c.Member.PID], Epoch: c.Epoch, Reason: c.Reason}
 }
 
-// stalenessChange returns the change that says that this member's share has become stale, or no longer
-// is.
+// stalenessChange returns the Stale or Alive change for this member, if it has a placement.
 func (s *viewSnapshot) stalenessChange(st *groupState) (c Change, ok bool) {
 	for _, p := range s.placed {
 		if p.Self && st.share.Stale {
@@ -207,7 +206,7 @@ func (s *viewSnapshot) stalenessChange(st *groupState) (c Change, ok bool) {
 	return Change{}, false
 }
 
-// wait waits until there may be another scene, or st is no longer the group's state.
+// wait blocks until there may be a newer snapshot, or until st has been replaced.
 func (s *viewSnapshot) wait(ctx context.Context, st *groupState) error {
 	select {
 	case <-s.groupChanged:

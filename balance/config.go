@@ -16,33 +16,32 @@ import (
 const (
 	DefaultWorkers = 1
 	DefaultSettle  = 100 * time.Millisecond
-	// DefaultPartitions is enough partitions for a group of up to some hundred workers.
+	// DefaultPartitions is a number of partitions that suits groups of up to a few hundred workers.
 	DefaultPartitions = 1024
-	// DefaultRevokeTimeout is how long the context of OnRevoke lasts.
+	// DefaultRevokeTimeout is the default timeout of OnRevoke's context.
 	DefaultRevokeTimeout = 10 * time.Second
-	// DefaultProbation is the longest probation of a PID that comes and goes.
+	// DefaultProbation is the default limit for the probation of a PID that fails repeatedly.
 	DefaultProbation = 30 * time.Second
 )
 
 // Limits of [Config].
 const (
-	// MaxSettle is the ceiling of the settle window. However often members come and go, a new
-	// view is written at most this long after the first change. If nobody is gone, the limit is
-	// twice as long after 16 members have come, and three times as long after 32
-	// ([Config.Settle]).
+	// MaxSettle limits the settle window: however often members join and leave, a new view is written at
+	// most this long after the first change. While members only join, the limit doubles after 16 joins and
+	// triples after 32. See [Config.Settle].
 	MaxSettle = time.Second
-	// MaxWorkers is the most indices one member can want. A larger number in a
-	// record that did not come from this package counts as MaxWorkers.
+	// MaxWorkers is the most indices that one member can request. A larger number in a record from another
+	// implementation counts as MaxWorkers.
 	MaxWorkers = 1 << 16
-	// MaxTotal is the most indices a group can have, so that an index fits an int
-	// on every machine. A member that would exceed it is placed without an index.
+	// MaxTotal is the most indices that a group can have, so that an index fits an int on every platform. A
+	// member that would exceed it gets no index.
 	MaxTotal = math.MaxInt32
-	// MaxPartitions is the most partitions a group can have. The limit exists because the
-	// group's view must have room for their holders.
+	// MaxPartitions is the most partitions that a group can have, because its view must list all their
+	// owners.
 	MaxPartitions = 1 << 15
 	// MaxWeight is the largest Weight.
 	MaxWeight = 1 << 10
-	// MaxStrict is the most indices a member can want in a strict mode, where each index has a
+	// MaxStrict is the most indices that one member can request in a strict mode, where each index needs a
 	// record of its own.
 	MaxStrict = 1 << 10
 	// MaxRejoin is the longest Rejoin.
@@ -51,49 +50,56 @@ const (
 	MaxProbation = 10 * time.Minute
 )
 
-// Config says which group to join and how much of its work to take. The zero value
-// of every field but Group is its default.
+// Config says which group to join and how much of its work to take. Only Group is required.
+//
+// Most programs set either Workers, to get indices, or Partitions, to get keys, and one callback. Add Mode
+// if two members must never work on the same thing.
 type Config struct {
-	// Group names the group; required for Join, and ignored by Static. The members
-	// of one fabric that name the same group share its indices. Letters, digits,
-	// '_' and '-', at most 64.
+	// --- Membership ---
+
+	// Group is the name of the group: up to 64 letters, digits, '_' and '-'. The members of a fabric that
+	// use the same name share the work. Static ignores it.
 	Group string
 
-	// Workers is how many indices the member wants, at most [MaxWorkers]. 0 means
-	// [DefaultWorkers]; negative is an error.
+	// Workers is how many indices the member requests, at most [MaxWorkers]. Default [DefaultWorkers].
 	Workers int
 
-	// Passive joins to watch: the member sees the total, takes no index, and adds no worker to
-	// the group. Workers is ignored. Layout, Mode, PerZone and Partitions are ignored as soon as
-	// the group has an active member: a passive member accepts how the group divides its work.
+	// Passive joins without taking any work. The member sees the total and the owners, and adds no worker,
+	// so Workers is ignored. Once the group has an active member, a passive member adopts its Layout, Mode,
+	// PerZone and Partitions. To follow a group without joining it, use [Observe].
 	Passive bool
 
-	// Settle is how long the group must be quiet before a change of its members becomes a view,
-	// so that many joins at once become one view. [MaxSettle] bounds the wait if the group does
-	// not become quiet. For the first change after a calm, a tenth of Settle is enough, and so
-	// it is for the first view of a node's second and further groups. If
-	// nobody is gone, the group must be quiet for twice as long after 16 members have come, and
-	// for three times as long after 32. Nodes that came into the fabric in the last second may
-	// be about to join the group, so they count as having come. If there are at least 16 such
-	// nodes, the group waits for them for that second. The group's coordinator applies its own
-	// Settle, so give every member the same. Default [DefaultSettle].
+	// Settle is how long membership must be unchanged before the coordinator writes a new view, so that
+	// many joins cause one rebalance. [MaxSettle] limits the wait if the changes do not stop. The
+	// coordinator applies its own value, so give every member the same. Default [DefaultSettle].
+	//
+	// The window adapts. A tenth of Settle is enough for the first change after a quiet period, and for the
+	// first view of a node's second and later groups. While members only join, the window doubles after 16
+	// joins and triples after 32. Nodes that joined the fabric in the last second count as joins, because
+	// they may be about to join the group; if there are at least 16, the group waits that second for them.
 	Settle time.Duration
 
-	// Layout says how the indices are arranged. All members must have the same Layout, Mode and
-	// PerZone, and either all or none must have Partitions. A member that disagrees with the
-	// group is not admitted ([ErrMismatch]). Default [Contiguous].
+	// --- Layout and guarantees ---
+
+	// Layout says how the indices are arranged. Default [Contiguous].
+	//
+	// All members must agree on Layout, Mode, PerZone and on whether there are Partitions. A member that
+	// disagrees with the group is refused with [ErrMismatch].
 	Layout Layout
 
-	// Mode says what is guaranteed while indices, or partitions, move. A strict mode needs
-	// OnRevoke or OnChange, because one of them must stop the work. Default [Default].
+	// Mode says what is guaranteed while indices or partitions move. A strict mode needs OnRevoke or
+	// OnChange, because one of them must stop the work. Default [Default].
 	Mode Mode
 
-	// Partitions, if not 0, also divides the group's work into this many partitions, and gives
-	// each to one member; see [Group.Partitions]. Layout must be Contiguous, and Mode applies to
-	// the partitions. The number belongs to the group: a member with another number uses the
-	// group's. There is one exception: if an active member asks for the group's number times a
-	// power of two, say after an upgrade, the group takes the larger number. The owners of the keys
-	// stay the same then. At most [MaxPartitions].
+	// --- Partitions ---
+
+	// Partitions, if not 0, divides the group's work into this many partitions, each with one owner; see
+	// [Group.Partitions]. Layout must be Contiguous, and Mode then applies to the partitions. At most
+	// [MaxPartitions].
+	//
+	// The number belongs to the group, and a member that requests another one gets the group's. The
+	// exception lets a group grow: if an active member requests the group's number times a power of two,
+	// the group adopts it, and every key keeps its owner.
 	Partitions int
 
 	// FixedPartitions keeps the number of partitions from growing: an active member that asks for
@@ -101,88 +107,95 @@ type Config struct {
 	// partition. The group uses the coordinator's setting, so set it on every member.
 	FixedPartitions bool
 
-	// Weight is how many partitions a worker of this member gets, relative to the workers of
-	// other members. Default 1, at most [MaxWeight].
+	// Weight is how many partitions a worker of this member gets, relative to the workers of other members.
+	// Default 1, at most [MaxWeight].
 	Weight int
 
-	// Zone is where the member is. If several members have the same claim to one more partition,
-	// it goes to the zone that is furthest below its fair part. Zone may be any text of
-	// at most 64 bytes.
+	// Zone is the member's location, any text of at most 64 bytes. If the partitions cannot be divided
+	// evenly, the remaining ones go to the zones that are furthest below their fair share.
 	Zone string
 
-	// PerZone gives each partition to one member in every zone, instead of one member in the
-	// whole group. A group with members in three zones then has three owners of each partition,
-	// and the loss of a zone changes nothing in the others. Every zone divides all partitions
-	// among its own members, by weight and with the fewest moves, and has a MoveBudget of its
-	// own. In a strict mode a partition has at most one holder in each zone. A zone without
-	// members has no owners. PerZone needs Partitions. Every member but a passive one also needs
-	// a Zone that follows the rules for the name in Group. All members must agree on PerZone, as
-	// on Layout. See [Partitions.Owners].
+	// PerZone gives each partition one owner in every zone, instead of one in the whole group. With members
+	// in three zones, each partition has three owners, and the loss of a zone does not affect the others.
+	// See [Partitions.Owners].
+	//
+	// Each zone divides all partitions among its own members, by weight and with the fewest moves, and has
+	// its own MoveBudget. A strict mode guarantees one holder per zone. A zone without members has no
+	// owners.
+	//
+	// PerZone needs Partitions. Every active member also needs a Zone that follows the rules for Group.
 	PerZone bool
 
-	// MoveBudget is how many partitions one view may take from members to make their parts even.
-	// The group uses the coordinator's MoveBudget. 0 means 5 % of the partitions, at least one;
-	// a negative number means no limit. Partitions without an owner are given out at once. In
-	// StrictEpoch, where each change stops everyone, all partitions move in one view.
+	// MoveBudget limits how many partitions one view may take from their owners to even out the load. 0
+	// means 5 % of the partitions, but at least one. A negative number means no limit. The group uses the
+	// coordinator's value.
+	//
+	// Partitions without an owner are always assigned at once. StrictEpoch ignores the budget, because each
+	// view stops all members.
 	MoveBudget int
 
-	// Rejoin is how long the member's place is kept after it has left or failed. If the PID
-	// joins again within that time, it gets the same indices, and those of the other
-	// members stay as they are. Until then nobody works on these indices. Use Rejoin for
-	// rolling restarts. Default 0, at most [MaxRejoin].
+	// --- Restarts and failures ---
+
+	// Rejoin is how long the member's indices stay reserved after it has left or failed. If the PID joins
+	// again in time, it gets the same indices, and those of the other members do not move. Until then
+	// nobody works on them. Use it for rolling restarts. Default 0, at most [MaxRejoin].
 	Rejoin time.Duration
 
-	// Probation is the longest time for which a PID that comes and goes gets no indices when it
-	// is back. It applies to a PID that failed three times in a row: it crashed or lost its
-	// lease, but did not leave. Such a PID gets its indices only after it has been up for 1 s,
-	// then 2, 4 and so on up to Probation. Its failures are forgotten a minute after it was
-	// admitted, or when it leaves. During probation Join returns, First is -1, and
-	// [Placed].Standing is [OnProbation]. A failure does not count if Rejoin kept the place. No
-	// member is held back when nobody else can do the work (with PerZone, nobody else in its
-	// zone). So the default, [DefaultProbation], costs a group no worker that it could rely on,
-	// and saves all other members two changes for each crash. A negative value turns probation
-	// off. The group uses the coordinator's Probation. At most [MaxProbation].
+	// Probation limits how long a PID that keeps failing must wait for indices, so that a crash loop does
+	// not rebalance the group again and again. Default [DefaultProbation], at most [MaxProbation]. A
+	// negative value turns probation off. The group uses the coordinator's value.
+	//
+	// After three failures in a row (crashes or lost leases, but not Leave), the PID must stay up for 1 s
+	// before it gets indices. Each further failure doubles that time. Meanwhile Join returns, First is -1,
+	// and [Placed].Standing is [OnProbation]. The failures are forgotten a minute after probation has
+	// ended, or when the member leaves. A failure does not count if Rejoin kept the indices reserved.
+	//
+	// No member is put on probation while nobody else can do the work (with PerZone, nobody else in its
+	// zone).
 	Probation time.Duration
 
-	// NotReady joins without indices, and adds no worker, until SetReady.
+	// NotReady joins without taking work until [Group.SetReady] is called.
 	NotReady bool
 
-	// Grace is how long before the end of its lease a strict member gives up its indices, so
-	// that the work has stopped when others may get them. At most a third of the node's lease.
-	// The default is a fifth of the lease in strict modes; the mode Default ignores Grace.
+	// Grace is how long before its lease expires a member that cannot renew it gives up its indices, so
+	// that the work has stopped when others may get them. It applies only in strict modes. Default a fifth
+	// of the node's lease, at most a third.
 	Grace time.Duration
 
-	// OnRevoke is called before OnChange, with the indices, or partitions, that the member no
-	// longer has. In strict modes nobody else gets them until OnRevoke and OnChange have
-	// returned, or the member's lease has run out. ctx ends after RevokeTimeout. Even then
-	// nobody else gets the indices: OnRevoke must still stop the work, and return. In a strict
-	// mode, OnRevoke may get an index that OnAssign never got, because the member had it only
-	// for a moment. OnRevoke, OnChange and OnAssign are called one at a time. They
-	// may call any method of the Group but Leave and Drain.
+	// --- Callbacks and logging ---
+
+	// OnRevoke is called with the indices or partitions that the member has lost. It must stop the work on
+	// them before it returns. In strict modes nobody else gets them until OnRevoke and OnChange have
+	// returned, or the member's lease has expired. ctx is canceled after RevokeTimeout, but that does not
+	// release them.
+	//
+	// In a strict mode, OnRevoke may get an index that OnAssign never got, because the member had it only
+	// briefly.
+	//
+	// For each change, OnRevoke, OnChange and OnAssign are called one at a time, in that order. They may
+	// call any method of the Group except Leave and Drain.
 	OnRevoke func(ctx context.Context, indices []int)
 
-	// OnAssign is called after OnChange, with the indices, or partitions, that the member has
-	// got. ctx is the group's. The first call may come before Join has returned the Group: if
-	// OnAssign needs the Group, join with NotReady, and call SetReady then.
+	// OnAssign is called with the indices or partitions that the member has gained. ctx is the group's
+	// context. The first call may come before Join has returned. If OnAssign needs the Group, join with
+	// NotReady and then call SetReady.
 	OnAssign func(ctx context.Context, indices []int)
 
-	// RevokeTimeout is how long the context of OnRevoke lasts. Default
-	// [DefaultRevokeTimeout].
+	// RevokeTimeout is the timeout of OnRevoke's context. Default [DefaultRevokeTimeout].
 	RevokeTimeout time.Duration
 
-	// OnChange is called with the member's share, one call at a time and in order: once before
-	// Join or Static returns, then whenever the indices or Total differ from those of the call
-	// before. A share that was replaced while a call was running is skipped, but the loss of an
-	// index never is: First is -1 exactly once when the member leaves or loses its index. No
-	// lock is held. OnChange should return when the work of the former share has stopped,
-	// because Leave waits for it. It may call any method of the Group but Leave and Drain, which
-	// return [ErrInCallback] there.
+	// OnChange is called with the member's share: once before Join or Static returns, and then whenever its
+	// indices or Total have changed. It should return only when the work on the previous share has stopped,
+	// because Leave waits for it. It is called with no lock held, and may call any method of the Group
+	// except Leave and Drain, which return [ErrInCallback].
 	//
-	// If only partitions have moved, OnRevoke and OnAssign are called, and OnChange is not. But in
-	// a strict mode without OnRevoke, OnChange is called then, too.
+	// Shares that are replaced while a call is running are skipped, but a loss never is: OnChange gets
+	// First -1 exactly once when the member leaves or loses its indices.
+	//
+	// If only partitions have moved, OnChange is not called, except in a strict mode without OnRevoke.
 	OnChange func(Share)
 
-	// Logger gets state changes and swallowed errors. Default: discard.
+	// Logger receives state changes, and errors that no call can return. Default: discard.
 	Logger *slog.Logger
 }
 
@@ -280,7 +293,7 @@ func (c Config) moveBudget(parts int) int {
 
 func checkGroup(name string) error { return token.Check("group", name) }
 
-// checkWorkers returns the number of indices that a caller's n stands for.
+// checkWorkers validates a number of workers, and replaces 0 by the default.
 func checkWorkers(n int) (int, error) {
 	if n < 0 || n > MaxWorkers {
 		return 0, &ConfigError{"Workers", fmt.Sprintf("%d is outside 0 to %d", n, MaxWorkers)}

@@ -1,105 +1,77 @@
-// Package balance divides work between the members of a group. Each member has some
-// workers (threads, goroutines, processes), each worker of the group gets an index
-// out of 0 to total-1, and every member is told when its indices or the total change:
+// Package balance divides work among the members of a group, and redivides it when members join, leave or fail. Each
+// member has some workers, each worker gets an index from 0 to total-1, and every member is notified when its indices
+// or the total change:
 //
 //	g, err := balance.Join(ctx, node, balance.Config{Group: "crawl", Workers: 4})
 //	...
-//	share := g.Share() // say {First: 2, Workers: 4, Total: 9, Epoch: 7}
+//	share := g.Share() // for example {First: 2, Workers: 4, Total: 9, Epoch: 7}
 //	for i := range share.Indices() {
-//		go crawl(i, share.Total) // rows with hash % 9 == i, for i in 2..5
+//		go crawl(i, share.Total) // the rows with hash % 9 == i, for i from 2 to 5
 //	}
 //
-// No list of members has to be configured. The members are sorted by PID, as numbers when
-// all PIDs are numbers and bytewise otherwise, and get contiguous ranges in that order. A
-// passive member sees the total and has no index. [Static] gives the same [Group] where the
-// shape is fixed by configuration and there is no server.
+// No list of members has to be configured. One member, the coordinator, writes a numbered list of them: the view. Its
+// number is the epoch. Members get contiguous ranges in the order of their PIDs, which are compared as numbers if all
+// are numbers, and bytewise otherwise. [Static] returns the same kind of [Group] for a fixed shape, without a server.
 //
-// There are three ways to read a share: [Group.Share] before a unit of work, [Group.Shares]
-// in a loop, and [Config.OnChange] as a callback. A unit of work should read the share once
-// and keep that value, because First and Total of two different views do not belong
-// together. [Group.Pin] keeps the share, and tells at the end whether it still was the
-// member's own.
+// # Reading the share
 //
-// When the total changes, hash % total gives nearly every row another index. Where that
-// hurts, set [Config.Partitions]: the group then has a fixed number of partitions, each with
-// one owner, and a change moves no more of them than an even division needs
-// ([Group.Partitions]). The layout [Sticky] does the same for indices. [Config.PerZone]
-// gives each partition an owner in every zone. [Group.Request] asks the owner of a key,
-// wherever that is.
+// Call [Group.Share] before a unit of work, range over [Group.Shares], or set [Config.OnChange]. A unit of work should
+// read the share once and keep it, because First and Total from different views do not fit together. [Group.Pin] keeps
+// a share, and reports at the end whether the member still had it. [Group.Members] lists the members, and
+// [Group.Changes] reports who joins, leaves, fails or is suspected. The program examples/shards has workers that keep
+// their indices across a restart.
 //
-// [Group.Members] lists the members and how each stands. [Group.Changes] reports which
-// members join, leave, fail or are suspected.
+// # Partitions
 //
-//	Join, Static
-//	   |
-//	   v      view       +-----------+   lease lost, or a view without us
-//	waiting -----------> | has index | ---------------------------------+
-//	   |                 +-----------+ <------------------------------+ |
-//	   |                   |  ^    |     view with us, after a rejoin | v
-//	   |                   +--+    |                           +----------+
-//	   |                new views  | Leave, node ended         | First -1 |
-//	   |  ctx, node ended          v                           +----------+
-//	   +-----------------------> ended <----------------------------+
-//	                       First -1, Context ends
-//
-// The program examples/shards has workers that keep their place over a restart.
+// When the total changes, hash % total moves nearly every row. If that is costly, set [Config.Partitions]. The group
+// then has a fixed number of partitions, each with one owner, and a change moves only as many as an even division
+// needs; see [Group.Partitions]. The layout [Sticky] does the same for indices. [Config.PerZone] gives each partition
+// an owner in every zone. [Group.Request] sends a request to the owner of a key.
 //
 // # Guarantees
 //
-// In the mode [Default], the indices of the members tile 0 to total-1 in every view: no
-// index is missing, none is given twice. In a strict mode no index is given twice either,
-// but an index that moves has no holder for a while. A [Share] belongs to one view. It
-// has the workers that were granted, not those that were asked for. Epochs grow as long
-// as the fabric's bucket exists. The final state is never missed; of the states in
-// between, only the newest is shown. The loss of an index is always shown, and only once:
-// a share with First -1 comes between the shares before and after it.
+// A [Share] belongs to one view, and has the workers that were granted rather than those requested. Intermediate
+// shares may be skipped, but the final one never is. Neither is a loss: exactly one share with First -1 comes between
+// the shares before and after it. Epochs rise as long as the fabric's bucket exists. They restart if NATS loses its
+// data, so do not use them as fencing tokens.
 //
-// In the mode [Default] an index normally has one holder, but this is not guaranteed.
-// Members learn of a new view within moments of each other, not at the same moment. So for a
-// short time two members may act on different views, and hold the same index, or different
-// totals. If something must not happen twice, guard it where it takes effect: write in a
-// transaction that checks the row, or make the work idempotent.
+// In the mode [Default], every view assigns each index from 0 to total-1 exactly once. But members learn of a view at
+// slightly different times, so two of them may briefly work on the same index, or with different totals. If something
+// must not happen twice, make it idempotent or check it in the transaction that writes the result.
 //
-// In [StrictIndex] an index, or a partition, is held by one member at a time. The view says
-// which member gives it up. That member stops its work (OnRevoke, OnChange) and says so in
-// the bucket. Only then, or when the member's incarnation is over, a view gives the index to
-// another member. A member that died keeps its indices until its lease has run out, 5 s by
-// default. There is one exception: if the member led an election with Failover Proof, a
-// candidate that has seen the process end shortens that time. A member that is cut off gives
-// its indices up Grace before the end of its lease. Where the total matters as well, as in
-// hash % total, [StrictEpoch] stops everyone for each change. A process that is stopped, and
-// then continues, may act for a moment on what it had. A lease cannot prevent that.
-// [Group.Put] can: the server refuses the late write. With [Group.Token], other stores can
-// refuse such writes, too.
+// In [StrictIndex], an index or partition has at most one holder at a time, and none while it moves. A view revokes
+// the index, its holder stops the work (OnRevoke, OnChange) and acknowledges that, and only then does a view assign it
+// to another member. A member that cannot reach NATS gives up its indices [Config.Grace] before its lease expires. If
+// the total matters too, as in hash % total, [StrictEpoch] pauses all members for each change.
 //
-// Strict modes assume what leases assume: clock rates differ by at most 1 %, and the bucket is
-// not lost while a holder is cut off from it. If somebody removes the group's view, its
-// coordinator writes it again, and members keep what they have. Strict modes assume that nobody
-// removes the view while another member becomes the coordinator, which may not know the view.
+// A lease cannot stop a process that was paused from acting once more on its old share. [Group.Put] can, because the
+// server refuses the late write. With [Group.Token], other stores can refuse such writes as well.
+//
+// Strict modes assume that clock rates differ by at most 1 %, and that the bucket is not lost while a holder is cut off
+// from it. If somebody removes a group's view, its coordinator writes it again and members keep their indices. That
+// must not coincide with a change of coordinator, because the new one may not know the view.
 //
 // # Failure handling
 //
-// A member that crashes keeps its indices until its lease has run out; then the others get a
-// view without it. In the mode Default the others get that view much sooner if there is
-// evidence of the crash: the server reports that the member's connection was closed
-// (fabric.Config.System), messages to the member find no receiver, or the member coordinated
-// the fabric and the server no longer knows it. A member that cannot
-// renew its lease has First -1 before the lease ends, and gets an index again by itself when
-// it can renew. While the coordinator is gone or NATS is unreachable, members continue with
-// the last view as long as their own lease holds. When a member leaves, it has First -1 and
-// its work has stopped before the others hear of it.
+// In a strict mode, the indices of a crashed member are idle until the others are sure that its lease has expired.
+// With the default lease of 5 s, that takes up to 7 s. It is quicker only if the member led an election with Failover
+// Proof, and a candidate has seen its process exit.
 //
-// The share of a member is Stale if the member has not renewed its lease for two thirds of
-// the lease: it may not know of newer views. With [Config.Rejoin] the place of a member is
-// kept after it has gone: a restart under the same PID changes nothing for anybody else. A
-// PID that fails three times in a row gets its indices back only after it has been up for a
-// while ([Config.Probation]).
+// The mode Default also waits for the lease, unless there is evidence of the crash: the server reports that the
+// member's connection has closed (fabric.Config.System), messages to the member find no receiver, or the member was the
+// fabric's coordinator, which the members of groups poll. Then the others get its indices much sooner.
+//
+// A share becomes Stale when its member has not renewed its lease for two thirds of the lease, and has First -1 before
+// the lease expires. The member gets indices again as soon as it can renew. While the group has no coordinator, members
+// continue with the last view. A member that leaves stops its work before the others are notified.
+//
+// With [Config.Rejoin], a member's indices stay reserved for a while, so a restart under the same PID moves nothing. A
+// PID that fails three times in a row must stay up for a while before it gets indices again; see [Config.Probation].
 //
 // # Concurrency
 //
-// A Group is safe for concurrent use. Share is one atomic load. OnRevoke, OnChange and
-// OnAssign are called one at a time, in this order for each change, with no lock held. They
-// may call any method of the Group but Leave and Drain, and must not call the node's Leave,
-// which waits for them. The first calls are made before Join or Static returns. A Group with a
-// callback runs one goroutine for all later calls, which ends with the Group.
+// A Group is safe for concurrent use, and Share is one atomic load. For each change, OnRevoke, OnChange and OnAssign
+// are called one at a time, in that order, with no lock held. The first calls are made before Join or Static returns,
+// and all later ones in one goroutine that exits with the Group. Callbacks may call any method of the Group except Leave
+// and Drain. They must not call the node's Leave, which waits for them.
 package balance

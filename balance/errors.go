@@ -16,14 +16,14 @@ var (
 	// ErrConfig: a field of a Config, or an argument, is not usable. See
 	// [ConfigError].
 	ErrConfig = errors.New("balance: bad configuration")
-	// ErrJoined: the node is in the group already.
+	// ErrJoined: the node is already a member of the group.
 	ErrJoined = errors.New("balance: the node is in the group already")
 	// ErrMismatch: the member and the group divide the work in different ways. They differ in
 	// Layout, Mode, PerZone, or in whether there are Partitions.
 	ErrMismatch = errors.New("balance: the group divides its work in another way")
 	// ErrNotHeld: the member does not have the index, or no longer has it.
 	ErrNotHeld = errors.New("balance: index not held")
-	// ErrNoOwner: no member has taken a request for a key, so it was not handled.
+	// ErrNoOwner: no member accepted a request for a key, so it was not handled.
 	ErrNoOwner = errors.New("balance: no owner has taken the request")
 	// ErrNoMember: the group has no member with that PID.
 	ErrNoMember = errors.New("balance: no such member of the group")
@@ -33,8 +33,8 @@ var (
 	ErrInUse = errors.New("balance: the group is in use")
 	// ErrNotStrict: the group is not in a strict mode, so the call cannot give its guarantee.
 	ErrNotStrict = errors.New("balance: the group is not in a strict mode")
-	// ErrInCallback: Leave or Drain was called from inside OnChange, OnRevoke or OnAssign. It would
-	// wait for that callback, so it did nothing. Call it in a goroutine of its own.
+	// ErrInCallback: Leave or Drain was called from OnChange, OnRevoke or OnAssign. It did nothing, because
+	// it would wait for its own caller. Call it in another goroutine.
 	ErrInCallback = errors.New("balance: Leave or Drain called from inside a callback")
 )
 

@@ -18,24 +18,23 @@ import (
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
-// An eviction is an operator's request that a member of a group has no indices and no
-// partitions. It applies to the incarnation Inc and to later ones of the same node. Inc 0
-// takes the eviction back.
+// An eviction is the stored request of an operator that a member gets no work. It applies to the
+// incarnation Inc and to later incarnations of the same node. A record with Inc 0 undoes the eviction.
 type eviction struct {
 	Key   string    `json:"key"`
 	PID   string    `json:"pid"`
 	Inc   uint64    `json:"inc"`
 	Since time.Time `json:"since"`
 	Nonce string    `json:"nonce"`
-	// Node is when the member's node joined the fabric. It is zero if the member's wish does not
-	// say so.
+	// Node is when the member's node joined the fabric, which identifies the node across incarnations. It
+	// is zero if the member record lacks that time.
 	Node time.Time `json:"node,omitzero"`
 }
 
 func evictionKey(group, pid string) string { return "x." + group + "." + token.WritePID(pid) }
 
-// evictionTTL is the server's TTL of an eviction. After that, the group's view still says
-// that the member is evicted, and coordinators go by the view.
+// evictionTTL is how long the server keeps an eviction. After that, coordinators rely on the view, which
+// also says that the member is evicted.
 const evictionTTL = 7 * 24 * time.Hour
 
 func parseEviction(e kv.Entry) (x eviction, ok bool) {
@@ -43,10 +42,9 @@ func parseEviction(e kv.Entry) (x eviction, ok bool) {
 	return x, err == nil && x.Key == e.Key && e.Key != "" && x.PID != ""
 }
 
-// markEvicted sets whether m, which has the wish w, is evicted. The newest eviction of the PID
-// decides. If the server has forgotten that record, the view decides. For an evicted member
-// the view also keeps the time at which its node joined, for coordinators that have no record
-// of the eviction.
+// markEvicted sets whether m, whose record is w, is evicted. The newest eviction of the PID decides or, if
+// that has expired, the previous view. For that fallback, the view also stores when the node of an evicted
+// member joined.
 func (t *memberTracker) markEvicted(m *roster.Member, w memberRecord, view viewIndex) {
 	x, known := t.evictions[w.PID]
 	if old := view.members[w.PID]; !known && old != nil && old.Evicted {
@@ -59,21 +57,22 @@ func (t *memberTracker) markEvicted(m *roster.Member, w memberRecord, view viewI
 	}
 }
 
-// Evict takes all indices and partitions of the group from the member pid, whether it is well
-// or not. Use it for a member that is up but does its work badly. The eviction lasts until
-// the member is started anew or Restore is called. A member that loses its lease and rejoins
-// was not started anew. The member stays in the group. It is told of this loss as of any
-// other. In a strict mode, nobody else gets its indices until it has stopped their work, or
-// its lease has run out. Evict returns when the group's view shows the member with nothing.
-// progress, if not nil, is called with the number that is left, whenever that has changed.
-// node need not be in the group, and may be passive. Evict returns an error wrapping
-// [ErrNoMember] if pid is not in the group.
+// Evict takes all indices and partitions of the group from the member pid. Use it for a member that is
+// running but works badly. The member stays in the group, and its callbacks report the loss as usual. The
+// eviction lasts until the process restarts or [Restore] is called; losing the lease and rejoining does not
+// end it.
+//
+// Evict returns when the view shows that the member has nothing left. In a strict mode that waits until the
+// member has stopped the work, or its lease has expired. If progress is not nil, it is called whenever the
+// remaining number changes.
+//
+// node need not be in the group, and may be passive. If pid is not in the group, the error wraps
+// [ErrNoMember].
 func Evict(ctx context.Context, node *fabric.Node, group string, pid fabric.PID, progress func(left int)) error {
 	return setEvicted(ctx, node, group, pid, true, progress)
 }
 
-// Restore takes an Evict back. It returns when the group's view no longer shows the member
-// as evicted.
+// Restore undoes [Evict]. It returns when the group's view no longer shows the member as evicted.
 func Restore(ctx context.Context, node *fabric.Node, group string, pid fabric.PID) error {
 	return setEvicted(ctx, node, group, pid, false, nil)
 }
@@ -145,8 +144,8 @@ func (x eviction) write(ctx context.Context, b *kv.Bucket) error {
 	}
 }
 
-// countHeld returns how many indices or partitions a member has in a view, including those
-// that it still has to give up.
+// countHeld returns how many indices or partitions a member has in a view, including those that it has yet
+// to release.
 func countHeld(v *roster.View, m *roster.Member) int {
 	k := placement.ParseKind(v.Kind)
 	if k.ListsIndices() || k.Partitioned {

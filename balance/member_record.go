@@ -13,18 +13,18 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// membershipCounter numbers the memberships of this process. If an old wish of the same incarnation is
-// stored late, its lower number shows that it is old. Nothing else orders the writes that
-// one process sent over two servers.
+// membershipCounter numbers the memberships of this process. Writes that one process sends through two
+// servers can be reordered, so the number is what identifies a late record of an earlier membership.
 var membershipCounter atomic.Uint64
 
-// A memberRecord is what a member asks of its group, as the bucket holds it.
+// A memberRecord is the stored request of a member to its group.
 type memberRecord struct {
 	Key string `json:"key"`
 	PID string `json:"pid"`
 	Inc uint64 `json:"inc"`
 	roster.Ask
-	// Acked: the member has given up everything that views up to this epoch took from it.
+	// Acked acknowledges revocations: the member has released everything that the views up to this epoch
+	// took from it.
 	Acked    uint64 `json:"acked,omitempty"`
 	RejoinMS int64  `json:"rejoin_ms,omitempty"`
 	Gone     bool   `json:"gone,omitempty"`
@@ -35,7 +35,7 @@ type memberRecord struct {
 
 func memberKey(group, pid string) string { return lease.KeyGroupMember(group, pid) }
 
-// goneRecordTTL is the server's TTL of a wish that is over.
+// goneRecordTTL is how long the server keeps the record of a member that has gone.
 const goneRecordTTL = time.Minute
 
 func (m *member) setWorkers(ctx context.Context, n int) error {
@@ -46,7 +46,7 @@ func (m *member) setReady(ctx context.Context, ready bool) error {
 	return m.updateRecord(ctx, func(a *roster.Ask) { a.Idle = !ready })
 }
 
-// updateRecord changes what the member asks for, and writes the wish.
+// updateRecord applies change to the member's request, and stores the record.
 func (m *member) updateRecord(ctx context.Context, change func(*roster.Ask)) error {
 	for {
 		hold, err := m.host.Session.Held(ctx)
@@ -66,8 +66,8 @@ func (m *member) updateRecord(ctx context.Context, change func(*roster.Ask)) err
 	}
 }
 
-// writeRecord stores the wish for one incarnation. If another write is running, it waits, and then
-// stores what is wanted at that time.
+// writeRecord stores the record for the incarnation inc. Concurrent calls are serialized, and each stores
+// the request that is current at its turn.
 func (m *member) writeRecord(ctx context.Context, inc uint64, gone bool) error {
 	select {
 	case m.writeSem <- struct{}{}:
@@ -76,7 +76,7 @@ func (m *member) writeRecord(ctx context.Context, inc uint64, gone bool) error {
 		return context.Cause(ctx)
 	}
 	m.mu.Lock()
-	m.inc = max(m.inc, inc) // from now on the wish may be stored, even if the write reports an error
+	m.inc = max(m.inc, inc) // the record may be stored even if the write returns an error
 	if m.since.IsZero() {
 		v, _ := m.host.Members.View()
 		if self, ok := v.Find(string(m.node.PID())); ok && self.Inc == inc {
@@ -92,8 +92,9 @@ func (m *member) writeRecord(ctx context.Context, inc uint64, gone bool) error {
 	var ttl time.Duration
 	switch {
 	case gone && m.cfg.Mode != Default && m.host.Session.Leaving().Err() == nil:
-		// The last members of a strict group leave nobody who could note in the view that they have left. As long as
-		// their processes live, only these wishes tell it to the next members. A coordinator removes them: see forget.
+		// No TTL. When the last member of a strict group leaves, nobody is left to update the view. While
+		// its process lives, only this record tells the next members that it has released its indices. A
+		// coordinator removes the record: see pruneDeparted.
 	case gone:
 		ttl = goneRecordTTL + m.cfg.Rejoin
 	}
@@ -112,11 +113,13 @@ func (m *member) writeRecord(ctx context.Context, inc uint64, gone bool) error {
 	return m.host.Session.Want(ctx, w.Key, inc, value, ttl)
 }
 
-// recordRetryInterval is how long a member waits for a view that has it, with what it asks for, before it writes its wish again.
-// Somebody may have removed the wish before a coordinator read it, or an earlier wish was stored after it.
+// recordRetryInterval is how long a member waits for a view that reflects its record before it writes the
+// record again. The record may have been removed before a coordinator read it, or overwritten by a delayed
+// earlier write.
 const recordRetryInterval = 10 * time.Second
 
-// missingFromView returns a channel that fires when v, the newest view, has not had this membership for wishAgain.
+// missingFromView returns a channel that fires when this membership has been missing from the view for
+// recordRetryInterval. It returns nil if v includes it.
 func (m *member) missingFromView(v *roster.View, hold *lease.Hold) <-chan time.Time {
 	self, _ := v.Find(string(m.node.PID()))
 	if hold == nil || self.Inc == hold.Incarnation && self.Stay == m.ask.Stay { // Stay never changes
@@ -129,9 +132,9 @@ func (m *member) missingFromView(v *roster.View, hold *lease.Hold) <-chan time.T
 	return time.After(time.Until(m.rewriteAt))
 }
 
-// rewriteInBackground writes the wish once more, in a goroutine. Meanwhile the feeder still passes on
-// views, because they count whatever becomes of the wish. Only the feeder calls repeat, so
-// that waiting for wg waits for this goroutine, too.
+// rewriteInBackground rewrites the record in a goroutine, so that reconcileLoop keeps applying views
+// whether or not the write succeeds. Only reconcileLoop calls it, so m.wg cannot reach zero before the
+// goroutine is added.
 func (m *member) rewriteInBackground(hold *lease.Hold) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -156,8 +159,8 @@ func (m *member) rewriteInBackground(hold *lease.Hold) {
 	})
 }
 
-// rewriteRecord writes the wish once more, and gives up when the hold ends: the share must end
-// with the hold, whatever becomes of the wish.
+// rewriteRecord writes the record again and reports success. It gives up when the hold ends, so that it
+// never delays the loss of the share.
 func (m *member) rewriteRecord(hold *lease.Hold) bool {
 	ctx, cancel := context.WithCancel(m.stop)
 	defer cancel()

@@ -6,8 +6,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
 
-// groupStatus returns what the member has in the group at this moment, and what it lacks of what it
-// asks for.
+// groupStatus describes, for status reports, what the member holds and what it lacks.
 func (m *member) groupStatus() lease.Duty {
 	st := m.group.state.Load()
 	share := m.group.leaseCheckedShare(st)

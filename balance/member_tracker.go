@@ -13,15 +13,15 @@ import (
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
-// sweepInterval is how often a coordinator looks for wishes that are over. It looks for the first time after firstSweep, because
-// the members of short jobs do not stay for longer.
+// A coordinator removes obsolete member records every sweepInterval. The first sweep comes after
+// firstSweepDelay, because the coordinator may be a short job that exits soon.
 const (
 	sweepInterval   = time.Minute
 	firstSweepDelay = 5 * time.Second
 )
 
-// trackMembers reports who is in the group: each PID that has a wish and is a member of the fabric
-// under the same incarnation. So only the fabric's roster decides who is alive.
+// trackMembers is the roster.MemberSource of a group. A PID is a member if it has a memberRecord and is in
+// the fabric's view under the same incarnation. So only the fabric decides who is alive.
 func (m *member) trackMembers(ctx context.Context, before *roster.View, report func(roster.Membership)) error {
 	watch, err := m.host.Session.Bucket().Watch(ctx, memberKey(m.cfg.Group, "*"))
 	if err != nil {
@@ -35,11 +35,11 @@ func (m *member) trackMembers(ctx context.Context, before *roster.View, report f
 	defer evictions.Close()
 	ticker := time.NewTicker(firstSweepDelay)
 	defer ticker.Stop()
-	sweepSem := make(chan struct{}, 1) // capacity 1: full while no sweep is under way
+	sweepSem := make(chan struct{}, 1) // holds a token while no sweep is running
 	sweepSem <- struct{}{}
 	defer func() { <-sweepSem }()
 	select {
-	case <-m.started: // m.roster is there
+	case <-m.started: // m.roster is set
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
@@ -84,31 +84,32 @@ func (m *member) trackMembers(ctx context.Context, before *roster.View, report f
 	}
 }
 
-// A memberTracker is what a coordinator knows of its group.
+// A memberTracker is the state of a group's coordinator.
 type memberTracker struct {
 	m             *member
 	initialView   *roster.View
 	records       map[string]memberRecord    // by key
-	entries       map[string]kv.Entry        // of the wishes, by key
-	reservedUntil map[string]time.Time       // until when a place is kept, by PID
-	endedCache    map[membershipID]bool      // memberships whose incarnation is over, by its record
+	entries       map[string]kv.Entry        // the stored form of records
+	reservedUntil map[string]time.Time       // for members that have gone, by PID; see Config.Rejoin
+	endedCache    map[membershipID]bool      // whether a membership's incarnation is known to have ended
 	firstSeen     map[membershipID]time.Time // when each present member was first seen
 	evictions     map[string]eviction        // the newest, by PID
 	recentJoins   recentJoins
 }
 
-// A staleRecord is a wish that is over, or whose incarnation is not in the fabric, and the revision of that wish.
+// A staleRecord is a memberRecord that sweepRecords should clean up: its member has left the group, or its
+// incarnation is not in the fabric's view. The record is changed only if it still has the revision rev.
 type staleRecord struct {
 	memberRecord
 	rev uint64
 }
 
-// applyRecord notes a changed wish.
+// applyRecord applies a change to a member record.
 func (t *memberTracker) applyRecord(e kv.Entry) {
 	if w, ok := parseMemberRecord(e); ok {
 		was, known := t.records[e.Key]
 		if w.Gone && placement.ParseKind(w.Kind).Strict() && (was.Gone || !known) {
-			e.Seen = t.entries[e.Key].Seen // zero if this coordinator has never counted the member
+			e.Seen = t.entries[e.Key].Seen // zero if this coordinator has never seen the member
 		}
 		t.records[e.Key], t.entries[e.Key] = w, e
 	} else {
@@ -117,7 +118,7 @@ func (t *memberTracker) applyRecord(e kv.Entry) {
 	}
 }
 
-// applyEviction notes a changed eviction. Without a record of one, the view decides.
+// applyEviction applies a change to an eviction record.
 func (t *memberTracker) applyEviction(e kv.Entry) {
 	if x, ok := parseEviction(e); ok {
 		t.evictions[x.PID] = x
@@ -126,18 +127,19 @@ func (t *memberTracker) applyEviction(e kv.Entry) {
 	}
 }
 
-// parseMemberRecord reads a wish. ok is false if there is none, or if this package did not write it.
+// parseMemberRecord decodes a member record. ok is false if there is none, or if it is invalid.
 func parseMemberRecord(e kv.Entry) (w memberRecord, ok bool) {
 	err := json.Unmarshal(e.Value, &w)
-	// A member may write only its own wish. A wish that names another member is ignored.
+	// Permissions restrict a member to its own key, so a record that names another PID is forged.
 	return w, err == nil && w.Key == e.Key && strings.HasSuffix(w.Key, "."+token.WritePID(w.PID)) && w.Inc != 0 &&
 		len(w.Zone) <= token.MaxLen && len(w.Kind) <= token.MaxLen
 }
 
 func (w memberRecord) membership() membershipID { return membershipID{w.PID, w.Inc, w.Stay} }
 
-// currentMembers returns the group's members and when to count again. The members are those of fabric
-// that have a wish, and those of view whose place is kept.
+// currentMembers returns the group's members, and the time after which the result may change by itself. The
+// members are the nodes of the fabric that have a record, and the absent members of view whose indices are
+// reserved.
 func (t *memberTracker) currentMembers(ctx context.Context, fabric, view *roster.View, now time.Time) (recheck time.Duration, count roster.Membership) {
 	recheck = time.Hour
 	inFabric := make(map[string]uint64, len(fabric.Members))
@@ -214,9 +216,9 @@ func (t *memberTracker) trackUptimes(present map[string]membershipID, now time.T
 	return up
 }
 
-// failureLookup returns a function that tells whether a member failed, and by which sign. If the
-// member's node is still in the fabric, the member only left the group, and did not fail.
-// Otherwise the fabric's record of the node's end decides.
+// failureLookup returns a function that reports whether a departed member failed, and on what evidence. If
+// its node is still in the fabric, the member only left the group. Otherwise the fabric's view says how the
+// node ended.
 func failureLookup(fabric *roster.View) func(*roster.Member) (bool, roster.Sign) {
 	return func(m *roster.Member) (bool, roster.Sign) {
 		if f, here := fabric.Find(m.PID); here && f.Inc == m.Inc {
@@ -227,7 +229,7 @@ func failureLookup(fabric *roster.View) func(*roster.Member) (bool, roster.Sign)
 	}
 }
 
-// newestView returns the newest view: the one that the coordinator began with, or a later one.
+// newestView returns the view that the coordinator started from, or a later one.
 func (t *memberTracker) newestView() *roster.View {
 	v, _ := t.m.roster.View()
 	if v.Token < t.initialView.Token || v.Token == t.initialView.Token && v.Epoch < t.initialView.Epoch {
@@ -236,7 +238,7 @@ func (t *memberTracker) newestView() *roster.View {
 	return v
 }
 
-// reservationLeft returns how much longer the place of an absent member is kept.
+// reservationLeft returns how much longer the indices of an absent member stay reserved.
 func (t *memberTracker) reservationLeft(ctx context.Context, o *roster.Member, now time.Time) time.Duration {
 	w, known := t.records[memberKey(t.m.cfg.Group, o.PID)]
 	if !known || w.Inc != o.Inc || w.RejoinMS <= 0 {
@@ -252,8 +254,9 @@ func (t *memberTracker) reservationLeft(ctx context.Context, o *roster.Member, n
 	return until.Sub(now)
 }
 
-// leftLongAgo reports whether w, a wish that has no TTL, was over long before this coordinator read it. The
-// server's clock decides only whether a place is kept, and never who may work.
+// leftLongAgo reports whether the member of w, a record without a TTL, left so long before this coordinator
+// started that its reservation is over. This uses the server's clock, which is safe because it never
+// decides who may work.
 func (t *memberTracker) leftLongAgo(ctx context.Context, w memberRecord) bool {
 	stored := t.entries[w.Key].Stored
 	if !w.Gone || stored.IsZero() {
@@ -267,9 +270,8 @@ func (w memberRecord) rejoinWindow() time.Duration {
 	return min(time.Duration(w.RejoinMS)*time.Millisecond, MaxRejoin)
 }
 
-// membershipEnded reports whether a membership is over for good. Either the member's own wish says
-// that it has left or joined again, or the record that decides about its incarnation says
-// that the incarnation is over.
+// membershipEnded reports whether a membership has certainly ended. That is so if the member's record says
+// that it has left or joined again, or if the claim of its PID says that the incarnation has ended.
 func (t *memberTracker) membershipEnded(ctx context.Context, o *roster.Member) bool {
 	w, known := t.records[memberKey(t.m.cfg.Group, o.PID)]
 	if known && w.Inc == o.Inc && (w.Gone && w.Stay == o.Stay || w.Stay > o.Stay) {
@@ -283,9 +285,9 @@ func (t *memberTracker) membershipEnded(ctx context.Context, o *roster.Member) b
 	return t.endedCache[id]
 }
 
-// pruneDeparted drops what is known of members that have left the view. It returns the wishes whose
-// incarnation is not in the fabric, and those that have been over for keepGone and that the view
-// does not need any more. sweep removes them.
+// pruneDeparted drops the state of members that are no longer in the view. It returns the records to sweep:
+// those whose incarnation is not in the fabric, and those that have been gone for goneRecordTTL and that
+// the view no longer needs.
 func (t *memberTracker) pruneDeparted(fabric, view *roster.View) (list []staleRecord) {
 	maps.DeleteFunc(t.endedCache, func(id membershipID, _ bool) bool {
 		m, placed := view.Find(id.pid)
@@ -306,8 +308,9 @@ func (t *memberTracker) pruneDeparted(fabric, view *roster.View) (list []staleRe
 	return list
 }
 
-// sweepRecords removes strays. Those whose incarnation is over expire. Each wish takes up to two round
-// trips, so census does not wait for sweep.
+// sweepRecords deletes the stale records that are marked as gone. It marks the others as gone, with a TTL,
+// if their incarnation has certainly ended. Each record takes up to two round trips, so trackMembers runs
+// this in the background.
 func (m *member) sweepRecords(ctx context.Context, stale []staleRecord) {
 	for _, s := range stale {
 		w := kv.Write{Key: s.Key, GuardRev: s.rev, Absent: true, TTL: time.Second}

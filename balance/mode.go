@@ -18,16 +18,15 @@ const (
 type Mode int
 
 const (
-	// Default: each member follows a new view as soon as it sees it. For moments two members may
-	// act on the same index.
+	// Default: each member follows a new view as soon as it sees it, so two members may briefly work on the
+	// same index.
 	Default Mode = iota
-	// StrictIndex: an index, or partition, is never held by two members at once. Before another
-	// member gets it, its holder has stopped (OnRevoke, OnChange) and said so, or the holder's
-	// lease has run out. Members whose indices stay continue without a pause. Total may differ
-	// between members for moments.
+	// StrictIndex: an index or partition never has two holders. It moves only after its holder has stopped
+	// the work (OnRevoke, OnChange) and acknowledged that, or after the holder's lease has expired. Indices
+	// that do not move are not interrupted. Members may briefly disagree on Total.
 	StrictIndex
-	// StrictEpoch: in addition, no two members act on different totals or views. For each change
-	// all members give up everything, and continue when all of them have done so. So a change
-	// costs everyone the time of the slowest member, or a lease if a member has died.
+	// StrictEpoch: in addition, no two members work with different totals or views. For each change, all
+	// members give up everything, and resume when all have done so. So a change pauses the group for as
+	// long as its slowest member needs, or for a lease if a member has crashed.
 	StrictEpoch
 )

@@ -56,7 +56,7 @@ func followViews(ctx context.Context, node *fabric.Node, group string) (*roster.
 	return views, nil
 }
 
-// An observer is the source of a [Group] that came from Observe.
+// An observer is the viewSource of a [Group] that came from Observe.
 type observer struct {
 	done chan struct{} // closed when follow has returned
 }

@@ -5,27 +5,27 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// An ownership is the member's side of a strict kind. It decides what one membership may act on.
-// It does no I/O: its owner tells it what happens. The coordinator's side is [poll.plan].
+// An ownership tracks which indices one membership may use in a strict mode. It is a state machine without
+// I/O, which the reconciler drives. The coordinator's counterpart is [viewPlanner.plan].
 //
-//	view: in Slots            fenced                  view: not in Slots
-//	    ----------> wanted ------------> held ----------------------------> nothing
-//	                                                                          |
-//	             the work has stopped, written as acknowledged: due() -------+
+//	     view grants it          fence written        view revokes it
+//	none --------------> unfenced ------------> held ----------------> none
+//	                                                                     |
+//	           epochToAck, once the work has stopped <-------------------+
 //
-// The keeper does not watch the lease. When the lease is lost the keeper is dropped, and the
-// next incarnation has a new one.
+// It does not watch the lease. The reconciler clears it when the lease is lost, and replaces it for the
+// next incarnation.
 type ownership struct {
 	id        membershipID
 	epoch     uint64        // of the newest view
-	allowed   placement.Set // what that view lets the member have
-	revokedAt uint64        // the epoch at which that view took something, 0 if nothing is open
-	held      placement.Set // what the member acts on, always a subset of may
+	allowed   placement.Set // what that view grants
+	revokedAt uint64        // the epoch of the view's pending revocation, or 0
+	held      placement.Set // what the member uses; always a subset of allowed
 	acked     uint64        // the newest epoch that the member has acknowledged
 }
 
-// applyView notes the newest view, if the view has this very membership. It returns what the
-// member must not act on any more.
+// applyView applies v if it is newer and includes this membership. It returns the indices that the member
+// must stop using.
 func (o *ownership) applyView(v *roster.View) (lost placement.Set) {
 	self, ok := v.Find(o.id.pid)
 	if v.Epoch <= o.epoch || !ok || membershipOf(self) != o.id {
@@ -37,8 +37,8 @@ func (o *ownership) applyView(v *roster.View) (lost placement.Set) {
 	return lost
 }
 
-// epochToAck returns the epoch to acknowledge once the work on everything that is not held has
-// stopped. It returns 0 if there is nothing to acknowledge.
+// epochToAck returns the epoch to acknowledge once the work on the revoked indices has stopped, or 0 if
+// there is nothing to acknowledge.
 func (o *ownership) epochToAck() uint64 {
 	if o.revokedAt > o.acked {
 		return o.epoch
@@ -46,15 +46,14 @@ func (o *ownership) epochToAck() uint64 {
 	return 0
 }
 
-// ackUnconfirmed reports whether the newest view still waits for something to be given up, although
-// the member has acknowledged it.
+// ackUnconfirmed reports whether the newest view still lists a revocation that the member has acknowledged.
 func (o *ownership) ackUnconfirmed() bool { return o.revokedAt != 0 && o.revokedAt <= o.acked }
 
-// noteAcked notes that epoch was acknowledged.
+// noteAcked records that the acknowledgement of epoch is stored.
 func (o *ownership) noteAcked(epoch uint64) { o.acked = max(o.acked, epoch) }
 
-// unfenced returns what the member may hold and does not hold yet.
+// unfenced returns the indices that are granted, but still need a fence.
 func (o *ownership) unfenced() placement.Set { return o.allowed.Without(o.held) }
 
-// noteFenced lets the member act on s, as far as the newest view still allows it.
+// noteFenced makes the indices in s held, as far as the newest view still grants them.
 func (o *ownership) noteFenced(s placement.Set) { o.held = o.held.Union(s.Intersect(o.allowed)) }

@@ -11,8 +11,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// Partitions are the partitions of a group in one view, and the member that has each. They
-// are never modified.
+// Partitions is an immutable snapshot of a group's partitions and their owners.
 type Partitions struct {
 	// Epoch is the number of the view.
 	Epoch uint64
@@ -23,8 +22,7 @@ type Partitions struct {
 	own    placement.Set
 }
 
-// Count returns the number of partitions. Once a group has partitions, the number changes
-// only by being doubled, once or several times.
+// Count returns the number of partitions. It can only grow, by a factor that is a power of two.
 func (p *Partitions) Count() int { return p.count }
 
 // Of returns the partition that key belongs to: the 64-bit FNV-1a hash of key, modulo Count.
@@ -52,9 +50,9 @@ func (p *Partitions) ownerIn(zone string, i int) fabric.PID {
 	return ""
 }
 
-// Owners yields all members that have the partition of key, each after its zone, sorted by
-// zone. With [Config.PerZone] these are one member for each zone that has an owner.
-// Otherwise it is the member that Owner returns, with the zone "".
+// Owners yields the zone and the PID of each owner of key's partition, sorted by zone. With
+// [Config.PerZone] there is at most one owner per zone. Otherwise it yields the member that Owner returns,
+// with the zone "".
 func (p *Partitions) Owners(key string) iter.Seq2[string, fabric.PID] { return p.OwnersOf(p.Of(key)) }
 
 // OwnersOf yields all members that have the partition i, as Owners does for a key.
@@ -68,9 +66,8 @@ func (p *Partitions) OwnersOf(i int) iter.Seq2[string, fabric.PID] {
 	}
 }
 
-// Mine returns the partitions that this member has, in ascending order. In a strict mode the
-// member has them as long as its lease holds, and nobody else has them; with
-// [Config.PerZone], nobody else in its zone.
+// Mine returns this member's partitions in ascending order. In a strict mode nobody else has them while the
+// member's lease is valid; with [Config.PerZone], nobody else in its zone.
 func (p *Partitions) Mine() []int { return slices.Collect(p.own.All()) }
 
 // Has reports whether this member has the partition of key.
@@ -102,8 +99,8 @@ func (p *Partitions) withoutSelf() *Partitions {
 	return q
 }
 
-// partitionsOf returns the partitions of a view, or nil if it has none. own are the
-// partitions that the member self acts on, and zone is its zone.
+// partitionsOf returns the partitions of a view, or nil if it has none. self and zone identify this member,
+// and own has the partitions that it holds.
 func partitionsOf(self, zone string, v *roster.View, own placement.Set) *Partitions {
 	k := placement.ParseKind(v.Kind)
 	if !k.Partitioned || v.Units < 1 || v.Units > MaxPartitions {

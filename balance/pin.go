@@ -1,8 +1,7 @@
 package balance
 
-// A Pin is a share, and the partitions, frozen for one unit of work. The whole unit uses the
-// same indices and the same total, whatever happens meanwhile. At its end, [Pin.Valid] tells
-// whether they still were the member's own.
+// A Pin is a snapshot of the share and the partitions for one unit of work, so that the whole unit uses the
+// same indices and total. At the end, [Pin.Valid] reports whether the member had them throughout.
 type Pin struct {
 	Share      Share
 	Partitions *Partitions
@@ -21,11 +20,12 @@ func (g *Group) Pin() *Pin {
 	return p
 }
 
-// Valid reports whether the member has had the pin's share all the time: the same indices of
-// the same total, and the same partitions. A newer view that says the same does not matter.
-// If this process has seen a view that said something else, Valid returns false, even if the
-// share is the same again by now. Valid says nothing about the moment after the call. In the
-// mode [Default] it also says nothing about what other members believe.
+// Valid reports whether the member has had the pinned indices, total and partitions ever since [Group.Pin].
+// It returns false if this process has seen any other share in between, even if the share is the same
+// again. A newer view with the same share does not matter.
+//
+// The share can change right after the call. In the mode [Default], other members may also be acting on a
+// different view.
 func (p *Pin) Valid() bool {
 	st := p.g.state.Load()
 	return p.Share.First >= 0 && st.moves == p.moves && st.losses == p.losses && p.g.leaseCheckedShare(st).sameWork(p.Share)

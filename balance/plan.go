@@ -9,8 +9,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
-// A membershipID is one membership: an incarnation of a PID can join, leave and join again, and
-// each time it has another identity.
+// A membershipID identifies one membership. An incarnation that leaves a group and joins it again gets a
+// new one.
 type membershipID struct {
 	pid       string
 	inc, stay uint64
@@ -18,19 +18,19 @@ type membershipID struct {
 
 func membershipOf(m *roster.Member) membershipID { return membershipID{m.PID, m.Inc, m.Stay} }
 
-// A viewPlanner is what a coordinator has to know, besides the members, to plan a view.
+// A viewPlanner computes a group's next view. Its fields are what the coordinator knows besides the
+// members.
 type viewPlanner struct {
-	// acked: the member has given up all that a view up to this epoch took from it.
+	// acked has the newest epoch whose revocations each member has acknowledged.
 	acked map[membershipID]uint64
-	// ended: the membership is over for good, and holds nothing any more. The map has only
-	// memberships for which this was verified.
+	// ended has the memberships that have certainly ended, and so hold nothing.
 	ended map[membershipID]bool
-	// failed tells whether a member that is no longer there failed, rather than left, and by
-	// which sign. kept has the memberships whose place goes to the next incarnation.
+	// failed reports whether a departed member failed rather than left, and on what evidence. rejoined has
+	// the memberships whose reserved indices pass to the next incarnation of their PID.
 	failed   func(*roster.Member) (bool, roster.Sign)
 	rejoined map[membershipID]bool
-	// uptime is how long the coordinator has seen each membership without a break. bound is the
-	// longest probation.
+	// uptime is how long the coordinator has seen each membership without interruption. maxProbation is
+	// Config.Probation.
 	uptime       map[membershipID]time.Duration
 	maxProbation time.Duration
 	// moveBudget returns how many partitions may move in one view; a negative number means no limit.
@@ -39,18 +39,17 @@ type viewPlanner struct {
 	fixedPartitions int
 }
 
-// plan fills in what each member of next is given. It changes nothing but next. before is
-// the view that next follows. next has the members that are there now, with what they ask
-// for. plan returns true if the view continues what before began in a strict mode, so that
-// the next window can be short.
+// plan assigns indices or partitions to the members of next, the view that follows before. On entry, next
+// has the current members and their requests. plan modifies only next. It returns true if next continues a
+// strict handover, so that it need not wait for the settle window.
 //
-//	        target has it, nobody else has or is giving up
-//	nobody ------------------------------------------------> Slots of a member
-//	  ^                                                          |
-//	  |  the member said so (acked >= Mark),                     | target does not
-//	  |  or is over (ended)                                      | have it
-//	  +----------------------- Going of the member <-------------+
-//	                            (strict kinds only)
+//	            in the target, and no other member has it
+//	unassigned -------------------------------------------> in Slots
+//	    ^                                                      |
+//	    | acknowledged (acked >= Mark),                        | not in the
+//	    | or the membership has ended                          | target
+//	    +-------------------- in Going <-----------------------+
+//	                     (strict modes only)
 func (p viewPlanner) plan(before, next *roster.View) (soon bool) {
 	next.Kind = p.commonKind(before, next.Members)
 	p.refuseMismatched(next)
@@ -59,7 +58,7 @@ func (p viewPlanner) plan(before, next *roster.View) (soon bool) {
 	if k == (placement.Kind{}) {
 		return false
 	}
-	if before.Kind == next.Kind { // after a change of kind, what the members had means nothing
+	if before.Kind == next.Kind { // assignments do not survive a change of kind
 		p.carryOver(before, next, k)
 	}
 	order := token.Order(func(yield func(string) bool) {
@@ -86,10 +85,9 @@ func (p viewPlanner) plan(before, next *roster.View) (soon bool) {
 	return k.Strict() && slices.ContainsFunc(before.Members, func(m *roster.Member) bool { return m.Going != "" })
 }
 
-// commonKind returns the group's kind. The kind stays as it was as long as a member agrees
-// with it, or may still hold something of a strict kind. Otherwise it is the kind of the
-// member that has been there for the longest time. Passive members have no say while there
-// is an active one.
+// commonKind returns the group's kind. The kind is unchanged while any member agrees with it, or may still
+// hold something in a strict mode. Otherwise the oldest member decides. Passive members count only if there
+// is no active one.
 func (p viewPlanner) commonKind(before *roster.View, members []*roster.Member) string {
 	for _, m := range before.Members {
 		if placement.ParseKind(before.Kind).Strict() && (m.Slots != "" || m.Going != "") && !p.ended[membershipOf(m)] {
@@ -112,7 +110,7 @@ func (p viewPlanner) commonKind(before *roster.View, members []*roster.Member) s
 	return members[oldest].Kind
 }
 
-// decidingMembers returns the members that have a say in how the group divides its work.
+// decidingMembers returns the active members or, if there are none, all members.
 func decidingMembers(members []*roster.Member) []*roster.Member {
 	active := slices.DeleteFunc(slices.Clone(members), func(m *roster.Member) bool { return m.Passive })
 	if len(active) > 0 {
@@ -132,8 +130,8 @@ func (p viewPlanner) refuseMismatched(next *roster.View) {
 	}
 }
 
-// carryOver gives each member what it had. In strict kinds, a member that has gone and is not
-// known to be over stays in the view with what it may still hold.
+// carryOver copies each member's assignment from before to next. In a strict mode, it also keeps a departed
+// member in the view until that has certainly ended, because it may still hold its indices.
 func (p viewPlanner) carryOver(before, next *roster.View, k placement.Kind) {
 	here := make(map[string]int, len(next.Members))
 	for i, m := range next.Members {
@@ -146,7 +144,7 @@ func (p viewPlanner) carryOver(before, next *roster.View, k placement.Kind) {
 			if old.Slots == "" && old.Going == "" {
 				continue
 			}
-			if ok { // the next membership of the PID has to wait until this one is over
+			if ok { // the PID's new membership waits until the old one has ended
 				*next.Members[i] = *old
 			} else {
 				m := *old
@@ -159,36 +157,36 @@ func (p viewPlanner) carryOver(before, next *roster.View, k placement.Kind) {
 			continue
 		}
 		m := next.Members[i]
-		if k.Strict() && same && old.Slots+old.Going != "" { // it keeps its zone, whatever its wish says
+		if k.Strict() && same && old.Slots+old.Going != "" { // a holder keeps its zone, whatever its record says
 			m.Zone = old.Zone
 		}
 		if k.Zone(m) != k.Zone(old) {
 			continue
 		}
 		m.Slots, m.Going, m.Mark = old.Slots, old.Going, old.Mark
-		// In StrictEpoch, Going stays until no member has anything, because the members are to get
-		// the same again.
+		// StrictEpoch keeps Going until all members have released everything, so that each can get the same
+		// indices again.
 		if !k.Strict() || !same || k.Mode != placement.StrictEpoch && p.hasReleased(old) {
 			m.Going, m.Mark = "", 0
 		}
 	}
 }
 
-// hasReleased reports whether m has given up everything that was taken from it.
+// hasReleased reports whether m has released everything that was revoked from it.
 func (p viewPlanner) hasReleased(m *roster.Member) bool {
 	return p.ended[membershipOf(m)] || p.acked[membershipOf(m)] >= m.Mark
 }
 
-// partitionCount returns the number of partitions. Once a group has a number, it is only doubled,
-// once or several times, when a member asks for that. A number that no group can have counts
-// as none, whatever its source.
+// partitionCount returns the number of partitions for next, and splits the members' partitions if it has
+// grown. It grows only by a power of two, at a member's request. An invalid number is ignored, whether it
+// comes from a member or from the view.
 func (p viewPlanner) partitionCount(before, next *roster.View, k placement.Kind) int {
 	if !k.Partitioned {
 		return before.Units
 	}
 	units := before.Units
 	if !validPartitionCount(units) || before.Kind != next.Kind || !slices.ContainsFunc(before.Members, func(m *roster.Member) bool { return !m.Passive && !m.Refused }) {
-		units = 0 // the group begins anew, also if it had no active member
+		units = 0 // start over, also if the group had no active member
 	}
 	deciding := slices.DeleteFunc(slices.Clone(decidingMembers(next.Members)), func(m *roster.Member) bool { return m.Refused })
 	for _, m := range deciding {
@@ -215,8 +213,8 @@ func (p viewPlanner) partitionCount(before, next *roster.View, k placement.Kind)
 
 func validPartitionCount(n int) bool { return n >= 1 && n <= MaxPartitions }
 
-// targetAssignment returns what each member should have in the end, and the total number of indices or
-// partitions.
+// targetAssignment returns what each member should have once all moves are complete, and the total number
+// of indices or partitions.
 func (p viewPlanner) targetAssignment(next *roster.View, k placement.Kind) (given []placement.Set, units int) {
 	hs := make([]placement.Holder, len(next.Members))
 	for i, m := range next.Members {
@@ -243,14 +241,14 @@ func (p viewPlanner) targetAssignment(next *roster.View, k placement.Kind) (give
 	return given, units
 }
 
-// planStrictIndex takes from each member what it should not have, and gives out what nobody has any
+// planStrictIndex revokes from each member what is not in its target, and assigns what nobody holds any
 // more.
 func (p viewPlanner) planStrictIndex(next *roster.View, k placement.Kind, target []placement.Set, units int) {
 	next.Units = units
 	for i, m := range next.Members {
 		p.revoke(m, placement.Set(m.Slots).Without(target[i]), next.Epoch)
 	}
-	taken := map[string][]placement.Set{} // by zone: what members have, or still have to give up
+	taken := map[string][]placement.Set{} // by zone: what members hold or have yet to release
 	for _, m := range next.Members {
 		z := k.Zone(m)
 		taken[z] = append(taken[z], placement.Set(m.Slots), placement.Set(m.Going))
@@ -264,8 +262,8 @@ func (p viewPlanner) planStrictIndex(next *roster.View, k placement.Kind, target
 	}
 }
 
-// revoke takes lost from m. Nobody else gets it until m has given it up, unless m's membership
-// is over.
+// revoke takes lost from m. Unless m's membership has ended, lost moves to Going, which keeps it from other
+// members until m has acknowledged epoch.
 func (p viewPlanner) revoke(m *roster.Member, lost placement.Set, epoch uint64) {
 	if lost == "" {
 		return
@@ -277,9 +275,9 @@ func (p viewPlanner) revoke(m *roster.Member, lost placement.Set, epoch uint64) 
 	m.Going, m.Mark = string(placement.Set(m.Going).Union(lost)), epoch
 }
 
-// planStrictEpoch takes everything from all members when anything changes. When no member has
-// anything any more, it gives out all new places at once. Until then, Going has what each
-// member had, so that no more moves than without the pause.
+// planStrictEpoch revokes everything from all members when anything must change. Once all have released
+// everything, it assigns all targets in one view. Until then, Going records what each member had, so that
+// the pause causes no extra moves.
 func (p viewPlanner) planStrictEpoch(before, next *roster.View, target []placement.Set, units int) {
 	same := units == before.Units
 	idle := true

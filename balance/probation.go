@@ -7,32 +7,28 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// Probation keeps a PID that comes and goes from moving everybody's work each time:
+// Probation keeps a PID in a crash loop from rebalancing the group again and again. Each failure adds a
+// strike:
 //
-//	                     a failure: one strike more
-//	  +-----------------------------------------------------------------+
-//	  v                                                                 |
-//	0 to 2 strikes: admitted at once                                    |
-//	3 or more:      on probation for 1, 2, 4 ... s up to the bound --> admitted
-//	  ^                                                                 |
-//	  +--- calm after that, or Leave: no strikes any more <-------------+
+//	0 to 2 strikes: the member gets indices at once
+//	3 or more:      it must first stay up for 1, 2, 4 ... s, at most Config.Probation
 //
-// All of this follows from the view, which has the strikes, and from how long the
-// coordinator has seen each member. A new coordinator has seen the members for less time, so
-// probations, and the time until strikes are forgotten, begin anew.
+// Strikes are cleared when the member leaves, or strikeTTL after its probation has ended.
+//
+// The view stores the strikes, but only the coordinator knows how long each member has been up. So a new
+// coordinator restarts all probations and the time until strikes are cleared.
 const (
 	// probationStrikes is the number of strikes that puts a PID on probation.
 	probationStrikes = 3
 	// firstProbation is how long the first probation lasts. Each further strike doubles it.
 	firstProbation = time.Second
-	// strikeTTL is how long a member must be there after its probation until its strikes are
-	// forgotten.
+	// strikeTTL is how long a member must stay up after its probation for its strikes to be cleared.
 	strikeTTL = time.Minute
 	// maxStrikes is the highest number of strikes that is counted.
 	maxStrikes = 32
 )
 
-// probationTime returns how long a PID with this number of strikes is given nothing.
+// probationTime returns how long a PID with that many strikes must wait for indices.
 func (p viewPlanner) probationTime(strikes int) time.Duration {
 	if strikes < probationStrikes || p.maxProbation <= 0 { // the PID needs no probation, or probation is off
 		return 0
@@ -44,7 +40,7 @@ func (p viewPlanner) probationTime(strikes int) time.Duration {
 	return min(wait, p.maxProbation)
 }
 
-// A viewIndex is a view, indexed by PID, because each of a thousand members is looked up.
+// A viewIndex indexes a view by PID, because planning looks up every member.
 type viewIndex struct {
 	members map[string]*roster.Member
 	gone    map[string]int // the strikes of the departed
@@ -73,8 +69,8 @@ func (p viewPlanner) strikes(before viewIndex, m *roster.Member) int {
 	}
 }
 
-// departureOf returns how the member old departed. If its place was kept for the next
-// incarnation, its end changed nothing for anybody, and is no strike.
+// departureOf describes how the member old departed. A failure adds no strike if the next incarnation took
+// over its reserved indices, because it moved nothing.
 func (p viewPlanner) departureOf(old *roster.Member) roster.Departure {
 	d := roster.Departure{PID: old.PID, Inc: old.Inc}
 	if p.failed == nil {
@@ -91,10 +87,10 @@ func (p viewPlanner) departureOf(old *roster.Member) roster.Departure {
 	return d
 }
 
-// applyProbation sets how many strikes each member of next has, and whether it is on probation. A
-// member that was admitted stays admitted, and so does the next incarnation in its place. No
-// member is held back when nobody else can do the work. Where each zone does all of the
-// work, only members of the same zone count.
+// applyProbation sets the strikes of each member of next, and whether it is on probation. A member that has
+// passed probation is not put back on it, and neither is the incarnation that takes over its reserved
+// indices. Nobody is on probation unless another member can do the work; with PerZone, another member of
+// the same zone.
 func (p viewPlanner) applyProbation(before, next *roster.View) {
 	if p.maxProbation <= 0 { // probation is off
 		for _, m := range next.Members {
@@ -114,7 +110,7 @@ func (p viewPlanner) applyProbation(before, next *roster.View) {
 			m.Strikes = 0
 		}
 		m.Probation = up < wait && (!continues || old.Probation)
-		if m.Away { // an absent member cannot be admitted
+		if m.Away { // an absent member cannot pass probation
 			m.Probation = continues && old.Probation
 		}
 		if !m.Away && placement.Workers(m) > 0 {
@@ -126,8 +122,8 @@ func (p viewPlanner) applyProbation(before, next *roster.View) {
 	}
 }
 
-// nextProbationChange returns after how long admit may decide otherwise about a member that has been
-// there for up, or 0 if it will not.
+// nextProbationChange returns the time until the probation of a member with the uptime up ends or its
+// strikes are cleared, or 0 if neither will happen.
 func (p viewPlanner) nextProbationChange(strikes int, up time.Duration) time.Duration {
 	wait := p.probationTime(strikes)
 	switch {

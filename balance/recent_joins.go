@@ -6,17 +6,17 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// A recentJoins records which nodes have just come into the fabric, and when. When a crowd comes
-// into the fabric and then joins a group, the group sees the first member long before the
-// last (ADR 4).
+// recentJoins records which nodes have just joined the fabric. When many processes start together, the
+// first joins the group long before the last. Counting the others as expected lets the coordinator write
+// one view for all.
 type recentJoins struct {
 	last     *roster.View
 	joinedAt map[string]time.Time // by PID
 }
 
-// observe notes which nodes have come and gone since the fabric's view before.
+// observe records the nodes that have joined or left since the previous view of the fabric.
 func (j *recentJoins) observe(v *roster.View, now time.Time) {
-	if j.last == nil { // nobody knows since when the present nodes have been there
+	if j.last == nil { // it is unknown when the nodes of the first view joined
 		j.last, j.joinedAt = v, map[string]time.Time{}
 	}
 	_, olds, news := roster.ChangedRange(j.last, v)
@@ -36,8 +36,8 @@ func (j *recentJoins) observe(v *roster.View, now time.Time) {
 	}
 }
 
-// expected returns how many nodes came recently and are not in the group, and until when the
-// last of them is likely to join.
+// expected returns how many nodes have recently joined the fabric but not the group, and by when the last
+// of them will probably do so.
 func (j *recentJoins) expected(now time.Time, in func(pid string) bool) (n int, until time.Time) {
 	for pid, came := range j.joinedAt {
 		switch by := came.Add(roster.ExpectedJoinDelay); {

@@ -13,9 +13,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// A reconciler is what a member also needs in strict modes. It passes views, and what became of
-// the fences and the callbacks, to its keeper. Only the feeder uses it, except for the
-// fields that mu guards.
+// A reconciler applies each new view to one member, in every mode. In the strict modes it also obtains a
+// fencing token before the member may use a new index, and acknowledges a revocation after the callbacks
+// have returned. Only the goroutine of member.reconcileLoop uses it, except for the fields that mu guards.
 type reconciler struct {
 	m   *member
 	own ownership
@@ -23,28 +23,29 @@ type reconciler struct {
 	ack       ackState
 	storedAck latest.Value[storedAck]
 
-	fenced       chan map[int]*grant // capacity 1: one set of fences is raised at a time
+	fenced       chan map[int]*grant // capacity 1: the result of startFencing, which runs one batch at a time
 	fencing      bool
-	foreignFence string        // the key of the last fence whose record was not the fabric's; the goroutine of raise uses it
-	stillGranted placement.Set // indices whose fences are being raised, and that were granted all the time
+	foreignFence string        // the last foreign fence that was logged; only startFencing's goroutine uses it
+	stillGranted placement.Set // the indices of the running batch that no view has revoked since
 
 	mu       sync.Mutex // guards the fields below
 	hold     *lease.Hold
-	writable placement.Set  // indices that are held, or were taken while their work has not stopped yet
+	writable placement.Set  // held indices, and revoked ones whose work has not stopped yet
 	grants   map[int]*grant // a grant is never modified
 }
 
-// An ackState says how far the member is with giving up what a view has taken.
+// An ackState is the progress of acknowledging a revocation:
 //
-//	idle --> stopping --> writing --> stored --> idle
-//	           ^  the callbacks   |  the wish    a view has noted it
-//	           +--- a newer view -+
+//	ackIdle -> ackStopping    a view revokes indices; a newer view restarts here
+//	        -> ackWriting     the callbacks have returned
+//	        -> ackConfirming  the record with the acknowledgement is stored
+//	        -> ackIdle        a view no longer lists the revocation
 type ackState struct {
 	step     ackStep
-	epoch    uint64          // stopping, writing: the epoch to acknowledge
-	state    uint64          // stopping: the number of the state that the callbacks must have handled
-	progress <-chan struct{} // stopping, writing: closed when the step may be over
-	retryAt  time.Time       // stored: when to write it again
+	epoch    uint64          // the epoch to acknowledge
+	state    uint64          // in ackStopping: the state version that the callbacks must reach
+	progress <-chan struct{} // closed when ackStopping or ackWriting may be complete
+	retryAt  time.Time       // in ackConfirming: when to write the record again
 }
 
 type ackStep uint8
@@ -56,12 +57,12 @@ const (
 	ackConfirming
 )
 
-// ackRetryInterval is how long the member waits for a view that notes its acknowledgement, before it
-// writes the acknowledgement again. An earlier wish may have been stored after it.
+// ackRetryInterval is how long the member waits for a view that confirms its acknowledgement before it
+// writes that again. A delayed earlier write may have overwritten it.
 const ackRetryInterval = 3 * time.Second
 
-// overdue returns a channel that fires when the acknowledgement is to be written again. Newer
-// views that do not note it either do not put that off.
+// overdue returns a channel that fires at retryAt, or nil outside ackConfirming. Views that do not confirm
+// the acknowledgement do not postpone the retry.
 func (a ackState) overdue() <-chan time.Time {
 	if a.step != ackConfirming {
 		return nil
@@ -69,14 +70,15 @@ func (a ackState) overdue() <-chan time.Time {
 	return time.After(time.Until(a.retryAt))
 }
 
-// storedAck is up to which epoch a stored wish of an incarnation acknowledges what was taken.
+// A storedAck is the newest epoch whose revocations the incarnation inc has acknowledged in its stored
+// memberRecord.
 type storedAck struct{ inc, epoch uint64 }
 
 func newReconciler(m *member) *reconciler {
 	return &reconciler{m: m, fenced: make(chan map[int]*grant, 1), grants: map[int]*grant{}}
 }
 
-// reset starts anew, with a new incarnation or after the lease was in doubt.
+// reset clears the state for a new incarnation, or for the same one after its lease was in doubt.
 func (r *reconciler) reset(inc uint64) {
 	id := membershipID{string(r.m.node.PID()), inc, r.m.ask.Stay} // Stay never changes
 	acked := r.own.acked
@@ -90,7 +92,7 @@ func (r *reconciler) reset(inc uint64) {
 	r.setWritable("", nil)
 }
 
-// releaseAll gives everything up, because the lease is in doubt.
+// releaseAll drops all indices, because the lease may have expired.
 func (r *reconciler) releaseAll() {
 	r.own.allowed, r.own.held, r.own.revokedAt, r.stillGranted, r.ack = "", "", 0, "", ackState{}
 	r.setWritable("", nil)
@@ -103,7 +105,7 @@ func (r *reconciler) setWritable(held placement.Set, hold *lease.Hold) {
 	r.writable, r.hold = held, hold
 }
 
-// reconcile handles the newest view, and everything that has happened since the last call.
+// reconcile applies the newest view, and advances acknowledgement and fencing.
 func (r *reconciler) reconcile(v *roster.View, hold *lease.Hold) {
 	m := r.m
 	last, ackStored := r.storedAck.Load()
@@ -119,7 +121,7 @@ func (r *reconciler) reconcile(v *roster.View, hold *lease.Hold) {
 		}
 		r.ack = ackState{}
 		if ok && self.Inc == r.own.id.inc {
-			m.rewriteInBackground(hold) // the view has a former membership of this incarnation, or another's wish
+			m.rewriteInBackground(hold) // the view reflects an earlier membership of this incarnation, or a forged record
 		}
 		return // the view is older than this membership
 	}
@@ -146,14 +148,15 @@ func (r *reconciler) reconcile(v *roster.View, hold *lease.Hold) {
 	r.startFencing(v, hold)
 }
 
-// updateGroup passes what is held to the group.
+// updateGroup passes the view and the held indices to the Group. more forces an update although the epoch
+// is not new.
 func (r *reconciler) updateGroup(v *roster.View, self *roster.Member, more bool) {
 	pid, held := r.own.id.pid, r.own.held
 	d := viewUpdate{share: shareInView(pid, v), inView: isSidelined(self) || r.m.cfg.Partitions > 0, force: more}
 	r.mu.Lock()
 	d.hold = r.hold
 	r.mu.Unlock()
-	onlyHeld := !placement.ParseKind(v.Kind).Partitioned && r.m.cfg.Mode != Default // the member has only the indices that it holds
+	onlyHeld := !placement.ParseKind(v.Kind).Partitioned && r.m.cfg.Mode != Default // indices without a fence are not in the share
 	if onlyHeld {
 		total := d.share.Total
 		d.share = shareOf(held)
@@ -173,7 +176,8 @@ func (r *reconciler) updateGroup(v *roster.View, self *roster.Member, more bool)
 	r.m.group.applyUpdate(d)
 }
 
-// advanceAck takes the next step of s.ack. news is closed when another wish is stored.
+// advanceAck moves r.ack to its next step, if possible. ackChanged is closed when another acknowledgement
+// has been stored.
 func (r *reconciler) advanceAck(hold *lease.Hold, ackChanged <-chan struct{}) {
 	a := &r.ack
 	switch due := r.own.epochToAck(); {
@@ -190,7 +194,7 @@ func (r *reconciler) advanceAck(hold *lease.Hold, ackChanged <-chan struct{}) {
 		a.progress = more
 	case a.step == ackStopping:
 		a.step, a.progress = ackWriting, ackChanged
-		r.setWritable(r.own.held, hold) // no more writes for indices that are no longer held
+		r.setWritable(r.own.held, hold) // the revoked indices are no longer writable
 		r.m.mu.Lock()
 		r.m.acked = max(r.m.acked, a.epoch)
 		r.m.mu.Unlock()
@@ -200,7 +204,7 @@ func (r *reconciler) advanceAck(hold *lease.Hold, ackChanged <-chan struct{}) {
 	}
 }
 
-// noteAckStored tells the feeder up to which epoch a stored wish acknowledges, if that is new.
+// noteAckStored tells reconcileLoop that a record which acknowledges the epoch acked has been stored.
 func (r *reconciler) noteAckStored(inc, acked uint64) {
 	if acked == 0 {
 		return
@@ -209,7 +213,8 @@ func (r *reconciler) noteAckStored(inc, acked uint64) {
 	r.storedAck.Update(func(old storedAck) (storedAck, bool) { return now, now != old })
 }
 
-// startFencing starts to raise the fences of the indices that were granted and are not held yet.
+// startFencing writes the fences of newly granted indices in the background, and sends the grants to
+// r.fenced.
 func (r *reconciler) startFencing(v *roster.View, hold *lease.Hold) {
 	wanted := r.own.unfenced()
 	if wanted == "" || r.fencing {
@@ -234,7 +239,8 @@ func (r *reconciler) startFencing(v *roster.View, hold *lease.Hold) {
 	})
 }
 
-// applyGrants lets the member act on the indices whose fences it has raised.
+// applyGrants lets the member use the indices whose fences are written, unless a view has revoked them
+// meanwhile.
 func (r *reconciler) applyGrants(grants map[int]*grant, v *roster.View) {
 	r.fencing = false
 	got := placement.SetOf(maps.Keys(grants)).Intersect(r.stillGranted)
@@ -261,7 +267,7 @@ func (r *reconciler) leaseValid() bool {
 	return r.hold != nil && r.hold.Valid(0)
 }
 
-// whileHeld returns a context that also ends Grace before the lease does.
+// whileHeld returns a child of ctx that is also canceled Config.Grace before the lease expires.
 func (r *reconciler) whileHeld(ctx context.Context) (context.Context, context.CancelFunc) {
 	r.mu.Lock()
 	hold := r.hold
@@ -275,7 +281,8 @@ func (r *reconciler) whileHeld(ctx context.Context) (context.Context, context.Ca
 	return ctx, func() { stop(); cancel(nil) }
 }
 
-// writableGrant returns the grant of an index and the hold, as long as the member may write for the index. Otherwise it returns nil.
+// writableGrant returns the grant of an index and the current hold, or nil if the member may not write for
+// the index.
 func (r *reconciler) writableGrant(index int) (*grant, *lease.Hold) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

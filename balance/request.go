@@ -16,25 +16,28 @@ import (
 )
 
 const (
-	// headerKey marks a request to the owner of a key. Its value is the group, a slash, and the key with URL escapes.
+	// headerKey marks a request to the owner of a key. Its value is the group, a slash, and the URL-escaped
+	// key.
 	headerKey = "Balance-Key"
-	// codeNotOwner is the code with which a member refuses such a request unhandled.
+	// codeNotOwner is the error code with which a member refuses such a request without handling it.
 	codeNotOwner = "BalanceNotOwner"
 )
 
-// Request sends data to the member that has the partition of key, and waits for the answer. That member answers with
-// [Group.Handler]; it may be this one. While the partition moves or has no owner, Request waits, and then asks the next
-// owner. It never sends a request again that a handler may have begun. A process that only sends requests joins as
-// Passive, or uses [Observe]. With [Config.PerZone], the request goes to the owner in this member's zone.
+// Request sends data to the owner of key's partition, which may be this member, and returns the reply. The
+// owner serves it with [Group.Handler]. While the partition moves or has no owner, Request waits and then
+// retries with the next owner. It never resends a request that a handler may have started. With
+// [Config.PerZone], the request goes to the owner in this member's zone.
 //
-// If ctx has no deadline, Request waits for [fabric.DefaultRequestTimeout] and this node's lease, so that it outlasts
-// the crash of an owner. Errors:
+// A process that only sends requests joins as Passive, or uses [Observe].
 //
-//   - [ErrNoOwner], with the cause of ctx's end: no owner has taken the request, so it was not handled.
-//   - those of [fabric.Node.Request]. If ctx ends while the owner has the request, or the owner dies then, the request
-//     may have been handled.
+// If ctx has no deadline, Request waits for [fabric.DefaultRequestTimeout] plus this node's lease, so that
+// it outlasts the crash of an owner. The error may be:
+//
+//   - [ErrNoOwner], with the cause of ctx: no owner accepted the request, so it was not handled.
+//   - any error of [fabric.Node.Request]. If ctx ends or the owner crashes after the request has arrived,
+//     it may have been handled.
 //   - [*ConfigError]: the group has no partitions.
-//   - the cause of the group's end, such as [ErrClosed].
+//   - the reason why the group has ended, such as [ErrClosed].
 func (g *Group) Request(ctx context.Context, key string, data []byte) (*fabric.Message, error) {
 	if g.node == nil || g.cfg.Partitions == 0 && !g.cfg.Passive {
 		return nil, &ConfigError{"Partitions", "Request needs a group with partitions"}
@@ -61,7 +64,7 @@ func (g *Group) Request(ctx context.Context, key string, data []byte) (*fabric.M
 			if !provesUnhandled(err) {
 				return answer, err
 			}
-			why = err.Error() // only the text: a handler that returns this error must not seem to refuse its own request
+			why = err.Error() // not wrapped: if a handler returned it, its own sender would take that for a refusal
 		}
 		select {
 		case <-st.newer:
@@ -92,7 +95,8 @@ func (g *Group) outgoingOwner(key string) fabric.PID {
 	return ""
 }
 
-// provesUnhandled reports whether err proves that no handler has begun the request.
+// provesUnhandled reports whether err proves that no handler has started the request, so that a retry is
+// safe.
 func provesUnhandled(err error) bool {
 	if remote, ok := errors.AsType[*fabric.RemoteError](err); ok {
 		return remote.Code == codeNotOwner
@@ -104,21 +108,22 @@ func provesUnhandled(err error) bool {
 		errors.Is(err, fabric.ErrInboxFull) || errors.Is(err, fabric.ErrDisconnected)
 }
 
-// Handler returns a function for [fabric.Node.Handle] that answers [Group.Request]. It calls f with the requests for keys
-// that this member has, and refuses the others, whose senders then ask the right member. All other messages go to next,
-// which may be the Handler of another group. If next is nil, they fail.
+// Handler returns a function for [fabric.Node.Handle] that serves [Group.Request]. It calls f for the keys
+// that this member owns, and refuses other keys, whose senders then retry with the right member. All other
+// messages go to next, which may be the Handler of another group. If next is nil, they fail.
 //
-// f is called for a partition only after OnAssign has returned for it. OnRevoke is called only after the last f for its
-// partitions has returned. So in a strict mode, two members never handle one key at the same time. There, the context of f
-// also ends when the lease is in doubt, and f must return within the Grace. f must not wait for Leave or Drain.
+// f runs for a partition only after OnAssign has returned for it, and OnRevoke is called only after the
+// last f for its partitions has returned. So in a strict mode, two members never handle one key at the same
+// time. There, the context of f is also canceled when the lease is about to expire, and f must return
+// within [Config.Grace]. f must not wait for Leave or Drain.
 //
-// If a slow f delays OnRevoke, the member goes on serving its other keys in the meantime, as long as no other member can
-// have them. So f may be called for a key that [Group.Partitions] no longer lists, but never after its OnRevoke has
-// begun. In [StrictEpoch] the other members still wait for the slow f.
+// If a slow f delays OnRevoke, the member keeps serving its other keys meanwhile, as long as no other
+// member can have them. So f may be called for a key that [Group.Partitions] no longer lists. In
+// [StrictEpoch] the other members still wait for the slow f.
 //
-// With one worker, [fabric.Node.Handle] runs one f at a time, so an f that sends a request to another key of the same
-// process waits until it times out. With several workers, f may run several times at once for one key. To run one f per
-// key at a time on many workers, use [fabric.Node.HandleByKey] with [RequestKey].
+// With one worker, Handle runs one f at a time, so an f that sends a request to another key of the same
+// process blocks until it times out. With several workers, f may run concurrently for one key. To run one f
+// per key at a time on many workers, use [fabric.Node.HandleByKey] with [RequestKey].
 func (g *Group) Handler(
 	f func(ctx context.Context, key string, m *fabric.Message) ([]byte, error),
 	next func(context.Context, *fabric.Message) ([]byte, error),

@@ -8,27 +8,26 @@ import (
 	"github.com/natsfabric/natsfabric/internal/placement"
 )
 
-// A Share is what one member has of the group's work in one view: the indices First to
-// First+Workers-1 out of 0 to Total-1. With the layout [Sticky], and in strict modes, the
-// indices need not be a range: there are Workers of them, and First is the lowest. The
-// fields belong together. A Share is a value, can be compared with ==, and never changes.
+// A Share is one member's part of the group's work in one view: the indices First to First+Workers-1, out
+// of 0 to Total-1. With the layout [Sticky] and in strict modes, the indices need not be contiguous; use
+// [Share.Indices] or [Share.Has]. A Share is an immutable value that can be compared with ==.
 type Share struct {
 	// First is the member's lowest index. It is -1 if the member has no index, for example
 	// because it is passive, is not ready, has left, or lost its lease.
 	First int
-	// Workers is how many indices the member was granted. After SetWorkers it is the former
-	// number until the next view. It is 0 if and only if First is -1.
+	// Workers is the number of indices that the member has, which may lag behind SetWorkers. It is 0 if and
+	// only if First is -1.
 	Workers int
-	// Total is how many indices the group has. In the share of a member that left or lost its
-	// index, it counts the indices of the others, as of the last view.
+	// Total is the number of indices in the group. After the member has left or lost its indices, it counts
+	// those of the other members in the last view.
 	Total int
 	// Epoch is the number of the view. It is the same at every member that acts on this view.
 	Epoch uint64
-	// Stale: the member has not been able to renew its lease for a while, and may not know of
-	// newer views. If it cannot renew the lease before its end, it loses its indices.
+	// Stale is true if the member's lease is overdue for renewal, so it may have missed newer views. If the
+	// lease expires, the member loses its indices.
 	Stale bool
 
-	indices placement.Set // the indices, if they are no range
+	indices placement.Set // set only if the indices are not contiguous
 }
 
 // Indices returns the indices of the share in ascending order; none if First is -1.
@@ -56,8 +55,7 @@ func (s Share) Has(i int) bool {
 	return s.First >= 0 && i >= s.First && i-s.First < s.Workers
 }
 
-// String returns a form for people: "0..3 of 12 (epoch 7)", "none of 12 (epoch 7)",
-// "0-3,7 of 12 (epoch 7)".
+// String formats the share as "0..3 of 12 (epoch 7)", "none of 12 (epoch 7)" or "0-3,7 of 12 (epoch 7)".
 func (s Share) String() string {
 	switch {
 	case s.First < 0 || s.Workers <= 0:
@@ -70,24 +68,22 @@ func (s Share) String() string {
 	return fmt.Sprintf("%d..%d of %d (epoch %d)", s.First, s.First+s.Workers-1, s.Total, s.Epoch)
 }
 
-// sameWork reports whether s and o mean the same work. Only the epoch may differ, or whether the
-// share is stale.
+// sameWork reports whether s and o are equal apart from Epoch and Stale.
 func (s Share) sameWork(o Share) bool {
 	return s.First == o.First && s.Workers == o.Workers && s.Total == o.Total && s.indices == o.indices
 }
 
-// A Placed is one member of a group and its place in the view.
+// A Placed is one member of a group, with its indices.
 type Placed struct {
 	PID     fabric.PID
 	First   int // the member's lowest index; -1 if it has none
 	Workers int // how many indices it was granted; 0 if it has none
 	Self    bool
-	// Incarnation is the incarnation of the member's node, 0 in a static group. Standing says
-	// how the member stands in the group.
+	// Incarnation is the incarnation of the member's node, or 0 in a static group.
 	Incarnation uint64
 	Standing    Standing
 
-	indices placement.Set // the indices, if they are no range
+	indices placement.Set // set only if the indices are not contiguous
 }
 
 // Indices returns the member's indices in ascending order.
@@ -95,14 +91,13 @@ func (p Placed) Indices() iter.Seq[int] {
 	return Share{First: p.First, Workers: p.Workers, indices: p.indices}.Indices()
 }
 
-// placedAt returns the place of a member that has the indices s.
+// placedAt returns the placement of a member that has the indices s.
 func placedAt(pid string, s placement.Set) Placed {
 	sh := shareOf(s)
 	return Placed{PID: fabric.PID(pid), First: sh.First, Workers: sh.Workers, indices: sh.indices}
 }
 
-// shareOf returns the share with the indices s. Its slots are empty if the indices are a
-// range.
+// shareOf returns the share with the indices s, without Total and Epoch.
 func shareOf(s placement.Set) Share {
 	first, count, contiguous := s.Bounds()
 	if contiguous {

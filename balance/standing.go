@@ -5,22 +5,20 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// A Standing says how a member stands in its group, and so why it may have no index.
+// A Standing is the state of a member in its group. It explains why a member has no index.
 type Standing uint8
 
 const (
-	// Active: the member gets what it asks for.
+	// Active: the member gets the work that it requests.
 	Active Standing = iota
 	// Watching: the member is passive.
 	Watching
-	// NotReady: the member is not ready, because of Config.NotReady, SetReady or Drain. In a
-	// strict mode it may also have gone: then nobody has its indices until its lease has run
-	// out.
+	// NotReady: the member takes no work, because of Config.NotReady, SetReady or Drain. In a strict mode
+	// it may also have crashed; nobody then gets its indices until its lease has expired.
 	NotReady
 	// OnProbation: the member failed too often recently, see Config.Probation.
 	OnProbation
-	// Away: the member has gone, and its place is kept for the next incarnation, see
-	// Config.Rejoin.
+	// Away: the member has gone, and its indices are reserved for its next incarnation; see Config.Rejoin.
 	Away
 	// Evicted: [Evict] took everything from the member.
 	Evicted
@@ -34,5 +32,5 @@ func (s Standing) String() string { return placement.Standing(s).String() }
 
 func standingOf(m *roster.Member) Standing { return Standing(placement.StandingOf(m)) }
 
-// isSidelined reports whether a member of the group is to have nothing for now.
+// isSidelined reports whether an active member gets no work at the moment.
 func isSidelined(m *roster.Member) bool { return m.Idle || m.Evicted || m.Probation }

@@ -7,14 +7,14 @@ import (
 	"github.com/natsfabric/natsfabric/internal/placement"
 )
 
-// A groupState is what readers see of a group at one moment. It is never modified: a newer state
-// replaces it, and then the newer channel of the old state is closed.
+// A groupState is an immutable snapshot of a Group, which readers load without a lock. When it is replaced,
+// its channel newer is closed.
 type groupState struct {
-	placed    bool            // the member was placed at least once, so share is set
+	placed    bool            // a view has included the member at least once, so share is set
 	share     Share           // frozen while an active member has no index
-	members   func() []Placed // as in a delivery
+	members   func() []Placed // see viewUpdate
 	parts     *Partitions
-	hold      *lease.Hold // as in a delivery
+	hold      *lease.Hold // see viewUpdate
 	moves     uint64      // how often the member's share or partitions changed
 	losses    uint64      // how often an index was lost
 	lossShare Share       // the share after the last loss; it has no index
@@ -23,32 +23,30 @@ type groupState struct {
 	newer     chan struct{}
 }
 
-// applyPlacements makes a view the group's newest one. share is the member's own part of the view,
-// and placed are all its members. deliver ignores a view that is not newer than the last,
-// except for the first view after lose. After lose, the caller must pass only views that
-// have the member's new incarnation: an older view would give back indices that another
-// member may have by now.
+// applyPlacements is applyUpdate for a view without partitions whose members are already computed.
 func (g *Group) applyPlacements(share Share, placed []Placed) {
 	g.applyUpdate(viewUpdate{share: share, members: func() []Placed { return placed }})
 }
 
-// A viewUpdate is a view as one member sees it.
+// A viewUpdate is a view from the perspective of one member.
 type viewUpdate struct {
 	share Share
-	// members returns all members with their places. It computes them at its first call, because most
-	// programs never ask, and there may be thousands.
+	// members returns the placements of all members. It computes them lazily, because there may be
+	// thousands and most programs never use them.
 	members func() []Placed
 	parts   *Partitions
 	// hold is the lease under which the member has its share. It is nil if the group did not come from Join.
 	hold *lease.Hold
-	// stands: the member is in the view. If it has no index, it has not lost its place.
+	// inView is true if the member is in the view although it may have no index.
 	inView bool
-	// more: the member now acts on more of the view, so the view counts even if its epoch is
-	// known.
+	// force applies the update even if its epoch is not new, for example because more indices have their
+	// fences.
 	force bool
 }
 
-// applyUpdate does what deliver does, for everything that a view can say.
+// applyUpdate makes d the group's newest view. It ignores older views, except for the first one after
+// loseShare. After loseShare, the caller must pass only views that include the member's new incarnation,
+// because an older view would restore indices that another member may have by now.
 func (g *Group) applyUpdate(d viewUpdate) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -62,14 +60,14 @@ func (g *Group) applyUpdate(d viewUpdate) {
 	next.members, next.parts, next.hold = d.members, d.parts, d.hold
 	switch {
 	case cur.share.First >= 0 && share.First < 0 && !g.cfg.Passive:
-		next.recordLoss(share) // the member gave its index up, or the others expelled it
+		next.recordLoss(share) // the member gave up its indices, or the group removed it
 	case share.First >= 0 || g.cfg.Passive || d.inView:
 		next.placed, next.share = true, share
 	}
 	g.swapState(next)
 }
 
-// setStale notes whether the share is stale: the member may not know of newer views.
+// setStale sets Share.Stale.
 func (g *Group) setStale(is bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -82,12 +80,12 @@ func (g *Group) setStale(is bool) {
 	g.swapState(next)
 }
 
-// loseShare takes the index away because the lease was lost. The group continues, and waits for a
-// view that has the member again.
+// loseShare takes away the member's indices, because its lease was lost. The group continues, and waits for
+// a view that includes the member again.
 func (g *Group) loseShare() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.epoch = 0 // the bucket may have been made anew
+	g.epoch = 0 // epochs restart if the bucket was recreated
 	cur := g.state.Load()
 	if cur.ended == nil && (cur.share.First >= 0 || cur.parts.mine() != "") {
 		next := *cur
@@ -96,8 +94,8 @@ func (g *Group) loseShare() {
 	}
 }
 
-// end takes the index away and ends the group for good, because of cause. Only the
-// first call counts.
+// end takes away the member's indices and ends the group permanently with cause. Only the first call has an
+// effect.
 func (g *Group) end(cause error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -109,7 +107,7 @@ func (g *Group) end(cause error) {
 	next.ended = cause
 	g.removeSelf(&next)
 	g.swapState(next)
-	g.cancel(cause) // after replace: a reader that sees the context end must see no index
+	g.cancel(cause) // last, so that a reader who sees the cancellation also sees no index
 }
 
 // removeSelf removes the member from st, and takes its index away if it has one.
@@ -125,9 +123,9 @@ func (g *Group) removeSelf(st *groupState) {
 	st.parts = st.parts.withoutSelf()
 }
 
-// diffForCallbacks returns which indices, or partitions, OnRevoke and OnAssign have to be told of, so
-// that they know units. If peek is set, tell changes nothing. In a strict mode OnRevoke is
-// also told of what only readers have seen, because their work must stop, too.
+// diffForCallbacks returns the arguments for OnRevoke and OnAssign that bring them up to date with units.
+// Unless peek is set, it records them as reported. In a strict mode, lost also has indices that were only
+// visible through Share or Partitions, because work on them must stop, too.
 func (g *Group) diffForCallbacks(units placement.Set, peek bool) (lost, got placement.Set) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -150,7 +148,7 @@ func (st *groupState) held() placement.Set {
 	return st.share.indexSet()
 }
 
-// recordLoss notes in st that the index is lost, with s as the share from now on.
+// recordLoss records that the member has lost its indices, and that s is now its share.
 func (st *groupState) recordLoss(s Share) {
 	st.share, st.lossShare = s, s
 	st.losses++

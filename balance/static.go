@@ -9,20 +9,19 @@ import (
 	"github.com/natsfabric/natsfabric/internal/placement"
 )
 
-// Static returns a group of fixed shape, without a server. This member has the indices first
-// to first+workers-1 out of 0 to total-1. The caller must make sure that the ranges of the
-// members are disjoint. Everything else is as after [Join]: OnChange is called once before
-// Static returns, and with First -1 when the member leaves, and the caller must call Leave.
-// If workers is 0, cfg.Workers counts; if both are 0, [DefaultWorkers]. If both are set,
-// they must be equal. total must be positive and at most [MaxTotal], and the range must lie
-// inside it. If cfg.Passive is set, the member has no index and sees the total, and first is
-// ignored. cfg.Group and cfg.Settle have no effect. Static returns a [*ConfigError] for
-// arguments that do not fit. The group's Context has the values of ctx. Static does not wait
-// for anything that ctx could end.
+// Static returns a group with a fixed shape, which needs no server. This member has the indices first to
+// first+workers-1, out of 0 to total-1. The caller must ensure that the ranges of the members do not
+// overlap. The Group behaves as after [Join]: OnChange is called once before Static returns, and with First
+// -1 when the caller calls Leave.
 //
-// The epoch is 1, and grows with each SetWorkers. SetWorkers takes effect at once, and fails
-// if the range would leave the total. Leaving does not change Total, because the other
-// members rely on it.
+// If workers is 0, cfg.Workers applies, and [DefaultWorkers] if that is 0, too. If both are set, they must
+// be equal. total must be between 1 and [MaxTotal], and the range must lie inside it. Otherwise Static
+// returns a [*ConfigError]. With cfg.Passive, the member has no index and first is ignored. cfg.Group and
+// cfg.Settle have no effect. Static does not block, and uses ctx only for the values of the group's
+// Context.
+//
+// The epoch starts at 1 and grows with each SetWorkers, which takes effect at once and fails if the range
+// would exceed the total. Leaving does not change Total, because the other members rely on it.
 func Static(ctx context.Context, first, workers, total int, cfg Config) (*Group, error) {
 	if cfg.Workers != 0 && workers != 0 && cfg.Workers != workers {
 		return nil, &ConfigError{"Workers", fmt.Sprintf("%d in Config, %d as argument", cfg.Workers, workers)}
@@ -54,12 +53,12 @@ func Static(ctx context.Context, first, workers, total int, cfg Config) (*Group,
 	return g, nil
 }
 
-// A staticSource is the source of a group that was made by Static. It knows no other members.
+// A staticSource is the viewSource of a group that came from Static. It knows no other members.
 type staticSource struct {
 	g            *Group
 	first, total int
 
-	mu    sync.Mutex // held over a grant, so that epochs arrive in order; guards epoch
+	mu    sync.Mutex // held during publishView, so that epochs arrive in order; guards epoch
 	epoch uint64
 }
 
@@ -74,7 +73,7 @@ func (s *staticSource) checkRange(n int) error {
 	return nil
 }
 
-// publishView makes n workers the group's next view.
+// publishView applies a new view in which the member has n workers.
 func (s *staticSource) publishView(n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -91,8 +90,7 @@ func (s *staticSource) setWorkers(_ context.Context, n int) error {
 	return nil
 }
 
-// setReady refuses false, because a group of fixed shape has no place for members that are
-// not ready.
+// setReady refuses false, because no other member of a static group could take over the work.
 func (s *staticSource) setReady(_ context.Context, ready bool) error {
 	if !ready {
 		return &ConfigError{"NotReady", "the place of a static member is fixed"}

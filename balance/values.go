@@ -14,7 +14,8 @@ import (
 
 func valueKey(group, key string) string { return lease.KeyValue(group, token.WritePID(key)) }
 
-// checkKey returns a [*NameError] unless key follows the rules for PIDs. No key is reserved, though.
+// checkKey returns a [*NameError] unless key has the syntax of a PID. Unlike PIDs, keys have no reserved
+// names.
 func checkKey(key string) error {
 	if bad, ok := errors.AsType[*NameError](token.CheckPID(key)); ok && key != token.External {
 		return &NameError{Field: "key", Name: key, Reason: bad.Reason}
@@ -22,13 +23,15 @@ func checkKey(key string) error {
 	return nil
 }
 
-// Put stores value under key in the fabric's bucket, if the member has the index, or
-// partition. Once the index has been granted to another member, the server refuses the
-// write, however long the request was on its way and whatever this process believes. Put
-// then returns an error wrapping [ErrNotHeld]. Keys follow the rules for PIDs, and belong to
-// the group. The caller decides which index guards which key. After an error that wraps
-// neither ErrNotHeld nor [ErrNotStrict], value may have been stored, or may still be stored
-// later. Values are for checkpoints and the like, at most some 100 KiB.
+// Put stores value under key in the fabric's bucket, provided that the member has the index or partition.
+// Once another member holds the index, the server refuses the write, however long it was delayed, and Put
+// returns an error wrapping [ErrNotHeld].
+//
+// Keys belong to the group and have the syntax of PIDs. The caller decides which index protects which key.
+// Values are meant for checkpoints of up to about 100 KiB.
+//
+// After an error that wraps neither ErrNotHeld nor [ErrNotStrict], the outcome is unknown: value may have
+// been stored, or may still be stored later.
 func (g *Group) Put(ctx context.Context, index int, key string, value []byte) error {
 	return g.put(ctx, index, nil, key, value)
 }
@@ -67,8 +70,8 @@ func (g *Group) put(ctx context.Context, index int, token *uint64, key string, v
 		case err == nil:
 			return nil
 		case errors.Is(err, kv.ErrRefused):
-			// A server that was deposed may not know our fence, and refuse the write for that reason. So a
-			// refusal counts only if there is a newer fence, or if the refusals go on for two leases.
+			// A deposed server may not know our fence yet, and refuse the write for that reason. So a
+			// refusal is final only if a newer fence exists, or if refusals continue for two leases.
 			if refused.IsZero() {
 				refused = time.Now()
 			}
@@ -87,10 +90,9 @@ func (g *Group) put(ctx context.Context, index int, token *uint64, key string, v
 	}
 }
 
-// Get returns the value that any member stored last under key with Put, or nil if there is none.
-// It never returns an older value, so a member can continue from what the holder before it has
-// left. Get costs a write: it stores the value again, and the server accepts this only if the
-// value is still the newest.
+// Get returns the value that any member last stored under key with Put, or nil if there is none. It never
+// returns a stale value, so a member can resume from the previous holder's checkpoint. To ensure that, Get
+// costs a write: it stores the value again with compare-and-set.
 func (g *Group) Get(ctx context.Context, key string) ([]byte, error) {
 	m := g.member
 	if g.strictReconciler() == nil {
@@ -106,8 +108,8 @@ func (g *Group) Get(ctx context.Context, key string) ([]byte, error) {
 	return value, nil
 }
 
-// readNewest reads the value of a key, and makes sure that no newer value exists. A write whose
-// outcome is unknown does no harm, because it can only replace the value that it repeats.
+// readNewest reads a key, and confirms with compare-and-set that the value is current. A write with an
+// unknown outcome is harmless, because it can only replace the value by itself.
 func readNewest(ctx context.Context, b *kv.Bucket, key string) ([]byte, error) {
 	for n := 0; ; n++ {
 		e, err := b.Get(ctx, key)

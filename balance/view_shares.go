@@ -5,7 +5,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// placements returns the places of all members in the view, and the total.
+// placements returns the placements of all members of v, and the total. The placement of the PID self is
+// marked as the caller's.
 func placements(self string, v *roster.View) (placed []Placed, total int) {
 	if !placement.ParseKind(v.Kind).ListsIndices() {
 		placed, total = assignContiguous(self, requestsOf(v))
@@ -23,7 +24,8 @@ func placements(self string, v *roster.View) (placed []Placed, total int) {
 	return placed, total
 }
 
-// shareInView returns the share that placements gives to self, and allocates nothing for the others.
+// shareInView returns the share that placements would give to self, without allocating for the other
+// members.
 func shareInView(self string, v *roster.View) Share {
 	s := Share{First: -1}
 	if placement.ParseKind(v.Kind).ListsIndices() {
@@ -41,8 +43,8 @@ func shareInView(self string, v *roster.View) Share {
 	return s
 }
 
-// requestsOf returns what each member of a view asks for. A member that may get nothing now
-// counts as passive.
+// requestsOf returns the request of each member of v. A member that may get no work at the moment counts as
+// passive.
 func requestsOf(v *roster.View) []workerRequest {
 	wants := make([]workerRequest, len(v.Members))
 	for i, m := range v.Members {

@@ -5,10 +5,11 @@ import (
 	"runtime"
 )
 
-// Goroutine returns the number of the calling goroutine. A function can so find out whether a callback has called it.
-// Go shows that number only in the first line of a stack trace, whose text it does not promise: see TestGoroutine.
+// Goroutine returns the ID of the calling goroutine, with which a function can detect that a callback has
+// called it. Go exposes the ID only in the first line of a stack trace, whose format may change: see
+// TestGoroutine.
 func Goroutine() (n uint64) {
 	var trace [64]byte
-	fmt.Sscanf(string(trace[:runtime.Stack(trace[:], false)]), "goroutine %d", &n) // n stays 0 if the text is another one
+	fmt.Sscanf(string(trace[:runtime.Stack(trace[:], false)]), "goroutine %d", &n) // n stays 0 if the format differs
 	return n
 }

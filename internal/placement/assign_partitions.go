@@ -7,18 +7,16 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// assignZone gives each of the partitions 0 to parts-1 to one of the holders, by weight,
-// and moves as few as possible. If a holder's fair part is not a whole number, the holder
-// gets that number rounded down or up, and never more. Among all such assignments,
-// assignParts chooses one that takes the fewest partitions from their holders. It also gives
-// out the partitions that nobody has; these do not count as moved.
+// assignZone divides the partitions 0 to parts-1 among the holders by weight. Each holder's target is its
+// exact share, rounded up or down. Among all such assignments, assignZone chooses one that moves the fewest
+// partitions.
 //
-// At most budget partitions are moved; a negative budget means no limit. Partitions above a
-// holder's fair part that the budget does not cover stay with the holder until the next
-// call.
+// At most budget partitions move; a negative budget means no limit. A surplus that the budget does not
+// cover stays with its holder until the next call. Partitions without an owner are always assigned, and do
+// not count as moved.
 //
-// hs must be sorted. If two holders have the same partition, the first one keeps it. If no
-// holder has any weight, nobody gets a partition.
+// hs must be sorted by PID. If two holders have the same partition, the first keeps it. If no holder has
+// any weight, nobody gets a partition.
 func assignZone(hs []Holder, parts, budget int) []Set {
 	rest := spansBelow(parts)
 	has := make([][]span, len(hs))
@@ -54,8 +52,8 @@ func assignZone(hs []Holder, parts, budget int) []Set {
 	return given
 }
 
-// AssignPartitions gives out all partitions in each zone separately. members and hs describe the
-// same members in the same order.
+// AssignPartitions divides the partitions in each zone separately: see assignZone. members and hs describe
+// the same members in the same order.
 func AssignPartitions(members []*roster.Member, k Kind, hs []Holder, parts, budget int) []Set {
 	zones := map[string][]int{}
 	for i, m := range members {
@@ -74,11 +72,10 @@ func AssignPartitions(members []*roster.Member, k Kind, hs []Holder, parts, budg
 	return given
 }
 
-// quotas returns how many partitions each holder should have: its part by weight, rounded
-// down, and one more for some holders, so that all partitions are given out. The extra
-// partitions go first to holders that already have one more, then to those with the largest
-// remainder, then to the zone that has the least so far. quotas returns nil if nobody has
-// any weight.
+// quotas returns how many partitions each holder should have: its exact share by weight, rounded down, plus
+// one for as many holders as partitions remain. The remaining partitions go first to holders that already
+// have an extra one, then to those with the largest remainder, then to the zone that is furthest below its
+// share. quotas returns nil if nobody has any weight.
 func quotas(hs []Holder, has [][]span, parts int) []int {
 	var sum int64
 	for _, h := range hs {
@@ -90,7 +87,7 @@ func quotas(hs []Holder, has [][]span, parts int) []int {
 	want := make([]int, len(hs))
 	left := parts
 	var up []roundUpCandidate
-	zones := map[string]int64{} // how much more than its exact part a zone has, times sum
+	zones := map[string]int64{} // each zone's surplus over its exact share, times sum
 	for i, h := range hs {
 		exact := int64(parts) * int64(h.Weight)
 		want[i] = int(exact / sum)
@@ -102,7 +99,7 @@ func quotas(hs []Holder, has [][]span, parts int) []int {
 	}
 	slices.SortStableFunc(up, roundUpCandidate.compare)
 	for len(up) > 0 && left > 0 {
-		equal := 1 // among holders with the same claim to one more, the zones decide
+		equal := 1 // among equal candidates, the zones decide
 		for equal < len(up) && up[0].compare(up[equal]) == 0 {
 			equal++
 		}
@@ -129,12 +126,12 @@ func quotas(hs []Holder, has [][]span, parts int) []int {
 	return want
 }
 
-// A roundUpCandidate is a holder whose fair part is not a whole number.
+// A roundUpCandidate is a holder whose exact share is not a whole number.
 type roundUpCandidate struct {
 	holder    int
 	zone      string
 	remainder int64
-	hasExtra  bool // the holder already has more than its part rounded down
+	hasExtra  bool // it already has more than its share rounded down
 }
 
 func (f roundUpCandidate) compare(o roundUpCandidate) int {

@@ -1,7 +1,6 @@
 package placement
 
-// A Holder is a member and what it has now. The assignments that depend on the previous one
-// use it.
+// A Holder is the input of an assignment for one member: its request, and what it has now.
 type Holder struct {
 	PID     string
 	Workers int // 0: it gets nothing
@@ -10,11 +9,11 @@ type Holder struct {
 	Has     Set
 }
 
-// AssignSticky gives each holder as many indices as it has workers, out of 0 to total-1,
-// where total is the number of all workers. A holder keeps an index that is below the new
-// total as long as it has enough workers. So a join moves nothing. When workers go, only the
-// indices at or above the new total and those that were given up get another holder. hs must
-// be sorted. If two holders have the same index, the first one keeps it.
+// AssignSticky gives each holder one index per worker, out of 0 to total-1, and moves as few as possible. A
+// holder keeps its indices below the new total, as far as it has workers for them. So a join moves nothing,
+// and a departure moves only the freed indices and those at or above the new total.
+//
+// hs must be sorted by PID. If two holders have the same index, the first keeps it.
 func AssignSticky(hs []Holder) (given []Set, total int) {
 	counts := make([]int, len(hs))
 	for i, h := range hs {

@@ -16,11 +16,11 @@ const (
 	StrictEpoch
 )
 
-// A Kind is how a group divides its work. All members must agree on it. The view contains it
-// as text. The zero kind divides the work as libcluster does.
+// A Kind is how a group divides its work. All members must agree on it, and the view stores it as text. The
+// zero Kind gives contiguous indices without guarantees, as libcluster does.
 type Kind struct {
 	Sticky, Partitioned bool
-	PerZone             bool // only with parts: each zone has all partitions
+	PerZone             bool // each zone has all partitions; needs Partitioned
 	Mode                Mode
 }
 
@@ -53,7 +53,7 @@ func ParseKind(s string) Kind {
 	return Kind{}
 }
 
-// Kinds are all valid Kinds.
+// Kinds lists all valid kinds.
 var Kinds = func() (all []Kind) {
 	for _, mode := range []Mode{Default, StrictIndex, StrictEpoch} {
 		all = append(all, Kind{Mode: mode}, Kind{Sticky: true, Mode: mode}, Kind{Partitioned: true, Mode: mode}, Kind{Partitioned: true, PerZone: true, Mode: mode})
@@ -61,8 +61,8 @@ var Kinds = func() (all []Kind) {
 	return all
 }()
 
-// ListsIndices reports whether a view of this kind lists the indices of each member. Otherwise
-// the indices follow from the members.
+// ListsIndices reports whether a view of this kind stores each member's indices. Otherwise they follow from
+// the order of the members.
 func (k Kind) ListsIndices() bool { return k.Sticky || !k.Partitioned && k.Strict() }
 
 func (k Kind) Strict() bool { return k.Mode != Default }

@@ -13,9 +13,9 @@ type span struct{ first, n int }
 
 func (s span) end() int { return s.first + s.n }
 
-// Slots are a set of indices or partitions as text, in ascending ranges that do not touch:
-// "0-3,7". So sets can be compared with ==, and a person can read them in a view. Any other
-// text is the empty set, and grants nothing.
+// A Set is a set of indices or partitions, written as ascending ranges that do not touch: "0-3,7". This
+// canonical form can be compared with ==, and is readable in a stored view. Invalid text counts as the
+// empty set, so it grants nothing.
 type Set string
 
 // setOfSpans returns the union of the spans, which may touch and overlap.
@@ -138,8 +138,8 @@ func (s Set) Intersect(o Set) Set { return s.Without(s.Without(o)) }
 // Union returns what is in s or in o.
 func (s Set) Union(o Set) Set { return setOfSpans(append(s.spans(), o.spans()...)) }
 
-// Split returns s for a number of partitions that is factor times as large. Each partition
-// p becomes p, p+parts, p+2*parts and so on, so that every key keeps its holder.
+// Split returns s after the number of partitions has grown from parts by factor. Each partition p becomes
+// p, p+parts, p+2*parts and so on, so that every key keeps its owner.
 func (s Set) Split(parts, factor int) Set {
 	var out []span
 	for k := range factor {
@@ -194,7 +194,7 @@ func spansBelow(n int) []span {
 	return []span{{0, n}}
 }
 
-// subtractSpans returns what is in a and not in b. Both must be as joined returns them.
+// subtractSpans returns what is in a and not in b. Both must come from mergeSpans.
 func subtractSpans(a, b []span) []span {
 	var out []span
 	for _, s := range a {
@@ -218,8 +218,7 @@ func subtractSpans(a, b []span) []span {
 	return out
 }
 
-// cutSpans returns the lowest n indices of the spans, or all if there are fewer, and the
-// rest. The spans must be as joined returns them.
+// cutSpans splits spans into their lowest n indices and the rest. The spans must come from mergeSpans.
 func cutSpans(spans []span, n int) (low, rest []span) {
 	n = max(n, 0)
 	for i, s := range spans {
