@@ -16,8 +16,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// coordinate writes views as long as the grant and the context until last. When one of them has ended, it
-// returns nil. If it sees the view of a later coordinator, it returns an error.
+// coordinate writes views until the grant ends or the context until is canceled, and then returns nil. It
+// returns an error if it finds the view of a later coordinator.
 func (r *Roster) coordinate(until context.Context, g *lease.Grant) error {
 	ctx, cancel := context.WithCancel(g.Context())
 	defer cancel()
@@ -27,7 +27,7 @@ func (r *Roster) coordinate(until context.Context, g *lease.Grant) error {
 		return unlessCanceled(ctx, err)
 	}
 	var count latest.Value[*Membership]
-	failed := make(chan error, 1) // capacity 1: the census ends only once
+	failed := make(chan error, 1) // capacity 1: the member source returns once
 	go func() {
 		failed <- r.cfg.Source(ctx, base, func(c Membership) {
 			c.Members = slices.Clone(c.Members)
@@ -35,7 +35,7 @@ func (r *Roster) coordinate(until context.Context, g *lease.Grant) error {
 		})
 	}()
 	defer func() { cancel(); <-failed; failed <- nil }()
-	if r.cfg.Name == lease.RosterMembers { // one process of the fabric has to remove the pages that others left behind
+	if r.cfg.Name == lease.RosterMembers { // one process per fabric deletes orphaned pages of large records
 		var sweep sync.WaitGroup
 		sweep.Go(func() { r.bucket.SweepUntil(ctx) })
 		defer func() { cancel(); sweep.Wait() }()
@@ -99,19 +99,20 @@ func (r *Roster) coordinate(until context.Context, g *lease.Grant) error {
 	}
 }
 
-// idleBeaconInterval returns how often a coordinator sends a beacon while nothing changes. Each beacon goes to all
-// members. So the server delivers at most 100 of them a second, up to 2000 members.
+// idleBeaconInterval returns how often a coordinator sends a beacon while nothing changes. Each beacon goes
+// to all members, so the interval grows with their number: the server delivers at most 100 beacons a
+// second, up to 2000 members.
 func idleBeaconInterval(members int) time.Duration {
 	return min(max(time.Duration(members)*beaconIntervalPerMember, beaconInterval), maxBeaconInterval)
 }
 
-// untilNextBeacon returns how long to wait for the next beacon, at most d. The beacons of all rosters come at the
-// same moments, so that a node that follows several wakes up only once.
+// untilNextBeacon returns the delay until the next beacon, at most d. The beacons of all rosters are
+// aligned, so that a node that follows several wakes up only once.
 func untilNextBeacon(d time.Duration) time.Duration {
 	return pause.UntilTick(time.Now(), d, beaconInterval)
 }
 
-// unlessCanceled returns nil if ctx has ended, because err is then only a consequence.
+// unlessCanceled returns err, or nil if ctx has ended, because err is then only a consequence.
 func unlessCanceled(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return nil
@@ -119,11 +120,10 @@ func unlessCanceled(ctx context.Context, err error) error {
 	return err
 }
 
-// awaitQuiet waits until the window closes that the step a has opened, and returns the newest count. soon and
-// calm make the window shorter, but only as long as a is still the next step. settle returns nil if ctx
-// ends.
+// awaitQuiet debounces the change a, and returns the newest membership, or nil if ctx ends. soon and calm
+// shorten the wait, but only while a remains the only pending change.
 func (r *Roster) awaitQuiet(ctx context.Context, base *View, count *latest.Value[*Membership], a announcement, soon, calm bool) *Membership {
-	beacons := time.NewTicker(r.cfg.Ceiling / 2) // new members must not believe that nobody coordinates
+	beacons := time.NewTicker(r.cfg.Ceiling / 2) // new members must not conclude that there is no coordinator
 	defer beacons.Stop()
 	now := time.Now()
 	w := debounce{quiet: r.cfg.Quiet, ceiling: r.cfg.Ceiling, opened: now, changed: now, followUp: soon, afterIdle: calm}
@@ -135,7 +135,7 @@ func (r *Roster) awaitQuiet(ctx context.Context, base *View, count *latest.Value
 		timer.Reset(time.Until(w.deadline()))
 		select {
 		case <-changed:
-			if w.followUp || w.afterIdle { // a member that leaves is missed first in its wish, and then in the fabric's view
+			if w.followUp || w.afterIdle { // one departure is reported twice: by the member's record, and by the fabric's view
 				if b, _, _ := base.planStep(count.Get()); b.same(a) {
 					continue
 				}
@@ -152,10 +152,11 @@ func (r *Roster) awaitQuiet(ctx context.Context, base *View, count *latest.Value
 	}
 }
 
-// errSuperseded: a coordinator with a higher token has written a view. The bucket may have lost that view since.
+// errSuperseded means that a coordinator with a higher token has written a view, even if the bucket has
+// lost that view since.
 var errSuperseded = errors.New("another coordinator came after")
 
-// loadBaseView reads the view from which this coordinator goes on.
+// loadBaseView reads the view that this coordinator continues from, and returns it with its revision.
 func (r *Roster) loadBaseView(ctx context.Context, g *lease.Grant) (*View, uint64, error) {
 	token := g.Token
 	deposed, _ := g.Deposed()
@@ -168,18 +169,19 @@ func (r *Roster) loadBaseView(ctx context.Context, g *lease.Grant) (*View, uint6
 			}
 			if err == nil {
 				v.unknownFields = kv.RestOf(e.Value, *v)
-				v.rewrite = deposed != "" && v.Token < token // the last coordinator may live, and write until this token stops it
+				v.rewrite = deposed != "" && v.Token < token // a deposed coordinator may be alive, and only a view with this token stops its writes
 			}
 			if known := r.view.Get(); err == nil && v.olderThan(known) {
 				switch {
 				case e.Rev == 0:
-					// The bucket is new. The epochs go on, because followers ignore an older view with the same token.
+					// The bucket was recreated. Continue the epochs, because followers ignore an older view
+					// with the same token.
 					v.Epoch = known.Epoch
 				case known.Token > token:
 					err = errSuperseded // followers would ignore all views of this coordinator
 				default:
-					// A person has removed the view, or the bucket went back in time. The last view that the members
-					// have seen says what they were given.
+					// The view was deleted, or the bucket was rolled back. Continue from the last view that
+					// the members have seen, because it says what they hold.
 					last := *known
 					v, last.rewrite = &last, true
 				}
@@ -222,15 +224,15 @@ func (r *Roster) writeView(ctx context.Context, g *lease.Grant, base *View, rev 
 		if errors.Is(err, kv.ErrReplaced) || !errors.Is(err, kv.ErrRefused) {
 			return nil, 0, err
 		}
-		// The coordinator before has written a view late, so this one goes on from that view.
+		// A late write of the previous coordinator won the compare-and-set, so continue from its view.
 		if base, rev, err = r.loadBaseView(ctx, g); err != nil {
 			return nil, 0, err
 		}
 	}
 }
 
-// keepAnnouncing announces a at each beacon until end is called. So followers do not believe that nobody
-// coordinates while a write takes long.
+// keepAnnouncing repeats a as a beacon until end is called, so that followers do not conclude from a slow
+// write that there is no coordinator.
 func (r *Roster) keepAnnouncing(ctx context.Context, a announcement) (end func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})
@@ -250,12 +252,11 @@ func (r *Roster) keepAnnouncing(ctx context.Context, a announcement) (end func()
 	return func() { cancel(); <-done }
 }
 
-// announce sends a to the followers. A follower that misses it learns of the view from the next beacon, or
-// reads it then.
+// announce sends a to the followers. A follower that misses it catches up at the next beacon.
 func (r *Roster) announce(a announcement) {
 	r.noteCoordinatorHeard()
 	err := r.cfg.Signals.Signal(r.signalKind, a.encode())
-	if err != nil { // the step is too large, or the node is disconnected: announce only the epoch, now or later
+	if err != nil { // the step is too large, or the node is disconnected: try to announce only the epoch
 		if err := r.cfg.Signals.Signal(r.signalKind, beaconOf(a.Epoch, a.Token, a.PID, nil).encode()); err != nil {
 			r.cfg.Logger.Debug("view not announced", "roster", r.cfg.Name, "err", err)
 		}

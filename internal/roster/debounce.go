@@ -2,37 +2,35 @@ package roster
 
 import "time"
 
-// A crowd makes a window longer. For each crowdStep members that came in it, both its times are taken once
-// more, but at most crowdMost times in all. A member that comes with many others is probably not the last
-// one, and each view costs work at every member.
+// A burst of joins lengthens the debounce, because more members are probably about to join, and each view
+// costs work at every member. The quiet time and the ceiling grow by their original length for every
+// burstSize joins, up to a factor of maxBurstFactor.
 const (
 	burstSize      = 16
 	maxBurstFactor = 3
 )
 
-// maxUndelayedMembers is the largest number of members that do not wait for further ones, in a roster without a plan. Tests
-// and demos start that many members, one after another or at the same time, and a view of them costs hardly
-// any work.
+// maxUndelayedMembers is the size up to which a roster without a plan does not wait for further joins.
+// Tests and demos start this few members and want them quickly, and such a view costs hardly any work.
 const maxUndelayedMembers = 3
 
-// ExpectedJoinDelay is how long a process that a census knows a little about will probably take to become a member.
+// ExpectedJoinDelay is how long a process that has begun to join will probably take to become a member.
 const ExpectedJoinDelay = time.Second
 
-// A debounce is the time from the first change that is not in a view until the next view. It has no clock:
-// the caller says what time it is.
+// A debounce decides when pending changes become a view. It reads no clock: the caller sets the times.
 type debounce struct {
-	quiet       time.Duration // how long nothing must change before the window closes
-	ceiling     time.Duration // the longest time that the window is open
+	quiet       time.Duration // the view is written when nothing has changed for this long
+	ceiling     time.Duration // or this long after the first change
 	opened      time.Time
 	changed     time.Time // when the last change came
-	afterIdle   bool      // nothing had changed for long before, so a tenth of quiet is enough, unless there is a crowd
-	followUp    bool      // the changes only continue what a view has begun, so a tenth of quiet is enough
-	small       bool      // there are only few members, with those that come, so a tenth of quiet is enough
-	burstFactor int       // the factor for both times; 1 if there is no crowd
-	expectedBy  time.Time // quiet does not close the window before this time, because more of a crowd will come
+	afterIdle   bool      // the roster was idle before, so a tenth of quiet is enough, except in a burst
+	followUp    bool      // the changes continue a handover, so a tenth of quiet is enough
+	small       bool      // the roster is small, even with the expected members, so a tenth of quiet is enough
+	burstFactor int       // multiplies quiet and ceiling; 1 outside a burst
+	expectedBy  time.Time // the rest of a burst is expected by then, so quiet does not end the wait earlier
 }
 
-// deadline returns when the window closes if nothing changes until then.
+// deadline returns when to write the view if nothing else changes.
 func (d *debounce) deadline() time.Time {
 	times := time.Duration(d.burstFactor)
 	end, last := d.changed.Add(times*d.quiet), d.opened.Add(times*d.ceiling)
@@ -47,8 +45,9 @@ func (d *debounce) deadline() time.Time {
 	return end
 }
 
-// adaptToJoins takes in which members have come since the view before, and which will probably still come. If a
-// member is gone, there is no crowd, because that news must not wait for those that come.
+// adaptToJoins adjusts the wait to the members that have joined since the view before, and those that are
+// expected. If any member has gone, the wait is not lengthened, because a departure must not wait for
+// joins.
 func (d *debounce) adaptToJoins(before *View, c *Membership) {
 	d.small, d.burstFactor, d.expectedBy = false, 1, time.Time{}
 	all := len(c.Members) + c.Expected

@@ -6,22 +6,22 @@ import (
 	"weak"
 )
 
-// The nodes of one process hear the same announcements, and nobody modifies a decoded one. So each is decoded once, and
-// the views of all these nodes have the same members. Otherwise a thousand nodes would keep a million members for each
-// roster, and join a fifth slower. Only time and memory depend on this sharing.
+// decodeCache lets the nodes of one process share decoded announcements, which are immutable. Their views
+// then share their Member values. Without it, a thousand nodes in one process would keep a million members
+// per roster, and join a fifth slower. The cache affects only time and memory.
 var decodeCache struct {
 	sync.Mutex
 	heard [8]weak.Pointer[cachedAnnouncement]
 	next  int
 }
 
-// A cachedAnnouncement is an announcement with the data that it came from.
+// A cachedAnnouncement is an announcement with the bytes that it was decoded from.
 type cachedAnnouncement struct {
 	announcement
 	data []byte
 }
 
-// decodeOnce is decodeAnnouncement, but returns the announcement that another node has from the same data, if it still has it.
+// decodeOnce is decodeAnnouncement with the cache.
 func decodeOnce(data []byte) (*announcement, error) {
 	decodeCache.Lock()
 	defer decodeCache.Unlock()

@@ -7,12 +7,12 @@ import (
 	"time"
 )
 
-// A Sign is a hint that a process has ended, but no proof. The zero Sign is no hint: only the lease
-// decides.
+// A Sign is a kind of evidence that a process has crashed. None is proof. The zero Sign means no evidence,
+// so that only the lease decides.
 type Sign uint8
 
 const (
-	// Closed: the process's connection was closed from its side. The kernel does that when a process ends.
+	// Closed: the client side closed the process's connection, as the kernel does when a process exits.
 	Closed Sign = iota + 1
 	// Dropped: the server has closed the connection, so the process may well be alive.
 	Dropped
@@ -26,18 +26,17 @@ func (s Sign) String() string {
 	return map[Sign]string{Closed: "connection closed", Dropped: "connection dropped by the server", Unheard: "no receiver"}[s]
 }
 
-// A probeResult is the result of asking the server for a process.
+// A probeResult is the outcome of a [Probe].
 type probeResult uint8
 
 const (
-	probeFailed  probeResult = iota // the server could not be asked
-	noResponder                     // nobody receives messages to the process
-	hasResponder                    // somebody receives them
+	probeFailed  probeResult = iota // the server gave no reply
+	noResponder                     // nobody subscribes to the process's messages
+	hasResponder                    // somebody does
 )
 
-// probeDelays says when to ask for a process after a sign: once after first, and again after second. With
-// Closed, the second time is 100 ms after the sign. By then, a process that is alive may have connected
-// again.
+// probeDelays has, for each sign, the delay until the first probe and the delay from then until the second.
+// With Closed, the second probe comes 100 ms after the sign, which gives a live process time to reconnect.
 var probeDelays = [numSigns]struct{ first, second time.Duration }{
 	Closed:  {20 * time.Millisecond, 80 * time.Millisecond},
 	Dropped: {20 * time.Millisecond, 2 * time.Second},
@@ -45,16 +44,17 @@ var probeDelays = [numSigns]struct{ first, second time.Duration }{
 }
 
 const (
-	// If there are signs about more than brakeCount members, and about more than one in brakeShare, within
-	// brakeTime, then the cause is not with these members.
+	// If signs within massFailureWindow concern more than massFailureCount members and more than one in
+	// massFailureDivisor, the cause is probably the network or the server. The detector then ignores them,
+	// and leases decide.
 	massFailureWindow  = time.Second
 	massFailureCount   = 3
 	massFailureDivisor = 10
-	// After a member was found, signs about it are ignored for trustRefuted. After a member was wrongly
-	// held to have failed, they are ignored for trustWronged.
+	// Signs about a member are ignored for ignoreAfterRefuted after a probe has found it, and for
+	// ignoreAfterFalseFailure after it was wrongly declared failed.
 	ignoreAfterRefuted      = time.Second
 	ignoreAfterFalseFailure = time.Minute
-	// reconnectGrace is how long other nodes may take to connect again after this one has.
+	// reconnectGrace is how long other nodes may take to reconnect after this one has.
 	reconnectGrace = 2 * time.Second
 )
 
@@ -64,24 +64,27 @@ type incarnation struct {
 	inc uint64
 }
 
-// failureDetector decides which members a coordinator treats as failed before their lease has run out. It does no
-// I/O and has no clock. It is told what was seen and when, and says for which members to ask the server.
+// A failureDetector decides which members a coordinator treats as failed before their leases have expired.
+// It does no I/O and reads no clock: the caller reports observations with their times, and runs the probes
+// that are due.
 //
-//	            sign                nobody               nobody
-//	trusted ----------> in doubt ----------> suspected ----------> failed
-//	   ^  ^                 |                |   |  ^                 |
-//	   |  |     somebody,   |    somebody    |   |  | the brake,      | renewed
-//	   |  +---- unclear ----+----------------+   |  | unclear         | and somebody,
-//	   |                                         v  |                 | or twice
-//	   +-------------------- renewed ------ left to its lease         |
-//	   +--------------------------------------------------------------+
+//	from          event                                  to
+//	trusted       a sign                                 reported
+//	reported      probe: no responder                    suspected
+//	reported      probe: responder or error              trusted
+//	suspected     probe: no responder                    failed
+//	suspected     probe: responder                       trusted
+//	suspected     probe error, or signs are ignored      leftToLease
+//	leftToLease   a renewal                              trusted
+//	failed        a renewal and a responder, or two      trusted
+//	              renewals
 //
-// If the records say that an incarnation is over, it is forgotten, whatever its state is.
+// An incarnation whose claim says that it has ended is forgotten in any state.
 type failureDetector struct {
 	suspicions map[incarnation]*suspicion
-	// recent has the time of the first sign about each incarnation within the last second.
+	// recent has the time of the first sign about each incarnation within massFailureWindow.
 	recent map[incarnation]time.Time
-	// shy: signs before this time are ignored.
+	// All signs are ignored before ignoreUntil.
 	ignoreUntil time.Time
 }
 
@@ -95,21 +98,21 @@ const (
 	failed
 )
 
-// A suspicion is the state of one incarnation.
+// A suspicion is the detector's state for one incarnation.
 type suspicion struct {
 	state       suspicionState
 	sign        Sign
-	probeAt     time.Time // when to ask; zero while a question is under way, and if none is due
-	renewedOnce bool      // for failed: the incarnation has renewed its lease once since then
-	reprobing   bool      // for in doubt: the incarnation was found, but the server may not be up to date
-	ignoreUntil time.Time // for trusted: signs before this time are ignored
+	probeAt     time.Time // zero while a probe is in flight, or if none is due
+	renewedOnce bool      // in failed: the lease has been renewed once since
+	reprobing   bool      // in reported: the first probe found a responder, which may be outdated
+	ignoreUntil time.Time // in trusted: signs before this time are ignored
 }
 
 func newFailureDetector() *failureDetector {
 	return &failureDetector{suspicions: map[incarnation]*suspicion{}, recent: map[incarnation]time.Time{}}
 }
 
-// observeSign takes in a sign about an incarnation. members is the number of members.
+// observeSign records a sign about an incarnation. members is the size of the fabric.
 func (d *failureDetector) observeSign(now time.Time, id incarnation, s Sign, members int) {
 	if s == 0 || s >= numSigns {
 		return
@@ -130,7 +133,8 @@ func (d *failureDetector) observeSign(now time.Time, id incarnation, s Sign, mem
 	d.suspicions[id] = &suspicion{state: reported, sign: s, probeAt: now.Add(probeDelays[s].first)}
 }
 
-// ignoreSigns ignores signs for some time. Incarnations in doubt are left to their leases.
+// ignoreSigns ignores all signs for span. It also cancels pending probes, so that leases decide about those
+// incarnations.
 func (d *failureDetector) ignoreSigns(now time.Time, span time.Duration) {
 	if until := now.Add(span); until.After(d.ignoreUntil) {
 		d.ignoreUntil = until
@@ -145,8 +149,8 @@ func (d *failureDetector) ignoreSigns(now time.Time, span time.Duration) {
 	}
 }
 
-// dueProbes returns for which incarnations to ask now, in the order of the PIDs, and when to call it again. next
-// is zero if there is nothing to ask later.
+// dueProbes returns the incarnations to probe now, sorted by PID, and when the next probe is due, or zero
+// if none is.
 func (d *failureDetector) dueProbes(now time.Time) (ask []incarnation, next time.Time) {
 	for id, x := range d.suspicions {
 		switch {
@@ -164,12 +168,12 @@ func (d *failureDetector) dueProbes(now time.Time) (ask []incarnation, next time
 	return ask, next
 }
 
-// observeProbe takes in the result of asking. It reports whether an incarnation is suspected, failed or cleared
-// because of it.
+// observeProbe records the result of a probe. It reports whether the incarnation has become suspected,
+// failed or cleared.
 func (d *failureDetector) observeProbe(now time.Time, id incarnation, f probeResult) (changed bool) {
 	x := d.suspicions[id]
 	if x == nil || x.state == trusted || x.state == leftToLease || !x.probeAt.IsZero() {
-		return false // the incarnation is over, or was held back in the meantime
+		return false // the incarnation has ended, or its probes were canceled meanwhile
 	}
 	was := x.state
 	switch {
@@ -179,8 +183,8 @@ func (d *failureDetector) observeProbe(now time.Time, id incarnation, f probeRes
 	case was == failed:
 		return false
 	case f == hasResponder && was == reported && x.sign != Unheard && !x.reprobing:
-		// The server reports the end of a connection before it has forgotten the connection's
-		// subscriptions.
+		// The server reports a closed connection before it has removed that connection's subscriptions, so
+		// probe once more.
 		x.reprobing, x.probeAt = true, now.Add(probeDelays[x.sign].second)
 	case f == hasResponder:
 		*x = suspicion{ignoreUntil: now.Add(ignoreAfterRefuted)}
@@ -197,9 +201,9 @@ func (d *failureDetector) observeProbe(now time.Time, id incarnation, f probeRes
 	return was == suspected && x.state != leftToLease
 }
 
-// observeRenewal takes in a renewal, and reports whether it clears the incarnation. The process may have ended
-// while this renewal was under way. So if the server is being asked, its answer decides. An incarnation
-// that has failed is asked for again, or has to renew its lease twice.
+// observeRenewal records a lease renewal, and reports whether that clears the incarnation. One renewal
+// proves little, because the process may have crashed while it was in flight. So pending probes still
+// decide, and a failed incarnation must also pass a probe or renew a second time.
 func (d *failureDetector) observeRenewal(now time.Time, id incarnation) (changed bool) {
 	x := d.suspicions[id]
 	switch {
@@ -216,12 +220,12 @@ func (d *failureDetector) observeRenewal(now time.Time, id incarnation) (changed
 	return false
 }
 
-// markFailed takes over from the last coordinator that an incarnation has failed.
+// markFailed records a failure that was detected elsewhere, such as by the previous coordinator.
 func (d *failureDetector) markFailed(id incarnation, s Sign) {
 	d.suspicions[id] = &suspicion{state: failed, sign: s}
 }
 
-// forgetOthers is called when the records say who has the PID. inc is 0 if nobody has.
+// forgetOthers drops the state of all incarnations of pid except inc, which now holds its claim.
 func (d *failureDetector) forgetOthers(pid string, inc uint64) {
 	for id := range d.suspicions {
 		if id.pid == pid && id.inc != inc {

@@ -11,10 +11,10 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// onAnnouncement passes an announcement on to the follower.
+// onAnnouncement queues an announcement for follow.
 func (r *Roster) onAnnouncement(from string, data []byte) {
 	a, err := decodeOnce(data)
-	if err != nil || a.PID != from { // a coordinator can speak only for itself
+	if err != nil || a.PID != from { // permissions vouch for from, so any other PID is forged
 		return
 	}
 	select {
@@ -27,9 +27,9 @@ func (r *Roster) onAnnouncement(from string, data []byte) {
 // follow keeps the view up to date until ctx ends.
 func (r *Roster) follow(ctx context.Context) {
 	r.requestRead()
-	var want View // a view that was announced and has not been read
+	var want View // the newest view that was announced and not yet read
 	nudged := r.bucket.Nudged()
-	for n := 0; ctx.Err() == nil; { // n: how many reads have failed
+	for n := 0; ctx.Err() == nil; { // n counts consecutive failed reads
 		every := idleBeaconInterval(len(r.view.Get().Members))
 		timer := time.NewTimer(2*every + rand.N(every))
 		silent := false
@@ -57,7 +57,7 @@ func (r *Roster) follow(ctx context.Context) {
 			n = 0
 			continue
 		}
-		r.clearReadRequests() // this read answers all requests until now
+		r.clearReadRequests() // this read serves all requests so far
 		err := r.refreshView(ctx, &want, silent)
 		if err == nil {
 			n, want = 0, View{}
@@ -67,15 +67,15 @@ func (r *Roster) follow(ctx context.Context) {
 			r.cfg.Logger.Debug("view not read: trying again", "roster", r.cfg.Name, "err", err)
 		}
 		if n++; n >= maxStaleReads {
-			want = View{} // give up, because anybody can send an announcement
+			want = View{} // give up, because the announcement may be forged
 		}
 		r.requestRead()
 	}
 }
 
-// delayRead waits before a read, because all followers of a large view may have missed the same announcement.
-// The more members there are, the longer it may wait. Meanwhile it handles announcements. It returns true
-// if nothing is left to be read, or if ctx has ended. n is how many reads have failed.
+// delayRead adds backoff and jitter before a read, because all followers of a large roster may have missed
+// the same announcement. It keeps applying announcements meanwhile, and returns true if they have made the
+// read unnecessary, or if ctx has ended. n is the number of failed reads.
 func (r *Roster) delayRead(ctx context.Context, n int, want *View) bool {
 	d := r.jitter(time.Millisecond, time.Second)
 	if n > 0 {
@@ -102,8 +102,8 @@ func (r *Roster) delayRead(ctx context.Context, n int, want *View) bool {
 	}
 }
 
-// jitter returns a random time, so that the followers do not all do something at the same moment. Its limit
-// is each for every member, but never more than most. For few members it returns 0.
+// jitter returns a random delay of up to each per member, and never more than most. It returns 0 in a small
+// roster.
 func (r *Roster) jitter(each, most time.Duration) time.Duration {
 	members := len(r.view.Get().Members)
 	if members <= smallRosterSize {
@@ -112,8 +112,7 @@ func (r *Roster) jitter(each, most time.Duration) time.Duration {
 	return rand.N(min(time.Duration(members)*each, most))
 }
 
-// caughtUp reports whether the view is the one that a names, after a was taken. Then a read is not needed any
-// more.
+// caughtUp reports whether applying a has brought the view up to date. If so, it cancels the pending read.
 func (r *Roster) caughtUp(a *announcement, want *View) bool {
 	v := r.view.Get()
 	if v.Token != a.Token || v.Epoch != a.Epoch || v.olderThan(want) {
@@ -124,8 +123,8 @@ func (r *Roster) caughtUp(a *announcement, want *View) bool {
 	return true
 }
 
-// maxStaleReads is how often to look for a view that was announced but is not there. A deposed server may give
-// old answers.
+// maxStaleReads is how often a follower retries reading a view that was announced. A deposed server may
+// return stale reads for a while.
 const maxStaleReads = 20
 
 // applyAnnouncement applies a. It returns false if the view must be read instead.
@@ -134,7 +133,7 @@ func (r *Roster) applyAnnouncement(a *announcement) bool {
 	v := r.view.Get()
 	switch {
 	case v.filtered:
-		return false // there is a coordinator, whose view may be right
+		return false // there is a coordinator again, and its view replaces the filtered one
 	case a.Token == v.Token && a.Epoch == v.Epoch:
 		r.setSuspects(*a)
 		return true
@@ -147,8 +146,8 @@ func (r *Roster) applyAnnouncement(a *announcement) bool {
 	return true
 }
 
-// olderThan reports whether o is newer than v. The token counts first, because epochs begin again in a bucket
-// that was lost and made anew.
+// olderThan reports whether o is newer than v. It compares the tokens first, because epochs restart in a
+// recreated bucket.
 func (v *View) olderThan(o *View) bool {
 	return v.Token < o.Token || v.Token == o.Token && v.Epoch < o.Epoch
 }
@@ -160,7 +159,7 @@ func (r *Roster) advance(v *View) {
 	})
 }
 
-// setSuspects notes which members of the view that a names are suspected.
+// setSuspects copies the suspects of a to the current view, if a refers to that view.
 func (r *Roster) setSuspects(a announcement) {
 	r.view.Update(func(v *View) (*View, bool) {
 		if v.Token != a.Token || v.Epoch != a.Epoch || maps.Equal(v.Suspects, a.Suspects) {
@@ -172,11 +171,13 @@ func (r *Roster) setSuspects(a announcement) {
 	})
 }
 
-// errBehind: a read has returned an older view than the one that was announced.
+// errBehind means that a read returned an older view than the one that was announced.
 var errBehind = errors.New("the view read is older than the one announced")
 
-// refreshView reads the view. It returns errBehind if the view is older than want. A node that only follows leaves out members that
-// are gone: after a silence, and until a coordinator has done the same. The first views of a new one may still have them.
+// refreshView reads the view, and returns errBehind if that is older than want. silent means that no beacon
+// has arrived for long. In that case a node that only follows filters out the members that have gone. It
+// keeps filtering until a coordinator has removed them, because the first views of a new coordinator may
+// still list them.
 func (r *Roster) refreshView(ctx context.Context, want *View, silent bool) (err error) {
 	var v *View
 	if r.cfg.Source == nil && (silent && want.Token == 0 || r.view.Get().filtered) {

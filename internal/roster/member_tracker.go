@@ -12,22 +12,24 @@ import (
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
 
-// A TrackerConfig has what the census of a fabric needs.
+// TrackerConfig configures [TrackMembers].
 type TrackerConfig struct {
 	Session *lease.Session
-	// Foreign is called for each record that is not the fabric's, once for each revision.
+	// Foreign is called once for each revision of a record that natsfabric did not write.
 	Foreign func(error)
-	// Evidence has reports of members that may have ended. If it is nil, only leases count.
+	// Evidence supplies reports of crashed members. If it is nil, only leases count.
 	Evidence *Evidence
 	Probe    Probe // required with Evidence
 	Logger   *slog.Logger
 }
 
-// TrackMembers returns the census of a fabric. It counts every PID whose claim is held and whose session was seen
-// under that incarnation. It leaves out members that have failed according to evidence. The census also
-// ends the sessions whose lease has run out, because only the census follows all sessions. Evidence ends no
-// session: a member that seems to have failed keeps everything that its lease gives it. It is counted again
-// when it has renewed its lease and is found, or has renewed it twice.
+// TrackMembers returns the [MemberSource] of a fabric. A PID is a member if its claim is held and its
+// session was seen under that incarnation, unless evidence says that it has failed.
+//
+// The tracker also ends the sessions whose leases have expired, because it is the only one that watches all
+// sessions. Evidence ends no session: a member that seems to have failed keeps everything that its lease
+// entitles it to. It becomes a member again when it has renewed its lease and passed a probe, or has
+// renewed twice.
 func TrackMembers(cfg TrackerConfig) MemberSource {
 	return func(ctx context.Context, before *View, report func(Membership)) error {
 		sessions, err := cfg.Session.Bucket().Watch(ctx, lease.Sessions)
@@ -40,8 +42,8 @@ func TrackMembers(cfg TrackerConfig) MemberSource {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
-		// Most claims may be of names that never come again. A process that is here has a session, or was
-		// here before.
+		// Most claims may belong to PIDs that never return. So watch only those that have a session or are
+		// in the view.
 		pids, err := cfg.Session.Bucket().WatchSome(ctx, lease.PIDs, func(key string) bool {
 			pid := lease.PIDOf(key)
 			_, here := before.Find(pid)
@@ -64,11 +66,11 @@ func TrackMembers(cfg TrackerConfig) MemberSource {
 	}
 }
 
-// A peerState is what the census knows of one PID.
+// A peerState is what the tracker knows about one PID.
 type peerState struct {
 	held       bool
 	guest      bool          // the session says that the process is no member
-	left       bool          // the last incarnation that ended left by itself
+	left       bool          // the last incarnation ended by Leave
 	inc        uint64        // the claim's revision
 	since      time.Time     // when this claim was first seen
 	session    kv.Entry      // the newest session record
@@ -79,21 +81,21 @@ type peerState struct {
 
 type memberTracker struct {
 	TrackerConfig
-	truncated   bool // the last count left members out, because there were too many
-	recordSize  int  // the size of the members in a record, when it was last computed
-	maxGrowth   int  // by how many bytes the record has grown since, at most
-	memberCount int  // the number of members in the last count, with those that have failed by evidence
+	truncated   bool // the last result omitted members, because they did not fit into a record
+	recordSize  int  // the encoded size of the members when it was last computed
+	maxGrowth   int  // an upper bound for its growth since
+	memberCount int  // in the last result, including members that have failed by evidence
 	initialView *View
-	readClaim   func(key string) // reads a claim
+	readClaim   func(key string) // starts watching a claim
 	peers       map[string]*peerState
-	nextExpiry  time.Time // when the first lease may run out; renewals only put this off
+	nextExpiry  time.Time // no lease expires before this; renewals only postpone it
 
 	detector     *failureDetector
 	probes       sync.WaitGroup
 	probeResults chan completedProbe
 }
 
-// A completedProbe is the result of asking for an incarnation.
+// A completedProbe is the result of probing an incarnation.
 type completedProbe struct {
 	incarnation
 	result probeResult
@@ -142,14 +144,14 @@ func (t *memberTracker) run(ctx context.Context, pids, sessions *kv.Watch, queue
 	}
 }
 
-// handleReport takes a report into account, if it is about a member that is here.
+// handleReport passes a report to the detector, if it is about another current member.
 func (t *memberTracker) handleReport(r report) {
 	if p := t.peers[r.pid]; p != nil && p.held && p.inc == r.inc && r.pid != t.Session.PID() {
 		t.detector.observeSign(time.Now(), r.incarnation, r.sign, t.memberCount)
 	}
 }
 
-// startDueProbes asks the server for the members whose turn it is. It returns when to call it again.
+// startDueProbes starts the probes that are due. It returns when the tracker must wake up next.
 func (t *memberTracker) startDueProbes(ctx context.Context) time.Time {
 	ask, next := t.detector.dueProbes(time.Now())
 	for _, id := range ask {
@@ -167,7 +169,7 @@ func (t *memberTracker) startDueProbes(ctx context.Context) time.Time {
 	return next
 }
 
-// handleProbeResult uses the result of asking. It reports whether this changes the count.
+// handleProbeResult passes a result to the detector, and reports whether the membership has changed.
 func (t *memberTracker) handleProbeResult(a completedProbe) (changed bool) {
 	changed = t.detector.observeProbe(time.Now(), a.incarnation, a.result)
 	if s := t.detector.failedBy(a.incarnation); changed && s != 0 {
@@ -189,7 +191,7 @@ func (t *memberTracker) peer(pid string) *peerState {
 func (t *memberTracker) applyClaims(entries []kv.Entry) (changed bool) {
 	for _, e := range entries {
 		r, err := lease.ParsePID(e)
-		if err != nil { // the record is foreign or absent, which neither grants nor revokes anything
+		if err != nil { // a foreign or absent record neither grants nor revokes anything
 			t.reportForeign(e, err)
 			pid := lease.PIDOf(e.Key)
 			if p, ok := t.peers[pid]; ok && e.Value == nil && !p.held {
@@ -209,8 +211,8 @@ func (t *memberTracker) applyClaims(entries []kv.Entry) (changed bool) {
 			t.nextExpiry = time.Time{}
 			p.challenger = t.Session.Challenger(r.PID, e.Rev)
 			p.challenger.See(p.session)
-			// The session of a member may be missing at the moment. A missing session does not prove that the member
-			// has ended.
+			// Keep a member of the previous view even if its session is missing, because that does not
+			// prove that it has ended.
 			if m, ok := t.initialView.Find(r.PID); ok && m.Inc == e.Rev && p.member.Inc == 0 {
 				t.setMember(p, m)
 			}
@@ -224,7 +226,7 @@ func (t *memberTracker) applyClaims(entries []kv.Entry) (changed bool) {
 func (t *memberTracker) applySessions(entries []kv.Entry) (changed bool) {
 	for _, e := range entries {
 		p := t.peer(lease.PIDOf(e.Key))
-		renewed := p.session.Rev != 0 && e.Rev > p.session.Rev // the session was renewed: this is not the first record that was read
+		renewed := p.session.Rev != 0 && e.Rev > p.session.Rev // false for the first record that is read
 		p.session = e
 		if p.inc == 0 && e.Value != nil {
 			t.readClaim(lease.KeyPID(lease.PIDOf(e.Key)))
@@ -238,7 +240,7 @@ func (t *memberTracker) applySessions(entries []kv.Entry) (changed bool) {
 			p.lease = 0
 			continue
 		}
-		if p.member.Inc != r.Inc || p.lease == 0 || r.Lease() < p.lease { // more than the renewal has changed
+		if p.member.Inc != r.Inc || p.lease == 0 || r.Lease() < p.lease { // the lease may expire earlier than nextExpiry
 			t.nextExpiry = time.Time{}
 		}
 		p.lease, p.guest = r.Lease(), r.Guest
@@ -260,15 +262,15 @@ func (t *memberTracker) setMember(p *peerState, m *Member) {
 	t.maxGrowth += m.size()
 }
 
-// reportForeign passes on a record that exists, but is not the fabric's.
+// reportForeign reports a record that exists but cannot be parsed.
 func (t *memberTracker) reportForeign(e kv.Entry, err error) {
 	if e.Value != nil {
 		t.Foreign(err)
 	}
 }
 
-// members returns all members that are here. If there are too many, it returns the oldest, so that a member
-// keeps its place, whoever joins.
+// members returns the current members. If they do not fit into a view, it returns the oldest, so that a
+// join never displaces a member.
 func (t *memberTracker) members() (list []*Member) {
 	t.memberCount = 0
 	for _, p := range t.peers {
@@ -295,8 +297,8 @@ func (t *memberTracker) members() (list []*Member) {
 	return list
 }
 
-// expectedMembers returns how many processes have lately claimed a PID, and are not members yet because their
-// session is missing. until is when the last of them will probably be one.
+// expectedMembers returns how many processes have just claimed a PID but have no session yet, and by when
+// the last of them will probably have one.
 func (t *memberTracker) expectedMembers(now time.Time) (n int, until time.Time) {
 	for _, p := range t.peers {
 		if by := p.since.Add(ExpectedJoinDelay); p.held && p.member.Inc != p.inc && now.Before(by) {
@@ -309,14 +311,14 @@ func (t *memberTracker) expectedMembers(now time.Time) (n int, until time.Time) 
 	return n, until
 }
 
-// departureLookup returns a function that tells how a member ended. The member has failed if its claim says so, or if
-// there is evidence. If there is no claim any more, the member left long ago: the server keeps the claims of
-// those that failed for much longer.
+// departureLookup returns a function that says how a member departed. The member has failed if its claim or
+// evidence says so. A member without a claim left long ago, because the server keeps the claims of failed
+// members much longer.
 func (t *memberTracker) departureLookup() func(*Member) Departure {
 	died := make(map[string]bool, len(t.peers))
 	signs := make(map[incarnation]Sign)
 	for pid, p := range t.peers {
-		died[pid] = !p.left && !(p.held && p.guest) // a coordinator of 0.2.0 lists guests
+		died[pid] = !p.left && !(p.held && p.guest) // a coordinator of release 0.2.0 lists guests as members
 		if id := (incarnation{pid, p.inc}); t.detector.failedBy(id) != 0 {
 			signs[id] = t.detector.failedBy(id)
 		}
@@ -327,7 +329,7 @@ func (t *memberTracker) departureLookup() func(*Member) Departure {
 	}
 }
 
-// expireLeases ends the sessions whose lease has run out, and returns when to look again.
+// expireLeases ends the sessions whose leases have expired, and returns the time until the next one may.
 func (t *memberTracker) expireLeases(ctx context.Context) time.Duration {
 	next := time.Hour
 	for _, p := range t.peers {

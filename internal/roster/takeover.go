@@ -10,21 +10,24 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// A coordinator that seems to have ended is replaced at once, and not when its lease has run out (ADR 4). The evidence is
-// that the server, asked twice, knows no receiver for it. Silence is no evidence: a busy coordinator is late, too.
+// A coordinator that seems to have crashed is replaced at once, without waiting for its lease (see
+// docs/internals/decisions/views.md). The evidence is that two probes find no responder. Missing beacons
+// are no evidence, because a busy coordinator is late, too.
 
 const (
-	// newcomerProbeGap is the time between the two questions of a newcomer, which needs a view. A standby takes as long as a
-	// coordinator does with any other member. By then, a process that lives may have connected again.
+	// newcomerProbeGap is the delay between the two probes with which a joining node checks that the
+	// coordinator is gone. It is short, because that node cannot work without a view. A standby uses the
+	// usual probeDelays, which give a live coordinator time to reconnect.
 	newcomerProbeGap = 80 * time.Millisecond
-	// firstPollInterval is how often the first standby in line polls the coordinator of the fabric, if it is in a balance
-	// group. The second polls every askLater, the third every two askLater, and so on.
+	// A standby that is in a balance group polls the fabric's coordinator. The first in line does so every
+	// firstPollInterval, the second every pollIntervalStep, the third every two pollIntervalStep, and so
+	// on.
 	firstPollInterval = 250 * time.Millisecond
 	pollIntervalStep  = time.Second
 )
 
-// claimPolicy returns how to acquire the claim. A node that is not near is a newcomer, and does not wait for a coordinator
-// that is there.
+// claimPolicy returns how to acquire the claim. A node that is no standby is a newcomer, which does not
+// wait for a live coordinator.
 func (r *Roster) claimPolicy(standby bool) lease.Policy {
 	p := lease.Policy{Free: !standby}
 	switch {
@@ -47,8 +50,8 @@ func (r *Roster) fabricRoster() *Roster {
 	return r
 }
 
-// probeTwice asks the server for pid twice, with a pause in between. It reports whether it found nobody both times. If this
-// node has just connected again, absent waits first, because pid may be about to do the same.
+// probeTwice reports whether two probes of pid, with the delay between in between, both find no responder.
+// If this node has just reconnected, it waits longer, because pid may be reconnecting too.
 func (r *Roster) probeTwice(ctx context.Context, pid string, between time.Duration) bool {
 	cfg := r.fabricRoster().cfg
 	if cfg.Probe.run(ctx, pid) != noResponder || pause.For(ctx, between) != nil {
@@ -60,38 +63,42 @@ func (r *Roster) probeTwice(ctx context.Context, pid string, between time.Durati
 	return cfg.Probe.run(ctx, pid) == noResponder
 }
 
-// checkAbsentAsNewcomer returns nil if the coordinator h is absent now, and has not placed this node meanwhile.
+// checkAbsentAsNewcomer returns nil if the coordinator h is absent, and has not added this node to the view
+// meanwhile.
 func (r *Roster) checkAbsentAsNewcomer(ctx context.Context, h lease.Holder) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	wg.Go(func() { // a view with this node answers the question
+	wg.Go(func() { // a view that includes this node proves that h is alive
 		defer cancel()
 		_ = r.Await(ctx, func(v *View) (bool, <-chan struct{}, error) { return r.isMemberOf(v), nil, nil })
 	})
 	if !r.probeTwice(ctx, h.PID, newcomerProbeGap) {
 		return lease.ErrTaken
 	}
-	// If the view has this node, the coordinator lives, and its messages do not arrive here. Two servers may have lost each other.
+	// If the stored view includes this node, the coordinator is alive and only its messages do not arrive,
+	// for example because two servers have lost their route.
 	if v, err := r.readStoredView(ctx); err != nil || r.isMemberOf(v) {
 		r.requestRead()
 		return lease.ErrTaken
 	}
-	if r.cfg.Members != nil { // the group has the coordinator as a member for as long as the fabric has
+	if r.cfg.Members != nil { // the group keeps h as a member until the fabric drops it
 		r.fabricRoster().cfg.Evidence.Report(h.PID, h.Inc, Unheard)
 	}
 	return nil
 }
 
-// isMemberOf reports whether v has the present incarnation of this node.
+// isMemberOf reports whether v includes the current incarnation of this node.
 func (r *Roster) isMemberOf(v *View) bool {
 	st, _ := r.cfg.Session.State()
 	m, _ := v.Find(r.cfg.Session.PID())
 	return st.Hold != nil && m.Inc == st.Hold.Incarnation
 }
 
-// reportAbsentCoordinator is for a newcomer that may not coordinate. If the coordinator is absent, knock reports that to those who may.
+// reportAbsentCoordinator runs on a joining node that may not become coordinator. If the node is not in the
+// view yet, it probes the coordinator. If the probe finds no responder, it reports that to the nodes that
+// may take over.
 func (r *Roster) reportAbsentCoordinator(ctx context.Context) {
 	err := r.Await(ctx, func(v *View) (bool, <-chan struct{}, error) { return v.Epoch > 0, nil, nil })
 	v, fabric := r.view.Get(), r.fabricRoster()
@@ -101,8 +108,8 @@ func (r *Roster) reportAbsentCoordinator(ctx context.Context) {
 	}
 }
 
-// awaitDepartureFromFabric returns nil when the coordinator h of a group has departed from the fabric's view. The coordinator of the
-// fabric has asked the server for it then.
+// awaitDepartureFromFabric returns nil when h, the coordinator of a group, has departed from the fabric's
+// view. The fabric's coordinator has already probed it then.
 func (r *Roster) awaitDepartureFromFabric(ctx context.Context, h lease.Holder) error {
 	return r.cfg.Members.Await(ctx, func(v *View) (bool, <-chan struct{}, error) {
 		m, _ := v.Find(h.PID)
@@ -111,11 +118,11 @@ func (r *Roster) awaitDepartureFromFabric(ctx context.Context, h lease.Holder) e
 	})
 }
 
-// awaitAbsenceAsStandby returns nil when the coordinator h of the fabric is absent. It asks at once, and after each report
-// about h.
+// awaitAbsenceAsStandby returns nil when h, the fabric's coordinator, is absent. It probes at once, and
+// after each report about h.
 func (r *Roster) awaitAbsenceAsStandby(ctx context.Context, h lease.Holder) error {
 	var reported <-chan struct{}
-	if r.isMemberOf(r.view.Get()) { // a crowd of newcomers does not listen
+	if r.isMemberOf(r.view.Get()) { // in a burst of joins, the newcomers need not all subscribe
 		signs, stop, err := r.cfg.Evidence.listen(h.PID)
 		if err != nil {
 			return err
@@ -131,9 +138,9 @@ func (r *Roster) awaitAbsenceAsStandby(ctx context.Context, h lease.Holder) erro
 	return nil
 }
 
-// awaitProbeTrigger waits until there is a reason to ask for the coordinator pid. Without a report, a node asks only while it
-// waits for a view. If its shares depend on the coordinator, it polls, and a 503 is such a report. So an idle fabric
-// without groups sends nothing more.
+// awaitProbeTrigger waits for a reason to probe the coordinator pid: a report, or a delay while this node
+// is not in the view. A member of a balance group also polls, because its share depends on the coordinator;
+// a poll without a responder counts as a report. So an idle fabric without groups sends no probes.
 func (r *Roster) awaitProbeTrigger(ctx context.Context, pid string, asked time.Time, reported <-chan struct{}) error {
 	for {
 		v, newer := r.view.Load()
@@ -160,15 +167,16 @@ func (r *Roster) awaitProbeTrigger(ctx context.Context, pid string, asked time.T
 	}
 }
 
-// A takeover says how this node has become the coordinator.
+// A takeover says how this node became the coordinator.
 type takeover struct {
-	incarnation      // from which it has taken the claim on evidence; zero if the claim was free
-	newcomer    bool // it did not stand by, so its two questions came sooner than those for any other member
+	incarnation      // the coordinator that was deposed; zero if the claim was free
+	newcomer    bool // this node was no standby, so it used the short newcomerProbeGap
 }
 
-// probeAfterTakeover is for a coordinator that has taken over on evidence, or as a newcomer. Other members may have died with the
-// one before, and nobody took reports meanwhile. So it asks for that one, and for some more members of the last view. If
-// it finds many gone, the cause is probably not with them: see doubts.
+// probeAfterTakeover runs on a coordinator that has deposed its predecessor or is a newcomer. Other members
+// may have crashed together with the predecessor, while nobody collected reports. So it probes the
+// predecessor and some members of the last view. If many are absent, the failureDetector leaves them to
+// their leases.
 func (t *memberTracker) probeAfterTakeover(ctx context.Context, queue *reportQueue) {
 	last := queue.takeover
 	if last.pid == "" && !last.newcomer {

@@ -23,9 +23,9 @@ type Step struct {
 	Departure Departure
 }
 
-// Steps yields the steps from one view to another: first the members that are gone, then those that are
-// new, changed, suspected, and no longer suspected, each in the order of the PIDs. changed reports whether
-// a difference within one incarnation counts as a step. If both views have the same *Member, there is none.
+// Steps yields the steps from one view to another: first the departures, and then the joins, changes and
+// suspicions in the order of the PIDs. changed decides whether a difference within one incarnation is a
+// step. It is not called if both views share the same *Member.
 func Steps(from, to *View, changed func(old, m *Member) bool) iter.Seq[Step] {
 	return func(yield func(Step) bool) {
 		_, olds, news := ChangedRange(from, to)
@@ -58,9 +58,9 @@ func Steps(from, to *View, changed func(old, m *Member) bool) iter.Seq[Step] {
 	}
 }
 
-// ChangedRange returns the members of two views without those that both have at the beginning and at the end.
-// first is how many there are at the beginning. A step changes only few of a thousand members, and each
-// node looks at every step.
+// ChangedRange returns the members of two views without their common prefix and suffix. first is the length
+// of the prefix. This is a fast path: a step usually changes few of many members, and every node processes
+// every step.
 func ChangedRange(from, to *View) (first int, olds, news []*Member) {
 	olds, news = from.Members, to.Members
 	none := len(from.Suspects) == 0 && len(to.Suspects) == 0

@@ -12,15 +12,15 @@ import (
 	"github.com/natsfabric/natsfabric/internal/kv"
 )
 
-// The record of a view has its members and departures in one compressed field. This field
-// is the announcement that leads from an empty view to this one. A member needs a sixth of its size in
-// JSON, or less. Release 0.1.0 stored them as JSON, which ParseView reads, too.
+// A stored view keeps its members and departures in one compressed field: the announcement that leads from
+// an empty view to this one. That takes a sixth of the size of JSON, or less. ParseView also reads the
+// plain JSON of release 0.1.0.
 
-// maxCompressionRatio limits the unpacked size of the members and departures: it may be maxRatio times the size of a
-// record. A reader never allocates more, whatever the record says.
+// maxCompressionRatio limits the decompressed size of the members and departures to this multiple of the
+// largest record, so that a forged record cannot exhaust memory.
 const maxCompressionRatio = 16
 
-// compressors keeps the writers that compress, because each takes more than a megabyte.
+// compressors pools the writers, because each takes more than a megabyte.
 var compressors = sync.Pool{New: func() any {
 	w, _ := flate.NewWriter(nil, flate.BestSpeed) // this fails only for unknown levels
 	return w
@@ -69,10 +69,10 @@ func decompress(packed []byte) ([]byte, error) {
 // encodedSize returns how many bytes the members take in a record.
 func encodedSize(members []*Member) int {
 	data := announcement{Set: members}.encode()
-	return max(base64.StdEncoding.EncodedLen(len(compress(data))), len(data)/maxCompressionRatio) // either size can be too large
+	return max(base64.StdEncoding.EncodedLen(len(compress(data))), len(data)/maxCompressionRatio) // both the compressed and the raw size are limited
 }
 
-// truncateToFit returns the members that fit into a record, counted from the first, and their size in it.
+// truncateToFit returns the longest prefix of members that fits into a record, and its encoded size.
 func truncateToFit(members []*Member) ([]*Member, int) {
 	total := encodedSize(members)
 	if total <= maxMemberBytes {
@@ -82,7 +82,7 @@ func truncateToFit(members []*Member) ([]*Member, int) {
 	return members[:n], maxMemberBytes
 }
 
-// Full reports whether a view has no room for another member as large as the largest.
+// Full reports whether another member of the size of the largest would not fit into the view's record.
 func (v *View) Full() bool {
 	largest := 0
 	for _, m := range v.Members {

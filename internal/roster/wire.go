@@ -10,9 +10,9 @@ import (
 	"unsafe"
 )
 
-// An announcement goes to every follower, and after a thousand joins it has a thousand members. JSON would
-// cost each follower milliseconds, and a copy of every string. So an announcement is a sequence of varints
-// and of strings with their lengths. The strings of a decoded one share the memory of the message.
+// An announcement goes to every follower, and may list a thousand members. JSON would cost each follower
+// milliseconds and a copy of every string. So the encoding is a sequence of varints and length-prefixed
+// strings, and decoded strings share the memory of the message.
 
 // wireVersion is the first byte of every announcement. A follower that does not know the version reads the
 // view instead.
@@ -66,8 +66,7 @@ func (a announcement) hasUnknownFields() bool {
 	return slices.ContainsFunc(a.Set, func(m *Member) bool { return len(m.More) > 0 })
 }
 
-// Most members of a fabric ask for nothing, and most members of a group were given nothing special. Each of
-// these takes one byte.
+// appendAsk and appendGiven encode the zero value, which most members have, as one byte.
 func appendAsk(b []byte, a Ask) []byte {
 	if a == (Ask{}) {
 		return append(b, 0)
@@ -111,7 +110,7 @@ func decodeAnnouncement(data []byte) (a announcement, err error) {
 	if n := r.count(8); n > 0 {
 		a.Set = make([]*Member, n)
 	}
-	var few []Member // these members share an allocation, and keep all of it in memory
+	var few []Member // allocate in chunks; one live member keeps its whole chunk alive
 	for i := range a.Set {
 		if len(few) == 0 {
 			few = make([]Member, min(16, len(a.Set)-i))
@@ -179,8 +178,8 @@ func (r *wireReader) given() (g Given) {
 	return g
 }
 
-// A wireReader takes values from data. If a value is missing, the reader is bad from then on, and returns
-// zeros.
+// A wireReader decodes values from data. After the first malformed value, bad is set and all further values
+// are zero.
 type wireReader struct {
 	data []byte
 	text string // the original data as one string
@@ -229,8 +228,8 @@ func (r *wireReader) time() time.Time {
 	return time.Unix(0, n).UTC()
 }
 
-// count returns how many elements follow, each of at least size bytes. So the memory that is allocated for
-// them is limited by the data that has arrived.
+// count reads the number of elements that follow, each of at least size bytes. It refuses a number that the
+// remaining data cannot hold, which bounds allocations.
 func (r *wireReader) count(size int) int {
 	n := r.uint()
 	if n > uint64(len(r.data)/size) {
