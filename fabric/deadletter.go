@@ -11,17 +11,16 @@ import (
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
-// A DeadLetter is a message of Mode [Durable] that its receiver could not handle. It is kept for 30 days
-// in the stream fab_<cluster>_<env>_dead. The stream holds 64 MiB, or [Mailbox].Bytes if that is less.
+// A DeadLetter is a message of Mode [Durable] that its receiver could not handle. It is kept for 30 days in
+// the stream fab_<cluster>_<env>_dead, which holds 64 MiB, or [Mailbox].Bytes if that is less.
 //
-// When the stream is full, further dead letters stay in their mailboxes. A mailbox with
-// [Mailbox].InFlight of them gets no new messages until somebody empties the stream with nats stream
-// purge.
+// When that stream is full, further dead letters stay in their mailboxes. A mailbox with [Mailbox].InFlight
+// of them gets no new messages until dead letters are retried or purged.
 type DeadLetter struct {
 	// Message is the message that was sent. Its From is the [PID] "_" if the sender is not known.
 	Message *Message
-	// Subject is where the message was published. If no process of a fabric sent it, that may be any
-	// subject of the mail stream.
+	// Subject is where the message was published. If a plain NATS client sent it, that may be any subject
+	// of the mail stream.
 	Subject string
 	// Reason is the last error of the receiver's handler, or says why the message is invalid.
 	Reason   string
@@ -30,14 +29,13 @@ type DeadLetter struct {
 	// stream of dead letters.
 	Parked time.Time
 	Seq    uint64
-	// Cut is 0 if Data is complete. Otherwise it is the size that Data had before it was cut. Data is cut
-	// if no process of a fabric sent the message, and it filled the server's max_payload.
+	// Cut is the original size of Data if that was truncated, and otherwise 0. Only a message of a plain
+	// NATS client that nearly fills the server's max_payload is truncated.
 	Cut int
 }
 
-// DeadLetters iterates over the dead letters of the whole fabric, the oldest first. It ends after the
-// last one, or with an error. Each dead letter needs a round trip. If nobody has ever used Mode
-// [Durable], there are none.
+// DeadLetters iterates over the dead letters of the whole fabric, oldest first, with one round trip for
+// each. It ends after the last one, or with an error. It needs [RoleAdmin].
 func (n *Node) DeadLetters(ctx context.Context) iter.Seq2[*DeadLetter, error] {
 	return func(yield func(*DeadLetter, error) bool) {
 		tp := n.transport
@@ -59,7 +57,7 @@ func (n *Node) DeadLetters(ctx context.Context) iter.Seq2[*DeadLetter, error] {
 	}
 }
 
-// deadLetter returns a dead letter as users see it.
+// deadLetter converts a dead letter to its public form.
 func deadLetter(d mail.Dead) *DeadLetter {
 	return &DeadLetter{
 		Message: &Message{From: PID(d.From), To: PID(d.To), Mode: Durable, ID: d.ID, Type: d.Type, Header: d.Header, Data: d.Data},
@@ -70,7 +68,7 @@ func deadLetter(d mail.Dead) *DeadLetter {
 // MailCount says how much mail waits for a PID.
 type MailCount struct {
 	PID     PID
-	Mailbox bool // the PID has a mailbox, whether its process is up or not
+	Mailbox bool // the PID has a mailbox, whether its process is running or not
 	// Waiting is how many messages are stored and not done. Messages that were stored together count as one.
 	Waiting int
 }
@@ -104,7 +102,7 @@ func (n *Node) Mail(ctx context.Context) ([]MailCount, error) {
 		of(PID(name)).Mailbox = true
 	}
 	for subject, count := range bySubject {
-		if to, _, ok := tp.subj.ParseMail(subject); ok { // not what a doctor stores to test the stream
+		if to, _, ok := tp.subj.ParseMail(subject); ok { // skips the test messages of the command doctor
 			of(PID(to)).Waiting += int(count)
 		}
 	}

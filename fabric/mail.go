@@ -24,13 +24,13 @@ func newMailStore(cfg Config, cn *conn.Conn, s wire.Subjects) *mail.Store {
 	})
 }
 
-// maxAckWait bounds how long the server waits for an acknowledgement, or another sign of life, before it
-// delivers a message again. It holds for long leases, too. If as many messages as may be in flight were
-// lost with a connection or a leader, the server delivers nothing else during that time.
+// maxAckWait limits the mailbox's AckWait, however long the lease is. If a whole in-flight window of
+// messages is lost with a connection or a leader, the server delivers nothing else until AckWait has
+// passed.
 const maxAckWait = DefaultLease
 
-// temporaryMailboxTTL is how long the server keeps a mailbox with [Mailbox].Ends if nobody removes it when its
-// process ends. A process that was cut off for longer creates its mailbox again.
+// temporaryMailboxTTL is how long the server keeps a mailbox with [Mailbox].Ends after its process has
+// crashed. A process that was cut off for longer recreates its mailbox.
 const temporaryMailboxTTL = 5 * time.Minute
 
 // boxOf describes the mailbox of the process to which the subjects s belong.
@@ -46,7 +46,7 @@ func boxOf(s wire.Subjects, cfg Mailbox, lease time.Duration) mail.Box {
 	}
 }
 
-// openMail makes the sender of durable messages and, if the node has a mailbox, its receiver.
+// openMail creates the sender of durable messages and, if the node has a mailbox, its receiver.
 func (tp *transport) openMail() {
 	cfg := &tp.cfg
 	tp.mail = mail.NewSender(tp.scope.Ctx, mail.Env{
@@ -63,7 +63,7 @@ func (tp *transport) openMail() {
 	}
 }
 
-// mailPayload returns the size of the largest publish that the server takes on the connection for mail.
+// mailPayload returns the max_payload of the connection that carries durable messages.
 func (tp *transport) mailPayload() int64 {
 	if nc := tp.cfg.mail.Conn(); nc != tp.nc {
 		return nc.MaxPayload()
@@ -71,9 +71,9 @@ func (tp *transport) mailPayload() int64 {
 	return tp.out.MaxPayload()
 }
 
-// listenMail subscribes to the acknowledgements of the mail stream if the bucket has a connection of its
-// own. They come on that connection, because the account of the other one has no JetStream. With a single
-// connection, onReply gets them.
+// listenMail subscribes to the acknowledgements of the mail stream if the bucket has its own connection,
+// because the account of the other connection has no JetStream. With a single connection, they arrive like
+// other replies.
 func (tp *transport) listenMail() error {
 	if tp.cfg.mail == nil || tp.cfg.mail.Conn() == tp.nc {
 		return nil

@@ -16,65 +16,63 @@ const (
 	DefaultMailAge      = 7 * 24 * time.Hour
 )
 
-// A Mailbox receives the messages of Mode [Durable] that are sent to a PID. It also holds those that were
-// sent while no process held the PID, or before a process first joined with it. The mailbox belongs to
-// the PID: the next process that takes the PID continues with it. Its messages come to Receive, Messages
-// and Handle like others. The program must finish each one with [Message.Done]; Handle does so by itself.
+// A Mailbox receives the messages of Mode [Durable] that are sent to a PID, including those that were sent
+// while no process had the PID. It belongs to the PID, so the next process with that PID continues it. Its
+// messages arrive through Receive, Messages and Handle like all others. The program must finish each one
+// with [Message.Done]; Handle does that automatically.
 //
-// A message comes again if Done says that it failed, or if the process ends before Done. In the second
-// case the next process that holds the PID gets it, at most one Lease later. After Done with a nil error, the
-// same process does not get the message again. The next process may, if the server had not learned of Done.
-// Up to 128 small messages that goroutines send at the same time are stored together, and the server learns that they
-// are done when all of them are. So if the process crashes before that, the next process gets all of them again.
+// A message is redelivered if Done reports a failure, or if the process exits before Done. In the second
+// case the PID's next process gets it, at most one Lease later. After a successful Done, the same process
+// never gets the message again, but the next one may if the acknowledgement was lost. Up to 128 small
+// messages that are sent concurrently are stored and acknowledged together, so a crash before the last Done
+// redelivers all of them. Make handlers idempotent.
 //
-// Messages of one sender come in the order in which they were stored, except for those that come again.
-// With InFlight 1, those keep the order, too: each message waits until the one before it is done.
+// The messages of one sender arrive in the order in which they were stored, except for redeliveries. With
+// InFlight 1, redeliveries keep the order too, because each message waits until the previous one is done.
 //
-// A message that has failed Attempts times becomes a dead letter. So does a malformed one,
-// which only a plain NATS client can store. See [Node.DeadLetters].
+// A message that has failed Attempts times becomes a dead letter. So does a malformed message, which only a
+// plain NATS client can store. See [Node.DeadLetters].
 type Mailbox struct {
 	// On gives the process a mailbox, and creates it if the PID has none. It needs a Config.PID, unless
 	// Ends is set. With a Role below [RoleAdmin], the mailbox must exist already: see [CreateMailboxes].
 	// A process that joins without On does not change the mailbox that its PID may have.
 	On bool
 
-	// Ends removes the mailbox when its process ends: at once when the node leaves, and some minutes after a
-	// crash. It is for PIDs that do not come again, like those of pods. The PID may be one that Join
-	// chooses. Ends needs [RoleAdmin].
+	// Ends deletes the mailbox when its process exits: at once after Leave, and a few minutes after a
+	// crash. Use it for PIDs that are never used again, such as those of pods or those that Join chooses.
+	// It needs [RoleAdmin].
 	//
-	// Messages that were not handled by then stay in the stream for Age, but nobody gets them. So call
-	// [Node.Drain] before the process ends. Without Ends, a mailbox is kept for Age.
+	// Messages that have not been handled by then stay in the stream for Age, but nobody receives them. So
+	// call [Node.Drain] before the process exits. Without Ends, an unused mailbox is kept for Age.
 	Ends bool
 
-	// Attempts is how often a message is handed out before it becomes a dead letter. Backoff is the time
-	// before the second attempt. It doubles for each further attempt, up to a minute.
-	//
-	// If the process crashes while the message waits in its inbox, that counts as an attempt, too. If the
-	// node leaves, or the context of Handle ends, before a message is handled, that is no attempt. Default
+	// Attempts is how often a message is tried before it becomes a dead letter. Backoff is the delay before
+	// the second attempt. It doubles for each further attempt, up to a minute. Default
 	// [DefaultMailAttempts] and [DefaultMailBackoff].
+	//
+	// A crash while the message waits in the inbox counts as an attempt. Leaving, or canceling the context
+	// of Handle, does not.
 	Attempts int
 	Backoff  time.Duration
 
-	// InFlight bounds the messages that were fetched and are not done. Messages that have failed and wait
-	// for their next attempt count, too: if there are InFlight of them, all others wait behind them. Default
-	// [DefaultMailInFlight].
+	// InFlight limits the messages that have been fetched and are not done. Messages that wait for a retry
+	// count toward it; at the limit, no new messages are delivered. Default [DefaultMailInFlight].
 	InFlight int
 
-	// The fields below only have an effect if this node creates the fabric's mail streams. That happens
-	// at the first Join with a Mailbox, or with the first message of Mode Durable. Streams that exist are
-	// not changed.
+	// The fields below apply only if this node creates the fabric's mail streams, which happens at the
+	// first Join with a Mailbox or the first message of Mode Durable. Existing streams are not changed.
 
-	// Quota bounds the number of waiting messages from one sender to one receiver. Bytes bounds the size of
-	// all waiting messages together. Further messages are refused with [ErrMailboxFull]. Default
-	// [DefaultMailQuota] and [DefaultMailBytes]. Up to one and a half times as many messages
-	// may wait if several goroutines send at the same time.
+	// Quota limits the waiting messages from one sender to one receiver, and Bytes the size of all waiting
+	// messages. Further messages are refused with [ErrMailboxFull]. If several goroutines send
+	// concurrently, up to one and a half times Quota may wait. Default [DefaultMailQuota] and
+	// [DefaultMailBytes].
 	//
-	// The server reserves Bytes for the messages, and as much again for dead letters, but for those at most
-	// 64 MiB. If the account has less room, set a smaller value.
+	// The server reserves Bytes for the messages, and the same amount, up to 64 MiB, for dead letters. Set
+	// a smaller value if the account has less storage.
 	Quota int
 	Bytes int64
-	// Age is how long a message is kept for a receiver that does not come. A mailbox that no process has
-	// opened for that time is removed. Default [DefaultMailAge].
+	// Age is how long an undelivered message is kept, and how long a mailbox is kept that no process opens.
+	// Default [DefaultMailAge].
 	Age time.Duration
 }
 

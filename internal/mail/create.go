@@ -9,25 +9,24 @@ import (
 	"github.com/natsfabric/natsfabric/internal/kv"
 )
 
-// maxFirstSeq bounds the number at which a new stream begins.
+// maxFirstSeq bounds the first sequence of a new stream.
 const maxFirstSeq = 1 << 16
 
-// firstSeq returns the number at which a stream that is made now begins to count. The number is low because
-// of full disks: when a disk takes only a part of the first message in one of a stream's files, nats-server
-// lists every number from 1 up to that message as lost, in memory. The number differs from one stream to the
-// next, because a process may still have messages of a stream that was lost.
+// firstSeq returns the first sequence for a stream that is created now. It varies, because a process may
+// still hold messages of a lost stream with the same name. It is low because of full disks: if the first
+// message of a stream file is written only in part, nats-server lists every sequence from 1 up to it as
+// lost, in memory.
 func firstSeq(now time.Time) uint64 { return 1 + uint64(now.UnixMicro())%maxFirstSeq }
 
-// minStreamBytes is the smallest size with which a stream is made.
+// minStreamBytes is the smallest size limit with which a stream is created.
 const minStreamBytes = 256 << 10
 
-// MaxBoxes is how many mailboxes there can be. If neither the stream nor its account states a number,
-// nats-server 2.15 and later takes 1000.
+// MaxBoxes is the limit for mailboxes. Without an explicit limit on the stream or the account, nats-server
+// 2.15 and later allows only 1000.
 const MaxBoxes = 100_000
 
-// create makes a stream. If the server or the account has less storage left than cfg asks for,
-// the stream gets up to half of what there is: the bucket, which has no size of its own, needs
-// the rest.
+// create creates a stream. If less storage is available than cfg requests, the stream gets at most half of
+// it, because the bucket has no reservation of its own and needs the rest.
 func (s *Store) create(ctx context.Context, cfg jetstream.StreamConfig) (jetstream.Stream, error) {
 	want := cfg.MaxBytes
 	if cfg.Name == s.mailName() {
@@ -38,7 +37,7 @@ func (s *Store) create(ctx context.Context, cfg jetstream.StreamConfig) (jetstre
 		cfg.Replicas, cfg.MaxBytes = next.Replicas, next.MaxBytes
 		st, err = s.js.CreateStream(ctx, cfg)
 		if refusedWith(err, codeTooManyConsumers) {
-			cfg.MaxConsumers = -1 // the account states a smaller number
+			cfg.MaxConsumers = -1 // the account has a lower limit
 			st, err = s.js.CreateStream(ctx, cfg)
 		}
 		if refusedWith(err, codeInvalidConfig) && cfg.Duplicates > MinWindow {

@@ -19,7 +19,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// These headers of a dead letter stand beside those that the sending program chose.
+// A dead letter has these headers in addition to the sender's.
 const (
 	headerReason   = "Fab-Reason"
 	headerAttempts = "Fab-Attempts"
@@ -30,10 +30,10 @@ const (
 	headerEscaped = "Fab-Escaped"
 )
 
-// maxReason bounds the bytes that are kept of the reason why a message became a dead letter.
+// maxReason limits the stored reason, in bytes.
 const maxReason = 1 << 10
 
-// A Dead is a dead letter, as the stream has it.
+// A Dead is a stored dead letter.
 type Dead struct {
 	From, To string // PIDs; From is wire.Nobody if the sender is not known
 	ID       uint64
@@ -71,7 +71,7 @@ func ReadDead(s wire.Subjects, m *jetstream.RawStreamMsg) (d Dead) {
 	return d
 }
 
-// A deadLetter is a message that becomes a dead letter if its last attempt fails.
+// A deadLetter is the copy of a message that is stored if its last attempt fails.
 type deadLetter struct {
 	message  *Received
 	from     string // a PID, or wire.Nobody
@@ -81,7 +81,7 @@ type deadLetter struct {
 	attempts int
 }
 
-// newDeadLetter copies m before it is handed out, because the program may change m after that.
+// newDeadLetter copies m. Call it before delivery, because the program may modify m.
 func newDeadLetter(s wire.Subjects, m *nats.Msg, attempts int, reason string) *deadLetter {
 	_, from, ok := s.ParseMail(m.Subject)
 	if !ok {
@@ -92,17 +92,17 @@ func newDeadLetter(s wire.Subjects, m *nats.Msg, attempts int, reason string) *d
 		header[key] = slices.Clone(values)
 	}
 	if ids := m.Header[wire.HeaderID]; len(ids) > 0 {
-		header[headerDeadID] = []string{ids[0][:min(len(ids[0]), maxReason)]} // a stranger's id may take all the room for headers
+		header[headerDeadID] = []string{ids[0][:min(len(ids[0]), maxReason)]} // another client's ID could fill the whole header
 	}
 	header[headerSubject] = []string{m.Subject}
 	return &deadLetter{from: from, header: header, data: bytes.Clone(m.Data), reason: reason, attempts: attempts}
 }
 
-// queueDeadLetter queues m, which is held, to become a dead letter. The caller holds r.mu.
+// queueDeadLetter queues the held message m to be stored as a dead letter. The caller holds r.mu.
 func (r *Receiver) queueDeadLetter(m *Received, reason string) {
 	m.setState(parked)
 	m.dead.message, m.dead.reason = m, reason
-	r.deadLetters.Add(m.dead) // at most InFlight: the server then delivers no more
+	r.deadLetters.Add(m.dead) // bounded by InFlight, beyond which the server delivers nothing
 }
 
 // storeDeadLetters stores dead letters, one after the other. A message is finished only when its dead letter is stored.
@@ -125,7 +125,7 @@ func (r *Receiver) storeDeadLetters(all []*deadLetter) {
 	}
 }
 
-// storeDead tries to store d until it succeeds. It returns false if the node closes before.
+// storeDead retries storing d until it succeeds. It returns false if the node closes first.
 func (r *Receiver) storeDead(d *deadLetter) bool {
 	for try := 0; ; try++ {
 		err := r.sender.storeDead(r.ctx, d)
@@ -143,14 +143,14 @@ func (r *Receiver) storeDead(d *deadLetter) bool {
 	}
 }
 
-// storeDead returns nil when the stream of dead letters has stored d. The dead letter has no id by which the
-// server drops repetitions: a stranger with a stolen id could make the dead letter vanish. So the stream may
-// have it twice, if an acknowledgement was lost.
+// storeDead returns nil when the stream of dead letters has stored d. It sets no deduplication ID, because
+// another client could publish the same ID first and so suppress the dead letter. If an acknowledgement is
+// lost, d may therefore be stored twice.
 func (s *Sender) storeDead(ctx context.Context, d *deadLetter) error {
 	d.header[headerReason] = []string{strings.ToValidUTF8(d.reason[:min(len(d.reason), maxReason)], "")}
 	d.header[headerAttempts] = []string{strconv.Itoa(d.attempts)}
 	escapeUnwritable(d.header)
-	// Headers that are so long come from a stranger, or leave no room for the reason. They are dropped.
+	// Drop the sender's headers if they leave no space for the reason.
 	if wire.HeaderLen(d.header) > min(s.nc.MaxPayload()/2, maxHeader) {
 		maps.DeleteFunc(d.header, func(key string, _ []string) bool {
 			return !strings.HasPrefix(key, "Fab-") || key == headerEscaped

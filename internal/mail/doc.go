@@ -1,33 +1,32 @@
-// Package mail sends a node's durable messages, receives them, and keeps the two streams in which they
-// lie. It decides when a message is stored, handed out, delivered again, and given up.
+// Package mail sends and receives a node's durable messages, and manages the two streams that store them.
+// It decides when a message is stored, delivered, redelivered and abandoned.
 //
-//	fab_<cluster>_<env>_mail   WorkQueue: a message is there until its receiver is done
-//	fab_<cluster>_<env>_dead   what no receiver could handle, for a person to look at
-//	mb-<pid>                   one process's mailbox: a consumer of the mail stream
+//	fab_<cluster>_<env>_mail   a work queue: a message stays until its receiver is done
+//	fab_<cluster>_<env>_dead   dead letters: messages that their receiver could not handle
+//	mb-<pid>                   the mailbox of one PID: a consumer of the mail stream
 //
-// A [Store] is the streams and the mailboxes. Package fabric hands a [Message] to a [Sender],
-// and gets a [Delivery] from a [Receiver]. The package knows neither members nor inboxes, and a PID is a
-// string here. The package makes and removes JetStream streams and consumers, and keeps one key of its own
-// in the bucket (spared.go). For all of that it uses the connection that carries the bucket.
+// A [Store] manages the streams and the mailboxes. Package fabric passes a [Message] to a [Sender], and
+// gets a [Delivery] from a [Receiver]. This package knows nothing of members or inboxes. It keeps one key
+// per PID in the bucket (uncounted.go), and uses the bucket's connection for everything.
 //
-// The server stores records. A record is one message, or a batch of small ones. On its way out a message passes queue.go,
-// window.go and write.go. On its way in it passes pull.go, admit.go, fetched.go and, in a batch, batch.go.
+// The server stores records. A record is one message, or a batch of small ones. An outgoing message passes
+// through send_batch.go, send_window.go and write.go. An incoming one passes through pull.go,
+// receive_decode.go, prefetch.go and, if it is in a batch, receive_batch.go.
 //
 // # Guarantees
 //
-// Opening checks a stream that exists, and never changes it; only Copy, Widen and Renew change streams. If
-// the server has no room for a message, it refuses the message, so that the sender knows. It drops only
-// messages that are older than the age that the streams' creator set. A stream that was lost and is made
-// again may use numbers that it had before. A receiver tells such messages apart by the time at which they
-// were stored.
+// Open validates an existing stream and never changes it; only SetReplicas, RaiseMailboxLimit and Recreate
+// do. A full stream refuses new messages, so the sender finds out. The server drops only messages that
+// exceed the stream's maximum age. A recreated stream may reuse sequences, so a receiver also compares the
+// times at which messages were stored.
 //
 // # Failure handling
 //
-// If the streams have no leader, or the server is away, a call tries again until its context ends. A wrong
-// setting, a missing permission and a server without JetStream are errors at once.
+// While the streams have no leader or the server is unreachable, calls retry until their context ends. A
+// wrong setting, a missing permission or a server without JetStream fails at once.
 //
 // # Concurrency
 //
-// Store, Sender and Receiver are safe for concurrent use. A caller of Receiver.Deliver holds no lock. The order
-// of locks is documented in fabric/transport.go.
+// Store, Sender and Receiver are safe for concurrent use. Options.Deliver is called with no lock held. The
+// lock order is documented at the type transport in fabric/transport.go.
 package mail

@@ -15,16 +15,16 @@ import (
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
-// boxPrefix begins the names of the consumers that are mailboxes.
+// boxPrefix is the prefix of the consumer names of mailboxes.
 const boxPrefix = "mb-"
 
-// A Box says how a process fetches its mail.
+// A Box has the settings of one mailbox.
 type Box struct {
 	PID      string
 	Subjects string        // of messages to it: P.d.<pid>.*
-	AckWait  time.Duration // after so long without a sign of life, a message is delivered again
-	InFlight int           // delivered and not acknowledged, at most
-	Idle     time.Duration // after so long without its process, the server removes the mailbox
+	AckWait  time.Duration // the server redelivers a message after this long without an ack or a progress report
+	InFlight int           // the limit for unacknowledged records
+	Idle     time.Duration // the server deletes the mailbox after this long without a process
 	Ends     bool          // the mailbox is removed when its process ends
 }
 
@@ -45,8 +45,8 @@ func (b Box) config() jetstream.ConsumerConfig {
 	}
 }
 
-// createWithinLimits calls create. As long as the server, the account or the stream allows fewer messages in flight than cfg
-// asks for, fit halves the number and calls create again.
+// createWithinLimits calls create, and retries with half the MaxAckPending for as long as that exceeds a
+// limit of the server, the account or the stream.
 func createWithinLimits(cfg jetstream.ConsumerConfig, create func(jetstream.ConsumerConfig) error) error {
 	for {
 		err := create(cfg)
@@ -57,8 +57,8 @@ func createWithinLimits(cfg jetstream.ConsumerConfig, create func(jetstream.Cons
 	}
 }
 
-// CreateMailbox makes the mailbox b. It does not change a mailbox that exists: the process may be up, and relies on
-// the AckWait that it found.
+// CreateMailbox creates the mailbox b. It does not change an existing one, because a running process relies
+// on the AckWait that it found.
 func (s *Store) CreateMailbox(ctx context.Context, b Box) error {
 	err := s.retry(ctx, func(ctx context.Context) error {
 		err := createWithinLimits(b.config(), func(cfg jetstream.ConsumerConfig) error {
@@ -76,9 +76,9 @@ func (s *Store) CreateMailbox(ctx context.Context, b Box) error {
 	return nil
 }
 
-// Mailbox makes the process's mailbox, or finds the one it had, and returns it with its state. The server
-// does not limit the deliveries: the receiver counts them. If create is false and there is no mailbox, the
-// error wraps [ErrNoStream].
+// Mailbox returns the process's mailbox. If create is true, it creates or updates the mailbox. Otherwise a
+// missing mailbox is an error that wraps [ErrNoStream]. The consumer has no MaxDeliver, because the
+// receiver counts attempts itself.
 func (s *Store) Mailbox(ctx context.Context, b Box, create bool) (jetstream.Consumer, error) {
 	cfg := b.config()
 	var cons jetstream.Consumer
@@ -105,7 +105,7 @@ func (s *Store) Mailbox(ctx context.Context, b Box, create bool) (jetstream.Cons
 	return cons, nil
 }
 
-// ErrInUse: a process fetches from the mailbox.
+// ErrInUse: a process is fetching from the mailbox.
 var ErrInUse = errors.New("its process is up")
 
 // Remove removes a mailbox, if there is one, and the messages that wait for its process.
@@ -134,7 +134,7 @@ func (s *Store) Remove(ctx context.Context, b Box) error {
 	return nil
 }
 
-// DeleteConsumer removes a mailbox, if there is one. The messages that wait for its process stay.
+// DeleteConsumer deletes a mailbox, if it exists, but keeps the messages that wait in it.
 func (s *Store) DeleteConsumer(ctx context.Context, b Box) error {
 	err := s.js.DeleteConsumer(ctx, s.mailName(), b.Name())
 	if errors.Is(err, jetstream.ErrConsumerNotFound) {
@@ -163,14 +163,12 @@ func (s *Store) checkBox(want, got jetstream.ConsumerConfig) error {
 	return nil
 }
 
-// Delivered reports whether a message that a consumer delivered is from the box b in
-// the mail stream, as its address for acknowledgements says.
+// Delivered reports whether the metadata of a delivered message names the mailbox b.
 func (s *Store) Delivered(m *nats.MsgMetadata, b Box) bool {
 	return m.Stream == s.mailName() && m.Consumer == b.Name()
 }
 
-// Uses reports whether subject is one at which JetStream is asked for messages of the box b, or at which they
-// are acknowledged.
+// Uses reports whether subject is one for fetching or acknowledging the messages of the mailbox b.
 func (s *Store) Uses(subject string, b Box) bool {
 	return strings.Contains(subject+".", "."+s.mailName()+"."+b.Name()+".")
 }
@@ -182,7 +180,7 @@ func (s *Store) Owners(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 	var pids []string
-	names := mail.ConsumerNames(ctx) // asks for one page after the other
+	names := mail.ConsumerNames(ctx) // reads page by page
 	for name := range names.Name() {
 		if pid, ok := strings.CutPrefix(name, boxPrefix); ok {
 			pids = append(pids, token.ShowPID(pid))
@@ -194,7 +192,7 @@ func (s *Store) Owners(ctx context.Context) ([]string, error) {
 	return pids, nil
 }
 
-// Waiting returns how many messages lie in the mail stream, by subject.
+// Waiting returns the number of records in the mail stream, by subject.
 func (s *Store) Waiting(ctx context.Context) (map[string]uint64, error) {
 	mail, _, err := s.streams()
 	if err != nil {
@@ -244,7 +242,7 @@ func (s *Store) infoWithSubjects(ctx context.Context, mail jetstream.Stream) (*j
 	return info, nil
 }
 
-// Quota returns how many records lie in the mail stream under subject, and how many there may be.
+// Quota returns the number of records on subject in the mail stream, and the limit for them.
 func (s *Store) Quota(ctx context.Context, subject string) (records, limit int, err error) {
 	mail, _, err := s.streams()
 	if err != nil {

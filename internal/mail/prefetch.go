@@ -5,18 +5,18 @@ import (
 	"time"
 )
 
-// The records that were fetched wait in Receiver.fetched until they are handed out, in order. The receiver tells the
-// server that it has them. If they waited in nats.go instead, the server would deliver them again every few seconds,
-// and the next process could not tell these deliveries from attempts.
+// Fetched records wait in Receiver.fetched until they are delivered, in order, and the receiver reports
+// progress for them meanwhile. If they waited in nats.go instead, the server would redeliver them every few
+// seconds, and the next process would count those redeliveries as attempts.
 
-// prefetchCounts counts what was fetched and is not handed out.
+// prefetchCounts counts what has been fetched but not delivered.
 type prefetchCounts struct {
-	records int // including the one that is being handed out
-	singles int // records that are no batches
+	records int // including the one that is being delivered
+	singles int // records that are not batches
 	bytes   int
 }
 
-// enqueue has d handed out after all that was fetched before. It waits while too many bytes wait for that.
+// enqueue queues d for delivery. It blocks while more than fetchBytes are queued.
 func (r *Receiver) enqueue(d Delivery) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -29,11 +29,11 @@ func (r *Receiver) enqueue(d Delivery) {
 	r.await(func() bool { return r.prefetched.bytes <= fetchBytes })
 }
 
-// deliverPrefetched hands out the messages of these records. It waits while more messages than may be in flight are not done:
+// deliverPrefetched delivers the messages of these records. It enforces the in-flight limit itself, because
 // the server counts a batch as one message.
 func (r *Receiver) deliverPrefetched(all []Delivery) {
 	for i, d := range all {
-		all[i] = Delivery{} // the others may wait for long
+		all[i] = Delivery{} // release the memory, because the rest may wait for long
 		r.mu.Lock()
 		r.prefetched.bytes -= len(d.Data)
 		r.wake()
@@ -54,13 +54,13 @@ func (r *Receiver) deliverPrefetched(all []Delivery) {
 	r.wake()
 }
 
-// unsettled returns how many messages were handed out and are not done. The caller holds r.mu.
+// unsettled returns how many messages have been delivered and are not finished. The caller holds r.mu.
 func (r *Receiver) unsettled() int {
 	return len(r.records) - r.batches + r.batched - r.prefetched.singles
 }
 
-// flush waits until all that was fetched is handed out, or the node closes, for a second at most: the program may have
-// no room.
+// flush waits until everything fetched has been delivered or the node closes. It waits at most a second,
+// because the inbox may be full.
 func (r *Receiver) flush() {
 	ctx, cancel := context.WithTimeout(r.ctx, time.Second)
 	defer cancel()

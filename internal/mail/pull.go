@@ -11,38 +11,39 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// fetchBytes bounds the bytes that are fetched at once, and those that wait to be handed out.
+// fetchBytes limits the bytes of one pull request, and those that wait for delivery.
 const fetchBytes = 16 << 20
 
-// maxPull bounds the records that are fetched at once.
+// maxPull limits the records of one pull request.
 const maxPull = 4096
 
-// A request for records waits in the server for pullTime. Meanwhile the server says every pullHeartbeat that it has
-// none. After twice as long without a word, the request is sent again, because a new leader of the mailbox does not
-// know it. An election takes as long.
+// A pull request expires after pullExpiry, and the server sends a heartbeat every pullHeartbeat meanwhile.
+// After two missed heartbeats, about the length of an election, the request is resent, because a new leader
+// of the mailbox does not know it.
 const (
 	pullExpiry    = 30 * time.Second
 	pullHeartbeat = 2 * time.Second
 )
 
-// A puller asks the server for the records of a mailbox.
+// A puller fetches the records of a mailbox.
 //
-// The client of nats.go asks for a fixed number of bytes. On a narrow link the server would deliver records again that
-// are still on their way, and the renewals of the lease would wait behind them. A puller asks for as many bytes as the
-// connection has lately carried in Home.Backlog, and takes no slow record for silence.
+// The pull client of nats.go requests a fixed number of bytes. On a slow connection the server would then
+// redeliver records that are still in transit, and lease renewals would queue behind them. A puller
+// requests only as many bytes as the connection has recently carried in Env.MaxQueueDelay, and does not
+// mistake a slow record for a missed heartbeat.
 type puller struct {
 	r         *Receiver
 	sub       *nats.Subscription
-	msgs      chan *nats.Msg // has room for all that is asked for; if it is full, the server delivers again
+	msgs      chan *nats.Msg // holds all that is requested; if it overflows, the server redelivers
 	changes   chan nats.Status
 	idleTimer *time.Timer
 
-	batch        int // the most records that may be asked for
-	outstanding  int // how many are asked for, and have not come
-	bytes        int // the most that one request asks for
+	batch        int // the limit for outstanding
+	outstanding  int // records that were requested and have not arrived
+	bytes        int // max_bytes of the next request
 	requestedAt  time.Time
 	lastReceived time.Time
-	idleTimeout  time.Duration // after so long without a word, the request may be lost
+	idleTimeout  time.Duration // the request may be lost if nothing arrives for this long
 }
 
 // newPuller returns a puller, which the caller must close.
@@ -50,14 +51,16 @@ func (r *Receiver) newPuller() (*puller, error) {
 	p := &puller{r: r, batch: min(r.Box.InFlight, cmp.Or(r.cons.CachedInfo().Config.MaxRequestBatch, maxPull), maxPull)}
 	p.msgs = make(chan *nats.Msg, 2*p.batch+64)
 	var err error
-	if p.sub, err = r.sender.nc.ChanSubscribe(r.sender.nc.NewInbox(), p.msgs); err != nil {
+	p.sub, err = r.sender.nc.ChanSubscribe(r.sender.nc.NewInbox(), p.msgs)
+	if err != nil {
 		return nil, err
 	}
 	p.changes, p.idleTimer = r.sender.nc.StatusChanged(nats.CONNECTED, nats.CLOSED), time.NewTimer(pullExpiry)
 	return p, nil
 }
 
-// close ends the requests, and delivers what was fetched. It waits for a second at most: the connection may be down.
+// close stops pulling, and delivers what has been fetched. It waits at most a second, because the
+// connection may be down.
 func (p *puller) close() {
 	p.r.sender.nc.RemoveStatusListener(p.changes)
 	closed := p.sub.StatusChanged(nats.SubscriptionClosed)
@@ -79,7 +82,7 @@ func (p *puller) close() {
 
 func isStatus(m *nats.Msg) bool { return m.Reply == "" && m.Header.Get("Status") != "" }
 
-// request asks for n more records. The request waits in the server for so long.
+// request sends a pull request for n more records, which expires after wait.
 func (p *puller) request(n int, wait time.Duration) {
 	nc, cfg := p.r.sender.nc, &p.r.cons.CachedInfo().Config
 	p.bytes = max(min(p.bytes, fetchBytes), int(nc.MaxPayload())+64<<10) // the server counts the subjects, too
@@ -89,15 +92,16 @@ func (p *puller) request(n int, wait time.Duration) {
 	p.idleTimer.Reset(p.idleTimeout)
 	body := fmt.Appendf(nil, `{"batch":%d,"max_bytes":%d,"expires":%d,"idle_heartbeat":%d}`, n, p.bytes, wait, heartbeat)
 	subject := p.r.Store.api + "CONSUMER.MSG.NEXT." + p.r.Store.mailName() + "." + p.r.Box.Name()
-	_ = nc.PublishRequest(subject, p.sub.Subject, body) // next notices that it is lost
+	_ = nc.PublishRequest(subject, p.sub.Subject, body) // next detects a lost request
 }
 
-// next returns the next record. It returns nil if something else has happened, and then p.open may have fallen. After
-// an error the mailbox must be opened again.
+// next returns the next record. It returns nil after any other event, which may have reduced p.outstanding.
+// After an error, the caller must reopen the mailbox.
 func (p *puller) next(ctx context.Context) (*nats.Msg, error) {
 	select {
 	case m := <-p.msgs:
-		if p.lastReceived = time.Now(); isStatus(m) {
+		p.lastReceived = time.Now()
+		if isStatus(m) {
 			return nil, p.handleStatus(m.Header)
 		}
 		p.outstanding = max(p.outstanding-1, 0)
@@ -117,8 +121,8 @@ func (p *puller) next(ctx context.Context) (*nats.Msg, error) {
 	return nil, context.Cause(ctx)
 }
 
-// confirmIdle reports whether the server is there and has sent nothing. Its answer to a ping comes after all records
-// that are on their way.
+// confirmIdle reports whether the server is reachable and has sent nothing. Its reply to a ping arrives
+// after all records in transit.
 func (p *puller) confirmIdle(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, p.r.sender.timeoutFor(p.bytes))
 	defer cancel()
@@ -126,20 +130,20 @@ func (p *puller) confirmIdle(ctx context.Context) bool {
 	return len(p.msgs) == 0 && nc.IsConnected() && nc.FlushWithContext(ctx) == nil && len(p.msgs) == 0
 }
 
-// handleStatus handles what the server says instead of a record.
+// handleStatus handles a status message of the server.
 func (p *puller) handleStatus(h nats.Header) error {
 	code, text := h.Get("Status"), h.Get("Description")
 	switch {
 	case strings.EqualFold(text, "Leadership Change"):
 		p.outstanding = 0
-	case strings.EqualFold(text, "Server Shutdown"): // the request is sent again on the next connection, or after a silence
+	case strings.EqualFold(text, "Server Shutdown"): // the request is resent after the reconnect, or after idleTimeout
 		return nil
 	case strings.Contains(text, "Exceeds MaxBytes"):
 		p.bytes = int(min(float64(p.bytes)*float64(p.r.MaxQueueDelay)/float64(max(time.Since(p.requestedAt), 1)), fetchBytes))
 	case code == "503":
 		return nats.ErrNoResponders
 	case code != "100" && code != "408" && !strings.EqualFold(text, "Batch Completed"):
-		return fmt.Errorf("the server says %s %s", code, text) // the mailbox is gone, or has got a limit
+		return fmt.Errorf("the server says %s %s", code, text) // the mailbox was deleted, or has a new limit
 	}
 	unsent, _ := strconv.Atoi(h.Get("Nats-Pending-Messages"))
 	p.outstanding = max(p.outstanding-unsent, 0)
@@ -162,7 +166,7 @@ func (p *puller) serve(ctx context.Context) error {
 	}
 }
 
-// fetchOne returns one record, or nil if the server has none for a second.
+// fetchOne returns one record, or nil if the server has none within a second.
 func (p *puller) fetchOne(ctx context.Context) (m *nats.Msg, err error) {
 	for p.request(1, time.Second); m == nil && err == nil && p.outstanding > 0; {
 		m, err = p.next(ctx)

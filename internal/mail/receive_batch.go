@@ -12,31 +12,30 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// An inBatch is the messages of a record that has several. The server knows only the record, which the receiver
-// acknowledges when its last message is finished. Until then this process itself hands out again each message that
-// failed, and makes a message a dead letter after its last attempt.
+// An inBatch is a received record with several messages. The server knows only the record, which the
+// receiver acknowledges when its last message is finished. So the receiver itself retries each failed
+// message, and stores it as a dead letter after its last attempt.
 //
-// Receiver.mu guards next, held, left and the messages.
+// Receiver.mu guards next, held, unfinished and the messages.
 type inBatch struct {
 	r      *Receiver
 	rec    *record
 	from   *origin
 	tag    wire.Tag
-	reader wire.FrameReader // of the record's data, whose memory programs get
+	reader wire.FrameReader // over the record's data, which deliveries point into
 	*batchBuffers
-	next          int  // the first message that was never handed out
-	held          int  // messages that the program has
+	next          int  // the first message that has not been delivered
+	held          int  // the number of messages in the state held
 	unfinished    int  // messages that are not finished
 	firstDelivery bool // no process had the batch before
-	// suspect says that a process ended while it had the batch, without giving it back. One of the messages may
-	// be the reason. So they are handed out one at a time, and only the one that a process has when it ends
-	// loses an attempt.
+	// suspect is true if a process crashed while it had the batch. One of the messages may be the cause, so
+	// they are delivered one at a time, and another crash costs only the current message an attempt.
 	suspect bool
 }
 
-// batchBuffers is the part of an inBatch that is used again.
+// batchBuffers is the pooled memory of an inBatch.
 type batchBuffers struct {
-	data     []byte // a copy of the record's data: programs may change what they get
+	data     []byte // a copy of the record's data, because programs may modify their messages
 	messages []Received
 }
 
@@ -57,11 +56,13 @@ func (r *Receiver) openBatch(from *origin, t wire.Tag, data []byte) *inBatch {
 	return b
 }
 
-// initMessages makes the messages of rec. s is what the process before has stored about them. The caller holds r.mu.
+// initMessages attaches b to rec and initializes its messages. s is what the previous process stored about
+// them. The caller holds r.mu.
 func (b *inBatch) initMessages(rec *record, s uncounted) {
 	b.rec, rec.batch = rec, b
 	var used bool
-	if b.batchBuffers, used = b.r.bufferPool.Get().(*batchBuffers); !used {
+	b.batchBuffers, used = b.r.bufferPool.Get().(*batchBuffers)
+	if !used {
 		b.batchBuffers = new(batchBuffers)
 	}
 	b.data = append(b.data[:0], b.reader.Rest()...)
@@ -81,7 +82,8 @@ func (b *inBatch) initMessages(rec *record, s uncounted) {
 	b.r.batches++
 }
 
-// updateCounts keeps the counts when a message has changed its state. The caller holds r.mu.
+// updateCounts updates the counters after a message has changed its state, and settles the record after its
+// last message. The caller holds r.mu.
 func (b *inBatch) updateCounts(before, now messageState) {
 	r := b.r
 	switch before {
@@ -103,15 +105,15 @@ func (b *inBatch) updateCounts(before, now messageState) {
 	}
 	if b.unfinished == 0 && r.tracks(b.rec) {
 		r.settle(b.rec)
-		if b.firstDelivery { // if not, messages that were done before may follow, and read looks at them
+		if b.firstDelivery { // otherwise parseAndDeliver may still read messages that an earlier process finished
 			r.bufferPool.Put(b.batchBuffers)
 		}
 	}
 	r.wake()
 }
 
-// deliverAll hands out the messages. It waits while as many messages as may be in flight are not done. When the fetching
-// ends, the rest stays, and close gives it back.
+// deliverAll delivers the messages, within the in-flight limit. If fetching stops, it leaves the rest for
+// Receiver.close to return.
 func (b *inBatch) deliverAll() {
 	r := b.r
 	for {
@@ -132,7 +134,7 @@ func (b *inBatch) deliverAll() {
 			}
 		}
 		some, all := b.messages[from:b.next], b.next == len(b.messages)
-		if all && b.unfinished == 0 { // an earlier process was done with all messages, and ended before it acknowledged them
+		if all && b.unfinished == 0 { // an earlier process finished all messages, but crashed before its ack
 			r.settle(b.rec)
 		} else if all && b.held == 0 {
 			r.setBusy(b.rec, false)
@@ -145,7 +147,7 @@ func (b *inBatch) deliverAll() {
 	}
 }
 
-// parseAndDeliver reads the next messages, and hands out those that are held.
+// parseAndDeliver parses the next messages of the batch, and delivers those that are held.
 func (b *inBatch) parseAndDeliver(messages []Received) {
 	var (
 		some [MaxDeliveryBatch]Delivery
@@ -154,7 +156,8 @@ func (b *inBatch) parseAndDeliver(messages []Received) {
 	)
 	for i := range messages {
 		m, at := &messages[i], len(b.data)-b.reader.Left()
-		if b.reader.Next(&it); m.state != held { // nobody else has m yet
+		b.reader.Next(&it)
+		if m.state != held { // no other goroutine has m yet
 			continue
 		}
 		m.offset = at
@@ -171,8 +174,8 @@ func (b *inBatch) parseAndDeliver(messages []Received) {
 	}
 }
 
-// prepareDelivery makes a delivery of m, which is held, with the contents it. If a process ended during the last attempt, ready
-// makes m a dead letter instead, and returns false.
+// prepareDelivery fills d with the held message m, whose contents are it. If a process crashed during m's
+// last attempt, it queues m as a dead letter instead, and returns false.
 func (b *inBatch) prepareDelivery(m *Received, it *wire.Item, d *Delivery) bool {
 	r := b.r
 	if tries := m.countedAttempts(); r.retryPolicy().exhausted(tries) {
@@ -192,14 +195,14 @@ func (b *inBatch) prepareDelivery(m *Received, it *wire.Item, d *Delivery) bool 
 	return true
 }
 
-// item parses m anew.
+// item parses m again, from the unmodified copy.
 func (b *inBatch) item(m *Received) (it wire.Item) {
 	reader := wire.NewFrameReader(b.data[m.offset:])
 	reader.Next(&it)
 	return it
 }
 
-// deadLetter makes a dead letter of m.
+// deadLetter returns the dead letter for m.
 func (b *inBatch) deadLetter(m *Received, attempts int) *deadLetter {
 	it := b.item(m)
 	header := make(nats.Header, len(it.Header)+4)
@@ -210,7 +213,7 @@ func (b *inBatch) deadLetter(m *Received, attempts int) *deadLetter {
 	return &deadLetter{from: b.from.from, header: header, data: it.Data, attempts: attempts}
 }
 
-// inFlight returns how many messages were handed out and neither are done nor have failed. The caller holds r.mu.
+// inFlight returns how many messages are being handled or stored as dead letters. The caller holds r.mu.
 func (b *inBatch) inFlight() (n int) {
 	for i := range b.messages {
 		if s := b.messages[i].state; s == held || s == parked {
@@ -220,7 +223,7 @@ func (b *inBatch) inFlight() (n int) {
 	return n
 }
 
-// retryLoop hands out the messages of batches again that have failed, each when it is due.
+// retryLoop redelivers the failed messages of batches when their backoff is over.
 func (r *Receiver) retryLoop() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()

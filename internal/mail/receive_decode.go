@@ -11,14 +11,15 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// receiveRecord takes a message from the stream, and has it handed out. It waits while too many bytes wait for that.
+// receiveRecord queues a record from the stream for delivery. It blocks while the queue is full.
 func (r *Receiver) receiveRecord(m *nats.Msg) {
 	if d, ok := r.acceptRecord(m); ok {
 		r.enqueue(d)
 	}
 }
 
-// acceptRecord takes a record from the stream, and returns what is to be handed out, if anything is.
+// acceptRecord decodes and tracks a record from the stream. It returns false if there is nothing to
+// deliver.
 func (r *Receiver) acceptRecord(m *nats.Msg) (d Delivery, ok bool) {
 	meta, err := m.Metadata()
 	if err != nil || !r.Store.Delivered(meta, r.Box) {
@@ -27,7 +28,7 @@ func (r *Receiver) acceptRecord(m *nats.Msg) (d Delivery, ok bool) {
 		return d, false
 	}
 	d, id, reason := r.decode(m)
-	if id == "" { // the time is there because a stream that was made anew uses numbers again
+	if id == "" { // include the time, because a recreated stream reuses sequences
 		id = fmt.Sprintf("#%d.%d", meta.Sequence.Stream, meta.Timestamp.UnixNano())
 	}
 	var s uncounted
@@ -37,7 +38,7 @@ func (r *Receiver) acceptRecord(m *nats.Msg) (d Delivery, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	rec := r.trackRecord(m, meta, id, d.batch, s)
-	if rec == nil || r.ctx.Err() != nil { // close gives rec back
+	if rec == nil || r.ctx.Err() != nil { // close returns rec to the server
 		return d, false
 	}
 	if rec.batch != nil {
@@ -59,17 +60,18 @@ func (r *Receiver) acceptRecord(m *nats.Msg) (d Delivery, ok bool) {
 	return d, true
 }
 
-// tracksSeq reports whether the record at a place in the stream was delivered to this process and is not settled.
+// tracksSeq reports whether this process has an unsettled record with that sequence.
 func (r *Receiver) tracksSeq(seq uint64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.records[seq] != nil
 }
 
-// trackRecord returns the record of m, and notes that this process holds it. It returns nil if m is not to be handed out,
-// because this process has the record already, is done with it, or is ending. recordOf then tells the server so, if the
-// server has to know. batch is nil unless m is one. s is what the process before has stored about m. The caller holds
-// r.mu.
+// trackRecord marks the record of m as held by this process, and returns it. It returns nil if m must not
+// be delivered, because this process already has it, has finished it, or is closing. It then sends the ack
+// or nak that the server needs.
+//
+// batch is nil unless m is a batch. s is what the previous process stored about m. The caller holds r.mu.
 func (r *Receiver) trackRecord(m *nats.Msg, meta *nats.MsgMetadata, key string, batch *inBatch, s uncounted) *record {
 	if r.closed {
 		r.ack(m.Reply, nakAfter(redeliveryDelay))
@@ -78,7 +80,7 @@ func (r *Receiver) trackRecord(m *nats.Msg, meta *nats.MsgMetadata, key string, 
 	seq, delivered := meta.Sequence.Stream, int(meta.NumDelivered)
 	rec := r.records[seq]
 	if rec != nil && !rec.stored.Equal(meta.Timestamp) {
-		r.forget(rec) // the stream was lost, and the new one has come to the same number
+		r.forget(rec) // the stream was recreated, and has reached the same sequence
 		rec = nil
 	}
 	switch {
@@ -94,10 +96,10 @@ func (r *Receiver) trackRecord(m *nats.Msg, meta *nats.MsgMetadata, key string, 
 		} else {
 			rec.single = Received{r: r, rec: rec, state: held, attempt: delivered, uncounted: s.N}
 		}
-	case !rec.awaitsRedelivery(): // the server delivers it again although this process still has it
+	case !rec.awaitsRedelivery(): // a redelivery of a record that this process still has
 		rec.ackSubject, rec.delivered = m.Reply, delivered
 		return nil
-	case time.Until(rec.single.due) > redeliveryDelay: // it was delivered before it failed, or the server missed Done's answer
+	case time.Until(rec.single.due) > redeliveryDelay: // the redelivery was sent before the failure, or the server missed the nak
 		rec.delivered = delivered
 		r.ack(m.Reply, nakAfter(time.Until(rec.single.due)))
 		return nil
@@ -111,8 +113,9 @@ func (r *Receiver) trackRecord(m *nats.Msg, meta *nats.MsgMetadata, key string, 
 	return rec
 }
 
-// isResentDeadLetter reports whether the message at a place in the stream became a dead letter earlier, and was
-// sent anew. A person who sends a dead letter anew wants it to be handled. The caller holds r.mu.
+// isResentDeadLetter reports whether the message with the ID key became a dead letter earlier, and has been
+// published again under another sequence. It is no duplicate then, because an operator wants it handled.
+// The caller holds r.mu.
 func (r *Receiver) isResentDeadLetter(key string, seq uint64) bool {
 	place, dead := r.deadLetterSeqs[key]
 	if !dead || place == seq {
@@ -122,8 +125,7 @@ func (r *Receiver) isResentDeadLetter(key string, seq uint64) bool {
 	return true
 }
 
-// decode parses a message of the stream. If the message cannot come from a process of a fabric, reason says
-// why.
+// decode parses a message of the stream. If the message is invalid, reason says why.
 func (r *Receiver) decode(m *nats.Msg) (d Delivery, id, reason string) {
 	defer func() {
 		if reason != "" {
@@ -154,7 +156,8 @@ func (r *Receiver) decode(m *nats.Msg) (d Delivery, id, reason string) {
 	rest, ok := strings.CutPrefix(ids[0], w.written+".")
 	t, tagged := wire.ParseTag(rest)
 	if ok && tagged && t.Kind == wire.KindFrame {
-		if d.batch = r.openBatch(w, t, m.Data); d.batch == nil {
+		d.batch = r.openBatch(w, t, m.Data)
+		if d.batch == nil {
 			return d, "", "its frame is damaged"
 		}
 		return d, ids[0], ""
@@ -166,14 +169,14 @@ func (r *Receiver) decode(m *nats.Msg) (d Delivery, id, reason string) {
 	return d, ids[0], ""
 }
 
-// An origin is the sender that a subject names, and its PID as it is written.
+// An origin caches the sender that a subject names, and its PID in subject form.
 type origin struct{ subject, from, written string }
 
-// renamedTraceHeader is the name that servers before 2.15 give to the header "traceparent" when they store a message
-// that they trace themselves.
+// renamedTraceHeader is what servers before 2.15 rename the header "traceparent" to when they store a
+// message that they trace themselves.
 const renamedTraceHeader = "Xraceparent"
 
-// userHeader returns the part of a stored header that the sender's caller chose, nil if there is none.
+// userHeader returns the headers that the sending program set, or nil if there are none.
 func userHeader(h nats.Header) nats.Header {
 	if _, ok := h[wire.HeaderID]; ok && len(h) == 1 {
 		return nil

@@ -9,7 +9,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/errdefs"
 )
 
-// A Delivery is a durable message as it is handed out. If it fails, another Delivery follows.
+// A Delivery is one attempt to handle a durable message. If the attempt fails, another Delivery follows.
 type Delivery struct {
 	Received *Received
 	Attempt  int // 1 for the first
@@ -21,36 +21,36 @@ type Delivery struct {
 	Header nats.Header
 	Data   []byte
 
-	batch *inBatch // if it is set, the Delivery stands for all messages of the batch, and has not been handed out
+	batch *inBatch // if set, the Delivery is a placeholder for the whole batch in the prefetch queue
 }
 
-// MaxDeliveryBatch is how many messages are handed out at once at most.
+// MaxDeliveryBatch is the most messages that one call of Options.Deliver gets.
 const MaxDeliveryBatch = 16
 
-// A Received is a durable message of a record that is not settled. Receiver.mu guards the fields.
+// A Received is one message of an unsettled record. Receiver.mu guards the fields.
 type Received struct {
 	r         *Receiver
 	rec       *record
 	offset    int // where it begins in its batch
-	attempt   int // how often it was handed out
-	uncounted int // how many times it was handed out without an attempt to handle it
+	attempt   int // how often it has been delivered
+	uncounted int // how many of those deliveries do not count as attempts
 	state     messageState
-	due       time.Time   // when it comes again, if it has failed
-	dead      *deadLetter // of the last attempt
+	due       time.Time   // when it is retried, if it has failed
+	dead      *deadLetter // set for the last attempt
 }
 
-// countedAttempts returns how many attempts there were to handle m, this one included.
+// countedAttempts returns the number of attempts that count towards the limit, including the current one.
 func (m *Received) countedAttempts() int { return m.attempt - m.uncounted }
 
-// A messageState says how far a message is.
+// A messageState is the stage of a message; see [Receiver].
 type messageState uint8
 
 const (
-	unread   messageState = iota // it is in a batch, and was never handed out
-	held                         // it was handed out, or waits for room
-	failed                       // it comes again
-	parked                       // it is on its way to the dead letters
-	finished                     // it is done, or stored as a dead letter
+	unread   messageState = iota // in a batch, and not yet delivered
+	held                         // delivered, or waiting for space in the inbox
+	failed                       // waiting for a retry
+	parked                       // waiting to be stored as a dead letter
+	finished                     // handled, or stored as a dead letter
 )
 
 // setState changes the state of m, and settles its record after the last message. The caller holds r.mu.
@@ -67,9 +67,9 @@ func (m *Received) setState(next messageState) {
 	}
 }
 
-// Done says that the program has handled the message or, if err is not nil, that it has failed to. A message
-// that failed comes again, or becomes a dead letter if this was the last attempt. Done returns
-// errdefs.ErrClosed if the message was given back already. It must be called once for each Delivery.
+// Done reports that the program has handled the message or, if err is not nil, has failed to. A failed
+// message is retried, or becomes a dead letter after its last attempt. Done returns errdefs.ErrClosed if
+// the message has already been returned to the server. It must be called once for each Delivery.
 func (m *Received) Done(err error) error {
 	if err != nil {
 		err = errors.New(err.Error()) // the program's Error method runs without the lock
@@ -78,7 +78,7 @@ func (m *Received) Done(err error) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
-	case r.closed, err != nil && r.ctx.Err() != nil: // the handler was told to end
+	case r.closed, err != nil && r.ctx.Err() != nil: // the handler was canceled
 		return errdefs.ErrClosed
 	case !r.tracks(m.rec):
 		m.setState(finished)
@@ -98,8 +98,7 @@ func (m *Received) Done(err error) error {
 	return nil
 }
 
-// GiveBack has the message come again, because the program was told to end before it had handled the message.
-// Giving a message back uses up no attempt.
+// GiveBack has the message redelivered without counting an attempt. It is for a handler that was canceled.
 func (m *Received) GiveBack() {
 	r := m.r
 	r.mu.Lock()
@@ -115,8 +114,8 @@ func (m *Received) GiveBack() {
 	}
 }
 
-// scheduleRetry has m come once more after a pause. The server delivers it again, unless it is in a batch: then retry hands it
-// out. The caller holds r.mu.
+// scheduleRetry has m redelivered after pause: by the server, or by retryLoop if m is in a batch. The
+// caller holds r.mu.
 func (m *Received) scheduleRetry(pause time.Duration) {
 	r := m.r
 	m.setState(failed)

@@ -17,72 +17,73 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wake"
 )
 
-// Options say how a Receiver hands out messages.
+// Options configures a Receiver.
 type Options struct {
 	Box      Box
-	Attempts int           // how often a message is handed out before it becomes a dead letter
+	Attempts int           // the attempts after which a message becomes a dead letter
 	Backoff  time.Duration // after the first attempt
-	// Bucket has the record SparedKey, see spared.go. Nil: all deliveries count as attempts.
+	// Bucket stores the record UncountedKey; see uncounted.go. If it is nil, all deliveries count as
+	// attempts.
 	Bucket       *kv.Bucket
 	UncountedKey string
-	// Deliver hands out 1 to AtOnce messages. It waits while there is no room, until the node closes.
+	// Deliver passes 1 to MaxDeliveryBatch messages to the program. It blocks while the inbox is full,
+	// until the node closes.
 	Deliver func([]Delivery)
 }
 
-// A Receiver fetches a node's durable messages, hands them out, and acknowledges them when the program
-// is done.
+// A Receiver fetches a node's durable messages, delivers them, and acknowledges each when the program is
+// done with it.
 //
-//	            +--------- delivered again ----------+
-//	            v                                    |
-//	deliver -> held --Done(nil)--> finished          |
-//	            |                                    |
-//	            +-----Done(err), not the last--> failed
-//	            |
-//	            +-----Done(err), the last------> parked --stored--> finished
-//	deliver, invalid or failed too often ------> parked
+//	from      event                                   to
+//	(new)     a valid message arrives                 held
+//	(new)     it is invalid, or has no attempt left   parked
+//	held      Done(nil)                               finished
+//	held      Done(err), before the last attempt      failed
+//	held      Done(err) in the last attempt           parked
+//	failed    redelivery                              held
+//	parked    the dead letter is stored               finished
 //
-// While a message is held or parked, the receiver tells the server so, three times within the server's
-// AckWait. So the server delivers nothing a second time as long as this process lives.
+// While a message is held or parked, the receiver reports progress three times per AckWait. So the server
+// does not redeliver it while this process is alive.
 //
-// The server counts the deliveries. It cannot tell messages that waited in an inbox from messages that were
-// tried. So a new process fetches one message at a time until all messages that the process before had are
-// finished, parked or have failed. If one of these messages crashes its receivers, the others do not lose
-// attempts.
+// The server counts deliveries, and cannot distinguish a message that waited in an inbox from one that
+// crashed its handler. So a new process fetches one message at a time until those of the previous process
+// are finished, parked or failed. If one of them crashes every receiver, the others then lose no attempts.
 type Receiver struct {
 	Env
 	Options
 	ctx    context.Context // ends with the node
 	sender *Sender
 	cons   jetstream.Consumer // for the next pull; only run uses it
-	tick   *time.Ticker       // three times within the server's AckWait
+	tick   *time.Ticker       // for progress reports
 
-	fetching    context.Context    // ends when nothing more is to be handed out; set before stop
-	stop        context.CancelFunc // ends the fetching; nil before it begins
-	stopped     chan struct{}      // closed when nothing is fetched any more
+	fetching    context.Context    // canceled when delivery must stop; set before stop
+	stop        context.CancelFunc // cancels fetching; nil before Begin
+	stopped     chan struct{}      // closed when fetching has stopped
 	fetched     *wake.Queue[Delivery]
 	deadLetters *wake.Queue[*deadLetter]
 	retrying    wake.Signal            // a message was added to retries
 	lastOrigin  atomic.Pointer[origin] // of the last message
 
 	parked, duplicates, invalid atomic.Uint64
-	uncountedMu                 sync.Mutex // held while the record of spared attempts is read and written
-	bufferPool                  sync.Pool  // of settled batches, to be used again
+	uncountedMu                 sync.Mutex // held while the uncountedRecord is updated
+	bufferPool                  sync.Pool  // of the batchBuffers of settled batches
 
 	mu             sync.Mutex         // guards the fields below
 	ackWait        time.Duration      // the server's, which the creator of the mailbox chose
-	maxInFlight    int                // how many messages may be handed out and not be done
-	ackFloor       uint64             // when the mailbox was opened, all its messages up to this place were done
-	records        map[uint64]*record // delivered and not settled, by their place in the stream
+	maxInFlight    int                // the limit for delivered, unfinished messages
+	ackFloor       uint64             // the mailbox's ack floor when it was opened
+	records        map[uint64]*record // the unsettled records, by sequence
 	busy           int                // how many of them are busy
 	batches        int                // how many of them are batches
-	batched        int                // messages of batches that were handed out and are not finished
+	batched        int                // delivered, unfinished messages of batches
 	retries        []*Received        // messages of batches that failed
 	prefetched     prefetchCounts
-	changed        chan struct{} // closed when one of the fields above has changed; nil: nobody waits for that
+	changed        chan struct{} // closed when a field above changes; nil if nobody waits
 	seen           recentIDs
-	deadLetterSeqs map[string]uint64 // by id, the places of messages in seen that became dead letters
+	deadLetterSeqs map[string]uint64 // the sequences of recent dead letters, by message ID
 	closed         bool
-	skipStoreUntil time.Time // until then, storeAttempt stores nothing
+	skipStoreUntil time.Time // storeAttempt does nothing until then
 	warned         map[string]time.Time
 }
 
@@ -122,7 +123,7 @@ func (r *Receiver) Begin(ctx context.Context) error {
 	return nil
 }
 
-// open makes the mailbox, or finds it, and learns its AckWait.
+// open creates or finds the mailbox, and adopts its settings.
 func (r *Receiver) open(ctx context.Context) error {
 	cons, err := r.Store.Mailbox(ctx, r.Box, r.Create)
 	if err != nil {
@@ -133,7 +134,8 @@ func (r *Receiver) open(ctx context.Context) error {
 	defer r.mu.Unlock()
 	r.ackWait = max(cons.CachedInfo().Config.AckWait, minAckWait)
 	r.ackFloor = cons.CachedInfo().AckFloor.Stream
-	if r.maxInFlight = cons.CachedInfo().Config.MaxAckPending; r.maxInFlight <= 0 {
+	r.maxInFlight = cons.CachedInfo().Config.MaxAckPending
+	if r.maxInFlight <= 0 {
 		r.maxInFlight = math.MaxInt
 	}
 	if r.tick == nil {
@@ -143,7 +145,8 @@ func (r *Receiver) open(ctx context.Context) error {
 	return nil
 }
 
-// Stop ends the fetching. It returns when everything that was fetched is handed out, or waits for room.
+// Stop stops fetching. It returns when everything fetched has been delivered, or waits for space in the
+// inbox.
 func (r *Receiver) Stop(ctx context.Context) error {
 	if r.stop == nil {
 		return nil
@@ -157,7 +160,7 @@ func (r *Receiver) Stop(ctx context.Context) error {
 	}
 }
 
-// InFlight returns how many messages were fetched, are not settled, and will not be delivered again.
+// InFlight returns how many fetched messages are unsettled and not waiting for a retry.
 func (r *Receiver) InFlight() (n int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -171,13 +174,12 @@ func (r *Receiver) InFlight() (n int) {
 	return n
 }
 
-// Counts returns how many messages became dead letters, were delivered a second time and dropped, and
-// were invalid.
+// Counts returns the numbers of dead letters, dropped duplicates and invalid messages.
 func (r *Receiver) Counts() (parked, repeated, invalid uint64) {
 	return r.parked.Load(), r.duplicates.Load(), r.invalid.Load()
 }
 
-// run receives until ctx ends. When the node closes, it gives back what is held.
+// run receives until ctx ends. When the node closes, it returns the held messages to the server.
 func (r *Receiver) run(ctx context.Context) {
 	defer r.stop()
 	r.fetch(ctx)
@@ -195,7 +197,7 @@ func (r *Receiver) run(ctx context.Context) {
 	}
 }
 
-// fetch receives until ctx ends. When the mailbox was lost, it opens the mailbox again.
+// fetch receives until ctx ends. It reopens the mailbox after an error.
 func (r *Receiver) fetch(ctx context.Context) {
 	t := takeover{r: r, lastDelivered: r.cons.CachedInfo().Delivered.Stream}
 	defer t.releaseFresh()
@@ -224,7 +226,7 @@ func (r *Receiver) fetch(ctx context.Context) {
 	}
 }
 
-// pull receives until ctx ends or the mailbox is lost. It returns true if it has got beyond the takeover.
+// pull receives until ctx ends or the mailbox is lost. served is true if the takeover was complete.
 func (r *Receiver) pull(ctx context.Context, t *takeover) (served bool, err error) {
 	p, err := r.newPuller()
 	if err != nil {
@@ -239,7 +241,7 @@ func (r *Receiver) pull(ctx context.Context, t *takeover) (served bool, err erro
 	return true, p.serve(ctx)
 }
 
-// await is awaitWithin for as long as the receiver fetches.
+// await is awaitWithin until fetching stops.
 func (r *Receiver) await(ok func() bool) bool { return r.awaitWithin(r.fetching, ok) }
 
 // awaitWithin calls ok, with r.mu held, until ok returns true. It returns false if ctx has ended. The caller holds r.mu,
@@ -260,7 +262,7 @@ func (r *Receiver) awaitWithin(ctx context.Context, ok func() bool) bool {
 	return ctx.Err() == nil
 }
 
-// wake has awaitWithin look again. The caller holds r.mu.
+// wake makes awaitWithin check its condition again. The caller holds r.mu.
 func (r *Receiver) wake() {
 	if r.changed != nil {
 		close(r.changed)
@@ -268,8 +270,8 @@ func (r *Receiver) wake() {
 	}
 }
 
-// Denied handles a subject to which the server's permissions forbid to publish. It returns true if the
-// receiver needs that subject. Then it logs the problem, because no call waits for an answer and could fail.
+// Denied reports whether the receiver needs subject, to which the server has refused a publish. If so, it
+// logs the problem, because there is no waiting call that could return it.
 func (r *Receiver) Denied(subject string) bool {
 	if _, to, dead := r.Subjects.ParseDead(subject); (!dead || to != r.PID) && !r.Store.Uses(subject, r.Box) {
 		return false
@@ -278,7 +280,7 @@ func (r *Receiver) Denied(subject string) bool {
 	return true
 }
 
-// warn logs why no mail arrives, with each text of what at most once a minute.
+// warn logs why no mail arrives, at most once a minute for each text what.
 func (r *Receiver) warn(what string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -288,23 +290,23 @@ func (r *Receiver) warn(what string, err error) {
 	}
 }
 
-// redeliveryDelay is the delay after which the server delivers again what a process gives back as it ends. The
-// server then delivers it in the order in which it was given back. Without the delay, a server that still
-// has an old request to fetch would put the first message last.
+// redeliveryDelay is the nak delay for the messages that a closing process returns. It preserves their
+// order: without it, a server that still has an old pull request would deliver the first message to that
+// request, and so redeliver it last.
 const redeliveryDelay = 50 * time.Millisecond
 
-// close gives back what is held, so that the next process need not wait for it.
+// close returns the held messages to the server, so that the next process need not wait for AckWait.
 func (r *Receiver) close() {
 	r.storeUnsettled()
-	if r.recordCount() > 1 && r.sender.nc.IsConnected() { // the server drops the old requests to fetch when it is asked for the mailbox
+	if r.recordCount() > 1 && r.sender.nc.IsConnected() { // an info request makes the server drop old pull requests
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), 4*redeliveryDelay)
 		defer cancel()
-		_, _ = r.cons.Info(ctx) // without an answer, only the order is at stake
+		_, _ = r.cons.Info(ctx) // a failure affects only the order
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.closed = true
-	for _, seq := range slices.Sorted(maps.Keys(r.records)) { // each delay counts from its own message
+	for _, seq := range slices.Sorted(maps.Keys(r.records)) { // in order, because each delay starts with its own nak
 		if rec := r.records[seq]; !rec.awaitsRedelivery() {
 			r.ack(rec.ackSubject, nakAfter(redeliveryDelay))
 		}

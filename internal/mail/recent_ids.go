@@ -2,16 +2,15 @@ package mail
 
 import "strings"
 
-// recentIDs remembers the ids of the newest messages that this process got, those that are held included. If a
-// sender repeats a message after the server has forgotten its id, the message is not handed out twice.
+// recentIDs remembers the IDs of the newest messages that this process has received, including held ones.
+// It drops the duplicates that the server's deduplication misses, and redeliveries after a lost ack.
 type recentIDs struct {
 	current, previous map[string]struct{}
 }
 
-// idsPerGeneration is half of the number of ids that are remembered at most. Twice maxSeen ids need some MiB. At the
-// highest rate they are the ids of half a minute. An id must be remembered until the server repeats a message
-// whose acknowledgement was lost. The server does that when the stream has a new leader, after up to 10 s,
-// and AckWait has passed.
+// idsPerGeneration is the size of each of the two maps, which together need a few MiB and last half a
+// minute at the highest message rate. That must outlast the redelivery after a lost ack, which comes after
+// a leader election of up to 10 s plus AckWait.
 const idsPerGeneration = 65_536
 
 // add remembers id as the newest. It returns true if id was not known.
@@ -21,9 +20,9 @@ func (s *recentIDs) add(id string) bool {
 	}
 	_, known := s.previous[id]
 	n := len(s.current)
-	s.current[strings.Clone(id)] = struct{}{} // id is a part of the message's headers, which may be large
+	s.current[strings.Clone(id)] = struct{}{} // clone, or id would keep the message's headers alive
 	known = known || len(s.current) == n
-	if len(s.current) >= idsPerGeneration { // not sooner: id had to be looked for in both maps
+	if len(s.current) >= idsPerGeneration { // rotate last, because the lookup needed both maps
 		s.previous, s.current = s.current, s.previous
 		clear(s.current)
 	}

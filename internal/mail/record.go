@@ -5,14 +5,16 @@ import (
 	"time"
 )
 
-// A record is what the server stores, delivers and waits to have acknowledged: one message, or a batch of them. This
-// one was delivered to this process and is not settled. Receiver.mu guards the fields.
+// A record is the unit that the server stores, delivers and expects an ack for: one message, or a batch.
+// This type tracks one that was delivered to this process and is not yet settled, that is, acknowledged.
+// Receiver.mu guards the fields.
 type record struct {
-	seq        uint64    // its place in the stream
-	key        string    // its id, or its place if it has none
+	seq        uint64    // in the stream
+	key        string    // its ID, or its sequence and time if it has none
 	stored     time.Time // by the server's clock
-	ackSubject string    // where the newest delivery is acknowledged
-	// delivered is the server's count. It also grows when the server delivers again what is still being handled.
+	ackSubject string    // of the newest delivery
+	// delivered is the server's count, which includes redeliveries while the record was still being
+	// handled.
 	delivered int
 	busy      bool // one of its messages is held or unread
 
@@ -20,11 +22,11 @@ type record struct {
 	batch  *inBatch
 }
 
-// awaitsRedelivery reports whether the server was asked to deliver rec again.
+// awaitsRedelivery reports whether rec has been returned to the server with a nak.
 func (rec *record) awaitsRedelivery() bool { return rec.batch == nil && rec.single.state == failed }
 
-// tracks reports whether rec is not settled. That is also false if its stream was lost: an acknowledgement would then be
-// about another record. The caller holds r.mu.
+// tracks reports whether rec is unsettled. It also returns false if the stream was recreated, because an
+// ack would then apply to another record. The caller holds r.mu.
 func (r *Receiver) tracks(rec *record) bool { return r.records[rec.seq] == rec }
 
 // setBusy notes whether the program has, or will get, a message of rec. The caller holds r.mu.
@@ -57,30 +59,30 @@ func (r *Receiver) forget(rec *record) {
 	r.wake()
 }
 
-// The words of JetStream's acknowledgements.
+// The bodies of JetStream acknowledgements.
 const (
 	ackDone     = "+ACK"
 	ackProgress = "+WPI"
 )
 
-// minAckWait bounds how often the receiver tells the server of progress, in case somebody made a mailbox
-// with a short AckWait.
+// minAckWait limits the rate of progress reports, in case somebody created a mailbox with a very short
+// AckWait.
 const minAckWait = 300 * time.Millisecond
 
-// nakAfter asks for another delivery after d.
+// nakAfter returns the body of a nak that requests redelivery after d.
 func nakAfter(d time.Duration) string {
 	return `-NAK {"delay":` + strconv.FormatInt(int64(d), 10) + "}"
 }
 
-// ack answers the server about a delivery. If the server does not hear it, it delivers the message again.
+// ack sends an acknowledgement. If it is lost, the server redelivers the record.
 func (r *Receiver) ack(subject, body string) {
 	if err := r.sender.nc.Publish(subject, []byte(body)); err != nil {
 		r.Logger.Debug("mail not acknowledged", "pid", r.PID, "err", err)
 	}
 }
 
-// extendAckDeadlines tells the server that the program still works on its records. It also forgets records that were returned and
-// never delivered again: they were too old, or a person removed them.
+// extendAckDeadlines periodically reports progress for the unsettled records. It also forgets returned
+// records that were never redelivered, because they have expired or were deleted.
 func (r *Receiver) extendAckDeadlines() {
 	defer r.tick.Stop()
 	for {
@@ -93,9 +95,8 @@ func (r *Receiver) extendAckDeadlines() {
 	}
 }
 
-// reportProgress is one round of keep. It publishes with r.mu held, so that the server never hears of progress
-// after it has heard that a message failed. Otherwise the server would wait longer before it delivers the
-// message again.
+// reportProgress is one round of extendAckDeadlines. It publishes with r.mu held, so that a progress report
+// never follows a nak, which would delay the redelivery.
 func (r *Receiver) reportProgress(now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

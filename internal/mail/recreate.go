@@ -16,25 +16,25 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// maxSeq is the highest number with which a full disk costs nats-server little memory: some hundred MiB. See
-// firstSeq. The numbers of streams that an older version made are far above it.
+// maxSeq is the highest sequence at which a full disk costs nats-server tolerable memory, a few hundred
+// MiB; see firstSeq. Streams that early builds created may be far above it.
 const maxSeq = 20_000_000
 
-// HighNumbers reports whether a stream's numbers are so high that a full disk can take nats-server all its
-// memory. Such a stream must be renewed.
+// HighNumbers reports whether a stream's sequences are so high that a full disk can exhaust the memory of
+// nats-server. Such a stream must be recreated.
 func HighNumbers(info *jetstream.StreamInfo) bool {
 	return info.Config.Storage == jetstream.FileStorage && max(info.Config.FirstSeq, info.State.LastSeq) > maxSeq
 }
 
-// A WaitingError says why streams cannot be renewed: messages are in them, and would be lost.
+// A WaitingError says that streams cannot be recreated, because their messages would be lost.
 type WaitingError struct{ Left []Leftover }
 
 // Leftover says what is still in a stream.
 type Leftover struct {
 	Stream   string
 	Messages uint64
-	// Absent has the PIDs of receivers of these messages whose processes are not up. It is empty for dead
-	// letters, which wait for nobody.
+	// Absent has the receivers of these messages whose processes are not running. It is empty for dead
+	// letters.
 	Absent []string
 }
 
@@ -50,13 +50,13 @@ func (e *WaitingError) Error() string {
 	return strings.Join(texts, "; ")
 }
 
-// Recreate replaces each stream with high numbers by one with low numbers, as soon as the stream is empty. After
-// it has replaced the mail stream, it calls provide to make the mailboxes again. If ctx ends before a stream
-// is empty, the error wraps a [WaitingError]. Renew returns which streams it renewed. If dry is true, it
-// changes nothing, and returns which streams it would renew.
+// Recreate replaces each stream that has [HighNumbers] as soon as it is empty, and returns the streams that
+// it replaced. After it has replaced the mail stream, it calls provide to recreate the mailboxes. If ctx
+// ends before a stream is empty, the error wraps a [WaitingError]. If dry is true, it only returns the
+// streams that it would replace.
 //
-// If all messages that wait are for processes that are up, the mail stream takes no new messages until they
-// have handled those, for drainFor at most at a time. Meanwhile senders are told that the mailbox is full.
+// If all waiting messages are for running processes, it closes the mail stream to new messages so that they
+// can drain, for at most drainTimeout at a time. Meanwhile senders are told that the mailbox is full.
 func (s *Store) Recreate(ctx context.Context, dry bool, up func(context.Context) (map[string]bool, error), provide func(context.Context) error) (recreated []*ConfigError, err error) {
 	found, err := s.Streams(ctx)
 	if err != nil {
@@ -110,7 +110,7 @@ func (s *Store) recreateWhenEmpty(ctx context.Context, name string, first uint64
 		if err != nil {
 			return nil, err
 		}
-		if info.Config.MaxBytes == closedBytes { // a renewal was killed, and nobody knows how large the stream was
+		if info.Config.MaxBytes == closedBytes { // an earlier attempt was killed, and the original limit is lost
 			info.Config.MaxBytes = s.deadConfig().MaxBytes
 			if name == s.mailName() {
 				info.Config.MaxBytes = s.mailConfig().MaxBytes
@@ -124,7 +124,7 @@ func (s *Store) recreateWhenEmpty(ctx context.Context, name string, first uint64
 				return nil, err
 			}
 			left.Absent = s.absentReceivers(info.State.Subjects, alive)
-			busy = len(left.Absent) > 0 || time.Since(drained) < 2*drainTimeout // in between, senders have their turn
+			busy = len(left.Absent) > 0 || time.Since(drained) < 2*drainTimeout // let senders through between two drains
 		}
 		if !busy {
 			done, err := s.drainAndReplace(ctx, info.Config, first)
@@ -151,8 +151,8 @@ func (s *Store) contents(ctx context.Context, name string) (*jetstream.StreamInf
 	return info, s.explainDenied("STREAM.INFO."+name, err)
 }
 
-// absentReceivers returns the receivers of messages in the mail stream who are not alive. It leaves out wire.Nobody: a
-// doctor tests the stream with messages to nobody, which expire after a second.
+// absentReceivers returns the receivers of waiting messages that are not alive. It omits wire.Nobody, to
+// whom the command doctor sends test messages that expire after a second.
 func (s *Store) absentReceivers(subjects map[string]uint64, alive map[string]bool) (pids []string) {
 	for subject := range subjects {
 		to, _, _ := strings.Cut(strings.TrimPrefix(subject, strings.TrimSuffix(s.cfg.Mail, "*.*")), ".")
@@ -164,19 +164,19 @@ func (s *Store) absentReceivers(subjects map[string]uint64, alive map[string]boo
 	return pids
 }
 
-// drainTimeout bounds how long a stream takes nothing new while its receivers handle what is in it.
+// drainTimeout limits how long a stream is closed to new messages while it drains.
 const drainTimeout = 10 * time.Second
 
-// drainPollInterval is how long a stream that takes no new messages is watched before it is removed. By then, the
-// stream has all messages that a cluster had accepted before.
+// drainPollInterval is how long a closed stream is left alone before it is checked. By then it has stored
+// every message that a cluster accepted before it was closed.
 const drainPollInterval = 300 * time.Millisecond
 
-// closedBytes is the size of a stream that takes no new messages: no message is as small.
+// closedBytes is the size limit that closes a stream, because no message is that small.
 const closedBytes = 1
 
-// drainAndReplace makes a stream take no new messages, and waits until it is empty, for drainFor at most. Then it
-// removes the stream and makes it anew. If the stream did not become empty, replace opens it again and
-// returns false.
+// drainAndReplace closes a stream to new messages, waits up to drainTimeout until it is empty, and
+// recreates it with the first sequence first. If the stream does not become empty, it reopens the stream
+// and returns false.
 func (s *Store) drainAndReplace(ctx context.Context, cfg jetstream.StreamConfig, first uint64) (done bool, err error) {
 	closed := cfg
 	closed.MaxBytes = closedBytes
@@ -214,7 +214,7 @@ func (s *Store) drainAndReplace(ctx context.Context, cfg jetstream.StreamConfig,
 	again, cancel := context.WithTimeout(context.WithoutCancel(ctx), maxRequestTimeout)
 	defer cancel()
 	_, err = s.js.CreateStream(again, cfg)
-	if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // a process that missed the stream was faster
+	if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // a process that found no stream has created it
 		err = nil
 	}
 	return true, err

@@ -9,7 +9,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// SetReplicas sets the number of copies of each stream that exists to replicas, and returns when all copies are
+// SetReplicas sets the number of replicas of each existing stream, and returns when all replicas are
 // current. It returns the differences that it found. If dry is true, it changes nothing.
 func (s *Store) SetReplicas(ctx context.Context, replicas int, dry bool) (found []*ConfigError, err error) {
 	for _, name := range []string{s.mailName(), s.deadName()} {
@@ -40,7 +40,7 @@ func (s *Store) SetReplicas(ctx context.Context, replicas int, dry bool) (found 
 	return found, nil
 }
 
-// RaiseMailboxLimit makes the mail stream take [MaxBoxes] mailboxes if the stream states no number. It returns the
+// RaiseMailboxLimit allows [MaxBoxes] mailboxes if the mail stream has no explicit limit. It returns the
 // difference that it found. If dry is true, it changes nothing.
 func (s *Store) RaiseMailboxLimit(ctx context.Context, dry bool) (found []*ConfigError, err error) {
 	name := s.mailName()
@@ -60,7 +60,7 @@ func (s *Store) RaiseMailboxLimit(ctx context.Context, dry bool) (found []*Confi
 			config["max_consumers"] = fmt.Append(nil, MaxBoxes)
 			err = s.update(ctx, name, config)
 			if refusedWith(err, codeInvalidConfig, codeTooManyConsumers) {
-				return nil // an old server, which has no limit of its own, or the account states a number
+				return nil // an old server has no default limit, or the account sets one
 			}
 		}
 		if err == nil {
@@ -94,8 +94,8 @@ func (s *Store) Streams(ctx context.Context) (found []*jetstream.StreamInfo, err
 	return found, nil
 }
 
-// replicaState returns how many copies a stream is to have, how many of them are current, and the stream's
-// settings. The settings are JSON text, so that an update keeps those that this version does not know.
+// replicaState returns a stream's configured and current numbers of replicas, and its settings. The
+// settings are raw JSON, so that an update preserves those that this version does not know.
 func (s *Store) replicaState(ctx context.Context, name string) (have, current int, config map[string]json.RawMessage, err error) {
 	var info struct {
 		Config  map[string]json.RawMessage `json:"config"`
@@ -128,7 +128,7 @@ func (s *Store) update(ctx context.Context, name string, config map[string]json.
 	return s.apiRequest(ctx, "STREAM.UPDATE."+name, req, new(struct{}))
 }
 
-// apiRequest asks JetStream's API and reads the answer into resp.
+// apiRequest sends a request to the JetStream API, and decodes the reply into resp.
 func (s *Store) apiRequest(ctx context.Context, verb string, req []byte, resp any) error {
 	m, err := s.nc.RequestWithContext(ctx, s.api+verb, req)
 	if err != nil {

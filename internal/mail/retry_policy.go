@@ -2,11 +2,10 @@ package mail
 
 import "time"
 
-// retryPolicy decide how often a message is handed out, and what becomes of it after each time. They do no I/O,
-// have no lock and read no clock.
+// A retryPolicy decides what happens to a message after each attempt. It does no I/O and reads no clock.
 type retryPolicy struct {
-	maxAttempts int           // after so many, the message becomes a dead letter
-	backoff     time.Duration // after the first; each later pause is twice as long, up to maxBackoff
+	maxAttempts int           // then the message becomes a dead letter
+	backoff     time.Duration // after the first attempt; it doubles up to maxBackoff
 }
 
 // maxBackoff bounds the time between two attempts.
@@ -17,12 +16,12 @@ type outcome uint8
 
 const (
 	outcomeDone       outcome = iota // the message is done
-	outcomeRetry                     // it is handed out again after a pause
+	outcomeRetry                     // it is retried after a backoff
 	outcomeDeadLetter                // it becomes a dead letter
 )
 
-// decide returns what becomes of a message whose attempt n has ended, and the pause before the next attempt.
-// err is not nil if the program could not handle the message.
+// decide returns the outcome of attempt n, whose handler returned err, and the backoff before the next
+// attempt.
 func (p retryPolicy) decide(n int, err error) (f outcome, pause time.Duration) {
 	switch {
 	case err == nil:
@@ -36,5 +35,5 @@ func (p retryPolicy) decide(n int, err error) (f outcome, pause time.Duration) {
 // isLast reports whether attempt n is the last.
 func (p retryPolicy) isLast(n int) bool { return n >= p.maxAttempts }
 
-// exhausted reports whether there is no attempt n, because all attempts before it have ended.
+// exhausted reports whether attempt n would exceed the limit.
 func (p retryPolicy) exhausted(n int) bool { return n > p.maxAttempts }

@@ -13,66 +13,68 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// A sendBatcher is the way to one mailbox. Small messages that come at the same moment gather in a batch, which becomes one
-// record. While at most few messages are not stored, a batch leaves at once, so few callers never wait for each other.
-// With more, a batch gathers until fewer than maxRecords records wait for the server's acknowledgement, for repeatAfter
-// at most. Nobody waits for more messages to come.
+// A sendBatcher combines concurrent small messages to one mailbox into batches, each of which is stored as
+// one record. It never waits for more messages to arrive, only for earlier records.
+//
+// While at most maxUnbatchedMessages are pending, a batch is sent at once, so a few callers never wait for
+// each other. Beyond that, a batch stays open until fewer than maxRecordsInFlight records are
+// unacknowledged, but at most for firstRetryDelay.
 type sendBatcher struct {
 	to string
 
-	mu               sync.Mutex    // guards the fields below, and the batches that gather
-	messages         int           // that are not stored
-	records          int           // that have left, and are not stored
-	soloStreak       int           // how many of the last messages in a row found no other under way
-	batches          []*outBatch   // that gather
-	batchQuota       int           // how many messages may be in batches before the mailbox is counted again
-	quotaRefresh     chan struct{} // closed when the count that is under way has ended; nil if there is none
-	quotaExhaustedAt time.Time     // when the last count left no room
+	mu               sync.Mutex    // guards the fields below, and the open batches
+	messages         int           // not yet stored
+	records          int           // sent and not yet acknowledged
+	soloStreak       int           // consecutive messages that found no other pending
+	batches          []*outBatch   // open for more messages
+	batchQuota       int           // how many messages may be batched before the next refreshQuota
+	quotaRefresh     chan struct{} // closed when the running refreshQuota ends; nil if none runs
+	quotaExhaustedAt time.Time     // when refreshQuota last found no quota
 }
 
-// While one batch is under way, the callers of the batch before gather in the next. With a larger maxRecords, batches
-// would have fewer messages, and the server more work.
+// While one batch is in flight, the callers of the previous one fill the next. A larger maxRecordsInFlight
+// would make batches smaller, and so give the server more work.
 const (
 	maxUnbatchedMessages = 16
 	maxRecordsInFlight   = 2
 )
 
-// Bounds of a batch. A larger message than maxItem is a record of its own.
+// The limits of a batch. A message larger than maxBatchedSize is a record of its own.
 const (
 	maxBatchMessages = 128
 	maxBatchedSize   = 4 << 10
 	maxBatchBytes    = 64 << 10
 )
 
-// An outBatch is messages that become one record.
+// An outBatch is a set of messages that are stored as one record.
 type outBatch struct {
 	data       *[]byte // a frame of package wire, from Sender.buffers
 	first      uint64  // the id of the first message
 	count      int
 	began      time.Time
-	deadline   time.Time     // when the last caller gives up; zero: no caller has a deadline
-	flushTimer *time.Timer   // set if the batch waits for other records: it ends the waiting
+	deadline   time.Time     // the latest deadline of its callers; zero if they have none
+	flushTimer *time.Timer   // set while the batch waits for other records, to limit that wait
 	done       chan struct{} // closed when err is set
 	err        error
 }
 
-// fitsBatch reports whether m may be in a batch. A message whose id the caller chose may not, because the server must
-// know that id again.
+// fitsBatch reports whether m may be batched. A message whose ID the caller chose may not, because the
+// server must deduplicate it by that ID.
 func (m *Message) fitsBatch() bool {
 	return !m.Chosen && int64(len(m.Data))+wire.HeaderLen(m.Header) <= maxBatchedSize
 }
 
-// maxBatchers bounds the queues that are kept although nothing is under way.
+// maxBatchers limits the cache of batchers.
 const maxBatchers = 1024
 
-// batcherFor returns the queue to the mailbox of pid.
+// batcherFor returns the batcher for the mailbox of pid.
 func (s *Sender) batcherFor(pid string) *sendBatcher {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	q := s.batchers[pid]
 	if q == nil {
 		if s.batchers == nil || len(s.batchers) >= maxBatchers {
-			s.batchers = make(map[string]*sendBatcher) // goroutines that use one of the dropped queues go on with it
+			s.batchers = make(map[string]*sendBatcher) // goroutines that still use a dropped batcher can finish with it
 		}
 		q = &sendBatcher{to: pid}
 		s.batchers[pid] = q
@@ -80,27 +82,30 @@ func (s *Sender) batcherFor(pid string) *sendBatcher {
 	return q
 }
 
-// add adds m to a batch, for a caller that waits until the given time. If the batch is new, the caller must call start.
-// If there seems to be only one caller, add returns nil: the caller must store m by itself, and call stored.
+// add adds m to an open batch. until is the caller's deadline, or zero. If the batch is new, the caller
+// must call sendOrDefer. If there seems to be no concurrent caller, add returns nil, and the caller must
+// store m itself and then call finishRecord.
 func (q *sendBatcher) add(m *Message, until time.Time, buffers *sync.Pool) (b *outBatch, isNew bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.messages++
-	if q.soloStreak++; q.messages > 1 {
+	q.soloStreak++
+	if q.messages > 1 {
 		q.soloStreak = 0
 	} else if q.soloStreak > 1 {
 		q.records++
 		return nil, false
 	}
 	for _, open := range slices.Backward(q.batches) {
-		if open.deadline.IsZero() == until.IsZero() { // a caller without a deadline would wait too long among the others
+		if open.deadline.IsZero() == until.IsZero() { // callers with and without deadlines time out differently, so they do not mix
 			b = open
 			break
 		}
 	}
 	if isNew = b == nil || b.count == maxBatchMessages || len(*b.data) >= maxBatchBytes; isNew {
 		b = &outBatch{first: m.ID, began: time.Now(), done: make(chan struct{})}
-		if b.data, _ = buffers.Get().(*[]byte); b.data == nil {
+		b.data, _ = buffers.Get().(*[]byte)
+		if b.data == nil {
 			b.data = new([]byte)
 		}
 		*b.data = (*b.data)[:0]
@@ -114,8 +119,8 @@ func (q *sendBatcher) add(m *Message, until time.Time, buffers *sync.Pool) (b *o
 	return b, isNew
 }
 
-// sendOrDefer returns true if b leaves now. Then the caller must store b, and call stored. Otherwise a call of stored
-// has returned b or will return it, or b is given to carry after repeatAfter.
+// sendOrDefer returns true if the caller must store b now, and then call finishRecord. Otherwise
+// finishRecord returns b to another caller, or b is passed to send after firstRetryDelay.
 func (q *sendBatcher) sendOrDefer(b *outBatch, send func(*sendBatcher, *outBatch)) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -136,12 +141,12 @@ func (q *sendBatcher) sendOrDefer(b *outBatch, send func(*sendBatcher, *outBatch
 	return false
 }
 
-// maySend reports whether another record may be under way. The caller holds q.mu.
+// maySend reports whether another record may be in flight. The caller holds q.mu.
 func (q *sendBatcher) maySend() bool {
 	return q.messages <= maxUnbatchedMessages || q.records < maxRecordsInFlight
 }
 
-// seal ends the gathering of b. It returns false if b has left already. The caller holds q.mu.
+// seal closes b to further messages. It returns false if b was already sealed. The caller holds q.mu.
 func (q *sendBatcher) seal(b *outBatch) bool {
 	i := slices.Index(q.batches, b)
 	if i >= 0 {
@@ -151,15 +156,16 @@ func (q *sendBatcher) seal(b *outBatch) bool {
 	return i >= 0
 }
 
-// finishRecord notes that a record with so many messages is no longer under way. If it returns a batch, the caller must store
-// that, and call stored again.
+// finishRecord notes that a record with that many messages is no longer in flight. If it returns a batch,
+// the caller must store that, and call finishRecord again.
 func (q *sendBatcher) finishRecord(messages int) *outBatch {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.messages -= messages
 	q.records--
 	for _, next := range q.batches {
-		// If the few callers of this record are all back, their batch does not wait for a new goroutine to begin.
+		// If all callers of a small batch have already added their next messages, send those without
+		// waiting for another goroutine.
 		allBack := messages > 1 && next.count >= messages && q.messages <= maxUnbatchedMessages
 		if q.maySend() && (next.flushTimer != nil || allBack) {
 			if next.flushTimer != nil {
@@ -172,7 +178,7 @@ func (q *sendBatcher) finishRecord(messages int) *outBatch {
 	return nil
 }
 
-// errSendSeparately says that a batch was not stored, and that each caller must try its message by itself.
+// errSendSeparately means that a batch was not stored, and each caller must send its own message.
 var errSendSeparately = errors.New("the batch was not stored")
 
 // postInBatch is Post for a message that may be in a batch.
@@ -180,7 +186,7 @@ func (s *Sender) postInBatch(ctx context.Context, q *sendBatcher, m *Message) er
 	until, bounded := ctx.Deadline()
 	b, isNew := q.add(m, until, &s.buffers)
 	if isNew {
-		runtime.Gosched() // callers that were woken together with this one add their messages first
+		runtime.Gosched() // let the callers that were woken with this one add their messages first
 		switch sendNow := q.sendOrDefer(b, s.sendBatches); {
 		case sendNow && b.count == 1:
 			s.buffers.Put(b.data)
@@ -203,7 +209,7 @@ func (s *Sender) postInBatch(ctx context.Context, q *sendBatcher, m *Message) er
 	case nil, errdefs.ErrClosed:
 		return b.err
 	case errSendSeparately:
-		if waited := time.Since(b.began); !bounded && waited >= firstRetryDelay { // the batch has taken a part of the time
+		if waited := time.Since(b.began); !bounded && waited >= firstRetryDelay { // the batch has used part of the default timeout
 			var cancel context.CancelFunc
 			ctx, cancel = context.WithTimeout(ctx, max(s.Timeout-waited, firstRetryDelay))
 			defer cancel()
@@ -213,7 +219,7 @@ func (s *Sender) postInBatch(ctx context.Context, q *sendBatcher, m *Message) er
 	return fmt.Errorf("message %d, stored with others: %w", m.ID, b.err)
 }
 
-// sendBatches has first stored, unless it is nil, and then the batches that wait for it. It does not wait.
+// sendBatches stores first and then the batches that wait for it, in the background. first may be nil.
 func (s *Sender) sendBatches(q *sendBatcher, first *outBatch) {
 	if first == nil {
 		return
@@ -223,7 +229,7 @@ func (s *Sender) sendBatches(q *sendBatcher, first *outBatch) {
 			b.err = s.storeBatch(q, b)
 			close(b.done)
 			s.buffers.Put(b.data)
-			runtime.Gosched() // the callers that were just woken add their next messages to the batch that waits
+			runtime.Gosched() // let the woken callers add their next messages to the open batch
 		}
 	}
 	if !s.Go(all) {
@@ -231,8 +237,8 @@ func (s *Sender) sendBatches(q *sendBatcher, first *outBatch) {
 	}
 }
 
-// storeBatch returns nil when b is stored. If b was certainly not stored, it returns errApart: there may be room for
-// some of the messages, and each caller learns what became of its own.
+// storeBatch returns nil when b is stored. If b was certainly not stored, it returns errSendSeparately,
+// because some of the messages may still fit, and each caller needs its own result.
 func (s *Sender) storeBatch(q *sendBatcher, b *outBatch) error {
 	if s.ctx.Err() != nil {
 		return errdefs.ErrClosed
@@ -254,12 +260,13 @@ func (s *Sender) storeBatch(q *sendBatcher, b *outBatch) error {
 	return err
 }
 
-// quotaRefreshInterval is how long messages are stored one by one before the records that wait for a process are counted again.
+// quotaRefreshInterval is how long messages are stored one by one after the quota for batches has run out.
 const quotaRefreshInterval = 100 * time.Millisecond
 
-// reserveQuota reports whether b may be stored. The server limits the records that wait from one sender
-// to one receiver, and a batch is one record. So batches may have half as many messages as the limit, and then each
-// message is a record again. Few callers do not wait until the records are counted.
+// reserveQuota reports whether b may be stored as a batch. The server limits the records from one sender to
+// one receiver, but a batch counts as one record. To keep that limit meaningful, batches may hold only half
+// as many messages as the limit; after that, each message is a record again. A few callers do not wait for
+// refreshQuota, and send separately instead.
 func (s *Sender) reserveQuota(q *sendBatcher, b *outBatch) bool {
 	n := b.count
 	q.mu.Lock()
@@ -281,7 +288,8 @@ func (s *Sender) reserveQuota(q *sendBatcher, b *outBatch) bool {
 	return true
 }
 
-// refreshQuota asks the server how many records wait, and sets q.room. Each of them may be a full batch.
+// refreshQuota recomputes q.batchQuota from the number of waiting records, assuming that each is a full
+// batch.
 func (s *Sender) refreshQuota(q *sendBatcher, counted chan<- struct{}) {
 	defer close(counted)
 	ctx, cancel := context.WithTimeout(s.ctx, requestTimeout)
@@ -293,7 +301,8 @@ func (s *Sender) refreshQuota(q *sendBatcher, counted chan<- struct{}) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.quotaRefresh = nil
-	if q.batchQuota = limit/2 - records*maxBatchMessages; q.batchQuota < maxBatchMessages {
+	q.batchQuota = limit/2 - records*maxBatchMessages
+	if q.batchQuota < maxBatchMessages {
 		q.batchQuota, q.quotaExhaustedAt = 0, time.Now()
 	}
 }

@@ -9,12 +9,12 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wake"
 )
 
-// A sendWindow bounds the bytes of large records that are on their way to the server. The connection also carries the
-// renewals of the lease, and they wait behind these bytes. So the window has as many bytes as the connection has
-// lately carried in Home.Backlog. One record may always be on its way.
+// A sendWindow limits the bytes of large records in transit to the server, because lease renewals on the
+// same connection queue behind them. The limit is what the connection has recently carried in
+// Env.MaxQueueDelay. One record is always allowed.
 type sendWindow struct {
-	enterSem chan struct{} // capacity 1: the record that has put a token in is the next to enter
-	freed    wake.Signal   // a record has left
+	enterSem chan struct{} // capacity 1: held by the record that enters next
+	freed    wake.Signal   // set when a record has left the window
 
 	mu      sync.Mutex // guards the fields below
 	bytes   int
@@ -22,19 +22,20 @@ type sendWindow struct {
 	arrived time.Time // when the last record reached the server
 }
 
-// minWindow is the size of a window before anything was measured, and its least size.
+// minWindow is the initial and minimum size of the window.
 const minWindow = 256 << 10
 
-// slowestRate is how many bytes a second a connection must carry if callers have no deadline.
+// slowestRate is the rate, in bytes per second, that default timeouts assume.
 const slowestRate = 32 << 10
 
-// timeoutFor returns how long a caller without a deadline waits for a record of that size.
+// timeoutFor returns the default timeout for a record of that size.
 func (s *Sender) timeoutFor(size int) time.Duration {
 	return s.Timeout + time.Duration(size/slowestRate)*time.Second
 }
 
-// enterWindow waits until the window has room for a record. The caller must call leave when the record has reached the server,
-// or when it no longer waits for that. If ctx has no deadline, enter waits for as long as other records arrive.
+// enterWindow waits until a record fits into the window. The caller must call leave when the record has
+// reached the server, or when it stops waiting for that. If ctx has no deadline, enterWindow waits as long
+// as other records make progress.
 func (s *Sender) enterWindow(ctx context.Context, size int) (leave func(arrived bool), err error) {
 	if size <= maxBatchedSize {
 		return func(bool) {}, nil
@@ -74,7 +75,8 @@ func (s *Sender) enterWindow(ctx context.Context, size int) (leave func(arrived 
 	}
 }
 
-// leaveWindow takes a record out of the window. If it has arrived, the connection has carried so many bytes in that time.
+// leaveWindow removes a record from the window. If the record has arrived, it adapts the limit to the rate
+// of carried bytes in took.
 func (s *Sender) leaveWindow(size, carried int, took time.Duration, arrived bool) {
 	w := &s.window
 	w.mu.Lock()

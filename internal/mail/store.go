@@ -16,15 +16,14 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// Window is how long the server knows the id of a stored message, and refuses to store another message with
-// that id. If messages are kept for less, the server knows the id for only as long. [MinWindow] is the least
-// that an existing stream must have.
+// Window is the deduplication window of a new stream, unless its maximum age is shorter. [MinWindow] is the
+// least that an existing stream must have.
 const (
 	Window    = 2 * time.Minute
 	MinWindow = time.Minute
 )
 
-// DeadAge is how long a dead letter is kept, and DeadBytes how many bytes of them at most.
+// DeadAge and DeadBytes are the limits of the stream of dead letters.
 const (
 	DeadAge   = 30 * 24 * time.Hour
 	DeadBytes = 64 << 20
@@ -42,8 +41,7 @@ type Config struct {
 	Bytes int64         // of all messages, when created
 	Age   time.Duration // of a message, when created; at least MinWindow
 
-	// Denied returns the permission violation that the server reported for a
-	// publish to subject, if it did.
+	// Denied returns the permission violation that the server has reported for subject, or nil.
 	Denied func(subject string) error
 	Logger *slog.Logger
 }
@@ -53,7 +51,7 @@ type Store struct {
 	nc  *nats.Conn
 	js  jetstream.JetStream
 	cfg Config
-	api string // begins the subjects of the API
+	api string // the prefix of the JetStream API
 
 	handles atomic.Pointer[streams] // nil until Open has succeeded
 }
@@ -82,8 +80,8 @@ func (s *Store) Conn() *nats.Conn { return s.nc }
 func (s *Store) mailName() string { return s.cfg.Name + "_mail" }
 func (s *Store) deadName() string { return s.cfg.Name + "_dead" }
 
-// Open returns when both streams are there and as they must be. If create is false,
-// a stream that is missing is an error that wraps [ErrNoStream].
+// Open returns when both streams exist and have usable settings. If create is false, a missing stream is an
+// error that wraps [ErrNoStream].
 func (s *Store) Open(ctx context.Context, create bool) error {
 	return s.retry(ctx, func(ctx context.Context) error {
 		mail, err := s.open(ctx, s.mailConfig(), create)
@@ -107,13 +105,14 @@ func (s *Store) streams() (mail, dead jetstream.Stream, err error) {
 	return nil, nil, ErrNoStream
 }
 
-// A request to JetStream is given up after requestTime. The limit doubles with each further try, up to maxRequestTime.
+// A JetStream request times out after requestTimeout. That doubles with each retry, up to
+// maxRequestTimeout.
 const (
 	requestTimeout    = 2 * time.Second
 	maxRequestTimeout = 8 * time.Second
 )
 
-// retry calls f until it succeeds, ctx ends, or trying again cannot help.
+// retry calls f with backoff until it succeeds, fails permanently, or ctx ends.
 func (s *Store) retry(ctx context.Context, f func(context.Context) error) error {
 	for n := 0; ; n++ {
 		try, cancel := context.WithTimeout(ctx, min(requestTimeout<<min(n, 2), maxRequestTimeout))
@@ -129,8 +128,8 @@ func (s *Store) retry(ctx context.Context, f func(context.Context) error) error 
 	}
 }
 
-// explainDenied returns the violation that explains why a call to an API subject failed, or
-// err.
+// explainDenied returns the permission violation that explains why a request to the API verb failed, or
+// else err.
 func (s *Store) explainDenied(verb string, err error) error {
 	if err != nil && s.cfg.Denied != nil {
 		if d := s.cfg.Denied(s.api + verb); d != nil {
@@ -140,7 +139,8 @@ func (s *Store) explainDenied(verb string, err error) error {
 	return err
 }
 
-// errUnseen: another process has just made the stream, and the server that was asked does not know it yet.
+// errNotVisibleYet means that another process has just created the stream, and the server that replied does
+// not know it yet.
 var errNotVisibleYet = errors.New("it is there and not found yet")
 
 func (s *Store) open(ctx context.Context, cfg jetstream.StreamConfig, create bool) (jetstream.Stream, error) {
@@ -148,7 +148,7 @@ func (s *Store) open(ctx context.Context, cfg jetstream.StreamConfig, create boo
 	if errors.Is(err, jetstream.ErrStreamNotFound) && create {
 		cfg.Replicas = s.defaultReplicas(ctx)
 		st, err = s.create(ctx, cfg)
-		if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // somebody was first
+		if errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) { // another process created it first
 			st, err = s.js.Stream(ctx, cfg.Name)
 		}
 		err = s.explainDenied("STREAM.CREATE."+cfg.Name, err)
@@ -162,10 +162,10 @@ func (s *Store) open(ctx context.Context, cfg jetstream.StreamConfig, create boo
 	return st, checkStream(cfg, st.CachedInfo().Config)
 }
 
-// defaultReplicas returns how many replicas a new stream gets: as many as the fabric's bucket has, if that can be
+// defaultReplicas returns the replicas for a new stream: as many as the fabric's bucket has, if that can be
 // read. 0 leaves the choice to kv.CreateStream.
 func (s *Store) defaultReplicas(ctx context.Context) int {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout/2) // a missing permission shows by silence
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout/2) // a missing permission causes a timeout
 	defer cancel()
 	bucket, err := s.js.Stream(ctx, kv.StreamOf(s.cfg.Name))
 	if err != nil {
@@ -174,9 +174,9 @@ func (s *Store) defaultReplicas(ctx context.Context) int {
 	return bucket.CachedInfo().Config.Replicas
 }
 
-// mailConfig is how the mail stream is set up. Retention is WorkQueue because with Interest, a message to a
-// process without a mailbox would be acknowledged and dropped. Discard is DiscardNew, for each subject as
-// well, so that the sender is told when there is no room, and no sender takes another's room.
+// mailConfig returns the settings of the mail stream. Retention is WorkQueue, because Interest would
+// acknowledge and drop a message to a PID without a mailbox. DiscardNew, also per subject, tells the sender
+// when the stream is full, and keeps one sender from displacing another's messages.
 func (s *Store) mailConfig() jetstream.StreamConfig {
 	return jetstream.StreamConfig{
 		Name:                 s.mailName(),
@@ -192,14 +192,14 @@ func (s *Store) mailConfig() jetstream.StreamConfig {
 		MaxConsumers:         -1,
 		Discard:              jetstream.DiscardNew,
 		DiscardNewPerSubject: true,
-		Duplicates:           min(Window, s.cfg.Age), // the server takes no longer window
+		Duplicates:           min(Window, s.cfg.Age), // the server refuses a window above MaxAge
 		AllowMsgTTL:          true,
 		FirstSeq:             firstSeq(time.Now()),
 	}
 }
 
-// deadConfig is how the stream of dead letters is set up. When it is full, a message
-// stays in its mailbox.
+// deadConfig returns the settings of the stream of dead letters. When it is full, further dead letters stay
+// in their mailboxes.
 func (s *Store) deadConfig() jetstream.StreamConfig {
 	return jetstream.StreamConfig{
 		Name:              s.deadName(),
@@ -219,10 +219,11 @@ func (s *Store) deadConfig() jetstream.StreamConfig {
 	}
 }
 
-// diskLimitedKey marks a stream whose limit package embedded has lowered to its size, because the disk is nearly full.
+// diskLimitedKey marks a stream whose limit package embedded has lowered to its current size, because the
+// disk is nearly full.
 const diskLimitedKey = "natsfabric_held"
 
-// Full returns which part of the room in a stream is taken. It is 0 if the stream has no limit of its own.
+// Full returns the used fraction of a stream's size limit, or 0 if it has no limit of its own.
 func Full(info *jetstream.StreamInfo) float64 {
 	if _, held := info.Config.Metadata[diskLimitedKey]; held || info.Config.MaxBytes <= 0 {
 		return 0

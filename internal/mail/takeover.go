@@ -9,17 +9,16 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// A takeover gets the messages that the process before had and did not settle. The process before is the one
-// that had this mailbox earlier.
+// A takeover fetches the messages that the previous process of this mailbox left unsettled, one at a time.
 type takeover struct {
 	r             *Receiver
-	lastDelivered uint64     // the place in the stream of the newest message that the process before got
-	fresh         []Delivery // messages that it never got, held back
+	lastDelivered uint64     // the highest sequence that the previous process got
+	fresh         []Delivery // newer messages, which are held back until the end
 	waited        time.Duration
 	done          bool
 }
 
-// releaseFresh hands out what was held back.
+// releaseFresh queues the messages that were held back.
 func (t *takeover) releaseFresh() {
 	for _, d := range t.fresh {
 		t.r.enqueue(d)
@@ -27,15 +26,14 @@ func (t *takeover) releaseFresh() {
 	t.fresh = nil
 }
 
-// run fetches one message at a time until it has settled those of the process before. It does not wait for messages that have
-// failed or are parked, in this process or in the one before. No process has ended because of them, and they
-// may wait for long. It hands out messages that the process before never got after all others. If run
-// returns an error, the caller must call it again when the mailbox is open.
+// run fetches one message at a time until those of the previous process are settled, and then releases the
+// newer ones. It does not wait for failed or parked messages, because they did not cause a crash and may
+// wait for long. After an error, the caller must reopen the mailbox and call run again.
 func (t *takeover) run(ctx context.Context, p *puller) error {
 	r := t.r
 	info := r.cons.CachedInfo()
 	for began := time.Now(); info.AckFloor.Stream < t.lastDelivered && info.NumAckPending > r.recordCount(); {
-		late := time.Since(began) > info.Config.AckWait+redeliveryDelay // by now the server delivers what that process had first
+		late := time.Since(began) > info.Config.AckWait+redeliveryDelay // by now the server would redeliver the old messages first
 		m, err := p.fetchOne(ctx)
 		switch {
 		case err != nil:
@@ -68,8 +66,8 @@ func (t *takeover) run(ctx context.Context, p *puller) error {
 	return nil
 }
 
-// wait gives the server time to deliver again what the process before had. The first wait is short, because
-// messages that were given back come soon. All waits together take no longer than the server's AckWait.
+// wait gives the server time to redeliver the messages of the previous process. The first wait is short,
+// because messages that were returned with a nak arrive soon. All waits together take at most AckWait.
 func (t *takeover) wait(ctx context.Context) error {
 	ackWait := t.r.cons.CachedInfo().Config.AckWait
 	d := min(max(t.waited, redeliveryDelay), max(ackWait-t.waited, 0))
@@ -83,8 +81,8 @@ func (r *Receiver) consumerInfo(ctx context.Context) (*jetstream.ConsumerInfo, e
 	return r.cons.Info(ctx)
 }
 
-// recordCount returns how many records were delivered to this process and are not settled. If the server waits for
-// no other acknowledgements, it has nothing more of the process before to deliver.
+// recordCount returns the number of unsettled records of this process. If the server has no more
+// unacknowledged records than that, none of the previous process remains.
 func (r *Receiver) recordCount() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()

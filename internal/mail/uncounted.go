@@ -16,26 +16,28 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// The server counts how often it delivers a message. A process that ends in order gives back what it has not
-// finished, and that delivery must use up no attempt: jobs that take longer than the time between two updates
-// would become dead letters. So the process stores which deliveries were no attempts, in a record of its own,
-// before it gives the messages back. The next process reads the record when it gets such a message.
+// An uncountedRecord stores which deliveries of a PID's messages do not count as attempts.
+//
+// The server counts every delivery. But a process that shuts down cleanly returns its unfinished messages,
+// and that must not use up an attempt: otherwise work that takes longer than the time between two
+// deployments would become a dead letter. So the process writes this record before it returns the messages,
+// and the next process reads it when it gets a redelivery.
 type uncountedRecord struct {
 	Key   string               `json:"key"`
-	BySeq map[uint64]uncounted `json:"spared"` // by place in the stream
+	BySeq map[uint64]uncounted `json:"spared"` // by stream sequence
 }
 
-// uncounted says how many deliveries of a message were no attempts. At is when the message was stored. It tells
-// the message from one with the same place in a later stream.
+// uncounted says how many deliveries of a message do not count towards its attempt limit. At is the
+// message's timestamp, because a recreated stream may reuse its sequence.
 type uncounted struct {
 	N  int   `json:"n"`
 	At int64 `json:"at"` // in nanoseconds
-	// Tried says for each message of a batch how many attempts there were until then: a digit to the base 62, or
-	// "-" if the message is done.
+	// Tried has one character for each message of a batch: its attempts so far as a base 62 digit, or
+	// doneMarker.
 	Tried string `json:"tried,omitempty"`
 }
 
-// doneMarker stands in spared.Tried for a message that is done.
+// doneMarker marks a finished message in uncounted.Tried.
 const doneMarker = '-'
 
 // attemptsOf returns how many attempts there were for the message i of a batch, or that it is done.
@@ -46,8 +48,8 @@ func (s uncounted) attemptsOf(i int) (n int, done bool) {
 	return max(strings.IndexByte(wire.Base62, s.Tried[i]), 0), s.Tried[i] == doneMarker
 }
 
-// uncounted returns what the next process needs to know of b. The messages that are held had an attempt, unless the
-// program gives them back. The caller holds r.mu.
+// uncounted returns what the next process must know about b. The current delivery of a held message counts
+// as an attempt, unless givenBack is set. The caller holds r.mu.
 func (b *inBatch) uncounted(givenBack bool) uncounted {
 	tried := make([]byte, len(b.messages))
 	for i := range b.messages {
@@ -65,9 +67,10 @@ func (b *inBatch) uncounted(givenBack bool) uncounted {
 }
 
 const (
-	// maxUncountedEntries bounds the record. If there are more messages, all deliveries of the oldest count as attempts.
+	// maxUncountedEntries limits the record. Beyond it, all deliveries of the oldest messages count as
+	// attempts.
 	maxUncountedEntries = 4096
-	// uncountedTimeout bounds how long a process waits for the record.
+	// uncountedTimeout limits the time for reading or writing the record.
 	uncountedTimeout = 2 * time.Second
 )
 
@@ -83,8 +86,9 @@ func (r *Receiver) readUncounted(ctx context.Context) (uncountedRecord, uint64, 
 	return record, e.Rev, nil
 }
 
-// uncountedOf returns what earlier processes have stored about a message. If the record cannot be read for spareWithin,
-// the earlier deliveries do not count: better too many attempts than a dead letter that nobody has tried to handle.
+// uncountedOf returns what earlier processes have stored about a message. If the record cannot be read in
+// time, no earlier delivery counts, because too many attempts are better than a dead letter that was never
+// tried.
 func (r *Receiver) uncountedOf(m *nats.MsgMetadata) (s uncounted) {
 	if r.Bucket == nil {
 		return s
@@ -101,11 +105,11 @@ func (r *Receiver) uncountedOf(m *nats.MsgMetadata) (s uncounted) {
 		r.Logger.Warn("earlier deliveries of a message do not count: their record cannot be read", "pid", r.PID, "deliveries", before, "err", err)
 		return uncounted{N: before}
 	}
-	s.N = min(s.N, before) // a mailbox that was made anew counts from 1 again
+	s.N = min(s.N, before) // a recreated mailbox restarts its count
 	return s
 }
 
-// errForeignRecord says that somebody else has written the record.
+// errForeignRecord means that natsfabric did not write the record.
 var errForeignRecord = errors.New("the record of spared attempts is not the fabric's")
 
 // isPermanentBucketError reports whether the record can never be read or written.
@@ -113,8 +117,8 @@ func isPermanentBucketError(err error) bool {
 	return errors.Is(err, errForeignRecord) || errors.Is(err, kv.ErrPermission)
 }
 
-// retryBucketOp calls f until it succeeds, or trying again cannot help, for spareWithin at most. It does so even if the node
-// closes, unless the server is away then.
+// retryBucketOp retries f for up to uncountedTimeout, unless it fails permanently. It continues after the
+// node has closed, as long as the connection is up.
 func (r *Receiver) retryBucketOp(f func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), uncountedTimeout)
 	defer cancel()
@@ -125,7 +129,7 @@ func (r *Receiver) retryBucketOp(f func(context.Context) error) error {
 	}
 }
 
-// storeUnsettled stores which deliveries of the records that are not settled were no attempts.
+// storeUnsettled stores the uncounted deliveries of all unsettled records.
 func (r *Receiver) storeUnsettled() {
 	now := map[uint64]uncounted{}
 	r.mu.Lock()
@@ -146,11 +150,12 @@ func (r *Receiver) storeUnsettled() {
 	r.mergeUncounted(now)
 }
 
-// storeRetryDelay is how long storeAttempt does not try again after it could not store anything, so that the mailbox does not
-// stand still while the bucket is away.
+// storeRetryDelay is how long storeAttempt does nothing after a failure, so that an unavailable bucket does
+// not stall the mailbox.
 const storeRetryDelay = 10 * time.Second
 
-// storeAttempt stores that the messages of b that are held have an attempt now, and that the others have none.
+// storeAttempt stores that the held messages of b are starting an attempt, so that a crash counts only
+// against them.
 func (r *Receiver) storeAttempt(b *inBatch) {
 	r.mu.Lock()
 	now := map[uint64]uncounted{b.rec.seq: b.uncounted(false)}
@@ -164,7 +169,7 @@ func (r *Receiver) storeAttempt(b *inBatch) {
 	r.skipStoreUntil = time.Now().Add(storeRetryDelay)
 }
 
-// mergeUncounted adds to the record. It returns false if that fails.
+// mergeUncounted merges now into the stored record by compare-and-set, and reports success.
 func (r *Receiver) mergeUncounted(now map[uint64]uncounted) bool {
 	if len(now) == 0 || r.Bucket == nil {
 		return true

@@ -18,10 +18,10 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// An attempt is repeated after repeatAfter, then every repeatEvery, until repeatUntil. Until then the server
-// still knows the id if one of the attempts was stored. A stream without a leader does not answer. When it
-// has a leader again, it does not answer the earlier attempts either, so they must be repeated. On a narrow link, an
-// attempt is repeated no sooner than storeTime after it has reached the server.
+// A write is retried after firstRetryDelay and then every retryInterval, because a stream without a leader
+// never replies to what it got meanwhile. Retries stop after retryTimeout, while the server still
+// deduplicates them. On a slow connection, a retry comes at least minStoreWait after the previous attempt
+// has reached the server.
 const (
 	firstRetryDelay = time.Second
 	retryInterval   = 2 * time.Second
@@ -29,30 +29,30 @@ const (
 	minStoreWait    = firstRetryDelay / 2
 )
 
-// retryDelayPerRecord is by how much each record that waits delays the repetitions of all records. So a stream that
-// is slow because of many callers gets at most 5000 repetitions a second.
+// retryDelayPerRecord stretches the retry interval with the number of pending writes, so that an overloaded
+// stream gets at most 5000 retries a second.
 const retryDelayPerRecord = time.Second / 5000
 
-// A pendingWrite is a record on its way into a stream. All its attempts have the same id, so the server stores it once. They
-// are acknowledged at the same address, which no other write has.
+// A pendingWrite is a record that is being stored. All its attempts have the same deduplication ID, so the
+// server stores it once, and the same reply subject, which is unique to the write.
 type pendingWrite struct {
 	nats.Msg
 	stream   string
-	to       string // the PID that the address of the acknowledgement names
+	to       string // the PID in the reply subject
 	id       uint64
 	messages int // 0 for a dead letter
 
-	call       *call.Call   // ends with the next answer
-	reply      *call.Result // that wait has got, and judge has not seen yet
+	call       *call.Call   // completes with the next reply
+	reply      *call.Result // received by wait, and not yet passed to evaluateReply
 	began      time.Time    // of the first attempt
-	deadline   time.Time    // when a caller without a deadline gives up; otherwise zero
+	deadline   time.Time    // the default deadline if the caller has none; otherwise zero
 	tries      int
-	unanswered int   // attempts without an answer: they may have been stored
-	refused    bool  // an attempt was refused while another was open
+	unanswered int   // attempts without a reply, which may have been stored
+	refused    bool  // an attempt was refused while another was unanswered
 	err        error // of the last attempt
 }
 
-// newWrite returns the write of a record with so many messages for the process named to.
+// newWrite returns the write of a record with that many messages to the process to.
 func (s *Sender) newWrite(to string, id wire.Tag, messages int, header nats.Header, data []byte) *pendingWrite {
 	full := make(nats.Header, len(header)+1)
 	maps.Copy(full, header)
@@ -64,8 +64,8 @@ func (s *Sender) newWrite(to string, id wire.Tag, messages int, header nats.Head
 	}
 }
 
-// store returns nil when w is stored. It repeats w until then, until ctx ends or, if ctx has no deadline, until
-// limitFor has passed. An error wraps errdefs.ErrUnknownOutcome, or says that the record was not stored.
+// store returns nil when w is stored. It retries until ctx ends or, if ctx has no deadline, for timeoutFor.
+// An error means that the record was not stored, unless it wraps errdefs.ErrUnknownOutcome.
 func (s *Sender) store(ctx context.Context, w *pendingWrite) error {
 	w.call = s.calls.Open(w.id, w.to, "")
 	defer s.calls.Remove(w.call)
@@ -87,8 +87,8 @@ func (s *Sender) store(ctx context.Context, w *pendingWrite) error {
 	}
 }
 
-// attempt publishes w, and waits for an answer until the next attempt is due. It returns an error if there is to be no
-// further attempt.
+// attempt publishes w, and waits for a reply until the next attempt is due. It returns an error if no
+// further attempt should be made.
 func (s *Sender) attempt(ctx context.Context, w *pendingWrite) error {
 	if s.ctx.Err() != nil { // Close may not have seen the call
 		return errdefs.ErrClosed
@@ -97,7 +97,7 @@ func (s *Sender) attempt(ctx context.Context, w *pendingWrite) error {
 	if err != nil {
 		return err
 	}
-	if w.unanswered > 0 && time.Since(w.began) >= retryTimeout { // it would be stored twice
+	if w.unanswered > 0 && time.Since(w.began) >= retryTimeout { // a retry could now be stored as a duplicate
 		leave(false)
 		if w.err != nil && !errors.Is(w.err, errdefs.ErrDisconnected) {
 			return fmt.Errorf("too late to repeat it: %v", w.err)
@@ -105,7 +105,8 @@ func (s *Sender) attempt(ctx context.Context, w *pendingWrite) error {
 		return w.wait(ctx, nil, nil)
 	}
 	pause := firstRetryDelay
-	if w.tries++; w.tries == 1 {
+	w.tries++
+	if w.tries == 1 {
 		w.began = time.Now()
 		if _, bounded := ctx.Deadline(); !bounded {
 			w.deadline = w.began.Add(s.timeoutFor(len(w.Data)))
@@ -113,7 +114,8 @@ func (s *Sender) attempt(ctx context.Context, w *pendingWrite) error {
 	} else {
 		pause = max(retryInterval, time.Duration(s.calls.Len())*retryDelayPerRecord)
 	}
-	if w.err = s.publish(w); w.err != nil && w.tries == 1 {
+	w.err = s.publish(w)
+	if w.err != nil && w.tries == 1 {
 		leave(false)
 		err, w.err = w.err, nil
 		return err
@@ -131,36 +133,38 @@ func (s *Sender) attempt(ctx context.Context, w *pendingWrite) error {
 // publish hands w to the connection.
 func (s *Sender) publish(w *pendingWrite) error {
 	if err := conn.Online(s.nc); err != nil {
-		return err // otherwise the buffer of a borrowed connection would take it
+		return err // or the reconnect buffer of a borrowed connection would send it late
 	}
 	if err := s.nc.PublishMsg(&w.Msg); err != nil {
 		return conn.PublishError(s.nc, err, len(w.Data), s.MaxPayload())
 	}
-	if w.unanswered++; w.tries == 1 {
+	w.unanswered++
+	if w.tries == 1 {
 		s.sent.Add(uint64(w.messages))
 	}
 	return nil
 }
 
-// awaitArrival is wait, until the server has read the last attempt or the connection has broken. The server answers a
-// ping only after it has read all that came before.
+// awaitArrival waits like wait, but only until the server has read the last attempt or the connection has
+// broken. It uses a ping, to which the server replies after it has read everything before.
 func (s *Sender) awaitArrival(ctx context.Context, w *pendingWrite) error {
 	if conn.Online(s.nc) != nil {
 		return nil
 	}
 	ping, done := context.WithTimeout(s.ctx, s.timeoutFor(len(w.Data))+retryTimeout)
 	defer done()
-	s.Go(func() { // a writer that waits for the server may hold the lock of nats.go
+	s.Go(func() { // a blocked writer may hold the lock of nats.go
 		defer done()
 		_ = s.nc.FlushWithContext(ping)
 	})
 	return w.wait(ctx, nil, ping.Done())
 }
 
-// wait returns nil when w is answered, or when due or event is ready. It returns an error if the caller gives up before.
+// wait returns nil when w has a reply, or when due or event fires. It returns an error if the caller's
+// deadline comes first.
 func (w *pendingWrite) wait(ctx context.Context, due <-chan time.Time, event <-chan struct{}) (err error) {
 	var late <-chan time.Time
-	if !w.deadline.IsZero() && (w.tries > 1 || due == nil) { // the first pause is shorter than any limit
+	if !w.deadline.IsZero() && (w.tries > 1 || due == nil) { // the first wait is shorter than any timeout
 		late = time.After(time.Until(w.deadline))
 	}
 	select {
@@ -181,21 +185,21 @@ func (w *pendingWrite) wait(ctx context.Context, due <-chan time.Time, event <-c
 	return err
 }
 
-// evaluateReply says what the answer to w means. If it is final, w is stored, or err says why not.
+// evaluateReply interprets w.reply. If final is true, w is stored, or err says why not.
 func (w *pendingWrite) evaluateReply() (final bool, err error) {
 	a := w.reply
 	w.reply = nil
 	switch a.Err {
 	case errdefs.ErrClosed:
 		return true, w.abandonedError(a.Err)
-	case call.ErrBounced: // no stream takes this subject
+	case call.ErrBounced: // no stream listens on the subject
 		w.err = errdefs.ErrNoMail
 	case nil:
 		w.err = readAck(w.stream, a.Data)
 	default: // a permission is missing
 		w.err = a.Err
 	}
-	if errors.Is(w.err, ErrForeign) { // our stream's own answer is still to come
+	if errors.Is(w.err, ErrForeign) { // the reply of our own stream is still to come
 		return false, nil
 	}
 	w.unanswered = max(w.unanswered-1, 0)
@@ -214,15 +218,15 @@ func (w *pendingWrite) evaluateReply() (final bool, err error) {
 		return true, w.err
 	case a.Err != nil:
 		return true, fmt.Errorf("%w: message %d: an attempt was not answered, another: %w", errdefs.ErrUnknownOutcome, w.id, w.err)
-	case !w.refused: // the open attempt may be stored, and then the next one is acknowledged
+	case !w.refused: // retry once: if the unanswered attempt was stored, the retry is acknowledged
 		w.refused = true
 		return false, nil
 	}
-	// The error must not match one that says that nothing was stored.
+	// Do not wrap w.err, because it would claim that nothing was stored.
 	return true, fmt.Errorf("%w: message %d: an attempt was not answered, another: %v", errdefs.ErrUnknownOutcome, w.id, w.err)
 }
 
-// backOff waits before the next attempt. If there was no stream, it then opens the streams again.
+// backOff waits before the next attempt. If there was no stream, it then reopens the streams.
 func (s *Sender) backOff(ctx context.Context, w *pendingWrite) error {
 	if !w.deadline.IsZero() {
 		var cancel context.CancelFunc
@@ -238,24 +242,24 @@ func (s *Sender) backOff(ctx context.Context, w *pendingWrite) error {
 	return s.reopen(ctx, s.open)
 }
 
-// reopen calls open after a stream or a mailbox was not found, because it may have to be made. A stream
-// without a leader does not answer, and does not answer later either, when it has one. Then lookAfter returns
-// nil after the time between two attempts, and the next attempt finds out.
+// reopen calls open after a stream or a mailbox was not found, because it may have to be created. A stream
+// without a leader never replies, so reopen gives up after retryInterval and returns nil, which leaves the
+// question to the next attempt.
 func (s *Sender) reopen(ctx context.Context, open func(context.Context) error) error {
 	s.opened.Store(false)
 	soon, cancel := context.WithTimeout(ctx, retryInterval)
 	defer cancel()
 	err := open(soon)
 	switch {
-	case errors.Is(err, kv.ErrPermission): // a missing permission shows by silence, too
+	case errors.Is(err, kv.ErrPermission): // a missing permission also causes a timeout
 	case err != nil && soon.Err() != nil && ctx.Err() == nil:
-		s.opened.Store(true) // the streams were there before, and probably still are
+		s.opened.Store(true) // the streams existed before, and probably still do
 		return nil
 	}
 	return err
 }
 
-// abandonedError returns the error of a write that was given up because of end.
+// abandonedError returns the error of a write that was abandoned because of end.
 func (w *pendingWrite) abandonedError(end error) error {
 	waited := time.Since(w.began).Round(time.Millisecond)
 	switch {
