@@ -228,9 +228,9 @@ func (c Config) checkDivision() error {
 	}
 	switch {
 	case c.Layout != Contiguous && c.Layout != Sticky:
-		return &ConfigError{"Layout", fmt.Sprintf("%d is none", c.Layout)}
+		return &ConfigError{"Layout", fmt.Sprintf("unknown value %d", c.Layout)}
 	case c.Mode < Default || c.Mode > StrictEpoch:
-		return &ConfigError{"Mode", fmt.Sprintf("%d is none", c.Mode)}
+		return &ConfigError{"Mode", fmt.Sprintf("unknown value %d", c.Mode)}
 	case c.Mode != Default && !c.Passive && c.OnRevoke == nil && c.OnChange == nil:
 		return &ConfigError{"Mode", "a strict mode needs OnRevoke or OnChange, to stop the work"}
 	case c.Mode != Default && c.Workers > MaxStrict:
@@ -240,9 +240,9 @@ func (c Config) checkDivision() error {
 	case c.Partitions > 0 && c.Layout != Contiguous:
 		return &ConfigError{"Layout", "a group with partitions has contiguous indices"}
 	case c.FixedPartitions && c.Partitions == 0:
-		return &ConfigError{"FixedPartitions", "it is about Partitions, and there are none"}
+		return &ConfigError{"FixedPartitions", "it needs Partitions"}
 	case c.PerZone && c.Partitions == 0:
-		return &ConfigError{"PerZone", "it is about Partitions, and there are none"}
+		return &ConfigError{"PerZone", "it needs Partitions"}
 	case c.PerZone && c.Zone == "" && !c.Passive:
 		return &ConfigError{"Zone", "PerZone needs one"}
 	case c.PerZone && c.Zone != "" && token.Check("zone", c.Zone) != nil:

@@ -17,14 +17,14 @@ var (
 	// [ConfigError].
 	ErrConfig = errors.New("balance: bad configuration")
 	// ErrJoined: the node is already a member of the group.
-	ErrJoined = errors.New("balance: the node is in the group already")
+	ErrJoined = errors.New("balance: the node is already in the group")
 	// ErrMismatch: the member and the group divide the work in different ways. They differ in
 	// Layout, Mode, PerZone, or in whether there are Partitions.
 	ErrMismatch = errors.New("balance: the group divides its work in another way")
 	// ErrNotHeld: the member does not have the index, or no longer has it.
 	ErrNotHeld = errors.New("balance: index not held")
 	// ErrNoOwner: no member accepted a request for a key, so it was not handled.
-	ErrNoOwner = errors.New("balance: no owner has taken the request")
+	ErrNoOwner = errors.New("balance: no owner accepted the request")
 	// ErrNoMember: the group has no member with that PID.
 	ErrNoMember = errors.New("balance: no such member of the group")
 	// ErrNoGroup: the fabric has no group with that name.

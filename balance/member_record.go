@@ -167,7 +167,7 @@ func (m *member) rewriteRecord(hold *lease.Hold) bool {
 	defer context.AfterFunc(hold.Context(m.cfg.Grace), cancel)()
 	err := m.writeRecord(ctx, hold.Incarnation, false)
 	if err != nil {
-		m.cfg.Logger.Debug("wish not repeated", "group", m.cfg.Group, "err", err)
+		m.cfg.Logger.Debug("could not rewrite the member record", "group", m.cfg.Group, "err", err)
 	}
 	return err == nil
 }

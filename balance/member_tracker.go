@@ -323,7 +323,7 @@ func (m *member) sweepRecords(ctx context.Context, stale []staleRecord) {
 			w = kv.Write{Key: s.Key, Value: value, GuardRev: s.rev, TTL: goneRecordTTL + s.rejoinWindow()}
 		}
 		if _, err := m.host.Session.Bucket().Put(ctx, w); err != nil {
-			m.cfg.Logger.Debug("old wish kept", "group", m.cfg.Group, "pid", s.PID, "err", err)
+			m.cfg.Logger.Debug("could not remove an old member record", "group", m.cfg.Group, "pid", s.PID, "err", err)
 		}
 	}
 }

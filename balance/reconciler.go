@@ -228,7 +228,7 @@ func (r *reconciler) startFencing(v *roster.View, hold *lease.Hold) {
 		defer context.AfterFunc(hold.Context(0), cancel)()
 		grants, foreign := writeFences(ctx, r.m.host.Session.Bucket(), r.m.cfg, wanted, id, v)
 		if foreign != "" && foreign != r.foreignFence {
-			r.m.cfg.Logger.Warn("an index has no holder until somebody removes the record of its fence",
+			r.m.cfg.Logger.Warn("an index has no holder, because natsfabric did not write its fence record; delete that key",
 				"group", r.m.cfg.Group, "pid", id.pid, "err", &lease.ForeignError{Key: foreign})
 		}
 		r.foreignFence = foreign

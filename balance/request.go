@@ -135,7 +135,7 @@ func (g *Group) Handler(
 		case !ours && next != nil:
 			return next(ctx, m)
 		case !ours || err != nil:
-			return nil, fmt.Errorf("this process answers only for keys of the group %s: ask with Group.Request", g.cfg.Group)
+			return nil, fmt.Errorf("this process only serves keys of the group %s: send the request with Group.Request", g.cfg.Group)
 		case !g.requests.begin(g, key):
 			return nil, &fabric.RemoteError{Code: codeNotOwner, Message: "this member does not have the key's partition at the moment"}
 		}

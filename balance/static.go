@@ -35,7 +35,7 @@ func Static(ctx context.Context, first, workers, total int, cfg Config) (*Group,
 		return nil, &ConfigError{"total", fmt.Sprintf("%d is outside 1 to %d", total, MaxTotal)}
 	}
 	if cfg.kind() != (placement.Kind{}) || cfg.NotReady {
-		return nil, &ConfigError{"Layout", "a static group has contiguous indices, and nothing else"}
+		return nil, &ConfigError{"Layout", "a static group supports only contiguous indices, without Mode, Partitions or NotReady"}
 	}
 	s := &staticSource{first: first, total: total}
 	if cfg.Passive {
@@ -93,7 +93,7 @@ func (s *staticSource) setWorkers(_ context.Context, n int) error {
 // setReady refuses false, because no other member of a static group could take over the work.
 func (s *staticSource) setReady(_ context.Context, ready bool) error {
 	if !ready {
-		return &ConfigError{"NotReady", "the place of a static member is fixed"}
+		return &ConfigError{"NotReady", "a static member is always ready"}
 	}
 	return nil
 }

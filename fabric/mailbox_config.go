@@ -81,14 +81,14 @@ func (c *Config) checkMailbox() error {
 	m := c.Mailbox
 	switch {
 	case m.Attempts < 0 || m.Backoff < 0 || m.InFlight < 0 || m.Quota < 0 || m.Bytes < 0 || m.Age < 0:
-		return &ConfigError{"Mailbox", "a bound is negative"}
+		return &ConfigError{"Mailbox", "a limit is negative"}
 	case m.Age != 0 && m.Age < time.Minute:
 		return &ConfigError{"Mailbox", fmt.Sprintf("Age %v is less than a minute", m.Age)}
 	case !m.On:
 	case m.Ends && c.Role != 0 && c.Role != RoleAdmin:
 		return &ConfigError{"Mailbox", "with Ends it needs the role admin, which makes and removes mailboxes"}
 	case c.PID == "" && !m.Ends:
-		return &ConfigError{"Mailbox", "it needs a PID: nobody would find the one chosen at random again"}
+		return &ConfigError{"Mailbox", "it needs a PID, because a random one changes with each restart"}
 	case c.Passive:
 		return &ConfigError{"Mailbox", "a passive node has none"}
 	case c.Inbox.Off:

@@ -134,7 +134,7 @@ func (r *Receiver) storeDead(d *deadLetter) bool {
 		}
 		said := "dead letter not stored yet"
 		if errors.Is(err, errdefs.ErrMailboxFull) {
-			said = "no room for a dead letter: look at those there are, and purge their stream"
+			said = "the stream of dead letters is full; see fabric-node mail list, then use mail retry or mail purge"
 		}
 		r.Logger.Warn(said, "pid", r.PID, "from", d.from, "reason", d.reason, "err", err)
 		if pause.For(r.ctx, min(time.Second<<min(try, 6), time.Minute)) != nil {

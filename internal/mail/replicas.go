@@ -26,7 +26,7 @@ func (s *Store) SetReplicas(ctx context.Context, replicas int, dry bool) (found 
 				}
 			}
 			if err == nil && !dry && current < replicas {
-				err = fmt.Errorf("%d of %d copies are current", current, replicas)
+				err = fmt.Errorf("%d of %d replicas are current", current, replicas)
 			}
 			return err
 		})

@@ -141,7 +141,7 @@ func (s *Store) explainDenied(verb string, err error) error {
 
 // errNotVisibleYet means that another process has just created the stream, and the server that replied does
 // not know it yet.
-var errNotVisibleYet = errors.New("it is there and not found yet")
+var errNotVisibleYet = errors.New("it was just created, and is not visible yet")
 
 func (s *Store) open(ctx context.Context, cfg jetstream.StreamConfig, create bool) (jetstream.Stream, error) {
 	st, err := s.js.Stream(ctx, cfg.Name)

@@ -110,7 +110,7 @@ func (r *Receiver) uncountedOf(m *nats.MsgMetadata) (s uncounted) {
 }
 
 // errForeignRecord means that natsfabric did not write the record.
-var errForeignRecord = errors.New("the record of spared attempts is not the fabric's")
+var errForeignRecord = errors.New("natsfabric did not write the record of uncounted deliveries")
 
 // isPermanentBucketError reports whether the record can never be read or written.
 func isPermanentBucketError(err error) bool {
@@ -201,7 +201,7 @@ func (r *Receiver) mergeUncounted(now map[uint64]uncounted) bool {
 		return err
 	})
 	if err != nil {
-		r.Logger.Debug("what is given back counts as tried", "pid", r.PID, "err", err)
+		r.Logger.Debug("could not store the uncounted deliveries, so returned messages lose an attempt", "pid", r.PID, "err", err)
 	}
 	return err == nil
 }

@@ -100,7 +100,7 @@ func (s *Sender) attempt(ctx context.Context, w *pendingWrite) error {
 	if w.unanswered > 0 && time.Since(w.began) >= retryTimeout { // a retry could now be stored as a duplicate
 		leave(false)
 		if w.err != nil && !errors.Is(w.err, errdefs.ErrDisconnected) {
-			return fmt.Errorf("too late to repeat it: %v", w.err)
+			return fmt.Errorf("too late for a safe retry: %v", w.err)
 		}
 		return w.wait(ctx, nil, nil)
 	}

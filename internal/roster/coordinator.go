@@ -154,7 +154,7 @@ func (r *Roster) awaitQuiet(ctx context.Context, base *View, count *latest.Value
 
 // errSuperseded means that a coordinator with a higher token has written a view, even if the bucket has
 // lost that view since.
-var errSuperseded = errors.New("another coordinator came after")
+var errSuperseded = errors.New("a newer coordinator has taken over")
 
 // loadBaseView reads the view that this coordinator continues from, and returns it with its revision.
 func (r *Roster) loadBaseView(ctx context.Context, g *lease.Grant) (*View, uint64, error) {

@@ -64,7 +64,7 @@ func (r *Roster) follow(ctx context.Context) {
 			continue
 		}
 		if n == 0 {
-			r.cfg.Logger.Debug("view not read: trying again", "roster", r.cfg.Name, "err", err)
+			r.cfg.Logger.Debug("could not read the view; retrying", "roster", r.cfg.Name, "err", err)
 		}
 		if n++; n >= maxStaleReads {
 			want = View{} // give up, because the announcement may be forged

@@ -291,7 +291,7 @@ func (t *memberTracker) members() (list []*Member) {
 	t.maxGrowth = 0
 	crowded := len(list) < all
 	if crowded && !t.truncated {
-		t.Logger.Warn("more members than a view holds: those who came last are left out", "members", all, "kept", len(list))
+		t.Logger.Warn("too many members for one view; the newest are left out", "members", all, "kept", len(list))
 	}
 	t.truncated = crowded
 	return list
