@@ -19,7 +19,7 @@ func (c *Consumer) onAssign(_ context.Context, parts []int) {
 		c.cancel(errors.Join(ErrMismatch, errors.New("the group has another number of partitions: a process of release 0.2.0, or one that does not use package consume, may have joined it")))
 		return
 	}
-	c.updatePendingKeyLimit()
+	c.updateLimits()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.loader.startLoading(parts)
@@ -86,14 +86,17 @@ func (c *Consumer) resumePartition(load *cursorLoad, info *jetstream.StreamInfo)
 	if cur.sealed {
 		p.sealSeq = cur.upto()
 	}
-	p.inherit(cur, info.State.LastSeq, len(c.sched.partitions))
+	p.inherit(cur, info.State.LastSeq, len(c.sched.partitions), c.cfg.Attempts)
+	if cur.Busy && !cur.Recovering {
+		p.lastSaved = nil // so that Recovering is saved before the first handler starts
+	}
 	for _, k := range cur.Pending {
 		if k.Straggler != nil { // its handler has been running at the former owner at least since now
 			k.Since = cmp.Or(k.Since, time.Now())
 		}
 		p.keys[k.Key].attemptState = attemptState{firstAttemptAt: k.Since, failure: k.Failure, msgTime: k.MsgTime, straggler: k.Straggler}
 	}
-	p.committed.Retried = cur.Retried
+	p.committed.Retried, p.committed.isDelta = cur.Retried, load.cursor.isDelta
 	p.committed.setPosition(was.upto(), was.Pending)
 	for i := range p.committed.Pending {
 		p.committed.Pending[i].keyStatus = keyStatus{}

@@ -28,7 +28,7 @@ func (c *Consumer) runPeriodicTasks() {
 			} else if idle%idleWarningPeriod == firstIdleWarning {
 				c.warnIdle()
 			}
-			c.updatePendingKeyLimit()
+			c.updateLimits()
 			c.storeReport(c.ctx)
 		})
 	})
@@ -75,7 +75,27 @@ func (c *Consumer) saveCursors(ctx context.Context, list []*partition) (failed e
 func (c *Consumer) saveCursor(ctx context.Context, p *partition) error {
 	p.saveSem <- struct{}{} // an older cursor must not be stored after a newer one
 	defer func() { <-p.saveSem }()
+	return c.saveCursorNow(ctx, p)
+}
+
+// saveCursorShared is saveCursor with group commit, for workers. It returns without a write if another save has started after
+// the call and has succeeded, because that save includes the caller's change. So one write serves all workers that waited for it.
+func (c *Consumer) saveCursorShared(ctx context.Context, p *partition) error {
 	c.mu.Lock()
+	startedBefore := p.savesStarted
+	c.mu.Unlock()
+	p.saveSem <- struct{}{}
+	defer func() { <-p.saveSem }()
+	if p.lastGoodSave > startedBefore {
+		return nil
+	}
+	return c.saveCursorNow(ctx, p)
+}
+
+// saveCursorNow is saveCursor for a caller that has acquired p.saveSem.
+func (c *Consumer) saveCursorNow(ctx context.Context, p *partition) error {
+	c.mu.Lock()
+	p.savesStarted++
 	cur, skipChanges := c.bucketCursor(p), len(p.skips.unsaved)
 	done := p.lastSaved != nil && cur.equal(*p.lastSaved) || p.replaced || p.released || !cur.Created.Equal(c.streamCreated)
 	p.dirty = len(p.uncommitted) > 0 || p.running > 0
@@ -88,6 +108,7 @@ func (c *Consumer) saveCursor(ctx context.Context, p *partition) error {
 	defer c.mu.Unlock()
 	if err == nil {
 		p.savedSeq, p.lastSaved = cur.upto(), &cur
+		p.lastGoodSave = p.savesStarted
 		p.skips.markSaved(skipChanges)
 		return nil
 	}
@@ -125,6 +146,7 @@ func (c *Consumer) bucketCursor(p *partition) cursor {
 		}
 	}
 	cur.Busy, cur.Inflight = p.handlerStarted && (!p.removed || p.running > 0), p.inflightMsgs(cur.Seq)
+	cur.Recovering = cur.Busy && cur.Seq < p.trackUpTo
 	return cur
 }
 

@@ -21,45 +21,31 @@ func (c *Consumer) recordLevel() int { return max(c.bucket.Level(), c.start.Leve
 
 // hasLegacyMember reports whether the group has a member of release 0.2.0.
 func (c *Consumer) hasLegacyMember() bool {
-	if c.start.Partitions != legacyPartitions { // such a member is refused
-		return false
-	}
+	return c.start.Partitions == legacyPartitions && c.hasMemberBelow(levelPendingKeys) // other groups refuse it
+}
+
+// hasMemberBelow reports whether a member of the group speaks only a lower format level.
+func (c *Consumer) hasMemberBelow(level int) bool {
 	members, _ := inside.Host(c.node).Members.View()
 	for _, p := range c.group.Members() {
-		if m, ok := members.Find(string(p.PID)); ok && m.Level < levelPendingKeys {
+		if m, ok := members.Find(string(p.PID)); ok && m.Level < level {
 			return true
 		}
 	}
 	return false
 }
 
-// pendingKeyLimit returns how many keys of a partition may be pending. With 1, the partition is handled in
-// stream order.
+// requiresStreamOrder reports whether the keys of a partition may not overtake each other.
 //
-// A member of release 0.2.0 would repeat all messages after the first pending one, so keys may not overtake
-// each other while such a member is in the group. With an output, it could not resume at all, so they may
-// not in any group to which that release can return.
-func (c *Consumer) pendingKeyLimit() int {
-	switch {
-	case c.hasLegacyMember() || c.output.enabled() && c.recordLevel() < levelPendingKeys:
-		return 1
-	case c.output.enabled() && c.output.streamConfig().MaxMsgSize > 0:
-		return max(1, min(maxPendingKeys, int(c.output.streamConfig().MaxMsgSize)/pendingKeyBytes-3))
-	}
-	return maxPendingKeys
+// A member of release 0.2.0 would repeat all messages after the first pending one, so they may not while such a member is in
+// the group. With an output, it could not resume at all, so they may not in any group to which that release can return.
+func (c *Consumer) requiresStreamOrder() bool {
+	return c.hasLegacyMember() || c.output.enabled() && c.recordLevel() < levelPendingKeys
 }
 
-// updatePendingKeyLimit applies pendingKeyLimit, which changes with the fabric's level and the group's
-// members.
-func (c *Consumer) updatePendingKeyLimit() {
-	limit := c.pendingKeyLimit()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if limit != c.sched.maxPendingKeys {
-		c.sched.setMaxPendingKeys(limit)
-		c.startWorker()
-		c.startReaders()
-	}
+// allowsDeltaCursors reports whether the group may use delta cursors, which release 0.3.0 does not understand.
+func (c *Consumer) allowsDeltaCursors() bool {
+	return c.recordLevel() >= levelDeltaCursors && !c.hasMemberBelow(levelDeltaCursors)
 }
 
 // allowsStragglers reports whether partitions may move while their handlers run. A member of release 0.2.0
@@ -96,7 +82,7 @@ func (c *Consumer) sealForBucket(cur cursor) cursor {
 // The other keys continue meanwhile. If the next owner may be of release 0.2.0, it also waits up to
 // requestTimeout for keys that are behind the others.
 func (c *Consumer) awaitHandlersBeforeMove(parts []int) {
-	c.updatePendingKeyLimit()
+	c.updateLimits()
 	var list []*keyQueue
 	c.mu.Lock()
 	for _, q := range c.running {

@@ -49,11 +49,18 @@ type crashTracker struct {
 	trackBudget    int                    // but at most this many more
 }
 
-// inherit takes over the crash evidence of a loaded cursor. last is the last sequence of the stream.
-func (t *crashTracker) inherit(cur cursor, last uint64, partitions int) {
+// inherit takes over the crash evidence of a loaded cursor. last is the last sequence of the stream, and
+// attempts is Config.Attempts.
+//
+// Without attempts, no message is skipped, and tracking only shows operators the cause of a crash loop. Most crashes have
+// another cause, so tracking then starts only after a second crash.
+func (t *crashTracker) inherit(cur cursor, last uint64, partitions, attempts int) {
 	t.handlerStarted = cur.Busy
 	if cur.Busy {
-		t.trackUpTo, t.trackBudget = last, maxTrackedAfterCrash/partitions
+		t.trackUpTo = last
+	}
+	if cur.Busy && (attempts > 0 || cur.Recovering) {
+		t.trackBudget = maxTrackedAfterCrash / partitions
 	}
 	list := slices.Clone(cur.Inflight)
 	slices.SortStableFunc(list, func(a, b inflightMsg) int { return cmp.Compare(b.Crashes, a.Crashes) })
@@ -117,7 +124,7 @@ func (t *crashTracker) planAttempt(seq uint64, failures, attempts int) (attemptP
 func (c *Consumer) saveInflight(p *partition, report bool) {
 	ctx, cancel := context.WithTimeout(c.ctx, requestTimeout)
 	defer cancel()
-	if err := c.saveCursor(ctx, p); err != nil {
+	if err := c.saveCursorShared(ctx, p); err != nil {
 		c.warn("cannot store the progress; retrying", err)
 	}
 	if report {

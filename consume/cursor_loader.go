@@ -186,11 +186,16 @@ func (l *cursorLoader) loadCursor(load *cursorLoad, absent bool, get cursorGette
 	if load.err != nil || !l.output.enabled() {
 		return
 	}
-	var committed outputCursor
-	committed, load.outputCursorSeq, load.err = l.output.readOutputCursor(l.ctx, load.part)
-	if load.outputCursorSeq > 0 {
-		load.bucketBehind = load.cursor.adopt(committed.cursor)
+	var stored outputCursor
+	stored, load.outputCursorSeq, load.err = l.output.readOutputCursor(l.ctx, load.part)
+	if load.outputCursorSeq == 0 {
+		return
 	}
+	committed, ok, err := l.output.expand(l.ctx, stored)
+	if ok {
+		load.bucketBehind = load.cursor.adopt(committed)
+	}
+	load.cursor.isDelta, load.err = stored.isDelta, err
 }
 
 // adopt replaces the position of a cursor from the bucket by the one from the output stream, which is authoritative. It keeps

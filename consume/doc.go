@@ -30,6 +30,9 @@
 //   - If 200 keys of one partition are stuck, its other keys wait too, because the stored progress lists
 //     every stuck key. A long key counts once more for each 64 bytes.
 //
+// The stuck keys of a group thus take at most about 6.5 MB of the fabric's bucket. If the bucket has a size
+// limit, the number per partition is lowered so that they take at most a quarter of it.
+//
 // When members join or leave gracefully, keys resume within about a second. A key with a running handler
 // resumes when that handler has returned. If a process is paused in the middle of a handler, and continues
 // after another member has taken over its keys, both may work on a key at the same time. A lease cannot
@@ -53,7 +56,7 @@
 // in flight in the same crashes. A crash costs the member's other keys a restart, and about a second for
 // each slow handler that was in flight; a few messages of such crashes can wait longer. Until the next owner
 // has passed the messages that the stream had at the time of the crash, it stores its progress more often,
-// and is slower.
+// and is slower. Without Config.Attempts, it does so only after a second crash.
 //
 // # Changes to the stream
 //
@@ -69,6 +72,13 @@
 //
 // Up to Config.Workers handlers run at the same time, each for a different key. Their messages are in
 // memory even if they exceed Config.Buffer.
+//
+// # Release 0.3.0
+//
+// Members of that release can be in any group. While a group with Config.Output has none, and eight or more
+// keys of a partition are stuck, it stores that partition's progress in a shorter form. It does so only if
+// this release has started the group, or the fabric has level 4. If the owner then crashes, a member of
+// 0.3.0 cannot take over: it exits with its ErrMismatch. Run this release once, and stop it gracefully.
 //
 // # Release 0.2.0
 //

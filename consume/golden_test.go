@@ -17,10 +17,12 @@ func TestGoldenLevel4(t *testing.T) {
 	inBucket.Skips, inBucket.Skipped = 3, &skipList{Seqs: []uint64{5, 9}, Unlisted: 2}
 	inOutput.SkipChanges = []skipChange{{Seq: 9}, {Seq: 5, Removed: true}}
 	for name, record := range map[string]any{
-		"cursor":        inBucket,
-		"output-cursor": outputCursor{cursor: inOutput, Nonce: "n", Group: "g"},
-		"output-claim":  outputClaim{"g", "BILLS", "bills.progress"},
-		"start":         startRecord{Partitions: defaultPartitions, Seq: 40, LastAt: time.Date(2026, 12, 24, 18, 0, 0, 0, time.UTC), Stream: "ORDERS", KeyToken: 2},
+		"cursor":            inBucket,
+		"output-cursor":     outputCursor{cursor: inOutput, Nonce: "n", Group: "g"},
+		"delta-cursor":      outputCursor{cursor: cursor{Stream: "ORDERS" + deltaSuffix, Seq: 111, Upto: 833}, Nonce: "n", Base: 40, Dropped: []int{0, 7}},
+		"recovering-cursor": cursor{Stream: "ORDERS", Busy: true, Recovering: true},
+		"output-claim":      outputClaim{"g", "BILLS", "bills.progress"},
+		"start":             startRecord{Partitions: defaultPartitions, Seq: 40, LastAt: time.Date(2026, 12, 24, 18, 0, 0, 0, time.UTC), Stream: "ORDERS", KeyToken: 2},
 	} {
 		g.JSON(name, natstest.Must(json.Marshal(record))(t))
 	}

@@ -61,26 +61,38 @@ func (oc *outputCommitter) buildBatch(list []*partition) (b outputBatch, err err
 			break // the rest is for the next batch
 		}
 		part.cursor = oc.host.stampCursor(p, p.cursorAfter(part.handled))
-		if part.handled == 0 && (p.replaced || part.cursor.samePosition(p.committed)) {
+		if part.handled == 0 && (p.replaced || part.cursor.samePosition(p.committed) && !oc.needsFullCursor(p)) {
 			continue
 		}
 		part.cursor.SkipChanges = p.skips.changesWith(p.uncommitted[:part.handled])
-		data, err := json.Marshal(outputCursor{part.cursor.withSeal(part.sealSeq), b.nonce, oc.cfg.Group})
+		m, err := oc.newCursorMsg(&part, b.nonce)
 		if err != nil {
 			return b, err
 		}
 		part.cursorIndex = len(b.msgs)
-		m := &nats.Msg{Subject: oc.cursorSubject(p.id), Data: data, Header: nats.Header{
-			"Nats-Expected-Last-Subject-Sequence": {strconv.FormatUint(part.expectedSeq, 10)},
-		}}
-		if p.outputCursorCount%rollupEvery == 0 {
-			m.Header.Set("Nats-Rollup", "sub")
-		}
-		p.outputCursorCount++
-		b.msgs, b.bytes = append(b.msgs, m), b.bytes+len(data)
+		b.msgs, b.bytes = append(b.msgs, m), b.bytes+len(m.Data)
 		b.parts = append(b.parts, part)
 	}
 	return b, nil
+}
+
+// newCursorMsg returns the message that stores the cursor of part, and notes there whether it is a delta. The caller holds oc.mu.
+func (oc *outputCommitter) newCursorMsg(part *batchPart, nonce string) (*nats.Msg, error) {
+	p := part.partition
+	m := &nats.Msg{Subject: oc.cursorSubject(p.id), Header: nats.Header{
+		"Nats-Expected-Last-Subject-Sequence": {strconv.FormatUint(part.expectedSeq, 10)},
+	}}
+	stored := outputCursor{cursor: part.cursor.withSeal(part.sealSeq)}
+	if p.outputCursorCount%rollupEvery == 0 { // a rollup removes the base, so this cursor must be a full one
+		m.Header.Set("Nats-Rollup", "sub")
+	} else if delta, ok := oc.asDelta(p, part.cursor); ok {
+		stored, part.cursor.isDelta = delta, true
+	}
+	p.outputCursorCount++
+	stored.Nonce, stored.Group = nonce, oc.cfg.Group
+	var err error
+	m.Data, err = json.Marshal(stored)
+	return m, err
 }
 
 // sendBatch sends a batch, and returns the sequence of its last message.

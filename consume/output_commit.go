@@ -34,10 +34,11 @@ type outputCommitter struct {
 	unresolved *outputBatch // the last batch, if its outcome is unknown
 
 	// memberEnv.mu guards the fields below.
-	maxBatchMsgs int // how many messages the server accepts in one batch
-	pendingMsgs  int // counts the uncommitted messages plus their outputs
-	pendingBytes int // the size of these outputs
-	rotation     int // the partition that comes first in the next batch, so that a busy one cannot starve the others
+	maxBatchMsgs  int  // how many messages the server accepts in one batch
+	pendingMsgs   int  // counts the uncommitted messages plus their outputs
+	pendingBytes  int  // the size of these outputs
+	deltasAllowed bool // all members understand delta cursors
+	rotation      int  // the partition that comes first in the next batch, so that a busy one cannot starve the others
 }
 
 // A committerHost is what an outputCommitter needs from the Consumer. The committer holds memberEnv.mu during each call.
@@ -291,7 +292,8 @@ func (oc *outputCommitter) resetExpiredGuards(ctx context.Context, missing []bat
 	defer oc.mu.Unlock()
 	for _, part := range missing {
 		if part.expectedSeq < info.State.FirstSeq && !oc.isLost(part.partition) {
-			part.partition.outputCursorSeq, reset = 0, true
+			part.partition.outputCursorSeq, part.partition.deltaBase = 0, deltaBase{}
+			reset = true
 		}
 	}
 	return reset
@@ -333,6 +335,9 @@ func (oc *outputCommitter) markCommitted(b outputBatch, cursorSeq func(batchPart
 		}
 		p.uncommitted = slices.Clone(p.uncommitted[part.handled:])
 		p.committed, p.outputCursorSeq, p.sealSeq = part.cursor, cursorSeq(part), part.sealSeq
+		if !part.cursor.isDelta {
+			p.deltaBase = deltaBase{p.outputCursorSeq, part.cursor.Pending, time.Now()}
+		}
 		p.dirty = true
 	}
 	oc.host.startWorker()

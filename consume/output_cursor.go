@@ -12,6 +12,10 @@ type outputCursor struct {
 	cursor
 	Nonce string `json:"nonce"`           // identifies the batch that has stored it
 	Group string `json:"group,omitempty"` // empty in cursors of releases up to 0.3.0
+
+	// A delta cursor also has the pending keys of the cursor with the sequence Base, except those with the indexes in Dropped.
+	Base    uint64 `json:"base,omitempty"`
+	Dropped []int  `json:"dropped,omitempty"`
 }
 
 func (oc *outputCommitter) cursorSubject(part int) string {

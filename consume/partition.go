@@ -115,6 +115,8 @@ type ownerState struct {
 	skips          skipTracker
 	metadata       cursor        // the fields of the cursor other than its position
 	saveSem        chan struct{} // capacity 1: full while the cursor is being saved
+	savesStarted   uint64        // numbers the saves
+	lastGoodSave   uint64        // the number of the last successful one; guarded by saveSem
 	// lastSaved is the cursor in the bucket. It is nil if the cursor must be saved even if it has not
 	// changed.
 	lastSaved *cursor
@@ -135,5 +137,6 @@ type ownerState struct {
 	sealSeq           uint64       // like committedSeq, but starts at 0 if the loaded cursor was not sealed
 	outputCursorSeq   uint64       // the sequence of committed in the output stream
 	outputCursorCount int          // how many output cursors were built; see rollupEvery
-	discarded         bool         // nothing more may be committed
+	deltaBase         deltaBase
+	discarded         bool // nothing more may be committed
 }

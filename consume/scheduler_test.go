@@ -76,7 +76,7 @@ func (sim *simulation) give(part int, member *simMember) {
 	sim.owner[part] = member
 	l := member.ls.addPartition(part, cur.upto(), cur.Pending)
 	l.committedSeq = cur.upto()
-	l.inherit(cur, uint64(len(sim.stream)), simParts)
+	l.inherit(cur, uint64(len(sim.stream)), simParts, sim.attempts)
 }
 
 // step lets one thing happen. busy: messages are published and deleted, members come and go, readers end.

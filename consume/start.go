@@ -100,7 +100,7 @@ func (c *Consumer) newStartRecord(ctx context.Context, info *jetstream.StreamInf
 		units = v.Units
 	}
 	if units == 0 {
-		s.Level = levelPendingKeys
+		s.Level = levelDeltaCursors
 	}
 	if units == 0 || units == defaultPartitions {
 		s.Partitions = defaultPartitions

@@ -1,0 +1,120 @@
+package consume
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// Every commit stores a cursor, and a cursor lists all pending keys. With many stuck keys, that list would be many times
+// larger than the outputs. So a delta cursor lists only how its pending keys differ from those of the partition's last full
+// cursor, its base.
+
+// levelDeltaCursors is the format level from which members understand delta cursors.
+const levelDeltaCursors = 4
+
+// deltaSuffix is appended to the stream's name in a delta cursor. Like sealSuffix, it makes earlier releases exit instead of
+// misreading the cursor.
+const deltaSuffix = " (level 4)"
+
+// minKeysPerChange decides whether a delta pays: the cursor must have this many pending keys for each one that differs.
+const minKeysPerChange = 8
+
+// A deltaBase is the last full cursor that this owner has committed for a partition. The zero value stands for none.
+type deltaBase struct {
+	seq         uint64 // in the output stream
+	pending     []pendingKey
+	committedAt time.Time
+}
+
+// diff returns the keys of pending that the base lacks, and the indexes of the base's keys that pending lacks. A key whose
+// sequences have changed is in both results.
+func (b deltaBase) diff(pending []pendingKey) (added []pendingKey, dropped []int) {
+	indexOf := make(map[string]int, len(b.pending))
+	for i, k := range b.pending {
+		indexOf[k.Key] = i
+	}
+	kept := make([]bool, len(b.pending))
+	for _, k := range pending {
+		i, ok := indexOf[k.Key]
+		if ok && slices.Equal(k.Seqs, b.pending[i].Seqs) && k.More == b.pending[i].More && k.Straggler == b.pending[i].Straggler {
+			kept[i] = true
+		} else {
+			added = append(added, k)
+		}
+	}
+	for i := range kept {
+		if !kept[i] {
+			dropped = append(dropped, i)
+		}
+	}
+	return added, dropped
+}
+
+// allowDeltas says whether every member of the group understands delta cursors. If not, the next checkpoint replaces those
+// that are stored. The caller holds oc.mu.
+func (oc *outputCommitter) allowDeltas(allowed bool) {
+	oc.deltasAllowed = allowed
+	for _, p := range oc.sched.partitions {
+		if p != nil && oc.needsFullCursor(p) {
+			p.dirty = true
+		}
+	}
+}
+
+// needsFullCursor reports whether the partition's delta cursor must be replaced even if its position has not changed, because
+// the next owner may be of an earlier release. The caller holds oc.mu.
+func (oc *outputCommitter) needsFullCursor(p *partition) bool {
+	return p.committed.isDelta && (p.removed || !oc.deltasAllowed)
+}
+
+// asDelta returns cur as a delta cursor. ok is false if the full cursor must be stored, or is hardly larger. The caller holds oc.mu.
+func (oc *outputCommitter) asDelta(p *partition, cur cursor) (delta outputCursor, ok bool) {
+	if !oc.deltasAllowed || p.removed || p.deltaBase.seq == 0 || len(cur.Pending) < minKeysPerChange || !oc.retainsBase(p.deltaBase) {
+		return delta, false
+	}
+	added, dropped := p.deltaBase.diff(cur.Pending)
+	if minKeysPerChange*max(len(added), len(dropped)) > len(cur.Pending) {
+		return delta, false
+	}
+	cur.Stream, cur.Pending = cur.Stream+deltaSuffix, added
+	return outputCursor{cursor: cur, Base: p.deltaBase.seq, Dropped: dropped}, true
+}
+
+// retainsBase reports whether the output stream keeps a base long enough for a takeover: for at least half its max_age. Limits
+// on the number or size of messages promise no time at all.
+func (oc *outputCommitter) retainsBase(b deltaBase) bool {
+	cfg := oc.streamConfig()
+	return cfg.MaxMsgs <= 0 && cfg.MaxBytes <= 0 && cfg.MaxMsgsPerSubject <= 0 && (cfg.MaxAge == 0 || time.Since(b.committedAt) < cfg.MaxAge/2)
+}
+
+// expand returns the full form of an output cursor. ok is false if the stream's limits have removed its base. The caller then
+// falls back on the cursor in the bucket, as it does when they have removed all output cursors.
+func (oc *outputCommitter) expand(ctx context.Context, stored outputCursor) (cur cursor, ok bool, err error) {
+	cur = stored.cursor
+	if !cur.isDelta {
+		return cur, true, nil
+	}
+	m, err := oc.client.getMsg(ctx, map[string]any{"seq": stored.Base})
+	if err != nil {
+		return cur, false, err
+	}
+	base, ok := parseCursor(m.Data)
+	if !ok || base.isDelta {
+		info, err := oc.client.info(ctx)
+		if err == nil && stored.Base >= info.State.FirstSeq {
+			err = fmt.Errorf("message %d of stream %s has a part of the group's progress, and cannot be read; if it was deleted, purge the subjects %s.* to resume from the progress in the bucket",
+				stored.Base, oc.cfg.Output.Stream, oc.cfg.Output.Progress)
+		}
+		return cur, false, err
+	}
+	pending := cur.Pending
+	for i, k := range base.Pending {
+		if !slices.Contains(stored.Dropped, i) {
+			pending = append(pending, k)
+		}
+	}
+	cur.setPosition(cur.upto(), pending)
+	return cur, true, nil
+}

@@ -1,0 +1,47 @@
+package consume
+
+import "context"
+
+// storedPendingKeyBytes is the size that is assumed for a pending key in the bucket, with its sequences and its last error.
+const storedPendingKeyBytes = 512
+
+// readBucketLimit reads the size limit of the bucket.
+func (c *Consumer) readBucketLimit(ctx context.Context) error {
+	info, _, err := c.bucket.Inspect(ctx)
+	if err == nil {
+		c.bucketMaxBytes = info.Config.MaxBytes
+	}
+	return err
+}
+
+// pendingKeyLimit returns how many keys of a partition may be pending. With 1, the partition is handled in stream order.
+//
+// The cursors list all pending keys. So an output cursor must fit into a message, and the cursors of the group may take only
+// a quarter of a bucket with a size limit: in a full bucket, no member of the fabric could renew its lease.
+func (c *Consumer) pendingKeyLimit() int {
+	if c.requiresStreamOrder() {
+		return 1
+	}
+	limit := int64(maxPendingKeys)
+	if c.bucketMaxBytes > 0 {
+		limit = min(limit, c.bucketMaxBytes/4/int64(c.start.Partitions)/storedPendingKeyBytes)
+	}
+	if c.output.enabled() && c.output.streamConfig().MaxMsgSize > 0 {
+		const otherFields = 3 // the rest of a cursor takes as much as this many keys
+		limit = min(limit, int64(c.output.streamConfig().MaxMsgSize)/pendingKeyBytes-otherFields)
+	}
+	return int(max(1, limit))
+}
+
+// updateLimits applies the settings that change with the fabric's level and the group's members.
+func (c *Consumer) updateLimits() {
+	limit, deltas := c.pendingKeyLimit(), c.allowsDeltaCursors()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.output.allowDeltas(deltas)
+	if limit != c.sched.maxPendingKeys {
+		c.sched.setMaxPendingKeys(limit)
+		c.startWorker()
+		c.startReaders()
+	}
+}

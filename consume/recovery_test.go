@@ -1,0 +1,140 @@
+package consume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// The next owner works through a backlog in one partition with few writes of its cursor: hardly any if no message can be
+// skipped, and otherwise one for many workers.
+func TestBacklogAfterCrash(t *testing.T) {
+	for _, tt := range []struct{ attempts, maxWrites int }{{0, 5}, {100, 60}} {
+		natstest.RunBubble(t, fmt.Sprint("attempts=", tt.attempts), func(t *testing.T, s *natstest.Server) {
+			b, cfg := newFixture(t, s), Config{Attempts: tt.attempts}
+			for range 3 {
+				b.send(keysOfOnePartition(100)...)
+			}
+			a := b.join("a", cfg, func(context.Context, *Message) error { return errors.New("503") })
+			time.Sleep(2500 * time.Millisecond)
+			a.link.Cut()
+			defer a.link.Heal()
+			var writes atomic.Int32
+			natstest.Subscribe(t, b.js.Conn(), "$KV.*.d.g."+cursorKey(7), func(*nats.Msg) { writes.Add(1) })
+			link := s.Link()
+			link.Delay(5 * time.Millisecond)
+			cfg.Stream, cfg.Group, cfg.KeyToken = "ORDERS", "g", 2
+			c := natstest.Must(Join(natstest.Within(t, time.Minute), b.nodeOn(link, "b"), cfg))(t)
+			ctx, stop := context.WithCancel(t.Context())
+			done := natstest.Go(func() error { return c.Handle(ctx, b.record) })
+			defer func() { stop(); <-done }()
+			b.await(b.sent)
+			if got := int(writes.Load()); got > tt.maxWrites {
+				t.Errorf("%d messages took %d writes of their cursor, want at most %d", b.sent, got, tt.maxWrites)
+			}
+		})
+	}
+}
+
+// Without Attempts, a message that crashes its process is never skipped. Operators see it after it has done so three times.
+func TestCrashingMessageIsShown(t *testing.T) {
+	withFixture(t, func(t *testing.T, b *fixture) {
+		b.publish(10, 10)
+		for i := range 4 {
+			b.runUntilCrash(natstest.Within(t, time.Minute), fmt.Sprint("m", i), Config{}, func(m *Message) bool { return m.Key == "3" })
+		}
+		for _, k := range b.lag(&testMember{node: b.node("operator")}).Stuck {
+			if k.Key == "3" && k.Crashes >= 2 {
+				return
+			}
+		}
+		t.Error("ReadLag does not show the message")
+	})
+}
+
+// However many keys are stuck, they take at most a quarter of a bucket with a size limit. All are handled after the outage.
+func TestStuckKeysLeaveRoomInBucket(t *testing.T) {
+	natstest.Slow(t)
+	withFixture(t, func(t *testing.T, b *fixture) {
+		const bucketBytes = 1 << 20
+		first := natstest.Must(fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: "first", Conn: b.s.Connect(), BucketBytes: bucketBytes}))(t)
+		defer first.Leave(natstest.Within(t, time.Hour))
+		var down atomic.Bool
+		down.Store(true)
+		b.publish(1500, 1500)
+		a := b.join("a", Config{Backoff: 5 * time.Second}, func(ctx context.Context, m *Message) error {
+			if down.Load() {
+				return errors.New(strings.Repeat("no ", 100))
+			}
+			return b.record(ctx, m)
+		})
+		time.Sleep(3 * time.Second)
+		size := 0
+		for _, e := range natstest.Must(a.bucket.List(t.Context(), lease.KeyValue("g", "*")))(t) {
+			size += len(e.Value)
+		}
+		if size > bucketBytes/4 {
+			t.Errorf("the group's progress takes %d of %d bytes", size, bucketBytes)
+		}
+		down.Store(false)
+		b.await(b.sent)
+	})
+}
+
+// Stuck keys do not inflate the commits of other keys. Whoever resumes from such a commit still knows every stuck key.
+func TestStuckKeysDoNotInflateOutput(t *testing.T) {
+	for _, end := range []string{"crash", "stop", "crash, and the base expires"} {
+		natstest.RunBubble(t, end, func(t *testing.T, s *natstest.Server) {
+			b, keys := newFixture(t, s), keysOfOnePartition(41)
+			healthy, stuck := keys[0], keys[1:]
+			cfg, bill := b.billing("atomic")
+			cfg.Backoff = 5 * time.Second
+			var down atomic.Bool
+			h := failKeysWhile(bill, &down, stuck...)
+			a := b.join("a", cfg, h)
+			out := natstest.Stream(t, b.js, "BILLS")
+			lastCursor := func() *jetstream.RawStreamMsg {
+				return natstest.Must(out.GetLastMsgForSubject(t.Context(), "bills.progress.7"))(t)
+			}
+			commit := func(keys ...string) *jetstream.RawStreamMsg {
+				b.send(keys...)
+				time.Sleep(2 * time.Second)
+				return lastCursor()
+			}
+			calm := commit(healthy)
+			base := commit(append(stuck, healthy)...)
+			if got := commit(stuck[0], healthy); len(got.Data) > 2*len(calm.Data) {
+				t.Errorf("a cursor has %d bytes, and %d without stuck keys", len(got.Data), len(calm.Data))
+			}
+			if end == "stop" {
+				a.stop()
+				if data := string(lastCursor().Data); strings.Contains(data, "level 4") {
+					t.Errorf("release 0.3.0 cannot resume from %s", data)
+				}
+			} else {
+				a.link.Cut()
+				defer a.link.Heal()
+			}
+			bills := b.sent
+			if end == "crash, and the base expires" {
+				natstest.Check(t, out.Purge(t.Context(), jetstream.WithPurgeSequence(base.Sequence+1)))
+				bills -= 2
+			}
+			next := b.join("b", cfg, bill)
+			b.await(b.sent)
+			b.checkBills(bills)
+			next.stop()
+		})
+	}
+}
