@@ -118,8 +118,8 @@ func TestLargeSenderFails(t *testing.T) {
 // to say so is given back although other messages go on coming.
 func TestLargeGivenUpWithoutRoom(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := join(t, s, "b", small, drainLogDelay)
-		a, la := joinLink(t, s, "a", drainLogDelay)
+		b := join(t, s, "b", small, longLease)
+		a, la := joinLink(t, s, "a", longLease)
 		await(t, a, "a", "b")
 		send := func(ctx context.Context, size int) error {
 			return a.SendMsg(ctx, &fabric.Message{To: "b", Mode: fabric.Reliable, Data: make([]byte, size)})

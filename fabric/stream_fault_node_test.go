@@ -12,8 +12,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// drainLogDelay has a member stay one while its link is cut.
-func drainLogDelay(c *fabric.Config) { c.Lease = 5 * time.Minute }
+// longLease keeps a member in the view while its link is cut.
+func longLease(c *fabric.Config) { c.Lease = 5 * time.Minute }
 
 // opened opens a stream from a to b, on which "some" has come.
 func opened(t *testing.T, ctx context.Context, a, b *fabric.Node) (*fabric.OutStream, *fabric.InStream) {
@@ -63,8 +63,8 @@ func drained(in *fabric.InStream) (n int, err error) {
 // writerAndReader joins a, over a link that can be cut, and b.
 func writerAndReader(t *testing.T, s *natstest.Server) (a *fabric.Node, la *natstest.Link, b *fabric.Node) {
 	t.Helper()
-	b = join(t, s, "b", drainLogDelay)
-	a, la = joinLink(t, s, "a", drainLogDelay)
+	b = join(t, s, "b", longLease)
+	a, la = joinLink(t, s, "a", longLease)
 	await(t, a, "a", "b")
 	return a, la, b
 }
