@@ -23,6 +23,11 @@ import (
 //     closed. A Durable message is handled when [Message.Done] has been called.
 //  6. It leaves.
 //
+// Drain does not end byte streams, because it cannot know whether an idle stream is finished. It waits for every
+// open stream in both directions, so close them first, or cancel the contexts of the outgoing ones. For HTTP over
+// streams, that means calling Server.Shutdown and Transport.CloseIdleConnections. Streams that are still open when
+// ctx ends are aborted.
+//
 // A running handler of Handle or Serve can still send until it returns, so a pipeline stage can pass on its
 // last results. It must use the context that it was given, or one derived from it. A program that uses
 // Receive can only reply during a drain.
@@ -202,6 +207,9 @@ func (tp *transport) drain(ctx context.Context) error {
 		return nil
 	}
 	lost.Err = joinErrors(err, lost.Err)
+	if out, in := tp.outgoingStreams(), tp.links.intake.OpenStreams(); err != nil && out+in > 0 {
+		lost.Err = joinErrors(lost.Err, fmt.Errorf("%d outgoing and %d incoming streams were still open: close them before Drain", out, in))
+	}
 	if tp.out.Unflushed() {
 		lost.Err = joinErrors(lost.Err, errUnflushed)
 	}
@@ -228,7 +236,7 @@ func (tp *transport) awaitHandled(ctx context.Context, lost *DrainError) error {
 	err := tp.poll(ctx, func() bool {
 		waiting, wait := tp.unhandled(), nextReceiverTimeout
 		orphaned, begun := tp.inbound.inbox.orphaned()
-		streams := len(tp.links.intake.Streams())
+		streams := tp.links.intake.QueuedStreams()
 		if orphaned += streams; !begun || streams > 0 {
 			wait = firstReceiverTimeout
 		}
@@ -247,8 +255,10 @@ func (tp *transport) awaitHandled(ctx context.Context, lost *DrainError) error {
 }
 
 // inflight returns the number of running calls and open outgoing streams.
-func (tp *transport) inflight() int {
-	n := int(tp.draining.calls.Load())
+func (tp *transport) inflight() int { return int(tp.draining.calls.Load()) + tp.outgoingStreams() }
+
+// outgoingStreams returns the number of open outgoing streams.
+func (tp *transport) outgoingStreams() (n int) {
 	for _, l := range tp.out.Links() {
 		if l.IsStream() {
 			n++

@@ -47,10 +47,14 @@ var (
 	ErrDisconnected = errdefs.ErrDisconnected
 	// ErrClosed: the node has left, or is leaving.
 	ErrClosed = errdefs.ErrClosed
-	// ErrStreamAborted: the other end of a byte stream aborted it, or did not accept it.
+	// ErrStreamAborted: the other end of a byte stream aborted it or did not accept it, or its writer has left
+	// or failed.
 	ErrStreamAborted = errdefs.ErrStreamAborted
-	// ErrStreamStalled: the writer of a byte stream has been silent for 30 s.
+	// ErrStreamStalled: the writer of a byte stream has been silent for 30 s. If the view shows first that the
+	// writer is gone, the error matches both this and [ErrStreamAborted].
 	ErrStreamStalled = errdefs.ErrStreamStalled
+	// ErrTooManyStreams: a limit on open byte streams is reached. See [Node.OpenStream].
+	ErrTooManyStreams = errdefs.ErrTooManyStreams
 	// ErrDraining: the node is leaving and sends nothing new. See [Node.Drain].
 	ErrDraining = errors.New("fabric: node is draining")
 	// ErrPassive: a passive node cannot do this.

@@ -2,13 +2,14 @@ package fabric
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/intake"
+	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/internal/publish"
-	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
 // A linkManager runs the timers and sends the acks for both ends of a node's links.
@@ -52,6 +53,10 @@ func (lm *linkManager) linkTo(d *publish.Dest) (*publish.Link, error) {
 // buffer.
 const linkTickInterval = 50 * time.Millisecond
 
+// manyLinks is the number of links above which run ticks at most once per linkTickInterval. Every link that
+// starts to send wakes run, so with thousands of streams it would otherwise scan them all the time.
+const manyLinks = 128
+
 // run drives the timers of all links and of the offline buffer, until the node closes.
 func (lm *linkManager) run() {
 	timer := time.NewTimer(intake.ExpireInterval)
@@ -63,10 +68,8 @@ func (lm *linkManager) run() {
 		case <-lm.scope.Done:
 			return
 		}
-		waiting := false
-		for _, l := range lm.out.Links() {
-			waiting = lm.tick(l) || waiting
-		}
+		links := lm.out.Links()
+		waiting := lm.tick(links)
 		waiting = lm.out.ExpireOffline(time.Now()) || waiting
 		lm.expireIncoming(time.Now())
 		if waiting {
@@ -74,34 +77,58 @@ func (lm *linkManager) run() {
 		} else {
 			timer.Reset(intake.ExpireInterval)
 		}
+		if len(links) > manyLinks && pause.For(lm.scope.Ctx, linkTickInterval) != nil {
+			return
+		}
 	}
 }
 
-// tick runs the timers of l, and reports whether l expects an ack. A suspect receiver is checked in a
-// separate goroutine, so that other links do not wait for the bucket.
-func (lm *linkManager) tick(l *publish.Link) (waiting bool) {
-	waiting, suspect, why := l.Tick(time.Now(), lm.cfg.peers.incarnationOf(PID(l.To())))
-	if !suspect || !why.Bounced && lm.cfg.peers.isMember(PID(l.To())) { // a member that is still subscribed may just be slow
-		return waiting
+// A suspectLink is a link whose receiver may be gone.
+type suspectLink struct {
+	link *publish.Link
+	why  publish.Suspicion
+}
+
+// tick runs the timers of links, and reports whether any of them expects an ack. Suspect receivers are checked
+// in separate goroutines, so that other links do not wait for the bucket.
+func (lm *linkManager) tick(links []*publish.Link) (waiting bool) {
+	suspects := map[PID][]suspectLink{}
+	for _, l := range links {
+		to := PID(l.To())
+		waits, suspect, why := l.Tick(time.Now(), lm.cfg.peers.incarnationOf(to))
+		waiting = waiting || waits
+		if !suspect || !why.Bounced && lm.cfg.peers.isMember(to) { // a member that is still subscribed may just be slow
+			continue
+		}
+		if _, busy := lm.checking.LoadOrStore(l, nil); !busy {
+			suspects[to] = append(suspects[to], suspectLink{l, why})
+		}
 	}
-	if _, busy := lm.checking.LoadOrStore(l, nil); busy {
-		return waiting
+	for to, links := range suspects {
+		lm.scope.Go(func() { lm.checkReceiver(to, links) })
 	}
-	lm.scope.Go(func() {
-		defer lm.checking.Delete(l)
-		lm.checkReceiver(l, why)
-	})
 	return waiting
 }
 
-// checkReceiver fails l if its receiver is gone.
-func (lm *linkManager) checkReceiver(l *publish.Link, why publish.Suspicion) {
-	to := PID(l.To())
-	if err := lm.bounceReason(lm.scope.Ctx, to); err == ErrNoPeer || why.TimedOut && (!why.Responded || lm.receiverExpired(to, why.SilentFor)) {
-		if why.MayHaveReceived {
-			err = fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
+// checkReceiver fails the links to a process if that process is gone. The links share the reads of the bucket,
+// because there may be thousands of streams.
+func (lm *linkManager) checkReceiver(to PID, links []suspectLink) {
+	reason := lm.bounceReason(lm.scope.Ctx, to)
+	var silent time.Duration
+	for _, s := range links {
+		if s.why.TimedOut {
+			silent = max(silent, s.why.SilentFor)
 		}
-		l.Fail(err)
+	}
+	expired := sync.OnceValue(func() bool { return lm.receiverExpired(to, silent) })
+	for _, s := range links {
+		switch gone := errors.Is(reason, ErrNoPeer) || s.why.TimedOut && (!s.why.Responded || expired()); {
+		case gone && s.why.MayHaveReceived:
+			s.link.Fail(fmt.Errorf("%w: %w", ErrUnknownOutcome, reason))
+		case gone:
+			s.link.Fail(reason)
+		}
+		lm.checking.Delete(s.link)
 	}
 }
 
@@ -144,8 +171,7 @@ func (lm *linkManager) sendAcks() {
 }
 
 func (lm *linkManager) sendAck(l *intake.Link) {
-	k, data := l.NextAck()
-	t := wire.Tag{Kind: k, Nonce: l.Nonce, ID: 1, Secret: l.Name}
+	t, data := l.NextAck()
 	subject := string(t.Append([]byte(lm.subj.Reply(l.From, string(lm.cfg.pid)))))
 	if err := lm.nc.Publish(subject, data); err != nil {
 		lm.log.Debug("link: ack not sent", "pid", lm.cfg.pid, "to", l.From, "err", err)

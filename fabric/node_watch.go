@@ -27,6 +27,9 @@ func (n *Node) start() {
 		n.wg.Go(n.watchSession)
 		n.wg.Go(n.watchBucketConfig)
 	}
+	if !n.transport.inbound.off {
+		n.wg.Go(n.watchStreamWriters)
+	}
 	n.cfg.Logger.Info("joined", "pid", n.cfg.PID, "cluster", n.cfg.Cluster, "env", n.cfg.Env, "rev", n.Incarnation())
 }
 

@@ -6,13 +6,17 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"time"
 
 	"github.com/natsfabric/natsfabric/internal/intake"
 	"github.com/natsfabric/natsfabric/internal/publish"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// An OutStream is the writing end of a byte stream to another process. Only Acknowledged is safe for
+// MaxStreams is the number of byte streams that a node can have open to one process.
+const MaxStreams = wire.MaxStreamsPerPeer
+
+// An OutStream is the writing end of a byte stream to another process. Only AwaitAccept and Acknowledged are safe for
 // concurrent use.
 type OutStream struct {
 	ctx   context.Context // the stream is aborted when it ends
@@ -38,16 +42,27 @@ type InStream struct {
 	in    *intake.Stream
 }
 
-// OpenStream opens a stream of bytes to the process named to, which gets the stream from
-// [Node.AcceptStream]. The name may be any text of at most 256 bytes. size is the number of bytes to
-// come, -1 if that is not known. The caller must call Close.
+// OpenStream opens a one-way byte stream to the process named to, which gets it from [Node.AcceptStream] even
+// before anything is written. The name may be any text of at most 256 bytes. size is the number of bytes to come,
+// or -1 if that is not known. The caller must call Close or Abort. If ctx ends before that, the stream is aborted.
 //
-// The bytes arrive as with [Reliable]: once, in order, and protected by checksums. The stream survives a
-// reconnect if the reader's node hears from the writer again within 30 s. At most some MiB are under way:
-// Write waits while the reader is behind.
+// The bytes arrive exactly once and in order, and are protected by checksums. Write blocks while the reader is
+// behind. The stream survives a reconnect, provided that the reader's node hears from the writer again within
+// 30 s, and does not see the writer as [Failed] meanwhile.
 //
-// The stream ends with ctx: if it is not closed by then, it is aborted. OpenStream does not wait for the
-// receiver. If there is no receiver, a later Write or Close returns the error.
+// OpenStream does not wait for the receiver. If there is none, or if it rejects the stream, the error is returned
+// by [OutStream.AwaitAccept], or by a later Write or Close.
+//
+// # Limits
+//
+// A node can have [MaxStreams] streams open to each process; beyond that, OpenStream returns [ErrTooManyStreams].
+// A receiver also rejects a stream with that error, within a round trip, if it has MaxStreams streams waiting to
+// be accepted, or four times as many open from all processes together. If either end runs release 0.3 or earlier,
+// the limit is 64 streams, and the error is only [ErrStreamAborted].
+//
+// The receiver buffers up to 4 MiB for each stream. All streams together take at most 32 KiB each (512 KiB from
+// the earlier releases), plus the receiver's [Inbox].Bytes or 16 MiB, whichever is more. A stream that is not
+// being read never blocks another one.
 func (n *Node) OpenStream(ctx context.Context, to PID, name string, size int64) (*OutStream, error) {
 	tp := n.transport
 	if err := tp.draining.beginCall(ctx); err != nil { // a drain that begins now waits for the stream
@@ -70,26 +85,69 @@ func (n *Node) OpenStream(ctx context.Context, to PID, name string, size int64) 
 	if tp.cfg.peers.hasNoInbox(to) {
 		return nil, fmt.Errorf("stream to %s: %w", to, ErrUnreachable)
 	}
-	l := tp.out.NewStream(string(to), append(binary.AppendUvarint(nil, uint64(size+1)), name...))
+	l, err := tp.out.OpenStream(string(to), append(binary.AppendUvarint(nil, uint64(size+1)), name...), n.streamIncarnation())
+	if err != nil {
+		return nil, fmt.Errorf("stream to %s: %w", to, err)
+	}
 	return &OutStream{ctx: ctx, stop: context.AfterFunc(ctx, l.Abandon), out: tp.out, l: l}, nil
 }
 
-// AcceptStream waits for the next stream that another process opens to this one. The caller must call
-// Close or Abort, because the writer's Close waits for that. At most 64 streams wait to be accepted;
-// further ones are refused.
+// streamIncarnation returns the incarnation by which readers find this node in their views, or 0 if it has none.
+func (n *Node) streamIncarnation() uint64 {
+	if n.sessionPtr.Load() == nil {
+		return 0
+	}
+	return n.Incarnation()
+}
+
+// AcceptStream waits for the next stream that another process opens to this one. The caller must call Close or
+// Abort on it, because the writer's Close waits for that. Up to [MaxStreams] streams wait to be accepted; further
+// ones are rejected. Several goroutines may call AcceptStream, and each stream goes to one of them.
 func (n *Node) AcceptStream(ctx context.Context) (*InStream, error) {
 	tp := n.transport
 	if tp.inbound.off {
 		return nil, fmt.Errorf("accept a stream: %w", ErrPassive)
 	}
-	select {
-	case s := <-tp.links.intake.Streams():
-		return &InStream{From: PID(s.Link.From), Name: s.Name, Size: s.Size, links: &tp.links, in: s}, nil
-	case <-ctx.Done():
-		return nil, context.Cause(ctx)
-	case <-tp.scope.Done:
-		return nil, ErrClosed
+	for {
+		s, retry := tp.links.intake.Accept()
+		if s != nil {
+			return &InStream{From: PID(s.Link.From), Name: s.Name, Size: s.Size, links: &tp.links, in: s}, nil
+		}
+		select {
+		case <-retry:
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		case <-tp.scope.Done:
+			return nil, ErrClosed
+		}
 	}
+}
+
+// watchStreamWriters aborts the incoming streams of members that leave or fail, until the node ends.
+func (n *Node) watchStreamWriters() {
+	for {
+		_, changed := n.members.View()
+		n.transport.links.intake.AbortOrphans(time.Now())
+		select {
+		case <-changed:
+		case <-n.ctx.Done():
+			return
+		}
+	}
+}
+
+// AwaitAccept waits until [Node.AcceptStream] has returned the stream in the receiving process. It needs no Write.
+// If there is no receiver, the error wraps [ErrNoPeer] or [ErrUnreachable]. If the receiver rejects the stream, or
+// aborts it at once, the error wraps [ErrStreamAborted]. If ctx ends first, AwaitAccept returns its cause, and the
+// stream stays open.
+//
+// A receiver that runs release 0.3 or earlier does not report AcceptStream, so AwaitAccept then returns as soon as
+// the stream is queued there.
+func (s *OutStream) AwaitAccept(ctx context.Context) error {
+	if err := s.l.AwaitAccept(ctx); err != nil {
+		return fmt.Errorf("stream to %s: %w", s.l.To(), err)
+	}
+	return nil
 }
 
 // Write sends p, and returns when all of it is in flight. The caller may then reuse p.
@@ -97,8 +155,8 @@ func (s *OutStream) Write(p []byte) (n int, err error) {
 	if s.ended {
 		return 0, fmt.Errorf("stream to %s: %w", s.l.To(), io.ErrClosedPipe)
 	}
-	for size := s.out.PartSize(); len(p) > 0; {
-		part := p[:min(size, len(p))]
+	for len(p) > 0 {
+		part := p[:min(s.partSize(), len(p))]
 		it := wire.Item{Kind: wire.KindPart, More: true, HasCRC: true, CRC: crc32.Update(s.crc, wire.Castagnoli, part), Data: part}
 		if err := s.add(&it); err != nil {
 			return n, fmt.Errorf("stream to %s: %w", s.l.To(), err)
@@ -110,16 +168,29 @@ func (s *OutStream) Write(p []byte) (n int, err error) {
 	return n, nil
 }
 
-// add sends the next item. After one has failed, it sends no more, because the reader would mistake the
-// stream with the gap for a complete one.
-func (s *OutStream) add(it *wire.Item) error {
-	if s.err == nil && s.ctx.Err() != nil {
-		s.err = context.Cause(s.ctx)
+// partSize waits for space in the window, and returns the size of the next part. If the wait fails, it sets s.err.
+func (s *OutStream) partSize() (size int) {
+	if s.writable() {
+		size, s.err = s.l.AwaitSpace(s.ctx)
 	}
-	if s.err == nil {
+	return min(size, s.out.PartSize())
+}
+
+// add sends the next item.
+func (s *OutStream) add(it *wire.Item) error {
+	if s.writable() {
 		s.err = s.l.Write(s.ctx, it)
 	}
 	return s.err
+}
+
+// writable reports whether another item may be sent, and otherwise sets s.err. Nothing is sent after a failure,
+// because the reader would mistake the stream with the gap for a complete one.
+func (s *OutStream) writable() bool {
+	if s.err == nil && s.ctx.Err() != nil {
+		s.err = context.Cause(s.ctx)
+	}
+	return s.err == nil
 }
 
 // Close ends the stream. It returns nil when the reader has read all of it and closed it. If the reader
@@ -161,10 +232,13 @@ func (s *OutStream) end(last *wire.Item) error {
 // accepted more by now.
 func (s *OutStream) Acknowledged() int64 { return s.l.Acknowledged() }
 
-// Read returns bytes that have come, and waits if there are none. It returns [io.EOF] only after
-// everything that was written has been read. Every other error means that some bytes may be missing:
-// [ErrStreamAborted], [ErrStreamStalled] if this node has not heard from the writer for 30 s, or
-// [ErrClosed].
+// Read returns the bytes that have arrived, and blocks while there are none. It returns [io.EOF] only after
+// everything that was written has been read. Any other error means that bytes may be missing:
+//
+//   - [ErrStreamAborted]: the writer has aborted the stream or left, or this node's view shows it as [Failed].
+//   - [ErrStreamStalled]: this node has not heard from the writer for 30 s. That is how the crash of a passive
+//     node or a guest shows, because these are in no view.
+//   - [ErrClosed]: this node has closed.
 func (s *InStream) Read(p []byte) (int, error) { return s.in.Read(p, s.links.scope.Done) }
 
 // Close ends the stream for its reader. If the reader has read the stream to its end, or as many bytes as

@@ -144,8 +144,8 @@ func TestStreamWriterReplaced(t *testing.T) {
 		await(t, b, "b")
 		join(t, s, "a", brief)
 		await(t, b, "a", "b")
-		if _, err := drained(in); !errors.Is(err, fabric.ErrStreamStalled) {
-			t.Errorf("Read: %v, want ErrStreamStalled", err)
+		if _, err := drained(in); !errors.Is(err, fabric.ErrStreamAborted) || !errors.Is(err, fabric.ErrStreamStalled) {
+			t.Errorf("Read: %v, want ErrStreamAborted and ErrStreamStalled", err)
 		}
 		noStream(t, b)
 	})

@@ -138,43 +138,6 @@ func TestStreamEnds(t *testing.T) {
 	}
 }
 
-// TestStreamsRefused: of streams that nobody accepts a few wait, and no more.
-func TestStreamsRefused(t *testing.T) {
-	a, b := pair(t, startServer(t))
-	ctx := deadline(t)
-	refused := 0
-	var open []*OutStream
-	for range intake.MaxStreams + 5 {
-		out := mustOpen(t, ctx, a, "b", "", -1)
-		natstest.Must(out.Write([]byte("x")))(t)
-		open = append(open, out)
-	}
-	closed := make(chan error, len(open))
-	for _, out := range open {
-		go func() { closed <- out.Close() }()
-	}
-	for i := range open {
-		if i == 5 { // no other returns before its stream was read
-			for range intake.MaxStreams {
-				in := natstest.Must(b.AcceptStream(ctx))(t)
-				if data, err := io.ReadAll(in); string(data) != "x" || err != nil {
-					t.Errorf("read %q, %v", data, err)
-				}
-				_ = in.Close()
-			}
-		}
-		switch err := <-closed; {
-		case errors.Is(err, ErrStreamAborted):
-			refused++
-		case err != nil:
-			t.Errorf("Close: %v", err)
-		}
-	}
-	if refused != 5 {
-		t.Errorf("%d were refused", refused)
-	}
-}
-
 // TestStreamTaken: Close says whether the reader could use the stream, however short it is.
 func TestStreamTaken(t *testing.T) {
 	s := startServer(t)

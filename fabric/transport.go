@@ -137,6 +137,7 @@ func assembleTransport(env *transportEnv) *transport {
 	tp, cfg := &transport{transportEnv: env}, &env.cfg
 	box, calls, flushes := newInbox(cfg.inbox), call.NewTable(), call.NewTable()
 	intakeCfg := intake.Config{Messages: box.maxMsgs, Bytes: box.maxBytes, Backpressure: box.onFull == Block}
+	intakeCfg.IncarnationOf = func(pid string) uint64 { return cfg.peers.incarnationOf(PID(pid)) }
 	if env.nc != nil {
 		intakeCfg.MaxPayload = env.nc.MaxPayload()
 	}

@@ -20,8 +20,9 @@ var (
 	ErrMailboxFull    = errors.New("fabric: mailbox full")
 	ErrNoMail         = errors.New("fabric: mail stream not available")
 
-	ErrStreamAborted = errors.New("fabric: stream aborted")
-	ErrStreamStalled = errors.New("fabric: stream stalled")
+	ErrStreamAborted  = errors.New("fabric: stream aborted")
+	ErrStreamStalled  = errors.New("fabric: stream stalled")
+	ErrTooManyStreams = errors.New("fabric: too many streams")
 )
 
 // Errors from an embedded server. They are defined here so that the command's packages can match them without

@@ -12,6 +12,7 @@ type pendingAck struct {
 	queued     bool
 	linkExists bool
 	state      window.State // valid if linkExists
+	code       string       // the Type of the ack's tag
 }
 
 // queueAck schedules an ack with the link's current state. The caller holds l.mu.
@@ -33,12 +34,16 @@ func (l *Link) updateAck() (first bool) {
 		w.state = l.win.State()
 		w.state.Resumed = w.state.Resumed || resumed && !w.state.Paused
 	}
+	w.code = ""
+	if l.stream != nil && !l.stream.accepted {
+		w.code = wire.CodeNotAccepted
+	}
 	first, w.queued = !w.queued, true
 	return first
 }
 
-// NextAck returns the kind and the payload of the ack to send now.
-func (l *Link) NextAck() (wire.Kind, []byte) {
+// NextAck returns the tag and the payload of the ack to send now.
+func (l *Link) NextAck() (wire.Tag, []byte) {
 	if l.resume.Swap(false) {
 		l.mu.Lock()
 		if l.win != nil {
@@ -52,15 +57,17 @@ func (l *Link) NextAck() (wire.Kind, []byte) {
 
 // encodeAck encodes the pending ack and clears it. Only one ack carries the Resumed flag, so that the
 // sender retransmits once.
-func (l *Link) encodeAck() (k wire.Kind, data []byte) {
+func (l *Link) encodeAck() (t wire.Tag, data []byte) {
 	l.links.ackMu.Lock()
 	defer l.links.ackMu.Unlock()
 	w := &l.ack
 	w.queued = false
+	t = wire.Tag{Kind: wire.KindNoLink, Nonce: l.Nonce, Type: w.code, ID: 1, Secret: l.Name}
 	if !w.linkExists {
-		return wire.KindNoLink, nil
+		return t, nil
 	}
+	t.Kind = wire.KindState
 	data = wire.AppendState(nil, w.state)
 	w.state.Resumed = false
-	return wire.KindState, data
+	return t, data
 }

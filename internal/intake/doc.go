@@ -5,11 +5,13 @@
 //
 //	a publish arrives        Link.Read, then Arrival.Next for each item
 //	the program receives     Link.Consumed or Link.Free
+//	a stream is opened       Links.FindStream, then Links.Accept
+//	the view changes         Links.AbortOrphans
 //	the program reads bytes  Stream.Read, Stream.Finish
 //	an ack is due            the link appears in Links.Acks; Link.NextAck returns the ack
 //	every ExpireInterval     Links.Expire
 //
-// Package fabric makes all of these calls. This package has no callbacks, publishes nothing, reads no clock
+// Package fabric makes all of these calls. This package publishes nothing, reads no clock
 // and starts no goroutines.
 //
 // # Concurrency

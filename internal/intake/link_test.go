@@ -104,7 +104,7 @@ func TestAgainIsSaidOnce(t *testing.T) {
 	said := func() (again, hold bool) {
 		k, data := l.encodeAck()
 		st, ok := wire.ParseState(data)
-		if k != wire.KindState || !ok {
+		if k.Kind != wire.KindState || !ok {
 			t.Fatalf("said %c %x", k, data)
 		}
 		return st.Resumed, st.Paused
@@ -134,7 +134,7 @@ func TestAgainIsSaidOnce(t *testing.T) {
 	}
 	l.win = nil
 	l.updateAck()
-	if k, _ := l.encodeAck(); k != wire.KindNoLink {
+	if k, _ := l.encodeAck(); k.Kind != wire.KindNoLink {
 		t.Errorf("over: said %c", k)
 	}
 }

@@ -19,6 +19,9 @@ type Config struct {
 	Backpressure bool
 	// MaxPayload is the max_payload of the node's server.
 	MaxPayload int64
+	// IncarnationOf returns the incarnation that a PID has in the view, or 0 if it is not in the view. It is
+	// called with locks held, and must not block. Only streams need it.
+	IncarnationOf func(pid string) uint64
 }
 
 // Links is the set of all incoming links of one node.
@@ -29,25 +32,21 @@ type Links struct {
 	cfg     Config
 	memory  memoryBudget
 	pool    *bufferPool
+	windows windowBudget // for streams
 	widened atomic.Int64 // total bytes that Link.widen has added to windows
 
-	mu          sync.Mutex       // guards the fields below
-	links       map[string]*Link // by name
-	closed      closedLinks
-	lastExpire  time.Time    // when Expire last ran
-	acceptQueue chan *Stream // streams that wait to be accepted; when it is full, new ones are rejected
+	mu         sync.Mutex       // guards the fields below
+	links      map[string]*Link // by name
+	closed     closedLinks
+	lastExpire time.Time // when Expire last ran
+	streams    streamTable
 
 	ackMu sync.Mutex // guards Link.ack
 }
 
-// These limits protect a node's memory from its peers.
-const (
-	// MaxLinks limits the streams from one PID to this node and, separately, the PID's message links. A
-	// process uses one message link, but earlier processes with the same PID may have left others behind.
-	MaxLinks = 64
-	// MaxStreams limits the streams that wait to be accepted.
-	MaxStreams = 64
-)
+// MaxLinks limits the message links from one PID to this node. A process uses only one, but earlier processes
+// with the same PID may have left others behind.
+const MaxLinks = 64
 
 // ExpireInterval is how often Expire checks for links to close.
 const ExpireInterval = 5 * time.Second
@@ -56,7 +55,8 @@ const ExpireInterval = 5 * time.Second
 func New(cfg Config) *Links {
 	return &Links{
 		cfg: cfg, memory: memoryBudget{limit: cfg.Bytes}, pool: newBufferPool(cfg.Bytes), links: make(map[string]*Link),
-		acceptQueue: make(chan *Stream, MaxStreams), Acks: wake.NewQueue[*Link](),
+		streams: streamTable{queued: wake.NewSignal()}, windows: windowBudget{limit: max(cfg.Bytes, minWindowBudget)},
+		Acks: wake.NewQueue[*Link](),
 	}
 }
 
@@ -105,30 +105,30 @@ func (s *Links) Probe(from string, t wire.Tag, incarnation uint64, now time.Time
 // returns nil. The caller holds s.mu.
 func (s *Links) openLink(from string, t wire.Tag, incarnation uint64) *Link {
 	l := newLink(s, from, t)
-	if t.ID != 1 || !s.makeRoomFor(from, false) {
+	if t.ID != 1 || !s.makeRoomFor(from) {
 		s.Acks.Add(l) // without a window, the ack says "no such link"
 		return nil
 	}
-	l.win, l.incarnation = window.NewReceiver(s.initialWindow(l)), incarnation
+	l.win, l.incarnation = window.NewReceiver(s.initialWindow(from)), incarnation
 	s.links[l.Name] = l
 	return l
 }
 
-// makeRoomFor reports whether a PID may open another message link or stream. If the PID already has
-// MaxLinks message links, it evicts the least recently used one that has no pending messages. Below the
-// limit it evicts nothing, because the new link need not be the current one: its probe may be a late one
-// from a process that has exited. The caller holds s.mu.
-func (s *Links) makeRoomFor(from string, stream bool) bool {
+// makeRoomFor reports whether a PID may open another message link. If the PID already has MaxLinks, it evicts
+// the least recently used one that has no pending messages. Below the limit it evicts nothing, because the new
+// link need not be the current one: its probe may be a late one from a process that has exited. The caller
+// holds s.mu.
+func (s *Links) makeRoomFor(from string) bool {
 	var n int
 	var oldest *Link
 	var used time.Time
 	for _, l := range s.links {
-		if l.From != from || l.isStream != stream {
+		if l.From != from || l.isStream {
 			continue
 		}
 		n++
 		l.mu.Lock()
-		if !l.isStream && !l.hasPending() && (oldest == nil || l.lastActive.Before(used)) {
+		if !l.hasPending() && (oldest == nil || l.lastActive.Before(used)) {
 			oldest, used = l, l.lastActive
 		}
 		l.mu.Unlock()
@@ -142,21 +142,19 @@ func (s *Links) makeRoomFor(from string, stream bool) bool {
 	return true
 }
 
-// initialWindow returns the window of a new link, which is an equal share of the inbox's capacity. Each
-// stream counts as one share, and so does each link with pending messages. All other links of a PID count
-// as one share together. The caller holds s.mu.
-func (s *Links) initialWindow(newLink *Link) window.Grant {
+// initialWindow returns the window for a new message link from a PID, which is an equal share of the inbox's
+// capacity. Each link with pending messages counts as one share, and all other message links of a PID count as
+// one share together. The caller holds s.mu.
+func (s *Links) initialWindow(from string) window.Grant {
 	// With a lower maxGranted, senders of small messages would stall too often.
-	const mostGranted = 16_384
+	const maxGranted = 16_384
 	n := 1
-	counted := make(map[string]bool)
-	if !newLink.isStream {
-		counted[newLink.From] = true
-	}
+	counted := map[string]bool{from: true}
 	for _, l := range s.links {
 		l.mu.Lock()
 		switch {
-		case l.isStream || l.hasPending():
+		case l.isStream: // streams have their own budget
+		case l.hasPending():
 			n++
 		case !counted[l.From]:
 			n++
@@ -165,7 +163,7 @@ func (s *Links) initialWindow(newLink *Link) window.Grant {
 		l.mu.Unlock()
 	}
 	return window.Grant{
-		Seq:   min(max(uint64(s.cfg.Messages/n), wire.FirstGrant.Seq), mostGranted),
+		Seq:   min(max(uint64(s.cfg.Messages/n), wire.FirstGrant.Seq), maxGranted),
 		Bytes: min(max(uint64(s.cfg.Bytes)/uint64(n), wire.FirstGrant.Bytes), wire.MaxWindow),
 	}
 }
@@ -177,10 +175,15 @@ func (s *Links) closeLink(l *Link, err error) {
 	s.closed.add(l)
 	l.dropPartial()
 	s.widened.Add(-l.extraWindow)
-	if l.stream == nil || !l.stream.fail(err) {
+	st := l.stream
+	l.stream = nil // the reader still has the stream, and can read what is buffered
+	if st == nil || !st.fail(err) {
 		l.win = nil
 	}
-	l.stream = nil // the reader still has the stream, and can read what is buffered
+	if st != nil {
+		s.streams.remove(l.From)
+		st.releaseWindow()
+	}
 }
 
 // Len returns the number of open links.

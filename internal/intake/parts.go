@@ -6,6 +6,7 @@ import (
 	"hash/crc32"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/window"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -95,7 +96,7 @@ func (l *Link) widen(size int64, took time.Duration) {
 		return
 	}
 	l.extraWindow += more
-	l.win.Widen(uint64(more))
+	l.win.Widen(window.Grant{Bytes: uint64(more)})
 }
 
 // beginPartial starts to reassemble a message from its first part. The caller holds l.mu.

@@ -1,14 +1,12 @@
 package intake
 
 import (
-	"encoding/binary"
 	"hash/crc32"
 	"io"
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/wake"
-	"github.com/natsfabric/natsfabric/internal/window"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -26,57 +24,16 @@ type Stream struct {
 	crc    uint32   // checksum of all accepted bytes
 	err    error    // why no more data will arrive; io.EOF is acknowledged only when the reader closes
 	closed bool     // the reader has closed the stream
-}
 
-// Streams returns the queue of streams that wait to be accepted.
-func (s *Links) Streams() <-chan *Stream { return s.acceptQueue }
-
-// FindStream returns the link of a stream, even if it is closed. The first probe opens the link, if open
-// says that the node accepts new streams; header is that probe's payload. If there is no such link,
-// FindStream returns nil, and a probe gets the reply "no such link". stray is true if something other than
-// a probe arrived on an unknown link.
-func (s *Links) FindStream(from string, t wire.Tag, header []byte, open bool) (l *Link, stray bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	switch {
-	case s.byName(t.Secret) != nil:
-		return s.lookup(from, t, true), false
-	case t.Kind != wire.KindProbe:
-		return nil, true
-	}
-	l = newLink(s, from, t)
-	l.isStream = true
-	size, n := binary.Uvarint(header)
-	if t.ID != 1 || n <= 0 || len(header)-n > wire.MaxStreamName || !open || !s.makeRoomFor(from, true) {
-		s.Acks.Add(l) // without a window, the ack says "no such link"
-		return nil, false
-	}
-	l.stream = &Stream{Link: l, Name: string(header[n:]), Size: int64(size) - 1, readable: wake.NewSignal()}
-	select {
-	case s.acceptQueue <- l.stream:
-	default:
-		s.Acks.Add(l)
-		return nil, false
-	}
-	l.win = window.NewReceiver(s.initialWindow(l))
-	s.links[l.Name] = l
-	return l, false
+	accepted    bool // the program has accepted the stream
+	writer      writer
+	extraWindow int64     // the part of the window that is reserved from Links.windows
+	windowStart time.Time // when the reader started on the current window
+	windowRead  int64     // bytes read since then
 }
 
 // HandleProbe handles a probe on a link that FindStream returned.
 func (l *Link) HandleProbe(t wire.Tag, now time.Time) { l.handleProbe(t.Seq, now) }
-
-// OpenStreams returns the number of streams that the program has not closed.
-func (s *Links) OpenStreams() (n int) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, l := range s.links {
-		if l.isStream {
-			n++
-		}
-	}
-	return n
-}
 
 // processStreamPart is processItem for a part of a stream. The caller holds l.mu.
 func (l *Link) processStreamPart(a *Arrival) (more bool) {
@@ -171,6 +128,10 @@ func (s *Stream) tryRead(p []byte) (n int, wait bool, err error) {
 		s.parts = s.parts[1:]
 		messages = 1
 	}
+	if l.stream != nil {
+		s.growWindow(n)
+	}
+	s.releaseWindow()
 	if l.win != nil && l.win.Consume(messages, uint64(n)) {
 		l.queueAck()
 	}
@@ -202,6 +163,7 @@ func (s *Stream) Finish(abort bool) (sendAck bool) {
 		l.links.closeLink(l, s.err) // keeps the window, because s.err is set
 	}
 	s.parts = nil
+	s.releaseWindow()
 	l.updateAck()
 	return true
 }

@@ -18,14 +18,12 @@ import (
 // package window). If the receiver is gone, or another process has taken its PID, the link fails together
 // with all messages in flight. The next message then opens a new link.
 type Link struct {
-	pub  *Publisher
-	dest *Dest
-	name string // secret: anyone who knows it can send acks for the receiver
-	// streamHeader encodes the size and name of a byte stream, and is nil on a message link. Every probe
-	// carries it, so that the receiver learns of the stream even if the first probe is lost.
-	streamHeader []byte
-	openPacket   *packet // the queued packet that can take more messages; guarded by Publisher.mu
-	typicalSize  int     // size of recent packets, for preallocation; guarded by Publisher.mu
+	pub         *Publisher
+	dest        *Dest
+	name        string       // secret: anyone who knows it can send acks for the receiver
+	stream      *streamState // nil on a message link
+	openPacket  *packet      // the queued packet that can take more messages; guarded by Publisher.mu
+	typicalSize int          // size of recent packets, for preallocation; guarded by Publisher.mu
 
 	largeSem   chan struct{} // capacity 1: held while a message is being sent in parts
 	stopped    atomic.Bool   // the link has failed or is about to, and publishes nothing more
@@ -59,12 +57,6 @@ var ErrLinkReplaced = errors.New("the link was replaced")
 // To returns the receiver's PID.
 func (l *Link) To() string { return l.dest.PID }
 
-// IsStream reports whether the link carries a byte stream.
-func (l *Link) IsStream() bool { return l.streamHeader != nil }
-
-// Write sends one part of a stream. It blocks while the window is full.
-func (l *Link) Write(ctx context.Context, it *wire.Item) error { return l.send(ctx, it, nil, 0) }
-
 // send waits for space in the window, and sends an item. If it returns ErrLinkReplaced, the item was not
 // sent. If borrowed is not nil, the item's data may be read in place until borrowed is released. timeout is
 // as for awaitProgress.
@@ -82,6 +74,10 @@ func (l *Link) send(ctx context.Context, it *wire.Item, borrowed *borrowedBuf, t
 		return ErrLinkReplaced
 	case l.err != nil:
 		return l.err
+	case l.IsStream() && l.stream.ended: // AbortStreams has overtaken the writer
+		return errdefs.ErrClosed
+	case l.IsStream():
+		l.stream.ended = !it.More
 	}
 	idle := l.idle()
 	if !l.started {
@@ -208,9 +204,10 @@ func (pub *Publisher) progressTimeout(ctx context.Context) time.Duration {
 	return pub.cfg.Timeout
 }
 
-// idle reports whether the link expects nothing from its receiver. The caller holds l.mu.
+// idle reports whether the link expects nothing from its receiver. A new stream expects the reply to its first
+// probe. The caller holds l.mu.
 func (l *Link) idle() bool {
-	return l.win.Idle() && l.waiters == 0
+	return l.win.Idle() && l.waiters == 0 && (l.responded || !l.IsStream())
 }
 
 // startProbeTimer is called when an idle link starts to expect an ack. The caller holds l.mu.
@@ -226,7 +223,10 @@ func (l *Link) sendProbe() {
 		return
 	}
 	number, base := l.win.Probe()
-	o := Outgoing{Kind: wire.KindProbe, ID: base, Secret: l.name, seq: number, Data: l.streamHeader}
+	o := Outgoing{Kind: wire.KindProbe, ID: base, Secret: l.name, seq: number}
+	if l.IsStream() {
+		o.Type, o.Data = l.stream.probeType, l.stream.header
+	}
 	if err := l.pub.publishAfterQueued(l.dest, o); err != nil {
 		l.unconfirmed.Add(-1)
 		l.pub.cfg.Logger.Debug("link: probe not sent", "pid", l.pub.cfg.PID, "to", l.dest.PID, "err", err)

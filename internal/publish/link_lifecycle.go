@@ -72,10 +72,6 @@ func elapsed(then, now time.Time) time.Duration {
 	return max(now.Sub(then), now.Round(0).Sub(then.Round(0)))
 }
 
-// isOpenStream reports whether the link carries a stream that has started and not failed. The caller holds
-// l.mu.
-func (l *Link) isOpenStream() bool { return l.err == nil && l.IsStream() && l.started }
-
 // probeNow sends a probe immediately if the link expects an ack or is an open stream.
 func (l *Link) probeNow(now time.Time) {
 	l.mu.Lock()
@@ -130,26 +126,4 @@ func (l *Link) awaitAcked(ctx context.Context, timeout time.Duration) error {
 		}
 	}
 	return nil // if the link failed, Config.OnFailure has reported each message
-}
-
-// Remove removes a finished stream from the publisher.
-func (l *Link) Remove() { l.pub.links.remove(l) }
-
-// Abandon aborts a stream without blocking. The abort is sent as soon as the window has space, and then the
-// link closes. If that takes longer than wire.LinkStallTimeout, the link closes anyway, and the reader
-// times out because the keepalives stop.
-func (l *Link) Abandon() {
-	l.mu.Lock()
-	known := l.started && l.err == nil
-	l.mu.Unlock()
-	if !known || !l.pub.cfg.Go(func() {
-		defer l.Fail(errdefs.ErrStreamAborted)
-		ctx, cancel := context.WithTimeout(l.pub.ctx, wire.LinkStallTimeout)
-		defer cancel()
-		if l.send(ctx, &wire.Item{Kind: wire.KindPart}, nil, 0) == nil {
-			_ = l.AwaitAcked(ctx) // there is no caller to report an error to
-		}
-	}) {
-		l.Fail(errdefs.ErrStreamAborted)
-	}
 }

@@ -19,15 +19,18 @@ type pendingMsg struct {
 	last   uint64 // sequence number of its last part; 0 until that has been sent
 }
 
-// handleAck applies a state from the receiver. It releases the acknowledged packets, wakes blocked senders,
-// and retransmits if the state shows a loss.
-func (l *Link) handleAck(st window.State, now time.Time) {
+// handleAck applies a state from the receiver. It releases the acknowledged packets, wakes blocked senders, and
+// retransmits if the state shows a loss. code is the Type of the ack's tag.
+func (l *Link) handleAck(st window.State, code string, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.err != nil {
 		return
 	}
 	progress, retransmit := l.win.HandleState(st)
+	if l.IsStream() && l.handleStreamAck(code, now) {
+		progress = true
+	}
 	l.hasUnacked.Store(!l.win.Idle())
 	l.responded = true
 	l.unconfirmed.Store(0)

@@ -19,10 +19,12 @@ type linkTable struct {
 	mu        sync.Mutex       // guards the fields below
 	bySubject map[string]*Link // the current message link for each destination subject
 	byName    map[string]*Link // all links, including streams
+	streams   map[string]int   // the number of streams to each PID
 }
 
 func (table *linkTable) init() {
 	table.wake = wake.NewSignal()
+	table.streams = make(map[string]int)
 	table.bySubject, table.byName = make(map[string]*Link), make(map[string]*Link)
 }
 
@@ -41,6 +43,12 @@ func (table *linkTable) remove(l *Link) {
 	table.detach(l)
 	table.mu.Lock()
 	defer table.mu.Unlock()
+	if table.byName[l.name] == l && l.IsStream() {
+		table.streams[l.To()]--
+		if table.streams[l.To()] == 0 {
+			delete(table.streams, l.To())
+		}
+	}
 	delete(table.byName, l.name)
 }
 
@@ -112,16 +120,6 @@ func (pub *Publisher) NewLink(d *Dest, incarnation uint64) (*Link, error) {
 	return l, nil
 }
 
-// NewStream creates the link for a byte stream to a process. header describes the stream to the receiver.
-func (pub *Publisher) NewStream(to string, header []byte) *Link {
-	table := &pub.links
-	table.mu.Lock()
-	defer table.mu.Unlock()
-	l := pub.newLink(&Dest{PID: to, replyPrefix: pub.cfg.Subjects.Reply(pub.cfg.PID, to), OneWayKind: wire.KindSend})
-	l.dest.Subject, l.streamHeader = pub.cfg.Subjects.Chunk(to, l.name), header
-	return l
-}
-
 // newLink creates and registers a link. The caller holds links.mu.
 func (pub *Publisher) newLink(d *Dest) *Link {
 	l := &Link{
@@ -183,7 +181,7 @@ func (pub *Publisher) HandleLinkState(from string, t wire.Tag, data []byte) bool
 	case l == nil: // the link is already closed
 		return true
 	case t.Kind == wire.KindNoLink && l.IsStream():
-		l.Fail(fmt.Errorf("%w: %s did not accept the stream, or has aborted it", errdefs.ErrStreamAborted, from))
+		l.failRejected(t.Type)
 		return true
 	case t.Kind == wire.KindNoLink:
 		l.fail(fmt.Errorf("%w: %s has restarted, or timed out waiting for this node", errdefs.ErrUnknownOutcome, from), true)
@@ -191,7 +189,7 @@ func (pub *Publisher) HandleLinkState(from string, t wire.Tag, data []byte) bool
 	}
 	st, ok := wire.ParseState(data)
 	if ok {
-		l.handleAck(st, time.Now())
+		l.handleAck(st, t.Type, time.Now())
 	}
 	return ok
 }

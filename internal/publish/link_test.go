@@ -78,7 +78,7 @@ func TestLinkFails(t *testing.T) {
 		p.seal()
 	}
 	post(t, l, 3, 4)
-	l.handleAck(window.State{Acked: 1, Grant: wire.FirstGrant}, now)
+	l.handleAck(window.State{Acked: 1, Grant: wire.FirstGrant}, "", now)
 	l.Fail(errdefs.ErrUnknownOutcome)
 	l.Fail(errdefs.ErrClosed)
 	var ids []uint64
@@ -146,7 +146,7 @@ func TestLinkRetires(t *testing.T) {
 	if pub.Link(d, 2) != l || pub.BusyLink(d) != l {
 		t.Error("a link with a message under way is replaced")
 	}
-	l.handleAck(window.State{Acked: 1, Grant: wire.FirstGrant}, now)
+	l.handleAck(window.State{Acked: 1, Grant: wire.FirstGrant}, "", now)
 	if pub.BusyLink(d) != nil {
 		t.Error("a link is busy when everything is acknowledged: nobody looks whether another process has the PID")
 	}
@@ -165,7 +165,10 @@ func TestLinkRetires(t *testing.T) {
 // its reader that the writer is there.
 func TestIdleStreamSleeps(t *testing.T) {
 	pub, _ := newTestPublisher(t)
-	l := pub.NewStream("b", []byte{0})
+	l, err := pub.OpenStream("b", []byte{0}, 1)
+	if err != nil {
+		t.Fatal(err)
+	}
 	if err := l.Write(t.Context(), &wire.Item{Kind: wire.KindPart, More: true, HasCRC: true, Data: []byte("x")}); err != nil {
 		t.Fatal(err)
 	}
@@ -173,7 +176,7 @@ func TestIdleStreamSleeps(t *testing.T) {
 	if waits, _, _ := l.Tick(now, 1); !waits {
 		t.Error("the stream does not wait for an acknowledgement")
 	}
-	l.handleAck(window.State{Acked: 1, Grant: wire.FirstGrant}, now)
+	l.handleAck(window.State{Acked: 1, Grant: wire.FirstGrant}, "", now)
 	for range 3 {
 		asked := l.probesSent
 		now = now.Add(streamKeepaliveInterval)
@@ -209,7 +212,7 @@ func TestLinkAfterSuspension(t *testing.T) {
 		l := newTestLink(t)
 		post(t, l, 1)
 		now := time.Now()
-		l.handleAck(window.State{Acked: 1, Grant: wire.FirstGrant}, now)
+		l.handleAck(window.State{Acked: 1, Grant: wire.FirstGrant}, "", now)
 		if test.busy {
 			post(t, l, 2)
 		}
@@ -229,7 +232,7 @@ func TestLoanEndsBesideRun(t *testing.T) {
 	p := newLinkPacket(l, l.win.AssignSeq(part.Size()), &part, &x)
 	p.refs.Add(1) // Run's
 	l.unacked = append(l.unacked, p)
-	l.handleAck(window.State{Acked: 1}, now)
+	l.handleAck(window.State{Acked: 1}, "", now)
 	if n := p.refs.Load(); n != 1 {
 		t.Fatalf("%d use it, want Run only", n)
 	}

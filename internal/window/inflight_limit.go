@@ -51,6 +51,10 @@ func (f *InflightLimit) Sent(size uint64, now func() time.Time) {
 	}
 }
 
+// SetRTT sets the first estimate of the round trip, for a link whose first probe is sent long before its first
+// message.
+func (f *InflightLimit) SetRTT(rtt time.Duration) { f.hasRTT, f.minRTT = true, rtt }
+
 // DiscardSample must be called on a retransmission, because the sample then says nothing about the rate.
 func (f *InflightLimit) DiscardSample() { f.sampleBytes = 0 }
 

@@ -62,6 +62,9 @@ func (s *Sender) HasRoom(size uint64) bool {
 	return s.next <= s.grant.Seq && s.sent+size <= s.grant.Bytes
 }
 
+// FreeBytes returns how many more bytes the grant allows.
+func (s *Sender) FreeBytes() uint64 { return s.grant.Bytes - s.sent }
+
 // AssignSeq returns the sequence number for a message that is about to be sent.
 func (s *Sender) AssignSeq(size uint64) (seq uint64) {
 	seq = s.next
@@ -185,8 +188,11 @@ func (r *Receiver) Probed(number uint64) { r.lastProbe = max(r.lastProbe, number
 // Limit returns the window size.
 func (r *Receiver) Limit() Grant { return r.limit }
 
-// Widen enlarges the window by the given number of bytes.
-func (r *Receiver) Widen(bytes uint64) { r.limit.Bytes += bytes }
+// Widen enlarges the window.
+func (r *Receiver) Widen(by Grant) {
+	r.limit.Seq += by.Seq
+	r.limit.Bytes += by.Bytes
+}
 
 // ackThreshold is the amount of freed window that always triggers an ack, even if it is less than a quarter
 // of the window. It equals the size of one part, so that the sender of a large message does not stall.
