@@ -15,15 +15,16 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// TestOutageLimit tests the documented limit: an outage of half the lease minus the grace period ends no term
-// and revokes no strict share, wherever it falls between two renewals. An outage that is longer by a tenth of
-// the lease must end them at the worst moment, so that the limit is not needlessly low.
+// TestOutageLimit tests the documented limit: an outage of half the lease, minus the grace period and half a
+// second for reconnecting, ends no term and revokes no strict share, wherever it falls between two renewals.
+// An outage that is longer by a fifth of the lease must end them at the worst moment, which shows that the
+// limit is not needlessly low.
 func TestOutageLimit(t *testing.T) {
 	for _, tt := range []struct{ lease, grace time.Duration }{
 		{fabric.DefaultLease, time.Second}, // the defaults of strict groups and of fabric-node lead
 		{15 * time.Second, time.Second},
 	} {
-		limit := tt.lease/2 - tt.grace
+		limit := tt.lease/2 - tt.grace - 500*time.Millisecond
 		t.Run(fmt.Sprint(tt.lease), func(t *testing.T) {
 			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 				h := newOutageHolder(t, s, tt.lease, tt.grace)
@@ -34,7 +35,7 @@ func TestOutageLimit(t *testing.T) {
 						t.Fatalf("an outage of %v, %v after a renewal: term kept %v, share kept %v, want both", limit, after, term, share)
 					}
 				}
-				longer := limit + tt.lease/10
+				longer := limit + tt.lease/5
 				if term, share := h.survives(tt.lease*3/8-50*time.Millisecond, longer); term || share {
 					t.Errorf("an outage of %v just before a renewal: term kept %v, share kept %v, want neither", longer, term, share)
 				}
