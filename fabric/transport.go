@@ -77,15 +77,15 @@ type transportConfig struct {
 //	publish: Link.mu, Publisher.mu -> bounceReporter.mu, queries.mu, call.Table.mu
 //	intake: Links.mu -> Link.mu -> Links.ackMu, memoryBudget.mu, bufferPool.mu
 //	intake: Link.mu -> inbox.mu, queries.mu, call.Table.mu
-//	mail: Receiver.storing -> Receiver.mu, Conn.mu of conn, the locks of internal/kv
-//	mail: queue.mu -> Scope.mu of conn
+//	mail: Receiver.uncountedMu -> Receiver.mu, Conn.mu of conn, the locks of internal/kv
+//	mail: sendBatcher.mu -> Scope.mu of conn
 //
 // No lock is acquired under these: throttle.mu, keyQueues.mu and that of a wake.Queue; in publish, destCache.mu and
-// linkTable.mu; in mail, Sender.mu and window.mu; in conn, Gate.mu and fastFailDialer.mu.
+// linkTable.mu; in mail, Sender.mu and sendWindow.mu; in conn, Gate.mu and fastFailDialer.mu.
 //
 // The locks of nats.go come last. Their holder may block until the server reads, so every lock under which
 // something is published or subscribed can be held that long: Link.mu, Publisher.mu and borrowedBuf.mu of
-// publish; Receiver.mu and Receiver.storing of mail; topics.mu and Scope.mu. The dispatcher acquires none
+// publish; Receiver.mu and Receiver.uncountedMu of mail; topics.mu and Scope.mu. The dispatcher acquires none
 // of these, because nobody would read from the server while it waited. The goroutine that handles replies
 // may acquire them, because nats.go queues its messages without a limit.
 type transport struct {
