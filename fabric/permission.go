@@ -14,24 +14,23 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// A Role says what a process may do in a fabric. Each role may also do what the roles before it may do, with
-// one exception: only observers and admins may read the recorded history.
+// A Role says what a process may do in a fabric. Each role includes the roles before it, with one
+// exception: only observers and admins may read the history.
 type Role uint8
 
 const (
-	// RoleObserver: join with Config.Passive. An observer reads everything in the bucket. It can
-	// send messages and requests to members, under its own PID, but no messages are sent to it.
+	// RoleObserver may join with Config.Passive and read the whole bucket. It may send messages and
+	// requests to members under its own PID, but receives only replies.
 	RoleObserver Role = iota + 1
-	// RoleMember: hold the PID, be a member and belong to balance groups. A member writes
-	// its own records, and the fences and values of its groups.
+	// RoleMember may hold its PID, be a member and belong to balance groups. It writes its own records, and
+	// the fences and values of its groups.
 	RoleMember
-	// RoleCandidate: lead elections and coordinate rosters. A candidate writes the claims and
-	// group wishes of all processes, and all views. So it can end another process's session, but
-	// it cannot send as another process.
-	// A fabric needs at least one candidate; with two or three it survives the loss of one.
+	// RoleCandidate may lead elections and coordinate rosters. It writes all views, and the claims and
+	// group membership requests of all processes. So it can end another process's session, but it cannot
+	// send as another process. A fabric needs at least one candidate, and two to survive the loss of one.
 	RoleCandidate
-	// RoleAdmin: create the bucket, change its settings and write any record. Only an admin
-	// can evict members of balance groups.
+	// RoleAdmin may create the bucket, change its settings and write any record. Only an admin can evict
+	// members of balance groups.
 	RoleAdmin
 )
 
@@ -40,14 +39,14 @@ var roleNames = [...]string{RoleObserver: "observer", RoleMember: "member", Role
 // String returns "observer", "member", "candidate" or "admin".
 func (r Role) String() string { return roleNames[r] }
 
-// MarshalText writes what String returns.
+// MarshalText returns the same text as String.
 func (r Role) MarshalText() ([]byte, error) { return []byte(r.String()), nil }
 
-// UnmarshalText reads what String returns.
+// UnmarshalText parses the text that String returns.
 func (r *Role) UnmarshalText(text []byte) error {
 	i := slices.Index(roleNames[:], string(text))
 	if i < int(RoleObserver) {
-		return &ConfigError{"Role", fmt.Sprintf("%q is none: observer, member, candidate or admin", text)}
+		return &ConfigError{"Role", fmt.Sprintf("%q is not a role: choose observer, member, candidate or admin", text)}
 	}
 	*r = Role(i)
 	return nil
@@ -56,8 +55,8 @@ func (r *Role) UnmarshalText(text []byte) error {
 // DefaultAtMost is the default of Scope.AtMost.
 const DefaultAtMost = 10
 
-// A Scope narrows what a role may do. The zero value of a list means all of them,
-// and so does "*".
+// A Scope limits a role to some groups, elections, topics and services. For these four lists, an empty list
+// or "*" allows all names.
 type Scope struct {
 	Role      Role     // required
 	Groups    []string // balance groups
@@ -67,67 +66,66 @@ type Scope struct {
 	// The default is [DefaultAtMost], and the limit is 100.
 	AtMost int
 	Topics []string
-	// Services are those that the process may ask and serve. It gets its share of the
-	// requests to them, never a copy of a request that another process gets.
+	// Services are the services that the process may call and serve. It receives its share of their
+	// requests, but never a copy of a request that goes to another process.
 	Services []string
 
-	// Streams are JetStream streams that the process may read, for package consume. They are in the
-	// account that has the bucket. By default there are none. The process may use only consumers whose
-	// names have its PID. An observer gets only those that count how far a group is behind.
+	// Streams are the JetStream streams that the process may read with package consume. They must be in the
+	// account of the bucket. By default there are none. The process may use only consumers whose names
+	// contain its PID. An observer may use only those that measure a group's backlog.
 	Streams []string
-	// Subjects are further subjects that the process may publish to in that account, for example those
-	// of streams that it fills.
+	// Subjects are additional subjects in that account that the process may publish to, such as those of
+	// its output streams.
 	Subjects []string
 
-	// Micro also allows what Config.Micro needs. To answer plain NATS clients, the process may then
-	// publish to _INBOX.>. So it can forge answers that other plain clients wait for. Requests between
-	// nodes, and from nodes to the server, do not use these subjects.
+	// Micro also allows what Config.Micro needs. To reply to plain NATS clients, the process may then
+	// publish to _INBOX.>, so it can forge replies to other plain clients. Requests between nodes, and from
+	// nodes to the server, do not use these subjects.
 	Micro bool
 }
 
-// Subjects are what a user is allowed to publish and to subscribe to, with the
-// wildcards of a NATS server's configuration. As in that configuration, a subject to subscribe
-// to may be followed by a blank and a queue group: it is then allowed in that group only.
+// Subjects are what a user may publish and subscribe to, with the wildcards of a NATS server configuration.
+// As in that configuration, a subject in Subscribe may be followed by a space and a queue group, which
+// allows it only in that group.
 type Subjects struct {
 	Publish   []string
 	Subscribe []string
 }
 
-// Permissions are an allow-list: they allow everything that the role is for, and nothing else.
-// The code that uses a subject also adds it to the list, so none is missing. The list also holds
-// subjects that nothing uses yet, for the next release. Lists without these subjects keep working
-// with this release.
+// Permissions are an allow list of the subjects that a role needs. The list also has subjects that are
+// reserved for the next release, so that an upgrade needs no new permissions. Lists without the reserved
+// subjects still work with this release.
 type Permissions struct {
-	// Messages are for the connection that carries messages.
+	// Messages are the permissions of the connection that carries messages.
 	Messages Subjects
-	// Control is for the connection that carries the bucket. This is the same connection, unless
-	// Config.Control makes it another.
+	// Control are the permissions of the connection that accesses the bucket. That is the same connection,
+	// unless Config.Control is set.
 	Control Subjects
-	// Feed is one of the subjects in Control.Subscribe. It is the only one in the bucket's account
-	// on which the node gets messages that are not answers to its own requests.
+	// Feed is the subject in Control.Subscribe for the bucket's change notifications. In the bucket's
+	// account, everything else that a node receives is a reply to one of its own requests.
 	Feed string
-	// Fetch is one of the subjects in Control.Publish. It fetches mail, and is the only one whose
-	// answer is many messages. It is empty for an observer.
+	// Fetch is the subject in Control.Publish that fetches durable messages. One such request gets many
+	// replies. It is empty for an observer.
 	Fetch string
-	// History is the subject that reads what was recorded. It is in Control.Publish for observers
-	// and admins only.
+	// History is the subject that reads the history. It is in Control.Publish only for observers and
+	// admins.
 	History string
 }
 
 // All returns the permissions for a single connection that carries both the messages and the bucket.
 func (p Permissions) All() Subjects {
 	return Subjects{
-		Publish:   join(p.Messages.Publish, p.Control.Publish),
-		Subscribe: join(p.Messages.Subscribe, p.Control.Subscribe),
+		Publish:   mergeUnique(p.Messages.Publish, p.Control.Publish),
+		Subscribe: mergeUnique(p.Messages.Subscribe, p.Control.Subscribe),
 	}
 }
 
-// Permissions returns what a NATS server must allow a node that joins with c. It looks
-// at Cluster, Env, PID and Domain; PID must not be empty. The permissions are for a connection that
-// the node makes itself. A connection of Config.Conn must have [InboxPrefix] as its inbox prefix.
+// Permissions returns what a NATS server must allow a node that joins with c. It uses Cluster, Env, PID and
+// Domain, and PID must not be empty. A connection that you pass in Config.Conn must use [InboxPrefix] as
+// its inbox prefix.
 func (c Config) Permissions(s Scope) (Permissions, error) {
 	if c.PID == "" {
-		return Permissions{}, &ConfigError{"PID", "permissions are of one PID; it is empty"}
+		return Permissions{}, &ConfigError{"PID", "it is empty, but permissions belong to one PID"}
 	}
 	c, err := Config{Cluster: c.Cluster, Env: c.Env, PID: c.PID, Domain: c.Domain}.withDefaults()
 	if err != nil {
@@ -167,21 +165,21 @@ func UserName(pid PID) (string, error) {
 	return token.WritePID(string(pid)), nil
 }
 
-// InboxPrefix returns the prefix of the subjects on which a node's connection awaits the server's
-// answers. Pass it to nats.CustomInboxPrefix when you make a connection for Config.Conn.
+// InboxPrefix returns the prefix of the subjects on which a node receives the server's replies. Pass it to
+// nats.CustomInboxPrefix when you create a connection for Config.Conn.
 func InboxPrefix(cluster, env string, pid PID) string {
 	return wire.NewSubjects(cluster, cmp.Or(env, DefaultEnv), string(pid)).Inbox()
 }
 
 func permissionsOf(c Config, s Scope) (p Permissions, err error) {
 	if s.Role < RoleObserver || s.Role > RoleAdmin {
-		return p, &ConfigError{"Role", fmt.Sprintf("%d is none", s.Role)}
+		return p, &ConfigError{"Role", fmt.Sprintf("%d is not a role", s.Role)}
 	}
 	if s.AtMost < 0 || s.AtMost > seat.Max {
 		return p, &ConfigError{"AtMost", fmt.Sprintf("%d is not between 1 and %d", s.AtMost, seat.Max)}
 	}
 	if s.Micro && s.Role == RoleObserver {
-		return p, &ConfigError{"Micro", "a passive node is no member"}
+		return p, &ConfigError{"Micro", "an observer cannot be a micro service"}
 	}
 	for _, l := range []struct {
 		field string
@@ -199,17 +197,17 @@ func permissionsOf(c Config, s Scope) (p Permissions, err error) {
 	}
 	for _, name := range s.Streams {
 		if name == "" || strings.ContainsAny(name, ".*> \t\r\n") {
-			return p, &ConfigError{"Streams", fmt.Sprintf("%q is no name of a stream", name)}
+			return p, &ConfigError{"Streams", fmt.Sprintf("%q is not a valid stream name", name)}
 		}
 	}
 	for _, subject := range s.Subjects {
 		first, _, _ := strings.Cut(subject, ".")
 		if first == "" || first == "fab" || strings.ContainsAny(first, "*>$") || strings.HasPrefix(first, "_") || strings.ContainsAny(subject, " \t\r\n") {
-			return p, &ConfigError{"Subjects", fmt.Sprintf("%q: a subject begins with a word of the program's own", subject)}
+			return p, &ConfigError{"Subjects", fmt.Sprintf("%q must have no white space, and start with a literal token that NATS and natsfabric do not reserve", subject)}
 		}
 	}
 	of := wire.NewSubjects(c.Cluster, c.Env, string(c.PID))
-	p = Permissions{Messages: s.messages(c, of), Control: s.control(c, of), Feed: of.Feed() + ".>"}
+	p = Permissions{Messages: s.messageSubjects(c, of), Control: s.controlSubjects(c, of), Feed: of.Feed() + ".>"}
 	p.History = kv.NeedsOf(kv.Name(c.Cluster, c.Env), c.Domain).History[0]
 	if s.Role >= RoleMember {
 		p.Fetch = kv.MailNeedsOf(kv.Name(c.Cluster, c.Env), c.Domain, string(c.PID)).Fetch
@@ -217,8 +215,8 @@ func permissionsOf(c Config, s Scope) (p Permissions, err error) {
 	return p, nil
 }
 
-// each builds a subject for every name.
-func each(names []string, subject func(string) string) []string {
+// subjectsFor builds a subject for every name.
+func subjectsFor(names []string, subject func(string) string) []string {
 	out := make([]string, len(names))
 	for i, name := range names {
 		out[i] = subject(name)
@@ -226,7 +224,7 @@ func each(names []string, subject func(string) string) []string {
 	return out
 }
 
-func join(lists ...[]string) (out []string) {
+func mergeUnique(lists ...[]string) (out []string) {
 	for _, s := range slices.Concat(lists...) {
 		if !slices.Contains(out, s) {
 			out = append(out, s)
@@ -249,17 +247,17 @@ func (s Scope) slotElections() (names []string) {
 	return names
 }
 
-// messages are the subjects of a connection that carries messages.
-func (s Scope) messages(c Config, of wire.Subjects) (p Subjects) {
+// messageSubjects returns the subjects of the connection that carries messages.
+func (s Scope) messageSubjects(c Config, of wire.Subjects) (p Subjects) {
 	p.Publish = slices.Concat(
-		[]string{of.Peer("*"), of.Everyone()}, each(s.Topics, of.Topic), each(s.Services, of.Service),
+		[]string{of.Peer("*"), of.Everyone()}, subjectsFor(s.Topics, of.Topic), subjectsFor(s.Services, of.Service),
 		[]string{of.Chunk("*", "*"), of.Reply("*", of.Me) + ">", of.Mark("*") + ">", of.Signal(signalProbe), of.Later()})
 	p.Subscribe = []string{of.ReplyAll(), of.BackAll("*"), of.SignalAll("*"), of.Inbox() + ".>", of.LaterAll(of.Me)}
 	if s.Role >= RoleMember {
 		p.Publish = append(p.Publish, of.Signal(signalOpen), of.Signal(roster.KindSuspect))
 		p.Subscribe = slices.Concat(p.Subscribe, []string{of.PeerAll(), of.CastAll(), of.LaterAll(wire.Nobody)},
-			each(s.Topics, of.TopicAll), []string{of.ChunkAll()},
-			each(s.Services, func(name string) string { return of.ServiceAll(name) + " " + of.QueueGroup() }))
+			subjectsFor(s.Topics, of.TopicAll), []string{of.ChunkAll()},
+			subjectsFor(s.Services, func(name string) string { return of.ServiceAll(name) + " " + of.QueueGroup() }))
 	}
 	if s.Role >= RoleCandidate {
 		p.Publish = append(p.Publish, of.Signal("*"))
@@ -271,21 +269,22 @@ func (s Scope) messages(c Config, of wire.Subjects) (p Subjects) {
 	return p
 }
 
-// control are the subjects of a connection that carries the bucket.
-func (s Scope) control(c Config, of wire.Subjects) (p Subjects) {
+// controlSubjects returns the subjects of the connection that accesses the bucket.
+func (s Scope) controlSubjects(c Config, of wire.Subjects) (p Subjects) {
 	pid := string(c.PID)
 	needs := kv.NeedsOf(kv.Name(c.Cluster, c.Env), c.Domain)
 	p.Publish = append(p.Publish, needs.Read...)
-	if s.Role == RoleObserver || s.Role == RoleAdmin { // people look at the past, and members have no need to
+	if s.Role == RoleObserver || s.Role == RoleAdmin { // operators read the history, and members do not need it
 		p.Publish = append(p.Publish, needs.History...)
 	}
 	p.Subscribe = []string{of.Feed() + ".>", of.Inbox() + ".>"}
-	write := func(keys ...string) { p.Publish = append(p.Publish, each(keys, needs.Write)...) }
+	write := func(keys ...string) { p.Publish = append(p.Publish, subjectsFor(keys, needs.Write)...) }
 	mail := kv.MailNeedsOf(kv.Name(c.Cluster, c.Env), c.Domain, pid)
 	p.Publish = append(append(p.Publish, of.Mail("*")), mail.Send...)
 	for _, name := range s.Streams {
 		count, read := wire.ConsumersOf(c.Cluster, c.Env, pid).Needs(kv.API(c.Domain), name)
-		if p.Publish = append(p.Publish, count...); s.Role >= RoleMember {
+		p.Publish = append(p.Publish, count...)
+		if s.Role >= RoleMember {
 			p.Publish = append(p.Publish, read...)
 		}
 	}
@@ -293,20 +292,20 @@ func (s Scope) control(c Config, of wire.Subjects) (p Subjects) {
 	if s.Role >= RoleMember {
 		p.Publish = append(p.Publish, of.Dead("*"))
 		write(lease.KeyPID(pid), lease.KeySession(pid), lease.KeyLater(pid), kv.KeyPages(of.Me))
-		write(each(s.Groups, func(g string) string { return lease.KeyGroupMember(g, pid) })...)
-		write(each(s.Groups, func(g string) string { return lease.KeyFence(g, "*") })...)
-		write(each(s.Groups, func(g string) string { return lease.KeyValue(g, "*") })...)
+		write(subjectsFor(s.Groups, func(g string) string { return lease.KeyGroupMember(g, pid) })...)
+		write(subjectsFor(s.Groups, func(g string) string { return lease.KeyFence(g, "*") })...)
+		write(subjectsFor(s.Groups, func(g string) string { return lease.KeyValue(g, "*") })...)
 		p.Publish = append(p.Publish, mail.Take...)
 	}
 	if s.Role >= RoleCandidate {
 		write(kv.KeyOpen, lease.KeyPID("*"), lease.KeyLater(lease.Everybody), kv.KeyPages("*"))
-		rosters := append([]string{lease.RosterMembers}, each(s.Groups, lease.RosterGroup)...)
-		write(each(s.Elections, lease.KeyElection)...)
-		write(each(s.slotElections(), lease.KeyElection)...)
-		write(each(s.Elections, func(e string) string { return lease.KeyEntry(e, "*") })...)
-		write(each(rosters, lease.KeyRoster)...)
-		write(each(rosters, lease.KeyView)...)
-		write(each(s.Groups, func(g string) string { return lease.KeyGroupMember(g, "*") })...)
+		rosters := append([]string{lease.RosterMembers}, subjectsFor(s.Groups, lease.RosterGroup)...)
+		write(subjectsFor(s.Elections, lease.KeyElection)...)
+		write(subjectsFor(s.slotElections(), lease.KeyElection)...)
+		write(subjectsFor(s.Elections, func(e string) string { return lease.KeyEntry(e, "*") })...)
+		write(subjectsFor(rosters, lease.KeyRoster)...)
+		write(subjectsFor(rosters, lease.KeyView)...)
+		write(subjectsFor(s.Groups, func(g string) string { return lease.KeyGroupMember(g, "*") })...)
 	}
 	if s.Role >= RoleAdmin {
 		p.Publish = slices.Concat(p.Publish, needs.Create, needs.Repair, needs.Record, mail.Create, mail.Repair)
