@@ -2,6 +2,9 @@ package main
 
 import (
 	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -85,5 +88,24 @@ func TestHelp(t *testing.T) {
 	}
 	if got, want := expect(t, exit.OK, "--version").out, expect(t, exit.OK, "version").out; got != want {
 		t.Errorf("--version prints %q, want %q", got, want)
+	}
+}
+
+func TestPermissionsAsJSON(t *testing.T) {
+	t.Parallel()
+	for line, want := range map[string]string{
+		"permissions -i web-1 --candidate":              "[web-1 candidate]",
+		"permissions --accounts split a=admin b=member": "[a admin b member]",
+	} {
+		var got permissionsObject
+		natstest.Check(t, json.Unmarshal([]byte(expect(t, exit.OK, strings.Fields(line+" -o json")...).out), &got))
+		var users []string
+		for _, u := range got.Users {
+			users = append(users, string(u.PID), u.Role.String())
+			contains(t, "the text", got.Text, slices.Concat(u.Publish, u.Subscribe)...)
+		}
+		if fmt.Sprint(users) != want || got.Text != expect(t, exit.OK, strings.Fields(line)...).out {
+			t.Errorf("%s -o json has the users %v, want %s, and the text:\n%s", line, users, want, got.Text)
+		}
 	}
 }
