@@ -77,7 +77,7 @@ func deleteFabric(ctx context.Context, a *cli.App, cfg status.Config, confirm cl
 			continue
 		}
 		if err != nil {
-			return fmt.Errorf("look at the stream %s: %w", stream, err)
+			return fmt.Errorf("read the stream %s: %w", stream, err)
 		}
 		streams = append(streams, stream)
 	}
@@ -114,7 +114,7 @@ func checkNoGuests(ctx context.Context, a *cli.App, cfg status.Config) error {
 	bucket := kv.New(cmp.Or(cfg.Control, cfg.Conn), kv.Config{Name: kv.Name(cfg.Cluster, cfg.Env), Domain: cfg.Domain, Logger: a.Log})
 	r, err := doctor.ReadReleases(ctx, bucket)
 	if err != nil && !errors.Is(err, kv.ErrNoBucket) {
-		return fmt.Errorf("look for processes of jobs: %w", err)
+		return fmt.Errorf("look for job processes: %w", err)
 	}
 	if len(r.Guests) > 0 {
 		return cli.InUse("fabric", cfg.Cluster+"/"+cfg.Env, r.Guests)

@@ -36,7 +36,7 @@ that does not happen within --timeout.`,
 			return a.Observe(ctx, func(node *fabric.Node) error {
 				view, err := a.View(ctx, node)
 				if err == nil && len(view.Members) < wait {
-					a.Note("%d of %d members are here: waiting for the others, for %v at most", len(view.Members), wait, a.Opts.Timeout)
+					a.Note("%d of %d members have joined: waiting for the others, for %v at most", len(view.Members), wait, a.Opts.Timeout)
 					view, err = awaitMembers(ctx, a, node, wait)
 				}
 				if err != nil {
@@ -96,7 +96,7 @@ func membersTable(a *cli.App, view fabric.View, r doctor.Releases, now time.Time
 	if len(view.Members) == 0 {
 		a.Note("no members in %s/%s", a.Opts.Cluster, a.Opts.Env)
 		if view.Epoch > 0 {
-			a.Note("see who has gone, and why: %s", a.Command("status"))
+			a.Note("see which members left or failed: %s", a.Command("status"))
 		}
 		return nil
 	}

@@ -38,7 +38,7 @@ func TestReport(t *testing.T) {
 		{name: "text", err: errors.New("boom"), stderr: "error: boom\n"},
 		{
 			name: "hint", err: fmt.Errorf("send to x: %w", fabric.ErrNoPeer),
-			stderr: "error: send to x: fabric: no such peer\nhint:  see who is here: fabric-node members -k shop -e dev -s nats://127.0.0.1:4222\n",
+			stderr: "error: send to x: fabric: no such peer\nhint:  list the members: fabric-node member list -k shop -e dev -s nats://127.0.0.1:4222\n",
 		},
 		{
 			name: "object", err: exit.Usagef("bad <x>").See("fabric-node x"), output: "json",
@@ -128,8 +128,8 @@ func TestHints(t *testing.T) {
 		{fabric.ErrConnect, "-s URL"},
 		{fabric.ErrNoJetStream, "nats-server -js"},
 		{fabric.ErrOldServer, "2.11"},
-		{fabric.ErrNoPeer, "fabric-node members -k shop -e dev"},
-		{fabric.ErrUnreachable, "fabric-node members -k shop -e dev"},
+		{fabric.ErrNoPeer, "fabric-node member list -k shop -e dev"},
+		{fabric.ErrUnreachable, "fabric-node member list -k shop -e dev"},
 		{&fabric.PIDInUseError{PID: "x"}, "--pid"},
 		{&balance.ConfigError{Field: "total"}, "-T (total)"},
 		{&balance.ConfigError{Field: "Workers"}, "-n (workers)"},

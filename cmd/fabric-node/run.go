@@ -33,10 +33,10 @@ func newRun(a *cli.App) *cobra.Command {
 	var f runFlags
 	cmd := &cobra.Command{
 		Use:   "run",
-		Short: "Be a member of the fabric until INT or TERM",
-		Long: `Join the fabric as a member, and report what happens to it: messages, leaders, indices
-and the connection. After the first INT or TERM, or when nobody reads stdout any more,
-the member leaves in order. A second signal ends the process at once.`,
+		Short: "Join the fabric as a member and print its events",
+		Long: `Join the fabric as a member, and print its events: messages, changes of leader, indices and
+the state of the connection. The member leaves gracefully on SIGINT or SIGTERM, or when
+stdout is closed. A second signal stops the process at once.`,
 		Example: `  fabric-node run -k shop -i web-1 --print
   fabric-node run -k shop -n 4 --elect billing -o ndjson
   fabric-node run -k shop -i web-1 --mailbox
@@ -48,16 +48,16 @@ the member leaves in order. A second signal ends the process at once.`,
 	cmd.RunE = a.Follows(func(ctx context.Context, _ []string) error { return runMember(ctx, a, &f, cmd.Flags()) })
 	fs := cmd.Flags()
 	a.Opts.BindBucket(fs)
-	fs.IntVarP(&f.workers, "workers", "n", 0, "take `N` indices of the balance group -p (default 0: not in the group)")
-	fs.StringArrayVar(&f.elect, "elect", nil, "stand for election `NAME`; repeatable")
+	fs.IntVarP(&f.workers, "workers", "n", 0, "join the balance group -p with `N` workers (default 0: do not join)")
+	fs.StringArrayVar(&f.elect, "elect", nil, "run for leader in the election `NAME` (repeatable)")
 	fs.IntVar(&f.priority, "priority", 0, cli.PriorityHelp)
-	fs.StringArrayVar(&f.topics, "topic", nil, "join topic `NAME`: report what others publish to it; repeatable")
-	fs.StringArrayVar(&f.services, "serve", nil, "serve `SERVICE`: answer each anycast to it with its own data; repeatable")
-	fs.Var(&f.meta, "meta", "text that the command members shows for this member; repeatable")
+	fs.StringArrayVar(&f.topics, "topic", nil, "subscribe to the topic `NAME` (repeatable)")
+	fs.StringArrayVar(&f.services, "serve", nil, "serve `SERVICE`, and reply to each request with its own data (repeatable)")
+	fs.Var(&f.meta, "meta", "metadata that member list shows for this member (repeatable)")
 	fs.BoolVar(&f.print, "print", false, "also show the data of messages in the table output")
-	fs.BoolVar(&f.echo, "echo", false, "answer each request with its own data")
-	fs.BoolVar(&f.mailbox, "mailbox", false, "receive messages of --mode durable, even those that were sent while no process had this --pid")
-	fs.BoolVar(&f.micro, "micro", false, "let nats micro ls show this member, as a service of NATS's micro protocol")
+	fs.BoolVar(&f.echo, "echo", false, "reply to each request with its own data")
+	fs.BoolVar(&f.mailbox, "mailbox", false, "receive durable messages, including those sent while no process had this --pid")
+	fs.BoolVar(&f.micro, "micro", false, "register this member as a NATS micro service, so that nats micro ls shows it")
 	a.HTTP.Bind(fs)
 	f.embedded.BindEmbedded(fs)
 	return cmd

@@ -57,7 +57,7 @@ func Accounts(layout Layout, users []User) (string, error) {
 			return "", fmt.Errorf("PID %s: one key cannot be in two accounts", u.Config.PID)
 		}
 		if layout != Shared && strings.HasSuffix(string(u.Config.PID), controlSuffix) {
-			return "", fmt.Errorf("PID %s: names that end with %s are those of second users", u.Config.PID, controlSuffix)
+			return "", fmt.Errorf("PID %s: the suffix %s is reserved for the users of the bucket's account", u.Config.PID, controlSuffix)
 		}
 		var err error
 		list[i], err = u.Config.Permissions(u.Scope)

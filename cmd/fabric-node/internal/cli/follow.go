@@ -63,7 +63,7 @@ func (a *App) NoteOutages(ctx context.Context, node *fabric.Node) (stop func()) 
 			case ev.Kind == fabric.Disconnected:
 				a.Note("disconnected: trying again until a server answers")
 			case ev.Kind == fabric.Lost:
-				a.Note("lost: the lease of this member has run out; it takes its place again as soon as it can")
+				a.Note("lost: this member's lease has expired; it will rejoin as soon as possible")
 			case ev.Kind == fabric.Misconfigured, ev.Kind == fabric.Foreign:
 				a.Note("%s: %v", ev.Kind, ev.Err)
 			default:

@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/natsfabric/natsfabric/fabric"
 )
 
@@ -20,6 +22,24 @@ func TestHintsToStartAServer(t *testing.T) {
 			if hint := a.Hint(err); strings.Contains(hint, "fabric-node server") != here || strings.Contains(hint, "secret") || hint == "" {
 				t.Errorf("%s, %v: the hint is %q", server, err, hint)
 			}
+		}
+	}
+}
+
+// Starting another server does not help if the user's cluster is down, or is at its connection limit.
+func TestHintsDoNotAdviseASecondServer(t *testing.T) {
+	t.Setenv("HOME", t.TempDir())
+	for _, c := range []struct {
+		server string
+		cause  error
+		want   string
+	}{
+		{"127.0.0.1:1,127.0.0.1:2,127.0.0.1:3", nats.ErrNoServers, "start them again"},
+		{"127.0.0.1:1", nats.ErrMaxConnectionsExceeded, "max_connections"},
+	} {
+		a := &App{Opts: Options{Server: c.server}}
+		if hint := a.Hint(connectError(c.server, c.cause)); !strings.Contains(hint, c.want) || strings.Contains(hint, "fabric-node") {
+			t.Errorf("%s, %v: got the hint %q, want one with %q", c.server, c.cause, hint, c.want)
 		}
 	}
 }

@@ -26,7 +26,7 @@ import (
 )
 
 // httpHelp is the help text of --http, for the commands that join the fabric.
-const httpHelp = "serve probes, metrics and a page about the fabric on `ADDR`, as 127.0.0.1:8223; with only a port, it listens on this machine only"
+const httpHelp = "serve health probes, metrics and the dashboard on `ADDR`, such as 127.0.0.1:8223; a bare port listens on loopback only"
 
 // An httpServer serves --http. It responds from before the process joins until after it has left.
 type httpServer struct {
@@ -43,7 +43,7 @@ type httpServer struct {
 
 func (s *httpServer) Bind(fs *pflag.FlagSet) {
 	fs.StringVar(&s.Addr, "http", "", httpHelp)
-	fs.StringArrayVar(&s.hosts, "http-host", nil, "also serve the page and the metrics to other machines, which ask for `NAME`; repeatable")
+	fs.StringArrayVar(&s.hosts, "http-host", nil, "also serve the dashboard and the metrics under the host name `NAME` (repeatable)")
 	GroupFlags(fs, "Monitoring flags", "http", "http-host")
 }
 
@@ -51,7 +51,7 @@ func (s *httpServer) Bind(fs *pflag.FlagSet) {
 // everything else returns 503.
 func (s *httpServer) Open(a *App) error {
 	if s.Addr == "" && len(s.hosts) > 0 {
-		return exit.Usagef("--http-host %s needs --http, the address of the page", s.hosts[0])
+		return exit.Usagef("--http-host %s needs --http, the address of the dashboard", s.hosts[0])
 	}
 	if s.Addr == "" || s.server != nil {
 		return nil
@@ -72,12 +72,12 @@ func (s *httpServer) Open(a *App) error {
 	go func() {
 		defer close(s.ended)
 		if err := s.server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
-			a.Log.Error("nothing is served over HTTP any more", "err", err)
+			a.Log.Error("the HTTP server has failed", "err", err)
 		}
 	}()
-	what := "probes, metrics and a page are"
+	what := "probes, metrics and the dashboard are"
 	if s.Always {
-		what = "the page is"
+		what = "the dashboard is"
 	} else if s.OnlyProbes {
 		what = "/livez and /readyz are"
 	}

@@ -84,7 +84,7 @@ func (a *App) joinAwaitingJetStream(ctx context.Context, cfg fabric.Config, serv
 			return node, err
 		}
 		if !told {
-			a.Note("nobody answers for JetStream: the server is started without it, or not linked to its hub yet: trying for %v", serverWait)
+			a.Note("JetStream does not respond, because the server runs without it or has not connected to its hub yet: retrying for %v", serverWait)
 		}
 		if pause.For(ctx, RetryEvery) != nil {
 			return nil, err
@@ -130,8 +130,12 @@ func (a *App) joinWithTimeout(ctx context.Context, cfg fabric.Config, limit time
 	var connected atomic.Bool
 	cfg.NATS = append([]nats.Option{nats.ConnectHandler(func(*nats.Conn) { connected.Store(true) })}, cfg.NATS...)
 	defer time.AfterFunc(Slow, func() {
+		howLong := fmt.Sprintf("for %v in all", limit)
+		if limit >= Forever {
+			howLong = "until it works"
+		}
 		if connected.Load() {
-			a.Note("connected, but not in %s/%s yet: trying for %v in all; see: %s", cfg.Cluster, cfg.Env, limit, a.Command("doctor"))
+			a.Note("connected, but not in %s/%s yet: trying %s; see: %s", cfg.Cluster, cfg.Env, howLong, a.Command("doctor"))
 		}
 	}).Stop()
 	return fabric.Join(ctx, cfg)
@@ -225,7 +229,7 @@ func (a *App) Leave(ctx context.Context, node *fabric.Node, limit time.Duration)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
 	defer cancel()
 	if err := node.Leave(ctx); err != nil {
-		return fmt.Errorf("leave: %w; the others notice when the lease of %v has run out", err, a.Opts.TTL)
+		return fmt.Errorf("leave: %w; the other members will notice when the lease of %v expires", err, a.Opts.TTL)
 	}
 	return nil
 }
