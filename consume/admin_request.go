@@ -57,7 +57,7 @@ func requestsKey(group string) string { return lease.KeyValue(group, "requests")
 //
 // node may be passive. Only the fields Group, Stream (optional) and JetStream of cfg are used.
 func SkipMessage(ctx context.Context, node *fabric.Node, cfg Config, seq uint64) error {
-	if err := submitRequest(ctx, node, cfg, adminRequest{Seq: seq}); err != nil {
+	if err := submitRequest(ctx, node, cfg, seq, false); err != nil {
 		return fmt.Errorf("consume: skip %d in %s: %w", seq, cfg.Group, err)
 	}
 	return nil
@@ -76,52 +76,71 @@ func SkipMessage(ctx context.Context, node *fabric.Node, cfg Config, seq uint64)
 // check a request for an older message, or for one from the time when release 0.3.0 or earlier ran the
 // group, and then always redelivers the message.
 func RetryMessage(ctx context.Context, node *fabric.Node, cfg Config, seq uint64) error {
-	if err := submitRequest(ctx, node, cfg, adminRequest{Seq: seq, Retry: true}); err != nil {
+	if err := submitRequest(ctx, node, cfg, seq, true); err != nil {
 		return fmt.Errorf("consume: retry %d in %s: %w", seq, cfg.Group, err)
 	}
 	return nil
 }
 
+// newAdminRequest returns a request to skip or to retry m.
+func newAdminRequest(m *Message, retry bool) adminRequest {
+	req := adminRequest{ID: nuid.Next(), Seq: m.Sequence, Key: m.Key, Time: m.Time.UTC(), Retry: retry}
+	if !utf8.ValidString(m.Key) {
+		req.KeyHex, req.Key = hex.EncodeToString([]byte(m.Key)), string([]rune(m.Key)) // Key as it is after JSON
+	}
+	return req
+}
+
+// withRequest appends req to list. It replaces an earlier request for the same message.
+func withRequest(list []adminRequest, req adminRequest) []adminRequest {
+	return append(slices.DeleteFunc(list, func(other adminRequest) bool { return other.Seq == req.Seq }), req)
+}
+
+// readProgressOfStream is readProgress, and also checks that the group reads cfg.Stream if that is set.
+func readProgressOfStream(ctx context.Context, node *fabric.Node, cfg Config) (progress groupProgress, done func(), err error) {
+	progress, done, err = readProgress(ctx, node, cfg)
+	if err == nil && cfg.Stream != "" && cfg.Stream != progress.name {
+		done()
+		return progress, nil, fmt.Errorf("%w: it reads stream %s", ErrMismatch, progress.name)
+	}
+	return progress, done, err
+}
+
 // submitRequest stores a request, and waits until its owner has removed it or has started its attempt.
-func submitRequest(ctx context.Context, node *fabric.Node, cfg Config, req adminRequest) error {
-	p, done, err := readProgress(ctx, node, cfg)
+func submitRequest(ctx context.Context, node *fabric.Node, cfg Config, seq uint64, retry bool) error {
+	progress, done, err := readProgressOfStream(ctx, node, cfg)
 	if err != nil {
 		return err
 	}
 	defer done()
-	if cfg.Stream != "" && cfg.Stream != p.name {
-		return fmt.Errorf("%w: it reads stream %s", ErrMismatch, p.name)
-	}
 	var m *Message
-	if req.Seq > 0 {
-		m, err = p.message(ctx, req.Seq, p.keyToken)
-	}
-	if m != nil && !utf8.ValidString(m.Key) {
-		req.KeyHex, m.Key = hex.EncodeToString([]byte(m.Key)), string([]rune(m.Key)) // Key as it is after JSON
+	if seq > 0 {
+		m, err = progress.message(ctx, seq, progress.keyToken)
 	}
 	if err != nil {
 		return err
 	}
 	if m == nil {
-		return fmt.Errorf("%w: stream %s does not have it", ErrNoMessage, p.name)
+		return fmt.Errorf("%w: stream %s does not have it", ErrNoMessage, progress.name)
 	}
-	req.ID, req.Key, req.Time = nuid.Next(), m.Key, m.Time.UTC()
-	switch progress := &p.cursors[partitionOf(req.key(), len(p.cursors))]; {
-	case !progress.covers(req.key(), req.Seq):
-	case !req.Retry:
+	req := newAdminRequest(m, retry)
+	switch cur := &progress.cursors[partitionOf(req.key(), len(progress.cursors))]; {
+	case !cur.covers(req.key(), seq):
+	case !retry:
 		return fmt.Errorf("%w: the group is past it", ErrNoMessage)
-	case !progress.skipped().mayContain(req.Seq):
+	case !cur.skipped().mayContain(seq):
 		return fmt.Errorf("%w: the group has handled it successfully, and only a stuck or skipped message can be retried", ErrNoMessage)
 	}
 	b := inside.Host(node).Session.Bucket()
 	err = editRequests(ctx, b, cfg.Group, func(list []adminRequest) ([]adminRequest, error) {
-		if list = slices.DeleteFunc(list, func(other adminRequest) bool { return other.Seq == req.Seq }); len(list) >= maxRequests {
-			return nil, fmt.Errorf("%d requests are outstanding already: start a member of the group", len(list))
+		list = withRequest(list, req)
+		if len(list) > maxRequests {
+			return nil, fmt.Errorf("%d requests are outstanding already: start a member of the group", maxRequests)
 		}
-		return append(list, req), nil
+		return list, nil
 	})
 	for waits := true; err == nil && waits; {
-		pause.For(ctx, pollInterval)
+		_ = pause.For(ctx, pollInterval) // if ctx is canceled, the next request fails
 		err = editRequests(ctx, b, cfg.Group, func(list []adminRequest) ([]adminRequest, error) {
 			waits = slices.Contains(list, req)
 			return list, nil

@@ -3,6 +3,7 @@ package consume
 import (
 	"errors"
 
+	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
@@ -35,6 +36,8 @@ var (
 	// ErrPending means that a request to skip or to retry a message is stored, but no member has carried it
 	// out yet.
 	ErrPending = errors.New("consume: the group has not carried out the request yet")
+	// ErrInUse means that a group still has members. The error is a [*balance.InUseError], which names them.
+	ErrInUse = balance.ErrInUse
 	// ErrHandled means that Handle was called before.
 	ErrHandled = errors.New("consume: Handle can be called only once")
 )

@@ -1,0 +1,121 @@
+package consume
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/pause"
+)
+
+// ListSkipped returns the sequences of the messages that a group has skipped and that have not succeeded since, in
+// ascending order. The stream may have deleted some of them. A group remembers about 32,000 skipped messages; of those that
+// release 0.3.0 or earlier has skipped, it knows only the last one of each partition.
+//
+// The arguments are those of [SkipMessage].
+func ListSkipped(ctx context.Context, node *fabric.Node, cfg Config) ([]uint64, error) {
+	progress, done, err := readProgressOfStream(ctx, node, cfg)
+	if err != nil {
+		return nil, fmt.Errorf("consume: skipped messages of %s: %w", cfg.Group, err)
+	}
+	defer done()
+	return progress.skipped(), nil
+}
+
+// RetrySkipped does what [RetryMessage] does for all messages that [ListSkipped] returns and that the stream still has. The
+// messages of one key are redelivered in their order. A message that fails is skipped again.
+//
+// RetrySkipped returns when all attempts are over, with their number. If ctx is canceled first, the error wraps [ErrPending].
+// Up to 50 requests then remain with the group; call RetrySkipped again for the other messages.
+func RetrySkipped(ctx context.Context, node *fabric.Node, cfg Config) (retried int, err error) {
+	requests, err := requestsForSkipped(ctx, node, cfg)
+	if err == nil {
+		retried, err = submitInOrder(ctx, inside.Host(node).Session.Bucket(), cfg.Group, requests)
+	}
+	if err != nil {
+		return retried, fmt.Errorf("consume: retry the skipped messages of %s: %w", cfg.Group, err)
+	}
+	return retried, nil
+}
+
+func (progress groupProgress) skipped() []uint64 {
+	seqs := []uint64{}
+	for i := range progress.cursors {
+		seqs = append(seqs, progress.cursors[i].skipped().Seqs...)
+	}
+	slices.Sort(seqs)
+	return seqs
+}
+
+// requestsForSkipped returns a retry request for each skipped message that is still in the stream. One consumer reads the
+// headers of all messages that are close to each other.
+func requestsForSkipped(ctx context.Context, node *fabric.Node, cfg Config) (requests []adminRequest, err error) {
+	progress, done, err := readProgressOfStream(ctx, node, cfg)
+	if err != nil {
+		return nil, err
+	}
+	defer done()
+	for seqs := progress.skipped(); len(seqs) > 0; {
+		before := len(seqs)
+		err := progress.readHeaders(ctx, seqs[0]-1, progress.keyToken, true, func(m *Message, _ uint64) bool {
+			for ; len(seqs) > 0 && seqs[0] <= m.Sequence; seqs = seqs[1:] {
+				if seqs[0] == m.Sequence {
+					requests = append(requests, newAdminRequest(m, true))
+				}
+			}
+			return len(seqs) > 0 && seqs[0]-m.Sequence <= readerShareDistance
+		})
+		if err != nil || len(seqs) == before { // the stream has none of the other messages
+			return requests, err
+		}
+	}
+	return requests, nil
+}
+
+// submitInOrder feeds requests to a group, and waits until it has removed them all. It keeps one request per key outstanding,
+// which preserves the order within a key, and uses only half of maxRequests, which leaves room for other operators.
+func submitInOrder(ctx context.Context, bucket *kv.Bucket, group string, queued []adminRequest) (finished int, err error) {
+	submitted := map[string]bool{} // by ID
+	for {
+		var added []adminRequest
+		outstanding := 0
+		err := editRequests(ctx, bucket, group, func(list []adminRequest) ([]adminRequest, error) {
+			added, outstanding = nil, 0
+			busyKeys := map[string]bool{}
+			for _, req := range list {
+				if submitted[req.ID] {
+					busyKeys[req.key()] = true
+					outstanding++
+				}
+			}
+			for _, req := range queued {
+				if len(list) >= maxRequests/2 {
+					break
+				}
+				if !busyKeys[req.key()] {
+					busyKeys[req.key()] = true
+					list, added = withRequest(list, req), append(added, req)
+				}
+			}
+			return list, nil
+		})
+		if err != nil && ctx.Err() != nil {
+			return finished, fmt.Errorf("%w: %w", ErrPending, context.Cause(ctx))
+		}
+		if err != nil {
+			return finished, err
+		}
+		finished = len(submitted) - outstanding
+		for _, req := range added {
+			submitted[req.ID] = true
+		}
+		queued = slices.DeleteFunc(queued, func(req adminRequest) bool { return submitted[req.ID] })
+		if len(queued)+len(added)+outstanding == 0 {
+			return finished, nil
+		}
+		_ = pause.For(ctx, pollInterval) // if ctx is canceled, the next request fails
+	}
+}

@@ -1,0 +1,197 @@
+package consume
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/balance"
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/advice"
+	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/wire"
+)
+
+// A GroupInfo describes a consumer group.
+type GroupInfo struct {
+	Name       string `json:"name"`
+	Stream     string `json:"stream"`
+	KeyToken   int    `json:"key_token"`
+	Partitions int    `json:"partitions"`
+	// Members are sorted. A member that has crashed is listed until its lease has expired.
+	Members []fabric.PID `json:"members"`
+	// Skips counts how often the group has skipped a message, including messages that have succeeded since.
+	Skips uint64 `json:"skips"`
+	// OutputStream and OutputProgress are those of Config.Output. They are empty if the group has no output, or if only
+	// release 0.3.0 or earlier has run it.
+	OutputStream   string `json:"output_stream,omitempty"`
+	OutputProgress string `json:"output_progress,omitempty"`
+}
+
+// ListGroups returns the consumer groups of the fabric, sorted by name, including those without members. It reads only
+// the fabric's bucket, and node may be passive. [ReadLag] tells how far a group is behind.
+func ListGroups(ctx context.Context, node *fabric.Node) ([]GroupInfo, error) {
+	bucket := inside.Host(node).Session.Bucket()
+	keys, err := bucket.Keys(ctx, lease.KeyValue("*", "*"))
+	if err != nil {
+		return nil, fmt.Errorf("consume: list groups: %w", err)
+	}
+	candidates := map[string]bool{} // balance groups store their values under the same prefix
+	for _, key := range keys {
+		tokens := strings.Split(key, ".")
+		group, name := tokens[len(tokens)-2], tokens[len(tokens)-1]
+		if (name == "start" || strings.HasPrefix(name, "cursor-")) && token.Check("group", group) == nil {
+			candidates[group] = true
+		}
+	}
+	groups := []GroupInfo{}
+	for _, group := range slices.Sorted(maps.Keys(candidates)) {
+		info, _, err := readGroup(ctx, node, group)
+		if errors.Is(err, ErrNoGroup) {
+			continue
+		}
+		if err != nil {
+			return nil, fmt.Errorf("consume: list groups: %s: %w", group, err)
+		}
+		groups = append(groups, info)
+	}
+	return groups, nil
+}
+
+// readGroup returns the description of a group, and its values in the bucket.
+func readGroup(ctx context.Context, node *fabric.Node, group string) (GroupInfo, []kv.Entry, error) {
+	if err := token.Check("group", group); err != nil {
+		return GroupInfo{}, nil, err
+	}
+	entries, err := inside.Host(node).Session.Bucket().List(ctx, lease.KeyValue(group, "*"))
+	if err != nil {
+		return GroupInfo{}, nil, err
+	}
+	g := parseGroupRecords(group, entries)
+	if g.start.Stream == "" || !validPartitions(g.start.Partitions) {
+		return GroupInfo{}, nil, ErrNoGroup
+	}
+	info := GroupInfo{Name: group, Stream: g.start.Stream, KeyToken: g.start.KeyToken, Partitions: g.start.Partitions, Members: []fabric.PID{}}
+	for _, cur := range g.cursors {
+		info.Skips += cur.Skips
+	}
+	for _, e := range entries {
+		if claim := (outputClaim{}); e.Key == outputClaimKey(group) && json.Unmarshal(e.Value, &claim) == nil {
+			info.OutputStream, info.OutputProgress = claim.Stream, claim.Progress
+		}
+	}
+	err = balance.CheckDelete(ctx, node, group)
+	if inUse, ok := errors.AsType[*balance.InUseError](err); ok {
+		info.Members = inUse.Members
+	} else if err != nil && !errors.Is(err, balance.ErrNoGroup) {
+		return GroupInfo{}, nil, err
+	}
+	return info, entries, nil
+}
+
+// DeleteGroup deletes a group that has no members: its progress, its requests, its reports for package status, and its
+// cursors in the output stream. The input stream, the outputs and the dead letters remain. If the name is used again, the
+// group starts at Config.Start, and its fencing tokens are higher than all earlier ones.
+//
+// The error wraps [ErrNoGroup] if there is no such group, and [ErrInUse] if it has members. If DeleteGroup fails halfway,
+// call it again.
+//
+// node must not be passive, and needs the permissions of [fabric.RoleAdmin], plus that to purge the output stream. Only the
+// fields Group, Stream (optional), Output and JetStream of cfg are used. Output is needed only for a group that release 0.3.0
+// or earlier has run, because those do not record it.
+func DeleteGroup(ctx context.Context, node *fabric.Node, cfg Config) error {
+	if err := deleteGroup(ctx, node, cfg); err != nil {
+		return fmt.Errorf("consume: delete %s: %w", cfg.Group, err)
+	}
+	return nil
+}
+
+func deleteGroup(ctx context.Context, node *fabric.Node, cfg Config) error {
+	session := inside.Host(node).Session
+	info, values, err := readGroup(ctx, node, cfg.Group)
+	switch st, _ := session.State(); {
+	case err != nil:
+		return err
+	case cfg.Stream != "" && cfg.Stream != info.Stream:
+		return fmt.Errorf("%w: it reads stream %s", ErrMismatch, info.Stream)
+	case len(info.Members) > 0:
+		return &balance.InUseError{Group: cfg.Group, Members: info.Members}
+	case errors.Is(st.Err, lease.ErrPassive):
+		return fabric.ErrPassive
+	}
+	// The values go last, because a second call needs them. A member that joins in between resumes from the bucket.
+	cfg.Output = cmp.Or(Output{Stream: info.OutputStream, Progress: info.OutputProgress}, cfg.Output)
+	if err := purgeOutputCursors(ctx, node, cfg); err != nil {
+		return err
+	}
+	reports, err := session.Bucket().List(ctx, wire.KeyReport("*", cfg.Group))
+	if err == nil {
+		err = deleteEntries(ctx, session.Bucket(), reports)
+	}
+	if err == nil {
+		err = balance.Delete(ctx, node, cfg.Group)
+	}
+	if errors.Is(err, balance.ErrNoGroup) { // the first member has failed before it joined the balance group
+		return deleteEntries(ctx, session.Bucket(), values)
+	}
+	return err
+}
+
+// purgeOutputCursors removes the cursors of a group from its output stream. Otherwise a new group with the same name would
+// resume from them, and no other group could use their subjects.
+func purgeOutputCursors(ctx context.Context, node *fabric.Node, cfg Config) error {
+	if cfg.Output.Stream == "" {
+		return nil
+	}
+	js, done, err := openJetStream(ctx, node, cfg)
+	if err != nil {
+		return err
+	}
+	defer done()
+	client, subjects := streamClient{node, js, cfg.Output.Stream}, cfg.Output.Progress+".*"
+	last, err := client.getMsg(ctx, map[string]any{"last_by_subj": subjects})
+	if errors.Is(err, jetstream.ErrStreamNotFound) || err == nil && last.Seq == 0 {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	// The subjects come from the bucket or the caller. Never purge messages that are not this group's cursors.
+	var stored outputCursor
+	if json.Unmarshal(last.Data, &stored) != nil || stored.Nonce == "" || stored.Group != "" && stored.Group != cfg.Group {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	stream, err := js.Stream(ctx, cfg.Output.Stream)
+	if err == nil {
+		err = stream.Purge(ctx, jetstream.WithPurgeSubject(subjects))
+	}
+	if err != nil {
+		return fmt.Errorf("cannot remove the group's progress from stream %s: %w; purge it as a user who may, and delete the group again: %s",
+			cfg.Output.Stream, err, advice.Target{}.NATS("stream purge %s --subject %s", cfg.Output.Stream, subjects))
+	}
+	return nil
+}
+
+// deleteEntries deletes records from the bucket, except those that have changed since they were read.
+func deleteEntries(ctx context.Context, bucket *kv.Bucket, entries []kv.Entry) error {
+	return kv.Each(ctx, len(entries), func(ctx context.Context, i int) error {
+		_, err := bucket.Put(ctx, kv.Write{Key: entries[i].Key, GuardRev: entries[i].Rev, Absent: true, TTL: time.Second})
+		if errors.Is(err, kv.ErrRefused) {
+			return nil
+		}
+		return err
+	})
+}
