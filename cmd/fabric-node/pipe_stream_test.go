@@ -41,12 +41,14 @@ func TestPipeConsumes(t *testing.T) {
 	ordersAt(t, s, "ada apple", "ada bad", "ada plum", "ada fig")
 	a := startPipe(t, s.URL(), "-i", "a", "--ttl", "1m")
 	for line, code := range map[string]int{
-		`"stream":"NONE","key_token":2`:                  exit.NotFound,
-		`"stream":"ORDERS"`:                              exit.Usage,
-		`"stream":"ORDERS","key_token":-1`:               exit.Usage,
-		`"stream":"ORDERS","key_token":2,"workers":0`:    exit.Usage,
-		`"stream":"ORDERS","key_token":2,"from":"later"`: exit.Usage,
-		`"stream":"ORDERS","key_token":2,"group":"a b"`:  exit.Usage,
+		`"stream":"NONE","key_token":2`:                                     exit.NotFound,
+		`"stream":"ORDERS"`:                                                 exit.Usage,
+		`"stream":"ORDERS","key_token":2,"backoff_ms":-1`:                   exit.Usage,
+		`"stream":"ORDERS","key_token":2,"backoff_ms":2,"max_backoff_ms":1`: exit.Usage,
+		`"stream":"ORDERS","key_token":-1`:                                  exit.Usage,
+		`"stream":"ORDERS","key_token":2,"workers":0`:                       exit.Usage,
+		`"stream":"ORDERS","key_token":2,"from":"later"`:                    exit.Usage,
+		`"stream":"ORDERS","key_token":2,"group":"a b"`:                     exit.Usage,
 	} {
 		a.says(`{"op":"consume",%s}`, line)
 		if got, _ := a.gets(fields{"type": "result"})["error"].(map[string]any); !has(got, fields{"code": code}) {
