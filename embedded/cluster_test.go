@@ -345,7 +345,7 @@ func TestLeaf(t *testing.T) {
 	put(t, kv, "w")
 
 	other := start(t, embedded.Config{Hub: addrs, Domain: "x"}) // with credentials of its own
-	letIn := func(text string) bool { return strings.Contains(text, "let this leaf node in") }
+	letIn := func(text string) bool { return strings.Contains(text, "accept this leaf node") }
 	if err := notFormed(t, other, time.Second, letIn); err != nil {
 		t.Errorf("a leaf node with other credentials: %v, want ErrNotFormed", err)
 	}
