@@ -29,7 +29,7 @@ var theirs = []string{
 	// NATS and Go
 	"Duplicates", "UserInfo", "UserCredentials", "ReconnectBufSize", "NoEcho", "NotifyContext", "WithoutCancel",
 	"Sleep", "Background", "As", "AsType", "Fuzz", "IgnoreDiscoveredServers", "AllowAtomicPublish", "AllowRollup",
-	"DeadlineExceeded",
+	"DeadlineExceeded", "Elector", "Locker",
 	// what there is not, on purpose
 	"IsLeader",
 }
@@ -60,9 +60,6 @@ func TestNamesExist(t *testing.T) {
 	name := regexp.MustCompile(`^(?:range )?[*&]?(?:\w+\.)*([A-Z][A-Za-z]*[a-z][A-Za-z]*)(?:\(.*\)|\{.*\}|: .*)?$`)
 	checked := 0
 	for _, path := range documents(t) {
-		if strings.Contains(path, "adr") { // what a decision was about may be gone
-			continue
-		}
 		for _, m := range span.FindAllStringSubmatch(read(t, path), -1) {
 			found := name.FindStringSubmatch(m[1])
 			if found == nil {
@@ -82,7 +79,7 @@ func TestNamesExist(t *testing.T) {
 // given is what the Go code in documents may use without saying where it comes from.
 const given = `
 func _(ctx context.Context, node *fabric.Node, conn *nats.Conn, js jetstream.JetStream, srv *embedded.Server,
-	term *election.Term, token uint64, url, password string, data []byte, err error) {
+	e *election.Election, g *balance.Group, term *election.Term, token uint64, url, password string, data []byte, err error) {
 	{
 %s
 	}
@@ -91,7 +88,8 @@ func _(ctx context.Context, node *fabric.Node, conn *nats.Conn, js jetstream.Jet
 
 // known are the packages that the Go code in documents may use without importing them.
 var known = map[string]string{
-	"context": "context", "fmt": "fmt", "log": "log", "os": "os", "time": "time",
+	"context": "context", "errors": "errors", "slog": "log/slog", "http": "net/http", "lock": module + "/lock",
+	"fmt": "fmt", "log": "log", "os": "os", "time": "time",
 	"nats": "github.com/nats-io/nats.go", "jetstream": "github.com/nats-io/nats.go/jetstream",
 	"fabric": module + "/fabric", "election": module + "/election", "balance": module + "/balance",
 	"embedded": module + "/embedded", "consume": module + "/consume", "fence": module + "/election/fence", "login": module + "/fabric/login",
@@ -106,7 +104,7 @@ func TestCodeCompiles(t *testing.T) {
 	var names []string
 	for _, path := range documents(t) {
 		for _, b := range blocks(read(t, path)) {
-			if b.lang != "go" || strings.HasPrefix(b.text, "package ") {
+			if b.lang != "go" || b.fileName() != "" {
 				continue
 			}
 			imports := ""

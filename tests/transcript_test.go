@@ -25,7 +25,8 @@ const anything = "..."
 
 // TestTranscripts types what the console blocks of the documents show, and compares
 // what comes back. All blocks of one document are one session: what an earlier one has
-// started still runs. A program in a Go block is main.go for those after it.
+// started still runs. A complete Go file is saved for the blocks after it, and a diff
+// block changes main.go.
 func TestTranscripts(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
@@ -38,8 +39,10 @@ func TestTranscripts(t *testing.T) {
 				s := openSession(t)
 				for _, b := range blocks(doc) {
 					switch {
-					case b.lang == "go" && strings.HasPrefix(b.text, "package main\n"):
-						write(t, filepath.Join(s.dir, "main.go"), []byte(b.text))
+					case b.fileName() != "":
+						write(t, filepath.Join(s.dir, b.fileName()), []byte(b.text))
+					case b.lang == "diff":
+						s.patchMain(b.text)
 					case b.lang == "console":
 						s.replay(b.text)
 					}
@@ -85,7 +88,7 @@ func openSession(t *testing.T) *session {
 	cache := run(t, "go", "env", "GOCACHE", "GOMODCACHE")
 	gocache, modcache, _ := strings.Cut(strings.TrimSpace(cache), "\n")
 	shell.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"), "HOME="+s.dir, "XDG_CACHE_HOME="+filepath.Join(s.dir, ".cache"),
-		"GOWORK="+filepath.Join(s.dir, "go.work"), "GOCACHE="+gocache, "GOMODCACHE="+modcache,
+		"GOWORK="+filepath.Join(s.dir, "go.work"), "GOCACHE="+gocache, "GOENV="+strings.TrimSpace(run(t, "go", "env", "GOENV")), "GOMODCACHE="+modcache,
 		"FABRIC_SERVER=nats://127.0.0.1:"+s.port, "NATS_URL=nats://127.0.0.1:"+s.port)
 	in, typed, err := os.Pipe()
 	natstest.Check(t, err)
@@ -110,6 +113,24 @@ func openSession(t *testing.T) *session {
 		out.Close()
 	})
 	return s
+}
+
+// patchMain applies a diff of context lines and added lines to main.go.
+func (s *session) patchMain(diff string) {
+	s.t.Helper()
+	var before, after string
+	for line := range strings.Lines(diff) {
+		after += line[1:]
+		if line[0] != '+' {
+			before += line[1:]
+		}
+	}
+	path := filepath.Join(s.dir, "main.go")
+	source := string(natstest.Must(os.ReadFile(path))(s.t))
+	if n := strings.Count(source, before); n != 1 {
+		s.t.Fatalf("main.go has the context of this diff %d times, want once:\n%s", n, diff)
+	}
+	write(s.t, path, []byte(strings.Replace(source, before, after, 1)))
 }
 
 // replay types the commands of a transcript, one by one, each when the one before has

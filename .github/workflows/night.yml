@@ -12,11 +12,11 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0 # tests build the release before from the history
+          fetch-depth: 0 # tests build earlier releases from the history
       - uses: actions/setup-go@v5
         with:
           go-version: "1.26"
-      - run: sudo apt-get install -y etcd-server prometheus strace # prometheus has promtool
+      - run: sudo apt-get update && sudo apt-get install -y etcd-server prometheus strace # prometheus has promtool
       - name: take the earlier reports
         run: |
           if git fetch origin night:night; then
