@@ -38,6 +38,8 @@ type adminRequest struct {
 	Retry    bool      `json:"retry,omitempty"`
 	KeyHex   string    `json:"hex,omitempty"`   // the exact bytes of the key, if JSON may have changed Key
 	Attempts int       `json:"begun,omitempty"` // attempts that have started, except those that a graceful stop has canceled
+	// Partition is set only for a partitioned stream, where it does not follow from the key.
+	Partition int `json:"partition,omitempty"`
 }
 
 func (req adminRequest) key() string {
@@ -83,10 +85,13 @@ func RetryMessage(ctx context.Context, node *fabric.Node, cfg Config, seq uint64
 }
 
 // newAdminRequest returns a request to skip or to retry m.
-func newAdminRequest(m *Message, retry bool) adminRequest {
+func (progress groupProgress) newAdminRequest(m *Message, retry bool) adminRequest {
 	req := adminRequest{ID: nuid.Next(), Seq: m.Sequence, Key: m.Key, Time: m.Time.UTC(), Retry: retry}
 	if !utf8.ValidString(m.Key) {
 		req.KeyHex, req.Key = hex.EncodeToString([]byte(m.Key)), string([]rune(m.Key)) // Key as it is after JSON
+	}
+	if progress.filter.partitioned() {
+		req.Partition = progress.filter.partitionOf(m, len(progress.cursors))
 	}
 	return req
 }
@@ -123,8 +128,12 @@ func submitRequest(ctx context.Context, node *fabric.Node, cfg Config, seq uint6
 	if m == nil {
 		return fmt.Errorf("%w: stream %s does not have it", ErrNoMessage, progress.name)
 	}
-	req := newAdminRequest(m, retry)
-	switch cur := &progress.cursors[partitionOf(req.key(), len(progress.cursors))]; {
+	part := progress.filter.partitionOf(m, len(progress.cursors))
+	if part == noPartition {
+		return fmt.Errorf("%w: the group reads %v, which excludes subject %q", ErrNoMessage, progress.filter, truncate(m.Subject, maxFailureBytes))
+	}
+	req := progress.newAdminRequest(m, retry)
+	switch cur := &progress.cursors[part]; {
 	case !cur.covers(req.key(), seq):
 	case !retry:
 		return fmt.Errorf("%w: the group is past it", ErrNoMessage)

@@ -60,10 +60,10 @@ func requestsForSkipped(ctx context.Context, node *fabric.Node, cfg Config) (req
 	defer done()
 	for seqs := progress.skipped(); len(seqs) > 0; {
 		before := len(seqs)
-		err := progress.readHeaders(ctx, seqs[0]-1, progress.keyToken, true, func(m *Message, _ uint64) bool {
+		err := progress.readHeaders(ctx, seqs[0]-1, progress.filter.subjects(), progress.keyToken, true, func(m *Message, _ uint64) bool {
 			for ; len(seqs) > 0 && seqs[0] <= m.Sequence; seqs = seqs[1:] {
 				if seqs[0] == m.Sequence {
-					requests = append(requests, newAdminRequest(m, true))
+					requests = append(requests, progress.newAdminRequest(m, true))
 				}
 			}
 			return len(seqs) > 0 && seqs[0]-m.Sequence <= readerShareDistance

@@ -79,6 +79,7 @@ func (c *Consumer) resumePartition(load *cursorLoad, info *jetstream.StreamInfo)
 	if cur.Last > c.tail.Last && cur.Last <= end {
 		c.tail = cur.streamTail
 	}
+	c.trim.notePosition(cur.upto())
 	p := c.sched.addPartition(load.part, cur.upto(), cur.Pending)
 	p.metadata = cursor{Created: cur.Created, streamTail: cur.streamTail, Skips: cur.Skips, Skip: cur.Skip, Retried: cur.Retried}
 	p.drained, p.saveSem, p.outputCursorSeq, p.committedSeq, p.lastSaved = make(chan struct{}), make(chan struct{}, 1), load.outputCursorSeq, cur.upto(), &was

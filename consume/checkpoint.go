@@ -153,7 +153,7 @@ func (c *Consumer) bucketCursor(p *partition) cursor {
 // stampCursor adds to a cursor the group's settings, this member's PID and the stream's tail. The caller
 // holds c.mu.
 func (c *Consumer) stampCursor(p *partition, cur cursor) cursor {
-	cur.Stream, cur.KeyToken, cur.PID = c.cfg.Stream, c.cfg.KeyToken, c.node.PID()
+	cur.Stream, cur.KeyToken, cur.PID = cursorStream(c.cfg.Stream, c.start.Filter), c.cfg.KeyToken, c.node.PID()
 	if c.start.Partitions != legacyPartitions {
 		cur.Partitions = c.start.Partitions
 	}

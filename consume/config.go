@@ -22,7 +22,7 @@ const (
 )
 
 // Config describes a consumer group and this member's part in it. Stream and Group are required. All
-// members of a group must have the same Stream and KeyToken.
+// members of a group must have the same Stream, Subjects, KeyToken and PartitionToken.
 type Config struct {
 	// Stream is a JetStream stream with the retention policy Limits.
 	Stream string
@@ -36,6 +36,27 @@ type Config struct {
 	// customer in orders.<customer>.new. Messages with the same key are handled in order, one at a time. If
 	// KeyToken is 0, or the subject has fewer tokens, the whole subject is the key.
 	KeyToken int
+
+	// PartitionToken is the position of the subject token that holds the partition number of a partitioned
+	// stream, counted from 1. Each member then receives only the messages of its own partitions. Default 0:
+	// each member receives the whole stream and ignores the keys of the others.
+	//
+	// A stream is partitioned by a subject transform, for example from orders.*.> to
+	// orders.{{partition(64,1)}}.{{wildcard(1)}}.>. KeyToken, PartitionToken and Subjects refer to the
+	// subjects as they are stored, so here PartitionToken is 2 and KeyToken is 3. [Join] checks that they
+	// fit the transform. A message without a valid partition number is not handled; it is logged as an error
+	// and counted in [Stats].
+	PartitionToken int
+
+	// Partitions is the number of partitions of a partitioned stream, at most [MaxPartitions]. Default: the
+	// number in the stream's transform. Set it if an account mapping or the publishers put the partition
+	// number into the subjects. They must give all messages of a key the same number, from 0 to Partitions-1.
+	Partitions int
+
+	// Subjects limits the group to the messages that match one of these filters, which may have wildcards.
+	// The server sends no others. At most [MaxSubjects] are possible. They cannot be changed later, because the
+	// group's progress would pass over the older messages of added subjects. Default: all subjects.
+	Subjects []string
 
 	// Workers is how many messages this member handles at the same time, all with different keys. Default
 	// [DefaultWorkers].
@@ -130,6 +151,9 @@ func (c Config) withDefaults() (Config, error) {
 		return c, &ConfigError{"Backoff", fmt.Sprintf("%v is negative", c.Backoff)}
 	case c.MaxBackoff != 0 && c.MaxBackoff < c.Backoff:
 		return c, &ConfigError{"MaxBackoff", fmt.Sprintf("%v is less than the first backoff, %v", c.MaxBackoff, c.Backoff)}
+	}
+	if err := c.checkFilter(); err != nil {
+		return c, err
 	}
 	if c.Stream == "" {
 		return c, &ConfigError{"Stream", "it is empty"}

@@ -16,6 +16,15 @@
 // member of the group at a time. You create no JetStream consumer and acknowledge no message: the group
 // stores its own progress. With [Config].Output, what the handlers publish is stored exactly once.
 //
+// # Partitioned streams
+//
+// By default every member receives the whole stream, so a group is never faster than one member can read, and
+// each further member adds traffic. To avoid that, let the stream's subject transform put a partition number
+// into each subject, and set [Config].PartitionToken. The group then has the stream's partitions, and each
+// member receives only its own. The guarantees are the same, but a member can no longer tell exactly how many
+// messages the stream has deleted before it got them: see [Stats]. The same holds for a group that reads only
+// some [Config].Subjects. Both kinds of group need release 0.4.0 or later on all their members.
+//
 // # Guarantees
 //
 // Every message is handled at least once, by one member, unless it is skipped or the stream deletes it

@@ -37,9 +37,14 @@ func (e *memberEnv) isLost(p *partition) bool {
 	return err != nil || token != p.token
 }
 
-// matchesGroup reports whether a cursor has this member's stream, key token and number of partitions.
+// matchesGroup reports whether a cursor has this member's stream, filter, key token and number of partitions.
 func (e *memberEnv) matchesGroup(cur cursor) bool {
-	return cur.Stream == e.cfg.Stream && cur.KeyToken == e.cfg.KeyToken && cur.partitions() == e.start.Partitions
+	return cur.Stream == cursorStream(e.cfg.Stream, e.start.Filter) && cur.KeyToken == e.cfg.KeyToken && cur.partitions() == e.start.Partitions
+}
+
+// partitionOf returns the partition of a message, or noPartition if the group does not read it.
+func (e *memberEnv) partitionOf(m *Message) int {
+	return e.start.Filter.partitionOf(m, e.start.Partitions)
 }
 
 // warn logs an error, unless the consumer is stopping.

@@ -41,7 +41,7 @@ func TestGolden(t *testing.T) {
 			Inflight: []inflightMsg{{112, true, 1, "ada", at, true, true, true, true}}, Retried: []string{"r"},
 		}.withSeal(0),
 		"start":    startRecord{Partitions: defaultPartitions, Level: 3, Created: at, Seq: 40},
-		"requests": []adminRequest{{"r", 112, "ada", at, true, "616461", 1}},
+		"requests": []adminRequest{{"r", 112, "ada", at, true, "616461", 1, 0}},
 		"receipt":  stragglerResult{true, at, []outputMsg{{"bills.ada", []byte("x")}}},
 		"report": wire.Report{
 			Key: wire.KeyReport("a", "g"), PID: "a", Inc: 7, Group: "g", Stream: "ORDERS", Behind: 9, Oldest: at, Keys: 1, Stuck: []wire.Stuck{stuck},

@@ -29,6 +29,9 @@ type GroupInfo struct {
 	Stream     string `json:"stream"`
 	KeyToken   int    `json:"key_token"`
 	Partitions int    `json:"partitions"`
+	// PartitionToken and Subjects are those of Config.
+	PartitionToken int      `json:"partition_token,omitempty"`
+	Subjects       []string `json:"subjects,omitempty"`
 	// Members are sorted. A member that has crashed is listed until its lease has expired.
 	Members []fabric.PID `json:"members"`
 	// Skips counts how often the group has skipped a message, including messages that have succeeded since.
@@ -79,10 +82,13 @@ func readGroup(ctx context.Context, node *fabric.Node, group string) (GroupInfo,
 		return GroupInfo{}, nil, err
 	}
 	g := parseGroupRecords(group, entries)
-	if g.start.Stream == "" || !validPartitions(g.start.Partitions) {
+	if g.start.Stream == "" || !validPartitions(g.start.Partitions, g.start.Filter) {
 		return GroupInfo{}, nil, ErrNoGroup
 	}
 	info := GroupInfo{Name: group, Stream: g.start.Stream, KeyToken: g.start.KeyToken, Partitions: g.start.Partitions, Members: []fabric.PID{}}
+	if f := g.start.Filter; f != nil {
+		info.PartitionToken, info.Subjects = f.PartitionToken, f.Subjects
+	}
 	for _, cur := range g.cursors {
 		info.Skips += cur.Skips
 	}

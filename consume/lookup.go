@@ -155,9 +155,9 @@ func (l *messageLookup) endsBefore(seq, end uint64) error {
 }
 
 // headerFrom returns the first message with the sequence seq or a later one, without its data. If it returns nil, the
-// stream has no message from seq up to end.
-func (l *messageLookup) headerFrom(ctx context.Context, seq uint64) (m *Message, end uint64, err error) {
-	return l.first(ctx, jetstream.ConsumerConfig{OptStartSeq: seq, HeadersOnly: true})
+// stream has no message from seq up to end. If there are filters, only the messages that match one of them count.
+func (l *messageLookup) headerFrom(ctx context.Context, seq uint64, filters ...string) (m *Message, end uint64, err error) {
+	return l.first(ctx, jetstream.ConsumerConfig{OptStartSeq: seq, FilterSubjects: filters, HeadersOnly: true})
 }
 
 // headerSince returns the first message that was stored at t or later, without its data, or nil.

@@ -35,15 +35,22 @@ func skipsSequences(cfg jetstream.StreamConfig) bool {
 
 // logLosses logs how many messages were found missing since the last line, until the consumer ends.
 func (c *Consumer) logLosses() {
-	var logged uint64
+	const hint = "if that is not intended, raise the stream's limits or add members"
+	var logged Stats
 	var loggedAt time.Time
 	log := func() {
-		if lost := c.Stats().Lost; lost > logged {
-			c.cfg.Logger.Warn("messages were deleted from the stream before the group had handled them; "+
-				"if that is not intended, raise the stream's limits or add members",
-				"stream", c.cfg.Stream, "group", c.cfg.Group, "lost", lost-logged)
-			logged, loggedAt = lost, time.Now()
+		now := c.Stats()
+		if now.Lost > logged.Lost {
+			c.cfg.Logger.Warn("messages were deleted from the stream before the group had handled them; "+hint,
+				"stream", c.cfg.Stream, "group", c.cfg.Group, "lost", now.Lost-logged.Lost)
+			loggedAt = time.Now()
 		}
+		if now.PossiblyLost > logged.PossiblyLost {
+			c.cfg.Logger.Warn("the stream has deleted messages that the group had not reached, so some may be lost; "+hint,
+				"stream", c.cfg.Stream, "group", c.cfg.Group, "possibly_lost", now.PossiblyLost-logged.PossiblyLost)
+			loggedAt = time.Now()
+		}
+		logged = now
 	}
 	c.every(time.Second, func() {
 		if time.Since(loggedAt) >= lossLogInterval {

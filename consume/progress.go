@@ -18,6 +18,7 @@ import (
 type groupProgress struct {
 	streamClient
 	keyToken int
+	filter   *streamFilter
 	lastSeq  uint64   // the end of the stream
 	cursors  []cursor // by partition
 }
@@ -32,7 +33,7 @@ func readProgress(ctx context.Context, node *fabric.Node, cfg Config) (progress 
 		return progress, nil, err
 	}
 	g := parseGroupRecords(cfg.Group, entries)
-	progress.name, progress.keyToken, progress.cursors = g.start.Stream, g.start.KeyToken, g.cursors
+	progress.name, progress.keyToken, progress.filter, progress.cursors = g.start.Stream, g.start.KeyToken, g.start.Filter, g.cursors
 	if progress.cursors == nil {
 		return progress, nil, ErrNoGroup
 	}
@@ -83,11 +84,13 @@ func parseGroupRecords(group string, entries []kv.Entry) (g groupRecords) {
 		}
 		cur, ok := parseCursor(e.Value)
 		// A process of release 0.2.0 may leave cursors for another number of partitions before it exits.
-		if !ok || !validPartitions(cur.partitions()) || cur.partitions() != cmp.Or(g.start.Partitions, cur.partitions()) {
+		if !ok || !validPartitions(cur.partitions(), g.start.Filter) || cur.partitions() != cmp.Or(g.start.Partitions, cur.partitions()) {
 			continue
 		}
 		if g.cursors == nil {
-			g.start.Stream, g.start.KeyToken, g.start.Partitions = cur.Stream, cur.KeyToken, cur.partitions()
+			if g.start.Filter == nil {
+				g.start.Stream, g.start.KeyToken, g.start.Partitions = cur.Stream, cur.KeyToken, cur.partitions()
+			}
 			g.cursors = make([]cursor, cur.partitions())
 		}
 		if 0 <= part && part < len(g.cursors) {

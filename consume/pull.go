@@ -49,11 +49,16 @@ type pullConsumer struct {
 	release func() // frees the consumer's name
 	batch   int    // how many messages to request at a time
 	finite  bool   // the consumer is known to have a message, so pull fails if a request expires without one
+	// onIdle, if set, is called after a heartbeat with the stream sequence up to which all matching messages have been delivered.
+	onIdle func(passed uint64)
 }
 
 // openConsumer creates a consumer that starts at cfg.OptStartSeq or cfg.OptStartTime. The caller must close
 // it. With observer, it uses the consumer names for processes that do not hold their PID, and never deletes
 // an existing consumer.
+//
+// Filters belong in cfg.FilterSubjects. nats.go appends cfg.FilterSubject to the subject of the request, which the
+// permissions do not allow.
 func (s streamClient) openConsumer(ctx context.Context, cfg jetstream.ConsumerConfig, observer bool) (*pullConsumer, error) {
 	names := wire.ConsumersOf(s.node.Cluster(), s.node.Env(), string(s.node.PID()))
 	cfg.AckPolicy, cfg.DeliverPolicy = jetstream.AckNonePolicy, jetstream.DeliverByStartSequencePolicy
@@ -168,6 +173,9 @@ func (pc *pullConsumer) pull(ctx context.Context, keyToken int, f func(m *Messag
 		heard = true
 		if m.Reply == "" {
 			err = w.handleStatus(m.Header)
+			if passed, ok := idlePosition(m.Header, next-1); ok && pc.onIdle != nil {
+				pc.onIdle(passed)
+			}
 			if pc.finite && m.Header.Get("Status") == "408" {
 				if next == expiredAt { // its last messages were deleted in the meantime
 					return errNoHeartbeat
@@ -186,6 +194,13 @@ func (pc *pullConsumer) pull(ctx context.Context, keyToken int, f func(m *Messag
 		}
 	}
 	return cmp.Or(context.Cause(ctx), err)
+}
+
+// idlePosition returns the stream sequence that a heartbeat says the consumer has passed. ok is false if h is no heartbeat, or
+// if the server has sent other messages than the received ones.
+func idlePosition(h nats.Header, received uint64) (passed uint64, ok bool) {
+	passed, err := strconv.ParseUint(h.Get("Nats-Last-Stream"), 10, 64)
+	return passed, err == nil && h.Get("Nats-Last-Consumer") == strconv.FormatUint(received, 10)
 }
 
 // A deliveryMetadata is what the reply subject of a delivered message says about it.
@@ -262,9 +277,10 @@ func (w *pullWindow) handleStatus(h nats.Header) error {
 	return nil
 }
 
-// readHeaders calls f with the messages after pos, without their data, until f returns false or the stream ends.
-func (s streamClient) readHeaders(ctx context.Context, pos uint64, keyToken int, observer bool, f func(m *Message, left uint64) bool) error {
-	pc, err := s.openFinite(ctx, jetstream.ConsumerConfig{OptStartSeq: pos + 1, HeadersOnly: true}, observer)
+// readHeaders calls f with the messages after pos that match one of the filters, if there are any. It leaves out their
+// data, and returns when f returns false or the stream ends.
+func (s streamClient) readHeaders(ctx context.Context, pos uint64, filters []string, keyToken int, observer bool, f func(m *Message, left uint64) bool) error {
+	pc, err := s.openFinite(ctx, jetstream.ConsumerConfig{OptStartSeq: pos + 1, FilterSubjects: filters, HeadersOnly: true}, observer)
 	if err != nil {
 		return err
 	}

@@ -116,7 +116,14 @@ func (s *requestServer) applyRequest(req adminRequest) (_ *partition, done bool)
 			q.cancel(ErrSkipped)
 		}
 	}
-	p := s.sched.partitions[partitionOf(req.key(), len(s.sched.partitions))]
+	part := partitionOf(req.key(), len(s.sched.partitions))
+	if s.start.Filter.partitioned() {
+		part = req.Partition
+	}
+	if part < 0 || part >= len(s.sched.partitions) { // no member could ever carry it out
+		return nil, true
+	}
+	p := s.sched.partitions[part]
 	if p == nil || s.isLost(p) { // the owner may know more
 		return nil, false
 	}

@@ -2,6 +2,8 @@ package consume
 
 import (
 	"context"
+	"maps"
+	"slices"
 
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
@@ -25,7 +27,7 @@ func (c *Consumer) fetchMessage(item workItem) (*Message, error) {
 	if err := c.checkSameStream(item.queue.partition, m); err != nil {
 		return nil, err
 	}
-	if m != nil && !m.restoreKey(item.queue.key) {
+	if m != nil && !c.belongsTo(m, item.queue) {
 		return nil, nil
 	}
 	var next []uint64
@@ -48,13 +50,19 @@ func (c *Consumer) fetchMessage(item workItem) (*Message, error) {
 		c.cfg.Logger.Warn("a stuck message was deleted from the stream; its key continues", "stream", c.cfg.Stream, "seq", item.seq, "key", item.queue.key)
 	}
 	forEachParallel(next, func(seq uint64) {
-		if m, _ := c.lookup.smallMessage(c.ctx, seq); m != nil && m.restoreKey(item.queue.key) { // errors are left to the message's own attempt
+		if m, _ := c.lookup.smallMessage(c.ctx, seq); m != nil && c.belongsTo(m, item.queue) { // errors are left to the message's own attempt
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			c.sched.cacheMessage(item.queue, m)
 		}
 	})
 	return m, nil
+}
+
+// belongsTo reports whether a message that was read by its sequence is one of a key's. The key alone does not tell: the
+// subject may be one that the group does not read.
+func (c *Consumer) belongsTo(m *Message, q *keyQueue) bool {
+	return m.restoreKey(q.key) && c.partitionOf(m) == q.partition.id
 }
 
 // checkSameStream returns errStreamChanged if m was read from a stream that has replaced the one that p
@@ -72,6 +80,12 @@ func (c *Consumer) checkSameStream(p *partition, m *Message) error {
 		return errStreamChanged
 	}
 	return err
+}
+
+// A searchKey identifies a key queue. The same key can be in two partitions if publishers choose the partition numbers.
+type searchKey struct {
+	part int
+	key  string
 }
 
 // A gapSearch is the gap of one key, and the sequences that a scan has found in it.
@@ -101,15 +115,15 @@ func (c *Consumer) scanLoop() {
 			return
 		}
 		c.mu.Lock()
-		list, limit, searches := c.sched.takeScanQueue(), c.sched.seqsPerKey(), map[string]*gapSearch{}
+		list, limit, searches := c.sched.takeScanQueue(), c.sched.seqsPerKey(), map[searchKey]*gapSearch{}
 		for _, q := range list {
-			searches[q.key] = &gapSearch{seqGap: q.gap}
+			searches[searchKey{q.partition.id, q.key}] = &gapSearch{seqGap: q.gap}
 		}
 		c.mu.Unlock()
 		if len(list) == 0 {
 			continue
 		}
-		lead := searches[list[0].key]
+		lead := searches[searchKey{list[0].partition.id, list[0].key}]
 		to, err := c.searchGap(c.ctx, lead, searches, max(minQueuedSeqs, min(limit, maxScanMessages/len(list))))
 		if err != nil {
 			c.warn("cannot scan the stream for the messages of waiting keys; retrying", err)
@@ -117,7 +131,7 @@ func (c *Consumer) scanLoop() {
 		}
 		c.mu.Lock()
 		for _, q := range append(list[1:], list[0]) { // the first key goes to the end of the queue
-			search := searches[q.key]
+			search := searches[searchKey{q.partition.id, q.key}]
 			c.sched.applyScan(q, lead.after, search.completeUpTo(to), search.seqs)
 		}
 		c.startWorker()
@@ -128,10 +142,15 @@ func (c *Consumer) scanLoop() {
 
 // searchGap scans the gap of lead, and gives each search up to limit sequences. It returns the sequence
 // that it has reached.
-func (c *Consumer) searchGap(ctx context.Context, lead *gapSearch, searches map[string]*gapSearch, limit int) (to uint64, err error) {
+func (c *Consumer) searchGap(ctx context.Context, lead *gapSearch, searches map[searchKey]*gapSearch, limit int) (to uint64, err error) {
+	parts := map[int]bool{}
+	for k := range searches {
+		parts[k.part] = true
+	}
+	filters := c.start.Filter.subjectsOf(slices.Sorted(maps.Keys(parts)))
 	to, n, ended := lead.after, 0, true
-	err = c.input.readHeaders(ctx, lead.after, c.cfg.KeyToken, false, func(m *Message, _ uint64) bool {
-		if search := searches[m.Key]; search != nil && !search.full && search.after < m.Sequence && m.Sequence <= search.upto {
+	err = c.input.readHeaders(ctx, lead.after, filters, c.cfg.KeyToken, false, func(m *Message, _ uint64) bool {
+		if search := searches[searchKey{c.partitionOf(m), m.Key}]; search != nil && !search.full && search.after < m.Sequence && m.Sequence <= search.upto {
 			search.seqs = append(search.seqs, m.Sequence)
 			search.full = len(search.seqs) == limit
 		}
@@ -146,12 +165,14 @@ func (c *Consumer) searchGap(ctx context.Context, lead *gapSearch, searches map[
 	if to >= lead.upto {
 		return to, nil
 	}
-	next, end, err := c.lookup.headerFrom(ctx, to+1)
+	next, end, err := c.lookup.headerFrom(ctx, to+1, filters...)
 	switch {
 	case err != nil:
 		return to, err
 	case next != nil:
-		pause.For(ctx, minIOBackoff)
+		if next.Sequence <= lead.upto { // the consumer's server is behind
+			pause.For(ctx, minIOBackoff)
+		}
 		return next.Sequence - 1, nil
 	case end < lead.upto:
 		return to, c.lookup.endsBefore(lead.upto, end)

@@ -153,10 +153,7 @@ func (s *scheduler) offer(r *streamReader, part int, m *Message, evict bool) boo
 			s.requeue(q)
 		}
 	}
-	r.pos = m.Sequence
-	if len(s.readers) > 1 {
-		s.mergeReaders(r)
-	}
+	s.advanceReader(r, m.Sequence)
 	return true
 }
 

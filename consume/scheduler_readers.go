@@ -90,6 +90,14 @@ func (s *scheduler) stopReader(r *streamReader) {
 	}
 }
 
+// advanceReader notes that r has passed all messages up to seq.
+func (s *scheduler) advanceReader(r *streamReader, seq uint64) {
+	r.pos = seq
+	if len(s.readers) > 1 {
+		s.mergeReaders(r)
+	}
+}
+
 // countLost counts the sequences before seq that no reader has seen. They are no longer in the stream.
 func (s *scheduler) countLost(r *streamReader, seq uint64) {
 	if known := max(r.pos, s.highestRead); seq > known {

@@ -21,8 +21,13 @@ const (
 	defaultPartitions = 64
 )
 
-// validPartitions reports whether a group can have n partitions.
-func validPartitions(n int) bool { return n == legacyPartitions || n == defaultPartitions }
+// validPartitions reports whether a group with this filter can have n partitions.
+func validPartitions(n int, filter *streamFilter) bool {
+	if filter != nil {
+		return n == filter.Partitions && 1 <= n && n <= MaxPartitions
+	}
+	return n == legacyPartitions || n == defaultPartitions
+}
 
 // A startRecord has the settings of a group that never change. The first member writes it.
 type startRecord struct {
@@ -36,22 +41,52 @@ type startRecord struct {
 	// Stream and KeyToken are what the members must agree on. Releases before 0.4.0 store them only in cursors.
 	Stream   string `json:"stream,omitempty"`
 	KeyToken int    `json:"key_token,omitempty"`
+	// Filter is set if the members read only a part of the stream.
+	Filter *streamFilter `json:"filter,omitempty"`
 
 	noProgress bool // this member has found no cursor of the group
 }
 
+// startRecordFields is a startRecord without its JSON methods.
+type startRecordFields startRecord
+
+// MarshalJSON stores 0 partitions for a group with a filter. Release 0.3.0 would ignore the filter, but it refuses that number.
+func (s startRecord) MarshalJSON() ([]byte, error) {
+	if s.Filter != nil {
+		s.Partitions = 0
+	}
+	return json.Marshal(startRecordFields(s))
+}
+
+func (s *startRecord) UnmarshalJSON(data []byte) error {
+	err := json.Unmarshal(data, (*startRecordFields)(s))
+	if s.Filter != nil {
+		s.Partitions = s.Filter.Partitions
+	}
+	return err
+}
+
+// cursorStream returns what cursors have in place of the stream's name. With a filter, its fingerprint follows the name. So
+// a member with another filter, or of a release without filters, refuses the cursors even if the start record is lost.
+func cursorStream(stream string, filter *streamFilter) string {
+	if filter == nil {
+		return stream
+	}
+	return stream + " (filter " + filter.fingerprint() + ")"
+}
+
 // loadOrCreateStart returns the group's start record, and writes it if there is none.
-func (c *Consumer) loadOrCreateStart(ctx context.Context, info *jetstream.StreamInfo) (s startRecord, err error) {
+func (c *Consumer) loadOrCreateStart(ctx context.Context, info *jetstream.StreamInfo, filter *streamFilter) (s startRecord, err error) {
 	key := lease.KeyValue(c.cfg.Group, "start")
 	err = updateRecord(ctx, c.bucket, key, 0, func(old []byte) ([]byte, error) {
 		s = startRecord{}
 		if old != nil { // another member may have written it first
-			if json.Unmarshal(old, &s) != nil || !validPartitions(s.Partitions) {
+			if json.Unmarshal(old, &s) != nil || !validPartitions(s.Partitions, s.Filter) {
 				return nil, fmt.Errorf("%w: record %s is not a valid start record; use another group name", ErrMismatch, key)
 			}
-			return old, c.checkStart(ctx, s)
+			return old, c.checkStart(ctx, s, filter)
 		}
-		if s, err = c.newStartRecord(ctx, info); err != nil {
+		if s, err = c.newStartRecord(ctx, info, filter); err != nil {
 			return nil, err
 		}
 		return json.Marshal(s)
@@ -60,7 +95,7 @@ func (c *Consumer) loadOrCreateStart(ctx context.Context, info *jetstream.Stream
 }
 
 // checkStart returns ErrMismatch if a group with the start s reads other messages than this member, or by another key.
-func (c *Consumer) checkStart(ctx context.Context, s startRecord) error {
+func (c *Consumer) checkStart(ctx context.Context, s startRecord, filter *streamFilter) error {
 	if s.Stream == "" {
 		cur, ok, err := c.anyCursor(ctx)
 		if !ok || err != nil {
@@ -68,27 +103,32 @@ func (c *Consumer) checkStart(ctx context.Context, s startRecord) error {
 		}
 		s.Stream, s.KeyToken = cur.Stream, cur.KeyToken
 	}
-	if s.Stream != c.cfg.Stream || s.KeyToken != c.cfg.KeyToken {
-		return fmt.Errorf("%w: group %s reads stream %s with key token %d; use these settings, or another group name",
-			ErrMismatch, c.cfg.Group, s.Stream, s.KeyToken)
+	if cursorStream(s.Stream, s.Filter) == cursorStream(c.cfg.Stream, filter) && s.KeyToken == c.cfg.KeyToken {
+		return nil
 	}
-	return nil
+	settings := fmt.Sprintf("stream %s with key token %d", s.Stream, s.KeyToken)
+	if s.Filter != nil || filter != nil && s.Stream == c.cfg.Stream {
+		settings += ", " + s.Filter.String()
+	}
+	return fmt.Errorf("%w: group %s reads %s; use these settings, or another group name", ErrMismatch, c.cfg.Group, settings)
 }
 
 // newStartRecord returns the start record for a group that has none. Such a group need not be new: release
 // 0.2.0 may have started it, or its cursors in the output stream may have outlived the bucket.
-func (c *Consumer) newStartRecord(ctx context.Context, info *jetstream.StreamInfo) (startRecord, error) {
+func (c *Consumer) newStartRecord(ctx context.Context, info *jetstream.StreamInfo, filter *streamFilter) (startRecord, error) {
 	s := startRecord{Partitions: legacyPartitions, Created: info.Created, Stream: c.cfg.Stream, KeyToken: c.cfg.KeyToken}
+	if filter != nil { // such a group cannot be from an earlier release
+		s.Filter, s.Partitions, s.Level = filter, filter.Partitions, levelPendingKeys
+	}
 	cur, ok, err := c.anyCursor(ctx)
 	if err != nil {
 		return s, err
 	}
 	if ok {
-		if cur.Partitions == defaultPartitions {
+		if filter == nil && cur.Partitions == defaultPartitions {
 			s.Partitions = defaultPartitions
 		}
-		s.Stream, s.KeyToken = cur.Stream, cur.KeyToken
-		return s, c.checkStart(ctx, s)
+		return s, c.checkStart(ctx, startRecord{Stream: cur.Stream, KeyToken: cur.KeyToken}, filter)
 	}
 	e, err := c.bucket.Get(ctx, lease.KeyView(lease.RosterGroup(c.cfg.Group)))
 	if err != nil {
@@ -102,7 +142,7 @@ func (c *Consumer) newStartRecord(ctx context.Context, info *jetstream.StreamInf
 	if units == 0 {
 		s.Level = levelDeltaCursors
 	}
-	if units == 0 || units == defaultPartitions {
+	if filter == nil && (units == 0 || units == defaultPartitions) {
 		s.Partitions = defaultPartitions
 	}
 	// Messages that were deleted before the group began are not lost to it.

@@ -22,8 +22,8 @@ func TestStartOfAnother(t *testing.T) {
 			return newConsumer(t.Context(), n, nil, Config{Group: "g", Start: Start{New: true}})
 		}
 		early, late := member(b.node("a")), member(b.nodeOn(link, "b"))
-		time.AfterFunc(25*time.Millisecond, func() { early.loadOrCreateStart(t.Context(), &jetstream.StreamInfo{}) })
-		if got, err := late.loadOrCreateStart(t.Context(), &jetstream.StreamInfo{State: jetstream.StreamState{LastSeq: 1}}); got.Seq != 0 || err != nil {
+		time.AfterFunc(25*time.Millisecond, func() { early.loadOrCreateStart(t.Context(), &jetstream.StreamInfo{}, nil) })
+		if got, err := late.loadOrCreateStart(t.Context(), &jetstream.StreamInfo{State: jetstream.StreamState{LastSeq: 1}}, nil); got.Seq != 0 || err != nil {
 			t.Errorf("the later member begins after %d, %v, want after 0", got.Seq, err)
 		}
 	})

@@ -9,7 +9,18 @@ type Stats struct {
 	// limits or an operator had deleted them, or newer messages had replaced them. Messages that were
 	// deleted before the group started do not count. In a mirror with a filter, gaps are normal and do not
 	// count either.
+	//
+	// With Config.PartitionToken or Config.Subjects, gaps are normal too. Lost then counts only messages that
+	// this member had already seen, and PossiblyLost covers the others.
 	Lost uint64
+	// PossiblyLost counts the sequences that the stream has deleted from its front before all partitions of
+	// this member had passed them, or less than about three seconds later. It is an upper bound: the messages may
+	// have belonged to other members or other subjects. Messages that are deleted from the middle of the
+	// stream are not detected. It is always 0 without Config.PartitionToken and Config.Subjects.
+	PossiblyLost uint64
+	// InvalidPartition counts the messages of a partitioned stream that no member handles, because their
+	// partition number is missing or out of range. The owner of partition 0 looks for them every 10 s.
+	InvalidPartition uint64
 }
 
 // Stats returns the counters.

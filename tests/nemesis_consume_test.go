@@ -5,6 +5,7 @@ package tests
 import (
 	"context"
 	"encoding/json"
+	"flag"
 	"fmt"
 	"math"
 	"math/rand/v2"
@@ -30,6 +31,8 @@ const (
 	produceInterval = 40 * time.Millisecond
 )
 
+var nemesisPartitioned = flag.Bool("nemesis.partitioned", false, "let the consume group read a partitioned stream")
+
 // A consumeWorkload feeds the consume group of the nemesis, and acts as its operator.
 type consumeWorkload struct {
 	nm    *nemesis
@@ -44,15 +47,24 @@ func consumeConfig() json.RawMessage {
 	if *unsynced || faultIsNamed("flip-bit") || faultIsNamed("flip-claim") {
 		return nil
 	}
-	return must(json.Marshal(map[string]any{
-		"Stream": "ORDERS", "Group": consumeGroup, "KeyToken": 2, "Output": consume.Output{Stream: "BILLS", Progress: "bills.progress"},
-	}))
+	cfg := map[string]any{"Stream": "ORDERS", "Group": consumeGroup, "KeyToken": 2, "Output": consume.Output{Stream: "BILLS", Progress: "bills.progress"}}
+	if *nemesisPartitioned {
+		cfg["PartitionToken"], cfg["KeyToken"] = 2, 3
+	}
+	return must(json.Marshal(cfg))
 }
 
 // newConsumeWorkload creates the streams.
 func newConsumeWorkload(nm *nemesis) *consumeWorkload {
 	w := &consumeWorkload{nm: nm, js: natstest.JetStream(nm.t, nm.c.Connect(nats.MaxReconnects(-1), nats.ReconnectWait(100*time.Millisecond)))}
-	natstest.CreateStream(nm.t, w.js, jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.*"}, Replicas: 3})
+	input := jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.*"}, Replicas: 3}
+	if *nemesisPartitioned {
+		if *nemesisOld || *nemesisAllOld {
+			nm.t.Fatal("the previous release cannot read a partitioned stream: leave out -nemesis.partitioned")
+		}
+		input.SubjectTransform = &jetstream.SubjectTransformConfig{Source: "orders.*", Destination: "orders.{{partition(48,1)}}.{{wildcard(1)}}"}
+	}
+	natstest.CreateStream(nm.t, w.js, input)
 	natstest.CreateStream(nm.t, w.js, jetstream.StreamConfig{Name: "BILLS", Subjects: []string{"bills.>"}, Replicas: 3, AllowAtomicPublish: true, AllowRollup: true})
 	return w
 }
@@ -183,15 +195,20 @@ func (w *consumeWorkload) finish() (deadline int64) {
 		limit += 20 * time.Second
 	}
 	deadline = sharedClock() + int64(limit)
-	await := func(end int64, done func(consumeHistory) bool) {
-		for sharedClock() < end && !done(w.history(deadline)) {
-			pause.For(t.Context(), time.Second)
+	awaitOutputs := func(end int64, onlyHealthy bool) []error {
+		for ; ; pause.For(t.Context(), time.Second) {
+			h := w.history(deadline)
+			if onlyHealthy {
+				h.inputs = h.healthyInputs()
+			}
+			if missing := h.missing(); len(missing) == 0 || sharedClock() > end {
+				return missing
+			}
 		}
 	}
-	await(deadline, func(h consumeHistory) bool {
-		h.inputs = h.healthyInputs()
-		return len(h.missing()) == 0
-	})
+	if missing := awaitOutputs(deadline, true); len(missing) > 0 {
+		t.Errorf("consume: %d messages of healthy keys still wait %v after the last fault; the first: %v", len(missing), limit, missing[0])
+	}
 	node := join(t, w.nm.c.URL(), "operator", passive)
 	for _, seq := range w.stuck {
 		if err := consume.SkipMessage(natstest.Within(t, consumeRecovery), node, consume.Config{Group: consumeGroup}, seq); err != nil {
@@ -199,7 +216,7 @@ func (w *consumeWorkload) finish() (deadline int64) {
 			break
 		}
 	}
-	await(sharedClock()+int64(limit), func(h consumeHistory) bool { return len(h.missing()) == 0 })
+	awaitOutputs(sharedClock()+int64(limit), false) // check reports what is missing
 	return deadline
 }
 

@@ -1,0 +1,169 @@
+package consume
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/natsfabric/natsfabric/internal/token"
+)
+
+const (
+	// MaxPartitions is the most partitions that a partitioned stream can have. Each has a stored cursor, and one member may
+	// need a filter for all of them.
+	MaxPartitions = 1024
+	// MaxSubjects is the most filters in Config.Subjects.
+	MaxSubjects = 16
+)
+
+// noPartition is the partition of a message that the group does not read.
+const noPartition = -1
+
+// A streamFilter describes a group whose members read only a part of the stream: some subjects, or only their own
+// partitions, or both. It is stored in the group's start record. A nil *streamFilter selects the whole stream.
+type streamFilter struct {
+	Subjects       []string `json:"subjects,omitempty"`        // sorted; empty means all
+	PartitionToken int      `json:"partition_token,omitempty"` // 0 if the partition is a hash of the key
+	Partitions     int      `json:"partitions"`
+}
+
+func (f *streamFilter) partitioned() bool { return f != nil && f.PartitionToken > 0 }
+
+// fingerprint returns a short text that differs between different filters.
+func (f *streamFilter) fingerprint() string {
+	return fmt.Sprintf("%.6x", sha256.Sum256(fmt.Appendf(nil, "%d %d %s", f.PartitionToken, f.Partitions, strings.Join(f.Subjects, " "))))
+}
+
+func (f *streamFilter) String() string {
+	if f == nil {
+		return "all subjects and no partition token"
+	}
+	subjects := "all subjects"
+	if len(f.Subjects) > 0 {
+		subjects = fmt.Sprintf("the subjects %q", f.Subjects)
+	}
+	if !f.partitioned() {
+		return subjects + " and no partition token"
+	}
+	return fmt.Sprintf("%s and %d partitions in token %d", subjects, f.Partitions, f.PartitionToken)
+}
+
+// partitionOf returns the partition of a message in a group with so many partitions, or noPartition.
+func (f *streamFilter) partitionOf(m *Message, partitions int) int {
+	if f != nil && len(f.Subjects) > 0 && !slices.ContainsFunc(f.Subjects, func(s string) bool { return token.Matches(m.Subject, s) }) {
+		return noPartition
+	}
+	if !f.partitioned() {
+		return partitionOf(m.Key, partitions)
+	}
+	if strings.Count(m.Subject, ".")+1 < f.PartitionToken {
+		return noPartition
+	}
+	// Only the form that the server writes is valid: a filter for 7 does not match 07.
+	text := keyOf(m.Subject, f.PartitionToken)
+	n, err := strconv.ParseUint(text, 10, 16)
+	if err != nil || int(n) >= partitions || len(text) > 1 && text[0] == '0' {
+		return noPartition
+	}
+	return int(n)
+}
+
+// subjects returns the filters for a consumer that delivers the messages of all partitions. It also delivers messages with an
+// invalid partition number.
+func (f *streamFilter) subjects() []string {
+	if f == nil {
+		return nil
+	}
+	return f.Subjects
+}
+
+// subjectsOf returns the filters for a consumer that delivers at least the messages of parts, which has no duplicates.
+func (f *streamFilter) subjectsOf(parts []int) (filters []string) {
+	if !f.partitioned() || len(parts) == f.Partitions {
+		return f.subjects()
+	}
+	subjects := f.Subjects
+	if len(subjects) == 0 {
+		subjects = []string{">"}
+	}
+	for _, part := range parts {
+		var narrowed []string
+		for _, subject := range subjects {
+			narrowed = append(narrowed, narrowFilter(subject, f.PartitionToken, strconv.Itoa(part))...)
+		}
+		filters = append(filters, dropCovered(narrowed)...)
+	}
+	if len(filters) == 0 { // no filter at all would select everything
+		return f.Subjects
+	}
+	return filters
+}
+
+// narrowFilter returns filters that match those subjects of filter whose token at position is value.
+func narrowFilter(filter string, position int, value string) []string {
+	tokens := strings.Split(filter, ".")
+	if last := len(tokens) - 1; tokens[last] == ">" && position > last {
+		exact := strings.Join(slices.Concat(tokens[:last], slices.Repeat([]string{"*"}, position-1-last), []string{value}), ".")
+		return []string{exact, exact + ".>"}
+	}
+	if position > len(tokens) || tokens[position-1] != "*" && tokens[position-1] != value {
+		return nil
+	}
+	tokens[position-1] = value
+	return []string{strings.Join(tokens, ".")}
+}
+
+// filterCovers reports whether wide matches every subject that narrow matches.
+func filterCovers(wide, narrow string) bool {
+	w, n := strings.Split(wide, "."), strings.Split(narrow, ".")
+	for i, t := range w {
+		switch {
+		case i == len(n):
+			return false
+		case t == ">":
+			return true
+		case n[i] == ">" || t != "*" && t != n[i]:
+			return false
+		}
+	}
+	return len(w) == len(n)
+}
+
+// dropCovered returns the filters sorted, and without those that another one covers. The server refuses such a list.
+func dropCovered(filters []string) []string {
+	unique := slices.Compact(slices.Sorted(slices.Values(filters)))
+	return slices.DeleteFunc(slices.Clone(unique), func(narrow string) bool {
+		return slices.ContainsFunc(unique, func(wide string) bool { return wide != narrow && filterCovers(wide, narrow) })
+	})
+}
+
+// validFilter reports whether filter is a subject in which wildcards are allowed.
+func validFilter(filter string) bool {
+	tokens := strings.Split(filter, ".")
+	return len(filter) <= maxNameBytes && utf8.ValidString(filter) && !strings.ContainsAny(filter, " \t\r\n\x00") &&
+		!slices.Contains(tokens, "") && !slices.Contains(tokens[:len(tokens)-1], ">")
+}
+
+// checkFilter checks the fields that select messages, as far as that is possible without the stream.
+func (c Config) checkFilter() error {
+	const maxPartitionToken = 32 // the server's limit for the tokens of a stored subject
+	switch {
+	case c.PartitionToken < 0 || c.PartitionToken > maxPartitionToken:
+		return &ConfigError{"PartitionToken", fmt.Sprintf("%d is not between 0 and %d", c.PartitionToken, maxPartitionToken)}
+	case c.Partitions < 0 || c.Partitions > MaxPartitions:
+		return &ConfigError{"Partitions", fmt.Sprintf("%d is not between 0 and %d", c.Partitions, MaxPartitions)}
+	case c.Partitions > 0 && c.PartitionToken == 0:
+		return &ConfigError{"Partitions", "it is the number of a partitioned stream's partitions, so the partition token must be set too"}
+	case len(c.Subjects) > MaxSubjects:
+		return &ConfigError{"Subjects", fmt.Sprintf("there are %d filters, and at most %d are possible; use wildcards", len(c.Subjects), MaxSubjects)}
+	}
+	for _, subject := range c.Subjects {
+		if !validFilter(subject) {
+			return &ConfigError{"Subjects", fmt.Sprintf("%q is not a subject filter such as orders.*.new or orders.>", truncate(subject, maxNameBytes))}
+		}
+	}
+	return nil
+}
