@@ -25,15 +25,15 @@ type stallCause struct {
 }
 
 var stallCauses = map[kv.Trouble]stallCause{
-	kv.Away: {CodeNATSUnreachable, "the server is away", "start the server, or mend the way to it"},
-	kv.Unanswered: {CodeNATSWritesHang, "the server takes no writes: its disk is full, or broken",
-		"make room on the server's disk, then start the server again; its log says what it could not write"},
-	kv.NoRoom: {CodeNATSStorageFull, "the server takes no writes: JetStream has reached a limit of its storage",
-		"give JetStream more room (max_file, of the server or the account), or remove streams that nobody needs"},
-	kv.Denied: {CodeNATSWriteDenied, "the server takes no writes: it does not permit them",
-		"give the members their permissions again: fabric-node permissions --help"},
-	kv.Unserved: {CodeNATSNoQuorum, "the server takes no writes: no server leads the bucket",
-		"start the servers that are down: a majority is needed"},
+	kv.Away: {CodeNATSUnreachable, "NATS is unreachable", "start the server, or fix the network path to it"},
+	kv.Unanswered: {CodeNATSWritesHang, "NATS does not accept writes: its disk is full or faulty",
+		"free space on the server's disk, then restart the server; its log shows which writes failed"},
+	kv.NoRoom: {CodeNATSStorageFull, "NATS does not accept writes: JetStream has reached a storage limit",
+		"raise max_file for the server or the account, or delete unused streams"},
+	kv.Denied: {CodeNATSWriteDenied, "NATS does not accept writes: the members lack permission",
+		"restore the members' permissions: fabric-node permissions --help"},
+	kv.Unserved: {CodeNATSNoQuorum, "NATS does not accept writes: the bucket has no leader",
+		"start the servers that are down, because JetStream needs a majority"},
 }
 
 // checkStall reports whether the server is the reason that members have no lease, and adds the problems if
@@ -154,7 +154,7 @@ func mergeSimilar(problems []Problem) []Problem {
 	for i := range problems {
 		if p := &problems[i]; len(about[p.template]) > maxSimilarProblems {
 			p.Also = about[p.template][1:]
-			p.Text += fmt.Sprintf("; the same holds for %d others", len(p.Also))
+			p.Text += fmt.Sprintf("; %d others have the same problem", len(p.Also))
 		}
 	}
 	return problems

@@ -79,18 +79,18 @@ func leaders(f *status.Fabric) string {
 	return strings.Join(pids, ",")
 }
 
-// Nobody leads while the server is away or takes no writes. The history knows that afterwards, and names one cause.
+// Nobody leads while NATS is unreachable or takes no writes. The history knows that afterwards, and names one cause.
 func TestOutages(t *testing.T) {
 	for name, tt := range map[string]struct {
 		begin     func(s *natstest.Server, way *natstest.Link) (end func())
 		now, past string
 	}{
-		"away": {func(_ *natstest.Server, way *natstest.Link) func() { way.Cut(); way.Kill(); return way.Heal }, "the server is away", "the server was away"},
+		"away": {func(_ *natstest.Server, way *natstest.Link) func() { way.Cut(); way.Kill(); return way.Heal }, "NATS is unreachable", "NATS was unreachable"},
 		"full disk": {
 			func(s *natstest.Server, _ *natstest.Link) func() {
 				return s.Intercept("$KV.fab_shop_production.>", func([]byte) []byte { return nil })
 			},
-			"the server takes no writes: its disk is full, or broken", "the server took no writes, as with a full disk",
+			"NATS does not accept writes: its disk is full or faulty", "NATS did not accept writes, as with a full disk",
 		},
 		"limit": {
 			func(s *natstest.Server, _ *natstest.Link) func() {
@@ -98,7 +98,7 @@ func TestOutages(t *testing.T) {
 					return []byte(`{"error":{"code":503,"err_code":10023,"description":"insufficient resources"}}`)
 				})
 			},
-			"the server takes no writes: JetStream has reached a limit of its storage", "JetStream had reached a limit of its storage",
+			"NATS does not accept writes: JetStream has reached a storage limit", "JetStream had reached a storage limit",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -111,7 +111,7 @@ func TestOutages(t *testing.T) {
 				c.serve("b", way, "reports")
 				began := time.Now()
 				end := tt.begin(s, way)
-				want := `^` + tt.now + ` > 2 members have had no lease for \d+s > nobody leads billing > nobody leads reports$`
+				want := `^` + tt.now + ` > 2 members have had no lease for \d+s > billing has no leader > reports has no leader$`
 				check := func(what string, f *status.Fabric) {
 					t.Helper()
 					if !matches(want, wrong(f)) || leaders(f) != "," || len(f.Members) != 0 || !f.Stalled {
@@ -128,8 +128,8 @@ func TestOutages(t *testing.T) {
 				time.Sleep(time.Minute)
 				story := c.story(began)
 				if want := `^[3-5] 2 members had no lease for 1 min: ` + tt.past + `
-[3-5] nobody leads \w+: the lease of \w ran out
-[3-5] nobody leads \w+: the lease of \w ran out
+[3-5] \w+ has no leader: the lease of \w expired
+[3-5] \w+ has no leader: the lease of \w expired
 (8[7-9]|90) \w leads \w+, term 2
 (8[7-9]|90) \w leads \w+, term 2$`; !matches(want, story) {
 					t.Errorf("the history is\n%s\nwant\n%s", story, want)
@@ -150,7 +150,7 @@ func TestOutages(t *testing.T) {
 	}
 }
 
-// No record tells that the server takes no writes. A watch says so within a lease and 2 s.
+// No record tells that NATS does not accept writes. A watch says so within a lease and 2 s.
 func TestWatchOfAFullDisk(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		c := newTestFabric(t, s, "a")
@@ -182,7 +182,7 @@ func TestUnnotedEnd(t *testing.T) {
 		c.kill("a")
 		check := func(when string) {
 			t.Helper()
-			if story := c.story(killed); !matches(`^[3-5] a failed: it did not renew its lease; it held crawl 0-1\n[3-5] nobody leads billing: a failed`, story) {
+			if story := c.story(killed); !matches(`^[3-5] a failed: its lease expired; it held crawl 0-1\n[3-5] billing has no leader: a failed`, story) {
 				t.Errorf("%s, the history is\n%s", when, story)
 			}
 			if before, after := leaders(c.at(killed)), c.at(killed.Add(6*time.Second)); before != "a" || leaders(after) != "" || !strings.HasPrefix(wrong(after), "a failed") {
@@ -192,8 +192,8 @@ func TestUnnotedEnd(t *testing.T) {
 		for _, wait := range []time.Duration{7 * time.Second, 10 * time.Minute} {
 			time.Sleep(wait)
 			check("after " + wait.String())
-			want := `^a failed on \S+ \w+ ago and has not come back > no member is left > nobody leads billing since a has gone > 2 of the 2 indices of crawl are held by nobody$`
-			if f := c.read(c.outsider()); !matches(want, wrong(f)) || f.Problems[0].Severity != status.Critical || !strings.HasPrefix(f.Problems[0].Fix, "start it again") {
+			want := `^a failed on \S+ \w+ ago and has not rejoined > the fabric has no members left > billing has had no leader since a failed > 2 of the 2 indices of crawl are unassigned$`
+			if f := c.read(c.outsider()); !matches(want, wrong(f)) || f.Problems[0].Severity != status.Critical || !strings.HasPrefix(f.Problems[0].Fix, "restart it") {
 				t.Errorf("after %v: %s", wait, text(t, f.Problems))
 			}
 		}
@@ -215,7 +215,7 @@ func TestCutOffLeader(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		link.Heal()
 		time.Sleep(time.Minute)
-		want := `^[3-5] a had no lease for \d+ s: no connection to the server
+		want := `^[3-5] a had no lease for \d+ s: no connection to NATS
 [3-6] a failed: .*
 [3-6] b leads billing, term 2, after a
 2\d a joined`

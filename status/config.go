@@ -19,7 +19,7 @@ import (
 )
 
 // ErrConfig means that the [Config] lacks a connection or a valid fabric name.
-var ErrConfig = errors.New("status: wrong config")
+var ErrConfig = errors.New("status: invalid config")
 
 // Config selects the fabric to read and the connection to use: that of Node, or else Conn. This package
 // closes neither.
@@ -62,14 +62,14 @@ type reader struct {
 func (c Config) newReader() (*reader, error) {
 	if c.Node != nil {
 		if c.Conn != nil {
-			return nil, errors.Join(ErrConfig, errors.New("it has a Node and a Conn"))
+			return nil, errors.Join(ErrConfig, errors.New("set either Node or Conn, not both"))
 		}
 		h := inside.Host(c.Node)
 		c.Conn, c.Control, c.Domain = h.Messages, h.Control, h.Domain
 		c.Cluster, c.Env, c.PID = c.Node.Cluster(), c.Node.Env(), c.Node.PID()
 	}
 	if c.Conn == nil {
-		return nil, errors.Join(ErrConfig, errors.New("it has neither a Node nor a Conn"))
+		return nil, errors.Join(ErrConfig, errors.New("set Node or Conn"))
 	}
 	c.Env = cmp.Or(c.Env, fabric.DefaultEnv)
 	c.PID = cmp.Or(c.PID, "status")

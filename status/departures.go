@@ -40,7 +40,7 @@ func (s *snapshot) addDepartures(f *Fabric) {
 
 // failureReasons describe the evidence from which a failure was detected.
 var failureReasons = map[roster.Sign]string{
-	0:              "it did not renew its lease",
+	0:              "its lease expired",
 	roster.Closed:  "its connection was closed",
 	roster.Dropped: "the server closed its connection",
 	roster.Unheard: "the server could no longer reach it",

@@ -102,7 +102,7 @@ func (g *Group) String() string {
 		parts = append(parts[:7], fmt.Sprintf("%d more", n-7))
 	}
 	if len(parts) == 0 {
-		return fmt.Sprintf("%s: nobody holds any of its %d %s", g.Name, g.Total, g.unit())
+		return fmt.Sprintf("%s: all %d %s are unassigned", g.Name, g.Total, g.unit())
 	}
 	return fmt.Sprintf("%s: %s of %d", g.Name, strings.Join(parts, ", "), g.Total)
 }

@@ -19,7 +19,7 @@ import (
 )
 
 // ErrNoHistory means that the fabric has no recorder, or that recording began after the requested time.
-var ErrNoHistory = errors.New("status: nobody records the fabric")
+var ErrNoHistory = errors.New("status: the fabric has no recorded history")
 
 // An EventKind says what an [Event] is about. fabric-node watch uses the same words for the same events.
 type EventKind string

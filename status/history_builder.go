@@ -125,7 +125,7 @@ func (b *historyBuilder) applyOpenRecord(p kv.Past) []Event {
 		b.membersBeforeLoss[m.PID] = true
 	}
 	b.members = &roster.View{}
-	return []Event{{Type: Lost, Text: "the bucket was lost and made anew; nothing was granted for one lease"}}
+	return []Event{{Type: Lost, Text: "the bucket was lost and recreated; there were no leaders or shares for one lease"}}
 }
 
 // applyMemberView emits the joins and departures since the previous view.
@@ -137,11 +137,11 @@ func (b *historyBuilder) applyMemberView(p kv.Past) {
 	before := b.members
 	defer func() { b.members = v }()
 	if before.Epoch == 0 && v.Epoch > 1 && !b.hasBaseline && b.membersBeforeLoss == nil {
-		b.emit(Event{Type: Began, Time: p.Stored, Text: fmt.Sprintf("the recorder began; members: %s", memberNames(v.Members))})
+		b.emit(Event{Type: Began, Time: p.Stored, Text: fmt.Sprintf("recording started; members: %s", memberNames(v.Members))})
 		return
 	}
 	if before.Epoch != 0 && before.Token <= v.Token && v.Epoch > before.Epoch+1 {
-		b.emit(Event{Type: Missing, Time: p.Stored, Text: fmt.Sprintf("lists of members that were not recorded: %d", v.Epoch-before.Epoch-1)})
+		b.emit(Event{Type: Missing, Time: p.Stored, Text: fmt.Sprintf("changes of membership missing from the history: %d", v.Epoch-before.Epoch-1)})
 	}
 	for s := range roster.Steps(before, v, func(_, _ *roster.Member) bool { return false }) {
 		switch m := s.Member; {
@@ -155,7 +155,7 @@ func (b *historyBuilder) applyMemberView(p kv.Past) {
 		case s.Kind == roster.Departed:
 			reason := cmp.Or(failureReasons[s.Departure.By], failureReasons[0])
 			if _, back := v.Find(m.PID); back && s.Departure.By == 0 { // the reason was in a record that the recorder missed
-				reason = "it came back without having left"
+				reason = "it restarted without leaving"
 			}
 			b.emitDeparture(m.PID, m.Inc, leaseGap{from: p.Stored, left: !s.Departure.Failed}, reason)
 		}
@@ -298,9 +298,9 @@ func (b *historyBuilder) applyRelease(t *term, r lease.ClaimRecord, stored time.
 	if at.Before(t.resumedAt) { // the event that the leader resumed has been yielded already
 		at = stored
 	}
-	e := t.vacancyEvent(at, t.claim.PID+" gave it back")
+	e := t.vacancyEvent(at, t.claim.PID+" resigned")
 	if r.To != "" {
-		e.Text = fmt.Sprintf("%s gave %s to %s", t.claim.PID, t.name, r.To)
+		e.Text = fmt.Sprintf("%s handed %s over to %s", t.claim.PID, t.name, r.To)
 	}
 	b.emit(e)
 }

@@ -76,7 +76,7 @@ func (b *historyBuilder) applyPIDRecord(p kv.Past) {
 	}
 	reason := failureReasons[0]
 	if r.Until.After(p.Stored.Add(timeTolerance)) {
-		reason = "its process has ended"
+		reason = "its process exited"
 	}
 	b.emitDeparture(r.PID, r.Inc, g, reason)
 }
@@ -169,7 +169,7 @@ func (b *historyBuilder) failTerm(t *term, at time.Time, why string) {
 
 // vacancyEvent returns the event that the election has no leader after t.
 func (t *term) vacancyEvent(at time.Time, why string) Event {
-	return Event{Type: Leader, Time: at, Name: t.name, Term: t.claim.Term, Before: fabric.PID(t.claim.PID), Text: "nobody leads " + t.name + ": " + why}
+	return Event{Type: Leader, Time: at, Name: t.name, Term: t.claim.Term, Before: fabric.PID(t.claim.PID), Text: t.name + " has no leader: " + why}
 }
 
 // applyLapse applies the record that a process writes after it has regained its lease.
@@ -183,7 +183,7 @@ func (b *historyBuilder) applyLapse(p kv.Past) {
 	if r.Resumed {
 		b.outage = outage{g, p.Stored}
 	}
-	led, why := b.ledBy(r.Inc), "the lease of "+r.PID+" ran out"
+	led, why := b.ledBy(r.Inc), "the lease of "+r.PID+" expired"
 	// A term that was resigned or taken over before this record arrived really ended when the lease
 	// expired.
 	late := slices.DeleteFunc(slices.Clone(b.recentlyEnded), func(t *term) bool {
@@ -218,12 +218,12 @@ func (b *historyBuilder) applyLapse(p kv.Past) {
 
 // lapseReasons describe why a process had no lease.
 var lapseReasons = map[kv.Trouble]string{
-	kv.NoTrouble:  "the process or the server stood still",
-	kv.Away:       "no connection to the server",
-	kv.Unanswered: "the server took no writes, as with a full disk",
-	kv.NoRoom:     "JetStream had reached a limit of its storage",
-	kv.Denied:     "the server did not permit the writes",
-	kv.Unserved:   "no server had the bucket, or led it",
+	kv.NoTrouble:  "the process or the server was paused",
+	kv.Away:       "no connection to NATS",
+	kv.Unanswered: "NATS did not accept writes, as with a full disk",
+	kv.NoRoom:     "JetStream had reached a storage limit",
+	kv.Denied:     "NATS denied the writes",
+	kv.Unserved:   "the bucket was missing or had no leader",
 }
 
 // emitLapse emits a Lapsed event. It merges lapses that overlap and have the same reason into one event.
@@ -242,11 +242,11 @@ func (b *historyBuilder) emitLapse(pid string, inc uint64, g leaseGap, led strin
 		who = fmt.Sprintf("%d members", n)
 	}
 	if g.why == kv.Away && g.resumed && len(e.Lapse.Members) >= len(b.members.Members) {
-		why = "the server was away"
+		why = "NATS was unreachable"
 	}
 	e.Text = fmt.Sprintf("%s had no lease for %s: %s", who, span(e.Until.Sub(e.Time)), why)
 	if g.to.IsZero() {
-		e.Text = fmt.Sprintf("the lease of %s ran out: %s", who, why)
+		e.Text = fmt.Sprintf("the lease of %s expired: %s", who, why)
 	}
 	b.emit(e)
 	// Emit the vacancies again, so that they come after their cause.
@@ -271,7 +271,7 @@ func (b *historyBuilder) addUnrecorded(f *Fabric) {
 		b.gaps[d.Incarnation] = append(b.gaps[d.Incarnation], g)
 		b.emitLapse(string(d.PID), d.Incarnation, g, b.ledBy(d.Incarnation))
 		for _, t := range b.openTermsOf(d.Incarnation) {
-			b.failTerm(t, d.Time, "the lease of "+string(d.PID)+" ran out")
+			b.failTerm(t, d.Time, "the lease of "+string(d.PID)+" expired")
 		}
 	}
 	for _, e := range f.Elections { // leaders that were not members

@@ -25,13 +25,13 @@ func TestMissedRecords(t *testing.T) {
 		"resign-late": claim("released", 1, 52),
 		"short-lapse": lease.LapseRecord{Key: "n.a.lapse", PID: "a", Inc: 7, From: second(52), To: second(52), Why: kv.Away, Resumed: true},
 	}
-	const short = "52 a had no lease for 0 s: the server was away; 52 nobody leads billing: the lease of a ran out; "
-	const outage = "10 a had no lease for 40 s: the server was away; 10 nobody leads billing: the lease of a ran out; "
+	const short = "52 a had no lease for 0 s: NATS was unreachable; 52 billing has no leader: the lease of a expired; "
+	const outage = "10 a had no lease for 40 s: NATS was unreachable; 10 billing has no leader: the lease of a expired; "
 	for want, orders := range map[string][]string{
-		short + "52 a leads billing, term 2":               {"resign-late short-lapse lead2", "short-lapse lead2"},
-		outage + "52 a leads billing, term 2":              {"lapse resign lead2", "resign lapse lead2", "resign lead2 lapse", "lapse lead2", "lead2 lapse"},
-		outage + "52 nobody leads billing: a gave it back": {"lapse resign2", "resign2 lapse", "resign resign2 lapse"},
-		outage + "52 a leads billing, term 1, again":       {"lapse"},
+		short + "52 a leads billing, term 2":            {"resign-late short-lapse lead2", "short-lapse lead2"},
+		outage + "52 a leads billing, term 2":           {"lapse resign lead2", "resign lapse lead2", "resign lead2 lapse", "lapse lead2", "lead2 lapse"},
+		outage + "52 billing has no leader: a resigned": {"lapse resign2", "resign2 lapse", "resign resign2 lapse"},
+		outage + "52 a leads billing, term 1, again":    {"lapse"},
 	} {
 		for _, order := range orders {
 			b, stored := newHistoryBuilder(), second(0)
@@ -66,7 +66,7 @@ func TestMissedEnd(t *testing.T) {
 	for _, e := range b.events {
 		got = append(got, e.Text)
 	}
-	if want := []string{"a joined on h", "a failed: it came back without having left", "a joined on h"}; !slices.Equal(got, want) {
+	if want := []string{"a joined on h", "a failed: it restarted without leaving", "a joined on h"}; !slices.Equal(got, want) {
 		t.Errorf("the history is %q, want %q", got, want)
 	}
 }

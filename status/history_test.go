@@ -52,7 +52,7 @@ func TestHistory(t *testing.T) {
 		host := c.read(cfg).Member("a").Host
 		want := []string{
 			"a joined on " + host + " (zone=a)", "crawl: a 0-1 of 2", "b joined on " + host + " (zone=a)", "crawl: a 0-1, b 2-3 of 4",
-			"b leads billing, term 1", "b failed: it did not renew its lease; it held crawl 2-3", "nobody leads billing: b failed", "crawl: a 0-1 of 2",
+			"b leads billing, term 1", "b failed: its lease expired; it held crawl 2-3", "billing has no leader: b failed", "crawl: a 0-1 of 2",
 			"a leads billing, term 2, after b",
 		}
 		if !slices.Equal(all, want) {
@@ -95,7 +95,7 @@ func TestHistoryOfALostBucket(t *testing.T) {
 		if !slices.Contains(kinds, status.Lost) || !slices.Contains(kinds, status.Left) || slices.Contains(kinds, status.Failed) {
 			t.Errorf("the bucket was lost and b left, and the history has %q", kinds)
 		}
-		if story := c.story(lost); !strings.Contains(story, "nobody leads billing") || strings.Contains(story, "a leads billing") {
+		if story := c.story(lost); !strings.Contains(story, "billing has no leader") || strings.Contains(story, "a leads billing") {
 			t.Errorf("the term ended with the bucket, and the history is\n%s", story)
 		}
 		if f := c.at(time.Now()); leaders(f) != "" {

@@ -51,7 +51,7 @@ func TestProbeLeaving(t *testing.T) {
 		h := probe.Handler(ctx, n)
 		ask(t, h, "/readyz", 200, "ok")
 		stop()
-		ask(t, h, "/readyz", 503, "node: it is leaving")
+		ask(t, h, "/readyz", 503, "node: shutting down")
 		ask(t, h, "/livez", 200, "ok")
 		n.Leave(t.Context())
 		ask(t, h, "/livez", 503, "node: ")
@@ -63,17 +63,17 @@ func TestProbeLeader(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := join(t, s.Link(), "a"), join(t, s.Link(), "b")
 		ha, hb := probe.Handler(t.Context(), a), probe.Handler(t.Context(), b)
-		ask(t, ha, "/leader?election=billing", 503, "does not stand")
-		ask(t, ha, "/leader", 400, "which election")
+		ask(t, ha, "/leader?election=billing", 503, "not a candidate")
+		ask(t, ha, "/leader", 400, "name the election")
 
 		first := lead(t, a, "billing")
 		next := natstest.Go(func() *election.Term { return lead(t, b, "billing") })
 		time.Sleep(time.Second)
 		ask(t, ha, "/leader?election=billing", 200, "ok")
-		ask(t, hb, "/leader?election=billing", 503, "another process leads, or nobody")
+		ask(t, hb, "/leader?election=billing", 503, "not the leader")
 		first.Resign(t.Context())
 		<-next
-		ask(t, ha, "/leader?election=billing", 503, "does not stand")
+		ask(t, ha, "/leader?election=billing", 503, "not a candidate")
 		ask(t, hb, "/leader?election=billing", 200, "ok")
 	})
 }

@@ -47,10 +47,11 @@ func (f *Fabric) findProblems() {
 		f.checkMailbox(m)
 	}
 	if since := f.Time.Sub(f.lastDeadLetter); f.DeadLetters > 0 && since < discardWarningTTL {
-		f.addProblem(CodeDeadLetters, Problem{Severity: Warning}, f.command("mail"), "dead letters, because no receiver could handle these messages: %d, the last %s ago", f.DeadLetters, ago(since))
+		f.addProblem(CodeDeadLetters, Problem{Severity: Warning}, f.command("mail list"), "%s could not be handled, the last one %s ago",
+			plural(f.DeadLetters, "durable message", "durable messages"), ago(since))
 	}
 	if f.deadLetterFill > deadLetterWarningFill {
-		f.addProblem(CodeDeadLettersFull, Problem{Severity: Warning}, f.command("mail"), "dead letters take %.0f %% of their room: when it is full, messages that fail stay in their mailboxes, and may stop them", 100*f.deadLetterFill)
+		f.addProblem(CodeDeadLettersFull, Problem{Severity: Warning}, f.command("mail list"), "the storage for dead letters is %.0f%% full; once it is full, failing messages stay in their mailboxes and can block them", 100*f.deadLetterFill)
 	}
 	f.orderProblems()
 }
@@ -63,13 +64,14 @@ func (f *Fabric) checkMailbox(m Mail) {
 	}
 	p := Problem{Severity: Warning, PID: m.PID, Fix: "start " + string(m.PID) + " with its mailbox", causedBy: m.PID}
 	if !m.Mailbox || !here { // the sender may have mistyped the name, or the receiver may be gone for good
-		p.Fix += ", or delete the messages: " + f.command("repair --remove-mailbox %s", m.PID)
+		p.Fix += ", or delete the messages: " + f.command("mail delete %s", m.PID)
 	}
-	why := "is not here"
+	why := "is not a member"
 	if here {
 		why = "has no mailbox"
 	}
-	f.addProblem(CodeMailUndelivered, p, f.command("mail"), "durable messages wait for %s, which %s: %d", m.PID, why, m.Waiting)
+	f.addProblem(CodeMailUndelivered, p, f.command("mail list"), "%s waiting for %s, which %s",
+		plural(m.Waiting, "durable message is", "durable messages are"), m.PID, why)
 }
 
 // findPastProblems is findProblems for a past snapshot. It omits the advice, which no longer applies.
@@ -96,19 +98,19 @@ func (f *Fabric) checkDepartures(stalled bool) {
 		limit, call := seat.CallOf(string(d.PID))
 		switch {
 		case call && !d.Connected: // the process was temporary, so it is not expected to rejoin
-			p.Fix = "run its command again" + onHost(d.Host)
-			f.addProblem(CodeSlotHolderFailed, p, f.command("history %s", limit), "a call of %s was broken off%s %s ago", limit, onHost(d.Host), ago(since))
+			p.Fix = "rerun the command" + onHost(d.Host)
+			f.addProblem(CodeSlotHolderFailed, p, f.command("history %s", limit), "a command holding a slot of %s was interrupted%s %s ago", limit, onHost(d.Host), ago(since))
 			continue
 		case d.trouble == kv.Denied:
-			p.Fix = "give it its permissions again: " + f.command("permissions -i %s", d.PID)
-			f.addProblem(CodeMemberDenied, p, look, "%s%s has had no lease for %s: the server does not permit its writes", d.PID, onHost(d.Host), ago(since))
+			p.Fix = "restore its permissions: " + f.command("permissions -i %s", d.PID)
+			f.addProblem(CodeMemberDenied, p, look, "%s%s has had no lease for %s: NATS denies its writes", d.PID, onHost(d.Host), ago(since))
 		case d.Connected:
-			p.Fix = "if " + string(d.PID) + " is stopped or cut off, let it go on: it rejoins by itself; if it hangs, start it again"
+			p.Fix = "if " + string(d.PID) + " is paused or cut off, it rejoins by itself when that ends; if it hangs, restart it"
 			f.addProblem(CodeMemberHung, p, look, "%s failed%s %s ago: it is still connected, but does not renew its lease", d.PID, onHost(d.Host), ago(since))
 			connected++
 		default:
-			p.Fix = fmt.Sprintf("start it again%s; if it is gone for good: %s", onHost(d.Host), f.command("repair --retire %s", d.PID))
-			f.addProblem(CodeMemberFailed, p, look, "%s failed%s %s ago and has not come back", d.PID, onHost(d.Host), ago(since))
+			p.Fix = fmt.Sprintf("restart it%s or start a replacement; if it is gone permanently: %s", onHost(d.Host), f.command("member remove %s", d.PID))
+			f.addProblem(CodeMemberFailed, p, look, "%s failed%s %s ago and has not rejoined", d.PID, onHost(d.Host), ago(since))
 		}
 		lost, last = lost+1, d.PID
 	}
@@ -116,12 +118,12 @@ func (f *Fabric) checkDepartures(stalled bool) {
 	case stalled || lost == 0 || len(f.Members) > 0:
 	case !f.Gone[0].Failed: // the last member went in good order, so the failures have not emptied the fabric
 	case lost == 1:
-		f.addProblem(CodeNoMembers, Problem{Severity: Critical, causedBy: last}, f.command("history"), "no member is left")
+		f.addProblem(CodeNoMembers, Problem{Severity: Critical, causedBy: last}, f.command("history"), "the fabric has no members left")
 	case connected == lost:
-		f.addProblem(CodeLeasesExpired, Problem{Severity: Critical, PID: allMembers, Fix: "see whether the server's disk is full; if it is not, see whether the members hang"},
-			f.command("doctor"), "no member renews its lease, though they are connected: the server may take no writes")
+		f.addProblem(CodeLeasesExpired, Problem{Severity: Critical, PID: allMembers, Fix: "check whether the server's disk is full, and otherwise whether the members hang"},
+			f.command("doctor"), "the members are connected, but none renews its lease: NATS may not be accepting writes")
 	default:
-		f.addProblem(CodeNoMembers, Problem{Severity: Critical, PID: allMembers, Fix: "start the members again"}, f.command("history"), "no member is left")
+		f.addProblem(CodeNoMembers, Problem{Severity: Critical, PID: allMembers, Fix: "restart the members"}, f.command("history"), "the fabric has no members left")
 	}
 }
 
@@ -143,20 +145,20 @@ func (f *Fabric) addProblem(code Code, p Problem, next, format string, args ...a
 // checkAssignments reports a missing coordinator, elections without a leader, and unassigned indices.
 func (f *Fabric) checkAssignments(stalled bool) {
 	if len(f.Members) > 0 && !f.Coordinator.Current && !stalled {
-		f.addProblem(CodeNoCoordinator, Problem{Severity: Critical, Fix: "start a member of the role candidate or admin", causedBy: f.Coordinator.PID},
-			f.command("doctor"), "members may come and go unnoticed: no process that may write the list of members is heard")
+		f.addProblem(CodeNoCoordinator, Problem{Severity: Critical, Fix: "start a member with the role candidate or admin", causedBy: f.Coordinator.PID},
+			f.command("doctor"), "the list of members is not being updated: no process with the permission to coordinate is running")
 	}
 	for _, e := range f.Elections {
 		p, look := Problem{Severity: Critical, Election: e.Name, causedBy: e.Lost}, f.command("history %s", e.Name)
 		switch {
 		case e.Foreign:
-			f.addProblem(CodeForeignRecord, p, f.command("doctor"), "the record of election %s is not the fabric's", e.Name)
+			f.addProblem(CodeForeignRecord, p, f.command("doctor"), "the record of election %s was not written by natsfabric", e.Name)
 		case e.Lost == "" || e.Job || e.Seat: // an interrupted job has its own problem, and a free slot is normal
 		case stalled:
-			f.addProblem(CodeNoLeader, p, look, "nobody leads %s", e.Name)
+			f.addProblem(CodeNoLeader, p, look, "%s has no leader", e.Name)
 		default:
-			p.Fix = "start a candidate, as: " + f.command("lead %s -- COMMAND", e.Name)
-			f.addProblem(CodeNoLeader, p, look, "nobody leads %s since %s has gone", e.Name, e.Lost)
+			p.Fix = "start a candidate, for example: " + f.command("lead %s -- COMMAND", e.Name)
+			f.addProblem(CodeNoLeader, p, look, "%s has had no leader since %s failed", e.Name, e.Lost)
 		}
 	}
 	for _, g := range f.Groups {
@@ -165,7 +167,7 @@ func (f *Fabric) checkAssignments(stalled bool) {
 			if len(g.Members) == 0 {
 				p.Fix = "start a member of the group " + g.Name
 			}
-			f.addProblem(CodeGroupUnassigned, p, f.command("balance --watch -p %s", g.Name), "%d of the %d %s of %s are held by nobody", g.Total-g.Held, g.Total, g.unit(), g.Name)
+			f.addProblem(CodeGroupUnassigned, p, f.command("group show %s", g.Name), "%d of the %d %s of %s are unassigned", g.Total-g.Held, g.Total, g.unit(), g.Name)
 		}
 	}
 }
@@ -175,22 +177,22 @@ func (f *Fabric) checkMember(m *Member) {
 	p := Problem{Severity: Warning, PID: m.PID}
 	if _, idle := m.Meta[NoWorker]; idle && len(m.Holds) > 0 {
 		p, h := p, m.Holds[0]
-		p.Group, p.Fix = h.Group, "stop that fabric-node balance"+onHost(m.Host)+", or give it a command; with --watch it only looks"
-		f.addProblem(CodeGroupMemberIdle, p, f.command("balance --watch -p %s", h.Group), "%s holds %s of %s, and has no worker", m.PID, plural(h.Count, "index", "indices"), h.Group)
+		p.Group, p.Fix = h.Group, "stop that fabric-node balance"+onHost(m.Host)+", or give it a command to run"
+		f.addProblem(CodeGroupMemberIdle, p, f.command("group show %s", h.Group), "%s holds %s of %s, but runs no worker", m.PID, plural(h.Count, "index", "indices"), h.Group)
 	}
 	v := m.Vitals
 	if v == nil {
 		return
 	}
-	p.Fix = "have it handle its messages sooner, or send it fewer"
+	p.Fix = "make its handler faster or add workers, or send it fewer messages"
 	switch {
 	case v.Fill() >= 1:
-		f.addProblem(CodeInboxFull, p, f.command("tap --class u"), "%s refuses messages: its inbox is full", m.PID)
+		f.addProblem(CodeInboxFull, p, f.command("tap --class u"), "%s rejects messages: its inbox is full", m.PID)
 	case v.Fill() >= inboxWarningFill:
 		f.addProblem(CodeInboxFilling, p, f.command("tap --class u"), "the inbox of %s is nearly full", m.PID)
 	}
 	if float64(v.Left) < minLeaseLeft*float64(v.Lease) {
-		p.Fix, p.causedBy = "give it a longer lease (--ttl), or a server that is nearer", allMembers
+		p.Fix, p.causedBy = "give it a longer lease (--ttl), or connect it to a closer server", allMembers
 		f.addProblem(CodeLeaseRenewLate, p, f.command("doctor"), "%s renews its lease late", m.PID)
 	}
 }

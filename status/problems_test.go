@@ -17,13 +17,13 @@ func TestProblemsOfFailedMembers(t *testing.T) {
 		left  int    // members that are there
 		texts string
 	}{
-		{"a@ams-2", 1, "a failed on ams-2 1m ago and has not come back"},
-		{"a@", 1, "a failed 1m ago and has not come back"},
-		{"a@\x1b[31m", 1, "a failed 1m ago and has not come back"},
-		{"a@x b@x", 0, "no member is left; a failed on x 1m ago and has not come back; b failed on x 1m ago and has not come back"},
-		{"b@left a@x", 0, "a failed on x 1m ago and has not come back"}, // the last one went in good order
-		{"a@x b@x c@x d@x", 1, "a failed on x 1m ago and has not come back; the same holds for 3 others"},
-		{"gz_call_0123456789ab@x gz_call_0123456789cd@y", 0, "a call of gz was broken off on x 1m ago; a call of gz was broken off on y 1m ago"},
+		{"a@ams-2", 1, "a failed on ams-2 1m ago and has not rejoined"},
+		{"a@", 1, "a failed 1m ago and has not rejoined"},
+		{"a@\x1b[31m", 1, "a failed 1m ago and has not rejoined"},
+		{"a@x b@x", 0, "the fabric has no members left; a failed on x 1m ago and has not rejoined; b failed on x 1m ago and has not rejoined"},
+		{"b@left a@x", 0, "a failed on x 1m ago and has not rejoined"}, // the last one went in good order
+		{"a@x b@x c@x d@x", 1, "a failed on x 1m ago and has not rejoined; 3 others have the same problem"},
+		{"gz_call_0123456789ab@x gz_call_0123456789cd@y", 0, "a command holding a slot of gz was interrupted on x 1m ago; a command holding a slot of gz was interrupted on y 1m ago"},
 		{"", 0, ""},
 	} {
 		f := &Fabric{Cluster: "c", Env: fabric.DefaultEnv, Time: now, Coordinator: Coordinator{Current: true}, Members: make([]Member, tt.left)}

@@ -14,26 +14,26 @@ import (
 // that they describe are gone.
 var (
 	Readable    = &Family{Name: "status_readable", Help: "1 if this process could read the state of the whole fabric, else 0."}
-	Problems    = &Family{Name: "problems", Help: "Problems that fabric-node status shows, without those that follow from another.", Label: "severity"}
-	Stalled     = &Family{Name: "stalled", Help: "1 while the server takes no writes, so that no member has a lease."}
-	Led         = &Family{Name: "election_led", Help: "1 if somebody leads the election, 0 if its leader has failed and nobody has taken over; absent for jobs, and after a resignation.", Label: "election"}
-	Unheld      = &Family{Name: "unheld_indices", Help: "Indices, or partitions, that nobody holds.", Label: "group"}
-	MailWaiting = &Family{Name: "mail_waiting_messages", Help: "Durable messages that wait for their receivers."}
+	Problems    = &Family{Name: "problems", Help: "Problems that fabric-node status shows, counting only root causes.", Label: "severity"}
+	Stalled     = &Family{Name: "stalled", Help: "1 while NATS does not accept writes, so that no member can renew its lease."}
+	Led         = &Family{Name: "election_led", Help: "1 if the election has a leader, 0 if its leader failed and no candidate has taken over. Absent for jobs and after a resignation.", Label: "election"}
+	Unheld      = &Family{Name: "unheld_indices", Help: "Indices or partitions that no running member holds.", Label: "group"}
+	MailWaiting = &Family{Name: "mail_waiting_messages", Help: "Durable messages waiting for their receivers."}
 	DeadLetters = &Family{Name: "dead_letters", Help: "Durable messages that no receiver could handle."}
 
 	// The label is job_name, because Prometheus reserves the label job.
-	JobSuccess  = &Family{Name: "job_last_success_timestamp", Unit: "seconds", Help: "When the job last ended well, in Unix time.", Label: "job_name"}
-	JobDuration = &Family{Name: "job_last_duration", Unit: "seconds", Help: "How long the last run of the job took that has ended.", Label: "job_name"}
-	JobFailed   = &Family{Name: "job_failed", Help: "1 if the last run of the job failed, was given up or was missed.", Label: "job_name"}
-	JobOverdue  = &Family{Name: "job_overdue", Help: "1 if the job should have begun again by now.", Label: "job_name"}
+	JobSuccess  = &Family{Name: "job_last_success_timestamp", Unit: "seconds", Help: "When the job last succeeded, in Unix time.", Label: "job_name"}
+	JobDuration = &Family{Name: "job_last_duration", Unit: "seconds", Help: "The duration of the job's last completed run.", Label: "job_name"}
+	JobFailed   = &Family{Name: "job_failed", Help: "1 if the last run of the job failed, was abandoned or was missed.", Label: "job_name"}
+	JobOverdue  = &Family{Name: "job_overdue", Help: "1 if the job should have started again by now.", Label: "job_name"}
 
-	SeatsTaken   = &Family{Name: "seats_taken", Help: "Commands that run under a limit of lead --at-most.", Label: "limit"}
-	SeatsWaiting = &Family{Name: "seats_waiting", Help: "Processes that wait for a seat.", Label: "limit"}
+	SeatsTaken   = &Family{Name: "seats_taken", Help: "Slots of lead --at-most that are in use.", Label: "limit"}
+	SeatsWaiting = &Family{Name: "seats_waiting", Help: "Processes waiting for a slot of lead --at-most.", Label: "limit"}
 
-	Behind    = &Family{Name: "stream_behind_messages", Help: "About how many messages of its stream the group has not handled.", Label: "group"}
-	Oldest    = &Family{Name: "stream_oldest", Unit: "seconds", Help: "The age of the oldest of these messages, or 0.", Label: "group"}
-	StuckKeys = &Family{Name: "stream_stuck_keys", Help: "Keys whose first message fails or hangs.", Label: "group"}
-	Skipped   = &Family{Name: "stream_skipped_messages", Help: "Messages that the present members of the group have given up.", Label: "group"}
+	Behind    = &Family{Name: "stream_behind_messages", Help: "The estimated backlog of the consumer group.", Label: "group"}
+	Oldest    = &Family{Name: "stream_oldest", Unit: "seconds", Help: "The age of the oldest message in the consumer group's backlog, or 0 if that is empty or the age is unknown.", Label: "group"}
+	StuckKeys = &Family{Name: "stream_stuck_keys", Help: "Keys whose next message keeps failing or hangs in its handler.", Label: "group"}
+	Skipped   = &Family{Name: "stream_skipped_messages", Help: "Messages that the consumer group has skipped.", Label: "group"}
 )
 
 // Mail lists the metrics of durable messages, and FabricWide all other metrics of the whole fabric.

@@ -25,19 +25,19 @@ type Family struct {
 // The metrics of one process. In Prometheus, every name has the prefix natsfabric_ and the label fabric.
 var (
 	Connected     = &Family{Name: "connected", Help: "1 while the process is connected to NATS, else 0."}
-	Lease         = &Family{Name: "lease", Unit: "seconds", Help: "How long the lease of the process is."}
-	Remaining     = &Family{Name: "lease_remaining", Unit: "seconds", Help: "How much of the lease is left. A healthy one has more than half of it."}
-	LeasesLost    = &Family{Name: "leases_lost", Help: "How often the process lost its lease, and with it all that it held.", Counter: true}
-	Members       = &Family{Name: "members", Help: "Members of the fabric, as this process knows them."}
-	MemberChanges = &Family{Name: "member_changes", Help: "Members that joined, left or failed since the process began to serve metrics.", Label: "kind", Counter: true}
-	Leader        = &Family{Name: "leader", Help: "1 if this process leads the election, 0 if it stands for it.", Label: "election"}
-	GroupIndices  = &Family{Name: "group_indices", Help: "Indices, or partitions, that the balance group divides.", Label: "group"}
-	HeldIndices   = &Family{Name: "held_indices", Help: "Indices, or partitions, that this process holds.", Label: "group"}
-	Sent          = &Family{Name: "messages_sent", Help: "Messages that the process sent.", Counter: true}
-	Received      = &Family{Name: "messages_received", Help: "Messages that came into the inbox.", Counter: true}
-	MessagesLost  = &Family{Name: "messages_lost", Help: "Messages that nobody handled: fields of the same names in fabric.Stats.", Label: "reason", Counter: true}
-	Inbox         = &Family{Name: "inbox_messages", Help: "Messages that wait in the inbox."}
-	InboxLimit    = &Family{Name: "inbox_limit_messages", Help: "Messages that may wait in the inbox."}
+	Lease         = &Family{Name: "lease", Unit: "seconds", Help: "The length of the process's lease."}
+	Remaining     = &Family{Name: "lease_remaining", Unit: "seconds", Help: "Time until the lease expires. While renewals are on time, this is more than half of its length."}
+	LeasesLost    = &Family{Name: "leases_lost", Help: "How often the process has lost its lease, and with it its terms, shares and locks.", Counter: true}
+	Members       = &Family{Name: "members", Help: "Members of the fabric in this process's view."}
+	MemberChanges = &Family{Name: "member_changes", Help: "Members that joined, left or failed since this process started serving metrics.", Label: "kind", Counter: true}
+	Leader        = &Family{Name: "leader", Help: "1 if this process leads the election, 0 if it is a candidate.", Label: "election"}
+	GroupIndices  = &Family{Name: "group_indices", Help: "Indices or partitions in the balance group.", Label: "group"}
+	HeldIndices   = &Family{Name: "held_indices", Help: "Indices or partitions that this process holds.", Label: "group"}
+	Sent          = &Family{Name: "messages_sent", Help: "Messages that this process has sent.", Counter: true}
+	Received      = &Family{Name: "messages_received", Help: "Messages that have arrived in the inbox.", Counter: true}
+	MessagesLost  = &Family{Name: "messages_lost", Help: "Messages that were not handled. The reasons are the fields of the same name in fabric.Stats.", Label: "reason", Counter: true}
+	Inbox         = &Family{Name: "inbox_messages", Help: "Messages waiting in the inbox."}
+	InboxLimit    = &Family{Name: "inbox_limit_messages", Help: "The capacity of the inbox."}
 )
 
 // Process lists the metrics of one process, in the order in which Read returns them.

@@ -69,7 +69,7 @@ func (w *Watcher) followRecorder(ctx context.Context) {
 				continue
 			}
 		}
-		w.cfg.Logger.Debug("the past cannot be read", "err", err)
+		w.cfg.Logger.Debug("cannot read the history", "err", err)
 		pause.For(ctx, retryDelay)
 	}
 }
@@ -229,7 +229,7 @@ func diffEvents(before, now *status.Fabric) (events []status.Event) {
 		switch {
 		case e.Job || e.Seat:
 		case e.PID == "":
-			add(status.Leader, event, "nobody leads %s", e.Name)
+			add(status.Leader, event, "%s has no leader", e.Name)
 		case old.PID != "" && old.PID != e.PID:
 			add(status.Leader, event, "%s leads %s, term %d, after %s", e.PID, e.Name, e.Term, old.PID)
 		default:

@@ -219,7 +219,7 @@ func (w *Watcher) publishSnapshot(f *status.Fabric, detail Detail) {
 
 // publishOutage tells viewers that the fabric cannot be read. They keep the last snapshot.
 func (w *Watcher) publishOutage(err error) {
-	w.cfg.Logger.Debug("the fabric cannot be read", "err", err)
+	w.cfg.Logger.Debug("cannot read the fabric", "err", err)
 	w.current.Update(func(s Snapshot) (Snapshot, bool) {
 		if s.Outage != nil {
 			return s, false

@@ -32,13 +32,13 @@ func Handler(ctx context.Context, node *fabric.Node) http.Handler {
 		leads, known := inside.Host(node).Session.Leads()[name]
 		switch {
 		case name == "":
-			http.Error(w, "which election? /leader?election=NAME", http.StatusBadRequest)
+			http.Error(w, "name the election: /leader?election=NAME", http.StatusBadRequest)
 		case leads:
 			writeResult(w, nil)
 		case !known:
-			writeResult(w, []string{fmt.Sprintf("election %q: this process does not stand for it", name)})
+			writeResult(w, []string{fmt.Sprintf("election %q: this process is not a candidate", name)})
 		default:
-			writeResult(w, []string{fmt.Sprintf("election %q: another process leads, or nobody", name)})
+			writeResult(w, []string{fmt.Sprintf("election %q: this process is not the leader", name)})
 		}
 	})
 	return mux
@@ -62,7 +62,7 @@ func notReadyReasons(ctx context.Context, node *fabric.Node) (why []string) {
 		return []string{"node: " + err.Error()}
 	}
 	if ctx.Err() != nil || s.Leaving().Err() != nil {
-		return []string{"node: it is leaving"}
+		return []string{"node: shutting down"}
 	}
 	if st, _ := s.State(); errors.Is(st.Err, lease.ErrPassive) {
 		return nil // a passive node needs no lease

@@ -120,7 +120,7 @@ func TestIncidents(t *testing.T) {
 			b.press("Escape", 27)
 
 			w.conns[1].Close()
-			b.until("#problems .so", "Nobody leads billing since web-2 has gone")
+			b.until("#problems .so", "billing has had no leader since web-2 failed")
 			w.election(5, "invoices").Once(t.Context(), time.Hour, func(context.Context, *election.Term) error { return errors.New("exit code 4") })
 			w.report(wire.Stuck{Key: "example-com", Sequence: 4711, Attempts: 9, Since: time.Now(), Failure: "503 Service Unavailable"})
 			b.until("#jobs", "failed: exit code 4")
@@ -133,9 +133,9 @@ func TestIncidents(t *testing.T) {
 			}
 
 			room := w.s.Intercept("$KV.fab_shop_production.>", func([]byte) []byte { return nil })
-			b.until("#problems .so", "Nobody leads reports")
+			b.until("#problems .so", "reports has no leader")
 			b.until("#problems .critical", "web-2 failed") // that has another cause
-			scene("full-disk", "The server takes no writes: its disk is full", "is-bad")
+			scene("full-disk", "NATS does not accept writes: its disk is full", "is-bad")
 			room()
 			b.until("#sums", "2 of 3")
 			b.until("#log", "had no lease for ")

@@ -15,8 +15,8 @@ var (
 	errDuration = errors.New(`not a duration; write it as "5s", "1m30s" or "7d"`)
 )
 
-// parseDuration is [time.ParseDuration], but also accepts days of 24 hours, as in "7d" and "1d12h".
-func parseDuration(text string) (time.Duration, error) {
+// ParseDuration is [time.ParseDuration], but also accepts days of 24 hours, as in "7d" and "1d12h".
+func ParseDuration(text string) (time.Duration, error) {
 	m := daysPattern.FindStringSubmatch(text)
 	if m == nil {
 		m = []string{text, "", "0", text}
@@ -38,19 +38,24 @@ func parseDuration(text string) (time.Duration, error) {
 // withDays is the value of a duration flag that accepts days.
 type withDays struct{ pflag.Value }
 
+// acceptsDays is implemented by the values of duration flags that parse days themselves.
+type acceptsDays interface{ AcceptsDays() }
+
+func (withDays) AcceptsDays() {}
+
 func (v withDays) Set(text string) error {
-	d, err := parseDuration(text)
+	d, err := ParseDuration(text)
 	if err != nil {
 		return err
 	}
 	return v.Value.Set(d.String())
 }
 
-// AllowDays makes every duration flag of cmd and its subcommands accept days, as [parseDuration] does.
+// AllowDays makes every duration flag of cmd and its subcommands accept days, as [ParseDuration] does.
 func AllowDays(cmd *cobra.Command) {
 	for _, fs := range []*pflag.FlagSet{cmd.Flags(), cmd.PersistentFlags()} {
 		fs.VisitAll(func(f *pflag.Flag) {
-			if _, done := f.Value.(withDays); !done && f.Value.Type() == "duration" {
+			if _, done := f.Value.(acceptsDays); !done && f.Value.Type() == "duration" {
 				f.Value = withDays{f.Value}
 			}
 		})

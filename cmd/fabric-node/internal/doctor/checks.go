@@ -56,7 +56,7 @@ func (d *doctor) runChecks(ctx context.Context) {
 	cfg.PID = d.pid
 	allowed, err := cfg.Permissions(fabric.Scope{Role: d.Role, Streams: d.streams})
 	if err != nil {
-		d.Found.add("names", Critical, "choose other names", "%v", err)
+		d.Found.add("names", Critical, "choose valid names", "%v", err)
 		return
 	}
 	d.checkFileLimit()
@@ -91,7 +91,7 @@ func (d *doctor) connect(cfg fabric.Config) bool {
 	if err != nil {
 		fix := d.App.Hint(err)
 		if errors.Is(err, nats.ErrAuthorization) {
-			fix = "give credentials that the server knows: NATS_CREDS, NATS_USER and NATS_PASSWORD, or --context"
+			fix = "provide valid credentials in NATS_CREDS, NATS_USER and NATS_PASSWORD, or --context"
 		}
 		d.Found.add("connection", Critical, fix, "%v", err)
 		return false
@@ -100,20 +100,20 @@ func (d *doctor) connect(cfg fabric.Config) bool {
 	rtt, err := nc.RTT()
 	switch {
 	case err != nil:
-		d.Found.add("connection", Critical, "see whether the server is overloaded", "no answer from %s: %v", nc.ConnectedUrlRedacted(), err)
+		d.Found.add("connection", Critical, "check whether the server is overloaded", "no reply from %s: %v", nc.ConnectedUrlRedacted(), err)
 	case rtt > maxRoundTrip:
-		d.Found.add("connection", Warning, "use a server that is nearer, or a longer --ttl", "%s answers after %v", nc.ConnectedUrlRedacted(), rtt.Round(time.Millisecond))
+		d.Found.add("connection", Warning, "use a closer server, or a longer --ttl", "the round trip to %s takes %v", nc.ConnectedUrlRedacted(), rtt.Round(time.Millisecond))
 	default:
-		d.Found.add("connection", healthy, "", "%s answers in %v", nc.ConnectedUrlRedacted(), rtt.Round(10*time.Microsecond))
+		d.Found.add("connection", healthy, "", "%s replies in %v", nc.ConnectedUrlRedacted(), rtt.Round(10*time.Microsecond))
 	}
 	d.addPerfData("rtt", fmt.Sprintf("%.6fs", rtt.Seconds()))
 	if d.App.Opts.ServerFlag && strings.Contains(d.App.Opts.Server, "@") {
-		d.Found.add("identity", Warning, "put it into FABRIC_SERVER, NATS_PASSWORD, NATS_TOKEN, a file (NATS_CREDS, NATS_NKEY) or a --context",
-			"--server has a password or token in it: other users of this machine can read the command line")
+		d.Found.add("identity", Warning, "move it to FABRIC_SERVER, NATS_PASSWORD, NATS_TOKEN, a file (NATS_CREDS, NATS_NKEY) or a --context",
+			"--server contains a password or token, and other users of this machine can read the command line")
 	}
 	if !nc.AuthRequired() && nc.Opts.TLSConfig == nil {
-		d.Found.add("identity", Warning, "give each process a user of its own: fabric-node permissions --help",
-			"the server lets anybody in: who reaches it is a member, under any name")
+		d.Found.add("identity", Warning, "give each process its own user: fabric-node permissions --help",
+			"the server requires no authentication: anybody who can reach it can join under any name")
 	}
 	return true
 }
@@ -126,7 +126,7 @@ func (d *doctor) checkReplies(cfg fabric.Config) bool {
 	case d.maySubscribe(d.ctl, inbox):
 		return true
 	case d.App.Opts.PID == "":
-		d.Found.add("permissions", Critical, "name the process whose permissions the user has: "+d.App.Command("doctor -i PID --role ROLE"),
+		d.Found.add("permissions", Critical, "name the process that these credentials are for: "+d.App.Command("doctor -i PID --role ROLE"),
 			"this user may not act as a process named %s", d.pid)
 	default:
 		d.reportMissingPermission("subscribe", inbox)
@@ -147,7 +147,7 @@ func (d *doctor) jetStreamFix(err error) string {
 	if fix := d.App.Hint(err); fix != "" && !errors.Is(err, context.DeadlineExceeded) {
 		return fix
 	}
-	return "see that a majority of the servers with JetStream runs, and in their logs whether they have elected who leads them"
+	return "make sure that a majority of the JetStream servers is running, and check their logs for an elected leader"
 }
 
 // checkJetStream reports whether JetStream is available and recent enough for the bucket.
@@ -171,19 +171,19 @@ func (d *doctor) checkJetStream(ctx context.Context) bool {
 func (d *doctor) checkAccountLimits(copies int) {
 	text := fmt.Sprintf("API level %d, %d streams", d.account.API.Level, d.account.Streams)
 	if len(d.account.Tiers) > 0 {
-		text += fmt.Sprintf("; the limits of tier R%d hold", copies)
+		text += fmt.Sprintf("; the limits of tier R%d apply", copies)
 	}
 	switch limits := kv.LimitsOf(d.account, copies); {
 	case !limits.Allowed:
-		d.Found.add("jetstream", Critical, "give the account that tier, or as an admin: "+d.App.Command("repair --replicas N"),
+		d.Found.add("jetstream", Critical, "add that tier to the account, or as an admin: "+d.App.Command("fabric edit --replicas N"),
 			"the account has no tier for streams with %d replicas", copies)
 	case limits.Streams == 0:
-		d.Found.add("jetstream", Warning, "allow the account more streams", "%s; the account may have no more streams", text)
+		d.Found.add("jetstream", Warning, "raise the account's limit for streams", "%s; the account has reached its limit of streams", text)
 	case limits.Consumers == 0:
-		d.Found.add("jetstream", Warning, "allow the account more consumers", "%s; the account may have no more consumers, and each mailbox is one", text)
+		d.Found.add("jetstream", Warning, "raise the account's limit for consumers", "%s; the account has reached its limit of consumers, and each mailbox needs one", text)
 	case limits.Unused < minFreeStorage:
-		d.Found.add("jetstream", Warning, "allow the account more storage, or remove other streams",
-			"%s; less than %d MiB of storage are left, and the bucket may run out", text, minFreeStorage>>20)
+		d.Found.add("jetstream", Warning, "give the account more storage, or delete other streams",
+			"%s; less than %d MiB of storage is left, so the bucket may run out", text, minFreeStorage>>20)
 	default:
 		d.Found.add("jetstream", healthy, "", "%s", text)
 	}

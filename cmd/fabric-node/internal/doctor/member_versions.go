@@ -97,13 +97,13 @@ func (r Releases) Update(target advice.Target) (text, next string, pending bool)
 	highest := r.highestLevel()
 	switch behind := r.belowLevel(highest); {
 	case highest == 0:
-		return fmt.Sprintf("the fabric speaks level %d", r.Fabric), "", false
+		return fmt.Sprintf("the fabric is at protocol level %d", r.Fabric), "", false
 	case len(behind) > 0:
-		return fmt.Sprintf("an update is under way: some members speak level %d, and not yet %s", highest, abbreviateList(behind)),
-			"go on with the update, or take it back: both are safe; begin no further one before all speak the same level", true
+		return fmt.Sprintf("an upgrade is in progress: some members support level %d, but not %s", highest, abbreviateList(behind)),
+			"finish the upgrade or roll it back, both are safe; do not start another until all members support the same level", true
 	case r.Fabric < highest:
-		return "all members run " + r.Names(), fmt.Sprintf("the fabric speaks level %d, so an update can be taken back; "+
-			"when nobody will go back: %s", r.Fabric, target.Command("repair --level %d", highest)), false
+		return "all members run " + r.Names(), fmt.Sprintf("the fabric is at level %d, so the upgrade can still be rolled back; "+
+			"once you no longer need that: %s", r.Fabric, target.Command("fabric edit --level %d", highest)), false
 	}
-	return fmt.Sprintf("the fabric and all its members speak level %d; they run %s", r.Fabric, r.Names()), "", false
+	return fmt.Sprintf("the fabric and all its members are at level %d; they run %s", r.Fabric, r.Names()), "", false
 }

@@ -17,12 +17,12 @@ func TestUpdateText(t *testing.T) {
 		next    string
 		pending bool
 	}{
-		{1, nil, "the fabric speaks level 1", "", false},
-		{1, []lease.SessionRecord{old}, "the fabric and all its members speak level 1", "", false},
-		{1, []lease.SessionRecord{old, built}, "not yet old (level 1)", "take it back", true},
-		{1, []lease.SessionRecord{built}, "all members run", "can be taken back; when nobody will go back: fabric-node repair --level 2 -k shop", false},
-		{2, []lease.SessionRecord{next, built}, "speak level 3, and not yet built (level 2)", "begin no further one", true},
-		{3, []lease.SessionRecord{next}, "all its members speak level 3", "", false},
+		{1, nil, "the fabric is at protocol level 1", "", false},
+		{1, []lease.SessionRecord{old}, "the fabric and all its members are at level 1", "", false},
+		{1, []lease.SessionRecord{old, built}, "but not old (level 1)", "roll it back", true},
+		{1, []lease.SessionRecord{built}, "all members run", "rolled back; once you no longer need that: fabric-node fabric edit --level 2 -k shop", false},
+		{2, []lease.SessionRecord{next, built}, "support level 3, but not built (level 2)", "do not start another", true},
+		{3, []lease.SessionRecord{next}, "all its members are at level 3", "", false},
 	} {
 		text, next, pending := releasesOf(tt.fabric, tt.alive).Update(advice.Target{Cluster: "shop"})
 		if !strings.Contains(text, tt.text) || !strings.Contains(next, tt.next) || (next == "") != (tt.next == "") || pending != tt.pending {

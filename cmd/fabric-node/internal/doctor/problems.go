@@ -48,10 +48,11 @@ func (d *doctor) addStatusProblems(ctx context.Context) {
 		if len(so) > 0 {
 			text += "; so " + strings.Join(so, ", ")
 		}
-		found.add("fabric", severity, cmp.Or(p.Fix, "look into it: "+p.Next), "%s", text)
+		found.add("fabric", severity, cmp.Or(p.Fix, "see the details: "+p.Next), "%s", text)
+		found[len(found)-1].Code = p.Code
 	}
 	if len(found) == 0 {
-		found.add("fabric", healthy, "", "status shows no problem")
+		found.add("fabric", healthy, "", "status shows no problems")
 		d.Found = append(d.Found, found...)
 		return
 	}
@@ -83,7 +84,7 @@ func (d *doctor) checkSameBucket(ctx context.Context) {
 	})
 	one := slices.IndexFunc(firsts, func(first uint64) bool { return first != 0 })
 	if other := slices.IndexFunc(firsts, func(first uint64) bool { return first != 0 && first != firsts[one] }); other >= 0 {
-		d.Found.add("cluster", Critical, "give all processes one of these servers only, or make one cluster of them",
-			"there are two fabrics of this name, each with leaders of its own: on %s and on %s", address.Hide(urls[one]), address.Hide(urls[other]))
+		d.Found.add("cluster", Critical, "point all processes at only one of these servers, or join the servers into one cluster",
+			"there are two fabrics of this name, each with its own leaders: on %s and on %s", address.Hide(urls[one]), address.Hide(urls[other]))
 	}
 }

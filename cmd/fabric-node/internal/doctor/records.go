@@ -39,7 +39,7 @@ func (d *doctor) checkRecords(ctx context.Context) {
 		if err != nil {
 			if foreign++; foreign <= maxListedForeign {
 				bucket, t := kv.Name(d.App.Opts.Cluster, d.App.Opts.Env), d.App.Target()
-				d.Found.add("records", Critical, fmt.Sprintf("look at it (%s), see who wrote it, then: %s",
+				d.Found.add("records", Critical, fmt.Sprintf("inspect it (%s) to find out who wrote it, then delete it: %s",
 					t.NATS("kv get %s %s", bucket, e.Key), t.NATS("kv del %s %s", bucket, e.Key)), "%v", err)
 			}
 			continue
@@ -59,13 +59,13 @@ func (d *doctor) checkRecords(ctx context.Context) {
 		if s, alive := lease.Alive(claim, session, now); alive {
 			living = append(living, s)
 		} else if s, err := lease.ParseSession(session); err == nil && s.Inc != claim.Rev && session.Rev > claim.Rev {
-			d.Found.add("pids", Warning, "give each process a PID of its own", "%s is renewed by a process that does not hold it", pid)
+			d.Found.add("pids", Warning, "give each process its own PID", "%s is renewed by a process that does not hold it", pid)
 		}
 	}
 	if foreign == 0 {
-		d.Found.add("records", healthy, "", "all %d are the fabric's", len(entries))
+		d.Found.add("records", healthy, "", "all %d were written by natsfabric", len(entries))
 	} else if foreign > maxListedForeign {
-		d.Found.add("records", Critical, "stop the program that writes them", "%d more records are not the fabric's", foreign-maxListedForeign)
+		d.Found.add("records", Critical, "stop the program that writes them", "%d more records were not written by natsfabric", foreign-maxListedForeign)
 	}
 	d.checkRecordSize(entries)
 	d.checkElectionCount(entries)
@@ -89,9 +89,9 @@ func (d *doctor) checkRecordSize(entries []kv.Entry) {
 	if len(largest.Value) <= WholeRecord {
 		return
 	}
-	const next = "print the permissions of its writer anew (fabric-node permissions), and it gets shorter when it is written again"
+	const next = "regenerate its writer's permissions (fabric-node permissions), so that the next write splits it into pages"
 	d.Found.add("disk", healthy, "", "the record %s has %d bytes: a nats-server whose disk is full can run out of memory because of it; "+
-		"%s; until then have JetStream use half of the disk at most (max_file), unless fabric-node has started the server", largest.Key, len(largest.Value), next)
+		"%s; until then, limit JetStream to half of the disk (max_file), unless fabric-node started the server", largest.Key, len(largest.Value), next)
 }
 
 // checkMembers compares the number of live sessions with the number of PIDs that are held.
@@ -102,13 +102,13 @@ func (d *doctor) checkMembers(living []lease.SessionRecord, held int) {
 			guests++
 		}
 		if s.PID == d.App.Opts.PID {
-			d.Found.add("pids", Warning, "if that is another process than you think, give this one another --pid",
-				"%s is held, by a process on %s since %s", s.PID, s.Host, s.Since.Format(time.RFC3339))
+			d.Found.add("pids", Warning, "if that is not the process that you expect, choose another --pid",
+				"%s is held by a process on %s since %s", s.PID, s.Host, s.Since.Format(time.RFC3339))
 		}
 	}
 	if held > len(living) && len(living) > guests { // with no member left, stale PIDs are never released and block nothing
-		d.Found.add("members", Warning, "ask again in a minute; if this stays, start a member of the role candidate",
-			"%d of %d processes are not heard", held-len(living), held)
+		d.Found.add("members", Warning, "check again in a minute; if this persists, start a member with the role candidate",
+			"%d of %d processes do not renew their leases", held-len(living), held)
 		return
 	}
 	text := screen.Plural(len(living)-guests, "member")
@@ -131,8 +131,8 @@ func (d *doctor) checkElectionCount(entries []kv.Entry) {
 		}
 	}
 	if n >= slowElectionCount {
-		d.Found.add("names", healthy, "if most of them never come again, as an admin: "+d.App.Command("repair --forget 2160h --dry-run"),
-			"there are %d elections: status and elections take long to read them", n)
+		d.Found.add("names", healthy, "if most of them are obsolete, as an admin: "+d.App.Command("fabric prune --older-than 90d --dry-run"),
+			"there are %d elections, which makes status and election list slow", n)
 	}
 }
 
@@ -143,7 +143,7 @@ func (d *doctor) checkLeaseLimit(ctx context.Context) {
 		return // checkRecords reports read errors
 	}
 	d.Found.add("lease", Warning, cli.LongerLeaseHint(d.App),
-		"the fabric admits leases of %v at most: a process with --ttl %v cannot join", admitted, d.App.Opts.TTL)
+		"the fabric allows leases of at most %v, so a process with --ttl %v cannot join", admitted, d.App.Opts.TTL)
 }
 
 // checkReleases warns if the processes support different protocol levels.

@@ -30,7 +30,7 @@ const (
 )
 
 const (
-	fixLimits = "give JetStream more room (max_file, of the server or the account), or remove streams that nobody needs"
+	fixLimits = "raise max_file for the server or the account, or delete unused streams"
 )
 
 // checkBucketWrites reports if the bucket does not accept writes. It runs only for admins, who alone may
@@ -49,9 +49,9 @@ func (d *doctor) checkBucketWrites(ctx context.Context) {
 	switch {
 	case err == nil, errors.Is(err, kv.ErrRefused), errors.Is(err, fabric.ErrPermission): // another doctor was faster
 	case errors.Is(err, kv.ErrNoRoom):
-		d.Found.add("bucket", Critical, fixLimits, "it takes no writes, and no member can stay: %v", err)
+		d.Found.add("bucket", Critical, fixLimits, "the bucket does not accept writes, so no member can renew its lease: %v", err)
 	default:
-		d.Found.add("bucket", Critical, cli.UnwritableStoreHint, "it takes no writes, and no member can stay: %v", err)
+		d.Found.add("bucket", Critical, cli.UnwritableStoreHint, "the bucket does not accept writes, so no member can renew its lease: %v", err)
 	}
 }
 
@@ -68,17 +68,17 @@ func (d *doctor) checkMailWrites(ctx context.Context, store *mail.Store) {
 	if err == nil {
 		err = store.Ack(answer.Data)
 	} else if ctx.Err() != nil {
-		err = errors.New("no answer in time")
+		err = errors.New("the write timed out")
 	}
 	refused, definite := errors.AsType[*jetstream.APIError](err)
 	switch {
 	case err == nil:
 	case errors.Is(err, mail.ErrFull):
-		d.Found.add("mail", Warning, "have receivers take what waits for them; see whose it is: "+d.App.Command("mail"),
-			"there is no room for durable messages, and their senders are refused: %v", refused)
+		d.Found.add("mail", Warning, "let the receivers fetch their messages; to see who they are: "+d.App.Command("mail list"),
+			"the storage for durable messages is full, so new ones are rejected: %v", refused)
 	case definite: // wrong settings, or no leader: other checks report that
 	default:
-		d.Found.add("mail", Critical, cli.UnwritableStoreHint, "the stream of durable messages takes none: %v", err)
+		d.Found.add("mail", Critical, cli.UnwritableStoreHint, "the stream of durable messages does not accept writes: %v", err)
 	}
 }
 
@@ -86,7 +86,7 @@ func (d *doctor) checkMailWrites(ctx context.Context, store *mail.Store) {
 // memory when its disk is full.
 func (d *doctor) checkSequenceNumbers(info *jetstream.StreamInfo) {
 	if mail.HighNumbers(info) {
-		d.Found.add("mail", Warning, "as an admin, when nothing waits in it: "+d.App.Command("repair --mail"),
-			"%s has such high numbers that nats-server runs out of memory if its disk is full", info.Config.Name)
+		d.Found.add("mail", Warning, "as an admin, once the stream is empty: "+d.App.Command("fabric repair --mail"),
+			"%s has such high sequence numbers that nats-server runs out of memory if its disk is full", info.Config.Name)
 	}
 }

@@ -93,7 +93,7 @@ func Excerpt(s string) string {
 	for end > 0 && !utf8.RuneStart(s[end]) {
 		end--
 	}
-	return fmt.Sprintf("%s… (%d bytes more; a pipe or a file gets all)", s[:end], len(s)-end)
+	return fmt.Sprintf("%s… (%d more bytes; redirect the output to see all)", s[:end], len(s)-end)
 }
 
 // ErrorLines formats err as one line for each error that errors.Join combined. Line breaks within an error

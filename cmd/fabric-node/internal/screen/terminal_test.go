@@ -58,7 +58,7 @@ func TestExcerpt(t *testing.T) {
 		t.Error("a short message is not shown whole")
 	}
 	got := Excerpt(strings.Repeat("é", 3<<20))
-	if want := strings.Repeat("é", MaxShown/2) + fmt.Sprintf("… (%d bytes more; a pipe or a file gets all)", 6<<20-MaxShown); got != want {
+	if want := strings.Repeat("é", MaxShown/2) + fmt.Sprintf("… (%d more bytes; redirect the output to see all)", 6<<20-MaxShown); got != want {
 		t.Errorf("a long message is shown as %d bytes that end with %q", len(got), got[max(0, len(got)-60):])
 	}
 }

@@ -12,7 +12,9 @@ import (
 // maxListedJobs is how many jobs are listed without --all.
 const maxListedJobs = 20
 
-func jobNeedsAttention(j status.Job) bool { return j.Result.Bad() || j.Overdue }
+func jobNeedsAttention(j status.Job) bool {
+	return j.Result.Bad() || j.Overdue || j.NoHost || j.ScheduleConflict
+}
 
 // jobsByUrgency returns a copy of jobs, with those that need attention first.
 func jobsByUrgency(jobs []status.Job) []status.Job {
@@ -21,7 +23,7 @@ func jobsByUrgency(jobs []status.Job) []status.Job {
 }
 
 func jobsTable(f *status.Fabric, all bool) *screen.Table {
-	t := screen.NewTable("JOB", "LAST", "BY", ">AGO", ">TOOK", "NEXT")
+	t := screen.NewTable("JOB", "LAST RUN", "ON", ">AGO", ">TOOK", ">HOSTS", "NEXT")
 	for i, j := range jobsByUrgency(f.Jobs) {
 		if i == maxListedJobs && !all {
 			t.Add(fmt.Sprintf("%d more", len(f.Jobs)-i))
@@ -34,7 +36,11 @@ func jobsTable(f *status.Fabric, all bool) *screen.Table {
 		if !j.Ended.IsZero() {
 			took = screen.Age(j.Took())
 		}
-		t.Add(j.Name, j.Outcome(), j.By, ago, took, nextRunText(f, j))
+		hosts := "" // unknown for a job that a crontab starts
+		if len(j.Hosts) > 0 || j.NoHost {
+			hosts = fmt.Sprint(len(j.Hosts))
+		}
+		t.Add(j.Name, j.Outcome(), j.By, ago, took, hosts, nextRunText(f, j))
 	}
 	return t
 }
@@ -46,12 +52,16 @@ func nextRunText(f *status.Fabric, j status.Job) string {
 		return "overdue"
 	case j.Next.IsZero():
 		return ""
+	case j.NoHost:
+		return "no host"
+	case !j.Next.After(f.Time):
+		return "due"
 	}
 	return "in " + screen.Age(j.Next.Sub(f.Time))
 }
 
 func limitsTable(f *status.Fabric) *screen.Table {
-	t := screen.NewTable("LIMIT", ">SEATS", "TAKEN BY", "WAITING")
+	t := screen.NewTable("LIMIT", ">SLOTS", "HELD BY", "WAITING")
 	for _, l := range f.Limits {
 		var pids, waiting []string
 		for _, s := range l.Seats {
@@ -93,10 +103,12 @@ func stuckKeysTable(f *status.Fabric, all bool) (t *screen.Table, rows int) {
 	return t, rows
 }
 
-// serviceElections returns the elections that should have a leader at all times, unlike those of jobs and
-// slots.
-func serviceElections(f *status.Fabric) []status.Election {
-	return slices.DeleteFunc(slices.Clone(f.Elections), func(e status.Election) bool { return e.Job || e.Seat })
+// activeElections returns the elections that have a leader or should have one. It omits those of jobs and slots, and
+// those whose last leader resigned, as after a one-off command.
+func activeElections(f *status.Fabric) []status.Election {
+	return slices.DeleteFunc(slices.Clone(f.Elections), func(e status.Election) bool {
+		return e.Job || e.Seat || e.PID == "" && e.Lost == "" && !e.Foreign
+	})
 }
 
 // workloadLines returns top's line for each consumer group, limit and job, up to most lines.
@@ -108,12 +120,12 @@ func workloadLines(f *status.Fabric, width, most int) (lines []string) {
 		add(s.Group, "%d behind in %s, %s", s.Behind, s.Name, screen.Plural(s.StuckKeys, "stuck key"))
 	}
 	for _, l := range f.Limits {
-		add(l.Name, "%d of %d seats taken, %d waiting", len(l.Seats), l.AtMost, len(l.Waiting))
+		add(l.Name, "%d of %d slots in use, %d waiting", len(l.Seats), l.AtMost, len(l.Waiting))
 	}
 	for _, j := range jobsByUrgency(f.Jobs) {
 		last := j.Outcome()
 		if !j.Began.IsZero() {
-			last += fmt.Sprintf(", %s ago by %s", shortAge(f.Time.Sub(j.Began)), j.By)
+			last += fmt.Sprintf(", %s ago on %s", shortAge(f.Time.Sub(j.Began)), j.By)
 		}
 		add(j.Name, "%s  %s", last, nextRunText(f, j))
 	}

@@ -35,7 +35,7 @@ func watchStatus(ctx context.Context, a *cli.App, all bool) error {
 			case !a.Table() && err == nil:
 				err = enc.Encode(f)
 			case !a.Table():
-				a.Note("cannot read the fabric, trying again: %v", err)
+				a.Note("cannot read the fabric, retrying: %v", err)
 				err = nil
 			default:
 				err = Redraw(a, last, all, away, err)
@@ -54,7 +54,7 @@ func watchStatus(ctx context.Context, a *cli.App, all bool) error {
 func Redraw(a *cli.App, f *status.Fabric, all bool, away time.Time, why error) error {
 	shown := ""
 	if why != nil {
-		shown = screen.Hanging("away      ", fmt.Sprintf("cannot read the fabric since %s; this is how it was at %s: %v",
+		shown = screen.Hanging("offline   ", fmt.Sprintf("cannot read the fabric since %s; showing the state at %s: %v",
 			away.Format(time.TimeOnly), f.Time.Local().Format(time.TimeOnly), a.Redact(why.Error())), screen.Width(a.Stdout))
 	}
 	shown += StatusText(a, f, all)
@@ -69,7 +69,7 @@ func Redraw(a *cli.App, f *status.Fabric, all bool, away time.Time, why error) e
 		lines = truncateToRows(lines, columns, rows)
 	}
 	// Go to the top left, and clear the screen.
-	_, err := fmt.Fprint(a.RawOut, "\x1b[H\x1b[J", strings.Join(append(lines, last), "\r\n"), "\r\n")
+	_, err := fmt.Fprint(a.RawOut, "\x1b[H\x1b[J", screen.ColorSeverities(strings.Join(append(lines, last), "\r\n")), "\r\n")
 	return err
 }
 
