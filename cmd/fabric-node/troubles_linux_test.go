@@ -36,15 +36,15 @@ type trouble struct {
 	leader   string // who led billing while it lasted
 }
 
-const orphaned = ` > nobody leads billing since web-1 has gone$`
+const orphaned = ` > billing has had no leader since web-1 failed$`
 
 var troubles = []trouble{{
 	name: "nothing", begin: func(*night) func() { return nil }, problems: `^$`, leader: "web-1", finding: "no problem",
 }, {
 	name: "killed leader", often: true,
 	begin:    func(n *night) func() { n.signal("web-1", syscall.SIGKILL); return nil },
-	problems: `^web-1 failed on \S+ \w+ ago and has not come back` + orphaned, doctor: 2, alerts: "NobodyLeads",
-	history: `web-1 failed: .*\nnobody leads billing: web-1 failed`,
+	problems: `^web-1 failed on \S+ \w+ ago and has not rejoined` + orphaned, doctor: 2, alerts: "NobodyLeads",
+	history: `web-1 failed: .*\nbilling has no leader: web-1 failed`,
 }, {
 	name: "killed leader with a successor",
 	begin: func(n *night) func() {
@@ -52,11 +52,11 @@ var troubles = []trouble{{
 		n.signal("web-1", syscall.SIGKILL)
 		return nil
 	},
-	problems: `^web-1 failed on \S+ \w+ ago and has not come back$`, doctor: 1, history: `web-3 leads billing, term 2, after web-1`, leader: "web-3",
+	problems: `^web-1 failed on \S+ \w+ ago and has not rejoined$`, doctor: 1, history: `web-3 leads billing, term 2, after web-1`, leader: "web-3",
 }, {
 	name:     "leader that leaves",
 	begin:    func(n *night) func() { n.signal("web-1", syscall.SIGTERM); return nil },
-	problems: `^$`, finding: "no problem", history: `nobody leads billing: web-1 (gave it back|left)`,
+	problems: `^$`, finding: "no problem", history: `billing has no leader: web-1 (resigned|left)`,
 }, {
 	name: "stopped leader",
 	begin: func(n *night) func() {
@@ -64,12 +64,12 @@ var troubles = []trouble{{
 		return func() { n.signal("web-1", syscall.SIGCONT) }
 	},
 	problems: `^web-1 failed on \S+ \w+ ago: it is still connected, but does not renew its lease` + orphaned, doctor: 2, alerts: "NobodyLeads",
-	history: `(?s)web-1 had no lease for .*nobody leads billing.*web-1 leads billing, term 2`,
+	history: `(?s)web-1 had no lease for .*billing has no leader.*web-1 leads billing, term 2`,
 }, {
 	name:     "leader that is cut off",
 	begin:    func(n *night) func() { n.way.Cut(); return n.way.Heal },
 	problems: `^web-1 failed [^>]*` + orphaned, doctor: 2, alerts: "NobodyLeads NotConnected",
-	history: `(?s)web-1 had no lease for \d+ \w+: no connection to the server.*nobody leads billing.*web-1 leads billing, term 2`,
+	history: `(?s)web-1 had no lease for \d+ \w+: no connection to NATS.*billing has no leader.*web-1 leads billing, term 2`,
 }, {
 	name: "all killed",
 	begin: func(n *night) func() {
@@ -78,13 +78,13 @@ var troubles = []trouble{{
 		n.signal("web-2", syscall.SIGKILL)
 		return nil
 	},
-	problems: `^no member is left > nobody leads billing .* > 4 of the 4 indices .* > web-\d failed .* > web-\d failed `, doctor: 2,
-	alerts: "IndexNotHeld NobodyLeads", history: `nobody leads billing: web-1 failed`,
+	problems: `^the fabric has no members left > billing has no leader .* > 4 of the 4 indices .* > web-\d failed .* > web-\d failed `, doctor: 2,
+	alerts: "IndexNotHeld NobodyLeads", history: `billing has no leader: web-1 failed`,
 }, {
 	name: "server away", often: true,
 	begin:    func(n *night) func() { n.s.Stop(); return n.s.Start },
 	problems: "away", doctor: 2, finding: `critical +connection`, alerts: "NotConnected",
-	history: `(?s)2 members had no lease for \d+ \w+: the server was away\nnobody leads billing: the lease of web-1 ran out.*web-1 leads billing, term 2`,
+	history: `(?s)2 members had no lease for \d+ \w+: NATS was unreachable\nbilling has no leader: the lease of web-1 expired.*web-1 leads billing, term 2`,
 }, {
 	name: "full disk", often: true,
 	setup: func(n *night, o *server.Options) {
@@ -103,9 +103,9 @@ var troubles = []trouble{{
 		natstest.Check(n.t, natstest.Dial(n.t, n.url("u")).Publish("$KV.fab_shop_production.filler", make([]byte, 64<<10)))
 		return func() { os.Remove(filler); n.s.Restart() }
 	},
-	problems: `^the server takes no writes: its disk is full, or broken > 2 members have had no lease for \w+ > nobody leads billing > 4 of the 4 indices`,
-	doctor:   2, finding: `critical +fabric +the server takes no writes: its disk is full.*\n((ok|critical|warning +[^m ]| ).*\n)*$`, // and no warning about members
-	alerts: "TakesNoWrites", history: `(?s)2 members had no lease for .*full disk\nnobody leads billing: the lease of web-1 ran out`,
+	problems: `^NATS does not accept writes: its disk is full or faulty > 2 members have had no lease for \w+ > billing has no leader > 4 of the 4 indices`,
+	doctor:   2, finding: `critical +fabric +NATS does not accept writes: its disk is full.*\n((ok|critical|warning +[^m ]| ).*\n)*$`, // and no warning about members
+	alerts: "TakesNoWrites", history: `(?s)2 members had no lease for .*full disk\nbilling has no leader: the lease of web-1 expired`,
 }, {
 	name:  "storage limit",
 	setup: func(_ *night, o *server.Options) { o.JetStreamMaxStore = 8 << 20 },
@@ -118,8 +118,8 @@ var troubles = []trouble{{
 		}
 		return func() { js.DeleteStream(n.t.Context(), "other") }
 	},
-	problems: `^the server takes no writes: JetStream has reached a limit of its storage > 2 members`, doctor: 2, alerts: "TakesNoWrites",
-	history: `2 members had no lease for .*limit of its storage\nnobody leads billing`,
+	problems: `^NATS does not accept writes: JetStream has reached a storage limit > 2 members`, doctor: 2, alerts: "TakesNoWrites",
+	history: `2 members had no lease for .*limit of its storage\nbilling has no leader`,
 }, {
 	name: "no permission",
 	begin: func(n *night) func() {
@@ -134,7 +134,7 @@ var troubles = []trouble{{
 		return func() { deny() }
 	},
 	problems: `^web-1 on \S+ has had no lease for \w+: the server does not permit its writes` + orphaned, doctor: 2, alerts: "NobodyLeads RenewalsLate",
-	history: `(?s)web-1 failed.*nobody leads billing.*web-1 leads billing, term \d`,
+	history: `(?s)web-1 failed.*billing has no leader.*web-1 leads billing, term \d`,
 }, {
 	name: "two fabrics of one name",
 	begin: func(n *night) func() {
