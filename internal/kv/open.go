@@ -319,6 +319,7 @@ func (b *Bucket) markOpened(e Entry, r openRecord, connects uint64) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.created, b.longestLease, b.level = r.Created, r.lease(), r.level()
+	b.largestStep = 0 // the step into this bucket says nothing about its traffic
 	b.openRev, b.rolledBack, b.mustCheckClosed, b.checkedAtReconnect = openingRevision(e), false, false, connects
 	return nil
 }

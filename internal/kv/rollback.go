@@ -26,6 +26,13 @@ const (
 	maxSkippedRevisions = 10_000_000
 	// skipBatch is how many revisions a process uses up before it reads the bucket's state again.
 	skipBatch = 1000
+
+	// A process sees a revision at least once per renewal, but locks can use up thousands in between, as fencing tokens.
+	// So after a rollback it also skips headroomFactor times the largest step between two revisions that it saw within
+	// stepTTL, up to maxHeadroom. That covers steady traffic, but not a burst that began after its last renewal.
+	headroomFactor = 2
+	stepTTL        = time.Minute
+	maxHeadroom    = 100_000
 )
 
 // checkRollback checks the revision rev of an acknowledged write. before is the highest revision that was
@@ -36,8 +43,11 @@ const (
 func (b *Bucket) checkRollback(ctx context.Context, key string, rev, before uint64) error {
 	b.mu.Lock()
 	back := rev <= before && b.openRev != 0
+	if back && !b.rolledBack {
+		b.highestRev += min(headroomFactor*b.largestStep, maxHeadroom)
+	}
 	b.rolledBack = b.rolledBack || back
-	b.highestRev = max(b.highestRev, rev)
+	b.advanceHighest(rev)
 	b.mu.Unlock()
 	if back {
 		b.logger.Warn("the bucket went back in time", "bucket", b.cfg.Name, "rev", rev, "seen", before)
@@ -109,6 +119,17 @@ func (b *Bucket) Suspect() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.mustCheckClosed = true
+}
+
+// advanceHighest records a revision that the server has returned. The caller holds b.mu.
+func (b *Bucket) advanceHighest(rev uint64) {
+	if rev <= b.highestRev {
+		return
+	}
+	if step := rev - b.highestRev; step >= b.largestStep || time.Since(b.largestStepAt) > stepTTL {
+		b.largestStep, b.largestStepAt = step, time.Now()
+	}
+	b.highestRev = rev
 }
 
 // highestSeen returns the highest revision seen so far. The next revision must be higher.
