@@ -62,3 +62,15 @@ const RosterMembers = "members"
 
 // RosterGroup returns the name of a balance group's roster.
 func RosterGroup(group string) string { return prefixGroupMember + group }
+
+// The keys of package lock. Every candidate may write them, and the history does not record them.
+const (
+	// Locks matches the record of every lock.
+	Locks = prefixLock + "*"
+	// KeyLockSweep exists for a while after a process has started to remove crashed processes from all locks.
+	KeyLockSweep = prefixReserved + Everybody + ".lock-sweep"
+	prefixLock   = prefixReserved + Everybody + ".lock."
+)
+
+// KeyLock returns the key of the lock whose name has this hash.
+func KeyLock(hash string) string { return prefixLock + hash }

@@ -13,15 +13,16 @@ type sharedWait struct {
 
 // A waitKey identifies a sharedWait: which event of which incarnation it waits for.
 type waitKey struct {
-	kind string // waitForExpiry, waitForEnd or waitForExit
+	kind string // one of the constants below
 	pid  string
 	inc  uint64
 }
 
 const (
-	waitForExpiry = "outlive"
-	waitForEnd    = "await end"
-	waitForExit   = "witness"
+	waitForExpiry  = "expiry"
+	waitForSilence = "expiry or renewal"
+	waitForEnd     = "end"
+	waitForExit    = "exit"
 )
 
 // joinSharedWait returns the shared wait for t. If there is none, it starts one that runs do. The wait runs

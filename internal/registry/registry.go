@@ -12,10 +12,11 @@ import (
 
 // A Registry belongs to one node. The zero Registry is empty. It is safe for concurrent use.
 type Registry struct {
-	mu       sync.Mutex // guards the maps
-	reserved map[string]bool
-	shared   map[string]any
-	groups   map[string]func() GroupStatus
+	mu         sync.Mutex // guards the maps and leaveHooks
+	reserved   map[string]bool
+	shared     map[string]any
+	groups     map[string]func() GroupStatus
+	leaveHooks []func()
 
 	groupCount latest.Value[int]
 }
@@ -56,6 +57,23 @@ func (r *Registry) Shared(name string, create func() (any, error)) (any, error) 
 	}
 	r.shared[name] = v
 	return v, nil
+}
+
+// OnLeaveCall registers f to run at the start of every call of the node's Leave, on the caller's goroutine.
+func (r *Registry) OnLeaveCall(f func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.leaveHooks = append(r.leaveHooks, f)
+}
+
+// RunLeaveHooks calls the functions of [Registry.OnLeaveCall].
+func (r *Registry) RunLeaveHooks() {
+	r.mu.Lock()
+	hooks := r.leaveHooks
+	r.mu.Unlock()
+	for _, f := range hooks {
+		f()
+	}
 }
 
 // A GroupStatus is what a node holds in one balance group. Monitoring reads it.

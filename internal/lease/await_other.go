@@ -1,0 +1,68 @@
+package lease
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/natsfabric/natsfabric/internal/kv"
+)
+
+// The functions in this file are for package lock, whose records name incarnations as claims do.
+
+// AwaitOver waits until incarnation inc of pid is over, and ends it when its lease has expired. Calls for the same
+// incarnation share one watch.
+func (s *Session) AwaitOver(ctx context.Context, pid string, inc uint64) error {
+	wait, leave := s.joinEndWait(pid, inc, true)
+	defer leave()
+	select {
+	case <-wait.done:
+		return wait.err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// EndIfSilent ends incarnation inc of pid unless it renews its lease, and reports whether it is over. That takes up to
+// the incarnation's lease. If ctx ends first, the challenge continues in the background, so that a caller that only
+// waits briefly succeeds on a later call.
+func (s *Session) EndIfSilent(ctx context.Context, pid string, inc uint64) (over bool, err error) {
+	wait, _ := s.joinSharedWait(waitKey{waitForSilence, pid, inc}, func(ctx context.Context) error {
+		return s.awaitExpiryUnlessRenewed(ctx, pid, inc)
+	})
+	select {
+	case <-wait.done:
+		if errors.Is(wait.err, ErrTaken) {
+			return false, nil
+		}
+		return wait.err == nil, wait.err
+	case <-ctx.Done():
+		return false, context.Cause(ctx)
+	}
+}
+
+// LongestWait returns how long it takes until every lease that is no longer renewed has expired, if it is not longer
+// than the fabric's longest lease or than this session's.
+func (s *Session) LongestWait() time.Duration { return expiryWait(max(s.b.Longest(), s.cfg.Lease)) }
+
+// GuestWait returns how much longer a guest with this session's lease may trust something that it got from a lost or
+// rolled-back bucket. Such a bucket stays closed only for the fabric's longest lease, which a guest may exceed.
+func (s *Session) GuestWait(ctx context.Context) (time.Duration, error) {
+	if s.cfg.Lease <= s.b.Longest() {
+		return 0, nil
+	}
+	open, err := s.b.Get(ctx, kv.KeyOpen)
+	if err != nil {
+		return 0, err
+	}
+	openedAt, reopened := kv.Reopened(open)
+	if !reopened {
+		return 0, nil
+	}
+	now, err := s.b.Clock(ctx)
+	return max(s.cfg.Lease-max(now.Sub(openedAt), 0), 0), err
+}
+
+// Go runs f in a goroutine. When the session has left, the context of f is canceled, and Leave waits for f. If the
+// session has left already, Go calls f directly, so the caller must not hold a mutex that f needs.
+func (s *Session) Go(f func(ctx context.Context)) { s.spawn(func() { f(s.lifetime) }) }

@@ -1,0 +1,30 @@
+// Package lock provides distributed mutexes and counting semaphores by name, for example one lock for each order.
+//
+//	locks, err := lock.New(node, lock.Config{})
+//	if err != nil {
+//		return err
+//	}
+//	return locks.Do(ctx, "order/4711", func(ctx context.Context, held *lock.Lock) error {
+//		return ship(ctx, held.Token()) // stop when ctx is canceled
+//	})
+//
+// # Guarantees
+//
+// A name never has more holders than its limit. A lock depends on its node's lease: if the node cannot renew the
+// lease, the lock's context is canceled before anyone else can get the lock. A process can be paused between checking
+// its lock and using it, so pass [Lock.Token] to the protected resource, and have the resource refuse lower tokens.
+//
+// Requests are served first come, first served, across goroutines and nodes. Requests that arrive within a few
+// milliseconds or one round trip of each other may be served in either order. A release wakes only the next waiter. A
+// crashed holder or waiter is skipped once its lease has expired.
+//
+// Locks are not reentrant, and deadlocks are not detected: acquire several names in a fixed order.
+//
+// # Cost
+//
+// Acquiring and releasing take one write to the fabric's bucket each. A second after its last release, a name takes no
+// storage, and the fabric's history does not record locks. A node slows its lock requests down when the server falls
+// behind, so that they cannot delay lease renewals.
+//
+// The node needs [fabric.RoleCandidate]. Every candidate may write every lock.
+package lock

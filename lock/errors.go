@@ -1,0 +1,59 @@
+package lock
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/lease"
+)
+
+// Errors that callers branch on with errors.Is.
+var (
+	// ErrTaken means that [Locker.TryAcquire] would have had to wait for a holder or to overtake a waiter.
+	ErrTaken = errors.New("lock: taken")
+	// ErrLost is the cause of a lock's context if the node's lease expired, or if the lock's record was deleted.
+	ErrLost = errors.New("lock: lost")
+	// ErrReleased is the cause of a lock's context after [Lock.Release].
+	ErrReleased = errors.New("lock: released")
+	// ErrName means that a name is empty or longer than [MaxName].
+	ErrName = errors.New("lock: bad name")
+	// ErrConfig means that a setting is invalid. See [ConfigError].
+	ErrConfig = errors.New("lock: bad configuration")
+)
+
+// A ConfigError says which field of a [Config] cannot be used, and why. It wraps [ErrConfig].
+type ConfigError struct {
+	Field  string
+	Reason string
+}
+
+func (e *ConfigError) Error() string { return "lock: Config." + e.Field + ": " + e.Reason }
+func (e *ConfigError) Unwrap() error { return ErrConfig }
+
+// CheckName returns an error that wraps [ErrName] if name cannot be the name of a lock.
+func CheckName(name string) error {
+	if name == "" || len(name) > MaxName {
+		return fmt.Errorf("%w: it has %d bytes, and needs 1 to %d", ErrName, len(name), MaxName)
+	}
+	return nil
+}
+
+// endCause converts the cause of a hold's or a session's end to the cause of a lock's context.
+func endCause(cause error) error {
+	if errors.Is(cause, lease.ErrLeft) {
+		return fabric.ErrClosed
+	}
+	return fmt.Errorf("%w: %s", ErrLost, strings.TrimPrefix(cause.Error(), "fabric: "))
+}
+
+// closedError returns why the node has ended or is leaving.
+func (m *manager) closedError() error {
+	if errors.Is(context.Cause(m.session.Leaving()), lease.ErrLeft) {
+		return fabric.ErrClosed
+	}
+	<-m.node.Context().Done() // the node ends with its session, and has the public cause
+	return context.Cause(m.node.Context())
+}

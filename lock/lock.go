@@ -1,0 +1,92 @@
+package lock
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/natsfabric/natsfabric/internal/lease"
+)
+
+// A Lock is one acquisition of a name. It is safe for concurrent use.
+type Lock struct {
+	request  *request
+	hold     *lease.Hold
+	token    uint64
+	slot     int
+	acquired time.Time
+	ctx      context.Context
+	cancel   context.CancelCauseFunc
+	// stopWatching unregisters the functions that end the lock with the lease and with the node.
+	stopWatching func()
+}
+
+// newLock returns the lock for a request that has the slot in the record with the revision token.
+func newLock(r *request, hold *lease.Hold, token uint64, slot int) *Lock {
+	l := &Lock{request: r, hold: hold, token: token, slot: slot, acquired: time.Now()}
+	l.ctx, l.cancel = context.WithCancelCause(r.values)
+	leased, leaving := hold.Context(r.cfg.Grace), r.worker.session.Leaving()
+	stopLease := context.AfterFunc(leased, func() { l.cancel(endCause(context.Cause(leased))) })
+	stopLeave := context.AfterFunc(leaving, func() {
+		l.cancel(endCause(context.Cause(leaving)))
+		if !r.scoped { // nothing guarantees that Release is called, so Leave waits only for the grace
+			time.AfterFunc(r.cfg.Grace, r.withdraw)
+		}
+	})
+	l.stopWatching = func() { stopLease(); stopLeave() }
+	return l
+}
+
+// Name returns the name of the lock.
+func (l *Lock) Name() string { return l.request.name }
+
+// Context returns a context that is canceled before anyone else can get this lock's slot. It has the values of the
+// context that was passed to Acquire. Its cause is [ErrReleased], wraps [ErrLost], or is fabric.ErrClosed if the node
+// is leaving. Leave then waits for Release, but for no longer than [Config].Grace unless the lock is held by [Locker.Do].
+func (l *Lock) Context() context.Context { return l.ctx }
+
+// Valid reports whether the lock is held now. It reads the clock, so after a pause of the process it is false at once,
+// whereas the context is canceled a moment later.
+func (l *Lock) Valid() bool { return l.ctx.Err() == nil && l.hold.Valid(l.request.cfg.Grace) }
+
+// Token returns the fencing token. It is higher than that of every earlier holder of the same name and slot.
+func (l *Lock) Token() uint64 { return l.token }
+
+// Slot returns a number from 1 to [Config].Limit that no other holder of the name has at the same time.
+func (l *Lock) Slot() int { return l.slot }
+
+// Release cancels the lock's context and passes the lock on. Stop the protected work first. Release returns when the
+// release is stored. If ctx ends before that, the node keeps retrying in the background. Further calls only wait for
+// the first, so they never release a later acquisition.
+func (l *Lock) Release(ctx context.Context) error {
+	l.end(ErrReleased)
+	var err error
+	select {
+	case <-l.request.finished:
+		err = l.request.finishErr
+	case <-ctx.Done():
+		err = context.Cause(ctx)
+	}
+	if err != nil {
+		return fmt.Errorf("release %q: %w", l.Name(), err)
+	}
+	return nil
+}
+
+// end cancels the lock's context, and then starts to remove its entry.
+func (l *Lock) end(cause error) {
+	l.cancel(cause)
+	l.request.withdraw()
+}
+
+// lost returns an error that wraps [ErrLost] if the lock has been lost, and nil if it is held or was given up.
+func (l *Lock) lost() error {
+	switch cause := context.Cause(l.ctx); {
+	case errors.Is(cause, ErrLost):
+		return cause
+	case cause == nil && !l.hold.Valid(l.request.cfg.Grace):
+		return endCause(lease.ErrLost)
+	}
+	return nil
+}

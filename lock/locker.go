@@ -1,0 +1,144 @@
+package lock
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/natsfabric/natsfabric/fabric"
+)
+
+const (
+	// MaxName is the length of the longest name, in bytes. A name may contain any bytes.
+	MaxName = 512
+	// MaxLimit is the highest [Config].Limit.
+	MaxLimit = 500
+)
+
+// Config describes the locks of a [Locker]. The zero value gives mutexes.
+type Config struct {
+	// Limit is how many holders a name may have at a time, up to [MaxLimit]. The default is 1. If the requests for a
+	// name have different limits, the lowest among the holders and the next waiter applies.
+	Limit int
+	// Grace is the time that a holder has to stop: its context is canceled at least that long before anyone else can
+	// get the lock. It must be less than half the node's lease, because the lease is renewed every three eighths of
+	// its length. The default is 0.
+	Grace time.Duration
+}
+
+// A Locker acquires locks for one node. All Lockers of a fabric share one space of names. It is safe for concurrent
+// use.
+type Locker struct {
+	manager *manager
+	cfg     Config
+}
+
+// New returns a Locker. It does not need to be closed. The error is a [*ConfigError], or wraps
+// [fabric.ErrNotCandidate] if the node is passive or has a lower role than [fabric.RoleCandidate].
+func New(node *fabric.Node, cfg Config) (*Locker, error) {
+	cfg.Limit = cmp.Or(cfg.Limit, 1)
+	switch {
+	case node == nil:
+		return nil, fmt.Errorf("%w: the node is nil", ErrConfig)
+	case cfg.Limit < 1 || cfg.Limit > MaxLimit:
+		return nil, &ConfigError{"Limit", fmt.Sprintf("%d is not between 1 and %d", cfg.Limit, MaxLimit)}
+	case cfg.Grace < 0 || cfg.Grace >= node.Lease()/2:
+		return nil, &ConfigError{"Grace", fmt.Sprintf("%v is negative, or not less than half the lease of %v", cfg.Grace, node.Lease())}
+	}
+	m, err := managerOf(node)
+	if err != nil {
+		return nil, fmt.Errorf("lock: %w", err)
+	}
+	return &Locker{manager: m, cfg: cfg}, nil
+}
+
+// Acquire waits until this call holds the lock name. ctx limits only the wait. The caller must call [Lock.Release],
+// even if the lock is lost, because nobody else gets the lock while this node is alive.
+//
+// While NATS is unavailable, Acquire keeps waiting. The error wraps the cause of ctx, the reason why the node has ended
+// (such as [fabric.ErrClosed]), [ErrName], [fabric.ErrPermission] or [fabric.ErrForeignRecord], or it reports that the
+// bucket is full.
+func (l *Locker) Acquire(ctx context.Context, name string) (*Lock, error) {
+	return l.acquire(ctx, &request{name: name, cfg: l.cfg})
+}
+
+// TryAcquire is like [Locker.Acquire], but returns [ErrTaken] instead of waiting for a holder or overtaking a waiter.
+//
+// It can still take a lease in one case: the lock is held by a process whose lease has expired, and no member has
+// recorded that yet, as happens in a fabric of guests only. TryAcquire then makes sure that the process is gone, and
+// takes the lock. If ctx ends before that, the error wraps both ErrTaken and the cause of ctx, and the node completes
+// the check in the background.
+func (l *Locker) TryAcquire(ctx context.Context, name string) (*Lock, error) {
+	for {
+		r := &request{name: name, cfg: l.cfg, try: true}
+		held, err := l.acquire(ctx, r)
+		if !errors.Is(err, ErrTaken) {
+			return held, err
+		}
+		ended, checkErr := l.manager.liveness.endExpired(ctx, r.blockers)
+		if checkErr != nil {
+			return nil, fmt.Errorf("%w, and cannot check whether its holder is alive: %w", err, checkErr)
+		}
+		if !ended {
+			return nil, err
+		}
+	}
+}
+
+func (l *Locker) acquire(ctx context.Context, r *request) (*Lock, error) {
+	if err := CheckName(r.name); err != nil {
+		return nil, err
+	}
+	m, err := l.manager, context.Cause(ctx)
+	if err == nil {
+		r.values = context.WithoutCancel(ctx)
+		m.submit(r)
+		select {
+		case <-r.answered:
+			if r.lock != nil {
+				return r.lock, nil
+			}
+			err = r.err
+		case <-ctx.Done():
+			err = context.Cause(ctx)
+		case <-m.session.Leaving().Done():
+			err = m.closedError()
+		}
+		r.withdraw()
+	}
+	return nil, fmt.Errorf("acquire %q: %w", r.name, err)
+}
+
+// Do acquires the lock name, calls f, and releases the lock, even if f panics. The context of f is canceled with ctx
+// or with the lock's context. Do returns the error of [Locker.Acquire] or of f. If the lock was lost before f returned,
+// the error also wraps [ErrLost], because another holder may have run at the same time.
+//
+// The node's Leave cancels the context of f and waits for f. f itself may call Leave, which then releases the lock
+// first. f must not wait for a Leave that another goroutine calls.
+func (l *Locker) Do(ctx context.Context, name string, f func(context.Context, *Lock) error) error {
+	m := l.manager
+	held, err := l.acquire(ctx, &request{name: name, cfg: l.cfg, scoped: true})
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), m.session.Lease())
+		defer cancel()
+		_ = held.Release(ctx) // continues in the background
+	}()
+	defer context.AfterFunc(held.ctx, func() { cancel(context.Cause(held.ctx)) })()
+	defer m.onLeaveByCaller(func() {
+		// Leave ignores a context that is already canceled, but would give up if it were canceled later.
+		cancel(fabric.ErrClosed)
+		held.end(fabric.ErrClosed)
+	})()
+	err = f(ctx, held)
+	if lost := held.lost(); lost != nil && !errors.Is(err, ErrLost) {
+		return errors.Join(err, fmt.Errorf("hold %q: %w", name, lost))
+	}
+	return err
+}

@@ -1,0 +1,196 @@
+package lock
+
+import (
+	"context"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/lockrecord"
+	"github.com/natsfabric/natsfabric/internal/roster"
+)
+
+// signalPrefix and the receiver's PID are the kind of a lock signal. Its payload is a key, which the receiver reads
+// again. If a space and a number of microseconds follow, the receiver instead delays its next write of that key by so
+// long. Signals can be lost or forged, so they only affect timing.
+const signalPrefix = "lock-"
+
+// maxWriteDelay limits the delay that a signal can request.
+const maxWriteDelay = time.Second
+
+// A manager holds the lock state of one node. All Lockers of the node share it.
+type manager struct {
+	node          *fabric.Node
+	host          *roster.Host
+	session       *lease.Session
+	bucket        *kv.Bucket
+	reads, writes *throttle
+	liveness      *liveness
+	startOnce     sync.Once // registers the leave hook and starts the sweep
+
+	mu      sync.Mutex // guards the fields below, and those of each worker that say so
+	workers map[string]*worker
+	lastID  uint64
+	// leaveFuncs has, for each goroutine that is inside Do, what a Leave on that goroutine must call first.
+	leaveFuncs map[uint64][]func()
+	// No lock is granted to the incarnation guestInc before guestWaitEnd: see [lease.Session.GuestWait].
+	guestInc     uint64
+	guestWaitEnd time.Time
+}
+
+func managerOf(node *fabric.Node) (*manager, error) {
+	host := inside.Host(node)
+	session := host.Session
+	if !session.Candidate() {
+		return nil, fabric.ErrNotCandidate
+	}
+	shared, err := session.Shared("lock", func() (any, error) {
+		reads := newThrottle()
+		m := &manager{
+			node: node, host: host, session: session, bucket: session.Bucket(),
+			reads: reads, writes: newThrottle(), liveness: newLiveness(session, reads),
+			workers: map[string]*worker{}, leaveFuncs: map[uint64][]func(){},
+		}
+		_, err := host.Signals.OnSignal(signalPrefix+session.PID(), m.onSignal) // until the node closes
+		return m, err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return shared.(*manager), nil
+}
+
+// submit hands a new request to the worker of its name.
+func (m *manager) submit(r *request) {
+	m.startOnce.Do(func() {
+		m.session.OnLeaveCall(m.runLeaveFuncs)
+		m.session.Go(m.sweepLoop)
+	})
+	r.answered, r.finished, r.endWork = make(chan struct{}), make(chan struct{}), m.session.Enter()
+	m.withWorker(lockrecord.Key(r.name), func(w *worker) {
+		m.lastID++
+		r.id, r.worker = m.lastID, w
+		w.add(r)
+	})
+}
+
+// withWorker calls f with the worker of key, under m.mu. It starts a worker if there is none.
+func (m *manager) withWorker(key string, f func(*worker)) {
+	m.mu.Lock()
+	w, running := m.workers[key]
+	if !running {
+		w = newWorker(m, key)
+		m.workers[key] = w
+	}
+	f(w)
+	m.mu.Unlock()
+	if !running {
+		m.session.Go(w.run)
+	}
+}
+
+// refresh makes this node read the record of key, and act on it.
+func (m *manager) refresh(key string) {
+	m.withWorker(key, func(w *worker) {
+		w.mustRead = true
+		w.wake()
+	})
+}
+
+// notify asks another node to read the record of key. If the signal is lost, that node finds out by polling.
+func (m *manager) notify(pid, key string) { m.signal(pid, key) }
+
+// requestDelay asks another node to delay its next write of key.
+func (m *manager) requestDelay(pid, key string, d time.Duration) {
+	m.signal(pid, key+" "+strconv.FormatInt(d.Microseconds(), 10))
+}
+
+func (m *manager) signal(pid, payload string) {
+	if pid != m.session.PID() {
+		_ = m.host.Signals.Signal(signalPrefix+pid, []byte(payload))
+	}
+}
+
+func (m *manager) onSignal(_ string, payload []byte) {
+	key, delay, hasDelay := strings.Cut(string(payload), " ")
+	if !lockrecord.IsKey(key) {
+		return
+	}
+	if !hasDelay {
+		m.refresh(key)
+		return
+	}
+	micros, err := strconv.ParseUint(delay, 10, 32)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if w := m.workers[key]; w != nil && err == nil {
+		if until := time.Now().Add(min(time.Duration(micros)*time.Microsecond, maxWriteDelay)); until.After(w.delayUntil) {
+			w.delayUntil = until
+		}
+	}
+}
+
+// onLeaveByCaller registers f to run if the calling goroutine calls the node's Leave before it calls unregister.
+func (m *manager) onLeaveByCaller(f func()) (unregister func()) {
+	id := inside.Goroutine()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	outer := m.leaveFuncs[id] // of enclosing calls of Do
+	m.leaveFuncs[id] = append(outer, f)
+	return func() {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.leaveFuncs[id] = outer
+		if len(outer) == 0 {
+			delete(m.leaveFuncs, id)
+		}
+	}
+}
+
+func (m *manager) runLeaveFuncs() {
+	id := inside.Goroutine()
+	if id == 0 {
+		return
+	}
+	m.mu.Lock()
+	funcs := m.leaveFuncs[id]
+	m.mu.Unlock()
+	for _, f := range funcs {
+		f()
+	}
+}
+
+// guestWait returns the time before which the incarnation inc must not acquire locks, because the holders in a lost
+// bucket may still be working. It reads the bucket once for each incarnation.
+func (m *manager) guestWait(ctx context.Context, inc uint64) (until time.Time, err error) {
+	m.mu.Lock()
+	known, until := m.guestInc == inc, m.guestWaitEnd
+	m.mu.Unlock()
+	if known {
+		return until, nil
+	}
+	var wait time.Duration
+	if m.session.Lease() > m.bucket.Longest() {
+		err = m.reads.do(ctx, func() (err error) {
+			wait, err = m.session.GuestWait(ctx)
+			return err
+		})
+	}
+	if err != nil {
+		return time.Time{}, err
+	}
+	until = time.Time{}
+	if wait > 0 {
+		until = time.Now().Add(wait)
+		m.host.Logger.Warn("the bucket was recreated or restored: waiting until no earlier holder of a lock can be running", "pid", m.session.PID(), "for", wait.Round(time.Second))
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.guestInc, m.guestWaitEnd = inc, until
+	return until, nil
+}

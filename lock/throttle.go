@@ -1,0 +1,79 @@
+package lock
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+const (
+	// A throttle allows between 1 and maxInFlight requests in flight, and starts with initialInFlight.
+	initialInFlight = 2
+	maxInFlight     = 16
+	// maxQueueDelay is how much longer than the fastest recent request a request may take before it counts as slow. It
+	// is a small part of the shortest lease.
+	maxQueueDelay = 50 * time.Millisecond
+	// With one request in flight, a slow one is followed by a pause of cooldownFactor times its excess delay, up to
+	// maxCooldown. That bounds the server's queue even if there are hundreds of nodes.
+	cooldownFactor = 4
+	maxCooldown    = time.Second
+	// baselineTTL is how long the fastest request counts, because the bucket may move to a more distant server.
+	// maxBaseline keeps a lasting overload from being taken for distance.
+	baselineTTL = time.Minute
+	maxBaseline = 250 * time.Millisecond
+)
+
+// A throttle is the congestion control for a node's reads or writes of locks. The server handles all writes to the bucket in one
+// queue, so unlimited lock traffic would delay lease renewals, of this node and of others, until leases expire. Each
+// slow request lowers the number that may be in flight by one, and each fast one raises it by one if it was reached.
+type throttle struct {
+	// sem has one element for each request in flight, and for each slot that is withheld. Senders wait in order.
+	sem chan struct{}
+
+	mu         sync.Mutex // guards the fields below
+	withheld   int
+	baseline   time.Duration // the duration of the fastest recent request
+	baselineAt time.Time
+}
+
+func newThrottle() *throttle {
+	t := &throttle{sem: make(chan struct{}, maxInFlight), withheld: maxInFlight - initialInFlight}
+	for range t.withheld {
+		t.sem <- struct{}{}
+	}
+	return t
+}
+
+// do calls request when a slot is free, and returns its error, or the cause of ctx.
+func (t *throttle) do(ctx context.Context, request func() error) error {
+	select {
+	case t.sem <- struct{}{}:
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	began := time.Now()
+	err := request()
+	t.release(time.Since(began), err == nil)
+	return err
+}
+
+// release frees or withholds the slot of a request that took the time took.
+func (t *throttle) release(took time.Duration, succeeded bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if succeeded && (took <= t.baseline || time.Since(t.baselineAt) > baselineTTL) {
+		t.baseline, t.baselineAt = min(took, maxBaseline), time.Now()
+	}
+	switch excess := took - t.baseline - maxQueueDelay; {
+	case excess > 0 && t.withheld < maxInFlight-1:
+		t.withheld++
+	case excess > 0:
+		time.AfterFunc(min(cooldownFactor*excess, maxCooldown), func() { <-t.sem })
+	case t.withheld > 0 && len(t.sem) == maxInFlight:
+		t.withheld--
+		<-t.sem
+		<-t.sem
+	default:
+		<-t.sem
+	}
+}

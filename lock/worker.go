@@ -1,0 +1,362 @@
+package lock
+
+import (
+	"cmp"
+	"container/list"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/lockrecord"
+	"github.com/natsfabric/natsfabric/internal/pause"
+)
+
+// Each name in use has one record in the bucket, which lists its holders and then its waiters. A release assigns the
+// free slot to the next waiter in the same write, and signals that waiter's node. This is why it is safe:
+//
+//  1. Every write is a compare-and-set on the revision that it was computed from. A stale read only causes a conflict.
+//  2. An entry is removed only by its own node, after the lock's context was canceled, or when its incarnation is over,
+//     by which time its lease has expired. So any record that shows a slot for a request, however stale, proves that
+//     the request holds the lock for as long as its lease is valid.
+//  3. The fencing token is the revision of such a record. The next holder of the slot appears only in later revisions,
+//     and the bucket never reuses a revision, so tokens rise even if the record expires in between.
+//  4. A bucket that replaces a lost one knows nothing of the holders. So a lock is granted only from a key that was
+//     created in the bucket that this node has opened, and a new bucket opens only when the old leases have expired.
+//  5. After a write with an unknown outcome, a request is forgotten only when a later write is acknowledged, because
+//     the server then refuses the earlier one. Otherwise the earlier write could leave a holder that nobody releases.
+
+const (
+	// emptyTTL is the TTL of a record without entries. No other record expires.
+	emptyTTL = time.Second
+	// idleTimeout is how long a worker without requests keeps its copy of the record, which saves the next request a
+	// read. It is shorter than emptyTTL, after which the copy is useless.
+	idleTimeout = 500 * time.Millisecond
+	// After maxQuickRetries conflicts in a row, and after every delayEvery further ones, a worker backs off and asks the
+	// other writers to wait. Earlier retries are immediate, because a request that backs off may be overtaken.
+	maxQuickRetries = 8
+	delayEvery      = 4
+)
+
+// errMustRead makes a worker repeat a step, starting with a read.
+var errMustRead = errors.New("the cached record may be stale")
+
+// A worker is the only writer of one lock's record in its node. It makes the record agree with the node's requests.
+type worker struct {
+	*manager
+	key    string
+	wakeup chan struct{} // capacity 1: full means that a step is due
+
+	// manager.mu guards these fields.
+	admitted   []*request // those that have, need or may have had an entry
+	backlog    list.List  // of *request: the calls of Acquire that are not admitted yet, oldest first
+	wakeTimer  *time.Timer
+	mustRead   bool
+	delayUntil time.Time // until when other nodes have asked this one not to write
+
+	// Only the worker's goroutine uses these fields.
+	record       lockrecord.Record // as last read or written; at first the key is assumed to be absent
+	revision     uint64
+	deletedAt    time.Time       // when a delete marker was first read at revision; zero if that is a record
+	blockedUntil time.Time       // until when holders that the record does not show may be working
+	conflicts    int             // refused writes in a row
+	rivals       map[string]bool // the PIDs that the record has named since the first of these conflicts
+	crashWatch   crashWatch
+}
+
+func newWorker(m *manager, key string) *worker {
+	return &worker{manager: m, key: key, record: lockrecord.Record{Key: key}, wakeup: make(chan struct{}, 1)}
+}
+
+func (w *worker) wake() {
+	select {
+	case w.wakeup <- struct{}{}:
+	default:
+	}
+}
+
+// run makes steps until the worker has been idle for idleTimeout, or the node has ended.
+func (w *worker) run(ctx context.Context) {
+	defer w.watchBlockers(ctx, lockrecord.Owner{})
+	timer := time.NewTimer(idleTimeout)
+	defer timer.Stop()
+	for failures, read := 0, false; ctx.Err() == nil; {
+		state, stateChanged := w.session.State()
+		if state.Ended {
+			break
+		}
+		select {
+		case <-w.wakeup: // this step covers it
+		default:
+		}
+		began := time.Now()
+		if err := w.step(ctx, state.Hold, read); err != nil {
+			w.prepareRetry(ctx, err, &failures, time.Since(began))
+			read = true
+			continue
+		}
+		failures, w.conflicts, w.rivals = 0, 0, nil
+		timer.Reset(w.pollInterval())
+		select {
+		case <-ctx.Done():
+		case <-w.wakeup:
+			read = false
+		case <-stateChanged:
+			read = true
+		case <-timer.C:
+			if w.stopIfIdle() {
+				return
+			}
+			read = true
+			w.remindHolders()
+		}
+	}
+	w.abandon()
+}
+
+// pollInterval returns how long the worker may sleep. A waiter polls in case its signal is lost, and a holder in case
+// the record is deleted.
+func (w *worker) pollInterval() time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	interval := w.session.Lease() / 4
+	switch blocked := time.Until(w.blockedUntil); {
+	case w.isIdle():
+		return idleTimeout
+	case blocked > 0:
+		return min(blocked, interval)
+	case !slices.ContainsFunc(w.admitted, (*request).waiting):
+		return min(w.session.Lease(), w.bucket.Longest()) / 2 // before waiters stop waiting for a deleted record's holders
+	}
+	return interval
+}
+
+// isIdle reports whether the worker has nothing to do. The caller holds w.mu.
+func (w *worker) isIdle() bool {
+	return len(w.admitted) == 0 && w.backlog.Len() == 0 && !w.mustRead && w.deletedAt.IsZero()
+}
+
+// stopIfIdle unregisters an idle worker, and reports whether it did.
+func (w *worker) stopIfIdle() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	idle := w.isIdle()
+	if idle {
+		delete(w.workers, w.key)
+	}
+	return idle
+}
+
+// abandon unregisters the worker after the node has ended. Other nodes remove its entries.
+func (w *worker) abandon() {
+	w.mu.Lock()
+	delete(w.workers, w.key)
+	remaining := slices.Clone(w.admitted)
+	w.mu.Unlock()
+	for _, r := range remaining {
+		if r.lock != nil {
+			r.lock.cancel(endCause(context.Cause(w.session.Leaving())))
+		}
+	}
+	w.finish(remaining, w.closedError()) // waiting callers see for themselves that the node has ended
+}
+
+// prepareRetry waits as long as is due after a step that took the time took, and failed with err.
+func (w *worker) prepareRetry(ctx context.Context, err error, failures *int, took time.Duration) {
+	switch {
+	case errors.Is(err, errMustRead):
+		return
+	case errors.Is(err, kv.ErrReplaced):
+		w.session.Poke() // the renewal fails too, and the session joins the new bucket
+	case errors.Is(err, kv.ErrRefused), errors.Is(err, kv.ErrBusy):
+		w.onConflict(ctx, took)
+		return
+	}
+	if *failures == 0 && ctx.Err() == nil {
+		w.host.Logger.Debug("cannot update a lock yet: retrying", "pid", w.session.PID(), "key", w.key, "err", err)
+	}
+	_ = pause.Backoff(ctx, *failures)
+	*failures++
+}
+
+// onConflict keeps a worker from starving. A node far from the server needs longer from its read to its write than a
+// busy lock stays unchanged, and would lose every compare-and-set. took is the duration of the last attempt.
+func (w *worker) onConflict(ctx context.Context, took time.Duration) {
+	w.conflicts++
+	if w.conflicts < maxQuickRetries/2 {
+		return
+	}
+	if w.rivals == nil {
+		w.rivals = map[string]bool{}
+	}
+	for _, e := range w.record.Entries {
+		w.rivals[e.PID] = true
+	}
+	if w.conflicts < maxQuickRetries || w.conflicts%delayEvery != 0 {
+		return
+	}
+	_ = pause.For(ctx, rand.N(pause.Exponential(time.Millisecond, 200*time.Millisecond, w.conflicts/delayEvery)))
+	for pid := range w.rivals {
+		w.requestDelay(pid, w.key, 3*took) // for the writes that are in flight, and then one attempt
+	}
+}
+
+// step reads the record if necessary, writes it at most once, and answers requests. hold is nil while the node has no
+// lease. After an error, the step must be repeated with a read.
+func (w *worker) step(ctx context.Context, hold *lease.Hold, read bool) error {
+	b := w.collect()
+	if hold == nil {
+		w.watchBlockers(ctx, lockrecord.Owner{})
+		return nil // run wakes up when the node has a lease again
+	}
+	self := lockrecord.Owner{PID: w.session.PID(), Inc: hold.Incarnation}
+	defer w.watchBlockers(ctx, self)
+	err := w.reconcile(ctx, hold, self, &b, read || b.mustRead)
+	foreign := errors.Is(err, kv.ErrForeign)
+	if !foreign && !errors.Is(err, kv.ErrPermission) && !errors.Is(err, kv.ErrNoRoom) {
+		return err
+	}
+	for _, r := range b.active { // only an operator can help, so do not let them wait
+		r.fail(err)
+	}
+	if foreign { // it has replaced their entries
+		w.finish(b.removing, err)
+	} else if len(b.removing) > 0 {
+		return err
+	}
+	return nil
+}
+
+// reconcile is the part of step that uses the bucket. It clears b.removing when these requests are finished.
+func (w *worker) reconcile(ctx context.Context, hold *lease.Hold, self lockrecord.Owner, b *batch, read bool) (err error) {
+	w.blockedUntil, err = w.guestWait(ctx, self.Inc)
+	if err == nil && read {
+		err = w.read(ctx, *b)
+	}
+	if err == nil {
+		err = w.grant(ctx, hold, self, b.active)
+	}
+	if err != nil {
+		return err
+	}
+	// Only an operator leaves a delete marker. The holders may not have noticed yet, so wait for their leases.
+	if end := w.deletedAt.Add(w.session.LongestWait()); end.After(w.blockedUntil) {
+		w.blockedUntil = end
+	}
+	if time.Now().Before(w.blockedUntil) {
+		w.finish(b.removing, nil) // their entries were deleted or lost
+		return nil
+	}
+	next, taken := w.plan(self, *b)
+	if len(b.removing) > 0 || b.newArrivals || !w.deletedAt.IsZero() || !slices.Equal(next.Entries, w.record.Entries) {
+		if err := w.write(ctx, self, next, *b); err != nil {
+			return err
+		}
+		w.finish(b.removing, nil)
+		b.removing = nil
+	} else if len(taken) > 0 && !read {
+		return errMustRead
+	}
+	for _, r := range taken {
+		r.blockers = next.Entries
+		r.fail(ErrTaken)
+	}
+	return w.grant(ctx, hold, self, b.active)
+}
+
+func (w *worker) read(ctx context.Context, b batch) error {
+	var e kv.Entry
+	err := w.reads.do(ctx, func() (err error) {
+		e, err = w.bucket.Get(ctx, w.key)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if e.Value != nil || e.Rev == 0 {
+		w.deletedAt = time.Time{}
+	} else if e.Rev != w.revision {
+		w.deletedAt = e.Seen
+	}
+	record, err := lockrecord.Parse(e)
+	if err != nil {
+		return err
+	}
+	w.record, w.revision = record, e.Rev
+	w.noteArrivals(b, e.Rev)
+	return nil
+}
+
+// write stores next if the key still has w.revision, and notifies the nodes to which it gives a slot.
+func (w *worker) write(ctx context.Context, self lockrecord.Owner, next lockrecord.Record, b batch) error {
+	if wait := time.Until(b.delayUntil); wait > 0 && w.conflicts < maxQuickRetries {
+		_ = pause.For(ctx, wait)
+	}
+	write := kv.Write{Key: w.key, Value: next.Encode(), GuardRev: w.revision}
+	if len(next.Entries) == 0 {
+		write.TTL = emptyTTL
+	}
+	var revision uint64
+	err := w.writes.do(ctx, func() (err error) {
+		revision, err = w.bucket.Put(ctx, write)
+		return err
+	})
+	if err == nil || errors.Is(err, kv.ErrUnknown) || errors.Is(err, kv.ErrReplaced) {
+		for _, r := range b.active {
+			if !r.written {
+				_, r.written = next.Find(self, r.id)
+			}
+		}
+	}
+	if err != nil {
+		return err
+	}
+	before := w.record.Holders()
+	for _, e := range next.Holders() {
+		if e.Owner != self && !slices.Contains(before, e) {
+			w.notify(e.PID, w.key)
+		}
+	}
+	w.noteArrivals(b, w.revision)
+	next.First = cmp.Or(next.First, revision)
+	w.record, w.revision, w.deletedAt = next, revision, time.Time{}
+	return nil
+}
+
+// grant gives the lock to the requests that have a slot in w.record, and cancels locks whose entries have disappeared.
+func (w *worker) grant(ctx context.Context, hold *lease.Hold, self lockrecord.Owner, active []*request) error {
+	slots := map[uint64]int{}
+	for _, e := range w.record.Holders() {
+		if e.Owner == self {
+			slots[e.ID] = e.Slot
+		}
+	}
+	for _, r := range active {
+		slot := slots[r.id]
+		if r.lock != nil && slot == 0 {
+			// An older revision is a stale read. So is an absent key, but only while the lock is young.
+			if w.revision > r.lock.token || w.revision == 0 && time.Since(r.lock.acquired) > kv.Reread {
+				r.lock.cancel(fmt.Errorf("%w: its record %s was deleted", ErrLost, w.key))
+			}
+		}
+		if slot == 0 || !r.waiting() {
+			continue
+		}
+		if err := w.bucket.CheckRevision(ctx, w.record.First); err != nil {
+			return err
+		}
+		if w.session.Leaving().Err() != nil {
+			return nil // the callers are about to withdraw
+		}
+		if !hold.Valid(r.cfg.Grace) {
+			return lease.ErrLost // retry, until the lease is renewed or has ended
+		}
+		r.lock = newLock(r, hold, w.revision, slot)
+		close(r.answered)
+	}
+	return nil
+}
