@@ -84,13 +84,13 @@ func (c Config) withDefaults(lease time.Duration) (Config, error) {
 		return c, err
 	}
 	if c.Grace < 0 || c.Grace >= lease/2 {
-		return c, &ConfigError{"Grace", fmt.Sprintf("%v is not within 0 and half the lease of %v", c.Grace, lease)}
+		return c, &ConfigError{"Grace", fmt.Sprintf("%v must be at least 0 and less than half the lease of %v", c.Grace, lease)}
 	}
 	if c.Failover > Proof {
 		return c, &ConfigError{"Failover", fmt.Sprintf("%d is neither Lease nor Proof", c.Failover)}
 	}
 	if len(c.Command) > maxTextBytes {
-		return c, &ConfigError{"Command", fmt.Sprintf("it has %d bytes, and may have %d", len(c.Command), maxTextBytes)}
+		return c, &ConfigError{"Command", fmt.Sprintf("it has %d bytes, and the limit is %d", len(c.Command), maxTextBytes)}
 	}
 	if !utf8.ValidString(c.Command) {
 		return c, &ConfigError{"Command", fmt.Sprintf("%q is not valid UTF-8", c.Command)}

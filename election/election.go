@@ -167,7 +167,7 @@ func (e *Election) leadOneTerm(ctx context.Context, t *Term, f func(context.Cont
 	release, cancelRelease := context.WithTimeout(context.WithoutCancel(ctx), e.node.Lease())
 	defer cancelRelease()
 	if releaseErr := t.Resign(release); releaseErr != nil {
-		e.cfg.Logger.Warn("claim left to its lease", "election", e.cfg.Name, "err", releaseErr)
+		e.cfg.Logger.Warn("cannot release the leadership, so the next leader must wait for the lease to expire", "election", e.cfg.Name, "err", releaseErr)
 	}
 	switch {
 	case held:

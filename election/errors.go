@@ -25,7 +25,7 @@ var (
 	// none.
 	ErrNoCandidate = errors.New("election: no such candidate")
 	// ErrNotTaken means that a different process took over than the one requested.
-	ErrNotTaken = errors.New("election: not taken over")
+	ErrNotTaken = errors.New("election: a different process took over")
 	// ErrFenced means that the term has ended, and another process may have led since. The write was
 	// rejected, unless the error also wraps [ErrUnknown].
 	ErrFenced = errors.New("election: fenced")
@@ -36,16 +36,24 @@ var (
 	// ErrNoLeader means that the election has no leader at the moment.
 	ErrNoLeader = errors.New("election: no leader")
 	// ErrTaken means that the election has a leader, and the call does not wait.
-	ErrTaken = errors.New("election: another leads")
+	ErrTaken = errors.New("election: another process leads")
 	// ErrConfig means that a setting is invalid. See [ConfigError].
 	ErrConfig = errors.New("election: bad configuration")
 	// ErrGivenUp means that a job was abandoned, because its process crashed [MaxAttempts] times in a row.
-	ErrGivenUp = errors.New("election: job given up")
+	ErrGivenUp = errors.New("election: job abandoned")
 	// ErrNotBegun is for a job to wrap in its error if it could not start on this host, for example because
 	// a program is missing. Another process then runs the job.
 	ErrNotBegun = errors.New("election: job not begun")
 	// ErrNameTaken means that a different job has the same name, and ran instead. See Config.Command.
 	ErrNameTaken = errors.New("election: another job has this name")
+	// ErrCanceled is the cause of a term's end after [Election.AskCancel].
+	ErrCanceled = errors.New("election: run canceled")
+	// ErrNotRunning means that a job has no run in progress.
+	ErrNotRunning = errors.New("election: job is not running")
+	// ErrNoElection means that the election has never had a leader, or was deleted.
+	ErrNoElection = errors.New("election: no such election")
+	// ErrInUse means that an election cannot be deleted because processes use it. See [InUseError].
+	ErrInUse = errors.New("election: in use")
 	// ErrPeriodOver means that [Election.Once] has waited for its whole period.
 	ErrPeriodOver = errors.New("election: the period is over")
 	// ErrStep means that the result or checkpoint of a [Step] cannot be encoded or decoded, or that a step
@@ -73,6 +81,18 @@ type ConfigError struct {
 
 func (e *ConfigError) Error() string { return "election: Config." + e.Field + ": " + e.Reason }
 func (e *ConfigError) Unwrap() error { return ErrConfig }
+
+// An InUseError names the processes that keep an election from being deleted. It wraps [ErrInUse].
+type InUseError struct {
+	Election string
+	Users    []fabric.PID // the leader, and the processes that follow the job's schedule
+}
+
+func (e *InUseError) Error() string {
+	return fmt.Sprintf("election %s is in use by %v: stop these processes first", e.Election, e.Users)
+}
+
+func (e *InUseError) Unwrap() error { return ErrInUse }
 
 // publicError converts an internal error to the public one, and adds the election's name.
 func (e *Election) publicError(err error) error {

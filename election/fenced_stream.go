@@ -84,7 +84,7 @@ func FenceStream(ctx context.Context, js jetstream.JetStream, term *Term, stream
 // checkStream checks that the stream can be fenced.
 func (p *StreamPublisher) checkStream(ctx context.Context) error {
 	if p.fenceSubject == "" || strings.ContainsAny(p.fenceSubject, "*> \t\r\n") {
-		return &ConfigError{"subject", "a fence has one subject without wildcards"}
+		return &ConfigError{"subject", "a fence needs a literal subject without wildcards"}
 	}
 	s, err := p.js.Stream(ctx, p.name)
 	if err != nil {
@@ -94,11 +94,11 @@ func (p *StreamPublisher) checkStream(ctx context.Context) error {
 	cfg := s.CachedInfo().Config
 	switch {
 	case cfg.Retention != jetstream.LimitsPolicy:
-		return &ConfigError{"stream", "its consumers remove messages, and so the fence"}
+		return &ConfigError{"stream", "its retention policy lets consumers remove the fence; use Limits"}
 	case cfg.Mirror != nil:
 		return &ConfigError{"stream", "it is a mirror"}
 	case cfg.SubjectTransform != nil:
-		return &ConfigError{"stream", "it renames subjects, and so the fence's"}
+		return &ConfigError{"stream", "it has a subject transform, which would move the fence"}
 	}
 	p.duplicateWindow, p.serial, p.subjects = cfg.Duplicates, cfg.Replicas > 1, cfg.Subjects
 	return checkSubject(p.fenceSubject, p.subjects)

@@ -27,11 +27,11 @@ const streamCheckAttempts = 8
 // the server before it rejects a subject.
 func (p *StreamPublisher) validate(ctx context.Context, m *nats.Msg) error {
 	if m.Subject == p.fenceSubject {
-		return &ConfigError{"subject", "it is the fence's"}
+		return &ConfigError{"subject", "it is reserved for the fence"}
 	}
 	for key := range m.Header {
 		if key := strings.ToLower(key); strings.HasPrefix(key, expectedHeaderPrefix) || key == rollupHeader {
-			return &ConfigError{"header", key + " is not for a fenced stream"}
+			return &ConfigError{"header", key + " is not allowed on a fenced stream"}
 		}
 	}
 	p.mu.Lock()
@@ -74,12 +74,12 @@ func (p *StreamPublisher) checkStreamGone(ctx context.Context, n int, subject st
 // checkSubject returns an error unless subject has no wildcards and matches one of filters.
 func checkSubject(subject string, filters []string) error {
 	if !token.Literal(subject) {
-		return &ConfigError{"subject", fmt.Sprintf("%q is none to publish to", subject)}
+		return &ConfigError{"subject", fmt.Sprintf("%q is not a literal subject", subject)}
 	}
 	for _, f := range filters {
 		if token.Matches(subject, f) {
 			return nil
 		}
 	}
-	return &ConfigError{"subject", fmt.Sprintf("%q is not the stream's, which has %q", subject, filters)}
+	return &ConfigError{"subject", fmt.Sprintf("%q is not among the stream's subjects %q", subject, filters)}
 }

@@ -41,6 +41,11 @@ func TestLevel4Elections(t *testing.T) {
 	})
 	g.Bytes("preemption-key", []byte(lease.KeyEntry("boss", preempt.Key)))
 	holds(t, g, "preemption", preempt.Record{PID: "a", Priority: 10, At: at, ShortTerms: 2, NotBefore: at.Add(20 * time.Second)})
+	holds(t, g, opCancel, controlMsg{Op: opCancel, Name: "backup", Token: 1024, ID: "i1"})
+	g.Bytes("cancel-request", cancelRequest(1024))
+	holds(t, g, "canceled-run", Run{PID: "a", Began: at, Attempt: 1, Failure: "canceled", Canceled: true})
+	g.JSON("candidates", natstest.Must(json.Marshal(waitingMsg{"boss", "i1", []waitingEntry{{"b", 1017, 2}}}))(t))
+	g.JSON("deleted-claim", natstest.Must(json.Marshal(lease.ClaimRecord{State: "released", Deleted: true}))(t))
 	g.JSON("job", natstest.Must(json.Marshal(jobRecord{Job: Job{Schedule: schedule, Runs: []Run{}}, Inherited: at}))(t))
 }
 

@@ -42,7 +42,7 @@ func (e *Election) awaitGuestExpiry(ctx context.Context, g *lease.Grant) error {
 		if !reopened || wait <= 0 {
 			return nil
 		}
-		e.cfg.Logger.Warn("the bucket was opened anew: waiting until no earlier job can be running", "election", e.cfg.Name, "for", wait.Round(time.Second))
+		e.cfg.Logger.Warn("the bucket was recreated or restored: waiting until no earlier run can still be in progress", "election", e.cfg.Name, "for", wait.Round(time.Second))
 		return pause.For(ctx, wait)
 	}
 }

@@ -162,5 +162,5 @@ func (e *Election) callerName() string {
 }
 
 func (r Run) nameTakenError() error {
-	return fmt.Errorf("%w: %s did it at %s with another command, %s", ErrNameTaken, r.By, r.Began.Format(time.RFC3339), r.Command)
+	return fmt.Errorf("%w: %s ran it at %s with a different command: %s", ErrNameTaken, r.By, r.Began.Format(time.RFC3339), r.Command)
 }

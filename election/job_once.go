@@ -149,7 +149,7 @@ func (e *Election) startPeriodTimeout(ctx context.Context, period time.Duration,
 			case err != nil:
 				end(fmt.Errorf("%w after %v: %w", ErrPeriodOver, period, err))
 			case pid != "":
-				end(fmt.Errorf("%w after %v: %s is still doing the job", ErrPeriodOver, period, pid))
+				end(fmt.Errorf("%w after %v: %s is still running the job", ErrPeriodOver, period, pid))
 			}
 		}
 	}()

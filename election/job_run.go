@@ -45,6 +45,8 @@ type Run struct {
 	Continues time.Time `json:"continues,omitzero"`
 	// Manual is set for a run that was started with [Election.RunNow] or [Election.AskRun].
 	Manual bool `json:"manual,omitempty"`
+	// Canceled is set if [Election.AskCancel] ended the run. Failure then says so too.
+	Canceled bool `json:"canceled,omitempty"`
 
 	wait time.Duration // until the next time of the schedule, if nothing is due
 }
@@ -107,11 +109,11 @@ func (r Run) outOfAttempts() bool {
 }
 
 func (r Run) givenUpError() error {
-	return fmt.Errorf("%w after %d attempts: %s on %s began the last one at %s",
+	return fmt.Errorf("%w after %d attempts: %s on %s started the last one at %s",
 		ErrGivenUp, r.Attempt, r.PID, r.Host, r.Began.Format(time.RFC3339))
 }
 
-// Result summarizes r as "ok", "failed", "interrupted", "missed" or "given up". A run that has not ended is
+// Result summarizes r as "ok", "failed", "canceled", "interrupted", "missed" or "given up". A run that has not ended is
 // "crashed", or "given up" in the last attempt. Check that its process no longer leads before you believe
 // that, because a running job looks the same.
 func (r Run) Result() string {
@@ -124,6 +126,8 @@ func (r Run) Result() string {
 		return "crashed"
 	case r.Attempt == 0:
 		return "missed"
+	case r.Canceled:
+		return "canceled"
 	case r.Failure != "":
 		return "failed"
 	}
@@ -181,11 +185,11 @@ func (t *Term) beginRun(ctx context.Context, req runRequest) (run Run, due bool,
 	}
 	log := t.e.cfg.Logger.With("election", t.e.cfg.Name, "pid", t.e.node.PID())
 	if rec.clampFutureTimes(now) {
-		log.Warn("the server's clock was set back: runs from later than now count as begun now", "now", now)
+		log.Warn("the server's clock was set back, so runs that seem to start in the future count as started now", "now", now)
 	}
 	if last := rec.unmarkedAbandonedRun(); last != nil {
-		last.Failure, rec.changed, rec.reportLast = fmt.Sprintf("given up after %d attempts", last.Attempt), true, true
-		log.Warn("job skipped until its next time", "err", last.givenUpError())
+		last.Failure, rec.changed, rec.reportLast = fmt.Sprintf("abandoned after %d attempts", last.Attempt), true, true
+		log.Warn("skipping the job until its next time", "err", last.givenUpError())
 	}
 	run, due, refused := req.decide(&rec, now)
 	info := t.e.describeCaller(req, now)
@@ -197,8 +201,8 @@ func (t *Term) beginRun(ctx context.Context, req runRequest) (run Run, due bool,
 			rec.Rivals, rec.changed = append(rec.Rivals, info.command), true
 		}
 	case rec.isUnexplainedChange(info):
-		log.Error("not run: this host has done the job of this period with another command; "+
-			"if this is no update, give the job a name of its own", "command", info.command, "done", rec.lastRegularRun().Command)
+		log.Error("not run, because this host has already run the job in this period with a different command; "+
+			"unless the command was updated, give each job its own name", "command", info.command, "done", rec.lastRegularRun().Command)
 	}
 	if !req.oneOff {
 		rec.recordCaller(info, now)
@@ -246,9 +250,13 @@ func reportOf(r Run) lease.JobReport {
 // before resigning, because otherwise the next leader runs the job again. It also does so if result wraps
 // [ErrNotBegun]. If result is nil, End deletes the job's checkpoints and step results.
 func (t *Term) End(ctx context.Context, run Run, result error) (Run, error) {
+	run.Canceled = result != nil && t.canceled()
+	if run.Canceled {
+		result = errors.New("canceled") // what the job returned only says how it was stopped
+	}
 	run, err := t.updateRun(ctx, run, func(rec *jobRecord, run *Run, now time.Time) {
 		if result != nil {
-			text := cmp.Or(result.Error(), "an error without a text")
+			text := cmp.Or(result.Error(), "an error with an empty message")
 			run.Failure = strings.ToValidUTF8(text[:min(len(text), maxTextBytes)], "?")
 		} else {
 			rec.Success = now
@@ -290,12 +298,12 @@ func (t *Term) updateRun(ctx context.Context, run Run, change func(rec *jobRecor
 }
 
 // errInterrupted means that a job was stopped before it finished, and that the next leader resumes it.
-var errInterrupted = errors.New("election: job broken off")
+var errInterrupted = errors.New("election: job interrupted")
 
 // finishRun stores the outcome of the term's run, whose function was called with ctx and returned result.
 func (t *Term) finishRun(ctx context.Context, result error) (Run, error) {
 	run := t.Run()
-	if result == nil || t.stopCause(ctx) == nil {
+	if result == nil || t.stopCause(ctx) == nil || t.canceled() {
 		ctx, cancel := t.resultContext(ctx)
 		defer cancel()
 		return t.End(ctx, run, result)
@@ -305,7 +313,7 @@ func (t *Term) finishRun(ctx context.Context, result error) (Run, error) {
 		defer cancel()
 		var err error
 		if run, err = t.Interrupt(ctx, run); err != nil {
-			t.e.cfg.Logger.Warn("a job that was interrupted counts as an attempt", "election", t.e.cfg.Name, "pid", t.e.node.PID(), "err", err)
+			t.e.cfg.Logger.Warn("cannot record the interruption, so the run counts as a crash", "election", t.e.cfg.Name, "pid", t.e.node.PID(), "err", err)
 		}
 	}
 	return run, errInterrupted

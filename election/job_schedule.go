@@ -71,7 +71,7 @@ func (e *Election) Each(ctx context.Context, s Schedule, f func(ctx context.Cont
 		case is(ErrNoTime), is(fabric.ErrPassive), is(fabric.ErrNotCandidate), is(fabric.ErrClosed), !led && is(fabric.ErrPermission):
 			return err
 		case err != nil && !is(errNothingDue) && e.node.Context().Err() == nil:
-			e.cfg.Logger.Warn("schedule not followed: trying again", "election", e.cfg.Name, "pid", e.node.PID(), "err", err)
+			e.cfg.Logger.Warn("cannot follow the schedule; retrying", "election", e.cfg.Name, "pid", e.node.PID(), "err", err)
 			next = time.Now().Add(time.Second)
 		}
 		select {
@@ -107,7 +107,7 @@ func (e *Election) runIfDue(
 		run, due, err := t.beginNext(ctx, funcName(f), *sched)
 		next = time.Now().Add(run.wait) // if the term is lost and won again, the last value counts
 		if errors.Is(err, ErrNameTaken) {
-			e.cfg.Logger.Error("this job is not done: give it a name of its own", "election", e.cfg.Name, "pid", e.node.PID(), "err", err)
+			e.cfg.Logger.Error("this job was skipped: give each job its own name", "election", e.cfg.Name, "pid", e.node.PID(), "err", err)
 			err = nil
 		}
 		sched.justStarted = sched.justStarted && err != nil
@@ -118,7 +118,7 @@ func (e *Election) runIfDue(
 		if _, err = t.finishRun(ctx, result); err == errInterrupted {
 			return fmt.Errorf("job interrupted: %v", result) // not wrapped, so that Each does not mistake f's error for its own
 		}
-		if result != nil {
+		if result != nil && !t.canceled() {
 			e.cfg.Logger.Warn("job failed", "election", e.cfg.Name, "pid", e.node.PID(), "err", result)
 		}
 		if errors.Is(result, ErrNotBegun) {
@@ -260,7 +260,7 @@ func (rec *jobRecord) decideScheduled(now time.Time, sched scheduleState) (run R
 				}
 				return run, true, nil
 			}
-			last.Ended, last.Failure, rec.changed, rec.reportLast = now, "its process ended in the middle, and none came in time to go on", true, true
+			last.Ended, last.Failure, rec.changed, rec.reportLast = now, "its process stopped, and no host resumed the run in time", true, true
 		}
 	}
 	if !own {
@@ -280,7 +280,7 @@ func (rec *jobRecord) decideScheduled(now time.Time, sched scheduleState) (run R
 	}
 	if missed := next; next.Before(missedBefore) && lastEnded.Before(missedBefore) {
 		if next = sched.Next(missedBefore.UTC()); next.IsZero() || next.After(now) {
-			rec.Runs = append(rec.Runs, Run{Due: missed, Began: now, Ended: now, Failure: "missed: no process was there in time"})
+			rec.Runs = append(rec.Runs, Run{Due: missed, Began: now, Ended: now, Failure: "missed: no host was running in time"})
 			rec.changed, rec.reportLast = true, true
 			if next, err = rec.nextDue(sched); err != nil {
 				return run, false, err

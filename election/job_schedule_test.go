@@ -237,11 +237,11 @@ func TestEachTellsThatItGaveUp(t *testing.T) {
 		if !errors.Is(err, context.DeadlineExceeded) || done != 1 {
 			t.Errorf("Each = %v after %d jobs, want 1 job", err, done)
 		}
-		if n := strings.Count(log.String(), "job given up after 3 attempts: a on "); n != 1 {
+		if n := strings.Count(log.String(), "job abandoned after 3 attempts: a on "); n != 1 {
 			t.Errorf("the log says %d times that the job was given up, want once:\n%s", n, &log)
 		}
 		runs, err := e.Runs(t.Context())
-		if err != nil || len(runs) != 4 || runs[2].Failure != "given up after 3 attempts" || runs[3].Failure != "" {
+		if err != nil || len(runs) != 4 || runs[2].Failure != "abandoned after 3 attempts" || runs[3].Failure != "" {
 			t.Errorf("Runs = %+v, %v", runs, err)
 		}
 	})

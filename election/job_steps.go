@@ -59,12 +59,12 @@ func Step[T any](ctx context.Context, t *Term, name string, f func(context.Conte
 		return v, err
 	}
 	if name == "" || steps.visited[name] {
-		return v, fmt.Errorf("%w %q: each step needs a name of its own", ErrStep, name)
+		return v, fmt.Errorf("%w %q: each step needs a unique name", ErrStep, name)
 	}
 	if s, ok := steps.Steps[name]; ok {
 		steps.visited[name] = true
 		if err := json.Unmarshal(s.Result, &v); err != nil {
-			return v, fmt.Errorf("%w %q: the result that build %q stored does not fit: %w", ErrStep, name, s.Build, err)
+			return v, fmt.Errorf("%w %q: cannot decode the result that build %q stored: %w", ErrStep, name, s.Build, err)
 		}
 		return v, nil
 	}
@@ -101,7 +101,7 @@ func (t *Term) Note(ctx context.Context, v any) error {
 	}
 	note, err := json.Marshal(v)
 	if err != nil {
-		return fmt.Errorf("%w %q: note: %w", ErrStep, steps.current, err)
+		return fmt.Errorf("%w %q: encode the checkpoint: %w", ErrStep, steps.current, err)
 	}
 	if bytes.Equal(note, steps.Notes[steps.current]) {
 		return nil
@@ -117,7 +117,7 @@ func (t *Term) Last(ctx context.Context, v any) error {
 		return err
 	}
 	if err := json.Unmarshal(steps.Notes[steps.current], v); err != nil {
-		return fmt.Errorf("%w %q: the stored note does not fit: %w", ErrStep, steps.current, err)
+		return fmt.Errorf("%w %q: cannot decode the stored checkpoint: %w", ErrStep, steps.current, err)
 	}
 	return nil
 }
@@ -130,7 +130,7 @@ func (t *Term) loadSteps(ctx context.Context) (*stepTracker, error) {
 	}
 	run := t.Run()
 	if run.Began.IsZero() {
-		return nil, fmt.Errorf("%w: the term does no job: use Once or Each", ErrStep)
+		return nil, fmt.Errorf("%w: the term runs no job: call this inside Once or Each", ErrStep)
 	}
 	steps := &stepTracker{visited: map[string]bool{}}
 	if !run.Continues.IsZero() {
@@ -202,7 +202,7 @@ func (t *Term) logUnusedSteps() {
 	}
 	for _, name := range slices.Sorted(maps.Keys(t.steps.Steps)) {
 		if s := t.steps.Steps[name]; !t.steps.visited[name] {
-			t.e.cfg.Logger.Warn("an earlier attempt has finished a step that this one did not ask for",
+			t.e.cfg.Logger.Warn("an earlier attempt finished a step that this one did not use",
 				"election", t.e.cfg.Name, "step", name, "by", s.Build, "build", buildVersion())
 		}
 	}

@@ -30,6 +30,9 @@ func TestRefusedRequestNamesThePermission(t *testing.T) {
 	}
 	campaign(t, joinAs("host"))
 	eye := joinAs("eye")
+	if _, err := eye.Waiting(within(t, 10*time.Second)); err != nil {
+		t.Errorf("Waiting = %v, but an observer may list the candidates", err)
+	}
 	for name, request := range map[string]func(context.Context) error{
 		"AskRun":      func(ctx context.Context) error { _, err := eye.AskRun(ctx); return err },
 		"AskResign":   func(ctx context.Context) error { _, err := eye.AskResign(ctx); return err },

@@ -49,6 +49,7 @@ const (
 	opCall     = "call"     // leader to any node: register if you are a candidate
 	opHandOver = "handover" // anyone to leader of term Token: hand over to To, or to the first if To is empty
 	opResign   = "resign"   // anyone to leader of term Token: resign
+	opCancel   = "cancel"   // anyone to leader of term Token: cancel the run, if that request is stored
 	opRefuse   = "refuse"   // leader to the sender of request ID: refused, for this Reason
 )
 
@@ -60,6 +61,9 @@ func routerOf(node *fabric.Node, host *roster.Host) (*signalRouter, error) {
 			queues: map[string]*candidateQueue{}, candidacies: map[string]*candidacy{}, pendingRequests: map[string]chan<- error{},
 		}
 		_, err := host.Signals.OnSignal(routerSignalKind(router.pid), router.receive) // until the node ends
+		if err == nil && host.Session.Candidate() {
+			err = router.serveWaiting(node)
+		}
 		return router, err
 	})
 	if err != nil {
@@ -116,7 +120,7 @@ func (router *signalRouter) receive(from string, data []byte) {
 		if c != nil && c.cfg.Get().Name != "" { // a node that only tries is not a candidate
 			router.send(from, c.standMsg())
 		}
-	case opHandOver, opResign:
+	case opHandOver, opResign, opCancel:
 		if err := router.handleStepDown(m); err != nil {
 			router.send(from, controlMsg{Op: opRefuse, Name: m.Name, ID: m.ID, Reason: err.Error()})
 		}
@@ -138,6 +142,9 @@ func (router *signalRouter) handleStepDown(m controlMsg) error {
 	switch {
 	case q == nil || q.term.Token() != m.Token:
 		return ErrNoLeader // the request is for an earlier term
+	case m.Op == opCancel:
+		q.term.handleCancel()
+		return nil
 	case m.Op == opResign:
 		q.term.requestHandover("")
 		return nil

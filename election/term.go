@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/lease"
@@ -23,6 +24,8 @@ type Term struct {
 	handoverRequested bool       // another process wants the term to end
 	successor         string     // the process to hand over to; empty: any
 	run               Run        // of the job that the term does
+
+	checkingCancel atomic.Bool // handleCancel is reading the stored request
 
 	steps *stepTracker // the progress of that run; only the job's goroutine uses it
 }
@@ -75,7 +78,7 @@ func (t *Term) handoverRequest() (asked bool, to string) {
 // once another process is known to be able to take the claim, so call Valid before each effect that must
 // not happen during a suspension.
 //
-// Its cause wraps [ErrLost], or is [ErrResigned] or [ErrHandOver]. After a request from another process the
+// Its cause wraps [ErrLost], or is [ErrResigned], [ErrHandOver] or [ErrCanceled]. After a request from another process the
 // cause is ErrHandOver, and this process keeps the claim until it calls Resign or its lease expires.
 func (t *Term) Context() context.Context { return t.ctx }
 

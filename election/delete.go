@@ -1,0 +1,85 @@
+package election
+
+import (
+	"context"
+	"errors"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/pause"
+)
+
+// Delete removes an election or a job that is no longer used, with its runs, its checkpoints and the values of
+// [Term.Put]. It disappears from [List] and from package status at once. If the name is used again, it starts empty, so a
+// job may run again in the same period. Its fencing tokens are still higher than all earlier ones.
+//
+// Delete returns the errors of [Election.CheckDelete]. It takes the claim like any candidate, so it cannot remove values
+// that a leader is using. If the last leader crashed and no member has noticed, Delete first waits out that leader's
+// lease, which is [JobLease] for most jobs.
+//
+// The node must not be passive, and needs [fabric.RoleCandidate]. If Delete fails halfway, call it again.
+func (e *Election) Delete(ctx context.Context) error {
+	const anyAge = time.Duration(math.MinInt64)
+	for attempt := 0; ; attempt++ {
+		if err := e.CheckDelete(ctx); err != nil {
+			return err
+		}
+		// If a crashed leader still holds the claim, the first call only releases it.
+		deleted, err := e.host.Session.Forget(ctx, e.key, anyAge, false)
+		if err == nil && len(deleted) == 0 {
+			if err = pause.Backoff(ctx, attempt); err == nil {
+				continue
+			}
+		}
+		return e.publicError(err)
+	}
+}
+
+// CheckDelete returns the error with which [Election.Delete] would refuse now, or nil. It changes nothing, and also
+// works on a passive node.
+//
+// The error wraps [ErrNoElection] if the election does not exist. It is an [*InUseError] if the election has a leader,
+// or if processes follow its schedule. A process that has crashed counts until its lease has expired. Crontabs that
+// call [Election.Once], and idle followers of releases before 0.4.0, cannot be detected; they recreate the job.
+func (e *Election) CheckDelete(ctx context.Context) error {
+	entry, err := e.host.Session.Bucket().Get(ctx, e.key)
+	if errors.Is(err, kv.ErrNoBucket) || err == nil && entry.Value == nil {
+		return e.publicError(ErrNoElection)
+	}
+	if err != nil {
+		return e.publicError(err)
+	}
+	claim, err := lease.ParseClaim(entry)
+	if err != nil {
+		return e.publicError(err)
+	}
+	if claim.Deleted {
+		return e.publicError(ErrNoElection)
+	}
+	users, err := e.users(ctx)
+	if err == nil && len(users) > 0 {
+		return &InUseError{Election: e.cfg.Name, Users: users}
+	}
+	return e.publicError(err)
+}
+
+// users returns the PIDs of the leader and of the schedule's followers, sorted.
+func (e *Election) users(ctx context.Context) (pids []fabric.PID, err error) {
+	leader, err := e.host.Session.Holder(ctx, e.key)
+	if err != nil {
+		return nil, err
+	}
+	if leader.PID != "" {
+		pids = append(pids, fabric.PID(leader.PID))
+	}
+	followers, err := e.activeFollowers(ctx)
+	for _, f := range followers {
+		pids = append(pids, fabric.PID(f.PID))
+	}
+	slices.Sort(pids)
+	return slices.Compact(pids), err
+}

@@ -1,0 +1,139 @@
+package election_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+func TestDelete(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		admin := join(t, s, "admin")
+		e := of(t, admin, 0)
+		if err := e.Delete(t.Context()); !errors.Is(err, election.ErrNoElection) {
+			t.Errorf("Delete of an unknown election = %v, want ErrNoElection", err)
+		}
+		node, link := joinLink(t, s, "a")
+		old := campaign(t, of(t, node, 0))
+		natstest.Check(t, old.Put(t.Context(), "cursor", []byte("17")))
+		err := e.Delete(t.Context())
+		if inUse, ok := errors.AsType[*election.InUseError](err); !ok || !slices.Equal(inUse.Users, []fabric.PID{"a"}) || !old.Valid() {
+			t.Errorf("Delete while a leads = %v, want an InUseError that names a", err)
+		}
+		crash(node, link)
+		time.Sleep(2 * ttl)
+		natstest.Check(t, e.Delete(within(t, time.Minute)))
+		if listed := natstest.Must(election.List(t.Context(), admin))(t); len(listed) > 0 {
+			t.Errorf("List after Delete = %+v", listed)
+		}
+		if err := e.CheckDelete(t.Context()); !errors.Is(err, election.ErrNoElection) {
+			t.Errorf("CheckDelete after Delete = %v, want ErrNoElection", err)
+		}
+		term := campaign(t, e)
+		if value, err := term.Get(t.Context(), "cursor"); value != nil || err != nil || term.Token() <= old.Token() {
+			t.Errorf("the next term reads %q, %v, with token %d after %d", value, err, term.Token(), old.Token())
+		}
+		resign(t, term)
+		if listed := natstest.Must(election.List(t.Context(), admin))(t); len(listed) != 1 {
+			t.Errorf("List after the name was used again = %+v", listed)
+		}
+	})
+}
+
+// A job is in use between its runs too, as long as a process follows its schedule.
+func TestDeleteOfAFollowedJob(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		host, admin := jobOf(t, s, "host", election.Config{}), jobOf(t, s, "admin", election.Config{})
+		var dues []time.Duration
+		ended := natstest.Go(func() error { return host.Each(within(t, 100*time.Second), every(time.Minute), dueRecorder(&dues)) })
+		time.Sleep(90 * time.Second)
+		if err := admin.Delete(t.Context()); !errors.Is(err, election.ErrInUse) {
+			t.Errorf("Delete with a follower = %v, want ErrInUse", err)
+		}
+		<-ended
+		natstest.Check(t, admin.Delete(t.Context()))
+		if runs, err := admin.Runs(t.Context()); len(runs) > 0 || err != nil {
+			t.Errorf("Runs after Delete = %+v, %v", runs, err)
+		}
+	})
+}
+
+// A canceled run is not resumed by another host, and the job runs again at its next time.
+func TestAskCancel(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		causes := make(chan error, 10) // more than the test can fill
+		ctx := within(t, 130*time.Second)
+		for _, pid := range []string{"a", "b"} {
+			e := jobOf(t, s, pid, election.Config{})
+			ended := natstest.Go(func() error {
+				return e.Each(ctx, every(time.Minute), func(ctx context.Context, _ *election.Term, due time.Time) error {
+					if due.Minute() == 1 {
+						<-ctx.Done()
+					}
+					causes <- context.Cause(ctx)
+					return ctx.Err()
+				})
+			})
+			defer func() { <-ended }()
+		}
+		operator := elect(t, join(t, s, "operator", passive), election.Config{Name: "job"})
+		time.Sleep(30 * time.Second)
+		if _, err := operator.AskCancel(t.Context()); !errors.Is(err, election.ErrNotRunning) {
+			t.Errorf("AskCancel between runs = %v, want ErrNotRunning", err)
+		}
+		time.Sleep(time.Minute)
+		if run, err := operator.AskCancel(within(t, time.Second)); err != nil || run.Result() != "canceled" {
+			t.Errorf("AskCancel = %+v, %v, want a canceled run", run, err)
+		}
+		<-ctx.Done()
+		if len(causes) != 2 || !errors.Is(<-causes, election.ErrCanceled) || <-causes != nil {
+			t.Errorf("want one canceled run and one that succeeded, got %+v", natstest.Must(operator.Runs(t.Context()))(t))
+		}
+	})
+}
+
+// Any candidate may send the signal, so a leader ignores it unless the request is also stored under the election.
+func TestCancelSignalAloneIsIgnored(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		e, other := jobOf(t, s, "a", election.Config{}), inside.Host(join(t, s, "other"))
+		_, err := e.Once(t.Context(), time.Hour, func(ctx context.Context, term *election.Term) error {
+			natstest.Check(t, other.Signals.Signal("elect-a", fmt.Appendf(nil, `{"op":"cancel","name":"job","token":%d}`, term.Token())))
+			time.Sleep(5 * time.Second)
+			return ctx.Err()
+		})
+		natstest.Check(t, err)
+	})
+}
+
+func TestWaiting(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		leader, observer := ranked(t, join(t, s, "a"), 0, false), of(t, join(t, s, "eye", passive), 0)
+		if _, err := observer.Waiting(t.Context()); !errors.Is(err, election.ErrNoLeader) {
+			t.Errorf("Waiting without a leader = %v, want ErrNoLeader", err)
+		}
+		campaign(t, leader)
+		inBackground(t, ranked(t, join(t, s, "low"), 1, false))
+		inBackground(t, ranked(t, join(t, s, "high"), 2, false))
+		guest, link := joinLink(t, s, "crashed", func(c *fabric.Config) { c.Guest = true })
+		crashed := ranked(t, guest, 3, false)
+		ended := natstest.Go(func() error { _, err := crashed.Campaign(t.Context()); return err })
+		time.Sleep(time.Second)
+		crash(guest, link)
+		<-ended
+		time.Sleep(2 * ttl)
+		for _, e := range []*election.Election{observer, leader} {
+			got, err := e.Waiting(within(t, time.Second))
+			if err != nil || len(got) != 2 || got[0].PID != "high" || got[0].Priority != 2 || got[1].PID != "low" || got[1].Host == "" {
+				t.Errorf("Waiting = %+v, %v, want high and then low", got, err)
+			}
+		}
+	})
+}
