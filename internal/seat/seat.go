@@ -16,10 +16,11 @@ import (
 const Max = 100
 
 const (
-	seatInfix = "_seat_"
-	callInfix = "_call_"
-	randomLen = 12 // random characters in a PID from Caller; the rest of a NUID is a counter
-	metaKey   = "fabric_limit"
+	seatInfix   = "_seat_"
+	callInfix   = "_call_"
+	randomLen   = 12 // random characters in a PID from Caller; the rest of a NUID is a counter
+	metaKey     = "fabric_limit"
+	priorityKey = "fabric_priority"
 )
 
 // Election returns the name of the election for seat number of the limit name. Numbers begin at 1.
@@ -33,6 +34,25 @@ func Parse(election string) (name string, number int, ok bool) {
 // Meta returns the metadata of a process that wants one of atMost slots of the limit name.
 func Meta(name string, atMost int) map[string]string {
 	return map[string]string{metaKey: name + "/" + strconv.Itoa(atMost)}
+}
+
+// MetaWithPriority is [Meta] for a process that campaigns with a priority. The default of 0 is left out.
+func MetaWithPriority(name string, atMost, priority int) map[string]string {
+	meta := Meta(name, atMost)
+	if priority != 0 {
+		meta[priorityKey] = strconv.Itoa(priority)
+	}
+	return meta
+}
+
+// Precedes reports whether the process with the metadata a gets a slot before the one with b, given that it joined
+// earlier. That is so if both want the same limit, and b has no higher priority.
+func Precedes(a, b map[string]string) bool {
+	priority := func(meta map[string]string) int {
+		n, _ := strconv.Atoi(meta[priorityKey]) // 0 if it is missing
+		return n
+	}
+	return a[metaKey] == b[metaKey] && priority(a) >= priority(b)
 }
 
 // Wanted returns what [Meta] was called with, if meta comes from there.
