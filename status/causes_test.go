@@ -261,7 +261,7 @@ func TestJobInThePast(t *testing.T) {
 		doJob(t, guest, "nightly", time.Minute)
 		natstest.Check(t, guest.Leave(t.Context()))
 		time.Sleep(time.Minute)
-		if story := c.story(began); story != "60 host-a did nightly in 1 min" {
+		if story := c.story(began); story != "60 nightly succeeded on host-a in 1 min" {
 			t.Errorf("the history is\n%s", story)
 		}
 		if during, after := c.at(began.Add(time.Second)), c.at(time.Now()); leaders(during) != "host-a" || leaders(after) != "" || len(after.Problems) != 0 {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"iter"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -14,7 +13,6 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
-	"github.com/natsfabric/natsfabric/internal/token"
 )
 
 // A Job is recurring work that one process of the fabric runs at a time: see [election.Election.Once] and
@@ -43,6 +41,10 @@ type Job struct {
 	Success time.Time `json:"success,omitzero"` // when the job last succeeded
 	// LastTook is the duration of the last finished run. In JSON it is in nanoseconds.
 	LastTook time.Duration `json:"last_took,omitempty"`
+	// MedianTook is the median duration of the stored runs that succeeded in one attempt. In JSON it is in nanoseconds.
+	MedianTook time.Duration `json:"median_took,omitempty"`
+	// Slow is set if the job has been running for three times MedianTook, and at least five minutes longer than that.
+	Slow bool `json:"slow,omitempty"`
 	// Rivals are the commands of other jobs that have the same name by mistake, and are skipped.
 	Rivals []string `json:"rivals,omitempty"`
 
@@ -69,13 +71,15 @@ const (
 	Running     Result = "running"
 	Succeeded   Result = "ok"
 	JobFailed   Result = "failed"
+	Canceled    Result = "canceled"    // an operator ended the run; see [election.Election.AskCancel]
 	Interrupted Result = "interrupted" // its process was stopped or could not start it; another process should resume it
 	Crashed     Result = "crashed"     // its process crashed; another process should resume it
 	GivenUp     Result = "given up"    // abandoned after too many crashes in a row
 	Missed      Result = "missed"      // no process was running when the job was due
 )
 
-// Bad reports whether the run did not succeed, and will not be retried before the job's next time.
+// Bad reports whether the run needs attention: it did not succeed, was not canceled on purpose, and will not be retried
+// before the job's next time.
 func (r Result) Bad() bool { return r == JobFailed || r == GivenUp || r == Missed }
 
 // Outcome says how the last run went, and why: "failed: exit code 4". Do not trust it as markup.
@@ -84,7 +88,7 @@ func (j *Job) Outcome() string {
 	case j.Result == JobFailed:
 		return "failed: " + j.Failure
 	case j.Result == Interrupted && j.Failure != "":
-		return "not begun: " + strings.TrimPrefix(j.Failure, election.ErrNotBegun.Error()+": ")
+		return "not started: " + strings.TrimPrefix(j.Failure, election.ErrNotBegun.Error()+": ")
 	}
 	return string(j.Result)
 }
@@ -180,12 +184,35 @@ func jobOf(name string, stored *election.Job, leader fabric.PID, now time.Time) 
 			j.Success = newest(j.Success, r.Ended)
 		}
 	}
+	j.MedianTook = medianDuration(stored.Runs)
+	if running := now.Sub(j.Began); j.Result == Running && j.MedianTook > 0 {
+		j.Slow = running >= slowFactor*j.MedianTook && running >= j.MedianTook+jobLateTolerance
+	}
 	if stored.Since.IsZero() || stored.Next.IsZero() && last.By == "" { // release 0.2.0 stores neither of the two
 		j.Next, j.Overdue = estimateNextCall(stored, now)
 	} else {
 		j.Overdue = !j.Next.IsZero() && now.Sub(j.Next) > jobLateTolerance
 	}
 	return j
+}
+
+// slowFactor is how many times its median duration a job may run before that is a problem.
+const slowFactor = 3
+
+// medianDuration returns the median duration of the typical runs, or 0 if there is none. Failed, resumed and manual runs
+// are left out, because they may have done only a part of the work.
+func medianDuration(runs []election.Run) time.Duration {
+	var durations []time.Duration
+	for _, r := range runs {
+		if Result(r.Result()) == Succeeded && r.Continues.IsZero() && !r.Manual {
+			durations = append(durations, r.Ended.Sub(r.Began))
+		}
+	}
+	if len(durations) == 0 {
+		return 0
+	}
+	slices.Sort(durations)
+	return (durations[(len(durations)-1)/2] + durations[len(durations)/2]) / 2
 }
 
 // The gap between the runs of a monthly job varies between these two.
@@ -245,65 +272,6 @@ func usualPause(pauses []election.Pause, call time.Time) (longest time.Duration)
 		longest = max(longest, daily[(len(daily)-1)/2])
 	}
 	return longest
-}
-
-// exitCodeFailure matches failures that are safe to print.
-var exitCodeFailure = regexp.MustCompile(`^exit code \d+$`)
-
-// judgeJobs reports the problems of all jobs.
-func (f *Fabric) judgeJobs() {
-	for i := range f.Jobs {
-		j := &f.Jobs[i]
-		if token.Check("election", j.Name) != nil {
-			continue
-		}
-		f.judgeRun(j)
-		f.judgeHosts(j)
-		p, look := Problem{Severity: Warning, Election: j.Name}, f.command("cron %s", j.Name)
-		if j.Overdue && j.Result == Running {
-			p.Fix = "if it hangs, end it: " + f.command("resign %s", j.Name)
-			f.addProblem(CodeJobOverrunning, p, look, "%s has been running%s for %s, and is due again", j.Name, onHost(j.By), ago(f.Time.Sub(j.Began)))
-		} else if j.Overdue && !j.resumable {
-			p.Fix = "see whether its hosts are up and still call it; if the job is gone for good, see --forget in fabric-node repair --help"
-			if j.Result == NotRunYet {
-				f.addProblem(CodeJobOverdue, p, look, "%s is overdue: its first run was due %s ago", j.Name, ago(f.Time.Sub(j.Next)))
-			} else {
-				f.addProblem(CodeJobOverdue, p, look, "%s is overdue: it last began %s ago", j.Name, ago(f.Time.Sub(j.Began)))
-			}
-		}
-		if len(j.Rivals) > 0 {
-			p.Fix = "give each job a name of its own"
-			f.addProblem(CodeJobNameClash, p, look, "another job also has the name %s, so one of them is skipped", j.Name)
-		}
-	}
-}
-
-// judgeRun reports a last run that did not succeed.
-func (f *Fabric) judgeRun(j *Job) {
-	p, look := Problem{Severity: Warning, Election: j.Name}, f.command("cron %s", j.Name)
-	p.Fix = "mend the cause, and do the job: " + f.command("cron %s --run", j.Name)
-	if j.Result == JobFailed {
-		log := "its log"
-		if j.By != j.Host && token.CheckPID(j.By) == nil {
-			log = "the log of " + j.By
-		}
-		p.Fix = "read " + log + onHost(j.Host) + ", " + p.Fix
-	}
-	since := func(t time.Time) string { return ago(f.Time.Sub(t)) }
-	switch {
-	case j.Result == JobFailed && exitCodeFailure.MatchString(j.Failure):
-		f.addProblem(CodeJobFailed, p, look, "%s failed%s %s ago with %s", j.Name, onHost(j.By), since(j.Ended), j.Failure)
-	case j.Result == JobFailed:
-		f.addProblem(CodeJobFailed, p, look, "%s failed%s %s ago", j.Name, onHost(j.By), since(j.Ended))
-	case j.Result == GivenUp:
-		f.addProblem(CodeJobAbandoned, p, look, "%s was given up: %d processes ended while they did it, the last%s", j.Name, j.Attempt, onHost(j.By))
-	case j.Result == Missed:
-		f.addProblem(CodeJobMissed, p, look, "%s was missed %s ago: no process was there in time", j.Name, since(j.Due))
-	case j.Result == Interrupted && j.Failure != "":
-		f.addProblem(CodeJobNotStarted, p, look, "%s could not be begun%s %s ago, and nobody else has done it", j.Name, onHost(j.By), since(j.Ended))
-	case j.resumable && j.Result != Running && f.Time.Sub(newest(j.Began, j.Ended)) > jobLateTolerance:
-		f.addProblem(CodeJobInterrupted, p, look, "%s was broken off%s, and nobody goes on with it", j.Name, onHost(j.By))
-	}
 }
 
 func newest(a, b time.Time) time.Time {

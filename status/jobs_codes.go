@@ -9,6 +9,7 @@ const (
 	CodeJobInterrupted      Code = "job_interrupted"       // a run was interrupted, and no process has resumed it
 	CodeJobOverdue          Code = "job_overdue"           // the job should have started again by now
 	CodeJobOverrunning      Code = "job_overrunning"       // a run is still in progress when the next one is due
+	CodeJobSlow             Code = "job_slow"              // a run takes much longer than usual: see [Job].Slow
 	CodeJobNameClash        Code = "job_name_clash"        // two different jobs use one name
 	CodeJobNoHost           Code = "job_no_host"           // no process follows the job's schedule
 	CodeJobScheduleConflict Code = "job_schedule_conflict" // the job's hosts have different schedules or time zones

@@ -43,21 +43,23 @@ func jobEvent(name string, before, now lease.ClaimRecord) (events []Event, isJob
 func jobText(name string, r lease.JobReport) string {
 	switch result := Result(r.Result); {
 	case result == Succeeded:
-		return fmt.Sprintf("%s did %s in %s", r.By, name, span(time.Duration(r.TookMS)*time.Millisecond))
+		return fmt.Sprintf("%s succeeded on %s in %s", name, r.By, span(time.Duration(r.TookMS)*time.Millisecond))
 	case result == JobFailed && exitCodeFailure.MatchString(r.Failure):
 		return fmt.Sprintf("%s failed on %s with %s", name, r.By, r.Failure)
 	case result == JobFailed:
 		return fmt.Sprintf("%s failed on %s: %s", name, r.By, r.Failure)
 	case result == Interrupted && r.Failure != "":
-		return fmt.Sprintf("%s could not begin on %s: %s", name, r.By, strings.TrimPrefix(r.Failure, election.ErrNotBegun.Error()+": "))
+		return fmt.Sprintf("%s could not start on %s: %s", name, r.By, strings.TrimPrefix(r.Failure, election.ErrNotBegun.Error()+": "))
 	case result == Interrupted:
-		return fmt.Sprintf("%s was interrupted on %s, which was told to end", name, r.By)
+		return fmt.Sprintf("%s was interrupted on %s, because its process was stopped", name, r.By)
+	case result == Canceled:
+		return fmt.Sprintf("%s was canceled on %s", name, r.By)
 	case result == GivenUp:
-		return fmt.Sprintf("%s was given up after %d attempts, the last on %s", name, election.MaxAttempts, r.By)
+		return fmt.Sprintf("%s was abandoned after %d attempts, the last on %s", name, election.MaxAttempts, r.By)
 	case result == Missed:
-		return fmt.Sprintf("%s was missed: no process was there in time", name)
+		return fmt.Sprintf("%s was missed: no host was running in time", name)
 	}
-	return fmt.Sprintf("%s was broken off on %s, which died or lost its lease", name, r.By)
+	return fmt.Sprintf("%s was interrupted on %s, because its process crashed or lost its lease", name, r.By)
 }
 
 // span returns how long a job took, for people: "40 s", "12 min", "2 h 5 min".

@@ -141,13 +141,12 @@ func splitSchedule(id string) (schedule, zone string) {
 
 // judgeHosts reports a schedule that no host follows, or on which the hosts disagree.
 func (f *Fabric) judgeHosts(j *Job) {
-	p, show := Problem{Severity: Warning, Election: j.Name}, f.command("cron %s", j.Name)
 	switch {
 	case j.NoHost && !j.Overdue && j.Result != Running && !f.Stalled: // an overdue job has a problem with the same fix
-		p.Fix = "start it on a host"
-		f.addProblem(CodeJobNoHost, p, show, "no host follows the schedule of %s, so it will not run", j.Name)
+		fix := "start the job on a host; if it is retired: " + f.command("job delete %s", j.Name)
+		f.addJobProblem(CodeJobNoHost, j, fix, "no host follows the schedule of %s, so it will not run", j.Name)
 	case j.ScheduleConflict:
-		p.Fix = "restart the hosts with one schedule and time zone; to compare them: " + show
-		f.addProblem(CodeJobScheduleConflict, p, show, "the hosts of %s disagree on its schedule or time zone; that of the host that started last applies", j.Name)
+		f.addJobProblem(CodeJobScheduleConflict, j, "restart the hosts that differ, with the right schedule and --timezone",
+			"the hosts of %s disagree on its schedule or time zone; the setting of the host that started last applies", j.Name)
 	}
 }

@@ -57,7 +57,7 @@ func (f *Fabric) judgePreemptionLoops() {
 	for _, e := range f.Elections {
 		if loop := e.PreemptionLoop; loop != nil && token.Check("election", e.Name) == nil {
 			p := Problem{Severity: Warning, Election: e.Name}
-			p.Fix = "fix its program, then hand over without waiting: " + f.command("transfer %s", e.Name)
+			p.Fix = "fix its program, then hand over without waiting: " + f.command("election transfer %s", e.Name)
 			f.addProblem(CodePreemptionLoop, p, f.command("history %s", e.Name),
 				"%s took over %s %d times and stopped leading within a minute each time; its next takeover is delayed", loop.PID, e.Name, loop.ShortTerms)
 		}

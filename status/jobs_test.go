@@ -34,7 +34,20 @@ func TestJobs(t *testing.T) {
 	}{
 		{"a night like any other", election.Job{Since: at(1, 1), Next: at(3, 3), Runs: ended}, "", at(2, 9), Succeeded, ""},
 		{"in the middle", election.Job{Since: at(1, 1), Next: at(3, 3), Runs: run(func(*election.Run) {})}, "a", at(2, 4), Running, ""},
-		{"no host is there", election.Job{Since: at(1, 1), Next: at(3, 3), Runs: ended}, "", at(3, 4), Succeeded, "x is overdue: it last began 1d ago"},
+		{"twice its usual time", election.Job{Since: at(1, 1), Next: at(3, 3), Runs: run(func(*election.Run) {})}, "a", at(2, 5), Running, ""},
+		{
+			"three times its usual time", election.Job{Since: at(1, 1), Next: at(3, 3), Runs: run(func(*election.Run) {})}, "a", at(2, 6),
+			Running, "x has been running on ams for 3h, but usually takes 1h",
+		},
+		{
+			"many times a short time", election.Job{Runs: []election.Run{{Began: at(1, 3), Ended: at(1, 3).Add(time.Second), Attempt: 1}, {PID: "a", Began: at(2, 3), Attempt: 1}}},
+			"a", at(2, 3).Add(5 * time.Minute), Running, "",
+		},
+		{
+			"canceled", election.Job{Runs: run(func(r *election.Run) { r.Ended, r.Failure, r.Canceled = at(2, 4), "canceled", true })}, "", at(2, 9),
+			Canceled, "",
+		},
+		{"no host is there", election.Job{Since: at(1, 1), Next: at(3, 3), Runs: ended}, "", at(3, 4), Succeeded, "x is overdue: it last started 1d ago"},
 		{
 			"it hangs", election.Job{Since: at(1, 1), Next: at(3, 3), Runs: run(func(*election.Run) {})}, "a", at(3, 4),
 			Running, "x has been running on ams for 1d, and is due again",
@@ -49,26 +62,26 @@ func TestJobs(t *testing.T) {
 		},
 		{
 			"it ends its processes", election.Job{Runs: run(func(r *election.Run) { r.Attempt = election.MaxAttempts })}, "", at(2, 9),
-			GivenUp, "x was given up: 3 processes ended while they did it, the last on ams",
+			GivenUp, "x was abandoned after 3 crashes, the last on ams",
 		},
 		{
 			"nobody goes on", election.Job{Runs: run(func(r *election.Run) { r.Interrupted = at(2, 4) })}, "", at(2, 9),
-			Interrupted, "x was broken off on ams, and nobody goes on with it",
+			Interrupted, "x was interrupted on ams, and no host has resumed it",
 		},
 		{"a trial was stopped", election.Job{Runs: run(func(r *election.Run) { r.Interrupted, r.Manual = at(2, 4), true })}, "", at(2, 9), Interrupted, ""},
 		{
 			"no program", election.Job{Runs: run(func(r *election.Run) { r.Interrupted, r.Failure = at(2, 3), "not found" })}, "", at(2, 4),
-			Interrupted, "x could not be begun on ams 1h ago, and nobody else has done it",
+			Interrupted, "x could not start on ams 1h ago, and no other host has run it",
 		},
 		{
 			"no host was there", election.Job{Since: at(1, 1), Next: at(3, 3), Runs: run(func(r *election.Run) { r.Ended, r.Attempt, r.Failure = at(2, 9), 0, "missed" })},
-			"", at(2, 9), Missed, "x was missed 6h ago: no process was there in time",
+			"", at(2, 9), Missed, "x was missed 6h ago: no host was running in time",
 		},
 		{
 			"two teams", election.Job{Runs: ended, Rivals: []string{"other"}}, "", at(2, 9), Succeeded,
-			"another job also has the name x, so one of them is skipped",
+			"two different jobs are named x, so one of them is skipped",
 		},
-		{"a crontab without hosts", election.Job{Period: 12 * time.Hour, Runs: ended}, "", at(3, 16), Succeeded, "x is overdue: it last began 1d ago"},
+		{"a crontab without hosts", election.Job{Period: 12 * time.Hour, Runs: ended}, "", at(3, 16), Succeeded, "x is overdue: it last started 1d ago"},
 		{"a crontab", election.Job{Period: 12 * time.Hour, Runs: ended}, "", at(3, 4), Succeeded, ""},
 	} {
 		f := &Fabric{Cluster: "c", Env: fabric.DefaultEnv, Time: tt.now, Jobs: []Job{jobOf("x", &tt.stored, tt.leader, tt.now)}}
@@ -76,7 +89,7 @@ func TestJobs(t *testing.T) {
 		var texts []string
 		for _, p := range f.Problems {
 			texts = append(texts, p.Text)
-			if p.Next != "fabric-node cron x -k c -e production" || strings.Contains(p.Fix, "read its log on ams") != (tt.result == JobFailed) {
+			if p.Next != "fabric-node job show x -k c -e production" || strings.Contains(p.Fix, "read its log on ams") != (tt.result == JobFailed) {
 				t.Errorf("%s: the next command is %q, the fix %q", tt.about, p.Next, p.Fix)
 			}
 		}
@@ -161,18 +174,18 @@ func TestJobEvents(t *testing.T) {
 		{lease.ClaimRecord{}, held, ""},
 		{held, held, ""},
 		{held, ended("", "", 0), ""},
-		{held, ended(Succeeded, "", 12*time.Minute+time.Second), "host-a did x in 12 min"},
-		{held, ended(Succeeded, "", 2*time.Hour-time.Second), "host-a did x in 2 h 0 min"},
+		{held, ended(Succeeded, "", 12*time.Minute+time.Second), "x succeeded on host-a in 12 min"},
+		{held, ended(Succeeded, "", 2*time.Hour-time.Second), "x succeeded on host-a in 2 h 0 min"},
 		{held, ended(JobFailed, "exit code 4", 0), "x failed on host-a with exit code 4"},
-		{held, ended(Interrupted, "election: job not begun: no disk", 0), "x could not begin on host-a: no disk"},
-		{held, ended(Missed, "", 0), "x was missed: no process was there in time"},
-		{held, claim("held", 2, nil), "x was broken off on host-a, which died or lost its lease"},
+		{held, ended(Interrupted, "election: job not begun: no disk", 0), "x could not start on host-a: no disk"},
+		{held, ended(Missed, "", 0), "x was missed: no host was running in time"},
+		{held, claim("held", 2, nil), "x was interrupted on host-a, because its process crashed or lost its lease"},
 		{ended(Succeeded, "", 0), after(2, Succeeded), ""},
 		{lease.ClaimRecord{}, after(2, Succeeded), ""},
 		// The recorder has missed the end of a term, or all of it.
 		{held, after(2, ""), ""},
-		{held, after(2, Succeeded), "host-a did x in 0 s"},
-		{ended("", "", 0), after(3, Succeeded), "host-a did x in 0 s"},
+		{held, after(2, Succeeded), "x succeeded on host-a in 0 s"},
+		{ended("", "", 0), after(3, Succeeded), "x succeeded on host-a in 0 s"},
 	} {
 		events, isJob := jobEvent("x", tt.before, tt.now)
 		got := ""

@@ -72,6 +72,9 @@ func (s *snapshot) parse() (err error) {
 	s.electionRecords = make([]electionRecord, 0, len(s.elections))
 	for i, e := range s.elections {
 		claim, foreign := lease.ParseClaim(e)
+		if claim.Deleted && foreign == nil {
+			continue
+		}
 		s.electionRecords = append(s.electionRecords, electionRecord{strings.TrimPrefix(e.Key, lease.KeyElection("")), &s.elections[i], claim, foreign != nil})
 	}
 	slices.SortFunc(s.electionRecords, func(a, b electionRecord) int { return strings.Compare(a.name, b.name) })

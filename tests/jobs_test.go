@@ -169,10 +169,10 @@ func (c *crontabs) night(night string) {
 		c.releases[crontabHosts[c.day%3]]++
 	case "death":
 		codes = []int{-1, 0, 0}
-		c.history = append(c.history, "nightly was broken off on host-")
+		c.history = append(c.history, "nightly was interrupted on host-")
 	case "poison":
-		want, codes, problem = status.GivenUp, []int{-1, -1, -1}, "nightly was given up"
-		c.history = append(c.history, "broken off", "broken off")
+		want, codes, problem = status.GivenUp, []int{-1, -1, -1}, "nightly was abandoned"
+		c.history = append(c.history, "crashed", "crashed")
 	case "fails":
 		want, codes = status.JobFailed, []int{0, 0, 4}
 	case "no host":
@@ -187,7 +187,7 @@ func (c *crontabs) night(night string) {
 	done := c.lines("done")
 	switch {
 	case want == status.Succeeded && len(done) == 1:
-		c.success, c.history = c.day, append(c.history, done[0]+" did nightly in")
+		c.success, c.history = c.day, append(c.history, "nightly succeeded on "+done[0]+" in")
 	case want == status.Succeeded || len(done) > 0:
 		c.t.Fatalf("day %d, %s: the job was done by %v", c.day, night, done)
 	case want == status.JobFailed:
@@ -198,7 +198,7 @@ func (c *crontabs) night(night string) {
 		c.t.Errorf("day %d: a job that sleeps for 0.2 s took %v", c.day, c.took)
 	}
 	if night == "poison" { // the next call, or a person, finds that the last host has died
-		c.history = append(c.history, "broken off")
+		c.history = append(c.history, "crashed")
 		c.mend()
 	}
 }
@@ -208,7 +208,7 @@ func (c *crontabs) mend() {
 	if _, code := c.output("cron", "nightly", "--run", "-i", "person"); code != 0 || !slices.Equal(c.lines("done"), []string{"person"}) {
 		c.t.Fatalf("day %d: --run ends with %d, and the job was done by %v", c.day, code, c.lines("done"))
 	}
-	c.success, c.history = c.day, append(c.history, "person did nightly in")
+	c.success, c.history = c.day, append(c.history, "nightly succeeded on person in")
 	c.compare(status.Succeeded, "")
 }
 
@@ -241,7 +241,7 @@ func (c *crontabs) inStatus(text string, want status.Result, problem string) str
 	}
 	j, done := f.Jobs[0], c.lines("done")
 	c.took = j.LastTook
-	named := len(f.Problems) == 1 && strings.HasPrefix(f.Problems[0].Text, problem) && f.Problems[0].Next == "fabric-node cron nightly -k t -e production"
+	named := len(f.Problems) == 1 && strings.HasPrefix(f.Problems[0].Text, problem) && f.Problems[0].Next == "fabric-node job show nightly -k t -e production"
 	if j.Result != want || c.daysSince(j.Success) != c.day-c.success || len(done) > 0 && j.By != done[0] ||
 		problem == "" && len(f.Problems) > 0 || problem != "" && !named {
 		return text
