@@ -84,7 +84,11 @@ func (a *App) joinAwaitingJetStream(ctx context.Context, cfg fabric.Config, serv
 			return node, err
 		}
 		if !told {
-			a.Note("JetStream does not respond, because the server runs without it or has not connected to its hub yet: retrying for %v", serverWait)
+			how := fmt.Sprint("for ", serverWait)
+			if serverWait >= Forever {
+				how = "until it does"
+			}
+			a.Note("JetStream does not respond, because the server runs without it or has not connected to its hub yet: retrying %s", how)
 		}
 		if pause.For(ctx, RetryEvery) != nil {
 			return nil, err

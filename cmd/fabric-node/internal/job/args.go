@@ -12,6 +12,7 @@ import (
 
 const (
 	leadUsage = "NAME -- COMMAND [ARGUMENT]..."
+	runUsage  = "NAME [-- COMMAND [ARGUMENT]...]"
 	cronUsage = "EXPRESSION NAME -- COMMAND [ARGUMENT]..."
 )
 
@@ -31,14 +32,7 @@ func leadArgs(cmd *cobra.Command, args []string) error {
 func cronArgs(cmd *cobra.Command, args []string) error {
 	usage, dash := cmd.CommandPath()+" "+cronUsage, cmd.ArgsLenAtDash()
 	if now, _ := cmd.Flags().GetBool("run"); now {
-		usage = cmd.CommandPath() + " NAME --run [-- COMMAND [ARGUMENT]...]"
-		switch {
-		case dash == 1:
-			return commandArgs(args[1:], usage)
-		case dash < 0 && len(args) == 1:
-			return nil
-		}
-		return fmt.Errorf("--run takes the name of one job, and no schedule: %s", usage)
+		return runArgs(cmd, args, cmd.CommandPath()+" NAME --run [-- COMMAND [ARGUMENT]...]")
 	}
 	switch {
 	case dash < 0 && len(args) <= 1:
@@ -46,11 +40,22 @@ func cronArgs(cmd *cobra.Command, args []string) error {
 	case dash < 0:
 		return fmt.Errorf("-- is missing before the command: %s", usage)
 	case dash > 2:
-		return fmt.Errorf("%d arguments before --, want 2: put the expression into quotes: %s", dash, usage)
+		return fmt.Errorf("%d arguments before --, want 2: put the expression in quotes: %s", dash, usage)
 	case dash < 2:
 		return fmt.Errorf("EXPRESSION or NAME is missing before --: %s", usage)
 	}
 	return commandArgs(args[2:], usage)
+}
+
+// runArgs checks the arguments of a manual run.
+func runArgs(cmd *cobra.Command, args []string, usage string) error {
+	switch dash := cmd.ArgsLenAtDash(); {
+	case dash == 1:
+		return commandArgs(args[1:], usage)
+	case dash < 0 && len(args) == 1:
+		return nil
+	}
+	return fmt.Errorf("a manual run takes the name of one job, and no schedule: %s", usage)
 }
 
 // commandArgs checks the arguments after --.
@@ -60,7 +65,7 @@ func commandArgs(argv []string, usage string) error {
 		return fmt.Errorf("the command is missing after --: %s", usage)
 	case strings.HasPrefix(argv[0], "-"):
 		flag, _, _ := strings.Cut(argv[0], "=")
-		return fmt.Errorf("%s stands after --, where the command belongs: put the flags of fabric-node before --: %s", flag, usage)
+		return fmt.Errorf("%s comes after --, where the command belongs: put the flags of fabric-node before --: %s", flag, usage)
 	}
 	return nil
 }

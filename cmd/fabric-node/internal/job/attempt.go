@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -40,14 +41,17 @@ func (s *supervisor) useJobDefaults(connectTimeout time.Duration) {
 func (s *supervisor) runAttempt(ctx context.Context, term *election.Term, more ...string) error {
 	run := term.Run()
 	if run.Attempt > 1 {
-		s.app.Note("attempt %d: the process that did %s before has ended in the middle", run.Attempt, s.name)
+		s.app.Note("attempt %d: the previous process crashed while it ran %s", run.Attempt, s.name)
 	}
-	path, closeNote, err := openCheckpointFile(term, s.app.Log.With("election", s.name))
+	if term.Number() == 1 {
+		s.warnOfSimilarFabric(ctx)
+	}
+	path, closeCheckpoint, err := openCheckpointFile(term, s.app.Log.With("election", s.name))
 	if err != nil {
 		return startError{err}
 	}
 	err = s.runCommand(ctx, term, s.name, append(more, "FABRIC_NOTE="+path, "FABRIC_JOB="+run.First().UTC().Format(time.RFC3339Nano))...)
-	closeNote()
+	closeCheckpoint()
 	if exit.Code(err) == exit.Signal+int(syscall.SIGTERM) {
 		_ = pause.For(ctx, shutdownSignalDelay)
 	}
@@ -59,6 +63,25 @@ func (s *supervisor) runAttempt(ctx context.Context, term *election.Term, more .
 		}
 	}
 	return err
+}
+
+// warnOfSimilarFabric is for the first run of a job. A crontab with a typo in -k or -e creates a second fabric, where
+// the job runs a second time. This is logged as an error, so that it also appears with --quiet.
+func (s *supervisor) warnOfSimilarFabric(ctx context.Context) {
+	cluster, env := s.app.Opts.Cluster, s.app.Opts.Env
+	for _, f := range s.app.ListFabrics(ctx) {
+		if f.Env == env && mayBeTypoOf(cluster, f.Cluster) || f.Cluster == cluster && mayBeTypoOf(env, f.Env) {
+			s.app.Log.Error("this is the job's first run in this fabric, and one with a similar name exists; check -k and -e",
+				"fabric", cluster+"/"+env, "similar", f.Cluster+"/"+f.Env)
+			return
+		}
+	}
+}
+
+// mayBeTypoOf reports whether name is close to other, or has the same letters in a different order.
+func mayBeTypoOf(name, other string) bool {
+	letters := func(s string) []byte { return slices.Sorted(slices.Values([]byte(s))) }
+	return name != other && (cli.Nearest(name, []string{other}) != "" || slices.Equal(letters(name), letters(other)))
 }
 
 // A startError says why the command could not be started. It wraps election.ErrNotBegun, so that another

@@ -32,13 +32,13 @@ func openCheckpointFile(term *election.Term, log *slog.Logger) (path string, sto
 	ctx := term.Context()
 	var note []byte
 	if err := term.Last(ctx, &note); err != nil {
-		return "", nil, fmt.Errorf("read the job's note: %w", err)
+		return "", nil, fmt.Errorf("read the job's checkpoint: %w", err)
 	}
 	if path, err = writeTemp(note); err != nil && note == nil { // most jobs never use the file
-		log.Debug("the job can keep no note: set TMPDIR", "err", err)
+		log.Debug("cannot create the checkpoint file: set TMPDIR", "err", err)
 		return os.DevNull, func() {}, nil
 	} else if err != nil {
-		return "", nil, fmt.Errorf("write the job's note: %w; set TMPDIR", err)
+		return "", nil, fmt.Errorf("write the job's checkpoint: %w; set TMPDIR", err)
 	}
 	lastFilled := time.Now()
 	store := func(exited bool) {
@@ -53,9 +53,9 @@ func openCheckpointFile(term *election.Term, log *slog.Logger) (path string, sto
 		}
 		note = content
 		if len(note) > maxCheckpointBytes {
-			log.Error("the note is not stored: keep FABRIC_NOTE below 16 KiB")
+			log.Error("the checkpoint is not stored, because FABRIC_NOTE is larger than 16 KiB")
 		} else if err := term.Note(ctx, note); err != nil {
-			log.Warn("the note is not stored: the next attempt gets the one before", "err", err)
+			log.Warn("the checkpoint is not stored, so the next attempt gets the previous one", "err", err)
 		}
 	}
 	ticking, cancel := context.WithCancel(ctx)
@@ -65,7 +65,7 @@ func openCheckpointFile(term *election.Term, log *slog.Logger) (path string, sto
 			store(false)
 		}
 	})
-	return path, func() { cancel(); wg.Wait(); store(true); os.Remove(path) }, nil
+	return path, func() { cancel(); wg.Wait(); store(true); _ = os.Remove(path) }, nil
 }
 
 // writeTemp returns the path of a new file with data, which only this user can read.
@@ -76,7 +76,7 @@ func writeTemp(data []byte) (string, error) {
 	}
 	_, err = file.Write(data)
 	if err = cmp.Or(err, file.Close()); err != nil {
-		os.Remove(file.Name())
+		_ = os.Remove(file.Name())
 	}
 	return file.Name(), err
 }

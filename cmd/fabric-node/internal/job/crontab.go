@@ -8,6 +8,7 @@ import (
 
 	"github.com/netresearch/go-cron"
 
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 )
 
@@ -32,21 +33,26 @@ func parseSchedule(expression, zone string) (crontab, error) {
 	location, err := time.LoadLocation(zone)
 	switch {
 	case zone == "Local":
-		return crontab{}, exit.Usagef("--timezone Local may differ between the hosts: name the zone, as Europe/Berlin")
+		return crontab{}, exit.Usagef("--timezone Local may differ between the hosts: name the zone, such as Europe/Berlin")
 	case err != nil:
-		return crontab{}, exit.Usagef("--timezone %q is unknown: take a name as Europe/Berlin", zone)
+		return crontab{}, exit.Usagef("--timezone %q is unknown: use a name such as Europe/Berlin", zone)
 	}
 	text := strings.Trim(expression, ` "'`) // systemd units and Windows may pass the quotes on
 	fields := strings.Fields(longNames.ReplaceAllStringFunc(text, func(name string) string { return name[:3] }))
 	if err := checkUnsupportedSyntax(expression, fields); err != nil {
 		return crontab{}, err
 	}
+	if len(fields) == 2 && fields[0] == "@every" { // the parser knows no days, and hosts should agree on 1d and 24h
+		if interval, err := cli.ParseDuration(fields[1]); err == nil {
+			fields[1] = interval.String()
+		}
+	}
 	if len(fields) == 5 {
 		fields[4] = lastWeekday.ReplaceAllString(fields[4], "$1#L")
 	}
 	spec, err := cron.MustNewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Descriptor | cron.Extended).Parse(strings.Join(fields, " "))
 	if err != nil {
-		return crontab{}, exit.Usagef("%q is no schedule: %w", expression, err)
+		return crontab{}, exit.Usagef("%q is not a valid schedule: %w", expression, err)
 	}
 	hourly := fields[0] == "@hourly" || strings.HasPrefix(fields[0], "@every")
 	if len(fields) == 5 {
@@ -54,7 +60,7 @@ func parseSchedule(expression, zone string) (crontab, error) {
 	}
 	c := crontab{strings.Join(fields, " "), spec, location, hourly}
 	if c.Next(time.Now()).IsZero() {
-		return crontab{}, exit.Usagef("%q never comes", expression)
+		return crontab{}, exit.Usagef("%q matches no future time", expression)
 	}
 	return c, nil
 }
@@ -67,15 +73,15 @@ func checkUnsupportedSyntax(expression string, fields []string) error {
 	case strings.Contains(expression, "TZ="):
 		return exit.Usagef("%q: give the time zone as --timezone", expression)
 	case len(fields) == 1 && fields[0] == "@reboot":
-		return exit.Usagef("@reboot is no time that hosts have in common: start the command with fabric-node lead")
+		return exit.Usagef("@reboot differs between hosts: start the command with fabric-node lead")
 	case len(fields) > 0 && fields[0][0] == '@':
 		return nil
 	case len(fields) != 5:
-		return exit.Usagef("%q is no schedule: it has %d fields, and needs 5: minute, hour, day, month, weekday; for seconds, write @every 30s", expression, len(fields))
+		return exit.Usagef("%q is not a valid schedule: it has %d fields, and needs 5: minute, hour, day, month, weekday; for seconds, write @every 30s", expression, len(fields))
 	case jenkinsHash.MatchString(strings.Join(fields, " ")):
-		return exit.Usagef("%q: H, the time that Jenkins chooses, is not taken: write a number", expression)
+		return exit.Usagef("%q: Jenkins's H is not supported: write a number", expression)
 	case !free(fields[2]) && !free(fields[4]):
-		return exit.Usagef("%q names days of the month and of the week: crontabs disagree on what that means; use one of them, or MON#1 for the first Monday", expression)
+		return exit.Usagef("%q names days of the month and of the week: cron implementations disagree on what that means; use one of them, or MON#1 for the first Monday", expression)
 	}
 	return nil
 }

@@ -23,6 +23,7 @@ func TestCrontabs(t *testing.T) {
 		{"0 */2 * * *", "Europe/Berlin", "2027-10-30T23:00:00Z", []string{"2027-10-31T00:00:00Z", "2027-10-31T03:00:00Z"}},
 		{"30 2 * * *", "Europe/Berlin", "2027-10-31T01:10:00Z", []string{"2027-11-01T01:30:00Z"}}, // the run began late
 		{"@every 20m", "Europe/Berlin", "2027-10-31T00:50:00Z", []string{"2027-10-31T01:10:00Z"}},
+		{"@every 1d12h", "UTC", "2027-02-01T00:00:00Z", []string{"2027-02-02T12:00:00Z"}},
 		{"0 3 L * *", "UTC", "2027-02-01T00:00:00Z", []string{"2027-02-28T03:00:00Z", "2027-03-31T03:00:00Z"}},
 		{"0 3 * * MON#1", "UTC", "2027-02-02T00:00:00Z", []string{"2027-03-01T03:00:00Z", "2027-04-05T03:00:00Z"}},
 		{"0 3 * * 5L", "UTC", "2027-02-02T00:00:00Z", []string{"2027-02-26T03:00:00Z"}},
@@ -43,9 +44,9 @@ func TestCrontabs(t *testing.T) {
 		}
 	}
 	for expression, reason := range map[string]string{
-		"0 0 13 * 5": "days of the month and of the week", "61 * * * *": "no schedule", "": "no schedule", "* * * *": "no schedule",
-		"0 0 30 2 *": "never comes", "TZ=UTC 0 3 * * *": "--timezone", "0 3 1-7 * 1": "MON#1", "H 3 * * *": "Jenkins",
-		"0 0 3 * * *": "6 fields", "@reboot": "fabric-node lead", "@": "no schedule", "@manual": "never comes",
+		"0 0 13 * 5": "days of the month and of the week", "61 * * * *": "not a valid schedule", "": "not a valid schedule", "* * * *": "not a valid schedule",
+		"0 0 30 2 *": "no future time", "TZ=UTC 0 3 * * *": "--timezone", "0 3 1-7 * 1": "MON#1", "H 3 * * *": "Jenkins",
+		"0 0 3 * * *": "6 fields", "@reboot": "fabric-node lead", "@": "not a valid schedule", "@manual": "no future time",
 	} {
 		_, err := parseSchedule(expression, "UTC")
 		if err == nil || exit.Code(err) != exit.Usage || !strings.Contains(err.Error(), reason) {

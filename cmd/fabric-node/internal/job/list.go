@@ -3,7 +3,9 @@ package job
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -19,28 +21,71 @@ type jobsObject struct {
 }
 
 type runsObject struct {
-	Name string         `json:"name"`
-	Runs []election.Run `json:"runs"`
-	Job  *status.Job    `json:"job,omitempty"`
+	Name     string           `json:"name"`
+	Runs     []election.Run   `json:"runs"`
+	Job      *status.Job      `json:"job,omitempty"`
+	Problems []status.Problem `json:"problems,omitempty"`
 }
 
-// readJobs returns the jobs that keep accepts, and their problems.
-func readJobs(ctx context.Context, a *cli.App, keep func(name string) bool) (o jobsObject, err error) {
+// readJobs returns all jobs and their problems.
+func readJobs(ctx context.Context, a *cli.App) (jobsObject, error) {
 	f, err := a.ReadStatusOnce(ctx)
 	if err != nil {
-		return o, err
+		return jobsObject{}, err
 	}
-	isJob := func(name string) bool {
-		return keep(name) && slices.ContainsFunc(f.Jobs, func(j status.Job) bool { return j.Name == name })
+	if len(f.Elections) == 0 && f.Epoch == 0 {
+		a.NoteOtherFabrics(ctx)
 	}
-	o.Problems = slices.DeleteFunc(f.Problems, func(p status.Problem) bool { return !isJob(p.Election) })
-	o.Jobs = slices.DeleteFunc(f.Jobs, func(j status.Job) bool { return !keep(j.Name) })
+	o := jobsObject{Jobs: f.Jobs}
+	names := o.names()
+	o.Problems = slices.DeleteFunc(f.Problems, func(p status.Problem) bool { return !slices.Contains(names, p.Election) })
 	return o, nil
 }
 
-// listJobs prints all jobs.
+func (o jobsObject) names() []string {
+	names := make([]string, len(o.Jobs))
+	for i, j := range o.Jobs {
+		names[i] = j.Name
+	}
+	return names
+}
+
+// only returns the job name and its problems. The job is nil if it does not exist.
+func (o jobsObject) only(name string) runsObject {
+	one := runsObject{Name: name, Runs: []election.Run{}}
+	if i := slices.Index(o.names(), name); i >= 0 {
+		one.Job = &o.Jobs[i]
+	}
+	for _, p := range o.Problems {
+		if p.Election == name || slices.Contains(p.Also, name) {
+			one.Problems = append(one.Problems, p)
+		}
+	}
+	return one
+}
+
+// findJob returns the job name without its runs, or an error with exit code 4 if it does not exist.
+func findJob(ctx context.Context, a *cli.App, name string) (runsObject, error) {
+	if err := cli.CheckNames("job", name); err != nil {
+		return runsObject{}, err
+	}
+	all, err := readJobs(ctx, a)
+	o := all.only(name)
+	if err == nil && o.Job == nil {
+		err = a.UnknownName("job", name, all.names())
+	}
+	return o, err
+}
+
+func (o *runsObject) readRuns(ctx context.Context, a *cli.App) error {
+	return observeJob(ctx, a, o.Name, func(_ *election.Election, job election.Job) error {
+		o.Runs = append(o.Runs, job.Runs...)
+		return nil
+	})
+}
+
 func listJobs(ctx context.Context, a *cli.App) error {
-	o, err := readJobs(ctx, a, func(string) bool { return true })
+	o, err := readJobs(ctx, a)
 	switch {
 	case err != nil:
 		return err
@@ -50,62 +95,91 @@ func listJobs(ctx context.Context, a *cli.App) error {
 		a.Note("%s/%s has no jobs; see: fabric-node cron --help", a.Opts.Cluster, a.Opts.Env)
 		return nil
 	}
-	t := screen.NewTable("JOB", "BEGAN", ">TOOK", "BY", "NEXT", "RESULT")
+	t := screen.NewTable("JOB", "STARTED", ">TOOK", "BY", ">HOSTS", "NEXT", "RESULT")
 	for _, j := range o.Jobs {
-		t.Add(j.Name, formatTime(j.Began, shortTimeLayout), formatElapsed(j.Began, j.Ended), j.By, formatTime(j.Next, shortTimeLayout), j.Outcome())
+		hosts := "" // unknown without a schedule, and for hosts of older releases
+		if len(j.Hosts) > 0 || j.NoHost {
+			hosts = strconv.Itoa(len(j.Hosts))
+		}
+		t.Add(j.Name, formatTime(j.Began, shortTimeLayout), formatElapsed(j.Began, j.Ended), j.By, hosts, formatTime(j.Next, shortTimeLayout), j.Outcome())
 	}
 	err = a.List(t)
 	for _, p := range o.Problems {
-		a.Note("%s; see: %s", p.Text, p.Next)
+		a.Note("%s; see: %s", p.Text, a.CompleteAdvice(p.Next))
 	}
 	return err
 }
 
-// listRuns prints the last runs of a job.
-func listRuns(ctx context.Context, a *cli.App, name string) error {
-	o := runsObject{Name: name, Runs: []election.Run{}}
-	err := observeJob(ctx, a, name, func(_ *election.Election, job election.Job) error {
-		o.Runs = append(o.Runs, job.Runs...)
-		return nil
-	})
+// showJob prints the settings of a job, and its last runs.
+func showJob(ctx context.Context, a *cli.App, name string) error {
+	o, err := findJob(ctx, a, name)
+	if err == nil {
+		err = o.readRuns(ctx, a)
+	}
 	if err != nil {
 		return err
 	}
-	now, err := readJobs(ctx, a, func(job string) bool { return job == name })
-	if err != nil {
-		return err
-	}
-	if len(now.Jobs) > 0 {
-		o.Job = &now.Jobs[0]
-	}
-	switch {
-	case !a.Table():
+	if !a.Table() {
 		return a.Object(o)
-	case len(o.Runs) == 0:
-		a.Note("nobody has run %s yet", name)
-	default:
+	}
+	var b strings.Builder
+	for _, line := range describeJob(o.Job) {
+		fmt.Fprintf(&b, "%-10s %s\n", line.label+":", screen.OneLine(line.value))
+	}
+	if len(o.Runs) > 0 {
+		b.WriteString("\n" + runsTable(o).Render(screen.Width(a.Stdout)))
+	}
+	_, err = fmt.Fprint(a.Stdout, b.String())
+	NoteProblems(a, o.Problems)
+	return err
+}
+
+// listRuns is the old form of showJob. It prints only the runs on stdout, and succeeds for an unknown job.
+func listRuns(ctx context.Context, a *cli.App, name string) error {
+	if err := cli.CheckNames("election", name); err != nil {
+		return err
+	}
+	all, err := readJobs(ctx, a)
+	o := all.only(name)
+	if err == nil {
+		err = o.readRuns(ctx, a)
+	}
+	if err != nil {
+		return err
+	}
+	if o.Job == nil {
+		a.Note("there is no job %q; list them: %s", name, a.Command("job list"))
+		a.SuggestName(name, all.names())
+	}
+	if !a.Table() {
+		return a.Object(o)
+	}
+	if len(o.Runs) > 0 {
 		err = a.List(runsTable(o))
 	}
 	if o.Job != nil {
-		tellJob(a, o.Job, now.Problems)
+		for _, line := range describeJob(o.Job)[1:] {
+			a.Note("%s: %s", strings.ToLower(line.label), line.value)
+		}
+		NoteProblems(a, o.Problems)
 	}
 	return err
 }
 
 func runsTable(o runsObject) *screen.Table {
-	t := screen.NewTable("BEGAN", ">TOOK", "HOST", ">ATTEMPT", "RESULT")
+	t := screen.NewTable("STARTED", ">TOOK", "HOST", ">ATTEMPT", "RESULT")
 	for _, r := range o.Runs {
 		result := cmp.Or(r.Failure, r.Result())
 		switch {
 		case o.Job != nil && o.Job.Result == status.Running && o.Job.Began.Equal(r.Began):
 			result = "running"
 		case result == "interrupted":
-			result += ": its process was told to end"
+			result += ": its process was stopped"
 		case result == "crashed":
-			result += ": its process died or lost its lease"
+			result += ": its process was killed or lost its lease"
 		}
 		if r.Manual {
-			result += ", with --run"
+			result += " (manual)"
 		}
 		ended := r.Ended
 		if ended.IsZero() {
@@ -120,29 +194,36 @@ func runsTable(o runsObject) *screen.Table {
 	return t
 }
 
-// tellJob says what a table of runs does not: the command, the next time, and what to do.
-func tellJob(a *cli.App, j *status.Job, problems []status.Problem) {
-	if j.Command != "" {
-		a.Note("command: %s", j.Command)
-	}
-	if j.Schedule != "" {
-		a.Note("schedule: %s", strings.TrimSpace(j.Schedule+" "+j.TimeZone))
+type labeledLine struct{ label, value string }
+
+// describeJob returns what the table of runs does not show, starting with the name. It omits what is unknown.
+func describeJob(j *status.Job) []labeledLine {
+	lines := []labeledLine{{"Job", j.Name}, {"Command", j.Command}, {"Schedule", j.Schedule}, {"Time zone", j.TimeZone}}
+	if j.NoHost {
+		lines = append(lines, labeledLine{"Hosts", "none"})
 	}
 	for _, h := range j.Hosts {
-		a.Note("host: %s on %s, with the schedule %s", h.PID, h.Host, strings.TrimSpace(h.Schedule+" "+h.TimeZone))
+		text := fmt.Sprintf("%s (%s)", h.Host, h.PID)
+		if h.Schedule != j.Schedule || h.TimeZone != j.TimeZone {
+			text += ", standing by with " + strings.TrimSpace(h.Schedule+" "+h.TimeZone)
+		}
+		lines = append(lines, labeledLine{"Host", text})
 	}
-	if !j.Next.IsZero() {
-		a.Note("next run: %s", formatTime(j.Next, time.DateTime+" MST"))
-	}
+	lines = append(lines, labeledLine{"Next run", formatTime(j.Next, time.DateTime+" MST")})
 	for _, rival := range j.Rivals {
-		a.Note("skipped, because it has the same name: %s", rival)
+		lines = append(lines, labeledLine{"Skipped", rival + ", because it has the same name"})
 	}
+	return slices.DeleteFunc(lines, func(l labeledLine) bool { return l.value == "" })
+}
+
+// NoteProblems prints problems and their fixes on stderr, with each advised command on a line of its own.
+func NoteProblems(a *cli.App, problems []status.Problem) {
 	for _, p := range problems {
 		a.Note("%s", p.Text)
 		if before, command, ok := strings.Cut(a.CompleteAdvice(p.Fix), ": fabric-node "); ok {
 			a.Note("%s:", before)
 			a.Note("  fabric-node %s", command)
-		} else {
+		} else if p.Fix != "" {
 			a.Note("%s", p.Fix)
 		}
 	}

@@ -26,6 +26,10 @@ import (
 func runNow(ctx context.Context, a *cli.App, f flags, fs *pflag.FlagSet, name string, argv []string) error {
 	if len(argv) == 0 {
 		err := observeJob(ctx, a, name, func(e *election.Election, job election.Job) error {
+			if job.Since.IsZero() && len(job.Runs) == 0 {
+				all, err := readJobs(ctx, a)
+				return cmp.Or(err, a.UnknownName("job", name, all.names()))
+			}
 			if job.Since.IsZero() {
 				l, err := loadSavedCommand(a, name, job)
 				argv, f.label = l.Argv, cmp.Or(f.label, l.Label)
@@ -44,7 +48,7 @@ func runNow(ctx context.Context, a *cli.App, f flags, fs *pflag.FlagSet, name st
 
 // runManually runs the command as a job, whether it is due or not.
 func (s *supervisor) runManually(ctx context.Context) error {
-	led := s.app.IfSlow("waiting until no other process does %s; if one has crashed in it, that takes its --ttl from now, by default %v", s.name, election.JobLease)
+	led := s.app.IfSlow("waiting for another process to finish %s; if it has crashed, this takes its --ttl, by default %v", s.name, election.JobLease)
 	defer led()
 	_, err := s.elections[0].RunNow(s.member.Context(), func(_ context.Context, term *election.Term) error {
 		led()
@@ -73,14 +77,14 @@ func observeJob(ctx context.Context, a *cli.App, name string, f func(*election.E
 
 // askRun asks a host that follows the schedule to run the job, and waits for the result.
 func askRun(ctx context.Context, a *cli.App, e *election.Election, name string) error {
-	a.Note("asking the hosts of %s to run it, and waiting for its end; its output stays there", name)
+	a.Note("asking the hosts of %s to run it, and waiting for the result; its output stays on that host", name)
 	run, err := e.AskRun(ctx)
-	see := "see: " + a.Command("cron %s", name)
+	see := "see: " + a.Command("job show %s", name)
 	switch {
 	case errors.Is(err, election.ErrNoCandidate):
-		return &exit.Error{Code: exit.NotFound, Err: fmt.Errorf("no process follows the schedule of %s, or only one of 0.2.0", name), Hint: "start one, or " + runHereHint(a, name)}
+		return &exit.Error{Code: exit.NotFound, Err: fmt.Errorf("no host follows the schedule of %s (hosts of release 0.2.0 ignore this request)", name), Hint: "start one, or " + runHereHint(a, name)}
 	case errors.Is(err, election.ErrTaken):
-		return &exit.Error{Code: exit.Failed, Err: fmt.Errorf("%s is running on %s already", name, run.By), Hint: see}
+		return &exit.Error{Code: exit.Failed, Err: fmt.Errorf("%s is already running on %s", name, run.By), Hint: see}
 	case err != nil:
 		return err
 	case run.Result() != "ok":
@@ -88,12 +92,12 @@ func askRun(ctx context.Context, a *cli.App, e *election.Election, name string) 
 	case !a.Table():
 		return a.Object(runsObject{Name: name, Runs: []election.Run{run}})
 	}
-	a.Note("%s did %s in %v", run.By, name, run.Ended.Sub(run.Began).Round(time.Second))
+	a.Note("%s succeeded on %s in %v", name, run.By, run.Ended.Sub(run.Began).Round(time.Second))
 	return nil
 }
 
 func runHereHint(a *cli.App, name string) string {
-	return "run it here: " + a.Command("cron %s --run -- COMMAND", name)
+	return "run it here: " + a.Command("job run %s -- COMMAND", name)
 }
 
 // A savedCommand is a command that this user last passed to lead --once on this host. It is kept in a local
@@ -128,22 +132,19 @@ func (s *supervisor) saveCommand() {
 		err = cmp.Or(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, data, 0o600))
 	}
 	if err != nil {
-		s.app.Log.Debug("cron --run will need the command", "err", err)
+		s.app.Log.Debug("cannot save the command for job run", "err", err)
 	}
 }
 
 // loadSavedCommand returns the saved command if it matches one of the job's runs, and changes to its
 // directory.
 func loadSavedCommand(a *cli.App, name string, job election.Job) (l savedCommand, err error) {
-	if len(job.Runs) == 0 {
-		return l, &exit.Error{Code: exit.NotFound, Err: fmt.Errorf("nobody has run %s yet", name), Hint: "see all jobs: " + a.Command("cron")}
-	}
 	path, err := savedCommandPath(a, name)
 	data, _ := os.ReadFile(path)
 	if err != nil || json.Unmarshal(data, &l) != nil || len(l.Argv) == 0 ||
 		!slices.ContainsFunc(job.Runs, func(r election.Run) bool { return r.Command == cmp.Or(l.Label, redactCommand(l.Argv)) }) {
-		return l, &exit.Error{Code: exit.NotFound, Err: fmt.Errorf("a crontab calls %s, and its command is not known to this user on this host", name),
-			Hint: "type the same as the crontab's user on " + cmp.Or(job.Runs[len(job.Runs)-1].Host, "one of its hosts") + ", or " + runHereHint(a, name)}
+		return l, &exit.Error{Code: exit.NotFound, Err: fmt.Errorf("%s is started by a crontab, and this user has never run its command on this host", name),
+			Hint: "repeat this as the crontab's user on " + cmp.Or(job.Runs[len(job.Runs)-1].Host, "one of its hosts") + ", or " + runHereHint(a, name)}
 	}
 	return l, os.Chdir(l.Dir)
 }

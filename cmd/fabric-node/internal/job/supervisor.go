@@ -92,15 +92,15 @@ func (s *supervisor) checkFlags(fs *pflag.FlagSet) error {
 	case fs.Changed("at-most") && (s.atMost < 1 || s.atMost > seat.Max):
 		return exit.Usagef("--at-most %d: choose between 1 and %d", s.atMost, seat.Max)
 	case s.atMost > 0 && s.period > 0:
-		return exit.Usagef("--at-most and --once exclude each other: to limit jobs, let the COMMAND of each be: fabric-node lead LIMIT --at-most %d -- ...", s.atMost)
+		return exit.Usagef("--at-most and --once cannot be combined; to limit jobs, make this the COMMAND of each: fabric-node lead LIMIT --at-most %d -- ...", s.atMost)
 	case s.preempt && (s.period > 0 || s.atMost > 0):
-		return exit.Usagef("--preempt would break off the running command of --once or --at-most: leave it out")
+		return exit.Usagef("--preempt cannot be combined with --once or --at-most, because it would interrupt a running command")
 	case len(s.label) > maxCommandBytes || s.label != "" && !s.isJob:
 		return exit.Usagef("--label is for jobs (--once, cron), and has at most %d bytes", maxCommandBytes)
 	case !utf8.ValidString(s.label):
 		return exit.Usagef("--label %q is not valid UTF-8: convert it, or use ASCII", s.label)
 	case s.retry && s.stdin:
-		return exit.Usagef("--retry and --stdin: the input can be read once only")
+		return exit.Usagef("--retry and --stdin: the input can be read only once")
 	case s.stdin && screen.IsTerminal(s.app.Stdin):
 		return exit.Usagef("--stdin: a terminal cannot be passed on to another process group; use a file or a pipe")
 	}
@@ -174,7 +174,7 @@ func (s *supervisor) runAsMember(ctx context.Context, ep cli.Endpoint, out *even
 	cfg := s.app.Config(ep, false)
 	cfg.Inbox, cfg.Guest = fabric.Inbox{Off: true}, s.isJob // nobody would read the inbox
 	if s.atMost > 0 {
-		cfg.PID, cfg.Meta = cmp.Or(cfg.PID, fabric.PID(seat.Caller(s.name))), seat.Meta(s.name, s.atMost)
+		cfg.PID, cfg.Meta = cmp.Or(cfg.PID, fabric.PID(seat.Caller(s.name))), seat.MetaWithPriority(s.name, s.atMost, s.priority)
 	}
 	node, err := s.app.JoinWithin(ctx, cfg, cmp.Or(s.connectTimeout, s.app.Opts.Timeout))
 	if err != nil {
@@ -194,7 +194,7 @@ func (s *supervisor) runAsMember(ctx context.Context, ep cli.Endpoint, out *even
 	s.member.End(events.ErrDone)
 	if err := s.member.Wait(ctx); err != nil && result == nil {
 		// The work is done and its outcome is known. The lease expires by itself.
-		s.app.Log.Warn("left in disorder", "err", err)
+		s.app.Log.Warn("could not leave the fabric cleanly; the lease will expire instead", "err", err)
 	}
 	return result
 }
@@ -235,12 +235,12 @@ func (s *supervisor) endExpiredLeaders(node *fabric.Node) {
 
 // waitTimeoutError returns the error for a --wait that has passed.
 func (s *supervisor) waitTimeoutError(err error) error {
-	hint := "see: " + s.app.Command("leader %s", s.name)
+	hint := "see: " + s.app.Command("election show %s", s.name)
 	if s.atMost > 0 {
-		hint = "see who has the seats: " + s.app.Command("status")
+		hint = "see who holds the slots: " + s.app.Command("status")
 	}
 	if errors.Is(err, election.ErrTaken) {
-		return &exit.Error{Code: exit.Timeout, Err: fmt.Errorf("not leading %s: another leads", s.name), Hint: hint}
+		return &exit.Error{Code: exit.Timeout, Err: fmt.Errorf("not leading %s: another process leads", s.name), Hint: hint}
 	}
 	return &exit.Error{Code: exit.Timeout, Err: fmt.Errorf("not leading %s within %v: %w", s.name, s.wait, err), Hint: hint}
 }

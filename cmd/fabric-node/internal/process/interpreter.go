@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
+	"github.com/natsfabric/natsfabric/internal/advice"
 )
 
 // checkInterpreter returns an error if path is a script whose interpreter is missing. The kernel would
@@ -25,13 +26,13 @@ func checkInterpreter(name, path string) error {
 	}
 	program, windows := strings.CutSuffix(words[0], "\r")
 	if windows || strings.HasSuffix(program, "sh") && strings.HasSuffix(words[len(words)-1], "\r") { // a shell refuses "-e\r"
-		return &exit.Error{Code: exit.NoCommand, Err: fmt.Errorf("command %q cannot begin: it has Windows line ends (CRLF), which its interpreter %s does not take", name, program),
-			Hint: "remove them: sed -i 's/\\r$//' " + name}
+		return &exit.Error{Code: exit.NoCommand, Err: fmt.Errorf("command %q cannot start: it has Windows line endings (CRLF), which its interpreter %s does not accept", name, program),
+			Hint: "remove them: sed -i 's/\\r$//' " + advice.Quote(name)}
 	}
 	// env also accepts relative entries in PATH, and has a default if PATH is not set.
 	_, err := exec.LookPath(program)
 	if err != nil && !errors.Is(err, exec.ErrDot) && (filepath.IsAbs(program) || os.Getenv("PATH") != "") {
-		return &exit.Error{Code: exit.NoCommand, Err: fmt.Errorf("command %q cannot begin: its interpreter %q is not found", name, program),
+		return &exit.Error{Code: exit.NoCommand, Err: fmt.Errorf("command %q cannot start: its interpreter %q is not found", name, program),
 			Hint: "install it, or change the first line of " + name}
 	}
 	return nil

@@ -19,7 +19,7 @@ const reapDelay = 50 * time.Millisecond
 // adoptOrphans makes this process a subreaper, so that it inherits the orphans of its commands. Process 1
 // of a container often reaps nothing, and a zombie keeps its process group in existence.
 var adoptOrphans = sync.OnceFunc(func() {
-	unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+	_ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
 })
 
 // execChildren holds the children that os/exec will reap, and that reap must leave alone.
@@ -74,7 +74,7 @@ func reap() {
 	self, own := os.Getpid(), unix.Getpgrp()
 	for _, p := range processTable() {
 		if p.parent == self && p.zombie && p.group != own && !execChildren.pids[p.pid] {
-			unix.Wait4(p.pid, nil, unix.WNOHANG, nil)
+			_, _ = unix.Wait4(p.pid, nil, unix.WNOHANG, nil)
 		}
 	}
 }

@@ -71,7 +71,7 @@ func (tty *terminal) handleStop(c *Child) {
 			tty.lend(c)
 		case !tty.warned:
 			tty.warned = true
-			c.log.Warn("the command is stopped: it asks at the terminal, which others have now; bring fabric-node to the foreground (fg)", "group", c.pid)
+			c.log.Warn("the command is paused, because it needs the terminal; bring fabric-node to the foreground (fg)", "group", c.pid)
 		}
 	case sig == syscall.SIGTSTP && tty.lent: // Ctrl-Z is meant for this process as well
 		tty.takeBack()
@@ -79,7 +79,7 @@ func (tty *terminal) handleStop(c *Child) {
 		if owner, err := unix.IoctlGetInt(tty.fd, unix.TIOCGPGRP); err == nil && owner == unix.Getpgrp() {
 			tty.lend(c)
 		} else {
-			signalGroup(c.pid, sigContinue)
+			_ = signalGroup(c.pid, sigContinue)
 		}
 	}
 }
@@ -90,17 +90,17 @@ func (tty *terminal) lend(c *Child) {
 	}
 	signal.Ignore(syscall.SIGTTOU) // otherwise the kernel pauses this process when it logs or takes the terminal back
 	if err := unix.IoctlSetPointerInt(tty.fd, unix.TIOCSPGRP, c.pid); err != nil {
-		c.log.Warn("the command is stopped: it cannot have the terminal", "group", c.pid, "err", err)
+		c.log.Warn("the command is paused, because it needs the terminal and cannot get it", "group", c.pid, "err", err)
 		return
 	}
 	tty.lent = true
-	signalGroup(c.pid, sigContinue)
+	_ = signalGroup(c.pid, sigContinue)
 }
 
 func (tty *terminal) takeBack() {
 	if tty.lent {
 		tty.lent = false
-		unix.IoctlSetPointerInt(tty.fd, unix.TIOCSPGRP, unix.Getpgrp())
+		_ = unix.IoctlSetPointerInt(tty.fd, unix.TIOCSPGRP, unix.Getpgrp())
 		signal.Reset(syscall.SIGTTOU)
 	}
 }
@@ -110,7 +110,7 @@ func suspendOwnGroup() {
 	continued := make(chan os.Signal, 1)
 	signal.Notify(continued, syscall.SIGCONT)
 	defer signal.Stop(continued)
-	syscall.Kill(0, syscall.SIGTSTP) // another thread may receive the signal a moment later
+	_ = syscall.Kill(0, syscall.SIGTSTP) // another thread may receive the signal a moment later
 	select {
 	case <-continued:
 	case <-time.After(time.Second): // the system does not stop a process group that no shell controls
@@ -119,4 +119,4 @@ func suspendOwnGroup() {
 
 // interruptOwnGroup sends SIGINT to this process's group. It forwards a Ctrl-C that was typed while the
 // command had the terminal, because the script that runs fabric-node must get it too.
-func interruptOwnGroup() { syscall.Kill(0, syscall.SIGINT) }
+func interruptOwnGroup() { _ = syscall.Kill(0, syscall.SIGINT) }

@@ -12,14 +12,14 @@ import (
 	"github.com/natsfabric/natsfabric/status"
 )
 
-func newElections(a *cli.App) *cobra.Command {
+func newElectionList(a *cli.App) *cobra.Command {
 	return &cobra.Command{
-		Use:   "elections",
-		Short: "List the elections and who leads them",
-		Long: `List every election that the fabric has ever had, who leads it, and for how long. A job
-is an election that is led only during a run. This command creates nothing.`,
-		Example: `  fabric-node elections -k shop
-  fabric-node elections -k shop -o json | jq -r '.elections[] | select(.pid == null).name'`,
+		Use:   "list",
+		Short: "List the elections and their leaders",
+		Long: `List all elections with their leaders. Each job is also an election, which has a leader
+only during a run.`,
+		Example: `  fabric-node election list -k shop
+  fabric-node election list -k shop -o json | jq -r '.elections[] | select(.pid == null).name'`,
 		Args: cli.Exactly(0, 0, ""),
 		RunE: a.OneShot(func(ctx context.Context, _ []string) error {
 			f, err := a.ReadStatusOnce(ctx)
@@ -40,7 +40,7 @@ type electionsObject struct {
 	Elections []electionObject `json:"elections"`
 }
 
-// An electionObject has no pid, token and since while nobody leads.
+// An electionObject has no pid, token or since while the election has no leader.
 type electionObject struct {
 	Name      string      `json:"name"`
 	Term      uint64      `json:"term"`
@@ -52,17 +52,21 @@ type electionObject struct {
 	Foreign   bool        `json:"foreign,omitempty"`
 }
 
+func electionObjectOf(e status.Election) electionObject {
+	o := electionObject{Name: e.Name, Term: e.Term, Successor: e.Successor, Foreign: e.Foreign}
+	if e.PID != "" {
+		o.PID, o.Token, o.Since, o.Priority = &e.PID, e.Token, new(e.Since.UTC()), e.Priority
+	}
+	return o
+}
+
 func printElections(a *cli.App, all []status.Election, now time.Time) error {
 	if a.Table() {
 		return electionsTable(a, all, now)
 	}
 	o := electionsObject{a.Opts.Cluster, a.Opts.Env, []electionObject{}}
 	for _, e := range all {
-		x := electionObject{Name: e.Name, Term: e.Term, Successor: e.Successor, Foreign: e.Foreign}
-		if e.PID != "" {
-			x.PID, x.Token, x.Since, x.Priority = &e.PID, e.Token, new(e.Since.UTC()), e.Priority
-		}
-		o.Elections = append(o.Elections, x)
+		o.Elections = append(o.Elections, electionObjectOf(e))
 	}
 	return a.Object(o)
 }

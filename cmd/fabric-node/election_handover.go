@@ -1,0 +1,94 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
+	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/fabric"
+)
+
+func newElectionTransfer(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "transfer NAME [PID]",
+		Short: "Ask the leader to hand over to another candidate",
+		Long: `Ask the leader of the election NAME to hand over to the candidate PID, or to the first
+waiting candidate, and print the new leader. The old leader stops its work first. If it is a
+fabric-node lead without --retry, it exits with code 75.
+
+The exit code is 4 if there is no leader or no such candidate, and 1 if a different process
+took over. It is 5 if the leader needs longer than --timeout to stop its work; the handover
+then continues.`,
+		Example: `  fabric-node election transfer -k shop billing web-2
+  fabric-node election transfer -k shop billing   # to the highest priority`,
+		Args: cli.Exactly(1, 2, "NAME [PID]"),
+		RunE: a.OneShot(func(ctx context.Context, args []string) error {
+			to := fabric.PID("")
+			if len(args) > 1 && args[1] != "" {
+				to = fabric.PID(args[1])
+				if err := cli.CheckNames("pid", args[1]); err != nil {
+					return err
+				}
+			}
+			return askLeader(ctx, a, args[0], func(e *election.Election, ctx context.Context) (election.Leader, error) {
+				l, err := e.AskTransfer(ctx, to)
+				if to == "" && errors.Is(err, election.ErrNoCandidate) {
+					err = fmt.Errorf("%s has no waiting candidate: %w", args[0], election.ErrNoCandidate)
+				}
+				return l, err
+			})
+		}),
+	}
+}
+
+func newElectionResign(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "resign NAME",
+		Short: "Ask the leader to resign",
+		Long: `Ask the leader of the election NAME to resign, and print which process it was. The leader
+stops its work first. If it is still a candidate afterwards, it gives the others a second to
+take over. A fabric-node lead without --retry exits with code 75. A running job is resumed
+on another host; to end the run instead, use job cancel.
+
+The exit code is 4 if there is no leader. It is 5 if the leader needs longer than --timeout
+to stop its work; it then resigns later.`,
+		Example: `  fabric-node election resign -k shop billing`,
+		Args:    cli.Exactly(1, 1, "NAME"),
+		RunE: a.OneShot(func(ctx context.Context, args []string) error {
+			return askLeader(ctx, a, args[0], (*election.Election).AskResign)
+		}),
+	}
+}
+
+// askLeader sends a request to the leader of the election name, and prints the process that ask returns.
+func askLeader(ctx context.Context, a *cli.App, name string, ask func(*election.Election, context.Context) (election.Leader, error)) error {
+	return a.ObserveElection(ctx, name, func(node *fabric.Node, e *election.Election) error {
+		ctx, cancel := context.WithTimeout(ctx, a.Opts.Timeout)
+		defer cancel()
+
+		stop := a.IfSlow("waiting up to %v for the leader of %s to stop its work", a.Opts.Timeout, name)
+		l, err := ask(e, ctx)
+		stop()
+		show := a.Command("election show %s", name)
+		switch {
+		case errors.Is(err, election.ErrNoLeader):
+			return noLeaderError(ctx, a, node, name)
+		case errors.Is(err, election.ErrNoCandidate):
+			return &exit.Error{Code: exit.NotFound, Err: err, Hint: "only a waiting candidate can take over; list them: " + show}
+		case errors.Is(err, context.DeadlineExceeded):
+			return &exit.Error{
+				Code: exit.Timeout,
+				Err:  fmt.Errorf("the leader of %s has not stepped down within %v; the request is not withdrawn, so it may still do so", name, a.Opts.Timeout),
+				Hint: "use a longer --timeout next time; to see the outcome: " + show,
+			}
+		case err != nil:
+			return err
+		}
+		return printLeader(a, name, l)
+	})
+}

@@ -1,0 +1,213 @@
+package job
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/screen"
+	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/fabric"
+)
+
+// New returns the command job, with its verbs.
+func New(a *cli.App) *cobra.Command {
+	return cli.NewNoun("job", "List, show, run, cancel and delete jobs",
+		`A job is a command that one of several hosts runs, on a schedule (fabric-node cron) or
+once per period (fabric-node lead --once).`,
+		newList(a), newShow(a), newRun(a), newCancel(a), newDelete(a))
+}
+
+func newList(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "list",
+		Short: "List the jobs and the result of their last runs",
+		Long: `List all jobs with their last and next runs, in this machine's time zone. HOSTS is the
+number of processes that follow a job's schedule. For a job of lead --once, the next run is
+estimated from earlier ones.`,
+		Example: `  fabric-node job list -k shop
+  fabric-node job list -k shop -o json | jq -r '.jobs[] | select(.result == "failed").name'`,
+		Args: cli.Exactly(0, 0, ""),
+		RunE: a.OneShot(func(ctx context.Context, _ []string) error { return listJobs(ctx, a) }),
+	}
+}
+
+func newShow(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "show NAME",
+		Short: "Show a job's schedule, hosts and last ten runs",
+		Long: `Show the command, schedule, time zone and hosts of the job NAME, and its last ten runs in
+this machine's time zone. ATTEMPT rises with each crash, and restarts at 1 when the command
+writes a new checkpoint. The exit code is 4 if there is no such job.`,
+		Example: `  fabric-node job show -k shop backup`,
+		Args:    cli.Exactly(1, 1, "NAME"),
+		RunE:    a.OneShot(func(ctx context.Context, args []string) error { return showJob(ctx, a, args[0]) }),
+	}
+}
+
+func newRun(a *cli.App) *cobra.Command {
+	var f flags
+	cmd := &cobra.Command{
+		Use:   "run [flags] " + runUsage,
+		Short: "Run a job now, and wait for the result",
+		Long: `Run the job NAME now, whether it is due or not, and wait until it ends.
+
+A job of fabric-node cron runs on one of the hosts that follow its schedule, and its output
+stays there. A job of lead --once runs here, with the command that this user last gave it
+on this host. With -- COMMAND, that command runs here as the job, which may be a new one.
+
+If the last run did not succeed, this run continues from its checkpoint. A manual run does
+not count for --once, and does not move the next scheduled run, except that an @every
+interval restarts.
+
+The exit code is that of the command if it runs here. Otherwise it is 1 if the run failed or
+one is already in progress, and 4 if there is no such job or no host for it.`,
+		Example: `  fabric-node job run -k shop backup
+  fabric-node job run -k shop backup -- /opt/backup.sh --full`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			return runArgs(cmd, args, cmd.CommandPath()+" "+runUsage)
+		},
+
+		DisableFlagsInUseLine: true,
+	}
+	cmd.RunE = a.UntilSignal(func(ctx context.Context, args []string) error {
+		return runNow(ctx, a, f, cmd.Flags(), args[0], args[1:])
+	})
+	cmd.SetFlagErrorFunc(flagError(1, runUsage))
+	cmd.Flags().StringVar(&f.label, "label", "", labelHelp)
+	cmd.Flags().DurationVar(&f.grace, "grace", time.Second, graceHelp)
+	return cmd
+}
+
+func newCancel(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "cancel NAME",
+		Short: "End the current run of a job",
+		Long: `End the current run of the job NAME, on whichever host it runs. The command gets SIGTERM,
+and SIGKILL after that host's --grace. No other host resumes the run, and the job runs again
+at its next time. The checkpoint is kept for job run.
+
+The exit code is 4 if the job does not exist or is not running. It is 5 if the command needs
+longer than --timeout to stop; the cancellation then continues.`,
+		Example: `  fabric-node job cancel -k shop backup`,
+		Args:    cli.Exactly(1, 1, "NAME"),
+		RunE:    a.OneShot(func(ctx context.Context, args []string) error { return cancelRun(ctx, a, args[0]) }),
+	}
+}
+
+func cancelRun(ctx context.Context, a *cli.App, name string) error {
+	return a.ObserveElection(ctx, name, func(_ *fabric.Node, e *election.Election) error {
+		limited, cancel := context.WithTimeout(ctx, a.Opts.Timeout)
+		defer cancel()
+		stop := a.IfSlow("waiting up to %v for %s to stop", a.Opts.Timeout, name)
+		run, err := e.AskCancel(limited)
+		stop()
+		show := a.Command("job show %s", name)
+		switch {
+		case errors.Is(err, election.ErrNotRunning):
+			if _, err := findJob(ctx, a, name); err != nil {
+				return err
+			}
+			return (&exit.Error{Code: exit.NotFound, Err: fmt.Errorf("%s is not running", name)}).See(show)
+		case errors.Is(err, errors.ErrUnsupported):
+			return &exit.Error{Code: exit.Failed, Err: err, Hint: "kill the job's command on " + run.Host}
+		case errors.Is(err, context.DeadlineExceeded):
+			return (&exit.Error{Code: exit.Timeout, Err: fmt.Errorf("%s has not stopped within %v, but may still do so", name, a.Opts.Timeout)}).See(show)
+		case err != nil:
+			return err
+		case !a.Table():
+			return a.Object(runsObject{Name: name, Runs: []election.Run{run}})
+		case !run.Canceled:
+			a.Note("%s ended on %s before it could be canceled: %s", name, run.By, cmp.Or(run.Failure, run.Result()))
+			return nil
+		}
+		_, err = fmt.Fprintf(a.Stdout, "canceled %s on %s after %s\n", name, screen.OneLine(run.By), formatElapsed(run.Began, run.Ended))
+		return err
+	})
+}
+
+func newDelete(a *cli.App) *cobra.Command {
+	var confirm cli.Confirmation
+	cmd := &cobra.Command{
+		Use:   "delete NAME",
+		Short: "Delete a retired job, with its runs and warnings",
+		Long: `Delete the job NAME, with its runs, its checkpoint and its warnings. First stop the
+processes that follow its schedule, and remove it from all crontabs: a later lead --once
+would create the job again and run it at once. Fencing tokens still rise if the name is used
+again.
+
+The exit code is 1 if the job is running or has hosts, and 4 if there is no such job.`,
+		Example: `  fabric-node job delete -k shop backup --dry-run
+  fabric-node job delete -k shop backup --yes`,
+		Args: cli.Exactly(1, 1, "NAME"),
+		RunE: a.OneShot(func(ctx context.Context, args []string) error {
+			if _, err := findJob(ctx, a, args[0]); err != nil {
+				return err
+			}
+			return DeleteElection(ctx, a, confirm, cli.Deletion{Kind: "job", Name: args[0], Contents: "its runs"})
+		}),
+	}
+	confirm.Bind(cmd.Flags())
+	return cmd
+}
+
+// DeleteElection deletes the existing job or election d, unless it is in use. It checks that as an observer before it
+// asks for confirmation, and joins only for the deletion itself.
+func DeleteElection(ctx context.Context, a *cli.App, confirm cli.Confirmation, d cli.Deletion) error {
+	err := a.ObserveElection(ctx, d.Name, func(_ *fabric.Node, e *election.Election) error {
+		ctx, cancel := context.WithTimeout(ctx, a.Opts.Timeout)
+		defer cancel()
+		return e.CheckDelete(ctx)
+	})
+	if err == nil {
+		err = confirm.Delete(ctx, a, d, func(ctx context.Context) error { return joinAndDelete(ctx, a, d.Name) })
+	}
+	if inUse, ok := errors.AsType[*election.InUseError](err); ok {
+		users := make([]string, len(inUse.Users))
+		for i, pid := range inUse.Users {
+			users[i] = string(pid)
+		}
+		return cli.InUse(d.Kind, d.Name, users)
+	}
+	if errors.Is(err, election.ErrNoElection) { // somebody else has just deleted it
+		return a.UnknownName(d.Kind, d.Name, nil)
+	}
+	return err
+}
+
+func joinAndDelete(ctx context.Context, a *cli.App, name string) (err error) {
+	ep, err := a.Endpoint()
+	if err != nil {
+		return err
+	}
+	cfg := a.Config(ep, false)
+	cfg.Inbox, cfg.Guest = fabric.Inbox{Off: true}, true
+	a.Graceful.Store(true) // a signal must not leave the claim held
+	node, err := a.Join(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, a.Leave(ctx, node, a.Opts.Timeout)) }()
+	e, err := election.New(node, election.Config{Name: name, Logger: a.Log})
+	if err != nil {
+		return err
+	}
+	// If the last leader has crashed unnoticed, Delete logs that and waits for its lease, which may be any length.
+	limited, cancel := context.WithTimeout(ctx, a.Opts.Timeout+2*fabric.MaxLease)
+	defer cancel()
+	defer a.IfSlow("deleting %s; if its last leader crashed, this takes that leader's --ttl", name)()
+	if err := e.Delete(limited); err != nil {
+		return a.OrDoctor(err)
+	}
+	if path, err := savedCommandPath(a, name); err == nil {
+		_ = os.Remove(path) // most hosts have none
+	}
+	return nil
+}

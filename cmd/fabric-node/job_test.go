@@ -1,0 +1,117 @@
+//go:build unix
+
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
+	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// startInShop starts a process in the fabric shop. script is its shell command.
+func startInShop(t *testing.T, url, line, script string) *proc {
+	args := append([]string{"-k", "shop", "-s", url}, strings.Fields(line)...)
+	return command(t, append(args, "--", "sh", "-c", script)...).start()
+}
+
+func TestJobDelete(t *testing.T) {
+	t.Parallel()
+	s := natstest.Start(t)
+	shop, node := inShop(t, s.URL()), joinShop(t, s.URL(), "web-1")
+	for name, result := range map[string]error{"monthly": nil, "retired": errors.New("disk full")} {
+		_, _ = must(election.New(node, election.Config{Name: name})).Once(t.Context(), time.Hour, func(context.Context, *election.Term) error { return result })
+	}
+	if now, old := shop(exit.OK, "job ls").stdout("retired", "disk full").out, shop(exit.OK, "cron").out; now != old {
+		t.Errorf("job list prints\n%s\nand cron prints\n%s", now, old)
+	}
+	for _, verb := range []string{"show", "run", "cancel", "delete"} {
+		shop(exit.NotFound, "job "+verb+" retierd").stderr("did you mean retired?", "fabric-node job list -k shop")
+	}
+	shop(exit.OK, "cron retierd").stderr("did you mean retired?")
+	shop(exit.NotFound, "job cancel retired").stderr("not running")
+	shop(exit.Usage, "job delete retired").stderr("--yes")
+	shop(exit.OK, "job delete retired --dry-run").stdout("would delete job retired")
+	shop(exit.OK, "job show retired").stdout("disk full").stderr("fabric-node job run retired")
+	shop(exit.OK, "job delete retired --yes").stdout("deleted job retired")
+	for _, view := range []string{"status -o json", "job list", "election list"} {
+		shop(exit.OK, view).stdout("monthly").nowhere("retired")
+	}
+	shop(exit.NotFound, "job delete retired --yes")
+}
+
+func TestJobRunAndCancel(t *testing.T) {
+	t.Parallel()
+	s := natstest.Start(t)
+	shop := inShop(t, s.URL())
+	host := startInShop(t, s.URL(), "cron -i host-a --timezone Europe/Berlin @yearly backup", "echo started; exec sleep 100")
+	untilPrinted(t, "backup", "job", "list", "-k", "shop", "-s", s.URL(), "-q")
+	shop(exit.OK, "job show backup").stdout("@yearly", "Europe/Berlin", "(host-a)")
+	shop(exit.Failed, "job delete backup --yes").stderr("in use by host-a")
+
+	manual := command(t, "job", "run", "backup", "-k", "shop", "-s", s.URL()).start()
+	host.prints("started")
+	shop(exit.OK, "job cancel backup --timeout 1m").stdout("canceled backup on host-a")
+	manual.exits(exit.Failed)
+	shop(exit.OK, "job show backup -o ndjson").stdout(`"result":"canceled"`).nowhere(`"problems"`)
+
+	// --on-loss does not protect a command from being canceled.
+	once := startInShop(t, s.URL(), "lead report --label report --once 1h --on-loss ignore", "echo started; exec sleep 100")
+	once.prints("started")
+	shop(exit.OK, "job cancel report --timeout 1m")
+	once.exits(exit.Lost)
+	next := startInShop(t, s.URL(), "lead report --label report --once 1h", "exit 9")
+	next.exits(exit.OK)
+	next.prints("was canceled")
+}
+
+func TestFirstRunInAMistypedFabric(t *testing.T) {
+	t.Parallel()
+	s := natstest.Start(t)
+	joinShop(t, s.URL(), "web-1")
+	for name, warns := range map[string]bool{"shpo": true, "blog": false} {
+		p := command(t, "lead", "-q", "-k", name, "-s", s.URL(), "backup", "--once", "1h", "--", "true").start()
+		p.exits(exit.OK)
+		if got := strings.Contains(p.log.String(), "shop/production"); got != warns {
+			t.Errorf("-k %s prints %q, want a warning: %t", name, &p.log, warns)
+		}
+	}
+}
+
+func TestElectionVerbs(t *testing.T) {
+	t.Parallel()
+	s := natstest.Start(t)
+	shop := inShop(t, s.URL())
+	stopped := filepath.Join(t.TempDir(), "stopped")
+	slow := startInShop(t, s.URL(), "lead -i a --ttl 1m --grace 25s billing", `trap 'echo stopping' TERM; echo started; until [ -e `+stopped+` ]; do sleep 0.1; done`)
+	slow.prints("started")
+	next := startInShop(t, s.URL(), "lead -i b --priority 7 billing", "echo started; exec sleep 100")
+	untilPrinted(t, `WAITING.*\nb +\S+ +7`, "election", "show", "billing", "-k", "shop", "-s", s.URL())
+	var shown electionShowObject
+	natstest.Check(t, json.Unmarshal([]byte(shop(exit.OK, "election show billing -o json").out), &shown))
+	if shown.PID == nil || *shown.PID != "a" || len(shown.Candidates) != 1 {
+		t.Errorf("election show prints %+v, want the leader a and one candidate", shown)
+	}
+	for _, verb := range []string{"show", "transfer", "resign", "delete"} {
+		shop(exit.NotFound, "election "+verb+" biling").stderr("did you mean billing?")
+	}
+	shop(exit.Failed, "election delete billing --yes").stderr("in use by a")
+
+	shop(exit.Timeout, "election transfer billing b --timeout 2s").stderr("may still")
+	slow.prints("stopping")
+	natstest.Check(t, os.WriteFile(stopped, nil, 0o600))
+	slow.exits(exit.Lost)
+	next.prints("started")
+	shop(exit.OK, "election resign billing --timeout 1m").stdout("b")
+	shop(exit.OK, "election show billing").stdout("none")
+	shop(exit.OK, "election delete billing --yes")
+	shop(exit.NotFound, "election show billing")
+}
