@@ -47,7 +47,7 @@ type GroupInfo struct {
 func ListGroups(ctx context.Context, node *fabric.Node) ([]GroupInfo, error) {
 	bucket := inside.Host(node).Session.Bucket()
 	keys, err := bucket.Keys(ctx, lease.KeyValue("*", "*"))
-	if err != nil {
+	if err != nil && !errors.Is(err, kv.ErrNoBucket) { // a fabric that does not exist has no groups
 		return nil, fmt.Errorf("consume: list groups: %w", err)
 	}
 	candidates := map[string]bool{} // balance groups store their values under the same prefix
