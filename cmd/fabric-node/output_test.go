@@ -141,7 +141,7 @@ func TestHints(t *testing.T) {
 		{fabric.ErrPermission, "allow"},
 		{fabric.ErrMailboxFull, "fabric-node mail -k shop -e dev"},
 		{&jetstream.APIError{ErrorCode: 10047}, "max_file"},
-		{kv.ErrUnwritable, "room on its disk"},
+		{kv.ErrUnwritable, "free space on its disk"},
 		{fabric.ErrInboxFull, "--mode reliable"},
 		{fabric.ErrTooLarge, "--file"},
 		{fabric.ErrStream, "fabric-node doctor -k shop -e dev"},
