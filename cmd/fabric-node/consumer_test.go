@@ -1,0 +1,68 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
+	"github.com/natsfabric/natsfabric/consume"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+func TestConsumerVerbs(t *testing.T) {
+	t.Parallel()
+	s := natstest.Start(t)
+	shop := inShop(t, s.URL())
+	until := func(pattern, line string) {
+		t.Helper()
+		untilPrinted(t, pattern, append(strings.Fields(line), "-k", "shop", "-s", s.URL())...)
+	}
+	js := natstest.JetStream(t, s.Connect())
+	natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}})
+	for _, customer := range []string{"ada", "bob", "eve"} {
+		natstest.Must(js.Publish(t.Context(), "orders."+customer, nil))(t)
+	}
+	shop(exit.OK, "consumers").stderr("has no consumer groups")
+
+	node := joinShop(t, s.URL(), "worker")
+	c := natstest.Must(consume.Join(t.Context(), node, consume.Config{Stream: "ORDERS", Group: "bills", KeyToken: 2}))(t)
+	var fixed atomic.Bool
+	var handled atomic.Int32
+	go c.Handle(t.Context(), func(_ context.Context, m *consume.Message) error {
+		if m.Key != "eve" && !fixed.Load() {
+			return errors.New("no database")
+		}
+		handled.Add(1)
+		return nil
+	})
+	until(`(?s)members +worker.*no database.*fabric-node consumer skip bills 1 -k shop`, "consumer show bills")
+	shop(exit.OK, "consumer list").stdout("bills", "ORDERS")
+	shop(exit.NotFound, "consumer show bils").stderr("did you mean bills?")
+	shop(exit.NotFound, "consumer show ORDERS").stderr("one of its groups: bills")
+	shop(exit.NotFound, "consume OTHER --group bils").stderr("did you mean bills?")
+	shop(exit.OK, "consume OTHER --group bills").stderr("consumes the stream ORDERS, not OTHER")
+	shop(exit.NotFound, "consumer skip bills 99")
+	shop(exit.Failed, "consumer delete bills --yes").stderr("in use by worker")
+
+	shop(exit.OK, "consumer skip bills 1 --timeout 1m -o ndjson").stdout(`{"group":"bills","action":"skip","seq":1,"count":1}`)
+	shop(exit.OK, "consumer skip bills 2 --timeout 1m").stderr("fabric-node consumer retry bills 2 -k shop")
+	until(`"skipped":\[1,2\]`, "consumer show bills -o ndjson")
+	fixed.Store(true)
+	shop(exit.OK, "consumer retry bills --all --timeout 1m").stderr("retried 2 skipped messages")
+	until(`"skipped":\[\]`, "consumer show bills -o ndjson")
+	if got := handled.Load(); got != 3 {
+		t.Errorf("%d messages were handled, want 3", got)
+	}
+
+	natstest.Check(t, node.Leave(t.Context()))
+	until("would delete consumer bills", "consumer delete bills --dry-run")
+	shop(exit.Usage, "consumer delete bills").stderr("use --yes")
+	shop(exit.OK, "consumer rm bills --yes -o ndjson").stdout(`{"kind":"consumer","name":"bills","dry_run":false}`)
+	shop(exit.OK, "consumer list -o ndjson").stdout(`{"consumers":[]}`)
+	shop(exit.OK, "status -o json").nowhere("bills")
+}
