@@ -55,6 +55,9 @@ type command struct {
 	Attempts   int        `json:"attempts"`
 	From       string     `json:"from"`
 	DeadLetter string     `json:"dead_letter"`
+	Lock       string     `json:"lock"`
+	Limit      int        `json:"limit"`
+	WaitMS     *int       `json:"wait_ms"`
 
 	fields map[string]json.RawMessage // all fields of the line, unparsed
 	data   []byte
@@ -77,12 +80,14 @@ var Forms = map[string][]commandForm{
 	opDone:      {{"re", "error", (*bridge).handleDone}},
 	"campaign":  {{"name", "priority", (*bridge).campaign}},
 	"resign":    {{"name", "", (*bridge).leaveRole}},
+	"acquire":   {{"lock", "limit wait_ms", (*bridge).acquireLock}},
+	"release":   {{"lock", "", (*bridge).leaveRole}},
 	"join":      {{"group", "workers barrier layout", (*bridge).joinGroup}, {"topic", "", (*bridge).joinTopic}},
 	"serve":     {{"service", "", (*bridge).serveService}},
 	"consume":   {{"stream key_token", "group workers attempts from dead_letter", (*bridge).consumeStream}},
 	"leave":     {{"stream", "group", (*bridge).leaveRole}, {"group", "", (*bridge).leaveRole}, {"topic", "", (*bridge).leaveRole}, {"service", "", (*bridge).leaveRole}},
 	opStopped:   {{"re", "", (*bridge).handleStopped}},
-	"valid":     {{"name", "", (*bridge).reportValidity}, {"group", "", (*bridge).reportValidity}},
+	"valid":     {{"name", "", (*bridge).reportValidity}, {"group", "", (*bridge).reportValidity}, {"lock", "", (*bridge).reportValidity}},
 	"put":       {{"name key", "data", (*bridge).putValue}, {"group index key", "data", (*bridge).putValue}},
 	"get":       {{"name key", "", (*bridge).getValue}, {"group key", "", (*bridge).getValue}},
 	"members":   {{"", "", (*bridge).listMembers}},

@@ -20,6 +20,7 @@ type role struct{ kind, name string }
 // Kinds of roles.
 const (
 	roleElection = "election"
+	roleLock     = "lock"
 	roleGroup    = "group"
 	roleTopic    = "topic"
 	roleService  = "service"
@@ -28,7 +29,7 @@ const (
 )
 
 // A grant is something that the program holds exclusively in a role. In a group, index is the group's
-// index. In an election it is 0, for the leadership. For the key of a stream message it is the number of
+// index. For an election or a lock it is 0. For the key of a stream message it is the number of
 // the message's event.
 type grant struct {
 	role

@@ -88,6 +88,8 @@ func (b *bridge) runRole(ctx context.Context, active *activeRole, f func(context
 	switch active.kind {
 	case roleElection:
 		ev.Name = active.name
+	case roleLock:
+		ev.Lock = active.name
 	case roleGroup:
 		ev.Group = active.name
 	case roleStream:
@@ -103,6 +105,8 @@ func (b *bridge) runRole(ctx context.Context, active *activeRole, f func(context
 // role returns the role that a command refers to.
 func (cmd *command) role() role {
 	switch {
+	case cmd.fields["lock"] != nil:
+		return role{roleLock, cmd.Lock}
 	case cmd.Name != "":
 		return role{roleElection, cmd.Name}
 	case cmd.Stream != "":
@@ -187,9 +191,12 @@ func (b *bridge) revokeGrants(active *activeRole, indices []int) {
 	if ev.Re == 0 {
 		return
 	}
-	if active.kind == roleElection {
+	switch active.kind {
+	case roleElection:
 		ev.Name = active.name
-	} else {
+	case roleLock:
+		ev.Lock = active.name
+	default:
 		ev.Group, ev.Indices = active.name, indices
 	}
 	b.emit(ev)
