@@ -12,6 +12,8 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/screen"
+	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
@@ -24,7 +26,7 @@ func newFabricPrune(a *cli.App) *cobra.Command {
 		Short: "Delete the jobs, elections and groups that have not been used for a while",
 		Long: `Delete the jobs, elections and groups that nobody has used for --older-than, such as those
 whose names contain a release number. Everything that they have stored is deleted too, so
-a job that has run can run again. Fencing tokens still rise if a name is used again.
+a job that has run can run again. A job is kept while a host follows its schedule. Fencing tokens still rise if a name is used again.
 
 If the last leader of an election crashed, the first prune only ends its term, and the
 election counts as used at that time. To delete one object by name, use its delete
@@ -99,11 +101,32 @@ func pruneUnused(ctx context.Context, a *cli.App, olderThan time.Duration, dryRu
 	defer func() { err = errors.Join(err, a.Leave(ctx, node, a.Opts.Timeout)) }()
 	defer a.IfSlow("looking for unused elections and groups")()
 	session := inside.Host(node).Session
-	pruned.Elections, err = session.Forget(ctx, lease.Elections, olderThan, dryRun)
+	pruned.Elections, err = session.ForgetExcept(ctx, lease.Elections, olderThan, dryRun, func(ctx context.Context, name string, claim lease.ClaimRecord) (bool, error) {
+		if claim.Deleted {
+			return true, nil
+		}
+		return electionInUse(ctx, node, name)
+	})
 	if err == nil {
-		pruned.Groups, err = session.Forget(ctx, lease.Groups, olderThan, dryRun)
+		pruned.Groups, err = session.ForgetExcept(ctx, lease.Groups, olderThan, dryRun, func(_ context.Context, _ string, claim lease.ClaimRecord) (bool, error) {
+			return claim.Deleted, nil
+		})
 	}
 	return pruned, a.OrDoctor(err)
+}
+
+// electionInUse reports whether an election has a leader, or is a job whose schedule a process follows. The claim of
+// such a job is idle between its runs.
+func electionInUse(ctx context.Context, node *fabric.Node, name string) (bool, error) {
+	e, err := election.New(node, election.Config{Name: name})
+	if err != nil {
+		return true, nil // natsfabric did not write this record, which doctor reports
+	}
+	err = e.CheckDelete(ctx)
+	if _, inUse := errors.AsType[*election.InUseError](err); inUse || errors.Is(err, election.ErrNoElection) {
+		return true, nil
+	}
+	return false, err
 }
 
 // text returns a line for each name.

@@ -50,11 +50,19 @@ func TestFabricVerbs(t *testing.T) {
 	shop(exit.OK, "lead nightly -- true")
 	node := joinShop(t, s.URL(), "web-1")
 	lead(t, node, "billing")
+	host, stopHost := context.WithCancel(t.Context())
+	defer stopHost()
+	var log output
+	go run(host, []string{"cron", "-k", "shop", "-s", s.URL(), "0 3 1 1 *", "yearly", "--", "true"}, strings.NewReader(""), &log, &log)
+	until(t, "next run", log.String)
 
 	shop(exit.OK, "fabric edit --lease 20s").stderr("20s")
-	shop(exit.OK, "fabric prune --older-than 1ns --dry-run").stdout("would delete election nightly").nowhere("billing")
+	shop(exit.OK, "fabric prune --older-than 1ns --dry-run").stdout("would delete election nightly").nowhere("yearly")
 	shop(exit.Usage, "fabric prune --older-than 1ns").stderr("nightly", "use --yes")
 	shop(exit.OK, "fabric prune --older-than 1ns --yes -o ndjson").stdout(`{"dry_run":false,"elections":["nightly"],"groups":[]}`)
+	shop(exit.OK, "fabric prune --older-than 1ns --dry-run").nowhere("nightly")
+	shop(exit.OK, "status -o json").nowhere("nightly")
+	stopHost()
 
 	shop(exit.Failed, "fabric delete --yes").stderr("in use by web-1")
 	natstest.Check(t, node.Leave(context.WithoutCancel(t.Context())))
