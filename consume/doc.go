@@ -39,8 +39,8 @@
 //   - If 200 keys of one partition are stuck, its other keys wait too, because the stored progress lists
 //     every stuck key. A long key counts once more for each 64 bytes.
 //
-// The stuck keys of a group thus take at most about 6.5 MB of the fabric's bucket. If the bucket has a size
-// limit, the number per partition is lowered so that they take at most a quarter of it.
+// The stuck keys of a group thus take at most about 13 MB of the fabric's bucket. If the bucket has a size
+// limit, the number per partition is lowered so that they take about a quarter of it.
 //
 // When members join or leave gracefully, keys resume within about a second. A key with a running handler
 // resumes when that handler has returned. If a process is paused in the middle of a handler, and continues

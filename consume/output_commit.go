@@ -336,7 +336,7 @@ func (oc *outputCommitter) markCommitted(b outputBatch, cursorSeq func(batchPart
 		p.uncommitted = slices.Clone(p.uncommitted[part.handled:])
 		p.committed, p.outputCursorSeq, p.sealSeq = part.cursor, cursorSeq(part), part.sealSeq
 		if !part.cursor.isDelta {
-			p.deltaBase = deltaBase{p.outputCursorSeq, part.cursor.Pending, time.Now()}
+			p.deltaBase = deltaBase{seq: p.outputCursorSeq, pending: part.cursor.Pending, committedAt: time.Now()}
 		}
 		p.dirty = true
 	}

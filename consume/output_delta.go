@@ -18,14 +18,15 @@ const levelDeltaCursors = 4
 // misreading the cursor.
 const deltaSuffix = " (level 4)"
 
-// minKeysPerChange decides whether a delta pays: the cursor must have this many pending keys for each one that differs.
-const minKeysPerChange = 8
+// minDeltaKeys is the number of pending keys from which a cursor is stored as a delta.
+const minDeltaKeys = 8
 
 // A deltaBase is the last full cursor that this owner has committed for a partition. The zero value stands for none.
 type deltaBase struct {
 	seq         uint64 // in the output stream
 	pending     []pendingKey
 	committedAt time.Time
+	changesSent int // the keys that the deltas on this base have listed, in total
 }
 
 // diff returns the keys of pending that the base lacks, and the indexes of the base's keys that pending lacks. A key whose
@@ -69,13 +70,15 @@ func (oc *outputCommitter) needsFullCursor(p *partition) bool {
 	return p.committed.isDelta && (p.removed || !oc.deltasAllowed)
 }
 
-// asDelta returns cur as a delta cursor. ok is false if the full cursor must be stored, or is hardly larger. The caller holds oc.mu.
+// asDelta returns cur as a delta cursor. ok is false if the full cursor must be stored, or should become the new base. The caller holds oc.mu.
 func (oc *outputCommitter) asDelta(p *partition, cur cursor) (delta outputCursor, ok bool) {
-	if !oc.deltasAllowed || p.removed || p.deltaBase.seq == 0 || len(cur.Pending) < minKeysPerChange || !oc.retainsBase(p.deltaBase) {
+	if !oc.deltasAllowed || p.removed || p.deltaBase.seq == 0 || len(cur.Pending) < minDeltaKeys || !oc.retainsBase(p.deltaBase) {
 		return delta, false
 	}
 	added, dropped := p.deltaBase.diff(cur.Pending)
-	if minKeysPerChange*max(len(added), len(dropped)) > len(cur.Pending) {
+	// Each delta repeats the changes of the one before. Once they have cost as much as a full cursor, a new base is cheaper.
+	p.deltaBase.changesSent += max(len(added), len(dropped))
+	if p.deltaBase.changesSent >= len(cur.Pending) {
 		return delta, false
 	}
 	cur.Stream, cur.Pending = cur.Stream+deltaSuffix, added

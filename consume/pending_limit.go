@@ -2,8 +2,9 @@ package consume
 
 import "context"
 
-// storedPendingKeyBytes is the size that is assumed for a pending key in the bucket, with its sequences and its last error.
-const storedPendingKeyBytes = 512
+// storedPendingKeyBytes is the space that is assumed for a pending key in the bucket. With its sequences and its last error,
+// a key has up to about 500 bytes, and the bucket keeps the previous version of a large record for its readers.
+const storedPendingKeyBytes = 1024
 
 // readBucketLimit reads the size limit of the bucket.
 func (c *Consumer) readBucketLimit(ctx context.Context) error {

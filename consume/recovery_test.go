@@ -13,7 +13,6 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -80,12 +79,10 @@ func TestStuckKeysLeaveRoomInBucket(t *testing.T) {
 			return b.record(ctx, m)
 		})
 		time.Sleep(3 * time.Second)
-		size := 0
-		for _, e := range natstest.Must(a.bucket.List(t.Context(), lease.KeyValue("g", "*")))(t) {
-			size += len(e.Value)
-		}
-		if size > bucketBytes/4 {
-			t.Errorf("the group's progress takes %d of %d bytes", size, bucketBytes)
+		info, _, err := a.bucket.Inspect(t.Context())
+		natstest.Check(t, err)
+		if info.State.Bytes > bucketBytes/4 {
+			t.Errorf("%d of the bucket's %d bytes are used", info.State.Bytes, bucketBytes)
 		}
 		down.Store(false)
 		b.await(b.sent)
