@@ -3,12 +3,22 @@ package fabric
 import (
 	"context"
 	"errors"
+	"fmt"
 	"iter"
 	"slices"
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/mail"
 	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/wire"
+)
+
+// Errors of the methods for dead letters.
+var (
+	// ErrNoDeadLetter means that there is no dead letter with that sequence.
+	ErrNoDeadLetter = mail.ErrNoDeadLetter
+	// ErrNotRetryable means that a dead letter was truncated, or was never a valid message.
+	ErrNotRetryable = mail.ErrNotRetryable
 )
 
 // A DeadLetter is a message of Mode [Durable] that its receiver could not handle. It is kept for 30 days in
@@ -32,11 +42,18 @@ type DeadLetter struct {
 	// Cut is the original size of Data if that was truncated, and otherwise 0. Only a message of a plain
 	// NATS client that nearly fills the server's max_payload is truncated.
 	Cut int
+
+	tag wire.Tag // the message's deduplication ID, for RetryDeadLetter
 }
 
 // DeadLetters iterates over the dead letters of the whole fabric, oldest first, with one round trip for
 // each. It ends after the last one, or with an error. It needs [RoleAdmin].
 func (n *Node) DeadLetters(ctx context.Context) iter.Seq2[*DeadLetter, error] {
+	return n.deadLettersFrom(ctx, 0)
+}
+
+// deadLettersFrom is DeadLetters from the sequence first on.
+func (n *Node) deadLettersFrom(ctx context.Context, first uint64) iter.Seq2[*DeadLetter, error] {
 	return func(yield func(*DeadLetter, error) bool) {
 		tp := n.transport
 		if err := tp.mail.CheckStreams(ctx); err != nil {
@@ -45,7 +62,7 @@ func (n *Node) DeadLetters(ctx context.Context) iter.Seq2[*DeadLetter, error] {
 			}
 			return
 		}
-		for m, err := range tp.cfg.mail.DeadLetters(ctx, 0) {
+		for m, err := range tp.cfg.mail.DeadLetters(ctx, first) {
 			if err != nil {
 				yield(nil, explain(err))
 				return
@@ -57,11 +74,76 @@ func (n *Node) DeadLetters(ctx context.Context) iter.Seq2[*DeadLetter, error] {
 	}
 }
 
+// DeadLetter returns the dead letter whose Seq is seq, or an error wrapping [ErrNoDeadLetter]. It needs [RoleAdmin].
+func (n *Node) DeadLetter(ctx context.Context, seq uint64) (*DeadLetter, error) {
+	for d, err := range n.deadLettersFrom(ctx, seq) {
+		if err != nil || d.Seq == seq {
+			return d, err
+		}
+		break
+	}
+	return nil, fmt.Errorf("%w: %d", ErrNoDeadLetter, seq)
+}
+
+// RetryDeadLetter puts d back into its receiver's mailbox, and then deletes the dead letter. d must come from
+// [Node.DeadLetters] or [Node.DeadLetter]. The message keeps its sender, ID, type, header and data, and gets a new set of
+// attempts. If they all fail, it becomes a new dead letter.
+//
+// If the call fails after the message was stored, the dead letter remains, and another call delivers the message a second
+// time. The error may wrap [ErrNotRetryable] or [ErrMailboxFull]; the dead letter remains then, too. RetryDeadLetter needs
+// [RoleAdmin], because it sends under another PID.
+func (n *Node) RetryDeadLetter(ctx context.Context, d *DeadLetter) error {
+	if d == nil || d.Message == nil {
+		return fmt.Errorf("%w: it has no message", ErrNotRetryable)
+	}
+	m, sender := d.Message, n.transport.mail
+	err := sender.CheckStreams(ctx)
+	if err == nil {
+		err = sender.Resend(ctx, mail.Dead{From: string(m.From), To: string(m.To), Header: m.Header, Data: m.Data, Cut: d.Cut, Tag: d.tag})
+	}
+	if err != nil {
+		return fmt.Errorf("retry dead letter %d: %w", d.Seq, explain(err))
+	}
+	if err := n.DeleteDeadLetter(ctx, d.Seq); err != nil && !errors.Is(err, ErrNoDeadLetter) {
+		return fmt.Errorf("the message was resent, but: %w", err)
+	}
+	return nil
+}
+
+// DeleteDeadLetter deletes the dead letter whose Seq is seq. If there is none, the error wraps [ErrNoDeadLetter]. It needs
+// [RoleAdmin].
+func (n *Node) DeleteDeadLetter(ctx context.Context, seq uint64) error {
+	err := n.transport.mail.CheckStreams(ctx)
+	switch {
+	case errors.Is(err, ErrNoMail):
+		err = ErrNoDeadLetter
+	case err == nil:
+		err = n.transport.cfg.mail.DeleteDead(ctx, seq)
+	}
+	if err != nil {
+		return fmt.Errorf("delete dead letter %d: %w", seq, explain(err))
+	}
+	return nil
+}
+
+// PurgeDeadLetters deletes all dead letters whose Seq is at most last. Pass the Seq of the newest one that you have
+// seen, so that dead letters which arrive meanwhile are kept, or math.MaxUint64 to delete all. It needs [RoleAdmin].
+func (n *Node) PurgeDeadLetters(ctx context.Context, last uint64) error {
+	err := n.transport.mail.CheckStreams(ctx)
+	if err == nil {
+		err = n.transport.cfg.mail.PurgeDead(ctx, last)
+	}
+	if err != nil && !errors.Is(err, ErrNoMail) {
+		return fmt.Errorf("purge dead letters: %w", explain(err))
+	}
+	return nil
+}
+
 // deadLetter converts a dead letter to its public form.
 func deadLetter(d mail.Dead) *DeadLetter {
 	return &DeadLetter{
 		Message: &Message{From: PID(d.From), To: PID(d.To), Mode: Durable, ID: d.ID, Type: d.Type, Header: d.Header, Data: d.Data},
-		Subject: d.Subject, Reason: d.Reason, Attempts: d.Attempts, Parked: d.Parked, Seq: d.Seq, Cut: d.Cut,
+		Subject: d.Subject, Reason: d.Reason, Attempts: d.Attempts, Parked: d.Parked, Seq: d.Seq, Cut: d.Cut, tag: d.Tag,
 	}
 }
 

@@ -30,7 +30,8 @@ const (
 	// send as another process. A fabric needs at least one candidate, and two to survive the loss of one.
 	RoleCandidate
 	// RoleAdmin may create the bucket, change its settings and write any record. Only an admin can evict
-	// members of balance groups.
+	// members of balance groups, and read, retry or delete dead letters. To retry one, it may send durable
+	// messages under any PID.
 	RoleAdmin
 )
 
@@ -309,6 +310,7 @@ func (s Scope) controlSubjects(c Config, of wire.Subjects) (p Subjects) {
 	}
 	if s.Role >= RoleAdmin {
 		p.Publish = slices.Concat(p.Publish, needs.Create, needs.Repair, needs.Record, mail.Create, mail.Repair)
+		p.Publish = append(p.Publish, of.MailAll()) // a retried dead letter keeps its sender
 		write(">")
 	}
 	return p

@@ -46,6 +46,7 @@ type Dead struct {
 	Cut      int // the size that Data had if it was cut, otherwise 0
 	Parked   time.Time
 	Seq      uint64
+	Tag      wire.Tag // the message's deduplication ID; zero if it had none
 }
 
 // ReadDead parses a message of the stream of dead letters.
@@ -54,19 +55,12 @@ func ReadDead(s wire.Subjects, m *jetstream.RawStreamMsg) (d Dead) {
 		Header: userHeader(m.Header), Data: m.Data, Parked: m.Time, Seq: m.Sequence,
 		Subject: m.Header.Get(headerSubject), Reason: m.Header.Get(headerReason),
 	}
-	escaped, _ := url.ParseQuery(m.Header.Get(headerEscaped))
-	for name, values := range userHeader(nats.Header(escaped)) {
-		if d.Header == nil {
-			d.Header = nats.Header{}
-		}
-		d.Header[name] = values
-	}
 	d.Attempts, _ = strconv.Atoi(m.Header.Get(headerAttempts))
 	d.Cut, _ = strconv.Atoi(m.Header.Get(headerCut))
 	d.From, d.To, _ = s.ParseDead(m.Subject)
 	if _, end, ok := strings.Cut(m.Header.Get(headerDeadID), "."); ok {
 		t, _ := wire.ParseTag(end)
-		d.ID, d.Type = t.ID, t.Type
+		d.ID, d.Type, d.Tag = t.ID, t.Type, t
 	}
 	return d
 }

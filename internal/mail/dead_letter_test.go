@@ -28,6 +28,7 @@ func TestLevelDeadLetter(t *testing.T) {
 		From: "a", To: "b", ID: 14, Type: "T", Header: nats.Header{"K": {"v"}},
 		Subject: "fab.c1.test.d.b.a", Reason: "no", Attempts: 3, Seq: 4, Cut: 9,
 	}
+	want.Tag, _ = wire.ParseTag("dn0NcE5T.E-sEcReT0123")
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("a dead letter of level 1 is read as %+v, want %+v", got, want)
 	}

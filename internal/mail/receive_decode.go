@@ -2,6 +2,8 @@ package mail
 
 import (
 	"fmt"
+	"maps"
+	"net/url"
 	"strings"
 	"time"
 
@@ -193,6 +195,13 @@ func userHeader(h nats.Header) nats.Header {
 			out = make(nats.Header, len(h))
 		}
 		out[key] = values
+	}
+	if text := h.Get(headerEscaped); text != "" {
+		escaped, _ := url.ParseQuery(text) // keeps the well-formed part
+		if out == nil {
+			out = nats.Header{}
+		}
+		maps.Copy(out, wire.UserHeader(nats.Header(escaped)))
 	}
 	return out
 }
