@@ -14,27 +14,15 @@ import (
 
 	"golang.org/x/net/nettest"
 
-	"github.com/natsfabric/natsfabric/embedded"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/fabric/fabrictest"
 )
 
 // twoNetworks returns the networks of the members "client" and "server", on a server in this process.
 func twoNetworks(t *testing.T) (client, server *network) {
 	t.Helper()
-	srv, err := embedded.Start(t.Context(), embedded.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = srv.Shutdown(context.Background()) })
-	join := func(pid fabric.PID) *network {
-		node, err := fabric.Join(t.Context(), fabric.Config{Cluster: "test", PID: pid, URL: srv.ClientURL()})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { _ = node.Leave(t.Context()) })
-		return newNetwork(node)
-	}
-	return join("client"), join("server")
+	f := fabrictest.New(t)
+	return newNetwork(f.Join("client")), newNetwork(f.Join("server"))
 }
 
 func connect(ctx context.Context, client *network, l net.Listener) (dialed, accepted net.Conn, err error) {

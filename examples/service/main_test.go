@@ -5,30 +5,24 @@ import (
 	"testing"
 	"time"
 
-	"github.com/natsfabric/natsfabric/embedded"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/fabric/fabrictest"
 )
 
-// A unit test with the server in the process: the service is asked to stop while it answers.
-func TestService(t *testing.T) {
+// The service is stopped while it handles a request, and still replies.
+func TestService(t *testing.T) { fabrictest.FakeTime(t, testService) }
+
+func testService(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	srv, err := embedded.Start(ctx, embedded.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer srv.Shutdown(context.Background())
-	asker, err := fabric.Join(ctx, fabric.Config{Cluster: "test", URL: srv.ClientURL()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer asker.Leave(context.Background())
+	f := fabrictest.New(t)
+	asker, cfg := f.Join("asker"), f.Config("service")
 
 	serving, stop := context.WithCancel(ctx)
 	defer stop()
 	ended := make(chan error, 1)
 	go func() {
-		ended <- serve(serving, fabric.Config{Cluster: "test", URL: srv.ClientURL()}, func(ctx context.Context, m *fabric.Message) ([]byte, error) {
+		ended <- serve(serving, cfg, func(ctx context.Context, m *fabric.Message) ([]byte, error) {
 			if string(m.Data) == "Bob" {
 				stop()
 			}
@@ -46,7 +40,7 @@ func TestService(t *testing.T) {
 		if ctx.Err() != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(10 * time.Millisecond) // it is not there yet
+		time.Sleep(10 * time.Millisecond) // the service has not started yet
 	}
 	if _, err := asker.Anycast(ctx, "greet", []byte("Bob")); err != nil {
 		t.Errorf("a request that had begun was lost: %v", err)

@@ -11,8 +11,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/consume"
-	"github.com/natsfabric/natsfabric/embedded"
-	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/fabric/fabrictest"
 )
 
 // The endpoint of ada refuses one event. The events of bob arrive meanwhile. When somebody skips that event, it becomes a dead
@@ -28,9 +27,7 @@ func TestWebhooks(t *testing.T) {
 	}
 	log.SetOutput(io.Discard)
 	defer log.SetOutput(os.Stderr)
-	srv, err := embedded.Start(ctx, embedded.Config{})
-	must(err)
-	defer srv.Shutdown(context.Background())
+	f := fabrictest.New(t) // in real time, because the endpoints use the network
 	posted := make(chan string, 10) // more than there are events
 	endpoints := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if event, _ := io.ReadAll(r.Body); string(event) == "bad" {
@@ -51,16 +48,12 @@ func TestWebhooks(t *testing.T) {
 			t.Fatalf("%q was not posted", want)
 		}
 	}
-	ended := make(chan error, 1)
-	go func() { ended <- run(ctx, fabric.Config{Cluster: "test", URL: srv.ClientURL()}, endpoints.URL+"/") }()
+	ended, cfg := make(chan error, 1), f.Config("webhooks")
+	go func() { ended <- run(ctx, cfg, endpoints.URL+"/") }()
 	defer func() { cancel(); <-ended }()
 
-	node, err := fabric.Join(ctx, fabric.Config{Cluster: "test", PID: "person", URL: srv.ClientURL()})
-	must(err)
-	defer node.Leave(ctx)
-	js, err := node.JetStream(ctx)
-	must(err)
-	defer js.Conn().Close()
+	node, js := f.Join("operator"), f.JetStream()
+	var err error
 	for _, e := range [][2]string{{"ada", "bad"}, {"ada", "next"}, {"bob", "fine"}} {
 		for _, err = js.Publish(ctx, "hooks."+e[0], []byte(e[1])); err != nil && ctx.Err() == nil; { // until the stream is there
 			_, err = js.Publish(ctx, "hooks."+e[0], []byte(e[1]))

@@ -32,12 +32,6 @@ func RunBubble(t *testing.T, name string, f func(t *testing.T, s *Server)) {
 // not before 2000. A store may keep data for a limited time, so its content depends on when it is opened.
 func BubbleAt(t *testing.T, at time.Time, dir string, f func(t *testing.T, s *Server)) {
 	t.Helper()
-
-	// The server has one ticker per process for access times. If it began in a bubble, it would never block
-	// durably there.
-	ats.Register()
-	defer ats.Unregister()
-
 	FakeTime(t, func(t *testing.T) {
 		time.Sleep(time.Until(at)) // this takes no time, because nothing else runs
 		s := newServer(t, &server.Options{DontListen: true, StoreDir: dir})
@@ -51,6 +45,9 @@ func BubbleAt(t *testing.T, at time.Time, dir string, f func(t *testing.T, s *Se
 // passing from one bubble to another.
 func FakeTime(t *testing.T, f func(t *testing.T)) {
 	t.Helper()
+	// The server has one ticker per process for access times, which must not start in a bubble.
+	ats.Register()
+	defer ats.Unregister()
 	emptyPools()
 	defer emptyPools()
 	if Race {
