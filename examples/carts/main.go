@@ -81,8 +81,8 @@ func open(ctx context.Context, cfg fabric.Config) (*shop, error) {
 
 func key(partition int) string { return fmt.Sprint("carts-", partition) }
 
-// save stores the carts of partitions that will move. Other processes get the partitions only after save
-// has returned. To survive a crash as well, call Put now and then.
+// save stores the carts of partitions that are about to move. Other processes get the partitions only after
+// save has returned. To survive a crash as well, also call Put periodically.
 func (s *shop) save(ctx context.Context, partitions []int) {
 	for _, p := range partitions {
 		s.mu.Lock()
@@ -102,7 +102,7 @@ func (s *shop) save(ctx context.Context, partitions []int) {
 	}
 }
 
-// load continues with the carts that the last owner has saved.
+// load restores the carts that the previous owner has saved.
 func (s *shop) load(ctx context.Context, partitions []int) {
 	for _, p := range partitions {
 		carts := map[string][]string{}
@@ -132,7 +132,7 @@ func (s *shop) handle(_ context.Context, customer string, m *fabric.Message) ([]
 	return json.Marshal(carts[customer])
 }
 
-// add asks the process with the customer's cart to put an item into it, and returns the cart.
+// add sends a request to the process that has the customer's cart, and returns the updated cart.
 func (s *shop) add(ctx context.Context, customer, item string) (cart []string, err error) {
 	answer, err := s.group.Request(ctx, customer, []byte(item))
 	if err == nil {

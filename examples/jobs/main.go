@@ -1,5 +1,5 @@
-// Command jobs lets many processes do a list of jobs. All of them work, and the one that leads hands out
-// the jobs. If the leader goes, the next one continues where it stopped. No process has a list of the
+// Command jobs spreads a list of jobs over many processes. All of them work, and the leader also assigns
+// the jobs. If the leader fails, the next one resumes from its checkpoint. No process needs a list of the
 // others.
 //
 //	go run ./examples/jobs &    # as often as you like, on as many machines
@@ -30,7 +30,8 @@ func main() {
 	}
 }
 
-// run works on jobs, and leads when it is this process's turn. It ends when all jobs are done, or with ctx.
+// run works on jobs, and campaigns to be the leader. It returns when all jobs are done, or when ctx is
+// canceled.
 func run(ctx context.Context, cfg fabric.Config, jobs int) error {
 	node, err := fabric.Join(ctx, cfg)
 	if err != nil {
@@ -58,9 +59,9 @@ func run(ctx context.Context, cfg fabric.Config, jobs int) error {
 	})
 }
 
-// handOut gives each job to one of the workers. If the answer is lost, the job is done again.
+// handOut sends each job to one of the workers. If the reply is lost, the job is done again.
 func handOut(ctx context.Context, node *fabric.Node, term *election.Term, jobs int) error {
-	saved, err := term.Get(ctx, "done") // saved by this leader, or by the one before
+	saved, err := term.Get(ctx, "done") // the checkpoint of this leader or an earlier one
 	if err != nil {
 		return err
 	}
@@ -81,7 +82,7 @@ func handOut(ctx context.Context, node *fabric.Node, term *election.Term, jobs i
 		if err := term.Put(ctx, "done", []byte(strconv.Itoa(done))); errors.Is(err, election.ErrFenced) {
 			return err
 		} else if err != nil {
-			log.Print(err) // the next write says how far we are
+			log.Print(err) // the next checkpoint covers this one
 		}
 	}
 	return nil

@@ -1,8 +1,8 @@
-// Command nightly does a job once a night, on one of the hosts whose crontabs start it:
+// Command nightly runs a job once a night, on one of the hosts whose crontabs start it:
 //
 //	0 3 * * * nightly
 //
-// If that host dies during the job, the next one goes on after the last finished step.
+// If that host crashes during the job, another one resumes after the last finished step.
 package main
 
 import (
@@ -26,10 +26,10 @@ func main() {
 	}
 }
 
-// run returns when the job of this night has been done, here or elsewhere.
+// run returns when tonight's job has succeeded, on this host or another.
 func run(ctx context.Context, cfg fabric.Config, job func(context.Context, *election.Term) error) error {
 	called := time.Now()
-	cfg.Guest, cfg.Lease = true, election.JobLease // the job outlasts a minute without a server
+	cfg.Guest, cfg.Lease = true, election.JobLease // this lease lets the job survive a minute without NATS
 	node, err := fabric.Join(ctx, cfg)
 	if err != nil {
 		return err
@@ -39,7 +39,7 @@ func run(ctx context.Context, cfg fabric.Config, job func(context.Context, *elec
 	if err != nil {
 		return err
 	}
-	done, err := e.OnceAt(ctx, called, 12*time.Hour, job) // half the time between two nights
+	done, err := e.OnceAt(ctx, called, 12*time.Hour, job) // half the time between runs: a late host skips tonight's, and tomorrow's is allowed
 	if err != nil {
 		return err
 	}
@@ -47,7 +47,7 @@ func run(ctx context.Context, cfg fabric.Config, job func(context.Context, *elec
 	return nil
 }
 
-// backup stops when ctx ends: then another host may begin.
+// backup must stop when ctx is canceled, because another host may then start it.
 func backup(ctx context.Context, term *election.Term) error {
 	file, err := election.Step(ctx, term, "dump", func(ctx context.Context) (string, error) {
 		return "dump-" + term.Run().First().Format(time.DateOnly), work(ctx)

@@ -38,22 +38,22 @@ func run(ctx context.Context, url, ca, name, password string) error {
 	node, err := fabric.Join(ctx, fabric.Config{
 		Cluster: "shop",
 		PID:     fabric.PID(name),  // the server knows the permissions of this name
-		Role:    fabric.RoleMember, // ask only for what the permissions allow
+		Role:    fabric.RoleMember, // request only what the permissions allow
 		URL:     url,
 		NATS: []nats.Option{
 			nats.RootCAs(ca),              // the authority that has signed the server's certificate
 			nats.UserInfo(name, password), // or nats.UserCredentials("web-1.creds")
 		},
-		Inbox: fabric.Inbox{MembersOnly: true}, // refuse messages from clients that are no members
+		Inbox: fabric.Inbox{MembersOnly: true}, // refuse messages from clients that are not members
 	})
 	if err != nil {
 		return err
 	}
 	err = node.Handle(ctx, 4, func(_ context.Context, m *fabric.Message) ([]byte, error) {
-		return fmt.Appendf(nil, "hello %s, said %s", m.From, name), nil // the server checks that From is right
+		return fmt.Appendf(nil, "hello %s, said %s", m.From, name), nil // the server's permissions guarantee From
 	})
 	if ctx.Err() != nil {
-		err = nil // Handle has ended because ctx has
+		err = nil // Handle returned because ctx was canceled
 	}
 	return errors.Join(err, node.Leave(ctx))
 }

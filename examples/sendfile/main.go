@@ -66,13 +66,13 @@ func send(ctx context.Context, node *fabric.Node, to, path string) error {
 		}
 	}()
 	if _, err := io.Copy(out, file); err != nil {
-		_ = out.Abort() // then the receiver does not keep the file; err says more
+		_ = out.Abort() // makes the receiver discard the file; err is the more useful error
 		return err
 	}
 	return out.Close()
 }
 
-// receive takes one file after another, until ctx ends.
+// receive stores one file after another, until ctx is canceled.
 func receive(ctx context.Context, node *fabric.Node, _, dir string) error {
 	for {
 		in, err := node.AcceptStream(ctx)
@@ -92,20 +92,20 @@ func receive(ctx context.Context, node *fabric.Node, _, dir string) error {
 	}
 }
 
-// keep writes a stream to a file in dir. The file gets its name when it is complete.
+// keep writes a stream to a file in dir. The file gets its final name only when it is complete.
 func keep(in *fabric.InStream, dir string) error {
 	part, err := os.CreateTemp(dir, ".part-*")
 	if err != nil {
 		return err
 	}
-	defer os.Remove(part.Name()) // a complete file has its second name by then
+	defer os.Remove(part.Name()) // a complete file has been linked to its final name by then
 	if _, err := io.Copy(part, in); err != nil {
 		return errors.Join(err, part.Close())
 	}
 	if err := part.Close(); err != nil {
 		return err
 	}
-	// The sender has chosen the name. Without Base, it could lead out of dir. If there is a file with that
-	// name, Link fails.
+	// The sender chose the name, so Base keeps it from escaping dir. Link fails instead of overwriting an
+	// existing file.
 	return os.Link(part.Name(), filepath.Join(dir, filepath.Base(in.Name)))
 }

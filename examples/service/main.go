@@ -1,5 +1,5 @@
-// Command service answers requests until it gets INT or TERM. Then it finishes the requests that it has
-// got. Start as many processes as you like: each request goes to one of them.
+// Command service handles requests until it receives SIGINT or SIGTERM, and then finishes those that it has
+// accepted. Start as many processes as you like: each request goes to one of them.
 //
 //	go run ./examples/service &
 //	fabric-node anycast -k shop greet Ada
@@ -27,14 +27,14 @@ func main() {
 	}
 }
 
-// serve answers requests with handle. When ctx ends, it answers the requests that have come, and returns.
+// serve handles requests until ctx is canceled, and then finishes those that have already arrived.
 func serve(ctx context.Context, cfg fabric.Config, handle func(context.Context, *fabric.Message) ([]byte, error)) error {
 	node, err := fabric.Join(ctx, cfg)
 	if err != nil {
 		return err
 	}
 	log.Printf("%s serves greet", node.PID())
-	lasting := context.WithoutCancel(ctx) // the handlers go on while the node drains
+	lasting := context.WithoutCancel(ctx) // the handlers continue while the node drains
 	served := make(chan error, 1)
 	go func() { served <- node.Serve(lasting, "greet", 8, handle) }()
 	select {
@@ -43,7 +43,7 @@ func serve(ctx context.Context, cfg fabric.Config, handle func(context.Context, 
 	}
 	limited, cancel := context.WithTimeout(lasting, 20*time.Second)
 	defer cancel()
-	return errors.Join(err, node.Drain(limited)) // Drain takes no new requests, waits for the others, and ends Serve
+	return errors.Join(err, node.Drain(limited)) // Drain stops new requests, waits for the accepted ones, and ends Serve
 }
 
 // greet handles one request.

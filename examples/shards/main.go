@@ -39,7 +39,7 @@ func main() {
 	}
 }
 
-// run calls do for the items of each shard that this process has, one after another, until ctx ends.
+// run calls do for the items of each shard that this process has, in order, until ctx is canceled.
 func run(ctx context.Context, cfg fabric.Config, do func(shard, n int)) error {
 	node, err := fabric.Join(ctx, cfg)
 	if err != nil {
@@ -112,7 +112,7 @@ func (w *worker) work(ctx context.Context, shard int) error {
 		if errors.Is(err, balance.ErrNotHeld) {
 			return err
 		} else if err != nil {
-			log.Printf("shard %d: %v", shard, err) // the next write says how far we are
+			log.Printf("shard %d: %v", shard, err) // the next checkpoint covers this one
 		}
 	}
 	return nil

@@ -29,12 +29,12 @@ func main() {
 	}
 }
 
-// watch prints every member that is there, and then each change, until ctx ends.
+// watch prints the current members, and then each change, until ctx is canceled.
 func watch(ctx context.Context, nats, cluster string, w io.Writer) error {
 	node, err := fabric.Join(ctx, fabric.Config{
 		Cluster: cluster,
 		Login:   login.Context(nats),
-		Role:    fabric.RoleObserver, // an observer only looks: it is no member, and sees the last member's end up to 15 s late
+		Role:    fabric.RoleObserver, // an observer is no member; it learns of the last member's exit up to 15 s late
 	})
 	if err != nil {
 		return err

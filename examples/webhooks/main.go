@@ -1,10 +1,10 @@
-// Command webhooks posts the events of each customer to that customer's endpoint, in order. If an endpoint is down, only
-// its own events wait. An event that is refused 20 times goes to the stream DEAD.
+// Command webhooks posts each customer's events to that customer's endpoint, in order. If an endpoint is
+// down, only its own events wait. An event that fails 20 times goes to the stream DEAD.
 //
-//	go run ./examples/webhooks &                  # as often as you like, on as many machines
-//	nats pub hooks.ada '{"paid":17}'              # is posted to http://localhost:8080/ada
-//	fabric-node consume -k shop HOOKS             # who is stuck, since when, and why
-//	fabric-node consume -k shop HOOKS --skip 1    # give an event up; --retry 1 brings it back
+//	go run ./examples/webhooks &                # as often as you like, on as many machines
+//	nats pub hooks.ada '{"paid":17}'            # is posted to http://localhost:8080/ada
+//	fabric-node consumer show -k shop HOOKS     # who is stuck, since when, and why
+//	fabric-node consumer skip -k shop HOOKS 1   # skip an event; consumer retry brings it back
 package main
 
 import (
@@ -36,7 +36,7 @@ func main() {
 	}
 }
 
-// run posts events until ctx ends. The endpoint of a customer is base and the customer's name.
+// run posts events until ctx is canceled. A customer's endpoint is base followed by the customer's name.
 func run(ctx context.Context, cfg fabric.Config, base string) error {
 	node, err := fabric.Join(ctx, cfg)
 	if err != nil {
@@ -67,7 +67,7 @@ func run(ctx context.Context, cfg fabric.Config, base string) error {
 	})
 }
 
-// post posts one event. Its error is what people see when the customer is stuck.
+// post posts one event. Operators see its error when the customer's events are stuck.
 func post(ctx context.Context, endpoint string, m *consume.Message) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
@@ -75,7 +75,7 @@ func post(ctx context.Context, endpoint string, m *consume.Message) error {
 	if err != nil {
 		return err
 	}
-	req.Header.Set("Idempotency-Key", fmt.Sprint(m.Sequence)) // after a crash, an event can come again
+	req.Header.Set("Idempotency-Key", fmt.Sprint(m.Sequence)) // an event can be redelivered after a crash
 	answer, err := http.DefaultClient.Do(req)
 	if err != nil {
 		return err

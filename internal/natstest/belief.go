@@ -7,10 +7,10 @@ import (
 	"time"
 )
 
-// A Belief is a period in which one process believed that it led.
+// A LeaderPeriod is a period in which one process believed that it was the leader.
 type Belief struct {
 	PID         string
-	Bucket      int // how many buckets were lost before this period; each bucket counts its terms anew
+	Bucket      int // how many buckets were lost before this period; terms restart in each
 	Term, Token uint64
 	From, To    time.Time
 }
@@ -19,20 +19,19 @@ func (b Belief) String() string {
 	return fmt.Sprintf("%s term %d token %d from %s to %s", b.PID, b.Term, b.Token, b.From.Format("15:04:05.000"), b.To.Format("15:04:05.000"))
 }
 
-// InOrder returns the beliefs in the order in which they began. In fake time, many begin at the same
-// instant. These are in the order of their tokens.
+// InOrder returns the periods sorted by their start. Periods that start at the same instant, as many do in
+// fake time, are sorted by token.
 func InOrder(history []Belief) []Belief {
 	return slices.SortedFunc(slices.Values(history), func(a, b Belief) int {
 		return cmp.Or(a.From.Compare(b.From), cmp.Compare(a.Token, b.Token))
 	})
 }
 
-// CheckBeliefs returns what is wrong with the history of one election: beliefs that overlap, a term with
-// two holders, and tokens or terms that do not rise. For a belief that overlaps others, it names the one of
-// them that ends last.
+// CheckLeaderPeriods returns the violations in the history of one election: overlapping periods, and tokens
+// or terms that do not rise. If a period overlaps several others, it reports the one that ends last.
 func CheckBeliefs(history []Belief) (wrong []string) {
 	byStart := InOrder(history)
-	var last Belief // the belief that ends last, of those so far
+	var last Belief // the period that ends last so far
 	for i, b := range byStart {
 		if b.To.Before(b.From) {
 			wrong = append(wrong, fmt.Sprintf("ends before it begins: %v", b))
@@ -56,7 +55,8 @@ func CheckBeliefs(history []Belief) (wrong []string) {
 	return wrong
 }
 
-// Leaderless returns the moments in healed after which nobody led for longer than bound.
+// Leaderless returns a violation for each time in healed after which there was no leader for longer than
+// bound.
 func Leaderless(history []Belief, healed []time.Time, bound time.Duration) (wrong []string) {
 	for _, at := range healed {
 		leads := func(b Belief) bool { return !b.From.After(at.Add(bound)) && b.To.After(at) }

@@ -8,9 +8,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// The functions of this file do what a plain client or an administrator does to set a test up.
+// The functions of this file set up a test, as a plain client or an administrator would.
 
-// succeed fails the test if f, which waits for the server, returns an error.
+// succeed calls f with a timeout, and fails the test if it returns an error.
 func succeed[T any](t testing.TB, what string, f func(context.Context) (T, error)) T {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), patience)
@@ -51,7 +51,7 @@ func Subscribe(t testing.TB, nc *nats.Conn, subject string, f nats.MsgHandler) {
 	Flush(t, nc)
 }
 
-// Request returns when somebody has answered.
+// Request returns when a reply has arrived.
 func Request(t testing.TB, nc *nats.Conn, subject string, data []byte) {
 	t.Helper()
 	succeed(t, subject, func(ctx context.Context) (*nats.Msg, error) { return nc.RequestWithContext(ctx, subject, data) })
@@ -76,7 +76,7 @@ func Stream(t testing.TB, js jetstream.JetStream, name string) jetstream.Stream 
 	return succeed(t, "stream "+name, func(ctx context.Context) (jetstream.Stream, error) { return js.Stream(ctx, name) })
 }
 
-// CreateStream makes a stream.
+// CreateStream creates a stream.
 func CreateStream(t testing.TB, js jetstream.JetStream, cfg jetstream.StreamConfig) jetstream.Stream {
 	t.Helper()
 	return succeed(t, "create "+cfg.Name, func(ctx context.Context) (jetstream.Stream, error) { return js.CreateStream(ctx, cfg) })

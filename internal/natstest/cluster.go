@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	// formTimeout limits every wait for the cluster to agree. The first formation needs all servers, and
-	// sometimes takes more than five seconds.
+	// formTimeout limits each wait for the cluster. Forming it needs all servers, and sometimes takes more
+	// than five seconds.
 	formTimeout = 90 * time.Second
 	// apiTimeout limits the time for one request to the cluster.
 	apiTimeout = 3 * time.Second
@@ -41,7 +41,7 @@ type Cluster struct {
 	conns []*nats.Conn
 }
 
-// A node is one member. Its files, name and ports stay when its server ends.
+// A node is one server of a cluster. Its files, name and ports survive a restart.
 type node struct {
 	name        string
 	dir         string
@@ -53,19 +53,18 @@ type node struct {
 	index       int
 }
 
-// host runs the server of one node: in this process or in one of its own.
+// A host runs the server of one node, in this process or in its own.
 type host interface {
 	// start returns when the server accepts connections.
 	start() error
-	// stop ends the server in an orderly way, and kill does not. Both return when it is down.
+	// stop shuts the server down cleanly, and kill does not. Both return when it is down.
 	stop()
 	kill()
 	logs() string
 }
 
 // StartCluster starts n servers in this process, and returns when they have formed a cluster.
-// [Cluster.Kill] stops such a server in an orderly way. To end servers without warning, use
-// [StartProcesses].
+// [Cluster.Kill] can only shut such a server down cleanly. To crash servers, use [StartProcesses].
 func StartCluster(t testing.TB, n int) *Cluster {
 	t.Helper()
 	return newCluster(t, n, Setup{}, func(nd *node) host { return &inProcess{conf: nd.conf, log: &log{}} })
@@ -81,7 +80,7 @@ func StartProcesses(t testing.TB, n int) *Cluster {
 func newCluster(t testing.TB, n int, setup Setup, newHost func(*node) host) *Cluster {
 	t.Helper()
 	c := &Cluster{t: t, setup: setup}
-	t.TempDir() // is removed after close, which reads the logs
+	t.TempDir() // registered first, so the directory is removed after close has read the logs
 	t.Cleanup(c.close)
 	var err error
 	for range 3 { // another process may take a port before we do
@@ -95,7 +94,7 @@ func newCluster(t testing.TB, n int, setup Setup, newHost func(*node) host) *Clu
 	return nil
 }
 
-// form makes n nodes and starts them.
+// form creates n nodes and starts them.
 func (c *Cluster) form(n int, newHost func(*node) host) error {
 	ports, err := freePorts(3 * n)
 	if err != nil {
@@ -147,8 +146,8 @@ jetstream { store_dir: %q, max_memory_store: 256MB, max_file_store: 1GB, sync_in
 	return os.WriteFile(nd.conf, []byte(conf), 0o600)
 }
 
-// cluster returns the part of the configuration about the other members. A server by itself has no such
-// part, because it would wait for them.
+// clusterConfig returns the cluster block of the configuration. A single server gets none, because it would
+// wait for peers.
 func (nd *node) cluster(routes []string, setup Setup) string {
 	if len(routes) == 1 {
 		return ""
@@ -184,17 +183,16 @@ func (c *Cluster) Connect(opts ...nats.Option) *nats.Conn {
 	return nc
 }
 
-// Monitor returns the address at which server i answers HTTP.
+// Monitor returns the HTTP monitoring address of server i.
 func (c *Cluster) Monitor(i int) string { return fmt.Sprint("127.0.0.1:", c.nodes[i].monitor) }
 
 // PID is the process of member i.
 func (c *Cluster) PID(i int) int { return c.nodes[i].host.(*process).cmd.Process.Pid }
 
-// Kill ends member i without warning, with SIGKILL if it is a process, and returns
-// when it is gone. Killing twice is harmless.
+// Kill crashes member i, with SIGKILL if it is a process, and returns when it is gone. It is idempotent.
 func (c *Cluster) Kill(i int) { c.end(i, host.kill) }
 
-// Stop ends member i in an orderly way and returns when it is down.
+// Stop shuts member i down cleanly, and returns when it is down.
 func (c *Cluster) Stop(i int) { c.end(i, host.stop) }
 
 // Start starts member i again, on the store it had. It returns when the server
@@ -273,10 +271,9 @@ func (c *Cluster) running() (nodes []*node) {
 	return nodes
 }
 
-// WaitReady waits until every running member takes part. Then each member answers and is healthy, its
-// replicas are current, and a stream can be made with a replica on each of them, or on five. WaitReady
-// needs a majority. The test may then let the next member fail. A member that still catches up does not
-// count for a majority.
+// WaitReady waits until every running member is healthy, has current replicas, and can host a replica of a
+// new stream (up to five). It needs a majority. Call it before the next fault, because a member that is
+// still catching up does not count towards a majority.
 func (c *Cluster) WaitReady() {
 	c.t.Helper()
 	c.retry("cluster not ready", c.probe)
@@ -312,7 +309,7 @@ func (c *Cluster) StepDown(stream string) {
 	})
 }
 
-// Healthy reports whether member i runs, and says that it is healthy.
+// Healthy reports whether member i is running and reports itself healthy.
 func (c *Cluster) Healthy(i int) bool {
 	ctx, cancel := context.WithTimeout(c.t.Context(), apiTimeout)
 	defer cancel()
@@ -339,12 +336,12 @@ func (c *Cluster) retry(what string, f func(context.Context) error) {
 	}
 }
 
-// control connects to running members for the package's own purposes.
+// control opens a connection for the package's own requests.
 func (c *Cluster) control(urls ...string) (*nats.Conn, error) {
 	return nats.Connect(strings.Join(urls, ","), nats.NoReconnect(), nats.Timeout(apiTimeout), nats.ErrorHandler(ignoreAsync))
 }
 
-// api asks the JetStream API and decodes the answer into out, unless that is nil.
+// api sends a JetStream API request, and decodes the reply into out unless that is nil.
 func (c *Cluster) api(ctx context.Context, subject string, out any) error {
 	var urls []string
 	for _, nd := range c.running() {
@@ -380,7 +377,7 @@ func (nd *node) healthy(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	req.Close = true // the next server on this port is another one
+	req.Close = true // do not reuse the connection, because the server may restart
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
 		return err
@@ -392,7 +389,7 @@ func (nd *node) healthy(ctx context.Context) error {
 	return nil
 }
 
-// probe makes a stream on all running members and deletes it.
+// probe creates a stream on all running members, and deletes it.
 func (c *Cluster) probe(ctx context.Context) error {
 	nodes := c.running()
 	if len(nodes) == 0 {
@@ -423,13 +420,13 @@ func (c *Cluster) probe(ctx context.Context) error {
 		return err
 	}
 	err = current(ctx, st)
-	// The stream is deleted even if ctx has ended, because the next probe makes it again.
+	// Delete the stream even if ctx has ended, because the next probe creates it again.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), apiTimeout)
 	defer cancel()
 	return errors.Join(err, js.DeleteStream(ctx, name))
 }
 
-// current waits until all replicas of a stream have what the leader has.
+// awaitReplicas waits until all replicas of a stream are current.
 func current(ctx context.Context, st jetstream.Stream) error {
 	tick := time.NewTicker(retryWait)
 	defer tick.Stop()

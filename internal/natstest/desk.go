@@ -6,8 +6,8 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// Desk passes requests to JetStream in the domain [DeskDomain] on to the server. take sees each of them
-// first. If it returns true, the request is not passed on, and take may answer it.
+// RelayAPI forwards JetStream requests for the domain [RelayDomain] to the server. take sees each request
+// first. If it returns true, the request is not forwarded, and take may reply to it.
 func (s *Server) Desk(take func(m *nats.Msg) (taken bool)) {
 	s.t.Helper()
 	nc := s.Connect(FastOptions()...)
@@ -26,7 +26,7 @@ func (s *Server) Desk(take func(m *nats.Msg) (taken bool)) {
 		s.t.Fatalf("natstest: desk: %v", err)
 	}
 	s.t.Cleanup(func() { _ = sub.Unsubscribe() }) // fails if the server is gone
-	if err := nc.Flush(); err != nil {            // the subscription is there before anybody asks
+	if err := nc.Flush(); err != nil {            // the subscription must exist before the first request
 		s.t.Fatalf("natstest: desk: %v", err)
 	}
 }

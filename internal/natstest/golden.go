@@ -11,9 +11,9 @@ import (
 	"testing"
 )
 
-// Golden has the content of one file in tests/testdata/level<N>: what builds of that level write. Each line
-// has a name, and the bytes as a Go string. Released lines never change, so no code writes these files. If
-// a test finds no line with a name, it prints the line to add.
+// A Golden is one file in tests/testdata/level<N>, which records what builds of that format level write.
+// Each line has a name, and the bytes as a Go string. Released lines must never change, so no code writes
+// these files. If a line is missing, the test prints it.
 type Golden struct {
 	t    *testing.T
 	path string
@@ -80,7 +80,7 @@ func parseGolden(text string) (map[string]string, error) {
 	return rows, nil
 }
 
-// row returns the line called name. If there is none, the test fails and goes on with got.
+// row returns the line called name. If there is none, it marks the test as failed and returns got.
 func (g *Golden) row(name string, got []byte) ([]byte, bool) {
 	g.t.Helper()
 	g.seen[name] = true

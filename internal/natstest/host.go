@@ -32,9 +32,8 @@ func (h *inProcess) start() error {
 	return err
 }
 
-// startServer starts a server in this process. It tries again while the address is in use. If this process
-// starts another one at that moment, the new one also has the listeners of a server that has just ended,
-// from fork to exec.
+// startServer starts a server in this process. It retries while the address is in use, because a child
+// process holds copies of the previous server's listeners between its fork and its exec.
 func startServer(opts *server.Options, l *log) (*server.Server, error) {
 	for deadline := time.Now().Add(readyTimeout); ; {
 		srv, err := server.NewServer(opts.Clone())
@@ -140,7 +139,7 @@ func (h *process) stop() {
 	}
 }
 
-// pause stops the process as SIGSTOP does, or lets it go on.
+// pause suspends the process as SIGSTOP does, or continues it.
 func (h *process) pause(stop bool) error { return pauseProcess(h.cmd.Process, stop) }
 
 func (h *process) kill() {

@@ -20,7 +20,7 @@ func orFatal[T any](t *testing.T, v T, err error) T {
 	return v
 }
 
-// keyPair makes a key pair, and returns its public key as well.
+// keyPair creates a key pair, and also returns its public key.
 func keyPair(t *testing.T, create func() (nkeys.KeyPair, error)) (nkeys.KeyPair, string) {
 	t.Helper()
 	pair, err := create()
@@ -31,8 +31,8 @@ func keyPair(t *testing.T, create func() (nkeys.KeyPair, error)) (nkeys.KeyPair,
 	return pair, orFatal(t, public, err)
 }
 
-// Hosted starts n servers in operator mode, as hosted NATS runs, with an account that has these tiers
-// of JetStream. It returns a server's address and a user of the account.
+// Hosted starts n servers in operator mode, as a hosted NATS service runs them, with an account that has
+// these JetStream tiers. It returns a server's address and the credentials of a user.
 func Hosted(t *testing.T, n int, tiers jwt.JetStreamTieredLimits) (at string, user nats.Option) {
 	t.Helper()
 	operator, operatorPub := keyPair(t, nkeys.CreateOperator)

@@ -2,8 +2,8 @@ package natstest
 
 import "github.com/nats-io/nats.go"
 
-// Intercept answers each request to subject in place of the server, until stop is called. subject may end
-// with a wildcard. If answer returns nil, the request gets no answer.
+// Intercept replies to each request on subject in place of the server, until stop is called. subject may
+// end with a wildcard. If answer returns nil, the request gets no reply.
 func (s *Server) Intercept(subject string, answer func(request []byte) []byte) (stop func()) {
 	s.t.Helper()
 	const instead = "natstest.intercept"

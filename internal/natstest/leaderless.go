@@ -6,9 +6,9 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// Leaderless makes a stream look as if it had no leader, until elect is called. Messages to the stream's
-// subjects, and requests to its consumers, find no receiver. JetStream does not answer requests about the
-// stream. Requests that were made before are still answered.
+// Leaderless makes a stream behave as if it had no leader, until elect is called. Messages to its subjects
+// and requests to its consumers find no responder, and API requests about it get no reply. Earlier requests
+// still get theirs.
 func (s *Server) Leaderless(stream string, subjects ...string) (elect func()) {
 	s.t.Helper()
 	const nobody, silent = "natstest.nobody", "natstest.silent"

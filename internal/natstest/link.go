@@ -12,9 +12,9 @@ import (
 
 var errCut = errors.New("natstest: link is cut")
 
-// A Link is a way to a server that can be cut and healed, for [nats.InProcessServer]. It behaves like a
-// network: it takes all bytes at once and keeps their order. While it is cut, it holds them back, and
-// neither side is told.
+// A Link is a network path to a server that can be cut and healed, for [nats.InProcessServer]. Like a
+// network, it accepts all bytes at once and keeps their order. While it is cut, it holds them back, and
+// neither side is notified.
 //
 //	               Cut          CutReplies     Kill        Heal
 //	to the server  held         flows          discarded   delivered
@@ -23,7 +23,7 @@ var errCut = errors.New("natstest: link is cut")
 //	new ones       refused      refused        -           accepted
 //
 // As with TCP, bytes that a client has written into a cut link may reach the server after the client has
-// given up the connection: Heal delivers them. Call Kill before Heal to lose them.
+// abandoned the connection, because Heal delivers them. Call Kill before Heal to lose them.
 type Link struct {
 	dial func() (net.Conn, error)
 	wg   sync.WaitGroup
@@ -68,11 +68,11 @@ func (l *Link) InProcessConn() (net.Conn, error) {
 	return client, nil
 }
 
-// Cut stops all bytes in both directions. Neither side is told: only pings notice it.
+// Cut stops all bytes in both directions. Only missing pings reveal it.
 func (l *Link) Cut() { l.set(false, false) }
 
 // CutReplies stops only the bytes from the server to the client. The server still handles requests, but its
-// answers do not arrive.
+// replies do not arrive.
 func (l *Link) CutReplies() { l.set(true, false) }
 
 // Heal lets bytes flow again, beginning with those that were held back. It accepts new connections.
@@ -85,15 +85,15 @@ func (l *Link) Delay(d time.Duration) {
 	l.delay = d
 }
 
-// Rate makes new connections narrow: each direction passes on so many bytes a second. The other bytes wait in the
-// link, however many they are.
+// Rate limits each direction of new connections to that many bytes a second. The link buffers the rest
+// without limit.
 func (l *Link) Rate(bytes int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.rate = bytes
 }
 
-// Kill closes all connections, and discards the bytes on their way. New connections are accepted unless the
+// Kill closes all connections, and discards the bytes in transit. New connections are accepted unless the
 // link is cut.
 func (l *Link) Kill() {
 	l.mu.Lock()
@@ -148,14 +148,14 @@ func (p *pipe) run() {
 	wg.Wait()
 }
 
-// set holds or releases the two directions. It returns false if the connection must be held while its
-// handshake is not finished: the client would wait for the rest of it while holding its lock.
+// set holds or releases the two directions. It returns false if that would hold a connection during its
+// handshake, where the client waits with its lock held.
 func (p *pipe) set(up, down bool) bool {
 	p.up.hold(!up)
 	return p.down.hold(!down) || down
 }
 
-// kill closes both sides and discards what is under way.
+// kill closes both sides and discards the bytes in transit.
 func (p *pipe) kill() {
 	p.up.kill()
 	p.down.kill()
@@ -163,10 +163,10 @@ func (p *pipe) kill() {
 	p.server.Close()
 }
 
-// greeted ends the handshake. The server sends it.
+// handshakeEnd is the server's last message of the handshake.
 var greeted = []byte("PONG\r\n")
 
-// A queue has the bytes of one direction of a pipe.
+// A queue buffers one direction of a pipe.
 type queue struct {
 	delay time.Duration
 	rate  int // bytes a second; 0: no limit
@@ -187,7 +187,7 @@ func newQueue() *queue {
 	return q
 }
 
-// fill reads from a connection until it is closed. It never makes the writer wait.
+// fill reads from a connection until it is closed. It never blocks the writer.
 func (q *queue) fill(from net.Conn) {
 	buf := make([]byte, 32<<10)
 	for {
@@ -223,7 +223,7 @@ func (q *queue) drain(to net.Conn) {
 	}
 }
 
-// take returns bytes that may leave, and waits for them. It returns nil if no more will come.
+// take waits for bytes that may be forwarded, and returns them. It returns nil if no more will come.
 func (q *queue) take() []byte {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -251,14 +251,14 @@ func (q *queue) take() []byte {
 	return b
 }
 
-// wait returns when bytes may leave, or when no more will. The caller holds q.mu.
+// wait returns when bytes may be forwarded, or when no more will be. The caller holds q.mu.
 func (q *queue) wait() {
 	for !q.dead && (q.held || len(q.buf) == 0 && !q.eof) {
 		q.cond.Wait()
 	}
 }
 
-// hold stops or releases the queue. It reports whether greeted has left.
+// hold stops or releases the queue. It reports whether the handshake is complete.
 func (q *queue) hold(held bool) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -267,7 +267,7 @@ func (q *queue) hold(held bool) bool {
 	return q.begun
 }
 
-// kill empties the queue for good.
+// kill discards all present and future bytes.
 func (q *queue) kill() {
 	q.mu.Lock()
 	defer q.mu.Unlock()

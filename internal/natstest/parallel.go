@@ -2,8 +2,8 @@ package natstest
 
 import "flag"
 
-// Patient lets eight tests that call t.Parallel run at the same time, unless -parallel is given. It is for
-// a TestMain whose tests wait for leases and servers, and need little processor time.
+// RaiseParallelism lets eight parallel tests run at once, unless -parallel is given. Call it from a
+// TestMain whose tests mostly wait for leases and servers.
 func Patient() {
 	if err := flag.Set("test.parallel", "8"); err != nil {
 		panic(err) // not in a test binary

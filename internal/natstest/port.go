@@ -8,14 +8,14 @@ import (
 	"sync"
 )
 
-// given are the ports that freePorts has returned.
+// usedPorts has the ports that freePorts has returned.
 var given struct {
 	mu    sync.Mutex // guards ports
 	ports map[int]bool
 }
 
-// FreePort returns a port on which nobody listens, and never the same port twice. The port is below the
-// range for outgoing connections, because it must still be free when its server is started a second time.
+// FreePort returns a port on which nobody listens, and never the same one twice. The port is below the
+// ephemeral range, so that it is still free when its server restarts.
 func FreePort() (int, error) {
 	ports, err := freePorts(1)
 	if err != nil {

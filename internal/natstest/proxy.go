@@ -10,24 +10,24 @@ import (
 	"time"
 )
 
-// proxyWindow limits how many bytes one direction of a connection holds back. A sender of more has to wait,
-// as in a network.
+// proxyWindow limits the bytes that one direction of a connection buffers. Beyond it the sender blocks, as
+// in a network.
 const proxyWindow = 4 << 20
 
-// narrowBuffer is how many bytes the system keeps for a proxy with a rate before the sender has to wait.
+// throttledReadBuffer is the socket buffer of a proxy with a rate limit.
 const narrowBuffer = 64 << 10
 
-// A lost packet comes again after a time between lossLeast and lossMost. All packets behind it wait.
+// A lost packet is retransmitted after a delay between minRetransmitDelay and maxRetransmitDelay, and
+// blocks all packets behind it.
 const (
 	lossLeast = 200 * time.Millisecond
 	lossMost  = time.Second
 )
 
-// A Proxy is a way to a TCP server that can be disturbed. It does for processes in real time what a [Link]
-// does in a bubble. Both take all bytes and keep their order. While they are cut, they hold the bytes back,
-// and neither side is told. A connection that is made during a cut gets no answer. If its sender resets it,
-// the held bytes are lost. A Proxy sees bytes and no packets, so it imitates the loss of a packet by the
-// delay that TCP needs to repeat it.
+// A Proxy is a TCP proxy with fault injection. It does for processes in real time what a [Link] does in a
+// bubble. While it is cut, it holds bytes back and notifies neither side, and new connections get no reply.
+// If the sender resets such a connection, the held bytes are lost. A Proxy sees bytes rather than packets,
+// so it imitates packet loss by the delay of a TCP retransmission.
 type Proxy struct {
 	target string
 	l      net.Listener
@@ -74,14 +74,14 @@ func (p *Proxy) Cut() { p.set(func() { p.held = [2]bool{true, true} }) }
 // CutOneWay holds back the bytes of one direction.
 func (p *Proxy) CutOneWay(direction int) { p.set(func() { p.held[direction] = true }) }
 
-// Delay delays every piece by d.
+// Delay delays all bytes by d.
 func (p *Proxy) Delay(d time.Duration) { p.set(func() { p.delay = d }) }
 
-// Rate makes the way narrow: each direction of a connection passes on so many bytes a second, and holds back those of
-// a quarter of a second at most. It must be called before the connections are made. Heal does not end it.
+// Rate limits each direction of a connection to that many bytes a second, and buffers at most a quarter of
+// a second of them. Call it before connecting. Heal does not remove the limit.
 func (p *Proxy) Rate(bytes int) { p.set(func() { p.rate = bytes }) }
 
-// Lose makes each piece arrive late with this probability, as if it had been lost and repeated.
+// Lose delays each chunk with this probability, as if it had been lost and retransmitted.
 func (p *Proxy) Lose(probability float64) { p.set(func() { p.loss = probability }) }
 
 // Heal ends Cut, CutOneWay, Delay and Lose. It delivers the bytes that were held back.
@@ -89,7 +89,7 @@ func (p *Proxy) Heal() {
 	p.set(func() { p.held, p.delay, p.loss = [2]bool{}, 0, 0 })
 }
 
-// Reset breaks all connections with a TCP reset. The bytes on their way are lost.
+// Reset breaks all connections with a TCP reset. The bytes in transit are lost.
 func (p *Proxy) Reset() {
 	p.set(func() {
 		for c := range p.conns {
@@ -154,13 +154,13 @@ func (p *Proxy) serve(client *net.TCPConn) {
 	delete(p.conns, server)
 }
 
-// A piece has the bytes of one read, and the time from which they may leave.
+// A chunk has the bytes of one read, and the time at which they may be forwarded.
 type piece struct {
 	b   []byte
 	due time.Time
 }
 
-// A way is the queue of one direction of a connection. The proxy's lock guards it.
+// A proxyQueue buffers one direction of a connection. Proxy.mu guards it.
 type way struct {
 	pieces []piece
 	size   int

@@ -9,15 +9,15 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// forget deletes the recorders of fabrics from a server in fake time that is about to be stopped. While a
-// stopping server sleeps it has a lock, and a stream with a source may be waiting for it: fake time then
-// stands still for ever. After a restart nothing is recorded.
+// deleteHistoryStreams deletes the history streams of all fabrics from a server that is about to stop. A
+// stopping server sleeps while it holds a lock that a sourcing stream may wait for, which would stop fake
+// time permanently. So no history is recorded after a restart.
 func forget(srv *server.Server) {
 	if !srv.JetStreamEnabled() {
 		return
 	}
 	nc, err := nats.Connect("", nats.InProcessServer(srv), nats.NoReconnect(), nats.Timeout(time.Second))
-	if err != nil { // it asks for credentials
+	if err != nil { // the server requires credentials
 		return
 	}
 	defer nc.Close()
@@ -31,8 +31,8 @@ func forget(srv *server.Server) {
 	}
 	for _, name := range list.Streams {
 		if strings.HasPrefix(name, "fab_") && strings.HasSuffix(name, "_history") {
-			nc.Request("$JS.API.STREAM.DELETE."+name, nil, time.Second) // a server that hangs shows in the test
-			time.Sleep(time.Millisecond)                                // fake time goes on when the server has also deleted the source's consumer
+			nc.Request("$JS.API.STREAM.DELETE."+name, nil, time.Second) // on failure, the test hangs visibly
+			time.Sleep(time.Millisecond)                                // returns when the server is idle, so it has deleted the source's consumer too
 		}
 	}
 }

@@ -96,11 +96,11 @@ func (s *Server) Connect(opts ...nats.Option) *nats.Conn {
 	return nc
 }
 
-// Provider returns an in-process way to the server, for [nats.InProcessServer]. It
-// reaches the server that runs at the time, so clients find it after [Server.Restart].
+// Provider returns an in-process path to the server, for [nats.InProcessServer]. It reaches whichever
+// server is running, so clients reconnect after [Server.Restart].
 func (s *Server) Provider() nats.InProcessConnProvider { return s.Link() }
 
-// Link returns a new in-process way to the server that can be cut.
+// Link returns a new in-process path to the server that can be cut.
 func (s *Server) Link() *Link {
 	l := newLink(s.dial)
 	s.mu.Lock()
@@ -113,17 +113,16 @@ func (s *Server) Link() *Link {
 // restarts.
 func (s *Server) Logs() string { return s.log.String() }
 
-// Restart stops the server in an orderly way, and starts another one on the same store and the same port.
-// Clients are disconnected and reconnect. They notice it after a while, and in a bubble at the latest when
-// [synctest.Wait] returns.
+// Restart shuts the server down cleanly, and starts another on the same store and port. Clients notice the
+// disconnect shortly afterwards; in a bubble, at the latest when [synctest.Wait] returns.
 func (s *Server) Restart() {
 	s.t.Helper()
 	s.Stop()
 	s.Start()
 }
 
-// Stop stops the server in an orderly way and returns when it is down. Until
-// [Server.Start], connecting fails. Stopping twice is harmless.
+// Stop shuts the server down cleanly, and returns when it is down. Connecting fails until [Server.Start].
+// Stop is idempotent.
 func (s *Server) Stop() {
 	s.mu.Lock()
 	srv := s.srv
@@ -176,7 +175,7 @@ func (s *Server) dial() (net.Conn, error) {
 	return srv.InProcessConn()
 }
 
-// close ends everything that the server has made. It runs as a cleanup of the test.
+// close closes the server with its connections and links. It runs as a cleanup of the test.
 func (s *Server) close() {
 	s.mu.Lock()
 	conns, links := s.conns, s.links

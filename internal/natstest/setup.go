@@ -15,11 +15,11 @@ type Setup struct {
 	// version that this module requires. Other versions are fetched and built, which takes a minute the
 	// first time.
 	Versions []string
-	// Proxied: the members reach each other through proxies. See [Cluster.Route].
+	// Proxied routes the traffic between members through proxies. See [Cluster.Route].
 	Proxied bool
 	// Seed is the seed of the proxies.
 	Seed uint64
-	// SyncAlways: the members sync every write, as embedded servers do.
+	// SyncAlways makes the members sync every write, as embedded servers do.
 	SyncAlways bool
 	// Disk is called with the directory of each member before the directory is used.
 	Disk func(member int, dir string)
@@ -76,8 +76,8 @@ func (c *Cluster) routesOf(i int, routes []string) []string {
 // numbered to. Two members have one proxy for each direction, and use both.
 func (c *Cluster) Route(from, to int) *Proxy { return c.route[[2]int{from, to}] }
 
-// hidden returns settings that keep members from telling each other, and clients, of ways around the
-// proxies. They advertise an address on which nobody listens.
+// noAdvertise returns settings that keep members and clients from discovering addresses that bypass the
+// proxies. The advertised address has no listener.
 func hidden(setup Setup) string {
 	if !setup.Proxied {
 		return ""
@@ -98,7 +98,7 @@ func (c *Cluster) Upgrade(i int, version string) {
 	c.Start(i)
 }
 
-// Pause stops the process of member i in the middle of its work. Resume lets it continue.
+// Pause suspends the process of member i, as SIGSTOP does. Resume continues it.
 func (c *Cluster) Pause(i int)  { c.pause(i, true) }
 func (c *Cluster) Resume(i int) { c.pause(i, false) }
 
@@ -113,7 +113,7 @@ func (c *Cluster) pause(i int, stop bool) {
 	}
 }
 
-// LameDuck makes member i hand over what it leads, and end.
+// LameDuck puts member i into lame duck mode, and waits until it has exited.
 func (c *Cluster) LameDuck(i int) {
 	c.t.Helper()
 	nd := c.nodes[i]

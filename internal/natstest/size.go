@@ -8,13 +8,12 @@ import (
 	"testing"
 )
 
-// sizeVariable is the environment variable that says how much all tests do. Without it, `go test ./...` is
-// quick. With "ci", the slow tests run as well. With "night", campaigns also have their full length.
+// sizeVariable is the environment variable that selects how much is tested. Without it, `go test ./...` is
+// quick. "ci" adds the slow tests, and "night" also runs the fault tests at full length.
 const sizeVariable = "FABRIC_TEST"
 
-// size returns 0 for the quick run, 1 for CI and 2 for the night. It reads the environment anew each time,
-// while a test runs. So the go command knows that the test depends on the variable, and does not take the
-// result of another size from its cache.
+// size returns 0 for a quick run, 1 for CI and 2 for a nightly run. It reads the environment during each
+// test, so that the go command includes the variable in the test's cache key.
 func size() int {
 	switch v := os.Getenv(sizeVariable); v {
 	case "":
@@ -28,7 +27,7 @@ func size() int {
 	}
 }
 
-// Slow skips a test that takes long, unless CI or the night runs it.
+// Slow skips a slow test, except in CI and in nightly runs.
 func Slow(t testing.TB) {
 	t.Helper()
 	if size() < 1 {
@@ -36,7 +35,7 @@ func Slow(t testing.TB) {
 	}
 }
 
-// Campaign skips a test that takes minutes, unless the night runs it.
+// Campaign skips a test that takes minutes, except in nightly runs.
 func Campaign(t testing.TB) {
 	t.Helper()
 	if !Night() {
@@ -56,11 +55,11 @@ func skip(t testing.TB, size string) {
 // Quick reports whether the slow tests are skipped.
 func Quick() bool { return size() == 0 }
 
-// Night reports whether campaigns have their full length.
+// Night reports whether this is a nightly run.
 func Night() bool { return size() == 2 }
 
-// Fewer returns n in CI, and an eighth of n in the quick run or while the race detector is on. It is for the
-// number of random steps in a test, and for the time that a test covers. Call it while the test runs.
+// Fewer returns n, or an eighth of n in a quick run or under the race detector. Use it for the number of
+// random steps in a test, or the time that it covers. Call it during the test.
 func Fewer[N ~int | ~int64](n N) N {
 	if Race || size() < 1 {
 		return n / 8

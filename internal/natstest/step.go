@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// patience is how long a test waits for something that must happen, on a machine that may be busy.
+// waitTimeout is how long a test waits for something that must happen, allowing for a busy machine.
 const patience = time.Minute
 
-// Check ends the test if a step has failed without which the test shows nothing.
+// Check fails the test at once if err is not nil.
 func Check(t testing.TB, err error) {
 	if err != nil {
 		t.Helper() // only here, because benchmarks call Check in their loops
@@ -17,7 +17,7 @@ func Check(t testing.TB, err error) {
 	}
 }
 
-// Must is [Check] for a step that has a result. Go passes two results only as the sole arguments, so t comes
+// Must is [Check] for a call with a result. Go passes two results only as the sole arguments, so t follows
 // in a second call:
 //
 //	sub := natstest.Must(nc.SubscribeSync("a"))(t)
@@ -31,27 +31,28 @@ func Must[T any](v T, err error) func(testing.TB) T {
 	}
 }
 
-// Within returns a context that ends after d, or as a cleanup of the test. A cleanup may call it, too.
+// Within returns a context that is canceled after d, or during the test's cleanup. A cleanup function may
+// call it, too.
 func Within(t testing.TB, d time.Duration) context.Context {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), d)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// Go calls f in a goroutine. The channel gets the result, also if nobody waits for it.
+// Go calls f in a goroutine, and sends its result to a buffered channel.
 func Go[T any](f func() T) <-chan T {
 	result := make(chan T, 1)
 	go func() { result <- f() }()
 	return result
 }
 
-// Await returns the next value of ch. It ends the test if none comes for a minute.
+// Await returns the next value of ch. It fails the test if none arrives within a minute.
 func Await[T any](t testing.TB, what string, ch <-chan T) T {
 	t.Helper()
 	return AwaitWithin(t, patience, what, ch)
 }
 
-// AwaitWithin is [Await] with a limit that is part of what the test shows.
+// AwaitWithin is [Await] with a timeout that is part of what the test asserts.
 func AwaitWithin[T any](t testing.TB, limit time.Duration, what string, ch <-chan T) (v T) {
 	t.Helper()
 	select {
@@ -62,7 +63,8 @@ func AwaitWithin[T any](t testing.TB, limit time.Duration, what string, ch <-cha
 	return v
 }
 
-// Eventually calls ok until it returns true, with pauses that grow to 10 ms. It ends the test after a minute.
+// Eventually polls ok until it returns true, with a backoff of up to 10 ms. It fails the test after a
+// minute.
 func Eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	end := time.Now().Add(patience)

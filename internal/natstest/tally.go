@@ -8,8 +8,8 @@ import (
 	"sync"
 )
 
-// A Tally knows which number each of several observers saw last, and tells when enough of them agree. It is
-// safe for concurrent use.
+// A Tally records which number each of several observers saw last, and signals when enough of them agree.
+// It is safe for concurrent use.
 type Tally struct {
 	mu   sync.Mutex // guards the fields below
 	saw  []int
@@ -34,8 +34,8 @@ func (t *Tally) Saw(i, number int) {
 	t.look()
 }
 
-// Agreed returns a channel that is closed when this many observers saw the number last. The channel of the
-// call before is then never closed.
+// Agreed returns a channel that is closed when that many observers have seen number last. It abandons the
+// channel of the previous call.
 func (t *Tally) Agreed(number, observers int) <-chan struct{} {
 	all := make(chan struct{})
 	t.mu.Lock()
@@ -58,7 +58,7 @@ func (t *Tally) String() string {
 	return strings.Join(parts, ", ")
 }
 
-// look closes all if enough observers agree. The caller holds t.mu.
+// signalIfAgreed closes t.all if enough observers agree. The caller holds t.mu.
 func (t *Tally) look() {
 	if t.all != nil && t.of[t.want] >= t.need {
 		close(t.all)

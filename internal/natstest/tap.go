@@ -6,7 +6,8 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// Tap returns a way over l. Before a client writes anything, write gets the bytes, and may change them.
+// Tap returns a provider of connections over l that passes each write of the client to write first. write
+// may modify the bytes.
 func (l *Link) Tap(write func([]byte)) nats.InProcessConnProvider { return tap{l, write} }
 
 type tap struct {
