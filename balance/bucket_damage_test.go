@@ -119,7 +119,7 @@ func TestForgetGroup(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const age = 3 * time.Minute
 		next, joined := nodeOn(t, s.Link(), "b"), make(chan *testMember, 1)
-		s.Desk(func(m *nats.Msg) bool {
+		s.RelayAPI(func(m *nats.Msg) bool {
 			if strings.HasSuffix(m.Subject, ".d.g.cart") { // while Forget removes the group, a process joins it
 				go func() { joined <- joinGroupOn(t, next, nil, Config{Mode: StrictIndex}) }()
 				for wish := (kv.Entry{}); wish.Value == nil; time.Sleep(time.Millisecond) {
@@ -131,7 +131,7 @@ func TestForgetGroup(t *testing.T) {
 			}
 			return false
 		})
-		x := nodeOn(t, s.Link(), "x", byDesk)
+		x := nodeOn(t, s.Link(), "x", viaRelay)
 		session := inside.Host(x).Session
 		forget := func(when string, dry bool, want ...string) {
 			t.Helper()

@@ -38,7 +38,7 @@ func nodeOn(t *testing.T, p nats.InProcessConnProvider, pid string, tune ...func
 
 func passive(c *fabric.Config) { c.Passive = true }
 
-func byDesk(c *fabric.Config) { c.Domain = natstest.DeskDomain }
+func viaRelay(c *fabric.Config) { c.Domain = natstest.RelayDomain }
 
 // lightweight makes a node cheap for the test.
 func lightweight(c *fabric.Config) {

@@ -26,8 +26,8 @@ import (
 // what is not to be withheld.
 func joinGroupIntercepted(t *testing.T, s *natstest.Server, pid string, cfg Config, withhold func(*nats.Msg) bool) *testMember {
 	t.Helper()
-	s.Desk(withhold)
-	return joinGroupOn(t, nodeOn(t, s.Link(), pid, byDesk), nil, cfg)
+	s.RelayAPI(withhold)
+	return joinGroupOn(t, nodeOn(t, s.Link(), pid, viaRelay), nil, cfg)
 }
 
 // A coordinator keeps nothing about wishes that are gone. In a group of pods, each PID comes only once.

@@ -43,10 +43,10 @@ func (rec *jobRecord) of(node string) *slog.Logger {
 }
 
 // show prints what was logged before the first thing that is wrong with the history.
-func (rec *jobRecord) show(t *testing.T, history []natstest.Belief) {
+func (rec *jobRecord) show(t *testing.T, history []natstest.LeaderPeriod) {
 	byStart := natstest.InOrder(history)
 	for i, b := range byStart {
-		if len(natstest.CheckBeliefs(byStart[:i+1])) == 0 {
+		if len(natstest.CheckLeaderPeriods(byStart[:i+1])) == 0 {
 			continue
 		}
 		rec.mu.Lock()

@@ -41,7 +41,7 @@ type world struct {
 
 	mu      sync.Mutex // guards the fields below
 	procs   []*process
-	history []natstest.Belief
+	history []natstest.LeaderPeriod
 	buckets int // how many were lost
 	joins   int
 	faults  map[string]int
@@ -210,13 +210,13 @@ func (w *world) byLead(ctx context.Context, p *process, e *election.Election, mo
 }
 
 // believe begins a belief.
-func (w *world) believe(p *process, term *election.Term) *natstest.Belief {
+func (w *world) believe(p *process, term *election.Term) *natstest.LeaderPeriod {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return &natstest.Belief{PID: p.pid, Bucket: w.buckets, Term: term.Number(), Token: term.Token(), From: time.Now(), To: time.Now()}
+	return &natstest.LeaderPeriod{PID: p.pid, Bucket: w.buckets, Term: term.Number(), Token: term.Token(), From: time.Now(), To: time.Now()}
 }
 
-func (w *world) record(b *natstest.Belief) {
+func (w *world) record(b *natstest.LeaderPeriod) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.history = append(w.history, *b)
@@ -415,7 +415,7 @@ func TestChurn(t *testing.T) {
 		if got, want := w.puts, int(500*span.Hours()); got < want {
 			t.Errorf("%d values were kept in %v, want %d for the test to mean anything", got, span, want)
 		}
-		for _, wrong := range append(natstest.CheckBeliefs(w.history), natstest.Leaderless(w.history, healed, 15*time.Second)...) {
+		for _, wrong := range append(natstest.CheckLeaderPeriods(w.history), natstest.Leaderless(w.history, healed, 15*time.Second)...) {
 			t.Error(wrong)
 		}
 		w.churnLog.show(t, w.history)

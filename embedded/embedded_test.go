@@ -318,7 +318,7 @@ func shutdown(t *testing.T, srv *embedded.Server) {
 }
 
 func TestMain(m *testing.M) {
-	natstest.Patient()
+	natstest.RaiseParallelism()
 	os.Exit(m.Run())
 }
 

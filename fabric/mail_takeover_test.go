@@ -255,9 +255,9 @@ func TestSparedAfterMailboxIsLost(t *testing.T) {
 // read for a while.
 func TestSparedCannotBeRead(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		once := func(c *fabric.Config) { c.Mailbox.On, c.Mailbox.Attempts, c.Domain = true, 1, natstest.DeskDomain }
+		once := func(c *fabric.Config) { c.Mailbox.On, c.Mailbox.Attempts, c.Domain = true, 1, natstest.RelayDomain }
 		var away atomic.Bool
-		s.Desk(func(m *nats.Msg) bool {
+		s.RelayAPI(func(m *nats.Msg) bool {
 			return away.Load() && strings.Contains(string(m.Data), lease.KeyUncounted("b"))
 		})
 		a := join(t, s, "a")
@@ -282,9 +282,9 @@ func TestSparedCannotBeRead(t *testing.T) {
 // ends the process costs the others of the frame no attempt.
 func TestMailFrameCrashesAfterOutage(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		twice := func(c *fabric.Config) { c.Mailbox.On, c.Mailbox.Attempts, c.Domain = true, 2, natstest.DeskDomain }
+		twice := func(c *fabric.Config) { c.Mailbox.On, c.Mailbox.Attempts, c.Domain = true, 2, natstest.RelayDomain }
 		var away atomic.Bool
-		s.Desk(func(m *nats.Msg) bool { return away.Load() && strings.HasSuffix(m.Subject, lease.KeyUncounted("b")) })
+		s.RelayAPI(func(m *nats.Msg) bool { return away.Load() && strings.HasSuffix(m.Subject, lease.KeyUncounted("b")) })
 		a := join(t, s, writer)
 		b, link := joinLink(t, s, "b", twice)
 		postFrame(t, s, a, "b", "1", "2", "3", "bad", "4", "5")

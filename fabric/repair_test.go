@@ -106,11 +106,11 @@ func TestRaiseOnASlowServer(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
 		var awaiting sync.Map
-		s.Desk(func(m *nats.Msg) bool {
+		s.RelayAPI(func(m *nats.Msg) bool {
 			_, again := awaiting.LoadOrStore(m.Subject+string(m.Data), true)
 			return !again
 		})
-		cfg := fabric.Config{Cluster: "c", PID: "admin", Domain: natstest.DeskDomain, NATS: s.Link().Options()}
+		cfg := fabric.Config{Cluster: "c", PID: "admin", Domain: natstest.RelayDomain, NATS: s.Link().Options()}
 		natstest.Check(t, fabric.Raise(within(t, time.Hour), cfg, 2, false))
 		leave(t, a)
 	})

@@ -216,7 +216,7 @@ func configured(t testing.TB, conf string) func(*server.Options) {
 var programDir string
 
 func TestMain(m *testing.M) {
-	natstest.Patient()
+	natstest.RaiseParallelism()
 	m.Run()
 	if programDir != "" {
 		os.RemoveAll(programDir) // the system clears what is left

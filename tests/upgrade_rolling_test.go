@@ -169,13 +169,13 @@ func (r *rollout) checkTraffic() {
 // a lease takes to run out; no index has two holders. Terms and tokens rise.
 func (r *rollout) checkHolders() {
 	r.t.Helper()
-	held := map[string][]natstest.Belief{}
+	held := map[string][]natstest.LeaderPeriod{}
 	for _, p := range r.all {
-		stretches := map[string]natstest.Belief{}
+		stretches := map[string]natstest.LeaderPeriod{}
 		for _, w := range p.said("takes") {
 			k := fmt.Sprint(w.Text, " ", w.Token)
 			if _, again := stretches[k]; !again { // an index may come back under its token, if nobody had it since
-				stretches[k] = natstest.Belief{PID: p.String(), Term: w.Number, Token: w.Token, From: w.At}
+				stretches[k] = natstest.LeaderPeriod{PID: p.String(), Term: w.Number, Token: w.Token, From: w.At}
 			}
 		}
 		for _, w := range p.said("gives") {
@@ -190,7 +190,7 @@ func (r *rollout) checkHolders() {
 		}
 	}
 	for what, history := range held {
-		if wrong := natstest.CheckBeliefs(history); len(wrong) > 0 {
+		if wrong := natstest.CheckLeaderPeriods(history); len(wrong) > 0 {
 			r.t.Errorf("%s: %s", what, strings.Join(wrong, "\n"))
 		}
 	}

@@ -55,12 +55,12 @@ func run(ctx context.Context, cfg fabric.Config, jobs int) error {
 	}
 	return e.Lead(ctx, func(ctx context.Context, term *election.Term) error {
 		log.Printf("%s hands out the jobs", node.PID())
-		return handOut(ctx, node, term, jobs)
+		return assignJobs(ctx, node, term, jobs)
 	})
 }
 
-// handOut sends each job to one of the workers. If the reply is lost, the job is done again.
-func handOut(ctx context.Context, node *fabric.Node, term *election.Term, jobs int) error {
+// assignJobs sends each job to one of the workers. If the reply is lost, the job is done again.
+func assignJobs(ctx context.Context, node *fabric.Node, term *election.Term, jobs int) error {
 	saved, err := term.Get(ctx, "done") // the checkpoint of this leader or an earlier one
 	if err != nil {
 		return err

@@ -1,7 +1,7 @@
 // Handles the stream ORDERS in JavaScript, in order per customer: orders.<customer>.new.
 // Up to 32 customers are served at a time. Start it as often as you like. The processes share the customers:
 //   fabric-node pipe -k shop -- node consumer.js
-const write = (line) => process.stdout.write(JSON.stringify(line) + "\n"); // for people there is stderr
+const write = (line) => process.stdout.write(JSON.stringify(line) + "\n"); // stdout is for fabric-node; log to stderr
 
 async function bill(customer, order, signal) {
   signal.throwIfAborted(); // pass signal on to fetch, or to your database
@@ -16,7 +16,7 @@ async function handle(event) {
   try {
     await bill(event.key, JSON.parse(event.data), abort.signal);
     write({ op: "done", re: event.re });
-  } catch (error) { // the message comes again, and is skipped after 3 attempts
+  } catch (error) { // the message is redelivered, and is skipped after 3 attempts
     write({ op: "done", re: event.re, error: String(error) });
   }
   running.delete(event.re);

@@ -6,7 +6,7 @@ import sys
 
 
 def write(**line):
-    print(json.dumps(line), flush=True)  # to fabric-node; for people there is stderr
+    print(json.dumps(line), flush=True)  # stdout is for fabric-node; log to stderr
 
 
 def bill(customer, order):
@@ -20,7 +20,7 @@ for line in sys.stdin:
         try:
             bill(event["key"], json.loads(event["data"]))
             write(op="done", re=event["re"])
-        except Exception as error:  # the message comes again, and is skipped after 3 attempts
+        except Exception as error:  # the message is redelivered, and is skipped after 3 attempts
             write(op="done", re=event["re"], error=repr(error))
     elif event["type"] == "failed" or event.get("id") == "start" and "error" in event:
         sys.exit(event["error"]["message"])

@@ -1,5 +1,5 @@
 /* A member in C, for those who know libcluster: balancer is called with the first index, the number of
- * workers and the total, at the begin and on every change. It also leads when it can, and answers
+ * workers and the total, at the start and on every change. It also leads when it can, and answers
  * requests.
  *   cc -o worker worker.c
  *   fabric-node pipe -k shop -- ./worker -n 2
@@ -75,7 +75,7 @@ int main(int argc, char **argv)
 		} else if (is(line, "type", "stop")) {
 			if (value(line, "name"))
 				leads = 0; /* end the leader's work, or that on the group's "indices" */
-			printf("{\"op\":\"stopped\",\"re\":%ld}\n", re); /* only now can others have it */
+			printf("{\"op\":\"stopped\",\"re\":%ld}\n", re); /* only now may another process take over */
 		} else if (is(line, "type", "leading")) {
 			printf("{\"op\":\"get\",\"id\":\"count\",\"name\":\"billing\",\"key\":\"count\"}\n");
 		} else if (is(line, "id", "count") && !value(line, "error")) {

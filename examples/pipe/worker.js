@@ -1,13 +1,13 @@
-// A member in JavaScript. It answers requests, leads when it can, counts its answers as the leader
-// where the last one stopped, and holds indices that nobody else has:
+// A member in JavaScript. It replies to requests, campaigns for leader, continues the previous
+// leader's count of replies while it leads, and holds indices that nobody else has:
 //   fabric-node pipe -k shop -- node worker.js
-const write = (line) => process.stdout.write(JSON.stringify(line) + "\n"); // for people there is stderr
+const write = (line) => process.stdout.write(JSON.stringify(line) + "\n"); // stdout is for fabric-node; log to stderr
 
 let leads = false, count = 0, work = { first: -1, workers: 0, total: 0 };
 
 const on = {
   message(event) {
-    if (!event.re) return; // it awaits no answer
+    if (!event.re) return; // the sender expects no reply
     if (leads) write({ op: "put", name: "billing", key: "count", data: String(++count) });
     const role = leads ? "leader" : "follower";
     const data = `${role}, answer ${count}, index ${work.first}, workers ${work.workers}, total ${work.total}`;
@@ -25,7 +25,7 @@ const on = {
   },
   stop(event) {
     if (event.name) leads = false; // end the leader's work; event.indices are those of a group to end
-    write({ op: "stopped", re: event.re }); // only now can others have it
+    write({ op: "stopped", re: event.re }); // only now may another process take over
   },
 };
 

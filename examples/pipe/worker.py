@@ -1,5 +1,5 @@
-# A member in Python. It answers requests, leads when it can, counts its answers as the leader
-# where the last one stopped, and holds indices that nobody else has:
+# A member in Python. It replies to requests, campaigns for leader, continues the previous
+# leader's count of replies while it leads, and holds indices that nobody else has:
 #   fabric-node pipe -k shop -- python3 worker.py
 import json
 import sys
@@ -8,7 +8,7 @@ leads, count, work = False, 0, {"first": -1, "workers": 0, "total": 0}
 
 
 def write(**line):
-    print(json.dumps(line), flush=True)  # to fabric-node; for people there is stderr
+    print(json.dumps(line), flush=True)  # stdout is for fabric-node; log to stderr
 
 
 write(op="campaign", name="billing")
@@ -32,6 +32,6 @@ for line in sys.stdin:
     elif kind == "stop":
         if "name" in event:
             leads = False  # end the leader's work; event["indices"] are those of a group to end
-        write(op="stopped", re=event["re"])  # only now can others have it
+        write(op="stopped", re=event["re"])  # only now may another process take over
     elif "error" in event:
         print(line, end="", file=sys.stderr)

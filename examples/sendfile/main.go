@@ -81,7 +81,7 @@ func receive(ctx context.Context, node *fabric.Node, _, dir string) error {
 		} else if err != nil {
 			return err
 		}
-		if err := keep(in, dir); err != nil {
+		if err := storeFile(in, dir); err != nil {
 			log.Printf("%s from %s: %v", in.Name, in.From, errors.Join(err, in.Abort()))
 			continue
 		}
@@ -92,8 +92,8 @@ func receive(ctx context.Context, node *fabric.Node, _, dir string) error {
 	}
 }
 
-// keep writes a stream to a file in dir. The file gets its final name only when it is complete.
-func keep(in *fabric.InStream, dir string) error {
+// storeFile writes a stream to a file in dir. The file gets its final name only when it is complete.
+func storeFile(in *fabric.InStream, dir string) error {
 	part, err := os.CreateTemp(dir, ".part-*")
 	if err != nil {
 		return err

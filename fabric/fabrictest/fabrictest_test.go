@@ -17,6 +17,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/fabric/fabrictest"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/lock"
 )
 
 // leaderClient gets a reply through each of 20 failovers, whenever in a request the leader crashes or is cut off.
@@ -111,6 +112,30 @@ func TestConsumeSurvivesFaults(t *testing.T) {
 				natstest.Eventually(t, fmt.Sprint("message ", ack.Sequence), func() bool { _, ok := handled.Load(ack.Sequence); return ok })
 			}
 		}
+	})
+}
+
+// A waiter gets the lock after a fault of its holder, but only when the holder's context has been canceled.
+func TestLockPassesOnAfterFaults(t *testing.T) {
+	fabrictest.FakeTime(t, func(t *testing.T) {
+		f := fabrictest.New(t)
+		acquire := func(pid fabric.PID) *lock.Lock {
+			locker := natstest.Must(lock.New(f.Join(pid), lock.Config{}))(t)
+			return natstest.Must(locker.Acquire(natstest.Within(t, time.Minute), "order-17"))(t)
+		}
+		holder, held := fabric.PID("first"), acquire("first")
+		for i, fault := range []func(fabric.PID){f.Crash, f.Disconnect} {
+			fault(holder)
+			holder = fabric.PID(fmt.Sprint("waiter-", i))
+			next := acquire(holder)
+			if held.Context().Err() == nil || next.Token() <= held.Token() {
+				t.Errorf("%s got token %d while token %d had the error %v", holder, next.Token(), held.Token(), held.Context().Err())
+			}
+			_ = held.Release(natstest.Within(t, time.Second)) // it is lost
+			held = next
+		}
+		f.RestartServer()
+		natstest.Check(t, held.Release(natstest.Within(t, time.Minute)))
 	})
 }
 

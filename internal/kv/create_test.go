@@ -99,7 +99,7 @@ func TestCreatedWithoutAnAnswer(t *testing.T) {
 		b := handle(t, nc, atDesk)
 		made := 0
 		b.OnCreated(func() { made++ })
-		s.Desk(func(m *nats.Msg) bool {
+		s.RelayAPI(func(m *nats.Msg) bool {
 			if strings.Contains(m.Subject, "CREATE") {
 				m.Reply = "nobody.hears"
 			}

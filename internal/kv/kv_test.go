@@ -300,7 +300,7 @@ func TestRepeatedWriteShowsARollback(t *testing.T) {
 		rev := put(t, a, "k", "x", 0)
 		b := handle(t, nc, atDesk)
 		writes := 0
-		s.Desk(func(m *nats.Msg) (lost bool) {
+		s.RelayAPI(func(m *nats.Msg) (lost bool) {
 			if !strings.Contains(m.Subject, "$KV.") {
 				return false
 			}
@@ -371,7 +371,7 @@ func putFor(t *testing.T, b *kv.Bucket, key, value string, ttl time.Duration) {
 	natstest.Must(b.Put(t.Context(), kv.Write{Key: key, Value: []byte(value), TTL: ttl}))(t)
 }
 
-func atDesk(c *kv.Config) { c.Domain = natstest.DeskDomain }
+func atDesk(c *kv.Config) { c.Domain = natstest.RelayDomain }
 
 // missesTheFeed gives a handle another feed, so that it misses every message.
 func missesTheFeed(c *kv.Config) { c.Feed = "nowhere" }

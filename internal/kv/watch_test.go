@@ -271,7 +271,7 @@ func TestWatchReadsAllAgainAfterAFailure(t *testing.T) {
 		put(t, a, "s.b", "1", 0)
 		var fails atomic.Bool  // the next read of a record
 		var reads atomic.Int64 // of the newest record of a key, since then
-		s.Desk(func(m *nats.Msg) bool {
+		s.RelayAPI(func(m *nats.Msg) bool {
 			if strings.Contains(m.Subject, "STREAM.MSG.GET") && fails.CompareAndSwap(true, false) {
 				reads.Store(0)
 				m.Respond([]byte(`{"error":{"code":503,"err_code":10008,"description":"temporarily unavailable"}}`))

@@ -26,7 +26,7 @@ const simRound = 10_000
 // server, whose messages are lost, late, repeated and reordered, which answers from the
 // past, forgets records, is away, or goes back in time; and on machines that are
 // suspended, cut off and crash. What the stream takes and what processes believe is
-// checked: truth, natstest.CheckBeliefs.
+// checked: truth, natstest.CheckLeaderPeriods.
 //
 //	go test ./internal/lease -run TestSimulation -sim.faults 1000000 -v -timeout 60m
 func TestSimulation(t *testing.T) {
@@ -75,7 +75,7 @@ func simulate(t *testing.T, seed uint64, faults int) (result simResult) {
 		defer s.close()
 		w := &simWorld{
 			t: t, s: s, rand: rand.New(rand.NewPCG(seed, 2)), procs: make([]*simProc, simCandidates),
-			history: map[string][]natstest.Belief{}, ends: map[string]int{}, seen: map[string][]lease.Holder{},
+			history: map[string][]natstest.LeaderPeriod{}, ends: map[string]int{}, seen: map[string][]lease.Holder{},
 		}
 		began := time.Now()
 		w.first()
@@ -96,7 +96,7 @@ func simulate(t *testing.T, seed uint64, faults int) (result simResult) {
 		for name, history := range w.history {
 			wrongs := natstest.Leaderless(history, healed, leaderBound)
 			if name != simRoster {
-				wrongs = append(wrongs, natstest.CheckBeliefs(history)...)
+				wrongs = append(wrongs, natstest.CheckLeaderPeriods(history)...)
 			}
 			for _, wrong := range wrongs {
 				t.Errorf("seed %d: %s: %s", seed, name, wrong)

@@ -44,7 +44,7 @@ type simWorld struct {
 
 	mu       sync.Mutex // guards the fields below
 	procs    []*simProc
-	history  map[string][]natstest.Belief
+	history  map[string][]natstest.LeaderPeriod
 	joins    int
 	ends     map[string]int // of terms, by cause
 	seen     map[string][]lease.Holder
@@ -232,7 +232,7 @@ func (w *simWorld) lead(p *simProc, g *lease.Grant, name string, policy lease.Po
 	w.s.mu.Lock()
 	bucket := w.s.truth.buckets
 	w.s.mu.Unlock()
-	b := natstest.Belief{PID: p.pid, Bucket: bucket, Term: g.Term, Token: g.Token, From: time.Now(), To: time.Now()}
+	b := natstest.LeaderPeriod{PID: p.pid, Bucket: bucket, Term: g.Term, Token: g.Token, From: time.Now(), To: time.Now()}
 	ctx, cancel := context.WithTimeout(p.ctx, most)
 	defer cancel()
 	defer context.AfterFunc(g.Context(), cancel)()

@@ -20,7 +20,7 @@ func TestOpenBesideAnother(t *testing.T) {
 	cfg := Config{Name: "fab_c_e", Mail: "m.*.*", Dead: "x.*.*", Replicas: 1, Bytes: 1 << 20, Quota: 10, Age: Window, Logger: slog.New(slog.DiscardHandler)}
 	natstest.Check(t, New(s.Connect(), cfg).Open(ctx, true))
 	var infos, creates atomic.Int64
-	s.Desk(func(m *nats.Msg) bool {
+	s.RelayAPI(func(m *nats.Msg) bool {
 		switch {
 		case strings.HasSuffix(m.Subject, "STREAM.CREATE.fab_c_e_mail"):
 			creates.Add(1)
@@ -30,7 +30,7 @@ func TestOpenBesideAnother(t *testing.T) {
 		}
 		return false
 	})
-	cfg.Domain = natstest.DeskDomain
+	cfg.Domain = natstest.RelayDomain
 	natstest.Check(t, New(s.Connect(), cfg).Open(ctx, true))
 	if infos.Load() < 3 || creates.Load() != 1 {
 		t.Errorf("%d times looked for, %d times made", infos.Load(), creates.Load())

@@ -13,7 +13,7 @@ import (
 // succeed calls f with a timeout, and fails the test if it returns an error.
 func succeed[T any](t testing.TB, what string, f func(context.Context) (T, error)) T {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), patience)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), waitTimeout)
 	defer cancel()
 	v, err := f(ctx)
 	if err != nil {

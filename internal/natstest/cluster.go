@@ -67,7 +67,7 @@ type host interface {
 // [Cluster.Kill] can only shut such a server down cleanly. To crash servers, use [StartProcesses].
 func StartCluster(t testing.TB, n int) *Cluster {
 	t.Helper()
-	return newCluster(t, n, Setup{}, func(nd *node) host { return &inProcess{conf: nd.conf, log: &log{}} })
+	return newCluster(t, n, Setup{}, func(nd *node) host { return &inProcessHost{conf: nd.conf, log: &serverLog{}} })
 }
 
 // StartProcesses is like [StartCluster] with an operating system process per server,
@@ -109,7 +109,7 @@ func (c *Cluster) form(n int, newHost func(*node) host) error {
 	for i := range n {
 		nd := &node{index: i, name: fmt.Sprintf("n%d", i), dir: filepath.Join(dir, fmt.Sprintf("n%d", i)), port: ports[i], route: ports[n+i], monitor: ports[2*n+i]}
 		nd.conf = filepath.Join(nd.dir, "nats.conf")
-		if err := nd.write(c.routesOf(i, routes), c.setup); err != nil {
+		if err := nd.writeConfig(c.routesOf(i, routes), c.setup); err != nil {
 			return err
 		}
 		nd.host = newHost(nd)
@@ -123,9 +123,9 @@ func (c *Cluster) form(n int, newHost func(*node) host) error {
 	return nil
 }
 
-// write writes the configuration. The routes include the node's own, so that all
+// writeConfig writes the configuration. The routes include the node's own, so that all
 // nodes agree on how many there are.
-func (nd *node) write(routes []string, setup Setup) error {
+func (nd *node) writeConfig(routes []string, setup Setup) error {
 	if err := os.MkdirAll(nd.dir, 0o700); err != nil {
 		return err
 	}
@@ -142,17 +142,17 @@ http: "127.0.0.1:%d"
 jetstream { store_dir: %q, max_memory_store: 256MB, max_file_store: 1GB, sync_interval: %s }
 %s
 %s
-`, nd.name, nd.addr(), nd.monitor, filepath.ToSlash(nd.dir), sync, nd.cluster(routes, setup), setup.Config)
+`, nd.name, nd.addr(), nd.monitor, filepath.ToSlash(nd.dir), sync, nd.clusterConfig(routes, setup), setup.Config)
 	return os.WriteFile(nd.conf, []byte(conf), 0o600)
 }
 
 // clusterConfig returns the cluster block of the configuration. A single server gets none, because it would
 // wait for peers.
-func (nd *node) cluster(routes []string, setup Setup) string {
+func (nd *node) clusterConfig(routes []string, setup Setup) string {
 	if len(routes) == 1 {
 		return ""
 	}
-	return fmt.Sprintf(`cluster { name: natstest, listen: "127.0.0.1:%d", routes: [ %s ] %s}`, nd.route, strings.Join(routes, ", "), hidden(setup))
+	return fmt.Sprintf(`cluster { name: natstest, listen: "127.0.0.1:%d", routes: [ %s ] %s}`, nd.route, strings.Join(routes, ", "), noAdvertise(setup))
 }
 
 func (nd *node) addr() string { return fmt.Sprintf("127.0.0.1:%d", nd.port) }
@@ -187,7 +187,7 @@ func (c *Cluster) Connect(opts ...nats.Option) *nats.Conn {
 func (c *Cluster) Monitor(i int) string { return fmt.Sprint("127.0.0.1:", c.nodes[i].monitor) }
 
 // PID is the process of member i.
-func (c *Cluster) PID(i int) int { return c.nodes[i].host.(*process).cmd.Process.Pid }
+func (c *Cluster) PID(i int) int { return c.nodes[i].host.(*processHost).cmd.Process.Pid }
 
 // Kill crashes member i, with SIGKILL if it is a process, and returns when it is gone. It is idempotent.
 func (c *Cluster) Kill(i int) { c.end(i, host.kill) }
@@ -419,7 +419,7 @@ func (c *Cluster) probe(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	err = current(ctx, st)
+	err = awaitReplicas(ctx, st)
 	// Delete the stream even if ctx has ended, because the next probe creates it again.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), apiTimeout)
 	defer cancel()
@@ -427,7 +427,7 @@ func (c *Cluster) probe(ctx context.Context) error {
 }
 
 // awaitReplicas waits until all replicas of a stream are current.
-func current(ctx context.Context, st jetstream.Stream) error {
+func awaitReplicas(ctx context.Context, st jetstream.Stream) error {
 	tick := time.NewTicker(retryWait)
 	defer tick.Stop()
 	for {

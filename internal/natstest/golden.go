@@ -30,7 +30,8 @@ func OpenGolden(t *testing.T, name string) *Golden {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if g.rows, err = parseGolden(string(text)); err != nil {
+	g.rows, err = parseGolden(string(text))
+	if err != nil {
 		t.Fatalf("%s: %v", g.path, err)
 	}
 	t.Cleanup(func() {
@@ -142,10 +143,10 @@ func MissingJSON(want, got []byte) []string {
 			return []string{fmt.Sprintf("%q is no JSON: %v", p.text, err)}
 		}
 	}
-	return missing("", w, g)
+	return missingValues("", w, g)
 }
 
-func missing(at string, want, got any) (lost []string) {
+func missingValues(at string, want, got any) (lost []string) {
 	switch w := want.(type) {
 	case map[string]any:
 		g, ok := got.(map[string]any)
@@ -157,7 +158,7 @@ func missing(at string, want, got any) (lost []string) {
 				lost = append(lost, fmt.Sprintf("%s.%s is gone, was %v", at, key, value))
 				continue
 			}
-			lost = append(lost, missing(at+"."+key, value, g[key])...)
+			lost = append(lost, missingValues(at+"."+key, value, g[key])...)
 		}
 		return lost
 	case []any:
@@ -166,7 +167,7 @@ func missing(at string, want, got any) (lost []string) {
 			return []string{fmt.Sprintf("%s is %v, was %v", at, got, want)}
 		}
 		for i := range w {
-			lost = append(lost, missing(fmt.Sprintf("%s[%d]", at, i), w[i], g[i])...)
+			lost = append(lost, missingValues(fmt.Sprintf("%s[%d]", at, i), w[i], g[i])...)
 		}
 		return lost
 	}

@@ -15,14 +15,14 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// inProcess is a host in this process.
-type inProcess struct {
+// inProcessHost is a host in this process.
+type inProcessHost struct {
 	conf string
-	log  *log
+	log  *serverLog
 	srv  *server.Server
 }
 
-func (h *inProcess) start() error {
+func (h *inProcessHost) start() error {
 	opts, err := server.ProcessConfigFile(h.conf)
 	if err != nil {
 		return err
@@ -34,7 +34,7 @@ func (h *inProcess) start() error {
 
 // startServer starts a server in this process. It retries while the address is in use, because a child
 // process holds copies of the previous server's listeners between its fork and its exec.
-func startServer(opts *server.Options, l *log) (*server.Server, error) {
+func startServer(opts *server.Options, l *serverLog) (*server.Server, error) {
 	for deadline := time.Now().Add(readyTimeout); ; {
 		srv, err := server.NewServer(opts.Clone())
 		if err != nil {
@@ -58,23 +58,23 @@ func startServer(opts *server.Options, l *log) (*server.Server, error) {
 	}
 }
 
-func (h *inProcess) stop() {
+func (h *inProcessHost) stop() {
 	h.srv.Shutdown()
 	h.srv.WaitForShutdown()
 }
 
-func (h *inProcess) kill()        { h.stop() }
-func (h *inProcess) logs() string { return h.log.String() }
+func (h *inProcessHost) kill()        { h.stop() }
+func (h *inProcessHost) logs() string { return h.log.String() }
 
-// process is a host in a process of its own.
-type process struct {
+// processHost is a host in a process of its own.
+type processHost struct {
 	bin, conf, addr, log string
 
 	cmd  *exec.Cmd
 	done chan struct{} // closed when the process is gone
 }
 
-func (h *process) start() error {
+func (h *processHost) start() error {
 	out, err := os.OpenFile(h.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
@@ -107,7 +107,7 @@ func (h *process) start() error {
 }
 
 // ready waits until the process accepts connections.
-func (h *process) ready() error {
+func (h *processHost) ready() error {
 	deadline := time.NewTimer(readyTimeout)
 	defer deadline.Stop()
 	tick := time.NewTicker(5 * time.Millisecond)
@@ -126,7 +126,7 @@ func (h *process) ready() error {
 	}
 }
 
-func (h *process) stop() {
+func (h *processHost) stop() {
 	if h.cmd.Process.Signal(os.Interrupt) != nil { // Windows has none
 		h.cmd.Process.Kill()
 	}
@@ -140,14 +140,14 @@ func (h *process) stop() {
 }
 
 // pause suspends the process as SIGSTOP does, or continues it.
-func (h *process) pause(stop bool) error { return pauseProcess(h.cmd.Process, stop) }
+func (h *processHost) pause(stop bool) error { return pauseProcess(h.cmd.Process, stop) }
 
-func (h *process) kill() {
+func (h *processHost) kill() {
 	h.cmd.Process.Kill()
 	<-h.done
 }
 
-func (h *process) logs() string {
+func (h *processHost) logs() string {
 	b, err := os.ReadFile(h.log)
 	if err != nil {
 		return err.Error()
@@ -181,7 +181,8 @@ func serverBinary(t testing.TB, version string) (string, error) {
 	t.Cleanup(func() {
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		if b.users--; b.users == 0 {
+		b.users--
+		if b.users == 0 {
 			if err := os.RemoveAll(b.dir); err != nil {
 				t.Errorf("natstest: %v", err)
 			}

@@ -164,21 +164,21 @@ func (p *pipe) kill() {
 }
 
 // handshakeEnd is the server's last message of the handshake.
-var greeted = []byte("PONG\r\n")
+var handshakeEnd = []byte("PONG\r\n")
 
 // A queue buffers one direction of a pipe.
 type queue struct {
 	delay time.Duration
 	rate  int // bytes a second; 0: no limit
 
-	mu    sync.Mutex // guards the fields below
-	cond  *sync.Cond // signalled when any of them changes
-	buf   []byte
-	held  bool // nothing leaves
-	eof   bool // nothing more will come
-	dead  bool // no byte leaves any more
-	begun bool // greeted has left
-	head  []byte
+	mu            sync.Mutex // guards the fields below
+	cond          *sync.Cond // signalled when any of them changes
+	buf           []byte
+	held          bool // nothing leaves
+	eof           bool // nothing more will come
+	dead          bool // no byte leaves any more
+	handshakeDone bool // greeted has left
+	head          []byte
 }
 
 func newQueue() *queue {
@@ -242,9 +242,10 @@ func (q *queue) take() []byte {
 	if most := max(q.rate/100, 1); q.rate > 0 && len(b) > most {
 		b, q.buf = b[:most], b[most:]
 	}
-	if !q.begun {
+	if !q.handshakeDone {
 		q.head = append(q.head, b...)
-		if q.begun = bytes.Contains(q.head, greeted); q.begun {
+		q.handshakeDone = bytes.Contains(q.head, handshakeEnd)
+		if q.handshakeDone {
 			q.head = nil
 		}
 	}
@@ -264,7 +265,7 @@ func (q *queue) hold(held bool) bool {
 	defer q.mu.Unlock()
 	q.held = held
 	q.cond.Broadcast()
-	return q.begun
+	return q.handshakeDone
 }
 
 // kill discards all present and future bytes.

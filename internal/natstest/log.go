@@ -28,29 +28,29 @@ func (f logHook) Handle(_ context.Context, r slog.Record) error { f(r); return n
 func (f logHook) WithAttrs([]slog.Attr) slog.Handler            { return f }
 func (f logHook) WithGroup(string) slog.Handler                 { return f }
 
-// log is the server's log, kept in memory.
-type log struct {
+// serverLog is the server's log, kept in memory.
+type serverLog struct {
 	mu    sync.Mutex // guards lines
 	lines []string
 }
 
-var _ server.Logger = (*log)(nil)
+var _ server.Logger = (*serverLog)(nil)
 
-func (l *log) add(level, format string, v []any) {
+func (l *serverLog) add(level, format string, v []any) {
 	line := level + " " + fmt.Sprintf(format, v...)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.lines = append(l.lines, line)
 }
 
-func (l *log) Noticef(format string, v ...any) { l.add("INF", format, v) }
-func (l *log) Warnf(format string, v ...any)   { l.add("WRN", format, v) }
-func (l *log) Fatalf(format string, v ...any)  { l.add("FTL", format, v) }
-func (l *log) Errorf(format string, v ...any)  { l.add("ERR", format, v) }
-func (l *log) Debugf(format string, v ...any)  { l.add("DBG", format, v) }
-func (l *log) Tracef(format string, v ...any)  { l.add("TRC", format, v) }
+func (l *serverLog) Noticef(format string, v ...any) { l.add("INF", format, v) }
+func (l *serverLog) Warnf(format string, v ...any)   { l.add("WRN", format, v) }
+func (l *serverLog) Fatalf(format string, v ...any)  { l.add("FTL", format, v) }
+func (l *serverLog) Errorf(format string, v ...any)  { l.add("ERR", format, v) }
+func (l *serverLog) Debugf(format string, v ...any)  { l.add("DBG", format, v) }
+func (l *serverLog) Tracef(format string, v ...any)  { l.add("TRC", format, v) }
 
-func (l *log) asyncError(nc *nats.Conn, sub *nats.Subscription, err error) {
+func (l *serverLog) asyncError(nc *nats.Conn, sub *nats.Subscription, err error) {
 	if sub != nil {
 		l.add("CLI", "%q on the subscription to %s", []any{err, sub.Subject})
 		return
@@ -58,14 +58,14 @@ func (l *log) asyncError(nc *nats.Conn, sub *nats.Subscription, err error) {
 	l.add("CLI", "%q on a connection", []any{err})
 }
 
-func (l *log) String() string {
+func (l *serverLog) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return strings.Join(l.lines, "\n")
 }
 
 // count returns how many lines have the text.
-func (l *log) count(text string) (n int) {
+func (l *serverLog) count(text string) (n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, line := range l.lines {
@@ -76,7 +76,7 @@ func (l *log) count(text string) (n int) {
 	return n
 }
 
-func (l *log) tail(n int) string { return tail(l.String(), n) }
+func (l *serverLog) tail(n int) string { return tail(l.String(), n) }
 
 // tail returns the last n lines of a text. It keeps only the first of the lines about failed health checks, which
 // would hide their cause.

@@ -43,16 +43,16 @@ func Mutants(t *testing.T, root string, run bool, mutants []Mutant) {
 	limits := map[Suite]time.Duration{} // a suite that takes far longer than without a mutant, hangs
 	for _, m := range mutants {
 		t.Run(strings.ReplaceAll(m.Name, "'", ""), func(t *testing.T) {
-			overlay := m.LayOver(t, root)
+			overlay := m.WriteOverlay(t, root)
 			for _, s := range m.Suites {
 				if limits[s] == 0 {
 					began := time.Now()
-					if found := s.failing(t, root, 2*time.Minute); found != "" {
+					if found := s.firstFailure(t, root, 2*time.Minute); found != "" {
 						t.Fatalf("%s %s fails without a variant: %s", s.Pkg, s.Run, found)
 					}
 					limits[s] = min(10*time.Second+3*time.Since(began), 2*time.Minute)
 				}
-				if found := s.failing(t, root, limits[s], "-overlay", overlay); found != "" {
+				if found := s.firstFailure(t, root, limits[s], "-overlay", overlay); found != "" {
 					t.Logf("caught by %s %s", s.Pkg, found)
 					return
 				}
@@ -75,9 +75,9 @@ func (m Mutant) apply(root string) (string, error) {
 	return strings.Replace(string(text), m.Old, m.New, 1), nil
 }
 
-// LayOver writes the changed file, and the overlay for the go command's flag -overlay. root is the module's
+// WriteOverlay writes the changed file, and the overlay for the go command's flag -overlay. root is the module's
 // directory.
-func (m Mutant) LayOver(t *testing.T, root string) (overlay string) {
+func (m Mutant) WriteOverlay(t *testing.T, root string) (overlay string) {
 	t.Helper()
 	root, err := filepath.Abs(root)
 	if err != nil {
@@ -105,11 +105,11 @@ func (m Mutant) LayOver(t *testing.T, root string) (overlay string) {
 }
 
 // A test can fail alone, or end the whole process: by a timeout, or by a deadlock in a bubble.
-var fails = regexp.MustCompile(`(?m)^--- FAIL: (\S+)|^(?:panic|fatal error): (.{1,60})`)
+var failurePattern = regexp.MustCompile(`(?m)^--- FAIL: (\S+)|^(?:panic|fatal error): (.{1,60})`)
 
-// failing runs the suite, for so long at most and with more flags for go test. It returns the name of a test
+// firstFailure runs the suite, for so long at most and with more flags for go test. It returns the name of a test
 // that fails, or "".
-func (s Suite) failing(t *testing.T, root string, limit time.Duration, flags ...string) string {
+func (s Suite) firstFailure(t *testing.T, root string, limit time.Duration, flags ...string) string {
 	t.Helper()
 	args := append([]string{"test", "-count=1", "-timeout", limit.String(), "-run", s.Run}, flags...)
 	cmd := exec.CommandContext(t.Context(), "go", append(args, s.Pkg)...)
@@ -122,7 +122,7 @@ func (s Suite) failing(t *testing.T, root string, limit time.Duration, flags ...
 	if _, ok := errors.AsType[*exec.ExitError](err); !ok || strings.Contains(string(out), "[build failed]") || strings.Contains(string(out), "[setup failed]") {
 		t.Fatalf("the variant cannot be tested: %v\n%s", err, out)
 	}
-	found := fails.FindStringSubmatch(string(out))
+	found := failurePattern.FindStringSubmatch(string(out))
 	if found == nil {
 		t.Fatalf("the tests failed otherwise: %v\n%s", err, out)
 	}

@@ -4,7 +4,7 @@ import "flag"
 
 // RaiseParallelism lets eight parallel tests run at once, unless -parallel is given. Call it from a
 // TestMain whose tests mostly wait for leases and servers.
-func Patient() {
+func RaiseParallelism() {
 	if err := flag.Set("test.parallel", "8"); err != nil {
 		panic(err) // not in a test binary
 	}

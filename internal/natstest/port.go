@@ -9,7 +9,7 @@ import (
 )
 
 // usedPorts has the ports that freePorts has returned.
-var given struct {
+var usedPorts struct {
 	mu    sync.Mutex // guards ports
 	ports map[int]bool
 }
@@ -25,15 +25,15 @@ func FreePort() (int, error) {
 }
 
 func freePorts(n int) ([]int, error) {
-	given.mu.Lock()
-	defer given.mu.Unlock()
-	if given.ports == nil {
-		given.ports = map[int]bool{}
+	usedPorts.mu.Lock()
+	defer usedPorts.mu.Unlock()
+	if usedPorts.ports == nil {
+		usedPorts.ports = map[int]bool{}
 	}
 	var ports []int
 	for range 100 * n {
 		p := 12_000 + rand.IntN(20_000)
-		if given.ports[p] {
+		if usedPorts.ports[p] {
 			continue
 		}
 		l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", p))
@@ -41,7 +41,7 @@ func freePorts(n int) ([]int, error) {
 			continue
 		}
 		l.Close()
-		given.ports[p] = true
+		usedPorts.ports[p] = true
 		if ports = append(ports, p); len(ports) == n {
 			return ports, nil
 		}

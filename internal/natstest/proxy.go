@@ -15,13 +15,13 @@ import (
 const proxyWindow = 4 << 20
 
 // throttledReadBuffer is the socket buffer of a proxy with a rate limit.
-const narrowBuffer = 64 << 10
+const throttledReadBuffer = 64 << 10
 
 // A lost packet is retransmitted after a delay between minRetransmitDelay and maxRetransmitDelay, and
 // blocks all packets behind it.
 const (
-	lossLeast = 200 * time.Millisecond
-	lossMost  = time.Second
+	minRetransmitDelay = 200 * time.Millisecond
+	maxRetransmitDelay = time.Second
 )
 
 // A Proxy is a TCP proxy with fault injection. It does for processes in real time what a [Link] does in a
@@ -136,8 +136,8 @@ func (p *Proxy) serve(client *net.TCPConn) {
 	p.mu.Lock()
 	done := p.done
 	if p.rate > 0 { // otherwise the system would hold back some MB
-		client.SetReadBuffer(narrowBuffer)
-		server.SetReadBuffer(narrowBuffer)
+		client.SetReadBuffer(throttledReadBuffer)
+		server.SetReadBuffer(throttledReadBuffer)
 	}
 	p.conns[client], p.conns[server] = struct{}{}, struct{}{}
 	p.mu.Unlock()
@@ -155,14 +155,14 @@ func (p *Proxy) serve(client *net.TCPConn) {
 }
 
 // A chunk has the bytes of one read, and the time at which they may be forwarded.
-type piece struct {
+type chunk struct {
 	b   []byte
 	due time.Time
 }
 
 // A proxyQueue buffers one direction of a connection. Proxy.mu guards it.
-type way struct {
-	pieces []piece
+type proxyQueue struct {
+	chunks []chunk
 	size   int
 	free   time.Time // when the last piece has passed, if there is a rate
 	ended  bool      // nothing more will come
@@ -172,7 +172,7 @@ type way struct {
 // pump moves the bytes of one direction. At the end it closes both connections, because one direction of a
 // NATS connection is of no use alone.
 func (p *Proxy) pump(direction int, from, to *net.TCPConn) {
-	w := &way{}
+	w := &proxyQueue{}
 	var wg sync.WaitGroup
 	wg.Go(func() { p.fill(w, direction, from) })
 	p.drain(w, direction, to)
@@ -181,7 +181,7 @@ func (p *Proxy) pump(direction int, from, to *net.TCPConn) {
 	wg.Wait()
 }
 
-func (p *Proxy) fill(w *way, direction int, from *net.TCPConn) {
+func (p *Proxy) fill(w *proxyQueue, direction int, from *net.TCPConn) {
 	for {
 		buf := make([]byte, 32<<10)
 		n, err := from.Read(buf)
@@ -196,12 +196,12 @@ func (p *Proxy) fill(w *way, direction int, from *net.TCPConn) {
 		}
 		due = due.Add(p.delay)
 		if n > 0 && p.loss > 0 && p.rng.Float64() < p.loss {
-			due = due.Add(lossLeast + time.Duration(p.rng.Int64N(int64(lossMost-lossLeast))))
+			due = due.Add(minRetransmitDelay + time.Duration(p.rng.Int64N(int64(maxRetransmitDelay-minRetransmitDelay))))
 		}
-		w.pieces = append(w.pieces, piece{buf[:n], due})
+		w.chunks = append(w.chunks, chunk{buf[:n], due})
 		w.size += n
 		if errors.Is(err, syscall.ECONNRESET) && p.held[direction] {
-			w.pieces, w.size = nil, 0 // these bytes had not left the sender's system, which has forgotten them
+			w.chunks, w.size = nil, 0 // these bytes had not left the sender's system, which has forgotten them
 		}
 		w.ended = err != nil
 		p.cond.Broadcast()
@@ -216,22 +216,22 @@ func (p *Proxy) fill(w *way, direction int, from *net.TCPConn) {
 	}
 }
 
-func (p *Proxy) drain(w *way, direction int, to *net.TCPConn) {
+func (p *Proxy) drain(w *proxyQueue, direction int, to *net.TCPConn) {
 	for {
 		p.mu.Lock()
-		for !p.done && (p.held[direction] || len(w.pieces) == 0 && !w.ended) {
+		for !p.done && (p.held[direction] || len(w.chunks) == 0 && !w.ended) {
 			p.cond.Wait()
 		}
-		if p.done || len(w.pieces) == 0 {
+		if p.done || len(w.chunks) == 0 {
 			w.broken = true
 			p.cond.Broadcast()
 			p.mu.Unlock()
 			return
 		}
-		next := w.pieces[0]
+		next := w.chunks[0]
 		wait := time.Until(next.due)
 		if wait <= 0 {
-			w.pieces = w.pieces[1:]
+			w.chunks = w.chunks[1:]
 			w.size -= len(next.b)
 			p.cond.Broadcast()
 		}

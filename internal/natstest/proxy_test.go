@@ -59,8 +59,8 @@ func TestProxy(t *testing.T) {
 	}
 	p.Heal()
 	p.Lose(1)
-	if took, ok := say("lost", 10*time.Second); !ok || took < 2*lossLeast {
-		t.Errorf("answer after %v (%v), want %v at least", took, ok, 2*lossLeast)
+	if took, ok := say("lost", 10*time.Second); !ok || took < 2*minRetransmitDelay {
+		t.Errorf("answer after %v (%v), want %v at least", took, ok, 2*minRetransmitDelay)
 	}
 	p.Heal()
 	for name, cut := range map[string]func(){

@@ -26,7 +26,7 @@ var errDown = errors.New("natstest: server is down")
 type Server struct {
 	t    testing.TB
 	opts *server.Options // the options with which the server is always started, except for the port
-	log  *log
+	log  *serverLog
 
 	mu    sync.Mutex     // guards the fields below; never held while blocking
 	port  int            // at first the port in opts, and then the one that the server got
@@ -56,7 +56,7 @@ func newServer(t testing.TB, opts *server.Options) *Server {
 	if opts.JetStreamMaxMemory == 0 {
 		opts.JetStreamMaxMemory = 256 << 20
 	}
-	s := &Server{t: t, opts: opts, port: opts.Port, log: &log{}}
+	s := &Server{t: t, opts: opts, port: opts.Port, log: &serverLog{}}
 	t.Cleanup(s.close)
 	s.start()
 	return s
@@ -130,7 +130,7 @@ func (s *Server) Stop() {
 	s.mu.Unlock()
 	if srv != nil {
 		if s.opts.DontListen {
-			forget(srv)
+			deleteHistoryStreams(srv)
 		}
 		srv.Shutdown()
 		srv.WaitForShutdown()

@@ -39,7 +39,7 @@ func StartSetup(t testing.TB, n int, setup Setup) *Cluster {
 		bins[i] = mustBuild(t, version)
 	}
 	return newCluster(t, n, setup, func(nd *node) host {
-		return &process{bin: bins[nd.index], conf: nd.conf, addr: nd.addr(), log: filepath.Join(nd.dir, "log")}
+		return &processHost{bin: bins[nd.index], conf: nd.conf, addr: nd.addr(), log: filepath.Join(nd.dir, "log")}
 	})
 }
 
@@ -78,7 +78,7 @@ func (c *Cluster) Route(from, to int) *Proxy { return c.route[[2]int{from, to}] 
 
 // noAdvertise returns settings that keep members and clients from discovering addresses that bypass the
 // proxies. The advertised address has no listener.
-func hidden(setup Setup) string {
+func noAdvertise(setup Setup) string {
 	if !setup.Proxied {
 		return ""
 	}
@@ -88,7 +88,7 @@ func hidden(setup Setup) string {
 // Upgrade stops member i, and starts it as another version on the same store.
 func (c *Cluster) Upgrade(i int, version string) {
 	c.t.Helper()
-	h, ok := c.nodes[i].host.(*process)
+	h, ok := c.nodes[i].host.(*processHost)
 	if !ok {
 		c.t.Fatal("natstest: only a process has another version")
 	}
@@ -104,7 +104,7 @@ func (c *Cluster) Resume(i int) { c.pause(i, false) }
 
 func (c *Cluster) pause(i int, stop bool) {
 	c.t.Helper()
-	h, ok := c.nodes[i].host.(*process)
+	h, ok := c.nodes[i].host.(*processHost)
 	if !ok {
 		c.t.Fatal("natstest: only a process can be paused")
 	}
@@ -117,7 +117,7 @@ func (c *Cluster) pause(i int, stop bool) {
 func (c *Cluster) LameDuck(i int) {
 	c.t.Helper()
 	nd := c.nodes[i]
-	h, ok := nd.host.(*process)
+	h, ok := nd.host.(*processHost)
 	if !ok {
 		c.t.Fatal("natstest: only a process can be a lame duck")
 	}

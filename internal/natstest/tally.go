@@ -11,27 +11,27 @@ import (
 // A Tally records which number each of several observers saw last, and signals when enough of them agree.
 // It is safe for concurrent use.
 type Tally struct {
-	mu   sync.Mutex // guards the fields below
-	saw  []int
-	of   map[int]int // for each number, how many observers saw it last
-	want int
-	need int
-	all  chan struct{} // closed when enough observers saw the wanted number; nil if nobody waits
+	mu     sync.Mutex // guards the fields below
+	saw    []int
+	counts map[int]int // for each number, how many observers saw it last
+	want   int
+	need   int
+	all    chan struct{} // closed when enough observers saw the wanted number; nil if nobody waits
 }
 
 // NewTally returns the Tally of n observers, who have seen 0.
 func NewTally(n int) *Tally {
-	return &Tally{saw: make([]int, n), of: map[int]int{0: n}}
+	return &Tally{saw: make([]int, n), counts: map[int]int{0: n}}
 }
 
 // Saw says that observer i has seen the number.
 func (t *Tally) Saw(i, number int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.of[t.saw[i]]--
+	t.counts[t.saw[i]]--
 	t.saw[i] = number
-	t.of[number]++
-	t.look()
+	t.counts[number]++
+	t.signalIfAgreed()
 }
 
 // Agreed returns a channel that is closed when that many observers have seen number last. It abandons the
@@ -41,7 +41,7 @@ func (t *Tally) Agreed(number, observers int) <-chan struct{} {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.want, t.need, t.all = number, observers, all
-	t.look()
+	t.signalIfAgreed()
 	return all
 }
 
@@ -50,8 +50,8 @@ func (t *Tally) String() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var parts []string
-	for _, number := range slices.Sorted(maps.Keys(t.of)) {
-		if n := t.of[number]; n > 0 {
+	for _, number := range slices.Sorted(maps.Keys(t.counts)) {
+		if n := t.counts[number]; n > 0 {
 			parts = append(parts, fmt.Sprintf("%d saw %d", n, number))
 		}
 	}
@@ -59,8 +59,8 @@ func (t *Tally) String() string {
 }
 
 // signalIfAgreed closes t.all if enough observers agree. The caller holds t.mu.
-func (t *Tally) look() {
-	if t.all != nil && t.of[t.want] >= t.need {
+func (t *Tally) signalIfAgreed() {
+	if t.all != nil && t.counts[t.want] >= t.need {
 		close(t.all)
 		t.all = nil
 	}

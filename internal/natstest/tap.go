@@ -8,24 +8,24 @@ import (
 
 // Tap returns a provider of connections over l that passes each write of the client to write first. write
 // may modify the bytes.
-func (l *Link) Tap(write func([]byte)) nats.InProcessConnProvider { return tap{l, write} }
+func (l *Link) Tap(write func([]byte)) nats.InProcessConnProvider { return tapProvider{l, write} }
 
-type tap struct {
+type tapProvider struct {
 	link  *Link
 	write func([]byte)
 }
 
-func (t tap) InProcessConn() (net.Conn, error) {
+func (t tapProvider) InProcessConn() (net.Conn, error) {
 	c, err := t.link.InProcessConn()
-	return &tapped{c, t.write}, err
+	return &tappedConn{c, t.write}, err
 }
 
-type tapped struct {
+type tappedConn struct {
 	net.Conn
 	write func([]byte)
 }
 
-func (c *tapped) Write(b []byte) (int, error) {
+func (c *tappedConn) Write(b []byte) (int, error) {
 	c.write(b)
 	return c.Conn.Write(b)
 }

@@ -26,7 +26,7 @@ type reportQueue struct {
 
 func newDesk(t *testing.T, s *natstest.Server) *reportQueue {
 	d := new(reportQueue)
-	s.Desk(func(m *nats.Msg) bool {
+	s.RelayAPI(func(m *nats.Msg) bool {
 		if strings.Contains(m.Subject, "STREAM.MSG.GET") && bytes.Contains(m.Data, []byte(`.v.x"`)) {
 			d.reads.Add(1)
 			switch {
@@ -42,7 +42,7 @@ func newDesk(t *testing.T, s *natstest.Server) *reportQueue {
 	return d
 }
 
-func atDesk(p *part) { p.domain = natstest.DeskDomain }
+func atDesk(p *part) { p.domain = natstest.RelayDomain }
 
 // A follower that has missed one announcement has its view with the next beacon, without asking anybody. A
 // step that is announced again changes nothing.

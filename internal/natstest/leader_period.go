@@ -8,30 +8,30 @@ import (
 )
 
 // A LeaderPeriod is a period in which one process believed that it was the leader.
-type Belief struct {
+type LeaderPeriod struct {
 	PID         string
 	Bucket      int // how many buckets were lost before this period; terms restart in each
 	Term, Token uint64
 	From, To    time.Time
 }
 
-func (b Belief) String() string {
+func (b LeaderPeriod) String() string {
 	return fmt.Sprintf("%s term %d token %d from %s to %s", b.PID, b.Term, b.Token, b.From.Format("15:04:05.000"), b.To.Format("15:04:05.000"))
 }
 
 // InOrder returns the periods sorted by their start. Periods that start at the same instant, as many do in
 // fake time, are sorted by token.
-func InOrder(history []Belief) []Belief {
-	return slices.SortedFunc(slices.Values(history), func(a, b Belief) int {
+func InOrder(history []LeaderPeriod) []LeaderPeriod {
+	return slices.SortedFunc(slices.Values(history), func(a, b LeaderPeriod) int {
 		return cmp.Or(a.From.Compare(b.From), cmp.Compare(a.Token, b.Token))
 	})
 }
 
 // CheckLeaderPeriods returns the violations in the history of one election: overlapping periods, and tokens
 // or terms that do not rise. If a period overlaps several others, it reports the one that ends last.
-func CheckBeliefs(history []Belief) (wrong []string) {
+func CheckLeaderPeriods(history []LeaderPeriod) (wrong []string) {
 	byStart := InOrder(history)
-	var last Belief // the period that ends last so far
+	var last LeaderPeriod // the period that ends last so far
 	for i, b := range byStart {
 		if b.To.Before(b.From) {
 			wrong = append(wrong, fmt.Sprintf("ends before it begins: %v", b))
@@ -57,9 +57,9 @@ func CheckBeliefs(history []Belief) (wrong []string) {
 
 // Leaderless returns a violation for each time in healed after which there was no leader for longer than
 // bound.
-func Leaderless(history []Belief, healed []time.Time, bound time.Duration) (wrong []string) {
+func Leaderless(history []LeaderPeriod, healed []time.Time, bound time.Duration) (wrong []string) {
 	for _, at := range healed {
-		leads := func(b Belief) bool { return !b.From.After(at.Add(bound)) && b.To.After(at) }
+		leads := func(b LeaderPeriod) bool { return !b.From.After(at.Add(bound)) && b.To.After(at) }
 		if !slices.ContainsFunc(history, leads) {
 			wrong = append(wrong, fmt.Sprintf("nobody led within %v of %s", bound, at.Format("15:04:05.000")))
 		}

@@ -12,7 +12,7 @@ import (
 // deleteHistoryStreams deletes the history streams of all fabrics from a server that is about to stop. A
 // stopping server sleeps while it holds a lock that a sourcing stream may wait for, which would stop fake
 // time permanently. So no history is recorded after a restart.
-func forget(srv *server.Server) {
+func deleteHistoryStreams(srv *server.Server) {
 	if !srv.JetStreamEnabled() {
 		return
 	}

@@ -7,7 +7,7 @@ import (
 )
 
 // waitTimeout is how long a test waits for something that must happen, allowing for a busy machine.
-const patience = time.Minute
+const waitTimeout = time.Minute
 
 // Check fails the test at once if err is not nil.
 func Check(t testing.TB, err error) {
@@ -49,7 +49,7 @@ func Go[T any](f func() T) <-chan T {
 // Await returns the next value of ch. It fails the test if none arrives within a minute.
 func Await[T any](t testing.TB, what string, ch <-chan T) T {
 	t.Helper()
-	return AwaitWithin(t, patience, what, ch)
+	return AwaitWithin(t, waitTimeout, what, ch)
 }
 
 // AwaitWithin is [Await] with a timeout that is part of what the test asserts.
@@ -67,10 +67,10 @@ func AwaitWithin[T any](t testing.TB, limit time.Duration, what string, ch <-cha
 // minute.
 func Eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
-	end := time.Now().Add(patience)
+	end := time.Now().Add(waitTimeout)
 	for pause := time.Millisecond; !ok(); pause = min(2*pause, 10*time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("waited %v for %s", patience, what)
+			t.Fatalf("waited %v for %s", waitTimeout, what)
 		}
 		time.Sleep(pause)
 	}
