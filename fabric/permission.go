@@ -309,7 +309,7 @@ func (s Scope) controlSubjects(c Config, of wire.Subjects) (p Subjects) {
 		write(subjectsFor(s.Groups, func(g string) string { return lease.KeyGroupMember(g, "*") })...)
 	}
 	if s.Role >= RoleAdmin {
-		p.Publish = slices.Concat(p.Publish, needs.Create, needs.Repair, needs.Record, mail.Create, mail.Repair)
+		p.Publish = slices.Concat(p.Publish, needs.Create, needs.Repair, needs.Record, mail.Create, mail.Repair, mail.DeadLetters)
 		p.Publish = append(p.Publish, of.MailAll()) // a retried dead letter keeps its sender
 		write(">")
 	}

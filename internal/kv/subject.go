@@ -104,6 +104,8 @@ type MailNeeds struct {
 	Fetch  string   // the subject in Take that gets many replies
 	Create []string // create the streams
 	Repair []string // update them, create and delete mailboxes, read dead letters
+	// DeadLetters reads large dead letters and deletes them. Everything else works without it.
+	DeadLetters []string
 }
 
 // MailNeedsOf returns the subjects for the durable messages of a bucket's fabric. Every process has its own
@@ -125,6 +127,8 @@ func MailNeedsOf(bucket, domain, pid string) MailNeeds {
 			api + verbUpdate + stream, api + verbUpdate + dead, api + verbGet + dead,
 			api + verbDelete + stream, api + verbDelete + dead,
 			api + "CONSUMER.CREATE." + stream + ".>", api + "CONSUMER.DELETE." + stream + ".*",
+		},
+		DeadLetters: []string{
 			api + "CONSUMER.CREATE." + dead + ".*", api + verbNext + dead + ".*", api + "CONSUMER.DELETE." + dead + ".*",
 			api + "STREAM.PURGE." + dead, api + "STREAM.MSG.DELETE." + dead,
 		},
