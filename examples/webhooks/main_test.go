@@ -27,7 +27,7 @@ func TestWebhooks(t *testing.T) {
 	}
 	log.SetOutput(io.Discard)
 	defer log.SetOutput(os.Stderr)
-	f := fabrictest.New(t) // in real time, because the endpoints use the network
+	f := fabrictest.New(t)          // in real time, because the endpoints use the network
 	posted := make(chan string, 10) // more than there are events
 	endpoints := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if event, _ := io.ReadAll(r.Body); string(event) == "bad" {
