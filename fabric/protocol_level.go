@@ -45,7 +45,7 @@ func (e *LevelError) Unwrap() error { return ErrLevel }
 // such members for the fabric's longest lease, because one may be restarting. With dry, it checks once and
 // changes nothing. Raise connects as Join would with cfg. The user needs the permissions of [RoleAdmin].
 //
-// This is an administration function, which "fabric-node repair --level" also offers.
+// This is an administration function, which "fabric-node fabric edit --level" also offers.
 func Raise(ctx context.Context, cfg Config, to int, dry bool) error {
 	if to < level.First || to > level.Build {
 		return &ConfigError{"Level", fmt.Sprintf("%d is not within %d and %d, this build's", to, level.First, level.Build)}

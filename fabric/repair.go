@@ -95,7 +95,7 @@ func (a adminConn) mailbox(pid string) mail.Box {
 // cfg.Mailbox except On, Attempts and Backoff. After an error, some mailboxes may have been created. The
 // call is idempotent.
 //
-// This is an administration function, which "fabric-node repair --mailbox" also offers.
+// This is an administration function, which "fabric-node mail create" also offers.
 func CreateMailboxes(ctx context.Context, cfg Config, pids ...PID) error {
 	return withAdminConn(ctx, cfg, "mailboxes of", pids, func(a adminConn) error {
 		err := a.store.Open(ctx, true)
@@ -114,7 +114,7 @@ func CreateMailboxes(ctx context.Context, cfg Config, pids ...PID) error {
 // also be allowed to publish to $JS.API.STREAM.PURGE.fab_CLUSTER_ENV_mail, which no printed permission
 // includes.
 //
-// This is an administration function, which "fabric-node repair" also offers.
+// This is an administration function, which "fabric-node mail delete" also offers.
 func RemoveMailboxes(ctx context.Context, cfg Config, pids ...PID) error {
 	return withAdminConn(ctx, cfg, "mailboxes of", pids, func(a adminConn) error {
 		for _, pid := range pids {
@@ -143,7 +143,7 @@ func RemoveMailboxes(ctx context.Context, cfg Config, pids ...PID) error {
 // Repair connects as Join would with cfg. The user needs the permission to update the streams, which
 // members do not have.
 //
-// This is an administration function, which "fabric-node repair" also offers.
+// This is an administration function, which "fabric-node fabric repair" also offers.
 func Repair(ctx context.Context, cfg Config, replicas int, dry bool) (changes []BucketChange, err error) {
 	if replicas < 0 || replicas > 5 {
 		return nil, &ConfigError{"Replicas", fmt.Sprintf("%d is not within 1 and 5", replicas)}
@@ -205,7 +205,7 @@ func mailChanges(found []*mail.ConfigError) (changes []BucketChange) {
 // RenewMail connects as Join would with cfg. It also uses cfg.Lease and cfg.Mailbox. The user needs the
 // permission to delete the two streams, which [RoleAdmin] has.
 //
-// This is an administration function, which "fabric-node repair" also offers.
+// This is an administration function, which "fabric-node fabric repair --mail" also offers.
 func RenewMail(ctx context.Context, cfg Config, dry bool) (changes []BucketChange, err error) {
 	var owners []string // kept across attempts, because an attempt may fail after it has deleted the mailboxes
 	err = withAdminConn(ctx, cfg, "renew the mail of", nil, func(a adminConn) error {
@@ -261,7 +261,7 @@ func (a adminConn) alivePIDs(ctx context.Context) (map[string]bool, error) {
 //
 // Record connects as Join would with cfg. The user needs the permissions of [RoleAdmin].
 //
-// This is an administration function, which "fabric-node repair --history" also offers.
+// This is an administration function, which "fabric-node fabric edit --history" also offers.
 func Record(ctx context.Context, cfg Config, bytes int64) error {
 	return withAdminConn(ctx, cfg, "record", nil, func(a adminConn) error { return a.bucket.Record(ctx, bytes) })
 }
@@ -273,7 +273,7 @@ func Record(ctx context.Context, cfg Config, bytes int64) error {
 // With dry, Lengthen only checks that it can reach the fabric. It connects as Join would with cfg. The user
 // needs the permissions of [RoleAdmin].
 //
-// This is an administration function, which "fabric-node repair --lease" also offers.
+// This is an administration function, which "fabric-node fabric edit --lease" also offers.
 func Lengthen(ctx context.Context, cfg Config, lease time.Duration, dry bool) error {
 	if lease < MinLease || lease > MaxLease {
 		return &ConfigError{"Lease", fmt.Sprintf("%v is not within %v and %v", lease, MinLease, MaxLease)}
