@@ -198,6 +198,34 @@ func (r *reader) addCurrentState(ctx context.Context, b *historyBuilder) {
 	b.addUnrecorded(f)
 }
 
+// applyDelayedRecords applies the records that were written before a moment, but that the recorder copied only after it.
+// state has the records that were current according to the recorder; the result has those that really were.
+func (r *reader) applyDelayedRecords(ctx context.Context, b *historyBuilder, moment time.Time, state []kv.Past) ([]kv.Past, error) {
+	for seq, more := uint64(0), true; more; {
+		batch, err := r.bucket.After(ctx, seq, moment)
+		if err != nil {
+			return nil, err
+		}
+		more = false // records are copied in order, so a batch without such a record ends the search
+		for _, p := range batch {
+			seq = p.Seq + 1
+			if !p.Delayed || p.Stored.After(moment) {
+				continue
+			}
+			more = true
+			b.apply(p)
+			isElection := strings.HasPrefix(p.Key, lease.KeyElection(""))
+			if claim, err := lease.ParseClaim(p.Entry); isElection && err == nil && claim.Held() && claim.Job != nil {
+				b.guests[claim.Inc] = true
+			}
+			if isElection || strings.HasPrefix(p.Key, lease.KeyView("")) {
+				state = append(slices.DeleteFunc(state, func(old kv.Past) bool { return old.Key == p.Key }), p)
+			}
+		}
+	}
+	return state, nil
+}
+
 // applyLaterRecords applies the records that were written shortly after a moment. Nothing can be written
 // during an outage, so only these records reveal that the moment lay within one.
 func (r *reader) applyLaterRecords(ctx context.Context, b *historyBuilder, moment time.Time) error {
@@ -225,6 +253,9 @@ func (r *reader) applyLaterRecords(ctx context.Context, b *historyBuilder, momen
 	}
 	slices.SortFunc(all, func(x, y kv.Past) int { return cmp.Compare(x.Seq, y.Seq) })
 	for _, p := range all {
+		if p.Delayed && !p.Stored.After(moment) { // applyDelayedRecords has applied it
+			continue
+		}
 		b.apply(p)
 		b.events = b.events[max(len(b.events)-maxPendingEvents, 0):]
 	}
@@ -248,6 +279,9 @@ func At(ctx context.Context, moment time.Time, cfg Config) (*Fabric, error) {
 		return nil, fmt.Errorf("%w at %s: %w", ErrNoHistory, moment.Format(time.DateTime), err)
 	}
 	b.termEnds = map[termID]time.Time{}
+	if err == nil {
+		past, err = r.applyDelayedRecords(ctx, b, moment, past)
+	}
 	if err == nil {
 		err = r.applyLaterRecords(ctx, b, moment)
 	}

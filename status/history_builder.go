@@ -28,10 +28,11 @@ type historyBuilder struct {
 	groups            map[string]Group
 	guests            map[uint64]bool // the incarnations that were running a job at the time of the baseline
 
-	gaps      map[uint64][]leaseGap // by incarnation
-	outage    outage                // the last one
-	termEnds  map[termID]time.Time  // nil unless the caller needs these times
-	unsettled bool                  // all records are applied, and further events come from the current state
+	gaps        map[uint64][]leaseGap // by incarnation
+	outage      outage                // the last one
+	termEnds    map[termID]time.Time  // nil unless the caller needs these times
+	lastDelayed time.Time             // the time of the last record that the recorder copied late
+	unsettled   bool                  // all records are applied, and further events come from the current state
 
 	// events are the pending events, oldest first. A later record may still correct them.
 	events []Event
@@ -63,6 +64,10 @@ func newHistoryBuilder() *historyBuilder {
 // apply adds the events that a record implies. It ignores records that natsfabric did not write.
 func (b *historyBuilder) apply(p kv.Past) {
 	p.Stored = p.Stored.UTC()
+	if p.Delayed { // estimates of different writers must not reorder their events
+		p.Stored = newest(p.Stored, b.lastDelayed)
+		b.lastDelayed = p.Stored
+	}
 	group, isGroup := strings.CutPrefix(p.Key, groupViewPrefix)
 	election, isElection := strings.CutPrefix(p.Key, lease.KeyElection(""))
 	var events []Event

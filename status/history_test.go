@@ -3,10 +3,13 @@ package status_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/fabric"
@@ -151,6 +154,43 @@ func TestHistoryOfPartitions(t *testing.T) {
 		for _, after := range []time.Duration{time.Second, 8 * time.Second} { // before and after the end of its lease
 			if f := c.at(failed.Add(after)); len(f.Gone) != 1 || !f.Gone[0].Time.Equal(failed) || !strings.Contains(text(t, f.Problems), "b failed") {
 				t.Errorf("%v after the failure: %s, want b among the gone and the problems", after, text(t, f))
+			}
+		}
+	})
+}
+
+// After a restart of the servers, the recorder takes up to half a minute to resume copying. The events of that time keep
+// the time at which they happened.
+func TestHistoryOfADelayedRecorder(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		c, js := newTestFabric(t, s, "a"), natstest.Must(jetstream.New(s.Connect()))(t)
+		first := lead(t, c.members["a"], "billing")
+		time.Sleep(20 * time.Second)
+		copying := natstest.Must(js.Stream(t.Context(), "fab_shop_production_history"))(t).CachedInfo().Config
+		copying.MaxAge = 0 // an update would expire all records, by the real clock
+		paused := copying
+		paused.Sources = []*jetstream.StreamSource{{Name: "unused"}}
+		natstest.Must(js.UpdateStream(t.Context(), paused))(t)
+
+		began := time.Now()
+		time.Sleep(3 * time.Second)
+		c.join("b")
+		time.Sleep(2 * time.Second)
+		natstest.Check(t, first.Resign(t.Context()))
+		lead(t, c.members["b"], "billing")
+		time.Sleep(5 * time.Second)
+		doJob(t, c.members["b"], "backup", 0)
+		time.Sleep(30 * time.Second)
+		natstest.Must(js.UpdateStream(t.Context(), copying))(t)
+		time.Sleep(20 * time.Second)
+
+		if story, want := c.story(began), `^[34] b joined.*\n[56] b leads billing, term 2.*\n1[01] .*backup.*$`; !matches(want, story) {
+			t.Errorf("the history is\n%s\nwant\n%s", story, want)
+		}
+		for after, want := range map[time.Duration]string{time.Second: "1 a", 8 * time.Second: "2 b", 20 * time.Second: "2 ,b"} {
+			f := c.at(began.Add(after))
+			if got := fmt.Sprint(len(f.Members), " ", leaders(f)); got != want {
+				t.Errorf("after %v, the members and leaders were %q, want %q", after, got, want)
 			}
 		}
 	})

@@ -21,10 +21,13 @@ var ErrNoRecorder = errors.New("the bucket has no recorder")
 var ErrNotRecorded = errors.New("nothing is recorded of that time")
 
 // A Past is a record from the recorder. Rev is the revision that the record had in the bucket. Stored is the
-// time when it was recorded.
+// time when it was written.
 type Past struct {
 	Entry
 	Seq uint64 // its sequence number in the recorder
+	// Delayed is set if the recorder copied the record late. Stored is then the writer's estimate. Searches by time use
+	// the time of the copy, so they find such a record after its Stored.
+	Delayed bool
 
 	pagesHeader string // names the pages of the record, if it has any
 }
@@ -222,6 +225,7 @@ func (b *Bucket) parsePast(m *nats.Msg) (p Past) {
 	p.Key = strings.TrimPrefix(lastValue(m.Header, "Nats-Subject"), "$KV."+b.cfg.Name+".")
 	p.Seq, _ = strconv.ParseUint(lastValue(m.Header, "Nats-Sequence"), 10, 64)
 	p.Stored, _ = time.Parse(time.RFC3339Nano, lastValue(m.Header, "Nats-Time-Stamp"))
+	p.Stored, p.Delayed = writeTime(m.Header, p.Stored)
 	if source := strings.Fields(lastValue(m.Header, "Nats-Stream-Source")); len(source) > 1 {
 		p.Rev, _ = strconv.ParseUint(source[1], 10, 64)
 	}

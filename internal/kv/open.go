@@ -187,11 +187,12 @@ func (b *Bucket) Clock(ctx context.Context) (time.Time, error) {
 }
 
 func (b *Bucket) info(ctx context.Context) (*jetstream.StreamInfo, error) {
-	info := new(jetstream.StreamInfo)
+	info, sent := new(jetstream.StreamInfo), time.Now()
 	if err := b.callAPI(ctx, verbInfo+b.stream(), "", info); err != nil {
 		return nil, fmt.Errorf("bucket %s: %w", b.cfg.Name, err)
 	}
 	b.location.Store(info.Cluster)
+	b.noteServerTime(info.TimeStamp, sent)
 	return info, nil
 }
 

@@ -1,0 +1,48 @@
+package kv
+
+import (
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+)
+
+// The recorder's copy of a record has the time at which it was copied, not the time at which it was written. The two
+// differ after a restart of the servers, when the recorder takes up to half a minute to resume. So writers state the
+// time in a header, which the copy keeps. Only the history uses it.
+
+// headerTime has the writer's estimate of the server's clock, in Unix milliseconds.
+const headerTime = "Fab-Time"
+
+// The header is used only if the copy is later by an amount between these limits. A smaller difference is within the
+// error of the estimate. A larger one means that a clock was changed.
+const (
+	minCopyDelay = time.Second
+	maxCopyDelay = 10 * time.Minute
+)
+
+// noteServerTime updates the estimate of the server's clock from a reply to a request that was sent at the given time.
+// It ignores a slow reply, which does not show when the server read its clock.
+func (b *Bucket) noteServerTime(server, sent time.Time) {
+	if took := time.Since(sent); !server.IsZero() && took < minCopyDelay {
+		b.clockOffset.Store(new(server.Sub(sent.Add(took / 2))))
+	}
+}
+
+// stampTime adds headerTime to a write of a claim or a view, from which the history derives its events.
+func (b *Bucket) stampTime(key string, h nats.Header) {
+	if offset := b.clockOffset.Load(); offset != nil && (strings.HasPrefix(key, "c.") || strings.HasPrefix(key, "v.")) {
+		h[headerTime] = []string{strconv.FormatInt(time.Now().Add(*offset).UnixMilli(), 10)}
+	}
+}
+
+// writeTime returns when a record was written, given its headers and the time at which the recorder copied it.
+func writeTime(h nats.Header, copied time.Time) (written time.Time, delayed bool) {
+	ms, err := strconv.ParseInt(lastValue(h, headerTime), 10, 64)
+	written = time.UnixMilli(ms).UTC()
+	if delay := copied.Sub(written); err != nil || delay < minCopyDelay || delay > maxCopyDelay {
+		return copied, false
+	}
+	return written, true
+}
