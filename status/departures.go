@@ -12,15 +12,15 @@ import (
 
 // addDepartures adds the members that have recently left or failed, and have not rejoined.
 func (s *snapshot) addDepartures(f *Fabric) {
-	told := map[string]bool{}
+	added := map[string]bool{}
 	for _, d := range f.Gone {
-		told[string(d.PID)] = true
+		added[string(d.PID)] = true
 	}
 	for _, d := range slices.Backward(s.members.Gone) {
-		if _, here := s.members.Find(d.PID); here || told[d.PID] {
+		if _, here := s.members.Find(d.PID); here || added[d.PID] {
 			continue
 		}
-		told[d.PID] = true
+		added[d.PID] = true
 		r, err := lease.ParsePID(s.claims[d.PID])
 		if err != nil || r.Held() && s.claims[d.PID].Rev > d.Inc { // the claim expired after a week, or a new holder is about to join
 			continue
@@ -34,6 +34,9 @@ func (s *snapshot) addDepartures(f *Fabric) {
 			one.Reason = ""
 		}
 		f.Gone = append(f.Gone, one)
+	}
+	for i := range f.Gone {
+		f.Gone[i].life.groups = f.groupsByInc[f.Gone[i].Incarnation]
 	}
 	slices.SortStableFunc(f.Gone, func(a, b Departure) int { return b.Time.Compare(a.Time) })
 }
@@ -52,19 +55,21 @@ func (s *snapshot) departure(pid string, inc uint64, by roster.Sign, host string
 	e := s.claims[pid]
 	r, foreign := lease.ParsePID(e)
 	session, dropped := lease.ParseSession(s.sessions[pid])
-	switch g, told := s.history.gapAt(inc, s.now); {
-	case told:
+	switch g, inGap := s.history.gapAt(inc, s.now); {
+	case inGap:
 		d.Time, d.Failed, d.trouble = g.from, !g.left, g.why
 	case foreign != nil:
 	case s.past && r.Held(): // the failure was detected before the lease expired
 		d.Time, d.Host = s.viewStored, r.Host
 	case !r.Held():
 		d.Time, d.Failed = earliest(r.Until, e.Stored), !r.Left()
+		d.life = lifetime{joined: r.Joined, renewed: r.Renewed, endRev: e.Rev}
 		if r.Left() || !r.Until.IsZero() && !r.Quiet { // in other records, Host is that of the process that recorded the failure
 			d.Host = cmp.Or(host, r.Host)
 		}
 	case dropped == nil && session.Inc == inc: // the failure has not been recorded yet
 		d.Time, d.Host = earliest(session.Ends(s.sessions[pid]), s.now), session.Host
+		d.life = lifetime{joined: session.Since, renewed: s.sessions[pid].Stored}
 	case e.Rev == inc: // the session has expired, which happens a minute after its last renewal
 		d.Time, d.Host = earliest(s.written.Add(fabric.DefaultLease), s.now.Add(fabric.DefaultLease-time.Minute)), r.Host
 	}

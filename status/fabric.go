@@ -42,8 +42,9 @@ type Fabric struct {
 	// nothing is there.
 	Unread []Unread `json:"unread,omitempty"`
 
-	lastDeadLetter time.Time // when the newest dead letter was stored
-	deadLetterFill float64   // the used fraction of the storage for dead letters
+	lastDeadLetter time.Time         // when the newest dead letter was stored
+	deadLetterFill float64           // the used fraction of the storage for dead letters
+	groupsByInc    map[uint64]string // see snapshot.groupsByInc
 }
 
 // Member returns the member with a PID, or nil.
@@ -161,7 +162,10 @@ type Departure struct {
 	// Connected is set if a process is still connected under the failed member's PID. It hangs, cannot
 	// write, or is about to rejoin.
 	Connected bool `json:"connected,omitempty"`
+	// ReplacedBy is a member that joined after this one failed, and has taken its place in the same groups.
+	ReplacedBy fabric.PID `json:"replaced_by,omitempty"`
 
+	life    lifetime
 	listed  bool       // the list of members still includes it
 	noInbox bool       // the process does not reply to requests
 	trouble kv.Trouble // why it cannot renew its lease, according to its vitals
@@ -205,6 +209,9 @@ type Group struct {
 	Strict     bool `json:"strict,omitempty"`   // no index ever has two holders
 	Total      int  `json:"total"`              // the indices, or partitions, are 0 to Total-1
 	Held       int  `json:"held"`               // how many of them have a holder; with PerZone, a holder in every zone
+	// Reserved counts those that are idle because they are kept for a member that is gone and may rejoin. That member
+	// has the Standing "away". They do not count as Held.
+	Reserved int `json:"reserved,omitempty"`
 	// Members are the members of the group, in the order of the PIDs.
 	Members []Holder `json:"members"`
 

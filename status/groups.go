@@ -12,6 +12,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
+// standingAway is the Standing of a member that is gone, and for which indices are reserved.
+const standingAway = "away"
+
 // addGroups adds the balance groups to f, and to each member its holdings.
 func (s *snapshot) addGroups(f *Fabric) {
 	for _, v := range s.groups {
@@ -21,7 +24,7 @@ func (s *snapshot) addGroups(f *Fabric) {
 			continue
 		}
 		if s.verifyLeases {
-			v.Members = slices.DeleteFunc(v.Members, func(m *roster.Member) bool { return !s.alive(m.PID, m.Inc) })
+			v.Members = slices.DeleteFunc(v.Members, func(m *roster.Member) bool { return !m.Away && !s.alive(m.PID, m.Inc) })
 		}
 		f.Groups = append(f.Groups, groupOf(name, placement.DivisionOf(v)))
 	}
@@ -45,7 +48,7 @@ func (s *snapshot) addGroups(f *Fabric) {
 // no work.
 func (s *snapshot) emptyGroup(name string, v *roster.View) Group {
 	g := groupOf(name, placement.DivisionOf(v))
-	g.Held, g.Members = 0, []Holder{}
+	g.Held, g.Reserved, g.Members = 0, 0, []Holder{}
 	if i := slices.IndexFunc(v.Members, s.failed); i >= 0 {
 		g.lost = fabric.PID(v.Members[i].PID)
 	} else {
@@ -75,7 +78,7 @@ func (s *snapshot) failed(m *roster.Member) bool {
 func groupOf(name string, d placement.Division) Group {
 	g := Group{
 		Name: name, Epoch: d.Epoch, Partitions: d.Partitions, PerZone: d.PerZone, Strict: d.Strict, Total: d.Total, Held: d.Held,
-		Members: []Holder{},
+		Reserved: d.Reserved, Members: []Holder{},
 	}
 	for _, p := range d.Parts {
 		g.Members = append(g.Members, Holder{fabric.PID(p.PID), p.Incarnation, p.Zone, p.Standing, p.Indices, p.Count})
@@ -85,7 +88,7 @@ func groupOf(name string, d placement.Division) Group {
 
 // activeHolders returns the members that hold at least one index.
 func activeHolders(g Group) []Holder {
-	return slices.DeleteFunc(slices.Clone(g.Members), func(h Holder) bool { return h.Count == 0 })
+	return slices.DeleteFunc(slices.Clone(g.Members), func(h Holder) bool { return h.Count == 0 || h.Standing == standingAway })
 }
 
 // String describes the assignment, such as "crawl: web-1 0-1, web-2 2-5 of 6".
@@ -105,6 +108,33 @@ func (g *Group) String() string {
 		return fmt.Sprintf("%s: all %d %s are unassigned", g.Name, g.Total, g.unit())
 	}
 	return fmt.Sprintf("%s: %s of %d", g.Name, strings.Join(parts, ", "), g.Total)
+}
+
+// checkGroup reports indices that no member works on.
+func (f *Fabric) checkGroup(g *Group) {
+	show := f.command("group show %s", g.Name)
+	if unassigned := g.Total - g.Held - g.Reserved; unassigned > 0 {
+		p := Problem{Severity: Critical, Group: g.Name, causedBy: g.lost}
+		if len(g.Members) == 0 {
+			p.Fix = "start a member of " + g.Name + "; if the group is retired: " + f.deleteGroupCommand(g.Name)
+		}
+		f.addProblem(CodeGroupUnassigned, p, show, "%d of the %d %s of %s are unassigned", unassigned, g.Total, g.unit(), g.Name)
+	}
+	for _, h := range g.Members {
+		if h.Standing == standingAway && h.Count > 0 {
+			p := Problem{Severity: Warning, Group: g.Name, PID: h.PID}
+			p.Fix = "restart " + string(h.PID) + ", or give its share to the other members now: " + f.command("group drain %s %s", g.Name, h.PID)
+			f.addProblem(CodeGroupReserved, p, show, "%s has %d of %d %s idle, reserved for the former member %s", g.Name, h.Count, g.Total, g.unit(), h.PID)
+		}
+	}
+}
+
+// deleteGroupCommand returns the command that deletes a group. That of a consumer group also removes its progress.
+func (f *Fabric) deleteGroupCommand(name string) string {
+	if slices.ContainsFunc(f.Streams, func(s Stream) bool { return s.Group == name }) {
+		return f.command("consumer delete %s", name)
+	}
+	return f.command("group delete %s", name)
 }
 
 // unit returns the name of what the group divides.

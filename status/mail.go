@@ -81,3 +81,36 @@ func (l *mailCounts) addTo(f *Fabric) {
 		f.Gone[i].Mail = l.waiting[string(f.Gone[i].PID)]
 	}
 }
+
+// checkMailbox reports durable messages that no process fetches.
+func (f *Fabric) checkMailbox(m Mail) {
+	here := f.Member(m.PID) != nil
+	if m.Waiting == 0 || here && m.Mailbox {
+		return
+	}
+	p := Problem{Severity: Warning, PID: m.PID, Fix: "start " + string(m.PID) + " with its mailbox", causedBy: m.PID}
+	if !m.Mailbox || !here { // the sender may have mistyped the name, or the receiver may be gone permanently
+		p.Fix += ", or delete the messages: " + f.command("mail delete %s", m.PID)
+	}
+	why := "is not a member"
+	if here {
+		why = "has no mailbox"
+	}
+	f.addProblem(CodeMailUndelivered, p, f.command("mail list"), "%s waiting for %s, which %s",
+		plural(m.Waiting, "durable message is", "durable messages are"), m.PID, why)
+}
+
+// checkDeadLetters reports recent dead letters, and storage for them that is nearly full.
+func (f *Fabric) checkDeadLetters() {
+	p, list := Problem{Severity: Warning}, f.command("mail list")
+	if since := f.Time.Sub(f.lastDeadLetter); f.DeadLetters > 0 && since < discardWarningTTL {
+		p.Fix = "delete the dead letters with mail purge, or fix the cause and resend them: " + f.command("mail retry --all")
+		f.addProblem(CodeDeadLetters, p, list, "%s could not be handled, the last one %s ago",
+			plural(f.DeadLetters, "durable message", "durable messages"), ago(since))
+	}
+	if f.deadLetterFill > deadLetterWarningFill {
+		p.Fix = "resend the dead letters that you need with mail retry, and delete the rest: " + f.command("mail purge")
+		f.addProblem(CodeDeadLettersFull, p, list,
+			"the storage for dead letters is %.0f%% full; once it is full, failing messages stay in their mailboxes and can block them", 100*f.deadLetterFill)
+	}
+}

@@ -32,6 +32,7 @@ const (
 	CodeForeignRecord    Code = "foreign_record"     // natsfabric did not write the record of an election
 	CodeSlotHolderFailed Code = "slot_holder_failed" // a command under lead --at-most was interrupted by a crash
 	CodeGroupUnassigned  Code = "group_unassigned"   // indices or partitions have no holder
+	CodeGroupReserved    Code = "group_reserved"     // indices are idle, because they are reserved for a member that is gone
 	CodeGroupMemberIdle  Code = "group_member_idle"  // a member holds indices, but runs no worker
 )
 
@@ -40,7 +41,7 @@ const (
 	CodeConsumerStuck   Code = "consumer_stuck"   // a message keeps failing, or its handler hangs
 	CodeConsumerBlocked Code = "consumer_blocked" // healthy keys wait behind a stuck key
 	CodeConsumerLagging Code = "consumer_lagging" // the oldest unhandled message is more than five minutes old
-	CodeConsumerSkipped Code = "consumer_skipped" // the group has skipped a message
+	CodeConsumerSkipped Code = "consumer_skipped" // the group has skipped a message without being asked to
 )
 
 // Codes of problems with durable messages.

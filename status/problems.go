@@ -46,32 +46,8 @@ func (f *Fabric) findProblems() {
 	for _, m := range f.Mail {
 		f.checkMailbox(m)
 	}
-	if since := f.Time.Sub(f.lastDeadLetter); f.DeadLetters > 0 && since < discardWarningTTL {
-		f.addProblem(CodeDeadLetters, Problem{Severity: Warning}, f.command("mail list"), "%s could not be handled, the last one %s ago",
-			plural(f.DeadLetters, "durable message", "durable messages"), ago(since))
-	}
-	if f.deadLetterFill > deadLetterWarningFill {
-		f.addProblem(CodeDeadLettersFull, Problem{Severity: Warning}, f.command("mail list"), "the storage for dead letters is %.0f%% full; once it is full, failing messages stay in their mailboxes and can block them", 100*f.deadLetterFill)
-	}
+	f.checkDeadLetters()
 	f.orderProblems()
-}
-
-// checkMailbox reports durable messages that no process fetches.
-func (f *Fabric) checkMailbox(m Mail) {
-	here := f.Member(m.PID) != nil
-	if m.Waiting == 0 || here && m.Mailbox {
-		return
-	}
-	p := Problem{Severity: Warning, PID: m.PID, Fix: "start " + string(m.PID) + " with its mailbox", causedBy: m.PID}
-	if !m.Mailbox || !here { // the sender may have mistyped the name, or the receiver may be gone for good
-		p.Fix += ", or delete the messages: " + f.command("mail delete %s", m.PID)
-	}
-	why := "is not a member"
-	if here {
-		why = "has no mailbox"
-	}
-	f.addProblem(CodeMailUndelivered, p, f.command("mail list"), "%s waiting for %s, which %s",
-		plural(m.Waiting, "durable message is", "durable messages are"), m.PID, why)
 }
 
 // findPastProblems is findProblems for a past snapshot. It omits the advice, which no longer applies.
@@ -88,13 +64,14 @@ func (f *Fabric) findPastProblems() {
 // checkDepartures reports recently failed members. If the fabric is stalled, it omits those that are only
 // waiting for the server.
 func (f *Fabric) checkDepartures(stalled bool) {
+	f.markReplaced()
 	lost, connected, last := 0, 0, fabric.PID("")
 	for _, d := range f.Gone {
 		since := f.Time.Sub(d.Time)
-		if !d.Failed || since >= failureWarningTTL || stalled && d.trouble != kv.NoTrouble {
+		if !d.Failed || d.ReplacedBy != "" || since >= failureWarningTTL || stalled && d.trouble != kv.NoTrouble {
 			continue
 		}
-		p, look := Problem{Severity: Warning, PID: d.PID, isDeparture: true, causedBy: d.PID}, f.command("history %s", d.PID)
+		p, details := Problem{Severity: Warning, PID: d.PID, isDeparture: true, causedBy: d.PID}, f.command("history %s", d.PID)
 		limit, call := seat.CallOf(string(d.PID))
 		switch {
 		case call && !d.Connected: // the process was temporary, so it is not expected to rejoin
@@ -103,20 +80,20 @@ func (f *Fabric) checkDepartures(stalled bool) {
 			continue
 		case d.trouble == kv.Denied:
 			p.Fix = "restore its permissions: " + f.command("permissions -i %s", d.PID)
-			f.addProblem(CodeMemberDenied, p, look, "%s%s has had no lease for %s: NATS denies its writes", d.PID, onHost(d.Host), ago(since))
+			f.addProblem(CodeMemberDenied, p, details, "%s%s has had no lease for %s: NATS denies its writes", d.PID, onHost(d.Host), ago(since))
 		case d.Connected:
 			p.Fix = "if " + string(d.PID) + " is paused or cut off, it rejoins by itself when that ends; if it hangs, restart it"
-			f.addProblem(CodeMemberHung, p, look, "%s failed%s %s ago: it is still connected, but does not renew its lease", d.PID, onHost(d.Host), ago(since))
+			f.addProblem(CodeMemberHung, p, details, "%s failed%s %s ago: it is still connected, but does not renew its lease", d.PID, onHost(d.Host), ago(since))
 			connected++
 		default:
 			p.Fix = fmt.Sprintf("restart it%s or start a replacement; if it is gone permanently: %s", onHost(d.Host), f.command("member remove %s", d.PID))
-			f.addProblem(CodeMemberFailed, p, look, "%s failed%s %s ago and has not rejoined", d.PID, onHost(d.Host), ago(since))
+			f.addProblem(CodeMemberFailed, p, details, "%s failed%s %s ago and has not rejoined", d.PID, onHost(d.Host), ago(since))
 		}
 		lost, last = lost+1, d.PID
 	}
 	switch {
 	case stalled || lost == 0 || len(f.Members) > 0:
-	case !f.Gone[0].Failed: // the last member went in good order, so the failures have not emptied the fabric
+	case !f.Gone[0].Failed: // the last member left in good order, so the failures have not emptied the fabric
 	case lost == 1:
 		f.addProblem(CodeNoMembers, Problem{Severity: Critical, causedBy: last}, f.command("history"), "the fabric has no members left")
 	case connected == lost:
@@ -149,26 +126,20 @@ func (f *Fabric) checkAssignments(stalled bool) {
 			f.command("doctor"), "the list of members is not being updated: no process with the permission to coordinate is running")
 	}
 	for _, e := range f.Elections {
-		p, look := Problem{Severity: Critical, Election: e.Name, causedBy: e.Lost}, f.command("history %s", e.Name)
+		p, details := Problem{Severity: Critical, Election: e.Name, causedBy: e.Lost}, f.command("history %s", e.Name)
 		switch {
 		case e.Foreign:
 			f.addProblem(CodeForeignRecord, p, f.command("doctor"), "the record of election %s was not written by natsfabric", e.Name)
 		case e.Lost == "" || e.Job || e.Seat: // an interrupted job has its own problem, and a free slot is normal
 		case stalled:
-			f.addProblem(CodeNoLeader, p, look, "%s has no leader", e.Name)
+			f.addProblem(CodeNoLeader, p, details, "%s has no leader", e.Name)
 		default:
-			p.Fix = "start a candidate, for example: " + f.command("lead %s -- COMMAND", e.Name)
-			f.addProblem(CodeNoLeader, p, look, "%s has had no leader since %s failed", e.Name, e.Lost)
+			p.Fix = "start a candidate; if the election is retired: " + f.command("election delete %s", e.Name)
+			f.addProblem(CodeNoLeader, p, details, "%s has had no leader since %s failed", e.Name, e.Lost)
 		}
 	}
-	for _, g := range f.Groups {
-		if g.Held < g.Total {
-			p := Problem{Severity: Critical, Group: g.Name, causedBy: g.lost}
-			if len(g.Members) == 0 {
-				p.Fix = "start a member of the group " + g.Name
-			}
-			f.addProblem(CodeGroupUnassigned, p, f.command("group show %s", g.Name), "%d of the %d %s of %s are unassigned", g.Total-g.Held, g.Total, g.unit(), g.Name)
-		}
+	for i := range f.Groups {
+		f.checkGroup(&f.Groups[i])
 	}
 }
 

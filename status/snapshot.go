@@ -120,7 +120,7 @@ func (s *snapshot) unlistedKeys() (keys []string) {
 	pids := map[string]bool{}
 	for _, d := range s.members.Gone {
 		if _, here := s.members.Find(d.PID); !here {
-			pids[d.PID] = false
+			pids[d.PID] = d.By != 0 // a failure that was detected early is not recorded until the lease expires
 		}
 	}
 	for _, v := range s.electionRecords {
@@ -136,9 +136,9 @@ func (s *snapshot) unlistedKeys() (keys []string) {
 			}
 		}
 	}
-	for pid, lives := range pids {
+	for pid, needsSession := range pids {
 		keys = append(keys, lease.KeyPID(pid))
-		if lives {
+		if needsSession {
 			keys = append(keys, lease.KeySession(pid))
 		}
 	}
@@ -184,6 +184,7 @@ func (s *snapshot) build(cfg Config) *Fabric {
 	if r, err := lease.ParseClaim(s.coordinatorClaim); err == nil && s.coordinatorAlive {
 		f.Coordinator.PID = fabric.PID(r.PID)
 	}
+	f.groupsByInc = s.groupsByInc()
 	for _, m := range s.members.Members {
 		if s.verifyLeases && !s.alive(m.PID, m.Inc) {
 			d := s.departure(m.PID, m.Inc, 0, m.Host)

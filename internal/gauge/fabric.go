@@ -13,13 +13,15 @@ import (
 // The metrics of the whole fabric. Any process can report them, so they remain available when the processes
 // that they describe are gone.
 var (
-	Readable    = &Family{Name: "status_readable", Help: "1 if this process could read the state of the whole fabric, else 0."}
-	Problems    = &Family{Name: "problems", Help: "Problems that fabric-node status shows, counting only root causes.", Label: "severity"}
-	Stalled     = &Family{Name: "stalled", Help: "1 while NATS does not accept writes, so that no member can renew its lease."}
-	Led         = &Family{Name: "election_led", Help: "1 if the election has a leader, 0 if its leader failed and no candidate has taken over. Absent for jobs and after a resignation.", Label: "election"}
-	Unheld      = &Family{Name: "unheld_indices", Help: "Indices or partitions that no running member holds.", Label: "group"}
-	MailWaiting = &Family{Name: "mail_waiting_messages", Help: "Durable messages waiting for their receivers."}
-	DeadLetters = &Family{Name: "dead_letters", Help: "Durable messages that no receiver could handle."}
+	Readable     = &Family{Name: "status_readable", Help: "1 if this process could read the state of the whole fabric, else 0."}
+	Problems     = &Family{Name: "problems", Help: "Problems that fabric-node status shows, counting only root causes.", Label: "severity"}
+	ProblemCodes = &Family{Name: "problems_by_code", Help: "Problems that fabric-node status shows, including consequences. A code has a sample only while it occurs.", Label: "code"}
+	Stalled      = &Family{Name: "stalled", Help: "1 while NATS does not accept writes, so that no member can renew its lease."}
+	Led          = &Family{Name: "election_led", Help: "1 if the election has a leader, 0 if its leader failed and no candidate has taken over. Absent for jobs and after a resignation.", Label: "election"}
+	Unheld       = &Family{Name: "unheld_indices", Help: "Indices or partitions that no running member holds.", Label: "group"}
+	Reserved     = &Family{Name: "reserved_indices", Help: "Those of the unheld indices or partitions that are reserved for a member that is gone.", Label: "group"}
+	MailWaiting  = &Family{Name: "mail_waiting_messages", Help: "Durable messages waiting for their receivers."}
+	DeadLetters  = &Family{Name: "dead_letters", Help: "Durable messages that no receiver could handle."}
 
 	// The label is job_name, because Prometheus reserves the label job.
 	JobSuccess  = &Family{Name: "job_last_success_timestamp", Unit: "seconds", Help: "When the job last succeeded, in Unix time.", Label: "job_name"}
@@ -40,7 +42,7 @@ var (
 var (
 	Mail       = []*Family{MailWaiting, DeadLetters}
 	FabricWide = []*Family{
-		Readable, Problems, Stalled, Led, Unheld, JobSuccess, JobDuration, JobFailed, JobOverdue,
+		Readable, Problems, ProblemCodes, Stalled, Led, Unheld, Reserved, JobSuccess, JobDuration, JobFailed, JobOverdue,
 		SeatsTaken, SeatsWaiting, Behind, Oldest, StuckKeys, Skipped,
 	}
 )
@@ -90,9 +92,13 @@ func SamplesOf(f *status.Fabric) (all []Sample) {
 	add := func(f *Family, of string, v float64) { all = append(all, Sample{f, of, v}) }
 	add(Readable, "", 1)
 	add(Stalled, "", boolValue(f.Stalled))
-	causes := map[status.Severity]float64{}
+	causes, codes := map[status.Severity]float64{}, map[status.Code]int{}
 	for _, p := range f.Problems {
 		causes[p.Severity] += boolValue(!p.Follows)
+		codes[p.Code] += 1 + len(p.Also)
+	}
+	for code, n := range codes {
+		add(ProblemCodes, string(code), float64(n))
 	}
 	add(Problems, string(status.Critical), causes[status.Critical])
 	add(Problems, string(status.Warning), causes[status.Warning])
@@ -103,6 +109,7 @@ func SamplesOf(f *status.Fabric) (all []Sample) {
 	}
 	for _, g := range f.Groups {
 		add(Unheld, g.Name, float64(g.Total-g.Held))
+		add(Reserved, g.Name, float64(g.Reserved))
 	}
 	waiting := 0
 	for _, m := range f.Mail {

@@ -112,7 +112,7 @@ func (s *Session) markDead(ctx context.Context, pid string, inc uint64, last, gu
 	}
 	r.Until, r.Quiet = s.leaseEndTime(last, inc)
 	if dead, err := ParseSession(last); err == nil && dead.Inc == inc {
-		r.Host = dead.Host
+		r.Host, r.Joined, r.Renewed = dead.Host, dead.Since, last.Stored.UTC()
 	}
 	_, err := s.b.Put(ctx, kv.Write{Key: r.Key, Value: encode(r), GuardKey: guard.Key, GuardRev: guard.Rev, TTL: deadPIDTTL})
 	if err == nil {
