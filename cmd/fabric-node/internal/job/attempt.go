@@ -129,25 +129,38 @@ const maxCommandBytes = 120
 
 // runCommand runs the command during a term of the election name, with more variables in its environment.
 func (s *supervisor) runCommand(ctx context.Context, term *election.Term, name string, more ...string) error {
-	if !term.Valid() { // this process was paused, or the machine slept
-		<-term.Context().Done()
-		return exit.LeadershipLost(context.Cause(term.Context()))
+	env := append([]string{
+		"FABRIC_LEADER_NAME=" + name,
+		fmt.Sprintf("FABRIC_LEADER_TERM=%d", term.Number()),
+		fmt.Sprintf("FABRIC_LEADER_TOKEN=%d", term.Token()),
+	}, more...)
+	return s.supervise(ctx, term, func() { s.releaseLeadership(ctx, term) }, env...)
+}
+
+// A permit allows the command to run. It is an election's term or a lock.
+type permit interface {
+	Context() context.Context
+	Valid() bool
+}
+
+// supervise runs the command with more variables in its environment, and applies --on-loss when p ends. release is
+// called if the command then keeps running.
+func (s *supervisor) supervise(ctx context.Context, p permit, release func(), more ...string) error {
+	if !p.Valid() { // this process was paused, or the machine slept
+		<-p.Context().Done()
+		return exit.LeadershipLost(context.Cause(p.Context()))
 	}
 	var stdin io.Reader
 	if s.stdin {
 		stdin = s.app.Stdin
 	}
-	env := append(os.Environ(), // if a name occurs twice, the last value counts
-		"FABRIC_PID="+string(s.member.Node().PID()),
-		"FABRIC_LEADER_NAME="+name,
-		fmt.Sprintf("FABRIC_LEADER_TERM=%d", term.Number()),
-		fmt.Sprintf("FABRIC_LEADER_TOKEN=%d", term.Token()))
+	env := append(os.Environ(), "FABRIC_PID="+string(s.member.Node().PID())) // if a name occurs twice, the last value counts
 	c, err := process.Start(s.app.Log, s.argv, append(env, more...), stdin, s.app.RawOut, s.app.RawErr)
 	if err != nil {
 		return startError{err}
 	}
 	return process.Supervise(ctx, s.app, c, process.Watch{
-		Term: term.Context(), OnLoss: s.onLoss, Grace: s.grace, GraceAfterLoss: max(s.termGrace()-process.KillTime, 0), Job: s.isJob,
-		Release: func() { s.releaseLeadership(ctx, term) },
+		Term: p.Context(), OnLoss: s.onLoss, Grace: s.grace, GraceAfterLoss: max(s.termGrace()-process.KillTime, 0), Job: s.isJob,
+		Release: release,
 	})
 }

@@ -27,7 +27,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/seat"
 )
 
-// flags holds the flags of lead and cron.
+// flags holds the flags of lead, cron and lock.
 type flags struct {
 	grace     time.Duration
 	wait      time.Duration
@@ -35,6 +35,7 @@ type flags struct {
 	period    time.Duration
 	maxLate   time.Duration
 	label     string
+	lockLimit int // 0 unless the command is lock
 	atMost    int
 	onLoss    process.LossAction
 	retry     bool
@@ -47,7 +48,7 @@ type flags struct {
 	embedded  server.Flags
 }
 
-// A supervisor runs the user's command for one invocation of lead or cron.
+// A supervisor runs the user's command for one invocation of lead, cron or lock.
 type supervisor struct {
 	flags
 	app            *cli.App
@@ -104,12 +105,15 @@ func (s *supervisor) checkFlags(fs *pflag.FlagSet) error {
 	case s.stdin && screen.IsTerminal(s.app.Stdin):
 		return exit.Usagef("--stdin: a terminal cannot be passed on to another process group; use a file or a pipe")
 	}
+	if s.lockLimit > 0 {
+		return process.Look(s.argv[0])
+	}
 	return cmp.Or(cli.CheckNames("election", s.name), cli.CheckNames("election", s.electionNames()...), process.Look(s.argv[0]))
 }
 
-// electionNames returns the names of the elections in which this process campaigns.
+// electionNames returns the names of the elections in which this process campaigns. The command lock has none.
 func (s *supervisor) electionNames() (names []string) {
-	if s.atMost == 0 {
+	if s.atMost == 0 && s.lockLimit == 0 {
 		return []string{s.name}
 	}
 	for n := range s.atMost {
@@ -172,7 +176,8 @@ func (s *supervisor) runAsMember(ctx context.Context, ep cli.Endpoint, out *even
 		}
 	}
 	cfg := s.app.Config(ep, false)
-	cfg.Inbox, cfg.Guest = fabric.Inbox{Off: true}, s.isJob // nobody would read the inbox
+	cfg.Inbox = fabric.Inbox{Off: true}    // nobody would read it
+	cfg.Guest = s.isJob || s.lockLimit > 0 // short-lived processes would keep changing the list of members
 	if s.atMost > 0 {
 		cfg.PID, cfg.Meta = cmp.Or(cfg.PID, fabric.PID(seat.Caller(s.name))), seat.MetaWithPriority(s.name, s.atMost, s.priority)
 	}
