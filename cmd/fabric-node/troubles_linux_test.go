@@ -38,7 +38,7 @@ type trouble struct {
 
 const orphaned = ` > billing has had no leader since web-1 failed$`
 
-var troubles = []trouble{{
+var troubles = append([]trouble{{
 	name: "nothing", begin: func(*night) func() { return nil }, problems: `^$`, leader: "web-1", finding: "no problem",
 }, {
 	name: "killed leader", often: true,
@@ -213,7 +213,7 @@ var troubles = []trouble{{
 		return nil
 	},
 	problems: `^nightly failed on \S+ \w+ ago with exit code 4$`, doctor: 1, alerts: "JobFailed", history: `(?m)^nightly failed on host-a with exit code 4$`, leader: "web-1",
-}}
+}}, jobTroubles...)
 
 // TestTroubles compares what status, the page, doctor, the alerts and the history say with what was done.
 func TestTroubles(t *testing.T) {
