@@ -49,6 +49,7 @@ func (d *doctor) checkRecords(ctx context.Context) {
 		}
 		byKey[e.Key] = e
 		d.noteStream(e)
+		d.notePartitionedGroup(e)
 		if r, err := lease.ParsePID(e); err == nil && r.Held() {
 			claims[r.PID] = e
 		}

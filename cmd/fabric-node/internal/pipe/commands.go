@@ -59,6 +59,10 @@ type command struct {
 	Limit      int        `json:"limit"`
 	WaitMS     *int       `json:"wait_ms"`
 
+	PartitionToken int      `json:"partition_token"`
+	Partitions     int      `json:"partitions"`
+	Subjects       []string `json:"subjects"`
+
 	fields map[string]json.RawMessage // all fields of the line, unparsed
 	data   []byte
 	size   int // of the line, in bytes
@@ -84,7 +88,7 @@ var Forms = map[string][]commandForm{
 	"release":   {{"lock", "", (*bridge).leaveRole}},
 	"join":      {{"group", "workers barrier layout", (*bridge).joinGroup}, {"topic", "", (*bridge).joinTopic}},
 	"serve":     {{"service", "", (*bridge).serveService}},
-	"consume":   {{"stream key_token", "group workers attempts from dead_letter", (*bridge).consumeStream}},
+	"consume":   {{"stream key_token", "group workers attempts from dead_letter partition_token partitions subjects", (*bridge).consumeStream}},
 	"leave":     {{"stream", "group", (*bridge).leaveRole}, {"group", "", (*bridge).leaveRole}, {"topic", "", (*bridge).leaveRole}, {"service", "", (*bridge).leaveRole}},
 	opStopped:   {{"re", "", (*bridge).handleStopped}},
 	"valid":     {{"name", "", (*bridge).reportValidity}, {"group", "", (*bridge).reportValidity}, {"lock", "", (*bridge).reportValidity}},

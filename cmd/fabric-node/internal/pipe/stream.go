@@ -22,6 +22,7 @@ func (b *bridge) consumeConfig(cmd *command) (cfg consume.Config, err error) {
 	cfg = consume.Config{
 		Stream: cmd.Stream, Group: cmp.Or(cmd.Group, cmd.Stream), KeyToken: cmd.KeyToken, Workers: b.maxUnanswered,
 		Attempts: cmd.Attempts, DeadLetter: cmd.DeadLetter, Logger: b.app.Log,
+		PartitionToken: cmd.PartitionToken, Partitions: cmd.Partitions, Subjects: cmd.Subjects,
 	}
 	if cmd.Workers != nil {
 		cfg.Workers = *cmd.Workers
