@@ -31,6 +31,10 @@ const (
 // redeliver records that are still in transit, and lease renewals would queue behind them. A puller
 // requests only as many bytes as the connection has recently carried in Env.MaxQueueDelay, and does not
 // mistake a slow record for a missed heartbeat.
+//
+// Package consume has a pull loop too, but they share little more than the request's JSON. A puller keeps
+// its durable consumer across reconnects and leader changes, and leaves lost deliveries to redelivery.
+// That loop has no acknowledgements, so it must detect every gap and then replace its consumer.
 type puller struct {
 	r         *Receiver
 	sub       *nats.Subscription
