@@ -161,3 +161,32 @@ func TestPermissionsConsume(t *testing.T) {
 		})
 	}
 }
+
+// The printed permissions also let a member read with filters, and skip a message. A single filter is
+// the special case, because nats.go can append it to the subject of the request.
+func TestPermissionsConsumePartitioned(t *testing.T) {
+	t.Parallel()
+	r, js := streamRealm(t, permission.Shared, map[fabric.PID]fabric.Scope{"c1": {Streams: []string{"ORDERS"}}})
+	natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.*"}, SubjectTransform: &jetstream.SubjectTransformConfig{
+		Source: "orders.*", Destination: "orders.{{partition(4,1)}}.{{wildcard(1)}}",
+	}})
+	for i := range 20 {
+		natstest.Must(js.Publish(t.Context(), fmt.Sprint("orders.", i), nil))(t)
+	}
+	m := r.join("c1")
+	c := natstest.Must(consume.Join(natstest.Within(t, patience), m, consume.Config{
+		Stream: "ORDERS", Group: "g", PartitionToken: 2, KeyToken: 3, Subjects: []string{"orders.*.*"}, SaveEvery: 100 * time.Millisecond,
+	}))(t)
+	ctx, stop := context.WithCancel(t.Context())
+	done := natstest.Go(func() error {
+		return c.Handle(ctx, func(_ context.Context, m *consume.Message) error { return unless(m.Sequence != 1, "no") })
+	})
+	until(t, func() error {
+		lag, err := consume.ReadLag(ctx, m, consume.Config{Group: "g"})
+		return unless(err == nil && lag.Behind == 1, "ReadLag = %+v, %v", lag, err)
+	})
+	natstest.Check(t, consume.SkipMessage(natstest.Within(t, patience), m, consume.Config{Group: "g"}, 1))
+	stop()
+	<-done
+	nothingRefused(t, r.server)
+}
