@@ -189,7 +189,9 @@ func (c *Consumer) skipMessage(m *Message, why error) workResult {
 		c.cfg.OnSkip(m, why)
 	}
 	m.outputs = nil
-	return workResult{disposition: finished, msg: m, skip: &Skip{m.Sequence, m.Subject, failure, m.Attempt, time.Now().UTC()}}
+	return workResult{disposition: finished, msg: m, skip: &Skip{
+		Sequence: m.Sequence, Subject: m.Subject, Failure: failure, Attempts: m.Attempt, Time: time.Now().UTC(), Requested: errors.Is(why, ErrSkipped),
+	}}
 }
 
 // maxLoggedError limits the text of a handler's error in the log, in bytes.

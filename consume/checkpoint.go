@@ -36,7 +36,9 @@ func (c *Consumer) runPeriodicTasks() {
 		c.mu.Lock()
 		list := c.sched.unsavedPartitions(maxIdleCursorLag)
 		c.mu.Unlock()
-		if err := c.checkpoint(c.ctx, list); err != nil {
+		err := c.checkpoint(c.ctx, list)
+		c.noteResult(opSaveCursors, time.Now(), err)
+		if err != nil {
 			c.warn("cannot store the progress; retrying", err)
 		}
 	})

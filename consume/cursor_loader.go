@@ -86,6 +86,7 @@ func (l *cursorLoader) loadUntilDone(loads []*cursorLoad) {
 			former = nil
 			loads, err = l.loadCursors(loads)
 		}
+		l.noteResult(opLoadCursors, time.Now(), err)
 		if err == nil || l.ctx.Err() != nil {
 			return
 		}

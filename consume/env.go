@@ -25,6 +25,8 @@ type memberEnv struct {
 	cancel context.CancelCauseFunc
 	wg     sync.WaitGroup // the goroutines that Leave waits for
 
+	failures failureTracker
+
 	// mu guards the mutable state of the Consumer and of its parts, including the scheduler. It is never held during I/O or
 	// a call of the program's code.
 	mu sync.Mutex

@@ -35,7 +35,7 @@ func TestGolden(t *testing.T) {
 	stuck := wire.Stuck{Key: "ada", Sequence: 112, Attempts: 7, Crashes: 1, Since: at, Failure: "503", Waiting: 9}
 	for name, record := range map[string]any{
 		"cursor": cursor{
-			Stream: "ORDERS", Created: at, KeyToken: 2, Seq: 111, PID: "a", streamTail: streamTail{900, at}, Skips: 1, Skip: &Skip{5, "orders.eve", "no", 3, at},
+			Stream: "ORDERS", Created: at, KeyToken: 2, Seq: 111, PID: "a", streamTail: streamTail{900, at}, Skips: 1, Skip: &Skip{5, "orders.eve", "no", 3, at, false},
 			Partitions: defaultPartitions, Upto: 833, Blocked: true, Busy: true,
 			Pending:  []pendingKey{{"ada", []uint64{112, 212}, true, &straggler{"b", 7, "x"}, keyStatus{6, "503", at, at, 9}}},
 			Inflight: []inflightMsg{{112, true, 1, "ada", at, true, true, true, true}}, Retried: []string{"r"},

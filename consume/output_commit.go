@@ -125,7 +125,9 @@ func (oc *outputCommitter) commitLoop() {
 		}
 		oc.rotation += len(oc.sched.partitions) / 3
 		oc.mu.Unlock()
+		began := time.Now()
 		_, err := oc.commit(oc.ctx, list)
+		oc.noteResult(opCommit, began, err)
 		if err != nil && oc.ctx.Err() == nil {
 			oc.cfg.Logger.Warn("cannot store outputs; retrying", "stream", oc.cfg.Output.Stream, "err", err)
 		}

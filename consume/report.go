@@ -24,7 +24,9 @@ type lastReport struct {
 	sem           chan struct{} // capacity 1: full while a report is being stored; guards the fields below
 	data          []byte
 	at            time.Time
-	warnedBlocked bool // the log has said why keys wait for each other
+	warnedBlocked bool      // the log has said why keys wait for each other
+	losses        uint64    // the sum of Stats.Lost and Stats.PossiblyLost
+	lostAt        time.Time // when that sum last rose
 }
 
 // storeReport stores the state of this member's partitions, if it has changed.
@@ -36,6 +38,7 @@ func (c *Consumer) storeReport(ctx context.Context) {
 		return
 	}
 	r, unread := c.buildReport()
+	c.addHealth(&r)
 	if len(unread) > 0 {
 		if info, err := c.input.info(ctx); err == nil {
 			var others uint64 // an estimate: each partition has an equal share of the messages that it has not read
@@ -58,6 +61,27 @@ func (c *Consumer) storeReport(ctx context.Context) {
 	}
 	if err != nil {
 		c.cfg.Logger.Debug("cannot store the status report", "stream", c.cfg.Stream, "err", err)
+	}
+}
+
+// addHealth adds the lasting failure and the lost messages to a report. The caller holds c.lastReport.sem.
+func (c *Consumer) addHealth(r *wire.Report) {
+	stats := c.Stats()
+	if losses := stats.Lost + stats.PossiblyLost; losses > c.lastReport.losses {
+		c.lastReport.losses, c.lastReport.lostAt = losses, time.Now().UTC()
+	}
+	r.Failing, r.Lost, r.PossiblyLost, r.LostAt = c.failures.lasting(), stats.Lost, stats.PossiblyLost, c.lastReport.lostAt
+}
+
+// addSkip notes the last skip of a partition in a report.
+func (c *Consumer) addSkip(r *wire.Report, k *Skip) {
+	key := truncate(keyOf(k.Subject, c.cfg.KeyToken), maxFailureBytes)
+	skip := &wire.Stuck{Key: key, Sequence: k.Sequence, Attempts: k.Attempts, Since: k.Time, Failure: k.Failure}
+	if r.Skip == nil || k.Time.After(r.Skip.Since) {
+		r.Skip, r.SkipRequested = skip, k.Requested
+	}
+	if !k.Requested && (r.AutoSkip == nil || k.Time.After(r.AutoSkip.Since)) {
+		r.AutoSkip = skip
 	}
 }
 
@@ -88,11 +112,16 @@ func (c *Consumer) buildReport() (r wire.Report, unread map[uint64]uint64) {
 		if len(r.Stuck) > before && p.pendingWeight >= c.sched.maxPendingKeys && (len(p.ready) > 0 || p.parked) {
 			r.Blocked, r.InOrder = r.Blocked+1, old && c.sched.maxPendingKeys == 1
 		}
-		if k := p.metadata.Skip; k != nil && (r.Skip == nil || k.Time.After(r.Skip.Since)) {
-			r.Skip = &wire.Stuck{Key: truncate(keyOf(k.Subject, c.cfg.KeyToken), maxFailureBytes), Sequence: k.Sequence, Attempts: k.Attempts, Since: k.Time, Failure: k.Failure}
+		if k := p.metadata.Skip; k != nil {
+			c.addSkip(&r, k)
 		}
 		r.Skips += p.metadata.Skips
+		r.Behind += uint64(len(p.uncommitted)) // handled, but their outputs are not stored yet
+		r.Partitions++
 		unread[p.pos()]++
+	}
+	if !r.SkipRequested { // it is the same as r.Skip
+		r.AutoSkip = nil
 	}
 	slices.SortFunc(r.Stuck, func(a, b wire.Stuck) int { return cmp.Compare(a.Sequence, b.Sequence) })
 	r.Keys, r.Stuck = len(r.Stuck), r.Stuck[:min(len(r.Stuck), maxReportedKeys)]

@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
@@ -121,10 +122,12 @@ func (c *Consumer) scanLoop() {
 		}
 		c.mu.Unlock()
 		if len(list) == 0 {
+			c.noteSuccess(opScan)
 			continue
 		}
 		lead := searches[searchKey{list[0].partition.id, list[0].key}]
 		to, err := c.searchGap(c.ctx, lead, searches, max(minQueuedSeqs, min(limit, maxScanMessages/len(list))))
+		c.noteResult(opScan, time.Now(), err)
 		if err != nil {
 			c.warn("cannot scan the stream for the messages of waiting keys; retrying", err)
 			pause.For(c.ctx, reloadDelay)

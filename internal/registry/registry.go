@@ -16,6 +16,7 @@ type Registry struct {
 	reserved   map[string]bool
 	shared     map[string]any
 	groups     map[string]func() GroupStatus
+	checks     map[string]func() string
 	leaveHooks []func()
 
 	groupCount latest.Value[int]
@@ -114,4 +115,34 @@ func (r *Registry) Duties() (all []GroupStatus) {
 		all = append(all, status())
 	}
 	return all
+}
+
+// AddReadinessCheck registers a check under a name until remove is called. check returns why the node cannot do its
+// work, or "" if it can.
+func (r *Registry) AddReadinessCheck(name string, check func() string) (remove func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.checks == nil {
+		r.checks = map[string]func() string{}
+	}
+	r.checks[name] = check
+	return func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		delete(r.checks, name)
+	}
+}
+
+// FailedChecks runs the readiness checks, and returns the reasons of those that fail, sorted.
+func (r *Registry) FailedChecks() (reasons []string) {
+	r.mu.Lock()
+	checks := slices.Collect(maps.Values(r.checks))
+	r.mu.Unlock()
+	for _, check := range checks {
+		if reason := check(); reason != "" {
+			reasons = append(reasons, reason)
+		}
+	}
+	slices.Sort(reasons)
+	return reasons
 }

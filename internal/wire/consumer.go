@@ -72,7 +72,40 @@ type Report struct {
 	Skips      uint64 `json:"skips,omitempty"`
 	Skip       *Stuck `json:"skip,omitempty"` // the last skipped message; Since is when it was skipped
 	DeadLetter string `json:"dead_letter,omitempty"`
+
+	// Releases up to 0.3.0 do not write the fields below.
+	Partitions int `json:"partitions,omitempty"` // how many partitions the report covers
+	// SkipRequested is set if an operator requested Skip. AutoSkip is then the last skip that nobody requested.
+	SkipRequested bool     `json:"skip_requested,omitempty"`
+	AutoSkip      *Stuck   `json:"auto_skip,omitempty"`
+	Failing       *Failing `json:"failing,omitempty"`
+	// Lost and PossiblyLost are the member's counters in consume.Stats. LostAt is when either last rose.
+	Lost         uint64    `json:"lost,omitempty"`
+	PossiblyLost uint64    `json:"possibly_lost,omitempty"`
+	LostAt       time.Time `json:"lost_at,omitzero"`
 }
+
+// LastAutoSkip returns the last skip that no operator requested, or nil.
+func (r *Report) LastAutoSkip() *Stuck {
+	if r.SkipRequested {
+		return r.AutoSkip
+	}
+	return r.Skip
+}
+
+// A Failing describes an operation of a member that keeps failing.
+type Failing struct {
+	Operation string    `json:"op"`
+	Error     string    `json:"error"` // the latest one
+	Since     time.Time `json:"since"` // the first attempt that failed
+}
+
+// The values of Failing.Operation.
+const (
+	FailingRead     = "read"     // reading the stream
+	FailingOutput   = "output"   // storing outputs
+	FailingProgress = "progress" // reading or storing cursors
+)
 
 // A Stuck is a key whose first message fails, takes long, or was at a handler when a process crashed.
 type Stuck struct {

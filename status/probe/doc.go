@@ -13,6 +13,9 @@
 // not restart the whole fleet. /readyz depends on the lease and not on the connection, so a short reconnect
 // does not take every process out of service at once.
 //
+// A member of a consumer group is not ready once it has been unable to read its stream, or to store its
+// outputs or progress, for 10 s.
+//
 // Use /leader to route requests to the leader. It does not stop a former leader from writing; use the
 // fencing token of an election.Term for that.
 package probe

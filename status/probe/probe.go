@@ -77,5 +77,5 @@ func notReadyReasons(ctx context.Context, node *fabric.Node) (why []string) {
 			why = append(why, "group "+d.Group+": "+d.Lacks)
 		}
 	}
-	return why
+	return append(why, s.FailedChecks()...)
 }
