@@ -48,15 +48,16 @@ type Config struct {
 
 // A reader reads one fabric.
 type reader struct {
-	cfg       Config
-	messages  *nats.Conn
-	control   *conn.Conn
-	subjects  wire.Subjects
-	bucket    *kv.Bucket
-	mailStore *mail.Store
-	roundTrip atomic.Int64      // the latest round trip time to the bucket, as a time.Duration
-	jobs      bool              // there are jobs; see readJobs
-	asked     map[string]uint64 // the revisions of all claims when jobs were looked for
+	cfg        Config
+	messages   *nats.Conn
+	control    *conn.Conn
+	subjects   wire.Subjects
+	bucket     *kv.Bucket
+	mailStore  *mail.Store
+	roundTrip  atomic.Int64               // the latest round trip time to the bucket, as a time.Duration
+	jobs       bool                       // there are jobs; see readJobs
+	asked      map[string]uint64          // the revisions of all claims when jobs were looked for
+	idleGroups map[string]*storedProgress // caches the cursors of groups without members, by name
 }
 
 func (c Config) newReader() (*reader, error) {

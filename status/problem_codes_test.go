@@ -29,7 +29,7 @@ func TestProblemCodesInJSON(t *testing.T) {
 		{Fabric{Groups: []Group{{Name: "g", Total: 2, Held: 1}}}, []string{"group_unassigned"}},
 		{Fabric{Jobs: []Job{{Name: "j", Result: JobFailed}}}, []string{"job_failed"}},
 		{Fabric{Mail: []Mail{{PID: "b", Waiting: 1}}}, []string{"mail_undelivered"}},
-		{Fabric{Streams: []Stream{{Name: "S", Group: "g", Members: 1, Stuck: []Stuck{{Crashes: 1}}}}}, []string{"consumer_stuck"}},
+		{Fabric{Groups: []Group{{Name: "g", Members: []Holder{{}}}}, Streams: []Stream{{Name: "S", Group: "g", Members: 1, Stuck: []Stuck{{Crashes: 1}}}}}, []string{"consumer_stuck"}},
 	} {
 		f := tt.fabric
 		f.Cluster, f.Env, f.Time = "c", fabric.DefaultEnv, now

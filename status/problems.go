@@ -42,7 +42,7 @@ func (f *Fabric) findProblems() {
 	}
 	f.judgeJobs()
 	f.judgePreemptionLoops()
-	f.checkStreams(f.Streams)
+	f.checkStreams()
 	for _, m := range f.Mail {
 		f.checkMailbox(m)
 	}

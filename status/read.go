@@ -50,6 +50,9 @@ func (r *reader) read(ctx context.Context, rosters func(context.Context, *snapsh
 	}
 	f := s.build(r.cfg)
 	counts.addTo(f)
+	if err := r.addStoredProgress(ctx, f); err != nil {
+		f.Unread = append(f.Unread, Unread{"consumer groups", err.Error()})
+	}
 	if err := cmp.Or(vitals(ctx, f), r.diagnoseFailed(ctx, f)); err != nil {
 		f.Unread = append(f.Unread, Unread{"vitals", err.Error()})
 	}

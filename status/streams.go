@@ -4,96 +4,119 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"fmt"
+	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/advice"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/token"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// A Stream is a group of package consume, and how far it has come in its stream. Its members report that every second.
-// Members of release 0.2.0 report nothing.
+// A Stream is the progress of a consumer group, which is a group of package consume. It comes from the reports that the
+// members store every second, and from the group's stored cursors while partitions have no owner. A group whose members
+// all run release 0.2.0 is not listed, because they store no reports.
 type Stream struct {
-	Name  string `json:"name"` // of the JetStream stream; do not trust it as markup
-	Group string `json:"group"`
-	// Members counts the members that report. If it is 0, the other fields have what the last member said.
-	Members int `json:"members"`
-	// Behind is about how many messages are not handled yet. Oldest is when the stream stored the oldest of them.
-	Behind uint64    `json:"behind"`
+	Name    string `json:"name"` // of the JetStream stream; do not trust it as markup
+	Group   string `json:"group"`
+	Members int    `json:"members"` // the members that report
+	// Behind estimates the backlog: how many messages are not handled yet.
+	Behind uint64 `json:"behind"`
+	// BehindAtMost is set if Behind is an upper bound, because the group has no members and reads only some subjects.
+	BehindAtMost bool `json:"behind_at_most,omitempty"`
+	// BehindUnknown is set if the group has no members and the state of its stream cannot be read, as when this user lacks
+	// the permission. Behind then counts only messages that the group had read, but not handled.
+	BehindUnknown bool `json:"behind_unknown,omitempty"`
+	// Oldest is when the stream stored the oldest message of the backlog. It is zero if that is unknown.
 	Oldest time.Time `json:"oldest,omitzero"`
-	// StuckKeys counts the stuck keys. Stuck has up to 20 of them, the oldest message first.
+	// Error is set while a member cannot read the stream, or cannot store its results.
+	Error *StreamError `json:"error,omitempty"`
+	// StuckKeys counts the stuck keys. Stuck lists up to 20 of them, the oldest message first. Without members, both are from
+	// the last report.
 	StuckKeys int     `json:"stuck_keys"`
 	Stuck     []Stuck `json:"stuck"`
-	// Blocked counts the partitions whose other keys wait, too.
+	// Blocked counts the partitions in which other keys wait behind stuck ones.
 	Blocked int `json:"blocked,omitempty"`
-	// Skipped counts the messages that were given up. LastSkip is the last one, and its Since is when that happened.
+	// Skipped counts the skipped messages. LastSkip is the latest one, and its Since is when it was skipped.
 	Skipped    uint64 `json:"skipped"`
 	LastSkip   *Stuck `json:"last_skip,omitempty"`
-	DeadLetter string `json:"dead_letter,omitempty"` // the stream that gets them; do not trust it as markup
+	DeadLetter string `json:"dead_letter,omitempty"` // the stream that receives them; do not trust it as markup
+	// LastAutoSkip is the latest message that the group skipped without an operator's request.
+	LastAutoSkip *Stuck `json:"last_auto_skip,omitempty"`
+	// Lost counts messages that the stream deleted before the group had read them, and PossiblyLost those that may have
+	// been: see consume.Stats. Both are the highest count of any member, because members see the same gaps. LastLoss is
+	// when either last rose.
+	Lost         uint64    `json:"lost,omitempty"`
+	PossiblyLost uint64    `json:"possibly_lost,omitempty"`
+	LastLoss     time.Time `json:"last_loss,omitzero"`
 
-	inOrder bool // partitions are blocked because of the fabric's level
+	inOrder       bool   // partitions are blocked because of the fabric's level
+	partitions    int    // how many partitions the reports cover; 0 if they do not say
+	unreadDeleted uint64 // messages that the stream has deleted since the last member left
+	deleted       bool   // the stream does not exist in the fabric's JetStream
 }
 
-// A Stuck is a key whose first message fails, has been at its handler for more than 10 s, or was there when a process crashed.
+// A StreamError is an error that keeps recurring in a member of a consumer group.
+type StreamError struct {
+	PID fabric.PID `json:"pid"`
+	// Operation is what fails: "read" for the stream, "output" for the output stream, or "progress" for the cursors.
+	Operation string    `json:"operation"`
+	Text      string    `json:"text"`  // of the latest error; do not trust it as markup
+	Since     time.Time `json:"since"` // the first error, on the member's clock
+}
+
+// A Stuck is a key whose next message keeps failing, has been in its handler for more than 10 s, or was being handled when
+// a process crashed.
 type Stuck struct {
 	Key      string    `json:"key"` // do not trust it as markup
 	Sequence uint64    `json:"seq"`
 	Attempts int       `json:"attempts"`
-	Crashes  int       `json:"crashes,omitempty"` // how many of the attempts ended with their process
+	Crashes  int       `json:"crashes,omitempty"` // how many of the attempts ended in a crash
 	Since    time.Time `json:"since,omitzero"`    // the first attempt
-	// Failure is the text of the last error. It is empty if the handler still runs. Do not trust it as markup.
+	// Failure is the text of the last error. It is empty if the handler is still running. Do not trust it as markup.
 	Failure string `json:"failure,omitempty"`
 	Waiting uint64 `json:"waiting,omitempty"` // how many messages of the key are not handled
 }
 
-const (
-	// maxStuckKeys bounds Stream.Stuck.
-	maxStuckKeys = 20
-	// A key is a problem after stuckAttempts attempts, a crash, or stuckFor at its handler.
-	stuckAttempts    = 5
-	stuckHandlerTime = time.Minute
-	// maxBacklogAge is how old the oldest message that waits may be.
-	maxBacklogAge = 5 * time.Minute
-)
+// maxStuckKeys limits Stream.Stuck.
+const maxStuckKeys = 20
 
-// readReports reads what the members of the groups of package consume say. It takes one request if there are none.
+// readReports reads the reports of the members of all consumer groups. It takes one request if there are none.
 func readReports(ctx context.Context, bucket *kv.Bucket) ([]kv.Entry, error) {
 	return bucket.List(ctx, wire.KeyReport("*", "*"))
 }
 
-// streamsOf adds up the reports of each group. It needs the groups of f.
-func (f *Fabric) streamsOf(reports []kv.Entry) []Stream {
-	alive, last := map[string][]wire.Report{}, map[string]wire.Report{}
-	slices.SortFunc(reports, func(a, b kv.Entry) int { return cmp.Compare(a.Rev, b.Rev) })
-	for _, e := range reports {
+// streamsOf sums up the reports of each group's current members. If no member has one, it uses the group's latest report. It
+// needs f.Groups.
+func (f *Fabric) streamsOf(entries []kv.Entry) []Stream {
+	byGroup := map[string][]wire.Report{}
+	slices.SortFunc(entries, func(a, b kv.Entry) int { return cmp.Compare(a.Rev, b.Rev) })
+	for _, e := range entries {
 		var r wire.Report
-		if json.Unmarshal(e.Value, &r) != nil || e.Key != wire.KeyReport(r.PID, r.Group) || token.Check("group", r.Group) != nil {
-			continue
-		}
-		last[r.Group] = r
-		if f.reporterIsMember(r) {
-			alive[r.Group] = append(alive[r.Group], r)
+		if json.Unmarshal(e.Value, &r) == nil && e.Key == wire.KeyReport(r.PID, r.Group) && token.Check("group", r.Group) == nil {
+			byGroup[r.Group] = append(byGroup[r.Group], r)
 		}
 	}
 	streams := []Stream{}
-	for group, r := range last {
-		s := Stream{Group: group, Members: len(alive[group]), Stuck: []Stuck{}}
-		if s.Members == 0 {
-			s.addReport(r)
+	for _, group := range slices.Sorted(maps.Keys(byGroup)) {
+		s, reports := Stream{Group: group, Stuck: []Stuck{}}, byGroup[group]
+		for _, r := range reports {
+			// A loss concerns the whole group, so it outlasts the member that noticed it.
+			s.Lost, s.PossiblyLost, s.LastLoss = max(s.Lost, r.Lost), max(s.PossiblyLost, r.PossiblyLost), newest(s.LastLoss, r.LostAt)
+			if f.reporterIsMember(r) {
+				s.Members++
+				s.addReport(r)
+			}
 		}
-		for _, r := range alive[group] {
-			s.addReport(r)
+		if s.Members == 0 {
+			s.addReport(reports[len(reports)-1])
+			s.Error = nil
 		}
 		slices.SortFunc(s.Stuck, func(a, b Stuck) int { return cmp.Compare(a.Sequence, b.Sequence) })
 		s.Stuck = s.Stuck[:min(len(s.Stuck), maxStuckKeys)]
 		streams = append(streams, s)
 	}
-	slices.SortFunc(streams, func(a, b Stream) int { return strings.Compare(a.Group, b.Group) })
 	return streams
 }
 
@@ -105,63 +128,30 @@ func (f *Fabric) reporterIsMember(r wire.Report) bool {
 	})
 }
 
+// addReport adds the partitions of one member.
 func (s *Stream) addReport(r wire.Report) {
 	s.Name, s.DeadLetter, s.inOrder = r.Stream, cmp.Or(r.DeadLetter, s.DeadLetter), s.inOrder || r.InOrder
-	s.Behind, s.StuckKeys, s.Blocked, s.Skipped = s.Behind+r.Behind, s.StuckKeys+r.Keys, s.Blocked+r.Blocked, s.Skipped+r.Skips
-	if !r.Oldest.IsZero() && (s.Oldest.IsZero() || r.Oldest.Before(s.Oldest)) {
-		s.Oldest = r.Oldest
+	s.partitions += r.Partitions
+	s.Behind += r.Behind
+	s.StuckKeys += r.Keys
+	s.Blocked += r.Blocked
+	s.Skipped += r.Skips
+	if !r.Oldest.IsZero() {
+		s.Oldest = earliest(s.Oldest, r.Oldest)
 	}
 	for _, k := range r.Stuck {
 		s.Stuck = append(s.Stuck, Stuck(k))
 	}
-	if r.Skip != nil && (s.LastSkip == nil || r.Skip.Since.After(s.LastSkip.Since)) {
-		s.LastSkip = (*Stuck)(r.Skip)
+	if e := r.Failing; e != nil && (s.Error == nil || e.Since.Before(s.Error.Since)) {
+		s.Error = &StreamError{PID: fabric.PID(r.PID), Operation: e.Operation, Text: e.Error, Since: e.Since}
 	}
+	s.LastSkip, s.LastAutoSkip = laterSkip(s.LastSkip, r.Skip), laterSkip(s.LastAutoSkip, r.LastAutoSkip())
 }
 
-// checkStreams looks at how the groups of package consume get on.
-func (f *Fabric) checkStreams(streams []Stream) {
-	for _, s := range streams {
-		name := advice.Quote(s.Name)
-		p, look := Problem{Severity: Warning, Group: s.Group}, f.command("consume %s --group %s", s.Name, s.Group)
-		i := slices.IndexFunc(s.Stuck, func(k Stuck) bool {
-			return k.Attempts >= stuckAttempts || k.Crashes > 0 || f.Time.Sub(k.Since) > stuckHandlerTime
-		})
-		switch {
-		case i >= 0:
-			p.Fix = "mend the cause, or give the message up: " + f.command("consume %s --group %s --skip %d", s.Name, s.Group, s.Stuck[i].Sequence)
-			f.addProblem(CodeConsumerStuck, p, look, "group %s is stuck at message %d of %s: %s", s.Group, s.Stuck[i].Sequence, name, s.describeStuck(s.Stuck[i], f.Time))
-		case s.Members > 0 && !s.Oldest.IsZero() && f.Time.Sub(s.Oldest) > maxBacklogAge:
-			p.Fix = "start more members, or give them more workers"
-			f.addProblem(CodeConsumerLagging, p, look, "group %s is %s behind in %s, with %d messages", s.Group, ago(f.Time.Sub(s.Oldest)), name, s.Behind)
-		}
-		if i >= 0 && s.Blocked > 0 && s.inOrder {
-			p.Fix = "when no process of that release is left, raise the level: " + f.command("repair --level 3")
-			f.addProblem(CodeConsumerBlocked, p, look, "other keys of group %s wait behind the stuck ones, because the fabric still admits release 0.2.0", s.Group)
-		}
-		if k := s.LastSkip; k != nil && f.Time.Sub(k.Since) < discardWarningTTL {
-			p.Fix = "this ends a day after the last skip; to bring that message back, mend the cause, and type: " + f.command("consume %s --group %s --retry %d", s.Name, s.Group, k.Sequence)
-			f.addProblem(CodeConsumerSkipped, p, look, "group %s has skipped messages of %s: %d, the last one %s ago (message %d)", s.Group, name, s.Skipped, ago(f.Time.Sub(k.Since)), k.Sequence)
-		}
+// laterSkip returns the later of two skips, either of which may be nil.
+func laterSkip(a *Stuck, b *wire.Stuck) *Stuck {
+	if b != nil && (a == nil || b.Since.After(a.Since)) {
+		return (*Stuck)(b)
 	}
-}
-
-// describeStuck says what is the matter with a key. It leaves out texts that are not safe to print.
-func (s *Stream) describeStuck(k Stuck, now time.Time) string {
-	text := fmt.Sprintf("%d attempts in %s", k.Attempts, ago(now.Sub(k.Since)))
-	switch {
-	case k.Crashes > 0:
-		text += fmt.Sprintf(", %d ended with their process", k.Crashes)
-	case k.Failure == "":
-		text = "its handler has been running for " + ago(now.Sub(k.Since))
-	case exitCodeFailure.MatchString(k.Failure):
-		text += ", the last with " + k.Failure
-	}
-	if token.Check("key", k.Key) == nil {
-		text = "key " + k.Key + ", " + text
-	}
-	if s.StuckKeys > 1 {
-		text += fmt.Sprintf("; %d keys are stuck", s.StuckKeys)
-	}
-	return text
+	return a
 }

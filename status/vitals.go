@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -41,7 +42,7 @@ func (r *reader) addVitals(ctx context.Context, f *Fabric) error {
 	answers, err := r.requestVitals(ctx, pids, r.cfg.Ask)
 	// After a permission error, the request may not have been sent, so a missing reply says nothing about
 	// the member.
-	heard := err == nil && !errors.Is(r.messages.LastError(), nats.ErrPermissionViolation)
+	heard := err == nil && r.deniedMessage() == nil
 	for i := range f.Members {
 		m := &f.Members[i]
 		if v, ok := answers[m.PID]; ok {
@@ -170,7 +171,7 @@ func (r *reader) probeConnected(ctx context.Context, pids []fabric.PID) ([]fabri
 	ctx, cancel := context.WithTimeout(ctx, snapshotTimeout)
 	defer cancel()
 	err := conn.Flush(ctx, r.messages)
-	if refused := r.messages.LastError(); err != nil || errors.Is(refused, nats.ErrPermissionViolation) {
+	if refused := r.deniedMessage(); err != nil || refused != nil {
 		return nil, cmp.Or(err, refused)
 	}
 	var here []fabric.PID
@@ -180,6 +181,16 @@ func (r *reader) probeConnected(ctx context.Context, pids []fabric.PID) ([]fabri
 		}
 	}
 	return here, nil
+}
+
+// deniedMessage returns the connection's last error if the server denied a message or a subscription. A denied JetStream
+// request does not count, because it does not affect messages to members.
+func (r *reader) deniedMessage() error {
+	err := r.messages.LastError()
+	if !errors.Is(err, nats.ErrPermissionViolation) || strings.Contains(err.Error(), kv.API(r.cfg.Domain)) {
+		return nil
+	}
+	return err
 }
 
 func vitalsOf(v wire.Vitals) *Vitals {

@@ -32,10 +32,15 @@ var (
 	SeatsTaken   = &Family{Name: "seats_taken", Help: "Slots of lead --at-most that are in use.", Label: "limit"}
 	SeatsWaiting = &Family{Name: "seats_waiting", Help: "Processes waiting for a slot of lead --at-most.", Label: "limit"}
 
-	Behind    = &Family{Name: "stream_behind_messages", Help: "The estimated backlog of the consumer group.", Label: "group"}
-	Oldest    = &Family{Name: "stream_oldest", Unit: "seconds", Help: "The age of the oldest message in the consumer group's backlog, or 0 if that is empty or the age is unknown.", Label: "group"}
-	StuckKeys = &Family{Name: "stream_stuck_keys", Help: "Keys whose next message keeps failing or hangs in its handler.", Label: "group"}
-	Skipped   = &Family{Name: "stream_skipped_messages", Help: "Messages that the consumer group has skipped.", Label: "group"}
+	Behind        = &Family{Name: "stream_behind_messages", Help: "The estimated backlog of the consumer group. Absent if the group has no members and its stream cannot be read.", Label: "group"}
+	Oldest        = &Family{Name: "stream_oldest", Unit: "seconds", Help: "The age of the oldest message in the consumer group's backlog, or 0 if that is empty or the age is unknown.", Label: "group"}
+	StuckKeys     = &Family{Name: "stream_stuck_keys", Help: "Keys whose next message keeps failing or hangs in its handler.", Label: "group"}
+	Skipped       = &Family{Name: "stream_skipped_messages", Help: "Messages that the consumer group has skipped.", Label: "group"}
+	StreamMembers = &Family{Name: "stream_members", Help: "Members of the consumer group.", Label: "group"}
+	Failing       = &Family{Name: "stream_failing", Help: "1 while a member of the consumer group keeps failing to read its stream, or to store its outputs or progress.", Label: "group"}
+	LastSkip      = &Family{Name: "stream_last_auto_skip_timestamp", Unit: "seconds", Help: "When the consumer group last skipped a message without an operator's request, in Unix time. 0 if there is none, or if it has been retried.", Label: "group"}
+	StreamLost    = &Family{Name: "stream_lost_messages", Help: "Messages that the stream deleted before the consumer group had read them, as counted by its current and recent members.", Label: "group"}
+	LastLoss      = &Family{Name: "stream_last_loss_timestamp", Unit: "seconds", Help: "When a member of the consumer group last found that messages were deleted unread, in Unix time, or 0.", Label: "group"}
 )
 
 // Mail lists the metrics of durable messages, and FabricWide all other metrics of the whole fabric.
@@ -43,7 +48,7 @@ var (
 	Mail       = []*Family{MailWaiting, DeadLetters}
 	FabricWide = []*Family{
 		Readable, Problems, ProblemCodes, Stalled, Led, Unheld, Reserved, JobSuccess, JobDuration, JobFailed, JobOverdue,
-		SeatsTaken, SeatsWaiting, Behind, Oldest, StuckKeys, Skipped,
+		SeatsTaken, SeatsWaiting, Behind, Oldest, StuckKeys, Skipped, StreamMembers, Failing, LastSkip, StreamLost, LastLoss,
 	}
 )
 
@@ -121,7 +126,7 @@ func SamplesOf(f *status.Fabric) (all []Sample) {
 	}
 	for _, j := range f.Jobs {
 		if !j.Success.IsZero() {
-			add(JobSuccess, j.Name, float64(j.Success.UnixMilli())/1000)
+			add(JobSuccess, j.Name, unixSeconds(j.Success))
 		}
 		add(JobDuration, j.Name, j.LastTook.Seconds())
 		add(JobFailed, j.Name, boolValue(j.Result.Bad()))
@@ -132,10 +137,25 @@ func SamplesOf(f *status.Fabric) (all []Sample) {
 		add(SeatsWaiting, l.Name, float64(len(l.Waiting)))
 	}
 	for _, s := range f.Streams {
-		add(Behind, s.Group, float64(s.Behind))
+		if !s.BehindUnknown {
+			add(Behind, s.Group, float64(s.Behind))
+		}
 		add(Oldest, s.Group, max(f.Time.Sub(cmp.Or(s.Oldest, f.Time)).Seconds(), 0))
 		add(StuckKeys, s.Group, float64(s.StuckKeys))
 		add(Skipped, s.Group, float64(s.Skipped))
+		add(StreamMembers, s.Group, float64(s.Members))
+		add(Failing, s.Group, boolValue(s.Error != nil))
+		add(LastSkip, s.Group, unixSeconds(cmp.Or(s.LastAutoSkip, &status.Stuck{}).Since))
+		add(StreamLost, s.Group, float64(s.Lost))
+		add(LastLoss, s.Group, unixSeconds(s.LastLoss))
 	}
 	return all
+}
+
+// unixSeconds returns t in Unix time, or 0 if t is zero.
+func unixSeconds(t time.Time) float64 {
+	if t.IsZero() {
+		return 0
+	}
+	return float64(t.UnixMilli()) / 1000
 }

@@ -253,7 +253,11 @@ func (p *Page) serveText(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintf(t, "%s\t%s\n", j.Name, stripControls(j.Outcome()))
 	}
 	for _, s := range f.Streams {
-		fmt.Fprintf(t, "%s\t%d behind in %s, %d stuck\n", s.Group, s.Behind, stripControls(s.Name), s.StuckKeys)
+		behind := fmt.Sprint(s.Behind)
+		if s.BehindUnknown {
+			behind = "?"
+		}
+		fmt.Fprintf(t, "%s\t%s behind in %s, %d stuck\n", s.Group, behind, stripControls(s.Name), s.StuckKeys)
 	}
 	for _, g := range f.Groups {
 		fmt.Fprintf(t, "%s\t%d of %d held\n", g.Name, g.Held, g.Total)

@@ -18,18 +18,28 @@ function jobRows(f) {
   const hasProblem = j => failed(j) || j.overdue === true || f.problems.some(p => p.election === j.name)
   const ago = t => formatAge(t) + ' ago'
   const next = j => {
-    if (j.overdue || !j.next) return j.overdue ? 'overdue' : ''
+    if (j.overdue) return 'overdue'
+    if (j.no_host) return 'no host'
+    if (!j.next) return ''
     const wait = Date.parse(j.next) - serverNow()
     return wait > 0 ? 'in ' + formatDuration(wait) : 'due'
   }
   return f.jobs.toSorted((a, b) => hasProblem(b) - hasProblem(a)).map(j => keyed(el('tr', '',
     td('', j.name),
-    td(failed(j) ? 'nobody' : '', resultTexts[j.result] ?? j.result, j.failure ? ': ' : '', isolated(j.failure)),
+    td(failed(j) ? 'nobody' : j.slow ? 'full' : '', resultTexts[j.result] ?? j.result, j.failure ? ': ' : '', isolated(j.failure)),
     td('wide tight', j.by),
     td('tight', j.began ? ago(j.began) : ''),
     td('wide tight', j.ended ? formatDuration(Date.parse(j.ended) - Date.parse(j.began)) : ''),
     td('wide tight', j.success ? ago(j.success) : 'never'),
-    td(j.overdue ? 'full tight' : 'tight', next(j))), j.name))
+    td('wide tight', isolated(j.schedule), j.time_zone ? el('span', 'soft', ' ' + j.time_zone) : ''),
+    td('wide num', j.hosts?.length || j.no_host ? String(j.hosts?.length ?? 0) : ''),
+    td(j.overdue || j.no_host ? 'full tight' : 'tight', next(j))), j.name))
+}
+
+// backlogText formats the backlog of a consumer group, and marks it if it is only a bound.
+function backlogText(s) {
+  if (s.behind_unknown) return s.behind ? '≥\u202f' + formatNumber(s.behind) : 'unknown'
+  return (s.behind_at_most ? '≤\u202f' : '') + formatNumber(s.behind)
 }
 
 // consumerRows returns a row for each consumer group, followed by its stuck keys.
@@ -37,11 +47,11 @@ const consumerRows = f => (f.streams ?? []).flatMap(s => [
   keyed(el('tr', '',
     td('', s.group),
     td('wide', isolated(s.name)),
-    td('num', formatNumber(s.behind)),
+    td('num', backlogText(s)),
     td('num wide', formatAge(s.oldest)),
     td(s.stuck_keys ? 'num full' : 'num', String(s.stuck_keys)),
     td('num wide', formatNumber(s.skipped)),
-    td('num', String(s.members))), s.group),
+    td(s.members || !s.behind ? 'num' : 'num full', String(s.members))), s.group),
   ...s.stuck.slice(0, maxListedStuckKeys).map(k => noteRow(`${s.group} key ${k.key}`,
     isolated(k.key), `: message ${k.seq}, ${plural(k.attempts, 'attempt')} in ${formatAge(k.since) || formatDuration(0)}`,
     k.failure ? ': ' : '', isolated(k.failure))),
@@ -78,7 +88,8 @@ function memberRow(m) {
 }
 
 function departureRow(d) {
-  const text = (d.failed ? 'failed' : 'left') + (d.time ? ' at ' + formatTime(d.time) : '') + (d.reason ? ': ' + d.reason : '')
+  const text = (d.failed ? 'failed' : 'left') + (d.time ? ' at ' + formatTime(d.time) : '') +
+    (d.replaced_by ? ', and was replaced by ' + d.replaced_by : d.reason ? ': ' + d.reason : '')
   return keyed(el('tr', 'gone',
     td('', el('span', 'pid', el('span', '', d.pid))),
     withProps(td('', text), { colSpan: 3 }),

@@ -13,7 +13,9 @@ import (
 const maxListedJobs = 20
 
 func jobNeedsAttention(j status.Job) bool {
-	return j.Result.Bad() || j.Overdue || j.NoHost || j.ScheduleConflict
+
+	return j.Result.Bad() || j.Overdue || j.NoHost || j.ScheduleConflict || j.Slow
+
 }
 
 // jobsByUrgency returns a copy of jobs, with those that need attention first.
@@ -82,9 +84,22 @@ func streamsTable(f *status.Fabric) *screen.Table {
 		if !s.Oldest.IsZero() {
 			oldest = screen.Age(f.Time.Sub(s.Oldest))
 		}
-		t.Add(s.Name, s.Group, s.Members, s.Behind, oldest, s.StuckKeys, s.Skipped)
+		t.Add(s.Name, s.Group, s.Members, backlogText(s), oldest, s.StuckKeys, s.Skipped)
 	}
 	return t
+}
+
+// backlogText formats the backlog of a consumer group, and marks it if it is only a bound.
+func backlogText(s status.Stream) string {
+	switch {
+	case s.BehindUnknown && s.Behind == 0:
+		return "?"
+	case s.BehindUnknown:
+		return fmt.Sprint(">=", s.Behind)
+	case s.BehindAtMost:
+		return fmt.Sprint("<=", s.Behind)
+	}
+	return fmt.Sprint(s.Behind)
 }
 
 // maxListedStuckKeys is how many stuck keys of each group are listed without --all.
@@ -117,7 +132,7 @@ func workloadLines(f *status.Fabric, width, most int) (lines []string) {
 		lines = append(lines, pad(name, 16)+" "+strings.TrimRight(pad(fmt.Sprintf(format, args...), width-17), " "))
 	}
 	for _, s := range f.Streams {
-		add(s.Group, "%d behind in %s, %s", s.Behind, s.Name, screen.Plural(s.StuckKeys, "stuck key"))
+		add(s.Group, "%s behind in %s, %s", backlogText(s), s.Name, screen.Plural(s.StuckKeys, "stuck key"))
 	}
 	for _, l := range f.Limits {
 		add(l.Name, "%d of %d slots in use, %d waiting", len(l.Seats), l.AtMost, len(l.Waiting))

@@ -1,0 +1,155 @@
+package status
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/natsfabric/natsfabric/internal/advice"
+	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/wire"
+)
+
+const (
+	// A stuck key is a problem after stuckAttempts attempts, after a crash, or after stuckHandlerTime.
+	stuckAttempts    = 5
+	stuckHandlerTime = time.Minute
+	// maxBacklogAge is how old the oldest unhandled message may be.
+	maxBacklogAge = 5 * time.Minute
+	// lossWarningTTL is how long the latest loss of messages is reported.
+	lossWarningTTL = time.Hour
+)
+
+// checkStreams reports the problems of all consumer groups.
+func (f *Fabric) checkStreams() {
+	for i := range f.Streams {
+		s := &f.Streams[i]
+		at := slices.IndexFunc(f.Groups, func(g Group) bool { return g.Name == s.Group })
+		switch {
+		case at < 0: // the group was deleted, and only a report is left
+		case len(f.Groups[at].Members) == 0:
+			f.checkIdleStream(s, &f.Groups[at])
+		default:
+			f.checkActiveStream(s)
+		}
+	}
+}
+
+// addStreamProblem adds a problem of a consumer group. Its text begins with the group's name.
+func (f *Fabric) addStreamProblem(code Code, s *Stream, p Problem, format string, args ...any) {
+	p.Group = s.Group
+	f.addProblem(code, p, f.command("consumer show %s", s.Group), "group %s "+format, append([]any{s.Group}, args...)...)
+}
+
+// checkIdleStream reports a group without members. It omits the problems whose fix would need a member.
+func (f *Fabric) checkIdleStream(s *Stream, g *Group) {
+	if s.deleted {
+		return
+	}
+	if g.lost != "" { // the message may crash every member that starts
+		f.checkStuckKeys(s, func(k Stuck) bool { return k.Crashes > 0 })
+	}
+	if s.Behind > 0 {
+		bound := ""
+		if s.BehindAtMost {
+			bound = "up to "
+		} else if s.BehindUnknown {
+			bound = "at least "
+		}
+		p := Problem{Severity: Warning, causedBy: g.lost, Fix: "start a member; if the group is retired: " + f.command("consumer delete %s", s.Group)}
+		f.addStreamProblem(CodeConsumerNoMembers, s, p, "has no members, and %s%s waiting in %s",
+			bound, plural(int(s.Behind), "message is", "messages are"), advice.Quote(s.Name))
+	}
+	if s.unreadDeleted > 0 {
+		f.reportLoss(s, "start a member; if the group is retired: "+f.command("consumer delete %s", s.Group))
+	}
+}
+
+// checkActiveStream reports the problems of a group that has members.
+func (f *Fabric) checkActiveStream(s *Stream) {
+	name := advice.Quote(s.Name)
+	if e := s.Error; e != nil {
+		what := "store or read its progress"
+		switch e.Operation {
+		case wire.FailingRead:
+			what = "read " + name
+		case wire.FailingOutput:
+			what = "store its outputs"
+		}
+		p := Problem{Severity: Critical, Fix: "fix the cause; " + string(e.PID) + " keeps retrying, and its log has the details"}
+		f.addStreamProblem(CodeConsumerFailing, s, p, "has been unable to %s for %s: %s", what, ago(f.Time.Sub(e.Since)), printable(e.Text))
+	}
+	stuck := f.checkStuckKeys(s, func(k Stuck) bool {
+		return s.Members > 0 && (k.Attempts >= stuckAttempts || k.Crashes > 0 || f.Time.Sub(k.Since) > stuckHandlerTime)
+	})
+	if stuck && s.Blocked > 0 && s.inOrder {
+		p := Problem{Severity: Warning, Fix: "once no process of that release is left, raise the level: " + f.command("fabric edit --level 3")}
+		f.addStreamProblem(CodeConsumerBlocked, s, p, "has other keys waiting behind the stuck ones, because the fabric still allows release 0.2.0")
+	}
+	if !stuck && s.Error == nil && s.Members > 0 && !s.Oldest.IsZero() && f.Time.Sub(s.Oldest) > maxBacklogAge {
+		p := Problem{Severity: Warning, Fix: "start more members, or give them more workers"}
+		f.addStreamProblem(CodeConsumerLagging, s, p, "is %s behind in %s, with %d messages", ago(f.Time.Sub(s.Oldest)), name, s.Behind)
+	}
+	if f.Time.Sub(s.LastLoss) < lossWarningTTL {
+		f.reportLoss(s, "raise the stream's limits, or add members so that the group keeps up; this warning ends an hour after the last loss")
+	}
+	if k := s.LastAutoSkip; k != nil && f.Time.Sub(k.Since) < discardWarningTTL {
+		p := Problem{Severity: Warning, Fix: "this warning ends a day after the last skip; to handle the messages after all, fix the cause and run: " +
+			f.command("consumer retry %s --all", s.Group)}
+		f.addStreamProblem(CodeConsumerSkipped, s, p, "skipped message %d of %s %s ago, and has skipped %d in total",
+			k.Sequence, name, ago(f.Time.Sub(k.Since)), s.Skipped)
+	}
+}
+
+// reportLoss reports messages that the stream deleted before the group had read them.
+func (f *Fabric) reportLoss(s *Stream, fix string) {
+	lost := "lost " + plural(int(s.Lost), "message", "messages")
+	if s.Lost == 0 {
+		lost = "may have lost up to " + plural(int(s.PossiblyLost), "message", "messages")
+	}
+	f.addStreamProblem(CodeConsumerMessagesLost, s, Problem{Severity: Warning, Fix: fix}, "%s that %s deleted unread", lost, advice.Quote(s.Name))
+}
+
+// checkStuckKeys reports the first stuck key that matches, and returns whether there is one.
+func (f *Fabric) checkStuckKeys(s *Stream, match func(Stuck) bool) bool {
+	i := slices.IndexFunc(s.Stuck, match)
+	if i < 0 {
+		return false
+	}
+	k := s.Stuck[i]
+	p := Problem{Severity: Warning, Fix: "fix the cause, or skip the message: " + f.command("consumer skip %s %d", s.Group, k.Sequence)}
+	f.addStreamProblem(CodeConsumerStuck, s, p, "is stuck at message %d of %s: %s", k.Sequence, advice.Quote(s.Name), s.describeStuck(k, f.Time))
+	return true
+}
+
+// describeStuck says why a key is stuck. It omits keys and errors that are not safe to print.
+func (s *Stream) describeStuck(k Stuck, now time.Time) string {
+	text := fmt.Sprintf("%d attempts in %s", k.Attempts, ago(now.Sub(k.Since)))
+	switch {
+	case k.Crashes > 0:
+		text += fmt.Sprintf(", of which %d crashed the process", k.Crashes)
+	case k.Failure == "":
+		text = "its handler has been running for " + ago(now.Sub(k.Since))
+	case exitCodeFailure.MatchString(k.Failure):
+		text += ", the last with " + k.Failure
+	}
+	if token.Check("key", k.Key) == nil {
+		text = "key " + k.Key + ", " + text
+	}
+	if s.StuckKeys > 1 {
+		text += fmt.Sprintf("; %d keys are stuck", s.StuckKeys)
+	}
+	return text
+}
+
+// printable replaces the characters of text that a terminal could interpret.
+func printable(text string) string {
+	return strings.Map(func(r rune) rune {
+		if !unicode.IsPrint(r) {
+			return unicode.ReplacementChar
+		}
+		return r
+	}, text)
+}

@@ -1,0 +1,209 @@
+package status_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/consume"
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/status"
+	"github.com/natsfabric/natsfabric/status/probe"
+)
+
+// An orderStream is the stream ORDERS, and the fabric in which the group "bills" consumes it.
+type orderStream struct {
+	*testFabric
+	js jetstream.JetStream
+}
+
+func newOrderStream(t *testing.T, s *natstest.Server, cfg jetstream.StreamConfig) *orderStream {
+	o := &orderStream{newTestFabric(t, s, "web"), natstest.Must(jetstream.New(s.Connect()))(t)}
+	cfg.Name, cfg.Subjects = "ORDERS", []string{"orders.>"}
+	natstest.CreateStream(t, o.js, cfg)
+	return o
+}
+
+// consume starts a member of the group. stop makes it leave the group.
+func (o *orderStream) consume(pid fabric.PID, cfg consume.Config, handler consume.Handler) (stop func()) {
+	o.t.Helper()
+	if o.members[pid] == nil {
+		o.join(pid)
+	}
+	cfg.Stream, cfg.Group, cfg.KeyToken = "ORDERS", "bills", 2
+	c := natstest.Must(consume.Join(o.t.Context(), o.members[pid], cfg))(o.t)
+	ctx, cancel := context.WithCancel(o.t.Context())
+	done := make(chan struct{})
+	go func() { defer close(done); c.Handle(ctx, handler) }()
+	stop = func() { cancel(); <-done }
+	o.t.Cleanup(stop)
+	time.Sleep(3 * time.Second)
+	return stop
+}
+
+// publish stores n orders with different keys.
+func (o *orderStream) publish(n int) {
+	o.t.Helper()
+	for i := range n {
+		natstest.Must(o.js.Publish(o.t.Context(), fmt.Sprint("orders.", i), nil))(o.t)
+	}
+}
+
+// after waits, checks the codes of the problems, and returns the group's status and the problems.
+func (o *orderStream) after(wait time.Duration, want ...status.Code) (status.Stream, []status.Problem) {
+	o.t.Helper()
+	time.Sleep(wait)
+	f := o.read(o.outsider())
+	if len(f.Streams) != 1 || !slices.Equal(codes(f), want) {
+		o.t.Fatalf("the consumer groups are %s, and the problems %s; want the codes %q", text(o.t, f.Streams), text(o.t, f.Problems), want)
+	}
+	return f.Streams[0], f.Problems
+}
+
+func succeed(context.Context, *consume.Message) error { return nil }
+func fail(context.Context, *consume.Message) error    { return errors.New("no") }
+
+func TestConsumerThatCannotRead(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		o := newOrderStream(t, s, jetstream.StreamConfig{MaxConsumers: 1})
+		natstest.Must(o.js.CreateConsumer(t.Context(), "ORDERS", jetstream.ConsumerConfig{Durable: "archive"}))(t)
+		began := time.Now()
+		o.consume("a", consume.Config{}, succeed)
+		o.after(0) // a short failure is not reported
+		got, problems := o.after(12*time.Second, status.CodeConsumerFailing)
+		if e := got.Error; e.PID != "a" || e.Operation != "read" || e.Since.Sub(began).Abs() > 2*time.Second || !strings.Contains(problems[0].Text, "maximum consumers") {
+			t.Errorf("the error is %s, and the problem %q", text(t, e), problems[0].Text)
+		}
+		ready := probe.Handler(t.Context(), o.members["a"])
+		ask(t, ready, "/readyz", 503, "maximum consumers")
+
+		natstest.Check(t, o.js.DeleteConsumer(t.Context(), "ORDERS", "archive"))
+		o.after(7 * time.Second)
+		ask(t, ready, "/readyz", 200, "ok")
+	})
+}
+
+func TestConsumerThatCannotStoreOutputs(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		o := newOrderStream(t, s, jetstream.StreamConfig{})
+		bills := jetstream.StreamConfig{
+			Name: "BILLS", Subjects: []string{"bills.>"}, AllowAtomicPublish: true, AllowRollup: true, MaxMsgs: 1, Discard: jetstream.DiscardNew,
+		}
+		natstest.CreateStream(t, o.js, bills)
+		natstest.Must(o.js.Publish(t.Context(), "bills.old", nil))(t)
+		o.consume("a", consume.Config{Output: consume.Output{Stream: "BILLS", Progress: "bills.progress"}},
+			func(_ context.Context, m *consume.Message) error { m.Publish("bills.of."+m.Key, nil); return nil })
+		o.publish(5)
+		if got, _ := o.after(25*time.Second, status.CodeConsumerFailing); got.Error.Operation != "output" || got.Behind != 5 {
+			t.Errorf("the group is %s, want an error of the output and a backlog of 5", text(t, got))
+		}
+		bills.MaxMsgs = -1
+		natstest.Must(o.js.UpdateStream(t.Context(), bills))(t)
+		if got, _ := o.after(5 * time.Second); got.Behind != 0 {
+			t.Errorf("the backlog is %d after the fix", got.Behind)
+		}
+	})
+}
+
+func TestBacklogOfAGroupWithoutMembers(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		o := newOrderStream(t, s, jetstream.StreamConfig{})
+		o.publish(3)
+		o.consume("a", consume.Config{}, succeed)()
+		o.after(time.Second) // nothing is waiting
+		o.publish(5)
+		for _, wait := range []time.Duration{time.Second, 61 * time.Minute} { // the member's report expires after an hour
+			if got, _ := o.after(wait, status.CodeConsumerNoMembers); got.Behind != 5 || got.Members != 0 || got.Name != "ORDERS" {
+				t.Errorf("after %v, the group is %s, want a backlog of 5", wait, text(t, got))
+			}
+			o.leave(slices.Collect(maps.Keys(o.members))...) // an idle hour is cheaper without members
+		}
+		o.consume("b", consume.Config{}, succeed)
+		o.after(time.Second)
+	})
+}
+
+// A group that was shut down with a stuck key is reported as having no members, because advice that needs a member would fail.
+func TestGroupShutDownWithAStuckKey(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		o := newOrderStream(t, s, jetstream.StreamConfig{})
+		o.publish(1)
+		stop := o.consume("a", consume.Config{}, fail)
+		o.after(10*time.Second, status.CodeConsumerStuck)
+		stop()
+		if got, problems := o.after(time.Second, status.CodeConsumerNoMembers); got.Behind != 1 || !strings.Contains(problems[0].Fix, "consumer delete bills") {
+			t.Errorf("the group is %s, and the fix %q", text(t, got), problems[0].Fix)
+		}
+		natstest.DeleteStream(t, o.js, "ORDERS")
+		if got, _ := o.after(time.Second); !got.BehindUnknown {
+			t.Errorf("without its stream, the group is %s", text(t, got))
+		}
+	})
+}
+
+func TestMessagesDeletedUnread(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		o := newOrderStream(t, s, jetstream.StreamConfig{MaxMsgs: 5, FirstSeq: 1000})
+		o.publish(1)
+		o.consume("a", consume.Config{}, succeed)()
+		o.after(time.Second) // the sequences before 1000 never existed
+		o.publish(20)
+		if got, _ := o.after(time.Second, status.CodeConsumerNoMembers, status.CodeConsumerMessagesLost); got.Lost != 15 || got.Behind != 5 {
+			t.Errorf("without members, the group is %s, want 15 lost and 5 waiting", text(t, got))
+		}
+		o.consume("a", consume.Config{}, succeed)
+		if got, _ := o.after(time.Second, status.CodeConsumerMessagesLost); got.Lost != 15 {
+			t.Errorf("the group is %s, want 15 lost", text(t, got))
+		}
+		exports(t, exposition(t, o.members["web"]), `natsfabric_stream_lost_messages{fabric="shop/production",group="bills"} 15`)
+	})
+}
+
+// A skip that the operator requested is not a problem. One that the group decided on is, until it is retried.
+func TestOnlyAutomaticSkipsAreProblems(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		o, group := newOrderStream(t, s, jetstream.StreamConfig{}), consume.Config{Stream: "ORDERS", Group: "bills"}
+		o.publish(1)
+		stop := o.consume("a", consume.Config{}, fail)
+		o.after(10*time.Second, status.CodeConsumerStuck)
+		natstest.Check(t, consume.SkipMessage(t.Context(), o.members["web"], group, 1))
+		if got, _ := o.after(2 * time.Second); got.Skipped != 1 || got.LastSkip == nil {
+			t.Errorf("after the skip, the group is %s", text(t, got))
+		}
+		stop()
+
+		o.publish(1)
+		o.consume("a", consume.Config{Attempts: 1}, fail)()
+		o.consume("a", consume.Config{}, succeed)
+		o.after(time.Second, status.CodeConsumerSkipped)
+		natstest.Check(t, consume.RetryMessage(t.Context(), o.members["web"], group, 2))
+		o.after(2 * time.Second)
+	})
+}
+
+// The count of skipped messages must not dip while partitions move, because alert rules take a rise for new skips.
+func TestSkippedCountSurvivesACrash(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		o := newOrderStream(t, s, jetstream.StreamConfig{})
+		o.consume("a", consume.Config{Attempts: 1}, fail)
+		o.consume("b", consume.Config{Attempts: 1}, fail)
+		o.publish(40)
+		time.Sleep(3 * time.Second)
+		o.kill("b")
+		cfg := o.outsider()
+		for range 50 {
+			time.Sleep(200 * time.Millisecond)
+			if got := o.read(cfg).Streams[0]; got.Skipped != 40 {
+				t.Fatalf("the group is %s, want 40 skipped", text(t, got))
+			}
+		}
+	})
+}
