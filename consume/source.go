@@ -89,6 +89,12 @@ func (s streamClient) info(ctx context.Context) (*jetstream.StreamInfo, error) {
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
 		return nil, fmt.Errorf("%w: %s", ErrNoStream, s.name)
 	}
+	if errors.Is(err, nats.ErrReconnectBufExceeded) { // how nats.go reports a disconnect if there is no reconnect buffer
+		if conn.IsConnLimit(s.js.Conn().LastError()) {
+			return nil, fmt.Errorf("%w, and the server is at its connection limit", errDisconnected)
+		}
+		return nil, errDisconnected
+	}
 	if err != nil {
 		return nil, s.explainRefusal(err)
 	}
