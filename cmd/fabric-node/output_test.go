@@ -139,7 +139,7 @@ func TestHints(t *testing.T) {
 		{context.DeadlineExceeded, "--timeout"},
 		{context.DeadlineExceeded, "fabric-node doctor -k shop -e dev"},
 		{fabric.ErrPermission, "allow"},
-		{fabric.ErrMailboxFull, "fabric-node mail -k shop -e dev"},
+		{fabric.ErrMailboxFull, "fabric-node mail list -k shop -e dev"},
 		{&jetstream.APIError{ErrorCode: 10047}, "max_file"},
 		{kv.ErrUnwritable, "free space on its disk"},
 		{fabric.ErrInboxFull, "--mode reliable"},

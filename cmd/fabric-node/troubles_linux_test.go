@@ -177,7 +177,7 @@ var troubles = append([]trouble{{
 	name: "index without a worker",
 	begin: func(n *night) func() {
 		n.start("look", "balance", "-i", "look", "-s", n.url("u"))
-		n.until("balance", `(?s)nobody works.*to only watch: fabric-node balance --watch -p default`, n.procs["look"].log.String)
+		n.until("balance", `(?s)nobody works.*to only watch: fabric-node group watch default`, n.procs["look"].log.String)
 		return nil
 	},
 	problems: `^look holds 1 index of default, and has no worker$`, doctor: 1, history: `look joined`, leader: "web-1",
