@@ -31,7 +31,7 @@ func TestSecretsAreNotPrinted(t *testing.T) {
 		"control":   {env: []string{"FABRIC_CONTROL_USER=u", "FABRIC_CONTROL_PASSWORD=" + canary}},
 		"token":     {env: []string{"NATS_TOKEN=" + canary}},
 		"seed":      {env: []string{"NATS_JWT=e30." + canary, "NATS_SEED=SU" + canary}},
-		"creds":     {env: []string{"NATS_CREDS=" + tempFile(t, "creds", armoured("NATS USER JWT", canary)+armoured("USER NKEY SEED", canary))}},
+		"creds":     {env: []string{"NATS_CREDS=" + tempFile(t, "creds", armoredSecret("NATS USER JWT", canary)+armoredSecret("USER NKEY SEED", canary))}},
 		"nkey":      {env: []string{"NATS_NKEY=" + tempFile(t, "nkey", "SU"+canary)}},
 		"proxy":     {env: []string{"NATS_SOCKS_PROXY=socks5://u:" + canary + "@127.0.0.1:1"}},
 	}
@@ -73,7 +73,7 @@ func TestSecretsAreNotPrinted(t *testing.T) {
 		}
 	}
 	t.Run("signing key", func(t *testing.T) {
-		for _, text := range []string{canary, "SA" + canary, armoured("ACCOUNT NKEY SEED", canary)} {
+		for _, text := range []string{canary, "SA" + canary, armoredSecret("ACCOUNT NKEY SEED", canary)} {
 			code, stdout, stderr := runCLI(t, "permissions", "-i", "a", "--format", "creds", "--signing-key", tempFile(t, "secret", text))
 			if code == exit.OK || strings.Contains(stdout+stderr, canary) {
 				t.Errorf("exit code %d\nstdout %s\nstderr %s", code, stdout, stderr)
@@ -82,7 +82,7 @@ func TestSecretsAreNotPrinted(t *testing.T) {
 	})
 }
 
-// armoured returns a secret as a file of credentials has it.
-func armoured(kind, secret string) string {
+// armoredSecret returns a secret as a file of credentials has it.
+func armoredSecret(kind, secret string) string {
 	return "-----BEGIN " + kind + "-----\n" + secret + "\n------END " + kind + "------\n"
 }

@@ -16,20 +16,20 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// noting returns a shell command that fills stderr, and notes the time in a file again and again.
-func noting(file string) string {
+// timestampScript returns a shell command that fills stderr, and notes the time in a file again and again.
+func timestampScript(file string) string {
 	return `yes >&2 & while :; do date +%s%N >>"` + file + `"; sleep 0.005; done`
 }
 
-// noted returns the first and the last time in the file, as soon as there is one.
-func noted(t *testing.T, file string) (first, last int64) {
+// readTimestamps returns the first and the last time in the file, as soon as there is one.
+func readTimestamps(t *testing.T, file string) (first, last int64) {
 	t.Helper()
 	times := strings.Fields(until(t, `(?s).*\n`, func() string { text, _ := os.ReadFile(file); return string(text) })[0])
 	return must(strconv.ParseInt(times[0], 10, 64)), must(strconv.ParseInt(times[len(times)-1], 10, 64))
 }
 
-// stalled starts a process whose stderr nobody reads.
-func stalled(t *testing.T, args ...string) *proc {
+// startWithBlockedStderr starts a process whose stderr nobody reads.
+func startWithBlockedStderr(t *testing.T, args ...string) *proc {
 	t.Helper()
 	p := command(t, args...)
 	p.pipe(&p.Stderr)
@@ -53,14 +53,14 @@ func TestCommandsNeverOverlap(t *testing.T) {
 			addr := natsServer(t, &server.Options{JetStream: true})
 			way, one, two := natstest.NewProxy(t, addr, 1), filepath.Join(t.TempDir(), "one"), filepath.Join(t.TempDir(), "two")
 			job := func(addr, script string) *proc {
-				return stalled(t, "lead", "x", "-s", addr, "--ttl", "8s", "--grace", "2s", "--timeout", "2s", "--", "sh", "-c", script)
+				return startWithBlockedStderr(t, "lead", "x", "-s", addr, "--ttl", "8s", "--grace", "2s", "--timeout", "2s", "--", "sh", "-c", script)
 			}
-			first := job(way.Addr(), tt.trap+noting(one))
-			noted(t, one)
-			job(addr, noting(two))
+			first := job(way.Addr(), tt.trap+timestampScript(one))
+			readTimestamps(t, one)
+			job(addr, timestampScript(two))
 			tt.stop(first, way)
-			start, _ := noted(t, two)
-			if _, last := noted(t, one); start <= last {
+			start, _ := readTimestamps(t, two)
+			if _, last := readTimestamps(t, one); start <= last {
 				t.Errorf("two commands ran for %v", time.Duration(last-start))
 			}
 		})
@@ -75,18 +75,18 @@ func TestStalledStderrOfWorkers(t *testing.T) {
 	addr := natsServer(t, &server.Options{JetStream: true})
 	way := natstest.NewProxy(t, addr, 1)
 	member := func(pid, addr string) {
-		stalled(t, "balance", "-i", pid, "-s", addr, "--ttl", "6s", "--timeout", "5s", "--",
-			"sh", "-c", noting(dir+"/$FABRIC_PID.$FABRIC_WORKER_INDEX.$FABRIC_WORKER_TOTAL"))
+		startWithBlockedStderr(t, "balance", "-i", pid, "-s", addr, "--ttl", "6s", "--timeout", "5s", "--",
+			"sh", "-c", timestampScript(dir+"/$FABRIC_PID.$FABRIC_WORKER_INDEX.$FABRIC_WORKER_TOTAL"))
 	}
 	member("a", way.Addr())
-	noted(t, filepath.Join(dir, "a.0.1"))
+	readTimestamps(t, filepath.Join(dir, "a.0.1"))
 	member("b", addr)
-	noted(t, filepath.Join(dir, "b.1.2"))
-	noted(t, filepath.Join(dir, "a.0.2"))
+	readTimestamps(t, filepath.Join(dir, "b.1.2"))
+	readTimestamps(t, filepath.Join(dir, "a.0.2"))
 	way.Cut()
-	start, _ := noted(t, filepath.Join(dir, "b.0.1"))
+	start, _ := readTimestamps(t, filepath.Join(dir, "b.0.1"))
 	time.Sleep(500 * time.Millisecond) // for a worker that was not stopped to note more
-	_, last := noted(t, filepath.Join(dir, "a.0.2"))
+	_, last := readTimestamps(t, filepath.Join(dir, "a.0.2"))
 	way.Heal()
 	if start <= last {
 		t.Errorf("two workers had index 0 for %v", time.Duration(last-start))
