@@ -95,6 +95,9 @@ The exit code is 4 if there is no such group.`,
 
 func printGroup(a *cli.App, g status.Group) error {
 	summary := fmt.Sprintf("%s: %d of %d %s held, %s, epoch %d", g.Name, g.Held, g.Total, groupUnit(g), screen.Plural(len(g.Members), "member"), g.Epoch)
+	if g.Reserved > 0 {
+		summary += fmt.Sprintf("; %d reserved for members that have gone", g.Reserved)
+	}
 	if _, err := fmt.Fprintln(a.Stdout, screen.OneLine(summary)); err != nil || len(g.Members) == 0 {
 		return err
 	}

@@ -31,10 +31,13 @@ func TestGroupVerbs(t *testing.T) {
 	}
 	shop(exit.Usage, "group show a.b")
 
+	watched, stopWatching := follow(t, "group", "watch", "crawl", "-k", "shop", "-s", s.URL())
+	until(t, "worker, active", watched.String)
 	shop(exit.NotFound, "group drain crawl wroker").stderr("did you mean worker?")
 	shop(exit.NotFound, "evict -p crawl wroker").stderr("did you mean worker?")
 	shop(exit.OK, "group drain crawl worker -o ndjson").stdout(`{"group":"crawl","pid":"worker","drained":true}`)
 	shop(exit.OK, "group show crawl -o ndjson").stdout(`"total":2`, `"standing":"evicted"`)
+	until(t, "worker, evicted", watched.String)
 	shop(exit.OK, "group undrain crawl worker")
 	shop(exit.OK, "group show crawl").stdout("4 of 4").nowhere("evicted")
 
@@ -42,6 +45,7 @@ func TestGroupVerbs(t *testing.T) {
 	for _, node := range nodes {
 		natstest.Check(t, node.Leave(t.Context()))
 	}
+	defer stopWatching() // a watcher does not keep the group in use
 	shop(exit.Usage, "group delete crawl").stderr("use --yes")
 	shop(exit.OK, "group delete crawl --dry-run").stdout("would delete group crawl")
 	shop(exit.OK, "group rm crawl --yes").stdout("deleted group crawl")
