@@ -324,7 +324,7 @@ func (l *benchLink) check(b *testing.B) {
 
 // BenchmarkRequest compares requests, one at a time and 64 at once, over TCP and in
 // process, with nc.Request on connections without a node: x-raw-p50 is the median latency
-// over the raw one, x-raw the throughput over the raw one.
+// over the raw one, x-raw the throughput over the raw one, and x-raw-cpu the same per CPU time.
 func BenchmarkRequest(b *testing.B) {
 	for _, bb := range []struct {
 		name      string
@@ -350,16 +350,20 @@ func BenchmarkRequest(b *testing.B) {
 			const round = 2000
 			latencies(b, callers, round, raw)
 			latencies(b, callers, round, node)
-			var p50, rate, us []float64
+			var p50, rate, cpu, us []float64
 			for b.Loop() {
-				r, rawWall := latencies(b, callers, round, raw)
-				n, nodeWall := latencies(b, callers, round, node)
+				var r, rawWall, n, nodeWall float64
+				var rawCost, nodeCost cost
+				rawCost.add(func() { r, rawWall = latencies(b, callers, round, raw) })
+				nodeCost.add(func() { n, nodeWall = latencies(b, callers, round, node) })
+				cpu = append(cpu, float64(rawCost.cpu)/float64(nodeCost.cpu))
 				p50 = append(p50, n/r)
 				us = append(us, n/1000)
 				rate = append(rate, rawWall/nodeWall)
 			}
 			b.ReportMetric(median(p50), "x-raw-p50")
 			b.ReportMetric(median(rate), "x-raw")
+			b.ReportMetric(median(cpu), "x-raw-cpu")
 			b.ReportMetric(median(us), "p50-us")
 		})
 	}
