@@ -55,7 +55,7 @@ const (
 // receive the replies to its requests, if its permissions allow that.
 type Config struct {
 	// --- Identity ---
-
+	//
 	// Cluster names the fabric. It is required, and has at most 64 letters, digits, '_' and '-'. Processes
 	// with the same Cluster and Env on the same NATS server or NATS cluster form one fabric.
 	Cluster string
@@ -73,7 +73,7 @@ type Config struct {
 	Meta map[string]string
 
 	// --- Connection ---
-
+	//
 	// URL is the NATS server, or several separated by commas. Default [DefaultURL]. URL cannot be combined with
 	// Conn.
 	URL string
@@ -110,7 +110,7 @@ type Config struct {
 	Domain string
 
 	// --- Kind of node ---
-
+	//
 	// Passive joins without becoming a member. The node can send, request and watch under its PID, but it
 	// is not in the view, holds no lease, and receives only replies. It does not claim its PID, and neither
 	// creates nor needs the bucket.
@@ -129,7 +129,7 @@ type Config struct {
 	Role Role
 
 	// --- Lease and failure detection ---
-
+	//
 	// Lease is how long the other members assume that this process is alive after its last renewal. A
 	// crashed member is replaced after that time. A member that is cut off from NATS gives up its terms and
 	// shares before that time. The node renews its lease every 3/8 of Lease.
@@ -161,7 +161,7 @@ type Config struct {
 	LeaseOnly bool
 
 	// --- Messages ---
-
+	//
 	// Mode is the delivery mode of messages that do not set their own. Default [Fast].
 	Mode Mode
 
@@ -185,7 +185,7 @@ type Config struct {
 	OnUndeliverable func(Undeliverable)
 
 	// --- Creating the bucket ---
-
+	//
 	// Replicas is the number of servers that store the fabric's bucket. It applies only if this Join
 	// creates the bucket. Default: 3 if JetStream has that many servers and the account allows it,
 	// otherwise 1.
@@ -198,7 +198,7 @@ type Config struct {
 	BucketBytes int64
 
 	// --- Monitoring ---
-
+	//
 	// Logger receives state changes, and errors that no call returns. Its handler must not call the node,
 	// which may hold a lock while it logs. Default: discard.
 	Logger *slog.Logger
