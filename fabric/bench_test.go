@@ -38,8 +38,8 @@ type benchLink struct {
 	done   chan struct{} // capacity 1
 }
 
-// owned starts a node with a connection like those that nodes make themselves.
-func owned(b *testing.B, s *server.Server, pid PID, noBatch bool, opts ...nats.Option) (*nats.Conn, *Node) {
+// startGatedNode starts a node with a connection like those that nodes make themselves.
+func startGatedNode(b *testing.B, s *server.Server, pid PID, noBatch bool, opts ...nats.Option) (*nats.Conn, *Node) {
 	g := &conn.Gate{PingTimeout: time.Minute}
 	nc := connect(b, s, append(opts, nats.PingInterval(conn.ClientPingFactor*g.PingTimeout), func(o *nats.Options) error {
 		g.Install(o)
@@ -55,8 +55,8 @@ func newBenchLink(b *testing.B, s *server.Server, inProcess, noBatch bool) *benc
 		opts = append(opts, nats.InProcessServer(s))
 	}
 	l := &benchLink{done: make(chan struct{}, 1)}
-	l.tx, l.a = owned(b, s, "a", noBatch, opts...)
-	l.rx, l.b = owned(b, s, "b", noBatch, opts...)
+	l.tx, l.a = startGatedNode(b, s, "a", noBatch, opts...)
+	l.rx, l.b = startGatedNode(b, s, "b", noBatch, opts...)
 	sub, err := l.rx.Subscribe("raw.c1.test.u.b.a", func(*nats.Msg) {
 		if l.got.Add(1) == l.want.Load() {
 			l.done <- struct{}{}
@@ -116,8 +116,8 @@ func (l *benchLink) node(b *testing.B, from *Node, mode Mode, n int, data []byte
 	}
 }
 
-// spent is the wall and the CPU time of this process so far.
-func spent() (wall time.Time, cpu time.Duration) {
+// usedTime is the wall and the CPU time of this process so far.
+func usedTime() (wall time.Time, cpu time.Duration) {
 	var r syscall.Rusage
 	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &r)
 	return time.Now(), time.Duration(r.Utime.Nano() + r.Stime.Nano())
@@ -127,9 +127,9 @@ type cost struct{ wall, cpu time.Duration }
 
 // add adds what f costs.
 func (c *cost) add(f func()) {
-	w, u := spent()
+	w, u := usedTime()
 	f()
-	w1, u1 := spent()
+	w1, u1 := usedTime()
 	c.wall += w1.Sub(w)
 	c.cpu += u1 - u
 }

@@ -170,8 +170,8 @@ func TestCoordinatorAndOthersCrash(t *testing.T) {
 	}
 }
 
-// happenings hands out the events of a node.
-func happenings(t *testing.T, n *fabric.Node) <-chan fabric.Event {
+// collectEvents hands out the events of a node.
+func collectEvents(t *testing.T, n *fabric.Node) <-chan fabric.Event {
 	out := make(chan fabric.Event, 64)
 	next := n.Events(t.Context())
 	go func() {
@@ -206,7 +206,7 @@ func expect(t *testing.T, events <-chan fabric.Event, kind fabric.EventKind) fab
 func TestSettingsAreLookedAt(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		n := join(t, s, "a")
-		inc, events := n.Incarnation(), happenings(t, n)
+		inc, events := n.Incarnation(), collectEvents(t, n)
 		js := natstest.JetStream(t, s.Connect())
 		stream := natstest.Stream(t, js, "KV_fab_c_production")
 		right := stream.CachedInfo().Config
@@ -248,7 +248,7 @@ func TestManyLookAtSettingsSeldom(t *testing.T) {
 			})
 			for range 10 { // each time for the minute of their lease
 				for i := range others {
-					stuff(t, nc, fmt.Sprintf("x%d", i), "")
+					writeLargeMember(t, nc, fmt.Sprintf("x%d", i), "")
 				}
 				time.Sleep(25 * time.Second) // a little more than four minutes in all
 				if got := len(n.View().Members); got != others+1 {
@@ -266,7 +266,7 @@ func TestManyLookAtSettingsSeldom(t *testing.T) {
 func TestForeignRecordIsReported(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		n := join(t, s, "a")
-		events := happenings(t, n)
+		events := collectEvents(t, n)
 		nc := s.Connect()
 		for _, key := range []string{"c.p.x", "s.x", "s.y"} {
 			write(t, nc, key, `{"key":"other"}`)

@@ -33,7 +33,7 @@ func TestSilentServerIsFound(t *testing.T) {
 			n, link := joinLink(t, s, "a", func(c *fabric.Config) {
 				c.NATS = c.NATS[len(natstest.FastOptions()):]
 			})
-			events := happenings(t, n)
+			events := collectEvents(t, n)
 			select {
 			case e := <-events:
 				t.Fatalf("quiet, and %v", e.Kind)

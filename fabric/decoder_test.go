@@ -32,7 +32,7 @@ func FuzzReceive(f *testing.F) {
 	f.Add(p+"r.b.a.d012345.1-0123456789", "", "", "")
 	f.Add("", "", "", "")
 	f.Fuzz(func(t *testing.T, subject, reply, key, value string) {
-		tp := newTestCourier()
+		tp := newTestTransport()
 		d := newTestDecoder(tp)
 		m := &nats.Msg{Subject: subject, Reply: reply}
 		if key != "" {

@@ -37,7 +37,7 @@ func TestDrain(t *testing.T) {
 		}
 		mustFlush(t, ctx, b)
 		natstest.Eventually(t, "50 messages", func() bool { return a.Stats().Received >= 50 })
-		events := happenings(t, a)
+		events := collectEvents(t, a)
 		synctest.Wait()
 		la.Kill()
 		expect(t, events, fabric.Disconnected) // what nats.go has taken before is lost with the connection
@@ -152,7 +152,7 @@ func TestFlushBroken(t *testing.T) {
 		a, la, b := joinTwo(t, s)
 		ctx := within(t, 10*time.Minute)
 		began := time.Now()
-		err := interrupted(t, a, b, la, func() error { return a.Flush(ctx) })
+		err := waitAcrossBreak(t, a, b, la, func() error { return a.Flush(ctx) })
 		unknown(t, "Flush", err)
 		if took := time.Since(began); took > 10*time.Second {
 			t.Errorf("Flush took %v", took)
@@ -161,7 +161,7 @@ func TestFlushBroken(t *testing.T) {
 			t.Errorf("the next Flush: %v", err)
 		}
 		began = time.Now()
-		err = interrupted(t, a, b, la, func() error { return a.Drain(ctx) })
+		err = waitAcrossBreak(t, a, b, la, func() error { return a.Drain(ctx) })
 		unknown(t, "Drain", err)
 		if _, ok := errors.AsType[*fabric.DrainError](err); !ok {
 			t.Errorf("Drain: %v, want a DrainError", err)
@@ -190,7 +190,7 @@ func TestFlushAfterBreak(t *testing.T) {
 		// broken has f run while the connection loses all, and returns with the next.
 		broken := func(f func()) {
 			t.Helper()
-			events := happenings(t, a)
+			events := collectEvents(t, a)
 			synctest.Wait()
 			la.Cut()
 			f()
@@ -226,9 +226,9 @@ func TestFlushAfterBreak(t *testing.T) {
 	})
 }
 
-// interrupted has a send a message to b and then wait, while the answers of its connection
+// waitAcrossBreak has a send a message to b and then wait, while the answers of its connection
 // are held back, and the connection is broken after a second.
-func interrupted(t *testing.T, a, b *fabric.Node, la *natstest.Link, wait func() error) error {
+func waitAcrossBreak(t *testing.T, a, b *fabric.Node, la *natstest.Link, wait func() error) error {
 	t.Helper()
 	la.CutReplies()
 	mustSend(t, t.Context(), a, b.PID(), nil)
@@ -410,7 +410,9 @@ func TestDrainedHandlerSends(t *testing.T) {
 			}
 			return err
 		},
-		"stream": func(ctx context.Context, n *fabric.Node) error { return pour(ctx, n, "last", make([]byte, large)) },
+		"stream": func(ctx context.Context, n *fabric.Node) error {
+			return sendStream(ctx, n, "last", make([]byte, large))
+		},
 	} {
 		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
 			stage, last := join(t, s, "stage"), join(t, s, "last", mailbox)

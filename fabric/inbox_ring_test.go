@@ -73,7 +73,7 @@ func FuzzQueue(f *testing.F) {
 
 // TestReceiveAllocatesNothing: of a message that is not kept.
 func TestReceiveAllocatesNothing(t *testing.T) {
-	n := &Node{transport: newTestCourier()}
+	n := &Node{transport: newTestTransport()}
 	q := n.transport.inbound.inbox
 	var b batch
 	data := []byte("x")
@@ -95,7 +95,7 @@ func TestReceiveAllocatesNothing(t *testing.T) {
 
 // TestReceiveInto: one Message serves for all, without an allocation, and keeps nothing of the message before.
 func TestReceiveInto(t *testing.T) {
-	n := &Node{transport: newTestCourier()}
+	n := &Node{transport: newTestTransport()}
 	receive := n.ReceiveInto // is not inlined
 	var b batch
 	m, id := &Message{Type: "old"}, uint64(0)
@@ -119,7 +119,7 @@ func TestReceiveInto(t *testing.T) {
 
 // TestReceiveAllocatesSeldom: if the compiler cannot put messages on the stack, several share an allocation.
 func TestReceiveAllocatesSeldom(t *testing.T) {
-	n := &Node{transport: newTestCourier()}
+	n := &Node{transport: newTestTransport()}
 	q := n.transport.inbound.inbox
 	receive := n.Receive // is not inlined
 	const burst = 10 * maxBatch

@@ -24,7 +24,7 @@ func TestPolicies(t *testing.T) {
 			t.Run(fmt.Sprint(tt.policy, " ", mode), func(t *testing.T) {
 				s := startServer(t)
 				told := make(chan Undeliverable, 10)
-				a := startNode(t, connect(t, s), "a", nil, tells(told))
+				a := startNode(t, connect(t, s), "a", nil, reportUndeliverableTo(told))
 				b := startNode(t, connect(t, s), "b", nil, func(c *transportConfig) { c.inbox = Inbox{Messages: 2, OnFull: tt.policy} })
 				ctx := deadline(t)
 				for range 5 {
@@ -48,7 +48,7 @@ func TestPolicies(t *testing.T) {
 					}
 				}
 				for range refusals {
-					wantTold(t, told, ErrInboxFull)
+					wantUndeliverable(t, told, ErrInboxFull)
 				}
 				st := b.Stats()
 				if n := 5 - len(kept); tt.policy >= DropNewest && int(st.Dropped) != n || tt.policy < DropNewest && int(st.Rejected) != n {

@@ -19,12 +19,12 @@ import (
 // window is what a link to a node may carry whose inbox holds less.
 const window = 256
 
-// blocked joins a and b, and has a send to b, in mode Reliable, until a message waits for
+// sendUntilBlocked joins a and b, and has a send to b, in mode Reliable, until a message waits for
 // room, whose error is sent.
-func blocked(t *testing.T, s *natstest.Server) (a, b *fabric.Node, lb *natstest.Link, result <-chan error) {
+func sendUntilBlocked(t *testing.T, s *natstest.Server) (a, b *fabric.Node, lb *natstest.Link, result <-chan error) {
 	t.Helper()
-	a = join(t, s, "a", small)
-	b, lb = joinLink(t, s, "b", small)
+	a = join(t, s, "a", smallInbox)
+	b, lb = joinLink(t, s, "b", smallInbox)
 	await(t, a, "a", "b")
 	for i := range window {
 		mustSendMsg(t, t.Context(), a, &fabric.Message{To: "b", Mode: fabric.Reliable, Data: fmt.Append(nil, i)})
@@ -41,13 +41,13 @@ func blocked(t *testing.T, s *natstest.Server) (a, b *fabric.Node, lb *natstest.
 	return a, b, lb, waits
 }
 
-func small(c *fabric.Config) { c.Inbox.Messages, c.Lease = 100, 5*time.Second }
+func smallInbox(c *fabric.Config) { c.Inbox.Messages, c.Lease = 100, 5*time.Second }
 
 // TestBlockedSendAfterALostGrant: who waits for room learns of it although the receiver
 // was away when it said so.
 func TestBlockedSendAfterALostGrant(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		_, b, lb, waits := blocked(t, s)
+		_, b, lb, waits := sendUntilBlocked(t, s)
 		lb.Sever()
 		for i := range window {
 			if m, err := b.Receive(t.Context()); err != nil || string(m.Data) != fmt.Sprint(i) {
@@ -65,7 +65,7 @@ func TestBlockedSendAfterALostGrant(t *testing.T) {
 // TestBlockedSendToTheDead: who waits for room that cannot be any more is told.
 func TestBlockedSendToTheDead(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		_, _, lb, waits := blocked(t, s)
+		_, _, lb, waits := sendUntilBlocked(t, s)
 		lb.Sever()
 		if err := natstest.Await(t, "the end of the send", waits); !errors.Is(err, fabric.ErrNoPeer) {
 			t.Errorf("got %v, want ErrNoPeer", err)
@@ -77,7 +77,7 @@ func TestBlockedSendToTheDead(t *testing.T) {
 // goes on, whoever else sends meanwhile.
 func TestBlockedSendOutlivesTheReceiver(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b, lb, waits := blocked(t, s)
+		a, b, lb, waits := sendUntilBlocked(t, s)
 		lb.Cut()
 		await(t, a, "a")
 		lb.Heal()
@@ -111,11 +111,11 @@ func TestBlockedSendOutlivesTheReceiver(t *testing.T) {
 func TestPerhapsReceived(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		told := make(chan fabric.Undeliverable, 1)
-		a, la := joinLink(t, s, "a", small, func(c *fabric.Config) {
+		a, la := joinLink(t, s, "a", smallInbox, func(c *fabric.Config) {
 			c.Lease = time.Minute
 			c.OnUndeliverable = func(u fabric.Undeliverable) { told <- u }
 		})
-		b, _ := joinLink(t, s, "b", small)
+		b, _ := joinLink(t, s, "b", smallInbox)
 		await(t, a, "a", "b")
 		la.CutReplies()
 		mustSendMsg(t, t.Context(), a, &fabric.Message{To: "b", Mode: fabric.Reliable})
@@ -133,7 +133,7 @@ func TestPerhapsReceived(t *testing.T) {
 // it, as of a small one, and nobody else.
 func TestLargeCallToNobody(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, _ := joinLink(t, s, "a", small, func(c *fabric.Config) {
+		a, _ := joinLink(t, s, "a", smallInbox, func(c *fabric.Config) {
 			c.OnUndeliverable = func(u fabric.Undeliverable) { t.Errorf("told of %v", u) }
 		})
 		large := make([]byte, 300<<10)
@@ -351,7 +351,7 @@ func TestLastMemberKilled(t *testing.T) {
 		await(t, b, "b")
 		p := join(t, s, "p", passive)
 		ctx := within(t, 10*time.Minute)
-		out, in := opened(t, ctx, p, b)
+		out, in := openStreamPair(t, ctx, p, b)
 		mustSendMsg(t, ctx, p, &fabric.Message{To: "b", Mode: fabric.Reliable, Data: []byte("1")})
 		next(t, b)
 		time.Sleep(time.Second) // and all is acknowledged
@@ -377,7 +377,7 @@ func TestLastMemberBack(t *testing.T) {
 		b, lb := joinLink(t, s, "b")
 		await(t, b, "b")
 		p := join(t, s, "p", passive)
-		out, in := opened(t, within(t, 10*time.Minute), p, b)
+		out, in := openStreamPair(t, within(t, 10*time.Minute), p, b)
 		s.Stop()
 		lb.Cut()
 		time.Sleep(time.Minute)
@@ -388,7 +388,7 @@ func TestLastMemberBack(t *testing.T) {
 		})
 		time.Sleep(6 * time.Second)
 		lb.Heal()
-		if n, err := drained(in); n != 1<<20 || err != io.EOF {
+		if n, err := readToEnd(in); n != 1<<20 || err != io.EOF {
 			t.Errorf("read %d bytes, %v", n, err)
 		}
 		_ = in.Close()

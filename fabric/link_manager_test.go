@@ -91,7 +91,7 @@ func TestReliableBesideStreams(t *testing.T) {
 	a, b := pair(t, startServer(t))
 	ctx := deadline(t)
 	for range intake.MaxLinks {
-		begun(t, a, b, -1, "x")
+		openAndWrite(t, a, b, -1, "x")
 	}
 	mustReliable(t, ctx, a, "b", []byte("1"))
 	mustFlush(t, ctx, a)
@@ -138,7 +138,7 @@ func TestLinksExpire(t *testing.T) {
 // waits, and when it was taken; what the message says of its sender is the same before and after.
 func TestTaken(t *testing.T) {
 	for _, k := range []wire.Kind{wire.KindSend, wire.KindAccept, wire.KindRequest} {
-		tp := newTestCourier()
+		tp := newTestTransport()
 		d, from := newTestDecoder(tp), &origin{from: "a"}
 		link := wire.Tag{Kind: wire.KindProbe, Nonce: "012345", ID: 1, Secret: "0123456789", Seq: 1}
 		d.decodeLinked(&nats.Msg{}, from, link)

@@ -16,9 +16,9 @@ import (
 
 const stallSize = 5 << 20
 
-// begin has a send a large message to b, of which only the first parts come, and returns
+// sendFirstParts has a send a large message to b, of which only the first parts come, and returns
 // what becomes of it.
-func begin(t *testing.T, ctx context.Context, a, b *fabric.Node, la *natstest.Link, mode fabric.Mode) <-chan error {
+func sendFirstParts(t *testing.T, ctx context.Context, a, b *fabric.Node, la *natstest.Link, mode fabric.Mode) <-chan error {
 	t.Helper()
 	la.CutReplies() // a has the first grant and hears of no other
 	outcome := natstest.Go(func() error {
@@ -39,7 +39,7 @@ func TestLargeStalls(t *testing.T) {
 		natstest.RunBubble(t, mode.String(), func(t *testing.T, s *natstest.Server) {
 			a, la, b := writerAndReader(t, s)
 			ctx := within(t, 4*time.Minute)
-			outcome := begin(t, ctx, a, b, la, mode)
+			outcome := sendFirstParts(t, ctx, a, b, la, mode)
 			began := time.Now()
 			for !isFree(b) && time.Since(began) < time.Minute {
 				time.Sleep(time.Second)
@@ -73,7 +73,7 @@ func TestLargeCutOff(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, la, b := writerAndReader(t, s)
 		ctx := within(t, 4*time.Minute)
-		outcome := begin(t, ctx, a, b, la, fabric.Reliable)
+		outcome := sendFirstParts(t, ctx, a, b, la, fabric.Reliable)
 		time.Sleep(20 * time.Second)
 		la.Heal()
 		natstest.Check(t, errors.Join(<-outcome, a.Flush(ctx)))
@@ -92,7 +92,7 @@ func TestLargeSenderFails(t *testing.T) {
 		a, la := joinLink(t, s, "a", brief)
 		await(t, b, "a", "b")
 		ctx := within(t, time.Minute)
-		begin(t, ctx, a, b, la, fabric.Reliable)
+		sendFirstParts(t, ctx, a, b, la, fabric.Reliable)
 		began := time.Now()
 		await(t, b, "b")
 		for !isFree(b) && time.Since(began) < time.Minute {
@@ -118,7 +118,7 @@ func TestLargeSenderFails(t *testing.T) {
 // to say so is given back although other messages go on coming.
 func TestLargeGivenUpWithoutRoom(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := join(t, s, "b", small, longLease)
+		b := join(t, s, "b", smallInbox, longLease)
 		a, la := joinLink(t, s, "a", longLease)
 		await(t, a, "a", "b")
 		send := func(ctx context.Context, size int) error {

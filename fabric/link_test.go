@@ -357,7 +357,7 @@ func TestStreamBesideLostLinks(t *testing.T) {
 		a := startNode(t, s.Connect(), "a", nil, func(c *transportConfig) { c.peers = silentBucket{c.peers.(testPeers)} })
 		b := startNode(t, s.Connect(), "b", nil, nil)
 		ctx := natstest.Within(t, 10*time.Minute)
-		out, in := begun(t, a, b, -1, "x")
+		out, in := openAndWrite(t, a, b, -1, "x")
 		for i := range 40 {
 			mustReliable(t, ctx, a, PID(fmt.Sprint("away-", i)), nil)
 		}

@@ -18,14 +18,14 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// stuff writes the records of a member that nobody is, as large as one may be.
-func stuff(t *testing.T, nc *nats.Conn, pid string, meta string) {
+// writeLargeMember writes the records of a member that nobody is, as large as one may be.
+func writeLargeMember(t *testing.T, nc *nats.Conn, pid string, meta string) {
 	t.Helper()
-	appear(t, nc, pid, take(t, nc, pid), meta)
+	writeFakeSession(t, nc, pid, writeFakeClaim(t, nc, pid), meta)
 }
 
-// take has nobody hold a PID, under the incarnation returned.
-func take(t *testing.T, nc *nats.Conn, pid string) (inc uint64) {
+// writeFakeClaim has nobody hold a PID, under the incarnation returned.
+func writeFakeClaim(t *testing.T, nc *nats.Conn, pid string) (inc uint64) {
 	t.Helper()
 	claim := fmt.Sprintf(`{"key":"c.p.%[1]s","state":"held","pid":"%[1]s","since":"2026-01-01T00:00:00Z","proc":"p","nonce":"n"}`, pid)
 	m, err := nc.RequestMsg(&nats.Msg{Subject: "$KV.fab_c_production.c.p." + pid, Data: []byte(claim), Header: nats.Header{"Fab-Guard": {"0"}}}, time.Minute)
@@ -37,8 +37,8 @@ func take(t *testing.T, nc *nats.Conn, pid string) (inc uint64) {
 	return ack.Seq
 }
 
-// appear writes the session of nobody who holds a PID.
-func appear(t *testing.T, nc *nats.Conn, pid string, inc uint64, meta string) {
+// writeFakeSession writes the session of nobody who holds a PID.
+func writeFakeSession(t *testing.T, nc *nats.Conn, pid string, inc uint64, meta string) {
 	t.Helper()
 	shown := natstest.Must(json.Marshal(map[string]string{"k": meta}))(t)
 	write(t, nc, "s."+pid, fmt.Sprintf(`{"key":"s.%[1]s","pid":"%[1]s","inc":%[2]d,"since":"2026-01-01T00:00:00Z","lease_ms":60000,"meta":%[3]s}`, pid, inc, shown))
@@ -56,21 +56,21 @@ func TestCrowdInSight(t *testing.T) {
 		crowd := make(map[string]uint64)
 		for i := range 40 {
 			pid := fmt.Sprint("x", i)
-			crowd[pid] = take(t, nc, pid)
+			crowd[pid] = writeFakeClaim(t, nc, pid)
 		}
 		for come := range 40 {
 			if come == 5 || come == 20 { // 35 and 20 are in sight
 				time.Sleep(400 * time.Millisecond)
 			}
 			pid := fmt.Sprint("x", come)
-			appear(t, nc, pid, crowd[pid], "")
+			writeFakeSession(t, nc, pid, crowd[pid], "")
 		}
 		time.Sleep(5 * time.Second)
 		if v := a.View(); len(v.Members) != 42 || v.Epoch != before+1 {
 			t.Errorf("%d members in %d views, want 42 in one", len(v.Members), v.Epoch-before)
 		}
 		for i := range 40 {
-			take(t, nc, fmt.Sprint("y", i))
+			writeFakeClaim(t, nc, fmt.Sprint("y", i))
 		}
 		began := time.Now()
 		leave(t, b)
@@ -99,7 +99,7 @@ func TestTooManyMembers(t *testing.T) {
 			for j := range large {
 				large[j] = byte(' ' + random.IntN(95))
 			}
-			stuff(t, nc, fmt.Sprintf("x%d", i), string(large))
+			writeLargeMember(t, nc, fmt.Sprintf("x%d", i), string(large))
 		}
 		time.Sleep(10 * time.Second)
 		v := a.View()
@@ -129,8 +129,8 @@ func TestTooManyMembers(t *testing.T) {
 func TestTooLargeMember(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
-		events := happenings(t, a)
-		stuff(t, s.Connect(), "x", strings.Repeat("x", 3*fabric.MaxMeta+1))
+		events := collectEvents(t, a)
+		writeLargeMember(t, s.Connect(), "x", strings.Repeat("x", 3*fabric.MaxMeta+1))
 		ev := expect(t, events, fabric.Foreign)
 		if e, ok := errors.AsType[*fabric.ForeignRecordError](ev.Err); !ok || e.Key != "s.x" {
 			t.Errorf("the event has %v, want s.x", ev.Err)
@@ -152,7 +152,7 @@ func TestThousandsOfMembers(t *testing.T) {
 		a, b := join(t, s, "a.host"), join(t, s, "b")
 		nc := s.Connect()
 		for i := range crowd {
-			stuff(t, nc, fmt.Sprintf("shop-7d9f8b6c5-%05x", i*7919%(1<<20)), "")
+			writeLargeMember(t, nc, fmt.Sprintf("shop-7d9f8b6c5-%05x", i*7919%(1<<20)), "")
 		}
 		if _, err := b.AwaitMembers(within(t, 10*time.Second), crowd+2); err != nil {
 			t.Fatalf("%d members: %v", len(b.View().Members), err)

@@ -91,7 +91,7 @@ func TestLeaveIsSeenAtOnceAndCrashAfterTheLease(t *testing.T) {
 		if ch := <-kinds; ch.Kind != fabric.Left || ch.Member.PID != "b" || time.Since(began) > 100*time.Millisecond {
 			t.Errorf("after the leave: %v of %s, %v late", ch.Kind, ch.Member.PID, time.Since(began))
 		}
-		inc, events := c.Incarnation(), happenings(t, c)
+		inc, events := c.Incarnation(), collectEvents(t, c)
 		link.Cut()
 		began = time.Now()
 		ch := <-kinds

@@ -48,7 +48,7 @@ func TestOfflineOrder(t *testing.T) {
 			b := startNode(t, s.Connect(), "b", nil, nil)
 			send := func(id uint64, ttl time.Duration) {
 				t.Helper()
-				// A header has each be a parcel of its own.
+				// A header has each be a packet of its own.
 				m := Message{To: "b", ID: id, TTL: ttl, Header: nats.Header{"K": {"v"}}}
 				if err := a.SendMsg(t.Context(), &m); err != nil {
 					t.Errorf("message %d: %v", id, err)

@@ -75,8 +75,8 @@ func goneAfter(t *testing.T, n *fabric.Node, pids ...fabric.PID) time.Duration {
 	return 0
 }
 
-// vanish is crash, and the server has seen it: what is sent to n from now on is for nobody.
-func vanish(n *fabric.Node, l *natstest.Link) {
+// crashAndAwaitDisconnect is crash, and the server has seen it: what is sent to n from now on is for nobody.
+func crashAndAwaitDisconnect(n *fabric.Node, l *natstest.Link) {
 	crash(n, l)
 	synctest.Wait()
 }
@@ -94,7 +94,7 @@ func TestUnreachableMemberFails(t *testing.T) {
 			time.Sleep(10 * time.Second) // the view is quiet
 			from := map[string]*fabric.Node{"coordinator": a, "another": b}[sender]
 			watched := map[fabric.PID]func() []string{"a": changesOf(a, "v"), "b": changesOf(b, "v")}
-			vanish(victim, link)
+			crashAndAwaitDisconnect(victim, link)
 			mustSend(t, t.Context(), from, "v", nil)
 			if took := goneAfter(t, b, "v"); took > 300*time.Millisecond {
 				t.Errorf("failed %v after the message to it, want at most 300ms", took)
@@ -148,7 +148,7 @@ func TestBrakeOnEvidence(t *testing.T) {
 		await(t, a, append([]fabric.PID{"a"}, pids...)...)
 		time.Sleep(10 * time.Second)
 		for i := range victims {
-			vanish(victims[i], links[i])
+			crashAndAwaitDisconnect(victims[i], links[i])
 			mustSend(t, t.Context(), a, pids[i], nil)
 		}
 		if took := goneAfter(t, a, pids...); took < ttl*6/10 {
@@ -168,7 +168,7 @@ func TestEvidenceEndsNoLease(t *testing.T) {
 			v, link := joinLink(t, s, "v", tune)
 			await(t, a, "a", "v")
 			time.Sleep(10 * time.Second)
-			vanish(v, link)
+			crashAndAwaitDisconnect(v, link)
 			began := time.Now()
 			mustSend(t, t.Context(), a, "v", nil)
 			if took := goneAfter(t, a, "v"); (took < time.Second) == leaseOnly {
@@ -193,7 +193,7 @@ func TestEvidenceSurvivesTheCoordinator(t *testing.T) {
 		await(t, b, "a", "b", "v")
 		time.Sleep(time.Minute)
 		changes := changesOf(b, "v")
-		vanish(v, link)
+		crashAndAwaitDisconnect(v, link)
 		mustSend(t, t.Context(), b, "v", nil)
 		goneAfter(t, b, "v")
 		leave(t, a) // coordinated
@@ -212,14 +212,14 @@ func TestNoEvidenceAfterAReconnect(t *testing.T) {
 			v, link := joinLink(t, s, "v")
 			await(t, a, "a", "v")
 			time.Sleep(10 * time.Second)
-			events := happenings(t, a)
+			events := collectEvents(t, a)
 			synctest.Wait()
 			coordinator.Sever()
 			time.Sleep(100 * time.Millisecond)
 			coordinator.Heal()
 			expect(t, events, fabric.Reconnected)
 			time.Sleep(pause)
-			vanish(v, link)
+			crashAndAwaitDisconnect(v, link)
 			mustSend(t, t.Context(), a, "v", nil)
 			if took := goneAfter(t, a, "v"); (took < time.Second) == (pause < 2*time.Second) {
 				t.Errorf("%v after the connection was back, v is gone after %v", pause, took)
@@ -290,10 +290,10 @@ func TestJoinAfterACrash(t *testing.T) {
 			nodes, links, dead := joinMany(t, s, "n", tt.first)
 			time.Sleep(3 * time.Second)
 			for i := range tt.killed {
-				vanish(nodes[i], links[i])
+				crashAndAwaitDisconnect(nodes[i], links[i])
 			}
 			if tt.again {
-				vanish(joinLink(t, s, "second"))
+				crashAndAwaitDisconnect(joinLink(t, s, "second"))
 			}
 			time.Sleep(tt.pause)
 			began := time.Now()
@@ -338,7 +338,7 @@ func TestStandbysHearReports(t *testing.T) {
 			t.Errorf("%d questions while nothing happened, %v", n, err)
 		}
 		changes := changesOf(b, "a")
-		vanish(a, link)
+		crashAndAwaitDisconnect(a, link)
 		mustSend(t, t.Context(), c, "a", nil)
 		if took := goneAfter(t, b, "a"); took > 400*time.Millisecond {
 			t.Errorf("the coordinator was a member for %v after a message to it", took)
@@ -371,7 +371,7 @@ func TestReplacedCoordinatorComesBack(t *testing.T) {
 // Nothing proves that a process on another machine has ended. Join says that it waits for the lease.
 func TestJoinSaysWhatItWaitsFor(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		vanish(joinLink(t, s, "a")) // its process, this one, lives on
+		crashAndAwaitDisconnect(joinLink(t, s, "a")) // its process, this one, lives on
 		var log strings.Builder
 		cfg := fabric.Config{Cluster: "c", PID: "a", NATS: s.Link().Options()}
 		cfg.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
@@ -410,7 +410,7 @@ func TestNewcomerInADesertedFabric(t *testing.T) {
 		a := join(t, s, "a")
 		b, link := joinLink(t, s, "b")
 		observer := join(t, s, "o", passive)
-		vanish(b, link)
+		crashAndAwaitDisconnect(b, link)
 		leave(t, a)
 		goneAfter(t, observer, "a", "b")
 		changes := natstest.Go(func() (all []fabric.Change) {

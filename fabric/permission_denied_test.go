@@ -59,13 +59,13 @@ func TestDeniedAfterARequest(t *testing.T) {
 	s := startSecured(t, []string{"orders.>", "fab.c1.test.u.b.a"}, "a")
 	for _, m := range []Message{{To: External, Topic: "orders.lookup"}, {To: "b", Data: make([]byte, 2<<20)}} {
 		told := make(chan Undeliverable, 100)
-		a, ctx := startAs(t, s, "a", viewWith("a", "b"), tells(told)), deadline(t)
+		a, ctx := startAs(t, s, "a", viewWith("a", "b"), reportUndeliverableTo(told)), deadline(t)
 		if _, err := a.RequestMsg(ctx, &m); !errors.Is(err, ErrPermission) {
 			t.Errorf("RequestMsg to %s = %v, want ErrPermission", m.To, err)
 		}
 		m.Data = nil
 		mustSendMsg(t, ctx, a, &m)
-		wantTold(t, told, ErrPermission)
+		wantUndeliverable(t, told, ErrPermission)
 		a.transport.close()
 	}
 }

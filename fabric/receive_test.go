@@ -286,7 +286,7 @@ func TestMessageIsSmall(t *testing.T) {
 // epoch of its own.
 func TestEpochOfEach(t *testing.T) {
 	const p = "fab.c1.test."
-	d := newTestDecoder(newTestCourier())
+	d := newTestDecoder(newTestTransport())
 	frame := wire.AppendItem(wire.AppendItem(nil, &wire.Item{Kind: wire.KindSend, ID: 3}), &wire.Item{Kind: wire.KindSend, ID: 4})
 	forms := map[string]*nats.Msg{
 		"bare":  {Subject: p + "u.b.a", Reply: "fab._.LIFE.b.s.1"},

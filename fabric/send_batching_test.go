@@ -13,8 +13,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// hold has n queue what it sends, until release is called.
-func hold(n *Node) (release func()) { return n.transport.out.Hold() }
+// holdPublisher has n queue what it sends, until release is called.
+func holdPublisher(n *Node) (release func()) { return n.transport.out.Hold() }
 
 // awaitQueued waits until n has queued so many messages.
 func awaitQueued(t *testing.T, n *Node, messages int) {
@@ -35,7 +35,7 @@ func TestGathered(t *testing.T) {
 		natstest.Must(raw.ChanSubscribe(subject, published))(t)
 	}
 	natstest.Flush(t, raw)
-	release, answers := hold(a), hold(b)
+	release, answers := holdPublisher(a), holdPublisher(b)
 	errs := make(chan error, callers)
 	for i := range callers {
 		go func() {
@@ -68,7 +68,7 @@ func TestGathered(t *testing.T) {
 	for range callers {
 		natstest.Check(t, <-errs)
 	}
-	// Each side had one parcel to fill, and the publishes of both are seen.
+	// Each side had one packet to fill, and the publishes of both are seen.
 	for range 2 {
 		natstest.Await(t, "a publish", published)
 	}
@@ -88,7 +88,7 @@ func TestGatheredOrder(t *testing.T) {
 	s := startServer(t)
 	a, b := pair(t, s)
 	ctx := deadline(t)
-	release := hold(a)
+	release := holdPublisher(a)
 	var wg sync.WaitGroup
 	const total = 60
 	for i := range total {
@@ -125,7 +125,7 @@ func TestGatheredOrder(t *testing.T) {
 func TestGatheredNobody(t *testing.T) {
 	a, _ := pair(t, startServer(t))
 	ctx := deadline(t)
-	release := hold(a)
+	release := holdPublisher(a)
 	gaveUp, giveUp := context.WithCancel(ctx)
 	first := natstest.Go(func() error { _, err := a.Request(gaveUp, "nobody", nil); return err })
 	awaitQueued(t, a, 1)
@@ -153,7 +153,7 @@ func TestGatheredNobody(t *testing.T) {
 func TestGatheredNotPublished(t *testing.T) {
 	a, _ := pair(t, startServer(t))
 	ctx := deadline(t)
-	release := hold(a)
+	release := holdPublisher(a)
 	errs := make(chan error, 20)
 	for range cap(errs) {
 		go func() { _, err := a.Request(ctx, "b", nil); errs <- err }()

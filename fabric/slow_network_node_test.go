@@ -15,8 +15,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// over makes a node connect over a link that shape has changed.
-func over(s *natstest.Server, shape func(*natstest.Link)) func(*fabric.Config) {
+// connectOver makes a node connect over a link that shape has changed.
+func connectOver(s *natstest.Server, shape func(*natstest.Link)) func(*fabric.Config) {
 	return func(c *fabric.Config) {
 		l := s.Link()
 		shape(l)
@@ -42,8 +42,8 @@ func leastLease(n *fabric.Node) func() time.Duration {
 	return sync.OnceValue(func() time.Duration { close(end); return <-result })
 }
 
-// pour sends size bytes to the node named to as a stream.
-func pour(ctx context.Context, n *fabric.Node, to fabric.PID, data []byte) error {
+// sendStream sends size bytes to the node named to as a stream.
+func sendStream(ctx context.Context, n *fabric.Node, to fabric.PID, data []byte) error {
 	w, err := n.OpenStream(ctx, to, "file", int64(len(data)))
 	if err != nil {
 		return err
@@ -52,8 +52,8 @@ func pour(ctx context.Context, n *fabric.Node, to fabric.PID, data []byte) error
 	return errors.Join(err, w.Close())
 }
 
-// swallow reads all streams to n, until the test ends.
-func swallow(t *testing.T, n *fabric.Node) {
+// discardStreams reads all streams to n, until the test ends.
+func discardStreams(t *testing.T, n *fabric.Node) {
 	for {
 		r, err := n.AcceptStream(t.Context())
 		if err != nil {
@@ -83,13 +83,13 @@ func TestNarrowKeepsLease(t *testing.T) {
 				for i := range c.senders {
 					senders = append(senders, join(t, s, fmt.Sprint("hub", i)))
 				}
-				site := join(t, s, "site", over(s, narrowTo(c.rate)))
-				go swallow(t, site)
+				site := join(t, s, "site", connectOver(s, narrowTo(c.rate)))
+				go discardStreams(t, site)
 				least, began, data := leastLease(site), time.Now(), make([]byte, c.size)
 				var wg sync.WaitGroup
 				for _, n := range senders {
 					wg.Go(func() {
-						if err := pour(t.Context(), n, "site", data); err != nil {
+						if err := sendStream(t.Context(), n, "site", data); err != nil {
 							t.Error(err)
 						}
 					})
@@ -121,7 +121,7 @@ func TestSlowLinks(t *testing.T) {
 				natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 					tune := func(c *fabric.Config) {
 						if c.Mailbox.On = c.PID == "b"; string(c.PID) == slow {
-							over(s, shape)(c)
+							connectOver(s, shape)(c)
 						}
 					}
 					a, b := join(t, s, "a", tune), join(t, s, "b", tune)
@@ -150,7 +150,7 @@ func tryAll(t *testing.T, a, b *fabric.Node) {
 	}
 	go func() { _ = b.Handle(ctx, 2, handle) }()
 	go func() { _ = b.Serve(ctx, "store", 1, handle) }()
-	go swallow(t, b)
+	go discardStreams(t, b)
 	arrives := func(how string, n int, data []byte, send func() error) {
 		t.Helper()
 		for range n {
@@ -201,7 +201,7 @@ func tryAll(t *testing.T, a, b *fabric.Node) {
 			t.Errorf("Gather with a large answer: %v", err)
 		}
 	}
-	if err := pour(ctx, a, "b", large[:5e6]); err != nil {
+	if err := sendStream(ctx, a, "b", large[:5e6]); err != nil {
 		t.Error(err)
 	}
 }
@@ -210,7 +210,7 @@ func tryAll(t *testing.T, a, b *fabric.Node) {
 func TestNarrowIsNotSilent(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		b := join(t, s, "b", leaseOf(time.Minute)) // so its renewals are no sign of life
-		a := join(t, s, "a", over(s, narrowTo(1e6)), passive)
+		a := join(t, s, "a", connectOver(s, narrowTo(1e6)), passive)
 		const count = 80
 		for range count {
 			mustSend(t, t.Context(), a, "b", make([]byte, 100_000))

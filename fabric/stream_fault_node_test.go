@@ -15,8 +15,8 @@ import (
 // longLease keeps a member in the view while its link is cut.
 func longLease(c *fabric.Config) { c.Lease = 5 * time.Minute }
 
-// opened opens a stream from a to b, on which "some" has come.
-func opened(t *testing.T, ctx context.Context, a, b *fabric.Node) (*fabric.OutStream, *fabric.InStream) {
+// openStreamPair opens a stream from a to b, on which "some" has come.
+func openStreamPair(t *testing.T, ctx context.Context, a, b *fabric.Node) (*fabric.OutStream, *fabric.InStream) {
 	t.Helper()
 	out := mustOpen(t, ctx, a, b.PID(), "x", -1)
 	natstest.Must(out.Write([]byte("some")))(t)
@@ -28,8 +28,8 @@ func opened(t *testing.T, ctx context.Context, a, b *fabric.Node) (*fabric.OutSt
 	return out, in
 }
 
-// noStream checks that n accepts none.
-func noStream(t *testing.T, n *fabric.Node) {
+// wantNoStream checks that n accepts none.
+func wantNoStream(t *testing.T, n *fabric.Node) {
 	t.Helper()
 	if in, err := n.AcceptStream(within(t, 2*time.Second)); err == nil {
 		data, err := io.ReadAll(in)
@@ -37,8 +37,8 @@ func noStream(t *testing.T, n *fabric.Node) {
 	}
 }
 
-// drained is what is left to be read, and how that ended; nil after a minute.
-func drained(in *fabric.InStream) (n int, err error) {
+// readToEnd is what is left to be read, and how that ended; nil after a minute.
+func readToEnd(in *fabric.InStream) (n int, err error) {
 	type result struct {
 		n   int64
 		err error
@@ -89,10 +89,10 @@ func TestStreamOnce(t *testing.T) {
 			t.Errorf("read %q, %v", data, err)
 		}
 		natstest.Check(t, in.Close())
-		noStream(t, b)
+		wantNoStream(t, b)
 		la.Heal()
 		natstest.Check(t, <-closed)
-		noStream(t, b)
+		wantNoStream(t, b)
 	})
 }
 
@@ -102,14 +102,14 @@ func TestStreamRefusedOnce(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, la, b := writerAndReader(t, s)
 		la.CutReplies()
-		out, in := opened(t, within(t, 10*time.Minute), a, b)
+		out, in := openStreamPair(t, within(t, 10*time.Minute), a, b)
 		natstest.Check(t, in.Close())
-		noStream(t, b)
+		wantNoStream(t, b)
 		la.Heal()
 		if err := out.Close(); !errors.Is(err, fabric.ErrStreamAborted) {
 			t.Errorf("Close: %v, want ErrStreamAborted", err)
 		}
-		noStream(t, b)
+		wantNoStream(t, b)
 	})
 }
 
@@ -118,10 +118,10 @@ func TestStreamRefusedOnce(t *testing.T) {
 func TestStreamAbortHeard(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, la, b := writerAndReader(t, s)
-		out, in := opened(t, within(t, 10*time.Minute), a, b)
+		out, in := openStreamPair(t, within(t, 10*time.Minute), a, b)
 		la.CutReplies()
 		aborted := natstest.Go(out.Abort)
-		if _, err := drained(in); !errors.Is(err, fabric.ErrStreamAborted) {
+		if _, err := readToEnd(in); !errors.Is(err, fabric.ErrStreamAborted) {
 			t.Errorf("Read: %v, want ErrStreamAborted", err)
 		}
 		natstest.Check(t, in.Close())
@@ -139,15 +139,15 @@ func TestStreamWriterReplaced(t *testing.T) {
 		b := join(t, s, "b", brief)
 		a, la := joinLink(t, s, "a", brief)
 		await(t, b, "a", "b")
-		_, in := opened(t, t.Context(), a, b)
+		_, in := openStreamPair(t, t.Context(), a, b)
 		la.Sever()
 		await(t, b, "b")
 		join(t, s, "a", brief)
 		await(t, b, "a", "b")
-		if _, err := drained(in); !errors.Is(err, fabric.ErrStreamAborted) || !errors.Is(err, fabric.ErrStreamStalled) {
+		if _, err := readToEnd(in); !errors.Is(err, fabric.ErrStreamAborted) || !errors.Is(err, fabric.ErrStreamStalled) {
 			t.Errorf("Read: %v, want ErrStreamAborted and ErrStreamStalled", err)
 		}
-		noStream(t, b)
+		wantNoStream(t, b)
 	})
 }
 
@@ -158,10 +158,10 @@ func TestStreamStalled(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, la, b := writerAndReader(t, s)
 		la.CutReplies()
-		out, in := opened(t, within(t, 10*time.Minute), a, b)
+		out, in := openStreamPair(t, within(t, 10*time.Minute), a, b)
 		la.Cut()
 		began := time.Now()
-		_, err := drained(in)
+		_, err := readToEnd(in)
 		if took := time.Since(began); !errors.Is(err, fabric.ErrStreamStalled) || took > 40*time.Second {
 			t.Errorf("Read: %v after %v, want ErrStreamStalled after 30 to 40 s", err, took)
 		}
@@ -169,7 +169,7 @@ func TestStreamStalled(t *testing.T) {
 		if err := out.Close(); !errors.Is(err, fabric.ErrStreamAborted) {
 			t.Errorf("Close: %v, want ErrStreamAborted", err)
 		}
-		noStream(t, b)
+		wantNoStream(t, b)
 	})
 }
 
@@ -178,7 +178,7 @@ func TestStreamStalled(t *testing.T) {
 func TestStreamQuiet(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, la, b := writerAndReader(t, s)
-		out, in := opened(t, within(t, time.Hour), a, b)
+		out, in := openStreamPair(t, within(t, time.Hour), a, b)
 		la.Cut()
 		time.Sleep(20 * time.Second)
 		la.Heal()
@@ -193,7 +193,7 @@ func TestStreamQuiet(t *testing.T) {
 			return errors.Join(err, out.Close())
 		})
 		time.Sleep(2 * time.Minute)
-		if n, err := drained(in); n != size || err != io.EOF {
+		if n, err := readToEnd(in); n != size || err != io.EOF {
 			t.Errorf("read %d bytes, %v, want %d", n, err, size)
 		}
 		time.Sleep(2 * time.Minute) // what it does with them may take as long
@@ -237,7 +237,7 @@ func TestStreamCanceled(t *testing.T) {
 				a, _, b := joinTwo(t, s)
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
-				out, in := opened(t, ctx, a, b)
+				out, in := openStreamPair(t, ctx, a, b)
 				time.AfterFunc(time.Second, cancel)
 				if err := write(out); !errors.Is(err, context.Canceled) {
 					t.Errorf("Write: %v", err)
@@ -245,10 +245,10 @@ func TestStreamCanceled(t *testing.T) {
 				if err := f(out); !errors.Is(err, context.Canceled) {
 					t.Errorf("%s: %v", end, err)
 				}
-				if _, err := drained(in); !errors.Is(err, fabric.ErrStreamAborted) {
+				if _, err := readToEnd(in); !errors.Is(err, fabric.ErrStreamAborted) {
 					t.Errorf("Read: %v, want ErrStreamAborted", err)
 				}
-				noStream(t, b)
+				wantNoStream(t, b)
 			})
 		}
 	}
@@ -259,14 +259,14 @@ func TestStreamCanceledUnread(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, _, b := joinTwo(t, s)
 		ctx := within(t, time.Second)
-		out, in := opened(t, ctx, a, b)
+		out, in := openStreamPair(t, ctx, a, b)
 		n, err := 0, error(nil)
 		for ; err == nil; n++ {
 			_, err = out.Write(bytes.Repeat([]byte("x"), 10))
 		}
 		_ = out.Close()
 		time.Sleep(2 * time.Minute)
-		if got, err := drained(in); got != 10*(n-1) || err == nil || err == io.EOF {
+		if got, err := readToEnd(in); got != 10*(n-1) || err == nil || err == io.EOF {
 			t.Errorf("read %d bytes of %d, %v", got, 10*(n-1), err)
 		}
 	})
@@ -278,10 +278,10 @@ func TestStreamEndsWithItsContext(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, _, b := writerAndReader(t, s)
 		ctx, cancel := context.WithCancel(t.Context())
-		_, in := opened(t, ctx, a, b)
+		_, in := openStreamPair(t, ctx, a, b)
 		cancel()
 		began := time.Now()
-		if _, err := drained(in); !errors.Is(err, fabric.ErrStreamAborted) || time.Since(began) > time.Second {
+		if _, err := readToEnd(in); !errors.Is(err, fabric.ErrStreamAborted) || time.Since(began) > time.Second {
 			t.Errorf("Read: %v after %v, want ErrStreamAborted", err, time.Since(began))
 		}
 		natstest.Check(t, in.Close())

@@ -53,7 +53,7 @@ func TestReaderLearnsOfWritersEnd(t *testing.T) {
 		natstest.RunBubble(t, c.name, func(t *testing.T, s *natstest.Server) {
 			b := join(t, s, "b")
 			a, la := joinLink(t, s, "a", c.kind)
-			out, in := opened(t, t.Context(), a, b)
+			out, in := openStreamPair(t, t.Context(), a, b)
 			natstest.Must(out.Write([]byte("more")))(t)
 			time.Sleep(100 * time.Millisecond)
 			began := time.Now()
@@ -114,7 +114,7 @@ func TestStreamLimit(t *testing.T) {
 		for range outs {
 			ins = append(ins, natstest.Must(b.AcceptStream(within(t, time.Second)))(t))
 		}
-		opened(t, t.Context(), c, b)
+		openStreamPair(t, t.Context(), c, b)
 		for i, out := range outs {
 			natstest.Must(out.Write([]byte(strconv.Itoa(i))))(t)
 		}
@@ -126,7 +126,7 @@ func TestStreamLimit(t *testing.T) {
 		}
 		natstest.Check(t, outs[0].Abort())
 		natstest.Check(t, ins[0].Close())
-		opened(t, t.Context(), a, b)
+		openStreamPair(t, t.Context(), a, b)
 	})
 }
 
@@ -139,7 +139,7 @@ func TestStreamMemory(t *testing.T) {
 		data, buffered := make([]byte, 8<<20), int64(0)
 		var outs []*fabric.OutStream
 		for range streams {
-			out, _ := opened(t, t.Context(), a, b)
+			out, _ := openStreamPair(t, t.Context(), a, b)
 			outs = append(outs, out)
 			go func() { _, _ = out.Write(data) }() // blocks until the test ends
 		}
@@ -150,7 +150,7 @@ func TestStreamMemory(t *testing.T) {
 		if least := int64(streams * 32 << 10); buffered < least || buffered > least+budget {
 			t.Errorf("%d bytes are buffered, want %d to %d", buffered, least, least+budget)
 		}
-		out, in := opened(t, t.Context(), a, b)
+		out, in := openStreamPair(t, t.Context(), a, b)
 		closed := natstest.Go(func() error {
 			_, err := out.Write(data)
 			return errors.Join(err, out.Close())
@@ -166,11 +166,11 @@ func TestStreamMemory(t *testing.T) {
 func TestDrainNamesOpenStreams(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, _, b := joinTwo(t, s)
-		out, in := opened(t, t.Context(), a, b)
+		out, in := openStreamPair(t, t.Context(), a, b)
 		if err := a.Drain(within(t, time.Second)); err == nil || !strings.Contains(err.Error(), "1 outgoing and 0 incoming streams were still open") {
 			t.Errorf("Drain = %v, want it to name the stream", err)
 		}
-		if _, err := drained(in); !errors.Is(err, fabric.ErrStreamAborted) {
+		if _, err := readToEnd(in); !errors.Is(err, fabric.ErrStreamAborted) {
 			t.Errorf("Read: %v, want ErrStreamAborted", err)
 		}
 		if err := out.Close(); err == nil {

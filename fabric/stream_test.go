@@ -15,8 +15,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// begun returns both ends of a stream from a to b, to which text was written.
-func begun(t *testing.T, a, b *Node, size int64, text string) (*OutStream, *InStream) {
+// openAndWrite returns both ends of a stream from a to b, to which text was written.
+func openAndWrite(t *testing.T, a, b *Node, size int64, text string) (*OutStream, *InStream) {
 	t.Helper()
 	out := mustOpen(t, t.Context(), a, b.transport.cfg.pid, "x", size)
 	natstest.Must(out.Write([]byte(text)))(t)
@@ -99,12 +99,12 @@ func TestStreamSlow(t *testing.T) {
 func TestStreamEnds(t *testing.T) {
 	a, b := pair(t, startServer(t))
 	ctx := deadline(t)
-	out, in := begun(t, a, b, -1, "some")
+	out, in := openAndWrite(t, a, b, -1, "some")
 	natstest.Check(t, out.Abort())
 	if data, err := io.ReadAll(in); string(data) != "some" || !errors.Is(err, ErrStreamAborted) {
 		t.Errorf("read %q, %v from an aborted stream", data, err)
 	}
-	out, in = begun(t, a, b, -1, "some")
+	out, in = openAndWrite(t, a, b, -1, "some")
 	natstest.Check(t, in.Close())
 	var err error
 	for err == nil && ctx.Err() == nil {
@@ -113,7 +113,7 @@ func TestStreamEnds(t *testing.T) {
 	if !errors.Is(err, ErrStreamAborted) {
 		t.Errorf("Write to a closed stream: %v", err)
 	}
-	out, in = begun(t, a, b, -1, "some")
+	out, in = openAndWrite(t, a, b, -1, "some")
 	go func() {
 		_, _ = io.Copy(io.Discard, in)
 		_ = in.Close()
@@ -154,7 +154,7 @@ func TestStreamTaken(t *testing.T) {
 		{"read and aborted", true, (*InStream).Abort, ErrStreamAborted},
 	} {
 		for range 20 {
-			out, in := begun(t, a, b, -1, "x")
+			out, in := openAndWrite(t, a, b, -1, "x")
 			closed := make(chan error, 1)
 			go func() { closed <- out.Close() }()
 			if c.read {
@@ -187,7 +187,7 @@ func TestStreamTaken(t *testing.T) {
 // writers' silence.
 func TestStreamReaderStopped(t *testing.T) {
 	a, b := pair(t, startServer(t))
-	_, in := begun(t, a, b, -1, "x")
+	_, in := openAndWrite(t, a, b, -1, "x")
 	natstest.Must(io.ReadFull(in, make([]byte, 1)))(t)
 	now := time.Now()
 	b.transport.links.expireIncoming(now)
@@ -212,7 +212,7 @@ func TestStreamReaderStopped(t *testing.T) {
 // TestFlushBesideAStream: Flush does not wait for the readers of streams.
 func TestFlushBesideAStream(t *testing.T) {
 	a, b := pair(t, startServer(t))
-	out, in := begun(t, a, b, -1, "x")
+	out, in := openAndWrite(t, a, b, -1, "x")
 	closed := natstest.Go(out.Close)
 	if data, err := io.ReadAll(in); err != nil || string(data) != "x" {
 		t.Errorf("read %q, %v", data, err)
@@ -277,7 +277,7 @@ func TestStreamReadBySize(t *testing.T) {
 		{"", (*InStream).Abort, ErrStreamAborted},
 		{"more", (*InStream).Close, ErrStreamAborted},
 	} {
-		out, in := begun(t, a, b, 4, "some")
+		out, in := openAndWrite(t, a, b, 4, "some")
 		if n, err := io.CopyN(io.Discard, in, in.Size); err != nil {
 			t.Errorf("read %d bytes, %v", n, err)
 		}
@@ -295,7 +295,7 @@ func TestStreamReadBySize(t *testing.T) {
 func TestStreamHeld(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := pairOn(t, s.Connect(), s.Connect())
-		out, in := begun(t, a, b, -1, "x")
+		out, in := openAndWrite(t, a, b, -1, "x")
 		closed := natstest.Go(out.Close)
 		natstest.Must(io.ReadAll(in))(t)
 		before := a.transport.nc.Stats().OutMsgs

@@ -40,8 +40,8 @@ func tapping(t *testing.T, n *Node, classes ...string) (seen <-chan Traffic, sto
 	return ch, func() error { cancel(); return <-done }
 }
 
-// brief is a Traffic in one word.
-func brief(tr Traffic) string {
+// summarizeTraffic is a Traffic in one word.
+func summarizeTraffic(tr Traffic) string {
 	s := tr.Class + " " + tr.Kind + " " + string(tr.From) + ">" + string(tr.To) + " " + tr.Name + " " + string(tr.Data)
 	if tr.Invalid != "" {
 		s += " !" + tr.Invalid
@@ -67,7 +67,7 @@ func TestTap(t *testing.T) {
 			if tr.Missed != 0 {
 				t.Errorf("%d missed", tr.Missed)
 			}
-			got = append(got, brief(tr))
+			got = append(got, summarizeTraffic(tr))
 		}
 		slices.Sort(got) // the order of two nodes' messages is the server's
 		slices.Sort(want)
@@ -230,8 +230,8 @@ func TestTapConnectionClosed(t *testing.T) {
 	}
 }
 
-// newTestCourier returns a transport of a node b that has no connection.
-func newTestCourier() *transport {
+// newTestTransport returns a transport of a node b that has no connection.
+func newTestTransport() *transport {
 	return assembleTransport(&transportEnv{
 		cfg:  transportConfig{pid: "b", peers: testPeers{view: &view{}, pid: "b"}},
 		subj: wire.NewSubjects("c1", "test", "b"), nonce: "012345", log: slog.New(slog.DiscardHandler), scope: conn.NewScope(context.Background(), nil),
@@ -316,7 +316,7 @@ func FuzzTraffic(f *testing.F) {
 		if strings.Contains(at, ".r") || strings.Contains(at, ".l") || strings.Contains(at, ".p") || strings.Contains(at, ".+") {
 			return // whether those are taken depends on the link
 		}
-		tp := newTestCourier()
+		tp := newTestTransport()
 		newTestDecoder(tp).decoded(m)
 		invalid := slices.ContainsFunc(all, func(tr Traffic) bool { return tr.Invalid != "" })
 		if got := tp.inbound.invalid.Load() > 0; got != invalid {
@@ -338,7 +338,7 @@ func TestTapParts(t *testing.T) {
 	for answered := false; !answered; {
 		tr := natstest.Await(t, "the answer", seen)
 		if tr.Invalid != "" {
-			t.Errorf("seen %.100s", brief(tr))
+			t.Errorf("seen %.100s", summarizeTraffic(tr))
 		}
 		answered = tr.Kind == kindNames[wire.KindReply] && tr.From == "b" && tr.To == "a"
 	}

@@ -210,13 +210,13 @@ func viewWith(pids ...PID) *view {
 	return v
 }
 
-// tells makes a node give told what it could not deliver.
-func tells(told chan<- Undeliverable) func(*transportConfig) {
+// reportUndeliverableTo makes a node give told what it could not deliver.
+func reportUndeliverableTo(told chan<- Undeliverable) func(*transportConfig) {
 	return func(c *transportConfig) { c.onUndeliverable = func(u Undeliverable) { told <- u } }
 }
 
-// wantTold waits for the next message that could not be delivered, and checks the reason.
-func wantTold(t *testing.T, told <-chan Undeliverable, want error) {
+// wantUndeliverable waits for the next message that could not be delivered, and checks the reason.
+func wantUndeliverable(t *testing.T, told <-chan Undeliverable, want error) {
 	t.Helper()
 	if u := natstest.Await(t, "the report of "+want.Error(), told); !errors.Is(u, want) {
 		t.Errorf("told %v, want %v", u, want)
@@ -299,8 +299,8 @@ func TestClose(t *testing.T) {
 		t.Errorf("onSignal after close = %v, want ErrClosed", err)
 	}
 	b.transport.close()
-	running := messaging()
-	for end := time.Now().Add(time.Minute); len(running) > 0 && time.Now().Before(end); running = messaging() {
+	running := transportGoroutines()
+	for end := time.Now().Add(time.Minute); len(running) > 0 && time.Now().Before(end); running = transportGoroutines() {
 		time.Sleep(time.Millisecond) // one that has said it is through may have a step to go
 	}
 	for _, g := range running {
@@ -308,8 +308,8 @@ func TestClose(t *testing.T) {
 	}
 }
 
-// messaging returns the stacks of the goroutines that transports have started.
-func messaging() (running [][]byte) {
+// transportGoroutines returns the stacks of the goroutines that transports have started.
+func transportGoroutines() (running [][]byte) {
 	stacks := make([]byte, 1<<20)
 	for g := range bytes.SplitSeq(stacks[:runtime.Stack(stacks, true)], []byte("\n\n")) {
 		if bytes.Contains(g, []byte("fabric.(*transport)")) || bytes.Contains(g, []byte("fabric.(*bounceReporter)")) {

@@ -11,8 +11,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// shown writes down what waits: for each parcel the receiver, and how many messages it has.
-func shown(pub *Publisher) string {
+// describeQueue writes down what waits: for each packet the receiver, and how many messages it has.
+func describeQueue(pub *Publisher) string {
 	var all []string
 	for _, p := range pub.queue.packets {
 		all = append(all, fmt.Sprint(p.dest.PID, p.n))
@@ -36,7 +36,7 @@ func TestQueue(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if got := shown(pub); got != tt.want {
+		if got := describeQueue(pub); got != tt.want {
 			t.Errorf("%s: %s waits, want %s", tt.name, got, tt.want)
 		}
 	}
@@ -69,7 +69,7 @@ func TestQueueSorts(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if got := shown(pub); got != "b1 b2 b1 b1 b1 b1 b1" {
+	if got := describeQueue(pub); got != "b1 b2 b1 b1 b1 b1 b1" {
 		t.Errorf("%s waits", got)
 	}
 	if pub.Queued() != 8 {
@@ -80,7 +80,7 @@ func TestQueueSorts(t *testing.T) {
 		p.seal()
 	}
 	if d.openPacket != nil || pub.queue.bytes != 0 || len(batch) != 7 {
-		t.Errorf("%d parcels are taken, %d bytes are left", len(batch), pub.queue.bytes)
+		t.Errorf("%d packets are taken, %d bytes are left", len(batch), pub.queue.bytes)
 	}
 }
 
