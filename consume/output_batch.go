@@ -61,7 +61,7 @@ func (oc *outputCommitter) buildBatch(list []*partition) (b outputBatch, err err
 			break // the rest is for the next batch
 		}
 		part.cursor = oc.host.stampCursor(p, p.cursorAfter(part.handled))
-		if part.handled == 0 && (p.replaced || part.cursor.samePosition(p.committed) && !oc.needsFullCursor(p)) {
+		if part.handled == 0 && !oc.worthCommitting(p, part.cursor) {
 			continue
 		}
 		part.cursor.SkipChanges = p.skips.changesWith(p.uncommitted[:part.handled])
@@ -74,6 +74,20 @@ func (oc *outputCommitter) buildBatch(list []*partition) (b outputBatch, err err
 		b.parts = append(b.parts, part)
 	}
 	return b, nil
+}
+
+// worthCommitting reports whether a cursor must be committed although no handled message comes with it. The caller holds oc.mu.
+func (oc *outputCommitter) worthCommitting(p *partition, cur cursor) bool {
+	if p.replaced {
+		return false
+	}
+	// Retries keep a partition with stuck keys dirty. Its cursor then need not follow the messages of other partitions any
+	// more closely than that of an idle one. A key with More may have new messages that its entry does not show.
+	passed := cur.Upto > p.committed.Upto && cur.Upto <= p.committed.Upto+maxIdleCursorLag
+	if passed && !p.removed && !slices.ContainsFunc(cur.Pending, func(k pendingKey) bool { return k.More }) {
+		cur.Upto = p.committed.Upto
+	}
+	return !cur.samePosition(p.committed) || oc.needsFullCursor(p)
 }
 
 // newCursorMsg returns the message that stores the cursor of part, and notes there whether it is a delta. The caller holds oc.mu.

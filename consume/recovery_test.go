@@ -96,7 +96,7 @@ func TestStuckKeysDoNotInflateOutput(t *testing.T) {
 			b, keys := newFixture(t, s), keysOfOnePartition(41)
 			healthy, stuck := keys[0], keys[1:]
 			cfg, bill := b.billing("atomic")
-			cfg.Backoff = 5 * time.Second
+			cfg.Backoff, cfg.MaxBackoff = time.Second, time.Second
 			var down atomic.Bool
 			h := failKeysWhile(bill, &down, stuck...)
 			a := b.join("a", cfg, h)
@@ -113,6 +113,9 @@ func TestStuckKeysDoNotInflateOutput(t *testing.T) {
 			base := commit(append(stuck, healthy)...)
 			if got := commit(stuck[0], healthy); len(got.Data) > 2*len(calm.Data) {
 				t.Errorf("a cursor has %d bytes, and %d without stuck keys", len(got.Data), len(calm.Data))
+			}
+			if before := lastCursor(); commit("other").Sequence != before.Sequence {
+				t.Error("a message of another partition has caused a commit for the stuck keys")
 			}
 			if end == "stop" {
 				a.stop()
