@@ -55,7 +55,7 @@ func TestPipeConsumes(t *testing.T) {
 			t.Errorf("%s fails with %v, want code %d", line, got, code)
 		}
 	}
-	const join = `{"op":"consume","id":1,"stream":"ORDERS","key_token":2,"group":"bills","attempts":2}`
+	const join = `{"op":"consume","id":1,"stream":"ORDERS","key_token":2,"group":"bills","attempts":2,"backoff_ms":500,"max_backoff_ms":1000}`
 	a.does(join)
 	first := a.gets(fields{"type": "message"})
 	want := fields{"stream": "ORDERS", "group": "bills", "subject": "orders.ada.new", "key": "ada", "seq": 1, "attempt": 1, "data": "apple"}
@@ -63,8 +63,12 @@ func TestPipeConsumes(t *testing.T) {
 		t.Errorf("got %v, want %v", first, want)
 	}
 	a.says(`{"op":"done","re":%v}`, first["re"])
+	began := time.Now()
 	for attempt := 1; attempt <= 2; attempt++ {
 		a.says(`{"op":"done","re":%d,"error":"no"}`, a.re(fields{"type": "message", "data": "bad", "attempt": attempt}))
+	}
+	if took := time.Since(began); took < 500*time.Millisecond {
+		t.Errorf("the retry came within %v, before backoff_ms", took)
 	}
 	plum := a.re(fields{"type": "message", "data": "plum"})
 

@@ -33,31 +33,33 @@ type command struct {
 	Op string `json:"op"`
 	ID lineID `json:"-"`
 
-	To         fabric.PID `json:"to"`
-	Topic      string     `json:"topic"`
-	Service    string     `json:"service"`
-	Name       string     `json:"name"`  // the name of an election
-	Group      string     `json:"group"` // the name of a balance group, or of a group that consumes a stream
-	Re         uint64     `json:"re"`
-	Data       *string    `json:"data"`
-	DataBase64 *string    `json:"data_base64"`
-	Mode       string     `json:"mode"`
-	TimeoutMS  int        `json:"timeout_ms"`
-	Error      string     `json:"error"`
-	Key        string     `json:"key"`
-	Index      int        `json:"index"`
-	Workers    *int       `json:"workers"`
-	Barrier    string     `json:"barrier"`
-	Layout     string     `json:"layout"`
-	Priority   int        `json:"priority"`
-	Stream     string     `json:"stream"`
-	KeyToken   int        `json:"key_token"`
-	Attempts   int        `json:"attempts"`
-	From       string     `json:"from"`
-	DeadLetter string     `json:"dead_letter"`
-	Lock       string     `json:"lock"`
-	Limit      int        `json:"limit"`
-	WaitMS     *int       `json:"wait_ms"`
+	To           fabric.PID `json:"to"`
+	Topic        string     `json:"topic"`
+	Service      string     `json:"service"`
+	Name         string     `json:"name"`  // the name of an election
+	Group        string     `json:"group"` // the name of a balance group, or of a group that consumes a stream
+	Re           uint64     `json:"re"`
+	Data         *string    `json:"data"`
+	DataBase64   *string    `json:"data_base64"`
+	Mode         string     `json:"mode"`
+	TimeoutMS    int        `json:"timeout_ms"`
+	Error        string     `json:"error"`
+	Key          string     `json:"key"`
+	Index        int        `json:"index"`
+	Workers      *int       `json:"workers"`
+	Barrier      string     `json:"barrier"`
+	Layout       string     `json:"layout"`
+	Priority     int        `json:"priority"`
+	Stream       string     `json:"stream"`
+	KeyToken     int        `json:"key_token"`
+	Attempts     int        `json:"attempts"`
+	BackoffMS    int        `json:"backoff_ms"`
+	MaxBackoffMS int        `json:"max_backoff_ms"`
+	From         string     `json:"from"`
+	DeadLetter   string     `json:"dead_letter"`
+	Lock         string     `json:"lock"`
+	Limit        int        `json:"limit"`
+	WaitMS       *int       `json:"wait_ms"`
 
 	PartitionToken int      `json:"partition_token"`
 	Partitions     int      `json:"partitions"`
@@ -88,7 +90,7 @@ var Forms = map[string][]commandForm{
 	"release":   {{"lock", "", (*bridge).leaveRole}},
 	"join":      {{"group", "workers barrier layout", (*bridge).joinGroup}, {"topic", "", (*bridge).joinTopic}},
 	"serve":     {{"service", "", (*bridge).serveService}},
-	"consume":   {{"stream key_token", "group workers attempts from dead_letter partition_token partitions subjects", (*bridge).consumeStream}},
+	"consume":   {{"stream key_token", "group workers attempts backoff_ms max_backoff_ms from dead_letter partition_token partitions subjects", (*bridge).consumeStream}},
 	"leave":     {{"stream", "group", (*bridge).leaveRole}, {"group", "", (*bridge).leaveRole}, {"topic", "", (*bridge).leaveRole}, {"service", "", (*bridge).leaveRole}},
 	opStopped:   {{"re", "", (*bridge).handleStopped}},
 	"valid":     {{"name", "", (*bridge).reportValidity}, {"group", "", (*bridge).reportValidity}, {"lock", "", (*bridge).reportValidity}},

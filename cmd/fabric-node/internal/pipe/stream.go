@@ -33,6 +33,14 @@ func (b *bridge) consumeConfig(cmd *command) (cfg consume.Config, err error) {
 	if cmd.KeyToken < 0 || cmd.Attempts < 0 {
 		return cfg, exit.Usagef("\"key_token\": %d, \"attempts\": %d: neither can be negative", cmd.KeyToken, cmd.Attempts)
 	}
+	const longestMS = 24 * 60 * 60 * 1000 // a day
+	if min(cmd.BackoffMS, cmd.MaxBackoffMS) < 0 || max(cmd.BackoffMS, cmd.MaxBackoffMS) > longestMS {
+		return cfg, exit.Usagef("\"backoff_ms\": %d, \"max_backoff_ms\": %d: both must be between 0 and %d", cmd.BackoffMS, cmd.MaxBackoffMS, longestMS)
+	}
+	if cmd.MaxBackoffMS > 0 && cmd.MaxBackoffMS < cmd.BackoffMS {
+		return cfg, exit.Usagef("\"max_backoff_ms\": %d is less than \"backoff_ms\": %d", cmd.MaxBackoffMS, cmd.BackoffMS)
+	}
+	cfg.Backoff, cfg.MaxBackoff = time.Duration(cmd.BackoffMS)*time.Millisecond, time.Duration(cmd.MaxBackoffMS)*time.Millisecond
 	cfg.Start, err = consume.ParseStart(cmp.Or(cmd.From, "start"))
 	if err != nil {
 		return cfg, exit.Usagef("\"from\": %w", err)
