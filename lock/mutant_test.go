@@ -1,0 +1,42 @@
+package lock_test
+
+import (
+	"flag"
+	"testing"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+var mutate = flag.Bool("mutate", false, "run the broken variants of TestMutants")
+
+// Each variant removes one guard, and names the test that must notice it:
+//
+//	go test ./lock -run Mutants -mutate -v -timeout 30m
+func TestMutants(t *testing.T) {
+	mutant := func(name, file, old, changed, test string) natstest.Mutant {
+		return natstest.Mutant{Name: name, File: file, Old: old, New: changed, Suites: []natstest.Suite{{Pkg: "./lock", Run: test}}}
+	}
+	const worker, record = "lock/worker.go", "internal/lockrecord/record.go"
+	natstest.Mutants(t, "..", *mutate, []natstest.Mutant{
+		mutant("only the creator of a key checks the bucket", worker,
+			"w.record.First); err != nil", "w.record.First); err != nil && w.revision == w.record.First", "TestRecreatedBucket"),
+		mutant("guests do not wait after a lost bucket", "lock/manager.go", "if wait > 0 {", "if wait > time.Hour {", "TestGuestWaits"),
+		mutant("no margin after a rollback", "internal/kv/rollback.go", "min(headroomFactor*b.largestStep, maxHeadroom)", "0", "TestTokensRise"),
+		mutant("an unknown outcome counts as a conflict", worker, "errors.Is(err, kv.ErrUnknown) || ", "", "TestUnansweredWrite"),
+		mutant("no wait after a deletion", worker, "w.deletedAt.Add(w.session.LongestWait())", "w.deletedAt", "TestDeletedRecord"),
+		mutant("a holder ignores a deletion", worker, "w.revision > r.lock.token ||", "", "TestDeletedRecord"),
+		mutant("a stale read ends a lock", worker, "w.revision > r.lock.token ||", "true ||", "TestStaleReads"),
+		mutant("a holder ignores its lease", "lock/lock.go", "{ l.cancel(endCause(context.Cause(leased))) }", "{}", "TestCutOffHolder"),
+		mutant("a holder gets no grace", "lock/lock.go", "hold.Context(r.cfg.Grace)", "hold.Context(0)", "TestCutOffHolder"),
+		mutant("Leave does not wait for Do", "lock/lock.go", "if !r.scoped {", "if true {", "TestLeaveWaitsForDo"),
+		mutant("the server's clock ends an incarnation", "lock/liveness.go", "over := l.isOver(expired[i])", "over := true", "TestImpatientTry"),
+		mutant("crashed processes cost a lease each", "lock/crash_watch.go", "2 * w.session.LongestWait()", "0", "TestCutOffHolder"),
+		mutant("nobody reminds a holder", worker, "w.remindHolders()", "", "TestVeryLateCreate"),
+		mutant("a retry goes to the end of the queue", "lock/plan.go", "if r.arrived {", "if false {", "TestRequestKeepsItsPlace"),
+		mutant("a backlog has no waiter in the record", "lock/request.go", "entries > r.cfg.Limit", "entries >= r.cfg.Limit", "TestFirstCome|TestLongLocal"),
+		mutant("a distant node is not waited for", worker, "w.requestDelay(pid, w.key, 3*took)", "w.requestDelay(pid, w.key, 0)", "TestDistantNode"),
+		mutant("a release wakes everybody", worker, "range next.Holders() {", "range next.Entries {", "TestReleaseWakesOne"),
+		mutant("only the waiter's own limit counts", record, "limit = min(limit, e.Limit)\n\t\tif", "limit = e.Limit\n\t\tif", "TestLowestLimit"),
+		mutant("no congestion control", "lock/throttle.go", "took - t.baseline - maxQueueDelay", "-took", "TestLockTraffic"),
+	})
+}
