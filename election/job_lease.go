@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
@@ -18,28 +17,18 @@ const JobLease = 2 * time.Minute
 // that was lost or rolled back stays closed for the longest lease that it allows, but a guest may have a
 // longer one. Guests wait for the rest themselves, so that members need not.
 func (e *Election) awaitGuestExpiry(ctx context.Context, g *lease.Grant) error {
-	b := e.host.Session.Bucket()
-	if e.node.Lease() <= b.Longest() {
-		return nil
-	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(g.Context(), func() { cancel(context.Cause(g.Context())) })()
 	for n := 0; ; n++ {
-		open, err := b.Get(ctx, kv.KeyOpen)
-		var now time.Time
-		if err == nil {
-			now, err = b.Clock(ctx)
-		}
+		wait, err := e.host.Session.GuestWait(ctx)
 		if err != nil {
 			if err := pause.Backoff(ctx, n); err != nil {
 				return err
 			}
 			continue
 		}
-		openedAt, reopened := kv.Reopened(open)
-		wait := min(e.node.Lease(), e.node.Lease()-now.Sub(openedAt))
-		if !reopened || wait <= 0 {
+		if wait == 0 {
 			return nil
 		}
 		e.cfg.Logger.Warn("the bucket was recreated or restored: waiting until no earlier run can still be in progress", "election", e.cfg.Name, "for", wait.Round(time.Second))

@@ -11,7 +11,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// The recorder is a stream that keeps the bucket's history: see ADR 27.
+// The recorder is a stream that keeps the bucket's history: see docs/internals/decisions/history.md.
 const (
 	// RecordAge is how long a record is kept. A process may lead for months, and the recorder has only one record
 	// of that.

@@ -102,7 +102,7 @@ func (c *watchCache) removeWatch(w *Watch) (unused bool) {
 	if l := c.feedSubs[w.pattern]; l != nil {
 		l.watches = slices.DeleteFunc(l.watches, func(other *Watch) bool { return other == w })
 		if len(l.watches) == 0 {
-			l.sub.Unsubscribe() // fails on a closed connection only, where nothing is left to stop
+			_ = l.sub.Unsubscribe() // fails on a closed connection only, where nothing is left to stop
 			delete(c.feedSubs, w.pattern)
 			delete(c.known, w.pattern)
 		}

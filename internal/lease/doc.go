@@ -1,6 +1,7 @@
 // Package lease decides which process is alive, and which process holds what. A [Session] says that a process
 // is alive. A [Claim] says that a session holds something, such as an election. All packages that give
-// something to one process at a time use this protocol. ADR 2 has the reasons.
+// something to one process at a time use this protocol. The reasons are in
+// docs/internals/decisions/lease.md.
 //
 // # The two clocks
 //

@@ -43,7 +43,7 @@ func (e *lapseError) Unwrap() error { return ErrLost }
 
 // isLapse reports whether a hold that ended with this cause ended at its deadline.
 func isLapse(cause error) bool {
-	_, ok := cause.(*lapseError)
+	_, ok := errors.AsType[*lapseError](cause)
 	return ok
 }
 

@@ -91,7 +91,7 @@ func awaitExit(ctx context.Context, id string) error {
 	if err := f.SetReadDeadline(time.Time{}); err != nil {
 		return err // without deadlines, ctx could not end the wait
 	}
-	defer context.AfterFunc(ctx, func() { f.SetReadDeadline(time.Unix(1, 0)) })()
+	defer context.AfterFunc(ctx, func() { _ = f.SetReadDeadline(time.Unix(1, 0)) })()
 	ended = false
 	err = conn.Read(func(fd uintptr) bool {
 		ended = pidfdExited(fd)
