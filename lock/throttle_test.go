@@ -22,13 +22,13 @@ func TestLockTrafficCostsNoLease(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const writeTime, duration = 10 * time.Millisecond, 20 * time.Second
 		var slow atomic.Bool
-		s.Desk(func(m *nats.Msg) bool {
+		s.RelayAPI(func(m *nats.Msg) bool {
 			if slow.Load() && strings.Contains(m.Subject, "$KV.") {
 				time.Sleep(writeTime)
 			}
 			return false
 		})
-		setUp := func(c *fabric.Config) { c.Domain, c.Lease = natstest.DeskDomain, fabric.MinLease }
+		setUp := func(c *fabric.Config) { c.Domain, c.Lease = natstest.RelayDomain, fabric.MinLease }
 		nodes := []process{join(t, s, "bystander", mutex, setUp)}
 		for i := range 8 {
 			nodes = append(nodes, join(t, s, fmt.Sprint("m", i), mutex, setUp))

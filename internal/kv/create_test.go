@@ -37,7 +37,7 @@ func TestCreateInAccount(t *testing.T) {
 		"max_mem: 64M, max_file: 256M, max_bytes_required: true, disk_max_stream_bytes: 8388608": 8 << 20,
 	} {
 		s := natstest.Start(t, withAccount(t, limits))
-		b := handle(t, s.Connect(nats.UserInfo("a", "a")), byItself)
+		b := newHandle(t, s.Connect(nats.UserInfo("a", "a")), autoReplicas)
 		if err := b.Open(within(t, 10*time.Second)); err != nil {
 			t.Errorf("%s: %v", limits, err)
 			continue
@@ -56,7 +56,7 @@ func TestCreateRefused(t *testing.T) {
 		"max_mem: 64M, max_file: 64M, max_bytes_required: true, disk_max_stream_bytes: 1000": "max_stream_bytes",
 	} {
 		s := natstest.Start(t, withAccount(t, limits))
-		b := handle(t, s.Connect(nats.UserInfo("a", "a")), byItself)
+		b := newHandle(t, s.Connect(nats.UserInfo("a", "a")), autoReplicas)
 		began := time.Now()
 		err := b.Open(within(t, 20*time.Second))
 		if _, ok := errors.AsType[*kv.RefusedError](err); !ok || !strings.Contains(err.Error(), want) {
@@ -73,7 +73,7 @@ func TestCreateWithoutADisk(t *testing.T) {
 	s := natstest.Start(t)
 	streams := filepath.Join(s.StoreDir(), "jetstream", server.DEFAULT_GLOBAL_ACCOUNT, "streams")
 	natstest.Check(t, errors.Join(os.RemoveAll(streams), os.WriteFile(streams, nil, 0o600)))
-	if err := handle(t, s.Connect(), byItself).Open(within(t, 300*time.Millisecond)); !errors.Is(err, kv.ErrUnwritable) {
+	if err := newHandle(t, s.Connect(), autoReplicas).Open(within(t, 300*time.Millisecond)); !errors.Is(err, kv.ErrUnwritable) {
 		t.Errorf("Open = %v", err)
 	}
 }
@@ -85,18 +85,18 @@ func TestCreateWithClusterName(t *testing.T) {
 	if nc.ConnectedClusterName() == "" {
 		t.Error("the server has no cluster's name: this test shows nothing")
 	}
-	natstest.Check(t, handle(t, nc, byItself).Open(within(t, 10*time.Second)))
+	natstest.Check(t, newHandle(t, nc, autoReplicas).Open(within(t, 10*time.Second)))
 }
 
-// byItself leaves the number of copies to the bucket.
-func byItself(c *kv.Config) { c.Replicas = 0 }
+// autoReplicas leaves the number of copies to the bucket.
+func autoReplicas(c *kv.Config) { c.Replicas = 0 }
 
 // The answer to the request that makes the bucket is lost, or comes too late, as on a busy cluster. The process
 // still knows that it has made the bucket: it opens the bucket at once, and has the recorder made.
 func TestCreatedWithoutAnAnswer(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		nc, _ := connect(t, s)
-		b := handle(t, nc, atDesk)
+		b := newHandle(t, nc, viaRelay)
 		made := 0
 		b.OnCreated(func() { made++ })
 		s.RelayAPI(func(m *nats.Msg) bool {
@@ -125,7 +125,7 @@ func TestCreateInTiers(t *testing.T) {
 		t.Run(fmt.Sprint(tt.tier, " on ", tt.servers), func(t *testing.T) {
 			t.Parallel()
 			at, user := natstest.Hosted(t, tt.servers, jwt.JetStreamTieredLimits{tt.tier: room})
-			b := handle(t, natstest.Dial(t, at, user), byItself)
+			b := newHandle(t, natstest.Dial(t, at, user), autoReplicas)
 			err := b.Open(within(t, 30*time.Second))
 			if tt.want == 0 {
 				if _, ok := errors.AsType[*kv.RefusedError](err); !ok || !strings.Contains(err.Error(), "tiers") {
@@ -152,7 +152,7 @@ func TestRecorderInTiers(t *testing.T) {
 	}{{3, false, 0}, {4, false, 8 << 20}, {4, true, 8 << 20}} {
 		at, user := natstest.Hosted(t, 1, jwt.JetStreamTieredLimits{"R1": {DiskStorage: 1 << 30, DiskMaxStreamBytes: 8 << 20, Streams: tt.streams, Consumer: -1}})
 		nc := natstest.Dial(t, at, user)
-		b := handle(t, nc, byItself)
+		b := newHandle(t, nc, autoReplicas)
 		open(t, b)
 		if tt.mail {
 			for _, name := range kv.Streams(strings.TrimPrefix(stream, "KV_"))[1:3] {

@@ -34,8 +34,8 @@ func connect(t *testing.T, s *natstest.Server) (*nats.Conn, *natstest.Link) {
 	return s.Connect(append(link.Options(), nats.ReconnectBufSize(-1))...), link
 }
 
-// handle returns a handle on the bucket of the tests.
-func handle(t *testing.T, nc *nats.Conn, tune ...func(*kv.Config)) *kv.Bucket {
+// newHandle returns a handle on the bucket of the tests.
+func newHandle(t *testing.T, nc *nats.Conn, tune ...func(*kv.Config)) *kv.Bucket {
 	cfg := kv.Config{
 		Name: "fab_test_production", Feed: feed, Replicas: 1, Lease: ttl, Alone: alone,
 		Logger: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})),
@@ -50,7 +50,7 @@ func handle(t *testing.T, nc *nats.Conn, tune ...func(*kv.Config)) *kv.Bucket {
 func opened(t *testing.T, s *natstest.Server, tune ...func(*kv.Config)) (*kv.Bucket, *nats.Conn, *natstest.Link) {
 	t.Helper()
 	nc, link := connect(t, s)
-	b := handle(t, nc, tune...)
+	b := newHandle(t, nc, tune...)
 	open(t, b)
 	return b, nc, link
 }
@@ -272,7 +272,7 @@ func TestRefusalInDoubtIsNoOutcome(t *testing.T) {
 		rev := put(t, a, "k", "x", 0)
 		// From the second attempt on the answers come, but no read is answered:
 		// somebody else takes the requests.
-		b := handle(t, nc, func(c *kv.Config) { c.Domain = "blind" })
+		b := newHandle(t, nc, func(c *kv.Config) { c.Domain = "blind" })
 		first := true
 		forward, _, _ := opened(t, s)
 		natstest.Subscribe(t, nc, "$JS.blind.API.$KV.fab_test_production.k", func(m *nats.Msg) {
@@ -298,7 +298,7 @@ func TestRepeatedWriteShowsARollback(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, nc, _ := opened(t, s)
 		rev := put(t, a, "k", "x", 0)
-		b := handle(t, nc, atDesk)
+		b := newHandle(t, nc, viaRelay)
 		writes := 0
 		s.RelayAPI(func(m *nats.Msg) (lost bool) {
 			if !strings.Contains(m.Subject, "$KV.") {
@@ -321,7 +321,7 @@ func TestRepeatedWriteShowsARollback(t *testing.T) {
 func TestListAndGetWithoutABucket(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		nc, _ := connect(t, s)
-		b := handle(t, nc)
+		b := newHandle(t, nc)
 		if _, err := b.Get(t.Context(), "k"); !errors.Is(err, kv.ErrNoBucket) {
 			t.Errorf("Get = %v, want ErrNoBucket", err)
 		}
@@ -371,7 +371,7 @@ func putFor(t *testing.T, b *kv.Bucket, key, value string, ttl time.Duration) {
 	natstest.Must(b.Put(t.Context(), kv.Write{Key: key, Value: []byte(value), TTL: ttl}))(t)
 }
 
-func atDesk(c *kv.Config) { c.Domain = natstest.RelayDomain }
+func viaRelay(c *kv.Config) { c.Domain = natstest.RelayDomain }
 
 // missesTheFeed gives a handle another feed, so that it misses every message.
 func missesTheFeed(c *kv.Config) { c.Feed = "nowhere" }

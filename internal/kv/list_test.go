@@ -23,7 +23,7 @@ func TestLongKeyListBehindALeafNode(t *testing.T) {
 		o.ServerName, o.JetStream, o.MaxPayload = "leaf", false, 16<<10
 		o.LeafNode.Remotes = []*server.RemoteLeafOpts{{URLs: []*url.URL{{Scheme: "nats-leaf", Host: fmt.Sprint("127.0.0.1:", port)}}}}
 	})
-	near, far := handle(t, hub.Connect()), handle(t, leaf.Connect(), func(c *kv.Config) { c.Domain = "hub" })
+	near, far := newHandle(t, hub.Connect()), newHandle(t, leaf.Connect(), func(c *kv.Config) { c.Domain = "hub" })
 	open(t, near)
 	open(t, far)
 
@@ -47,7 +47,7 @@ func TestLongKeyListBehindALeafNode(t *testing.T) {
 		check(fmt.Sprint(total, " keys"))
 	}
 	deleteBucket(t, hub.Connect())
-	near = handle(t, hub.Connect())
+	near = newHandle(t, hub.Connect())
 	open(t, near)
 	want = want[:300]
 	for _, key := range want {

@@ -72,7 +72,7 @@ func TestOpenRefusesABucketSetUpDifferently(t *testing.T) {
 				t.Errorf("create with %v: %v", c.change, resp["error"])
 				continue
 			}
-			err := handle(t, nc).Open(within(t, 20*time.Second))
+			err := newHandle(t, nc).Open(within(t, 20*time.Second))
 			e, ok := errors.AsType[*kv.ConfigError](err)
 			if !ok || e.Field != c.field || e.Bucket != "fab_test_production" {
 				t.Errorf("Open with %v = %v, want a *ConfigError about %s", c.change, err, c.field)
@@ -98,7 +98,7 @@ func TestOpenMoreReplicasThanServers(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		nc, _ := connect(t, s)
 		began := time.Now()
-		err := handle(t, nc, func(c *kv.Config) { c.Replicas = 3 }).Open(within(t, time.Minute))
+		err := newHandle(t, nc, func(c *kv.Config) { c.Replicas = 3 }).Open(within(t, time.Minute))
 		if err == nil || !strings.Contains(err.Error(), "3 replicas") || time.Since(began) > time.Second {
 			t.Errorf("Open with 3 replicas on one server = %v after %v, want an error at once that names them", err, time.Since(began))
 		}
@@ -115,7 +115,7 @@ func plainAccount(o *server.Options) {
 func TestOpenWithoutJetStream(t *testing.T) {
 	s := natstest.Start(t, plainAccount)
 	nc := s.Connect(nats.UserInfo("plain", "plain"))
-	if err := handle(t, nc).Open(within(t, 10*time.Second)); !errors.Is(err, kv.ErrNoJetStream) {
+	if err := newHandle(t, nc).Open(within(t, 10*time.Second)); !errors.Is(err, kv.ErrNoJetStream) {
 		t.Errorf("Open = %v, want ErrNoJetStream", err)
 	}
 }
@@ -124,7 +124,7 @@ func TestOpenNamesAMissingPermission(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		nc, _ := connect(t, s)
 		denied := func(subject string) error { return &kv.PermissionError{Op: "publish", Subject: subject} }
-		b := handle(t, nc, func(c *kv.Config) { c.Denied = denied; c.Domain = "nowhere" })
+		b := newHandle(t, nc, func(c *kv.Config) { c.Denied = denied; c.Domain = "nowhere" })
 		err := b.Open(within(t, 10*time.Second))
 		e, ok := errors.AsType[*kv.PermissionError](err)
 		if !ok || e.Subject != "$JS.nowhere.API.INFO" {
@@ -158,7 +158,7 @@ func TestNewBucketStaysClosedForALease(t *testing.T) {
 func TestClosedBucketIsOpenedByAnother(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		nc, _ := connect(t, s)
-		err := handle(t, nc, func(c *kv.Config) { c.Alone = notAlone }).Open(within(t, time.Second))
+		err := newHandle(t, nc, func(c *kv.Config) { c.Alone = notAlone }).Open(within(t, time.Second))
 		if !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("Open = %v, want to wait until its context ends", err)
 		}
@@ -186,7 +186,7 @@ func TestNewcomerAsksOnlyIfTheBucketStaysClosed(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		maker, _ := connect(t, s)
 		made := make(chan error)
-		b := handle(t, maker, func(c *kv.Config) {
+		b := newHandle(t, maker, func(c *kv.Config) {
 			c.Alone = func(context.Context) (bool, error) { time.Sleep(5 * time.Millisecond); return true, nil }
 		})
 		go func() { made <- b.Open(within(t, time.Minute)) }()
@@ -210,7 +210,7 @@ func TestOpenRecordOfALostBucketOpensNothing(t *testing.T) {
 		time.Sleep(time.Millisecond) // two creations at one instant look the same
 		deleteBucket(t, nc)
 		other, _ := connect(t, s)
-		handle(t, other, func(c *kv.Config) { c.Alone = notAlone }).Open(within(t, time.Second)) // ends closed, as above
+		newHandle(t, other, func(c *kv.Config) { c.Alone = notAlone }).Open(within(t, time.Second)) // ends closed, as above
 		put(t, a, "b", string(record.Value), 0)
 		if took := open(t, a); took < ttl {
 			t.Errorf("open after %v: a late record of the lost bucket opened the new one", took)
@@ -222,7 +222,7 @@ func TestLongerLeaseIsRefused(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		opened(t, s)
 		nc, _ := connect(t, s)
-		err := handle(t, nc, func(c *kv.Config) { c.Lease = ttl + time.Millisecond }).Open(within(t, 10*time.Second))
+		err := newHandle(t, nc, func(c *kv.Config) { c.Lease = ttl + time.Millisecond }).Open(within(t, 10*time.Second))
 		if e, ok := errors.AsType[*kv.LeaseError](err); !ok || e.Longest != ttl || e.Lease != ttl+time.Millisecond {
 			t.Errorf("Open with a longer lease = %v, want a *LeaseError", err)
 		}
@@ -264,7 +264,7 @@ func TestMemberStatesTheLongestLeaseInANewBucket(t *testing.T) {
 		deleteBucket(t, nc)
 		made := make(chan error)
 		other, _ := connect(t, s)
-		b := handle(t, other, func(c *kv.Config) { c.Alone = notAlone })
+		b := newHandle(t, other, func(c *kv.Config) { c.Alone = notAlone })
 		began := time.Now()
 		go func() { made <- b.Open(within(t, time.Minute)) }()
 		time.Sleep(ttl / 5)
@@ -300,7 +300,7 @@ func TestOpenWaitsForTheServer(t *testing.T) {
 		link.Cut()
 		time.AfterFunc(10*time.Second, link.Heal)
 		began := time.Now()
-		if err := handle(t, nc).Open(within(t, time.Minute)); err != nil {
+		if err := newHandle(t, nc).Open(within(t, time.Minute)); err != nil {
 			t.Errorf("Open = %v, want it to go on until the link is back", err)
 		}
 		if took := time.Since(began); took < 10*time.Second || took > 13*time.Second {

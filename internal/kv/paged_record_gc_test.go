@@ -14,11 +14,11 @@ import (
 // still store the record, they stay.
 func TestSweepForgotten(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := paged(t, s, "a"), paged(t, s, "b")
-		mustPut(t, a, Write{Key: "d.x", Value: long("x", 10_000), TTL: time.Minute})
-		value := long("late", 10_000)
-		_, head := half(t, a, Write{Key: "d.late", Value: value})
-		half(t, a, Write{Key: "d.crash", Value: value})
+		a, b := openWithPages(t, s, "a"), openWithPages(t, s, "b")
+		mustPut(t, a, Write{Key: "d.x", Value: longValue("x", 10_000), TTL: time.Minute})
+		value := longValue("late", 10_000)
+		_, head := writePagesOnly(t, a, Write{Key: "d.late", Value: value})
+		writePagesOnly(t, a, Write{Key: "d.crash", Value: value})
 		for range 3 {
 			sweep(t, b)
 			time.Sleep(sweepInterval)
@@ -40,12 +40,12 @@ func TestSweepForgotten(t *testing.T) {
 // TestSweepBesideSettle: a write that succeeds only after hours has its pages.
 func TestSweepBesideSettle(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := paged(t, s, "a"), paged(t, s, "b")
+		a, b := openWithPages(t, s, "a"), openWithPages(t, s, "b")
 		stop := s.Intercept("$KV.fab_test_production.d.x", func([]byte) []byte {
 			time.Sleep(900 * time.Millisecond)
 			return []byte(`{"error":{"code":503,"err_code":10164}}`)
 		})
-		value, settled := long("x", 10_000), make(chan uint64)
+		value, settled := longValue("x", 10_000), make(chan uint64)
 		go func() {
 			rev, err := a.Settle(t.Context(), "d.x", 0, value, 0)
 			if err != nil {
@@ -67,8 +67,8 @@ func TestSweepBesideSettle(t *testing.T) {
 // TestPagesAgeInSleep: while a machine sleeps, others remove pages, and only the wall clock of that machine goes on.
 func TestPagesAgeInSleep(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		w := Write{Key: "d.x", Value: long("x", 10_000)}
-		if s := paged(t, s, "a").splitIntoPages(t.Context(), w); s.startedAt != s.startedAt.Round(0) {
+		w := Write{Key: "d.x", Value: longValue("x", 10_000)}
+		if s := openWithPages(t, s, "a").splitIntoPages(t.Context(), w); s.startedAt != s.startedAt.Round(0) {
 			t.Errorf("the age of pages counts from %v, which is on the monotonic clock", s.startedAt)
 		}
 	})

@@ -29,13 +29,13 @@ func TestPagesRandom(t *testing.T) {
 	}
 }
 
-// A chronicle has what was stored and what was read, by key and revision.
-type chronicle struct {
+// A writeLog has what was stored and what was read, by key and revision.
+type writeLog struct {
 	mu           sync.Mutex // guards the fields below
 	stored, read map[string][]byte
 }
 
-func (c *chronicle) note(in map[string][]byte, key string, rev uint64, value []byte) {
+func (c *writeLog) note(in map[string][]byte, key string, rev uint64, value []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if old, ok := in[fmt.Sprint(key, " ", rev)]; ok && !bytes.Equal(old, value) {
@@ -45,11 +45,11 @@ func (c *chronicle) note(in map[string][]byte, key string, rev uint64, value []b
 }
 
 func randomPages(t *testing.T, s *natstest.Server, seed uint64) {
-	c := &chronicle{stored: map[string][]byte{}, read: map[string][]byte{}}
+	c := &writeLog{stored: map[string][]byte{}, read: map[string][]byte{}}
 	var wg sync.WaitGroup
 	var buckets []*Bucket
 	for i := range 5 {
-		b := paged(t, s, fmt.Sprint("w", i))
+		b := openWithPages(t, s, fmt.Sprint("w", i))
 		buckets = append(buckets, b)
 		wg.Go(func() { randomWriter(t, b, c, rand.New(rand.NewPCG(seed, uint64(i)))) })
 	}
@@ -76,7 +76,7 @@ func randomPages(t *testing.T, s *natstest.Server, seed uint64) {
 }
 
 // randomWriter writes keys under their own guard (v.) and under that of o.x (d.), reads them, and sweeps.
-func randomWriter(t *testing.T, b *Bucket, c *chronicle, r *rand.Rand) {
+func randomWriter(t *testing.T, b *Bucket, c *writeLog, r *rand.Rand) {
 	type late struct {
 		w    Write
 		head *nats.Msg
@@ -84,7 +84,7 @@ func randomWriter(t *testing.T, b *Bucket, c *chronicle, r *rand.Rand) {
 	var suspended []late
 	for n := range 150 {
 		time.Sleep(time.Duration(r.IntN(40)) * time.Millisecond)
-		w := Write{Key: fmt.Sprint("v.", r.IntN(2)), Value: long(fmt.Sprint(b.cfg.PID, ".", n), []int{10, 5000, 20_000}[r.IntN(3)])}
+		w := Write{Key: fmt.Sprint("v.", r.IntN(2)), Value: longValue(fmt.Sprint(b.cfg.PID, ".", n), []int{10, 5000, 20_000}[r.IntN(3)])}
 		if r.IntN(2) == 0 {
 			w.Key, w.GuardKey = fmt.Sprint("d.", r.IntN(2)), "o.x"
 		}
@@ -177,7 +177,7 @@ func TestPagesReplicated(t *testing.T) {
 				if e.Rev != 0 && !sent[key+string(e.Value)] {
 					t.Errorf("%s has %d bytes that nobody has written", key, len(e.Value))
 				}
-				value := long(fmt.Sprint(i, ".", n), 20_000)
+				value := longValue(fmt.Sprint(i, ".", n), 20_000)
 				sent[key+string(value)] = true
 				mu.Unlock()
 				if n%3 == 0 {

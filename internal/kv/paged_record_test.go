@@ -16,8 +16,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// paged returns the bucket for the process pid.
-func paged(t *testing.T, s *natstest.Server, pid string, tune ...func(*Config)) *Bucket {
+// openWithPages returns the bucket for the process pid.
+func openWithPages(t *testing.T, s *natstest.Server, pid string, tune ...func(*Config)) *Bucket {
 	t.Helper()
 	cfg := Config{
 		Name: "fab_test_production", Feed: "fab.test.production.kv", Replicas: 1, Lease: 5 * time.Second, PID: pid,
@@ -32,8 +32,8 @@ func paged(t *testing.T, s *natstest.Server, pid string, tune ...func(*Config)) 
 	return b
 }
 
-// long returns a value that is long, or short, and different for each name.
-func long(name string, size int) []byte {
+// longValue returns a value that is long, or short, and different for each name.
+func longValue(name string, size int) []byte {
 	return bytes.Repeat([]byte(name+" "), size/(len(name)+1)+1)
 }
 
@@ -88,13 +88,13 @@ func wantValue(t *testing.T, b *Bucket, key string, rev uint64, value []byte) {
 // their record is replaced.
 func TestPages(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := paged(t, s, "web-1.example.com"), paged(t, s, "b")
+		a, b := openWithPages(t, s, "web-1.example.com"), openWithPages(t, s, "b")
 		watch := natstest.Must(b.Watch(t.Context(), "v.*"))(t)
 		defer watch.Close()
 		<-watch.Synced()
 		var rev uint64
 		for _, size := range []int{10, 3700, 4000, 8000, 100_000, MaxRecord - 100, 100_000, 10} {
-			value := long(fmt.Sprint("size", size, "after", rev), size)
+			value := longValue(fmt.Sprint("size", size, "after", rev), size)
 			rev = mustPut(t, a, Write{Key: "v.x", Value: value, GuardRev: rev})
 			time.Sleep(100 * time.Millisecond)
 			wantValue(t, b, "v.x", rev, value)
@@ -148,7 +148,7 @@ func TestLevelPages(t *testing.T) {
 func TestPagesDenied(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		var denied error
-		b := paged(t, s, "a", func(c *Config) {
+		b := openWithPages(t, s, "a", func(c *Config) {
 			c.Denied = func(subject string) error {
 				if strings.Contains(subject, ".p.a.") {
 					return denied
@@ -158,9 +158,9 @@ func TestPagesDenied(t *testing.T) {
 		})
 		denied = &PermissionError{Op: "publish", Subject: "x"} // the server takes the trial, but this is what the client is told
 		began := time.Now()
-		first := mustPut(t, b, Write{Key: "v.x", Value: long("x", 10_000)})
+		first := mustPut(t, b, Write{Key: "v.x", Value: longValue("x", 10_000)})
 		denied = nil
-		mustPut(t, b, Write{Key: "v.x", Value: long("y", 10_000), GuardRev: first})
+		mustPut(t, b, Write{Key: "v.x", Value: longValue("y", 10_000), GuardRev: first})
 		if left := pages(t, b); len(left) > 0 || sizes(t, b)["v.x"] < 10_000 || time.Since(began) > 100*time.Millisecond {
 			t.Errorf("after a denial, two writes take %v, and there are pages: %v", time.Since(began), left)
 		}
@@ -173,7 +173,7 @@ func TestPagesDeniedBefore(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		var b *Bucket
 		first := true
-		b = paged(t, s, "a", func(c *Config) {
+		b = openWithPages(t, s, "a", func(c *Config) {
 			c.Denied = func(subject string) error {
 				if !first || !strings.Contains(subject, ".p.a.") {
 					return nil
@@ -188,16 +188,16 @@ func TestPagesDeniedBefore(t *testing.T) {
 				return &PermissionError{Op: "publish", Subject: "x"}
 			}
 		})
-		rev := mustPut(t, b, Write{Key: "v.x", Value: long("x", 10_000)})
-		mustPut(t, b, Write{Key: "v.x", Value: long("y", 10_000), GuardRev: rev})
+		rev := mustPut(t, b, Write{Key: "v.x", Value: longValue("x", 10_000)})
+		mustPut(t, b, Write{Key: "v.x", Value: longValue("y", 10_000), GuardRev: rev})
 		if len(pages(t, b)) == 0 {
 			t.Error("long records are stored whole on a connection that allows pages")
 		}
 	})
 }
 
-// half writes the pages of w, and returns the head, as a process does that is suspended before it sends that.
-func half(t *testing.T, b *Bucket, w Write) (*pageSet, *nats.Msg) {
+// writePagesOnly writes the pages of w, and returns the head, as a process does that is suspended before it sends that.
+func writePagesOnly(t *testing.T, b *Bucket, w Write) (*pageSet, *nats.Msg) {
 	t.Helper()
 	s := b.splitIntoPages(t.Context(), w)
 	natstest.Check(t, b.writePages(t.Context(), s))
@@ -216,11 +216,11 @@ func sweep(t *testing.T, b *Bucket) {
 func TestSweep(t *testing.T) {
 	for _, guard := range []string{"d.x", "o.x"} { // the record's own key, and another
 		natstest.RunBubble(t, guard, func(t *testing.T, s *natstest.Server) {
-			a, b := paged(t, s, "a"), paged(t, s, "b")
+			a, b := openWithPages(t, s, "a"), openWithPages(t, s, "b")
 			rev := mustPut(t, a, Write{Key: guard, Value: []byte("first")})
-			value := long("late", 10_000)
-			_, head := half(t, a, Write{Key: "d.x", Value: value, GuardKey: guard, GuardRev: rev})
-			half(t, a, Write{Key: "d.x", Value: long("crash", 10_000), GuardKey: guard, GuardRev: rev})
+			value := longValue("late", 10_000)
+			_, head := writePagesOnly(t, a, Write{Key: "d.x", Value: value, GuardKey: guard, GuardRev: rev})
+			writePagesOnly(t, a, Write{Key: "d.x", Value: longValue("crash", 10_000), GuardKey: guard, GuardRev: rev})
 			sweep(t, b)
 			late := mustStore(t, a, head) // its outcome was unknown until now
 			wantValue(t, b, "d.x", late, value)
@@ -254,11 +254,11 @@ func TestSweep(t *testing.T) {
 // record stay.
 func TestSweepBehind(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := paged(t, s, "a"), paged(t, s, "b")
+		a, b := openWithPages(t, s, "a"), openWithPages(t, s, "b")
 		rev := mustPut(t, a, Write{Key: "o.x", Value: []byte("first")})
-		value := long("value", 10_000)
+		value := longValue("value", 10_000)
 		w := Write{Key: "d.x", Value: value, GuardKey: "o.x", GuardRev: rev}
-		sheaf, head := half(t, a, w)
+		sheaf, head := writePagesOnly(t, a, w)
 		stored := mustStore(t, a, head)
 		next := mustPut(t, a, Write{Key: "o.x", Value: []byte("next"), GuardRev: rev})
 		stop := s.Intercept("$JS.API.STREAM.MSG.GET.KV_fab_test_production", func(req []byte) []byte {
@@ -279,10 +279,10 @@ func TestSweepBehind(t *testing.T) {
 // TestPagesOfTwo: two writers have the same guard. One of them succeeds, and the other leaves nothing.
 func TestPagesOfTwo(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := paged(t, s, "a"), paged(t, s, "b")
-		w := Write{Key: "v.x", Value: long("b", 10_000)}
-		loser, head := half(t, b, w)
-		value := long("a", 10_000)
+		a, b := openWithPages(t, s, "a"), openWithPages(t, s, "b")
+		w := Write{Key: "v.x", Value: longValue("b", 10_000)}
+		loser, head := writePagesOnly(t, b, w)
+		value := longValue("a", 10_000)
 		rev := mustPut(t, a, Write{Key: "v.x", Value: value})
 		_, err := b.store(t.Context(), head)
 		if !errors.Is(err, ErrRefused) {
@@ -301,12 +301,12 @@ func TestPagesOfTwo(t *testing.T) {
 func TestPagesReplaced(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := paged(t, s, "a"), paged(t, s, "b")
-		rev := mustPut(t, a, Write{Key: "v.x", Value: long("old", 10_000)})
+		a, b := openWithPages(t, s, "a"), openWithPages(t, s, "b")
+		rev := mustPut(t, a, Write{Key: "v.x", Value: longValue("old", 10_000)})
 		old, header, _, err := b.getMessage(t.Context(), b.lastRequest("v.x"))
 		natstest.Check(t, err)
 		gone := a.ownPages["v.x"]
-		value := long("new", 10_000)
+		value := longValue("new", 10_000)
 		time.AfterFunc(300*time.Millisecond, func() { rev = mustPut(t, a, Write{Key: "v.x", Value: value, GuardRev: rev}) })
 		a.deletePages(gone)
 		time.Sleep(10 * time.Millisecond)
@@ -323,8 +323,8 @@ func TestPagesReplaced(t *testing.T) {
 // TestPagesLost: if the pages of a record are gone for good, it counts as deleted, and can be replaced.
 func TestPagesLost(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := paged(t, s, "a"), paged(t, s, "b")
-		rev := mustPut(t, a, Write{Key: "v.x", Value: long("lost", 10_000)})
+		a, b := openWithPages(t, s, "a"), openWithPages(t, s, "b")
+		rev := mustPut(t, a, Write{Key: "v.x", Value: longValue("lost", 10_000)})
 		a.deletePages(a.ownPages["v.x"])
 		time.Sleep(10 * time.Millisecond)
 		for _, most := range []time.Duration{Reread + time.Second, 50 * time.Millisecond} { // the second time b knows it
@@ -334,7 +334,7 @@ func TestPagesLost(t *testing.T) {
 				t.Errorf("Get takes %v, want at most %v", took, most)
 			}
 		}
-		value := long("next", 10_000)
+		value := longValue("next", 10_000)
 		next := natstest.Must(b.Settle(t.Context(), "v.x", rev, value, 0))(t)
 		wantValue(t, a, "v.x", next, value)
 	})
@@ -343,10 +343,10 @@ func TestPagesLost(t *testing.T) {
 // TestPagesUnanswered: the answer to a write is lost. Settle finds its own record.
 func TestPagesUnanswered(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := paged(t, s, "a"), paged(t, s, "b")
-		value := long("value", 10_000)
+		a, b := openWithPages(t, s, "a"), openWithPages(t, s, "b")
+		value := longValue("value", 10_000)
 		w := Write{Key: "v.x", Value: value}
-		sheaf, head := half(t, a, w)
+		sheaf, head := writePagesOnly(t, a, w)
 		a.cleanUpPages(t.Context(), w.Key, sheaf, 0, ErrUnknown)
 		time.Sleep(10 * time.Millisecond)
 		rev := mustStore(t, a, head)
@@ -362,7 +362,7 @@ func TestPagesUnanswered(t *testing.T) {
 func TestPagesRecorded(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b := paged(t, s, "a")
+		b := openWithPages(t, s, "a")
 		natstest.Check(t, b.Record(t.Context(), 0))
 		time.Sleep(time.Second)
 		began := time.Now()
@@ -370,9 +370,9 @@ func TestPagesRecorded(t *testing.T) {
 		var values [][]byte
 		for i := range 30 {
 			time.Sleep(time.Second)
-			values = append(values, long(fmt.Sprint(i), 100_000))
+			values = append(values, longValue(fmt.Sprint(i), 100_000))
 			rev = mustPut(t, b, Write{Key: "v.x", Value: values[i], GuardRev: rev})
-			mustPut(t, b, Write{Key: fmt.Sprint("d.x.", i), Value: long("user", 10_000)})
+			mustPut(t, b, Write{Key: fmt.Sprint("d.x.", i), Value: longValue("user", 10_000)})
 		}
 		time.Sleep(time.Second)
 		for _, i := range []int{0, 12, 29} {
@@ -410,8 +410,8 @@ func TestPagesRecorded(t *testing.T) {
 // TestPagesLostForShortReads: a record without its pages counts as deleted also for those who never wait for long.
 func TestPagesLostForShortReads(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := paged(t, s, "a"), paged(t, s, "b")
-		rev := mustPut(t, a, Write{Key: "d.x", Value: long("x", 10_000)})
+		a, b := openWithPages(t, s, "a"), openWithPages(t, s, "b")
+		rev := mustPut(t, a, Write{Key: "d.x", Value: longValue("x", 10_000)})
 		a.deleteUnguarded(pages(t, a)[0])
 		time.Sleep(10 * time.Millisecond)
 		var e Entry

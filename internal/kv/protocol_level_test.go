@@ -11,8 +11,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// of returns a process of another release than this one.
-func of(build int) func(*kv.Config) { return func(c *kv.Config) { c.Build = build } }
+// withBuild returns a process of another release than this one.
+func withBuild(build int) func(*kv.Config) { return func(c *kv.Config) { c.Build = build } }
 
 func TestLevels(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
@@ -29,7 +29,7 @@ func TestLevels(t *testing.T) {
 			t.Errorf("Put of a member after Raise and a reconnect = %v, Level() = %d, want nil and 3", err, member.Level())
 		}
 		nc, _ := connect(t, s)
-		err := handle(t, nc, of(2)).Open(within(t, time.Minute))
+		err := newHandle(t, nc, withBuild(2)).Open(within(t, time.Minute))
 		if e, ok := errors.AsType[*kv.LevelError](err); !ok || e.Fabric != 3 || e.Build != 2 {
 			t.Errorf("Open of a build of level 2 = %v, want a *LevelError at once", err)
 		}
@@ -42,7 +42,7 @@ func TestLevels(t *testing.T) {
 // A later build raises a fabric of level 1 to level 2 and no further, because members of level 2 must keep working.
 func TestLevelFollows(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		member, _, _ := opened(t, s, of(2))
+		member, _, _ := opened(t, s, withBuild(2))
 		behind, ended := "old-1", time.Time{}
 		asked := func(c *kv.Config) {
 			c.Build, c.Behind = 4, func(_ context.Context, level int) (string, bool, error) {
@@ -56,17 +56,17 @@ func TestLevelFollows(t *testing.T) {
 			}
 		}
 		nc, _ := connect(t, s)
-		err := handle(t, nc, asked).Open(within(t, time.Minute))
+		err := newHandle(t, nc, asked).Open(within(t, time.Minute))
 		if e, ok := errors.AsType[*kv.LevelError](err); !ok || e.Behind != "old-1" || e.Fabric != 1 || e.Build != 4 {
 			t.Errorf("Open of a build of level 4 beside one of level 1 = %v, want a *LevelError that names it", err)
 		}
 		ended = time.Now() // and may be restarting
-		err = handle(t, nc, asked).Open(within(t, ttl/2))
+		err = newHandle(t, nc, asked).Open(within(t, ttl/2))
 		if r, ours := get(t, member, "b"), errors.Is(err, context.DeadlineExceeded); !ours || kv.LevelOf(r) != 1 || !strings.Contains(err.Error(), "old-1") {
 			t.Errorf("Open right after old-1 has ended = %v and b = %s, want to wait for it", err, r.Value)
 		}
 		time.Sleep(ttl)
-		timid := handle(t, nc, asked, func(c *kv.Config) { c.NoOpen = true })
+		timid := newHandle(t, nc, asked, func(c *kv.Config) { c.NoOpen = true })
 		if err := timid.Open(within(t, time.Second)); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "admin") {
 			t.Errorf("Open of a member that may not raise the level = %v, want to wait, and say for whom", err)
 		}
@@ -110,7 +110,7 @@ func TestLevelNeverFalls(t *testing.T) {
 		deleteBucket(t, nc)
 		other, _ := connect(t, s)
 		made := make(chan error)
-		newcomer := handle(t, other, func(c *kv.Config) { c.Alone = notAlone })
+		newcomer := newHandle(t, other, func(c *kv.Config) { c.Alone = notAlone })
 		go func() { made <- newcomer.Open(within(t, time.Minute)) }()
 		time.Sleep(ttl / 5)
 		// Another member has closed it, and does not know the level yet.

@@ -77,7 +77,7 @@ func TestRecorderLeavesRoom(t *testing.T) {
 		// A person has given it all there is, and then the bucket is lost.
 		natstest.Check(t, b.Record(t.Context(), c.store-2<<20))
 		api(t, nc, "STREAM.DELETE."+stream, nil)
-		if err := handle(t, nc).Open(within(t, time.Minute)); err != nil {
+		if err := newHandle(t, nc).Open(within(t, time.Minute)); err != nil {
 			t.Errorf("with %d MiB the bucket is not made anew: %v", c.store>>20, err)
 		}
 	}

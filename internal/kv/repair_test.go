@@ -39,7 +39,7 @@ func TestRepairAwaitsCopiesAgain(t *testing.T) {
 				m.Respond(data)
 			}()
 		})
-		b := handle(t, nc, func(c *kv.Config) { c.Domain = "copies" })
+		b := newHandle(t, nc, func(c *kv.Config) { c.Domain = "copies" })
 		if found, err := b.Repair(within(t, time.Second), 3, true); len(found) != 0 || err != nil {
 			t.Errorf("dry Repair = %v, %v, want nothing, at once", found, err)
 		}

@@ -82,7 +82,7 @@ func TestRollbackSeenByAPassiveProcess(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		opened(t, s)
 		nc, _ := connect(t, s)
-		b := handle(t, nc)
+		b := newHandle(t, nc)
 		stop := s.Intercept("$JS.API.STREAM.MSG.GET."+stream, func([]byte) []byte {
 			return fmt.Appendf(nil, `{"message":{"subject":"$KV.fab_test_production.k","seq":%d,"data":"eA=="}}`, uint64(1)<<62)
 		})

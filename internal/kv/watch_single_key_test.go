@@ -16,17 +16,17 @@ import (
 // manyKeys is more than a bucket reads without asking which of them have changed.
 const manyKeys = 50
 
-// singles are watches of the keys k.0, k.1, ..., each with the record "x".
-type singles struct {
+// singleKeyWatches are watches of the keys k.0, k.1, ..., each with the record "x".
+type singleKeyWatches struct {
 	t       *testing.T
 	a       *kv.Bucket // that writes
 	revs    []uint64
 	watches []*mirror
 }
 
-func watchSingles(t *testing.T, a, b *kv.Bucket, n int) *singles {
+func watchSingles(t *testing.T, a, b *kv.Bucket, n int) *singleKeyWatches {
 	t.Helper()
-	s := &singles{t: t, a: a, revs: make([]uint64, n)}
+	s := &singleKeyWatches{t: t, a: a, revs: make([]uint64, n)}
 	for i := range n {
 		s.put(i, "x")
 	}
@@ -39,15 +39,15 @@ func watchSingles(t *testing.T, a, b *kv.Bucket, n int) *singles {
 	return s
 }
 
-func (s *singles) key(i int) string { return fmt.Sprint("k.", i) }
+func (s *singleKeyWatches) key(i int) string { return fmt.Sprint("k.", i) }
 
-func (s *singles) put(i int, value string) {
+func (s *singleKeyWatches) put(i int, value string) {
 	s.t.Helper()
 	s.revs[i] = put(s.t, s.a, s.key(i), value, s.revs[i])
 }
 
 // await waits until the watch of key i knows value, or that there is none if value is empty.
-func (s *singles) await(i int, limit time.Duration, value string) time.Duration {
+func (s *singleKeyWatches) await(i int, limit time.Duration, value string) time.Duration {
 	s.t.Helper()
 	want := map[string]string{s.key(i): value}
 	if value == "" {
@@ -63,7 +63,7 @@ func TestSinglesFindWhatTheFeedMissed(t *testing.T) {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 			a, conn, _ := opened(t, s)
 			nc, _ := connect(t, s)
-			deaf := handle(t, nc, missesTheFeed)
+			deaf := newHandle(t, nc, missesTheFeed)
 			all := watchSingles(t, a, deaf, n)
 			absent := watch(t, deaf, "k.absent")
 			time.Sleep(10 * round)
@@ -93,7 +93,7 @@ func TestSinglesFindAChangeBetweenTwoReadings(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, _, _ := opened(t, s)
 		nc, _ := connect(t, s)
-		all := watchSingles(t, a, handle(t, nc, missesTheFeed), manyKeys)
+		all := watchSingles(t, a, newHandle(t, nc, missesTheFeed), manyKeys)
 		other, _ := connect(t, s)
 		var listed atomic.Int64
 		natstest.Subscribe(t, other, "$JS.API.STREAM.INFO.>", func(*nats.Msg) { listed.Add(1) })
@@ -173,7 +173,7 @@ func TestSinglesAfterAReconnect(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, _, _ := opened(t, s)
 		nc, link := connect(t, s)
-		b := handle(t, nc, missesTheFeed)
+		b := newHandle(t, nc, missesTheFeed)
 		all := watchSingles(t, a, b, manyKeys)
 		time.Sleep(4 * round)
 		link.Sever()

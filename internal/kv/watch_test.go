@@ -114,7 +114,7 @@ func TestWatchRereadsWhatChanged(t *testing.T) {
 				renew(i)
 			}
 			nc, _ := connect(t, s)
-			m := watch(t, handle(t, nc, missesTheFeed), "s.*")
+			m := watch(t, newHandle(t, nc, missesTheFeed), "s.*")
 			m.await(time.Second, want)
 			time.Sleep(4 * round)
 			for i := range others {
@@ -282,7 +282,7 @@ func TestWatchReadsAllAgainAfterAFailure(t *testing.T) {
 			}
 			return false
 		})
-		b := handle(t, nc, atDesk)
+		b := newHandle(t, nc, viaRelay)
 		m := watch(t, b, "s.*")
 		m.await(time.Second, map[string]string{"s.a": "1", "s.b": "1"})
 		time.Sleep(4 * round)
@@ -303,7 +303,7 @@ func TestWatchReadsAllAgainAfterAFailure(t *testing.T) {
 func TestWatchBelievesADeletionThatIsNewer(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, nc, _ := opened(t, s)
-		b := handle(t, nc, func(c *kv.Config) { c.Feed = "told" })
+		b := newHandle(t, nc, func(c *kv.Config) { c.Feed = "told" })
 		m := watch(t, b, "s.*")
 		m.await(time.Second, map[string]string{})
 		time.Sleep(2 * round)
@@ -327,7 +327,7 @@ func TestWatchBelievesADeletionThatIsNewer(t *testing.T) {
 func TestWatchBeforeTheBucket(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		nc, _ := connect(t, s)
-		m := watch(t, handle(t, nc), "s.*")
+		m := watch(t, newHandle(t, nc), "s.*")
 		m.await(time.Second, map[string]string{})
 		a, _, _ := opened(t, s)
 		put(t, a, "s.a", "1", 0)

@@ -54,8 +54,8 @@ func TestBucketVanishesBeforeThePIDIsTaken(t *testing.T) {
 	})
 }
 
-// fill fills the bucket, until empty is called.
-func fill(t *testing.T, nc *nats.Conn) (empty func()) {
+// fillBucket fills the bucket, until empty is called.
+func fillBucket(t *testing.T, nc *nats.Conn) (empty func()) {
 	t.Helper()
 	put := func(key string, m *nats.Msg) bool {
 		m.Subject = "$KV.fab_test_production.d.g." + key
@@ -75,7 +75,7 @@ func TestLossSaysWhy(t *testing.T) {
 		a := start(t, s, "a")
 		defer leave(t, a)
 		g := acquire(t, a, "c.e.x", 0)
-		empty := fill(t, a.nc)
+		empty := fillBucket(t, a.nc)
 		<-g.Context().Done()
 		for st, changed := a.State(); ; st, changed = a.State() {
 			if st.Hold != nil {
@@ -101,7 +101,7 @@ func TestReleaseInAFullBucket(t *testing.T) {
 		defer leave(t, b)
 		defer leave(t, a)
 		g := acquire(t, a, "c.e.x", 0)
-		empty := fill(t, a.nc)
+		empty := fillBucket(t, a.nc)
 		if err := g.Release(within(t, 100*time.Millisecond)); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Release = %v, want that it goes on", err)
 		}
@@ -236,9 +236,9 @@ func TestObserveAHolderWithAForeignClaim(t *testing.T) {
 	})
 }
 
-// replace deletes the bucket and makes it again, closed. Another process would do the same before it knows
+// replaceBucket deletes the bucket and makes it again, closed. Another process would do the same before it knows
 // whether it is alone.
-func replace(t *testing.T, nc *nats.Conn) {
+func replaceBucket(t *testing.T, nc *nats.Conn) {
 	t.Helper()
 	js := natstest.JetStream(t, nc)
 	cfg := natstest.Stream(t, js, "KV_fab_test_production").CachedInfo().Config
@@ -255,7 +255,7 @@ func TestClaimIsNotTakenInABucketThatIsClosed(t *testing.T) {
 		ga := acquire(t, a, "c.e.x", 0)
 		ga.ReleaseWhenLost()
 		time.Sleep(time.Second)
-		replace(t, b.nc)
+		replaceBucket(t, b.nc)
 		gb := acquire(t, b, "c.e.x", 0)
 		if ga.Valid() {
 			t.Error("two grants of one claim are valid at once")
@@ -275,7 +275,7 @@ func TestPIDIsNotTakenInABucketThatIsClosed(t *testing.T) {
 		_, nc := connect(t, s)
 		bucket := opened(t, nc)
 		time.Sleep(time.Second)
-		replace(t, b.nc)
+		replaceBucket(t, b.nc)
 		a.link.Cut()
 		hold := stateOf(a)
 		second := startIn(t, bucket, config(t, "a"))

@@ -35,7 +35,7 @@ func TestForgedFeedEndsNobody(t *testing.T) {
 		a, b := start(t, s, "a"), start(t, s, "b")
 		ga := acquire(t, a, "c.e.x", 0)
 		next := make(chan *lease.Grant, 1)
-		awaits(t, b, 0, next)
+		acquireInBackground(t, b, 0, next)
 		time.Sleep(time.Second)
 		for _, huge := range []uint64{ga.Token + 1, 1 << 62} {
 			forge(t, b.nc, "c.p.a", huge, lease.PIDRecord{Key: "c.p.a", State: "dead", PID: "a"})
@@ -103,7 +103,7 @@ func TestNothingIsTakenWithinTheGrace(t *testing.T) {
 		a.link.CutReplies()
 		time.Sleep(ttl * 3 / 4)
 		got := make(chan *lease.Grant, 1)
-		awaits(t, a, 2*time.Second, got)
+		acquireInBackground(t, a, 2*time.Second, got)
 		a.link.Heal()
 		release(t, gb)
 		if g := <-got; g.Term != 2 || !g.Valid() {
@@ -189,8 +189,8 @@ func TestYoungIncarnationIsNotEndedByAnOldSession(t *testing.T) {
 
 var feedSub = regexp.MustCompile(`SUB fab\.`)
 
-// startDeaf starts a session that gets nothing from the feed.
-func startDeaf(t *testing.T, s *natstest.Server, pid string) *lease.Session {
+// startWithoutFeed starts a session that gets nothing from the feed.
+func startWithoutFeed(t *testing.T, s *natstest.Server, pid string) *lease.Session {
 	t.Helper()
 	deafen := func(b []byte) { // it subscribes to something else
 		for _, at := range feedSub.FindAllIndex(b, -1) {
@@ -204,7 +204,7 @@ func startDeaf(t *testing.T, s *natstest.Server, pid string) *lease.Session {
 // holder finds out by itself, however many claims it holds.
 func TestDeafHolderFindsThatItsRecordWasRemoved(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a := startDeaf(t, s, "a")
+		a := startWithoutFeed(t, s, "a")
 		lose := func(key string) {
 			t.Helper()
 			g := acquire(t, a, key, 0)
@@ -228,7 +228,7 @@ func TestDeafHolderFindsThatItsRecordWasRemoved(t *testing.T) {
 // challenger may believe that a living session is silent.
 func TestDeafChallengerEndsNobody(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := start(t, s, "a"), startDeaf(t, s, "b")
+		a, b := start(t, s, "a"), startWithoutFeed(t, s, "b")
 		ga := acquire(t, a, "c.e.x", 0)
 		if _, err := b.Claim("c.e.x").Acquire(within(t, 20*time.Minute), 0); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Acquire beside a living holder = %v, want its context's cause", err)

@@ -96,17 +96,17 @@ func TestWitnessEndsNobodyElse(t *testing.T) {
 	natstest.Slow(t)
 	for name, cut := range map[string]func(*natstest.Link){"asks late": (*natstest.Link).Cut, "hears late": (*natstest.Link).CutReplies} {
 		for late := 50 * time.Millisecond; late < 2*time.Second; late += 200 * time.Millisecond {
-			natstest.RunBubble(t, name+" "+late.String(), func(t *testing.T, s *natstest.Server) { lateWitness(t, s, cut, late, false) })
+			natstest.RunBubble(t, name+" "+late.String(), func(t *testing.T, s *natstest.Server) { lateExitWatch(t, s, cut, late, false) })
 		}
 	}
 	for late := 50 * time.Millisecond; late < ttl/4; late += 100 * time.Millisecond { // before it is renewed
 		natstest.RunBubble(t, "the session is removed "+late.String(), func(t *testing.T, s *natstest.Server) {
-			lateWitness(t, s, (*natstest.Link).Cut, late, true)
+			lateExitWatch(t, s, (*natstest.Link).Cut, late, true)
 		})
 	}
 }
 
-func lateWitness(t *testing.T, s *natstest.Server, cut func(*natstest.Link), late time.Duration, remove bool) {
+func lateExitWatch(t *testing.T, s *natstest.Server, cut func(*natstest.Link), late time.Duration, remove bool) {
 	a, b, c := start(t, s, "a"), start(t, s, "b"), start(t, s, "c")
 	acquire(t, a, "c.e.x", 0)
 	ctx, cancel := context.WithCancel(t.Context())

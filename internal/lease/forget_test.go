@@ -13,8 +13,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// use has p lead the election name once, and keep a value. It returns the grant, which has ended.
-func use(t *testing.T, p *proc, name, value string) *lease.Grant {
+// useElection has p lead the election name once, and keep a value. It returns the grant, which has ended.
+func useElection(t *testing.T, p *proc, name, value string) *lease.Grant {
 	t.Helper()
 	g := acquire(t, p, lease.KeyElection(name), 0)
 	natstest.Check(t, g.Put(t.Context(), lease.KeyEntry(name, "k"), []byte(value)))
@@ -22,8 +22,8 @@ func use(t *testing.T, p *proc, name, value string) *lease.Grant {
 	return g
 }
 
-// kept returns what the leaders of an election have kept.
-func kept(t *testing.T, p *proc, name string) string {
+// storedValue returns what the leaders of an election have kept.
+func storedValue(t *testing.T, p *proc, name string) string {
 	t.Helper()
 	value := natstest.Must(p.Entry(t.Context(), lease.KeyEntry(name, "k")))(t)
 	return string(value)
@@ -35,13 +35,13 @@ func TestForget(t *testing.T) {
 		const age = 10 * time.Minute
 		a, b, c := start(t, s, "a"), start(t, s, "b"), start(t, s, "c")
 		for _, name := range []string{"old", "soon", "led", "died", "young", "back"} {
-			use(t, a, name, "1")
+			useElection(t, a, name, "1")
 		}
 		acquire(t, a, lease.KeyElection("led"), 0)
 		acquire(t, c, lease.KeyElection("died"), 0)
 		c.crash()
 		time.Sleep(age)
-		use(t, a, "young", "2")
+		useElection(t, a, "young", "2")
 
 		forget := func(dry bool, want ...string) {
 			t.Helper()
@@ -64,14 +64,14 @@ func TestForget(t *testing.T) {
 		forget(false, "old", "soon")
 		forget(false)
 		for name, want := range map[string]string{"old": "", "soon": "", "led": "1", "died": "1", "young": "2", "back": "3"} {
-			if got := kept(t, b, name); got != want {
+			if got := storedValue(t, b, name); got != want {
 				t.Errorf("%s has kept %q, want %q", name, got, want)
 			}
 		}
-		if g := use(t, b, "soon", "4"); g.Term != 3 {
+		if g := useElection(t, b, "soon", "4"); g.Term != 3 {
 			t.Errorf("soon after, it is term %d, want 3: it is counted on", g.Term)
 		}
-		last := use(t, b, "young", "5").Token
+		last := useElection(t, b, "young", "5").Token
 		leave(t, a, b)
 		time.Sleep(2 * time.Hour)
 		a = start(t, s, "a")
@@ -81,10 +81,10 @@ func TestForget(t *testing.T) {
 				t.Errorf("of %s there is %v, %v, want nothing", pattern, left, err)
 			}
 		}
-		if got := kept(t, a, "soon"); got != "4" {
+		if got := storedValue(t, a, "soon"); got != "4" {
 			t.Errorf("soon has kept %q, want 4", got)
 		}
-		if g := use(t, a, "old", "6"); g.Term != 1 || g.Token <= last {
+		if g := useElection(t, a, "old", "6"); g.Term != 1 || g.Token <= last {
 			t.Errorf("of old it is term %d with token %d, want the first, with one above %d", g.Term, g.Token, last)
 		}
 		if got, err := a.Forget(within(t, time.Minute), lease.Elections, age, false); err != nil || !slices.Contains(got, "died") {

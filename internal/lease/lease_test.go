@@ -64,8 +64,8 @@ func acquire(t *testing.T, c claimer, key string, grace time.Duration) *lease.Gr
 	return natstest.Must(c.Claim(key).Acquire(within(t, time.Minute), grace))(t)
 }
 
-// awaits has p acquire the claim c.e.x in the background, and gives the grant to won.
-func awaits(t *testing.T, p *proc, grace time.Duration, won chan<- *lease.Grant) {
+// acquireInBackground has p acquire the claim c.e.x in the background, and gives the grant to won.
+func acquireInBackground(t *testing.T, p *proc, grace time.Duration, won chan<- *lease.Grant) {
 	go func() {
 		g, err := p.Claim("c.e.x").Acquire(t.Context(), grace)
 		if err != nil {
@@ -140,7 +140,7 @@ func TestClaimPassesOnReleaseAtOnceAndOnCrashAfterTheLease(t *testing.T) {
 		ga := acquire(t, a, "c.e.x", 0)
 		won := make(chan *lease.Grant, 2)
 		for _, p := range []*proc{b, c} {
-			awaits(t, p, 0, won)
+			acquireInBackground(t, p, 0, won)
 		}
 		time.Sleep(30 * time.Second)
 		if !ga.Valid() {

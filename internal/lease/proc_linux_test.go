@@ -26,7 +26,7 @@ func processOf(t *testing.T, pid int) []string {
 	return id
 }
 
-func begin(t *testing.T) *exec.Cmd {
+func startChild(t *testing.T) *exec.Cmd {
 	t.Helper()
 	cmd := exec.Command("sleep", "1000")
 	natstest.Check(t, cmd.Start())
@@ -35,7 +35,7 @@ func begin(t *testing.T) *exec.Cmd {
 }
 
 func TestAwaitExit(t *testing.T) {
-	cmd := begin(t)
+	cmd := startChild(t)
 	id := strings.Join(processOf(t, cmd.Process.Pid), " ")
 	ctx := natstest.Within(t, 20*time.Second)
 	result := natstest.Go(func() error { return awaitExit(ctx, id) })
@@ -65,11 +65,11 @@ func TestAwaitExit(t *testing.T) {
 
 // If it is not certain that the id names the process, its end is no proof.
 func TestAwaitExitOfAnother(t *testing.T) {
-	cmd := begin(t)
+	cmd := startChild(t)
 	right := processOf(t, cmd.Process.Pid)
 	cmd.Process.Kill() // so that a wrong answer comes at once; it stays until waited for
 	for i := range right {
-		cmd := begin(t)
+		cmd := startChild(t)
 		wrong := processOf(t, cmd.Process.Pid)
 		wrong[i] += "1"
 		done := natstest.Go(func() error { return awaitExit(natstest.Within(t, time.Second), strings.Join(wrong, " ")) })
@@ -92,7 +92,7 @@ func TestAwaitExitOfAnother(t *testing.T) {
 
 // TestHasEnded: a process has ended when the kernel says so of exactly that process, whatever has its number.
 func TestHasEnded(t *testing.T) {
-	cmd := begin(t)
+	cmd := startChild(t)
 	right := processOf(t, cmd.Process.Pid)
 	id := strings.Join(right, " ")
 	if hasEnded(id) {

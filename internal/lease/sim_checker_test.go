@@ -10,10 +10,10 @@ import (
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
 
-// A truth follows what the stream takes, in the order in which it does, and knows what
+// A simChecker follows what the stream takes, in the order in which it does, and knows what
 // no process can: when each renewal was applied. Whatever a process believes is held
 // against it. The server's lock guards it.
-type truth struct {
+type simChecker struct {
 	buckets  int
 	renewals map[string]renewal   // of each session, its last one
 	applied  map[uint64]renewal   // by incarnation
@@ -32,21 +32,21 @@ type renewal struct {
 	lease time.Duration
 }
 
-func newTruth() *truth {
-	return &truth{
+func newSimChecker() *simChecker {
+	return &simChecker{
 		renewals: map[string]renewal{}, applied: map[uint64]renewal{}, terms: map[uint64]uint64{},
 		kept: map[string]uint64{}, gone: map[string]time.Time{}, ended: map[string]bool{},
 	}
 }
 
 // newBucket begins a bucket that does not hold what the one before did.
-func (t *truth) newBucket() {
+func (t *simChecker) newBucket() {
 	t.buckets++
 	clear(t.renewals)
 	clear(t.kept)
 }
 
-func (t *truth) mayVanish(key string) bool {
+func (t *simChecker) mayVanish(key string) bool {
 	if at, ok := t.gone[key]; ok && time.Since(at) < 2*simLongest {
 		return false
 	}
@@ -54,12 +54,12 @@ func (t *truth) mayVanish(key string) bool {
 	return true
 }
 
-func (t *truth) wrongf(format string, v ...any) {
+func (t *simChecker) wrongf(format string, v ...any) {
 	t.wrong = append(t.wrong, time.Now().Format("15:04:05.000 ")+fmt.Sprintf(format, v...))
 }
 
 // commit is called before the stream takes a record at seq.
-func (t *truth) commit(b *simBucket, key string, seq uint64, value []byte) {
+func (t *simChecker) commit(b *simBucket, key string, seq uint64, value []byte) {
 	entry := kv.Entry{Key: key, Rev: seq, Value: value}
 	switch {
 	case strings.HasPrefix(key, "s."):
@@ -78,7 +78,7 @@ func (t *truth) commit(b *simBucket, key string, seq uint64, value []byte) {
 }
 
 // session: only the incarnation that has the PID is renewed.
-func (t *truth) session(b *simBucket, e kv.Entry) {
+func (t *simChecker) session(b *simBucket, e kv.Entry) {
 	r, err := lease.ParseSession(e)
 	if err != nil {
 		t.wrongf("%s: %v", e.Key, err)
@@ -92,7 +92,7 @@ func (t *truth) session(b *simBucket, e kv.Entry) {
 }
 
 // pid: nobody's PID is taken, and nobody is ended within a lease of being renewed.
-func (t *truth) pid(b *simBucket, e kv.Entry) {
+func (t *simChecker) pid(b *simBucket, e kv.Entry) {
 	r, err := lease.ParsePID(e)
 	if err != nil {
 		t.wrongf("%s: %v", e.Key, err)
@@ -117,7 +117,7 @@ func (t *truth) pid(b *simBucket, e kv.Entry) {
 
 // claim: a claim is taken from nobody whose incarnation is not over, given back by its
 // holder only, and counts its terms. That of a roster may be taken from a holder that the record names.
-func (t *truth) claim(b *simBucket, e kv.Entry) {
+func (t *simChecker) claim(b *simBucket, e kv.Entry) {
 	r, err := lease.ParseClaim(e)
 	if err != nil {
 		t.wrongf("%s: %v", e.Key, err)
@@ -151,7 +151,7 @@ func (t *truth) claim(b *simBucket, e kv.Entry) {
 
 // believed is called when a process believes in a term: the last renewal that was
 // applied must allow for it.
-func (t *truth) believed(token uint64) {
+func (t *simChecker) believed(token uint64) {
 	n := t.applied[t.terms[token]]
 	if age := time.Since(n.at); age > n.lease {
 		t.wrongf("the term with token %d is believed in %v after the last renewal was applied, with a lease of %v", token, age, n.lease)

@@ -12,8 +12,8 @@ import (
 
 // What happens to messages, each with its share of the storm's probability.
 
-// strikes draws lots, and counts a fault of the kind.
-func (s *simServer) strikes(share float64, kind string) bool {
+// drawsFault draws lots, and counts a fault of the kind.
+func (s *simServer) drawsFault(share float64, kind string) bool {
 	if s.storm == 0 || s.rand.Float64() >= s.storm*share {
 		return false
 	}
@@ -34,20 +34,20 @@ func (s *simServer) late() time.Duration {
 func (s *simServer) transit(m message) {
 	write := m.subject[0] == '$' && m.subject[1] == 'K'
 	switch {
-	case s.strikes(0.12, "request lost"):
-	case s.strikes(0.15, "request late"):
+	case s.drawsFault(0.12, "request lost"):
+	case s.drawsFault(0.15, "request late"):
 		s.after(s.late(), func() { s.serve(m) })
-	case s.strikes(0.12, "request repeated"):
+	case s.drawsFault(0.12, "request repeated"):
 		s.serve(m)
 		s.after(s.late(), func() { s.serve(m) })
-	case write && s.strikes(0.08, "busy"):
+	case write && s.drawsFault(0.08, "busy"):
 		s.reply(m.reply, apiFailure(400, 10164, "wrong last sequence"))
-	case write && s.strikes(0.04, "unavailable"):
+	case write && s.drawsFault(0.04, "unavailable"):
 		s.reply(m.reply, apiFailure(503, 10008, "JetStream system temporarily unavailable"))
-	case write && s.strikes(0.04, "unavailable, and applied"):
+	case write && s.drawsFault(0.04, "unavailable, and applied"):
 		s.serve(message{w: m.w, subject: m.subject, header: m.header, data: m.data})
 		s.reply(m.reply, apiFailure(503, 10008, "JetStream system temporarily unavailable"))
-	case write && s.strikes(0.03, "refused from the past"):
+	case write && s.drawsFault(0.03, "refused from the past"):
 		s.reply(m.reply, wrongLast(1))
 	default:
 		s.serve(m)
@@ -60,10 +60,10 @@ func (s *simServer) reply(to string, data []byte) {
 		return
 	}
 	switch {
-	case s.strikes(0.12, "answer lost"):
-	case s.strikes(0.15, "answer late"):
+	case s.drawsFault(0.12, "answer lost"):
+	case s.drawsFault(0.15, "answer late"):
 		s.after(s.late(), func() { s.route(to, nil, data) })
-	case s.strikes(0.10, "answer repeated"):
+	case s.drawsFault(0.10, "answer repeated"):
 		s.route(to, nil, data)
 		s.after(s.late(), func() { s.route(to, nil, data) })
 	default:
@@ -74,10 +74,10 @@ func (s *simServer) reply(to string, data []byte) {
 // feed repeats a change to who follows it, or not, or later, or twice.
 func (s *simServer) feed(send func()) {
 	switch {
-	case s.strikes(0.25, "change lost"):
-	case s.strikes(0.15, "change late"):
+	case s.drawsFault(0.25, "change lost"):
+	case s.drawsFault(0.15, "change late"):
 		s.after(s.late(), send)
-	case s.strikes(0.10, "change repeated"):
+	case s.drawsFault(0.10, "change repeated"):
 		send()
 		s.after(s.late(), send)
 	default:
@@ -201,7 +201,7 @@ func (s *simServer) count(kind string) {
 	s.faults[kind]++
 }
 
-func (s *simServer) struck() (n int) {
+func (s *simServer) faultCount() (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, c := range s.faults {
@@ -228,11 +228,11 @@ const (
 // nemesis does things until there were enough faults, and returns the moments by which
 // everything had healed.
 func (w *simWorld) nemesis(faults int) (healed []time.Time) {
-	for n := 1; w.s.struck() < faults; n++ {
+	for n := 1; w.s.faultCount() < faults; n++ {
 		w.s.setStorm(0.5 + 0.5*w.rand.Float64())
 		for range 80 {
 			time.Sleep(w.between(100*time.Millisecond, 4*time.Second))
-			w.strike()
+			w.injectFault()
 		}
 		w.heal()
 		if n%2 == 0 {
@@ -269,8 +269,8 @@ func (w *simWorld) between(low, high time.Duration) time.Duration {
 	return low + time.Duration(w.rand.Int64N(int64(high-low)))
 }
 
-// strike does one thing, to a leader more often than not.
-func (w *simWorld) strike() {
+// injectFault does one thing, to a leader more often than not.
+func (w *simWorld) injectFault() {
 	p := w.pick()
 	if w.rand.IntN(3) > 0 {
 		p = w.leader()

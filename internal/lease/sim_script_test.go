@@ -24,8 +24,8 @@ func scripted(t *testing.T, f func(t *testing.T, w *simWorld)) {
 	})
 }
 
-// follow gives the server another script; nil is none.
-func (s *simServer) follow(script func(message) bool) {
+// setScript gives the server another script; nil is none.
+func (s *simServer) setScript(script func(message) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.script = script
@@ -34,7 +34,7 @@ func (s *simServer) follow(script func(message) bool) {
 // open opens the bucket as pid would, over a connection of its own.
 func (w *simWorld) open(t *testing.T, pid string, term time.Duration) *kv.Bucket {
 	t.Helper()
-	nc := natstest.Must(nats.Connect("", nats.InProcessServer(w.s.way())))(t)
+	nc := natstest.Must(nats.Connect("", nats.InProcessServer(w.s.newLink())))(t)
 	t.Cleanup(nc.Close)
 	b := w.bucket(nc, term, simLogger(pid))
 	natstest.Check(t, b.Open(t.Context()))
@@ -87,7 +87,7 @@ func TestSettleWhileTheLeaderChanges(t *testing.T) {
 				s, b := w.s, w.open(t, "a", simLongest)
 				const key = "d.g.x"
 				writes, reads := 0, 0
-				s.follow(func(m message) bool {
+				s.setScript(func(m message) bool {
 					switch {
 					case strings.HasPrefix(m.subject, simKV+key):
 						writes++
@@ -117,7 +117,7 @@ func TestReleaseRefusedByADeposedServer(t *testing.T) {
 		s, a, b := w.s, w.join(t, "a", simLongest), w.join(t, "b", simLongest)
 		g := acquire(t, a, "c.e.x", 0)
 		refused := 0
-		s.follow(func(m message) bool {
+		s.setScript(func(m message) bool {
 			if !strings.HasPrefix(m.subject, simKV+"c.e.x") || !strings.Contains(string(m.data), "released") || refused == 2 {
 				return false
 			}
@@ -143,7 +143,7 @@ func TestRenewalJustBeforeTheMark(t *testing.T) {
 		natstest.Must(a.Claim("c.e.x").AcquireBy(t.Context(), lease.Policy{Lasting: true}))(t)
 		var renewal message
 		marked := false
-		s.follow(func(m message) bool {
+		s.setScript(func(m message) bool {
 			switch {
 			case marked:
 			case m.subject == simKV+"s.a":
@@ -177,7 +177,7 @@ func TestResumesSoonAfterAnElection(t *testing.T) {
 		s, session := w.s, w.join(t, "a", term)
 		first := natstest.Must(session.Held(t.Context()))(t)
 		for i := range time.Duration(50) {
-			s.follow(func(m message) bool {
+			s.setScript(func(m message) bool {
 				if strings.HasPrefix(m.subject, simKV) {
 					s.route(m.reply, noResponders, nil)
 				}
@@ -187,7 +187,7 @@ func TestResumesSoonAfterAnElection(t *testing.T) {
 			if st, _ := session.State(); st.Hold != nil && st.Hold.Valid(0) {
 				t.Fatal("it is held and renews nothing")
 			}
-			s.follow(nil)
+			s.setScript(nil)
 			began := time.Now()
 			hold := natstest.Must(session.Held(within(t, 2*term)))(t)
 			if took := time.Since(began); took > soon || hold.Incarnation != first.Incarnation {
@@ -204,7 +204,7 @@ func TestChallengeAsksNothingInAnOutage(t *testing.T) {
 		a := w.join(t, "a", simShortest)
 		watcher := a.Challenger("b", 7)
 		watcher.See(kv.Entry{Key: "s.b", Rev: 9, Value: []byte(`{"key":"s.b","pid":"b","inc":7,"lease_ms":3000}`), Seen: time.Now()}) // from the feed
-		w.s.follow(func(m message) bool { return true })
+		w.s.setScript(func(m message) bool { return true })
 		time.Sleep(2 * simShortest)
 		began := time.Now()
 		if over, _ := watcher.Challenge(t.Context()); over || time.Since(began) > 0 {
@@ -220,7 +220,7 @@ func TestLateAnswersCount(t *testing.T) {
 	scripted(t, func(t *testing.T, w *simWorld) {
 		const trip = 2200 * time.Millisecond
 		s, a := w.s, w.join(t, "a", simLongest)
-		s.follow(func(m message) bool {
+		s.setScript(func(m message) bool {
 			s.after(trip, func() { s.serve(m) })
 			return true
 		})

@@ -17,14 +17,14 @@ func TestSimulatedServerAnswersAsTheRealOne(t *testing.T) {
 	var want, got []string
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		_, nc := connect(t, s)
-		want = interrogate(t, nc)
+		want = recordReplies(t, nc)
 	})
 	natstest.FakeTime(t, func(t *testing.T) {
 		s := newSimServer(1)
 		defer s.close()
-		nc := natstest.Must(nats.Connect("", nats.InProcessServer(s.way())))(t)
+		nc := natstest.Must(nats.Connect("", nats.InProcessServer(s.newLink())))(t)
 		defer nc.Close()
-		got = interrogate(t, nc)
+		got = recordReplies(t, nc)
 	})
 	for i := range want {
 		if i >= len(got) || got[i] != want[i] {
@@ -36,8 +36,8 @@ func TestSimulatedServerAnswersAsTheRealOne(t *testing.T) {
 	}
 }
 
-// interrogate asks a server everything that sessions and claims rely on.
-func interrogate(t *testing.T, nc *nats.Conn) (said []string) {
+// recordReplies asks a server everything that sessions and claims rely on.
+func recordReplies(t *testing.T, nc *nats.Conn) (said []string) {
 	first := uint64(0)
 	say := func(what string, m *nats.Msg, err error) {
 		var a struct {

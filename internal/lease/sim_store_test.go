@@ -32,12 +32,12 @@ type simServer struct {
 	closed bool
 	down   bool    // takes no connections, and nothing arrives
 	storm  float64 // probability of a fault for each message
-	ways   []*way
+	ways   []*simLink
 	subs   map[string][]*simSub // without wildcards
 	wild   []*simSub
 	bucket *simBucket // nil: there is none
 	faults map[string]int
-	truth  *truth
+	truth  *simChecker
 	// script, if there is one, is asked first what becomes of a request: it reports
 	// whether it has seen to it.
 	script func(m message) bool
@@ -71,12 +71,12 @@ type simSnapshot struct {
 
 func newSimServer(seed uint64) *simServer {
 	return &simServer{
-		rand: rand.New(rand.NewPCG(seed, 1)), subs: map[string][]*simSub{}, faults: map[string]int{}, truth: newTruth(),
+		rand: rand.New(rand.NewPCG(seed, 1)), subs: map[string][]*simSub{}, faults: map[string]int{}, truth: newSimChecker(),
 	}
 }
 
-func (s *simServer) way() *way {
-	y := &way{s: s, up: true, down: true, wires: map[*wire]struct{}{}}
+func (s *simServer) newLink() *simLink {
+	y := &simLink{s: s, up: true, down: true, wires: map[*simConn]struct{}{}}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.ways = append(s.ways, y)
@@ -95,7 +95,7 @@ func (s *simServer) close() {
 	s.wg.Wait()
 }
 
-func (s *simServer) forget(w *wire) {
+func (s *simServer) forget(w *simConn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(w.y.wires, w)
@@ -104,7 +104,7 @@ func (s *simServer) forget(w *wire) {
 	}
 }
 
-func (s *simServer) ping(w *wire) {
+func (s *simServer) ping(w *simConn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if w.y.up && w.y.down && !s.down {
@@ -112,7 +112,7 @@ func (s *simServer) ping(w *wire) {
 	}
 }
 
-func (s *simServer) subscribe(w *wire, subject, sid string) {
+func (s *simServer) subscribe(w *simConn, subject, sid string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	b := &simSub{w, sid, strings.Split(subject, ".")}
@@ -124,13 +124,13 @@ func (s *simServer) subscribe(w *wire, subject, sid string) {
 	s.subs[subject] = append(s.subs[subject], b)
 }
 
-func (s *simServer) unsubscribe(w *wire, sid string) {
+func (s *simServer) unsubscribe(w *simConn, sid string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.drop(w, sid)
 }
 
-func (s *simServer) drop(w *wire, sid string) {
+func (s *simServer) drop(w *simConn, sid string) {
 	b, ok := w.subs[sid]
 	if !ok {
 		return
@@ -215,7 +215,7 @@ func (s *simServer) serve(m message) {
 	case stored:
 		answer = s.put(key, m)
 	default:
-		answer = s.ask(strings.TrimPrefix(m.subject, "$JS.API."), m)
+		answer = s.serveAPI(strings.TrimPrefix(m.subject, "$JS.API."), m)
 	}
 	s.reply(m.reply, answer)
 }
@@ -279,8 +279,8 @@ func (b *simBucket) forget(key string, old simRecord) {
 	b.past[key] = past[max(0, len(past)-6):]
 }
 
-// ask answers the JetStream API.
-func (s *simServer) ask(verb string, m message) []byte {
+// serveAPI answers the JetStream API.
+func (s *simServer) serveAPI(verb string, m message) []byte {
 	b := s.bucket
 	switch {
 	case verb == "INFO":
@@ -350,7 +350,7 @@ func (s *simServer) get(m message) []byte {
 	}
 	key := strings.TrimPrefix(req.Last, simKV)
 	r := s.bucket.read(key)
-	if s.strikes(0.05, "stale read") {
+	if s.drawsFault(0.05, "stale read") {
 		r = s.bucket.stale(key, r)
 	}
 	if r.seq == 0 {

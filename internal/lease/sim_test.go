@@ -82,8 +82,8 @@ func simulate(t *testing.T, seed uint64, faults int) (result simResult) {
 		ctx, stop := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
 		for i := range simCandidates {
-			w.procs[i] = &simProc{way: s.way(), crash: func() {}}
-			wg.Go(func() { w.live(ctx, i, rand.New(rand.NewPCG(seed, uint64(i+3)))) })
+			w.procs[i] = &simProc{way: s.newLink(), crash: func() {}}
+			wg.Go(func() { w.runProcesses(ctx, i, rand.New(rand.NewPCG(seed, uint64(i+3)))) })
 		}
 		leave := w.observer(ctx, &wg)
 		healed := w.nemesis(faults)
@@ -108,7 +108,7 @@ func simulate(t *testing.T, seed uint64, faults int) (result simResult) {
 				t.Errorf("seed %d: %s", seed, wrong)
 			}
 		}
-		result.faults, result.joins, result.kinds, result.ends = s.struck(), w.joins, s.faults, w.ends
+		result.faults, result.joins, result.kinds, result.ends = s.faultCount(), w.joins, s.faults, w.ends
 		result.lost, result.observed, result.buried, result.time = w.ends["lost"], w.observed, s.truth.buried, time.Since(began)
 	})
 	return result
@@ -116,7 +116,7 @@ func simulate(t *testing.T, seed uint64, faults int) (result simResult) {
 
 // first opens the bucket with the longest lease, so that every process may have it.
 func (w *simWorld) first() {
-	nc := natstest.Must(w.connect(w.s.way()))(w.t)
+	nc := natstest.Must(w.connect(w.s.newLink()))(w.t)
 	defer nc.Close()
 	natstest.Check(w.t, w.bucket(nc, simLongest, simLogger("first")).Open(w.t.Context()))
 }
@@ -124,7 +124,7 @@ func (w *simWorld) first() {
 // observer follows the claims over a way of its own, which has no faults but those of
 // the feed and the reads. The function that it returns ends it, after ctx.
 func (w *simWorld) observer(ctx context.Context, wg *sync.WaitGroup) (leave func()) {
-	nc := natstest.Must(w.connect(w.s.way()))(w.t)
+	nc := natstest.Must(w.connect(w.s.newLink()))(w.t)
 	b := w.bucket(nc, simLongest, simLogger("observer"))
 	s := natstest.Must(lease.Start(ctx, b, lease.Config{PID: "observer", Passive: true, Logger: simLogger("observer")}))(w.t)
 	for _, name := range simClaims {

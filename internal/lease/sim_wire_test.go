@@ -20,7 +20,7 @@ var errUnreachable = errors.New("simulated server is unreachable")
 
 // A message is one publish of a client.
 type message struct {
-	w              *wire
+	w              *simConn
 	subject, reply string
 	header         []byte // as on the wire, or nil
 	data           []byte
@@ -36,27 +36,27 @@ func (m message) value(key string) string {
 	return string(value)
 }
 
-// A way is one process's way to the server. It can be cut, in both directions or in
+// A simLink is one process's way to the server. It can be cut, in both directions or in
 // that of the answers only; what is under way then is held, or lost.
-type way struct {
+type simLink struct {
 	s *simServer
 
 	// The server's lock guards the fields below.
 	up, down bool
 	heldUp   []message
 	heldDown []func()
-	wires    map[*wire]struct{}
+	wires    map[*simConn]struct{}
 }
 
 // InProcessConn is [nats.InProcessConnProvider].
-func (y *way) InProcessConn() (net.Conn, error) {
+func (y *simLink) InProcessConn() (net.Conn, error) {
 	y.s.mu.Lock()
 	defer y.s.mu.Unlock()
 	if !y.up || !y.down || y.s.down {
 		return nil, errUnreachable
 	}
 	client, end := net.Pipe()
-	w := &wire{y: y, conn: end, subs: map[string]*simSub{}}
+	w := &simConn{y: y, conn: end, subs: map[string]*simSub{}}
 	w.cond = sync.NewCond(&w.mu)
 	y.wires[w] = struct{}{}
 	y.s.wg.Go(w.read)
@@ -66,7 +66,7 @@ func (y *way) InProcessConn() (net.Conn, error) {
 }
 
 // set cuts and heals. What was held is delivered, unless it is to be lost.
-func (y *way) set(up, down, lose bool) {
+func (y *simLink) set(up, down, lose bool) {
 	y.s.mu.Lock()
 	defer y.s.mu.Unlock()
 	y.up, y.down = up, down
@@ -90,7 +90,7 @@ func (y *way) set(up, down, lose bool) {
 }
 
 // kill closes the connections.
-func (y *way) kill() {
+func (y *simLink) kill() {
 	y.s.mu.Lock()
 	defer y.s.mu.Unlock()
 	for w := range y.wires {
@@ -100,7 +100,7 @@ func (y *way) kill() {
 
 // A simSub is one subscription.
 type simSub struct {
-	w      *wire
+	w      *simConn
 	sid    string
 	tokens []string
 }
@@ -117,9 +117,9 @@ func (b *simSub) matches(tokens []string) bool {
 	return len(b.tokens) == len(tokens)
 }
 
-// A wire is one connection.
-type wire struct {
-	y    *way
+// A simConn is one connection.
+type simConn struct {
+	y    *simLink
 	conn net.Conn
 	subs map[string]*simSub // guarded by the server's lock
 
@@ -130,7 +130,7 @@ type wire struct {
 }
 
 // send queues bytes for the client.
-func (w *wire) send(b ...[]byte) {
+func (w *simConn) send(b ...[]byte) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, part := range b {
@@ -139,7 +139,7 @@ func (w *wire) send(b ...[]byte) {
 	w.cond.Signal()
 }
 
-func (w *wire) close() {
+func (w *simConn) close() {
 	w.mu.Lock()
 	w.closed = true
 	w.cond.Signal()
@@ -148,7 +148,7 @@ func (w *wire) close() {
 }
 
 // drain writes what is queued.
-func (w *wire) drain() {
+func (w *simConn) drain() {
 	for {
 		w.mu.Lock()
 		for len(w.out) == 0 && !w.closed {
@@ -167,7 +167,7 @@ func (w *wire) drain() {
 }
 
 // read serves the client until its connection closes.
-func (w *wire) read() {
+func (w *simConn) read() {
 	defer func() {
 		w.close()
 		w.y.s.forget(w)
@@ -201,7 +201,7 @@ func (w *wire) read() {
 
 // publish reads what follows PUB subject [reply] size, or HPUB subject [reply] header
 // size.
-func (w *wire) publish(r io.Reader, f []string) (m message, err error) {
+func (w *simConn) publish(r io.Reader, f []string) (m message, err error) {
 	numbers := 1
 	if f[0] == "HPUB" {
 		numbers = 2

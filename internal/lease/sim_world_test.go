@@ -55,7 +55,7 @@ type simWorld struct {
 type simProc struct {
 	pid    string
 	host   string // another one for each life
-	way    *way
+	way    *simLink
 	ctx    context.Context // ends with the life
 	crash  context.CancelFunc
 	asleep atomic.Int64 // how long its machine was suspended
@@ -72,9 +72,9 @@ func simLogger(pid string) *slog.Logger {
 	return slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug})).With("proc", pid)
 }
 
-// live runs one PID: it begins again at once whenever a life ends.
-func (w *simWorld) live(ctx context.Context, i int, r *rand.Rand) {
-	y := w.s.way()
+// runProcesses runs one PID: it begins again at once whenever a life ends.
+func (w *simWorld) runProcesses(ctx context.Context, i int, r *rand.Rand) {
+	y := w.s.newLink()
 	for n := 0; ctx.Err() == nil; n++ {
 		if w.quiet.Load() {
 			pause.Backoff(ctx, 3)
@@ -85,7 +85,7 @@ func (w *simWorld) live(ctx context.Context, i int, r *rand.Rand) {
 		w.mu.Lock()
 		w.procs[i] = p
 		w.mu.Unlock()
-		w.life(p, r)
+		w.runProcess(p, r)
 		p.crash()
 		w.s.mu.Lock()
 		w.s.truth.ended[p.host] = true
@@ -94,7 +94,7 @@ func (w *simWorld) live(ctx context.Context, i int, r *rand.Rand) {
 }
 
 // connect dials as a node does, with pings that find a dead connection within a lease.
-func (w *simWorld) connect(y *way) (*nats.Conn, error) {
+func (w *simWorld) connect(y *simLink) (*nats.Conn, error) {
 	return nats.Connect("", nats.InProcessServer(y), nats.ReconnectBufSize(-1), nats.Timeout(time.Second),
 		nats.PingInterval(1250*time.Millisecond), nats.MaxPingsOutstanding(2), nats.MaxReconnects(-1),
 		nats.ReconnectWait(250*time.Millisecond), nats.ReconnectJitter(0, 0))
@@ -118,7 +118,7 @@ func (w *simWorld) bucket(nc *nats.Conn, lease time.Duration, logger *slog.Logge
 	})
 }
 
-func (w *simWorld) life(p *simProc, r *rand.Rand) {
+func (w *simWorld) runProcess(p *simProc, r *rand.Rand) {
 	nc, err := w.connect(p.way)
 	if err != nil {
 		pause.Backoff(p.ctx, 3) // cut off, or the server is down
@@ -151,7 +151,7 @@ func (w *simWorld) life(p *simProc, r *rand.Rand) {
 	w.mu.Lock()
 	w.joins++
 	w.mu.Unlock()
-	if err := w.attend(p, nc, b, session); err != nil {
+	if err := w.serveOpenSignal(p, nc, b, session); err != nil {
 		w.t.Error(err)
 	}
 	var wg sync.WaitGroup
@@ -177,9 +177,9 @@ func (w *simWorld) life(p *simProc, r *rand.Rand) {
 	wg.Wait()
 }
 
-// attend does for a session what a node does: it answers nobody who asks whether it is
+// serveOpenSignal does for a session what a node does: it answers nobody who asks whether it is
 // alone, but looks; and reads again when the connection is back.
-func (w *simWorld) attend(p *simProc, nc *nats.Conn, b *kv.Bucket, s *lease.Session) error {
+func (w *simWorld) serveOpenSignal(p *simProc, nc *nats.Conn, b *kv.Bucket, s *lease.Session) error {
 	nc.SetReconnectHandler(func(*nats.Conn) { s.Poke(); b.Nudge() })
 	_, err := nc.Subscribe(simSignal, func(*nats.Msg) { b.Suspect(); s.Poke() })
 	return err
@@ -237,7 +237,7 @@ func (w *simWorld) lead(p *simProc, g *lease.Grant, name string, policy lease.Po
 	defer cancel()
 	defer context.AfterFunc(g.Context(), cancel)()
 	var wg sync.WaitGroup
-	wg.Go(func() { w.keep(ctx, g, name) })
+	wg.Go(func() { w.writeEntries(ctx, g, name) })
 	tick := time.NewTicker(40 * time.Millisecond) // a margin is more than three times that
 	defer tick.Stop()
 	cause := "resigned"
@@ -275,8 +275,8 @@ func (w *simWorld) lead(p *simProc, g *lease.Grant, name string, policy lease.Po
 	w.ends[cause]++
 }
 
-// keep stores values under the claim's guard, and reads what is there first.
-func (w *simWorld) keep(ctx context.Context, g *lease.Grant, name string) {
+// writeEntries stores values under the claim's guard, and reads what is there first.
+func (w *simWorld) writeEntries(ctx context.Context, g *lease.Grant, name string) {
 	key := lease.KeyEntry(name, "n")
 	if _, err := g.Get(ctx, key); err != nil {
 		return
