@@ -163,7 +163,7 @@ func (l *nemesisLog) check(windows []faultWindow) error {
 	}
 	var messages error
 	l.late, messages = checkMessages(l.records, l.writers, windows)
-	return errors.Join(checkTerms(l.records, buckets), checkHoldings(l.records, l.writers), messages)
+	return errors.Join(checkTerms(l.records, buckets), checkHoldings(l.records, l.writers), checkLocks(l.records, windows), messages)
 }
 
 // faultAt names the faults that were active at a time.
