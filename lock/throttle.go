@@ -13,10 +13,11 @@ const (
 	// maxQueueDelay is how much longer than the fastest recent request a request may take before it counts as slow. It
 	// is a small part of the shortest lease.
 	maxQueueDelay = 50 * time.Millisecond
-	// With one request in flight, a slow one is followed by a pause of cooldownFactor times its excess delay, up to
-	// maxCooldown. That bounds the server's queue even if there are hundreds of nodes.
-	cooldownFactor = 4
-	maxCooldown    = time.Second
+	// Hundreds of nodes can fill the server's queue with one request each. So if the only request in flight exceeds
+	// maxQueueDelay by more than cooldownThreshold, a pause of cooldownFactor times the rest follows, up to maxCooldown.
+	cooldownThreshold = 150 * time.Millisecond
+	cooldownFactor    = 4
+	maxCooldown       = time.Second
 	// baselineTTL is how long the fastest request counts, because the bucket may move to a more distant server.
 	// maxBaseline keeps a lasting overload from being taken for distance.
 	baselineTTL = time.Minute
@@ -67,9 +68,9 @@ func (t *throttle) release(took time.Duration, succeeded bool) {
 	switch excess := took - t.baseline - maxQueueDelay; {
 	case excess > 0 && t.withheld < maxInFlight-1:
 		t.withheld++
-	case excess > 0:
-		time.AfterFunc(min(cooldownFactor*excess, maxCooldown), func() { <-t.sem })
-	case t.withheld > 0 && len(t.sem) == maxInFlight:
+	case excess > cooldownThreshold:
+		time.AfterFunc(min(cooldownFactor*(excess-cooldownThreshold), maxCooldown), func() { <-t.sem })
+	case excess <= 0 && t.withheld > 0 && len(t.sem) == maxInFlight:
 		t.withheld--
 		<-t.sem
 		<-t.sem
