@@ -30,9 +30,10 @@ type Fabric struct {
 	Elections   []Election  `json:"elections"` // in the order of their names
 	Jobs        []Job       `json:"jobs"`      // in the order of their names
 	Limits      []Limit     `json:"limits"`    // in the order of their names
-	Streams     []Stream    `json:"streams"`   // in the order of their groups
-	Groups      []Group     `json:"groups"`    // in the order of their names
-	Mail        []Mail      `json:"mail"`      // in the order of the PIDs; empty if nobody uses mode Durable
+	Locks       Locks       `json:"locks"`
+	Streams     []Stream    `json:"streams"` // in the order of their groups
+	Groups      []Group     `json:"groups"`  // in the order of their names
+	Mail        []Mail      `json:"mail"`    // in the order of the PIDs; empty if nobody uses mode Durable
 	// DeadLetters counts the durable messages that were set aside because no receiver could handle them.
 	DeadLetters int `json:"dead_letters"`
 	// Problems lists what needs attention. The most severe root cause comes first, and each cause is

@@ -129,6 +129,7 @@ func (f *Fabric) checkAssignments(stalled bool) {
 		p, details := Problem{Severity: Critical, Election: e.Name, causedBy: e.Lost}, f.command("history %s", e.Name)
 		switch {
 		case e.Foreign:
+			p.Fix = "stop the program that wrote it, and delete the record as doctor describes"
 			f.addProblem(CodeForeignRecord, p, f.command("doctor"), "the record of election %s was not written by natsfabric", e.Name)
 		case e.Lost == "" || e.Job || e.Seat: // an interrupted job has its own problem, and a free slot is normal
 		case stalled:
@@ -148,7 +149,7 @@ func (f *Fabric) checkMember(m *Member) {
 	p := Problem{Severity: Warning, PID: m.PID}
 	if _, idle := m.Meta[NoWorker]; idle && len(m.Holds) > 0 {
 		p, h := p, m.Holds[0]
-		p.Group, p.Fix = h.Group, "stop that fabric-node balance"+onHost(m.Host)+", or give it a command to run"
+		p.Group, p.Fix = h.Group, "stop that process"+onHost(m.Host)+", or give it a command to run"
 		f.addProblem(CodeGroupMemberIdle, p, f.command("group show %s", h.Group), "%s holds %s of %s, but runs no worker", m.PID, plural(h.Count, "index", "indices"), h.Group)
 	}
 	v := m.Vitals

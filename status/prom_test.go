@@ -19,6 +19,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/gauge"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/wire"
@@ -137,6 +138,7 @@ func TestMonitoringNamesExist(t *testing.T) {
 			}
 		}
 		natstest.Check(t, err)
+		families := slices.Concat(gauge.Process, gauge.FabricWide, gauge.Mail)
 		for _, name := range []string{"alerts.yml", "dashboard.json"} {
 			file := natstest.Must(os.ReadFile(filepath.Join("..", "deploy", "monitoring", name)))(t)
 			if strings.HasSuffix(name, ".json") && !json.Valid(file) {
@@ -147,7 +149,7 @@ func TestMonitoringNamesExist(t *testing.T) {
 				t.Errorf("%s names only %q", name, named)
 			}
 			for _, m := range named {
-				if !strings.Contains(text, "\n"+m+"{") {
+				if !slices.ContainsFunc(families, func(f *gauge.Family) bool { return f.PrometheusName() == m }) {
 					t.Errorf("%s names %s, which no process has", name, m)
 				}
 			}
@@ -183,8 +185,12 @@ func TestSlowAlerts(t *testing.T) {
 		{`job_overdue{job_name="x"}`, "1x5 0x5", ""},
 		{`stream_oldest_seconds{group="x"}`, "0+60x10", "StreamLags"},
 		{`stream_oldest_seconds{group="x"}`, "0+20x10", ""},
-		{`stream_skipped_messages{group="x"}`, "3x5 4x5", "MessagesSkipped"},
-		{`stream_skipped_messages{group="x"}`, "3x10", ""},
+		{`stream_last_auto_skip_timestamp_seconds{group="x"}`, "0x5 300x5", "MessagesSkipped"},
+		{`stream_last_auto_skip_timestamp_seconds{group="x"}`, "300x5 0x5", ""},
+		{`stream_skipped_messages{group="x"}`, "40x4 23 40x5", ""}, // as while partitions move
+		{`election_preemption_loop{election="x"}`, "1x10", "PreemptionLoop"},
+		{`problems_by_code{code="job_name_clash"}`, "1x10", "JobProblem"},
+		{`dead_letters{}`, "1x10", ""}, // older than a day, so not a problem any more
 		{`connected{}`, "1x10", "NobodyReports"},
 	} {
 		file += fmt.Sprintf(`- interval: 1m

@@ -34,12 +34,15 @@ func Read(ctx context.Context, cfg Config) (*Fabric, error) {
 // vitals. A watch passes functions that use its caches.
 func (r *reader) read(ctx context.Context, rosters func(context.Context, *snapshot) error, vitals func(context.Context, *Fabric) error) (*Fabric, error) {
 	var (
-		s      snapshot
-		counts mailCounts
-		err    error
-		wg     sync.WaitGroup
+		s        snapshot
+		counts   mailCounts
+		locks    Locks
+		locksErr error
+		err      error
+		wg       sync.WaitGroup
 	)
 	wg.Go(func() { counts = r.readMail(ctx) })
+	wg.Go(func() { locks, locksErr = r.readLocks(ctx) })
 	wg.Go(func() { err = r.readRecords(ctx, &s, rosters) })
 	wg.Wait()
 	if err != nil {
@@ -50,6 +53,10 @@ func (r *reader) read(ctx context.Context, rosters func(context.Context, *snapsh
 	}
 	f := s.build(r.cfg)
 	counts.addTo(f)
+	f.Locks = locks
+	if locksErr != nil {
+		f.Unread = append(f.Unread, Unread{"locks", locksErr.Error()})
+	}
 	if err := r.addStoredProgress(ctx, f); err != nil {
 		f.Unread = append(f.Unread, Unread{"consumer groups", err.Error()})
 	}

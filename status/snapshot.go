@@ -171,7 +171,7 @@ func (s *snapshot) build(cfg Config) *Fabric {
 	f := &Fabric{
 		Cluster: cfg.Cluster, Env: cfg.Env, Time: s.now.UTC(),
 		Members: []Member{}, Gone: []Departure{}, Elections: []Election{}, Jobs: []Job{},
-		Limits: []Limit{}, Streams: []Stream{}, Groups: []Group{}, Mail: []Mail{}, Problems: []Problem{},
+		Limits: []Limit{}, Locks: Locks{Busiest: []Lock{}}, Streams: []Stream{}, Groups: []Group{}, Mail: []Mail{}, Problems: []Problem{},
 	}
 	if s.members == nil { // no bucket
 		return f

@@ -146,7 +146,7 @@ func (w *watch) run(ctx context.Context, yield func(*Fabric, error) bool) error 
 // coordinator's lease expires, so the watch also polls at that moment. f may be nil.
 func (w *watch) nextPollDelay(f *Fabric) time.Duration {
 	wait := pollInterval
-	if f != nil && len(f.Streams) > 0 {
+	if f != nil && (len(f.Streams) > 0 || f.Locks.Names > 0) {
 		wait = streamPollInterval
 	}
 	if f != nil && f.Coordinator.Current {

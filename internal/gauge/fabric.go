@@ -13,21 +13,30 @@ import (
 // The metrics of the whole fabric. Any process can report them, so they remain available when the processes
 // that they describe are gone.
 var (
-	Readable     = &Family{Name: "status_readable", Help: "1 if this process could read the state of the whole fabric, else 0."}
-	Problems     = &Family{Name: "problems", Help: "Problems that fabric-node status shows, counting only root causes.", Label: "severity"}
-	ProblemCodes = &Family{Name: "problems_by_code", Help: "Problems that fabric-node status shows, including consequences. A code has a sample only while it occurs.", Label: "code"}
-	Stalled      = &Family{Name: "stalled", Help: "1 while NATS does not accept writes, so that no member can renew its lease."}
-	Led          = &Family{Name: "election_led", Help: "1 if the election has a leader, 0 if its leader failed and no candidate has taken over. Absent for jobs and after a resignation.", Label: "election"}
-	Unheld       = &Family{Name: "unheld_indices", Help: "Indices or partitions that no running member holds.", Label: "group"}
-	Reserved     = &Family{Name: "reserved_indices", Help: "Those of the unheld indices or partitions that are reserved for a member that is gone.", Label: "group"}
-	MailWaiting  = &Family{Name: "mail_waiting_messages", Help: "Durable messages waiting for their receivers."}
-	DeadLetters  = &Family{Name: "dead_letters", Help: "Durable messages that no receiver could handle."}
+	Readable       = &Family{Name: "status_readable", Help: "1 if this process could read the state of the whole fabric, else 0."}
+	Problems       = &Family{Name: "problems", Help: "Problems that fabric-node status shows, counting only root causes.", Label: "severity"}
+	ProblemCodes   = &Family{Name: "problems_by_code", Help: "Problems that fabric-node status shows, including consequences. A code has a sample only while it occurs.", Label: "code"}
+	Stalled        = &Family{Name: "stalled", Help: "1 while NATS does not accept writes, so that no member can renew its lease."}
+	Led            = &Family{Name: "election_led", Help: "1 if the election has a leader, 0 if its leader failed and no candidate has taken over. Absent for jobs and after a resignation.", Label: "election"}
+	PreemptionLoop = &Family{Name: "election_preemption_loop", Help: "1 while a preferred candidate keeps taking over and failing. Absent otherwise.", Label: "election"}
+	Unheld         = &Family{Name: "unheld_indices", Help: "Indices or partitions that no running member holds.", Label: "group"}
+	Reserved       = &Family{Name: "reserved_indices", Help: "Those of the unheld indices or partitions that are reserved for a member that is gone.", Label: "group"}
+	MailWaiting    = &Family{Name: "mail_waiting_messages", Help: "Durable messages waiting for their receivers."}
+	DeadLetters    = &Family{Name: "dead_letters", Help: "Durable messages that no receiver could handle."}
 
 	// The label is job_name, because Prometheus reserves the label job.
-	JobSuccess  = &Family{Name: "job_last_success_timestamp", Unit: "seconds", Help: "When the job last succeeded, in Unix time.", Label: "job_name"}
-	JobDuration = &Family{Name: "job_last_duration", Unit: "seconds", Help: "The duration of the job's last completed run.", Label: "job_name"}
-	JobFailed   = &Family{Name: "job_failed", Help: "1 if the last run of the job failed, was abandoned or was missed.", Label: "job_name"}
-	JobOverdue  = &Family{Name: "job_overdue", Help: "1 if the job should have started again by now.", Label: "job_name"}
+	JobSuccess          = &Family{Name: "job_last_success_timestamp", Unit: "seconds", Help: "When the job last succeeded, in Unix time.", Label: "job_name"}
+	JobDuration         = &Family{Name: "job_last_duration", Unit: "seconds", Help: "The duration of the job's last completed run.", Label: "job_name"}
+	JobFailed           = &Family{Name: "job_failed", Help: "1 if the last run of the job failed, was abandoned or was missed.", Label: "job_name"}
+	JobOverdue          = &Family{Name: "job_overdue", Help: "1 if the job should have started again by now.", Label: "job_name"}
+	JobSlow             = &Family{Name: "job_slow", Help: "1 while a run has taken three times as long as the job's median, and at least five minutes longer.", Label: "job_name"}
+	JobHosts            = &Family{Name: "job_hosts", Help: "Processes that follow the job's schedule. Absent if the job has no schedule, or if the number is unknown.", Label: "job_name"}
+	JobScheduleConflict = &Family{Name: "job_schedule_conflict", Help: "1 while the job's hosts disagree on its schedule or time zone.", Label: "job_name"}
+
+	// Locks have no label, because a program may use an unbounded number of names.
+	Locks       = &Family{Name: "locks", Help: "Locks that have a holder or a waiter. Beyond 1000, this includes locks that were released within the last second."}
+	LockHolders = &Family{Name: "lock_holders", Help: "Holders of locks, counted in up to 1000 locks."}
+	LockWaiters = &Family{Name: "lock_waiters", Help: "Callers that wait for a lock, counted in up to 1000 locks."}
 
 	SeatsTaken   = &Family{Name: "seats_taken", Help: "Slots of lead --at-most that are in use.", Label: "limit"}
 	SeatsWaiting = &Family{Name: "seats_waiting", Help: "Processes waiting for a slot of lead --at-most.", Label: "limit"}
@@ -47,7 +56,9 @@ var (
 var (
 	Mail       = []*Family{MailWaiting, DeadLetters}
 	FabricWide = []*Family{
-		Readable, Problems, ProblemCodes, Stalled, Led, Unheld, Reserved, JobSuccess, JobDuration, JobFailed, JobOverdue,
+		Readable, Problems, ProblemCodes, Stalled, Led, PreemptionLoop, Unheld, Reserved,
+		JobSuccess, JobDuration, JobFailed, JobOverdue, JobSlow, JobHosts, JobScheduleConflict,
+		Locks, LockHolders, LockWaiters,
 		SeatsTaken, SeatsWaiting, Behind, Oldest, StuckKeys, Skipped, StreamMembers, Failing, LastSkip, StreamLost, LastLoss,
 	}
 )
@@ -111,6 +122,9 @@ func SamplesOf(f *status.Fabric) (all []Sample) {
 		if !e.Job && !e.Seat && (e.Lost != "" || e.Foreign || e.PID != "" && i < maxElectionSamples) {
 			add(Led, e.Name, boolValue(e.PID != ""))
 		}
+		if e.PreemptionLoop != nil {
+			add(PreemptionLoop, e.Name, 1)
+		}
 	}
 	for _, g := range f.Groups {
 		add(Unheld, g.Name, float64(g.Total-g.Held))
@@ -120,36 +134,63 @@ func SamplesOf(f *status.Fabric) (all []Sample) {
 	for _, m := range f.Mail {
 		waiting += m.Waiting
 	}
-	if !slices.ContainsFunc(f.Unread, func(u status.Unread) bool { return u.Part == "mail" }) {
+	if wasRead(f, "locks") {
+		add(Locks, "", float64(f.Locks.Names+f.Locks.Uncounted))
+		add(LockHolders, "", float64(f.Locks.Held))
+		add(LockWaiters, "", float64(f.Locks.Waiting))
+	}
+	if wasRead(f, "mail") {
 		add(MailWaiting, "", float64(waiting))
 		add(DeadLetters, "", float64(f.DeadLetters))
 	}
 	for _, j := range f.Jobs {
-		if !j.Success.IsZero() {
-			add(JobSuccess, j.Name, unixSeconds(j.Success))
-		}
-		add(JobDuration, j.Name, j.LastTook.Seconds())
-		add(JobFailed, j.Name, boolValue(j.Result.Bad()))
-		add(JobOverdue, j.Name, boolValue(j.Overdue))
+		all = append(all, jobSamples(j)...)
 	}
 	for _, l := range f.Limits {
 		add(SeatsTaken, l.Name, float64(len(l.Seats)))
 		add(SeatsWaiting, l.Name, float64(len(l.Waiting)))
 	}
 	for _, s := range f.Streams {
-		if !s.BehindUnknown {
-			add(Behind, s.Group, float64(s.Behind))
-		}
-		add(Oldest, s.Group, max(f.Time.Sub(cmp.Or(s.Oldest, f.Time)).Seconds(), 0))
-		add(StuckKeys, s.Group, float64(s.StuckKeys))
-		add(Skipped, s.Group, float64(s.Skipped))
-		add(StreamMembers, s.Group, float64(s.Members))
-		add(Failing, s.Group, boolValue(s.Error != nil))
-		add(LastSkip, s.Group, unixSeconds(cmp.Or(s.LastAutoSkip, &status.Stuck{}).Since))
-		add(StreamLost, s.Group, float64(s.Lost))
-		add(LastLoss, s.Group, unixSeconds(s.LastLoss))
+		all = append(all, streamSamples(s, f.Time)...)
 	}
 	return all
+}
+
+func jobSamples(j status.Job) (all []Sample) {
+	add := func(f *Family, v float64) { all = append(all, Sample{f, j.Name, v}) }
+	if !j.Success.IsZero() {
+		add(JobSuccess, unixSeconds(j.Success))
+	}
+	add(JobDuration, j.LastTook.Seconds())
+	add(JobFailed, boolValue(j.Result.Bad()))
+	add(JobOverdue, boolValue(j.Overdue))
+	add(JobSlow, boolValue(j.Slow))
+	add(JobScheduleConflict, boolValue(j.ScheduleConflict))
+	if len(j.Hosts) > 0 || j.NoHost {
+		add(JobHosts, float64(len(j.Hosts)))
+	}
+	return all
+}
+
+func streamSamples(s status.Stream, now time.Time) (all []Sample) {
+	add := func(f *Family, v float64) { all = append(all, Sample{f, s.Group, v}) }
+	if !s.BehindUnknown {
+		add(Behind, float64(s.Behind))
+	}
+	add(Oldest, max(now.Sub(cmp.Or(s.Oldest, now)).Seconds(), 0))
+	add(StuckKeys, float64(s.StuckKeys))
+	add(Skipped, float64(s.Skipped))
+	add(StreamMembers, float64(s.Members))
+	add(Failing, boolValue(s.Error != nil))
+	add(LastSkip, unixSeconds(cmp.Or(s.LastAutoSkip, &status.Stuck{}).Since))
+	add(StreamLost, float64(s.Lost))
+	add(LastLoss, unixSeconds(s.LastLoss))
+	return all
+}
+
+// wasRead reports whether a part of f could be read.
+func wasRead(f *status.Fabric, part string) bool {
+	return !slices.ContainsFunc(f.Unread, func(u status.Unread) bool { return u.Part == part })
 }
 
 // unixSeconds returns t in Unix time, or 0 if t is zero.

@@ -22,6 +22,18 @@ type Family struct {
 	Counter bool   // the value only grows
 }
 
+// PrometheusName returns the name with the prefix and the suffixes that Prometheus recommends.
+func (f *Family) PrometheusName() string {
+	name := "natsfabric_" + f.Name
+	if f.Unit != "" {
+		name += "_" + f.Unit
+	}
+	if f.Counter {
+		name += "_total"
+	}
+	return name
+}
+
 // The metrics of one process. In Prometheus, every name has the prefix natsfabric_ and the label fabric.
 var (
 	Connected     = &Family{Name: "connected", Help: "1 while the process is connected to NATS, else 0."}

@@ -171,6 +171,7 @@ func (w *Watcher) At(ctx context.Context, moment time.Time) (*status.Fabric, err
 		if !f.Time.After(moment) {
 			then := *f
 			then.Time, then.Mail, then.Problems, then.DeadLetters = moment, []status.Mail{}, []status.Problem{}, 0
+			then.Locks = status.Locks{Busiest: []status.Lock{}}
 			then.Members = slices.Clone(f.Members)
 			for i := range then.Members {
 				then.Members[i].Vitals, then.Members[i].Silent, then.Members[i].Mail = nil, false, 0

@@ -27,7 +27,7 @@ func Handler(node *fabric.Node, more ...prometheus.Collector) http.Handler {
 }
 
 // Fabric collects the state of the whole fabric from [status.Read]: problems, elections, groups, jobs,
-// streams and durable messages. Any process can report these, so an alert fires even if the affected
+// streams, locks and durable messages. Any process can report these, so an alert fires even if the affected
 // processes are gone.
 //
 // Each scrape reads from NATS, with a timeout of 3 s. To limit the load on the server in a fabric of more
@@ -77,21 +77,9 @@ func newCollector(families []*gauge.Family, fixed prometheus.Labels, read func()
 		if f.Label != "" {
 			labels = append(labels, f.Label)
 		}
-		c.descs[f] = prometheus.NewDesc(metricName(f), f.Help, labels, fixed)
+		c.descs[f] = prometheus.NewDesc(f.PrometheusName(), f.Help, labels, fixed)
 	}
 	return c
-}
-
-// metricName returns the family's name with the prefix and suffixes that Prometheus recommends.
-func metricName(f *gauge.Family) string {
-	name := prometheus.BuildFQName("natsfabric", "", f.Name)
-	if f.Unit != "" {
-		name += "_" + f.Unit
-	}
-	if f.Counter {
-		name += "_total"
-	}
-	return name
 }
 
 func (c *collector) Describe(descs chan<- *prometheus.Desc) {

@@ -259,6 +259,9 @@ func (p *Page) serveText(w http.ResponseWriter, r *http.Request) {
 		}
 		fmt.Fprintf(t, "%s\t%s behind in %s, %d stuck\n", s.Group, behind, stripControls(s.Name), s.StuckKeys)
 	}
+	for _, l := range f.Locks.Busiest {
+		fmt.Fprintf(t, "lock %s\t%d of %d held, %d waiting\n", stripControls(l.Name), l.Held, l.Limit, l.Waiting)
+	}
 	for _, g := range f.Groups {
 		fmt.Fprintf(t, "%s\t%d of %d held\n", g.Name, g.Held, g.Total)
 	}

@@ -1,6 +1,6 @@
-// The tables of jobs, consumer groups and members.
+// The tables of jobs, consumer groups, locks and members.
 
-const maxListedStuckKeys = 5, maxListedDepartures = 8
+const maxListedStuckKeys = 5, maxListedLocks = 8, maxListedDepartures = 8
 
 // renderTable fills a table, and hides its section if there are no rows.
 function renderTable(id, rows) {
@@ -56,6 +56,19 @@ const consumerRows = f => (f.streams ?? []).flatMap(s => [
     isolated(k.key), `: message ${k.seq}, ${plural(k.attempts, 'attempt')} in ${formatAge(k.since) || formatDuration(0)}`,
     k.failure ? ': ' : '', isolated(k.failure))),
 ])
+
+function renderLocks({ locks }) {
+  const listed = locks.busiest.slice(0, maxListedLocks), names = locks.names + (locks.uncounted ?? 0)
+  const row = l => keyed(el('tr', '',
+    td('lock', withProps(isolated(l.name), { title: escapeControls(l.name) })),
+    td('', el('span', 'seats', ...l.holders.map(h => memberLabel(h.pid)), l.limit > 1 ? el('span', 'soft', `${l.held} of ${l.limit}`) : '')),
+    td('wide tight', formatAge(l.holders[0]?.since)),
+    td('num', formatNumber(l.waiting)),
+    td('wide', l.next.length ? memberLabel(l.next[0]) : '')), l.name)
+  renderTable('locks', listed.map(row))
+  $('lock-totals').textContent = `${formatNumber(names)} in use, ${plural(locks.waiting, 'waiter')}` +
+    (names > listed.length ? `; the ${listed.length} busiest are listed` : '')
+}
 
 const metaText = m => Object.entries(m.meta ?? {}).map(([key, value]) => `${key}=${value}`).join(' ')
 

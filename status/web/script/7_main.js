@@ -16,6 +16,7 @@ function render() {
   renderLeadersAndGroups(f)
   renderTable('jobs', jobRows(f))
   renderTable('streams', consumerRows(f))
+  renderLocks(f)
   renderTimeline()
   renderLog()
   patchChildren($('rows'), memberRows(f))

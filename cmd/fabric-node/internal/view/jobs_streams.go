@@ -137,6 +137,9 @@ func workloadLines(f *status.Fabric, width, most int) (lines []string) {
 	for _, l := range f.Limits {
 		add(l.Name, "%d of %d slots in use, %d waiting", len(l.Seats), l.AtMost, len(l.Waiting))
 	}
+	if l := f.Locks; l.Names > 0 {
+		add("locks", "%d in use, %s", l.Names+l.Uncounted, screen.Plural(l.Waiting, "waiter"))
+	}
 	for _, j := range jobsByUrgency(f.Jobs) {
 		last := j.Outcome()
 		if !j.Began.IsZero() {
