@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -21,45 +22,49 @@ import (
 	"github.com/natsfabric/natsfabric/status"
 )
 
-// A trouble is something that befalls a fabric in which web-1 leads billing, and web-1 and web-2 share the group default.
+// A trouble is a fault in a fabric in which web-1 leads billing, and web-1 and web-2 share the group default.
 type trouble struct {
 	name  string
-	often bool // CI runs it, and not only the night
-	setup func(n *night, o *server.Options)
-	begin func(n *night) (mend func()) // mend may be nil
+	often bool // it runs in CI, and not only in the nightly tests
+	setup func(n *troubleFabric, o *server.Options)
+	begin func(n *troubleFabric) (fix func()) // fix does what an operator does by hand; it may be nil
 
 	problems string // matches all problems of status and of the page, as problemLine has them; "away" if nothing can be read
 	doctor   int    // its exit code
 	finding  string // matches its output; default: the first cause
 	alerts   string // those that fire after ten minutes, without their prefix, in the order of their names
-	history  string // matches the history from the beginning of the trouble on, when it is mended
+	history  string // matches the history from the beginning of the trouble on, after the fix
 	leader   string // who led billing while it lasted
+
+	advised bool // after fix, the commands that the problems advise must be run to clear them
+	stays   bool // the problem is not expected to clear
 }
 
 const orphaned = ` > billing has had no leader since web-1 failed$`
 
-var troubles = append([]trouble{{
-	name: "nothing", begin: func(*night) func() { return nil }, problems: `^$`, leader: "web-1", finding: "no problem",
+var troubles = slices.Concat([]trouble{{
+	name: "nothing", begin: func(*troubleFabric) func() { return nil }, problems: `^$`, leader: "web-1", finding: "no problem",
 }, {
 	name: "killed leader", often: true,
-	begin:    func(n *night) func() { n.signal("web-1", syscall.SIGKILL); return nil },
+	begin:    func(n *troubleFabric) func() { n.signal("web-1", syscall.SIGKILL); return nil },
 	problems: `^web-1 failed on \S+ \w+ ago and has not rejoined` + orphaned, doctor: 2, alerts: "NobodyLeads",
-	history: `web-1 failed: .*\nbilling has no leader: web-1 failed`,
+	history: `web-1 failed: .*\nbilling has no leader: web-1 failed`, advised: true,
 }, {
 	name: "killed leader with a successor",
-	begin: func(n *night) func() {
+	begin: func(n *troubleFabric) func() {
 		n.member("web-3", n.url("u"), "--elect", "billing")
+		time.Sleep(troubleLease) // otherwise web-3 would count as the replacement of web-1
 		n.signal("web-1", syscall.SIGKILL)
 		return nil
 	},
-	problems: `^web-1 failed on \S+ \w+ ago and has not rejoined$`, doctor: 1, history: `web-3 leads billing, term 2, after web-1`, leader: "web-3",
+	problems: `^web-1 failed on \S+ \w+ ago and has not rejoined$`, doctor: 1, history: `web-3 leads billing, term 2, after web-1`, leader: "web-3", advised: true,
 }, {
 	name:     "leader that leaves",
-	begin:    func(n *night) func() { n.signal("web-1", syscall.SIGTERM); return nil },
+	begin:    func(n *troubleFabric) func() { n.signal("web-1", syscall.SIGTERM); return nil },
 	problems: `^$`, finding: "no problem", history: `billing has no leader: web-1 (resigned|left)`,
 }, {
 	name: "stopped leader",
-	begin: func(n *night) func() {
+	begin: func(n *troubleFabric) func() {
 		n.signal("web-1", syscall.SIGSTOP)
 		return func() { n.signal("web-1", syscall.SIGCONT) }
 	},
@@ -67,34 +72,34 @@ var troubles = append([]trouble{{
 	history: `(?s)web-1 had no lease for .*billing has no leader.*web-1 leads billing, term 2`,
 }, {
 	name:     "leader that is cut off",
-	begin:    func(n *night) func() { n.way.Cut(); return n.way.Heal },
+	begin:    func(n *troubleFabric) func() { n.way.Cut(); return n.way.Heal },
 	problems: `^web-1 failed [^>]*` + orphaned, doctor: 2, alerts: "NobodyLeads NotConnected",
 	history: `(?s)web-1 had no lease for \d+ \w+: no connection to NATS.*billing has no leader.*web-1 leads billing, term 2`,
 }, {
 	name: "all killed",
-	begin: func(n *night) func() {
+	begin: func(n *troubleFabric) func() {
 		n.page = n.start("web", "web", "-s", n.url("u"))
 		n.signal("web-1", syscall.SIGKILL)
 		n.signal("web-2", syscall.SIGKILL)
 		return nil
 	},
-	problems: `^the fabric has no members left > billing has no leader .* > 4 of the 4 indices .* > web-\d failed .* > web-\d failed `, doctor: 2,
-	alerts: "IndexNotHeld NobodyLeads", history: `billing has no leader: web-1 failed`,
+	problems: `^the fabric has no members left > billing has had no leader .* > 4 of the 4 indices .* > web-\d failed .* > web-\d failed `, doctor: 2,
+	alerts: "IndexNotHeld NobodyLeads", history: `billing has no leader: web-1 failed`, advised: true,
 }, {
 	name: "server away", often: true,
-	begin:    func(n *night) func() { n.s.Stop(); return n.s.Start },
+	begin:    func(n *troubleFabric) func() { n.s.Stop(); return n.s.Start },
 	problems: "away", doctor: 2, finding: `critical +connection`, alerts: "NotConnected",
 	history: `(?s)2 members had no lease for \d+ \w+: NATS was unreachable\nbilling has no leader: the lease of web-1 expired.*web-1 leads billing, term 2`,
 }, {
 	name: "full disk", often: true,
-	setup: func(n *night, o *server.Options) {
+	setup: func(n *troubleFabric, o *server.Options) {
 		if err := syscall.Mount("tmpfs", o.StoreDir, "tmpfs", 0, "size=64m"); err != nil {
 			n.t.Skip("cannot mount a small disk: run as root:", err)
 		}
 		dir := o.StoreDir
 		n.t.Cleanup(func() { syscall.Unmount(dir, syscall.MNT_DETACH) })
 	},
-	begin: func(n *night) func() {
+	begin: func(n *troubleFabric) func() {
 		filler := filepath.Join(n.s.StoreDir(), "filler")
 		if err := os.WriteFile(filler, make([]byte, 64<<20), 0o600); !errors.Is(err, syscall.ENOSPC) {
 			n.t.Fatalf("the disk is not full: %v", err)
@@ -108,8 +113,8 @@ var troubles = append([]trouble{{
 	alerts: "TakesNoWrites", history: `(?s)2 members had no lease for .*full disk\nbilling has no leader: the lease of web-1 expired`,
 }, {
 	name:  "storage limit",
-	setup: func(_ *night, o *server.Options) { o.JetStreamMaxStore = 8 << 20 },
-	begin: func(n *night) func() {
+	setup: func(_ *troubleFabric, o *server.Options) { o.JetStreamMaxStore = 8 << 20 },
+	begin: func(n *troubleFabric) func() {
 		js := n.stream("other")
 		for _, size := range []int{500_000, 5000, 50} {
 			for err := error(nil); err == nil; {
@@ -119,10 +124,10 @@ var troubles = append([]trouble{{
 		return func() { js.DeleteStream(n.t.Context(), "other") }
 	},
 	problems: `^NATS does not accept writes: JetStream has reached a storage limit > 2 members`, doctor: 2, alerts: "TakesNoWrites",
-	history: `2 members had no lease for .*limit of its storage\nbilling has no leader`,
+	history: `2 members had no lease for .*a storage limit\nbilling has no leader`,
 }, {
 	name: "no permission",
-	begin: func(n *night) func() {
+	begin: func(n *troubleFabric) func() {
 		deny := func(subjects ...string) {
 			n.s.Tune(func(o *server.Options) {
 				o.Users = []*server.User{{Username: "u", Password: "p"},
@@ -133,11 +138,11 @@ var troubles = append([]trouble{{
 		deny("$KV.>")
 		return func() { deny() }
 	},
-	problems: `^web-1 on \S+ has had no lease for \w+: the server does not permit its writes` + orphaned, doctor: 2, alerts: "NobodyLeads RenewalsLate",
+	problems: `^web-1 on \S+ has had no lease for \w+: NATS denies its writes` + orphaned, doctor: 2, alerts: "NobodyLeads RenewalsLate",
 	history: `(?s)web-1 failed.*billing has no leader.*web-1 leads billing, term \d`,
 }, {
 	name: "two fabrics of one name",
-	begin: func(n *night) func() {
+	begin: func(n *troubleFabric) func() {
 		other := natstest.Start(n.t).URL()
 		n.member("web-3", other, "--elect", "billing")
 		n.also = "," + other
@@ -146,7 +151,7 @@ var troubles = append([]trouble{{
 	problems: `^$`, doctor: 2, finding: `two fabrics`, alerts: "TwoLeaders", leader: "web-1",
 }, {
 	name: "lost bucket",
-	begin: func(n *night) func() {
+	begin: func(n *troubleFabric) func() {
 		natstest.DeleteStream(n.t, n.jetStream(), "KV_fab_shop_production")
 		n.until("history", `(?s)the bucket was lost.*web-1 leads billing`, n.history)
 		return nil
@@ -154,68 +159,97 @@ var troubles = append([]trouble{{
 	problems: `^$`, finding: "no problem", history: `(?s)the bucket was lost.*web-1 leads billing`, leader: "web-1",
 }, {
 	name: "slow link",
-	begin: func(n *night) func() {
+	begin: func(n *troubleFabric) func() {
 		far := natstest.NewProxy(n.t, n.host, 1)
 		far.Delay(300 * time.Millisecond)
 		n.member("far", "nats://u:p@"+far.Addr(), "--ttl", "5s", "--timeout", "1m")
 		n.until("status", `(?m)^far +0% `, func() string { _, out, _ := runCLI(n.t, n.args("status")...); return out })
 		return nil
 	},
-	problems: `^(far renews its lease late)?$`, doctor: -1, alerts: "*", history: "far joined", leader: "web-1",
+	problems: `^(far renews its lease late)?$`, doctor: -1, alerts: "*", stays: true, history: "far joined", leader: "web-1",
 }, {
-	name:     "clocks apart",
-	begin:    func(n *night) func() { host := n.host; n.host = n.yearBehind(); return func() { n.host = host } },
+	name: "clocks apart",
+	begin: func(n *troubleFabric) func() {
+		host := n.host
+		n.host = n.yearBehind()
+		return func() { n.host = host }
+	},
 	problems: `^$`, doctor: 1, finding: `warning +clock +this machine's clock is \S+ ahead of the server's`, leader: "web-1",
 }, {
 	name: "foreign record",
-	begin: func(n *night) func() {
+	begin: func(n *troubleFabric) func() {
 		natstest.Must(n.jetStream().Publish(n.t.Context(), "$KV.fab_shop_production.c.e.reports", []byte("mine")))(n.t)
-		return nil
+		return func() {
+			natstest.Check(n.t, must(n.jetStream().KeyValue(n.t.Context(), "fab_shop_production")).Delete(n.t.Context(), "c.e.reports"))
+		}
 	},
-	problems: `^the record of election reports is not the fabric's$`, doctor: 2, alerts: "NobodyLeads", leader: "web-1",
+	problems: `^the record of election reports was not written by natsfabric$`, doctor: 2, alerts: "NobodyLeads", leader: "web-1",
 }, {
 	name: "index without a worker",
-	begin: func(n *night) func() {
+	begin: func(n *troubleFabric) func() {
 		n.start("look", "balance", "-i", "look", "-s", n.url("u"))
 		n.until("balance", `(?s)nobody works.*to only watch: fabric-node group watch default`, n.procs["look"].log.String)
-		return nil
+		return func() { n.stopProcess("look") }
 	},
-	problems: `^look holds 1 index of default, and has no worker$`, doctor: 1, history: `look joined`, leader: "web-1",
+	problems: `^look holds 1 index of default, but runs no worker$`, doctor: 1, history: `look joined`, leader: "web-1",
 }, {
 	name: "dead letter",
-	begin: func(n *night) func() {
+	begin: func(n *troubleFabric) func() {
 		node := joinShop(n.t, n.url("u"), "picky", func(c *fabric.Config) { c.Mailbox = fabric.Mailbox{On: true, Attempts: 1} })
-		go node.Handle(n.t.Context(), 1, func(context.Context, *fabric.Message) ([]byte, error) { return nil, errors.New("no") })
+		var fixed atomic.Bool
+		go node.Handle(n.t.Context(), 1, func(context.Context, *fabric.Message) ([]byte, error) {
+			if !fixed.Load() {
+				return nil, errors.New("no")
+			}
+			return nil, nil
+		})
 		n.do(0, "send", "picky", "--mode", "durable", "x")
-		return nil
+		return func() { fixed.Store(true) }
 	},
-	problems: `^dead letters, .*: 1, `, doctor: 1, alerts: "DeadLetters", leader: "web-1",
+	problems: `^1 durable message could not be handled`, advised: true, doctor: 1, alerts: "DeadLetters", leader: "web-1",
 }, {
 	name: "mail for nobody",
-	begin: func(n *night) func() {
+	begin: func(n *troubleFabric) func() {
 		n.member("web-3", n.url("u"), "--mailbox")
 		n.do(0, "send", "absent", "--mode", "durable", "x")
 		return nil
 	},
-	problems: `^durable messages wait for absent, which is not here: 1$`, doctor: 1, leader: "web-1",
+	problems: `^1 durable message is waiting for absent, which is not a member$`, advised: true, doctor: 1, leader: "web-1",
 }, {
-	name: "stuck key",
-	begin: func(n *night) func() {
-		natstest.Must(n.stream("ORDERS").Publish(n.t.Context(), "ORDERS.ann", nil))(n.t)
-		n.start("bills", "consume", "ORDERS", "-i", "bills", "--key-token", "2", "-s", n.url("u"), "--", "sh", "-c", "exit 3")
+	name: "replaced pod", often: true,
+	begin: func(n *troubleFabric) func() {
+		n.member("pod-a", n.url("u"))
+		time.Sleep(troubleLease) // so that it has renewed its lease
+		n.signal("pod-a", syscall.SIGKILL)
+		return func() { n.member("pod-b", n.url("u")) }
+	},
+	problems: `^pod-a failed on \S+ \d+s ago and has not rejoined$`, doctor: 1, history: `(?s)pod-a failed.*pod-b joined`, leader: "web-1",
+}, {
+	name: "reserved index",
+	begin: func(n *troubleFabric) func() {
+		for _, pid := range []string{"0", "1"} {
+			n.start(pid, "balance", "-p", "shards", "-i", pid, "--rejoin", "10m", "-s", n.url("u"), "--", "sleep", "1000")
+			untilPrinted(n.t, `(?m)^`+pid+` +shards `, n.args("status")...)
+		}
+		n.stopProcess("1")
 		return nil
 	},
-	problems: `^group ORDERS is stuck at message 1 of ORDERS: key ann, \d+ attempts in \w+, the last with exit code 3$`, doctor: 1, alerts: "KeysStuck", leader: "web-1",
+	problems: `^shards has 1 of 2 indices idle, reserved for the former member 1$`, doctor: 1, alerts: "IndexReserved", leader: "web-1", advised: true,
+}, {
+	name:     "election that was used once",
+	begin:    func(n *troubleFabric) func() { n.do(0, "lead", "migrate", "--wait", "0s", "--", "true"); return nil },
+	problems: `^$`, finding: "no problem", leader: "web-1",
 }, {
 	name: "failed job", often: true,
-	begin: func(n *night) func() {
+	begin: func(n *troubleFabric) func() {
 		n.do(4, "lead", "nightly", "-i", "host-a", "--once", "1h", "--", "sh", "-c", "exit 4")
 		return nil
 	},
-	problems: `^nightly failed on \S+ \w+ ago with exit code 4$`, doctor: 1, alerts: "JobFailed", history: `(?m)^nightly failed on host-a with exit code 4$`, leader: "web-1",
-}}, jobTroubles...)
+	problems: `^nightly failed on \S+ \w+ ago with exit code 4$`, doctor: 1, alerts: "JobFailed", advised: true, history: `(?m)^nightly failed on host-a with exit code 4$`, leader: "web-1",
+}}, jobTroubles, consumerTroubles)
 
-// TestTroubles compares what status, the page, doctor, the alerts and the history say with what was done.
+// TestTroubles causes each trouble, and checks what status, the dashboard, doctor, the alerts and the history say. It then
+// follows their advice, and checks that the problems clear.
 func TestTroubles(t *testing.T) {
 	natstest.Slow(t)
 	type kept struct {
@@ -234,8 +268,8 @@ func TestTroubles(t *testing.T) {
 				t.Parallel()
 				turns <- struct{}{}
 				defer func() { <-turns }()
-				n := newNight(t, tr.setup)
-				moment := n.suffer(tr)
+				n := newTroubleFabric(t, tr.setup)
+				moment := n.exercise(tr)
 				n.end()
 				store := filepath.Join(dir, fmt.Sprint(i))
 				natstest.Check(t, os.CopyFS(store, os.DirFS(n.s.StoreDir())))
@@ -258,11 +292,11 @@ func TestTroubles(t *testing.T) {
 	}
 }
 
-// suffer begins a trouble, asks all tools, mends it, and returns a moment in which it lasted.
-func (n *night) suffer(tr trouble) (moment time.Time) {
+// exercise begins a trouble, checks all tools, fixes it, and returns a moment in which it lasted.
+func (n *troubleFabric) exercise(tr trouble) (moment time.Time) {
 	n.pageData() // the page is open already
 	n.since = time.Now()
-	mend := tr.begin(n)
+	fix := tr.begin(n)
 	began := time.Now()
 	n.until("status", tr.problems, n.status)
 	first := time.Since(began)
@@ -285,8 +319,14 @@ func (n *night) suffer(tr trouble) (moment time.Time) {
 		})
 	}
 	n.alerts(tr.alerts)
-	if mend != nil {
-		mend()
+	if fix != nil {
+		fix()
+	}
+	if tr.advised {
+		n.followAdvice()
+	}
+	if !tr.stays {
+		n.until("status, after the fix", `^$`, n.status)
 	}
 	n.until("history", tr.history, n.history)
 	n.until("history --at", "^"+tr.leader+"$", func() string {
@@ -307,9 +347,9 @@ func leaderOfBilling(f *status.Fabric) string {
 	return "no such election"
 }
 
-func (n *night) jetStream() jetstream.JetStream { return jetStreamAt(n.t, n.url("u")) }
+func (n *troubleFabric) jetStream() jetstream.JetStream { return jetStreamAt(n.t, n.url("u")) }
 
-func (n *night) stream(name string) jetstream.JetStream {
+func (n *troubleFabric) stream(name string) jetstream.JetStream {
 	js := n.jetStream()
 	natstest.CreateStream(n.t, js, jetstream.StreamConfig{Name: name, Subjects: []string{name + ".>"}})
 	return js

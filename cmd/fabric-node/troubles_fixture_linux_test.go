@@ -24,27 +24,27 @@ import (
 
 const troubleLease = 4 * time.Second
 
-// A night is a server with the fabric "shop", its processes, and the tools that an operator asks.
-type night struct {
+// A troubleFabric is a server with the fabric "shop", its processes, and the tools that an operator uses.
+type troubleFabric struct {
 	t     *testing.T
 	s     *natstest.Server
 	host  string          // the server's address
 	way   *natstest.Proxy // of web-1 to the server
-	procs map[string]*nightProcess
+	procs map[string]*troubleProcess
 	page  string    // the address of the page
 	login string    // a context with the admin's password
 	also  string    // other servers that doctor is given, each behind a comma
 	since time.Time // when the trouble began
 }
 
-type nightProcess struct {
+type troubleProcess struct {
 	*proc
 	http string // empty while it cannot answer
 	at   string
 }
 
-func newNight(t *testing.T, setup func(*night, *server.Options)) *night {
-	n := &night{t: t, procs: map[string]*nightProcess{}, login: tempFile(t, "admin.json", `{"user":"u","password":"p"}`)}
+func newTroubleFabric(t *testing.T, setup func(*troubleFabric, *server.Options)) *troubleFabric {
+	n := &troubleFabric{t: t, procs: map[string]*troubleProcess{}, login: tempFile(t, "admin.json", `{"user":"u","password":"p"}`)}
 	o := server.Options{StoreDir: t.TempDir(), JetStreamMaxStore: 1 << 30}
 	if setup != nil {
 		setup(n, &o)
@@ -62,35 +62,35 @@ func newNight(t *testing.T, setup func(*night, *server.Options)) *night {
 	return n
 }
 
-func (n *night) url(user string) string { return "nats://" + user + ":p@" + n.host }
+func (n *troubleFabric) url(user string) string { return "nats://" + user + ":p@" + n.host }
 
 // args returns a command line of the admin.
-func (n *night) args(command string, rest ...string) []string {
+func (n *troubleFabric) args(command string, rest ...string) []string {
 	return append([]string{command, "-k", "shop", "-s", n.url("u")}, rest...)
 }
 
-func (n *night) do(want int, verb string, rest ...string) {
+func (n *troubleFabric) do(want int, verb string, rest ...string) {
 	n.t.Helper()
 	command(n.t, n.args(verb, rest...)...).start().exits(want)
 }
 
 // start starts a process, and returns the address of its page.
-func (n *night) start(name, verb string, rest ...string) string {
+func (n *troubleFabric) start(name, verb string, rest ...string) string {
 	n.t.Helper()
 	p := command(n.t, append([]string{verb, "-k", "shop", "--http", "127.0.0.1:0", "--ttl", troubleLease.String()}, rest...)...).start()
 	at := p.front()
-	n.procs[name] = &nightProcess{p, at, at}
+	n.procs[name] = &troubleProcess{p, at, at}
 	return at
 }
 
-func (n *night) member(pid, url string, rest ...string) string {
+func (n *troubleFabric) member(pid, url string, rest ...string) string {
 	n.t.Helper()
 	at := n.start(pid, "run", append([]string{"-i", pid, "-s", url}, rest...)...)
 	becomes(n.t, at+"/readyz", 200)
 	return at
 }
 
-func (n *night) signal(name string, sig syscall.Signal) {
+func (n *troubleFabric) signal(name string, sig syscall.Signal) {
 	p := n.procs[name]
 	if p.http = ""; sig == syscall.SIGCONT {
 		p.http = p.at
@@ -99,7 +99,7 @@ func (n *night) signal(name string, sig syscall.Signal) {
 }
 
 // end kills the processes, and stops the server.
-func (n *night) end() {
+func (n *troubleFabric) end() {
 	for _, p := range n.procs {
 		p.kill()
 	}
@@ -107,7 +107,7 @@ func (n *night) end() {
 }
 
 // yearBehind returns the address of a way to the server on which the times in its answers are a year earlier.
-func (n *night) yearBehind() string {
+func (n *troubleFabric) yearBehind() string {
 
 	host, year := n.host, time.Now().UTC().Year()
 	return listener(n.t, func(client net.Conn) {
@@ -126,7 +126,7 @@ func (n *night) yearBehind() string {
 }
 
 // until waits until what a tool says matches a pattern.
-func (n *night) until(tool, pattern string, says func() string) {
+func (n *troubleFabric) until(tool, pattern string, says func() string) {
 	n.t.Helper()
 	n.t.Log("asks", tool)
 	until(n.t, pattern, says)
@@ -148,7 +148,7 @@ func problemLine(data string) string {
 	return strings.Join(causes, " | ")
 }
 
-func (n *night) status() string {
+func (n *troubleFabric) status() string {
 	code, out, _ := runCLI(n.t, n.args("status", "-o", "json")...)
 	if code == 3 {
 		return "away"
@@ -156,8 +156,53 @@ func (n *night) status() string {
 	return problemLine(out)
 }
 
+// advisedCommand returns the first problem whose fix ends with a command, and the arguments of that command.
+func (n *troubleFabric) advisedCommand() (status.Problem, []string) {
+	for _, p := range n.problems() {
+		if _, line, ok := strings.Cut(p.Fix, ": fabric-node "); ok {
+			return p, strings.Fields(line)
+		}
+	}
+	return status.Problem{}, nil
+}
+
+func (n *troubleFabric) problems() []status.Problem {
+	var f status.Fabric
+	_, out, errs := runCLI(n.t, n.args("status", "-o", "json")...)
+	if err := json.Unmarshal([]byte(out), &f); err != nil {
+		n.t.Fatalf("status: %v\n%s", err, errs)
+	}
+	return f.Problems
+}
+
+// followAdvice runs the advised commands one after the other, as printed, and waits until each has cleared its problem.
+func (n *troubleFabric) followAdvice() {
+	n.t.Helper()
+	p, args := n.advisedCommand()
+	if args == nil {
+		n.t.Fatalf("no problem advises a command: %+v", n.problems())
+	}
+	for ; args != nil; p, args = n.advisedCommand() {
+		n.t.Log("runs", args)
+		if args[1] == "delete" || args[1] == "purge" { // these ask first
+			args = append(args, "--yes")
+		}
+		advised := command(n.t, args...)
+		advised.Env = append(advised.Env, "NATS_USER=u", "NATS_PASSWORD=p", "FABRIC_TIMEOUT=1m") // advice never has credentials
+		advised.start().exits(0)
+		n.until("status, after the advice", "^cleared$", func() string {
+			for _, q := range n.problems() {
+				if q.Code == p.Code && q.PID == p.PID && q.Election == p.Election && q.Group == p.Group {
+					return q.Text
+				}
+			}
+			return "cleared"
+		})
+	}
+}
+
 // compareMembers says whether members and status name the same processes.
-func (n *night) compareMembers() string {
+func (n *troubleFabric) compareMembers() string {
 	var lists [2]struct{ Members []struct{ PID string } }
 	for i, command := range []string{"members", "status"} {
 		if _, out, errs := runCLI(n.t, n.args(command, "-o", "json")...); json.Unmarshal([]byte(out), &lists[i]) != nil {
@@ -170,16 +215,16 @@ func (n *night) compareMembers() string {
 	return "the same"
 }
 
-func (n *night) pageData() string {
+func (n *troubleFabric) pageData() string {
 	_, text := get(n.t, n.page+"/status.json")
-	if strings.Contains(text, "the connection to NATS is lost") {
+	if strings.Contains(text, "the connection to NATS was lost") {
 		return "away"
 	}
 	return problemLine(text)
 }
 
 // history returns the texts of the events since the trouble began, without those about groups.
-func (n *night) history() string {
+func (n *troubleFabric) history() string {
 	_, out, _ := runCLI(n.t, n.args("history", "-o", "ndjson")...)
 	var texts []string
 	for line := range strings.Lines(out) {
@@ -195,7 +240,7 @@ var sample = regexp.MustCompile(`(?m)^(natsfabric_\w+\{.*)\} (\S+)$`)
 
 // alerts waits until promtool says that just these alerts fire if the metrics of all living processes stay as they are for
 // ten minutes. With "*", it does not matter which do.
-func (n *night) alerts(names string) {
+func (n *troubleFabric) alerts(names string) {
 	n.t.Helper()
 	promtool, err := exec.LookPath("promtool")
 	if names == "*" {
