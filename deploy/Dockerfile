@@ -1,7 +1,7 @@
 # An image of fabric-node alone, for members, servers and commands:
 #   docker build -f deploy/Dockerfile -t fabric-node .
 #   docker run -e FABRIC_CLUSTER=shop -e FABRIC_SERVER=nats://nats:4222 fabric-node
-# An image with your program takes fabric-node from it:
+# To add fabric-node to the image of your program:
 #   COPY --from=fabric-node /usr/local/bin/fabric-node /usr/local/bin/
 FROM golang:1.26 AS build
 WORKDIR /src
@@ -14,7 +14,7 @@ FROM gcr.io/distroless/static-debian12:nonroot
 COPY --from=build /fabric-node /usr/local/bin/fabric-node
 USER 65532:65532
 EXPOSE 8223
-# A command with --http 127.0.0.1:8223 must answer. Any other counts as healthy while it runs.
+# A process that was started with --http 127.0.0.1:8223 must respond there. Any other is healthy while it runs.
 HEALTHCHECK --interval=10s --timeout=3s --start-period=30s CMD ["/usr/local/bin/fabric-node", "probe", "--optional", "127.0.0.1:8223"]
 ENTRYPOINT ["/usr/local/bin/fabric-node"]
 CMD ["run", "--http", "127.0.0.1:8223"]

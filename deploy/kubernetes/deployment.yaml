@@ -1,6 +1,6 @@
-# Workers that share the indices of a group, however many pods there are: scale it as you like.
+# Workers that share the indices of a group among any number of pods.
 # Each pod runs /app/worker twice, with FABRIC_WORKER_INDEX and FABRIC_WORKER_TOTAL.
-# The image is yours, and has fabric-node: see deploy/Dockerfile.
+# Use your own image, with fabric-node copied into it: see deploy/Dockerfile.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

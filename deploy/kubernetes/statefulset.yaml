@@ -1,6 +1,6 @@
 # Workers with static indices: pod shards-0 has index 0, and keeps it while it is restarted or
-# moved, because its number is its PID. It needs Kubernetes 1.28, which labels pods so.
-# The image is yours, and has fabric-node: see deploy/Dockerfile.
+# moved, because its number is its PID. It needs Kubernetes 1.28, which puts that number into a label.
+# Use your own image, with fabric-node copied into it: see deploy/Dockerfile.
 apiVersion: v1
 kind: Service
 metadata:
