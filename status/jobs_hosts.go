@@ -139,8 +139,8 @@ func splitSchedule(id string) (schedule, zone string) {
 	return schedule, zone
 }
 
-// judgeHosts reports a schedule that no host follows, or on which the hosts disagree.
-func (f *Fabric) judgeHosts(j *Job) {
+// checkJobHosts reports a schedule that no host follows, or on which the hosts disagree.
+func (f *Fabric) checkJobHosts(j *Job) {
 	switch {
 	case j.NoHost && !j.Overdue && j.Result != Running && !f.Stalled: // an overdue job has a problem with the same fix
 		fix := "start the job on a host; if it is retired: " + f.command("job delete %s", j.Name)

@@ -53,7 +53,7 @@ func (s *snapshot) addPreemptionLoops(f *Fabric) {
 	}
 }
 
-func (f *Fabric) judgePreemptionLoops() {
+func (f *Fabric) checkPreemptionLoops() {
 	for _, e := range f.Elections {
 		if loop := e.PreemptionLoop; loop != nil && token.Check("election", e.Name) == nil {
 			p := Problem{Severity: Warning, Election: e.Name}

@@ -10,16 +10,16 @@ import (
 // exitCodeFailure matches the failures that are safe to print in a problem. Any other is the text of a program's error.
 var exitCodeFailure = regexp.MustCompile(`^exit code \d+$`)
 
-// judgeJobs reports the problems of all jobs.
-func (f *Fabric) judgeJobs() {
+// checkJobs reports the problems of all jobs.
+func (f *Fabric) checkJobs() {
 	for i := range f.Jobs {
 		j := &f.Jobs[i]
 		if token.Check("election", j.Name) != nil {
 			continue
 		}
-		f.judgeRun(j)
-		f.judgeHosts(j)
-		f.judgeTiming(j)
+		f.checkLastRun(j)
+		f.checkJobHosts(j)
+		f.checkJobTiming(j)
 		if len(j.Rivals) > 0 {
 			f.addJobProblem(CodeJobNameClash, j, "give each job its own name", "two different jobs are named %s, so one of them is skipped", j.Name)
 		}
@@ -30,8 +30,8 @@ func (f *Fabric) addJobProblem(code Code, j *Job, fix, format string, args ...an
 	f.addProblem(code, Problem{Severity: Warning, Election: j.Name, Fix: fix}, f.command("job show %s", j.Name), format, args...)
 }
 
-// judgeTiming reports a run that takes too long, or that should have started.
-func (f *Fabric) judgeTiming(j *Job) {
+// checkJobTiming reports a run that takes too long, or that should have started.
+func (f *Fabric) checkJobTiming(j *Job) {
 	cancel := "if it hangs, cancel the run: " + f.command("job cancel %s", j.Name)
 	checkHosts := "check its hosts and their crontabs; if the job is retired: " + f.command("job delete %s", j.Name)
 	age := ago(f.Time.Sub(j.Began))
@@ -42,13 +42,13 @@ func (f *Fabric) judgeTiming(j *Job) {
 		f.addJobProblem(CodeJobSlow, j, cancel, "%s has been running%s for %s, but usually takes %s", j.Name, onHost(j.By), age, ago(j.MedianTook))
 	case j.Overdue && j.Result == NotRunYet:
 		f.addJobProblem(CodeJobOverdue, j, checkHosts, "%s is overdue: its first run was due %s ago", j.Name, ago(f.Time.Sub(j.Next)))
-	case j.Overdue && !j.resumable: // judgeRun reports a run that waits to be resumed
+	case j.Overdue && !j.resumable: // checkLastRun reports a run that waits to be resumed
 		f.addJobProblem(CodeJobOverdue, j, checkHosts, "%s is overdue: it last started %s ago", j.Name, age)
 	}
 }
 
-// judgeRun reports a last run that did not succeed.
-func (f *Fabric) judgeRun(j *Job) {
+// checkLastRun reports a last run that did not succeed.
+func (f *Fabric) checkLastRun(j *Job) {
 	fix := "fix the cause, then rerun the job: " + f.command("job run %s", j.Name)
 	if j.Result == JobFailed {
 		log := "its log"

@@ -40,8 +40,8 @@ func (f *Fabric) findProblems() {
 	for i := range f.Members {
 		f.checkMember(&f.Members[i])
 	}
-	f.judgeJobs()
-	f.judgePreemptionLoops()
+	f.checkJobs()
+	f.checkPreemptionLoops()
 	f.checkStreams()
 	for _, m := range f.Mail {
 		f.checkMailbox(m)
