@@ -159,7 +159,7 @@ func (s *supervisor) supervise(ctx context.Context, p permit, release func(), mo
 	if err != nil {
 		return startError{err}
 	}
-	return process.Supervise(ctx, s.app, c, process.Watch{
+	return process.Supervise(ctx, s.app, c, process.Supervision{
 		Term: p.Context(), OnLoss: s.onLoss, Grace: s.grace, GraceAfterLoss: max(s.termGrace()-process.KillTime, 0), Job: s.isJob,
 		Release: release,
 	})

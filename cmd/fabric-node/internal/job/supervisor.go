@@ -106,9 +106,9 @@ func (s *supervisor) checkFlags(fs *pflag.FlagSet) error {
 		return exit.Usagef("--stdin: a terminal cannot be passed on to another process group; use a file or a pipe")
 	}
 	if s.lockLimit > 0 {
-		return process.Look(s.argv[0])
+		return process.CheckExecutable(s.argv[0])
 	}
-	return cmp.Or(cli.CheckNames("election", s.name), cli.CheckNames("election", s.electionNames()...), process.Look(s.argv[0]))
+	return cmp.Or(cli.CheckNames("election", s.name), cli.CheckNames("election", s.electionNames()...), process.CheckExecutable(s.argv[0]))
 }
 
 // electionNames returns the names of the elections in which this process campaigns. The command lock has none.

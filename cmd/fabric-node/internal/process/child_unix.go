@@ -19,10 +19,10 @@ var signalNames = map[string]syscall.Signal{
 	"USR1": syscall.SIGUSR1, "USR2": syscall.SIGUSR2, "WINCH": syscall.SIGWINCH,
 }
 
-// DieOf terminates this process with a signal that it has caught, as if it had no handler. Only then does a
-// shell abort its script after SIGINT, and systemd treat SIGTERM as a clean stop. DieOf returns in process
+// ExitBySignal terminates this process with a signal that it has caught, as if it had no handler. Only then does a
+// shell abort its script after SIGINT, and systemd treat SIGTERM as a clean stop. ExitBySignal returns in process
 // 1 of a container, which the signal would not terminate, and for SIGQUIT, which would dump all goroutines.
-func DieOf(sig syscall.Signal) {
+func ExitBySignal(sig syscall.Signal) {
 	if os.Getpid() == 1 || sig == syscall.SIGQUIT {
 		return
 	}

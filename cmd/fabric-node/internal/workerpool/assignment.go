@@ -76,7 +76,7 @@ func (p *pool) awaitOwnership(ctx context.Context, w *worker) (env []string, ok 
 
 // endIfUnkillable ends the pool with an error if the child process could not be killed.
 func (p *pool) endIfUnkillable(ch *process.Child) {
-	if err := ch.Refusal(); err != nil {
+	if err := ch.KillError(); err != nil {
 		p.end(err)
 	}
 }

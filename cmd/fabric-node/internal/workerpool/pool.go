@@ -281,7 +281,7 @@ func (p *pool) end(err error) {
 func Run(ctx context.Context, a *cli.App, ep cli.Endpoint, cfg balance.Config, f *Flags, argv []string) error {
 	signal, err := f.parseChangeSignal()
 	if err == nil {
-		err = process.Look(argv[0])
+		err = process.CheckExecutable(argv[0])
 	}
 	if err != nil {
 		return err
