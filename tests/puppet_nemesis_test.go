@@ -26,7 +26,18 @@ import (
 // nemesisMemberEnv makes the test binary run as a member of the nemesis, and holds its nemesisMemberConfig.
 const nemesisMemberEnv = "NATSFABRIC_NEMESIS_PROCESS"
 
-func init() { asChild(nemesisMemberEnv, runNemesisMember) }
+// This file is also compiled into release 0.2.0, which lacks asChild.
+func init() {
+	config := os.Getenv(nemesisMemberEnv)
+	if config == "" {
+		return
+	}
+	if err := runNemesisMember(config); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+	os.Exit(0)
+}
 
 // A nemesisMemberConfig configures a member process.
 type nemesisMemberConfig struct {
