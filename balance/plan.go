@@ -70,7 +70,15 @@ func (p viewPlanner) plan(before, next *roster.View) (soon bool) {
 	})
 	slices.SortFunc(next.Members, func(a, b *roster.Member) int { return order(a.PID, b.PID) })
 	next.Units = p.partitionCount(before, next, k)
+	// A coordinator without FixedPartitions may have changed the number. It can return once nobody holds a partition.
+	wrongCount := p.fixedPartitions > 0 && k.Partitioned && next.Units != p.fixedPartitions
+	if wrongCount && !slices.ContainsFunc(next.Members, func(m *roster.Member) bool { return m.Slots != "" || m.Going != "" }) {
+		next.Units, wrongCount = p.fixedPartitions, false
+	}
 	target, units := p.targetAssignment(next, k)
+	if wrongCount {
+		clear(target)
+	}
 	switch k.Mode {
 	case placement.StrictIndex:
 		p.planStrictIndex(next, k, target, units)

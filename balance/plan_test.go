@@ -257,6 +257,23 @@ func TestPlanFixedPartitions(t *testing.T) {
 	}
 }
 
+// Another coordinator has given a group with fixed partitions more of them. The group returns to its number as soon as the
+// former holder has ended, and gives out nothing until then.
+func TestPlanRestoresFixedPartitions(t *testing.T) {
+	k := placement.Kind{Partitioned: true, Mode: placement.StrictIndex}.String()
+	former := &roster.Member{PID: "a", Inc: 1, Ask: roster.Ask{Workers: 1, Kind: k, Parts: 32}}
+	former.Slots = "0-15"
+	before := &roster.View{Epoch: 1, Kind: k, Units: 32, Members: []*roster.Member{former}}
+	for ended, want := range map[bool]string{false: "", true: "0-7"} {
+		b := &roster.Member{PID: "b", Inc: 2, Ask: roster.Ask{Workers: 1, Kind: k, Parts: 8}}
+		next := &roster.View{Epoch: 2, Members: []*roster.Member{b}}
+		viewPlanner{fixedPartitions: 8, ended: map[membershipID]bool{membershipOf(former): ended}}.plan(before, next)
+		if b.Slots != want || ended && next.Units != 8 {
+			t.Errorf("former holder ended: %v: b has %q of %d partitions, want %q", ended, b.Slots, next.Units, want)
+		}
+	}
+}
+
 // If a member leaves, only its own indices or partitions move, in all modes. This also holds where all
 // members pause meanwhile.
 func TestPlanKeepsPlaces(t *testing.T) {
