@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nuid"
 
 	"github.com/natsfabric/natsfabric/internal/address"
 	"github.com/natsfabric/natsfabric/internal/kv"
@@ -65,7 +64,7 @@ type Config struct {
 
 	// PID is this process's name in the fabric. Only one process at a time can hold it. It has at most 64
 	// letters, digits, '_', '-' and '.'. If all PIDs are decimal integers, they sort as numbers. Default: a
-	// new nuid for each Join.
+	// new one for each Join: the host name with a random suffix, such as "ams-2-x7Kq93Lm".
 	PID PID
 
 	// Meta is published to the other members. Its keys and values may total [MaxMeta] bytes. They must be
@@ -300,7 +299,9 @@ func (c Config) withDefaults() (Config, error) {
 	}
 	c.Env = cmp.Or(c.Env, DefaultEnv)
 	c.named = c.named || c.PID != ""
-	c.PID = cmp.Or(c.PID, PID(nuid.Next()))
+	if c.PID == "" {
+		c.PID = defaultPID()
+	}
 	c.Lease = cmp.Or(c.Lease, DefaultLease)
 	c.Role = cmp.Or(c.Role, RoleAdmin)
 	if c.Logger == nil {
