@@ -32,7 +32,7 @@ function jobRows(f) {
     td('wide tight', j.ended ? formatDuration(Date.parse(j.ended) - Date.parse(j.began)) : ''),
     td('wide tight', j.success ? ago(j.success) : 'never'),
     td('wide tight', isolated(j.schedule), j.time_zone ? el('span', 'soft', ' ' + j.time_zone) : ''),
-    td('wide num', j.hosts?.length || j.no_host ? String(j.hosts?.length ?? 0) : ''),
+    td('wide', j.hosts?.length || j.no_host ? String(j.hosts?.length ?? 0) : ''),
     td(j.overdue || j.no_host ? 'full tight' : 'tight', next(j))), j.name))
 }
 
@@ -91,7 +91,7 @@ function memberRow(m) {
     el('span', '', `${h.group} ${h.indices.length > 15 ? h.count : formatRanges(h.indices)}${i < m.holds.length - 1 ? ',' : ''} `))
   return keyed(el('tr', '',
     td('', memberButton(m.pid, 'pid', el('span', '', m.pid))),
-    td('', m.leads.join(', ')),
+    td('leads', m.leads.join(', ')),
     td('holds', ...holdings),
     inboxCell(m),
     td('num', m.mail ? formatNumber(m.mail) : ''),
