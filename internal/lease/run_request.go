@@ -2,7 +2,6 @@ package lease
 
 import (
 	"context"
-	"encoding/json"
 	"time"
 
 	"github.com/nats-io/nuid"
@@ -28,15 +27,16 @@ func (s *Session) StoreRunRequest(ctx context.Context, election string, payload 
 	if err != nil {
 		return err
 	}
-	// No grant writes this value, but all releases take a value without a token for a foreign record.
-	record := EntryRecord{Key: key, PID: s.cfg.PID, Token: 1, Nonce: nuid.Next()}
-	record.set(payload)
-	value, err := json.Marshal(record)
-	if err != nil {
-		return err
-	}
-	_, err = s.b.Put(ctx, kv.Write{Key: key, Value: value, GuardRev: last.Rev, TTL: runRequestTTL})
+	record := newRunRequest(key, s.cfg.PID, payload, nuid.Next())
+	_, err = s.b.Put(ctx, kv.Write{Key: key, Value: encode(record), GuardRev: last.Rev, TTL: runRequestTTL})
 	return err
+}
+
+func newRunRequest(key, pid string, payload []byte, nonce string) EntryRecord {
+	// No grant writes this value, but all releases take a value without a token for a foreign record.
+	record := EntryRecord{Key: key, PID: pid, Token: 1, Nonce: nonce}
+	record.set(payload)
+	return record
 }
 
 // RunRequest returns the payload that [Session.StoreRunRequest] stored recently, or nil.

@@ -1,0 +1,18 @@
+package lease
+
+import (
+	"testing"
+
+	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+func TestLevelRunRequest(t *testing.T) {
+	g := natstest.OpenGolden(t, "level4/run_request.txt")
+	const payload = "2026-12-21T10:30:00.123456789Z"
+	key := string(g.Bytes("key", []byte(KeyEntry("backup", runRequest))))
+	stored := g.JSON("record", encode(newRunRequest(key, "ops", []byte(payload), "nOnCe0123456789abcdefg")))
+	if got, err := ValueOf(kv.Entry{Key: key, Rev: 1 << 50, Value: stored}); err != nil || string(got) != payload {
+		t.Errorf("the stored request has the payload %q, %v, want %q", got, err, payload)
+	}
+}
