@@ -21,7 +21,7 @@ import (
 // ErrNoHistory means that the fabric has no recorder, or that recording began after the requested time.
 var ErrNoHistory = errors.New("status: the fabric has no recorded history")
 
-// An EventKind says what an [Event] is about. fabric-node watch uses the same words for the same events.
+// An EventKind says what an [Event] is about. "fabric-node member watch" uses the same words.
 type EventKind string
 
 const (

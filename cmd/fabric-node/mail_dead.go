@@ -30,6 +30,7 @@ the exit code is 1. The exit code is 4 if there is no dead letter SEQ.`,
 		Example: `  fabric-node mail retry -k shop --all
   fabric-node mail retry -k shop --all --to web-1
   fabric-node mail retry -k shop 4711`,
+		Args: cobra.ArbitraryArgs,
 		RunE: a.OneShot(func(ctx context.Context, args []string) error {
 			if all == (len(args) > 0) {
 				return exit.Usagef("name the dead letters to retry by their SEQ, or use --all")
@@ -93,6 +94,7 @@ The exit code is 4 if there is no dead letter SEQ.`,
 		Example: `  fabric-node mail purge -k shop
   fabric-node mail purge -k shop --to web-1 --dry-run
   fabric-node mail purge -k shop 4711 --yes`,
+		Args: cobra.ArbitraryArgs,
 		RunE: a.OneShot(func(ctx context.Context, args []string) error {
 			return withDeadLetters(ctx, a, args, to, func(node *fabric.Node, dead []*fabric.DeadLetter) error {
 				return purgeDeadLetters(ctx, a, node, dead, len(args) == 0 && to == "", confirm)
