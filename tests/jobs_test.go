@@ -263,7 +263,7 @@ func (c *crontabs) inMetrics(want status.Result, problem string) string {
 		fmt.Sscan(m[2], &v)
 		values[m[1]] = v
 	}
-	if len(values) != 4 || values["last_duration_seconds"] != c.took.Seconds() ||
+	if len(values) != 6 || values["slow"] != 0 || values["schedule_conflict"] != 0 || values["last_duration_seconds"] != c.took.Seconds() ||
 		(values["failed"] == 1) != want.Bad() || (values["overdue"] == 1) != strings.Contains(problem, "overdue") ||
 		c.daysSince(time.Unix(int64(values["last_success_timestamp_seconds"]), 0)) != c.day-c.success {
 		return fmt.Sprint("the metrics are ", values)
