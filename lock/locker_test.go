@@ -79,6 +79,7 @@ func TestDistantNodeGetsABusyLock(t *testing.T) {
 			}
 			return err
 		})
+		time.Sleep(10 * time.Millisecond)
 		release(t, natstest.Must(far.Acquire(natstest.Within(t, 5*time.Second), "x"))(t))
 		stop()
 		<-busy
@@ -172,6 +173,19 @@ func TestLowestLimitApplies(t *testing.T) {
 		one.wantTaken(t, "x")
 		waiter = one.enqueue(t, "x")
 		three.wantTaken(t, "x") // it would overtake the waiter
+		release(t, held)
+		release(t, successor(t, held, time.Millisecond, waiter))
+	})
+}
+
+// The waiter is in the node of the holder, and needs the lock for itself.
+func TestLocalWaiterIsNotOvertaken(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a, b := join(t, s, "a", lock.Config{Limit: 3}), join(t, s, "b", lock.Config{Limit: 3})
+		held := a.acquire(t, "x")
+		a.Locker = natstest.Must(lock.New(a.node, mutex))(t)
+		waiter := a.enqueue(t, "x")
+		b.wantTaken(t, "x")
 		release(t, held)
 		release(t, successor(t, held, time.Millisecond, waiter))
 	})
