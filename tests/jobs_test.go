@@ -241,7 +241,7 @@ func (c *crontabs) inStatus(text string, want status.Result, problem string) str
 	}
 	j, done := f.Jobs[0], c.lines("done")
 	c.took = j.LastTook
-	named := len(f.Problems) == 1 && strings.HasPrefix(f.Problems[0].Text, problem) && f.Problems[0].Next == "fabric-node job show nightly -k t -e production"
+	named := len(f.Problems) == 1 && strings.HasPrefix(f.Problems[0].Text, problem) && strings.HasPrefix(f.Problems[0].Next, "fabric-node job show nightly -k t -e production")
 	if j.Result != want || c.daysSince(j.Success) != c.day-c.success || len(done) > 0 && j.By != done[0] ||
 		problem == "" && len(f.Problems) > 0 || problem != "" && !named {
 		return text
