@@ -34,6 +34,7 @@ type troubleFabric struct {
 	page  string    // the address of the page
 	login string    // a context with the admin's password
 	also  string    // other servers that doctor is given, each behind a comma
+	cache string    // the operator's cache directory
 	since time.Time // when the trouble began
 }
 
@@ -44,7 +45,7 @@ type troubleProcess struct {
 }
 
 func newTroubleFabric(t *testing.T, setup func(*troubleFabric, *server.Options)) *troubleFabric {
-	n := &troubleFabric{t: t, procs: map[string]*troubleProcess{}, login: tempFile(t, "admin.json", `{"user":"u","password":"p"}`)}
+	n := &troubleFabric{t: t, cache: t.TempDir(), procs: map[string]*troubleProcess{}, login: tempFile(t, "admin.json", `{"user":"u","password":"p"}`)}
 	o := server.Options{StoreDir: t.TempDir(), JetStreamMaxStore: 1 << 30}
 	if setup != nil {
 		setup(n, &o)
@@ -71,7 +72,14 @@ func (n *troubleFabric) args(command string, rest ...string) []string {
 
 func (n *troubleFabric) do(want int, verb string, rest ...string) {
 	n.t.Helper()
-	command(n.t, n.args(verb, rest...)...).start().exits(want)
+	n.operatorCommand(n.args(verb, rest...)...).start().exits(want)
+}
+
+// operatorCommand returns a command in the operator's shell, which has the credentials that advice leaves out.
+func (n *troubleFabric) operatorCommand(args ...string) *proc {
+	p := command(n.t, args...)
+	p.Env = append(p.Env, "NATS_USER=u", "NATS_PASSWORD=p", "FABRIC_TIMEOUT=1m", "XDG_CACHE_HOME="+n.cache)
+	return p
 }
 
 // start starts a process, and returns the address of its page.
@@ -187,9 +195,7 @@ func (n *troubleFabric) followAdvice() {
 		if args[1] == "delete" || args[1] == "purge" { // these ask first
 			args = append(args, "--yes")
 		}
-		advised := command(n.t, args...)
-		advised.Env = append(advised.Env, "NATS_USER=u", "NATS_PASSWORD=p", "FABRIC_TIMEOUT=1m") // advice never has credentials
-		advised.start().exits(0)
+		n.operatorCommand(args...).start().exits(0)
 		n.until("status, after the advice", "^cleared$", func() string {
 			for _, q := range n.problems() {
 				if q.Code == p.Code && q.PID == p.PID && q.Election == p.Election && q.Group == p.Group {

@@ -242,8 +242,9 @@ var troubles = slices.Concat([]trouble{{
 }, {
 	name: "failed job", often: true,
 	begin: func(n *troubleFabric) func() {
-		n.do(4, "lead", "nightly", "-i", "host-a", "--once", "1h", "--", "sh", "-c", "exit 4")
-		return nil
+		fixed := filepath.Join(n.t.TempDir(), "fixed")
+		n.do(4, "lead", "nightly", "-i", "host-a", "--once", "1h", "--", "sh", "-c", `test -e "$0" || exit 4`, fixed)
+		return func() { natstest.Check(n.t, os.WriteFile(fixed, nil, 0o600)) }
 	},
 	problems: `^nightly failed on \S+ \w+ ago with exit code 4$`, doctor: 1, alerts: "JobFailed", advised: true, history: `(?m)^nightly failed on host-a with exit code 4$`, leader: "web-1",
 }}, jobTroubles, consumerTroubles)
