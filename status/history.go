@@ -218,7 +218,7 @@ func (r *reader) applyDelayedRecords(ctx context.Context, b *historyBuilder, mom
 			if claim, err := lease.ParseClaim(p.Entry); isElection && err == nil && claim.Held() && claim.Job != nil {
 				b.guests[claim.Inc] = true
 			}
-			if isElection || strings.HasPrefix(p.Key, lease.KeyView("")) {
+			if isElection || p.Key == kv.KeyOpen || strings.HasPrefix(p.Key, lease.KeyView("")) {
 				state = append(slices.DeleteFunc(state, func(old kv.Past) bool { return old.Key == p.Key }), p)
 			}
 		}

@@ -30,9 +30,11 @@ func (b *Bucket) noteServerTime(server, sent time.Time) {
 	}
 }
 
-// stampTime adds headerTime to a write of a claim or a view, from which the history derives its events.
+// stampTime adds headerTime to the write of a record from which the history derives events.
 func (b *Bucket) stampTime(key string, h nats.Header) {
-	if offset := b.clockOffset.Load(); offset != nil && (strings.HasPrefix(key, "c.") || strings.HasPrefix(key, "v.")) {
+	isLapse := strings.HasPrefix(key, "n.") && strings.HasSuffix(key, ".lapse")
+	makesEvents := key == KeyOpen || strings.HasPrefix(key, "c.") || strings.HasPrefix(key, "v.") || isLapse
+	if offset := b.clockOffset.Load(); offset != nil && makesEvents {
 		h[headerTime] = []string{strconv.FormatInt(time.Now().Add(*offset).UnixMilli(), 10)}
 	}
 }
