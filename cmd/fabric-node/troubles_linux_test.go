@@ -188,7 +188,7 @@ var troubles = slices.Concat([]trouble{{
 	name: "index without a worker",
 	begin: func(n *troubleFabric) func() {
 		n.start("look", "balance", "-i", "look", "-s", n.url("u"))
-		n.until("balance", `(?s)nobody works.*to only watch: fabric-node group watch default`, n.procs["look"].log.String)
+		n.until("balance", `holds indices without a worker`, n.procs["look"].log.String)
 		return func() { n.stopProcess("look") }
 	},
 	problems: `^look holds 1 index of default, but runs no worker$`, doctor: 1, history: `look joined`, leader: "web-1",
