@@ -40,7 +40,7 @@ var names = map[string]func(i int) (pid, host string){
 }
 
 // TestRoom: how many members a record has room for, and how many it holds before it is larger than 4 KiB,
-// which docs/deployment.md and ADR 3 state.
+// which docs/internals/decisions/views.md states.
 func TestRoom(t *testing.T) {
 	for name, f := range names {
 		v := crowd(10_000, f)

@@ -37,7 +37,7 @@ function segmentButton(pid, label) {
 
 const unitOf = group => group.partitions ? 'partitions' : 'indices'
 
-// holdersOf returns the members that work on something. A member that is away only has indices reserved.
+// holdersOf returns the members that work on something. An absent member only has indices reserved.
 const holdersOf = group => group.members.filter(m => m.count && m.standing !== 'away')
 
 function groupTitle(group) {
