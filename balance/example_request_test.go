@@ -70,3 +70,42 @@ func ExampleRequestKey() {
 	// ada has 70
 	// shop has 30
 }
+
+// A client sends a request to the owner of a key without joining the group.
+func ExampleObserve() {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	srv, err := embedded.Start(ctx, embedded.Config{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer srv.Shutdown(ctx)
+	owner, err := fabric.Join(ctx, fabric.Config{Cluster: "bank", PID: "owner", URL: srv.ClientURL()})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer owner.Leave(ctx)
+	group, err := balance.Join(ctx, owner, balance.Config{Group: "accounts", Partitions: 64})
+	if err != nil {
+		log.Fatal(err)
+	}
+	go owner.Handle(ctx, 1, group.Handler(func(_ context.Context, account string, _ *fabric.Message) ([]byte, error) {
+		return []byte(account + " has 100"), nil
+	}, nil))
+
+	client, err := fabric.Join(ctx, fabric.Config{Cluster: "bank", URL: srv.ClientURL(), Passive: true})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Leave(ctx)
+	accounts, err := balance.Observe(ctx, client, balance.Config{Group: "accounts"})
+	if err != nil {
+		log.Fatal(err)
+	}
+	reply, err := accounts.Request(ctx, "ada", nil)
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Printf("%s replies: %s\n", reply.From, reply.Data)
+	// Output: owner replies: ada has 100
+}

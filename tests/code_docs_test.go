@@ -29,7 +29,9 @@ var theirs = []string{
 	// NATS and Go
 	"Duplicates", "UserInfo", "UserCredentials", "ReconnectBufSize", "NoEcho", "NotifyContext", "WithoutCancel",
 	"Sleep", "Background", "As", "AsType", "Fuzz", "IgnoreDiscoveredServers", "AllowAtomicPublish", "AllowRollup",
-	"DeadlineExceeded", "Elector", "Locker",
+	"DeadlineExceeded", "Elector", "Test",
+	// a value on the wire
+	"TooManyStreams",
 	// what there is not, on purpose
 	"IsLeader",
 }

@@ -318,9 +318,9 @@ func TestVandalism(t *testing.T) {
 	})
 }
 
-// TestWishForAnother: a member may write under its own key of a group that it wants
+// TestMemberRecordForAnother: a member may write under its own key of a group that it wants
 // something for another. Nobody gets anything by it. For itself, it may.
-func TestWishForAnother(t *testing.T) {
+func TestMemberRecordForAnother(t *testing.T) {
 	natstest.Slow(t)
 	everywhere(t, func(t *testing.T, r *realm) {
 		r.found()

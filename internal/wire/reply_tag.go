@@ -59,7 +59,8 @@ func ParseTag(s string) (t Tag, ok bool) {
 			return Tag{}, false
 		}
 	case t.Kind.HasSecret():
-		if t.Secret, rest, more = strings.Cut(rest, "-"); len(t.Secret) != SecretLen || !isBase62(t.Secret) {
+		t.Secret, rest, more = strings.Cut(rest, "-")
+		if len(t.Secret) != SecretLen || !isBase62(t.Secret) {
 			return Tag{}, false
 		}
 		switch {
