@@ -63,6 +63,8 @@ type session struct {
 	typed *os.File    // what the shell reads
 	lines chan string // what it and its commands print
 	seen  []string    // of these, what no line of a transcript has accounted for yet
+
+	local *strings.Replacer // replaces this machine's paths and name with those that the documents use
 }
 
 // prompt is what the shell prints when a command has ended, or is in the background.
@@ -70,6 +72,7 @@ const prompt = "\x01ready"
 
 func openSession(t *testing.T) *session {
 	s := &session{t: t, dir: t.TempDir(), port: strconv.Itoa(must(natstest.FreePort())), lines: make(chan string)}
+	s.local = strings.NewReplacer(s.dir, "~", " on "+must(os.Hostname())+" ", " on laptop ")
 	bin := filepath.Join(s.dir, "bin")
 	server := filepath.Join(bin, "real-nats-server")
 	run(t, "go", "build", "-o", server, "github.com/nats-io/nats-server/v2")
@@ -194,7 +197,7 @@ func (s *session) enter(command string, want []string) {
 			case line == prompt:
 				ready = true
 			case line != "" && !ofJobs.MatchString(line):
-				s.seen = append(s.seen, strings.ReplaceAll(line, s.dir, "~"))
+				s.seen = append(s.seen, s.local.Replace(line))
 			}
 		case <-late:
 			s.t.Fatalf("%s: missing\n%s\ngot\n%s", command, strings.Join(want, "\n"), strings.Join(s.seen, "\n"))
