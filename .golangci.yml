@@ -24,6 +24,15 @@ linters:
       exclude-functions:
         # The library's cleanup calls fail only if the connection is already closed.
         - (*github.com/nats-io/nats.go.Subscription).Unsubscribe
+        - (github.com/nats-io/nats.go/jetstream.KeyWatcher).Stop
+        - (*github.com/natsfabric/natsfabric/fabric.OutStream).Abort
+        - (*github.com/natsfabric/natsfabric/fabric.InStream).Abort
+        # If leaving or releasing fails, the lease expires instead.
+        - (*github.com/natsfabric/natsfabric/fabric.Node).Leave
+        - (*github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli.App).Leave
+        - (*github.com/natsfabric/natsfabric/internal/lease.Grant).Release
+        # This fails only if the client has disconnected.
+        - (net/http.ResponseWriter).Write
         # These fail only if their context ends, which the caller's loop checks next.
         - github.com/natsfabric/natsfabric/internal/pause.For
         - github.com/natsfabric/natsfabric/internal/pause.Backoff
@@ -55,7 +64,11 @@ linters:
       - path: _test\.go|^(cmd|examples|tests)/|^internal/natstest/
         linters: [forbidigo]
       # Tests ignore the results of cleanup and of calls that they make fail on purpose.
-      - path: _test\.go
-        linters: [errcheck]
+      # They compare errors with == to assert that an error is returned unwrapped.
+      - path: _test\.go|^internal/natstest/
+        linters: [errcheck, errorlint]
+      # These errors are signals between internal functions. Wrapped, they are results for the caller, and must not match.
+      - source: '[=!]= (call\.ErrBounced|errConnBroke|errInterrupted|publish\.ErrLinkReplaced|io\.EOF)'
+        linters: [errorlint]
 formatters:
   enable: [gofmt]

@@ -109,7 +109,7 @@ func (e *Election) publicError(err error) error {
 		err = fabric.ErrPassive
 	case errors.Is(err, lease.ErrLeft):
 		err = fabric.ErrClosed
-	case e.host.Session.Leaving().Err() != nil && context.Cause(e.host.Session.Leaving()) != lease.ErrLeft:
+	case e.host.Session.Leaving().Err() != nil && !errors.Is(context.Cause(e.host.Session.Leaving()), lease.ErrLeft):
 		<-e.node.Context().Done() // the node closes with its session, and has the public cause
 		err = context.Cause(e.node.Context())
 	}

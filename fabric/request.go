@@ -95,7 +95,7 @@ func (s *outbound) requestOnce(ctx context.Context, d *publish.Dest, o *publish.
 	a, err := s.calls.Await(ctx, w, DefaultRequestTimeout)
 	if err == nil {
 		s.calls.Recycle(w)
-	} else if err != ErrClosed {
+	} else if err != ErrClosed { //nolint:errorlint // not a context's cause that wraps ErrClosed
 		err = fmt.Errorf("no answer to message %d within %v: %w", o.ID, time.Since(began).Round(time.Millisecond), err)
 	}
 	return a, err

@@ -75,7 +75,10 @@ func open(ctx context.Context, cfg fabric.Config) (*shop, error) {
 		return nil, errors.Join(err, s.node.Leave(ctx))
 	}
 	// The requests for one cart are handled in order, and different carts in parallel.
-	go s.node.HandleByKey(s.node.Context(), 16, balance.RequestKey, s.group.Handler(s.handle, nil))
+	go func() {
+		// HandleByKey returns when the node has left.
+		_ = s.node.HandleByKey(s.node.Context(), 16, balance.RequestKey, s.group.Handler(s.handle, nil))
+	}()
 	return s, nil
 }
 

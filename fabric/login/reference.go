@@ -182,7 +182,7 @@ func runSecretCommand(name string, args ...string) ([]byte, error) {
 	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &out, &errs, time.Second
 	err := cmd.Start()
 	if err == nil {
-		timer := time.AfterFunc(secretCommandTimeout, func() { cmd.Process.Kill() }) // Kill fails if the command has already exited
+		timer := time.AfterFunc(secretCommandTimeout, func() { _ = cmd.Process.Kill() }) // Kill fails if the command has already exited
 		err = cmd.Wait()
 		timer.Stop()
 	}

@@ -20,7 +20,7 @@ type Recover struct {
 func (r Recover) Handler(next Handler) Handler {
 	return wrapHandler(next, func(ctx context.Context, m *fabric.Message, f nextFunc[[]byte]) ([]byte, error) {
 		data, err := callWithRecover(ctx, r.Logger, m, f)
-		if e, ok := err.(*PanicError); ok {
+		if e, ok := err.(*PanicError); ok { //nolint:errorlint // a wrapped one is the handler's own error
 			err = withCode(e, ErrPanic)
 		}
 		return data, err

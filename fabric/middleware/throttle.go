@@ -2,6 +2,7 @@ package middleware
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"sync"
@@ -30,7 +31,7 @@ func (t Throttle) Handler(next Handler) Handler {
 	l := newLimiter(t)
 	return func(ctx context.Context, m *fabric.Message) ([]byte, error) {
 		switch err := l.wait(ctx, m.From); {
-		case err == ErrThrottled:
+		case errors.Is(err, ErrThrottled):
 			return nil, withCode(err, ErrThrottled)
 		case err != nil:
 			return nil, err

@@ -45,7 +45,7 @@ func (t Timeout) Sender(next Sender) Sender {
 func callWithTimeout[R any](ctx context.Context, d time.Duration, f nextFunc[R]) (r R, late bool, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, cmp.Or(d, DefaultTimeout), ErrTimeout)
 	defer cancel()
-	if r, err = f(ctx); err == nil || ctx.Err() == nil || context.Cause(ctx) != ErrTimeout {
+	if r, err = f(ctx); err == nil || ctx.Err() == nil || context.Cause(ctx) != ErrTimeout { //nolint:errorlint // only this timeout counts, not a cause that wraps one
 		return r, false, err
 	}
 	if !errors.Is(err, ErrTimeout) {

@@ -243,10 +243,10 @@ func (c *Conn) recordLastError() {
 	err := c.NC.LastError()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if err != c.lastSeenErr && errors.Is(err, nats.ErrMaxSubscriptionsExceeded) {
+	if err != c.lastSeenErr && errors.Is(err, nats.ErrMaxSubscriptionsExceeded) { //nolint:errorlint // the same value means that no new error has arrived
 		c.lastSeenErr, c.subLimitAt = err, time.Now()
 	}
-	if err == c.lastSeenErr || !errors.Is(err, nats.ErrPermissionViolation) {
+	if err == c.lastSeenErr || !errors.Is(err, nats.ErrPermissionViolation) { //nolint:errorlint // the same value means that no new error has arrived
 		return
 	}
 	c.lastSeenErr = err

@@ -2,6 +2,7 @@ package conn
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -63,7 +64,7 @@ func Dial(ctx context.Context, cfg Config) (*Conn, error) {
 		}
 		// At the connection limit, the server may still be counting a process that has crashed, so retry
 		// for one lease.
-		if _, option := err.(*OptionError); option || IsPermanent(err) || full && time.Since(began) > cfg.Lease {
+		if _, option := errors.AsType[*OptionError](err); option || IsPermanent(err) || full && time.Since(began) > cfg.Lease {
 			return nil, fmt.Errorf("%w to %s: %w", errdefs.ErrConnect, address.Hide(cfg.URL), err)
 		}
 		if time.Since(logged) > waitLogInterval {

@@ -10,6 +10,6 @@ import (
 // TestGoroutine.
 func Goroutine() (n uint64) {
 	var trace [64]byte
-	fmt.Sscanf(string(trace[:runtime.Stack(trace[:], false)]), "goroutine %d", &n) // n stays 0 if the format differs
+	_, _ = fmt.Sscanf(string(trace[:runtime.Stack(trace[:], false)]), "goroutine %d", &n) // n stays 0 if the format differs
 	return n
 }

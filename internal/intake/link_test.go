@@ -105,7 +105,7 @@ func TestAgainIsSaidOnce(t *testing.T) {
 		k, data := l.encodeAck()
 		st, ok := wire.ParseState(data)
 		if k.Kind != wire.KindState || !ok {
-			t.Fatalf("said %c %x", k, data)
+			t.Fatalf("sent %c %x", k.Kind, data)
 		}
 		return st.Resumed, st.Paused
 	}
@@ -135,7 +135,7 @@ func TestAgainIsSaidOnce(t *testing.T) {
 	l.win = nil
 	l.updateAck()
 	if k, _ := l.encodeAck(); k.Kind != wire.KindNoLink {
-		t.Errorf("over: said %c", k)
+		t.Errorf("after the link has ended: sent %c", k.Kind)
 	}
 }
 

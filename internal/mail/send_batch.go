@@ -205,7 +205,7 @@ func (s *Sender) postInBatch(ctx context.Context, q *sendBatcher, m *Message) er
 	case <-ctx.Done():
 		return fmt.Errorf("%w: message %d was not acknowledged as stored: %w", errdefs.ErrUnknownOutcome, m.ID, context.Cause(ctx))
 	}
-	switch b.err {
+	switch b.err { //nolint:errorlint // a wrapped ErrClosed needs the message ID that is added below
 	case nil, errdefs.ErrClosed:
 		return b.err
 	case errSendSeparately:

@@ -189,7 +189,7 @@ func (w *pendingWrite) wait(ctx context.Context, due <-chan time.Time, event <-c
 func (w *pendingWrite) evaluateReply() (final bool, err error) {
 	a := w.reply
 	w.reply = nil
-	switch a.Err {
+	switch a.Err { //nolint:errorlint // the call table returns these unwrapped
 	case errdefs.ErrClosed:
 		return true, w.abandonedError(a.Err)
 	case call.ErrBounced: // no stream listens on the subject
@@ -206,7 +206,7 @@ func (w *pendingWrite) evaluateReply() (final bool, err error) {
 	switch {
 	case w.err == nil:
 		return true, nil
-	case errors.Is(w.err, ErrBusy), w.err == errdefs.ErrNoMail:
+	case errors.Is(w.err, ErrBusy), w.err == errdefs.ErrNoMail: //nolint:errorlint // bare, it means that the write bounced
 		return false, nil
 	case errors.Is(w.err, ErrFull):
 		w.err = fmt.Errorf("%w: %w", errdefs.ErrMailboxFull, w.err)
@@ -236,7 +236,7 @@ func (s *Sender) backOff(ctx context.Context, w *pendingWrite) error {
 	if err := pause.Backoff(ctx, w.tries); err != nil {
 		return err
 	}
-	if w.err != errdefs.ErrNoMail {
+	if w.err != errdefs.ErrNoMail { //nolint:errorlint // bare, it means that the write bounced
 		return nil
 	}
 	return s.reopen(ctx, s.open)

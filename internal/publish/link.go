@@ -181,7 +181,7 @@ func (l *Link) awaitProgress(ctx context.Context, timeout time.Duration) error {
 // awaitRoom is awaitProgress with an error that says that the window is full.
 func (l *Link) awaitRoom(ctx context.Context, timeout time.Duration) error {
 	err := l.awaitProgress(ctx, timeout)
-	if err != nil && err != errdefs.ErrClosed {
+	if err != nil && err != errdefs.ErrClosed { //nolint:errorlint // not a context's cause that wraps ErrClosed
 		err = fmt.Errorf("the window of %s is full: %w", l.dest.PID, err)
 	}
 	return err

@@ -21,7 +21,7 @@ func Handler(node *fabric.Node, more ...prometheus.Collector) http.Handler {
 	r.MustRegister(Collector(node), collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	r.MustRegister(more...)
 	if r.Register(Fabric(node)) != nil { // more already contains Mail or Fabric
-		r.Register(fabricCollector(node, gauge.FabricWide))
+		_ = r.Register(fabricCollector(node, gauge.FabricWide)) // fails if more contains Fabric
 	}
 	return promhttp.HandlerFor(r, promhttp.HandlerOpts{})
 }

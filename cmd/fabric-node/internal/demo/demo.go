@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"strings"
 	"time"
 
@@ -130,7 +129,7 @@ func (d *demo) check(holds bool, format string, args ...any) error {
 // printStep prints the result of a step. The caller has checked what it says.
 func (d *demo) printStep(what, format string, args ...any) {
 	if d.app.Table() {
-		io.WriteString(d.app.Stdout, screen.Hanging(fmt.Sprintf("%-10s ", what), fmt.Sprintf(format, args...), screen.Width(d.app.Stdout)))
+		fmt.Fprint(d.app.Stdout, screen.Hanging(fmt.Sprintf("%-10s ", what), fmt.Sprintf(format, args...), screen.Width(d.app.Stdout)))
 	}
 }
 

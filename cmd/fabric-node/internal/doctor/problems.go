@@ -69,7 +69,7 @@ func (d *doctor) checkSameBucket(ctx context.Context) {
 	}
 	o := d.App.Opts
 	firsts := make([]uint64, len(urls)) // the first revision identifies a bucket
-	kv.Each(ctx, len(urls), func(ctx context.Context, i int) error {
+	_ = kv.Each(ctx, len(urls), func(ctx context.Context, i int) error {
 		ep := d.ep.ForBucket()
 		ep.URL = urls[i]
 		nc, err := ep.Connect("doctor", o.Timeout, nats.NoReconnect(), nats.CustomInboxPrefix(fabric.InboxPrefix(o.Cluster, o.Env, d.pid)))

@@ -187,7 +187,7 @@ func (b *bridge) execute(cmd *command, limit time.Duration, f func(context.Conte
 	ctx, cancel := context.WithTimeout(b.commandCtx, limit)
 	defer cancel()
 	r, err := f(ctx)
-	if errors.Is(err, context.Canceled) && !errors.Is(err, errShutdownTimeout) && context.Cause(ctx) == errShutdownTimeout {
+	if errors.Is(err, context.Canceled) && !errors.Is(err, errShutdownTimeout) && errors.Is(context.Cause(ctx), errShutdownTimeout) {
 		err = fmt.Errorf("%w: %w", errShutdownTimeout, err)
 	}
 	b.finishCommand(cmd, r, err)

@@ -17,7 +17,8 @@ import (
 // watchStatus prints the status on every change until ctx is canceled.
 func watchStatus(ctx context.Context, a *cli.App, all bool) error {
 	return a.WithStatusConfig(ctx, true, func(cfg status.Config) error {
-		enc, last, away := cli.NewEncoder(a.Stdout), (*status.Fabric)(nil), time.Time{}
+		enc := cli.NewEncoder(a.Stdout)
+		var last *status.Fabric
 		for f, err := range status.Watch(ctx, cfg) {
 			if ctx.Err() != nil {
 				return nil
@@ -26,10 +27,11 @@ func watchStatus(ctx context.Context, a *cli.App, all bool) error {
 			if err != nil && (last == nil || cfg.Conn.IsClosed()) {
 				return a.OrDoctor(err)
 			}
+			var away time.Time
 			if err != nil {
 				away = time.Now()
 			} else {
-				last, away = f, time.Time{}
+				last = f
 			}
 			switch {
 			case !a.Table() && err == nil:
