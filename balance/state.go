@@ -64,7 +64,7 @@ func (g *Group) applyUpdate(d viewUpdate) {
 	case share.First >= 0 || g.cfg.Passive || d.inView:
 		next.placed, next.share = true, share
 	}
-	g.swapState(next)
+	g.setState(next)
 }
 
 // setStale sets Share.Stale.
@@ -77,7 +77,7 @@ func (g *Group) setStale(is bool) {
 	}
 	next := *cur
 	next.share.Stale = is
-	g.swapState(next)
+	g.setState(next)
 }
 
 // loseShare takes away the member's indices, because its lease was lost. The group continues, and waits for
@@ -90,7 +90,7 @@ func (g *Group) loseShare() {
 	if cur.ended == nil && (cur.share.First >= 0 || cur.parts.mine() != "") {
 		next := *cur
 		g.removeSelf(&next)
-		g.swapState(next)
+		g.setState(next)
 	}
 }
 
@@ -106,7 +106,7 @@ func (g *Group) end(cause error) {
 	next := *cur
 	next.ended = cause
 	g.removeSelf(&next)
-	g.swapState(next)
+	g.setState(next)
 	g.cancel(cause) // last, so that a reader who sees the cancellation also sees no index
 }
 
@@ -154,8 +154,8 @@ func (st *groupState) recordLoss(s Share) {
 	st.losses++
 }
 
-// swapState makes next the group's state. The caller holds mu.
-func (g *Group) swapState(next groupState) {
+// setState makes next the group's state. The caller holds mu.
+func (g *Group) setState(next groupState) {
 	next.newer = make(chan struct{})
 	next.version++
 	if now := g.state.Load(); !now.share.sameWork(next.share) || now.parts.mine() != next.parts.mine() {

@@ -9,7 +9,7 @@ import (
 // marked as the caller's.
 func placements(self string, v *roster.View) (placed []Placed, total int) {
 	if !placement.ParseKind(v.Kind).ListsIndices() {
-		placed, total = assignContiguous(self, requestsOf(v))
+		placed, total = assignContiguous(self, workRequestsOf(v))
 	} else {
 		placed, total = make([]Placed, len(v.Members)), v.Units
 		for i, m := range v.Members { // sorted by PID already
@@ -43,9 +43,9 @@ func shareInView(self string, v *roster.View) Share {
 	return s
 }
 
-// requestsOf returns the request of each member of v. A member that may get no work at the moment counts as
+// workRequestsOf returns the request of each member of v. A member that may get no work at the moment counts as
 // passive.
-func requestsOf(v *roster.View) []workerRequest {
+func workRequestsOf(v *roster.View) []workerRequest {
 	wants := make([]workerRequest, len(v.Members))
 	for i, m := range v.Members {
 		wants[i] = workerRequest{m.PID, m.Workers, !placement.Eligible(m)}

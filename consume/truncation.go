@@ -51,7 +51,7 @@ func (l *messageLookup) intactUpTo(ctx context.Context, info *jetstream.StreamIn
 			upto[tail] = notTruncated
 			continue
 		}
-		upto[tail], err = l.truncatedAt(ctx, tail, exists)
+		upto[tail], err = l.intactUpToMissingTail(ctx, tail, exists)
 		if err != nil {
 			return nil, err
 		}
@@ -87,9 +87,9 @@ func (l *messageLookup) timestamps(ctx context.Context, seqs []uint64) (map[uint
 	return times, nil
 }
 
-// truncatedAt is intactUpTo for a tail whose message the stream no longer has. replaced says that another
+// intactUpToMissingTail is intactUpTo for a tail whose message the stream no longer has. replaced says that another
 // message has its sequence.
-func (l *messageLookup) truncatedAt(ctx context.Context, tail streamTail, replaced bool) (upto uint64, err error) {
+func (l *messageLookup) intactUpToMissingTail(ctx context.Context, tail streamTail, replaced bool) (upto uint64, err error) {
 	after, err := l.headerSince(ctx, tail.LastAt.Add(1))
 	switch {
 	case err != nil:

@@ -103,7 +103,7 @@ func (e *Election) acquire(ctx context.Context, p lease.Policy) (*Term, error) {
 	c, leave := router.joinCandidacy(ctx, e)
 	defer leave()
 	if e.cfg.Command != "" && p.Job == nil {
-		p.Job = e.jobPolicy(nil).Job
+		p.Job = e.jobLeasePolicy(nil).Job
 	}
 	var g *lease.Grant
 	for {

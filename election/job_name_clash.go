@@ -22,16 +22,16 @@ type callerRecord struct {
 	RevertedAt time.Time `json:"back,omitzero"`
 }
 
-// A callerInfo describes the current call, for comparison with the stored callers.
-type callerInfo struct {
+// A jobCaller describes the current call, for comparison with the stored callers.
+type jobCaller struct {
 	name, command   string
 	calledAt        time.Time // on the server's clock
 	followsSchedule bool      // if so, calledAt is when it started to follow
 }
 
-// describeCaller returns the callerInfo of this process for req. now is the time on the server's clock.
-func (e *Election) describeCaller(req runRequest, now time.Time) callerInfo {
-	return callerInfo{e.callerName(), e.cfg.Command, now.Add(-time.Since(req.calledAt)), req.followsSchedule}
+// describeCaller returns the jobCaller of this process for req. now is the time on the server's clock.
+func (e *Election) describeCaller(req runRequest, now time.Time) jobCaller {
+	return jobCaller{e.callerName(), e.cfg.Command, now.Add(-time.Since(req.calledAt)), req.followsSchedule}
 }
 
 const (
@@ -63,7 +63,7 @@ func (rec *jobRecord) lastRegularRun() Run {
 }
 
 // recordCaller adds the caller to the record, or updates its command.
-func (rec *jobRecord) recordCaller(info callerInfo, now time.Time) {
+func (rec *jobRecord) recordCaller(info jobCaller, now time.Time) {
 	if !rec.isNewCaller(info) {
 		return
 	}
@@ -85,7 +85,7 @@ func (rec *jobRecord) recordCaller(info callerInfo, now time.Time) {
 // isNameClash reports whether the last run probably belongs to a different job with the same name. That is
 // so if its command differs from the caller's, and no deployment explains the difference. A deployment
 // changes the command on one host after the other, so the hosts have an old or a new command in common.
-func (rec *jobRecord) isNameClash(info callerInfo, now time.Time) bool {
+func (rec *jobRecord) isNameClash(info jobCaller, now time.Time) bool {
 	last := rec.lastRegularRun()
 	self, runner, ownProgram := rec.findCaller(info.name), rec.findCaller(last.By), programOf(info.command)
 	changes := self != nil && self.Command != info.command
@@ -120,7 +120,7 @@ func (c *callerRecord) hadCommand(command string) bool {
 
 // isUnexplainedChange reports whether the host of the last run calls with a different command for the first
 // time. Only the next period will show whether that is a deployment or a second line in its crontab.
-func (rec *jobRecord) isUnexplainedChange(info callerInfo) bool {
+func (rec *jobRecord) isUnexplainedChange(info jobCaller) bool {
 	last, me := rec.lastRegularRun(), rec.findCaller(info.name)
 	return !info.followsSchedule && info.name == last.By && me != nil && rec.isNewCaller(info) && me.Command == last.Command && me.ChangedAt.Before(last.Began)
 }
@@ -147,7 +147,7 @@ func (rec *jobRecord) isNewRival(command string) bool {
 }
 
 // isNewCaller reports whether the caller, or its current command, has yet to be recorded.
-func (rec *jobRecord) isNewCaller(info callerInfo) bool {
+func (rec *jobRecord) isNewCaller(info jobCaller) bool {
 	c := rec.findCaller(info.name)
 	return info.command != "" && (c == nil || c.Command != info.command)
 }

@@ -40,7 +40,7 @@ func TestRival(t *testing.T) {
 					continue
 				}
 				name, command, _ := strings.Cut(strings.TrimRight(call, "!?"), ":")
-				info, got := callerInfo{name: name, command: strings.Replace(command, "#", " ... (", 1), calledAt: now}, name+":"+command
+				info, got := jobCaller{name: name, command: strings.Replace(command, "#", " ... (", 1), calledAt: now}, name+":"+command
 				switch {
 				case j == 0:
 				case rec.isNameClash(info, now):

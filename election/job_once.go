@@ -51,7 +51,7 @@ func (e *Election) OnceAt(ctx context.Context, due time.Time, period time.Durati
 	var run Run
 	var mine *Run    // this process's run, once its result is stored
 	var result error // what f returned in that run
-	policy := e.jobPolicy(func() time.Duration {
+	policy := e.jobLeasePolicy(func() time.Duration {
 		last, done := e.peekDone(wait, due, period)
 		if !done {
 			return 0

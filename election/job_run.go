@@ -141,9 +141,9 @@ func (t *Term) Run() Run {
 	return t.run
 }
 
-// jobPolicy returns the lease policy for a job. delay, which may be nil, is called whenever the claim is
+// jobLeasePolicy returns the lease policy for a job. delay, which may be nil, is called whenever the claim is
 // free.
-func (e *Election) jobPolicy(delay func() time.Duration) lease.Policy {
+func (e *Election) jobLeasePolicy(delay func() time.Duration) lease.Policy {
 	return lease.Policy{Delay: delay, Job: &lease.JobReport{By: e.callerName()}}
 }
 
@@ -216,7 +216,7 @@ func (t *Term) beginRun(ctx context.Context, req runRequest) (run Run, due bool,
 		err = t.writeJobRecord(ctx, rec)
 	}
 	if err == nil && due {
-		t.steps = nil
+		t.runProgress = nil
 		t.setRun(run)
 	} else if err == nil && rec.reportLast {
 		t.grant.Report(reportOf(*rec.lastRun()))

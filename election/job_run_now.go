@@ -28,7 +28,7 @@ func (e *Election) RunNow(ctx context.Context, f func(context.Context, *Term) er
 	defer stop(nil)
 	var result error
 	led := false
-	err = e.leadWithPolicy(once, e.jobPolicy(nil), func(ctx context.Context, t *Term) error {
+	err = e.leadWithPolicy(once, e.jobLeasePolicy(nil), func(ctx context.Context, t *Term) error {
 		led = true
 		defer stop(errNothingDue)
 		decide := func(rec *jobRecord, now time.Time) (Run, bool, error) { return rec.manualRun(now), true, nil }

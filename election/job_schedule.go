@@ -93,7 +93,7 @@ func (e *Election) runIfDue(
 ) (next time.Time, err error) {
 	campaign, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	ifDue := e.jobPolicy(func() time.Duration {
+	ifDue := e.jobLeasePolicy(func() time.Duration {
 		wait, err := e.timeUntilDue(campaign, *sched)
 		if wait == 0 && err == nil {
 			return 0

@@ -125,8 +125,8 @@ func (t *Term) Last(ctx context.Context, v any) error {
 // loadSteps returns the stepTracker of the term's run. The first call reads what earlier attempts have
 // stored.
 func (t *Term) loadSteps(ctx context.Context) (*stepTracker, error) {
-	if t.steps != nil {
-		return t.steps, nil
+	if t.runProgress != nil {
+		return t.runProgress, nil
 	}
 	run := t.Run()
 	if run.Began.IsZero() {
@@ -145,7 +145,7 @@ func (t *Term) loadSteps(ctx context.Context) (*stepTracker, error) {
 	if !steps.Job.Equal(run.First()) {
 		steps.jobProgress = jobProgress{Job: run.First()}
 	}
-	t.steps = steps
+	t.runProgress = steps
 	return steps, nil
 }
 
@@ -154,9 +154,9 @@ func (t *Term) loadSteps(ctx context.Context) (*stepTracker, error) {
 func (t *Term) storeProgress(ctx context.Context, change func(*jobProgress)) error {
 	ctx, cancel := t.resultContext(ctx)
 	defer cancel()
-	p := jobProgress{t.steps.Job, map[string]finishedStep{}, map[string]json.RawMessage{}}
-	maps.Copy(p.Steps, t.steps.Steps)
-	maps.Copy(p.Notes, t.steps.Notes)
+	p := jobProgress{t.runProgress.Job, map[string]finishedStep{}, map[string]json.RawMessage{}}
+	maps.Copy(p.Steps, t.runProgress.Steps)
+	maps.Copy(p.Notes, t.runProgress.Notes)
 	change(&p)
 	value, err := json.Marshal(p)
 	// Reset the attempt count first, so that a crash between the two writes does not use up an attempt.
@@ -167,7 +167,7 @@ func (t *Term) storeProgress(ctx context.Context, change func(*jobProgress)) err
 		err = t.Put(ctx, keySteps, value)
 	}
 	if err == nil {
-		t.steps.jobProgress = p
+		t.runProgress.jobProgress = p
 	}
 	return err
 }
@@ -177,7 +177,7 @@ func (t *Term) storeProgress(ctx context.Context, change func(*jobProgress)) err
 func (t *Term) deleteProgress(ctx context.Context, run Run) {
 	ctx, cancel := context.WithTimeout(ctx, minResultTimeout)
 	defer cancel()
-	if t.steps == nil || t.steps.empty() {
+	if t.runProgress == nil || t.runProgress.empty() {
 		var stored jobProgress
 		value, err := t.e.host.Session.Entry(ctx, lease.KeyEntry(t.e.cfg.Name, keySteps))
 		if err == nil && (json.Unmarshal(value, &stored) != nil || stored.empty()) {
@@ -197,11 +197,11 @@ func (p *jobProgress) empty() bool { return len(p.Steps) == 0 && len(p.Notes) ==
 
 // logUnusedSteps logs the stored steps that a successful attempt did not use.
 func (t *Term) logUnusedSteps() {
-	if t.steps == nil {
+	if t.runProgress == nil {
 		return
 	}
-	for _, name := range slices.Sorted(maps.Keys(t.steps.Steps)) {
-		if s := t.steps.Steps[name]; !t.steps.visited[name] {
+	for _, name := range slices.Sorted(maps.Keys(t.runProgress.Steps)) {
+		if s := t.runProgress.Steps[name]; !t.runProgress.visited[name] {
 			t.e.cfg.Logger.Warn("an earlier attempt finished a step that this one did not use",
 				"election", t.e.cfg.Name, "step", name, "by", s.Build, "build", buildVersion())
 		}

@@ -27,7 +27,7 @@ type Term struct {
 
 	checkingCancel atomic.Bool // handleCancel is reading the stored request
 
-	steps *stepTracker // the progress of that run; only the job's goroutine uses it
+	runProgress *stepTracker // the progress of that run; only the job's goroutine uses it
 }
 
 func newTerm(e *Election, router *signalRouter, g *lease.Grant) *Term {

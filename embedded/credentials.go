@@ -24,8 +24,8 @@ const (
 	credentialsName = "credentials.json"
 	clientUser      = "fabric"
 	systemUser      = "system"
-	// maxCredentials limits the size of the file, because the path may name the wrong file.
-	maxCredentials = 64 << 10
+	// maxCredentialsFileSize limits the size of the file, because the path may name the wrong file.
+	maxCredentialsFileSize = 64 << 10
 )
 
 // credentials are the passwords that a server requires from clients and other servers. Printing them shows
@@ -68,7 +68,7 @@ func readCredentials(path string) (*credentials, error) {
 		return nil, err
 	}
 	switch {
-	case !st.Mode().IsRegular() || st.Size() > maxCredentials:
+	case !st.Mode().IsRegular() || st.Size() > maxCredentialsFileSize:
 		return nil, fmt.Errorf("%s is not a file of credentials", path)
 	case st.Mode().Perm()&0o077 != 0 && runtime.GOOS != "windows":
 		return nil, fmt.Errorf("%s has mode %04o: others may read it; set 0600", path, st.Mode().Perm())

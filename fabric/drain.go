@@ -345,7 +345,7 @@ func (tp *transport) rejectWaiting(ctx context.Context) {
 // unhandled returns the number of messages that are queued or being handled, plus the number of open
 // incoming streams.
 func (tp *transport) unhandled() int {
-	n := tp.inbound.inbox.unhandled() + tp.services.unhandled() + tp.links.intake.OpenStreams()
+	n := tp.inbound.inbox.unhandled() + tp.services.pendingRequests() + tp.links.intake.OpenStreams()
 	if tp.mailbox != nil {
 		n += tp.mailbox.InFlight()
 	}

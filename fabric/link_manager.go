@@ -53,9 +53,9 @@ func (lm *linkManager) linkTo(d *publish.Dest) (*publish.Link, error) {
 // buffer.
 const linkTickInterval = 50 * time.Millisecond
 
-// manyLinks is the number of links above which run ticks at most once per linkTickInterval. Every link that
+// throttleTicksAboveLinks is the number of links above which run ticks at most once per linkTickInterval. Every link that
 // starts to send wakes run, so with thousands of streams it would otherwise scan them all the time.
-const manyLinks = 128
+const throttleTicksAboveLinks = 128
 
 // run drives the timers of all links and of the offline buffer, until the node closes.
 func (lm *linkManager) run() {
@@ -77,7 +77,7 @@ func (lm *linkManager) run() {
 		} else {
 			timer.Reset(intake.ExpireInterval)
 		}
-		if len(links) > manyLinks && pause.For(lm.scope.Ctx, linkTickInterval) != nil {
+		if len(links) > throttleTicksAboveLinks && pause.For(lm.scope.Ctx, linkTickInterval) != nil {
 			return
 		}
 	}

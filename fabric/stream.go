@@ -38,8 +38,8 @@ type InStream struct {
 	// Size is the number of bytes that the writer announced, or -1 if it announced none.
 	Size int64
 
-	links *linkManager
-	in    *intake.Stream
+	linkManager *linkManager
+	in          *intake.Stream
 }
 
 // OpenStream opens a one-way byte stream to the process named to, which gets it from [Node.AcceptStream] even
@@ -111,7 +111,7 @@ func (n *Node) AcceptStream(ctx context.Context) (*InStream, error) {
 	for {
 		s, retry := tp.links.intake.Accept()
 		if s != nil {
-			return &InStream{From: PID(s.Link.From), Name: s.Name, Size: s.Size, links: &tp.links, in: s}, nil
+			return &InStream{From: PID(s.Link.From), Name: s.Name, Size: s.Size, linkManager: &tp.links, in: s}, nil
 		}
 		select {
 		case <-retry:
@@ -239,7 +239,7 @@ func (s *OutStream) Acknowledged() int64 { return s.l.Acknowledged() }
 //   - [ErrStreamStalled]: this node has not heard from the writer for 30 s. That is how the crash of a passive
 //     node or a guest shows, because these are in no view.
 //   - [ErrClosed]: this node has closed.
-func (s *InStream) Read(p []byte) (int, error) { return s.in.Read(p, s.links.scope.Done) }
+func (s *InStream) Read(p []byte) (int, error) { return s.in.Read(p, s.linkManager.scope.Done) }
 
 // Close ends the stream for its reader. If the reader has read the stream to its end, or as many bytes as
 // Size says, the writer's Close returns nil. Otherwise the writer gets [ErrStreamAborted].
@@ -251,6 +251,6 @@ func (s *InStream) Abort() error { s.close(true); return nil }
 
 func (s *InStream) close(abort bool) {
 	if s.in.Finish(abort) {
-		s.links.sendAck(s.in.Link) // immediately, and even if the link has timed out
+		s.linkManager.sendAck(s.in.Link) // immediately, and even if the link has timed out
 	}
 }

@@ -21,8 +21,8 @@ const (
 	aliveTTL = 250 * time.Millisecond
 )
 
-// A liveness caches what a node has learned about the incarnations in lock records. It is safe for concurrent use.
-type liveness struct {
+// A livenessCache caches what a node has learned about the incarnations in lock records. It is safe for concurrent use.
+type livenessCache struct {
 	session *lease.Session
 	reads   *throttle
 
@@ -37,17 +37,17 @@ type observation struct {
 	expires time.Time
 }
 
-func newLiveness(session *lease.Session, reads *throttle) *liveness {
-	return &liveness{session: session, reads: reads, known: map[lockrecord.Owner]observation{}}
+func newLiveness(session *lease.Session, reads *throttle) *livenessCache {
+	return &livenessCache{session: session, reads: reads, known: map[lockrecord.Owner]observation{}}
 }
 
-func (l *liveness) get(owner lockrecord.Owner) observation {
+func (l *livenessCache) get(owner lockrecord.Owner) observation {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	return l.known[owner]
 }
 
-func (l *liveness) set(owner lockrecord.Owner, over bool, ttl time.Duration) {
+func (l *livenessCache) set(owner lockrecord.Owner, over bool, ttl time.Duration) {
 	now := time.Now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -59,13 +59,13 @@ func (l *liveness) set(owner lockrecord.Owner, over bool, ttl time.Duration) {
 }
 
 // isOver reports whether the incarnation is known to be over.
-func (l *liveness) isOver(owner lockrecord.Owner) bool { return l.get(owner).over }
+func (l *livenessCache) isOver(owner lockrecord.Owner) bool { return l.get(owner).over }
 
 // setOver records that the incarnation is over.
-func (l *liveness) setOver(owner lockrecord.Owner) { l.set(owner, true, overTTL) }
+func (l *livenessCache) setOver(owner lockrecord.Owner) { l.set(owner, true, overTTL) }
 
 // seemsAlive reports whether the incarnation has a valid lease by the server's clock. False proves nothing.
-func (l *liveness) seemsAlive(ctx context.Context, owner lockrecord.Owner) (alive bool, err error) {
+func (l *livenessCache) seemsAlive(ctx context.Context, owner lockrecord.Owner) (alive bool, err error) {
 	if owner.PID == l.session.PID() {
 		return true, nil
 	}
@@ -86,7 +86,7 @@ func (l *liveness) seemsAlive(ctx context.Context, owner lockrecord.Owner) (aliv
 // endExpired makes sure that those owners of entries whose lease has expired are over, and reports whether there are
 // any. That takes a lease if nobody has ended them yet. It does nothing if a waiter is alive, because that waiter
 // watches the entries ahead of it.
-func (l *liveness) endExpired(ctx context.Context, entries []lockrecord.Entry) (ended bool, err error) {
+func (l *livenessCache) endExpired(ctx context.Context, entries []lockrecord.Entry) (ended bool, err error) {
 	var expired []lockrecord.Owner
 	for _, e := range slices.Backward(entries) {
 		if slices.Contains(expired, e.Owner) {

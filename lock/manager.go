@@ -30,7 +30,7 @@ type manager struct {
 	session       *lease.Session
 	bucket        *kv.Bucket
 	reads, writes *throttle
-	liveness      *liveness
+	liveness      *livenessCache
 	startOnce     sync.Once // registers the leave hook and starts the sweep
 
 	mu      sync.Mutex // guards the fields below, and those of each worker that say so

@@ -57,7 +57,7 @@ func (s *snapshot) departure(pid string, inc uint64, by roster.Sign, host string
 	session, dropped := lease.ParseSession(s.sessions[pid])
 	switch g, inGap := s.history.gapAt(inc, s.now); {
 	case inGap:
-		d.Time, d.Failed, d.trouble = g.from, !g.left, g.why
+		d.Time, d.Failed, d.trouble = g.from, !g.leftCleanly, g.why
 	case foreign != nil:
 	case s.past && r.Held(): // the failure was detected before the lease expired
 		d.Time, d.Host = s.viewStored, r.Host

@@ -65,7 +65,7 @@ func (s *snapshot) failed(m *roster.Member) bool {
 	}
 	if s.past {
 		g, known := s.history.gapAt(m.Inc, s.now)
-		return known && !g.left
+		return known && !g.leftCleanly
 	}
 	e := s.claims[m.PID]
 	r, err := lease.ParsePID(e)

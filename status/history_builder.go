@@ -162,7 +162,7 @@ func (b *historyBuilder) applyMemberView(p kv.Past) {
 			if _, back := v.Find(m.PID); back && s.Departure.By == 0 { // the reason was in a record that the recorder missed
 				reason = "it restarted without leaving"
 			}
-			b.emitDeparture(m.PID, m.Inc, leaseGap{from: p.Stored, left: !s.Departure.Failed}, reason)
+			b.emitDeparture(m.PID, m.Inc, leaseGap{from: p.Stored, leftCleanly: !s.Departure.Failed}, reason)
 		}
 	}
 }

@@ -25,10 +25,10 @@ const (
 
 // A leaseGap is a period in which an incarnation had no lease.
 type leaseGap struct {
-	from, to time.Time // to is zero if the incarnation is over
-	why      kv.Trouble
-	left     bool
-	resumed  bool // the incarnation survived, because no other member could declare it failed
+	from, to    time.Time // to is zero if the incarnation is over
+	why         kv.Trouble
+	leftCleanly bool
+	resumed     bool // the incarnation survived, because no other member could declare it failed
 }
 
 // An outage is a period in which no member could declare another one failed.
@@ -65,11 +65,11 @@ func (b *historyBuilder) applyPIDRecord(p kv.Past) {
 	if err != nil || r.Held() {
 		return
 	}
-	g := leaseGap{from: earliest(r.Until, p.Stored).UTC(), left: r.Left()}
+	g := leaseGap{from: earliest(r.Until, p.Stored).UTC(), leftCleanly: r.Left()}
 	switch {
 	case r.Quiet:
 		b.outage = outage{g, p.Stored}
-	case !g.left && r.Until.IsZero() && p.Stored.Sub(b.outage.noted) < outageRecordDelay:
+	case !g.leftCleanly && r.Until.IsZero() && p.Stored.Sub(b.outage.noted) < outageRecordDelay:
 		// Its session had expired, so the process had been silent for a long time. It did not survive the
 		// outage, or it would have recorded the failures of the others. So it failed when the outage began.
 		g.from, g.why = b.outage.from, b.outage.why
@@ -93,7 +93,7 @@ func (b *historyBuilder) emitDeparture(pid string, inc uint64, g leaseGap, reaso
 	}
 	e := Event{Type: Left, Time: g.from, PID: fabric.PID(pid), Incarnation: inc, Text: pid + " left", led: b.ledBy(inc)}
 	how := "left"
-	if !g.left {
+	if !g.leftCleanly {
 		e.Type, e.Reason, e.Text, how = Failed, reason, pid+" failed: "+reason+b.holdingsText(inc), "failed"
 	}
 	m, listed := b.members.Find(pid)

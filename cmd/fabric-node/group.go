@@ -15,7 +15,7 @@ import (
 	"github.com/natsfabric/natsfabric/status"
 )
 
-func newGroup(a *cli.App) *cobra.Command {
+func newGroupCommand(a *cli.App) *cobra.Command {
 	return cli.NewNoun("group", "List, watch, drain and delete balance groups",
 		`A balance group divides indices or partitions among its members. Processes join one with
 the command balance, or as the members of a consumer group. These verbs never join a group.`,

@@ -95,7 +95,7 @@ func (p *puller) request(n int, wait time.Duration) {
 	p.outstanding, p.requestedAt, p.lastReceived, p.idleTimeout = p.outstanding+n, time.Now(), time.Now(), 2*heartbeat
 	p.idleTimer.Reset(p.idleTimeout)
 	body := fmt.Appendf(nil, `{"batch":%d,"max_bytes":%d,"expires":%d,"idle_heartbeat":%d}`, n, p.bytes, wait, heartbeat)
-	subject := p.r.Store.api + "CONSUMER.MSG.NEXT." + p.r.Store.mailName() + "." + p.r.Box.Name()
+	subject := p.r.Store.apiPrefix + "CONSUMER.MSG.NEXT." + p.r.Store.mailName() + "." + p.r.Box.Name()
 	_ = nc.PublishRequest(subject, p.sub.Subject, body) // next detects a lost request
 }
 

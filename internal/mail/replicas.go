@@ -15,7 +15,7 @@ func (s *Store) SetReplicas(ctx context.Context, replicas int, dry bool) (found 
 	for _, name := range []string{s.mailName(), s.deadName()} {
 		had := replicas
 		err := s.retry(ctx, func(ctx context.Context) error {
-			have, current, config, err := s.replicaState(ctx, name)
+			have, current, config, err := s.replicaCounts(ctx, name)
 			if errors.Is(err, jetstream.ErrStreamNotFound) {
 				return nil
 			}
@@ -45,7 +45,7 @@ func (s *Store) SetReplicas(ctx context.Context, replicas int, dry bool) (found 
 func (s *Store) RaiseMailboxLimit(ctx context.Context, dry bool) (found []*ConfigError, err error) {
 	name := s.mailName()
 	err = s.retry(ctx, func(ctx context.Context) error {
-		_, _, config, err := s.replicaState(ctx, name)
+		_, _, config, err := s.replicaCounts(ctx, name)
 		if errors.Is(err, jetstream.ErrStreamNotFound) {
 			return nil
 		}
@@ -94,9 +94,9 @@ func (s *Store) Streams(ctx context.Context) (found []*jetstream.StreamInfo, err
 	return found, nil
 }
 
-// replicaState returns a stream's configured and current numbers of replicas, and its settings. The
+// replicaCounts returns a stream's configured and current numbers of replicas, and its settings. The
 // settings are raw JSON, so that an update preserves those that this version does not know.
-func (s *Store) replicaState(ctx context.Context, name string) (have, current int, config map[string]json.RawMessage, err error) {
+func (s *Store) replicaCounts(ctx context.Context, name string) (have, current int, config map[string]json.RawMessage, err error) {
 	var info struct {
 		Config  map[string]json.RawMessage `json:"config"`
 		Cluster *jetstream.ClusterInfo     `json:"cluster"`
@@ -130,7 +130,7 @@ func (s *Store) update(ctx context.Context, name string, config map[string]json.
 
 // apiRequest sends a request to the JetStream API, and decodes the reply into resp.
 func (s *Store) apiRequest(ctx context.Context, verb string, req []byte, resp any) error {
-	m, err := s.nc.RequestWithContext(ctx, s.api+verb, req)
+	m, err := s.nc.RequestWithContext(ctx, s.apiPrefix+verb, req)
 	if err != nil {
 		return s.explainDenied(verb, err)
 	}

@@ -48,10 +48,10 @@ type Config struct {
 
 // A Store is a handle to a fabric's mail; it may exist before the streams do.
 type Store struct {
-	nc  *nats.Conn
-	js  jetstream.JetStream
-	cfg Config
-	api string // the prefix of the JetStream API
+	nc        *nats.Conn
+	js        jetstream.JetStream
+	cfg       Config
+	apiPrefix string // the prefix of the JetStream API
 
 	handles atomic.Pointer[streams] // nil until Open has succeeded
 }
@@ -61,7 +61,7 @@ type streams struct{ mail, dead jetstream.Stream }
 
 // New returns a handle. It does no I/O.
 func New(nc *nats.Conn, cfg Config) *Store {
-	s := &Store{nc: nc, cfg: cfg, api: kv.API(cfg.Domain)}
+	s := &Store{nc: nc, cfg: cfg, apiPrefix: kv.API(cfg.Domain)}
 	var err error
 	if cfg.Domain == "" {
 		s.js, err = jetstream.New(nc)
@@ -132,7 +132,7 @@ func (s *Store) retry(ctx context.Context, f func(context.Context) error) error 
 // else err.
 func (s *Store) explainDenied(verb string, err error) error {
 	if err != nil && s.cfg.Denied != nil {
-		if d := s.cfg.Denied(s.api + verb); d != nil {
+		if d := s.cfg.Denied(s.apiPrefix + verb); d != nil {
 			return d
 		}
 	}

@@ -31,7 +31,7 @@ func size() int {
 func Slow(t testing.TB) {
 	t.Helper()
 	if size() < 1 {
-		skip(t, "ci")
+		skipUnlessSize(t, "ci")
 	}
 }
 
@@ -39,11 +39,11 @@ func Slow(t testing.TB) {
 func Campaign(t testing.TB) {
 	t.Helper()
 	if !Night() {
-		skip(t, "night")
+		skipUnlessSize(t, "night")
 	}
 }
 
-func skip(t testing.TB, size string) {
+func skipUnlessSize(t testing.TB, size string) {
 	t.Helper()
 	pkg := "."
 	if info, ok := debug.ReadBuildInfo(); ok {

@@ -99,7 +99,7 @@ type Stats struct {
 }
 
 // A Member is a [Server] that is backed by a node.
-type Member struct{ s *channel.Server[Envelope] }
+type Member struct{ server *channel.Server[Envelope] }
 
 // New gives node the interface of ClusterTalk. The result receives all messages to node. The caller still
 // owns node: call [Member.Close], and then [fabric.Node.Leave]. If the PID is not an integer, the error is a
@@ -135,30 +135,30 @@ func Open(ctx context.Context, f fabric.Config, cfg Config) (*Member, error) {
 	if err != nil {
 		return nil, errors.Join(err, node.Leave(ctx))
 	}
-	m.s.Own(ctx)
+	m.server.Own(ctx)
 	return m, nil
 }
 
 // Pid returns the node's PID.
-func (m *Member) Pid() int { return m.s.Pid() }
+func (m *Member) Pid() int { return m.server.Pid() }
 
 // Peers returns the other members whose PIDs are integers, sorted. With Config.Self, this member is among
 // them. Peers does no I/O.
-func (m *Member) Peers() []int { return m.s.Peers() }
+func (m *Member) Peers() []int { return m.server.Peers() }
 
 // Outbox returns the channel of envelopes to send. A program that sends no more may close it. After Close,
 // or when the node has ended, nobody reads the channel.
-func (m *Member) Outbox() chan *Envelope { return m.s.Outbox() }
+func (m *Member) Outbox() chan *Envelope { return m.server.Outbox() }
 
 // Inbox returns the channel of envelopes from others. It is closed by Close, and when the node has ended,
 // but not if the member is one of [Open].
-func (m *Member) Inbox() chan *Envelope { return m.s.Inbox() }
+func (m *Member) Inbox() chan *Envelope { return m.server.Inbox() }
 
 // Stats returns the counters.
-func (m *Member) Stats() Stats { return Stats(m.s.Stats()) }
+func (m *Member) Stats() Stats { return Stats(m.server.Stats()) }
 
 // Close sends the envelopes in the outbox, waits until they have arrived, and ends the inbox. It returns
 // the error of [fabric.Node.Flush]. If ctx ends first, the remaining envelopes are not sent. Envelopes that
 // nobody has read from the inbox are dropped. Close waits for a call of OnError that runs, so OnError must
 // not call Close. A member of Open also leaves the fabric.
-func (m *Member) Close(ctx context.Context) error { return m.s.Close(ctx) }
+func (m *Member) Close(ctx context.Context) error { return m.server.Close(ctx) }

@@ -45,7 +45,7 @@ func newBenchResult(b benchmark, rounds []timing, want int, err error) Result {
 	}
 	v := summarize(rounds)
 	r.Plain, r.Fabric = b.toUnit(v.plain), b.toUnit(v.fabric)
-	r.Ratio, r.Lowest, r.Highest, r.Noisy = rounded(v.ratio), rounded(v.lowest), rounded(v.highest), v.noisy
+	r.Ratio, r.Lowest, r.Highest, r.Noisy = rounded(v.ratio), rounded(v.lowestRatio), rounded(v.highestRatio), v.noisy
 	return r
 }
 

@@ -87,9 +87,9 @@ func (d *comparison) round(ctx context.Context, n int) (sum timing, err error) {
 
 // A summary is the result of several rounds.
 type summary struct {
-	ratio, lowest, highest float64       // ratio is the median
-	plain, fabric          time.Duration // medians for one operation
-	noisy                  bool          // the rounds differ too much for the median to say much
+	ratio, lowestRatio, highestRatio float64       // ratio is the median
+	plain, fabric                    time.Duration // medians for one operation
+	noisy                            bool          // the rounds differ too much for the median to say much
 }
 
 // summarize returns the result of rounds. There must be at least one.
@@ -101,10 +101,10 @@ func summarize(rounds []timing) summary {
 		fabric = append(fabric, float64(p.Fabric)/float64(p.ops))
 	}
 	v := summary{
-		ratio: median(ratios), lowest: slices.Min(ratios), highest: slices.Max(ratios),
+		ratio: median(ratios), lowestRatio: slices.Min(ratios), highestRatio: slices.Max(ratios),
 		plain: time.Duration(median(plain)), fabric: time.Duration(median(fabric)),
 	}
-	v.noisy = v.highest >= noisySpread*v.lowest
+	v.noisy = v.highestRatio >= noisySpread*v.lowestRatio
 	return v
 }
 
