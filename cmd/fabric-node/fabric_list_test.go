@@ -48,15 +48,15 @@ func TestWatchersCreateNothing(t *testing.T) {
 	joinShop(t, url, "a")
 	fabrics := func() string { return expect(t, exit.OK, "fabrics", "-o", "ndjson", "-s", url).out }
 	for _, line := range []string{"broadcast x", "publish prices x"} {
-		expect(t, exit.OK, append(strings.Fields(line), "-k", "shpo", "-s", url)...).stderr("nobody is in shpo/production: no member gets the message")
+		expect(t, exit.OK, append(strings.Fields(line), "-k", "shpo", "-s", url)...).stderr("shpo/production has no members: no member gets the message")
 	}
 	before := fabrics()
 	for line, want := range map[string]string{
 		"balance --watch -k shpo":        "there is no fabric shpo/production yet",
 		"balance --watch -p craw":        "there is no group craw in shop/production yet",
-		"watch -k shpo":                  "nobody is in shpo/production: waiting for the first member",
-		"tap -k shpo":                    "nobody is in shpo/production: waiting for the first member",
-		"leader billing -k shpo --watch": "nobody is in shpo/production: waiting for the first member",
+		"watch -k shpo":                  "shpo/production has no members: waiting for the first member",
+		"tap -k shpo":                    "shpo/production has no members: waiting for the first member",
+		"leader billing -k shpo --watch": "shpo/production has no members: waiting for the first member",
 	} {
 		runUntil(t, want, append([]string{"-k", "shop", "-s", url}, strings.Fields(line)...)...)
 		if after := fabrics(); after != before {
@@ -86,7 +86,7 @@ func TestDidYouMean(t *testing.T) {
 		return fmt.Sprint(code)
 	})
 	for args, want := range map[string]string{
-		"leader biling": `did you mean billing\?`, "leader billing": "to lead it", "leader reports": "to lead it", "history biling": `did you mean billing\?`,
+		"leader biling": `did you mean billing\?`, "leader billing": "start a candidate", "leader reports": "there is no election", "history biling": `did you mean billing\?`,
 	} {
 		untilPrinted(t, want, append(strings.Fields(args), "-k", "shop", "-s", url)...)
 	}

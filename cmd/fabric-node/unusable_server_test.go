@@ -36,7 +36,7 @@ func TestUnusableServers(t *testing.T) {
 		{"http", func(t *testing.T) string {
 			return listener(t, func(c net.Conn) { io.WriteString(c, "HTTP/1.1 400 Bad Request\r\n\r\n"); c.Close() })
 		}, "u:hunter2@", "cannot connect"},
-		{"silent", func(t *testing.T) string { return listener(t, func(net.Conn) {}) }, "u:hunter2@", "it accepts connections and does not answer"},
+		{"silent", func(t *testing.T) string { return listener(t, func(net.Conn) {}) }, "u:hunter2@", "accepts connections but does not answer"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
