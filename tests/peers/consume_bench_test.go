@@ -184,15 +184,19 @@ func (r *streamRun) publish(interval time.Duration) {
 	}
 }
 
-// awaitCopies waits until each stream that copies ORDERS has all its messages.
+// awaitCopies waits until each stream that copies ORDERS has all its messages. It fails if a copy stops growing.
 func (r *streamRun) awaitCopies() {
-	natstest.Eventually(r.b, "the stream to be copied", func() bool {
-		complete := true
-		for info := range r.js.ListStreams(r.b.Context()).Info() {
-			complete = complete && (len(info.Config.Sources) == 0 || info.State.Msgs == uint64(len(r.seen)))
+	for info := range r.js.ListStreams(r.b.Context()).Info() {
+		copiesOrders := len(info.Config.Sources) > 0 && info.Config.Sources[0].Name == "ORDERS"
+		for grownAt, have := time.Now(), uint64(0); copiesOrders && have < uint64(len(r.seen)); {
+			time.Sleep(250 * time.Millisecond)
+			if now := natstest.Stream(r.b, r.js, info.Config.Name).CachedInfo().State.Msgs; now > have {
+				grownAt, have = time.Now(), now
+			} else if time.Since(grownAt) > patience {
+				r.b.Fatalf("stream %s stays at %d of %d messages", info.Config.Name, have, len(r.seen))
+			}
 		}
-		return complete
-	})
+	}
 }
 
 // handle is the handler of all systems.
