@@ -33,7 +33,7 @@ func TestMixedCommands(t *testing.T) {
 		t.Parallel()
 		const size = 4
 		started := 0
-		c := newCrew(t, natstest.Start(t).URL(), "index", size, func(i int) string {
+		c := newWorkerGroup(t, natstest.Start(t).URL(), "index", size, func(i int) string {
 			started++
 			return []string{old, now}[(i+(started-1)/size)%2]
 		})

@@ -157,8 +157,8 @@ func (l *shiftLog) unfenced() (all []shift) {
 	return all
 }
 
-// A crew is processes of fabric-node balance, each with one worker.
-type crew struct {
+// A workerGroup is processes of fabric-node balance, each with one worker.
+type workerGroup struct {
 	t       *testing.T
 	url     string
 	barrier string
@@ -167,11 +167,11 @@ type crew struct {
 	build   func(i int) string // of the program, for the next process of member i
 }
 
-// newCrew starts so many members, and waits until they share the indices.
-func newCrew(t *testing.T, url, barrier string, size int, build func(i int) string) *crew {
+// newWorkerGroup starts so many members, and waits until they share the indices.
+func newWorkerGroup(t *testing.T, url, barrier string, size int, build func(i int) string) *workerGroup {
 	t.Helper()
 	log := &shiftLog{t: t, path: filepath.Join(t.TempDir(), "log"), shifts: map[[2]int]*shift{}}
-	c := &crew{t: t, url: url, barrier: barrier, log: log, members: make([]*process, size), build: build}
+	c := &workerGroup{t: t, url: url, barrier: barrier, log: log, members: make([]*process, size), build: build}
 	for i := range c.members {
 		c.start(i)
 	}
@@ -179,20 +179,20 @@ func newCrew(t *testing.T, url, barrier string, size int, build func(i int) stri
 	return c
 }
 
-func (c *crew) start(i int) {
+func (c *workerGroup) start(i int) {
 	c.members[i] = launchBuild(c.t, c.build(i), c.url, "balance", "-i", fmt.Sprint("m", i), "--ttl", "4s", "--timeout", "30s",
 		"--barrier="+c.barrier, "--", "env", workerEnv+"="+c.log.path, os.Args[0])
 }
 
 // complete waits until each member has a worker with an index, and each index has a worker. Workers that
 // were heard before the call may be dead, so they count only when they are heard again.
-func (c *crew) complete(what string) {
+func (c *workerGroup) complete(what string) {
 	c.t.Helper()
 	c.await(what, len(c.members))
 }
 
 // await waits until so many members have workers with the first indices.
-func (c *crew) await(what string, want int) {
+func (c *workerGroup) await(what string, want int) {
 	c.t.Helper()
 	since := time.Duration(sharedClock())
 	natstest.Eventually(c.t, what, func() bool {
@@ -202,7 +202,7 @@ func (c *crew) await(what string, want int) {
 }
 
 // kill kills n members at once, and starts them again under their PIDs.
-func (c *crew) kill(r *rand.Rand, n int) {
+func (c *workerGroup) kill(r *rand.Rand, n int) {
 	some := r.Perm(len(c.members))[:n]
 	for _, i := range some {
 		c.members[i].signal(syscall.SIGKILL)
@@ -216,7 +216,7 @@ func (c *crew) kill(r *rand.Rand, n int) {
 
 // freeze stops a member that has not the last index, and its worker, for longer than its lease, and lets the member
 // go on: it must end its worker, which is still stopped, before it starts another.
-func (c *crew) freeze(i int) {
+func (c *workerGroup) freeze(i int) {
 	p := c.members[i].cmd.Process.Pid
 	var children []byte
 	natstest.Eventually(c.t, "the member to have a worker", func() bool { // a busy machine may just have let the lease run out
@@ -233,7 +233,7 @@ func (c *crew) freeze(i int) {
 }
 
 // roll restarts all members, one after the other.
-func (c *crew) roll(n int) {
+func (c *workerGroup) roll(n int) {
 	for i := range n {
 		c.members[i].signal(syscall.SIGTERM)
 		c.members[i].wait()
@@ -242,12 +242,12 @@ func (c *crew) roll(n int) {
 	}
 }
 
-// TestCrew runs processes of fabric-node balance with workers, and kills, stops and
+// TestWorkerProcesses runs processes of fabric-node balance with workers, and kills, stops and
 // restarts them: each time every member has its index again, none stays without. With
 // the barrier no two workers ever have one index at one time, but for the moment in which
 // one that was stopped goes on, when its epoch is a former one; without it, no longer than
 // it takes a view to reach everyone.
-func TestCrew(t *testing.T) {
+func TestWorkerProcesses(t *testing.T) {
 	t.Parallel()
 	for _, barrier := range []string{"index", "off"} {
 		t.Run("barrier "+barrier, func(t *testing.T) {
@@ -259,7 +259,7 @@ func TestCrew(t *testing.T) {
 				size, rounds, restarts = 4, 1, 1
 			}
 			s := natstest.Start(t)
-			c := newCrew(t, s.URL(), barrier, size, func(int) string { return fabricNode(t) })
+			c := newWorkerGroup(t, s.URL(), barrier, size, func(int) string { return fabricNode(t) })
 			seed := rand.Uint64()
 			t.Logf("seed %d", seed)
 			r := rand.New(rand.NewPCG(seed, 0))
@@ -284,10 +284,10 @@ func TestCrew(t *testing.T) {
 	}
 }
 
-// TestCrewLogFindsWhatIsPlanted: the log by which TestCrew judges sees two workers that
+// TestWorkerLogFindsOverlaps: the log by which TestWorkerProcesses judges sees two workers that
 // have one index at one time, for how long, and a stopped one that its epoch does not
 // keep from acting.
-func TestCrewLogFindsWhatIsPlanted(t *testing.T) {
+func TestWorkerLogFindsOverlaps(t *testing.T) {
 	beats := func(index, epoch int, pid string, process int, from, to time.Duration) (lines []string) {
 		for at := from; at <= to; at += beatEvery {
 			lines = append(lines, fmt.Sprintf("%d %d %s %d %d\n", index, epoch, pid, process, at))

@@ -114,25 +114,25 @@ func BenchmarkElectionIdle(b *testing.B) {
 	for _, of := range []struct{ elections, leaders int }{{1, 1}, {*many, 1}, {*many, 10}} {
 		b.Run(fmt.Sprint("elections=", of.elections, "/leaders=", of.leaders), func(b *testing.B) {
 			all := contests(b, 5*time.Second, "fabric", "plainkv", "etcd")
-			type crew struct {
+			type setup struct {
 				server, stander *process
 				leaders         []*process
 			}
-			crews := make([]crew, len(all))
+			setups := make([]setup, len(all))
 			for i, c := range all {
-				crews[i].server = c.srv
+				setups[i].server = c.srv
 				share := of.elections / of.leaders
 				for n := range of.leaders {
-					crews[i].leaders = append(crews[i].leaders, c.many(fmt.Sprint("a", n), n*share, share, true))
+					setups[i].leaders = append(setups[i].leaders, c.many(fmt.Sprint("a", n), n*share, share, true))
 				}
-				crews[i].stander = c.many("b", 0, of.elections, false)
+				setups[i].stander = c.many("b", 0, of.elections, false)
 			}
 			used := map[string]time.Duration{}
 			account := func(sign time.Duration) {
 				for i, c := range all {
-					used[c.name+"-server"] += sign * crews[i].server.cpu(b)
-					used[c.name+"-stander"] += sign * crews[i].stander.cpu(b)
-					for _, p := range crews[i].leaders {
+					used[c.name+"-server"] += sign * setups[i].server.cpu(b)
+					used[c.name+"-stander"] += sign * setups[i].stander.cpu(b)
+					for _, p := range setups[i].leaders {
 						used[c.name+"-leader"] += sign * p.cpu(b)
 					}
 				}

@@ -26,18 +26,18 @@ import (
 )
 
 var (
-	legion        = flag.Int("legion", 0, "have so `many` members join in TestLegion, and do nothing; 10000 takes 6 minutes")
-	legionLease   = flag.Duration("legion.lease", 30*time.Second, "the `lease` of the members of TestLegion")
-	legionProfile = flag.String("legion.profile", "", "have the first process of TestLegion write its heap to `file`")
+	largeFabricSize = flag.Int("members", 0, "have so `many` members join in TestLargeFabric, and do nothing; 10000 takes 6 minutes")
+	largeLease      = flag.Duration("members.lease", 30*time.Second, "the `lease` of the members of TestLargeFabric")
+	largeProfile    = flag.String("members.profile", "", "have the first process of TestLargeFabric write its heap to `file`")
 )
 
-// cohort is how many members of TestLegion one process has.
-const cohort = 2000
+// membersPerProcess is how many members of TestLargeFabric one process has.
+const membersPerProcess = 2000
 
 // squad is how many members of a process join at once.
 const squad = 200
 
-// cohortEnv has the test binary be a process of TestLegion: its URL, its first member, how many it has, their
+// cohortEnv has the test binary be a process of TestLargeFabric: its URL, its first member, how many it has, their
 // lease, and where to write a profile of the heap, or "-".
 const cohortEnv = "NATSFABRIC_COHORT"
 
@@ -103,7 +103,7 @@ type century struct {
 func startCohort(t *testing.T, url string, first, size int, profile string) *century {
 	t.Helper()
 	c := &century{}
-	cmd := child(os.Args[0], cohortEnv, fmt.Sprintf("%s %d %d %d %s", url, first, size, *legionLease, profile))
+	cmd := child(os.Args[0], cohortEnv, fmt.Sprintf("%s %d %d %d %s", url, first, size, *largeLease, profile))
 	c.spawned = spawn(t, fmt.Sprint("members from ", first), cmd, func(line []byte) { c.lines = append(c.lines, string(line)) })
 	return c
 }
@@ -120,23 +120,23 @@ func (c *century) said() (line string) {
 	return line
 }
 
-// TestLegion has thousands of members join that only renew their leases and follow the views, and tells what
+// TestLargeFabric has thousands of members join that only renew their leases and follow the views, and tells what
 // that costs: docs/reference/benchmarks.md has the results.
-func TestLegion(t *testing.T) {
-	if *legion == 0 {
-		t.Skip("SKIPPED: -legion says how many members are to join")
+func TestLargeFabric(t *testing.T) {
+	if *largeFabricSize == 0 {
+		t.Skip("SKIPPED: -members says how many members are to join")
 	}
 	s := natstest.StartSetup(t, 1, natstest.Setup{})
 	began := time.Now()
 	deadline := began.Add(7 * time.Minute)
-	observer := join(t, s.URL(), "observer.host", leased(*legionLease)) // a name with a dot begins a fabric of level 2
+	observer := join(t, s.URL(), "observer.host", leased(*largeLease)) // a name with a dot begins a fabric of level 2
 	var cohorts []*century
-	for first := 0; first < *legion; first += cohort {
+	for first := 0; first < *largeFabricSize; first += membersPerProcess {
 		profile := "-"
-		if first == 0 && *legionProfile != "" {
-			profile = *legionProfile
+		if first == 0 && *largeProfile != "" {
+			profile = *largeProfile
 		}
-		cohorts = append(cohorts, startCohort(t, s.URL(), first, min(cohort, *legion-first), profile))
+		cohorts = append(cohorts, startCohort(t, s.URL(), first, min(membersPerProcess, *largeFabricSize-first), profile))
 	}
 	spent := func() (all, server time.Duration, memory int) {
 		server, memory = usage(t, s.PID(0))
@@ -146,8 +146,8 @@ func TestLegion(t *testing.T) {
 		}
 		return all, server, memory
 	}
-	for known := 0; known <= *legion; {
-		v, err := observer.AwaitMembers(natstest.Within(t, 10*time.Second), *legion+1)
+	for known := 0; known <= *largeFabricSize; {
+		v, err := observer.AwaitMembers(natstest.Within(t, 10*time.Second), *largeFabricSize+1)
 		if known = len(v.Members); err != nil {
 			known = len(observer.View().Members)
 		}
@@ -163,7 +163,7 @@ func TestLegion(t *testing.T) {
 		}
 	}
 	t.Logf("all have joined after %v; the record of the view has %d bytes", time.Since(began).Round(time.Second/10), recordOfView(t, s.URL()))
-	round := *legionLease * 3 / 8
+	round := *largeLease * 3 / 8
 	pause.For(t.Context(), round)
 	members, server, _ := spent()
 	pause.For(t.Context(), 2*round)
@@ -196,7 +196,7 @@ func TestLegion(t *testing.T) {
 	}
 	var one *fabric.Node
 	for range 3 {
-		cost("joins", "here one", func() { one = join(t, s.URL(), "one", leased(*legionLease)) })
+		cost("joins", "here one", func() { one = join(t, s.URL(), "one", leased(*largeLease)) })
 		cost("leaves", "gone one", func() { leave(t, one) })
 	}
 	for _, c := range cohorts {
