@@ -46,6 +46,7 @@ func (s *Session) startIncarnation(ctx context.Context) (*Hold, error) {
 func (s *Session) takePID(ctx context.Context) (uint64, error) {
 	key := KeyPID(s.cfg.PID)
 	var removed uint64 // the revision of a delete marker whose holder's lease has been waited for
+	refusals := 0
 	for {
 		e, err := s.b.Get(ctx, key)
 		if err != nil {
@@ -82,7 +83,13 @@ func (s *Session) takePID(ctx context.Context) (uint64, error) {
 		}
 		inc, err := s.b.Settle(ctx, key, e.Rev, encode(r), 0)
 		if errors.Is(err, kv.ErrRefused) && !errors.Is(err, kv.ErrReplaced) {
-			continue // another process was faster: read which
+			// Another process was faster, and the next read shows which. If that repeats, the reads may be stale.
+			if refusals++; refusals > 1 {
+				if err := pause.Backoff(ctx, refusals-2); err != nil {
+					return 0, err
+				}
+			}
+			continue
 		}
 		if err != nil {
 			return 0, err

@@ -196,7 +196,7 @@ func (r *Roster) loadBaseView(ctx context.Context, g *lease.Grant) (*View, uint6
 
 // writeView writes the view that follows base and announces it.
 func (r *Roster) writeView(ctx context.Context, g *lease.Grant, base *View, rev uint64, c *Membership) (*View, uint64, error) {
-	for {
+	for refusals := 0; ; refusals++ {
 		a, _, due := base.planStep(c)
 		if !due {
 			return base, rev, nil // the changes have cancelled each other out
@@ -223,6 +223,11 @@ func (r *Roster) writeView(ctx context.Context, g *lease.Grant, base *View, rev 
 		}
 		if errors.Is(err, kv.ErrReplaced) || !errors.Is(err, kv.ErrRefused) {
 			return nil, 0, err
+		}
+		if refusals > 0 { // the reads may be stale
+			if err := pause.Backoff(ctx, refusals-1); err != nil {
+				return nil, 0, err
+			}
 		}
 		// A late write of the previous coordinator won the compare-and-set, so continue from its view.
 		if base, rev, err = r.loadBaseView(ctx, g); err != nil {
