@@ -35,10 +35,10 @@ func BenchmarkConsume(b *testing.B) {
 		b.Run(name, func(b *testing.B) {
 			var total time.Duration
 			for b.Loop() {
-				var n int64
+				var n atomic.Int64
 				var began time.Time
 				read(b, func() {
-					switch atomic.AddInt64(&n, 1) {
+					switch n.Add(1) {
 					case 1:
 						began = time.Now()
 					case benchMessages:

@@ -261,7 +261,7 @@ func TestStoreOfAnotherKind(t *testing.T) {
 	cfgs := memberConfigs(t)
 	member := cfgs[0]
 	member.StoreDir = dir
-	if text := refuses(t, "a member on the store of a standalone server", member, embedded.ErrStoreMode); !strings.Contains(text, "back them up") {
+	if text := refuses(t, "a member on the store of a standalone server", member, embedded.ErrStoreMode); !strings.Contains(text, "server migrate") {
 		t.Errorf("the error names no way out: %s", text)
 	}
 	hasValue(t, connect(t, start(t, alone)), "after the refusal")

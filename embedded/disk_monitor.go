@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -238,9 +239,7 @@ func (m *diskMonitor) configWithHold(info *jetstream.StreamInfo, low bool) (cfg 
 			return cfg, false
 		}
 		metadata := map[string]string{heldKey: m.srv.Name() + " " + strconv.FormatInt(cfg.MaxBytes, 10)}
-		for k, v := range cfg.Metadata {
-			metadata[k] = v
-		}
+		maps.Copy(metadata, cfg.Metadata)
 		cfg.Metadata, cfg.MaxBytes = metadata, max(int64(info.State.Bytes), 1)
 		return cfg, true
 	}

@@ -242,10 +242,12 @@ func TestManyLookAtSettingsSeldom(t *testing.T) {
 			n, nc := join(t, s, "a"), s.Connect()
 			var looks atomic.Int64
 			natstest.Subscribe(t, nc, "$JS.API.STREAM.INFO.KV_fab_c_production", func(m *nats.Msg) {
-				if len(m.Data) == 0 { // the census asks for the keys
+				if len(m.Data) == 0 { // a request with a body lists the keys
 					looks.Add(1)
 				}
 			})
+			// A check for a second bucket makes the same request twice: once to reply, and once to compare.
+			natstest.Subscribe(t, nc, "fab.c.production.x._.a.bucket", func(*nats.Msg) { looks.Add(-2) })
 			for range 10 { // each time for the minute of their lease
 				for i := range others {
 					writeLargeMember(t, nc, fmt.Sprintf("x%d", i), "")

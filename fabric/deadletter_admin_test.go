@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -64,12 +65,12 @@ func TestDeleteDeadLetters(t *testing.T) {
 		dead := awaitLetters(t, a, 4)
 		expect := func(want string) {
 			t.Helper()
-			got := ""
+			var got strings.Builder
 			for _, d := range letters(t, a) {
-				got += string(d.Message.Data)
+				got.WriteString(string(d.Message.Data))
 			}
-			if got != want {
-				t.Errorf("the dead letters are %q, want %q", got, want)
+			if got.String() != want {
+				t.Errorf("the dead letters are %q, want %q", got.String(), want)
 			}
 		}
 		natstest.Check(t, a.DeleteDeadLetter(ctx, dead[1].Seq))

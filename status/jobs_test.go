@@ -188,12 +188,12 @@ func TestJobEvents(t *testing.T) {
 		{ended("", "", 0), after(3, Succeeded), "x succeeded on host-a in 0 s"},
 	} {
 		events, isJob := jobEvent("x", tt.before, tt.now)
-		got := ""
+		var got strings.Builder
 		for _, e := range events {
-			got += e.Text
+			got.WriteString(e.Text)
 		}
-		if got != tt.want || isJob != (tt.now.Job != nil) {
-			t.Errorf("jobEvent = %q, %t, want %q", got, isJob, tt.want)
+		if got.String() != tt.want || isJob != (tt.now.Job != nil) {
+			t.Errorf("jobEvent = %q, %t, want %q", got.String(), isJob, tt.want)
 		}
 	}
 }
@@ -240,12 +240,12 @@ func TestNewJobIsListed(t *testing.T) {
 		natstest.Check(t, node.Leave(t.Context()))
 		for _, want := range []string{"no host follows the schedule of x, so it will not run", "x is overdue: its first run was due 1h ago"} {
 			f := natstest.Must(Read(t.Context(), Config{Cluster: "c", Conn: s.Connect()}))(t)
-			got := ""
+			var got strings.Builder
 			for _, p := range f.Problems {
-				got += p.Text
+				got.WriteString(p.Text)
 			}
-			if len(f.Jobs) != 1 || f.Jobs[0].Result != NotRunYet || f.Jobs[0].Next.IsZero() || got != want {
-				t.Errorf("the jobs are %+v, the problems %q; want one that has not run, and %q", f.Jobs, got, want)
+			if len(f.Jobs) != 1 || f.Jobs[0].Result != NotRunYet || f.Jobs[0].Next.IsZero() || got.String() != want {
+				t.Errorf("the jobs are %+v, the problems %q; want one that has not run, and %q", f.Jobs, got.String(), want)
 			}
 			time.Sleep(2 * time.Hour)
 		}

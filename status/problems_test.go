@@ -27,7 +27,7 @@ func TestProblemsOfFailedMembers(t *testing.T) {
 		{"", 0, ""},
 	} {
 		f := &Fabric{Cluster: "c", Env: fabric.DefaultEnv, Time: now, Coordinator: Coordinator{Current: true}, Members: make([]Member, tt.left)}
-		for _, one := range strings.Fields(tt.gone) {
+		for one := range strings.FieldsSeq(tt.gone) {
 			pid, host, _ := strings.Cut(one, "@")
 			f.Gone = append(f.Gone, Departure{PID: fabric.PID(pid), Host: host, Failed: host != "left", Time: now.Add(-time.Minute)})
 		}

@@ -179,7 +179,8 @@ func TestSlowAlerts(t *testing.T) {
 		t.Skip("evaluates the alerts with promtool: install prometheus")
 	}
 	rules := natstest.Must(filepath.Abs(filepath.Join("..", "deploy", "monitoring", "alerts.yml")))(t)
-	file := fmt.Sprintf("rule_files: [%q]\ntests:\n", rules)
+	var file strings.Builder
+	file.WriteString(fmt.Sprintf("rule_files: [%q]\ntests:\n", rules))
 	for _, tt := range []struct{ metric, values, alert string }{
 		{`job_overdue{job_name="x"}`, "0x5 1x5", "JobOverdue"},
 		{`job_overdue{job_name="x"}`, "1x5 0x5", ""},
@@ -193,18 +194,18 @@ func TestSlowAlerts(t *testing.T) {
 		{`dead_letters{}`, "1x10", ""}, // older than a day, so not a problem any more
 		{`connected{}`, "1x10", "NobodyReports"},
 	} {
-		file += fmt.Sprintf(`- interval: 1m
+		file.WriteString(fmt.Sprintf(`- interval: 1m
   input_series: [{series: 'natsfabric_%s', values: '%s'}]
   promql_expr_test:
   - expr: group by (alertname) (ALERTS{alertstate="firing"})
     eval_time: 10m
-`, tt.metric, tt.values)
+`, tt.metric, tt.values))
 		if tt.alert != "" {
-			file += fmt.Sprintf("    exp_samples: [{labels: '{alertname=\"Natsfabric%s\"}', value: 1}]\n", tt.alert)
+			file.WriteString(fmt.Sprintf("    exp_samples: [{labels: '{alertname=\"Natsfabric%s\"}', value: 1}]\n", tt.alert))
 		}
 	}
 	path := filepath.Join(t.TempDir(), "test.yml")
-	natstest.Check(t, os.WriteFile(path, []byte(file), 0o600))
+	natstest.Check(t, os.WriteFile(path, []byte(file.String()), 0o600))
 	if out, err := exec.Command(promtool, "test", "rules", path).CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)
 	}

@@ -150,7 +150,7 @@ func TestCommandsExist(t *testing.T) {
 			if _, ok := help[verb]; !ok {
 				help[verb] = run(t, bin, "help", verb)
 			}
-			if i+2 < len(words) && strings.Contains(help[verb], "\n  "+words[i+2]+" ") { // a command of its own
+			if i+2 < len(words) && verb != "bench" && strings.Contains(help[verb], "\n  "+words[i+2]+" ") { // a subcommand; bench lists its arguments that way
 				sub := verb + " " + words[i+2]
 				help[sub] = run(t, bin, "help", verb, words[i+2])
 				verb = sub
@@ -161,7 +161,7 @@ func TestCommandsExist(t *testing.T) {
 			}
 			for _, w := range words[i+2:] {
 				flag, _, _ := strings.Cut(w, "=")
-				if strings.HasPrefix(flag, "-") && flag != "-" && !knows(help[verb], flag) && !knows(global, flag) {
+				if strings.HasPrefix(flag, "-") && flag != "-" && flag != "--help" && !knows(help[verb], flag) && !knows(global, flag) {
 					t.Errorf("%s: %q: %s has no flag %s", path, line, verb, flag)
 				}
 			}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -101,13 +102,13 @@ func (r *leadRun) leaders() int {
 func (r *leadRun) leader() (*leadProcess, int) {
 	r.t.Helper()
 	acts := readActs(r.t, r.dir)
-	for i := len(acts) - 1; i >= 0; i-- {
+	for _, v := range slices.Backward(acts) {
 		for _, p := range r.procs {
-			if acts[i].supervisor == p.cmd.Process.Pid {
-				return p, acts[i].pid
+			if v.supervisor == p.cmd.Process.Pid {
+				return p, v.pid
 			}
 		}
-		if sharedClock()-acts[i].at > int64(leadTTL) {
+		if sharedClock()-v.at > int64(leadTTL) {
 			break
 		}
 	}

@@ -225,8 +225,8 @@ func supersession(grants []tokenGrant) func(token uint64) int64 {
 	slices.SortFunc(grants, func(a, b tokenGrant) int { return cmp.Compare(a.token, b.token) })
 	since := make([]int64, len(grants)+1)
 	since[len(grants)] = 1<<63 - 1
-	for i := len(grants) - 1; i >= 0; i-- {
-		since[i] = min(since[i+1], grants[i].at)
+	for i, v := range slices.Backward(grants) {
+		since[i] = min(since[i+1], v.at)
 	}
 	return func(token uint64) int64 {
 		i, _ := slices.BinarySearchFunc(grants, token+1, func(g tokenGrant, token uint64) int { return cmp.Compare(g.token, token) })

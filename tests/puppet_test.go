@@ -152,7 +152,7 @@ func puppetData(text string, size int) []byte {
 	data := []byte(text)
 	if len(data) < size {
 		data = append(data, '\n')
-		random := rand.NewChaCha8([32]byte([]byte(fmt.Sprintf("%32d", size))))
+		random := rand.NewChaCha8([32]byte(fmt.Appendf(nil, "%32d", size)))
 		rest := make([]byte, max(0, size-len(data)))
 		_, _ = random.Read(rest) // it never fails
 		data = append(data, rest...)

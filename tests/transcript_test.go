@@ -169,7 +169,7 @@ func (s *session) enter(command string, want []string) {
 	}
 	natstest.Must(s.typed.WriteString(command + "\n"))(s.t)
 	if strings.HasPrefix(command, "nats-server") { // it prints nothing when it is there
-		for tries := 0; tries < 600; tries++ {
+		for range 600 {
 			if nc, err := net.Dial("tcp", "127.0.0.1:"+s.port); err == nil {
 				nc.Close()
 				break

@@ -261,7 +261,8 @@ func (n *troubleFabric) alerts(names string) {
 	rules := must(filepath.Abs(filepath.Join("..", "..", "deploy", "monitoring", "alerts.yml")))
 
 	n.until("promtool", "SUCCESS", func() string {
-		test := fmt.Sprintf("rule_files: [%q]\ntests:\n- interval: 1m\n  input_series:\n", rules)
+		var test strings.Builder
+		test.WriteString(fmt.Sprintf("rule_files: [%q]\ntests:\n- interval: 1m\n  input_series:\n", rules))
 		for name, p := range n.procs {
 			if p.http == "" {
 				continue
@@ -270,14 +271,14 @@ func (n *troubleFabric) alerts(names string) {
 			for _, m := range sample.FindAllStringSubmatch(text, -1) {
 				var value float64
 				fmt.Sscan(m[2], &value)
-				test += fmt.Sprintf("  - {series: '%s,instance=%q}', values: '%f+0x10'}\n", m[1], name, value)
+				test.WriteString(fmt.Sprintf("  - {series: '%s,instance=%q}', values: '%f+0x10'}\n", m[1], name, value))
 			}
 		}
-		test += "  promql_expr_test:\n  - expr: group by (alertname) (ALERTS{alertstate=\"firing\"})\n    eval_time: 10m\n    exp_samples:\n"
+		test.WriteString("  promql_expr_test:\n  - expr: group by (alertname) (ALERTS{alertstate=\"firing\"})\n    eval_time: 10m\n    exp_samples:\n")
 		for name := range strings.FieldsSeq(names) {
-			test += fmt.Sprintf("    - {labels: '{alertname=\"Natsfabric%s\"}', value: 1}\n", name)
+			test.WriteString(fmt.Sprintf("    - {labels: '{alertname=\"Natsfabric%s\"}', value: 1}\n", name))
 		}
-		out, _ := exec.Command(promtool, "test", "rules", tempFile(n.t, "test.yml", test)).CombinedOutput()
+		out, _ := exec.Command(promtool, "test", "rules", tempFile(n.t, "test.yml", test.String())).CombinedOutput()
 		return string(out)
 	})
 }

@@ -2,6 +2,7 @@ package middleware
 
 import (
 	"context"
+	"slices"
 
 	"github.com/natsfabric/natsfabric/fabric"
 )
@@ -25,8 +26,8 @@ func Handle(h Handler, ms ...Inbound) Handler {
 		data, err := f(ctx)
 		return data, stripRelayedCode(err)
 	})
-	for i := len(ms) - 1; i >= 0; i-- {
-		h = ms[i].Handler(h)
+	for _, v := range slices.Backward(ms) {
+		h = v.Handler(h)
 	}
 	return h
 }
@@ -54,8 +55,8 @@ func Wrap(n Node, ms ...Outbound) *Peer {
 		}
 		return answer, nil
 	})
-	for i := len(ms) - 1; i >= 0; i-- {
-		send = ms[i].Sender(send)
+	for _, v := range slices.Backward(ms) {
+		send = v.Sender(send)
 	}
 	return &Peer{send}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -42,8 +43,8 @@ func (s *Stage) onClose(end func(context.Context)) { s.cleanups = append(s.clean
 func (s *Stage) Close(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.App.Opts.Timeout)
 	defer cancel()
-	for i := len(s.cleanups) - 1; i >= 0; i-- {
-		s.cleanups[i](ctx)
+	for _, v := range slices.Backward(s.cleanups) {
+		v(ctx)
 	}
 	s.cleanups = nil
 	s.readers.Wait()

@@ -166,7 +166,7 @@ func (cmd *command) checkFields(f *commandForm) error {
 	if slices.Contains(known, "data") {
 		known = append(known, "data_base64")
 	}
-	for _, name := range strings.Fields(f.Required) {
+	for name := range strings.FieldsSeq(f.Required) {
 		if cmd.fields[name] == nil {
 			return exit.Usagef("%q needs %q", cmd.Op, name)
 		}
