@@ -40,7 +40,7 @@ func TestManyRevisionsAreSkipped(t *testing.T) {
 		missing uint64
 		most    int64
 	}{
-		"pages":                        {nil, 5000, 2}, // one closes the bucket, and one opens it
+		"pages":                        {nil, 5000, 2},                   // one closes the bucket, and one opens it
 		"permissions of release 0.1.0": {&kv.PermissionError{}, 50, 160}, // one for each missing revision, and twice as many for headroom
 	} {
 		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
