@@ -160,6 +160,9 @@ func TestCommandsExist(t *testing.T) {
 				t.Errorf("%s: %q: no such command", path, line)
 			}
 			for _, w := range words[i+2:] {
+				if w == "|" { // the rest is another command
+					break
+				}
 				flag, _, _ := strings.Cut(w, "=")
 				if strings.HasPrefix(flag, "-") && flag != "-" && flag != "--help" && !knows(help[verb], flag) && !knows(global, flag) {
 					t.Errorf("%s: %q: %s has no flag %s", path, line, verb, flag)
