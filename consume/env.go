@@ -80,5 +80,6 @@ func notify(ch chan struct{}) {
 
 // forEachParallel calls f for all elements of list, with limited concurrency.
 func forEachParallel[T any](list []T, f func(T)) {
-	_ = kv.Each(context.Background(), len(list), func(_ context.Context, i int) error { f(list[i]); return nil })
+	ctx := context.Background() //nolint:forbidigo // f must be called for every element, so nothing may cancel
+	_ = kv.Each(ctx, len(list), func(_ context.Context, i int) error { f(list[i]); return nil })
 }

@@ -205,8 +205,8 @@ func (s *Sender) postInBatch(ctx context.Context, q *sendBatcher, m *Message) er
 	case <-ctx.Done():
 		return fmt.Errorf("%w: message %d was not acknowledged as stored: %w", errdefs.ErrUnknownOutcome, m.ID, context.Cause(ctx))
 	}
-	switch b.err { //nolint:errorlint // a wrapped ErrClosed needs the message ID that is added below
-	case nil, errdefs.ErrClosed:
+	switch b.err {
+	case nil, errdefs.ErrClosed: //nolint:errorlint // a wrapped ErrClosed needs the message ID that is added below
 		return b.err
 	case errSendSeparately:
 		if waited := time.Since(b.began); !bounded && waited >= firstRetryDelay { // the batch has used part of the default timeout

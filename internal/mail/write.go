@@ -189,8 +189,8 @@ func (w *pendingWrite) wait(ctx context.Context, due <-chan time.Time, event <-c
 func (w *pendingWrite) evaluateReply() (final bool, err error) {
 	a := w.reply
 	w.reply = nil
-	switch a.Err { //nolint:errorlint // the call table returns these unwrapped
-	case errdefs.ErrClosed:
+	switch a.Err {
+	case errdefs.ErrClosed: //nolint:errorlint // the call table returns these unwrapped
 		return true, w.abandonedError(a.Err)
 	case call.ErrBounced: // no stream listens on the subject
 		w.err = errdefs.ErrNoMail
