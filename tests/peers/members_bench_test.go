@@ -104,7 +104,7 @@ func (c *crowd) await(number, members int) {
 // see a process end that was killed; and what it costs all together, with the server,
 // if they have one, to do nothing. An iteration is one leave and one kill.
 func BenchmarkMembers(b *testing.B) {
-	for _, text := range strings.Split(*sizes, ",") {
+	for text := range strings.SplitSeq(*sizes, ",") {
 		size := natstest.Must(strconv.Atoi(text))(b)
 		for _, of := range memberships {
 			b.Run(fmt.Sprintf("members=%d/%s", size, of.name), func(b *testing.B) {

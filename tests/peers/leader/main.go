@@ -24,7 +24,7 @@ func main() {
 		os.Exit(1)
 	}
 	fmt.Println("ready")
-	io.Copy(io.Discard, os.Stdin) // until the parent closes it, or is gone
+	_, _ = io.Copy(io.Discard, os.Stdin) // until the parent closes it, or is gone
 }
 
 func lead(ctx context.Context, args []string) error {
