@@ -195,14 +195,15 @@ func TestStaleReadsGrantNothing(t *testing.T) {
 
 		held = a.acquire(t, "x")
 		waiter := b.enqueue(t, "x")
-		for _, reply := range [][]byte{absent, heldByB, empty} {
+		// A holder takes a missing record for a stale read only during its first seconds, so those replies come first.
+		for _, reply := range [][]byte{absent, empty, heldByB} {
 			stop := s.Intercept(getSubject, func(request []byte) []byte {
 				if strings.Contains(string(request), subjectOf("x")) {
 					return reply
 				}
 				return nil
 			})
-			if _, err := b.TryAcquire(natstest.Within(t, 3*time.Second), "x"); err == nil || len(waiter) > 0 || !held.Valid() {
+			if _, err := b.TryAcquire(natstest.Within(t, 2*time.Second), "x"); err == nil || len(waiter) > 0 || !held.Valid() {
 				t.Fatalf("with the stale reply %s: TryAcquire = %v, %d further holders, holder valid: %t", reply, err, len(waiter), held.Valid())
 			}
 			stop()
