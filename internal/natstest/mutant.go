@@ -111,7 +111,7 @@ var failurePattern = regexp.MustCompile(`(?m)^--- FAIL: (\S+)|^(?:panic|fatal er
 // that fails, or "".
 func (s Suite) firstFailure(t *testing.T, root string, limit time.Duration, flags ...string) string {
 	t.Helper()
-	args := append([]string{"test", "-count=1", "-timeout", limit.String(), "-run", s.Run}, flags...)
+	args := append([]string{"test", "-count=1", "-failfast", "-vet=off", "-timeout", limit.String(), "-run", s.Run}, flags...)
 	cmd := exec.CommandContext(t.Context(), "go", append(args, s.Pkg)...)
 	cmd.Dir = root
 	cmd.Env = append(os.Environ(), sizeVariable+"=ci") // the suites have slow tests
