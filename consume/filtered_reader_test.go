@@ -14,6 +14,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
 // partition gives ORDERS a transform that stores orders.KEY.new as orders.KEY.PARTITION.new.
@@ -270,7 +271,7 @@ func TestGoldenFilter(t *testing.T) {
 	for name, record := range map[string]any{
 		"start":    startRecord{Partitions: 64, Level: 3, Stream: "ORDERS", KeyToken: 3, Filter: filter},
 		"cursor":   cursor{Stream: cursorStream("ORDERS", filter), KeyToken: 3, Partitions: 64},
-		"audit":    auditRecord{time.Date(2026, 12, 24, 18, 0, 0, 0, time.UTC), 900},
+		"audit":    wire.Audit{Created: time.Date(2026, 12, 24, 18, 0, 0, 0, time.UTC), Seq: 900},
 		"requests": []adminRequest{{ID: "r", Seq: 112, Key: "ada", Partition: 7}},
 	} {
 		g.JSON(name, natstest.Must(json.Marshal(record))(t))

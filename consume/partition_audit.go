@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
 const (
@@ -12,23 +14,15 @@ const (
 	auditInterval = 10 * time.Second
 	// maxAuditMessages is how many headers the audit reads before it stores its position.
 	maxAuditMessages = 500_000
-	// auditKey is the key of the auditRecord among the values of the group.
-	auditKey = "audit"
 )
-
-// An auditRecord says up to which sequence the partition numbers of the stream with this creation time have been checked.
-type auditRecord struct {
-	Created time.Time `json:"created"`
-	Seq     uint64    `json:"seq"`
-}
 
 // A partitionAudit finds the messages of a partitioned stream whose partition number is missing or invalid. No member's filter
 // matches them, and a filter cannot select "all other subjects". So the owner of partition 0 reads the headers of all
 // messages. It leaves out those that were stored while it saw a transform that numbers every message.
 type partitionAudit struct {
 	token    uint64 // under which this member owns partition 0
-	record   auditRecord
-	stored   auditRecord
+	record   wire.Audit
+	stored   wire.Audit
 	numbered bool      // at the position of record, the stream's transform covered all subjects
 	dueAt    time.Time // when headers are next read
 }
@@ -56,13 +50,13 @@ func (c *Consumer) auditLoop() {
 }
 
 func (c *Consumer) loadAudit(token uint64) (*partitionAudit, error) {
-	data, err := c.group.Get(c.ctx, auditKey)
+	data, err := c.group.Get(c.ctx, wire.ValueAudit)
 	if err != nil {
 		return nil, err
 	}
 	audit := &partitionAudit{token: token, dueAt: time.Now().Add(auditInterval)}
 	if json.Unmarshal(data, &audit.record) != nil { // there is none yet
-		audit.record = auditRecord{c.start.Created, c.start.Seq}
+		audit.record = wire.Audit{Created: c.start.Created, Seq: c.start.Seq}
 	}
 	audit.stored = audit.record
 	return audit, nil
@@ -102,7 +96,7 @@ func (c *Consumer) continueAudit(audit *partitionAudit) error {
 	}
 	data, err := json.Marshal(audit.record)
 	if err == nil {
-		err = c.group.PutWithToken(c.ctx, 0, audit.token, auditKey, data)
+		err = c.group.PutWithToken(c.ctx, 0, audit.token, wire.ValueAudit, data)
 	}
 	if err == nil {
 		audit.stored = audit.record
@@ -118,6 +112,8 @@ func (c *Consumer) auditHeaders(audit *partitionAudit, info *jetstream.StreamInf
 	err = c.input.readHeaders(c.ctx, audit.record.Seq, c.start.Filter.subjects(), c.cfg.KeyToken, false, func(m *Message, _ uint64) bool {
 		if c.partitionOf(m) == noPartition {
 			invalid++
+			audit.record.Invalid++
+			audit.record.LastInvalid = m.Sequence
 			if first == nil {
 				first = m
 			}

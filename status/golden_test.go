@@ -21,7 +21,9 @@ func TestGoldenLevel4(t *testing.T) {
 			Key: wire.KeyReport("a", "g"), PID: "a", Inc: 7, Group: "g", Stream: "ORDERS", Partitions: 32, Skip: &wire.Stuck{Sequence: 9}, SkipRequested: true,
 			AutoSkip: &wire.Stuck{Sequence: 5}, Failing: &wire.Failing{Operation: wire.FailingRead, Error: "no", Since: at}, Lost: 15, PossiblyLost: 2, LostAt: at,
 		},
-		"skip": consume.Skip{Sequence: 9, Requested: true},
+		"audit":     wire.Audit{Created: at, Seq: 9, Invalid: 2, LastInvalid: 7},
+		"dismissal": wire.Dismissal{Invalid: 2, LostAt: map[string]time.Time{"a": at}},
+		"skip":      consume.Skip{Sequence: 9, Requested: true},
 	} {
 		g.JSON(name, natstest.Must(json.Marshal(record))(t))
 	}

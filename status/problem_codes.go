@@ -38,13 +38,14 @@ const (
 
 // Codes of problems with the groups of package consume.
 const (
-	CodeConsumerFailing      Code = "consumer_failing"       // a member cannot read the stream, or cannot store its results
-	CodeConsumerNoMembers    Code = "consumer_no_members"    // messages are waiting, and the group has no members
-	CodeConsumerMessagesLost Code = "consumer_messages_lost" // the stream deleted messages before the group had read them
-	CodeConsumerStuck        Code = "consumer_stuck"         // a message keeps failing, or its handler hangs
-	CodeConsumerBlocked      Code = "consumer_blocked"       // healthy keys wait behind a stuck key
-	CodeConsumerLagging      Code = "consumer_lagging"       // the oldest unhandled message is more than five minutes old
-	CodeConsumerSkipped      Code = "consumer_skipped"       // the group has skipped a message without being asked to
+	CodeConsumerFailing          Code = "consumer_failing"           // a member cannot read the stream, or cannot store its results
+	CodeConsumerNoMembers        Code = "consumer_no_members"        // messages are waiting, and the group has no members
+	CodeConsumerMessagesLost     Code = "consumer_messages_lost"     // the stream deleted messages before the group had read them, or may have
+	CodeConsumerInvalidPartition Code = "consumer_invalid_partition" // no member handles some messages, because they have no valid partition number
+	CodeConsumerStuck            Code = "consumer_stuck"             // a message keeps failing, or its handler hangs
+	CodeConsumerBlocked          Code = "consumer_blocked"           // healthy keys wait behind a stuck key
+	CodeConsumerLagging          Code = "consumer_lagging"           // the oldest unhandled message is more than five minutes old
+	CodeConsumerSkipped          Code = "consumer_skipped"           // the group has skipped a message without being asked to
 )
 
 // Codes of problems with durable messages.

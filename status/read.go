@@ -57,7 +57,7 @@ func (r *reader) read(ctx context.Context, rosters func(context.Context, *snapsh
 	if locksErr != nil {
 		f.Unread = append(f.Unread, Unread{"locks", locksErr.Error()})
 	}
-	if err := r.addStoredProgress(ctx, f); err != nil {
+	if err := cmp.Or(r.addStoredProgress(ctx, f), r.addLosses(ctx, f)); err != nil {
 		f.Unread = append(f.Unread, Unread{"consumer groups", err.Error()})
 	}
 	if err := cmp.Or(vitals(ctx, f), r.diagnoseFailed(ctx, f)); err != nil {

@@ -46,15 +46,20 @@ type Stream struct {
 	LastAutoSkip *Stuck `json:"last_auto_skip,omitempty"`
 	// Lost counts messages that the stream deleted before the group had read them, and PossiblyLost those that may have
 	// been: see consume.Stats. Both are the highest count of any member, because members see the same gaps. LastLoss is
-	// when either last rose.
+	// when either last rose. Losses that consume.DismissWarnings has dismissed are left out.
 	Lost         uint64    `json:"lost,omitempty"`
 	PossiblyLost uint64    `json:"possibly_lost,omitempty"`
 	LastLoss     time.Time `json:"last_loss,omitzero"`
+	// InvalidPartition counts the messages of a partitioned stream that no member handles, because their partition number is
+	// missing or out of range. It begins at 0 again when they are dismissed. LastInvalidPartition is the latest one's sequence.
+	InvalidPartition     uint64 `json:"invalid_partition,omitempty"`
+	LastInvalidPartition uint64 `json:"last_invalid_partition_seq,omitempty"`
 
-	inOrder       bool   // partitions are blocked because of the fabric's level
-	partitions    int    // how many partitions the reports cover; 0 if they do not say
-	unreadDeleted uint64 // messages that the stream has deleted since the last member left
-	deleted       bool   // the stream does not exist in the fabric's JetStream
+	inOrder         bool // partitions are blocked because of the fabric's level
+	partitions      int  // how many partitions the reports cover; 0 if they do not say
+	losingWhileIdle bool // the stream has deleted unread messages since the last member left
+	memberLosses    []memberLoss
+	deleted         bool // the stream does not exist in the fabric's JetStream
 }
 
 // A StreamError is an error that keeps recurring in a member of a consumer group.
@@ -102,8 +107,9 @@ func (f *Fabric) streamsOf(entries []kv.Entry) []Stream {
 	for _, group := range slices.Sorted(maps.Keys(byGroup)) {
 		s, reports := Stream{Group: group, Stuck: []Stuck{}}, byGroup[group]
 		for _, r := range reports {
-			// A loss concerns the whole group, so it outlasts the member that noticed it.
-			s.Lost, s.PossiblyLost, s.LastLoss = max(s.Lost, r.Lost), max(s.PossiblyLost, r.PossiblyLost), newest(s.LastLoss, r.LostAt)
+			if !r.LostAt.IsZero() { // a loss concerns the whole group, so it outlasts the member that noticed it
+				s.memberLosses = append(s.memberLosses, memberLoss{r.PID, r.Lost, r.PossiblyLost, r.LostAt})
+			}
 			if f.reporterIsMember(r) {
 				s.Members++
 				s.addReport(r)

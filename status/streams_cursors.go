@@ -36,7 +36,8 @@ type startRecord struct {
 	Partitions int    `json:"partitions"`
 	Seq        uint64 `json:"seq"` // a partition without a cursor starts after it
 	Filter     *struct {
-		Subjects []string `json:"subjects"`
+		Subjects   []string `json:"subjects"`
+		Partitions int      `json:"partitions"` // with a filter, the other field of this name is 0
 	} `json:"filter"`
 }
 
@@ -119,6 +120,9 @@ func (r *reader) readStoredProgress(ctx context.Context, g Group) (*storedProgre
 		}
 		if e.Key == lease.KeyValue(g.Name, "start") {
 			p.start.Partitions, p.start.Seq, p.start.Filter = record.Partitions, record.Seq, record.Filter
+			if record.Filter != nil {
+				p.start.Partitions = record.Filter.Partitions
+			}
 		}
 		name, _, _ := strings.Cut(record.Stream, " ")
 		p.start.Stream = cmp.Or(p.start.Stream, name)
@@ -192,7 +196,7 @@ func (s *Stream) setBacklog(p *storedProgress, info *jetstream.StreamInfo, err e
 		s.BehindUnknown, s.deleted = true, errors.Is(err, jetstream.ErrStreamNotFound)
 		return
 	}
-	state, furthest := info.State, slices.Max(p.positions)
+	state := info.State
 	var unread uint64
 	for _, pos := range p.positions {
 		unread += state.LastSeq - min(state.LastSeq, pos)
@@ -205,9 +209,21 @@ func (s *Stream) setBacklog(p *storedProgress, info *jetstream.StreamInfo, err e
 		s.Oldest = state.FirstTime
 	}
 	s.BehindAtMost = s.Behind > 0 && p.start.Filter != nil && len(p.start.Filter.Subjects) > 0
-	// The sequences that a mirror or a subject filter leaves out, and those before FirstSeq, were never the group's.
-	if info.Config.Mirror == nil && (p.start.Filter == nil || len(p.start.Filter.Subjects) == 0) {
-		s.unreadDeleted = state.FirstSeq - min(state.FirstSeq, max(furthest+1, info.Config.FirstSeq))
-		s.Lost = max(s.Lost, s.unreadDeleted)
+	if info.Config.Mirror == nil { // a mirror may leave out sequences of its origin
+		s.setIdleLosses(p, info)
 	}
+}
+
+// setIdleLosses counts the messages that the stream has deleted since the last member left.
+func (s *Stream) setIdleLosses(p *storedProgress, info *jetstream.StreamInfo) {
+	deletedAfter := func(pos uint64) uint64 { // the sequences before Config.FirstSeq never existed
+		return info.State.FirstSeq - min(info.State.FirstSeq, max(pos+1, info.Config.FirstSeq))
+	}
+	if p.start.Filter == nil || len(p.start.Filter.Subjects) == 0 { // otherwise the messages may have had other subjects
+		s.Lost = deletedAfter(slices.Max(p.positions))
+	}
+	if p.start.Filter != nil { // its partitions are read independently, so one may be far behind the others
+		s.PossiblyLost = deletedAfter(slices.Min(p.positions)) - s.Lost
+	}
+	s.losingWhileIdle = s.Lost+s.PossiblyLost > 0
 }

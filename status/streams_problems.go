@@ -62,9 +62,7 @@ func (f *Fabric) checkIdleStream(s *Stream, g *Group) {
 		f.addStreamProblem(CodeConsumerNoMembers, s, p, "has no members, and %s%s waiting in %s",
 			bound, plural(int(s.Behind), "message is", "messages are"), advice.Quote(s.Name))
 	}
-	if s.unreadDeleted > 0 {
-		f.reportLoss(s, "start a member; if the group is retired: "+f.command("consumer delete %s", s.Group))
-	}
+	f.checkLosses(s)
 }
 
 // checkActiveStream reports the problems of a group that has members.
@@ -92,14 +90,28 @@ func (f *Fabric) checkActiveStream(s *Stream) {
 		p := Problem{Severity: Warning, Fix: "start more members, or give them more workers"}
 		f.addStreamProblem(CodeConsumerLagging, s, p, "is %s behind in %s, with %d messages", ago(f.Time.Sub(s.Oldest)), name, s.Behind)
 	}
-	if f.Time.Sub(s.LastLoss) < lossWarningTTL {
-		f.reportLoss(s, "raise the stream's limits, or add members so that the group keeps up; this warning ends an hour after the last loss")
-	}
+	f.checkLosses(s)
 	if k := s.LastAutoSkip; k != nil && f.Time.Sub(k.Since) < discardWarningTTL {
 		p := Problem{Severity: Warning, Fix: "this warning ends a day after the last skip; to handle the messages after all, fix the cause and run: " +
 			f.command("consumer retry %s --all", s.Group)}
 		f.addStreamProblem(CodeConsumerSkipped, s, p, "skipped message %d of %s %s ago, and has skipped %d in total",
 			k.Sequence, name, ago(f.Time.Sub(k.Since)), s.Skipped)
+	}
+}
+
+// checkLosses reports the messages that a group can never handle.
+func (f *Fabric) checkLosses(s *Stream) {
+	dismiss := f.command("consumer dismiss %s", s.Group)
+	switch {
+	case s.losingWhileIdle:
+		f.reportLoss(s, "start a member; if the group is retired: "+f.command("consumer delete %s", s.Group))
+	case f.Time.Sub(s.LastLoss) < lossWarningTTL:
+		f.reportLoss(s, "raise the stream's limits, or add members so that the group keeps up; this warning ends an hour after the last loss, or with: "+dismiss)
+	}
+	if s.InvalidPartition > 0 {
+		p := Problem{Severity: Warning, Fix: "fix the stream's transform or the publisher, publish the messages again, and dismiss this warning: " + dismiss}
+		f.addStreamProblem(CodeConsumerInvalidPartition, s, p, "cannot handle %s of %s without a valid partition number; the latest is message %d",
+			plural(int(s.InvalidPartition), "message", "messages"), advice.Quote(s.Name), s.LastInvalidPartition)
 	}
 }
 

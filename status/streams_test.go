@@ -207,3 +207,77 @@ func TestSkippedCountSurvivesACrash(t *testing.T) {
 		}
 	})
 }
+
+// partitionedStream is the configuration of a group on a stream whose publishers put the partition number into token 3.
+var partitionedStream = consume.Config{PartitionToken: 3, Partitions: 4}
+
+func (o *orderStream) publishTo(subjects ...string) {
+	o.t.Helper()
+	for _, subject := range subjects {
+		natstest.Must(o.js.Publish(o.t.Context(), subject, nil))(o.t)
+	}
+}
+
+func (o *orderStream) dismiss() {
+	o.t.Helper()
+	natstest.Must(consume.DismissWarnings(o.t.Context(), o.members["web"], consume.Config{Group: "bills"}))(o.t)
+}
+
+// Nobody ever handles such messages, so the warning outlasts the member that found them, until an operator dismisses it.
+func TestMessagesWithAnInvalidPartition(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		o := newOrderStream(t, s, jetstream.StreamConfig{})
+		o.publishTo("orders.ada.1", "orders.bob", "orders.eve.4", "orders.ada.1")
+		stop := o.consume("a", partitionedStream, succeed)
+		got, problems := o.after(12*time.Second, status.CodeConsumerInvalidPartition)
+		if got.InvalidPartition != 2 || got.LastInvalidPartition != 3 || !strings.Contains(problems[0].Fix, "consumer dismiss bills") {
+			t.Errorf("the group is %s, and the fix %q; want 2 invalid messages", text(t, got), problems[0].Fix)
+		}
+		exports(t, exposition(t, o.members["web"]), `natsfabric_stream_invalid_partition_messages{fabric="shop/production",group="bills"} 2`)
+		stop()
+		o.after(time.Second, status.CodeConsumerInvalidPartition)
+		o.consume("a", partitionedStream, succeed)
+		o.after(time.Second, status.CodeConsumerInvalidPartition)
+
+		o.dismiss()
+		o.after(0)
+		o.publishTo("orders.bob.x")
+		if got, _ := o.after(22*time.Second, status.CodeConsumerInvalidPartition); got.InvalidPartition != 1 || got.LastInvalidPartition != 5 {
+			t.Errorf("after a new invalid message, the group is %s", text(t, got))
+		}
+	})
+}
+
+// A group that reads a part of its stream cannot count its losses. It reports possible ones, with or without members.
+func TestPossibleLossIsAProblem(t *testing.T) {
+	for name, cfg := range map[string]consume.Config{"partitions": partitionedStream, "subjects": {Subjects: []string{"orders.*.1"}}} {
+		t.Run(name, func(t *testing.T) {
+			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+				o := newOrderStream(t, s, jetstream.StreamConfig{MaxMsgs: 5})
+				loseWhileStopped := func() {
+					o.publishTo(slices.Repeat([]string{"orders.ada.1"}, 20)...)
+					if got, _ := o.after(time.Second, status.CodeConsumerNoMembers, status.CodeConsumerMessagesLost); got.Lost+got.PossiblyLost != 15 {
+						t.Errorf("without members, the group is %s, want 15 lost or possibly lost", text(t, got))
+					}
+				}
+				o.consume("a", cfg, succeed)()
+				loseWhileStopped()
+				stop := o.consume("a", cfg, succeed)
+				if _, problems := o.after(2*time.Second, status.CodeConsumerMessagesLost); !strings.Contains(problems[0].Text, "may have lost up to 15 messages") {
+					t.Errorf("the problem is %q, want a possible loss of 15", problems[0].Text)
+				}
+				exports(t, exposition(t, o.members["web"]), `natsfabric_stream_possibly_lost_messages{fabric="shop/production",group="bills"} 15`)
+				stop()
+				o.after(time.Second, status.CodeConsumerMessagesLost)
+
+				o.dismiss()
+				if got, _ := o.after(0); !got.LastLoss.IsZero() {
+					t.Errorf("after the dismissal, the group is %s", text(t, got))
+				}
+				loseWhileStopped()
+				o.consume("a", cfg, succeed)
+				o.after(2*time.Second, status.CodeConsumerMessagesLost)
+			})
+		})
+	}
+}

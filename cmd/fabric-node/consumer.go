@@ -24,7 +24,7 @@ order per key. fabric-node consume runs a member of one. Unless its members set 
 group has the name of its stream.
 
 Guide: docs/streams.md`,
-		newConsumerList(a), newConsumerShow(a), newConsumerSkip(a), newConsumerRetry(a), newConsumerDelete(a))
+		newConsumerList(a), newConsumerShow(a), newConsumerSkip(a), newConsumerRetry(a), newConsumerDismiss(a), newConsumerDelete(a))
 }
 
 // withConsumer calls f with a passive node and the named consumer group, within --timeout. An unknown name has exit

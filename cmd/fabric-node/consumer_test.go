@@ -59,6 +59,9 @@ func TestConsumerVerbs(t *testing.T) {
 		t.Errorf("%d messages were handled, want 3", got)
 	}
 
+	shop(exit.OK, "consumer dismiss bills -o ndjson").stdout(`{"group":"bills","dismissed":false}`)
+	shop(exit.NotFound, "consumer dismiss bils").stderr("did you mean bills?")
+
 	natstest.Check(t, node.Leave(t.Context()))
 	until("would delete consumer bills", "consumer delete bills --dry-run")
 	shop(exit.Usage, "consumer delete bills").stderr("use --yes")

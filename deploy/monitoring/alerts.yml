@@ -175,11 +175,22 @@ groups:
         annotations:
           summary: "Consumer group {{ $labels.group }} in {{ $labels.fabric }} has skipped a message within the last day"
           next: 'fabric-node consumer show {{ $labels.group }} -k {{ reReplaceAll "/" " -e " $labels.fabric }}'
+      # The second condition is for a group without members, whose losses have no timestamp.
       - alert: NatsfabricMessagesDeletedUnread
-        expr: time() - (max by (fabric, group) (natsfabric_stream_last_loss_timestamp_seconds) > 0) < 3600
+        expr: |
+          time() - (max by (fabric, group) (natsfabric_stream_last_loss_timestamp_seconds) > 0) < 3600
+          or (max by (fabric, group) (natsfabric_stream_lost_messages + natsfabric_stream_possibly_lost_messages) > 0
+            and max by (fabric, group) (natsfabric_stream_members) == 0
+            and on (fabric) max by (fabric) (natsfabric_problems_by_code{code="consumer_messages_lost"}) > 0)
         labels: {severity: warning}
         annotations:
-          summary: "Consumer group {{ $labels.group }} in {{ $labels.fabric }} did not read some messages before its stream deleted them"
+          summary: "Consumer group {{ $labels.group }} in {{ $labels.fabric }} has lost messages, or may have, because its stream deleted them unread"
+          next: 'fabric-node status -k {{ reReplaceAll "/" " -e " $labels.fabric }}'
+      - alert: NatsfabricInvalidPartition
+        expr: max by (fabric, group) (natsfabric_stream_invalid_partition_messages) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Consumer group {{ $labels.group }} in {{ $labels.fabric }} cannot handle {{ $value }} messages without a valid partition number"
           next: 'fabric-node status -k {{ reReplaceAll "/" " -e " $labels.fabric }}'
 
       # Like status, this alert ends a day after the last dead letter, unless their storage is nearly full.

@@ -49,7 +49,10 @@ var (
 	Failing       = &Family{Name: "stream_failing", Help: "1 while a member of the consumer group keeps failing to read its stream, or to store its outputs or progress.", Label: "group"}
 	LastSkip      = &Family{Name: "stream_last_auto_skip_timestamp", Unit: "seconds", Help: "When the consumer group last skipped a message without an operator's request, in Unix time. 0 if there is none, or if it has been retried.", Label: "group"}
 	StreamLost    = &Family{Name: "stream_lost_messages", Help: "Messages that the stream deleted before the consumer group had read them, as counted by its current and recent members.", Label: "group"}
-	LastLoss      = &Family{Name: "stream_last_loss_timestamp", Unit: "seconds", Help: "When a member of the consumer group last found that messages were deleted unread, in Unix time, or 0.", Label: "group"}
+	LastLoss      = &Family{Name: "stream_last_loss_timestamp", Unit: "seconds", Help: "When a member of the consumer group last found that messages were deleted unread, in Unix time. 0 if there is no such loss, or if it has been dismissed.", Label: "group"}
+
+	PossiblyLost     = &Family{Name: "stream_possibly_lost_messages", Help: "An upper bound for further messages that were deleted unread, in a consumer group that reads only some partitions or subjects and so cannot count them.", Label: "group"}
+	InvalidPartition = &Family{Name: "stream_invalid_partition_messages", Help: "Messages that the consumer group cannot handle because they have no valid partition number, since they were last dismissed.", Label: "group"}
 )
 
 // Mail lists the metrics of durable messages, and FabricWide all other metrics of the whole fabric.
@@ -60,6 +63,7 @@ var (
 		JobSuccess, JobDuration, JobFailed, JobOverdue, JobSlow, JobHosts, JobScheduleConflict,
 		Locks, LockHolders, LockWaiters,
 		SeatsTaken, SeatsWaiting, Behind, Oldest, StuckKeys, Skipped, StreamMembers, Failing, LastSkip, StreamLost, LastLoss,
+		PossiblyLost, InvalidPartition,
 	}
 )
 
@@ -185,6 +189,8 @@ func streamSamples(s status.Stream, now time.Time) (all []Sample) {
 	add(LastSkip, unixSeconds(cmp.Or(s.LastAutoSkip, &status.Stuck{}).Since))
 	add(StreamLost, float64(s.Lost))
 	add(LastLoss, unixSeconds(s.LastLoss))
+	add(PossiblyLost, float64(s.PossiblyLost))
+	add(InvalidPartition, float64(s.InvalidPartition))
 	return all
 }
 

@@ -93,6 +93,41 @@ func (r *Report) LastAutoSkip() *Stuck {
 	return r.Skip
 }
 
+// The names of the values of a consumer group that package status reads.
+const (
+	ValueAudit     = "audit"     // an [Audit]
+	ValueDismissal = "dismissed" // a [Dismissal]
+)
+
+// An Audit says up to which sequence the partition numbers of the stream with this creation time have been checked. The
+// count is stored together with that position, so that it includes each message once, whichever member finds it.
+type Audit struct {
+	Created     time.Time `json:"created"`
+	Seq         uint64    `json:"seq"`
+	Invalid     uint64    `json:"invalid,omitempty"`      // messages without a valid partition number since the group began
+	LastInvalid uint64    `json:"last_invalid,omitempty"` // the sequence of the latest one
+}
+
+// A Dismissal records which warnings of a consumer group an operator has dismissed. It repeats values of other records
+// instead of storing its own time, so that no clocks are compared.
+type Dismissal struct {
+	Invalid uint64               `json:"invalid,omitempty"` // Audit.Invalid
+	LostAt  map[string]time.Time `json:"lost_at,omitempty"` // Report.LostAt, by PID
+}
+
+// IncludesLoss reports whether the loss that a member reported at the given time is dismissed.
+func (d Dismissal) IncludesLoss(pid string, at time.Time) bool { return d.LostAt[pid].Equal(at) }
+
+// Includes reports whether d dismisses everything that other does.
+func (d Dismissal) Includes(other Dismissal) bool {
+	for pid, at := range other.LostAt {
+		if !d.IncludesLoss(pid, at) {
+			return false
+		}
+	}
+	return d.Invalid >= other.Invalid
+}
+
 // A Failing describes an operation of a member that keeps failing.
 type Failing struct {
 	Operation string    `json:"op"`
