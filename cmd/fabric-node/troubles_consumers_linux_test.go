@@ -1,13 +1,16 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
 	"syscall"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/natsfabric/natsfabric/consume"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -52,6 +55,27 @@ var consumerTroubles = []trouble{{
 	},
 	problems: `^group ORDERS has been unable to read ORDERS for \w+: .*maximum consumers`, doctor: 2, alerts: "ConsumerFailing", leader: "web-1",
 }, {
+	name: "output that cannot be stored",
+	begin: func(n *troubleFabric) func() {
+		js := n.orders(jetstream.StreamConfig{}, 3)
+		bills := jetstream.StreamConfig{
+			Name: "BILLS", Subjects: []string{"bills.>"}, AllowAtomicPublish: true, AllowRollup: true, MaxMsgs: 1, Discard: jetstream.DiscardNew,
+		}
+		natstest.CreateStream(n.t, js, bills)
+		natstest.Must(js.Publish(n.t.Context(), "bills.old", nil))(n.t)
+		cfg := consume.Config{Stream: "ORDERS", Group: "ORDERS", KeyToken: 2, Output: consume.Output{Stream: "BILLS", Progress: "bills.progress"}}
+		c := natstest.Must(consume.Join(n.t.Context(), joinShop(n.t, n.url("u"), "bills"), cfg))(n.t)
+		go c.Handle(n.t.Context(), func(_ context.Context, m *consume.Message) error {
+			m.Publish("bills.of."+m.Key, nil)
+			return nil
+		})
+		return func() {
+			bills.MaxMsgs = -1
+			natstest.UpdateStream(n.t, js, bills)
+		}
+	},
+	problems: `^group ORDERS has been unable to store its outputs for \w+: `, doctor: 2, alerts: "ConsumerFailing", leader: "web-1",
+}, {
 	name: "messages deleted unread",
 	begin: func(n *troubleFabric) func() {
 		n.orders(jetstream.StreamConfig{MaxMsgs: 5}, 0)
@@ -62,9 +86,77 @@ var consumerTroubles = []trouble{{
 		n.until("the log", `deleted from the stream.*15`, n.procs["bills"].log.String)
 		return nil
 	},
-	problems: `^group ORDERS lost 15 messages that ORDERS deleted unread$`, doctor: 1, alerts: "MessagesDeletedUnread", leader: "web-1",
-	stays: true, // for an hour, because nothing can bring the messages back
+	problems: `^group ORDERS lost 15 messages that ORDERS deleted unread$`, doctor: 1, alerts: "MessagesDeletedUnread", leader: "web-1", advised: true,
+}, {
+	name: "messages deleted without members",
+	begin: func(n *troubleFabric) func() {
+		js := n.orders(jetstream.StreamConfig{}, 0)
+		n.consumeOrders("--", "true")
+		n.stopProcess("bills")
+		n.publishOrders(3)
+		natstest.Check(n.t, natstest.Stream(n.t, js, "ORDERS").Purge(n.t.Context()))
+		return nil
+	},
+	problems: `^group ORDERS lost 3 messages that ORDERS deleted unread$`, doctor: 1, alerts: "MessagesDeletedUnread", leader: "web-1", advised: true,
+}, {
+	name: "possible loss in a partitioned stream",
+	begin: func(n *troubleFabric) func() {
+		n.orders(jetstream.StreamConfig{MaxMsgs: 5, SubjectTransform: &jetstream.SubjectTransformConfig{
+			Source: "ORDERS.*", Destination: "ORDERS.{{wildcard(1)}}.{{partition(64,1)}}",
+		}}, 0)
+		n.consumeOrders("--partition-token", "3", "--", "true")
+		n.stopProcess("bills")
+		n.publishOrders(20)
+		n.consumeOrders("--partition-token", "3", "--", "true")
+		return nil
+	},
+	problems: `^group ORDERS may have lost up to 15 messages that ORDERS deleted unread$`,
+	doctor:   1, alerts: "MessagesDeletedUnread", leader: "web-1", advised: true,
+}, {
+	name: "invalid partition number",
+	begin: func(n *troubleFabric) func() {
+		n.orders(jetstream.StreamConfig{}, 2)
+		n.consumeOrders("--partition-token", "3", "--partitions", "64", "--", "true")
+		return nil
+	},
+	problems: `^group ORDERS cannot handle 2 messages of ORDERS without a valid partition number; the latest is message 2$`,
+	doctor:   1, alerts: "InvalidPartition", leader: "web-1", advised: true,
+}, {
+	name:     "killed member that had skipped messages",
+	begin:    func(n *troubleFabric) func() { n.killAfterSkips(); return nil },
+	problems: `^bills failed on \S+ \w+ ago and has not rejoined$`, doctor: 1, history: `bills failed`, leader: "web-1", advised: true,
 }}
+
+// killAfterSkips skips messages on request, and kills a member that has some of their partitions. It checks that the count
+// of skipped messages stays the same and their alert silent, until the other member has taken over.
+func (n *troubleFabric) killAfterSkips() {
+	const skips = 8
+	const series = `natsfabric_stream_skipped_messages{fabric="shop/production",group="ORDERS",instance="web-2"}`
+	n.orders(jetstream.StreamConfig{}, skips)
+	n.consumeOrders("--", "false")
+	for seq := range skips {
+		n.do(0, "consumer", "skip", "ORDERS", fmt.Sprint(seq+1))
+	}
+	n.start("standby", "consume", "ORDERS", "-i", "standby", "--key-token", "2", "-s", n.url("u"), "--", "false")
+	untilPrinted(n.t, `(?m)^standby +ORDERS 32/64`, n.args("status")...)
+	untilPrinted(n.t, `(?m)^ *\d+ +bills `, n.args("consumer", "show", "ORDERS")...)
+	n.until("the metrics", fmt.Sprintf("^%d$", skips), func() string { return fmt.Sprint(n.scrape()[series]) })
+	time.Sleep(troubleLease) // otherwise standby would count as the replacement of bills
+
+	scrapes := []map[string]float64{n.scrape()}
+	n.signal("bills", syscall.SIGKILL)
+	n.until("status, until the takeover", `(?m)^standby +ORDERS 64/64`, func() string {
+		_, out, _ := runCLI(n.t, n.args("status")...)
+		scrapes = append(scrapes, n.scrape())
+		return out
+	})
+	for i, scrape := range scrapes {
+		if got, ok := scrape[series]; ok && got != skips {
+			n.t.Errorf("scrape %d of %d has %v skipped messages, want %d", i, len(scrapes), got, skips)
+		}
+	}
+	n.neverFires("MessagesSkipped", scrapes)
+}
 
 // orders creates the stream ORDERS with count messages.
 func (n *troubleFabric) orders(cfg jetstream.StreamConfig, count int) jetstream.JetStream {

@@ -7,9 +7,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os/exec"
-	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -227,58 +224,4 @@ func (n *troubleFabric) pageData() string {
 		return "away"
 	}
 	return problemLine(text)
-}
-
-// history returns the texts of the events since the trouble began, without those about groups.
-func (n *troubleFabric) history() string {
-	_, out, _ := runCLI(n.t, n.args("history", "-o", "ndjson")...)
-	var texts []string
-	for line := range strings.Lines(out) {
-		var e status.Event
-		if json.Unmarshal([]byte(line), &e) == nil && e.Type != status.Balanced && !e.Time.Before(n.since) {
-			texts = append(texts, e.Text)
-		}
-	}
-	return strings.Join(texts, "\n")
-}
-
-var sample = regexp.MustCompile(`(?m)^(natsfabric_\w+\{.*)\} (\S+)$`)
-
-// alerts waits until promtool says that just these alerts fire if the metrics of all living processes stay as they are for
-// ten minutes. With "*", it does not matter which do.
-func (n *troubleFabric) alerts(names string) {
-	n.t.Helper()
-	promtool, err := exec.LookPath("promtool")
-	if names == "*" {
-		return
-	}
-	if err != nil {
-		n.t.Run("alerts", func(t *testing.T) {
-			t.Skip("evaluates the alerts with promtool: install prometheus")
-		})
-		return
-	}
-	rules := must(filepath.Abs(filepath.Join("..", "..", "deploy", "monitoring", "alerts.yml")))
-
-	n.until("promtool", "SUCCESS", func() string {
-		var test strings.Builder
-		test.WriteString(fmt.Sprintf("rule_files: [%q]\ntests:\n- interval: 1m\n  input_series:\n", rules))
-		for name, p := range n.procs {
-			if p.http == "" {
-				continue
-			}
-			_, text := get(n.t, p.http+"/metrics")
-			for _, m := range sample.FindAllStringSubmatch(text, -1) {
-				var value float64
-				fmt.Sscan(m[2], &value)
-				test.WriteString(fmt.Sprintf("  - {series: '%s,instance=%q}', values: '%f+0x10'}\n", m[1], name, value))
-			}
-		}
-		test.WriteString("  promql_expr_test:\n  - expr: group by (alertname) (ALERTS{alertstate=\"firing\"})\n    eval_time: 10m\n    exp_samples:\n")
-		for name := range strings.FieldsSeq(names) {
-			test.WriteString(fmt.Sprintf("    - {labels: '{alertname=\"Natsfabric%s\"}', value: 1}\n", name))
-		}
-		out, _ := exec.Command(promtool, "test", "rules", tempFile(n.t, "test.yml", test.String())).CombinedOutput()
-		return string(out)
-	})
 }

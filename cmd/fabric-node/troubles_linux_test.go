@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -240,6 +239,10 @@ var troubles = slices.Concat([]trouble{{
 	begin:    func(n *troubleFabric) func() { n.do(0, "lead", "migrate", "--wait", "0s", "--", "true"); return nil },
 	problems: `^$`, finding: "no problem", leader: "web-1",
 }, {
+	name:     "lock that was used once",
+	begin:    func(n *troubleFabric) func() { n.do(0, "lock", "migrate", "--", "true"); return nil },
+	problems: `^$`, finding: "no problem", leader: "web-1",
+}, {
 	name: "failed job", often: true,
 	begin: func(n *troubleFabric) func() {
 		fixed := filepath.Join(n.t.TempDir(), "fixed")
@@ -247,7 +250,7 @@ var troubles = slices.Concat([]trouble{{
 		return func() { natstest.Check(n.t, os.WriteFile(fixed, nil, 0o600)) }
 	},
 	problems: `^nightly failed on \S+ \w+ ago with exit code 4$`, doctor: 1, alerts: "JobFailed", advised: true, history: `(?m)^nightly failed on host-a with exit code 4$`, leader: "web-1",
-}}, jobTroubles, consumerTroubles)
+}}, jobTroubles, consumerTroubles, historyTroubles)
 
 // TestTroubles causes each trouble, and checks what status, the dashboard, doctor, the alerts and the history say. It then
 // follows their advice, and checks that the problems clear.
@@ -328,16 +331,12 @@ func (n *troubleFabric) exercise(tr trouble) (moment time.Time) {
 	}
 	if !tr.stays {
 		n.until("status, after the fix", `^$`, n.status)
+		if tr.advised && tr.alerts != "" {
+			n.alerts("")
+		}
 	}
 	n.until("history", tr.history, n.history)
-	n.until("history --at", "^"+tr.leader+"$", func() string {
-		var f status.Fabric
-		_, out, errs := runCLI(n.t, n.args("history", "--at", moment.Format(time.RFC3339Nano), "-o", "json")...)
-		if json.Unmarshal([]byte(out), &f) != nil {
-			return errs
-		}
-		return leaderOfBilling(&f)
-	})
+	n.until("history --at", "^"+tr.leader+"$", func() string { return n.leaderAt(moment) })
 	return moment
 }
 
