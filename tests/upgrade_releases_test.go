@@ -132,7 +132,7 @@ func puppetFiles(dir string) (key string, overlay []byte) {
 	for _, old := range must(filepath.Glob(filepath.Join(dir, "puppet_*test.go"))) {
 		replace[old] = "" // leaves the file out of the build
 	}
-	for _, name := range must(filepath.Glob("puppet_*test.go")) {
+	for _, name := range must(filepath.Glob("crossrelease_*_test.go")) {
 		text := must(os.ReadFile(name))
 		fmt.Fprintf(sum, "%s %d\n%s", name, len(text), text)
 		replace[filepath.Join(dir, name)] = must(filepath.Abs(name))
