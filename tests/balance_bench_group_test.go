@@ -28,9 +28,9 @@ var benchGroupLease = flag.Duration("balance.lease", fabric.DefaultLease, "the `
 // until it is killed: its URL, its environment of the fabric, its PID, its lease.
 const victimEnv = "NATSFABRIC_VICTIM"
 
-func init() { asChild(victimEnv, beVictim) }
+func init() { asChild(victimEnv, runVictim) }
 
-func beVictim(text string) error {
+func runVictim(text string) error {
 	ctx, cfg := context.Background(), fabric.Config{Cluster: "t"}
 	if _, err := fmt.Sscan(text, &cfg.URL, &cfg.Env, &cfg.PID, &cfg.Lease); err != nil {
 		return err
@@ -47,9 +47,9 @@ func beVictim(text string) error {
 }
 
 // startVictim returns once the process is in the group.
-func startVictim(b *testing.B, url, env, pid string) *spawned {
+func startVictim(b *testing.B, url, env, pid string) *childProcess {
 	b.Helper()
-	cmd := child(os.Args[0], victimEnv, fmt.Sprintf("%s %s %s %d", url, env, pid, *benchGroupLease))
+	cmd := childCommand(os.Args[0], victimEnv, fmt.Sprintf("%s %s %s %d", url, env, pid, *benchGroupLease))
 	in := false
 	s := spawn(b, pid, cmd, func(line []byte) { in = string(line) == "in" })
 	s.until("in the group", func() bool { return in })
@@ -58,44 +58,44 @@ func startVictim(b *testing.B, url, env, pid string) *spawned {
 
 // A benchGroup is many members of one group in this process, each with a connection.
 type benchGroup struct {
-	b     *testing.B
-	url   string
-	env   string
-	lease time.Duration // 0: the default
-	nodes []*fabric.Node
-	calls []atomic.Int64 // of OnChange
-	place []atomic.Int64 // of each, the first index
-	group []*balance.Group
-	tally *natstest.Tally // of the totals that each was told
-	first chan time.Time  // capacity 1: when a member was told a total that none had before
-	total atomic.Int64    // told last, by any
+	b             *testing.B
+	url           string
+	env           string
+	lease         time.Duration // 0: the default
+	nodes         []*fabric.Node
+	calls         []atomic.Int64 // of OnChange
+	firstIndex    []atomic.Int64 // of each, the first index
+	group         []*balance.Group
+	tally         *natstest.Tally // of the totals that each was told
+	firstNotified chan time.Time  // capacity 1: when a member was told a total that none had before
+	total         atomic.Int64    // told last, by any
 
-	lapses atomic.Int64 // leases that ran out although their members live
+	expiredLeases atomic.Int64 // leases that ran out although their members live
 }
 
 // benchServer starts a server in this process, with SyncAlways as always.
 func benchServer(b *testing.B) *embedded.Server {
 	b.Helper()
-	keepViews(b, 400)
+	relaxGC(b, 400)
 	return startEmbedded(b)
 }
 
 // keepViews: a thousand members in one process have half a gigabyte of views, which each
 // would have alone in its own. It is not to be gone through all the time: the heap may grow by
 // so many percent first, and the memory is kept.
-func keepViews(b *testing.B, percent int) {
+func relaxGC(b *testing.B, percent int) {
 	gc := debug.SetGCPercent(percent)
 	b.Cleanup(func() { debug.SetGCPercent(gc) })
 }
 
-// wave is how many join at a time where it is not the joining that is measured: a
+// joinBatchSize is how many join at a time where it is not the joining that is measured: a
 // thousand at once are more than a busy machine takes, and then leases run out.
-const wave = 50
+const joinBatchSize = 50
 
 // newBenchGroup returns a group without members.
 func newBenchGroup(b *testing.B, lease time.Duration, url, env string, size int) *benchGroup {
 	tr := &benchGroup{b: b, url: url, env: env, lease: lease, nodes: make([]*fabric.Node, size), calls: make([]atomic.Int64, size),
-		place: make([]atomic.Int64, size), group: make([]*balance.Group, size), tally: natstest.NewTally(size), first: make(chan time.Time, 1)}
+		firstIndex: make([]atomic.Int64, size), group: make([]*balance.Group, size), tally: natstest.NewTally(size), firstNotified: make(chan time.Time, 1)}
 	b.Cleanup(tr.leaveAll)
 	return tr
 }
@@ -108,9 +108,9 @@ func (bg *benchGroup) joinAll(system *nats.Conn, rejoin time.Duration, atOnce in
 	for first := 0; first < size; first += atOnce {
 		if time.Since(told) > 10*time.Second {
 			told = time.Now()
-			fmt.Fprintf(os.Stderr, "%s: %d of %d members have joined; %d leases ran out\n", b.Name(), first, size, bg.lapses.Load())
+			fmt.Fprintf(os.Stderr, "%s: %d of %d members have joined; %d leases ran out\n", b.Name(), first, size, bg.expiredLeases.Load())
 		}
-		natstest.Check(b, each(min(atOnce, size-first), func(i int) error { return bg.join(first+i, system, rejoin) }))
+		natstest.Check(b, runConcurrently(min(atOnce, size-first), func(i int) error { return bg.join(first+i, system, rejoin) }))
 	}
 	return bg
 }
@@ -142,21 +142,21 @@ func (bg *benchGroup) join(i int, system *nats.Conn, rejoin time.Duration) error
 
 // joinFabric makes i a member of the fabric.
 func (bg *benchGroup) joinFabric(i int, system *nats.Conn) (err error) {
-	ctx, cancel := context.WithTimeout(bg.b.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(bg.b.Context(), 2*waitTimeout)
 	defer cancel()
-	cfg := fabric.Config{Cluster: "t", Env: bg.env, PID: number(i), URL: bg.url, Lease: bg.lease, Inbox: fabric.Inbox{Off: true}}
+	cfg := fabric.Config{Cluster: "t", Env: bg.env, PID: numberedPID(i), URL: bg.url, Lease: bg.lease, Inbox: fabric.Inbox{Off: true}}
 	if i < 2 {
 		cfg.System = system
 	}
 	if bg.nodes[i], err = fabric.Join(ctx, cfg); err != nil {
 		return err
 	}
-	go countLapses(bg.b.Context(), bg.nodes[i], &bg.lapses)
+	go countExpiredLeases(bg.b.Context(), bg.nodes[i], &bg.expiredLeases)
 	return nil
 }
 
-// countLapses counts the leases that a node loses.
-func countLapses(ctx context.Context, n *fabric.Node, lapses *atomic.Int64) {
+// countExpiredLeases counts the leases that a node loses.
+func countExpiredLeases(ctx context.Context, n *fabric.Node, lapses *atomic.Int64) {
 	for e, err := range n.Events(ctx) {
 		if err == nil && e.Kind == fabric.Lost {
 			lapses.Add(1)
@@ -166,18 +166,18 @@ func countLapses(ctx context.Context, n *fabric.Node, lapses *atomic.Int64) {
 
 // joinGroup makes i, a member of the fabric, one of the group.
 func (bg *benchGroup) joinGroup(i int, rejoin time.Duration) (err error) {
-	ctx, cancel := context.WithTimeout(bg.b.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(bg.b.Context(), 2*waitTimeout)
 	defer cancel()
 	bg.group[i], err = balance.Join(ctx, bg.nodes[i], balance.Config{Group: "g", Rejoin: rejoin, OnChange: func(s balance.Share) {
 		bg.calls[i].Add(1)
-		bg.place[i].Store(int64(s.First))
+		bg.firstIndex[i].Store(int64(s.First))
 		if s.First < 0 { // it lost its lease, or leaves: its total is only what it expects
 			bg.tally.Saw(i, 0)
 			return
 		}
 		if bg.total.Swap(int64(s.Total)) != int64(s.Total) {
 			select {
-			case bg.first <- time.Now():
+			case bg.firstNotified <- time.Now():
 			default:
 			}
 		}
@@ -193,31 +193,31 @@ func (bg *benchGroup) await(total, members int) {
 	all := bg.tally.Agreed(total, members)
 	progress := time.NewTicker(10 * time.Second)
 	defer progress.Stop()
-	deadline := time.After(4 * patience)
+	deadline := time.After(4 * waitTimeout)
 	for {
 		select {
 		case <-all:
 			return
 		case <-progress.C:
-			fmt.Fprintf(os.Stderr, "%s: %d members are to have the total %d: %v; %d leases ran out\n", bg.b.Name(), members, total, bg.tally, bg.lapses.Load())
+			fmt.Fprintf(os.Stderr, "%s: %d members are to have the total %d: %v; %d leases ran out\n", bg.b.Name(), members, total, bg.tally, bg.expiredLeases.Load())
 		case <-deadline:
-			bg.b.Fatalf("%d members never have the total %d: %v; %d leases ran out", members, total, bg.tally, bg.lapses.Load())
+			bg.b.Fatalf("%d members never have the total %d: %v; %d leases ran out", members, total, bg.tally, bg.expiredLeases.Load())
 		}
 	}
 }
 
-// quiet waits until a change is the first for a while, as most are. Before, it has the
+// waitUntilQuiet waits until a change is the first for a while, as most are. Before, it has the
 // garbage collected: a thousand members in one process have half a gigabyte of views, to go
 // through which takes half a second of both cores, and which each would have a thousandth of.
-func quiet() {
+func waitUntilQuiet() {
 	runtime.GC()
 	<-time.After(3 * time.Second)
 }
 
-// percentiles gives the times' median, 99th percentile and maximum in milliseconds, and
+// reportPercentiles gives the times' median, 99th percentile and maximum in milliseconds, and
 // how many leases ran out although their members live: if any did, the machine was too
 // busy for so many members, and the times say little.
-func percentiles(b *testing.B, took []time.Duration, lapses int64) {
+func reportPercentiles(b *testing.B, took []time.Duration, lapses int64) {
 	b.ReportMetric(float64(lapses), "lapses")
 	slices.Sort(took)
 	for name, at := range map[string]int{"p50": len(took) / 2, "p99": len(took) * 99 / 100, "max": len(took) - 1} {

@@ -26,16 +26,16 @@ import (
 // into the file which the variable names that it is there, again and again.
 const workerEnv = "NATSFABRIC_WORKER_LOG"
 
-// beatEvery is how often a worker says that it is there.
-const beatEvery = 10 * time.Millisecond
+// heartbeatInterval is how often a worker says that it is there.
+const heartbeatInterval = 10 * time.Millisecond
 
-func init() { asChild(workerEnv, beWorker) }
+func init() { asChild(workerEnv, runWorker) }
 
-func beWorker(path string) error {
+func runWorker(path string) error {
 	f := must(os.OpenFile(path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600))
 	term := make(chan os.Signal, 1)
 	signal.Notify(term, syscall.SIGTERM)
-	tick := time.NewTicker(beatEvery)
+	tick := time.NewTicker(heartbeatInterval)
 	for {
 		_, err := fmt.Fprintf(f, "%s %s %s %d %d\n", os.Getenv("FABRIC_WORKER_INDEX"), os.Getenv("FABRIC_WORKER_EPOCH"),
 			os.Getenv("FABRIC_PID"), os.Getpid(), sharedClock())
@@ -50,30 +50,30 @@ func beWorker(path string) error {
 	}
 }
 
-// A shift is the time in which one worker process had one index.
-type shift struct {
+// A workerRun is the time in which one worker process had one index.
+type workerRun struct {
 	index       int
 	epoch       uint64
 	pid         string
-	os          int
+	osPID       int
 	first, last time.Duration
 }
 
-// A shiftLog is what the workers have written so far.
-type shiftLog struct {
-	t      *testing.T
-	path   string
-	read   int64
-	shifts map[[2]int]*shift // by index and process
+// A heartbeatLog is what the workers have written so far.
+type heartbeatLog struct {
+	t    *testing.T
+	path string
+	read int64
+	runs map[[2]int]*workerRun // by index and process
 	// late are signs of workers that had been stopped: a moment after they go on, and
 	// before they end. Nothing but the epoch keeps these from doing harm.
-	late []shift
+	late []workerRun
 }
 
-// stopped is for how long a worker that is not stopped is never silent.
-const stopped = 1500 * time.Millisecond
+// maxHeartbeatGap is for how long a worker that is not stopped is never silent.
+const maxHeartbeatGap = 1500 * time.Millisecond
 
-func (l *shiftLog) update() {
+func (l *heartbeatLog) update() {
 	l.t.Helper()
 	f, err := os.Open(l.path)
 	if os.IsNotExist(err) {
@@ -85,31 +85,31 @@ func (l *shiftLog) update() {
 	data = data[:bytes.LastIndexByte(data, '\n')+1]
 	l.read += int64(len(data))
 	for lines := bufio.NewScanner(bytes.NewReader(data)); lines.Scan(); {
-		var s shift
-		if _, err := fmt.Sscan(lines.Text(), &s.index, &s.epoch, &s.pid, &s.os, &s.last); err != nil {
+		var s workerRun
+		if _, err := fmt.Sscan(lines.Text(), &s.index, &s.epoch, &s.pid, &s.osPID, &s.last); err != nil {
 			l.t.Fatalf("%q: %v", lines.Text(), err)
 		}
 		s.first = s.last
-		switch old := l.shifts[[2]int{s.index, s.os}]; {
-		case old != nil && s.last-old.last > stopped:
+		switch old := l.runs[[2]int{s.index, s.osPID}]; {
+		case old != nil && s.last-old.last > maxHeartbeatGap:
 			s.first = old.last
 			l.late = append(l.late, s)
 		case old != nil:
 			old.last = s.last
 		default:
-			l.shifts[[2]int{s.index, s.os}] = &s
+			l.runs[[2]int{s.index, s.osPID}] = &s
 		}
 	}
 }
 
-// onShift counts the members with a worker that was heard lately, and after since, and
+// activeWorkers counts the members with a worker that was heard lately, and after since, and
 // says whether they have the indices from 0 on, each one.
-func (l *shiftLog) onShift(since time.Duration) (members int, complete bool) {
+func (l *heartbeatLog) activeWorkers(since time.Duration) (members int, complete bool) {
 	l.update()
 	now := time.Duration(sharedClock())
 	seen, pids := map[int]bool{}, map[string]bool{}
-	for _, s := range l.shifts {
-		if s.last > since && now-s.last < 50*beatEvery {
+	for _, s := range l.runs {
+		if s.last > since && now-s.last < 50*heartbeatInterval {
 			seen[s.index], pids[s.pid] = true, true
 		}
 	}
@@ -123,10 +123,10 @@ func (l *shiftLog) onShift(since time.Duration) (members int, complete bool) {
 
 // overlaps returns how many pairs of workers had one index at one time, and for how
 // long at most.
-func (l *shiftLog) overlaps() (count int, longest time.Duration, text []string) {
+func (l *heartbeatLog) overlaps() (count int, longest time.Duration, text []string) {
 	l.update()
-	byIndex := map[int][]*shift{}
-	for _, s := range l.shifts {
+	byIndex := map[int][]*workerRun{}
+	for _, s := range l.runs {
 		for _, o := range byIndex[s.index] {
 			if d := min(s.last, o.last) - max(s.first, o.first); d > 0 {
 				count++
@@ -141,11 +141,11 @@ func (l *shiftLog) overlaps() (count int, longest time.Duration, text []string) 
 
 // unfenced returns the late signs that the epoch does not tell from the new holder's. One
 // who had the index all the time was silent for another reason.
-func (l *shiftLog) unfenced() (all []shift) {
+func (l *heartbeatLog) unfenced() (all []workerRun) {
 	for _, s := range l.late {
 		fenced, another := false, false
-		for _, o := range l.shifts {
-			if o.index == s.index && o.os != s.os && o.first < s.last {
+		for _, o := range l.runs {
+			if o.index == s.index && o.osPID != s.osPID && o.first < s.last {
 				another = another || o.last > s.first
 				fenced = fenced || o.epoch > s.epoch
 			}
@@ -162,7 +162,7 @@ type workerGroup struct {
 	t       *testing.T
 	url     string
 	barrier string
-	log     *shiftLog
+	log     *heartbeatLog
 	members []*process
 	build   func(i int) string // of the program, for the next process of member i
 }
@@ -170,12 +170,12 @@ type workerGroup struct {
 // newWorkerGroup starts so many members, and waits until they share the indices.
 func newWorkerGroup(t *testing.T, url, barrier string, size int, build func(i int) string) *workerGroup {
 	t.Helper()
-	log := &shiftLog{t: t, path: filepath.Join(t.TempDir(), "log"), shifts: map[[2]int]*shift{}}
+	log := &heartbeatLog{t: t, path: filepath.Join(t.TempDir(), "log"), runs: map[[2]int]*workerRun{}}
 	c := &workerGroup{t: t, url: url, barrier: barrier, log: log, members: make([]*process, size), build: build}
 	for i := range c.members {
 		c.start(i)
 	}
-	c.complete("started")
+	c.awaitComplete("started")
 	return c
 }
 
@@ -184,9 +184,9 @@ func (c *workerGroup) start(i int) {
 		"--barrier="+c.barrier, "--", "env", workerEnv+"="+c.log.path, os.Args[0])
 }
 
-// complete waits until each member has a worker with an index, and each index has a worker. Workers that
+// awaitComplete waits until each member has a worker with an index, and each index has a worker. Workers that
 // were heard before the call may be dead, so they count only when they are heard again.
-func (c *workerGroup) complete(what string) {
+func (c *workerGroup) awaitComplete(what string) {
 	c.t.Helper()
 	c.await(what, len(c.members))
 }
@@ -196,7 +196,7 @@ func (c *workerGroup) await(what string, want int) {
 	c.t.Helper()
 	since := time.Duration(sharedClock())
 	natstest.Eventually(c.t, what, func() bool {
-		members, all := c.log.onShift(since)
+		members, all := c.log.activeWorkers(since)
 		return all && members == want
 	})
 }
@@ -211,12 +211,12 @@ func (c *workerGroup) kill(r *rand.Rand, n int) {
 		c.members[i].wait()
 		c.start(i)
 	}
-	c.complete(fmt.Sprint("killed ", some))
+	c.awaitComplete(fmt.Sprint("killed ", some))
 }
 
-// freeze stops a member that has not the last index, and its worker, for longer than its lease, and lets the member
+// pauseMember stops a member that has not the last index, and its worker, for longer than its lease, and lets the member
 // go on: it must end its worker, which is still stopped, before it starts another.
-func (c *workerGroup) freeze(i int) {
+func (c *workerGroup) pauseMember(i int) {
 	p := c.members[i].cmd.Process.Pid
 	var children []byte
 	natstest.Eventually(c.t, "the member to have a worker", func() bool { // a busy machine may just have let the lease run out
@@ -229,16 +229,16 @@ func (c *workerGroup) freeze(i int) {
 	}
 	c.await("the others have its index", len(c.members)-1)
 	c.members[i].signal(syscall.SIGCONT)
-	c.complete(fmt.Sprint("stopped ", i))
+	c.awaitComplete(fmt.Sprint("stopped ", i))
 }
 
-// roll restarts all members, one after the other.
-func (c *workerGroup) roll(n int) {
+// rollingRestart restarts all members, one after the other.
+func (c *workerGroup) rollingRestart(n int) {
 	for i := range n {
 		c.members[i].signal(syscall.SIGTERM)
 		c.members[i].wait()
 		c.start(i)
-		c.complete(fmt.Sprint("restarted ", i))
+		c.awaitComplete(fmt.Sprint("restarted ", i))
 	}
 }
 
@@ -266,11 +266,11 @@ func TestWorkerProcesses(t *testing.T) {
 			for range rounds {
 				c.kill(r, min(4, size-1))
 			}
-			c.freeze(0) // in the order of the PIDs the first has index 0
-			c.roll(restarts)
+			c.pauseMember(0) // in the order of the PIDs the first has index 0
+			c.rollingRestart(restarts)
 			count, longest, text := c.log.overlaps()
 			t.Logf("%d members, %d killed, %d restarted: %d shifts, %d overlaps, the longest of %v; %d late signs of a stopped worker",
-				size, rounds*min(4, size-1), restarts, len(c.log.shifts), count, longest, len(c.log.late))
+				size, rounds*min(4, size-1), restarts, len(c.log.runs), count, longest, len(c.log.late))
 			if late := c.log.unfenced(); len(late) > 0 {
 				t.Errorf("the epoch does not keep from acting: %+v", late)
 			}
@@ -289,7 +289,7 @@ func TestWorkerProcesses(t *testing.T) {
 // keep from acting.
 func TestWorkerLogFindsOverlaps(t *testing.T) {
 	beats := func(index, epoch int, pid string, process int, from, to time.Duration) (lines []string) {
-		for at := from; at <= to; at += beatEvery {
+		for at := from; at <= to; at += heartbeatInterval {
 			lines = append(lines, fmt.Sprintf("%d %d %s %d %d\n", index, epoch, pid, process, at))
 		}
 		return lines
@@ -315,7 +315,7 @@ func TestWorkerLogFindsOverlaps(t *testing.T) {
 		}, 0, 0, 1, 1},
 	} {
 		path := tempFile(t, "log", []byte(strings.Join(slices.Concat(tt.lines...), "")))
-		l := &shiftLog{t: t, path: path, shifts: map[[2]int]*shift{}}
+		l := &heartbeatLog{t: t, path: path, runs: map[[2]int]*workerRun{}}
 		overlaps, longest, which := l.overlaps()
 		if overlaps != tt.overlaps || longest != tt.longest || len(l.late) != tt.late || len(l.unfenced()) != tt.unfence {
 			t.Errorf("%s: %d overlaps, the longest of %v (%v), %d late, %d not fenced; want %d, %v, %d, %d",

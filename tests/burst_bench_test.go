@@ -51,8 +51,8 @@ func newBurst(b *testing.B, s *natstest.Cluster, count int) *burst {
 	return u
 }
 
-// plain sends the burst with nats.go alone.
-func (u *burst) plain(b *testing.B) (lost int) {
+// sendPlain sends the burst with nats.go alone.
+func (u *burst) sendPlain(b *testing.B) (lost int) {
 	data := make([]byte, burstSize+1)
 	for i := range u.count {
 		binary.LittleEndian.PutUint64(data, uint64(i))
@@ -85,8 +85,8 @@ func (u *burst) send(mode fabric.Mode) error {
 	}
 }
 
-// inlined receives a burst with a loop in which the compiler can put Receive's message on the stack.
-func (u *burst) inlined(b *testing.B) (got int) {
+// receiveInlined receives a burst with a loop in which the compiler can put Receive's message on the stack.
+func (u *burst) receiveInlined(b *testing.B) (got int) {
 	for {
 		m := natstest.Must(u.rx.Receive(u.ctx))(b)
 		if m.Type != "" {
@@ -98,8 +98,8 @@ func (u *burst) inlined(b *testing.B) (got int) {
 	}
 }
 
-// called receives a burst through a function value, which is never inlined.
-func (u *burst) called(b *testing.B) (got int) {
+// receiveIndirect receives a burst through a function value, which is never inlined.
+func (u *burst) receiveIndirect(b *testing.B) (got int) {
 	receive := u.rx.Receive
 	for {
 		m := natstest.Must(receive(u.ctx))(b)
@@ -112,8 +112,8 @@ func (u *burst) called(b *testing.B) (got int) {
 	}
 }
 
-// node sends the burst with the fabric.
-func (u *burst) node(b *testing.B, mode fabric.Mode, receive func(*testing.B) int) (lost int) {
+// sendWithFabric sends the burst with the fabric.
+func (u *burst) sendWithFabric(b *testing.B, mode fabric.Mode, receive func(*testing.B) int) (lost int) {
 	sent := make(chan error, 1) // capacity 1: read when all is received
 	go func() { sent <- u.send(mode) }()
 	got := receive(b)
@@ -131,17 +131,17 @@ func BenchmarkBurst(b *testing.B) {
 			for _, way := range []string{"inlined", "called"} {
 				b.Run(fmt.Sprintf("%v/%d/%s", mode, count, way), func(b *testing.B) {
 					u := newBurst(b, natstest.StartProcesses(b, 1), count)
-					receive := u.inlined
+					receive := u.receiveInlined
 					if way == "called" {
-						receive = u.called
+						receive = u.receiveIndirect
 					}
 					lost := 0
-					u.plain(b)
-					u.node(b, mode, receive)
+					u.sendPlain(b)
+					u.sendWithFabric(b, mode, receive)
 					var wall, cpu []float64
 					for b.Loop() {
-						rawWall, rawCPU := took(func() { u.plain(b) })
-						nodeWall, nodeCPU := took(func() { lost += u.node(b, mode, receive) })
+						rawWall, rawCPU := timeCall(func() { u.sendPlain(b) })
+						nodeWall, nodeCPU := timeCall(func() { lost += u.sendWithFabric(b, mode, receive) })
 						wall, cpu = append(wall, rawWall/nodeWall), append(cpu, rawCPU/nodeCPU)
 					}
 					slices.Sort(wall)
@@ -155,9 +155,9 @@ func BenchmarkBurst(b *testing.B) {
 	}
 }
 
-// took returns for how long f ran, and the CPU time of this process meanwhile, in seconds. f begins
+// timeCall returns for how long f ran, and the CPU time of this process meanwhile, in seconds. f begins
 // without garbage.
-func took(f func()) (wall, cpu float64) {
+func timeCall(f func()) (wall, cpu float64) {
 	runtime.GC()
 	used := func() float64 {
 		var r syscall.Rusage

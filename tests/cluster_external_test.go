@@ -30,8 +30,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// A site is a server of somebody else's, and how to be let in.
-type site struct {
+// An externalServer is a server of somebody else's, and how to be let in.
+type externalServer struct {
 	url     string
 	options []nats.Option
 	context map[string]string // the same as a NATS context
@@ -42,17 +42,17 @@ type site struct {
 func TestExternalServers(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
-	for name, start := range map[string]func(*testing.T) site{
+	for name, start := range map[string]func(*testing.T) externalServer{
 		"creds": withCreds, "nkey": withNkey, "user": withUser, "TLS": withTLS(false), "mutual TLS": withTLS(true),
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := start(t)
 			n := join(t, s.url, "a", func(c *fabric.Config) { c.NATS = s.options })
 			m := join(t, s.url, "b", func(c *fabric.Config) { c.NATS = s.options })
-			awaitView(t, n, members(2))
-			exchange(t, n, m)
+			awaitView(t, n, hasMembers(2))
+			checkMessaging(t, n, m)
 			ctx := natstest.Within(t, 2*time.Second)
-			if err := joining(ctx, config(s.url, "c")); !errors.Is(err, fabric.ErrConnect) {
+			if err := tryJoin(ctx, config(s.url, "c")); !errors.Is(err, fabric.ErrConnect) {
 				t.Errorf("Join without being let in: %v, want ErrConnect", err)
 			}
 			s.context["url"] = s.url
@@ -65,22 +65,22 @@ func TestExternalServers(t *testing.T) {
 	}
 }
 
-func withUser(t *testing.T) site {
+func withUser(t *testing.T) externalServer {
 	s := natstest.Start(t, func(o *server.Options) { o.Username, o.Password = "u", "p" })
-	return site{s.URL(), []nats.Option{nats.UserInfo("u", "p")}, map[string]string{"user": "u", "password": "p"}}
+	return externalServer{s.URL(), []nats.Option{nats.UserInfo("u", "p")}, map[string]string{"user": "u", "password": "p"}}
 }
 
-func withNkey(t *testing.T) site {
+func withNkey(t *testing.T) externalServer {
 	kp := must(nkeys.CreateUser())
 	pub := must(kp.PublicKey())
 	seed := tempFile(t, "seed", must(kp.Seed()))
 	s := natstest.Start(t, func(o *server.Options) { o.Nkeys = []*server.NkeyUser{{Nkey: pub}} })
 	opt := natstest.Must(nats.NkeyOptionFromSeed(seed))(t)
-	return site{s.URL(), []nats.Option{opt}, map[string]string{"nkey": seed}}
+	return externalServer{s.URL(), []nats.Option{opt}, map[string]string{"nkey": seed}}
 }
 
 // withCreds starts a server in operator mode with an account that has JetStream.
-func withCreds(t *testing.T) site {
+func withCreds(t *testing.T) externalServer {
 	operator := must(nkeys.CreateOperator())
 	account := must(nkeys.CreateAccount())
 	system := must(nkeys.CreateAccount())
@@ -104,14 +104,14 @@ func withCreds(t *testing.T) site {
 		o.SystemAccount = pub(system)
 		o.AccountResolver = resolver
 	})
-	return site{s.URL(), []nats.Option{nats.UserCredentials(creds)}, map[string]string{"creds": creds}}
+	return externalServer{s.URL(), []nats.Option{nats.UserCredentials(creds)}, map[string]string{"creds": creds}}
 }
 
 // withTLS starts a server whose certificate is of an authority of its own, and which
 // asks clients for one if mutual.
-func withTLS(mutual bool) func(t *testing.T) site {
-	return func(t *testing.T) site {
-		ca, cert, key := certificates(t)
+func withTLS(mutual bool) func(t *testing.T) externalServer {
+	return func(t *testing.T) externalServer {
+		ca, cert, key := writeCertificates(t)
 		pool := x509.NewCertPool()
 		pool.AppendCertsFromPEM(must(os.ReadFile(ca)))
 		s := natstest.Start(t, withCertificate(cert, key), func(o *server.Options) {
@@ -120,7 +120,7 @@ func withTLS(mutual bool) func(t *testing.T) site {
 				o.TLSVerify, o.TLSConfig.ClientAuth = true, tls.RequireAndVerifyClientCert
 			}
 		})
-		st := site{strings.Replace(s.URL(), "nats://", "tls://", 1), []nats.Option{nats.RootCAs(ca)}, map[string]string{"ca": ca}}
+		st := externalServer{strings.Replace(s.URL(), "nats://", "tls://", 1), []nats.Option{nats.RootCAs(ca)}, map[string]string{"ca": ca}}
 		if mutual {
 			st.options = append(st.options, nats.ClientCert(cert, key))
 			st.context["cert"], st.context["key"] = cert, key
@@ -129,8 +129,8 @@ func withTLS(mutual bool) func(t *testing.T) site {
 	}
 }
 
-// certificates makes an authority, and a certificate of loopback, or of names if there are some, as files.
-func certificates(t *testing.T, names ...string) (ca, cert, key string) {
+// writeCertificates makes an authority, and a certificate of loopback, or of names if there are some, as files.
+func writeCertificates(t *testing.T, names ...string) (ca, cert, key string) {
 	t.Helper()
 	caKey := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	template := &x509.Certificate{
@@ -182,10 +182,10 @@ func TestGateways(t *testing.T) {
 	one := func(c *fabric.Config) { c.Replicas = 1; c.Lease = clusterLease } // a cluster of one keeps one copy
 	a := join(t, urls[0], "a", one)
 	b := join(t, urls[1], "b", one)
-	awaitView(t, a, members(2))
-	awaitView(t, b, members(2))
-	exchange(t, a, b)
-	exchange(t, b, a)
+	awaitView(t, a, hasMembers(2))
+	awaitView(t, b, hasMembers(2))
+	checkMessaging(t, a, b)
+	checkMessaging(t, b, a)
 }
 
 // TestServerVersions runs real processes of the oldest supported servers, of one that
@@ -199,7 +199,7 @@ func TestServerVersions(t *testing.T) {
 			c := natstest.StartSetup(t, 3, natstest.Setup{Versions: []string{version, version, version}})
 			var log bytes.Buffer // slog's handlers write one record at a time
 			cfg := fabric.Config{Cluster: "t", PID: "probe", URL: c.URL(), Lease: clusterLease, Logger: slog.New(slog.NewTextHandler(&log, nil))}
-			err := joining(natstest.Within(t, patience), cfg)
+			err := tryJoin(natstest.Within(t, waitTimeout), cfg)
 			if got := errors.Is(err, fabric.ErrOldServer); got != want.refused || err != nil && !got {
 				t.Fatalf("Join = %v, want ErrOldServer %v", err, want.refused)
 			}
@@ -209,14 +209,14 @@ func TestServerVersions(t *testing.T) {
 			if want.refused {
 				return
 			}
-			cr := newCrowd(t, c)
+			cr := newClusterWorkload(t, c)
 			victim := c.LeaderOf(bucket)
 			c.Kill(victim)
-			cr.check(c, 0)
+			cr.checkPropagation(c, 0)
 			c.Start(victim)
 			c.WaitReady()
-			cr.check(c, 1)
-			cr.end()
+			cr.checkPropagation(c, 1)
+			cr.finish()
 		})
 	}
 }
@@ -239,7 +239,7 @@ func TestMailInTiers(t *testing.T) {
 			login := func(c *fabric.Config) { c.Lease, c.NATS = clusterLease, []nats.Option{user} }
 			a := join(t, url, "a", login)
 			b := join(t, url, "b", login, func(c *fabric.Config) { c.Mailbox.On = true })
-			letter(t, a, b)
+			checkMailDelivery(t, a, b)
 		})
 	}
 }

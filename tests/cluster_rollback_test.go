@@ -33,7 +33,7 @@ func TestRollback(t *testing.T) {
 		defer func() { stop(); wg.Wait() }()
 		var nodes []*fabric.Node
 		for i := range 3 {
-			n := join(t, "", number(i), func(c *fabric.Config) { c.NATS = []nats.Option{nats.InProcessServer(s.Link())} })
+			n := join(t, "", numberedPID(i), func(c *fabric.Config) { c.NATS = []nats.Option{nats.InProcessServer(s.Link())} })
 			nodes = append(nodes, n)
 			e := natstest.Must(election.New(n, election.Config{Name: "x"}))(t)
 			wg.Go(func() {
@@ -106,9 +106,9 @@ func TestRollbackBehindTheBack(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		link, holds := s.Link(), election.Config{Name: "x", HoldOnSuspend: true}
-		a := must(election.New(join(t, "", "0", over(link)), holds))
-		b := must(election.New(join(t, "", "1", over(s.Link())), holds))
-		natstest.Check(t, campaign(t, b).Resign(natstest.Within(t, patience)))
+		a := must(election.New(join(t, "", "0", withLink(link)), holds))
+		b := must(election.New(join(t, "", "1", withLink(s.Link())), holds))
+		natstest.Check(t, campaign(t, b).Resign(natstest.Within(t, waitTimeout)))
 		old := t.TempDir()
 		copyStore(t, s, old, s.StoreDir())
 		time.Sleep(2 * time.Second)

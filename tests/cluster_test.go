@@ -28,9 +28,9 @@ const bucket = "KV_fab_t_production"
 // which accepts no write for 4 to 8 s, and for longer on a busy machine.
 const clusterLease = 30 * time.Second
 
-// A crowd is five members of a fabric on a cluster that send to each other, elect
+// A clusterWorkload is five members of a fabric on a cluster that send to each other, elect
 // and balance, while something happens to the servers.
-type crowd struct {
+type clusterWorkload struct {
 	t     *testing.T
 	nodes []*fabric.Node
 	stop  context.CancelFunc
@@ -42,39 +42,39 @@ type crowd struct {
 	failed        chan error // capacity 64: what is beyond is not needed
 }
 
-func newCrowd(t *testing.T, c *natstest.Cluster) *crowd {
+func newClusterWorkload(t *testing.T, c *natstest.Cluster) *clusterWorkload {
 	t.Helper()
-	cr := &crowd{t: t, failed: make(chan error, 64)}
-	cr.nodes = joinMany(t, c.URL(), 5, leased(clusterLease))
+	cr := &clusterWorkload{t: t, failed: make(chan error, 64)}
+	cr.nodes = joinMany(t, c.URL(), 5, withLease(clusterLease))
 	var ctx context.Context
 	ctx, cr.stop = context.WithCancel(t.Context())
 	t.Cleanup(func() { cr.stop(); cr.wg.Wait() })
 	for i, n := range cr.nodes {
-		awaitView(t, n, members(len(cr.nodes)))
-		cr.wg.Go(func() { cr.watch(ctx, n) })
-		cr.wg.Go(func() { cr.send(ctx, n, number((i+1)%len(cr.nodes))) })
+		awaitView(t, n, hasMembers(len(cr.nodes)))
+		cr.wg.Go(func() { cr.watchMembers(ctx, n) })
+		cr.wg.Go(func() { cr.send(ctx, n, numberedPID((i+1)%len(cr.nodes))) })
 		cr.wg.Go(func() {
 			for range n.Messages(ctx) {
 				cr.received.Add(1)
 			}
 		})
 		e := natstest.Must(election.New(n, election.Config{Name: "x"}))(t)
-		cr.wg.Go(func() { cr.elect(ctx, e) })
-		g := natstest.Must(balance.Join(natstest.Within(t, patience), n, balance.Config{Group: "g", Workers: 2}))(t)
-		cr.wg.Go(func() { cr.share(ctx, g) })
+		cr.wg.Go(func() { cr.rotateLeadership(ctx, e) })
+		g := natstest.Must(balance.Join(natstest.Within(t, waitTimeout), n, balance.Config{Group: "g", Workers: 2}))(t)
+		cr.wg.Go(func() { cr.watchGroup(ctx, g) })
 	}
 	return cr
 }
 
-func (cr *crowd) fail(err error) {
+func (cr *clusterWorkload) fail(err error) {
 	select {
 	case cr.failed <- err:
 	default:
 	}
 }
 
-// watch fails if a member is reported gone: all are alive, all the time.
-func (cr *crowd) watch(ctx context.Context, n *fabric.Node) {
+// watchMembers fails if a member is reported gone: all are alive, all the time.
+func (cr *clusterWorkload) watchMembers(ctx context.Context, n *fabric.Node) {
 	for c, err := range n.Changes(ctx) {
 		switch {
 		case ctx.Err() != nil:
@@ -90,7 +90,7 @@ func (cr *crowd) watch(ctx context.Context, n *fabric.Node) {
 
 // send sends some hundred messages a second. While a server is away, it is no failure if a message is
 // refused or has no receiver.
-func (cr *crowd) send(ctx context.Context, n *fabric.Node, to fabric.PID) {
+func (cr *clusterWorkload) send(ctx context.Context, n *fabric.Node, to fabric.PID) {
 	for pause.For(ctx, 5*time.Millisecond) == nil {
 		if n.Send(ctx, to, []byte("hello")) == nil {
 			cr.sent.Add(1)
@@ -100,8 +100,8 @@ func (cr *crowd) send(ctx context.Context, n *fabric.Node, to fabric.PID) {
 	}
 }
 
-// elect hands the leadership on every half second.
-func (cr *crowd) elect(ctx context.Context, e *election.Election) {
+// rotateLeadership hands the leadership on every half second.
+func (cr *clusterWorkload) rotateLeadership(ctx context.Context, e *election.Election) {
 	for ctx.Err() == nil {
 		err := e.Lead(ctx, func(term context.Context, _ *election.Term) error {
 			cr.terms.Add(1)
@@ -115,8 +115,8 @@ func (cr *crowd) elect(ctx context.Context, e *election.Election) {
 	}
 }
 
-// share fails if the group ends.
-func (cr *crowd) share(ctx context.Context, g *balance.Group) {
+// watchGroup fails if the group ends.
+func (cr *clusterWorkload) watchGroup(ctx context.Context, g *balance.Group) {
 	for _, err := range g.Shares(ctx) {
 		if err != nil && ctx.Err() == nil {
 			cr.fail(fmt.Errorf("shares: %w", err))
@@ -124,14 +124,14 @@ func (cr *crowd) share(ctx context.Context, g *balance.Group) {
 	}
 }
 
-// check shows that nobody is deaf: what one member does now, all see, and a guest
+// checkPropagation shows that nobody is deaf: what one member does now, all see, and a guest
 // comes and goes.
-func (cr *crowd) check(c *natstest.Cluster, round int) {
+func (cr *clusterWorkload) checkPropagation(c *natstest.Cluster, round int) {
 	cr.t.Helper()
 	began := time.Now()
 	value := strconv.Itoa(round)
 	n := cr.nodes[round%len(cr.nodes)]
-	if err := n.SetMeta(natstest.Within(cr.t, patience), map[string]string{"round": value}); err != nil {
+	if err := n.SetMeta(natstest.Within(cr.t, waitTimeout), map[string]string{"round": value}); err != nil {
 		cr.t.Fatalf("round %d: %v", round, err)
 	}
 	shown := func(v fabric.View) bool {
@@ -143,15 +143,15 @@ func (cr *crowd) check(c *natstest.Cluster, round int) {
 		}
 	}
 	allSee(shown)
-	guest, err := fabric.Join(natstest.Within(cr.t, patience), fabric.Config{Cluster: "t", PID: "guest", URL: c.URL(), Lease: clusterLease})
+	guest, err := fabric.Join(natstest.Within(cr.t, waitTimeout), fabric.Config{Cluster: "t", PID: "guest", URL: c.URL(), Lease: clusterLease})
 	if err != nil {
 		cr.t.Fatalf("round %d: a guest: %v", round, err)
 	}
-	allSee(members(len(cr.nodes) + 1))
-	if err := guest.Leave(natstest.Within(cr.t, patience)); err != nil {
+	allSee(hasMembers(len(cr.nodes) + 1))
+	if err := guest.Leave(natstest.Within(cr.t, waitTimeout)); err != nil {
 		cr.t.Errorf("round %d: the guest leaves: %v", round, err)
 	}
-	allSee(members(len(cr.nodes)))
+	allSee(hasMembers(len(cr.nodes)))
 	cr.t.Logf("round %d: all is seen by all after %v; %d messages sent, %d received, %d refused; %d terms",
 		round, time.Since(began).Round(time.Millisecond), cr.sent.Load(), cr.received.Load(), cr.refused.Load(), cr.terms.Load())
 	select {
@@ -161,8 +161,8 @@ func (cr *crowd) check(c *natstest.Cluster, round int) {
 	}
 }
 
-// end fails the test unless work went on.
-func (cr *crowd) end() {
+// finish fails the test unless work went on.
+func (cr *clusterWorkload) finish() {
 	cr.t.Helper()
 	cr.stop()
 	cr.wg.Wait()
@@ -176,7 +176,7 @@ func TestServersKilled(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
 	c := natstest.StartProcesses(t, 3)
-	cr := newCrowd(t, c)
+	cr := newClusterWorkload(t, c)
 	if got := natstest.Stream(t, natstest.JetStream(t, c.Connect()), bucket).CachedInfo().Config.Replicas; got != 3 {
 		t.Errorf("the bucket has %d replicas, want 3 by default on a cluster", got)
 	}
@@ -186,12 +186,12 @@ func TestServersKilled(t *testing.T) {
 			victim = c.LeaderOf(bucket) // once, surely, the one that leads the bucket
 		}
 		c.Kill(victim)
-		cr.check(c, i)
+		cr.checkPropagation(c, i)
 		c.Start(victim)
 		c.WaitReady()
 	}
-	cr.check(c, 3)
-	cr.end()
+	cr.checkPropagation(c, 3)
+	cr.finish()
 }
 
 // TestMailReplicas: as many servers keep the mail and the history as the bucket, whoever makes their streams,
@@ -201,7 +201,7 @@ func TestMailReplicas(t *testing.T) {
 	c := natstest.StartCluster(t, 3)
 	join(t, c.URL(), "a", func(cfg *fabric.Config) { cfg.Replicas = 1 })
 	b := join(t, c.URL(), "b")
-	natstest.Check(t, b.SendMsg(natstest.Within(t, patience), &fabric.Message{To: "c", Mode: fabric.Durable}))
+	natstest.Check(t, b.SendMsg(natstest.Within(t, waitTimeout), &fabric.Message{To: "c", Mode: fabric.Durable}))
 	js := natstest.JetStream(t, c.Connect())
 	copies := func() (all [4]int) {
 		t.Helper()
@@ -222,7 +222,7 @@ func TestMailReplicas(t *testing.T) {
 		changes int
 		want    [4]int
 	}{{true, 3, [4]int{3, 1, 1, 1}}, {false, 3, [4]int{3, 3, 3, 3}}, {false, 0, [4]int{3, 3, 3, 3}}} {
-		changes, err := fabric.Repair(natstest.Within(t, patience), fabric.Config{Cluster: "t", URL: c.URL()}, 3, run.dry)
+		changes, err := fabric.Repair(natstest.Within(t, waitTimeout), fabric.Config{Cluster: "t", URL: c.URL()}, 3, run.dry)
 		if got := copies(); err != nil || len(changes) != run.changes || got != run.want {
 			t.Errorf("Repair (dry %v) = %v, %v, and there are %v replicas; want %d changes and %v", run.dry, changes, err, got, run.changes, run.want)
 		}
@@ -230,34 +230,34 @@ func TestMailReplicas(t *testing.T) {
 	awaitDiagnosis(t, c.URL(), "fabric", "identity")
 	c.Kill(c.LeaderOf("fab_t_production_mail"))
 	late := join(t, c.URL(), "c", func(cfg *fabric.Config) { cfg.Mailbox.On = true })
-	if m, err := late.Receive(natstest.Within(t, patience)); err != nil || m.From != "b" {
+	if m, err := late.Receive(natstest.Within(t, waitTimeout)); err != nil || m.From != "b" {
 		t.Errorf("without the server that led the mail: %v, %v", m, err)
 	}
 }
 
-// quick is how long Join may take to find out that it never can.
-const quick = 10 * time.Second
+// joinFailureTimeout is how long Join may take to find out that it never can.
+const joinFailureTimeout = 10 * time.Second
 
-// refusal returns the error of a Join that must fail, and soon.
-func refusal(t *testing.T, cfg fabric.Config) error {
+// joinError returns the error of a Join that must fail, and soon.
+func joinError(t *testing.T, cfg fabric.Config) error {
 	t.Helper()
 	cfg.Cluster, cfg.PID = "t", "a"
 	began := time.Now()
-	n, err := fabric.Join(natstest.Within(t, patience), cfg)
+	n, err := fabric.Join(natstest.Within(t, waitTimeout), cfg)
 	if err == nil {
 		leave(t, n)
 		t.Fatal("Join succeeded")
 	}
-	if took := time.Since(began); took > quick {
+	if took := time.Since(began); took > joinFailureTimeout {
 		t.Errorf("Join failed after %v: %v", took, err)
 	}
 	return err
 }
 
 func TestNoJetStream(t *testing.T) {
-	url := plain(t)
+	url := startWithoutJetStream(t)
 	for _, passive := range []bool{false, true} {
-		if err := refusal(t, fabric.Config{URL: url, Passive: passive}); !errors.Is(err, fabric.ErrNoJetStream) {
+		if err := joinError(t, fabric.Config{URL: url, Passive: passive}); !errors.Is(err, fabric.ErrNoJetStream) {
 			t.Errorf("Join (passive %t) = %v, want ErrNoJetStream", passive, err)
 		}
 	}
@@ -266,29 +266,29 @@ func TestNoJetStream(t *testing.T) {
 // TestOldServer has a responder that answers as a server from before API level 1.
 func TestOldServer(t *testing.T) {
 	for _, answer := range []string{`{"type":"io.nats.jetstream.api.v1.account_info_response","api":{"total":1,"errors":0}}`, `{"api":{"level":0}}`} {
-		url := plain(t)
+		url := startWithoutJetStream(t)
 		natstest.Subscribe(t, natstest.Dial(t, url), "$JS.API.INFO", func(m *nats.Msg) { _ = m.Respond([]byte(answer)) })
-		err := refusal(t, fabric.Config{URL: url})
+		err := joinError(t, fabric.Config{URL: url})
 		if !errors.Is(err, fabric.ErrOldServer) || !strings.Contains(err.Error(), "level") {
 			t.Errorf("Join where INFO answers %s = %v, want ErrOldServer", answer, err)
 		}
 	}
 }
 
-// plain starts a server without JetStream.
-func plain(t *testing.T) string {
+// startWithoutJetStream starts a server without JetStream.
+func startWithoutJetStream(t *testing.T) string {
 	t.Helper()
 	s := natstest.Must(server.NewServer(&server.Options{Host: "127.0.0.1", Port: server.RANDOM_PORT, NoSigs: true, NoLog: true}))(t)
 	s.Start()
 	t.Cleanup(func() { s.Shutdown(); s.WaitForShutdown() })
-	if !s.ReadyForConnections(patience) {
+	if !s.ReadyForConnections(waitTimeout) {
 		t.Fatal("the server is not ready")
 	}
 	return s.ClientURL()
 }
 
-// needs are the subjects that a member must be allowed. Join names the one that is missing.
-var needs = map[string][]string{
+// requiredSubjects are the subjects that a member must be allowed. Join names the one that is missing.
+var requiredSubjects = map[string][]string{
 	"publish": {
 		"$JS.API.INFO", "$JS.API.STREAM.INFO." + bucket, "$JS.API.STREAM.CREATE." + bucket, "$JS.API.STREAM.MSG.GET." + bucket,
 		"$KV.fab_t_production.b", "$KV.fab_t_production.c.p.a", "$KV.fab_t_production.s.a", "fab.t.production.y.*.a",
@@ -304,11 +304,11 @@ var needs = map[string][]string{
 func TestMissingPermission(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
-	for op, subjects := range needs {
+	for op, subjects := range requiredSubjects {
 		for _, subject := range subjects {
 			t.Run(op+" "+subject, func(t *testing.T) {
 				t.Parallel()
-				err := refusal(t, fabric.Config{URL: restricted(t, op, subject)})
+				err := joinError(t, fabric.Config{URL: startDenying(t, op, subject)})
 				p, ok := errors.AsType[*fabric.PermissionError](err)
 				if !ok || p.Op != op || !server.SubjectsCollide(subject, p.Subject) {
 					t.Errorf("Join = %v, want a PermissionError for %s %q", err, op, subject)
@@ -325,16 +325,16 @@ func TestMissingPermissionLent(t *testing.T) {
 	for subject, op := range map[string]string{
 		"fab.t.production.r.a.>": "subscribe", "fab._.*.>": "subscribe", "$JS.API.STREAM.INFO." + bucket: "publish", "$KV.fab_t_production.c.p.a": "publish",
 	} {
-		nc := natstest.Dial(t, restricted(t, op, subject), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
-		err := refusal(t, fabric.Config{Conn: nc})
+		nc := natstest.Dial(t, startDenying(t, op, subject), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
+		err := joinError(t, fabric.Config{Conn: nc})
 		if p, ok := errors.AsType[*fabric.PermissionError](err); !ok || p.Subject != subject {
 			t.Errorf("Join = %v, want a PermissionError for %q", err, subject)
 		}
 	}
 }
 
-// restricted starts a server whose only user may do everything but op on subject.
-func restricted(t *testing.T, op, subject string) string {
+// startDenying starts a server whose only user may do everything but op on subject.
+func startDenying(t *testing.T, op, subject string) string {
 	s := natstest.Start(t, func(o *server.Options) {
 		p, but := &server.Permissions{}, &server.SubjectPermission{Allow: []string{">"}, Deny: []string{subject}}
 		if op == "publish" {

@@ -29,7 +29,7 @@ func TestFlawsOfServers(t *testing.T) {
 			c := natstest.StartSetup(t, 1, natstest.Setup{Versions: []string{version}, Config: users})
 			var log bytes.Buffer
 			cfg := fabric.Config{Cluster: "t", PID: "a", URL: c.URL(), Logger: slog.New(slog.NewTextHandler(&log, nil))}
-			natstest.Check(t, joining(natstest.Within(t, patience), cfg))
+			natstest.Check(t, tryJoin(natstest.Within(t, waitTimeout), cfg))
 			doctor, _ := exec.CommandContext(t.Context(), fabricNode(t), "doctor", "-k", "t", "-s", c.URL(), "--nagios").Output()
 			_, critical, _ := strings.Cut(string(doctor), "\ncritical server: ")
 			// The freeze needs a race inside the server, which a client cannot bring about at will.
@@ -67,7 +67,7 @@ func TestHistoryOnOldServers(t *testing.T) {
 	}
 	until(t, func() error {
 		out, err := history()
-		return unless(strings.Contains(out, "web-1 joined"), "the history lacks the join: %v, %s", err, out)
+		return errorUnless(strings.Contains(out, "web-1 joined"), "the history lacks the join: %v, %s", err, out)
 	})
 	out, err := history("--at", time.Now().Add(-time.Hour).Format(time.RFC3339))
 	if err == nil || !strings.Contains(out, "nothing is recorded of that time") {

@@ -16,8 +16,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// theirs are names of other projects that the documents mention.
-var theirs = []string{
+// externalNames are names of other projects that the documents mention.
+var externalNames = []string{
 	// etcd and client-go
 	"NewSession", "NewElection", "Mutex", "Observe", "Rev", "RunOrDie", "OnStartedLeading", "OnNewLeader",
 	"LeaseDuration", "RenewDeadline",
@@ -68,7 +68,7 @@ func TestNamesExist(t *testing.T) {
 				continue
 			}
 			checked++
-			if !declared[found[1]] && !slices.Contains(theirs, found[1]) {
+			if !declared[found[1]] && !slices.Contains(externalNames, found[1]) {
 				t.Errorf("%s names `%s`: the code has no %s", path, m[1], found[1])
 			}
 		}
@@ -78,8 +78,8 @@ func TestNamesExist(t *testing.T) {
 	}
 }
 
-// given is what the Go code in documents may use without saying where it comes from.
-const given = `
+// snippetPreamble is what the Go code in documents may use without saying where it comes from.
+const snippetPreamble = `
 func _(ctx context.Context, node *fabric.Node, conn *nats.Conn, js jetstream.JetStream, srv *embedded.Server,
 	e *election.Election, g *balance.Group, term *election.Term, token uint64, url, password string, data []byte, err error) {
 	{
@@ -88,8 +88,8 @@ func _(ctx context.Context, node *fabric.Node, conn *nats.Conn, js jetstream.Jet
 }
 `
 
-// known are the packages that the Go code in documents may use without importing them.
-var known = map[string]string{
+// snippetImports are the packages that the Go code in documents may use without importing them.
+var snippetImports = map[string]string{
 	"context": "context", "errors": "errors", "slog": "log/slog", "http": "net/http", "lock": module + "/lock",
 	"fmt": "fmt", "log": "log", "os": "os", "time": "time",
 	"nats": "github.com/nats-io/nats.go", "jetstream": "github.com/nats-io/nats.go/jetstream",
@@ -114,8 +114,8 @@ func TestCodeCompiles(t *testing.T) {
 				imports += line
 				return ""
 			})
-			source := fmt.Sprintf(given, body)
-			for name, pkg := range known {
+			source := fmt.Sprintf(snippetPreamble, body)
+			for name, pkg := range snippetImports {
 				if regexp.MustCompile(`\b`+name+`\.`).MatchString(source) && !strings.Contains(imports, `/`+name+`"`) {
 					imports += fmt.Sprintf("import %s %q\n", name, pkg)
 				}
@@ -130,7 +130,7 @@ func TestCodeCompiles(t *testing.T) {
 	if len(names) < 8 {
 		t.Errorf("%d blocks of Go found in the documents; are they still looked for where they are?", len(names))
 	}
-	work(t, dir)
+	writeModule(t, dir)
 	cmd := exec.Command("go", "build", "-gcflags=-e", ".")
 	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), "GOWORK="+filepath.Join(dir, "go.work"))
@@ -142,16 +142,16 @@ func TestCodeCompiles(t *testing.T) {
 	}
 }
 
-// work makes dir a module that sees this one.
-func work(t *testing.T, dir string) {
+// writeModule makes dir a module that sees this one.
+func writeModule(t *testing.T, dir string) {
 	t.Helper()
 	here := natstest.Must(filepath.Abs(root))(t)
 	write(t, filepath.Join(dir, "go.mod"), []byte("module blocks\n\ngo 1.26.0\n"))
 	write(t, filepath.Join(dir, "go.work"), []byte("go 1.26.0\n\nuse (\n\t.\n\t"+here+"\n)\n"))
 }
 
-// ownFlags are those of go test that the documents use.
-var ownFlags = []string{"run", "bench", "benchtime", "count", "timeout", "v", "race"}
+// goTestFlags are those of go test that the documents use.
+var goTestFlags = []string{"run", "bench", "benchtime", "count", "timeout", "v", "race"}
 
 // TestTestCommands checks that every go test command in a document selects something, and
 // that the packages have the flags it gives.
@@ -175,7 +175,7 @@ func TestTestCommands(t *testing.T) {
 			if strings.Contains(line, "-etcd ") || strings.Contains(line, "-members ") || !strings.Contains(line, " ./") {
 				in = dir
 			}
-			for _, fault := range mistakes(t, in, strings.Fields(line)[2:]) {
+			for _, fault := range checkTestArgs(t, in, strings.Fields(line)[2:]) {
 				t.Errorf("%s: %q: %s", path, line, fault)
 			}
 		}
@@ -185,8 +185,8 @@ func TestTestCommands(t *testing.T) {
 	}
 }
 
-// mistakes returns what is wrong with the arguments of a go test that is run in dir.
-func mistakes(t *testing.T, dir string, args []string) (wrong []string) {
+// checkTestArgs returns what is wrong with the arguments of a go test that is run in dir.
+func checkTestArgs(t *testing.T, dir string, args []string) (wrong []string) {
 	var sources strings.Builder
 	packages := slices.DeleteFunc(slices.Clone(args), func(a string) bool { return !strings.HasPrefix(a, "./") })
 	for _, pkg := range append(packages, "") {
@@ -213,18 +213,18 @@ func mistakes(t *testing.T, dir string, args []string) (wrong []string) {
 		value = strings.Trim(value, "'")
 		switch {
 		case name == "run" && value != "^$":
-			wrong = append(wrong, selects(sources.String(), "Test", value)...)
+			wrong = append(wrong, checkTestPattern(sources.String(), "Test", value)...)
 		case name == "bench":
-			wrong = append(wrong, selects(sources.String(), "Benchmark", value)...)
-		case !slices.Contains(ownFlags, name) && !strings.Contains(sources.String(), `"`+name+`"`):
+			wrong = append(wrong, checkTestPattern(sources.String(), "Benchmark", value)...)
+		case !slices.Contains(goTestFlags, name) && !strings.Contains(sources.String(), `"`+name+`"`):
 			wrong = append(wrong, "no test has the flag -"+name)
 		}
 	}
 	return wrong
 }
 
-// selects reports if a pattern of -run or -bench selects nothing.
-func selects(source, kind, pattern string) []string {
+// checkTestPattern reports if a pattern of -run or -bench selects nothing.
+func checkTestPattern(source, kind, pattern string) []string {
 	top, _, _ := strings.Cut(pattern, "/")
 	re, err := regexp.Compile(top)
 	if err != nil {
@@ -238,8 +238,8 @@ func selects(source, kind, pattern string) []string {
 	return []string{pattern + " selects nothing"}
 }
 
-// leaving surrounds the Go lines of docs/migrating-away.md, which use nothing of this module.
-const leaving = `package main
+// migrationProgram surrounds the Go lines of docs/migrating-away.md, which use nothing of this module.
+const migrationProgram = `package main
 
 import (
 	"context"
@@ -276,16 +276,16 @@ func TestLeavingReadsTheStore(t *testing.T) {
 		t.Fatal("docs/migrating-away.md has no Go lines")
 	}
 	dir := t.TempDir()
-	work(t, dir)
-	write(t, filepath.Join(dir, "main.go"), []byte(strings.Replace(leaving, "LINES", all[i].text, 1)))
+	writeModule(t, dir)
+	write(t, filepath.Join(dir, "main.go"), []byte(strings.Replace(migrationProgram, "LINES", all[i].text, 1)))
 	run(t, "go", "build", "-C", dir, "-o", "read", ".")
 
 	s := natstest.Start(t)
 	// A new fabric has pages from its beginning if its first PID has a dot.
 	n := join(t, s.URL(), "web.1", func(cfg *fabric.Config) { cfg.Cluster = "shop" })
-	term := campaign(t, ballot(n))
+	term := campaign(t, billingElection(n))
 	for _, value := range []string{"order 7", strings.Repeat("order 7 ", 2000)} {
-		natstest.Check(t, term.Put(natstest.Within(t, patience), "cursor", []byte(value)))
+		natstest.Check(t, term.Put(natstest.Within(t, waitTimeout), "cursor", []byte(value)))
 		cmd := exec.CommandContext(t.Context(), filepath.Join(dir, "read"))
 		cmd.Env = append(os.Environ(), "NATS_URL="+s.URL())
 		out, err := cmd.CombinedOutput()

@@ -30,9 +30,9 @@ func BenchmarkBadKeys(b *testing.B) {
 
 func badKeys(b *testing.B, at int, kinds []string) {
 	const keys, rate, messages = 1000, 2000, 20_000
-	c, good, kills := newConsumers(b, at, consumerPart{}), 0, 0
+	c, good, kills := newConsumerFleet(b, at, consumerConfig{}), 0, 0
 	if len(kinds) == 3 {
-		c.part.Attempts = 3
+		c.cfg.Attempts = 3
 	}
 	c.start("a")
 	c.start("b")
@@ -48,24 +48,24 @@ func badKeys(b *testing.B, at int, kinds []string) {
 			c.send(strconv.Itoa(k))
 			good++
 		}
-		kills += c.revive()
+		kills += c.restartExited()
 	}
 	var waits []time.Duration
 	for ; len(waits) < good && time.Since(began) < 4*time.Minute; time.Sleep(100 * time.Millisecond) {
-		waits, kills = goodWaits(b, c.part.Log), kills+c.revive()
+		waits, kills = healthyKeyWaits(b, c.cfg.Log), kills+c.restartExited()
 	}
 	b.ReportMetric(float64(len(waits))/time.Since(began).Seconds(), "msg/s")
 	b.ReportMetric(waits[len(waits)/2].Seconds()*1000, "p50-ms")
 	b.ReportMetric(waits[len(waits)*99/100].Seconds()*1000, "p99-ms")
 	b.ReportMetric(float64(kills), "crashes")
-	log, _ := os.ReadFile(c.part.Log)
+	log, _ := os.ReadFile(c.cfg.Log)
 	if innocent := regexp.MustCompile(`(?m)^(hang-)?\d+ \d+ skipped`).FindAll(log, 3); len(waits) < good || innocent != nil {
 		b.Errorf("%d of %d good messages were handled; skipped were %q", len(waits), good, innocent)
 	}
 }
 
-// goodWaits returns how long the messages of keys that are numbers have waited for their first handler, in ascending order.
-func goodWaits(t testing.TB, path string) []time.Duration {
+// healthyKeyWaits returns how long the messages of keys that are numbers have waited for their first handler, in ascending order.
+func healthyKeyWaits(t testing.TB, path string) []time.Duration {
 	text := natstest.Must(os.ReadFile(path))(t)
 	waits := map[string]time.Duration{}
 	for line := range strings.Lines(string(text)) {

@@ -22,8 +22,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// order stores one message in ORDERS, once, whatever happens to the servers.
-func order(t *testing.T, js jetstream.JetStream, i, keys int) {
+// publishOrder stores one message in ORDERS, once, whatever happens to the servers.
+func publishOrder(t *testing.T, js jetstream.JetStream, i, keys int) {
 	t.Helper()
 	retry(t, fmt.Sprint("order ", i), func(ctx context.Context) error {
 		_, err := js.Publish(ctx, fmt.Sprintf("orders.%d.new", i%keys), []byte("x"), jetstream.WithMsgID(strconv.Itoa(i)))
@@ -31,11 +31,11 @@ func order(t *testing.T, js jetstream.JetStream, i, keys int) {
 	})
 }
 
-// bill has a new member write a bill for each order, until stop is called.
-func bill(t *testing.T, url string, pid fabric.PID, out consume.Output) (stop func()) {
+// startBilling has a new member write a bill for each order, until stop is called.
+func startBilling(t *testing.T, url string, pid fabric.PID, out consume.Output) (stop func()) {
 	t.Helper()
-	n := join(t, url, pid, leased(clusterLease))
-	c, err := consume.Join(natstest.Within(t, patience), n, consume.Config{
+	n := join(t, url, pid, withLease(clusterLease))
+	c, err := consume.Join(natstest.Within(t, waitTimeout), n, consume.Config{
 		Stream: "ORDERS", Group: "g", KeyToken: 2, Output: out,
 		Logger: slog.New(slog.NewTextHandler(t.Output(), nil)).With("node", pid),
 	})
@@ -71,7 +71,7 @@ func awaitBills(t *testing.T, js jetstream.JetStream, want int) {
 		for _, n := range info.State.Subjects {
 			have += int(n)
 		}
-		return unless(have >= want, "%d of %d", have, want)
+		return errorUnless(have >= want, "%d of %d", have, want)
 	})
 }
 
@@ -80,7 +80,7 @@ func retry(t *testing.T, what string, f func(context.Context) error) {
 	t.Helper()
 	until(t, func() error {
 		err := f(natstest.Within(t, time.Second))
-		return unless(err == nil, "%s: %v", what, err)
+		return errorUnless(err == nil, "%s: %v", what, err)
 	})
 }
 
@@ -97,10 +97,10 @@ func TestConsumeOnCluster(t *testing.T) {
 	js := natstest.JetStream(t, c.Connect())
 	makeStreams(t, js, 3)
 	out := consume.Output{Stream: "BILLS", Progress: "bills.progress"}
-	stops := []func(){bill(t, c.URL(), "a", out), bill(t, c.URL(), "b", out)}
+	stops := []func(){startBilling(t, c.URL(), "a", out), startBilling(t, c.URL(), "b", out)}
 	killed := -1
 	for i := range orders {
-		order(t, js, i, keys)
+		publishOrder(t, js, i, keys)
 		switch i {
 		case orders / 5, orders * 2 / 5:
 			c.StepDown("BILLS")
@@ -132,15 +132,15 @@ func TestConsumeOldServer(t *testing.T) {
 	c := natstest.StartSetup(t, 1, natstest.Setup{Versions: []string{"2.11.17"}})
 	js := natstest.JetStream(t, c.Connect())
 	makeStreams(t, js, 1)
-	x := join(t, c.URL(), "x", leased(clusterLease))
+	x := join(t, c.URL(), "x", withLease(clusterLease))
 	out := consume.Output{Stream: "BILLS", Progress: "bills.progress"}
-	if _, err := consume.Join(natstest.Within(t, patience), x, consume.Config{Stream: "ORDERS", Group: "g", KeyToken: 2, Output: out}); !errors.Is(err, consume.ErrNotAtomic) {
+	if _, err := consume.Join(natstest.Within(t, waitTimeout), x, consume.Config{Stream: "ORDERS", Group: "g", KeyToken: 2, Output: out}); !errors.Is(err, consume.ErrNotAtomic) {
 		t.Errorf("Join = %v, want ErrNotAtomic", err)
 	}
 	out.AtLeastOnce = true
-	stops := []func(){bill(t, c.URL(), "a", out), bill(t, c.URL(), "b", out)}
+	stops := []func(){startBilling(t, c.URL(), "a", out), startBilling(t, c.URL(), "b", out)}
 	for i := range orders {
-		order(t, js, i, keys)
+		publishOrder(t, js, i, keys)
 		if i == orders/2 {
 			c.Kill(0)
 			c.Start(0)
@@ -161,12 +161,12 @@ func TestConsumeWithThreeCopiesOnly(t *testing.T) {
 	n := join(t, url, "a", func(c *fabric.Config) { c.Lease, c.NATS = clusterLease, []nats.Option{user} })
 	js := natstest.Must(n.JetStream(t.Context()))(t)
 	defer js.Conn().Close()
-	natstest.Check(t, inside.Host(n).Session.Bucket().Raise(natstest.Within(t, patience), level.Build))
+	natstest.Check(t, inside.Host(n).Session.Bucket().Raise(natstest.Within(t, waitTimeout), level.Build))
 	makeStreams(t, js, 3)
-	order(t, js, 0, 1)
-	c, err := consume.Join(natstest.Within(t, patience), n, consume.Config{Stream: "ORDERS", Group: "g", Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
+	publishOrder(t, js, 0, 1)
+	c, err := consume.Join(natstest.Within(t, waitTimeout), n, consume.Config{Stream: "ORDERS", Group: "g", Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
 	natstest.Check(t, err)
-	ctx, stop := context.WithTimeout(t.Context(), patience)
+	ctx, stop := context.WithTimeout(t.Context(), waitTimeout)
 	defer stop()
 	if err := c.Handle(ctx, func(context.Context, *consume.Message) error { stop(); return nil }); c.Stats().Handled != 1 {
 		t.Errorf("Handle = %v, and has handled nothing", err)

@@ -37,13 +37,13 @@ func BenchmarkAfterCrash(b *testing.B) {
 		{name: "same-pid-later", first: 1, killed: 1, pause: forgotten},
 	} {
 		b.Run(row.name, func(b *testing.B) {
-			measure(b, func(url string) time.Duration {
-				member := func(i int) *actor {
-					a := enact(b, part{Role: "member", URL: url, PID: number(i)})
+			measureOnNewServers(b, func(url string) time.Duration {
+				member := func(i int) *roleProcess {
+					a := startRole(b, roleConfig{Role: "member", URL: url, PID: numberedPID(i)})
 					a.await("seen", atLeast(1))
 					return a
 				}
-				var all []*actor
+				var all []*roleProcess
 				for i := range row.first {
 					all = append(all, member(i))
 					defer all[i].kill()
@@ -55,25 +55,27 @@ func BenchmarkAfterCrash(b *testing.B) {
 					member(8).kill()
 				}
 				<-time.After(row.pause)
-				return timeJoin(b, url, number(row.next))
+				return timeJoin(b, url, numberedPID(row.next))
 			})
 		})
 	}
 	b.Run("same-pid-elsewhere", func(b *testing.B) { // the process does not end, so nothing proves its end
-		measure(b, func(url string) time.Duration {
+		measureOnNewServers(b, func(url string) time.Duration {
 			nc := natstest.Must(nats.Connect(url))(b)
-			natstest.Must(fabric.Join(b.Context(), fabric.Config{Cluster: "t", PID: number(0), Conn: nc}))(b)
+			natstest.Must(fabric.Join(b.Context(), fabric.Config{Cluster: "t", PID: numberedPID(0), Conn: nc}))(b)
 			nc.Close()
-			return timeJoin(b, url, number(0))
+			return timeJoin(b, url, numberedPID(0))
 		})
 	})
-	b.Run("shares", func(b *testing.B) { measure(b, func(url string) time.Duration { return timeShares(b, url) }) })
+	b.Run("shares", func(b *testing.B) {
+		measureOnNewServers(b, func(url string) time.Duration { return timeShares(b, url) })
+	})
 }
 
 // timeJoin returns how long Join takes.
 func timeJoin(b *testing.B, url string, pid fabric.PID) time.Duration {
 	began := time.Now()
-	n := natstest.Must(fabric.Join(natstest.Within(b, patience), fabric.Config{Cluster: "t", PID: pid, URL: url}))(b)
+	n := natstest.Must(fabric.Join(natstest.Within(b, waitTimeout), fabric.Config{Cluster: "t", PID: pid, URL: url}))(b)
 	defer leave(b, n)
 	return time.Since(began)
 }
@@ -81,7 +83,7 @@ func timeJoin(b *testing.B, url string, pid fabric.PID) time.Duration {
 // timeShares kills the coordinator of a fabric and its group. It returns how long the two other members take to have their
 // new shares. They send nothing, and have no system connection.
 func timeShares(b *testing.B, url string) time.Duration {
-	victim := startVictim(b, url, "crash", string(number(2)))
+	victim := startVictim(b, url, "crash", string(numberedPID(2)))
 	tr := newBenchGroup(b, *benchGroupLease, url, "crash", 2).joinAll(nil, 0, 1)
 	defer tr.leaveAll()
 	tr.await(3, 2)
@@ -92,8 +94,8 @@ func timeShares(b *testing.B, url string) time.Duration {
 	return time.Since(began)
 }
 
-// measure reports the median and the longest of what f returns for new servers.
-func measure(b *testing.B, f func(url string) time.Duration) {
+// measureOnNewServers reports the median and the longest of what f returns for new servers.
+func measureOnNewServers(b *testing.B, f func(url string) time.Duration) {
 	var all []time.Duration
 	for b.Loop() {
 		s := natstest.Start(b)

@@ -25,7 +25,7 @@ system_account: SYS
 // when its account imports them, hear which connections end.
 func TestDisconnectsOfAnotherServer(t *testing.T) {
 	t.Parallel()
-	s := natstest.Start(t, configured(t, sharedEvents))
+	s := natstest.Start(t, withServerConfig(t, sharedEvents))
 	const lease = 40 * time.Second
 	own := func(c *fabric.Config) { c.Lease, c.NATS = lease, []nats.Option{nats.UserInfo("shop", "x")} }
 	for _, user := range []string{"sys", "shop"} {
@@ -36,7 +36,7 @@ func TestDisconnectsOfAnotherServer(t *testing.T) {
 			// The node's connection is somebody else's to close: as a crash does.
 			nc := natstest.Dial(t, s.URL(), nats.UserInfo("shop", "x"), nats.Name("natsfabric t/"+user+" v"), nats.ReconnectBufSize(-1))
 			v := join(t, "", "v", env, func(c *fabric.Config) { c.Lease, c.Conn = lease, nc })
-			for c, err := range a.Changes(natstest.Within(t, patience)) {
+			for c, err := range a.Changes(natstest.Within(t, waitTimeout)) {
 				switch {
 				case err != nil:
 					t.Fatal(err)

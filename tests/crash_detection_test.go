@@ -20,8 +20,8 @@ import (
 // startEmbedded starts a server in this process, with a store.
 func startEmbedded(t testing.TB) *embedded.Server {
 	t.Helper()
-	srv := natstest.Must(embedded.Start(natstest.Within(t, patience), embedded.Config{StoreDir: t.TempDir()}))(t)
-	t.Cleanup(func() { natstest.Check(t, srv.Shutdown(natstest.Within(t, patience))) })
+	srv := natstest.Must(embedded.Start(natstest.Within(t, waitTimeout), embedded.Config{StoreDir: t.TempDir()}))(t)
+	t.Cleanup(func() { natstest.Check(t, srv.Shutdown(natstest.Within(t, waitTimeout))) })
 	return srv
 }
 
@@ -42,7 +42,7 @@ func TestKilledProcessIsSeenAtOnce(t *testing.T) {
 	const lease = 40 * time.Second
 	tune := func(c *fabric.Config) { c.Lease, c.System = lease, systemOf(t, srv) }
 	watch := join(t, srv.ClientURL(), "watch", tune)
-	g := natstest.Must(balance.Join(natstest.Within(t, patience), watch, balance.Config{Group: "default", Workers: 2}))(t)
+	g := natstest.Must(balance.Join(natstest.Within(t, waitTimeout), watch, balance.Config{Group: "default", Workers: 2}))(t)
 	const victims = 4
 	ps := map[fabric.PID]*process{}
 	for i := range victims {
@@ -52,7 +52,7 @@ func TestKilledProcessIsSeenAtOnce(t *testing.T) {
 	}
 	total := func(want int) {
 		t.Helper()
-		for s, err := range g.Shares(natstest.Within(t, patience)) {
+		for s, err := range g.Shares(natstest.Within(t, waitTimeout)) {
 			if err != nil {
 				t.Fatalf("total never %d: %v", want, err)
 			}
@@ -64,7 +64,7 @@ func TestKilledProcessIsSeenAtOnce(t *testing.T) {
 	total(2 + 2*victims)
 	failures := natstest.Go(func() map[fabric.PID]fabric.Reason {
 		reasons := map[fabric.PID]fabric.Reason{}
-		for c, err := range watch.Changes(natstest.Within(t, patience)) {
+		for c, err := range watch.Changes(natstest.Within(t, waitTimeout)) {
 			if err == nil && c.Kind == fabric.Failed {
 				reasons[c.Member.PID] = c.Reason
 			}
@@ -103,10 +103,10 @@ func TestKilledProcessIsBackAtOnce(t *testing.T) {
 	}
 	s := natstest.Start(t)
 	const lease = 20 * time.Second
-	p := part{Role: "member", PID: "a", URL: s.URL(), Lease: lease}
+	p := roleConfig{Role: "member", PID: "a", URL: s.URL(), Lease: lease}
 	for range 4 {
 		began := time.Now()
-		a := enact(t, p)
+		a := startRole(t, p)
 		a.await("joined", atLeast(1))
 		if took := time.Since(began); took > lease/2 {
 			t.Errorf("started and joined after %v", took)

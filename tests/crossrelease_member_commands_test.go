@@ -14,22 +14,24 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 )
 
-// puppetDeeds are what puppets can do.
-var puppetDeeds = map[string]func(context.Context, *puppet, puppetOrder) (puppetWord, error){
-	"work": func(ctx context.Context, p *puppet, o puppetOrder) (puppetWord, error) { return p.work(ctx, o) },
-	"send": func(ctx context.Context, p *puppet, o puppetOrder) (w puppetWord, err error) {
-		return w, p.node.SendMsg(ctx, &fabric.Message{To: o.To, Topic: o.Name, Data: puppetData(o.Text, o.Size), Mode: o.Mode, Ack: o.Ack})
+// memberCommands are what puppets can do.
+var memberCommands = map[string]func(context.Context, *controlledMember, memberCommand) (memberReport, error){
+	"work": func(ctx context.Context, p *controlledMember, o memberCommand) (memberReport, error) {
+		return p.startWorkload(ctx, o)
 	},
-	"flush": func(ctx context.Context, p *puppet, _ puppetOrder) (w puppetWord, err error) {
+	"send": func(ctx context.Context, p *controlledMember, o memberCommand) (w memberReport, err error) {
+		return w, p.node.SendMsg(ctx, &fabric.Message{To: o.To, Topic: o.Name, Data: paddedPayload(o.Text, o.Size), Mode: o.Mode, Ack: o.Ack})
+	},
+	"flush": func(ctx context.Context, p *controlledMember, _ memberCommand) (w memberReport, err error) {
 		return w, p.node.Flush(ctx)
 	},
-	"request": func(ctx context.Context, p *puppet, o puppetOrder) (puppetWord, error) {
-		return puppetAnswer(p.node.Request(ctx, o.To, puppetData(o.Text, o.Size)))
+	"request": func(ctx context.Context, p *controlledMember, o memberCommand) (memberReport, error) {
+		return reportOfReply(p.node.Request(ctx, o.To, paddedPayload(o.Text, o.Size)))
 	},
-	"anycast": func(ctx context.Context, p *puppet, o puppetOrder) (puppetWord, error) {
-		return puppetAnswer(p.node.Anycast(ctx, o.Name, []byte(o.Text)))
+	"anycast": func(ctx context.Context, p *controlledMember, o memberCommand) (memberReport, error) {
+		return reportOfReply(p.node.Anycast(ctx, o.Name, []byte(o.Text)))
 	},
-	"serve": func(ctx context.Context, p *puppet, o puppetOrder) (w puppetWord, err error) {
+	"serve": func(ctx context.Context, p *controlledMember, o memberCommand) (w memberReport, err error) {
 		go func() { // until the node leaves
 			_ = p.node.Serve(context.WithoutCancel(ctx), o.Name, 1, func(_ context.Context, m *fabric.Message) ([]byte, error) {
 				return []byte(string(p.node.PID()) + " serves " + string(m.Data)), nil
@@ -37,11 +39,11 @@ var puppetDeeds = map[string]func(context.Context, *puppet, puppetOrder) (puppet
 		}()
 		return w, nil
 	},
-	"topic": func(ctx context.Context, p *puppet, o puppetOrder) (w puppetWord, err error) {
+	"topic": func(ctx context.Context, p *controlledMember, o memberCommand) (w memberReport, err error) {
 		_, err = p.node.JoinTopic(ctx, o.Name)
 		return w, err
 	},
-	"gather": func(ctx context.Context, p *puppet, o puppetOrder) (w puppetWord, err error) {
+	"gather": func(ctx context.Context, p *controlledMember, o memberCommand) (w memberReport, err error) {
 		for m, err := range p.node.Gather(ctx, fabric.Query{Topic: o.Name, Count: o.N}, []byte(o.Text)) {
 			if err != nil {
 				return w, err
@@ -51,22 +53,22 @@ var puppetDeeds = map[string]func(context.Context, *puppet, puppetOrder) (puppet
 		slices.Sort(w.List)
 		return w, nil
 	},
-	"stream": func(ctx context.Context, p *puppet, o puppetOrder) (w puppetWord, err error) {
+	"stream": func(ctx context.Context, p *controlledMember, o memberCommand) (w memberReport, err error) {
 		s, err := p.node.OpenStream(ctx, o.To, o.Name, int64(o.Size))
 		if err != nil {
 			return w, err
 		}
-		_, err = s.Write(puppetData(o.Text, o.Size))
+		_, err = s.Write(paddedPayload(o.Text, o.Size))
 		return w, errors.Join(err, s.Close())
 	},
-	"view": func(_ context.Context, p *puppet, _ puppetOrder) (w puppetWord, err error) {
-		w.Life = map[string]uint64{}
+	"view": func(_ context.Context, p *controlledMember, _ memberCommand) (w memberReport, err error) {
+		w.Incarnations = map[string]uint64{}
 		for _, m := range p.node.View().Members {
-			w.Life[string(m.PID)] = m.Incarnation
+			w.Incarnations[string(m.PID)] = m.Incarnation
 		}
 		return w, nil
 	},
-	"dead": func(ctx context.Context, p *puppet, _ puppetOrder) (w puppetWord, err error) {
+	"dead": func(ctx context.Context, p *controlledMember, _ memberCommand) (w memberReport, err error) {
 		for d, err := range p.node.DeadLetters(ctx) {
 			if err != nil {
 				return w, err
@@ -75,7 +77,7 @@ var puppetDeeds = map[string]func(context.Context, *puppet, puppetOrder) (puppet
 		}
 		return w, nil
 	},
-	"campaign": func(ctx context.Context, p *puppet, o puppetOrder) (w puppetWord, err error) {
+	"campaign": func(ctx context.Context, p *controlledMember, o memberCommand) (w memberReport, err error) {
 		e, err := election.New(p.node, election.Config{Name: o.Name})
 		if err != nil {
 			return w, err
@@ -87,27 +89,27 @@ var puppetDeeds = map[string]func(context.Context, *puppet, puppetOrder) (puppet
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		p.terms[o.Name] = term
-		return puppetWord{Number: term.Number(), Token: term.Token()}, nil
+		return memberReport{Number: term.Number(), Token: term.Token()}, nil
 	},
-	"leader": func(ctx context.Context, p *puppet, o puppetOrder) (w puppetWord, err error) {
+	"leader": func(ctx context.Context, p *controlledMember, o memberCommand) (w memberReport, err error) {
 		e, err := election.New(p.node, election.Config{Name: o.Name})
 		if err != nil {
 			return w, err
 		}
 		l, err := e.Leader(ctx)
-		return puppetWord{From: l.PID, Token: l.Token}, err
+		return memberReport{From: l.PID, Token: l.Token}, err
 	},
-	"resign": func(ctx context.Context, p *puppet, o puppetOrder) (w puppetWord, err error) {
+	"resign": func(ctx context.Context, p *controlledMember, o memberCommand) (w memberReport, err error) {
 		return w, p.term(o.Name).Resign(ctx)
 	},
-	"keep": func(ctx context.Context, p *puppet, o puppetOrder) (w puppetWord, err error) {
+	"keep": func(ctx context.Context, p *controlledMember, o memberCommand) (w memberReport, err error) {
 		return w, p.term(o.Name).Put(ctx, o.Key, []byte(o.Text))
 	},
-	"recall": func(ctx context.Context, p *puppet, o puppetOrder) (puppetWord, error) {
+	"recall": func(ctx context.Context, p *controlledMember, o memberCommand) (memberReport, error) {
 		value, err := p.term(o.Name).Get(ctx, o.Key)
-		return puppetWord{Text: string(value)}, err
+		return memberReport{Text: string(value)}, err
 	},
-	"group": func(ctx context.Context, p *puppet, o puppetOrder) (w puppetWord, err error) {
+	"group": func(ctx context.Context, p *controlledMember, o memberCommand) (w memberReport, err error) {
 		g, err := balance.Join(ctx, p.node, balance.Config{
 			Group: o.Name, Workers: cmp.Or(o.N, 1), Mode: balance.StrictIndex, OnRevoke: func(context.Context, []int) {},
 		})
@@ -119,39 +121,39 @@ var puppetDeeds = map[string]func(context.Context, *puppet, puppetOrder) (puppet
 		p.groups[o.Name] = g
 		return w, nil
 	},
-	"held": func(_ context.Context, p *puppet, o puppetOrder) (puppetWord, error) {
+	"held": func(_ context.Context, p *controlledMember, o memberCommand) (memberReport, error) {
 		g, held := p.group(o.Name), map[int]uint64{}
 		for i := range g.Share().Indices() {
 			if token, err := g.Token(i); err == nil {
 				held[i] = token
 			}
 		}
-		return puppetWord{Held: held, Number: uint64(g.Share().Total)}, nil
+		return memberReport{Held: held, Number: uint64(g.Share().Total)}, nil
 	},
-	"write": func(ctx context.Context, p *puppet, o puppetOrder) (w puppetWord, err error) {
+	"write": func(ctx context.Context, p *controlledMember, o memberCommand) (w memberReport, err error) {
 		return w, p.group(o.Name).Put(ctx, o.N, o.Key, []byte(o.Text))
 	},
-	"read": func(ctx context.Context, p *puppet, o puppetOrder) (puppetWord, error) {
+	"read": func(ctx context.Context, p *controlledMember, o memberCommand) (memberReport, error) {
 		value, err := p.group(o.Name).Get(ctx, o.Key)
-		return puppetWord{Text: string(value)}, err
+		return memberReport{Text: string(value)}, err
 	},
 }
 
-func puppetAnswer(m *fabric.Message, err error) (puppetWord, error) {
+func reportOfReply(m *fabric.Message, err error) (memberReport, error) {
 	if err != nil {
-		return puppetWord{}, err
+		return memberReport{}, err
 	}
-	return puppetWord{From: m.From, Text: puppetText(m.Data)}, nil
+	return memberReport{From: m.From, Text: payloadSummary(m.Data)}, nil
 }
 
 // term is the last one that the puppet won. Its methods fail if it never won one.
-func (p *puppet) term(name string) *election.Term {
+func (p *controlledMember) term(name string) *election.Term {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.terms[name]
 }
 
-func (p *puppet) group(name string) *balance.Group {
+func (p *controlledMember) group(name string) *balance.Group {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.groups[name]

@@ -22,15 +22,15 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 )
 
-// puppetEnv has the test binary be a puppet instead of running tests: a member that does
+// controlledMemberEnv has the test binary be a puppet instead of running tests: a member that does
 // what the test tells it. The files puppet_*test.go are compiled into the release before,
 // too (see buildOld). So they use nothing else of this package, and of the libraries only
 // what that release has.
-const puppetEnv = "NATSFABRIC_TEST_PUPPET"
+const controlledMemberEnv = "NATSFABRIC_TEST_CONTROLLED_MEMBER"
 
 func init() {
-	if text := os.Getenv(puppetEnv); text != "" {
-		if err := bePuppet(text); err != nil {
+	if text := os.Getenv(controlledMemberEnv); text != "" {
+		if err := runControlledMember(text); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
@@ -38,16 +38,16 @@ func init() {
 	}
 }
 
-// A puppetJob says who a puppet is.
-type puppetJob struct {
+// A controlledMemberConfig says who a puppet is.
+type controlledMemberConfig struct {
 	PID     fabric.PID
 	URL     string
 	Lease   time.Duration
 	Mailbox bool
 }
 
-// A puppetOrder is one thing that a puppet is to do. Each is a line of its input.
-type puppetOrder struct {
+// A memberCommand is one thing that a puppet is to do. Each is a line of its input.
+type memberCommand struct {
 	Call int    // the answer has the same number
 	Do   string // a key of puppetDeeds
 	To   fabric.PID
@@ -62,35 +62,35 @@ type puppetOrder struct {
 	Peers []fabric.PID
 }
 
-// A puppetWord is what a puppet says: the answer to an order, or what it received, with
+// A memberReport is what a puppet says: the answer to an order, or what it received, with
 // Call 0. Each is a line of its output.
-type puppetWord struct {
-	Call   int               `json:",omitzero"`
-	Err    string            `json:",omitzero"`
-	Kind   string            `json:",omitzero"` // joined; message, stream: received; the others: see work
-	From   fabric.PID        `json:",omitzero"`
-	Mode   fabric.Mode       `json:",omitzero"`
-	Text   string            `json:",omitzero"`
-	List   []string          `json:",omitzero"`
-	Number uint64            `json:",omitzero"` // of a term or a message; joined: the incarnation
-	Token  uint64            `json:",omitzero"`
-	At     time.Time         `json:",omitzero"`
-	Maybe  bool              `json:",omitzero"` // lost: it may have arrived
-	Held   map[int]uint64    `json:",omitzero"` // indices and their tokens
-	Life   map[string]uint64 `json:",omitzero"` // members and their incarnations
+type memberReport struct {
+	Call           int               `json:",omitzero"`
+	Err            string            `json:",omitzero"`
+	Kind           string            `json:",omitzero"` // joined; message, stream: received; the others: see work
+	From           fabric.PID        `json:",omitzero"`
+	Mode           fabric.Mode       `json:",omitzero"`
+	Text           string            `json:",omitzero"`
+	List           []string          `json:",omitzero"`
+	Number         uint64            `json:",omitzero"` // of a term or a message; joined: the incarnation
+	Token          uint64            `json:",omitzero"`
+	At             time.Time         `json:",omitzero"`
+	OutcomeUnknown bool              `json:",omitzero"` // lost: it may have arrived
+	Held           map[int]uint64    `json:",omitzero"` // indices and their tokens
+	Incarnations   map[string]uint64 `json:",omitzero"` // members and their incarnations
 }
 
-// A puppet is one member that is told what to do.
-type puppet struct {
+// A controlledMember is one member that is told what to do.
+type controlledMember struct {
 	node *fabric.Node
 
-	mu     sync.Mutex // guards the fields below, and stdout
-	terms  map[string]*election.Term
-	groups map[string]*balance.Group
-	rest   func() // ends work, and waits for that
+	mu           sync.Mutex // guards the fields below, and stdout
+	terms        map[string]*election.Term
+	groups       map[string]*balance.Group
+	stopWorkload func() // ends work, and waits for that
 }
 
-func (p *puppet) say(w puppetWord) {
+func (p *controlledMember) report(w memberReport) {
 	text, err := json.Marshal(w)
 	if err != nil {
 		panic(err)
@@ -102,33 +102,33 @@ func (p *puppet) say(w puppetWord) {
 	}
 }
 
-func bePuppet(text string) error {
-	var job puppetJob
-	if err := json.Unmarshal([]byte(text), &job); err != nil {
+func runControlledMember(text string) error {
+	var cfg controlledMemberConfig
+	if err := json.Unmarshal([]byte(text), &cfg); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Minute)
 	defer cancel()
-	p := &puppet{terms: map[string]*election.Term{}, groups: map[string]*balance.Group{}, rest: func() {}}
+	p := &controlledMember{terms: map[string]*election.Term{}, groups: map[string]*balance.Group{}, stopWorkload: func() {}}
 	var err error
 	p.node, err = fabric.Join(ctx, fabric.Config{
-		Cluster: "t", PID: job.PID, URL: job.URL, Lease: job.Lease, OnUndeliverable: p.undeliverable,
-		Mailbox: fabric.Mailbox{On: job.Mailbox, Attempts: 2, Backoff: time.Millisecond},
+		Cluster: "t", PID: cfg.PID, URL: cfg.URL, Lease: cfg.Lease, OnUndeliverable: p.reportUndeliverable,
+		Mailbox: fabric.Mailbox{On: cfg.Mailbox, Attempts: 2, Backoff: time.Millisecond},
 	})
 	if err != nil {
 		return err
 	}
-	p.say(puppetWord{Kind: "joined", From: job.PID, Number: p.node.Incarnation()})
+	p.report(memberReport{Kind: "joined", From: cfg.PID, Number: p.node.Incarnation()})
 	go p.receive(ctx)
-	go p.accept(ctx)
-	orders := json.NewDecoder(bufio.NewReader(os.Stdin))
+	go p.acceptStreams(ctx)
+	commands := json.NewDecoder(bufio.NewReader(os.Stdin))
 	for {
-		var o puppetOrder
-		if err := orders.Decode(&o); errors.Is(err, io.EOF) {
+		var o memberCommand
+		if err := commands.Decode(&o); errors.Is(err, io.EOF) {
 			p.mu.Lock()
-			rest := p.rest
+			stopWorkload := p.stopWorkload
 			p.mu.Unlock()
-			rest()
+			stopWorkload()
 			return p.node.Drain(ctx) // the test wants no more
 		} else if err != nil {
 			return err
@@ -136,19 +136,19 @@ func bePuppet(text string) error {
 		go func() {
 			ctx, cancel := context.WithTimeout(ctx, time.Minute)
 			defer cancel()
-			w, err := puppetDeeds[o.Do](ctx, p, o)
+			w, err := memberCommands[o.Do](ctx, p, o)
 			if err != nil {
 				w.Err = err.Error()
 			}
 			w.Call = o.Call
-			p.say(w)
+			p.report(w)
 		}()
 	}
 }
 
-// puppetData is what is sent for an order: its text, and after a line break bytes that
+// paddedPayload is what is sent for an order: its text, and after a line break bytes that
 // compress badly.
-func puppetData(text string, size int) []byte {
+func paddedPayload(text string, size int) []byte {
 	data := []byte(text)
 	if len(data) < size {
 		data = append(data, '\n')
@@ -160,9 +160,9 @@ func puppetData(text string, size int) []byte {
 	return data
 }
 
-// puppetText stands for data in what puppets say: its first line, and of what is longer
+// payloadSummary stands for data in what puppets say: its first line, and of what is longer
 // the size and a sum.
-func puppetText(data []byte) string {
+func payloadSummary(data []byte) string {
 	first, _, more := strings.Cut(string(data), "\n")
 	if !more {
 		return first
@@ -172,12 +172,12 @@ func puppetText(data []byte) string {
 
 // receive says what comes, and answers requests with the PID and what was asked. A
 // message that begins with "refuse" fails.
-func (p *puppet) receive(ctx context.Context) {
+func (p *controlledMember) receive(ctx context.Context) {
 	for m, err := range p.node.Messages(ctx) {
 		if err != nil {
 			return
 		}
-		p.say(puppetWord{Kind: "message", From: m.From, Mode: m.Mode, Text: puppetText(m.Data)})
+		p.report(memberReport{Kind: "message", From: m.From, Mode: m.Mode, Text: payloadSummary(m.Data)})
 		var refused error
 		if strings.HasPrefix(string(m.Data), "refuse") {
 			refused = errors.New("refused")
@@ -191,18 +191,18 @@ func (p *puppet) receive(ctx context.Context) {
 	}
 }
 
-// accept reads streams to their end.
-func (p *puppet) accept(ctx context.Context) {
+// acceptStreams reads streams to their end.
+func (p *controlledMember) acceptStreams(ctx context.Context) {
 	for {
 		s, err := p.node.AcceptStream(ctx)
 		if err != nil {
 			return
 		}
 		data, err := io.ReadAll(s)
-		w := puppetWord{Kind: "stream", From: s.From, Text: s.Name + " " + puppetText(data)}
+		w := memberReport{Kind: "stream", From: s.From, Text: s.Name + " " + payloadSummary(data)}
 		if err = errors.Join(err, s.Close()); err != nil {
 			w.Err = err.Error()
 		}
-		p.say(w)
+		p.report(w)
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// A deed is one thing that a process of a test did, as the process wrote it down. A lane has the messages
+// A journalEntry is one thing that a process of a test did, as the process wrote it down. A lane has the messages
 // that one goroutine, in one life of a process, sends to one receiver. They are numbered 1, 2, 3 and so on.
 // Each is sent after the outcome of the one before is known; in mode Reliable, the sender does not wait for
 // that.
@@ -23,9 +23,9 @@ import (
 //	unknown  the outcome is
 //	got      the program received it
 //	again    the same, and it was on its way before: it may come after later ones
-type deed struct {
+type journalEntry struct {
 	kind        string
-	lane        string
+	flow        string
 	first, last uint64 // the numbers, all of them
 }
 
@@ -33,23 +33,23 @@ type deed struct {
 // before, but for what remember keeps.
 type journal struct {
 	file *os.File
-	last map[string]deed // by kind and lane: what may still grow
+	last map[string]journalEntry // by kind and lane: what may still grow
 	err  error
 }
 
 func newJournal(path string) *journal {
-	return &journal{file: must(os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)), last: map[string]deed{}}
+	return &journal{file: must(os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)), last: map[string]journalEntry{}}
 }
 
 // write writes d at once.
-func (j *journal) write(d deed) {
-	_, err := fmt.Fprintln(j.file, d.kind, d.lane, d.first, d.last)
+func (j *journal) write(d journalEntry) {
+	_, err := fmt.Fprintln(j.file, d.kind, d.flow, d.first, d.last)
 	j.err = errors.Join(j.err, err)
 }
 
-// remember notes a number, to be written together with those that follow it.
-func (j *journal) remember(kind, lane string, n uint64) {
-	key := kind + " " + lane
+// buffer notes a number, to be written together with those that follow it.
+func (j *journal) buffer(kind, flow string, n uint64) {
+	key := kind + " " + flow
 	d, ok := j.last[key]
 	if ok && n == d.last+1 {
 		d.last = n
@@ -57,7 +57,7 @@ func (j *journal) remember(kind, lane string, n uint64) {
 		if ok {
 			j.write(d)
 		}
-		d = deed{kind, lane, n, n}
+		d = journalEntry{kind, flow, n, n}
 	}
 	j.last[key] = d
 }
@@ -72,39 +72,39 @@ func (j *journal) close() error {
 
 // readJournal returns the deeds of one process in their order, but for those of
 // different kinds or lanes.
-func readJournal(t *testing.T, path string) (deeds []deed) {
+func readJournal(t *testing.T, path string) (entries []journalEntry) {
 	t.Helper()
 	data := natstest.Must(os.ReadFile(path))(t)
 	for line := range strings.Lines(string(data)) {
-		var d deed
-		if _, err := fmt.Sscan(line, &d.kind, &d.lane, &d.first, &d.last); err != nil {
+		var d journalEntry
+		if _, err := fmt.Sscan(line, &d.kind, &d.flow, &d.first, &d.last); err != nil {
 			t.Fatalf("%s: %q: %v", path, line, err)
 		}
-		deeds = append(deeds, d)
+		entries = append(entries, d)
 	}
-	return deeds
+	return entries
 }
 
-// A count is how many messages a history has of each kind.
-type count map[string]uint64
+// A countsByKind is how many messages a history has of each kind.
+type countsByKind map[string]uint64
 
 // checkHistory returns what is wrong with what senders did and one life of a receiver
 // did: that what is acknowledged was received, what was received was sent, nothing
 // twice, nothing that was refused, and each lane in order. A message whose outcome is
 // unknown may come late: what a broken connection had taken in is older than what was
 // sent over the next.
-func checkHistory(senders, receiver []deed) (count, error) {
+func checkHistory(senders, receiver []journalEntry) (countsByKind, error) {
 	type set map[uint64]bool
-	n := count{}
+	n := countsByKind{}
 	by := map[string]map[string]set{} // by kind and lane
-	note := func(d deed) set {
+	note := func(d journalEntry) set {
 		if by[d.kind] == nil {
 			by[d.kind] = map[string]set{}
 		}
-		if by[d.kind][d.lane] == nil {
-			by[d.kind][d.lane] = set{}
+		if by[d.kind][d.flow] == nil {
+			by[d.kind][d.flow] = set{}
 		}
-		return by[d.kind][d.lane]
+		return by[d.kind][d.flow]
 	}
 	for _, d := range senders {
 		s := note(d)
@@ -113,16 +113,16 @@ func checkHistory(senders, receiver []deed) (count, error) {
 		}
 	}
 	var wrong []error
-	fail := func(lane string, i uint64, what string) {
+	fail := func(flow string, i uint64, what string) {
 		if len(wrong) < 20 {
-			wrong = append(wrong, fmt.Errorf("message %d of %s %s", i, lane, what))
+			wrong = append(wrong, fmt.Errorf("message %d of %s %s", i, flow, what))
 		}
 	}
 	newest := map[string]uint64{}
 	for _, d := range receiver {
 		again := d.kind == "again"
 		if d.kind != "got" && !again {
-			fail(d.lane, d.first, "was "+d.kind+" by its receiver")
+			fail(d.flow, d.first, "was "+d.kind+" by its receiver")
 			continue
 		}
 		d.kind = "got"
@@ -130,30 +130,30 @@ func checkHistory(senders, receiver []deed) (count, error) {
 		for i := d.first; i <= d.last; i++ {
 			switch {
 			case got[i]:
-				fail(d.lane, i, "was received twice")
-			case !by["sent"][d.lane][i]:
-				fail(d.lane, i, "was received and never sent")
-			case by["refused"][d.lane][i]:
-				fail(d.lane, i, "was received, although its sender was told that nobody has it")
-			case i < newest[d.lane] && !again && !by["unknown"][d.lane][i]:
-				fail(d.lane, i, fmt.Sprintf("was received after message %d", newest[d.lane]))
+				fail(d.flow, i, "was received twice")
+			case !by["sent"][d.flow][i]:
+				fail(d.flow, i, "was received and never sent")
+			case by["refused"][d.flow][i]:
+				fail(d.flow, i, "was received, although its sender was told that nobody has it")
+			case i < newest[d.flow] && !again && !by["unknown"][d.flow][i]:
+				fail(d.flow, i, fmt.Sprintf("was received after message %d", newest[d.flow]))
 			}
 			got[i] = true
-			newest[d.lane] = max(newest[d.lane], i)
+			newest[d.flow] = max(newest[d.flow], i)
 		}
 	}
-	for lane, acked := range by["acked"] {
+	for flow, acked := range by["acked"] {
 		for i := range acked {
-			if !by["got"][lane][i] {
-				fail(lane, i, "was acknowledged and not received")
+			if !by["got"][flow][i] {
+				fail(flow, i, "was acknowledged and not received")
 			}
-			if by["refused"][lane][i] || by["unknown"][lane][i] {
-				fail(lane, i, "has two outcomes")
+			if by["refused"][flow][i] || by["unknown"][flow][i] {
+				fail(flow, i, "has two outcomes")
 			}
 		}
 	}
-	for kind, lanes := range by {
-		for _, s := range lanes {
+	for kind, flows := range by {
+		for _, s := range flows {
 			n[kind] += uint64(len(s))
 		}
 	}
@@ -162,8 +162,8 @@ func checkHistory(senders, receiver []deed) (count, error) {
 
 // The checker finds what it is there for.
 func TestHistoryChecker(t *testing.T) {
-	type deeds = []deed
-	sent := deed{"sent", "a", 1, 9}
+	type deeds = []journalEntry
+	sent := journalEntry{"sent", "a", 1, 9}
 	for name, tt := range map[string]struct {
 		senders, receiver deeds
 		wrong             string
@@ -198,7 +198,7 @@ func TestHistoryChecker(t *testing.T) {
 	path := t.TempDir() + "/journal"
 	j := newJournal(path)
 	for _, n := range []uint64{1, 2, 3, 5, 6, 4} {
-		j.remember("got", "a", n)
+		j.buffer("got", "a", n)
 	}
 	natstest.Check(t, j.close())
 	if got, want := fmt.Sprint(readJournal(t, path)), "[{got a 1 3} {got a 5 6} {got a 4 4}]"; got != want {

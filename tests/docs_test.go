@@ -20,9 +20,9 @@ import (
 // root is the module's directory, seen from this package's.
 const root = ".."
 
-// programLimit bounds the README's program: its lines that are neither blank nor
+// maxProgramLines bounds the README's program: its lines that are neither blank nor
 // in the import block.
-const programLimit = 45
+const maxProgramLines = 45
 
 func read(t *testing.T, path string) string {
 	t.Helper()
@@ -46,10 +46,10 @@ func (b block) fileName() string {
 	return ""
 }
 
-var fence = regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)^```$")
+var fencedBlock = regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)^```$")
 
 func blocks(doc string) (all []block) {
-	for _, m := range fence.FindAllStringSubmatch(doc, -1) {
+	for _, m := range fencedBlock.FindAllStringSubmatch(doc, -1) {
 		all = append(all, block{m[1], m[2]})
 	}
 	return all
@@ -88,8 +88,8 @@ func TestReadmeProgram(t *testing.T) {
 		t.Error("the program is not in gofmt's form")
 	}
 	imports := regexp.MustCompile(`(?s)import \(.*?\n\)\n`).ReplaceAllString(source, "")
-	if n := len(regexp.MustCompile(`(?m)^.*\S`).FindAllString(imports, -1)); n > programLimit {
-		t.Errorf("the program has %d lines beside its imports, want at most %d", n, programLimit)
+	if n := len(regexp.MustCompile(`(?m)^.*\S`).FindAllString(imports, -1)); n > maxProgramLines {
+		t.Errorf("the program has %d lines beside its imports, want at most %d", n, maxProgramLines)
 	}
 }
 
@@ -164,7 +164,7 @@ func TestCommandsExist(t *testing.T) {
 					break
 				}
 				flag, _, _ := strings.Cut(w, "=")
-				if strings.HasPrefix(flag, "-") && flag != "-" && flag != "--help" && !knows(help[verb], flag) && !knows(global, flag) {
+				if strings.HasPrefix(flag, "-") && flag != "-" && flag != "--help" && !helpListsFlag(help[verb], flag) && !helpListsFlag(global, flag) {
 					t.Errorf("%s: %q: %s has no flag %s", path, line, verb, flag)
 				}
 			}
@@ -176,8 +176,8 @@ func TestCommandsExist(t *testing.T) {
 	}
 }
 
-// knows reports whether a help text lists a flag.
-func knows(help, flag string) bool {
+// helpListsFlag reports whether a help text lists a flag.
+func helpListsFlag(help, flag string) bool {
 	return regexp.MustCompile(`(?m)^ +(-\w, )?` + regexp.QuoteMeta(flag) + `[ ,\n]`).MatchString(help)
 }
 

@@ -18,7 +18,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-const history = "fab_t_production_history"
+const historyStream = "fab_t_production_history"
 
 // TestDoctorOfACluster: on three servers all is well but for the missing
 // authentication and a message that waits; when one is killed, the copies on it and the server itself are
@@ -28,10 +28,10 @@ func TestDoctorOfACluster(t *testing.T) {
 	t.Parallel()
 	c := natstest.StartProcesses(t, 3)
 	a := join(t, c.URL(), "a")
-	natstest.Check(t, a.SendMsg(natstest.Within(t, patience), &fabric.Message{To: "c", Mode: fabric.Durable}))
+	natstest.Check(t, a.SendMsg(natstest.Within(t, waitTimeout), &fabric.Message{To: "c", Mode: fabric.Durable}))
 	awaitDiagnosis(t, c.URL(), "fabric", "identity") // a copy may be behind for a moment
 	all := c.URL()                                   // with the one that is killed
-	c.Kill(slices.IndexFunc([]int{0, 1, 2}, func(i int) bool { return i != c.LeaderOf(bucket) && i != c.LeaderOf(history) }))
+	c.Kill(slices.IndexFunc([]int{0, 1, 2}, func(i int) bool { return i != c.LeaderOf(bucket) && i != c.LeaderOf(historyStream) }))
 	join(t, c.URL(), "b")
 	if got := diagnose(t, all); slices.Contains(got, "history") { // its copy is behind, too, but only because the server is down
 		t.Errorf("found %v, want nothing about the history", got)
@@ -45,14 +45,14 @@ func awaitDiagnosis(t *testing.T, url string, want ...string) {
 	fabricNode(t) // building it takes a part of the patience otherwise
 	until(t, func() error {
 		got := diagnose(t, url)
-		return unless(slices.Equal(got, want), "found %v, want %v", got, want)
+		return errorUnless(slices.Equal(got, want), "found %v, want %v", got, want)
 	})
 }
 
 // diagnose runs doctor and returns the checks that found something, each once.
 func diagnose(t *testing.T, url string) (checks []string) {
 	t.Helper()
-	out, err := exec.CommandContext(natstest.Within(t, patience), fabricNode(t), "doctor", "-k", "t", "-s", url, "-o", "json").Output()
+	out, err := exec.CommandContext(natstest.Within(t, waitTimeout), fabricNode(t), "doctor", "-k", "t", "-s", url, "-o", "json").Output()
 	var found struct {
 		Findings []struct{ Check, Severity, Message, Fix string }
 	}
@@ -80,9 +80,9 @@ func TestDoctorFindsALostCopy(t *testing.T) {
 	c := natstest.StartSetup(t, 3, natstest.Setup{Disk: func(i int, dir string) { dirs[i] = dir }})
 	join(t, c.URL(), "a")
 	awaitDiagnosis(t, c.URL(), "identity")
-	victim := (c.LeaderOf(history) + 1) % 3
+	victim := (c.LeaderOf(historyStream) + 1) % 3
 	c.Stop(victim)
-	blocks, _ := filepath.Glob(filepath.Join(dirs[victim], "jetstream", "*", "streams", history, "msgs", "*.blk"))
+	blocks, _ := filepath.Glob(filepath.Join(dirs[victim], "jetstream", "*", "streams", historyStream, "msgs", "*.blk"))
 	if len(blocks) == 0 {
 		t.Fatal("the server has no copy")
 	}
@@ -94,7 +94,7 @@ func TestDoctorFindsALostCopy(t *testing.T) {
 	join(t, c.URL(), "b")
 	awaitDiagnosis(t, c.URL(), "history", "identity")
 	js := natstest.JetStream(t, c.Connect())
-	stream := natstest.Stream(t, js, history)
+	stream := natstest.Stream(t, js, historyStream)
 	records := stream.CachedInfo().State.Msgs
 	c.Stop(victim)
 	natstest.Check(t, os.RemoveAll(filepath.Dir(filepath.Dir(blocks[0]))))
@@ -102,8 +102,8 @@ func TestDoctorFindsALostCopy(t *testing.T) {
 	awaitDiagnosis(t, c.URL(), "identity")
 	c.WaitReady()
 	natstest.Eventually(t, "the server to lead the history, and so to answer from its own copy", func() bool {
-		c.StepDown(history)
-		return c.LeaderOf(history) == victim
+		c.StepDown(historyStream)
+		return c.LeaderOf(historyStream) == victim
 	})
 	if info, err := stream.Info(t.Context()); err != nil || info.State.Msgs < records {
 		t.Errorf("the history had %d records, and has %+v, %v", records, info, err)
@@ -115,7 +115,7 @@ func TestDoctorFindsALostCopy(t *testing.T) {
 func TestDoctorOnServersWithNamesOnly(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
-	ca, cert, key := certificates(t, "localhost")
+	ca, cert, key := writeCertificates(t, "localhost")
 
 	ports := []int{must(natstest.FreePort()), must(natstest.FreePort())}
 	var url string
@@ -130,7 +130,7 @@ func TestDoctorOnServersWithNamesOnly(t *testing.T) {
 	nc := natstest.Dial(t, url, nats.RootCAs(ca))
 	natstest.Eventually(t, "the servers to find each other", func() bool { return len(nc.DiscoveredServers()) > 0 })
 	context := tempFile(t, "context.json", must(json.Marshal(map[string]string{"url": url, "ca": ca})))
-	out, _ := exec.CommandContext(natstest.Within(t, patience), fabricNode(t), "doctor", "-k", "t", "--context", context, "-o", "json").Output()
+	out, _ := exec.CommandContext(natstest.Within(t, waitTimeout), fabricNode(t), "doctor", "-k", "t", "--context", context, "-o", "json").Output()
 	if text := string(out); !strings.Contains(text, `"check": "server"`) || strings.Contains(text, `"check": "routes"`) {
 		t.Errorf("doctor finds something wrong with the routes:\n%s", text)
 	}

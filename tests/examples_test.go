@@ -80,7 +80,7 @@ func runCarts(t *testing.T, e example) {
 		cart = append(cart, "apple")
 		for c := range 40 {
 			fmt.Fprintf(p.stdin, "customer%d apple\n", c)
-			p.prints(fmt.Sprintf("customer%d has %v <nil>", c, cart))
+			p.awaitOutput(fmt.Sprintf("customer%d has %v <nil>", c, cart))
 		}
 	}
 	a := e.start("a")
@@ -102,9 +102,9 @@ func runCarts(t *testing.T, e example) {
 // Three processes do the jobs, and the first leader leaves in the middle.
 func runJobs(t *testing.T, e example) {
 	first := e.start()
-	first.prints("hands out the jobs")
+	first.awaitOutput("hands out the jobs")
 	second, third := e.start(), e.start()
-	first.prints("picture 5 is resized")
+	first.awaitOutput("picture 5 is resized")
 	_ = first.cmd.Process.Signal(syscall.SIGTERM) // on a busy machine it may be through
 	first.wait()
 	second.succeeds()
@@ -129,14 +129,14 @@ func runNightly(t *testing.T, e example) {
 
 // A member with a user of its own answers behind TLS.
 func runSecure(t *testing.T, e example) {
-	ca, cert, key := certificates(t)
+	ca, cert, key := writeCertificates(t)
 	users := map[fabric.PID]fabric.Role{"root": fabric.RoleAdmin, "web-1": fabric.RoleMember}
-	r := newRealm(t, fabric.Config{Cluster: "shop"}, users, permission.Shared, withCertificate(cert, key))
+	r := newSecuredFabric(t, fabric.Config{Cluster: "shop"}, users, permission.Shared, withCertificate(cert, key))
 	root := r.join("root", func(c *fabric.Config) { c.NATS = append(c.NATS, nats.RootCAs(ca)) })
-	e.env = []string{"NATS_URL=" + strings.Replace(r.server.URL(), "nats:", "tls:", 1), "NATS_CA=" + ca, "NATS_PASSWORD=" + r.secret}
+	e.env = []string{"NATS_URL=" + strings.Replace(r.server.URL(), "nats:", "tls:", 1), "NATS_CA=" + ca, "NATS_PASSWORD=" + r.password}
 	member := e.start("web-1")
-	awaitView(t, root, members(2))
-	if answer, err := root.Request(natstest.Within(t, patience), "web-1", nil); err != nil || string(answer.Data) != "hello root, said web-1" {
+	awaitView(t, root, hasMembers(2))
+	if answer, err := root.Request(natstest.Within(t, waitTimeout), "web-1", nil); err != nil || string(answer.Data) != "hello root, said web-1" {
 		t.Errorf("web-1 answers %v, %v", answer, err)
 	}
 	member.stop()
@@ -146,9 +146,9 @@ func inShop(c *fabric.Config) { c.Cluster = "shop" }
 
 func runSendFile(t *testing.T, e example) {
 	data, inbox := make([]byte, 20<<20), t.TempDir()
-	content(data, 1)
+	fillLargeMessage(data, 1)
 	store := e.start("receive", "store", inbox)
-	awaitView(t, join(t, e.url, "other", inShop), members(2))
+	awaitView(t, join(t, e.url, "other", inShop), hasMembers(2))
 	e.start("send", "store", tempFile(t, "backup.tar", data)).succeeds()
 	store.stop()
 	if got, err := os.ReadFile(filepath.Join(inbox, "backup.tar")); err != nil || !bytes.Equal(got, data) {
@@ -163,13 +163,13 @@ func runSendFile(t *testing.T, e example) {
 func runShards(t *testing.T, e example) {
 	a := e.start("a")
 	for shard := range 16 {
-		a.prints(fmt.Sprintf("shard %d: item 0", shard))
+		a.awaitOutput(fmt.Sprintf("shard %d: item 0", shard))
 	}
 	b := e.start("b")
-	b.prints("item ")
+	b.awaitOutput("item ")
 	a.stop()
 	again := e.start("a") // its shards have waited for it
-	again.prints("item ")
+	again.awaitOutput("item ")
 	again.stop()
 	b.stop()
 	said := printed(a, b, again)
@@ -186,9 +186,9 @@ func runWatch(t *testing.T, e example) {
 	web, prod := join(t, e.url, "web-1", inShop), tempFile(t, "prod.json", fmt.Appendf(nil, `{"url":%q}`, e.url))
 	e.env = []string{"FABRIC_SERVER="} // the context names the server
 	watch := e.start(prod, "shop")
-	watch.prints("web-1: join")
-	watch.prints("these were all")
+	watch.awaitOutput("web-1: join")
+	watch.awaitOutput("these were all")
 	leave(t, web)
-	watch.prints("web-1: leave")
+	watch.awaitOutput("web-1: leave")
 	watch.stop()
 }

@@ -22,47 +22,47 @@ import (
 
 const faultSize = 128 // of a message
 
-// patienceOf is how long a message that is acknowledged one by one is waited for.
-func (p part) patienceOf() time.Duration {
-	if p.mode() == fabric.Durable {
+// syncSendTimeout is how long a message that is acknowledged one by one is waited for.
+func (p roleConfig) syncSendTimeout() time.Duration {
+	if p.syncSendMode() == fabric.Durable {
 		return 20 * time.Second // a mail stream is without a leader for 4 to 8 s
 	}
 	return time.Second
 }
 
-// mode is that of messages that are acknowledged one by one.
-func (p part) mode() fabric.Mode {
+// syncSendMode is that of messages that are acknowledged one by one.
+func (p roleConfig) syncSendMode() fabric.Mode {
 	if p.Mailbox {
 		return fabric.Durable
 	}
 	return fabric.Acked
 }
 
-// recordOf is message n of a lane: both numbers, bytes that follow from them, and a sum.
-func recordOf(buf []byte, lane, n uint64) []byte {
-	binary.BigEndian.PutUint64(buf, lane)
+// encodeRecord is message n of a lane: both numbers, bytes that follow from them, and a sum.
+func encodeRecord(buf []byte, flow, n uint64) []byte {
+	binary.BigEndian.PutUint64(buf, flow)
 	binary.BigEndian.PutUint64(buf[8:], n)
 	for i := 16; i < len(buf)-4; i++ {
-		buf[i] = byte(lane + n*uint64(i))
+		buf[i] = byte(flow + n*uint64(i))
 	}
 	binary.BigEndian.PutUint32(buf[len(buf)-4:], crc32.ChecksumIEEE(buf[:len(buf)-4]))
 	return buf
 }
 
 // parseRecord returns what recordOf was given.
-func parseRecord(data []byte) (lane string, n uint64, err error) {
+func parseRecord(data []byte) (flow string, n uint64, err error) {
 	if len(data) < 20 || binary.BigEndian.Uint32(data[len(data)-4:]) != crc32.ChecksumIEEE(data[:len(data)-4]) {
 		return "", 0, fmt.Errorf("%d bytes are not what was sent: %.30x", len(data), data)
 	}
-	return laneName(binary.BigEndian.Uint64(data)), binary.BigEndian.Uint64(data[8:]), nil
+	return flowName(binary.BigEndian.Uint64(data)), binary.BigEndian.Uint64(data[8:]), nil
 }
 
-func laneName(lane uint64) string { return strconv.FormatUint(lane, 36) }
+func flowName(flow uint64) string { return strconv.FormatUint(flow, 36) }
 
-// A talker sends to "listener", and writes down what it does.
-type talker struct {
+// A faultSender sends to "receiver", and writes down what it does.
+type faultSender struct {
 	n *fabric.Node
-	p part
+	p roleConfig
 
 	mu sync.Mutex // guards j
 	j  *journal
@@ -72,19 +72,19 @@ type talker struct {
 	unknown, refused atomic.Int64
 }
 
-// talk sends p.Rate messages a second in mode Reliable, and beside them in mode Acked
+// runFaultSender sends p.Rate messages a second in mode Reliable, and beside them in mode Acked
 // or Durable what p.Lanes goroutines can, until it is stopped. Then all of mode Reliable
 // must be acknowledged.
-func talk(ctx context.Context, n *fabric.Node, p part, stop <-chan struct{}) error {
-	j := newJournal(p.History)
-	if _, err := viewOf(ctx, n, members(2)); err != nil {
+func runFaultSender(ctx context.Context, n *fabric.Node, p roleConfig, stop <-chan struct{}) error {
+	j := newJournal(p.JournalPath)
+	if _, err := waitForView(ctx, n, hasMembers(2)); err != nil {
 		return err
 	}
-	k := &talker{n: n, p: p, j: j}
+	k := &faultSender{n: n, p: p, j: j}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var wg sync.WaitGroup
-	play := func(f func() error) {
+	spawnSender := func(f func() error) {
 		wg.Go(func() {
 			if err := f(); err != nil {
 				cancel(err)
@@ -92,51 +92,51 @@ func talk(ctx context.Context, n *fabric.Node, p part, stop <-chan struct{}) err
 		})
 	}
 	if p.Rate > 0 {
-		play(func() error { return k.stream(ctx, stop) })
+		spawnSender(func() error { return k.sendReliable(ctx, stop) })
 	}
-	for range p.Lanes {
-		play(func() error { return k.call(ctx, stop) })
+	for range p.SyncSenders {
+		spawnSender(func() error { return k.sendSync(ctx, stop) })
 	}
-	told := make(chan struct{})
+	reporterDone := make(chan struct{})
 	go func() {
-		defer close(told)
-		every(ctx, 20*time.Millisecond, func() bool { k.tell(); return true })
+		defer close(reporterDone)
+		repeatEvery(ctx, 20*time.Millisecond, func() bool { k.reportCounts(); return true })
 	}()
 	wg.Wait()
 	err := context.Cause(ctx)
 	cancel(nil)
-	<-told
-	k.tell()
+	<-reporterDone
+	k.reportCounts()
 	return errors.Join(err, j.close())
 }
 
-func (k *talker) tell() {
-	say("sent", int(k.sent.Load()))
-	say("acked", int(k.acked.Load()))
-	say("calls", int(k.calls.Load()))
-	say("unknown", int(k.unknown.Load()))
-	say("refused", int(k.refused.Load()))
+func (k *faultSender) reportCounts() {
+	reportValue("sent", int(k.sent.Load()))
+	reportValue("acked", int(k.acked.Load()))
+	reportValue("calls", int(k.calls.Load()))
+	reportValue("unknown", int(k.unknown.Load()))
+	reportValue("refused", int(k.refused.Load()))
 }
 
 // write writes d down before anything else happens.
-func (k *talker) write(d deed) {
+func (k *faultSender) write(d journalEntry) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.j.write(d)
 }
 
-// every calls f until it returns false or ctx ends.
-func every(ctx context.Context, d time.Duration, f func() bool) {
+// repeatEvery calls f until it returns false or ctx ends.
+func repeatEvery(ctx context.Context, d time.Duration, f func() bool) {
 	for f() && pause.For(ctx, d) == nil {
 	}
 }
 
-// stream is the lane of mode Reliable.
-func (k *talker) stream(ctx context.Context, stop <-chan struct{}) error {
-	lane := rand.Uint64()
-	name := laneName(lane)
+// sendReliable is the lane of mode Reliable.
+func (k *faultSender) sendReliable(ctx context.Context, stop <-chan struct{}) error {
+	flow := rand.Uint64()
+	name := flowName(flow)
 	done := make(chan struct{})
-	flushed := natstest.Go(func() error { return k.confirm(ctx, name, done) })
+	flushed := natstest.Go(func() error { return k.recordAcks(ctx, name, done) })
 	err := func() error {
 		defer close(done)
 		buf := make([]byte, faultSize)
@@ -159,9 +159,9 @@ func (k *talker) stream(ctx context.Context, stop <-chan struct{}) error {
 				continue
 			}
 			last := first + uint64(due-n) - 1
-			k.write(deed{"sent", name, first, last})
+			k.write(journalEntry{"sent", name, first, last})
 			for i := first; i <= last; i++ {
-				if err := k.n.SendMsg(ctx, &fabric.Message{To: "listener", Mode: fabric.Reliable, Data: recordOf(buf, lane, i)}); err != nil {
+				if err := k.n.SendMsg(ctx, &fabric.Message{To: "receiver", Mode: fabric.Reliable, Data: encodeRecord(buf, flow, i)}); err != nil {
 					return fmt.Errorf("reliable message %d: %w", i, err)
 				}
 				k.sent.Add(1)
@@ -172,9 +172,9 @@ func (k *talker) stream(ctx context.Context, stop <-chan struct{}) error {
 	return errors.Join(err, <-flushed)
 }
 
-// confirm writes down what has been acknowledged, the last time when all has.
-func (k *talker) confirm(ctx context.Context, lane string, done <-chan struct{}) (err error) {
-	every(ctx, 50*time.Millisecond, func() bool {
+// recordAcks writes down what has been acknowledged, the last time when all has.
+func (k *faultSender) recordAcks(ctx context.Context, flow string, done <-chan struct{}) (err error) {
+	repeatEvery(ctx, 50*time.Millisecond, func() bool {
 		last := false
 		select {
 		case <-done:
@@ -190,17 +190,17 @@ func (k *talker) confirm(ctx context.Context, lane string, done <-chan struct{})
 			return true
 		}
 		if before := k.acked.Swap(upTo); upTo > before {
-			k.write(deed{"acked", lane, uint64(before) + 1, uint64(upTo)})
+			k.write(journalEntry{"acked", flow, uint64(before) + 1, uint64(upTo)})
 		}
 		return !last
 	})
 	return err
 }
 
-// call is a lane of messages that are acknowledged one by one.
-func (k *talker) call(ctx context.Context, stop <-chan struct{}) error {
-	lane := rand.Uint64()
-	name := laneName(lane)
+// sendSync is a lane of messages that are acknowledged one by one.
+func (k *faultSender) sendSync(ctx context.Context, stop <-chan struct{}) error {
+	flow := rand.Uint64()
+	name := flowName(flow)
 	buf := make([]byte, faultSize)
 	var intent uint64
 	for n := uint64(1); ; n++ {
@@ -213,10 +213,10 @@ func (k *talker) call(ctx context.Context, stop <-chan struct{}) error {
 		}
 		if n > intent {
 			intent = n + 99
-			k.write(deed{"sent", name, n, intent})
+			k.write(journalEntry{"sent", name, n, intent})
 		}
-		limit, cancel := context.WithTimeout(ctx, k.p.patienceOf())
-		err := k.n.SendMsg(limit, &fabric.Message{To: "listener", Mode: k.p.mode(), Data: recordOf(buf, lane, n)})
+		limit, cancel := context.WithTimeout(ctx, k.p.syncSendTimeout())
+		err := k.n.SendMsg(limit, &fabric.Message{To: "receiver", Mode: k.p.syncSendMode(), Data: encodeRecord(buf, flow, n)})
 		kind, counter := "acked", &k.calls
 		switch {
 		case errors.Is(err, fabric.ErrUnknownOutcome):
@@ -232,18 +232,18 @@ func (k *talker) call(ctx context.Context, stop <-chan struct{}) error {
 		cancel()
 		counter.Add(1)
 		k.mu.Lock()
-		k.j.remember(kind, name, n)
+		k.j.buffer(kind, name, n)
 		k.mu.Unlock()
 	}
 }
 
-// hear receives until it is stopped and has received all that came, its mail included,
+// runFaultReceiver receives until it is stopped and has received all that came, its mail included,
 // and writes down what.
-func hear(ctx context.Context, n *fabric.Node, p part, stop <-chan struct{}) error {
-	j := newJournal(p.History)
+func runFaultReceiver(ctx context.Context, n *fabric.Node, p roleConfig, stop <-chan struct{}) error {
+	j := newJournal(p.JournalPath)
 	left := natstest.Go(func() error {
 		<-stop
-		every(ctx, 50*time.Millisecond, func() bool { // while mail waits, or nobody knows
+		repeatEvery(ctx, 50*time.Millisecond, func() bool { // while mail waits, or nobody knows
 			counts, err := n.Mail(ctx)
 			return err != nil || slices.ContainsFunc(counts, func(c fabric.MailCount) bool { return c.PID == n.PID() && c.Waiting > 0 })
 		})
@@ -257,14 +257,14 @@ func hear(ctx context.Context, n *fabric.Node, p part, stop <-chan struct{}) err
 		if err != nil {
 			return err
 		}
-		lane, i, err := parseRecord(m.Data)
+		flow, i, err := parseRecord(m.Data)
 		if err != nil {
 			return err
 		}
 		if m.Attempt() > 1 {
-			j.remember("again", lane, i)
+			j.buffer("again", flow, i)
 		} else {
-			j.remember("got", lane, i)
+			j.buffer("got", flow, i)
 		}
 		if err := m.Done(ctx, nil); err != nil && !errors.Is(err, fabric.ErrDisconnected) {
 			return err

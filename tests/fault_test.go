@@ -16,65 +16,65 @@ import (
 // of them knows must fit together: see checkHistory.
 
 const (
-	faultRate  = 50_000 // a second, in mode Reliable
-	faultLanes = 8      // in mode Acked
+	faultRate        = 50_000 // a second, in mode Reliable
+	faultSyncSenders = 8      // in mode Acked
 )
 
-// A dialogue is a talker and a listener.
-type dialogue struct {
+// A faultPair is a talker and a listener.
+type faultPair struct {
 	t                *testing.T
-	talker, listener *actor
+	sender, receiver *roleProcess
 	began            time.Time
 }
 
-// startDialogue starts both, each with a way of its own to the server.
-func startDialogue(t *testing.T, talkerURL, listenerURL string, tune ...func(*part)) *dialogue {
+// startFaultPair starts both, each with a way of its own to the server.
+func startFaultPair(t *testing.T, senderURL, receiverURL string, tune ...func(*roleConfig)) *faultPair {
 	t.Helper()
 	dir := t.TempDir()
 	// None of the faults is to end a lease.
-	p := part{Lease: 30 * time.Second, Rate: faultRate, Lanes: faultLanes}
+	p := roleConfig{Lease: 30 * time.Second, Rate: faultRate, SyncSenders: faultSyncSenders}
 	for _, f := range tune {
 		f(&p)
 	}
 	l, k := p, p
-	l.Role, l.PID, l.URL, l.History = "listener", "listener", listenerURL, filepath.Join(dir, "listener")
-	k.Role, k.PID, k.URL, k.History = "talker", "talker", talkerURL, filepath.Join(dir, "talker")
-	d := &dialogue{t: t, listener: enact(t, l), talker: enact(t, k)}
-	d.more(p.Rate / 2)
+	l.Role, l.PID, l.URL, l.JournalPath = "receiver", "receiver", receiverURL, filepath.Join(dir, "receiver")
+	k.Role, k.PID, k.URL, k.JournalPath = "sender", "sender", senderURL, filepath.Join(dir, "sender")
+	d := &faultPair{t: t, receiver: startRole(t, l), sender: startRole(t, k)}
+	d.awaitProgress(p.Rate / 2)
 	d.began = time.Now()
 	return d
 }
 
-// more waits until so many more messages of mode Reliable are acknowledged, and some of
+// awaitProgress waits until so many more messages of mode Reliable are acknowledged, and some of
 // those that are one by one.
-func (d *dialogue) more(n int) {
+func (d *faultPair) awaitProgress(n int) {
 	d.t.Helper()
-	calls := d.talker.value("calls")
-	d.talker.await("acked", atLeast(d.talker.value("acked")+n))
-	d.talker.await("calls", atLeast(calls+100))
+	calls := d.sender.value("calls")
+	d.sender.await("acked", atLeast(d.sender.value("acked")+n))
+	d.sender.await("calls", atLeast(calls+100))
 }
 
 // check ends both, and checks what they did. It returns what the talker was told.
-func (d *dialogue) check() count {
+func (d *faultPair) check() countsByKind {
 	d.t.Helper()
 	took := time.Since(d.began)
-	sent := d.talker.value("sent")
-	d.talker.end(longestPart)
-	d.listener.end(longestPart)
-	n, err := checkHistory(readJournal(d.t, d.talker.part.History), readJournal(d.t, d.listener.part.History))
+	sent := d.sender.value("sent")
+	d.sender.stopCleanly(roleTimeout)
+	d.receiver.stopCleanly(roleTimeout)
+	n, err := checkHistory(readJournal(d.t, d.sender.cfg.JournalPath), readJournal(d.t, d.receiver.cfg.JournalPath))
 	if err != nil {
 		d.t.Error(err)
 	}
-	if acked := d.talker.value("acked"); acked < sent {
+	if acked := d.sender.value("acked"); acked < sent {
 		d.t.Errorf("%d of %d reliable messages were acknowledged", acked, sent)
 	}
 	d.t.Logf("%d sent reliably in %v, %d a second; one by one: %d acked, %d unknown, %d refused; %d received",
-		sent, took, int(float64(sent)/took.Seconds()), d.talker.value("calls"), n["unknown"], n["refused"], n["got"])
+		sent, took, int(float64(sent)/took.Seconds()), d.sender.value("calls"), n["unknown"], n["refused"], n["got"])
 	return n
 }
 
-// rounds is how often a fault is repeated: usual times, and more often in the night.
-func rounds(usual int) int {
+// faultRounds is how often a fault is repeated: usual times, and more often in the night.
+func faultRounds(usual int) int {
 	if natstest.Night() {
 		return 20
 	}
@@ -86,11 +86,11 @@ func rounds(usual int) int {
 func TestFaultServerKilled(t *testing.T) {
 	t.Parallel()
 	s := natstest.StartProcesses(t, 1)
-	d := startDialogue(t, s.URL(), s.URL())
-	for range rounds(2) {
+	d := startFaultPair(t, s.URL(), s.URL())
+	for range faultRounds(2) {
 		s.Kill(0)
 		s.Start(0)
-		d.more(faultRate)
+		d.awaitProgress(faultRate)
 	}
 	if n := d.check(); n["unknown"]+n["refused"] == 0 {
 		t.Error("no outcome was unknown, nothing was refused: no fault was felt")
@@ -103,18 +103,18 @@ func TestFaultReceiverStopped(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
 	s := natstest.Start(t)
-	d := startDialogue(t, s.URL(), s.URL())
-	for range rounds(1) {
-		d.listener.signal(syscall.SIGSTOP)
+	d := startFaultPair(t, s.URL(), s.URL())
+	for range faultRounds(1) {
+		d.receiver.signal(syscall.SIGSTOP)
 		<-time.After(time.Second) // what came before the stop is told of
-		before := d.talker.value("sent")
+		before := d.sender.value("sent")
 		<-time.After(2 * time.Second)
 		// A busy machine may tell late of what was sent before.
-		if ahead := d.talker.value("sent") - before; ahead > 16_384+faultRate/2 { // the window, of twice the rate
+		if ahead := d.sender.value("sent") - before; ahead > 16_384+faultRate/2 { // the window, of twice the rate
 			t.Errorf("%d messages were sent to one who does not run", ahead)
 		}
-		d.listener.signal(syscall.SIGCONT)
-		d.more(faultRate)
+		d.receiver.signal(syscall.SIGCONT)
+		d.awaitProgress(faultRate)
 	}
 	if n := d.check(); n["unknown"] == 0 {
 		t.Error("no outcome was unknown")
@@ -128,8 +128,8 @@ func TestFaultLinks(t *testing.T) {
 	s := natstest.Start(t)
 	target := strings.TrimPrefix(s.URL(), "nats://")
 	ways := []*natstest.Proxy{natstest.NewProxy(t, target, 1), natstest.NewProxy(t, target, 2)}
-	d := startDialogue(t, "nats://"+ways[0].Addr(), "nats://"+ways[1].Addr())
-	for range rounds(1) {
+	d := startFaultPair(t, "nats://"+ways[0].Addr(), "nats://"+ways[1].Addr())
+	for range faultRounds(1) {
 		for _, w := range ways {
 			for _, fault := range []func(){
 				w.Cut,
@@ -144,7 +144,7 @@ func TestFaultLinks(t *testing.T) {
 				fault()
 				<-time.After(200 * time.Millisecond)
 				w.Heal()
-				d.more(2000)
+				d.awaitProgress(2000)
 			}
 		}
 	}
@@ -159,16 +159,16 @@ func TestFaultMailLeaderKilled(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
 	s := natstest.StartProcesses(t, 3)
-	d := startDialogue(t, s.URL(), s.URL(), func(p *part) {
-		p.Rate, p.Lanes, p.Mailbox = 0, 4*faultLanes, true
+	d := startFaultPair(t, s.URL(), s.URL(), func(p *roleConfig) {
+		p.Rate, p.SyncSenders, p.Mailbox = 0, 4*faultSyncSenders, true
 	})
-	for range rounds(1) {
+	for range faultRounds(1) {
 		leader := s.LeaderOf("fab_t_production_mail")
 		s.Kill(leader)
-		d.more(0)
+		d.awaitProgress(0)
 		s.Start(leader)
 		s.WaitReady()
-		d.more(0)
+		d.awaitProgress(0)
 	}
 	if n := d.check(); n["got"] < 300 {
 		t.Errorf("%v", n)

@@ -18,8 +18,8 @@ import (
 	"github.com/natsfabric/natsfabric/status"
 )
 
-// follow starts cron of program on a host. The function returns the lines that its command has printed, once there are n.
-func (c *crontabs) follow(program string, args ...string) (*spawned, func(n int) []string) {
+// startCron starts cron of program on a host. The function returns the lines that its command has printed, once there are n.
+func (c *cronHosts) startCron(program string, args ...string) (*childProcess, func(n int) []string) {
 	var lines []string
 	p := spawn(c.t, strings.Join(args, " "), c.command(program, "", append([]string{"cron"}, args...)...), func(line []byte) {
 		lines = append(lines, string(line))
@@ -31,7 +31,7 @@ func (c *crontabs) follow(program string, args ...string) (*spawned, func(n int)
 }
 
 // await waits until the record of the job is as ok wants it.
-func (c *crontabs) await(ok func(election.Job) bool) {
+func (c *cronHosts) await(ok func(election.Job) bool) {
 	c.t.Helper()
 	natstest.Eventually(c.t, "the record of the job", func() bool { return ok(must(c.clock.Job(c.t.Context()))) })
 }
@@ -40,15 +40,15 @@ func (c *crontabs) await(ok func(election.Job) bool) {
 func TestCronMaxLate(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
-	c := crontabsAt(t, natstest.Start(t).URL())
+	c := cronHostsAt(t, natstest.Start(t).URL())
 	for runs, tt := range []struct{ flag, want string }{{"-q", ""}, {"-q", "missed"}, {"--max-late=3h", "ok"}} {
-		c.pass(26 * time.Hour)
-		p, _ := c.follow(fabricNode(t), tt.flag, "@every 24h", "nightly", "--", "true")
+		c.advanceTime(26 * time.Hour)
+		p, _ := c.startCron(fabricNode(t), tt.flag, "@every 24h", "nightly", "--", "true")
 		c.await(func(j election.Job) bool {
 			return !j.Next.IsZero() && len(j.Runs) == runs && (runs == 0 || j.Runs[runs-1].Result() == tt.want)
 		})
 		p.signal(syscall.SIGTERM)
-		p.ends(patience)
+		p.awaitExit(waitTimeout)
 	}
 }
 
@@ -60,19 +60,19 @@ func TestCronWithThePreviousRelease(t *testing.T) {
 	for name, programs := range map[string][2]string{"old dies": {old, now}, "new dies": {now, old}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c := crontabsAt(t, natstest.Start(t).URL())
+			c := cronHostsAt(t, natstest.Start(t).URL())
 			line := []string{"--ttl", "3s", "@every 1s", "nightly", "--", "sh", "-c",
 				`mkdir began 2>/dev/null && echo $FABRIC_CRON_DUE && exec sleep 60; echo $FABRIC_CRON_DUE | tee -a done-0`}
-			first, begun := c.follow(programs[0], line...)
+			first, begun := c.startCron(programs[0], line...)
 			due := begun(1)[0]
-			second, taken := c.follow(programs[1], line...)
+			second, taken := c.startCron(programs[1], line...)
 			if first.kill(); taken(1)[0] != due {
 				t.Errorf("the next host runs for %s, want %s", taken(1)[0], due)
 			}
-			_, again := c.follow(programs[0], line...)
+			_, again := c.startCron(programs[0], line...)
 			taken(2)
 			second.signal(syscall.SIGTERM)
-			second.ends(patience)
+			second.awaitExit(waitTimeout)
 			again(1)
 			// TERM may have stopped the second host's last run after its output. The next host rightly repeats that run.
 			done, own := c.lines("done"), taken(2)
@@ -113,7 +113,7 @@ func TestCronBringsTimeZones(t *testing.T) {
 func TestHistoryOfAJobIsSmall(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
-	c := crontabsAt(t, natstest.Start(t).URL())
+	c := cronHostsAt(t, natstest.Start(t).URL())
 	for _, host := range []string{"a", "b", "b", "a", "b", "a"} {
 		period := map[string]string{"a": "1ns", "b": "1h"}[host]
 		if _, code := c.output("lead", "-i", host, "nightly", "--once", period, "--", "true"); code != 0 {
@@ -128,7 +128,7 @@ func TestHistoryOfAJobIsSmall(t *testing.T) {
 		for _, r := range records[max(first, 0):] {
 			got[r.Key]++
 		}
-		return unless(got["c.p.a"] >= want["c.p.a"], "the history has %v", got)
+		return errorUnless(got["c.p.a"] >= want["c.p.a"], "the history has %v", got)
 	})
 	if !maps.Equal(got, want) {
 		t.Errorf("the history has %v, want %v", got, want)

@@ -39,68 +39,68 @@ fails) echo "$FABRIC_PID" >"failed-$DAY"; exit 4 ;;
 esac
 echo "$FABRIC_PID" >>"done-$DAY"`
 
-// A crontabs is three hosts with one line in their crontabs. A day passes by moving all times of the job's record back.
-type crontabs struct {
-	t        *testing.T
-	server   *process
-	url, dir string
-	store    string // of the server
-	page     string // the URL of fabric-node web
-	clock    *election.Election
-	bucket   *kv.Bucket
-	period   string // of --once
-	day      int
-	took     time.Duration  // the last run, as status says
-	releases map[string]int // of the script, by host
-	history  []string       // what it must say so far, as patterns
-	success  int            // the last day on which the job was done
+// A cronHosts is three hosts with one line in their crontabs. A day passes by moving all times of the job's record back.
+type cronHosts struct {
+	t            *testing.T
+	server       *process
+	url, dir     string
+	store        string // of the server
+	dashboardURL string // the URL of fabric-node web
+	clock        *election.Election
+	bucket       *kv.Bucket
+	period       string // of --once
+	day          int
+	took         time.Duration  // the last run, as status says
+	releases     map[string]int // of the script, by host
+	history      []string       // what it must say so far, as patterns
+	success      int            // the last day on which the job was done
 }
 
 var crontabHosts = []string{"host-a", "host-b", "host-c"}
 
-// crontabsAt returns hosts that have the server at url.
-func crontabsAt(t *testing.T, url string) *crontabs {
-	c := &crontabs{t: t, url: url, dir: t.TempDir(), releases: map[string]int{}, period: "12h"}
+// cronHostsAt returns hosts that have the server at url.
+func cronHostsAt(t *testing.T, url string) *cronHosts {
+	c := &cronHosts{t: t, url: url, dir: t.TempDir(), releases: map[string]int{}, period: "12h"}
 	node := join(t, url, "clock", func(c *fabric.Config) { c.Guest = true })
 	c.clock = natstest.Must(election.New(node, election.Config{Name: "nightly", Command: "clock"}))(t)
 	// The server begins to record a new fabric after up to 200 ms, and would miss a run that is over by then.
 	c.bucket = inside.Host(node).Session.Bucket()
 	until(t, func() error {
 		records, err := c.bucket.After(t.Context(), 1, time.Time{})
-		return unless(len(records) > 0, "nothing is recorded: %v", err)
+		return errorUnless(len(records) > 0, "nothing is recorded: %v", err)
 	})
 	return c
 }
 
-// newCrontabs returns hosts with a server that can be stopped, and a page.
-func newCrontabs(t *testing.T) *crontabs {
+// newCronHosts returns hosts with a server that can be stopped, and a page.
+func newCronHosts(t *testing.T) *cronHosts {
 	store := t.TempDir()
 	server, url := serve(t, fabricNode(t), fmt.Sprint("127.0.0.1:", must(natstest.FreePort())), store)
-	c := crontabsAt(t, url)
+	c := cronHostsAt(t, url)
 	c.server, c.store = server, store
 	port := natstest.Must(natstest.FreePort())(t)
-	c.page = fmt.Sprint("http://127.0.0.1:", port)
+	c.dashboardURL = fmt.Sprint("http://127.0.0.1:", port)
 	launch(t, c.url, "web", "--http", fmt.Sprint(port))
 	return c
 }
 
 // command returns a command of program as cron would start it in a night.
-func (c *crontabs) command(program, night string, args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(natstest.Within(c.t, patience), program, args...)
+func (c *cronHosts) command(program, night string, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(natstest.Within(c.t, waitTimeout), program, args...)
 	cmd.Dir, cmd.Env = c.dir, []string{"PATH=/usr/bin:/bin", "HOME=" + c.dir, "FABRIC_SERVER=" + c.url, "FABRIC_CLUSTER=t", "FABRIC_TTL=4s",
 		"NIGHT=" + night, fmt.Sprint("DAY=", c.day)}
 	return cmd
 }
 
 // output returns what fabric-node prints, and its exit code.
-func (c *crontabs) output(args ...string) (string, int) {
+func (c *cronHosts) output(args ...string) (string, int) {
 	cmd := c.command(fabricNode(c.t), "", args...)
 	out, _ := cmd.Output()
 	return string(out), cmd.ProcessState.ExitCode()
 }
 
-func (c *crontabs) get(path string) string {
-	r, err := http.Get(c.page + path)
+func (c *cronHosts) get(path string) string {
+	r, err := http.Get(c.dashboardURL + path)
 	if err != nil {
 		return err.Error()
 	}
@@ -110,16 +110,16 @@ func (c *crontabs) get(path string) string {
 }
 
 // lines returns the hosts that the script has written into the file of this day.
-func (c *crontabs) lines(file string) []string {
+func (c *cronHosts) lines(file string) []string {
 	text, _ := os.ReadFile(filepath.Join(c.dir, fmt.Sprint(file, "-", c.day)))
 	return strings.Fields(string(text))
 }
 
 var timestamp = regexp.MustCompile(`\d{4}-\d\d-\d\dT[\d:.]+Z`)
 
-// pass lets time pass for the job.
-func (c *crontabs) pass(d time.Duration) {
-	ctx := natstest.Within(c.t, patience)
+// advanceTime lets time pass for the job.
+func (c *cronHosts) advanceTime(d time.Duration) {
+	ctx := natstest.Within(c.t, waitTimeout)
 	err := c.clock.Lead(ctx, func(ctx context.Context, term *election.Term) error {
 		record, err := term.Get(ctx, lease.Runs)
 		if err != nil || record == nil {
@@ -133,8 +133,8 @@ func (c *crontabs) pass(d time.Duration) {
 	natstest.Check(c.t, err)
 }
 
-// call has all hosts call at once, and returns their exit codes in order. It fails if cron would send a mail.
-func (c *crontabs) call(night string) (codes []int) {
+// runOnAllHosts has all hosts call at once, and returns their exit codes in order. It fails if cron would send a mail.
+func (c *cronHosts) runOnAllHosts(night string) (codes []int) {
 	if night == "outage" {
 		c.server.signal(syscall.SIGTERM)
 		c.server.wait()
@@ -159,10 +159,10 @@ func (c *crontabs) call(night string) (codes []int) {
 	return codes
 }
 
-// night lets a day pass, has the hosts call, and compares what everybody says with what was done.
-func (c *crontabs) night(night string) {
+// simulateDay lets a day pass, has the hosts call, and compares what everybody says with what was done.
+func (c *cronHosts) simulateDay(night string) {
 	c.day++
-	c.pass(24 * time.Hour)
+	c.advanceTime(24 * time.Hour)
 	want, codes, problem := status.Succeeded, []int{0, 0, 0}, ""
 	switch night {
 	case "deploy":
@@ -176,12 +176,12 @@ func (c *crontabs) night(night string) {
 	case "fails":
 		want, codes = status.JobFailed, []int{0, 0, 4}
 	case "no host":
-		c.pass(2 * time.Hour)
-		c.compare(want, "nightly is overdue")
-		c.pass(-2 * time.Hour)
+		c.advanceTime(2 * time.Hour)
+		c.awaitReports(want, "nightly is overdue")
+		c.advanceTime(-2 * time.Hour)
 		return
 	}
-	if got := c.call(night); !slices.Equal(got, codes) {
+	if got := c.runOnAllHosts(night); !slices.Equal(got, codes) {
 		c.t.Fatalf("day %d, %s: the exit codes are %v, want %v", c.day, night, got, codes)
 	}
 	done := c.lines("done")
@@ -194,30 +194,30 @@ func (c *crontabs) night(night string) {
 		problem = "nightly failed on " + c.lines("failed")[0]
 		c.history = append(c.history, problem+" with exit code 4")
 	}
-	if c.compare(want, problem); night == "stopped" && c.took < 200*time.Millisecond {
+	if c.awaitReports(want, problem); night == "stopped" && c.took < 200*time.Millisecond {
 		c.t.Errorf("day %d: a job that sleeps for 0.2 s took %v", c.day, c.took)
 	}
 	if night == "poison" { // the next call, or a person, finds that the last host has died
 		c.history = append(c.history, "crashed")
-		c.mend()
+		c.runManually()
 	}
 }
 
-// mend is the person who does the job by hand.
-func (c *crontabs) mend() {
+// runManually is the person who does the job by hand.
+func (c *cronHosts) runManually() {
 	if _, code := c.output("cron", "nightly", "--run", "-i", "person"); code != 0 || !slices.Equal(c.lines("done"), []string{"person"}) {
 		c.t.Fatalf("day %d: --run ends with %d, and the job was done by %v", c.day, code, c.lines("done"))
 	}
 	c.success, c.history = c.day, append(c.history, "nightly succeeded on person in")
-	c.compare(status.Succeeded, "")
+	c.awaitReports(status.Succeeded, "")
 }
 
-// compare waits until status, the page, the metrics, doctor and the history all say what is wanted.
-func (c *crontabs) compare(want status.Result, problem string) {
+// awaitReports waits until status, the page, the metrics, doctor and the history all say what is wanted.
+func (c *cronHosts) awaitReports(want status.Result, problem string) {
 	for _, differs := range []func() string{
-		func() string { out, _ := c.output("status", "-o", "json"); return c.inStatus(out, want, problem) },
-		func() string { return c.inStatus(c.get("/status.json"), want, problem) },
-		func() string { return c.inMetrics(want, problem) },
+		func() string { out, _ := c.output("status", "-o", "json"); return c.checkStatus(out, want, problem) },
+		func() string { return c.checkStatus(c.get("/status.json"), want, problem) },
+		func() string { return c.checkMetrics(want, problem) },
 		func() string {
 			out, code := c.output("doctor")
 			if strings.Contains(out, "nightly") != (problem != "") || !strings.Contains(out, problem) || problem != "" && code == 0 {
@@ -225,16 +225,16 @@ func (c *crontabs) compare(want status.Result, problem string) {
 			}
 			return ""
 		},
-		c.inHistory,
+		c.checkHistory,
 	} {
 		until(c.t, func() error {
 			got := differs()
-			return unless(got == "", "day %d: want %s and the problem %q, but %s", c.day, want, problem, got)
+			return errorUnless(got == "", "day %d: want %s and the problem %q, but %s", c.day, want, problem, got)
 		})
 	}
 }
 
-func (c *crontabs) inStatus(text string, want status.Result, problem string) string {
+func (c *cronHosts) checkStatus(text string, want status.Result, problem string) string {
 	var f status.Fabric
 	if err := json.Unmarshal([]byte(text), &f); err != nil || len(f.Jobs) != 1 {
 		return text
@@ -252,11 +252,11 @@ func (c *crontabs) inStatus(text string, want status.Result, problem string) str
 	return ""
 }
 
-func (c *crontabs) daysSince(at time.Time) int {
+func (c *cronHosts) daysSince(at time.Time) int {
 	return int(time.Since(at).Round(24*time.Hour) / (24 * time.Hour))
 }
 
-func (c *crontabs) inMetrics(want status.Result, problem string) string {
+func (c *cronHosts) checkMetrics(want status.Result, problem string) string {
 	text, values := c.get("/metrics"), map[string]float64{}
 	for _, m := range regexp.MustCompile(`(?m)^\w+?_job_(\w+)\{.*job_name="nightly".*\} (\S+)$`).FindAllStringSubmatch(text, -1) {
 		var v float64
@@ -271,8 +271,8 @@ func (c *crontabs) inMetrics(want status.Result, problem string) string {
 	return ""
 }
 
-// inHistory wants one line for each run, and no other.
-func (c *crontabs) inHistory() string {
+// checkHistory wants one line for each run, and no other.
+func (c *cronHosts) checkHistory() string {
 	text, _ := c.output("history", "--since", "1d", "-o", "ndjson")
 	var lines []string
 	for line := range strings.Lines(text) {
@@ -291,16 +291,16 @@ func (c *crontabs) inHistory() string {
 func TestJobsOfSomeDays(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
-	c := newCrontabs(t)
+	c := newCronHosts(t)
 	for _, night := range []string{"", "death", "deploy", "deploy", "deploy", "no host", "stopped", "fails"} { // the hosts share one cache, so all need one release in the end
-		c.night(night)
+		c.simulateDay(night)
 	}
-	c.mend()
+	c.runManually()
 }
 
 func TestJobsOfAMonth(t *testing.T) {
 	natstest.Campaign(t)
-	c := newCrontabs(t)
+	c := newCronHosts(t)
 	c.period = "1d"
 	for _, night := range []string{
 		"", "", "death", "", "deploy", "deploy", "deploy",
@@ -308,25 +308,25 @@ func TestJobsOfAMonth(t *testing.T) {
 		"fails", "fails", "fails", "fails", "fails", "fails", "fails",
 		"", "deploy", "death", "deploy", "outage", "deploy", "stopped", "fails",
 	} {
-		c.night(night)
+		c.simulateDay(night)
 	}
-	c.mend()
-	c.night("")
-	c.night("")
+	c.runManually()
+	c.simulateDay("")
+	c.simulateDay("")
 }
 
 // A script of five steps is killed in each, more often than a job has attempts. From the third on it is a new build.
 func TestScriptGoesOn(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
-	c := &crontabs{t: t, url: natstest.Start(t).URL(), dir: t.TempDir()}
+	c := &cronHosts{t: t, url: natstest.Start(t).URL(), dir: t.TempDir()}
 	reader := inside.Host(join(t, c.url, "reader")).Session
 	const script = `step=$(($(cat "$FABRIC_NOTE") + 1)); echo "$step" >>steps-0; echo "$FABRIC_JOB" >>jobs-0
 		[ $step = 6 ] && exit; printf $step >"$FABRIC_NOTE"; exec sleep 60`
 	for step := 1; step <= 6; step++ {
 		cmd := c.command(fabricNode(t), "", "lead", "-i", "host", "nightly", "--once", "12h", "--", "sh", "-c", script, fmt.Sprint("build-", step/3))
 		p := spawn(t, "lead", cmd, func([]byte) {})
-		for ctx := natstest.Within(t, patience); !p.over(); time.Sleep(20 * time.Millisecond) {
+		for ctx := natstest.Within(t, waitTimeout); !p.hasExited(); time.Sleep(20 * time.Millisecond) {
 			stored := natstest.Must(reader.Entry(ctx, lease.KeyEntry("nightly", "fabric_steps")))(t)
 			if bytes.Contains(stored, []byte(base64.StdEncoding.EncodeToString(fmt.Append(nil, step)))) {
 				p.kill()
@@ -349,7 +349,7 @@ func TestJobsWithEarlierReleases(t *testing.T) {
 
 func shareJobs(t *testing.T, old, now string) {
 	t.Parallel()
-	c := &crontabs{t: t, url: natstest.Start(t).URL(), dir: t.TempDir()}
+	c := &cronHosts{t: t, url: natstest.Start(t).URL(), dir: t.TempDir()}
 	launchBuild(t, old, c.url, "run", "-o", "ndjson").await("its join", func(e event) bool { return e.Type == "joined" })
 	for name, programs := range map[string][]string{"first": {old, now, old}, "second": {now, old, now}} {
 		c.day++

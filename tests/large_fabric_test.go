@@ -34,18 +34,18 @@ var (
 // membersPerProcess is how many members of TestLargeFabric one process has.
 const membersPerProcess = 2000
 
-// squad is how many members of a process join at once.
-const squad = 200
+// largeJoinBatchSize is how many members of a process join at once.
+const largeJoinBatchSize = 200
 
-// cohortEnv has the test binary be a process of TestLargeFabric: its URL, its first member, how many it has, their
+// memberHostEnv has the test binary be a process of TestLargeFabric: its URL, its first member, how many it has, their
 // lease, and where to write a profile of the heap, or "-".
-const cohortEnv = "NATSFABRIC_COHORT"
+const memberHostEnv = "NATSFABRIC_MEMBER_HOST"
 
-func init() { asChild(cohortEnv, beCohort) }
+func init() { asChild(memberHostEnv, runMemberHost) }
 
-// beCohort has the members join. Then it does what it is told on standard input, until that ends: "here PID"
+// runMemberHost has the members join. Then it does what it is told on standard input, until that ends: "here PID"
 // and "gone PID" wait until all members see the PID, or do not; "memory" says what one member takes.
-func beCohort(text string) error {
+func runMemberHost(text string) error {
 	var url, profile string
 	var first, size int
 	var lease time.Duration
@@ -55,10 +55,10 @@ func beCohort(text string) error {
 	ctx := context.Background()
 	var lapses atomic.Int64
 	nodes := make([]*fabric.Node, size)
-	for i := 0; i < size; i += squad {
-		err := each(min(squad, size-i), func(k int) (err error) {
-			if nodes[i+k], err = fabric.Join(ctx, config(url, number(first+i+k), leased(lease))); err == nil {
-				go countLapses(ctx, nodes[i+k], &lapses)
+	for i := 0; i < size; i += largeJoinBatchSize {
+		err := runConcurrently(min(largeJoinBatchSize, size-i), func(k int) (err error) {
+			if nodes[i+k], err = fabric.Join(ctx, config(url, numberedPID(first+i+k), withLease(lease))); err == nil {
+				go countExpiredLeases(ctx, nodes[i+k], &lapses)
 			}
 			return err
 		})
@@ -94,22 +94,22 @@ func beCohort(text string) error {
 	return nil
 }
 
-// A century is one process with members, as the test sees it.
-type century struct {
-	*spawned
+// A memberHost is one process with members, as the test sees it.
+type memberHost struct {
+	*childProcess
 	lines []string // that said has not returned yet
 }
 
-func startCohort(t *testing.T, url string, first, size int, profile string) *century {
+func startMemberHost(t *testing.T, url string, first, size int, profile string) *memberHost {
 	t.Helper()
-	c := &century{}
-	cmd := child(os.Args[0], cohortEnv, fmt.Sprintf("%s %d %d %d %s", url, first, size, *largeLease, profile))
-	c.spawned = spawn(t, fmt.Sprint("members from ", first), cmd, func(line []byte) { c.lines = append(c.lines, string(line)) })
+	c := &memberHost{}
+	cmd := childCommand(os.Args[0], memberHostEnv, fmt.Sprintf("%s %d %d %d %s", url, first, size, *largeLease, profile))
+	c.childProcess = spawn(t, fmt.Sprint("members from ", first), cmd, func(line []byte) { c.lines = append(c.lines, string(line)) })
 	return c
 }
 
-// said returns the next line of the process.
-func (c *century) said() (line string) {
+// nextLine returns the next line of the process.
+func (c *memberHost) nextLine() (line string) {
 	c.t.Helper()
 	c.until("its next line", func() bool {
 		if len(c.lines) > 0 {
@@ -129,19 +129,19 @@ func TestLargeFabric(t *testing.T) {
 	s := natstest.StartSetup(t, 1, natstest.Setup{})
 	began := time.Now()
 	deadline := began.Add(7 * time.Minute)
-	observer := join(t, s.URL(), "observer.host", leased(*largeLease)) // a name with a dot begins a fabric of level 2
-	var cohorts []*century
+	observer := join(t, s.URL(), "observer.host", withLease(*largeLease)) // a name with a dot begins a fabric of level 2
+	var cohorts []*memberHost
 	for first := 0; first < *largeFabricSize; first += membersPerProcess {
 		profile := "-"
 		if first == 0 && *largeProfile != "" {
 			profile = *largeProfile
 		}
-		cohorts = append(cohorts, startCohort(t, s.URL(), first, min(membersPerProcess, *largeFabricSize-first), profile))
+		cohorts = append(cohorts, startMemberHost(t, s.URL(), first, min(membersPerProcess, *largeFabricSize-first), profile))
 	}
 	spent := func() (all, server time.Duration, memory int) {
-		server, memory = usage(t, s.PID(0))
+		server, memory = processUsage(t, s.PID(0))
 		for _, c := range cohorts {
-			own, _ := usage(t, c.cmd.Process.Pid)
+			own, _ := processUsage(t, c.cmd.Process.Pid)
 			all += own
 		}
 		return all, server, memory
@@ -158,11 +158,11 @@ func TestLargeFabric(t *testing.T) {
 		}
 	}
 	for _, c := range cohorts {
-		if got := c.said(); got != "joined" {
+		if got := c.nextLine(); got != "joined" {
 			t.Fatal(got)
 		}
 	}
-	t.Logf("all have joined after %v; the record of the view has %d bytes", time.Since(began).Round(time.Second/10), recordOfView(t, s.URL()))
+	t.Logf("all have joined after %v; the record of the view has %d bytes", time.Since(began).Round(time.Second/10), viewRecordSize(t, s.URL()))
 	round := *largeLease * 3 / 8
 	pause.For(t.Context(), round)
 	members, server, _ := spent()
@@ -175,7 +175,7 @@ func TestLargeFabric(t *testing.T) {
 			fmt.Fprintln(c.stdin, text)
 		}
 		for _, c := range cohorts {
-			n := natstest.Must(strconv.ParseInt(c.said(), 10, 64))(t)
+			n := natstest.Must(strconv.ParseInt(c.nextLine(), 10, 64))(t)
 			if at := time.Unix(0, n); at.After(last) {
 				last = at
 			}
@@ -196,17 +196,17 @@ func TestLargeFabric(t *testing.T) {
 	}
 	var one *fabric.Node
 	for range 3 {
-		cost("joins", "here one", func() { one = join(t, s.URL(), "one", leased(*largeLease)) })
+		cost("joins", "here one", func() { one = join(t, s.URL(), "one", withLease(*largeLease)) })
 		cost("leaves", "gone one", func() { leave(t, one) })
 	}
 	for _, c := range cohorts {
 		fmt.Fprintln(c.stdin, "memory")
-		t.Log(c.said())
+		t.Log(c.nextLine())
 	}
 }
 
-// recordOfView returns the size of the record that has the members.
-func recordOfView(t *testing.T, url string) int {
+// viewRecordSize returns the size of the record that has the members.
+func viewRecordSize(t *testing.T, url string) int {
 	t.Helper()
 	nc := natstest.Dial(t, url)
 	e := natstest.Must(kv.New(nc, kv.Config{Name: "fab_t_production", Logger: slog.New(slog.DiscardHandler)}).Get(t.Context(), "v.members"))(t)

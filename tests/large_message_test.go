@@ -40,45 +40,45 @@ func TestLargeLoad(t *testing.T) {
 	}
 	s := natstest.Start(t)
 	began := time.Now()
-	receiver := enact(t, part{Role: "large-receiver", PID: "receiver", URL: s.URL(), Count: count})
-	sender := enact(t, part{Role: "large-sender", PID: "sender", URL: s.URL(), Count: count})
-	sender.endsWell(longestPart)
-	receiver.end(longestPart)
-	for _, a := range []*actor{sender, receiver} {
+	receiver := startRole(t, roleConfig{Role: "large-receiver", PID: "receiver", URL: s.URL(), Count: count})
+	sender := startRole(t, roleConfig{Role: "large-sender", PID: "sender", URL: s.URL(), Count: count})
+	sender.awaitSuccess(roleTimeout)
+	receiver.stopCleanly(roleTimeout)
+	for _, a := range []*roleProcess{sender, receiver} {
 		peak := a.value("peak-MiB")
-		t.Logf("%s: %d MiB at most", a.part.PID, peak)
+		t.Logf("%s: %d MiB at most", a.cfg.PID, peak)
 		if peak == 0 || peak > largeMemory {
-			t.Errorf("%s took %d MiB, want at most %d", a.part.PID, peak, largeMemory)
+			t.Errorf("%s took %d MiB, want at most %d", a.cfg.PID, peak, largeMemory)
 		}
 	}
 	t.Logf("%d messages of %d bytes in %v", count, largeSize, time.Since(began))
 }
 
-// content is what message i is.
-func content(data []byte, i int) {
+// fillLargeMessage is what message i is.
+func fillLargeMessage(data []byte, i int) {
 	var seed [32]byte
 	binary.BigEndian.PutUint64(seed[:], uint64(i))
 	_, _ = rand.NewChaCha8(seed).Read(data)
 }
 
-func sendLarge(ctx context.Context, n *fabric.Node, p part, _ <-chan struct{}) error {
-	if _, err := viewOf(ctx, n, members(2)); err != nil { // the receiver may still be joining
+func sendLarge(ctx context.Context, n *fabric.Node, p roleConfig, _ <-chan struct{}) error {
+	if _, err := waitForView(ctx, n, hasMembers(2)); err != nil { // the receiver may still be joining
 		return err
 	}
 	data := make([]byte, largeSize)
 	for i := range p.Count {
-		content(data, i)
+		fillLargeMessage(data, i)
 		if err := n.SendMsg(ctx, &fabric.Message{To: "receiver", Mode: fabric.Reliable, Data: data}); err != nil {
 			return err
 		}
 	}
-	defer sayPeak()
+	defer reportPeakMemory()
 	return n.Flush(ctx)
 }
 
-// sayPeak reports the largest amount of memory that this process has used. The figure that the system gives
+// reportPeakMemory reports the largest amount of memory that this process has used. The figure that the system gives
 // the parent is of no use: on Linux it includes the parent's own memory before the exec.
-func sayPeak() {
+func reportPeakMemory() {
 	var usage syscall.Rusage
 	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &usage)
 	peak := int(usage.Maxrss) >> 20 // in bytes, but on Linux
@@ -92,21 +92,21 @@ func sayPeak() {
 			}
 		}
 	}
-	say("peak-MiB", peak)
+	reportValue("peak-MiB", peak)
 }
 
-func receiveLarge(ctx context.Context, n *fabric.Node, p part, stop <-chan struct{}) error {
+func receiveLarge(ctx context.Context, n *fabric.Node, p roleConfig, stop <-chan struct{}) error {
 	want := make([]byte, largeSize)
 	for i := range p.Count {
 		m, err := n.Receive(ctx)
 		if err != nil {
 			return err
 		}
-		if content(want, i); !bytes.Equal(m.Data, want) {
+		if fillLargeMessage(want, i); !bytes.Equal(m.Data, want) {
 			return fmt.Errorf("message %d is not what was sent: %d bytes", i, len(m.Data))
 		}
 	}
-	sayPeak()
+	reportPeakMemory()
 	<-stop // until the sender knows that they have arrived
 	return nil
 }
@@ -116,33 +116,33 @@ const (
 	largeWindow = 4  // plain messages that are under way
 )
 
-// A largeTrack is a server, a receiver of large messages in another process, and two senders in this one: a
+// A largeMessageBench is a server, a receiver of large messages in another process, and two senders in this one: a
 // node and a plain connection.
-type largeTrack struct {
+type largeMessageBench struct {
 	b        *testing.B
 	ctx      context.Context
-	receiver *actor
+	receiver *roleProcess
 	nc       *nats.Conn
 	done     *nats.Subscription // gets the receipts
 	node     *fabric.Node
 	data     []byte
 }
 
-func newLargeTrack(b *testing.B) *largeTrack {
+func newLargeMessageBench(b *testing.B) *largeMessageBench {
 	// Four messages of 10 MB may exceed the default max_pending: the server then ends the connection.
 	s := natstest.StartSetup(b, 1, natstest.Setup{Config: "max_payload: 16MB, max_pending: 256MB"})
-	r := &largeTrack{b: b, ctx: natstest.Within(b, 10*patience), nc: s.Connect(), data: make([]byte, largeSize)}
-	r.receiver = enact(b, part{Role: "large-counter", PID: "receiver", URL: s.URL(), Count: largeCount, Size: largeSize})
+	r := &largeMessageBench{b: b, ctx: natstest.Within(b, 10*waitTimeout), nc: s.Connect(), data: make([]byte, largeSize)}
+	r.receiver = startRole(b, roleConfig{Role: "large-counter", PID: "receiver", URL: s.URL(), Count: largeCount, Size: largeSize})
 	r.receiver.await("ready", atLeast(1))
 	r.done = natstest.Must(r.nc.SubscribeSync("raw.done"))(b)
 	r.node = join(b, s.URL(), "sender")
-	content(r.data, 1)
+	fillLargeMessage(r.data, 1)
 	return r
 }
 
-// turn calls send for each message, and returns how long it took until all receipts had come. There is one
+// timeRound calls send for each message, and returns how long it took until all receipts had come. There is one
 // for all messages, or one for each.
-func (r *largeTrack) turn(receipts int, send func() error) float64 {
+func (r *largeMessageBench) timeRound(receipts int, send func() error) float64 {
 	await := func() {
 		natstest.Must(r.done.NextMsgWithContext(r.ctx))(r.b)
 		receipts--
@@ -160,14 +160,14 @@ func (r *largeTrack) turn(receipts int, send func() error) float64 {
 	return time.Since(began).Seconds()
 }
 
-func (r *largeTrack) reliable() float64 {
-	return r.turn(1, func() error {
+func (r *largeMessageBench) reliable() float64 {
+	return r.timeRound(1, func() error {
 		return r.node.SendMsg(r.ctx, &fabric.Message{To: "receiver", Mode: fabric.Reliable, Data: r.data})
 	})
 }
 
-func (r *largeTrack) plainParts() float64 {
-	return r.turn(1, func() error {
+func (r *largeMessageBench) plainParts() float64 {
+	return r.timeRound(1, func() error {
 		for part := range slices.Chunk(r.data, 256<<10) {
 			if err := r.nc.Publish("raw.large.parts", part); err != nil {
 				return err
@@ -177,8 +177,8 @@ func (r *largeTrack) plainParts() float64 {
 	})
 }
 
-func (r *largeTrack) plainWhole() float64 {
-	return r.turn(largeCount, func() error { return r.nc.Publish("raw.large.whole", r.data) })
+func (r *largeMessageBench) plainWhole() float64 {
+	return r.timeRound(largeCount, func() error { return r.nc.Publish("raw.large.whole", r.data) })
 }
 
 // BenchmarkLargeProcesses sends 10 MB in mode Reliable with the sender, the server and the receiver in
@@ -189,18 +189,18 @@ func (r *largeTrack) plainWhole() float64 {
 func BenchmarkLargeProcesses(b *testing.B) {
 	for _, bb := range []struct {
 		name  string
-		plain func(*largeTrack) float64
+		plain func(*largeMessageBench) float64
 		apart bool
 	}{
-		{"parts", (*largeTrack).plainParts, false},
-		{"whole", (*largeTrack).plainWhole, false},
-		{"whole-apart", (*largeTrack).plainWhole, true},
+		{"parts", (*largeMessageBench).plainParts, false},
+		{"whole", (*largeMessageBench).plainWhole, false},
+		{"whole-apart", (*largeMessageBench).plainWhole, true},
 	} {
 		b.Run(bb.name, func(b *testing.B) {
-			ours := newLargeTrack(b)
+			ours := newLargeMessageBench(b)
 			theirs := ours
 			if bb.apart {
-				theirs = newLargeTrack(b)
+				theirs = newLargeMessageBench(b)
 			}
 			bb.plain(theirs)
 			ours.reliable()
@@ -213,9 +213,9 @@ func BenchmarkLargeProcesses(b *testing.B) {
 			slices.Sort(shares)
 			b.ReportMetric(shares[len(shares)/2], "x-raw")
 			b.ReportMetric(float64(largeCount*b.N)*largeSize/1e6/took, "MB/s")
-			ours.receiver.end(longestPart)
+			ours.receiver.stopCleanly(roleTimeout)
 			if bb.apart {
-				theirs.receiver.end(longestPart)
+				theirs.receiver.stopCleanly(roleTimeout)
 			}
 		})
 	}
@@ -223,7 +223,7 @@ func BenchmarkLargeProcesses(b *testing.B) {
 
 // countLarge reads the data of messages. It publishes on raw.done after each message on raw.large.whole,
 // after p.Count messages to the node, and after as many bytes on raw.large.parts.
-func countLarge(ctx context.Context, n *fabric.Node, p part, stop <-chan struct{}) error {
+func countLarge(ctx context.Context, n *fabric.Node, p roleConfig, stop <-chan struct{}) error {
 	nc := must(nats.Connect(p.URL))
 	defer nc.Close()
 	got := 0
@@ -237,7 +237,7 @@ func countLarge(ctx context.Context, n *fabric.Node, p part, stop <-chan struct{
 	if err := errors.Join(sub.SetPendingLimits(-1, -1), nc.Flush()); err != nil {
 		return err
 	}
-	say("ready", 1)
+	reportValue("ready", 1)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() { <-stop; cancel() }()

@@ -20,11 +20,11 @@ import (
 // append to a file in the directory that it names.
 const leadEnv = "NATSFABRIC_LEAD_CHILD"
 
-func init() { asChild(leadEnv, beLeadChild) }
+func init() { asChild(leadEnv, runLeadChild) }
 
-// A leadLine is one line that a command wrote while its supervisor led, or would have if
+// A leaderWrite is one line that a command wrote while its supervisor led, or would have if
 // the fence had let it.
-type leadLine struct {
+type leaderWrite struct {
 	token      uint64
 	at         int64 // on the clock that all processes share
 	supervisor int   // its process
@@ -32,21 +32,21 @@ type leadLine struct {
 	admitted   bool
 }
 
-// beLeadChild acts as often as it can until it is killed. Each act asks the fence,
+// runLeadChild acts as often as it can until it is killed. Each act asks the fence,
 // which is a file as a row of a database is: the highest token, read and written
 // under a lock together with the act itself.
-func beLeadChild(dir string) error {
+func runLeadChild(dir string) error {
 	token := must(strconv.ParseUint(os.Getenv("FABRIC_LEADER_TOKEN"), 10, 64))
 	fence := must(os.OpenFile(filepath.Join(dir, "fence"), os.O_CREATE|os.O_RDWR, 0o600))
 	acts := must(os.OpenFile(filepath.Join(dir, "acts"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600))
 	for tick := time.NewTicker(5 * time.Millisecond); ; <-tick.C {
-		if err := leadAct(fence, acts, token); err != nil {
+		if err := writeFenced(fence, acts, token); err != nil {
 			return err
 		}
 	}
 }
 
-func leadAct(fence, acts *os.File, token uint64) error {
+func writeFenced(fence, acts *os.File, token uint64) error {
 	began := sharedClock() // before the check: of this moment the leadership was claimed
 	if err := syscall.Flock(int(fence.Fd()), syscall.LOCK_EX); err != nil {
 		return err
@@ -65,14 +65,14 @@ func leadAct(fence, acts *os.File, token uint64) error {
 	return err
 }
 
-// readActs reads what was written so far, whole lines only.
-func readActs(t *testing.T, dir string) (acts []leadLine) {
+// readLeaderWrites reads what was written so far, whole lines only.
+func readLeaderWrites(t *testing.T, dir string) (acts []leaderWrite) {
 	text, err := os.ReadFile(filepath.Join(dir, "acts"))
 	if !os.IsNotExist(err) {
 		natstest.Check(t, err)
 	}
 	for line := range bytes.Lines(text) {
-		var a leadLine
+		var a leaderWrite
 		if !bytes.HasSuffix(line, []byte("\n")) {
 			break
 		}
@@ -84,11 +84,11 @@ func readActs(t *testing.T, dir string) (acts []leadLine) {
 	return acts
 }
 
-// checkActs returns how many leaders there were and how many acts the fence refused, and
+// checkLeaderWrites returns how many leaders there were and how many acts the fence refused, and
 // what is wrong: an act that was admitted after one with a higher token, or, unless the
 // gap between check and effect was made on purpose, two leaders that act in turn.
-func checkActs(acts []leadLine, gap bool) (leaders, refused int, wrong []string) {
-	type interval struct{ first, last leadLine }
+func checkLeaderWrites(acts []leaderWrite, gap bool) (leaders, refused int, wrong []string) {
+	type interval struct{ first, last leaderWrite }
 	spans := map[uint64]*interval{}
 	var order []uint64
 	highest := uint64(0)
@@ -130,25 +130,25 @@ func checkActs(acts []leadLine, gap bool) (leaders, refused int, wrong []string)
 }
 
 func TestCheckActsFindsWhatIsPlanted(t *testing.T) {
-	good := []leadLine{{1, 10, 100, 200, true}, {1, 20, 100, 200, true}, {5, 30, 101, 201, true}, {5, 40, 101, 201, true}}
-	if leaders, refused, wrong := checkActs(good, false); leaders != 2 || refused != 0 || wrong != nil {
+	good := []leaderWrite{{1, 10, 100, 200, true}, {1, 20, 100, 200, true}, {5, 30, 101, 201, true}, {5, 40, 101, 201, true}}
+	if leaders, refused, wrong := checkLeaderWrites(good, false); leaders != 2 || refused != 0 || wrong != nil {
 		t.Errorf("a good run: %d leaders, %d refused, %v", leaders, refused, wrong)
 	}
-	late := append(slices.Clone(good), leadLine{1, 35, 100, 200, false})
-	if leaders, refused, wrong := checkActs(late, true); leaders != 2 || refused != 1 || wrong != nil {
+	late := append(slices.Clone(good), leaderWrite{1, 35, 100, 200, false})
+	if leaders, refused, wrong := checkLeaderWrites(late, true); leaders != 2 || refused != 1 || wrong != nil {
 		t.Errorf("an act in the gap that was refused: %d leaders, %d refused, %v", leaders, refused, wrong)
 	}
 	for name, c := range map[string]struct {
-		a   leadLine
+		a   leaderWrite
 		gap bool
 	}{
-		"refused, without a gap":     {leadLine{1, 20, 100, 200, false}, false},
-		"begun before the last act":  {leadLine{6, 39, 102, 202, true}, false},
-		"an old token is admitted":   {leadLine{1, 50, 100, 200, true}, true},
-		"two processes of one token": {leadLine{5, 50, 102, 202, true}, true},
-		"a token that falls":         {leadLine{3, 50, 102, 202, true}, true},
+		"refused, without a gap":     {leaderWrite{1, 20, 100, 200, false}, false},
+		"begun before the last act":  {leaderWrite{6, 39, 102, 202, true}, false},
+		"an old token is admitted":   {leaderWrite{1, 50, 100, 200, true}, true},
+		"two processes of one token": {leaderWrite{5, 50, 102, 202, true}, true},
+		"a token that falls":         {leaderWrite{3, 50, 102, 202, true}, true},
 	} {
-		if _, _, wrong := checkActs(append(slices.Clone(good), c.a), c.gap); wrong == nil {
+		if _, _, wrong := checkLeaderWrites(append(slices.Clone(good), c.a), c.gap); wrong == nil {
 			t.Errorf("%s: passed", name)
 		}
 	}

@@ -19,15 +19,15 @@ import (
 const (
 	steadyLease = 30 * time.Second // longer than JetStream takes no writes
 	quickLease  = 2 * time.Second
-	// clusterWrites bounds how long a cluster takes no writes.
-	clusterWrites = 30 * time.Second
-	// resumes bounds how long after that a suspended term is valid again. A free machine
+	// maxWriteOutage bounds how long a cluster takes no writes.
+	maxWriteOutage = 30 * time.Second
+	// maxResumeDelay bounds how long after that a suspended term is valid again. A free machine
 	// takes less than a second.
-	resumes = 10 * time.Second
+	maxResumeDelay = 10 * time.Second
 )
 
-// leadOn has a node lead the election named as it is, and a second campaign for it.
-func leadOn(t *testing.T, urls string, name string, lease time.Duration) (*election.Term, <-chan *election.Term) {
+// startLeaderAndCandidate has a node lead the election named as it is, and a second campaign for it.
+func startLeaderAndCandidate(t *testing.T, urls string, name string, lease time.Duration) (*election.Term, <-chan *election.Term) {
 	t.Helper()
 	stand := func(pid fabric.PID) *election.Election {
 		n := join(t, urls, pid, func(c *fabric.Config) { c.Lease, c.NATS = lease, []nats.Option{nats.DontRandomize()} })
@@ -50,7 +50,7 @@ func awaitStored(t *testing.T, c *natstest.Cluster) time.Time {
 	t.Helper()
 	nc := c.Connect()
 	defer nc.Close()
-	ctx := natstest.Within(t, clusterWrites)
+	ctx := natstest.Within(t, maxWriteOutage)
 	for {
 		try, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
 		m, err := nc.RequestWithContext(try, "$KV.fab_t_production.d.probe.x", nil)
@@ -59,7 +59,7 @@ func awaitStored(t *testing.T, c *natstest.Cluster) time.Time {
 			return time.Now()
 		}
 		if ctx.Err() != nil {
-			t.Fatalf("the bucket takes no writes for %v: %v", clusterWrites, err)
+			t.Fatalf("the bucket takes no writes for %v: %v", maxWriteOutage, err)
 		}
 		if errors.Is(err, nats.ErrNoResponders) {
 			<-try.Done()
@@ -67,10 +67,12 @@ func awaitStored(t *testing.T, c *natstest.Cluster) time.Time {
 	}
 }
 
-// valid waits until the term is valid, and returns when.
-func valid(t *testing.T, term *election.Term) time.Time {
+// awaitValid waits until the term is valid, and returns when.
+func awaitValid(t *testing.T, term *election.Term) time.Time {
 	t.Helper()
-	until(t, func() error { return unless(term.Valid(), "the term is not valid: %v", context.Cause(term.Context())) })
+	until(t, func() error {
+		return errorUnless(term.Valid(), "the term is not valid: %v", context.Cause(term.Context()))
+	})
 	return time.Now()
 }
 
@@ -80,8 +82,8 @@ func valid(t *testing.T, term *election.Term) time.Time {
 func TestElectionOnAFailingCluster(t *testing.T) {
 	natstest.Campaign(t)
 	c := natstest.StartProcesses(t, 3)
-	steady, steadyNext := leadOn(t, c.URL(), "steady", steadyLease)
-	quick, quickNext := leadOn(t, c.URL(), "quick", quickLease)
+	steady, steadyNext := startLeaderAndCandidate(t, c.URL(), "steady", steadyLease)
+	quick, quickNext := startLeaderAndCandidate(t, c.URL(), "quick", quickLease)
 
 	const frozen = 0 // everybody is connected to the first server
 	for c.LeaderOf(bucket) == frozen {
@@ -95,7 +97,7 @@ func TestElectionOnAFailingCluster(t *testing.T) {
 		t.Errorf("Confirm while the server is frozen: %v", err)
 	}
 	t.Logf("the server was frozen: the long lease was renewed over another after %v", time.Since(began).Round(time.Millisecond))
-	valid(t, quick)
+	awaitValid(t, quick)
 	c.Resume(frozen)
 	c.WaitReady()
 	awaitStored(t, c)
@@ -103,9 +105,9 @@ func TestElectionOnAFailingCluster(t *testing.T) {
 	// resumed waits until the bucket takes writes and the short lease is valid. It returns the first of these moments.
 	resumed := func(after string) time.Time {
 		stored := awaitStored(t, c)
-		took := valid(t, quick).Sub(stored)
-		if t.Logf("%s: the short lease is valid %v after the bucket takes writes", after, took.Round(time.Millisecond)); took > resumes {
-			t.Errorf("%s: a lease of %v is valid too late, want %v", after, quickLease, resumes)
+		took := awaitValid(t, quick).Sub(stored)
+		if t.Logf("%s: the short lease is valid %v after the bucket takes writes", after, took.Round(time.Millisecond)); took > maxResumeDelay {
+			t.Errorf("%s: a lease of %v is valid too late, want %v", after, quickLease, maxResumeDelay)
 		}
 		return stored
 	}
@@ -120,14 +122,14 @@ func TestElectionOnAFailingCluster(t *testing.T) {
 	}
 	c.Start(dead)
 	c.WaitReady()
-	valid(t, quick)
+	awaitValid(t, quick)
 
 	for _, i := range []int{0, 1} {
 		c.Kill(i)
 	}
 	lost := time.Now()
 	believed := lost // when it last was, seen from before the look
-	for now, ctx := lost, natstest.Within(t, patience); quick.Valid(); now = time.Now() {
+	for now, ctx := lost, natstest.Within(t, waitTimeout); quick.Valid(); now = time.Now() {
 		believed = now
 		if pause.For(ctx, 2*time.Millisecond) != nil {
 			t.Fatal("a lease is believed in without a majority")

@@ -24,8 +24,8 @@ const (
 	leadTTL       = 2 * time.Second
 )
 
-// leadFor is how long a nemesis is at work.
-func leadFor() time.Duration {
+// leadRunDuration is how long a nemesis is at work.
+func leadRunDuration() time.Duration {
 	if natstest.Night() {
 		return time.Minute
 	}
@@ -60,7 +60,7 @@ func newLeadRun(t *testing.T, handOvers float64) *leadRun {
 	addr := strings.TrimPrefix(natstest.Start(t).URL(), "nats://")
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
-	r := &leadRun{t: t, rand: rand.New(rand.NewPCG(seed, 0)), dir: t.TempDir(), want: max(3, int(handOvers*leadFor().Minutes()))}
+	r := &leadRun{t: t, rand: rand.New(rand.NewPCG(seed, 0)), dir: t.TempDir(), want: max(3, int(handOvers*leadRunDuration().Minutes()))}
 	for i := range leadProcesses {
 		p := &leadProcess{pid: fmt.Sprint("n", i), proxy: natstest.NewProxy(t, addr, seed+uint64(i))}
 		p.url = "nats://" + p.proxy.Addr()
@@ -68,7 +68,7 @@ func newLeadRun(t *testing.T, handOvers float64) *leadRun {
 		r.restart(p)
 	}
 	r.await(1)
-	r.end = time.Now().Add(leadFor())
+	r.end = time.Now().Add(leadRunDuration())
 	return r
 }
 
@@ -82,11 +82,11 @@ func (r *leadRun) restart(p *leadProcess) {
 		"--retry", "--", "env", leadEnv+"="+r.dir, must(os.Executable()))
 }
 
-// on reports whether the run goes on, after it has waited a while. It goes on for longer if a busy machine has let it see
+// waitAndContinue reports whether the run goes on, after it has waited a while. It goes on for longer if a busy machine has let it see
 // few leaders.
-func (r *leadRun) on(low, high time.Duration) bool {
+func (r *leadRun) waitAndContinue(low, high time.Duration) bool {
 	pause.For(r.t.Context(), low+time.Duration(r.rand.Int64N(int64(high-low))))
-	if r.t.Failed() || time.Now().After(r.end.Add(patience)) {
+	if r.t.Failed() || time.Now().After(r.end.Add(waitTimeout)) {
 		return false
 	}
 	return time.Now().Before(r.end) || r.leaders() < r.want
@@ -94,14 +94,14 @@ func (r *leadRun) on(low, high time.Duration) bool {
 
 // leaders returns how many there were so far.
 func (r *leadRun) leaders() int {
-	leaders, _, _ := checkActs(readActs(r.t, r.dir), true)
+	leaders, _, _ := checkLeaderWrites(readLeaderWrites(r.t, r.dir), true)
 	return leaders
 }
 
 // leader returns who acted last, and its command; nil if that one has ended since.
 func (r *leadRun) leader() (*leadProcess, int) {
 	r.t.Helper()
-	acts := readActs(r.t, r.dir)
+	acts := readLeaderWrites(r.t, r.dir)
 	for _, v := range slices.Backward(acts) {
 		for _, p := range r.procs {
 			if v.supervisor == p.cmd.Process.Pid {
@@ -127,14 +127,14 @@ func (r *leadRun) check(gap bool) {
 	for _, p := range r.procs {
 		p.proxy.Heal()
 	}
-	before := readActs(r.t, r.dir)
+	before := readLeaderWrites(r.t, r.dir)
 	if p, _ := r.leader(); p != nil { // and one more has to follow
 		p.signal(syscall.SIGTERM)
 	}
-	leaders, _, _ := checkActs(before, gap)
+	leaders, _, _ := checkLeaderWrites(before, gap)
 	r.await(leaders + 1)
-	acts := readActs(r.t, r.dir)
-	leaders, refused, wrong := checkActs(acts, gap)
+	acts := readLeaderWrites(r.t, r.dir)
+	leaders, refused, wrong := checkLeaderWrites(acts, gap)
 	for _, w := range wrong {
 		r.t.Error(w)
 	}
@@ -148,7 +148,7 @@ func (r *leadRun) check(gap bool) {
 func TestLeadProcessesKilled(t *testing.T) {
 	t.Parallel()
 	r := newLeadRun(t, 20)
-	for r.on(leadTTL/2, 2*leadTTL) {
+	for r.waitAndContinue(leadTTL/2, 2*leadTTL) {
 		if p, _ := r.leader(); p != nil {
 			p.signal(syscall.SIGKILL)
 			p.wait()
@@ -165,14 +165,14 @@ func TestLeadProcessesStopped(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
 	r := newLeadRun(t, 10)
-	for r.on(leadTTL/4, leadTTL) {
+	for r.waitAndContinue(leadTTL/4, leadTTL) {
 		p, command := r.leader()
 		if p == nil {
 			continue
 		}
 		p.signal(syscall.SIGSTOP)
 		_ = syscall.Kill(command, syscall.SIGSTOP) // fails if it has ended
-		r.on(leadTTL/2, 3*leadTTL)
+		r.waitAndContinue(leadTTL/2, 3*leadTTL)
 		_ = syscall.Kill(command, syscall.SIGCONT)
 		p.signal(syscall.SIGCONT)
 	}
@@ -184,7 +184,7 @@ func TestLeadProcessesCutOff(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
 	r := newLeadRun(t, 10)
-	for r.on(leadTTL/4, leadTTL) {
+	for r.waitAndContinue(leadTTL/4, leadTTL) {
 		p, _ := r.leader()
 		if p == nil {
 			continue
@@ -200,7 +200,7 @@ func TestLeadProcessesCutOff(t *testing.T) {
 			p.proxy.Reset()
 			p.proxy.Cut()
 		}
-		r.on(leadTTL/2, 3*leadTTL)
+		r.waitAndContinue(leadTTL/2, 3*leadTTL)
 		p.proxy.Heal()
 	}
 	r.check(false)
@@ -212,9 +212,9 @@ func TestLeadProcessesChurn(t *testing.T) {
 	r := newLeadRun(t, 20)
 	began, starts := time.Now(), r.kills
 	ending := map[*leadProcess]bool{}
-	for r.on(5*time.Millisecond, 25*time.Millisecond) {
+	for r.waitAndContinue(5*time.Millisecond, 25*time.Millisecond) {
 		for p := range ending {
-			if p.over() {
+			if p.hasExited() {
 				delete(ending, p)
 				r.restart(p)
 			}

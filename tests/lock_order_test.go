@@ -16,11 +16,11 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// ordered are the packages whose locks appear in the lock order in fabric/transport.go.
-var ordered = []string{"fabric", "internal/publish", "internal/intake", "internal/mail", "internal/call", "internal/conn"}
+// lockOrderPackages are the packages whose locks appear in the lock order in fabric/transport.go.
+var lockOrderPackages = []string{"fabric", "internal/publish", "internal/intake", "internal/mail", "internal/call", "internal/conn"}
 
-// locks returns the mutexes that the structs of a file have, as Type.field.
-func locks(f goFile) (all []string) {
+// mutexFields returns the mutexes that the structs of a file have, as Type.field.
+func mutexFields(f goFile) (all []string) {
 	for typ, s := range structs(f.ast) {
 		for _, field := range s.Fields.List {
 			sel, ok := field.Type.(*ast.SelectorExpr)
@@ -38,7 +38,7 @@ func locks(f goFile) (all []string) {
 // lockOrder returns the files of the ordered packages, and the order of locks that one of them has.
 func lockOrder(t *testing.T) (files []goFile, order string) {
 	for _, f := range goFiles(t) {
-		if f.test() || !slices.Contains(ordered, f.dir()) {
+		if f.test() || !slices.Contains(lockOrderPackages, f.dir()) {
 			continue
 		}
 		files = append(files, f)
@@ -59,7 +59,7 @@ func TestEachLockHasAPlace(t *testing.T) {
 	var there []string
 	files, order := lockOrder(t)
 	for _, f := range files {
-		there = append(there, locks(f)...)
+		there = append(there, mutexFields(f)...)
 	}
 	named := regexp.MustCompile(`\w+\.(\w*[mM]u|storing|publishing|counting)\b`).FindAllString(order, -1)
 	for _, lock := range there {
@@ -77,9 +77,9 @@ func TestEachLockHasAPlace(t *testing.T) {
 	}
 }
 
-// watcher is the package whose Mutex takes the place of those of the messaging code. It writes a line for each lock that
+// lockwatchSource is the package whose Mutex takes the place of those of the messaging code. It writes a line for each lock that
 // a goroutine takes while it holds another.
-const watcher = `package lockwatch
+const lockwatchSource = `package lockwatch
 
 import (
 	"bytes"
@@ -137,8 +137,8 @@ func (m *Mutex[N]) RLock()   { m.m.RLock(); m.note(true) }
 func (m *Mutex[N]) RUnlock() { m.note(false); m.m.RUnlock() }
 `
 
-// watched returns the source of a file whose structs have watched locks, or nil if they have no locks.
-func watched(t *testing.T, name string) []byte {
+// instrumentLocks returns the source of a file whose structs have watched locks, or nil if they have no locks.
+func instrumentLocks(t *testing.T, name string) []byte {
 	t.Helper()
 	src := natstest.Must(os.ReadFile(filepath.Join(root, name)))(t)
 	set := token.NewFileSet()
@@ -177,9 +177,9 @@ func watched(t *testing.T, name string) []byte {
 	return append(src, more...)
 }
 
-// mayFollow returns which locks may be taken while another is held, as "first second", by the rows of the lock
+// allowedLockPairs returns which locks may be taken while another is held, as "first second", by the rows of the lock
 // order. known are all locks, with their packages.
-func mayFollow(t *testing.T, order string, known []string) map[string]bool {
+func allowedLockPairs(t *testing.T, order string, known []string) map[string]bool {
 	t.Helper()
 	may := map[string]bool{}
 	for line := range strings.Lines(order) {
@@ -220,8 +220,8 @@ func mayFollow(t *testing.T, order string, known []string) map[string]bool {
 	return may
 }
 
-// lockedWork are tests of package fabric in which nearly all locks are taken.
-const lockedWork = "ReliableFaults|ReliableGone|ReliableEveryone|LargeStalls|LargeMemory|LargeGivenUpWithoutRoom|" +
+// lockOrderTests are tests of package fabric in which nearly all locks are taken.
+const lockOrderTests = "ReliableFaults|ReliableGone|ReliableEveryone|LargeStalls|LargeMemory|LargeGivenUpWithoutRoom|" +
 	"Stream|StreamEnds|StreamTaken|MailFrame|MailFrameFull|MailFrameCrashesReceivers|MailAfterCrash|" +
 	"ServeFull|ServeError|Topic|Gather|GatherFull|Anycast|Offline|OfflineOrder|GatheredOrder"
 
@@ -237,14 +237,14 @@ func TestLocksAreTakenInOrder(t *testing.T) {
 		natstest.Check(t, os.WriteFile(file, src, 0o600))
 		replace[filepath.Join(abs, name)] = file
 	}
-	lay("internal/lockwatch/lockwatch.go", []byte(watcher))
+	lay("internal/lockwatch/lockwatch.go", []byte(lockwatchSource))
 	var known []string
 	files, order := lockOrder(t)
 	for _, f := range files {
-		if src := watched(t, f.name); src != nil {
+		if src := instrumentLocks(t, f.name); src != nil {
 			lay(f.name, src)
 		}
-		for _, l := range locks(f) {
+		for _, l := range mutexFields(f) {
 			known = append(known, filepath.Base(f.dir())+"."+l)
 		}
 	}
@@ -252,9 +252,9 @@ func TestLocksAreTakenInOrder(t *testing.T) {
 	lay("overlay.json", data)
 	seen := filepath.Join(dir, "seen")
 	run(t, "env", "LOCKS_SEEN="+seen, "go", "test", "-count=1", "-vet=off", "-overlay", filepath.Join(dir, "overlay.json"),
-		"-run", "^Test("+lockedWork+")$", "./fabric")
+		"-run", "^Test("+lockOrderTests+")$", "./fabric")
 	text := natstest.Must(os.ReadFile(seen))(t)
-	may := mayFollow(t, order, known)
+	may := allowedLockPairs(t, order, known)
 	n := 0
 	for line := range strings.Lines(string(text)) {
 		if n++; !may[strings.TrimSpace(line)] {

@@ -12,74 +12,74 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 )
 
-// A puppeteer controls one puppet: a member process that takes commands on its standard input, and that
+// A memberController controls one puppet: a member process that takes commands on its standard input, and that
 // runs this build or an earlier release.
-type puppeteer struct {
-	*spawned
+type memberController struct {
+	*childProcess
 	pid     fabric.PID
 	release *release
 	calls   int
-	words   []puppetWord
+	reports []memberReport
 }
 
-// puppetOf starts a puppet and waits until it has joined.
-func puppetOf(t testing.TB, r *release, job puppetJob) *puppeteer {
+// joinControlledMember starts a puppet and waits until it has joined.
+func joinControlledMember(t testing.TB, r *release, cfg controlledMemberConfig) *memberController {
 	t.Helper()
-	p := startPuppet(t, r, job)
-	p.await("joined", func(w puppetWord) bool { return w.Kind == "joined" })
+	p := startControlledMember(t, r, cfg)
+	p.await("joined", func(w memberReport) bool { return w.Kind == "joined" })
 	return p
 }
 
-// startPuppet starts a puppet.
-func startPuppet(t testing.TB, r *release, job puppetJob) *puppeteer {
+// startControlledMember starts a puppet.
+func startControlledMember(t testing.TB, r *release, cfg controlledMemberConfig) *memberController {
 	t.Helper()
-	program, name := os.Args[0], "new "+string(job.PID)
+	program, name := os.Args[0], "new "+string(cfg.PID)
 	if r != thisBuild {
-		program, name = r.testBinary(t), r.version+" "+string(job.PID)
+		program, name = r.testBinary(t), r.version+" "+string(cfg.PID)
 	}
 
-	p := &puppeteer{pid: job.PID, release: r}
-	cmd := child(program, puppetEnv, string(must(json.Marshal(job))))
-	p.spawned = spawn(t, name, cmd, func(line []byte) {
-		var w puppetWord
+	p := &memberController{pid: cfg.PID, release: r}
+	cmd := childCommand(program, controlledMemberEnv, string(must(json.Marshal(cfg))))
+	p.childProcess = spawn(t, name, cmd, func(line []byte) {
+		var w memberReport
 		if json.Unmarshal(line, &w) == nil {
-			p.words = append(p.words, w)
+			p.reports = append(p.reports, w)
 		}
 	})
 	return p
 }
 
-func (p *puppeteer) String() string { return p.name }
+func (p *memberController) String() string { return p.name }
 
 // await returns the first of all words so far, and to come, that ok accepts.
-func (p *puppeteer) await(what string, ok func(puppetWord) bool) (found puppetWord) {
+func (p *memberController) await(what string, ok func(memberReport) bool) (found memberReport) {
 	p.t.Helper()
 	seen := 0
 	p.until(what, func() bool {
-		i := slices.IndexFunc(p.words[seen:], ok)
+		i := slices.IndexFunc(p.reports[seen:], ok)
 		if i >= 0 {
-			found = p.words[seen+i]
+			found = p.reports[seen+i]
 		}
-		seen = len(p.words)
+		seen = len(p.reports)
 		return i >= 0
 	})
 	return found
 }
 
-// said returns the words of a process of one kind.
-func (p *puppeteer) said(kind string) (words []puppetWord) {
+// reportsOfKind returns the words of a process of one kind.
+func (p *memberController) reportsOfKind(kind string) (reports []memberReport) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, w := range p.words {
+	for _, w := range p.reports {
 		if w.Kind == kind {
-			words = append(words, w)
+			reports = append(reports, w)
 		}
 	}
-	return words
+	return reports
 }
 
-// begin gives an order, and returns a function that waits for the answer.
-func (p *puppeteer) begin(o puppetOrder) func() puppetWord {
+// start gives an order, and returns a function that waits for the answer.
+func (p *memberController) start(o memberCommand) func() memberReport {
 	p.t.Helper()
 	p.mu.Lock()
 	p.calls++
@@ -89,31 +89,31 @@ func (p *puppeteer) begin(o puppetOrder) func() puppetWord {
 	if _, err := p.stdin.Write(append(text, '\n')); err != nil {
 		p.t.Fatalf("tell %s to %s: %v", p, o.Do, err)
 	}
-	return func() puppetWord {
+	return func() memberReport {
 		p.t.Helper()
-		return p.await("has done "+string(text), func(w puppetWord) bool { return w.Call == o.Call })
+		return p.await("has done "+string(text), func(w memberReport) bool { return w.Call == o.Call })
 	}
 }
 
 // do gives an order, waits for the answer, and fails if that is an error.
-func (p *puppeteer) do(o puppetOrder) puppetWord {
+func (p *memberController) do(o memberCommand) memberReport {
 	p.t.Helper()
-	w := p.begin(o)()
+	w := p.start(o)()
 	if w.Err != "" {
 		p.t.Fatalf("%s cannot %s %s%s %.40s: %s", p, o.Do, o.To, o.Name, o.Text, w.Err)
 	}
 	return w
 }
 
-// sees waits until the puppet's view has exactly the members of these puppets, as they are now.
-func (p *puppeteer) sees(all ...*puppeteer) {
+// awaitView waits until the puppet's view has exactly the members of these puppets, as they are now.
+func (p *memberController) awaitView(all ...*memberController) {
 	p.t.Helper()
 	want := map[string]uint64{}
 	for _, o := range all {
-		want[string(o.pid)] = o.await("joined", func(w puppetWord) bool { return w.Kind == "joined" }).Number
+		want[string(o.pid)] = o.await("joined", func(w memberReport) bool { return w.Kind == "joined" }).Number
 	}
 	until(p.t, func() error {
-		got := p.do(puppetOrder{Do: "view"}).Life
-		return unless(maps.Equal(got, want), "%s sees %v, want %v", p, got, want)
+		got := p.do(memberCommand{Do: "view"}).Incarnations
+		return errorUnless(maps.Equal(got, want), "%s sees %v, want %v", p, got, want)
 	})
 }

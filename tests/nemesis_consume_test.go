@@ -160,7 +160,7 @@ func passive(c *fabric.Config) { c.Passive = true }
 func (nm *nemesis) moveThenLapse() (heal func()) {
 	m := nm.pickMember()
 	m.signal(syscall.SIGTERM)
-	m.endsWell(patience)
+	m.awaitSuccess(waitTimeout)
 	if w := nm.consumers; w != nil {
 		began := sharedClock()
 		script := handlerScript{BlockUntil: began + int64(40*time.Second)}
@@ -264,7 +264,7 @@ func (w *consumeWorkload) readStream(name, filter string) (msgs []jetstream.Msg)
 		for m := range batch.Messages() {
 			msgs = append(msgs, m)
 		}
-		return unless(len(msgs) == want, "got %d of %d messages of %s: %v", len(msgs), want, name, batch.Error())
+		return errorUnless(len(msgs) == want, "got %d of %d messages of %s: %v", len(msgs), want, name, batch.Error())
 	})
 	return msgs
 }

@@ -24,10 +24,10 @@ import (
 
 var diskFaults = []fault{
 	{kind: "disk-full", elects: true, begin: (*nemesis).fillDisk, needs: func(nm *nemesis) error {
-		return unless(nm.disks.small != "", "cannot mount a tmpfs")
+		return errorUnless(nm.disks.small != "", "cannot mount a tmpfs")
 	}},
 	{kind: "power-cut", onlyIfNamed: true, elects: true, begin: (*nemesis).cutPower, needs: func(nm *nemesis) error {
-		return unless(len(nm.disks.powered) > 0, "needs root")
+		return errorUnless(len(nm.disks.powered) > 0, "needs root")
 	}},
 	{kind: "flip-bit", onlyIfNamed: true, elects: true, begin: func(nm *nemesis) func() { return nm.flip(nm.anyBit) }},
 	{kind: "flip-claim", onlyIfNamed: true, elects: true, begin: func(nm *nemesis) func() { return nm.flip(nm.bitOfAClaim) }},
@@ -35,9 +35,9 @@ var diskFaults = []fault{
 
 // nemesisDisks are the disks of the three servers.
 type nemesisDisks struct {
-	stores  [3]string      // the directories of JetStream
-	small   string         // the directory of the first server, if it has a small disk of its own
-	powered []*poweredDisk // one for each server, if the power is to be cut
+	stores  [3]string       // the directories of JetStream
+	small   string          // the directory of the first server, if it has a small disk of its own
+	powered []*powerCutDisk // one for each server, if the power is to be cut
 }
 
 // corruptServer is the server whose bits flip. It is always the same one, so that the damage stays on a minority.
@@ -48,7 +48,7 @@ func (nm *nemesis) disk(server int, dir string) {
 	nm.disks.stores[server] = filepath.Join(dir, "jetstream")
 	switch {
 	case faultIsNamed("power-cut") && os.Getuid() == 0:
-		nm.disks.powered = append(nm.disks.powered, newPoweredDisk(nm.t, nm.disks.stores[server]))
+		nm.disks.powered = append(nm.disks.powered, newPowerCutDisk(nm.t, nm.disks.stores[server]))
 	case server == 0 && *nemesisFor > 0:
 		if unix.Mount("tmpfs", dir, "tmpfs", 0, "size=64m") != nil {
 			return // the fault is reported as not done
@@ -124,7 +124,7 @@ func flipBit(t *testing.T, path string, at, bit int) {
 // makeLeader has the leaders of the bucket step down until server leads it.
 func makeLeader(t *testing.T, c *natstest.Cluster, server int) {
 	t.Helper()
-	for ctx := natstest.Within(t, patience); c.LeaderOf(bucket) != server; c.StepDown(bucket) {
+	for ctx := natstest.Within(t, waitTimeout); c.LeaderOf(bucket) != server; c.StepDown(bucket) {
 		if ctx.Err() != nil {
 			t.Fatalf("server %d does not become the leader of the bucket", server)
 		}
@@ -211,7 +211,7 @@ func TestFlippedClaim(t *testing.T) {
 		}
 	}})
 	lead := func(pid fabric.PID) *election.Term {
-		n := join(t, strings.Join(c.URLs()[:corruptServer], ","), pid, leased(20*time.Second))
+		n := join(t, strings.Join(c.URLs()[:corruptServer], ","), pid, withLease(20*time.Second))
 		return campaign(t, natstest.Must(election.New(n, election.Config{Name: "x"}))(t))
 	}
 	first := lead("a")

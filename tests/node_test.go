@@ -26,8 +26,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// patience bounds every wait for something that normally takes well under a second.
-const patience = time.Minute
+// waitTimeout bounds every wait for something that normally takes well under a second.
+const waitTimeout = time.Minute
 
 // config is that of a member of the fabric "t" at url.
 func config(url string, pid fabric.PID, tune ...func(*fabric.Config)) fabric.Config {
@@ -38,12 +38,12 @@ func config(url string, pid fabric.PID, tune ...func(*fabric.Config)) fabric.Con
 	return cfg
 }
 
-func leased(d time.Duration) func(*fabric.Config) { return func(c *fabric.Config) { c.Lease = d } }
+func withLease(d time.Duration) func(*fabric.Config) { return func(c *fabric.Config) { c.Lease = d } }
 
 // join joins the fabric "t" at url. The node leaves at the end of the test.
 func join(t testing.TB, url string, pid fabric.PID, tune ...func(*fabric.Config)) *fabric.Node {
 	t.Helper()
-	n, err := fabric.Join(natstest.Within(t, patience), config(url, pid, tune...))
+	n, err := fabric.Join(natstest.Within(t, waitTimeout), config(url, pid, tune...))
 	if err != nil {
 		t.Fatalf("join as %s: %v", pid, err)
 	}
@@ -54,7 +54,7 @@ func join(t testing.TB, url string, pid fabric.PID, tune ...func(*fabric.Config)
 // leave ends a node, also at the end of a test that has failed.
 func leave(t testing.TB, nodes ...*fabric.Node) {
 	t.Helper()
-	ctx := natstest.Within(t, patience)
+	ctx := natstest.Within(t, waitTimeout)
 	var wg sync.WaitGroup
 	for _, n := range nodes {
 		if n == nil { // it has not joined
@@ -72,10 +72,10 @@ func leave(t testing.TB, nodes ...*fabric.Node) {
 // joinMany joins so many nodes at once, named 0, 1, 2...
 func joinMany(t testing.TB, url string, count int, tune ...func(*fabric.Config)) []*fabric.Node {
 	t.Helper()
-	ctx := natstest.Within(t, patience+time.Duration(count)*100*time.Millisecond) // ten seconds of CPU for a thousand
+	ctx := natstest.Within(t, waitTimeout+time.Duration(count)*100*time.Millisecond) // ten seconds of CPU for a thousand
 	nodes := make([]*fabric.Node, count)
-	err := each(count, func(i int) (err error) {
-		nodes[i], err = fabric.Join(ctx, config(url, number(i), tune...))
+	err := runConcurrently(count, func(i int) (err error) {
+		nodes[i], err = fabric.Join(ctx, config(url, numberedPID(i), tune...))
 		return err
 	})
 	t.Cleanup(func() { leave(t, nodes...) })
@@ -86,14 +86,14 @@ func joinMany(t testing.TB, url string, count int, tune ...func(*fabric.Config))
 // awaitView returns the first view of n that ok accepts.
 func awaitView(t testing.TB, n *fabric.Node, ok func(fabric.View) bool) fabric.View {
 	t.Helper()
-	v, err := viewOf(natstest.Within(t, patience), n, ok)
+	v, err := waitForView(natstest.Within(t, waitTimeout), n, ok)
 	if err != nil {
 		t.Fatalf("view of %s has %d members at epoch %d: %v", n.PID(), len(v.Members), v.Epoch, err)
 	}
 	return v
 }
 
-func viewOf(ctx context.Context, n *fabric.Node, ok func(fabric.View) bool) (fabric.View, error) {
+func waitForView(ctx context.Context, n *fabric.Node, ok func(fabric.View) bool) (fabric.View, error) {
 	for _, err := range n.Changes(ctx) {
 		if v := n.View(); err != nil || ok(v) {
 			return v, err
@@ -102,12 +102,12 @@ func viewOf(ctx context.Context, n *fabric.Node, ok func(fabric.View) bool) (fab
 	return n.View(), nil
 }
 
-// members accepts a view of so many members.
-func members(count int) func(fabric.View) bool {
+// hasMembers accepts a view of so many members.
+func hasMembers(count int) func(fabric.View) bool {
 	return func(v fabric.View) bool { return len(v.Members) == count }
 }
 
-func number(i int) fabric.PID { return fabric.PID(strconv.Itoa(i)) }
+func numberedPID(i int) fabric.PID { return fabric.PID(strconv.Itoa(i)) }
 
 // must is for a step within an expression that fails only if the test or the machine is broken.
 func must[T any](v T, err error) T {
@@ -125,23 +125,23 @@ func until(t testing.TB, f func() error) {
 		if err == nil {
 			return
 		}
-		if time.Since(began) > patience {
-			t.Fatalf("after %v: %v", patience, err)
+		if time.Since(began) > waitTimeout {
+			t.Fatalf("after %v: %v", waitTimeout, err)
 		}
 		time.Sleep(rest)
 	}
 }
 
-// unless returns nil if ok is true, and otherwise an error with this text.
-func unless(ok bool, format string, args ...any) error {
+// errorUnless returns nil if ok is true, and otherwise an error with this text.
+func errorUnless(ok bool, format string, args ...any) error {
 	if ok {
 		return nil
 	}
 	return fmt.Errorf(format, args...)
 }
 
-// each calls f for 0 to n-1 at once, and returns the errors.
-func each(n int, f func(i int) error) error {
+// runConcurrently calls f for 0 to n-1 at once, and returns the errors.
+func runConcurrently(n int, f func(i int) error) error {
 	var wg sync.WaitGroup
 	errs := make([]error, n)
 	for i := range n {
@@ -151,10 +151,10 @@ func each(n int, f func(i int) error) error {
 	return errors.Join(errs...)
 }
 
-// ask sends a request, and decodes the JSON of its answer.
-func ask(t testing.TB, nc *nats.Conn, m *nats.Msg, answer any) {
+// requestJSON sends a request, and decodes the JSON of its answer.
+func requestJSON(t testing.TB, nc *nats.Conn, m *nats.Msg, answer any) {
 	t.Helper()
-	reply, err := nc.RequestMsg(m, patience)
+	reply, err := nc.RequestMsg(m, waitTimeout)
 	if err == nil {
 		err = json.Unmarshal(reply.Data, answer)
 	}
@@ -163,20 +163,20 @@ func ask(t testing.TB, nc *nats.Conn, m *nats.Msg, answer any) {
 	}
 }
 
-// over has a node reach its server over link, as it must in fake time.
-func over(link *natstest.Link) func(*fabric.Config) {
+// withLink has a node reach its server over link, as it must in fake time.
+func withLink(link *natstest.Link) func(*fabric.Config) {
 	return func(c *fabric.Config) { c.NATS = append(natstest.FastOptions(), nats.InProcessServer(link)) }
 }
 
-// ballot returns the node's part in the election billing.
-func ballot(n *fabric.Node) *election.Election {
+// billingElection returns the node's part in the election billing.
+func billingElection(n *fabric.Node) *election.Election {
 	return must(election.New(n, election.Config{Name: "billing"}))
 }
 
 // campaign returns when e leads.
 func campaign(t *testing.T, e *election.Election) *election.Term {
 	t.Helper()
-	return natstest.Must(e.Campaign(natstest.Within(t, 5*patience)))(t)
+	return natstest.Must(e.Campaign(natstest.Within(t, 5*waitTimeout)))(t)
 }
 
 // write writes a file.
@@ -203,8 +203,8 @@ func tempFile(t *testing.T, name string, text []byte) string {
 	return path
 }
 
-// configured gives a server the settings of a configuration file.
-func configured(t testing.TB, conf string) func(*server.Options) {
+// withServerConfig gives a server the settings of a configuration file.
+func withServerConfig(t testing.TB, conf string) func(*server.Options) {
 	return func(o *server.Options) {
 		if err := o.ProcessConfigString(conf); err != nil {
 			t.Fatalf("%v\n%s", err, conf)

@@ -38,7 +38,7 @@ func TestShortRecords(t *testing.T) {
 			nodes = append(nodes, n)
 		}
 		natstest.Must(nodes[0].AwaitMembers(ctx, crowd))(t)
-		term := campaign(t, ballot(nodes[0]))
+		term := campaign(t, billingElection(nodes[0]))
 		kept := bytes.Repeat([]byte("value of a leader "), 3600) // some 64 KB, the most
 		natstest.Check(t, term.Put(ctx, "cursor", kept))
 		g, err := balance.Join(ctx, nodes[1], balance.Config{Group: "g", Mode: balance.StrictEpoch, OnRevoke: func(context.Context, []int) {}})
@@ -55,7 +55,7 @@ func TestShortRecords(t *testing.T) {
 			}
 		}
 		longest, pages := 0, 0
-		for subject, size := range storedIn(t, s.Connect(), "KV_fab_c_production") {
+		for subject, size := range storedSizes(t, s.Connect(), "KV_fab_c_production") {
 			longest = max(longest, size)
 			if size > 4096 {
 				t.Errorf("%s takes %d bytes", subject, size)
@@ -91,11 +91,11 @@ func TestOldPermissionsAllowNoPages(t *testing.T) {
 		c.Role = fabric.RoleCandidate
 		c.Conn = s.Connect(nats.UserInfo("c2", "p"), nats.CustomInboxPrefix("fab.t.production.i.c2"))
 	})
-	awaitView(t, root, members(3))
+	awaitView(t, root, hasMembers(3))
 	for i, n := range []*fabric.Node{c1, c2} {
-		term := campaign(t, ballot(n))
+		term := campaign(t, billingElection(n))
 		for range 5 {
-			if err := term.Put(natstest.Within(t, patience), "cursor", make([]byte, 30_000)); err != nil {
+			if err := term.Put(natstest.Within(t, waitTimeout), "cursor", make([]byte, 30_000)); err != nil {
 				t.Fatalf("%s: %v", n.PID(), err)
 			}
 		}
@@ -103,12 +103,12 @@ func TestOldPermissionsAllowNoPages(t *testing.T) {
 		if got := strings.Count(s.Logs(), "Publish Violation"); got != i+1 {
 			t.Errorf("the server refused %d messages, want one from each process", got)
 		}
-		natstest.Check(t, term.Resign(natstest.Within(t, patience)))
+		natstest.Check(t, term.Resign(natstest.Within(t, waitTimeout)))
 	}
 }
 
-// storedIn returns how many bytes the newest message of each subject takes in the file of a stream.
-func storedIn(t *testing.T, nc *nats.Conn, stream string) map[string]int {
+// storedSizes returns how many bytes the newest message of each subject takes in the file of a stream.
+func storedSizes(t *testing.T, nc *nats.Conn, stream string) map[string]int {
 	t.Helper()
 	st := natstest.Stream(t, natstest.JetStream(t, nc), stream)
 	info := natstest.Must(st.Info(natstest.Within(t, time.Minute), jetstream.WithSubjectFilter(">")))(t)

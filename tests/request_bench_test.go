@@ -30,14 +30,14 @@ func BenchmarkRequestProcess(b *testing.B) {
 	}()
 	var wall, cpu []float64
 	for b.Loop() {
-		rawWall, rawCPU := took(func() {
+		rawWall, rawCPU := timeCall(func() {
 			for range round {
 				if _, err := requester.Request("raw.echo", data, 5*time.Second); err != nil {
 					b.Fatal(err)
 				}
 			}
 		})
-		nodeWall, nodeCPU := took(func() {
+		nodeWall, nodeCPU := timeCall(func() {
 			for range round {
 				if _, err := tx.Request(ctx, "rx", data); err != nil {
 					b.Fatal(err)

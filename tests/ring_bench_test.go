@@ -50,7 +50,7 @@ func fabricRing(b *testing.B, s *natstest.Cluster) ring {
 	for i := range nodes {
 		wg.Go(func() {
 			var err error
-			if nodes[i], err = fabric.Join(ctx, config(s.URL(), fabric.PID(strconv.Itoa(i)), leased(time.Minute))); err != nil {
+			if nodes[i], err = fabric.Join(ctx, config(s.URL(), fabric.PID(strconv.Itoa(i)), withLease(time.Minute))); err != nil {
 				b.Error(err)
 			}
 		})

@@ -30,10 +30,10 @@ func checkStats(n *fabric.Node, received int) error {
 	return nil
 }
 
-// all runs f for every node at once and fails the test with what they return.
-func all(t testing.TB, nodes []*fabric.Node, f func(int, *fabric.Node) error) {
+// forEachNode runs f for every node at once and fails the test with what they return.
+func forEachNode(t testing.TB, nodes []*fabric.Node, f func(int, *fabric.Node) error) {
 	t.Helper()
-	natstest.Check(t, each(len(nodes), func(i int) error { return f(i, nodes[i]) }))
+	natstest.Check(t, runConcurrently(len(nodes), func(i int) error { return f(i, nodes[i]) }))
 }
 
 // TestRing: a thousand nodes, each with a connection of its own, that pass a
@@ -42,14 +42,14 @@ func TestRing(t *testing.T) {
 	natstest.Campaign(t)
 	const size, count = 1000, 1000
 	s := natstest.Start(t)
-	before := memory()
+	before := residentMemory()
 	began := time.Now()
 	// A machine that stands still for seconds is no reason for a thousand of one process to
 	// take the server for dead, and lose what was under way.
-	nodes := joinMany(t, s.URL(), size, leased(30*time.Second))
+	nodes := joinMany(t, s.URL(), size, withLease(30*time.Second))
 	joined := time.Now()
-	all(t, nodes, func(_ int, n *fabric.Node) error {
-		_, err := viewOf(natstest.Within(t, patience), n, members(size))
+	forEachNode(t, nodes, func(_ int, n *fabric.Node) error {
+		_, err := waitForView(natstest.Within(t, waitTimeout), n, hasMembers(size))
 		return err
 	})
 	converged := time.Since(joined)
@@ -58,9 +58,9 @@ func TestRing(t *testing.T) {
 		epoch = max(epoch, n.View().Epoch)
 	}
 	t.Logf("%d nodes joined in %v, the last has the whole view %v later; %d views; %d MiB",
-		size, joined.Sub(began), converged, epoch, (int64(memory())-int64(before))>>20)
-	all(t, nodes, func(_ int, n *fabric.Node) error { // there may have been a later one with the same members
-		_, err := viewOf(natstest.Within(t, patience), n, func(v fabric.View) bool { return v.Epoch >= epoch && len(v.Members) == size })
+		size, joined.Sub(began), converged, epoch, (int64(residentMemory())-int64(before))>>20)
+	forEachNode(t, nodes, func(_ int, n *fabric.Node) error { // there may have been a later one with the same members
+		_, err := waitForView(natstest.Within(t, waitTimeout), n, func(v fabric.View) bool { return v.Epoch >= epoch && len(v.Members) == size })
 		return err
 	})
 	// While members come there is a view a second, the roster's ceiling, and one more
@@ -69,10 +69,10 @@ func TestRing(t *testing.T) {
 	if most := 3 + 2*uint64(joining/time.Second); epoch > most || converged > 5*time.Second+joining {
 		t.Errorf("a thousand joins made %d views, want %d at most; the last of them known to all after %v", epoch, most, converged)
 	}
-	ctx := natstest.Within(t, 2*patience)
+	ctx := natstest.Within(t, 2*waitTimeout)
 	began = time.Now()
-	all(t, nodes, func(i int, n *fabric.Node) error {
-		to := number((i + 1) % size)
+	forEachNode(t, nodes, func(i int, n *fabric.Node) error {
+		to := numberedPID((i + 1) % size)
 		if i == 0 {
 			for k := range count {
 				if err := n.Send(ctx, to, encode(k)); err != nil {
@@ -85,7 +85,7 @@ func TestRing(t *testing.T) {
 			if err != nil {
 				return fmt.Errorf("%s has %d messages: %w", n.PID(), k, err)
 			}
-			if got := decode(m); got != k || m.From != number((i+size-1)%size) {
+			if got := decode(m); got != k || m.From != numberedPID((i+size-1)%size) {
 				return fmt.Errorf("%s received %d from %s, want %d", n.PID(), got, m.From, k)
 			}
 			if i == 0 {
@@ -98,11 +98,11 @@ func TestRing(t *testing.T) {
 		return checkStats(n, count)
 	})
 	took := time.Since(began)
-	t.Logf("%d hops in %v, %.0f/s; %d MiB", size*count, took, size*count/took.Seconds(), (int64(memory())-int64(before))>>20)
+	t.Logf("%d hops in %v, %.0f/s; %d MiB", size*count, took, size*count/took.Seconds(), (int64(residentMemory())-int64(before))>>20)
 }
 
-// memory is what the process has from the system, and has not given back.
-func memory() uint64 {
+// residentMemory is what the process has from the system, and has not given back.
+func residentMemory() uint64 {
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return m.Sys - m.HeapReleased

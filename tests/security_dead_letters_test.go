@@ -19,7 +19,7 @@ const largeDeadLetter = 900 << 10
 // failMail fails the next message of n, which has one attempt, and returns its dead letter as admin reads it.
 func failMail(t *testing.T, n, admin *fabric.Node, from fabric.PID) *fabric.DeadLetter {
 	t.Helper()
-	ctx, parked := natstest.Within(t, patience), n.Stats().Parked
+	ctx, parked := natstest.Within(t, waitTimeout), n.Stats().Parked
 	m := natstest.Must(n.Receive(ctx))(t)
 	if m.From != from || len(m.Data) != largeDeadLetter {
 		t.Fatalf("received %d bytes from %s, want %d from %s", len(m.Data), m.From, largeDeadLetter, from)
@@ -39,10 +39,10 @@ func oneMailAttempt(c *fabric.Config) { c.Mailbox.On, c.Mailbox.Attempts = true,
 // The printed permissions let an admin read, retry and purge dead letters, in each layout.
 func TestAdminManagesDeadLetters(t *testing.T) {
 	natstest.Slow(t)
-	everywhere(t, func(t *testing.T, r *realm) {
-		r.foundMail()
+	forEachLayout(t, func(t *testing.T, r *securedFabric) {
+		r.createMailStreams()
 		c1, m1, root := r.join("c1"), r.join("m1", oneMailAttempt), r.join("root")
-		ctx := natstest.Within(t, patience)
+		ctx := natstest.Within(t, waitTimeout)
 		natstest.Check(t, c1.SendMsg(ctx, &fabric.Message{To: "m1", Mode: fabric.Durable, Data: make([]byte, largeDeadLetter)}))
 		natstest.Check(t, root.RetryDeadLetter(ctx, failMail(t, m1, root, "c1")))
 		d := failMail(t, m1, root, "c1")
@@ -50,7 +50,7 @@ func TestAdminManagesDeadLetters(t *testing.T) {
 		if _, err := root.DeadLetter(ctx, d.Seq); !errors.Is(err, fabric.ErrNoDeadLetter) {
 			t.Errorf("after the purge: %v, want ErrNoDeadLetter", err)
 		}
-		nothingRefused(t, r.server)
+		checkNoViolations(t, r.server)
 	})
 }
 
@@ -66,7 +66,7 @@ func TestOlderAdminReadsDeadLetters(t *testing.T) {
 		return func(c *fabric.Config) { c.NATS = []nats.Option{nats.UserInfo(user, "p")} }
 	}
 	m1, root := join(t, s.URL(), "m1", as("m1"), oneMailAttempt), join(t, s.URL(), "root", as("root"))
-	natstest.Check(t, m1.SendMsg(natstest.Within(t, patience), &fabric.Message{To: "m1", Mode: fabric.Durable, Data: make([]byte, largeDeadLetter)}))
+	natstest.Check(t, m1.SendMsg(natstest.Within(t, waitTimeout), &fabric.Message{To: "m1", Mode: fabric.Durable, Data: make([]byte, largeDeadLetter)}))
 	d := failMail(t, m1, root, "m1")
 	if err := root.RetryDeadLetter(natstest.Within(t, 5*time.Second), d); !errors.Is(err, fabric.ErrPermission) {
 		t.Errorf("RetryDeadLetter: %v, want ErrPermission", err)

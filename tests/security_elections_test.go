@@ -17,15 +17,15 @@ import (
 )
 
 // limitedToReports returns a realm in which c2 has the permissions of the election "reports" only.
-func limitedToReports(t *testing.T, atMost int) *realm {
-	r, _ := streamRealm(t, permission.Shared, map[fabric.PID]fabric.Scope{"c2": {Elections: []string{"reports"}, AtMost: atMost}})
+func limitedToReports(t *testing.T, atMost int) *securedFabric {
+	r, _ := newSecuredFabricWithStreams(t, permission.Shared, map[fabric.PID]fabric.Scope{"c2": {Elections: []string{"reports"}, AtMost: atMost}})
 	return r
 }
 
 func TestLimitedCandidateCannotRunAnotherJob(t *testing.T) {
 	t.Parallel()
 	r := limitedToReports(t, 0)
-	ctx := natstest.Within(t, patience)
+	ctx := natstest.Within(t, waitTimeout)
 	root := r.join("root")
 	natstest.Check(t, inside.Host(root).Session.Bucket().Raise(ctx, 4))
 	host, limited := r.join("c1"), r.join("c2", func(c *fabric.Config) { c.Passive = true })
@@ -73,7 +73,7 @@ func TestLimitedCandidateHasItsSlots(t *testing.T) {
 	for atMost, last := range map[int]int{0: fabric.DefaultAtMost, 12: 12} {
 		node := limitedToReports(t, atMost).join("c2")
 		try := func(name string) error {
-			_, err := must(election.New(node, election.Config{Name: name})).Try(natstest.Within(t, patience))
+			_, err := must(election.New(node, election.Config{Name: name})).Try(natstest.Within(t, waitTimeout))
 			return err
 		}
 		for name, want := range map[string]error{

@@ -20,39 +20,39 @@ import (
 )
 
 // records reads every record of the bucket, by its key, as somebody who may.
-func (r *realm) records() map[string]string {
+func (r *securedFabric) records() map[string]string {
 	r.t.Helper()
 	a := r.attacker("root")
 	var info jetstream.StreamInfo
-	a.ask("API.STREAM.INFO.BUCKET", `{"subjects_filter":">"}`, &info)
+	a.requestJetStream("API.STREAM.INFO.BUCKET", `{"subjects_filter":">"}`, &info)
 	all := map[string]string{}
 	for subject := range info.State.Subjects {
 		var got struct{ Message struct{ Data []byte } }
-		a.ask("API.STREAM.MSG.GET.BUCKET", fmt.Sprintf(`{"last_by_subj":%q}`, subject), &got)
+		a.requestJetStream("API.STREAM.MSG.GET.BUCKET", fmt.Sprintf(`{"last_by_subj":%q}`, subject), &got)
 		all[strings.TrimPrefix(subject, "$KV.fab_t_production.")] = string(got.Message.Data)
 	}
 	return all
 }
 
-// ask sends a request to JetStream.
-func (a *attacker) ask(subject, data string, answer any) {
+// requestJetStream sends a request to JetStream.
+func (a *attacker) requestJetStream(subject, data string, answer any) {
 	a.r.t.Helper()
-	ask(a.r.t, a.ctl, &nats.Msg{Subject: abbreviations.Replace(subject), Data: []byte(data)}, answer)
+	requestJSON(a.r.t, a.ctl, &nats.Msg{Subject: abbreviations.Replace(subject), Data: []byte(data)}, answer)
 }
 
-// stable are the records that nobody writes while nothing happens: sessions are
+// stableRecords are the records that nobody writes while nothing happens: sessions are
 // renewed, and the attacker's own are its own affair.
-func stable(all map[string]string) map[string]string {
+func stableRecords(all map[string]string) map[string]string {
 	maps.DeleteFunc(all, func(key, _ string) bool {
 		return strings.HasPrefix(key, "s.") || strings.HasSuffix(key, ".mallory")
 	})
 	return all
 }
 
-// unchanged checks that the stable records are those of before.
-func (r *realm) unchanged(before map[string]string) {
+// checkUnchanged checks that the stable records are those of before.
+func (r *securedFabric) checkUnchanged(before map[string]string) {
 	r.t.Helper()
-	if after := stable(r.records()); !maps.Equal(after, before) {
+	if after := stableRecords(r.records()); !maps.Equal(after, before) {
 		r.t.Errorf("the records are\n%v, were\n%v", after, before)
 	}
 }
@@ -76,11 +76,11 @@ func newVictim(t *testing.T, n *fabric.Node) *victim {
 	return v
 }
 
-// honest sends the victim a message as the attacker may, and returns what was
+// sendMarker sends the victim a message as the attacker may, and returns what was
 // delivered before it.
-func (a *attacker) honest(v *victim) (before []*fabric.Message) {
+func (a *attacker) sendMarker(v *victim) (before []*fabric.Message) {
 	a.r.t.Helper()
-	a.say(v.PID(), "honest")
+	a.sendAsNode(v.PID(), "honest")
 	for {
 		m := natstest.Await(a.r.t, fmt.Sprintf("the message of %s at %s", a.pid, v.PID()), v.got)
 		if m.From == a.pid && string(m.Data) == "honest" {
@@ -90,8 +90,8 @@ func (a *attacker) honest(v *victim) (before []*fabric.Message) {
 	}
 }
 
-// say sends as a node would.
-func (a *attacker) say(to fabric.PID, text string) {
+// sendAsNode sends as a node would.
+func (a *attacker) sendAsNode(to fabric.PID, text string) {
 	m := nats.NewMsg(fmt.Sprintf("fab.t.production.u.%s.%s", to, a.pid))
 	m.Reply = fmt.Sprintf("fab._.000000.%s.s.1", to)
 	m.Data = []byte(text)
@@ -100,16 +100,16 @@ func (a *attacker) say(to fabric.PID, text string) {
 	}
 }
 
-// questions are what the attacker may ask JetStream, which answers wherever the
+// allowedRequests are what the attacker may ask JetStream, which answers wherever the
 // reply subject says: permissions are not asked.
-var questions = map[string]string{
+var allowedRequests = map[string]string{
 	"API.INFO": "", "API.STREAM.INFO.BUCKET": `{"subjects_filter":">"}`,
 	"API.STREAM.MSG.GET.BUCKET": `{"last_by_subj":"$KV.fab_t_production.s.mallory"}`, "KV.s.mallory": "payload of mallory's choice",
 	"KV.c.p.mallory": "{}", "KV.g.crawl.mallory": `{"key":"g.crawl.m1"}`, "P.d.m1.mallory": "x",
 }
 
-// aims are where an answer would do harm, if it were believed.
-var aims = []string{
+// harmfulReplySubjects are where an answer would do harm, if it were believed.
+var harmfulReplySubjects = []string{
 	"P.u.m1.m1", "P.u.m1.c1", "P.u.c1.m1", "P.u.m1.ext", "P.b.c1", "P.b.m1", "P.g.news.c1", "P.q.work.c1", "P.s.m1.c1.1",
 	"P.y.view-members.c1", "P.y.open.c1", "P.r.m1.c1.a000000.1-0000000000", "P.r.c1.m1.n000000.1", "P.r.m1.m1.d000000.1-0000000000",
 	"P.kv.c.p.m1", "P.kv.s.m1", "P.kv.v.members", "P.kv.c.r.members", "P.kv.b", "P.i.m1.guess.1", "P.i.c1.guess.1",
@@ -118,15 +118,15 @@ var aims = []string{
 // TestAimedAnswers: JetStream can be had to publish at any subject of its account.
 // Nobody takes its answers for a message, a view, an answer, or a change.
 func TestAimedAnswers(t *testing.T) {
-	everywhere(t, func(t *testing.T, r *realm) {
-		r.found()
+	forEachLayout(t, func(t *testing.T, r *securedFabric) {
+		r.createBucket()
 		c1, m1 := newVictim(t, r.join("c1")), newVictim(t, r.join("m1"))
-		awaitView(t, m1.Node, members(2))
-		before, epoch := stable(r.records()), m1.View().Epoch
+		awaitView(t, m1.Node, hasMembers(2))
+		before, epoch := stableRecords(r.records()), m1.View().Epoch
 		mallory := r.attacker("mallory")
 		tried := 0
-		for question, data := range questions {
-			for _, aim := range aims {
+		for question, data := range allowedRequests {
+			for _, aim := range harmfulReplySubjects {
 				m := nats.NewMsg(abbreviations.Replace(question))
 				m.Reply, m.Data = abbreviations.Replace(aim), []byte(data)
 				mallory.ctl.PublishMsg(m) // a mailbox stream is not there: nobody answers that one
@@ -135,9 +135,9 @@ func TestAimedAnswers(t *testing.T) {
 		}
 		natstest.Flush(t, mallory.ctl)
 		invalid := func() uint64 { return c1.Stats().Invalid + m1.Stats().Invalid }
-		settled(t, func() any { return invalid() })
+		awaitStable(t, func() any { return invalid() })
 		for _, v := range []*victim{c1, m1} {
-			for _, m := range mallory.honest(v) {
+			for _, m := range mallory.sendMarker(v) {
 				t.Errorf("%s received from %s, to whom nobody spoke: %.80q", v.PID(), m.From, m.Data)
 			}
 			if v.Incarnation() == 0 || v.Context().Err() != nil {
@@ -147,7 +147,7 @@ func TestAimedAnswers(t *testing.T) {
 		if v := m1.View(); v.Epoch != epoch || len(v.Members) != 2 {
 			t.Errorf("the view is %v, was that of epoch %d", v, epoch)
 		}
-		r.unchanged(before)
+		r.checkUnchanged(before)
 		if shared := r.layout == permission.Shared; (invalid() > 0) != shared {
 			t.Errorf("%d invalid messages reached the nodes", invalid())
 		}
@@ -155,11 +155,11 @@ func TestAimedAnswers(t *testing.T) {
 	})
 }
 
-// settled waits until what is observed has been the same for a while: JetStream
+// awaitStable waits until what is observed has been the same for a while: JetStream
 // answers in no order.
-func settled(t *testing.T, observe func() any) {
+func awaitStable(t *testing.T, observe func() any) {
 	t.Helper()
-	ctx := natstest.Within(t, patience)
+	ctx := natstest.Within(t, waitTimeout)
 	for last, same := observe(), 0; same < 5; same++ {
 		if pause.For(ctx, 50*time.Millisecond) != nil {
 			t.Fatalf("it goes on: %v", last)
@@ -173,12 +173,12 @@ func settled(t *testing.T, observe func() any) {
 // TestDeputies: an innocent node publishes nothing where an attacker's reply subject
 // says, but only at the attacker's own address.
 func TestDeputies(t *testing.T) {
-	everywhere(t, func(t *testing.T, r *realm) {
-		r.found()
+	forEachLayout(t, func(t *testing.T, r *securedFabric) {
+		r.createBucket()
 		c1, m1 := newVictim(t, r.join("c1")), r.join("m1")
 		go m1.Handle(t.Context(), 2, func(_ context.Context, _ *fabric.Message) ([]byte, error) { return []byte("answer"), nil })
-		awaitView(t, m1, members(2))
-		before := stable(r.records())
+		awaitView(t, m1, hasMembers(2))
+		before := stableRecords(r.records())
 		mallory := r.attacker("mallory")
 		replies := []string{
 			"API.STREAM.DELETE.BUCKET", "API.STREAM.PURGE.BUCKET", "KV.c.e.billing", "KV.c.p.c1", "KV.s.m1", "P.u.c1.m1", "P.b.m1",
@@ -203,9 +203,9 @@ func TestDeputies(t *testing.T) {
 		m := nats.NewMsg("fab.t.production.u.m1.mallory")
 		m.Reply = "fab.t.production.r.mallory.m1.q000000.7-0000000000"
 		mallory.mayPublish(mallory.msg, m)
-		got, err := answers.NextMsg(patience)
+		got, err := answers.NextMsg(waitTimeout)
 		for err == nil && strings.Contains(got.Subject, "fabNotUnderstood") { // to one of the requests above
-			got, err = answers.NextMsg(patience)
+			got, err = answers.NextMsg(waitTimeout)
 		}
 		if err != nil || string(got.Data) != "answer" || got.Subject != "fab.t.production.r.mallory.m1.a000000.7-0000000000" {
 			t.Errorf("the honest request is answered with %v, %v", got, err)
@@ -213,16 +213,16 @@ func TestDeputies(t *testing.T) {
 		if got, want := m1.Stats().Invalid, uint64(len(replies)-refused); got != want {
 			t.Errorf("%d requests were dropped, want %d", got, want)
 		}
-		for _, m := range mallory.honest(c1) {
+		for _, m := range mallory.sendMarker(c1) {
 			t.Errorf("c1 received from %s: %q", m.From, m.Data)
 		}
-		r.unchanged(before)
+		r.checkUnchanged(before)
 	})
 }
 
-// tricks are headers with a meaning for JetStream, on a record that the attacker
+// jetStreamHeaderCases are headers with a meaning for JetStream, on a record that the attacker
 // may write. accepted says whether the record is stored.
-var tricks = []struct {
+var jetStreamHeaderCases = []struct {
 	name     string
 	header   nats.Header
 	accepted bool
@@ -248,15 +248,15 @@ var tricks = []struct {
 // TestHeaders: no header on a record of the attacker's own reaches anybody else's.
 func TestHeaders(t *testing.T) {
 	natstest.Slow(t)
-	everywhere(t, func(t *testing.T, r *realm) {
-		r.found()
+	forEachLayout(t, func(t *testing.T, r *securedFabric) {
+		r.createBucket()
 		c1, m1 := r.join("c1"), r.join("m1")
-		awaitView(t, m1, members(2))
-		before, epoch, inc := stable(r.records()), m1.View().Epoch, m1.Incarnation()
+		awaitView(t, m1, hasMembers(2))
+		before, epoch, inc := stableRecords(r.records()), m1.View().Epoch, m1.Incarnation()
 		mallory := r.attacker("mallory")
-		for _, trick := range tricks {
+		for _, trick := range jetStreamHeaderCases {
 			var ack struct{ Error *struct{ Description string } }
-			ask(t, mallory.ctl, &nats.Msg{Subject: "$KV.fab_t_production.s.mallory", Header: trick.header, Data: []byte("payload")}, &ack)
+			requestJSON(t, mallory.ctl, &nats.Msg{Subject: "$KV.fab_t_production.s.mallory", Header: trick.header, Data: []byte("payload")}, &ack)
 			if (ack.Error == nil) != trick.accepted {
 				t.Errorf("%s: answered with %+v; accepted should be %v", trick.name, ack.Error, trick.accepted)
 			}
@@ -266,42 +266,42 @@ func TestHeaders(t *testing.T) {
 		mallory.mayPublish(mallory.msg, m)
 		// A renewal of everybody later, nothing has happened.
 		time.Sleep(c1.Lease() / 2)
-		r.unchanged(before)
+		r.checkUnchanged(before)
 		if v := m1.View(); v.Epoch != epoch || m1.Incarnation() != inc {
 			t.Errorf("the view is %v, was that of epoch %d", v, epoch)
 		}
 	})
 }
 
-// vandalised are the records that an answer is aimed at.
-var vandalised = []string{"c.e.billing", "c.p.x", "g.crawl.m1", "v.other"}
+// overwrittenKeys are the records that an answer is aimed at.
+var overwrittenKeys = []string{"c.e.billing", "c.p.x", "g.crawl.m1", "v.other"}
 
 // TestVandalism: in an account that has the bucket, an answer of JetStream's aimed
 // at a key is stored as that record. It is never believed, it is reported and not
 // overwritten. With an account for each process it is not stored.
 func TestVandalism(t *testing.T) {
-	everywhere(t, func(t *testing.T, r *realm) {
-		r.found()
+	forEachLayout(t, func(t *testing.T, r *securedFabric) {
+		r.createBucket()
 		c1 := r.join("c1")
 		mallory := r.attacker("mallory")
 		// The twin: it may write its own key, by this way as well as by any.
-		for _, key := range append(slices.Clone(vandalised), "s.mallory") {
+		for _, key := range append(slices.Clone(overwrittenKeys), "s.mallory") {
 			m := nats.NewMsg("$JS.API.STREAM.INFO.KV_fab_t_production")
 			m.Reply = "$KV.fab_t_production." + key
 			natstest.Check(t, mallory.ctl.PublishMsg(m))
 		}
 		natstest.Flush(t, mallory.ctl)
-		settled(t, func() any { return fmt.Sprint(len(r.records())) })
+		awaitStable(t, func() any { return fmt.Sprint(len(r.records())) })
 		all := r.records()
 		if all["s.mallory"] == "" {
 			t.Error("mallory may not write its own key")
 		}
-		for _, key := range vandalised {
+		for _, key := range overwrittenKeys {
 			if got := all[key]; (got != "") != (r.layout != permission.Isolated) {
 				t.Errorf("%s holds %q", key, got)
 			}
 		}
-		term, err := ballot(c1).Campaign(natstest.Within(t, patience))
+		term, err := billingElection(c1).Campaign(natstest.Within(t, waitTimeout))
 		if r.layout == permission.Isolated {
 			natstest.Check(t, err)
 			return
@@ -322,14 +322,14 @@ func TestVandalism(t *testing.T) {
 // something for another. Nobody gets anything by it. For itself, it may.
 func TestMemberRecordForAnother(t *testing.T) {
 	natstest.Slow(t)
-	everywhere(t, func(t *testing.T, r *realm) {
-		r.found()
+	forEachLayout(t, func(t *testing.T, r *securedFabric) {
+		r.createBucket()
 		c1, m1, evil := r.join("c1"), r.join("m1"), r.join("mallory")
-		awaitView(t, c1, members(3))
-		ctx := natstest.Within(t, patience)
+		awaitView(t, c1, hasMembers(3))
+		ctx := natstest.Within(t, waitTimeout)
 		g := natstest.Must(balance.Join(ctx, c1, balance.Config{Group: "crawl", Workers: 2}))(t)
 		mallory := r.attacker("mallory")
-		wish := func(pid fabric.PID, inc uint64, workers int) {
+		writeMemberRecord := func(pid fabric.PID, inc uint64, workers int) {
 			m := nats.NewMsg("$KV.fab_t_production.g.crawl.mallory")
 			m.Header.Set("Fab-Guard", "0") // without a guard, the record would be foreign anyway
 			m.Data = fmt.Appendf(nil, `{"key":"g.crawl.mallory","pid":%q,"inc":%d,"workers":%d}`, pid, inc, workers)
@@ -337,13 +337,13 @@ func TestMemberRecordForAnother(t *testing.T) {
 				t.Fatal("a member may not write its own wish")
 			}
 		}
-		wish("m1", m1.Incarnation(), 5)
-		wish("c1", c1.Incarnation(), 5)
+		writeMemberRecord("m1", m1.Incarnation(), 5)
+		writeMemberRecord("c1", c1.Incarnation(), 5)
 		time.Sleep(2 * time.Second) // a view would have come long since
 		if s := g.Share(); s.Total != 2 || s.Workers != 2 {
 			t.Errorf("the share is %v", s)
 		}
-		wish("mallory", evil.Incarnation(), 5)
+		writeMemberRecord("mallory", evil.Incarnation(), 5)
 		natstest.Eventually(t, "the grant of the wish for itself", func() bool { return g.Share().Total == 7 })
 	})
 }

@@ -15,13 +15,13 @@ import (
 	"github.com/natsfabric/natsfabric/internal/permission"
 )
 
-func boxed(c *fabric.Config) { c.Mailbox.On, c.Mailbox.Backoff = true, 10*time.Millisecond }
+func withMailbox(c *fabric.Config) { c.Mailbox.On, c.Mailbox.Backoff = true, 10*time.Millisecond }
 
-// foundMail has an admin make the bucket, the mail streams and the mailbox of m1.
-func (r *realm) foundMail() {
+// createMailStreams has an admin make the bucket, the mail streams and the mailbox of m1.
+func (r *securedFabric) createMailStreams() {
 	r.t.Helper()
-	r.found()
-	natstest.Check(r.t, fabric.CreateMailboxes(natstest.Within(r.t, patience), r.as("root"), "m1"))
+	r.createBucket()
+	natstest.Check(r.t, fabric.CreateMailboxes(natstest.Within(r.t, waitTimeout), r.configAs("root"), "m1"))
 }
 
 // TestMailSuffices: with the allow-list of its role each process sends durable messages,
@@ -29,10 +29,10 @@ func (r *realm) foundMail() {
 // what it cannot handle, in each layout. The server refuses nothing.
 func TestMailSuffices(t *testing.T) {
 	natstest.Slow(t)
-	everywhere(t, func(t *testing.T, r *realm) {
-		r.foundMail()
+	forEachLayout(t, func(t *testing.T, r *securedFabric) {
+		r.createMailStreams()
 		c1, o1 := r.join("c1"), r.join("o1")
-		ctx := natstest.Within(t, patience)
+		ctx := natstest.Within(t, waitTimeout)
 		const each = 150 // more than one request fetches
 		post := func(from *fabric.Node, text string) {
 			if err := from.SendMsg(ctx, &fabric.Message{To: "m1", Mode: fabric.Durable, Type: "Note", Data: []byte(text)}); err != nil {
@@ -43,7 +43,7 @@ func TestMailSuffices(t *testing.T) {
 			post(c1, fmt.Sprint("c1-", i))
 			post(o1, fmt.Sprint("o1-", i))
 		}
-		m1 := r.join("m1", boxed)
+		m1 := r.join("m1", withMailbox)
 		for next := map[fabric.PID]int{}; next["c1"] < each || next["o1"] < each; {
 			m, err := m1.Receive(ctx)
 			if err != nil {
@@ -66,14 +66,14 @@ func TestMailSuffices(t *testing.T) {
 		natstest.Eventually(t, "a dead letter", func() bool { return m1.Stats().Parked > 0 })
 		leave(t, m1)
 		post(o1, "later")
-		m1 = r.join("m1", boxed)
+		m1 = r.join("m1", withMailbox)
 		m, err := m1.Receive(ctx)
 		if err != nil || string(m.Data) != "later" || m.From != "o1" {
 			t.Fatalf("after a restart: %v, %v", m, err)
 		}
 		natstest.Check(t, m.Done(ctx, nil))
 		// Making what is there changes nothing; who is no admin may not.
-		natstest.Check(t, fabric.CreateMailboxes(ctx, r.as("root"), "m1", "c1"))
+		natstest.Check(t, fabric.CreateMailboxes(ctx, r.configAs("root"), "m1", "c1"))
 		root, dead := r.join("root"), 0
 		for d, err := range root.DeadLetters(ctx) {
 			if err != nil || d.Message.From != "c1" || d.Reason != "not today" || string(d.Message.Data) != "poison" {
@@ -84,11 +84,11 @@ func TestMailSuffices(t *testing.T) {
 		if dead != 1 {
 			t.Errorf("%d dead letters, want 1", dead)
 		}
-		nothingRefused(t, r.server)
-		if err := fabric.CreateMailboxes(ctx, r.as("mallory"), "m2"); !errors.Is(err, fabric.ErrPermission) {
+		checkNoViolations(t, r.server)
+		if err := fabric.CreateMailboxes(ctx, r.configAs("mallory"), "m2"); !errors.Is(err, fabric.ErrPermission) {
 			t.Errorf("CreateMailboxes as a member = %v, want ErrPermission", err)
 		}
-		if err := joining(ctx, r.as("m2", boxed)); !errors.Is(err, fabric.ErrNoMail) {
+		if err := tryJoin(ctx, r.configAs("m2", withMailbox)); !errors.Is(err, fabric.ErrNoMail) {
 			t.Errorf("Join with a mailbox that nobody made = %v, want ErrNoMail", err)
 		}
 	})
@@ -99,18 +99,18 @@ func TestMailSuffices(t *testing.T) {
 // it is not stored. A letter arrives all the same.
 func TestMailAimed(t *testing.T) {
 	natstest.Slow(t)
-	everywhere(t, func(t *testing.T, r *realm) {
-		r.foundMail()
-		c1, m1 := r.join("c1"), r.join("m1", boxed)
+	forEachLayout(t, func(t *testing.T, r *securedFabric) {
+		r.createMailStreams()
+		c1, m1 := r.join("c1"), r.join("m1", withMailbox)
 		mallory := r.attacker("mallory")
-		for question, data := range questions {
+		for question, data := range allowedRequests {
 			m := nats.NewMsg(abbreviations.Replace(question))
 			m.Reply, m.Data = "fab.t.production.d.m1.c1", []byte(data)
 			natstest.Check(t, mallory.ctl.PublishMsg(m))
 		}
 		natstest.Flush(t, mallory.ctl)
-		ctx := natstest.Within(t, patience)
-		letter(t, c1, m1)
+		ctx := natstest.Within(t, waitTimeout)
+		checkMailDelivery(t, c1, m1)
 		none, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		if m, err := m1.Receive(none); err == nil {
@@ -130,29 +130,29 @@ func TestMailAimed(t *testing.T) {
 		if isolated != (dead["c1"] == 0) || dead["mallory"] != 1 {
 			t.Errorf("dead letters by sender: %v", dead)
 		}
-		nothingRefused(t, r.server)
+		checkNoViolations(t, r.server)
 	})
 }
 
 // TestAcknowledgementsOfServer214: servers from 2.14 on can be told to expect acknowledgements at
 // subjects of another form, and will do so by themselves. The printed permissions allow both.
 func TestAcknowledgementsOfServer214(t *testing.T) {
-	everywhere(t, func(t *testing.T, r *realm) {
-		r.foundMail()
+	forEachLayout(t, func(t *testing.T, r *securedFabric) {
+		r.createMailStreams()
 		c1 := r.join("c1")
-		letter(t, c1, r.join("m1", boxed))
+		checkMailDelivery(t, c1, r.join("m1", withMailbox))
 		natstest.Eventually(t, "the server to take the acknowledgement", func() bool {
 			waiting := natstest.Must(c1.Mail(t.Context()))(t)
 			return len(waiting) == 0 || waiting[0].Waiting == 0
 		})
-		nothingRefused(t, r.server)
+		checkNoViolations(t, r.server)
 	}, func(o *server.Options) { o.FeatureFlags = map[string]bool{server.FeatureFlagJsAckFormatV2: true} })
 }
 
-// letter sends a durable message, which must be the next one that its receiver gets.
-func letter(t *testing.T, from, to *fabric.Node) {
+// checkMailDelivery sends a durable message, which must be the next one that its receiver gets.
+func checkMailDelivery(t *testing.T, from, to *fabric.Node) {
 	t.Helper()
-	ctx := natstest.Within(t, patience)
+	ctx := natstest.Within(t, waitTimeout)
 	natstest.Check(t, from.SendMsg(ctx, &fabric.Message{To: to.PID(), Mode: fabric.Durable, Data: []byte("letter")}))
 	m, err := to.Receive(ctx)
 	if err != nil || m.From != from.PID() || string(m.Data) != "letter" {

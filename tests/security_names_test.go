@@ -20,8 +20,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// tricky are names that would be more than a name in a subject or a key.
-var tricky = []string{
+// unsafeNames are names that would be more than a name in a subject or a key.
+var unsafeNames = []string{
 	"*", ">", "a.b", ".", ".a", "a.", "a..b", "a.*", "a.>", "*.a", " ", "a b", "a\tb", "a\r\nPUB x 0", "a\x00b", "é", "a\u200bb",
 	"_", "_INBOX", "-", "$JS", "$KV", "{{name()}}", "a/b", "a\\b", "a:b", "a@b", "a,b", `a"b`, strings.Repeat("x", 65), "ａ",
 }
@@ -31,7 +31,7 @@ var tricky = []string{
 func TestNames(t *testing.T) {
 	s := natstest.Start(t)
 	n := join(t, s.URL(), "a")
-	ctx := natstest.Within(t, patience)
+	ctx := natstest.Within(t, waitTimeout)
 	absent := func(err error) error { // a name that nobody has is accepted all the same
 		if errors.Is(err, fabric.ErrNoPeer) || errors.Is(err, fabric.ErrUnreachable) {
 			return nil
@@ -39,10 +39,10 @@ func TestNames(t *testing.T) {
 		return err
 	}
 	entries := map[string]func(name string) error{
-		"cluster": func(name string) error { return joining(ctx, fabric.Config{Cluster: name, URL: s.URL()}) },
-		"env":     func(name string) error { return joining(ctx, fabric.Config{Cluster: "t", Env: name, URL: s.URL()}) },
+		"cluster": func(name string) error { return tryJoin(ctx, fabric.Config{Cluster: name, URL: s.URL()}) },
+		"env":     func(name string) error { return tryJoin(ctx, fabric.Config{Cluster: "t", Env: name, URL: s.URL()}) },
 		"pid": func(name string) error {
-			return joining(ctx, fabric.Config{Cluster: "t", PID: fabric.PID(name), URL: s.URL()})
+			return tryJoin(ctx, fabric.Config{Cluster: "t", PID: fabric.PID(name), URL: s.URL()})
 		},
 		"domain": func(name string) error {
 			_, err := fabric.Config{Cluster: "t", PID: "x", Domain: name}.Permissions(fabric.Scope{Role: fabric.RoleMember})
@@ -73,7 +73,7 @@ func TestNames(t *testing.T) {
 	// A PID may be a host's name.
 	hosts := map[string]bool{"pid": true, "permissions": true, "send": true, "request": true}
 	for entry, enter := range entries {
-		for _, name := range tricky {
+		for _, name := range unsafeNames {
 			if name == "*" && all[entry] || name == "a.b" && hosts[entry] {
 				continue
 			}
@@ -88,10 +88,10 @@ func TestNames(t *testing.T) {
 			t.Errorf("%s %s: %v", entry, name, err)
 		}
 	}
-	t.Logf("%d names were refused at %d entries", len(tricky), len(entries))
+	t.Logf("%d names were refused at %d entries", len(unsafeNames), len(entries))
 }
 
-func joining(ctx context.Context, cfg fabric.Config) error {
+func tryJoin(ctx context.Context, cfg fabric.Config) error {
 	n, err := fabric.Join(ctx, cfg)
 	if err == nil {
 		err = n.Leave(ctx)
@@ -99,8 +99,8 @@ func joining(ctx context.Context, cfg fabric.Config) error {
 	return err
 }
 
-// abuses are what a stranger writes on a socket.
-var abuses = map[string]string{
+// malformedInputs are what a stranger writes on a socket.
+var malformedInputs = map[string]string{
 	"http":                "GET / HTTP/1.1\r\nHost: x\r\n\r\n",
 	"tls":                 "\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03",
 	"publish before":      "PUB fab.t.production.b.a 5\r\nhello\r\n",
@@ -116,19 +116,19 @@ var abuses = map[string]string{
 	"a route":             "CONNECT {\"verbose\":false,\"name\":\"x\",\"cluster\":\"c\"}\r\nRS+ $G > \r\n",
 }
 
-// guarded starts a server that gives strangers a second to say who they are, and two members. maxConn is 0 for no limit.
-func guarded(t *testing.T, maxConn int) (s *natstest.Server, url string, a, b *fabric.Node) {
+// startWithAuthTimeout starts a server that gives strangers a second to say who they are, and two members. maxConn is 0 for no limit.
+func startWithAuthTimeout(t *testing.T, maxConn int) (s *natstest.Server, url string, a, b *fabric.Node) {
 	s = natstest.Start(t, func(o *server.Options) { o.Username, o.Password, o.AuthTimeout, o.MaxConn = "u", "p", 1, maxConn })
 	url = strings.Replace(s.URL(), "nats://", "nats://u:p@", 1)
 	a, b = join(t, url, "a"), join(t, url, "b")
-	awaitView(t, a, members(2))
+	awaitView(t, a, hasMembers(2))
 	return s, url, a, b
 }
 
 // TestAbusedSockets: what strangers write ends their connection and nothing else.
 func TestAbusedSockets(t *testing.T) {
-	s, _, a, b := guarded(t, 0)
-	for name, text := range abuses {
+	s, _, a, b := startWithAuthTimeout(t, 0)
+	for name, text := range malformedInputs {
 		t.Run(name, func(t *testing.T) {
 			conn := dial(t, s)
 			conn.SetDeadline(time.Now().Add(20 * time.Second))
@@ -139,7 +139,7 @@ func TestAbusedSockets(t *testing.T) {
 			}
 		})
 	}
-	exchange(t, a, b)
+	checkMessaging(t, a, b)
 }
 
 func dial(t *testing.T, s *natstest.Server) net.Conn {
@@ -154,13 +154,13 @@ func dial(t *testing.T, s *natstest.Server) net.Conn {
 // time to say who they are has passed.
 func TestSilentSockets(t *testing.T) {
 	natstest.Slow(t)
-	s, url, a, b := guarded(t, 20)
+	s, url, a, b := startWithAuthTimeout(t, 20)
 	inc := a.Incarnation()
 	for range 40 {
 		dial(t, s)
 	}
 	join(t, url, "c")
-	exchange(t, a, b)
+	checkMessaging(t, a, b)
 	if a.Incarnation() != inc || !slices.ContainsFunc(a.View().Members, func(m fabric.Member) bool { return m.PID == "b" }) {
 		t.Error("members were disturbed")
 	}

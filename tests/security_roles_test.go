@@ -24,27 +24,27 @@ import (
 // TestPermissionsSuffice: with the allow-list of its role everything that a node
 // does works, in each layout, and the server refuses nothing.
 func TestPermissionsSuffice(t *testing.T) {
-	everywhere(t, func(t *testing.T, r *realm) {
-		r.found()
+	forEachLayout(t, func(t *testing.T, r *securedFabric) {
+		r.createBucket()
 		c1, c2, m1, o1 := r.join("c1"), r.join("c2"), r.join("m1"), r.join("o1")
-		awaitView(t, o1, members(3))
+		awaitView(t, o1, hasMembers(3))
 		for _, from := range []*fabric.Node{c1, m1, o1} {
-			exchange(t, from, c2)
-			exchange(t, from, m1)
+			checkMessaging(t, from, c2)
+			checkMessaging(t, from, m1)
 		}
-		carry(t, m1, c2, o1)
-		lead(t, c1, m1, o1)
-		divide(t, balance.Default, c1, m1)
-		divide(t, balance.StrictIndex, c1, m1)
-		natstest.Check(t, m1.SetMeta(natstest.Within(t, patience), map[string]string{"zone": "a"}))
+		checkTopicsAndStreams(t, m1, c2, o1)
+		checkElection(t, c1, m1, o1)
+		checkGroup(t, balance.Default, c1, m1)
+		checkGroup(t, balance.StrictIndex, c1, m1)
+		natstest.Check(t, m1.SetMeta(natstest.Within(t, waitTimeout), map[string]string{"zone": "a"}))
 		awaitView(t, o1, func(v fabric.View) bool {
 			return len(v.Members) == 3 && v.Members[2].Meta["zone"] == "a"
 		})
 		leave(t, c1) // the coordinator, perhaps: the other candidate takes over
-		awaitView(t, m1, members(2))
+		awaitView(t, m1, hasMembers(2))
 		leave(t, o1, m1)
-		awaitView(t, c2, members(1))
-		nothingRefused(t, r.server)
+		awaitView(t, c2, hasMembers(1))
+		checkNoViolations(t, r.server)
 	})
 }
 
@@ -59,18 +59,18 @@ func TestNamesOfHosts(t *testing.T) {
 	for _, layout := range permission.Layouts {
 		t.Run(string(layout), func(t *testing.T) {
 			t.Parallel()
-			r := newRealm(t, fabric.Config{Cluster: "a_b", Env: "c_"}, hosts, layout)
+			r := newSecuredFabric(t, fabric.Config{Cluster: "a_b", Env: "c_"}, hosts, layout)
 			root := r.join("root.example.com")
-			natstest.Check(t, fabric.CreateMailboxes(natstest.Within(t, patience), r.as("root.example.com"), "m.example.com"))
-			c, m, o := r.join("c.example.com"), r.join("m.example.com", boxed), r.join("o.example.com")
+			natstest.Check(t, fabric.CreateMailboxes(natstest.Within(t, waitTimeout), r.configAs("root.example.com"), "m.example.com"))
+			c, m, o := r.join("c.example.com"), r.join("m.example.com", withMailbox), r.join("o.example.com")
 			for _, from := range []*fabric.Node{c, o} {
-				exchange(t, from, m)
+				checkMessaging(t, from, m)
 			}
-			carry(t, m, c, o)
-			lead(t, c, m, o)
-			divide(t, balance.Default, c, m)
-			divide(t, balance.StrictIndex, c, m)
-			ctx := natstest.Within(t, patience)
+			checkTopicsAndStreams(t, m, c, o)
+			checkElection(t, c, m, o)
+			checkGroup(t, balance.Default, c, m)
+			checkGroup(t, balance.StrictIndex, c, m)
+			ctx := natstest.Within(t, waitTimeout)
 			for _, text := range []string{"letter", "poison"} {
 				natstest.Check(t, c.SendMsg(ctx, &fabric.Message{To: m.PID(), Mode: fabric.Durable, Data: []byte(text)}))
 			}
@@ -100,24 +100,24 @@ func TestNamesOfHosts(t *testing.T) {
 			if layout != permission.Shared {
 				user += ".ctl"
 			}
-			nc := r.server.Connect(nats.UserInfo(user, r.secret), nats.CustomInboxPrefix(fabric.InboxPrefix("a_b", "c_", root.PID())))
-			for subject, size := range storedIn(t, nc, kv.StreamOf(kv.Name("a_b", "c_"))) {
+			nc := r.server.Connect(nats.UserInfo(user, r.password), nats.CustomInboxPrefix(fabric.InboxPrefix("a_b", "c_", root.PID())))
+			for subject, size := range storedSizes(t, nc, kv.StreamOf(kv.Name("a_b", "c_"))) {
 				if size > 4096 { // with what the server adds for an import
 					t.Errorf("%s takes %d bytes", subject, size)
 				}
 			}
-			nothingRefused(t, r.server)
+			checkNoViolations(t, r.server)
 		})
 	}
 }
 
-// exchange has from send to, broadcast to and ask to.
-func exchange(t *testing.T, from, to *fabric.Node) {
+// checkMessaging has from send to, broadcast to and ask to.
+func checkMessaging(t *testing.T, from, to *fabric.Node) {
 	t.Helper()
 	if from == to {
 		return
 	}
-	ctx := natstest.Within(t, patience)
+	ctx := natstest.Within(t, waitTimeout)
 	natstest.Check(t, from.Send(ctx, to.PID(), []byte("sent")))
 	natstest.Check(t, from.Broadcast(ctx, []byte("cast")))
 	if err := from.Flush(ctx); err != nil {
@@ -162,11 +162,11 @@ func exchange(t *testing.T, from, to *fabric.Node) {
 	}
 }
 
-// carry has two members use topics, services and streams, and ask many; an observer
+// checkTopicsAndStreams has two members use topics, services and streams, and ask many; an observer
 // publishes and asks.
-func carry(t *testing.T, a, b, observer *fabric.Node) {
+func checkTopicsAndStreams(t *testing.T, a, b, observer *fabric.Node) {
 	t.Helper()
-	ctx := natstest.Within(t, patience)
+	ctx := natstest.Within(t, waitTimeout)
 	topic := natstest.Must(b.JoinTopic(ctx, "news"))(t)
 	defer topic.Leave()
 	for _, n := range []*fabric.Node{a, observer} {
@@ -197,7 +197,7 @@ func carry(t *testing.T, a, b, observer *fabric.Node) {
 		}
 		defer in.Close()
 		data, err := io.ReadAll(in)
-		return errors.Join(err, unless(len(data) == 1<<20, "%d bytes", len(data)))
+		return errors.Join(err, errorUnless(len(data) == 1<<20, "%d bytes", len(data)))
 	})
 	_, err := stream.Write(make([]byte, 1<<20))
 	if err := errors.Join(err, stream.Close(), <-read); err != nil {
@@ -221,7 +221,7 @@ func carry(t *testing.T, a, b, observer *fabric.Node) {
 // anycast asks the service work, as soon as somebody serves it.
 func anycast(t *testing.T, n *fabric.Node) *fabric.Message {
 	t.Helper()
-	for ctx := natstest.Within(t, patience); ; {
+	for ctx := natstest.Within(t, waitTimeout); ; {
 		if m, err := n.Anycast(ctx, "work", nil); !errors.Is(err, fabric.ErrNoReceiver) || ctx.Err() != nil {
 			natstest.Check(t, err)
 			return m
@@ -229,16 +229,16 @@ func anycast(t *testing.T, n *fabric.Node) *fabric.Message {
 	}
 }
 
-// lead has a candidate lead an election, which a member cannot, and everybody see.
-func lead(t *testing.T, candidate, member, observer *fabric.Node) {
+// checkElection has a candidate lead an election, which a member cannot, and everybody see.
+func checkElection(t *testing.T, candidate, member, observer *fabric.Node) {
 	t.Helper()
-	ctx := natstest.Within(t, patience)
-	term := campaign(t, ballot(candidate))
-	if _, err := ballot(member).Campaign(ctx); !errors.Is(err, fabric.ErrNotCandidate) {
+	ctx := natstest.Within(t, waitTimeout)
+	term := campaign(t, billingElection(candidate))
+	if _, err := billingElection(member).Campaign(ctx); !errors.Is(err, fabric.ErrNotCandidate) {
 		t.Errorf("Campaign of a member = %v, want ErrNotCandidate", err)
 	}
 	for _, n := range []*fabric.Node{member, observer} {
-		if l, err := ballot(n).Leader(ctx); err != nil || l.PID != candidate.PID() {
+		if l, err := billingElection(n).Leader(ctx); err != nil || l.PID != candidate.PID() {
 			t.Errorf("Leader as %s sees it = %v, %v, want %s", n.PID(), l, err, candidate.PID())
 		}
 	}
@@ -250,10 +250,10 @@ func lead(t *testing.T, candidate, member, observer *fabric.Node) {
 	natstest.Check(t, term.Resign(ctx))
 }
 
-// divide has the nodes share a group out, and leave it.
-func divide(t *testing.T, mode balance.Mode, nodes ...*fabric.Node) {
+// checkGroup has the nodes share a group out, and leave it.
+func checkGroup(t *testing.T, mode balance.Mode, nodes ...*fabric.Node) {
 	t.Helper()
-	ctx := natstest.Within(t, patience)
+	ctx := natstest.Within(t, waitTimeout)
 	var groups []*balance.Group
 	for _, n := range nodes {
 		g, err := balance.Join(ctx, n, balance.Config{
@@ -278,20 +278,20 @@ func divide(t *testing.T, mode balance.Mode, nodes ...*fabric.Node) {
 // TestPermissionsTakeover: a candidate that dies is ended and succeeded by another,
 // with the permissions of its role, while members and observers see it.
 func TestPermissionsTakeover(t *testing.T) {
-	everywhere(t, func(t *testing.T, r *realm) {
-		r.found()
+	forEachLayout(t, func(t *testing.T, r *securedFabric) {
+		r.createBucket()
 		c1, c2, m1 := r.join("c1", func(c *fabric.Config) { c.Lease = 3 * time.Second }), r.join("c2"), r.join("m1")
-		awaitView(t, m1, members(3))
-		campaign(t, ballot(c1))
+		awaitView(t, m1, hasMembers(3))
+		campaign(t, billingElection(c1))
 		inside.Host(c1).Control.Close() // so nothing is given back
 		inside.Host(c1).Messages.Close()
-		term := campaign(t, ballot(c2))
+		term := campaign(t, billingElection(c2))
 		claim := natstest.Must(inside.Host(c2).Session.Bucket().Get(t.Context(), "c.p.c1"))(t)
 		if term.Number() != 2 || !strings.Contains(string(claim.Value), `"dead"`) {
 			t.Errorf("term %d after the claim %s, want term 2 after a death", term.Number(), claim.Value)
 		}
-		awaitView(t, m1, members(2))
-		nothingRefused(t, r.server)
+		awaitView(t, m1, hasMembers(2))
+		checkNoViolations(t, r.server)
 	})
 }
 
@@ -322,11 +322,11 @@ func TestPermissionsDomain(t *testing.T) {
 		})
 	}
 	c1, m1 := at("c1", fabric.RoleCandidate), at("m1", fabric.RoleMember)
-	awaitView(t, m1, members(3))
-	exchange(t, m1, root)
-	exchange(t, root, m1)
-	lead(t, c1, m1, root)
+	awaitView(t, m1, hasMembers(3))
+	checkMessaging(t, m1, root)
+	checkMessaging(t, root, m1)
+	checkElection(t, c1, m1, root)
 	leave(t, root)
-	awaitView(t, m1, members(2))
-	nothingRefused(t, leaf)
+	awaitView(t, m1, hasMembers(2))
+	checkNoViolations(t, leaf)
 }

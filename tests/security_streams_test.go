@@ -18,11 +18,11 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// ordersRealm returns a realm in the layout shared with the stream ORDERS, and a client of the stream's owner. mallory
+// newSecuredFabricWithOrders returns a realm in the layout shared with the stream ORDERS, and a client of the stream's owner. mallory
 // and o1 may use the stream.
-func ordersRealm(t *testing.T) (*realm, jetstream.JetStream) {
+func newSecuredFabricWithOrders(t *testing.T) (*securedFabric, jetstream.JetStream) {
 	orders := fabric.Scope{Streams: []string{"ORDERS"}, Subjects: []string{"orders.>"}}
-	r, js := streamRealm(t, permission.Shared, map[fabric.PID]fabric.Scope{"mallory": orders, "o1": orders})
+	r, js := newSecuredFabricWithStreams(t, permission.Shared, map[fabric.PID]fabric.Scope{"mallory": orders, "o1": orders})
 	natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}, AllowDirect: true})
 	return r, js
 }
@@ -30,7 +30,7 @@ func ordersRealm(t *testing.T) (*realm, jetstream.JetStream) {
 // TestStreamPermissions: who may read a stream has no direct reads of it, and no way to another's consumers.
 func TestStreamPermissions(t *testing.T) {
 	t.Parallel()
-	r, js := ordersRealm(t)
+	r, js := newSecuredFabricWithOrders(t)
 	natstest.Must(js.CreateConsumer(t.Context(), "ORDERS", jetstream.ConsumerConfig{Durable: "invoicing"}))(t)
 	for _, pid := range []fabric.PID{"mallory", "o1"} {
 		a, own := r.attacker(pid), wire.ConsumersOf("t", "production", string(pid)).Counter(0)
@@ -48,7 +48,7 @@ func TestStreamPermissions(t *testing.T) {
 		// The name in the request cannot differ from that in its subject.
 		for _, field := range []string{"name", "durable_name"} {
 			var answer struct{ Name string }
-			a.ask("API.CONSUMER.CREATE.ORDERS."+own, fmt.Sprintf(`{"stream_name":"ORDERS","config":{%q:"invoicing","ack_policy":"explicit","description":"mine"}}`, field), &answer)
+			a.requestJetStream("API.CONSUMER.CREATE.ORDERS."+own, fmt.Sprintf(`{"stream_name":"ORDERS","config":{%q:"invoicing","ack_policy":"explicit","description":"mine"}}`, field), &answer)
 			if c, err := js.Consumer(t.Context(), "ORDERS", "invoicing"); err != nil || c.CachedInfo().Config.Description != "" {
 				t.Errorf("%s has changed another's consumer by %s: %v", pid, field, err)
 			}
@@ -61,24 +61,24 @@ func TestStreamPermissions(t *testing.T) {
 func TestCopiesAreForeign(t *testing.T) {
 	t.Parallel()
 	const record = "$KV.fab_t_production.c.e.billing"
-	r, js := ordersRealm(t)
+	r, js := newSecuredFabricWithOrders(t)
 	c1, mallory, eye := r.join("c1"), r.attacker("mallory"), r.attacker("o1")
-	natstest.Check(t, campaign(t, ballot(c1)).Resign(t.Context()))
+	natstest.Check(t, campaign(t, billingElection(c1)).Resign(t.Context()))
 	released := r.records()["c.e.billing"]
 	stored := func(name, subject string) (m *jetstream.RawStreamMsg) { // waits until the subject has the copy
 		t.Helper()
 		until(t, func() (err error) {
 			m, err = natstest.Stream(t, js, name).GetLastMsgForSubject(t.Context(), subject)
-			return unless(err == nil && string(m.Data) == released, "%s has no copy at %s: %v", name, subject, err)
+			return errorUnless(err == nil && string(m.Data) == released, "%s has no copy at %s: %v", name, subject, err)
 		})
 		return m
 	}
 	past := stored("fab_t_production_history", record)
 	order := &nats.Msg{Subject: "orders.a", Data: []byte(released), Header: nats.Header{"Fab-Guard": {"0 x"}}}
-	natstest.Must(mallory.ctl.RequestMsg(order, patience))(t)
+	natstest.Must(mallory.ctl.RequestMsg(order, waitTimeout))(t)
 	bucket := natstest.Must(js.KeyValue(t.Context(), "fab_t_production"))(t)
 	reader := "ORDERS." + wire.ConsumersOf("t", "production", "mallory").Reader(0)
-	mallory.ask("API.CONSUMER.CREATE."+reader, `{"stream_name":"ORDERS","config":{"ack_policy":"none"}}`, new(any))
+	mallory.requestJetStream("API.CONSUMER.CREATE."+reader, `{"stream_name":"ORDERS","config":{"ack_policy":"none"}}`, new(any))
 	for _, way := range []struct {
 		by            *nats.Conn
 		subject, body string
@@ -92,7 +92,7 @@ func TestCopiesAreForeign(t *testing.T) {
 		natstest.Check(t, bucket.Delete(t.Context(), "c.e.billing"))
 		natstest.Check(t, way.by.PublishRequest("$JS.API."+way.subject, record, []byte(way.body)))
 		stored("KV_fab_t_production", way.storedAs)
-		if leader, err := ballot(c1).Leader(t.Context()); way.storedAs == record && !errors.Is(err, election.ErrForeign) {
+		if leader, err := billingElection(c1).Leader(t.Context()); way.storedAs == record && !errors.Is(err, election.ErrForeign) {
 			t.Errorf("%s %s: Leader = %v, %v, want ErrForeign", way.subject, way.body, leader, err)
 		}
 	}
@@ -102,22 +102,22 @@ func TestCopiesAreForeign(t *testing.T) {
 // message was stored with. No node takes that for a message, a view or a record.
 func TestAimedDeliveries(t *testing.T) {
 	t.Parallel()
-	r, _ := ordersRealm(t)
+	r, _ := newSecuredFabricWithOrders(t)
 	c1, m1 := newVictim(t, r.join("c1")), newVictim(t, r.join("m1"))
-	epoch, mallory := awaitView(t, m1.Node, members(2)).Epoch, r.attacker("mallory")
+	epoch, mallory := awaitView(t, m1.Node, hasMembers(2)).Epoch, r.attacker("mallory")
 	reader := "ORDERS." + wire.ConsumersOf("t", "production", "mallory").Reader(0)
-	mallory.ask("API.CONSUMER.CREATE."+reader, `{"stream_name":"ORDERS","config":{"ack_policy":"none"}}`, new(any))
-	for _, aim := range aims {
+	mallory.requestJetStream("API.CONSUMER.CREATE."+reader, `{"stream_name":"ORDERS","config":{"ack_policy":"none"}}`, new(any))
+	for _, aim := range harmfulReplySubjects {
 		for _, subject := range []string{"orders.a", "orders.t.production.u.m1.c1"} {
 			order := &nats.Msg{Subject: subject, Data: []byte("{}"), Header: nats.Header{"Fab-Guard": {"0"}, "Nats-Sequence": {"18446744073709551615"}}}
-			natstest.Must(mallory.ctl.RequestMsg(order, patience))(t)
+			natstest.Must(mallory.ctl.RequestMsg(order, waitTimeout))(t)
 		}
 		natstest.Check(t, mallory.ctl.PublishRequest("$JS.API.CONSUMER.MSG.NEXT."+reader, abbreviations.Replace(aim), []byte("2")))
 	}
 	natstest.Eventually(t, "a delivery to reach m1", func() bool { return m1.Stats().Invalid > 0 })
-	settled(t, func() any { return c1.Stats().Invalid + m1.Stats().Invalid })
+	awaitStable(t, func() any { return c1.Stats().Invalid + m1.Stats().Invalid })
 	for _, v := range []*victim{c1, m1} {
-		if got := mallory.honest(v); len(got) > 0 || v.Context().Err() != nil || v.View().Epoch != epoch {
+		if got := mallory.sendMarker(v); len(got) > 0 || v.Context().Err() != nil || v.View().Epoch != epoch {
 			t.Errorf("%s has received %v, and has the view %v: %v", v.PID(), got, v.View(), v.Context().Err())
 		}
 	}
@@ -128,19 +128,19 @@ func TestAimedDeliveries(t *testing.T) {
 func TestPermissionsConsume(t *testing.T) {
 	for _, layout := range permission.Layouts {
 		t.Run(string(layout), func(t *testing.T) {
-			r, js := streamRealm(t, layout, map[fabric.PID]fabric.Scope{"c1": {Streams: []string{"ORDERS", "BILLS"}, Subjects: []string{"bills.>"}}})
+			r, js := newSecuredFabricWithStreams(t, layout, map[fabric.PID]fabric.Scope{"c1": {Streams: []string{"ORDERS", "BILLS"}, Subjects: []string{"bills.>"}}})
 			makeStreams(t, js, 1)
 			const messages = 200 // too many if each request to the server gets one only
 			for i := range messages {
 				natstest.Must(js.Publish(t.Context(), fmt.Sprintf("orders.%d.new", i%3), []byte("x")))(t)
 			}
 			m := r.join("c1")
-			c, err := consume.Join(natstest.Within(t, patience), m, consume.Config{
+			c, err := consume.Join(natstest.Within(t, waitTimeout), m, consume.Config{
 				Stream: "ORDERS", Group: "g", KeyToken: 2, SaveEvery: 100 * time.Millisecond,
 				Output: consume.Output{Stream: "BILLS", Progress: "bills.progress"},
 			})
 			natstest.Check(t, err)
-			ctx, stop := context.WithTimeout(t.Context(), patience)
+			ctx, stop := context.WithTimeout(t.Context(), waitTimeout)
 			defer stop()
 			go func() {
 				for c.Stats().Handled < messages && ctx.Err() == nil {
@@ -154,10 +154,10 @@ func TestPermissionsConsume(t *testing.T) {
 			}); ctx.Err() != context.Canceled {
 				t.Errorf("Handle = %v: %d of %d messages were handled", err, c.Stats().Handled, messages)
 			}
-			if lag, err := consume.ReadLag(natstest.Within(t, patience), m, consume.Config{Group: "g"}); err != nil || lag.Behind != 0 {
+			if lag, err := consume.ReadLag(natstest.Within(t, waitTimeout), m, consume.Config{Group: "g"}); err != nil || lag.Behind != 0 {
 				t.Errorf("ReadLag = %+v, %v", lag, err)
 			}
-			nothingRefused(t, r.server)
+			checkNoViolations(t, r.server)
 		})
 	}
 }
@@ -166,7 +166,7 @@ func TestPermissionsConsume(t *testing.T) {
 // the special case, because nats.go can append it to the subject of the request.
 func TestPermissionsConsumePartitioned(t *testing.T) {
 	t.Parallel()
-	r, js := streamRealm(t, permission.Shared, map[fabric.PID]fabric.Scope{"c1": {Streams: []string{"ORDERS"}}})
+	r, js := newSecuredFabricWithStreams(t, permission.Shared, map[fabric.PID]fabric.Scope{"c1": {Streams: []string{"ORDERS"}}})
 	natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.*"}, SubjectTransform: &jetstream.SubjectTransformConfig{
 		Source: "orders.*", Destination: "orders.{{partition(4,1)}}.{{wildcard(1)}}",
 	}})
@@ -174,19 +174,19 @@ func TestPermissionsConsumePartitioned(t *testing.T) {
 		natstest.Must(js.Publish(t.Context(), fmt.Sprint("orders.", i), nil))(t)
 	}
 	m := r.join("c1")
-	c := natstest.Must(consume.Join(natstest.Within(t, patience), m, consume.Config{
+	c := natstest.Must(consume.Join(natstest.Within(t, waitTimeout), m, consume.Config{
 		Stream: "ORDERS", Group: "g", PartitionToken: 2, KeyToken: 3, Subjects: []string{"orders.*.*"}, SaveEvery: 100 * time.Millisecond,
 	}))(t)
 	ctx, stop := context.WithCancel(t.Context())
 	done := natstest.Go(func() error {
-		return c.Handle(ctx, func(_ context.Context, m *consume.Message) error { return unless(m.Sequence != 1, "no") })
+		return c.Handle(ctx, func(_ context.Context, m *consume.Message) error { return errorUnless(m.Sequence != 1, "no") })
 	})
 	until(t, func() error {
 		lag, err := consume.ReadLag(ctx, m, consume.Config{Group: "g"})
-		return unless(err == nil && lag.Behind == 1, "ReadLag = %+v, %v", lag, err)
+		return errorUnless(err == nil && lag.Behind == 1, "ReadLag = %+v, %v", lag, err)
 	})
-	natstest.Check(t, consume.SkipMessage(natstest.Within(t, patience), m, consume.Config{Group: "g"}, 1))
+	natstest.Check(t, consume.SkipMessage(natstest.Within(t, waitTimeout), m, consume.Config{Group: "g"}, 1))
 	stop()
 	<-done
-	nothingRefused(t, r.server)
+	checkNoViolations(t, r.server)
 }

@@ -23,36 +23,36 @@ import (
 	"github.com/natsfabric/natsfabric/internal/permission"
 )
 
-// A realm is a server whose users are the processes of the fabric t/production,
+// A securedFabric is a server whose users are the processes of the fabric t/production,
 // each with the permissions of its role and no more, in one of the layouts of
 // docs/permissions.md.
-type realm struct {
-	t      *testing.T
-	layout permission.Layout
-	space  fabric.Config // Cluster and Env
-	server *natstest.Server
-	roles  map[fabric.PID]fabric.Role
-	secret string // everybody's password
+type securedFabric struct {
+	t        *testing.T
+	layout   permission.Layout
+	base     fabric.Config // Cluster and Env
+	server   *natstest.Server
+	roles    map[fabric.PID]fabric.Role
+	password string // everybody's password
 }
 
-// cast is who is in a realm.
-var cast = map[fabric.PID]fabric.Role{
+// defaultRoles is who is in a realm.
+var defaultRoles = map[fabric.PID]fabric.Role{
 	"root": fabric.RoleAdmin, "c1": fabric.RoleCandidate, "c2": fabric.RoleCandidate,
 	"m1": fabric.RoleMember, "m2": fabric.RoleMember, "mallory": fabric.RoleMember, "o1": fabric.RoleObserver,
 }
 
-func newRealm(t *testing.T, space fabric.Config, cast map[fabric.PID]fabric.Role, layout permission.Layout, tune ...func(*server.Options)) *realm {
+func newSecuredFabric(t *testing.T, base fabric.Config, roles map[fabric.PID]fabric.Role, layout permission.Layout, tune ...func(*server.Options)) *securedFabric {
 	t.Helper()
-	r := &realm{t: t, layout: layout, space: space, roles: cast, secret: rand.Text()}
-	r.server = natstest.Start(t, append(tune, configured(t, r.accounts(nil)))...)
+	r := &securedFabric{t: t, layout: layout, base: base, roles: roles, password: rand.Text()}
+	r.server = natstest.Start(t, append(tune, withServerConfig(t, r.accounts(nil)))...)
 	return r
 }
 
-// streamRealm returns a realm whose bucket is made, and a client of one more user, who owns streams. scopes says which streams the
+// newSecuredFabricWithStreams returns a realm whose bucket is made, and a client of one more user, who owns streams. scopes says which streams the
 // processes may use.
-func streamRealm(t *testing.T, layout permission.Layout, scopes map[fabric.PID]fabric.Scope) (*realm, jetstream.JetStream) {
+func newSecuredFabricWithStreams(t *testing.T, layout permission.Layout, scopes map[fabric.PID]fabric.Scope) (*securedFabric, jetstream.JetStream) {
 	t.Helper()
-	r := &realm{t: t, layout: layout, space: fabric.Config{Cluster: "t"}, roles: cast, secret: "secret"}
+	r := &securedFabric{t: t, layout: layout, base: fabric.Config{Cluster: "t"}, roles: defaultRoles, password: "secret"}
 	account := permission.AccountControl
 	if layout == permission.Shared {
 		account = permission.AccountShared
@@ -64,35 +64,35 @@ func streamRealm(t *testing.T, layout permission.Layout, scopes map[fabric.PID]f
 	} else {
 		after = strings.Replace(after, "users: [", "users: [ "+owner, 1)
 	}
-	r.server = natstest.Start(t, configured(t, before+account+" {"+after))
-	r.found()
-	return r, natstest.JetStream(t, r.server.Connect(nats.UserInfo("owner", r.secret)))
+	r.server = natstest.Start(t, withServerConfig(t, before+account+" {"+after))
+	r.createBucket()
+	return r, natstest.JetStream(t, r.server.Connect(nats.UserInfo("owner", r.password)))
 }
 
 // accounts returns the configuration that is printed for the processes, each with its role and its scope.
-func (r *realm) accounts(scopes map[fabric.PID]fabric.Scope) string {
+func (r *securedFabric) accounts(scopes map[fabric.PID]fabric.Scope) string {
 	var users []permission.User
 	for _, pid := range slices.Sorted(maps.Keys(r.roles)) {
 		scope := scopes[pid]
 		scope.Role = r.roles[pid]
-		users = append(users, permission.User{Config: r.config(pid), Scope: scope, Credential: fmt.Sprintf("%q", r.secret)})
+		users = append(users, permission.User{Config: r.config(pid), Scope: scope, Credential: fmt.Sprintf("%q", r.password)})
 	}
 	return natstest.Must(permission.Accounts(r.layout, users))(r.t)
 }
 
-func (r *realm) config(pid fabric.PID) fabric.Config {
-	return fabric.Config{Cluster: r.space.Cluster, Env: r.space.Env, PID: pid}
+func (r *securedFabric) config(pid fabric.PID) fabric.Config {
+	return fabric.Config{Cluster: r.base.Cluster, Env: r.base.Env, PID: pid}
 }
 
-// as is what pid joins with, as the user that it is.
-func (r *realm) as(pid fabric.PID, tune ...func(*fabric.Config)) fabric.Config {
+// configAs is what pid joins with, as the user that it is.
+func (r *securedFabric) configAs(pid fabric.PID, tune ...func(*fabric.Config)) fabric.Config {
 	cfg := r.config(pid)
 	cfg.URL, cfg.Role, cfg.Logger = r.server.URL(), r.roles[pid], slog.New(slog.NewTextHandler(r.t.Output(), nil)).With("node", string(pid))
 	cfg.Inbox.MembersOnly = true
 	cfg.Lease = 15 * time.Second // nobody is to lose it because the machine is busy
-	cfg.NATS = []nats.Option{nats.UserInfo(string(pid), r.secret)}
+	cfg.NATS = []nats.Option{nats.UserInfo(string(pid), r.password)}
 	if r.layout != permission.Shared {
-		cfg.Control = []nats.Option{nats.UserInfo(string(pid)+".ctl", r.secret)}
+		cfg.Control = []nats.Option{nats.UserInfo(string(pid)+".ctl", r.password)}
 	}
 	for _, f := range tune {
 		f(&cfg)
@@ -101,41 +101,41 @@ func (r *realm) as(pid fabric.PID, tune ...func(*fabric.Config)) fabric.Config {
 }
 
 // join joins as pid, with what its user may do.
-func (r *realm) join(pid fabric.PID, tune ...func(*fabric.Config)) *fabric.Node {
+func (r *securedFabric) join(pid fabric.PID, tune ...func(*fabric.Config)) *fabric.Node {
 	r.t.Helper()
-	n, err := fabric.Join(natstest.Within(r.t, patience), r.as(pid, tune...))
+	n, err := fabric.Join(natstest.Within(r.t, waitTimeout), r.configAs(pid, tune...))
 	if err != nil {
 		r.t.Fatalf("join as %s: %v\n%s", pid, err, r.server.Logs())
 	}
 	r.t.Cleanup(func() {
-		if err := n.Leave(natstest.Within(r.t, patience)); err != nil {
+		if err := n.Leave(natstest.Within(r.t, waitTimeout)); err != nil {
 			r.t.Logf("leave %s: %v", pid, err)
 		}
 	})
 	return n
 }
 
-// found makes the bucket: the admin's one task.
-func (r *realm) found() {
+// createBucket makes the bucket: the admin's one task.
+func (r *securedFabric) createBucket() {
 	r.t.Helper()
-	natstest.Check(r.t, r.join("root").Leave(natstest.Within(r.t, patience)))
+	natstest.Check(r.t, r.join("root").Leave(natstest.Within(r.t, waitTimeout)))
 }
 
-// nothingRefused fails the test if the server's log reports a violation of permissions.
-func nothingRefused(t *testing.T, s *natstest.Server) {
+// checkNoViolations fails the test if the server's log reports a violation of permissions.
+func checkNoViolations(t *testing.T, s *natstest.Server) {
 	t.Helper()
 	if lines := regexp.MustCompile(`.*Violation.*`).FindAllString(s.Logs(), -1); len(lines) > 0 {
 		t.Errorf("the server refused %d times:\n%s", len(lines), lines)
 	}
 }
 
-// everywhere runs f in each layout, beside other tests.
-func everywhere(t *testing.T, f func(t *testing.T, r *realm), tune ...func(*server.Options)) {
+// forEachLayout runs f in each layout, beside other tests.
+func forEachLayout(t *testing.T, f func(t *testing.T, r *securedFabric), tune ...func(*server.Options)) {
 	t.Parallel()
 	for _, layout := range permission.Layouts {
 		t.Run(string(layout), func(t *testing.T) {
 			t.Parallel()
-			f(t, newRealm(t, fabric.Config{Cluster: "t"}, cast, layout, tune...))
+			f(t, newSecuredFabric(t, fabric.Config{Cluster: "t"}, defaultRoles, layout, tune...))
 		})
 	}
 }
@@ -143,19 +143,19 @@ func everywhere(t *testing.T, f func(t *testing.T, r *realm), tune ...func(*serv
 // An attacker is somebody with the credentials of a process and a NATS client of
 // its own making.
 type attacker struct {
-	r   *realm
+	r   *securedFabric
 	pid fabric.PID
 	// The connections that carry messages and the bucket; one and the same if Shared.
 	msg, ctl *nats.Conn
 }
 
-func (r *realm) attacker(pid fabric.PID) *attacker {
+func (r *securedFabric) attacker(pid fabric.PID) *attacker {
 	r.t.Helper()
 	inbox := nats.CustomInboxPrefix(fabric.InboxPrefix("t", "", pid))
-	a := &attacker{r: r, pid: pid, msg: r.server.Connect(nats.UserInfo(string(pid), r.secret), inbox, nats.NoEcho())}
+	a := &attacker{r: r, pid: pid, msg: r.server.Connect(nats.UserInfo(string(pid), r.password), inbox, nats.NoEcho())}
 	a.ctl = a.msg
 	if r.layout != permission.Shared {
-		a.ctl = r.server.Connect(nats.UserInfo(string(pid)+".ctl", r.secret), inbox, nats.NoEcho())
+		a.ctl = r.server.Connect(nats.UserInfo(string(pid)+".ctl", r.password), inbox, nats.NoEcho())
 	}
 	return a
 }
@@ -212,7 +212,7 @@ func TestMicroScope(t *testing.T) {
 			NATS: []nats.Option{nats.UserInfo(string(pid), "p")},
 		}
 	}
-	ctx := natstest.Within(t, patience)
+	ctx := natstest.Within(t, waitTimeout)
 	for _, c := range []fabric.Config{as("root", fabric.RoleAdmin), as("m1", fabric.RoleMember)} {
 		n := natstest.Must(fabric.Join(ctx, c))(t)
 		defer leave(t, n)
@@ -225,13 +225,13 @@ func TestMicroScope(t *testing.T) {
 		"$SRV.PING.fab-t.production_m1": "", "$SRV.INFO.fab-t.production_m1": "", "$SRV.STATS.fab-t.production_m1": "",
 		"fab.t.production.u.m1.ext": "HELLO",
 	} {
-		m, err := plain.Request(subject, []byte("hello"), patience)
+		m, err := plain.Request(subject, []byte("hello"), waitTimeout)
 		if err != nil || want != "" && string(m.Data) != want {
 			t.Errorf("%s: %v, %v", subject, m, err)
 		}
 	}
-	nothingRefused(t, s)
-	err := joining(ctx, as("m2", fabric.RoleMember))
+	checkNoViolations(t, s)
+	err := tryJoin(ctx, as("m2", fabric.RoleMember))
 	if e, ok := errors.AsType[*fabric.PermissionError](err); !ok || e.Op != "subscribe" {
 		t.Errorf("without the scope: %v, want a *PermissionError", err)
 	}

@@ -24,14 +24,14 @@ import (
 
 var steadyFor = flag.Duration("steady", 0, "keep a fabric busy for so `long`, and compare what it uses at the beginning and at the end; 10m is the campaign")
 
-// A reading is what the nodes of this process use at a moment, and what the server keeps for them.
-type reading struct {
+// An usageSample is what the nodes of this process use at a moment, and what the server keeps for them.
+type usageSample struct {
 	heap, goroutines, consumers, records int
 	leave                                int // microseconds until another member sees a leave
 }
 
 // median returns the median of one field of the readings.
-func median(list []reading, field func(reading) int) int {
+func median(list []usageSample, field func(usageSample) int) int {
 	values := make([]int, 0, len(list))
 	for _, r := range list {
 		values = append(values, field(r))
@@ -47,29 +47,29 @@ func TestSteady(t *testing.T) {
 	}
 	window := min(*steadyFor/4, time.Minute)
 	s := natstest.StartProcesses(t, 1)
-	ctx, stop := context.WithCancel(natstest.Within(t, *steadyFor+5*patience))
+	ctx, stop := context.WithCancel(natstest.Within(t, *steadyFor+5*waitTimeout))
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer stop()
-	w := &steadyWork{t: t, url: s.URL(), ctx: ctx}
+	w := &soakWorkload{t: t, url: s.URL(), ctx: ctx}
 	for i := range 4 {
-		w.nodes = append(w.nodes, join(t, s.URL(), number(i), func(c *fabric.Config) { c.Mailbox.On = true }))
+		w.nodes = append(w.nodes, join(t, s.URL(), numberedPID(i), func(c *fabric.Config) { c.Mailbox.On = true }))
 	}
 	for i, n := range w.nodes {
-		wg.Go(func() { w.answer(n) })
-		wg.Go(func() { w.talk(n, number((i+1)%len(w.nodes))) })
+		wg.Go(func() { w.receive(n) })
+		wg.Go(func() { w.send(n, numberedPID((i+1)%len(w.nodes))) })
 		wg.Go(func() { w.lead(n) })
 	}
 	left := make(chan time.Duration)
-	wg.Go(func() { w.visit(left) })
+	wg.Go(func() { w.joinAndLeave(left) })
 
 	js := natstest.JetStream(t, s.Connect())
-	var first, last, recent []reading
+	var first, last, recent []usageSample
 	seen := 0 // how many windows are over
 	for began := time.Now(); time.Since(began) < *steadyFor; {
-		var r reading
+		var r usageSample
 		r.leave = int(natstest.Await(t, "a guest that comes and leaves", left).Microseconds())
-		r.use(ctx, t, js)
+		r.measure(ctx, t, js)
 		if recent = append(recent, r); time.Since(began) > window*time.Duration(seen+1) {
 			seen++
 			t.Logf("%v: %+v", window*time.Duration(seen), recent[len(recent)/2])
@@ -87,15 +87,15 @@ func TestSteady(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name  string
-		field func(reading) int
+		field func(usageSample) int
 		share int // of the first value that the last may be more, in percent
 		slack int
 	}{
-		{"bytes of heap", func(r reading) int { return r.heap }, 10, 4 << 20},
-		{"goroutines", func(r reading) int { return r.goroutines }, 5, 5},
-		{"consumers", func(r reading) int { return r.consumers }, 0, 0},
-		{"records of the bucket", func(r reading) int { return r.records }, 0, 2},
-		{"microseconds until a leave is seen", func(r reading) int { return r.leave }, 50, 20_000},
+		{"bytes of heap", func(r usageSample) int { return r.heap }, 10, 4 << 20},
+		{"goroutines", func(r usageSample) int { return r.goroutines }, 5, 5},
+		{"consumers", func(r usageSample) int { return r.consumers }, 0, 0},
+		{"records of the bucket", func(r usageSample) int { return r.records }, 0, 2},
+		{"microseconds until a leave is seen", func(r usageSample) int { return r.leave }, 50, 20_000},
 	} {
 		before, after := median(first, c.field), median(last, c.field)
 		t.Logf("%s: %d at the beginning, %d at the end", c.name, before, after)
@@ -106,8 +106,8 @@ func TestSteady(t *testing.T) {
 	t.Logf("%d messages, %d terms, %d visits", w.messages.Load(), w.terms.Load(), w.visits.Load())
 }
 
-// use reads what the process uses, and what the server keeps.
-func (r *reading) use(ctx context.Context, t *testing.T, js jetstream.JetStream) {
+// measure reads what the process uses, and what the server keeps.
+func (r *usageSample) measure(ctx context.Context, t *testing.T, js jetstream.JetStream) {
 	t.Helper()
 	runtime.GC()
 	var m runtime.MemStats
@@ -118,8 +118,8 @@ func (r *reading) use(ctx context.Context, t *testing.T, js jetstream.JetStream)
 	r.consumers, r.records = account.Consumers, int(bucket.CachedInfo().State.Msgs)
 }
 
-// A steadyWork is the load of TestSteady.
-type steadyWork struct {
+// A soakWorkload is the load of TestSteady.
+type soakWorkload struct {
 	t     *testing.T
 	url   string
 	ctx   context.Context
@@ -129,14 +129,14 @@ type steadyWork struct {
 }
 
 // check fails the test with an error, unless the work has ended.
-func (w *steadyWork) check(what string, err error) {
+func (w *soakWorkload) check(what string, err error) {
 	if err != nil && w.ctx.Err() == nil {
 		w.t.Errorf("%s: %v", what, err)
 	}
 }
 
-// answer handles every message, reads every stream, and answers requests, also those to a service.
-func (w *steadyWork) answer(n *fabric.Node) {
+// receive handles every message, reads every stream, and answers requests, also those to a service.
+func (w *soakWorkload) receive(n *fabric.Node) {
 	_, err := n.JoinTopic(w.ctx, "news")
 	w.check("join a topic", err)
 	var wg sync.WaitGroup
@@ -162,8 +162,8 @@ func (w *steadyWork) answer(n *fabric.Node) {
 	w.check("handle", err)
 }
 
-// talk sends messages of each mode, requests and broadcasts.
-func (w *steadyWork) talk(n *fabric.Node, to fabric.PID) {
+// send sends messages of each mode, requests and broadcasts.
+func (w *soakWorkload) send(n *fabric.Node, to fabric.PID) {
 	small, large := make([]byte, 100), make([]byte, 2<<20)
 	for i := 0; w.ctx.Err() == nil; i++ {
 		send := func(mode fabric.Mode, data []byte) {
@@ -202,7 +202,7 @@ func (w *steadyWork) talk(n *fabric.Node, to fabric.PID) {
 }
 
 // lead campaigns beside the others, and leads for a moment.
-func (w *steadyWork) lead(n *fabric.Node) {
+func (w *soakWorkload) lead(n *fabric.Node) {
 	e, err := election.New(n, election.Config{Name: "x"})
 	if err != nil {
 		w.check("election", err)
@@ -220,9 +220,9 @@ func (w *steadyWork) lead(n *fabric.Node) {
 	}
 }
 
-// visit has guests join the fabric and a group, take mail and leave. It reports how long it takes until the first
+// joinAndLeave has guests join the fabric and a group, take mail and leave. It reports how long it takes until the first
 // node sees a guest's leave.
-func (w *steadyWork) visit(left chan<- time.Duration) {
+func (w *soakWorkload) joinAndLeave(left chan<- time.Duration) {
 	for i := 0; w.ctx.Err() == nil; i++ {
 		pid := fabric.PID(fmt.Sprint("guest", i%5)) // the record of a name that left is kept for an hour
 		n, err := fabric.Join(w.ctx, fabric.Config{Cluster: "t", PID: pid, URL: w.url, Mailbox: fabric.Mailbox{On: true, Ends: true}})
@@ -246,7 +246,7 @@ func (w *steadyWork) visit(left chan<- time.Duration) {
 		began := time.Now()
 		err = n.Leave(context.WithoutCancel(w.ctx))
 		w.check("leave", err)
-		_, err = viewOf(w.ctx, w.nodes[0], func(v fabric.View) bool {
+		_, err = waitForView(w.ctx, w.nodes[0], func(v fabric.View) bool {
 			return !slices.ContainsFunc(v.Members, func(m fabric.Member) bool { return m.PID == pid })
 		})
 		w.check("view", err)

@@ -20,8 +20,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// anything is the line of a transcript that stands for any further output.
-const anything = "..."
+// anyOutput is the line of a transcript that stands for any further output.
+const anyOutput = "..."
 
 // TestTranscripts types what the console blocks of the documents show, and compares
 // what comes back. All blocks of one document are one session: what an earlier one has
@@ -36,7 +36,7 @@ func TestTranscripts(t *testing.T) {
 			ran++
 			t.Run(path, func(t *testing.T) {
 				t.Parallel()
-				s := openSession(t)
+				s := openShellSession(t)
 				for _, b := range blocks(doc) {
 					switch {
 					case b.fileName() != "":
@@ -55,12 +55,12 @@ func TestTranscripts(t *testing.T) {
 	}
 }
 
-// A session is a shell in a directory of its own, with a free port in place of NATS's.
-type session struct {
+// A shellSession is a shell in a directory of its own, with a free port in place of NATS's.
+type shellSession struct {
 	t     *testing.T
 	dir   string
 	port  string
-	typed *os.File    // what the shell reads
+	stdin *os.File    // what the shell reads
 	lines chan string // what it and its commands print
 	seen  []string    // of these, what no line of a transcript has accounted for yet
 
@@ -70,8 +70,8 @@ type session struct {
 // prompt is what the shell prints when a command has ended, or is in the background.
 const prompt = "\x01ready"
 
-func openSession(t *testing.T) *session {
-	s := &session{t: t, dir: t.TempDir(), port: strconv.Itoa(must(natstest.FreePort())), lines: make(chan string)}
+func openShellSession(t *testing.T) *shellSession {
+	s := &shellSession{t: t, dir: t.TempDir(), port: strconv.Itoa(must(natstest.FreePort())), lines: make(chan string)}
 	s.local = strings.NewReplacer(s.dir, "~", " on "+must(os.Hostname())+" ", " on laptop ")
 	bin := filepath.Join(s.dir, "bin")
 	server := filepath.Join(bin, "real-nats-server")
@@ -83,7 +83,7 @@ func openSession(t *testing.T) *session {
 	} {
 		natstest.Check(t, os.WriteFile(filepath.Join(bin, name), []byte("#!/bin/sh\n"+script+"\n"), 0o700))
 	}
-	work(t, s.dir)
+	writeModule(t, s.dir)
 
 	shell := exec.Command("bash", "-c", `set -m; while IFS= read -r -u 3 line; do eval "$line"; echo $'\n\001ready'; done; for job in $(jobs -p); do kill -9 -- -$job; done`)
 	shell.Dir = s.dir
@@ -99,7 +99,7 @@ func openSession(t *testing.T) *session {
 	natstest.Check(t, err)
 	shell.ExtraFiles, shell.Stdout, shell.Stderr = []*os.File{in}, printed, printed
 	natstest.Check(t, shell.Start())
-	s.typed = typed
+	s.stdin = typed
 	in.Close()
 	printed.Close()
 	go func() {
@@ -119,7 +119,7 @@ func openSession(t *testing.T) *session {
 }
 
 // patchMain applies a diff of context lines and added lines to main.go.
-func (s *session) patchMain(diff string) {
+func (s *shellSession) patchMain(diff string) {
 	s.t.Helper()
 	var before, after string
 	for line := range strings.Lines(diff) {
@@ -138,7 +138,7 @@ func (s *session) patchMain(diff string) {
 
 // replay types the commands of a transcript, one by one, each when the one before has
 // ended or is in the background and all that it prints in the transcript has come.
-func (s *session) replay(transcript string) {
+func (s *shellSession) replay(transcript string) {
 	s.t.Helper()
 	var command string
 	var want []string
@@ -148,7 +148,7 @@ func (s *session) replay(transcript string) {
 		if next, ok := strings.CutPrefix(line, "$ "); ok {
 			s.enter(command, want)
 			command, want = next, nil
-		} else if line == anything {
+		} else if line == anyOutput {
 			more = true
 		} else if line != "" {
 			want = append(want, line)
@@ -162,12 +162,12 @@ func (s *session) replay(transcript string) {
 }
 
 // enter types a command and waits for the shell to be ready and for the lines wanted.
-func (s *session) enter(command string, want []string) {
+func (s *shellSession) enter(command string, want []string) {
 	s.t.Helper()
 	if command == "" {
 		return
 	}
-	natstest.Must(s.typed.WriteString(command + "\n"))(s.t)
+	natstest.Must(s.stdin.WriteString(command + "\n"))(s.t)
 	if strings.HasPrefix(command, "nats-server") { // it prints nothing when it is there
 		for range 600 {
 			if nc, err := net.Dial("tcp", "127.0.0.1:"+s.port); err == nil {
@@ -180,7 +180,7 @@ func (s *session) enter(command string, want []string) {
 	late := time.After(time.Minute)
 	for ready := false; ; {
 		want = slices.DeleteFunc(want, func(w string) bool {
-			i := slices.IndexFunc(s.seen, func(got string) bool { return shape(got) == shape(w) })
+			i := slices.IndexFunc(s.seen, func(got string) bool { return normalizeLine(got) == normalizeLine(w) })
 			if i >= 0 {
 				s.seen = slices.Delete(s.seen, i, i+1)
 			}
@@ -196,7 +196,7 @@ func (s *session) enter(command string, want []string) {
 				s.t.Fatalf("%s: the shell has ended", command)
 			case line == prompt:
 				ready = true
-			case line != "" && !ofJobs.MatchString(line):
+			case line != "" && !jobNotice.MatchString(line):
 				s.seen = append(s.seen, s.local.Replace(line))
 			}
 		case <-late:
@@ -206,13 +206,13 @@ func (s *session) enter(command string, want []string) {
 }
 
 var (
-	// ofJobs is what the shell itself says of a command in the background that has ended.
-	ofJobs = regexp.MustCompile(`^bash: line 1: |^\[\d+\][+-]? `)
-	figure = regexp.MustCompile(`\d+(\.\d+)?(µs|ms|s|m|h)?`)
-	blank  = regexp.MustCompile(`[\s─]+`)
+	// jobNotice is what the shell itself says of a command in the background that has ended.
+	jobNotice = regexp.MustCompile(`^bash: line 1: |^\[\d+\][+-]? `)
+	figure    = regexp.MustCompile(`\d+(\.\d+)?(µs|ms|s|m|h)?`)
+	blank     = regexp.MustCompile(`[\s─]+`)
 )
 
-// shape is a line without what differs from run to run: figures, and the room that they take.
-func shape(line string) string {
+// normalizeLine is a line without what differs from run to run: figures, and the room that they take.
+func normalizeLine(line string) string {
 	return strings.TrimSpace(blank.ReplaceAllString(figure.ReplaceAllString(line, "0"), " "))
 }

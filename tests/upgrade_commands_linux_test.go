@@ -37,7 +37,7 @@ func TestMixedCommands(t *testing.T) {
 			started++
 			return []string{old, now}[(i+(started-1)/size)%2]
 		})
-		c.roll(size)
+		c.rollingRestart(size)
 		if count, _, text := c.log.overlaps(); count > 0 {
 			t.Errorf("overlaps:\n%s", strings.Join(text, "\n"))
 		}
@@ -51,10 +51,10 @@ func TestMixedCommands(t *testing.T) {
 func shortCommands(t *testing.T, program string) {
 	t.Helper()
 	url := natstest.Start(t).URL()
-	a, b := puppetOf(t, oldestRelease, puppetJob{PID: "a", URL: url}), puppetOf(t, thisBuild, puppetJob{PID: "b", URL: url})
-	a.do(puppetOrder{Do: "campaign", Name: "x"})
-	a.sees(a, b)
-	b.sees(a, b)
+	a, b := joinControlledMember(t, oldestRelease, controlledMemberConfig{PID: "a", URL: url}), joinControlledMember(t, thisBuild, controlledMemberConfig{PID: "b", URL: url})
+	a.do(memberCommand{Do: "campaign", Name: "x"})
+	a.awaitView(a, b)
+	b.awaitView(a, b)
 	for _, c := range []struct {
 		args string
 		want []string // of the output
@@ -67,7 +67,7 @@ func shortCommands(t *testing.T, program string) {
 		{"send --mode reliable a told", nil},
 		{"send --mode acked b told", nil},
 	} {
-		cmd := exec.CommandContext(natstest.Within(t, patience), program, strings.Fields(c.args)...)
+		cmd := exec.CommandContext(natstest.Within(t, waitTimeout), program, strings.Fields(c.args)...)
 		cmd.Env = append(os.Environ(), "FABRIC_SERVER="+url, "FABRIC_CLUSTER=t")
 		out, err := cmd.Output()
 		if err != nil {
@@ -79,8 +79,8 @@ func shortCommands(t *testing.T, program string) {
 			}
 		}
 	}
-	for _, p := range []*puppeteer{a, b} {
-		p.await("told", func(w puppetWord) bool { return w.Kind == "message" && w.Text == "told" })
+	for _, p := range []*memberController{a, b} {
+		p.await("told", func(w memberReport) bool { return w.Kind == "message" && w.Text == "told" })
 	}
 }
 

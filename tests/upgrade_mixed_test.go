@@ -13,9 +13,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// mixed runs a test with four members: one of the oldest release, one of the previous release, and two of
+// withMixedReleases runs a test with four members: one of the oldest release, one of the previous release, and two of
 // this build. It runs twice, so that an old member creates the fabric once and a new one once.
-func mixed(t *testing.T, f func(t *testing.T, url string, ps []*puppeteer)) {
+func withMixedReleases(t *testing.T, f func(t *testing.T, url string, ps []*memberController)) {
 	t.Parallel()
 	buildReleases(t)
 	for name, order := range map[string][]*release{
@@ -25,9 +25,9 @@ func mixed(t *testing.T, f func(t *testing.T, url string, ps []*puppeteer)) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := natstest.Start(t)
-			var ps []*puppeteer
+			var ps []*memberController
 			for i, pid := range []fabric.PID{"a", "b", "c", "d"} {
-				ps = append(ps, puppetOf(t, order[i], puppetJob{PID: pid, URL: s.URL(), Lease: 10 * time.Second, Mailbox: true}))
+				ps = append(ps, joinControlledMember(t, order[i], controlledMemberConfig{PID: pid, URL: s.URL(), Lease: 10 * time.Second, Mailbox: true}))
 			}
 			f(t, s.URL(), ps)
 		})
@@ -37,43 +37,43 @@ func mixed(t *testing.T, f func(t *testing.T, url string, ps []*puppeteer)) {
 // TestMixedMessages has members of both releases send each other messages of every mode,
 // small ones and such as go in parts, streams, requests and their answers.
 func TestMixedMessages(t *testing.T) {
-	mixed(t, func(t *testing.T, _ string, ps []*puppeteer) {
+	withMixedReleases(t, func(t *testing.T, _ string, ps []*memberController) {
 		for _, from := range ps {
-			from.sees(ps...)
+			from.awaitView(ps...)
 			for _, to := range ps {
 				if (from.release == thisBuild) != (to.release == thisBuild) {
-					everything(t, from, to)
-					atOnce(t, from, to)
+					sendEveryKind(t, from, to)
+					sendDurableConcurrently(t, from, to)
 				}
 			}
-			from.do(puppetOrder{Do: "flush"})
+			from.do(memberCommand{Do: "flush"})
 		}
 	})
 }
 
-// large is more than one publish can carry.
-const large = 3 << 20
+// multiPartSize is more than one publish can carry.
+const multiPartSize = 3 << 20
 
-// atOnce has from send durable messages to at the same time. Processes of one level store such messages together.
-func atOnce(t *testing.T, from, to *puppeteer) {
+// sendDurableConcurrently has from send durable messages to at the same time. Processes of one level store such messages together.
+func sendDurableConcurrently(t *testing.T, from, to *memberController) {
 	t.Helper()
 	const count = 30
-	var sent []func() puppetWord
+	var sent []func() memberReport
 	text := func(i int) string { return fmt.Sprintf("at once %d from %s", i, from.pid) }
 	for i := range count {
-		sent = append(sent, from.begin(puppetOrder{Do: "send", To: to.pid, Text: text(i), Mode: fabric.Durable}))
+		sent = append(sent, from.start(memberCommand{Do: "send", To: to.pid, Text: text(i), Mode: fabric.Durable}))
 	}
 	for i, f := range sent {
 		if w := f(); w.Err != "" {
 			t.Errorf("%s sends %q: %s", from, text(i), w.Err)
 		}
-		want := puppetText(puppetData(text(i), 0))
-		to.await(want, func(w puppetWord) bool { return w.Kind == "message" && w.Text == want && w.From == from.pid })
+		want := payloadSummary(paddedPayload(text(i), 0))
+		to.await(want, func(w memberReport) bool { return w.Kind == "message" && w.Text == want && w.From == from.pid })
 	}
 }
 
-// everything has from send to everything that one process can send another.
-func everything(t *testing.T, from, to *puppeteer) {
+// sendEveryKind has from send to everything that one process can send another.
+func sendEveryKind(t *testing.T, from, to *memberController) {
 	t.Helper()
 	for _, c := range []struct {
 		mode, as fabric.Mode
@@ -85,30 +85,30 @@ func everything(t *testing.T, from, to *puppeteer) {
 		{fabric.Acked, fabric.Acked, fabric.Handled, 0},
 		{fabric.Reliable, fabric.Reliable, 0, 0},
 		{fabric.Durable, fabric.Durable, 0, 0},
-		{fabric.Fast, fabric.Reliable, 0, large},
-		{fabric.Acked, fabric.Acked, fabric.Handled, large},
-		{fabric.Reliable, fabric.Reliable, 0, large},
+		{fabric.Fast, fabric.Reliable, 0, multiPartSize},
+		{fabric.Acked, fabric.Acked, fabric.Handled, multiPartSize},
+		{fabric.Reliable, fabric.Reliable, 0, multiPartSize},
 	} {
 		text := fmt.Sprintf("%s, %s, %d bytes from %s", c.mode, c.ack, c.size, from.pid)
-		want := puppetText(puppetData(text, c.size))
-		from.do(puppetOrder{Do: "send", To: to.pid, Text: text, Size: c.size, Mode: c.mode, Ack: c.ack})
-		w := to.await(want, func(w puppetWord) bool { return w.Kind == "message" && w.Text == want })
+		want := payloadSummary(paddedPayload(text, c.size))
+		from.do(memberCommand{Do: "send", To: to.pid, Text: text, Size: c.size, Mode: c.mode, Ack: c.ack})
+		w := to.await(want, func(w memberReport) bool { return w.Kind == "message" && w.Text == want })
 		if w.From != from.pid || w.Mode != c.as {
 			t.Errorf("%s got %+v, want it of mode %s from %s", to, w, c.as, from)
 		}
 	}
-	for _, size := range []int{0, large} {
-		want := puppetText(append([]byte(to.pid+" "), puppetData("question", size)...))
-		if got := from.do(puppetOrder{Do: "request", To: to.pid, Text: "question", Size: size}).Text; got != want {
+	for _, size := range []int{0, multiPartSize} {
+		want := payloadSummary(append([]byte(to.pid+" "), paddedPayload("question", size)...))
+		if got := from.do(memberCommand{Do: "request", To: to.pid, Text: "question", Size: size}).Text; got != want {
 			t.Errorf("%s answers %s: %q, want %q", to, from, got, want)
 		}
 	}
-	if w := from.begin(puppetOrder{Do: "send", To: to.pid, Text: "refuse this", Mode: fabric.Acked, Ack: fabric.Handled})(); !strings.Contains(w.Err, "refused") {
+	if w := from.start(memberCommand{Do: "send", To: to.pid, Text: "refuse this", Mode: fabric.Acked, Ack: fabric.Handled})(); !strings.Contains(w.Err, "refused") {
 		t.Errorf("%s is told %q of what %s refused", from, w.Err, to)
 	}
-	want := "file " + puppetText(puppetData("stream", large))
-	from.do(puppetOrder{Do: "stream", To: to.pid, Name: "file", Text: "stream", Size: large})
-	to.await("stream", func(w puppetWord) bool {
+	want := "file " + payloadSummary(paddedPayload("stream", multiPartSize))
+	from.do(memberCommand{Do: "stream", To: to.pid, Name: "file", Text: "stream", Size: multiPartSize})
+	to.await("stream", func(w memberReport) bool {
 		return w.Kind == "stream" && w.From == from.pid && w.Text == want && w.Err == ""
 	})
 }
@@ -116,14 +116,14 @@ func everything(t *testing.T, from, to *puppeteer) {
 // TestMixedMany has members of both releases send to all, to topics and to services, and
 // ask many at once.
 func TestMixedMany(t *testing.T) {
-	mixed(t, func(t *testing.T, _ string, ps []*puppeteer) {
+	withMixedReleases(t, func(t *testing.T, _ string, ps []*memberController) {
 		for _, p := range ps {
-			p.sees(ps...)
-			p.do(puppetOrder{Do: "topic", Name: "news"})
-			p.do(puppetOrder{Do: "serve", Name: "by-" + string(p.pid)})
+			p.awaitView(ps...)
+			p.do(memberCommand{Do: "topic", Name: "news"})
+			p.do(memberCommand{Do: "serve", Name: "by-" + string(p.pid)})
 		}
 		for _, from := range ps {
-			for _, o := range []puppetOrder{
+			for _, o := range []memberCommand{
 				{Do: "send", To: fabric.Everyone, Text: "to all from " + string(from.pid)},
 				{Do: "send", To: fabric.Everyone, Text: "to each from " + string(from.pid), Mode: fabric.Reliable},
 				{Do: "send", Name: "news", Text: "news from " + string(from.pid)},
@@ -131,7 +131,7 @@ func TestMixedMany(t *testing.T) {
 				from.do(o)
 				for _, to := range ps {
 					if to != from {
-						to.await(o.Text, func(w puppetWord) bool { return w.Text == o.Text && w.From == from.pid })
+						to.await(o.Text, func(w memberReport) bool { return w.Text == o.Text && w.From == from.pid })
 					}
 				}
 			}
@@ -141,16 +141,16 @@ func TestMixedMany(t *testing.T) {
 					continue
 				}
 				others = append(others, string(to.pid)+" who?")
-				o := puppetOrder{Do: "anycast", Name: "by-" + string(to.pid), Text: "you"}
-				w := from.begin(o)()
+				o := memberCommand{Do: "anycast", Name: "by-" + string(to.pid), Text: "you"}
+				w := from.start(o)()
 				for strings.Contains(w.Err, fabric.ErrNoReceiver.Error()) && t.Context().Err() == nil { // it does not serve yet
-					w = from.begin(o)()
+					w = from.start(o)()
 				}
 				if w.Err != "" || w.Text != string(to.pid)+" serves you" {
 					t.Errorf("%s gets %q from a service of %s: %s", from, w.Text, to, w.Err)
 				}
 			}
-			for _, o := range []puppetOrder{{Do: "gather", Text: "who?"}, {Do: "gather", Name: "news", N: len(others), Text: "who?"}} {
+			for _, o := range []memberCommand{{Do: "gather", Text: "who?"}, {Do: "gather", Name: "news", N: len(others), Text: "who?"}} {
 				if got := from.do(o).List; !slices.Equal(got, others) {
 					t.Errorf("%s gathers %q, want %q", from, got, others)
 				}
@@ -162,30 +162,30 @@ func TestMixedMany(t *testing.T) {
 // TestMixedElection hands one election from release to release: given back, transferred by a
 // crash, and each leader reads what the one before has kept.
 func TestMixedElection(t *testing.T) {
-	mixed(t, func(t *testing.T, _ string, ps []*puppeteer) {
-		order := []*puppeteer{ps[0], ps[2], ps[1], ps[3]}
-		term := order[0].do(puppetOrder{Do: "campaign", Name: "x"})
+	withMixedReleases(t, func(t *testing.T, _ string, ps []*memberController) {
+		order := []*memberController{ps[0], ps[2], ps[1], ps[3]}
+		term := order[0].do(memberCommand{Do: "campaign", Name: "x"})
 		for i, leader := range order {
 			for _, p := range order[i:] { // who is left
 				until(t, func() error {
-					seen := p.do(puppetOrder{Do: "leader", Name: "x"})
-					return unless(seen.From == leader.pid && seen.Token == term.Token, "%s sees %+v lead, want %s with token %d", p, seen, leader, term.Token)
+					seen := p.do(memberCommand{Do: "leader", Name: "x"})
+					return errorUnless(seen.From == leader.pid && seen.Token == term.Token, "%s sees %+v lead, want %s with token %d", p, seen, leader, term.Token)
 				})
 			}
 			if i > 0 {
-				if got := leader.do(puppetOrder{Do: "recall", Name: "x", Key: "note"}).Text; got != "of "+order[i-1].String() {
+				if got := leader.do(memberCommand{Do: "recall", Name: "x", Key: "note"}).Text; got != "of "+order[i-1].String() {
 					t.Errorf("%s reads %q, which %s has kept", leader, got, order[i-1])
 				}
 			}
-			leader.do(puppetOrder{Do: "keep", Name: "x", Key: "note", Text: "of " + leader.String()})
+			leader.do(memberCommand{Do: "keep", Name: "x", Key: "note", Text: "of " + leader.String()})
 			if i == len(order)-1 {
 				break
 			}
-			next := order[i+1].begin(puppetOrder{Do: "campaign", Name: "x"})
+			next := order[i+1].start(memberCommand{Do: "campaign", Name: "x"})
 			if i == 1 {
 				leader.kill()
 			} else {
-				leader.do(puppetOrder{Do: "resign", Name: "x"})
+				leader.do(memberCommand{Do: "resign", Name: "x"})
 			}
 			after := next()
 			if after.Err != "" || after.Number != term.Number+1 || after.Token <= term.Token {
@@ -199,58 +199,58 @@ func TestMixedElection(t *testing.T) {
 // TestMixedGroup has members of both releases share the indices of a strict group, and has
 // one of each fail. Values that are kept under an index go on, and tokens rise.
 func TestMixedGroup(t *testing.T) {
-	mixed(t, func(t *testing.T, _ string, ps []*puppeteer) {
+	withMixedReleases(t, func(t *testing.T, _ string, ps []*memberController) {
 		for _, p := range ps {
-			p.do(puppetOrder{Do: "group", Name: "g", N: 2})
+			p.do(memberCommand{Do: "group", Name: "g", N: 2})
 		}
-		before := shares(t, ps)
+		before := awaitIndexHolders(t, ps)
 		for _, p := range ps {
-			for i := range p.do(puppetOrder{Do: "held", Name: "g"}).Held {
-				p.do(puppetOrder{Do: "write", Name: "g", N: i, Key: fmt.Sprint("at-", i), Text: "by " + p.String()})
+			for i := range p.do(memberCommand{Do: "held", Name: "g"}).Held {
+				p.do(memberCommand{Do: "write", Name: "g", N: i, Key: fmt.Sprint("at-", i), Text: "by " + p.String()})
 			}
 		}
 		ps[0].kill()
-		ps[2].end(patience)
-		rest := []*puppeteer{ps[1], ps[3]}
-		for i, now := range shares(t, rest) {
+		ps[2].stopCleanly(waitTimeout)
+		rest := []*memberController{ps[1], ps[3]}
+		for i, now := range awaitIndexHolders(t, rest) {
 			if now.token < before[i].token || now.token == before[i].token && now.by != before[i].by {
 				t.Errorf("index %d is held by %s with token %d, before by %s with %d", i, now.by, now.token, before[i].by, before[i].token)
 			}
 			for _, p := range rest {
-				if got, want := p.do(puppetOrder{Do: "read", Name: "g", Key: fmt.Sprint("at-", i)}).Text, "by "+before[i].by.String(); got != want {
+				if got, want := p.do(memberCommand{Do: "read", Name: "g", Key: fmt.Sprint("at-", i)}).Text, "by "+before[i].by.String(); got != want {
 					t.Errorf("%s reads %q of index %d, want %q", p, got, i, want)
 				}
 			}
-			now.by.do(puppetOrder{Do: "write", Name: "g", N: i, Key: fmt.Sprint("at-", i), Text: "again"})
+			now.by.do(memberCommand{Do: "write", Name: "g", N: i, Key: fmt.Sprint("at-", i), Text: "again"})
 		}
 	})
 }
 
-// A held index has a member and a token.
-type held struct {
-	by    *puppeteer
+// An indexHolder index has a member and a token.
+type indexHolder struct {
+	by    *memberController
 	token uint64
 }
 
-// shares waits until these members hold all indices of the group g between them, two each,
+// awaitIndexHolders waits until these members hold all indices of the group g between them, two each,
 // and returns who holds which.
-func shares(t *testing.T, ps []*puppeteer) map[int]held {
+func awaitIndexHolders(t *testing.T, ps []*memberController) map[int]indexHolder {
 	t.Helper()
-	all := map[int]held{}
+	all := map[int]indexHolder{}
 	until(t, func() error {
 		clear(all)
 		count := 0
 		for _, p := range ps {
-			w := p.do(puppetOrder{Do: "held", Name: "g"})
+			w := p.do(memberCommand{Do: "held", Name: "g"})
 			if w.Number != uint64(2*len(ps)) {
 				return fmt.Errorf("%s has the total %d", p, w.Number)
 			}
 			for i, token := range w.Held {
-				all[i] = held{p, token}
+				all[i] = indexHolder{p, token}
 				count++
 			}
 		}
-		return unless(count == 2*len(ps) && len(all) == count, "the indices are held like this: %+v", all)
+		return errorUnless(count == 2*len(ps) && len(all) == count, "the indices are held like this: %+v", all)
 	})
 	return all
 }

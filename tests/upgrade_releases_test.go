@@ -100,7 +100,7 @@ func (r *release) build(name string, args ...string) (string, error) {
 	if err := r.checkOut(source); err != nil {
 		return "", err
 	}
-	key, overlay := puppetFiles(filepath.Join(source, "tests"))
+	key, overlay := crossReleaseOverlay(filepath.Join(source, "tests"))
 	built := filepath.Join(cache, key, name)
 	if _, err := os.Stat(built); err == nil {
 		return built, os.Chtimes(filepath.Dir(built), time.Time{}, time.Now())
@@ -124,12 +124,12 @@ func (r *release) build(name string, args ...string) (string, error) {
 	return built, os.Rename(filepath.Join(dir, name), built)
 }
 
-// puppetFiles returns a build overlay that replaces the puppet files in dir with today's, and a cache key
+// crossReleaseOverlay returns a build overlay that replaces the puppet files in dir with today's, and a cache key
 // that changes with those files and with the compiler.
-func puppetFiles(dir string) (key string, overlay []byte) {
+func crossReleaseOverlay(dir string) (key string, overlay []byte) {
 	sum, replace := sha256.New(), map[string]string{}
 	fmt.Fprintln(sum, runtime.Version())
-	for _, old := range must(filepath.Glob(filepath.Join(dir, "puppet_*test.go"))) {
+	for _, old := range must(filepath.Glob(filepath.Join(dir, "crossrelease_*_test.go"))) {
 		replace[old] = "" // leaves the file out of the build
 	}
 	for _, name := range must(filepath.Glob("crossrelease_*_test.go")) {

@@ -15,65 +15,65 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// tellsLate is when a member reads the view, at the earliest, if it understands no announcement.
-const tellsLate = 10 * time.Second
+// viewPollDelay is when a member reads the view, at the earliest, if it understands no announcement.
+const viewPollDelay = 10 * time.Second
 
 // A rollout is a fabric whose processes are replaced one after the other while they work.
 type rollout struct {
-	t     *testing.T
-	url   string
-	lease time.Duration // so long that a leader whose lease has to run out is told from a hand-over
-	pids  []fabric.PID
-	now   map[fabric.PID]*puppeteer
-	all   []*puppeteer    // in the order in which they began
-	took  []time.Duration // by each replacement, until everybody saw everybody
+	t       *testing.T
+	url     string
+	lease   time.Duration // so long that a leader whose lease has to run out is told from a hand-over
+	pids    []fabric.PID
+	current map[fabric.PID]*memberController
+	all     []*memberController // in the order in which they began
+	took    []time.Duration     // by each replacement, until everybody saw everybody
 }
 
 // newRollout starts a fabric with one member for each of the given releases.
 func newRollout(t *testing.T, lease time.Duration, first ...*release) *rollout {
 	t.Helper()
 	buildReleases(t)
-	r := &rollout{t: t, url: natstest.Start(t).URL(), lease: lease, now: map[fabric.PID]*puppeteer{}}
+	r := &rollout{t: t, url: natstest.Start(t).URL(), lease: lease, current: map[fabric.PID]*memberController{}}
 	for i := range first {
-		r.pids = append(r.pids, number(i))
+		r.pids = append(r.pids, numberedPID(i))
 	}
 	for i, pid := range r.pids {
 		r.start(pid, first[i])
 	}
-	r.settle()
+	r.awaitConnected()
 	return r
 }
 
 // start starts a member's next process, and has it work.
 func (r *rollout) start(pid fabric.PID, of *release) {
 	r.t.Helper()
-	p := puppetOf(r.t, of, puppetJob{PID: pid, URL: r.url, Lease: r.lease, Mailbox: true})
-	r.now[pid] = p
+	p := joinControlledMember(r.t, of, controlledMemberConfig{PID: pid, URL: r.url, Lease: r.lease, Mailbox: true})
+	r.current[pid] = p
 	r.all = append(r.all, p)
 	peers := slices.DeleteFunc(slices.Clone(r.pids), func(other fabric.PID) bool { return other == pid })
-	p.do(puppetOrder{Do: "work", Name: "x", Peers: peers})
+	p.do(memberCommand{Do: "work", Name: "x", Peers: peers})
 }
 
 // replace has a member's process end in order, and starts one of the release that is named.
 func (r *rollout) replace(pid fabric.PID, of *release) {
 	r.t.Helper()
-	r.now[pid].end(patience)
+	r.current[pid].stopCleanly(waitTimeout)
 	began := time.Now()
 	r.start(pid, of)
-	r.settle()
+	r.awaitConnected()
 	r.took = append(r.took, time.Since(began))
 }
 
-// settle waits until all members see each other, and each has heard each other's process.
-func (r *rollout) settle() {
+// awaitConnected waits until all members see each other, and each has heard each other's process.
+func (r *rollout) awaitConnected() {
 	r.t.Helper()
-	ps := slices.Collect(maps.Values(r.now))
+	ps := slices.Collect(maps.Values(r.current))
 	for _, p := range ps {
-		p.sees(ps...)
+		p.awaitView(ps...)
 		for _, from := range ps {
 			if from != p {
-				run := fmt.Sprintf("traffic %d ", from.said("joined")[0].Number)
-				p.await("got "+run+"from "+from.String(), func(w puppetWord) bool { return strings.HasPrefix(w.Text, run) })
+				run := fmt.Sprintf("traffic %d ", from.reportsOfKind("joined")[0].Number)
+				p.await("got "+run+"from "+from.String(), func(w memberReport) bool { return strings.HasPrefix(w.Text, run) })
 			}
 		}
 	}
@@ -97,7 +97,7 @@ func TestRollingUpdate(t *testing.T) {
 	r.end()
 	// Six times there were both releases. A busy machine may be slow several times.
 	slices.Sort(r.took)
-	if late := r.took[2]; late > tellsLate/2 {
+	if late := r.took[2]; late > viewPollDelay/2 {
 		t.Errorf("six times it took %v and more until everybody knew a new process: they do not understand each other's announcements", late)
 	}
 }
@@ -106,7 +106,7 @@ func TestRollingUpdate(t *testing.T) {
 func (r *rollout) end() {
 	r.t.Helper()
 	for _, p := range r.all {
-		p.end(patience) // a second time does nothing
+		p.stopCleanly(waitTimeout) // a second time does nothing
 	}
 	r.checkTraffic()
 	r.checkHolders()
@@ -122,7 +122,7 @@ func (r *rollout) checkTraffic() {
 	}
 	got := map[way][]uint64{}
 	for _, p := range r.all {
-		for _, w := range p.said("message") {
+		for _, w := range p.reportsOfKind("message") {
 			var k way
 			var n uint64
 			if _, err := fmt.Sscanf(w.Text, "traffic %d %d", &k.from, &n); err != nil {
@@ -134,17 +134,17 @@ func (r *rollout) checkTraffic() {
 	}
 	arrived, reported, maybe := 0, 0, 0
 	for _, p := range r.all {
-		for _, sent := range p.said("sent") {
-			k := way{p.said("joined")[0].Number, sent.From}
+		for _, sent := range p.reportsOfKind("sent") {
+			k := way{p.reportsOfKind("joined")[0].Number, sent.From}
 			come := got[k]
 			if !slices.IsSorted(come) || len(slices.Compact(slices.Clone(come))) != len(come) {
 				r.t.Errorf("from %s to %s not once and in order: %v", p, k.to, come)
 			}
-			lost := map[uint64]puppetWord{}
-			for _, w := range p.said("lost") {
+			lost := map[uint64]memberReport{}
+			for _, w := range p.reportsOfKind("lost") {
 				if w.From == k.to {
 					lost[w.Number] = w
-					if reported++; w.Maybe {
+					if reported++; w.OutcomeUnknown {
 						maybe++
 					}
 				}
@@ -155,7 +155,7 @@ func (r *rollout) checkTraffic() {
 				if !has && !told {
 					r.t.Errorf("%d of %d from %s to %s did not arrive, and nobody was told", n, sent.Number, p, k.to)
 				}
-				if has && told && !w.Maybe {
+				if has && told && !w.OutcomeUnknown {
 					r.t.Errorf("%d from %s to %s arrived, and the sender was told: %s", n, p, k.to, w.Err)
 				}
 			}
@@ -172,13 +172,13 @@ func (r *rollout) checkHolders() {
 	held := map[string][]natstest.LeaderPeriod{}
 	for _, p := range r.all {
 		stretches := map[string]natstest.LeaderPeriod{}
-		for _, w := range p.said("takes") {
+		for _, w := range p.reportsOfKind("takes") {
 			k := fmt.Sprint(w.Text, " ", w.Token)
 			if _, again := stretches[k]; !again { // an index may come back under its token, if nobody had it since
 				stretches[k] = natstest.LeaderPeriod{PID: p.String(), Term: w.Number, Token: w.Token, From: w.At}
 			}
 		}
-		for _, w := range p.said("gives") {
+		for _, w := range p.reportsOfKind("gives") {
 			k := fmt.Sprint(w.Text, " ", w.Token)
 			b := stretches[k]
 			b.To = w.At

@@ -64,14 +64,14 @@ func unpackStore(t *testing.T, file string) (dir string, facts storeFacts) {
 	return dir, facts
 }
 
-// An opened store is a server on it, and the members that joined there.
-type opened struct {
+// An openedStore store is a server on it, and the members that joined there.
+type openedStore struct {
 	t     *testing.T
 	s     *natstest.Server
 	facts storeFacts
 }
 
-func (o *opened) join(pid fabric.PID) *fabric.Node {
+func (o *openedStore) join(pid fabric.PID) *fabric.Node {
 	o.t.Helper()
 	n := join(o.t, "", pid, func(c *fabric.Config) {
 		c.Lease, c.Mailbox.On, c.NATS = storeLease, true, []nats.Option{nats.InProcessServer(o.s.Link())}
@@ -95,15 +95,15 @@ func TestStoreOfBefore(t *testing.T) {
 func openStore(t *testing.T, file string, after time.Duration, mail bool) {
 	dir, facts := unpackStore(t, file)
 	natstest.BubbleAt(t, facts.At.Add(after), dir, func(t *testing.T, s *natstest.Server) {
-		o := &opened{t, s, facts}
+		o := &openedStore{t, s, facts}
 		absent := o.join("absent")
-		o.mail(absent, mail)
+		o.checkMail(absent, mail)
 		for _, pid := range []fabric.PID{"left", "killed", "c"} {
 			o.join(pid)
 		}
-		awaitView(t, absent, members(4))
-		o.election(absent)
-		o.group(absent)
+		awaitView(t, absent, hasMembers(4))
+		o.checkElection(absent)
+		o.checkGroup(absent)
 	})
 }
 
@@ -129,14 +129,14 @@ func serveStore(t *testing.T, file string) {
 	until(t, func() error {
 		expected := []string{"identity", "mail", "lease", "fabric"}
 		found := slices.DeleteFunc(diagnose(t, url), func(check string) bool { return slices.Contains(expected, check) })
-		return unless(len(found) == 0, "doctor finds something about %v", found)
+		return errorUnless(len(found) == 0, "doctor finds something about %v", found)
 	})
 }
 
 // mail: what waited comes, and the dead letter can be sent again; or all that is too old.
-func (o *opened) mail(n *fabric.Node, there bool) {
+func (o *openedStore) checkMail(n *fabric.Node, there bool) {
 	o.t.Helper()
-	ctx := natstest.Within(o.t, patience)
+	ctx := natstest.Within(o.t, waitTimeout)
 	var letters []*fabric.DeadLetter
 	for l, err := range n.DeadLetters(ctx) {
 		natstest.Check(o.t, err)
@@ -161,9 +161,9 @@ func (o *opened) mail(n *fabric.Node, there bool) {
 	leave(o.t, d)
 }
 
-func (o *opened) receive(n *fabric.Node, from fabric.PID, want string) {
+func (o *openedStore) receive(n *fabric.Node, from fabric.PID, want string) {
 	o.t.Helper()
-	m := natstest.Must(n.Receive(natstest.Within(o.t, patience)))(o.t)
+	m := natstest.Must(n.Receive(natstest.Within(o.t, waitTimeout)))(o.t)
 	if m.From != from || string(m.Data) != want || m.Mode != fabric.Durable {
 		o.t.Errorf("%s got %q from %s in mode %s, want %q from %s", n.PID(), m.Data, m.From, m.Mode, want, from)
 	}
@@ -172,7 +172,7 @@ func (o *opened) receive(n *fabric.Node, from fabric.PID, want string) {
 
 // election: the next term has the next number and a higher token, and its leader reads what
 // the leaders before have kept.
-func (o *opened) election(n *fabric.Node) {
+func (o *openedStore) checkElection(n *fabric.Node) {
 	o.t.Helper()
 	e := must(election.New(n, election.Config{Name: "x"}))
 	term := campaign(o.t, e)
@@ -187,13 +187,13 @@ func (o *opened) election(n *fabric.Node) {
 }
 
 // group: the new holder of each index has a higher token, finds the value and can write it.
-func (o *opened) group(n *fabric.Node) {
+func (o *openedStore) checkGroup(n *fabric.Node) {
 	o.t.Helper()
-	g, err := balance.Join(natstest.Within(o.t, patience), n, balance.Config{
+	g, err := balance.Join(natstest.Within(o.t, waitTimeout), n, balance.Config{
 		Group: "g", Workers: len(o.facts.Fences), Mode: balance.StrictIndex, OnRevoke: func(_ context.Context, _ []int) {},
 	})
 	natstest.Check(o.t, err)
-	for share, err := range g.Shares(natstest.Within(o.t, patience)) {
+	for share, err := range g.Shares(natstest.Within(o.t, waitTimeout)) {
 		natstest.Check(o.t, err)
 		if share.Workers == len(o.facts.Fences) {
 			break
@@ -228,35 +228,35 @@ func TestMakeStore(t *testing.T) {
 	}
 	dir := t.TempDir()
 	server, url := serve(t, previousRelease.fabricNode(t), "127.0.0.1:0", dir)
-	ps := map[fabric.PID]*puppeteer{}
+	ps := map[fabric.PID]*memberController{}
 	facts := storeFacts{Incarnations: map[fabric.PID]uint64{}, Fences: map[int]uint64{}}
 	for _, pid := range []fabric.PID{"left", "killed", "c", "d"} {
-		ps[pid] = puppetOf(t, previousRelease, puppetJob{PID: pid, URL: url, Lease: storeLease, Mailbox: pid == "d"})
-		facts.Incarnations[pid] = ps[pid].said("joined")[0].Number
+		ps[pid] = joinControlledMember(t, previousRelease, controlledMemberConfig{PID: pid, URL: url, Lease: storeLease, Mailbox: pid == "d"})
+		facts.Incarnations[pid] = ps[pid].reportsOfKind("joined")[0].Number
 	}
-	ps["left"].do(puppetOrder{Do: "campaign", Name: "x"})
-	ps["left"].do(puppetOrder{Do: "keep", Name: "x", Key: "first", Text: "kept in term 1"})
-	ps["left"].end(patience)
-	ps["killed"].do(puppetOrder{Do: "campaign", Name: "x"})
+	ps["left"].do(memberCommand{Do: "campaign", Name: "x"})
+	ps["left"].do(memberCommand{Do: "keep", Name: "x", Key: "first", Text: "kept in term 1"})
+	ps["left"].stopCleanly(waitTimeout)
+	ps["killed"].do(memberCommand{Do: "campaign", Name: "x"})
 	ps["killed"].kill()
-	term := ps["c"].do(puppetOrder{Do: "campaign", Name: "x"})
+	term := ps["c"].do(memberCommand{Do: "campaign", Name: "x"})
 	facts.Term, facts.Token = term.Number, term.Token
-	ps["c"].do(puppetOrder{Do: "keep", Name: "x", Key: "last", Text: "kept in term 3"})
-	rest := []*puppeteer{ps["c"], ps["d"]}
+	ps["c"].do(memberCommand{Do: "keep", Name: "x", Key: "last", Text: "kept in term 3"})
+	rest := []*memberController{ps["c"], ps["d"]}
 	for _, p := range rest {
-		p.do(puppetOrder{Do: "group", Name: "g", N: 2})
+		p.do(memberCommand{Do: "group", Name: "g", N: 2})
 	}
-	for i, h := range shares(t, rest) {
+	for i, h := range awaitIndexHolders(t, rest) {
 		facts.Fences[i] = h.token
-		h.by.do(puppetOrder{Do: "write", Name: "g", N: i, Key: fmt.Sprint("at-", i), Text: fmt.Sprint("value ", i)})
+		h.by.do(memberCommand{Do: "write", Name: "g", N: i, Key: fmt.Sprint("at-", i), Text: fmt.Sprint("value ", i)})
 	}
-	for _, o := range []puppetOrder{{To: "absent", Text: "one"}, {To: "absent", Text: "two"}, {To: "d", Text: "refuse this"}} {
+	for _, o := range []memberCommand{{To: "absent", Text: "one"}, {To: "absent", Text: "two"}, {To: "d", Text: "refuse this"}} {
 		o.Do, o.Mode = "send", fabric.Durable
 		ps["c"].do(o)
 	}
-	natstest.Eventually(t, "a dead letter", func() bool { return len(ps["c"].do(puppetOrder{Do: "dead"}).List) > 0 })
+	natstest.Eventually(t, "a dead letter", func() bool { return len(ps["c"].do(memberCommand{Do: "dead"}).List) > 0 })
 	for _, p := range rest {
-		p.sees(rest...)
+		p.awaitView(rest...)
 	}
 	for _, p := range rest {
 		p.kill()

@@ -22,8 +22,8 @@ func TestMixedStreams(t *testing.T) {
 	for _, r := range []*release{oldestRelease, previousRelease} {
 		t.Run(r.version, func(t *testing.T) {
 			t.Parallel()
-			s, ctx := natstest.Start(t), natstest.Within(t, patience)
-			old := puppetOf(t, r, puppetJob{PID: "old", URL: s.URL(), Lease: 5 * time.Second})
+			s, ctx := natstest.Start(t), natstest.Within(t, waitTimeout)
+			old := joinControlledMember(t, r, controlledMemberConfig{PID: "old", URL: s.URL(), Lease: 5 * time.Second})
 
 			// The old reader takes 64 streams that have no data yet, rejects the next, and learns of the writer's Leave.
 			writer := join(t, s.URL(), "writer")
@@ -34,13 +34,13 @@ func TestMixedStreams(t *testing.T) {
 				t.Errorf("AwaitAccept of stream 65 = %v, want ErrStreamAborted", err)
 			}
 			leave(t, writer)
-			if w := old.await("the end of a stream", func(w puppetWord) bool { return w.Kind == "stream" }); !strings.Contains(w.Err, "aborted") {
+			if w := old.await("the end of a stream", func(w memberReport) bool { return w.Kind == "stream" }); !strings.Contains(w.Err, "aborted") {
 				t.Errorf("the old reader got %q, want an abort", w.Err)
 			}
 
 			// A new reader learns from its view that the old writer has crashed.
 			reader := join(t, s.URL(), "reader")
-			old.begin(puppetOrder{Do: "stream", To: "reader", Name: "file", Text: "stream", Size: 16 << 20})
+			old.start(memberCommand{Do: "stream", To: "reader", Name: "file", Text: "stream", Size: 16 << 20})
 			in := natstest.Must(reader.AcceptStream(ctx))(t)
 			natstest.Check(t, old.cmd.Process.Signal(syscall.SIGKILL))
 			if _, err := io.Copy(io.Discard, in); !errors.Is(err, fabric.ErrStreamAborted) {

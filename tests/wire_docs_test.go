@@ -111,7 +111,7 @@ func TestSmallestMember(t *testing.T) {
 	t.Parallel()
 	examples := wireExamples(t)
 	s := natstest.Start(t)
-	other := join(t, s.URL(), "other", leased(fabric.DefaultLease))
+	other := join(t, s.URL(), "other", withLease(fabric.DefaultLease))
 	nc := s.Connect()
 	inbox := natstest.Must(nc.SubscribeSync("fab.t.production.u.a.*"))(t)
 	const prefix = "$KV.fab_t_production."
@@ -129,7 +129,7 @@ func TestSmallestMember(t *testing.T) {
 				Code int `json:"err_code"`
 			}
 		}
-		ask(t, nc, m, &ack)
+		requestJSON(t, nc, m, &ack)
 		return ack.Seq, ack.Error.Code
 	}
 
@@ -138,9 +138,9 @@ func TestSmallestMember(t *testing.T) {
 	if _, code := write("s.a", session, inc); code != 0 {
 		t.Fatalf("the session is refused with %d", code)
 	}
-	natstest.Must(other.AwaitMembers(natstest.Within(t, patience), 2))(t)
+	natstest.Must(other.AwaitMembers(natstest.Within(t, waitTimeout), 2))(t)
 	natstest.Check(t, other.Send(t.Context(), "a", []byte("hello")))
-	if m, err := inbox.NextMsg(patience); err != nil || string(m.Data) != "hello" {
+	if m, err := inbox.NextMsg(waitTimeout); err != nil || string(m.Data) != "hello" {
 		t.Fatalf("the member receives %v, %v; want hello", m, err)
 	}
 
@@ -151,5 +151,5 @@ func TestSmallestMember(t *testing.T) {
 	if _, code := write("s.a", session, inc); code != 10071 {
 		t.Errorf("a renewal after the end has the code %d, want 10071", code)
 	}
-	awaitView(t, other, members(1))
+	awaitView(t, other, hasMembers(1))
 }

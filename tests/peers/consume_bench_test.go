@@ -124,12 +124,12 @@ type streamRun struct {
 }
 
 func newStreamRun(b *testing.B, system streamSystem, members, messages int) *streamRun {
-	r := &streamRun{b: b, server: play(b, "nats-unsynced", b.TempDir()), seen: make([]atomic.Bool, messages), done: make(chan struct{})}
+	r := &streamRun{b: b, server: startRole(b, "nats-unsynced", b.TempDir()), seen: make([]atomic.Bool, messages), done: make(chan struct{})}
 	r.left.Store(int64(messages))
 	for i := range members {
 		r.members = append(r.members, fmt.Sprint("m", i))
 	}
-	r.js = natstest.JetStream(b, natstest.Dial(b, r.server.say))
+	r.js = natstest.JetStream(b, natstest.Dial(b, r.server.readyText))
 	cfg := jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.*.new"}}
 	if system.partitioned {
 		cfg.SubjectTransform = &jetstream.SubjectTransformConfig{
@@ -192,7 +192,7 @@ func (r *streamRun) awaitCopies() {
 			time.Sleep(250 * time.Millisecond)
 			if now := natstest.Stream(r.b, r.js, info.Config.Name).CachedInfo().State.Msgs; now > have {
 				grownAt, have = time.Now(), now
-			} else if time.Since(grownAt) > patience {
+			} else if time.Since(grownAt) > waitTimeout {
 				r.b.Fatalf("stream %s stays at %d of %d messages", info.Config.Name, have, len(r.seen))
 			}
 		}
@@ -214,8 +214,8 @@ func (r *streamRun) prepareFabric(cfg consume.Config) (start func()) {
 	cfg.Stream, cfg.Group = "ORDERS", "g"
 	var nodes []*fabric.Node
 	for _, name := range r.members {
-		node := natstest.Must(fabric.Join(natstest.Within(r.b, patience), fabric.Config{
-			Cluster: "bench", PID: fabric.PID(name), URL: r.server.say, NATS: []nats.Option{nats.SetCustomDialer(r)},
+		node := natstest.Must(fabric.Join(natstest.Within(r.b, waitTimeout), fabric.Config{
+			Cluster: "bench", PID: fabric.PID(name), URL: r.server.readyText, NATS: []nats.Option{nats.SetCustomDialer(r)},
 		}))(r.b)
 		if len(nodes) == 0 { // at the lowest level, an unpartitioned group would have 1024 partitions
 			natstest.Check(r.b, inside.Host(node).Session.Bucket().Raise(r.b.Context(), level.Build))
@@ -233,7 +233,7 @@ func (r *streamRun) prepareFabric(cfg consume.Config) (start func()) {
 				if ctx.Err() == nil {
 					r.b.Errorf("member %s has ended: %v", node.PID(), err)
 				}
-				return node.Leave(natstest.Within(r.b, patience))
+				return node.Leave(natstest.Within(r.b, waitTimeout))
 			})
 			r.stops = append(r.stops, func() { cancel(); <-ended })
 		}
@@ -261,7 +261,7 @@ func (r *streamRun) preparePCGroups(join pcgroupsConsume) (start func()) {
 	cfg := jetstream.ConsumerConfig{AckPolicy: jetstream.AckExplicitPolicy, MaxAckPending: 1000}
 	var clients []jetstream.JetStream
 	for range r.members {
-		clients = append(clients, natstest.JetStream(r.b, natstest.Dial(r.b, r.server.say, nats.SetCustomDialer(r))))
+		clients = append(clients, natstest.JetStream(r.b, natstest.Dial(r.b, r.server.readyText, nats.SetCustomDialer(r))))
 	}
 	return func() {
 		for i, js := range clients {

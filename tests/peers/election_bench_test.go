@@ -21,21 +21,21 @@ import (
 func BenchmarkElectionCrash(b *testing.B) {
 	for _, lease := range []time.Duration{300 * time.Millisecond, time.Second, 2 * time.Second} {
 		b.Run("lease="+lease.String(), func(b *testing.B) {
-			all := contests(b, lease, "fabric", "proof", "proof-unsynced", "proof-large", "protocol", "plainkv", "etcd")
+			all := startElectionRuns(b, lease, "fabric", "proof", "proof-unsynced", "proof-large", "protocol", "plainkv", "etcd")
 			standers := make([]candidate, len(all))
 			ctx, cancel := context.WithCancel(b.Context()) // -timeout bounds it
 			defer cancel()
 			for i, c := range all {
-				standers[i] = c.candidate(ctx)
+				standers[i] = c.newCandidate(ctx)
 			}
 			for b.Loop() {
 				for i, c := range all {
-					c.crash(ctx, standers[i])
+					c.crashLeader(ctx, standers[i])
 				}
 			}
 			for i, c := range all {
-				percentiles(b, c.name, c.took)
-				percentiles(b, c.name+"-exit", c.exits)
+				reportPercentiles(b, c.name, c.took)
+				reportPercentiles(b, c.name+"-exit", c.exitTimes)
 				b.ReportMetric(float64(slices.Max(c.sizes)), c.name+"-MiB")
 				c.check("leave", standers[i].leave(ctx))
 			}
@@ -43,19 +43,19 @@ func BenchmarkElectionCrash(b *testing.B) {
 	}
 }
 
-// crash kills a process that leads, has next lead, and takes it back.
-func (c *contest) crash(ctx context.Context, next candidate) {
+// crashLeader kills a process that leads, has next lead, and takes it back.
+func (c *electionRun) crashLeader(ctx context.Context, next candidate) {
 	c.b.Helper()
-	leader := c.leader()
-	won := c.won(ctx, next)
+	leader := c.startLeader()
+	won := c.campaignAsync(ctx, next)
 	<-time.After(rand.N(c.lease))
 	exited := make(chan time.Time, 1)
 	go func() { leader.cmd.Wait(); exited <- time.Now() }()
-	c.sizes = append(c.sizes, leader.size(c.b))
+	c.sizes = append(c.sizes, leader.residentMiB(c.b))
 	began := time.Now()
 	leader.kill()
 	c.took = append(c.took, (<-won).Sub(began))
-	c.exits = append(c.exits, (<-exited).Sub(began))
+	c.exitTimes = append(c.exitTimes, (<-exited).Sub(began))
 	if c.b.Failed() {
 		c.b.FailNow()
 	}
@@ -67,12 +67,12 @@ func (c *contest) crash(ctx context.Context, next candidate) {
 // turn.
 func BenchmarkElectionResign(b *testing.B) {
 	const turns = 10
-	all := contests(b, 5*time.Second, "fabric", "unsynced", "plainkv", "etcd")
+	all := startElectionRuns(b, 5*time.Second, "fabric", "unsynced", "plainkv", "etcd")
 	two := make([][2]candidate, len(all))
 	ctx, cancel := context.WithCancel(b.Context()) // -timeout bounds it
 	defer cancel()
 	for i, c := range all {
-		two[i] = [2]candidate{c.candidate(ctx), c.candidate(ctx)}
+		two[i] = [2]candidate{c.newCandidate(ctx), c.newCandidate(ctx)}
 		c.check("campaign", two[i][0].campaign(ctx))
 	}
 	for b.Loop() {
@@ -84,7 +84,7 @@ func BenchmarkElectionResign(b *testing.B) {
 		}
 	}
 	for i, c := range all {
-		percentiles(b, c.name, c.took)
+		reportPercentiles(b, c.name, c.took)
 		c.check("resign", two[i][0].resign(ctx))
 		for _, cand := range two[i] {
 			c.check("leave", cand.leave(ctx))
@@ -92,9 +92,9 @@ func BenchmarkElectionResign(b *testing.B) {
 	}
 }
 
-func (c *contest) handOver(ctx context.Context, leader, next candidate) {
+func (c *electionRun) handOver(ctx context.Context, leader, next candidate) {
 	c.b.Helper()
-	won := c.won(ctx, next)
+	won := c.campaignAsync(ctx, next)
 	began := time.Now()
 	c.check("resign", leader.resign(ctx))
 	c.took = append(c.took, (<-won).Sub(began))
@@ -103,7 +103,7 @@ func (c *contest) handOver(ctx context.Context, leader, next candidate) {
 	}
 }
 
-var many = flag.Int("elections", 1000, "in how many elections one process stands")
+var electionCount = flag.Int("elections", 1000, "in how many elections one process stands")
 
 // BenchmarkElectionIdle is the processor time that elections take in which nothing
 // happens, under leases of 5 s: of the server, of the processes that lead, and of one
@@ -111,9 +111,9 @@ var many = flag.Int("elections", 1000, "in how many elections one process stands
 // all electorates at once.
 func BenchmarkElectionIdle(b *testing.B) {
 	const window = 20 * time.Second
-	for _, of := range []struct{ elections, leaders int }{{1, 1}, {*many, 1}, {*many, 10}} {
+	for _, of := range []struct{ elections, leaders int }{{1, 1}, {*electionCount, 1}, {*electionCount, 10}} {
 		b.Run(fmt.Sprint("elections=", of.elections, "/leaders=", of.leaders), func(b *testing.B) {
-			all := contests(b, 5*time.Second, "fabric", "plainkv", "etcd")
+			all := startElectionRuns(b, 5*time.Second, "fabric", "plainkv", "etcd")
 			type setup struct {
 				server, stander *process
 				leaders         []*process
@@ -123,9 +123,9 @@ func BenchmarkElectionIdle(b *testing.B) {
 				setups[i].server = c.srv
 				share := of.elections / of.leaders
 				for n := range of.leaders {
-					setups[i].leaders = append(setups[i].leaders, c.many(fmt.Sprint("a", n), n*share, share, true))
+					setups[i].leaders = append(setups[i].leaders, c.startManyCandidates(fmt.Sprint("a", n), n*share, share, true))
 				}
-				setups[i].stander = c.many("b", 0, of.elections, false)
+				setups[i].stander = c.startManyCandidates("b", 0, of.elections, false)
 			}
 			used := map[string]time.Duration{}
 			account := func(sign time.Duration) {
@@ -153,21 +153,21 @@ func BenchmarkElectionIdle(b *testing.B) {
 	}
 }
 
-// many starts a process that stands in n elections, beginning with the one numbered first. If lead is
+// startManyCandidates starts a process that stands in n elections, beginning with the one numbered first. If lead is
 // set, the process leads all of them when many returns.
-func (c *contest) many(id string, first, n int, lead bool) *process {
+func (c *electionRun) startManyCandidates(id string, first, n int, lead bool) *process {
 	c.b.Helper()
 	how := "stand"
 	if lead {
 		how = "lead"
 	}
-	return play(c.b, "stander", c.name, c.url, fmt.Sprint("e", first), id, c.lease.String(), fmt.Sprint(first), fmt.Sprint(n), how)
+	return startRole(c.b, "stander", c.name, c.url, fmt.Sprint("e", first), id, c.lease.String(), fmt.Sprint(first), fmt.Sprint(n), how)
 }
 
-// standMany has this process stand in the elections that all names, over one connection and under one
+// campaignInAll has this process stand in the elections that all names, over one connection and under one
 // session where the electorate has sessions. If lead is set, it returns when this process leads all of
 // them, and otherwise when all of its candidates have begun to wait.
-func standMany(ctx context.Context, all []candidate, lead bool) error {
+func campaignInAll(ctx context.Context, all []candidate, lead bool) error {
 	for _, c := range all {
 		if lead {
 			if err := c.campaign(ctx); err != nil {
@@ -198,7 +198,7 @@ func siblings(first candidate, from, n int, lease time.Duration) ([]candidate, e
 func sibling(c candidate, name string, lease time.Duration) (candidate, error) {
 	switch c := c.(type) {
 	case *fabricCandidate:
-		return elect(c.node, election.Config{Name: name})
+		return newFabricCandidate(c.node, election.Config{Name: name})
 	case *plainCandidate:
 		return newPlainCandidate(c.nc, c.kv, name, c.id, lease), nil
 	case *etcdCandidate:

@@ -39,8 +39,8 @@ func awaitEtcd(ctx context.Context, url string) error {
 	})
 }
 
-// standEtcd counts leases in whole seconds, as etcd does, rounded up.
-func standEtcd(ctx context.Context, url, name, id string, ttl time.Duration) (candidate, error) {
+// openEtcdCandidate counts leases in whole seconds, as etcd does, rounded up.
+func openEtcdCandidate(ctx context.Context, url, name, id string, ttl time.Duration) (candidate, error) {
 	client, err := dialEtcd(context.WithoutCancel(ctx), url)
 	if err != nil {
 		return nil, err
@@ -59,8 +59,8 @@ func newEtcdCandidate(client *clientv3.Client, session *concurrency.Session, nam
 
 func (c *etcdCandidate) campaign(ctx context.Context) error { return c.election.Campaign(ctx, c.id) }
 
-// standing waits until there are two keys, the leader's and its own.
-func (c *etcdCandidate) standing(ctx context.Context) error {
+// awaitWaiting waits until there are two keys, the leader's and its own.
+func (c *etcdCandidate) awaitWaiting(ctx context.Context) error {
 	return settleAfter(ctx, func() (bool, error) {
 		r, err := c.client.Get(ctx, c.prefix+"/", clientv3.WithPrefix(), clientv3.WithCountOnly())
 		return err == nil && r.Count == 2, err

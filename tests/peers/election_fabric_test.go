@@ -32,12 +32,12 @@ func until(ctx context.Context, holds func() (bool, error)) error {
 	}
 }
 
-// settled is for how long a candidate waits before it counts as standing: for the
+// settleDelay is for how long a candidate waits before it counts as standing: for the
 // leader to have it in its queue, and for its watch of the leader to be served at once,
 // which etcd begins within 100 ms.
-const settled = 150 * time.Millisecond
+const settleDelay = 150 * time.Millisecond
 
-func settle(ctx context.Context) error { return pause.For(ctx, settled) }
+func settle(ctx context.Context) error { return pause.For(ctx, settleDelay) }
 
 // settleAfter waits until a candidate waits, and then for it to count as standing.
 func settleAfter(ctx context.Context, waits func() (bool, error)) error {
@@ -54,12 +54,12 @@ type fabricCandidate struct {
 	term *election.Term
 }
 
-func standFabric(ctx context.Context, url, name, id string, ttl time.Duration) (candidate, error) {
+func openFabricCandidate(ctx context.Context, url, name, id string, ttl time.Duration) (candidate, error) {
 	return joinFabric(ctx, url, name, id, ttl, election.Lease)
 }
 
-// standProof is standFabric with a candidate that, on the leader's machine, sees it end.
-func standProof(ctx context.Context, url, name, id string, ttl time.Duration) (candidate, error) {
+// openExitWatchCandidate is standFabric with a candidate that, on the leader's machine, sees it end.
+func openExitWatchCandidate(ctx context.Context, url, name, id string, ttl time.Duration) (candidate, error) {
 	return joinFabric(ctx, url, name, id, ttl, election.Proof)
 }
 
@@ -68,10 +68,10 @@ func joinFabric(ctx context.Context, url, name, id string, ttl time.Duration, f 
 	if err != nil {
 		return nil, err
 	}
-	return elect(node, election.Config{Name: name, Failover: f})
+	return newFabricCandidate(node, election.Config{Name: name, Failover: f})
 }
 
-func elect(node *fabric.Node, cfg election.Config) (candidate, error) {
+func newFabricCandidate(node *fabric.Node, cfg election.Config) (candidate, error) {
 	e, err := election.New(node, cfg)
 	return &fabricCandidate{node: node, e: e}, err
 }
@@ -81,7 +81,7 @@ func (c *fabricCandidate) campaign(ctx context.Context) (err error) {
 	return err
 }
 
-func (c *fabricCandidate) standing(ctx context.Context) error {
+func (c *fabricCandidate) awaitWaiting(ctx context.Context) error {
 	return settleAfter(ctx, func() (bool, error) { return c.e.State() == election.Follower, nil })
 }
 
@@ -97,7 +97,7 @@ type protocolCandidate struct {
 	grant *lease.Grant
 }
 
-func standProtocol(ctx context.Context, url, name, id string, ttl time.Duration) (candidate, error) {
+func openProtocolCandidate(ctx context.Context, url, name, id string, ttl time.Duration) (candidate, error) {
 	nc, err := connect(url)
 	if err != nil {
 		return nil, err
@@ -121,7 +121,7 @@ func (c *protocolCandidate) campaign(ctx context.Context) (err error) {
 	return err
 }
 
-func (c *protocolCandidate) standing(ctx context.Context) error {
+func (c *protocolCandidate) awaitWaiting(ctx context.Context) error {
 	return settleAfter(ctx, func() (bool, error) { return c.claim.Phase() == lease.PhaseWaiting, nil })
 }
 

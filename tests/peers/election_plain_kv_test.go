@@ -19,18 +19,18 @@ import (
 // and so learns of its end at once: from the delete, or the marker that the server
 // leaves, if ttl is at least the second that markers need.
 type plainCandidate struct {
-	nc    *nats.Conn
-	kv    jetstream.KeyValue
-	key   string
-	id    string
-	every time.Duration
+	nc            *nats.Conn
+	kv            jetstream.KeyValue
+	key           string
+	id            string
+	renewInterval time.Duration
 
 	waits atomic.Bool        // another has the key
 	stop  context.CancelFunc // of the renewals
 	done  chan struct{}
 }
 
-func standPlain(ctx context.Context, url, name, id string, ttl time.Duration) (candidate, error) {
+func openPlainCandidate(ctx context.Context, url, name, id string, ttl time.Duration) (candidate, error) {
 	nc, err := connect(url)
 	if err != nil {
 		return nil, err
@@ -43,7 +43,7 @@ func standPlain(ctx context.Context, url, name, id string, ttl time.Duration) (c
 }
 
 func newPlainCandidate(nc *nats.Conn, bucket jetstream.KeyValue, name, id string, ttl time.Duration) *plainCandidate {
-	return &plainCandidate{nc: nc, kv: bucket, key: name, id: id, every: ttl * 3 / 4}
+	return &plainCandidate{nc: nc, kv: bucket, key: name, id: id, renewInterval: ttl * 3 / 4}
 }
 
 func plainBucket(ctx context.Context, nc *nats.Conn, ttl time.Duration) (jetstream.KeyValue, error) {
@@ -64,13 +64,13 @@ func (c *plainCandidate) campaign(ctx context.Context) error {
 		return fmt.Errorf("watch: %w", err)
 	}
 	defer w.Stop() // fails on a closed connection only
-	tick := time.NewTicker(c.every)
+	tick := time.NewTicker(c.renewInterval)
 	defer tick.Stop()
 	for {
 		rev, err := c.kv.Create(ctx, c.key, []byte(c.id))
 		if err == nil {
 			c.waits.Store(false)
-			c.lead(ctx, rev)
+			c.startRenewing(ctx, rev)
 			return nil
 		}
 		if !errors.Is(err, jetstream.ErrKeyExists) {
@@ -90,13 +90,13 @@ func (c *plainCandidate) campaign(ctx context.Context) error {
 	}
 }
 
-// lead renews in the background, until resign or leave.
-func (c *plainCandidate) lead(ctx context.Context, rev uint64) {
+// startRenewing renews in the background, until resign or leave.
+func (c *plainCandidate) startRenewing(ctx context.Context, rev uint64) {
 	c.done = make(chan struct{})
 	ctx, c.stop = context.WithCancel(context.WithoutCancel(ctx))
 	go func() {
 		defer close(c.done)
-		tick := time.NewTicker(c.every)
+		tick := time.NewTicker(c.renewInterval)
 		defer tick.Stop()
 		for {
 			select {
@@ -112,7 +112,7 @@ func (c *plainCandidate) lead(ctx context.Context, rev uint64) {
 	}()
 }
 
-func (c *plainCandidate) standing(ctx context.Context) error {
+func (c *plainCandidate) awaitWaiting(ctx context.Context) error {
 	return settleAfter(ctx, func() (bool, error) { return c.waits.Load(), nil })
 }
 

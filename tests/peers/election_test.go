@@ -24,68 +24,68 @@ var etcdPath = flag.String("etcd", "etcd", "the etcd to compare with, a path or 
 type candidate interface {
 	// campaign returns when it leads.
 	campaign(ctx context.Context) error
-	// standing returns when it waits for another to lose the leadership.
-	standing(ctx context.Context) error
+	// awaitWaiting returns when it waits for another to lose the leadership.
+	awaitWaiting(ctx context.Context) error
 	resign(ctx context.Context) error
 	// leave ends it; its process is not counted on to be alive.
 	leave(ctx context.Context) error
 }
 
-// An electorate is a way to elect leaders.
-type electorate struct {
-	name   string
-	server string                   // the role of its server
-	able   func(time.Duration) bool // with that lease
-	stand  func(ctx context.Context, url, election, id string, lease time.Duration) (candidate, error)
-	lean   bool // who is killed is the program leader, and not this test with all its systems
+// An electionSystem is a way to elect leaders.
+type electionSystem struct {
+	name          string
+	server        string                   // the role of its server
+	supportsLease func(time.Duration) bool // with that lease
+	openCandidate func(ctx context.Context, url, election, id string, lease time.Duration) (candidate, error)
+	minimalLeader bool // who is killed is the program leader, and not this test with all its systems
 }
 
-var electorates = []electorate{
-	{"fabric", "nats", atLeast(time.Second), standFabric, true},
-	{"proof", "nats", atLeast(time.Second), standProof, true},
-	{"unsynced", "nats-unsynced", atLeast(time.Second), standFabric, true},
-	{"proof-unsynced", "nats-unsynced", atLeast(time.Second), standProof, true},
-	{"proof-large", "nats", atLeast(time.Second), standProof, false},
-	{"protocol", "nats", func(lease time.Duration) bool { return lease < time.Second }, standProtocol, false},
-	{"plainkv", "nats", atLeast(0), standPlain, false},
-	{"etcd", "etcd", atLeast(time.Second), standEtcd, false},
+var electionSystems = []electionSystem{
+	{"fabric", "nats", atLeast(time.Second), openFabricCandidate, true},
+	{"proof", "nats", atLeast(time.Second), openExitWatchCandidate, true},
+	{"unsynced", "nats-unsynced", atLeast(time.Second), openFabricCandidate, true},
+	{"proof-unsynced", "nats-unsynced", atLeast(time.Second), openExitWatchCandidate, true},
+	{"proof-large", "nats", atLeast(time.Second), openExitWatchCandidate, false},
+	{"protocol", "nats", func(lease time.Duration) bool { return lease < time.Second }, openProtocolCandidate, false},
+	{"plainkv", "nats", atLeast(0), openPlainCandidate, false},
+	{"etcd", "etcd", atLeast(time.Second), openEtcdCandidate, false},
 }
 
 func atLeast(shortest time.Duration) func(time.Duration) bool {
 	return func(lease time.Duration) bool { return lease >= shortest }
 }
 
-func electorateOf(name string) (electorate, error) {
-	for _, e := range electorates {
+func electionSystemByName(name string) (electionSystem, error) {
+	for _, e := range electionSystems {
 		if e.name == name {
 			return e, nil
 		}
 	}
-	return electorate{}, fmt.Errorf("no electorate %q", name)
+	return electionSystem{}, fmt.Errorf("no electorate %q", name)
 }
 
-// A contest is one electorate with its server running.
-type contest struct {
-	electorate
-	b     *testing.B
-	url   string
-	srv   *process
-	lease time.Duration
-	took  []time.Duration
-	exits []time.Duration // of the processes that were killed
-	sizes []int           // their resident memory, in MiB
-	seq   int
+// An electionRun is one electorate with its server running.
+type electionRun struct {
+	electionSystem
+	b         *testing.B
+	url       string
+	srv       *process
+	lease     time.Duration
+	took      []time.Duration
+	exitTimes []time.Duration // of the processes that were killed
+	sizes     []int           // their resident memory, in MiB
+	seq       int
 }
 
-// contests starts, for each electorate that can have the lease, a server of its own.
-func contests(b *testing.B, lease time.Duration, names ...string) (all []*contest) {
+// startElectionRuns starts, for each electorate that can have the lease, a server of its own.
+func startElectionRuns(b *testing.B, lease time.Duration, names ...string) (all []*electionRun) {
 	b.Helper()
 	for _, name := range names {
-		e := natstest.Must(electorateOf(name))(b)
-		if !e.able(lease) {
+		e := natstest.Must(electionSystemByName(name))(b)
+		if !e.supportsLease(lease) {
 			continue
 		}
-		c := &contest{electorate: e, b: b, lease: lease}
+		c := &electionRun{electionSystem: e, b: b, lease: lease}
 		if e.server == "etcd" {
 			path, err := exec.LookPath(*etcdPath)
 			if err != nil {
@@ -94,8 +94,8 @@ func contests(b *testing.B, lease time.Duration, names ...string) (all []*contes
 			}
 			c.srv, c.url = startEtcd(b, path, lease)
 		} else {
-			c.srv = play(b, e.server, b.TempDir())
-			c.url = c.srv.say
+			c.srv = startRole(b, e.server, b.TempDir())
+			c.url = c.srv.readyText
 		}
 		all = append(all, c)
 	}
@@ -116,7 +116,7 @@ func startEtcd(b *testing.B, path string, lease time.Duration) (p *process, url 
 		args = append(args, "--heartbeat-interval", "50", "--election-timeout", "500")
 	}
 	p = run(b, exec.Command(path, args...))
-	natstest.Check(b, awaitEtcd(natstest.Within(b, patience), client))
+	natstest.Check(b, awaitEtcd(natstest.Within(b, waitTimeout), client))
 	return p, client
 }
 
@@ -124,9 +124,9 @@ func freeAddr(b *testing.B) string {
 	return fmt.Sprint("127.0.0.1:", natstest.Must(natstest.FreePort())(b))
 }
 
-// playServer returns what plays a NATS server with JetStream in a directory. It syncs
+// serverRole returns what plays a NATS server with JetStream in a directory. It syncs
 // each write, as an embedded one does, or now and then, as nats-server does by default.
-func playServer(syncs bool) func(context.Context, []string) (url string, err error) {
+func serverRole(syncs bool) func(context.Context, []string) (url string, err error) {
 	return func(ctx context.Context, args []string) (url string, err error) {
 		srv, err := embedded.Start(ctx, embedded.Config{
 			StoreDir: args[0], Options: func(o *server.Options) { o.SyncAlways = syncs },
@@ -138,18 +138,18 @@ func playServer(syncs bool) func(context.Context, []string) (url string, err err
 	}
 }
 
-// playLeader leads an election until it is killed: its electorate, server, the
+// leaderRole leads an election until it is killed: its electorate, server, the
 // election, its id and lease.
-func playLeader(ctx context.Context, args []string) (string, error) {
-	c, err := standBy(ctx, args)
+func leaderRole(ctx context.Context, args []string) (string, error) {
+	c, err := candidateFromArgs(ctx, args)
 	if err != nil {
 		return "", err
 	}
 	return "", c.campaign(ctx)
 }
 
-func standBy(ctx context.Context, args []string) (candidate, error) {
-	e, err := electorateOf(args[0])
+func candidateFromArgs(ctx context.Context, args []string) (candidate, error) {
+	e, err := electionSystemByName(args[0])
 	if err != nil {
 		return nil, err
 	}
@@ -157,18 +157,18 @@ func standBy(ctx context.Context, args []string) (candidate, error) {
 	if err != nil {
 		return nil, err
 	}
-	return e.stand(ctx, args[1], args[2], args[3], lease)
+	return e.openCandidate(ctx, args[1], args[2], args[3], lease)
 }
 
-// playStander has one candidate of each of many elections: the arguments of playLeader,
+// manyCandidatesRole has one candidate of each of many elections: the arguments of playLeader,
 // with the number of the first election, how many there are, and whether it comes to lead
 // them before it is ready.
-func playStander(ctx context.Context, args []string) (string, error) {
+func manyCandidatesRole(ctx context.Context, args []string) (string, error) {
 	var from, n int
 	if _, err := fmt.Sscan(args[5]+" "+args[6], &from, &n); err != nil {
 		return "", err
 	}
-	first, err := standBy(ctx, args)
+	first, err := candidateFromArgs(ctx, args)
 	if err != nil {
 		return "", err
 	}
@@ -180,39 +180,39 @@ func playStander(ctx context.Context, args []string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return "", standMany(ctx, all, args[7] == "lead")
+	return "", campaignInAll(ctx, all, args[7] == "lead")
 }
 
 // check ends the benchmark if a step of a candidate has failed.
-func (c *contest) check(step string, err error) {
+func (c *electionRun) check(step string, err error) {
 	if err != nil {
 		c.b.Helper()
 		c.b.Fatalf("%s: %s: %v", c.name, step, err)
 	}
 }
 
-// candidate stands in this process, under an id that nobody had.
-func (c *contest) candidate(ctx context.Context) candidate {
+// newCandidate stands in this process, under an id that nobody had.
+func (c *electionRun) newCandidate(ctx context.Context) candidate {
 	c.b.Helper()
 	c.seq++
-	cand, err := c.stand(ctx, c.url, "x", fmt.Sprint("c", c.seq), c.lease)
+	cand, err := c.openCandidate(ctx, c.url, "x", fmt.Sprint("c", c.seq), c.lease)
 	c.check("stand", err)
 	return cand
 }
 
-// leader starts a process that leads.
-func (c *contest) leader() *process {
+// startLeader starts a process that leads.
+func (c *electionRun) startLeader() *process {
 	c.b.Helper()
 	c.seq++
 	id := fmt.Sprint("p", c.seq)
-	if c.lean {
-		return start(c.b, exec.Command(natstest.Must(leanLeader())(c.b), c.url, "x", id, c.lease.String()))
+	if c.minimalLeader {
+		return start(c.b, exec.Command(natstest.Must(buildMinimalLeader())(c.b), c.url, "x", id, c.lease.String()))
 	}
-	return play(c.b, "leader", c.name, c.url, "x", id, c.lease.String())
+	return startRole(c.b, "leader", c.name, c.url, "x", id, c.lease.String())
 }
 
-// won campaigns in the background: the time at which it leads.
-func (c *contest) won(ctx context.Context, cand candidate) <-chan time.Time {
+// campaignAsync campaigns in the background: the time at which it leads.
+func (c *electionRun) campaignAsync(ctx context.Context, cand candidate) <-chan time.Time {
 	won := make(chan time.Time, 1)
 	go func() {
 		if err := cand.campaign(ctx); err != nil {
@@ -220,7 +220,7 @@ func (c *contest) won(ctx context.Context, cand candidate) <-chan time.Time {
 		}
 		won <- time.Now()
 	}()
-	c.check("standing", cand.standing(ctx))
+	c.check("standing", cand.awaitWaiting(ctx))
 	return won
 }
 

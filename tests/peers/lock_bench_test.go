@@ -33,10 +33,10 @@ var (
 type lockClient func(ctx context.Context, name string) (unlock func(context.Context) error, err error)
 
 func fabricLockClients(b *testing.B, n int) (clients []lockClient) {
-	url := play(b, *lockServer, b.TempDir()).say
+	url := startRole(b, *lockServer, b.TempDir()).readyText
 	for i := range n {
 		node := natstest.Must(fabric.Join(b.Context(), fabric.Config{Cluster: "locks", PID: fabric.PID(fmt.Sprint("c", i)), URL: url}))(b)
-		b.Cleanup(func() { node.Leave(natstest.Within(b, patience)) })
+		b.Cleanup(func() { node.Leave(natstest.Within(b, waitTimeout)) })
 		locker := natstest.Must(lock.New(node, lock.Config{}))(b)
 		clients = append(clients, func(ctx context.Context, name string) (func(context.Context) error, error) {
 			held, err := locker.Acquire(ctx, name)

@@ -21,28 +21,28 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// A membership is a way for processes to know of each other.
-type membership struct {
+// A membershipSystem is a way for processes to know of each other.
+type membershipSystem struct {
 	name string
 	// open prepares what the members need, and says where the first is to join.
-	open func(b *testing.B) ground
+	open func(b *testing.B) memberCluster
 }
 
-var memberships = []membership{
-	{"fabric", func(b *testing.B) ground { return openFabric(b, true) }},
-	{"fabric-lease", func(b *testing.B) ground { return openFabric(b, false) }},
-	{"memberlist-lan", func(*testing.B) ground { return &gossipGround{kind: "lan"} }},
-	{"memberlist-local", func(*testing.B) ground { return &gossipGround{kind: "local"} }},
+var membershipSystems = []membershipSystem{
+	{"fabric", func(b *testing.B) memberCluster { return openFabric(b, true) }},
+	{"fabric-lease", func(b *testing.B) memberCluster { return openFabric(b, false) }},
+	{"memberlist-lan", func(*testing.B) memberCluster { return &memberlistCluster{kind: "lan"} }},
+	{"memberlist-local", func(*testing.B) memberCluster { return &memberlistCluster{kind: "local"} }},
 }
 
-// A ground is where members meet.
-type ground interface {
+// A memberCluster is where members meet.
+type memberCluster interface {
 	// join joins as name, and has saw told how many members it sees, itself included,
 	// whenever that changes; one call at a time. The first join has returned before any
 	// other is called.
 	join(ctx context.Context, name string, saw func(members int)) (member, error)
-	// victim starts a process that is a member.
-	victim(b *testing.B, name string) *process
+	// startVictim starts a process that is a member.
+	startVictim(b *testing.B, name string) *process
 	// messages is how many have been sent so far, by members and servers.
 	messages() (int64, error)
 }
@@ -51,20 +51,20 @@ type member interface {
 	leave(ctx context.Context) error
 }
 
-// fabricGround is a server in this process.
-type fabricGround struct {
-	url    string
-	system *nats.Conn
-	joined atomic.Int64
-	tells  bool // the first two members hear system
+// fabricCluster is a server in this process.
+type fabricCluster struct {
+	url             string
+	system          *nats.Conn
+	joined          atomic.Int64
+	useSystemEvents bool // the first two members hear system
 }
 
-func openFabric(b *testing.B, tells bool) ground {
-	srv := natstest.Must(embedded.Start(natstest.Within(b, patience), embedded.Config{StoreDir: b.TempDir()}))(b)
-	b.Cleanup(func() { natstest.Check(b, srv.Shutdown(natstest.Within(b, patience))) })
+func openFabric(b *testing.B, useSystemEvents bool) memberCluster {
+	srv := natstest.Must(embedded.Start(natstest.Within(b, waitTimeout), embedded.Config{StoreDir: b.TempDir()}))(b)
+	b.Cleanup(func() { natstest.Check(b, srv.Shutdown(natstest.Within(b, waitTimeout))) })
 	system := natstest.Must(srv.Connect(nats.UserInfo("system", "")))(b)
 	b.Cleanup(system.Close)
-	return &fabricGround{url: srv.ClientURL(), system: system, tells: tells}
+	return &fabricCluster{url: srv.ClientURL(), system: system, useSystemEvents: useSystemEvents}
 }
 
 type fabricMember struct {
@@ -73,9 +73,9 @@ type fabricMember struct {
 	done chan struct{}
 }
 
-func (g *fabricGround) join(ctx context.Context, name string, saw func(int)) (member, error) {
+func (g *fabricCluster) join(ctx context.Context, name string, onCount func(int)) (member, error) {
 	cfg := fabric.Config{Cluster: "peers", PID: fabric.PID(name), URL: g.url, Inbox: fabric.Inbox{Off: true}}
-	if g.tells && g.joined.Add(1) <= 2 {
+	if g.useSystemEvents && g.joined.Add(1) <= 2 {
 		cfg.System = g.system
 	}
 	node, err := fabric.Join(ctx, cfg)
@@ -99,7 +99,7 @@ func (g *fabricGround) join(ctx context.Context, name string, saw func(int)) (me
 				delete(here, c.Member.PID)
 			}
 			if len(here) != before {
-				saw(len(here))
+				onCount(len(here))
 			}
 		}
 	}()
@@ -112,18 +112,18 @@ func (m *fabricMember) leave(ctx context.Context) error {
 	return m.node.Leave(ctx)
 }
 
-func (g *fabricGround) victim(b *testing.B, name string) *process {
-	return play(b, "member", "fabric", g.url, name)
+func (g *fabricCluster) startVictim(b *testing.B, name string) *process {
+	return startRole(b, "member", "fabric", g.url, name)
 }
 
 // messages counts what the server took in and gave out.
-func (g *fabricGround) messages() (int64, error) {
+func (g *fabricCluster) messages() (int64, error) {
 	in, out, err := natstest.Traffic(g.system)
 	return in + out, err
 }
 
-// gossipGround is memberlist: the first member is whom the others ask.
-type gossipGround struct {
+// memberlistCluster is memberlist: the first member is whom the others ask.
+type memberlistCluster struct {
 	kind string // "lan" or "local"
 	sent atomic.Int64
 	mu   sync.Mutex // guards first
@@ -131,48 +131,48 @@ type gossipGround struct {
 	first string
 }
 
-type gossipMember struct{ list *memberlist.Memberlist }
+type memberlistMember struct{ list *memberlist.Memberlist }
 
-// A counter counts the datagrams that a member sends.
-type counter struct {
+// A countingTransport counts the datagrams that a member sends.
+type countingTransport struct {
 	*memberlist.NetTransport
 	sent *atomic.Int64
 }
 
-func (c counter) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
+func (c countingTransport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
 	c.sent.Add(1)
 	return c.NetTransport.WriteToAddress(b, a)
 }
 
-// An observer counts the members that one member sees. memberlist calls it under a lock.
-type observer struct {
+// A memberCounter counts the members that one member sees. memberlist calls it under a lock.
+type memberCounter struct {
 	members int
-	saw     func(int)
+	onCount func(int)
 }
 
-func (o *observer) NotifyJoin(*memberlist.Node)   { o.members++; o.saw(o.members) }
-func (o *observer) NotifyLeave(*memberlist.Node)  { o.members--; o.saw(o.members) }
-func (o *observer) NotifyUpdate(*memberlist.Node) {}
+func (o *memberCounter) NotifyJoin(*memberlist.Node)   { o.members++; o.onCount(o.members) }
+func (o *memberCounter) NotifyLeave(*memberlist.Node)  { o.members--; o.onCount(o.members) }
+func (o *memberCounter) NotifyUpdate(*memberlist.Node) {}
 
-// gossip starts a member with the defaults of its kind, on a port of its own.
-func gossip(kind, name string, sent *atomic.Int64, saw func(int)) (*memberlist.Memberlist, error) {
+// newMemberlist starts a member with the defaults of its kind, on a port of its own.
+func newMemberlist(kind, name string, sent *atomic.Int64, onCount func(int)) (*memberlist.Memberlist, error) {
 	cfg := memberlist.DefaultLANConfig()
 	if kind == "local" {
 		cfg = memberlist.DefaultLocalConfig()
 	}
 	cfg.Name, cfg.BindAddr, cfg.BindPort, cfg.AdvertisePort = name, "127.0.0.1", 0, 0
 	cfg.LogOutput = io.Discard
-	cfg.Events = &observer{saw: saw}
+	cfg.Events = &memberCounter{onCount: onCount}
 	t, err := memberlist.NewNetTransport(&memberlist.NetTransportConfig{BindAddrs: []string{cfg.BindAddr}, Logger: log.New(io.Discard, "", 0)})
 	if err != nil {
 		return nil, err
 	}
-	cfg.Transport = counter{t, sent}
+	cfg.Transport = countingTransport{t, sent}
 	return memberlist.Create(cfg)
 }
 
-func (g *gossipGround) join(ctx context.Context, name string, saw func(int)) (member, error) {
-	list, err := gossip(g.kind, name, &g.sent, saw)
+func (g *memberlistCluster) join(ctx context.Context, name string, onCount func(int)) (member, error) {
+	list, err := newMemberlist(g.kind, name, &g.sent, onCount)
 	if err != nil {
 		return nil, err
 	}
@@ -190,31 +190,31 @@ func (g *gossipGround) join(ctx context.Context, name string, saw func(int)) (me
 			return nil, errors.Join(err, list.Shutdown())
 		}
 	}
-	return &gossipMember{list}, nil
+	return &memberlistMember{list}, nil
 }
 
 // leave tells the others, as memberlist's documentation has it, and then stops.
-func (m *gossipMember) leave(context.Context) error {
+func (m *memberlistMember) leave(context.Context) error {
 	err := m.list.Leave(10 * time.Second)
 	return errors.Join(err, m.list.Shutdown())
 }
 
-func (g *gossipGround) victim(b *testing.B, name string) *process {
-	return play(b, "member", "memberlist-"+g.kind, g.first, name)
+func (g *memberlistCluster) startVictim(b *testing.B, name string) *process {
+	return startRole(b, "member", "memberlist-"+g.kind, g.first, name)
 }
 
-func (g *gossipGround) messages() (int64, error) { return g.sent.Load(), nil }
+func (g *memberlistCluster) messages() (int64, error) { return g.sent.Load(), nil }
 
-// playMember is a member until it is killed: of what, where, and its name.
-func playMember(ctx context.Context, args []string) (string, error) {
-	var g ground
+// memberRole is a member until it is killed: of what, where, and its name.
+func memberRole(ctx context.Context, args []string) (string, error) {
+	var g memberCluster
 	switch args[0] {
 	case "fabric":
-		g = &fabricGround{url: args[1]}
+		g = &fabricCluster{url: args[1]}
 	case "memberlist-lan":
-		g = &gossipGround{kind: "lan", first: args[1]}
+		g = &memberlistCluster{kind: "lan", first: args[1]}
 	case "memberlist-local":
-		g = &gossipGround{kind: "local", first: args[1]}
+		g = &memberlistCluster{kind: "local", first: args[1]}
 	default:
 		return "", fmt.Errorf("no membership %q", args[0])
 	}

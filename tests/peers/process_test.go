@@ -21,8 +21,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// patience bounds what takes moments when all is well.
-const patience = 60 * time.Second
+// waitTimeout bounds what takes moments when all is well.
+const waitTimeout = 60 * time.Second
 
 // roleEnv makes this test binary a process of a role, with what follows as its
 // arguments, that says "ready" and what else the role has to say, and ends with its
@@ -31,11 +31,11 @@ const roleEnv = "PEERS_ROLE"
 
 // roles returns once what it plays is ready, with something to say about it.
 var roles = map[string]func(ctx context.Context, args []string) (say string, err error){
-	"nats":          playServer(true),
-	"nats-unsynced": playServer(false),
-	"leader":        playLeader,
-	"stander":       playStander,
-	"member":        playMember,
+	"nats":          serverRole(true),
+	"nats-unsynced": serverRole(false),
+	"leader":        leaderRole,
+	"stander":       manyCandidatesRole,
+	"member":        memberRole,
 }
 
 func TestMain(m *testing.M) {
@@ -54,12 +54,12 @@ func TestMain(m *testing.M) {
 
 // A process is one of this benchmark's: killed at its end at the latest.
 type process struct {
-	cmd *exec.Cmd
-	say string
+	cmd       *exec.Cmd
+	readyText string
 }
 
-// play starts a process of a role and returns when it is ready.
-func play(b testing.TB, role string, args ...string) *process {
+// startRole starts a process of a role and returns when it is ready.
+func startRole(b testing.TB, role string, args ...string) *process {
 	b.Helper()
 	exe := natstest.Must(os.Executable())(b)
 	cmd := exec.Command(exe, args...)
@@ -67,8 +67,8 @@ func play(b testing.TB, role string, args ...string) *process {
 	return start(b, cmd)
 }
 
-// leanLeader builds the program leader, once.
-var leanLeader = sync.OnceValues(func() (string, error) {
+// buildMinimalLeader builds the program leader, once.
+var buildMinimalLeader = sync.OnceValues(func() (string, error) {
 	dir, err := os.MkdirTemp("", "peers")
 	if err != nil {
 		return "", err
@@ -85,7 +85,7 @@ func start(b testing.TB, cmd *exec.Cmd) *process {
 	b.Helper()
 	out := natstest.Must(cmd.StdoutPipe())(b)
 	p := run(b, cmd)
-	timer := time.AfterFunc(patience, p.kill)
+	timer := time.AfterFunc(waitTimeout, p.kill)
 	defer timer.Stop()
 	lines := bufio.NewScanner(out)
 	if !lines.Scan() {
@@ -95,7 +95,7 @@ func start(b testing.TB, cmd *exec.Cmd) *process {
 	if string(first) != "ready" {
 		b.Fatalf("%v: %s", cmd, lines.Text())
 	}
-	p.say = string(rest)
+	p.readyText = string(rest)
 	return p
 }
 
@@ -113,8 +113,8 @@ func run(b testing.TB, cmd *exec.Cmd) *process {
 // kill ends it with SIGKILL, if it has not ended.
 func (p *process) kill() { p.cmd.Process.Kill() }
 
-// size is the process's resident memory in MiB.
-func (p *process) size(b testing.TB) int {
+// residentMiB is the process's resident memory in MiB.
+func (p *process) residentMiB(b testing.TB) int {
 	b.Helper()
 	statm := natstest.Must(os.ReadFile(fmt.Sprintf("/proc/%d/statm", p.cmd.Process.Pid)))(b)
 	pages := natstest.Must(strconv.Atoi(string(bytes.Fields(statm)[1])))(b)
@@ -142,9 +142,9 @@ func cpuOf(b testing.TB, pid int) time.Duration {
 	return time.Duration(total) * tick
 }
 
-// percentiles reports the times' median, 99th percentile and maximum in milliseconds,
+// reportPercentiles reports the times' median, 99th percentile and maximum in milliseconds,
 // under the name of a system.
-func percentiles(b *testing.B, name string, took []time.Duration) {
+func reportPercentiles(b *testing.B, name string, took []time.Duration) {
 	if len(took) == 0 {
 		return
 	}
