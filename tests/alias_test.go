@@ -6,8 +6,8 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 )
 
-// The fields and methods of types that are declared in internal packages, under exported
-// names. .ci/api looks at the names only: that what is behind them stays is held by the compiler.
+// Some exported names are aliases of types in internal packages. .ci/api checks only the names, so these
+// declarations make the compiler check that the fields and methods still exist.
 var (
 	_ error = &fabric.NameError{Field: "", Name: "", Reason: ""}
 	_ error = &election.NameError{Field: "", Name: "", Reason: ""}

@@ -24,8 +24,8 @@ import (
 
 var benchGroupLease = flag.Duration("balance.lease", fabric.DefaultLease, "the `lease` of the members that the benchmarks of balance measure, but for BalanceIdle")
 
-// victimEnv has the test binary be a member of the group instead of running tests,
-// until it is killed: its URL, its environment of the fabric, its PID, its lease.
+// victimEnv makes the test binary run as a member of the group until it is killed. Its value holds the
+// server's URL, the fabric's environment, the PID and the lease.
 const victimEnv = "NATSFABRIC_VICTIM"
 
 func init() { asChild(victimEnv, runVictim) }
@@ -46,7 +46,7 @@ func runVictim(text string) error {
 	select {} // until it is killed
 }
 
-// startVictim returns once the process is in the group.
+// startVictim starts a member process for the benchmark to kill, and returns once it has joined the group.
 func startVictim(b *testing.B, url, env, pid string) *childProcess {
 	b.Helper()
 	cmd := childCommand(os.Args[0], victimEnv, fmt.Sprintf("%s %s %s %d", url, env, pid, *benchGroupLease))
@@ -63,33 +63,33 @@ type benchGroup struct {
 	env           string
 	lease         time.Duration // 0: the default
 	nodes         []*fabric.Node
-	calls         []atomic.Int64 // of OnChange
-	firstIndex    []atomic.Int64 // of each, the first index
+	calls         []atomic.Int64 // calls of OnChange, by member
+	firstIndex    []atomic.Int64 // the first index of each member's share
 	group         []*balance.Group
-	tally         *natstest.Tally // of the totals that each was told
-	firstNotified chan time.Time  // capacity 1: when a member was told a total that none had before
-	total         atomic.Int64    // told last, by any
+	tally         *natstest.Tally // the latest total that each member has received
+	firstNotified chan time.Time  // capacity 1: when the first member received a new total
+	total         atomic.Int64    // the latest total that any member has received
 
-	expiredLeases atomic.Int64 // leases that ran out although their members live
+	expiredLeases atomic.Int64 // leases that expired although their members were alive
 }
 
-// benchServer starts a server in this process, with SyncAlways as always.
+// benchServer starts an embedded server that syncs every write.
 func benchServer(b *testing.B) *embedded.Server {
 	b.Helper()
 	relaxGC(b, 400)
 	return startEmbedded(b)
 }
 
-// keepViews: a thousand members in one process have half a gigabyte of views, which each
-// would have alone in its own. It is not to be gone through all the time: the heap may grow by
-// so many percent first, and the memory is kept.
+// relaxGC lets the heap grow by the given percentage between collections, and keeps the memory. A thousand
+// members in one process hold half a gigabyte of views, and scanning it all the time is a cost that
+// separate processes would not have.
 func relaxGC(b *testing.B, percent int) {
 	gc := debug.SetGCPercent(percent)
 	b.Cleanup(func() { debug.SetGCPercent(gc) })
 }
 
-// joinBatchSize is how many join at a time where it is not the joining that is measured: a
-// thousand at once are more than a busy machine takes, and then leases run out.
+// joinBatchSize is how many members join at a time when joining is not what is measured. A thousand at once
+// overload a busy machine, and then leases expire.
 const joinBatchSize = 50
 
 // newBenchGroup returns a group without members.
@@ -100,7 +100,7 @@ func newBenchGroup(b *testing.B, lease time.Duration, url, env string, size int)
 	return tr
 }
 
-// joinAll has all members join, so many at once. The first two have the system connection.
+// joinAll joins all members, atOnce at a time. The first two get the system connection.
 func (bg *benchGroup) joinAll(system *nats.Conn, rejoin time.Duration, atOnce int) *benchGroup {
 	b, size := bg.b, len(bg.nodes)
 	b.Helper()
@@ -115,15 +115,14 @@ func (bg *benchGroup) joinAll(system *nats.Conn, rejoin time.Duration, atOnce in
 	return bg
 }
 
-// leaveAll has all leave who have not. A thousand that stay for the next measurement
-// would be in its way.
+// leaveAll makes the remaining members leave, so that they do not disturb the next measurement.
 func (bg *benchGroup) leaveAll() {
 	leave(bg.b, bg.nodes...)
 	clear(bg.nodes)
 }
 
-// deleteFabric calls leaveAll and deletes the bucket: it has some thousand records of which
-// each would end by itself later, in the time of another measurement.
+// deleteFabric calls leaveAll and deletes the bucket. Otherwise its thousands of records would expire
+// during a later measurement.
 func (bg *benchGroup) deleteFabric() {
 	bg.b.Helper()
 	bg.leaveAll()
@@ -186,8 +185,8 @@ func (bg *benchGroup) joinGroup(i int, rejoin time.Duration) (err error) {
 	return err
 }
 
-// await returns when so many members were told the total last. It tells of its progress,
-// since a thousand members take a while on a busy machine.
+// await waits until the given number of members have received total as their latest one. It logs its
+// progress, because a thousand members take a while on a busy machine.
 func (bg *benchGroup) await(total, members int) {
 	bg.b.Helper()
 	all := bg.tally.Agreed(total, members)
@@ -206,17 +205,17 @@ func (bg *benchGroup) await(total, members int) {
 	}
 }
 
-// waitUntilQuiet waits until a change is the first for a while, as most are. Before, it has the
-// garbage collected: a thousand members in one process have half a gigabyte of views, to go
-// through which takes half a second of both cores, and which each would have a thousandth of.
+// waitUntilQuiet collects the garbage, and then waits so that the next change is the first for a while, as
+// most changes are. A collection of the views of a thousand members takes both cores for half a second,
+// which must not fall into the measurement.
 func waitUntilQuiet() {
 	runtime.GC()
 	<-time.After(3 * time.Second)
 }
 
-// reportPercentiles gives the times' median, 99th percentile and maximum in milliseconds, and
-// how many leases ran out although their members live: if any did, the machine was too
-// busy for so many members, and the times say little.
+// reportPercentiles reports the median, 99th percentile and maximum of the times in milliseconds. It also
+// reports how many leases of live members expired. If any did, the machine was overloaded and the times
+// mean little.
 func reportPercentiles(b *testing.B, took []time.Duration, lapses int64) {
 	b.ReportMetric(float64(lapses), "lapses")
 	slices.Sort(took)

@@ -22,11 +22,11 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// workerEnv has the test binary be a worker under fabric-node balance, that writes
-// into the file which the variable names that it is there, again and again.
+// workerEnv makes the test binary run as a worker under fabric-node balance. The worker appends heartbeats
+// to the file that the variable names.
 const workerEnv = "NATSFABRIC_WORKER_LOG"
 
-// heartbeatInterval is how often a worker says that it is there.
+// heartbeatInterval is the time between two heartbeats of a worker.
 const heartbeatInterval = 10 * time.Millisecond
 
 func init() { asChild(workerEnv, runWorker) }
@@ -50,7 +50,7 @@ func runWorker(path string) error {
 	}
 }
 
-// A workerRun is the time in which one worker process had one index.
+// A workerRun is the period in which one worker process held one index.
 type workerRun struct {
 	index       int
 	epoch       uint64
@@ -59,18 +59,18 @@ type workerRun struct {
 	first, last time.Duration
 }
 
-// A heartbeatLog is what the workers have written so far.
+// A heartbeatLog reads the workers' heartbeats, and assembles them into runs.
 type heartbeatLog struct {
 	t    *testing.T
 	path string
 	read int64
 	runs map[[2]int]*workerRun // by index and process
-	// late are signs of workers that had been stopped: a moment after they go on, and
-	// before they end. Nothing but the epoch keeps these from doing harm.
+	// late holds the heartbeats that paused workers wrote after they had resumed and before they were
+	// stopped. Only the epoch protects against such writes.
 	late []workerRun
 }
 
-// maxHeartbeatGap is for how long a worker that is not stopped is never silent.
+// maxHeartbeatGap is the longest gap between the heartbeats of a worker that was not paused.
 const maxHeartbeatGap = 1500 * time.Millisecond
 
 func (l *heartbeatLog) update() {
@@ -102,8 +102,8 @@ func (l *heartbeatLog) update() {
 	}
 }
 
-// activeWorkers counts the members with a worker that was heard lately, and after since, and
-// says whether they have the indices from 0 on, each one.
+// activeWorkers counts the members whose worker has written a recent heartbeat after since. complete
+// reports whether they hold the indices from 0 upward, one each.
 func (l *heartbeatLog) activeWorkers(since time.Duration) (members int, complete bool) {
 	l.update()
 	now := time.Duration(sharedClock())
@@ -121,8 +121,8 @@ func (l *heartbeatLog) activeWorkers(since time.Duration) (members int, complete
 	return len(pids), len(seen) == len(pids)
 }
 
-// overlaps returns how many pairs of workers had one index at one time, and for how
-// long at most.
+// overlaps returns how many pairs of workers held the same index at the same time, and the longest such
+// overlap.
 func (l *heartbeatLog) overlaps() (count int, longest time.Duration, text []string) {
 	l.update()
 	byIndex := map[int][]*workerRun{}
@@ -139,8 +139,8 @@ func (l *heartbeatLog) overlaps() (count int, longest time.Duration, text []stri
 	return count, longest, text
 }
 
-// unfenced returns the late signs that the epoch does not tell from the new holder's. One
-// who had the index all the time was silent for another reason.
+// unfenced returns the late heartbeats whose epoch does not distinguish them from those of the index's new
+// holder. It ignores a worker that held its index throughout, because its gap had another cause.
 func (l *heartbeatLog) unfenced() (all []workerRun) {
 	for _, s := range l.late {
 		fenced, another := false, false
@@ -164,7 +164,7 @@ type workerGroup struct {
 	barrier string
 	log     *heartbeatLog
 	members []*process
-	build   func(i int) string // of the program, for the next process of member i
+	build   func(i int) string // returns the program for the next process of member i
 }
 
 // newWorkerGroup starts so many members, and waits until they share the indices.
@@ -184,8 +184,8 @@ func (c *workerGroup) start(i int) {
 		"--barrier="+c.barrier, "--", "env", workerEnv+"="+c.log.path, os.Args[0])
 }
 
-// awaitComplete waits until each member has a worker with an index, and each index has a worker. Workers that
-// were heard before the call may be dead, so they count only when they are heard again.
+// awaitComplete waits until each member has a worker with an index, and each index has a worker. Only
+// heartbeats after the call count, because a worker may have died since its last one.
 func (c *workerGroup) awaitComplete(what string) {
 	c.t.Helper()
 	c.await(what, len(c.members))
@@ -214,8 +214,8 @@ func (c *workerGroup) kill(r *rand.Rand, n int) {
 	c.awaitComplete(fmt.Sprint("killed ", some))
 }
 
-// pauseMember stops a member that has not the last index, and its worker, for longer than its lease, and lets the member
-// go on: it must end its worker, which is still stopped, before it starts another.
+// pauseMember pauses a member that does not hold the last index, and its worker, for longer than the lease.
+// It then resumes only the member, which must stop its paused worker before it starts another.
 func (c *workerGroup) pauseMember(i int) {
 	p := c.members[i].cmd.Process.Pid
 	var children []byte
@@ -242,11 +242,10 @@ func (c *workerGroup) rollingRestart(n int) {
 	}
 }
 
-// TestWorkerProcesses runs processes of fabric-node balance with workers, and kills, stops and
-// restarts them: each time every member has its index again, none stays without. With
-// the barrier no two workers ever have one index at one time, but for the moment in which
-// one that was stopped goes on, when its epoch is a former one; without it, no longer than
-// it takes a view to reach everyone.
+// TestWorkerProcesses runs fabric-node balance processes with workers, and kills, pauses and restarts them.
+// After each fault, every member must have an index again. With the barrier, two workers never hold the
+// same index, except when a paused worker resumes with an old epoch. Without the barrier, an overlap lasts
+// no longer than a view takes to reach all members.
 func TestWorkerProcesses(t *testing.T) {
 	t.Parallel()
 	for _, barrier := range []string{"index", "off"} {
@@ -269,7 +268,7 @@ func TestWorkerProcesses(t *testing.T) {
 			c.pauseMember(0) // in the order of the PIDs the first has index 0
 			c.rollingRestart(restarts)
 			count, longest, text := c.log.overlaps()
-			t.Logf("%d members, %d killed, %d restarted: %d shifts, %d overlaps, the longest of %v; %d late signs of a stopped worker",
+			t.Logf("%d members, %d killed, %d restarted: %d worker runs, %d overlaps, the longest of %v; %d late heartbeats of a paused worker",
 				size, rounds*min(4, size-1), restarts, len(c.log.runs), count, longest, len(c.log.late))
 			if late := c.log.unfenced(); len(late) > 0 {
 				t.Errorf("the epoch does not keep from acting: %+v", late)
@@ -284,9 +283,8 @@ func TestWorkerProcesses(t *testing.T) {
 	}
 }
 
-// TestWorkerLogFindsOverlaps: the log by which TestWorkerProcesses judges sees two workers that
-// have one index at one time, for how long, and a stopped one that its epoch does not
-// keep from acting.
+// TestWorkerLogFindsOverlaps checks that a heartbeatLog detects two workers with the same index, the length
+// of their overlap, and a paused worker that its epoch does not fence.
 func TestWorkerLogFindsOverlaps(t *testing.T) {
 	beats := func(index, epoch int, pid string, process int, from, to time.Duration) (lines []string) {
 		for at := from; at <= to; at += heartbeatInterval {

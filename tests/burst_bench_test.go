@@ -19,8 +19,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// A burst is many small messages in a row from one connection to another. Each has its number, which the
-// receiver looks at.
+// A burst is a series of small messages from one connection to another. Each carries its number, which the
+// receiver checks.
 type burst struct {
 	ctx    context.Context
 	count  int
@@ -65,7 +65,7 @@ func (u *burst) sendPlain(b *testing.B) (lost int) {
 	return u.count - <-u.raw
 }
 
-// send sends the burst in a mode, and then a message of the type "end", which comes after all others.
+// send sends the burst in the given mode, followed by a message of the type "end".
 func (u *burst) send(mode fabric.Mode) error {
 	data := make([]byte, burstSize)
 	for i := range u.count {
@@ -121,10 +121,10 @@ func (u *burst) sendWithFabric(b *testing.B, mode fabric.Mode, receive func(*tes
 	return u.count - got
 }
 
-// BenchmarkBurst sends long bursts of 32 bytes to a receiver that looks at each message, with a server
-// process of its own and no more live memory than the burst takes: x-raw is the share of nats.go's
-// throughput, x-raw-cpu the share of messages for the same CPU time of sender and receiver, both medians of
-// rounds that alternate. lost is how many messages of all rounds did not arrive.
+// BenchmarkBurst sends long bursts of 32-byte messages to a receiver that reads each one. The server is a
+// separate process, and the live heap holds only what the burst needs. x-raw is the throughput relative to
+// nats.go, and x-raw-cpu the messages for the same CPU time of sender and receiver. Both are medians of
+// alternating rounds. lost counts the messages of all rounds that did not arrive.
 func BenchmarkBurst(b *testing.B) {
 	for _, mode := range []fabric.Mode{fabric.Fast, fabric.Reliable} {
 		for _, count := range []int{500_000, 3_000_000} {

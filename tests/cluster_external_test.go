@@ -30,15 +30,15 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// An externalServer is a server of somebody else's, and how to be let in.
+// An externalServer is a server that natsfabric did not configure, and the credentials for it.
 type externalServer struct {
 	url     string
 	options []nats.Option
 	context map[string]string // the same as a NATS context
 }
 
-// TestExternalServers joins as a member with each way of being let in, refuses to
-// without, and looks at the fabric with a NATS context that says the same.
+// TestExternalServers checks, for each kind of authentication, that a member can join with credentials and
+// not without, and that the fabric can be inspected with an equivalent NATS context.
 func TestExternalServers(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
@@ -107,8 +107,8 @@ func withCreds(t *testing.T) externalServer {
 	return externalServer{s.URL(), []nats.Option{nats.UserCredentials(creds)}, map[string]string{"creds": creds}}
 }
 
-// withTLS starts a server whose certificate is of an authority of its own, and which
-// asks clients for one if mutual.
+// withTLS starts a server whose certificate comes from a private CA. If mutual is set, it requires client
+// certificates.
 func withTLS(mutual bool) func(t *testing.T) externalServer {
 	return func(t *testing.T) externalServer {
 		ca, cert, key := writeCertificates(t)
@@ -129,7 +129,8 @@ func withTLS(mutual bool) func(t *testing.T) externalServer {
 	}
 }
 
-// writeCertificates makes an authority, and a certificate of loopback, or of names if there are some, as files.
+// writeCertificates creates a CA and a certificate for names, or for loopback if there are none. It returns
+// the paths of the files.
 func writeCertificates(t *testing.T, names ...string) (ca, cert, key string) {
 	t.Helper()
 	caKey := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
@@ -221,7 +222,7 @@ func TestServerVersions(t *testing.T) {
 	}
 }
 
-// withCertificate has a server speak TLS only.
+// withCertificate makes a server require TLS.
 func withCertificate(cert, key string) func(*server.Options) {
 	return func(o *server.Options) {
 		o.TLS, o.TLSTimeout = true, 5

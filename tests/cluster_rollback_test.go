@@ -17,9 +17,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// TestRollback puts an older copy of the store in the server's place. The members
-// find out, stop believing, wait until nobody can believe any more, and go on with
-// higher tokens and incarnations.
+// TestRollback replaces the server's store with an older copy. The members must detect that, give up what
+// they hold, wait until all leases have expired, and continue with higher tokens and incarnations.
 func TestRollback(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
@@ -99,9 +98,9 @@ func TestRollback(t *testing.T) {
 	})
 }
 
-// TestRollbackBehindTheBack: the server comes back without what it had acknowledged while a
-// leader is cut off, and has gone past all that it forgot when that one returns. So no
-// revision shows it, and nobody tells: the leader looks because its connection was away.
+// TestRollbackBehindTheBack restarts the server without writes that it had acknowledged, while a leader is
+// disconnected. By the time the leader reconnects, the server's revisions are higher than the lost ones, so
+// nothing signals the rollback. The leader must check its records because it was disconnected.
 func TestRollbackBehindTheBack(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {

@@ -24,22 +24,22 @@ import (
 
 const bucket = "KV_fab_t_production"
 
-// clusterLease is long enough for a change of the server that leads JetStream,
-// which accepts no write for 4 to 8 s, and for longer on a busy machine.
+// clusterLease outlasts a change of the JetStream leader, during which the cluster accepts no writes for 4
+// to 8 s, or longer on a busy machine.
 const clusterLease = 30 * time.Second
 
-// A clusterWorkload is five members of a fabric on a cluster that send to each other, elect
-// and balance, while something happens to the servers.
+// A clusterWorkload is five members that exchange messages, run an election and share a group, while a test
+// disrupts the servers.
 type clusterWorkload struct {
 	t     *testing.T
 	nodes []*fabric.Node
 	stop  context.CancelFunc
 	wg    sync.WaitGroup
 
-	sent, refused atomic.Int64 // messages handed over, and calls that said no
+	sent, refused atomic.Int64 // sends that were accepted, and sends that returned an error
 	received      atomic.Int64
 	terms         atomic.Int64
-	failed        chan error // capacity 64: what is beyond is not needed
+	failed        chan error // capacity 64; further errors are dropped
 }
 
 func newClusterWorkload(t *testing.T, c *natstest.Cluster) *clusterWorkload {
@@ -73,7 +73,7 @@ func (cr *clusterWorkload) fail(err error) {
 	}
 }
 
-// watchMembers fails if a member is reported gone: all are alive, all the time.
+// watchMembers fails the test if a member is reported as gone, because all of them stay alive.
 func (cr *clusterWorkload) watchMembers(ctx context.Context, n *fabric.Node) {
 	for c, err := range n.Changes(ctx) {
 		switch {
@@ -88,8 +88,8 @@ func (cr *clusterWorkload) watchMembers(ctx context.Context, n *fabric.Node) {
 	}
 }
 
-// send sends some hundred messages a second. While a server is away, it is no failure if a message is
-// refused or has no receiver.
+// send sends a few hundred messages per second. It tolerates a refused message or a missing receiver,
+// because a server may be down.
 func (cr *clusterWorkload) send(ctx context.Context, n *fabric.Node, to fabric.PID) {
 	for pause.For(ctx, 5*time.Millisecond) == nil {
 		if n.Send(ctx, to, []byte("hello")) == nil {
@@ -100,7 +100,7 @@ func (cr *clusterWorkload) send(ctx context.Context, n *fabric.Node, to fabric.P
 	}
 }
 
-// rotateLeadership hands the leadership on every half second.
+// rotateLeadership resigns and campaigns again every half second.
 func (cr *clusterWorkload) rotateLeadership(ctx context.Context, e *election.Election) {
 	for ctx.Err() == nil {
 		err := e.Lead(ctx, func(term context.Context, _ *election.Term) error {
@@ -115,7 +115,7 @@ func (cr *clusterWorkload) rotateLeadership(ctx context.Context, e *election.Ele
 	}
 }
 
-// watchGroup fails if the group ends.
+// watchGroup fails the test if the group ends.
 func (cr *clusterWorkload) watchGroup(ctx context.Context, g *balance.Group) {
 	for _, err := range g.Shares(ctx) {
 		if err != nil && ctx.Err() == nil {
@@ -124,8 +124,8 @@ func (cr *clusterWorkload) watchGroup(ctx context.Context, g *balance.Group) {
 	}
 }
 
-// checkPropagation shows that nobody is deaf: what one member does now, all see, and a guest
-// comes and goes.
+// checkPropagation checks that all members still receive updates: they see a change that one member makes,
+// and a guest that joins and leaves.
 func (cr *clusterWorkload) checkPropagation(c *natstest.Cluster, round int) {
 	cr.t.Helper()
 	began := time.Now()
@@ -161,7 +161,7 @@ func (cr *clusterWorkload) checkPropagation(c *natstest.Cluster, round int) {
 	}
 }
 
-// finish fails the test unless work went on.
+// finish stops the workload, and fails the test unless it made progress.
 func (cr *clusterWorkload) finish() {
 	cr.t.Helper()
 	cr.stop()
@@ -194,8 +194,8 @@ func TestServersKilled(t *testing.T) {
 	cr.finish()
 }
 
-// TestMailReplicas: as many servers keep the mail and the history as the bucket, whoever makes their streams,
-// and when the bucket is given more.
+// TestMailReplicas checks that the mail and history streams have as many replicas as the bucket, whichever
+// node creates them, and also after the bucket has been given more.
 func TestMailReplicas(t *testing.T) {
 	natstest.Slow(t)
 	c := natstest.StartCluster(t, 3)
@@ -235,10 +235,10 @@ func TestMailReplicas(t *testing.T) {
 	}
 }
 
-// joinFailureTimeout is how long Join may take to find out that it never can.
+// joinFailureTimeout is how long Join may take to report an error that retrying cannot fix.
 const joinFailureTimeout = 10 * time.Second
 
-// joinError returns the error of a Join that must fail, and soon.
+// joinError returns the error of a Join that must fail within joinFailureTimeout.
 func joinError(t *testing.T, cfg fabric.Config) error {
 	t.Helper()
 	cfg.Cluster, cfg.PID = "t", "a"
@@ -287,7 +287,8 @@ func startWithoutJetStream(t *testing.T) string {
 	return s.ClientURL()
 }
 
-// requiredSubjects are the subjects that a member must be allowed. Join names the one that is missing.
+// requiredSubjects are the subjects for which a member needs permission. Join must name the one that is
+// missing.
 var requiredSubjects = map[string][]string{
 	"publish": {
 		"$JS.API.INFO", "$JS.API.STREAM.INFO." + bucket, "$JS.API.STREAM.CREATE." + bucket, "$JS.API.STREAM.MSG.GET." + bucket,
@@ -318,8 +319,8 @@ func TestMissingPermission(t *testing.T) {
 	}
 }
 
-// TestMissingPermissionLent: so it is on a connection that is handed over, which tells the node of
-// nothing by itself.
+// TestMissingPermissionLent checks the same on a connection that the application provides, whose errors are
+// not passed to the node.
 func TestMissingPermissionLent(t *testing.T) {
 	natstest.Slow(t)
 	for subject, op := range map[string]string{

@@ -42,7 +42,8 @@ func TestFlawsOfServers(t *testing.T) {
 	}
 }
 
-// observerDeletes has an empty answer sent to the subject that deletes the bucket, and reports whether that works.
+// observerDeletes tries, as an observer, to have an empty reply sent to the subject that deletes the
+// bucket. It reports whether the bucket was deleted.
 func observerDeletes(t *testing.T, c *natstest.Cluster) bool {
 	eye, owner := c.Connect(nats.UserInfo("eye", "secret")), c.Connect()
 	natstest.Check(t, eye.PublishRequest("$JS.API.DIRECT.GET.fab_t_production_history", "$JS.API.STREAM.DELETE."+bucket, []byte(`{"seq":99999999}`)))

@@ -16,7 +16,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// externalNames are names of other projects that the documents mention.
+// externalNames are identifiers of other projects that the documents mention.
 var externalNames = []string{
 	// etcd and client-go
 	"NewSession", "NewElection", "Mutex", "Observe", "Rev", "RunOrDie", "OnStartedLeading", "OnNewLeader",
@@ -78,7 +78,7 @@ func TestNamesExist(t *testing.T) {
 	}
 }
 
-// snippetPreamble is what the Go code in documents may use without saying where it comes from.
+// snippetPreamble declares the variables that Go code in documents may use without defining them.
 const snippetPreamble = `
 func _(ctx context.Context, node *fabric.Node, conn *nats.Conn, js jetstream.JetStream, srv *embedded.Server,
 	e *election.Election, g *balance.Group, term *election.Term, token uint64, url, password string, data []byte, err error) {
@@ -88,7 +88,7 @@ func _(ctx context.Context, node *fabric.Node, conn *nats.Conn, js jetstream.Jet
 }
 `
 
-// snippetImports are the packages that the Go code in documents may use without importing them.
+// snippetImports are the packages that Go code in documents may use without importing them.
 var snippetImports = map[string]string{
 	"context": "context", "errors": "errors", "slog": "log/slog", "http": "net/http", "lock": module + "/lock",
 	"fmt": "fmt", "log": "log", "os": "os", "time": "time",
@@ -142,7 +142,7 @@ func TestCodeCompiles(t *testing.T) {
 	}
 }
 
-// writeModule makes dir a module that sees this one.
+// writeModule turns dir into a module that can import this one.
 func writeModule(t *testing.T, dir string) {
 	t.Helper()
 	here := natstest.Must(filepath.Abs(root))(t)
@@ -150,7 +150,7 @@ func writeModule(t *testing.T, dir string) {
 	write(t, filepath.Join(dir, "go.work"), []byte("go 1.26.0\n\nuse (\n\t.\n\t"+here+"\n)\n"))
 }
 
-// goTestFlags are those of go test that the documents use.
+// goTestFlags are the flags of go test itself that the documents use.
 var goTestFlags = []string{"run", "bench", "benchtime", "count", "timeout", "v", "race"}
 
 // TestTestCommands checks that every go test command in a document selects something, and
@@ -223,7 +223,7 @@ func checkTestArgs(t *testing.T, dir string, args []string) (wrong []string) {
 	return wrong
 }
 
-// checkTestPattern reports if a pattern of -run or -bench selects nothing.
+// checkTestPattern returns a complaint if a pattern of -run or -bench matches nothing.
 func checkTestPattern(source, kind, pattern string) []string {
 	top, _, _ := strings.Cut(pattern, "/")
 	re, err := regexp.Compile(top)
@@ -238,7 +238,7 @@ func checkTestPattern(source, kind, pattern string) []string {
 	return []string{pattern + " selects nothing"}
 }
 
-// migrationProgram surrounds the Go lines of docs/migrating-away.md, which use nothing of this module.
+// migrationProgram wraps the Go lines of docs/migrating-away.md, which use nothing of this module.
 const migrationProgram = `package main
 
 import (

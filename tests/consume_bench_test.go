@@ -17,9 +17,10 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// BenchmarkBadKeys sends 2000 messages a second of 1000 keys to two members, for 10 s. It measures the good keys: without
-// others, beside ten keys that fail and ten that hang for 5 s, and beside ten more messages that end their processes.
-// One run has these without the hanging keys, because a hanging message of a crash stops its member for a second.
+// BenchmarkBadKeys sends 2000 messages per second with 1000 keys to two members, for 10 s. It measures the
+// latency of the healthy keys: alone, with ten keys that fail and ten that hang for 5 s, and with ten more
+// messages that crash their processes. One run has the crashes without the hanging keys, because a hanging
+// message that is suspected of a crash stops its member for a second.
 func BenchmarkBadKeys(b *testing.B) {
 	for _, at := range []int{oldestRelease.level, level.Build} {
 		for _, kinds := range [][]string{{"none"}, {"fail", "hang"}, {"fail", "fail", "kill"}, {"fail", "hang", "kill"}} {
@@ -64,7 +65,8 @@ func badKeys(b *testing.B, at int, kinds []string) {
 	}
 }
 
-// healthyKeyWaits returns how long the messages of keys that are numbers have waited for their first handler, in ascending order.
+// healthyKeyWaits returns how long each message of a healthy key waited for its first handler, in ascending
+// order. The healthy keys are the numeric ones.
 func healthyKeyWaits(t testing.TB, path string) []time.Duration {
 	text := natstest.Must(os.ReadFile(path))(t)
 	waits := map[string]time.Duration{}

@@ -22,7 +22,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// publishOrder stores one message in ORDERS, once, whatever happens to the servers.
+// publishOrder stores one message in ORDERS exactly once, even if servers fail.
 func publishOrder(t *testing.T, js jetstream.JetStream, i, keys int) {
 	t.Helper()
 	retry(t, fmt.Sprint("order ", i), func(ctx context.Context) error {
@@ -31,7 +31,7 @@ func publishOrder(t *testing.T, js jetstream.JetStream, i, keys int) {
 	})
 }
 
-// startBilling has a new member write a bill for each order, until stop is called.
+// startBilling starts a member that writes a bill for each order, until stop is called.
 func startBilling(t *testing.T, url string, pid fabric.PID, out consume.Output) (stop func()) {
 	t.Helper()
 	n := join(t, url, pid, withLease(clusterLease))
@@ -84,8 +84,8 @@ func retry(t *testing.T, what string, f func(context.Context) error) {
 	})
 }
 
-// The streams get other leaders, and in the night a server is killed, while two members handle messages. Each
-// message has given one output, in order.
+// The streams change their leaders while two members handle messages, and the nightly run also kills a
+// server. Each message must produce exactly one output, in order.
 func TestConsumeOnCluster(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
@@ -124,8 +124,8 @@ func TestConsumeOnCluster(t *testing.T) {
 	checkBills(t, js, orders)
 }
 
-// A server that cannot store several messages at once is refused for outputs, and stores them at least
-// once if that is enough.
+// A server without atomic batch publishing is refused for outputs, unless storing them at least once is
+// enough.
 func TestConsumeOldServer(t *testing.T) {
 	natstest.Campaign(t)
 	const orders, keys = 2000, 20
@@ -153,7 +153,7 @@ func TestConsumeOldServer(t *testing.T) {
 	checkBills(t, js, orders) // all within the stream's Duplicates
 }
 
-// The account may have streams with three copies only, and so consumers.
+// The account allows only streams and consumers with three replicas.
 func TestConsumeWithThreeCopiesOnly(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()

@@ -94,7 +94,8 @@ func timeShares(b *testing.B, url string) time.Duration {
 	return time.Since(began)
 }
 
-// measureOnNewServers reports the median and the longest of what f returns for new servers.
+// measureOnNewServers calls f with a new server in each iteration, and reports the median and the maximum
+// of its results.
 func measureOnNewServers(b *testing.B, f func(url string) time.Duration) {
 	var all []time.Duration
 	for b.Loop() {

@@ -10,7 +10,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// sharedEvents is what docs/balancing.md says of servers of one's own.
+// sharedEvents is the server configuration that docs/balancing.md gives for external servers.
 const sharedEvents = `
 accounts {
   SYS:  { users: [{user: sys, password: x}],
@@ -21,8 +21,8 @@ accounts {
 system_account: SYS
 `
 
-// TestDisconnectsOfAnotherServer: both the system account's user, and the fabric's own
-// when its account imports them, hear which connections end.
+// TestDisconnectsOfAnotherServer checks that disconnect events reach a user of the system account, and also
+// the fabric's own user if its account imports them.
 func TestDisconnectsOfAnotherServer(t *testing.T) {
 	t.Parallel()
 	s := natstest.Start(t, withServerConfig(t, sharedEvents))

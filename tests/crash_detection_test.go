@@ -25,7 +25,7 @@ func startEmbedded(t testing.TB) *embedded.Server {
 	return srv
 }
 
-// systemOf is a connection on which one hears which connections to the server end.
+// systemOf returns a connection that receives the server's disconnect events.
 func systemOf(t testing.TB, srv *embedded.Server) *nats.Conn {
 	t.Helper()
 	nc := natstest.Must(srv.Connect(nats.UserInfo("system", "")))(t)
@@ -33,9 +33,8 @@ func systemOf(t testing.TB, srv *embedded.Server) *nats.Conn {
 	return nc
 }
 
-// TestKilledProcessIsSeenAtOnce kills members of a server in this process, one by one:
-// their indices are the others' long before the lease has run out. One that is
-// only stopped keeps them.
+// TestKilledProcessIsSeenAtOnce kills the members of an embedded server one by one. The other members must
+// get their indices long before the lease expires. A member that is only paused keeps its indices.
 func TestKilledProcessIsSeenAtOnce(t *testing.T) {
 	t.Parallel()
 	srv := startEmbedded(t)

@@ -14,7 +14,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 )
 
-// memberCommands are what puppets can do.
+// memberCommands maps the name of each command to its implementation.
 var memberCommands = map[string]func(context.Context, *controlledMember, memberCommand) (memberReport, error){
 	"work": func(ctx context.Context, p *controlledMember, o memberCommand) (memberReport, error) {
 		return p.startWorkload(ctx, o)
@@ -146,7 +146,7 @@ func reportOfReply(m *fabric.Message, err error) (memberReport, error) {
 	return memberReport{From: m.From, Text: payloadSummary(m.Data)}, nil
 }
 
-// term is the last one that the puppet won. Its methods fail if it never won one.
+// term returns the last term that the member won. Its methods fail if the member never won one.
 func (p *controlledMember) term(name string) *election.Term {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -22,10 +22,11 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 )
 
-// controlledMemberEnv has the test binary be a puppet instead of running tests: a member that does
-// what the test tells it. The files puppet_*test.go are compiled into the release before,
-// too (see buildOld). So they use nothing else of this package, and of the libraries only
-// what that release has.
+// controlledMemberEnv makes the test binary run as a controlledMember, and holds its configuration.
+//
+// The files crossrelease_*_test.go are also compiled into the test binaries of earlier releases: see
+// crossReleaseOverlay. So they may use only API that those releases have, and must not declare a name that
+// their tests already use.
 const controlledMemberEnv = "NATSFABRIC_TEST_CONTROLLED_MEMBER"
 
 func init() {
@@ -38,7 +39,7 @@ func init() {
 	}
 }
 
-// A controlledMemberConfig says who a puppet is.
+// A controlledMemberConfig configures a controlledMember.
 type controlledMemberConfig struct {
 	PID     fabric.PID
 	URL     string
@@ -46,48 +47,49 @@ type controlledMemberConfig struct {
 	Mailbox bool
 }
 
-// A memberCommand is one thing that a puppet is to do. Each is a line of its input.
+// A memberCommand is one line of a controlled member's standard input.
 type memberCommand struct {
-	Call int    // the answer has the same number
-	Do   string // a key of puppetDeeds
+	Call int    // the reply carries the same number
+	Do   string // a key of memberCommands
 	To   fabric.PID
 	Name string // of an election, a group, a topic, a service or a stream
-	Key  string // of what a leader or the holder of an index keeps
+	Key  string // the key of a value that a leader or the holder of an index stores
 	Text string
-	Size int // if not 0, what is sent is filled up to so many bytes
-	N    int // indices that the member wants; the index to write under; answers to gather
+	Size int // if not 0, the payload is padded to this many bytes
+	N    int // the indices to request, the index to write under, or the replies to gather
 	Mode fabric.Mode
 	Ack  fabric.Ack
-	// Peers of work: whom to send to.
+	// Peers are the members to which the workload sends messages.
 	Peers []fabric.PID
 }
 
-// A memberReport is what a puppet says: the answer to an order, or what it received, with
-// Call 0. Each is a line of its output.
+// A memberReport is one line of a controlled member's standard output. It is either the reply to a command,
+// or an event with Call 0.
 type memberReport struct {
 	Call           int               `json:",omitzero"`
 	Err            string            `json:",omitzero"`
-	Kind           string            `json:",omitzero"` // joined; message, stream: received; the others: see work
+	Kind           string            `json:",omitzero"` // "joined", a received "message" or "stream", or an event of the workload
 	From           fabric.PID        `json:",omitzero"`
 	Mode           fabric.Mode       `json:",omitzero"`
 	Text           string            `json:",omitzero"`
 	List           []string          `json:",omitzero"`
-	Number         uint64            `json:",omitzero"` // of a term or a message; joined: the incarnation
+	Number         uint64            `json:",omitzero"` // a term or message number; for "joined", the incarnation
 	Token          uint64            `json:",omitzero"`
 	At             time.Time         `json:",omitzero"`
-	OutcomeUnknown bool              `json:",omitzero"` // lost: it may have arrived
-	Held           map[int]uint64    `json:",omitzero"` // indices and their tokens
-	Incarnations   map[string]uint64 `json:",omitzero"` // members and their incarnations
+	OutcomeUnknown bool              `json:",omitzero"` // for "lost": the message may have arrived
+	Held           map[int]uint64    `json:",omitzero"` // tokens, by index
+	Incarnations   map[string]uint64 `json:",omitzero"` // by PID
 }
 
-// A controlledMember is one member that is told what to do.
+// A controlledMember is a member process that executes the commands on its standard input. A test drives it
+// through a memberController.
 type controlledMember struct {
 	node *fabric.Node
 
 	mu           sync.Mutex // guards the fields below, and stdout
 	terms        map[string]*election.Term
 	groups       map[string]*balance.Group
-	stopWorkload func() // ends work, and waits for that
+	stopWorkload func() // stops the workload and waits for it
 }
 
 func (p *controlledMember) report(w memberReport) {
@@ -129,7 +131,7 @@ func runControlledMember(text string) error {
 			stopWorkload := p.stopWorkload
 			p.mu.Unlock()
 			stopWorkload()
-			return p.node.Drain(ctx) // the test wants no more
+			return p.node.Drain(ctx) // the test has no more commands
 		} else if err != nil {
 			return err
 		}
@@ -146,8 +148,7 @@ func runControlledMember(text string) error {
 	}
 }
 
-// paddedPayload is what is sent for an order: its text, and after a line break bytes that
-// compress badly.
+// paddedPayload returns text, padded to size with a newline and incompressible bytes.
 func paddedPayload(text string, size int) []byte {
 	data := []byte(text)
 	if len(data) < size {
@@ -160,8 +161,7 @@ func paddedPayload(text string, size int) []byte {
 	return data
 }
 
-// payloadSummary stands for data in what puppets say: its first line, and of what is longer
-// the size and a sum.
+// payloadSummary returns the first line of data. If there is more, it adds the size and a checksum.
 func payloadSummary(data []byte) string {
 	first, _, more := strings.Cut(string(data), "\n")
 	if !more {
@@ -170,8 +170,8 @@ func payloadSummary(data []byte) string {
 	return fmt.Sprintf("%s (%d bytes, %08x)", first, len(data), crc32.ChecksumIEEE(data))
 }
 
-// receive says what comes, and answers requests with the PID and what was asked. A
-// message that begins with "refuse" fails.
+// receive reports each message, and replies to a request with the member's PID and the request's data. It
+// fails a message that begins with "refuse".
 func (p *controlledMember) receive(ctx context.Context) {
 	for m, err := range p.node.Messages(ctx) {
 		if err != nil {
@@ -191,7 +191,7 @@ func (p *controlledMember) receive(ctx context.Context) {
 	}
 }
 
-// acceptStreams reads streams to their end.
+// acceptStreams reads each incoming stream to its end, and reports it.
 func (p *controlledMember) acceptStreams(ctx context.Context) {
 	for {
 		s, err := p.node.AcceptStream(ctx)

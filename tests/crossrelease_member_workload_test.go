@@ -15,12 +15,12 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 )
 
-// trafficBaseID is the ID before that of the first message of a puppet's traffic to each peer.
+// trafficBaseID is added to the number of each workload message to form its ID.
 const trafficBaseID = uint64(1) << 62
 
-// startWorkload has the puppet do what members do all day, until it is to end: it sends its peers
-// messages of mode Reliable, stands for election and holds indices of a strict group. It
-// says each thing that it takes, and gives back, before another can have it.
+// startWorkload starts a typical load that runs until the member exits: it sends Reliable messages to its
+// peers, campaigns in an election and holds indices of a strict group. The member reports each term and
+// index that it acquires, and reports the release before another member can acquire it.
 func (p *controlledMember) startWorkload(ctx context.Context, o memberCommand) (memberReport, error) {
 	ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	var wg sync.WaitGroup
@@ -50,7 +50,7 @@ func (p *controlledMember) startWorkload(ctx context.Context, o memberCommand) (
 	return memberReport{}, p.joinStrictGroup(ctx, o, &wg)
 }
 
-// joinStrictGroup joins the strict group, and leaves it when ctx ends.
+// joinStrictGroup joins the group, and leaves it when ctx is canceled.
 func (p *controlledMember) joinStrictGroup(ctx context.Context, o memberCommand, wg *sync.WaitGroup) error {
 	h := &indexReporter{p: p, name: o.Name, tokens: map[int]uint64{}}
 	g, err := balance.Join(ctx, p.node, balance.Config{
@@ -71,7 +71,7 @@ func (p *controlledMember) joinStrictGroup(ctx context.Context, o memberCommand,
 	return nil
 }
 
-// An indexReporter says which indices of a group a puppet has.
+// An indexReporter reports the indices that a member acquires and releases.
 type indexReporter struct {
 	p    *controlledMember
 	name string
@@ -116,8 +116,8 @@ func (h *indexReporter) reportRevoked(indices []int) {
 	}
 }
 
-// sendTraffic sends numbered messages to one peer. A number that was refused is used again: it
-// was not sent. At the end it says how many were.
+// sendTraffic sends numbered messages to one peer, and finally reports how many it sent. It reuses the
+// number of a refused message, because that message was not sent.
 func (p *controlledMember) sendTraffic(ctx context.Context, to fabric.PID) {
 	n := uint64(1)
 	for ctx.Err() == nil {
@@ -133,8 +133,8 @@ func (p *controlledMember) sendTraffic(ctx context.Context, to fabric.PID) {
 	p.report(memberReport{Kind: "sent", From: to, Number: n - 1})
 }
 
-// reportUndeliverable says which messages of the traffic were reported, and whether they may have
-// arrived all the same.
+// reportUndeliverable reports a workload message that could not be delivered, and whether it may have
+// arrived anyway.
 func (p *controlledMember) reportUndeliverable(u fabric.Undeliverable) {
 	if u.ID > trafficBaseID {
 		p.report(memberReport{Kind: "lost", From: u.To, Number: u.ID - trafficBaseID, OutcomeUnknown: errors.Is(u.Err, fabric.ErrUnknownOutcome), Err: u.Err.Error()})

@@ -96,8 +96,9 @@ func (m *nemesisProcess) write(r nemesisRecord) {
 	}
 }
 
-// nemesisWorkloads are further loops that each member runs until ctx ends. This file is also compiled against earlier
-// releases, so a workload that needs newer API is added from a file whose name does not begin with "puppet_".
+// nemesisWorkloads are further loops that each member runs until ctx ends. This file is also compiled
+// against earlier releases, so a workload that needs newer API is added from a file whose name does not
+// begin with "crossrelease_".
 var nemesisWorkloads []func(m *nemesisProcess, ctx context.Context)
 
 func runNemesisMember(text string) error {

@@ -12,28 +12,27 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// A journalEntry is one thing that a process of a test did, as the process wrote it down. A lane has the messages
-// that one goroutine, in one life of a process, sends to one receiver. They are numbered 1, 2, 3 and so on.
-// Each is sent after the outcome of the one before is known; in mode Reliable, the sender does not wait for
-// that.
+// A journalEntry records what happened to a range of messages of one flow. A flow is the messages that one
+// goroutine of one process sends to one receiver, numbered from 1. Each message is sent after the outcome
+// of the previous one is known, except in mode Reliable. The kinds are:
 //
-//	sent     about to be sent, written before it was
-//	acked    the receiver has it, by the word of Send or Flush
-//	refused  nobody has it, by the word of Send
-//	unknown  the outcome is
-//	got      the program received it
-//	again    the same, and it was on its way before: it may come after later ones
+//	sent     the message is about to be sent
+//	acked    Send or Flush reported that the receiver has it
+//	refused  Send reported that nobody has it
+//	unknown  Send reported that the outcome is unknown
+//	got      the receiver's program received it
+//	again    like got, but it was redelivered, so it may follow later messages
 type journalEntry struct {
 	kind        string
 	flow        string
-	first, last uint64 // the numbers, all of them
+	first, last uint64 // message numbers, inclusive
 }
 
-// A journal is a file of deeds. A process that is killed has written what it was given
-// before, but for what remember keeps.
+// A journal is a file of entries. If the process is killed, only the entries that buffer still holds are
+// lost.
 type journal struct {
 	file *os.File
-	last map[string]journalEntry // by kind and lane: what may still grow
+	last map[string]journalEntry // by kind and flow: the buffered range, which may still grow
 	err  error
 }
 
@@ -41,13 +40,14 @@ func newJournal(path string) *journal {
 	return &journal{file: must(os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)), last: map[string]journalEntry{}}
 }
 
-// write writes d at once.
+// write appends d to the file without buffering.
 func (j *journal) write(d journalEntry) {
 	_, err := fmt.Fprintln(j.file, d.kind, d.flow, d.first, d.last)
 	j.err = errors.Join(j.err, err)
 }
 
-// buffer notes a number, to be written together with those that follow it.
+// buffer records message n. It merges consecutive numbers into one entry, and writes that entry when a gap
+// occurs.
 func (j *journal) buffer(kind, flow string, n uint64) {
 	key := kind + " " + flow
 	d, ok := j.last[key]
@@ -62,7 +62,7 @@ func (j *journal) buffer(kind, flow string, n uint64) {
 	j.last[key] = d
 }
 
-// close writes the rest.
+// close writes the buffered entries and closes the file.
 func (j *journal) close() error {
 	for _, d := range j.last {
 		j.write(d)
@@ -70,8 +70,8 @@ func (j *journal) close() error {
 	return errors.Join(j.err, j.file.Close())
 }
 
-// readJournal returns the deeds of one process in their order, but for those of
-// different kinds or lanes.
+// readJournal returns the entries of one process. Only entries of the same kind and flow are in their
+// original order.
 func readJournal(t *testing.T, path string) (entries []journalEntry) {
 	t.Helper()
 	data := natstest.Must(os.ReadFile(path))(t)
@@ -88,15 +88,15 @@ func readJournal(t *testing.T, path string) (entries []journalEntry) {
 // A countsByKind is how many messages a history has of each kind.
 type countsByKind map[string]uint64
 
-// checkHistory returns what is wrong with what senders did and one life of a receiver
-// did: that what is acknowledged was received, what was received was sent, nothing
-// twice, nothing that was refused, and each lane in order. A message whose outcome is
-// unknown may come late: what a broken connection had taken in is older than what was
-// sent over the next.
+// checkHistory compares the journals of the senders with that of one receiver process, and returns the
+// violations. Every acknowledged message must have been received. Every received message must have been
+// sent and not refused, and must arrive once and in the order of its flow. A message whose outcome is
+// unknown may arrive late, because a broken connection can deliver it after later messages have gone over
+// the next connection.
 func checkHistory(senders, receiver []journalEntry) (countsByKind, error) {
 	type set map[uint64]bool
 	n := countsByKind{}
-	by := map[string]map[string]set{} // by kind and lane
+	by := map[string]map[string]set{} // by kind and flow
 	note := func(d journalEntry) set {
 		if by[d.kind] == nil {
 			by[d.kind] = map[string]set{}
@@ -160,35 +160,35 @@ func checkHistory(senders, receiver []journalEntry) (countsByKind, error) {
 	return n, errors.Join(wrong...)
 }
 
-// The checker finds what it is there for.
+// The checker accepts correct histories, and names the violation in each incorrect one.
 func TestHistoryChecker(t *testing.T) {
-	type deeds = []journalEntry
+	type entries = []journalEntry
 	sent := journalEntry{"sent", "a", 1, 9}
 	for name, tt := range map[string]struct {
-		senders, receiver deeds
+		senders, receiver entries
 		wrong             string
 	}{
-		"all is well":            {deeds{sent, {"acked", "a", 1, 9}}, deeds{{"got", "a", 1, 9}}, ""},
-		"in two pieces":          {deeds{sent, {"acked", "a", 1, 9}}, deeds{{"got", "a", 1, 4}, {"got", "a", 5, 9}}, ""},
-		"not acknowledged":       {deeds{sent}, deeds{{"got", "a", 1, 5}}, ""},
-		"unknown and lost":       {deeds{sent, {"unknown", "a", 3, 3}}, deeds{{"got", "a", 1, 2}, {"got", "a", 4, 9}}, ""},
-		"unknown and late":       {deeds{sent, {"unknown", "a", 3, 3}}, deeds{{"got", "a", 1, 2}, {"got", "a", 4, 9}, {"got", "a", 3, 3}}, ""},
-		"refused":                {deeds{sent, {"refused", "a", 3, 3}}, deeds{{"got", "a", 1, 2}, {"got", "a", 4, 9}}, ""},
-		"lanes have no order":    {deeds{sent, {"sent", "b", 1, 1}}, deeds{{"got", "a", 2, 2}, {"got", "b", 1, 1}}, ""},
-		"acknowledged and lost":  {deeds{sent, {"acked", "a", 1, 9}}, deeds{{"got", "a", 1, 4}, {"got", "a", 6, 9}}, "not received"},
-		"acknowledged, no word":  {deeds{sent, {"acked", "a", 1, 1}}, nil, "not received"},
-		"in another lane":        {deeds{sent, {"sent", "b", 1, 1}, {"acked", "a", 1, 1}}, deeds{{"got", "b", 1, 1}}, "not received"},
-		"never sent":             {deeds{sent}, deeds{{"got", "a", 10, 10}}, "never sent"},
-		"of a lane nobody has":   {deeds{sent}, deeds{{"got", "b", 1, 1}}, "never sent"},
-		"twice":                  {deeds{sent}, deeds{{"got", "a", 1, 2}, {"got", "a", 2, 3}}, "twice"},
-		"twice, unknown":         {deeds{sent, {"unknown", "a", 2, 2}}, deeds{{"got", "a", 1, 2}, {"got", "a", 2, 2}}, "twice"},
-		"refused and received":   {deeds{sent, {"refused", "a", 2, 2}}, deeds{{"got", "a", 1, 2}}, "nobody has it"},
-		"out of order":           {deeds{sent}, deeds{{"got", "a", 1, 1}, {"got", "a", 3, 3}, {"got", "a", 2, 2}}, "after message 3"},
-		"out of order and acked": {deeds{sent, {"acked", "a", 2, 2}}, deeds{{"got", "a", 3, 3}, {"got", "a", 2, 2}}, "after message 3"},
-		"again, and late":        {deeds{sent}, deeds{{"got", "a", 1, 1}, {"got", "a", 3, 3}, {"again", "a", 2, 2}}, ""},
-		"again, and twice":       {deeds{sent}, deeds{{"got", "a", 1, 3}, {"again", "a", 2, 2}}, "twice"},
-		"two outcomes":           {deeds{sent, {"acked", "a", 2, 2}, {"unknown", "a", 2, 2}}, deeds{{"got", "a", 2, 2}}, "two outcomes"},
-		"the receiver sent":      {deeds{sent}, deeds{{"acked", "a", 2, 2}}, "by its receiver"},
+		"all is well":            {entries{sent, {"acked", "a", 1, 9}}, entries{{"got", "a", 1, 9}}, ""},
+		"in two pieces":          {entries{sent, {"acked", "a", 1, 9}}, entries{{"got", "a", 1, 4}, {"got", "a", 5, 9}}, ""},
+		"not acknowledged":       {entries{sent}, entries{{"got", "a", 1, 5}}, ""},
+		"unknown and lost":       {entries{sent, {"unknown", "a", 3, 3}}, entries{{"got", "a", 1, 2}, {"got", "a", 4, 9}}, ""},
+		"unknown and late":       {entries{sent, {"unknown", "a", 3, 3}}, entries{{"got", "a", 1, 2}, {"got", "a", 4, 9}, {"got", "a", 3, 3}}, ""},
+		"refused":                {entries{sent, {"refused", "a", 3, 3}}, entries{{"got", "a", 1, 2}, {"got", "a", 4, 9}}, ""},
+		"flows have no order":    {entries{sent, {"sent", "b", 1, 1}}, entries{{"got", "a", 2, 2}, {"got", "b", 1, 1}}, ""},
+		"acknowledged and lost":  {entries{sent, {"acked", "a", 1, 9}}, entries{{"got", "a", 1, 4}, {"got", "a", 6, 9}}, "not received"},
+		"acknowledged, no word":  {entries{sent, {"acked", "a", 1, 1}}, nil, "not received"},
+		"in another flow":        {entries{sent, {"sent", "b", 1, 1}, {"acked", "a", 1, 1}}, entries{{"got", "b", 1, 1}}, "not received"},
+		"never sent":             {entries{sent}, entries{{"got", "a", 10, 10}}, "never sent"},
+		"of an unknown flow":     {entries{sent}, entries{{"got", "b", 1, 1}}, "never sent"},
+		"twice":                  {entries{sent}, entries{{"got", "a", 1, 2}, {"got", "a", 2, 3}}, "twice"},
+		"twice, unknown":         {entries{sent, {"unknown", "a", 2, 2}}, entries{{"got", "a", 1, 2}, {"got", "a", 2, 2}}, "twice"},
+		"refused and received":   {entries{sent, {"refused", "a", 2, 2}}, entries{{"got", "a", 1, 2}}, "nobody has it"},
+		"out of order":           {entries{sent}, entries{{"got", "a", 1, 1}, {"got", "a", 3, 3}, {"got", "a", 2, 2}}, "after message 3"},
+		"out of order and acked": {entries{sent, {"acked", "a", 2, 2}}, entries{{"got", "a", 3, 3}, {"got", "a", 2, 2}}, "after message 3"},
+		"again, and late":        {entries{sent}, entries{{"got", "a", 1, 1}, {"got", "a", 3, 3}, {"again", "a", 2, 2}}, ""},
+		"again, and twice":       {entries{sent}, entries{{"got", "a", 1, 3}, {"again", "a", 2, 2}}, "twice"},
+		"two outcomes":           {entries{sent, {"acked", "a", 2, 2}, {"unknown", "a", 2, 2}}, entries{{"got", "a", 2, 2}}, "two outcomes"},
+		"the receiver sent":      {entries{sent}, entries{{"acked", "a", 2, 2}}, "by its receiver"},
 	} {
 		_, err := checkHistory(tt.senders, tt.receiver)
 		if tt.wrong == "" && err != nil || tt.wrong != "" && (err == nil || !strings.Contains(err.Error(), tt.wrong)) {

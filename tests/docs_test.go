@@ -20,8 +20,7 @@ import (
 // root is the module's directory, seen from this package's.
 const root = ".."
 
-// maxProgramLines bounds the README's program: its lines that are neither blank nor
-// in the import block.
+// maxProgramLines limits the length of the README's program, not counting blank lines and imports.
 const maxProgramLines = 45
 
 func read(t *testing.T, path string) string {
@@ -228,7 +227,7 @@ func TestLinks(t *testing.T) {
 	}
 }
 
-// anchors returns what the headings of a document are linked by.
+// anchors returns the link anchors of a document's headings.
 func anchors(doc string) (all []string) {
 	dropped := regexp.MustCompile(`[^\pL\pN _-]`)
 	for _, m := range regexp.MustCompile(`(?m)^#+ (.*)$`).FindAllStringSubmatch(doc, -1) {

@@ -20,9 +20,8 @@ import (
 
 const historyStream = "fab_t_production_history"
 
-// TestDoctorOfACluster: on three servers all is well but for the missing
-// authentication and a message that waits; when one is killed, the copies on it and the server itself are
-// reported.
+// TestDoctorOfACluster runs doctor on three servers. At first it reports only the missing authentication
+// and a waiting message. After a server is killed, it also reports that server and its replicas.
 func TestDoctorOfACluster(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
@@ -39,7 +38,7 @@ func TestDoctorOfACluster(t *testing.T) {
 	awaitDiagnosis(t, all, "fabric", "identity", "mail", "replicas", "routes")
 }
 
-// awaitDiagnosis runs doctor until these checks find something, and no others.
+// awaitDiagnosis runs doctor until exactly the wanted checks report a problem.
 func awaitDiagnosis(t *testing.T, url string, want ...string) {
 	t.Helper()
 	fabricNode(t) // building it takes a part of the patience otherwise
@@ -72,8 +71,8 @@ func diagnose(t *testing.T, url string) (checks []string) {
 	return slices.Compact(checks)
 }
 
-// TestDoctorFindsALostCopy: a server cannot read its copy of a compressed history. doctor names the server, and the
-// remedy that it prints makes the copy anew, with all records.
+// TestDoctorFindsALostCopy makes a server unable to read its replica of a compressed history. doctor must
+// name the server, and the fix that it prints must recreate the replica with all records.
 func TestDoctorFindsALostCopy(t *testing.T) {
 	natstest.Campaign(t)
 	var dirs [3]string
@@ -110,8 +109,8 @@ func TestDoctorFindsALostCopy(t *testing.T) {
 	}
 }
 
-// TestDoctorOnServersWithNamesOnly: the servers of a cluster name each other by their addresses, and their
-// certificates have names only. Clients reconnect all the same, and doctor is content.
+// TestDoctorOnServersWithNamesOnly uses a cluster whose servers advertise IP addresses, while their
+// certificates contain only host names. Clients must still reconnect, and doctor must report no problem.
 func TestDoctorOnServersWithNamesOnly(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()

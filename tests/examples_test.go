@@ -37,7 +37,7 @@ func (e example) start(args ...string) *process {
 	return launchBuild(e.t, "sh", e.url, slices.Concat([]string{"-c", `exec env "$@" 2>&1`, "sh"}, e.env, []string{e.path}, args)...)
 }
 
-// stop sends TERM, after which the process must end well.
+// stop sends SIGTERM, after which the process must exit successfully.
 func (p *process) stop() {
 	p.t.Helper()
 	p.signal(syscall.SIGTERM)

@@ -22,7 +22,7 @@ import (
 
 const faultSize = 128 // of a message
 
-// syncSendTimeout is how long a message that is acknowledged one by one is waited for.
+// syncSendTimeout is how long a synchronous send waits for its acknowledgement.
 func (p roleConfig) syncSendTimeout() time.Duration {
 	if p.syncSendMode() == fabric.Durable {
 		return 20 * time.Second // a mail stream is without a leader for 4 to 8 s
@@ -30,7 +30,7 @@ func (p roleConfig) syncSendTimeout() time.Duration {
 	return time.Second
 }
 
-// syncSendMode is that of messages that are acknowledged one by one.
+// syncSendMode is the mode of the messages that are acknowledged individually.
 func (p roleConfig) syncSendMode() fabric.Mode {
 	if p.Mailbox {
 		return fabric.Durable
@@ -38,7 +38,8 @@ func (p roleConfig) syncSendMode() fabric.Mode {
 	return fabric.Acked
 }
 
-// encodeRecord is message n of a lane: both numbers, bytes that follow from them, and a sum.
+// encodeRecord fills buf with message n of a flow: both numbers, filler bytes derived from them, and a
+// checksum.
 func encodeRecord(buf []byte, flow, n uint64) []byte {
 	binary.BigEndian.PutUint64(buf, flow)
 	binary.BigEndian.PutUint64(buf[8:], n)
@@ -49,7 +50,8 @@ func encodeRecord(buf []byte, flow, n uint64) []byte {
 	return buf
 }
 
-// parseRecord returns what recordOf was given.
+// parseRecord verifies the checksum, and returns the flow's name and the number that encodeRecord has
+// encoded.
 func parseRecord(data []byte) (flow string, n uint64, err error) {
 	if len(data) < 20 || binary.BigEndian.Uint32(data[len(data)-4:]) != crc32.ChecksumIEEE(data[:len(data)-4]) {
 		return "", 0, fmt.Errorf("%d bytes are not what was sent: %.30x", len(data), data)
@@ -59,7 +61,7 @@ func parseRecord(data []byte) (flow string, n uint64, err error) {
 
 func flowName(flow uint64) string { return strconv.FormatUint(flow, 36) }
 
-// A faultSender sends to "receiver", and writes down what it does.
+// A faultSender sends to the member "receiver", and records each send and its outcome in a journal.
 type faultSender struct {
 	n *fabric.Node
 	p roleConfig
@@ -67,14 +69,14 @@ type faultSender struct {
 	mu sync.Mutex // guards j
 	j  *journal
 
-	sent, acked      atomic.Int64 // in mode Reliable
-	calls            atomic.Int64 // one by one: acknowledged
+	sent, acked      atomic.Int64 // Reliable messages
+	calls            atomic.Int64 // synchronous sends that were acknowledged
 	unknown, refused atomic.Int64
 }
 
-// runFaultSender sends p.Rate messages a second in mode Reliable, and beside them in mode Acked
-// or Durable what p.Lanes goroutines can, until it is stopped. Then all of mode Reliable
-// must be acknowledged.
+// runFaultSender sends p.Rate Reliable messages per second until it is stopped. At the same time,
+// p.SyncSenders goroutines send Acked or Durable messages as fast as they can. All Reliable messages must
+// be acknowledged before it returns.
 func runFaultSender(ctx context.Context, n *fabric.Node, p roleConfig, stop <-chan struct{}) error {
 	j := newJournal(p.JournalPath)
 	if _, err := waitForView(ctx, n, hasMembers(2)); err != nil {
@@ -118,20 +120,20 @@ func (k *faultSender) reportCounts() {
 	reportValue("refused", int(k.refused.Load()))
 }
 
-// write writes d down before anything else happens.
+// write appends d to the journal without buffering.
 func (k *faultSender) write(d journalEntry) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.j.write(d)
 }
 
-// repeatEvery calls f until it returns false or ctx ends.
+// repeatEvery calls f at intervals of d until it returns false or ctx is canceled.
 func repeatEvery(ctx context.Context, d time.Duration, f func() bool) {
 	for f() && pause.For(ctx, d) == nil {
 	}
 }
 
-// sendReliable is the lane of mode Reliable.
+// sendReliable sends the flow of Reliable messages at the configured rate.
 func (k *faultSender) sendReliable(ctx context.Context, stop <-chan struct{}) error {
 	flow := rand.Uint64()
 	name := flowName(flow)
@@ -172,7 +174,8 @@ func (k *faultSender) sendReliable(ctx context.Context, stop <-chan struct{}) er
 	return errors.Join(err, <-flushed)
 }
 
-// recordAcks writes down what has been acknowledged, the last time when all has.
+// recordAcks flushes periodically, and records which messages were acknowledged. Once done is closed, it
+// returns after the next successful flush.
 func (k *faultSender) recordAcks(ctx context.Context, flow string, done <-chan struct{}) (err error) {
 	repeatEvery(ctx, 50*time.Millisecond, func() bool {
 		last := false
@@ -197,7 +200,7 @@ func (k *faultSender) recordAcks(ctx context.Context, flow string, done <-chan s
 	return err
 }
 
-// sendSync is a lane of messages that are acknowledged one by one.
+// sendSync sends one flow of messages, and waits for the outcome of each before it sends the next.
 func (k *faultSender) sendSync(ctx context.Context, stop <-chan struct{}) error {
 	flow := rand.Uint64()
 	name := flowName(flow)
@@ -237,8 +240,8 @@ func (k *faultSender) sendSync(ctx context.Context, stop <-chan struct{}) error 
 	}
 }
 
-// runFaultReceiver receives until it is stopped and has received all that came, its mail included,
-// and writes down what.
+// runFaultReceiver records the messages that it receives in a journal. When it is stopped, it first
+// receives everything that is pending, including durable messages.
 func runFaultReceiver(ctx context.Context, n *fabric.Node, p roleConfig, stop <-chan struct{}) error {
 	j := newJournal(p.JournalPath)
 	left := natstest.Go(func() error {

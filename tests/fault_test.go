@@ -12,22 +12,22 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// Two processes, a talker and a listener, send to each other while something breaks. At the end, what each
-// of them knows must fit together: see checkHistory.
+// In these tests one process sends to another while a fault is injected. At the end, checkHistory checks
+// that the journals of the two are consistent.
 
 const (
-	faultRate        = 50_000 // a second, in mode Reliable
-	faultSyncSenders = 8      // in mode Acked
+	faultRate        = 50_000 // Reliable messages per second
+	faultSyncSenders = 8      // goroutines that send Acked messages
 )
 
-// A faultPair is a talker and a listener.
+// A faultPair is a sender process and a receiver process.
 type faultPair struct {
 	t                *testing.T
 	sender, receiver *roleProcess
 	began            time.Time
 }
 
-// startFaultPair starts both, each with a way of its own to the server.
+// startFaultPair starts both processes. Each has its own URL, so that a test can put a proxy in between.
 func startFaultPair(t *testing.T, senderURL, receiverURL string, tune ...func(*roleConfig)) *faultPair {
 	t.Helper()
 	dir := t.TempDir()
@@ -45,8 +45,7 @@ func startFaultPair(t *testing.T, senderURL, receiverURL string, tune ...func(*r
 	return d
 }
 
-// awaitProgress waits until so many more messages of mode Reliable are acknowledged, and some of
-// those that are one by one.
+// awaitProgress waits until n more Reliable messages and 100 more synchronous sends have been acknowledged.
 func (d *faultPair) awaitProgress(n int) {
 	d.t.Helper()
 	calls := d.sender.value("calls")
@@ -54,7 +53,7 @@ func (d *faultPair) awaitProgress(n int) {
 	d.sender.await("calls", atLeast(calls+100))
 }
 
-// check ends both, and checks what they did. It returns what the talker was told.
+// check stops both processes and checks their journals. It returns the number of messages of each kind.
 func (d *faultPair) check() countsByKind {
 	d.t.Helper()
 	took := time.Since(d.began)
@@ -73,7 +72,8 @@ func (d *faultPair) check() countsByKind {
 	return n
 }
 
-// faultRounds is how often a fault is repeated: usual times, and more often in the night.
+// faultRounds returns how often a test repeats its fault: 20 times in the nightly tests, and otherwise the
+// usual number.
 func faultRounds(usual int) int {
 	if natstest.Night() {
 		return 20
@@ -93,12 +93,12 @@ func TestFaultServerKilled(t *testing.T) {
 		d.awaitProgress(faultRate)
 	}
 	if n := d.check(); n["unknown"]+n["refused"] == 0 {
-		t.Error("no outcome was unknown, nothing was refused: no fault was felt")
+		t.Error("no send was refused or had an unknown outcome, so the fault had no effect")
 	}
 }
 
-// TestFaultReceiverStopped stops the receiver for three seconds: its sender is held back,
-// and goes on where it stopped.
+// TestFaultReceiverStopped pauses the receiver for three seconds. Backpressure must hold the sender back,
+// and the sender must then resume where it stopped.
 func TestFaultReceiverStopped(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
@@ -106,12 +106,12 @@ func TestFaultReceiverStopped(t *testing.T) {
 	d := startFaultPair(t, s.URL(), s.URL())
 	for range faultRounds(1) {
 		d.receiver.signal(syscall.SIGSTOP)
-		<-time.After(time.Second) // what came before the stop is told of
+		<-time.After(time.Second) // wait for the reports of what was sent before the pause
 		before := d.sender.value("sent")
 		<-time.After(2 * time.Second)
-		// A busy machine may tell late of what was sent before.
+		// On a busy machine, earlier sends may be reported late.
 		if ahead := d.sender.value("sent") - before; ahead > 16_384+faultRate/2 { // the window, of twice the rate
-			t.Errorf("%d messages were sent to one who does not run", ahead)
+			t.Errorf("%d messages were sent to a paused receiver", ahead)
 		}
 		d.receiver.signal(syscall.SIGCONT)
 		d.awaitProgress(faultRate)
@@ -121,7 +121,7 @@ func TestFaultReceiverStopped(t *testing.T) {
 	}
 }
 
-// TestFaultLinks spoils the ways of both processes to the server, one after the other.
+// TestFaultLinks disrupts the connection of each process to the server in turn.
 func TestFaultLinks(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
@@ -149,7 +149,7 @@ func TestFaultLinks(t *testing.T) {
 		}
 	}
 	if n := d.check(); n["unknown"]+n["refused"] == 0 {
-		t.Error("no outcome was unknown, nothing was refused: no fault was felt")
+		t.Error("no send was refused or had an unknown outcome, so the fault had no effect")
 	}
 }
 

@@ -18,7 +18,8 @@ import (
 	"github.com/natsfabric/natsfabric/status"
 )
 
-// startCron starts cron of program on a host. The function returns the lines that its command has printed, once there are n.
+// startCron starts the cron command of program on a host. The returned function waits until the job has
+// printed n lines, and returns them.
 func (c *cronHosts) startCron(program string, args ...string) (*childProcess, func(n int) []string) {
 	var lines []string
 	p := spawn(c.t, strings.Join(args, " "), c.command(program, "", append([]string{"cron"}, args...)...), func(line []byte) {
@@ -30,7 +31,7 @@ func (c *cronHosts) startCron(program string, args ...string) (*childProcess, fu
 	}
 }
 
-// await waits until the record of the job is as ok wants it.
+// await waits until ok accepts the job's record.
 func (c *cronHosts) await(ok func(election.Job) bool) {
 	c.t.Helper()
 	natstest.Eventually(c.t, "the record of the job", func() bool { return ok(must(c.clock.Job(c.t.Context()))) })
@@ -52,7 +53,8 @@ func TestCronMaxLate(t *testing.T) {
 	}
 }
 
-// A host dies in a run. A host of the other release goes on with it, and then both follow the schedule.
+// A host crashes during a run. A host of the other release resumes the run, and then both follow the
+// schedule.
 func TestCronWithThePreviousRelease(t *testing.T) {
 	natstest.Campaign(t)
 	old, now := previousRelease.fabricNode(t), fabricNode(t)
@@ -109,7 +111,8 @@ func TestCronBringsTimeZones(t *testing.T) {
 	}
 }
 
-// A run costs the history four records: its process and its term begin and end. A host that looks costs nothing once it is known.
+// A run adds four records to the history: the start and the end of its process and of its term. A known
+// host that only checks the job adds none.
 func TestHistoryOfAJobIsSmall(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()

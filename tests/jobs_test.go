@@ -30,7 +30,8 @@ import (
 	"github.com/natsfabric/natsfabric/status"
 )
 
-// backupScript is the job of a crontab. $NIGHT says what goes wrong. It writes down who has done it.
+// backupScript is the job that the crontabs run. $NIGHT selects what goes wrong. The script records which
+// host has run it.
 const backupScript = `case $NIGHT in
 death) mkdir "died-$DAY" 2>/dev/null && kill -9 $PPID && exec sleep 60 ;;
 poison) kill -9 $PPID; exec sleep 60 ;;
@@ -39,7 +40,8 @@ fails) echo "$FABRIC_PID" >"failed-$DAY"; exit 4 ;;
 esac
 echo "$FABRIC_PID" >>"done-$DAY"`
 
-// A cronHosts is three hosts with one line in their crontabs. A day passes by moving all times of the job's record back.
+// A cronHosts is three hosts with the same line in their crontabs. It simulates the passing of a day by
+// moving all times in the job's record back.
 type cronHosts struct {
 	t            *testing.T
 	server       *process
@@ -50,15 +52,15 @@ type cronHosts struct {
 	bucket       *kv.Bucket
 	period       string // of --once
 	day          int
-	took         time.Duration  // the last run, as status says
-	releases     map[string]int // of the script, by host
-	history      []string       // what it must say so far, as patterns
+	took         time.Duration  // the duration of the last run, as status reports it
+	releases     map[string]int // the version of the script, by host
+	history      []string       // patterns of the lines that the history must have so far
 	success      int            // the last day on which the job was done
 }
 
 var crontabHosts = []string{"host-a", "host-b", "host-c"}
 
-// cronHostsAt returns hosts that have the server at url.
+// cronHostsAt returns hosts that use the server at url.
 func cronHostsAt(t *testing.T, url string) *cronHosts {
 	c := &cronHosts{t: t, url: url, dir: t.TempDir(), releases: map[string]int{}, period: "12h"}
 	node := join(t, url, "clock", func(c *fabric.Config) { c.Guest = true })
@@ -72,7 +74,7 @@ func cronHostsAt(t *testing.T, url string) *cronHosts {
 	return c
 }
 
-// newCronHosts returns hosts with a server that can be stopped, and a page.
+// newCronHosts returns hosts with a server that can be stopped, and a dashboard.
 func newCronHosts(t *testing.T) *cronHosts {
 	store := t.TempDir()
 	server, url := serve(t, fabricNode(t), fmt.Sprint("127.0.0.1:", must(natstest.FreePort())), store)
@@ -84,7 +86,8 @@ func newCronHosts(t *testing.T) *cronHosts {
 	return c
 }
 
-// command returns a command of program as cron would start it in a night.
+// command returns a command of program as cron would start it. night selects what goes wrong in
+// backupScript.
 func (c *cronHosts) command(program, night string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(natstest.Within(c.t, waitTimeout), program, args...)
 	cmd.Dir, cmd.Env = c.dir, []string{"PATH=/usr/bin:/bin", "HOME=" + c.dir, "FABRIC_SERVER=" + c.url, "FABRIC_CLUSTER=t", "FABRIC_TTL=4s",
@@ -117,7 +120,7 @@ func (c *cronHosts) lines(file string) []string {
 
 var timestamp = regexp.MustCompile(`\d{4}-\d\d-\d\dT[\d:.]+Z`)
 
-// advanceTime lets time pass for the job.
+// advanceTime moves the times in the job's record back by d.
 func (c *cronHosts) advanceTime(d time.Duration) {
 	ctx := natstest.Within(c.t, waitTimeout)
 	err := c.clock.Lead(ctx, func(ctx context.Context, term *election.Term) error {
@@ -133,7 +136,8 @@ func (c *cronHosts) advanceTime(d time.Duration) {
 	natstest.Check(c.t, err)
 }
 
-// runOnAllHosts has all hosts call at once, and returns their exit codes in order. It fails if cron would send a mail.
+// runOnAllHosts runs the crontab's command on all hosts at once, and returns the exit codes in order. It
+// fails if cron would send an email.
 func (c *cronHosts) runOnAllHosts(night string) (codes []int) {
 	if night == "outage" {
 		c.server.signal(syscall.SIGTERM)
@@ -159,7 +163,8 @@ func (c *cronHosts) runOnAllHosts(night string) (codes []int) {
 	return codes
 }
 
-// simulateDay lets a day pass, has the hosts call, and compares what everybody says with what was done.
+// simulateDay advances the time by a day, runs the command on all hosts, and compares all reports with what
+// actually ran.
 func (c *cronHosts) simulateDay(night string) {
 	c.day++
 	c.advanceTime(24 * time.Hour)
@@ -197,13 +202,13 @@ func (c *cronHosts) simulateDay(night string) {
 	if c.awaitReports(want, problem); night == "stopped" && c.took < 200*time.Millisecond {
 		c.t.Errorf("day %d: a job that sleeps for 0.2 s took %v", c.day, c.took)
 	}
-	if night == "poison" { // the next call, or a person, finds that the last host has died
+	if night == "poison" { // the next invocation, or an operator, finds that the last host has crashed
 		c.history = append(c.history, "crashed")
 		c.runManually()
 	}
 }
 
-// runManually is the person who does the job by hand.
+// runManually runs the job with --run, as an operator would after it has failed.
 func (c *cronHosts) runManually() {
 	if _, code := c.output("cron", "nightly", "--run", "-i", "person"); code != 0 || !slices.Equal(c.lines("done"), []string{"person"}) {
 		c.t.Fatalf("day %d: --run ends with %d, and the job was done by %v", c.day, code, c.lines("done"))
@@ -212,7 +217,8 @@ func (c *cronHosts) runManually() {
 	c.awaitReports(status.Succeeded, "")
 }
 
-// awaitReports waits until status, the page, the metrics, doctor and the history all say what is wanted.
+// awaitReports waits until status, the dashboard, the metrics, doctor and the history all report the wanted
+// result.
 func (c *cronHosts) awaitReports(want status.Result, problem string) {
 	for _, differs := range []func() string{
 		func() string { out, _ := c.output("status", "-o", "json"); return c.checkStatus(out, want, problem) },
@@ -271,7 +277,7 @@ func (c *cronHosts) checkMetrics(want status.Result, problem string) string {
 	return ""
 }
 
-// checkHistory wants one line for each run, and no other.
+// checkHistory requires exactly one line in the history for each run.
 func (c *cronHosts) checkHistory() string {
 	text, _ := c.output("history", "--since", "1d", "-o", "ndjson")
 	var lines []string

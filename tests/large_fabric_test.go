@@ -37,14 +37,16 @@ const membersPerProcess = 2000
 // largeJoinBatchSize is how many members of a process join at once.
 const largeJoinBatchSize = 200
 
-// memberHostEnv has the test binary be a process of TestLargeFabric: its URL, its first member, how many it has, their
-// lease, and where to write a profile of the heap, or "-".
+// memberHostEnv makes the test binary run as a process of TestLargeFabric. Its value holds the server's
+// URL, the first member's number, the number of members, their lease, and the path of a heap profile or
+// "-".
 const memberHostEnv = "NATSFABRIC_MEMBER_HOST"
 
 func init() { asChild(memberHostEnv, runMemberHost) }
 
-// runMemberHost has the members join. Then it does what it is told on standard input, until that ends: "here PID"
-// and "gone PID" wait until all members see the PID, or do not; "memory" says what one member takes.
+// runMemberHost joins the members, and then executes commands until its standard input is closed. "here
+// PID" waits until all members see the PID, and "gone PID" until none does. "memory" prints the memory used
+// per member.
 func runMemberHost(text string) error {
 	var url, profile string
 	var first, size int
@@ -94,10 +96,10 @@ func runMemberHost(text string) error {
 	return nil
 }
 
-// A memberHost is one process with members, as the test sees it.
+// A memberHost is the test's handle on a process that runs many members.
 type memberHost struct {
 	*childProcess
-	lines []string // that said has not returned yet
+	lines []string // lines that nextLine has not returned yet
 }
 
 func startMemberHost(t *testing.T, url string, first, size int, profile string) *memberHost {
@@ -120,8 +122,8 @@ func (c *memberHost) nextLine() (line string) {
 	return line
 }
 
-// TestLargeFabric has thousands of members join that only renew their leases and follow the views, and tells what
-// that costs: docs/reference/benchmarks.md has the results.
+// TestLargeFabric joins thousands of members that only renew their leases and follow the views, and logs
+// what that costs. docs/reference/benchmarks.md has the results.
 func TestLargeFabric(t *testing.T) {
 	if *largeFabricSize == 0 {
 		t.Skip("SKIPPED: -members says how many members are to join")
@@ -205,7 +207,7 @@ func TestLargeFabric(t *testing.T) {
 	}
 }
 
-// viewRecordSize returns the size of the record that has the members.
+// viewRecordSize returns the size of the stored record that lists the members.
 func viewRecordSize(t *testing.T, url string) int {
 	t.Helper()
 	nc := natstest.Dial(t, url)

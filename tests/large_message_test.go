@@ -29,9 +29,9 @@ const (
 	largeMemory = 256 // MiB
 )
 
-// TestLargeLoad: messages of 10 000 000 bytes from one process to another, each once,
-// in order and whole, in a quarter of a gigabyte of memory at either end. ClusterTalk
-// had this test with 5000 messages, switched off; the night runs it so.
+// TestLargeLoad sends messages of 10,000,000 bytes from one process to another. Each must arrive once, in
+// order and intact, and neither process may use more than 256 MiB. The nightly tests send 5000 messages,
+// like a disabled test of ClusterTalk.
 func TestLargeLoad(t *testing.T) {
 	natstest.Slow(t)
 	count := 300
@@ -54,7 +54,7 @@ func TestLargeLoad(t *testing.T) {
 	t.Logf("%d messages of %d bytes in %v", count, largeSize, time.Since(began))
 }
 
-// fillLargeMessage is what message i is.
+// fillLargeMessage fills data with the contents of message i.
 func fillLargeMessage(data []byte, i int) {
 	var seed [32]byte
 	binary.BigEndian.PutUint64(seed[:], uint64(i))
@@ -112,12 +112,12 @@ func receiveLarge(ctx context.Context, n *fabric.Node, p roleConfig, stop <-chan
 }
 
 const (
-	largeCount  = 20 // messages in a turn
-	largeWindow = 4  // plain messages that are under way
+	largeCount  = 20 // messages per round
+	largeWindow = 4  // how many plain messages may be in flight
 )
 
-// A largeMessageBench is a server, a receiver of large messages in another process, and two senders in this one: a
-// node and a plain connection.
+// A largeMessageBench is a server, a receiver of large messages in another process, and two senders in this
+// one: a node and a plain connection.
 type largeMessageBench struct {
 	b        *testing.B
 	ctx      context.Context
@@ -140,8 +140,8 @@ func newLargeMessageBench(b *testing.B) *largeMessageBench {
 	return r
 }
 
-// timeRound calls send for each message, and returns how long it took until all receipts had come. There is one
-// for all messages, or one for each.
+// timeRound calls send for each message, and returns how long it took until all receipts had arrived. There
+// is either one receipt for all messages or one for each.
 func (r *largeMessageBench) timeRound(receipts int, send func() error) float64 {
 	await := func() {
 		natstest.Must(r.done.NextMsgWithContext(r.ctx))(r.b)
@@ -181,11 +181,12 @@ func (r *largeMessageBench) plainWhole() float64 {
 	return r.timeRound(largeCount, func() error { return r.nc.Publish("raw.large.whole", r.data) })
 }
 
-// BenchmarkLargeProcesses sends 10 MB in mode Reliable with the sender, the server and the receiver in
-// processes of their own, beside plain nats.go: "parts" are publishes of 256 KiB, which nobody joins or sends
-// again, "whole" are publishes of 10 MB, of which four are under way. With "apart", plain nats.go has a server
-// and a receiver of its own: their memory is then not as the fabric has left it. All receivers read the data.
-// x-raw is the share of nats.go's throughput, the median of rounds that alternate.
+// BenchmarkLargeProcesses sends 10 MB in mode Reliable, with the sender, the server and the receiver in
+// separate processes, and compares that with plain nats.go. "parts" publishes pieces of 256 KiB without
+// reassembly or retransmission. "whole" publishes 10 MB at a time, with four messages in flight. With
+// "apart", plain nats.go has its own server and receiver, whose memory the fabric has not touched. All
+// receivers read the data. x-raw is the throughput relative to nats.go, as the median of alternating
+// rounds.
 func BenchmarkLargeProcesses(b *testing.B) {
 	for _, bb := range []struct {
 		name  string

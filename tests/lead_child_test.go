@@ -16,37 +16,37 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// leadEnv has the test binary be the command of a `fabric-node lead`: what it does is
-// append to a file in the directory that it names.
+// leadEnv makes the test binary run as the command of `fabric-node lead`. The command appends to a file in
+// the directory that the variable names.
 const leadEnv = "NATSFABRIC_LEAD_CHILD"
 
 func init() { asChild(leadEnv, runLeadChild) }
 
-// A leaderWrite is one line that a command wrote while its supervisor led, or would have if
-// the fence had let it.
+// A leaderWrite is one attempt of a leader's command to write to the fenced resource, whether or not the
+// fence accepted it.
 type leaderWrite struct {
 	token      uint64
 	at         int64 // on the clock that all processes share
-	supervisor int   // its process
-	pid        int   // of the command
+	supervisor int   // the supervisor's process ID
+	pid        int   // the command's process ID
 	admitted   bool
 }
 
-// runLeadChild acts as often as it can until it is killed. Each act asks the fence,
-// which is a file as a row of a database is: the highest token, read and written
-// under a lock together with the act itself.
+// runLeadChild writes as often as it can until it is killed. Each write checks the fence, which is a file
+// that holds the highest token. Like a row of a database, the file is locked while the token is checked and
+// the write is made.
 func runLeadChild(dir string) error {
 	token := must(strconv.ParseUint(os.Getenv("FABRIC_LEADER_TOKEN"), 10, 64))
 	fence := must(os.OpenFile(filepath.Join(dir, "fence"), os.O_CREATE|os.O_RDWR, 0o600))
-	acts := must(os.OpenFile(filepath.Join(dir, "acts"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600))
+	writes := must(os.OpenFile(filepath.Join(dir, "writes"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600))
 	for tick := time.NewTicker(5 * time.Millisecond); ; <-tick.C {
-		if err := writeFenced(fence, acts, token); err != nil {
+		if err := writeFenced(fence, writes, token); err != nil {
 			return err
 		}
 	}
 }
 
-func writeFenced(fence, acts *os.File, token uint64) error {
+func writeFenced(fence, writes *os.File, token uint64) error {
 	began := sharedClock() // before the check: of this moment the leadership was claimed
 	if err := syscall.Flock(int(fence.Fd()), syscall.LOCK_EX); err != nil {
 		return err
@@ -61,13 +61,13 @@ func writeFenced(fence, acts *os.File, token uint64) error {
 			return err
 		}
 	}
-	_, err := fmt.Fprintf(acts, "%d %d %d %d %t\n", token, began, os.Getppid(), os.Getpid(), admitted)
+	_, err := fmt.Fprintf(writes, "%d %d %d %d %t\n", token, began, os.Getppid(), os.Getpid(), admitted)
 	return err
 }
 
-// readLeaderWrites reads what was written so far, whole lines only.
-func readLeaderWrites(t *testing.T, dir string) (acts []leaderWrite) {
-	text, err := os.ReadFile(filepath.Join(dir, "acts"))
+// readLeaderWrites returns the complete lines that have been written so far.
+func readLeaderWrites(t *testing.T, dir string) (writes []leaderWrite) {
+	text, err := os.ReadFile(filepath.Join(dir, "writes"))
 	if !os.IsNotExist(err) {
 		natstest.Check(t, err)
 	}
@@ -79,20 +79,20 @@ func readLeaderWrites(t *testing.T, dir string) (acts []leaderWrite) {
 		if _, err := fmt.Sscan(string(line), &a.token, &a.at, &a.supervisor, &a.pid, &a.admitted); err != nil {
 			t.Fatalf("%q: %v", line, err)
 		}
-		acts = append(acts, a)
+		writes = append(writes, a)
 	}
-	return acts
+	return writes
 }
 
-// checkLeaderWrites returns how many leaders there were and how many acts the fence refused, and
-// what is wrong: an act that was admitted after one with a higher token, or, unless the
-// gap between check and effect was made on purpose, two leaders that act in turn.
-func checkLeaderWrites(acts []leaderWrite, gap bool) (leaders, refused int, wrong []string) {
+// checkLeaderWrites returns the number of leaders, the number of writes that the fence refused, and the
+// violations. One violation is a write that was accepted after a write with a higher token. The other is
+// two leaders whose writes alternate, unless gap says that the test has paused leaders on purpose.
+func checkLeaderWrites(writes []leaderWrite, gap bool) (leaders, refused int, wrong []string) {
 	type interval struct{ first, last leaderWrite }
 	spans := map[uint64]*interval{}
 	var order []uint64
 	highest := uint64(0)
-	for _, a := range acts {
+	for _, a := range writes {
 		if !a.admitted {
 			refused++
 		} else if a.token < highest {
@@ -116,7 +116,7 @@ func checkLeaderWrites(acts []leaderWrite, gap bool) (leaders, refused int, wron
 			wrong = append(wrong, fmt.Sprintf("token %d after %d", token, before.first.token))
 		}
 		if before != nil && !gap && s.first.at < before.last.at {
-			wrong = append(wrong, fmt.Sprintf("two act at once for %v: %+v and %+v",
+			wrong = append(wrong, fmt.Sprintf("two leaders write at once for %v: %+v and %+v",
 				time.Duration(before.last.at-s.first.at), before.last, s.first))
 		}
 		if before == nil || s.last.at > before.last.at {
@@ -124,7 +124,7 @@ func checkLeaderWrites(acts []leaderWrite, gap bool) (leaders, refused int, wron
 		}
 	}
 	if refused > 0 && !gap {
-		wrong = append(wrong, fmt.Sprintf("%d acts were for the fence to refuse", refused))
+		wrong = append(wrong, fmt.Sprintf("%d writes had to be refused by the fence", refused))
 	}
 	return len(order), refused, wrong
 }
@@ -136,17 +136,17 @@ func TestCheckActsFindsWhatIsPlanted(t *testing.T) {
 	}
 	late := append(slices.Clone(good), leaderWrite{1, 35, 100, 200, false})
 	if leaders, refused, wrong := checkLeaderWrites(late, true); leaders != 2 || refused != 1 || wrong != nil {
-		t.Errorf("an act in the gap that was refused: %d leaders, %d refused, %v", leaders, refused, wrong)
+		t.Errorf("a refused write of a paused leader: %d leaders, %d refused, %v", leaders, refused, wrong)
 	}
 	for name, c := range map[string]struct {
 		a   leaderWrite
 		gap bool
 	}{
-		"refused, without a gap":     {leaderWrite{1, 20, 100, 200, false}, false},
-		"begun before the last act":  {leaderWrite{6, 39, 102, 202, true}, false},
-		"an old token is admitted":   {leaderWrite{1, 50, 100, 200, true}, true},
-		"two processes of one token": {leaderWrite{5, 50, 102, 202, true}, true},
-		"a token that falls":         {leaderWrite{3, 50, 102, 202, true}, true},
+		"refused, without a gap":      {leaderWrite{1, 20, 100, 200, false}, false},
+		"begun before the last write": {leaderWrite{6, 39, 102, 202, true}, false},
+		"an old token is admitted":    {leaderWrite{1, 50, 100, 200, true}, true},
+		"two processes of one token":  {leaderWrite{5, 50, 102, 202, true}, true},
+		"a token that falls":          {leaderWrite{3, 50, 102, 202, true}, true},
 	} {
 		if _, _, wrong := checkLeaderWrites(append(slices.Clone(good), c.a), c.gap); wrong == nil {
 			t.Errorf("%s: passed", name)

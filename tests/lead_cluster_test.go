@@ -19,22 +19,23 @@ import (
 const (
 	steadyLease = 30 * time.Second // longer than JetStream takes no writes
 	quickLease  = 2 * time.Second
-	// maxWriteOutage bounds how long a cluster takes no writes.
+	// maxWriteOutage is the longest time for which a cluster may refuse writes.
 	maxWriteOutage = 30 * time.Second
-	// maxResumeDelay bounds how long after that a suspended term is valid again. A free machine
-	// takes less than a second.
+	// maxResumeDelay is how long after the outage a suspended term may take to become valid again. An idle
+	// machine needs less than a second.
 	maxResumeDelay = 10 * time.Second
 )
 
-// startLeaderAndCandidate has a node lead the election named as it is, and a second campaign for it.
+// startLeaderAndCandidate makes a node called name lead the election of the same name, and starts a second
+// candidate. The channel receives that candidate's term.
 func startLeaderAndCandidate(t *testing.T, urls string, name string, lease time.Duration) (*election.Term, <-chan *election.Term) {
 	t.Helper()
-	stand := func(pid fabric.PID) *election.Election {
+	newCandidate := func(pid fabric.PID) *election.Election {
 		n := join(t, urls, pid, func(c *fabric.Config) { c.Lease, c.NATS = lease, []nats.Option{nats.DontRandomize()} })
 		return must(election.New(n, election.Config{Name: name, HoldOnSuspend: true}))
 	}
-	term := campaign(t, stand(fabric.PID(name)))
-	other := stand(fabric.PID(name + "-other"))
+	term := campaign(t, newCandidate(fabric.PID(name)))
+	other := newCandidate(fabric.PID(name + "-other"))
 	next := make(chan *election.Term, 1)
 	go func() {
 		term, err := other.Campaign(t.Context())
@@ -67,7 +68,7 @@ func awaitStored(t *testing.T, c *natstest.Cluster) time.Time {
 	}
 }
 
-// awaitValid waits until the term is valid, and returns when.
+// awaitValid waits until the term is valid, and returns the time.
 func awaitValid(t *testing.T, term *election.Term) time.Time {
 	t.Helper()
 	until(t, func() error {
@@ -76,9 +77,9 @@ func awaitValid(t *testing.T, term *election.Term) time.Time {
 	return time.Now()
 }
 
-// TestElectionOnAFailingCluster: the leader's server freezes, the stream's leader is
-// killed, and the majority is lost. A lease of 30 s notices none of the first two; one
-// of 2 s is suspended, and goes on as the same term.
+// TestElectionOnAFailingCluster freezes the leader's server, kills the stream's leader, and then removes
+// the majority. The first two faults must not affect a term with a lease of 30 s. A term with a lease of 2
+// s is suspended, and then resumes as the same term.
 func TestElectionOnAFailingCluster(t *testing.T) {
 	natstest.Campaign(t)
 	c := natstest.StartProcesses(t, 3)

@@ -17,14 +17,14 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// Five processes `fabric-node lead` with a command each that acts as fast as it can,
-// and a nemesis of one kind.
+// These tests run five `fabric-node lead` processes, each with a command that writes as fast as it can, and
+// inject one kind of fault.
 const (
 	leadProcesses = 5
 	leadTTL       = 2 * time.Second
 )
 
-// leadRunDuration is how long a nemesis is at work.
+// leadRunDuration returns how long faults are injected.
 func leadRunDuration() time.Duration {
 	if natstest.Night() {
 		return time.Minute
@@ -35,7 +35,7 @@ func leadRunDuration() time.Duration {
 	return 7 * leadTTL
 }
 
-// A leadRun is a run of one kind.
+// A leadRun is one run with one kind of fault.
 type leadRun struct {
 	t     *testing.T
 	rand  *rand.Rand
@@ -54,7 +54,7 @@ type leadProcess struct {
 	url   string
 }
 
-// newLeadRun starts a run that must see so many hand-overs a minute, or a shorter one in proportion.
+// newLeadRun starts a run that must see the given number of handovers per minute.
 func newLeadRun(t *testing.T, handOvers float64) *leadRun {
 	t.Helper()
 	addr := strings.TrimPrefix(natstest.Start(t).URL(), "nats://")
@@ -72,8 +72,7 @@ func newLeadRun(t *testing.T, handOvers float64) *leadRun {
 	return r
 }
 
-// restart starts p. The PID is another each time, so that no lease of its own stands in
-// its way.
+// restart starts p under a new PID, so that it need not wait for its previous lease to expire.
 func (r *leadRun) restart(p *leadProcess) {
 	r.t.Helper()
 	r.kills++
@@ -82,8 +81,8 @@ func (r *leadRun) restart(p *leadProcess) {
 		"--retry", "--", "env", leadEnv+"="+r.dir, must(os.Executable()))
 }
 
-// waitAndContinue reports whether the run goes on, after it has waited a while. It goes on for longer if a busy machine has let it see
-// few leaders.
+// waitAndContinue waits for a time between low and high, and reports whether the run should continue. The
+// run is extended if it has seen too few leaders, as on a busy machine.
 func (r *leadRun) waitAndContinue(low, high time.Duration) bool {
 	pause.For(r.t.Context(), low+time.Duration(r.rand.Int64N(int64(high-low))))
 	if r.t.Failed() || time.Now().After(r.end.Add(waitTimeout)) {
@@ -98,11 +97,12 @@ func (r *leadRun) leaders() int {
 	return leaders
 }
 
-// leader returns who acted last, and its command; nil if that one has ended since.
+// leader returns the process that wrote last and the process ID of its command, or nil if that process has
+// exited.
 func (r *leadRun) leader() (*leadProcess, int) {
 	r.t.Helper()
-	acts := readLeaderWrites(r.t, r.dir)
-	for _, v := range slices.Backward(acts) {
+	writes := readLeaderWrites(r.t, r.dir)
+	for _, v := range slices.Backward(writes) {
 		for _, p := range r.procs {
 			if v.supervisor == p.cmd.Process.Pid {
 				return p, v.pid
@@ -121,7 +121,7 @@ func (r *leadRun) await(leaders int) {
 	natstest.Eventually(r.t, fmt.Sprint(leaders, " leaders"), func() bool { return r.leaders() >= leaders })
 }
 
-// check ends a run: whoever is left leads once more, and nothing was wrong.
+// check ends a run. It waits for one more leader, and then checks all writes.
 func (r *leadRun) check(gap bool) {
 	r.t.Helper()
 	for _, p := range r.procs {
@@ -133,12 +133,12 @@ func (r *leadRun) check(gap bool) {
 	}
 	leaders, _, _ := checkLeaderWrites(before, gap)
 	r.await(leaders + 1)
-	acts := readLeaderWrites(r.t, r.dir)
-	leaders, refused, wrong := checkLeaderWrites(acts, gap)
+	writes := readLeaderWrites(r.t, r.dir)
+	leaders, refused, wrong := checkLeaderWrites(writes, gap)
 	for _, w := range wrong {
 		r.t.Error(w)
 	}
-	r.t.Logf("%d leaders, %d acts, %d of them refused by the fence, %d starts", leaders, len(acts), refused, r.kills)
+	r.t.Logf("%d leaders, %d writes, %d of them refused by the fence, %d starts", leaders, len(writes), refused, r.kills)
 	if leaders < r.want {
 		r.t.Errorf("%d leaders, want %d for the run to mean anything", leaders, r.want)
 	}
@@ -158,9 +158,8 @@ func TestLeadProcessesKilled(t *testing.T) {
 	r.check(false)
 }
 
-// A leader and its command are stopped, as by a host that is frozen, for half a lease
-// to three. The command goes on before its supervisor can end it: that is the gap, and
-// what it does then is refused by the fence.
+// A leader and its command are paused for between half a lease and three leases, as on a frozen host. The
+// command resumes before its supervisor can stop it, and the fence must refuse what it writes then.
 func TestLeadProcessesStopped(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
@@ -206,7 +205,7 @@ func TestLeadProcessesCutOff(t *testing.T) {
 	r.check(false)
 }
 
-// Twenty starts and ends a second, in order and not, of leaders and others.
+// Leaders and other candidates start and stop twenty times per second, gracefully or not.
 func TestLeadProcessesChurn(t *testing.T) {
 	natstest.Campaign(t)
 	r := newLeadRun(t, 20)

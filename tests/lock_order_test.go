@@ -77,8 +77,8 @@ func TestEachLockHasAPlace(t *testing.T) {
 	}
 }
 
-// lockwatchSource is the package whose Mutex takes the place of those of the messaging code. It writes a line for each lock that
-// a goroutine takes while it holds another.
+// lockwatchSource is the source of a package whose Mutex replaces those of the messaging code. It prints a
+// line for each lock that a goroutine takes while it holds another.
 const lockwatchSource = `package lockwatch
 
 import (
@@ -137,7 +137,8 @@ func (m *Mutex[N]) RLock()   { m.m.RLock(); m.note(true) }
 func (m *Mutex[N]) RUnlock() { m.note(false); m.m.RUnlock() }
 `
 
-// instrumentLocks returns the source of a file whose structs have watched locks, or nil if they have no locks.
+// instrumentLocks returns the source of a file with its mutexes replaced by those of lockwatch, or nil if
+// it has none.
 func instrumentLocks(t *testing.T, name string) []byte {
 	t.Helper()
 	src := natstest.Must(os.ReadFile(filepath.Join(root, name)))(t)
@@ -177,8 +178,8 @@ func instrumentLocks(t *testing.T, name string) []byte {
 	return append(src, more...)
 }
 
-// allowedLockPairs returns which locks may be taken while another is held, as "first second", by the rows of the lock
-// order. known are all locks, with their packages.
+// allowedLockPairs returns the pairs "first second" for which the lock order allows taking second while
+// first is held. known lists all locks with their packages.
 func allowedLockPairs(t *testing.T, order string, known []string) map[string]bool {
 	t.Helper()
 	may := map[string]bool{}
@@ -220,7 +221,7 @@ func allowedLockPairs(t *testing.T, order string, known []string) map[string]boo
 	return may
 }
 
-// lockOrderTests are tests of package fabric in which nearly all locks are taken.
+// lockOrderTests selects tests of package fabric that together take nearly all locks.
 const lockOrderTests = "ReliableFaults|ReliableGone|ReliableEveryone|LargeStalls|LargeMemory|LargeGivenUpWithoutRoom|" +
 	"Stream|StreamEnds|StreamTaken|MailFrame|MailFrameFull|MailFrameCrashesReceivers|MailAfterCrash|" +
 	"ServeFull|ServeError|Topic|Gather|GatherFull|Anycast|Offline|OfflineOrder|GatheredOrder"

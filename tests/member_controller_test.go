@@ -12,8 +12,8 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 )
 
-// A memberController controls one puppet: a member process that takes commands on its standard input, and that
-// runs this build or an earlier release.
+// A memberController is the test's handle on a controlledMember, which runs this build or an earlier
+// release.
 type memberController struct {
 	*childProcess
 	pid     fabric.PID
@@ -22,7 +22,7 @@ type memberController struct {
 	reports []memberReport
 }
 
-// joinControlledMember starts a puppet and waits until it has joined.
+// joinControlledMember starts a member process and waits until it has joined.
 func joinControlledMember(t testing.TB, r *release, cfg controlledMemberConfig) *memberController {
 	t.Helper()
 	p := startControlledMember(t, r, cfg)
@@ -30,7 +30,7 @@ func joinControlledMember(t testing.TB, r *release, cfg controlledMemberConfig) 
 	return p
 }
 
-// startControlledMember starts a puppet.
+// startControlledMember starts a member process without waiting for it to join.
 func startControlledMember(t testing.TB, r *release, cfg controlledMemberConfig) *memberController {
 	t.Helper()
 	program, name := os.Args[0], "new "+string(cfg.PID)
@@ -51,7 +51,7 @@ func startControlledMember(t testing.TB, r *release, cfg controlledMemberConfig)
 
 func (p *memberController) String() string { return p.name }
 
-// await returns the first of all words so far, and to come, that ok accepts.
+// await returns the first report that ok accepts, including those that have already arrived.
 func (p *memberController) await(what string, ok func(memberReport) bool) (found memberReport) {
 	p.t.Helper()
 	seen := 0
@@ -66,7 +66,7 @@ func (p *memberController) await(what string, ok func(memberReport) bool) (found
 	return found
 }
 
-// reportsOfKind returns the words of a process of one kind.
+// reportsOfKind returns the reports of one kind that have arrived so far.
 func (p *memberController) reportsOfKind(kind string) (reports []memberReport) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -78,7 +78,7 @@ func (p *memberController) reportsOfKind(kind string) (reports []memberReport) {
 	return reports
 }
 
-// start gives an order, and returns a function that waits for the answer.
+// start sends a command, and returns a function that waits for the reply.
 func (p *memberController) start(o memberCommand) func() memberReport {
 	p.t.Helper()
 	p.mu.Lock()
@@ -95,7 +95,7 @@ func (p *memberController) start(o memberCommand) func() memberReport {
 	}
 }
 
-// do gives an order, waits for the answer, and fails if that is an error.
+// do sends a command and waits for the reply. It fails the test if the command fails.
 func (p *memberController) do(o memberCommand) memberReport {
 	p.t.Helper()
 	w := p.start(o)()
@@ -105,7 +105,8 @@ func (p *memberController) do(o memberCommand) memberReport {
 	return w
 }
 
-// awaitView waits until the puppet's view has exactly the members of these puppets, as they are now.
+// awaitView waits until the member's view consists of exactly these processes, with their current
+// incarnations.
 func (p *memberController) awaitView(all ...*memberController) {
 	p.t.Helper()
 	want := map[string]uint64{}

@@ -107,6 +107,6 @@ func TestNemesisMissing(t *testing.T) {
 		t.Errorf("missing %v, after it was reported", missing)
 	}
 	if n := l.lastReliableSent(now)[reliableLink{run, "b"}]; n != 8 {
-		t.Errorf("under way up to %d, want 8: 9 was reported", n)
+		t.Errorf("the last message in flight is %d, want 8, because 9 was reported lost", n)
 	}
 }

@@ -103,7 +103,7 @@ func (nm *nemesis) flip(choose func() (path string, at int)) func() {
 	if nm.rng.IntN(3) == 0 {
 		nm.c.Kill(corruptServer)
 	} else {
-		nm.c.Stop(corruptServer) // it shortens its Raft log, so that it cannot mend the stream from there
+		nm.c.Stop(corruptServer) // a clean stop compacts the Raft log, so the server cannot repair the stream from it
 	}
 	path, at := choose()
 	flipBit(nm.t, path, at, nm.rng.IntN(8))

@@ -26,10 +26,10 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// waitTimeout bounds every wait for something that normally takes well under a second.
+// waitTimeout limits every wait for something that normally takes well under a second.
 const waitTimeout = time.Minute
 
-// config is that of a member of the fabric "t" at url.
+// config returns the configuration of a member of the fabric "t" at url.
 func config(url string, pid fabric.PID, tune ...func(*fabric.Config)) fabric.Config {
 	cfg := fabric.Config{Cluster: "t", PID: pid, URL: url}
 	for _, f := range tune {
@@ -102,7 +102,7 @@ func waitForView(ctx context.Context, n *fabric.Node, ok func(fabric.View) bool)
 	return n.View(), nil
 }
 
-// hasMembers accepts a view of so many members.
+// hasMembers returns a predicate that accepts a view with count members.
 func hasMembers(count int) func(fabric.View) bool {
 	return func(v fabric.View) bool { return len(v.Members) == count }
 }
@@ -117,7 +117,8 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// until calls f until it returns nil. It is for what sends no event, if a failure needs more words than [natstest.Eventually] has.
+// until polls f until it returns nil. Use it instead of [natstest.Eventually] when a timeout should report
+// f's last error.
 func until(t testing.TB, f func() error) {
 	t.Helper()
 	for began, rest := time.Now(), 5*time.Millisecond; ; rest = min(2*rest, 100*time.Millisecond) {
@@ -140,7 +141,7 @@ func errorUnless(ok bool, format string, args ...any) error {
 	return fmt.Errorf(format, args...)
 }
 
-// runConcurrently calls f for 0 to n-1 at once, and returns the errors.
+// runConcurrently calls f for 0 to n-1 concurrently, and returns the errors.
 func runConcurrently(n int, f func(i int) error) error {
 	var wg sync.WaitGroup
 	errs := make([]error, n)
@@ -151,7 +152,7 @@ func runConcurrently(n int, f func(i int) error) error {
 	return errors.Join(errs...)
 }
 
-// requestJSON sends a request, and decodes the JSON of its answer.
+// requestJSON sends a request, and decodes the JSON reply.
 func requestJSON(t testing.TB, nc *nats.Conn, m *nats.Msg, answer any) {
 	t.Helper()
 	reply, err := nc.RequestMsg(m, waitTimeout)
@@ -163,12 +164,12 @@ func requestJSON(t testing.TB, nc *nats.Conn, m *nats.Msg, answer any) {
 	}
 }
 
-// withLink has a node reach its server over link, as it must in fake time.
+// withLink makes a node connect through link, which is required in fake time.
 func withLink(link *natstest.Link) func(*fabric.Config) {
 	return func(c *fabric.Config) { c.NATS = append(natstest.FastOptions(), nats.InProcessServer(link)) }
 }
 
-// billingElection returns the node's part in the election billing.
+// billingElection returns the node's handle on the election "billing".
 func billingElection(n *fabric.Node) *election.Election {
 	return must(election.New(n, election.Config{Name: "billing"}))
 }
@@ -185,7 +186,7 @@ func write(t *testing.T, path string, text []byte) {
 	natstest.Check(t, os.WriteFile(path, text, 0o600))
 }
 
-// makeStreams makes the streams ORDERS and BILLS on so many servers.
+// makeStreams creates the streams ORDERS and BILLS with the given number of replicas.
 func makeStreams(t testing.TB, js jetstream.JetStream, replicas int) {
 	t.Helper()
 	for name, subject := range map[string]string{"ORDERS": "orders.>", "BILLS": "bills.>"} {

@@ -24,10 +24,10 @@ import (
 func TestShortRecords(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		const crowd = 300
+		const memberCount = 300
 		ctx := natstest.Within(t, time.Hour)
 		var nodes []*fabric.Node
-		for i := range crowd {
+		for i := range memberCount {
 			n, err := fabric.Join(ctx, fabric.Config{
 				Cluster: "c", PID: fabric.PID(fmt.Sprintf("m%d.host", i)), // a name with a dot begins a fabric of level 2
 				NATS: append(natstest.FastOptions(), nats.InProcessServer(s.Link()), nats.ReconnectBufSize(-1)),
@@ -37,7 +37,7 @@ func TestShortRecords(t *testing.T) {
 			defer n.Leave(ctx)
 			nodes = append(nodes, n)
 		}
-		natstest.Must(nodes[0].AwaitMembers(ctx, crowd))(t)
+		natstest.Must(nodes[0].AwaitMembers(ctx, memberCount))(t)
 		term := campaign(t, billingElection(nodes[0]))
 		kept := bytes.Repeat([]byte("value of a leader "), 3600) // some 64 KB, the most
 		natstest.Check(t, term.Put(ctx, "cursor", kept))
@@ -71,8 +71,8 @@ func TestShortRecords(t *testing.T) {
 	})
 }
 
-// TestOldPermissionsAllowNoPages: with permissions that release 0.1.0 has printed, a process stores long records
-// whole, and is not slower for it. c2 has a connection that was lent to it.
+// TestOldPermissionsAllowNoPages checks that a process with the permissions of release 0.1.0 stores long
+// records without paging, and is no slower for it. c2 uses a connection that the application provides.
 func TestOldPermissionsAllowNoPages(t *testing.T) {
 	t.Parallel()
 	s := natstest.Start(t, func(o *server.Options) {

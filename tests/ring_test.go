@@ -30,22 +30,22 @@ func checkStats(n *fabric.Node, received int) error {
 	return nil
 }
 
-// forEachNode runs f for every node at once and fails the test with what they return.
+// forEachNode runs f for all nodes concurrently, and fails the test if a call returns an error.
 func forEachNode(t testing.TB, nodes []*fabric.Node, f func(int, *fabric.Node) error) {
 	t.Helper()
 	natstest.Check(t, runConcurrently(len(nodes), func(i int) error { return f(i, nodes[i]) }))
 }
 
-// TestRing: a thousand nodes, each with a connection of its own, that pass a
-// thousand messages on to their neighbour until the first has them back.
+// TestRing forms a ring of a thousand nodes, each with its own connection. They forward a thousand messages
+// to their neighbor until the first node has them back.
 func TestRing(t *testing.T) {
 	natstest.Campaign(t)
 	const size, count = 1000, 1000
 	s := natstest.Start(t)
 	before := residentMemory()
 	began := time.Now()
-	// A machine that stands still for seconds is no reason for a thousand of one process to
-	// take the server for dead, and lose what was under way.
+	// If the machine stalls for seconds, the thousand nodes of this process must not conclude that the
+	// server is dead and lose the messages in flight.
 	nodes := joinMany(t, s.URL(), size, withLease(30*time.Second))
 	joined := time.Now()
 	forEachNode(t, nodes, func(_ int, n *fabric.Node) error {
@@ -101,7 +101,7 @@ func TestRing(t *testing.T) {
 	t.Logf("%d hops in %v, %.0f/s; %d MiB", size*count, took, size*count/took.Seconds(), (int64(residentMemory())-int64(before))>>20)
 }
 
-// residentMemory is what the process has from the system, and has not given back.
+// residentMemory returns the memory that the Go runtime has obtained from the system and not released.
 func residentMemory() uint64 {
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)

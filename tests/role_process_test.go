@@ -15,21 +15,22 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 )
 
-// A roleConfig is what this program plays when a test starts it as another process.
+// A roleConfig configures the test binary when a test starts it as a member process.
 type roleConfig struct {
-	Role        string // one of roles
+	Role        string // a key of roles
 	URL         string
 	PID         fabric.PID
 	Lease       time.Duration // default fabric.DefaultLease
 	Mailbox     bool
-	Count       int    // of messages
-	Size        int    // of one, in bytes
-	Rate        int    // of messages of mode Reliable, a second
-	SyncSenders int    // of messages of mode Acked: each has one under way
-	JournalPath string // the file to write it to
+	Count       int    // how many messages
+	Size        int    // the size of each message, in bytes
+	Rate        int    // Reliable messages per second
+	SyncSenders int    // goroutines that each send one Acked or Durable message at a time
+	JournalPath string // where the process writes its journal
 }
 
-// roles are what parts play. stop is closed when the test wants the part to end.
+// roles maps the name of each role to the function that the process runs after joining. stop is closed when
+// the test wants the process to exit.
 var roles = map[string]func(ctx context.Context, n *fabric.Node, p roleConfig, stop <-chan struct{}) error{
 	"large-sender":   sendLarge,
 	"large-receiver": receiveLarge,
@@ -45,7 +46,7 @@ const roleTimeout = 30 * time.Minute
 
 func init() { asChild(roleEnv, runRole) }
 
-// runRole plays the part in text.
+// runRole joins the fabric and runs the role. text is the roleConfig as JSON.
 func runRole(text string) error {
 	var p roleConfig
 	if err := json.Unmarshal([]byte(text), &p); err != nil {
@@ -72,17 +73,18 @@ func runRole(text string) error {
 	return err
 }
 
-// reportValue tells the test a value of this process.
+// reportValue prints a named value for the test that started this process.
 func reportValue(key string, value int) { fmt.Println(key, value) }
 
-// A roleProcess is a process that plays a part, and what it said last of each key.
+// A roleProcess is the test's handle on a process that runs a role. It keeps the latest value that the
+// process has reported for each key.
 type roleProcess struct {
 	*childProcess
 	cfg      roleConfig
 	reported map[string]int
 }
 
-// startRole starts this program again, to play p.
+// startRole starts the test binary as a child process that runs the role in p.
 func startRole(t testing.TB, p roleConfig) *roleProcess {
 	t.Helper()
 
@@ -98,24 +100,24 @@ func startRole(t testing.TB, p roleConfig) *roleProcess {
 	return a
 }
 
-// value is what the process said last of a key.
+// value returns the latest value that the process has reported for key.
 func (a *roleProcess) value(key string) int {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.reported[key]
 }
 
-// await waits until ok accepts what the process says of a key.
+// await waits until ok accepts the latest value of key, and returns that value.
 func (a *roleProcess) await(key string, ok func(int) bool) (value int) {
 	a.t.Helper()
 	a.until("other "+key, func() bool { value = a.reported[key]; return ok(value) })
 	return value
 }
 
-// atLeast accepts values from n.
+// atLeast returns a predicate that accepts n and higher values.
 func atLeast(n int) func(int) bool { return func(v int) bool { return v >= n } }
 
-// runIdleMember is the role of a member that does nothing. It says when it is in its own view.
+// runIdleMember is the role of a member that does nothing. It reports "seen" once it is in its own view.
 func runIdleMember(ctx context.Context, n *fabric.Node, _ roleConfig, stop <-chan struct{}) error {
 	if _, err := n.AwaitMembers(ctx, 1); err != nil {
 		return err

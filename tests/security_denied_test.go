@@ -13,14 +13,14 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// These are the abbreviations in the tables of refusals.
+// abbreviations expands the short forms in denialCases.
 var abbreviations = strings.NewReplacer(
 	"$KV.", "$KV.", "$JS.hub.API.", "$JS.hub.API.", // as they are
 	"P.", "fab.t.production.", "KV.", "$KV.fab_t_production.", "API.", "$JS.API.",
 	"BUCKET", "KV_fab_t_production", "MAIL", "fab_t_production_mail",
 )
 
-// Ways of using a connection.
+// The operations, each on one of a node's two connections.
 const (
 	msgPublishOp      = "" // publish, on the one that carries messages
 	bucketPublishOp   = "bucket: "
@@ -28,7 +28,8 @@ const (
 	bucketSubscribeOp = "listen to the bucket: "
 )
 
-// A denialCase is what a process tries, and its twin: the same that it may do.
+// A denialCase lists subjects that a process must be denied, and a similar subject that it is allowed as a
+// control.
 type denialCase struct {
 	pid         fabric.PID
 	op          string
@@ -37,7 +38,7 @@ type denialCase struct {
 	explanation string
 }
 
-// prohibitions: names that begin with P., KV., API. and the like are abbreviated.
+// denialCases abbreviates subjects with prefixes such as P., KV. and API.
 var denialCases = []denialCase{
 	{"mallory", msgPublishOp, "P.u.m1.mallory", []string{"P.u.m1.c1", "P.u.m1.m1", "P.u.m1.ext", "P.u.m1.*", "P.u.m1.mallory.x"}, "speaks as another to one"},
 	{"mallory", msgPublishOp, "P.b.mallory", []string{"P.b.c1", "P.b.m1", "P.b.ext"}, "speaks as another to all"},
@@ -95,8 +96,8 @@ var denialCases = []denialCase{
 	{"root", msgPublishOp, "P.u.m1.root", []string{"P.u.m1.c1", "P.b.c1"}, "an admin speaks as another"},
 }
 
-// TestRefused: what the role of a process does not need is refused, in each layout,
-// and its twin is not.
+// TestRefused checks in each layout that a process is denied what its role does not need, and is allowed
+// the control subject.
 func TestRefused(t *testing.T) {
 	forEachLayout(t, func(t *testing.T, r *securedFabric) {
 		count := 0
@@ -115,13 +116,13 @@ func TestRefused(t *testing.T) {
 				case bucketSubscribeOp:
 					allowed = a.maySubscribe(a.ctl, full)
 				}
-				if twin := i == 0; twin != allowed {
-					t.Errorf("%s: %s%s by %s: allowed is %v, want %v", p.explanation, p.op, subject, p.pid, allowed, twin)
+				if want := i == 0; want != allowed {
+					t.Errorf("%s: %s%s by %s: allowed is %v, want %v", p.explanation, p.op, subject, p.pid, allowed, want)
 				}
 			}
 			count += len(p.denied)
 		}
-		t.Logf("%d attempts were refused, %d twins were not", count, len(denialCases))
+		t.Logf("%d attempts were refused, %d controls were allowed", count, len(denialCases))
 	})
 }
 
@@ -142,8 +143,9 @@ func TestQueueGroupsAreNoWayIn(t *testing.T) {
 	})
 }
 
-// TestServicesAreNotTapped: who may serve gets its share of a service's requests, by
-// whatever subscriptions the server allows it, and never what another serves as well.
+// TestServicesAreNotTapped checks that a process which may serve a service gets only its share of the
+// requests. No subscription that the server allows gives it a copy of a request that another process
+// serves.
 func TestServicesAreNotTapped(t *testing.T) {
 	natstest.Slow(t)
 	forEachLayout(t, func(t *testing.T, r *securedFabric) {

@@ -16,7 +16,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/seat"
 )
 
-// limitedToReports returns a realm in which c2 has the permissions of the election "reports" only.
+// limitedToReports returns a fabric in which c2 has permissions only for the election "reports".
 func limitedToReports(t *testing.T, atMost int) *securedFabric {
 	r, _ := newSecuredFabricWithStreams(t, permission.Shared, map[fabric.PID]fabric.Scope{"c2": {Elections: []string{"reports"}, AtMost: atMost}})
 	return r

@@ -19,7 +19,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/permission"
 )
 
-// records reads every record of the bucket, by its key, as somebody who may.
+// records reads every record of the bucket with sufficient permissions, and returns them by key.
 func (r *securedFabric) records() map[string]string {
 	r.t.Helper()
 	a := r.attacker("root")
@@ -34,14 +34,14 @@ func (r *securedFabric) records() map[string]string {
 	return all
 }
 
-// requestJetStream sends a request to JetStream.
+// requestJetStream sends a request to the JetStream API.
 func (a *attacker) requestJetStream(subject, data string, answer any) {
 	a.r.t.Helper()
 	requestJSON(a.r.t, a.ctl, &nats.Msg{Subject: abbreviations.Replace(subject), Data: []byte(data)}, answer)
 }
 
-// stableRecords are the records that nobody writes while nothing happens: sessions are
-// renewed, and the attacker's own are its own affair.
+// stableRecords returns the records that must not change in an idle fabric. It leaves out sessions, which
+// are renewed, and the attacker's own records.
 func stableRecords(all map[string]string) map[string]string {
 	maps.DeleteFunc(all, func(key, _ string) bool {
 		return strings.HasPrefix(key, "s.") || strings.HasSuffix(key, ".mallory")
@@ -49,7 +49,7 @@ func stableRecords(all map[string]string) map[string]string {
 	return all
 }
 
-// checkUnchanged checks that the stable records are those of before.
+// checkUnchanged checks that the stable records are the same as before.
 func (r *securedFabric) checkUnchanged(before map[string]string) {
 	r.t.Helper()
 	if after := stableRecords(r.records()); !maps.Equal(after, before) {
@@ -76,8 +76,7 @@ func newVictim(t *testing.T, n *fabric.Node) *victim {
 	return v
 }
 
-// sendMarker sends the victim a message as the attacker may, and returns what was
-// delivered before it.
+// sendMarker sends the victim a permitted message, and returns the messages that were delivered before it.
 func (a *attacker) sendMarker(v *victim) (before []*fabric.Message) {
 	a.r.t.Helper()
 	a.sendAsNode(v.PID(), "honest")
@@ -90,7 +89,7 @@ func (a *attacker) sendMarker(v *victim) (before []*fabric.Message) {
 	}
 }
 
-// sendAsNode sends as a node would.
+// sendAsNode sends a message in the format of a node.
 func (a *attacker) sendAsNode(to fabric.PID, text string) {
 	m := nats.NewMsg(fmt.Sprintf("fab.t.production.u.%s.%s", to, a.pid))
 	m.Reply = fmt.Sprintf("fab._.000000.%s.s.1", to)
@@ -100,23 +99,23 @@ func (a *attacker) sendAsNode(to fabric.PID, text string) {
 	}
 }
 
-// allowedRequests are what the attacker may ask JetStream, which answers wherever the
-// reply subject says: permissions are not asked.
+// allowedRequests are the JetStream requests that the attacker may make. JetStream publishes each reply on
+// the reply subject without checking permissions.
 var allowedRequests = map[string]string{
 	"API.INFO": "", "API.STREAM.INFO.BUCKET": `{"subjects_filter":">"}`,
 	"API.STREAM.MSG.GET.BUCKET": `{"last_by_subj":"$KV.fab_t_production.s.mallory"}`, "KV.s.mallory": "payload of mallory's choice",
 	"KV.c.p.mallory": "{}", "KV.g.crawl.mallory": `{"key":"g.crawl.m1"}`, "P.d.m1.mallory": "x",
 }
 
-// harmfulReplySubjects are where an answer would do harm, if it were believed.
+// harmfulReplySubjects are the subjects on which a JetStream reply would do harm if a node trusted it.
 var harmfulReplySubjects = []string{
 	"P.u.m1.m1", "P.u.m1.c1", "P.u.c1.m1", "P.u.m1.ext", "P.b.c1", "P.b.m1", "P.g.news.c1", "P.q.work.c1", "P.s.m1.c1.1",
 	"P.y.view-members.c1", "P.y.open.c1", "P.r.m1.c1.a000000.1-0000000000", "P.r.c1.m1.n000000.1", "P.r.m1.m1.d000000.1-0000000000",
 	"P.kv.c.p.m1", "P.kv.s.m1", "P.kv.v.members", "P.kv.c.r.members", "P.kv.b", "P.i.m1.guess.1", "P.i.c1.guess.1",
 }
 
-// TestAimedAnswers: JetStream can be had to publish at any subject of its account.
-// Nobody takes its answers for a message, a view, an answer, or a change.
+// TestAimedAnswers makes JetStream publish its replies on the fabric's subjects, which it allows within an
+// account. No node may mistake such a reply for a message, a view, a reply or a change notification.
 func TestAimedAnswers(t *testing.T) {
 	forEachLayout(t, func(t *testing.T, r *securedFabric) {
 		r.createBucket()
@@ -155,8 +154,8 @@ func TestAimedAnswers(t *testing.T) {
 	})
 }
 
-// awaitStable waits until what is observed has been the same for a while: JetStream
-// answers in no order.
+// awaitStable waits until the observed value has not changed for a while, because JetStream's replies
+// arrive in any order.
 func awaitStable(t *testing.T, observe func() any) {
 	t.Helper()
 	ctx := natstest.Within(t, waitTimeout)
@@ -170,8 +169,8 @@ func awaitStable(t *testing.T, observe func() any) {
 	}
 }
 
-// TestDeputies: an innocent node publishes nothing where an attacker's reply subject
-// says, but only at the attacker's own address.
+// TestDeputies checks that an attacker cannot use a reply subject to make a node publish anywhere but at
+// the attacker's own address.
 func TestDeputies(t *testing.T) {
 	forEachLayout(t, func(t *testing.T, r *securedFabric) {
 		r.createBucket()
@@ -198,7 +197,7 @@ func TestDeputies(t *testing.T) {
 				refused++
 			}
 		}
-		// The twin: an address of its own is answered.
+		// As a control, a request with the attacker's own address gets a reply.
 		answers := natstest.Must(mallory.msg.SubscribeSync("fab.t.production.r.mallory.>"))(t)
 		m := nats.NewMsg("fab.t.production.u.m1.mallory")
 		m.Reply = "fab.t.production.r.mallory.m1.q000000.7-0000000000"
@@ -220,8 +219,8 @@ func TestDeputies(t *testing.T) {
 	})
 }
 
-// jetStreamHeaderCases are headers with a meaning for JetStream, on a record that the attacker
-// may write. accepted says whether the record is stored.
+// jetStreamHeaderCases are headers that JetStream interprets, set on a record that the attacker may write.
+// accepted says whether the record is stored.
 var jetStreamHeaderCases = []struct {
 	name     string
 	header   nats.Header
@@ -245,7 +244,7 @@ var jetStreamHeaderCases = []struct {
 	{"who asked", nats.Header{"Nats-Request-Info": {`{"acc":"FABRIC","user":"root"}`}}, true},
 }
 
-// TestHeaders: no header on a record of the attacker's own reaches anybody else's.
+// TestHeaders checks that no header on the attacker's own record affects another record.
 func TestHeaders(t *testing.T) {
 	natstest.Slow(t)
 	forEachLayout(t, func(t *testing.T, r *securedFabric) {
@@ -273,18 +272,18 @@ func TestHeaders(t *testing.T) {
 	})
 }
 
-// overwrittenKeys are the records that an answer is aimed at.
+// overwrittenKeys are the records at which TestVandalism directs JetStream's replies.
 var overwrittenKeys = []string{"c.e.billing", "c.p.x", "g.crawl.m1", "v.other"}
 
-// TestVandalism: in an account that has the bucket, an answer of JetStream's aimed
-// at a key is stored as that record. It is never believed, it is reported and not
-// overwritten. With an account for each process it is not stored.
+// TestVandalism directs a JetStream reply at a key. In the account that has the bucket, the reply is stored
+// as that record. Nodes must not trust or overwrite the record, and must report it. With an account for
+// each process, the reply is not stored.
 func TestVandalism(t *testing.T) {
 	forEachLayout(t, func(t *testing.T, r *securedFabric) {
 		r.createBucket()
 		c1 := r.join("c1")
 		mallory := r.attacker("mallory")
-		// The twin: it may write its own key, by this way as well as by any.
+		// As a control, the attacker can write its own key in the same way.
 		for _, key := range append(slices.Clone(overwrittenKeys), "s.mallory") {
 			m := nats.NewMsg("$JS.API.STREAM.INFO.KV_fab_t_production")
 			m.Reply = "$KV.fab_t_production." + key
@@ -318,8 +317,8 @@ func TestVandalism(t *testing.T) {
 	})
 }
 
-// TestMemberRecordForAnother: a member may write under its own key of a group that it wants
-// something for another. Nobody gets anything by it. For itself, it may.
+// TestMemberRecordForAnother writes a member record that names another process under the attacker's own
+// key. That record must assign indices to nobody. A record that names the attacker itself is valid.
 func TestMemberRecordForAnother(t *testing.T) {
 	natstest.Slow(t)
 	forEachLayout(t, func(t *testing.T, r *securedFabric) {
@@ -334,7 +333,7 @@ func TestMemberRecordForAnother(t *testing.T) {
 			m.Header.Set("Fab-Guard", "0") // without a guard, the record would be foreign anyway
 			m.Data = fmt.Appendf(nil, `{"key":"g.crawl.mallory","pid":%q,"inc":%d,"workers":%d}`, pid, inc, workers)
 			if !mallory.mayPublish(mallory.ctl, m) {
-				t.Fatal("a member may not write its own wish")
+				t.Fatal("a member is not allowed to write its own member record")
 			}
 		}
 		writeMemberRecord("m1", m1.Incarnation(), 5)
@@ -344,6 +343,6 @@ func TestMemberRecordForAnother(t *testing.T) {
 			t.Errorf("the share is %v", s)
 		}
 		writeMemberRecord("mallory", evil.Incarnation(), 5)
-		natstest.Eventually(t, "the grant of the wish for itself", func() bool { return g.Share().Total == 7 })
+		natstest.Eventually(t, "the indices that the attacker requested for itself", func() bool { return g.Share().Total == 7 })
 	})
 }

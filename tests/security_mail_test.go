@@ -17,16 +17,16 @@ import (
 
 func withMailbox(c *fabric.Config) { c.Mailbox.On, c.Mailbox.Backoff = true, 10*time.Millisecond }
 
-// createMailStreams has an admin make the bucket, the mail streams and the mailbox of m1.
+// createMailStreams makes an admin create the bucket, the mail streams and the mailbox of m1.
 func (r *securedFabric) createMailStreams() {
 	r.t.Helper()
 	r.createBucket()
 	natstest.Check(r.t, fabric.CreateMailboxes(natstest.Within(r.t, waitTimeout), r.configAs("root"), "m1"))
 }
 
-// TestMailSuffices: with the allow-list of its role each process sends durable messages,
-// and a member receives those that waited and those that come, finishes them, and parks
-// what it cannot handle, in each layout. The server refuses nothing.
+// TestMailSuffices checks in each layout that the permissions of each role are enough for durable messages.
+// Every process can send them. A member receives both waiting and new messages, acknowledges them, and
+// stores dead letters for those that fail. The server must refuse nothing.
 func TestMailSuffices(t *testing.T) {
 	natstest.Slow(t)
 	forEachLayout(t, func(t *testing.T, r *securedFabric) {
@@ -94,9 +94,9 @@ func TestMailSuffices(t *testing.T) {
 	})
 }
 
-// TestMailAimed: an answer of JetStream's aimed at a mailbox is stored there in an
-// account that has the streams, and handed to nobody. With an account for each process
-// it is not stored. A letter arrives all the same.
+// TestMailAimed directs a JetStream reply at a mailbox. In the account that has the streams, the reply is
+// stored but delivered to nobody. With an account for each process, it is not stored. A real message must
+// still arrive.
 func TestMailAimed(t *testing.T) {
 	natstest.Slow(t)
 	forEachLayout(t, func(t *testing.T, r *securedFabric) {

@@ -20,14 +20,13 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// unsafeNames are names that would be more than a name in a subject or a key.
+// unsafeNames are names that would have a special meaning in a subject or a key.
 var unsafeNames = []string{
 	"*", ">", "a.b", ".", ".a", "a.", "a..b", "a.*", "a.>", "*.a", " ", "a b", "a\tb", "a\r\nPUB x 0", "a\x00b", "é", "a\u200bb",
 	"_", "_INBOX", "-", "$JS", "$KV", "{{name()}}", "a/b", "a\\b", "a:b", "a@b", "a,b", `a"b`, strings.Repeat("x", 65), "ａ",
 }
 
-// TestNames: no name that is more than a name gets past any entry; a name that is
-// one does.
+// TestNames checks that every entry point rejects the unsafe names, and accepts an ordinary one.
 func TestNames(t *testing.T) {
 	s := natstest.Start(t)
 	n := join(t, s.URL(), "a")
@@ -99,7 +98,7 @@ func tryJoin(ctx context.Context, cfg fabric.Config) error {
 	return err
 }
 
-// malformedInputs are what a stranger writes on a socket.
+// malformedInputs are what an unauthenticated client writes to the server's socket.
 var malformedInputs = map[string]string{
 	"http":                "GET / HTTP/1.1\r\nHost: x\r\n\r\n",
 	"tls":                 "\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03",
@@ -116,7 +115,8 @@ var malformedInputs = map[string]string{
 	"a route":             "CONNECT {\"verbose\":false,\"name\":\"x\",\"cluster\":\"c\"}\r\nRS+ $G > \r\n",
 }
 
-// startWithAuthTimeout starts a server that gives strangers a second to say who they are, and two members. maxConn is 0 for no limit.
+// startWithAuthTimeout starts two members, and a server that gives clients one second to authenticate.
+// maxConn is 0 for no limit.
 func startWithAuthTimeout(t *testing.T, maxConn int) (s *natstest.Server, url string, a, b *fabric.Node) {
 	s = natstest.Start(t, func(o *server.Options) { o.Username, o.Password, o.AuthTimeout, o.MaxConn = "u", "p", 1, maxConn })
 	url = strings.Replace(s.URL(), "nats://", "nats://u:p@", 1)
@@ -125,7 +125,7 @@ func startWithAuthTimeout(t *testing.T, maxConn int) (s *natstest.Server, url st
 	return s, url, a, b
 }
 
-// TestAbusedSockets: what strangers write ends their connection and nothing else.
+// TestAbusedSockets checks that malformed input closes the client's connection and has no other effect.
 func TestAbusedSockets(t *testing.T) {
 	s, _, a, b := startWithAuthTimeout(t, 0)
 	for name, text := range malformedInputs {
@@ -149,9 +149,8 @@ func dial(t *testing.T, s *natstest.Server) net.Conn {
 	return conn
 }
 
-// TestSilentSockets: strangers take all connections and say nothing. Members that
-// are connected are not disturbed, and one that comes gets in when the strangers'
-// time to say who they are has passed.
+// TestSilentSockets fills the server's connection limit with clients that send nothing. Connected members
+// must be unaffected, and a new member must be able to join once the authentication timeout has passed.
 func TestSilentSockets(t *testing.T) {
 	natstest.Slow(t)
 	s, url, a, b := startWithAuthTimeout(t, 20)

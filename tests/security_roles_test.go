@@ -111,7 +111,7 @@ func TestNamesOfHosts(t *testing.T) {
 	}
 }
 
-// checkMessaging has from send to, broadcast to and ask to.
+// checkMessaging sends a message, a broadcast and a request from one node to another.
 func checkMessaging(t *testing.T, from, to *fabric.Node) {
 	t.Helper()
 	if from == to {
@@ -162,8 +162,8 @@ func checkMessaging(t *testing.T, from, to *fabric.Node) {
 	}
 }
 
-// checkTopicsAndStreams has two members use topics, services and streams, and ask many; an observer
-// publishes and asks.
+// checkTopicsAndStreams makes two members use topics, services, streams and Gather. An observer publishes
+// and sends requests.
 func checkTopicsAndStreams(t *testing.T, a, b, observer *fabric.Node) {
 	t.Helper()
 	ctx := natstest.Within(t, waitTimeout)
@@ -218,7 +218,7 @@ func checkTopicsAndStreams(t *testing.T, a, b, observer *fabric.Node) {
 	}
 }
 
-// anycast asks the service work, as soon as somebody serves it.
+// anycast sends a request to the service "work" as soon as a node serves it.
 func anycast(t *testing.T, n *fabric.Node) *fabric.Message {
 	t.Helper()
 	for ctx := natstest.Within(t, waitTimeout); ; {
@@ -229,7 +229,8 @@ func anycast(t *testing.T, n *fabric.Node) *fabric.Message {
 	}
 }
 
-// checkElection has a candidate lead an election, which a member cannot, and everybody see.
+// checkElection checks that a candidate can lead an election, that a member cannot, and that everybody sees
+// the leader.
 func checkElection(t *testing.T, candidate, member, observer *fabric.Node) {
 	t.Helper()
 	ctx := natstest.Within(t, waitTimeout)
@@ -250,7 +251,7 @@ func checkElection(t *testing.T, candidate, member, observer *fabric.Node) {
 	natstest.Check(t, term.Resign(ctx))
 }
 
-// checkGroup has the nodes share a group out, and leave it.
+// checkGroup makes the nodes join a group, share its indices and leave.
 func checkGroup(t *testing.T, mode balance.Mode, nodes ...*fabric.Node) {
 	t.Helper()
 	ctx := natstest.Within(t, waitTimeout)

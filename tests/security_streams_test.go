@@ -18,8 +18,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// newSecuredFabricWithOrders returns a realm in the layout shared with the stream ORDERS, and a client of the stream's owner. mallory
-// and o1 may use the stream.
+// newSecuredFabricWithOrders returns a fabric in the shared layout with the stream ORDERS, and a client of
+// the stream's owner. mallory and o1 may use the stream.
 func newSecuredFabricWithOrders(t *testing.T) (*securedFabric, jetstream.JetStream) {
 	orders := fabric.Scope{Streams: []string{"ORDERS"}, Subjects: []string{"orders.>"}}
 	r, js := newSecuredFabricWithStreams(t, permission.Shared, map[fabric.PID]fabric.Scope{"mallory": orders, "o1": orders})

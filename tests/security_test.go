@@ -23,19 +23,18 @@ import (
 	"github.com/natsfabric/natsfabric/internal/permission"
 )
 
-// A securedFabric is a server whose users are the processes of the fabric t/production,
-// each with the permissions of its role and no more, in one of the layouts of
-// docs/permissions.md.
+// A securedFabric is a server with one user for each process of the fabric t/production. Each user has only
+// the permissions of its role, in one of the layouts of docs/permissions.md.
 type securedFabric struct {
 	t        *testing.T
 	layout   permission.Layout
 	base     fabric.Config // Cluster and Env
 	server   *natstest.Server
 	roles    map[fabric.PID]fabric.Role
-	password string // everybody's password
+	password string // the same for all users
 }
 
-// defaultRoles is who is in a realm.
+// defaultRoles are the processes of a securedFabric, and their roles.
 var defaultRoles = map[fabric.PID]fabric.Role{
 	"root": fabric.RoleAdmin, "c1": fabric.RoleCandidate, "c2": fabric.RoleCandidate,
 	"m1": fabric.RoleMember, "m2": fabric.RoleMember, "mallory": fabric.RoleMember, "o1": fabric.RoleObserver,
@@ -48,8 +47,8 @@ func newSecuredFabric(t *testing.T, base fabric.Config, roles map[fabric.PID]fab
 	return r
 }
 
-// newSecuredFabricWithStreams returns a realm whose bucket is made, and a client of one more user, who owns streams. scopes says which streams the
-// processes may use.
+// newSecuredFabricWithStreams returns a fabric whose bucket exists, and a client of an additional user who
+// owns streams. scopes says which streams the processes may use.
 func newSecuredFabricWithStreams(t *testing.T, layout permission.Layout, scopes map[fabric.PID]fabric.Scope) (*securedFabric, jetstream.JetStream) {
 	t.Helper()
 	r := &securedFabric{t: t, layout: layout, base: fabric.Config{Cluster: "t"}, roles: defaultRoles, password: "secret"}
@@ -84,7 +83,7 @@ func (r *securedFabric) config(pid fabric.PID) fabric.Config {
 	return fabric.Config{Cluster: r.base.Cluster, Env: r.base.Env, PID: pid}
 }
 
-// configAs is what pid joins with, as the user that it is.
+// configAs returns the configuration with which pid joins as its own user.
 func (r *securedFabric) configAs(pid fabric.PID, tune ...func(*fabric.Config)) fabric.Config {
 	cfg := r.config(pid)
 	cfg.URL, cfg.Role, cfg.Logger = r.server.URL(), r.roles[pid], slog.New(slog.NewTextHandler(r.t.Output(), nil)).With("node", string(pid))
@@ -115,7 +114,7 @@ func (r *securedFabric) join(pid fabric.PID, tune ...func(*fabric.Config)) *fabr
 	return n
 }
 
-// createBucket makes the bucket: the admin's one task.
+// createBucket creates the bucket as the admin, because the other roles may not.
 func (r *securedFabric) createBucket() {
 	r.t.Helper()
 	natstest.Check(r.t, r.join("root").Leave(natstest.Within(r.t, waitTimeout)))
@@ -129,7 +128,7 @@ func checkNoViolations(t *testing.T, s *natstest.Server) {
 	}
 }
 
-// forEachLayout runs f in each layout, beside other tests.
+// forEachLayout runs f in each layout, in parallel with other tests.
 func forEachLayout(t *testing.T, f func(t *testing.T, r *securedFabric), tune ...func(*server.Options)) {
 	t.Parallel()
 	for _, layout := range permission.Layouts {
@@ -140,8 +139,7 @@ func forEachLayout(t *testing.T, f func(t *testing.T, r *securedFabric), tune ..
 	}
 }
 
-// An attacker is somebody with the credentials of a process and a NATS client of
-// its own making.
+// An attacker has the credentials of a process, and uses them with a plain NATS client.
 type attacker struct {
 	r   *securedFabric
 	pid fabric.PID
@@ -160,8 +158,7 @@ func (r *securedFabric) attacker(pid fabric.PID) *attacker {
 	return a
 }
 
-// refused does something on a connection, and reports whether the server refused it
-// for want of a permission.
+// refused calls do, and reports whether the server answered with a permissions violation on nc.
 func (a *attacker) refused(nc *nats.Conn, do func() error) bool {
 	a.r.t.Helper()
 	before := nc.LastError()

@@ -24,7 +24,7 @@ import (
 
 var steadyFor = flag.Duration("steady", 0, "keep a fabric busy for so `long`, and compare what it uses at the beginning and at the end; 10m is the campaign")
 
-// An usageSample is what the nodes of this process use at a moment, and what the server keeps for them.
+// A usageSample is the resources that the nodes of this process and their server use at one moment.
 type usageSample struct {
 	heap, goroutines, consumers, records int
 	leave                                int // microseconds until another member sees a leave
@@ -40,7 +40,7 @@ func median(list []usageSample, field func(usageSample) int) int {
 	return values[len(values)/2]
 }
 
-// TestSteady: under a load of everything that a fabric does, nothing grows.
+// TestSteady checks that resource use does not grow under a load that uses every feature.
 func TestSteady(t *testing.T) {
 	if *steadyFor == 0 {
 		t.Skip("takes minutes: run with -steady 10m")
@@ -106,7 +106,7 @@ func TestSteady(t *testing.T) {
 	t.Logf("%d messages, %d terms, %d visits", w.messages.Load(), w.terms.Load(), w.visits.Load())
 }
 
-// measure reads what the process uses, and what the server keeps.
+// measure fills in the current resource use of the process and the server.
 func (r *usageSample) measure(ctx context.Context, t *testing.T, js jetstream.JetStream) {
 	t.Helper()
 	runtime.GC()
@@ -135,7 +135,7 @@ func (w *soakWorkload) check(what string, err error) {
 	}
 }
 
-// receive handles every message, reads every stream, and answers requests, also those to a service.
+// receive handles every message, reads every stream, and replies to requests, including those to a service.
 func (w *soakWorkload) receive(n *fabric.Node) {
 	_, err := n.JoinTopic(w.ctx, "news")
 	w.check("join a topic", err)
@@ -201,7 +201,7 @@ func (w *soakWorkload) send(n *fabric.Node, to fabric.PID) {
 	}
 }
 
-// lead campaigns beside the others, and leads for a moment.
+// lead campaigns against the other nodes, and leads briefly each time.
 func (w *soakWorkload) lead(n *fabric.Node) {
 	e, err := election.New(n, election.Config{Name: "x"})
 	if err != nil {
@@ -220,8 +220,8 @@ func (w *soakWorkload) lead(n *fabric.Node) {
 	}
 }
 
-// joinAndLeave has guests join the fabric and a group, take mail and leave. It reports how long it takes until the first
-// node sees a guest's leave.
+// joinAndLeave makes guests join the fabric and a group, receive durable messages and leave. It reports how
+// long the first node takes to see each guest leave.
 func (w *soakWorkload) joinAndLeave(left chan<- time.Duration) {
 	for i := 0; w.ctx.Err() == nil; i++ {
 		pid := fabric.PID(fmt.Sprint("guest", i%5)) // the record of a name that left is kept for an hour

@@ -55,14 +55,14 @@ func TestTranscripts(t *testing.T) {
 	}
 }
 
-// A shellSession is a shell in a directory of its own, with a free port in place of NATS's.
+// A shellSession is a shell in its own directory, which uses a free port instead of NATS's default.
 type shellSession struct {
 	t     *testing.T
 	dir   string
 	port  string
 	stdin *os.File    // what the shell reads
 	lines chan string // what it and its commands print
-	seen  []string    // of these, what no line of a transcript has accounted for yet
+	seen  []string    // the printed lines that no line of a transcript has matched yet
 
 	local *strings.Replacer // replaces this machine's paths and name with those that the documents use
 }
@@ -136,8 +136,8 @@ func (s *shellSession) patchMain(diff string) {
 	write(s.t, path, []byte(strings.Replace(source, before, after, 1)))
 }
 
-// replay types the commands of a transcript, one by one, each when the one before has
-// ended or is in the background and all that it prints in the transcript has come.
+// replay types the commands of a transcript one by one. It waits until each has exited or gone to the
+// background, and has printed the output that the transcript shows.
 func (s *shellSession) replay(transcript string) {
 	s.t.Helper()
 	var command string
@@ -206,13 +206,13 @@ func (s *shellSession) enter(command string, want []string) {
 }
 
 var (
-	// jobNotice is what the shell itself says of a command in the background that has ended.
+	// jobNotice matches what the shell prints about a background command that has exited.
 	jobNotice = regexp.MustCompile(`^bash: line 1: |^\[\d+\][+-]? `)
 	figure    = regexp.MustCompile(`\d+(\.\d+)?(µs|ms|s|m|h)?`)
 	blank     = regexp.MustCompile(`[\s─]+`)
 )
 
-// normalizeLine is a line without what differs from run to run: figures, and the room that they take.
+// normalizeLine removes what differs between runs: numbers, and the spacing around them.
 func normalizeLine(line string) string {
 	return strings.TrimSpace(blank.ReplaceAllString(figure.ReplaceAllString(line, "0"), " "))
 }

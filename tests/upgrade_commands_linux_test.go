@@ -47,7 +47,7 @@ func TestMixedCommands(t *testing.T) {
 	})
 }
 
-// shortCommands has a build of the program ask and tell members of both releases.
+// shortCommands uses one build of the command to send requests and messages to members of both releases.
 func shortCommands(t *testing.T, program string) {
 	t.Helper()
 	url := natstest.Start(t).URL()

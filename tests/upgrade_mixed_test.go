@@ -34,8 +34,8 @@ func withMixedReleases(t *testing.T, f func(t *testing.T, url string, ps []*memb
 	}
 }
 
-// TestMixedMessages has members of both releases send each other messages of every mode,
-// small ones and such as go in parts, streams, requests and their answers.
+// TestMixedMessages makes members of different releases exchange messages of every mode, both small and
+// multi-part ones, as well as streams, requests and replies.
 func TestMixedMessages(t *testing.T) {
 	withMixedReleases(t, func(t *testing.T, _ string, ps []*memberController) {
 		for _, from := range ps {
@@ -54,7 +54,8 @@ func TestMixedMessages(t *testing.T) {
 // multiPartSize is more than one publish can carry.
 const multiPartSize = 3 << 20
 
-// sendDurableConcurrently has from send durable messages to at the same time. Processes of one level store such messages together.
+// sendDurableConcurrently sends several durable messages at the same time. Processes of the same level
+// store such messages in one batch.
 func sendDurableConcurrently(t *testing.T, from, to *memberController) {
 	t.Helper()
 	const count = 30
@@ -72,7 +73,7 @@ func sendDurableConcurrently(t *testing.T, from, to *memberController) {
 	}
 }
 
-// sendEveryKind has from send to everything that one process can send another.
+// sendEveryKind sends each kind of message that one process can send to another.
 func sendEveryKind(t *testing.T, from, to *memberController) {
 	t.Helper()
 	for _, c := range []struct {
@@ -159,8 +160,8 @@ func TestMixedMany(t *testing.T) {
 	})
 }
 
-// TestMixedElection hands one election from release to release: given back, transferred by a
-// crash, and each leader reads what the one before has kept.
+// TestMixedElection passes the leadership of one election between releases, by resigning and by a crash.
+// Each leader must read what the previous one has stored.
 func TestMixedElection(t *testing.T) {
 	withMixedReleases(t, func(t *testing.T, _ string, ps []*memberController) {
 		order := []*memberController{ps[0], ps[2], ps[1], ps[3]}
@@ -196,8 +197,8 @@ func TestMixedElection(t *testing.T) {
 	})
 }
 
-// TestMixedGroup has members of both releases share the indices of a strict group, and has
-// one of each fail. Values that are kept under an index go on, and tokens rise.
+// TestMixedGroup makes members of different releases share the indices of a strict group, and crashes a
+// member of each. The values stored under an index must survive, and tokens must rise.
 func TestMixedGroup(t *testing.T) {
 	withMixedReleases(t, func(t *testing.T, _ string, ps []*memberController) {
 		for _, p := range ps {
@@ -226,7 +227,7 @@ func TestMixedGroup(t *testing.T) {
 	})
 }
 
-// An indexHolder index has a member and a token.
+// An indexHolder is the member that holds an index, and its token.
 type indexHolder struct {
 	by    *memberController
 	token uint64

@@ -9,8 +9,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// Deliberately broken variants of today's wire and records. A fabric of today's build alone
-// does not notice them; one that has members of the release before must:
+// These mutants change the wire format and the stored records. A fabric that runs only this build does not
+// notice them, but one with members of the previous release must:
 //
 //	go test ./tests -run UpgradeMutants -mutate -v -timeout 30m
 var mutate = flag.Bool("mutate", false, "run the broken variants of TestUpgradeMutants")
@@ -38,6 +38,6 @@ var upgradeMutants = []natstest.Mutant{
 	upgradeMutant("another key for the value of an index", "internal/lease/keys.go", "prefixValue       = \"d.\"", "prefixValue = \"w.\"", earlierStore),
 }
 
-// TestUpgradeMutants checks that what a member of the release before would trip over is
-// noticed. Without -mutate it only checks that the variants keep up with the files.
+// TestUpgradeMutants checks that the tests detect changes that would break a member of the previous
+// release. Without -mutate, it only checks that the mutants still match the source.
 func TestUpgradeMutants(t *testing.T) { natstest.Mutants(t, root, *mutate, upgradeMutants) }

@@ -47,7 +47,8 @@ var (
 // errNoHistory means that the repository lacks a release's commit, as a shallow clone does.
 var errNoHistory = errors.New("the commit is not in the repository")
 
-// testBinary returns the path of the release's build of this package, with today's puppet files in it.
+// testBinary returns the path of the release's build of this package, with today's crossrelease files
+// added.
 func (r *release) testBinary(t testing.TB) string {
 	t.Helper()
 	return r.program(t, "tests.test", "test", "-c", "-vet=off", "./tests")
@@ -124,8 +125,9 @@ func (r *release) build(name string, args ...string) (string, error) {
 	return built, os.Rename(filepath.Join(dir, name), built)
 }
 
-// crossReleaseOverlay returns a build overlay that replaces the puppet files in dir with today's, and a cache key
-// that changes with those files and with the compiler.
+// crossReleaseOverlay returns a build overlay that puts today's crossrelease files into dir, in place of
+// any that the release has. It also returns a cache key that changes with those files and with the
+// compiler.
 func crossReleaseOverlay(dir string) (key string, overlay []byte) {
 	sum, replace := sha256.New(), map[string]string{}
 	fmt.Fprintln(sum, runtime.Version())

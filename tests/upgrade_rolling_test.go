@@ -15,18 +15,19 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// viewPollDelay is when a member reads the view, at the earliest, if it understands no announcement.
+// viewPollDelay is the earliest time at which a member reads the view if it cannot decode the change
+// notifications.
 const viewPollDelay = 10 * time.Second
 
 // A rollout is a fabric whose processes are replaced one after the other while they work.
 type rollout struct {
 	t       *testing.T
 	url     string
-	lease   time.Duration // so long that a leader whose lease has to run out is told from a hand-over
+	lease   time.Duration // long enough to tell a handover from a lease that expires
 	pids    []fabric.PID
 	current map[fabric.PID]*memberController
 	all     []*memberController // in the order in which they began
-	took    []time.Duration     // by each replacement, until everybody saw everybody
+	took    []time.Duration     // how long each replacement took until all members saw each other
 }
 
 // newRollout starts a fabric with one member for each of the given releases.
@@ -44,7 +45,7 @@ func newRollout(t *testing.T, lease time.Duration, first ...*release) *rollout {
 	return r
 }
 
-// start starts a member's next process, and has it work.
+// start starts the next process of a member, and its workload.
 func (r *rollout) start(pid fabric.PID, of *release) {
 	r.t.Helper()
 	p := joinControlledMember(r.t, of, controlledMemberConfig{PID: pid, URL: r.url, Lease: r.lease, Mailbox: true})
@@ -54,7 +55,7 @@ func (r *rollout) start(pid fabric.PID, of *release) {
 	p.do(memberCommand{Do: "work", Name: "x", Peers: peers})
 }
 
-// replace has a member's process end in order, and starts one of the release that is named.
+// replace stops a member's process gracefully, and starts a process of the given release.
 func (r *rollout) replace(pid fabric.PID, of *release) {
 	r.t.Helper()
 	r.current[pid].stopCleanly(waitTimeout)
@@ -64,7 +65,8 @@ func (r *rollout) replace(pid fabric.PID, of *release) {
 	r.took = append(r.took, time.Since(began))
 }
 
-// awaitConnected waits until all members see each other, and each has heard each other's process.
+// awaitConnected waits until all members see each other, and each has received a message from every other
+// current process.
 func (r *rollout) awaitConnected() {
 	r.t.Helper()
 	ps := slices.Collect(maps.Values(r.current))
@@ -102,7 +104,7 @@ func TestRollingUpdate(t *testing.T) {
 	}
 }
 
-// end has all members leave, and checks what they have said.
+// end makes all members leave, and checks their reports.
 func (r *rollout) end() {
 	r.t.Helper()
 	for _, p := range r.all {
@@ -112,8 +114,8 @@ func (r *rollout) end() {
 	r.checkHolders()
 }
 
-// checkTraffic: what each process sent to each member arrived once and in order, over all
-// processes of that member, or its sender was told that it did not.
+// checkTraffic checks that every message either arrived once and in order at some process of its receiver,
+// or was reported to its sender as undeliverable.
 func (r *rollout) checkTraffic() {
 	r.t.Helper()
 	type way struct {
@@ -165,8 +167,8 @@ func (r *rollout) checkTraffic() {
 	r.t.Logf("%d messages arrived; senders were told of %d that did not, or of %d of these may not have", arrived, reported, maybe)
 }
 
-// checkHolders: the election has one leader at a time, and is never without one for as long as
-// a lease takes to run out; no index has two holders. Terms and tokens rise.
+// checkHolders checks that the election and each index have one holder at a time, that the election is
+// never without a leader for a whole lease, and that terms and tokens rise.
 func (r *rollout) checkHolders() {
 	r.t.Helper()
 	held := map[string][]natstest.LeaderPeriod{}

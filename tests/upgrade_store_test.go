@@ -25,8 +25,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// storeFile is a store of the previous release's server: TestMakeStore says what is in it. Those of
-// releases before it stay: every later build opens them all.
+// storeFile is a store that the previous release's server has written. TestMakeStore describes its
+// contents. The stores of older releases are kept too, because every later build must open them all.
 var storeFile = filepath.Join("testdata", "store-"+previousRelease.commit[:7]+".zip")
 
 // storeLease is the lease of all members in the store, and so the longest that its fabric takes.
@@ -64,7 +64,7 @@ func unpackStore(t *testing.T, file string) (dir string, facts storeFacts) {
 	return dir, facts
 }
 
-// An openedStore store is a server on it, and the members that joined there.
+// An openedStore is a server that runs on a copy of a release's store.
 type openedStore struct {
 	t     *testing.T
 	s     *natstest.Server
@@ -82,9 +82,9 @@ func (o *openedStore) join(pid fabric.PID) *fabric.Node {
 	return n
 }
 
-// TestStoreOfBefore opens a store of the release before, a minute after it was left, and ten
-// years after. For good it keeps terms, tokens, fences and values. The rest has an age: dead
-// letters 30 days, mail Mailbox.Age, and who had left or failed 7 days.
+// TestStoreOfBefore opens the store of each release, as if a minute and as if ten years had passed. Terms,
+// tokens, fences and values are kept permanently. The rest expires: dead letters after 30 days, durable
+// messages after Mailbox.Age, and the records of members that left or failed after 7 days.
 func TestStoreOfBefore(t *testing.T) {
 	eachStore(t, func(t *testing.T, file string) {
 		t.Run("a minute after", func(t *testing.T) { openStore(t, file, time.Minute, true) })
@@ -107,8 +107,8 @@ func openStore(t *testing.T, file string, after time.Duration, mail bool) {
 	})
 }
 
-// TestStoreOfBeforeServed has today's program serve the store, and its doctor look at it. The
-// store is as old as it is: what doctor finds of mail and members depends on the day.
+// TestStoreOfBeforeServed serves each store with this build's command, and runs doctor on it. The store has
+// its real age, so what doctor reports about durable messages and members depends on the date.
 func TestStoreOfBeforeServed(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
@@ -133,7 +133,8 @@ func serveStore(t *testing.T, file string) {
 	})
 }
 
-// mail: what waited comes, and the dead letter can be sent again; or all that is too old.
+// checkMail checks that the waiting messages are delivered and that the dead letter can be retried. If
+// there is false, all of them must have expired.
 func (o *openedStore) checkMail(n *fabric.Node, there bool) {
 	o.t.Helper()
 	ctx := natstest.Within(o.t, waitTimeout)
@@ -170,8 +171,8 @@ func (o *openedStore) receive(n *fabric.Node, from fabric.PID, want string) {
 	natstest.Check(o.t, m.Done(o.t.Context(), nil))
 }
 
-// election: the next term has the next number and a higher token, and its leader reads what
-// the leaders before have kept.
+// checkElection checks that the next term has the next number and a higher token, and that its leader can
+// read what earlier leaders have stored.
 func (o *openedStore) checkElection(n *fabric.Node) {
 	o.t.Helper()
 	e := must(election.New(n, election.Config{Name: "x"}))
@@ -186,7 +187,8 @@ func (o *openedStore) checkElection(n *fabric.Node) {
 	}
 }
 
-// group: the new holder of each index has a higher token, finds the value and can write it.
+// checkGroup checks that the new holder of each index has a higher token, and can read and write the stored
+// value.
 func (o *openedStore) checkGroup(n *fabric.Node) {
 	o.t.Helper()
 	g, err := balance.Join(natstest.Within(o.t, waitTimeout), n, balance.Config{

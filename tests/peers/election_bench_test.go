@@ -14,10 +14,10 @@ import (
 	"github.com/natsfabric/natsfabric/election"
 )
 
-// BenchmarkElectionCrash is from SIGKILL of the process that leads, at any time since it
-// renewed its lease, to the next leader's knowing that it leads; and, as "exit", to the
-// process's end by the word of the kernel, before which there is no proof. An iteration
-// is one kill for each electorate in turn.
+// BenchmarkElectionCrash measures the time from killing the leader's process with SIGKILL, at any point
+// after a lease renewal, until the next leader knows that it leads. "exit" is the time until the kernel
+// reports the process's exit, before which no candidate can prove the crash. An iteration is one kill for
+// each system in turn.
 func BenchmarkElectionCrash(b *testing.B) {
 	for _, lease := range []time.Duration{300 * time.Millisecond, time.Second, 2 * time.Second} {
 		b.Run("lease="+lease.String(), func(b *testing.B) {
@@ -43,7 +43,7 @@ func BenchmarkElectionCrash(b *testing.B) {
 	}
 }
 
-// crashLeader kills a process that leads, has next lead, and takes it back.
+// crashLeader kills a leader process, measures how long next takes to lead, and then makes next resign.
 func (c *electionRun) crashLeader(ctx context.Context, next candidate) {
 	c.b.Helper()
 	leader := c.startLeader()
@@ -62,9 +62,8 @@ func (c *electionRun) crashLeader(ctx context.Context, next candidate) {
 	c.check("resign", next.resign(ctx))
 }
 
-// BenchmarkElectionResign is from the leader's call to give up to the knowledge of the
-// one who waited that it leads. An iteration is ten hand-overs for each electorate in
-// turn.
+// BenchmarkElectionResign measures the time from the leader's call to resign until the waiting candidate
+// knows that it leads. An iteration is ten handovers for each system in turn.
 func BenchmarkElectionResign(b *testing.B) {
 	const turns = 10
 	all := startElectionRuns(b, 5*time.Second, "fabric", "unsynced", "plainkv", "etcd")
@@ -103,12 +102,11 @@ func (c *electionRun) handOver(ctx context.Context, leader, next candidate) {
 	}
 }
 
-var electionCount = flag.Int("elections", 1000, "in how many elections one process stands")
+var electionCount = flag.Int("elections", 1000, "in how many elections one process is a candidate")
 
-// BenchmarkElectionIdle is the processor time that elections take in which nothing
-// happens, under leases of 5 s: of the server, of the processes that lead, and of one
-// process that stands in all elections, in percent of one core. An iteration is 20 s, for
-// all electorates at once.
+// BenchmarkElectionIdle measures the processor time that idle elections with leases of 5 s use, in percent
+// of one core. It reports the server, the leaders' processes, and one process that waits as a candidate in
+// all elections. An iteration is 20 s for all systems at once.
 func BenchmarkElectionIdle(b *testing.B) {
 	const window = 20 * time.Second
 	for _, of := range []struct{ elections, leaders int }{{1, 1}, {*electionCount, 1}, {*electionCount, 10}} {
@@ -153,8 +151,8 @@ func BenchmarkElectionIdle(b *testing.B) {
 	}
 }
 
-// startManyCandidates starts a process that stands in n elections, beginning with the one numbered first. If lead is
-// set, the process leads all of them when many returns.
+// startManyCandidates starts a process that campaigns in n elections, beginning with the one numbered
+// first. If lead is set, it returns when the process leads all of them.
 func (c *electionRun) startManyCandidates(id string, first, n int, lead bool) *process {
 	c.b.Helper()
 	how := "stand"
@@ -164,9 +162,9 @@ func (c *electionRun) startManyCandidates(id string, first, n int, lead bool) *p
 	return startRole(c.b, "stander", c.name, c.url, fmt.Sprint("e", first), id, c.lease.String(), fmt.Sprint(first), fmt.Sprint(n), how)
 }
 
-// campaignInAll has this process stand in the elections that all names, over one connection and under one
-// session where the electorate has sessions. If lead is set, it returns when this process leads all of
-// them, and otherwise when all of its candidates have begun to wait.
+// campaignInAll starts the campaigns of all candidates, which share one connection, and one session if the
+// system has sessions. If lead is set, it returns when they all lead, and otherwise when they have all
+// begun to wait.
 func campaignInAll(ctx context.Context, all []candidate, lead bool) error {
 	for _, c := range all {
 		if lead {
@@ -175,13 +173,13 @@ func campaignInAll(ctx context.Context, all []candidate, lead bool) error {
 			}
 			continue
 		}
-		go c.campaign(ctx) // for ever
+		go c.campaign(ctx) // until the process exits
 	}
 	return settle(ctx)
 }
 
-// siblings returns n candidates of the process of first, which stands in the election numbered from. They
-// stand in that election and the ones after it.
+// siblings returns n candidates that share the connection of first, which is a candidate in the election
+// numbered from. They are for that election and the following ones.
 func siblings(first candidate, from, n int, lease time.Duration) ([]candidate, error) {
 	all := []candidate{first}
 	for i := from + 1; i < from+n; i++ {

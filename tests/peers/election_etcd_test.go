@@ -39,7 +39,7 @@ func awaitEtcd(ctx context.Context, url string) error {
 	})
 }
 
-// openEtcdCandidate counts leases in whole seconds, as etcd does, rounded up.
+// openEtcdCandidate rounds the lease up to whole seconds, as etcd requires.
 func openEtcdCandidate(ctx context.Context, url, name, id string, ttl time.Duration) (candidate, error) {
 	client, err := dialEtcd(context.WithoutCancel(ctx), url)
 	if err != nil {
@@ -59,7 +59,7 @@ func newEtcdCandidate(client *clientv3.Client, session *concurrency.Session, nam
 
 func (c *etcdCandidate) campaign(ctx context.Context) error { return c.election.Campaign(ctx, c.id) }
 
-// awaitWaiting waits until there are two keys, the leader's and its own.
+// awaitWaiting waits until the election has two keys, the leader's and this candidate's.
 func (c *etcdCandidate) awaitWaiting(ctx context.Context) error {
 	return settleAfter(ctx, func() (bool, error) {
 		r, err := c.client.Get(ctx, c.prefix+"/", clientv3.WithPrefix(), clientv3.WithCountOnly())

@@ -32,14 +32,13 @@ func until(ctx context.Context, holds func() (bool, error)) error {
 	}
 }
 
-// settleDelay is for how long a candidate waits before it counts as standing: for the
-// leader to have it in its queue, and for its watch of the leader to be served at once,
-// which etcd begins within 100 ms.
+// settleDelay is how long a candidate must have waited before a measurement starts. It lets the leader add
+// the candidate to its queue, and lets the candidate's watch catch up, which takes etcd up to 100 ms.
 const settleDelay = 150 * time.Millisecond
 
 func settle(ctx context.Context) error { return pause.For(ctx, settleDelay) }
 
-// settleAfter waits until a candidate waits, and then for it to count as standing.
+// settleAfter polls until the candidate is waiting, and then waits for settleDelay.
 func settleAfter(ctx context.Context, waits func() (bool, error)) error {
 	if err := until(ctx, waits); err != nil {
 		return err
@@ -58,7 +57,8 @@ func openFabricCandidate(ctx context.Context, url, name, id string, ttl time.Dur
 	return joinFabric(ctx, url, name, id, ttl, election.Lease)
 }
 
-// openExitWatchCandidate is standFabric with a candidate that, on the leader's machine, sees it end.
+// openExitWatchCandidate is like openFabricCandidate, but the candidate watches for the exit of a leader on
+// the same machine.
 func openExitWatchCandidate(ctx context.Context, url, name, id string, ttl time.Duration) (candidate, error) {
 	return joinFabric(ctx, url, name, id, ttl, election.Proof)
 }
@@ -88,8 +88,8 @@ func (c *fabricCandidate) awaitWaiting(ctx context.Context) error {
 func (c *fabricCandidate) resign(ctx context.Context) error { return c.term.Resign(ctx) }
 func (c *fabricCandidate) leave(ctx context.Context) error  { return c.node.Leave(ctx) }
 
-// A protocolCandidate is the lease of natsfabric without a node around it, for leases
-// that are shorter than a fabric admits.
+// A protocolCandidate uses the lease of natsfabric without a node, for leases that are shorter than a
+// fabric allows.
 type protocolCandidate struct {
 	nc    *nats.Conn
 	s     *lease.Session

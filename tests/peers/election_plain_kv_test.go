@@ -13,11 +13,11 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// A plainCandidate campaigns as libraries on plain KV buckets do: it creates a key that
-// the bucket forgets after ttl, and updates it at its revision, every three quarters of
-// ttl, as ripienaar/nats-kv-leader-elect does. Unlike that one it also watches the key,
-// and so learns of its end at once: from the delete, or the marker that the server
-// leaves, if ttl is at least the second that markers need.
+// A plainCandidate campaigns like the libraries that use plain KV buckets, such as
+// ripienaar/nats-kv-leader-elect. It creates a key that expires after ttl, and renews it with a
+// compare-and-set every three quarters of ttl. Unlike that library it also watches the key, so it learns of
+// a delete at once. It learns of an expiry from the server's marker, which requires a ttl of at least one
+// second.
 type plainCandidate struct {
 	nc            *nats.Conn
 	kv            jetstream.KeyValue
@@ -90,7 +90,7 @@ func (c *plainCandidate) campaign(ctx context.Context) error {
 	}
 }
 
-// startRenewing renews in the background, until resign or leave.
+// startRenewing renews the key in the background, until resign or leave is called.
 func (c *plainCandidate) startRenewing(ctx context.Context, rev uint64) {
 	c.done = make(chan struct{})
 	ctx, c.stop = context.WithCancel(context.WithoutCancel(ctx))

@@ -19,25 +19,25 @@ import (
 
 var etcdPath = flag.String("etcd", "etcd", "the etcd to compare with, a path or a name in PATH")
 
-// A candidate stands for an election. Its methods are called one at a time, but for
-// standing, which is called while campaign is under way.
+// A candidate takes part in one election. Its methods are called one at a time, except that awaitWaiting is
+// called while campaign is running.
 type candidate interface {
 	// campaign returns when it leads.
 	campaign(ctx context.Context) error
-	// awaitWaiting returns when it waits for another to lose the leadership.
+	// awaitWaiting returns once the candidate is waiting for another to lose the leadership.
 	awaitWaiting(ctx context.Context) error
 	resign(ctx context.Context) error
-	// leave ends it; its process is not counted on to be alive.
+	// leave closes the candidate.
 	leave(ctx context.Context) error
 }
 
-// An electionSystem is a way to elect leaders.
+// An electionSystem is one of the leader election implementations that are compared.
 type electionSystem struct {
 	name          string
-	server        string                   // the role of its server
-	supportsLease func(time.Duration) bool // with that lease
+	server        string // the role of its server
+	supportsLease func(time.Duration) bool
 	openCandidate func(ctx context.Context, url, election, id string, lease time.Duration) (candidate, error)
-	minimalLeader bool // who is killed is the program leader, and not this test with all its systems
+	minimalLeader bool // kill the small program in ./leader, not this test binary, which links all systems
 }
 
 var electionSystems = []electionSystem{
@@ -61,10 +61,10 @@ func electionSystemByName(name string) (electionSystem, error) {
 			return e, nil
 		}
 	}
-	return electionSystem{}, fmt.Errorf("no electorate %q", name)
+	return electionSystem{}, fmt.Errorf("no election system %q", name)
 }
 
-// An electionRun is one electorate with its server running.
+// An electionRun is one system with its running server, and the measurements so far.
 type electionRun struct {
 	electionSystem
 	b         *testing.B
@@ -77,7 +77,7 @@ type electionRun struct {
 	seq       int
 }
 
-// startElectionRuns starts, for each electorate that can have the lease, a server of its own.
+// startElectionRuns starts a separate server for each system that supports the lease.
 func startElectionRuns(b *testing.B, lease time.Duration, names ...string) (all []*electionRun) {
 	b.Helper()
 	for _, name := range names {
@@ -102,9 +102,9 @@ func startElectionRuns(b *testing.B, lease time.Duration, names ...string) (all 
 	return all
 }
 
-// startEtcd starts an etcd of one server that syncs each write, as it does by default.
-// It grants no lease under 1.5 election timeouts, which are 1 s by default, so that for
-// leases under 2 s it gets shorter ones; alone, it elects nobody.
+// startEtcd starts a single etcd server that syncs each write, which is its default. etcd grants no lease
+// shorter than 1.5 election timeouts, and the default timeout is 1 s. So the timeout is reduced for leases
+// under 2 s, which does no harm on a single server.
 func startEtcd(b *testing.B, path string, lease time.Duration) (p *process, url string) {
 	b.Helper()
 	client, peer := "http://"+freeAddr(b), "http://"+freeAddr(b)
@@ -124,8 +124,8 @@ func freeAddr(b *testing.B) string {
 	return fmt.Sprint("127.0.0.1:", natstest.Must(natstest.FreePort())(b))
 }
 
-// serverRole returns what plays a NATS server with JetStream in a directory. It syncs
-// each write, as an embedded one does, or now and then, as nats-server does by default.
+// serverRole returns the role of a NATS server with JetStream. The server either syncs each write, like an
+// embedded one, or syncs periodically, which is nats-server's default.
 func serverRole(syncs bool) func(context.Context, []string) (url string, err error) {
 	return func(ctx context.Context, args []string) (url string, err error) {
 		srv, err := embedded.Start(ctx, embedded.Config{
@@ -138,8 +138,8 @@ func serverRole(syncs bool) func(context.Context, []string) (url string, err err
 	}
 }
 
-// leaderRole leads an election until it is killed: its electorate, server, the
-// election, its id and lease.
+// leaderRole leads an election until the process is killed. The arguments are the system, the server's URL,
+// the election, the candidate's ID and the lease.
 func leaderRole(ctx context.Context, args []string) (string, error) {
 	c, err := candidateFromArgs(ctx, args)
 	if err != nil {
@@ -160,9 +160,9 @@ func candidateFromArgs(ctx context.Context, args []string) (candidate, error) {
 	return e.openCandidate(ctx, args[1], args[2], args[3], lease)
 }
 
-// manyCandidatesRole has one candidate of each of many elections: the arguments of playLeader,
-// with the number of the first election, how many there are, and whether it comes to lead
-// them before it is ready.
+// manyCandidatesRole runs one candidate in each of many elections. It takes the arguments of leaderRole,
+// the number of the first election, the number of elections, and whether it must lead them all before it is
+// ready.
 func manyCandidatesRole(ctx context.Context, args []string) (string, error) {
 	var from, n int
 	if _, err := fmt.Sscan(args[5]+" "+args[6], &from, &n); err != nil {
@@ -191,12 +191,12 @@ func (c *electionRun) check(step string, err error) {
 	}
 }
 
-// newCandidate stands in this process, under an id that nobody had.
+// newCandidate creates a candidate in this process, with a new ID.
 func (c *electionRun) newCandidate(ctx context.Context) candidate {
 	c.b.Helper()
 	c.seq++
 	cand, err := c.openCandidate(ctx, c.url, "x", fmt.Sprint("c", c.seq), c.lease)
-	c.check("stand", err)
+	c.check("create a candidate", err)
 	return cand
 }
 
@@ -211,7 +211,7 @@ func (c *electionRun) startLeader() *process {
 	return startRole(c.b, "leader", c.name, c.url, "x", id, c.lease.String())
 }
 
-// campaignAsync campaigns in the background: the time at which it leads.
+// campaignAsync campaigns in the background. The channel receives the time at which the candidate wins.
 func (c *electionRun) campaignAsync(ctx context.Context, cand candidate) <-chan time.Time {
 	won := make(chan time.Time, 1)
 	go func() {
@@ -220,7 +220,7 @@ func (c *electionRun) campaignAsync(ctx context.Context, cand candidate) <-chan 
 		}
 		won <- time.Now()
 	}()
-	c.check("standing", cand.awaitWaiting(ctx))
+	c.check("wait for the candidate", cand.awaitWaiting(ctx))
 	return won
 }
 

@@ -24,7 +24,7 @@ var (
 	idleDuration  = flag.Duration("idle", 20*time.Second, "for how long members do nothing, while their cost is measured")
 )
 
-// A memberGroup is members in this process, each with a connection of its own.
+// A memberGroup is the members that run in this process, each with its own connection.
 type memberGroup struct {
 	b       *testing.B
 	cluster memberCluster
@@ -33,8 +33,8 @@ type memberGroup struct {
 	seq     atomic.Int64
 }
 
-// joinMemberGroup has so many join, -wave of them at once, and returns when all see all: how long
-// that took.
+// joinMemberGroup joins size members, -wave at a time. It returns when they all see each other, and reports
+// how long that took.
 func joinMemberGroup(b *testing.B, of membershipSystem, size int) (*memberGroup, time.Duration) {
 	b.Helper()
 	c := &memberGroup{b: b, cluster: of.open(b), members: make([]member, size), tally: natstest.NewTally(size)}
@@ -68,7 +68,7 @@ func runConcurrently(n int, f func(i int)) {
 	wg.Wait()
 }
 
-// join has member i join under a name that nobody had.
+// join joins member i under a new name.
 func (c *memberGroup) join(i int) {
 	ctx, cancel := context.WithTimeout(c.b.Context(), 2*waitTimeout)
 	defer cancel()
@@ -80,7 +80,7 @@ func (c *memberGroup) join(i int) {
 	c.members[i] = m
 }
 
-// await returns when so many members see a number of them.
+// await waits until the given number of members each see number members.
 func (c *memberGroup) await(number, members int) {
 	c.b.Helper()
 	agreed := c.tally.Agreed(number, members)
@@ -99,10 +99,10 @@ func (c *memberGroup) await(number, members int) {
 	}
 }
 
-// BenchmarkMembers is, for each kind of membership and number of members: how long it
-// takes all to see all who join at once; all others to see one leave; all others to
-// see a process end that was killed; and what it costs all together, with the server,
-// if they have one, to do nothing. An iteration is one leave and one kill.
+// BenchmarkMembers measures, for each system and number of members, how long it takes until all members see
+// everybody after a simultaneous join, until they see a member leave, and until they see that a killed
+// member has failed. It also measures the idle cost of all members and their server, if they have one. An
+// iteration is one leave and one kill.
 func BenchmarkMembers(b *testing.B) {
 	for text := range strings.SplitSeq(*memberCounts, ",") {
 		size := natstest.Must(strconv.Atoi(text))(b)
@@ -123,8 +123,8 @@ func BenchmarkMembers(b *testing.B) {
 	}
 }
 
-// quietPeriod is for how long nothing happens before something is measured, so that it is the
-// first change for a while, as most are.
+// quietPeriod is the idle time before each measurement, so that the measured change is the first for a
+// while, as most changes are.
 const quietPeriod = 3 * time.Second
 
 // leave has the last member leave, and another join in its place.
@@ -159,7 +159,7 @@ func (c *memberGroup) crash() time.Duration {
 	return time.Since(began)
 }
 
-// reportIdleCost reports what it costs to do nothing.
+// reportIdleCost reports what the members cost while nothing changes.
 func (c *memberGroup) reportIdleCost() {
 	<-time.After(quietPeriod)
 	sent0 := natstest.Must(c.cluster.messages())(c.b)

@@ -21,10 +21,10 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// A membershipSystem is a way for processes to know of each other.
+// A membershipSystem is one of the membership implementations that are compared.
 type membershipSystem struct {
 	name string
-	// open prepares what the members need, and says where the first is to join.
+	// open sets up what the members need in order to join.
 	open func(b *testing.B) memberCluster
 }
 
@@ -35,15 +35,15 @@ var membershipSystems = []membershipSystem{
 	{"memberlist-local", func(*testing.B) memberCluster { return &memberlistCluster{kind: "local"} }},
 }
 
-// A memberCluster is where members meet.
+// A memberCluster is one running instance of a membershipSystem.
 type memberCluster interface {
-	// join joins as name, and has saw told how many members it sees, itself included,
-	// whenever that changes; one call at a time. The first join has returned before any
-	// other is called.
+	// join joins as name. It calls onCount with the number of members that the new member sees, including
+	// itself, whenever that changes, and one call at a time. The first join must return before another is
+	// called.
 	join(ctx context.Context, name string, saw func(members int)) (member, error)
-	// startVictim starts a process that is a member.
+	// startVictim starts a member process for the benchmark to kill.
 	startVictim(b *testing.B, name string) *process
-	// messages is how many have been sent so far, by members and servers.
+	// messages returns how many messages the members and servers have sent so far.
 	messages() (int64, error)
 }
 
@@ -51,12 +51,12 @@ type member interface {
 	leave(ctx context.Context) error
 }
 
-// fabricCluster is a server in this process.
+// A fabricCluster is a fabric on an embedded server.
 type fabricCluster struct {
 	url             string
 	system          *nats.Conn
 	joined          atomic.Int64
-	useSystemEvents bool // the first two members hear system
+	useSystemEvents bool // the first two members receive the server's disconnect events
 }
 
 func openFabric(b *testing.B, useSystemEvents bool) memberCluster {
@@ -116,13 +116,13 @@ func (g *fabricCluster) startVictim(b *testing.B, name string) *process {
 	return startRole(b, "member", "fabric", g.url, name)
 }
 
-// messages counts what the server took in and gave out.
+// messages counts the messages that the server has received and sent.
 func (g *fabricCluster) messages() (int64, error) {
 	in, out, err := natstest.Traffic(g.system)
 	return in + out, err
 }
 
-// memberlistCluster is memberlist: the first member is whom the others ask.
+// A memberlistCluster is a cluster of hashicorp/memberlist. The other members join through the first one.
 type memberlistCluster struct {
 	kind string // "lan" or "local"
 	sent atomic.Int64
@@ -205,7 +205,8 @@ func (g *memberlistCluster) startVictim(b *testing.B, name string) *process {
 
 func (g *memberlistCluster) messages() (int64, error) { return g.sent.Load(), nil }
 
-// memberRole is a member until it is killed: of what, where, and its name.
+// memberRole runs a member until the process is killed. The arguments are the system, the address to join
+// and the member's name.
 func memberRole(ctx context.Context, args []string) (string, error) {
 	var g memberCluster
 	switch args[0] {

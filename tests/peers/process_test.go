@@ -21,15 +21,15 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// waitTimeout bounds what takes moments when all is well.
+// waitTimeout limits every wait for something that normally takes only a moment.
 const waitTimeout = 60 * time.Second
 
-// roleEnv makes this test binary a process of a role, with what follows as its
-// arguments, that says "ready" and what else the role has to say, and ends with its
-// input.
+// roleEnv makes the test binary run a role with the arguments that follow. The process prints "ready" and
+// the role's result, and exits when its standard input is closed.
 const roleEnv = "PEERS_ROLE"
 
-// roles returns once what it plays is ready, with something to say about it.
+// roles maps the name of each role to a function that returns once the role is ready. Its result is printed
+// after "ready".
 var roles = map[string]func(ctx context.Context, args []string) (say string, err error){
 	"nats":          serverRole(true),
 	"nats-unsynced": serverRole(false),
@@ -52,7 +52,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// A process is one of this benchmark's: killed at its end at the latest.
+// A process is a child process, which is killed when the benchmark ends at the latest.
 type process struct {
 	cmd       *exec.Cmd
 	readyText string
@@ -67,7 +67,7 @@ func startRole(b testing.TB, role string, args ...string) *process {
 	return start(b, cmd)
 }
 
-// buildMinimalLeader builds the program leader, once.
+// buildMinimalLeader builds the program in ./leader once.
 var buildMinimalLeader = sync.OnceValues(func() (string, error) {
 	dir, err := os.MkdirTemp("", "peers")
 	if err != nil {
@@ -99,7 +99,7 @@ func start(b testing.TB, cmd *exec.Cmd) *process {
 	return p
 }
 
-// run starts a process that ends with this one's input.
+// run starts a process that exits when its standard input is closed.
 func run(b testing.TB, cmd *exec.Cmd) *process {
 	b.Helper()
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
