@@ -91,7 +91,7 @@ func FuzzAssign(f *testing.F) {
 	f.Add([]byte{200, 250, 1, 10, 251, 0, 9, 255, 0, 9, 3, 1}, uint64(2))
 	f.Add([]byte{9, 1, 0, 9, 5, 0, 9, 3, 0, 9, 4, 0}, uint64(3)) // a view that is broken
 	f.Fuzz(func(t *testing.T, data []byte, seed uint64) {
-		wants := decodeWants(data)
+		wants := decodeRequests(data)
 		placed, total := assignContiguous("7", wants)
 		checkPlaced(t, wants, placed, total)
 
@@ -106,9 +106,9 @@ func FuzzAssign(f *testing.F) {
 	})
 }
 
-// decodeWants turns each three bytes into a member: numbers and names as PIDs,
+// decodeRequests turns each three bytes into a member: numbers and names as PIDs,
 // sensible and senseless numbers of workers.
-func decodeWants(data []byte) []workerRequest {
+func decodeRequests(data []byte) []workerRequest {
 	var wants []workerRequest
 	for b := range slices.Chunk(data, 3) {
 		if len(b) < 3 {

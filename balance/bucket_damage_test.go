@@ -26,7 +26,7 @@ func TestStrictAfterARollback(t *testing.T) {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 			a, b, c := joinGroup(t, s, "a", cfg), joinGroup(t, s, "b", cfg), joinGroup(t, s, "c", cfg)
 			a.awaitShare(t, time.Minute, 0, 1, 3)
-			withdraw(t, c)
+			leaveGroup(t, c)
 			leaveFabric(t, c.node)
 			old := t.TempDir()
 			s.Stop()
@@ -63,9 +63,9 @@ func TestWishIsRemovedBeforeAView(t *testing.T) {
 	for _, mode := range []Mode{Default, StrictIndex} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 			a, nc := joinGroup(t, s, "a", Config{Mode: mode}), s.Connect()
-			var wishes atomic.Int64
+			var memberRecords atomic.Int64
 			natstest.Subscribe(t, nc, "fab.c.production.kv.g.g.b", func(m *nats.Msg) {
-				if len(m.Data) == 0 || wishes.Add(1) > 1 {
+				if len(m.Data) == 0 || memberRecords.Add(1) > 1 {
 					return
 				}
 				wipe := nats.NewMsg("$KV.fab_c_production.g.g.b")
@@ -75,7 +75,7 @@ func TestWishIsRemovedBeforeAView(t *testing.T) {
 			joinGroup(t, s, "b", Config{Mode: mode})
 			time.Sleep(time.Minute)
 			a.awaitShare(t, time.Minute, 0, 1, 2)
-			if n := wishes.Load(); n < 2 {
+			if n := memberRecords.Load(); n < 2 {
 				t.Errorf("%d wishes, want another one", n)
 			}
 		})
@@ -122,8 +122,8 @@ func TestForgetGroup(t *testing.T) {
 		s.RelayAPI(func(m *nats.Msg) bool {
 			if strings.HasSuffix(m.Subject, ".d.g.cart") { // while Forget removes the group, a process joins it
 				go func() { joined <- joinGroupOn(t, next, nil, Config{Mode: StrictIndex}) }()
-				for wish := (kv.Entry{}); wish.Value == nil; time.Sleep(time.Millisecond) {
-					wish, _ = inside.Host(next).Session.Bucket().Get(t.Context(), lease.KeyGroupMember("g", "b"))
+				for record := (kv.Entry{}); record.Value == nil; time.Sleep(time.Millisecond) {
+					record, _ = inside.Host(next).Session.Bucket().Get(t.Context(), lease.KeyGroupMember("g", "b"))
 				}
 			}
 			if strings.HasSuffix(m.Subject, ".v.g.g") { // the server may take its time to remove what says that there is no view
@@ -148,7 +148,7 @@ func TestForgetGroup(t *testing.T) {
 		token := natstest.Must(w.Token(1))(t)
 		time.Sleep(2 * age)
 		forget("with a coordinator", false)
-		withdraw(t, a)
+		leaveGroup(t, a)
 		time.Sleep(2 * age)
 		forget("with a member", true)
 		forget("with a member", false)
@@ -175,7 +175,7 @@ func TestForgetGroup(t *testing.T) {
 		if value, err := b.Get(within(t, time.Minute), "cart"); value != nil || err != nil {
 			t.Errorf("the new group has kept %q, %v", value, err)
 		}
-		withdraw(t, b)
+		leaveGroup(t, b)
 		link.Heal()
 		leaveFabric(t, n)
 		leaveFabric(t, x)

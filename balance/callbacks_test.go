@@ -110,12 +110,12 @@ func TestSharesEndsWithItsContext(t *testing.T) {
 func TestStartEndsWithoutAShare(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		cfg := Config{OnChange: func(s Share) { t.Errorf("OnChange(%v)", s) }}
-		a := newFakeCoordinator().seat(t, "a", cfg)
+		a := newFakeCoordinator().newSource(t, "a", cfg)
 		ctx := within(t, time.Second)
 		if err := a.g.start(ctx); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("start without a view: %v, want the context's error", err)
 		}
-		b := newFakeCoordinator().seat(t, "b", cfg)
+		b := newFakeCoordinator().newSource(t, "b", cfg)
 		b.g.applyPlacements(Share{First: 0, Workers: 1, Total: 1, Epoch: 1}, nil)
 		b.g.end(errors.New("node ended"))
 		if err := b.g.start(t.Context()); err == nil || err.Error() != "node ended" {
@@ -169,7 +169,7 @@ func TestLeaveInsideOnChange(t *testing.T) {
 				other = b.g.Leave(t.Context())
 			}
 		}})
-		b = h.seat(t, "b", Config{OnChange: func(Share) {}})
+		b = h.newSource(t, "b", Config{OnChange: func(Share) {}})
 		h.add(b)
 		b.g.applyPlacements(Share{First: 1, Workers: 1, Total: 2, Epoch: 2}, nil)
 		natstest.Check(t, b.g.start(t.Context()))
@@ -218,7 +218,7 @@ func TestLeaveIsIdempotent(t *testing.T) {
 func TestCursor(t *testing.T) {
 	for seed := range uint64(2000) {
 		rnd := rand.New(rand.NewPCG(seed, 0))
-		s := newFakeCoordinator().seat(t, "a", Config{})
+		s := newFakeCoordinator().newSource(t, "a", Config{})
 		var c shareCursor
 		var shown []Share
 		var epoch uint64

@@ -17,43 +17,43 @@ import (
 
 // A changeLog is what one reader of Changes was told. It checks what always holds.
 type changeLog struct {
-	t      *testing.T
-	mu     sync.Mutex // guards the fields below
-	kinds  []string   // "join a", "fail a by lease"
-	here   map[fabric.PID]Placed
-	synced bool
-	epoch  uint64
-	err    error
-	news   chan struct{}
+	t       *testing.T
+	mu      sync.Mutex // guards the fields below
+	kinds   []string   // "join a", "fail a by lease"
+	members map[fabric.PID]Placed
+	synced  bool
+	epoch   uint64
+	err     error
+	updated chan struct{}
 }
 
 func recordChanges(t *testing.T, g *Group) *changeLog {
-	d := &changeLog{t: t, here: map[fabric.PID]Placed{}, news: make(chan struct{}, 1)}
+	d := &changeLog{t: t, members: map[fabric.PID]Placed{}, updated: make(chan struct{}, 1)}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		for c, err := range g.Changes(ctx) {
-			d.note(c, err)
+			d.record(c, err)
 		}
 	}()
 	t.Cleanup(func() { cancel(); <-done })
 	return d
 }
 
-func (d *changeLog) note(c Change, err error) {
+func (d *changeLog) record(c Change, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	defer func() {
 		select {
-		case d.news <- struct{}{}:
+		case d.updated <- struct{}{}:
 		default:
 		}
 	}()
 	if d.err = err; err != nil {
 		return
 	}
-	known, ok := d.here[c.Member.PID]
+	known, ok := d.members[c.Member.PID]
 	wrong := func(why string) { d.t.Errorf("%+v: %s; it was %+v", c, why, known) }
 	if c.Epoch < d.epoch {
 		wrong("the epoch goes back")
@@ -67,17 +67,17 @@ func (d *changeLog) note(c Change, err error) {
 		if ok {
 			wrong("joined twice")
 		}
-		d.here[c.Member.PID] = c.Member
+		d.members[c.Member.PID] = c.Member
 	case fabric.Left, fabric.Failed:
 		if !ok || known.Incarnation != c.Member.Incarnation || (c.Kind == fabric.Failed) != (c.Reason != 0) {
 			wrong("gone, and not as it came")
 		}
-		delete(d.here, c.Member.PID)
+		delete(d.members, c.Member.PID)
 	default:
 		if !ok || known.Incarnation != c.Member.Incarnation {
 			wrong("of nobody")
 		}
-		d.here[c.Member.PID] = c.Member
+		d.members[c.Member.PID] = c.Member
 	}
 	if !d.synced && c.Kind != fabric.Joined {
 		wrong("before Synced")
@@ -92,8 +92,8 @@ func (d *changeLog) note(c Change, err error) {
 	d.kinds = append(d.kinds, text)
 }
 
-// next waits for the changes and takes them off.
-func (d *changeLog) next(want ...string) {
+// expectNext waits for the changes and takes them off.
+func (d *changeLog) expectNext(want ...string) {
 	d.t.Helper()
 	ctx := within(d.t, time.Minute)
 	for {
@@ -109,7 +109,7 @@ func (d *changeLog) next(want ...string) {
 			}
 			return
 		}
-		if wait(ctx, d.news) != nil {
+		if wait(ctx, d.updated) != nil {
 			d.t.Fatalf("it was told %q, want %q", got, want)
 		}
 	}
@@ -120,24 +120,24 @@ func TestClusterChanges(t *testing.T) {
 		a, b := joinGroup(t, s, "a", Config{}), joinGroup(t, s, "b", Config{Workers: 2})
 		b.awaitShare(t, time.Minute, 1, 2, 3)
 		d := recordChanges(t, b.Group)
-		d.next("join a", "join b")
+		d.expectNext("join a", "join b")
 		c := joinGroup(t, s, "c", Config{NotReady: true, Workers: 3})
-		d.next("join c not ready 0")
+		d.expectNext("join c not ready 0")
 		c.getReady(t)
-		d.next("update c active 3")
+		d.expectNext("update c active 3")
 		a.resize(t, 4)
-		d.next("update a active 4") // c and b move, and that is no change
+		d.expectNext("update a active 4") // c and b move, and that is no change
 		natstest.Check(t, Evict(within(t, time.Minute), a.node, "g", "a", nil))
-		d.next("update a evicted 0")
+		d.expectNext("update a evicted 0")
 		natstest.Check(t, Restore(within(t, time.Minute), a.node, "g", "a"))
-		d.next("update a active 4")
-		withdraw(t, c) // its node stays
-		d.next("leave c")
+		d.expectNext("update a active 4")
+		leaveGroup(t, c) // its node stays
+		d.expectNext("leave c")
 		leaveFabric(t, c.node)
 
 		// A member that cannot be reached is suspected. Then it is found again, or its lease runs out.
 		c = joinGroup(t, s, "c", Config{Workers: 3})
-		d.next("join c")
+		d.expectNext("join c")
 		time.Sleep(10 * time.Second) // the view is quiet
 		for _, away := range []time.Duration{100 * time.Millisecond, time.Second} {
 			c.link.Sever()
@@ -145,31 +145,31 @@ func TestClusterChanges(t *testing.T) {
 			natstest.Check(t, a.node.Send(within(t, time.Minute), "c", nil))
 			time.Sleep(away)
 			c.link.Heal()
-			d.next("suspect c")
+			d.expectNext("suspect c")
 			if away == time.Second {
-				d.next("fail c by unreachable", "join c")
+				d.expectNext("fail c by unreachable", "join c")
 			} else {
-				d.next("alive c")
+				d.expectNext("alive c")
 			}
 			time.Sleep(3 * time.Second)
 		}
 		c.link.Cut()
-		d.next("fail c by lease")
+		d.expectNext("fail c by lease")
 		c.link.Heal()
-		d.next("join c")
+		d.expectNext("join c")
 
 		// b itself is cut off for a while, and then for too long.
 		b.link.Cut()
-		d.next("stale b")
+		d.expectNext("stale b")
 		b.link.Heal()
-		d.next("alive b")
+		d.expectNext("alive b")
 		b.link.Cut()
-		d.next("stale b")
+		d.expectNext("stale b")
 		b.awaitShare(t, time.Minute, -1, 0, 7)
 		a.awaitShare(t, time.Minute, 0, 4, 7)
 		b.link.Heal()
-		d.next("fail b by lease", "join b")
-		withdraw(t, b)
+		d.expectNext("fail b by lease", "join b")
+		leaveGroup(t, b)
 		for {
 			d.mu.Lock()
 			err := d.err
@@ -180,9 +180,9 @@ func TestClusterChanges(t *testing.T) {
 				}
 				break
 			}
-			<-d.news
+			<-d.updated
 		}
-		withdraw(t, a, c)
+		leaveGroup(t, a, c)
 	})
 }
 
@@ -193,13 +193,13 @@ func TestChangesReportLateIndices(t *testing.T) {
 		a, _ := joinGroup(t, s, "a", cfg), joinGroup(t, s, "b", cfg)
 		time.Sleep(2 * time.Second)
 		d := recordChanges(t, a.Group)
-		d.next("join a", "join b")
+		d.expectNext("join a", "join b")
 		natstest.Check(t, Evict(within(t, time.Minute), a.node, "g", "a", nil))
-		d.next("update a evicted 0")
+		d.expectNext("update a evicted 0")
 		time.Sleep(2 * time.Second)
 		natstest.Check(t, Restore(within(t, time.Minute), a.node, "g", "a"))
-		d.next("update a active 0", "update a active 2") // b moves, and that is no change
-		withdraw(t, a)
+		d.expectNext("update a active 0", "update a active 2") // b moves, and that is no change
+		leaveGroup(t, a)
 	})
 }
 

@@ -149,11 +149,11 @@ type churnRun struct {
 	crashes  []context.CancelFunc
 	recorded []membership
 	views    []*roster.View
-	now      map[string]*Group // memberships under way
+	active   map[string]*Group // memberships under way
 }
 
-// live runs one PID until ctx ends.
-func (w *churnRun) live(ctx context.Context, i int, r *rand.Rand) {
+// runPID runs one PID until ctx ends.
+func (w *churnRun) runPID(ctx context.Context, i int, r *rand.Rand) {
 	pid := fmt.Sprint("p", i)
 	for ctx.Err() == nil {
 		life, crash := context.WithCancel(ctx)
@@ -171,7 +171,7 @@ func (w *churnRun) live(ctx context.Context, i int, r *rand.Rand) {
 		}
 		for range 1 + r.IntN(4) {
 			if life.Err() == nil && node.Context().Err() == nil {
-				w.member(life, node, r)
+				w.runMembership(life, node, r)
 			}
 		}
 		leave, cancel := context.WithTimeout(context.WithoutCancel(ctx), 20*time.Second)
@@ -184,8 +184,8 @@ func (w *churnRun) live(ctx context.Context, i int, r *rand.Rand) {
 	}
 }
 
-// member runs one membership.
-func (w *churnRun) member(ctx context.Context, node *fabric.Node, r *rand.Rand) {
+// runMembership runs one membership.
+func (w *churnRun) runMembership(ctx context.Context, node *fabric.Node, r *rand.Rand) {
 	m := membership{pid: string(node.PID()), passive: r.IntN(8) == 0}
 	var mu sync.Mutex // guards m's lists
 	cfg := Config{Group: "g", Passive: m.passive, Workers: 1 + r.IntN(4), OnChange: func(s Share) {
@@ -198,7 +198,7 @@ func (w *churnRun) member(ctx context.Context, node *fabric.Node, r *rand.Rand) 
 		return
 	}
 	w.mu.Lock()
-	w.now[m.pid] = g
+	w.active[m.pid] = g
 	w.mu.Unlock()
 	var reader sync.WaitGroup
 	reader.Go(func() {
@@ -227,7 +227,7 @@ func (w *churnRun) member(ctx context.Context, node *fabric.Node, r *rand.Rand) 
 		}
 	}
 	w.mu.Lock()
-	delete(w.now, m.pid)
+	delete(w.active, m.pid)
 	w.mu.Unlock()
 	left := false
 	for !left {
@@ -323,14 +323,14 @@ func TestClusterChurn(t *testing.T) {
 	t.Logf("seed: -churn.seed %d", seed)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const procs = 6
-		w := &churnRun{t: t, s: s, links: make([]*natstest.Link, procs), crashes: make([]context.CancelFunc, procs), now: map[string]*Group{}}
+		w := &churnRun{t: t, s: s, links: make([]*natstest.Link, procs), crashes: make([]context.CancelFunc, procs), active: map[string]*Group{}}
 		w.span = cmp.Or(*churnFor, natstest.Fewer(time.Hour))
 		w.observe()
 		ctx, stop := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
 		for i := range procs {
 			w.links[i], w.crashes[i] = s.Link(), func() {}
-			wg.Go(func() { w.live(ctx, i, rand.New(rand.NewPCG(seed, uint64(i+1)))) })
+			wg.Go(func() { w.runPID(ctx, i, rand.New(rand.NewPCG(seed, uint64(i+1)))) })
 		}
 		r := rand.New(rand.NewPCG(seed, 0))
 		for end := time.Now().Add(w.span); time.Now().Before(end); {
@@ -338,19 +338,19 @@ func TestClusterChurn(t *testing.T) {
 			w.fault(r)
 		}
 		time.Sleep(time.Minute)
-		w.converged()
+		w.checkConverged()
 		stop()
 		wg.Wait()
 		w.check()
 	})
 }
 
-// converged checks that everyone who is in the group has the newest view.
-func (w *churnRun) converged() {
+// checkConverged checks that everyone who is in the group has the newest view.
+func (w *churnRun) checkConverged() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	newest := w.views[len(w.views)-1]
-	for pid, g := range w.now {
+	for pid, g := range w.active {
 		if got := g.Share(); got.Epoch+1 < newest.Epoch { // one may be on its way
 			w.t.Errorf("a minute after the last fault %s has %v, the newest view is %d", pid, got, newest.Epoch)
 		}

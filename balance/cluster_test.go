@@ -108,7 +108,7 @@ func (m *testMember) awaitShare(t *testing.T, most time.Duration, first, workers
 	return time.Since(began)
 }
 
-func withdraw(t *testing.T, members ...*testMember) {
+func leaveGroup(t *testing.T, members ...*testMember) {
 	t.Helper()
 	for _, m := range members {
 		if err := m.Leave(within(t, 10*time.Second)); err != nil {
@@ -145,7 +145,7 @@ func TestClusterPassiveAddsNoWorkers(t *testing.T) {
 		if _, err := Join(within(t, time.Minute), nodeOn(t, s.Link(), "w"), Config{Group: "g", Workers: -1}); !errors.Is(err, ErrConfig) {
 			t.Errorf("Join with -1 workers = %v, want ErrConfig", err)
 		}
-		withdraw(t, p, b)
+		leaveGroup(t, p, b)
 	})
 }
 
@@ -153,26 +153,26 @@ func TestClusterPassiveAddsNoWorkers(t *testing.T) {
 func TestClusterLeaveResets(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		p := joinGroup(t, s, "a", Config{Passive: true})
-		withdraw(t, p)
+		leaveGroup(t, p)
 		a := joinGroupOn(t, p.node, p.link, Config{Workers: 2})
 		if got := a.Share(); got.First != 0 || got.Workers != 2 || got.Total != 2 {
 			t.Errorf("share after a passive membership = %v, want 0..1 of 2", got)
 		}
-		withdraw(t, a)
+		leaveGroup(t, a)
 		a = joinGroupOn(t, a.node, a.link, Config{})
 		a.awaitShare(t, time.Minute, 0, 1, 1) // not the two workers of before
-		withdraw(t, a)
+		leaveGroup(t, a)
 		for range 5 { // and passive again, where the view has it as active still
 			p = joinGroupOn(t, a.node, a.link, Config{Passive: true})
 			time.Sleep(time.Second)
-			withdraw(t, p)
+			leaveGroup(t, p)
 			for _, s := range p.sharesSeen() {
 				if s.First >= 0 {
 					t.Errorf("a passive member was told %v", s)
 				}
 			}
 			a = joinGroupOn(t, p.node, p.link, Config{Workers: 2})
-			withdraw(t, a)
+			leaveGroup(t, a)
 		}
 	})
 }
@@ -218,7 +218,7 @@ func TestClusterSharesAreWhole(t *testing.T) {
 			if calls := m.sharesSeen(); !calls[len(calls)-1].sameWork(m.Share()) {
 				t.Errorf("%s was told %v last, Share says %v", m.node.PID(), calls[len(calls)-1], m.Share())
 			}
-			withdraw(t, m)
+			leaveGroup(t, m)
 		}
 	})
 }
@@ -238,7 +238,7 @@ func TestClusterChangesAreSeenAtOnce(t *testing.T) {
 				t.Errorf("SetWorkers(%d) was seen after %v, want a settle window of %v", n, took, DefaultSettle)
 			}
 		}
-		withdraw(t, a, b)
+		leaveGroup(t, a, b)
 	})
 }
 
@@ -273,7 +273,7 @@ func TestClusterCutMemberLosesItsIndexAndComesBack(t *testing.T) {
 		if none != 1 {
 			t.Errorf("a was told %v: -1 %d times, want once", a.sharesSeen(), none)
 		}
-		withdraw(t, a, b)
+		leaveGroup(t, a, b)
 	})
 }
 
@@ -299,7 +299,7 @@ func TestClusterDuplicates(t *testing.T) {
 		if got := a2.Share(); got.First != 0 || got.Total != 4 {
 			t.Errorf("the second has %v", got)
 		}
-		withdraw(t, a2)
+		leaveGroup(t, a2)
 	})
 }
 
@@ -310,8 +310,8 @@ func TestClusterLeaveTellsOnce(t *testing.T) {
 		a, b := joinGroup(t, s, "a", Config{}), joinGroup(t, s, "b", Config{Workers: 2})
 		a.awaitShare(t, time.Minute, 0, 1, 3)
 		began := time.Now()
-		withdraw(t, a) // it coordinates the group
-		withdraw(t, a)
+		leaveGroup(t, a) // it coordinates the group
+		leaveGroup(t, a)
 		b.awaitShare(t, time.Minute, 0, 2, 2)
 		if took := time.Since(began); took > time.Second {
 			t.Errorf("b has all indices after %v, want a settle window", took)
@@ -373,8 +373,8 @@ func TestClusterCutWhileRepeatingAWish(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		nc := s.Connect()
 		// The wish with one worker is the record again: a late write.
-		wish := fmt.Sprintf(`{"key":"g.g.a","pid":"a","inc":%d,"workers":2}`, n.Incarnation())
-		natstest.Must(nc.RequestMsg(&nats.Msg{Subject: "$KV.fab_c_production.g.g.a", Data: []byte(wish), Header: nats.Header{"Fab-Guard": {"0"}}}, time.Second))(t)
+		record := fmt.Sprintf(`{"key":"g.g.a","pid":"a","inc":%d,"workers":2}`, n.Incarnation())
+		natstest.Must(nc.RequestMsg(&nats.Msg{Subject: "$KV.fab_c_production.g.g.a", Data: []byte(record), Header: nats.Header{"Fab-Guard": {"0"}}}, time.Second))(t)
 		time.Sleep(2 * ttl)
 		if got := a.Share(); got.First != -1 {
 			t.Errorf("two leases after it was cut off the member has %v", got)

@@ -27,7 +27,7 @@ func TestJoinThatFailedCanBeRepeated(t *testing.T) {
 		if s := gb.Share(); s.Total != 1 {
 			t.Errorf("share %v: a member that did not join has indices", s)
 		}
-		withdraw(t, joinGroupOn(t, a, link, Config{})) // the name is free
+		leaveGroup(t, joinGroupOn(t, a, link, Config{})) // the name is free
 	})
 }
 

@@ -28,9 +28,9 @@ func TestDelete(t *testing.T) {
 				t.Errorf("with members: %v, want an InUseError that names a and b", err)
 			}
 
-			withdraw(t, b)
+			leaveGroup(t, b)
 			if end == "leaves" {
-				withdraw(t, a)
+				leaveGroup(t, a)
 			} else {
 				a.link.Cut()
 				time.Sleep(2 * ttl)

@@ -60,7 +60,7 @@ func TestClusterEvictAndRejoin(t *testing.T) {
 				time.Sleep(time.Second)
 				a = joinGroup(t, s, "a", cfg) // another one
 				a.await(t, "its place", func() bool { return a.Share().Workers == 2 && a.Share().Total == 4 })
-				withdraw(t, a, b)
+				leaveGroup(t, a, b)
 			})
 		}
 	}
@@ -75,7 +75,7 @@ func TestClusterEvictAndLoseTheLease(t *testing.T) {
 		natstest.Check(t, Evict(within(t, time.Minute), person, "g", "a", nil))
 		a.link.Cut()
 		b.await(t, "its end", func() bool { return b.standing("a") == "no member" })
-		withdraw(t, first)
+		leaveGroup(t, first)
 		b.await(t, "all of it", func() bool { return b.Share().Total == 1 })
 		a.link.Heal()
 		b.await(t, "the next incarnation", func() bool { return incarnation(b, "a") != 0 })
@@ -85,7 +85,7 @@ func TestClusterEvictAndLoseTheLease(t *testing.T) {
 		}
 		natstest.Check(t, Restore(within(t, time.Minute), person, "g", "a"))
 		a.awaitShare(t, time.Minute, 0, 1, 2)
-		withdraw(t, a, b)
+		leaveGroup(t, a, b)
 	})
 }
 

@@ -14,9 +14,9 @@ import (
 // A fakeCoordinator places members and delivers the views, as the coordinator of a roster does,
 // but at once and only when told to.
 type fakeCoordinator struct {
-	mu    sync.Mutex // guards the fields below, and a seat's want
-	epoch uint64
-	seats map[string]*fakeSource
+	mu      sync.Mutex // guards the fields below, and a seat's want
+	epoch   uint64
+	sources map[string]*fakeSource
 	// views are all that were ever delivered, by epoch.
 	views map[uint64][]Placed
 }
@@ -31,11 +31,11 @@ type fakeSource struct {
 }
 
 func newFakeCoordinator() *fakeCoordinator {
-	return &fakeCoordinator{seats: map[string]*fakeSource{}, views: map[uint64][]Placed{}}
+	return &fakeCoordinator{sources: map[string]*fakeSource{}, views: map[uint64][]Placed{}}
 }
 
-// seat returns a member that stands in no view yet.
-func (h *fakeCoordinator) seat(t *testing.T, pid string, cfg Config) *fakeSource {
+// newSource returns a member that stands in no view yet.
+func (h *fakeCoordinator) newSource(t *testing.T, pid string, cfg Config) *fakeSource {
 	t.Helper()
 	cfg = natstest.Must(cfg.withDefaults())(t)
 	s := &fakeSource{hub: h, want: workerRequest{pid, cfg.Workers, cfg.Passive}}
@@ -46,7 +46,7 @@ func (h *fakeCoordinator) seat(t *testing.T, pid string, cfg Config) *fakeSource
 // join returns a member that has its first share, like Join.
 func (h *fakeCoordinator) join(t *testing.T, pid string, cfg Config) *fakeSource {
 	t.Helper()
-	s := h.seat(t, pid, cfg)
+	s := h.newSource(t, pid, cfg)
 	h.add(s)
 	h.publish()
 	natstest.Check(t, s.g.start(t.Context()))
@@ -56,13 +56,13 @@ func (h *fakeCoordinator) join(t *testing.T, pid string, cfg Config) *fakeSource
 func (h *fakeCoordinator) add(s *fakeSource) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.seats[s.want.pid] = s
+	h.sources[s.want.pid] = s
 }
 
 func (h *fakeCoordinator) remove(s *fakeSource) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	delete(h.seats, s.want.pid)
+	delete(h.sources, s.want.pid)
 }
 
 // publish writes the next view and delivers it to those who stand in it.
@@ -71,10 +71,10 @@ func (h *fakeCoordinator) publish() {
 	defer h.mu.Unlock()
 	h.epoch++
 	var wants []workerRequest
-	for _, s := range h.seats {
+	for _, s := range h.sources {
 		wants = append(wants, s.want)
 	}
-	for s := range maps.Values(h.seats) {
+	for s := range maps.Values(h.sources) {
 		placed, total := assignContiguous(s.want.pid, wants)
 		h.views[h.epoch] = placed
 		s.g.applyPlacements(shareIn(placed, total, h.epoch), placed)
@@ -105,9 +105,9 @@ func (s *fakeSource) leave(ctx context.Context) error {
 	return nil
 }
 
-func leave(t *testing.T, seats ...*fakeSource) {
+func leave(t *testing.T, sources ...*fakeSource) {
 	t.Helper()
-	for _, s := range seats {
+	for _, s := range sources {
 		if err := s.g.Leave(t.Context()); err != nil {
 			t.Errorf("%s: Leave: %v", s.want.pid, err)
 		}

@@ -43,7 +43,7 @@ func TestGetIsNeverOfThePast(t *testing.T) {
 		if got, err := g.Get(within(t, time.Minute), "cart"); err != nil || string(got) != "apple" {
 			t.Errorf("Get = %q, %v after a Get", got, err)
 		}
-		withdraw(t, g)
+		leaveGroup(t, g)
 	})
 }
 
@@ -73,7 +73,7 @@ func TestPutRefusedByADeposedServer(t *testing.T) {
 		if err := g.Put(within(t, time.Minute), 0, "cart", nil); !errors.Is(err, ErrNotHeld) || time.Since(began) > time.Second {
 			t.Errorf("Put of another member's index = %v after %v, want ErrNotHeld at once", err, time.Since(began))
 		}
-		withdraw(t, g)
+		leaveGroup(t, g)
 	})
 }
 
@@ -103,7 +103,7 @@ func TestKeys(t *testing.T) {
 				}
 			}
 		}
-		withdraw(t, g)
+		leaveGroup(t, g)
 	})
 }
 
@@ -145,6 +145,6 @@ func TestLateFences(t *testing.T) {
 				t.Errorf("Put of the former holder for partition %d = %v, want ErrNotHeld", i, err)
 			}
 		}
-		withdraw(t, a, b)
+		leaveGroup(t, a, b)
 	})
 }

@@ -96,7 +96,7 @@ func TestNoFinalStateIsMissed(t *testing.T) {
 		for range 3 {
 			readers.Go(func() { readUntil(t, m.g, epochs) })
 		}
-		b := h.seat(t, "b", Config{})
+		b := h.newSource(t, "b", Config{})
 		h.add(b)
 		for epoch := 2; epoch <= epochs; epoch++ {
 			natstest.Check(t, b.setWorkers(t.Context(), epoch))
@@ -134,7 +134,7 @@ func readUntil(t *testing.T, g *Group, epoch uint64) {
 func TestExpelledByAView(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		var calls []Share
-		s := newFakeCoordinator().seat(t, "a", Config{OnChange: record(&calls)})
+		s := newFakeCoordinator().newSource(t, "a", Config{OnChange: record(&calls)})
 		others := []Placed{{PID: "b", First: 0, Workers: 1}}
 		s.g.applyPlacements(shareIn(others, 1, 1), others) // not placed yet
 		s.g.applyPlacements(Share{First: 1, Workers: 1, Total: 2, Epoch: 2}, append(others, Placed{PID: "a", First: 1, Workers: 1, Self: true}))

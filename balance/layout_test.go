@@ -43,7 +43,7 @@ func TestClusterSticky(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		told := len(b.sharesSeen())
-		withdraw(t, a)
+		leaveGroup(t, a)
 		b.await(t, "four indices", func() bool { return b.Share().Total == 4 })
 		c.await(t, "four indices", func() bool { return c.Share().Total == 4 })
 		if got := indices(b); !slices.Equal(got, []int{2, 3}) || len(b.sharesSeen()) > told+1 {
@@ -66,7 +66,7 @@ func TestClusterSticky(t *testing.T) {
 		if p := c.Members(); len(p) != 3 || !slices.Equal(slices.Collect(p[2].Indices()), []int{3, 4}) {
 			t.Errorf("Members = %v", p)
 		}
-		withdraw(t, b, c, d)
+		leaveGroup(t, b, c, d)
 	})
 }
 
@@ -91,7 +91,7 @@ func TestClusterMismatch(t *testing.T) {
 		if got := a.sharesSeen(); len(got) != 1 || len(a.Members()) != 1 {
 			t.Errorf("a was told %v, and sees %v", got, a.Members())
 		}
-		withdraw(t, a)
+		leaveGroup(t, a)
 		g, err := Join(within(t, time.Minute), n, Config{Group: "g", Partitions: 64})
 		if err != nil {
 			t.Fatalf("the group is empty, and Join = %v", err)
@@ -105,8 +105,8 @@ type holdings struct {
 	t  *testing.T
 	mu sync.Mutex // guards the fields below
 	by map[int]string
-	// most is how many were ever held at a time; moves how often something was revoked.
-	most, moves int
+	// maxHeld is how many were ever held at a time; moves how often something was revoked.
+	maxHeld, moves int
 }
 
 // config returns cfg with callbacks for the member pid, which takes stopping to stop.
@@ -120,7 +120,7 @@ func (h *holdings) config(cfg Config, pid string, stopping time.Duration) Config
 			}
 			h.by[i] = pid
 		}
-		h.most = max(h.most, len(h.by))
+		h.maxHeld = max(h.maxHeld, len(h.by))
 	}
 	cfg.OnRevoke = func(ctx context.Context, list []int) {
 		select {
@@ -146,7 +146,7 @@ func (h *holdings) config(cfg Config, pid string, stopping time.Duration) Config
 func (h *holdings) counts() (most, moves int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.most, h.moves
+	return h.maxHeld, h.moves
 }
 
 func (h *holdings) snapshot() map[int]string {
@@ -193,7 +193,7 @@ func TestClusterPartitions(t *testing.T) {
 		}
 		agree(parts, map[string]int{"a": 10, "b": 10, "c": 40})
 		before := a.Partitions()
-		withdraw(t, b)
+		leaveGroup(t, b)
 		delete(members, "b")
 		agree(parts, map[string]int{"a": 12, "c": 48})
 		for i := range parts {
@@ -235,7 +235,7 @@ func TestClusterPartitions(t *testing.T) {
 			t.Errorf("progress of Drain = %v, want from 80 to 0", progress)
 		}
 		for _, m := range members {
-			withdraw(t, m)
+			leaveGroup(t, m)
 		}
 	})
 }
@@ -261,9 +261,9 @@ func TestClusterMoveBudget(t *testing.T) {
 		if steps < 3 {
 			t.Errorf("%d steps", steps)
 		}
-		withdraw(t, a)
+		leaveGroup(t, a)
 		b.await(t, "all partitions", func() bool { return len(b.Partitions().Mine()) == parts })
-		withdraw(t, b)
+		leaveGroup(t, b)
 	})
 }
 
@@ -356,11 +356,11 @@ func TestClusterNotReady(t *testing.T) {
 		if len(read) != 1 || !(<-read).sameWork(Share{First: -1, Total: 2}) {
 			t.Errorf("Shares gave something else than the new total, or %d more", len(read))
 		}
-		withdraw(t, a)
+		leaveGroup(t, a)
 		if got := a.sharesSeen(); len(got) != 5 {
 			t.Errorf("a has left, and was told %v", got)
 		}
-		withdraw(t, b, c)
+		leaveGroup(t, b, c)
 	})
 }
 
@@ -393,7 +393,7 @@ func TestClusterStale(t *testing.T) {
 		if got := a.sharesSeen(); len(got) != 3 {
 			t.Errorf("it was told %v", got)
 		}
-		withdraw(t, a)
+		leaveGroup(t, a)
 	})
 }
 
@@ -458,7 +458,7 @@ func TestClusterEvict(t *testing.T) {
 			natstest.Check(t, Restore(within(t, time.Minute), person, "g", "a"))
 			a.await(t, "its share", func() bool { return a.Share().Workers == 2 && a.Share().Total == 4 })
 
-			withdraw(t, a, b)
+			leaveGroup(t, a, b)
 		})
 	}
 }

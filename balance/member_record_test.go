@@ -100,7 +100,7 @@ func TestClusterFollowsWhileItsWishIsNotWritten(t *testing.T) {
 			denied.Store(false)
 			a.await(t, "its wish", func() bool { return a.Share().Workers == 3 && a.Share().Total == 7 })
 			for _, m := range append(more, a, z) {
-				withdraw(t, m)
+				leaveGroup(t, m)
 			}
 		})
 	}
@@ -145,7 +145,7 @@ func TestClusterSweepsBesideTheCensus(t *testing.T) {
 			m.node.Leave(within(t, time.Millisecond)) // fails
 		}
 		time.Sleep(2 * ttl)
-		withdraw(t, a, z)
+		leaveGroup(t, a, z)
 	})
 }
 
@@ -161,14 +161,14 @@ func TestWishesOfShortJobs(t *testing.T) {
 			}
 			time.Sleep(30 * time.Second)
 			for _, p := range pods {
-				withdraw(t, p)
+				leaveGroup(t, p)
 				leaveFabric(t, p.node)
 			}
 			time.Sleep(5 * time.Minute)
 		}
-		wishes, err := reader.List(t.Context(), memberKey("g", "*"))
-		if err != nil || len(wishes) > 3 {
-			t.Errorf("%d wishes are left, %v; want those of the last job at most", len(wishes), err)
+		memberRecords, err := reader.List(t.Context(), memberKey("g", "*"))
+		if err != nil || len(memberRecords) > 3 {
+			t.Errorf("%d wishes are left, %v; want those of the last job at most", len(memberRecords), err)
 		}
 	})
 }
@@ -181,7 +181,7 @@ func TestPlacesOfALongTimeAgo(t *testing.T) {
 		cfg := Config{Mode: StrictIndex, Rejoin: 5 * time.Minute}
 		a, b := joinGroup(t, s, "a", cfg), joinGroup(t, s, "b", cfg)
 		a.awaitShare(t, time.Minute, 0, 1, 2)
-		withdraw(t, a, b)
+		leaveGroup(t, a, b)
 		time.Sleep(time.Hour)
 		joinGroup(t, s, "c", cfg).awaitShare(t, 20*time.Second, 0, 1, 1)
 	})
@@ -212,7 +212,7 @@ func TestClusterStrictLateWish(t *testing.T) {
 			a.await(t, "two of four", func() bool { return len(indices(a)) == 2 && a.Share().Total == 4 })
 			late := recordOf(t, a)
 			late.Gone = gone
-			withdraw(t, a)
+			leaveGroup(t, a)
 			var stopped atomic.Bool
 			cfg.OnRevoke = func(ctx context.Context, _ []int) {
 				select {
@@ -237,7 +237,7 @@ func TestClusterStrictLateWish(t *testing.T) {
 			if got := recordOf(t, a); got.Gone {
 				t.Errorf("the wish is %+v", got)
 			}
-			withdraw(t, a, b)
+			leaveGroup(t, a, b)
 		})
 	}
 }
@@ -254,7 +254,7 @@ func TestClusterLateWishHidesANewerOne(t *testing.T) {
 			storeLate(t, b, late)
 			coordinator.link.Heal()
 			b.awaitShare(t, time.Minute, 0, 1, 1)
-			withdraw(t, b, coordinator)
+			leaveGroup(t, b, coordinator)
 		})
 	}
 }
@@ -263,11 +263,11 @@ func TestClusterLateWishHidesANewerOne(t *testing.T) {
 // group's view changes every second.
 func TestClusterStrictLateAcknowledgement(t *testing.T) {
 	for name, restless := range map[string]bool{"in a quiet group": false, "in a restless group": true} {
-		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) { lateAcknowledgement(t, s, restless) })
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) { testLateAcknowledgement(t, s, restless) })
 	}
 }
 
-func lateAcknowledgement(t *testing.T, s *natstest.Server, restless bool) {
+func testLateAcknowledgement(t *testing.T, s *natstest.Server, restless bool) {
 	cfg := Config{Mode: StrictIndex, Workers: 2}
 	coordinator := joinGroup(t, s, "z", Config{Mode: StrictIndex, Passive: true})
 	other := joinGroup(t, s, "y", Config{Mode: StrictIndex, NotReady: true})
@@ -303,7 +303,7 @@ func lateAcknowledgement(t *testing.T, s *natstest.Server, restless bool) {
 	}
 	a.await(t, "0 and 1", func() bool { return len(indices(a)) == 2 && slices.Contains(indices(a), 0) })
 	b.await(t, "2 and 3", func() bool { return len(indices(b)) == 2 && slices.Contains(indices(b), 2) })
-	withdraw(t, a, b, coordinator, other)
+	leaveGroup(t, a, b, coordinator, other)
 }
 
 // If the bucket is lost, a member does not repeat its acknowledgements in the next one, because epochs
@@ -315,7 +315,7 @@ func TestClusterStrictForgetsWhatItAcknowledged(t *testing.T) {
 		for range 3 {
 			a := joinGroup(t, s, "a", cfg)
 			b.await(t, "2 and 3", func() bool { return slices.Contains(indices(b), 2) })
-			withdraw(t, a)
+			leaveGroup(t, a)
 			leaveFabric(t, a.node)
 			b.await(t, "0 and 1", func() bool { return slices.Contains(indices(b), 0) })
 		}
@@ -328,7 +328,7 @@ func TestClusterStrictForgetsWhatItAcknowledged(t *testing.T) {
 		if w := recordOf(t, b); w.Acked != 0 || w.Inc == inc {
 			t.Errorf("in the new bucket b says %+v", w)
 		}
-		withdraw(t, b)
+		leaveGroup(t, b)
 	})
 }
 
@@ -344,7 +344,7 @@ func TestClusterReadsAfterAReconnect(t *testing.T) {
 		if took := b.awaitShare(t, time.Minute, 1, 1, 3); took > time.Second {
 			t.Errorf("b has its share %v after it could connect again", took)
 		}
-		withdraw(t, a, b, c)
+		leaveGroup(t, a, b, c)
 	})
 }
 
@@ -379,8 +379,8 @@ func TestStrictAfterAllHaveLeft(t *testing.T) {
 			a, b, n := joinGroup(t, s, "a", cfg), joinGroup(t, s, "b", cfg), nodeOn(t, s.Link(), "c")
 			a.awaitShare(t, time.Minute, 0, 1, 2)
 			var wg sync.WaitGroup
-			wg.Go(func() { withdraw(t, a) })
-			wg.Go(func() { withdraw(t, b) })
+			wg.Go(func() { leaveGroup(t, a) })
+			wg.Go(func() { leaveGroup(t, b) })
 			wg.Wait()
 			time.Sleep(5 * time.Minute)
 			names, err := inside.Host(n).Session.Forget(t.Context(), lease.Groups, time.Minute, true)
@@ -390,9 +390,9 @@ func TestStrictAfterAllHaveLeft(t *testing.T) {
 			c := joinGroupOn(t, n, nil, cfg)
 			c.awaitShare(t, time.Minute, 0, 1, 1)
 			time.Sleep(5 * time.Minute)
-			wishes, err := inside.Host(n).Session.Bucket().List(t.Context(), memberKey("g", "*"))
-			if err != nil || len(wishes) != 1 {
-				t.Errorf("%d wishes are left, %v; want that of c", len(wishes), err)
+			memberRecords, err := inside.Host(n).Session.Bucket().List(t.Context(), memberKey("g", "*"))
+			if err != nil || len(memberRecords) != 1 {
+				t.Errorf("%d wishes are left, %v; want that of c", len(memberRecords), err)
 			}
 		})
 	}

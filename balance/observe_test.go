@@ -26,11 +26,11 @@ func TestObserve(t *testing.T) {
 		changes := recordChanges(t, g)
 		reply := func(context.Context, string, *fabric.Message) ([]byte, error) { return nil, nil }
 		a := joinGroup(t, s, "a", Config{Mode: StrictIndex, Partitions: 1})
-		changes.next("join a")
+		changes.expectNext("join a")
 		b := joinGroup(t, s, "b", Config{Mode: StrictIndex, Partitions: 1})
-		changes.next("join b")
-		a.answers(reply)
-		b.answers(reply)
+		changes.expectNext("join b")
+		a.serveRequests(reply)
+		b.serveRequests(reply)
 		for _, owner := range []*testMember{a, b} {
 			if answer, err := g.Request(t.Context(), "k", nil); err != nil || answer.From != owner.node.PID() {
 				t.Errorf("%+v, %v, want a reply from %s", answer, err, owner.node.PID())
@@ -60,8 +60,8 @@ func TestObserveTheLastMemberLeave(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := joinGroup(t, s, "a", Config{})
 		changes := recordChanges(t, natstest.Must(Observe(t.Context(), nodeOn(t, s.Link(), "observer", passive), Config{Group: "g"}))(t))
-		changes.next("join a")
-		withdraw(t, a) // its node stays in the fabric
-		changes.next("leave a")
+		changes.expectNext("join a")
+		leaveGroup(t, a) // its node stays in the fabric
+		changes.expectNext("leave a")
 	})
 }

@@ -14,39 +14,39 @@ import (
 // A planner takes views from plan to plan, with members that come, go, change their
 // minds, give up what was taken and die.
 type planner struct {
-	t    *testing.T
-	r    *rand.Rand
-	k    placement.Kind
-	view *roster.View
-	here map[string]roster.Member
-	poll viewPlanner
-	inc  uint64
+	t           *testing.T
+	r           *rand.Rand
+	k           placement.Kind
+	view        *roster.View
+	members     map[string]roster.Member
+	viewPlanner viewPlanner
+	inc         uint64
 }
 
 func newPlanner(t *testing.T, seed uint64, k placement.Kind) *planner {
 	return &planner{
-		t: t, r: rand.New(rand.NewPCG(seed, 3)), k: k, view: &roster.View{}, here: map[string]roster.Member{},
-		poll: viewPlanner{acked: map[membershipID]uint64{}, ended: map[membershipID]bool{}},
+		t: t, r: rand.New(rand.NewPCG(seed, 3)), k: k, view: &roster.View{}, members: map[string]roster.Member{},
+		viewPlanner: viewPlanner{acked: map[membershipID]uint64{}, ended: map[membershipID]bool{}},
 	}
 }
 
 // churn changes one thing.
 func (p *planner) churn() {
 	pid := fmt.Sprint("m", p.r.IntN(6))
-	m, ok := p.here[pid]
+	m, ok := p.members[pid]
 	switch {
 	case !ok:
 		p.inc++
-		p.here[pid] = roster.Member{PID: pid, Inc: p.inc, Ask: roster.Ask{
+		p.members[pid] = roster.Member{PID: pid, Inc: p.inc, Ask: roster.Ask{
 			Passive: p.r.IntN(6) == 0, Workers: 1 + p.r.IntN(3), Stay: p.r.Uint64(), Kind: p.k.String(), Parts: 16 << p.r.IntN(2) * bit(p.k.Partitioned), Zone: fmt.Sprint("z", p.r.IntN(3)),
 		}}
-		if m = p.here[pid]; m.Passive { // it does not matter what it thinks
+		if m = p.members[pid]; m.Passive { // it does not matter what it thinks
 			m.Kind, m.Parts = placement.Kinds[p.r.IntN(len(placement.Kinds))].String(), 48
-			p.here[pid] = m
+			p.members[pid] = m
 		}
 		return
 	case p.r.IntN(3) == 0:
-		delete(p.here, pid)
+		delete(p.members, pid)
 		return
 	case p.r.IntN(5) == 0: // restarted at once, elsewhere
 		p.inc++
@@ -58,7 +58,7 @@ func (p *planner) churn() {
 	default:
 		m.Idle = !m.Idle
 	}
-	p.here[pid] = m
+	p.members[pid] = m
 }
 
 func bit(v bool) int {
@@ -73,11 +73,11 @@ func bit(v bool) int {
 func (p *planner) learn(all bool) {
 	for _, m := range p.view.Members {
 		id := membershipOf(m)
-		if now, ok := p.here[m.PID]; (!ok || membershipOf(&now) != id) && (all || p.r.IntN(3) == 0) {
-			p.poll.ended[id] = true
+		if now, ok := p.members[m.PID]; (!ok || membershipOf(&now) != id) && (all || p.r.IntN(3) == 0) {
+			p.viewPlanner.ended[id] = true
 		}
 		if all || p.r.IntN(2) == 0 {
-			p.poll.acked[id] = p.view.Epoch
+			p.viewPlanner.acked[id] = p.view.Epoch
 		}
 	}
 }
@@ -86,13 +86,13 @@ func (p *planner) learn(all bool) {
 func (p *planner) step() (changed bool) {
 	p.t.Helper()
 	next := &roster.View{Epoch: p.view.Epoch + 1, Kind: p.view.Kind, Units: p.view.Units}
-	for _, m := range p.here {
+	for _, m := range p.members {
 		next.Members = append(next.Members, &m)
 	}
 	p.r.Shuffle(len(next.Members), func(i, j int) {
 		next.Members[i], next.Members[j] = next.Members[j], next.Members[i]
 	})
-	p.poll.plan(p.view, next)
+	p.viewPlanner.plan(p.view, next)
 	slices.SortFunc(next.Members, func(a, b *roster.Member) int { return strings.Compare(a.PID, b.PID) }) // as the roster does
 	p.check(next)
 	changed = next.Units != p.view.Units || next.Kind != p.view.Kind || !slices.EqualFunc(p.view.Members, next.Members, func(a, b *roster.Member) bool {
@@ -135,9 +135,9 @@ func (p *planner) check(next *roster.View) {
 	}
 	for _, m := range p.view.Members {
 		id := membershipOf(m)
-		free := p.poll.ended[id]
+		free := p.viewPlanner.ended[id]
 		for i := range placement.Set(m.Slots).Union(placement.Set(m.Going)).All() {
-			given := placement.Set(m.Going).Has(i) && p.poll.acked[id] >= m.Mark
+			given := placement.Set(m.Going).Has(i) && p.viewPlanner.acked[id] >= m.Mark
 			if now := holder[place{p.k.Zone(m), i}]; now != id && !free && !given {
 				p.t.Fatalf("%d was %v's, who may have it still, and is %v's:\n%+v\n%+v", i, id, now, p.view, next)
 			}
@@ -169,13 +169,13 @@ func FuzzPlan(f *testing.F) {
 			}
 		}
 		want, placed, zones := 0, map[string]int{}, map[string]int{}
-		for _, m := range p.here {
+		for _, m := range p.members {
 			if !m.Idle && !m.Passive {
 				want += m.Workers
 			}
 		}
 		for _, m := range p.view.Members {
-			if m.Going != "" || len(p.view.Members) != len(p.here) {
+			if m.Going != "" || len(p.view.Members) != len(p.members) {
 				t.Fatalf("at rest, and still: %+v", p.view)
 			}
 			placed[m.PID] = placement.Set(m.Slots).Count()
@@ -191,7 +191,7 @@ func FuzzPlan(f *testing.F) {
 				t.Errorf("in zone %q there are %d partitions of %d", zone, n, p.view.Units)
 			}
 		}
-		for pid, m := range p.here {
+		for pid, m := range p.members {
 			if n := placed[pid]; (k.ListsIndices() && n != m.Workers*bit(!m.Idle && !m.Passive)) || k.Partitioned && m.Idle && n > 0 {
 				t.Errorf("%s asked for %d (idle: %v) and has %d", pid, m.Workers, m.Idle, n)
 			}
@@ -208,7 +208,7 @@ func TestPlanOrder(t *testing.T) {
 		a, b := newPlanner(t, 1, k), newPlanner(t, 1, k)
 		for range 30 {
 			a.churn()
-			b.here, b.poll = a.here, a.poll
+			b.members, b.viewPlanner = a.members, a.viewPlanner
 			a.step()
 			b.r.Uint64()
 			b.step()
@@ -292,7 +292,7 @@ func TestPlanKeepsPlaces(t *testing.T) {
 			for i := range 5 {
 				p.inc++
 				pid := fmt.Sprint("m", i)
-				p.here[pid] = roster.Member{PID: pid, Inc: p.inc, Ask: roster.Ask{Workers: 2, Stay: p.inc, Kind: k.String(), Parts: 60 * bit(k.Partitioned)}}
+				p.members[pid] = roster.Member{PID: pid, Inc: p.inc, Ask: roster.Ask{Workers: 2, Stay: p.inc, Kind: k.String(), Parts: 60 * bit(k.Partitioned)}}
 				rest()
 			}
 			had := map[string]placement.Set{}
@@ -300,17 +300,17 @@ func TestPlanKeepsPlaces(t *testing.T) {
 				had[m.PID] = placement.Set(m.Slots)
 			}
 			const leaver = "m1"
-			delete(p.here, leaver)
+			delete(p.members, leaver)
 			p.step()
-			for len(p.view.Members) > len(p.here) || p.view.Members[0].Slots == "" { // one after the other gives up
+			for len(p.view.Members) > len(p.members) || p.view.Members[0].Slots == "" { // one after the other gives up
 				for _, m := range p.view.Members {
-					if id := membershipOf(m); p.poll.acked[id] < p.view.Epoch {
-						p.poll.acked[id] = p.view.Epoch
+					if id := membershipOf(m); p.viewPlanner.acked[id] < p.view.Epoch {
+						p.viewPlanner.acked[id] = p.view.Epoch
 						break
 					}
 				}
 				p.step()
-				p.poll.ended[membershipID{leaver, 2, 2}] = true
+				p.viewPlanner.ended[membershipID{leaver, 2, 2}] = true
 			}
 			rest()
 			for _, m := range p.view.Members {
@@ -330,11 +330,11 @@ func TestPlanKeepsPlaces(t *testing.T) {
 // If a change stops all members, all partitions that have to move do so in that change.
 func TestPlanPausesOnce(t *testing.T) {
 	p := newPlanner(t, 1, placement.Kind{Partitioned: true, Mode: placement.StrictEpoch})
-	p.poll.moveBudget = func(int) int { return 1 }
+	p.viewPlanner.moveBudget = func(int) int { return 1 }
 	for i := range 2 {
 		p.inc++
 		pid := fmt.Sprint("m", i)
-		p.here[pid] = roster.Member{PID: pid, Inc: p.inc, Ask: roster.Ask{Workers: 1, Stay: p.inc, Kind: p.k.String(), Parts: 60}}
+		p.members[pid] = roster.Member{PID: pid, Inc: p.inc, Ask: roster.Ask{Workers: 1, Stay: p.inc, Kind: p.k.String(), Parts: 60}}
 		for range 2 { // all give up, and all go on
 			p.step()
 			p.learn(true)

@@ -32,27 +32,27 @@ func TestProbation(t *testing.T) {
 // A probationModel drives plans with members that come, crash, leave and are left alone,
 // and keeps account of what they have deserved.
 type probationModel struct {
-	t     *testing.T
-	k     placement.Kind
-	view  *roster.View
-	here  map[string]roster.Member
-	fails map[string]int // in a row, by PID, those that changed something for others
-	up    map[string]time.Duration
-	ended map[membershipID]bool // whether it failed
-	kept  map[membershipID]bool
-	inc   uint64
+	t       *testing.T
+	k       placement.Kind
+	view    *roster.View
+	members map[string]roster.Member
+	fails   map[string]int // in a row, by PID, those that changed something for others
+	up      map[string]time.Duration
+	ended   map[membershipID]bool // whether it failed
+	kept    map[membershipID]bool
+	inc     uint64
 }
 
 func (p *probationModel) join(pid string) {
 	p.inc++
-	p.here[pid] = roster.Member{PID: pid, Inc: p.inc, Ask: roster.Ask{Workers: 1, Stay: p.inc, Kind: p.k.String()}}
+	p.members[pid] = roster.Member{PID: pid, Inc: p.inc, Ask: roster.Ask{Workers: 1, Stay: p.inc, Kind: p.k.String()}}
 	p.up[pid] = 0
 }
 
 func (p *probationModel) end(pid string, failed, kept bool) {
-	m := p.here[pid]
+	m := p.members[pid]
 	p.ended[membershipOf(&m)], p.kept[membershipOf(&m)] = failed, kept
-	delete(p.here, pid)
+	delete(p.members, pid)
 	switch {
 	case !failed:
 		p.fails[pid] = 0
@@ -75,8 +75,8 @@ func (p *probationModel) step() {
 		po.ended[id] = true
 	}
 	next := &roster.View{Epoch: p.view.Epoch + 1, Kind: p.view.Kind, Units: p.view.Units}
-	for _, pid := range slices.Sorted(maps.Keys(p.here)) {
-		m := p.here[pid]
+	for _, pid := range slices.Sorted(maps.Keys(p.members)) {
+		m := p.members[pid]
 		next.Members = append(next.Members, &m)
 		po.uptime[membershipOf(&m)] = p.up[pid]
 	}
@@ -156,12 +156,12 @@ func FuzzProbation(f *testing.F) {
 		r := rand.New(rand.NewPCG(seed, 5))
 		ks := []placement.Kind{{}, {Sticky: true}, {Mode: placement.StrictIndex}, {Partitioned: true}}
 		p := &probationModel{
-			t: t, k: ks[int(which)%len(ks)], view: &roster.View{}, here: map[string]roster.Member{}, fails: map[string]int{},
+			t: t, k: ks[int(which)%len(ks)], view: &roster.View{}, members: map[string]roster.Member{}, fails: map[string]int{},
 			up: map[string]time.Duration{}, ended: map[membershipID]bool{}, kept: map[membershipID]bool{},
 		}
 		for range min(max(steps, 0), 300) {
 			pid := fmt.Sprint("m", r.IntN(4))
-			switch _, here := p.here[pid]; {
+			switch _, here := p.members[pid]; {
 			case !here:
 				p.join(pid)
 			case r.IntN(40) == 0: // another coordinator has seen nobody yet
@@ -254,7 +254,7 @@ func TestClusterProbation(t *testing.T) {
 				t.Fatalf("c left, came back and has %v", c.Share())
 			}
 		}
-		withdraw(t, c, b)
+		leaveGroup(t, c, b)
 	})
 }
 
@@ -277,7 +277,7 @@ func TestClusterWithoutProbation(t *testing.T) {
 			if cfg.Rejoin > 0 && (len(a.sharesSeen()) > 2 || a.standing("b") != "active") {
 				t.Errorf("a was told %v, and b is %s", a.sharesSeen(), a.standing("b"))
 			}
-			withdraw(t, a, b)
+			leaveGroup(t, a, b)
 		})
 	}
 }
@@ -311,7 +311,7 @@ func TestClusterProbationStrict(t *testing.T) {
 				m.link.Heal()
 				<-m.Context().Done()
 			}
-			withdraw(t, b, a)
+			leaveGroup(t, b, a)
 		})
 	}
 }

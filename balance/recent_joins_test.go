@@ -38,7 +38,7 @@ func TestClusterCrowdOnItsWay(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		crowd("o", 60, func(int, *fabric.Node) {})
 		began := time.Now()
-		withdraw(t, second)
+		leaveGroup(t, second)
 		first.await(t, "61 indices", func() bool { return first.Share().Total == 61 })
 		if took := time.Since(began); took > DefaultSettle+50*time.Millisecond {
 			t.Errorf("who left was out of the group after %v, want a settle window of %v", took, DefaultSettle)

@@ -23,9 +23,9 @@ func keysOf(p *Partitions, pid fabric.PID, n int) (keys []string) {
 	return keys
 }
 
-// sleepsAsAsked makes m answer requests after the duration that each request names. It fails the test if m handles
+// serveWithRequestedDelay makes m answer requests after the duration that each request names. It fails the test if m handles
 // a key after revoked has been set.
-func (m *testMember) sleepsAsAsked(t *testing.T, revoked *atomic.Bool) {
+func (m *testMember) serveWithRequestedDelay(t *testing.T, revoked *atomic.Bool) {
 	go m.node.Handle(m.node.Context(), 16, m.Handler(func(_ context.Context, key string, msg *fabric.Message) ([]byte, error) {
 		d, _ := time.ParseDuration(string(msg.Data))
 		time.Sleep(d)
@@ -50,8 +50,8 @@ func TestSlowRequestDoesNotBlockOtherKeys(t *testing.T) {
 				b := joinGroup(t, s, "b", cfg)
 				cfg.OnRevoke = func(context.Context, []int) { revoked.Store(armed.Load()) }
 				a := joinGroup(t, s, "a", cfg)
-				a.sleepsAsAsked(t, &revoked)
-				b.sleepsAsAsked(t, new(atomic.Bool))
+				a.serveWithRequestedDelay(t, &revoked)
+				b.serveWithRequestedDelay(t, new(atomic.Bool))
 				time.Sleep(2 * time.Second)
 				armed.Store(true)
 				keys := keysOf(b.Partitions(), "a", 12)
@@ -89,7 +89,7 @@ func TestOverlappingSlowRequestsDoNotPreventLeave(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := joinGroup(t, s, "a", Config{Mode: StrictIndex, Partitions: 8})
 		asker := joinGroup(t, s, "asker", Config{Passive: true})
-		a.sleepsAsAsked(t, new(atomic.Bool))
+		a.serveWithRequestedDelay(t, new(atomic.Bool))
 		ctx, stop := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
 		wg.Go(func() {
@@ -112,14 +112,14 @@ func TestSlowRequestDoesNotOutliveTheLease(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		cfg := Config{Mode: StrictIndex, Partitions: 1}
 		a, b := joinGroup(t, s, "a", cfg), joinGroup(t, s, "b", cfg)
-		a.sleepsAsAsked(t, new(atomic.Bool))
+		a.serveWithRequestedDelay(t, new(atomic.Bool))
 		slow := natstest.Go(func() error { _, err := b.Request(within(t, time.Minute), "slow", []byte("40s")); return err })
 		synctest.Wait()
 		a.link.Cut()
 		natstest.Eventually(t, "b to own the partition", func() bool { return b.Partitions().Has("k") })
 		a.link.Heal()
 		time.Sleep(2 * ttl)
-		withdraw(t, b) // the view gives the partition to the next incarnation of a, whose OnAssign has not run yet
+		leaveGroup(t, b) // the view gives the partition to the next incarnation of a, whose OnAssign has not run yet
 		time.Sleep(2 * time.Second)
 		if _, err := a.Request(within(t, time.Second), "k", nil); err == nil {
 			t.Error("a handled a key with the state of its former incarnation")

@@ -17,8 +17,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// answers makes m answer requests with f, and other messages with "other".
-func (m *testMember) answers(f func(ctx context.Context, key string, m *fabric.Message) ([]byte, error)) {
+// serveRequests makes m answer requests with f, and other messages with "other".
+func (m *testMember) serveRequests(f func(ctx context.Context, key string, m *fabric.Message) ([]byte, error)) {
 	other := func(context.Context, *fabric.Message) ([]byte, error) { return []byte("other"), nil }
 	go m.node.Handle(m.node.Context(), 4, m.Handler(f, other))
 }
@@ -31,7 +31,7 @@ func TestRequest(t *testing.T) {
 		}
 		a := joinGroup(t, s, "a", Config{Partitions: 4})
 		calls := 0
-		a.answers(func(_ context.Context, key string, m *fabric.Message) ([]byte, error) {
+		a.serveRequests(func(_ context.Context, key string, m *fabric.Message) ([]byte, error) {
 			if calls++; len(m.Data) == 0 {
 				return nil, fmt.Errorf("failed: %w", fabric.ErrNoPeer)
 			}
@@ -51,7 +51,7 @@ func TestRequest(t *testing.T) {
 		if answer, err := asker.node.Request(t.Context(), "a", nil); err != nil || string(answer.Data) != "other" {
 			t.Errorf("a plain request: %+v, %v", answer, err)
 		}
-		withdraw(t, asker)
+		leaveGroup(t, asker)
 		if _, err := asker.Request(t.Context(), "k", nil); !errors.Is(err, ErrClosed) {
 			t.Errorf("after Leave: %v, want ErrClosed", err)
 		}
@@ -74,7 +74,7 @@ func TestRequestOutlastsACrash(t *testing.T) {
 		owner := s.Connect()
 		member("a", owner)
 		b := member("b", s.Connect())
-		b.answers(func(context.Context, string, *fabric.Message) ([]byte, error) { return nil, nil })
+		b.serveRequests(func(context.Context, string, *fabric.Message) ([]byte, error) { return nil, nil })
 		owner.Close()
 		time.Sleep(time.Millisecond)
 		if answer, err := b.Request(t.Context(), "k", nil); err != nil || answer.From != "b" {
@@ -115,7 +115,7 @@ func TestRequestsHoldTheirPartition(t *testing.T) {
 			for i := 0; (&Partitions{count: parts}).Of(moving) != parts-1; i++ { // a gives up its highest partitions
 				moving = fmt.Sprint("k", i)
 			}
-			a.answers(func(context.Context, string, *fabric.Message) ([]byte, error) {
+			a.serveRequests(func(context.Context, string, *fabric.Message) ([]byte, error) {
 				slowly("a has handled", 3*time.Second)
 				return nil, nil
 			})
@@ -128,7 +128,7 @@ func TestRequestsHoldTheirPartition(t *testing.T) {
 			wg.Go(func() { ask("a") })
 			synctest.Wait()
 			cfg.Partitions, cfg.OnAssign = parts, func(context.Context, []int) { slowly("b has loaded", time.Second) }
-			joinGroup(t, s, "b", cfg).answers(func(context.Context, string, *fabric.Message) ([]byte, error) {
+			joinGroup(t, s, "b", cfg).serveRequests(func(context.Context, string, *fabric.Message) ([]byte, error) {
 				slowly("b has handled", 0)
 				return nil, nil
 			})
@@ -148,14 +148,14 @@ func TestRequestEndsWithTheLease(t *testing.T) {
 		a := joinGroup(t, s, "a", Config{Mode: StrictIndex, Partitions: 1})
 		b := joinGroup(t, s, "b", Config{Mode: StrictIndex, Partitions: 1})
 		var running atomic.Int32
-		a.answers(func(ctx context.Context, _ string, _ *fabric.Message) ([]byte, error) {
+		a.serveRequests(func(ctx context.Context, _ string, _ *fabric.Message) ([]byte, error) {
 			running.Add(1)
 			defer running.Add(-1)
 			a.link.Cut()
 			<-ctx.Done()
 			return nil, nil
 		})
-		b.answers(func(context.Context, string, *fabric.Message) ([]byte, error) {
+		b.serveRequests(func(context.Context, string, *fabric.Message) ([]byte, error) {
 			return fmt.Append(nil, running.Load()), nil
 		})
 		go b.Request(t.Context(), "k", nil) // nobody answers it

@@ -43,7 +43,7 @@ func TestClusterRevokeTimeout(t *testing.T) {
 		default:
 			t.Error("OnRevoke was not called")
 		}
-		withdraw(t, b, a)
+		leaveGroup(t, b, a)
 	})
 }
 
@@ -58,7 +58,7 @@ func TestClusterStrictIgnoresEvidence(t *testing.T) {
 			a.await(t, "1", func() bool { return slices.Equal(indices(a), []int{1}) })
 			b.await(t, "0", func() bool { return slices.Equal(indices(b), []int{0}) && b.Share().Total == 2 })
 			d := recordChanges(t, a.Group)
-			d.next("join a", "join b")
+			d.expectNext("join a", "join b")
 			time.Sleep(10 * time.Second) // the view is quiet
 			b.link.Sever()
 			time.Sleep(20 * time.Millisecond) // until the server knows
@@ -76,10 +76,10 @@ func TestClusterStrictIgnoresEvidence(t *testing.T) {
 			if took := time.Since(began); took < ttl*6/10 || took > ttl+time.Second {
 				t.Errorf("mode %d: b's index is another's after %v, want about a lease of %v", mode, took, ttl)
 			}
-			d.next("suspect b", "update b not ready 0", "fail b by unreachable")
+			d.expectNext("suspect b", "update b not ready 0", "fail b by unreachable")
 			b.link.Heal()
 			b.await(t, "back", func() bool { return b.Share().First >= 0 && b.Share().Total == 2 })
-			withdraw(t, b, a)
+			leaveGroup(t, b, a)
 		})
 	}
 }
@@ -105,7 +105,7 @@ func TestClusterStrictShareGoesByTheClock(t *testing.T) {
 			if !has() {
 				t.Errorf("it has lost %v, %v", a.Share(), a.Partitions().Mine())
 			}
-			withdraw(t, a)
+			leaveGroup(t, a)
 		})
 	}
 }

@@ -46,12 +46,12 @@ func TestClusterStrictHandsOver(t *testing.T) {
 			t.Errorf("b's token of 1 = %v, want ErrNotHeld", err)
 		}
 		_, revoked := h.counts()
-		withdraw(t, b)
+		leaveGroup(t, b)
 		if _, now := h.counts(); now != revoked+2 || len(a.sharesSeen()) > 4 {
 			t.Errorf("%d indices moved when b left, a was told %v", now-revoked, a.sharesSeen())
 		}
 		a.await(t, "two indices", func() bool { return a.Share().Total == 2 && len(indices(a)) == 2 })
-		withdraw(t, a)
+		leaveGroup(t, a)
 	})
 }
 
@@ -67,7 +67,7 @@ func TestClusterStrictAfterALongPause(t *testing.T) {
 			t.Errorf("b has indices after %v, want about a lease", took)
 		}
 		b.awaitShare(t, time.Minute, 0, 2, 2)
-		withdraw(t, b)
+		leaveGroup(t, b)
 	})
 }
 
@@ -112,7 +112,7 @@ func TestClusterStrictWaitsForTheLease(t *testing.T) {
 		a.link.Heal()
 		a.await(t, "indices again", func() bool { return len(indices(a)) == 2 })
 		b.await(t, "two of four", func() bool { return len(indices(b)) == 2 && b.Share().Total == 4 })
-		withdraw(t, a, b)
+		leaveGroup(t, a, b)
 	})
 }
 
@@ -171,10 +171,10 @@ func TestClusterStrictEpoch(t *testing.T) {
 		for _, m := range members {
 			m.await(t, "nine", func() bool { return m.Share().Total == 9 && m.Share().First >= 0 })
 		}
-		withdraw(t, members[0])
+		leaveGroup(t, members[0])
 		for _, m := range members[1:] {
 			m.await(t, "seven", func() bool { return m.Share().Total == 7 && m.Share().First >= 0 })
-			defer withdraw(t, m)
+			defer leaveGroup(t, m)
 		}
 	})
 }
@@ -217,7 +217,7 @@ func strictChurn(t *testing.T, seed uint64, cfg Config) {
 						mu.Lock()
 						groups[pid] = g
 						mu.Unlock()
-						live(ctx, r, g, link)
+						runMembership(ctx, r, g, link)
 					}
 					mu.Lock()
 					delete(groups, pid)
@@ -253,8 +253,8 @@ func strictChurn(t *testing.T, seed uint64, cfg Config) {
 	})
 }
 
-// live is one membership, until it leaves or something ends it.
-func live(ctx context.Context, r *rand.Rand, g *Group, link *natstest.Link) {
+// runMembership is one membership, until it leaves or something ends it.
+func runMembership(ctx context.Context, r *rand.Rand, g *Group, link *natstest.Link) {
 	for range 2 + r.IntN(8) {
 		select {
 		case <-ctx.Done():
@@ -310,7 +310,7 @@ func TestClusterStrictComesToRest(t *testing.T) {
 				t.Fatalf("round %d: three leases after the last fault %v is held, want 0 to 7", round, held)
 			}
 		}
-		withdraw(t, members...)
+		leaveGroup(t, members...)
 	})
 }
 

@@ -26,14 +26,14 @@ func FuzzZones(f *testing.F) {
 		p := newPlanner(t, seed, placement.Kind{Partitioned: true, PerZone: true})
 		units := max(1, int(parts))
 		alone := map[string]*roster.View{}
-		p.poll.maxProbation, p.poll.uptime = DefaultProbation, map[membershipID]time.Duration{}
-		p.poll.failed = func(*roster.Member) (bool, roster.Sign) { return true, 0 }
+		p.viewPlanner.maxProbation, p.viewPlanner.uptime = DefaultProbation, map[membershipID]time.Duration{}
+		p.viewPlanner.failed = func(*roster.Member) (bool, roster.Sign) { return true, 0 }
 		for range min(int(steps), 60) {
 			p.churn()
-			for pid, m := range p.here {
+			for pid, m := range p.members {
 				m.Parts = units
-				p.here[pid] = m
-				p.poll.uptime[membershipOf(&m)] += time.Duration(p.r.IntN(1+60*p.r.IntN(2))) * time.Second
+				p.members[pid] = m
+				p.viewPlanner.uptime[membershipOf(&m)] += time.Duration(p.r.IntN(1+60*p.r.IntN(2))) * time.Second
 			}
 			before := p.view
 			p.step()
@@ -60,7 +60,7 @@ func FuzzZones(f *testing.F) {
 						past.Members = append(past.Members, &elsewhere)
 					}
 				}
-				p.poll.plan(&past, next)
+				p.viewPlanner.plan(&past, next)
 				alone[zone] = next
 				sum, able := 0, false
 				for i, m := range members {
@@ -218,7 +218,7 @@ func TestClusterZones(t *testing.T) {
 		}
 		// A zone goes, one of its members with a crash.
 		members["a1"].link.Cut()
-		withdraw(t, members["a2"])
+		leaveGroup(t, members["a2"])
 		observer.until(t, "two zones", func() bool {
 			return len(maps.Collect(observer.Partitions().Owners(key))) == 2 && len(observer.Members()) == 4
 		})
@@ -226,8 +226,8 @@ func TestClusterZones(t *testing.T) {
 		have(map[string]int{"b1": 6, "b2": 6, "c1": 12, "a1": 12}) // and comes back
 		delete(members, "a2")
 		for _, m := range members {
-			withdraw(t, m)
+			leaveGroup(t, m)
 		}
-		withdraw(t, observer)
+		leaveGroup(t, observer)
 	})
 }

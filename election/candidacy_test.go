@@ -12,18 +12,18 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// joined returns the part of a new node in the election x.
-func joined(t *testing.T, s *natstest.Server, pid string) *Election {
+// joinElection returns the part of a new node in the election x.
+func joinElection(t *testing.T, s *natstest.Server, pid string) *Election {
 	t.Helper()
 	n := natstest.Must(fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: fabric.PID(pid), NATS: s.Link().Options()}))(t)
 	t.Cleanup(func() { n.Leave(t.Context()) })
 	return natstest.Must(New(n, Config{Name: "x"}))(t)
 }
 
-// leading returns the term of a new node a in the election x.
-func leading(t *testing.T, s *natstest.Server) *Term {
+// joinAndLead returns the term of a new node a in the election x.
+func joinAndLead(t *testing.T, s *natstest.Server) *Term {
 	t.Helper()
-	return natstest.Must(joined(t, s, "a").Campaign(t.Context()))(t)
+	return natstest.Must(joinElection(t, s, "a").Campaign(t.Context()))(t)
 }
 
 // A candidate knows only the leader's last term, and is told its rank in the present one. The difference is no reason
@@ -31,7 +31,7 @@ func leading(t *testing.T, s *natstest.Server) *Term {
 func TestStandBehindTheTimes(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		var asked atomic.Int64
-		term, b := leading(t, s), joined(t, s, "b")
+		term, b := joinAndLead(t, s), joinElection(t, s, "b")
 		router := natstest.Must(routerOf(b.node, b.host))(t)
 		st, leave := router.joinCandidacy(t.Context(), b)
 		defer leave()
@@ -72,7 +72,7 @@ func TestForgedRank(t *testing.T) {
 // A process preempts nobody if it is no longer a candidate when its message arrives.
 func TestPreemptionOfOneThatIsOver(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		term, b := leading(t, s), joined(t, s, "b")
+		term, b := joinAndLead(t, s), joinElection(t, s, "b")
 		time.Sleep(time.Second)
 		m := controlMsg{Op: opStand, Name: "x", Inc: b.node.Incarnation() - 1, Priority: 1, Preempt: true}
 		term.queue.add("b", m)
@@ -94,7 +94,7 @@ func TestPreemptionOfOneThatIsOver(t *testing.T) {
 func TestCandidateThatReturnsAfterAnHourStands(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		c := leading(t, s).queue
+		c := joinAndLead(t, s).queue
 		c.add("b", controlMsg{Op: opStand, Name: "x", Inc: 1})
 		time.Sleep(missingCandidateTTL + time.Minute)
 		c.add("b", controlMsg{Op: opStand, Name: "x", Inc: 2})

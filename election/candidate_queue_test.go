@@ -15,11 +15,11 @@ import (
 // candidates of other priorities.
 func TestCandidateThatRejoinedStands(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		term := campaign(t, of(t, join(t, s, "a"), 0))
+		term := campaign(t, electionWithGrace(t, join(t, s, "a"), 0))
 		b, link := joinLink(t, s, "b")
-		terms := inBackground(t, ranked(t, b, 2, false))
+		terms := campaignInBackground(t, electionWithPriority(t, b, 2, false))
 		time.Sleep(time.Second)
-		low := inBackground(t, ranked(t, join(t, s, "c"), 1, false))
+		low := campaignInBackground(t, electionWithPriority(t, join(t, s, "c"), 1, false))
 		time.Sleep(time.Second)
 		for range 2 {
 			before := b.Incarnation()
@@ -45,9 +45,9 @@ func TestCandidateThatRejoinedStands(t *testing.T) {
 func TestCandidateThatWasWronglyMissedStands(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
-		term := campaign(t, of(t, a, 0))
+		term := campaign(t, electionWithGrace(t, a, 0))
 		b, link := joinLink(t, s, "b")
-		terms := inBackground(t, ranked(t, b, 2, false))
+		terms := campaignInBackground(t, electionWithPriority(t, b, 2, false))
 		c := join(t, s, "c")
 		time.Sleep(20 * time.Second)
 		before := b.Incarnation()
@@ -58,7 +58,7 @@ func TestCandidateThatWasWronglyMissedStands(t *testing.T) {
 		if n := len(a.View().Members); n != 2 {
 			t.Fatalf("a sees %d members, want b to be missed", n)
 		}
-		low := inBackground(t, ranked(t, c, 1, false))
+		low := campaignInBackground(t, electionWithPriority(t, c, 1, false))
 		time.Sleep(500 * time.Millisecond)
 		link.Heal()
 		time.Sleep(30 * time.Second)
@@ -74,13 +74,13 @@ func TestCandidateThatWasWronglyMissedStands(t *testing.T) {
 	})
 }
 
-// handedOver returns when a leader, a, has handed over to b, which is cut off and stops
+// handOverToDisconnected returns when a leader, a, has handed over to b, which is cut off and stops
 // campaigning.
-func handedOver(t *testing.T, s *natstest.Server) (b *election.Election, link *natstest.Link) {
+func handOverToDisconnected(t *testing.T, s *natstest.Server) (b *election.Election, link *natstest.Link) {
 	t.Helper()
-	term := campaign(t, of(t, join(t, s, "a"), 0))
+	term := campaign(t, electionWithGrace(t, join(t, s, "a"), 0))
 	n, link := joinLink(t, s, "b")
-	b = of(t, n, 0)
+	b = electionWithGrace(t, n, 0)
 	ctx, stop := context.WithCancel(t.Context())
 	ended := natstest.Go(func() error { _, err := b.Campaign(ctx); return err })
 	time.Sleep(time.Second)
@@ -98,9 +98,9 @@ func handedOver(t *testing.T, s *natstest.Server) (b *election.Election, link *n
 // The leader has handed over to a process that is gone. Nobody leads, so Try gets the claim.
 func TestTryAfterAHandOverThatNobodyTook(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		_, link := handedOver(t, s)
+		_, link := handOverToDisconnected(t, s)
 		link.Heal()
-		c := of(t, join(t, s, "c"), 0)
+		c := electionWithGrace(t, join(t, s, "c"), 0)
 		if _, err := c.Leader(t.Context()); !errors.Is(err, election.ErrNoLeader) {
 			t.Errorf("Leader = %v, want ErrNoLeader", err)
 		}
@@ -122,8 +122,8 @@ func TestTryAfterAHandOverThatNobodyTook(t *testing.T) {
 // Try, too.
 func TestTryDuringAHandOver(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		b, link := handedOver(t, s)
-		c := of(t, join(t, s, "c"), 0)
+		b, link := handOverToDisconnected(t, s)
+		c := electionWithGrace(t, join(t, s, "c"), 0)
 		tried := natstest.Go(func() error { _, err := c.Try(within(t, 10*time.Second)); return err })
 		time.Sleep(500 * time.Millisecond)
 		link.Heal()
@@ -144,10 +144,10 @@ func TestTryAfterACrashInADesertedFabric(t *testing.T) {
 	for _, later := range []time.Duration{2 * ttl, 10 * time.Minute} {
 		natstest.RunBubble(t, later.String(), func(t *testing.T, s *natstest.Server) {
 			a, link := joinLink(t, s, "a")
-			natstest.Must(ranked(t, a, 0, false).Try(within(t, time.Second)))(t)
+			natstest.Must(electionWithPriority(t, a, 0, false).Try(within(t, time.Second)))(t)
 			crash(a, link)
 			time.Sleep(later)
-			b := ranked(t, join(t, s, "b"), 0, false)
+			b := electionWithPriority(t, join(t, s, "b"), 0, false)
 			if _, err := b.Try(within(t, time.Second)); !errors.Is(err, election.ErrTaken) {
 				t.Errorf("Try for less than the lease = %v, want ErrTaken", err)
 			}
@@ -159,8 +159,8 @@ func TestTryAfterACrashInADesertedFabric(t *testing.T) {
 // Try neither waits for a leader nor preempts it, because a process that tries may not want to lead afterwards.
 func TestTryDoesNotPreempt(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		term := natstest.Must(ranked(t, join(t, s, "a"), 1, false).Try(within(t, time.Second)))(t)
-		b := ranked(t, join(t, s, "b"), 2, true)
+		term := natstest.Must(electionWithPriority(t, join(t, s, "a"), 1, false).Try(within(t, time.Second)))(t)
+		b := electionWithPriority(t, join(t, s, "b"), 2, true)
 		for range 3 {
 			if _, err := b.Try(within(t, time.Second)); !errors.Is(err, election.ErrTaken) {
 				t.Errorf("Try beside a leader = %v, want ErrTaken", err)
@@ -171,7 +171,7 @@ func TestTryDoesNotPreempt(t *testing.T) {
 			t.Fatalf("the term ended for a Try: %v", context.Cause(term.Context()))
 		}
 		// If the same node campaigns, it does ask the leader.
-		next := inBackground(t, b)
+		next := campaignInBackground(t, b)
 		<-term.Context().Done()
 		resign(t, term)
 		resign(t, <-next)

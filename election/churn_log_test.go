@@ -9,9 +9,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// A jobRecord keeps what the nodes of a test log. It is shown when something went wrong. Another run of the test
+// A churnLog keeps what the nodes of a test log. It is shown when something went wrong. Another run of the test
 // would not show the same, because goroutines run in another order.
-type jobRecord struct {
+type churnLog struct {
 	mu    sync.Mutex // guards lines
 	lines []churnLogLine
 }
@@ -22,15 +22,15 @@ type churnLogLine struct {
 }
 
 // Write takes one record of a handler of slog's.
-func (rec *jobRecord) Write(text []byte) (int, error) {
+func (rec *churnLog) Write(text []byte) (int, error) {
 	rec.mu.Lock()
 	defer rec.mu.Unlock()
 	rec.lines = append(rec.lines, churnLogLine{time.Now(), string(text)})
 	return len(text), nil
 }
 
-// of returns a logger for a node.
-func (rec *jobRecord) of(node string) *slog.Logger {
+// loggerFor returns a logger for a node.
+func (rec *churnLog) loggerFor(node string) *slog.Logger {
 	return slog.New(slog.NewTextHandler(rec, &slog.HandlerOptions{
 		Level: slog.LevelDebug,
 		ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
@@ -42,8 +42,8 @@ func (rec *jobRecord) of(node string) *slog.Logger {
 	})).With("node", node)
 }
 
-// show prints what was logged before the first thing that is wrong with the history.
-func (rec *jobRecord) show(t *testing.T, history []natstest.LeaderPeriod) {
+// printBeforeViolation prints what was logged before the first thing that is wrong with the history.
+func (rec *churnLog) printBeforeViolation(t *testing.T, history []natstest.LeaderPeriod) {
 	byStart := natstest.InOrder(history)
 	for i, b := range byStart {
 		if len(natstest.CheckLeaderPeriods(byStart[:i+1])) == 0 {

@@ -29,15 +29,15 @@ var (
 	churnSeed  = flag.Uint64("churn.seed", 0, "seed of TestChurn; 0 is a new one")
 )
 
-// longest is the longest lease of a candidate.
-const longest = 5 * time.Second
+// maxChurnLease is the longest lease of a candidate.
+const maxChurnLease = 5 * time.Second
 
-// A world is the processes of a churn test, and what they believed.
-type world struct {
-	t        *testing.T
-	s        *natstest.Server
-	rand     *rand.Rand // of the nemesis
-	churnLog jobRecord  // of the nodes and the nemesis
+// A churnRun is the processes of a churn test, and what they believed.
+type churnRun struct {
+	t    *testing.T
+	s    *natstest.Server
+	rand *rand.Rand // of the nemesis
+	log  churnLog   // of the nodes and the nemesis
 
 	mu      sync.Mutex // guards the fields below
 	procs   []*process
@@ -50,9 +50,9 @@ type world struct {
 	puts    int
 }
 
-// keep reads the values that the leader before has stored, and stores more, until done. A later leader
+// readAndStoreValues reads the values that the leader before has stored, and stores more, until done. A later leader
 // never misses an acknowledged value.
-func (w *world) keep(p *process, term *election.Term, done <-chan struct{}) {
+func (w *churnRun) readAndStoreValues(p *process, term *election.Term, done <-chan struct{}) {
 	ctx, cancel := context.WithCancel(p.ctx)
 	defer cancel()
 	defer context.AfterFunc(term.Context(), cancel)()
@@ -88,11 +88,11 @@ func (w *world) keep(p *process, term *election.Term, done <-chan struct{}) {
 	}
 }
 
-// keeping runs keep until stop is called, which waits for it.
-func (w *world) keeping(p *process, term *election.Term) (stop func()) {
+// startStoringValues runs keep until stop is called, which waits for it.
+func (w *churnRun) startStoringValues(p *process, term *election.Term) (stop func()) {
 	done := make(chan struct{})
 	var wg sync.WaitGroup
-	wg.Go(func() { w.keep(p, term, done) })
+	wg.Go(func() { w.readAndStoreValues(p, term, done) })
 	return func() { close(done); wg.Wait() }
 }
 
@@ -105,9 +105,9 @@ type process struct {
 	node  *fabric.Node // nil while joining
 }
 
-// live runs one PID: it joins, campaigns, leads, resigns, and after a crash begins
+// runPID runs one PID: it joins, campaigns, leads, resigns, and after a crash begins
 // again at once under the same PID.
-func (w *world) live(ctx context.Context, i int, r *rand.Rand) {
+func (w *churnRun) runPID(ctx context.Context, i int, r *rand.Rand) {
 	pid := fmt.Sprint("p", i)
 	for ctx.Err() == nil {
 		p := &process{pid: pid, link: w.s.Link()}
@@ -115,14 +115,14 @@ func (w *world) live(ctx context.Context, i int, r *rand.Rand) {
 		w.mu.Lock()
 		w.procs[i] = p
 		w.mu.Unlock()
-		w.life(p, r)
+		w.runIncarnation(p, r)
 		p.crash()
 	}
 }
 
-func (w *world) life(p *process, r *rand.Rand) {
-	logger := w.churnLog.of(p.pid)
-	lease := longest
+func (w *churnRun) runIncarnation(p *process, r *rand.Rand) {
+	logger := w.log.loggerFor(p.pid)
+	lease := maxChurnLease
 	if r.IntN(2) == 0 {
 		lease = 3 * time.Second
 	}
@@ -159,7 +159,7 @@ func (w *world) life(p *process, r *rand.Rand) {
 		wait, cancel := context.WithTimeout(p.ctx, time.Duration(1+r.IntN(60))*time.Second)
 		most := time.Duration(r.ExpFloat64() * float64(8*time.Second))
 		if !hold && r.IntN(2) == 0 {
-			w.byLead(wait, p, e, most, grace, time.Duration(r.Int64N(int64(time.Second))))
+			w.leadWithCallback(wait, p, e, most, grace, time.Duration(r.Int64N(int64(time.Second))))
 		} else if term, err := e.Campaign(wait); err == nil && w.lead(p, term, most, hold) {
 			ctx, cancel := context.WithTimeout(p.ctx, 20*time.Second)
 			if to := fabric.PID(fmt.Sprint("p", r.IntN(*candidates))); r.IntN(2) == 0 {
@@ -176,11 +176,11 @@ func (w *world) life(p *process, r *rand.Rand) {
 	}
 }
 
-// byLead leads by Lead. If the term is lost, the work takes the whole grace to stop. If the work ends by
+// leadWithCallback leads by Lead. If the term is lost, the work takes the whole grace to stop. If the work ends by
 // itself, it takes as long as stopping.
-func (w *world) byLead(ctx context.Context, p *process, e *election.Election, most, grace, stopping time.Duration) {
+func (w *churnRun) leadWithCallback(ctx context.Context, p *process, e *election.Election, most, grace, stopping time.Duration) {
 	e.Lead(ctx, func(ctx context.Context, term *election.Term) error {
-		b := w.believe(p, term)
+		b := w.beginLeaderPeriod(p, term)
 		defer func() { w.record(b) }()
 		timer := time.NewTimer(most)
 		defer timer.Stop()
@@ -209,14 +209,14 @@ func (w *world) byLead(ctx context.Context, p *process, e *election.Election, mo
 	})
 }
 
-// believe begins a belief.
-func (w *world) believe(p *process, term *election.Term) *natstest.LeaderPeriod {
+// beginLeaderPeriod begins a belief.
+func (w *churnRun) beginLeaderPeriod(p *process, term *election.Term) *natstest.LeaderPeriod {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return &natstest.LeaderPeriod{PID: p.pid, Bucket: w.buckets, Term: term.Number(), Token: term.Token(), From: time.Now(), To: time.Now()}
 }
 
-func (w *world) record(b *natstest.LeaderPeriod) {
+func (w *churnRun) record(b *natstest.LeaderPeriod) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.history = append(w.history, *b)
@@ -225,10 +225,10 @@ func (w *world) record(b *natstest.LeaderPeriod) {
 // lead believes in term for as long as it may, but at most for the given time. It records the belief from its
 // beginning to the last moment at which it was valid, including the time for which it was suspended. lead
 // reports whether it ended by itself.
-func (w *world) lead(p *process, term *election.Term, most time.Duration, hold bool) bool {
-	b := w.believe(p, term)
+func (w *churnRun) lead(p *process, term *election.Term, most time.Duration, hold bool) bool {
+	b := w.beginLeaderPeriod(p, term)
 	defer w.record(b)
-	defer w.keeping(p, term)()
+	defer w.startStoringValues(p, term)()
 	deadline := b.From.Add(most)
 	suspended := false
 	for time.Now().Before(deadline) && p.ctx.Err() == nil {
@@ -253,14 +253,14 @@ func (w *world) lead(p *process, term *election.Term, most time.Duration, hold b
 }
 
 // pick returns one of the processes.
-func (w *world) pick() *process {
+func (w *churnRun) pick() *process {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.procs[w.rand.IntN(len(w.procs))]
 }
 
 // leader returns the process that leads according to the records. If there is none, it returns any process.
-func (w *world) leader(e *election.Election) *process {
+func (w *churnRun) leader(e *election.Election) *process {
 	ctx, cancel := context.WithTimeout(w.t.Context(), time.Second)
 	defer cancel()
 	l, err := e.Leader(ctx)
@@ -274,12 +274,12 @@ func (w *world) leader(e *election.Election) *process {
 	return w.procs[w.rand.IntN(len(w.procs))]
 }
 
-func (w *world) between(low, high time.Duration) time.Duration {
+func (w *churnRun) between(low, high time.Duration) time.Duration {
 	return low + time.Duration(w.rand.Int64N(int64(high-low)))
 }
 
 // fault does one thing to the world. It returns when the server is up again. Links that were cut heal later.
-func (w *world) fault(e *election.Election) {
+func (w *churnRun) fault(e *election.Election) {
 	victim := w.pick()
 	if w.rand.IntN(2) == 0 {
 		victim = w.leader(e)
@@ -334,14 +334,14 @@ func (w *world) fault(e *election.Election) {
 		w.s.Start()
 		synctest.Wait()
 	}
-	w.churnLog.of("nemesis").Info(kind, "victim", victim.pid)
+	w.log.loggerFor("nemesis").Info(kind, "victim", victim.pid)
 	w.mu.Lock()
 	w.faults[kind]++
 	w.mu.Unlock()
 }
 
 // loseBucket deletes the bucket while all processes are connected, as the protocol assumes.
-func (w *world) loseBucket() {
+func (w *churnRun) loseBucket() {
 	w.mu.Lock()
 	w.buckets++
 	w.stored = 0
@@ -358,7 +358,7 @@ func TestChurn(t *testing.T) {
 	t.Logf("seed: -churn.seed %d", seed)
 	span := cmp.Or(*churnFor, natstest.Fewer(time.Hour))
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		w := &world{
+		w := &churnRun{
 			t: t, s: s, rand: rand.New(rand.NewPCG(seed, 0)), procs: make([]*process, *candidates), faults: map[string]int{},
 		}
 		tokens := map[uint64]uint64{} // of what leaders kept, by revision
@@ -374,13 +374,13 @@ func TestChurn(t *testing.T) {
 		})
 		observer := join(t, s, "observer", func(c *fabric.Config) { c.Passive, c.Cluster = true, "churn" })
 		e := elect(t, observer, election.Config{Name: "x"})
-		first := join(t, s, "first", func(c *fabric.Config) { c.Cluster, c.Lease = "churn", longest })
+		first := join(t, s, "first", func(c *fabric.Config) { c.Cluster, c.Lease = "churn", maxChurnLease })
 		leave(t, first)
 		ctx, stop := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
 		for i := range *candidates {
 			w.procs[i] = &process{link: s.Link(), crash: func() {}}
-			wg.Go(func() { w.live(ctx, i, rand.New(rand.NewPCG(seed, uint64(i+1)))) })
+			wg.Go(func() { w.runPID(ctx, i, rand.New(rand.NewPCG(seed, uint64(i+1)))) })
 		}
 		var healed []time.Time
 		end := time.Now().Add(span)
@@ -394,7 +394,7 @@ func TestChurn(t *testing.T) {
 			}
 			if n%60 == 0 {
 				w.loseBucket()
-				healed = append(healed, time.Now().Add(longest))
+				healed = append(healed, time.Now().Add(maxChurnLease))
 				time.Sleep(20 * time.Second)
 			}
 		}
@@ -418,7 +418,7 @@ func TestChurn(t *testing.T) {
 		for _, wrong := range append(natstest.CheckLeaderPeriods(w.history), natstest.Leaderless(w.history, healed, 15*time.Second)...) {
 			t.Error(wrong)
 		}
-		w.churnLog.show(t, w.history)
+		w.log.printBeforeViolation(t, w.history)
 		hours := span.Hours()
 		if got, want := len(w.history), int(200*hours); got < want {
 			t.Errorf("%d terms in %v, want %d for the test to mean anything", got, span, want)

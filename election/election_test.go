@@ -53,7 +53,7 @@ func deleteBucket(t *testing.T, s *natstest.Server) {
 	natstest.DeleteStream(t, natstest.JetStream(t, s.Connect()), "KV_fab_c_production")
 }
 
-func of(t *testing.T, n *fabric.Node, grace time.Duration) *election.Election {
+func electionWithGrace(t *testing.T, n *fabric.Node, grace time.Duration) *election.Election {
 	t.Helper()
 	return elect(t, n, election.Config{Name: "x", Grace: grace, Logger: natstest.Logger(t, string(n.PID()))})
 }
@@ -108,7 +108,7 @@ func TestConfigIsChecked(t *testing.T) {
 
 func TestCampaignWaitsAndHandsOver(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := of(t, join(t, s, "a"), 0), of(t, join(t, s, "b"), 0)
+		a, b := electionWithGrace(t, join(t, s, "a"), 0), electionWithGrace(t, join(t, s, "b"), 0)
 		began := time.Now()
 		ta := campaign(t, a)
 		if took := time.Since(began); took > 50*time.Millisecond || ta.Number() != 1 || !ta.Valid() {
@@ -149,7 +149,7 @@ func TestCampaignWaitsAndHandsOver(t *testing.T) {
 // ctx bounds the wait, not the term.
 func TestCampaignContextDoesNotEndTheTerm(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		e := of(t, join(t, s, "a"), 0)
+		e := electionWithGrace(t, join(t, s, "a"), 0)
 		ctx, cancel := context.WithCancel(t.Context())
 		term := natstest.Must(e.Campaign(ctx))(t)
 		cancel()
@@ -164,10 +164,10 @@ func TestCampaignContextDoesNotEndTheTerm(t *testing.T) {
 func TestCampaignsOfOneNodeQueue(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		n := join(t, s, "a")
-		first := campaign(t, of(t, n, 0))
+		first := campaign(t, electionWithGrace(t, n, 0))
 		terms := make(chan *election.Term)
 		for range 2 {
-			e := of(t, n, 0) // also of another Election
+			e := electionWithGrace(t, n, 0) // also of another Election
 			go func() {
 				term, err := e.Campaign(within(t, time.Hour))
 				if err != nil {
@@ -203,8 +203,8 @@ func TestGraceOfACutLeader(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const grace = 2 * time.Second
 		a, la := joinLink(t, s, "a")
-		b := of(t, join(t, s, "b"), 0)
-		ta := campaign(t, of(t, a, grace))
+		b := electionWithGrace(t, join(t, s, "b"), 0)
+		ta := campaign(t, electionWithGrace(t, a, grace))
 		ended := make(chan time.Time, 1)
 		context.AfterFunc(ta.Context(), func() {
 			if ta.Valid() {
@@ -244,8 +244,8 @@ func TestLostTermIsGivenBack(t *testing.T) {
 		const grace = 2 * time.Second
 		a, la := joinLink(t, s, "a")
 		inc := a.Incarnation()
-		ta := campaign(t, of(t, a, grace))
-		b := of(t, join(t, s, "b"), 0)
+		ta := campaign(t, electionWithGrace(t, a, grace))
+		b := electionWithGrace(t, join(t, s, "b"), 0)
 		la.Cut()
 		<-ta.Context().Done()
 		la.Heal() // within the grace: the lease goes on
@@ -263,12 +263,12 @@ func TestLostTermIsGivenBack(t *testing.T) {
 func TestLeader(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, la := joinLink(t, s, "a")
-		watcher := of(t, join(t, s, "w", passive), 0)
+		watcher := electionWithGrace(t, join(t, s, "w", passive), 0)
 		if _, err := watcher.Leader(t.Context()); !errors.Is(err, election.ErrNoLeader) {
 			t.Errorf("Leader before the first = %v, want ErrNoLeader", err)
 		}
 		before := time.Now()
-		term := campaign(t, of(t, a, 0))
+		term := campaign(t, electionWithGrace(t, a, 0))
 		want := election.Leader{PID: "a", Incarnation: a.Incarnation(), Term: 1, Token: term.Token()}
 		got, err := watcher.Leader(t.Context())
 		if since := got.Since; since.Before(before.Add(-time.Second)) || since.After(time.Now()) {
@@ -287,7 +287,7 @@ func TestLeader(t *testing.T) {
 		if _, err := watcher.Leader(t.Context()); !errors.Is(err, election.ErrNoLeader) {
 			t.Errorf("Leader after the lease = %v, want ErrNoLeader", err)
 		}
-		term = campaign(t, of(t, b, 0))
+		term = campaign(t, electionWithGrace(t, b, 0))
 		leave(t, b)
 		if _, err := watcher.Leader(t.Context()); !errors.Is(err, election.ErrNoLeader) {
 			t.Errorf("Leader after the leader left = %v, want ErrNoLeader", err)
@@ -306,7 +306,7 @@ func TestLeadersReportsVacancyAndTheFinalState(t *testing.T) {
 		seen := make(chan election.Leader, 100)
 		done := make(chan error, 1)
 		go func() {
-			for l, err := range of(t, c, 0).Leaders(t.Context()) {
+			for l, err := range electionWithGrace(t, c, 0).Leaders(t.Context()) {
 				if err != nil {
 					done <- err
 					return
@@ -321,16 +321,16 @@ func TestLeadersReportsVacancyAndTheFinalState(t *testing.T) {
 			}
 		}
 		expect("first", "", 0, time.Second)
-		ta := campaign(t, of(t, a, 0))
+		ta := campaign(t, electionWithGrace(t, a, 0))
 		expect("elected", "a", 1, 100*time.Millisecond)
 		resign(t, ta)
 		expect("resigned", "", 0, 100*time.Millisecond)
-		campaign(t, of(t, a, 0))
+		campaign(t, electionWithGrace(t, a, 0))
 		expect("elected again", "a", 2, 100*time.Millisecond)
 		crash(a, la)
 		expect("crashed, and suspected", "a", 2, ttl)
 		expect("crashed, found by the members' coordinator", "", 0, 3*ttl)
-		campaign(t, of(t, b, 0))
+		campaign(t, electionWithGrace(t, b, 0))
 		expect("another", "b", 3, 100*time.Millisecond)
 		leave(t, b)
 		expect("left", "", 0, 100*time.Millisecond)
@@ -347,7 +347,7 @@ func TestLeadersReportsVacancyAndTheFinalState(t *testing.T) {
 // A slow reader may miss leaders in between, but never the last one.
 func TestLeadersOfASlowReader(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		e := of(t, join(t, s, "a"), 0)
+		e := electionWithGrace(t, join(t, s, "a"), 0)
 		last := election.Leader{}
 		n := 0
 		ctx := within(t, time.Minute)
@@ -379,7 +379,7 @@ func TestLeadersOfASlowReader(t *testing.T) {
 
 func TestPassiveNodeOnlyWatches(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		e := of(t, join(t, s, "w", passive), 0)
+		e := electionWithGrace(t, join(t, s, "w", passive), 0)
 		if _, err := e.Campaign(within(t, time.Minute)); !errors.Is(err, fabric.ErrPassive) {
 			t.Errorf("Campaign = %v, want ErrPassive", err)
 		}

@@ -14,8 +14,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// A tap is a client of JetStream that can lose or replace the answers to messages.
-type tap struct {
+// A publishInterceptor is a client of JetStream that can lose or replace the answers to messages.
+type publishInterceptor struct {
 	jetstream.JetStream
 	subject string
 	n       int
@@ -23,7 +23,7 @@ type tap struct {
 	on func(n int, send func() (*jetstream.PubAck, error)) (*jetstream.PubAck, error)
 }
 
-func (a *tap) PublishMsg(ctx context.Context, m *nats.Msg, opts ...jetstream.PublishOpt) (*jetstream.PubAck, error) {
+func (a *publishInterceptor) PublishMsg(ctx context.Context, m *nats.Msg, opts ...jetstream.PublishOpt) (*jetstream.PubAck, error) {
 	send := func() (*jetstream.PubAck, error) { return a.JetStream.PublishMsg(ctx, m, opts...) }
 	if m.Subject != a.subject {
 		return send()
@@ -32,8 +32,8 @@ func (a *tap) PublishMsg(ctx context.Context, m *nats.Msg, opts ...jetstream.Pub
 	return a.on(a.n-1, send)
 }
 
-// soon fails the test if more than a second has passed.
-func soon(t *testing.T, what string, began time.Time) {
+// checkPrompt fails the test if more than a second has passed.
+func checkPrompt(t *testing.T, what string, began time.Time) {
 	t.Helper()
 	if took := time.Since(began); took > time.Second {
 		t.Errorf("%s took %v, want at once", what, took)
@@ -45,8 +45,8 @@ func soon(t *testing.T, what string, began time.Time) {
 func TestPublishThatIsNotSent(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		nc := s.Connect()
-		js, _ := orders(t, nc)
-		term := campaign(t, of(t, join(t, s, "a"), 0))
+		js, _ := createOrdersStream(t, nc)
+		term := campaign(t, electionWithGrace(t, join(t, s, "a"), 0))
 		p := fence(t, js, term)
 		definite := func(what string, err, want error) {
 			t.Helper()
@@ -55,11 +55,11 @@ func TestPublishThatIsNotSent(t *testing.T) {
 			}
 		}
 		began := time.Now()
-		_, err := p.Publish(watched(t), "orders.new", make([]byte, nc.MaxPayload()+1))
+		_, err := p.Publish(contextWithoutDeadline(t), "orders.new", make([]byte, nc.MaxPayload()+1))
 		definite("of too much", err, nats.ErrMaxPayload)
 		m := nats.NewMsg("orders.new")
 		m.Header["bad key"] = []string{"x"}
-		_, err = p.PublishMsg(watched(t), m)
+		_, err = p.PublishMsg(contextWithoutDeadline(t), m)
 		definite("with a header that is none", err, nats.ErrBadHeaderMsg)
 		ended, cancel := context.WithCancel(t.Context())
 		cancel()
@@ -67,7 +67,7 @@ func TestPublishThatIsNotSent(t *testing.T) {
 		definite("with a context that has ended", err, context.Canceled)
 
 		// The same after an attempt whose answer was lost.
-		lost := &tap{JetStream: js, subject: "orders.new"}
+		lost := &publishInterceptor{JetStream: js, subject: "orders.new"}
 		q := fence(t, lost, term)
 		for _, want := range []error{nats.ErrMaxPayload, nats.ErrConnectionDraining, nats.ErrHeadersNotSupported} {
 			for attempts := range 2 {
@@ -80,7 +80,7 @@ func TestPublishThatIsNotSent(t *testing.T) {
 					}
 					return nil, nats.ErrTimeout
 				}
-				_, err = q.Publish(watched(t), "orders.new", nil)
+				_, err = q.Publish(contextWithoutDeadline(t), "orders.new", nil)
 				if !errors.Is(err, want) || errors.Is(err, election.ErrUnknown) != (attempts > 0) || lost.n != attempts+1 {
 					t.Errorf("Publish after %d attempts in doubt, and %d in all = %v, want %v", attempts, lost.n, err, want)
 				}
@@ -98,10 +98,10 @@ func TestPublishThatIsNotSent(t *testing.T) {
 		lost.n = 0
 		publish(t, q, "4")
 		nc.Close()
-		_, err = p.Publish(watched(t), "orders.new", nil)
+		_, err = p.Publish(contextWithoutDeadline(t), "orders.new", nil)
 		definite("over a closed connection", err, nats.ErrConnectionClosed)
-		soon(t, "Refusals", began)
-		_, stream := orders(t, s.Connect())
+		checkPrompt(t, "Refusals", began)
+		_, stream := createOrdersStream(t, s.Connect())
 		wantOrders(t, stream, 4)
 		resign(t, term)
 	})
@@ -112,17 +112,17 @@ func TestPublishOverAConnectionThatIsClosed(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		l := s.Link()
 		nc := s.Connect(l.Options()...)
-		js, _ := orders(t, nc)
-		term := campaign(t, of(t, join(t, s, "a"), 0))
+		js, _ := createOrdersStream(t, nc)
+		term := campaign(t, electionWithGrace(t, join(t, s, "a"), 0))
 		p := fence(t, js, term)
 		l.CutReplies()
 		time.AfterFunc(100*time.Millisecond, nc.Close)
 		began := time.Now()
-		_, err := p.Publish(watched(t), "orders.new", nil)
+		_, err := p.Publish(contextWithoutDeadline(t), "orders.new", nil)
 		if !errors.Is(err, nats.ErrConnectionClosed) || !errors.Is(err, election.ErrUnknown) {
 			t.Errorf("Publish = %v, want ErrConnectionClosed and ErrUnknown", err)
 		}
-		soon(t, "Publish", began)
+		checkPrompt(t, "Publish", began)
 		resign(t, term)
 	})
 }
@@ -133,8 +133,8 @@ func TestPublishOverABrokenConnection(t *testing.T) {
 	for _, size := range []int{-1, nats.DefaultReconnectBufSize} {
 		natstest.RunBubble(t, fmt.Sprint(size), func(t *testing.T, s *natstest.Server) {
 			l := s.Link()
-			js, stream := orders(t, s.Connect(append(l.Options(), nats.ReconnectBufSize(size))...))
-			term := campaign(t, of(t, join(t, s, "a"), 0))
+			js, stream := createOrdersStream(t, s.Connect(append(l.Options(), nats.ReconnectBufSize(size))...))
+			term := campaign(t, electionWithGrace(t, join(t, s, "a"), 0))
 			p := fence(t, js, term)
 			l.Sever()
 			time.Sleep(100 * time.Millisecond)
@@ -154,8 +154,8 @@ func TestPublishOverABrokenConnection(t *testing.T) {
 func TestPublishIsNotRepeatedTooLate(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		l := s.Link()
-		js, stream := orders(t, s.Connect(l.Options()...), func(c *jetstream.StreamConfig) { c.Duplicates = 5 * time.Second })
-		term := campaign(t, of(t, join(t, s, "a"), 0))
+		js, stream := createOrdersStream(t, s.Connect(l.Options()...), func(c *jetstream.StreamConfig) { c.Duplicates = 5 * time.Second })
+		term := campaign(t, electionWithGrace(t, join(t, s, "a"), 0))
 		p := fence(t, js, term)
 		for i := range 3 {
 			l.CutReplies()
@@ -185,9 +185,9 @@ func TestPublishIsNotRepeatedTooLate(t *testing.T) {
 // soon be known.
 func TestPublishIsRepeatedWhileInProcess(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		js, stream := orders(t, s.Connect())
-		term := campaign(t, of(t, join(t, s, "a"), 0))
-		way := &tap{JetStream: js, subject: "orders.new"}
+		js, stream := createOrdersStream(t, s.Connect())
+		term := campaign(t, electionWithGrace(t, join(t, s, "a"), 0))
+		way := &publishInterceptor{JetStream: js, subject: "orders.new"}
 		inProcess := fmt.Errorf("nats: %w", &jetstream.APIError{Code: 409, ErrorCode: 10158, Description: "duplicate message id is in process"})
 		way.on = func(n int, send func() (*jetstream.PubAck, error)) (*jetstream.PubAck, error) {
 			switch n {
@@ -201,7 +201,7 @@ func TestPublishIsRepeatedWhileInProcess(t *testing.T) {
 			}
 			return send()
 		}
-		ack, err := fence(t, way, term).Publish(watched(t), "orders.new", nil)
+		ack, err := fence(t, way, term).Publish(contextWithoutDeadline(t), "orders.new", nil)
 		if err != nil || !ack.Duplicate || way.n != 4 {
 			t.Errorf("Publish = %+v, %v after %d attempts, want a duplicate after 4", ack, err, way.n)
 		}

@@ -18,8 +18,8 @@ import (
 
 const fenceSubject = "orders.fence"
 
-// orders makes a stream and returns a way to it over a connection of its own.
-func orders(t *testing.T, nc *nats.Conn, tune ...func(*jetstream.StreamConfig)) (jetstream.JetStream, jetstream.Stream) {
+// createOrdersStream makes a stream and returns a way to it over a connection of its own.
+func createOrdersStream(t *testing.T, nc *nats.Conn, tune ...func(*jetstream.StreamConfig)) (jetstream.JetStream, jetstream.Stream) {
 	t.Helper()
 	js := natstest.JetStream(t, nc)
 	cfg := jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}}
@@ -53,13 +53,13 @@ func wantOrders(t *testing.T, s jetstream.Stream, want int) {
 
 func TestFencedStreamRefusesADeposedLeader(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		js, stream := orders(t, s.Connect())
+		js, stream := createOrdersStream(t, s.Connect())
 		a, la := joinLink(t, s, "a")
-		ta := campaign(t, of(t, a, 0))
+		ta := campaign(t, electionWithGrace(t, a, 0))
 		pa := fence(t, js, ta)
 		publish(t, pa, "1")
 		la.Cut() // from the fabric; its stream it can reach
-		tb := campaign(t, of(t, join(t, s, "b"), 0))
+		tb := campaign(t, electionWithGrace(t, join(t, s, "b"), 0))
 		pb := fence(t, js, tb)
 		publish(t, pb, "2")
 		for range 3 {
@@ -74,7 +74,7 @@ func TestFencedStreamRefusesADeposedLeader(t *testing.T) {
 		// All publishers of one term can publish, each from many goroutines.
 		pb2 := fence(t, js, tb)
 		publish(t, pb2, "4")
-		hammer(t, pb, 400)
+		publishConcurrently(t, pb, 400)
 		resign(t, tb)
 		if _, err := pb.Publish(within(t, time.Second), "orders.new", []byte("late")); !errors.Is(err, election.ErrFenced) {
 			t.Errorf("Publish after Resign = %v, want ErrFenced", err)
@@ -87,12 +87,12 @@ func TestFencedStreamRefusesADeposedLeader(t *testing.T) {
 // even then.
 func TestFenceThatWasRemoved(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		js, stream := orders(t, s.Connect())
+		js, stream := createOrdersStream(t, s.Connect())
 		a, la := joinLink(t, s, "a")
-		ta := campaign(t, of(t, a, 0))
+		ta := campaign(t, electionWithGrace(t, a, 0))
 		pa := fence(t, js, ta)
 		la.Cut()
-		tb := campaign(t, of(t, join(t, s, "b"), 0))
+		tb := campaign(t, electionWithGrace(t, join(t, s, "b"), 0))
 		pb := fence(t, js, tb)
 		for i := range 3 {
 			natstest.Check(t, stream.Purge(within(t, time.Second), jetstream.WithPurgeSubject(fenceSubject)))
@@ -115,8 +115,8 @@ func TestFenceThatWasRemoved(t *testing.T) {
 func TestPublishInDoubt(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		l := s.Link()
-		js, stream := orders(t, s.Connect(l.Options()...))
-		term := campaign(t, of(t, join(t, s, "a"), 0))
+		js, stream := createOrdersStream(t, s.Connect(l.Options()...))
+		term := campaign(t, electionWithGrace(t, join(t, s, "a"), 0))
 		p := fence(t, js, term)
 		l.CutReplies()
 		time.AfterFunc(3*time.Second, l.Heal)
@@ -128,7 +128,7 @@ func TestPublishInDoubt(t *testing.T) {
 		}
 		l.Heal()
 		// If the stream recognises no duplicates, no message is repeated.
-		js, stream = orders(t, s.Connect(l.Options()...), func(c *jetstream.StreamConfig) { c.Duplicates = time.Second })
+		js, stream = createOrdersStream(t, s.Connect(l.Options()...), func(c *jetstream.StreamConfig) { c.Duplicates = time.Second })
 		p = fence(t, js, term)
 		l.CutReplies()
 		time.AfterFunc(3*time.Second, l.Heal)
@@ -144,9 +144,9 @@ func TestPublishInDoubt(t *testing.T) {
 func TestFenceStreamIsChecked(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		nc := s.Connect()
-		js, _ := orders(t, nc)
+		js, _ := createOrdersStream(t, nc)
 		n := join(t, s, "a")
-		term := campaign(t, of(t, n, 0))
+		term := campaign(t, electionWithGrace(t, n, 0))
 		for _, subject := range []string{"", "orders.*", "orders.>", "orders fence"} {
 			if _, err := election.FenceStream(t.Context(), js, term, "ORDERS", subject); !errors.Is(err, election.ErrConfig) {
 				t.Errorf("FenceStream under %q = %v, want ErrConfig", subject, err)
@@ -173,8 +173,8 @@ func TestFenceStreamIsChecked(t *testing.T) {
 	})
 }
 
-// hammer publishes n messages from several goroutines.
-func hammer(t *testing.T, p *election.StreamPublisher, n int) {
+// publishConcurrently publishes n messages from several goroutines.
+func publishConcurrently(t *testing.T, p *election.StreamPublisher, n int) {
 	t.Helper()
 	const goroutines = 8
 	var wg sync.WaitGroup
@@ -191,8 +191,8 @@ func hammer(t *testing.T, p *election.StreamPublisher, n int) {
 	wg.Wait()
 }
 
-// watched returns a context without a deadline. It ends when the test would otherwise hang.
-func watched(t *testing.T) context.Context {
+// contextWithoutDeadline returns a context without a deadline. It ends when the test would otherwise hang.
+func contextWithoutDeadline(t *testing.T) context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	watchdog := time.AfterFunc(20*time.Second, cancel)
 	t.Cleanup(func() { watchdog.Stop(); cancel() })
@@ -202,8 +202,8 @@ func watched(t *testing.T) context.Context {
 // A message that can never be stored is refused at once, even without a deadline.
 func TestFencedStreamHasSubjects(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		js, stream := orders(t, s.Connect(), func(c *jetstream.StreamConfig) { c.Subjects = []string{"orders.>", "log.*.x"} })
-		term := campaign(t, of(t, join(t, s, "a"), 0))
+		js, stream := createOrdersStream(t, s.Connect(), func(c *jetstream.StreamConfig) { c.Subjects = []string{"orders.>", "log.*.x"} })
+		term := campaign(t, electionWithGrace(t, join(t, s, "a"), 0))
 		refused := func(what string, err error) {
 			t.Helper()
 			if !errors.Is(err, election.ErrConfig) || errors.Is(err, election.ErrUnknown) {
@@ -211,24 +211,24 @@ func TestFencedStreamHasSubjects(t *testing.T) {
 			}
 		}
 		for _, subject := range []string{"elsewhere", "orders", "log.x", "log.a.b", "log.a.x.y"} {
-			_, err := election.FenceStream(watched(t), js, term, "ORDERS", subject)
+			_, err := election.FenceStream(contextWithoutDeadline(t), js, term, "ORDERS", subject)
 			refused("FenceStream under "+subject, err)
 		}
 		p := fence(t, js, term)
 		for _, subject := range []string{"elsewhere", "orders", "log.a.b", "orders.>", "orders..x", "orders.x ", ""} {
 			began := time.Now()
-			_, err := p.Publish(watched(t), subject, nil)
+			_, err := p.Publish(contextWithoutDeadline(t), subject, nil)
 			refused("Publish to "+subject, err)
-			soon(t, "Publish to "+subject, began)
+			checkPrompt(t, "Publish to "+subject, began)
 		}
 		for _, header := range []string{"Nats-Expected-Last-Sequence", "Nats-Expected-Last-Subject-Sequence", "Nats-Expected-Stream", "Nats-Rollup"} {
 			m := nats.NewMsg("orders.new")
 			m.Header.Set(header, "77")
-			_, err := p.PublishMsg(watched(t), m)
+			_, err := p.PublishMsg(contextWithoutDeadline(t), m)
 			refused("PublishMsg with "+header, err)
 		}
 		wantOrders(t, stream, 0)
-		if _, err := p.Publish(watched(t), "log.a.x", nil); err != nil {
+		if _, err := p.Publish(contextWithoutDeadline(t), "log.a.x", nil); err != nil {
 			t.Errorf("Publish to log.a.x = %v", err)
 		}
 		resign(t, term)
@@ -239,22 +239,22 @@ func TestFencedStreamHasSubjects(t *testing.T) {
 // not in doubt.
 func TestFencedStreamChangesItsSubjects(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		js, _ := orders(t, s.Connect())
-		term := campaign(t, of(t, join(t, s, "a"), 0))
+		js, _ := createOrdersStream(t, s.Connect())
+		term := campaign(t, electionWithGrace(t, join(t, s, "a"), 0))
 		p := fence(t, js, term)
-		orders(t, s.Connect(), func(c *jetstream.StreamConfig) { c.Subjects = []string{fenceSubject, "orders.old", "bills"} })
-		if _, err := p.Publish(watched(t), "bills", nil); err != nil {
+		createOrdersStream(t, s.Connect(), func(c *jetstream.StreamConfig) { c.Subjects = []string{fenceSubject, "orders.old", "bills"} })
+		if _, err := p.Publish(contextWithoutDeadline(t), "bills", nil); err != nil {
 			t.Errorf("Publish to a subject that the stream has got since = %v", err)
 		}
-		orders(t, s.Connect(), func(c *jetstream.StreamConfig) { c.Subjects = []string{fenceSubject} })
+		createOrdersStream(t, s.Connect(), func(c *jetstream.StreamConfig) { c.Subjects = []string{fenceSubject} })
 		if _, err := p.Publish(within(t, 100*time.Millisecond), "bills", nil); !errors.Is(err, jetstream.ErrNoStreamResponse) || errors.Is(err, election.ErrUnknown) {
 			t.Errorf("Publish that nobody received = %v, want ErrNoStreamResponse without ErrUnknown", err)
 		}
-		if _, err := p.Publish(watched(t), "bills", nil); !errors.Is(err, election.ErrConfig) || errors.Is(err, election.ErrUnknown) {
+		if _, err := p.Publish(contextWithoutDeadline(t), "bills", nil); !errors.Is(err, election.ErrConfig) || errors.Is(err, election.ErrUnknown) {
 			t.Errorf("Publish to a subject that the stream has lost = %v, want ErrConfig", err)
 		}
 		natstest.DeleteStream(t, js, "ORDERS")
-		if _, err := p.Publish(watched(t), fenceSubject+".x", nil); !errors.Is(err, jetstream.ErrStreamNotFound) || errors.Is(err, election.ErrUnknown) {
+		if _, err := p.Publish(contextWithoutDeadline(t), fenceSubject+".x", nil); !errors.Is(err, jetstream.ErrStreamNotFound) || errors.Is(err, election.ErrUnknown) {
 			t.Errorf("Publish to a stream that was deleted = %v, want ErrStreamNotFound", err)
 		}
 		resign(t, term)
@@ -276,12 +276,12 @@ func TestFencingOnACluster(t *testing.T) {
 		t.Cleanup(func() { n.Leave(within(t, 5*time.Second)) })
 		return n
 	}
-	js, stream := orders(t, c.Connect(), func(c *jetstream.StreamConfig) { c.Replicas = 3 })
-	ea, eb := of(t, member("a"), 0), of(t, member("b"), 0)
+	js, stream := createOrdersStream(t, c.Connect(), func(c *jetstream.StreamConfig) { c.Replicas = 3 })
+	ea, eb := electionWithGrace(t, member("a"), 0), electionWithGrace(t, member("b"), 0)
 	ta := campaign(t, ea)
 	pa := fence(t, js, ta)
 	c.StepDown("ORDERS")
-	hammer(t, pa, 80)
+	publishConcurrently(t, pa, 80)
 	c.StepDown("KV_fab_c_production")
 	const puts = 30
 	done := make(chan error)
@@ -294,10 +294,10 @@ func TestFencingOnACluster(t *testing.T) {
 		}
 	}
 	put(t, ta, "cursor", "80")
-	next := inBackground(t, eb)
+	next := campaignInBackground(t, eb)
 	natstest.Must(ta.Transfer(within(t, 30*time.Second), "b"))(t)
 	tb := <-next
-	wantKept(t, tb, "cursor", "80")
+	wantStored(t, tb, "cursor", "80")
 	pb := fence(t, js, tb)
 	if _, err := pa.Publish(within(t, 10*time.Second), "orders.new", []byte("late")); !errors.Is(err, election.ErrFenced) {
 		t.Errorf("Publish of the leader before = %v, want ErrFenced", err)

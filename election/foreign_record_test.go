@@ -17,7 +17,7 @@ import (
 func TestForeignRecord(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		n := join(t, s, "a")
-		e := of(t, n, 0)
+		e := electionWithGrace(t, n, 0)
 		nc := s.Connect()
 		for _, garbage := range []string{"garbage", "{}", `{"key":"c.e.y","state":"held","pid":"b"}`, "", "null", `{"key":"c.e.x","state":"mine"}`} {
 			natstest.Must(nc.RequestMsg(&nats.Msg{Subject: "$KV.fab_c_production.c.e.x", Header: nats.Header{"Fab-Guard": {"0"}}, Data: []byte(garbage)}, time.Second))(t)
@@ -41,8 +41,8 @@ func TestForeignRecord(t *testing.T) {
 // holds if garbage has overwritten the leader's record.
 func TestRemovedRecordEndsTheTerm(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		ta := campaign(t, of(t, join(t, s, "a"), 0))
-		eb := of(t, join(t, s, "b"), 0)
+		ta := campaign(t, electionWithGrace(t, join(t, s, "a"), 0))
+		eb := electionWithGrace(t, join(t, s, "b"), 0)
 		write := func(m *nats.Msg) {
 			m.Subject = "$KV.fab_c_production.c.e.x"
 			if ack, err := s.Connect().RequestMsg(m, time.Second); err != nil || strings.Contains(string(ack.Data), "error") {
@@ -71,8 +71,8 @@ func TestRemovedRecordEndsTheTerm(t *testing.T) {
 func TestRecordIsRemovedDuringAnOutage(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, link := joinLink(t, s, "a")
-		ta := campaign(t, of(t, a, 0))
-		eb := of(t, join(t, s, "b"), 0)
+		ta := campaign(t, electionWithGrace(t, a, 0))
+		eb := electionWithGrace(t, join(t, s, "b"), 0)
 		link.Kill()
 		link.Cut()
 		natstest.Remove(t, s.Connect(), "$KV.fab_c_production.c.e.x")
@@ -95,13 +95,13 @@ func TestForgottenLeader(t *testing.T) {
 	} {
 		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
 			n := join(t, s, "a")
-			campaign(t, of(t, n, 0))
+			campaign(t, electionWithGrace(t, n, 0))
 			leave(t, n)
 			time.Sleep(2 * time.Hour)
 			for i := range 40 { // so many that a candidate without a rank does not watch the leader
-				n = join(t, s, fmt.Sprint("b", i), quietly)
+				n = join(t, s, fmt.Sprint("b", i), withoutLog)
 			}
-			e := of(t, n, 0)
+			e := electionWithGrace(t, n, 0)
 			if _, err := e.Leader(t.Context()); !errors.Is(err, election.ErrNoLeader) {
 				t.Errorf("Leader = %v, want ErrNoLeader", err)
 			}

@@ -26,9 +26,9 @@ func TestLevelElections(t *testing.T) {
 		{Op: opResign, Name: "boss", Token: token, ID: "i1"},
 		{Op: opRefuse, Name: "boss", ID: "i1", Reason: "no"},
 	} {
-		holds(t, g, m.Op, m)
+		checkGolden(t, g, m.Op, m)
 	}
-	holds(t, g, "stream-fence", fenceRecord{Election: "boss", PID: "a", Term: 4, Token: token, Nonce: "n1"})
+	checkGolden(t, g, "stream-fence", fenceRecord{Election: "boss", PID: "a", Term: 4, Token: token, Nonce: "n1"})
 }
 
 // TestLevel4Elections holds the records of a job's followers and of preemptions, and the schedule in a job's record.
@@ -36,21 +36,21 @@ func TestLevel4Elections(t *testing.T) {
 	g := natstest.OpenGolden(t, "level4/election.txt")
 	at := time.Date(2027, 3, 1, 3, 0, 0, 0, time.UTC)
 	const schedule = "CRON_TZ=Europe/Berlin 0 3 * * *"
-	holds(t, g, "follower", follower.Record{
+	checkGolden(t, g, "follower", follower.Record{
 		Key: follower.Key("a", "backup"), PID: "a", Inc: 1017, Host: "h1", Job: "backup", Schedule: schedule, Since: at, Changed: true, Stopped: true,
 	})
 	g.Bytes("preemption-key", []byte(lease.KeyEntry("boss", preempt.Key)))
-	holds(t, g, "preemption", preempt.Record{PID: "a", Priority: 10, At: at, ShortTerms: 2, NotBefore: at.Add(20 * time.Second)})
-	holds(t, g, opCancel, controlMsg{Op: opCancel, Name: "backup", Token: 1024, ID: "i1"})
+	checkGolden(t, g, "preemption", preempt.Record{PID: "a", Priority: 10, At: at, ShortTerms: 2, NotBefore: at.Add(20 * time.Second)})
+	checkGolden(t, g, opCancel, controlMsg{Op: opCancel, Name: "backup", Token: 1024, ID: "i1"})
 	g.Bytes("cancel-request", cancelRequest(1024))
-	holds(t, g, "canceled-run", Run{PID: "a", Began: at, Attempt: 1, Failure: "canceled", Canceled: true})
+	checkGolden(t, g, "canceled-run", Run{PID: "a", Began: at, Attempt: 1, Failure: "canceled", Canceled: true})
 	g.JSON("candidates", natstest.Must(json.Marshal(waitingMsg{"boss", "i1", []waitingEntry{{"b", 1017, 2}}}))(t))
 	g.JSON("deleted-claim", natstest.Must(json.Marshal(lease.ClaimRecord{State: "released", Deleted: true}))(t))
 	g.JSON("job", natstest.Must(json.Marshal(jobRecord{Job: Job{Schedule: schedule, Runs: []Run{}}, Inherited: at}))(t))
 }
 
-// holds checks that record is written and read as at the level.
-func holds[R comparable](t *testing.T, g *natstest.Golden, name string, record R) {
+// checkGolden checks that record is written and read as at the level.
+func checkGolden[R comparable](t *testing.T, g *natstest.Golden, name string, record R) {
 	t.Helper()
 	data := natstest.Must(json.Marshal(record))(t)
 	var got R

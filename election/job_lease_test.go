@@ -15,8 +15,8 @@ import (
 
 func guest(c *fabric.Config) { c.Guest, c.Lease = true, election.JobLease }
 
-// sleeps returns a job that takes d, and counts how often it begins.
-func sleeps(d time.Duration, begun *int) func(context.Context, *election.Term) error {
+// sleepingJob returns a job that takes d, and counts how often it begins.
+func sleepingJob(d time.Duration, begun *int) func(context.Context, *election.Term) error {
 	return func(ctx context.Context, _ *election.Term) error {
 		*begun++
 		select {
@@ -40,7 +40,7 @@ func TestJobOutlastsAnOutage(t *testing.T) {
 			n, link := joinLink(t, s, pid, guest)
 			links = append(links, link)
 			wg.Go(func() {
-				if run, err := of(t, n, 1100*time.Millisecond).Once(t.Context(), time.Hour, sleeps(12*time.Minute, &begun)); err != nil || run.Attempt != 1 {
+				if run, err := electionWithGrace(t, n, 1100*time.Millisecond).Once(t.Context(), time.Hour, sleepingJob(12*time.Minute, &begun)); err != nil || run.Attempt != 1 {
 					t.Errorf("%s: Once = %+v, %v, want the first attempt", pid, run, err)
 				}
 			})
@@ -68,11 +68,11 @@ func TestJobOutlastsAnOutage(t *testing.T) {
 func TestCallOutlivesADeadLeader(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		n, link := joinLink(t, s, "a", guest)
-		campaign(t, of(t, n, 0))
+		campaign(t, electionWithGrace(t, n, 0))
 		crash(n, link)
-		e, begun := of(t, join(t, s, "b", guest), 0), 0
+		e, begun := electionWithGrace(t, join(t, s, "b", guest), 0), 0
 		for calls := 0; begun == 0; calls++ {
-			if _, err := e.Once(t.Context(), 20*time.Second, sleeps(0, &begun)); calls > 5 || err != nil && !errors.Is(err, election.ErrPeriodOver) {
+			if _, err := e.Once(t.Context(), 20*time.Second, sleepingJob(0, &begun)); calls > 5 || err != nil && !errors.Is(err, election.ErrPeriodOver) {
 				t.Fatalf("call %d: Once = %v", calls, err)
 			}
 		}
@@ -85,7 +85,7 @@ func TestGuestAfterALostBucket(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		member := join(t, s, "member")
 		n, link := joinLink(t, s, "a", guest)
-		old := campaign(t, of(t, n, 0))
+		old := campaign(t, electionWithGrace(t, n, 0))
 		link.Cut()
 		lost := time.Now()
 		deleteBucket(t, s)
@@ -94,7 +94,7 @@ func TestGuestAfterALostBucket(t *testing.T) {
 		if campaign(t, other); time.Since(lost) > 5*ttl {
 			t.Errorf("a member leads only %v after the loss", time.Since(lost))
 		}
-		if campaign(t, of(t, join(t, s, "b", guest), 0)); old.Valid() {
+		if campaign(t, electionWithGrace(t, join(t, s, "b", guest), 0)); old.Valid() {
 			t.Errorf("two guests lead %v after the loss", time.Since(lost))
 		}
 	})
@@ -104,9 +104,9 @@ func TestGuestAfterALostBucket(t *testing.T) {
 func TestLateCall(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		e, begun := jobOf(t, s, "a", election.Config{}), 0
-		_, err := e.OnceAt(t.Context(), time.Now().Add(-5*time.Minute), 20*time.Minute, sleeps(0, &begun)) // a minute for an hour
+		_, err := e.OnceAt(t.Context(), time.Now().Add(-5*time.Minute), 20*time.Minute, sleepingJob(0, &begun)) // a minute for an hour
 		time.Sleep(19 * time.Minute)
-		if _, next := e.Once(t.Context(), 20*time.Minute, sleeps(0, &begun)); err != nil || next != nil || begun != 2 {
+		if _, next := e.Once(t.Context(), 20*time.Minute, sleepingJob(0, &begun)); err != nil || next != nil || begun != 2 {
 			t.Errorf("Once = %v and %v, and the job was done in %d nights of two", err, next, begun)
 		}
 	})
@@ -126,7 +126,7 @@ func TestScheduleWithUpdatesAndAsks(t *testing.T) {
 			})
 			return e, cancel
 		}
-		person := of(t, join(t, s, "person", passive), 0)
+		person := electionWithGrace(t, join(t, s, "person", passive), 0)
 		a := join(t, s, "a", guest)
 		_, stop := follow(a, "v1")
 		time.Sleep(70 * time.Second)
@@ -162,14 +162,14 @@ func TestScheduleWithUpdatesAndAsks(t *testing.T) {
 // A passive node waits for the host that did the job last, and for its run. It waits only briefly if that host does not come.
 func TestDone(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, begun := of(t, join(t, s, "a", guest), 0), 0
-		b := of(t, join(t, s, "b", guest, passive), 0)
+		a, begun := electionWithGrace(t, join(t, s, "a", guest), 0), 0
+		b := electionWithGrace(t, join(t, s, "b", guest, passive), 0)
 		for night, want := range []bool{false, true, false} {
 			var wg sync.WaitGroup
 			if night < 2 {
 				wg.Go(func() {
 					time.Sleep(300 * time.Millisecond)
-					_, _ = a.Once(t.Context(), time.Minute, sleeps(50*time.Second, &begun))
+					_, _ = a.Once(t.Context(), time.Minute, sleepingJob(50*time.Second, &begun))
 				})
 			}
 			began := time.Now()
@@ -185,9 +185,9 @@ func TestDone(t *testing.T) {
 // The only host is cut off in the middle of a run that a person has asked for. The person does not wait for ever.
 func TestAskRunOutlivesItsHost(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		person := of(t, join(t, s, "person", passive), 0)
+		person := electionWithGrace(t, join(t, s, "person", passive), 0)
 		n, link := joinLink(t, s, "a")
-		e := of(t, n, 0)
+		e := electionWithGrace(t, n, 0)
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		var wg sync.WaitGroup
 		defer wg.Wait()
@@ -223,7 +223,7 @@ func TestJobsAfterARepair(t *testing.T) {
 			natstest.Check(t, fabric.Lengthen(t.Context(), cfg, 15*time.Second, false))
 			natstest.Check(t, fabric.Raise(t.Context(), cfg, 3, false))
 			repaired := time.Now()
-			natstest.Must(of(t, join(t, s, "job", guest), 0).Campaign(natstest.Within(t, time.Hour)))(t)
+			natstest.Must(electionWithGrace(t, join(t, s, "job", guest), 0).Campaign(natstest.Within(t, time.Hour)))(t)
 			if !lost && time.Since(repaired) > time.Second {
 				t.Errorf("a job started only %v after the repair", time.Since(repaired))
 			}

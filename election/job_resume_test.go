@@ -59,7 +59,7 @@ func TestStoppedManualRun(t *testing.T) {
 				time.Sleep(time.Second)
 				_, _ = e.RunNow(within(t, time.Second), untilCanceled)
 			}
-			run, err := e.Once(t.Context(), time.Hour, sleeps(0, &runs))
+			run, err := e.Once(t.Context(), time.Hour, sleepingJob(0, &runs))
 			if err != nil || runs != tt.want || run.Result() != "ok" {
 				t.Errorf("Once = %+v, %v after %d more runs, want a successful run and %d", run, err, runs, tt.want)
 			}

@@ -20,7 +20,7 @@ func TestOnce(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		var hosts []*election.Election
 		for _, pid := range []string{"a", "b", "c"} {
-			hosts = append(hosts, of(t, join(t, s, pid), 0))
+			hosts = append(hosts, electionWithGrace(t, join(t, s, pid), 0))
 		}
 		for round := range 3 {
 			var done, failed atomic.Int32
@@ -62,7 +62,7 @@ func TestOnceAttempts(t *testing.T) {
 			n, link := joinLink(t, s, fmt.Sprint("host-", i))
 			began := false
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-			run, err := of(t, n, 0).Once(ctx, time.Hour, func(ctx context.Context, _ *election.Term) error {
+			run, err := electionWithGrace(t, n, 0).Once(ctx, time.Hour, func(ctx context.Context, _ *election.Term) error {
 				began = true
 				link.Sever()
 				<-ctx.Done()
@@ -96,7 +96,7 @@ func TestJobEndsDuringAnOutage(t *testing.T) {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 			time.Sleep(time.Second) // a minute has just begun
 			n, link := joinLink(t, s, "a")
-			e, jobs := of(t, n, 0), 0
+			e, jobs := electionWithGrace(t, n, 0), 0
 			job := func(context.Context, *election.Term) error {
 				jobs++
 				link.Cut()
@@ -127,7 +127,7 @@ func TestJobEndsDuringAnOutage(t *testing.T) {
 func TestClockSetBack(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		e := of(t, join(t, s, "a"), 0)
+		e := electionWithGrace(t, join(t, s, "a"), 0)
 		later := func(broken int) { // how often the job was broken off
 			t.Helper()
 			at := time.Now().AddDate(1, 0, 0)
@@ -135,7 +135,7 @@ func TestClockSetBack(t *testing.T) {
 			if broken > 0 {
 				r.Attempt, r.Ended = broken, time.Time{}
 			}
-			maxStoredRuns(t, e, map[string]any{"since": at.Add(-time.Hour), "runs": []election.Run{r}})
+			storeJobRecord(t, e, map[string]any{"since": at.Add(-time.Hour), "runs": []election.Run{r}})
 		}
 		for _, broken := range []int{0, 1, election.MaxAttempts} {
 			later(broken)
@@ -166,9 +166,9 @@ func TestClockSetBack(t *testing.T) {
 // since then count, also when the time of that job comes near.
 func TestClockSetBackByADay(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		e, jobs := of(t, join(t, s, "a"), 0), 0
+		e, jobs := electionWithGrace(t, join(t, s, "a"), 0), 0
 		at := time.Now().Add(24*time.Hour + 5*time.Minute)
-		maxStoredRuns(t, e, map[string]any{"runs": []election.Run{{PID: "a", Began: at, Ended: at, Attempt: 1}}})
+		storeJobRecord(t, e, map[string]any{"runs": []election.Run{{PID: "a", Began: at, Ended: at, Attempt: 1}}})
 		for range 12 {
 			natstest.Must(e.Once(t.Context(), time.Minute, func(context.Context, *election.Term) error { jobs++; return nil }))(t)
 			time.Sleep(time.Minute + time.Second)
@@ -179,8 +179,8 @@ func TestClockSetBackByADay(t *testing.T) {
 	})
 }
 
-// maxStoredRuns stores the record of a job's runs.
-func maxStoredRuns(t *testing.T, e *election.Election, record any) {
+// storeJobRecord stores the record of a job's runs.
+func storeJobRecord(t *testing.T, e *election.Election, record any) {
 	t.Helper()
 	data := natstest.Must(json.Marshal(record))(t)
 	term := campaign(t, e)
@@ -215,13 +215,13 @@ func TestUpdatesUseUpNoAttempt(t *testing.T) {
 				}
 				if job == "Each" { // the schedule begins
 					n := join(t, s, "first")
-					run(within(t, time.Second), of(t, n, 0))
+					run(within(t, time.Second), electionWithGrace(t, n, 0))
 					leave(t, n)
 					time.Sleep(time.Hour)
 				}
 				for i := range election.MaxAttempts + 1 {
 					n := join(t, s, fmt.Sprint("host-", i))
-					e := of(t, n, 0)
+					e := electionWithGrace(t, n, 0)
 					ctx, cancel := context.WithCancel(t.Context())
 					ended := make(chan struct{})
 					go func() { run(ctx, e); close(ended) }()
@@ -236,7 +236,7 @@ func TestUpdatesUseUpNoAttempt(t *testing.T) {
 					<-ended
 					leave(t, n)
 				}
-				e := of(t, join(t, s, "last"), 0)
+				e := electionWithGrace(t, join(t, s, "last"), 0)
 				run(within(t, 2*work), e)
 				runs, err := e.Runs(t.Context())
 				if err != nil || done != 1 {

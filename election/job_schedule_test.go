@@ -39,7 +39,7 @@ func TestEach(t *testing.T) {
 			n, link := joinLink(t, s, fmt.Sprint("host-", i))
 			life, die := context.WithCancel(ctx)
 			defer die()
-			err := of(t, n, 0).Each(life, every(20*time.Second), func(ctx context.Context, _ *election.Term, due time.Time) error {
+			err := electionWithGrace(t, n, 0).Each(life, every(20*time.Second), func(ctx context.Context, _ *election.Term, due time.Time) error {
 				mu.Lock()
 				began[due]++
 				first := began[due] == 1
@@ -91,7 +91,7 @@ func TestEachCatchesUp(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		follow := func(pid string, d time.Duration) (done []time.Time) {
 			ctx := within(t, d)
-			err := of(t, join(t, s, pid), 0).Each(ctx, every(time.Minute), func(_ context.Context, _ *election.Term, due time.Time) error {
+			err := electionWithGrace(t, join(t, s, pid), 0).Each(ctx, every(time.Minute), func(_ context.Context, _ *election.Term, due time.Time) error {
 				done = append(done, due)
 				return nil
 			})
@@ -117,24 +117,24 @@ func (never) Next(time.Time) time.Time { return time.Time{} }
 
 func TestEachEndsWithItsSchedule(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		err := of(t, join(t, s, "a"), 0).Each(t.Context(), never{}, nil)
+		err := electionWithGrace(t, join(t, s, "a"), 0).Each(t.Context(), never{}, nil)
 		if !errors.Is(err, election.ErrNoTime) {
 			t.Errorf("Each of a schedule without a time = %v, want ErrNoTime", err)
 		}
 	})
 }
 
-// An asked schedule calls ask before its second answer, and then gives a request to the leader time to arrive.
-type asked struct {
+// A requestingSchedule schedule calls ask before its second answer, and then gives a request to the leader time to arrive.
+type requestingSchedule struct {
 	every
 	ask   func()
 	calls *int
 }
 
 // String keeps Each from calling Next for a checksum.
-func (asked) String() string { return "asked" }
+func (requestingSchedule) String() string { return "asked" }
 
-func (a asked) Next(t time.Time) time.Time {
+func (a requestingSchedule) Next(t time.Time) time.Time {
 	if *a.calls++; *a.calls == 2 {
 		a.ask()
 		time.Sleep(time.Second)
@@ -148,10 +148,10 @@ func TestEachLooksInTimeAfterALostTerm(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const minute = time.Minute
-		a, b := of(t, join(t, s, "a"), 0), ranked(t, join(t, s, "b"), 1, true)
+		a, b := electionWithGrace(t, join(t, s, "a"), 0), electionWithPriority(t, join(t, s, "b"), 1, true)
 		begin := time.Now().Truncate(15 * minute)
 		ask := func() {
-			next := inBackground(t, b)
+			next := campaignInBackground(t, b)
 			go func() {
 				term := <-next
 				time.Sleep(time.Until(begin.Add(29 * minute)))
@@ -161,7 +161,7 @@ func TestEachLooksInTimeAfterALostTerm(t *testing.T) {
 		ctx, cancel := context.WithDeadline(t.Context(), begin.Add(31*minute))
 		defer cancel()
 		var did []time.Duration
-		err := a.Each(ctx, asked{every(15 * minute), ask, new(int)}, func(context.Context, *election.Term, time.Time) error {
+		err := a.Each(ctx, requestingSchedule{every(15 * minute), ask, new(int)}, func(context.Context, *election.Term, time.Time) error {
 			did = append(did, time.Since(begin).Truncate(minute))
 			return nil
 		})
@@ -181,7 +181,7 @@ func TestEachLeadsOnlyForItsRuns(t *testing.T) {
 		var terms []uint64 // one job at a time
 		var wg sync.WaitGroup
 		for _, pid := range []string{"a", "b", "c"} {
-			e := of(t, joinFor(t, s, pid, time.Minute), 0)
+			e := electionWithGrace(t, joinFor(t, s, pid, time.Minute), 0)
 			wg.Go(func() {
 				err := e.Each(ctx, every(11*time.Minute), func(_ context.Context, term *election.Term, due time.Time) error {
 					terms = append(terms, term.Number())
@@ -207,7 +207,7 @@ func TestEachInANewBucket(t *testing.T) {
 		time.AfterFunc(time.Minute, func() { deleteBucket(t, s) })
 		ctx := within(t, 15*time.Minute)
 		jobs := 0
-		err := of(t, join(t, s, "a"), 0).Each(ctx, every(15*time.Minute), func(context.Context, *election.Term, time.Time) error { jobs++; return nil })
+		err := electionWithGrace(t, join(t, s, "a"), 0).Each(ctx, every(15*time.Minute), func(context.Context, *election.Term, time.Time) error { jobs++; return nil })
 		if !errors.Is(err, context.DeadlineExceeded) || jobs != 1 {
 			t.Errorf("Each = %v after %d jobs, want one", err, jobs)
 		}
@@ -247,21 +247,21 @@ func TestEachTellsThatItGaveUp(t *testing.T) {
 	})
 }
 
-// A strange context is not one of package context, so contexts that are made from it end a little later than it does.
-type strange struct{ context.Context }
+// A foreignContext context is not one of package context, so contexts that are made from it end a little later than it does.
+type foreignContext struct{ context.Context }
 
-func (strange) Value(any) any { return nil }
+func (foreignContext) Value(any) any { return nil }
 
-// An ending schedule ends a context when it is asked.
-type ending struct {
+// A cancelingSchedule schedule ends a context when it is asked.
+type cancelingSchedule struct {
 	every
 	end func()
 }
 
 // String keeps Each from calling Next for a checksum.
-func (ending) String() string { return "ending" }
+func (cancelingSchedule) String() string { return "ending" }
 
-func (s ending) Next(t time.Time) time.Time {
+func (s cancelingSchedule) Next(t time.Time) time.Time {
 	s.end()
 	return s.every.Next(t)
 }
@@ -269,7 +269,7 @@ func (s ending) Next(t time.Time) time.Time {
 // The context ends just when Each finds that nothing is due. Each returns the cause.
 func TestEachReturnsWhyItEnds(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		yearly, e := every(365*24*time.Hour), of(t, join(t, s, "a"), 0)
+		yearly, e := every(365*24*time.Hour), electionWithGrace(t, join(t, s, "a"), 0)
 		term := campaign(t, e)
 		if _, due, err := term.BeginNext(t.Context(), yearly); due || err != nil {
 			t.Fatalf("BeginNext = %t, %v", due, err)
@@ -277,7 +277,7 @@ func TestEachReturnsWhyItEnds(t *testing.T) {
 		resign(t, term)
 		for range 10 {
 			ctx, cancel := context.WithCancel(t.Context())
-			if err := e.Each(strange{ctx}, ending{yearly, cancel}, nil); !errors.Is(err, context.Canceled) {
+			if err := e.Each(foreignContext{ctx}, cancelingSchedule{yearly, cancel}, nil); !errors.Is(err, context.Canceled) {
 				t.Fatalf("Each = %v, want the cause of its context", err)
 			}
 		}
@@ -291,7 +291,7 @@ func TestEachOutlivesAForeignRecord(t *testing.T) {
 			time.Sleep(time.Second) // past midnight
 			js := natstest.JetStream(t, s.Connect())
 			ctx := within(t, 5*time.Minute+time.Second)
-			e := of(t, join(t, s, "a"), 0)
+			e := electionWithGrace(t, join(t, s, "a"), 0)
 			kv := natstest.Must(js.KeyValue(t.Context(), "fab_c_production"))(t)
 			time.AfterFunc(30*time.Second, func() {
 				if _, err := kv.PutString(t.Context(), key, "mine"); err != nil {
@@ -323,7 +323,7 @@ func TestEachGoesOnAfterAnyErrorOfItsJob(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		ctx := within(t, 90*time.Second)
 		jobs := 0
-		err := of(t, join(t, s, "a"), 0).Each(ctx, every(time.Minute), func(ctx context.Context, term *election.Term, _ time.Time) error {
+		err := electionWithGrace(t, join(t, s, "a"), 0).Each(ctx, every(time.Minute), func(ctx context.Context, term *election.Term, _ time.Time) error {
 			jobs++
 			err := term.Resign(ctx)
 			<-ctx.Done()

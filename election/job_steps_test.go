@@ -38,7 +38,7 @@ func TestStepsSurviveEveryKill(t *testing.T) {
 			if died["c stored"] {
 				steps = []string{"b", "c", "new", "d", "e"}
 			}
-			run, err := of(t, n, 0).Once(ctx, time.Hour, func(ctx context.Context, term *election.Term) error {
+			run, err := electionWithGrace(t, n, 0).Once(ctx, time.Hour, func(ctx context.Context, term *election.Term) error {
 				firsts = append(firsts, term.Run().First())
 				for _, name := range steps {
 					got, err := election.Step(ctx, term, name, func(ctx context.Context) (string, error) {
@@ -102,7 +102,7 @@ func twoEffects(ctx context.Context, term *election.Term, name string, effects *
 // Steps belong to one job: a run by hand goes on after a failure, and the next period begins anew.
 func TestStepsOfOneJob(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		e, dumps, full := of(t, join(t, s, "a"), 0), 0, errors.New("the disk is full")
+		e, dumps, full := electionWithGrace(t, join(t, s, "a"), 0), 0, errors.New("the disk is full")
 		job := func(result error) func(context.Context, *election.Term) error {
 			return func(ctx context.Context, term *election.Term) error {
 				_, err := election.Step(ctx, term, "dump", func(context.Context) (int, error) { dumps++; return dumps, nil })
@@ -141,7 +141,7 @@ func TestStepsOfOneJob(t *testing.T) {
 // A step that ends well after its process was told to end is stored, and no further step begins.
 func TestStepAfterTheEnd(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		e, done := of(t, join(t, s, "a"), 0), ""
+		e, done := electionWithGrace(t, join(t, s, "a"), 0), ""
 		for _, want := range []string{"a", "ab"} {
 			ctx, cancel := context.WithCancel(t.Context())
 			_, _ = e.Once(ctx, time.Hour, func(ctx context.Context, term *election.Term) (err error) {

@@ -60,7 +60,7 @@ func TestNextTermRepeatsTheReport(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		node := join(t, s, "a")
 		e := elect(t, node, election.Config{Name: "job"})
-		natstest.Must(e.Once(t.Context(), time.Hour, sleeps(0, new(int))))(t)
+		natstest.Must(e.Once(t.Context(), time.Hour, sleepingJob(0, new(int))))(t)
 		campaign(t, e)
 		entry, err := inside.Host(node).Session.Bucket().Get(t.Context(), lease.KeyElection("job"))
 		if r, _ := lease.ParseClaim(entry); err != nil || r.LastJob == nil || r.LastJob.Result != "ok" {
@@ -147,7 +147,7 @@ func TestUpdateWithinAPeriod(t *testing.T) {
 		node, done := joinFor(t, s, "a", fabric.MaxLease), 0
 		for _, command := range []string{"old.sh", "old.sh", "new.sh", "new.sh"} {
 			e := elect(t, node, election.Config{Name: "job", Command: command, Logger: slog.New(slog.NewTextHandler(&said, nil))})
-			if _, err := e.Once(t.Context(), time.Hour, sleeps(0, &done)); err != nil {
+			if _, err := e.Once(t.Context(), time.Hour, sleepingJob(0, &done)); err != nil {
 				t.Errorf("%s: Once = %v", command, err)
 			}
 			time.Sleep(time.Minute)

@@ -15,7 +15,7 @@ import (
 
 func TestLeadReturnsWhatTheFunctionDoes(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		e := of(t, join(t, s, "a"), 0)
+		e := electionWithGrace(t, join(t, s, "a"), 0)
 		mine := errors.New("mine")
 		for _, want := range []error{nil, mine} {
 			ctx, cancel := context.WithCancel(t.Context())
@@ -39,7 +39,7 @@ func TestLeadReturnsWhatTheFunctionDoes(t *testing.T) {
 
 func TestLeadEndsWithItsContext(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		e := of(t, join(t, s, "a"), 0)
+		e := electionWithGrace(t, join(t, s, "a"), 0)
 		mine := errors.New("mine")
 		ctx, cancel := context.WithCancelCause(t.Context())
 		time.AfterFunc(time.Second, func() { cancel(mine) })
@@ -73,11 +73,11 @@ func TestLeadEndsWithItsContext(t *testing.T) {
 func TestLeadCampaignsAgainAfterALoss(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, la := joinLink(t, s, "a")
-		b := of(t, join(t, s, "b"), 0)
+		b := electionWithGrace(t, join(t, s, "b"), 0)
 		running := atomic.Int32{}
 		calls := make(chan *election.Term, 10)
 		result := natstest.Go(func() error {
-			return of(t, a, 0).Lead(t.Context(), func(ctx context.Context, term *election.Term) error {
+			return electionWithGrace(t, a, 0).Lead(t.Context(), func(ctx context.Context, term *election.Term) error {
 				if running.Add(1) != 1 {
 					t.Error("the function runs twice at once")
 				}
@@ -118,7 +118,7 @@ func TestLeadCampaignsAgainAfterALoss(t *testing.T) {
 // The function resigns by itself.
 func TestLeadAfterTheFunctionResigned(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		e := of(t, join(t, s, "a"), 0)
+		e := electionWithGrace(t, join(t, s, "a"), 0)
 		mine := errors.New("mine")
 		err := e.Lead(within(t, time.Minute), func(ctx context.Context, term *election.Term) error {
 			resign(t, term)
@@ -138,11 +138,11 @@ func TestLeadAfterTheFunctionResigned(t *testing.T) {
 func TestLeaveWaitsForLead(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
-		b := of(t, join(t, s, "b"), 0)
+		b := electionWithGrace(t, join(t, s, "b"), 0)
 		begun := make(chan struct{})
 		var stopped atomic.Bool
 		result := natstest.Go(func() error {
-			return of(t, a, 0).Lead(t.Context(), func(ctx context.Context, term *election.Term) error {
+			return electionWithGrace(t, a, 0).Lead(t.Context(), func(ctx context.Context, term *election.Term) error {
 				close(begun)
 				<-ctx.Done()
 				if cause := context.Cause(ctx); !errors.Is(cause, election.ErrResigned) {
@@ -172,7 +172,7 @@ func TestLeaveWaitsForLead(t *testing.T) {
 		if err := <-result; !errors.Is(err, fabric.ErrClosed) {
 			t.Errorf("Lead = %v after Leave, want why the node ended", err)
 		}
-		if _, err := of(t, a, 0).Campaign(within(t, time.Minute)); !errors.Is(err, fabric.ErrClosed) {
+		if _, err := electionWithGrace(t, a, 0).Campaign(within(t, time.Minute)); !errors.Is(err, fabric.ErrClosed) {
 			t.Errorf("Campaign after Leave = %v, want ErrClosed", err)
 		}
 		time.Sleep(time.Minute)
@@ -183,15 +183,15 @@ func TestLeaveWaitsForLead(t *testing.T) {
 func TestLeaveWaitsForTheGrace(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
-		b := of(t, join(t, s, "b"), 0)
-		term := campaign(t, of(t, a, 2*time.Second))
+		b := electionWithGrace(t, join(t, s, "b"), 0)
+		term := campaign(t, electionWithGrace(t, a, 2*time.Second))
 		var stopped atomic.Bool
 		go func() {
 			<-term.Context().Done()
 			time.Sleep(1900 * time.Millisecond)
 			stopped.Store(true)
 		}()
-		next := inBackground(t, b)
+		next := campaignInBackground(t, b)
 		synctest.Wait()
 		leave(t, a)
 		if context.Cause(term.Context()) == nil {
@@ -212,7 +212,7 @@ func TestLeaveThatCannotWaitWritesNothing(t *testing.T) {
 		a, b := join(t, s, "a"), join(t, s, "b")
 		begun, free := make(chan *election.Term, 1), make(chan struct{})
 		result := natstest.Go(func() error {
-			return of(t, a, 0).Lead(t.Context(), func(_ context.Context, term *election.Term) error {
+			return electionWithGrace(t, a, 0).Lead(t.Context(), func(_ context.Context, term *election.Term) error {
 				begun <- term
 				<-free
 				return nil
@@ -230,11 +230,11 @@ func TestLeaveThatCannotWaitWritesNothing(t *testing.T) {
 			t.Error("the term is valid after Leave")
 		}
 		began = time.Now()
-		tb := campaign(t, of(t, b, 0))
+		tb := campaign(t, electionWithGrace(t, b, 0))
 		if took := time.Since(began); took < ttl/2 {
 			t.Errorf("another leads after %v: something was given back", took)
 		}
-		if got := kindOf(t, b, "a"); got != fabric.Failed {
+		if got := departureKind(t, b, "a"); got != fabric.Failed {
 			t.Errorf("a is seen as %v, want failed", got)
 		}
 		close(free)
@@ -245,8 +245,8 @@ func TestLeaveThatCannotWaitWritesNothing(t *testing.T) {
 	})
 }
 
-// kindOf returns how pid departed, according to n.
-func kindOf(t *testing.T, n *fabric.Node, pid fabric.PID) fabric.ChangeKind {
+// departureKind returns how pid departed, according to n.
+func departureKind(t *testing.T, n *fabric.Node, pid fabric.PID) fabric.ChangeKind {
 	t.Helper()
 	for c, err := range n.Changes(within(t, time.Minute)) {
 		if err != nil {
@@ -262,11 +262,11 @@ func kindOf(t *testing.T, n *fabric.Node, pid fabric.PID) fabric.ChangeKind {
 func TestLeaveEndsCampaigns(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := join(t, s, "a"), join(t, s, "b")
-		tb := campaign(t, of(t, b, 0))
+		tb := campaign(t, electionWithGrace(t, b, 0))
 		waiting := make(chan error, 2)
 		for range 2 { // one waits for the leader, one for its turn
 			go func() {
-				_, err := of(t, a, 0).Campaign(t.Context())
+				_, err := electionWithGrace(t, a, 0).Campaign(t.Context())
 				waiting <- err
 			}()
 		}
@@ -278,7 +278,7 @@ func TestLeaveEndsCampaigns(t *testing.T) {
 				t.Errorf("Campaign = %v when the node left, want ErrClosed", err)
 			}
 		}
-		soon(t, "Leave", began)
+		checkPrompt(t, "Leave", began)
 		resign(t, tb)
 	})
 }
@@ -288,7 +288,7 @@ func TestResignOverACutLink(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, la := joinLink(t, s, "a")
 		inc := a.Incarnation()
-		ta := campaign(t, of(t, a, 0))
+		ta := campaign(t, electionWithGrace(t, a, 0))
 		la.Cut()
 		if err := ta.Resign(within(t, time.Second)); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Resign over a cut link = %v, want its context's cause", err)
@@ -297,7 +297,7 @@ func TestResignOverACutLink(t *testing.T) {
 			t.Error("valid after Resign")
 		}
 		la.Heal()
-		b := campaign(t, of(t, join(t, s, "b"), 0))
+		b := campaign(t, electionWithGrace(t, join(t, s, "b"), 0))
 		if a.Incarnation() != inc {
 			t.Error("the claim was free only after the lease had run out")
 		}
@@ -309,13 +309,13 @@ func TestRestartUnderTheSamePID(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		join(t, s, "w")
 		a, la := joinLink(t, s, "a")
-		ta := campaign(t, of(t, a, 0))
+		ta := campaign(t, electionWithGrace(t, a, 0))
 		inc := a.Incarnation()
 		crash(a, la)
 		time.Sleep(3 * time.Millisecond)
 		a2 := join(t, s, "a")
 		la.Heal() // what the first life had written last arrives now
-		t2 := campaign(t, of(t, a2, 0))
+		t2 := campaign(t, electionWithGrace(t, a2, 0))
 		if t2.Token() <= ta.Token() || t2.Number() != 2 || a2.Incarnation() <= inc {
 			t.Errorf("term %d, token %d, incarnation %d after 1, %d, %d", t2.Number(), t2.Token(), a2.Incarnation(), ta.Token(), inc)
 		}
@@ -327,7 +327,7 @@ func TestRestartUnderTheSamePID(t *testing.T) {
 		leave(t, a2)
 		began := time.Now()
 		a3 := join(t, s, "a")
-		t3 := campaign(t, of(t, a3, 0))
+		t3 := campaign(t, electionWithGrace(t, a3, 0))
 		if took := time.Since(began); took > time.Second {
 			t.Errorf("leading again %v after a graceful restart, want at once", took)
 		}
@@ -338,7 +338,7 @@ func TestRestartUnderTheSamePID(t *testing.T) {
 func TestDuplicatePID(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
-		term := campaign(t, of(t, a, 0))
+		term := campaign(t, electionWithGrace(t, a, 0))
 		for range 3 {
 			_, err := fabric.Join(within(t, time.Minute), fabric.Config{Cluster: "c", PID: "a", NATS: s.Link().Options()})
 			if !errors.Is(err, fabric.ErrPIDInUse) {
@@ -357,19 +357,19 @@ func TestDuplicatePID(t *testing.T) {
 func TestPIDTakenWhileCutOff(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, la := joinLink(t, s, "a")
-		ta := campaign(t, of(t, a, 0))
+		ta := campaign(t, electionWithGrace(t, a, 0))
 		la.Cut()
 		a2 := join(t, s, "a")
 		if ta.Valid() {
 			t.Error("valid when another process has the PID")
 		}
-		t2 := campaign(t, of(t, a2, 0))
+		t2 := campaign(t, electionWithGrace(t, a2, 0))
 		la.Heal()
 		<-a.Context().Done()
 		if cause := context.Cause(a.Context()); !errors.Is(cause, fabric.ErrPIDInUse) {
 			t.Errorf("the first node ends with %v, want ErrPIDInUse", cause)
 		}
-		if _, err := of(t, a, 0).Campaign(within(t, time.Minute)); !errors.Is(err, fabric.ErrPIDInUse) {
+		if _, err := electionWithGrace(t, a, 0).Campaign(within(t, time.Minute)); !errors.Is(err, fabric.ErrPIDInUse) {
 			t.Errorf("Campaign of the first = %v, want ErrPIDInUse", err)
 		}
 		time.Sleep(time.Minute)
@@ -383,9 +383,9 @@ func TestPIDTakenWhileCutOff(t *testing.T) {
 func TestOutageLongerThanTheLease(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := join(t, s, "a"), join(t, s, "b")
-		ta := campaign(t, of(t, a, 0))
+		ta := campaign(t, electionWithGrace(t, a, 0))
 		incs := []uint64{a.Incarnation(), b.Incarnation()}
-		next := inBackground(t, of(t, b, 0))
+		next := campaignInBackground(t, electionWithGrace(t, b, 0))
 		time.Sleep(time.Second)
 		s.Stop()
 		synctest.Wait()
@@ -413,9 +413,9 @@ func TestOutageLongerThanTheLease(t *testing.T) {
 func TestVanishedBucket(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := join(t, s, "a"), join(t, s, "b")
-		ea, eb := of(t, a, 0), of(t, b, 0)
+		ea, eb := electionWithGrace(t, a, 0), electionWithGrace(t, b, 0)
 		ta := campaign(t, ea)
-		next := inBackground(t, eb)
+		next := campaignInBackground(t, eb)
 		token := ta.Token()
 		for range 3 {
 			time.Sleep(time.Minute)
@@ -440,7 +440,7 @@ func TestVanishedBucket(t *testing.T) {
 			}
 			ta, token = term, term.Token()
 			ea, eb = eb, ea
-			next = inBackground(t, eb)
+			next = campaignInBackground(t, eb)
 		}
 		resign(t, ta)
 		resign(t, <-next)
@@ -453,7 +453,7 @@ func TestLeadReturnsAResultOfATermThatHeld(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		n, link := joinLink(t, s, "a")
 		done := errors.New("done")
-		err := of(t, n, 0).Lead(within(t, time.Second), func(context.Context, *election.Term) error {
+		err := electionWithGrace(t, n, 0).Lead(within(t, time.Second), func(context.Context, *election.Term) error {
 			link.Cut()
 			return done
 		})

@@ -17,12 +17,12 @@ import (
 func TestDelete(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		admin := join(t, s, "admin")
-		e := of(t, admin, 0)
+		e := electionWithGrace(t, admin, 0)
 		if err := e.Delete(t.Context()); !errors.Is(err, election.ErrNoElection) {
 			t.Errorf("Delete of an unknown election = %v, want ErrNoElection", err)
 		}
 		node, link := joinLink(t, s, "a")
-		old := campaign(t, of(t, node, 0))
+		old := campaign(t, electionWithGrace(t, node, 0))
 		natstest.Check(t, old.Put(t.Context(), "cursor", []byte("17")))
 		err := e.Delete(t.Context())
 		if inUse, ok := errors.AsType[*election.InUseError](err); !ok || !slices.Equal(inUse.Users, []fabric.PID{"a"}) || !old.Valid() {
@@ -115,15 +115,15 @@ func TestCancelSignalAloneIsIgnored(t *testing.T) {
 
 func TestWaiting(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		leader, observer := ranked(t, join(t, s, "a"), 0, false), of(t, join(t, s, "eye", passive), 0)
+		leader, observer := electionWithPriority(t, join(t, s, "a"), 0, false), electionWithGrace(t, join(t, s, "eye", passive), 0)
 		if _, err := observer.Waiting(t.Context()); !errors.Is(err, election.ErrNoLeader) {
 			t.Errorf("Waiting without a leader = %v, want ErrNoLeader", err)
 		}
 		campaign(t, leader)
-		inBackground(t, ranked(t, join(t, s, "low"), 1, false))
-		inBackground(t, ranked(t, join(t, s, "high"), 2, false))
+		campaignInBackground(t, electionWithPriority(t, join(t, s, "low"), 1, false))
+		campaignInBackground(t, electionWithPriority(t, join(t, s, "high"), 2, false))
 		guest, link := joinLink(t, s, "crashed", func(c *fabric.Config) { c.Guest = true })
-		crashed := ranked(t, guest, 3, false)
+		crashed := electionWithPriority(t, guest, 3, false)
 		ended := natstest.Go(func() error { _, err := crashed.Campaign(t.Context()); return err })
 		time.Sleep(time.Second)
 		crash(guest, link)

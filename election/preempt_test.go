@@ -19,7 +19,7 @@ func TestPreemptionBacksOff(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		ctx, stop := context.WithCancel(t.Context())
 		for _, pid := range []string{"spare-1", "spare-2"} {
-			spare := ranked(t, joinFor(t, s, pid, time.Minute), 0, false)
+			spare := electionWithPriority(t, joinFor(t, s, pid, time.Minute), 0, false)
 			ended := natstest.Go(func() error { return spare.Lead(ctx, untilCanceled) })
 			defer func() { stop(); <-ended }()
 		}
@@ -28,7 +28,7 @@ func TestPreemptionBacksOff(t *testing.T) {
 			time.Sleep(time.Second)
 			node := join(t, s, fmt.Sprint("main-", i), func(c *fabric.Config) { c.Lease = time.Minute })
 			started := time.Now()
-			_ = ranked(t, node, 10, true).Lead(within(t, time.Hour), func(context.Context, *election.Term) error {
+			_ = electionWithPriority(t, node, 10, true).Lead(within(t, time.Hour), func(context.Context, *election.Term) error {
 				waits = append(waits, time.Since(started).Round(10*time.Second)/time.Second)
 				time.Sleep(works)
 				return errors.New("exit code 1")

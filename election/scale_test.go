@@ -19,17 +19,17 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-var many = flag.Int("many", 2000, "elections of TestManyElectionsCostOneSession")
+var manyElections = flag.Int("many", 2000, "elections of TestManyElectionsCostOneSession")
 
-// traffic counts what a fabric's nodes send.
-type traffic struct {
+// trafficCounter counts what a fabric's nodes send.
+type trafficCounter struct {
 	mu   sync.Mutex
 	sent map[string]int
 }
 
 // listen counts three kinds of messages: writes to the bucket by the kind of their key, calls of JetStream,
 // and signals.
-func (c *traffic) listen(t *testing.T, nc *nats.Conn) {
+func (c *trafficCounter) listen(t *testing.T, nc *nats.Conn) {
 	t.Helper()
 	for _, subject := range []string{"$KV.fab_c_production.>", "$JS.API.>", "fab.c.production.y.>"} {
 		natstest.Subscribe(t, nc, subject, func(m *nats.Msg) {
@@ -50,7 +50,7 @@ func (c *traffic) listen(t *testing.T, nc *nats.Conn) {
 }
 
 // during counts what is sent in the time given.
-func (c *traffic) during(d time.Duration) map[string]int {
+func (c *trafficCounter) during(d time.Duration) map[string]int {
 	c.mu.Lock()
 	c.sent = map[string]int{}
 	c.mu.Unlock()
@@ -60,18 +60,18 @@ func (c *traffic) during(d time.Duration) map[string]int {
 	return maps.Clone(c.sent)
 }
 
-// quietly joins without a log.
-func quietly(c *fabric.Config) { c.Logger = nil }
+// withoutLog joins without a log.
+func withoutLog(c *fabric.Config) { c.Logger = nil }
 
 // A node that leads thousands of elections sends no more than a node that leads one. If its session is lost,
 // all terms end, and one write frees all claims.
 func TestManyElectionsCostOneSession(t *testing.T) {
 	natstest.Slow(t)
-	n := *many
+	n := *manyElections
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, la := joinLink(t, s, "a", quietly)
-		b := join(t, s, "b", quietly)
-		counter := &traffic{sent: map[string]int{}}
+		a, la := joinLink(t, s, "a", withoutLog)
+		b := join(t, s, "b", withoutLog)
+		counter := &trafficCounter{sent: map[string]int{}}
 		counter.listen(t, s.Connect())
 		lead := func(i int) *election.Term { return campaign(t, elect(t, a, election.Config{Name: fmt.Sprint("e", i)})) }
 		terms := make([]*election.Term, n)
@@ -134,11 +134,11 @@ func TestManyElectionsCostOneSession(t *testing.T) {
 // that process once. When it has crashed, one write ends it, and the candidate leads all elections at once.
 func TestManyCandidaciesCostOneWatch(t *testing.T) {
 	natstest.Slow(t)
-	n := *many
+	n := *manyElections
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, la := joinLink(t, s, "a", quietly)
-		b := join(t, s, "b", quietly)
-		counter := &traffic{sent: map[string]int{}}
+		a, la := joinLink(t, s, "a", withoutLog)
+		b := join(t, s, "b", withoutLog)
+		counter := &trafficCounter{sent: map[string]int{}}
 		counter.listen(t, s.Connect())
 		terms := make(chan *election.Term, n)
 		stand := func(from, to int) {

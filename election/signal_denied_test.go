@@ -26,7 +26,7 @@ func TestRefusedRequestNamesThePermission(t *testing.T) {
 		cfg := fabric.Config{Cluster: "c", PID: fabric.PID(user), URL: s.URL(), Passive: user == "eye", NATS: []nats.Option{nats.UserInfo(user, "pw")}}
 		node := natstest.Must(fabric.Join(within(t, time.Minute), cfg))(t)
 		t.Cleanup(func() { _ = node.Leave(context.WithoutCancel(t.Context())) })
-		return of(t, node, 0)
+		return electionWithGrace(t, node, 0)
 	}
 	campaign(t, joinAs("host"))
 	eye := joinAs("eye")

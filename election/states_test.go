@@ -13,8 +13,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// holding returns an election with HoldOnSuspend.
-func holding(t *testing.T, n *fabric.Node) *election.Election {
+// electionWithHoldOnSuspend returns an election with HoldOnSuspend.
+func electionWithHoldOnSuspend(t *testing.T, n *fabric.Node) *election.Election {
 	t.Helper()
 	return elect(t, n, election.Config{Name: "x", HoldOnSuspend: true, Logger: natstest.Logger(t, string(n.PID()))})
 }
@@ -26,8 +26,8 @@ func wantState(t *testing.T, e *election.Election, want election.State) {
 	}
 }
 
-// inBackground campaigns, and delivers the term.
-func inBackground(t *testing.T, e *election.Election) <-chan *election.Term {
+// campaignInBackground campaigns, and delivers the term.
+func campaignInBackground(t *testing.T, e *election.Election) <-chan *election.Term {
 	return natstest.Go(func() *election.Term {
 		term, err := e.Campaign(t.Context())
 		if err != nil && t.Context().Err() == nil {
@@ -40,12 +40,12 @@ func inBackground(t *testing.T, e *election.Election) <-chan *election.Term {
 func TestStates(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
-		ea, eb := of(t, a, 0), of(t, join(t, s, "b"), 0)
+		ea, eb := electionWithGrace(t, a, 0), electionWithGrace(t, join(t, s, "b"), 0)
 		wantState(t, ea, election.Observer)
 		ta := campaign(t, ea)
 		wantState(t, ea, election.Leading)
-		wantState(t, of(t, a, 0), election.Leading) // the node's, not the value's
-		next := inBackground(t, eb)
+		wantState(t, electionWithGrace(t, a, 0), election.Leading) // the node's, not the value's
+		next := campaignInBackground(t, eb)
 		time.Sleep(time.Second)
 		wantState(t, eb, election.Follower)
 		resign(t, ta)
@@ -56,7 +56,7 @@ func TestStates(t *testing.T) {
 		wantState(t, eb, election.Observer)
 		s.Stop()
 		synctest.Wait()
-		next = inBackground(t, ea)
+		next = campaignInBackground(t, ea)
 		time.Sleep(time.Second)
 		wantState(t, ea, election.Candidate)
 		s.Start()
@@ -76,9 +76,9 @@ func TestStates(t *testing.T) {
 // again, the same term goes on, although a candidate is waiting.
 func TestHoldOnSuspendResumes(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		ea, eb := holding(t, join(t, s, "a")), of(t, join(t, s, "b"), 0)
+		ea, eb := electionWithHoldOnSuspend(t, join(t, s, "a")), electionWithGrace(t, join(t, s, "b"), 0)
 		ta := campaign(t, ea)
-		next := inBackground(t, eb)
+		next := campaignInBackground(t, eb)
 		time.Sleep(time.Second)
 		for range 3 {
 			s.Stop()
@@ -120,7 +120,7 @@ func TestHoldOnSuspendResumes(t *testing.T) {
 // Work that returns while its term is suspended is done. Lead returns its error, and does not run it again.
 func TestLeadReturnsWhileSuspended(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		e := holding(t, join(t, s, "a"))
+		e := electionWithHoldOnSuspend(t, join(t, s, "a"))
 		done := errors.New("done")
 		calls := 0
 		err := e.Lead(within(t, 20*ttl), func(ctx context.Context, term *election.Term) error {
@@ -144,9 +144,9 @@ func TestLeadReturnsWhileSuspended(t *testing.T) {
 // A suspended term is handed over when it has resumed.
 func TestTransferWhileSuspended(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		ea, eb := holding(t, join(t, s, "a")), of(t, join(t, s, "b"), 0)
+		ea, eb := electionWithHoldOnSuspend(t, join(t, s, "a")), electionWithGrace(t, join(t, s, "b"), 0)
 		term := campaign(t, ea)
-		next := inBackground(t, eb)
+		next := campaignInBackground(t, eb)
 		time.Sleep(time.Second)
 		s.Stop()
 		synctest.Wait()
@@ -166,7 +166,7 @@ func TestTransferWhileSuspended(t *testing.T) {
 func TestHoldOnSuspendIsLostToAnother(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, la := joinLink(t, s, "a")
-		ea, eb := holding(t, a), of(t, join(t, s, "b"), 0)
+		ea, eb := electionWithHoldOnSuspend(t, a), electionWithGrace(t, join(t, s, "b"), 0)
 		ta := campaign(t, ea)
 		la.Cut()
 		tb := campaign(t, eb)
@@ -187,7 +187,7 @@ func TestHoldOnSuspendIsLostToAnother(t *testing.T) {
 			t.Error("the return of the old leader ended the term")
 		}
 		// The old leader's claim was given back, so it can campaign again.
-		next := inBackground(t, ea)
+		next := campaignInBackground(t, ea)
 		time.Sleep(ttl)
 		resign(t, tb)
 		resign(t, <-next)
@@ -197,7 +197,7 @@ func TestHoldOnSuspendIsLostToAnother(t *testing.T) {
 func TestLeaveEndsASuspendedTerm(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, la := joinLink(t, s, "a")
-		ta := campaign(t, holding(t, a))
+		ta := campaign(t, electionWithHoldOnSuspend(t, a))
 		la.Cut()
 		time.Sleep(2 * ttl)
 		ctx := within(t, time.Second)
@@ -212,7 +212,7 @@ func TestLeaveEndsASuspendedTerm(t *testing.T) {
 func TestConfirm(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, la := joinLink(t, s, "a")
-		ta := campaign(t, of(t, a, 0))
+		ta := campaign(t, electionWithGrace(t, a, 0))
 		for range 5 {
 			began := time.Now()
 			natstest.Check(t, ta.Confirm(within(t, time.Second)))
@@ -228,7 +228,7 @@ func TestConfirm(t *testing.T) {
 			t.Errorf("Confirm until the lease ran out = %v, want ErrLost", err)
 		}
 		la.Heal()
-		tb := campaign(t, of(t, a, 0))
+		tb := campaign(t, electionWithGrace(t, a, 0))
 		resign(t, tb)
 		if err := tb.Confirm(within(t, time.Second)); !errors.Is(err, election.ErrResigned) {
 			t.Errorf("Confirm after Resign = %v, want ErrResigned", err)
@@ -242,9 +242,9 @@ func TestLeadersReportsSuspicion(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, la := joinLink(t, s, "a")
 		b, c := join(t, s, "b"), join(t, s, "c", passive)
-		seen := reports(t, of(t, c, 0))
+		seen := observeLeaders(t, electionWithGrace(t, c, 0))
 		natstest.AwaitWithin(t, time.Second, "the first report", seen)
-		ta := campaign(t, of(t, a, 0))
+		ta := campaign(t, electionWithGrace(t, a, 0))
 		if l := natstest.AwaitWithin(t, time.Second, "the report of a", seen); l.PID != "a" || l.Suspected {
 			t.Errorf("reported %+v, want a to lead", l)
 		}
@@ -270,7 +270,7 @@ func TestLeadersReportsSuspicion(t *testing.T) {
 			t.Errorf("reported %+v while nothing happened", <-seen)
 		}
 		la.Cut()
-		tb := campaign(t, of(t, b, 0))
+		tb := campaign(t, electionWithGrace(t, b, 0))
 		last := election.Leader{}
 		for last.PID != "b" {
 			l := natstest.AwaitWithin(t, time.Second, "the report of b", seen)
@@ -318,8 +318,8 @@ func TestList(t *testing.T) {
 	})
 }
 
-// reports passes on the leaders that e reports, until the test ends.
-func reports(t *testing.T, e *election.Election) <-chan election.Leader {
+// observeLeaders passes on the leaders that e reports, until the test ends.
+func observeLeaders(t *testing.T, e *election.Election) <-chan election.Leader {
 	seen := make(chan election.Leader, 100) // has room for all
 	go func() {
 		for l, err := range e.Leaders(t.Context()) {

@@ -23,7 +23,7 @@ func put(t *testing.T, term *election.Term, key, value string) {
 	}
 }
 
-func wantKept(t *testing.T, term *election.Term, key, want string) {
+func wantStored(t *testing.T, term *election.Term, key, want string) {
 	t.Helper()
 	got, err := term.Get(within(t, 10*time.Second), key)
 	if err != nil || string(got) != want {
@@ -33,7 +33,7 @@ func wantKept(t *testing.T, term *election.Term, key, want string) {
 
 func TestPutIsThereForTheNextLeader(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		ta := campaign(t, of(t, join(t, s, "a"), 0))
+		ta := campaign(t, electionWithGrace(t, join(t, s, "a"), 0))
 		if got, err := ta.Get(t.Context(), "cursor"); got != nil || err != nil {
 			t.Errorf("Get of what nobody put = %q, %v, want nil", got, err)
 		}
@@ -46,7 +46,7 @@ func TestPutIsThereForTheNextLeader(t *testing.T) {
 			put(t, ta, key, value)
 		}
 		for key, value := range values {
-			wantKept(t, ta, key, value)
+			wantStored(t, ta, key, value)
 		}
 		for _, key := range []string{"", "a.b", "*", "ä"} {
 			var name *election.NameError
@@ -67,11 +67,11 @@ func TestPutIsThereForTheNextLeader(t *testing.T) {
 		if _, err := ta.Get(t.Context(), "cursor"); !errors.Is(err, election.ErrFenced) {
 			t.Errorf("Get after Resign = %v, want ErrFenced", err)
 		}
-		tb := campaign(t, of(t, join(t, s, "b"), 0))
+		tb := campaign(t, electionWithGrace(t, join(t, s, "b"), 0))
 		put(t, tb, "unread", "8")
 		values["unread"] = "8"
 		for key, value := range values {
-			wantKept(t, tb, key, value)
+			wantStored(t, tb, key, value)
 		}
 		resign(t, tb)
 	})
@@ -83,14 +83,14 @@ func TestPutOfADeposedLeader(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		for i, hold := range []bool{false, true} {
 			a, la := joinLink(t, s, fmt.Sprint("a", i))
-			e := of(t, a, 2*time.Second)
+			e := electionWithGrace(t, a, 2*time.Second)
 			if hold {
-				e = holding(t, a)
+				e = electionWithHoldOnSuspend(t, a)
 			}
 			ta := campaign(t, e)
 			put(t, ta, "cursor", "1")
 			la.Cut()
-			tb := campaign(t, of(t, join(t, s, fmt.Sprint("b", i)), 0))
+			tb := campaign(t, electionWithGrace(t, join(t, s, fmt.Sprint("b", i)), 0))
 			put(t, tb, "cursor", "2")
 			la.Heal()
 			for _, key := range []string{"cursor", "other"} {
@@ -101,8 +101,8 @@ func TestPutOfADeposedLeader(t *testing.T) {
 			if _, err := ta.Get(within(t, 10*time.Second), "cursor"); !errors.Is(err, election.ErrFenced) {
 				t.Errorf("Get of a deposed leader = %v, want ErrFenced", err)
 			}
-			wantKept(t, tb, "cursor", "2")
-			wantKept(t, tb, "other", "")
+			wantStored(t, tb, "cursor", "2")
+			wantStored(t, tb, "other", "")
 			resign(t, tb)
 		}
 	})
@@ -113,10 +113,10 @@ func TestPutOfADeposedLeader(t *testing.T) {
 func TestPutInDoubt(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, la := joinLink(t, s, "a")
-		b := of(t, join(t, s, "b"), 0)
-		ta := campaign(t, of(t, a, 0))
+		b := electionWithGrace(t, join(t, s, "b"), 0)
+		ta := campaign(t, electionWithGrace(t, a, 0))
 		put(t, ta, "cursor", "1")
-		seen := reports(t, b)
+		seen := observeLeaders(t, b)
 		<-seen
 		for i := range 3 {
 			la.CutReplies()
@@ -128,9 +128,9 @@ func TestPutInDoubt(t *testing.T) {
 			switch i {
 			case 0:
 				put(t, ta, "cursor", "2")
-				wantKept(t, ta, "cursor", "2")
+				wantStored(t, ta, "cursor", "2")
 			case 1:
-				wantKept(t, ta, "cursor", "doubtful") // it was stored, and its answer lost
+				wantStored(t, ta, "cursor", "doubtful") // it was stored, and its answer lost
 			case 2:
 				// This write waits until the doubtful one can no longer be stored. So it was not sent.
 				la.CutReplies()
@@ -164,7 +164,7 @@ func TestPutInDoubt(t *testing.T) {
 		if tb.Number() != 2 || tb.Token() <= ta.Token() {
 			t.Errorf("term %d token %d after 1, %d", tb.Number(), tb.Token(), ta.Token())
 		}
-		wantKept(t, tb, "cursor", "doubtful")
+		wantStored(t, tb, "cursor", "doubtful")
 		resign(t, tb)
 	})
 }
@@ -174,7 +174,7 @@ func TestPutInDoubt(t *testing.T) {
 func TestPutBesideResign(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, la := joinLink(t, s, "a")
-		ea, eb := of(t, a, 0), of(t, join(t, s, "b"), 0)
+		ea, eb := electionWithGrace(t, a, 0), electionWithGrace(t, join(t, s, "b"), 0)
 		for i, give := range []func(*election.Term, context.Context) error{
 			(*election.Term).Resign,
 			func(term *election.Term, ctx context.Context) error {
@@ -183,7 +183,7 @@ func TestPutBesideResign(t *testing.T) {
 			},
 		} {
 			ta := campaign(t, ea)
-			next := inBackground(t, eb)
+			next := campaignInBackground(t, eb)
 			time.Sleep(time.Second) // b stands
 			want := fmt.Sprint("beside ", i)
 			la.CutReplies()
@@ -203,7 +203,7 @@ func TestPutBesideResign(t *testing.T) {
 			}
 			la.Heal()
 			tb := <-next
-			wantKept(t, tb, "cursor", want)
+			wantStored(t, tb, "cursor", want)
 			resign(t, tb)
 		}
 	})
@@ -212,7 +212,7 @@ func TestPutBesideResign(t *testing.T) {
 // If many goroutines call Put, their values are stored one after the other, and none is missing.
 func TestConcurrentPuts(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		term := campaign(t, of(t, join(t, s, "a"), 0))
+		term := campaign(t, electionWithGrace(t, join(t, s, "a"), 0))
 		var wg sync.WaitGroup
 		const n = 50
 		for i := range n {
@@ -220,7 +220,7 @@ func TestConcurrentPuts(t *testing.T) {
 		}
 		wg.Wait()
 		for i := range n {
-			wantKept(t, term, fmt.Sprint("k", i), fmt.Sprint(i))
+			wantStored(t, term, fmt.Sprint("k", i), fmt.Sprint(i))
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
@@ -233,7 +233,7 @@ func TestConcurrentPuts(t *testing.T) {
 
 func TestForeignEntry(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		term := campaign(t, of(t, join(t, s, "a"), 0))
+		term := campaign(t, electionWithGrace(t, join(t, s, "a"), 0))
 		natstest.Request(t, s.Connect(), "$KV.fab_c_production.e.x.k", []byte("garbage"))
 		if _, err := term.Get(within(t, time.Second), "k"); !errors.Is(err, election.ErrForeign) {
 			t.Errorf("Get of garbage = %v, want ErrForeign", err)

@@ -17,7 +17,7 @@ import (
 // Transfer succeed all the same.
 func TestGivingUpWithTheContextOfTheTerm(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := of(t, join(t, s, "a"), 0), of(t, join(t, s, "b"), 0)
+		a, b := electionWithGrace(t, join(t, s, "a"), 0), electionWithGrace(t, join(t, s, "b"), 0)
 		for name, giveUp := range map[string]func(context.Context, *election.Term) error{
 			"Resign": func(ctx context.Context, term *election.Term) error { return term.Resign(ctx) },
 			"Transfer": func(ctx context.Context, term *election.Term) error {
@@ -46,7 +46,7 @@ func TestGivingUpWithTheContextOfTheTerm(t *testing.T) {
 func TestResignKeepsADeadline(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		n, link := joinLink(t, s, "a")
-		term := campaign(t, of(t, n, 0))
+		term := campaign(t, electionWithGrace(t, n, 0))
 		link.Cut()
 		const limit = 200 * time.Millisecond
 		ctx, cancel := context.WithTimeout(term.Context(), limit)
@@ -61,7 +61,7 @@ func TestResignKeepsADeadline(t *testing.T) {
 // The function of Lead panics, and the program recovers. Others can lead, and this process can lead again.
 func TestLeadAfterAPanic(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := of(t, join(t, s, "a"), 0), of(t, join(t, s, "b"), 0)
+		a, b := electionWithGrace(t, join(t, s, "a"), 0), electionWithGrace(t, join(t, s, "b"), 0)
 		func() {
 			defer func() {
 				if recover() == nil {
@@ -91,8 +91,8 @@ func TestStalledLoggerKeepsNoTerm(t *testing.T) {
 			b := join(t, s, "b")
 			e := elect(t, a, election.Config{Name: "x", Logger: stalled})
 			term := campaign(t, e)
-			other := of(t, b, 0)
-			won := inBackground(t, other)
+			other := electionWithGrace(t, b, 0)
+			won := campaignInBackground(t, other)
 			time.Sleep(time.Second)
 			asked := make(chan error, 1)
 			if lost {
@@ -122,7 +122,7 @@ func TestStalledLoggerKeepsNoTerm(t *testing.T) {
 
 func joinFor(t *testing.T, s *natstest.Server, pid string, lease time.Duration) *fabric.Node {
 	t.Helper()
-	return join(t, s, pid, quietly, func(c *fabric.Config) { c.Lease = lease })
+	return join(t, s, pid, withoutLog, func(c *fabric.Config) { c.Lease = lease })
 }
 
 // The bucket is lost. The process that makes the new one does not know how long the leader's lease is. Even
@@ -130,11 +130,11 @@ func joinFor(t *testing.T, s *natstest.Server, pid string, lease time.Duration) 
 func TestLeaderWithALongLeaseStopsBeforeALostBucketIsOpenAgain(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := joinFor(t, s, "a", 2*time.Minute)
-		ta := campaign(t, of(t, a, 0))
+		ta := campaign(t, electionWithGrace(t, a, 0))
 		time.Sleep(time.Second)
 		deleteBucket(t, s)
 		b := joinFor(t, s, "b", time.Second)
-		tb := campaign(t, of(t, b, 0))
+		tb := campaign(t, electionWithGrace(t, b, 0))
 		if ta.Valid() {
 			t.Error("two terms are valid at once")
 		}
@@ -149,7 +149,7 @@ func TestCampaignSaysWhyTheNodeEnded(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, l := joinLink(t, s, "a")
 		b := joinFor(t, s, "b", 5*time.Second)
-		tb := campaign(t, of(t, b, 0))
+		tb := campaign(t, electionWithGrace(t, b, 0))
 		e := elect(t, a, election.Config{Name: "x"})
 		got := natstest.Go(func() error { _, err := e.Campaign(context.WithoutCancel(t.Context())); return err })
 		l.Cut()
@@ -166,7 +166,7 @@ func TestCampaignSaysWhyTheNodeEnded(t *testing.T) {
 // with the term, so the function returns, and the other process leads.
 func TestAskTransferWithinLead(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := of(t, join(t, s, "a"), 0), of(t, join(t, s, "b"), 0)
+		a, b := electionWithGrace(t, join(t, s, "a"), 0), electionWithGrace(t, join(t, s, "b"), 0)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		var next <-chan *election.Term
@@ -174,7 +174,7 @@ func TestAskTransferWithinLead(t *testing.T) {
 			if next != nil {
 				return errors.New("a leads again")
 			}
-			next = inBackground(t, b)
+			next = campaignInBackground(t, b)
 			time.Sleep(time.Second)
 			_, err := a.AskTransfer(ctx, "b")
 			time.AfterFunc(time.Second, cancel)
@@ -196,7 +196,7 @@ func TestAskTransferWithinLead(t *testing.T) {
 func TestLostTermIsNotReported(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, link := joinLink(t, s, "a")
-		e, stopped := of(t, a, 0), make(chan struct{})
+		e, stopped := electionWithGrace(t, a, 0), make(chan struct{})
 		go e.Lead(t.Context(), func(ctx context.Context, _ *election.Term) error {
 			<-ctx.Done()
 			<-stopped

@@ -15,18 +15,18 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// ranked returns an election with a priority.
-func ranked(t *testing.T, n *fabric.Node, priority int, preempt bool) *election.Election {
+// electionWithPriority returns an election with a priority.
+func electionWithPriority(t *testing.T, n *fabric.Node, priority int, preempt bool) *election.Election {
 	t.Helper()
 	return elect(t, n, election.Config{Name: "x", Priority: priority, Preempt: preempt, Logger: natstest.Logger(t, string(n.PID()))})
 }
 
-// standing joins nodes that campaign, in the given order. It returns the channels that deliver their terms,
+// startCandidates joins nodes that campaign, in the given order. It returns the channels that deliver their terms,
 // by PID.
-func standing(t *testing.T, s *natstest.Server, pids ...string) map[fabric.PID]<-chan *election.Term {
+func startCandidates(t *testing.T, s *natstest.Server, pids ...string) map[fabric.PID]<-chan *election.Term {
 	terms := map[fabric.PID]<-chan *election.Term{}
 	for _, pid := range pids {
-		terms[fabric.PID(pid)] = inBackground(t, of(t, join(t, s, pid), 0))
+		terms[fabric.PID(pid)] = campaignInBackground(t, electionWithGrace(t, join(t, s, pid), 0))
 	}
 	time.Sleep(time.Second)
 	return terms
@@ -34,8 +34,8 @@ func standing(t *testing.T, s *natstest.Server, pids ...string) map[fabric.PID]<
 
 func TestTransferToANamedCandidate(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		term := campaign(t, of(t, join(t, s, "a"), 0))
-		terms := standing(t, s, "b", "c", "d", "e")
+		term := campaign(t, electionWithGrace(t, join(t, s, "a"), 0))
+		terms := startCandidates(t, s, "b", "c", "d", "e")
 		for i, to := range []fabric.PID{"d", "b", "e"} {
 			began := time.Now()
 			l, err := term.Transfer(within(t, time.Minute), to)
@@ -64,7 +64,7 @@ func TestTransferToANamedCandidate(t *testing.T) {
 
 func TestTransferToNobody(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		term := campaign(t, of(t, join(t, s, "a"), 0))
+		term := campaign(t, electionWithGrace(t, join(t, s, "a"), 0))
 		join(t, s, "b") // a member that does not stand
 		for _, to := range []fabric.PID{"b", "nobody", "a", ""} {
 			if _, err := term.Transfer(within(t, time.Minute), to); !errors.Is(err, election.ErrNoCandidate) {
@@ -83,10 +83,10 @@ func TestTransferToNobody(t *testing.T) {
 func TestTransferThatIsNotTaken(t *testing.T) {
 	for to, want := range map[fabric.PID]error{"b": election.ErrNotTaken, "": nil} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-			term := campaign(t, of(t, join(t, s, "a"), 0))
+			term := campaign(t, electionWithGrace(t, join(t, s, "a"), 0))
 			b, lb := joinLink(t, s, "b")
-			inBackground(t, of(t, b, 0))
-			terms := standing(t, s, "c")
+			campaignInBackground(t, electionWithGrace(t, b, 0))
+			terms := startCandidates(t, s, "c")
 			lb.Cut()
 			began := time.Now()
 			l, err := term.Transfer(within(t, time.Minute), to)
@@ -107,12 +107,12 @@ func TestTransferThatIsNotTaken(t *testing.T) {
 // well.
 func TestAskTransferThatIsNotTaken(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		person := of(t, join(t, s, "w", passive), 0)
-		term := campaign(t, of(t, join(t, s, "a"), 0))
+		person := electionWithGrace(t, join(t, s, "w", passive), 0)
+		term := campaign(t, electionWithGrace(t, join(t, s, "a"), 0))
 		b, lb := joinLink(t, s, "b")
-		inBackground(t, of(t, b, 0))
+		campaignInBackground(t, electionWithGrace(t, b, 0))
 		c, lc := joinLink(t, s, "c")
-		next := inBackground(t, of(t, c, 0))
+		next := campaignInBackground(t, electionWithGrace(t, c, 0))
 		time.Sleep(time.Second)
 		var began time.Time
 		context.AfterFunc(term.Context(), func() {
@@ -138,10 +138,10 @@ func TestAskTransferThatIsNotTaken(t *testing.T) {
 // The leader has handed over to a process that does not come, and nobody leads. AskTransfer says so soon.
 func TestAskTransferThatNobodyTakes(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		person := of(t, join(t, s, "w", passive), 0)
-		term := campaign(t, of(t, join(t, s, "a"), 0))
+		person := electionWithGrace(t, join(t, s, "w", passive), 0)
+		term := campaign(t, electionWithGrace(t, join(t, s, "a"), 0))
 		b, lb := joinLink(t, s, "b")
-		inBackground(t, of(t, b, 0))
+		campaignInBackground(t, electionWithGrace(t, b, 0))
 		time.Sleep(time.Second)
 		context.AfterFunc(term.Context(), func() {
 			lb.Cut()
@@ -162,11 +162,11 @@ func TestAskTransferThatNobodyTakes(t *testing.T) {
 func TestPriorities(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, la := joinLink(t, s, "a")
-		ea := of(t, a, 0)
+		ea := electionWithGrace(t, a, 0)
 		term := campaign(t, ea)
 		terms := map[fabric.PID]<-chan *election.Term{}
 		add := func(pid string, priority int) {
-			terms[fabric.PID(pid)] = inBackground(t, ranked(t, join(t, s, pid), priority, false))
+			terms[fabric.PID(pid)] = campaignInBackground(t, electionWithPriority(t, join(t, s, pid), priority, false))
 		}
 		for i, pid := range []string{"low", "first", "second", "high", "top"} {
 			add(pid, []int{-1, 1, 1, 2, 3}[i])
@@ -208,7 +208,7 @@ func TestPriorities(t *testing.T) {
 func TestPreemptionAsksTheLeader(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
-		ea := ranked(t, a, 1, false)
+		ea := electionWithPriority(t, a, 1, false)
 		var working atomic.Int32
 		led := make(chan *election.Term, 10)
 		ctx, stop := context.WithCancel(t.Context())
@@ -229,14 +229,14 @@ func TestPreemptionAsksTheLeader(t *testing.T) {
 			})
 		})
 		<-led
-		same := inBackground(t, ranked(t, join(t, s, "same"), 1, true))
-		patient := inBackground(t, ranked(t, join(t, s, "patient"), 9, false))
+		same := campaignInBackground(t, electionWithPriority(t, join(t, s, "same"), 1, true))
+		patient := campaignInBackground(t, electionWithPriority(t, join(t, s, "patient"), 9, false))
 		time.Sleep(10 * time.Second)
 		if len(same)+len(patient) > 0 {
 			t.Fatal("another leads, whom nobody handed over to")
 		}
 		began := time.Now()
-		high := campaign(t, ranked(t, join(t, s, "high"), 2, true))
+		high := campaign(t, electionWithPriority(t, join(t, s, "high"), 2, true))
 		if working.Load() != 0 {
 			t.Error("two work at once")
 		}
@@ -259,11 +259,11 @@ func TestPreemptionAsksTheLeader(t *testing.T) {
 
 func TestAskTransfer(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		person := of(t, join(t, s, "w", passive), 0)
+		person := electionWithGrace(t, join(t, s, "w", passive), 0)
 		if _, err := person.AskTransfer(within(t, time.Second), "b"); !errors.Is(err, election.ErrNoLeader) {
 			t.Errorf("AskTransfer without a leader = %v, want ErrNoLeader", err)
 		}
-		a := of(t, join(t, s, "a"), 0)
+		a := electionWithGrace(t, join(t, s, "a"), 0)
 		term := campaign(t, a)
 		if _, err := person.AskTransfer(within(t, time.Minute), "b"); !errors.Is(err, election.ErrNoCandidate) || !term.Valid() {
 			t.Errorf("AskTransfer to nobody = %v, valid %t; want ErrNoCandidate", err, term.Valid())
@@ -271,7 +271,7 @@ func TestAskTransfer(t *testing.T) {
 		if l, err := person.AskTransfer(within(t, time.Minute), "a"); err != nil || l.PID != "a" || !term.Valid() {
 			t.Errorf("AskTransfer to the leader = %+v, %v; want nothing to happen", l, err)
 		}
-		terms := standing(t, s, "b", "c")
+		terms := startCandidates(t, s, "b", "c")
 		// The leader obeys when its work has stopped.
 		context.AfterFunc(term.Context(), func() {
 			time.Sleep(2 * time.Second)
@@ -309,7 +309,7 @@ func TestAskTransfer(t *testing.T) {
 // A leader that was asked to resign does not campaign for a second, if it uses Lead.
 func TestAskResignOfLead(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a := of(t, join(t, s, "a"), 0)
+		a := electionWithGrace(t, join(t, s, "a"), 0)
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
 		led := make(chan uint64, 10)
@@ -326,7 +326,7 @@ func TestAskResignOfLead(t *testing.T) {
 		if n := <-led; n != 2 || time.Since(began) < 900*time.Millisecond {
 			t.Errorf("leads again in term %d after %v, want term 2 after a second", n, time.Since(began))
 		}
-		tb := inBackground(t, of(t, join(t, s, "b"), 0))
+		tb := campaignInBackground(t, electionWithGrace(t, join(t, s, "b"), 0))
 		time.Sleep(time.Second)
 		natstest.Must(a.AskResign(within(t, time.Second)))(t)
 		resign(t, <-tb)
@@ -353,7 +353,7 @@ func TestManyCandidatesAreNoHerd(t *testing.T) {
 		}
 		wins := make(chan won, n)
 		for i := range n {
-			node, link := joinLink(t, s, fmt.Sprint("p", i), quietly)
+			node, link := joinLink(t, s, fmt.Sprint("p", i), withoutLog)
 			e := elect(t, node, election.Config{Name: "x"})
 			go func() {
 				time.Sleep(20*time.Second - time.Duration(time.Now().UnixNano())%time.Second) // all at once
@@ -399,10 +399,10 @@ func TestManyCandidatesAreNoHerd(t *testing.T) {
 // asks it again meanwhile, its answer is no refusal.
 func TestAskTransferToASlowCandidate(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		person := of(t, join(t, s, "w", passive), 0)
-		term := campaign(t, of(t, join(t, s, "a"), 0))
+		person := electionWithGrace(t, join(t, s, "w", passive), 0)
+		term := campaign(t, electionWithGrace(t, join(t, s, "a"), 0))
 		c, link := joinLink(t, s, "c")
-		inBackground(t, of(t, c, 0))
+		campaignInBackground(t, electionWithGrace(t, c, 0))
 		time.Sleep(time.Second)
 		context.AfterFunc(term.Context(), func() {
 			time.Sleep(2 * time.Second)
@@ -419,9 +419,9 @@ func TestAskTransferToASlowCandidate(t *testing.T) {
 // A process without the permission to reach the candidates gets an error at once.
 func TestAskTransferNeedsACandidate(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		term := campaign(t, of(t, join(t, s, "a"), 0))
+		term := campaign(t, electionWithGrace(t, join(t, s, "a"), 0))
 		for _, role := range []fabric.Role{fabric.RoleObserver, fabric.RoleMember} {
-			e := of(t, join(t, s, role.String(), func(c *fabric.Config) { c.Role = role }), 0)
+			e := electionWithGrace(t, join(t, s, role.String(), func(c *fabric.Config) { c.Role = role }), 0)
 			if _, err := e.AskTransfer(within(t, time.Second), "b"); !errors.Is(err, fabric.ErrNotCandidate) {
 				t.Errorf("AskTransfer of an %v = %v, want ErrNotCandidate", role, err)
 			}

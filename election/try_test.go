@@ -12,7 +12,7 @@ import (
 // Try does not queue behind another goroutine of its own node.
 func TestTryWhileItsNodeLeadsOrWaits(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := of(t, join(t, s, "a"), 0), of(t, join(t, s, "b"), 0)
+		a, b := electionWithGrace(t, join(t, s, "a"), 0), electionWithGrace(t, join(t, s, "b"), 0)
 		first := campaign(t, a)
 		waiter := natstest.Go(func() *election.Term { term, _ := b.Campaign(t.Context()); return term })
 		time.Sleep(time.Second)

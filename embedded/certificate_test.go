@@ -79,8 +79,8 @@ func TestRenewedCertificate(t *testing.T) {
 	if err := srv.ReloadCertificate(); !errors.Is(err, embedded.ErrConfig) {
 		t.Errorf("ReloadCertificate with an unusable key file = %v, want ErrConfig", err)
 	}
-	refuses(t, "an unusable key file", embedded.Config{CertFile: files.cert, KeyFile: files.key}, embedded.ErrConfig)
-	refuses(t, "no key file", embedded.Config{CertFile: files.cert}, embedded.ErrConfig)
+	startError(t, "an unusable key file", embedded.Config{CertFile: files.cert, KeyFile: files.key}, embedded.ErrConfig)
+	startError(t, "no key file", embedded.Config{CertFile: files.cert}, embedded.ErrConfig)
 }
 
 // Between servers, the side that connects presents a certificate, too. The hub trusts only the renewed one.

@@ -21,8 +21,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// formation bounds what needs an election among servers.
-const formation = 60 * time.Second
+// formationTimeout bounds what needs an election among servers.
+const formationTimeout = 60 * time.Second
 
 // memberConfigs are those of three members, each with a store of its own.
 func memberConfigs(t *testing.T) []embedded.Config {
@@ -54,7 +54,7 @@ func startAll(t *testing.T, cfgs []embedded.Config) []*embedded.Server {
 
 func awaitCluster(t *testing.T, s *embedded.Server) {
 	t.Helper()
-	natstest.Check(t, s.AwaitCluster(natstest.Within(t, formation)))
+	natstest.Check(t, s.AwaitCluster(natstest.Within(t, formationTimeout)))
 }
 
 // urls are the addresses of all servers, for a client that survives any of them.
@@ -74,7 +74,7 @@ func dial(t *testing.T, url string) *nats.Conn {
 // retry calls f until it succeeds, and gives each call so long. Servers that elect a leader do not answer.
 func retry(t *testing.T, what string, each time.Duration, f func(context.Context) error) {
 	t.Helper()
-	for deadline := time.Now().Add(formation); ; time.Sleep(20 * time.Millisecond) {
+	for deadline := time.Now().Add(formationTimeout); ; time.Sleep(20 * time.Millisecond) {
 		err := f(natstest.Within(t, each))
 		if err == nil {
 			return
@@ -85,8 +85,8 @@ func retry(t *testing.T, what string, each time.Duration, f func(context.Context
 	}
 }
 
-// replicated makes a bucket with copies on three servers.
-func replicated(t *testing.T, nc *nats.Conn) (kv jetstream.KeyValue) {
+// createReplicatedBucket makes a bucket with copies on three servers.
+func createReplicatedBucket(t *testing.T, nc *nats.Conn) (kv jetstream.KeyValue) {
 	t.Helper()
 	retry(t, "make the bucket", 5*time.Second, func(ctx context.Context) (err error) {
 		kv, err = natstest.JetStream(t, nc).CreateOrUpdateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "B", Replicas: 3})
@@ -110,7 +110,7 @@ func TestGracefulStop(t *testing.T) {
 	cfgs := memberConfigs(t)
 	srvs := startAll(t, cfgs)
 	nc := dial(t, urls(srvs))
-	kv := replicated(t, nc)
+	kv := createReplicatedBucket(t, nc)
 	js := natstest.JetStream(t, nc)
 	put(t, kv, "first")
 
@@ -261,15 +261,15 @@ func TestStoreOfAnotherKind(t *testing.T) {
 	cfgs := memberConfigs(t)
 	member := cfgs[0]
 	member.StoreDir = dir
-	if text := refuses(t, "a member on the store of a standalone server", member, embedded.ErrStoreMode); !strings.Contains(text, "server migrate") {
+	if text := startError(t, "a member on the store of a standalone server", member, embedded.ErrStoreMode); !strings.Contains(text, "server migrate") {
 		t.Errorf("the error names no way out: %s", text)
 	}
 	hasValue(t, connect(t, start(t, alone)), "after the refusal")
 
 	srvs := startAll(t, cfgs)
-	put(t, replicated(t, dial(t, urls(srvs))), "v")
+	put(t, createReplicatedBucket(t, dial(t, urls(srvs))), "v")
 	shutdown(t, srvs[0])
-	refuses(t, "a standalone server on a member's store", embedded.Config{StoreDir: cfgs[0].StoreDir}, embedded.ErrStoreMode)
+	startError(t, "a standalone server on a member's store", embedded.Config{StoreDir: cfgs[0].StoreDir}, embedded.ErrStoreMode)
 }
 
 // TestStoreOfAMemberWithoutStreams: a standalone server may not use the store of a member, because the
@@ -281,7 +281,7 @@ func TestStoreOfAMemberWithoutStreams(t *testing.T) {
 	for _, srv := range startAll(t, cfgs) {
 		shutdown(t, srv)
 	}
-	refuses(t, "a standalone server on a member's store", embedded.Config{StoreDir: cfgs[0].StoreDir}, embedded.ErrStoreMode)
+	startError(t, "a standalone server on a member's store", embedded.Config{StoreDir: cfgs[0].StoreDir}, embedded.ErrStoreMode)
 	startAll(t, cfgs)
 }
 
@@ -291,7 +291,7 @@ func TestRemovePeer(t *testing.T) {
 	t.Parallel()
 	cfgs := memberConfigs(t)
 	srvs := startAll(t, cfgs)
-	kv := replicated(t, dial(t, urls(srvs)))
+	kv := createReplicatedBucket(t, dial(t, urls(srvs)))
 	put(t, kv, "before")
 	if _, err := embedded.SystemUser(filepath.Join(t.TempDir(), "none")); !errors.Is(err, embedded.ErrConfig) {
 		t.Errorf("no credentials: %v, want ErrConfig", err)
@@ -366,10 +366,10 @@ func TestBadClusterConfig(t *testing.T) {
 		"leaf of a leaf":       {Hub: three, Leafs: three[0]},
 		"a hub without port":   {Hub: []string{"h"}},
 	} {
-		refuses(t, name, cfg, embedded.ErrConfig)
+		startError(t, name, cfg, embedded.ErrConfig)
 	}
 	for _, addr := range []string{"0.0.0.0:7001", "192.0.2.1:7001"} {
-		if text := refuses(t, addr, embedded.Config{Name: "a", Listen: addr, Routes: three}, embedded.ErrUnprotected); !strings.Contains(text, "cluster") {
+		if text := startError(t, addr, embedded.Config{Name: "a", Listen: addr, Routes: three}, embedded.ErrUnprotected); !strings.Contains(text, "cluster") {
 			t.Errorf("the error for %s without TLS does not name the cluster: %s", addr, text)
 		}
 	}

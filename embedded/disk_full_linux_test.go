@@ -67,11 +67,11 @@ func fillFiles(t *testing.T, dir string) (free func()) {
 // is room again, the stream goes on.
 func TestRoomAfterAFullDisk(t *testing.T) {
 	natstest.Slow(t)
-	t.Run("bytes", func(t *testing.T) { roomAfter(t, fill) })
-	t.Run("files", func(t *testing.T) { roomAfter(t, fillFiles) })
+	t.Run("bytes", func(t *testing.T) { testRecoveryFromFullDisk(t, fill) })
+	t.Run("files", func(t *testing.T) { testRecoveryFromFullDisk(t, fillFiles) })
 }
 
-func roomAfter(t *testing.T, fill func(*testing.T, string) func()) {
+func testRecoveryFromFullDisk(t *testing.T, fill func(*testing.T, string) func()) {
 	dir := t.TempDir()
 	smallDisk(t, dir)
 	s := start(t, embedded.Config{StoreDir: dir})
@@ -86,7 +86,7 @@ func roomAfter(t *testing.T, fill func(*testing.T, string) func()) {
 	}
 	publish() // takes 5 s, in which the server must not restart itself in vain
 	free()
-	retry(t, "long after there was room", formation, func(context.Context) error {
+	retry(t, "long after there was room", formationTimeout, func(context.Context) error {
 		if err := publish(); err != nil {
 			return fmt.Errorf("%w; the server's health: %v", err, s.Health())
 		}
@@ -101,11 +101,11 @@ func TestRoomAfterAFullDiskOfAMember(t *testing.T) {
 	cfgs := memberConfigs(t)
 	smallDisk(t, cfgs[0].StoreDir)
 	srvs := startAll(t, cfgs)
-	kv := replicated(t, dial(t, urls(srvs)))
+	kv := createReplicatedBucket(t, dial(t, urls(srvs)))
 	free := fill(t, cfgs[0].StoreDir)
 	await := func(healthy bool) {
 		t.Helper()
-		for limit := time.Now().Add(2 * formation); (srvs[0].Health() == nil) != healthy; {
+		for limit := time.Now().Add(2 * formationTimeout); (srvs[0].Health() == nil) != healthy; {
 			if time.Now().After(limit) {
 				t.Fatalf("the member's health is %v, want healthy: %v", srvs[0].Health(), healthy)
 			}

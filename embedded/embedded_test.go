@@ -53,8 +53,8 @@ func hasValue(t *testing.T, nc *nats.Conn, where string) {
 	}
 }
 
-// refuses returns the text of the error of a Start that must fail with want.
-func refuses(t *testing.T, what string, cfg embedded.Config, want error) (text string) {
+// startError returns the text of the error of a Start that must fail with want.
+func startError(t *testing.T, what string, cfg embedded.Config, want error) (text string) {
 	t.Helper()
 	srv, err := embedded.Start(testContext(t), cfg)
 	if err == nil {
@@ -161,7 +161,7 @@ func TestBadInput(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			began := time.Now()
-			refuses(t, "Start", tt.cfg, tt.want)
+			startError(t, "Start", tt.cfg, tt.want)
 			if took := time.Since(began); took > 20*time.Second {
 				t.Errorf("Start failed after %v, want at once", took)
 			}
@@ -175,12 +175,12 @@ func TestFailedStartLeavesNothing(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
 	taken := natstest.Must(net.Listen("tcp", "127.0.0.1:0"))(t)
 	defer taken.Close()
-	refuses(t, "a port in use", embedded.Config{Addr: taken.Addr().String()}, embedded.ErrAddrInUse)
+	startError(t, "a port in use", embedded.Config{Addr: taken.Addr().String()}, embedded.ErrAddrInUse)
 	if left, err := os.ReadDir(os.TempDir()); err != nil || len(left) != 0 {
 		t.Errorf("a failed start left %v, %v", left, err)
 	}
 	dir := filepath.Join(t.TempDir(), "store")
-	refuses(t, "a port in use", embedded.Config{Addr: taken.Addr().String(), StoreDir: dir}, embedded.ErrAddrInUse)
+	startError(t, "a port in use", embedded.Config{Addr: taken.Addr().String(), StoreDir: dir}, embedded.ErrAddrInUse)
 	start(t, embedded.Config{Addr: embedded.None, StoreDir: dir})
 }
 

@@ -48,7 +48,7 @@ func TestFormation(t *testing.T) {
 	for _, s := range srvs {
 		awaitCluster(t, s)
 	}
-	kv := replicated(t, dial(t, urls(srvs)))
+	kv := createReplicatedBucket(t, dial(t, urls(srvs)))
 	put(t, kv, "three")
 	shutdown(t, srvs[2])
 	put(t, kv, "two")

@@ -43,7 +43,7 @@ func TestMigrate(t *testing.T) {
 
 	srvs := startAll(t, memberConfigs(t))
 	to := dial(t, urls(srvs))
-	long := natstest.Within(t, formation)
+	long := natstest.Within(t, formationTimeout)
 	began := time.Now()
 	names, err := embedded.Migrate(long, dir, to, 3)
 	t.Logf("migrated in %v", time.Since(began).Round(time.Millisecond))
@@ -64,7 +64,7 @@ func TestMigrate(t *testing.T) {
 	if meta, err := m.Metadata(); err != nil || meta.Sequence.Stream != 6 || len(m.Data()) != 50_000 {
 		t.Errorf("the consumer goes on at %v (%d bytes), %v, want 6", meta, len(m.Data()), err)
 	}
-	sameAge(t, js)
+	checkSameCreationTime(t, js)
 
 	// A second migration fails, and changes nothing.
 	if _, err := embedded.Migrate(testContext(t), dir, to, 3); err == nil {
@@ -125,7 +125,7 @@ func TestMigrateAwaitsPlacement(t *testing.T) {
 	bucket(t, connect(t, alone))
 	shutdown(t, alone)
 	asked := 0
-	to, restored := scripted(t, "KV_B", map[string]func() string{
+	to, restored := scriptedJetStream(t, "KV_B", map[string]func() string{
 		server.JSApiStreamRestoreT: func() string {
 			if asked++; asked < 3 {
 				return `{"error":{"code":400,"err_code":10005,"description":"no suitable peers for placement, peer offline"}}`
@@ -159,7 +159,7 @@ func TestMigrateSeesLostPositions(t *testing.T) {
 	shutdown(t, alone)
 	for _, tt := range []struct{ lost, handed int }{{0, 1}, {2, 3}, {3, 3}} {
 		listed, deleted := 0, 0
-		to, restored := scripted(t, "S", map[string]func() string{
+		to, restored := scriptedJetStream(t, "S", map[string]func() string{
 			server.JSApiStreamRestoreT: func() string { return `{"deliver_subject":"pieces"}` },
 			server.JSApiStreamDeleteT:  func() string { deleted++; return `{"success":true}` },
 			server.JSApiConsumerListT: func() string {
@@ -180,10 +180,10 @@ func TestMigrateSeesLostPositions(t *testing.T) {
 	}
 }
 
-// scripted returns a connection to a server without JetStream. The test answers for JetStream: answers has
+// scriptedJetStream returns a connection to a server without JetStream. The test answers for JetStream: answers has
 // a function for each subject's template. The subject "pieces" takes the pieces of the stream, and restored
 // counts complete streams.
-func scripted(t *testing.T, stream string, answers map[string]func() string) (to *nats.Conn, restored *atomic.Int64) {
+func scriptedJetStream(t *testing.T, stream string, answers map[string]func() string) (to *nats.Conn, restored *atomic.Int64) {
 	t.Helper()
 	srv := natstest.Must(server.NewServer(&server.Options{Host: "127.0.0.1", Port: server.RANDOM_PORT, NoSigs: true, NoLog: true}))(t)
 	srv.Start()
@@ -253,13 +253,13 @@ func TestMigrateAll(t *testing.T) {
 	}
 }
 
-// sameAge fails unless all copies agree on when the bucket was made, which a fabric
+// checkSameCreationTime fails unless all copies agree on when the bucket was made, which a fabric
 // relies on.
-func sameAge(t *testing.T, js jetstream.JetStream) {
+func checkSameCreationTime(t *testing.T, js jetstream.JetStream) {
 	t.Helper()
 	ages := map[string]bool{}
 	leaders := map[string]bool{}
-	deadline := time.Now().Add(formation)
+	deadline := time.Now().Add(formationTimeout)
 	for len(leaders) < 3 {
 		awaitCurrent(t, js)
 		s := natstest.Stream(t, js, "KV_B")

@@ -349,15 +349,15 @@ func TestServeDrained(t *testing.T) {
 	}
 }
 
-// An asking error looks at its node when it is printed.
-type asking struct{ n *Node }
+// A reentrantError error looks at its node when it is printed.
+type reentrantError struct{ n *Node }
 
-func (e asking) Error() string { return fmt.Sprint(e.n.Stats().Received) }
+func (e reentrantError) Error() string { return fmt.Sprint(e.n.Stats().Received) }
 
 // TestServeError: the error of a handler is printed without a lock that the node needs.
 func TestServeError(t *testing.T) {
 	a, b := pair(t, startServer(t))
-	serve(t, b, "mail", 1, func(context.Context, *Message) ([]byte, error) { return nil, asking{b} })
+	serve(t, b, "mail", 1, func(context.Context, *Message) ([]byte, error) { return nil, reentrantError{b} })
 	_, err := a.Anycast(deadline(t), "mail", nil)
 	if e, ok := errors.AsType[*RemoteError](err); !ok || e.Message != "1" {
 		t.Errorf("Anycast = %v, want the error of the handler", err)

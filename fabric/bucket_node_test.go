@@ -76,7 +76,7 @@ func TestVanishedBucketIsRebuilt(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b, c := join(t, s, "a"), join(t, s, "b"), join(t, s, "c")
 		nodes := []*fabric.Node{a, b, c}
-		folds := []*fold{follow(a, 0), follow(b, 0), follow(c, 0)}
+		folds := []*changeReplica{follow(a, 0), follow(b, 0), follow(c, 0)}
 		for range 5 { // the lost bucket has higher epochs than the next one
 			leave(t, join(t, s, "x"))
 		}
@@ -93,7 +93,7 @@ func TestVanishedBucketIsRebuilt(t *testing.T) {
 				if !same(n.View(), []fabric.PID{"a", "b", "c"}) || n.View().Epoch != a.View().Epoch || n.View().Members[0].Incarnation != a.Incarnation() {
 					t.Errorf("%s has the view %v, a %v", n.PID(), n.View(), a.View())
 				}
-				if diff := folds[i].equals(n.View()); diff != "" {
+				if diff := folds[i].diff(n.View()); diff != "" {
 					t.Error(diff)
 				}
 			}

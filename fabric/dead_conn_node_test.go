@@ -258,11 +258,11 @@ func TestOfflineTTL(t *testing.T) {
 			}
 			la.Heal()
 			for _, id := range []uint64{1, 5} {
-				if m := next(t, b); m.ID != id || m.TTL != 0 {
+				if m := receiveMail(t, b); m.ID != id || m.TTL != 0 {
 					t.Errorf("received %d, want %d", m.ID, id)
 				}
 			}
-			quiet(t, b, time.Minute)
+			expectNoMessage(t, b, time.Minute)
 		})
 	}
 }

@@ -35,19 +35,19 @@ func TestRetryDeadLetter(t *testing.T) {
 			return got
 		}
 		first := receive(errors.New("no"))
-		for _, d := range awaitLetters(t, admin, 2) {
+		for _, d := range awaitDeadLetters(t, admin, 2) {
 			natstest.Check(t, admin.RetryDeadLetter(ctx, natstest.Must(admin.DeadLetter(ctx, d.Seq))(t)))
 		}
 		if again := receive(nil); !slices.Equal(again, first) {
 			t.Errorf("after the retry b got %q, want %q", again, first)
 		}
-		if left := letters(t, admin); len(left) != 0 {
+		if left := deadLetters(t, admin); len(left) != 0 {
 			t.Errorf("%d dead letters are left", len(left))
 		}
 
 		natstest.Publish(t, s.Connect(), "fab.c.production.d.b.a", []byte("has no ID"))
-		for _, d := range []*fabric.DeadLetter{awaitLetters(t, admin, 1)[0], {}, nil} {
-			if err := admin.RetryDeadLetter(ctx, d); !errors.Is(err, fabric.ErrNotRetryable) || len(letters(t, admin)) != 1 {
+		for _, d := range []*fabric.DeadLetter{awaitDeadLetters(t, admin, 1)[0], {}, nil} {
+			if err := admin.RetryDeadLetter(ctx, d); !errors.Is(err, fabric.ErrNotRetryable) || len(deadLetters(t, admin)) != 1 {
 				t.Errorf("retry of %+v: %v, want ErrNotRetryable and that it stays", d, err)
 			}
 		}
@@ -61,12 +61,12 @@ func TestDeleteDeadLetters(t *testing.T) {
 			t.Errorf("without streams: %v, want only ErrNoDeadLetter", err)
 		}
 		failsAllMail(join(t, s, "b", oneAttempt))
-		mustPost(t, a, "b", "0", "1", "2", "3")
-		dead := awaitLetters(t, a, 4)
+		mustSendMail(t, a, "b", "0", "1", "2", "3")
+		dead := awaitDeadLetters(t, a, 4)
 		expect := func(want string) {
 			t.Helper()
 			var got strings.Builder
-			for _, d := range letters(t, a) {
+			for _, d := range deadLetters(t, a) {
 				got.WriteString(string(d.Message.Data))
 			}
 			if got.String() != want {
@@ -86,7 +86,7 @@ func TestDeleteDeadLetters(t *testing.T) {
 		expect("3")
 		natstest.Check(t, a.PurgeDeadLetters(ctx, math.MaxUint64))
 		expect("")
-		mustPost(t, a, "b", "4")
-		awaitLetters(t, a, 1)
+		mustSendMail(t, a, "b", "4")
+		awaitDeadLetters(t, a, 1)
 	})
 }

@@ -42,8 +42,8 @@ func TestReadMailBehindALeafNode(t *testing.T) {
 	b := joinAt(t, cfg)
 	failsAllMail(b)
 	large := bytes.Repeat([]byte("x"), maxPayload*7/8)
-	mustPost(t, b, "b", "first", string(large), "last")
-	awaitLetters(t, b, 3)
+	mustSendMail(t, b, "b", "first", string(large), "last")
+	awaitDeadLetters(t, b, 3)
 
 	const receivers, senders = 10, 100
 	nc := hub.Connect()
@@ -92,7 +92,7 @@ func TestDeadLetterWithUnwritableHeaderName(t *testing.T) {
 		defer conn.Close()
 		const header = "NATS/1.0\r\napp/tenant: a&b\r\napp/tenant: c\r\nK: v\r\n\r\n"
 		fmt.Fprintf(conn, "CONNECT {\"headers\":true}\r\nHPUB fab.c.production.d.b.stranger %d %[1]d\r\n%s\r\n", len(header), header)
-		got := awaitLetters(t, b, 1)[0].Message.Header
+		got := awaitDeadLetters(t, b, 1)[0].Message.Header
 		if want := (nats.Header{"app/tenant": {"a&b", "c"}, "K": {"v"}}); fmt.Sprint(got) != fmt.Sprint(want) {
 			t.Errorf("the dead letter has the header %v, want %v", got, want)
 		}
@@ -105,7 +105,7 @@ func TestDeadLetterWithLongSubject(t *testing.T) {
 		b := join(t, s, "b", oneAttempt)
 		subject := "fab.c.production.d.b." + strings.Repeat("x", 4060)
 		natstest.Publish(t, s.Connect(), subject, nil)
-		if d := awaitLetters(t, b, 1)[0]; d.Subject != subject || d.Message.From != "_" {
+		if d := awaitDeadLetters(t, b, 1)[0]; d.Subject != subject || d.Message.From != "_" {
 			t.Errorf("a dead letter from %.20s with a subject of %d bytes", d.Message.From, len(d.Subject))
 		}
 	})

@@ -16,8 +16,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// letters returns the dead letters there are.
-func letters(t *testing.T, n *fabric.Node) (all []*fabric.DeadLetter) {
+// deadLetters returns the dead letters there are.
+func deadLetters(t *testing.T, n *fabric.Node) (all []*fabric.DeadLetter) {
 	t.Helper()
 	for d, err := range n.DeadLetters(within(t, time.Minute)) {
 		natstest.Check(t, err)
@@ -26,20 +26,20 @@ func letters(t *testing.T, n *fabric.Node) (all []*fabric.DeadLetter) {
 	return all
 }
 
-func awaitLetters(t *testing.T, n *fabric.Node, count int) []*fabric.DeadLetter {
+func awaitDeadLetters(t *testing.T, n *fabric.Node, count int) []*fabric.DeadLetter {
 	t.Helper()
 	for range 600 {
-		if all := letters(t, n); len(all) >= count {
+		if all := deadLetters(t, n); len(all) >= count {
 			return all
 		}
 		time.Sleep(100 * time.Millisecond) // fake time, mostly
 	}
-	t.Fatalf("%d dead letters, want %d", len(letters(t, n)), count)
+	t.Fatalf("%d dead letters, want %d", len(deadLetters(t, n)), count)
 	return nil
 }
 
-// limitDead sets the room for dead letters.
-func limitDead(t *testing.T, s *natstest.Server, bytes int64) {
+// limitDeadLetters sets the room for dead letters.
+func limitDeadLetters(t *testing.T, s *natstest.Server, bytes int64) {
 	t.Helper()
 	js := natstest.JetStream(t, s.Connect())
 	cfg := natstest.Stream(t, js, "fab_c_production_dead").CachedInfo().Config
@@ -52,9 +52,9 @@ func limitDead(t *testing.T, s *natstest.Server, bytes int64) {
 func TestPoisonEndsProcesses(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
-		mustPost(t, a, "b", "fine 0", "poison", "fine 1", "fine 2")
+		mustSendMail(t, a, "b", "fine 0", "poison", "fine 1", "fine 2")
 		got := make(map[string]int)
-		for len(letters(t, a)) == 0 {
+		for len(deadLetters(t, a)) == 0 {
 			b, link := joinLink(t, s, "b", mailbox, func(c *fabric.Config) { c.Mailbox.Attempts = 3 })
 			for {
 				m, err := b.Receive(within(t, time.Minute))
@@ -74,7 +74,7 @@ func TestPoisonEndsProcesses(t *testing.T) {
 		if got["poison"] != 3 || got["fine 0"] < 1 || got["fine 1"] != 1 || got["fine 2"] != 1 {
 			t.Errorf("received %v", got)
 		}
-		dead := awaitLetters(t, a, 1)
+		dead := awaitDeadLetters(t, a, 1)
 		if len(dead) != 1 || string(dead[0].Message.Data) != "poison" || dead[0].Attempts != 3 || !strings.Contains(dead[0].Reason, "ended") {
 			t.Errorf("dead letters %+v", dead)
 		}
@@ -103,8 +103,8 @@ func TestDeadLetter(t *testing.T) {
 		})
 		bad := fabric.Message{To: "b", Mode: fabric.Durable, ID: 9, Type: "T", Header: nats.Header{"K": {"v"}}, Data: []byte("bad")}
 		mustSendMsg(t, t.Context(), a, &bad)
-		mustPost(t, a, "b", "good")
-		dead := awaitLetters(t, a, 1)
+		mustSendMail(t, a, "b", "good")
+		dead := awaitDeadLetters(t, a, 1)
 		stop()
 		<-ended
 		want := []time.Duration{0, time.Second, 3 * time.Second, 7 * time.Second, 15 * time.Second}
@@ -138,14 +138,14 @@ func TestDeadLetterSentAgain(t *testing.T) {
 		a, b := join(t, s, "a"), join(t, s, "b", mailbox, func(c *fabric.Config) { c.Mailbox.Attempts = 1 })
 		order := &fabric.Message{To: "b", Mode: fabric.Durable, ID: 7, Data: []byte("order 7")}
 		mustSendMsg(t, t.Context(), a, order)
-		done(t, next(t, b), errors.New("no"))
-		awaitLetters(t, a, 1)
+		done(t, receiveMail(t, b), errors.New("no"))
+		awaitDeadLetters(t, a, 1)
 		time.Sleep(forgotten)
 		mustSendMsg(t, t.Context(), a, order)
 		expectMail(t, b, "order 7")
 		time.Sleep(forgotten)
 		mustSendMsg(t, t.Context(), a, order) // it was handled
-		quiet(t, b, time.Second)
+		expectNoMessage(t, b, time.Second)
 	})
 }
 
@@ -153,11 +153,11 @@ func TestDeadLetterSentAgain(t *testing.T) {
 func TestDeadLetterDeliveredTwice(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := join(t, s, "a"), join(t, s, "b", mailbox, func(c *fabric.Config) { c.Mailbox.Attempts = 1 })
-		mustPost(t, a, "b", "1")
-		m := next(t, b)
+		mustSendMail(t, a, "b", "1")
+		m := receiveMail(t, b)
 		heal := s.Intercept("$JS.ACK.fab_c_production_mail.mb-b.>", func([]byte) []byte { return nil })
 		done(t, m, errors.New("no"))
-		awaitLetters(t, a, 1)
+		awaitDeadLetters(t, a, 1)
 		time.Sleep(time.Second)
 		heal()
 		awaitWaiting(t, a, "b", 0)
@@ -173,43 +173,43 @@ func TestDeadLetterWithoutRoom(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		once := func(c *fabric.Config) { c.Mailbox.Attempts = 1 }
 		a := join(t, s, "a")
-		mustPost(t, a, "b", "poison")
+		mustSendMail(t, a, "b", "poison")
 		b, link := joinLink(t, s, "b", mailbox, once)
-		next(t, b)
+		receiveMail(t, b)
 		crash(b, link)
 		time.Sleep(2 * ttl) // its last renewal is old
-		limitDead(t, s, 1)
+		limitDeadLetters(t, s, 1)
 
 		b = join(t, s, "b", mailbox, once)
-		mustPost(t, a, "b", "1", "2")
+		mustSendMail(t, a, "b", "1", "2")
 		expectSoon(t, b, "1", "2")
 		time.Sleep(time.Minute)
-		mustPost(t, a, "b", "3")
+		mustSendMail(t, a, "b", "3")
 		expectSoon(t, b, "3")
 		awaitWaiting(t, a, "b", 1) // the poison
-		if dead := letters(t, a); len(dead) != 0 {
+		if dead := deadLetters(t, a); len(dead) != 0 {
 			t.Errorf("dead letters %+v", dead)
 		}
-		limitDead(t, s, 1<<20)
-		if dead := awaitLetters(t, a, 1); len(dead) != 1 || string(dead[0].Message.Data) != "poison" {
+		limitDeadLetters(t, s, 1<<20)
+		if dead := awaitDeadLetters(t, a, 1); len(dead) != 1 || string(dead[0].Message.Data) != "poison" {
 			t.Errorf("dead letters %+v", dead)
 		}
 		awaitWaiting(t, a, "b", 0)
 	})
 }
 
-// An asking error calls the program when somebody reads its text.
-type asking func() string
+// A reentrantError error calls the program when somebody reads its text.
+type reentrantError func() string
 
-func (a asking) Error() string { return a() }
+func (a reentrantError) Error() string { return a() }
 
 // The text of a program's error is read while no lock is held, so its Error method may call the node.
 func TestErrorOfMailCallsTheNode(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		b := join(t, s, "b", mailbox, func(c *fabric.Config) { c.Mailbox.Attempts = 1 })
-		mustPost(t, b, "b", "1", "2")
-		first, second := next(t, b), next(t, b)
-		done(t, first, asking(func() string { done(t, second, nil); return "no" }))
+		mustSendMail(t, b, "b", "1", "2")
+		first, second := receiveMail(t, b), receiveMail(t, b)
+		done(t, first, reentrantError(func() string { done(t, second, nil); return "no" }))
 		awaitWaiting(t, b, "b", 0)
 	})
 }
@@ -301,11 +301,11 @@ func TestMailHeaders(t *testing.T) {
 			t.Errorf("70 kB of headers: %v after %v", err, time.Since(began))
 		}
 		natstest.Check(t, send(64_900))
-		m := next(t, b)
+		m := receiveMail(t, b)
 		if len(m.Header.Get("baggage")) != 64_900 {
 			t.Errorf("%d bytes arrived", len(m.Header.Get("baggage")))
 		}
 		done(t, m, errors.New("cannot be handled: "+strings.Repeat("y", 2000)))
-		awaitLetters(t, a, 1)
+		awaitDeadLetters(t, a, 1)
 	})
 }

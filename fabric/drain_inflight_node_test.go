@@ -120,7 +120,7 @@ func TestDrainWaitsForAnswers(t *testing.T) {
 		time.Sleep(time.Second / 2) // in fake time: it is being handled
 		go func() { drained <- b.Drain(ctx) }()
 		time.Sleep(5 * time.Second)
-		next(t, a)
+		receiveMail(t, a)
 		if err := <-awaiting; err != nil {
 			t.Errorf("Request: %v", err)
 		}
@@ -136,7 +136,7 @@ func TestDrainCountsCalls(t *testing.T) {
 		returned := natstest.Go(func() error {
 			return a.SendMsg(within(t, time.Minute), &fabric.Message{To: "b", Mode: fabric.Acked, Ack: fabric.Handled})
 		})
-		next(t, b) // and does not handle it
+		receiveMail(t, b) // and does not handle it
 		err := a.Drain(within(t, time.Second))
 		if e, ok := errors.AsType[*fabric.DrainError](err); !ok || e.Unacknowledged != 1 || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Drain = %v, want 1 not acknowledged", err)
@@ -158,7 +158,7 @@ func TestDrainTwice(t *testing.T) {
 			_, err := b.Request(ctx, "a", nil) // they wait for its answer
 			drained <- err
 		}()
-		m := next(t, a)
+		m := receiveMail(t, a)
 		for i := range 2 {
 			go func() {
 				time.Sleep(time.Duration(i) * time.Millisecond) // in fake time

@@ -153,7 +153,7 @@ func TestFlushBroken(t *testing.T) {
 		ctx := within(t, 10*time.Minute)
 		began := time.Now()
 		err := waitAcrossBreak(t, a, b, la, func() error { return a.Flush(ctx) })
-		unknown(t, "Flush", err)
+		wantUnknownOutcome(t, "Flush", err)
 		if took := time.Since(began); took > 10*time.Second {
 			t.Errorf("Flush took %v", took)
 		}
@@ -162,7 +162,7 @@ func TestFlushBroken(t *testing.T) {
 		}
 		began = time.Now()
 		err = waitAcrossBreak(t, a, b, la, func() error { return a.Drain(ctx) })
-		unknown(t, "Drain", err)
+		wantUnknownOutcome(t, "Drain", err)
 		if _, ok := errors.AsType[*fabric.DrainError](err); !ok {
 			t.Errorf("Drain: %v, want a DrainError", err)
 		}
@@ -173,8 +173,8 @@ func TestFlushBroken(t *testing.T) {
 	})
 }
 
-// unknown checks that err says that what was sent may be lost.
-func unknown(t *testing.T, what string, err error) {
+// wantUnknownOutcome checks that err says that what was sent may be lost.
+func wantUnknownOutcome(t *testing.T, what string, err error) {
 	t.Helper()
 	if !errors.Is(err, fabric.ErrUnknownOutcome) || !errors.Is(err, fabric.ErrDisconnected) {
 		t.Errorf("%s: %v, want ErrUnknownOutcome and ErrDisconnected", what, err)
@@ -213,16 +213,16 @@ func TestFlushAfterBreak(t *testing.T) {
 		mustFlush(t, ctx, a) // it was sent on the new one
 		broken(send)
 		send()
-		unknown(t, "Flush", a.Flush(ctx))
+		wantUnknownOutcome(t, "Flush", a.Flush(ctx))
 		mustFlush(t, ctx, a)
 		broken(func() { mustSendMsg(t, ctx, a, &fabric.Message{To: "b", Mode: fabric.Reliable}) })
 		mustFlush(t, ctx, a) // it was sent again
 		for range 4 {
-			next(t, b)
+			receiveMail(t, b)
 		}
-		quiet(t, b, time.Second)
+		expectNoMessage(t, b, time.Second)
 		broken(send)
-		unknown(t, "Drain", a.Drain(ctx))
+		wantUnknownOutcome(t, "Drain", a.Drain(ctx))
 	})
 }
 
@@ -247,14 +247,14 @@ func TestDrainMail(t *testing.T) {
 		a, _, b := joinTwo(t, s, mailbox, func(c *fabric.Config) { c.Inbox.Messages = 10 })
 		ctx := within(t, time.Minute)
 		for i := range before {
-			mustPost(t, a, "b", fmt.Sprint(i))
+			mustSendMail(t, a, "b", fmt.Sprint(i))
 		}
-		first := next(t, b) // taken, and not done while Drain begins
-		synctest.Wait()     // the others are fetched
+		first := receiveMail(t, b) // taken, and not done while Drain begins
+		synctest.Wait()            // the others are fetched
 		drained := natstest.Go(func() error { return b.Drain(ctx) })
 		time.Sleep(2 * time.Second) // in fake time: it waits
 		for i := range after {
-			mustPost(t, a, "b", fmt.Sprint(before+i))
+			mustSendMail(t, a, "b", fmt.Sprint(before+i))
 		}
 		handled := 1
 		for {
@@ -275,7 +275,7 @@ func TestDrainMail(t *testing.T) {
 		}
 		b = join(t, s, "b", mailbox)
 		for i := range after {
-			m := next(t, b)
+			m := receiveMail(t, b)
 			if want := fmt.Sprint(before + i); string(m.Data) != want || m.Attempt() != 1 {
 				t.Fatalf("received %q, attempt %d, want %q", m.Data, m.Attempt(), want)
 			}
@@ -289,10 +289,10 @@ func TestDrainMail(t *testing.T) {
 func TestDrainMailEnds(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, _, b := joinTwo(t, s, mailbox)
-		mustPost(t, a, "b", numbers(7)...)
-		done(t, next(t, b), nil)
-		done(t, next(t, b), errors.New("not now"))
-		next(t, b) // 4 stay in the inbox
+		mustSendMail(t, a, "b", numbers(7)...)
+		done(t, receiveMail(t, b), nil)
+		done(t, receiveMail(t, b), errors.New("not now"))
+		receiveMail(t, b) // 4 stay in the inbox
 		synctest.Wait()
 		ctx := within(t, 500*time.Millisecond)
 		err := b.Drain(ctx)
@@ -308,7 +308,7 @@ func TestDrainMailEnds(t *testing.T) {
 func TestDrainMailDeserted(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, _, b := joinTwo(t, s, mailbox, func(c *fabric.Config) { c.Inbox.Messages = 2 })
-		mustPost(t, a, "b", numbers(5)...)
+		mustSendMail(t, a, "b", numbers(5)...)
 		synctest.Wait() // all are fetched
 		err := b.Drain(within(t, time.Hour))
 		if e, ok := errors.AsType[*fabric.DrainError](err); !ok || e.Unhandled != 5 || errors.Is(err, context.DeadlineExceeded) {
@@ -331,7 +331,7 @@ func TestReliableNewLife(t *testing.T) {
 				mustSendMsg(t, ctx, a, &fabric.Message{To: "b", Mode: fabric.Reliable})
 			}
 			for range 2 {
-				next(t, b)
+				receiveMail(t, b)
 			}
 			mustFlush(t, ctx, a)
 			leave(t, b)

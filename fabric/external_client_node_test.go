@@ -139,7 +139,7 @@ func TestReservedHeadersAreDropped(t *testing.T) {
 		a, nc := join(t, s, "a"), s.Connect()
 		h := nats.Header{"traceparent": {"00-1-2-01"}, "Nats-Trace-Dest": {"traces"}, "fab-x": {"1"}, "Description": {"d"}}
 		natstest.PublishMsg(t, nc, &nats.Msg{Subject: "fab.c.production.u.a.ext", Header: h})
-		m := next(t, a)
+		m := receiveMail(t, a)
 		if keys := slices.Collect(maps.Keys(m.Header)); !slices.Equal(keys, []string{"traceparent"}) {
 			t.Errorf("the header has %q, want traceparent only", keys)
 		}

@@ -14,7 +14,7 @@ import (
 
 // TestGatherForged: one answer each, and none in another's name or without the secret.
 func TestGatherForged(t *testing.T) {
-	_, all := members(t, nil, "a", "b", "c")
+	_, all := startMembers(t, nil, "a", "b", "c")
 	a, b, c := all["a"], all["b"], all["c"]
 	ctx := deadline(t)
 	heardB, done := make(chan bool), make(chan error, 1)
@@ -69,7 +69,7 @@ func FuzzQuery(f *testing.F) {
 	f.Fuzz(func(t *testing.T, ops []byte) {
 		const maxMsgs, maxBytes = 8, 100
 		const members = 4 // in the view, of 16
-		h := &transportEnv{cfg: transportConfig{peers: testPeers{view: &view{here: map[PID]bool{"0": true, "1": true, "2": true, "3": true}}}}}
+		h := &transportEnv{cfg: transportConfig{peers: testPeers{fakeView: &fakeView{members: map[PID]bool{"0": true, "1": true, "2": true, "3": true}}}}}
 		s := &queries{transportEnv: h, maxMsgs: maxMsgs, maxBytes: maxBytes, bySecret: make(map[string]*query)}
 		w := s.open(7, "subject")
 		seen := make(map[PID]bool)

@@ -13,15 +13,15 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// members starts nodes on connections of their own; each has all in its view.
-func members(t testing.TB, mod func(*transportConfig), pids ...PID) (v *view, all map[PID]*Node) {
+// startMembers starts nodes on connections of their own; each has all in its view.
+func startMembers(t testing.TB, mod func(*transportConfig), pids ...PID) (v *fakeView, all map[PID]*Node) {
 	t.Helper()
 	s := startServer(t)
-	return membersOn(t, func() *nats.Conn { return connect(t, s) }, mod, pids...)
+	return startMembersOn(t, func() *nats.Conn { return connect(t, s) }, mod, pids...)
 }
 
-// membersOn is members with connections that dial makes.
-func membersOn(t testing.TB, dial func() *nats.Conn, mod func(*transportConfig), pids ...PID) (v *view, all map[PID]*Node) {
+// startMembersOn is members with connections that dial makes.
+func startMembersOn(t testing.TB, dial func() *nats.Conn, mod func(*transportConfig), pids ...PID) (v *fakeView, all map[PID]*Node) {
 	t.Helper()
 	v = viewWith(pids...)
 	all = make(map[PID]*Node)
@@ -32,9 +32,9 @@ func membersOn(t testing.TB, dial func() *nats.Conn, mod func(*transportConfig),
 	return v, all
 }
 
-// answering has n answer with its PID and what it was asked, with an error if that
+// serveQueries has n answer with its PID and what it was asked, with an error if that
 // is "fail <pid>", not at all if that is "mute <pid>".
-func answering(t testing.TB, n *Node) {
+func serveQueries(t testing.TB, n *Node) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
@@ -54,15 +54,15 @@ func answering(t testing.TB, n *Node) {
 	}()
 }
 
-// heard is what a Gather yielded, sorted: PIDs that answered, then PIDs that failed
+// gatherResult is what a Gather yielded, sorted: PIDs that answered, then PIDs that failed
 // with the error.
-type heard struct {
+type gatherResult struct {
 	answered []PID
 	failed   map[PID]error
 	last     error
 }
 
-func gather(t testing.TB, ctx context.Context, n *Node, q Query, text string) (h heard) {
+func gather(t testing.TB, ctx context.Context, n *Node, q Query, text string) (h gatherResult) {
 	t.Helper()
 	h.failed = make(map[PID]error)
 	for m, err := range n.Gather(ctx, q, []byte(text)) {
@@ -88,9 +88,9 @@ func gather(t testing.TB, ctx context.Context, n *Node, q Query, text string) (h
 	return h
 }
 
-// is checks that exactly pids have answered and that nothing else happened, but for
+// checkReplies checks that exactly pids have answered and that nothing else happened, but for
 // what the caller has taken out of h.
-func (h heard) is(t testing.TB, pids ...PID) {
+func (h gatherResult) checkReplies(t testing.TB, pids ...PID) {
 	t.Helper()
 	if !slices.Equal(h.answered, pids) || len(h.failed) > 0 || h.last != nil {
 		t.Errorf("heard %v, want the answers of %v", h, pids)
@@ -98,22 +98,22 @@ func (h heard) is(t testing.TB, pids ...PID) {
 }
 
 // takeFailed removes and returns the failure of pid.
-func (h heard) takeFailed(pid PID) error {
+func (h gatherResult) takeFailed(pid PID) error {
 	err := h.failed[pid]
 	delete(h.failed, pid)
 	return err
 }
 
-// untilHeard is a ctx that ends, as at its deadline, when the query that n has open has
+// cancelAfterReplies is a ctx that ends, as at its deadline, when the query that n has open has
 // heard of so many.
-func untilHeard(t testing.TB, ctx context.Context, n *Node, count int) context.Context {
+func cancelAfterReplies(t testing.TB, ctx context.Context, n *Node, count int) context.Context {
 	t.Helper()
 	short, cancel := context.WithCancelCause(ctx)
 	done := make(chan struct{})
 	t.Cleanup(func() { cancel(nil); <-done })
 	go func() {
 		defer close(done)
-		for len(n.transport.heardOf()) < count && short.Err() == nil {
+		for len(n.transport.queryResponders()) < count && short.Err() == nil {
 			time.Sleep(time.Millisecond)
 		}
 		cancel(context.DeadlineExceeded)
@@ -122,15 +122,15 @@ func untilHeard(t testing.TB, ctx context.Context, n *Node, count int) context.C
 }
 
 func TestGather(t *testing.T) {
-	v, all := members(t, nil, "a", "b", "c", "d")
+	v, all := startMembers(t, nil, "a", "b", "c", "d")
 	a := all["a"]
 	ctx := deadline(t)
 	for pid, n := range all {
 		if pid != "a" {
-			answering(t, n)
+			serveQueries(t, n)
 		}
 	}
-	gather(t, ctx, a, Query{}, "x").is(t, "b", "c", "d")
+	gather(t, ctx, a, Query{}, "x").checkReplies(t, "b", "c", "d")
 	if h := gather(t, ctx, a, Query{Count: 2}, "x"); len(h.answered) != 2 || h.last != nil {
 		t.Errorf("two are enough: %v", h)
 	}
@@ -138,9 +138,9 @@ func TestGather(t *testing.T) {
 	if e, ok := errors.AsType[*RemoteError](h.takeFailed("c")); !ok || e.Code != "E1" || e.PID != "c" {
 		t.Errorf("c fails: %v", e)
 	}
-	h.is(t, "b", "d")
+	h.checkReplies(t, "b", "d")
 
-	h = gather(t, untilHeard(t, ctx, a, 2), a, Query{}, "mute d")
+	h = gather(t, cancelAfterReplies(t, ctx, a, 2), a, Query{}, "mute d")
 	if err := h.takeFailed("d"); !errors.Is(err, ErrUnknownOutcome) || !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("d does not answer: %v", err)
 	}
@@ -148,14 +148,14 @@ func TestGather(t *testing.T) {
 		t.Errorf("ended with %v", h.last)
 	}
 	h.last = nil
-	h.is(t, "b", "c")
+	h.checkReplies(t, "b", "c")
 
 	for range a.Gather(ctx, Query{}, nil) {
 		break // more come, and nobody listens
 	}
-	v.change(func() { clear(v.here); v.here["a"] = true })
+	v.change(func() { clear(v.members); v.members["a"] = true })
 	before := a.Stats().Sent
-	gather(t, ctx, a, Query{}, "x").is(t)
+	gather(t, ctx, a, Query{}, "x").checkReplies(t)
 	if after := a.Stats().Sent; after != before {
 		t.Errorf("%d messages were sent to nobody", after-before)
 	}
@@ -166,21 +166,21 @@ func TestGather(t *testing.T) {
 
 // TestGatherTopic asks those who have joined.
 func TestGatherTopic(t *testing.T) {
-	_, all := members(t, nil, "a", "b", "c")
+	_, all := startMembers(t, nil, "a", "b", "c")
 	a := all["a"]
 	ctx := deadline(t)
 	for _, n := range all {
-		answering(t, n)
+		serveQueries(t, n)
 	}
 	if h := gather(t, ctx, a, Query{Topic: "t", Count: 1}, "x"); !errors.Is(h.last, ErrNoReceiver) {
 		t.Errorf("nobody has joined: %v", h)
 	}
 	joinTopic(t, a, "t")
 	joinTopic(t, all["b"], "t")
-	gather(t, ctx, a, Query{Topic: "t", Count: 1}, "x").is(t, "b")
+	gather(t, ctx, a, Query{Topic: "t", Count: 1}, "x").checkReplies(t, "b")
 	joinTopic(t, all["c"], "t")
-	gather(t, ctx, a, Query{Topic: "t", Count: 2}, "x").is(t, "b", "c")
-	h := gather(t, untilHeard(t, ctx, a, 2), a, Query{Topic: "t", Count: 3}, "x")
+	gather(t, ctx, a, Query{Topic: "t", Count: 2}, "x").checkReplies(t, "b", "c")
+	h := gather(t, cancelAfterReplies(t, ctx, a, 2), a, Query{Topic: "t", Count: 3}, "x")
 	if !errors.Is(h.last, context.DeadlineExceeded) || len(h.answered) != 2 || len(h.failed) != 0 {
 		t.Errorf("a third is awaited: %v", h)
 	}
@@ -189,33 +189,33 @@ func TestGatherTopic(t *testing.T) {
 // TestGatherSilence: a query without a Count can end when nobody has answered for a while.
 func TestGatherSilence(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		_, all := membersOn(t, func() *nats.Conn { return s.Connect() }, nil, "a", "b", "c", "d")
+		_, all := startMembersOn(t, func() *nats.Conn { return s.Connect() }, nil, "a", "b", "c", "d")
 		a, ctx := all["a"], deadline(t)
 		for _, pid := range []PID{"b", "c", "d"} {
-			answering(t, all[pid])
+			serveQueries(t, all[pid])
 		}
-		gather(t, ctx, a, Query{Silence: 2 * time.Second}, "mute b").is(t, "c", "d")
+		gather(t, ctx, a, Query{Silence: 2 * time.Second}, "mute b").checkReplies(t, "c", "d")
 		joinTopic(t, a, "t")
-		gather(t, ctx, a, Query{Topic: "t", Silence: 2 * time.Second}, "x").is(t) // itself only
+		gather(t, ctx, a, Query{Topic: "t", Silence: 2 * time.Second}, "x").checkReplies(t) // itself only
 		joinTopic(t, all["b"], "t")
-		gather(t, ctx, a, Query{Topic: "t", Silence: 2 * time.Second}, "x").is(t, "b")
+		gather(t, ctx, a, Query{Topic: "t", Silence: 2 * time.Second}, "x").checkReplies(t, "b")
 	})
 }
 
 // TestGatherGone: who leaves the view, or comes back as another incarnation, is not
 // waited for.
 func TestGatherGone(t *testing.T) {
-	v, all := members(t, nil, "a", "b", "c", "d", "e")
+	v, all := startMembers(t, nil, "a", "b", "c", "d", "e")
 	a := all["a"]
 	ctx := deadline(t)
-	answering(t, all["b"])
-	got := natstest.Go(func() heard { return gather(t, ctx, a, Query{}, "x") })
+	serveQueries(t, all["b"])
+	got := natstest.Go(func() gatherResult { return gather(t, ctx, a, Query{}, "x") })
 	receive(t, all["c"])
 	m := receive(t, all["d"])
 	receive(t, all["e"])
-	v.change(func() { v.here["f"] = true }) // somebody comes
-	v.change(func() { delete(v.here, "c") })
-	v.change(func() { v.lives = map[PID]uint64{"e": 2} })
+	v.change(func() { v.members["f"] = true }) // somebody comes
+	v.change(func() { delete(v.members, "c") })
+	v.change(func() { v.incarnations = map[PID]uint64{"e": 2} })
 	mustReply(t, m, []byte("d x"))
 	h := <-got
 	for _, pid := range []PID{"c", "e"} {
@@ -223,30 +223,30 @@ func TestGatherGone(t *testing.T) {
 			t.Errorf("%s is gone: %v", pid, err)
 		}
 	}
-	h.is(t, "b", "d")
+	h.checkReplies(t, "b", "d")
 }
 
 // TestGatherAnsweredAndLeft: an answer that came before the news that its sender has
 // left counts.
 func TestGatherAnsweredAndLeft(t *testing.T) {
-	v, all := members(t, nil, "a", "b")
+	v, all := startMembers(t, nil, "a", "b")
 	ctx := deadline(t)
 	for range 200 {
-		got := natstest.Go(func() heard { return gather(t, ctx, all["a"], Query{}, "x") })
+		got := natstest.Go(func() gatherResult { return gather(t, ctx, all["a"], Query{}, "x") })
 		m := receive(t, all["b"])
 		mustReply(t, m, []byte("b x"))
 		natstest.Flush(t, all["b"].transport.nc)
 		// When this has returned, all earlier messages of the server have been read from the socket.
 		natstest.Flush(t, all["a"].transport.nc)
-		v.change(func() { delete(v.here, "b") })
-		(<-got).is(t, "b")
-		v.change(func() { v.here["b"] = true })
+		v.change(func() { delete(v.members, "b") })
+		(<-got).checkReplies(t, "b")
+		v.change(func() { v.members["b"] = true })
 	}
 }
 
 // TestGatherFull: a full inbox says so, and so do answers that find no room.
 func TestGatherFull(t *testing.T) {
-	_, all := members(t, func(c *transportConfig) {
+	_, all := startMembers(t, func(c *transportConfig) {
 		c.inbox = Inbox{Messages: 10}
 		if c.pid == "a" {
 			c.inbox.Bytes = 1000
@@ -254,8 +254,8 @@ func TestGatherFull(t *testing.T) {
 	}, "a", "b", "c", "d")
 	a := all["a"]
 	ctx := deadline(t)
-	answering(t, all["c"])
-	answering(t, all["d"])
+	serveQueries(t, all["c"])
+	serveQueries(t, all["d"])
 	for range 10 {
 		mustSend(t, ctx, a, "b", nil)
 	}
@@ -263,13 +263,13 @@ func TestGatherFull(t *testing.T) {
 	if err := h.takeFailed("b"); !errors.Is(err, ErrInboxFull) {
 		t.Errorf("b is full: %v", err)
 	}
-	h.is(t, "c", "d")
+	h.checkReplies(t, "c", "d")
 
 	// Nothing is read until all have answered: there is room for one.
 	for range 10 {
 		receive(t, all["b"])
 	}
-	answering(t, all["b"])
+	serveQueries(t, all["b"])
 	if answers, full := gatherLate(t, a, 3, 600); answers < 1 || answers+full != 3 || full < 1 {
 		t.Errorf("%d answers, %d had no room, want 3 together", answers, full)
 	}
@@ -281,7 +281,7 @@ func gatherLate(t *testing.T, n *Node, count, size int) (answers, full int) {
 	t.Helper()
 	for m, err := range n.Gather(deadline(t), Query{}, make([]byte, size)) {
 		if answers+full == 0 {
-			natstest.Eventually(t, "all answers", func() bool { return len(n.transport.heardOf()) >= count })
+			natstest.Eventually(t, "all answers", func() bool { return len(n.transport.queryResponders()) >= count })
 		}
 		switch {
 		case err == nil && len(m.Data) >= size:
@@ -302,7 +302,7 @@ func gatherLate(t *testing.T, n *Node, count, size int) (answers, full int) {
 // answers.
 func TestGatherMany(t *testing.T) {
 	others := []PID{"b", "c", "d", "e"}
-	_, all := members(t, func(c *transportConfig) { c.inbox = Inbox{Messages: 2} }, append(others, "a")...)
+	_, all := startMembers(t, func(c *transportConfig) { c.inbox = Inbox{Messages: 2} }, append(others, "a")...)
 	a := all["a"]
 	ctx := deadline(t)
 	reply := func(pid PID) {
@@ -344,8 +344,8 @@ func TestGatherMany(t *testing.T) {
 	}
 }
 
-// heardOf returns of whom the one query that is open has heard.
-func (tp *transport) heardOf() (known map[PID]bool) {
+// queryResponders returns of whom the one query that is open has heard.
+func (tp *transport) queryResponders() (known map[PID]bool) {
 	tp.outcomes.queries.mu.Lock()
 	defer tp.outcomes.queries.mu.Unlock()
 	for _, q := range tp.outcomes.queries.bySecret {
@@ -365,11 +365,11 @@ func TestGatherNobody(t *testing.T) {
 			t.Errorf("%s: %v", pid, err)
 		}
 	}
-	h.is(t)
+	h.checkReplies(t)
 }
 
 func TestGatherErrors(t *testing.T) {
-	_, all := members(t, nil, "a", "b")
+	_, all := startMembers(t, nil, "a", "b")
 	a := all["a"]
 	ctx := deadline(t)
 	canceled, cancel := context.WithCancel(ctx)
@@ -391,7 +391,7 @@ func TestGatherErrors(t *testing.T) {
 			t.Errorf("Gather(%+v) ended with %v", test.q, h.last)
 		}
 	}
-	done := natstest.Go(func() heard { return gather(t, ctx, a, Query{}, "x") })
+	done := natstest.Go(func() gatherResult { return gather(t, ctx, a, Query{}, "x") })
 	receive(t, all["b"])
 	a.transport.close()
 	h := <-done

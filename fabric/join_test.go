@@ -82,8 +82,8 @@ func TestJoinTogether(t *testing.T) {
 	}
 }
 
-// A breaker connects to a server. When the server has answered so many times, all connections of the breaker break.
-type breaker struct {
+// A breakingDialer connects to a server. When the server has answered so many times, all connections of the breaker break.
+type breakingDialer struct {
 	link *natstest.Link
 
 	mu    sync.Mutex // guards the fields below
@@ -92,13 +92,13 @@ type breaker struct {
 	at    int
 }
 
-type breaking struct {
+type breakingConn struct {
 	net.Conn
-	b     *breaker
+	b     *breakingDialer
 	reads int // the first ones are of the handshake, during which nats.go holds locks
 }
 
-func (b *breaker) InProcessConn() (net.Conn, error) {
+func (b *breakingDialer) InProcessConn() (net.Conn, error) {
 	c, err := b.link.InProcessConn()
 	if err != nil {
 		return nil, err
@@ -106,10 +106,10 @@ func (b *breaker) InProcessConn() (net.Conn, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.conns = append(b.conns, c)
-	return &breaking{Conn: c, b: b}, nil
+	return &breakingConn{Conn: c, b: b}, nil
 }
 
-func (c *breaking) Read(p []byte) (int, error) {
+func (c *breakingConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if c.reads++; c.reads <= 3 {
 		return n, err
@@ -146,7 +146,7 @@ func TestJoinWhileConnectionsBreak(t *testing.T) {
 // joinBroken joins while the connections break at one of the server's answers. It returns false if Join needed fewer
 // answers.
 func joinBroken(t *testing.T, s *natstest.Server, at int, control bool) (broke bool) {
-	b := &breaker{link: s.Link(), at: at}
+	b := &breakingDialer{link: s.Link(), at: at}
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	cfg := Config{Cluster: "c", PID: "a", Mailbox: Mailbox{On: true}, NATS: append(natstest.FastOptions(), nats.InProcessServer(b))}

@@ -179,11 +179,11 @@ func TestDrainSaysWhatItWaitsFor(t *testing.T) {
 		for range 2 {
 			mustSend(t, t.Context(), n, "a", nil)
 		}
-		next(t, n)
+		receiveMail(t, n)
 		go func() { _ = n.Drain(t.Context()) }()
 		if line := natstest.Await(t, "a line of the log", told); !strings.Contains(line, `"unhandled messages and streams"=1`) {
 			t.Errorf("the log says %s, want one message that is not handled", line)
 		}
-		next(t, n) // ends Drain
+		receiveMail(t, n) // ends Drain
 	})
 }

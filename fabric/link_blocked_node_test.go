@@ -87,7 +87,7 @@ func TestBlockedSendOutlivesTheReceiver(t *testing.T) {
 		})
 		time.Sleep(time.Second)
 		for range window {
-			next(t, b)
+			receiveMail(t, b)
 		}
 		for range 2 {
 			select {
@@ -119,7 +119,7 @@ func TestPerhapsReceived(t *testing.T) {
 		await(t, a, "a", "b")
 		la.CutReplies()
 		mustSendMsg(t, t.Context(), a, &fabric.Message{To: "b", Mode: fabric.Reliable})
-		next(t, b)
+		receiveMail(t, b)
 		leave(t, b)
 		la.Kill()
 		la.Heal()
@@ -234,7 +234,7 @@ func TestWhoTakesNone(t *testing.T) {
 				if err := errors.Join(a.SendMsg(ctx, &m), a.Flush(ctx)); err != nil {
 					t.Errorf("%s, %d bytes to everyone: %v", mode, size, err)
 				}
-				if m := next(t, b); len(m.Data) != size {
+				if m := receiveMail(t, b); len(m.Data) != size {
 					t.Errorf("received %d bytes, want %d", len(m.Data), size)
 				} else if mode == fabric.Durable {
 					done(t, m, nil)
@@ -277,12 +277,12 @@ func TestLargeBroadcastWithAFrozenMember(t *testing.T) {
 				return a.SendMsg(t.Context(), &fabric.Message{To: fabric.Everyone, Mode: mode, Data: make([]byte, 2<<20)})
 			})
 			began := time.Now()
-			next(t, c)
+			receiveMail(t, c)
 			if took := time.Since(began); took > time.Second {
 				t.Errorf("c got it after %v", took)
 			}
 			lb.Heal()
-			next(t, b)
+			receiveMail(t, b)
 			natstest.Check(t, <-sent)
 		})
 	}
@@ -299,7 +299,7 @@ func TestLinkToKilled(t *testing.T) {
 			mustSendMsg(t, t.Context(), a, &fabric.Message{To: "b", Mode: fabric.Reliable})
 		}
 		send()
-		next(t, b)
+		receiveMail(t, b)
 		mustFlush(t, t.Context(), a) // now b has answered on the link
 		var reads atomic.Int64
 		raw := s.Connect()
@@ -353,7 +353,7 @@ func TestLastMemberKilled(t *testing.T) {
 		ctx := within(t, 10*time.Minute)
 		out, in := openStreamPair(t, ctx, p, b)
 		mustSendMsg(t, ctx, p, &fabric.Message{To: "b", Mode: fabric.Reliable, Data: []byte("1")})
-		next(t, b)
+		receiveMail(t, b)
 		time.Sleep(time.Second) // and all is acknowledged
 		lb.Sever()
 		began := time.Now()

@@ -16,16 +16,16 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// A history is what one node was told by each of the others, checked as it comes:
+// An orderChecker is what one node was told by each of the others, checked as it comes:
 // the numbers 1, 2, 3 and so on, each once.
-type history struct {
+type orderChecker struct {
 	mu   sync.Mutex // guards last
 	last map[string]int
 	bad  atomic.Int64
 	n    atomic.Int64
 }
 
-func (h *history) add(t *testing.T, to fabric.PID, m *fabric.Message) {
+func (h *orderChecker) add(t *testing.T, to fabric.PID, m *fabric.Message) {
 	var n int
 	number, rest, _ := bytes.Cut(m.Data, []byte("."))
 	if _, err := fmt.Sscan(string(number), &n); err != nil {
@@ -62,7 +62,7 @@ func TestReliableFaults(t *testing.T) {
 func reliableFaults(t *testing.T, s *natstest.Server, seed uint64) {
 	rnd := rand.New(rand.NewPCG(seed, 7))
 	pids := []fabric.PID{"a", "b", "c"}
-	h := &history{last: make(map[string]int)}
+	h := &orderChecker{last: make(map[string]int)}
 	var nodes []*fabric.Node
 	var links []*natstest.Link
 	for _, pid := range pids {

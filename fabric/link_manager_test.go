@@ -40,7 +40,7 @@ func TestReliableLives(t *testing.T) {
 		if err := a.Flush(ctx); err != nil {
 			t.Fatalf("life %d: %v", i, err)
 		}
-		numbered(t, ctx, b, 1)
+		checkNumbered(t, ctx, b, 1)
 		if i < intake.MaxLinks+5 {
 			a.transport.close()
 		}
@@ -61,7 +61,7 @@ func TestReliableLives(t *testing.T) {
 		mustReliable(t, ctx, a, "b", fmt.Append(nil, i))
 	}
 	mustFlush(t, ctx, a)
-	numbered(t, ctx, b, 10)
+	checkNumbered(t, ctx, b, 10)
 }
 
 // TestReliableWaiting: a life whose messages still wait makes no room, so what waits of
@@ -79,7 +79,7 @@ func TestReliableWaiting(t *testing.T) {
 		a.transport.close()
 	}
 	for range intake.MaxLinks {
-		numbered(t, ctx, b, 1)
+		checkNumbered(t, ctx, b, 1)
 	}
 	a := startNode(t, connect(t, s), "a", nil, nil)
 	mustReliable(t, ctx, a, "b", []byte("1"))
@@ -95,7 +95,7 @@ func TestReliableBesideStreams(t *testing.T) {
 	}
 	mustReliable(t, ctx, a, "b", []byte("1"))
 	mustFlush(t, ctx, a)
-	numbered(t, ctx, b, 1)
+	checkNumbered(t, ctx, b, 1)
 }
 
 // TestLinksExpire: of the links of a PID that is in the view, the one that was used last
@@ -104,7 +104,7 @@ func TestLinksExpire(t *testing.T) {
 	s := startServer(t)
 	v := viewWith("a", "b")
 	b := startNode(t, connect(t, s), "b", v, func(c *transportConfig) {
-		c.peers = testPeers{view: v, pid: "b", life: func(pid PID) uint64 {
+		c.peers = testPeers{fakeView: v, pid: "b", life: func(pid PID) uint64 {
 			all, _ := v.receivers()
 			return all[pid]
 		}}
@@ -113,7 +113,7 @@ func TestLinksExpire(t *testing.T) {
 	for range 3 {
 		a := startNode(t, connect(t, s), "a", v, nil)
 		mustReliable(t, ctx, a, "b", []byte("1"))
-		numbered(t, ctx, b, 1)
+		checkNumbered(t, ctx, b, 1)
 	}
 	now := time.Now()
 	idle := func() int {
@@ -128,7 +128,7 @@ func TestLinksExpire(t *testing.T) {
 	if n := idle(); n != 1 {
 		t.Errorf("%d links are kept after twice the time, want the last", n)
 	}
-	v.change(func() { v.lives = map[PID]uint64{"a": 2} })
+	v.change(func() { v.incarnations = map[PID]uint64{"a": 2} })
 	if n := idle(); n != 0 {
 		t.Errorf("%d links are kept of a life that is over", n)
 	}

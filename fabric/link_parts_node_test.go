@@ -138,7 +138,7 @@ func TestLargeGivenUpWithoutRoom(t *testing.T) {
 		la.Heal()
 		for range window + 10 {
 			natstest.Check(t, send(ctx, 1))
-			next(t, b)
+			receiveMail(t, b)
 			time.Sleep(100 * time.Millisecond)
 		}
 		if !isFree(b) {
@@ -204,7 +204,7 @@ func TestLargeIsTheCallersAgain(t *testing.T) {
 				natstest.Check(t, <-sent)
 				link.Heal()
 			}
-			m := next(t, b)
+			m := receiveMail(t, b)
 			if !bytes.Equal(m.Data, want) {
 				t.Fatalf("message %d is not what was sent", i)
 			}

@@ -25,8 +25,8 @@ func reliable(ctx context.Context, n *Node, to PID, data []byte) error {
 	return n.SendMsg(ctx, &Message{To: to, Mode: Reliable, Data: data})
 }
 
-// numbered checks that messages come numbered from 1, each once.
-func numbered(t *testing.T, ctx context.Context, n *Node, total int) {
+// checkNumbered checks that messages come numbered from 1, each once.
+func checkNumbered(t *testing.T, ctx context.Context, n *Node, total int) {
 	t.Helper()
 	for i := 1; i <= total; i++ {
 		m, err := n.Receive(ctx)
@@ -55,7 +55,7 @@ func TestReliable(t *testing.T) {
 			t.Errorf("Flush: %v", err)
 		}
 	})
-	numbered(t, ctx, b, total)
+	checkNumbered(t, ctx, b, total)
 	wg.Wait()
 	if n := b.transport.inbound.duplicates.Load() + b.transport.inbound.stray.Load() + b.Stats().Invalid + b.Stats().Rejected; n != 0 {
 		t.Errorf("%d messages were sent in vain", n)
@@ -107,7 +107,7 @@ func TestBackPressure(t *testing.T) {
 		if n != int(wire.FirstGrant.Seq) {
 			t.Errorf("%d messages were sent to one who takes none, want %d", n, wire.FirstGrant.Seq)
 		}
-		numbered(t, ctx, b, n)
+		checkNumbered(t, ctx, b, n)
 		if err := reliable(ctx, a, "b", fmt.Append(nil, n+1)); err != nil {
 			t.Errorf("after it was emptied: %v", err)
 		}
@@ -133,7 +133,7 @@ func TestReliableGone(t *testing.T) {
 	nc := connect(t, s)
 	b := startNode(t, nc, "b", v, nil)
 	mustReliable(t, ctx, a, "b", []byte("1"))
-	numbered(t, ctx, b, 1)
+	checkNumbered(t, ctx, b, 1)
 	mustFlush(t, ctx, a)
 	// b is replaced by another process with its PID.
 	b.transport.close()
@@ -144,7 +144,7 @@ func TestReliableGone(t *testing.T) {
 		t.Errorf("to one that was replaced: %v", err)
 	}
 	mustReliable(t, ctx, a, "b", []byte("1"))
-	numbered(t, ctx, b, 1)
+	checkNumbered(t, ctx, b, 1)
 }
 
 // TestReliableSlowMember: a broadcast is one message to each. A member whose window is full keeps it from nobody
@@ -165,19 +165,19 @@ func TestReliableSlowMember(t *testing.T) {
 		}
 		return reliable(ctx, a, Everyone, fmt.Append(nil, n))
 	})
-	numbered(t, ctx, c, n)
+	checkNumbered(t, ctx, c, n)
 	select {
 	case err := <-sent:
 		t.Errorf("the last did not wait for b: %v", err)
 	default:
 	}
-	numbered(t, ctx, b, n)
+	checkNumbered(t, ctx, b, n)
 	natstest.Check(t, <-sent)
 }
 
 // TestLarge: data of any size, in every way of sending, arrives as it was.
 func TestLarge(t *testing.T) {
-	_, all := members(t, nil, "a", "b")
+	_, all := startMembers(t, nil, "a", "b")
 	a, b := all["a"], all["b"]
 	ctx := deadline(t)
 	random := rand.NewChaCha8([32]byte{})
@@ -326,7 +326,7 @@ func TestReliableRestarted(t *testing.T) {
 		for i := 1; i <= 10; i++ {
 			mustReliable(t, ctx, a, "b", fmt.Append(nil, i))
 		}
-		numbered(t, ctx, b, 10)
+		checkNumbered(t, ctx, b, 10)
 		a.transport.close()
 	}
 	a := startNode(t, connect(t, s), "a", v, nil)
@@ -339,7 +339,7 @@ func TestReliableRestarted(t *testing.T) {
 		if i > 0 {
 			mustReliable(t, ctx, a, "b", []byte("1"))
 		}
-		numbered(t, ctx, b, 1)
+		checkNumbered(t, ctx, b, 1)
 		b.transport.close()
 		b = startNode(t, connect(t, s), "b", v, nil)
 	}
@@ -393,7 +393,7 @@ func TestReliableBeforeView(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		var life atomic.Uint64 // of b, as a sees it
 		a := startNode(t, s.Connect(), "a", nil, func(c *transportConfig) {
-			c.peers = testPeers{view: c.peers.(testPeers).view, pid: "a", life: func(PID) uint64 { return life.Load() }}
+			c.peers = testPeers{fakeView: c.peers.(testPeers).fakeView, pid: "a", life: func(PID) uint64 { return life.Load() }}
 		})
 		ctx := deadline(t)
 		for n := range uint64(3) {

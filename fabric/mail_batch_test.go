@@ -19,17 +19,17 @@ import (
 // writer has a dot, which subjects and ids must escape.
 const writer = "a.1"
 
-// apart is how many messages may be under way to one mailbox before others gather.
-const apart = 16
+// maxUnbatched is how many messages may be under way to one mailbox before others gather.
+const maxUnbatched = 16
 
-// postFrame stores one frame with a message for each text, in their order. Some records come before it: their messages
+// storeMailFrame stores one frame with a message for each text, in their order. Some records come before it: their messages
 // are "0".
-func postFrame(t *testing.T, s *natstest.Server, n *fabric.Node, to fabric.PID, texts ...string) {
+func storeMailFrame(t *testing.T, s *natstest.Server, n *fabric.Node, to fabric.PID, texts ...string) {
 	t.Helper()
-	mustPost(t, n, "nobody", "makes the stream")
-	muteMail(t, s, true)
+	mustSendMail(t, n, "nobody", "makes the stream")
+	muteMailAcks(t, s, true)
 	var wg sync.WaitGroup
-	for _, text := range append(slices.Repeat([]string{"0"}, apart), texts...) {
+	for _, text := range append(slices.Repeat([]string{"0"}, maxUnbatched), texts...) {
 		wg.Go(func() {
 			m := &fabric.Message{To: to, Mode: fabric.Durable, Type: "T" + text, Data: []byte(text), Header: nats.Header{"K": {text}}}
 			if err := n.SendMsg(t.Context(), m); err != nil {
@@ -38,10 +38,10 @@ func postFrame(t *testing.T, s *natstest.Server, n *fabric.Node, to fabric.PID, 
 		})
 		synctest.Wait()
 	}
-	before := waiting(t, n, to)
-	muteMail(t, s, false)
+	before := waitingMail(t, n, to)
+	muteMailAcks(t, s, false)
 	wg.Wait()
-	if got := waiting(t, n, to) - before; got > 1 {
+	if got := waitingMail(t, n, to) - before; got > 1 {
 		t.Errorf("%d messages take %d records, want 1", len(texts), got)
 	}
 }
@@ -53,14 +53,14 @@ func numbers(n int) (texts []string) {
 	return texts
 }
 
-// others returns the texts but one.
-func others(texts []string, one string) []string {
+// allExcept returns the texts but one.
+func allExcept(texts []string, one string) []string {
 	return slices.DeleteFunc(slices.Clone(texts), func(s string) bool { return s == one })
 }
 
 func skipFirst(t *testing.T, n *fabric.Node) {
 	t.Helper()
-	expectMail(t, n, slices.Repeat([]string{"0"}, apart)...)
+	expectMail(t, n, slices.Repeat([]string{"0"}, maxUnbatched)...)
 }
 
 // Messages of a frame come in order, and each has all that it was sent with.
@@ -68,24 +68,24 @@ func TestMailFrame(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := join(t, s, writer), join(t, s, "b", mailbox)
 		texts := numbers(20)
-		postFrame(t, s, a, "b", texts...)
+		storeMailFrame(t, s, a, "b", texts...)
 		skipFirst(t, b)
 		awaitWaiting(t, a, "b", 1)
 		ids := map[uint64]bool{}
 		for _, want := range texts {
-			m := next(t, b)
+			m := receiveMail(t, b)
 			if string(m.Data) != want || m.From != writer || m.Type != "T"+want || m.Attempt() != 1 || ids[m.ID] || m.Header.Get("K") != want || len(m.Header) != 1 {
 				t.Errorf("received %+v, attempt %d, want %q", m, m.Attempt(), want)
 			}
 			ids[m.ID] = true
-			if n := waiting(t, a, "b"); n != 1 {
+			if n := waitingMail(t, a, "b"); n != 1 {
 				t.Errorf("%d records wait before %q is done", n, want)
 			}
 			done(t, m, nil)
 		}
 		awaitWaiting(t, a, "b", 0)
-		quiet(t, b, 3*ttl)
-		if st := a.Stats(); st.Sent != uint64(1+apart+len(texts)) {
+		expectNoMessage(t, b, 3*ttl)
+		if st := a.Stats(); st.Sent != uint64(1+maxUnbatched+len(texts)) {
 			t.Errorf("%+v", st)
 		}
 	})
@@ -96,10 +96,10 @@ func TestMailFrameFails(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := join(t, s, writer), join(t, s, "b", mailbox)
 		texts := numbers(10)
-		postFrame(t, s, a, "b", texts...)
+		storeMailFrame(t, s, a, "b", texts...)
 		skipFirst(t, b)
 		for _, want := range texts {
-			m := next(t, b)
+			m := receiveMail(t, b)
 			if string(m.Data) != want {
 				t.Errorf("received %q, want %q", m.Data, want)
 			}
@@ -112,14 +112,14 @@ func TestMailFrameFails(t *testing.T) {
 		}
 		for attempt := 2; attempt <= 3; attempt++ {
 			began := time.Now()
-			m := next(t, b)
+			m := receiveMail(t, b)
 			if took, want := time.Since(began), fabric.DefaultMailBackoff<<(attempt-2); took < want || took > want+100*time.Millisecond {
 				t.Errorf("attempt %d comes after %v, want %v", attempt, took, want)
 			}
 			if string(m.Data) != "3" || m.Attempt() != attempt || m.Type != "T3" || m.Header.Get("K") != "3" {
 				t.Errorf("received %+v, attempt %d, want 3, %d", m, m.Attempt(), attempt)
 			}
-			if n := waiting(t, a, "b"); n != 1 {
+			if n := waitingMail(t, a, "b"); n != 1 {
 				t.Errorf("%d records wait before all is done", n)
 			}
 			if attempt == 2 {
@@ -129,7 +129,7 @@ func TestMailFrameFails(t *testing.T) {
 			}
 		}
 		awaitWaiting(t, a, "b", 0)
-		quiet(t, b, 3*ttl)
+		expectNoMessage(t, b, 3*ttl)
 	})
 }
 
@@ -140,10 +140,10 @@ func TestMailFramesUseMemoryAgain(t *testing.T) {
 		var failed []string
 		for round := range 4 {
 			texts := []string{fmt.Sprint("done", round), fmt.Sprint("fails", round), fmt.Sprint("also", round)}
-			postFrame(t, s, a, "b", texts...)
+			storeMailFrame(t, s, a, "b", texts...)
 			skipFirst(t, b)
 			for i, want := range texts {
-				m := next(t, b)
+				m := receiveMail(t, b)
 				if string(m.Data) != want {
 					t.Errorf("received %q, want %q", m.Data, want)
 				}
@@ -166,11 +166,11 @@ func TestDeadLettersOfFrame(t *testing.T) {
 		a := join(t, s, writer)
 		b := join(t, s, "b", mailbox, func(c *fabric.Config) { c.Mailbox.Attempts = 2 })
 		texts := numbers(10)
-		postFrame(t, s, a, "b", texts...)
+		storeMailFrame(t, s, a, "b", texts...)
 		skipFirst(t, b)
 		ids := map[string]uint64{}
 		for range len(texts) + 2 {
-			m := next(t, b)
+			m := receiveMail(t, b)
 			text := string(m.Data)
 			ids[text] = m.ID
 			if text == "4" || text == "7" {
@@ -180,7 +180,7 @@ func TestDeadLettersOfFrame(t *testing.T) {
 			}
 		}
 		awaitWaiting(t, a, "b", 0)
-		dead := awaitLetters(t, a, 2)
+		dead := awaitDeadLetters(t, a, 2)
 		for i, want := range []string{"4", "7"} {
 			d := dead[i]
 			if m := d.Message; string(m.Data) != want || m.From != writer || m.To != "b" || m.ID != ids[want] || m.Type != "T"+want ||
@@ -188,7 +188,7 @@ func TestDeadLettersOfFrame(t *testing.T) {
 				t.Errorf("dead letter %+v of %+v, want %s", d, d.Message, want)
 			}
 		}
-		quiet(t, b, 3*ttl)
+		expectNoMessage(t, b, 3*ttl)
 		if st := b.Stats(); st.Parked != 2 || st.Invalid != 0 {
 			t.Errorf("%+v", st)
 		}
@@ -201,17 +201,17 @@ func TestMailFrameAfterCrash(t *testing.T) {
 		a := join(t, s, writer)
 		b, link := joinLink(t, s, "b", mailbox)
 		texts := numbers(10)
-		postFrame(t, s, a, "b", texts...)
+		storeMailFrame(t, s, a, "b", texts...)
 		skipFirst(t, b)
 		expectMail(t, b, "1", "2", "3")
-		next(t, b)
+		receiveMail(t, b)
 		synctest.Wait()
 		crash(b, link)
-		mustPost(t, a, "b", "new")
+		mustSendMail(t, a, "b", "new")
 		b = join(t, s, "b", mailbox)
 		var got []string
 		for range len(texts) + 1 {
-			m := next(t, b)
+			m := receiveMail(t, b)
 			if want := 1 + btoi(string(m.Data) != "new"); m.Attempt() != want {
 				t.Errorf("%q is attempt %d, want %d", m.Data, m.Attempt(), want)
 			}
@@ -222,7 +222,7 @@ func TestMailFrameAfterCrash(t *testing.T) {
 			t.Errorf("received %v, want %v", got, want)
 		}
 		awaitWaiting(t, a, "b", 0)
-		quiet(t, b, 3*ttl)
+		expectNoMessage(t, b, 3*ttl)
 	})
 }
 
@@ -233,12 +233,12 @@ func TestMailFrameCrashesReceivers(t *testing.T) {
 		const attempts, bad = 3, "4"
 		a := join(t, s, writer)
 		texts := numbers(10)
-		postFrame(t, s, a, "b", texts...)
+		storeMailFrame(t, s, a, "b", texts...)
 		handled := map[string]int{}
 		for life := 1; ; life++ {
 			b, link := joinLink(t, s, "b", mailbox, func(c *fabric.Config) { c.Mailbox.Attempts = attempts })
 			crashed := false
-			for waiting(t, a, "b") > 0 {
+			for waitingMail(t, a, "b") > 0 {
 				m, err := b.Receive(within(t, 2*ttl))
 				if err != nil {
 					continue
@@ -265,11 +265,11 @@ func TestMailFrameCrashesReceivers(t *testing.T) {
 				t.Fatal("it comes again and again")
 			}
 		}
-		dead := awaitLetters(t, a, 1)
+		dead := awaitDeadLetters(t, a, 1)
 		if d := dead[0]; len(dead) != 1 || string(d.Message.Data) != bad || d.Attempts != attempts || !strings.Contains(d.Reason, "process ended") {
 			t.Errorf("%d dead letters, the first %+v of %+v", len(dead), d, d.Message)
 		}
-		for _, text := range others(texts, bad) {
+		for _, text := range allExcept(texts, bad) {
 			if n := handled[text]; n < 1 || n > 2 {
 				t.Errorf("%q was handled %d times", text, n)
 			}
@@ -283,24 +283,24 @@ func TestMailFrameAfterLeave(t *testing.T) {
 		tune := func(c *fabric.Config) { c.Mailbox.On, c.Mailbox.Attempts, c.Mailbox.InFlight = true, 2, 5 }
 		a, b := join(t, s, writer), join(t, s, "b", tune)
 		texts := numbers(10)
-		postFrame(t, s, a, "b", texts...)
+		storeMailFrame(t, s, a, "b", texts...)
 		skipFirst(t, b)
-		m := next(t, b)
-		done(t, next(t, b), nil)
-		done(t, next(t, b), errors.New("no"))
+		m := receiveMail(t, b)
+		done(t, receiveMail(t, b), nil)
+		done(t, receiveMail(t, b), errors.New("no"))
 		leave(t, b)
 		if err := m.Done(t.Context(), nil); !errors.Is(err, fabric.ErrClosed) {
 			t.Errorf("Done after Leave: %v", err)
 		}
 		for range 3 { // more often than there are attempts
 			b = join(t, s, "b", tune)
-			next(t, b)
+			receiveMail(t, b)
 			leave(t, b)
 		}
 		b = join(t, s, "b", tune)
-		expectMail(t, b, others(texts, "2")...)
+		expectMail(t, b, allExcept(texts, "2")...)
 		awaitWaiting(t, a, "b", 0)
-		quiet(t, b, 3*ttl)
+		expectNoMessage(t, b, 3*ttl)
 		if st := b.Stats(); st.Parked != 0 {
 			t.Errorf("%+v", st)
 		}
@@ -314,23 +314,23 @@ func TestMailFrameInFlight(t *testing.T) {
 		for _, limit := range []int{1, 3} {
 			b := join(t, s, "b", mailbox, func(c *fabric.Config) { c.Mailbox.InFlight = limit })
 			texts := numbers(10)
-			postFrame(t, s, a, "b", texts...)
-			mustPost(t, a, "b", "last")
+			storeMailFrame(t, s, a, "b", texts...)
+			mustSendMail(t, a, "b", "last")
 			skipFirst(t, b)
 			for failed := range 2 {
 				var all []*fabric.Message
 				for i := range limit {
-					m := next(t, b)
+					m := receiveMail(t, b)
 					if string(m.Data) != texts[i] || m.Attempt() != failed+1 {
 						t.Errorf("received %q, attempt %d, want %q, %d", m.Data, m.Attempt(), texts[i], failed+1)
 					}
 					all = append(all, m)
 				}
-				quiet(t, b, ttl)
+				expectNoMessage(t, b, ttl)
 				for _, m := range all {
 					done(t, m, errors.New("again"))
 				}
-				quiet(t, b, fabric.DefaultMailBackoff/2) // they count while they wait
+				expectNoMessage(t, b, fabric.DefaultMailBackoff/2) // they count while they wait
 			}
 			time.Sleep(10 * ttl)
 			expectMail(t, b, append(texts, "last")...)
@@ -350,7 +350,7 @@ func TestMailFrameFull(t *testing.T) {
 			var wg sync.WaitGroup
 			for range 2 * quota {
 				wg.Go(func() {
-					err := post(t.Context(), a, "b", "x")
+					err := sendMail(t.Context(), a, "b", "x")
 					mu.Lock()
 					defer mu.Unlock()
 					if err == nil {
@@ -363,7 +363,7 @@ func TestMailFrameFull(t *testing.T) {
 			wg.Wait()
 			// The quota counts records, and chance decides how many messages share one. Single messages fill the rest.
 			for n := 0; refused == 0 && n <= quota; n++ {
-				if err := post(t.Context(), a, "b", "x"); err == nil {
+				if err := sendMail(t.Context(), a, "b", "x"); err == nil {
 					stored++
 				} else if errors.Is(err, fabric.ErrMailboxFull) {
 					refused++
@@ -374,9 +374,9 @@ func TestMailFrameFull(t *testing.T) {
 			}
 			b := join(t, s, "b", mailbox)
 			for range stored {
-				done(t, next(t, b), nil)
+				done(t, receiveMail(t, b), nil)
 			}
-			quiet(t, b, ttl)
+			expectNoMessage(t, b, ttl)
 		})
 	}
 }

@@ -21,8 +21,8 @@ func mailStream(t *testing.T, s *natstest.Server) (jetstream.JetStream, jetstrea
 	return js, natstest.Stream(t, js, "fab_c_production_mail").CachedInfo().Config
 }
 
-// muteMail has the mail stream store what comes and answer nothing.
-func muteMail(t *testing.T, s *natstest.Server, mute bool) {
+// muteMailAcks has the mail stream store what comes and answer nothing.
+func muteMailAcks(t *testing.T, s *natstest.Server, mute bool) {
 	t.Helper()
 	js, cfg := mailStream(t, s)
 	cfg.NoAck, cfg.Duplicates = mute, time.Minute
@@ -35,14 +35,14 @@ func muteMail(t *testing.T, s *natstest.Server, mute bool) {
 func TestMailBroadcastWithoutAnswers(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
-		mustPost(t, a, "a", "makes the stream")
+		mustSendMail(t, a, "a", "makes the stream")
 		const count = 20
 		var pids []fabric.PID
 		for i := range count {
 			pids = append(pids, fabric.PID(fmt.Sprintf("r%d", i)))
 		}
 		natstest.Check(t, fabric.CreateMailboxes(t.Context(), fabric.Config{Cluster: "c", NATS: s.Link().Options()}, pids...))
-		muteMail(t, s, true)
+		muteMailAcks(t, s, true)
 		began := time.Now()
 		err := a.SendMsg(t.Context(), &fabric.Message{To: fabric.Everyone, Mode: fabric.Durable})
 		if took := time.Since(began); !errors.Is(err, fabric.ErrUnknownOutcome) || took > 2*fabric.DefaultRequestTimeout {
@@ -53,7 +53,7 @@ func TestMailBroadcastWithoutAnswers(t *testing.T) {
 			return a.SendMsg(t.Context(), &fabric.Message{To: fabric.Everyone, Mode: fabric.Durable})
 		})
 		time.Sleep(500 * time.Millisecond)
-		muteMail(t, s, false)
+		muteMailAcks(t, s, false)
 		if err := <-ended; err != nil {
 			t.Errorf("repeated: %v", err)
 		}
@@ -65,12 +65,12 @@ func TestMailBroadcastWithoutAnswers(t *testing.T) {
 func TestMailAfterSilence(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
-		mustPost(t, a, "a", "makes the stream")
+		mustSendMail(t, a, "a", "makes the stream")
 		for _, silence := range []time.Duration{1500 * time.Millisecond, 5500 * time.Millisecond, 13500 * time.Millisecond} {
-			muteMail(t, s, true)
-			sent := sending(t, a, "b")
+			muteMailAcks(t, s, true)
+			sent := sendMailAsync(t, a, "b")
 			time.Sleep(silence)
-			muteMail(t, s, false)
+			muteMailAcks(t, s, false)
 			began := time.Now()
 			if err := <-sent; err != nil {
 				t.Errorf("after %v: %v", silence, err)
@@ -82,10 +82,10 @@ func TestMailAfterSilence(t *testing.T) {
 	})
 }
 
-// sending has a send data, and gives its error to the channel.
-func sending(t *testing.T, a *fabric.Node, data string) <-chan error {
+// sendMailAsync has a send data, and gives its error to the channel.
+func sendMailAsync(t *testing.T, a *fabric.Node, data string) <-chan error {
 	ctx := within(t, time.Minute)
-	return natstest.Go(func() error { return post(ctx, a, "b", data) })
+	return natstest.Go(func() error { return sendMail(ctx, a, "b", data) })
 }
 
 // A message that may be stored is not said to be refused, whatever the server answers to its other attempts. Nor is
@@ -99,8 +99,8 @@ func TestMailRefusedAgain(t *testing.T) {
 	for answer, deadline := range deadlines {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 			a := join(t, s, "a")
-			mustPost(t, a, "a", "makes the stream")
-			muteMail(t, s, true) // it stores what comes
+			mustSendMail(t, a, "a", "makes the stream")
+			muteMailAcks(t, s, true) // it stores what comes
 			attempts := 0
 			natstest.Subscribe(t, s.Connect(), "fab.c.production.d.b.a", func(m *nats.Msg) {
 				if attempts++; attempts > 1 {
@@ -111,11 +111,11 @@ func TestMailRefusedAgain(t *testing.T) {
 			if deadline > 0 {
 				ctx = within(t, deadline)
 			}
-			err := post(ctx, a, "b", "once")
+			err := sendMail(ctx, a, "b", "once")
 			if !errors.Is(err, fabric.ErrUnknownOutcome) || errors.Is(err, fabric.ErrMailboxFull) || errors.Is(err, fabric.ErrTooLarge) {
 				t.Errorf("refused with %s: %v, want an unknown outcome", answer, err)
 			}
-			if took, n := time.Since(began), waiting(t, a, "b"); took > time.Minute || n != 1 {
+			if took, n := time.Since(began), waitingMail(t, a, "b"); took > time.Minute || n != 1 {
 				t.Errorf("refused with %s: it took %v, and the message is stored %d times", answer, took, n)
 			}
 		})
@@ -127,17 +127,17 @@ func TestMailRefusedAgain(t *testing.T) {
 func TestMailStreamBeginsAnew(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
-		mustPost(t, a, "b", "1")
+		mustSendMail(t, a, "b", "1")
 		js, cfg := mailStream(t, s)
 		natstest.DeleteStream(t, js, cfg.Name)
 		cfg.FirstSeq = 1
 		natstest.CreateStream(t, js, cfg)
 		began := time.Now()
-		mustPost(t, a, "b", "2", "3")
+		mustSendMail(t, a, "b", "2", "3")
 		if took := time.Since(began); took > 500*time.Millisecond {
 			t.Errorf("it took %v", took)
 		}
-		if n := waiting(t, a, "b"); n != 2 {
+		if n := waitingMail(t, a, "b"); n != 2 {
 			t.Errorf("%d messages are stored, want 2", n)
 		}
 	})
@@ -149,19 +149,19 @@ func TestMailStreamReturnsToNumber(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
 		b := join(t, s, "b", func(c *fabric.Config) { c.Mailbox.On = true })
-		mustPost(t, a, "b", "1")
-		old := next(t, b)
+		mustSendMail(t, a, "b", "1")
+		old := receiveMail(t, b)
 		time.Sleep(time.Second) // no two messages are stored at one time
 		js, cfg := mailStream(t, s)
 		natstest.DeleteStream(t, js, cfg.Name)
 		natstest.CreateStream(t, js, cfg) // FirstSeq as it was
-		mustPost(t, a, "b", "2")
-		m := next(t, b)
+		mustSendMail(t, a, "b", "2")
+		m := receiveMail(t, b)
 		if string(m.Data) != "2" {
 			t.Fatalf("received %q, want 2", m.Data)
 		}
 		done(t, old, nil)
-		if n := waiting(t, a, "b"); n != 1 {
+		if n := waitingMail(t, a, "b"); n != 1 {
 			t.Errorf("%d messages wait, want the one that is not done", n)
 		}
 		done(t, m, nil)
@@ -194,11 +194,11 @@ func TestMailAfterElection(t *testing.T) {
 		natstest.RunBubble(t, without.String(), func(t *testing.T, s *natstest.Server) {
 			a := join(t, s, "a")
 			b, link := joinLink(t, s, "b", mailbox)
-			mustPost(t, a, "b", "before")
+			mustSendMail(t, a, "b", "before")
 			expectMail(t, b, "before")
 			elect := s.Leaderless("fab_c_production_mail", "fab.c.production.d.*.*")
 			link.Kill() // what it had asked the mailbox for is lost
-			sent := sending(t, a, "after")
+			sent := sendMailAsync(t, a, "after")
 			time.Sleep(without)
 			elect()
 			began := time.Now()
@@ -224,7 +224,7 @@ func TestMailAfterLoss(t *testing.T) {
 			if lost == "deliveries" {
 				link.CutReplies()
 			}
-			mustPost(t, a, "b", "1", "2", "3", "4", "5", "6")
+			mustSendMail(t, a, "b", "1", "2", "3", "4", "5", "6")
 			synctest.Wait()
 			rest := []string{"1", "2", "3", "4", "5", "6"}
 			if lost == "news" {
@@ -240,7 +240,7 @@ func TestMailAfterLoss(t *testing.T) {
 			if took := time.Since(began); took > 6*time.Second {
 				t.Errorf("it took %v", took)
 			}
-			quiet(t, b, 2*lease)
+			expectNoMessage(t, b, 2*lease)
 			awaitWaiting(t, a, "b", 0)
 		})
 	}

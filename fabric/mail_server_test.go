@@ -24,16 +24,16 @@ func TestMailThroughADomain(t *testing.T) {
 	await(t, atHub, "a", "b")
 	await(t, atLeaf, "a", "b")
 	mustSend(t, t.Context(), atHub, "b", []byte("down"))
-	if m := next(t, atLeaf); string(m.Data) != "down" {
+	if m := receiveMail(t, atLeaf); string(m.Data) != "down" {
 		t.Errorf("the leaf received %q, want down", m.Data)
 	}
-	mustPost(t, atHub, "c", "from the hub")
-	mustPost(t, atLeaf, "c", "from the leaf")
+	mustSendMail(t, atHub, "c", "from the hub")
+	mustSendMail(t, atLeaf, "c", "from the leaf")
 	c := joinAt(t, fabric.Config{PID: "c", URL: leaf.ClientURL(), Domain: "hub", Mailbox: fabric.Mailbox{On: true, Attempts: 1}})
 	expectMail(t, c, "from the hub", "from the leaf")
-	mustPost(t, atLeaf, fabric.Everyone, "bad")
-	done(t, next(t, c), errors.New("no"))
-	if dead := awaitLetters(t, atHub, 1); len(dead) != 1 || dead[0].Reason != "no" {
+	mustSendMail(t, atLeaf, fabric.Everyone, "bad")
+	done(t, receiveMail(t, c), errors.New("no"))
+	if dead := awaitDeadLetters(t, atHub, 1); len(dead) != 1 || dead[0].Reason != "no" {
 		t.Errorf("dead letters %+v", dead)
 	}
 	leave(t, c)
@@ -69,18 +69,18 @@ func TestMailPermissions(t *testing.T) {
 			}
 		}
 		for _, user := range []string{"create", "info"} { // there are no streams yet
-			refused(user, post(t.Context(), join(t, s, user, as(user)), "x", ""))
+			refused(user, sendMail(t.Context(), join(t, s, user, as(user)), "x", ""))
 		}
 		all := join(t, s, "all", as("all"), mailbox)
-		mustPost(t, all, "all", "1")
+		mustSendMail(t, all, "all", "1")
 		expectMail(t, all, "1")
 		late := join(t, s, "late", as("create"))
-		mustPost(t, late, "all", "1")
+		mustSendMail(t, late, "all", "1")
 		expectMail(t, all, "1")
 		js := natstest.JetStream(t, s.Connect(nats.UserInfo("all", "p")))
 		natstest.DeleteStream(t, js, "fab_c_production_mail")
-		refused("create", post(t.Context(), late, "all", ""))
-		mustPost(t, all, "all", "1")
+		refused("create", sendMail(t.Context(), late, "all", ""))
+		mustSendMail(t, all, "all", "1")
 		expectMail(t, all, "1")
 		cfg := fabric.Config{Cluster: "c", PID: "b", NATS: s.Link().Options(), Mailbox: fabric.Mailbox{On: true}}
 		as("consumer")(&cfg)
@@ -88,9 +88,9 @@ func TestMailPermissions(t *testing.T) {
 		refused("consumer", err)
 		for user, to := range map[string]fabric.PID{"names": fabric.Everyone, "publish": "x"} {
 			n := join(t, s, user, as(user))
-			mustPost(t, n, "all", "2")
+			mustSendMail(t, n, "all", "2")
 			expectMail(t, all, "2")
-			refused(user, post(t.Context(), n, to, ""))
+			refused(user, sendMail(t.Context(), n, to, ""))
 		}
 	})
 }
@@ -100,7 +100,7 @@ func TestMailInLittleStorage(t *testing.T) {
 	t.Parallel()
 	s := natstest.Start(t, func(o *server.Options) { o.JetStreamMaxStore = 32 << 20 })
 	a := joinAt(t, fabric.Config{PID: "a", URL: s.URL(), Mailbox: fabric.Mailbox{On: true, Bytes: 8 << 20}})
-	mustPost(t, a, "a", "1")
+	mustSendMail(t, a, "a", "1")
 	expectMail(t, a, "1")
 }
 
@@ -127,9 +127,9 @@ func TestMailboxPermissions(t *testing.T) {
 			}
 			natstest.Check(t, err)
 			defer leave(t, b)
-			mustPost(t, b, "b", "1")
+			mustSendMail(t, b, "b", "1")
 			if denied != "$JS.API.CONSUMER.MSG.NEXT." {
-				done(t, next(t, b), errors.New("no"))
+				done(t, receiveMail(t, b), errors.New("no"))
 			}
 			natstest.Await(t, "a warning that names the subject", warned)
 		})
@@ -144,7 +144,7 @@ func TestMailAfterNewLimit(t *testing.T) {
 		s.Tune(func(o *server.Options) { o.JetStreamLimits.MaxRequestBatch = 100 })
 		s.Restart()
 		time.Sleep(10 * time.Second)
-		mustPost(t, a, "a", "1")
+		mustSendMail(t, a, "a", "1")
 		expectMail(t, a, "1")
 		if len(told) == 0 {
 			t.Error("the log does not name the limit")
@@ -173,7 +173,7 @@ func TestMailWithinServerLimits(t *testing.T) {
 			s := natstest.Start(t, func(o *server.Options) { o.JetStreamLimits = limits })
 			a := joinAt(t, fabric.Config{PID: "a", URL: s.URL(), Mailbox: fabric.Mailbox{On: true}})
 			for range 3 {
-				mustPost(t, a, "a", "1")
+				mustSendMail(t, a, "a", "1")
 				expectMail(t, a, "1")
 			}
 		})
@@ -188,14 +188,14 @@ func TestMailOnNarrowLink(t *testing.T) {
 		link := s.Link()
 		link.Rate(rate)
 		a := join(t, s, "a", func(c *fabric.Config) { c.NATS = link.Options() })
-		mustPost(t, a, "nobody", "makes the stream")
+		mustSendMail(t, a, "nobody", "makes the stream")
 		before, _ := inside.Host(a).Session.State()
 		began := time.Now()
 		var wg sync.WaitGroup
 		for i := range count {
 			ctx := []context.Context{t.Context(), within(t, time.Minute)}[i%2]
 			wg.Go(func() {
-				if err := post(ctx, a, "b", string(make([]byte, size))); err != nil {
+				if err := sendMail(ctx, a, "b", string(make([]byte, size))); err != nil {
 					t.Error(err)
 				}
 			})
@@ -204,7 +204,7 @@ func TestMailOnNarrowLink(t *testing.T) {
 		if took, once := time.Since(began), count*size*time.Second/rate; took > once+time.Second {
 			t.Errorf("it took %v, want little more than %v", took, once)
 		}
-		if n := waiting(t, a, "b"); n != count {
+		if n := waitingMail(t, a, "b"); n != count {
 			t.Errorf("%d messages are stored, want %d", n, count)
 		}
 		if before.Hold.Left() <= 0 {
@@ -219,11 +219,11 @@ func TestMailboxOnNarrowLink(t *testing.T) {
 	const count, size, rate = 10, 900_000, 500_000
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, first := join(t, s, "a"), join(t, s, "b", mailbox)
-		mustPost(t, a, "b", string(make([]byte, size)))
-		next(t, first)
+		mustSendMail(t, a, "b", string(make([]byte, size)))
+		receiveMail(t, first)
 		leave(t, first)
 		for range count - 1 {
-			mustPost(t, a, "b", string(make([]byte, size)))
+			mustSendMail(t, a, "b", string(make([]byte, size)))
 		}
 		time.Sleep(time.Second)
 		link := s.Link()
@@ -232,7 +232,7 @@ func TestMailboxOnNarrowLink(t *testing.T) {
 		before, _ := inside.Host(b).Session.State()
 		began := time.Now()
 		for i := range count {
-			m := next(t, b)
+			m := receiveMail(t, b)
 			if m.Attempt() > 1 && i > 0 || m.Attempt() > 2 {
 				t.Errorf("message %d has attempt %d", i, m.Attempt())
 			}
@@ -241,7 +241,7 @@ func TestMailboxOnNarrowLink(t *testing.T) {
 		if took, once := time.Since(began), count*size*time.Second/rate; took > once+time.Second {
 			t.Errorf("it took %v, want little more than %v", took, once)
 		}
-		quiet(t, b, 10*time.Second)
+		expectNoMessage(t, b, 10*time.Second)
 		if before.Hold.Left() <= 0 || b.Stats().Repeated > 0 {
 			t.Errorf("the lease has %v left, and %d messages came twice", before.Hold.Left(), b.Stats().Repeated)
 		}

@@ -20,21 +20,21 @@ func TestMailQuota(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		quota := func(c *fabric.Config) { c.Mailbox.Quota = 3 }
 		a, c := join(t, s, "a", quota), join(t, s, "c", quota)
-		mustPost(t, a, "b", "1", "2", "3")
-		err := post(t.Context(), a, "b", "4")
+		mustSendMail(t, a, "b", "1", "2", "3")
+		err := sendMail(t.Context(), a, "b", "4")
 		if !errors.Is(err, fabric.ErrMailboxFull) || errors.Is(err, fabric.ErrUnknownOutcome) {
 			t.Errorf("over the quota: %v", err)
 		}
-		mustPost(t, c, "b", "c1")
-		mustPost(t, a, "other", "1")
+		mustSendMail(t, c, "b", "c1")
+		mustSendMail(t, a, "other", "1")
 		b := join(t, s, "b", mailbox)
 		expectMail(t, b, "1", "2", "3", "c1")
 		awaitWaiting(t, a, "b", 0)
-		mustPost(t, a, "b", "5")
+		mustSendMail(t, a, "b", "5")
 		expectMail(t, b, "5")
 		await(t, a, "a", "b", "c")
-		mustPost(t, a, "c", "1", "2", "3")
-		err = post(t.Context(), a, fabric.Everyone, "all")
+		mustSendMail(t, a, "c", "1", "2", "3")
+		err = sendMail(t.Context(), a, fabric.Everyone, "all")
 		if u, ok := errors.AsType[fabric.Undeliverable](err); !ok || u.To != "c" || !errors.Is(err, fabric.ErrMailboxFull) {
 			t.Errorf("broadcast, c's mailbox being full: %v", err)
 		}
@@ -47,7 +47,7 @@ func TestMailQuota(t *testing.T) {
 func TestForeignMail(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := join(t, s, "a"), join(t, s, "b", mailbox)
-		mustPost(t, a, "b", "first")
+		mustSendMail(t, a, "b", "first")
 		expectMail(t, b, "first")
 		nc := s.Connect()
 		put := func(subject, id, data string, header ...string) {
@@ -81,13 +81,13 @@ func TestForeignMail(t *testing.T) {
 		put("b.ext", "", "plain")
 		put("b.ext", "x", "plain with an id", "Key", "v")
 		for i, want := range []string{"plain", "plain with an id"} {
-			m := next(t, b)
+			m := receiveMail(t, b)
 			if m.From != fabric.External || string(m.Data) != want || m.ID != 0 || len(m.Header) != i || m.IsRequest() {
 				t.Errorf("received %+v", m)
 			}
 			done(t, m, nil)
 		}
-		dead := awaitLetters(t, b, len(foreign))
+		dead := awaitDeadLetters(t, b, len(foreign))
 		if len(dead) != len(foreign) {
 			t.Errorf("%d dead letters, want %d", len(dead), len(foreign))
 		}
@@ -103,7 +103,7 @@ func TestForeignMail(t *testing.T) {
 		if st := b.Stats(); st.Invalid != uint64(len(foreign)) || st.Parked != st.Invalid {
 			t.Errorf("%+v", st)
 		}
-		mustPost(t, a, "b", "last")
+		mustSendMail(t, a, "b", "last")
 		expectMail(t, b, "last")
 	})
 }
@@ -117,7 +117,7 @@ func TestStolenID(t *testing.T) {
 		sub := natstest.Must(nc.SubscribeSync("fab.c.production.d.>"))(t)
 		seen := make(map[string]bool)
 		for i := range 50 {
-			mustPost(t, a, "b", fmt.Sprint(i))
+			mustSendMail(t, a, "b", fmt.Sprint(i))
 			m := natstest.Must(sub.NextMsg(time.Second))(t)
 			id := m.Header.Get("Nats-Msg-Id")
 			head, mac, ok := strings.Cut(id, "-")
@@ -135,9 +135,9 @@ func TestMailInStrictOrder(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
 		b := join(t, s, "b", mailbox, func(c *fabric.Config) { c.Mailbox.InFlight = 1 })
-		mustPost(t, a, "b", "1", "2", "3")
+		mustSendMail(t, a, "b", "1", "2", "3")
 		for range 2 {
-			m := next(t, b)
+			m := receiveMail(t, b)
 			if string(m.Data) != "1" {
 				t.Fatalf("received %q before 1 was done", m.Data)
 			}
@@ -156,10 +156,10 @@ func TestMailAndASmallInbox(t *testing.T) {
 		for i := range 40 {
 			want = append(want, fmt.Sprintf("message %02d, longer than the inbox", i))
 		}
-		mustPost(t, a, "b", want...)
+		mustSendMail(t, a, "b", want...)
 		time.Sleep(3 * ttl)
 		expectMail(t, b, want...)
-		quiet(t, b, 3*ttl)
+		expectNoMessage(t, b, 3*ttl)
 		if st := b.Stats(); st.Rejected != 0 || st.Received != 40 {
 			t.Errorf("%+v", st)
 		}
@@ -194,7 +194,7 @@ func TestMailStreams(t *testing.T) {
 			if _, err := js.CreateStream(t.Context(), c); err != nil {
 				t.Fatalf("%s: %v", field, err)
 			}
-			err := post(t.Context(), a, "b", "x")
+			err := sendMail(t.Context(), a, "b", "x")
 			e, ok := errors.AsType[*fabric.StreamError](err)
 			if field == "max_msgs_per_subject" {
 				field = "discard_new_per_subject" // the server allows the one with the other only
@@ -211,7 +211,7 @@ func TestMailStreams(t *testing.T) {
 			natstest.DeleteStream(t, js, c.Name)
 		}
 		natstest.CreateStream(t, js, config())
-		mustPost(t, a, "b", "1")
+		mustSendMail(t, a, "b", "1")
 		expectMail(t, join(t, s, "b", mailbox), "1")
 		st := natstest.Stream(t, js, "fab_c_production_mail")
 		if got := st.CachedInfo().Config; got.MaxMsgsPerSubject != 7 || got.Description != "" || got.MaxAge != 0 {
@@ -226,7 +226,7 @@ func TestMailStreamLost(t *testing.T) {
 		js := natstest.JetStream(t, s.Connect())
 		b := join(t, s, "b")
 		p := join(t, s, "p", passive)
-		if err := post(t.Context(), p, "b", "x"); !errors.Is(err, fabric.ErrNoMail) {
+		if err := sendMail(t.Context(), p, "b", "x"); !errors.Is(err, fabric.ErrNoMail) {
 			t.Errorf("post from a passive node without a stream: %v", err)
 		}
 		if _, err := js.Stream(t.Context(), "fab_c_production_mail"); !errors.Is(err, jetstream.ErrStreamNotFound) {
@@ -234,15 +234,15 @@ func TestMailStreamLost(t *testing.T) {
 		}
 		leave(t, b)
 		b = join(t, s, "b", mailbox)
-		mustPost(t, p, "b", "1")
+		mustSendMail(t, p, "b", "1")
 		expectMail(t, b, "1")
 		natstest.DeleteStream(t, js, "fab_c_production_mail")
 		a := join(t, s, "a")
-		mustPost(t, a, "b", "2")
-		mustPost(t, p, "b", "3")
+		mustSendMail(t, a, "b", "2")
+		mustSendMail(t, p, "b", "3")
 		expectMail(t, b, "2", "3")
 		natstest.Check(t, js.DeleteConsumer(t.Context(), "fab_c_production_mail", "mb-b"))
-		mustPost(t, a, "b", "4")
+		mustSendMail(t, a, "b", "4")
 		expectMail(t, b, "4")
 	})
 }
@@ -270,11 +270,11 @@ func TestShortMailAge(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		short := func(c *fabric.Config) { c.Mailbox.Age = time.Minute }
 		a, b := join(t, s, "a"), join(t, s, "b", mailbox, short)
-		mustPost(t, a, "b", "1")
+		mustSendMail(t, a, "b", "1")
 		expectMail(t, b, "1")
-		mustPost(t, a, "c", "old")
+		mustSendMail(t, a, "c", "old")
 		time.Sleep(2 * time.Minute)
-		mustPost(t, a, "c", "new")
+		mustSendMail(t, a, "c", "new")
 		expectMail(t, join(t, s, "c", mailbox, short), "new")
 	})
 }

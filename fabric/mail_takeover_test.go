@@ -33,23 +33,23 @@ func TestInheritedMailFails(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		slow := func(c *fabric.Config) { c.Mailbox.Backoff = time.Minute }
 		a := join(t, s, "a")
-		mustPost(t, a, "b", "bad", "fine")
+		mustSendMail(t, a, "b", "bad", "fine")
 		b, link := joinLink(t, s, "b", mailbox, slow)
-		next(t, b)
+		receiveMail(t, b)
 		synctest.Wait() // fine is in the inbox
 		crash(b, link)
 		time.Sleep(2 * ttl)
 
 		b = join(t, s, "b", mailbox, slow)
-		mustPost(t, a, "b", "new")
-		m := next(t, b)
-		quiet(t, b, ttl) // while it is not done
+		mustSendMail(t, a, "b", "new")
+		m := receiveMail(t, b)
+		expectNoMessage(t, b, ttl) // while it is not done
 		done(t, m, errors.New("no"))
 		expectSoon(t, b, "fine", "new")
 		if string(m.Data) != "bad" {
 			t.Errorf("received %q first", m.Data)
 		}
-		again := next(t, b)
+		again := receiveMail(t, b)
 		if string(again.Data) != "bad" || again.Attempt() != 3 {
 			t.Errorf("received %q, attempt %d", again.Data, again.Attempt())
 		}
@@ -58,8 +58,8 @@ func TestInheritedMailFails(t *testing.T) {
 	})
 }
 
-// impatient makes the server deliver everything again that a process has for long, whatever the process says.
-func impatient(t *testing.T, s *natstest.Server, box string) {
+// forceRedelivery makes the server deliver everything again that a process has for long, whatever the process says.
+func forceRedelivery(t *testing.T, s *natstest.Server, box string) {
 	t.Helper()
 	js, cfg := mailStream(t, s)
 	cons := natstest.Must(js.Consumer(t.Context(), cfg.Name, box))(t)
@@ -76,11 +76,11 @@ func TestBackoffOfSlowHandler(t *testing.T) {
 			c.Mailbox.Attempts, c.Mailbox.Backoff = attempts, backoff
 			c.Mailbox.InFlight = 16
 		})
-		impatient(t, s, "mb-b")
-		mustPost(t, a, "b", numbers(mails)...)
+		forceRedelivery(t, s, "mb-b")
+		mustSendMail(t, a, "b", numbers(mails)...)
 		failed := make(map[string]time.Time)
 		for range mails * attempts {
-			m := next(t, b)
+			m := receiveMail(t, b)
 			if at, ok := failed[string(m.Data)]; ok && time.Since(at) < backoff-time.Second {
 				t.Errorf("%q, attempt %d, comes after %v", m.Data, m.Attempt(), time.Since(at))
 			}
@@ -88,7 +88,7 @@ func TestBackoffOfSlowHandler(t *testing.T) {
 			done(t, m, errors.New("no"))
 			failed[string(m.Data)] = time.Now()
 		}
-		quiet(t, b, time.Minute)
+		expectNoMessage(t, b, time.Minute)
 		if st := b.Stats(); st.Parked != mails {
 			t.Errorf("%+v, want %d parked", st, mails)
 		}
@@ -100,16 +100,16 @@ func TestFailedBeforeRestart(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		slow := func(c *fabric.Config) { c.Mailbox.Backoff = time.Minute }
 		a := join(t, s, "a")
-		mustPost(t, a, "b", "bad", "held")
+		mustSendMail(t, a, "b", "bad", "held")
 		b, link := joinLink(t, s, "b", mailbox, slow)
-		done(t, next(t, b), errors.New("no"))
-		next(t, b)
+		done(t, receiveMail(t, b), errors.New("no"))
+		receiveMail(t, b)
 		synctest.Wait()
 		crash(b, link)
 		time.Sleep(2 * ttl) // its last renewal is old
 
 		b = join(t, s, "b", mailbox, slow)
-		mustPost(t, a, "b", "new 1", "new 2")
+		mustSendMail(t, a, "b", "new 1", "new 2")
 		expectSoon(t, b, "held", "new 1", "new 2")
 		expectMail(t, b, "bad")
 		awaitWaiting(t, a, "b", 0)
@@ -141,11 +141,11 @@ func TestBackoffBesideProgress(t *testing.T) {
 				at = time.Now()
 			}
 		})
-		mustPost(t, a, "b", numbers(count)...)
+		mustSendMail(t, a, "b", numbers(count)...)
 		for range 4 {
 			var all []*fabric.Message
 			for range count {
-				all = append(all, next(t, b))
+				all = append(all, receiveMail(t, b))
 			}
 			time.Sleep(ttl)
 			mu.Lock()
@@ -157,7 +157,7 @@ func TestBackoffBesideProgress(t *testing.T) {
 			}
 		}
 		for range count {
-			done(t, next(t, b), nil)
+			done(t, receiveMail(t, b), nil)
 		}
 		awaitWaiting(t, a, "b", 0)
 		mu.Lock()
@@ -182,12 +182,12 @@ func TestMailboxOfAnotherLease(t *testing.T) {
 			create(t, s, short)
 			a := join(t, s, "a", leaseOf(long))
 			b := join(t, s, "b", tune)
-			mustPost(t, a, "b", "1")
-			next(t, b)
+			mustSendMail(t, a, "b", "1")
+			receiveMail(t, b)
 			create(t, s, short)
 			time.Sleep(4 * long)
 			leave(t, b)
-			m := next(t, join(t, s, "b", tune))
+			m := receiveMail(t, join(t, s, "b", tune))
 			if m.Attempt() != 2 {
 				t.Errorf("attempt %d, want 2", m.Attempt())
 			}
@@ -201,13 +201,13 @@ func TestSparedAreForgotten(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
 		for range 10 {
-			mustPost(t, a, "b", "1", "2", "3")
+			mustSendMail(t, a, "b", "1", "2", "3")
 			b := join(t, s, "b", mailbox)
-			next(t, b)
+			receiveMail(t, b)
 			leave(t, b)
 			b = join(t, s, "b", mailbox)
 			for range 3 {
-				done(t, next(t, b), nil)
+				done(t, receiveMail(t, b), nil)
 			}
 			awaitWaiting(t, a, "b", 0)
 			leave(t, b)
@@ -228,26 +228,26 @@ func TestSparedAreForgotten(t *testing.T) {
 func TestSparedAfterMailboxIsLost(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
-		mustPost(t, a, "b", "1")
+		mustSendMail(t, a, "b", "1")
 		for range 4 {
 			b := join(t, s, "b", mailbox)
-			next(t, b)
+			receiveMail(t, b)
 			leave(t, b)
 		}
 		js, cfg := mailStream(t, s)
 		natstest.Check(t, js.DeleteConsumer(t.Context(), cfg.Name, "mb-b"))
 		b, link := joinLink(t, s, "b", mailbox)
-		next(t, b)
+		receiveMail(t, b)
 		crash(b, link)
 		b = join(t, s, "b", mailbox)
 		for attempt := 2; attempt < 4; attempt++ {
-			m := next(t, b)
+			m := receiveMail(t, b)
 			if m.Attempt() != attempt {
 				t.Errorf("attempt %d, want %d", m.Attempt(), attempt)
 			}
 			done(t, m, errors.New("no"))
 		}
-		done(t, next(t, b), nil)
+		done(t, receiveMail(t, b), nil)
 	})
 }
 
@@ -261,17 +261,17 @@ func TestSparedCannotBeRead(t *testing.T) {
 			return away.Load() && strings.Contains(string(m.Data), lease.KeyUncounted("b"))
 		})
 		a := join(t, s, "a")
-		mustPost(t, a, "b", "1")
+		mustSendMail(t, a, "b", "1")
 		for _, outage := range []time.Duration{0, time.Second, 10 * time.Second} {
 			for range 3 {
 				b := join(t, s, "b", once)
-				next(t, b)
+				receiveMail(t, b)
 				leave(t, b)
 			}
 			away.Store(outage > 0)
 			time.AfterFunc(outage, func() { away.Store(false) })
 			b := join(t, s, "b", once)
-			next(t, b)
+			receiveMail(t, b)
 			time.Sleep(outage)
 			leave(t, b)
 		}
@@ -287,9 +287,9 @@ func TestMailFrameCrashesAfterOutage(t *testing.T) {
 		s.RelayAPI(func(m *nats.Msg) bool { return away.Load() && strings.HasSuffix(m.Subject, lease.KeyUncounted("b")) })
 		a := join(t, s, writer)
 		b, link := joinLink(t, s, "b", twice)
-		postFrame(t, s, a, "b", "1", "2", "3", "bad", "4", "5")
+		storeMailFrame(t, s, a, "b", "1", "2", "3", "bad", "4", "5")
 		skipFirst(t, b)
-		next(t, b)
+		receiveMail(t, b)
 		synctest.Wait()
 		crash(b, link)
 
@@ -299,12 +299,12 @@ func TestMailFrameCrashesAfterOutage(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		away.Store(false)
 		expectMail(t, b, "2", "3")
-		next(t, b)
+		receiveMail(t, b)
 		synctest.Wait()
 		crash(b, link)
 
 		expectMail(t, join(t, s, "b", twice), "4", "5")
-		if dead := awaitLetters(t, a, 1); len(dead) != 1 || string(dead[0].Message.Data) != "bad" {
+		if dead := awaitDeadLetters(t, a, 1); len(dead) != 1 || string(dead[0].Message.Data) != "bad" {
 			t.Errorf("%d dead letters, the first %+v", len(dead), dead[0])
 		}
 	})
@@ -314,15 +314,15 @@ func TestMailFrameCrashesAfterOutage(t *testing.T) {
 func TestMailFrameEndsWithDone(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := join(t, s, writer), join(t, s, "b", mailbox)
-		postFrame(t, s, a, "b", "1", "2", "3")
+		storeMailFrame(t, s, a, "b", "1", "2", "3")
 		skipFirst(t, b)
-		next(t, b)
-		next(t, b)
-		done(t, next(t, b), nil)
+		receiveMail(t, b)
+		receiveMail(t, b)
+		done(t, receiveMail(t, b), nil)
 		leave(t, b)
 		b = join(t, s, "b", func(c *fabric.Config) { c.Mailbox.On, c.Mailbox.InFlight = true, 1 })
 		expectMail(t, b, "1", "2")
-		postFrame(t, s, a, "b", "4", "5")
+		storeMailFrame(t, s, a, "b", "4", "5")
 		skipFirst(t, b)
 		expectMail(t, b, "4", "5")
 	})
@@ -335,18 +335,18 @@ func TestMailWaitsBeforeCrash(t *testing.T) {
 		const frames, size = 4, 100
 		a := join(t, s, writer)
 		for range frames {
-			postFrame(t, s, a, "b", numbers(size)...)
+			storeMailFrame(t, s, a, "b", numbers(size)...)
 		}
 		b, link := joinLink(t, s, "b", mailbox)
-		next(t, b)
+		receiveMail(t, b)
 		time.Sleep(time.Minute)
 		crash(b, link)
 		b = join(t, s, "b", mailbox)
-		for range frames * (apart + size) {
-			done(t, next(t, b), nil)
+		for range frames * (maxUnbatched + size) {
+			done(t, receiveMail(t, b), nil)
 		}
 		awaitWaiting(t, a, "b", 0)
-		if dead := letters(t, a); len(dead) > 0 {
+		if dead := deadLetters(t, a); len(dead) > 0 {
 			t.Errorf("%d dead letters: %s", len(dead), dead[0].Reason)
 		}
 	})

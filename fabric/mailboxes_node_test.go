@@ -40,7 +40,7 @@ func TestMailboxesOfMany(t *testing.T) {
 			}
 		}
 		b := join(t, s, "one-more", mailbox)
-		mustPost(t, a, "one-more", "x")
+		mustSendMail(t, a, "one-more", "x")
 		expectMail(t, b, "x")
 	})
 }
@@ -76,7 +76,7 @@ func TestMailboxEnds(t *testing.T) {
 		b := join(t, s, "", ends)
 		_, link := joinLink(t, s, "c", ends)
 		mustSendMsg(t, ctx, a, &fabric.Message{To: b.PID(), Mode: fabric.Durable})
-		done(t, next(t, b), nil)
+		done(t, receiveMail(t, b), nil)
 		if n := boxes(); n != 2 {
 			t.Errorf("%d mailboxes, want 2", n)
 		}
@@ -102,10 +102,10 @@ func TestMailboxEnds(t *testing.T) {
 func TestPoisonAfterOutage(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
-		mustPost(t, a, "b", "fine 0", "poison", "fine 1", "fine 2")
+		mustSendMail(t, a, "b", "fine 0", "poison", "fine 1", "fine 2")
 		expect := func(b *fabric.Node, data string, attempt int) *fabric.Message {
 			t.Helper()
-			m := next(t, b)
+			m := receiveMail(t, b)
 			if string(m.Data) != data || m.Attempt() != attempt {
 				t.Fatalf("received %q, attempt %d, want %q, %d", m.Data, m.Attempt(), data, attempt)
 			}
@@ -132,7 +132,7 @@ func TestPoisonAfterOutage(t *testing.T) {
 		b = join(t, s, "b", mailbox)
 		got := make(map[string]int)
 		for range 3 {
-			m := next(t, b)
+			m := receiveMail(t, b)
 			got[string(m.Data)] = m.Attempt()
 			done(t, m, nil)
 		}
@@ -162,11 +162,11 @@ func TestDropOldestKeepsMail(t *testing.T) {
 			synctest.Wait()
 		}
 		for round, mail := range [][]string{{"m0"}, {"m1", "m2"}, {"m3"}} {
-			mustPost(t, a, "b", mail...)
+			mustSendMail(t, a, "b", mail...)
 			burst("1", "2", "3")
 			want := append(slices.Clone(mail), "3")[:2] // in the order in which they came
 			for _, d := range want {
-				m := next(t, b)
+				m := receiveMail(t, b)
 				if string(m.Data) != d {
 					t.Fatalf("round %d: received %q, want %q", round, m.Data, d)
 				}
@@ -174,7 +174,7 @@ func TestDropOldestKeepsMail(t *testing.T) {
 					done(t, m, nil)
 				}
 			}
-			quiet(t, b, time.Second)
+			expectNoMessage(t, b, time.Second)
 		}
 		if st := b.Stats(); st.Dropped != 2+3+2 || st.Waiting != 0 {
 			t.Errorf("%+v", st)
@@ -188,12 +188,12 @@ func TestDropOldestKeepsMail(t *testing.T) {
 func TestSlowHandler(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := join(t, s, "a"), join(t, s, "b", mailbox)
-		mustPost(t, a, "b", "1", "2")
-		m := next(t, b)
+		mustSendMail(t, a, "b", "1", "2")
+		m := receiveMail(t, b)
 		time.Sleep(20 * ttl)
 		synctest.Wait()
 		done(t, m, nil)
 		expectMail(t, b, "2")
-		quiet(t, b, 3*ttl)
+		expectNoMessage(t, b, 3*ttl)
 	})
 }

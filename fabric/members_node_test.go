@@ -47,8 +47,8 @@ func deleteBucket(t *testing.T, s *natstest.Server) {
 	natstest.Request(t, s.Connect(), "$JS.API.STREAM.DELETE.KV_fab_c_production", nil)
 }
 
-// A fold is what a reader of Changes believes.
-type fold struct {
+// A changeReplica is what a reader of Changes believes.
+type changeReplica struct {
 	mu       sync.Mutex // guards the fields below
 	members  map[fabric.PID]fabric.Member
 	suspects map[fabric.PID]bool
@@ -57,7 +57,7 @@ type fold struct {
 	wrong    []string
 }
 
-func (f *fold) apply(c fabric.Change) {
+func (f *changeReplica) apply(c fabric.Change) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	complain := func(format string, args ...any) {
@@ -104,8 +104,8 @@ func (f *fold) apply(c fabric.Change) {
 	}
 }
 
-// equals says how f differs from v, or "".
-func (f *fold) equals(v fabric.View) string {
+// diff says how f differs from v, or "".
+func (f *changeReplica) diff(v fabric.View) string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	seen := map[fabric.PID]fabric.Member{}
@@ -122,8 +122,8 @@ func (f *fold) equals(v fabric.View) string {
 }
 
 // follow folds n's changes until n ends. pause makes it a slow reader.
-func follow(n *fabric.Node, pause time.Duration) *fold {
-	f := &fold{members: map[fabric.PID]fabric.Member{}, suspects: map[fabric.PID]bool{}}
+func follow(n *fabric.Node, pause time.Duration) *changeReplica {
+	f := &changeReplica{members: map[fabric.PID]fabric.Member{}, suspects: map[fabric.PID]bool{}}
 	go func() {
 		for c, err := range n.Changes(context.Background()) {
 			if err != nil {
@@ -150,7 +150,7 @@ func TestChangesAddUpToTheView(t *testing.T) {
 		}
 		quick, slow := join(t, s, "quick"), join(t, s, "slow")
 		watcher := join(t, s, "watcher", passive)
-		folds := map[*fabric.Node]*fold{
+		folds := map[*fabric.Node]*changeReplica{
 			quick: follow(quick, 0), slow: follow(slow, 3*time.Second), watcher: follow(watcher, 0),
 		}
 		here := map[string]member{}
@@ -188,7 +188,7 @@ func TestChangesAddUpToTheView(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		for n, f := range folds {
-			if diff := f.equals(n.View()); diff != "" {
+			if diff := f.diff(n.View()); diff != "" {
 				t.Errorf("%s: %s", n.PID(), diff)
 			}
 			for _, wrong := range f.wrong {
@@ -221,7 +221,7 @@ func TestFoldFindsWhatIsPlanted(t *testing.T) {
 		"Synced twice":              {{Kind: fabric.Synced}, {Kind: fabric.Synced}},
 		"epoch goes back":           {{Kind: fabric.Synced, Epoch: 2}, {Kind: fabric.Joined, Member: member("a", 1), Epoch: 1}},
 	} {
-		f := &fold{members: map[fabric.PID]fabric.Member{}, suspects: map[fabric.PID]bool{}}
+		f := &changeReplica{members: map[fabric.PID]fabric.Member{}, suspects: map[fabric.PID]bool{}}
 		for _, c := range changes {
 			f.apply(c)
 		}
@@ -247,7 +247,7 @@ func TestSetMeta(t *testing.T) {
 		if got := b.View().Members[0].Meta["k"]; got != "v" {
 			t.Errorf("a's meta as b sees it = %q, want v", got)
 		}
-		if diff := f.equals(b.View()); diff != "" {
+		if diff := f.diff(b.View()); diff != "" {
 			t.Error(diff)
 		}
 		_, ok := errors.AsType[*fabric.ConfigError](a.SetMeta(t.Context(), map[string]string{"k": strings.Repeat("x", fabric.MaxMeta)}))
@@ -399,7 +399,7 @@ func TestLeaveOverACutLink(t *testing.T) {
 			t.Errorf("seen as gone after %v, want after the lease", took)
 		}
 		synctest.Wait()
-		if diff := f.equals(b.View()); diff != "" {
+		if diff := f.diff(b.View()); diff != "" {
 			t.Error(diff)
 		}
 	})

@@ -142,7 +142,7 @@ func TestEpoch(t *testing.T) {
 				{To: "b", Mode: fabric.Reliable}, {To: "b", Mode: fabric.Durable}, {To: "b", Data: make([]byte, 1<<20)},
 			} {
 				mustSendMsg(t, t.Context(), a, &m)
-				got := next(t, b)
+				got := receiveMail(t, b)
 				done(t, got, nil)
 				if i == 0 {
 					epoch = got.Epoch()
@@ -159,12 +159,12 @@ func TestEpoch(t *testing.T) {
 			await(t, b, "b")
 		}
 		mustSend(t, t.Context(), b, "b", nil)
-		if own := next(t, b).Epoch(); own == "" || seen[own] {
+		if own := receiveMail(t, b).Epoch(); own == "" || seen[own] {
 			t.Errorf("the node's own epoch is %q", own)
 		}
 		nc := s.Connect()
 		natstest.PublishMsg(t, nc, &nats.Msg{Subject: "fab.c.production.u.b.ext"})
-		if m := next(t, b); m.From != fabric.External || m.Epoch() != "" {
+		if m := receiveMail(t, b); m.From != fabric.External || m.Epoch() != "" {
 			t.Errorf("from %s with epoch %q", m.From, m.Epoch())
 		}
 	})

@@ -35,8 +35,8 @@ func gatherChanges(n *fabric.Node) (take func() []fabric.Change) {
 	}
 }
 
-// listed returns the kinds and the PIDs of changes as a text.
-func listed(changes []fabric.Change) string {
+// formatChanges returns the kinds and the PIDs of changes as a text.
+func formatChanges(changes []fabric.Change) string {
 	var lines []string
 	for _, c := range changes {
 		lines = append(lines, fmt.Sprint(c.Kind, " ", c.Member.PID))
@@ -57,11 +57,11 @@ func TestPassiveWatchesADeadFabric(t *testing.T) {
 		time.Sleep(2*ttl + time.Second)
 		p, link := joinLink(t, s, "p", passive)
 		told := gatherChanges(p)
-		if got, want := listed(told()), fmt.Sprintf("[%v ]", fabric.Synced); got != want {
+		if got, want := formatChanges(told()), fmt.Sprintf("[%v ]", fabric.Synced); got != want {
 			t.Errorf("told %v at first, want %v", got, want)
 		}
 		time.Sleep(2 * time.Minute)
-		if got := listed(told()); got != "[]" {
+		if got := formatChanges(told()); got != "[]" {
 			t.Errorf("told %v of a dead fabric", got)
 		}
 		for range 5 {
@@ -75,7 +75,7 @@ func TestPassiveWatchesADeadFabric(t *testing.T) {
 				}
 			}
 			time.Sleep(30 * time.Second)
-			if got := listed(told()); got != "[]" {
+			if got := formatChanges(told()); got != "[]" {
 				t.Errorf("told %v of a dead fabric when the connection was away", got)
 			}
 		}
@@ -98,7 +98,7 @@ func TestPassiveSeesMembersComeBack(t *testing.T) {
 		la.Cut()
 		lb.Cut()
 		time.Sleep(2 * time.Minute)
-		if got, want := listed(told()), fmt.Sprintf("[%[1]v a %[1]v b]", fabric.Failed); got != want {
+		if got, want := formatChanges(told()), fmt.Sprintf("[%[1]v a %[1]v b]", fabric.Failed); got != want {
 			t.Errorf("told %v when they were cut off, want %v", got, want)
 		}
 		la.Heal()
@@ -106,7 +106,7 @@ func TestPassiveSeesMembersComeBack(t *testing.T) {
 		await(t, p, "a", "b")
 		await(t, a, "a", "b")
 		time.Sleep(time.Minute)
-		if got, want := listed(told()), fmt.Sprintf("[%[1]v a %[1]v b]", fabric.Joined); got != want {
+		if got, want := formatChanges(told()), fmt.Sprintf("[%[1]v a %[1]v b]", fabric.Joined); got != want {
 			t.Errorf("told %v when they came back, want %v", got, want)
 		}
 	})
@@ -131,7 +131,7 @@ func TestPassiveSeesTheLastOneLeave(t *testing.T) {
 				t.Fatal(err)
 			}
 			time.Sleep(time.Minute)
-			if got, want := listed(told()), fmt.Sprintf("[%v a]", want); got != want {
+			if got, want := formatChanges(told()), fmt.Sprintf("[%v a]", want); got != want {
 				t.Errorf("told %v, want %v", got, want)
 			}
 		})

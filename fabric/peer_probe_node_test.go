@@ -33,7 +33,7 @@ func changesOf(n *fabric.Node, pid fabric.PID) func() []string {
 	}
 }
 
-func sees(t *testing.T, what string, got []string, want ...string) {
+func checkChanges(t *testing.T, what string, got []string, want ...string) {
 	t.Helper()
 	if fmt.Sprint(got) != fmt.Sprint(want) {
 		t.Errorf("%s: %q, want %q", what, got, want)
@@ -101,7 +101,7 @@ func TestUnreachableMemberFails(t *testing.T) {
 			}
 			time.Sleep(3 * ttl)
 			for pid, changes := range watched {
-				sees(t, "seen by "+string(pid), changes(), "suspect", "fail unreachable")
+				checkChanges(t, "seen by "+string(pid), changes(), "suspect", "fail unreachable")
 			}
 			leave(t, b)
 			leave(t, a)
@@ -129,9 +129,9 @@ func TestReconnectingMemberIsAlive(t *testing.T) {
 			time.Sleep(3 * time.Second)
 			return changes()
 		}
-		sees(t, "away for 100ms", away(100*time.Millisecond), "suspect", "alive")
-		sees(t, "away for 1s", away(time.Second), "suspect", "fail unreachable", "join")
-		sees(t, "away again", away(time.Second))
+		checkChanges(t, "away for 100ms", away(100*time.Millisecond), "suspect", "alive")
+		checkChanges(t, "away for 1s", away(time.Second), "suspect", "fail unreachable", "join")
+		checkChanges(t, "away again", away(time.Second))
 		if b.Incarnation() != inc {
 			t.Errorf("incarnation %d, want still %d", b.Incarnation(), inc)
 		}
@@ -198,7 +198,7 @@ func TestEvidenceSurvivesTheCoordinator(t *testing.T) {
 		goneAfter(t, b, "v")
 		leave(t, a) // coordinated
 		time.Sleep(2 * time.Minute)
-		sees(t, "seen by the next coordinator", changes(), "suspect", "fail unreachable")
+		checkChanges(t, "seen by the next coordinator", changes(), "suspect", "fail unreachable")
 		leave(t, b)
 	})
 }
@@ -343,7 +343,7 @@ func TestStandbysHearReports(t *testing.T) {
 		if took := goneAfter(t, b, "a"); took > 400*time.Millisecond {
 			t.Errorf("the coordinator was a member for %v after a message to it", took)
 		}
-		sees(t, "the coordinator's end", changes(), "fail unreachable")
+		checkChanges(t, "the coordinator's end", changes(), "fail unreachable")
 	})
 }
 
@@ -399,7 +399,7 @@ func TestNoTakeoverAfterAReconnect(t *testing.T) {
 		time.Sleep(500 * time.Millisecond)
 		la.Heal()
 		time.Sleep(ttl)
-		sees(t, "the coordinator", changes())
+		checkChanges(t, "the coordinator", changes())
 	})
 }
 

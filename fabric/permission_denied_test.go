@@ -70,15 +70,15 @@ func TestDeniedAfterARequest(t *testing.T) {
 	}
 }
 
-// lines is a log that passes its lines on.
-type lines chan string
+// lineChannel is a log that passes its lines on.
+type lineChannel chan string
 
-func (l lines) Write(line []byte) (int, error) { l <- string(line); return len(line), nil }
+func (l lineChannel) Write(line []byte) (int, error) { l <- string(line); return len(line), nil }
 
 // TestDeniedAnswer: if the server does not let a node answer, the node's log says which permission is missing.
 func TestDeniedAnswer(t *testing.T) {
 	s := startSecured(t, []string{"fab.c1.test.r.a.b.>"}, "a", "b", "ext")
-	log := make(lines, 100)
+	log := make(lineChannel, 100)
 	a := startAs(t, s, "a", nil)
 	b := startAs(t, s, "b", nil, func(c *transportConfig) { c.logger = slog.New(slog.NewTextHandler(log, nil)) })
 	ctx := deadline(t)

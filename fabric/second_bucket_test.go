@@ -59,7 +59,7 @@ func TestJoinRefusesASecondBucket(t *testing.T) {
 func TestMembersWarnOfASecondBucket(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		warned := make(chan struct{}, 1)
-		log := hook(func(line string) {
+		log := logHook(func(line string) {
 			if strings.Contains(line, "two buckets") {
 				select {
 				case warned <- struct{}{}:

@@ -23,7 +23,7 @@ func ack(ctx context.Context, n *Node, m Message) error {
 }
 
 func TestAcked(t *testing.T) {
-	v, all := members(t, nil, "a", "b")
+	v, all := startMembers(t, nil, "a", "b")
 	a, b := all["a"], all["b"]
 	ctx := deadline(t)
 
@@ -57,7 +57,7 @@ func TestAcked(t *testing.T) {
 		t.Errorf("handler failed: %#v", err)
 	}
 	natstest.Check(t, ack(ctx, a, Message{To: Everyone, Ack: Handled}))
-	v.change(func() { v.here["c"] = true }) // in the view, and not there
+	v.change(func() { v.members["c"] = true }) // in the view, and not there
 	err = ack(ctx, a, Message{To: Everyone})
 	if u, ok := errors.AsType[Undeliverable](err); !ok || u.To != "c" || !errors.Is(err, ErrUnreachable) {
 		t.Errorf("everyone, c being away: %v", err)

@@ -253,18 +253,18 @@ func TestTooManyTopics(t *testing.T) {
 	})
 }
 
-// A hook is a log that calls a function with the text of each line.
-type hook func(line string)
+// A logHook is a log that calls a function with the text of each line.
+type logHook func(line string)
 
-func (h hook) Write(line []byte) (int, error) { h(string(line)); return len(line), nil }
+func (h logHook) Write(line []byte) (int, error) { h(string(line)); return len(line), nil }
 
-func (h hook) logger() *slog.Logger { return slog.New(slog.NewTextHandler(h, nil)) }
+func (h logHook) logger() *slog.Logger { return slog.New(slog.NewTextHandler(h, nil)) }
 
 // If the server falls silent while a node joins, Join ends soon after its ctx, however long the lease is.
 func TestJoinCutOff(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		l := s.Link()
-		log := hook(func(line string) {
+		log := logHook(func(line string) {
 			if strings.Contains(line, "coordinating") { // the node holds its PID, and is in no view yet
 				l.Cut()
 			}
@@ -304,7 +304,7 @@ func TestSubscriptionRefusedLater(t *testing.T) {
 
 // linesWith returns a log that gives told each line with all of these texts. It drops the line if told is full.
 func linesWith(told chan string, texts ...string) *slog.Logger {
-	return hook(func(line string) {
+	return logHook(func(line string) {
 		if slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(line, text) }) {
 			return
 		}

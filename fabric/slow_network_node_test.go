@@ -24,10 +24,10 @@ func connectOver(s *natstest.Server, shape func(*natstest.Link)) func(*fabric.Co
 	}
 }
 
-func narrowTo(rate int) func(*natstest.Link) { return func(l *natstest.Link) { l.Rate(rate) } }
+func limitRate(rate int) func(*natstest.Link) { return func(l *natstest.Link) { l.Rate(rate) } }
 
-// leastLease returns a function that says how little was left of the lease of n since the call.
-func leastLease(n *fabric.Node) func() time.Duration {
+// trackMinLeaseLeft returns a function that says how little was left of the lease of n since the call.
+func trackMinLeaseLeft(n *fabric.Node) func() time.Duration {
 	end, result := make(chan struct{}), make(chan time.Duration)
 	go func() {
 		for least := n.LeaseLeft(); ; least = min(least, n.LeaseLeft()) {
@@ -83,9 +83,9 @@ func TestNarrowKeepsLease(t *testing.T) {
 				for i := range c.senders {
 					senders = append(senders, join(t, s, fmt.Sprint("hub", i)))
 				}
-				site := join(t, s, "site", connectOver(s, narrowTo(c.rate)))
+				site := join(t, s, "site", connectOver(s, limitRate(c.rate)))
 				go discardStreams(t, site)
-				least, began, data := leastLease(site), time.Now(), make([]byte, c.size)
+				least, began, data := trackMinLeaseLeft(site), time.Now(), make([]byte, c.size)
 				var wg sync.WaitGroup
 				for _, n := range senders {
 					wg.Go(func() {
@@ -109,7 +109,7 @@ func TestNarrowKeepsLease(t *testing.T) {
 // context has a deadline, and large messages take longer than DefaultRequestTimeout on the narrow link.
 func TestSlowLinks(t *testing.T) {
 	shapes := map[string]func(*natstest.Link){
-		"2 MB a second": narrowTo(2e6),
+		"2 MB a second": limitRate(2e6),
 		"300 ms":        func(l *natstest.Link) { l.Delay(300 * time.Millisecond) },
 	}
 	for name, shape := range shapes {
@@ -126,7 +126,7 @@ func TestSlowLinks(t *testing.T) {
 					}
 					a, b := join(t, s, "a", tune), join(t, s, "b", tune)
 					await(t, a, "a", "b")
-					leastA, leastB := leastLease(a), leastLease(b)
+					leastA, leastB := trackMinLeaseLeft(a), trackMinLeaseLeft(b)
 					tryAll(t, a, b)
 					if least := min(leastA(), leastB()); least < fabric.DefaultLease/4 {
 						t.Errorf("only %v of a lease were left", least)
@@ -210,7 +210,7 @@ func tryAll(t *testing.T, a, b *fabric.Node) {
 func TestNarrowIsNotSilent(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		b := join(t, s, "b", leaseOf(time.Minute)) // so its renewals are no sign of life
-		a := join(t, s, "a", connectOver(s, narrowTo(1e6)), passive)
+		a := join(t, s, "a", connectOver(s, limitRate(1e6)), passive)
 		const count = 80
 		for range count {
 			mustSend(t, t.Context(), a, "b", make([]byte, 100_000))

@@ -225,10 +225,10 @@ func TestFlushBesideAStream(t *testing.T) {
 // slowPeers do not say whether a process is deaf before looks is closed.
 type slowPeers struct {
 	testPeers
-	looks chan struct{}
+	release chan struct{}
 }
 
-func (p slowPeers) hasNoInbox(PID) bool { <-p.looks; return false }
+func (p slowPeers) hasNoInbox(PID) bool { <-p.release; return false }
 
 // TestStreamOpenedWhileDraining: a drain that begins while a stream is being opened waits for it.
 func TestStreamOpenedWhileDraining(t *testing.T) {

@@ -16,8 +16,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// tapping collects what n taps until stop is called.
-func tapping(t *testing.T, n *Node, classes ...string) (seen <-chan Traffic, stop func() error) {
+// startTap collects what n taps until stop is called.
+func startTap(t *testing.T, n *Node, classes ...string) (seen <-chan Traffic, stop func() error) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(deadline(t))
 	ch := make(chan Traffic, 100)
@@ -56,7 +56,7 @@ func TestTap(t *testing.T) {
 	ctx := deadline(t)
 	joinTopic(t, b, "news")
 	serve(t, b, "mail", 1, echo)
-	seen, stop := tapping(t, p, "u", "b", "g", "q", "r", "y", "kv")
+	seen, stop := startTap(t, p, "u", "b", "g", "q", "r", "y", "kv")
 	raw := connect(t, s)
 	check := func(err error, want ...string) {
 		t.Helper()
@@ -112,7 +112,7 @@ func TestTap(t *testing.T) {
 func TestTapDefault(t *testing.T) {
 	a, b := pair(t, startServer(t))
 	ctx := deadline(t)
-	seen, stop := tapping(t, b)
+	seen, stop := startTap(t, b)
 	mustSend(t, ctx, a, Everyone, []byte("x"))
 	if tr := <-seen; tr.Class != "b" || tr.ID != 1 {
 		t.Errorf("seen %+v", tr)
@@ -233,7 +233,7 @@ func TestTapConnectionClosed(t *testing.T) {
 // newTestTransport returns a transport of a node b that has no connection.
 func newTestTransport() *transport {
 	return assembleTransport(&transportEnv{
-		cfg:  transportConfig{pid: "b", peers: testPeers{view: &view{}, pid: "b"}},
+		cfg:  transportConfig{pid: "b", peers: testPeers{fakeView: &fakeView{}, pid: "b"}},
 		subj: wire.NewSubjects("c1", "test", "b"), nonce: "012345", log: slog.New(slog.DiscardHandler), scope: conn.NewScope(context.Background(), nil),
 	})
 }
@@ -329,7 +329,7 @@ func FuzzTraffic(f *testing.F) {
 func TestTapParts(t *testing.T) {
 	s := startServer(t)
 	a, b := pair(t, s)
-	seen, stop := tapping(t, startNode(t, connect(t, s), "p", nil, nil), "r")
+	seen, stop := startTap(t, startNode(t, connect(t, s), "p", nil, nil), "r")
 	ctx := deadline(t)
 	go func() {
 		_ = b.Handle(ctx, 1, func(context.Context, *Message) ([]byte, error) { return make([]byte, 2*wire.MaxPart), nil })

@@ -37,7 +37,7 @@ func startSecured(t testing.TB, denied []string, pids ...string) *server.Server 
 
 // startAs starts the messaging of a node that hears of its permissions as one that
 // joined does.
-func startAs(t testing.TB, s *server.Server, pid PID, v *view, set ...func(*transportConfig)) *Node {
+func startAs(t testing.TB, s *server.Server, pid PID, v *fakeView, set ...func(*transportConfig)) *Node {
 	t.Helper()
 	l := conn.New(nil, wire.NewSubjects("c1", "test", string(pid)))
 	l.Owned = true
@@ -46,7 +46,7 @@ func startAs(t testing.TB, s *server.Server, pid PID, v *view, set ...func(*tran
 	}))
 	l.NC = nc
 	n := startNode(t, nc, pid, v, func(c *transportConfig) {
-		c.peers = testPeers{view: c.peers.(testPeers).view, pid: pid, denies: l.SubscribeDenied}
+		c.peers = testPeers{fakeView: c.peers.(testPeers).fakeView, pid: pid, denies: l.SubscribeDenied}
 		for _, f := range set {
 			f(c)
 		}

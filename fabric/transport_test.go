@@ -49,32 +49,32 @@ func connect(t testing.TB, s *server.Server, opts ...nats.Option) *nats.Conn {
 	return natstest.Dial(t, s.ClientURL(), opts...)
 }
 
-// view is a fake of what the roster knows.
-type view struct {
-	mu    sync.Mutex // guards here
-	here  map[PID]bool
-	reads map[PID]int
+// fakeView is a fake of what the roster knows.
+type fakeView struct {
+	mu      sync.Mutex // guards here
+	members map[PID]bool
+	reads   map[PID]int
 
-	changes chan struct{} // closed by change
-	lives   map[PID]uint64
+	changes      chan struct{} // closed by change
+	incarnations map[PID]uint64
 }
 
 // receivers is what a transport asks for the view; every incarnation is 1, or as lives has it.
-func (v *view) receivers() (map[PID]uint64, <-chan struct{}) {
+func (v *fakeView) receivers() (map[PID]uint64, <-chan struct{}) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.changes == nil {
 		v.changes = make(chan struct{})
 	}
 	all := make(map[PID]uint64)
-	for pid := range v.here {
-		all[pid] = max(v.lives[pid], 1)
+	for pid := range v.members {
+		all[pid] = max(v.incarnations[pid], 1)
 	}
 	return all, v.changes
 }
 
 // change makes another view.
-func (v *view) change(f func()) {
+func (v *fakeView) change(f func()) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	f()
@@ -84,15 +84,15 @@ func (v *view) change(f func()) {
 	}
 }
 
-func (v *view) isMember(pid PID) bool {
+func (v *fakeView) isMember(pid PID) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.here[pid]
+	return v.members[pid]
 }
 
 // testPeers tells the transport of a process what is in a view.
 type testPeers struct {
-	*view
+	*fakeView
 	test   string
 	pid    PID
 	life   func(PID) uint64                    // nil: no PID has an incarnation
@@ -102,7 +102,7 @@ type testPeers struct {
 func (p testPeers) otherReceivers() []PID {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(p.here)), func(pid PID) bool { return pid == p.pid })
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(p.members)), func(pid PID) bool { return pid == p.pid })
 }
 
 func (p testPeers) incarnationOf(pid PID) uint64 {
@@ -125,7 +125,7 @@ func (testPeers) reportMissedPoll(PID)                                  {}
 func (testPeers) reportUnreachable(PID)                                 {}
 func (testPeers) leaseExpired(context.Context, PID, time.Duration) bool { return false }
 
-func (v *view) isUnclaimed(_ context.Context, pid PID) bool {
+func (v *fakeView) isUnclaimed(_ context.Context, pid PID) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.reads[pid]++
@@ -142,7 +142,7 @@ type startedNode struct {
 
 // isUnclaimed is false for a node that runs, because a busy machine may let it answer late.
 func (p testPeers) isUnclaimed(ctx context.Context, pid PID) bool {
-	gone := p.view.isUnclaimed(ctx, pid)
+	gone := p.fakeView.isUnclaimed(ctx, pid)
 	if n, ok := started.Load(startedNode{p.test, pid}); ok {
 		return n.(*Node).transport.scope.Ctx.Err() != nil
 	}
@@ -151,14 +151,14 @@ func (p testPeers) isUnclaimed(ctx context.Context, pid PID) bool {
 
 // startNode starts the messaging of a node on a connection. view may be nil:
 // nobody is known.
-func startNode(t testing.TB, nc *nats.Conn, pid PID, v *view, mod func(*transportConfig)) *Node {
+func startNode(t testing.TB, nc *nats.Conn, pid PID, v *fakeView, mod func(*transportConfig)) *Node {
 	t.Helper()
 	if v == nil {
 		v = viewWith()
 	}
 	cfg := transportConfig{
 		nc: nc, subjects: wire.NewSubjects("c1", "test", string(pid)), pid: pid,
-		logger: slog.New(slog.DiscardHandler), peers: testPeers{view: v, test: t.Name(), pid: pid},
+		logger: slog.New(slog.DiscardHandler), peers: testPeers{fakeView: v, test: t.Name(), pid: pid},
 	}
 	if mod != nil {
 		mod(&cfg)
@@ -202,10 +202,10 @@ func receiveBy(t testing.TB, ctx context.Context, n *Node) *Message {
 }
 
 // viewWith returns a view with these members.
-func viewWith(pids ...PID) *view {
-	v := &view{here: make(map[PID]bool), reads: make(map[PID]int)}
+func viewWith(pids ...PID) *fakeView {
+	v := &fakeView{members: make(map[PID]bool), reads: make(map[PID]int)}
 	for _, pid := range pids {
-		v.here[pid] = true
+		v.members[pid] = true
 	}
 	return v
 }

@@ -20,8 +20,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// alone gives the test an environment without servers and credentials, and returns its home.
-func alone(t *testing.T) (home string) {
+// isolateEnvironment gives the test an environment without servers and credentials, and returns its home.
+func isolateEnvironment(t *testing.T) (home string) {
 	t.Helper()
 	for _, v := range os.Environ() {
 		if name, _, _ := strings.Cut(v, "="); strings.HasPrefix(name, "NATS_") || strings.HasPrefix(name, "FABRIC_") {
@@ -43,18 +43,18 @@ func write(t *testing.T, path, text string) string {
 }
 
 // As whom, and how, a configuration connects.
-type who struct {
+type connectionSettings struct {
 	url, domain, user, password, token, jwt string
 	nkey, tls                               bool
 }
 
-func connects(t *testing.T, cfg fabric.Config) who {
+func settingsOf(t *testing.T, cfg fabric.Config) connectionSettings {
 	t.Helper()
 	o := nats.GetDefaultOptions()
 	for _, opt := range cfg.NATS {
 		natstest.Check(t, opt(&o))
 	}
-	w := who{url: cfg.URL, domain: cfg.Domain, user: o.User, password: o.Password, token: o.Token, nkey: o.Nkey != "", tls: o.Secure}
+	w := connectionSettings{url: cfg.URL, domain: cfg.Domain, user: o.User, password: o.Password, token: o.Token, nkey: o.Nkey != "", tls: o.Secure}
 	if o.UserInfo != nil {
 		w.user, w.password = o.UserInfo()
 	}
@@ -84,7 +84,7 @@ func credsFile(t *testing.T) (text, token, seed string) {
 }
 
 func TestContexts(t *testing.T) {
-	home := alone(t)
+	home := isolateEnvironment(t)
 	creds, token, seed := credsFile(t)
 	write(t, filepath.Join(home, "me.creds"), creds)
 	write(t, filepath.Join(home, "seed.nk"), seed)
@@ -93,7 +93,7 @@ func TestContexts(t *testing.T) {
 	t.Setenv("MY_TOKEN", "tok")
 	t.Setenv("DIR", home)
 	const url = `"url":"nats://a:1"`
-	for text, want := range map[string]who{
+	for text, want := range map[string]connectionSettings{
 		`{` + url + `,"user":"u","password":"p","inbox_prefix":"","jetstream_domain":"hub"}`:                     {user: "u", password: "p", domain: "hub"},
 		"\uFEFF{" + url + `,"user":"u","password":"p"}`:                                                          {user: "u", password: "p"},
 		`{` + url + `,"user":"u","password":"file://~/pw"}`:                                                      {user: "u", password: "p"},
@@ -117,7 +117,7 @@ func TestContexts(t *testing.T) {
 				t.Errorf("%s: %v", text, err)
 				continue
 			}
-			if got := connects(t, cfg); got != want {
+			if got := settingsOf(t, cfg); got != want {
 				t.Errorf("%s: connects as %+v, want %+v", text, got, want)
 			}
 		}
@@ -126,7 +126,7 @@ func TestContexts(t *testing.T) {
 
 // Find refuses fields that it does not follow, and names them. It does not dial another server instead.
 func TestContextsThatAreRefused(t *testing.T) {
-	home := alone(t)
+	home := isolateEnvironment(t)
 	for text, want := range map[string]string{
 		`{"url":"nats://a:1","windows_cert_store":"user"}`:          "windows_cert_store is not supported",
 		`{"url":"nats://a:1","vault":"secret"}`:                     "vault is not supported",
@@ -161,7 +161,7 @@ func TestNSC(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("the stand-in for nsc is a shell script, which Windows does not run")
 	}
-	home := alone(t)
+	home := isolateEnvironment(t)
 	creds, token, _ := credsFile(t)
 	path := write(t, filepath.Join(home, "me.creds"), creds)
 	script := write(t, filepath.Join(home, "bin", "nsc"), fmt.Sprintf(`#!/bin/sh
@@ -181,38 +181,38 @@ echo '{"user_creds":%q,"operator":{"service":["nats://b:1","nats://b:2"]}}'
 			t.Errorf("%s: %v", text, err)
 			continue
 		}
-		if got := connects(t, cfg); got != (who{url: url, jwt: token}) {
+		if got := settingsOf(t, cfg); got != (connectionSettings{url: url, jwt: token}) {
 			t.Errorf("%s: connects as %+v", text, got)
 		}
 	}
 }
 
 func TestPrecedence(t *testing.T) {
-	home := alone(t)
+	home := isolateEnvironment(t)
 	write(t, filepath.Join(home, ".config", "nats", "context", "prod.json"), `{"url":"nats://prod:1","user":"u","password":"p","jetstream_domain":"hub"}`)
 	write(t, filepath.Join(home, ".config", "nats", "context.txt"), "prod")
 	creds, token, _ := credsFile(t)
 	file := write(t, filepath.Join(home, "me.creds"), creds)
-	prod := who{url: "nats://prod:1", domain: "hub", user: "u", password: "p"}
+	prod := connectionSettings{url: "nats://prod:1", domain: "hub", user: "u", password: "p"}
 	for _, tt := range []struct {
 		name string
 		find func(fabric.Config) (fabric.Config, error)
 		url  string
 		env  string
-		want who
+		want connectionSettings
 	}{
-		{"nothing; a selected context is not accepted", Find, "", "", who{url: fabric.DefaultURL}},
+		{"nothing; a selected context is not accepted", Find, "", "", connectionSettings{url: fabric.DefaultURL}},
 		{"a context", Context("prod"), "", "", prod},
 		{"a context in the environment", Find, "", "NATS_CONTEXT=prod", prod},
 		{"a context beside other servers", Context("prod"), "", "FABRIC_SERVER=other NATS_URL=other", prod},
-		{"a server", Find, "", "FABRIC_SERVER=nats://f:1, NATS_URL=nats://n:1", who{url: "nats://f:1"}},
-		{"NATS_URL", Find, "", "NATS_URL=nats://n:1", who{url: "nats://n:1"}},
-		{"a URL in the Config", Find, "nats://c:1", "FABRIC_SERVER=f NATS_URL=n", who{url: "nats://c:1"}},
-		{"user and password", Find, "nats://c", "NATS_USER=u NATS_PASSWORD=p", who{url: "nats://c", user: "u", password: "p"}},
-		{"a user alone", Find, "nats://c", "NATS_USER=t", who{url: "nats://c", token: "t"}},
-		{"another user than the context's", Context("prod"), "", "NATS_USER=v NATS_PASSWORD=q", who{url: "nats://prod:1", domain: "hub", user: "v", password: "q"}},
-		{"a credentials file", Creds(file), "nats://c", "NATS_USER=v NATS_PASSWORD=q", who{url: "nats://c", jwt: token}},
-		{"a credentials file in the environment", Find, "nats://c", "NATS_CREDS=" + file, who{url: "nats://c", jwt: token}},
+		{"a server", Find, "", "FABRIC_SERVER=nats://f:1, NATS_URL=nats://n:1", connectionSettings{url: "nats://f:1"}},
+		{"NATS_URL", Find, "", "NATS_URL=nats://n:1", connectionSettings{url: "nats://n:1"}},
+		{"a URL in the Config", Find, "nats://c:1", "FABRIC_SERVER=f NATS_URL=n", connectionSettings{url: "nats://c:1"}},
+		{"user and password", Find, "nats://c", "NATS_USER=u NATS_PASSWORD=p", connectionSettings{url: "nats://c", user: "u", password: "p"}},
+		{"a user alone", Find, "nats://c", "NATS_USER=t", connectionSettings{url: "nats://c", token: "t"}},
+		{"another user than the context's", Context("prod"), "", "NATS_USER=v NATS_PASSWORD=q", connectionSettings{url: "nats://prod:1", domain: "hub", user: "v", password: "q"}},
+		{"a credentials file", Creds(file), "nats://c", "NATS_USER=v NATS_PASSWORD=q", connectionSettings{url: "nats://c", jwt: token}},
+		{"a credentials file in the environment", Find, "nats://c", "NATS_CREDS=" + file, connectionSettings{url: "nats://c", jwt: token}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			for v := range strings.FieldsSeq(tt.env) {
@@ -220,27 +220,27 @@ func TestPrecedence(t *testing.T) {
 				t.Setenv(name, value)
 			}
 			cfg := natstest.Must(tt.find(fabric.Config{URL: tt.url}))(t)
-			if got := connects(t, cfg); got != tt.want {
+			if got := settingsOf(t, cfg); got != tt.want {
 				t.Errorf("connects as %+v, want %+v", got, tt.want)
 			}
 		})
 	}
 	cfg, err := Context("prod")(fabric.Config{NATS: []nats.Option{nats.UserInfo("mine", "m")}})
-	if got := connects(t, cfg); err != nil || got.user != "mine" {
+	if got := settingsOf(t, cfg); err != nil || got.user != "mine" {
 		t.Errorf("with an option of the program's: %+v, %v, want its user", got, err)
 	}
 }
 
 // Several connections of a program can have the same options, and reconnect at the same time.
 func TestOptionsAreShared(t *testing.T) {
-	alone(t)
+	isolateEnvironment(t)
 	t.Setenv("NATS_USER", "u")
 	t.Setenv("NATS_PASSWORD", "p")
 	cfg := natstest.Must(Find(fabric.Config{URL: "nats://a:1"}))(t)
 	var wg sync.WaitGroup
 	for range 2 {
 		wg.Go(func() {
-			if got := connects(t, cfg); got.user != "u" || got.password != "p" {
+			if got := settingsOf(t, cfg); got.user != "u" || got.password != "p" {
 				t.Errorf("connects as %+v", got)
 			}
 		})
@@ -250,7 +250,7 @@ func TestOptionsAreShared(t *testing.T) {
 
 // An agent replaces a JWT before it expires. The process reconnects with the new one.
 func TestRotation(t *testing.T) {
-	home := alone(t)
+	home := isolateEnvironment(t)
 	file := func(name string) string { return filepath.Join(home, name) }
 	renew := func() (token string) {
 		_, token, seed := credsFile(t)
@@ -261,17 +261,17 @@ func TestRotation(t *testing.T) {
 	first := renew()
 	cfg, err := Context(write(t, file("c.json"), `{"url":"nats://a:1","user_jwt":"file://`+file("user.jwt")+`","user_seed":"file://`+file("user.seed")+`"}`))(fabric.Config{})
 	natstest.Check(t, err)
-	if got := connects(t, cfg); got.jwt != first {
+	if got := settingsOf(t, cfg); got.jwt != first {
 		t.Errorf("connects with the JWT %q, want %q", got.jwt, first)
 	}
 	second := renew()
-	if got := connects(t, cfg); got.jwt != second {
+	if got := settingsOf(t, cfg); got.jwt != second {
 		t.Error("reconnects with the old JWT")
 	}
 	for _, name := range []string{"user.jwt", "user.seed"} { // the agent writes them anew, or is gone
 		natstest.Check(t, os.Remove(file(name)))
 	}
-	if got := connects(t, cfg); got.jwt != second {
+	if got := settingsOf(t, cfg); got.jwt != second {
 		t.Errorf("without the files it connects with %q, want the last JWT", got.jwt)
 	}
 }
@@ -279,25 +279,25 @@ func TestRotation(t *testing.T) {
 // A token that is renewed in its file is used for the next connection. A token that the program sets itself
 // still takes precedence.
 func TestRenewedToken(t *testing.T) {
-	path := write(t, filepath.Join(alone(t), "token"), "first\n")
+	path := write(t, filepath.Join(isolateEnvironment(t), "token"), "first\n")
 	t.Setenv("NATS_TOKEN", "file://"+path)
 	t.Setenv("FABRIC_CONTROL_TOKEN", "file://"+path)
 	cfg := natstest.Must(Find(fabric.Config{}))(t)
 	write(t, path, "second\n")
 	for name, options := range map[string][]nats.Option{"NATS": cfg.NATS, "Control": cfg.Control} {
-		if got := connects(t, fabric.Config{NATS: options}).token; got != "second" {
+		if got := settingsOf(t, fabric.Config{NATS: options}).token; got != "second" {
 			t.Errorf("%s reconnects with the token %q, want second", name, got)
 		}
 	}
 	cfg = natstest.Must(Find(fabric.Config{NATS: []nats.Option{nats.Token("own")}}))(t)
-	if got := connects(t, cfg).token; got != "own" {
+	if got := settingsOf(t, cfg).token; got != "own" {
 		t.Errorf("a program that sets a token connects with %q, want own", got)
 	}
 }
 
 // nats.go refuses a token handler together with a token in the URL, so the URL's token must win.
 func TestTokenInURL(t *testing.T) {
-	alone(t)
+	isolateEnvironment(t)
 	t.Setenv("NATS_TOKEN", "other")
 	cfg := natstest.Must(Find(fabric.Config{URL: "nats://secret@h:1"}))(t)
 	o := nats.GetDefaultOptions()
@@ -315,7 +315,7 @@ func TestPasswordOfAProgram(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("the stand-in for op is a shell script, which Windows does not run")
 	}
-	home := alone(t)
+	home := isolateEnvironment(t)
 	calls := write(t, filepath.Join(home, "calls"), "")
 	script := write(t, filepath.Join(home, "bin", "op"), "#!/bin/sh\n[ ! -e "+calls+" ] || echo >>"+calls+"\ncat "+home+"/password\n")
 	natstest.Check(t, os.Chmod(script, 0o700))
@@ -323,7 +323,7 @@ func TestPasswordOfAProgram(t *testing.T) {
 	write(t, filepath.Join(home, "password"), "first\n")
 	cfg, err := Context(write(t, filepath.Join(home, "c.json"), `{"url":"nats://a:1","user":"u","password":"op://vault/nats/password"}`))(fabric.Config{})
 	natstest.Check(t, err)
-	if got := connects(t, cfg); got.user != "u" || got.password != "first" {
+	if got := settingsOf(t, cfg); got.user != "u" || got.password != "first" {
 		t.Errorf("connects as %+v", got)
 	}
 	if text, err := os.ReadFile(calls); string(text) != "\n" {
@@ -348,7 +348,7 @@ func TestEnvironmentThatIsRefused(t *testing.T) {
 		"FABRIC_CONTROL_PASSWORD=secret":         "FABRIC_CONTROL_USER",
 	} {
 		t.Run(env, func(t *testing.T) {
-			alone(t)
+			isolateEnvironment(t)
 			name, value, _ := strings.Cut(env, "=")
 			t.Setenv(name, value)
 			_, err := Find(fabric.Config{})
@@ -361,7 +361,7 @@ func TestEnvironmentThatIsRefused(t *testing.T) {
 
 // A server that this user has started is found, by cron as well, and its new password too.
 func TestSave(t *testing.T) {
-	home := alone(t)
+	home := isolateEnvironment(t)
 	const addr = "127.0.0.1:4777"
 	save := func(password string) string {
 		return natstest.Must(Save(addr, "nats://fabric:"+password+"@"+addr, "", ""))(t)
@@ -371,19 +371,19 @@ func TestSave(t *testing.T) {
 	t.Setenv("XDG_CACHE_HOME", "")
 	for _, url := range []string{addr, "nats://localhost:4777", "nats://" + addr + ",", addr + ",nats://127.0.0.1:4778"} {
 		cfg := natstest.Must(Find(fabric.Config{URL: url}))(t)
-		if got := connects(t, cfg); got.user != "fabric" || got.password != "one" {
+		if got := settingsOf(t, cfg); got.user != "fabric" || got.password != "one" {
 			t.Errorf("%s: connects as %+v", url, got)
 		}
 	}
 	cfg := natstest.Must(Find(fabric.Config{URL: addr}))(t)
 	t.Setenv("XDG_CACHE_HOME", filepath.Join(home, ".cache"))
 	save("two")
-	if got := connects(t, cfg); got.password != "two" {
+	if got := settingsOf(t, cfg); got.password != "two" {
 		t.Errorf("after the server began again: connects as %+v", got)
 	}
 	for _, url := range []string{"nats://10.0.0.1:4777", "nats://u:p@" + addr, addr + ",nats://other", addr + ",127.0.0.1:4779"} {
 		cfg, err := Find(fabric.Config{URL: url})
-		if got := connects(t, cfg); err != nil || got.user != "" {
+		if got := settingsOf(t, cfg); err != nil || got.user != "" {
 			t.Errorf("%s: connects as %+v, %v, want no user", url, got, err)
 		}
 	}
@@ -391,7 +391,7 @@ func TestSave(t *testing.T) {
 		return
 	}
 	natstest.Check(t, os.Chmod(path, 0o644))
-	if cfg, _ := Find(fabric.Config{URL: addr}); connects(t, cfg).user != "" {
+	if cfg, _ := Find(fabric.Config{URL: addr}); settingsOf(t, cfg).user != "" {
 		t.Error("a file that others can read was believed")
 	}
 }
@@ -405,18 +405,18 @@ func TestSavedByWindows(t *testing.T) {
 	file := func(text string) string { return write(t, filepath.Join(t.TempDir(), "f"), text) }
 	for _, tt := range []struct {
 		name, value string
-		want        who
+		want        connectionSettings
 	}{
-		{"NATS_PASSWORD", "secret\r", who{user: "u", password: "secret"}},
-		{"NATS_PASSWORD", "file://" + file("\uFEFFsecret\r\n"), who{user: "u", password: "secret"}},
-		{"NATS_PASSWORD", "file://" + file(utf16("secret\r\n")), who{user: "u", password: "secret"}},
-		{"NATS_TOKEN", "secret\n", who{token: "secret"}},
-		{"NATS_CREDS", file(utf16(creds)) + "\r", who{jwt: "a.b.c"}},
-		{"NATS_CREDS", file(strings.ReplaceAll(creds, "\r\n", " \t\r\n")), who{jwt: "a.b.c"}}, // copied from a terminal
-		{"NATS_NKEY", file(string(seed) + "  \n"), who{nkey: true}},
-		{"NATS_NKEY", file("\uFEFF" + string(seed) + "\r\n"), who{nkey: true}},
+		{"NATS_PASSWORD", "secret\r", connectionSettings{user: "u", password: "secret"}},
+		{"NATS_PASSWORD", "file://" + file("\uFEFFsecret\r\n"), connectionSettings{user: "u", password: "secret"}},
+		{"NATS_PASSWORD", "file://" + file(utf16("secret\r\n")), connectionSettings{user: "u", password: "secret"}},
+		{"NATS_TOKEN", "secret\n", connectionSettings{token: "secret"}},
+		{"NATS_CREDS", file(utf16(creds)) + "\r", connectionSettings{jwt: "a.b.c"}},
+		{"NATS_CREDS", file(strings.ReplaceAll(creds, "\r\n", " \t\r\n")), connectionSettings{jwt: "a.b.c"}}, // copied from a terminal
+		{"NATS_NKEY", file(string(seed) + "  \n"), connectionSettings{nkey: true}},
+		{"NATS_NKEY", file("\uFEFF" + string(seed) + "\r\n"), connectionSettings{nkey: true}},
 	} {
-		alone(t)
+		isolateEnvironment(t)
 		t.Setenv("NATS_URL", "nats://h:1\r")
 		t.Setenv(tt.name, tt.value)
 		if tt.want.url = "nats://h:1"; tt.want.user != "" {
@@ -425,7 +425,7 @@ func TestSavedByWindows(t *testing.T) {
 		cfg, err := Find(fabric.Config{})
 		if err != nil {
 			t.Errorf("%s=%q: %v", tt.name, tt.value, err)
-		} else if got := connects(t, cfg); got != tt.want {
+		} else if got := settingsOf(t, cfg); got != tt.want {
 			t.Errorf("%s=%q: connects as %+v, want %+v", tt.name, tt.value, got, tt.want)
 		}
 	}

@@ -145,10 +145,10 @@ func TestDedupLongHandling(t *testing.T) {
 	})
 }
 
-// A forgetful sender loses the outcome of its first try, which arrived.
-type forgetful struct{ lost *int }
+// An outcomeLosingMiddleware sender loses the outcome of its first try, which arrived.
+type outcomeLosingMiddleware struct{ lost *int }
 
-func (f forgetful) Sender(next middleware.Sender) middleware.Sender {
+func (f outcomeLosingMiddleware) Sender(next middleware.Sender) middleware.Sender {
 	return func(ctx context.Context, m *fabric.Message, request bool) (*fabric.Message, error) {
 		answer, err := next(ctx, m, request)
 		if err == nil && *f.lost > 0 {
@@ -183,7 +183,7 @@ func TestDedupOverANetwork(t *testing.T) {
 		wg.Go(func() { _ = b.Handle(ctx, 1, h) })
 		lost := 0
 		p := middleware.Wrap(a, middleware.Dedup{},
-			middleware.Retry{If: func(err error) bool { return errors.Is(err, fabric.ErrUnknownOutcome) }}, forgetful{&lost})
+			middleware.Retry{If: func(err error) bool { return errors.Is(err, fabric.ErrUnknownOutcome) }}, outcomeLosingMiddleware{&lost})
 		for i := range 10 {
 			lost = 2
 			m := &fabric.Message{To: "b", Mode: fabric.Acked, Ack: fabric.Handled}

@@ -22,13 +22,13 @@ import (
 var discard = slog.New(slog.DiscardHandler)
 
 // A node of the test's own: a list of what sending returns, each once.
-type scripted struct {
+type scriptedNode struct {
 	errs []error
 	sent []*fabric.Message
 	at   []time.Time
 }
 
-func (s *scripted) SendMsg(_ context.Context, m *fabric.Message) error {
+func (s *scriptedNode) SendMsg(_ context.Context, m *fabric.Message) error {
 	s.sent, s.at = append(s.sent, m), append(s.at, time.Now())
 	if len(s.errs) == 0 {
 		return nil
@@ -38,24 +38,24 @@ func (s *scripted) SendMsg(_ context.Context, m *fabric.Message) error {
 	return err
 }
 
-func (s *scripted) RequestMsg(ctx context.Context, m *fabric.Message) (*fabric.Message, error) {
+func (s *scriptedNode) RequestMsg(ctx context.Context, m *fabric.Message) (*fabric.Message, error) {
 	return &fabric.Message{From: m.To}, s.SendMsg(ctx, m)
 }
 
-// A trail notes who was called.
-type trail struct {
+// A callRecorder notes who was called.
+type callRecorder struct {
 	name string
 	in   *[]string
 }
 
-func (t trail) Handler(next middleware.Handler) middleware.Handler {
+func (t callRecorder) Handler(next middleware.Handler) middleware.Handler {
 	return func(ctx context.Context, m *fabric.Message) ([]byte, error) {
 		*t.in = append(*t.in, t.name)
 		return next(ctx, m)
 	}
 }
 
-func (t trail) Sender(next middleware.Sender) middleware.Sender {
+func (t callRecorder) Sender(next middleware.Sender) middleware.Sender {
 	return func(ctx context.Context, m *fabric.Message, request bool) (*fabric.Message, error) {
 		*t.in = append(*t.in, fmt.Sprint(t.name, request))
 		return next(ctx, m, request)
@@ -65,11 +65,11 @@ func (t trail) Sender(next middleware.Sender) middleware.Sender {
 func TestTheFirstIsOutermost(t *testing.T) {
 	var got []string
 	h := middleware.Handle(func(context.Context, *fabric.Message) ([]byte, error) { return []byte("x"), nil },
-		trail{"a", &got}, trail{"b", &got})
+		callRecorder{"a", &got}, callRecorder{"b", &got})
 	if data, err := h(t.Context(), &fabric.Message{}); string(data) != "x" || err != nil {
 		t.Errorf("the handler returned %q, %v", data, err)
 	}
-	p := middleware.Wrap(&scripted{}, trail{"c", &got}, trail{"d", &got})
+	p := middleware.Wrap(&scriptedNode{}, callRecorder{"c", &got}, callRecorder{"d", &got})
 	natstest.Check(t, p.Send(t.Context(), "x", nil))
 	if m, err := p.Request(t.Context(), "x", nil); err != nil || m.From != "x" {
 		t.Errorf("Request = %v, %v", m, err)
@@ -158,7 +158,7 @@ func TestRetry(t *testing.T) {
 		{"asked for", middleware.Retry{If: func(err error) bool { return err == fabric.ErrNoPeer }}, []error{fabric.ErrNoPeer}, 2, nil},
 	} {
 		natstest.FakeTime(t, func(t *testing.T) {
-			n := &scripted{errs: c.errs}
+			n := &scriptedNode{errs: c.errs}
 			err := middleware.Wrap(n, c.retry).Send(t.Context(), "x", []byte("data"))
 			if e, ok := c.want.(*fabric.RemoteError); ok {
 				if !errors.As(err, &e) {
@@ -184,7 +184,7 @@ func TestRetry(t *testing.T) {
 func TestRetryEnds(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		ctx := natstest.Within(t, 10*time.Second)
-		n := &scripted{errs: slices.Repeat([]error{fabric.ErrDisconnected}, 1000)}
+		n := &scriptedNode{errs: slices.Repeat([]error{fabric.ErrDisconnected}, 1000)}
 		began := time.Now()
 		err := middleware.Wrap(n, middleware.Retry{Tries: 1000}).Send(ctx, "x", nil)
 		if !errors.Is(err, fabric.ErrDisconnected) || time.Since(began) != 10*time.Second {
@@ -210,7 +210,7 @@ func TestRetryEnds(t *testing.T) {
 func TestRetryLongWait(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		const wait = time.Minute
-		n := &scripted{errs: slices.Repeat([]error{fabric.ErrDisconnected}, 4)}
+		n := &scriptedNode{errs: slices.Repeat([]error{fabric.ErrDisconnected}, 4)}
 		natstest.Check(t, middleware.Wrap(n, middleware.Retry{Tries: 5, Wait: wait}).Send(t.Context(), "x", nil))
 		for i := 1; i < len(n.at); i++ {
 			if gap := n.at[i].Sub(n.at[i-1]); gap > wait || gap < wait/2 {
@@ -222,7 +222,7 @@ func TestRetryLongWait(t *testing.T) {
 
 func TestThrottle(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		n := &scripted{}
+		n := &scriptedNode{}
 		p := middleware.Wrap(n, middleware.Throttle{Rate: 10, Burst: 3})
 		began := time.Now()
 		for range 13 {
@@ -298,7 +298,7 @@ func TestThrottleOverload(t *testing.T) {
 func TestThrottleHugeBurst(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		for _, c := range []middleware.Throttle{{Rate: 0.1, Burst: 1e9}, {Rate: 10, Burst: math.MaxInt}} {
-			p, began := middleware.Wrap(&scripted{}, c), time.Now()
+			p, began := middleware.Wrap(&scriptedNode{}, c), time.Now()
 			for range 10 {
 				natstest.Check(t, p.Send(t.Context(), "x", nil))
 			}

@@ -13,32 +13,32 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// A mean type panics when it is decoded.
-type mean struct{}
+// A panicsOnDecode type panics when it is decoded.
+type panicsOnDecode struct{}
 
-func (*mean) UnmarshalJSON([]byte) error { panic("mean") }
+func (*panicsOnDecode) UnmarshalJSON([]byte) error { panic("mean") }
 
 func TestPanicInADecoder(t *testing.T) {
 	x := typed.NewMux(typed.Config{})
-	echo[mean](t, x)
-	_, err := x.Serve(t.Context(), &fabric.Message{Type: typeOf(t, typed.JSON{}, mean{}), Data: []byte("{}")})
+	echo[panicsOnDecode](t, x)
+	_, err := x.Serve(t.Context(), &fabric.Message{Type: typeOf(t, typed.JSON{}, panicsOnDecode{}), Data: []byte("{}")})
 	if !errors.Is(err, typed.ErrDecode) || x.Stats().Undecodable != 1 {
 		t.Errorf("Serve = %v, want ErrDecode", err)
 	}
 }
 
-// A shy type panics when it is encoded.
-type shy struct{}
+// A panicsOnEncode type panics when it is encoded.
+type panicsOnEncode struct{}
 
-func (shy) MarshalJSON() ([]byte, error) { panic("shy") }
+func (panicsOnEncode) MarshalJSON() ([]byte, error) { panic("shy") }
 
 func TestPanicInAnEncoder(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := join(t, s, "a"), join(t, s, "b")
 		x := typed.NewMux(typed.Config{})
-		natstest.Check(t, typed.HandleCall(x, func(context.Context, *typed.Message[int]) (shy, error) { return shy{}, nil }))
+		natstest.Check(t, typed.HandleCall(x, func(context.Context, *typed.Message[int]) (panicsOnEncode, error) { return panicsOnEncode{}, nil }))
 		serve(t, b, x)
-		if _, err := typed.Call[int, shy](t.Context(), a, "b", 7); !errors.Is(err, typed.ErrEncode) || x.Stats().Unencodable != 1 {
+		if _, err := typed.Call[int, panicsOnEncode](t.Context(), a, "b", 7); !errors.Is(err, typed.ErrEncode) || x.Stats().Unencodable != 1 {
 			t.Errorf("Call = %v, want ErrEncode", err)
 		}
 	})
@@ -130,8 +130,8 @@ func TestClaimsAllocateLittle(t *testing.T) {
 	for name, m := range map[string]*fabric.Message{
 		// The length of the gob message itself, and then of what is in it.
 		"message": {Type: typeOf(t, typed.Gob{}, []byte{}), Data: []byte("\xfc\xc0\x00\x00\x00\x0a\x00\xfc\xc0\x00\x00\x00")},
-		"bytes":   claim(t, []byte("a"), 1),
-		"ints":    claim(t, []int{1}, 1),
+		"bytes":   gobWithHugeCount(t, []byte("a"), 1),
+		"ints":    gobWithHugeCount(t, []int{1}, 1),
 	} {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
@@ -143,8 +143,8 @@ func TestClaimsAllocateLittle(t *testing.T) {
 	}
 }
 
-// claim returns v in gob, but with a count of 3 Gi where there are n bytes left.
-func claim[T any](t *testing.T, v T, n int) *fabric.Message {
+// gobWithHugeCount returns v in gob, but with a count of 3 Gi where there are n bytes left.
+func gobWithHugeCount[T any](t *testing.T, v T, n int) *fabric.Message {
 	t.Helper()
 	var s sink
 	natstest.Check(t, typed.SendMsg(t.Context(), &s, &typed.Message[T]{Value: v, Codec: typed.Gob{}}))

@@ -18,9 +18,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// silent returns an address of this machine that does not answer, as an inner one does not answer from outside: the
+// unresponsiveAddress returns an address of this machine that does not answer, as an inner one does not answer from outside: the
 // test listens there, and its backlog is full.
-func silent(t *testing.T) string {
+func unresponsiveAddress(t *testing.T) string {
 	t.Helper()
 	fd := natstest.Must(syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0))(t)
 	f := os.NewFile(uintptr(fd), "silent")
@@ -43,7 +43,7 @@ func silent(t *testing.T) string {
 // TestAdvertisedAddressesThatDoNotAnswer: a server tells its clients an address that does not answer. The first
 // outage costs little time for it, and the next one none.
 func TestAdvertisedAddressesThatDoNotAnswer(t *testing.T) {
-	inner := silent(t)
+	inner := unresponsiveAddress(t)
 	run := func(advertise string, routes ...*url.URL) *server.Server {
 		t.Helper()
 		s, err := server.NewServer(&server.Options{
@@ -53,7 +53,7 @@ func TestAdvertisedAddressesThatDoNotAnswer(t *testing.T) {
 		natstest.Check(t, err)
 		t.Cleanup(s.Shutdown)
 		s.Start()
-		if !s.ReadyForConnections(patience) {
+		if !s.ReadyForConnections(waitTimeout) {
 			t.Fatal("a server does not start")
 		}
 		return s
@@ -85,5 +85,5 @@ func TestAdvertisedAddressesThatDoNotAnswer(t *testing.T) {
 	}
 }
 
-// patience is how long a test waits for what takes milliseconds when the machine is not busy.
-const patience = 30 * time.Second
+// waitTimeout is how long a test waits for what takes milliseconds when the machine is not busy.
+const waitTimeout = 30 * time.Second

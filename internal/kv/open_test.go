@@ -233,23 +233,23 @@ func TestLongerLeaseIsRefused(t *testing.T) {
 	})
 }
 
-// longer is the lease of a fabric that a process with the lease ttl comes to.
-const longer = 6 * ttl
+// longerLease is the lease of a fabric that a process with the lease ttl comes to.
+const longerLease = 6 * ttl
 
 // A bucket that was closed because it went back in time says for how long: a newcomer
 // with a short lease waits as long, and shuts nobody out when it opens it.
 func TestNewcomerKeepsTheLeaseOfAClosedRecord(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, _, _ := opened(t, s, func(c *kv.Config) { c.Lease = longer })
-		closed := fmt.Sprintf(`{"key":"b","created":"0001-01-01T00:00:00Z","lease_ms":%d}`, longer.Milliseconds())
+		a, _, _ := opened(t, s, func(c *kv.Config) { c.Lease = longerLease })
+		closed := fmt.Sprintf(`{"key":"b","created":"0001-01-01T00:00:00Z","lease_ms":%d}`, longerLease.Milliseconds())
 		put(t, a, "b", closed, get(t, a, "b").Rev)
 		began := time.Now()
 		b, _, _ := opened(t, s)
-		if took := time.Since(began); took < longer || took > longer+time.Second {
-			t.Errorf("a newcomer opened the bucket after %v, want one longest lease of %v", took, longer)
+		if took := time.Since(began); took < longerLease || took > longerLease+time.Second {
+			t.Errorf("a newcomer opened the bucket after %v, want one longest lease of %v", took, longerLease)
 		}
-		if b.Longest() != longer {
-			t.Errorf("Longest() of the newcomer = %v, want %v", b.Longest(), longer)
+		if b.Longest() != longerLease {
+			t.Errorf("Longest() of the newcomer = %v, want %v", b.Longest(), longerLease)
 		}
 		if err := a.Open(within(t, time.Minute)); err != nil {
 			t.Errorf("Open of a member with a longer lease than the newcomer's = %v", err)
@@ -260,7 +260,7 @@ func TestNewcomerKeepsTheLeaseOfAClosedRecord(t *testing.T) {
 // Whoever makes a lost bucket anew may not know of a longer lease: a member says so.
 func TestMemberStatesTheLongestLeaseInANewBucket(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, nc, _ := opened(t, s, func(c *kv.Config) { c.Lease = longer })
+		a, nc, _ := opened(t, s, func(c *kv.Config) { c.Lease = longerLease })
 		deleteBucket(t, nc)
 		made := make(chan error)
 		other, _ := connect(t, s)
@@ -274,11 +274,11 @@ func TestMemberStatesTheLongestLeaseInANewBucket(t *testing.T) {
 		if err := <-made; err != nil {
 			t.Errorf("Open of the newcomer = %v", err)
 		}
-		if took := time.Since(began); took < longer || took > longer+ttl {
-			t.Errorf("open after %v, want one longest lease of %v", took, longer)
+		if took := time.Since(began); took < longerLease || took > longerLease+ttl {
+			t.Errorf("open after %v, want one longest lease of %v", took, longerLease)
 		}
-		if b.Longest() != longer {
-			t.Errorf("Longest() of the newcomer = %v, want %v", b.Longest(), longer)
+		if b.Longest() != longerLease {
+			t.Errorf("Longest() of the newcomer = %v, want %v", b.Longest(), longerLease)
 		}
 	})
 }

@@ -258,7 +258,7 @@ func TestSweepBehind(t *testing.T) {
 		rev := mustPut(t, a, Write{Key: "o.x", Value: []byte("first")})
 		value := longValue("value", 10_000)
 		w := Write{Key: "d.x", Value: value, GuardKey: "o.x", GuardRev: rev}
-		sheaf, head := writePagesOnly(t, a, w)
+		written, head := writePagesOnly(t, a, w)
 		stored := mustStore(t, a, head)
 		next := mustPut(t, a, Write{Key: "o.x", Value: []byte("next"), GuardRev: rev})
 		stop := s.Intercept("$JS.API.STREAM.MSG.GET.KV_fab_test_production", func(req []byte) []byte {
@@ -267,7 +267,7 @@ func TestSweepBehind(t *testing.T) {
 			}
 			return fmt.Appendf(nil, `{"message":{"subject":"$KV.fab_test_production.o.x","seq":%d,"data":"e30="}}`, next)
 		})
-		if err := b.deletePagesIfOrphaned(t.Context(), sheaf); !errors.Is(err, ErrRefused) {
+		if err := b.deletePagesIfOrphaned(t.Context(), written); !errors.Is(err, ErrRefused) {
 			t.Errorf("the server confirms a record that is old: %v", err)
 		}
 		stop()
@@ -346,8 +346,8 @@ func TestPagesUnanswered(t *testing.T) {
 		a, b := openWithPages(t, s, "a"), openWithPages(t, s, "b")
 		value := longValue("value", 10_000)
 		w := Write{Key: "v.x", Value: value}
-		sheaf, head := writePagesOnly(t, a, w)
-		a.cleanUpPages(t.Context(), w.Key, sheaf, 0, ErrUnknown)
+		written, head := writePagesOnly(t, a, w)
+		a.cleanUpPages(t.Context(), w.Key, written, 0, ErrUnknown)
 		time.Sleep(10 * time.Millisecond)
 		rev := mustStore(t, a, head)
 		if got, err := a.Resettle(t.Context(), "v.x", 0, value, 0); got != rev || err != nil {

@@ -88,15 +88,15 @@ func TestLengthen(t *testing.T) {
 		put(t, member, "b", strings.Replace(string(e.Value), "{", `{"later":[1],`, 1), e.Rev)
 		open(t, member)
 		admin, _, _ := opened(t, s)
-		natstest.Check(t, admin.Lengthen(t.Context(), longer))
-		opened(t, s, func(c *kv.Config) { c.Lease = longer })
+		natstest.Check(t, admin.Lengthen(t.Context(), longerLease))
+		opened(t, s, func(c *kv.Config) { c.Lease = longerLease })
 		if e := get(t, member, "b"); !strings.Contains(string(e.Value), `"later":[1]`) {
 			t.Errorf("b = %s, without what a later release had said", e.Value)
 		}
 		member.Suspect()
 		put(t, member, "x", "{}", 0)
-		if member.Longest() != longer {
-			t.Errorf("Longest() of a member that looked = %v, want %v", member.Longest(), longer)
+		if member.Longest() != longerLease {
+			t.Errorf("Longest() of a member that looked = %v, want %v", member.Longest(), longerLease)
 		}
 	})
 }

@@ -21,7 +21,7 @@ type singleKeyWatches struct {
 	t       *testing.T
 	a       *kv.Bucket // that writes
 	revs    []uint64
-	watches []*mirror
+	watches []*watchReplica
 }
 
 func watchSingles(t *testing.T, a, b *kv.Bucket, n int) *singleKeyWatches {
@@ -66,22 +66,22 @@ func TestSinglesFindWhatTheFeedMissed(t *testing.T) {
 			deaf := newHandle(t, nc, missesTheFeed)
 			all := watchSingles(t, a, deaf, n)
 			absent := watch(t, deaf, "k.absent")
-			time.Sleep(10 * round)
+			time.Sleep(10 * maxRereadInterval)
 			for i := range 4 {
 				all.put(0, strconv.Itoa(i))
-				all.await(0, round+time.Second, strconv.Itoa(i))
+				all.await(0, maxRereadInterval+time.Second, strconv.Itoa(i))
 			}
-			putFor(t, a, "k.absent", "1", 4*round)
-			absent.await(round+time.Second, map[string]string{"k.absent": "1"})
-			time.Sleep(4 * round)
-			absent.await(round+2*time.Second, map[string]string{}) // its time is over, and no marker says so
+			putFor(t, a, "k.absent", "1", 4*maxRereadInterval)
+			absent.await(maxRereadInterval+time.Second, map[string]string{"k.absent": "1"})
+			time.Sleep(4 * maxRereadInterval)
+			absent.await(maxRereadInterval+2*time.Second, map[string]string{}) // its time is over, and no marker says so
 			natstest.Remove(t, conn, "$KV.fab_test_production."+all.key(1))
-			all.await(1, round+time.Second, "")
+			all.await(1, maxRereadInterval+time.Second, "")
 			for i := 2; i < n; i++ {
 				all.put(i, "y")
 			}
 			for i := 2; i < n; i++ {
-				all.await(i, round+time.Second, "y")
+				all.await(i, maxRereadInterval+time.Second, "y")
 			}
 		})
 	}
@@ -97,13 +97,13 @@ func TestSinglesFindAChangeBetweenTwoReadings(t *testing.T) {
 		other, _ := connect(t, s)
 		var listed atomic.Int64
 		natstest.Subscribe(t, other, "$JS.API.STREAM.INFO.>", func(*nats.Msg) { listed.Add(1) })
-		time.Sleep(4 * round)
+		time.Sleep(4 * maxRereadInterval)
 		for i := range 6 {
 			for before := listed.Load(); listed.Load() == before; {
 				time.Sleep(10 * time.Millisecond) // in fake time
 			}
 			all.put(i, "y")
-			all.await(i, round+time.Second, "y")
+			all.await(i, maxRereadInterval+time.Second, "y")
 		}
 	})
 }
@@ -115,7 +115,7 @@ func TestSinglesShareReads(t *testing.T) {
 		a, _, _ := opened(t, s)
 		b, _, _ := opened(t, s)
 		rev := put(t, a, "s.a", "x", 0)
-		var same []*mirror
+		var same []*watchReplica
 		for range manyKeys {
 			same = append(same, watch(t, b, "s.a"))
 		}
@@ -123,7 +123,7 @@ func TestSinglesShareReads(t *testing.T) {
 		var reads atomic.Int64
 		count, _ := connect(t, s)
 		natstest.Subscribe(t, count, "$JS.API.STREAM.>", func(*nats.Msg) { reads.Add(1) })
-		time.Sleep(4 * round)
+		time.Sleep(4 * maxRereadInterval)
 		reads.Store(0)
 		time.Sleep(10 * time.Minute)
 		// In each round: a read of s.a, a listing and a question. Every 30 s: each of the many keys.
@@ -155,14 +155,14 @@ func TestSinglesRepairWhatWasForged(t *testing.T) {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 			a, nc, _ := opened(t, s)
 			all := watchSingles(t, a, a, n)
-			time.Sleep(10 * round)
-			tell(t, nc, feed+"."+all.key(0), "forged", all.revs[0]+1)
-			tell(t, nc, feed+"."+all.key(1), "forged", 1<<62)
+			time.Sleep(10 * maxRereadInterval)
+			publishChange(t, nc, feed+"."+all.key(0), "forged", all.revs[0]+1)
+			publishChange(t, nc, feed+"."+all.key(1), "forged", 1<<62)
 			for i := range 2 {
 				all.await(i, time.Second, "forged")
 			}
 			for i := range 2 {
-				all.await(i, 3*round, "x")
+				all.await(i, 3*maxRereadInterval, "x")
 			}
 		})
 	}
@@ -175,7 +175,7 @@ func TestSinglesAfterAReconnect(t *testing.T) {
 		nc, link := connect(t, s)
 		b := newHandle(t, nc, missesTheFeed)
 		all := watchSingles(t, a, b, manyKeys)
-		time.Sleep(4 * round)
+		time.Sleep(4 * maxRereadInterval)
 		link.Sever()
 		time.Sleep(time.Minute)
 		for i := range manyKeys {
@@ -186,7 +186,7 @@ func TestSinglesAfterAReconnect(t *testing.T) {
 		<-back
 		b.Nudge()
 		for i := range manyKeys {
-			if took := all.await(i, round, "y"); took > 500*time.Millisecond {
+			if took := all.await(i, maxRereadInterval, "y"); took > 500*time.Millisecond {
 				t.Fatalf("%s: known %v after the reconnect, want it read at once", all.key(i), took)
 			}
 		}

@@ -17,31 +17,31 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// A mirror is what a reader of a watch knows.
-type mirror struct {
+// A watchReplica is what a reader of a watch knows.
+type watchReplica struct {
 	t      *testing.T
 	w      *kv.Watch
 	known  map[string]string
 	synced bool
 }
 
-func watch(t *testing.T, b *kv.Bucket, pattern string) *mirror {
+func watch(t *testing.T, b *kv.Bucket, pattern string) *watchReplica {
 	t.Helper()
 	w := natstest.Must(b.Watch(t.Context(), pattern))(t)
 	t.Cleanup(w.Close)
-	return &mirror{t: t, w: w, known: map[string]string{}}
+	return &watchReplica{t: t, w: w, known: map[string]string{}}
 }
 
 // watchSome is watch for the keys that are wanted. It returns when the watch has read them.
-func watchSome(t *testing.T, b *kv.Bucket, pattern string, wanted func(key string) bool) (*kv.Watch, *mirror) {
+func watchSome(t *testing.T, b *kv.Bucket, pattern string, wanted func(key string) bool) (*kv.Watch, *watchReplica) {
 	t.Helper()
 	w := natstest.Must(b.WatchSome(t.Context(), pattern, wanted))(t)
 	t.Cleanup(w.Close)
 	<-w.Synced()
-	return w, &mirror{t: t, w: w, known: map[string]string{}}
+	return w, &watchReplica{t: t, w: w, known: map[string]string{}}
 }
 
-func (m *mirror) take() {
+func (m *watchReplica) take() {
 	var entries []kv.Entry
 	entries, m.synced = m.w.Take()
 	for _, e := range entries {
@@ -54,7 +54,7 @@ func (m *mirror) take() {
 }
 
 // await waits until the reader knows what is wanted, and returns how long it took.
-func (m *mirror) await(limit time.Duration, want map[string]string) time.Duration {
+func (m *watchReplica) await(limit time.Duration, want map[string]string) time.Duration {
 	m.t.Helper()
 	began := time.Now()
 	timeout := time.NewTimer(limit)
@@ -73,8 +73,8 @@ func (m *mirror) await(limit time.Duration, want map[string]string) time.Duratio
 	}
 }
 
-// round is the longest time from one reading of everything to the next.
-const round = kv.Reread * 6 / 5
+// maxRereadInterval is the longest time from one reading of everything to the next.
+const maxRereadInterval = kv.Reread * 6 / 5
 
 func TestWatchIsTold(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
@@ -103,7 +103,7 @@ func TestWatchRereadsWhatChanged(t *testing.T) {
 			want := map[string]string{"s.a": "1", "s.b": "1", "s.c": "1"}
 			rev := put(t, a, "s.a", "1", 0)
 			put(t, a, "s.b", "1", 0)
-			putFor(t, a, "s.c", "1", 5*round)
+			putFor(t, a, "s.c", "1", 5*maxRereadInterval)
 			revs := make([]uint64, others)
 			renew := func(i int) {
 				key := fmt.Sprint("s.other", i)
@@ -116,7 +116,7 @@ func TestWatchRereadsWhatChanged(t *testing.T) {
 			nc, _ := connect(t, s)
 			m := watch(t, newHandle(t, nc, missesTheFeed), "s.*")
 			m.await(time.Second, want)
-			time.Sleep(4 * round)
+			time.Sleep(4 * maxRereadInterval)
 			for i := range others {
 				renew(i)
 			}
@@ -125,9 +125,9 @@ func TestWatchRereadsWhatChanged(t *testing.T) {
 			natstest.Remove(t, conn, "$KV.fab_test_production.s.b")
 			want["s.a"], want["s.d"] = "2", "1"
 			delete(want, "s.b")
-			m.await(round, want)
+			m.await(maxRereadInterval, want)
 			delete(want, "s.c") // its time is over
-			m.await(3*round, want)
+			m.await(3*maxRereadInterval, want)
 		})
 	}
 }
@@ -153,7 +153,7 @@ func TestWatchReadsLittle(t *testing.T) {
 			b, _, _ := opened(t, s)
 			m := watch(t, b, "s.*")
 			m.take()
-			time.Sleep(4 * round)
+			time.Sleep(4 * maxRereadInterval)
 			var reads atomic.Int64
 			count, _ := connect(t, s)
 			natstest.Subscribe(t, count, "$JS.API.STREAM.MSG.GET.>", func(*nats.Msg) { reads.Add(1) })
@@ -172,7 +172,7 @@ func TestWatchReadsLittle(t *testing.T) {
 }
 
 func TestWatchRepairsWhatWasForged(t *testing.T) {
-	for _, after := range []time.Duration{0, 4 * round} {
+	for _, after := range []time.Duration{0, 4 * maxRereadInterval} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 			a, nc, _ := opened(t, s)
 			rev := put(t, a, "s.a", "true", 0)
@@ -180,10 +180,10 @@ func TestWatchRepairsWhatWasForged(t *testing.T) {
 			m.await(time.Second, map[string]string{"s.a": "true"})
 			time.Sleep(after)
 			for _, key := range []string{"s.a", "s.b"} {
-				tell(t, nc, feed+"."+key, "forged", 1<<62)
+				publishChange(t, nc, feed+"."+key, "forged", 1<<62)
 			}
 			m.await(time.Second, map[string]string{"s.a": "forged", "s.b": "forged"}) // it is a doorbell, not a record
-			m.await(3*round, map[string]string{"s.a": "true"})
+			m.await(3*maxRereadInterval, map[string]string{"s.a": "true"})
 			put(t, a, "s.a", "newer", rev)
 			if took := m.await(time.Second, map[string]string{"s.a": "newer"}); took > 10*time.Millisecond {
 				t.Errorf("told after %v, want at once: the forged revision is forgotten", took)
@@ -226,7 +226,7 @@ func TestWatchSeesKeysVanish(t *testing.T) {
 		put(t, a, "s.b", "2", 0)
 		m := watch(t, a, "s.*")
 		m.await(time.Second, map[string]string{"s.a": "1", "s.b": "2"})
-		m.await(10*time.Second+2*round, map[string]string{"s.b": "2"}) // no marker says so: it is read
+		m.await(10*time.Second+2*maxRereadInterval, map[string]string{"s.b": "2"}) // no marker says so: it is read
 		natstest.Remove(t, nc, "$KV.fab_test_production.s.b")
 		m.await(time.Second, map[string]string{})
 		put(t, a, "s.b", "3", get(t, a, "s.b").Rev)
@@ -247,14 +247,14 @@ func TestWatchAfterAReconnect(t *testing.T) {
 		link.Heal()
 		<-back
 		b.Nudge()
-		if took := m.await(round, map[string]string{"s.a": "1"}); took > 250*time.Millisecond {
+		if took := m.await(maxRereadInterval, map[string]string{"s.a": "1"}); took > 250*time.Millisecond {
 			t.Errorf("known %v after the reconnect, want it read at once", took)
 		}
 	})
 }
 
-// tell is the feed's word that a key has a record.
-func tell(t *testing.T, nc *nats.Conn, subject, value string, rev uint64) {
+// publishChange is the feed's word that a key has a record.
+func publishChange(t *testing.T, nc *nats.Conn, subject, value string, rev uint64) {
 	t.Helper()
 	msg := nats.NewMsg(subject)
 	msg.Data = []byte(value)
@@ -285,7 +285,7 @@ func TestWatchReadsAllAgainAfterAFailure(t *testing.T) {
 		b := newHandle(t, nc, viaRelay)
 		m := watch(t, b, "s.*")
 		m.await(time.Second, map[string]string{"s.a": "1", "s.b": "1"})
-		time.Sleep(4 * round)
+		time.Sleep(4 * maxRereadInterval)
 		fails.Store(true)
 		b.Nudge()
 		time.Sleep(2 * time.Second)
@@ -306,17 +306,17 @@ func TestWatchBelievesADeletionThatIsNewer(t *testing.T) {
 		b := newHandle(t, nc, func(c *kv.Config) { c.Feed = "told" })
 		m := watch(t, b, "s.*")
 		m.await(time.Second, map[string]string{})
-		time.Sleep(2 * round)
-		tell(t, nc, "told.s.a", "1", put(t, a, "s.a", "1", 0))
+		time.Sleep(2 * maxRereadInterval)
+		publishChange(t, nc, "told.s.a", "1", put(t, a, "s.a", "1", 0))
 		m.await(time.Second, map[string]string{"s.a": "1"})
 		natstest.Remove(t, nc, "$KV.fab_test_production.s.a")
 		for range 2 { // both readings come soon after the record was learned
 			b.Nudge()
 			time.Sleep(kv.Reread * 9 / 10)
 		}
-		m.await(round, map[string]string{})
+		m.await(maxRereadInterval, map[string]string{})
 		for range 3 {
-			time.Sleep(round)
+			time.Sleep(maxRereadInterval)
 			if entries, _ := m.w.Take(); len(entries) != 0 {
 				t.Errorf("later the watch takes %v, want nothing", entries)
 			}
@@ -331,12 +331,12 @@ func TestWatchBeforeTheBucket(t *testing.T) {
 		m.await(time.Second, map[string]string{})
 		a, _, _ := opened(t, s)
 		put(t, a, "s.a", "1", 0)
-		m.await(round, map[string]string{"s.a": "1"})
+		m.await(maxRereadInterval, map[string]string{"s.a": "1"})
 		deleteBucket(t, nc)
-		m.await(2*round, map[string]string{})
+		m.await(2*maxRereadInterval, map[string]string{})
 		b, _, _ := opened(t, s)
 		put(t, b, "s.a", "2", 0)
-		m.await(round, map[string]string{"s.a": "2"})
+		m.await(maxRereadInterval, map[string]string{"s.a": "2"})
 	})
 }
 
@@ -455,14 +455,14 @@ func TestWatchRereadsWhatIsQuiet(t *testing.T) {
 					renew(told)
 				}
 			}
-			pass(4 * round) // the first two readings are of all
+			pass(4 * maxRereadInterval) // the first two readings are of all
 			counted()
 			pass(6 * of.every)
 			if loud, quiet := counted(); loud != 0 || quiet < 4 || quiet > 6 {
 				t.Errorf("of %d keys, in %v: what was told was read %d times, and what was quiet %d times, want 0 and 5", of.keys, 6*of.every, loud, quiet)
 			}
 			b.Nudge()
-			pass(round)
+			pass(maxRereadInterval)
 			if loud, quiet := counted(); loud != 1 || quiet != 1 {
 				t.Errorf("of %d keys, after a nudge: read %d and %d times, want all once", of.keys, loud, quiet)
 			}

@@ -11,14 +11,14 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// rash takes every holder for dead.
-var rash = lease.Policy{Depose: func(context.Context, lease.Holder) error { return nil }}
+// alwaysDepose takes every holder for dead.
+var alwaysDepose = lease.Policy{Depose: func(context.Context, lease.Holder) error { return nil }}
 
 func TestOnlyRostersAreTakenOnEvidence(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := start(t, s, "a"), start(t, s, "b")
 		g := acquire(t, a, lease.KeyElection("x"), 0)
-		if _, err := b.Claim(lease.KeyElection("x")).AcquireBy(within(t, time.Second), rash); err == nil || !g.Valid() {
+		if _, err := b.Claim(lease.KeyElection("x")).AcquireBy(within(t, time.Second), alwaysDepose); err == nil || !g.Valid() {
 			t.Errorf("an election was taken on evidence: %v", err)
 		}
 		leave(t, a, b)
@@ -32,7 +32,7 @@ func TestDeposedHolder(t *testing.T) {
 		key := lease.KeyRoster("x")
 		a, b, c := start(t, s, "a"), start(t, s, "b"), start(t, s, "c")
 		first := acquire(t, a, key, 0)
-		second := natstest.Must(b.Claim(key).AcquireBy(within(t, time.Second), rash))(t)
+		second := natstest.Must(b.Claim(key).AcquireBy(within(t, time.Second), alwaysDepose))(t)
 		time.Sleep(100 * time.Millisecond)
 		synctest.Wait()
 		if cause := context.Cause(first.Context()); !errors.Is(cause, lease.ErrDeposed) {
@@ -41,12 +41,12 @@ func TestDeposedHolder(t *testing.T) {
 		if err := first.Put(t.Context(), lease.KeyEntry("x", "late"), nil); !errors.Is(err, lease.ErrFenced) {
 			t.Errorf("a write under the first grant = %v, want ErrFenced", err)
 		}
-		if _, err := c.Claim(key).AcquireBy(within(t, 3*ttl), rash); err == nil || !second.Valid() {
+		if _, err := c.Claim(key).AcquireBy(within(t, 3*ttl), alwaysDepose); err == nil || !second.Valid() {
 			t.Fatalf("wrong evidence has counted twice: %v", err)
 		}
 		b.crash()
 		began := time.Now()
-		if _, err := c.Claim(key).AcquireBy(within(t, 3*ttl), rash); err != nil || time.Since(began) > ttl*6/10 {
+		if _, err := c.Claim(key).AcquireBy(within(t, 3*ttl), alwaysDepose); err != nil || time.Since(began) > ttl*6/10 {
 			t.Errorf("the claim of a dead holder is taken after %v, %v; want half a lease", time.Since(began), err)
 		}
 		leave(t, a, c)

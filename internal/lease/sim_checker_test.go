@@ -14,15 +14,15 @@ import (
 // no process can: when each renewal was applied. Whatever a process believes is held
 // against it. The server's lock guards it.
 type simChecker struct {
-	buckets  int
-	renewals map[string]renewal   // of each session, its last one
-	applied  map[uint64]renewal   // by incarnation
-	terms    map[uint64]uint64    // incarnation, by token
-	kept     map[string]uint64    // highest token of what is kept, by key
-	gone     map[string]time.Time // when a key vanished last
-	ended    map[string]bool      // lives of processes that are over for certain, by the host that they state
-	buried   int                  // incarnations that were ended by that
-	wrong    []string
+	buckets     int
+	renewals    map[string]renewal   // of each session, its last one
+	applied     map[uint64]renewal   // by incarnation
+	terms       map[uint64]uint64    // incarnation, by token
+	kept        map[string]uint64    // highest token of what is kept, by key
+	gone        map[string]time.Time // when a key vanished last
+	ended       map[string]bool      // lives of processes that are over for certain, by the host that they state
+	endedByExit int                  // incarnations that were ended by that
+	wrong       []string
 }
 
 // A renewal was applied at a time, and is good for a lease.
@@ -107,7 +107,7 @@ func (t *simChecker) pid(b *simBucket, e kv.Entry) {
 		t.wrongf("%s is written by %s while incarnation %d has it", e.Key, r.Proc, old.seq)
 	}
 	if t.ended[before.Host] {
-		t.buried++
+		t.endedByExit++
 		return // nobody believes in it any more
 	}
 	if n := t.renewals[r.PID]; n.inc == old.seq && time.Since(n.at) < n.lease {
@@ -149,9 +149,9 @@ func (t *simChecker) claim(b *simBucket, e kv.Entry) {
 	}
 }
 
-// believed is called when a process believes in a term: the last renewal that was
+// checkTermValid is called when a process believes in a term: the last renewal that was
 // applied must allow for it.
-func (t *simChecker) believed(token uint64) {
+func (t *simChecker) checkTermValid(token uint64) {
 	n := t.applied[t.terms[token]]
 	if age := time.Since(n.at); age > n.lease {
 		t.wrongf("the term with token %d is believed in %v after the last renewal was applied, with a lease of %v", token, age, n.lease)

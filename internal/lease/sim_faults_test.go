@@ -14,16 +14,16 @@ import (
 
 // drawsFault draws lots, and counts a fault of the kind.
 func (s *simServer) drawsFault(share float64, kind string) bool {
-	if s.storm == 0 || s.rand.Float64() >= s.storm*share {
+	if s.faultProbability == 0 || s.rand.Float64() >= s.faultProbability*share {
 		return false
 	}
 	s.faults[kind]++
 	return true
 }
 
-// late returns how late something comes: by a little, which changes the order; or by
+// drawDelay returns how late something comes: by a little, which changes the order; or by
 // more than its author waits, up to one and a half of the longest lease.
-func (s *simServer) late() time.Duration {
+func (s *simServer) drawDelay() time.Duration {
 	if s.rand.IntN(2) == 0 {
 		return time.Duration(s.rand.Int64N(int64(300 * time.Millisecond)))
 	}
@@ -36,10 +36,10 @@ func (s *simServer) transit(m message) {
 	switch {
 	case s.drawsFault(0.12, "request lost"):
 	case s.drawsFault(0.15, "request late"):
-		s.after(s.late(), func() { s.serve(m) })
+		s.after(s.drawDelay(), func() { s.serve(m) })
 	case s.drawsFault(0.12, "request repeated"):
 		s.serve(m)
-		s.after(s.late(), func() { s.serve(m) })
+		s.after(s.drawDelay(), func() { s.serve(m) })
 	case write && s.drawsFault(0.08, "busy"):
 		s.reply(m.reply, apiFailure(400, 10164, "wrong last sequence"))
 	case write && s.drawsFault(0.04, "unavailable"):
@@ -62,10 +62,10 @@ func (s *simServer) reply(to string, data []byte) {
 	switch {
 	case s.drawsFault(0.12, "answer lost"):
 	case s.drawsFault(0.15, "answer late"):
-		s.after(s.late(), func() { s.route(to, nil, data) })
+		s.after(s.drawDelay(), func() { s.route(to, nil, data) })
 	case s.drawsFault(0.10, "answer repeated"):
 		s.route(to, nil, data)
-		s.after(s.late(), func() { s.route(to, nil, data) })
+		s.after(s.drawDelay(), func() { s.route(to, nil, data) })
 	default:
 		s.route(to, nil, data)
 	}
@@ -76,10 +76,10 @@ func (s *simServer) feed(send func()) {
 	switch {
 	case s.drawsFault(0.25, "change lost"):
 	case s.drawsFault(0.15, "change late"):
-		s.after(s.late(), send)
+		s.after(s.drawDelay(), send)
 	case s.drawsFault(0.10, "change repeated"):
 		send()
-		s.after(s.late(), send)
+		s.after(s.drawDelay(), send)
 	default:
 		send()
 	}
@@ -119,8 +119,8 @@ func (s *simServer) forge(key string) {
 	s.publish(key, rev, data)
 }
 
-// foreign writes over a key what is no record.
-func (s *simServer) foreign(key string) {
+// writeForeignRecord writes over a key what is no record.
+func (s *simServer) writeForeignRecord(key string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.bucket == nil {
@@ -132,12 +132,12 @@ func (s *simServer) foreign(key string) {
 	s.publish(key, seq, garbage)
 }
 
-// vanish removes a record before its time. Of one key it does so once in two of the
+// dropRecord removes a record before its time. Of one key it does so once in two of the
 // longest lease: what is assumed is that it does not happen twice in one.
-func (s *simServer) vanish(key string) {
+func (s *simServer) dropRecord(key string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.bucket == nil || s.bucket.read(key).seq == 0 || !s.truth.mayVanish(key) {
+	if s.bucket == nil || s.bucket.read(key).seq == 0 || !s.checker.mayVanish(key) {
 		return
 	}
 	s.faults["record vanished"]++
@@ -145,13 +145,13 @@ func (s *simServer) vanish(key string) {
 	delete(s.bucket.keys, key)
 }
 
-// lose removes the bucket.
-func (s *simServer) lose() {
+// loseBucket removes the bucket.
+func (s *simServer) loseBucket() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.faults["bucket lost"]++
 	s.bucket = nil
-	s.truth.newBucket()
+	s.checker.newBucket()
 }
 
 // rollBack restarts the server with the bucket as it was the given time ago.
@@ -170,7 +170,7 @@ func (s *simServer) rollBack(ago time.Duration) {
 	s.faults["bucket rolled back"]++
 	b.last, b.keys, b.saved = b.saved[i].last, b.saved[i].keys, b.saved[:i]
 	clear(b.past)
-	s.truth.newBucket()
+	s.checker.newBucket()
 }
 
 // restart closes every connection. The stream stays, and comes back after the time
@@ -179,7 +179,7 @@ func (s *simServer) restart(outage time.Duration) {
 	s.mu.Lock()
 	s.faults[map[bool]string{true: "server restart", false: "outage"}[outage == 0]]++
 	s.down = outage > 0
-	ways := slices.Clone(s.ways)
+	ways := slices.Clone(s.links)
 	s.mu.Unlock()
 	for _, y := range ways {
 		y.kill()
@@ -189,10 +189,10 @@ func (s *simServer) restart(outage time.Duration) {
 	}
 }
 
-func (s *simServer) setStorm(p float64) {
+func (s *simServer) setFaultProbability(p float64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.storm = p
+	s.faultProbability = p
 }
 
 func (s *simServer) count(kind string) {
@@ -229,7 +229,7 @@ const (
 // everything had healed.
 func (w *simWorld) nemesis(faults int) (healed []time.Time) {
 	for n := 1; w.s.faultCount() < faults; n++ {
-		w.s.setStorm(0.5 + 0.5*w.rand.Float64())
+		w.s.setFaultProbability(0.5 + 0.5*w.rand.Float64())
 		for range 80 {
 			time.Sleep(w.between(100*time.Millisecond, 4*time.Second))
 			w.injectFault()
@@ -239,7 +239,7 @@ func (w *simWorld) nemesis(faults int) (healed []time.Time) {
 			w.quiet.Store(true)
 			time.Sleep(2*simLongest + simCalm) // and who is about to join has
 			if w.rand.IntN(2) == 0 {
-				w.s.lose()
+				w.s.loseBucket()
 			} else {
 				w.s.rollBack(w.between(simLongest, 15*time.Second))
 			}
@@ -255,10 +255,10 @@ func (w *simWorld) nemesis(faults int) (healed []time.Time) {
 
 // heal ends every fault.
 func (w *simWorld) heal() {
-	w.s.setStorm(0)
+	w.s.setFaultProbability(0)
 	w.s.mu.Lock()
 	w.s.down = false
-	ways := w.s.ways
+	ways := w.s.links
 	w.s.mu.Unlock()
 	for _, y := range ways {
 		y.set(true, true, false)
@@ -275,24 +275,24 @@ func (w *simWorld) injectFault() {
 	if w.rand.IntN(3) > 0 {
 		p = w.leader()
 	}
-	y, lose := p.way, w.rand.IntN(2) == 0
-	mend := func(low, high time.Duration) {
+	y, lose := p.link, w.rand.IntN(2) == 0
+	healAfter := func(low, high time.Duration) {
 		time.AfterFunc(w.between(low, high), func() { y.set(true, true, lose) })
 	}
 	switch n := w.rand.IntN(100); {
 	case n < 12:
 		w.s.count("cut")
 		y.set(false, false, false)
-		mend(100*time.Millisecond, 2*simLongest)
+		healAfter(100*time.Millisecond, 2*simLongest)
 	case n < 22:
 		w.s.count("answers cut")
 		y.set(true, false, false)
-		mend(100*time.Millisecond, 2*simLongest)
+		healAfter(100*time.Millisecond, 2*simLongest)
 	case n < 32: // a renewal waits in the network until the lease has run out, and arrives
 		w.s.count("requests late")
 		lose = false
 		y.set(false, false, false)
-		mend(simShortest*9/10, simLongest*11/10)
+		healAfter(simShortest*9/10, simLongest*11/10)
 	case n < 40:
 		w.s.count("connection killed")
 		y.kill()
@@ -300,7 +300,7 @@ func (w *simWorld) injectFault() {
 		w.s.count("crash")
 		y.set(false, false, lose)
 		p.crash()
-		mend(0, 2*simLongest)
+		healAfter(0, 2*simLongest)
 	case n < 60:
 		w.suspend(p)
 	case n < 63:
@@ -308,9 +308,9 @@ func (w *simWorld) injectFault() {
 	case n < 66:
 		w.s.restart(w.between(500*time.Millisecond, 2*simLongest))
 	case n < 76:
-		w.s.vanish(lease.KeySession(p.pid))
+		w.s.dropRecord(lease.KeySession(p.pid))
 	case n < 80:
-		w.s.foreign(lease.KeySession(p.pid))
+		w.s.writeForeignRecord(lease.KeySession(p.pid))
 	default:
 		keys := []string{lease.KeySession(p.pid), lease.KeyPID(p.pid), lease.KeyElection("x"), lease.KeyElection("y")}
 		w.s.forge(keys[w.rand.IntN(len(keys))])

@@ -19,7 +19,7 @@ func scripted(t *testing.T, f func(t *testing.T, w *simWorld)) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		w := &simWorld{t: t, s: newSimServer(1)}
 		defer w.s.close()
-		w.first()
+		w.createBucket()
 		f(t, w)
 	})
 }

@@ -27,17 +27,17 @@ const (
 type simServer struct {
 	wg sync.WaitGroup
 
-	mu     sync.Mutex // guards the fields below; never held while blocking
-	rand   *rand.Rand
-	closed bool
-	down   bool    // takes no connections, and nothing arrives
-	storm  float64 // probability of a fault for each message
-	ways   []*simLink
-	subs   map[string][]*simSub // without wildcards
-	wild   []*simSub
-	bucket *simBucket // nil: there is none
-	faults map[string]int
-	truth  *simChecker
+	mu               sync.Mutex // guards the fields below; never held while blocking
+	rand             *rand.Rand
+	closed           bool
+	down             bool    // takes no connections, and nothing arrives
+	faultProbability float64 // probability of a fault for each message
+	links            []*simLink
+	subs             map[string][]*simSub // without wildcards
+	wild             []*simSub
+	bucket           *simBucket // nil: there is none
+	faults           map[string]int
+	checker          *simChecker
 	// script, if there is one, is asked first what becomes of a request: it reports
 	// whether it has seen to it.
 	script func(m message) bool
@@ -71,15 +71,15 @@ type simSnapshot struct {
 
 func newSimServer(seed uint64) *simServer {
 	return &simServer{
-		rand: rand.New(rand.NewPCG(seed, 1)), subs: map[string][]*simSub{}, faults: map[string]int{}, truth: newSimChecker(),
+		rand: rand.New(rand.NewPCG(seed, 1)), subs: map[string][]*simSub{}, faults: map[string]int{}, checker: newSimChecker(),
 	}
 }
 
 func (s *simServer) newLink() *simLink {
-	y := &simLink{s: s, up: true, down: true, wires: map[*simConn]struct{}{}}
+	y := &simLink{s: s, up: true, down: true, conns: map[*simConn]struct{}{}}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.ways = append(s.ways, y)
+	s.links = append(s.links, y)
 	return y
 }
 
@@ -87,7 +87,7 @@ func (s *simServer) newLink() *simLink {
 func (s *simServer) close() {
 	s.mu.Lock()
 	s.closed, s.down = true, true
-	ways := s.ways
+	ways := s.links
 	s.mu.Unlock()
 	for _, y := range ways {
 		y.kill()
@@ -98,7 +98,7 @@ func (s *simServer) close() {
 func (s *simServer) forget(w *simConn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(w.y.wires, w)
+	delete(w.y.conns, w)
 	for sid := range w.subs {
 		s.drop(w, sid)
 	}
@@ -244,7 +244,7 @@ func (s *simServer) put(key string, m message) []byte {
 	if ttl, err := strconv.Atoi(m.value("Nats-TTL")); err == nil {
 		r.expires = now.Add(time.Duration(ttl) * time.Second)
 	}
-	s.truth.commit(b, key, b.last+1, m.data)
+	s.checker.commit(b, key, b.last+1, m.data)
 	seq := b.store(key, r)
 	s.publish(key, seq, m.data)
 	return fmt.Appendf(nil, `{"stream":%q,"seq":%d}`, simStream, seq)

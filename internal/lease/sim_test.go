@@ -40,22 +40,22 @@ func TestSimulation(t *testing.T) {
 	}
 	t.Logf("%+v", all)
 	per := func(n, every int) bool { return n >= all.faults/every }
-	if !per(all.terms, 40) || !per(all.joins, 500) || !per(all.lost, 400) || !per(all.observed, 40) || all.buried == 0 || !per(all.ends["deposed"], 1000) {
+	if !per(all.terms, 40) || !per(all.joins, 500) || !per(all.lost, 400) || !per(all.observed, 40) || all.endedByExit == 0 || !per(all.ends["deposed"], 1000) {
 		t.Errorf("too little happened for the test to mean anything: %+v", all)
 	}
 }
 
 // A simResult is what happened in simulations.
 type simResult struct {
-	faults, terms, joins, lost, observed, buried int
-	time                                         time.Duration
-	kinds                                        map[string]int
-	ends                                         map[string]int
+	faults, terms, joins, lost, observed, endedByExit int
+	time                                              time.Duration
+	kinds                                             map[string]int
+	ends                                              map[string]int
 }
 
 func (r *simResult) add(o simResult) {
 	r.faults, r.terms, r.joins, r.time = r.faults+o.faults, r.terms+o.terms, r.joins+o.joins, r.time+o.time
-	r.lost, r.observed, r.buried = r.lost+o.lost, r.observed+o.observed, r.buried+o.buried
+	r.lost, r.observed, r.endedByExit = r.lost+o.lost, r.observed+o.observed, r.endedByExit+o.endedByExit
 	sum := func(into *map[string]int, from map[string]int) {
 		if *into == nil {
 			*into = map[string]int{}
@@ -78,11 +78,11 @@ func simulate(t *testing.T, seed uint64, faults int) (result simResult) {
 			history: map[string][]natstest.LeaderPeriod{}, ends: map[string]int{}, seen: map[string][]lease.Holder{},
 		}
 		began := time.Now()
-		w.first()
+		w.createBucket()
 		ctx, stop := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
 		for i := range simCandidates {
-			w.procs[i] = &simProc{way: s.newLink(), crash: func() {}}
+			w.procs[i] = &simProc{link: s.newLink(), crash: func() {}}
 			wg.Go(func() { w.runProcesses(ctx, i, rand.New(rand.NewPCG(seed, uint64(i+3)))) })
 		}
 		leave := w.observer(ctx, &wg)
@@ -103,19 +103,19 @@ func simulate(t *testing.T, seed uint64, faults int) (result simResult) {
 			}
 			result.terms += len(history)
 		}
-		for i, wrong := range s.truth.wrong {
+		for i, wrong := range s.checker.wrong {
 			if i < 10 {
 				t.Errorf("seed %d: %s", seed, wrong)
 			}
 		}
 		result.faults, result.joins, result.kinds, result.ends = s.faultCount(), w.joins, s.faults, w.ends
-		result.lost, result.observed, result.buried, result.time = w.ends["lost"], w.observed, s.truth.buried, time.Since(began)
+		result.lost, result.observed, result.endedByExit, result.time = w.ends["lost"], w.observed, s.checker.endedByExit, time.Since(began)
 	})
 	return result
 }
 
-// first opens the bucket with the longest lease, so that every process may have it.
-func (w *simWorld) first() {
+// createBucket opens the bucket with the longest lease, so that every process may have it.
+func (w *simWorld) createBucket() {
 	nc := natstest.Must(w.connect(w.s.newLink()))(w.t)
 	defer nc.Close()
 	natstest.Check(w.t, w.bucket(nc, simLongest, simLogger("first")).Open(w.t.Context()))

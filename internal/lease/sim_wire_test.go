@@ -45,7 +45,7 @@ type simLink struct {
 	up, down bool
 	heldUp   []message
 	heldDown []func()
-	wires    map[*simConn]struct{}
+	conns    map[*simConn]struct{}
 }
 
 // InProcessConn is [nats.InProcessConnProvider].
@@ -58,7 +58,7 @@ func (y *simLink) InProcessConn() (net.Conn, error) {
 	client, end := net.Pipe()
 	w := &simConn{y: y, conn: end, subs: map[string]*simSub{}}
 	w.cond = sync.NewCond(&w.mu)
-	y.wires[w] = struct{}{}
+	y.conns[w] = struct{}{}
 	y.s.wg.Go(w.read)
 	y.s.wg.Go(w.drain)
 	w.send([]byte(`INFO {"server_id":"SIM","version":"2.15.2","proto":1,"headers":true,"max_payload":1048576}` + "\r\n"))
@@ -93,7 +93,7 @@ func (y *simLink) set(up, down, lose bool) {
 func (y *simLink) kill() {
 	y.s.mu.Lock()
 	defer y.s.mu.Unlock()
-	for w := range y.wires {
+	for w := range y.conns {
 		w.close()
 	}
 }

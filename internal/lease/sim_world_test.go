@@ -55,7 +55,7 @@ type simWorld struct {
 type simProc struct {
 	pid    string
 	host   string // another one for each life
-	way    *simLink
+	link   *simLink
 	ctx    context.Context // ends with the life
 	crash  context.CancelFunc
 	asleep atomic.Int64 // how long its machine was suspended
@@ -80,7 +80,7 @@ func (w *simWorld) runProcesses(ctx context.Context, i int, r *rand.Rand) {
 			pause.Backoff(ctx, 3)
 			continue
 		}
-		p := &simProc{pid: fmt.Sprint("p", i), host: fmt.Sprint(i, "-", n), way: y, grants: map[*lease.Grant]struct{}{}}
+		p := &simProc{pid: fmt.Sprint("p", i), host: fmt.Sprint(i, "-", n), link: y, grants: map[*lease.Grant]struct{}{}}
 		p.ctx, p.crash = context.WithCancel(ctx)
 		w.mu.Lock()
 		w.procs[i] = p
@@ -88,7 +88,7 @@ func (w *simWorld) runProcesses(ctx context.Context, i int, r *rand.Rand) {
 		w.runProcess(p, r)
 		p.crash()
 		w.s.mu.Lock()
-		w.s.truth.ended[p.host] = true
+		w.s.checker.ended[p.host] = true
 		w.s.mu.Unlock()
 	}
 }
@@ -119,7 +119,7 @@ func (w *simWorld) bucket(nc *nats.Conn, lease time.Duration, logger *slog.Logge
 }
 
 func (w *simWorld) runProcess(p *simProc, r *rand.Rand) {
-	nc, err := w.connect(p.way)
+	nc, err := w.connect(p.link)
 	if err != nil {
 		pause.Backoff(p.ctx, 3) // cut off, or the server is down
 		return
@@ -139,7 +139,7 @@ func (w *simWorld) runProcess(p *simProc, r *rand.Rand) {
 		Ended: func(before lease.PIDRecord) bool {
 			w.s.mu.Lock()
 			defer w.s.mu.Unlock()
-			return w.s.truth.ended[before.Host]
+			return w.s.checker.ended[before.Host]
 		},
 	})
 	if err != nil {
@@ -230,7 +230,7 @@ func (w *simWorld) campaign(p *simProc, s *lease.Session, name string, r *rand.R
 // belief; but for the context of a lasting grant while it is suspended.
 func (w *simWorld) lead(p *simProc, g *lease.Grant, name string, policy lease.Policy, most time.Duration) {
 	w.s.mu.Lock()
-	bucket := w.s.truth.buckets
+	bucket := w.s.checker.buckets
 	w.s.mu.Unlock()
 	b := natstest.LeaderPeriod{PID: p.pid, Bucket: bucket, Term: g.Term, Token: g.Token, From: time.Now(), To: time.Now()}
 	ctx, cancel := context.WithTimeout(p.ctx, most)
@@ -245,7 +245,7 @@ func (w *simWorld) lead(p *simProc, g *lease.Grant, name string, policy lease.Po
 		if g.Valid() || !policy.Lasting {
 			b.To = time.Now()
 			w.s.mu.Lock()
-			w.s.truth.believed(g.Token)
+			w.s.checker.checkTermValid(g.Token)
 			w.s.mu.Unlock()
 		} else {
 			cause = "suspended"
@@ -330,8 +330,8 @@ func (w *simWorld) checkSeen(name string) {
 			last = h.Token
 		}
 	}
-	if back > w.s.truth.buckets {
-		w.t.Errorf("%s: an earlier holder was observed after a later one %d times, and the bucket went back %d times", name, back, w.s.truth.buckets)
+	if back > w.s.checker.buckets {
+		w.t.Errorf("%s: an earlier holder was observed after a later one %d times, and the bucket went back %d times", name, back, w.s.checker.buckets)
 	}
 	w.observed += len(w.seen[name])
 }

@@ -17,17 +17,17 @@ type arrival struct {
 	near bool
 }
 
-// A closed says when a view was written in a simulation, and with which members.
-type closed struct {
+// A writtenView says when a view was written in a simulation, and with which members.
+type writtenView struct {
 	at     time.Duration
 	quiet  time.Duration // since the last change
 	waited time.Duration // since the first that it has
 	missed time.Duration // since the first of a view's members was gone
 }
 
-// views returns the views that a coordinator with these times writes for these arrivals. It learns of each
+// simulateViews returns the views that a coordinator with these times writes for these arrivals. It learns of each
 // change at once, and writing a view takes no time.
-func views(quiet, ceiling time.Duration, list []arrival) (all []closed) {
+func simulateViews(quiet, ceiling time.Duration, list []arrival) (all []writtenView) {
 	slices.SortStableFunc(list, func(a, b arrival) int { return int(a.at - b.at) })
 	start := time.Now()
 	base, here, near := &View{}, map[string]*Member{}, map[string]time.Duration{}
@@ -71,7 +71,7 @@ func views(quiet, ceiling time.Duration, list []arrival) (all []closed) {
 		if changed := w.changed.Sub(start); at < changed { // somebody is gone, when it had waited long enough
 			at = changed
 		}
-		v := closed{at: at, quiet: at - w.changed.Sub(start), waited: at - opened}
+		v := writtenView{at: at, quiet: at - w.changed.Sub(start), waited: at - opened}
 		if missed >= 0 {
 			v.missed = at - missed
 		}
@@ -108,8 +108,8 @@ func batches(at time.Duration, name string, sizes []int, pause func() time.Durat
 	return list
 }
 
-// seen returns arrivals that tell a coordinator, earlier by before, that the members of list will come.
-func seen(before time.Duration, list []arrival) (all []arrival) {
+// announcedEarly returns arrivals that tell a coordinator, earlier by before, that the members of list will come.
+func announcedEarly(before time.Duration, list []arrival) (all []arrival) {
 	for _, a := range list {
 		all = append(all, arrival{at: a.at - before, pid: a.pid, near: true})
 	}
@@ -137,17 +137,17 @@ func TestWindow(t *testing.T) {
 		{"forty come each quarter of nine seconds", batches(time.Minute, "a", slices.Repeat([]int{40}, 37), every(250*time.Millisecond)), 4, 3 * quiet},
 		{"few come, again and again", batches(time.Minute, "a", slices.Repeat([]int{1}, 15), every(90*time.Millisecond)), 3, quiet},
 		{"five hundred come, with longer pauses", slow, 6, 3 * quiet},
-		{"five hundred come, with longer pauses, and are seen before", append(seen(500*time.Millisecond, slow), slow...), 2, 3 * quiet},
-		{"one comes, and fifteen are seen that do not", append(seen(0, others[:15]), batches(time.Minute, "a", []int{1}, every(0))...), 2, 2 * quiet},
-		{"one comes, and sixteen are seen that do not", append(seen(0, others[:16]), batches(time.Minute, "a", []int{1}, every(0))...), 2, ExpectedJoinDelay},
-		{"one goes, and a crowd is seen that does not come", append(seen(0, others), arrival{at: time.Minute, pid: "h0-3", gone: true}), 2, quiet},
-		{"one goes while a crowd comes", append(batches(time.Minute, "a", hundreds, every(200*time.Millisecond)),
+		{"five hundred come, with longer pauses, and are seen before", append(announcedEarly(500*time.Millisecond, slow), slow...), 2, 3 * quiet},
+		{"one comes, and fifteen are seen that do not", append(announcedEarly(0, others[:15]), batches(time.Minute, "a", []int{1}, every(0))...), 2, 2 * quiet},
+		{"one comes, and sixteen are seen that do not", append(announcedEarly(0, others[:16]), batches(time.Minute, "a", []int{1}, every(0))...), 2, ExpectedJoinDelay},
+		{"one goes, and a largeView is seen that does not come", append(announcedEarly(0, others), arrival{at: time.Minute, pid: "h0-3", gone: true}), 2, quiet},
+		{"one goes while a largeView comes", append(batches(time.Minute, "a", hundreds, every(200*time.Millisecond)),
 			arrival{time.Minute + 450*time.Millisecond, "h0-3", true, false}), 3, 3 * quiet},
-		{"one goes after a crowd came for longer than a ceiling", append(batches(time.Minute, "a", hundreds, every(200*time.Millisecond)),
+		{"one goes after a largeView came for longer than a ceiling", append(batches(time.Minute, "a", hundreds, every(200*time.Millisecond)),
 			arrival{time.Minute + 1350*time.Millisecond, "h0-3", true, false}), 3, 3 * quiet},
 	} {
-		all := views(quiet, ceiling, append(slices.Clone(here), c.list...))
-		missed := slices.MaxFunc(all, func(a, b closed) int { return cmp.Compare(a.missed, b.missed) }).missed
+		all := simulateViews(quiet, ceiling, append(slices.Clone(here), c.list...))
+		missed := slices.MaxFunc(all, func(a, b writtenView) int { return cmp.Compare(a.missed, b.missed) }).missed
 		if len(all) != c.views || all[len(all)-1].quiet != c.quiet || missed > quiet {
 			t.Errorf("%s: views %+v, want %d, the last %v after the last change, and one without a member after %v", c.name, all, c.views, c.quiet, quiet)
 		}
@@ -217,7 +217,7 @@ func TestWindowBounds(t *testing.T) {
 				list = append(list, arrival{at + time.Duration(r.Int64N(int64(3*time.Second))), pid, true, false})
 			}
 		}
-		for _, v := range views(quiet, ceiling, list) {
+		for _, v := range simulateViews(quiet, ceiling, list) {
 			if v.waited > maxBurstFactor*ceiling || v.quiet > max(maxBurstFactor*quiet, likely) || v.missed > ceiling {
 				t.Fatalf("seed %d: a view %+v", seed, v)
 			}

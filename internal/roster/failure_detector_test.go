@@ -89,15 +89,15 @@ func TestDoubts(t *testing.T) {
 	}
 }
 
-// A life is a process in the simulation.
-type life struct {
-	id      incarnation
-	alive   bool
-	there   bool // connected
-	died    time.Time
-	renewed time.Time
-	back    time.Time // when it is connected again
-	unjust  int       // renewals while it was held to have failed
+// A simProcess is a process in the simulation.
+type simProcess struct {
+	id                  incarnation
+	alive               bool
+	connected           bool // connected
+	died                time.Time
+	renewed             time.Time
+	back                time.Time // when it is connected again
+	renewalsWhileFailed int       // renewals while it was held to have failed
 }
 
 // TestDoubtsSimulated checks some rules, whatever happens to the processes, and in whatever order the
@@ -110,7 +110,7 @@ func TestDoubtsSimulated(t *testing.T) {
 	t.Logf("seed %d", seed)
 	fails := 0
 	for run := range natstest.Fewer(60) {
-		fails += simulateDoubts(t, rand.New(rand.NewPCG(seed, uint64(run))))
+		fails += simulateFailureDetector(t, rand.New(rand.NewPCG(seed, uint64(run))))
 	}
 	if fails == 0 {
 		t.Error("nobody ever failed")
@@ -118,14 +118,14 @@ func TestDoubtsSimulated(t *testing.T) {
 	t.Logf("%d failed", fails)
 }
 
-func simulateDoubts(t *testing.T, r *rand.Rand) (failed int) {
+func simulateFailureDetector(t *testing.T, r *rand.Rand) (failed int) {
 	const step = 5 * time.Millisecond
 	members := 1 + r.IntN(60)
-	lives := map[string]*life{}
+	lives := map[string]*simProcess{}
 	now := time.Unix(1_000_000, 0)
 	for i := range members {
 		id := incarnation{string(rune('A' + i)), uint64(i + 1)}
-		lives[id.pid] = &life{id: id, alive: true, there: true, renewed: now.Add(-time.Duration(r.IntN(1667)) * time.Millisecond)}
+		lives[id.pid] = &simProcess{id: id, alive: true, connected: true, renewed: now.Add(-time.Duration(r.IntN(1667)) * time.Millisecond)}
 	}
 	d := newFailureDetector()
 	type pending struct {
@@ -138,35 +138,35 @@ func simulateDoubts(t *testing.T, r *rand.Rand) (failed int) {
 	}
 	misses := map[incarnation][]time.Time{} // when nobody was found
 	var fails []time.Time
-	crowd := r.IntN(3) == 0 // many vanish at once
+	largeView := r.IntN(3) == 0 // many vanish at once
 	for range 4000 {
 		now = now.Add(step)
 		for _, l := range lives {
-			if l.alive && l.there && now.Sub(l.renewed) > 1667*time.Millisecond {
+			if l.alive && l.connected && now.Sub(l.renewed) > 1667*time.Millisecond {
 				l.renewed = now
 				later(400*time.Millisecond, func() {
 					if d.failedBy(l.id) != 0 {
-						l.unjust++
+						l.renewalsWhileFailed++
 					} else {
-						l.unjust = 0
+						l.renewalsWhileFailed = 0
 					}
 					d.observeRenewal(now, l.id)
 					switch {
-					case l.unjust > 1 && d.failedBy(l.id) != 0:
+					case l.renewalsWhileFailed > 1 && d.failedBy(l.id) != 0:
 						t.Fatalf("%v renewed twice and is held to have failed", l.id)
-					case l.unjust == 1 && !l.alive && d.failedBy(l.id) == 0: // two show that it lived on
+					case l.renewalsWhileFailed == 1 && !l.alive && d.failedBy(l.id) == 0: // two show that it lived on
 						t.Fatalf("%v is dead and was cleared", l.id)
 					}
 				})
 			}
-			if l.alive && !l.there && !now.Before(l.back) {
-				l.there = true
+			if l.alive && !l.connected && !now.Before(l.back) {
+				l.connected = true
 			}
 		}
 		vanish := 0
 		if r.IntN(400) == 0 {
 			vanish = 1
-			if crowd {
+			if largeView {
 				vanish = 1 + r.IntN(members)
 			}
 		}
@@ -174,11 +174,11 @@ func simulateDoubts(t *testing.T, r *rand.Rand) (failed int) {
 			if vanish == 0 {
 				break
 			}
-			if !l.alive || !l.there {
+			if !l.alive || !l.connected {
 				continue
 			}
 			vanish--
-			l.there = false
+			l.connected = false
 			l.back = now.Add(time.Duration(r.IntN(4000)) * time.Millisecond)
 			if r.IntN(2) == 0 {
 				l.alive, l.died = false, now
@@ -216,7 +216,7 @@ func simulateDoubts(t *testing.T, r *rand.Rand) (failed int) {
 				switch {
 				case r.IntN(50) == 0:
 					f = probeFailed
-				case l.alive && l.there:
+				case l.alive && l.connected:
 					f = hasResponder
 				}
 				sign := Sign(0)
@@ -245,7 +245,7 @@ func simulateDoubts(t *testing.T, r *rand.Rand) (failed int) {
 			})
 		}
 		for pid, inc := range d.suspects() {
-			if l := lives[pid]; l.alive && l.there && now.Sub(l.back) > 5*time.Second {
+			if l := lives[pid]; l.alive && l.connected && now.Sub(l.back) > 5*time.Second {
 				t.Fatalf("%s %d is suspected %v after it came back", pid, inc, now.Sub(l.back))
 			}
 		}

@@ -16,16 +16,16 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// A reportQueue passes on requests to JetStream in the domain "desk". It counts and withholds those that are about
+// A viewRelay passes on requests to JetStream in the domain "desk". It counts and withholds those that are about
 // the view.
-type reportQueue struct {
+type viewRelay struct {
 	reads        atomic.Int64 // of the view
 	silent, down atomic.Bool  // the view is not answered for, or with an error
 	writeless    atomic.Bool  // the view is not written
 }
 
-func newDesk(t *testing.T, s *natstest.Server) *reportQueue {
-	d := new(reportQueue)
+func newViewRelay(t *testing.T, s *natstest.Server) *viewRelay {
+	d := new(viewRelay)
 	s.RelayAPI(func(m *nats.Msg) bool {
 		if strings.Contains(m.Subject, "STREAM.MSG.GET") && bytes.Contains(m.Data, []byte(`.v.x"`)) {
 			d.reads.Add(1)
@@ -42,23 +42,23 @@ func newDesk(t *testing.T, s *natstest.Server) *reportQueue {
 	return d
 }
 
-func atDesk(p *part) { p.domain = natstest.RelayDomain }
+func viaRelay(p *testNode) { p.domain = natstest.RelayDomain }
 
 // A follower that has missed one announcement has its view with the next beacon, without asking anybody. A
 // step that is announced again changes nothing.
 func TestMissedStepComesAgain(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		h, d := newHall(), newDesk(t, s)
-		a, b := take(t, s, h, "a", true), take(t, s, h, "b", false, atDesk)
+		h, d := newSignalBus(), newViewRelay(t, s)
+		a, b := startNode(t, s, h, "a", true), startNode(t, s, h, "b", false, viaRelay)
 		a.wants.Store(named("a"))
-		b.until(t, 1)
+		b.awaitMembers(t, 1)
 		d.silent.Store(true)
-		h.hush(true)
+		h.mute(true)
 		a.wants.Store(named("a", "b"))
-		a.until(t, 2)
-		h.hush(false)
+		a.awaitMembers(t, 2)
+		h.mute(false)
 		began := time.Now()
-		b.until(t, 2)
+		b.awaitMembers(t, 2)
 		if took := time.Since(began); took > 10*time.Second {
 			t.Errorf("the view came after %v, want two beacons", took)
 		}
@@ -82,16 +82,16 @@ func TestBeaconsOfMany(t *testing.T) {
 		every   time.Duration
 	}{{10, 5 * time.Second}, {1000, 10 * time.Second}} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-			h, said := newHall(), make(chan time.Time, 100)
-			stop := natstest.Must((&seat{h: h}).OnSignal("", func(string, []byte) { said <- time.Now() }))(t)
+			h, said := newSignalBus(), make(chan time.Time, 100)
+			stop := natstest.Must((&busClient{h: h}).OnSignal("", func(string, []byte) { said <- time.Now() }))(t)
 			defer stop()
 			var all []string
 			for i := range c.members {
 				all = append(all, fmt.Sprint(i))
 			}
-			a := take(t, s, h, "a", true)
+			a := startNode(t, s, h, "a", true)
 			a.wants.Store(named(all...))
-			a.until(t, c.members)
+			a.awaitMembers(t, c.members)
 			last := <-said // of the change
 			if gap := (<-said).Sub(last); gap > 5*time.Second {
 				t.Errorf("%d members heard nothing for %v after a change", c.members, gap)
@@ -113,18 +113,18 @@ func TestBeaconsOfMany(t *testing.T) {
 func TestFollowersOfManyDoNotReadAtOnce(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		h, d := newHall(), newDesk(t, s)
-		a := take(t, s, h, "a", true)
+		h, d := newSignalBus(), newViewRelay(t, s)
+		a := startNode(t, s, h, "a", true)
 		var all []string
 		for i := range 1003 {
 			all = append(all, fmt.Sprint(i))
 		}
 		a.wants.Store(named(all[:1000]...))
-		a.until(t, 1000)
-		var followers []*part
+		a.awaitMembers(t, 1000)
+		var followers []*testNode
 		for i := range 20 {
-			b := take(t, s, h, fmt.Sprint("f", i), false, atDesk)
-			b.until(t, 1000)
+			b := startNode(t, s, h, fmt.Sprint("f", i), false, viaRelay)
+			b.awaitMembers(t, 1000)
 			followers = append(followers, b)
 		}
 
@@ -138,20 +138,20 @@ func TestFollowersOfManyDoNotReadAtOnce(t *testing.T) {
 			t.Errorf("%d of 20 followers read a view of which they hear within 50 ms", n)
 		}
 
-		h.hush(true)
+		h.mute(true)
 		a.wants.Store(named(all[:1002]...))
-		a.until(t, 1002)
-		h.hush(false)
+		a.awaitMembers(t, 1002)
+		h.mute(false)
 		before = d.reads.Load()
 		a.wants.Store(named(all...))
-		a.until(t, 1003)
+		a.awaitMembers(t, 1003)
 		began := time.Now()
 		<-time.After(100 * time.Millisecond)
 		if n := d.reads.Load() - before; n > 8 {
 			t.Errorf("%d of 20 followers read within 100 ms after a gap", n)
 		}
 		for _, b := range followers {
-			b.until(t, 1003)
+			b.awaitMembers(t, 1003)
 		}
 		if took := time.Since(began); took > 1100*time.Millisecond {
 			t.Errorf("the view was read after %v, want a second", took)
@@ -163,12 +163,12 @@ func TestFollowersOfManyDoNotReadAtOnce(t *testing.T) {
 // before.
 func TestForgedViewIsNotLookedForForEver(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		h, d := newHall(), newDesk(t, s)
-		a, b := take(t, s, h, "a", true), take(t, s, h, "b", false, atDesk)
+		h, d := newSignalBus(), newViewRelay(t, s)
+		a, b := startNode(t, s, h, "a", true), startNode(t, s, h, "b", false, viaRelay)
 		a.wants.Store(named("a"))
-		v := b.until(t, 1)
+		v := b.awaitMembers(t, 1)
 		a.Close()
-		forger := &seat{h: h, pid: "c"}
+		forger := &busClient{h: h, pid: "c"}
 		d.down.Store(true)
 		for range 2 {
 			forger.Signal("view-x", roster.Named("c", 99, v.Token))
@@ -189,8 +189,8 @@ func TestForgedViewIsNotLookedForForEver(t *testing.T) {
 // gets it.
 func TestRemovedViewIsWrittenAgain(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		h := newHall()
-		a := take(t, s, h, "a", true, func(p *part) {
+		h := newSignalBus()
+		a := startNode(t, s, h, "a", true, func(p *testNode) {
 			p.plan = func(before, next *roster.View) bool { // gives a member what it has, and otherwise something new
 				for _, m := range next.Members {
 					if old, ok := before.Find(m.PID); ok {
@@ -202,9 +202,9 @@ func TestRemovedViewIsWrittenAgain(t *testing.T) {
 				return false
 			}
 		})
-		b := take(t, s, h, "b", false)
+		b := startNode(t, s, h, "b", false)
 		a.wants.Store(named("a", "b"))
-		before := b.until(t, 2)
+		before := b.awaitMembers(t, 2)
 		_, rev := stored(t, a)
 		natstest.Must(b.session.Bucket().Put(t.Context(), kv.Write{Key: "v.x", GuardRev: rev, Absent: true}))(t)
 		time.Sleep(time.Minute)
@@ -212,7 +212,7 @@ func TestRemovedViewIsWrittenAgain(t *testing.T) {
 			t.Errorf("after a minute the record is %q, %v", e.Value, err)
 		}
 		a.wants.Store(named("a", "b", "c"))
-		after := b.until(t, 3)
+		after := b.awaitMembers(t, 3)
 		for _, m := range before.Members {
 			if now, _ := after.Find(m.PID); now.Given != m.Given {
 				t.Errorf("%s was given %v, and %v after the record was removed", m.PID, m.Given, now.Given)
@@ -225,19 +225,19 @@ func TestRemovedViewIsWrittenAgain(t *testing.T) {
 // last view that they have seen, so that they follow the next one.
 func TestStoredViewIsOlderThanTheMembers(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		h := newHall()
-		a, b := take(t, s, h, "a", true), take(t, s, h, "b", false)
+		h := newSignalBus()
+		a, b := startNode(t, s, h, "a", true), startNode(t, s, h, "b", false)
 		a.wants.Store(named("a"))
-		b.until(t, 1)
+		b.awaitMembers(t, 1)
 		old := natstest.Must(b.session.Bucket().Get(t.Context(), "v.x"))(t)
 		a.wants.Store(named("a", "b"))
-		b.until(t, 2)
+		b.awaitMembers(t, 2)
 		a.wants.Store(named("a", "b", "c"))
-		before := b.until(t, 3)
+		before := b.awaitMembers(t, 3)
 		_, rev := stored(t, a)
 		natstest.Must(b.session.Bucket().Put(t.Context(), kv.Write{Key: "v.x", Value: old.Value, GuardRev: rev}))(t)
 		a.wants.Store(named("a", "b", "c", "d"))
-		if after := b.until(t, 4); after.Epoch <= before.Epoch {
+		if after := b.awaitMembers(t, 4); after.Epoch <= before.Epoch {
 			t.Errorf("epoch %d after %d", after.Epoch, before.Epoch)
 		}
 	})
@@ -247,17 +247,17 @@ func TestStoredViewIsOlderThanTheMembers(t *testing.T) {
 // lower token, so the next coordinator claims the roster again until its token is higher.
 func TestMembersHaveSeenALaterCoordinator(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		h := newHall()
-		a, b := take(t, s, h, "a", true), take(t, s, h, "b", false)
+		h := newSignalBus()
+		a, b := startNode(t, s, h, "a", true), startNode(t, s, h, "b", false)
 		a.wants.Store(named("a", "b"))
-		v := b.until(t, 2)
+		v := b.awaitMembers(t, 2)
 		_, rev := stored(t, a)
-		(&seat{h: h, pid: "c"}).Signal("view-x", roster.Next("c", v, rev+2))
+		(&busClient{h: h, pid: "c"}).Signal("view-x", roster.Next("c", v, rev+2))
 		time.Sleep(time.Second)
 		old := natstest.Must(b.session.Bucket().Get(t.Context(), "v.x"))(t)
 		natstest.Must(b.session.Bucket().Put(t.Context(), kv.Write{Key: "v.x", Value: old.Value, GuardRev: rev}))(t)
 		a.wants.Store(named("a", "b", "d"))
-		b.until(t, 3)
+		b.awaitMembers(t, 3)
 	})
 }
 
@@ -265,18 +265,18 @@ func TestMembersHaveSeenALaterCoordinator(t *testing.T) {
 // coordinated, and all members have them.
 func TestViewsOfALaterLevel(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		h := newHall()
-		a, b := take(t, s, h, "a", true), take(t, s, h, "b", false)
+		h := newSignalBus()
+		a, b := startNode(t, s, h, "a", true), startNode(t, s, h, "b", false)
 		a.wants.Store(named("a"))
-		a.until(t, 1)
+		a.awaitMembers(t, 1)
 		e := natstest.Must(a.session.Bucket().Get(t.Context(), "v.x"))(t)
 		value := strings.Replace(string(e.Value), `{`, `{"later":{"deep":[1]},`, 1)
 		natstest.Must(a.session.Bucket().Put(t.Context(), kv.Write{Key: "v.x", Value: []byte(value), GuardRev: e.Rev}))(t)
 		next := named("a", "c")
 		next[1].Level, next[1].More = 3, json.RawMessage(`{"load":3}`)
 		a.wants.Store(next)
-		for _, p := range []*part{a, b} {
-			m, ok := p.until(t, 2).Find("c")
+		for _, p := range []*testNode{a, b} {
+			m, ok := p.awaitMembers(t, 2).Find("c")
 			if !ok || m.Level != 3 || string(m.More) != `{"load":3}` {
 				t.Errorf("%s sees %+v, want its level and all that it says", p.session.PID(), m)
 			}

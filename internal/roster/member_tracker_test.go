@@ -15,18 +15,18 @@ import (
 func TestLivingKnowsWhoLeftLongAgo(t *testing.T) {
 	for _, pause := range []time.Duration{time.Minute, 2 * time.Hour} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-			h := newHall()
-			a := take(t, s, h, "a", false)
+			h := newSignalBus()
+			a := startNode(t, s, h, "a", false)
 			st, _ := a.session.State()
 			last := &roster.Member{PID: "a", Inc: st.Hold.Incarnation}
 			natstest.Check(t, a.session.Leave(t.Context()))
 			a.Close()
 			time.Sleep(pause)
-			b := take(t, s, h, "b", false)
-			census := roster.TrackMembers(roster.TrackerConfig{Session: b.session, Foreign: func(err error) { t.Error(err) }, Logger: slog.New(slog.DiscardHandler)})
+			b := startNode(t, s, h, "b", false)
+			track := roster.TrackMembers(roster.TrackerConfig{Session: b.session, Foreign: func(err error) { t.Error(err) }, Logger: slog.New(slog.DiscardHandler)})
 			ctx, stop := context.WithCancel(t.Context())
 			defer stop()
-			census(ctx, &roster.View{Members: []*roster.Member{last}}, func(c roster.Membership) {
+			track(ctx, &roster.View{Members: []*roster.Member{last}}, func(c roster.Membership) {
 				if len(c.Members) != 1 || c.Ended(last).Failed {
 					t.Errorf("after %v: members %v, and a ended as %+v", pause, c.Members, c.Ended(last))
 				}

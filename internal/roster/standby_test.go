@@ -11,23 +11,23 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// crowd takes n parts that all know each other.
-func crowd(t *testing.T, s *natstest.Server, h *hall, n int, tune ...func(*part)) (parts []*part, list []*roster.Member) {
+// startNodes takes n parts that all know each other.
+func startNodes(t *testing.T, s *natstest.Server, h *signalBus, n int, tune ...func(*testNode)) (nodes []*testNode, list []*roster.Member) {
 	for i := range n {
-		p := take(t, s, h, fmt.Sprint("n", i), true, tune...)
+		p := startNode(t, s, h, fmt.Sprint("n", i), true, tune...)
 		st, _ := p.session.State()
 		list = append(list, &roster.Member{PID: fmt.Sprint("n", i), Inc: st.Hold.Incarnation})
-		parts = append(parts, p)
+		nodes = append(nodes, p)
 	}
-	for _, p := range parts {
+	for _, p := range nodes {
 		p.wants.Store(list)
 	}
-	return parts, list
+	return nodes, list
 }
 
-// standing returns how many members wait for the claim.
-func standing(parts []*part) (n int) {
-	for _, p := range parts {
+// countStandbys returns how many members wait for the claim.
+func countStandbys(nodes []*testNode) (n int) {
+	for _, p := range nodes {
 		if p.StandsBy() {
 			n++
 		}
@@ -39,15 +39,15 @@ func standing(parts []*part) (n int) {
 // for its claim.
 func TestStandbysGoBackAfterAnOutage(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		h := newHall()
-		parts, _ := crowd(t, s, h, 40)
-		standing := func() int { return standing(parts) }
+		h := newSignalBus()
+		nodes, _ := startNodes(t, s, h, 40)
+		standing := func() int { return countStandbys(nodes) }
 		time.Sleep(20 * time.Second)
 		before := standing()
-		h.hush(true)
+		h.mute(true)
 		time.Sleep(12 * time.Second)
 		during := standing()
-		h.hush(false)
+		h.mute(false)
 		time.Sleep(20 * time.Second)
 		if after := standing(); before > 10 || during < 30 || after > 10 {
 			t.Errorf("%d wait for the claim, %d while no coordinator is heard, %d afterwards", before, during, after)
@@ -59,25 +59,25 @@ func TestStandbysGoBackAfterAnOutage(t *testing.T) {
 // begin to watch the claim.
 func TestOthersLeaveACrashToTheStandbys(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		h := newHall()
-		parts, list := crowd(t, s, h, 44, func(p *part) { p.lease = 20 * time.Second })
+		h := newSignalBus()
+		nodes, list := startNodes(t, s, h, 44, func(p *testNode) { p.lease = 20 * time.Second })
 		time.Sleep(20 * time.Second)
-		v := parts[0].until(t, len(list))
+		v := nodes[0].awaitMembers(t, len(list))
 		crashed := slices.IndexFunc(list, func(m *roster.Member) bool { return m.PID == v.PID })
 		h.mu.Lock()
 		h.dead = v.PID
 		h.mu.Unlock()
-		parts[crashed].link.Cut()
-		parts = slices.Delete(parts, crashed, crashed+1)
-		for _, p := range parts {
+		nodes[crashed].link.Cut()
+		nodes = slices.Delete(nodes, crashed, crashed+1)
+		for _, p := range nodes {
 			p.wants.Store(slices.Delete(slices.Clone(list), crashed, crashed+1))
 		}
 		most, began := 0, time.Now()
 		for time.Since(began) < time.Minute {
-			if now, _ := parts[0].View(); now.Token > v.Token {
+			if now, _ := nodes[0].View(); now.Token > v.Token {
 				break
 			}
-			most = max(most, standing(parts))
+			most = max(most, countStandbys(nodes))
 			time.Sleep(50 * time.Millisecond)
 		}
 		if took := time.Since(began); took > 25*time.Second {
@@ -93,25 +93,25 @@ func TestOthersLeaveACrashToTheStandbys(t *testing.T) {
 // others replaces it after a lease, as in any other roster.
 func TestStandbysAreThoseThatMayCoordinate(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		h := newHall()
+		h := newSignalBus()
 		others := named(strings.Fields(strings.Repeat("m ", 40))...)
 		for i, m := range others {
 			m.PID, m.OwnOnly = fmt.Sprint("m", i), true
 		}
-		parts, list := crowd(t, s, h, 2)
-		for _, p := range parts {
+		nodes, list := startNodes(t, s, h, 2)
+		for _, p := range nodes {
 			p.wants.Store(slices.Concat(others, list))
 		}
-		v := parts[1].until(t, 42)
+		v := nodes[1].awaitMembers(t, 42)
 		time.Sleep(20 * time.Second)
 		crashed := slices.IndexFunc(list, func(m *roster.Member) bool { return m.PID == v.PID })
 		h.mu.Lock()
 		h.dead = v.PID
 		h.mu.Unlock()
-		parts[crashed].link.Cut()
-		next, began := parts[1-crashed], time.Now()
+		nodes[crashed].link.Cut()
+		next, began := nodes[1-crashed], time.Now()
 		next.wants.Store(slices.Concat(others, list[1-crashed:2-crashed]))
-		next.until(t, 41)
+		next.awaitMembers(t, 41)
 		if took := time.Since(began); took > ttl+time.Second {
 			t.Errorf("the other one coordinates after %v, want a lease", took)
 		}
@@ -121,12 +121,12 @@ func TestStandbysAreThoseThatMayCoordinate(t *testing.T) {
 // A coordinator is heard even while its write is not acknowledged.
 func TestCoordinatorIsHeardWhileItWrites(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		h, d := newHall(), newDesk(t, s)
-		a, b := take(t, s, h, "a", true, atDesk), take(t, s, h, "b", false)
+		h, d := newSignalBus(), newViewRelay(t, s)
+		a, b := startNode(t, s, h, "a", true, viaRelay), startNode(t, s, h, "b", false)
 		a.wants.Store(named("a"))
-		b.until(t, 1)
+		b.awaitMembers(t, 1)
 		heard := make(chan struct{}, 100) // more than are said
-		stop := natstest.Must((&seat{h: h, pid: "c"}).OnSignal("view-x", func(string, []byte) { heard <- struct{}{} }))(t)
+		stop := natstest.Must((&busClient{h: h, pid: "c"}).OnSignal("view-x", func(string, []byte) { heard <- struct{}{} }))(t)
 		defer stop()
 		d.writeless.Store(true)
 		a.wants.Store(named("a", "b"))
@@ -135,6 +135,6 @@ func TestCoordinatorIsHeardWhileItWrites(t *testing.T) {
 			t.Errorf("heard %d times in 31 s, want each 5 s", n)
 		}
 		d.writeless.Store(false)
-		b.until(t, 2)
+		b.awaitMembers(t, 2)
 	})
 }

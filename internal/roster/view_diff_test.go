@@ -44,7 +44,7 @@ func TestSteps(t *testing.T) {
 				}
 			}
 		}
-		got, want := all(from, to), all(from, apart(to))
+		got, want := all(from, to), all(from, cloneView(to))
 		if !slices.Equal(got, want) {
 			t.Fatalf("seed %d: steps %v, want %v", seed, got, want)
 		}
@@ -64,8 +64,8 @@ func all(from, to *View) (list []string) {
 	return list
 }
 
-// apart returns v with members of its own.
-func apart(v *View) *View {
+// cloneView returns v with members of its own.
+func cloneView(v *View) *View {
 	v = &View{Epoch: v.Epoch, Members: slices.Clone(v.Members), Gone: v.Gone, Suspects: v.Suspects}
 	for i, m := range v.Members {
 		n := *m

@@ -15,8 +15,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// crowd returns a view of n members that have all come within a day.
-func crowd(members int, name func(i int) (pid, host string)) *View {
+// largeView returns a view of n members that have all come within a day.
+func largeView(members int, name func(i int) (pid, host string)) *View {
 	r := rand.New(rand.NewPCG(1, 2))
 	began := time.Date(2026, 12, 21, 10, 30, 0, 123456789, time.UTC)
 	v := &View{Key: lease.KeyView("members"), Epoch: 100, Token: 1 << 50, PID: "0", Nonce: "0123456789012345678901"}
@@ -43,14 +43,14 @@ var names = map[string]func(i int) (pid, host string){
 // which docs/internals/decisions/views.md states.
 func TestRoom(t *testing.T) {
 	for name, f := range names {
-		v := crowd(10_000, f)
+		v := largeView(10_000, f)
 		if got, _ := truncateToFit(v.Members); len(got) != len(v.Members) || v.Full() {
 			t.Errorf("%s: %d of %d members fit, full %v", name, len(got), len(v.Members), v.Full())
 		}
 		if record, err := v.encodeRecord(); err != nil || len(record) > kv.MaxRecord {
 			t.Errorf("%s: a record of %d bytes, %v", name, len(record), err)
 		}
-		if record, err := crowd(100, f).encodeRecord(); err != nil || len(record) > 4<<10 {
+		if record, err := largeView(100, f).encodeRecord(); err != nil || len(record) > 4<<10 {
 			t.Errorf("%s: 100 members take %d bytes, want at most 4 KiB; %v", name, len(record), err)
 		}
 	}
@@ -59,7 +59,7 @@ func TestRoom(t *testing.T) {
 // TestFitting: if there are too many members, the oldest fit into a record, in the form in which it is
 // written.
 func TestFitting(t *testing.T) {
-	v := crowd(2000, func(i int) (pid, host string) { return fmt.Sprint(i), "h" })
+	v := largeView(2000, func(i int) (pid, host string) { return fmt.Sprint(i), "h" })
 	r := rand.New(rand.NewPCG(5, 6))
 	for i, m := range v.Members {
 		text := make([]byte, lease.MaxMeta)

@@ -5,15 +5,15 @@ import (
 	"testing"
 )
 
-// A world is one link over a path that loses, repeats and delays.
-type world struct {
+// A linkSim is one link over a path that loses, repeats and delays.
+type linkSim struct {
 	t   *testing.T
 	rnd *rand.Rand
 	s   *Sender
 	r   *Receiver
 
-	there []packet // to the receiver
-	back  []State
+	toReceiver []packet // to the receiver
+	toSender   []State
 
 	sizes    map[uint64]uint64
 	accepted uint64   // the last number
@@ -28,21 +28,21 @@ type packet struct {
 	probe     uint64
 }
 
-func newWorld(t *testing.T, seed uint64) *world {
+func newLinkSim(t *testing.T, seed uint64) *linkSim {
 	rnd := rand.New(rand.NewPCG(seed, 1))
 	limit := Grant{Seq: 4 + rnd.Uint64N(60), Bytes: 100 + rnd.Uint64N(2000)}
-	return &world{
+	return &linkSim{
 		t: t, rnd: rnd, limit: limit, s: NewSender(Grant{Seq: 2, Bytes: 50}), r: NewReceiver(limit),
 		sizes: make(map[uint64]uint64),
 	}
 }
 
-func (w *world) pack(p packet) {
-	w.there = append(w.there, p)
+func (w *linkSim) pack(p packet) {
+	w.toReceiver = append(w.toReceiver, p)
 }
 
 // step does one thing at random. Without faults, the path loses nothing, as NATS on one connection.
-func (w *world) step(faults bool) {
+func (w *linkSim) step(faults bool) {
 	switch n := w.rnd.IntN(100); {
 	case n < 35:
 		if size := w.rnd.Uint64N(50); w.s.HasRoom(size) {
@@ -53,7 +53,7 @@ func (w *world) step(faults bool) {
 	case n < 60:
 		w.arrive(faults)
 	case n < 75:
-		w.hear(faults)
+		w.receiveState(faults)
 	case n < 90:
 		w.consume()
 	case n < 93:
@@ -63,43 +63,43 @@ func (w *world) step(faults bool) {
 	case faults:
 		if w.refuse = !w.refuse; !w.refuse {
 			w.r.Resume()
-			w.back = append(w.back, w.r.State())
+			w.toSender = append(w.toSender, w.r.State())
 		}
 	}
 }
 
-func (w *world) probe() {
+func (w *linkSim) probe() {
 	n, _ := w.s.Probe()
 	w.pack(packet{probe: n})
 }
 
 // fault does what may happen when a connection is replaced, and nothing else.
-func (w *world) fault() {
+func (w *linkSim) fault() {
 	w.faults++
 	switch w.rnd.IntN(4) {
 	case 0: // what is under way is lost, from some point on
-		w.there = w.there[:w.rnd.IntN(len(w.there)+1)]
+		w.toReceiver = w.toReceiver[:w.rnd.IntN(len(w.toReceiver)+1)]
 	case 1:
-		w.back = w.back[:w.rnd.IntN(len(w.back)+1)]
+		w.toSender = w.toSender[:w.rnd.IntN(len(w.toSender)+1)]
 	case 2:
-		if len(w.there) > 0 { // repeated, late
-			w.there = append(w.there, w.there[w.rnd.IntN(len(w.there))])
+		if len(w.toReceiver) > 0 { // repeated, late
+			w.toReceiver = append(w.toReceiver, w.toReceiver[w.rnd.IntN(len(w.toReceiver))])
 		}
 	case 3:
-		w.rnd.Shuffle(len(w.there), func(i, j int) { w.there[i], w.there[j] = w.there[j], w.there[i] })
-		w.rnd.Shuffle(len(w.back), func(i, j int) { w.back[i], w.back[j] = w.back[j], w.back[i] })
+		w.rnd.Shuffle(len(w.toReceiver), func(i, j int) { w.toReceiver[i], w.toReceiver[j] = w.toReceiver[j], w.toReceiver[i] })
+		w.rnd.Shuffle(len(w.toSender), func(i, j int) { w.toSender[i], w.toSender[j] = w.toSender[j], w.toSender[i] })
 	}
 }
 
-func (w *world) arrive(faults bool) {
-	if len(w.there) == 0 {
+func (w *linkSim) arrive(faults bool) {
+	if len(w.toReceiver) == 0 {
 		return
 	}
-	p := w.there[0]
-	w.there = w.there[1:]
+	p := w.toReceiver[0]
+	w.toReceiver = w.toReceiver[1:]
 	if p.seq == 0 {
 		w.r.Probed(p.probe)
-		w.back = append(w.back, w.r.State())
+		w.toSender = append(w.toSender, w.r.State())
 		return
 	}
 	switch w.r.Check(p.seq, p.size) {
@@ -125,26 +125,26 @@ func (w *world) arrive(faults bool) {
 		w.t.Fatalf("%d was sent beyond the grant", p.seq)
 	}
 	if w.rnd.IntN(3) == 0 {
-		w.back = append(w.back, w.r.State())
+		w.toSender = append(w.toSender, w.r.State())
 	}
 }
 
-func (w *world) consume() {
+func (w *linkSim) consume() {
 	if len(w.held) > 0 {
 		size := w.held[0]
 		w.held = w.held[1:]
 		if w.r.Consume(1, size) {
-			w.back = append(w.back, w.r.State())
+			w.toSender = append(w.toSender, w.r.State())
 		}
 	}
 }
 
-func (w *world) hear(bool) {
-	if len(w.back) == 0 {
+func (w *linkSim) receiveState(bool) {
+	if len(w.toSender) == 0 {
 		return
 	}
-	st := w.back[0]
-	w.back = w.back[1:]
+	st := w.toSender[0]
+	w.toSender = w.toSender[1:]
 	if _, again := w.s.HandleState(st); again {
 		for seq := w.s.Acked() + 1; seq < w.s.Next(); seq++ {
 			w.pack(packet{seq: seq, size: w.sizes[seq]})
@@ -160,7 +160,7 @@ func (w *world) hear(bool) {
 func TestSimulation(t *testing.T) {
 	faults, messages := 0, uint64(0)
 	for seed := range uint64(300) {
-		w := newWorld(t, seed)
+		w := newLinkSim(t, seed)
 		for range 5000 {
 			w.step(true)
 		}
@@ -175,7 +175,7 @@ func TestSimulation(t *testing.T) {
 				w.probe()
 			}
 			w.arrive(false)
-			w.hear(false)
+			w.receiveState(false)
 			w.consume()
 		}
 		if w.accepted+1 != w.s.Next() {
@@ -193,14 +193,14 @@ func TestSimulation(t *testing.T) {
 // TestNothingTwice: on a path that loses nothing, nothing is sent twice.
 func TestNothingTwice(t *testing.T) {
 	for seed := range uint64(100) {
-		w := newWorld(t, seed)
+		w := newLinkSim(t, seed)
 		for range 5000 {
-			if len(w.back) > 0 {
-				st := w.back[0]
+			if len(w.toSender) > 0 {
+				st := w.toSender[0]
 				if _, again := w.s.HandleState(st); again {
 					t.Fatalf("seed %d: sent again on %+v", seed, st)
 				}
-				w.back = w.back[1:]
+				w.toSender = w.toSender[1:]
 			}
 			w.step(false)
 		}

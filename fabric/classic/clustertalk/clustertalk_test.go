@@ -17,13 +17,13 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// patience bounds a test of ClusterTalk's own.
-const patience = 60 * time.Second
+// testTimeout bounds a test of ClusterTalk's own.
+const testTimeout = 60 * time.Second
 
 func join(t *testing.T, s *natstest.Server, pid fabric.PID) *fabric.Node {
 	t.Helper()
 	cfg := fabric.Config{Cluster: "c", PID: pid, Conn: s.Connect()}
-	n := natstest.Must(fabric.Join(natstest.Within(t, patience), cfg))(t)
+	n := natstest.Must(fabric.Join(natstest.Within(t, testTimeout), cfg))(t)
 	t.Cleanup(func() { n.Leave(context.WithoutCancel(t.Context())) })
 	return n
 }
@@ -49,7 +49,7 @@ func start(t *testing.T, n int) []*cluster.Member {
 	wg.Wait()
 	servers := make([]*cluster.Member, n)
 	for i, node := range nodes {
-		natstest.Must(node.AwaitMembers(natstest.Within(t, patience), n))(t)
+		natstest.Must(node.AwaitMembers(natstest.Within(t, testTimeout), n))(t)
 		servers[i] = serve(t, node, cluster.Config{OnError: func(e *cluster.Envelope, err error) { t.Errorf("%d: %+v: %v", i, e, err) }})
 		if got := len(servers[i].Peers()); got != n-1 {
 			t.Fatalf("server %d has %d peers", i, got)
@@ -69,7 +69,7 @@ func sendMessages(outbox chan *cluster.Envelope, count int, to int, from int) {
 // order, and nothing else does. (ClusterTalk was content with 95 of 100.)
 func receive(s *cluster.Member, count int, senders ...int) error {
 	next := map[int]int{}
-	deadline := time.After(patience)
+	deadline := time.After(testTimeout)
 	for range count * len(senders) {
 		select {
 		case e, ok := <-s.Inbox():

@@ -11,8 +11,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// patience is how long a test waits for what should come within a lease.
-const patience = time.Minute
+// waitTimeout is how long a test waits for what should come within a lease.
+const waitTimeout = time.Minute
 
 func open(t *testing.T, url string, pid int) Raft.Server {
 	t.Helper()
@@ -21,10 +21,10 @@ func open(t *testing.T, url string, pid int) Raft.Server {
 	return s
 }
 
-// leads returns the one server that leads, of which it is not one of those given. It fails if there are two.
-func leads(t *testing.T, servers []Raft.Server, not ...Raft.Server) Raft.Server {
+// awaitLeader returns the one server that leads, of which it is not one of those given. It fails if there are two.
+func awaitLeader(t *testing.T, servers []Raft.Server, not ...Raft.Server) Raft.Server {
 	t.Helper()
-	for began := time.Now(); time.Since(began) < patience; time.Sleep(time.Millisecond) {
+	for began := time.Now(); time.Since(began) < waitTimeout; time.Sleep(time.Millisecond) {
 		var all []Raft.Server
 		for _, s := range servers {
 			if s.State() == Raft.LEADER {
@@ -52,37 +52,37 @@ func TestLeader(t *testing.T) {
 		servers = append(servers, open(t, url, pid))
 	}
 	for range 2 {
-		old := leads(t, servers)
+		old := awaitLeader(t, servers)
 		old.Error() <- true
 		if !<-old.ServerStopped() || old.State() != Raft.CLOSEDSTATE {
 			t.Errorf("%d is in state %d, want closed", old.Pid(), old.State())
 		}
 		for began := time.Now(); ; time.Sleep(time.Millisecond) {
-			next, other := leads(t, servers), servers[old.Pid()%5] // two that live
+			next, other := awaitLeader(t, servers), servers[old.Pid()%5] // two that live
 			if other.Leader() == next.Pid() {
 				break
 			}
-			if time.Since(began) > patience {
+			if time.Since(began) > waitTimeout {
 				t.Fatalf("%d thinks that %d leads, want %d", other.Pid(), other.Leader(), next.Pid())
 			}
 		}
 		servers[old.Pid()-1] = open(t, url, old.Pid())
 	}
 
-	cut := leads(t, servers)
+	cut := awaitLeader(t, servers)
 	for _, pid := range cut.Peers() {
 		cut.UnsetPartitionValue(pid - 1)
 	}
 	if links := cut.PartitionArray(); len(links) != 6 || !links[cut.Pid()] || links[cut.Peers()[0]] {
 		t.Errorf("the links are %v", links)
 	}
-	leads(t, servers, cut)
+	awaitLeader(t, servers, cut)
 	for _, pid := range cut.Peers() {
 		cut.SetPartitionValue(pid - 1)
 	}
 	back := []int{Raft.FOLLOWER, Raft.LEADER} // it leads again if the others lose their leases on a busy machine
-	for began := time.Now(); !slices.Contains(back, cut.State()) || cut.Leader() != leads(t, servers).Pid(); time.Sleep(time.Millisecond) {
-		if time.Since(began) > patience {
+	for began := time.Now(); !slices.Contains(back, cut.State()) || cut.Leader() != awaitLeader(t, servers).Pid(); time.Sleep(time.Millisecond) {
+		if time.Since(began) > waitTimeout {
 			t.Fatalf("%d is in state %d, and thinks that %d leads", cut.Pid(), cut.State(), cut.Leader())
 		}
 	}
@@ -107,7 +107,7 @@ func TestServerOfANodeThatEnded(t *testing.T) {
 	}
 	select {
 	case s.Error() <- true: // a program that ends closes the server, even if that has ended
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		t.Error("nobody reads the channel of Error any more, and a program that closes the server hangs")
 	}
 }

@@ -21,8 +21,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// silence is much longer than anything in these tests takes.
-const silence = 30 * time.Second
+// receiveTimeout is much longer than anything in these tests takes.
+const receiveTimeout = 30 * time.Second
 
 // begin starts the server pid on a node that joins with fc.
 func begin(t *testing.T, pid int, fc fabric.Config, cfg cluster.Config) *cluster.Member {
@@ -31,7 +31,7 @@ func begin(t *testing.T, pid int, fc fabric.Config, cfg cluster.Config) *cluster
 	node := natstest.Must(fabric.Join(t.Context(), fc))(t)
 	t.Cleanup(func() { node.Leave(context.WithoutCancel(t.Context())) })
 	m := natstest.Must(cluster.New(node, cfg))(t)
-	t.Cleanup(func() { _ = m.Close(natstest.Within(t, silence)) }) // what is left behind is the test's business
+	t.Cleanup(func() { _ = m.Close(natstest.Within(t, receiveTimeout)) }) // what is left behind is the test's business
 	return m
 }
 
@@ -45,7 +45,7 @@ func start(t *testing.T) (servers []cluster.Server) {
 	t.Helper()
 	url, pids := natstest.Start(t).URL(), []int{1, 2, 3, 4, 5}
 	for _, pid := range pids {
-		servers = append(servers, begin(t, pid, fabric.Config{URL: url}, cluster.Config{Peers: pids, Silence: silence, OnError: neverFails(t)}))
+		servers = append(servers, begin(t, pid, fabric.Config{URL: url}, cluster.Config{Peers: pids, Silence: receiveTimeout, OnError: neverFails(t)}))
 	}
 	return servers
 }

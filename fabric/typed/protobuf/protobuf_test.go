@@ -17,19 +17,19 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// A wire hands what is sent to a mux, and keeps it.
-type wire struct {
+// A loopbackSender hands what is sent to a mux, and keeps it.
+type loopbackSender struct {
 	mux  *typed.Mux
 	last *fabric.Message
 }
 
-func (w *wire) SendMsg(ctx context.Context, m *fabric.Message) error {
+func (w *loopbackSender) SendMsg(ctx context.Context, m *fabric.Message) error {
 	w.last = m
 	_, err := w.mux.Serve(ctx, m)
 	return err
 }
 
-func (w *wire) RequestMsg(context.Context, *fabric.Message) (*fabric.Message, error) {
+func (w *loopbackSender) RequestMsg(context.Context, *fabric.Message) (*fabric.Message, error) {
 	return nil, errors.New("not in this test")
 }
 
@@ -46,7 +46,7 @@ func TestSend(t *testing.T) {
 			return nil
 		}))
 	natstest.Check(t, err)
-	w := &wire{mux: x}
+	w := &loopbackSender{mux: x}
 	doc := natstest.Must(structpb.NewStruct(map[string]any{"a": 1.5, "b": []any{"c", nil}}))(t)
 	if err := errors.Join(
 		protobuf.Send(t.Context(), w, "b", doc),
@@ -102,7 +102,7 @@ func FuzzServe(f *testing.F) {
 	}); err != nil {
 		f.Fatal(err)
 	}
-	w := &wire{mux: x}
+	w := &loopbackSender{mux: x}
 	doc := natstest.Must(structpb.NewStruct(map[string]any{"a": 1.5, "b": []any{"c", nil}}))(f)
 	natstest.Check(f, protobuf.Send(f.Context(), w, "b", doc))
 	f.Add(w.last.Data)
