@@ -106,8 +106,8 @@ func FuzzAssign(f *testing.F) {
 	})
 }
 
-// decodeRequests turns each three bytes into a member: numbers and names as PIDs,
-// sensible and senseless numbers of workers.
+// decodeRequests turns each three bytes into a member's request. The PIDs are numbers and names, and the
+// worker counts are valid and invalid ones.
 func decodeRequests(data []byte) []workerRequest {
 	var wants []workerRequest
 	for b := range slices.Chunk(data, 3) {

@@ -57,8 +57,8 @@ func TestStrictAfterARollback(t *testing.T) {
 	}
 }
 
-// Somebody removes a member's wish as soon as it is there, before any view has the member. The member takes part all
-// the same, a little later.
+// A member's record is deleted as soon as it is stored, before any view includes the member. The member
+// must still join, a little later.
 func TestWishIsRemovedBeforeAView(t *testing.T) {
 	for _, mode := range []Mode{Default, StrictIndex} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
@@ -76,7 +76,7 @@ func TestWishIsRemovedBeforeAView(t *testing.T) {
 			time.Sleep(time.Minute)
 			a.awaitShare(t, time.Minute, 0, 1, 2)
 			if n := memberRecords.Load(); n < 2 {
-				t.Errorf("%d wishes, want another one", n)
+				t.Errorf("the member record was written %d times, want it written again", n)
 			}
 		})
 	}

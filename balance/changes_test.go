@@ -15,7 +15,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// A changeLog is what one reader of Changes was told. It checks what always holds.
+// A changeLog records what one reader of Changes has received, and checks the invariants of each change.
 type changeLog struct {
 	t       *testing.T
 	mu      sync.Mutex // guards the fields below
@@ -92,7 +92,7 @@ func (d *changeLog) record(c Change, err error) {
 	d.kinds = append(d.kinds, text)
 }
 
-// expectNext waits for the changes and takes them off.
+// expectNext waits for the wanted changes, and removes them from the log.
 func (d *changeLog) expectNext(want ...string) {
 	d.t.Helper()
 	ctx := within(d.t, time.Minute)

@@ -26,7 +26,7 @@ var (
 	churnSeed = flag.Uint64("churn.seed", 0, "seed of TestClusterChurn; 0 is a new one")
 )
 
-// A membership is what one membership of a group was shown, in order.
+// A membership records the shares that a member received between one Join and its Leave, in order.
 type membership struct {
 	pid     string
 	passive bool
@@ -84,8 +84,8 @@ func onProbation(v *roster.View, pid string) bool {
 	return m.Probation
 }
 
-// checkViews returns what is wrong with the views themselves: a gap, an epoch with
-// two views, a token that falls, ranges that do not tile.
+// checkViews returns the violations within the views: a missing epoch, an epoch with two views, a token
+// that decreases, and ranges with gaps or overlaps.
 func checkViews(list []*roster.View) (wrong []string) {
 	for i, v := range list {
 		placed, total := assignContiguous("", workRequestsOf(v))
@@ -149,10 +149,10 @@ type churnRun struct {
 	crashes  []context.CancelFunc
 	recorded []membership
 	views    []*roster.View
-	active   map[string]*Group // memberships under way
+	active   map[string]*Group // the current memberships
 }
 
-// runPID runs one PID until ctx ends.
+// runPID joins under one PID again and again until ctx is canceled.
 func (w *churnRun) runPID(ctx context.Context, i int, r *rand.Rand) {
 	pid := fmt.Sprint("p", i)
 	for ctx.Err() == nil {
@@ -184,7 +184,7 @@ func (w *churnRun) runPID(ctx context.Context, i int, r *rand.Rand) {
 	}
 }
 
-// runMembership runs one membership.
+// runMembership joins the group, and records what the member sees until it leaves.
 func (w *churnRun) runMembership(ctx context.Context, node *fabric.Node, r *rand.Rand) {
 	m := membership{pid: string(node.PID()), passive: r.IntN(8) == 0}
 	var mu sync.Mutex // guards m's lists
@@ -247,7 +247,7 @@ func (w *churnRun) runMembership(ctx context.Context, node *fabric.Node, r *rand
 	w.recorded = append(w.recorded, m)
 }
 
-// viewWritten takes a view off the feed, or out of the bucket.
+// viewWritten records a view from a change notification or from the bucket.
 func (w *churnRun) viewWritten(data []byte) {
 	v, err := roster.ParseView(kv.Entry{Key: "v.g.g", Value: data})
 	if err != nil {
@@ -261,9 +261,9 @@ func (w *churnRun) viewWritten(data []byte) {
 	}
 }
 
-// observe reads every view that is written from now on from the feed. Its connection is inside the server's
-// process, and ends with the server. A connection that is made anew could come later than those of the
-// members.
+// observe records every view that is written from now on, from the change notifications. Its connection is
+// inside the server's process and ends with the server, because a connection that reconnects could come
+// back later than those of the members.
 func (w *churnRun) observe() {
 	nc := w.s.Connect(nats.NoReconnect())
 	if _, err := nc.Subscribe("fab.c.production.kv.v.g.g", func(m *nats.Msg) { w.viewWritten(m.Data) }); err != nil {

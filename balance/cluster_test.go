@@ -52,7 +52,7 @@ func leaveFabric(t *testing.T, n *fabric.Node) {
 	}
 }
 
-// A testMember is what one member of a group was told.
+// A testMember is a member of a group, and the shares that it has received.
 type testMember struct {
 	*Group
 	node *fabric.Node
@@ -149,7 +149,7 @@ func TestClusterPassiveAddsNoWorkers(t *testing.T) {
 	})
 }
 
-// Defect 2: once passive, passive for ever.
+// A node that has left as a passive member can join again as an active one, and the other way around.
 func TestClusterLeaveResets(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		p := joinGroup(t, s, "a", Config{Passive: true})
@@ -330,7 +330,7 @@ func TestClusterLeaveTellsOnce(t *testing.T) {
 	})
 }
 
-// Something overwrites a member's wish. The member is still there, and must get its index again.
+// A member's record is overwritten with garbage. The member is still alive, and must get its index again.
 func TestClusterGarbageOverAWish(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b, p := joinGroup(t, s, "a", Config{}), joinGroup(t, s, "b", Config{Workers: 2}), joinGroup(t, s, "p", Config{Passive: true})
@@ -352,7 +352,8 @@ func TestClusterGarbageOverAWish(t *testing.T) {
 	})
 }
 
-// A member is cut off while it repeats its wish. Its share must end with its lease all the same.
+// A member is disconnected while it retries the write of its record. Its share must still end when its
+// lease expires.
 func TestClusterCutWhileRepeatingAWish(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		link := s.Link()
@@ -367,12 +368,12 @@ func TestClusterCutWhileRepeatingAWish(t *testing.T) {
 		if err := a.SetWorkers(within(t, 100*time.Millisecond), 5); err == nil {
 			t.Fatal("SetWorkers succeeded without an answer")
 		}
-		link.Kill() // and the wish did not arrive, perhaps
+		link.Kill() // so the record may or may not have been stored
 		armed.Store(true)
 		link.Heal()
 		time.Sleep(2 * time.Second)
 		nc := s.Connect()
-		// The wish with one worker is the record again: a late write.
+		// A delayed write replaces the record with an older one.
 		record := fmt.Sprintf(`{"key":"g.g.a","pid":"a","inc":%d,"workers":2}`, n.Incarnation())
 		natstest.Must(nc.RequestMsg(&nats.Msg{Subject: "$KV.fab_c_production.g.g.a", Data: []byte(record), Header: nats.Header{"Fab-Guard": {"0"}}}, time.Second))(t)
 		time.Sleep(2 * ttl)

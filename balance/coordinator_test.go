@@ -7,8 +7,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// A Join that fails while the server is away leaves nothing behind: not the name
-// reserved, nor a wish that gives indices to nobody.
+// A Join that fails while the server is unavailable leaves nothing behind: the group's name is not
+// reserved, and no member record claims indices that nobody uses.
 func TestJoinThatFailedCanBeRepeated(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		link := s.Link()

@@ -33,7 +33,7 @@ func TestClusterEvictAndRejoin(t *testing.T) {
 				crash := func() {
 					t.Helper()
 					a.link.Cut()
-					b.await(t, "an empty chair", func() bool { return b.standing("a") == "away" })
+					b.await(t, "the reservation for a", func() bool { return b.standing("a") == "away" })
 				}
 				if dead {
 					crash()
@@ -104,7 +104,7 @@ func TestEvictionOutlastsItsRecord(t *testing.T) {
 		"evicted":                      {[]eviction{{PID: "a", Inc: 7}}, roster.Member{PID: "a", Inc: 7}, true},
 		"restored":                     {[]eviction{{PID: "a"}}, roster.Member{PID: "a", Inc: 7, Given: roster.Given{Evicted: true}}, false},
 		"evicted, and has rejoined":    {[]eviction{{PID: "a", Inc: 6, Node: node}}, roster.Member{PID: "a", Inc: 6}, true},
-		"evicted, and started anew":    {[]eviction{{PID: "a", Inc: 6, Node: node.Add(1)}}, roster.Member{PID: "a", Inc: 6, Given: roster.Given{Evicted: true}}, false},
+		"evicted, and restarted":       {[]eviction{{PID: "a", Inc: 6, Node: node.Add(1)}}, roster.Member{PID: "a", Inc: 6, Given: roster.Given{Evicted: true}}, false},
 		"no record, and has rejoined":  {nil, roster.Member{PID: "a", Inc: 6, Since: node, Given: roster.Given{Evicted: true}}, true},
 		"another evicted":              {[]eviction{{PID: "b", Inc: 7}}, roster.Member{PID: "a", Inc: 7}, false},
 		"restored, and it was another": {[]eviction{{PID: "b"}}, roster.Member{PID: "a", Inc: 7, Given: roster.Given{Evicted: true}}, true},

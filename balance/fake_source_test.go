@@ -14,7 +14,7 @@ import (
 // A fakeCoordinator places members and delivers the views, as the coordinator of a roster does,
 // but at once and only when told to.
 type fakeCoordinator struct {
-	mu      sync.Mutex // guards the fields below, and a seat's want
+	mu      sync.Mutex // guards the fields below, and each source's want
 	epoch   uint64
 	sources map[string]*fakeSource
 	// views are all that were ever delivered, by epoch.
@@ -34,7 +34,7 @@ func newFakeCoordinator() *fakeCoordinator {
 	return &fakeCoordinator{sources: map[string]*fakeSource{}, views: map[uint64][]Placed{}}
 }
 
-// newSource returns a member that stands in no view yet.
+// newSource returns a member that is not in any view yet.
 func (h *fakeCoordinator) newSource(t *testing.T, pid string, cfg Config) *fakeSource {
 	t.Helper()
 	cfg = natstest.Must(cfg.withDefaults())(t)
@@ -65,7 +65,7 @@ func (h *fakeCoordinator) remove(s *fakeSource) {
 	delete(h.sources, s.want.pid)
 }
 
-// publish writes the next view and delivers it to those who stand in it.
+// publish writes the next view and delivers it to the members in it.
 func (h *fakeCoordinator) publish() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -136,13 +136,13 @@ func (h *fakeCoordinator) checkCalls(t *testing.T, pid string, calls []Share) {
 func TestViewsTile(t *testing.T) {
 	h := newFakeCoordinator()
 	calls := map[string]*[]Share{}
-	var seats []*fakeSource
+	var sources []*fakeSource
 	for i := range 12 {
 		pid := fmt.Sprint(i)
 		calls[pid] = new([]Share)
-		seats = append(seats, h.join(t, pid, Config{Workers: i, Passive: i%5 == 4, OnChange: record(calls[pid])}))
+		sources = append(sources, h.join(t, pid, Config{Workers: i, Passive: i%5 == 4, OnChange: record(calls[pid])}))
 		next := 0
-		for _, s := range seats {
+		for _, s := range sources {
 			share := s.g.Share()
 			if s.want.passive {
 				continue
@@ -152,11 +152,11 @@ func TestViewsTile(t *testing.T) {
 			}
 			next += share.Workers
 		}
-		if got := seats[0].g.Share().Total; got != next {
+		if got := sources[0].g.Share().Total; got != next {
 			t.Errorf("Total = %d, the ranges end at %d", got, next)
 		}
 	}
-	leave(t, seats...)
+	leave(t, sources...)
 	for pid, c := range calls {
 		h.checkCalls(t, pid, *c)
 	}

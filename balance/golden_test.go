@@ -24,7 +24,7 @@ func TestLevelGroups(t *testing.T) {
 		Ask: roster.Ask{Workers: 2, Passive: true, Idle: true, Weight: 3, Zone: "eu", Kind: "sticky", Parts: 9, Stay: 5},
 	}
 	if got, ok := parseMemberRecord(kv.Entry{Key: w.Key, Value: g.JSON("wish", encoded(t, w))}); !ok || got != w {
-		t.Errorf("the wish of level 1 is read as %+v, %v, want %+v", got, ok, w)
+		t.Errorf("the member record of level 1 is read as %+v, %v, want %+v", got, ok, w)
 	}
 	x := eviction{Key: evictionKey("g1", "a"), PID: "a", Inc: inc, Since: since, Nonce: nonce, Node: since}
 	if got, ok := parseEviction(kv.Entry{Key: x.Key, Value: g.JSON("eviction", encoded(t, x))}); !ok || got != x {

@@ -100,7 +100,8 @@ func TestClusterMismatch(t *testing.T) {
 	})
 }
 
-// holdings checks what OnAssign and OnRevoke say: nobody is assigned what another has.
+// holdings tracks the calls of OnAssign and OnRevoke, and checks that no index is assigned while another
+// member holds it.
 type holdings struct {
 	t  *testing.T
 	mu sync.Mutex // guards the fields below
@@ -422,8 +423,8 @@ func TestPin(t *testing.T) {
 	}
 }
 
-// A member that a person has evicted has nothing until it is restored or started anew. It stays in the group.
-// In a strict mode it stops its work first.
+// A member that an operator has evicted holds nothing until it is restored or restarted, but it stays in
+// the group. In a strict mode it stops its work first.
 func TestClusterEvict(t *testing.T) {
 	for _, cfg := range []Config{{Workers: 2}, {Workers: 2, Mode: StrictIndex}, {Workers: 2, Partitions: 40, MoveBudget: 4}} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {

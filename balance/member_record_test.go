@@ -22,15 +22,16 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// joinGroupIntercepted joins the group g under pid, and asks JetStream by way of a desk that hands on
-// what is not to be withheld.
+// joinGroupIntercepted joins the group g under pid. Its JetStream requests go through a relay, which drops
+// those that withhold accepts.
 func joinGroupIntercepted(t *testing.T, s *natstest.Server, pid string, cfg Config, withhold func(*nats.Msg) bool) *testMember {
 	t.Helper()
 	s.RelayAPI(withhold)
 	return joinGroupOn(t, nodeOn(t, s.Link(), pid, viaRelay), nil, cfg)
 }
 
-// A coordinator keeps nothing about wishes that are gone. In a group of pods, each PID comes only once.
+// A coordinator keeps no state for member records that were removed. That matters in a group of pods, where
+// each PID is used only once.
 func TestCounterForgetsWishes(t *testing.T) {
 	c := memberTracker{records: map[string]memberRecord{}, entries: map[string]kv.Entry{}}
 	for i := range 100 {
@@ -38,12 +39,12 @@ func TestCounterForgetsWishes(t *testing.T) {
 		value := encoded(t, w)
 		c.applyRecord(kv.Entry{Key: w.Key, Rev: 2, Value: value})
 		if len(c.records) != 1 {
-			t.Fatalf("%d wishes, want that of %s", len(c.records), w.PID)
+			t.Fatalf("%d member records, want that of %s", len(c.records), w.PID)
 		}
 		c.applyRecord(kv.Entry{Key: w.Key})
 	}
 	if len(c.records)+len(c.entries) > 0 {
-		t.Errorf("%d wishes and %d records are left", len(c.records), len(c.entries))
+		t.Errorf("%d member records and %d bucket entries are left", len(c.records), len(c.entries))
 	}
 }
 
@@ -77,7 +78,8 @@ func TestCounterForgetsMembers(t *testing.T) {
 	}
 }
 
-// A member whose wish cannot be written, while its lease is renewed, follows the others.
+// A member that can renew its lease but cannot write its record still follows the changes of the other
+// members.
 func TestClusterFollowsWhileItsWishIsNotWritten(t *testing.T) {
 	for name, mode := range map[string]Mode{"default": Default, "strict": StrictIndex} {
 		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
@@ -98,7 +100,7 @@ func TestClusterFollowsWhileItsWishIsNotWritten(t *testing.T) {
 				a.await(t, "the others", func() bool { return a.Share().Total == 3+i })
 			}
 			denied.Store(false)
-			a.await(t, "its wish", func() bool { return a.Share().Workers == 3 && a.Share().Total == 7 })
+			a.await(t, "the workers that it requested", func() bool { return a.Share().Workers == 3 && a.Share().Total == 7 })
 			for _, m := range append(more, a, z) {
 				leaveGroup(t, m)
 			}
@@ -149,7 +151,8 @@ func TestClusterSweepsBesideTheCensus(t *testing.T) {
 	})
 }
 
-// Short jobs in a strict group leave few wishes behind, although each of their PIDs comes only once.
+// Short jobs in a strict group leave few member records behind, although each of their PIDs is used only
+// once.
 func TestWishesOfShortJobs(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
@@ -168,7 +171,7 @@ func TestWishesOfShortJobs(t *testing.T) {
 		}
 		memberRecords, err := reader.List(t.Context(), memberKey("g", "*"))
 		if err != nil || len(memberRecords) > 3 {
-			t.Errorf("%d wishes are left, %v; want those of the last job at most", len(memberRecords), err)
+			t.Errorf("%d member records are left, %v; want those of the last job at most", len(memberRecords), err)
 		}
 	})
 }
@@ -196,14 +199,14 @@ func recordOf(t *testing.T, m *testMember) (w memberRecord) {
 	return w
 }
 
-// storeLate writes a wish of m's as if it had been on its way for long.
+// storeLate stores a member record of m as if the write had been delayed for a long time.
 func storeLate(t *testing.T, m *testMember, w memberRecord) {
 	t.Helper()
 	natstest.Check(t, inside.Host(m.node).Session.Want(within(t, time.Minute), w.Key, w.Inc, encoded(t, w), 0))
 }
 
-// A wish of an earlier membership arrives after those of the next one, in the same incarnation. The new
-// membership keeps its indices until its work on them has stopped, and gets them back.
+// The record of an earlier membership arrives after those of the next one, in the same incarnation. The new
+// membership keeps its indices until its work on them has stopped, and then gets them back.
 func TestClusterStrictLateWish(t *testing.T) {
 	for name, gone := range map[string]bool{"of leaving": true, "of joining": false} {
 		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
@@ -235,21 +238,21 @@ func TestClusterStrictLateWish(t *testing.T) {
 			}
 			a.await(t, "two of four at last", func() bool { return len(indices(a)) == 2 && a.Share().Total == 4 })
 			if got := recordOf(t, a); got.Gone {
-				t.Errorf("the wish is %+v", got)
+				t.Errorf("the member record is %+v", got)
 			}
 			leaveGroup(t, a, b)
 		})
 	}
 }
 
-// A wish that is stored late hides a newer one before the coordinator has read that. The member writes the newer one
-// again, although no view has changed.
+// A delayed write replaces a newer member record before the coordinator has read it. The member must write
+// the newer record again, although no view has changed.
 func TestClusterLateWishHidesANewerOne(t *testing.T) {
 	for _, mode := range []Mode{Default, StrictIndex, StrictEpoch} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 			coordinator, b := joinGroup(t, s, "z", Config{Mode: mode, Passive: true}), joinGroup(t, s, "b", Config{Mode: mode, NotReady: true})
 			late := recordOf(t, b)
-			coordinator.link.CutReplies() // it learns of both wishes at once
+			coordinator.link.CutReplies() // so that it sees both writes at once
 			b.getReady(t)
 			storeLate(t, b, late)
 			coordinator.link.Heal()
@@ -259,8 +262,8 @@ func TestClusterLateWishHidesANewerOne(t *testing.T) {
 	}
 }
 
-// A wish that is stored late hides an acknowledgement. The member writes the acknowledgement again, even if the
-// group's view changes every second.
+// A delayed write replaces a member record that has an acknowledgement. The member must write the
+// acknowledgement again, even if the group's view changes every second.
 func TestClusterStrictLateAcknowledgement(t *testing.T) {
 	for name, restless := range map[string]bool{"in a quiet group": false, "in a restless group": true} {
 		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) { testLateAcknowledgement(t, s, restless) })
@@ -283,7 +286,7 @@ func testLateAcknowledgement(t *testing.T, s *natstest.Server, restless bool) {
 	node, done := nodeOn(t, s.Link(), "a"), make(chan *testMember)
 	go func() { done <- joinGroupOn(t, node, nil, cfg) }()
 	<-stopping
-	coordinator.link.CutReplies() // it learns of two wishes at once
+	coordinator.link.CutReplies() // so that it sees two writes at once
 	close(stop)
 	natstest.Eventually(t, "the acknowledgement", func() bool { return recordOf(t, b).Acked != 0 })
 	storeLate(t, b, late)
@@ -332,8 +335,7 @@ func TestClusterStrictForgetsWhatItAcknowledged(t *testing.T) {
 	})
 }
 
-// A member whose connection was away reads the group's view when it is back, and does not
-// wait for the next beacon.
+// A member reads the group's view as soon as it has reconnected, and does not wait for the next beacon.
 func TestClusterReadsAfterAReconnect(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := joinGroup(t, s, "a", Config{}), joinGroup(t, s, "b", Config{})
@@ -392,7 +394,7 @@ func TestStrictAfterAllHaveLeft(t *testing.T) {
 			time.Sleep(5 * time.Minute)
 			memberRecords, err := inside.Host(n).Session.Bucket().List(t.Context(), memberKey("g", "*"))
 			if err != nil || len(memberRecords) != 1 {
-				t.Errorf("%d wishes are left, %v; want that of c", len(memberRecords), err)
+				t.Errorf("%d member records are left, %v; want that of c", len(memberRecords), err)
 			}
 		})
 	}

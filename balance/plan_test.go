@@ -11,8 +11,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// A planner takes views from plan to plan, with members that come, go, change their
-// minds, give up what was taken and die.
+// A planner computes one view after another, while members join, leave, change their requests, acknowledge
+// revocations and crash.
 type planner struct {
 	t           *testing.T
 	r           *rand.Rand
@@ -104,8 +104,8 @@ func (p *planner) step() (changed bool) {
 	return changed
 }
 
-// check checks that nothing is two members', and that nobody gets what another may
-// still hold.
+// check checks that no index has two members, and that no member gets an index which another may still
+// hold.
 func (p *planner) check(next *roster.View) {
 	p.t.Helper()
 	type place struct { // what nobody shares

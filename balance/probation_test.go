@@ -29,8 +29,8 @@ func TestProbation(t *testing.T) {
 	}
 }
 
-// A probationModel drives plans with members that come, crash, leave and are left alone,
-// and keeps account of what they have deserved.
+// A probationModel computes views while members join, crash, leave or stay, and tracks independently which
+// of them should be on probation.
 type probationModel struct {
 	t       *testing.T
 	k       placement.Kind

@@ -97,7 +97,7 @@ func TestClusterStrictWaitsForTheLease(t *testing.T) {
 		if got := a.Share(); got.First != -1 {
 			t.Errorf("a has %v", got)
 		}
-		// A request of a's that was under way all the time.
+		// This simulates a write of a that has been in flight the whole time.
 		msg := nats.NewMsg("$KV.fab_c_production.d.g.at")
 		msg.Data = []byte("a zombie was here")
 		msg.Header.Set("Nats-Expected-Last-Subject-Sequence", fmt.Sprint(token))
@@ -253,7 +253,7 @@ func strictChurn(t *testing.T, seed uint64, cfg Config) {
 	})
 }
 
-// runMembership is one membership, until it leaves or something ends it.
+// runMembership uses one membership until it leaves or a fault ends it.
 func runMembership(ctx context.Context, r *rand.Rand, g *Group, link *natstest.Link) {
 	for range 2 + r.IntN(8) {
 		select {

@@ -12,7 +12,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// joinElection returns the part of a new node in the election x.
+// joinElection joins a new node, and returns its handle on the election x.
 func joinElection(t *testing.T, s *natstest.Server, pid string) *Election {
 	t.Helper()
 	n := natstest.Must(fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: fabric.PID(pid), NATS: s.Link().Options()}))(t)
@@ -20,7 +20,7 @@ func joinElection(t *testing.T, s *natstest.Server, pid string) *Election {
 	return natstest.Must(New(n, Config{Name: "x"}))(t)
 }
 
-// joinAndLead returns the term of a new node a in the election x.
+// joinAndLead joins a new node a, and returns its term as leader of the election x.
 func joinAndLead(t *testing.T, s *natstest.Server) *Term {
 	t.Helper()
 	return natstest.Must(joinElection(t, s, "a").Campaign(t.Context()))(t)
@@ -36,7 +36,7 @@ func TestStandBehindTheTimes(t *testing.T) {
 		st, leave := router.joinCandidacy(t.Context(), b)
 		defer leave()
 		natstest.Subscribe(t, s.Connect(natstest.FastOptions()...), "fab.c.production.y.elect-a.b", func(*nats.Msg) {
-			if asked.Add(1) == 1000 { // in fake time it would go on for good
+			if asked.Add(1) == 1000 { // in fake time, a busy loop would never end
 				st.cancel()
 			}
 		})

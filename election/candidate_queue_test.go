@@ -74,7 +74,7 @@ func TestCandidateThatWasWronglyMissedStands(t *testing.T) {
 	})
 }
 
-// handOverToDisconnected returns when a leader, a, has handed over to b, which is cut off and stops
+// handOverToDisconnected makes the leader a hand over to b, which is disconnected and has stopped
 // campaigning.
 func handOverToDisconnected(t *testing.T, s *natstest.Server) (b *election.Election, link *natstest.Link) {
 	t.Helper()

@@ -9,8 +9,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// A churnLog keeps what the nodes of a test log. It is shown when something went wrong. Another run of the test
-// would not show the same, because goroutines run in another order.
+// A churnLog collects the logs of a test's nodes, to be printed after a failure. Running the test again
+// would not reproduce them, because goroutines run in a different order.
 type churnLog struct {
 	mu    sync.Mutex // guards lines
 	lines []churnLogLine
@@ -42,7 +42,7 @@ func (rec *churnLog) loggerFor(node string) *slog.Logger {
 	})).With("node", node)
 }
 
-// printBeforeViolation prints what was logged before the first thing that is wrong with the history.
+// printBeforeViolation prints what was logged before the first violation in the history.
 func (rec *churnLog) printBeforeViolation(t *testing.T, history []natstest.LeaderPeriod) {
 	byStart := natstest.InOrder(history)
 	for i, b := range byStart {

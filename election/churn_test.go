@@ -32,7 +32,7 @@ var (
 // maxChurnLease is the longest lease of a candidate.
 const maxChurnLease = 5 * time.Second
 
-// A churnRun is the processes of a churn test, and what they believed.
+// A churnRun is the processes of a churn test, and the periods in which each considered itself the leader.
 type churnRun struct {
 	t    *testing.T
 	s    *natstest.Server
@@ -50,8 +50,8 @@ type churnRun struct {
 	puts    int
 }
 
-// readAndStoreValues reads the values that the leader before has stored, and stores more, until done. A later leader
-// never misses an acknowledged value.
+// readAndStoreValues reads the values that the previous leader has stored, and stores more until done is
+// closed. A later leader must see every acknowledged value.
 func (w *churnRun) readAndStoreValues(p *process, term *election.Term, done <-chan struct{}) {
 	ctx, cancel := context.WithCancel(p.ctx)
 	defer cancel()
@@ -88,7 +88,7 @@ func (w *churnRun) readAndStoreValues(p *process, term *election.Term, done <-ch
 	}
 }
 
-// startStoringValues runs keep until stop is called, which waits for it.
+// startStoringValues runs readAndStoreValues in the background. stop ends it and waits for it.
 func (w *churnRun) startStoringValues(p *process, term *election.Term) (stop func()) {
 	done := make(chan struct{})
 	var wg sync.WaitGroup
@@ -105,8 +105,8 @@ type process struct {
 	node  *fabric.Node // nil while joining
 }
 
-// runPID runs one PID: it joins, campaigns, leads, resigns, and after a crash begins
-// again at once under the same PID.
+// runPID runs the processes of one PID. Each joins, campaigns, leads and resigns, and the next one starts
+// as soon as it has crashed.
 func (w *churnRun) runPID(ctx context.Context, i int, r *rand.Rand) {
 	pid := fmt.Sprint("p", i)
 	for ctx.Err() == nil {
@@ -176,8 +176,8 @@ func (w *churnRun) runIncarnation(p *process, r *rand.Rand) {
 	}
 }
 
-// leadWithCallback leads by Lead. If the term is lost, the work takes the whole grace to stop. If the work ends by
-// itself, it takes as long as stopping.
+// leadWithCallback leads through Election.Lead. If the term is lost, the work takes the whole grace period
+// to stop. If the work ends by itself, stopping says how long that takes.
 func (w *churnRun) leadWithCallback(ctx context.Context, p *process, e *election.Election, most, grace, stopping time.Duration) {
 	e.Lead(ctx, func(ctx context.Context, term *election.Term) error {
 		b := w.beginLeaderPeriod(p, term)
@@ -209,7 +209,7 @@ func (w *churnRun) leadWithCallback(ctx context.Context, p *process, e *election
 	})
 }
 
-// beginLeaderPeriod begins a belief.
+// beginLeaderPeriod starts a period in which p considers itself the leader.
 func (w *churnRun) beginLeaderPeriod(p *process, term *election.Term) *natstest.LeaderPeriod {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -222,9 +222,9 @@ func (w *churnRun) record(b *natstest.LeaderPeriod) {
 	w.history = append(w.history, *b)
 }
 
-// lead believes in term for as long as it may, but at most for the given time. It records the belief from its
-// beginning to the last moment at which it was valid, including the time for which it was suspended. lead
-// reports whether it ended by itself.
+// lead uses term for as long as it is valid, but at most for the given time. It records the period from its
+// start to the last moment at which the term was valid, including any suspension. It reports whether it
+// ended by itself.
 func (w *churnRun) lead(p *process, term *election.Term, most time.Duration, hold bool) bool {
 	b := w.beginLeaderPeriod(p, term)
 	defer w.record(b)
@@ -278,7 +278,7 @@ func (w *churnRun) between(low, high time.Duration) time.Duration {
 	return low + time.Duration(w.rand.Int64N(int64(high-low)))
 }
 
-// fault does one thing to the world. It returns when the server is up again. Links that were cut heal later.
+// fault injects one random fault. It returns once the server is up again. Links that it has cut heal later.
 func (w *churnRun) fault(e *election.Election) {
 	victim := w.pick()
 	if w.rand.IntN(2) == 0 {

@@ -14,7 +14,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// A publishInterceptor is a client of JetStream that can lose or replace the answers to messages.
+// A publishInterceptor is a JetStream client that can drop or replace publish acknowledgements.
 type publishInterceptor struct {
 	jetstream.JetStream
 	subject string
@@ -107,7 +107,7 @@ func TestPublishThatIsNotSent(t *testing.T) {
 	})
 }
 
-// A connection that is closed while a message is under way leaves it in doubt.
+// If the connection is closed while a message is in flight, the outcome of the publish is unknown.
 func TestPublishOverAConnectionThatIsClosed(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		l := s.Link()
@@ -181,8 +181,8 @@ func TestPublishIsNotRepeatedTooLate(t *testing.T) {
 	})
 }
 
-// While a message is under way, replicated servers refuse its repetition. The outcome of the message will
-// soon be known.
+// A replicated stream refuses the retry of a message that it is still storing. The outcome of that message
+// will be known soon.
 func TestPublishIsRepeatedWhileInProcess(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		js, stream := createOrdersStream(t, s.Connect())

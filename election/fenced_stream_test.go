@@ -18,7 +18,7 @@ import (
 
 const fenceSubject = "orders.fence"
 
-// createOrdersStream makes a stream and returns a way to it over a connection of its own.
+// createOrdersStream creates the stream, and returns a JetStream client and a handle on the stream.
 func createOrdersStream(t *testing.T, nc *nats.Conn, tune ...func(*jetstream.StreamConfig)) (jetstream.JetStream, jetstream.Stream) {
 	t.Helper()
 	js := natstest.JetStream(t, nc)
@@ -191,7 +191,8 @@ func publishConcurrently(t *testing.T, p *election.StreamPublisher, n int) {
 	wg.Wait()
 }
 
-// contextWithoutDeadline returns a context without a deadline. It ends when the test would otherwise hang.
+// contextWithoutDeadline returns a context that has no deadline, but is canceled if the test would
+// otherwise hang.
 func contextWithoutDeadline(t *testing.T) context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	watchdog := time.AfterFunc(20*time.Second, cancel)

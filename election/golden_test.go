@@ -49,7 +49,7 @@ func TestLevel4Elections(t *testing.T) {
 	g.JSON("job", natstest.Must(json.Marshal(jobRecord{Job: Job{Schedule: schedule, Runs: []Run{}}, Inherited: at}))(t))
 }
 
-// checkGolden checks that record is written and read as at the level.
+// checkGolden checks that record is encoded and decoded as the golden file says.
 func checkGolden[R comparable](t *testing.T, g *natstest.Golden, name string, record R) {
 	t.Helper()
 	data := natstest.Must(json.Marshal(record))(t)

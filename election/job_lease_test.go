@@ -28,8 +28,9 @@ func sleepingJob(d time.Duration, begun *int) func(context.Context, *election.Te
 	}
 }
 
-// The server is away for a minute, again and again, and so at each point between two renewals. The job is not ended, and
-// the host that waits does not begin it. The fabric admits only short leases, and its member never sees the guests.
+// The server is unavailable for a minute, repeatedly, so that an outage starts at each point between two
+// renewals. The job must keep running, and the waiting host must not start it. The fabric allows only short
+// leases, and its member never sees the guests.
 func TestJobOutlastsAnOutage(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		member := join(t, s, "member")
@@ -64,7 +65,7 @@ func TestJobOutlastsAnOutage(t *testing.T) {
 	})
 }
 
-// A host dies, and its lease is longer than the period. Calls do not give up on it for ever.
+// A host crashes, and its lease is longer than the period. Later calls must still take over eventually.
 func TestCallOutlivesADeadLeader(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		n, link := joinLink(t, s, "a", guest)
@@ -182,7 +183,8 @@ func TestDone(t *testing.T) {
 	})
 }
 
-// The only host is cut off in the middle of a run that a person has asked for. The person does not wait for ever.
+// The only host is disconnected during a run that an operator has requested. The request must not wait
+// indefinitely.
 func TestAskRunOutlivesItsHost(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		person := electionWithGrace(t, join(t, s, "person", passive), 0)

@@ -128,7 +128,7 @@ func TestClockSetBack(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		e := electionWithGrace(t, join(t, s, "a"), 0)
-		later := func(broken int) { // how often the job was broken off
+		later := func(broken int) { // broken: how often the job was interrupted
 			t.Helper()
 			at := time.Now().AddDate(1, 0, 0)
 			r := election.Run{PID: "a", Began: at, Ended: at, Attempt: 1, Due: at}
@@ -147,7 +147,7 @@ func TestClockSetBack(t *testing.T) {
 				}
 				time.Sleep(time.Minute)
 			}
-			if jobs < 2 || jobs > 3 { // what was broken off is done at once
+			if jobs < 2 || jobs > 3 { // an interrupted run is resumed at once
 				t.Errorf("Once did %d jobs in five minutes, want one in two minutes", jobs)
 			}
 			later(broken)
@@ -155,7 +155,7 @@ func TestClockSetBack(t *testing.T) {
 			if err := e.Each(within(t, 150*time.Second), every(time.Minute), func(context.Context, *election.Term, time.Time) error { jobs++; return nil }); !errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("Each = %v", err)
 			}
-			if jobs < 2 || jobs > 4 { // what was broken off is done at once
+			if jobs < 2 || jobs > 4 { // an interrupted run is resumed at once
 				t.Errorf("Each did %d jobs in two and a half minutes, want one a minute", jobs)
 			}
 		}

@@ -124,7 +124,8 @@ func TestEachEndsWithItsSchedule(t *testing.T) {
 	})
 }
 
-// A requestingSchedule schedule calls ask before its second answer, and then gives a request to the leader time to arrive.
+// A requestingSchedule calls ask before Next returns for the second time, and then gives a request to the
+// leader time to arrive.
 type requestingSchedule struct {
 	every
 	ask   func()
@@ -247,12 +248,13 @@ func TestEachTellsThatItGaveUp(t *testing.T) {
 	})
 }
 
-// A foreignContext context is not one of package context, so contexts that are made from it end a little later than it does.
+// A foreignContext hides its parent from package context, so contexts derived from it are canceled a little
+// later than it is.
 type foreignContext struct{ context.Context }
 
 func (foreignContext) Value(any) any { return nil }
 
-// A cancelingSchedule schedule ends a context when it is asked.
+// A cancelingSchedule cancels a context when Next is called.
 type cancelingSchedule struct {
 	every
 	end func()

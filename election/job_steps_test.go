@@ -65,7 +65,7 @@ func TestStepsSurviveEveryKill(t *testing.T) {
 			crash(n, link)
 		}
 		var want []string
-		for _, name := range []string{"a", "b", "c", "new", "d", "e"} { // an effect comes again only if nothing was stored after it
+		for _, name := range []string{"a", "b", "c", "new", "d", "e"} { // an effect is repeated only if nothing was stored after it
 			want = append(want, name+"1", name+"1", name+"2", name+"2")
 		}
 		if !slices.Equal(effects, want) {
@@ -99,7 +99,8 @@ func twoEffects(ctx context.Context, term *election.Term, name string, effects *
 	return "result of " + name, point(name + " done")
 }
 
-// Steps belong to one job: a run by hand goes on after a failure, and the next period begins anew.
+// Steps belong to one job: a manual run resumes after a failure, and the next period starts from the first
+// step.
 func TestStepsOfOneJob(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		e, dumps, full := electionWithGrace(t, join(t, s, "a"), 0), 0, errors.New("the disk is full")
@@ -122,7 +123,7 @@ func TestStepsOfOneJob(t *testing.T) {
 			return err
 		}))
 		time.Sleep(50 * time.Second)
-		check("mended", 1, nil)(e.RunNow(t.Context(), job(nil)))
+		check("after the fix", 1, nil)(e.RunNow(t.Context(), job(nil)))
 		check("by hand after a success", 2, nil)(e.RunNow(t.Context(), job(nil)))
 		check("the same period", 2, nil)(e.Once(t.Context(), time.Minute, job(nil)))
 		time.Sleep(11 * time.Second)
@@ -138,7 +139,7 @@ func TestStepsOfOneJob(t *testing.T) {
 	})
 }
 
-// A step that ends well after its process was told to end is stored, and no further step begins.
+// A step that succeeds after its context was canceled is stored, and no further step begins.
 func TestStepAfterTheEnd(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		e, done := electionWithGrace(t, join(t, s, "a"), 0), ""

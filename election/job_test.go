@@ -23,8 +23,8 @@ func jobOf(t *testing.T, s *natstest.Server, pid string, cfg election.Config) *e
 	return elect(t, joinFor(t, s, pid, fabric.MaxLease), cfg)
 }
 
-// A process is told to end while it does a job, or another one asks for its term. The job ends well all the same, and is
-// not done again.
+// A process is asked to stop during a job, or another process requests its term. If the job still succeeds,
+// it is not run again.
 func TestSuccessIsDone(t *testing.T) {
 	for _, how := range []string{"context", "AskResign"} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
@@ -158,7 +158,8 @@ func TestUpdateWithinAPeriod(t *testing.T) {
 	})
 }
 
-// NATS is away when a job is due, for longer than Config.MaxLate. The process is there, so it does the job afterwards.
+// NATS is unavailable when a job is due, for longer than Config.MaxLate. The process was running at that
+// time, so it runs the job afterwards.
 func TestDueDuringAnOutage(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) { // which begins at midnight
 		time.AfterFunc(4*time.Minute, s.Stop)

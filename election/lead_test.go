@@ -352,8 +352,8 @@ func TestDuplicatePID(t *testing.T) {
 	})
 }
 
-// The first process is cut off for longer than a lease, and another one takes its PID. The first process then
-// ends for good, and says why.
+// The first process is disconnected for longer than a lease, and another one takes its PID. The first
+// process must then stop permanently, and report why.
 func TestPIDTakenWhileCutOff(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, la := joinLink(t, s, "a")

@@ -60,7 +60,7 @@ func (c *trafficCounter) during(d time.Duration) map[string]int {
 	return maps.Clone(c.sent)
 }
 
-// withoutLog joins without a log.
+// withoutLog turns off a node's log.
 func withoutLog(c *fabric.Config) { c.Logger = nil }
 
 // A node that leads thousands of elections sends no more than a node that leads one. If its session is lost,

@@ -169,8 +169,8 @@ func TestPutInDoubt(t *testing.T) {
 	})
 }
 
-// If the term is given up while a write is under way, nobody knows whether the server refuses that write. A
-// write that was never sent is certainly refused.
+// If the term ends while a write is in flight, it is unknown whether the server refuses that write. A write
+// that was never sent is certainly refused.
 func TestPutBesideResign(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, la := joinLink(t, s, "a")
@@ -196,7 +196,7 @@ func TestPutBesideResign(t *testing.T) {
 				t.Errorf("giving up without an answer = %v, want DeadlineExceeded", err)
 			}
 			if err := <-first; !errors.Is(err, election.ErrFenced) || !errors.Is(err, election.ErrUnknown) {
-				t.Errorf("Put under way = %v, want ErrFenced and ErrUnknown", err)
+				t.Errorf("the Put that was in flight = %v, want ErrFenced and ErrUnknown", err)
 			}
 			if err := <-second; !errors.Is(err, election.ErrFenced) || errors.Is(err, election.ErrUnknown) {
 				t.Errorf("Put that waited = %v, want ErrFenced alone", err)

@@ -42,7 +42,8 @@ func TestGivingUpWithTheContextOfTheTerm(t *testing.T) {
 	})
 }
 
-// The server is away, and the context is made from that of the term: its deadline counts.
+// The deadline of Resign's context applies while the server is unavailable, even if that context is derived
+// from the term's.
 func TestResignKeepsADeadline(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		n, link := joinLink(t, s, "a")

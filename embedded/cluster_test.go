@@ -21,7 +21,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// formationTimeout bounds what needs an election among servers.
+// formationTimeout limits the waits that include a leader election among the servers.
 const formationTimeout = 60 * time.Second
 
 // memberConfigs are those of three members, each with a store of its own.
@@ -85,7 +85,7 @@ func retry(t *testing.T, what string, each time.Duration, f func(context.Context
 	}
 }
 
-// createReplicatedBucket makes a bucket with copies on three servers.
+// createReplicatedBucket creates a bucket with three replicas.
 func createReplicatedBucket(t *testing.T, nc *nats.Conn) (kv jetstream.KeyValue) {
 	t.Helper()
 	retry(t, "make the bucket", 5*time.Second, func(ctx context.Context) (err error) {
@@ -285,7 +285,7 @@ func TestStoreOfAMemberWithoutStreams(t *testing.T) {
 	startAll(t, cfgs)
 }
 
-// TestRemovePeer: of a cluster of three, one is gone for good.
+// TestRemovePeer removes a server that has been shut down permanently from a cluster of three.
 func TestRemovePeer(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()

@@ -175,14 +175,14 @@ func TestMigrateSeesLostPositions(t *testing.T) {
 			t.Errorf("lost %d times: handed over %d times, deleted %d times, %v", tt.lost, restored.Load(), deleted, err)
 		}
 		if err != nil && !strings.Contains(err.Error(), "consumer d stands at 0, was at 1") {
-			t.Errorf("lost for good: %v", err)
+			t.Errorf("the error does not name the consumer that lost its position: %v", err)
 		}
 	}
 }
 
-// scriptedJetStream returns a connection to a server without JetStream. The test answers for JetStream: answers has
-// a function for each subject's template. The subject "pieces" takes the pieces of the stream, and restored
-// counts complete streams.
+// scriptedJetStream returns a connection to a server on which the test answers the JetStream API. answers
+// has a function for each subject template. The subject "pieces" receives the chunks of the stream, and
+// restored counts the complete streams.
 func scriptedJetStream(t *testing.T, stream string, answers map[string]func() string) (to *nats.Conn, restored *atomic.Int64) {
 	t.Helper()
 	srv := natstest.Must(server.NewServer(&server.Options{Host: "127.0.0.1", Port: server.RANDOM_PORT, NoSigs: true, NoLog: true}))(t)
@@ -253,7 +253,7 @@ func TestMigrateAll(t *testing.T) {
 	}
 }
 
-// checkSameCreationTime fails unless all copies agree on when the bucket was made, which a fabric
+// checkSameCreationTime fails unless all replicas agree on the bucket's creation time, which a fabric
 // relies on.
 func checkSameCreationTime(t *testing.T, js jetstream.JetStream) {
 	t.Helper()

@@ -349,7 +349,7 @@ func TestServeDrained(t *testing.T) {
 	}
 }
 
-// A reentrantError error looks at its node when it is printed.
+// A reentrantError calls its node from its Error method.
 type reentrantError struct{ n *Node }
 
 func (e reentrantError) Error() string { return fmt.Sprint(e.n.Stats().Received) }

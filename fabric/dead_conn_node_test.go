@@ -110,7 +110,7 @@ type pingCounterConn struct {
 }
 
 func (c *pingCounterConn) Write(p []byte) (int, error) {
-	n, err := c.Conn.Write(p) // a write whose deadline has passed writes nothing, and comes again
+	n, err := c.Conn.Write(p) // a write whose deadline has passed writes nothing, and is retried
 	c.c.n.Add(int64(bytes.Count(p[:n], []byte("PING\r\n"))))
 	return n, err
 }

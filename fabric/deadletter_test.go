@@ -16,7 +16,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// deadLetters returns the dead letters there are.
+// deadLetters returns all dead letters.
 func deadLetters(t *testing.T, n *fabric.Node) (all []*fabric.DeadLetter) {
 	t.Helper()
 	for d, err := range n.DeadLetters(within(t, time.Minute)) {
@@ -38,7 +38,7 @@ func awaitDeadLetters(t *testing.T, n *fabric.Node, count int) []*fabric.DeadLet
 	return nil
 }
 
-// limitDeadLetters sets the room for dead letters.
+// limitDeadLetters sets the size limit of the dead letter stream.
 func limitDeadLetters(t *testing.T, s *natstest.Server, bytes int64) {
 	t.Helper()
 	js := natstest.JetStream(t, s.Connect())
@@ -198,7 +198,7 @@ func TestDeadLetterWithoutRoom(t *testing.T) {
 	})
 }
 
-// A reentrantError error calls the program when somebody reads its text.
+// A reentrantError calls back into the program from its Error method.
 type reentrantError func() string
 
 func (a reentrantError) Error() string { return a() }

@@ -69,11 +69,11 @@ func TestDrainWaitsForCalls(t *testing.T) {
 				}
 				go func() { drained <- b.Drain(ctx) }() // it goes on for who reads, too
 			}
-			time.Sleep(time.Second / 2) // in fake time: all are under way
+			time.Sleep(time.Second / 2) // in fake time, this lets all calls start
 			natstest.Check(t, a.Drain(ctx))
 			for range calls {
 				if err := <-returned; err != nil {
-					t.Errorf("a call that was under way: %v", err)
+					t.Errorf("a call that was in flight during Drain: %v", err)
 				}
 			}
 			for range calls {

@@ -284,8 +284,8 @@ func TestDrainMail(t *testing.T) {
 	})
 }
 
-// TestDrainMailEnds: mail in hand that is not done is counted, in the inbox or taken, and
-// what is done or failed is not.
+// TestDrainMailEnds checks that Drain counts unfinished durable messages, whether they are in the inbox or
+// have been received, and not those that have succeeded or failed.
 func TestDrainMailEnds(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, _, b := joinTwo(t, s, mailbox)
@@ -303,8 +303,8 @@ func TestDrainMailEnds(t *testing.T) {
 	})
 }
 
-// TestDrainMailDeserted: a drain does not wait for ever for mail that nobody receives, even if the inbox has no room
-// for all of it.
+// TestDrainMailDeserted checks that Drain does not wait indefinitely for durable messages that nobody
+// receives, even if they do not all fit into the inbox.
 func TestDrainMailDeserted(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, _, b := joinTwo(t, s, mailbox, func(c *fabric.Config) { c.Inbox.Messages = 2 })
@@ -318,8 +318,8 @@ func TestDrainMailDeserted(t *testing.T) {
 	})
 }
 
-// TestReliableNewLife: a message to a process that was replaced while nothing was under
-// way goes to the new one.
+// TestReliableNewLife checks that a message goes to the new process if the receiver was replaced while no
+// message was in flight.
 func TestReliableNewLife(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")

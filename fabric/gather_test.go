@@ -13,14 +13,14 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// startMembers starts nodes on connections of their own; each has all in its view.
+// startMembers starts nodes with separate connections. Each has all of them in its view.
 func startMembers(t testing.TB, mod func(*transportConfig), pids ...PID) (v *fakeView, all map[PID]*Node) {
 	t.Helper()
 	s := startServer(t)
 	return startMembersOn(t, func() *nats.Conn { return connect(t, s) }, mod, pids...)
 }
 
-// startMembersOn is members with connections that dial makes.
+// startMembersOn is like startMembers, with connections from dial.
 func startMembersOn(t testing.TB, dial func() *nats.Conn, mod func(*transportConfig), pids ...PID) (v *fakeView, all map[PID]*Node) {
 	t.Helper()
 	v = viewWith(pids...)
@@ -32,8 +32,8 @@ func startMembersOn(t testing.TB, dial func() *nats.Conn, mod func(*transportCon
 	return v, all
 }
 
-// serveQueries has n answer with its PID and what it was asked, with an error if that
-// is "fail <pid>", not at all if that is "mute <pid>".
+// serveQueries makes n reply with its PID and the query. It replies with an error to "fail <pid>", and not
+// at all to "mute <pid>".
 func serveQueries(t testing.TB, n *Node) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -54,8 +54,8 @@ func serveQueries(t testing.TB, n *Node) {
 	}()
 }
 
-// gatherResult is what a Gather yielded, sorted: PIDs that answered, then PIDs that failed
-// with the error.
+// A gatherResult is what a Gather has yielded: the sorted PIDs that replied, and the error of each PID that
+// failed.
 type gatherResult struct {
 	answered []PID
 	failed   map[PID]error
@@ -88,8 +88,7 @@ func gather(t testing.TB, ctx context.Context, n *Node, q Query, text string) (h
 	return h
 }
 
-// checkReplies checks that exactly pids have answered and that nothing else happened, but for
-// what the caller has taken out of h.
+// checkReplies checks that exactly pids have replied, and that h has no errors left.
 func (h gatherResult) checkReplies(t testing.TB, pids ...PID) {
 	t.Helper()
 	if !slices.Equal(h.answered, pids) || len(h.failed) > 0 || h.last != nil {
@@ -104,8 +103,8 @@ func (h gatherResult) takeFailed(pid PID) error {
 	return err
 }
 
-// cancelAfterReplies is a ctx that ends, as at its deadline, when the query that n has open has
-// heard of so many.
+// cancelAfterReplies returns a context that ends, as if at its deadline, once count members have responded
+// to the open query of n.
 func cancelAfterReplies(t testing.TB, ctx context.Context, n *Node, count int) context.Context {
 	t.Helper()
 	short, cancel := context.WithCancelCause(ctx)
@@ -344,7 +343,7 @@ func TestGatherMany(t *testing.T) {
 	}
 }
 
-// queryResponders returns of whom the one query that is open has heard.
+// queryResponders returns the members that have responded to the only open query.
 func (tp *transport) queryResponders() (known map[PID]bool) {
 	tp.outcomes.queries.mu.Lock()
 	defer tp.outcomes.queries.mu.Unlock()

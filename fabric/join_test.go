@@ -82,7 +82,7 @@ func TestJoinTogether(t *testing.T) {
 	}
 }
 
-// A breakingDialer connects to a server. When the server has answered so many times, all connections of the breaker break.
+// A breakingDialer connects to a server, and breaks all its connections after a given number of reads.
 type breakingDialer struct {
 	link *natstest.Link
 

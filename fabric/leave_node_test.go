@@ -50,8 +50,8 @@ func TestLeaveWarnsOfNothing(t *testing.T) {
 	})
 }
 
-// TestDrainWithALongLease: when its context has ended, Drain does not wait for a server that is
-// away, however long the lease is.
+// TestDrainWithALongLease checks that Drain does not wait for an unavailable server once its context has
+// ended, however long the lease is.
 func TestDrainWithALongLease(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, link := joinLink(t, s, "a", leaseOf(fabric.MaxLease))
@@ -79,8 +79,8 @@ func TestLeaveWithoutABucket(t *testing.T) {
 	})
 }
 
-// After a signal the context of signal.NotifyContext has ended: a node that leaves with it
-// gives its PID back nevertheless, and does so within a short time if the server is away.
+// After a signal, the context of signal.NotifyContext is canceled. A node that leaves with that context
+// must still release its PID, and must return quickly if the server is unavailable.
 func TestPartingWithAnEndedContext(t *testing.T) {
 	for how, part := range map[string]func(*fabric.Node, context.Context) error{
 		"Leave": (*fabric.Node).Leave, "Drain": (*fabric.Node).Drain,
@@ -109,8 +109,8 @@ func TestPartingWithAnEndedContext(t *testing.T) {
 	}
 }
 
-// TestDrainOfASender: Drain does not wait for ever for a program that never receives. It counts what others have sent
-// to it. A program that was about to receive still has time to begin.
+// TestDrainOfASender checks that Drain does not wait indefinitely for a program that never receives, and
+// counts the messages that were sent to it. A program that was about to receive still has time to start.
 func TestDrainOfASender(t *testing.T) {
 	for name, begins := range map[string]bool{"never receives": false, "begins to": true} {
 		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
@@ -138,8 +138,8 @@ func TestDrainOfASender(t *testing.T) {
 	}
 }
 
-// Drain does not wait for handlers that have been told to end: what they leave is counted. It
-// does wait for whoever takes their place.
+// Drain does not wait for handlers whose context was canceled, and counts the messages that they leave. It
+// does wait for a handler that replaces them.
 func TestDrainWithoutReceivers(t *testing.T) {
 	for name, successor := range map[string]bool{"nobody": false, "another": true} {
 		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {

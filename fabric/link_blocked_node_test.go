@@ -43,8 +43,8 @@ func sendUntilBlocked(t *testing.T, s *natstest.Server) (a, b *fabric.Node, lb *
 
 func smallInbox(c *fabric.Config) { c.Inbox.Messages, c.Lease = 100, 5*time.Second }
 
-// TestBlockedSendAfterALostGrant: who waits for room learns of it although the receiver
-// was away when it said so.
+// TestBlockedSendAfterALostGrant checks that a blocked sender resumes even if the receiver was disconnected
+// when it granted more window.
 func TestBlockedSendAfterALostGrant(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		_, b, lb, waits := sendUntilBlocked(t, s)
@@ -196,7 +196,8 @@ func TestFlushIsBounded(t *testing.T) {
 	})
 }
 
-// TestFlushIsBoundedAfterProgress: the limit of a Flush without a deadline begins anew when a receiver acknowledges.
+// TestFlushIsBoundedAfterProgress checks that the default timeout of Flush restarts when a receiver
+// acknowledges.
 func TestFlushIsBoundedAfterProgress(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		busy := make(chan struct{})
@@ -370,8 +371,8 @@ func TestLastMemberKilled(t *testing.T) {
 	})
 }
 
-// TestLastMemberBack: a link to the only member outlives a server that is away for longer
-// than leases are, although the sender is back some seconds before the member.
+// TestLastMemberBack checks that a link to the only member survives a server outage that is longer than the
+// leases, even if the sender reconnects a few seconds before the member.
 func TestLastMemberBack(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		b, lb := joinLink(t, s, "b")

@@ -16,8 +16,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// An orderChecker is what one node was told by each of the others, checked as it comes:
-// the numbers 1, 2, 3 and so on, each once.
+// An orderChecker checks that a node receives the numbers 1, 2, 3 and so on from each sender, once and in
+// order.
 type orderChecker struct {
 	mu   sync.Mutex // guards last
 	last map[string]int
@@ -45,9 +45,9 @@ func (h *orderChecker) add(t *testing.T, to fabric.PID, m *fabric.Message) {
 	h.n.Add(1)
 }
 
-// TestReliableFaults has three nodes talk on links for two minutes, large messages
-// among small ones, while their connections are cut, halved and killed, the server is
-// restarted, and old messages come again. Every message arrives once and in order.
+// TestReliableFaults makes three nodes exchange small and large Reliable messages for two minutes.
+// Meanwhile their connections are cut in one or both directions and closed, the server is restarted, and
+// old messages are replayed. Every message must arrive once and in order.
 func TestReliableFaults(t *testing.T) {
 	natstest.Slow(t)
 	seeds := uint64(2)

@@ -16,8 +16,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// TestReliableLives: a process that starts again and again under its PID is always heard. Its earlier lives
-// take nothing away from its window, even if their messages come again, late.
+// TestReliableLives checks that the messages of a process that keeps restarting under one PID are always
+// received. Its earlier incarnations do not reduce its window, even if their messages are replayed late.
 func TestReliableLives(t *testing.T) {
 	s := startServer(t)
 	v := viewWith("a", "b")
@@ -164,8 +164,9 @@ func TestTaken(t *testing.T) {
 	}
 }
 
-// TestPartsGrow: after the first large message, parts are as large as the server takes, and a message that fits is
-// published whole. They stay small on a narrow link, for a receiver with little memory, and while a request waits.
+// TestPartsGrow checks that after the first large message, parts are as large as the server allows, and a
+// message that fits is published whole. Parts stay small on a slow network, for a receiver with little
+// memory, and while a request is waiting.
 func TestPartsGrow(t *testing.T) {
 	for _, c := range []struct {
 		name       string

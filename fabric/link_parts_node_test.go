@@ -147,8 +147,8 @@ func TestLargeGivenUpWithoutRoom(t *testing.T) {
 	})
 }
 
-// TestLargeRequestIsBounded: a large request, or a message to be acknowledged, whose context has no
-// deadline does not wait for ever for a receiver that has no memory for it.
+// TestLargeRequestIsBounded checks that a large request or Acked message without a deadline does not wait
+// indefinitely for a receiver that has no memory for it.
 func TestLargeRequestIsBounded(t *testing.T) {
 	const size = 8 << 20 // more than a widened window
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {

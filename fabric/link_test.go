@@ -25,7 +25,7 @@ func reliable(ctx context.Context, n *Node, to PID, data []byte) error {
 	return n.SendMsg(ctx, &Message{To: to, Mode: Reliable, Data: data})
 }
 
-// checkNumbered checks that messages come numbered from 1, each once.
+// checkNumbered checks that n receives the messages numbered 1 to total, each once.
 func checkNumbered(t *testing.T, ctx context.Context, n *Node, total int) {
 	t.Helper()
 	for i := 1; i <= total; i++ {
@@ -316,8 +316,8 @@ func TestIdleLinksForgotten(t *testing.T) {
 	})
 }
 
-// TestReliableRestarted: a sender that begins anew under its PID is heard from its
-// first message on, and a receiver that does gets what is sent to it from then on.
+// TestReliableRestarted restarts each end under its PID. All messages of a restarted sender must be
+// received, and a restarted receiver must get what is sent to it from then on.
 func TestReliableRestarted(t *testing.T) {
 	s, v, ctx := startServer(t), viewWith("a", "b"), deadline(t)
 	b := startNode(t, connect(t, s), "b", v, nil)
@@ -350,8 +350,8 @@ type silentBucket struct{ testPeers }
 
 func (silentBucket) isUnclaimed(ctx context.Context, _ PID) bool { <-ctx.Done(); return false }
 
-// While the bucket does not answer, a node with links to many processes that are away still looks after its
-// other links: an idle stream does not stall.
+// A node with links to many unreachable processes must still serve its other links while the bucket does
+// not reply. So an idle stream does not stall.
 func TestStreamBesideLostLinks(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := startNode(t, s.Connect(), "a", nil, func(c *transportConfig) { c.peers = silentBucket{c.peers.(testPeers)} })
@@ -369,8 +369,8 @@ func TestStreamBesideLostLinks(t *testing.T) {
 	})
 }
 
-// TestLinkDenied: if the server does not let a node publish to another, the writer of a stream and the sender of a
-// message of mode Reliable learn it, and do not wait for ever.
+// TestLinkDenied checks that the writer of a stream and the sender of a Reliable message get an error, and
+// do not wait indefinitely, if the server denies publishing to the receiver.
 func TestLinkDenied(t *testing.T) {
 	s := startSecured(t, []string{"fab.c1.test.u.b.a", "fab.c1.test.s.>"}, "a", "b")
 	v := viewWith("a", "b")

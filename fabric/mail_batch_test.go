@@ -19,7 +19,7 @@ import (
 // writer has a dot, which subjects and ids must escape.
 const writer = "a.1"
 
-// maxUnbatched is how many messages may be under way to one mailbox before others gather.
+// maxUnbatched is how many messages may be in flight to one mailbox before further ones are batched.
 const maxUnbatched = 16
 
 // storeMailFrame stores one frame with a message for each text, in their order. Some records come before it: their messages
@@ -53,7 +53,7 @@ func numbers(n int) (texts []string) {
 	return texts
 }
 
-// allExcept returns the texts but one.
+// allExcept returns texts without one.
 func allExcept(texts []string, one string) []string {
 	return slices.DeleteFunc(slices.Clone(texts), func(s string) bool { return s == one })
 }
@@ -91,7 +91,7 @@ func TestMailFrame(t *testing.T) {
 	})
 }
 
-// A message that fails comes again by itself, and the others of its frame do not.
+// A message that fails is redelivered alone, without the other messages of its frame.
 func TestMailFrameFails(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := join(t, s, writer), join(t, s, "b", mailbox)
@@ -262,7 +262,7 @@ func TestMailFrameCrashesReceivers(t *testing.T) {
 				break
 			}
 			if life > 2*attempts {
-				t.Fatal("it comes again and again")
+				t.Fatal("the message is still redelivered after its last attempt")
 			}
 		}
 		dead := awaitDeadLetters(t, a, 1)

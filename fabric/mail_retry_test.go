@@ -21,7 +21,7 @@ func mailStream(t *testing.T, s *natstest.Server) (jetstream.JetStream, jetstrea
 	return js, natstest.Stream(t, js, "fab_c_production_mail").CachedInfo().Config
 }
 
-// muteMailAcks has the mail stream store what comes and answer nothing.
+// muteMailAcks makes the mail stream store messages without acknowledging them.
 func muteMailAcks(t *testing.T, s *natstest.Server, mute bool) {
 	t.Helper()
 	js, cfg := mailStream(t, s)
@@ -82,7 +82,7 @@ func TestMailAfterSilence(t *testing.T) {
 	})
 }
 
-// sendMailAsync has a send data, and gives its error to the channel.
+// sendMailAsync sends data from a in the background. The channel receives the result.
 func sendMailAsync(t *testing.T, a *fabric.Node, data string) <-chan error {
 	ctx := within(t, time.Minute)
 	return natstest.Go(func() error { return sendMail(ctx, a, "b", data) })
@@ -122,8 +122,8 @@ func TestMailRefusedAgain(t *testing.T) {
 	}
 }
 
-// A stream that begins its numbers anew, as one from a backup does, has messages
-// acknowledged like any other.
+// Messages are still acknowledged after the stream's sequence numbers have restarted, as after a restore
+// from a backup.
 func TestMailStreamBeginsAnew(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
@@ -143,8 +143,8 @@ func TestMailStreamBeginsAnew(t *testing.T) {
 	})
 }
 
-// A stream that was lost and made anew comes to the number of a message that a process still
-// has: the new message is handed out, and the end of the old one says nothing about it.
+// A recreated stream reuses the sequence number of a message that a process still holds. The new message
+// must be delivered, and finishing the old one must not affect it.
 func TestMailStreamReturnsToNumber(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
@@ -169,7 +169,8 @@ func TestMailStreamReturnsToNumber(t *testing.T) {
 	})
 }
 
-// After the stream was made anew, the message of a plain client may have the number of one that was done long ago.
+// In a recreated stream, a plain client's message may have the sequence number of one that was finished
+// long ago.
 func TestPlainMailReturnsToNumber(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		nc, b := s.Connect(), join(t, s, "b", mailbox)

@@ -130,7 +130,7 @@ func TestStolenID(t *testing.T) {
 	})
 }
 
-// The mailbox's order holds also for what comes again, if one message is in flight.
+// With one message in flight, the mailbox also keeps the order of redelivered messages.
 func TestMailInStrictOrder(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")

@@ -58,7 +58,8 @@ func TestInheritedMailFails(t *testing.T) {
 	})
 }
 
-// forceRedelivery makes the server deliver everything again that a process has for long, whatever the process says.
+// forceRedelivery makes the server redeliver every message that a process holds for long, even if the
+// process reports progress.
 func forceRedelivery(t *testing.T, s *natstest.Server, box string) {
 	t.Helper()
 	js, cfg := mailStream(t, s)
@@ -116,8 +117,8 @@ func TestFailedBeforeRestart(t *testing.T) {
 	})
 }
 
-// A message that failed comes again after its Backoff. The server must not be told that it is still being
-// handled, because that would delay it.
+// A failed message is redelivered after its Backoff. The process must not report progress for it, because
+// that would delay the redelivery.
 func TestBackoffBesideProgress(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const count = 200
@@ -168,8 +169,8 @@ func TestBackoffBesideProgress(t *testing.T) {
 	})
 }
 
-// What is held does not come again because somebody with another Lease made the mailbox,
-// before the process joined or while it is up.
+// A message that is being handled is not redelivered just because a process with another Lease has created
+// the mailbox, whether before this process joined or while it runs.
 func TestMailboxOfAnotherLease(t *testing.T) {
 	create := func(t *testing.T, s *natstest.Server, lease time.Duration) {
 		t.Helper()

@@ -184,7 +184,7 @@ func TestDropOldestKeepsMail(t *testing.T) {
 	})
 }
 
-// A handler may take longer than the server's AckWait: the message does not come again.
+// A message is not redelivered just because its handler takes longer than the server's AckWait.
 func TestSlowHandler(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := join(t, s, "a"), join(t, s, "b", mailbox)

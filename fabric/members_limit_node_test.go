@@ -182,9 +182,9 @@ func TestThousandsOfMembers(t *testing.T) {
 	})
 }
 
-// TestOldNamesAreNotRead: names that never come again, of pods and jobs, cost the next coordinator nothing. Their
-// records go soon if the processes have left in order. The others are kept for longer, because they tell a process that
-// was away that a member has crashed.
+// TestOldNamesAreNotRead checks that PIDs which are never reused, like those of pods and jobs, cost the
+// next coordinator nothing. The records of processes that left gracefully expire soon. The others are kept
+// longer, because they tell a process that was disconnected that a member has crashed.
 func TestOldNamesAreNotRead(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		names := natstest.Fewer(3000)

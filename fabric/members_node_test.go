@@ -47,7 +47,7 @@ func deleteBucket(t *testing.T, s *natstest.Server) {
 	natstest.Request(t, s.Connect(), "$JS.API.STREAM.DELETE.KV_fab_c_production", nil)
 }
 
-// A changeReplica is what a reader of Changes believes.
+// A changeReplica is the membership that a reader of Changes has built from the changes.
 type changeReplica struct {
 	mu       sync.Mutex // guards the fields below
 	members  map[fabric.PID]fabric.Member

@@ -91,8 +91,8 @@ func TestOfflineOrder(t *testing.T) {
 	}
 }
 
-// TestOfflineControl: the time that a message may wait does not begin anew when some
-// connection is back that is not the one it waits for.
+// TestOfflineControl checks that a buffered message's TTL does not restart when a connection other than the
+// one it waits for reconnects.
 func TestOfflineControl(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		began := time.Now()

@@ -71,12 +71,12 @@ func TestPassiveWatchesADeadFabric(t *testing.T) {
 			for range 300 {
 				time.Sleep(10 * time.Millisecond)
 				if n := len(p.View().Members); n != 0 {
-					t.Fatalf("%d members after the connection was away", n)
+					t.Fatalf("%d members after a reconnect, want none", n)
 				}
 			}
 			time.Sleep(30 * time.Second)
 			if got := formatChanges(told()); got != "[]" {
-				t.Errorf("told %v of a dead fabric when the connection was away", got)
+				t.Errorf("got the changes %v after a reconnect to a fabric without members, want none", got)
 			}
 		}
 		join(t, s, "c")

@@ -109,9 +109,9 @@ func TestUnreachableMemberFails(t *testing.T) {
 	}
 }
 
-// A member that only was away for a moment is suspected, and stays. One that is away
-// for longer is out of the view and back in it with the same incarnation; then its
-// lease alone counts for a while.
+// A member that is disconnected briefly is suspected, but stays. One that is disconnected for longer leaves
+// the view and returns with the same incarnation. After that, only its lease decides for a while whether it
+// has failed.
 func TestReconnectingMemberIsAlive(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
@@ -347,7 +347,8 @@ func TestStandbysHearReports(t *testing.T) {
 	})
 }
 
-// A coordinator that was away for a second is replaced. It keeps its incarnation, and is a member again.
+// A coordinator that was disconnected for a second is replaced. It keeps its incarnation, and becomes an
+// ordinary member.
 func TestReplacedCoordinatorComesBack(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, link := joinLink(t, s, "a")
@@ -403,8 +404,9 @@ func TestNoTakeoverAfterAReconnect(t *testing.T) {
 	})
 }
 
-// The coordinator leaves while the only other member is killed, and the next process comes much later. It soon drops the dead
-// member. An observer that has seen that member fail does not see it come again.
+// The coordinator leaves while the only other member is killed, and the next process joins much later. That
+// process must soon drop the dead member. An observer that has seen the member fail must not see it
+// reappear.
 func TestNewcomerInADesertedFabric(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")

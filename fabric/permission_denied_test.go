@@ -70,7 +70,7 @@ func TestDeniedAfterARequest(t *testing.T) {
 	}
 }
 
-// lineChannel is a log that passes its lines on.
+// A lineChannel is a log destination that sends each line to the channel.
 type lineChannel chan string
 
 func (l lineChannel) Write(line []byte) (int, error) { l <- string(line); return len(line), nil }

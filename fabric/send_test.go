@@ -341,8 +341,8 @@ func (c *lateConn) Read(p []byte) (n int, err error) {
 	return copy(p, c.greet), err
 }
 
-// TestAccountPayload: the server tells the limit of an account a moment after a client is
-// connected again, and closes the connection for good on which there was more.
+// TestAccountPayload covers a race after a reconnect. The server announces an account's payload limit only
+// a moment later, and permanently closes a connection that has exceeded it.
 func TestAccountPayload(t *testing.T) {
 	s := natstest.Start(t, func(o *server.Options) {
 		conf := `no_auth_user: u, accounts { A { jetstream: enabled, users: [{user: u, password: p}], limits: {max_payload: 65536} } }`

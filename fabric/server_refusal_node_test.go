@@ -253,7 +253,7 @@ func TestTooManyTopics(t *testing.T) {
 	})
 }
 
-// A logHook is a log that calls a function with the text of each line.
+// A logHook is a log destination that calls a function with each line.
 type logHook func(line string)
 
 func (h logHook) Write(line []byte) (int, error) { h(string(line)); return len(line), nil }

@@ -26,7 +26,8 @@ func connectOver(s *natstest.Server, shape func(*natstest.Link)) func(*fabric.Co
 
 func limitRate(rate int) func(*natstest.Link) { return func(l *natstest.Link) { l.Rate(rate) } }
 
-// trackMinLeaseLeft returns a function that says how little was left of the lease of n since the call.
+// trackMinLeaseLeft returns a function that reports the least time that was left of n's lease since this
+// call.
 func trackMinLeaseLeft(n *fabric.Node) func() time.Duration {
 	end, result := make(chan struct{}), make(chan time.Duration)
 	go func() {
@@ -68,8 +69,8 @@ func discardStreams(t *testing.T, n *fabric.Node) {
 	}
 }
 
-// TestNarrowKeepsLease: a member that receives files over a narrow link renews its lease in time, and the link is
-// still full.
+// TestNarrowKeepsLease checks that a member which receives files over a slow network renews its lease in
+// time, and still uses the full bandwidth.
 func TestNarrowKeepsLease(t *testing.T) {
 	for _, c := range []struct{ rate, senders, size int }{
 		{2e6, 1, 40e6}, {2e6, 6, 4e6}, {500e3, 1, 6e6},
@@ -105,8 +106,9 @@ func TestNarrowKeepsLease(t *testing.T) {
 	}
 }
 
-// TestSlowLinks tries every way of sending with a sender or a receiver behind a link that is narrow or long. No
-// context has a deadline, and large messages take longer than DefaultRequestTimeout on the narrow link.
+// TestSlowLinks tries every way of sending with the sender or the receiver on a network with low bandwidth
+// or high latency. No context has a deadline, and at low bandwidth large messages take longer than
+// DefaultRequestTimeout.
 func TestSlowLinks(t *testing.T) {
 	shapes := map[string]func(*natstest.Link){
 		"2 MB a second": limitRate(2e6),

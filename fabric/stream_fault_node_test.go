@@ -151,9 +151,8 @@ func TestStreamWriterReplaced(t *testing.T) {
 	})
 }
 
-// TestStreamStalled: of a writer that is cut off for longer than a stream is kept, the
-// reader learns that it stalled, and the writer that it was given up. It does not begin
-// anew.
+// TestStreamStalled disconnects a writer for longer than a stream is kept. The reader must learn that the
+// stream has stalled, and the writer that it was abandoned. The stream must not restart.
 func TestStreamStalled(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, la, b := writerAndReader(t, s)

@@ -248,7 +248,7 @@ func TestStreamOpenedWhileDraining(t *testing.T) {
 	})
 	for a.transport.inflight() == 0 {
 		if ctx.Err() != nil {
-			t.Error("nothing is under way")
+			t.Error("OpenStream never counted as in flight")
 			break
 		}
 		time.Sleep(time.Millisecond)

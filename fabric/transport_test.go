@@ -49,7 +49,7 @@ func connect(t testing.TB, s *server.Server, opts ...nats.Option) *nats.Conn {
 	return natstest.Dial(t, s.ClientURL(), opts...)
 }
 
-// fakeView is a fake of what the roster knows.
+// A fakeView replaces the roster's view in tests of the transport.
 type fakeView struct {
 	mu      sync.Mutex // guards here
 	members map[PID]bool
@@ -279,7 +279,7 @@ func TestClose(t *testing.T) {
 	for _, wait := range waits {
 		go func() { errs <- wait() }()
 	}
-	receive(t, b) // the request is under way
+	receive(t, b) // the request is in flight
 	a.transport.close()
 	for range waits {
 		if err := <-errs; !errors.Is(err, ErrClosed) {

@@ -268,7 +268,7 @@ func TestRotation(t *testing.T) {
 	if got := settingsOf(t, cfg); got.jwt != second {
 		t.Error("reconnects with the old JWT")
 	}
-	for _, name := range []string{"user.jwt", "user.seed"} { // the agent writes them anew, or is gone
+	for _, name := range []string{"user.jwt", "user.seed"} { // the agent replaces them, or has stopped
 		natstest.Check(t, os.Remove(file(name)))
 	}
 	if got := settingsOf(t, cfg); got.jwt != second {

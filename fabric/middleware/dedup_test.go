@@ -140,12 +140,12 @@ func TestDedupLongHandling(t *testing.T) {
 			t.Errorf("%d messages were handled, want 6 of b and 1 of a", n)
 		}
 		if _, _ = h(t.Context(), keyed("a", "1")); handled.Load() != 8 {
-			t.Error("it is known for ever")
+			t.Error("the key was never forgotten")
 		}
 	})
 }
 
-// An outcomeLosingMiddleware sender loses the outcome of its first try, which arrived.
+// An outcomeLosingMiddleware loses the outcome of the first attempt, although that attempt has arrived.
 type outcomeLosingMiddleware struct{ lost *int }
 
 func (f outcomeLosingMiddleware) Sender(next middleware.Sender) middleware.Sender {

@@ -42,7 +42,7 @@ func (s *scriptedNode) RequestMsg(ctx context.Context, m *fabric.Message) (*fabr
 	return &fabric.Message{From: m.To}, s.SendMsg(ctx, m)
 }
 
-// A callRecorder notes who was called.
+// A callRecorder is a middleware that records its name when it is called.
 type callRecorder struct {
 	name string
 	in   *[]string

@@ -13,7 +13,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// A panicsOnDecode type panics when it is decoded.
+// panicsOnDecode panics in UnmarshalJSON.
 type panicsOnDecode struct{}
 
 func (*panicsOnDecode) UnmarshalJSON([]byte) error { panic("mean") }
@@ -27,7 +27,7 @@ func TestPanicInADecoder(t *testing.T) {
 	}
 }
 
-// A panicsOnEncode type panics when it is encoded.
+// panicsOnEncode panics in MarshalJSON.
 type panicsOnEncode struct{}
 
 func (panicsOnEncode) MarshalJSON() ([]byte, error) { panic("shy") }

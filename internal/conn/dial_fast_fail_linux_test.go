@@ -18,8 +18,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// unresponsiveAddress returns an address of this machine that does not answer, as an inner one does not answer from outside: the
-// test listens there, and its backlog is full.
+// unresponsiveAddress returns a local address at which connecting times out, as it does for an internal
+// address that is dialed from outside. The test listens there with a full backlog.
 func unresponsiveAddress(t *testing.T) string {
 	t.Helper()
 	fd := natstest.Must(syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0))(t)

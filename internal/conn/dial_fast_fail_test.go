@@ -8,14 +8,14 @@ import (
 	"time"
 )
 
-// timeoutError is the error of a connection that nobody answers.
+// A timeoutError is the error of a dial that times out.
 type timeoutError struct{}
 
 func (timeoutError) Error() string   { return "i/o timeout" }
 func (timeoutError) Timeout() bool   { return true }
 func (timeoutError) Temporary() bool { return true }
 
-// fakeDialer is a muteDialer without a network, and what it was asked to dial.
+// A fakeDialer is a fastFailDialer without a network. It records the addresses that were dialed.
 type fakeDialer struct {
 	*fastFailDialer
 	silent map[string]bool // the others refuse

@@ -97,8 +97,8 @@ func TestWhenTold(t *testing.T) {
 	}
 }
 
-// TestAgainIsSaidOnce: that what was refused may come again is said, however many states are noted
-// before, and once; not if it is refused anew.
+// TestAgainIsSaidOnce checks that the next acknowledgement after a resume has the flag Resumed, however
+// many updates precede it, and that later ones do not. The flag is not set if the link has paused again.
 func TestAgainIsSaidOnce(t *testing.T) {
 	l := partLink(1000)
 	said := func() (again, hold bool) {
@@ -115,7 +115,7 @@ func TestAgainIsSaidOnce(t *testing.T) {
 	l.updateAck()
 	l.updateAck()
 	if again, hold := said(); !again || hold {
-		t.Errorf("resumed: again %v, hold %v", again, hold)
+		t.Errorf("resumed: Resumed %v, Paused %v; want true, false", again, hold)
 	}
 	if again, _ := said(); again {
 		t.Error("said twice")
@@ -130,7 +130,7 @@ func TestAgainIsSaidOnce(t *testing.T) {
 	l.win.Pause()
 	l.updateAck()
 	if again, hold := said(); again || !hold {
-		t.Errorf("refused anew: again %v, hold %v", again, hold)
+		t.Errorf("paused again: Resumed %v, Paused %v; want false, true", again, hold)
 	}
 	l.win = nil
 	l.updateAck()
@@ -139,9 +139,8 @@ func TestAgainIsSaidOnce(t *testing.T) {
 	}
 }
 
-// TestPartFitsWindow: the least window that anybody is granted holds the largest message that is
-// not sent in parts, with a header, and a part while another is under way. One that fits no window
-// would wait for ever.
+// TestPartFitsWindow checks that the smallest window holds the largest single-part message with a header,
+// and one part while another is in flight. A message that fits no window would wait indefinitely.
 func TestPartFitsWindow(t *testing.T) {
 	if wire.FirstGrant.Bytes < 2*wire.MaxPart {
 		t.Errorf("a window of %d bytes, parts of %d", wire.FirstGrant.Bytes, wire.MaxPart)

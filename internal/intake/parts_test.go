@@ -68,7 +68,7 @@ func FuzzParts(f *testing.F) {
 	f.Fuzz(func(t *testing.T, ops []byte) {
 		const limit = 1000
 		l := partLink(limit)
-		var want []byte // of the message under way; nil if there is none
+		var want []byte // the incomplete message; nil if there is none
 		var total uint64
 		held := int64(0)
 		for len(ops) >= 2 {

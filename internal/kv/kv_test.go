@@ -229,7 +229,7 @@ func TestGuardZeroDoesNotCountInANewBucket(t *testing.T) {
 		deleteBucket(t, nc)
 		b, _, _ := opened(t, s)
 		if _, err := a.Settle(within(t, 10*time.Second), "j", 0, []byte("y"), 0); !errors.Is(err, kv.ErrRefused) {
-			t.Errorf("Settle under guard 0 in a bucket that was made anew = %v, want ErrRefused", err)
+			t.Errorf("Settle under guard 0 in a recreated bucket = %v, want ErrRefused", err)
 		}
 		if rev := put(t, b, "k", "z", 0); rev <= old {
 			t.Errorf("revision %d in the new bucket, %d in the lost one: it must grow", rev, old)

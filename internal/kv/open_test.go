@@ -233,7 +233,7 @@ func TestLongerLeaseIsRefused(t *testing.T) {
 	})
 }
 
-// longerLease is the lease of a fabric that a process with the lease ttl comes to.
+// longerLease is the lease of an existing fabric that a process with the lease ttl joins.
 const longerLease = 6 * ttl
 
 // A bucket that was closed because it went back in time says for how long: a newcomer
@@ -257,7 +257,8 @@ func TestNewcomerKeepsTheLeaseOfAClosedRecord(t *testing.T) {
 	})
 }
 
-// Whoever makes a lost bucket anew may not know of a longer lease: a member says so.
+// A process that recreates a lost bucket may not know that a member has a longer lease. That member must
+// announce it.
 func TestMemberStatesTheLongestLeaseInANewBucket(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, nc, _ := opened(t, s, func(c *kv.Config) { c.Lease = longerLease })
@@ -283,7 +284,7 @@ func TestMemberStatesTheLongestLeaseInANewBucket(t *testing.T) {
 	})
 }
 
-// A member that is the only one, and makes the lost bucket anew, has nobody to tell.
+// The only member need not wait for anybody when it recreates the lost bucket.
 func TestLoneMemberOpensANewBucketAtOnce(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, nc, _ := opened(t, s)

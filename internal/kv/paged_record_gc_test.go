@@ -31,7 +31,7 @@ func TestSweepForgotten(t *testing.T) {
 		wantValue(t, b, "d.late", late, value)
 		for _, key := range pages(t, b) {
 			if !strings.HasSuffix(key, ".d.late") {
-				t.Errorf("%s is left for good", key)
+				t.Errorf("the orphaned page %s was never removed", key)
 			}
 		}
 	})

@@ -20,8 +20,8 @@ import (
 
 var pageSeeds = flag.Uint64("pages", 2, "run TestPagesRandom with so `many` seeds")
 
-// TestPagesRandom: whatever writers, suspended writers, crashes and sweeps do at the same time, each read returns
-// exactly a value that was stored under its guard, and no page stays for ever.
+// TestPagesRandom runs writers, suspended writers, crashes and sweeps concurrently. Each read must return
+// exactly a value that was stored under its guard, and every orphaned page must be removed eventually.
 func TestPagesRandom(t *testing.T) {
 	natstest.Slow(t)
 	for seed := range *pageSeeds {

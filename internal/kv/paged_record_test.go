@@ -320,7 +320,8 @@ func TestPagesReplaced(t *testing.T) {
 	})
 }
 
-// TestPagesLost: if the pages of a record are gone for good, it counts as deleted, and can be replaced.
+// TestPagesLost checks that a record whose pages are permanently lost counts as deleted, and can be
+// replaced.
 func TestPagesLost(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := openWithPages(t, s, "a"), openWithPages(t, s, "b")

@@ -101,7 +101,7 @@ func TestLengthen(t *testing.T) {
 	})
 }
 
-// A bucket that is made anew, and one that was closed, keep the level.
+// A bucket keeps its level when it is recreated, and when it was closed.
 func TestLevelNeverFalls(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		member, nc, _ := opened(t, s)

@@ -78,7 +78,7 @@ func TestRecorderLeavesRoom(t *testing.T) {
 		natstest.Check(t, b.Record(t.Context(), c.store-2<<20))
 		api(t, nc, "STREAM.DELETE."+stream, nil)
 		if err := newHandle(t, nc).Open(within(t, time.Minute)); err != nil {
-			t.Errorf("with %d MiB the bucket is not made anew: %v", c.store>>20, err)
+			t.Errorf("with %d MiB the bucket was not recreated: %v", c.store>>20, err)
 		}
 	}
 }
@@ -109,8 +109,9 @@ func TestRecorderOfMany(t *testing.T) {
 	})
 }
 
-// A recorder of the release before gets the keys of today, and has each record once. The test runs in real time,
-// because the server compares the age of records with the real clock when a stream changes.
+// The recorder of an earlier release is updated to the current keys, and then has each record once. The
+// test runs in real time, because the server compares the age of records with the real clock when a stream
+// changes.
 func TestRepairRecorder(t *testing.T) {
 	b, nc, _ := opened(t, natstest.Start(t))
 	natstest.Check(t, b.Record(t.Context(), 0))

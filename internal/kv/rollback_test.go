@@ -13,8 +13,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// TestClosedWhileAway: another process closes the bucket while the connection is away, and nobody tells. The first
-// write after that counts for nothing.
+// TestClosedWhileAway lets another process close the bucket while this one is disconnected, so that it gets
+// no notification. Its first write afterwards must fail with ErrReplaced.
 func TestClosedWhileAway(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		b, nc, link := opened(t, s)

@@ -87,8 +87,8 @@ func TestSinglesFindWhatTheFeedMissed(t *testing.T) {
 	}
 }
 
-// TestSinglesFindAChangeBetweenTwoReadings: a change that was made while a reading was under way, after the
-// server had answered, is found by the next one.
+// TestSinglesFindAChangeBetweenTwoReadings changes a key during a read, after the server has replied. The
+// next read must find the change.
 func TestSinglesFindAChangeBetweenTwoReadings(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, _, _ := opened(t, s)

@@ -17,7 +17,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// A watchReplica is what a reader of a watch knows.
+// A watchReplica is the state that a reader has built from a watch.
 type watchReplica struct {
 	t      *testing.T
 	w      *kv.Watch
@@ -73,7 +73,7 @@ func (m *watchReplica) await(limit time.Duration, want map[string]string) time.D
 	}
 }
 
-// maxRereadInterval is the longest time from one reading of everything to the next.
+// maxRereadInterval is the longest time between two full reads of a watch.
 const maxRereadInterval = kv.Reread * 6 / 5
 
 func TestWatchIsTold(t *testing.T) {
@@ -182,7 +182,7 @@ func TestWatchRepairsWhatWasForged(t *testing.T) {
 			for _, key := range []string{"s.a", "s.b"} {
 				publishChange(t, nc, feed+"."+key, "forged", 1<<62)
 			}
-			m.await(time.Second, map[string]string{"s.a": "forged", "s.b": "forged"}) // it is a doorbell, not a record
+			m.await(time.Second, map[string]string{"s.a": "forged", "s.b": "forged"}) // the next read corrects a forged notification
 			m.await(3*maxRereadInterval, map[string]string{"s.a": "true"})
 			put(t, a, "s.a", "newer", rev)
 			if took := m.await(time.Second, map[string]string{"s.a": "newer"}); took > 10*time.Millisecond {
@@ -253,7 +253,7 @@ func TestWatchAfterAReconnect(t *testing.T) {
 	})
 }
 
-// publishChange is the feed's word that a key has a record.
+// publishChange publishes a change notification for a key.
 func publishChange(t *testing.T, nc *nats.Conn, subject, value string, rev uint64) {
 	t.Helper()
 	msg := nats.NewMsg(subject)

@@ -11,7 +11,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// alwaysDepose takes every holder for dead.
+// alwaysDepose treats every holder as dead.
 var alwaysDepose = lease.Policy{Depose: func(context.Context, lease.Holder) error { return nil }}
 
 func TestOnlyRostersAreTakenOnEvidence(t *testing.T) {

@@ -125,7 +125,7 @@ func lateExitWatch(t *testing.T, s *natstest.Server, cut func(*natstest.Link), l
 	again := start(t, s, "a")
 	first, _ := again.State()
 	time.Sleep(late)
-	if remove { // by a person, or by a server whose clock is wrong; the next renewal mends it
+	if remove { // by an operator, or by a server whose clock is wrong; the next renewal restores it
 		natstest.Remove(t, c.nc, "$KV.fab_test_production.s.a")
 	}
 	b.link.Heal()

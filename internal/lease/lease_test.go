@@ -99,7 +99,7 @@ func tryStart(t *testing.T, s *natstest.Server, pid string) (*proc, error) {
 	return &proc{session, link, nc}, err
 }
 
-// crash ends the process without a word: its link is gone for good.
+// crash simulates a crash: the process writes nothing more, and its link stays down.
 func (p *proc) crash() {
 	p.link.Cut()
 	p.Fail(errors.New("crashed"))

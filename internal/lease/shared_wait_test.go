@@ -11,8 +11,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// TestWaitersShareOneWatch: several claims of one session wait for the same holder. A claim whose acquisition
-// ends does not make the others wait anew, and one that comes late does not wait for a lease of its own.
+// TestWaitersShareOneWatch makes several claims of one session wait for the same holder. A claim that stops
+// waiting must not restart the wait of the others, and one that starts late must not wait for a whole lease
+// of its own.
 func TestWaitersShareOneWatch(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := start(t, s, "a"), start(t, s, "b")

@@ -10,9 +10,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
 
-// A simChecker follows what the stream takes, in the order in which it does, and knows what
-// no process can: when each renewal was applied. Whatever a process believes is held
-// against it. The server's lock guards it.
+// A simChecker sees every record that the stream stores, in order. So it knows when each renewal was
+// applied, which no process can know, and it checks what the processes assume against that. The server's
+// lock guards it.
 type simChecker struct {
 	buckets     int
 	renewals    map[string]renewal   // of each session, its last one
@@ -77,7 +77,7 @@ func (t *simChecker) commit(b *simBucket, key string, seq uint64, value []byte) 
 	}
 }
 
-// session: only the incarnation that has the PID is renewed.
+// session checks that only the incarnation which holds the PID renews its session.
 func (t *simChecker) session(b *simBucket, e kv.Entry) {
 	r, err := lease.ParseSession(e)
 	if err != nil {
@@ -91,7 +91,8 @@ func (t *simChecker) session(b *simBucket, e kv.Entry) {
 	t.renewals[r.PID], t.applied[r.Inc] = n, n
 }
 
-// pid: nobody's PID is taken, and nobody is ended within a lease of being renewed.
+// pid checks that no PID is taken from its holder, and that no incarnation is ended within a lease of its
+// last renewal.
 func (t *simChecker) pid(b *simBucket, e kv.Entry) {
 	r, err := lease.ParsePID(e)
 	if err != nil {
@@ -115,8 +116,9 @@ func (t *simChecker) pid(b *simBucket, e kv.Entry) {
 	}
 }
 
-// claim: a claim is taken from nobody whose incarnation is not over, given back by its
-// holder only, and counts its terms. That of a roster may be taken from a holder that the record names.
+// claim checks that a claim is taken only from an incarnation that has ended, is released only by its
+// holder, and counts its terms. The claim of a roster may also be taken from a holder that the record
+// names.
 func (t *simChecker) claim(b *simBucket, e kv.Entry) {
 	r, err := lease.ParseClaim(e)
 	if err != nil {
@@ -128,7 +130,7 @@ func (t *simChecker) claim(b *simBucket, e kv.Entry) {
 	held := err == nil && before.Held()
 	same := held && before.PID == r.PID && before.Inc == r.Inc
 	switch {
-	case r.Held() && r.Token != 0: // the holder writes it anew
+	case r.Held() && r.Token != 0: // the holder rewrites its claim
 		if !same || before.Term != r.Term {
 			t.wrongf("%s of term %d is rewritten over %+v", e.Key, r.Term, before)
 		}
@@ -149,8 +151,8 @@ func (t *simChecker) claim(b *simBucket, e kv.Entry) {
 	}
 }
 
-// checkTermValid is called when a process believes in a term: the last renewal that was
-// applied must allow for it.
+// checkTermValid is called when a process considers a term valid. The last renewal that the store applied
+// must justify that.
 func (t *simChecker) checkTermValid(token uint64) {
 	n := t.applied[t.terms[token]]
 	if age := time.Since(n.at); age > n.lease {

@@ -10,9 +10,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
 
-// What happens to messages, each with its share of the storm's probability.
+// Faults of messages. Each has its share of faultProbability.
 
-// drawsFault draws lots, and counts a fault of the kind.
+// drawsFault decides at random whether a fault of this kind happens, and counts it if so.
 func (s *simServer) drawsFault(share float64, kind string) bool {
 	if s.faultProbability == 0 || s.rand.Float64() >= s.faultProbability*share {
 		return false
@@ -21,8 +21,8 @@ func (s *simServer) drawsFault(share float64, kind string) bool {
 	return true
 }
 
-// drawDelay returns how late something comes: by a little, which changes the order; or by
-// more than its author waits, up to one and a half of the longest lease.
+// drawDelay returns a random delay. It is either short, which reorders messages, or longer than the
+// sender's timeout, up to one and a half times the longest lease.
 func (s *simServer) drawDelay() time.Duration {
 	if s.rand.IntN(2) == 0 {
 		return time.Duration(s.rand.Int64N(int64(300 * time.Millisecond)))
@@ -30,7 +30,7 @@ func (s *simServer) drawDelay() time.Duration {
 	return time.Duration(s.rand.Int64N(int64(simLongest * 3 / 2)))
 }
 
-// transit brings a request to the stream, or not, or later, or twice.
+// transit delivers a request to the stream. It may lose, delay or duplicate it.
 func (s *simServer) transit(m message) {
 	write := m.subject[0] == '$' && m.subject[1] == 'K'
 	switch {
@@ -54,7 +54,7 @@ func (s *simServer) transit(m message) {
 	}
 }
 
-// reply brings an answer back, or not, or later, or twice.
+// reply delivers a reply to the client. It may lose, delay or duplicate it.
 func (s *simServer) reply(to string, data []byte) {
 	if to == "" {
 		return
@@ -71,7 +71,7 @@ func (s *simServer) reply(to string, data []byte) {
 	}
 }
 
-// feed repeats a change to who follows it, or not, or later, or twice.
+// feed delivers a change notification. It may lose, delay or duplicate it.
 func (s *simServer) feed(send func()) {
 	switch {
 	case s.drawsFault(0.25, "change lost"):
@@ -85,8 +85,8 @@ func (s *simServer) feed(send func()) {
 	}
 }
 
-// forge puts a message on the feed that the bucket does not hold: an old record again,
-// or one that never was, from the past or from the future.
+// forge publishes a change notification that does not match the bucket: it repeats an old record, or
+// invents one with a past or future revision.
 func (s *simServer) forge(key string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -119,7 +119,7 @@ func (s *simServer) forge(key string) {
 	s.publish(key, rev, data)
 }
 
-// writeForeignRecord writes over a key what is no record.
+// writeForeignRecord overwrites a key with a value that is not a valid record.
 func (s *simServer) writeForeignRecord(key string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -132,8 +132,8 @@ func (s *simServer) writeForeignRecord(key string) {
 	s.publish(key, seq, garbage)
 }
 
-// dropRecord removes a record before its time. Of one key it does so once in two of the
-// longest lease: what is assumed is that it does not happen twice in one.
+// dropRecord removes a record before it expires. It does so at most once per key within twice the longest
+// lease, because the protocol assumes that this does not happen twice within one lease.
 func (s *simServer) dropRecord(key string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -225,8 +225,8 @@ const (
 	leaderBound = 10 * time.Second
 )
 
-// nemesis does things until there were enough faults, and returns the moments by which
-// everything had healed.
+// nemesis injects faults until there have been enough, and returns the times at which all of them had
+// healed.
 func (w *simWorld) nemesis(faults int) (healed []time.Time) {
 	for n := 1; w.s.faultCount() < faults; n++ {
 		w.s.setFaultProbability(0.5 + 0.5*w.rand.Float64())
@@ -269,7 +269,7 @@ func (w *simWorld) between(low, high time.Duration) time.Duration {
 	return low + time.Duration(w.rand.Int64N(int64(high-low)))
 }
 
-// injectFault does one thing, to a leader more often than not.
+// injectFault injects one fault, usually into a leader.
 func (w *simWorld) injectFault() {
 	p := w.pick()
 	if w.rand.IntN(3) > 0 {
@@ -317,8 +317,8 @@ func (w *simWorld) injectFault() {
 	}
 }
 
-// suspend lets the machine of a process sleep: nothing passes, its timers do not count
-// the time, and nothing that it holds for less is valid when it wakes.
+// suspend suspends the machine of a process. Its messages stop and its timers do not advance. A lease that
+// is shorter than the suspension must be invalid when it wakes.
 func (w *simWorld) suspend(p *simProc) {
 	d := w.between(0, 3*simLongest)
 	if w.rand.IntN(4) == 0 {

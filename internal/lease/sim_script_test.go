@@ -215,7 +215,8 @@ func TestChallengeAsksNothingInAnOutage(t *testing.T) {
 	})
 }
 
-// On a narrow link, each round trip takes longer than the session waits before it writes again. It keeps its lease.
+// On a slow network, each round trip takes longer than the session's retry interval. The session must keep
+// its lease.
 func TestLateAnswersCount(t *testing.T) {
 	scripted(t, func(t *testing.T, w *simWorld) {
 		const trip = 2200 * time.Millisecond

@@ -21,9 +21,8 @@ const (
 	simFeed   = "fab.test.production.kv."
 )
 
-// A simServer is one JetStream stream, and what happens on the way to it and back. What
-// it answers when nothing happens is what the real server answers:
-// TestSimulatedServerAnswersAsTheRealOne.
+// A simServer simulates one JetStream stream, and the faults of its requests and replies.
+// TestSimulatedServerAnswersAsTheRealOne checks that without faults it replies like the real server.
 type simServer struct {
 	wg sync.WaitGroup
 
@@ -365,8 +364,8 @@ func (s *simServer) get(m message) []byte {
 	return data
 }
 
-// staleness bounds how far in the past a server lives that was deposed and does not
-// know: nats-server's lost-quorum check, shortened as the leases are.
+// staleness limits how stale the reads of a deposed server can be before it notices. It models
+// nats-server's lost-quorum check, scaled down like the leases.
 const staleness = 2 * time.Second
 
 // stale returns a record that was replaced lately, or r.

@@ -22,11 +22,11 @@ var (
 // simRound is how many faults one world sees.
 const simRound = 10_000
 
-// TestSimulation runs sessions, claims and what is kept under them against a simulated
-// server, whose messages are lost, late, repeated and reordered, which answers from the
-// past, forgets records, is away, or goes back in time; and on machines that are
-// suspended, cut off and crash. What the stream takes and what processes believe is
-// checked: truth, natstest.CheckLeaderPeriods.
+// TestSimulation runs sessions, claims and the values stored under them against a simulated server.
+// Messages are lost, delayed, duplicated and reordered. The server returns stale reads, loses records,
+// becomes unavailable and rolls back. Machines are suspended, are disconnected and crash. simChecker checks
+// the stored records, and natstest.CheckLeaderPeriods the periods in which processes consider themselves
+// leaders.
 //
 //	go test ./internal/lease -run TestSimulation -sim.faults 1000000 -v -timeout 60m
 func TestSimulation(t *testing.T) {
@@ -121,8 +121,8 @@ func (w *simWorld) createBucket() {
 	natstest.Check(w.t, w.bucket(nc, simLongest, simLogger("first")).Open(w.t.Context()))
 }
 
-// observer follows the claims over a way of its own, which has no faults but those of
-// the feed and the reads. The function that it returns ends it, after ctx.
+// observer follows the claims over its own link, which suffers only the faults of notifications and reads.
+// Call the returned function after ctx has ended.
 func (w *simWorld) observer(ctx context.Context, wg *sync.WaitGroup) (leave func()) {
 	nc := natstest.Must(w.connect(w.s.newLink()))(w.t)
 	b := w.bucket(nc, simLongest, simLogger("observer"))

@@ -36,8 +36,8 @@ func (m message) value(key string) string {
 	return string(value)
 }
 
-// A simLink is one process's way to the server. It can be cut, in both directions or in
-// that of the answers only; what is under way then is held, or lost.
+// A simLink is the network path from one process to the server. It can be cut in both directions or only
+// for replies. Messages that are in flight then are either held back or lost.
 type simLink struct {
 	s *simServer
 

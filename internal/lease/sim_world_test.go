@@ -34,7 +34,7 @@ var simClaims = []string{"x", "y"}
 // simRoster is a claim that its candidates take on evidence, which is mostly wrong. So two may believe that they hold it.
 const simRoster = "z"
 
-// A simWorld is the processes of a simulation and what they believed.
+// A simWorld is the processes of a simulation, and the periods in which each considered itself a leader.
 type simWorld struct {
 	t    *testing.T
 	s    *simServer
@@ -51,7 +51,7 @@ type simWorld struct {
 	observed int
 }
 
-// A simProc is one PID's current life.
+// A simProc is the current process of one PID.
 type simProc struct {
 	pid    string
 	host   string // another one for each life
@@ -72,7 +72,7 @@ func simLogger(pid string) *slog.Logger {
 	return slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug})).With("proc", pid)
 }
 
-// runProcesses runs one PID: it begins again at once whenever a life ends.
+// runProcesses runs the processes of one PID, and starts the next as soon as one has ended.
 func (w *simWorld) runProcesses(ctx context.Context, i int, r *rand.Rand) {
 	y := w.s.newLink()
 	for n := 0; ctx.Err() == nil; n++ {

@@ -63,7 +63,7 @@ func TestSilence(t *testing.T) {
 	}{
 		{"one revision", []step{{rev: 5, lease: l, at: 0}}, 5, after},
 		{"the same again counts from the first", []step{{rev: 5, lease: l, at: 0}, {rev: 5, lease: l, at: 3 * time.Second}}, 5, after},
-		{"a newer one counts anew", []step{{rev: 5, lease: l, at: 0}, {rev: 6, lease: l, at: 3 * time.Second, renewed: true}}, 6, 3*time.Second + after},
+		{"a newer revision restarts the wait", []step{{rev: 5, lease: l, at: 0}, {rev: 6, lease: l, at: 3 * time.Second, renewed: true}}, 6, 3*time.Second + after},
 		{"an older one too: what was known was wrong", []step{{rev: 5, lease: l, at: 0}, {rev: 4, lease: l, at: time.Second, renewed: true}}, 4, time.Second + after},
 		{"the record's lease, as of the newest", []step{{rev: 5, lease: l, at: 0}, {rev: 6, lease: 2 * l, at: time.Second, renewed: true}}, 6, time.Second + expiryWait(2*l)},
 		{"absent", []step{{rev: 0, lease: l, at: 0}}, 0, after},

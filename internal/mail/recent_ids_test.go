@@ -35,11 +35,10 @@ func TestSeen(t *testing.T) {
 	}
 }
 
-// One of the newest ids is known when it comes again, also just before and just after a
-// generation is full.
+// A duplicate of a recent ID is detected, even just before and just after a generation becomes full.
 func TestSeenWhereItIsFull(t *testing.T) {
 	for _, total := range []int{1, idsPerGeneration - 1, idsPerGeneration, idsPerGeneration + 1, 2*idsPerGeneration - 1, 2 * idsPerGeneration, 2*idsPerGeneration + 1} {
-		for _, age := range []int{1, idsPerGeneration / 2, idsPerGeneration} { // of the one that comes again
+		for _, age := range []int{1, idsPerGeneration / 2, idsPerGeneration} { // the age of the duplicated ID
 			if age > total {
 				continue
 			}

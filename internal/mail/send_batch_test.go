@@ -33,7 +33,7 @@ func TestQueue(t *testing.T) {
 		small := func(id int) *Message { return &Message{ID: uint64(id), Data: fmt.Append(nil, id)} }
 		for i := range maxUnbatchedMessages {
 			if add(small(i), time.Time{}); len(left) != i+1 {
-				t.Fatalf("message %d waits, and %d are under way", i, i)
+				t.Fatalf("message %d was held back with only %d in flight", i, i)
 			}
 		}
 		first := add(small(1), time.Unix(2, 0))
@@ -69,7 +69,7 @@ func TestQueue(t *testing.T) {
 			}
 		}
 		if len(left) != maxUnbatchedMessages+3 || left[maxUnbatchedMessages] != first || left[maxUnbatchedMessages+1] != second || q.records != 0 || q.messages != 0 {
-			t.Errorf("%d batches have left; %d records with %d messages are still under way", len(left), q.records, q.messages)
+			t.Errorf("%d batches have left; %d records with %d messages are still in flight", len(left), q.records, q.messages)
 		}
 	})
 }
@@ -77,14 +77,14 @@ func TestQueue(t *testing.T) {
 // When the callers of a record are all back, whoever has stored it stores their next batch, and nobody else does.
 func TestQueueHandsOn(t *testing.T) {
 	q := new(Sender).batcherFor("b")
-	q.messages, q.records = 4, 2 // two records of two callers each are under way
+	q.messages, q.records = 4, 2 // two records with two callers each are in flight
 	b, _ := q.add(&Message{}, time.Time{}, new(sync.Pool))
 	if q.finishRecord(2) != nil {
 		t.Error("a batch leaves to which one of two callers is back")
 	}
 	q.add(&Message{}, time.Time{}, new(sync.Pool))
 	if q.finishRecord(2) != b || q.sendOrDefer(b, nil) || b.flushTimer != nil || q.records != 1 {
-		t.Errorf("the batch %+v did not leave once: %d records are under way", b, q.records)
+		t.Errorf("the batch %+v did not leave once: %d records are in flight", b, q.records)
 	}
 }
 
@@ -133,8 +133,9 @@ func frameOf(texts ...string) (b []byte) {
 	return b
 }
 
-// The next process continues with what the one before has stored about a frame: done messages do not come again, and
-// failed attempts count. What was held had an attempt only if the process did not give it back.
+// The next process continues from what the previous one has stored about a frame: finished messages are not
+// redelivered, and failed attempts count. A message that was held counts as an attempt only if the process
+// did not return it.
 func TestSparedOfBatch(t *testing.T) {
 	states := []messageState{finished, held, failed, parked, unread, unread}
 	for _, givenBack := range []bool{true, false} {

@@ -86,7 +86,7 @@ func TestClusterStepDown(t *testing.T) {
 	deadline := time.Now().Add(30 * time.Second)
 	for c.LeaderOf("S") == before {
 		if time.Now().After(deadline) {
-			t.Fatalf("member %d leads for good", before)
+			t.Fatalf("server %d is still the leader after 30 s", before)
 		}
 		c.StepDown("S")
 	}

@@ -21,7 +21,7 @@ func TestDivisionOf(t *testing.T) {
 		{"contiguous", "", 0, []*roster.Member{
 			member("a", "", 2, roster.Given{}), member("b", "", 5, roster.Given{Evicted: true}), member("c", "", 0, roster.Given{}),
 		}, "3 of 3 held, 0 reserved: [0-1  2]"},
-		{"a member is away", "", 0, []*roster.Member{
+		{"a member is absent", "", 0, []*roster.Member{
 			member("a", "", 2, roster.Given{Away: true}), member("b", "", 1, roster.Given{}),
 		}, "1 of 3 held, 2 reserved: [0-1 2]"},
 		{"an index is moving", "strict", 3, []*roster.Member{

@@ -144,7 +144,7 @@ func TestLinkRetires(t *testing.T) {
 	l = mustLink(t, pub, "b")
 	post(t, l, 1)
 	if pub.Link(d, 2) != l || pub.BusyLink(d) != l {
-		t.Error("a link with a message under way is replaced")
+		t.Error("a link with a message in flight was replaced")
 	}
 	l.handleAck(window.State{Acked: 1, Grant: wire.FirstGrant}, "", now)
 	if pub.BusyLink(d) != nil {
@@ -161,8 +161,8 @@ func TestLinkRetires(t *testing.T) {
 	}
 }
 
-// TestIdleStreamSleeps: the node looks seldom after a stream on which nothing is under way, and the stream still shows
-// its reader that the writer is there.
+// TestIdleStreamSleeps checks that the node ticks a stream with nothing in flight only rarely, and that the
+// stream still shows its reader that the writer is alive.
 func TestIdleStreamSleeps(t *testing.T) {
 	pub, _ := newTestPublisher(t)
 	l, err := pub.OpenStream("b", []byte{0}, 1)
@@ -198,8 +198,9 @@ func suspended(t *testing.T, now time.Time, seconds int) time.Time {
 	return woken
 }
 
-// TestLinkAfterSuspension: the receiver forgets a link that is not used while the sender's machine is suspended, so
-// the next message goes on another link. A link with messages under way stays: they may have arrived.
+// TestLinkAfterSuspension checks that the first message after the sender's machine was suspended uses a new
+// link, because the receiver forgets an unused one. A link with messages in flight is kept, because they
+// may have arrived.
 func TestLinkAfterSuspension(t *testing.T) {
 	for _, test := range []struct {
 		seconds   int

@@ -108,7 +108,8 @@ func batches(at time.Duration, name string, sizes []int, pause func() time.Durat
 	return list
 }
 
-// announcedEarly returns arrivals that tell a coordinator, earlier by before, that the members of list will come.
+// announcedEarly returns arrivals that tell a coordinator about each member of list, the time before ahead
+// of its join.
 func announcedEarly(before time.Duration, list []arrival) (all []arrival) {
 	for _, a := range list {
 		all = append(all, arrival{at: a.at - before, pid: a.pid, near: true})

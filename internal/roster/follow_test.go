@@ -16,8 +16,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// A viewRelay passes on requests to JetStream in the domain "desk". It counts and withholds those that are about
-// the view.
+// A viewRelay forwards requests from natstest.RelayDomain to JetStream. It counts those that concern the
+// view, and can withhold them.
 type viewRelay struct {
 	reads        atomic.Int64 // of the view
 	silent, down atomic.Bool  // the view is not answered for, or with an error

@@ -11,7 +11,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// startNodes takes n parts that all know each other.
+// startNodes starts n nodes that all know each other.
 func startNodes(t *testing.T, s *natstest.Server, h *signalBus, n int, tune ...func(*testNode)) (nodes []*testNode, list []*roster.Member) {
 	for i := range n {
 		p := startNode(t, s, h, fmt.Sprint("n", i), true, tune...)

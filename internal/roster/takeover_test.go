@@ -12,14 +12,15 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// withAbsentPeers makes a part find nobody under the PIDs for which gone returns true.
+// withAbsentPeers makes a node's probes find no responder for the PIDs that gone accepts.
 func withAbsentPeers(gone func(pid string) bool) func(*testNode) {
 	return func(p *testNode) {
 		p.probe = func(_ context.Context, pid string) (bool, error) { return !gone(pid), nil }
 	}
 }
 
-// trackEachOther makes each part count all of them, and puts each into a balance group, so that it asks for the coordinator.
+// trackEachOther makes each node track all of them as members. It also puts each into a balance group, so
+// that it probes the coordinator.
 func trackEachOther(nodes ...*testNode) (list []*roster.Member) {
 	for _, p := range nodes {
 		st, _ := p.session.State()

@@ -64,7 +64,7 @@ func all(from, to *View) (list []string) {
 	return list
 }
 
-// cloneView returns v with members of its own.
+// cloneView returns a copy of v that shares no members with it.
 func cloneView(v *View) *View {
 	v = &View{Epoch: v.Epoch, Members: slices.Clone(v.Members), Gone: v.Gone, Suspects: v.Suspects}
 	for i, m := range v.Members {

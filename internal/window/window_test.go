@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// A linkSim is one link over a path that loses, repeats and delays.
+// A linkSim simulates one link over a network that loses, duplicates and delays packets.
 type linkSim struct {
 	t   *testing.T
 	rnd *rand.Rand
@@ -77,7 +77,7 @@ func (w *linkSim) probe() {
 func (w *linkSim) fault() {
 	w.faults++
 	switch w.rnd.IntN(4) {
-	case 0: // what is under way is lost, from some point on
+	case 0: // the packets in flight are lost, from some point on
 		w.toReceiver = w.toReceiver[:w.rnd.IntN(len(w.toReceiver)+1)]
 	case 1:
 		w.toSender = w.toSender[:w.rnd.IntN(len(w.toSender)+1)]

@@ -21,7 +21,8 @@ func open(t *testing.T, url string, pid int) Raft.Server {
 	return s
 }
 
-// awaitLeader returns the one server that leads, of which it is not one of those given. It fails if there are two.
+// awaitLeader waits until a server other than those in not leads, and returns it. It fails if two servers
+// lead.
 func awaitLeader(t *testing.T, servers []Raft.Server, not ...Raft.Server) Raft.Server {
 	t.Helper()
 	for began := time.Now(); time.Since(began) < waitTimeout; time.Sleep(time.Millisecond) {

@@ -17,7 +17,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// A loopbackSender hands what is sent to a mux, and keeps it.
+// A loopbackSender passes each message directly to a mux, and keeps the last one.
 type loopbackSender struct {
 	mux  *typed.Mux
 	last *fabric.Message
