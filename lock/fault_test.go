@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lockrecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/lock"
@@ -207,6 +208,29 @@ func TestStaleReadsGrantNothing(t *testing.T) {
 				t.Fatalf("with the stale reply %s: TryAcquire = %v, %d further holders, holder valid: %t", reply, err, len(waiter), held.Valid())
 			}
 			stop()
+		}
+		release(t, held)
+		release(t, successor(t, held, 2*ttl, waiter))
+	})
+}
+
+// A holder cannot tell a stale "no such key" from a record that was lost. It gives up its lock, which is the safe choice.
+func TestStaleMissingRecordEndsTheHolderFirst(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a, b, nc := join(t, s, "a", mutex), join(t, s, "b", mutex), s.Connect()
+		absent := natstest.Must(nc.Request(getSubject, []byte(`{"last_by_subj":"`+subjectOf("x")+`"}`), time.Second))(t).Data
+		held := a.acquire(t, "x")
+		waiter := b.enqueue(t, "x")
+		stop := s.Intercept(getSubject, func(request []byte) []byte {
+			if strings.Contains(string(request), subjectOf("x")) {
+				return absent
+			}
+			return nil
+		})
+		time.Sleep(kv.Reread + ttl)
+		stop()
+		if cause := context.Cause(held.Context()); !errors.Is(cause, lock.ErrLost) || len(waiter) > 0 {
+			t.Fatalf("the cause is %v, with %d further holders; want ErrLost and none", cause, len(waiter))
 		}
 		release(t, held)
 		release(t, successor(t, held, 2*ttl, waiter))
