@@ -20,15 +20,15 @@ const simKeys, simParts = 24, 4
 
 // A simulation is a stream, the records that are stored, and members that share its partitions.
 type simulation struct {
-	r        *rand.Rand
-	most     int  // scheduler.maxPendingKeys
-	output   bool // progress is stored with outputs, a few at a time
-	attempts int  // Config.Attempts
+	r              *rand.Rand
+	maxPendingKeys int  // scheduler.maxPendingKeys
+	output         bool // progress is stored with outputs, a few at a time
+	attempts       int  // Config.Attempts
 
-	stream  []string // the key of each message; sequences begin with 1
-	killers map[uint64]int
-	deleted map[uint64]bool
-	broken  map[string]bool // keys whose handlers fail
+	stream        []string // the key of each message; sequences begin with 1
+	poisonCrashes map[uint64]int
+	deleted       map[uint64]bool
+	broken        map[string]bool // keys whose handlers fail
 
 	stored  [simParts]cursor
 	owner   [simParts]*simMember
@@ -41,17 +41,17 @@ type simulation struct {
 }
 
 type simMember struct {
-	ls            scheduler
-	busy, resting []*keyQueue
-	solo          *keyQueue
+	sched            scheduler
+	busy, backingOff []*keyQueue
+	solo             *keyQueue
 }
 
 func simPart(key string) int { return int(key[0]) % simParts }
 
 func newSimulation(r *rand.Rand) *simulation {
 	sim := &simulation{
-		r: r, most: []int{1, 3, maxPendingKeys}[r.IntN(3)], output: r.IntN(2) == 0, attempts: 1 + r.IntN(4),
-		killers: map[uint64]int{}, deleted: map[uint64]bool{}, done: map[uint64]bool{}, outputs: map[uint64]bool{},
+		r: r, maxPendingKeys: []int{1, 3, maxPendingKeys}[r.IntN(3)], output: r.IntN(2) == 0, attempts: 1 + r.IntN(4),
+		poisonCrashes: map[uint64]int{}, deleted: map[uint64]bool{}, done: map[uint64]bool{}, outputs: map[uint64]bool{},
 		next: map[string][]uint64{}, broken: map[string]bool{},
 	}
 	for range 3 {
@@ -64,7 +64,7 @@ func newSimulation(r *rand.Rand) *simulation {
 }
 
 func (sim *simulation) newPeer() *simMember {
-	return &simMember{ls: scheduler{partitions: make([]*partition, simParts), maxBytes: 3000, maxWorkers: 1 + sim.r.IntN(6), maxPendingKeys: sim.most, shareDistance: uint64(sim.r.IntN(2) * sim.r.IntN(1000))}}
+	return &simMember{sched: scheduler{partitions: make([]*partition, simParts), maxBytes: 3000, maxWorkers: 1 + sim.r.IntN(6), maxPendingKeys: sim.maxPendingKeys, shareDistance: uint64(sim.r.IntN(2) * sim.r.IntN(1000))}}
 }
 
 func (sim *simulation) fault(format string, args ...any) {
@@ -74,7 +74,7 @@ func (sim *simulation) fault(format string, args ...any) {
 func (sim *simulation) give(part int, member *simMember) {
 	cur := sim.stored[part]
 	sim.owner[part] = member
-	l := member.ls.addPartition(part, cur.upto(), cur.Pending)
+	l := member.sched.addPartition(part, cur.upto(), cur.Pending)
 	l.committedSeq = cur.upto()
 	l.inherit(cur, uint64(len(sim.stream)), simParts, sim.attempts)
 }
@@ -82,8 +82,8 @@ func (sim *simulation) give(part int, member *simMember) {
 // step lets one thing happen. busy: messages are published and deleted, members come and go, readers end.
 func (sim *simulation) step(busy bool) {
 	member := sim.peers[sim.r.IntN(len(sim.peers))]
-	if member.ls.needsReaders {
-		member.ls.assignReaders()
+	if member.sched.needsReaders {
+		member.sched.assignReaders()
 	}
 	switch n := sim.r.IntN(1000); {
 	case n < 60 && busy:
@@ -95,12 +95,12 @@ func (sim *simulation) step(busy bool) {
 	case n < 960:
 		sim.scan(member)
 	case n < 985:
-		for _, l := range member.ls.unsavedPartitions(20) {
+		for _, l := range member.sched.unsavedPartitions(20) {
 			sim.store(l, sim.r.IntN(len(l.uncommitted)+1))
 		}
 	case !busy:
-	case n < 990 && len(member.ls.readers) > 0:
-		member.ls.stopReader(member.ls.readers[sim.r.IntN(len(member.ls.readers))])
+	case n < 990 && len(member.sched.readers) > 0:
+		member.sched.stopReader(member.sched.readers[sim.r.IntN(len(member.sched.readers))])
 	case n < 994 && len(sim.stream) > 0:
 		if next := sim.next[sim.stream[sim.r.IntN(len(sim.stream))]]; len(next) > 0 {
 			sim.deleted[next[sim.r.IntN(len(next))]] = true
@@ -122,7 +122,7 @@ func (sim *simulation) publish() {
 		sim.stream = append(sim.stream, key)
 		sim.next[key] = append(sim.next[key], uint64(len(sim.stream)))
 		if sim.r.IntN(2000) == 0 {
-			sim.killers[uint64(len(sim.stream))] = 0
+			sim.poisonCrashes[uint64(len(sim.stream))] = 0
 		}
 	}
 }
@@ -132,26 +132,26 @@ func (sim *simulation) message(seq uint64) *Message {
 }
 
 func (sim *simulation) read(member *simMember) {
-	if len(member.ls.readers) == 0 {
+	if len(member.sched.readers) == 0 {
 		return
 	}
-	r := member.ls.readers[sim.r.IntN(len(member.ls.readers))]
+	r := member.sched.readers[sim.r.IntN(len(member.sched.readers))]
 	for n, seq := sim.r.IntN(20), r.pos+1; n >= 0 && !r.stopped && seq <= uint64(len(sim.stream)); seq++ {
 		if sim.deleted[seq] {
 			continue
 		}
-		if m := sim.message(seq); !member.ls.offer(r, simPart(m.Key), m, sim.r.IntN(3) == 0) {
+		if m := sim.message(seq); !member.sched.offer(r, simPart(m.Key), m, sim.r.IntN(3) == 0) {
 			break
 		}
 		n--
 	}
-	if member.ls.bytes > member.ls.maxBytes {
-		sim.fault("%d bytes are in memory", member.ls.bytes)
+	if member.sched.bytes > member.sched.maxBytes {
+		sim.fault("%d bytes are in memory", member.sched.bytes)
 	}
 }
 
 func (sim *simulation) scan(member *simMember) {
-	list := member.ls.takeScanQueue()
+	list := member.sched.takeScanQueue()
 	if len(list) == 0 {
 		return
 	}
@@ -164,18 +164,18 @@ func (sim *simulation) scan(member *simMember) {
 				seqs = append(seqs, seq)
 			}
 		}
-		member.ls.applyScan(q, from, to, seqs)
+		member.sched.applyScan(q, from, to, seqs)
 	}
 }
 
 // work lets a handler begin, and one return.
 func (sim *simulation) work(member *simMember) {
-	if len(member.resting) > 0 && sim.r.IntN(4) == 0 {
-		member.ls.endBackoff(member.resting[0])
-		member.resting = member.resting[1:]
+	if len(member.backingOff) > 0 && sim.r.IntN(4) == 0 {
+		member.sched.endBackoff(member.backingOff[0])
+		member.backingOff = member.backingOff[1:]
 	}
 	if member.solo == nil {
-		if q := member.ls.take(); q != nil {
+		if q := member.sched.take(); q != nil {
 			sim.begin(member, q)
 		}
 	}
@@ -192,8 +192,8 @@ func (sim *simulation) work(member *simMember) {
 		sim.store(q.partition, 0)
 	}
 	seq := q.firstSeq()
-	if n, ok := sim.killers[seq]; ok {
-		sim.killers[seq] = n + 1
+	if n, ok := sim.poisonCrashes[seq]; ok {
+		sim.poisonCrashes[seq] = n + 1
 		sim.crash(member)
 		return
 	}
@@ -203,8 +203,8 @@ func (sim *simulation) work(member *simMember) {
 		sim.store(q.partition, 0)
 	}
 	if sim.broken[q.key] || sim.r.IntN(20) == 0 {
-		member.resting = append(member.resting, q)
-		member.ls.release(q, failed, true)
+		member.backingOff = append(member.backingOff, q)
+		member.sched.release(q, failed, true)
 		return
 	}
 	sim.finish(member, q)
@@ -213,16 +213,18 @@ func (sim *simulation) work(member *simMember) {
 func (sim *simulation) begin(member *simMember, q *keyQueue) {
 	l, e := q.partition, q.queue[0]
 	if e.msg == nil && (sim.deleted[e.seq] || sim.stream[e.seq-1] != q.key) {
-		member.ls.release(q, finished, false)
+		member.sched.release(q, finished, false)
 		return
 	}
-	member.ls.cacheMessage(q, sim.message(e.seq))
-	if slices.ContainsFunc(member.busy, func(other *keyQueue) bool { return other.key == q.key || sim.most == 1 && other.partition == l }) {
+	member.sched.cacheMessage(q, sim.message(e.seq))
+	if slices.ContainsFunc(member.busy, func(other *keyQueue) bool {
+		return other.key == q.key || sim.maxPendingKeys == 1 && other.partition == l
+	}) {
 		sim.fault("message %d begins beside another that it must wait for", e.seq)
 	}
 	plan, inflight := l.planAttempt(e.seq, 0, sim.attempts)
 	if plan.skip != nil {
-		if sim.killers[e.seq] == 0 {
+		if sim.poisonCrashes[e.seq] == 0 {
 			sim.fault("message %d is skipped, and has ended no process", e.seq)
 		}
 		sim.finish(member, q)
@@ -252,7 +254,7 @@ func (sim *simulation) finish(member *simMember, q *keyQueue) {
 	if sim.done[seq], sim.next[q.key] = true, next; sim.output {
 		q.partition.uncommitted = append(q.partition.uncommitted, handledMsg{seq: seq, key: q.key})
 	}
-	member.ls.release(q, finished, false)
+	member.sched.release(q, finished, false)
 }
 
 // store stores the cursor of a partition, with its first n results.
@@ -265,11 +267,11 @@ func (sim *simulation) store(p *partition, n int) {
 	}
 	cur := p.cursorAfter(n)
 	for _, h := range p.uncommitted[:n] {
-		if p.committedSeq = max(p.committedSeq, h.seq); sim.most == 1 && h.seq > cur.Seq {
+		if p.committedSeq = max(p.committedSeq, h.seq); sim.maxPendingKeys == 1 && h.seq > cur.Seq {
 			sim.fault("release 0.2.0 would store the output of message %d again", h.seq)
 		}
 	}
-	if len(cur.Pending) > 2*sim.most && !sim.output {
+	if len(cur.Pending) > 2*sim.maxPendingKeys && !sim.output {
 		sim.fault("a record has %d open keys", len(cur.Pending))
 	}
 	cur.Busy, cur.Inflight = p.handlerStarted && !p.removed, p.inflightMsgs(cur.Seq)
@@ -282,7 +284,7 @@ func (sim *simulation) move(part int, member *simMember) {
 	if from == member {
 		return
 	}
-	l := from.ls.removePartition(part)
+	l := from.sched.removePartition(part)
 	for l.running > 0 && sim.owner[part] == from && slices.Contains(sim.peers, from) {
 		sim.work(from)
 	}
@@ -325,7 +327,7 @@ func (sim *simulation) settle() {
 
 // run lets things happen for a while, and checks the result.
 func (sim *simulation) run() {
-	if sim.most > 2 {
+	if sim.maxPendingKeys > 2 {
 		sim.broken["a"], sim.broken["e"] = true, true // of one partition
 	}
 	for range 20_000 {
@@ -336,7 +338,7 @@ func (sim *simulation) run() {
 	sim.settle()
 	for _, member := range sim.peers {
 		bytes := 0
-		for _, l := range member.ls.partitions {
+		for _, l := range member.sched.partitions {
 			if l != nil {
 				for _, q := range l.keys {
 					for _, e := range q.queue {
@@ -345,15 +347,15 @@ func (sim *simulation) run() {
 				}
 			}
 		}
-		if bytes != member.ls.bytes || len(member.busy) != member.ls.running || len(member.ls.readers) > maxReaders {
-			sim.fault("%d bytes are counted as %d, %d workers as %d", bytes, member.ls.bytes, len(member.busy), member.ls.running)
+		if bytes != member.sched.bytes || len(member.busy) != member.sched.running || len(member.sched.readers) > maxReaders {
+			sim.fault("%d bytes are counted as %d, %d workers as %d", bytes, member.sched.bytes, len(member.busy), member.sched.running)
 		}
 	}
 	for range 5000 { // what a crash has taken back is handled again
 		sim.step(false)
 	}
 	for part, member := range sim.owner {
-		l := member.ls.partitions[part]
+		l := member.sched.partitions[part]
 		sim.store(l, len(l.uncommitted))
 	}
 	for i, key := range sim.stream {
@@ -361,7 +363,7 @@ func (sim *simulation) run() {
 			sim.fault("message %d has no output", seq)
 		}
 	}
-	for seq, n := range sim.killers {
+	for seq, n := range sim.poisonCrashes {
 		if n > sim.attempts+4 { // a crash that comes by surprise is not noted
 			sim.fault("message %d has ended %d processes", seq, n)
 		}
@@ -378,9 +380,9 @@ func TestSchedulerSimulation(t *testing.T) {
 	for steps := 0; steps < cmp.Or(*simSteps, natstest.Fewer(1_600_000)); steps += 20_000 {
 		sim := newSimulation(r)
 		if sim.run(); len(sim.faults) > 0 {
-			t.Fatalf("seed %d, %d open keys, output %v: %d faults, first: %s", seed, sim.most, sim.output, len(sim.faults), sim.faults[0])
+			t.Fatalf("seed %d, %d open keys, output %v: %d faults, first: %s", seed, sim.maxPendingKeys, sim.output, len(sim.faults), sim.faults[0])
 		}
-		messages, killers = messages+len(sim.stream), killers+len(sim.killers)
+		messages, killers = messages+len(sim.stream), killers+len(sim.poisonCrashes)
 	}
 	t.Logf("seed %d: %d messages, %d of which ended their process", seed, messages, killers)
 }

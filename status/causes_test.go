@@ -35,15 +35,15 @@ func (c *testFabric) serve(pid fabric.PID, link *natstest.Link, name string) {
 // events returns the history since a moment.
 func (c *testFabric) events(since time.Time) (all []status.Event) {
 	c.t.Helper()
-	for e, err := range status.History(c.t.Context(), since, c.outsider()) {
+	for e, err := range status.History(c.t.Context(), since, c.connectionOnlyConfig()) {
 		natstest.Check(c.t, err)
 		all = append(all, e)
 	}
 	return all
 }
 
-// story returns the texts of the events since a moment, each behind its second.
-func (c *testFabric) story(since time.Time) string {
+// formatEvents returns the texts of the events since a moment, each behind its second.
+func (c *testFabric) formatEvents(since time.Time) string {
 	c.t.Helper()
 	var lines []string
 	for _, e := range c.events(since) {
@@ -56,11 +56,11 @@ func (c *testFabric) story(since time.Time) string {
 
 func (c *testFabric) at(moment time.Time) *status.Fabric {
 	c.t.Helper()
-	return natstest.Must(status.At(c.t.Context(), moment, c.outsider()))(c.t)
+	return natstest.Must(status.At(c.t.Context(), moment, c.connectionOnlyConfig()))(c.t)
 }
 
-// wrong returns the problems in one line.
-func wrong(f *status.Fabric) string {
+// formatProblems returns the problems in one line.
+func formatProblems(f *status.Fabric) string {
 	var causes []string
 	for p, below := range f.Causes() {
 		for _, so := range below {
@@ -114,19 +114,19 @@ func TestOutages(t *testing.T) {
 				want := `^` + tt.now + ` > 2 members have had no lease for \d+s > billing has no leader > reports has no leader$`
 				check := func(what string, f *status.Fabric) {
 					t.Helper()
-					if !matches(want, wrong(f)) || leaders(f) != "," || len(f.Members) != 0 || !f.Stalled {
-						t.Errorf("%s: leaders are %q, problems %q, want %q", what, leaders(f), wrong(f), want)
+					if !matches(want, formatProblems(f)) || leaders(f) != "," || len(f.Members) != 0 || !f.Stalled {
+						t.Errorf("%s: leaders are %q, problems %q, want %q", what, leaders(f), formatProblems(f), want)
 					}
 				}
 				time.Sleep(7 * time.Second)
 				if name != "away" {
-					check("a lease and 2 s later", c.read(c.outsider()))
+					check("a lease and 2 s later", c.read(c.connectionOnlyConfig()))
 					check("that moment, while it lasts", c.at(time.Now()))
 				}
 				time.Sleep(80 * time.Second) // the server drops the sessions
 				end()
 				time.Sleep(time.Minute)
-				story := c.story(began)
+				story := c.formatEvents(began)
 				if want := `^[3-5] 2 members had no lease for 1 min: ` + tt.past + `
 [3-5] \w+ has no leader: the lease of \w expired
 [3-5] \w+ has no leader: the lease of \w expired
@@ -139,7 +139,7 @@ func TestOutages(t *testing.T) {
 				check("afterwards", c.at(began.Add(20*time.Second)))
 				for _, after := range []time.Duration{time.Second, 2 * time.Minute} {
 					if f := c.at(began.Add(after)); leaders(f) != "a,b" || len(f.Problems) != 0 {
-						t.Errorf("%v after it began: leaders are %q, problems %q", after, leaders(f), wrong(f))
+						t.Errorf("%v after it began: leaders are %q, problems %q", after, leaders(f), formatProblems(f))
 					}
 				}
 				if f := c.at(began.Add(time.Hour)); leaders(f) != "," || len(f.Members) != 0 || len(f.Problems) != 0 {
@@ -182,18 +182,18 @@ func TestUnnotedEnd(t *testing.T) {
 		c.kill("a")
 		check := func(when string) {
 			t.Helper()
-			if story := c.story(killed); !matches(`^[3-5] a failed: its lease expired; it held crawl 0-1\n[3-5] billing has no leader: a failed`, story) {
+			if story := c.formatEvents(killed); !matches(`^[3-5] a failed: its lease expired; it held crawl 0-1\n[3-5] billing has no leader: a failed`, story) {
 				t.Errorf("%s, the history is\n%s", when, story)
 			}
-			if before, after := leaders(c.at(killed)), c.at(killed.Add(6*time.Second)); before != "a" || leaders(after) != "" || !strings.HasPrefix(wrong(after), "a failed") {
-				t.Errorf("%s: %q led at the kill; %q a lease later, with the problems %q", when, before, leaders(after), wrong(after))
+			if before, after := leaders(c.at(killed)), c.at(killed.Add(6*time.Second)); before != "a" || leaders(after) != "" || !strings.HasPrefix(formatProblems(after), "a failed") {
+				t.Errorf("%s: %q led at the kill; %q a lease later, with the problems %q", when, before, leaders(after), formatProblems(after))
 			}
 		}
 		for _, wait := range []time.Duration{7 * time.Second, 10 * time.Minute} {
 			time.Sleep(wait)
 			check("after " + wait.String())
 			want := `^a failed on \S+ \w+ ago and has not rejoined > the fabric has no members left > billing has had no leader since a failed > 2 of the 2 indices of crawl are unassigned$`
-			if f := c.read(c.outsider()); !matches(want, wrong(f)) || f.Problems[0].Severity != status.Critical || !strings.HasPrefix(f.Problems[0].Fix, "restart it") {
+			if f := c.read(c.connectionOnlyConfig()); !matches(want, formatProblems(f)) || f.Problems[0].Severity != status.Critical || !strings.HasPrefix(f.Problems[0].Fix, "restart it") {
 				t.Errorf("after %v: %s", wait, text(t, f.Problems))
 			}
 		}
@@ -219,7 +219,7 @@ func TestCutOffLeader(t *testing.T) {
 [3-6] a failed: .*
 [3-6] b leads billing, term 2, after a
 2\d a joined`
-		if story := c.story(cut); !matches(want, story) {
+		if story := c.formatEvents(cut); !matches(want, story) {
 			t.Errorf("the history is\n%s\nwant\n%s", story, want)
 		}
 		if f := c.at(cut.Add(10 * time.Second)); leaders(f) != "b" || f.Stalled {
@@ -261,7 +261,7 @@ func TestJobInThePast(t *testing.T) {
 		doJob(t, guest, "nightly", time.Minute)
 		natstest.Check(t, guest.Leave(t.Context()))
 		time.Sleep(time.Minute)
-		if story := c.story(began); story != "60 nightly succeeded on host-a in 1 min" {
+		if story := c.formatEvents(began); story != "60 nightly succeeded on host-a in 1 min" {
 			t.Errorf("the history is\n%s", story)
 		}
 		if during, after := c.at(began.Add(time.Second)), c.at(time.Now()); leaders(during) != "host-a" || leaders(after) != "" || len(after.Problems) != 0 {

@@ -21,7 +21,7 @@ func codes(f *status.Fabric) (all []status.Code) {
 
 func wantCodes(c *testFabric, when string, want ...status.Code) *status.Fabric {
 	c.t.Helper()
-	f := c.read(c.outsider())
+	f := c.read(c.connectionOnlyConfig())
 	if !slices.Equal(codes(f), want) {
 		c.t.Fatalf("%s: the problems are %s, want the codes %q", when, text(c.t, f.Problems), want)
 	}
@@ -71,7 +71,7 @@ func TestAgeOfAnEarlyDetectedFailure(t *testing.T) {
 		killed := time.Now()
 		c.kill("b")
 		c.members["a"].Request(t.Context(), "b", nil) // it finds no responder, which reveals the failure
-		seen, cfg := 0, c.outsider()
+		seen, cfg := 0, c.connectionOnlyConfig()
 		for range 20 {
 			time.Sleep(500 * time.Millisecond)
 			for _, d := range c.read(cfg).Gone {

@@ -62,8 +62,8 @@ func (c *testFabric) leave(pids ...fabric.PID) {
 	}
 }
 
-// outsider is the configuration of a reader that has only a connection.
-func (c *testFabric) outsider() status.Config {
+// connectionOnlyConfig is the configuration of a reader that has only a connection.
+func (c *testFabric) connectionOnlyConfig() status.Config {
 	return status.Config{Conn: c.s.Connect(), Cluster: "shop"}
 }
 

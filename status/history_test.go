@@ -98,7 +98,7 @@ func TestHistoryOfALostBucket(t *testing.T) {
 		if !slices.Contains(kinds, status.Lost) || !slices.Contains(kinds, status.Left) || slices.Contains(kinds, status.Failed) {
 			t.Errorf("the bucket was lost and b left, and the history has %q", kinds)
 		}
-		if story := c.story(lost); !strings.Contains(story, "billing has no leader") || strings.Contains(story, "a leads billing") {
+		if story := c.formatEvents(lost); !strings.Contains(story, "billing has no leader") || strings.Contains(story, "a leads billing") {
 			t.Errorf("the term ended with the bucket, and the history is\n%s", story)
 		}
 		if f := c.at(time.Now()); leaders(f) != "" {
@@ -115,7 +115,7 @@ func TestHistoryOnABusyServer(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		ready()
 		time.Sleep(10 * time.Second)
-		if story := c.story(began); !strings.Contains(story, "a joined") {
+		if story := c.formatEvents(began); !strings.Contains(story, "a joined") {
 			t.Errorf("the history is %q", story)
 		}
 	})
@@ -148,7 +148,7 @@ func TestHistoryOfPartitions(t *testing.T) {
 		if !slices.Equal(shares, want) {
 			t.Errorf("history is %q\nwant %q", shares, want)
 		}
-		if gone := c.read(c.outsider()).Gone; len(gone) != 1 || !gone[0].Time.Equal(failed) {
+		if gone := c.read(c.connectionOnlyConfig()).Gone; len(gone) != 1 || !gone[0].Time.Equal(failed) {
 			t.Errorf("gone: %s, want b at %v", text(t, gone), failed)
 		}
 		for _, after := range []time.Duration{time.Second, 8 * time.Second} { // before and after the end of its lease
@@ -184,7 +184,7 @@ func TestHistoryOfADelayedRecorder(t *testing.T) {
 		natstest.Must(js.UpdateStream(t.Context(), copying))(t)
 		time.Sleep(20 * time.Second)
 
-		if story, want := c.story(began), `^[34] b joined.*\n[56] b leads billing, term 2.*\n1[01] .*backup.*$`; !matches(want, story) {
+		if story, want := c.formatEvents(began), `^[34] b joined.*\n[56] b leads billing, term 2.*\n1[01] .*backup.*$`; !matches(want, story) {
 			t.Errorf("the history is\n%s\nwant\n%s", story, want)
 		}
 		for after, want := range map[time.Duration]string{time.Second: "1 a", 8 * time.Second: "2 b", 20 * time.Second: "2 ,b"} {

@@ -119,7 +119,7 @@ func TestOverdue(t *testing.T) {
 			now, day, hour := monday.Add(time.Duration(i)*time.Hour), i/24, i%24
 			away := slices.Contains(tt.away, day)
 			if tt.line(day, hour) && !away {
-				call(&stored, now)
+				recordJobCall(&stored, now)
 			}
 			certain := away && hour == 23 || !away && !slices.Contains(tt.away, day-1) // not between a missed call and the next
 			if _, overdue := estimateNextCall(&stored, now.Add(30*time.Minute)); day >= 14 && certain && overdue != away {
@@ -138,12 +138,12 @@ func TestMonthlyJob(t *testing.T) {
 		if _, late := estimateNextCall(&stored, first.AddDate(0, 0, 6)); early || late != (month >= 2) {
 			t.Errorf("overdue at the call of %v: %t; without it, six days later: %t", first, early, late)
 		}
-		call(&stored, first)
+		recordJobCall(&stored, first)
 	}
 }
 
-// call stores what package election stores for a call that does the job.
-func call(stored *election.Job, now time.Time) {
+// recordJobCall stores what package election stores for a call that does the job.
+func recordJobCall(stored *election.Job, now time.Time) {
 	if n := len(stored.Runs); n > 0 {
 		p := election.Pause{From: stored.Runs[n-1].Due, For: now.Sub(stored.Runs[n-1].Due)}
 		if n := len(stored.Pauses); n == 0 || stored.Pauses[n-1].From.Day() != p.From.Day() {

@@ -22,7 +22,7 @@ func TestLocks(t *testing.T) {
 		waiter := natstest.Go(func() *lock.Lock { return natstest.Must(b.Acquire(t.Context(), "order 27"))(t) })
 		time.Sleep(time.Second)
 
-		f := c.read(c.outsider())
+		f := c.read(c.connectionOnlyConfig())
 		if l := f.Locks; l.Names != 30 || l.Held != 30 || l.Waiting != 1 || len(l.Busiest) != 20 || len(f.Problems) > 0 {
 			t.Fatalf("the locks are %s, and the problems %s", text(t, l), text(t, f.Problems))
 		}
@@ -39,7 +39,7 @@ func TestLocks(t *testing.T) {
 			natstest.Check(t, l.Release(t.Context()))
 		}
 		natstest.Check(t, (<-waiter).Release(t.Context()))
-		if got, want := text(t, c.read(c.outsider()).Locks), `{"names":0,"held":0,"waiting":0,"busiest":[]}`; got != want {
+		if got, want := text(t, c.read(c.connectionOnlyConfig()).Locks), `{"names":0,"held":0,"waiting":0,"busiest":[]}`; got != want {
 			t.Errorf("after all were released, the locks are %s, want %s", got, want)
 		}
 	})

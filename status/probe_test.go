@@ -14,8 +14,8 @@ import (
 	"github.com/natsfabric/natsfabric/status/probe"
 )
 
-// ask checks what a probe answers: the code, and a part of the text.
-func ask(t *testing.T, h http.Handler, path string, code int, part string) {
+// checkProbe checks what a probe answers: the code, and a part of the text.
+func checkProbe(t *testing.T, h http.Handler, path string, code int, part string) {
 	t.Helper()
 	w := httptest.NewRecorder()
 	h.ServeHTTP(w, httptest.NewRequest("GET", path, nil))
@@ -29,17 +29,17 @@ func TestProbeOutage(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		link := s.Link()
 		h := probe.Handler(t.Context(), join(t, link, "a"))
-		ask(t, h, "/livez", 200, "ok")
-		ask(t, h, "/readyz", 200, "ok")
+		checkProbe(t, h, "/livez", 200, "ok")
+		checkProbe(t, h, "/readyz", 200, "ok")
 		link.Cut()
 		time.Sleep(2 * time.Second) // fake, as below
-		ask(t, h, "/readyz", 200, "ok")
+		checkProbe(t, h, "/readyz", 200, "ok")
 		time.Sleep(4 * time.Second)
-		ask(t, h, "/readyz", 503, "lease: not renewed for ")
-		ask(t, h, "/livez", 200, "ok")
+		checkProbe(t, h, "/readyz", 503, "lease: not renewed for ")
+		checkProbe(t, h, "/livez", 200, "ok")
 		link.Heal()
 		time.Sleep(10 * time.Second)
-		ask(t, h, "/readyz", 200, "ok")
+		checkProbe(t, h, "/readyz", 200, "ok")
 	})
 }
 
@@ -49,13 +49,13 @@ func TestProbeLeaving(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		n := join(t, s.Link(), "a")
 		h := probe.Handler(ctx, n)
-		ask(t, h, "/readyz", 200, "ok")
+		checkProbe(t, h, "/readyz", 200, "ok")
 		stop()
-		ask(t, h, "/readyz", 503, "node: shutting down")
-		ask(t, h, "/livez", 200, "ok")
+		checkProbe(t, h, "/readyz", 503, "node: shutting down")
+		checkProbe(t, h, "/livez", 200, "ok")
 		n.Leave(t.Context())
-		ask(t, h, "/livez", 503, "node: ")
-		ask(t, h, "/readyz", 503, "node: ")
+		checkProbe(t, h, "/livez", 503, "node: ")
+		checkProbe(t, h, "/readyz", 503, "node: ")
 	})
 }
 
@@ -63,18 +63,18 @@ func TestProbeLeader(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := join(t, s.Link(), "a"), join(t, s.Link(), "b")
 		ha, hb := probe.Handler(t.Context(), a), probe.Handler(t.Context(), b)
-		ask(t, ha, "/leader?election=billing", 503, "not a candidate")
-		ask(t, ha, "/leader", 400, "name the election")
+		checkProbe(t, ha, "/leader?election=billing", 503, "not a candidate")
+		checkProbe(t, ha, "/leader", 400, "name the election")
 
 		first := lead(t, a, "billing")
 		next := natstest.Go(func() *election.Term { return lead(t, b, "billing") })
 		time.Sleep(time.Second)
-		ask(t, ha, "/leader?election=billing", 200, "ok")
-		ask(t, hb, "/leader?election=billing", 503, "not the leader")
+		checkProbe(t, ha, "/leader?election=billing", 200, "ok")
+		checkProbe(t, hb, "/leader?election=billing", 503, "not the leader")
 		first.Resign(t.Context())
 		<-next
-		ask(t, ha, "/leader?election=billing", 503, "not a candidate")
-		ask(t, hb, "/leader?election=billing", 200, "ok")
+		checkProbe(t, ha, "/leader?election=billing", 503, "not a candidate")
+		checkProbe(t, hb, "/leader?election=billing", 200, "ok")
 	})
 }
 
@@ -84,20 +84,20 @@ func TestProbeIndices(t *testing.T) {
 		n := join(t, s.Link(), "a")
 		h := probe.Handler(t.Context(), n)
 		g := natstest.Must(balance.Join(t.Context(), n, balance.Config{Group: "crawl", Workers: 2}))(t)
-		ask(t, h, "/readyz", 200, "ok")
+		checkProbe(t, h, "/readyz", 200, "ok")
 		natstest.Check(t, balance.Evict(t.Context(), n, "crawl", "a", nil))
 		time.Sleep(time.Second)
-		ask(t, h, "/readyz", 503, "group crawl: it has 0 indices and wants 2: evicted")
+		checkProbe(t, h, "/readyz", 503, "group crawl: it has 0 indices and wants 2: evicted")
 		g.Leave(t.Context())
-		ask(t, h, "/readyz", 200, "ok")
+		checkProbe(t, h, "/readyz", 200, "ok")
 		natstest.Must(balance.Join(t.Context(), n, balance.Config{Group: "orders", Partitions: 64}))(t)
-		ask(t, h, "/readyz", 200, "ok")
+		checkProbe(t, h, "/readyz", 200, "ok")
 	})
 }
 
 // A passive process has no lease to lose.
 func TestProbePassive(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		ask(t, probe.Handler(t.Context(), join(t, s.Link(), "a", passive)), "/readyz", 200, "ok")
+		checkProbe(t, probe.Handler(t.Context(), join(t, s.Link(), "a", passive)), "/readyz", 200, "ok")
 	})
 }

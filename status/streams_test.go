@@ -61,7 +61,7 @@ func (o *orderStream) publish(n int) {
 func (o *orderStream) after(wait time.Duration, want ...status.Code) (status.Stream, []status.Problem) {
 	o.t.Helper()
 	time.Sleep(wait)
-	f := o.read(o.outsider())
+	f := o.read(o.connectionOnlyConfig())
 	if len(f.Streams) != 1 || !slices.Equal(codes(f), want) {
 		o.t.Fatalf("the consumer groups are %s, and the problems %s; want the codes %q", text(o.t, f.Streams), text(o.t, f.Problems), want)
 	}
@@ -83,11 +83,11 @@ func TestConsumerThatCannotRead(t *testing.T) {
 			t.Errorf("the error is %s, and the problem %q", text(t, e), problems[0].Text)
 		}
 		ready := probe.Handler(t.Context(), o.members["a"])
-		ask(t, ready, "/readyz", 503, "maximum consumers")
+		checkProbe(t, ready, "/readyz", 503, "maximum consumers")
 
 		natstest.Check(t, o.js.DeleteConsumer(t.Context(), "ORDERS", "archive"))
 		o.after(7 * time.Second)
-		ask(t, ready, "/readyz", 200, "ok")
+		checkProbe(t, ready, "/readyz", 200, "ok")
 	})
 }
 
@@ -198,7 +198,7 @@ func TestSkippedCountSurvivesACrash(t *testing.T) {
 		o.publish(40)
 		time.Sleep(3 * time.Second)
 		o.kill("b")
-		cfg := o.outsider()
+		cfg := o.connectionOnlyConfig()
 		for range 50 {
 			time.Sleep(200 * time.Millisecond)
 			if got := o.read(cfg).Streams[0]; got.Skipped != 40 {

@@ -51,12 +51,12 @@ func TestPipeConsumesPartitionedStream(t *testing.T) {
 	t.Parallel()
 	p := startPipe(t, partitionedOrders(t).URL())
 	const consume = `{"op":"consume","id":1,"stream":"ORDERS","key_token":3,"partition_token":2,"partitions":%d,"subjects":["orders.*.*.new"]}`
-	p.says(consume, 16)
-	if got := p.gets(fields{"id": 1}); !strings.Contains(fmt.Sprint(got), "makes 8") {
+	p.send(consume, 16)
+	if got := p.awaitLine(fields{"id": 1}); !strings.Contains(fmt.Sprint(got), "makes 8") {
 		t.Errorf("with 16 partitions: got %v, want an error", got)
 	}
-	p.says(consume, 8)
-	if got := p.gets(fields{"type": "message"}); !has(got, fields{"key": "ada", "seq": 2}) {
+	p.send(consume, 8)
+	if got := p.awaitLine(fields{"type": "message"}); !has(got, fields{"key": "ada", "seq": 2}) {
 		t.Errorf("got %v, want the new order", got)
 	}
 }

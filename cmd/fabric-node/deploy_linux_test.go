@@ -22,7 +22,7 @@ func TestServerUnitListsInterfaces(t *testing.T) {
 	const load, equal, end = unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, unix.BPF_RET | unix.BPF_K
 	allow := unix.SockFilter{Code: end, K: unix.SECCOMP_RET_ALLOW}
 	filter := []unix.SockFilter{{Code: load}, {Code: equal, K: unix.SYS_SOCKET, Jt: 1}, allow, {Code: load, K: 16}} // the call, and its first argument
-	unit := deployed(t)["../../deploy/systemd/fabric-server.service"]
+	unit := deploymentFiles(t)["../../deploy/systemd/fabric-server.service"]
 	for name := range strings.FieldsSeq(regexp.MustCompile(`RestrictAddressFamilies=(.*)`).FindStringSubmatch(unit)[1]) {
 		filter = append(filter, unix.SockFilter{Code: equal, K: families[name], Jf: 1}, allow)
 	}

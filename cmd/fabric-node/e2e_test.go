@@ -93,7 +93,7 @@ func scriptSetup(env *testscript.Env) error {
 	return nil
 }
 
-func want(ts *testscript.TestScript, neg bool, args []string, low int, usage string) {
+func checkScriptArgs(ts *testscript.TestScript, neg bool, args []string, low int, usage string) {
 	if neg || len(args) < low {
 		ts.Fatalf("usage: %s", usage)
 	}
@@ -134,8 +134,8 @@ func (p *scriptProcess) show(ts *testscript.TestScript) {
 	}
 }
 
-// wants waits for the end, and checks the exit code as a shell would show it.
-func (p *scriptProcess) wants(ts *testscript.TestScript, what, code string) {
+// awaitExitCode waits for the end, and checks the exit code as a shell would show it.
+func (p *scriptProcess) awaitExitCode(ts *testscript.TestScript, what, code string) {
 	select {
 	case <-p.done:
 	case <-time.After(scriptDeadline):
@@ -152,12 +152,12 @@ func (p *scriptProcess) wants(ts *testscript.TestScript, what, code string) {
 }
 
 func codeCommand(ts *testscript.TestScript, neg bool, args []string) {
-	want(ts, neg, args, 2, "code N PROGRAM [ARG]...")
-	launch(ts, args[1:], "out", "err").wants(ts, strings.Join(args[1:], " "), args[0])
+	checkScriptArgs(ts, neg, args, 2, "code N PROGRAM [ARG]...")
+	launch(ts, args[1:], "out", "err").awaitExitCode(ts, strings.Join(args[1:], " "), args[0])
 }
 
 func startCommand(ts *testscript.TestScript, neg bool, args []string) {
-	want(ts, neg, args, 2, "start NAME PROGRAM [ARG]...")
+	checkScriptArgs(ts, neg, args, 2, "start NAME PROGRAM [ARG]...")
 	running := ts.Value(processesKey{}).(processes)
 	if running[args[0]] != nil {
 		ts.Fatalf("%s is running", args[0])
@@ -165,7 +165,7 @@ func startCommand(ts *testscript.TestScript, neg bool, args []string) {
 	running[args[0]] = launch(ts, args[1:], args[0]+".out", args[0]+".err")
 }
 
-func find(ts *testscript.TestScript, name string) *scriptProcess {
+func findScriptProcess(ts *testscript.TestScript, name string) *scriptProcess {
 	p := ts.Value(processesKey{}).(processes)[name]
 	if p == nil {
 		ts.Fatalf("%s is not running", name)
@@ -174,7 +174,7 @@ func find(ts *testscript.TestScript, name string) *scriptProcess {
 }
 
 func signalCommand(ts *testscript.TestScript, neg bool, args []string) {
-	want(ts, neg, args, 2, "signal NAME SIGNAL")
+	checkScriptArgs(ts, neg, args, 2, "signal NAME SIGNAL")
 	signals := map[string]syscall.Signal{
 		"INT": syscall.SIGINT, "TERM": syscall.SIGTERM, "KILL": syscall.SIGKILL, "STOP": syscall.SIGSTOP,
 		"HUP": syscall.SIGHUP, "QUIT": syscall.SIGQUIT, "CONT": syscall.SIGCONT,
@@ -183,14 +183,14 @@ func signalCommand(ts *testscript.TestScript, neg bool, args []string) {
 	if !ok {
 		ts.Fatalf("unknown signal %s", args[1])
 	}
-	if err := find(ts, args[0]).Process.Signal(sig); !errors.Is(err, os.ErrProcessDone) { // exits tells how it has ended
+	if err := findScriptProcess(ts, args[0]).Process.Signal(sig); !errors.Is(err, os.ErrProcessDone) { // exits tells how it has ended
 		ts.Check(err)
 	}
 }
 
 func exitsCommand(ts *testscript.TestScript, neg bool, args []string) {
-	want(ts, neg, args, 2, "exits NAME N")
-	find(ts, args[0]).wants(ts, args[0], args[1])
+	checkScriptArgs(ts, neg, args, 2, "exits NAME N")
+	findScriptProcess(ts, args[0]).awaitExitCode(ts, args[0], args[1])
 	delete(ts.Value(processesKey{}).(processes), args[0])
 }
 
@@ -223,7 +223,7 @@ func poll(ts *testscript.TestScript, what string, writer *scriptProcess, done fu
 }
 
 func untilCommand(ts *testscript.TestScript, neg bool, args []string) {
-	want(ts, neg, args, 2, "until FILE REGEXP [N]")
+	checkScriptArgs(ts, neg, args, 2, "until FILE REGEXP [N]")
 	count := 1
 	if len(args) > 2 {
 		var err error
@@ -242,14 +242,14 @@ func untilCommand(ts *testscript.TestScript, neg bool, args []string) {
 }
 
 func freeportCommand(ts *testscript.TestScript, neg bool, args []string) {
-	want(ts, neg, args, 1, "freeport VAR")
+	checkScriptArgs(ts, neg, args, 1, "freeport VAR")
 	port, err := natstest.FreePort()
 	ts.Check(err)
 	ts.Setenv(args[0], strconv.Itoa(port))
 }
 
 func loginofCommand(ts *testscript.TestScript, neg bool, args []string) {
-	want(ts, neg, args, 2, "loginof FILE VAR")
+	checkScriptArgs(ts, neg, args, 2, "loginof FILE VAR")
 	for line := range strings.Lines(ts.ReadFile(args[0])) {
 		var e events.Server
 		if json.Unmarshal([]byte(line), &e) == nil && e.Context != "" {
@@ -261,17 +261,17 @@ func loginofCommand(ts *testscript.TestScript, neg bool, args []string) {
 }
 
 func goneCommand(ts *testscript.TestScript, neg bool, args []string) {
-	want(ts, neg, args, 1, "gone FILE")
+	checkScriptArgs(ts, neg, args, 1, "gone FILE")
 	pid, err := strconv.Atoi(strings.TrimSpace(ts.ReadFile(args[0])))
 	ts.Check(err)
 	poll(ts, "gone "+args[0], nil, func() bool { return !cmdtest.Alive(strconv.Itoa(pid)) })
 }
 
 func watchesCommand(ts *testscript.TestScript, neg bool, args []string) {
-	want(ts, neg, args, 2, "watches NAME OTHER")
-	watcher := find(ts, args[0])
+	checkScriptArgs(ts, neg, args, 2, "watches NAME OTHER")
+	watcher := findScriptProcess(ts, args[0])
 	open := "/proc/" + strconv.Itoa(watcher.Process.Pid) + "/fdinfo/"
-	pidfd := "\nPid:\t" + strconv.Itoa(find(ts, args[1]).Process.Pid) + "\n"
+	pidfd := "\nPid:\t" + strconv.Itoa(findScriptProcess(ts, args[1]).Process.Pid) + "\n"
 	poll(ts, "watches "+strings.Join(args, " "), watcher, func() bool {
 		files, err := os.ReadDir(open)
 		ts.Check(err)

@@ -18,19 +18,19 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// startFront starts fabric-node with --http on a free port, and returns its address.
-func startFront(t *testing.T, args ...string) string {
+// startWithHTTP starts fabric-node with --http on a free port, and returns its address.
+func startWithHTTP(t *testing.T, args ...string) string {
 	t.Helper()
 	p := command(t, append([]string{args[0], "--http", "127.0.0.1:0"}, args[1:]...)...).start()
 	t.Cleanup(p.stop)
-	return p.front()
+	return p.httpURL()
 }
 
-// front waits until the process says where it serves HTTP, and returns that.
-func (p *proc) front() string { return p.prints(`at (http://\S+)\s`)[1] }
+// httpURL waits until the process says where it serves HTTP, and returns that.
+func (p *proc) httpURL() string { return p.prints(`at (http://\S+)\s`)[1] }
 
-// answers checks the code of an answer, and that its text has these parts. It returns the text.
-func answers(t *testing.T, url string, want int, parts ...string) string {
+// checkResponse checks the code of an answer, and that its text has these parts. It returns the text.
+func checkResponse(t *testing.T, url string, want int, parts ...string) string {
 	t.Helper()
 	code, text := get(t, url)
 	if code != want {
@@ -53,8 +53,8 @@ func getAs(t *testing.T, url, host string) (int, string) {
 	return r.StatusCode, string(must(io.ReadAll(r.Body)))
 }
 
-// becomes waits until an answer has the code.
-func becomes(t *testing.T, url string, code int) {
+// awaitStatusCode waits until an answer has the code.
+func awaitStatusCode(t *testing.T, url string, code int) {
 	t.Helper()
 	until(t, fmt.Sprintf("^%d ", code), func() string { return fmt.Sprintln(get(t, url)) })
 }
@@ -63,22 +63,22 @@ func becomes(t *testing.T, url string, code int) {
 func TestHTTP(t *testing.T) {
 	t.Parallel()
 	addr := natsServer(t, &server.Options{JetStream: true})
-	at := startFront(t, "run", "-s", addr, "-k", "shop", "-i", "web-1", "--elect", "billing", "-n", "2")
-	becomes(t, at+"/leader?election=billing", 200)
-	becomes(t, at+"/readyz", 200)
-	answers(t, at+"/metrics", 200, `natsfabric_leader{election="billing",fabric="shop/production"} 1`)
-	answers(t, at+"/", 200, "<!doctype html>")
+	at := startWithHTTP(t, "run", "-s", addr, "-k", "shop", "-i", "web-1", "--elect", "billing", "-n", "2")
+	awaitStatusCode(t, at+"/leader?election=billing", 200)
+	awaitStatusCode(t, at+"/readyz", 200)
+	checkResponse(t, at+"/metrics", 200, `natsfabric_leader{election="billing",fabric="shop/production"} 1`)
+	checkResponse(t, at+"/", 200, "<!doctype html>")
 	_, text := getAs(t, at, "status.example.com")
 	flag := regexp.MustCompile("--([a-z-]+)").FindStringSubmatch(text)
 	if run, _, err := newRoot(&cli.App{}).Find([]string{"run"}); err != nil || flag == nil || run.Flags().Lookup(flag[1]) == nil {
 		t.Errorf("a request for another host is told of a flag that run does not have: %s", text)
 	}
-	observer := startFront(t, "web", "-s", addr, "-k", "shop")
-	becomes(t, observer+"/readyz", 200)
-	if text := answers(t, observer+"/status.json", 200, `"pid":"web-1"`); strings.Contains(text, addr) {
+	observer := startWithHTTP(t, "web", "-s", addr, "-k", "shop")
+	awaitStatusCode(t, observer+"/readyz", 200)
+	if text := checkResponse(t, observer+"/status.json", 200, `"pid":"web-1"`); strings.Contains(text, addr) {
 		t.Errorf("the observer's status.json names the server: %s", text)
 	}
-	answers(t, observer+"/metrics", 200, `natsfabric_mail_waiting_messages{fabric="shop/production"} 0`)
+	checkResponse(t, observer+"/metrics", 200, `natsfabric_mail_waiting_messages{fabric="shop/production"} 0`)
 	// The metrics are refused under a name that a foreign web site can have. Probes are answered under any name.
 	for path, want := range map[string]int{"/metrics": http.StatusMisdirectedRequest, "/livez": http.StatusOK} {
 		if code, _ := getAs(t, observer+path, "rebound.example.net"); code != want {
@@ -86,9 +86,9 @@ func TestHTTP(t *testing.T) {
 		}
 	}
 
-	at = startFront(t, "lead", "-s", addr, "-k", "shop", "-i", "web-2", "billing", "--", "sleep", "100")
-	becomes(t, at+"/readyz", 200)
-	answers(t, at+"/leader?election=billing", 503)                                                         // it waits to lead
+	at = startWithHTTP(t, "lead", "-s", addr, "-k", "shop", "-i", "web-2", "billing", "--", "sleep", "100")
+	awaitStatusCode(t, at+"/readyz", 200)
+	checkResponse(t, at+"/leader?election=billing", 503)                                                   // it waits to lead
 	expect(t, exit.Usage, "run", "-s", addr, "--http", strings.TrimPrefix(at, "http://")).stderr("--http") // the address is in use
 }
 
@@ -96,7 +96,7 @@ func TestHTTP(t *testing.T) {
 func TestHTTPBeforeJoin(t *testing.T) {
 	t.Parallel()
 	silent := listener(t, func(net.Conn) {}) // takes connections, and is no NATS server
-	at := startFront(t, "run", "-s", silent, "-k", "shop")
-	answers(t, at+"/livez", 200)
-	answers(t, at+"/readyz", 503, "not started")
+	at := startWithHTTP(t, "run", "-s", silent, "-k", "shop")
+	checkResponse(t, at+"/livez", 200)
+	checkResponse(t, at+"/readyz", 503, "not started")
 }

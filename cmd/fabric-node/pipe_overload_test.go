@@ -25,7 +25,7 @@ func TestPipeAtOnce(t *testing.T) {
 		n := joinShop(t, url, "a")
 		natstest.Must(n.AwaitMembers(natstest.Within(t, patience), 2))(t)
 		if service != "" {
-			p.does(`{"op":"serve","id":1,"service":"greet"}`)
+			p.sendAndAwaitResult(`{"op":"serve","id":1,"service":"greet"}`)
 		}
 		ask := func(data string, wait time.Duration) <-chan error {
 			return natstest.Go(func() (err error) {
@@ -45,12 +45,12 @@ func TestPipeAtOnce(t *testing.T) {
 					t.Fatal(err)
 				}
 			case m := <-p.lines:
-				p.says(`{"op":"reply","re":%v}`, m["re"])
+				p.send(`{"op":"reply","re":%v}`, m["re"])
 				known = <-result == nil
 			}
 		}
 		first := ask("first", patience)
-		re := p.re(fields{"type": "message", "data": "first"})
+		re := p.awaitReplyID(fields{"type": "message", "data": "first"})
 		var late []<-chan error
 		for range 5 {
 			late = append(late, ask("late", 300*time.Millisecond))
@@ -62,12 +62,12 @@ func TestPipeAtOnce(t *testing.T) {
 		}
 		time.Sleep(time.Second) // the member learns a little later of the requests, and counts from then
 		second := ask("second", patience)
-		p.says(`{"op":"reply","re":%d}`, re)
-		got := p.gets(fields{"type": "message"})
+		p.send(`{"op":"reply","re":%d}`, re)
+		got := p.awaitLine(fields{"type": "message"})
 		if got["data"] != "second" {
 			t.Errorf("service %q: after the first answer the program gets %v", service, got)
 		}
-		p.says(`{"op":"reply","re":%v}`, got["re"])
+		p.send(`{"op":"reply","re":%v}`, got["re"])
 		for _, result := range []<-chan error{first, second} {
 			if err := <-result; err != nil {
 				t.Errorf("service %q: %v", service, err)
@@ -84,9 +84,9 @@ func TestPipeAtOnceGivesBack(t *testing.T) {
 	for attempt := range 7 {
 		b := startPipe(t, url, "-i", "b", "--mailbox", "--at-once", "1")
 		if attempt == 0 {
-			a.does(`{"op":"send","id":1,"to":"b","mode":"durable","data":"job"}`)
+			a.sendAndAwaitResult(`{"op":"send","id":1,"to":"b","mode":"durable","data":"job"}`)
 		}
-		b.re(fields{"type": "message", "data": "job"})
+		b.awaitReplyID(fields{"type": "message", "data": "job"})
 		b.in.Close()
 		b.exits(exit.OK)
 	}
@@ -99,18 +99,18 @@ func TestPipeTermEndsRequests(t *testing.T) {
 	b := startPipe(t, url, "-i", "b")
 	for pid, endInput := range map[string]bool{"open": false, "ended": true} {
 		a := startPipe(t, url, "-i", pid, "--timeout", "2s")
-		a.says(`{"op":"request","id":1,"to":"b","timeout_ms":9007199254740993}`)
-		b.gets(fields{"type": "message", "from": pid})
+		a.send(`{"op":"request","id":1,"to":"b","timeout_ms":9007199254740993}`)
+		b.awaitLine(fields{"type": "message", "from": pid})
 		if endInput {
 			a.in.Close()
-			a.gets(fields{"type": "leaving"})
+			a.awaitLine(fields{"type": "leaving"})
 		}
 		a.Process.Signal(syscall.SIGTERM)
 		defer func() {
-			if got := a.gets(fields{"type": "result", "id": 1}); !strings.Contains(fmt.Sprint(got["error"]), "--timeout") {
+			if got := a.awaitLine(fields{"type": "result", "id": 1}); !strings.Contains(fmt.Sprint(got["error"]), "--timeout") {
 				t.Errorf("with its input %s the request ends with %v, want an error that names --timeout", pid, got)
 			}
-			a.gets(fields{"type": "left"})
+			a.awaitLine(fields{"type": "left"})
 		}()
 	}
 }

@@ -50,42 +50,42 @@ func TestPipeConsumes(t *testing.T) {
 		`"stream":"ORDERS","key_token":2,"from":"later"`:                    exit.Usage,
 		`"stream":"ORDERS","key_token":2,"group":"a b"`:                     exit.Usage,
 	} {
-		a.says(`{"op":"consume",%s}`, line)
-		if got, _ := a.gets(fields{"type": "result"})["error"].(map[string]any); !has(got, fields{"code": code}) {
+		a.send(`{"op":"consume",%s}`, line)
+		if got, _ := a.awaitLine(fields{"type": "result"})["error"].(map[string]any); !has(got, fields{"code": code}) {
 			t.Errorf("%s fails with %v, want code %d", line, got, code)
 		}
 	}
 	const join = `{"op":"consume","id":1,"stream":"ORDERS","key_token":2,"group":"bills","attempts":2,"backoff_ms":500,"max_backoff_ms":1000}`
-	a.does(join)
-	first := a.gets(fields{"type": "message"})
+	a.sendAndAwaitResult(join)
+	first := a.awaitLine(fields{"type": "message"})
 	want := fields{"stream": "ORDERS", "group": "bills", "subject": "orders.ada.new", "key": "ada", "seq": 1, "attempt": 1, "data": "apple"}
 	if !has(first, want) {
 		t.Errorf("got %v, want %v", first, want)
 	}
-	a.says(`{"op":"done","re":%v}`, first["re"])
+	a.send(`{"op":"done","re":%v}`, first["re"])
 	began := time.Now()
 	for attempt := 1; attempt <= 2; attempt++ {
-		a.says(`{"op":"done","re":%d,"error":"no"}`, a.re(fields{"type": "message", "data": "bad", "attempt": attempt}))
+		a.send(`{"op":"done","re":%d,"error":"no"}`, a.awaitReplyID(fields{"type": "message", "data": "bad", "attempt": attempt}))
 	}
 	if took := time.Since(began); took < 500*time.Millisecond {
 		t.Errorf("the retry came within %v, before backoff_ms", took)
 	}
-	plum := a.re(fields{"type": "message", "data": "plum"})
+	plum := a.awaitReplyID(fields{"type": "message", "data": "plum"})
 
 	b := startPipe(t, s.URL(), "-i", "b", "--ttl", "1m")
-	b.says(join)
+	b.send(join)
 	a.Process.Signal(syscall.SIGTERM)
-	a.gets(fields{"type": "cancel", "re": plum, "reason": "leaving"})
-	b.silent(time.Second, "message")
-	a.says(`{"op":"done","re":%d}`, plum)
-	a.gets(fields{"type": "left"})
-	next := b.gets(fields{"type": "message"})
+	a.awaitLine(fields{"type": "cancel", "re": plum, "reason": "leaving"})
+	b.expectNoLine(time.Second, "message")
+	a.send(`{"op":"done","re":%d}`, plum)
+	a.awaitLine(fields{"type": "left"})
+	next := b.awaitLine(fields{"type": "message"})
 	if !has(next, fields{"data": "fig"}) || next["token"].(float64) <= first["token"].(float64) {
 		t.Errorf("after %v the next process gets %v, want fig with a higher token", first, next)
 	}
-	b.does(`{"op":"leave","id":2,"stream":"ORDERS","group":"bills"}`)
-	b.says(strings.Replace(join, `"id":1,`, "", 1))
-	b.gets(fields{"type": "message", "data": "fig"}) // it was not done
+	b.sendAndAwaitResult(`{"op":"leave","id":2,"stream":"ORDERS","group":"bills"}`)
+	b.send(strings.Replace(join, `"id":1,`, "", 1))
+	b.awaitLine(fields{"type": "message", "data": "fig"}) // it was not done
 }
 
 // The program has not read a large message to its end. The next message waits outside the pipe, so it can still be skipped.
@@ -186,12 +186,12 @@ func TestPipeKeepsBinaryKeysDistinct(t *testing.T) {
 	js := ordersAt(t, s, "ada apple")
 	natstest.Must(js.PublishMsg(t.Context(), &nats.Msg{Subject: "orders.caf\xe9.new", Header: nats.Header{"City": {"K\xf6ln"}}}))(t)
 	p := startPipe(t, s.URL(), "--ttl", "1m")
-	p.says(`{"op":"consume","stream":"ORDERS","key_token":2}`)
+	p.send(`{"op":"consume","stream":"ORDERS","key_token":2}`)
 	got := map[any]string{}
 	for range 2 {
-		m := p.gets(fields{"type": "message"})
+		m := p.awaitLine(fields{"type": "message"})
 		got[m["seq"]] = fmt.Sprint(m["key_base64"], " ", m["subject_base64"], " ", m["header_base64"])
-		p.says(`{"op":"done","re":%v}`, m["re"])
+		p.send(`{"op":"done","re":%v}`, m["re"])
 	}
 	want := map[any]string{1.0: "<nil> <nil> <nil>", 2.0: "Y2Fm6Q== b3JkZXJzLmNhZukubmV3 map[Q2l0eQ==:[S/Zsbg==]]"}
 	if !maps.Equal(got, want) {

@@ -83,11 +83,11 @@ func TestNoSecretOnCommandLines(t *testing.T) {
 	})
 }
 
-// secretive matches the names of flags that could take a secret. named matches the usage of a flag that
+// secretFlagName matches the names of flags that could take a secret. named matches the usage of a flag that
 // takes the name of a file or variable instead, or a public key.
 var (
-	secretive = regexp.MustCompile(`pass|secret|token|seed|jwt|cred|nkey|key|auth|login`)
-	named     = regexp.MustCompile("`(file|variable)`|public `key`")
+	secretFlagName    = regexp.MustCompile(`pass|secret|token|seed|jwt|cred|nkey|key|auth|login`)
+	indirectFlagUsage = regexp.MustCompile("`(file|variable)`|public `key`")
 )
 
 // TestFlagsTakeNoSecrets: flags take the names of files and variables that hold secrets, and never the
@@ -96,11 +96,11 @@ func TestFlagsTakeNoSecrets(t *testing.T) {
 	seen := 0
 	for _, cmd := range commandsBelow(newRoot(&cli.App{})) {
 		cmd.Flags().VisitAll(func(f *pflag.Flag) {
-			if !secretive.MatchString(f.Name) || f.Value.Type() == "bool" || f.Value.Type() == "int" {
+			if !secretFlagName.MatchString(f.Name) || f.Value.Type() == "bool" || f.Value.Type() == "int" {
 				return
 			}
 			seen++
-			if !named.MatchString(f.Usage) {
+			if !indirectFlagUsage.MatchString(f.Usage) {
 				t.Errorf("%s --%s: %q does not say that it takes a file, a variable or a public key", cmd.CommandPath(), f.Name, f.Usage)
 			}
 		})

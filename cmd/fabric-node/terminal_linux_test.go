@@ -92,7 +92,7 @@ func (s *terminal) run(t *testing.T, url, script string) (wait func() (shown str
 	}
 }
 
-func (s *terminal) typed(t *testing.T, keys string) {
+func (s *terminal) typeKeys(t *testing.T, keys string) {
 	t.Helper()
 	natstest.Must(s.control.WriteString(keys))(t)
 }
@@ -107,7 +107,7 @@ func TestCommandAsksAtTheTerminal(t *testing.T) {
 		s := openTerminal(t)
 		wait := s.run(t, url, "fabric-node "+command+` -- sh -c 'printf "password: " >/dev/tty; read x </dev/tty; echo "got <$x>"'; echo "code $?"`)
 		s.until(t, "password: ")
-		s.typed(t, "secret\n")
+		s.typeKeys(t, "secret\n")
 		if shown, _ := wait(); !strings.Contains(shown, "got <secret>") || !strings.Contains(shown, "code 0") {
 			t.Errorf("%s shows\n%s", command, shown)
 		}
@@ -129,13 +129,13 @@ func TestInterruptEndsTheScript(t *testing.T) {
 			s := openTerminal(t)
 			wait := s.run(t, url, command+`; echo "next step"`)
 			if strings.Contains(command, "read x") {
-				s.typed(t, "\n")
+				s.typeKeys(t, "\n")
 			}
 			s.until(t, "ready")
 			if strings.HasPrefix(name, "it waits") {
 				s.until(t, "waiting to lead")
 			}
-			s.typed(t, ctrlC)
+			s.typeKeys(t, ctrlC)
 			// A shell that is just about to start a program can miss it, with or without fabric-node.
 			again := time.AfterFunc(3*time.Second, func() { s.control.WriteString(ctrlC) })
 			defer again.Stop()
@@ -160,17 +160,17 @@ func TestSuspendedWithItsCommand(t *testing.T) {
 	s := openTerminal(t)
 	wait := s.run(t, natstest.Start(t).URL(), `PS1='$((++n))> ' exec bash --norc -i`)
 	s.until(t, "1> ")
-	s.typed(t, `fabric-node lead x --ttl 60s -- sh -c 'read x </dev/tty; echo "re""ady"; read y </dev/tty; echo "got <$y>"'`+"\n")
+	s.typeKeys(t, `fabric-node lead x --ttl 60s -- sh -c 'read x </dev/tty; echo "re""ady"; read y </dev/tty; echo "got <$y>"'`+"\n")
 	s.until(t, "starting sh")
-	s.typed(t, "\n")
+	s.typeKeys(t, "\n")
 	s.until(t, "ready")
-	s.typed(t, ctrlZ)
+	s.typeKeys(t, ctrlZ)
 	s.until(t, "2> ")
-	s.typed(t, "fg\n")
-	s.typed(t, "yes\n")
+	s.typeKeys(t, "fg\n")
+	s.typeKeys(t, "yes\n")
 	s.until(t, "got <yes>")
 	s.until(t, "3> ")
-	s.typed(t, "exit $?\n")
+	s.typeKeys(t, "exit $?\n")
 	if shown, code := wait(); code != exit.OK {
 		t.Errorf("exit code %d:\n%s", code, shown)
 	}

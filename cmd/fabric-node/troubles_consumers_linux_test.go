@@ -16,7 +16,7 @@ import (
 
 // consumerTroubles are the troubles of the consumer group ORDERS.
 var consumerTroubles = []trouble{{
-	name: "stuck key", often: true,
+	name: "stuck key", inCI: true,
 	begin: func(n *troubleFabric) func() {
 		n.orders(jetstream.StreamConfig{}, 1)
 		n.consumeOrders("--", "sh", "-c", "exit 3")
@@ -34,7 +34,7 @@ var consumerTroubles = []trouble{{
 	},
 	problems: `^group ORDERS skipped message 1 of ORDERS \w+ ago`, doctor: 1, alerts: "MessagesSkipped", leader: "web-1", advised: true,
 }, {
-	name: "group shut down with a backlog", often: true,
+	name: "group shut down with a backlog", inCI: true,
 	begin: func(n *troubleFabric) func() {
 		n.orders(jetstream.StreamConfig{}, 1)
 		n.consumeOrders("--", "false")

@@ -23,16 +23,16 @@ const troubleLease = 4 * time.Second
 
 // A troubleFabric is a server with the fabric "shop", its processes, and the tools that an operator uses.
 type troubleFabric struct {
-	t     *testing.T
-	s     *natstest.Server
-	host  string          // the server's address
-	way   *natstest.Proxy // of web-1 to the server
-	procs map[string]*troubleProcess
-	page  string    // the address of the page
-	login string    // a context with the admin's password
-	also  string    // other servers that doctor is given, each behind a comma
-	cache string    // the operator's cache directory
-	since time.Time // when the trouble began
+	t            *testing.T
+	s            *natstest.Server
+	host         string          // the server's address
+	proxy        *natstest.Proxy // of web-1 to the server
+	procs        map[string]*troubleProcess
+	page         string    // the address of the page
+	login        string    // a context with the admin's password
+	otherServers string    // other servers that doctor is given, each behind a comma
+	cache        string    // the operator's cache directory
+	since        time.Time // when the trouble began
 }
 
 type troubleProcess struct {
@@ -53,9 +53,9 @@ func newTroubleFabric(t *testing.T, setup func(*troubleFabric, *server.Options))
 	})
 	n.host = strings.TrimPrefix(n.s.URL(), "nats://")
 
-	n.way = natstest.NewProxy(t, n.host, 1)
+	n.proxy = natstest.NewProxy(t, n.host, 1)
 	n.page = n.member("web-2", n.url("u"), "-n", "2")
-	n.member("web-1", "nats://w:p@"+n.way.Addr(), "-n", "2", "--elect", "billing")
+	n.member("web-1", "nats://w:p@"+n.proxy.Addr(), "-n", "2", "--elect", "billing")
 	n.until("history", `web-1 leads billing`, n.history)
 	return n
 }
@@ -83,7 +83,7 @@ func (n *troubleFabric) operatorCommand(args ...string) *proc {
 func (n *troubleFabric) start(name, verb string, rest ...string) string {
 	n.t.Helper()
 	p := command(n.t, append([]string{verb, "-k", "shop", "--http", "127.0.0.1:0", "--ttl", troubleLease.String()}, rest...)...).start()
-	at := p.front()
+	at := p.httpURL()
 	n.procs[name] = &troubleProcess{p, at, at}
 	return at
 }
@@ -91,7 +91,7 @@ func (n *troubleFabric) start(name, verb string, rest ...string) string {
 func (n *troubleFabric) member(pid, url string, rest ...string) string {
 	n.t.Helper()
 	at := n.start(pid, "run", append([]string{"-i", pid, "-s", url}, rest...)...)
-	becomes(n.t, at+"/readyz", 200)
+	awaitStatusCode(n.t, at+"/readyz", 200)
 	return at
 }
 
@@ -111,8 +111,8 @@ func (n *troubleFabric) end() {
 	n.s.Stop()
 }
 
-// yearBehind returns the address of a way to the server on which the times in its answers are a year earlier.
-func (n *troubleFabric) yearBehind() string {
+// startClockSkewProxy returns the address of a way to the server on which the times in its answers are a year earlier.
+func (n *troubleFabric) startClockSkewProxy() string {
 
 	host, year := n.host, time.Now().UTC().Year()
 	return listener(n.t, func(client net.Conn) {

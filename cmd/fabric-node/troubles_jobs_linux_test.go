@@ -11,7 +11,7 @@ import (
 
 // jobTroubles are the troubles of jobs that used to look healthy.
 var jobTroubles = []trouble{{
-	name: "schedule without a host", often: true,
+	name: "schedule without a host", inCI: true,
 	begin: func(n *troubleFabric) func() {
 		n.followSchedule("host-a", "UTC").stop()
 		return nil
@@ -29,7 +29,7 @@ var jobTroubles = []trouble{{
 	},
 	problems: `^the hosts of nightly disagree on its schedule or time zone.*$`, doctor: 1, alerts: "JobScheduleConflict", leader: "web-1",
 }, {
-	name: "slow job", often: true,
+	name: "slow job", inCI: true,
 	begin: func(n *troubleFabric) func() {
 		command(n.t, n.args("lead", "nightly", "-i", "host-a", "--once", "1h", "--", "sh", "-c", "echo started; exec sleep 1000")...).start().prints("started")
 		n.backdateRun("nightly", 10*time.Minute, time.Minute)

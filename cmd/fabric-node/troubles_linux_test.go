@@ -24,7 +24,7 @@ import (
 // A trouble is a fault in a fabric in which web-1 leads billing, and web-1 and web-2 share the group default.
 type trouble struct {
 	name  string
-	often bool // it runs in CI, and not only in the nightly tests
+	inCI  bool // it runs in CI, and not only in the nightly tests
 	setup func(n *troubleFabric, o *server.Options)
 	begin func(n *troubleFabric) (fix func()) // fix does what an operator does by hand; it may be nil
 
@@ -44,7 +44,7 @@ const orphaned = ` > billing has had no leader since web-1 failed$`
 var troubles = slices.Concat([]trouble{{
 	name: "nothing", begin: func(*troubleFabric) func() { return nil }, problems: `^$`, leader: "web-1", finding: "no problem",
 }, {
-	name: "killed leader", often: true,
+	name: "killed leader", inCI: true,
 	begin:    func(n *troubleFabric) func() { n.signal("web-1", syscall.SIGKILL); return nil },
 	problems: `^web-1 failed on \S+ \w+ ago and has not rejoined` + orphaned, doctor: 2, alerts: "NobodyLeads",
 	history: `web-1 failed: .*\nbilling has no leader: web-1 failed`, advised: true,
@@ -71,7 +71,7 @@ var troubles = slices.Concat([]trouble{{
 	history: `(?s)web-1 had no lease for .*billing has no leader.*web-1 leads billing, term 2`,
 }, {
 	name:     "leader that is cut off",
-	begin:    func(n *troubleFabric) func() { n.way.Cut(); return n.way.Heal },
+	begin:    func(n *troubleFabric) func() { n.proxy.Cut(); return n.proxy.Heal },
 	problems: `^web-1 failed [^>]*` + orphaned, doctor: 2, alerts: "NobodyLeads NotConnected",
 	history: `(?s)web-1 had no lease for \d+ \w+: no connection to NATS.*billing has no leader.*web-1 leads billing, term 2`,
 }, {
@@ -85,12 +85,12 @@ var troubles = slices.Concat([]trouble{{
 	problems: `^the fabric has no members left > billing has had no leader .* > 4 of the 4 indices .* > web-\d failed .* > web-\d failed `, doctor: 2,
 	alerts: "IndexNotHeld NobodyLeads", history: `billing has no leader: web-1 failed`, advised: true,
 }, {
-	name: "server away", often: true,
+	name: "server away", inCI: true,
 	begin:    func(n *troubleFabric) func() { n.s.Stop(); return n.s.Start },
 	problems: "away", doctor: 2, finding: `critical +connection`, alerts: "NotConnected",
 	history: `(?s)2 members had no lease for \d+ \w+: NATS was unreachable\nbilling has no leader: the lease of web-1 expired.*web-1 leads billing, term 2`,
 }, {
-	name: "full disk", often: true,
+	name: "full disk", inCI: true,
 	setup: func(n *troubleFabric, o *server.Options) {
 		if err := syscall.Mount("tmpfs", o.StoreDir, "tmpfs", 0, "size=64m"); err != nil {
 			n.t.Skip("cannot mount a small disk: run as root:", err)
@@ -144,7 +144,7 @@ var troubles = slices.Concat([]trouble{{
 	begin: func(n *troubleFabric) func() {
 		other := natstest.Start(n.t).URL()
 		n.member("web-3", other, "--elect", "billing")
-		n.also = "," + other
+		n.otherServers = "," + other
 		return nil
 	},
 	problems: `^$`, doctor: 2, finding: `two fabrics`, alerts: "TwoLeaders", leader: "web-1",
@@ -170,7 +170,7 @@ var troubles = slices.Concat([]trouble{{
 	name: "clocks apart",
 	begin: func(n *troubleFabric) func() {
 		host := n.host
-		n.host = n.yearBehind()
+		n.host = n.startClockSkewProxy()
 		return func() { n.host = host }
 	},
 	problems: `^$`, doctor: 1, finding: `warning +clock +this machine's clock is \S+ ahead of the server's`, leader: "web-1",
@@ -215,7 +215,7 @@ var troubles = slices.Concat([]trouble{{
 	},
 	problems: `^1 durable message is waiting for absent, which is not a member$`, advised: true, doctor: 1, leader: "web-1",
 }, {
-	name: "replaced pod", often: true,
+	name: "replaced pod", inCI: true,
 	begin: func(n *troubleFabric) func() {
 		n.member("pod-a", n.url("u"))
 		time.Sleep(troubleLease) // so that it has renewed its lease
@@ -243,7 +243,7 @@ var troubles = slices.Concat([]trouble{{
 	begin:    func(n *troubleFabric) func() { n.do(0, "lock", "migrate", "--", "true"); return nil },
 	problems: `^$`, finding: "no problem", leader: "web-1",
 }, {
-	name: "failed job", often: true,
+	name: "failed job", inCI: true,
 	begin: func(n *troubleFabric) func() {
 		fixed := filepath.Join(n.t.TempDir(), "fixed")
 		n.do(4, "lead", "nightly", "-i", "host-a", "--once", "1h", "--", "sh", "-c", `test -e "$0" || exit 4`, fixed)
@@ -266,7 +266,7 @@ func TestTroubles(t *testing.T) {
 		turns := make(chan struct{}, 4) // leases run out if more share two cores
 		for i, tr := range troubles {
 			t.Run(tr.name, func(t *testing.T) {
-				if !tr.often {
+				if !tr.inCI {
 					natstest.Campaign(t)
 				}
 				t.Parallel()
@@ -318,7 +318,7 @@ func (n *troubleFabric) exercise(tr trouble) (moment time.Time) {
 			tr.finding = `(?m)^(critical|warning) +fabric +` + cause
 		}
 		n.until("doctor", fmt.Sprintf(`^exit code %d\n(?s:.*)%s`, tr.doctor, tr.finding), func() string {
-			code, out, _ := runCLI(n.t, "doctor", "-k", "shop", "-s", "nats://"+n.host+n.also, "--context", n.login)
+			code, out, _ := runCLI(n.t, "doctor", "-k", "shop", "-s", "nats://"+n.host+n.otherServers, "--context", n.login)
 			return fmt.Sprintf("exit code %d\n%s", code, out)
 		})
 	}

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// fakeDuel returns a duel with a clock of its own. Its sides take the given times for one piece of work.
-func fakeDuel(most int, plain, fabric time.Duration) (*comparison, *[]string) {
+// fakeComparison returns a duel with a clock of its own. Its sides take the given times for one piece of work.
+func fakeComparison(most int, plain, fabric time.Duration) (*comparison, *[]string) {
 	now, order := time.Unix(0, 0), new([]string)
 	work := func(name string, each time.Duration) workload {
 		return func(_ context.Context, n int) (time.Duration, error) {
@@ -22,7 +22,7 @@ func fakeDuel(most int, plain, fabric time.Duration) (*comparison, *[]string) {
 }
 
 func TestRound(t *testing.T) {
-	d, order := fakeDuel(1<<20, 3*time.Microsecond, time.Microsecond)
+	d, order := fakeComparison(1<<20, 3*time.Microsecond, time.Microsecond)
 	burst, err := d.calibrate(t.Context())
 	if err != nil || time.Duration(burst)*time.Microsecond < burstTime || time.Duration(burst/2)*time.Microsecond >= burstTime {
 		t.Fatalf("a burst has %d pieces, %v; want the quicker side to take %v", burst, err, burstTime)
@@ -47,7 +47,7 @@ func TestRound(t *testing.T) {
 
 // Work that takes longer than a round is done once in it.
 func TestRoundOfLongWork(t *testing.T) {
-	d, order := fakeDuel(1, 2*roundTime, roundTime)
+	d, order := fakeComparison(1, 2*roundTime, roundTime)
 	burst, err := d.calibrate(t.Context())
 	if burst != 1 || err != nil {
 		t.Fatalf("a burst has %d pieces, %v", burst, err)
@@ -59,7 +59,7 @@ func TestRoundOfLongWork(t *testing.T) {
 }
 
 func TestRoundFails(t *testing.T) {
-	d, _ := fakeDuel(1, time.Second, time.Second)
+	d, _ := fakeComparison(1, time.Second, time.Second)
 	failed := errors.New("lost")
 	d.fabric = func(context.Context, int) (time.Duration, error) { return 0, failed }
 	if _, err := d.calibrate(t.Context()); !errors.Is(err, failed) {

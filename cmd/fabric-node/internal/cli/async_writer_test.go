@@ -9,13 +9,13 @@ import (
 	"time"
 )
 
-// A gate is a writer that writes nothing while it is shut.
-type gate struct {
+// A blockingWriter is a writer that writes nothing while it is shut.
+type blockingWriter struct {
 	open chan struct{}
 	bytes.Buffer
 }
 
-func (g *gate) Write(p []byte) (int, error) {
+func (g *blockingWriter) Write(p []byte) (int, error) {
 	<-g.open
 	return g.Buffer.Write(p)
 }
@@ -23,7 +23,7 @@ func (g *gate) Write(p []byte) (int, error) {
 // An Outlet to stderr drops what has no room, says so, and holds up the end of the process only for a while.
 func TestOutletDrops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := &gate{open: make(chan struct{})}
+		g := &blockingWriter{open: make(chan struct{})}
 		o := newAsyncStderr(g)
 		fmt.Fprintln(o, "first")
 		synctest.Wait() // it is being written
@@ -40,7 +40,7 @@ func TestOutletDrops(t *testing.T) {
 			t.Errorf("a line after Close: %v", err)
 		}
 
-		g = &gate{open: make(chan struct{})}
+		g = &blockingWriter{open: make(chan struct{})}
 		defer close(g.open)
 		o = newAsyncStderr(g)
 		fmt.Fprintln(o, "never read")
