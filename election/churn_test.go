@@ -96,7 +96,7 @@ func (w *churnRun) startStoringValues(p *process, term *election.Term) (stop fun
 	return func() { close(done); wg.Wait() }
 }
 
-// A process is one PID's current life.
+// A process is the current process of one PID.
 type process struct {
 	pid   string
 	link  *natstest.Link

@@ -42,7 +42,7 @@ func (c *testFabric) events(since time.Time) (all []status.Event) {
 	return all
 }
 
-// formatEvents returns the texts of the events since a moment, each behind its second.
+// formatEvents returns the texts of the events since a moment, each after its time in seconds.
 func (c *testFabric) formatEvents(since time.Time) string {
 	c.t.Helper()
 	var lines []string

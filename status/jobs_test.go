@@ -142,7 +142,7 @@ func TestMonthlyJob(t *testing.T) {
 	}
 }
 
-// recordJobCall stores what package election stores for a call that does the job.
+// recordJobCall updates the job's record as package election does for a call that runs the job.
 func recordJobCall(stored *election.Job, now time.Time) {
 	if n := len(stored.Runs); n > 0 {
 		p := election.Pause{From: stored.Runs[n-1].Due, For: now.Sub(stored.Runs[n-1].Due)}

@@ -14,7 +14,7 @@ import (
 	"github.com/natsfabric/natsfabric/status/probe"
 )
 
-// checkProbe checks what a probe answers: the code, and a part of the text.
+// checkProbe requests path, and checks the status code and that the body contains part.
 func checkProbe(t *testing.T, h http.Handler, path string, code int, part string) {
 	t.Helper()
 	w := httptest.NewRecorder()

@@ -191,7 +191,7 @@ func TestJobsBetweenTheirRuns(t *testing.T) {
 			t.Errorf("elections are %s, want the job idle and the service not", text(t, f.Elections))
 		}
 		if len(f.Jobs) != 1 || f.Jobs[0].Name != "nightly" || f.Jobs[0].Result != status.Succeeded || !strings.Contains(f.Jobs[0].Command, "doJob") {
-			t.Errorf("jobs are %s, want nightly, which ended well", text(t, f.Jobs))
+			t.Errorf("jobs are %s, want nightly, which succeeded", text(t, f.Jobs))
 		}
 		for _, m := range gauge.New(c.members["a"]).Read() {
 			if m.Family == gauge.Leader {

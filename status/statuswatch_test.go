@@ -103,7 +103,7 @@ func TestRecorderAway(t *testing.T) {
 	})
 }
 
-// While NATS is away, the last snapshot stays.
+// The watcher keeps its last snapshot while NATS is unavailable.
 func TestWatcherWithoutNATS(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		link := s.Link()

@@ -134,7 +134,7 @@ func (p *scriptProcess) show(ts *testscript.TestScript) {
 	}
 }
 
-// awaitExitCode waits for the end, and checks the exit code as a shell would show it.
+// awaitExitCode waits until the process has exited, and checks the exit code as a shell would show it.
 func (p *scriptProcess) awaitExitCode(ts *testscript.TestScript, what, code string) {
 	select {
 	case <-p.done:

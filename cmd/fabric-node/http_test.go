@@ -26,10 +26,11 @@ func startWithHTTP(t *testing.T, args ...string) string {
 	return p.httpURL()
 }
 
-// httpURL waits until the process says where it serves HTTP, and returns that.
+// httpURL waits until the process prints the URL at which it serves HTTP, and returns it.
 func (p *proc) httpURL() string { return p.prints(`at (http://\S+)\s`)[1] }
 
-// checkResponse checks the code of an answer, and that its text has these parts. It returns the text.
+// checkResponse gets url, and checks the status code and that the body contains all parts. It returns the
+// body.
 func checkResponse(t *testing.T, url string, want int, parts ...string) string {
 	t.Helper()
 	code, text := get(t, url)
@@ -53,7 +54,7 @@ func getAs(t *testing.T, url, host string) (int, string) {
 	return r.StatusCode, string(must(io.ReadAll(r.Body)))
 }
 
-// awaitStatusCode waits until an answer has the code.
+// awaitStatusCode polls url until the response has the status code.
 func awaitStatusCode(t *testing.T, url string, code int) {
 	t.Helper()
 	until(t, fmt.Sprintf("^%d ", code), func() string { return fmt.Sprintln(get(t, url)) })

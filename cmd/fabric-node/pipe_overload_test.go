@@ -92,7 +92,7 @@ func TestPipeAtOnceGivesBack(t *testing.T) {
 	}
 }
 
-// After TERM, a request that is under way has --timeout, however long it may wait by itself.
+// After SIGTERM, a request in flight gets at most --timeout to finish, even if its own timeout is longer.
 func TestPipeTermEndsRequests(t *testing.T) {
 	t.Parallel()
 	url := natstest.Start(t).URL()

@@ -83,8 +83,8 @@ func TestNoSecretOnCommandLines(t *testing.T) {
 	})
 }
 
-// secretFlagName matches the names of flags that could take a secret. named matches the usage of a flag that
-// takes the name of a file or variable instead, or a public key.
+// secretFlagName matches the names of flags that could take a secret. indirectFlagUsage matches the usage
+// of a flag that takes the name of a file or variable instead, or a public key.
 var (
 	secretFlagName    = regexp.MustCompile(`pass|secret|token|seed|jwt|cred|nkey|key|auth|login`)
 	indirectFlagUsage = regexp.MustCompile("`(file|variable)`|public `key`")

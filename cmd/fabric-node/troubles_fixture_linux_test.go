@@ -111,7 +111,8 @@ func (n *troubleFabric) end() {
 	n.s.Stop()
 }
 
-// startClockSkewProxy returns the address of a way to the server on which the times in its answers are a year earlier.
+// startClockSkewProxy starts a proxy that moves the times in the server's replies back by a year, and
+// returns its address.
 func (n *troubleFabric) startClockSkewProxy() string {
 
 	host, year := n.host, time.Now().UTC().Year()

@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// fakeComparison returns a duel with a clock of its own. Its sides take the given times for one piece of work.
+// fakeComparison returns a comparison with a fake clock. Its two sides take the given times for one
+// operation.
 func fakeComparison(most int, plain, fabric time.Duration) (*comparison, *[]string) {
 	now, order := time.Unix(0, 0), new([]string)
 	work := func(name string, each time.Duration) workload {

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// A blockingWriter is a writer that writes nothing while it is shut.
+// A blockingWriter blocks each write until open lets it through.
 type blockingWriter struct {
 	open chan struct{}
 	bytes.Buffer
