@@ -128,7 +128,7 @@ func showElection(ctx context.Context, a *cli.App, name string) error {
 		for _, c := range o.Candidates {
 			t.Add(c.PID, c.Host, c.Priority)
 		}
-		b.WriteString("\n" + t.Render(screen.Width(a.Stdout)))
+		b.WriteString("\n" + t.Render(screen.Width(a.Stdout)) + "\n")
 	}
 	_, err = fmt.Fprint(a.Stdout, b.String())
 	job.NoteProblems(a, o.Problems)

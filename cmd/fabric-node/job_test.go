@@ -61,6 +61,7 @@ func TestJobRunAndCancel(t *testing.T) {
 	host.prints("started")
 	shop(exit.OK, "job cancel backup --timeout 1m").stdout("canceled backup on host-a")
 	manual.exits(exit.Failed)
+	shop(exit.OK, "job show backup").stdout("canceled (manual)\n")
 	shop(exit.OK, "job show backup -o ndjson").stdout(`"result":"canceled"`).nowhere(`"problems"`)
 
 	// --on-loss does not protect a command from being canceled.
@@ -95,6 +96,7 @@ func TestElectionVerbs(t *testing.T) {
 	slow.prints("started")
 	next := startInShop(t, s.URL(), "lead -i b --priority 7 billing", "echo started; exec sleep 100")
 	untilPrinted(t, `WAITING.*\nb +\S+ +7`, "election", "show", "billing", "-k", "shop", "-s", s.URL())
+	shop(exit.OK, "election show billing").stdout(" 7\n")
 	var shown electionShowObject
 	natstest.Check(t, json.Unmarshal([]byte(shop(exit.OK, "election show billing -o json").out), &shown))
 	if shown.PID == nil || *shown.PID != "a" || len(shown.Candidates) != 1 {

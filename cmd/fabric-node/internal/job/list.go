@@ -127,7 +127,7 @@ func showJob(ctx context.Context, a *cli.App, name string) error {
 		fmt.Fprintf(&b, "%-10s %s\n", line.label+":", screen.OneLine(line.value))
 	}
 	if len(o.Runs) > 0 {
-		b.WriteString("\n" + runsTable(o).Render(screen.Width(a.Stdout)))
+		b.WriteString("\n" + runsTable(o).Render(screen.Width(a.Stdout)) + "\n")
 	}
 	_, err = fmt.Fprint(a.Stdout, b.String())
 	NoteProblems(a, o.Problems)
