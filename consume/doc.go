@@ -23,7 +23,7 @@
 // into each subject, and set [Config].PartitionToken. The group then has the stream's partitions, and each
 // member receives only its own. The guarantees are the same, but a member can no longer tell exactly how many
 // messages the stream has deleted before it got them: see [Stats]. The same holds for a group that reads only
-// some [Config].Subjects. Both kinds of group need release 0.4.0 or later on all their members.
+// some [Config].Subjects.
 //
 // # Guarantees
 //
@@ -82,30 +82,8 @@
 // Up to Config.Workers handlers run at the same time, each for a different key. Their messages are in
 // memory even if they exceed Config.Buffer.
 //
-// # Release 0.3.0
+// # Upgrades
 //
-// Members of that release can be in any group. While a group with Config.Output has none, and eight or more
-// keys of a partition are stuck, it stores that partition's progress in a shorter form. It does so only if
-// this release has started the group, or the fabric has level 4. If the owner then crashes, a member of
-// 0.3.0 cannot take over: it exits with its ErrMismatch. Run this release once, and stop it gracefully.
-//
-// # Release 0.2.0
-//
-// A fabric allows processes of that release until its level is raised to 3 ([fabric.Raise]). They cannot
-// join a group that this release has started: they fail with their ErrMismatch.
-//
-// The rest of this section applies only to groups with 1024 partitions: those that 0.2.0 has started, or
-// 0.3.0 before level 3. A partition that moves costs up to three writes, and its keys wait for the writes
-// of all moving partitions. On a server that syncs each write, that takes half a second, or several
-// seconds on a busy machine.
-//
-// While a group has a member of 0.2.0, a stuck key blocks the other keys of its partition, and a member
-// that stops hands over its keys only when its last handler has returned. In a group that 0.2.0 has started,
-// the second restriction applies until level 3, and with Config.Output so does the first. This lets 0.2.0
-// return to its own groups at any time.
-//
-// A member of 0.2.0 may get a partition in which some keys have overtaken another. Without an output, it
-// handles their messages again. With an output, or if the slow key is still running at its former owner, it
-// exits with its ErrMismatch and stores nothing for that partition. In that case, run this release until
-// the key has caught up.
+// Members of earlier releases restrict what a group can do, and cannot join a group that has
+// Config.PartitionToken or Config.Subjects. docs/upgrading.md in the repository has the details.
 package consume
