@@ -134,8 +134,8 @@ type Config struct {
 	// shares before that time. The node renews its lease every 3/8 of Lease.
 	//
 	// Default [DefaultLease]. Lease must be between [MinLease] and [MaxLease], and no longer than the
-	// fabric allows. A fabric allows DefaultLease, or the Lease of its first member if that is longer.
-	// [Lengthen] raises that limit.
+	// fabric allows. A fabric allows 15 s if its bucket was created with several replicas, DefaultLease
+	// otherwise, or the Lease of its first member if that is longer. [Lengthen] raises that limit.
 	//
 	// When the JetStream leader of a NATS cluster is killed, no write is accepted for 4 to 8 s. A lease is
 	// only certain to survive an outage of a little over half its length, so use 15 s to keep terms and

@@ -65,7 +65,8 @@ on this host. With -- COMMAND, that command runs here as the job, which may be a
 
 If the last run did not succeed, this run continues from its checkpoint. A manual run does
 not count for --once, and does not move the next scheduled run, except that an @every
-interval restarts.
+interval restarts. If its host stops or crashes, no other host resumes it, unless it
+continues a regular run.
 
 The exit code is that of the command if it runs here. Otherwise it is 1 if the run failed or
 one is already in progress, and 4 if there is no such job or no host for it.`,
