@@ -1,0 +1,46 @@
+package consume
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
+
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// The error for a stream that the user may not read names the refused subject. The command that it advises has the
+// lowest role that suffices, and quotes the stream's name for the shell.
+func TestStreamNotPermitted(t *testing.T) {
+	withFixture(t, func(t *testing.T, b *fixture) {
+		const stream, refused = "EU$(date)", "$JS.API.STREAM.INFO.EU$(date)"
+		cfg := Config{Stream: stream, Group: "g"}
+		b.stream(stream, "eu.>")
+		node := b.node("a")
+		natstest.Must(Join(t.Context(), node, cfg))(t).Handle(natstest.Within(t, time.Second), b.record) // creates the group
+		b.s.Stop()
+		b.s.Tune(func(o *server.Options) {
+			o.NoAuthUser = "worker"
+			o.Users = []*server.User{{Username: "worker", Permissions: &server.Permissions{Publish: &server.SubjectPermission{Deny: []string{refused}}}}}
+		})
+		b.s.Start()
+		ctx := natstest.Within(t, 2*time.Minute)
+		_, joinErr := Join(ctx, node, cfg)
+
+		observer := natstest.Must(fabric.Join(ctx, fabric.Config{Cluster: "c", PID: "eye", Passive: true, NATS: []nats.Option{nats.InProcessServer(b.s.Link())}}))(t)
+		defer observer.Leave(ctx)
+		_, lagErr := ReadLag(ctx, observer, cfg)
+
+		for want, err := range map[string]error{
+			"permissions -i a --candidate --stream 'EU$(date)' -k c -e production":  joinErr,
+			"permissions -i eye --observer --stream 'EU$(date)' -k c -e production": lagErr,
+		} {
+			if err == nil || !strings.Contains(err.Error(), refused) || !strings.Contains(err.Error(), want) {
+				t.Errorf("got %v, want an error with %s and %q", err, refused, want)
+			}
+		}
+	})
+}
