@@ -67,3 +67,22 @@ func TestManyKeysRetriedWithinMaxBackoff(t *testing.T) {
 		}
 	})
 }
+
+// A handler may reject one message hundreds of times, as Watermill's test suite does. With the default backoff, these
+// retries would take 50 minutes.
+func TestManyRetriesOfOneMessage(t *testing.T) {
+	withFixture(t, func(t *testing.T, b *fixture) {
+		const failures, maxBackoff = 300, 10 * time.Millisecond
+		b.join("a", Config{Backoff: time.Millisecond, MaxBackoff: maxBackoff}, func(ctx context.Context, m *Message) error {
+			if m.Attempt <= failures {
+				return errors.New("rejected")
+			}
+			return b.record(ctx, m)
+		})
+		b.send("ada")
+		time.Sleep(failures*maxBackoff + time.Second)
+		if got := b.count(); got != 1 {
+			t.Errorf("%d messages are handled, want 1", got)
+		}
+	})
+}
