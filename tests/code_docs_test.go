@@ -29,7 +29,7 @@ var externalNames = []string{
 	// NATS and Go
 	"Duplicates", "UserInfo", "UserCredentials", "ReconnectBufSize", "NoEcho", "NotifyContext", "WithoutCancel",
 	"Sleep", "Background", "As", "AsType", "Fuzz", "IgnoreDiscoveredServers", "AllowAtomicPublish", "AllowRollup",
-	"DeadlineExceeded", "Elector", "Test",
+	"DeadlineExceeded", "Elector", "Test", "PublishAsync",
 	// a value on the wire
 	"TooManyStreams",
 	// what there is not, on purpose
@@ -172,7 +172,7 @@ func TestTestCommands(t *testing.T) {
 			checked++
 			// A benchmark of a module of its own runs there; all else in the root.
 			in := ""
-			if strings.Contains(line, "-etcd ") || strings.Contains(line, "-members ") || !strings.Contains(line, " ./") {
+			if strings.Contains(line, "-etcd ") || !strings.Contains(line, " ./") {
 				in = dir
 			}
 			for _, fault := range checkTestArgs(t, in, strings.Fields(line)[2:]) {
