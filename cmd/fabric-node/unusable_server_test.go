@@ -2,10 +2,13 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"log/slog"
 	"net"
+	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -86,4 +89,20 @@ func TestJoinConnectsOnce(t *testing.T) {
 		js := natstest.Must(node.JetStream(t.Context()))(t)
 		js.Conn().Close()
 	})
+}
+
+// A server at its connection limit closes the connection at once. The client then either reads the server's reason, or its
+// own write fails first. That EPIPE does not mean that stdout was closed, so it is printed.
+func TestServerAtItsConnectionLimit(t *testing.T) {
+	t.Parallel()
+	at := "nats://" + natsServer(t, &server.Options{MaxConn: 1})
+	natstest.Dial(t, at)
+	expect(t, exit.Connect, "status", "-s", at).stderr("connection limit").nowhere("start a server")
+
+	for _, errno := range []error{syscall.EPIPE, syscall.ECONNRESET} {
+		var stderr strings.Builder
+		a := &cli.App{AsyncStderr: &stderr, Opts: cli.Options{Server: at}}
+		a.Report(fmt.Errorf("%w: %w", fabric.ErrConnect, &net.OpError{Op: "write", Net: "tcp", Err: errno}), nil)
+		contains(t, "the report of "+errno.Error(), stderr.String(), "cannot connect", "connection limit")
+	}
 }
