@@ -118,7 +118,7 @@ func TestJoinOnALeafBeforeItsHub(t *testing.T) {
 	// joins calls waits when Join has asked for JetStream in vain.
 	joins := func(ctx context.Context, waits func()) error {
 		log := logHook(func(line string) {
-			if strings.Contains(line, "nobody answers for JetStream yet") {
+			if strings.Contains(line, "JetStream does not respond yet") {
 				waits()
 			}
 		})

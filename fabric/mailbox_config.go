@@ -86,7 +86,7 @@ func (c *Config) checkMailbox() error {
 		return &ConfigError{"Mailbox", fmt.Sprintf("Age %v is less than a minute", m.Age)}
 	case !m.On:
 	case m.Ends && c.Role != 0 && c.Role != RoleAdmin:
-		return &ConfigError{"Mailbox", "with Ends it needs the role admin, which makes and removes mailboxes"}
+		return &ConfigError{"Mailbox", "with Ends it needs the role admin, which creates and removes mailboxes"}
 	case c.PID == "" && !m.Ends:
 		return &ConfigError{"Mailbox", "it needs a PID, because a random one changes with each restart"}
 	case c.Passive:

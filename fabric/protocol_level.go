@@ -29,9 +29,9 @@ type LevelError struct {
 
 func (e *LevelError) Error() string {
 	if e.Behind == "" {
-		return fmt.Sprintf("%v: the fabric speaks level %d, and this build at most level %d: update it", ErrLevel, e.Fabric, e.Build)
+		return fmt.Sprintf("%v: the fabric uses level %d, and this release supports at most level %d: upgrade it", ErrLevel, e.Fabric, e.Build)
 	}
-	return fmt.Sprintf("%v: this build speaks levels %d to %d, and %s only lower ones: update every member to a release of level %d first",
+	return fmt.Sprintf("%v: this release supports levels %d to %d, and %s only lower ones: upgrade every member to a release of level %d first",
 		ErrLevel, level.Least(e.Build), e.Build, e.Behind, level.Least(e.Build))
 }
 func (e *LevelError) Unwrap() error { return ErrLevel }

@@ -104,6 +104,9 @@ func (g *Group) String() string {
 	if n := len(parts); n > 8 {
 		parts = append(parts[:7], fmt.Sprintf("%d more", n-7))
 	}
+	if len(parts) == 0 && g.Total == 1 {
+		return g.Name + ": unassigned"
+	}
 	if len(parts) == 0 {
 		return fmt.Sprintf("%s: all %d %s are unassigned", g.Name, g.Total, g.unit())
 	}

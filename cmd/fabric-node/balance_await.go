@@ -32,10 +32,10 @@ func awaitGroup(ctx context.Context, a *cli.App) error {
 			case slices.ContainsFunc(f.Groups, func(g status.Group) bool { return g.Name == a.Opts.Group }):
 				return nil
 			case !told && f.Epoch == 0:
-				a.Note("there is no fabric %s/%s yet: waiting until a process joins it; see which there are: %s", a.Opts.Cluster, a.Opts.Env, a.ListFabricsCommand())
+				a.Note("there is no fabric %s/%s yet: waiting until a process joins it; list the fabrics: %s", a.Opts.Cluster, a.Opts.Env, a.ListFabricsCommand())
 				told = true
 			case !told:
-				a.Note("there is no group %s in %s/%s yet: waiting until a process joins it; see which there are: %s", a.Opts.Group, a.Opts.Cluster, a.Opts.Env, a.ListFabricsCommand())
+				a.Note("there is no group %s in %s/%s yet: waiting until a process joins it; list the fabrics and their groups: %s", a.Opts.Group, a.Opts.Cluster, a.Opts.Env, a.ListFabricsCommand())
 				told = true
 			}
 		}

@@ -4,15 +4,18 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/job"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/screen"
 	"github.com/natsfabric/natsfabric/consume"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/status"
 )
 
 func newConsumerShow(a *cli.App) *cobra.Command {
@@ -35,11 +38,12 @@ group's stream, which permissions --stream prints.`,
 
 type consumerObject struct {
 	consume.Lag
-	KeyToken       int          `json:"key_token"`
-	Members        []fabric.PID `json:"members"`
-	Skipped        []uint64     `json:"skipped"` // the sequences that consumer retry --all would redeliver
-	OutputStream   string       `json:"output_stream,omitempty"`
-	OutputProgress string       `json:"output_progress,omitempty"`
+	KeyToken       int              `json:"key_token"`
+	Members        []fabric.PID     `json:"members"`
+	Skipped        []uint64         `json:"skipped"` // the sequences that consumer retry --all would redeliver
+	OutputStream   string           `json:"output_stream,omitempty"`
+	OutputProgress string           `json:"output_progress,omitempty"`
+	Problems       []status.Problem `json:"problems,omitempty"`
 }
 
 func showConsumer(ctx context.Context, a *cli.App, node *fabric.Node, g consume.GroupInfo) error {
@@ -52,9 +56,12 @@ func showConsumer(ctx context.Context, a *cli.App, node *fabric.Node, g consume.
 	if err != nil {
 		return err
 	}
+	problems := consumerProblems(ctx, a, g.Name)
 	if !a.Table() {
-		return a.Object(consumerObject{lag, g.KeyToken, g.Members, append([]uint64{}, skipped...), g.OutputStream, g.OutputProgress})
+		return a.Object(consumerObject{lag, g.KeyToken, g.Members, append([]uint64{}, skipped...), g.OutputStream, g.OutputProgress, problems})
 	}
+	// printLagTables has more to say about stuck keys.
+	defer job.NoteProblems(a, slices.DeleteFunc(problems, func(p status.Problem) bool { return p.Code == status.CodeConsumerStuck }))
 	var summary strings.Builder
 	field := func(name, value string) {
 		summary.WriteString(screen.Hanging(fmt.Sprintf("%-9s", name), value, screen.Width(a.Stdout)))
@@ -74,6 +81,16 @@ func showConsumer(ctx context.Context, a *cli.App, node *fabric.Node, g consume.
 		return err
 	}
 	return printLagTables(a, lag)
+}
+
+// consumerProblems returns the problems that status reports for a group.
+func consumerProblems(ctx context.Context, a *cli.App, group string) []status.Problem {
+	f, err := a.ReadStatusOnce(ctx)
+	if err != nil {
+		a.Log.Warn("the problems of the group are unknown", "err", err)
+		return nil
+	}
+	return slices.DeleteFunc(f.Problems, func(p status.Problem) bool { return p.Group != group })
 }
 
 // shortList returns the first items, separated by commas, and counts the rest.

@@ -37,13 +37,34 @@ then continues.`,
 			}
 			return askLeader(ctx, a, args[0], func(e *election.Election, ctx context.Context) (election.Leader, error) {
 				l, err := e.AskTransfer(ctx, to)
-				if to == "" && errors.Is(err, election.ErrNoCandidate) {
-					err = fmt.Errorf("%s has no waiting candidate: %w", args[0], election.ErrNoCandidate)
+				if errors.Is(err, election.ErrNoCandidate) {
+					return l, noCandidateError(ctx, a, e, args[0], to)
+				}
+				if err == nil {
+					a.Note("%s now leads %s", l.PID, args[0])
 				}
 				return l, err
 			})
 		}),
 	}
+}
+
+// noCandidateError returns the error for a transfer to a process that is not waiting, or to anybody if to is empty. It
+// suggests the nearest candidate.
+func noCandidateError(ctx context.Context, a *cli.App, e *election.Election, name string, to fabric.PID) error {
+	err := fmt.Errorf("%s has no waiting candidate", name)
+	if to != "" {
+		err = fmt.Errorf("%w %q", err, to)
+		waiting, _ := e.Waiting(ctx) // only improves the message
+		pids := make([]string, len(waiting))
+		for i, c := range waiting {
+			pids[i] = string(c.PID)
+		}
+		if near := cli.Nearest(string(to), pids); near != "" && near != string(to) {
+			err = fmt.Errorf("%w; did you mean %s?", err, near)
+		}
+	}
+	return &exit.Error{Code: exit.NotFound, Err: err, Hint: "list the candidates: " + a.Command("election show %s", name)}
 }
 
 func newElectionResign(a *cli.App) *cobra.Command {
@@ -60,7 +81,13 @@ to stop its work; it then resigns later.`,
 		Example: `  fabric-node election resign -k shop billing`,
 		Args:    cli.Exactly(1, 1, "NAME"),
 		RunE: a.OneShot(func(ctx context.Context, args []string) error {
-			return askLeader(ctx, a, args[0], (*election.Election).AskResign)
+			return askLeader(ctx, a, args[0], func(e *election.Election, ctx context.Context) (election.Leader, error) {
+				l, err := e.AskResign(ctx)
+				if err == nil {
+					a.Note("%s has resigned as the leader of %s", l.PID, args[0])
+				}
+				return l, err
+			})
 		}),
 	}
 }
@@ -78,8 +105,6 @@ func askLeader(ctx context.Context, a *cli.App, name string, ask func(*election.
 		switch {
 		case errors.Is(err, election.ErrNoLeader):
 			return noLeaderError(ctx, a, node, name)
-		case errors.Is(err, election.ErrNoCandidate):
-			return &exit.Error{Code: exit.NotFound, Err: err, Hint: "only a waiting candidate can take over; list them: " + show}
 		case errors.Is(err, context.DeadlineExceeded):
 			return &exit.Error{
 				Code: exit.Timeout,

@@ -36,7 +36,7 @@ fabric-node permissions has it, so use an unrestricted user of the fabric's acco
 	}
 	cmd.RunE = a.OneShot(func(ctx context.Context, _ []string) error {
 		if !cmd.Flags().Changed("cluster") {
-			return exit.Usagef("name the fabric: -k NAME; see which there are: %s", a.ListFabricsCommand())
+			return exit.Usagef("name the fabric: -k NAME; list the fabrics: %s", a.ListFabricsCommand())
 		}
 		return a.WithStatusConfig(ctx, false, func(cfg status.Config) error { return deleteFabric(ctx, a, cfg, confirm) })
 	})

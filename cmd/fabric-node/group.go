@@ -38,6 +38,7 @@ func newGroupList(a *cli.App) *cobra.Command {
 				return a.Object(groupListObject{append([]status.Group{}, f.Groups...)})
 			case len(f.Groups) == 0:
 				a.Note("there are no groups in %s/%s", a.Opts.Cluster, a.Opts.Env)
+				noteIfNeverJoined(ctx, a, f)
 				return nil
 			}
 			t := screen.NewTable("GROUP", ">MEMBERS", ">HELD", ">TOTAL", "DIVIDES", "STRICT")
@@ -72,9 +73,9 @@ func newGroupShow(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "show NAME",
 		Short: "Show the members of a group and what each holds",
-		Long: `Print the members of a balance group, with their indices or partitions. A member's standing
+		Long: `Print the members of a balance group, with their indices or partitions. A member's state
 is active, or it says why the member gets no work: passive, not ready, probation (it has
-failed too often), away (it has gone, and its indices are reserved), evicted (it was
+failed too often), away (it has departed, and its indices are reserved), evicted (it was
 drained) or mismatch (its settings differ from the group's).
 
 The exit code is 4 if there is no such group.`,
@@ -96,12 +97,12 @@ The exit code is 4 if there is no such group.`,
 func printGroup(a *cli.App, g status.Group) error {
 	summary := fmt.Sprintf("%s: %d of %d %s held, %s, epoch %d", g.Name, g.Held, g.Total, groupUnit(g), screen.Plural(len(g.Members), "member"), g.Epoch)
 	if g.Reserved > 0 {
-		summary += fmt.Sprintf("; %d reserved for members that have gone", g.Reserved)
+		summary += fmt.Sprintf("; %d reserved for former members", g.Reserved)
 	}
 	if _, err := fmt.Fprintln(a.Stdout, screen.OneLine(summary)); err != nil || len(g.Members) == 0 {
 		return err
 	}
-	t := screen.NewTable("PID", "STANDING", "ZONE", ">COUNT", "HOLDS")
+	t := screen.NewTable("PID", "STATE", "ZONE", ">COUNT", "HOLDS")
 	for _, m := range g.Members {
 		t.Add(m.PID, m.Standing, cmp.Or(m.Zone, "-"), m.Count, cmp.Or(m.Indices, "-"))
 	}
@@ -120,9 +121,17 @@ func findGroup(ctx context.Context, a *cli.App, name string) (*status.Fabric, st
 	names := namesOf(f.Groups, func(g status.Group) string { return g.Name })
 	i := slices.Index(names, name)
 	if i < 0 {
+		noteIfNeverJoined(ctx, a, f)
 		return nil, status.Group{}, a.UnknownName("group", name, names)
 	}
 	return f, f.Groups[i], nil
+}
+
+// noteIfNeverJoined names the server's other fabrics if no process has ever joined f, because -k or -e may be mistyped.
+func noteIfNeverJoined(ctx context.Context, a *cli.App, f *status.Fabric) {
+	if f.Epoch == 0 {
+		a.NoteOtherFabrics(ctx)
+	}
 }
 
 func newGroupWatch(a *cli.App) *cobra.Command {
@@ -130,7 +139,7 @@ func newGroupWatch(a *cli.App) *cobra.Command {
 		Use:   "watch NAME",
 		Short: "Print the members of a group as they join, change and fail",
 		Long: `Print a join event for each member of a balance group, and then every change, until SIGINT
-or SIGTERM: who joins, leaves, fails or is suspected, and whose standing changes. For a
+or SIGTERM: who joins, leaves, fails or is suspected, and whose state changes. For a
 group with partitions, it also prints how many each member has.
 
 The exit code is 4 if there is no such group.`,

@@ -21,7 +21,7 @@ func newGroupDrain(a *cli.App) *cobra.Command {
 		Short: "Move all indices of a member to the other members",
 		Long: `Take all indices and partitions of a balance group from the member PID, even if it is
 healthy, and wait until it has none left. The member stays in the group without work until
-it restarts, or until group undrain. Draining a member that has gone frees the indices that
+it restarts, or until group undrain. Draining a former member frees the indices that
 --rejoin has reserved for it.
 
 In a strict group, the others get the indices only when the member has stopped its work,
@@ -97,7 +97,7 @@ func setDrained(ctx context.Context, a *cli.App, group, pid string, drained bool
 		limited, cancel := context.WithTimeout(ctx, a.Opts.Timeout+2*a.Opts.TTL) // a strict group may wait for a lease
 		defer cancel()
 		if drained {
-			err = balance.Evict(limited, node, group, fabric.PID(pid), func(left int) { a.Note("%s has %d left", pid, left) })
+			err = balance.Evict(limited, node, group, fabric.PID(pid), func(left int) { a.Note("indices or partitions that %s still holds: %d", pid, left) })
 		} else {
 			err = balance.Restore(limited, node, group, fabric.PID(pid))
 		}

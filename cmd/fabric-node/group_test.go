@@ -30,6 +30,10 @@ func TestGroupVerbs(t *testing.T) {
 		shop(exit.NotFound, "group "+line).stderr("did you mean crawl?")
 	}
 	shop(exit.Usage, "group show a.b")
+	shop(exit.OK, "group list -k shpo").stderr("other fabrics: -k shop")
+	shop(exit.NotFound, "group show crawl -k shpo").stderr("other fabrics: -k shop")
+	joinShop(t, s.URL(), "outsider")
+	offers(t, s.URL(), "group drain crawl", "web-1 worker")
 
 	watched, stopWatching := follow(t, "group", "watch", "crawl", "-k", "shop", "-s", s.URL())
 	until(t, "worker, active", watched.String)
@@ -82,6 +86,7 @@ func TestMailVerbs(t *testing.T) {
 	}
 	seqs := fail(3)
 	shop(exit.OK, "mail").stdout("out of stock", fmt.Sprint(seqs[0]))
+	offers(t, s.URL(), fmt.Sprint("mail purge ", seqs[0]), fmt.Sprint(seqs[1], seqs[2]))
 	shop(exit.Usage, "mail retry")
 	shop(exit.Usage, "mail retry first")
 	shop(exit.NotFound, fmt.Sprint("mail retry ", seqs[2]+1))

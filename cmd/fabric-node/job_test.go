@@ -105,6 +105,8 @@ func TestElectionVerbs(t *testing.T) {
 	for _, verb := range []string{"show", "transfer", "resign", "delete"} {
 		shop(exit.NotFound, "election "+verb+" biling").stderr("did you mean billing?")
 	}
+	shop(exit.NotFound, "election transfer billing bb").stderr(`billing has no waiting candidate "bb"; did you mean b?`)
+	offers(t, s.URL(), "election transfer billing", "b")
 	shop(exit.Failed, "election delete billing --yes").stderr("in use by a")
 
 	shop(exit.Timeout, "election transfer billing b --timeout 2s").stderr("may still")
@@ -112,7 +114,7 @@ func TestElectionVerbs(t *testing.T) {
 	natstest.Check(t, os.WriteFile(stopped, nil, 0o600))
 	slow.exits(exit.Lost)
 	next.prints("started")
-	shop(exit.OK, "election resign billing --timeout 1m").stdout("b")
+	shop(exit.OK, "election resign billing --timeout 1m").stdout("b").stderr("b has resigned")
 	shop(exit.OK, "election show billing").stdout("none")
 	shop(exit.OK, "election delete billing --yes")
 	shop(exit.NotFound, "election show billing")

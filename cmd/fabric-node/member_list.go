@@ -91,7 +91,7 @@ func printMembers(a *cli.App, view fabric.View, r doctor.Releases) error {
 
 func membersTable(a *cli.App, view fabric.View, r doctor.Releases, now time.Time) error {
 	if len(r.Guests) > 0 {
-		defer a.Note("not members: %s", r.GuestsText())
+		defer a.Note("processes that only run jobs are not members: %s", r.GuestsText())
 	}
 	if len(view.Members) == 0 {
 		a.Note("no members in %s/%s", a.Opts.Cluster, a.Opts.Env)

@@ -117,6 +117,7 @@ var consumerTroubles = []trouble{{
 	begin: func(n *troubleFabric) func() {
 		n.orders(jetstream.StreamConfig{}, 2)
 		n.consumeOrders("--partition-token", "3", "--partitions", "64", "--", "true")
+		untilPrinted(n.t, `cannot handle 2 messages`, n.args("consumer", "show", "ORDERS")...)
 		return nil
 	},
 	problems: `^group ORDERS cannot handle 2 messages of ORDERS without a valid partition number; the latest is message 2$`,

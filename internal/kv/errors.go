@@ -91,9 +91,9 @@ type LevelError struct {
 
 func (e *LevelError) Error() string {
 	if e.Behind != "" {
-		return fmt.Sprintf("the fabric speaks level %d, this build %d to %d, and %s cannot follow", e.Fabric, level.Least(e.Build), e.Build, e.Behind)
+		return fmt.Sprintf("the fabric uses level %d, this release supports %d to %d, and %s supports only lower ones", e.Fabric, level.Least(e.Build), e.Build, e.Behind)
 	}
-	return fmt.Sprintf("the fabric speaks level %d, this build at most %d", e.Fabric, e.Build)
+	return fmt.Sprintf("the fabric uses level %d, and this release supports at most %d", e.Fabric, e.Build)
 }
 
 // A RefusedError names the limit that keeps JetStream from creating the bucket. Retrying does not help.

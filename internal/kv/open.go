@@ -97,7 +97,7 @@ func (b *Bucket) unlinkedWarning() string {
 	if b.cfg.Domain != "" {
 		return "JetStream's domain " + b.cfg.Domain + " does not answer yet: waiting until its server is linked to this one"
 	}
-	return "nobody answers for JetStream yet: waiting until the server is linked to one that has it; on a leaf node, name the hub's JetStream domain"
+	return "JetStream does not respond yet: waiting until the server is linked to one that has it; on a leaf node, name the hub's JetStream domain"
 }
 
 // isPermanent reports whether retrying cannot help.
@@ -166,7 +166,7 @@ func (b *Bucket) Account(ctx context.Context) (*jetstream.AccountInfo, error) {
 	account := new(jetstream.AccountInfo)
 	err := b.callAPI(ctx, verbAccount, "", account)
 	if errors.Is(err, nats.ErrNoResponders) {
-		return nil, fmt.Errorf("nobody answers %sINFO (%w): %w", b.api, err, ErrNoJetStream)
+		return nil, fmt.Errorf("no server replies to %sINFO (%w): %w", b.api, err, ErrNoJetStream)
 	}
 	if err != nil {
 		return nil, err

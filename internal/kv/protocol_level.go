@@ -60,7 +60,7 @@ func (b *Bucket) findOlderProcess(ctx context.Context, lvl int) (string, error) 
 			b.logger.Info("waiting to see whether a process of an older release restarts: it cannot join once the level is raised", "pid", behind, "at_most", b.Longest())
 		}
 		if err := pause.Backoff(ctx, n); err != nil {
-			return "", fmt.Errorf("%s has just ended and speaks only levels below %d: waiting up to %v whether it comes back: %w", behind, lvl, b.Longest(), err)
+			return "", fmt.Errorf("%s has just exited and supports only levels below %d: waiting up to %v to see whether it restarts: %w", behind, lvl, b.Longest(), err)
 		}
 	}
 }

@@ -75,7 +75,7 @@ func (b *Bucket) Recorder(ctx context.Context) (*jetstream.StreamInfo, error) {
 }
 
 // errTooFewStreams means that the account's limit leaves no stream for a recorder.
-var errTooFewStreams = errors.New("the account allows too few streams for a recorder beside those of durable messages: raise max_streams")
+var errTooFewStreams = errors.New("the account allows too few streams for a recorder in addition to those of durable messages: raise max_streams")
 
 // Record creates the recorder if there is none, and sets its size. If size is 0, a new recorder gets
 // RecordBytes if that leaves enough space for other streams, and otherwise 1 MiB. If size is not 0, the

@@ -75,11 +75,19 @@ func Replacement(cmd *cobra.Command) string { return cmd.Annotations[replacedByK
 // UnknownName returns the error for a name that is not among the known names of a noun, such as "job". It has exit
 // code 4, suggests the nearest name, and advises the noun's verb list.
 func (a *App) UnknownName(noun, name string, known []string) error {
-	err := fmt.Errorf("there is no %s %q in %s/%s", noun, name, a.Opts.Cluster, a.Opts.Env)
+	err := fmt.Errorf("there is no %s %q in %s/%s", describeNoun(noun), name, a.Opts.Cluster, a.Opts.Env)
 	if near := Nearest(name, known); near != "" && near != name {
 		err = fmt.Errorf("%w; did you mean %s?", err, near)
 	}
 	return &exit.Error{Code: exit.NotFound, Err: err, Hint: "list them: " + a.Command(noun+" list")}
+}
+
+// describeNoun returns how messages call the objects of a noun. A consumer alone would be one of JetStream.
+func describeNoun(noun string) string {
+	if noun == "consumer" {
+		return "consumer group"
+	}
+	return noun
 }
 
 // SuggestName prints the nearest known name on stderr if name is unknown. Old forms use it in place of
@@ -99,7 +107,7 @@ func InUse(noun, name string, users []string) *exit.Error {
 		who += fmt.Sprintf(" and %d more", more)
 	}
 	return &exit.Error{
-		Code: exit.Failed, Err: fmt.Errorf("%s %s is in use by %s", noun, name, who),
+		Code: exit.Failed, Err: fmt.Errorf("%s %s is in use by %s", describeNoun(noun), name, who),
 		Hint: "stop these processes, then try again; one that crashed counts until its lease has expired",
 	}
 }

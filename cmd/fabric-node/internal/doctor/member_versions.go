@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/screen"
 	"github.com/natsfabric/natsfabric/internal/advice"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
@@ -34,9 +33,9 @@ func releasesOf(fabric int, sessions []lease.SessionRecord) Releases {
 	return r
 }
 
-// GuestsText counts the guests, and names the first ones.
+// GuestsText names the first guests, and counts the others.
 func (r Releases) GuestsText() string {
-	return screen.Plural(len(r.Guests), "guest") + " for jobs (" + abbreviateList(r.Guests) + ")"
+	return abbreviateList(r.Guests)
 }
 
 // ReadReleases reads the session of each process.
