@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/hex"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -56,6 +57,9 @@ func requestsKey(group string) string { return lease.KeyValue(group, "requests")
 // error wraps [ErrPending], and the request remains until the group reaches the message. The error wraps
 // [ErrNoMessage] if the stream does not have the message, or if the group has already handled or skipped
 // it.
+//
+// While JetStream is unavailable, as when its servers elect a leader, SkipMessage retries until ctx is canceled.
+// If ctx has no deadline, it gives up after an outage of 30 s. The error then names the cause of the outage.
 //
 // node may be passive. Only the fields Group, Stream (optional) and JetStream of cfg are used.
 func SkipMessage(ctx context.Context, node *fabric.Node, cfg Config, seq uint64) error {
@@ -113,9 +117,58 @@ func readProgressOfStream(ctx context.Context, node *fabric.Node, cfg Config) (p
 
 // submitRequest stores a request, and waits until its owner has removed it or has started its attempt.
 func submitRequest(ctx context.Context, node *fabric.Node, cfg Config, seq uint64, retry bool) error {
-	progress, done, err := readProgressOfStream(ctx, node, cfg)
+	var req adminRequest
+	err := retryAdminStep(ctx, node, func() (err error) {
+		req, err = prepareRequest(ctx, node, cfg, seq, retry)
+		return err
+	})
 	if err != nil {
 		return err
+	}
+	// A write may be stored although it fails. Its retry has the same ID, so the owner does not carry out the request twice.
+	err = editRequestsAsAdmin(ctx, node, cfg.Group, func(list []adminRequest) ([]adminRequest, error) {
+		if slices.ContainsFunc(list, func(other adminRequest) bool { return other.ID == req.ID }) {
+			return list, nil
+		}
+		list = withRequest(list, req)
+		if len(list) > maxRequests {
+			return nil, fmt.Errorf("%d requests are outstanding already: start a member of the group", maxRequests)
+		}
+		return list, nil
+	})
+	if err != nil {
+		return err
+	}
+	for waits := true; waits; {
+		_ = pause.For(ctx, pollInterval) // if ctx is canceled, the next request fails
+		err := editRequestsAsAdmin(ctx, node, cfg.Group, func(list []adminRequest) ([]adminRequest, error) {
+			waits = slices.Contains(list, req)
+			return list, nil
+		})
+		if err != nil {
+			return pendingIfInterrupted(ctx, err)
+		}
+	}
+	return nil
+}
+
+// pendingIfInterrupted returns the error of a call whose wait for stored requests has ended with err. It wraps ErrPending
+// if the reason is ctx or an outage.
+func pendingIfInterrupted(ctx context.Context, err error) error {
+	switch {
+	case errors.Is(err, errOutage):
+		return fmt.Errorf("%w: %w", ErrPending, err)
+	case ctx.Err() != nil:
+		return fmt.Errorf("%w: %w", ErrPending, context.Cause(ctx))
+	}
+	return err
+}
+
+// prepareRequest returns the request to skip or to retry a message, or ErrNoMessage if the group could not carry it out.
+func prepareRequest(ctx context.Context, node *fabric.Node, cfg Config, seq uint64, retry bool) (req adminRequest, err error) {
+	progress, done, err := readProgressOfStream(ctx, node, cfg)
+	if err != nil {
+		return req, err
 	}
 	defer done()
 	var m *Message
@@ -123,42 +176,29 @@ func submitRequest(ctx context.Context, node *fabric.Node, cfg Config, seq uint6
 		m, err = progress.message(ctx, seq, progress.keyToken)
 	}
 	if err != nil {
-		return err
+		return req, err
 	}
 	if m == nil {
-		return fmt.Errorf("%w: stream %s does not have it", ErrNoMessage, progress.name)
+		return req, fmt.Errorf("%w: stream %s does not have it", ErrNoMessage, progress.name)
 	}
 	part := progress.filter.partitionOf(m, len(progress.cursors))
 	if part == noPartition {
-		return fmt.Errorf("%w: the group reads %v, which excludes subject %q", ErrNoMessage, progress.filter, truncate(m.Subject, maxFailureBytes))
+		return req, fmt.Errorf("%w: the group reads %v, which excludes subject %q", ErrNoMessage, progress.filter, truncate(m.Subject, maxFailureBytes))
 	}
-	req := progress.newAdminRequest(m, retry)
+	req = progress.newAdminRequest(m, retry)
 	switch cur := &progress.cursors[part]; {
 	case !cur.covers(req.key(), seq):
 	case !retry:
-		return fmt.Errorf("%w: the group is past it", ErrNoMessage)
+		return req, fmt.Errorf("%w: the group is past it", ErrNoMessage)
 	case !cur.skipped().mayContain(seq):
-		return fmt.Errorf("%w: the group has handled it successfully, and only a stuck or skipped message can be retried", ErrNoMessage)
+		return req, fmt.Errorf("%w: the group has handled it successfully, and only a stuck or skipped message can be retried", ErrNoMessage)
 	}
-	b := inside.Host(node).Session.Bucket()
-	err = editRequests(ctx, b, cfg.Group, func(list []adminRequest) ([]adminRequest, error) {
-		list = withRequest(list, req)
-		if len(list) > maxRequests {
-			return nil, fmt.Errorf("%d requests are outstanding already: start a member of the group", maxRequests)
-		}
-		return list, nil
-	})
-	for waits := true; err == nil && waits; {
-		_ = pause.For(ctx, pollInterval) // if ctx is canceled, the next request fails
-		err = editRequests(ctx, b, cfg.Group, func(list []adminRequest) ([]adminRequest, error) {
-			waits = slices.Contains(list, req)
-			return list, nil
-		})
-		if err != nil && ctx.Err() != nil {
-			return fmt.Errorf("%w: %w", ErrPending, context.Cause(ctx))
-		}
-	}
-	return err
+	return req, nil
+}
+
+// editRequestsAsAdmin is editRequests as a step of an administrative call.
+func editRequestsAsAdmin(ctx context.Context, node *fabric.Node, group string, f func([]adminRequest) ([]adminRequest, error)) error {
+	return retryAdminStep(ctx, node, func() error { return editRequests(ctx, inside.Host(node).Session.Bucket(), group, f) })
 }
 
 // editRequests replaces the requests of a group by the result of f, with compare-and-set. It may call f

@@ -6,8 +6,6 @@ import (
 	"slices"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/inside"
-	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
@@ -15,14 +13,21 @@ import (
 // ascending order. The stream may have deleted some of them. A group remembers about 32,000 skipped messages; of those that
 // release 0.3.0 or earlier has skipped, it knows only the last one of each partition.
 //
-// The arguments are those of [SkipMessage].
-func ListSkipped(ctx context.Context, node *fabric.Node, cfg Config) ([]uint64, error) {
-	progress, done, err := readProgressOfStream(ctx, node, cfg)
+// The arguments, and the wait for JetStream, are those of [SkipMessage].
+func ListSkipped(ctx context.Context, node *fabric.Node, cfg Config) (seqs []uint64, err error) {
+	err = retryAdminStep(ctx, node, func() error {
+		progress, done, err := readProgressOfStream(ctx, node, cfg)
+		if err != nil {
+			return err
+		}
+		defer done()
+		seqs = progress.skipped()
+		return nil
+	})
 	if err != nil {
 		return nil, fmt.Errorf("consume: skipped messages of %s: %w", cfg.Group, err)
 	}
-	defer done()
-	return progress.skipped(), nil
+	return seqs, nil
 }
 
 // RetrySkipped does what [RetryMessage] does for all messages that [ListSkipped] returns and that the stream still has. The
@@ -31,9 +36,13 @@ func ListSkipped(ctx context.Context, node *fabric.Node, cfg Config) ([]uint64, 
 // RetrySkipped returns when all attempts are over, with their number. If ctx is canceled first, the error wraps [ErrPending].
 // Up to 50 requests then remain with the group; call RetrySkipped again for the other messages.
 func RetrySkipped(ctx context.Context, node *fabric.Node, cfg Config) (retried int, err error) {
-	requests, err := requestsForSkipped(ctx, node, cfg)
+	var requests []adminRequest
+	err = retryAdminStep(ctx, node, func() (err error) {
+		requests, err = requestsForSkipped(ctx, node, cfg)
+		return err
+	})
 	if err == nil {
-		retried, err = submitInOrder(ctx, inside.Host(node).Session.Bucket(), cfg.Group, requests)
+		retried, err = submitInOrder(ctx, node, cfg.Group, requests)
 	}
 	if err != nil {
 		return retried, fmt.Errorf("consume: retry the skipped messages of %s: %w", cfg.Group, err)
@@ -77,12 +86,12 @@ func requestsForSkipped(ctx context.Context, node *fabric.Node, cfg Config) (req
 
 // submitInOrder feeds requests to a group, and waits until it has removed them all. It keeps one request per key outstanding,
 // which preserves the order within a key, and uses only half of maxRequests, which leaves room for other operators.
-func submitInOrder(ctx context.Context, bucket *kv.Bucket, group string, queued []adminRequest) (finished int, err error) {
+func submitInOrder(ctx context.Context, node *fabric.Node, group string, queued []adminRequest) (finished int, err error) {
 	submitted := map[string]bool{} // by ID
 	for {
 		var added []adminRequest
 		outstanding := 0
-		err := editRequests(ctx, bucket, group, func(list []adminRequest) ([]adminRequest, error) {
+		err := editRequestsAsAdmin(ctx, node, group, func(list []adminRequest) ([]adminRequest, error) {
 			added, outstanding = nil, 0
 			busyKeys := map[string]bool{}
 			for _, req := range list {
@@ -102,11 +111,8 @@ func submitInOrder(ctx context.Context, bucket *kv.Bucket, group string, queued 
 			}
 			return list, nil
 		})
-		if err != nil && ctx.Err() != nil {
-			return finished, fmt.Errorf("%w: %w", ErrPending, context.Cause(ctx))
-		}
 		if err != nil {
-			return finished, err
+			return finished, pendingIfInterrupted(ctx, err)
 		}
 		finished = len(submitted) - outstanding
 		for _, req := range added {

@@ -43,12 +43,24 @@ type GroupInfo struct {
 }
 
 // ListGroups returns the consumer groups of the fabric, sorted by name, including those without members. It reads only
-// the fabric's bucket, and node may be passive. [ReadLag] tells how far a group is behind.
-func ListGroups(ctx context.Context, node *fabric.Node) ([]GroupInfo, error) {
+// the fabric's bucket, and node may be passive. [ReadLag] tells how far a group is behind. ListGroups waits for
+// JetStream as [SkipMessage] does.
+func ListGroups(ctx context.Context, node *fabric.Node) (groups []GroupInfo, err error) {
+	err = retryAdminStep(ctx, node, func() (err error) {
+		groups, err = listGroups(ctx, node)
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("consume: list groups: %w", err)
+	}
+	return groups, nil
+}
+
+func listGroups(ctx context.Context, node *fabric.Node) ([]GroupInfo, error) {
 	bucket := inside.Host(node).Session.Bucket()
 	keys, err := bucket.Keys(ctx, lease.KeyValue("*", "*"))
 	if err != nil && !errors.Is(err, kv.ErrNoBucket) { // a fabric that does not exist has no groups
-		return nil, fmt.Errorf("consume: list groups: %w", err)
+		return nil, err
 	}
 	candidates := map[string]bool{} // balance groups store their values under the same prefix
 	for _, key := range keys {
@@ -65,7 +77,7 @@ func ListGroups(ctx context.Context, node *fabric.Node) ([]GroupInfo, error) {
 			continue
 		}
 		if err != nil {
-			return nil, fmt.Errorf("consume: list groups: %s: %w", group, err)
+			return nil, fmt.Errorf("%s: %w", group, err)
 		}
 		groups = append(groups, info)
 	}
@@ -111,7 +123,7 @@ func readGroup(ctx context.Context, node *fabric.Node, group string) (GroupInfo,
 // group starts at Config.Start, and its fencing tokens are higher than all earlier ones.
 //
 // The error wraps [ErrNoGroup] if there is no such group, and [ErrInUse] if it has members. If DeleteGroup fails halfway,
-// call it again.
+// call it again. It waits for JetStream as [SkipMessage] does.
 //
 // node must not be passive, and needs the permissions of [fabric.RoleAdmin], plus that to purge the output stream. Only the
 // fields Group, Stream (optional), Output and JetStream of cfg are used. Output is needed only for a group that release 0.3.0
@@ -125,7 +137,12 @@ func DeleteGroup(ctx context.Context, node *fabric.Node, cfg Config) error {
 
 func deleteGroup(ctx context.Context, node *fabric.Node, cfg Config) error {
 	session := inside.Host(node).Session
-	info, values, err := readGroup(ctx, node, cfg.Group)
+	var info GroupInfo
+	var values []kv.Entry
+	err := retryAdminStep(ctx, node, func() (err error) {
+		info, values, err = readGroup(ctx, node, cfg.Group)
+		return err
+	})
 	switch st, _ := session.State(); {
 	case err != nil:
 		return err
@@ -138,18 +155,25 @@ func deleteGroup(ctx context.Context, node *fabric.Node, cfg Config) error {
 	}
 	// The values go last, because a second call needs them. A member that joins in between resumes from the bucket.
 	cfg.Output = cmp.Or(Output{Stream: info.OutputStream, Progress: info.OutputProgress}, cfg.Output)
-	if err := purgeOutputCursors(ctx, node, cfg); err != nil {
+	if err := retryAdminStep(ctx, node, func() error { return purgeOutputCursors(ctx, node, cfg) }); err != nil {
 		return err
 	}
-	reports, err := session.Bucket().List(ctx, wire.KeyReport("*", cfg.Group))
+	return retryAdminStep(ctx, node, func() error { return deleteGroupRecords(ctx, node, cfg.Group, values) })
+}
+
+// deleteGroupRecords deletes what the bucket has of a group. values are the group's values, as they were read before.
+func deleteGroupRecords(ctx context.Context, node *fabric.Node, group string, values []kv.Entry) error {
+	bucket := inside.Host(node).Session.Bucket()
+	reports, err := bucket.List(ctx, wire.KeyReport("*", group))
 	if err == nil {
-		err = deleteEntries(ctx, session.Bucket(), reports)
+		err = deleteEntries(ctx, bucket, reports)
 	}
 	if err == nil {
-		err = balance.Delete(ctx, node, cfg.Group)
+		err = balance.Delete(ctx, node, group)
 	}
-	if errors.Is(err, balance.ErrNoGroup) { // the first member has failed before it joined the balance group
-		return deleteEntries(ctx, session.Bucket(), values)
+	// The first member has failed before it joined the balance group, or an earlier attempt has deleted that group.
+	if errors.Is(err, balance.ErrNoGroup) {
+		return deleteEntries(ctx, bucket, values)
 	}
 	return err
 }
@@ -183,6 +207,9 @@ func purgeOutputCursors(ctx context.Context, node *fabric.Node, cfg Config) erro
 	stream, err := js.Stream(ctx, cfg.Output.Stream)
 	if err == nil {
 		err = stream.Purge(ctx, jetstream.WithPurgeSubject(subjects))
+	}
+	if subject := client.refusedSubject(); err != nil && subject != "" {
+		err = fmt.Errorf("%w: %w to %s", err, errNotPermitted, subject)
 	}
 	if err != nil {
 		return fmt.Errorf("cannot remove the group's progress from stream %s: %w; purge it as a user who may, and delete the group again: %s",

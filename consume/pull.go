@@ -33,6 +33,7 @@ var (
 	errDeliveryGap  = errors.New("a delivery from the server is missing")
 	errDisconnected = errors.New("the connection was lost")
 	errNoHeartbeat  = errors.New("the server sends no heartbeats")
+	errConsumerGone = errors.New("the consumer or its server is gone")
 )
 
 // JetStream's codes for settings of a consumer that the stream or the account does not allow.
@@ -269,6 +270,8 @@ func (w *pullWindow) handleStatus(h nats.Header) error {
 		w.window = max(min(2*w.window, pullBytes), 2*w.minWindow)
 	case full:
 		w.window = max(w.window/2, w.minWindow)
+	case code == "503" || text == "Consumer Deleted" || text == "Leadership Change" || text == "Server Shutdown":
+		return fmt.Errorf("%w (status %s)", errConsumerGone, strings.TrimSpace(code+" "+text))
 	case code != "100" && code != "408" && text != "Batch Completed":
 		return fmt.Errorf("the server replied %s %s", code, text)
 	}

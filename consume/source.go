@@ -55,6 +55,9 @@ func (s streamClient) apiSubject(verb string) string {
 	return kv.API(o.Domain) + verb + "." + s.name
 }
 
+// errNotPermitted marks a timeout whose cause is a missing permission, so that a retry cannot help.
+var errNotPermitted = errors.New("the user may not publish")
+
 // explainRefusal names the missing permission if the server has refused a request about the stream. The
 // server does not reply to such a request, so err is only a timeout.
 func (s streamClient) explainRefusal(err error) error {
@@ -63,7 +66,7 @@ func (s streamClient) explainRefusal(err error) error {
 		if st, _ := inside.Host(s.node).Session.State(); errors.Is(st.Err, lease.ErrPassive) { // a passive node only reads how far the group is behind
 			role = fabric.RoleObserver
 		}
-		return fmt.Errorf("%w: the user may not publish to %s; see: %s", err, subject,
+		return fmt.Errorf("%w: %w to %s; see: %s", err, errNotPermitted, subject,
 			advice.For(s.node.Cluster(), s.node.Env()).Command("permissions -i %s %s --stream %s", s.node.PID(), "--"+role.String(), s.name))
 	}
 	return err

@@ -1,0 +1,108 @@
+package consume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/pause"
+)
+
+// maxAdminOutage is how long an administrative call without a deadline waits for JetStream. A cluster needs up to 20 s to
+// replace a leader that is cut off.
+const maxAdminOutage = 30 * time.Second
+
+// errOutage marks the error of a call that has given up on waiting for JetStream.
+var errOutage = errors.New("JetStream was unavailable")
+
+// JetStream's codes for errors that end when a server is back, or a leader is elected.
+const (
+	codeNoPeers         = 10005
+	codeNoLeader        = 10008
+	codeNotLeader       = 10009
+	codeStreamOffline   = 10118
+	codeConsumerOffline = 10119
+	codeTooManyRequests = 10167
+)
+
+// retryUnavailable calls f until it succeeds, isTemporary rejects its error, or ctx ends. JetStream is unavailable for some
+// seconds whenever its servers elect a leader.
+func retryUnavailable(ctx context.Context, isTemporary func(error) bool, f func() error) error {
+	var cause error // of the outage
+	for attempt := 0; ; attempt++ {
+		err := f()
+		switch interrupted := ctx.Err() != nil && (errors.Is(err, ctx.Err()) || errors.Is(err, context.Cause(ctx))); {
+		case interrupted && cause != nil: // the previous error says more
+		case err == nil || interrupted || !isTemporary(err):
+			return err
+		default:
+			cause = err
+		}
+		if pause.For(ctx, pause.Exponential(minIOBackoff, maxIOBackoff, attempt)) != nil || ctx.Err() != nil {
+			return fmt.Errorf("%w while %w: %w; check the NATS servers, and try again", context.Cause(ctx), errOutage, cause)
+		}
+	}
+}
+
+// retryAdminStep is retryUnavailable for one step of an administrative call, which must be idempotent. If ctx has no
+// deadline, no attempt starts after maxAdminOutage.
+func retryAdminStep(ctx context.Context, node *fabric.Node, step func() error) error {
+	if _, ok := ctx.Deadline(); !ok {
+		limited, cancel := context.WithTimeout(ctx, maxAdminOutage)
+		defer cancel()
+		ctx = limited
+	}
+	bucket := inside.Host(node).Session.Bucket()
+	return retryUnavailable(ctx, func(err error) bool {
+		// A member creates a lost bucket again, but a passive node does not.
+		return isUnavailable(bucket, err) && !errors.Is(err, kv.ErrNoBucket) && !errors.Is(err, kv.ErrNoJetStream)
+	}, step)
+}
+
+// awaitStreams calls openStreams until JetStream is available.
+func (c *Consumer) awaitStreams(ctx context.Context) error {
+	failures := 0
+	return retryUnavailable(ctx, func(err error) bool {
+		if !isUnavailable(c.bucket, err) || c.js.Conn().IsClosed() || c.wasRefused() {
+			return false
+		}
+		if failures%10 == 0 {
+			c.cfg.Logger.Warn("JetStream is unavailable, perhaps because its servers elect a leader; retrying", "stream", c.cfg.Stream, "err", err)
+		}
+		failures++
+		return true
+	}, func() error { return c.openStreams(ctx) })
+}
+
+// wasRefused reports whether the server has refused a request about one of the member's streams. Such a request only times out.
+func (c *Consumer) wasRefused() bool {
+	return slices.ContainsFunc([]string{c.cfg.Stream, c.cfg.Output.Stream, c.cfg.DeadLetter}, func(name string) bool {
+		return name != "" && (streamClient{c.node, c.js, name}).refusedSubject() != ""
+	})
+}
+
+// isUnavailable reports whether err says that JetStream has not replied, or has no leader.
+func isUnavailable(bucket *kv.Bucket, err error) bool {
+	if e, ok := errors.AsType[*jetstream.APIError](err); ok {
+		return slices.Contains([]jetstream.ErrorCode{
+			codeNoPeers, codeNoLeader, codeNotLeader, codeStreamOffline, codeConsumerOffline, codeTooManyRequests,
+		}, e.ErrorCode)
+	}
+	is := func(targets ...error) bool {
+		return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
+	}
+	if is(errNotPermitted, kv.ErrPermission, kv.ErrUnwritable, nats.ErrConnectionClosed) {
+		return false
+	}
+	return is(context.DeadlineExceeded, nats.ErrTimeout, nats.ErrNoResponders, nats.ErrReconnectBufExceeded, errStaleRead,
+		errDisconnected, errNoHeartbeat, errDeliveryGap, errConsumerGone, kv.ErrUnknown, kv.ErrBusy) ||
+		bucket.TroubleOf("", err) == kv.Unserved // the key matters only for a missing permission
+}
