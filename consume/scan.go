@@ -21,6 +21,9 @@ const (
 // fetchMessage reads the message of a work item from the stream. It returns nil if the message is deleted,
 // or belongs to another key.
 func (c *Consumer) fetchMessage(item workItem) (*Message, error) {
+	if m := c.awaitPreload(item); m != nil {
+		return m, nil
+	}
 	m, err := c.lookup.message(c.ctx, item.seq)
 	if err != nil {
 		return nil, err

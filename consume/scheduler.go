@@ -142,7 +142,7 @@ func (s *scheduler) offer(r *streamReader, part int, m *Message, evict bool) boo
 	}
 	if p := s.partitions[part]; p != nil && p.reader == r && m.Sequence > p.readSeq {
 		switch q := p.keys[m.Key]; {
-		case q != nil && (q.failures > 0 || q.gap.exists()):
+		case q != nil && (q.gap.exists() || q.failures > 0 && (q.backingOff || !s.hasSpareRoom(m.size()))):
 			q.addSeq(m.Sequence, s.seqsPerKey())
 		case !s.fits(m.size()):
 			return evict && s.evictMessages(m.size()) && s.offer(r, part, m, false)
@@ -158,6 +158,10 @@ func (s *scheduler) offer(r *streamReader, part int, m *Message, evict bool) boo
 }
 
 func (s *scheduler) fits(size int) bool { return s.bytes == 0 || s.bytes+size <= s.maxBytes }
+
+// hasSpareRoom reports whether a message may be kept although its key is likely to fail. Such messages get only half of the
+// buffer, so that they do not block the readers.
+func (s *scheduler) hasSpareRoom(size int) bool { return s.bytes+size <= s.maxBytes/2 }
 
 // evictMessages tries to free a quarter of the buffer plus size bytes, and reports whether it has freed
 // any. It does so only if workers are idle, because a blocked reader would then keep work from them.

@@ -1,0 +1,80 @@
+package consume
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// leaveStuck runs a member whose handlers all fail, and stops it.
+func (b *fixture) leaveStuck() {
+	a := b.join("a", Config{}, func(context.Context, *Message) error { return errors.New("503") })
+	time.Sleep(2 * time.Second)
+	a.stop()
+}
+
+// countSingleReads counts the requests for single messages of ORDERS from now on.
+func (b *fixture) countSingleReads() *atomic.Int32 {
+	reads := new(atomic.Int32)
+	natstest.Subscribe(b.t, b.js.Conn(), "$JS.API.STREAM.MSG.GET.ORDERS", func(*nats.Msg) { reads.Add(1) })
+	return reads
+}
+
+// The next owner of many stuck keys reads neither their first messages nor their later ones one by one.
+func TestStuckKeysAreReadInBulk(t *testing.T) {
+	withFixture(t, func(t *testing.T, b *fixture) {
+		keys := keysOfOnePartition(maxPendingKeys + 10)
+		b.send(keys...)
+		b.send(keys...)
+		b.leaveStuck()
+		reads, link := b.countSingleReads(), b.s.Link()
+		link.Delay(5 * time.Millisecond)
+		c := natstest.Must(Join(t.Context(), b.nodeOn(link, "b"), Config{Stream: "ORDERS", Group: "g", KeyToken: 2}))(t)
+		ctx, stop := context.WithCancel(t.Context())
+		done := natstest.Go(func() error {
+			return c.Handle(ctx, func(ctx context.Context, m *Message) error {
+				time.Sleep(10 * time.Millisecond) // so that most keys still wait for their retry when the reader starts
+				return b.record(ctx, m)
+			})
+		})
+		defer func() { stop(); <-done }()
+		b.await(b.sent)
+		b.noRepeats()
+		if got := reads.Load(); got > 0 {
+			t.Errorf("%d of %d messages were read one by one, want none", got, b.sent)
+		}
+	})
+}
+
+// What a preload does not find, or has no room for, is left to the workers.
+func TestPreloadIsIncomplete(t *testing.T) {
+	for _, why := range []string{"deleted", "small buffer", "no responder"} {
+		natstest.RunBubble(t, why, func(t *testing.T, s *natstest.Server) {
+			b, cfg := newFixture(t, s), Config{}
+			b.publish(2*minPreloadMessages, 2*minPreloadMessages)
+			b.leaveStuck()
+			var lost uint64
+			switch why {
+			case "deleted":
+				natstest.Check(t, natstest.Stream(t, b.js, "ORDERS").DeleteMsg(t.Context(), 5))
+				lost = 1
+			case "small buffer":
+				cfg.Buffer = 10 * messageOverhead
+			case "no responder":
+				time.AfterFunc(3*time.Second, s.Leaderless("none", "$JS.API.CONSUMER.MSG.NEXT.ORDERS.*"))
+			}
+			next := b.join("b", cfg, nil)
+			b.await(b.sent - int(lost))
+			time.Sleep(time.Second)
+			if got, want := next.Stats(), (Stats{Handled: uint64(b.sent) - lost, Lost: lost}); got != want {
+				t.Errorf("Stats = %+v, want %+v", got, want)
+			}
+		})
+	}
+}
