@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -111,11 +110,11 @@ func reportMeans(b *testing.B, measure func() map[string]float64) {
 }
 
 // BenchmarkRecoveryCrash has a member crash while one partition has a backlog of 1,000 messages, whose handlers fail. It
-// compares the next member with the first member of a new group. Both have a round-trip time of 5 ms to the server, and start
-// after the crashed member's lease has expired.
+// compares the next member with the first member of a new group. Both have a round-trip time of 5 ms to the server.
 //
-// ms-crash and ms-calm are from the call of Handle to the last message. ms-crash-busy and ms-calm-busy are from the first
-// message to the last. writes counts the writes of the partition's cursor after the crash.
+// ms-crash and ms-calm are from the assignment of the partition to the last message, so they leave out the wait for the
+// crashed member's lease. ms-crash-busy and ms-calm-busy are from the first message to the last. writes counts the writes of
+// the partition's cursor after the crash.
 func BenchmarkRecoveryCrash(b *testing.B) {
 	const backlog = 1000
 	for _, tt := range []struct{ keys, attempts int }{{250, 0}, {250, 100}, {1, 0}, {1, 100}} {
@@ -134,13 +133,14 @@ func BenchmarkRecoveryCrash(b *testing.B) {
 				for _, group := range []string{"crash", "calm"} {
 					link, service := r.s.Link(), newDownstream(backlog)
 					link.Delay(5 * time.Millisecond)
-					_, began, stop := r.start(fabric.Config{NATS: []nats.Option{nats.InProcessServer(link)}}, Config{Group: group, Attempts: tt.attempts}, service.handle)
+					c, _, stop := r.start(fabric.Config{NATS: []nats.Option{nats.InProcessServer(link)}}, Config{Group: group, Attempts: tt.attempts}, service.handle)
+					assigned := r.awaitPartition(c, 7)
 					natstest.Await(b, "the backlog", service.done)
 					if group == "crash" {
 						results["writes"] = float64(writes.Load())
 					}
 					stop()
-					results["ms-"+group] = service.last.Sub(began).Seconds() * 1000
+					results["ms-"+group] = service.last.Sub(assigned).Seconds() * 1000
 					results["ms-"+group+"-busy"] = service.last.Sub(service.first).Seconds() * 1000
 				}
 				return results
@@ -149,16 +149,24 @@ func BenchmarkRecoveryCrash(b *testing.B) {
 	}
 }
 
-// crashWithBacklog runs a member whose handlers all fail, cuts it off, and returns when its lease has expired.
+// awaitPartition returns when c got a partition, to about a millisecond.
+func (r recoveryBench) awaitPartition(c *Consumer, part int) time.Time {
+	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(time.Millisecond) {
+		if _, err := c.group.Token(part); err == nil {
+			return time.Now()
+		}
+	}
+	r.b.Fatalf("the member has not got partition %d", part)
+	return time.Time{}
+}
+
+// crashWithBacklog runs a member whose handlers all fail, and cuts it off.
 func (r recoveryBench) crashWithBacklog(cfg Config) {
 	link := r.s.Link()
-	c, _, stop := r.start(fabric.Config{NATS: link.Options()}, cfg, func(context.Context, *Message) error { return errServiceDown })
+	_, _, stop := r.start(fabric.Config{NATS: link.Options()}, cfg, func(context.Context, *Message) error { return errServiceDown })
 	time.Sleep(DefaultSaveEvery * 3 / 2)
 	link.Sever()
-	var stopped sync.WaitGroup
-	stopped.Go(stop)
-	time.Sleep(c.node.Lease() + time.Second)
-	stopped.Wait()
+	stop()
 }
 
 // BenchmarkRecoveryOutage lets the handlers of 30,000 keys fail for 30 s. s-recovery is from the end of the outage to the last
