@@ -51,7 +51,8 @@ func (req adminRequest) key() string {
 func requestsKey(group string) string { return lease.KeyValue(group, "requests") }
 
 // SkipMessage makes a group skip the message with the sequence seq, as if it had used up Config.Attempts.
-// If the message's handler is running, its context is canceled with the cause [ErrSkipped].
+// If the message's handler is running, its context is canceled with the cause [ErrSkipped]. That includes
+// a redelivery after [RetryMessage], whose message then stays skipped.
 //
 // SkipMessage returns when the group has stored progress beyond the message. If ctx is canceled first, the
 // error wraps [ErrPending], and the request remains until the group reaches the message. The error wraps
@@ -72,7 +73,8 @@ func SkipMessage(ctx context.Context, node *fabric.Node, cfg Config, seq uint64)
 // RetryMessage makes a group retry the message with the sequence seq. If the message is stuck, its next
 // attempt starts at once. If the group has skipped the message, it is redelivered for one attempt, out of
 // order: later messages of its key have been handled already. If that attempt fails, or its process crashes
-// twice, the message is skipped again. If a graceful stop cancels the attempt, the next owner repeats it.
+// twice, the message is skipped again. A graceful stop cancels the attempt, and so does a move of its partition
+// after waiting for 5 s. The next owner then repeats the attempt.
 //
 // RetryMessage returns when the attempt starts. Its arguments and errors are otherwise those of
 // [SkipMessage].
@@ -189,11 +191,23 @@ func prepareRequest(ctx context.Context, node *fabric.Node, cfg Config, seq uint
 	switch cur := &progress.cursors[part]; {
 	case !cur.covers(req.key(), seq):
 	case !retry:
+		if retried, err := hasRetryRequest(ctx, node, cfg.Group, seq); retried || err != nil {
+			return req, err // req replaces that request, and cancels its attempt
+		}
 		return req, fmt.Errorf("%w: the group is past it", ErrNoMessage)
 	case !cur.skipped().mayContain(seq):
 		return req, fmt.Errorf("%w: the group has handled it successfully, and only a stuck or skipped message can be retried", ErrNoMessage)
 	}
 	return req, nil
+}
+
+// hasRetryRequest reports whether a request to retry a message is outstanding.
+func hasRetryRequest(ctx context.Context, node *fabric.Node, group string, seq uint64) (found bool, err error) {
+	err = editRequests(ctx, inside.Host(node).Session.Bucket(), group, func(list []adminRequest) ([]adminRequest, error) {
+		found = slices.ContainsFunc(list, func(req adminRequest) bool { return req.Retry && req.Seq == seq })
+		return list, nil
+	})
+	return found, err
 }
 
 // editRequestsAsAdmin is editRequests as a step of an administrative call.

@@ -87,7 +87,10 @@ func requestsForSkipped(ctx context.Context, node *fabric.Node, cfg Config) (req
 // submitInOrder feeds requests to a group, and waits until it has removed them all. It keeps one request per key outstanding,
 // which preserves the order within a key, and uses only half of maxRequests, which leaves room for other operators.
 func submitInOrder(ctx context.Context, node *fabric.Node, group string, queued []adminRequest) (finished int, err error) {
-	submitted := map[string]bool{} // by ID
+	ours, submitted := map[string]bool{}, map[string]bool{} // by ID
+	for _, req := range queued {
+		ours[req.ID] = true
+	}
 	for {
 		var added []adminRequest
 		outstanding := 0
@@ -95,9 +98,14 @@ func submitInOrder(ctx context.Context, node *fabric.Node, group string, queued 
 			added, outstanding = nil, 0
 			busyKeys := map[string]bool{}
 			for _, req := range list {
+				if !ours[req.ID] {
+					continue
+				}
+				busyKeys[req.key()] = true
 				if submitted[req.ID] {
-					busyKeys[req.key()] = true
 					outstanding++
+				} else { // an earlier write has stored it, although that write got no reply
+					added = append(added, req)
 				}
 			}
 			for _, req := range queued {

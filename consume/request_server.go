@@ -115,6 +115,12 @@ func (s *requestServer) applyRequest(req adminRequest) (_ *partition, done bool)
 		if !req.Retry && q.cancel != nil && (q.inflight.Running || q.stragglerDone != nil) && q.firstSeq() == req.Seq && q.msgTime.Equal(req.Time) {
 			q.cancel(ErrSkipped)
 		}
+		if !req.Retry && q.redelivering && q.redeliverSeq == req.Seq {
+			if q.cancel != nil {
+				q.cancel(ErrSkipped)
+			}
+			return nil, false // until the attempt is over
+		}
 	}
 	part := partitionOf(req.key(), len(s.sched.partitions))
 	if s.start.Filter.partitioned() {

@@ -2,12 +2,20 @@ package consume
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
+
+// redeliveryMoveTimeout is how long a move waits for the redelivery of a skipped message. Such a handler cannot become a
+// straggler, because the cursor does not list its message as pending.
+const redeliveryMoveTimeout = 5 * time.Second
+
+// errMoved is the cause with which a move cancels a redelivery.
+var errMoved = errors.New("consume: the partition moves to another member, which repeats the redelivery")
 
 // onRevoke is the OnRevoke callback of the balance group. It waits for the handlers of the partitions or
 // detaches them as stragglers, and stores the progress of the partitions.
@@ -16,8 +24,11 @@ func (c *Consumer) onRevoke(ctx context.Context, parts []int) {
 	var revoked []*partition
 	var stragglers []*keyQueue
 	stop := func(running, detach bool) {
-		list := c.releasePartitions(parts, running)
+		list, began := c.releasePartitions(parts, running), time.Now()
 		c.waitUntil(func() bool {
+			if time.Since(began) > redeliveryMoveTimeout {
+				c.cancelRevokedRedeliveries()
+			}
 			if detach {
 				stragglers = append(stragglers, c.detachStragglers()...)
 			}
@@ -47,6 +58,15 @@ func (c *Consumer) onRevoke(ctx context.Context, parts []int) {
 	for _, p := range revoked {
 		p.released = true
 		c.output.discardOutputs(p) // those that could not be committed
+	}
+}
+
+// cancelRevokedRedeliveries cancels the redeliveries in revoked partitions. The caller holds c.mu.
+func (c *Consumer) cancelRevokedRedeliveries() {
+	for _, q := range c.running {
+		if q.redelivering && q.partition.removed && q.cancel != nil {
+			q.cancel(errMoved)
+		}
 	}
 }
 
