@@ -211,10 +211,10 @@ func (w *consumeWorkload) finish() (deadline int64) {
 	}
 	node := join(t, w.nm.c.URL(), "operator", passive)
 	for _, seq := range w.stuck {
-		// Like an operator, retry if a server that has just come back replies with an error.
-		until(t, func() error {
-			return consume.SkipMessage(natstest.Within(t, consumeRecovery), node, consume.Config{Group: consumeGroup}, seq)
-		})
+		if err := consume.SkipMessage(natstest.Within(t, consumeRecovery), node, consume.Config{Group: consumeGroup}, seq); err != nil {
+			t.Errorf("a stuck message cannot be skipped: %v", err)
+			break
+		}
 	}
 	awaitOutputs(sharedClock()+int64(limit), false) // check reports what is missing
 	return deadline
