@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -57,18 +59,18 @@ func (c *Consumer) startPartitions(loads []*cursorLoad, info *jetstream.StreamIn
 	}
 	c.sched.highestRead, c.sparseSequences = max(c.sched.highestRead, unusedSequences(info.Config)), skipsSequences(info.Config)
 	movedBack := 0 // partitions whose cursor was beyond the stream's end
-	var loaded []*partition
+	var pending []*keyQueue
 	for _, load := range loads {
 		p := c.resumePartition(load, info)
 		if p.highestStarted < load.cursor.upto() {
 			movedBack++
 		}
-		loaded = append(loaded, p)
+		pending = slices.AppendSeq(pending, maps.Values(p.keys))
 	}
 	if movedBack > 0 {
 		c.cfg.Logger.Warn("the stream was recreated or has lost its newest messages; moving the progress back to match", "stream", c.cfg.Stream, "partitions", movedBack)
 	}
-	c.startPreload(loaded)
+	c.startPreload(pending)
 	c.solo.expectFastSuspects()
 	c.startWorker()
 	c.startReaders()

@@ -109,7 +109,6 @@ func (p *partition) removeQueue(q *keyQueue) {
 // crash evidence.
 type ownerState struct {
 	drained        chan struct{} // closed when the partition is removed and no worker has one of its keys
-	preloaded      chan struct{} // closed when the preload of its pending keys has ended; nil if it has none
 	lost           bool          // the lease was lost, so another member may have the partition
 	token          uint64        // the fencing token under which the cursor was loaded; every write of the cursor is tied to it
 	tokenCheckedAt time.Time     // when the token was last found to be valid

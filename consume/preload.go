@@ -3,15 +3,16 @@ package consume
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// A cursor lists the unhandled messages of its pending keys only by sequence, and the readers start after them. Workers
-// read such messages one by one, which takes a round trip each. So if there are many, a preload reads them with one consumer.
-// It is only an optimization: whatever it misses, the workers read.
+// A key has only the sequences of its messages if they come from a stored cursor or from a scan. Workers read such messages
+// one by one, with a request for each. So if there are many, a preload reads them with one consumer. It is only an
+// optimization: whatever it misses, the workers read.
 const (
 	// minPreloadMessages is the number of messages from which a preload pays for its consumer.
 	minPreloadMessages = 32
@@ -27,33 +28,33 @@ type pendingMsg struct {
 	queue *keyQueue
 }
 
-// startPreload starts a preload for partitions that have just been loaded, if it is worthwhile. The caller holds c.mu, and
-// no worker has seen the partitions yet.
-func (c *Consumer) startPreload(loaded []*partition) {
-	wanted := messagesToPreload(loaded)
-	if len(wanted) == 0 {
+// startPreload starts a preload for keys that have just got their sequences, if it is worthwhile. The caller holds c.mu.
+func (c *Consumer) startPreload(keys []*keyQueue) {
+	wanted := messagesToPreload(keys)
+	if len(wanted) == 0 || !c.sched.hasSpareRoom(minPreloadMessages*messageOverhead) {
 		return
 	}
-	done := make(chan struct{})
-	var parts []int
+	done, parts := make(chan struct{}), map[int]bool{}
 	for _, w := range wanted {
-		if p := w.queue.partition; p.preloaded == nil {
-			p.preloaded, parts = done, append(parts, p.id)
+		parts[w.queue.partition.id] = true
+		if w.seq == w.queue.firstSeq() {
+			w.queue.preloaded = done
 		}
 	}
 	c.wg.Go(func() {
 		defer close(done)
-		if err := c.preload(wanted, c.start.Filter.subjectsOf(parts)); err != nil {
+		if err := c.preload(wanted, c.start.Filter.subjectsOf(slices.Sorted(maps.Keys(parts)))); err != nil {
 			c.cfg.Logger.Debug("cannot read the messages of waiting keys in bulk", "stream", c.cfg.Stream, "err", err)
 		}
 	})
 }
 
-// messagesToPreload returns the newest pending messages, as far back as they are close enough to each other, in stream order.
-func messagesToPreload(loaded []*partition) (list []pendingMsg) {
-	for _, p := range loaded {
-		for _, q := range p.keys {
-			for _, e := range q.queue {
+// messagesToPreload returns the newest messages that keys lack, as far back as they are close enough to each other, in stream
+// order.
+func messagesToPreload(keys []*keyQueue) (list []pendingMsg) {
+	for _, q := range keys {
+		for _, e := range q.queue {
+			if e.msg == nil && !q.removed() {
 				list = append(list, pendingMsg{e.seq, q})
 			}
 		}
@@ -95,10 +96,12 @@ func (c *Consumer) preload(wanted []pendingMsg, filters []string) error {
 	return err
 }
 
-// awaitPreload waits for the preload of a work item's partition, if there is one. It returns the item's message if that
+// awaitPreload waits for the preload that includes a work item's message, if there is one. It returns the message if that
 // is in memory now.
 func (c *Consumer) awaitPreload(item workItem) *Message {
-	done := item.queue.partition.preloaded
+	c.mu.Lock()
+	done := item.queue.preloaded
+	c.mu.Unlock()
 	if done == nil || item.redelivery {
 		return nil
 	}

@@ -52,6 +52,21 @@ func TestStuckKeysAreReadInBulk(t *testing.T) {
 	})
 }
 
+// The next owner of a stuck key with a long backlog reads only those messages one by one that the cursor lists.
+func TestBacklogOfOneKeyIsReadInBulk(t *testing.T) {
+	withFixture(t, func(t *testing.T, b *fixture) {
+		b.publish(100, 1)
+		b.leaveStuck()
+		reads := b.countSingleReads()
+		b.join("b", Config{}, nil)
+		b.await(b.sent)
+		b.noRepeats()
+		if got := reads.Load(); got > minQueuedSeqs {
+			t.Errorf("%d of %d messages were read one by one, want at most %d", got, b.sent, minQueuedSeqs)
+		}
+	})
+}
+
 // What a preload does not find, or has no room for, is left to the workers.
 func TestPreloadIsIncomplete(t *testing.T) {
 	for _, why := range []string{"deleted", "small buffer", "no responder"} {
@@ -65,7 +80,7 @@ func TestPreloadIsIncomplete(t *testing.T) {
 				natstest.Check(t, natstest.Stream(t, b.js, "ORDERS").DeleteMsg(t.Context(), 5))
 				lost = 1
 			case "small buffer":
-				cfg.Buffer = 10 * messageOverhead
+				cfg.Buffer = 2 * (minPreloadMessages + 1) * messageOverhead
 			case "no responder":
 				time.AfterFunc(3*time.Second, s.Leaderless("none", "$JS.API.CONSUMER.MSG.NEXT.ORDERS.*"))
 			}

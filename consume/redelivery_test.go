@@ -52,6 +52,9 @@ func TestRetryArrivesDuringMove(t *testing.T) {
 		if formerCalls.Load() != 0 || nextCalls.Load() != 1 {
 			t.Errorf("the former owner made %d attempts and the next one %d, want 0 and 1", formerCalls.Load(), nextCalls.Load())
 		}
+		if e, err := next.bucket.Get(t.Context(), requestsKey("g")); err != nil || e.Value != nil {
+			t.Errorf("the requests are %s, %v, want none", e.Value, err)
+		}
 	})
 }
 

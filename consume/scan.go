@@ -140,6 +140,7 @@ func (c *Consumer) scanLoop() {
 			search := searches[searchKey{q.partition.id, q.key}]
 			c.sched.applyScan(q, lead.after, search.completeUpTo(to), search.seqs)
 		}
+		c.startPreload(list)
 		c.startWorker()
 		c.startReaders()
 		c.mu.Unlock()
