@@ -26,9 +26,9 @@ func TestCoordinatorBacksOffAfterRefusals(t *testing.T) {
 			}
 			return reads.Add(1) <= maxReads && m.Respond(*stale) == nil // the limit ends a busy loop, in which fake time stands still
 		})
-		a := take(t, s, newHall(), "a", true, func(p *part) { p.domain = natstest.RelayDomain })
+		a := startNode(t, s, newSignalBus(), "a", true, func(p *testNode) { p.domain = natstest.RelayDomain })
 		a.wants.Store(named("a"))
-		a.until(t, 1)
+		a.awaitMembers(t, 1)
 		reply := natstest.Must(s.Connect().Request("$JS.API.STREAM.MSG.GET.KV_fab_test_production", []byte(`{"last_by_subj":"$KV.fab_test_production.v.x"}`), time.Second))(t)
 		e := natstest.Must(a.session.Bucket().Get(t.Context(), "v.x"))(t)
 		staleReply.Store(&reply.Data)
@@ -39,6 +39,6 @@ func TestCoordinatorBacksOffAfterRefusals(t *testing.T) {
 			t.Errorf("the coordinator has read the view %d times in a second, want 3 to %d", got, maxReads)
 		}
 		staleReply.Store(nil)
-		a.until(t, 2)
+		a.awaitMembers(t, 2)
 	})
 }
