@@ -70,7 +70,7 @@ func TestSessionForgetsUnusedClaims(t *testing.T) {
 				continue // nothing refers to the grant, but the claim is held
 			}
 			release(t, g)
-			if i%20 == 0 {
+			if i%20 == 1 {
 				runtime.GC()
 			}
 		}
