@@ -94,8 +94,8 @@ func (f *Fabric) checkActiveStream(s *Stream) {
 	if k := s.LastAutoSkip; k != nil && f.Time.Sub(k.Since) < discardWarningTTL {
 		p := Problem{Severity: Warning, Fix: "this warning ends a day after the last skip; to handle the messages after all, fix the cause and run: " +
 			f.command("consumer retry %s --all", s.Group)}
-		f.addStreamProblem(CodeConsumerSkipped, s, p, "skipped message %d of %s %s ago, and has skipped %d in total",
-			k.Sequence, name, ago(f.Time.Sub(k.Since)), s.Skipped)
+		f.addStreamProblem(CodeConsumerSkipped, s, p, "skipped message %d of %s %s ago (%s in total)",
+			k.Sequence, name, ago(f.Time.Sub(k.Since)), plural(int(s.Skipped), "skip", "skips"))
 	}
 }
 

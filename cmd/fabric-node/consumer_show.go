@@ -73,7 +73,7 @@ func showConsumer(ctx context.Context, a *cli.App, node *fabric.Node, g consume.
 	}
 	field("members", shortList(g.Members))
 	field("behind", backlogText(lag))
-	field("skipped", shortList(skipped))
+	field("skipped", skippedText(skipped))
 	if len(lag.Partitions) > 0 {
 		summary.WriteString("\n")
 	}
@@ -104,6 +104,17 @@ func shortList[T any](items []T) string {
 		text += fmt.Sprintf(" and %d more", more)
 	}
 	return text
+}
+
+// skippedText counts the skipped messages, and lists their sequences.
+func skippedText(seqs []uint64) string {
+	switch len(seqs) {
+	case 0:
+		return "none"
+	case 1:
+		return "1 message, with the sequence " + shortList(seqs)
+	}
+	return fmt.Sprintf("%d messages, with the sequences %s", len(seqs), shortList(seqs))
 }
 
 func backlogText(lag consume.Lag) string {
@@ -150,7 +161,7 @@ func printLagTables(a *cli.App, lag consume.Lag) error {
 			return err
 		}
 		if newest != nil {
-			a.Note("message %d was skipped: %s", newest.Sequence, newest.Failure)
+			a.Note("the latest skip was of message %d: %s", newest.Sequence, newest.Failure)
 		}
 	}
 	if len(lag.Stuck) == 0 {
@@ -159,6 +170,9 @@ func printLagTables(a *cli.App, lag consume.Lag) error {
 	t := screen.NewTable("STUCK KEY", ">SEQUENCE", ">ATTEMPTS", "SINCE", ">WAITING", "LAST ERROR")
 	for _, k := range lag.Stuck {
 		t.Add(k.Key, k.Sequence, k.Attempts, localTime(k.Since), k.Waiting, cmp.Or(k.Failure, "(its handler is running)"))
+	}
+	if len(lag.Partitions) > 0 {
+		fmt.Fprintln(a.Stdout)
 	}
 	a.Note("stuck keys: %d", len(lag.Stuck))
 	if err := a.List(t); err != nil {

@@ -54,6 +54,7 @@ func TestConsumerVerbs(t *testing.T) {
 	shop(exit.OK, "consumer skip bills 2 --timeout 1m").stderr("fabric-node consumer retry bills 2 -k shop")
 	until(`"skipped":\[1,2\]`, "consumer show bills -o ndjson")
 	offers(t, s.URL(), "consumer retry bills", "1 2")
+	shop(exit.OK, "consumer show bills").stdout("2 messages, with the sequences 1, 2")
 	fixed.Store(true)
 	shop(exit.OK, "consumer retry bills --all --timeout 1m").stderr("retried 2 skipped messages")
 	until(`"skipped":\[\]`, "consumer show bills -o ndjson")

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"crypto/x509"
 	"strings"
 	"testing"
 
@@ -26,7 +27,7 @@ func TestHintsToStartAServer(t *testing.T) {
 	}
 }
 
-// Starting another server does not help if the user's cluster is down, or is at its connection limit.
+// Starting another server does not help if the user's cluster is down, is at its connection limit, or has a bad certificate.
 func TestHintsDoNotAdviseASecondServer(t *testing.T) {
 	t.Setenv("HOME", t.TempDir())
 	for _, c := range []struct {
@@ -36,6 +37,9 @@ func TestHintsDoNotAdviseASecondServer(t *testing.T) {
 	}{
 		{"127.0.0.1:1,127.0.0.1:2,127.0.0.1:3", nats.ErrNoServers, "start them again"},
 		{"127.0.0.1:1", nats.ErrMaxConnectionsExceeded, "max_connections"},
+		{"127.0.0.1:1", x509.UnknownAuthorityError{}, "NATS_CA"},
+		{"127.0.0.1:1", x509.HostnameError{Certificate: &x509.Certificate{}, Host: "a"}, "host name"},
+		{"127.0.0.1:1", x509.CertificateInvalidError{Reason: x509.Expired}, "expired"},
 	} {
 		a := &App{Opts: Options{Server: c.server}}
 		if hint := a.Hint(connectError(c.server, c.cause)); !strings.Contains(hint, c.want) || strings.Contains(hint, "fabric-node") {
