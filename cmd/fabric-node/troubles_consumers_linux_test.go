@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/consume"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/status"
 )
 
 // consumerTroubles are the troubles of the consumer group ORDERS.
@@ -146,11 +148,23 @@ func (n *troubleFabric) killAfterSkips() {
 
 	scrapes := []map[string]float64{n.scrape()}
 	n.signal("bills", syscall.SIGKILL)
-	n.until("status, until the takeover", `(?m)^standby +ORDERS 64/64`, func() string {
-		_, out, _ := runCLI(n.t, n.args("status")...)
+	counts := map[uint64]bool{} // of status, which has no cache and so shows shorter dips than the metrics do
+	var tookOver time.Time
+	n.until("status, until after the takeover", `^true$`, func() string {
+		var f status.Fabric
+		if _, out, _ := runCLI(n.t, n.args("status", "-o", "json")...); json.Unmarshal([]byte(out), &f) != nil || len(f.Streams) != 1 {
+			return out
+		}
+		counts[f.Streams[0].Skipped] = true
 		scrapes = append(scrapes, n.scrape())
-		return out
+		if m := f.Member("standby"); tookOver.IsZero() && m != nil && len(m.Holds) == 1 && m.Holds[0].Count == 64 {
+			tookOver = time.Now()
+		}
+		return fmt.Sprint(!tookOver.IsZero() && time.Since(tookOver) > 2*time.Second) // standby has then stored a new report
 	})
+	if len(counts) != 1 || !counts[skips] {
+		n.t.Errorf("status has shown these counts of skipped messages: %v, want only %d", counts, skips)
+	}
 	for i, scrape := range scrapes {
 		if got, ok := scrape[series]; ok && got != skips {
 			n.t.Errorf("scrape %d of %d has %v skipped messages, want %d", i, len(scrapes), got, skips)
