@@ -49,8 +49,9 @@ func (c *Consumer) onRevoke(ctx context.Context, parts []int) {
 	c.mu.Lock()
 	unrecorded := slices.ContainsFunc(stragglers, func(q *keyQueue) bool { return q.partition.discarded })
 	c.mu.Unlock()
-	if err != nil || unrecorded || slices.ContainsFunc(revoked, c.isLost) {
-		// The next owner, which may be this member again, does not know of the stragglers.
+	if unrecorded || slices.ContainsFunc(revoked, c.isLost) {
+		// The next owner, which may be this member again, does not know of the stragglers. After a failed write,
+		// storeRevoked has waited for them already.
 		c.waitUntil(func() bool { return !anyRunning(stragglers) })
 	}
 	c.mu.Lock()

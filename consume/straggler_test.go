@@ -95,13 +95,17 @@ func TestStragglerNotRecorded(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		cfg, bill := b.billing("atomic")
 		h, release := b.uncancelable(bill)
-		b.join("a", cfg, h)
+		a := b.join("a", cfg, h)
 		defer release()
 		b.publish(30, 30)
 		time.Sleep(2 * time.Second)
 		back := b.s.Intercept("bills.>", func([]byte) []byte { return nil })
-		b.join("b", cfg, h)
+		natstest.Check(t, a.group.SetReady(t.Context(), false)) // all partitions move in one step
+		next := b.join("b", cfg, h)
 		time.Sleep(5 * requestTimeout)
+		if next.hasPartitions() {
+			t.Error("partitions have moved while their handlers run")
+		}
 		back()
 		release()
 		b.checkBills(30)

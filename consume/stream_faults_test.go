@@ -66,10 +66,15 @@ func TestStuckInAFormerStream(t *testing.T) {
 		b.send("ada")
 		time.Sleep(4 * time.Second)
 		back := b.s.Intercept("$JS.API.CONSUMER.CREATE.ORDERS.>", func([]byte) []byte { return nil })
+		// The reader checks the stream, and then waits for a new consumer until after the key's next attempt.
+		for name := range natstest.Stream(t, b.js, "ORDERS").ConsumerNames(t.Context()).Name() {
+			natstest.Check(t, b.js.DeleteConsumer(t.Context(), "ORDERS", name))
+		}
+		time.Sleep(time.Second)
 		natstest.DeleteStream(t, b.js, "ORDERS")
 		b.create()
 		b.send("ada")
-		time.Sleep(4 * time.Second)
+		time.Sleep(3 * time.Second)
 		back()
 		time.Sleep(2 * requestTimeout)
 		b.await(1)
