@@ -29,16 +29,19 @@ type Suite struct{ Pkg, Run string }
 
 // Mutants checks that each mutant makes one of its suites fail, and that the suite passes without the mutant.
 // That takes minutes, so unless run is set, Mutants only checks that the text to replace still occurs exactly
-// once. root is the path from the caller's package to the root of the module.
+// once, and that the mutant compiles. root is the path from the caller's package to the root of the module.
 func Mutants(t *testing.T, root string, run bool, mutants []Mutant) {
 	t.Helper()
 	if !run {
+		checker := newTypeChecker(t, root, mutants)
 		for _, m := range mutants {
-			if _, err := m.apply(root); err != nil {
+			if text, err := m.apply(root); err != nil {
 				t.Error(err)
+			} else if err := checker.check(m, text); err != nil {
+				t.Errorf("mutant %q does not compile: %v", m.Name, err)
 			}
 		}
-		t.Skip("checked only that the mutants apply; testing them takes minutes: run with -mutate")
+		t.Skip("checked only that the mutants apply and compile; testing them takes minutes: run with -mutate")
 	}
 	limits := map[Suite]time.Duration{} // a suite that takes far longer than without a mutant, hangs
 	for _, m := range mutants {
