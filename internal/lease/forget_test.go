@@ -1,6 +1,7 @@
 package lease_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -89,6 +90,24 @@ func TestForget(t *testing.T) {
 		}
 		if got, err := a.Forget(within(t, time.Minute), lease.Elections, age, false); err != nil || !slices.Contains(got, "died") {
 			t.Errorf("Forget = %q, %v, want also the election whose leader nobody else found dead", got, err)
+		}
+	})
+}
+
+// Forget reads the claims before it acquires them. A name that is used in between must keep its data.
+func TestForgetKeepsANameThatIsUsedMeanwhile(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		const age = time.Minute
+		a, b := start(t, s, "a"), start(t, s, "b")
+		defer leave(t, a, b)
+		useElection(t, a, "back", "1")
+		time.Sleep(age + time.Second)
+		names, err := b.ForgetExcept(within(t, time.Minute), lease.Elections, age, false, func(context.Context, string, lease.ClaimRecord) (bool, error) {
+			useElection(t, a, "back", "2")
+			return false, nil
+		})
+		if got := storedValue(t, b, "back"); err != nil || len(names) > 0 || got != "2" {
+			t.Errorf("ForgetExcept = %q, %v, and the value is %q; want nothing deleted", names, err, got)
 		}
 	})
 }
