@@ -17,7 +17,7 @@ import (
 )
 
 // errServiceDown has the length of a typical error, because cursors store a part of its text.
-var errServiceDown = errors.New(`Post "https://hooks.example.com/v1/events": dial tcp 192.0.2.10:443: connect: connection refused`)
+var errServiceDown = errors.New(`post "https://hooks.example.com/v1/events": dial tcp 192.0.2.10:443: connect: connection refused`)
 
 // A recoveryBench is a server in real time, with the stream ORDERS.
 type recoveryBench struct {
