@@ -49,3 +49,7 @@ require (
 	google.golang.org/grpc v1.83.2 // indirect
 	google.golang.org/protobuf v1.36.12 // indirect
 )
+
+// pcgroups asks for a newer version than the main module has. With the same version, the compiler and the linter
+// reuse their results for nats-server and natsfabric, which saves .ci/run a minute on a new machine.
+replace golang.org/x/crypto => golang.org/x/crypto v0.58.0
