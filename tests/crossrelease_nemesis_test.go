@@ -101,6 +101,13 @@ func (m *nemesisProcess) write(r nemesisRecord) {
 // begin with "crossrelease_".
 var nemesisWorkloads []func(m *nemesisProcess, ctx context.Context)
 
+// addNemesisWorkload must be called from the initializer of a package-level variable. An init function could be
+// too late, because the member's process runs inside the init function of this file.
+func addNemesisWorkload(run func(m *nemesisProcess, ctx context.Context)) bool {
+	nemesisWorkloads = append(nemesisWorkloads, run)
+	return true
+}
+
 func runNemesisMember(text string) error {
 	run := strconv.FormatInt(sharedClock(), 36)
 	m := &nemesisProcess{run: run, reliable: run + reliableSuffix, out: bufio.NewWriter(os.Stdout)}

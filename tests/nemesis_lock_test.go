@@ -8,14 +8,18 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/lockrecord"
+	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/lock"
 )
 
-func init() { nemesisWorkloads = append(nemesisWorkloads, (*nemesisProcess).runLocks) }
+var _ = addNemesisWorkload((*nemesisProcess).runLocks)
 
 // nemesisLocks has the limit of each lock that the members contend for.
 var nemesisLocks = map[string]int{"mutex": 1, "semaphore": 2}
@@ -69,6 +73,12 @@ func (m *nemesisProcess) holdLock(ctx context.Context, locker *lock.Locker, name
 func (nm *nemesis) awaitLocks() {
 	nm.t.Helper()
 	since := sharedClock()
+	failedBefore := nm.t.Failed()
+	defer func() {
+		if nm.t.Failed() && !failedBefore {
+			nm.logLocks()
+		}
+	}()
 	until(nm.t, func() error {
 		nm.log.mu.Lock()
 		defer nm.log.mu.Unlock()
@@ -88,6 +98,29 @@ func (nm *nemesis) awaitLocks() {
 		}
 		return nil
 	})
+}
+
+// logLocks logs what is needed to find out why a contender starves: the locks' records, when each process last had
+// each lock, and the members' goroutines.
+func (nm *nemesis) logLocks() {
+	n := join(nm.t, nm.c.URL(), "inspector", withLease(nemesisLease))
+	for name := range nemesisLocks {
+		e, err := inside.Host(n).Session.Bucket().Get(natstest.Within(nm.t, waitTimeout), lockrecord.Key(name))
+		nm.t.Logf("record of %s, stored at %v: %s, %v", name, e.Stored, e.Value, err)
+	}
+	ago := map[string]time.Duration{}
+	nm.log.mu.Lock()
+	for i, r := range nm.log.records {
+		if r.Kind == "locked" {
+			ago[nm.log.writers[i]+" "+r.Key] = time.Duration(sharedClock() - r.Done).Round(time.Millisecond)
+		}
+	}
+	nm.log.mu.Unlock()
+	nm.t.Logf("time since the last acquisition: %v", ago)
+	for _, m := range nm.members {
+		m.signal(syscall.SIGQUIT) // prints the goroutines on stderr, which a failed test logs
+		m.awaitExit(waitTimeout)
+	}
 }
 
 // checkLocks checks that a lock has no more slots than its limit, that each token of a slot is granted once, that no
