@@ -68,6 +68,7 @@ func TestDeleteGroup(t *testing.T) {
 // All skipped messages that the stream still has are redelivered once, those of a key in order. More are skipped than
 // requests can be outstanding.
 func TestRetrySkipped(t *testing.T) {
+	natstest.Slow(t)
 	withFixture(t, func(t *testing.T, b *fixture) {
 		const skipped = maxRequests + 20
 		cfg, bill := b.billing("atomic")

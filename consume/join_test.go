@@ -20,6 +20,7 @@ import (
 
 // While a stream that Join needs has no leader, Join waits, but not beyond the end of its context.
 func TestJoinWaitsForElection(t *testing.T) {
+	natstest.Slow(t)
 	const unavailable = `{"error":{"code":503,"err_code":10008,"description":"JetStream system temporarily unavailable"}}`
 	for _, tt := range []struct{ name, subject, reply string }{
 		{"input does not reply", "$JS.API.STREAM.INFO.ORDERS", ""},

@@ -170,6 +170,7 @@ func TestPartialBatches(t *testing.T) {
 // A handler hangs while another member joins, and while its own member ends. The neighbours of its key go on. Nobody else
 // gets the key until the handler has returned, and its message is not redelivered.
 func TestHangingKeyMoves(t *testing.T) {
+	natstest.Slow(t)
 	for _, tt := range []struct {
 		form  string
 		level int

@@ -91,6 +91,7 @@ func TestStuckKeysLeaveRoomInBucket(t *testing.T) {
 
 // Stuck keys do not inflate the commits of other keys. Whoever resumes from such a commit still knows every stuck key.
 func TestStuckKeysDoNotInflateOutput(t *testing.T) {
+	natstest.Slow(t)
 	for _, end := range []string{"crash", "stop", "crash, and the base expires"} {
 		natstest.RunBubble(t, end, func(t *testing.T, s *natstest.Server) {
 			b, keys := newFixture(t, s), keysOfOnePartition(41)

@@ -21,6 +21,7 @@ func (b *fixture) replyUnavailable(subject string) (elect func()) {
 
 // Every administrative call outlasts an outage of the streams or the bucket.
 func TestAdminCallsOutlastOutage(t *testing.T) {
+	natstest.Slow(t)
 	for name, begin := range map[string]func(b *fixture) (end func()){
 		"pull requests find no responder": func(b *fixture) func() { return b.s.Leaderless("none", "$JS.API.CONSUMER.MSG.NEXT.ORDERS.*") },
 		"input is unavailable":            func(b *fixture) func() { return b.replyUnavailable("$JS.API.STREAM.INFO.ORDERS") },
@@ -67,6 +68,7 @@ func TestAdminCallsOutlastOutage(t *testing.T) {
 
 // An outage ends a call at its deadline, or after maxAdminOutage if it has none. The error names the cause.
 func TestAdminCallGivesUp(t *testing.T) {
+	natstest.Slow(t)
 	withFixture(t, func(t *testing.T, b *fixture) {
 		b.skipFirst("ada")
 		operator := b.node("operator")

@@ -20,6 +20,7 @@ func (m atMinute) Next(t time.Time) time.Time {
 
 // Hosts follow one job with different schedules. The schedule of the host that started last applies while that host is there.
 func TestOneScheduleApplies(t *testing.T) {
+	natstest.Slow(t)
 	type host struct {
 		schedule atMinute
 		from, to time.Duration // in seconds after midnight

@@ -16,6 +16,7 @@ import (
 
 // A process with an observer's permissions sends requests that only candidates may send. Each error names the refused subject.
 func TestRefusedRequestNamesThePermission(t *testing.T) {
+	natstest.Slow(t)
 	allowed := natstest.Must(fabric.Config{Cluster: "c", PID: "eye"}.Permissions(fabric.Scope{Role: fabric.RoleObserver}))(t).All()
 	s := natstest.Start(t, func(o *server.Options) {
 		o.Users = []*server.User{{Username: "host", Password: "pw"}, {Username: "eye", Password: "pw", Permissions: &server.Permissions{

@@ -145,6 +145,7 @@ func TestEverybodyRestarts(t *testing.T) {
 // in a large one nine may be all who did, and its silence is noticed first, after two
 // beacons of 5 s.
 func TestCoordinatorAndOthersCrash(t *testing.T) {
+	natstest.Slow(t)
 	const usual = 2*ttl + ttl/50 + time.Second
 	for _, tt := range []struct {
 		size, crash int

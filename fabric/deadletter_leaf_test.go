@@ -27,6 +27,7 @@ func oneAttempt(c *fabric.Config) { c.Mailbox.On, c.Mailbox.Attempts = true, 1 }
 // A leaf node drops its connection to the hub if a reply exceeds max_payload. So reading mail must cause no such reply,
 // neither for a large dead letter nor for a long list of subjects.
 func TestReadMailBehindALeafNode(t *testing.T) {
+	natstest.Slow(t)
 	const maxPayload = 64 << 10
 	port := natstest.Must(natstest.FreePort())(t)
 	hub := natstest.Start(t, func(o *server.Options) {

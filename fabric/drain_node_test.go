@@ -384,6 +384,7 @@ func TestDrainPipeline(t *testing.T) {
 // TestDrainedHandlerSends: a handler that has begun can still send in every way while its node drains, and what it sends
 // arrives.
 func TestDrainedHandlerSends(t *testing.T) {
+	natstest.Slow(t)
 	const large = 3 << 20
 	message := func(m fabric.Message) func(context.Context, *fabric.Node) error {
 		return func(ctx context.Context, n *fabric.Node) error { return n.SendMsg(ctx, &m) }

@@ -43,6 +43,7 @@ func TestAwaitMembers(t *testing.T) {
 // TestJoinTogether: two or three that join a new or an old fabric at about the same time see each other within
 // a tenth of a second after the last of them began.
 func TestJoinTogether(t *testing.T) {
+	natstest.Slow(t)
 	const most, trip = 100 * time.Millisecond, 100 * time.Microsecond
 	for _, size := range []int{2, 3} {
 		for _, apart := range []time.Duration{0, 5 * trip, 10 * trip, 20 * trip, 200 * trip, 600 * trip} {
@@ -130,6 +131,7 @@ func (c *breakingConn) Read(p []byte) (int, error) {
 
 // TestJoinWhileConnectionsBreak: the connections may break at any moment of Join, which goes on with new ones.
 func TestJoinWhileConnectionsBreak(t *testing.T) {
+	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		for _, control := range []bool{false, true} {
 			at := 1

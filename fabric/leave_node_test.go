@@ -33,6 +33,7 @@ func TestLeaveWithoutADeadline(t *testing.T) {
 
 // If nothing is wrong, a node that joins and leaves logs no warning.
 func TestLeaveWarnsOfNothing(t *testing.T) {
+	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		join(t, s, "a")
 		time.Sleep(time.Minute)

@@ -161,6 +161,7 @@ func TestLargeCallToNobody(t *testing.T) {
 // TestReliableNowAndThen: a link that has not been used for long carries the next message,
 // also of one who is no member.
 func TestReliableNowAndThen(t *testing.T) {
+	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const almostIdle = 4*time.Minute + 50*time.Second // together they are longer than the receiver keeps an idle link
 		slow := leaseOf(time.Minute)

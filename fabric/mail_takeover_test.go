@@ -71,6 +71,7 @@ func forceRedelivery(t *testing.T, s *natstest.Server, box string) {
 
 // A message that fails waits for its Backoff, even if the server has delivered it again meanwhile.
 func TestBackoffOfSlowHandler(t *testing.T) {
+	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const mails, attempts, backoff = 40, 3, 30 * time.Second
 		a, b := join(t, s, "a"), join(t, s, "b", mailbox, func(c *fabric.Config) {

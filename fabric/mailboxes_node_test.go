@@ -68,6 +68,7 @@ func TestRemoveMailboxes(t *testing.T) {
 
 // TestMailboxEnds: a mailbox can end with its process, whether that leaves or crashes.
 func TestMailboxEnds(t *testing.T) {
+	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
 		ctx := within(t, time.Hour)

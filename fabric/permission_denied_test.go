@@ -77,6 +77,7 @@ func (l lineChannel) Write(line []byte) (int, error) { l <- string(line); return
 
 // TestDeniedAnswer: if the server does not let a node answer, the node's log says which permission is missing.
 func TestDeniedAnswer(t *testing.T) {
+	natstest.Slow(t)
 	s := startSecured(t, []string{"fab.c1.test.r.a.b.>"}, "a", "b", "ext")
 	log := make(lineChannel, 100)
 	a := startAs(t, s, "a", nil)

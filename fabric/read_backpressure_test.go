@@ -17,6 +17,7 @@ import (
 // If the gate was open before a read, the messages of that read fit the channel. This also holds for the
 // shortest possible messages, and with TLS.
 func TestGateLeavesRoom(t *testing.T) {
+	natstest.Slow(t)
 	const count = 60_000
 	web := httptest.NewTLSServer(nil) // it has a certificate
 	defer web.Close()

@@ -16,6 +16,7 @@ import (
 // TestOverloadPasses: a process gets twice as many requests as it can answer, and then few. It does
 // not work for those that have given up, so it answers again at once.
 func TestOverloadPasses(t *testing.T) {
+	natstest.Slow(t)
 	const (
 		work     = 10 * time.Millisecond
 		patience = time.Second

@@ -17,6 +17,7 @@ import (
 // A hub and its leaf node both have JetStream. A process at the leaf that names no domain must not become the first
 // member of a second bucket, whether that bucket exists or not.
 func TestJoinRefusesASecondBucket(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	o := &server.Options{
 		JetStream: true, StoreDir: t.TempDir(), JetStreamDomain: "hub", ServerName: "hub",

@@ -110,6 +110,7 @@ func TestNarrowKeepsLease(t *testing.T) {
 // or high latency. No context has a deadline, and at low bandwidth large messages take longer than
 // DefaultRequestTimeout.
 func TestSlowLinks(t *testing.T) {
+	natstest.Slow(t)
 	shapes := map[string]func(*natstest.Link){
 		"2 MB a second": limitRate(2e6),
 		"300 ms":        func(l *natstest.Link) { l.Delay(300 * time.Millisecond) },

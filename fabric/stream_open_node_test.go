@@ -133,6 +133,7 @@ func TestStreamLimit(t *testing.T) {
 // TestStreamMemory: streams that nobody reads take no more than the documented memory, and a stream that is read
 // still works beside them.
 func TestStreamMemory(t *testing.T) {
+	natstest.Slow(t)
 	const streams, budget = 200, 16 << 20
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, _, b := joinTwo(t, s, func(c *fabric.Config) { c.Inbox.Bytes = budget })

@@ -19,6 +19,7 @@ import (
 // The server stores 100 writes a second, one after the other. Eight nodes request 800 locks at a time, which would
 // queue 8 s of writes. All nodes have the shortest lease.
 func TestLockTrafficCostsNoLease(t *testing.T) {
+	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const writeTime, duration = 10 * time.Millisecond, 20 * time.Second
 		var slow atomic.Bool

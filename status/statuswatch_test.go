@@ -75,6 +75,7 @@ func TestWatcher(t *testing.T) {
 // While servers start, nobody answers for the recorder. A viewer sees what happened meanwhile as soon as it answers
 // again. If somebody deletes the recorder, the watcher remembers by itself.
 func TestRecorderAway(t *testing.T) {
+	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s.Link(), "a")
 		time.Sleep(time.Second) // the recorder is made in the background

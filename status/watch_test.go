@@ -15,6 +15,7 @@ import (
 // A leader that is killed is replaced within its lease, and the watch shows it at once: it does not wait for
 // the dead member's answer. The leader is killed at several moments between two renewals. All times are fake.
 func TestWatchSeesTheNextLeader(t *testing.T) {
+	natstest.Slow(t)
 	for phase := range 5 {
 		for _, killed := range []fabric.PID{"a", "b"} { // a is also the coordinator of the members
 			t.Run(fmt.Sprint(killed, phase), func(t *testing.T) {

@@ -247,6 +247,7 @@ func (c *workerGroup) rollingRestart(n int) {
 // same index, except when a paused worker resumes with an old epoch. Without the barrier, an overlap lasts
 // no longer than a view takes to reach all members.
 func TestWorkerProcesses(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	for _, barrier := range []string{"index", "off"} {
 		t.Run("barrier "+barrier, func(t *testing.T) {

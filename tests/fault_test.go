@@ -84,6 +84,7 @@ func faultRounds(usual int) int {
 // TestFaultServerKilled kills the server, a process, with SIGKILL under load, and starts
 // it again.
 func TestFaultServerKilled(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	s := natstest.StartProcesses(t, 1)
 	d := startFaultPair(t, s.URL(), s.URL())

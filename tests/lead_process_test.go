@@ -146,6 +146,7 @@ func (r *leadRun) check(gap bool) {
 
 // A leader is killed, and its command with it.
 func TestLeadProcessesKilled(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	r := newLeadRun(t, 20)
 	for r.waitAndContinue(leadTTL/2, 2*leadTTL) {

@@ -69,6 +69,7 @@ type inAYear struct{}
 func (inAYear) Next(after time.Time) time.Time { return after.AddDate(1, 0, 0) }
 
 func TestLimitedCandidateHasItsSlots(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	for atMost, last := range map[int]int{0: fabric.DefaultAtMost, 12: 12} {
 		node := limitedToReports(t, atMost).join("c2")

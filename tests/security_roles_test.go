@@ -279,6 +279,7 @@ func checkGroup(t *testing.T, mode balance.Mode, nodes ...*fabric.Node) {
 // TestPermissionsTakeover: a candidate that dies is ended and succeeded by another,
 // with the permissions of its role, while members and observers see it.
 func TestPermissionsTakeover(t *testing.T) {
+	natstest.Slow(t)
 	forEachLayout(t, func(t *testing.T, r *securedFabric) {
 		r.createBucket()
 		c1, c2, m1 := r.join("c1", func(c *fabric.Config) { c.Lease = 3 * time.Second }), r.join("c2"), r.join("m1")

@@ -29,6 +29,7 @@ func partitionedOrders(t *testing.T) *natstest.Server {
 }
 
 func TestConsumePartitionedStream(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	s := partitionedOrders(t)
 	consume := func(flags string) []string {
@@ -63,6 +64,7 @@ func TestPipeConsumesPartitionedStream(t *testing.T) {
 
 // doctor points to the guide for a group of four members that all receive the whole stream, and for no other group.
 func TestDoctorAdvisesPartitioning(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	s := partitionedOrders(t)
 	ctx, cancel := context.WithCancel(t.Context())

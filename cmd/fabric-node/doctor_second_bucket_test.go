@@ -17,6 +17,7 @@ import (
 // A hub and a leaf node both have JetStream, and a member runs at the hub. Without a domain, doctor at the leaf would
 // use another bucket, so it reports the domain setting.
 func TestDoctorAtALeafWithItsOwnJetStream(t *testing.T) {
+	natstest.Slow(t)
 	hubOpts := &server.Options{
 		JetStream: true, JetStreamDomain: "hub", ServerName: "hub",
 		LeafNode: server.LeafNodeOpts{Host: "127.0.0.1", Port: server.RANDOM_PORT},

@@ -15,6 +15,7 @@ import (
 // Somebody who forgot or mistyped -k is told which fabrics the server has, as far as the user's
 // permissions go.
 func TestForgottenCluster(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	all, few := &server.User{Username: "all", Password: "p"}, &server.User{Username: "few", Password: "p"}
 	few.Permissions = &server.Permissions{Publish: &server.SubjectPermission{Deny: []string{"$JS.API.STREAM.NAMES", "$JS.API.STREAM.DELETE.>"}}}

@@ -14,6 +14,7 @@ import (
 )
 
 func TestGroupVerbs(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	s := natstest.Start(t)
 	shop := inShop(t, s.URL())

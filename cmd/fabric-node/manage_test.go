@@ -40,6 +40,7 @@ func TestMemberVerbs(t *testing.T) {
 }
 
 func TestFabricVerbs(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	s := natstest.Start(t)
 	shop := inShop(t, s.URL())

@@ -18,6 +18,7 @@ import (
 // A program that handles one request after the other gets the next one when it has answered, and none whose sender has
 // given up meanwhile.
 func TestPipeAtOnce(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	for _, service := range []string{"", "greet"} {
 		url := natstest.Start(t).URL()
@@ -94,6 +95,7 @@ func TestPipeAtOnceGivesBack(t *testing.T) {
 
 // After SIGTERM, a request in flight gets at most --timeout to finish, even if its own timeout is longer.
 func TestPipeTermEndsRequests(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	url := natstest.Start(t).URL()
 	b := startPipe(t, url, "-i", "b")

@@ -116,6 +116,7 @@ func TestCommandAsksAtTheTerminal(t *testing.T) {
 
 // Ctrl-C ends the command and the script that it is a step of, whoever has the terminal.
 func TestInterruptEndsTheScript(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	url := natstest.Start(t).URL()
 	for name, command := range map[string]string{
