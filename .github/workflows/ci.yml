@@ -32,3 +32,14 @@ jobs:
         with:
           go-version: "1.26"
       - run: .ci/run
+  slow:
+    runs-on: ubuntu-latest
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # tests build earlier releases from the history
+      - uses: actions/setup-go@v5
+        with:
+          go-version: "1.26"
+      - run: FABRIC_TEST=ci go test -p 4 -timeout 40m ./...
