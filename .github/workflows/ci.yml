@@ -42,4 +42,5 @@ jobs:
       - uses: actions/setup-go@v5
         with:
           go-version: "1.26"
+      - run: go install "$(grep -o 'golang.org/x/exp/cmd/apidiff@[^ ]*' CONTRIBUTING.md)" && .ci/api
       - run: FABRIC_TEST=ci go test -p 4 -timeout 40m ./...
