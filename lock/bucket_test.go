@@ -113,3 +113,25 @@ func TestPrintedPermissionsCoverLocks(t *testing.T) {
 		t.Errorf("Acquire with a member's permissions = %v, want ErrPermission", err)
 	}
 }
+
+// Waiters are ordered by the revisions at which they arrived, and those of a lost record mean nothing in the next one.
+func TestWaitersKeepTheirTurnInANewRecord(t *testing.T) {
+	for name, lose := range map[string]func(*testing.T, *nats.Conn){
+		"record deleted": func(t *testing.T, nc *nats.Conn) { natstest.Remove(t, nc, subjectOf("x")) },
+		"bucket deleted": func(t *testing.T, nc *nats.Conn) { natstest.DeleteStream(t, natstest.JetStream(t, nc), stream) },
+	} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			a, b := join(t, s, "a", mutex), join(t, s, "b", mutex)
+			held := a.acquire(t, "x")
+			first, second := b.enqueue(t, "x"), b.enqueue(t, "x")
+			lose(t, s.Connect())
+			next := successor(t, held, time.Minute, first)
+			release(t, held)
+			late := a.enqueue(t, "x")
+			release(t, next)
+			next = successor(t, next, ttl, second)
+			release(t, next)
+			release(t, successor(t, next, ttl, late))
+		})
+	}
+}

@@ -33,6 +33,7 @@ func TestMutants(t *testing.T) {
 		mutant("crashed processes cost a lease each", "lock/crash_watch.go", "2 * w.session.LongestWait()", "0", "TestCutOffHolder"),
 		mutant("nobody reminds a holder", worker, "w.remindHolders()", "", "TestVeryLateCreate"),
 		mutant("a retry goes to the end of the queue", "lock/plan.go", "if r.arrived {", "if false {", "TestRequestKeepsItsPlace"),
+		mutant("a waiter in a new record counts its arrival from zero", "lock/plan.go", "first != 0 {", "true {", "TestWaitersKeepTheirTurn"),
 		mutant("a backlog has no waiter in the record", "lock/request.go", "entries > r.cfg.Limit", "entries >= r.cfg.Limit", "TestLocalWaiter"),
 		mutant("a distant node is not waited for", worker, "w.requestDelay(pid, w.key, 3*took)", "w.requestDelay(pid, w.key, 0)", "TestDistantNode"),
 		mutant("a release wakes everybody", worker, "range next.Holders() {", "range next.Entries {", "TestReleaseWakesOne"),

@@ -65,9 +65,15 @@ func (w *worker) plan(self lockrecord.Owner, b batch) (next lockrecord.Record, t
 
 // entryOf returns the entry with which a request joins the queue.
 func (w *worker) entryOf(self lockrecord.Owner, r *request) lockrecord.Entry {
-	arrival := w.revision
-	if r.arrived {
-		arrival = r.arrival
+	e := lockrecord.Entry{Owner: self, ID: r.id, Limit: r.cfg.Limit}
+	// A record that does not exist yet has no first revision to count from. The request is older than that record, so
+	// its Arrival is 0. Any higher number would let all later requests overtake it.
+	if first := w.record.First; first != 0 {
+		arrival := w.revision
+		if r.arrived {
+			arrival = r.arrival
+		}
+		e.Arrival = max(arrival, first) - first
 	}
-	return lockrecord.Entry{Owner: self, ID: r.id, Limit: r.cfg.Limit, Arrival: max(arrival, w.record.First) - w.record.First}
+	return e
 }
