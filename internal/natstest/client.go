@@ -3,6 +3,7 @@ package natstest
 import (
 	"context"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -89,7 +90,13 @@ func UpdateStream(t testing.TB, js jetstream.JetStream, cfg jetstream.StreamConf
 }
 
 // DeleteStream deletes a stream.
+//
+// It first lets the server finish earlier deletions. The server renames the directory of a deleted stream and
+// removes it in the background. If the previous stream of that name is not removed yet, the rename fails
+// without an error, and the next stream of that name starts with the deleted messages. In fake time, even the
+// shortest sleep lasts until the server has nothing left to do.
 func DeleteStream(t testing.TB, js jetstream.JetStream, name string) {
 	t.Helper()
+	time.Sleep(time.Millisecond)
 	succeed(t, "delete "+name, func(ctx context.Context) (any, error) { return nil, js.DeleteStream(ctx, name) })
 }
