@@ -28,6 +28,9 @@ const (
 	maxRetryCrashes = 2
 )
 
+// errReplaced means that somebody has asked to retry a message that was to be skipped, or the reverse. The later request applies.
+var errReplaced = errors.New("a later request for this message asks for the opposite, and has replaced this one: check whether the message is stuck or skipped, and repeat the request if necessary")
+
 // An adminRequest asks the owner of a key to skip or to retry a message. All requests of a group are stored
 // in one record of the bucket. The owner removes a request only when the stored cursor shows that it was
 // carried out, so a request survives moves and crashes.
@@ -57,7 +60,7 @@ func requestsKey(group string) string { return lease.KeyValue(group, "requests")
 // SkipMessage returns when the group has stored progress beyond the message. If ctx is canceled first, the
 // error wraps [ErrPending], and the request remains until the group reaches the message. The error wraps
 // [ErrNoMessage] if the stream does not have the message, or if the group has already handled or skipped
-// it.
+// it. SkipMessage also fails if somebody asks to retry the message before it is skipped.
 //
 // While JetStream is unavailable, as when its servers elect a leader, SkipMessage retries until ctx is canceled.
 // If ctx has no deadline, it gives up after an outage of 30 s. The error then names the cause of the outage.
@@ -144,14 +147,28 @@ func submitRequest(ctx context.Context, node *fabric.Node, cfg Config, seq uint6
 	for waits := true; waits; {
 		_ = pause.For(ctx, pollInterval) // if ctx is canceled, the next request fails
 		err := editRequestsAsAdmin(ctx, node, cfg.Group, func(list []adminRequest) ([]adminRequest, error) {
-			waits = slices.Contains(list, req)
-			return list, nil
+			var err error
+			waits, err = req.pendingIn(list)
+			return list, err
 		})
 		if err != nil {
 			return pendingIfInterrupted(ctx, err)
 		}
 	}
 	return nil
+}
+
+// pendingIn reports whether list shows that the group has not carried out req yet. A later request for the same message may
+// have replaced req. If that one asks for the same, it counts in place of req; otherwise the error is errReplaced.
+func (req adminRequest) pendingIn(list []adminRequest) (bool, error) {
+	i := slices.IndexFunc(list, func(other adminRequest) bool { return other.Seq == req.Seq })
+	if i < 0 {
+		return false, nil
+	}
+	if list[i].Retry != req.Retry {
+		return false, errReplaced
+	}
+	return list[i].Attempts == 0, nil
 }
 
 // pendingIfInterrupted returns the error of a call whose wait for stored requests has ended with err. It wraps ErrPending

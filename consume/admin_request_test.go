@@ -9,6 +9,7 @@ import (
 
 	"github.com/nats-io/nuid"
 
+	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -206,4 +207,34 @@ func TestTwoRetriesWhileTheWatchLags(t *testing.T) {
 			t.Errorf("message 1 had %d further attempts, message 2 had %d, want 1 each", calls[1].Load(), calls[2].Load())
 		}
 	})
+}
+
+// A later request for a message replaces the earlier one. The first caller must not take that for success.
+func TestRequestIsReplaced(t *testing.T) {
+	type call = func(context.Context, *fabric.Node, Config, uint64) error
+	for _, tt := range []struct {
+		name          string
+		first, second call
+		want          error
+	}{
+		{"skip by skip", SkipMessage, SkipMessage, ErrPending},
+		{"retry by retry", RetryMessage, RetryMessage, ErrPending},
+		{"skip by retry", SkipMessage, RetryMessage, errReplaced},
+		{"retry by skip", RetryMessage, SkipMessage, errReplaced},
+	} {
+		natstest.RunBubble(t, tt.name, func(t *testing.T, s *natstest.Server) {
+			b, g := newFixture(t, s), Config{Group: "g"}
+			b.skipFirst("eve")
+			b.send("ada") // the group has no member, so no request is carried out
+			node := b.node("operator")
+			first := natstest.Go(func() error { return tt.first(natstest.Within(t, 5*time.Second), node, g, 2) })
+			time.Sleep(time.Second)
+			if err := tt.second(natstest.Within(t, 5*time.Second), node, g, 2); !errors.Is(err, ErrPending) {
+				t.Errorf("the second call = %v, want ErrPending", err)
+			}
+			if err := <-first; !errors.Is(err, tt.want) {
+				t.Errorf("the first call = %v, want %v", err, tt.want)
+			}
+		})
+	}
 }
