@@ -147,9 +147,23 @@ func (c *Consumer) bucketCursor(p *partition) cursor {
 			cur.Blocked = cur.Blocked || p.pendingWeight >= c.sched.maxPendingKeys && q.stuck(now)
 		}
 	}
+	cur.StuckRedeliveries = c.stuckRedeliveries(p, cur.upto(), now)
 	cur.Busy, cur.Inflight = p.handlerStarted && (!p.removed || p.running > 0), p.inflightMsgs(cur.Seq)
 	cur.Recovering = cur.Busy && cur.Seq < p.trackUpTo
 	return cur
+}
+
+// stuckRedeliveries returns the keys of a partition that a redelivery blocks. The caller holds c.mu.
+func (c *Consumer) stuckRedeliveries(p *partition, upto uint64, now time.Time) (list []Stuck) {
+	if !c.admin.hasRequests() { // every redelivery has a request, and the list of running keys may be long
+		return nil
+	}
+	for _, q := range c.running {
+		if k, ok := q.stuckRedelivery(upto, now); ok && q.partition == p {
+			list = append(list, k)
+		}
+	}
+	return list
 }
 
 // stampCursor adds to a cursor the group's settings, this member's PID and the stream's tail. The caller

@@ -1,6 +1,7 @@
 package consume
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -43,7 +44,7 @@ func newFixture(t *testing.T, s *natstest.Server) *fixture {
 	return b
 }
 
-// withFixture runs f with a new bench, in fake time.
+// withFixture runs f with a new fixture, in fake time.
 func withFixture(t *testing.T, f func(t *testing.T, b *fixture)) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) { f(t, newFixture(t, s)) })
 }
@@ -142,7 +143,7 @@ func (b *fixture) member(pid string, cfg Config) *testMember {
 	b.t.Helper()
 	l := b.s.Link()
 	n := b.nodeOn(l, pid)
-	cfg.Stream, cfg.Group, cfg.KeyToken, cfg.Logger = "ORDERS", "g", 2, logTo(b.t, pid)
+	cfg.Stream, cfg.Group, cfg.KeyToken, cfg.Logger = "ORDERS", "g", 2, cmp.Or(cfg.Logger, logTo(b.t, pid))
 	return &testMember{Consumer: natstest.Must(Join(natstest.Within(b.t, time.Minute), n, cfg))(b.t), node: n, link: l}
 }
 

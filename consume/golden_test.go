@@ -21,6 +21,7 @@ func TestGoldenLevel4(t *testing.T) {
 		"output-cursor":     outputCursor{cursor: inOutput, Nonce: "n", Group: "g"},
 		"delta-cursor":      outputCursor{cursor: cursor{Stream: "ORDERS" + deltaSuffix, Seq: 111, Upto: 833}, Nonce: "n", Base: 40, Dropped: []int{0, 7}},
 		"recovering-cursor": cursor{Stream: "ORDERS", Busy: true, Recovering: true},
+		"stuck-redelivery":  cursor{Stream: "ORDERS", Seq: 111, StuckRedeliveries: []Stuck{{Key: "ada", Sequence: 5, Attempts: 1, Waiting: 3}}},
 		"output-claim":      outputClaim{"g", "BILLS", "bills.progress"},
 		"start":             startRecord{Partitions: defaultPartitions, Seq: 40, LastAt: time.Date(2026, 12, 24, 18, 0, 0, 0, time.UTC), Stream: "ORDERS", KeyToken: 2},
 	} {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync"
@@ -164,6 +165,73 @@ func TestRetrySkippedWithLostReply(t *testing.T) {
 		})
 		if n := <-result; n != len(keys) || int(calls.Load()) != len(keys) {
 			t.Errorf("RetrySkipped = %d after %d attempts, want %d", n, calls.Load(), len(keys))
+		}
+	})
+}
+
+// A redelivery that hangs blocks its key, so operators see it like any other stuck message.
+func TestHangingRedeliveryIsStuck(t *testing.T) {
+	for _, form := range []string{"without output", "atomic"} {
+		natstest.RunBubble(t, form, func(t *testing.T, s *natstest.Server) {
+			b, g := newFixture(t, s), Config{Group: "g"}
+			cfg, _ := b.billing(form)
+			w := b.join("a", cfg, b.hangOnFirst(1, new(atomic.Int32)))
+			ctx := natstest.Within(t, time.Minute)
+			check := func(when string, want ...Stuck) {
+				t.Helper()
+				report, _ := w.buildReport()
+				var reported []Stuck
+				for _, k := range report.Stuck {
+					reported = append(reported, Stuck(k))
+				}
+				for source, got := range map[string][]Stuck{"the report": reported, "ReadLag": natstest.Must(ReadLag(ctx, w.node, g))(t).Stuck} {
+					for i := range got {
+						got[i].Since = got[i].Since.Truncate(time.Hour)
+					}
+					if !slices.Equal(got, want) {
+						t.Errorf("%s, %s has the stuck keys %+v, want %+v", when, source, got, want)
+					}
+				}
+			}
+			b.send("ada")
+			time.Sleep(2 * time.Second)
+			natstest.Check(t, SkipMessage(ctx, w.node, g, 1))
+			natstest.Check(t, RetryMessage(ctx, w.node, g, 1))
+			b.send("ada", "ada")
+			time.Sleep(stuckAfter / 2)
+			check("at first")
+			time.Sleep(stuckAfter)
+			check("later", Stuck{Key: "ada", Sequence: 1, Attempts: 1, Since: time.Now().UTC().Truncate(time.Hour), Waiting: 3})
+			natstest.Check(t, SkipMessage(ctx, w.node, g, 1))
+			b.await(2)
+			time.Sleep(2 * DefaultSaveEvery)
+			check("after the skip")
+		})
+	}
+}
+
+// A move has to wait for a redelivery that ignores its context, because its key would otherwise have two handlers. The log says so.
+func TestMoveNamesRedeliveryThatIgnoresContext(t *testing.T) {
+	withFixture(t, func(t *testing.T, b *fixture) {
+		keys := strings.Fields("a b c d e f g h")
+		b.skipFirst(keys...)
+		var warnings atomic.Int32
+		logger := natstest.OnLog(func(r slog.Record) {
+			if strings.Contains(r.Message, "ignores its context") {
+				warnings.Add(1)
+			}
+		})
+		release := make(chan struct{})
+		defer close(release)
+		former := b.join("former", Config{Logger: logger}, func(context.Context, *Message) error { <-release; return nil })
+		for i := range keys {
+			natstest.Check(t, RetryMessage(natstest.Within(t, time.Minute), former.node, Config{Group: "g"}, uint64(i+1)))
+		}
+		b.join("next", Config{}, nil)
+		time.Sleep(time.Minute)
+		moving := slices.DeleteFunc(keys, func(key string) bool { return former.partitionOfKey(key) != nil })
+		if got := int(warnings.Load()); got != len(moving) || got == 0 {
+			t.Errorf("%d warnings, want one for each of the keys %q", got, moving)
 		}
 	})
 }

@@ -104,7 +104,9 @@ func (c *Consumer) buildReport() (r wire.Report, unread map[uint64]uint64) {
 				r.Oldest = t
 			}
 			r.Behind += waiting
-			if q.stuck(now) {
+			if k, ok := q.stuckRedelivery(p.pos(), now); ok {
+				r.Stuck = append(r.Stuck, wire.Stuck(k))
+			} else if q.stuck(now) {
 				inflight := p.suspects[q.firstSeq()]
 				r.Stuck = append(r.Stuck, wire.Stuck(newStuck(truncate(q.key, maxFailureBytes), q.firstSeq(), keyStatus{q.failures, q.failure, q.firstAttemptAt, time.Time{}, waiting}, inflight)))
 			}

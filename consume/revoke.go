@@ -26,8 +26,8 @@ func (c *Consumer) onRevoke(ctx context.Context, parts []int) {
 	stop := func(running, detach bool) {
 		list, began := c.releasePartitions(parts, running), time.Now()
 		c.waitUntil(func() bool {
-			if time.Since(began) > redeliveryMoveTimeout {
-				c.cancelRevokedRedeliveries()
+			if waited := time.Since(began); waited > redeliveryMoveTimeout {
+				c.cancelRevokedRedeliveries(waited > 2*redeliveryMoveTimeout)
 			}
 			if detach {
 				stragglers = append(stragglers, c.detachStragglers()...)
@@ -62,11 +62,18 @@ func (c *Consumer) onRevoke(ctx context.Context, parts []int) {
 	}
 }
 
-// cancelRevokedRedeliveries cancels the redeliveries in revoked partitions. The caller holds c.mu.
-func (c *Consumer) cancelRevokedRedeliveries() {
+// cancelRevokedRedeliveries cancels the redeliveries in revoked partitions. If overdue is set, they were canceled long ago,
+// and it logs once that the move waits for them. The caller holds c.mu.
+func (c *Consumer) cancelRevokedRedeliveries(overdue bool) {
 	for _, q := range c.running {
-		if q.redelivering && q.partition.removed && q.cancel != nil {
-			q.cancel(errMoved)
+		if !q.redelivering || !q.partition.removed || q.cancel == nil {
+			continue
+		}
+		q.cancel(errMoved)
+		if overdue && !q.blocksMove {
+			q.blocksMove = true
+			c.cfg.Logger.Warn("partitions cannot move, because the handler of a redelivered message ignores its context; if it does not return, restart this process",
+				"stream", c.cfg.Stream, "seq", q.redeliverSeq, "key", q.key)
 		}
 	}
 }
