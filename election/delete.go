@@ -67,7 +67,10 @@ func (e *Election) CheckDelete(ctx context.Context) error {
 	return e.publicError(err)
 }
 
-// users returns the PIDs of the leader and of the schedule's followers, sorted.
+// waitingUsersTimeout limits how long a refusal waits for the leader to name the waiting candidates.
+const waitingUsersTimeout = time.Second
+
+// users returns the PIDs of the leader, the waiting candidates and the schedule's followers, sorted.
 func (e *Election) users(ctx context.Context) (pids []fabric.PID, err error) {
 	leader, err := e.host.Session.Holder(ctx, e.key)
 	if err != nil {
@@ -75,6 +78,12 @@ func (e *Election) users(ctx context.Context) (pids []fabric.PID, err error) {
 	}
 	if leader.PID != "" {
 		pids = append(pids, fabric.PID(leader.PID))
+		askCtx, cancel := context.WithTimeout(ctx, waitingUsersTimeout)
+		defer cancel()
+		waiting, _ := e.Waiting(askCtx) // the leader alone is reason enough to refuse
+		for _, c := range waiting {
+			pids = append(pids, c.PID)
+		}
 	}
 	followers, err := e.activeFollowers(ctx)
 	for _, f := range followers {

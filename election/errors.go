@@ -85,7 +85,7 @@ func (e *ConfigError) Unwrap() error { return ErrConfig }
 // An InUseError names the processes that keep an election from being deleted. It wraps [ErrInUse].
 type InUseError struct {
 	Election string
-	Users    []fabric.PID // the leader, and the processes that follow the job's schedule
+	Users    []fabric.PID // the leader, the waiting candidates that it has named, and the processes that follow the job's schedule
 }
 
 func (e *InUseError) Error() string {

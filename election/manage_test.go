@@ -14,6 +14,22 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
+// The refusal names all processes that would have to stop, not only the leader.
+func TestDeleteNamesWaitingCandidates(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		term := campaign(t, electionWithGrace(t, join(t, s, "a"), 0))
+		standby := electionWithGrace(t, join(t, s, "b"), 0)
+		gaveUp := natstest.Go(func() error { _, err := standby.Campaign(within(t, 5*time.Second)); return err })
+		time.Sleep(time.Second)
+		err := electionWithGrace(t, join(t, s, "admin"), 0).CheckDelete(t.Context())
+		if inUse, ok := errors.AsType[*election.InUseError](err); !ok || !slices.Equal(inUse.Users, []fabric.PID{"a", "b"}) {
+			t.Errorf("CheckDelete = %v, want an InUseError that names a and b", err)
+		}
+		<-gaveUp
+		resign(t, term)
+	})
+}
+
 func TestDelete(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		admin := join(t, s, "admin")
