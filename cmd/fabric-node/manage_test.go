@@ -58,6 +58,7 @@ func TestFabricVerbs(t *testing.T) {
 	until(t, "next run", log.String)
 
 	shop(exit.OK, "fabric edit --lease 20s").stderr("20s")
+	shop(exit.OK, "fabric edit --lease 20s --history --dry-run -o ndjson").stdout(`{"dry_run":true,"changes":[],"lease_ms":20000,"history":true}`)
 	shop(exit.OK, "fabric prune --older-than 1ns --dry-run").stdout("would delete election nightly").nowhere("yearly")
 	shop(exit.Usage, "fabric prune --older-than 1ns").stderr("nightly", "use --yes")
 	shop(exit.OK, "fabric prune --older-than 1ns --yes -o ndjson").stdout(`{"dry_run":false,"elections":["nightly"],"groups":[]}`)
