@@ -331,7 +331,7 @@ func TestClusterLeaveTellsOnce(t *testing.T) {
 }
 
 // A member's record is overwritten with garbage. The member is still alive, and must get its index again.
-func TestClusterGarbageOverAWish(t *testing.T) {
+func TestClusterMemberRecordOverwritten(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b, p := joinGroup(t, s, "a", Config{}), joinGroup(t, s, "b", Config{Workers: 2}), joinGroup(t, s, "p", Config{Passive: true})
 		nc := s.Connect()
@@ -354,7 +354,7 @@ func TestClusterGarbageOverAWish(t *testing.T) {
 
 // A member is disconnected while it retries the write of its record. Its share must still end when its
 // lease expires.
-func TestClusterCutWhileRepeatingAWish(t *testing.T) {
+func TestClusterCutWhileRetryingMemberRecord(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		link := s.Link()
 		var armed atomic.Bool

@@ -32,7 +32,7 @@ func joinGroupIntercepted(t *testing.T, s *natstest.Server, pid string, cfg Conf
 
 // A coordinator keeps no state for member records that were removed. That matters in a group of pods, where
 // each PID is used only once.
-func TestCounterForgetsWishes(t *testing.T) {
+func TestCoordinatorForgetsRemovedRecords(t *testing.T) {
 	c := memberTracker{records: map[string]memberRecord{}, entries: map[string]kv.Entry{}}
 	for i := range 100 {
 		w := memberRecord{Key: memberKey("g", fmt.Sprint("pod-", i)), PID: fmt.Sprint("pod-", i), Inc: 1}
@@ -80,7 +80,7 @@ func TestCounterForgetsMembers(t *testing.T) {
 
 // A member that can renew its lease but cannot write its record still follows the changes of the other
 // members.
-func TestClusterFollowsWhileItsWishIsNotWritten(t *testing.T) {
+func TestClusterFollowsWithoutWritingItsRecord(t *testing.T) {
 	for name, mode := range map[string]Mode{"default": Default, "strict": StrictIndex} {
 		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
 			var denied atomic.Bool
@@ -108,8 +108,8 @@ func TestClusterFollowsWhileItsWishIsNotWritten(t *testing.T) {
 	}
 }
 
-// A coordinator that cannot find out whether dead members are over goes on with the others.
-func TestClusterSweepsBesideTheCensus(t *testing.T) {
+// A coordinator that cannot find out whether the leases of failed members have ended still serves the other members.
+func TestClusterSweepDoesNotBlockViews(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		var asked atomic.Int64
@@ -153,7 +153,7 @@ func TestClusterSweepsBesideTheCensus(t *testing.T) {
 
 // Short jobs in a strict group leave few member records behind, although each of their PIDs is used only
 // once.
-func TestWishesOfShortJobs(t *testing.T) {
+func TestMemberRecordsOfShortJobs(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		reader := inside.Host(nodeOn(t, s.Link(), "reader")).Session.Bucket()
@@ -207,7 +207,7 @@ func storeLate(t *testing.T, m *testMember, w memberRecord) {
 
 // The record of an earlier membership arrives after those of the next one, in the same incarnation. The new
 // membership keeps its indices until its work on them has stopped, and then gets them back.
-func TestClusterStrictLateWish(t *testing.T) {
+func TestClusterStrictLateMemberRecord(t *testing.T) {
 	for name, gone := range map[string]bool{"of leaving": true, "of joining": false} {
 		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
 			cfg := Config{Mode: StrictIndex, Layout: Sticky, Workers: 2}
@@ -247,7 +247,7 @@ func TestClusterStrictLateWish(t *testing.T) {
 
 // A delayed write replaces a newer member record before the coordinator has read it. The member must write
 // the newer record again, although no view has changed.
-func TestClusterLateWishHidesANewerOne(t *testing.T) {
+func TestClusterLateMemberRecordHidesANewerOne(t *testing.T) {
 	for _, mode := range []Mode{Default, StrictIndex, StrictEpoch} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 			coordinator, b := joinGroup(t, s, "z", Config{Mode: mode, Passive: true}), joinGroup(t, s, "b", Config{Mode: mode, NotReady: true})

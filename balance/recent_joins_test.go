@@ -11,9 +11,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// A crowd comes into the fabric, and joins the group with pauses that are longer than the quiet time. That
-// makes one view. A member that leaves does not wait for the crowd.
-func TestClusterCrowdOnItsWay(t *testing.T) {
+// Many nodes join the fabric, and then the group, with pauses that are longer than the settle time. That makes one view. A
+// member that leaves does not wait for them.
+func TestClusterBatchesPendingJoins(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		first, second := joinGroup(t, s, "first", Config{}), joinGroup(t, s, "second", Config{})
 		first.awaitShare(t, time.Minute, 0, 1, 2)
@@ -46,9 +46,8 @@ func TestClusterCrowdOnItsWay(t *testing.T) {
 	})
 }
 
-// TestInflux: a node that came into the fabric in the last second, and is not in the group, will probably
-// join it within that second.
-func TestInflux(t *testing.T) {
+// A node that joined the fabric in the last second, and is not in the group, will probably join it within that second.
+func TestRecentJoins(t *testing.T) {
 	view := func(inc uint64, pids ...string) *roster.View {
 		v := &roster.View{}
 		for _, pid := range pids {

@@ -140,7 +140,7 @@ func TestTryDuringAHandOver(t *testing.T) {
 }
 
 // The leader was killed, and nobody was there to end its lease. A process that only tries must do that itself.
-func TestTryAfterACrashInADesertedFabric(t *testing.T) {
+func TestTryAfterCrashOfOnlyMember(t *testing.T) {
 	for _, later := range []time.Duration{2 * ttl, 10 * time.Minute} {
 		natstest.RunBubble(t, later.String(), func(t *testing.T, s *natstest.Server) {
 			a, link := joinLink(t, s, "a")

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// TestRival: a host learns that another command has done the job, unless an update explains it.
-func TestRival(t *testing.T) {
+// A host learns that another command has run the job, unless a deployment explains it.
+func TestJobNameClash(t *testing.T) {
 	// A night is a list of calls, as host:command. The first one does the job. A call with ! is told of a clash, and one
 	// with ? is warned. A + lets an hour pass. A # stands for the checksum of arguments.
 	for about, nights := range map[string][]string{

@@ -3,7 +3,7 @@ package election
 import "testing"
 
 // The first reading may be old: if it shows an earlier leader, the term has not ended.
-func TestOver(t *testing.T) {
+func TestTermEndIgnoresStaleLeader(t *testing.T) {
 	now := Leader{PID: "a", Token: 7}
 	for _, c := range []struct {
 		l    Leader

@@ -235,8 +235,8 @@ func TestSettingsAreLookedAt(t *testing.T) {
 	})
 }
 
-// The more nodes there are, the less often each looks at the settings. Together they ask as often as one.
-func TestManyLookAtSettingsSeldom(t *testing.T) {
+// The more nodes there are, the less often each checks the bucket's settings. Together they check as often as one node.
+func TestSettingsChecksScaleWithNodes(t *testing.T) {
 	natstest.Slow(t)
 	for others, want := range map[int]int64{0: 8, 199: 4} { // in four minutes, of 30 s or 40 s at least
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {

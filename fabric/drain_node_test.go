@@ -303,9 +303,9 @@ func TestDrainMailEnds(t *testing.T) {
 	})
 }
 
-// TestDrainMailDeserted checks that Drain does not wait indefinitely for durable messages that nobody
+// TestDrainMailWithoutReceiver checks that Drain does not wait indefinitely for durable messages that nobody
 // receives, even if they do not all fit into the inbox.
-func TestDrainMailDeserted(t *testing.T) {
+func TestDrainMailWithoutReceiver(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, _, b := joinTwo(t, s, mailbox, func(c *fabric.Config) { c.Inbox.Messages = 2 })
 		mustSendMail(t, a, "b", numbers(5)...)

@@ -117,8 +117,8 @@ func TestReceiveInto(t *testing.T) {
 	}
 }
 
-// TestReceiveAllocatesSeldom: if the compiler cannot put messages on the stack, several share an allocation.
-func TestReceiveAllocatesSeldom(t *testing.T) {
+// If the compiler cannot put messages on the stack, several share an allocation.
+func TestReceiveSharesAllocations(t *testing.T) {
 	n := &Node{transport: newTestTransport()}
 	q := n.transport.inbound.inbox
 	receive := n.Receive // is not inlined

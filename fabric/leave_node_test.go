@@ -82,7 +82,7 @@ func TestLeaveWithoutABucket(t *testing.T) {
 
 // After a signal, the context of signal.NotifyContext is canceled. A node that leaves with that context
 // must still release its PID, and must return quickly if the server is unavailable.
-func TestPartingWithAnEndedContext(t *testing.T) {
+func TestLeaveWithCanceledContext(t *testing.T) {
 	for how, part := range map[string]func(*fabric.Node, context.Context) error{
 		"Leave": (*fabric.Node).Leave, "Drain": (*fabric.Node).Drain,
 	} {

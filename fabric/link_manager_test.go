@@ -134,9 +134,9 @@ func TestLinksExpire(t *testing.T) {
 	}
 }
 
-// TestTaken: a link knows of each message, whether its sender awaits something or not, that it
-// waits, and when it was taken; what the message says of its sender is the same before and after.
-func TestTaken(t *testing.T) {
+// A link knows of each message that it is queued, and when it was received, whether or not its sender waits for a reply. The
+// message's sender information is the same before and after.
+func TestLinkTracksQueuedAndReceivedMessages(t *testing.T) {
 	for _, k := range []wire.Kind{wire.KindSend, wire.KindAccept, wire.KindRequest} {
 		tp := newTestTransport()
 		d, from := newTestDecoder(tp), &origin{from: "a"}

@@ -124,7 +124,7 @@ func TestMailRefusedAgain(t *testing.T) {
 
 // Messages are still acknowledged after the stream's sequence numbers have restarted, as after a restore
 // from a backup.
-func TestMailStreamBeginsAnew(t *testing.T) {
+func TestMailAfterSequenceRestart(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
 		mustSendMail(t, a, "b", "1")

@@ -182,7 +182,7 @@ func TestMailWithinServerLimits(t *testing.T) {
 
 // Large messages cross a link of 4 Mbit/s once each, also if that takes longer than callers without a deadline wait for
 // a silent server. Their sender keeps its lease.
-func TestMailOnNarrowLink(t *testing.T) {
+func TestMailOnSlowNetwork(t *testing.T) {
 	const count, size, rate = 10, 900_000, 500_000
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		link := s.Link()
@@ -215,7 +215,7 @@ func TestMailOnNarrowLink(t *testing.T) {
 
 // A mailbox behind such a link gets each message once, and its process keeps its lease. That holds for the messages that
 // it takes over from the process before, too.
-func TestMailboxOnNarrowLink(t *testing.T) {
+func TestMailboxOnSlowNetwork(t *testing.T) {
 	const count, size, rate = 10, 900_000, 500_000
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, first := join(t, s, "a"), join(t, s, "b", mailbox)

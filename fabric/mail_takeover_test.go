@@ -199,7 +199,7 @@ func TestMailboxOfAnotherLease(t *testing.T) {
 }
 
 // What a process stores about messages that it gives back is forgotten when the messages are done.
-func TestSparedAreForgotten(t *testing.T) {
+func TestReturnedMessagesAreForgotten(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
 		for range 10 {
@@ -227,7 +227,7 @@ func TestSparedAreForgotten(t *testing.T) {
 
 // A person removes a mailbox, and the server counts deliveries from 1 again. What earlier processes have given back is
 // not taken off the new count.
-func TestSparedAfterMailboxIsLost(t *testing.T) {
+func TestReturnedMessagesAfterMailboxIsLost(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
 		mustSendMail(t, a, "b", "1")
@@ -255,7 +255,7 @@ func TestSparedAfterMailboxIsLost(t *testing.T) {
 
 // Messages that were given back more often than there are attempts are handled although the record of that cannot be
 // read for a while.
-func TestSparedCannotBeRead(t *testing.T) {
+func TestReturnedMessagesRecordUnreadable(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		once := func(c *fabric.Config) { c.Mailbox.On, c.Mailbox.Attempts, c.Domain = true, 1, natstest.RelayDomain }
 		var away atomic.Bool

@@ -47,7 +47,7 @@ func writeFakeSession(t *testing.T, nc *nats.Conn, pid string, inc uint64, meta 
 // A crowd of which the PIDs are held already is one view, though it comes with pauses longer
 // than a crowd must be quiet. PIDs whose holders do not come delay one who does by a second at
 // most, and none who leaves.
-func TestCrowdInSight(t *testing.T) {
+func TestManyJoinsArePending(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, _, b := joinTwo(t, s)
 		nc := s.Connect()

@@ -316,7 +316,7 @@ func TestJoinRetriesUntilItsContextEnds(t *testing.T) {
 	})
 }
 
-func TestConnectionClosedForGood(t *testing.T) {
+func TestConnectionClosedPermanently(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		nc := s.Connect()
 		a, err := fabric.Join(within(t, time.Minute), fabric.Config{Cluster: "c", PID: "a", Conn: nc, Logger: natstest.Logger(t, "a")})

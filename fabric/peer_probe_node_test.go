@@ -40,8 +40,8 @@ func checkChanges(t *testing.T, what string, got []string, want ...string) {
 	}
 }
 
-// TestDeafMemberIsNoSuspect: a member that takes no messages is not suspected because a message to it found no receiver.
-func TestDeafMemberIsNoSuspect(t *testing.T) {
+// A member that accepts no messages is not suspected just because a message to it found no subscriber.
+func TestMemberWithoutInboxIsNotSuspected(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
 		join(t, s, "off", func(c *fabric.Config) { c.Inbox.Off = true })
@@ -140,8 +140,8 @@ func TestReconnectingMemberIsAlive(t *testing.T) {
 	})
 }
 
-// When many vanish at once it is not their fault: the lease decides.
-func TestBrakeOnEvidence(t *testing.T) {
+// If many members vanish at once, the cause is probably elsewhere, so none fails before its lease expires.
+func TestMassFailureWaitsForLeases(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
 		victims, links, pids := joinMany(t, s, "v", 4)
@@ -407,7 +407,7 @@ func TestNoTakeoverAfterAReconnect(t *testing.T) {
 // The coordinator leaves while the only other member is killed, and the next process joins much later. That
 // process must soon drop the dead member. An observer that has seen the member fail must not see it
 // reappear.
-func TestNewcomerInADesertedFabric(t *testing.T) {
+func TestJoinAfterAllMembersCrashed(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
 		b, link := joinLink(t, s, "b")

@@ -121,9 +121,8 @@ func TestWhatDoesNotExpire(t *testing.T) {
 	})
 }
 
-// TestAwaited: the context of a handler ends with its sender's patience if the program asks for that, and
-// otherwise it does not.
-func TestAwaited(t *testing.T) {
+// The context of a handler ends at its sender's deadline, but only if the program asks for that.
+func TestHandlerContextFollowsSendersDeadline(t *testing.T) {
 	for _, awaited := range []bool{true, false} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 			const patience, work = 3 * time.Second, 10 * time.Second

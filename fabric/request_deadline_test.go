@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// TestPace: a message is dropped if its sender stops waiting before a handler can be done, but only if the
-// message has waited for most of that time already.
-func TestPace(t *testing.T) {
+// A message is dropped if its sender's deadline comes before a handler can finish, but only if the message has already waited
+// for most of that time.
+func TestDropsRequestThatCannotFinishInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var p latencyEstimate
 		from := func(wait time.Duration) *Message {

@@ -95,8 +95,8 @@ func TestNoticesAreBounded(t *testing.T) {
 	}
 }
 
-// TestFullInboxToldOfAll: so does who sends to many, or to itself.
-func TestFullInboxToldOfAll(t *testing.T) {
+// A full inbox is also reported to a node that sends to many members, or to itself.
+func TestFullInboxIsReportedToAnySender(t *testing.T) {
 	s := startServer(t)
 	told := make(chan Undeliverable, 10)
 	full := func(c *transportConfig) {
@@ -176,9 +176,8 @@ func TestTypes(t *testing.T) {
 	}
 }
 
-// TestRefusalNotTold: who could not be told that its message was refused is not told that it was
-// accepted either.
-func TestRefusalNotTold(t *testing.T) {
+// If the refusal of a message cannot be sent, its sender must not get an acknowledgement instead.
+func TestUnsentRefusalIsNotAcknowledged(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := startNode(t, s.Connect(), "a", nil, nil)
 		b, l := startLinked(t, s, "b", nil)

@@ -22,9 +22,8 @@ func awaitQueued(t *testing.T, n *Node, messages int) {
 	natstest.Check(t, n.transport.poll(deadline(t), func() bool { return n.transport.out.Queued() == messages }))
 }
 
-// TestGathered: requests, messages to be acknowledged and their answers share publishes,
-// and each caller gets its own.
-func TestGathered(t *testing.T) {
+// Requests, acknowledged messages and their replies are published in batches, and each caller gets its own reply.
+func TestRequestsAreBatched(t *testing.T) {
 	const callers = 100
 	s := startServer(t)
 	a, b := pair(t, s)
@@ -83,8 +82,8 @@ func TestGathered(t *testing.T) {
 	}
 }
 
-// TestGatheredOrder: requests keep their place among sends and broadcasts.
-func TestGatheredOrder(t *testing.T) {
+// TestBatchedRequestsKeepTheirOrder: requests keep their place among sends and broadcasts.
+func TestBatchedRequestsKeepTheirOrder(t *testing.T) {
 	s := startServer(t)
 	a, b := pair(t, s)
 	ctx := deadline(t)
@@ -120,9 +119,9 @@ func TestGatheredOrder(t *testing.T) {
 	wg.Wait()
 }
 
-// TestGatheredNobody: the server's 503 for several requests ends each of them, also when
+// TestBatchedRequestsToNobody: the server's 503 for several requests ends each of them, also when
 // the caller of the first has given up.
-func TestGatheredNobody(t *testing.T) {
+func TestBatchedRequestsToNobody(t *testing.T) {
 	a, _ := pair(t, startServer(t))
 	ctx := deadline(t)
 	release := holdPublisher(a)
@@ -149,8 +148,8 @@ func TestGatheredNobody(t *testing.T) {
 	}
 }
 
-// TestGatheredNotPublished: when the connection is closed, whose request was queued is told.
-func TestGatheredNotPublished(t *testing.T) {
+// TestBatchedRequestsNotPublished: when the connection is closed, whose request was queued is told.
+func TestBatchedRequestsNotPublished(t *testing.T) {
 	a, _ := pair(t, startServer(t))
 	ctx := deadline(t)
 	release := holdPublisher(a)
@@ -168,9 +167,9 @@ func TestGatheredNotPublished(t *testing.T) {
 	}
 }
 
-// TestGatheredForged: of several answers each counts with its own secret and from the
+// TestBatchedRequestsForged: of several answers each counts with its own secret and from the
 // process that was asked, and a frame holds nothing else.
-func TestGatheredForged(t *testing.T) {
+func TestBatchedRequestsForged(t *testing.T) {
 	s := startServer(t)
 	a, b := pair(t, s)
 	ctx := deadline(t)

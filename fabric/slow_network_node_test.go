@@ -69,9 +69,9 @@ func discardStreams(t *testing.T, n *fabric.Node) {
 	}
 }
 
-// TestNarrowKeepsLease checks that a member which receives files over a slow network renews its lease in
+// TestSlowNetworkKeepsLease checks that a member which receives files over a slow network renews its lease in
 // time, and still uses the full bandwidth.
-func TestNarrowKeepsLease(t *testing.T) {
+func TestSlowNetworkKeepsLease(t *testing.T) {
 	for _, c := range []struct{ rate, senders, size int }{
 		{2e6, 1, 40e6}, {2e6, 6, 4e6}, {500e3, 1, 6e6},
 	} {
@@ -209,8 +209,8 @@ func tryAll(t *testing.T, a, b *fabric.Node) {
 	}
 }
 
-// TestNarrowIsNotSilent: a connection on which nothing comes is not given up while its bytes still leave.
-func TestNarrowIsNotSilent(t *testing.T) {
+// A connection that receives nothing is not closed while it is still sending.
+func TestSlowNetworkIsNotSilence(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		b := join(t, s, "b", leaseOf(time.Minute)) // so its renewals are no sign of life
 		a := join(t, s, "a", connectOver(s, limitRate(1e6)), passive)

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// TestSeldom: what happens all the time is acted on once a second, and after the last.
-func TestSeldom(t *testing.T) {
+// An event that occurs all the time is acted on once a second, and once more after its last occurrence.
+func TestThrottleRunsOnceASecond(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var s throttle
 		var mu sync.Mutex // guards calls

@@ -117,9 +117,8 @@ func TestSilentMember(t *testing.T) {
 	})
 }
 
-// Nobody is left to write into a group's view that its last member has gone. The snapshot knows: it does not say
-// that the work is done.
-func TestDesertedGroup(t *testing.T) {
+// No member is left to remove the last one from the group's view. The snapshot must still not say that the work is being done.
+func TestGroupWhoseLastMemberIsGone(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		cfg := status.Config{Node: join(t, s.Link(), "other")}
 		c := newTestFabric(t, s, "a", "b")

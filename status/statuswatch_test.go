@@ -72,9 +72,9 @@ func TestWatcher(t *testing.T) {
 	})
 }
 
-// While servers start, nobody answers for the recorder. A viewer sees what happened meanwhile as soon as it answers
-// again. If somebody deletes the recorder, the watcher remembers by itself.
-func TestRecorderAway(t *testing.T) {
+// While servers start, the history stream does not reply. A viewer sees what happened meanwhile as soon as it replies again. If
+// somebody deletes the stream, the watcher keeps the events in memory.
+func TestHistoryStreamUnavailable(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s.Link(), "a")

@@ -114,9 +114,9 @@ var harmfulReplySubjects = []string{
 	"P.kv.c.p.m1", "P.kv.s.m1", "P.kv.v.members", "P.kv.c.r.members", "P.kv.b", "P.i.m1.guess.1", "P.i.c1.guess.1",
 }
 
-// TestAimedAnswers makes JetStream publish its replies on the fabric's subjects, which it allows within an
+// TestRedirectedJetStreamReplies makes JetStream publish its replies on the fabric's subjects, which it allows within an
 // account. No node may mistake such a reply for a message, a view, a reply or a change notification.
-func TestAimedAnswers(t *testing.T) {
+func TestRedirectedJetStreamReplies(t *testing.T) {
 	forEachLayout(t, func(t *testing.T, r *securedFabric) {
 		r.createBucket()
 		c1, m1 := newVictim(t, r.join("c1")), newVictim(t, r.join("m1"))
@@ -169,9 +169,9 @@ func awaitStable(t *testing.T, observe func() any) {
 	}
 }
 
-// TestDeputies checks that an attacker cannot use a reply subject to make a node publish anywhere but at
+// TestReplySubjectCannotRedirectNode checks that an attacker cannot use a reply subject to make a node publish anywhere but at
 // the attacker's own address.
-func TestDeputies(t *testing.T) {
+func TestReplySubjectCannotRedirectNode(t *testing.T) {
 	forEachLayout(t, func(t *testing.T, r *securedFabric) {
 		r.createBucket()
 		c1, m1 := newVictim(t, r.join("c1")), r.join("m1")
@@ -272,13 +272,13 @@ func TestHeaders(t *testing.T) {
 	})
 }
 
-// overwrittenKeys are the records at which TestVandalism directs JetStream's replies.
+// overwrittenKeys are the records at which TestRedirectedReplyStoredAsRecord directs JetStream's replies.
 var overwrittenKeys = []string{"c.e.billing", "c.p.x", "g.crawl.m1", "v.other"}
 
-// TestVandalism directs a JetStream reply at a key. In the account that has the bucket, the reply is stored
+// TestRedirectedReplyStoredAsRecord directs a JetStream reply at a key. In the account that has the bucket, the reply is stored
 // as that record. Nodes must not trust or overwrite the record, and must report it. With an account for
 // each process, the reply is not stored.
-func TestVandalism(t *testing.T) {
+func TestRedirectedReplyStoredAsRecord(t *testing.T) {
 	forEachLayout(t, func(t *testing.T, r *securedFabric) {
 		r.createBucket()
 		c1 := r.join("c1")

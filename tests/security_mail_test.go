@@ -94,10 +94,10 @@ func TestMailSuffices(t *testing.T) {
 	})
 }
 
-// TestMailAimed directs a JetStream reply at a mailbox. In the account that has the streams, the reply is
+// TestMailForgedThroughReplySubject directs a JetStream reply at a mailbox. In the account that has the streams, the reply is
 // stored but delivered to nobody. With an account for each process, it is not stored. A real message must
 // still arrive.
-func TestMailAimed(t *testing.T) {
+func TestMailForgedThroughReplySubject(t *testing.T) {
 	natstest.Slow(t)
 	forEachLayout(t, func(t *testing.T, r *securedFabric) {
 		r.createMailStreams()

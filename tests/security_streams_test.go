@@ -98,9 +98,9 @@ func TestCopiesAreForeign(t *testing.T) {
 	}
 }
 
-// TestAimedDeliveries: a consumer delivers wherever its owner says, under the subject and with the headers that the
-// message was stored with. No node takes that for a message, a view or a record.
-func TestAimedDeliveries(t *testing.T) {
+// A consumer delivers wherever its owner says, with the subject and the headers of the stored message. No node mistakes that
+// for a message, a view or a record.
+func TestRedirectedConsumerDeliveries(t *testing.T) {
 	t.Parallel()
 	r, _ := newSecuredFabricWithOrders(t)
 	c1, m1 := newVictim(t, r.join("c1")), newVictim(t, r.join("m1"))

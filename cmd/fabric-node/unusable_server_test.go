@@ -55,9 +55,8 @@ func TestUnusableServers(t *testing.T) {
 	}
 }
 
-// Servers without a majority let clients in and answer nothing: a member that waits for
-// them says so.
-func TestSlowJoinIsTold(t *testing.T) {
+// Servers without a majority accept clients, but do not reply. A member that waits for them says so.
+func TestSlowJoinIsReported(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
 	at := "nats://" + natsServer(t, &server.Options{})

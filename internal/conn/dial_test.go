@@ -21,7 +21,7 @@ func config(options ...nats.Option) Config {
 
 // A node that joined with little time left has the usual time for each reconnect. So it comes back to a server
 // that has become slow.
-func TestHurriedDial(t *testing.T) {
+func TestReconnectAfterShortJoinDeadline(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		ctx := natstest.Within(t, 100*time.Millisecond)
 		link, back := s.Link(), make(chan struct{}, 1) // capacity 1: one reconnect, which nobody may receive

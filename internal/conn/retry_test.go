@@ -14,7 +14,7 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-func TestFinal(t *testing.T) {
+func TestIsPermanent(t *testing.T) {
 	dial := func(err error) error { return &net.OpError{Op: "dial", Net: "tcp", Err: err} }
 	for _, tt := range []struct {
 		err  error
@@ -40,7 +40,7 @@ func TestFinal(t *testing.T) {
 	}
 }
 
-func TestFull(t *testing.T) {
+func TestIsConnLimit(t *testing.T) {
 	for _, err := range []error{
 		nats.ErrMaxConnectionsExceeded, nats.ErrMaxAccountConnectionsExceeded, errors.New("nats: maximum connections exceeded"),
 	} {

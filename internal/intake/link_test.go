@@ -51,9 +51,9 @@ func TestBarePart(t *testing.T) {
 	}
 }
 
-// TestWhenTold: the sender of a message in parts is told what it may wait for: that a quarter of
-// its window is free, that all came, and what is wrong; not each part, if it is a small one.
-func TestWhenTold(t *testing.T) {
+// The sender of a message in parts learns what it may be waiting for: that a quarter of its window is free, that all parts have
+// arrived, and any error. Small parts are not acknowledged one by one.
+func TestWhenAcknowledgementsAreSent(t *testing.T) {
 	const limit, size = 800, 100 // a quarter is two parts
 	data := make([]byte, size)
 	crc := func(parts int) uint32 { return crc32.Checksum(make([]byte, parts*size), wire.Castagnoli) }

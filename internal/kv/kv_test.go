@@ -241,9 +241,8 @@ func TestGuardZeroDoesNotCountInANewBucket(t *testing.T) {
 	})
 }
 
-// A write in doubt must not be waited for when the bucket it went to is gone, and
-// the handle was opened again meanwhile.
-func TestSettleEndsWhenTheBucketWasMadeAnew(t *testing.T) {
+// Settle must not wait for a write without a reply if its bucket is gone and the handle has been reopened.
+func TestSettleEndsWhenTheBucketWasRecreated(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, nc, _ := opened(t, s)
 		rev := put(t, a, "k", "x", 0)

@@ -13,9 +13,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// TestClosedWhileAway lets another process close the bucket while this one is disconnected, so that it gets
+// TestClosedWhileDisconnected lets another process close the bucket while this one is disconnected, so that it gets
 // no notification. Its first write afterwards must fail with ErrReplaced.
-func TestClosedWhileAway(t *testing.T) {
+func TestClosedWhileDisconnected(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		b, nc, link := opened(t, s)
 		other, _, _ := opened(t, s)

@@ -76,7 +76,7 @@ func (m *watchReplica) await(limit time.Duration, want map[string]string) time.D
 // maxRereadInterval is the longest time between two full reads of a watch.
 const maxRereadInterval = kv.Reread * 6 / 5
 
-func TestWatchIsTold(t *testing.T) {
+func TestWatchIsNotified(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, _, _ := opened(t, s)
 		one := put(t, a, "s.a", "1", 0)

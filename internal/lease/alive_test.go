@@ -12,9 +12,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// TestBehind: a process that does not speak a level holds it back while it runs, and for one
-// longest lease after it has ended, because it may be restarting.
-func TestBehind(t *testing.T) {
+// A process that does not support a level keeps it from being raised while it runs. It also does so for the longest lease after
+// its exit, because it may be restarting.
+func TestOlderProcessBlocksLevel(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		_, nc := connect(t, s)
 		b := opened(t, nc)

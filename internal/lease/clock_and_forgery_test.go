@@ -200,9 +200,9 @@ func startWithoutFeed(t *testing.T, s *natstest.Server, pid string) *lease.Sessi
 	return startTapped(t, s, s.Link(), pid, deafen).Session
 }
 
-// The feed loses the news that a person has removed a claim's record, and the holder's connection is well. The
-// holder finds out by itself, however many claims it holds.
-func TestDeafHolderFindsThatItsRecordWasRemoved(t *testing.T) {
+// The notification that somebody has removed a claim is lost, although the holder is connected. The holder finds out by itself,
+// however many claims it holds.
+func TestHolderFindsRemovedClaimWithoutNotification(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := startWithoutFeed(t, s, "a")
 		lose := func(key string) {
@@ -224,9 +224,9 @@ func TestDeafHolderFindsThatItsRecordWasRemoved(t *testing.T) {
 	})
 }
 
-// A challenger that gets nothing from the feed reads everything every 5 s. Some leases are shorter, so the
-// challenger may believe that a living session is silent.
-func TestDeafChallengerEndsNobody(t *testing.T) {
+// A challenger that gets no change notifications reads everything every 5 s. Some leases are shorter, so the challenger may
+// believe that a live session is silent.
+func TestChallengerWithoutNotificationsEndsNobody(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := start(t, s, "a"), startWithoutFeed(t, s, "b")
 		ga := acquire(t, a, "c.e.x", 0)

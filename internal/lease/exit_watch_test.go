@@ -48,9 +48,9 @@ func (k *fakeKernel) awaitExit(ctx context.Context, _ string) error {
 	}
 }
 
-// TestWitnessGoesOn: a candidate goes on watching the holder's process when its own place in the queue
-// changes. If it stopped and began again, the process could end in between.
-func TestWitnessGoesOn(t *testing.T) {
+// A candidate keeps watching the holder's process when its own place in the queue changes. If it restarted the watch, the
+// process could exit in between.
+func TestExitWatchSurvivesQueueChange(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := start(t, s, "a"), start(t, s, "b")
 		kernel := &fakeKernel{end: make(chan struct{})}
@@ -89,10 +89,10 @@ func TestWitnessGoesOn(t *testing.T) {
 	})
 }
 
-// TestWitnessEndsNobodyElse: a witness that is cut off for a while, between seeing the
+// TestExitWatchSparesNextIncarnation: a witness that is cut off for a while, between seeing the
 // process end and saying so, does not end the next incarnation of the PID, which began
 // meanwhile.
-func TestWitnessEndsNobodyElse(t *testing.T) {
+func TestExitWatchSparesNextIncarnation(t *testing.T) {
 	natstest.Slow(t)
 	for name, cut := range map[string]func(*natstest.Link){"asks late": (*natstest.Link).Cut, "hears late": (*natstest.Link).CutReplies} {
 		for late := 50 * time.Millisecond; late < 2*time.Second; late += 200 * time.Millisecond {
@@ -138,9 +138,9 @@ func lateExitWatch(t *testing.T, s *natstest.Server, cut func(*natstest.Link), l
 	leave(t, again, b, c)
 }
 
-// TestBury: a PID is taken at once if its process has ended for certain, the server does not know it, and it
-// renews nothing any more. Otherwise its lease decides.
-func TestBury(t *testing.T) {
+// A PID is taken at once if its process has certainly exited, the server does not know it, and it no longer renews. Otherwise
+// its lease decides.
+func TestTakePIDOfExitedProcess(t *testing.T) {
 	for _, tt := range []struct {
 		name          string
 		ended, absent bool

@@ -10,7 +10,7 @@ import (
 
 // The order of the protocol's times, for every lease a process may have: a holder
 // stops before a challenger may begin, however the clocks' rates differ.
-func TestTimes(t *testing.T) {
+func TestTimingOrder(t *testing.T) {
 	for l := time.Second; l <= 10*time.Minute; l += l / 7 {
 		if validFor(l) <= 0 || validFor(l) > l-minMargin {
 			t.Errorf("trust(%v) = %v, want less than the lease by %v", l, validFor(l), minMargin)
@@ -146,7 +146,7 @@ func TestHoldEndsByTheClock(t *testing.T) {
 }
 
 // A renewal came after a grace was used up. The next grant with that grace lasts.
-func TestFuseOfAHoldThatIsRenewed(t *testing.T) {
+func TestGraceAfterLateRenewal(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		const l, grace = 5 * time.Second, 2 * time.Second
 		clock := Clock(func() time.Duration { return 0 })

@@ -136,7 +136,7 @@ func frameOf(texts ...string) (b []byte) {
 // The next process continues from what the previous one has stored about a frame: finished messages are not
 // redelivered, and failed attempts count. A message that was held counts as an attempt only if the process
 // did not return it.
-func TestSparedOfBatch(t *testing.T) {
+func TestReturnedMessagesOfBatch(t *testing.T) {
 	states := []messageState{finished, held, failed, parked, unread, unread}
 	for _, givenBack := range []bool{true, false} {
 		r := &Receiver{Options: Options{Attempts: 3}}

@@ -224,9 +224,9 @@ func TestLinkAfterSuspension(t *testing.T) {
 	}
 }
 
-// TestLoanEndsBesideRun: the memory of a large message may be given back when a part of it is acknowledged, and Run has
-// not yet noted that it has published the part. The race detector sees whether they are in each other's way.
-func TestLoanEndsBesideRun(t *testing.T) {
+// The buffer of a large message may be released when a part is acknowledged, before Run has noted that it has published the
+// part. The race detector shows whether the two conflict.
+func TestBufferReleasedDuringPublish(t *testing.T) {
 	l := newTestLink(t)
 	var x borrowedBuf
 	part := wire.Item{Kind: wire.KindPart, More: true, HasCRC: true, Data: make([]byte, wire.MaxPart)}

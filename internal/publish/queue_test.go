@@ -42,8 +42,8 @@ func TestQueue(t *testing.T) {
 	}
 }
 
-// TestSoon: a message follows another soon if both come within queueWithin.
-func TestSoon(t *testing.T) {
+// Two messages belong to one burst if both come within queueWithin.
+func TestQueueDetectsBursts(t *testing.T) {
 	q := backlog{lastActive: -time.Hour}
 	for i, after := range []time.Duration{0, burstGap, burstGap + 1, 1} { // since the message before
 		if got, want := q.inBurst(q.lastActive+after), after <= burstGap; got != want {
@@ -84,9 +84,9 @@ func TestQueueSorts(t *testing.T) {
 	}
 }
 
-// TestShelf: what waits for the connection is bounded by number and size, headers included, and by time. Questions
-// do not wait.
-func TestShelf(t *testing.T) {
+// The messages that wait for the connection are limited by number, by size including headers, and by time. Requests do not
+// wait.
+func TestOfflineBuffer(t *testing.T) {
 	pub, _ := newTestPublisher(t)
 	d := must(t, pub, "b")
 	put := func(o Outgoing, at time.Time) bool { return pub.offline.put(newPacket(d, &o), at) }

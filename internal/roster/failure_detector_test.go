@@ -50,7 +50,7 @@ func TestDoubts(t *testing.T) {
 			{0, see(Closed), reported}, {20 * ms, asked(hasResponder), reported}, {100 * ms, asked(noResponder), suspected}, {180 * ms, asked(noResponder), failed}}},
 		{"it comes back in time", []step{
 			{0, see(Closed), reported}, {20 * ms, asked(noResponder), suspected}, {100 * ms, asked(hasResponder), trusted}}},
-		{"a renewal under way when it ended", []step{
+		{"a renewal in flight when it ended", []step{
 			{0, see(Closed), reported}, {1 * ms, renewed, reported}, {20 * ms, asked(noResponder), suspected}, {21 * ms, renewed, suspected}, {100 * ms, asked(noResponder), failed}}},
 		{"it was wronged", []step{
 			{0, see(Unheard), reported}, {0, asked(noResponder), suspected}, {250 * ms, asked(noResponder), failed}, {251 * ms, see(Closed), failed},
@@ -291,7 +291,7 @@ func TestDoubtsFindTheDead(t *testing.T) {
 }
 
 // If many processes vanish within a second, none of them fails before its lease has run out.
-func TestDoubtsBrake(t *testing.T) {
+func TestDetectorIgnoresMassFailure(t *testing.T) {
 	for members, limit := range map[int]int{5: 3, 39: 3, 40: 4, 1000: 100} {
 		for n := limit; n <= limit+1; n++ {
 			d, now := newFailureDetector(), time.Unix(1000, 0)
@@ -324,9 +324,9 @@ func TestDoubtsBrake(t *testing.T) {
 	}
 }
 
-// The brake depends on the number of members that are here. PIDs that ended long ago, and whose claims are
-// still read, do not loosen it.
-func TestBrakeCountsWhoIsHere(t *testing.T) {
+// The threshold for a mass failure depends on the number of current members. PIDs that ended long ago, and whose claims are
+// still read, do not raise it.
+func TestMassFailureCountsCurrentMembers(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) { // all signs come at one moment
 		for held, limit := range map[int]int{5: 3, 40: 4} {
 			for n := limit; n <= limit+1; n++ {
@@ -362,8 +362,8 @@ func TestBrakeCountsWhoIsHere(t *testing.T) {
 	})
 }
 
-// Many signs about one member count as one, and do not keep the brake on.
-func TestBrakeCountsEachOnce(t *testing.T) {
+// Repeated evidence about one member counts once, and is not a mass failure.
+func TestMassFailureCountsEachMemberOnce(t *testing.T) {
 	d, began := newFailureDetector(), time.Unix(1000, 0)
 	id := incarnation{"a", 1}
 	d.ignoreSigns(began, massFailureWindow)

@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// TestFlight sends as much as a Flight allows over a path with a rate and a round trip. The path must be full, and its
+// The test sends as much as the limit allows over a path with a given rate and round trip. The path must be fully used, and its
 // queue short.
-func TestFlight(t *testing.T) {
+func TestInflightLimit(t *testing.T) {
 	const size = 32 << 10
 	for _, c := range []struct {
 		rate       float64 // bytes a second

@@ -253,9 +253,9 @@ func TestProbesOverlap(t *testing.T) {
 	}
 }
 
-// TestTold: the sender is told when a quarter of the window is free again, in messages or in bytes. With a
-// large window it is told when there is room for a part of a large message.
-func TestTold(t *testing.T) {
+// The sender gets an update when a quarter of the window is free again, in messages or in bytes. With a large window, it gets
+// one when there is room for a part of a large message.
+func TestWindowUpdates(t *testing.T) {
 	for _, c := range []struct {
 		limit    Grant
 		size     uint64

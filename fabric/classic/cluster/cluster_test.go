@@ -180,7 +180,7 @@ func TestAnswerANewcomer(t *testing.T) {
 }
 
 // In mode Durable, a message waits for a remote that is down or has never joined.
-func TestSendToWhoIsAway(t *testing.T) {
+func TestSendToAbsentRemote(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		join := func(pid fabric.PID) *cluster.Node {
 			f, err := fabric.Join(t.Context(), fabric.Config{

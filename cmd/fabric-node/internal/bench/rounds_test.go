@@ -71,7 +71,7 @@ func TestRoundFails(t *testing.T) {
 	}
 }
 
-func TestJudge(t *testing.T) {
+func TestRoundsVerdict(t *testing.T) {
 	of := func(ratios ...float64) (rounds []timing) {
 		for _, r := range ratios {
 			rounds = append(rounds, timing{10, time.Duration(r * 1e6), 1e6})

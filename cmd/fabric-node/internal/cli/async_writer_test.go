@@ -20,8 +20,8 @@ func (g *blockingWriter) Write(p []byte) (int, error) {
 	return g.Buffer.Write(p)
 }
 
-// An Outlet to stderr drops what has no room, says so, and holds up the end of the process only for a while.
-func TestOutletDrops(t *testing.T) {
+// The asynchronous writer to stderr drops what does not fit and says so. It delays the exit of the process only briefly.
+func TestAsyncWriterDrops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &blockingWriter{open: make(chan struct{})}
 		o := newAsyncStderr(g)

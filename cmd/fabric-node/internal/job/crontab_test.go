@@ -61,7 +61,7 @@ func TestCrontabs(t *testing.T) {
 }
 
 // The clock of a host is an hour ahead of the server's clock. All times of the schedule are announced, once each.
-func TestAnnounced(t *testing.T) {
+func TestScheduleAnnouncedWithClockSkew(t *testing.T) {
 	crontab := natstest.Must(parseSchedule("*/15 * * * *", "UTC"))(t)
 	var told []time.Time
 	s := announcingSchedule{crontab: crontab, announce: func(next time.Time) { told = append(told, next) }}
