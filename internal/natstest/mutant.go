@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -29,16 +30,25 @@ type Suite struct{ Pkg, Run string }
 
 // Mutants checks that each mutant makes one of its suites fail, and that the suite passes without the mutant.
 // That takes minutes, so unless run is set, Mutants only checks that the text to replace still occurs exactly
-// once, and that the mutant compiles. root is the path from the caller's package to the root of the module.
+// once, that the mutant compiles, and that its suites still name tests. root is the path from the caller's package to the root of the module.
 func Mutants(t *testing.T, root string, run bool, mutants []Mutant) {
 	t.Helper()
 	if !run {
 		checker := newTypeChecker(t, root, mutants)
+		testNames := map[string][]string{} // by package
 		for _, m := range mutants {
 			if text, err := m.apply(root); err != nil {
 				t.Error(err)
 			} else if err := checker.check(m, text); err != nil {
 				t.Errorf("mutant %q does not compile: %v", m.Name, err)
+			}
+			for _, s := range m.Suites {
+				if _, ok := testNames[s.Pkg]; !ok {
+					testNames[s.Pkg] = Must(listTests(filepath.Join(root, s.Pkg)))(t)
+				}
+				if stale := s.unmatched(testNames[s.Pkg]); len(stale) > 0 {
+					t.Errorf("mutant %q: no test of %s matches %q: update the pattern", m.Name, s.Pkg, stale)
+				}
 			}
 		}
 		t.Skip("checked only that the mutants apply and compile; testing them takes minutes: run with -mutate")
@@ -64,6 +74,34 @@ func Mutants(t *testing.T, root string, run bool, mutants []Mutant) {
 			t.Error("not caught")
 		})
 	}
+}
+
+var testFuncPattern = regexp.MustCompile(`(?m)^func ((?:Test|Fuzz)\w+)\(`)
+
+// listTests returns the names of the tests in a directory.
+func listTests(dir string) (names []string, err error) {
+	files, err := filepath.Glob(filepath.Join(dir, "*_test.go"))
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			return nil, err
+		}
+		for _, match := range testFuncPattern.FindAllSubmatch(text, -1) {
+			names = append(names, string(match[1]))
+		}
+	}
+	return names, err
+}
+
+// unmatched returns the alternatives of the suite's pattern that match none of the tests, as after a renaming. A pattern
+// with parentheses counts as one alternative.
+func (s Suite) unmatched(tests []string) []string {
+	pattern, _, _ := strings.Cut(s.Run, "/") // the rest selects subtests
+	alternatives := []string{pattern}
+	if !strings.Contains(pattern, "(") {
+		alternatives = strings.Split(pattern, "|")
+	}
+	return slices.DeleteFunc(alternatives, func(a string) bool { return slices.ContainsFunc(tests, regexp.MustCompile(a).MatchString) })
 }
 
 // apply returns the text of the mutant's file with the replacement made.
