@@ -2,6 +2,7 @@ package embedded
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -11,6 +12,9 @@ import (
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 const (
@@ -18,12 +22,16 @@ const (
 	// formationLogInterval is how often a waiting server logs which servers are missing.
 	formationLogInterval = 5 * time.Second
 	dialTimeout          = 500 * time.Millisecond
+	// hubAPITimeout limits the wait for the JetStream of a connected hub, because a hub may have none.
+	hubAPITimeout = 5 * time.Second
 )
 
 // AwaitCluster waits until the servers that this one depends on are available. A cluster member needs a
 // JetStream leader, a leaf node needs its hub, and a standalone server needs nothing. A new cluster needs
 // all its members. While AwaitCluster waits, it logs a warning that names the unreachable members. If ctx
 // ends first, the error names them too, and wraps [ErrNotFormed].
+//
+// Once a leaf node is connected, AwaitCluster waits up to 5 s more for the hub's JetStream to reply.
 func (s *Server) AwaitCluster(ctx context.Context) error {
 	tick := time.NewTicker(formationPollInterval)
 	defer tick.Stop()
@@ -32,6 +40,7 @@ func (s *Server) AwaitCluster(ctx context.Context) error {
 	for {
 		srv := s.current().srv
 		if s.formed(srv) {
+			s.awaitHubAPI(ctx)
 			return nil
 		}
 		if !srv.Running() {
@@ -63,6 +72,34 @@ func (s *Server) formed(srv *server.Server) bool {
 	}
 	info, err := srv.Jsz(&server.JSzOptions{})
 	return err == nil && info.Meta != nil && info.Meta.Leader != ""
+}
+
+// awaitHubAPI waits until a request reaches the JetStream of a leaf node's hub. The hub sends its subscriptions only
+// after the leaf node has connected, and until they arrive, requests find no responder. The reply follows all of them.
+//
+// It does not report a hub that never replies, because the connection works, and only some clients need JetStream.
+func (s *Server) awaitHubAPI(ctx context.Context) {
+	if len(s.cfg.Hub) == 0 {
+		return
+	}
+	nc, err := s.Connect()
+	if err != nil { // Config.Options has set up its own authentication
+		return
+	}
+	defer nc.Close()
+	js, err := jetstream.NewWithDomain(nc, s.Domain())
+	if err != nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, hubAPITimeout)
+	defer cancel()
+	for {
+		_, err := js.AccountInfo(ctx)
+		if !errors.Is(err, jetstream.ErrJetStreamNotEnabled) { // that is how nats.go reports no responders
+			return
+		}
+		_ = pause.For(ctx, formationPollInterval) // if ctx is canceled, the next request fails
+	}
 }
 
 // describeMissing describes what the server is waiting for, and names the addresses that are unreachable.

@@ -4,16 +4,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/embedded"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // notFormed waits for a cluster that cannot form, and returns nil if the error says so and fits accepts its
-// text. A member counts as away if it does not answer within half a second. That is wrong if this process
+// text. A member counts as unreachable if it does not answer within half a second. That is wrong if this process
 // stood still, so there are three attempts.
 func notFormed(t *testing.T, s *embedded.Server, wait time.Duration, fits func(text string) bool) (err error) {
 	t.Helper()
@@ -52,4 +56,25 @@ func TestFormation(t *testing.T) {
 	put(t, kv, "three")
 	shutdown(t, srvs[2])
 	put(t, kv, "two")
+}
+
+// A leaf node is connected before it has received the hub's subscriptions. Many subscriptions on a slow network make that gap wide.
+func TestAwaitClusterWaitsForHubsJetStream(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	addr, creds := freeAddrs(t, 1)[0], filepath.Join(dir, "credentials.json")
+	busy := connect(t, start(t, embedded.Config{StoreDir: filepath.Join(dir, "hub"), Leafs: addr, Credentials: creds}))
+	unused := make(chan *nats.Msg)
+	for i := range 5000 {
+		natstest.Must(busy.ChanSubscribe(fmt.Sprint("a.subject.of.some.other.program.", i), unused))(t)
+	}
+	natstest.Flush(t, busy)
+	proxy := natstest.NewProxy(t, addr, 1)
+	proxy.Rate(500 << 10)
+	leaf := start(t, embedded.Config{Hub: []string{proxy.Addr()}, Credentials: creds})
+	js := natstest.Must(jetstream.NewWithDomain(connect(t, leaf), leaf.Domain()))(t)
+	awaitCluster(t, leaf)
+	if _, err := js.CreateKeyValue(testContext(t), jetstream.KeyValueConfig{Bucket: "B"}); err != nil {
+		t.Errorf("after AwaitCluster, the hub's JetStream is not reachable: %v", err)
+	}
 }
