@@ -36,6 +36,9 @@ type Change struct {
 // however, a crashed member keeps its indices until its lease expires, so it is first reported as Updated
 // with the Standing [NotReady].
 //
+// [Group.Members] and [Group.Share] may show a change a moment after it is reported here, so build the list of members
+// from the changes if the two must agree.
+//
 // A slow reader may miss a member that joined and left in between, but it never misses the final state. The
 // iteration ends with an error when ctx or the group ends.
 func (g *Group) Changes(ctx context.Context) iter.Seq2[Change, error] {

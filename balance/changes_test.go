@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
@@ -107,6 +108,7 @@ func (d *changeLog) expectNext(want ...string) {
 			if got = got[:len(want)]; !slices.Equal(got, want) {
 				d.t.Fatalf("it was told %q, want %q", got, want)
 			}
+			synctest.Wait() // Members and Share are updated by another goroutine than the changes
 			return
 		}
 		if wait(ctx, d.updated) != nil {
