@@ -6,7 +6,7 @@ import "errors"
 
 // errDiskFull matches no failed write, because a server that cannot measure free space cannot tell when to
 // recover.
-var errFull = errors.ErrUnsupported
+var errDiskFull = errors.ErrUnsupported
 
 // diskFree always fails, because the free space is not known on this system.
 func diskFree(string) (int64, error) { return 0, errors.ErrUnsupported }

@@ -2,8 +2,8 @@ package embedded
 
 import "golang.org/x/sys/windows"
 
-// errFull is the error of a write to a full disk.
-const errFull = windows.ERROR_DISK_FULL
+// errDiskFull is the error of a write to a full disk.
+const errDiskFull = windows.ERROR_DISK_FULL
 
 // diskFree returns how many bytes this user can still write to the disk that dir is on.
 func diskFree(dir string) (int64, error) {

@@ -5,4 +5,4 @@ package login
 import "io/fs"
 
 // ownedByUser always returns true, because only this user can write to the cache directory.
-func mine(fs.FileInfo) bool { return true }
+func ownedByUser(fs.FileInfo) bool { return true }
