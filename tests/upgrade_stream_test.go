@@ -14,12 +14,15 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// TestMixedStreams: the streams of this build work with each earlier release at the other end. TestMixedMessages
+// TestMixedStreams: the streams of this build work with each release up to 0.3.0 at the other end. TestMixedMessages
 // covers the transfer of data.
 func TestMixedStreams(t *testing.T) {
 	t.Parallel()
 	buildReleases(t)
-	for _, r := range []*release{oldestRelease, previousRelease} {
+	for _, r := range releases {
+		if r.level > 3 { // such a release has the streams of this build
+			continue
+		}
 		t.Run(r.version, func(t *testing.T) {
 			t.Parallel()
 			s, ctx := natstest.Start(t), natstest.Within(t, waitTimeout)
