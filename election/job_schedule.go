@@ -13,8 +13,9 @@ import (
 )
 
 // A Schedule says when a job is due. Next returns the first time after the given one, or the zero
-// time if there is none. The schedules of the common cron libraries have this method. With
-// github.com/netresearch/go-cron, cron.ParseStandard("55 23 * * *") makes a daily one.
+// time if there is none. [Every] returns the schedule of an interval. The schedules of the common cron
+// libraries have this method, too: with github.com/netresearch/go-cron, cron.ParseStandard("55 23 * * *")
+// makes a daily one.
 //
 // The given time is in UTC on every host. So a schedule that has no time zone of its own, such as
 // that of "0 3 * * *", is in UTC, too. With most cron libraries, you choose another one like this:
@@ -53,6 +54,9 @@ type Schedule interface {
 // wraps [fabric.ErrPassive], [fabric.ErrNotCandidate] or [fabric.ErrPermission]. After other errors, Each
 // logs a warning and retries every second.
 func (e *Election) Each(ctx context.Context, s Schedule, f func(ctx context.Context, t *Term, due time.Time) error) error {
+	if err := checkSchedule(s); err != nil {
+		return e.publicError(err)
+	}
 	asks, stop, err := e.runRequests()
 	if err != nil {
 		return e.publicError(err)
@@ -162,6 +166,9 @@ type scheduleState struct {
 // does not compare s with the schedules of other processes, or notice that it has changed. If due is false,
 // [Run.Wait] returns how long to wait before the next call.
 func (t *Term) BeginNext(ctx context.Context, s Schedule) (run Run, due bool, err error) {
+	if err := checkSchedule(s); err != nil {
+		return Run{}, false, t.e.publicError(err)
+	}
 	return t.beginNext(ctx, "", scheduleState{Schedule: s, maxLate: t.e.cfg.MaxLate})
 }
 
