@@ -31,7 +31,8 @@ func main() {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	s, err := open(ctx, fabric.Config{Cluster: "shop", PID: fabric.PID(os.Args[1]), Login: login.Find})
+	cfg := fabric.Config{Cluster: "shop", Env: os.Getenv("FABRIC_ENV"), PID: fabric.PID(os.Args[1]), Login: login.Find}
+	s, err := open(ctx, cfg)
 	if err != nil {
 		log.Fatal(err)
 	}

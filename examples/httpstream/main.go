@@ -40,7 +40,7 @@ func main() {
 func run(verb, arg string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	cfg := fabric.Config{Cluster: "shop", Login: login.Find}
+	cfg := fabric.Config{Cluster: "shop", Env: os.Getenv("FABRIC_ENV"), Login: login.Find}
 	if verb == "serve" {
 		cfg.PID = fabric.PID(arg)
 	}

@@ -25,7 +25,8 @@ import (
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if err := run(ctx, fabric.Config{Cluster: "shop", Login: login.Find}, 100); err != nil {
+	cfg := fabric.Config{Cluster: "shop", Env: os.Getenv("FABRIC_ENV"), Login: login.Find}
+	if err := run(ctx, cfg, 100); err != nil {
 		log.Fatal(err)
 	}
 }

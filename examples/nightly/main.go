@@ -21,7 +21,8 @@ import (
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if err := run(ctx, fabric.Config{Cluster: "shop", Login: login.Find}, backup); err != nil {
+	cfg := fabric.Config{Cluster: "shop", Env: os.Getenv("FABRIC_ENV"), Login: login.Find}
+	if err := run(ctx, cfg, backup); err != nil {
 		log.Fatal(err)
 	}
 }

@@ -22,7 +22,8 @@ import (
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if err := serve(ctx, fabric.Config{Cluster: "shop", Login: login.Find}, greet); err != nil {
+	cfg := fabric.Config{Cluster: "shop", Env: os.Getenv("FABRIC_ENV"), Login: login.Find}
+	if err := serve(ctx, cfg, greet); err != nil {
 		log.Fatal(err)
 	}
 }

@@ -29,7 +29,7 @@ func main() {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	cfg := fabric.Config{Cluster: "shop", PID: fabric.PID(os.Args[1]), Login: login.Find}
+	cfg := fabric.Config{Cluster: "shop", Env: os.Getenv("FABRIC_ENV"), PID: fabric.PID(os.Args[1]), Login: login.Find}
 	err := run(ctx, cfg, func(shard, n int) {
 		time.Sleep(time.Second) // the work
 		log.Printf("shard %d: item %d", shard, n)

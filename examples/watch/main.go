@@ -33,6 +33,7 @@ func main() {
 func watch(ctx context.Context, nats, cluster string, w io.Writer) error {
 	node, err := fabric.Join(ctx, fabric.Config{
 		Cluster: cluster,
+		Env:     os.Getenv("FABRIC_ENV"),
 		Login:   login.Context(nats),
 		Role:    fabric.RoleObserver, // an observer is no member; it learns of the last member's exit up to 15 s late
 	})

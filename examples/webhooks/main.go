@@ -31,7 +31,8 @@ import (
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if err := run(ctx, fabric.Config{Cluster: "shop", Login: login.Find}, "http://localhost:8080/"); ctx.Err() == nil {
+	cfg := fabric.Config{Cluster: "shop", Env: os.Getenv("FABRIC_ENV"), Login: login.Find}
+	if err := run(ctx, cfg, "http://localhost:8080/"); ctx.Err() == nil {
 		log.Fatal(err)
 	}
 }

@@ -17,6 +17,16 @@
 // started with "fabric-node server", or saved with [Save]. That needs no settings. Other users need a
 // context or a credentials file.
 //
+// # Environment
+//
+// Find does not choose the fabric. The command reads FABRIC_CLUSTER, FABRIC_ENV and FABRIC_ID, but a program
+// sets Cluster, Env and PID itself. To join the same environment as the command, pass the variable on:
+//
+//	cfg := fabric.Config{Cluster: "shop", Env: os.Getenv("FABRIC_ENV"), Login: login.Find}
+//
+// If Env is empty and FABRIC_ENV names an environment other than [fabric.DefaultEnv], Find logs a warning
+// to the Logger of the Config, or to [log/slog.Default] if there is none.
+//
 // # Contexts
 //
 // A context is a configuration file of the nats command. Name it by its name, or by a path that ends in

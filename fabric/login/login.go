@@ -3,6 +3,7 @@ package login
 import (
 	"cmp"
 	"fmt"
+	"log/slog"
 	"slices"
 
 	"github.com/nats-io/nats.go"
@@ -20,7 +21,8 @@ type Source struct {
 	Creds string
 }
 
-// Find fills in URL, NATS, Control and Domain of cfg, for [fabric.Config].Login.
+// Find fills in URL, NATS, Control and Domain of cfg, for [fabric.Config].Login. It does not fill in Env:
+// see "Environment" in the package documentation.
 func Find(cfg fabric.Config) (fabric.Config, error) { return Source{}.Find(cfg) }
 
 // Context is [Find] with a NATS context: its name, or the path of its file.
@@ -45,6 +47,7 @@ func (e *Error) Unwrap() []error { return []error{fabric.ErrConfig, e.Err} }
 
 // Find fills in URL, NATS, Control and Domain of cfg. Values that cfg already has take precedence.
 func (s Source) Find(cfg fabric.Config) (fabric.Config, error) {
+	warnIfEnvIgnored(cfg)
 	server := cfg.URL
 	if server == "" && s.Context == "" {
 		server = getenv("FABRIC_SERVER")
@@ -94,6 +97,19 @@ func (s Source) Find(cfg fabric.Config) (fabric.Config, error) {
 	cfg.URL, cfg.Domain = list, cmp.Or(cfg.Domain, own.Domain)
 	cfg.NATS = slices.Concat(options, cfg.NATS, token, []nats.Option{preferProgramUser})
 	return cfg, nil
+}
+
+// warnIfEnvIgnored logs a warning if the program is about to join the default environment although FABRIC_ENV
+// names another. Find must not apply the variable, because an upgrade of this library would then move running
+// services to another fabric. The warning matters too much to be discarded for lack of a logger.
+func warnIfEnvIgnored(cfg fabric.Config) {
+	named := getenv("FABRIC_ENV")
+	if cfg.Env != "" || named == "" || named == fabric.DefaultEnv {
+		return
+	}
+	cmp.Or(cfg.Logger, slog.Default()).Warn(
+		"this program ignores FABRIC_ENV and joins the default environment; set fabric.Config.Env to choose one",
+		"cluster", cfg.Cluster, "env", fabric.DefaultEnv, "FABRIC_ENV", named)
 }
 
 // controlOptions returns the options for the control connection: those of base, overridden by the

@@ -1,9 +1,11 @@
 package login
 
 import (
+	"bytes"
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -427,6 +429,41 @@ func TestSavedByWindows(t *testing.T) {
 			t.Errorf("%s=%q: %v", tt.name, tt.value, err)
 		} else if got := settingsOf(t, cfg); got != tt.want {
 			t.Errorf("%s=%q: connects as %+v, want %+v", tt.name, tt.value, got, tt.want)
+		}
+	}
+}
+
+// Find never changes Env, and warns if the program will not join the environment that FABRIC_ENV names.
+func TestFindWarnsAboutIgnoredEnv(t *testing.T) {
+	isolateEnvironment(t)
+	var own, standard bytes.Buffer
+	defer slog.SetDefault(slog.Default())
+	slog.SetDefault(slog.New(slog.NewTextHandler(&standard, nil)))
+	logger := slog.New(slog.NewTextHandler(&own, nil))
+	for _, c := range []struct {
+		variable, env string
+		logger        *slog.Logger
+		warned        *bytes.Buffer
+	}{
+		{variable: "staging", warned: &standard},
+		{variable: "staging", logger: logger, warned: &own},
+		{variable: "staging", env: "staging"},
+		{variable: "staging", env: fabric.DefaultEnv},
+		{variable: fabric.DefaultEnv + "\n"},
+		{},
+	} {
+		own.Reset()
+		standard.Reset()
+		t.Setenv("FABRIC_ENV", c.variable)
+		cfg := natstest.Must(Find(fabric.Config{Cluster: "shop", Env: c.env, Logger: c.logger}))(t)
+		if cfg.Env != c.env {
+			t.Errorf("FABRIC_ENV=%q: Env = %q, want %q", c.variable, cfg.Env, c.env)
+		}
+		for _, log := range []*bytes.Buffer{&own, &standard} {
+			got := strings.Contains(log.String(), "WARN") && strings.Contains(log.String(), "FABRIC_ENV=staging")
+			if want := log == c.warned; got != want || !want && log.Len() > 0 {
+				t.Errorf("FABRIC_ENV=%q, Env %q, own logger %v: logged %q, want a warning: %v", c.variable, c.env, c.logger != nil, log, want)
+			}
 		}
 	}
 }
