@@ -116,11 +116,16 @@ func ExampleElection_Leader() {
 		if err != nil {
 			log.Fatal(err)
 		}
-		go server.Lead(ctx, func(ctx context.Context, t *election.Term) error {
-			began <- election.Leader{PID: pid, Term: t.Number()}
-			<-ctx.Done()
-			return nil
-		})
+		go func() {
+			err := server.Lead(ctx, func(ctx context.Context, t *election.Term) error {
+				began <- election.Leader{PID: pid, Term: t.Number()}
+				<-ctx.Done()
+				return nil
+			})
+			if ctx.Err() == nil && !errors.Is(err, fabric.ErrClosed) { // ErrClosed means that the node has left
+				log.Fatal(err)
+			}
+		}()
 		nodes[pid], servers[pid] = node, server
 	}
 	for range 2 {

@@ -62,10 +62,15 @@ func ExampleWatch() {
 	ctx := context.Background()
 	node, stop := exampleNode(ctx)
 	defer stop()
-	go exampleElection(node, "billing").Lead(ctx, func(ctx context.Context, _ *election.Term) error {
-		<-ctx.Done()
-		return nil
-	})
+	go func() {
+		err := exampleElection(node, "billing").Lead(ctx, func(ctx context.Context, _ *election.Term) error {
+			<-ctx.Done()
+			return nil
+		})
+		if !errors.Is(err, fabric.ErrClosed) { // ErrClosed means that the node has left
+			log.Fatal(err)
+		}
+	}()
 
 	for f, err := range status.Watch(ctx, status.Config{Node: node}) {
 		if err != nil {

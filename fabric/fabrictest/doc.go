@@ -5,7 +5,9 @@
 //		fabrictest.FakeTime(t, func(t *testing.T) {
 //			f := fabrictest.New(t)
 //			for _, pid := range []fabric.PID{"a", "b"} {
-//				go runBilling(t.Context(), f.Join(pid))
+//				node, result := f.Join(pid), make(chan error, 1)
+//				go func() { result <- runBilling(t.Context(), node) }()
+//				t.Cleanup(func() { t.Log(pid, "has stopped:", <-result) })
 //			}
 //			...
 //			f.Crash("a")

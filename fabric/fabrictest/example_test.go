@@ -2,6 +2,7 @@ package fabrictest_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"time"
@@ -52,7 +53,13 @@ func Example_failover() {
 
 	f := fabrictest.New(t)
 	for _, pid := range []fabric.PID{"a", "b", "c"} {
-		go runBilling(t.Context(), f.Join(pid))
+		node, result := f.Join(pid), make(chan error, 1)
+		go func() { result <- runBilling(t.Context(), node) }()
+		t.Cleanup(func() { // a crashed node reports ErrClosed
+			if err := <-result; !errors.Is(err, context.Canceled) && !errors.Is(err, fabric.ErrClosed) {
+				t.Fatal(err)
+			}
+		})
 	}
 	client := leaderClient(f.Join("client"))
 

@@ -34,8 +34,12 @@ const (
 //
 // The rules of package synctest apply:
 //   - Create the [Fabric] and everything else inside test, with the t that test gets.
-//   - All goroutines must exit when the test ends. Passing them t.Context() is usually enough.
+//   - All goroutines must exit when the test ends. Pass them t.Context(), and wait for them in t.Cleanup, because the clock
+//     stops after the last cleanup.
 //   - The clock stands still while a goroutine waits for a real network connection or for a mutex.
+//
+// Every lease renewal still runs, so simulating a day takes minutes of processor time. Shorten the program's intervals
+// instead, or let the nodes leave during a long sleep.
 //
 // A test that calls FakeTime must not run in parallel with other tests that use NATS.
 func FakeTime(t *testing.T, test func(t *testing.T)) {
