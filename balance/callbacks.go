@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/work"
 )
 
 // A shareCursor is the position of one reader in the sequence of a group's states. The readers are OnChange
@@ -108,9 +109,10 @@ func (g *Group) runCallbacks(share Share, st *groupState, changed bool) {
 	lost, got := g.diffForCallbacks(units, false)
 	if lost != "" && g.cfg.OnRevoke != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(g.ctx), g.cfg.RevokeTimeout)
-		g.cfg.OnRevoke(ctx, slices.Collect(lost.All()))
+		g.cfg.OnRevoke(work.With(ctx, g.reportedHeld), slices.Collect(lost.All()))
 		cancel()
 	}
+	g.reportedHeld = st.heldCtx
 	if g.cfg.Mode != Default && g.cfg.OnRevoke == nil { // then OnChange has to stop the work, also on partitions
 		changed = changed || lost != "" || got != ""
 	}
@@ -118,7 +120,7 @@ func (g *Group) runCallbacks(share Share, st *groupState, changed bool) {
 		g.cfg.OnChange(share)
 	}
 	if got != "" && g.cfg.OnAssign != nil {
-		g.cfg.OnAssign(g.ctx, slices.Collect(got.All()))
+		g.cfg.OnAssign(work.With(g.ctx, st.heldCtx), slices.Collect(got.All()))
 	}
 }
 

@@ -167,7 +167,8 @@ type Config struct {
 	// OnRevoke is called with the indices or partitions that the member has lost. It must stop the work on
 	// them before it returns. In strict modes nobody else gets them until OnRevoke and OnChange have
 	// returned, or the member's lease has expired. ctx is canceled after RevokeTimeout, but that does not
-	// release them.
+	// release them, and the member keeps its lease for as long as OnRevoke takes. If the lease is ending, so
+	// that there is no time to finish, fabric.Held(ctx) ends.
 	//
 	// In a strict mode, OnRevoke may get an index that OnAssign never got, because the member had it only
 	// briefly.
@@ -179,6 +180,10 @@ type Config struct {
 	// OnAssign is called with the indices or partitions that the member has gained. ctx is the group's
 	// context. The first call may come before Join has returned. If OnAssign needs the Group, join with
 	// NotReady and then call SetReady.
+	//
+	// fabric.Held(ctx) ends when the work must stop at once: Grace before the lease expires, or when the
+	// member has left. OnRevoke follows the loss of the lease too, but may have to wait for an earlier
+	// callback. A planned move does not end that context, because it waits for OnRevoke.
 	OnAssign func(ctx context.Context, indices []int)
 
 	// RevokeTimeout is the timeout of OnRevoke's context. Default [DefaultRevokeTimeout].
@@ -195,7 +200,7 @@ type Config struct {
 	// If only partitions have moved, OnChange is not called, except in a strict mode without OnRevoke.
 	OnChange func(Share)
 
-	// Logger receives state changes, and errors that no call can return. Default: discard.
+	// Logger receives state changes, and errors that no call can return. Default: the node's Logger.
 	Logger *slog.Logger
 }
 

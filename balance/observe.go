@@ -1,6 +1,7 @@
 package balance
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -19,7 +20,8 @@ import (
 // Logger apply. A group that does not exist has no members until somebody joins it. The caller must call Leave, or close
 // the node.
 func Observe(ctx context.Context, node *fabric.Node, cfg Config) (*Group, error) {
-	cfg, err := Config{Group: cfg.Group, Zone: cfg.Zone, OnChange: cfg.OnChange, Logger: cfg.Logger, Passive: true}.withDefaults()
+	logger := cmp.Or(cfg.Logger, inside.Host(node).Logger)
+	cfg, err := Config{Group: cfg.Group, Zone: cfg.Zone, OnChange: cfg.OnChange, Logger: logger, Passive: true}.withDefaults()
 	if err != nil {
 		return nil, err
 	}

@@ -116,6 +116,7 @@ func (r *reconciler) reconcile(v *roster.View, hold *lease.Hold) {
 	if !ok || membershipOf(self) != r.own.id {
 		if r.own.epoch != 0 && v.Epoch > r.own.epoch && !ok { // the group has removed us
 			r.own.allowed, r.own.held, r.stillGranted = "", "", ""
+			m.group.stopWork(errLeaseLost)
 			r.updateGroup(v, &roster.Member{}, false)
 			m.rewriteInBackground(hold)
 		}

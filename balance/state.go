@@ -1,6 +1,8 @@
 package balance
 
 import (
+	"context"
+	"fmt"
 	"slices"
 
 	"github.com/natsfabric/natsfabric/internal/lease"
@@ -14,12 +16,13 @@ type groupState struct {
 	share     Share           // frozen while an active member has no index
 	members   func() []Placed // see viewUpdate
 	parts     *Partitions
-	hold      *lease.Hold // see viewUpdate
-	moves     uint64      // how often the member's share or partitions changed
-	losses    uint64      // how often an index was lost
-	lossShare Share       // the share after the last loss; it has no index
-	ended     error       // why the group ended; nil while it has not
-	version   uint64      // grows with each state
+	hold      *lease.Hold     // see viewUpdate
+	heldCtx   context.Context // ends when the work on this share must stop; fabric.Held returns it
+	moves     uint64          // how often the member's share or partitions changed
+	losses    uint64          // how often an index was lost
+	lossShare Share           // the share after the last loss; it has no index
+	ended     error           // why the group ended; nil while it has not
+	version   uint64          // grows with each state
 	newer     chan struct{}
 }
 
@@ -58,6 +61,9 @@ func (g *Group) applyUpdate(d viewUpdate) {
 	share.Stale = cur.share.Stale && share.First >= 0
 	next := *cur
 	next.members, next.parts, next.hold = d.members, d.parts, d.hold
+	if next.heldCtx.Err() != nil { // the member has a lease again
+		next.heldCtx, g.cancelHeld = context.WithCancelCause(context.WithoutCancel(g.ctx))
+	}
 	switch {
 	case cur.share.First >= 0 && share.First < 0 && !g.cfg.Passive:
 		next.recordLoss(share) // the member gave up its indices, or the group removed it
@@ -85,13 +91,24 @@ func (g *Group) setStale(is bool) {
 func (g *Group) loseShare() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.epoch = 0 // epochs restart if the bucket was recreated
+	g.cancelHeld(errLeaseLost) // even without a share, because OnRevoke may still be finishing the last one
+	g.epoch = 0                // epochs restart if the bucket was recreated
 	cur := g.state.Load()
 	if cur.ended == nil && (cur.share.First >= 0 || cur.parts.mine() != "") {
 		next := *cur
 		g.removeSelf(&next)
 		g.setState(next)
 	}
+}
+
+// errLeaseLost is the cause with which fabric.Held ends when the member may no longer work on its share.
+var errLeaseLost = fmt.Errorf("%w: lease lost", ErrNotHeld)
+
+// stopWork ends the context that fabric.Held returns for the callbacks so far.
+func (g *Group) stopWork(cause error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.cancelHeld(cause)
 }
 
 // end takes away the member's indices and ends the group permanently with cause. Only the first call has an

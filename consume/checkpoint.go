@@ -15,10 +15,8 @@ import (
 // After a crash, the next owner reads that many messages unnecessarily.
 const maxIdleCursorLag = 1000
 
-// runPeriodicTasks saves cursors, stores reports, and cancels the handlers of lost partitions, until the
-// consumer stops.
+// runPeriodicTasks saves cursors and stores reports until the consumer stops.
 func (c *Consumer) runPeriodicTasks() {
-	c.wg.Go(func() { c.every(pollInterval, c.cancelLostHandlers) })
 	c.wg.Go(func() {
 		idle := 0
 		c.every(reportInterval, func() {

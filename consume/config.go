@@ -107,7 +107,7 @@ type Config struct {
 	// [fabric.Node.JetStream].
 	JetStream jetstream.JetStream
 
-	// Logger receives state changes, and errors that are retried rather than returned. Default: discard.
+	// Logger receives state changes, and errors that are retried rather than returned. Default: the node's Logger.
 	Logger *slog.Logger
 }
 
@@ -185,7 +185,6 @@ func (c Config) withDefaults() (Config, error) {
 	c.MaxBackoff = cmp.Or(c.MaxBackoff, max(DefaultMaxBackoff, c.Backoff))
 	c.Backoff = cmp.Or(c.Backoff, min(DefaultBackoff, c.MaxBackoff))
 	c.Buffer = cmp.Or(c.Buffer, DefaultBuffer)
-	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	return c, nil
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/natsfabric/natsfabric/balance"
@@ -95,7 +96,6 @@ func (c *Consumer) storeRevoked(ctx context.Context, revoked []*partition, strag
 			return err
 		}
 		c.cfg.Logger.Debug("cannot store the progress of partitions that move; retrying", "stream", c.cfg.Stream, "err", err)
-		c.cancelLostHandlers()
 		pause.For(ctx, pollInterval)
 	}
 }
@@ -169,7 +169,28 @@ func (c *Consumer) releasePartitions(parts []int, onlyRunning bool) (revoked []*
 	return revoked
 }
 
-// cancelLostHandlers cancels the handlers whose keys another member may soon have.
+// watchForLoss calls cancelLostHandlers periodically, until stop is called. It does not end with the consumer's
+// context, because the lease can be lost while handlers are finishing. The interval is no longer than the safety margin
+// of the lease, so a handler always has a fifth of the lease to stop.
+func (c *Consumer) watchForLoss() (stop func()) {
+	done := make(chan struct{})
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		tick := time.NewTicker(min(pollInterval, c.node.Lease()/20))
+		defer tick.Stop()
+		for {
+			select {
+			case <-tick.C:
+				c.cancelLostHandlers()
+			case <-done:
+				return
+			}
+		}
+	})
+	return func() { close(done); wg.Wait() }
+}
+
+// cancelLostHandlers stops the handlers whose keys another member may soon have.
 func (c *Consumer) cancelLostHandlers() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -181,7 +202,7 @@ func (c *Consumer) cancelLostHandlers() {
 			lost, q.partition.lost = true, true
 		}
 		if lost && q.cancel != nil {
-			q.cancel(ErrLost)
+			q.scope.Stop(ErrLost)
 		}
 	}
 }

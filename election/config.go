@@ -56,7 +56,7 @@ type Config struct {
 	// [DefaultMaxLate].
 	MaxLate time.Duration
 
-	// Logger receives state changes, and errors that no call returns. By default nothing is logged.
+	// Logger receives state changes, and errors that no call returns. The default is the node's Logger.
 	Logger *slog.Logger
 }
 
@@ -99,8 +99,5 @@ func (c Config) withDefaults(lease time.Duration) (Config, error) {
 		return c, &ConfigError{"MaxLate", fmt.Sprintf("%v is negative", c.MaxLate)}
 	}
 	c.MaxLate = cmp.Or(c.MaxLate, DefaultMaxLate)
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
 	return c, nil
 }

@@ -1,6 +1,7 @@
 package election
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/roster"
+	"github.com/natsfabric/natsfabric/internal/work"
 )
 
 // An Election is one node's handle on the election with one name.
@@ -45,11 +47,13 @@ const resignCooldown = time.Second
 // New returns node's handle on the election cfg.Name. It does no I/O and starts no goroutine. A passive
 // node can observe an election and send requests to its leader, but cannot lead.
 func New(node *fabric.Node, cfg Config) (*Election, error) {
+	host := inside.Host(node)
+	cfg.Logger = cmp.Or(cfg.Logger, host.Logger)
 	cfg, err := cfg.withDefaults(node.Lease())
 	if err != nil {
 		return nil, err
 	}
-	e := &Election{node: node, host: inside.Host(node), cfg: cfg, key: lease.KeyElection(cfg.Name)}
+	e := &Election{node: node, host: host, cfg: cfg, key: lease.KeyElection(cfg.Name)}
 	e.claim = e.host.Session.Claim(e.key)
 	return e, nil
 }
@@ -124,7 +128,8 @@ func (e *Election) acquire(ctx context.Context, p lease.Policy) (*Term, error) {
 }
 
 // Lead campaigns, and calls f whenever this node leads. The context of f is canceled when the term ends or
-// ctx is done. f must return then, because the claim is released only after f has returned. f must not call
+// ctx is done. f must return then, because the claim is released only after f has returned. It may finish
+// what it has begun under [fabric.Held], which ends when the claim cannot be kept any longer. f must not call
 // the node's Leave, which waits for f.
 //
 // If f returns while the term holds or is suspended (Config.HoldOnSuspend), or if f has ended the term
@@ -152,16 +157,12 @@ func (e *Election) leadWithPolicy(ctx context.Context, p lease.Policy, f func(co
 
 // leadOneTerm runs f for the term t and then resigns. It reports whether Lead should return.
 func (e *Election) leadOneTerm(ctx context.Context, t *Term, f func(context.Context, *Term) error) (done bool, err error) {
-	term, cancel := context.WithCancelCause(ctx)
-	stop := context.AfterFunc(t.Context(), func() { cancel(context.Cause(t.Context())) })
 	t.leadCtx = ctx
-	err = t.callGuarded(term, f)
-	stop()
+	err = work.Run(ctx, t.Context(), func(ctx context.Context) error { return t.callGuarded(ctx, f) })
 	// Valid checks the clock, so it notices an expired lease even if no timer has fired yet.
 	cause := context.Cause(t.Context())
 	held := ctx.Err() == nil && cause == nil && (e.cfg.HoldOnSuspend || t.Valid())
 	asked, to := t.handoverRequest()
-	cancel(nil)
 	// The work has stopped, so release the claim even if ctx is done. After one lease it would expire
 	// anyway.
 	release, cancelRelease := context.WithTimeout(context.WithoutCancel(ctx), e.node.Lease())

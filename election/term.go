@@ -9,14 +9,16 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/work"
 )
 
 // A Term is one uninterrupted period of leadership.
 type Term struct {
 	e       *Election
 	grant   *lease.Grant
-	ctx     context.Context
-	cancel  context.CancelCauseFunc
+	scope   *work.Scope
+	ctx     context.Context         // that of scope
+	cancel  context.CancelCauseFunc // asks the work to finish
 	queue   *candidateQueue
 	leadCtx context.Context // the context passed to Lead, or nil for Campaign and Try
 
@@ -31,23 +33,32 @@ type Term struct {
 }
 
 func newTerm(e *Election, router *signalRouter, g *lease.Grant) *Term {
-	t := &Term{e: e, grant: g}
-	t.ctx, t.cancel = context.WithCancelCause(context.WithoutCancel(g.Context()))
+	t := &Term{e: e, grant: g, scope: work.New(context.WithoutCancel(g.Context()))}
+	t.ctx, t.cancel = t.scope.Context(), t.scope.Finish
 	ended := e.host.Session.Enter() // makes Leave wait until the term's context is canceled
 	context.AfterFunc(g.Context(), func() {
-		cause := context.Cause(g.Context())
-		if errors.Is(cause, lease.ErrReleased) || errors.Is(cause, lease.ErrLeft) {
-			t.cancel(ErrResigned)
-			ended()
-			return
+		t.cancel(endCause(g.Context()))
+		ended()
+	})
+	context.AfterFunc(g.Held(), func() {
+		cause := endCause(g.Held())
+		t.scope.Stop(cause)
+		if errors.Is(cause, ErrLost) {
+			e.cfg.Logger.Warn("term lost", "election", e.cfg.Name, "pid", e.node.PID(), "term", g.Term, "err", context.Cause(g.Held()))
 		}
-		t.cancel(fmt.Errorf("%w: %w", ErrLost, cause))
-		ended() // before logging, because a Logger may block
-		e.cfg.Logger.Warn("term lost", "election", e.cfg.Name, "pid", e.node.PID(), "term", g.Term, "err", cause)
 	})
 	t.queue = router.openQueue(t)
 	context.AfterFunc(g.Context(), func() { router.closeQueue(t.queue) })
 	return t
+}
+
+// endCause returns the public cause for a context of a grant that has ended.
+func endCause(ctx context.Context) error {
+	cause := context.Cause(ctx)
+	if errors.Is(cause, lease.ErrReleased) || errors.Is(cause, lease.ErrLeft) {
+		return ErrResigned
+	}
+	return fmt.Errorf("%w: %w", ErrLost, cause)
 }
 
 // requestHandover cancels the term's context because another process should lead: the one named to, or any
@@ -80,6 +91,9 @@ func (t *Term) handoverRequest() (asked bool, to string) {
 //
 // Its cause wraps [ErrLost], or is [ErrResigned], [ErrHandOver] or [ErrCanceled]. After a request from another process the
 // cause is ErrHandOver, and this process keeps the claim until it calls Resign or its lease expires.
+//
+// Work that is finishing learns from [fabric.Held] of this context when it must stop. For a term from Campaign or Try,
+// that is also when the node's Leave begins, because Leave waits for Resign for no longer than Config.Grace.
 func (t *Term) Context() context.Context { return t.ctx }
 
 // Valid reports whether the term holds at this moment. It checks the clock, so after the machine has slept
@@ -127,7 +141,7 @@ func (t *Term) Resign(ctx context.Context) error {
 	defer cancel()
 	_, to := t.handoverRequest()
 	err := t.grant.HandOver(ctx, to)
-	t.cancel(ErrResigned)
+	t.scope.Stop(endCause(t.grant.Held()))
 	if err != nil {
 		return fmt.Errorf("election %s: resign: %w", t.e.cfg.Name, err)
 	}
@@ -141,7 +155,7 @@ func (t *Term) outlivingContext(ctx context.Context) (context.Context, context.C
 	longer, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() {
 		cause := context.Cause(ctx)
-		if t.ctx.Err() == nil || !errors.Is(cause, context.Cause(t.ctx)) {
+		if !errors.Is(cause, context.Cause(t.ctx)) && !errors.Is(cause, t.scope.StopCause()) {
 			cancel(cause)
 			return
 		}

@@ -20,8 +20,8 @@ const MaxState = lease.MaxEntry
 // used by this package.
 //
 // Put works until Resign is called, so it also works while the term is suspended and after its context was
-// canceled. A leader that is stopping can thus store its last value, using a context that is still active,
-// such as one from [context.WithoutCancel].
+// canceled. A leader that is stopping can thus store its last value, using the context that
+// [fabric.Held] returns.
 //
 // If ctx is done before the outcome is known, the error wraps [ErrUnknown]. Such a write never overwrites a
 // later Put, and a later Get shows what is stored. If the term is resigned while a Put is in flight, the

@@ -26,6 +26,7 @@ const (
 	// DefaultRequestTimeout is the timeout of a Request whose context has no deadline. It restarts whenever
 	// a part of a large request or reply arrives.
 	DefaultRequestTimeout = 5 * time.Second
+	DefaultFinishTimeout  = 5 * time.Second
 )
 
 // Limits of [Config].
@@ -183,6 +184,13 @@ type Config struct {
 	// or Leave. Each such message is also counted in Stats and reported by the next Flush.
 	OnUndeliverable func(Undeliverable)
 
+	// --- Shutdown ---
+	//
+	// FinishTimeout is how long [Node.Drain] lets running functions of Locker.Do and handlers of consumer
+	// groups finish before it cancels their contexts. If the context of Drain has a deadline, they get at most
+	// half of the time until then, so that the rest is left for stopping them. Default [DefaultFinishTimeout].
+	FinishTimeout time.Duration
+
 	// --- Creating the bucket ---
 	//
 	// Replicas is the number of servers that store the fabric's bucket. It applies only if this Join
@@ -199,7 +207,8 @@ type Config struct {
 	// --- Monitoring ---
 	//
 	// Logger receives state changes, and errors that no call returns. Its handler must not call the node,
-	// which may hold a lock while it logs. Default: discard.
+	// which may hold a lock while it logs. The node's elections, locks and groups use it too, unless they have
+	// their own. Default: discard.
 	Logger *slog.Logger
 
 	// Micro registers the node as a service of the NATS micro protocol, so that `nats micro ls`, info,
@@ -303,6 +312,7 @@ func (c Config) withDefaults() (Config, error) {
 		c.PID = defaultPID()
 	}
 	c.Lease = cmp.Or(c.Lease, DefaultLease)
+	c.FinishTimeout = cmp.Or(c.FinishTimeout, DefaultFinishTimeout)
 	c.Role = cmp.Or(c.Role, RoleAdmin)
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
@@ -324,6 +334,8 @@ func (c Config) withDefaults() (Config, error) {
 	switch {
 	case c.Lease < MinLease || c.Lease > MaxLease:
 		return c, &ConfigError{"Lease", fmt.Sprintf("%v is not between %v and %v", c.Lease, MinLease, MaxLease)}
+	case c.FinishTimeout < 0:
+		return c, &ConfigError{"FinishTimeout", fmt.Sprintf("%v is negative", c.FinishTimeout)}
 	case c.Role > RoleAdmin:
 		return c, &ConfigError{"Role", fmt.Sprintf("%d is not a valid Role", c.Role)}
 	case c.BucketBytes < 0 || c.BucketBytes > 0 && c.BucketBytes < 1<<20:

@@ -9,11 +9,13 @@ import (
 
 	"github.com/natsfabric/natsfabric/internal/call"
 	"github.com/natsfabric/natsfabric/internal/conn"
+	"github.com/natsfabric/natsfabric/internal/work"
 )
 
 // Drain is a graceful [Node.Leave]: it finishes the work in flight first, as far as ctx allows. It takes
 // these steps:
-//  1. It rejects new sends with [ErrDraining], and ends running calls of Gather.
+//  1. It rejects new sends with [ErrDraining], and ends running calls of Gather. The node's consumer
+//     groups start no further handlers.
 //  2. It waits until running calls of SendMsg and Request have returned, and this node's outgoing streams
 //     are closed.
 //  3. It waits until everything sent has left the node, and until Reliable messages and messages in parts
@@ -21,7 +23,9 @@ import (
 //  4. It stops taking in messages.
 //  5. It waits until the messages that have arrived are received and handled, and the incoming streams are
 //     closed. A Durable message is handled when [Message.Done] has been called.
-//  6. It leaves.
+//  6. It waits for the running functions of Locker.Do and handlers of consumer groups, until
+//     [Config].FinishTimeout has passed since step 1. New calls of Do no longer get their locks.
+//  7. It leaves. That cancels the work that still runs, including the functions of Lead, and waits for it.
 //
 // Drain does not end byte streams, because it cannot know whether an idle stream is finished. It waits for every
 // open stream in both directions, so close them first, or cancel the contexts of the outgoing ones. For HTTP over
@@ -29,8 +33,8 @@ import (
 // ctx ends are aborted.
 //
 // A running handler of Handle or Serve can still send until it returns, so a pipeline stage can pass on its
-// last results. It must use the context that it was given, or one derived from it. A program that uses
-// Receive can only reply during a drain.
+// last results. So can the work of step 6, until its time is up. Each must use the context that it was
+// given, or one derived from it. A program that uses Receive can only reply during a drain.
 //
 // If ctx ends first, Drain still leaves, within seconds. The error then wraps a [*DrainError] that counts
 // what was lost. Drain also returns such an error in these cases:
@@ -54,6 +58,11 @@ import (
 func (n *Node) Drain(ctx context.Context) error {
 	ctx, cancel := n.leaveContext(ctx)
 	defer cancel()
+	timeout := n.cfg.FinishTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		timeout = min(timeout, time.Until(deadline)/2)
+	}
+	n.transport.draining.work.BeginDrain(time.Now().Add(timeout))
 	lost := n.transport.drain(ctx)
 	return errors.Join(lost, n.Leave(ctx)) // even if ctx has ended, because the PID must be released
 }
@@ -123,6 +132,7 @@ type drainState struct {
 	started     atomic.Bool  // new sends are rejected
 	calls       atomic.Int64 // running calls that wait for other processes: see beginCall
 	interrupted atomic.Int64 // messages whose handlers failed because of the drain
+	work        work.Tracker
 }
 
 // checkCanSend returns the reason why nothing can be sent, or nil.
@@ -133,7 +143,7 @@ func (d *drainState) checkCanSend(ctx context.Context) error {
 	switch {
 	case d.scope.Stopped():
 		return ErrClosed
-	case d.started.Load() && !d.inHandler(ctx):
+	case d.started.Load() && !d.inHandler(ctx) && !d.work.Awaits(ctx):
 		return ErrDraining
 	}
 	return nil
@@ -196,6 +206,10 @@ func (tp *transport) drain(ctx context.Context) error {
 	if err == nil {
 		tp.inbound.inbox.acceptAllMail() // otherwise awaitHandled could not see that nothing receives the mail
 		err = tp.awaitHandled(ctx, &lost)
+	}
+	if err == nil {
+		tp.draining.work.Close()
+		err = tp.poll(ctx, tp.draining.work.Finished)
 	}
 	if err == nil {
 		err = tp.flushAll(ctx, &lost) // what handlers have sent on links, such as large replies, must arrive too

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/work"
 )
 
 // A Lock is one acquisition of a name. It is safe for concurrent use.
@@ -16,8 +17,9 @@ type Lock struct {
 	token    uint64
 	slot     int
 	acquired time.Time
-	ctx      context.Context
-	cancel   context.CancelCauseFunc
+	scope    *work.Scope
+	ctx      context.Context         // that of scope
+	cancel   context.CancelCauseFunc // tells the work to stop
 	// stopWatching unregisters the functions that end the lock with the lease and with the node.
 	stopWatching func()
 }
@@ -25,12 +27,15 @@ type Lock struct {
 // newLock returns the lock for a request that has the slot in the record with the revision token.
 func newLock(r *request, hold *lease.Hold, token uint64, slot int) *Lock {
 	l := &Lock{request: r, hold: hold, token: token, slot: slot, acquired: time.Now()}
-	l.ctx, l.cancel = context.WithCancelCause(r.values)
+	l.scope = work.New(r.values)
+	l.ctx, l.cancel = l.scope.Context(), l.scope.Stop
 	leased, leaving := hold.Context(r.cfg.Grace), r.worker.session.Leaving()
 	stopLease := context.AfterFunc(leased, func() { l.cancel(endCause(context.Cause(leased))) })
 	stopLeave := context.AfterFunc(leaving, func() {
-		l.cancel(endCause(context.Cause(leaving)))
+		cause := endCause(context.Cause(leaving))
+		l.scope.Finish(cause)
 		if !r.scoped { // nothing guarantees that Release is called, so Leave waits only for the grace
+			l.cancel(cause)
 			time.AfterFunc(r.cfg.Grace, r.withdraw)
 		}
 	})
@@ -44,6 +49,7 @@ func (l *Lock) Name() string { return l.request.name }
 // Context returns a context that is canceled before anyone else can get this lock's slot. It has the values of the
 // context that was passed to Acquire. Its cause is [ErrReleased], wraps [ErrLost], or is fabric.ErrClosed if the node
 // is leaving. Leave then waits for Release, but for no longer than [Config].Grace unless the lock is held by [Locker.Do].
+// [fabric.Held] of the context ends with it, except that it lasts while Leave waits for the function of Do.
 func (l *Lock) Context() context.Context { return l.ctx }
 
 // Valid reports whether the lock is held now. It reads the clock, so after a pause of the process it is false at once,
@@ -82,7 +88,7 @@ func (l *Lock) end(cause error) {
 
 // lost returns an error that wraps [ErrLost] if the lock has been lost, and nil if it is held or was given up.
 func (l *Lock) lost() error {
-	switch cause := context.Cause(l.ctx); {
+	switch cause := l.scope.StopCause(); {
 	case errors.Is(cause, ErrLost):
 		return cause
 	case cause == nil && !l.hold.Valid(l.request.cfg.Grace):

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/work"
 )
 
 const (
@@ -115,14 +116,21 @@ func (l *Locker) acquire(ctx context.Context, r *request) (*Lock, error) {
 // or with the lock's context. Do returns the error of [Locker.Acquire] or of f. If the lock was lost before f returned,
 // the error also wraps [ErrLost], because another holder may have run at the same time.
 //
-// The node's Leave cancels the context of f and waits for f. f itself may call Leave, which then releases the lock
-// first. f must not wait for a Leave that another goroutine calls.
+// The lock is kept until f has returned, so f may finish what it has begun under [fabric.Held], which ends if the lock
+// is lost. The node's Drain gives f time to finish. Leave cancels the context of f and waits for f. f itself may call
+// Leave, which then releases the lock first. f must not wait for a Leave that another goroutine calls.
 func (l *Locker) Do(ctx context.Context, name string, f func(context.Context, *Lock) error) error {
 	m := l.manager
 	held, err := l.acquire(ctx, &request{name: name, cfg: l.cfg, scoped: true})
 	if err != nil {
 		return err
 	}
+	ctx, endWork, ok := m.host.Work.Begin(ctx)
+	if !ok { // a Drain is about to leave, and would cancel f
+		held.end(fabric.ErrClosed)
+		return fmt.Errorf("acquire %q: %w", name, m.awaitLeave(ctx))
+	}
+	defer endWork()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer func() {
@@ -130,15 +138,24 @@ func (l *Locker) Do(ctx context.Context, name string, f func(context.Context, *L
 		defer cancel()
 		_ = held.Release(ctx) // continues in the background
 	}()
-	defer context.AfterFunc(held.ctx, func() { cancel(context.Cause(held.ctx)) })()
 	defer m.onLeaveByCaller(func() {
 		// Leave ignores a context that is already canceled, but would give up if it were canceled later.
 		cancel(fabric.ErrClosed)
 		held.end(fabric.ErrClosed)
 	})()
-	err = f(ctx, held)
+	err = work.Run(ctx, held.ctx, func(ctx context.Context) error { return f(ctx, held) })
 	if lost := held.lost(); lost != nil && !errors.Is(err, ErrLost) {
 		return errors.Join(err, fmt.Errorf("hold %q: %w", name, lost))
 	}
 	return err
+}
+
+// awaitLeave waits until the node leaves or ctx ends, and returns the cause.
+func (m *manager) awaitLeave(ctx context.Context) error {
+	select {
+	case <-m.session.Leaving().Done():
+		return m.closedError()
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
 }

@@ -1,0 +1,27 @@
+package fabric
+
+import (
+	"context"
+
+	"github.com/natsfabric/natsfabric/internal/work"
+)
+
+// Held returns a context that ends only when the work under ctx must stop. It has the values of ctx, but not its
+// deadline.
+//
+// Work that runs under a lease gets two requests. The end of ctx means "please finish": the program is shutting down,
+// or the work is being moved, and the lease is kept until the work has returned. The end of Held(ctx) means "stop now":
+// the lease is ending, or the node has given up waiting in [Node.Leave] or [Node.Drain]. It comes before a successor
+// can start, even if the work was already finishing. So loop on ctx, and do each unit of work under Held(ctx). Don't
+// use [context.WithoutCancel] for that, because it also hides the loss of the lease.
+//
+// ctx is one of the following, or is derived from one. For any other context, Held returns ctx.
+//   - In package election, the context of the function of Lead, Once, Each or RunNow, or that of a Term.
+//   - In package lock, the context of the function of Do, or that of a Lock.
+//   - In package consume, the context of a handler.
+//   - In package balance, the context of OnAssign or OnRevoke.
+//
+// If such calls are nested, as with Do inside Lead, the result ends with the first lease that ends. It also ends when
+// the term or lock is released. A process that is paused notices nothing until it continues, so fence what must not
+// be done twice. See "Your work gets time to finish" in docs/reference/guarantees.md.
+func Held(ctx context.Context) context.Context { return work.Held(ctx) }
