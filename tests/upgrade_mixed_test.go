@@ -13,14 +13,14 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// withMixedReleases runs a test with four members: one of the oldest release, one of the previous release, and two of
+// withMixedReleases runs a test with four members: one of the oldest release, one of a later release, and two of
 // this build. It runs twice, so that an old member creates the fabric once and a new one once.
 func withMixedReleases(t *testing.T, f func(t *testing.T, url string, ps []*memberController)) {
 	t.Parallel()
 	buildReleases(t)
 	for name, order := range map[string][]*release{
 		"old-first": {oldestRelease, previousRelease, thisBuild, thisBuild},
-		"new-first": {thisBuild, thisBuild, previousRelease, oldestRelease},
+		"new-first": {thisBuild, thisBuild, olderRelease, oldestRelease},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -35,11 +35,14 @@ type release struct {
 var releases = []*release{
 	{version: "0.2.0", commit: "1111c5f3dc22d94b173a1ed2d5818ea71309e3c5", level: 2},
 	{version: "0.3.0", commit: "34975d61ec9232d4a26f2be896950e367476c5e3", level: 3},
+	{version: "0.4.0", commit: "8f35076f9936c72a8688a9f1429e9adbe305095c", level: 4},
 } // end of releases
 
 var (
 	oldestRelease   = releases[0]
 	previousRelease = releases[len(releases)-1]
+	// olderRelease is the one before previousRelease, so that mixed fabrics also have a release from the middle.
+	olderRelease = releases[len(releases)-2]
 	// thisBuild stands for the code under test wherever a test chooses a release.
 	thisBuild *release
 )
