@@ -21,6 +21,7 @@ func incarnation(m *testMember, pid string) uint64 {
 // The place that Rejoin keeps for an evicted member is empty, whether the member ended before or after its
 // eviction. The place stays empty until another process comes.
 func TestClusterEvictAndRejoin(t *testing.T) {
+	natstest.Long(t)
 	for _, cfg := range []Config{
 		{Workers: 2}, {Workers: 2, Layout: Sticky}, {Workers: 2, Mode: StrictIndex}, {Workers: 2, Partitions: 40, MoveBudget: -1},
 	} {

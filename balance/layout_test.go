@@ -271,6 +271,7 @@ func TestClusterMoveBudget(t *testing.T) {
 // In a rolling restart, a member that comes back in time gets its place again. Nobody else is told of any
 // change.
 func TestClusterRejoin(t *testing.T) {
+	natstest.Long(t)
 	for _, layout := range []Layout{Contiguous, Sticky} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 			cfg := Config{Workers: 2, Rejoin: 30 * time.Second, Layout: layout}

@@ -197,6 +197,7 @@ func (m *testMember) standing(pid string) string {
 // If a member crashes again and again, it is admitted later each time, even by the next coordinator, until
 // it has been up for a while. A member that leaves, or whose place is kept, is never held back.
 func TestClusterProbation(t *testing.T) {
+	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := joinGroup(t, s, "a", Config{}), joinGroup(t, s, "b", Config{})
 		c := joinGroup(t, s, "c", Config{Workers: 2})
@@ -284,6 +285,7 @@ func TestClusterWithoutProbation(t *testing.T) {
 
 // In a strict mode, and with partitions, it is the same: others have the work meanwhile.
 func TestClusterProbationStrict(t *testing.T) {
+	natstest.Long(t)
 	for _, cfg := range []Config{{Mode: StrictIndex}, {Mode: StrictIndex, Partitions: 16, MoveBudget: -1}} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 			units := func(m *testMember) int { return m.state.Load().held().Count() }

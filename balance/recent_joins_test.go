@@ -14,6 +14,7 @@ import (
 // Many nodes join the fabric, and then the group, with pauses that are longer than the settle time. That makes one view. A
 // member that leaves does not wait for them.
 func TestClusterBatchesPendingJoins(t *testing.T) {
+	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		first, second := joinGroup(t, s, "first", Config{}), joinGroup(t, s, "second", Config{})
 		first.awaitShare(t, time.Minute, 0, 1, 2)

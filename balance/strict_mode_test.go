@@ -284,6 +284,7 @@ func runMembership(ctx context.Context, r *rand.Rand, g *Group, link *natstest.L
 
 // When all is quiet again, everything that is wanted is held.
 func TestClusterStrictComesToRest(t *testing.T) {
+	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		h := &holdings{t: t, by: map[int]string{}}
 		cfg := Config{Mode: StrictIndex, Workers: 2}
@@ -316,6 +317,7 @@ func TestClusterStrictComesToRest(t *testing.T) {
 
 // A group that is empty can begin again as another kind, however often.
 func TestClusterKindsFollowEachOther(t *testing.T) {
+	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		for round := range 3 {
 			for _, cfg := range []Config{{Mode: StrictIndex, Workers: 2}, {Partitions: 64}, {}, {Mode: StrictIndex, Layout: Sticky}, {Mode: StrictEpoch}, {Mode: StrictIndex, Partitions: 8}} {

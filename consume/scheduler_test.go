@@ -374,6 +374,7 @@ func (sim *simulation) run() {
 // are deleted or end their process. Every other message is handled, those of a key in order, and again only after a crash.
 // Each output is stored once.
 func TestSchedulerSimulation(t *testing.T) {
+	natstest.Long(t)
 	seed := cmp.Or(*simSeed, rand.Uint64())
 	r := rand.New(rand.NewPCG(seed, 0))
 	messages, killers := 0, 0

@@ -354,6 +354,7 @@ func (w *churnRun) loseBucket() {
 // are lost or late, processes crash and come back under their PID, the server
 // restarts, and the bucket is lost. At no moment do two believe that they lead.
 func TestChurn(t *testing.T) {
+	natstest.Long(t)
 	seed := cmp.Or(*churnSeed, rand.Uint64())
 	t.Logf("seed: -churn.seed %d", seed)
 	span := cmp.Or(*churnFor, natstest.Fewer(time.Hour))

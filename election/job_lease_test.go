@@ -104,6 +104,7 @@ func TestGuestAfterALostBucket(t *testing.T) {
 
 // A call had to wait five hours for its server. The next night has its run all the same.
 func TestLateCall(t *testing.T) {
+	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		e, begun := jobOf(t, s, "a", election.Config{}), 0
 		_, err := e.OnceAt(t.Context(), time.Now().Add(-5*time.Minute), 20*time.Minute, sleepingJob(0, &begun)) // a minute for an hour

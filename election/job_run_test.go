@@ -17,6 +17,7 @@ import (
 
 // TestOnce: three hosts with the same crontab do a job once in each period.
 func TestOnce(t *testing.T) {
+	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		var hosts []*election.Election
 		for _, pid := range []string{"a", "b", "c"} {
@@ -165,6 +166,7 @@ func TestClockSetBack(t *testing.T) {
 // The server's clock was a little more than a day ahead when the last job began, and was set back. Jobs that are done
 // since then count, also when the time of that job comes near.
 func TestClockSetBackByADay(t *testing.T) {
+	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		e, jobs := electionWithGrace(t, join(t, s, "a"), 0), 0
 		at := time.Now().Add(24*time.Hour + 5*time.Minute)

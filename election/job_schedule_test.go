@@ -203,6 +203,7 @@ func TestEachLeadsOnlyForItsRuns(t *testing.T) {
 
 // The server forgets everything between two times of a schedule. The job is done at the next time all the same.
 func TestEachInANewBucket(t *testing.T) {
+	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		time.Sleep(time.Minute) // past midnight
 		time.AfterFunc(time.Minute, func() { deleteBucket(t, s) })
@@ -288,6 +289,7 @@ func TestEachReturnsWhyItEnds(t *testing.T) {
 
 // Somebody writes over a record of a schedule. Each goes on when the record is removed, and costs no terms meanwhile.
 func TestEachOutlivesAForeignRecord(t *testing.T) {
+	natstest.Long(t)
 	for _, key := range []string{"e.x.fabric_runs", "c.e.x"} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 			time.Sleep(time.Second) // past midnight

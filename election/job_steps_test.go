@@ -17,6 +17,7 @@ import (
 // at the next point of the job. From the middle on they are of a new build, which has another step in place of one that is
 // finished. No finished step runs again, and the job is never given up while it makes progress.
 func TestStepsSurviveEveryKill(t *testing.T) {
+	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		var effects []string
 		var firsts []time.Time

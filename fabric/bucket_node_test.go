@@ -73,6 +73,7 @@ func TestGarbageOverAClaim(t *testing.T) {
 }
 
 func TestVanishedBucketIsRebuilt(t *testing.T) {
+	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b, c := join(t, s, "a"), join(t, s, "b"), join(t, s, "c")
 		nodes := []*fabric.Node{a, b, c}

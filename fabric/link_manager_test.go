@@ -168,6 +168,7 @@ func TestLinkTracksQueuedAndReceivedMessages(t *testing.T) {
 // message that fits is published whole. Parts stay small on a slow network, for a receiver with little
 // memory, and while a request is waiting.
 func TestPartsGrow(t *testing.T) {
+	natstest.Long(t)
 	for _, c := range []struct {
 		name       string
 		size, rate int

@@ -180,6 +180,7 @@ func TestLargeRequestIsBounded(t *testing.T) {
 // change it as soon as SendMsg has returned, and even if that failed: what was lost on the way
 // is sent again as it was.
 func TestLargeIsTheCallersAgain(t *testing.T) {
+	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, link := joinLink(t, s, "a", leaseOf(time.Minute))
 		b := join(t, s, "b", leaseOf(time.Minute))

@@ -180,8 +180,8 @@ func helpListsFlag(help, flag string) bool {
 	return regexp.MustCompile(`(?m)^ +(-\w, )?` + regexp.QuoteMeta(flag) + `[ ,\n]`).MatchString(help)
 }
 
-// TestPins checks that CONTRIBUTING.md names one version of each tool that .ci/run runs, and
-// that .ci/run and GitHub's workflow, which runs it, have none of their own.
+// TestPins checks that CONTRIBUTING.md names one version of each tool, that .ci/run or GitHub's workflow
+// runs the tool, and that neither has a version of its own.
 func TestPins(t *testing.T) {
 	pin := regexp.MustCompile(`([a-z0-9./-]+/cmd/[\w-]+)@([\w.-]+)`)
 	found := map[string][]string{}
@@ -192,8 +192,8 @@ func TestPins(t *testing.T) {
 		if v := found[tool]; len(v) != 1 || !strings.HasPrefix(v[0], "v") {
 			t.Errorf("CONTRIBUTING.md pins %s at %q, want one version", tool, v)
 		}
-		if !strings.Contains(read(t, ".ci/run"), tool) {
-			t.Errorf(".ci/run does not run %s", tool)
+		if !strings.Contains(read(t, ".ci/run")+read(t, ".github/workflows/ci.yml"), tool) {
+			t.Errorf("neither .ci/run nor GitHub's workflow runs %s", tool)
 		}
 	}
 	if !strings.Contains(read(t, ".github/workflows/ci.yml"), "run: .ci/run\n") {

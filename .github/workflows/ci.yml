@@ -23,7 +23,7 @@ jobs:
       - run: go test -timeout 15m ./...
   checks:
     runs-on: ubuntu-latest
-    timeout-minutes: 30
+    timeout-minutes: 40
     steps:
       - uses: actions/checkout@v4
         with:
@@ -42,5 +42,6 @@ jobs:
       - uses: actions/setup-go@v5
         with:
           go-version: "1.26"
-      - run: go install "$(grep -o 'golang.org/x/exp/cmd/apidiff@[^ ]*' CONTRIBUTING.md)" && .ci/api
+      # Not part of .ci/run, because its result depends on an online database, and so on the day.
+      - run: go run "$(grep -o 'golang.org/x/vuln/cmd/govulncheck@[^ ]*' CONTRIBUTING.md)" ./...
       - run: FABRIC_TEST=ci go test -p 4 -timeout 40m ./...

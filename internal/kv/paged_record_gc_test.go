@@ -39,6 +39,7 @@ func TestSweepForgotten(t *testing.T) {
 
 // TestSweepBesideSettle: a write that succeeds only after hours has its pages.
 func TestSweepBesideSettle(t *testing.T) {
+	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := openWithPages(t, s, "a"), openWithPages(t, s, "b")
 		stop := s.Intercept("$KV.fab_test_production.d.x", func([]byte) []byte {

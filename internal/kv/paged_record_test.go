@@ -87,6 +87,7 @@ func wantValue(t *testing.T, b *Bucket, key string, rev uint64, value []byte) {
 // TestPages: no message of the bucket is longer than 4096 bytes, and readers notice nothing of it. Pages go when
 // their record is replaced.
 func TestPages(t *testing.T) {
+	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := openWithPages(t, s, "web-1.example.com"), openWithPages(t, s, "b")
 		watch := natstest.Must(b.Watch(t.Context(), "v.*"))(t)

@@ -85,6 +85,7 @@ func TestRecorderLeavesRoom(t *testing.T) {
 
 // TestRecorderOfMany: the server answers about 1024 keys at once, and a fabric may have more elections.
 func TestRecorderOfMany(t *testing.T) {
+	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		b, _, _ := opened(t, s)
 		natstest.Check(t, b.Record(t.Context(), 0))

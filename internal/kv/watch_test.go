@@ -410,6 +410,7 @@ func TestAskDuringOutage(t *testing.T) {
 // TestWatchRereadsWhatIsQuiet: what is told again and again is not read, and what is not
 // told of is, of few keys each half a minute, of many more seldom, and all after a nudge.
 func TestWatchRereadsWhatIsQuiet(t *testing.T) {
+	natstest.Long(t)
 	for _, of := range []struct {
 		keys  int
 		every time.Duration

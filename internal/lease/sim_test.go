@@ -30,6 +30,7 @@ const simRound = 10_000
 //
 //	go test ./internal/lease -run TestSimulation -sim.faults 1000000 -v -timeout 60m
 func TestSimulation(t *testing.T) {
+	natstest.Long(t)
 	seed := cmp.Or(*simSeed, rand.Uint64())
 	t.Logf("seed: -sim.seed %d", seed)
 	var all simResult

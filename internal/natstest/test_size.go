@@ -43,6 +43,15 @@ func Campaign(t testing.TB) {
 	}
 }
 
+// Long marks a quick test that lives through hours of fake time or moves many megabytes, and so takes too
+// long with the race detector. It skips the test under -short, with which .ci/run runs the race detector.
+func Long(t testing.TB) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("takes long with the race detector: run without -short")
+	}
+}
+
 func skipUnlessSize(t testing.TB, size string) {
 	t.Helper()
 	pkg := "."

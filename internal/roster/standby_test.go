@@ -38,6 +38,7 @@ func countStandbys(nodes []*testNode) (n int) {
 // After an outage in which nobody heard a coordinator, members that are not among its standbys stop waiting
 // for its claim.
 func TestStandbysGoBackAfterAnOutage(t *testing.T) {
+	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		h := newSignalBus()
 		nodes, _ := startNodes(t, s, h, 40)
