@@ -84,7 +84,9 @@ func (s *Session) takePID(ctx context.Context) (uint64, error) {
 		inc, err := s.b.Settle(ctx, key, e.Rev, encode(r), 0)
 		if errors.Is(err, kv.ErrRefused) && !errors.Is(err, kv.ErrReplaced) {
 			// Another process was faster, and the next read shows which. If that repeats, the reads may be stale.
-			if refusals++; refusals > 1 {
+			s.cfg.Absent = nil // that process may have subscribed after the probe
+			refusals++
+			if refusals > 1 {
 				if err := pause.Backoff(ctx, refusals-2); err != nil {
 					return 0, err
 				}
@@ -114,6 +116,10 @@ func (s *Session) leaseOf(e kv.Entry) time.Duration {
 func (s *Session) awaitPreviousHolder(ctx context.Context, claim kv.Entry, r PIDRecord) error {
 	absent := s.cfg.Absent != nil && s.cfg.Absent()
 	s.cfg.Absent = nil // its result applies only to the first process that is found under the PID
+	held := &HeldError{PID: r.PID, Host: r.Host, Since: r.Since, Process: r.osPID()}
+	if s.cfg.SharedPID && !absent {
+		return held
+	}
 	last, err := s.b.Get(ctx, KeySession(r.PID))
 	if err != nil || absent && s.cfg.Ended(r) && s.markExited(ctx, r.PID, claim, last) {
 		return err
@@ -127,9 +133,7 @@ func (s *Session) awaitPreviousHolder(ctx context.Context, claim kv.Entry, r PID
 		}
 	}
 	s.cfg.Logger.Log(ctx, severity, text, "pid", r.PID, "host", r.Host, "lease", lease)
-	err = s.awaitExpiry(ctx, r.PID, claim.Rev, func() error {
-		return &HeldError{PID: r.PID, Host: r.Host, Since: r.Since, Process: r.osPID()}
-	})
+	err = s.awaitExpiry(ctx, r.PID, claim.Rev, func() error { return held })
 	if err != nil && ctx.Err() != nil {
 		return fmt.Errorf("the process on %s that had this PID keeps it for its lease of %v: wait that long, or take another PID: %w", r.Host, lease, err)
 	}

@@ -26,7 +26,7 @@ import (
 )
 
 // httpHelp is the help text of --http, for the commands that join the fabric.
-const httpHelp = "serve health probes, metrics and the dashboard on `ADDR`, such as 127.0.0.1:8223; a bare port listens on loopback only"
+const httpHelp = "serve health probes, metrics and the dashboard on `ADDR`, such as 127.0.0.1:8223, and wait for NATS unless --timeout is given; a bare port listens on loopback only"
 
 // An httpServer serves --http. It responds from before the process joins until after it has left.
 type httpServer struct {

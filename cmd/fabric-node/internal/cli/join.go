@@ -46,14 +46,26 @@ func (a *App) IfSlow(format string, args ...any) (stop func() bool) {
 	return time.AfterFunc(Slow, func() { a.Note(format, args...) }).Stop
 }
 
-// Join joins the fabric. Without a server, a passive node fails at once. A member retries for --timeout,
-// because it may start before its server does. Waiting for the lease of a crashed predecessor does not
-// count toward that, so that a restart under the same PID works.
+// Join joins the fabric. It waits for a server as long as [App.ServerWait] says. Waiting for the lease of a crashed
+// predecessor does not count toward that, so that a restart under the same PID works.
 func (a *App) Join(ctx context.Context, cfg fabric.Config) (*fabric.Node, error) {
-	return a.JoinWithin(ctx, cfg, a.Opts.Timeout)
+	return a.JoinWithin(ctx, cfg, a.ServerWait(cfg.Passive))
 }
 
-// JoinWithin is Join for a member that waits up to serverWait for its server.
+// ServerWait returns how long this process waits for a server. A member waits for --timeout, because it may start before
+// its server does, and a passive node does not wait. A process that serves HTTP waits indefinitely unless --timeout is
+// given: its probes show that it is not ready, and exiting would add its supervisor's restart backoff to the outage.
+func (a *App) ServerWait(passive bool) time.Duration {
+	switch {
+	case a.HTTP.Addr != "" && !a.Opts.TimeoutGiven:
+		return Forever
+	case a.HTTP.Addr == "" && passive:
+		return 0
+	}
+	return a.Opts.Timeout
+}
+
+// JoinWithin is Join for a process that waits up to serverWait for its server.
 func (a *App) JoinWithin(ctx context.Context, cfg fabric.Config, serverWait time.Duration) (*fabric.Node, error) {
 	if err := checkConfig(ctx, cfg); err != nil {
 		return nil, err
@@ -61,7 +73,11 @@ func (a *App) JoinWithin(ctx context.Context, cfg fabric.Config, serverWait time
 	if err := a.HTTP.Open(a); err != nil {
 		return nil, err
 	}
-	node, err := a.joinAwaitingJetStream(ctx, cfg, serverWait)
+	join := a.joinAwaitingJetStream
+	if a.mayAddPIDSuffix(cfg) {
+		join = a.joinWithSharedPID
+	}
+	node, err := join(ctx, cfg, serverWait)
 	if err != nil {
 		return nil, err
 	}
@@ -75,12 +91,12 @@ func (a *App) JoinWithin(ctx context.Context, cfg fabric.Config, serverWait time
 	return node, nil
 }
 
-// joinAwaitingJetStream joins. If JetStream has no responder, a member retries for serverWait, because the
+// joinAwaitingJetStream joins. If JetStream has no responder, it retries for serverWait, because the
 // server may be a leaf node that has not connected to its hub yet.
 func (a *App) joinAwaitingJetStream(ctx context.Context, cfg fabric.Config, serverWait time.Duration) (*fabric.Node, error) {
 	for began, told := time.Now(), false; ; told = true {
 		node, err := a.joinAwaitingServer(ctx, cfg, serverWait)
-		if cfg.Passive || !errors.Is(err, nats.ErrNoResponders) || !errors.Is(err, fabric.ErrNoJetStream) || time.Since(began) > serverWait {
+		if !errors.Is(err, nats.ErrNoResponders) || !errors.Is(err, fabric.ErrNoJetStream) || time.Since(began) >= serverWait {
 			return node, err
 		}
 		if !told {
@@ -118,14 +134,17 @@ func (a *App) joinAwaitingServer(ctx context.Context, cfg fabric.Config, serverW
 	if !errors.Is(err, errSecondAttempt) {
 		return node, err
 	}
+	began := time.Now()
 	if err := a.probe(ctx, cfg, serverWait); err != nil {
 		return nil, err
 	}
+	a.WaitedForServer += time.Since(began)
 	return a.joinWithTimeout(ctx, cfg, serverWait)
 }
 
-// joinWithTimeout calls fabric.Join. A member gets three leases in addition to limit.
-func (a *App) joinWithTimeout(ctx context.Context, cfg fabric.Config, limit time.Duration) (*fabric.Node, error) {
+// joinWithTimeout calls fabric.Join. It gets serverWait, but at least --timeout, and a member gets three more leases.
+func (a *App) joinWithTimeout(ctx context.Context, cfg fabric.Config, serverWait time.Duration) (*fabric.Node, error) {
+	limit := max(serverWait, a.Opts.Timeout)
 	if !cfg.Passive {
 		limit += 3 * cfg.Lease
 	}
@@ -146,10 +165,9 @@ func (a *App) joinWithTimeout(ctx context.Context, cfg fabric.Config, limit time
 }
 
 // Probe returns nil when a server accepts the connection or is at its connection limit, or when ctx is
-// canceled. Otherwise the error wraps ErrConnect. A member retries for --timeout, and a passive node does
-// not retry.
+// canceled. Otherwise the error wraps ErrConnect. It retries as long as [App.ServerWait] says.
 func (a *App) Probe(ctx context.Context, cfg fabric.Config) error {
-	return a.probe(ctx, cfg, a.Opts.Timeout)
+	return a.probe(ctx, cfg, a.ServerWait(cfg.Passive))
 }
 
 func (a *App) probe(ctx context.Context, cfg fabric.Config, serverWait time.Duration) error {
@@ -166,7 +184,7 @@ func (a *App) probe(ctx context.Context, cfg fabric.Config, serverWait time.Dura
 		}
 		// fabric-node server saves its credentials shortly after it starts listening.
 		starting := errors.Is(err, nats.ErrAuthorization) && time.Since(absent) < DefaultTimeout
-		if cfg.Passive || time.Since(began) > serverWait || conn.IsPermanent(err) && !starting {
+		if time.Since(began) >= serverWait || conn.IsPermanent(err) && !starting {
 			return err
 		}
 		if pause.For(ctx, RetryEvery) != nil {
@@ -204,7 +222,7 @@ func (a *App) Observe(ctx context.Context, f func(*fabric.Node) error) error {
 	}
 	node, err := a.Join(ctx, a.Config(ep, true))
 	if err != nil {
-		return err
+		return exit.Interrupted(ctx, err)
 	}
 	defer a.Leave(ctx, node, a.Opts.Timeout)
 	err = f(node)

@@ -57,7 +57,7 @@ Guide: docs/locks.md`,
 	fs := cmd.Flags()
 	a.Opts.BindBucket(fs)
 	fs.IntVar(&f.lockLimit, "limit", 1, "allow up to `N` holders at a time; if the processes disagree, the lowest applies")
-	fs.DurationVar(&f.wait, "wait", 0, "exit with code 5 if the lock is not free within this time; 0s tries once (default: wait indefinitely)")
+	fs.DurationVar(&f.wait, "wait", 0, "exit with code 5 if the lock is not free within this time, which includes waiting for NATS; 0s tries once (default: wait indefinitely)")
 	fs.DurationVar(&f.grace, "grace", time.Second, graceHelp)
 	fs.Var(&f.onLoss, "on-loss", onLossHelp)
 	fs.BoolVar(&f.stdin, "stdin", false, stdinHelp)
@@ -109,8 +109,8 @@ func (s *supervisor) acquireLock() (*lock.Lock, error) {
 	try, cancel := context.WithTimeout(ctx, s.app.Opts.Timeout+fabric.MaxLease)
 	defer cancel()
 	held, err := locks.TryAcquire(try, s.name)
-	if errors.Is(err, lock.ErrTaken) && s.wait > 0 {
-		wait, cancel := context.WithTimeout(ctx, s.wait)
+	if left := s.wait - s.app.WaitedForServer; errors.Is(err, lock.ErrTaken) && left > 0 {
+		wait, cancel := context.WithTimeout(ctx, left)
 		defer cancel()
 		held, err = locks.Acquire(wait, s.name)
 	}

@@ -56,7 +56,7 @@ type supervisor struct {
 	argv           []string
 	startedAt      time.Time
 	isJob          bool          // the command is a job, and this process a guest
-	connectTimeout time.Duration // how long to wait for a server; 0: --timeout
+	connectTimeout time.Duration // how long a job waits for a server by default
 
 	// The fields below are set when the process has joined.
 	member    *events.Member
@@ -65,6 +65,7 @@ type supervisor struct {
 
 func newSupervisor(a *cli.App, f flags, name string, argv []string) *supervisor {
 	a.Wraps()
+	a.SharesPID = true
 	return &supervisor{flags: f, app: a, name: name, argv: argv, startedAt: time.Now()}
 }
 
@@ -74,9 +75,6 @@ func (s *supervisor) checkFlags(fs *pflag.FlagSet) error {
 		s.app.Opts.TTL = min(s.app.Opts.TTL+2*min(max(s.grace, 0), fabric.MaxLease), fabric.MaxLease)
 	}
 	s.waitGiven = fs.Changed("wait")
-	if s.waitGiven {
-		s.connectTimeout = min(s.connectTimeout, max(s.wait, s.app.Opts.Timeout))
-	}
 	ttl := s.app.Opts.TTL
 	if !fs.Changed("grace") {
 		s.grace = min(s.grace, ttl/3-process.KillTime)
@@ -109,6 +107,19 @@ func (s *supervisor) checkFlags(fs *pflag.FlagSet) error {
 		return process.CheckExecutable(s.argv[0])
 	}
 	return cmp.Or(cli.CheckNames("election", s.name), cli.CheckNames("election", s.electionNames()...), process.CheckExecutable(s.argv[0]))
+}
+
+// serverWait returns how long this process waits for a server. --wait sets that for lock, and limits it for lead.
+func (s *supervisor) serverWait() time.Duration {
+	wait := max(s.connectTimeout, s.app.ServerWait(false))
+	if !s.waitGiven {
+		return wait
+	}
+	limit := min(max(s.wait, s.app.Opts.Timeout), cli.Forever)
+	if s.lockLimit > 0 {
+		return limit
+	}
+	return min(wait, limit)
 }
 
 // electionNames returns the names of the elections in which this process campaigns. The command lock has none.
@@ -181,7 +192,7 @@ func (s *supervisor) runAsMember(ctx context.Context, ep cli.Endpoint, out *even
 	if s.atMost > 0 {
 		cfg.PID, cfg.Meta = cmp.Or(cfg.PID, fabric.PID(seat.Caller(s.name))), seat.MetaWithPriority(s.name, s.atMost, s.priority)
 	}
-	node, err := s.app.JoinWithin(ctx, cfg, cmp.Or(s.connectTimeout, s.app.Opts.Timeout))
+	node, err := s.app.JoinWithin(ctx, cfg, s.serverWait())
 	if err != nil {
 		return exit.Interrupted(ctx, err)
 	}
